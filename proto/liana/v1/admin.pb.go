@@ -22,6 +22,65 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type CutoverStep int32
+
+const (
+	CutoverStep_CUTOVER_STEP_UNSPECIFIED CutoverStep = 0
+	// Refuse migration writes. This replaces an incomplete attempt, and fails after a complete one.
+	CutoverStep_CUTOVER_BEGIN CutoverStep = 1
+	// Mark the attempt as complete. This fails if it has been replaced or canceled.
+	CutoverStep_CUTOVER_COMPLETE CutoverStep = 2
+	// Accept migration writes again, unless the attempt is complete or has been replaced.
+	CutoverStep_CUTOVER_ABORT CutoverStep = 3
+	// Accept migration writes again in any case.
+	CutoverStep_CUTOVER_REVERT CutoverStep = 4
+)
+
+// Enum value maps for CutoverStep.
+var (
+	CutoverStep_name = map[int32]string{
+		0: "CUTOVER_STEP_UNSPECIFIED",
+		1: "CUTOVER_BEGIN",
+		2: "CUTOVER_COMPLETE",
+		3: "CUTOVER_ABORT",
+		4: "CUTOVER_REVERT",
+	}
+	CutoverStep_value = map[string]int32{
+		"CUTOVER_STEP_UNSPECIFIED": 0,
+		"CUTOVER_BEGIN":            1,
+		"CUTOVER_COMPLETE":         2,
+		"CUTOVER_ABORT":            3,
+		"CUTOVER_REVERT":           4,
+	}
+)
+
+func (x CutoverStep) Enum() *CutoverStep {
+	p := new(CutoverStep)
+	*p = x
+	return p
+}
+
+func (x CutoverStep) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (CutoverStep) Descriptor() protoreflect.EnumDescriptor {
+	return file_liana_v1_admin_proto_enumTypes[0].Descriptor()
+}
+
+func (CutoverStep) Type() protoreflect.EnumType {
+	return &file_liana_v1_admin_proto_enumTypes[0]
+}
+
+func (x CutoverStep) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use CutoverStep.Descriptor instead.
+func (CutoverStep) EnumDescriptor() ([]byte, []int) {
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{0}
+}
+
 type GetSchemaRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -64,7 +123,9 @@ type GetSchemaResponse struct {
 	Yaml    string `protobuf:"bytes,1,opt,name=yaml,proto3" json:"yaml,omitempty"`
 	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	// The cluster time, against which ttl and conflicts apply, in microseconds since the Unix epoch.
-	Time          int64 `protobuf:"varint,3,opt,name=time,proto3" json:"time,omitempty"`
+	Time int64 `protobuf:"varint,3,opt,name=time,proto3" json:"time,omitempty"`
+	// The edge types that refuse migration writes. PutSchema does not change them.
+	Cutovers      []*Cutover `protobuf:"bytes,4,rep,name=cutovers,proto3" json:"cutovers,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -120,6 +181,191 @@ func (x *GetSchemaResponse) GetTime() int64 {
 	return 0
 }
 
+func (x *GetSchemaResponse) GetCutovers() []*Cutover {
+	if x != nil {
+		return x.Cutovers
+	}
+	return nil
+}
+
+// Cutover records that the edges of one type and destination type refuse migration writes.
+type Cutover struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Type    string                 `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
+	DstType string                 `protobuf:"bytes,2,opt,name=dst_type,json=dstType,proto3" json:"dst_type,omitempty"`
+	// When the cutover began, in microseconds since the Unix epoch.
+	Time int64 `protobuf:"varint,3,opt,name=time,proto3" json:"time,omitempty"`
+	// True if the edges were equal to the old database after the cutover began.
+	Complete      bool `protobuf:"varint,4,opt,name=complete,proto3" json:"complete,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Cutover) Reset() {
+	*x = Cutover{}
+	mi := &file_liana_v1_admin_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Cutover) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Cutover) ProtoMessage() {}
+
+func (x *Cutover) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_admin_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Cutover.ProtoReflect.Descriptor instead.
+func (*Cutover) Descriptor() ([]byte, []int) {
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Cutover) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *Cutover) GetDstType() string {
+	if x != nil {
+		return x.DstType
+	}
+	return ""
+}
+
+func (x *Cutover) GetTime() int64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
+func (x *Cutover) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
+type SetCutoverRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of an edge type in the schema.
+	Type string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
+	// The default is all destination types of the edge type.
+	DstTypes []string    `protobuf:"bytes,2,rep,name=dst_types,json=dstTypes,proto3" json:"dst_types,omitempty"`
+	Step     CutoverStep `protobuf:"varint,3,opt,name=step,proto3,enum=liana.v1.CutoverStep" json:"step,omitempty"`
+	// A random number other than 0 that is the same for all steps of an attempt. CUTOVER_REVERT ignores it.
+	Attempt       uint64 `protobuf:"varint,4,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetCutoverRequest) Reset() {
+	*x = SetCutoverRequest{}
+	mi := &file_liana_v1_admin_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetCutoverRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetCutoverRequest) ProtoMessage() {}
+
+func (x *SetCutoverRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_admin_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetCutoverRequest.ProtoReflect.Descriptor instead.
+func (*SetCutoverRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *SetCutoverRequest) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *SetCutoverRequest) GetDstTypes() []string {
+	if x != nil {
+		return x.DstTypes
+	}
+	return nil
+}
+
+func (x *SetCutoverRequest) GetStep() CutoverStep {
+	if x != nil {
+		return x.Step
+	}
+	return CutoverStep_CUTOVER_STEP_UNSPECIFIED
+}
+
+func (x *SetCutoverRequest) GetAttempt() uint64 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+type SetCutoverResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetCutoverResponse) Reset() {
+	*x = SetCutoverResponse{}
+	mi := &file_liana_v1_admin_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetCutoverResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetCutoverResponse) ProtoMessage() {}
+
+func (x *SetCutoverResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_admin_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetCutoverResponse.ProtoReflect.Descriptor instead.
+func (*SetCutoverResponse) Descriptor() ([]byte, []int) {
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{4}
+}
+
 type PutSchemaRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The complete new schema, in the format that GetSchema returns.
@@ -136,7 +382,7 @@ type PutSchemaRequest struct {
 
 func (x *PutSchemaRequest) Reset() {
 	*x = PutSchemaRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[2]
+	mi := &file_liana_v1_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -148,7 +394,7 @@ func (x *PutSchemaRequest) String() string {
 func (*PutSchemaRequest) ProtoMessage() {}
 
 func (x *PutSchemaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[2]
+	mi := &file_liana_v1_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -161,7 +407,7 @@ func (x *PutSchemaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchemaRequest.ProtoReflect.Descriptor instead.
 func (*PutSchemaRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{2}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PutSchemaRequest) GetYaml() string {
@@ -211,7 +457,7 @@ type PutSchemaResponse struct {
 
 func (x *PutSchemaResponse) Reset() {
 	*x = PutSchemaResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[3]
+	mi := &file_liana_v1_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -223,7 +469,7 @@ func (x *PutSchemaResponse) String() string {
 func (*PutSchemaResponse) ProtoMessage() {}
 
 func (x *PutSchemaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[3]
+	mi := &file_liana_v1_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -236,7 +482,7 @@ func (x *PutSchemaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchemaResponse.ProtoReflect.Descriptor instead.
 func (*PutSchemaResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{3}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PutSchemaResponse) GetVersion() uint64 {
@@ -288,7 +534,7 @@ type CheckRequest struct {
 
 func (x *CheckRequest) Reset() {
 	*x = CheckRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[4]
+	mi := &file_liana_v1_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -300,7 +546,7 @@ func (x *CheckRequest) String() string {
 func (*CheckRequest) ProtoMessage() {}
 
 func (x *CheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[4]
+	mi := &file_liana_v1_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -313,7 +559,7 @@ func (x *CheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRequest.ProtoReflect.Descriptor instead.
 func (*CheckRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{4}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CheckRequest) GetCluster() bool {
@@ -355,7 +601,7 @@ type CheckResponse struct {
 
 func (x *CheckResponse) Reset() {
 	*x = CheckResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[5]
+	mi := &file_liana_v1_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -367,7 +613,7 @@ func (x *CheckResponse) String() string {
 func (*CheckResponse) ProtoMessage() {}
 
 func (x *CheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[5]
+	mi := &file_liana_v1_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -380,7 +626,7 @@ func (x *CheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResponse.ProtoReflect.Descriptor instead.
 func (*CheckResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{5}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CheckResponse) GetLists() uint64 {
@@ -463,7 +709,7 @@ type ExportEdgesRequest struct {
 
 func (x *ExportEdgesRequest) Reset() {
 	*x = ExportEdgesRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[6]
+	mi := &file_liana_v1_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -475,7 +721,7 @@ func (x *ExportEdgesRequest) String() string {
 func (*ExportEdgesRequest) ProtoMessage() {}
 
 func (x *ExportEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[6]
+	mi := &file_liana_v1_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -488,7 +734,7 @@ func (x *ExportEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ExportEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{6}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ExportEdgesRequest) GetType() string {
@@ -510,7 +756,7 @@ type ExportEdgesResponse struct {
 
 func (x *ExportEdgesResponse) Reset() {
 	*x = ExportEdgesResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[7]
+	mi := &file_liana_v1_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -522,7 +768,7 @@ func (x *ExportEdgesResponse) String() string {
 func (*ExportEdgesResponse) ProtoMessage() {}
 
 func (x *ExportEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[7]
+	mi := &file_liana_v1_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -535,7 +781,7 @@ func (x *ExportEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportEdgesResponse.ProtoReflect.Descriptor instead.
 func (*ExportEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{7}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ExportEdgesResponse) GetEdges() []*Edge {
@@ -560,7 +806,7 @@ type ExportCountersRequest struct {
 
 func (x *ExportCountersRequest) Reset() {
 	*x = ExportCountersRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[8]
+	mi := &file_liana_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -572,7 +818,7 @@ func (x *ExportCountersRequest) String() string {
 func (*ExportCountersRequest) ProtoMessage() {}
 
 func (x *ExportCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[8]
+	mi := &file_liana_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -585,7 +831,7 @@ func (x *ExportCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCountersRequest.ProtoReflect.Descriptor instead.
 func (*ExportCountersRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{8}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 type ExportCountersResponse struct {
@@ -599,7 +845,7 @@ type ExportCountersResponse struct {
 
 func (x *ExportCountersResponse) Reset() {
 	*x = ExportCountersResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[9]
+	mi := &file_liana_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -611,7 +857,7 @@ func (x *ExportCountersResponse) String() string {
 func (*ExportCountersResponse) ProtoMessage() {}
 
 func (x *ExportCountersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[9]
+	mi := &file_liana_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -624,7 +870,7 @@ func (x *ExportCountersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCountersResponse.ProtoReflect.Descriptor instead.
 func (*ExportCountersResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{9}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ExportCountersResponse) GetCounters() []*ExportedCounter {
@@ -658,7 +904,7 @@ type ExportedCounter struct {
 
 func (x *ExportedCounter) Reset() {
 	*x = ExportedCounter{}
-	mi := &file_liana_v1_admin_proto_msgTypes[10]
+	mi := &file_liana_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -670,7 +916,7 @@ func (x *ExportedCounter) String() string {
 func (*ExportedCounter) ProtoMessage() {}
 
 func (x *ExportedCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[10]
+	mi := &file_liana_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -683,7 +929,7 @@ func (x *ExportedCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedCounter.ProtoReflect.Descriptor instead.
 func (*ExportedCounter) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExportedCounter) GetVertex() *Vertex {
@@ -736,7 +982,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[11]
+	mi := &file_liana_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -748,7 +994,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[11]
+	mi := &file_liana_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -761,7 +1007,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 type GetStatusResponse struct {
@@ -777,7 +1023,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[12]
+	mi := &file_liana_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -789,7 +1035,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[12]
+	mi := &file_liana_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -802,7 +1048,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GetStatusResponse) GetVersion() string {
@@ -865,7 +1111,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_liana_v1_admin_proto_msgTypes[13]
+	mi := &file_liana_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -877,7 +1123,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[13]
+	mi := &file_liana_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -890,7 +1136,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ShardStatus) GetId() uint32 {
@@ -977,7 +1223,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_liana_v1_admin_proto_msgTypes[14]
+	mi := &file_liana_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -989,7 +1235,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[14]
+	mi := &file_liana_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1002,7 +1248,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Backfill) GetVertexType() string {
@@ -1031,11 +1277,23 @@ var File_liana_v1_admin_proto protoreflect.FileDescriptor
 const file_liana_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"\x14liana/v1/admin.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\x12\n" +
-	"\x10GetSchemaRequest\"U\n" +
+	"\x10GetSchemaRequest\"\x84\x01\n" +
 	"\x11GetSchemaResponse\x12\x12\n" +
 	"\x04yaml\x18\x01 \x01(\tR\x04yaml\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x12\n" +
-	"\x04time\x18\x03 \x01(\x03R\x04time\"x\n" +
+	"\x04time\x18\x03 \x01(\x03R\x04time\x12-\n" +
+	"\bcutovers\x18\x04 \x03(\v2\x11.liana.v1.CutoverR\bcutovers\"h\n" +
+	"\aCutover\x12\x12\n" +
+	"\x04type\x18\x01 \x01(\tR\x04type\x12\x19\n" +
+	"\bdst_type\x18\x02 \x01(\tR\adstType\x12\x12\n" +
+	"\x04time\x18\x03 \x01(\x03R\x04time\x12\x1a\n" +
+	"\bcomplete\x18\x04 \x01(\bR\bcomplete\"\x89\x01\n" +
+	"\x11SetCutoverRequest\x12\x12\n" +
+	"\x04type\x18\x01 \x01(\tR\x04type\x12\x1b\n" +
+	"\tdst_types\x18\x02 \x03(\tR\bdstTypes\x12)\n" +
+	"\x04step\x18\x03 \x01(\x0e2\x15.liana.v1.CutoverStepR\x04step\x12\x18\n" +
+	"\aattempt\x18\x04 \x01(\x04R\aattempt\"\x14\n" +
+	"\x12SetCutoverResponse\"x\n" +
 	"\x10PutSchemaRequest\x12\x12\n" +
 	"\x04yaml\x18\x01 \x01(\tR\x04yaml\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x18\n" +
@@ -1106,12 +1364,20 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\vvertex_type\x18\x01 \x01(\tR\n" +
 	"vertexType\x12\x16\n" +
 	"\x06metric\x18\x02 \x01(\tR\x06metric\x12\x12\n" +
-	"\x04done\x18\x03 \x01(\x01R\x04done2\xe2\x04\n" +
+	"\x04done\x18\x03 \x01(\x01R\x04done*{\n" +
+	"\vCutoverStep\x12\x1c\n" +
+	"\x18CUTOVER_STEP_UNSPECIFIED\x10\x00\x12\x11\n" +
+	"\rCUTOVER_BEGIN\x10\x01\x12\x14\n" +
+	"\x10CUTOVER_COMPLETE\x10\x02\x12\x11\n" +
+	"\rCUTOVER_ABORT\x10\x03\x12\x12\n" +
+	"\x0eCUTOVER_REVERT\x10\x042\xb5\x05\n" +
 	"\x05Admin\x12`\n" +
 	"\tGetSchema\x12\x1a.liana.v1.GetSchemaRequest\x1a\x1b.liana.v1.GetSchemaResponse\"\x1a\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\f\x12\n" +
 	"/v1/schema\x12c\n" +
 	"\tPutSchema\x12\x1a.liana.v1.PutSchemaRequest\x1a\x1b.liana.v1.PutSchemaResponse\"\x1d\u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x0f:\x01*\"\n" +
-	"/v1/schema\x12D\n" +
+	"/v1/schema\x12Q\n" +
+	"\n" +
+	"SetCutover\x12\x1b.liana.v1.SetCutoverRequest\x1a\x1c.liana.v1.SetCutoverResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12D\n" +
 	"\x05Check\x12\x16.liana.v1.CheckRequest\x1a\x17.liana.v1.CheckResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12n\n" +
 	"\vExportEdges\x12\x1c.liana.v1.ExportEdgesRequest\x1a\x1d.liana.v1.ExportEdgesResponse\" \u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/edges:export0\x01\x12z\n" +
 	"\x0eExportCounters\x12\x1f.liana.v1.ExportCountersRequest\x1a .liana.v1.ExportCountersResponse\"#\u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/counters:export0\x01\x12`\n" +
@@ -1132,51 +1398,60 @@ func file_liana_v1_admin_proto_rawDescGZIP() []byte {
 	return file_liana_v1_admin_proto_rawDescData
 }
 
-var file_liana_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_liana_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_liana_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_liana_v1_admin_proto_goTypes = []any{
-	(*GetSchemaRequest)(nil),       // 0: liana.v1.GetSchemaRequest
-	(*GetSchemaResponse)(nil),      // 1: liana.v1.GetSchemaResponse
-	(*PutSchemaRequest)(nil),       // 2: liana.v1.PutSchemaRequest
-	(*PutSchemaResponse)(nil),      // 3: liana.v1.PutSchemaResponse
-	(*CheckRequest)(nil),           // 4: liana.v1.CheckRequest
-	(*CheckResponse)(nil),          // 5: liana.v1.CheckResponse
-	(*ExportEdgesRequest)(nil),     // 6: liana.v1.ExportEdgesRequest
-	(*ExportEdgesResponse)(nil),    // 7: liana.v1.ExportEdgesResponse
-	(*ExportCountersRequest)(nil),  // 8: liana.v1.ExportCountersRequest
-	(*ExportCountersResponse)(nil), // 9: liana.v1.ExportCountersResponse
-	(*ExportedCounter)(nil),        // 10: liana.v1.ExportedCounter
-	(*GetStatusRequest)(nil),       // 11: liana.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),      // 12: liana.v1.GetStatusResponse
-	(*ShardStatus)(nil),            // 13: liana.v1.ShardStatus
-	(*Backfill)(nil),               // 14: liana.v1.Backfill
-	(*Edge)(nil),                   // 15: liana.v1.Edge
-	(*Vertex)(nil),                 // 16: liana.v1.Vertex
-	(*Health)(nil),                 // 17: liana.v1.Health
+	(CutoverStep)(0),               // 0: liana.v1.CutoverStep
+	(*GetSchemaRequest)(nil),       // 1: liana.v1.GetSchemaRequest
+	(*GetSchemaResponse)(nil),      // 2: liana.v1.GetSchemaResponse
+	(*Cutover)(nil),                // 3: liana.v1.Cutover
+	(*SetCutoverRequest)(nil),      // 4: liana.v1.SetCutoverRequest
+	(*SetCutoverResponse)(nil),     // 5: liana.v1.SetCutoverResponse
+	(*PutSchemaRequest)(nil),       // 6: liana.v1.PutSchemaRequest
+	(*PutSchemaResponse)(nil),      // 7: liana.v1.PutSchemaResponse
+	(*CheckRequest)(nil),           // 8: liana.v1.CheckRequest
+	(*CheckResponse)(nil),          // 9: liana.v1.CheckResponse
+	(*ExportEdgesRequest)(nil),     // 10: liana.v1.ExportEdgesRequest
+	(*ExportEdgesResponse)(nil),    // 11: liana.v1.ExportEdgesResponse
+	(*ExportCountersRequest)(nil),  // 12: liana.v1.ExportCountersRequest
+	(*ExportCountersResponse)(nil), // 13: liana.v1.ExportCountersResponse
+	(*ExportedCounter)(nil),        // 14: liana.v1.ExportedCounter
+	(*GetStatusRequest)(nil),       // 15: liana.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),      // 16: liana.v1.GetStatusResponse
+	(*ShardStatus)(nil),            // 17: liana.v1.ShardStatus
+	(*Backfill)(nil),               // 18: liana.v1.Backfill
+	(*Edge)(nil),                   // 19: liana.v1.Edge
+	(*Vertex)(nil),                 // 20: liana.v1.Vertex
+	(*Health)(nil),                 // 21: liana.v1.Health
 }
 var file_liana_v1_admin_proto_depIdxs = []int32{
-	15, // 0: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
-	10, // 1: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
-	16, // 2: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
-	13, // 3: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
-	17, // 4: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
-	14, // 5: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
-	0,  // 6: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
-	2,  // 7: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
-	4,  // 8: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
-	6,  // 9: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
-	8,  // 10: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
-	11, // 11: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
-	1,  // 12: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
-	3,  // 13: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
-	5,  // 14: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
-	7,  // 15: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
-	9,  // 16: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
-	12, // 17: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
-	12, // [12:18] is the sub-list for method output_type
-	6,  // [6:12] is the sub-list for method input_type
-	6,  // [6:6] is the sub-list for extension type_name
-	6,  // [6:6] is the sub-list for extension extendee
-	0,  // [0:6] is the sub-list for field type_name
+	3,  // 0: liana.v1.GetSchemaResponse.cutovers:type_name -> liana.v1.Cutover
+	0,  // 1: liana.v1.SetCutoverRequest.step:type_name -> liana.v1.CutoverStep
+	19, // 2: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
+	14, // 3: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
+	20, // 4: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
+	17, // 5: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
+	21, // 6: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
+	18, // 7: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
+	1,  // 8: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
+	6,  // 9: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
+	4,  // 10: liana.v1.Admin.SetCutover:input_type -> liana.v1.SetCutoverRequest
+	8,  // 11: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
+	10, // 12: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
+	12, // 13: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
+	15, // 14: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
+	2,  // 15: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
+	7,  // 16: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
+	5,  // 17: liana.v1.Admin.SetCutover:output_type -> liana.v1.SetCutoverResponse
+	9,  // 18: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
+	11, // 19: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
+	13, // 20: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
+	16, // 21: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
+	15, // [15:22] is the sub-list for method output_type
+	8,  // [8:15] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_admin_proto_init() }
@@ -1192,13 +1467,14 @@ func file_liana_v1_admin_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_admin_proto_rawDesc), len(file_liana_v1_admin_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   15,
+			NumEnums:      1,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_liana_v1_admin_proto_goTypes,
 		DependencyIndexes: file_liana_v1_admin_proto_depIdxs,
+		EnumInfos:         file_liana_v1_admin_proto_enumTypes,
 		MessageInfos:      file_liana_v1_admin_proto_msgTypes,
 	}.Build()
 	File_liana_v1_admin_proto = out.File

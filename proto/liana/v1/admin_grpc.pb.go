@@ -21,6 +21,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	Admin_GetSchema_FullMethodName      = "/liana.v1.Admin/GetSchema"
 	Admin_PutSchema_FullMethodName      = "/liana.v1.Admin/PutSchema"
+	Admin_SetCutover_FullMethodName     = "/liana.v1.Admin/SetCutover"
 	Admin_Check_FullMethodName          = "/liana.v1.Admin/Check"
 	Admin_ExportEdges_FullMethodName    = "/liana.v1.Admin/ExportEdges"
 	Admin_ExportCounters_FullMethodName = "/liana.v1.Admin/ExportCounters"
@@ -43,6 +44,10 @@ type AdminClient interface {
 	// INVALID_SCHEMA. The change is committed when the call returns. Running nodes adopt it within a
 	// second.
 	PutSchema(ctx context.Context, in *PutSchemaRequest, opts ...grpc.CallOption) (*PutSchemaResponse, error)
+	// Changes the cutover state of an edge type. Use `liana cutover`, which also compares the data.
+	//
+	// When the call succeeds, every shard has applied the change. It is safe to repeat.
+	SetCutover(ctx context.Context, in *SetCutoverRequest, opts ...grpc.CallOption) (*SetCutoverResponse, error)
 	// Verifies the structure of all edge lists, and that forward edges, inverse edges, counts and
 	// derived counters agree. It streams progress, and the last message has done set.
 	Check(ctx context.Context, in *CheckRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CheckResponse], error)
@@ -78,6 +83,16 @@ func (c *adminClient) PutSchema(ctx context.Context, in *PutSchemaRequest, opts 
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PutSchemaResponse)
 	err := c.cc.Invoke(ctx, Admin_PutSchema_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) SetCutover(ctx context.Context, in *SetCutoverRequest, opts ...grpc.CallOption) (*SetCutoverResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetCutoverResponse)
+	err := c.cc.Invoke(ctx, Admin_SetCutover_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -167,6 +182,10 @@ type AdminServer interface {
 	// INVALID_SCHEMA. The change is committed when the call returns. Running nodes adopt it within a
 	// second.
 	PutSchema(context.Context, *PutSchemaRequest) (*PutSchemaResponse, error)
+	// Changes the cutover state of an edge type. Use `liana cutover`, which also compares the data.
+	//
+	// When the call succeeds, every shard has applied the change. It is safe to repeat.
+	SetCutover(context.Context, *SetCutoverRequest) (*SetCutoverResponse, error)
 	// Verifies the structure of all edge lists, and that forward edges, inverse edges, counts and
 	// derived counters agree. It streams progress, and the last message has done set.
 	Check(*CheckRequest, grpc.ServerStreamingServer[CheckResponse]) error
@@ -193,6 +212,9 @@ func (UnimplementedAdminServer) GetSchema(context.Context, *GetSchemaRequest) (*
 }
 func (UnimplementedAdminServer) PutSchema(context.Context, *PutSchemaRequest) (*PutSchemaResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PutSchema not implemented")
+}
+func (UnimplementedAdminServer) SetCutover(context.Context, *SetCutoverRequest) (*SetCutoverResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetCutover not implemented")
 }
 func (UnimplementedAdminServer) Check(*CheckRequest, grpc.ServerStreamingServer[CheckResponse]) error {
 	return status.Error(codes.Unimplemented, "method Check not implemented")
@@ -263,6 +285,24 @@ func _Admin_PutSchema_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_SetCutover_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetCutoverRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).SetCutover(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_SetCutover_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).SetCutover(ctx, req.(*SetCutoverRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_Check_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(CheckRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -328,6 +368,10 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PutSchema",
 			Handler:    _Admin_PutSchema_Handler,
+		},
+		{
+			MethodName: "SetCutover",
+			Handler:    _Admin_SetCutover_Handler,
 		},
 		{
 			MethodName: "GetStatus",

@@ -1302,7 +1302,10 @@ type MutateEdgesRequest struct {
 	// A cheaper alternative to request_id for client libraries.
 	Writer *WriterCall `protobuf:"bytes,6,opt,name=writer,proto3" json:"writer,omitempty"`
 	// See AddEdgeRequest.allow_old.
-	AllowOld      bool `protobuf:"varint,7,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
+	AllowOld bool `protobuf:"varint,7,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
+	// Set by tools that copy edges from another database. The call then fails with CUT_OVER if an edge
+	// type has been cut over from that database. See Admin.SetCutover.
+	Migration     bool `protobuf:"varint,8,opt,name=migration,proto3" json:"migration,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1382,6 +1385,13 @@ func (x *MutateEdgesRequest) GetWriter() *WriterCall {
 func (x *MutateEdgesRequest) GetAllowOld() bool {
 	if x != nil {
 		return x.AllowOld
+	}
+	return false
+}
+
+func (x *MutateEdgesRequest) GetMigration() bool {
+	if x != nil {
+		return x.Migration
 	}
 	return false
 }
@@ -1479,7 +1489,9 @@ type StreamMutationsRequest struct {
 	// See AddEdgeRequest.allow1970.
 	Allow1970 bool `protobuf:"varint,5,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
 	// See AddEdgeRequest.allow_old.
-	AllowOld      bool `protobuf:"varint,6,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
+	AllowOld bool `protobuf:"varint,6,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
+	// See MutateEdgesRequest.migration.
+	Migration     bool `protobuf:"varint,7,opt,name=migration,proto3" json:"migration,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1552,6 +1564,13 @@ func (x *StreamMutationsRequest) GetAllow1970() bool {
 func (x *StreamMutationsRequest) GetAllowOld() bool {
 	if x != nil {
 		return x.AllowOld
+	}
+	return false
+}
+
+func (x *StreamMutationsRequest) GetMigration() bool {
+	if x != nil {
+		return x.Migration
 	}
 	return false
 }
@@ -3576,7 +3595,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1c\n" +
 	"\tretryable\x18\x04 \x01(\bR\tretryable\x12\x14\n" +
 	"\x05limit\x18\x05 \x01(\x03R\x05limit\x12\x19\n" +
-	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"\x88\x02\n" +
+	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"\xa6\x02\n" +
 	"\x12MutateEdgesRequest\x120\n" +
 	"\tmutations\x18\x01 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
@@ -3585,7 +3604,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x12\x1c\n" +
 	"\tallow1970\x18\x05 \x01(\bR\tallow1970\x12,\n" +
 	"\x06writer\x18\x06 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x12\x1b\n" +
-	"\tallow_old\x18\a \x01(\bR\ballowOld\"\xd3\x02\n" +
+	"\tallow_old\x18\a \x01(\bR\ballowOld\x12\x1c\n" +
+	"\tmigration\x18\b \x01(\bR\tmigration\"\xd3\x02\n" +
 	"\x13MutateEdgesResponse\x12-\n" +
 	"\boutcomes\x18\x01 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +
 	"\x06errors\x18\x02 \x03(\v2\x17.liana.v1.MutationErrorR\x06errors\x12\x14\n" +
@@ -3594,14 +3614,15 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fprevious_labels\x18\x05 \x03(\v21.liana.v1.MutateEdgesResponse.PreviousLabelsEntryR\x0epreviousLabels\x1aA\n" +
 	"\x13PreviousLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xdb\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xf9\x01\n" +
 	"\x16StreamMutationsRequest\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x120\n" +
 	"\tmutations\x18\x02 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
 	"\x04wait\x18\x03 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
 	"\x05token\x18\x04 \x01(\tR\x05token\x12\x1c\n" +
 	"\tallow1970\x18\x05 \x01(\bR\tallow1970\x12\x1b\n" +
-	"\tallow_old\x18\x06 \x01(\bR\ballowOld\"\xce\x02\n" +
+	"\tallow_old\x18\x06 \x01(\bR\ballowOld\x12\x1c\n" +
+	"\tmigration\x18\a \x01(\bR\tmigration\"\xce\x02\n" +
 	"\x17StreamMutationsResponse\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12-\n" +
 	"\boutcomes\x18\x02 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +

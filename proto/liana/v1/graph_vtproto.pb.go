@@ -1059,6 +1059,16 @@ func (m *MutateEdgesRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Migration {
+		i--
+		if m.Migration {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x40
+	}
 	if m.AllowOld {
 		i--
 		if m.AllowOld {
@@ -1252,6 +1262,16 @@ func (m *StreamMutationsRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.Migration {
+		i--
+		if m.Migration {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x38
 	}
 	if m.AllowOld {
 		i--
@@ -3601,6 +3621,9 @@ func (m *MutateEdgesRequest) SizeVT() (n int) {
 	if m.AllowOld {
 		n += 2
 	}
+	if m.Migration {
+		n += 2
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -3670,6 +3693,9 @@ func (m *StreamMutationsRequest) SizeVT() (n int) {
 		n += 2
 	}
 	if m.AllowOld {
+		n += 2
+	}
+	if m.Migration {
 		n += 2
 	}
 	n += len(m.unknownFields)
@@ -7483,6 +7509,26 @@ func (m *MutateEdgesRequest) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.AllowOld = bool(v != 0)
+		case 8:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Migration", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Migration = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -8013,6 +8059,26 @@ func (m *StreamMutationsRequest) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.AllowOld = bool(v != 0)
+		case 7:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Migration", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Migration = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
