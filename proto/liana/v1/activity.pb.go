@@ -153,8 +153,10 @@ type NodeActivity struct {
 	HasSink bool `protobuf:"varint,11,opt,name=has_sink,json=hasSink,proto3" json:"has_sink,omitempty"`
 	// The metric liana_sink_lag_seconds, by the ID of each shard whose changes the node publishes.
 	SinkLagSeconds map[uint32]float64 `protobuf:"bytes,12,rep,name=sink_lag_seconds,json=sinkLagSeconds,proto3" json:"sink_lag_seconds,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The load of each API key that was used in the last minute.
+	Callers       []*CallerActivity `protobuf:"bytes,13,rep,name=callers,proto3" json:"callers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeActivity) Reset() {
@@ -271,6 +273,76 @@ func (x *NodeActivity) GetSinkLagSeconds() map[uint32]float64 {
 	return nil
 }
 
+func (x *NodeActivity) GetCallers() []*CallerActivity {
+	if x != nil {
+		return x.Callers
+	}
+	return nil
+}
+
+type CallerActivity struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The API key, as "NAME (ID)", or "anonymous" in a cluster without keys.
+	Caller string `protobuf:"bytes,1,opt,name=caller,proto3" json:"caller,omitempty"`
+	// Requests per second. A call, a request on a stream and a Redis command each count as one.
+	Rate float64 `protobuf:"fixed64,2,opt,name=rate,proto3" json:"rate,omitempty"`
+	// The part of the rate that the key's rate limit rejected.
+	RateLimited   float64 `protobuf:"fixed64,3,opt,name=rate_limited,json=rateLimited,proto3" json:"rate_limited,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallerActivity) Reset() {
+	*x = CallerActivity{}
+	mi := &file_liana_v1_activity_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallerActivity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallerActivity) ProtoMessage() {}
+
+func (x *CallerActivity) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_activity_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallerActivity.ProtoReflect.Descriptor instead.
+func (*CallerActivity) Descriptor() ([]byte, []int) {
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *CallerActivity) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
+func (x *CallerActivity) GetRate() float64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+func (x *CallerActivity) GetRateLimited() float64 {
+	if x != nil {
+		return x.RateLimited
+	}
+	return 0
+}
+
 // The activity during a 10-second interval.
 type ActivityPoint struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -288,7 +360,7 @@ type ActivityPoint struct {
 
 func (x *ActivityPoint) Reset() {
 	*x = ActivityPoint{}
-	mi := &file_liana_v1_activity_proto_msgTypes[3]
+	mi := &file_liana_v1_activity_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -300,7 +372,7 @@ func (x *ActivityPoint) String() string {
 func (*ActivityPoint) ProtoMessage() {}
 
 func (x *ActivityPoint) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[3]
+	mi := &file_liana_v1_activity_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -313,7 +385,7 @@ func (x *ActivityPoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivityPoint.ProtoReflect.Descriptor instead.
 func (*ActivityPoint) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{3}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ActivityPoint) GetTime() int64 {
@@ -367,7 +439,7 @@ type CallActivity struct {
 
 func (x *CallActivity) Reset() {
 	*x = CallActivity{}
-	mi := &file_liana_v1_activity_proto_msgTypes[4]
+	mi := &file_liana_v1_activity_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -379,7 +451,7 @@ func (x *CallActivity) String() string {
 func (*CallActivity) ProtoMessage() {}
 
 func (x *CallActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[4]
+	mi := &file_liana_v1_activity_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -392,7 +464,7 @@ func (x *CallActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallActivity.ProtoReflect.Descriptor instead.
 func (*CallActivity) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{4}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CallActivity) GetRate() float64 {
@@ -434,7 +506,7 @@ type MethodActivity struct {
 
 func (x *MethodActivity) Reset() {
 	*x = MethodActivity{}
-	mi := &file_liana_v1_activity_proto_msgTypes[5]
+	mi := &file_liana_v1_activity_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -446,7 +518,7 @@ func (x *MethodActivity) String() string {
 func (*MethodActivity) ProtoMessage() {}
 
 func (x *MethodActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[5]
+	mi := &file_liana_v1_activity_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -459,7 +531,7 @@ func (x *MethodActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MethodActivity.ProtoReflect.Descriptor instead.
 func (*MethodActivity) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{5}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *MethodActivity) GetMethod() string {
@@ -486,7 +558,7 @@ type GetHeatMapRequest struct {
 
 func (x *GetHeatMapRequest) Reset() {
 	*x = GetHeatMapRequest{}
-	mi := &file_liana_v1_activity_proto_msgTypes[6]
+	mi := &file_liana_v1_activity_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -498,7 +570,7 @@ func (x *GetHeatMapRequest) String() string {
 func (*GetHeatMapRequest) ProtoMessage() {}
 
 func (x *GetHeatMapRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[6]
+	mi := &file_liana_v1_activity_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -511,7 +583,7 @@ func (x *GetHeatMapRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHeatMapRequest.ProtoReflect.Descriptor instead.
 func (*GetHeatMapRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{6}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetHeatMapRequest) GetMinutes() uint32 {
@@ -543,7 +615,7 @@ type GetHeatMapResponse struct {
 
 func (x *GetHeatMapResponse) Reset() {
 	*x = GetHeatMapResponse{}
-	mi := &file_liana_v1_activity_proto_msgTypes[7]
+	mi := &file_liana_v1_activity_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -555,7 +627,7 @@ func (x *GetHeatMapResponse) String() string {
 func (*GetHeatMapResponse) ProtoMessage() {}
 
 func (x *GetHeatMapResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[7]
+	mi := &file_liana_v1_activity_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -568,7 +640,7 @@ func (x *GetHeatMapResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHeatMapResponse.ProtoReflect.Descriptor instead.
 func (*GetHeatMapResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{7}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *GetHeatMapResponse) GetFirst() int64 {
@@ -638,7 +710,7 @@ type HotVertex struct {
 
 func (x *HotVertex) Reset() {
 	*x = HotVertex{}
-	mi := &file_liana_v1_activity_proto_msgTypes[8]
+	mi := &file_liana_v1_activity_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -650,7 +722,7 @@ func (x *HotVertex) String() string {
 func (*HotVertex) ProtoMessage() {}
 
 func (x *HotVertex) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[8]
+	mi := &file_liana_v1_activity_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -663,7 +735,7 @@ func (x *HotVertex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotVertex.ProtoReflect.Descriptor instead.
 func (*HotVertex) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{8}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *HotVertex) GetMinute() int64 {
@@ -716,7 +788,7 @@ type ListFinishedJobsRequest struct {
 
 func (x *ListFinishedJobsRequest) Reset() {
 	*x = ListFinishedJobsRequest{}
-	mi := &file_liana_v1_activity_proto_msgTypes[9]
+	mi := &file_liana_v1_activity_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -728,7 +800,7 @@ func (x *ListFinishedJobsRequest) String() string {
 func (*ListFinishedJobsRequest) ProtoMessage() {}
 
 func (x *ListFinishedJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[9]
+	mi := &file_liana_v1_activity_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -741,7 +813,7 @@ func (x *ListFinishedJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFinishedJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListFinishedJobsRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{9}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{10}
 }
 
 type ListFinishedJobsResponse struct {
@@ -756,7 +828,7 @@ type ListFinishedJobsResponse struct {
 
 func (x *ListFinishedJobsResponse) Reset() {
 	*x = ListFinishedJobsResponse{}
-	mi := &file_liana_v1_activity_proto_msgTypes[10]
+	mi := &file_liana_v1_activity_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -768,7 +840,7 @@ func (x *ListFinishedJobsResponse) String() string {
 func (*ListFinishedJobsResponse) ProtoMessage() {}
 
 func (x *ListFinishedJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[10]
+	mi := &file_liana_v1_activity_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -781,7 +853,7 @@ func (x *ListFinishedJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFinishedJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListFinishedJobsResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{10}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListFinishedJobsResponse) GetJobs() []*FinishedJob {
@@ -817,14 +889,16 @@ type FinishedJob struct {
 	// When the job finished, in microseconds since the Unix epoch.
 	EndTime int64 `protobuf:"varint,7,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
 	// The number of edges that a vertex job processed.
-	Edges         uint64 `protobuf:"varint,8,opt,name=edges,proto3" json:"edges,omitempty"`
+	Edges uint64 `protobuf:"varint,8,opt,name=edges,proto3" json:"edges,omitempty"`
+	// The API key that started a vertex job. See VertexJob.
+	Caller        string `protobuf:"bytes,9,opt,name=caller,proto3" json:"caller,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FinishedJob) Reset() {
 	*x = FinishedJob{}
-	mi := &file_liana_v1_activity_proto_msgTypes[11]
+	mi := &file_liana_v1_activity_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -836,7 +910,7 @@ func (x *FinishedJob) String() string {
 func (*FinishedJob) ProtoMessage() {}
 
 func (x *FinishedJob) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[11]
+	mi := &file_liana_v1_activity_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -849,7 +923,7 @@ func (x *FinishedJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishedJob.ProtoReflect.Descriptor instead.
 func (*FinishedJob) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{11}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *FinishedJob) GetId() string {
@@ -908,6 +982,13 @@ func (x *FinishedJob) GetEdges() uint64 {
 	return 0
 }
 
+func (x *FinishedJob) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
 type ListLongestRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The maximum number of lists, 1 to 100 (default 20).
@@ -918,7 +999,7 @@ type ListLongestRequest struct {
 
 func (x *ListLongestRequest) Reset() {
 	*x = ListLongestRequest{}
-	mi := &file_liana_v1_activity_proto_msgTypes[12]
+	mi := &file_liana_v1_activity_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -930,7 +1011,7 @@ func (x *ListLongestRequest) String() string {
 func (*ListLongestRequest) ProtoMessage() {}
 
 func (x *ListLongestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[12]
+	mi := &file_liana_v1_activity_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -943,7 +1024,7 @@ func (x *ListLongestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLongestRequest.ProtoReflect.Descriptor instead.
 func (*ListLongestRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{12}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListLongestRequest) GetLimit() uint32 {
@@ -965,7 +1046,7 @@ type ListLongestResponse struct {
 
 func (x *ListLongestResponse) Reset() {
 	*x = ListLongestResponse{}
-	mi := &file_liana_v1_activity_proto_msgTypes[13]
+	mi := &file_liana_v1_activity_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -977,7 +1058,7 @@ func (x *ListLongestResponse) String() string {
 func (*ListLongestResponse) ProtoMessage() {}
 
 func (x *ListLongestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[13]
+	mi := &file_liana_v1_activity_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -990,7 +1071,7 @@ func (x *ListLongestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLongestResponse.ProtoReflect.Descriptor instead.
 func (*ListLongestResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{13}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListLongestResponse) GetLists() []*LongList {
@@ -1022,7 +1103,7 @@ type LongList struct {
 
 func (x *LongList) Reset() {
 	*x = LongList{}
-	mi := &file_liana_v1_activity_proto_msgTypes[14]
+	mi := &file_liana_v1_activity_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1034,7 +1115,7 @@ func (x *LongList) String() string {
 func (*LongList) ProtoMessage() {}
 
 func (x *LongList) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[14]
+	mi := &file_liana_v1_activity_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1047,7 +1128,7 @@ func (x *LongList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LongList.ProtoReflect.Descriptor instead.
 func (*LongList) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{14}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LongList) GetVertex() *Vertex {
@@ -1100,7 +1181,7 @@ type GetListShapeRequest struct {
 
 func (x *GetListShapeRequest) Reset() {
 	*x = GetListShapeRequest{}
-	mi := &file_liana_v1_activity_proto_msgTypes[15]
+	mi := &file_liana_v1_activity_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1112,7 +1193,7 @@ func (x *GetListShapeRequest) String() string {
 func (*GetListShapeRequest) ProtoMessage() {}
 
 func (x *GetListShapeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[15]
+	mi := &file_liana_v1_activity_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1125,7 +1206,7 @@ func (x *GetListShapeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetListShapeRequest.ProtoReflect.Descriptor instead.
 func (*GetListShapeRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{15}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetListShapeRequest) GetVertex() *Vertex {
@@ -1171,7 +1252,7 @@ type GetListShapeResponse struct {
 
 func (x *GetListShapeResponse) Reset() {
 	*x = GetListShapeResponse{}
-	mi := &file_liana_v1_activity_proto_msgTypes[16]
+	mi := &file_liana_v1_activity_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1183,7 +1264,7 @@ func (x *GetListShapeResponse) String() string {
 func (*GetListShapeResponse) ProtoMessage() {}
 
 func (x *GetListShapeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[16]
+	mi := &file_liana_v1_activity_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1196,7 +1277,7 @@ func (x *GetListShapeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetListShapeResponse.ProtoReflect.Descriptor instead.
 func (*GetListShapeResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{16}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GetListShapeResponse) GetCount() uint64 {
@@ -1241,7 +1322,7 @@ type TreeShape struct {
 
 func (x *TreeShape) Reset() {
 	*x = TreeShape{}
-	mi := &file_liana_v1_activity_proto_msgTypes[17]
+	mi := &file_liana_v1_activity_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1253,7 +1334,7 @@ func (x *TreeShape) String() string {
 func (*TreeShape) ProtoMessage() {}
 
 func (x *TreeShape) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_activity_proto_msgTypes[17]
+	mi := &file_liana_v1_activity_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1266,7 +1347,7 @@ func (x *TreeShape) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeShape.ProtoReflect.Descriptor instead.
 func (*TreeShape) Descriptor() ([]byte, []int) {
-	return file_liana_v1_activity_proto_rawDescGZIP(), []int{17}
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *TreeShape) GetOrder() string {
@@ -1297,6 +1378,167 @@ func (x *TreeShape) GetBranches() uint64 {
 	return 0
 }
 
+type GetDiagnosticsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The full ID of a node. The default is the responding node.
+	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// The length of the CPU profile. It must be shorter than the call's timeout. 0 omits the profile.
+	CpuSeconds    uint32 `protobuf:"varint,2,opt,name=cpu_seconds,json=cpuSeconds,proto3" json:"cpu_seconds,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetDiagnosticsRequest) Reset() {
+	*x = GetDiagnosticsRequest{}
+	mi := &file_liana_v1_activity_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetDiagnosticsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetDiagnosticsRequest) ProtoMessage() {}
+
+func (x *GetDiagnosticsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_activity_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetDiagnosticsRequest.ProtoReflect.Descriptor instead.
+func (*GetDiagnosticsRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *GetDiagnosticsRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *GetDiagnosticsRequest) GetCpuSeconds() uint32 {
+	if x != nil {
+		return x.CpuSeconds
+	}
+	return 0
+}
+
+type GetDiagnosticsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Files         []*DiagnosticFile      `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetDiagnosticsResponse) Reset() {
+	*x = GetDiagnosticsResponse{}
+	mi := &file_liana_v1_activity_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetDiagnosticsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetDiagnosticsResponse) ProtoMessage() {}
+
+func (x *GetDiagnosticsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_activity_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetDiagnosticsResponse.ProtoReflect.Descriptor instead.
+func (*GetDiagnosticsResponse) Descriptor() ([]byte, []int) {
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *GetDiagnosticsResponse) GetFiles() []*DiagnosticFile {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+type DiagnosticFile struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A file name without a directory, such as metrics.txt. The set of files may change.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The content, compressed with gzip.
+	GzipData []byte `protobuf:"bytes,2,opt,name=gzip_data,json=gzipData,proto3" json:"gzip_data,omitempty"`
+	// Why the node could not produce the file. Empty on success.
+	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiagnosticFile) Reset() {
+	*x = DiagnosticFile{}
+	mi := &file_liana_v1_activity_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiagnosticFile) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiagnosticFile) ProtoMessage() {}
+
+func (x *DiagnosticFile) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_activity_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiagnosticFile.ProtoReflect.Descriptor instead.
+func (*DiagnosticFile) Descriptor() ([]byte, []int) {
+	return file_liana_v1_activity_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *DiagnosticFile) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DiagnosticFile) GetGzipData() []byte {
+	if x != nil {
+		return x.GzipData
+	}
+	return nil
+}
+
+func (x *DiagnosticFile) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 var File_liana_v1_activity_proto protoreflect.FileDescriptor
 
 const file_liana_v1_activity_proto_rawDesc = "" +
@@ -1308,7 +1550,7 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x05nodes\x18\x01 \x03(\v2\x16.liana.v1.NodeActivityR\x05nodes\x12+\n" +
 	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\x125\n" +
 	"\n" +
-	"last_known\x18\x03 \x03(\v2\x16.liana.v1.NodeActivityR\tlastKnown\"\x8c\x04\n" +
+	"last_known\x18\x03 \x03(\v2\x16.liana.v1.NodeActivityR\tlastKnown\"\xc0\x04\n" +
 	"\fNodeActivity\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x18\n" +
@@ -1322,10 +1564,15 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x04time\x18\n" +
 	" \x01(\x03R\x04time\x12\x19\n" +
 	"\bhas_sink\x18\v \x01(\bR\ahasSink\x12T\n" +
-	"\x10sink_lag_seconds\x18\f \x03(\v2*.liana.v1.NodeActivity.SinkLagSecondsEntryR\x0esinkLagSeconds\x1aA\n" +
+	"\x10sink_lag_seconds\x18\f \x03(\v2*.liana.v1.NodeActivity.SinkLagSecondsEntryR\x0esinkLagSeconds\x122\n" +
+	"\acallers\x18\r \x03(\v2\x18.liana.v1.CallerActivityR\acallers\x1aA\n" +
 	"\x13SinkLagSecondsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"\xbf\x01\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"_\n" +
+	"\x0eCallerActivity\x12\x16\n" +
+	"\x06caller\x18\x01 \x01(\tR\x06caller\x12\x12\n" +
+	"\x04rate\x18\x02 \x01(\x01R\x04rate\x12!\n" +
+	"\frate_limited\x18\x03 \x01(\x01R\vrateLimited\"\xbf\x01\n" +
 	"\rActivityPoint\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12,\n" +
 	"\x05reads\x18\x02 \x01(\v2\x16.liana.v1.CallActivityR\x05reads\x12.\n" +
@@ -1360,7 +1607,7 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x17ListFinishedJobsRequest\"r\n" +
 	"\x18ListFinishedJobsResponse\x12)\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x15.liana.v1.FinishedJobR\x04jobs\x12+\n" +
-	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\xe5\x01\n" +
+	"\x11unreachable_nodes\x18\x02 \x03(\tR\x10unreachableNodes\"\xfd\x01\n" +
 	"\vFinishedJob\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12(\n" +
@@ -1370,7 +1617,8 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\n" +
 	"start_time\x18\x06 \x01(\x03R\tstartTime\x12\x19\n" +
 	"\bend_time\x18\a \x01(\x03R\aendTime\x12\x14\n" +
-	"\x05edges\x18\b \x01(\x04R\x05edges\"*\n" +
+	"\x05edges\x18\b \x01(\x04R\x05edges\x12\x16\n" +
+	"\x06caller\x18\t \x01(\tR\x06caller\"*\n" +
 	"\x12ListLongestRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\"l\n" +
 	"\x13ListLongestResponse\x12(\n" +
@@ -1396,14 +1644,25 @@ const file_liana_v1_activity_proto_rawDesc = "" +
 	"\x05order\x18\x01 \x01(\tR\x05order\x12\x16\n" +
 	"\x06height\x18\x02 \x01(\rR\x06height\x12\x16\n" +
 	"\x06leaves\x18\x03 \x01(\x04R\x06leaves\x12\x1a\n" +
-	"\bbranches\x18\x04 \x01(\x04R\bbranches2\xeb\x04\n" +
+	"\bbranches\x18\x04 \x01(\x04R\bbranches\"L\n" +
+	"\x15GetDiagnosticsRequest\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1f\n" +
+	"\vcpu_seconds\x18\x02 \x01(\rR\n" +
+	"cpuSeconds\"H\n" +
+	"\x16GetDiagnosticsResponse\x12.\n" +
+	"\x05files\x18\x01 \x03(\v2\x18.liana.v1.DiagnosticFileR\x05files\"W\n" +
+	"\x0eDiagnosticFile\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
+	"\tgzip_data\x18\x02 \x01(\fR\bgzipData\x12\x14\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error2\xca\x05\n" +
 	"\bActivity\x12h\n" +
 	"\vGetActivity\x12\x1c.liana.v1.GetActivityRequest\x1a\x1d.liana.v1.GetActivityResponse\"\x1c\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/activity\x12j\n" +
 	"\n" +
 	"GetHeatMap\x12\x1b.liana.v1.GetHeatMapRequest\x1a\x1c.liana.v1.GetHeatMapResponse\"!\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/activity/heat\x12|\n" +
 	"\x10ListFinishedJobs\x12!.liana.v1.ListFinishedJobsRequest\x1a\".liana.v1.ListFinishedJobsResponse\"!\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x13\x12\x11/v1/activity/jobs\x12p\n" +
 	"\vListLongest\x12\x1c.liana.v1.ListLongestRequest\x1a\x1d.liana.v1.ListLongestResponse\"$\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\x16\x12\x14/v1/activity/longest\x12\x98\x01\n" +
-	"\fGetListShape\x12\x1d.liana.v1.GetListShapeRequest\x1a\x1e.liana.v1.GetListShapeResponse\"I\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02;\x129/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:shapeB^\n" +
+	"\fGetListShape\x12\x1d.liana.v1.GetListShapeRequest\x1a\x1e.liana.v1.GetListShapeResponse\"I\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02;\x129/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:shape\x12]\n" +
+	"\x0eGetDiagnostics\x12\x1f.liana.v1.GetDiagnosticsRequest\x1a .liana.v1.GetDiagnosticsResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B^\n" +
 	"\x1aio.github.lianadb.liana.v1B\rActivityProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
@@ -1418,65 +1677,73 @@ func file_liana_v1_activity_proto_rawDescGZIP() []byte {
 	return file_liana_v1_activity_proto_rawDescData
 }
 
-var file_liana_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_liana_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_liana_v1_activity_proto_goTypes = []any{
 	(*GetActivityRequest)(nil),       // 0: liana.v1.GetActivityRequest
 	(*GetActivityResponse)(nil),      // 1: liana.v1.GetActivityResponse
 	(*NodeActivity)(nil),             // 2: liana.v1.NodeActivity
-	(*ActivityPoint)(nil),            // 3: liana.v1.ActivityPoint
-	(*CallActivity)(nil),             // 4: liana.v1.CallActivity
-	(*MethodActivity)(nil),           // 5: liana.v1.MethodActivity
-	(*GetHeatMapRequest)(nil),        // 6: liana.v1.GetHeatMapRequest
-	(*GetHeatMapResponse)(nil),       // 7: liana.v1.GetHeatMapResponse
-	(*HotVertex)(nil),                // 8: liana.v1.HotVertex
-	(*ListFinishedJobsRequest)(nil),  // 9: liana.v1.ListFinishedJobsRequest
-	(*ListFinishedJobsResponse)(nil), // 10: liana.v1.ListFinishedJobsResponse
-	(*FinishedJob)(nil),              // 11: liana.v1.FinishedJob
-	(*ListLongestRequest)(nil),       // 12: liana.v1.ListLongestRequest
-	(*ListLongestResponse)(nil),      // 13: liana.v1.ListLongestResponse
-	(*LongList)(nil),                 // 14: liana.v1.LongList
-	(*GetListShapeRequest)(nil),      // 15: liana.v1.GetListShapeRequest
-	(*GetListShapeResponse)(nil),     // 16: liana.v1.GetListShapeResponse
-	(*TreeShape)(nil),                // 17: liana.v1.TreeShape
-	nil,                              // 18: liana.v1.NodeActivity.SinkLagSecondsEntry
-	(*Vertex)(nil),                   // 19: liana.v1.Vertex
-	(Direction)(0),                   // 20: liana.v1.Direction
+	(*CallerActivity)(nil),           // 3: liana.v1.CallerActivity
+	(*ActivityPoint)(nil),            // 4: liana.v1.ActivityPoint
+	(*CallActivity)(nil),             // 5: liana.v1.CallActivity
+	(*MethodActivity)(nil),           // 6: liana.v1.MethodActivity
+	(*GetHeatMapRequest)(nil),        // 7: liana.v1.GetHeatMapRequest
+	(*GetHeatMapResponse)(nil),       // 8: liana.v1.GetHeatMapResponse
+	(*HotVertex)(nil),                // 9: liana.v1.HotVertex
+	(*ListFinishedJobsRequest)(nil),  // 10: liana.v1.ListFinishedJobsRequest
+	(*ListFinishedJobsResponse)(nil), // 11: liana.v1.ListFinishedJobsResponse
+	(*FinishedJob)(nil),              // 12: liana.v1.FinishedJob
+	(*ListLongestRequest)(nil),       // 13: liana.v1.ListLongestRequest
+	(*ListLongestResponse)(nil),      // 14: liana.v1.ListLongestResponse
+	(*LongList)(nil),                 // 15: liana.v1.LongList
+	(*GetListShapeRequest)(nil),      // 16: liana.v1.GetListShapeRequest
+	(*GetListShapeResponse)(nil),     // 17: liana.v1.GetListShapeResponse
+	(*TreeShape)(nil),                // 18: liana.v1.TreeShape
+	(*GetDiagnosticsRequest)(nil),    // 19: liana.v1.GetDiagnosticsRequest
+	(*GetDiagnosticsResponse)(nil),   // 20: liana.v1.GetDiagnosticsResponse
+	(*DiagnosticFile)(nil),           // 21: liana.v1.DiagnosticFile
+	nil,                              // 22: liana.v1.NodeActivity.SinkLagSecondsEntry
+	(*Vertex)(nil),                   // 23: liana.v1.Vertex
+	(Direction)(0),                   // 24: liana.v1.Direction
 }
 var file_liana_v1_activity_proto_depIdxs = []int32{
 	2,  // 0: liana.v1.GetActivityResponse.nodes:type_name -> liana.v1.NodeActivity
 	2,  // 1: liana.v1.GetActivityResponse.last_known:type_name -> liana.v1.NodeActivity
-	3,  // 2: liana.v1.NodeActivity.points:type_name -> liana.v1.ActivityPoint
-	5,  // 3: liana.v1.NodeActivity.methods:type_name -> liana.v1.MethodActivity
-	18, // 4: liana.v1.NodeActivity.sink_lag_seconds:type_name -> liana.v1.NodeActivity.SinkLagSecondsEntry
-	4,  // 5: liana.v1.ActivityPoint.reads:type_name -> liana.v1.CallActivity
-	4,  // 6: liana.v1.ActivityPoint.writes:type_name -> liana.v1.CallActivity
-	4,  // 7: liana.v1.ActivityPoint.resp:type_name -> liana.v1.CallActivity
-	4,  // 8: liana.v1.MethodActivity.calls:type_name -> liana.v1.CallActivity
-	8,  // 9: liana.v1.GetHeatMapResponse.hot_vertices:type_name -> liana.v1.HotVertex
-	19, // 10: liana.v1.HotVertex.vertex:type_name -> liana.v1.Vertex
-	11, // 11: liana.v1.ListFinishedJobsResponse.jobs:type_name -> liana.v1.FinishedJob
-	19, // 12: liana.v1.FinishedJob.vertex:type_name -> liana.v1.Vertex
-	14, // 13: liana.v1.ListLongestResponse.lists:type_name -> liana.v1.LongList
-	19, // 14: liana.v1.LongList.vertex:type_name -> liana.v1.Vertex
-	20, // 15: liana.v1.LongList.direction:type_name -> liana.v1.Direction
-	19, // 16: liana.v1.GetListShapeRequest.vertex:type_name -> liana.v1.Vertex
-	20, // 17: liana.v1.GetListShapeRequest.direction:type_name -> liana.v1.Direction
-	17, // 18: liana.v1.GetListShapeResponse.trees:type_name -> liana.v1.TreeShape
-	0,  // 19: liana.v1.Activity.GetActivity:input_type -> liana.v1.GetActivityRequest
-	6,  // 20: liana.v1.Activity.GetHeatMap:input_type -> liana.v1.GetHeatMapRequest
-	9,  // 21: liana.v1.Activity.ListFinishedJobs:input_type -> liana.v1.ListFinishedJobsRequest
-	12, // 22: liana.v1.Activity.ListLongest:input_type -> liana.v1.ListLongestRequest
-	15, // 23: liana.v1.Activity.GetListShape:input_type -> liana.v1.GetListShapeRequest
-	1,  // 24: liana.v1.Activity.GetActivity:output_type -> liana.v1.GetActivityResponse
-	7,  // 25: liana.v1.Activity.GetHeatMap:output_type -> liana.v1.GetHeatMapResponse
-	10, // 26: liana.v1.Activity.ListFinishedJobs:output_type -> liana.v1.ListFinishedJobsResponse
-	13, // 27: liana.v1.Activity.ListLongest:output_type -> liana.v1.ListLongestResponse
-	16, // 28: liana.v1.Activity.GetListShape:output_type -> liana.v1.GetListShapeResponse
-	24, // [24:29] is the sub-list for method output_type
-	19, // [19:24] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	4,  // 2: liana.v1.NodeActivity.points:type_name -> liana.v1.ActivityPoint
+	6,  // 3: liana.v1.NodeActivity.methods:type_name -> liana.v1.MethodActivity
+	22, // 4: liana.v1.NodeActivity.sink_lag_seconds:type_name -> liana.v1.NodeActivity.SinkLagSecondsEntry
+	3,  // 5: liana.v1.NodeActivity.callers:type_name -> liana.v1.CallerActivity
+	5,  // 6: liana.v1.ActivityPoint.reads:type_name -> liana.v1.CallActivity
+	5,  // 7: liana.v1.ActivityPoint.writes:type_name -> liana.v1.CallActivity
+	5,  // 8: liana.v1.ActivityPoint.resp:type_name -> liana.v1.CallActivity
+	5,  // 9: liana.v1.MethodActivity.calls:type_name -> liana.v1.CallActivity
+	9,  // 10: liana.v1.GetHeatMapResponse.hot_vertices:type_name -> liana.v1.HotVertex
+	23, // 11: liana.v1.HotVertex.vertex:type_name -> liana.v1.Vertex
+	12, // 12: liana.v1.ListFinishedJobsResponse.jobs:type_name -> liana.v1.FinishedJob
+	23, // 13: liana.v1.FinishedJob.vertex:type_name -> liana.v1.Vertex
+	15, // 14: liana.v1.ListLongestResponse.lists:type_name -> liana.v1.LongList
+	23, // 15: liana.v1.LongList.vertex:type_name -> liana.v1.Vertex
+	24, // 16: liana.v1.LongList.direction:type_name -> liana.v1.Direction
+	23, // 17: liana.v1.GetListShapeRequest.vertex:type_name -> liana.v1.Vertex
+	24, // 18: liana.v1.GetListShapeRequest.direction:type_name -> liana.v1.Direction
+	18, // 19: liana.v1.GetListShapeResponse.trees:type_name -> liana.v1.TreeShape
+	21, // 20: liana.v1.GetDiagnosticsResponse.files:type_name -> liana.v1.DiagnosticFile
+	0,  // 21: liana.v1.Activity.GetActivity:input_type -> liana.v1.GetActivityRequest
+	7,  // 22: liana.v1.Activity.GetHeatMap:input_type -> liana.v1.GetHeatMapRequest
+	10, // 23: liana.v1.Activity.ListFinishedJobs:input_type -> liana.v1.ListFinishedJobsRequest
+	13, // 24: liana.v1.Activity.ListLongest:input_type -> liana.v1.ListLongestRequest
+	16, // 25: liana.v1.Activity.GetListShape:input_type -> liana.v1.GetListShapeRequest
+	19, // 26: liana.v1.Activity.GetDiagnostics:input_type -> liana.v1.GetDiagnosticsRequest
+	1,  // 27: liana.v1.Activity.GetActivity:output_type -> liana.v1.GetActivityResponse
+	8,  // 28: liana.v1.Activity.GetHeatMap:output_type -> liana.v1.GetHeatMapResponse
+	11, // 29: liana.v1.Activity.ListFinishedJobs:output_type -> liana.v1.ListFinishedJobsResponse
+	14, // 30: liana.v1.Activity.ListLongest:output_type -> liana.v1.ListLongestResponse
+	17, // 31: liana.v1.Activity.GetListShape:output_type -> liana.v1.GetListShapeResponse
+	20, // 32: liana.v1.Activity.GetDiagnostics:output_type -> liana.v1.GetDiagnosticsResponse
+	27, // [27:33] is the sub-list for method output_type
+	21, // [21:27] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_activity_proto_init() }
@@ -1492,7 +1759,7 @@ func file_liana_v1_activity_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_activity_proto_rawDesc), len(file_liana_v1_activity_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   19,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -24,6 +24,7 @@ const (
 	Activity_ListFinishedJobs_FullMethodName = "/liana.v1.Activity/ListFinishedJobs"
 	Activity_ListLongest_FullMethodName      = "/liana.v1.Activity/ListLongest"
 	Activity_GetListShape_FullMethodName     = "/liana.v1.Activity/GetListShape"
+	Activity_GetDiagnostics_FullMethodName   = "/liana.v1.Activity/GetDiagnostics"
 )
 
 // ActivityClient is the client API for Activity service.
@@ -43,6 +44,8 @@ type ActivityClient interface {
 	ListLongest(ctx context.Context, in *ListLongestRequest, opts ...grpc.CallOption) (*ListLongestResponse, error)
 	// Returns the page layout of an edge list on one of its replicas.
 	GetListShape(ctx context.Context, in *GetListShapeRequest, opts ...grpc.CallOption) (*GetListShapeResponse, error)
+	// Returns the metrics, profiles and configuration of one node, without secrets.
+	GetDiagnostics(ctx context.Context, in *GetDiagnosticsRequest, opts ...grpc.CallOption) (*GetDiagnosticsResponse, error)
 }
 
 type activityClient struct {
@@ -103,6 +106,16 @@ func (c *activityClient) GetListShape(ctx context.Context, in *GetListShapeReque
 	return out, nil
 }
 
+func (c *activityClient) GetDiagnostics(ctx context.Context, in *GetDiagnosticsRequest, opts ...grpc.CallOption) (*GetDiagnosticsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetDiagnosticsResponse)
+	err := c.cc.Invoke(ctx, Activity_GetDiagnostics_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ActivityServer is the server API for Activity service.
 // All implementations must embed UnimplementedActivityServer
 // for forward compatibility.
@@ -120,6 +133,8 @@ type ActivityServer interface {
 	ListLongest(context.Context, *ListLongestRequest) (*ListLongestResponse, error)
 	// Returns the page layout of an edge list on one of its replicas.
 	GetListShape(context.Context, *GetListShapeRequest) (*GetListShapeResponse, error)
+	// Returns the metrics, profiles and configuration of one node, without secrets.
+	GetDiagnostics(context.Context, *GetDiagnosticsRequest) (*GetDiagnosticsResponse, error)
 	mustEmbedUnimplementedActivityServer()
 }
 
@@ -144,6 +159,9 @@ func (UnimplementedActivityServer) ListLongest(context.Context, *ListLongestRequ
 }
 func (UnimplementedActivityServer) GetListShape(context.Context, *GetListShapeRequest) (*GetListShapeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetListShape not implemented")
+}
+func (UnimplementedActivityServer) GetDiagnostics(context.Context, *GetDiagnosticsRequest) (*GetDiagnosticsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetDiagnostics not implemented")
 }
 func (UnimplementedActivityServer) mustEmbedUnimplementedActivityServer() {}
 func (UnimplementedActivityServer) testEmbeddedByValue()                  {}
@@ -256,6 +274,24 @@ func _Activity_GetListShape_Handler(srv interface{}, ctx context.Context, dec fu
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Activity_GetDiagnostics_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetDiagnosticsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ActivityServer).GetDiagnostics(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Activity_GetDiagnostics_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ActivityServer).GetDiagnostics(ctx, req.(*GetDiagnosticsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Activity_ServiceDesc is the grpc.ServiceDesc for Activity service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -282,6 +318,10 @@ var Activity_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetListShape",
 			Handler:    _Activity_GetListShape_Handler,
+		},
+		{
+			MethodName: "GetDiagnostics",
+			Handler:    _Activity_GetDiagnostics_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

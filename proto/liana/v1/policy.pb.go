@@ -140,8 +140,11 @@ func (MethodPolicy_RequestClass) EnumDescriptor() ([]byte, []int) {
 type MethodPolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The minimum role of the caller.
-	Role          MethodPolicy_Role         `protobuf:"varint,1,opt,name=role,proto3,enum=liana.v1.MethodPolicy_Role" json:"role,omitempty"`
-	RequestClass  MethodPolicy_RequestClass `protobuf:"varint,2,opt,name=request_class,json=requestClass,proto3,enum=liana.v1.MethodPolicy_RequestClass" json:"request_class,omitempty"`
+	Role         MethodPolicy_Role         `protobuf:"varint,1,opt,name=role,proto3,enum=liana.v1.MethodPolicy_Role" json:"role,omitempty"`
+	RequestClass MethodPolicy_RequestClass `protobuf:"varint,2,opt,name=request_class,json=requestClass,proto3,enum=liana.v1.MethodPolicy_RequestClass" json:"request_class,omitempty"`
+	// Records the calls in the audit log although the role is not ADMIN. Set it on every method that can
+	// remove more data than its request lists.
+	Audited       bool `protobuf:"varint,3,opt,name=audited,proto3" json:"audited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -190,6 +193,13 @@ func (x *MethodPolicy) GetRequestClass() MethodPolicy_RequestClass {
 	return MethodPolicy_REQUEST_CLASS_UNSPECIFIED
 }
 
+func (x *MethodPolicy) GetAudited() bool {
+	if x != nil {
+		return x.Audited
+	}
+	return false
+}
+
 var file_liana_v1_policy_proto_extTypes = []protoimpl.ExtensionInfo{
 	{
 		ExtendedType:  (*descriptorpb.MethodOptions)(nil),
@@ -230,10 +240,11 @@ var File_liana_v1_policy_proto protoreflect.FileDescriptor
 
 const file_liana_v1_policy_proto_rawDesc = "" +
 	"\n" +
-	"\x15liana/v1/policy.proto\x12\bliana.v1\x1a google/protobuf/descriptor.proto\"\xb5\x02\n" +
+	"\x15liana/v1/policy.proto\x12\bliana.v1\x1a google/protobuf/descriptor.proto\"\xcf\x02\n" +
 	"\fMethodPolicy\x12/\n" +
 	"\x04role\x18\x01 \x01(\x0e2\x1b.liana.v1.MethodPolicy.RoleR\x04role\x12H\n" +
-	"\rrequest_class\x18\x02 \x01(\x0e2#.liana.v1.MethodPolicy.RequestClassR\frequestClass\"<\n" +
+	"\rrequest_class\x18\x02 \x01(\x0e2#.liana.v1.MethodPolicy.RequestClassR\frequestClass\x12\x18\n" +
+	"\aaudited\x18\x03 \x01(\bR\aaudited\"<\n" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04READ\x10\x01\x12\t\n" +

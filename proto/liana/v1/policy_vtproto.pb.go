@@ -48,6 +48,16 @@ func (m *MethodPolicy) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Audited {
+		i--
+		if m.Audited {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x18
+	}
 	if m.RequestClass != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.RequestClass))
 		i--
@@ -72,6 +82,9 @@ func (m *MethodPolicy) SizeVT() (n int) {
 	}
 	if m.RequestClass != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.RequestClass))
+	}
+	if m.Audited {
+		n += 2
 	}
 	n += len(m.unknownFields)
 	return n
@@ -144,6 +157,26 @@ func (m *MethodPolicy) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 3:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Audited", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Audited = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -93,7 +93,9 @@ type VertexJob struct {
 	// The number of edges processed. It can exceed total if edges arrive while the job runs.
 	Done uint64 `protobuf:"varint,5,opt,name=done,proto3" json:"done,omitempty"`
 	// True while the job deletes the edges of one list. The state of the vertex does not change.
-	Clearing      bool `protobuf:"varint,6,opt,name=clearing,proto3" json:"clearing,omitempty"`
+	Clearing bool `protobuf:"varint,6,opt,name=clearing,proto3" json:"clearing,omitempty"`
+	// The API key that started the job, as "NAME (ID)", or "anonymous" in a cluster without keys.
+	Caller        string `protobuf:"bytes,7,opt,name=caller,proto3" json:"caller,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -168,6 +170,13 @@ func (x *VertexJob) GetClearing() bool {
 		return x.Clearing
 	}
 	return false
+}
+
+func (x *VertexJob) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
 }
 
 type DeleteVertexRequest struct {
@@ -591,7 +600,7 @@ var File_liana_v1_vertex_proto protoreflect.FileDescriptor
 
 const file_liana_v1_vertex_proto_rawDesc = "" +
 	"\n" +
-	"\x15liana/v1/vertex.proto\x12\bliana.v1\x1a\x14liana/v1/admin.proto\x1a\x14liana/v1/types.proto\"\xc7\x01\n" +
+	"\x15liana/v1/vertex.proto\x12\bliana.v1\x1a\x14liana/v1/admin.proto\x1a\x14liana/v1/types.proto\"\xdf\x01\n" +
 	"\tVertexJob\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.liana.v1.VertexStateR\x05state\x12\x1d\n" +
@@ -599,7 +608,8 @@ const file_liana_v1_vertex_proto_rawDesc = "" +
 	"start_time\x18\x03 \x01(\x03R\tstartTime\x12\x14\n" +
 	"\x05total\x18\x04 \x01(\x04R\x05total\x12\x12\n" +
 	"\x04done\x18\x05 \x01(\x04R\x04done\x12\x1a\n" +
-	"\bclearing\x18\x06 \x01(\bR\bclearing\"?\n" +
+	"\bclearing\x18\x06 \x01(\bR\bclearing\x12\x16\n" +
+	"\x06caller\x18\a \x01(\tR\x06caller\"?\n" +
 	"\x13DeleteVertexRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"=\n" +
 	"\x11HideVertexRequest\x12(\n" +

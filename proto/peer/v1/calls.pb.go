@@ -3366,10 +3366,12 @@ type ChangeVertexRequest struct {
 	Op         uint32                 `protobuf:"varint,1,opt,name=op,proto3" json:"op,omitempty"`
 	VertexType uint32                 `protobuf:"varint,2,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
 	VertexId   uint64                 `protobuf:"varint,3,opt,name=vertex_id,json=vertexId,proto3" json:"vertex_id,omitempty"`
-	// The remaining fields select the edges to clear.
-	EdgeType      uint32 `protobuf:"varint,4,opt,name=edge_type,json=edgeType,proto3" json:"edge_type,omitempty"`
-	Direction     uint32 `protobuf:"varint,5,opt,name=direction,proto3" json:"direction,omitempty"`
-	Before        int64  `protobuf:"varint,6,opt,name=before,proto3" json:"before,omitempty"`
+	// The next three fields select the edges to clear.
+	EdgeType  uint32 `protobuf:"varint,4,opt,name=edge_type,json=edgeType,proto3" json:"edge_type,omitempty"`
+	Direction uint32 `protobuf:"varint,5,opt,name=direction,proto3" json:"direction,omitempty"`
+	Before    int64  `protobuf:"varint,6,opt,name=before,proto3" json:"before,omitempty"`
+	// See graph.JobRequest.
+	Caller        string `protobuf:"bytes,7,opt,name=caller,proto3" json:"caller,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3446,6 +3448,13 @@ func (x *ChangeVertexRequest) GetBefore() int64 {
 	return 0
 }
 
+func (x *ChangeVertexRequest) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
 type VertexJob struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	VertexType    uint32                 `protobuf:"varint,1,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
@@ -3455,6 +3464,7 @@ type VertexJob struct {
 	Total         uint64                 `protobuf:"varint,5,opt,name=total,proto3" json:"total,omitempty"`
 	Done          uint64                 `protobuf:"varint,6,opt,name=done,proto3" json:"done,omitempty"`
 	Clearing      bool                   `protobuf:"varint,7,opt,name=clearing,proto3" json:"clearing,omitempty"`
+	Caller        string                 `protobuf:"bytes,8,opt,name=caller,proto3" json:"caller,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3536,6 +3546,13 @@ func (x *VertexJob) GetClearing() bool {
 		return x.Clearing
 	}
 	return false
+}
+
+func (x *VertexJob) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
 }
 
 type GetVertexStatesRequest struct {
@@ -4829,7 +4846,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\btimeline\x18\a \x01(\x06R\btimeline\"<\n" +
 	"\x0eDeliverRequest\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\rR\x02to\x12\x1a\n" +
-	"\bdelivery\x18\x02 \x01(\fR\bdelivery\"\xb6\x01\n" +
+	"\bdelivery\x18\x02 \x01(\fR\bdelivery\"\xce\x01\n" +
 	"\x13ChangeVertexRequest\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x1f\n" +
 	"\vvertex_type\x18\x02 \x01(\rR\n" +
@@ -4837,7 +4854,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\tvertex_id\x18\x03 \x01(\x04R\bvertexId\x12\x1b\n" +
 	"\tedge_type\x18\x04 \x01(\rR\bedgeType\x12\x1c\n" +
 	"\tdirection\x18\x05 \x01(\rR\tdirection\x12\x16\n" +
-	"\x06before\x18\x06 \x01(\x03R\x06before\"\xc4\x01\n" +
+	"\x06before\x18\x06 \x01(\x03R\x06before\x12\x16\n" +
+	"\x06caller\x18\a \x01(\tR\x06caller\"\xdc\x01\n" +
 	"\tVertexJob\x12\x1f\n" +
 	"\vvertex_type\x18\x01 \x01(\rR\n" +
 	"vertexType\x12\x1b\n" +
@@ -4847,7 +4865,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"start_time\x18\x04 \x01(\x03R\tstartTime\x12\x14\n" +
 	"\x05total\x18\x05 \x01(\x04R\x05total\x12\x12\n" +
 	"\x04done\x18\x06 \x01(\x04R\x04done\x12\x1a\n" +
-	"\bclearing\x18\a \x01(\bR\bclearing\"Z\n" +
+	"\bclearing\x18\a \x01(\bR\bclearing\x12\x16\n" +
+	"\x06caller\x18\b \x01(\tR\x06caller\"Z\n" +
 	"\x16GetVertexStatesRequest\x12!\n" +
 	"\fvertex_types\x18\x01 \x03(\rR\vvertexTypes\x12\x1d\n" +
 	"\n" +
