@@ -20,6 +20,9 @@ type schemaDoc struct {
 	Vertices   []vertexDoc   `yaml:"vertices" json:"vertices"`
 	Rankings   []rankingDoc  `yaml:"rankings,omitempty" json:"rankings,omitempty"`
 	Edges      []edgeDoc     `yaml:"edges" json:"edges"` // last, so that a script can append an edge type
+
+	Cutovers      map[EdgeType]Cutover `yaml:"-" json:"cutovers,omitempty"`
+	CutoversSince uint64               `yaml:"-" json:"cutovers_since,omitempty"`
 }
 
 type vertexDoc struct {
@@ -95,7 +98,7 @@ func ParseSchema(text []byte) (*Schema, error) {
 }
 
 // YAML returns the schema in the format of ParseSchema. Unlike Encode, it omits the record of
-// renamed and dropped types.
+// renamed and dropped types, and the cutovers.
 func (s *Schema) YAML() string {
 	b, err := yaml.Marshal(s.doc())
 	if err != nil {
@@ -128,6 +131,7 @@ func DecodeSchema(b []byte) (*Schema, error) {
 func (s *Schema) doc() schemaDoc {
 	doc := schemaDoc{
 		Version: s.Version, Restores: s.Restores, NamesSince: s.namesSince, Cluster: s.cluster, Retired: s.retired,
+		Cutovers: s.cutovers, CutoversSince: s.cutoversSince,
 	}
 	for _, v := range s.vertices {
 		vd := vertexDoc{Name: v.Name, ID: uint32(v.ID), IDs: v.idKind()}

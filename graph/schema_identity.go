@@ -22,15 +22,22 @@ func (s *Schema) Revision() uint64 { return s.Restores<<versionBits | s.Version 
 
 // CheckRevision returns ErrSchemaChanged if a name or numeric ID in the schema of the given revision
 // may mean something else in s. It accepts 0, which stands for a request that uses no names.
+// It also rejects a MigrationRevision from before a cutover.
 func (s *Schema) CheckRevision(revision uint64) error {
-	if revision != 0 && revision < s.Restores<<versionBits|s.namesSince {
+	since := s.namesSince
+	if revision&migrationBit != 0 {
+		since = max(since, s.cutoversSince)
+	}
+	if revision != 0 && revision&^migrationBit < s.Restores<<versionBits|since {
 		return ErrSchemaChanged
 	}
 	return nil
 }
 
 // MissedRestore reports whether the schema of the given revision comes from a later restore than s.
-func (s *Schema) MissedRestore(revision uint64) bool { return revision>>versionBits > s.Restores }
+func (s *Schema) MissedRestore(revision uint64) bool {
+	return (revision&^migrationBit)>>versionBits > s.Restores
+}
 
 type schemaRevisionKey struct{}
 
@@ -94,6 +101,7 @@ func (s *Schema) Restored(backup *Schema) *Schema {
 	doc := backup.doc()
 	doc.Cluster, doc.Restores, doc.Version = s.cluster, s.Restores+1, max(s.Version, backup.Version)+1
 	doc.NamesSince = doc.Version
+	doc.Cutovers = s.restoredCutovers(backup)
 	identities := map[uint64]uint64{} // by origin
 	for _, e := range s.edges {
 		identities[e.origin] = e.identity

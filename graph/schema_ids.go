@@ -121,6 +121,7 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 	doc := schemaDoc{
 		Version: source.Version, Retired: s.retired, Vertices: slices.Clone(source.Vertices),
 		Edges: slices.Clone(source.Edges), Rankings: source.Rankings,
+		Cutovers: s.cutovers, CutoversSince: s.cutoversSince,
 	}
 	vertexIDs, recreated, err := s.assignVertexIDs(doc.Vertices)
 	if err != nil {

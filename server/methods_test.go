@@ -30,6 +30,7 @@ func TestMethodTable(t *testing.T) {
 		{auth.Write, pb.MethodPolicy_OTHER}: `Graph/DeleteVertex Graph/HideVertex Graph/RestoreVertex
 			Graph/ClearEdges`,
 		{auth.Admin, pb.MethodPolicy_OTHER}: `Admin/PutSchema Admin/Check Admin/ExportEdges Admin/ExportCounters
+			Admin/SetCutover
 			Auth/CreateKey Auth/ListKeys Auth/RevokeKey Cache/WarmCache Cache/DropCached Sink/GetSinkStatus Sink/ResumeSink
 			Cluster/DrainNode Cluster/ActivateNode Cluster/RemoveNode Cluster/Rebalance
 			Cluster/SplitShard Cluster/SetReplication Cluster/ResetClock

@@ -56,7 +56,7 @@ func checkSchema(schema *graph.Schema, req *peerv1.Request) error {
 
 // withSchema adds schema to the result of req if the sender has an older one.
 func withSchema(schema *graph.Schema, req *peerv1.Request, res *peerv1.Response, err error) (*peerv1.Response, error) {
-	if schema.Revision() <= req.GetSchemaRevision() {
+	if !schema.NewerThan(req.GetSchemaRevision()) {
 		return res, err
 	}
 	if err != nil || res == nil {

@@ -28,7 +28,9 @@ type schemaSource struct {
 
 func (s *adminService) GetSchema(context.Context, *pb.GetSchemaRequest) (*pb.GetSchemaResponse, error) {
 	schema := s.schema()
-	return &pb.GetSchemaResponse{Yaml: schema.YAML(), Version: schema.Version, Time: s.now().UnixMicro()}, nil
+	return &pb.GetSchemaResponse{
+		Yaml: schema.YAML(), Version: schema.Version, Time: s.now().UnixMicro(), Cutovers: encodeCutovers(schema),
+	}, nil
 }
 
 // maxListedChanges limits the schema changes listed in a PutSchemaResponse. The message stays below

@@ -154,7 +154,7 @@ func (p *batchPipeline) takeQueued() (batches []receivedBatch) {
 }
 
 // applyAll applies batches in order up to the first error, and releases their memory. Consecutive
-// batches with the same wait mode form a group.
+// batches with the same options form a group.
 func (p *batchPipeline) applyAll(batches []receivedBatch) error {
 	var size int64
 	for _, b := range batches {
@@ -166,8 +166,7 @@ func (p *batchPipeline) applyAll(batches []receivedBatch) error {
 			return err
 		}
 		n := 1
-		for n < len(batches) && batches[n].err == nil && batches[n].req.GetWait() == batches[0].req.GetWait() &&
-			batches[n].req.GetAllowOld() == batches[0].req.GetAllowOld() {
+		for n < len(batches) && batches[n].err == nil && sameOptions(batches[n].req, batches[0].req) {
 			n++
 		}
 		if err := p.applyGroup(batches[:n]); err != nil {
@@ -176,6 +175,10 @@ func (p *batchPipeline) applyAll(batches []receivedBatch) error {
 		batches = batches[n:]
 	}
 	return nil
+}
+
+func sameOptions(a, b batchOptions) bool {
+	return a.GetWait() == b.GetWait() && a.GetAllowOld() == b.GetAllowOld() && a.GetMigration() == b.GetMigration()
 }
 
 // applyGroup applies a group of batches with one write and responds to each.

@@ -328,6 +328,7 @@ func (b *batchResult) previousLabels(start, end int) (labels map[uint32]string) 
 type batchOptions interface {
 	GetWait() pb.Wait
 	GetAllowOld() bool
+	GetMigration() bool
 }
 
 // mutateBatch applies a batch. An error means that no mutation was applied.
@@ -341,12 +342,18 @@ func (s *graphService) mutateBatch(
 	var ms []graph.Mutation
 	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
 		ms, err = decodeMutations(sc, batch, id, opts.GetAllowOld())
+		if err == nil && opts.GetMigration() {
+			return sc.checkMigration(ms)
+		}
 		return err
 	}, func(md *graph.Metadata) error {
 		return md.NormalizeMutations(md.Schema(), ms)
 	})
 	if err != nil {
 		return batchResult{}, err
+	}
+	if opts.GetMigration() {
+		ctx = graph.WithSchemaRevision(ctx, graph.MigrationRevision(graph.SchemaRevisionFrom(ctx)))
 	}
 	results, token, err := s.backend.Mutate(ctx, ms, w)
 	if err == nil && !slices.ContainsFunc(results, func(r graph.MutationResult) bool {
