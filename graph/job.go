@@ -54,6 +54,8 @@ type JobRequest struct {
 	Op     VertexOp
 	Vertex Vertex
 	Clear  Clear // for VertexClear; with VertexGet, a Type limits the result to a clear of that type
+	// Caller names the API key that starts the job. It has no effect on what the job does.
+	Caller string
 }
 
 // VertexJob is the state of a vertex and the progress of the job that is changing it.
@@ -65,6 +67,7 @@ type VertexJob struct {
 	// Total is the number of edges that the job had to process when it started, and Done is the number
 	// processed so far. Done can exceed Total, because edges can arrive while the job runs.
 	Total, Done uint64
+	Caller      string // see JobRequest
 }
 
 // Backfill is a shard's progress in computing a new derived counter from existing edges. The
@@ -117,4 +120,5 @@ type FinishedJob struct {
 	Vertex    Vertex
 	StartTime int64 // Unix microseconds
 	Edges     uint64
+	Caller    string // see JobRequest
 }

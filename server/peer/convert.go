@@ -262,7 +262,7 @@ func deltaDecode[N int64 | uint32](in []N) []N {
 func vertexJobToProto(j graph.VertexJob) *peerv1.VertexJob {
 	return &peerv1.VertexJob{
 		VertexType: uint32(j.Vertex.Type), VertexId: j.Vertex.ID, State: uint32(j.State),
-		StartTime: j.StartTime, Total: j.Total, Done: j.Done, Clearing: j.Clearing,
+		StartTime: j.StartTime, Total: j.Total, Done: j.Done, Clearing: j.Clearing, Caller: j.Caller,
 	}
 }
 
@@ -270,7 +270,7 @@ func vertexJobFromProto(j *peerv1.VertexJob) graph.VertexJob {
 	return graph.VertexJob{
 		Vertex: graph.Vertex{Type: graph.VertexType(j.GetVertexType()), ID: j.GetVertexId()},
 		State:  graph.VertexState(j.GetState()), StartTime: j.GetStartTime(), Total: j.GetTotal(), Done: j.GetDone(),
-		Clearing: j.GetClearing(),
+		Clearing: j.GetClearing(), Caller: j.GetCaller(),
 	}
 }
 

@@ -35,7 +35,9 @@ func serveWrite(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.
 		c := graph.Clear{
 			Type: graph.EdgeType(r.GetEdgeType()), Dir: graph.Direction(r.GetDirection()), Before: r.GetBefore(),
 		}
-		job, err := local.VertexJob(ctx, graph.JobRequest{Op: graph.VertexOp(r.GetOp()), Vertex: v, Clear: c})
+		job, err := local.VertexJob(ctx, graph.JobRequest{
+			Op: graph.VertexOp(r.GetOp()), Vertex: v, Clear: c, Caller: r.GetCaller(),
+		})
 		return &peerv1.Response{Job: vertexJobToProto(job)}, err
 	}
 	return nil, errUnsupportedRequest
@@ -110,6 +112,7 @@ func (c *Client) VertexJob(ctx context.Context, req graph.JobRequest) (graph.Ver
 	body := &peerv1.ChangeVertexRequest{
 		Op: uint32(req.Op), VertexType: uint32(req.Vertex.Type), VertexId: req.Vertex.ID,
 		EdgeType: uint32(req.Clear.Type), Direction: uint32(req.Clear.Dir), Before: req.Clear.Before,
+		Caller: req.Caller,
 	}
 	res, err := c.call(ctx, req.Op != graph.VertexGet,
 		&peerv1.Request{Class: peerv1.Request_WRITE, Body: &peerv1.Request_ChangeVertex{ChangeVertex: body}})

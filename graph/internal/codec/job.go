@@ -20,6 +20,7 @@ type Mark struct {
 	LastRequest graph.Position
 	Cursor      JobCursor
 	Clear       graph.Clear // set while a clear job runs; State is then active or hidden
+	Caller      string      // see graph.JobRequest
 }
 
 const markVersion = 1
@@ -41,6 +42,7 @@ func DecodeMark(row []byte) (Mark, error) {
 func (m *Mark) Describe(v graph.Vertex) graph.VertexJob {
 	return graph.VertexJob{
 		Vertex: v, State: m.State, Clearing: m.Clearing(), StartTime: m.StartTime, Total: m.Total, Done: m.Done,
+		Caller: m.Caller,
 	}
 }
 
@@ -48,7 +50,9 @@ func (m *Mark) Describe(v graph.Vertex) graph.VertexJob {
 // A deletion replaces a clear, so it counts as one. Its progress includes other types and is omitted.
 func (m *Mark) DescribeClear(v graph.Vertex, def *graph.EdgeTypeDef) graph.VertexJob {
 	if m.Clearing() && def.HasVariant(m.Clear.Type) {
-		return graph.VertexJob{Vertex: v, Clearing: true, StartTime: m.StartTime, Total: m.Total, Done: m.Done}
+		return graph.VertexJob{
+			Vertex: v, Clearing: true, StartTime: m.StartTime, Total: m.Total, Done: m.Done, Caller: m.Caller,
+		}
 	}
 	return graph.VertexJob{Vertex: v, Clearing: m.State == graph.VertexDeleting}
 }

@@ -67,7 +67,7 @@ func (jr *jobRunner) applyMark(cmd codec.MarkCommand) (res codec.MarkResult, err
 	}
 	now := jr.log.clock.next(jr.meta.clock.Now)
 	mark := codec.Mark{
-		State: next, Job: uint64(jr.log.reserve()), StartTime: now, LastRequest: old.LastRequest,
+		State: next, Job: uint64(jr.log.reserve()), StartTime: now, LastRequest: old.LastRequest, Caller: cmd.Caller,
 	}
 	switch {
 	case clearing:
@@ -324,7 +324,7 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) error {
 			return err
 		}
 	}
-	finished := graph.FinishedJob{Vertex: cmd.Vertex, StartTime: mark.StartTime, Edges: mark.Done}
+	finished := graph.FinishedJob{Vertex: cmd.Vertex, StartTime: mark.StartTime, Edges: mark.Done, Caller: mark.Caller}
 	switch mark.State {
 	case graph.VertexHiding:
 		finished.Kind, mark.State = graph.JobHideVertex, graph.VertexHidden
@@ -349,9 +349,12 @@ func (jr *jobRunner) endClear(v graph.Vertex, mark codec.Mark) error {
 		return err
 	}
 	if mark.Scanned = n == 0; mark.Scanned {
-		finished := graph.FinishedJob{Kind: graph.JobClearEdges, Vertex: v, StartTime: mark.StartTime, Edges: mark.Done}
+		finished := graph.FinishedJob{
+			Kind: graph.JobClearEdges, Vertex: v, StartTime: mark.StartTime, Edges: mark.Done, Caller: mark.Caller,
+		}
 		jr.log.reportFinished(finished, jr.meta.clock.Now)
 		mark.Clear = graph.Clear{}
+		mark.Caller = "" // If the vertex is hidden, this caller must not appear to have hidden it.
 	}
 	jr.setAndLog(v, mark)
 	return nil
