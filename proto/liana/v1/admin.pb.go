@@ -1370,14 +1370,15 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\rCUTOVER_BEGIN\x10\x01\x12\x14\n" +
 	"\x10CUTOVER_COMPLETE\x10\x02\x12\x11\n" +
 	"\rCUTOVER_ABORT\x10\x03\x12\x12\n" +
-	"\x0eCUTOVER_REVERT\x10\x042\xb5\x05\n" +
+	"\x0eCUTOVER_REVERT\x10\x042\xb9\x05\n" +
 	"\x05Admin\x12`\n" +
 	"\tGetSchema\x12\x1a.liana.v1.GetSchemaRequest\x1a\x1b.liana.v1.GetSchemaResponse\"\x1a\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\f\x12\n" +
-	"/v1/schema\x12c\n" +
-	"\tPutSchema\x12\x1a.liana.v1.PutSchemaRequest\x1a\x1b.liana.v1.PutSchemaResponse\"\x1d\u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x0f:\x01*\"\n" +
-	"/v1/schema\x12Q\n" +
+	"/v1/schema\x12e\n" +
+	"\tPutSchema\x12\x1a.liana.v1.PutSchemaRequest\x1a\x1b.liana.v1.PutSchemaResponse\"\x1f\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x82\xd3\xe4\x93\x02\x0f:\x01*\"\n" +
+	"/v1/schema\x12S\n" +
 	"\n" +
-	"SetCutover\x12\x1b.liana.v1.SetCutoverRequest\x1a\x1c.liana.v1.SetCutoverResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12D\n" +
+	"SetCutover\x12\x1b.liana.v1.SetCutoverRequest\x1a\x1c.liana.v1.SetCutoverResponse\"\n" +
+	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12D\n" +
 	"\x05Check\x12\x16.liana.v1.CheckRequest\x1a\x17.liana.v1.CheckResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12n\n" +
 	"\vExportEdges\x12\x1c.liana.v1.ExportEdgesRequest\x1a\x1d.liana.v1.ExportEdgesResponse\" \u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/edges:export0\x01\x12z\n" +
 	"\x0eExportCounters\x12\x1f.liana.v1.ExportCountersRequest\x1a .liana.v1.ExportCountersResponse\"#\u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/counters:export0\x01\x12`\n" +

@@ -446,11 +446,13 @@ const file_liana_v1_auth_proto_rawDesc = "" +
 	"\x04keys\x18\x01 \x03(\v2\x10.liana.v1.ApiKeyR\x04keys\"\"\n" +
 	"\x10RevokeKeyRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x13\n" +
-	"\x11RevokeKeyResponse2\xf3\x01\n" +
-	"\x04Auth\x12N\n" +
-	"\tCreateKey\x12\x1a.liana.v1.CreateKeyRequest\x1a\x1b.liana.v1.CreateKeyResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12K\n" +
-	"\bListKeys\x12\x19.liana.v1.ListKeysRequest\x1a\x1a.liana.v1.ListKeysResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12N\n" +
-	"\tRevokeKey\x12\x1a.liana.v1.RevokeKeyRequest\x1a\x1b.liana.v1.RevokeKeyResponse\"\b\u0083\x1c\x04\b\x03\x10\x05BZ\n" +
+	"\x11RevokeKeyResponse2\xf7\x01\n" +
+	"\x04Auth\x12P\n" +
+	"\tCreateKey\x12\x1a.liana.v1.CreateKeyRequest\x1a\x1b.liana.v1.CreateKeyResponse\"\n" +
+	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12K\n" +
+	"\bListKeys\x12\x19.liana.v1.ListKeysRequest\x1a\x1a.liana.v1.ListKeysResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12P\n" +
+	"\tRevokeKey\x12\x1a.liana.v1.RevokeKeyRequest\x1a\x1b.liana.v1.RevokeKeyResponse\"\n" +
+	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01BZ\n" +
 	"\x1aio.github.lianadb.liana.v1B\tAuthProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (

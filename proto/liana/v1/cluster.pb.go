@@ -1312,20 +1312,23 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"callerTime\"O\n" +
 	"\x12ResetClockResponse\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12%\n" +
-	"\x0erewound_shards\x18\x02 \x03(\rR\rrewoundShards2\xc4\x05\n" +
+	"\x0erewound_shards\x18\x02 \x03(\rR\rrewoundShards2\xca\x05\n" +
 	"\aCluster\x12d\n" +
 	"\n" +
 	"GetCluster\x12\x1b.liana.v1.GetClusterRequest\x1a\x1c.liana.v1.GetClusterResponse\"\x1b\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\r\x12\v/v1/cluster\x12N\n" +
 	"\tDrainNode\x12\x1a.liana.v1.DrainNodeRequest\x1a\x1b.liana.v1.DrainNodeResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12W\n" +
-	"\fActivateNode\x12\x1d.liana.v1.ActivateNodeRequest\x1a\x1e.liana.v1.ActivateNodeResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
+	"\fActivateNode\x12\x1d.liana.v1.ActivateNodeRequest\x1a\x1e.liana.v1.ActivateNodeResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12S\n" +
 	"\n" +
-	"RemoveNode\x12\x1b.liana.v1.RemoveNodeRequest\x1a\x1c.liana.v1.RemoveNodeResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12P\n" +
+	"RemoveNode\x12\x1b.liana.v1.RemoveNodeRequest\x1a\x1c.liana.v1.RemoveNodeResponse\"\n" +
+	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12P\n" +
 	"\tRebalance\x12\x1a.liana.v1.RebalanceRequest\x1a\x1b.liana.v1.RebalanceResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12S\n" +
 	"\n" +
-	"SplitShard\x12\x1b.liana.v1.SplitShardRequest\x1a\x1c.liana.v1.SplitShardResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12]\n" +
-	"\x0eSetReplication\x12\x1f.liana.v1.SetReplicationRequest\x1a .liana.v1.SetReplicationResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
+	"SplitShard\x12\x1b.liana.v1.SplitShardRequest\x1a\x1c.liana.v1.SplitShardResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12_\n" +
+	"\x0eSetReplication\x12\x1f.liana.v1.SetReplicationRequest\x1a .liana.v1.SetReplicationResponse\"\n" +
+	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12S\n" +
 	"\n" +
-	"ResetClock\x12\x1b.liana.v1.ResetClockRequest\x1a\x1c.liana.v1.ResetClockResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B]\n" +
+	"ResetClock\x12\x1b.liana.v1.ResetClockRequest\x1a\x1c.liana.v1.ResetClockResponse\"\n" +
+	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01B]\n" +
 	"\x1aio.github.lianadb.liana.v1B\fClusterProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (

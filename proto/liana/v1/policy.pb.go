@@ -142,8 +142,8 @@ type MethodPolicy struct {
 	// The minimum role of the caller.
 	Role         MethodPolicy_Role         `protobuf:"varint,1,opt,name=role,proto3,enum=liana.v1.MethodPolicy_Role" json:"role,omitempty"`
 	RequestClass MethodPolicy_RequestClass `protobuf:"varint,2,opt,name=request_class,json=requestClass,proto3,enum=liana.v1.MethodPolicy_RequestClass" json:"request_class,omitempty"`
-	// Records the calls in the audit log although the role is not ADMIN. Set it on every method that can
-	// remove more data than its request lists.
+	// Records the calls in the audit log whatever the role is, and exempts the records from the rate limit of
+	// the server log. Set it if the method changes access, or can remove more data than its request lists.
 	Audited       bool `protobuf:"varint,3,opt,name=audited,proto3" json:"audited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

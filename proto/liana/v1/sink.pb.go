@@ -397,11 +397,12 @@ const file_liana_v1_sink_proto_rawDesc = "" +
 	"\x10SinkResumeResult\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\aresumed\x18\x02 \x01(\bR\aresumed\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error2\xb5\x01\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error2\xb7\x01\n" +
 	"\x04Sink\x12Z\n" +
-	"\rGetSinkStatus\x12\x1e.liana.v1.GetSinkStatusRequest\x1a\x1f.liana.v1.GetSinkStatusResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
+	"\rGetSinkStatus\x12\x1e.liana.v1.GetSinkStatusRequest\x1a\x1f.liana.v1.GetSinkStatusResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12S\n" +
 	"\n" +
-	"ResumeSink\x12\x1b.liana.v1.ResumeSinkRequest\x1a\x1c.liana.v1.ResumeSinkResponse\"\b\u0083\x1c\x04\b\x03\x10\x05BZ\n" +
+	"ResumeSink\x12\x1b.liana.v1.ResumeSinkRequest\x1a\x1c.liana.v1.ResumeSinkResponse\"\n" +
+	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01BZ\n" +
 	"\x1aio.github.lianadb.liana.v1B\tSinkProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (

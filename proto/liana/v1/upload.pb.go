@@ -1120,14 +1120,17 @@ const file_liana_v1_upload_proto_rawDesc = "" +
 	"UploadKind\x12\x1b\n" +
 	"\x17UPLOAD_KIND_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eUPLOAD_RESTORE\x10\x01\x12\x14\n" +
-	"\x10UPLOAD_BULK_LOAD\x10\x022\xe3\x04\n" +
-	"\aUploads\x12W\n" +
-	"\fBeginRestore\x12\x1d.liana.v1.BeginRestoreRequest\x1a\x1e.liana.v1.BeginRestoreResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12N\n" +
+	"\x10UPLOAD_BULK_LOAD\x10\x022\xe9\x04\n" +
+	"\aUploads\x12Y\n" +
+	"\fBeginRestore\x12\x1d.liana.v1.BeginRestoreRequest\x1a\x1e.liana.v1.BeginRestoreResponse\"\n" +
+	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12N\n" +
 	"\tBeginLoad\x12\x1a.liana.v1.BeginLoadRequest\x1a\x1b.liana.v1.BeginLoadResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Z\n" +
 	"\rInternLoadIds\x12\x1e.liana.v1.InternLoadIdsRequest\x1a\x1f.liana.v1.InternLoadIdsResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12T\n" +
-	"\vStageUpload\x12\x1c.liana.v1.StageUploadRequest\x1a\x1d.liana.v1.StageUploadResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12W\n" +
-	"\fCommitUpload\x12\x1d.liana.v1.CommitUploadRequest\x1a\x1e.liana.v1.CommitUploadResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12T\n" +
-	"\vAbortUpload\x12\x1c.liana.v1.AbortUploadRequest\x1a\x1d.liana.v1.AbortUploadResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12N\n" +
+	"\vStageUpload\x12\x1c.liana.v1.StageUploadRequest\x1a\x1d.liana.v1.StageUploadResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Y\n" +
+	"\fCommitUpload\x12\x1d.liana.v1.CommitUploadRequest\x1a\x1e.liana.v1.CommitUploadResponse\"\n" +
+	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12V\n" +
+	"\vAbortUpload\x12\x1c.liana.v1.AbortUploadRequest\x1a\x1d.liana.v1.AbortUploadResponse\"\n" +
+	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12N\n" +
 	"\tGetUpload\x12\x1a.liana.v1.GetUploadRequest\x1a\x1b.liana.v1.GetUploadResponse\"\b\u0083\x1c\x04\b\x03\x10\x05B\\\n" +
 	"\x1aio.github.lianadb.liana.v1B\vUploadProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
