@@ -83,6 +83,10 @@ func TestEvaluate(t *testing.T) {
 		{"expiry lag", func(n *Node, _ *Cluster) {
 			n.Replicas[0].ExpiryLag = time.Hour
 		}, Degraded, true, "[expiry_lagging]"},
+		{"few unread changes", func(n *Node, _ *Cluster) { n.Replicas[0].HoldUsage = 0.4 }, Healthy, true, "[]"},
+		{"many unread changes", func(n *Node, _ *Cluster) {
+			n.Replicas[0].HoldUsage = 0.5
+		}, Degraded, true, "[change_log_filling]"},
 		{"bulk load", func(n *Node, _ *Cluster) { n.Replicas[0].BulkLoad = "load" }, Degraded, true, "[bulk_load]"},
 		{"slow apply", func(n *Node, _ *Cluster) { n.Replicas[0].SlowApply = "slow" }, Degraded, true, "[apply_slow]"},
 		{"slow disk", func(n *Node, _ *Cluster) { n.Replicas[0].SlowDisk = "slow" }, Degraded, true, "[disk_slow]"},

@@ -52,7 +52,7 @@ const maxMessageBytes = 400
 // maxExpiryLag is long enough that a burst of expiries is not a problem.
 const maxExpiryLag = time.Minute
 
-// maxHoldUsage leaves the operator as much time to act as the outage of a reader has already lasted.
+// maxHoldUsage is low enough to leave the operator time to act, even while the budget shrinks.
 const maxHoldUsage = 0.5
 
 // Problems returns the problems of the node.
@@ -80,21 +80,7 @@ func (n Node) Problems() []Problem {
 			// case, and removing them all from the load balancer would cause a total outage.
 			add(OutboxStuck, &r.Shard, !r.Stuck.NoLeader, r.Stuck)
 		}
-		if r.ExpiryLag > maxExpiryLag {
-			add(ExpiryLagging, &r.Shard, false,
-				fmt.Sprintf("expired edges are deleted %v late", r.ExpiryLag.Round(time.Second)))
-		}
-		if r.HoldUsage >= maxHoldUsage {
-			add(ChangeLogFilling, &r.Shard, false, fmt.Sprintf("changes that the archive or the sink lacks have used "+
-				"%.0f%% of their space or time in the change log", 100*min(r.HoldUsage, 1)))
-		}
-		if r.SlowApply != "" {
-			add(ApplySlow, &r.Shard, false, r.SlowApply)
-		}
-		if r.LogAhead > 0 {
-			add(LogTimeAhead, &r.Shard, false, fmt.Sprintf("the log is %v ahead of the cluster time, so expiry is "+
-				"paused; correct the clocks and run `liana cluster reset-clock`", r.LogAhead.Round(time.Second)))
-		}
+		reportDelays(r, func(c Condition, cause string) { add(c, &r.Shard, false, cause) })
 		if r.SlowDisk != "" {
 			slowDisk = r.SlowDisk
 		}
@@ -128,6 +114,24 @@ func (n Node) Problems() []Problem {
 		}
 	}
 	return out
+}
+
+// reportDelays calls add for each kind of work that is late on a replica. None of them affects readiness.
+func reportDelays(r graph.ReplicaHealth, add func(c Condition, cause string)) {
+	if r.ExpiryLag > maxExpiryLag {
+		add(ExpiryLagging, fmt.Sprintf("expired edges are deleted %v late", r.ExpiryLag.Round(time.Second)))
+	}
+	if r.HoldUsage >= maxHoldUsage {
+		add(ChangeLogFilling, fmt.Sprintf("changes that the archive or the sink lacks have used "+
+			"%.0f%% of their space or time in the change log", 100*min(r.HoldUsage, 1)))
+	}
+	if r.SlowApply != "" {
+		add(ApplySlow, r.SlowApply)
+	}
+	if r.LogAhead > 0 {
+		add(LogTimeAhead, fmt.Sprintf("the log is %v ahead of the cluster time, so expiry is "+
+			"paused; correct the clocks and run `liana cluster reset-clock`", r.LogAhead.Round(time.Second)))
+	}
 }
 
 // formatMessage returns Problem.Message for a cause. shard may be nil.

@@ -201,7 +201,7 @@ func (n *Node) logReaders(shard uint32) (readers store.LogReaders, known bool) {
 	readers.SpareBytes, known = n.member.SpareBytes(shard)
 	readers.ArchiveTime = time.Unix(n.discovery.maps.Map().ArchiveTime, 0).UnixMicro()
 	if n.sink != nil {
-		readers.SinkPosition, readers.HasSink = n.sink.Published(shard)
+		readers.SinkPosition, readers.HasSink = n.sink.Saved(shard)
 	}
 	return readers, known
 }

@@ -190,6 +190,7 @@ func (a *attempt) publish(ctx context.Context, events []Event, next Checkpoint) 
 		return err
 	}
 	a.at, a.seen = next, next.Generation
+	a.saved.Store(uint64(a.writer.Saved()))
 	a.written.Add(float64(len(events)))
 	if a.origin != nil && !a.marked { // The first call has no events, so the mark precedes all of them.
 		a.marked = true

@@ -40,6 +40,8 @@ type Writer interface {
 	// checkpoint in which only Position has changed. Even without events, it eventually detects that
 	// the destination has lost data or that another Writer has taken over, and returns ErrConflict.
 	Publish(ctx context.Context, events []Event, next Checkpoint) error
+	// Saved returns the position of the last checkpoint that Publish has stored. A new Writer continues there.
+	Saved() graph.Position
 	Close()
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/lianadb/liana/server/testenv/kafkatest"
 )
 
-// The tests in this file need Apache Kafka. Those that disturb the shared broker are not parallel.
+// Most tests in this file need Apache Kafka. Those that disturb the shared broker are not parallel.
 
 // Three sinks meet the crash in different states: busy, idle, and stopped with unacknowledged events.
 func TestKafkaBrokerRestart(t *testing.T) {
@@ -53,6 +53,54 @@ func TestKafkaBrokerRestart(t *testing.T) {
 			t.Errorf("got events %v, want only the first RESET in each partition", c.Kinds)
 		}
 		waitForStates(t, p.sink, publishing)
+	}
+}
+
+// Each broker is killed once, so that the leaders of all partitions and of the checkpoints fail.
+func TestKafkaClusterLosesEachBroker(t *testing.T) {
+	if os.Getenv("LIANA_LONG") == "" {
+		t.Skip("long test: run make test-long")
+	}
+	broker, servers := sinktest.StartReplicated(t)
+	m := newModel(t, 1, 1)
+	s, _ := run(t, m.Store, sink.Config{Destination: kafkaBackend(broker)})
+	waitForStates(t, s, publishing)
+	for i, server := range servers {
+		broker.WaitUntilInSync(t)
+		m.write(20)
+		server.Kill()
+		m.write(20)
+		waitForCheckpoint(t, s, m)
+		if c := broker.Replay(t, m.matches); c.Kinds["RESET"] != sinktest.Partitions {
+			t.Errorf("broker %d: got events %v, want only the first RESET in each partition", i+1, c.Kinds)
+		}
+		server.Restart(t)
+	}
+}
+
+func waitForCheckpoint(t *testing.T, s *sink.Sink, m *model) {
+	t.Helper()
+	bounds, err := m.Store.ChangeBounds(0)
+	must(t, err)
+	eventually(t, "the checkpoint reaches the end of the log", func() bool {
+		saved, _ := s.Saved(0)
+		return saved >= bounds.Last
+	})
+}
+
+// The change log is trimmed up to the result of Saved, so that must not be ahead of the stored checkpoint.
+func TestKafkaSavedExcludesPostponedCheckpoints(t *testing.T) {
+	t.Parallel()
+	w, err := kafkaBackend(sinktest.StartFake(t)).Open(t.Context(), 0)
+	must(t, err)
+	defer w.Close()
+	for next := (sink.Checkpoint{Generation: 1, Position: 1}); next.Position < 5; next.Position++ {
+		must(t, w.Publish(t.Context(), nil, next))
+		stored, err := w.Checkpoint(t.Context(), 0)
+		must(t, err)
+		if got := w.Saved(); got != stored.Position {
+			t.Errorf("Saved() = %d, but the stored position is %d", got, stored.Position)
+		}
 	}
 }
 

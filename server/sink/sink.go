@@ -112,17 +112,16 @@ func (s *Sink) Health() (out []health.Sink) {
 	return out
 }
 
-// Published returns the position up to which a shard has been published, or 0 if that is unknown. needed is
+// Saved returns the position of a shard's checkpoint in the destination, or 0 if that is unknown. needed is
 // false if the shard has stopped, because it will not continue at that position.
-func (s *Sink) Published(shard uint32) (position graph.Position, needed bool) {
+func (s *Sink) Saved(shard uint32) (position graph.Position, needed bool) {
 	s.mu.Lock()
 	w := s.workers[shard]
 	s.mu.Unlock()
 	if w == nil {
 		return 0, true
 	}
-	report := w.progress.report(shard)
-	return graph.Position(report.Position), !report.State.NeedsResume()
+	return graph.Position(w.saved.Load()), !w.progress.report(shard).State.NeedsResume()
 }
 
 // ResumeResult is the outcome of Resume for one shard.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -50,7 +51,8 @@ type worker struct {
 	cancel          context.CancelFunc
 	progress        progress
 	written, failed prometheus.Counter
-	seen            Generation // the generation of the last successful call to Publish
+	seen            Generation    // the generation of the last successful call to Publish
+	saved           atomic.Uint64 // the last result of Writer.Saved
 
 	mu        sync.Mutex
 	queued    *resumeRequest     // for the next attempt

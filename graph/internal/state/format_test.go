@@ -147,6 +147,9 @@ func TestFormatsMatchGolden(t *testing.T) {
 		Marks: []codec.LogMark{{Position: 3, Time: 1000, Written: 7}, {Position: 300, Time: 1001, Written: 60}},
 	}
 	line("retained", log.Encode())
+	log.Hold = codec.LogHold{After: 300, Bytes: 4096}
+	line("retained with hold", log.Encode())
+	line("cmd retain with hold", codec.SetRetention{Bounds: log.Bounds, Hold: log.Hold}.Encode())
 	line("meta", codec.Meta{Timeline: 1, Position: 2, ChangeFloor: 3, ChangeBytes: 70}.Encode())
 	line("cmd skip", codec.Skip{From: 1, Epoch: 2, Cursor: 3, To: 400}.Encode())
 	line("cmd repair inverse", codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 2, Dst: 1 << 62}}))

@@ -26,6 +26,7 @@ type topicInfo struct {
 	name       string
 	id         [16]byte // zero before Kafka 2.8
 	partitions int
+	replicas   int // of the first partition
 }
 
 func describeTopic(ctx context.Context, client *kgo.Client, name string) (topicInfo, error) {
@@ -45,7 +46,7 @@ func describeTopic(ctx context.Context, client *kgo.Client, name string) (topicI
 	if err != nil {
 		return topicInfo{}, fmt.Errorf("describe Kafka topic %s: %w", name, err)
 	}
-	return topicInfo{name, t.TopicID, len(t.Partitions)}, nil
+	return topicInfo{name, t.TopicID, len(t.Partitions), len(t.Partitions[0].Replicas)}, nil
 }
 
 // explainConnectError names the settings that can cause err. A broker often just closes the connection
@@ -64,11 +65,13 @@ func explainConnectError(err error) error {
 	return fmt.Errorf("%w; %s", err, security)
 }
 
-// ensureCheckpointTopic returns the named topic, and creates it first if it does not exist.
-func ensureCheckpointTopic(ctx context.Context, client *kgo.Client, name string) (topicInfo, error) {
+// ensureCheckpointTopic returns the checkpoint topic for a topic of events, and creates it first if it does not
+// exist. It copies the replication factor, because Kafka's default of 1 would let one broker stop the sink.
+func ensureCheckpointTopic(ctx context.Context, client *kgo.Client, events topicInfo) (topicInfo, error) {
+	name := events.name + CheckpointSuffix
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Topics = []kmsg.CreateTopicsRequestTopic{{
-		Topic: name, NumPartitions: 1, ReplicationFactor: -1, // -1 selects the broker's default.
+		Topic: name, NumPartitions: 1, ReplicationFactor: int16(events.replicas),
 		// Every new Writer reads the whole topic, and Kafka never compacts the active segment.
 		Configs: []kmsg.CreateTopicsRequestTopicConfig{
 			{Name: "cleanup.policy", Value: new("compact")}, {Name: "segment.bytes", Value: new("1048576")},
@@ -118,7 +121,7 @@ func openCheckpointLog(ctx context.Context, client *kgo.Client, topic string) (*
 	if err != nil {
 		return nil, err
 	}
-	checkpoints, err := ensureCheckpointTopic(ctx, client, topic+CheckpointSuffix)
+	checkpoints, err := ensureCheckpointTopic(ctx, client, events)
 	if err != nil {
 		return nil, err
 	}

@@ -118,6 +118,8 @@ type writer struct {
 	checkedAt time.Time
 }
 
+func (w *writer) Saved() graph.Position { return w.saved.Position }
+
 func (w *writer) Close() { w.client.Close() }
 
 func (w *writer) Checkpoint(ctx context.Context, shard uint32) (*sink.Checkpoint, error) {

@@ -96,7 +96,10 @@ type writer struct {
 
 	last   entryID // the stream's last ID
 	stored string  // the value of the checkpoint key
+	saved  graph.Position
 }
+
+func (w *writer) Saved() graph.Position { return w.saved }
 
 func (w *writer) Close() {}
 
@@ -217,6 +220,7 @@ func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Che
 		return sink.ErrConflict
 	}
 	w.last, w.stored = last, stored
+	w.saved = next.Position
 	return nil
 }
 

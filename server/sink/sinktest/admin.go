@@ -56,7 +56,9 @@ func describe(ctx context.Context, client *kgo.Client, topic string) (kmsg.Metad
 func (b *Broker) CreateTopic(t testing.TB, name string, partitions int32) {
 	t.Helper()
 	req := kmsg.NewPtrCreateTopicsRequest()
-	req.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: name, NumPartitions: partitions, ReplicationFactor: -1}}
+	req.Topics = []kmsg.CreateTopicsRequestTopic{
+		{Topic: name, NumPartitions: partitions, ReplicationFactor: cmp.Or(b.replicas, -1)},
+	}
 	b.retry(t, "create topic "+name, func(ctx context.Context, client *kgo.Client) error {
 		resp, err := req.RequestWith(ctx, client)
 		if err != nil {
@@ -65,6 +67,22 @@ func (b *Broker) CreateTopic(t testing.TB, name string, partitions int32) {
 		_, err = describe(ctx, client, name)
 		return cmp.Or(errorOf(resp.Topics[0].ErrorCode, kerr.TopicAlreadyExists), err)
 	})
+}
+
+// WaitUntilInSync waits until all replicas of the topic and of its checkpoints are in sync.
+func (b *Broker) WaitUntilInSync(t testing.TB) {
+	t.Helper()
+	for _, name := range []string{b.Topic, b.Topic + checkpointSuffix} {
+		b.retry(t, "wait for the replicas of "+name, func(ctx context.Context, client *kgo.Client) error {
+			topic, err := describe(ctx, client, name)
+			for _, p := range topic.Partitions {
+				if len(p.ISR) < len(p.Replicas) {
+					return errors.New("a replica is behind")
+				}
+			}
+			return err
+		})
+	}
 }
 
 // DeleteTopic deletes a topic if it exists, and waits until the broker no longer reports it. A topic

@@ -30,7 +30,8 @@ type Broker struct {
 	// Fake is nil for a real cluster.
 	Fake *kfake.Cluster
 
-	down atomic.Bool
+	down     atomic.Bool
+	replicas int16 // of new topics, or 0 for the default of the cluster
 }
 
 // StartBroker returns a new topic on the cluster whose comma-separated addresses are in $LIANA_KAFKA.
@@ -51,6 +52,19 @@ func StartReal(t testing.TB) *Broker {
 	t.Helper()
 	server := kafkatest.Shared(t)
 	return withTopic(t, &Broker{Addrs: []string{server.Addr}, Server: server})
+}
+
+// StartReplicated starts three real brokers. Their topic has a replica on each, and needs two to be in sync.
+func StartReplicated(t testing.TB) (*Broker, []*kafkatest.Broker) {
+	t.Helper()
+	b := &Broker{Topic: "changes", replicas: 3}
+	servers := kafkatest.StartCluster(t, int(b.replicas))
+	for _, server := range servers {
+		b.Addrs = append(b.Addrs, server.Addr)
+	}
+	b.CreateTopic(t, b.Topic, Partitions)
+	b.SetConfig(t, b.Topic, "min.insync.replicas", "2")
+	return b, servers
 }
 
 // withTopic creates a topic with a unique name for b. It deletes the test's topics when the test ends.

@@ -21,7 +21,7 @@ func install() (string, error) {
 	name := fmt.Sprintf("kafka-%.8x", sha256.Sum256(fmt.Append(nil, pom, format)))
 	return testenv.Cached(name, func(dir string) error {
 		// Formatting stores no addresses.
-		if err := writeConfig(dir, "127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"); err != nil {
+		if err := writeConfig(dir, "127.0.0.1:1", "127.0.0.1:2", 1, []string{"127.0.0.1:3"}); err != nil {
 			return err
 		}
 		if err := testenv.DownloadJars(dir, pom); err != nil {

@@ -1,4 +1,4 @@
-// Package kafkatest runs Apache Kafka for tests: one process in KRaft mode, on loopback ports.
+// Package kafkatest runs Apache Kafka for tests: one process per broker in KRaft mode, on loopback ports.
 //
 // It needs Java 17 or newer and Maven. The first test downloads the artifacts that pom.xml names into
 // the directory liana in the user's cache directory. A broker never outlives the test process.
@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -38,7 +39,7 @@ const (
 //go:embed server.properties
 var serverProperties string
 
-// Broker is a Kafka cluster of one broker.
+// Broker is one broker of a Kafka cluster.
 type Broker struct {
 	// Addr accepts connections without TLS or SASL. They have all permissions.
 	Addr string
@@ -57,21 +58,42 @@ type Broker struct {
 // "go test -short", or if Java or Maven is not installed.
 func Start(t testing.TB) *Broker {
 	t.Helper()
+	return StartCluster(t, 1)[0]
+}
+
+// StartCluster is like Start, but starts a cluster of n brokers.
+func StartCluster(t testing.TB, n int) []*Broker {
+	t.Helper()
 	requirePrograms(t)
-	b, err := start()
-	if err != nil {
+	controllers := make([]string, n)
+	for i := range controllers {
+		controllers[i] = freeport.Addr()
+	}
+	brokers, errs := make([]*Broker, n), make([]error, n)
+	var starting sync.WaitGroup
+	for i := range brokers { // No broker is ready before most controllers run.
+		starting.Go(func() { brokers[i], errs[i] = start(i+1, controllers) })
+	}
+	starting.Wait()
+	for _, b := range brokers {
+		if b != nil {
+			t.Cleanup(func() { b.remove(t) })
+		}
+	}
+	if err := errors.Join(errs...); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		b.Kill()
-		if t.Failed() {
-			t.Log(b.logTail())
-		}
-		if err := os.RemoveAll(b.dir); err != nil {
-			t.Error(err)
-		}
-	})
-	return b
+	return brokers
+}
+
+func (b *Broker) remove(t testing.TB) {
+	b.Kill()
+	if t.Failed() {
+		t.Log(b.logTail())
+	}
+	if err := os.RemoveAll(b.dir); err != nil {
+		t.Error(err)
+	}
 }
 
 // Shared is like Start, but tests that run together or in succession get the same broker, because a
@@ -104,7 +126,7 @@ func (s *sharedBroker) acquire() (*Broker, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.broker == nil && s.err == nil {
-		s.broker, s.err = start()
+		s.broker, s.err = start(1, []string{freeport.Addr()})
 	}
 	s.users++
 	return s.broker, s.err
@@ -134,7 +156,8 @@ func requirePrograms(t testing.TB) {
 	testenv.Program(t, "mvn")
 }
 
-func start() (*Broker, error) {
+// start starts the broker with the given ID. controllers has the address for each ID, starting at 1.
+func start(id int, controllers []string) (*Broker, error) {
 	home, err := install()
 	if err != nil {
 		return nil, fmt.Errorf("install Kafka: %w", err)
@@ -150,7 +173,7 @@ func start() (*Broker, error) {
 	}
 	err = errors.Join(
 		os.CopyFS(filepath.Join(dir, "data"), os.DirFS(filepath.Join(home, "data"))),
-		writeConfig(dir, b.Addr, b.SecureAddr, freeport.Addr()), writeCertificates(dir))
+		setNodeID(dir, id), writeConfig(dir, b.Addr, b.SecureAddr, id, controllers), writeCertificates(dir))
 	if err == nil {
 		err = b.run()
 	}
@@ -160,9 +183,31 @@ func start() (*Broker, error) {
 	return b, nil
 }
 
-func writeConfig(dir, plaintext, secure, controller string) error {
+// setNodeID adapts a copy of the formatted data directory, which belongs to the broker with the ID 1.
+func setNodeID(dir string, id int) error {
+	path := filepath.Join(dir, "data", "meta.properties")
+	old, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	text := fmt.Sprintf("node.id=%d\n", id)
+	for line := range strings.Lines(string(old)) {
+		// Kafka generates a missing directory ID.
+		if !strings.HasPrefix(line, "node.id=") && !strings.HasPrefix(line, "directory.id=") {
+			text += line
+		}
+	}
+	return os.WriteFile(path, []byte(text), 0o600)
+}
+
+func writeConfig(dir, plaintext, secure string, id int, controllers []string) error {
+	var voters []string
+	for i, addr := range controllers {
+		voters = append(voters, fmt.Sprintf("%d@%s", i+1, addr))
+	}
 	values := map[string]string{
-		"plaintext": plaintext, "secure": secure, "controller": controller, "user": User, "password": Password,
+		"plaintext": plaintext, "secure": secure, "user": User, "password": Password,
+		"id": fmt.Sprint(id), "controller": controllers[id-1], "voters": strings.Join(voters, ","),
 	}
 	text := os.Expand(serverProperties, func(name string) string { return values[name] })
 	return os.WriteFile(filepath.Join(dir, "server.properties"), []byte(text), 0o600)
