@@ -11,7 +11,9 @@
 package debeziumtest
 
 import (
+	"bytes"
 	"cmp"
+	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	_ "embed"
@@ -21,6 +23,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -55,6 +58,17 @@ type Source struct {
 // property has the form NAME=VALUE and overrides a setting. The connector stops when the test ends.
 func Capture(t testing.TB, broker string, source Source, table string, properties ...string) (topic string) {
 	t.Helper()
+	schema := source.Database
+	if source.Scheme == "postgres" {
+		schema = "public"
+	}
+	return CaptureShards(t, broker, []Source{source}, schema+"."+table, properties...)
+}
+
+// CaptureShards is like Capture, but starts a connector for each source, and routes all events to one topic.
+// tables is a regular expression for "SCHEMA.TABLE".
+func CaptureShards(t testing.TB, broker string, sources []Source, tables string, properties ...string) (topic string) {
+	t.Helper()
 	for _, program := range []string{"java", "javac", "mvn"} {
 		testenv.Program(t, program)
 	}
@@ -62,12 +76,7 @@ func Capture(t testing.TB, broker string, source Source, table string, propertie
 	if err != nil {
 		t.Fatalf("install Debezium: %v", err)
 	}
-	name := "db" + strings.ToLower(rand.Text()[:10])
-	connector, schema := "mysql.MySqlConnector", source.Database
-	if source.Scheme == "postgres" {
-		connector, schema = "postgresql.PostgresConnector", "public"
-	}
-	topic = name + "." + schema + "." + table
+	topic = "changes-" + rand.Text()
 	client, err := kgo.NewClient(kgo.SeedBrokers(broker), kgo.DisableClientMetrics())
 	if err != nil {
 		t.Fatal(err)
@@ -77,11 +86,34 @@ func Capture(t testing.TB, broker string, source Source, table string, propertie
 	if _, err := admin.CreateTopic(t.Context(), Partitions, 1, nil, topic); err != nil {
 		t.Fatal(err)
 	}
+	client.AddConsumeTopics(topic)
+	for _, source := range sources {
+		name := "db" + strings.ToLower(rand.Text()[:10])
+		settings := writeSettings(t, name, source, tables, topic, properties)
+		start(t, "Debezium", tempDir(t), testenv.JavaCommand(home, "Engine", broker, settings), func() bool {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			return slices.ContainsFunc(client.PollFetches(ctx).Records(), func(r *kgo.Record) bool {
+				return bytes.Contains(r.Value, []byte(name)) // Each event names its connector.
+			})
+		})
+	}
+	return topic
+}
+
+// writeSettings returns the path of a new file with the properties of a connector.
+func writeSettings(t testing.TB, name string, source Source, tables, topic string, properties []string) string {
+	connector := "mysql.MySqlConnector"
+	if source.Scheme == "postgres" {
+		connector = "postgresql.PostgresConnector"
+	}
 	host, port, _ := net.SplitHostPort(source.Addr)
-	settings := testenv.WriteFile(t, "connector.properties", strings.Join(append([]string{
+	return testenv.WriteFile(t, "connector.properties", strings.Join(append([]string{
 		"name=" + name, "topic.prefix=" + name, "connector.class=io.debezium.connector." + connector,
 		"database.hostname=" + host, "database.port=" + port, "database.user=" + source.User,
-		"database.password=" + source.Password, "table.include.list=" + schema + "." + table,
+		"database.password=" + source.Password, "table.include.list=" + tables,
+		"transforms=route", "transforms.route.type=org.apache.kafka.connect.transforms.RegexRouter",
+		"transforms.route.regex=" + name + "[.]" + tables, "transforms.route.replacement=" + topic,
 		"offset.storage=org.apache.kafka.connect.storage.MemoryOffsetBackingStore",
 		// MySQL uses these settings. TLS is slow without Java's optimizing compiler, which the tests disable.
 		"database.ssl.mode=disabled", "driver.allowPublicKeyRetrieval=true",
@@ -91,13 +123,6 @@ func Capture(t testing.TB, broker string, source Source, table string, propertie
 		"database.dbname=" + source.Database, "plugin.name=pgoutput", "slot.name=" + name,
 		"publication.name=" + name, "publication.autocreate.mode=filtered",
 	}, properties...), "\n"))
-	start(t, "Debezium", tempDir(t), testenv.JavaCommand(home, "Engine", broker, settings), func() bool {
-		ends, _ := admin.ListEndOffsets(t.Context(), topic)
-		var last int64
-		ends.Each(func(end kadm.ListedOffset) { last = max(last, end.Offset) })
-		return last > 0
-	})
-	return topic
 }
 
 // install returns a cached directory with the compiled Engine.java, and with its libraries in lib.

@@ -20,7 +20,8 @@ import (
 // Password is the password of the account in MySQL.URL. It belongs in LIANA_SOURCE_PASSWORD.
 const Password = "p'a:ss/w@rd"
 
-// MySQL is a MySQL server with a binary log and the empty database "shop". Its time zone is UTC.
+// MySQL is a MySQL server with a binary log and the empty database "shop". Its time zone is UTC, and its
+// server_id is its port.
 type MySQL struct {
 	Source Source
 	// DB is connected to the database with all permissions.
@@ -64,12 +65,14 @@ func StartMySQL(t testing.TB) *MySQL {
 	setup := testenv.WriteFile(t, "init.sql", fmt.Sprintf(`CREATE DATABASE shop;
 CREATE USER app IDENTIFIED BY %[1]q, debezium IDENTIFIED BY %[1]q;
 GRANT SELECT ON shop.* TO app;
+GRANT REPLICATION CLIENT ON *.* TO app;
 GRANT SELECT, RELOAD, SHOW DATABASES, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO debezium;
 `, Password))
 	host, port, _ := net.SplitHostPort(s.Source.Addr)
 	start(t, "MySQL", dir, append(command, "--datadir="+dir+"/data", "--socket="+dir+"/socket", "--tmpdir="+dir,
 		"--bind-address="+host, "--port="+port, "--mysqlx=off", "--init-file="+setup, "--default-time-zone=+00:00",
-		"--sync-binlog=0", "--innodb-flush-log-at-trx-commit=0"), func() bool { return s.DB.Ping() == nil })
+		"--server-id="+port, "--sync-binlog=0", "--innodb-flush-log-at-trx-commit=0"),
+		func() bool { return s.DB.Ping() == nil })
 	return s
 }
 

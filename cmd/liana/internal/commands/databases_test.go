@@ -95,7 +95,7 @@ func startMariaDB(t *testing.T) *databaseServer {
 	t.Cleanup(s.stop)
 	s.exec("root", "", "CREATE DATABASE shop CHARACTER SET utf8mb4",
 		"CREATE USER app@'%' IDENTIFIED BY '"+strings.ReplaceAll(sourcePassword, "'", "''")+"'",
-		"GRANT SELECT ON shop.* TO app@'%'")
+		"GRANT SELECT ON shop.* TO app@'%'", "GRANT SLAVE MONITOR ON *.* TO app@'%'")
 	return s
 }
 

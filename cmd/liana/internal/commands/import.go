@@ -25,7 +25,7 @@ machine or with other values. A counter that already has the receipt counts as e
 // configureImport turns cmd into an import command and adds the common import flags. The command
 // passes its argument to open and imports the source that open returns.
 func configureImport(
-	env *cli.Env, cmd *cobra.Command, source string, open func(context.Context, string) (migrate.Source, error),
+	env *cli.Env, cmd *cobra.Command, source string, open func(context.Context, []string) (migrate.Source, error),
 ) {
 	var f migrate.ImportOptions
 	var wait waitFlag
@@ -54,7 +54,9 @@ func configureImport(
 	resume := flags.Bool("resume", true, "resume an interrupted import of the same source")
 	flags.BoolVar(&f.NoResume, "no-resume", false, "ignore the progress file and start from the beginning")
 	cmd.MarkFlagsMutuallyExclusive("resume", "no-resume")
-	cmd.Args = cobra.ExactArgs(1)
+	if cmd.Args == nil {
+		cmd.Args = cobra.ExactArgs(1)
+	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		f.NoResume = f.NoResume || !*resume
 		f.Wait, err = wait.wait()
@@ -67,7 +69,7 @@ func configureImport(
 		if args[0] == "-" && f.ProgressFile != "" {
 			return cli.Usagef("--progress-file: an import from standard input cannot be resumed; import a file instead")
 		}
-		src, err := open(cmd.Context(), args[0])
+		src, err := open(cmd.Context(), args)
 		if err != nil {
 			return err
 		}

@@ -73,7 +73,8 @@ func (s *scriptedTable) insert(pairs ...string) {
 
 func (s *scriptedTable) event(pair string) string {
 	u, n, _ := strings.Cut(pair, ",")
-	return fmt.Sprintf(`{"op": "u", "after": {"u": %q, "n": %q}, "source": {"table": %q}}`, u, n, s.name)
+	source := fmt.Sprintf(`{"db": "shop", "schema": "public", "table": %q}`, s.name)
+	return fmt.Sprintf(`{"op": "u", "after": {"u": %q, "n": %q}, "source": %s}`, u, n, source)
 }
 
 func (s *scriptedTable) publish(value string) {

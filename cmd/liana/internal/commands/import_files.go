@@ -105,7 +105,8 @@ func newImportEdgesCommand(env *cli.Env) *cobra.Command {
 		"time for rows that have none (default: reject a NULL time, "+
 			"and use the current time if there is no time column)")
 	addAllow1970Flag(&opts.Allow1970, cmd)
-	configureImport(env, cmd, "FILE", func(_ context.Context, name string) (migrate.Source, error) {
+	configureImport(env, cmd, "FILE", func(_ context.Context, args []string) (migrate.Source, error) {
+		name := args[0]
 		finish()
 		return migrate.OpenEdgeFile(name, env.Stdin, *opts, env.Logf)
 	})
@@ -138,7 +139,8 @@ See "liana import edges --help" for the formats, the summary, rejected rows and 
 	cmd.Flags().StringVar(&opts.Metric, "metric", "",
 		"metric of all rows, such as views, if the file has no metric column")
 	edgeFlags := []string{"mode", "temp-dir", "wait"}
-	configureImport(env, cmd, "FILE", func(_ context.Context, name string) (migrate.Source, error) {
+	configureImport(env, cmd, "FILE", func(_ context.Context, args []string) (migrate.Source, error) {
+		name := args[0]
 		for _, flag := range edgeFlags {
 			if cmd.Flags().Changed(flag) {
 				return nil, cli.Usagef("--%s applies only to edges", flag)

@@ -212,7 +212,8 @@ func TestRepairInSeveralBatches(t *testing.T) {
 	repair("other", " --max-repairs 100000").expect(t, exitNotChecked, "delete 11220 of Liana's 11220", "--yes")
 	wantEdges(t, addr, "like", before)
 
-	repair("new", " --max-repairs 10200").prints(t, 0, "10200 differences, 10200 repaired, 0 left")
+	repair("new", " --max-repairs 10200").expect(t, exitNotChecked, "delete 5100 of", "--yes")
+	repair("new", " --max-repairs 10200 --yes").prints(t, 0, "10200 differences, 10200 repaired, 0 left")
 	wantEdges(t, addr, "like", after)
 	files, _ := filepath.Glob(filepath.Join(saved, "*.csv"))
 	var savedEdges int

@@ -94,11 +94,11 @@ Provide the password in $` + migrate.PasswordEnv + " or with --password-file.",
   liana import redis redis://cache.example --hash 'stats:{note}=note:views=viewnum,shares' --add legacy-stats`,
 	}
 	addRedisFlags(flags, cmd)
-	configureImport(env, cmd, "redis", func(ctx context.Context, url string) (migrate.Source, error) {
+	configureImport(env, cmd, "redis", func(ctx context.Context, urls []string) (migrate.Source, error) {
 		if err := flags.Compile(time.Now()); err != nil {
 			return nil, err
 		}
-		return migrate.OpenRedis(ctx, url, flags, env.Logf)
+		return migrate.OpenRedis(ctx, urls[0], flags, env.Logf)
 	})
 	return cmd
 }
@@ -107,7 +107,8 @@ func addTableFlags(f *migrate.TableOptions, cmd *cobra.Command) {
 	addPasswordFlag(&f.Credentials, cmd)
 	addMappingFlags(&f.Mapping, cmd)
 	flags := cmd.Flags()
-	flags.StringVar(&f.Table, "table", "", "table or view, such as likes or shop.likes")
+	flags.StringVar(&f.Table, "table", "",
+		"table or view, such as likes or shop.likes, or a pattern for its shards, such as 'part_*.likes_[0-9]*'")
 	flags.StringVar(&f.Where, "where", "",
 		`SQL condition that selects the rows, such as "score = 1 AND deleted_at IS NULL" (default: all rows)`)
 	flags.StringSliceVar(&f.KeyColumns, "key-columns", nil,
@@ -123,6 +124,11 @@ func addTableFlags(f *migrate.TableOptions, cmd *cobra.Command) {
 	addAllowDamagedFlag(&f.AllowDamaged, cmd)
 }
 
+func addAssumePrimaryFlag(f *migrate.TableOptions, cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&f.AssumePrimary, "assume-primary", false,
+		"do not check that each server is the primary; a server that lags then causes good edges to be deleted")
+}
+
 // addCounterTableFlags adds the flags of a table that may hold either edges or counters.
 func addCounterTableFlags(f *migrate.TableOptions, cmd *cobra.Command) {
 	addTableFlags(f, cmd)
@@ -134,7 +140,8 @@ func newImportTableCommand(env *cli.Env, scheme string) *cobra.Command {
 	flags := new(migrate.TableOptions)
 	name := map[string]string{"mysql": "MySQL or MariaDB", "postgres": "PostgreSQL"}[scheme]
 	cmd := &cobra.Command{
-		Use:   scheme + " URL",
+		Use:   scheme + " URL...",
+		Args:  cobra.MinimumNArgs(1),
 		Short: "Import edges or counters from a table in " + name,
 		Long: `Import edges from a live table with one edge per row, or counters from a table with one vertex
 per row.
@@ -142,6 +149,8 @@ per row.
 Rows are read in pages of --batch rows, ordered by the primary key or another unique NOT NULL
 key. No locks or transactions are held. Rows that are appended during the import are included.
 If the database becomes unavailable, the import retries for two minutes.
+
+For a sharded table, give the URL of every server, and a pattern with *, ? or [0-9] in --table.
 
 --where selects the rows that are edges, for example if the table also holds downvotes or deleted
 rows. A view has no primary key, so name its unique, indexed columns with --key-columns. If a
@@ -176,11 +185,11 @@ See "liana import edges --help" for the summary, rejected rows and resuming.`,
     --columns vertex_id=id,metric:views=view_count,metric:shares=share_count`, scheme),
 	}
 	addCounterTableFlags(flags, cmd)
-	configureImport(env, cmd, "TABLE", func(ctx context.Context, url string) (migrate.Source, error) {
+	configureImport(env, cmd, "TABLE", func(ctx context.Context, urls []string) (migrate.Source, error) {
 		if err := flags.Compile(time.Now()); err != nil {
 			return nil, err
 		}
-		return migrate.OpenTable(ctx, scheme, url, flags, env.Logf)
+		return migrate.OpenTable(ctx, scheme, urls, flags, env.Logf)
 	})
 	return cmd
 }
@@ -196,6 +205,7 @@ type debeziumFlags struct {
 
 func (f *debeziumFlags) register(cmd *cobra.Command) {
 	addTableFlags(&f.table, cmd)
+	addAssumePrimaryFlag(&f.table, cmd)
 	flags := cmd.Flags()
 	flags.StringSliceVar(&f.Kafka.Brokers, "brokers", nil, "Kafka brokers, as host:port,host:port")
 	flags.StringVar(&f.Kafka.Topic, "topic", "", "topic with the table's change events, such as db1.shop.likes")
@@ -249,14 +259,15 @@ func (f *debeziumFlags) compile() (err error) {
 func newImportDebeziumCommand(env *cli.Env) *cobra.Command {
 	f := new(debeziumFlags)
 	cmd := &cobra.Command{
-		Use:   "debezium URL",
+		Use:   "debezium URL...",
 		Short: "Keep edges equal to a MySQL or PostgreSQL table by following its Debezium topic",
 		Long: `Keep edges equal to a table by following the change events that Debezium publishes to Kafka.
 
 Specify the database and the table as for "liana import mysql" or "liana import postgres". For each
 event, the command reads the current rows of the affected edges, and adds, updates or deletes these
 edges in Liana. The table needs an index that starts with the src column, ideally followed by dst.
-Use the server that Debezium reads. The events must be JSON, with or without schemas.
+A replica is refused. For a sharded table, give all of its servers and tables to one command, and
+route their events to one topic. The events must be JSON, with or without schemas.
 
 The command runs until it is interrupted, and prints its lag regularly. It commits an offset only after
 Liana has acknowledged the writes, so the same command resumes after a crash. Several processes with
@@ -270,7 +281,7 @@ group was used with another mapping. Then use a new --group, and run "liana veri
     --kafka-tls --kafka-sasl SCRAM-SHA-512 --kafka-username liana --policy skip --rejects bad.csv \
     --table votes --columns src=user_id,dst=target_id,dst_type=target_type --where 'deleted_at IS NULL' \
     --type like --from user --to note=Post,comment=Comment`,
-		Args: cobra.ExactArgs(1),
+		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := f.compile(); err != nil {
 				return err
@@ -279,7 +290,7 @@ group was used with another mapping. Then use a new --group, and run "liana veri
 			if strings.HasPrefix(args[0], "postgres") {
 				scheme = "postgres"
 			}
-			table, err := migrate.OpenTable(ctx, scheme, args[0], &f.table, env.Logf)
+			table, err := migrate.OpenTable(ctx, scheme, args, &f.table, env.Logf)
 			if err != nil {
 				return err
 			}

@@ -155,7 +155,7 @@ func runMigration(
 	start := time.Now()
 	// The import can resurrect a like that was deleted after the import read it. Running verify
 	// with --repair removes such likes while writes continue.
-	v := verifyJSON(t, 0, append(verifies, "--full", "--repair", "--save-dir", t.TempDir())...)
+	v := verifyJSON(t, 0, append(verifies, "--full", "--repair", "--yes", "--save-dir", t.TempDir())...)
 	t.Logf("verified under writes in %s: %+v", time.Since(start), v)
 	stop()
 	v = verifyJSON(t, 0, append(verifies, "--full")...)

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/server/sink/sinktest"
-	"github.com/lianadb/liana/server/testenv/debeziumtest"
 	"github.com/lianadb/liana/server/testenv/kafkatest"
 )
 
@@ -50,10 +49,10 @@ func startCommand(t *testing.T, args ...string) (stop func()) {
 // likingApp is an application with its likes in MySQL. want is what its users must see, whatever the
 // operator does.
 type likingApp struct {
-	t    *testing.T
-	db   *debeziumtest.MySQL
-	rng  *rand.Rand
-	want sinktest.Data
+	t      *testing.T
+	shards *shardedLikes
+	rng    *rand.Rand
+	want   sinktest.Data
 }
 
 func likeKey(user, note int) sinktest.EdgeKey {
@@ -80,28 +79,31 @@ func (a *likingApp) newLike() *sinktest.Edge {
 	}
 }
 
-func (a *likingApp) createTable() {
-	var rows []string
+func (a *likingApp) fillTables() {
+	var rows [likeShards][]string
 	for user := range storyUsers {
 		note, like := []int{popularNote, user / 2 % storyNotes}[user%2], a.newLike()
 		a.record(user, note, like)
-		rows = append(rows, fmt.Sprintf("(%d, %d, FROM_UNIXTIME(%d), '%s')",
+		shard := user % likeShards
+		rows[shard] = append(rows[shard], fmt.Sprintf("(%d, %d, FROM_UNIXTIME(%d), '%s')",
 			user, note, like.Time/1e6, like.Properties["device"]))
 	}
-	a.db.Exec(a.t, `CREATE TABLE likes (user_id bigint, note_id bigint, created_at datetime, device varchar(20),
-		PRIMARY KEY (user_id, note_id))`, "INSERT INTO likes VALUES "+strings.Join(rows, ","))
+	for shard, values := range rows {
+		a.shards.exec(a.t, shard, "INSERT INTO %s VALUES "+strings.Join(values, ","))
+	}
 }
 
 // toggleInMySQL likes a note, or withdraws the like.
 func (a *likingApp) toggleInMySQL(user, note int) (err error) {
+	db, table := a.shards.shard(user)
 	if _, liked := a.want.Edges[likeKey(user, note)]; liked {
 		a.record(user, note, nil)
-		_, err = a.db.DB.Exec("DELETE FROM likes WHERE user_id = ? AND note_id = ?", user, note)
+		_, err = db.DB.Exec("DELETE FROM "+table+" WHERE user_id = ? AND note_id = ?", user, note)
 		return err
 	}
 	like := a.newLike()
 	a.record(user, note, like)
-	_, err = a.db.DB.Exec("INSERT INTO likes VALUES (?, ?, FROM_UNIXTIME(?), ?)",
+	_, err = db.DB.Exec("INSERT INTO "+table+" VALUES (?, ?, FROM_UNIXTIME(?), ?)",
 		user, note, like.Time/1e6, like.Properties["device"])
 	return err
 }
@@ -154,23 +156,24 @@ func (a *likingApp) awaitModel(node *lianadProcess) {
 // An application keeps writing to MySQL while Liana imports and follows it. Its reads move to Liana. An
 // operator then deletes a popular note by mistake, and recovers it as docs/undo.md describes.
 func TestMoveInAndUndoAMistake(t *testing.T) {
-	db := debeziumtest.StartMySQL(t)
+	shards := startShardedLikes(t)
 	broker := kafkatest.Shared(t)
-	app := &likingApp{t: t, db: db, rng: rand.New(rand.NewPCG(1, 2)), want: sinktest.NewData()}
-	app.createTable()
+	app := &likingApp{t: t, shards: shards, rng: rand.New(rand.NewPCG(1, 2)), want: sinktest.NewData()}
+	app.fillTables()
 	first := startLianad(t, "--replication", "3")
 	nodes := []*lianadProcess{first, startLianad(t, "--join", first.peer), startLianad(t, "--join", first.peer)}
 	awaitThreeVoters(t, first)
 	addrs := nodes[0].addr + "," + nodes[1].addr + "," + nodes[2].addr
 	dir, location := t.TempDir(), t.TempDir()
 	table := func(args ...string) []string {
-		return append(args, db.URL(), "--addr", addrs, "--table", "likes", "--type", "like", "--from", "user",
+		args = append(args, shards.args()...)
+		return append(args, "--addr", addrs, "--type", "like", "--from", "user",
 			"--to", "note", "--columns", "src=user_id,dst=note_id,time=created_at,prop:device=device")
 	}
 
-	t.Log("Liana imports and follows the table")
+	t.Log("Liana imports and follows 16 tables on two servers")
 	app.whileWriting(func() {
-		topic := debeziumtest.Capture(t, broker.Addr, db.Source, "likes")
+		topic := shards.capture(t, broker)
 		startCommand(t, table("import", "debezium", "--brokers", broker.Addr, "--topic", topic)...)
 		nodes[0].retry("backup create " + location)
 		startArchiver(t, addrs, location)
@@ -247,7 +250,7 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	mustRun(t, table("verify", "mysql", "--full", "--repair", "--save-dir", dir)...)
+	mustRun(t, table("verify", "mysql", "--full", "--repair", "--yes", "--save-dir", dir)...)
 	importBoth() // A repetition changes nothing.
 	for _, node := range nodes {
 		app.awaitModel(node)

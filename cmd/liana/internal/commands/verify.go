@@ -18,7 +18,7 @@ func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command) {
 	flags.BoolVar(&f.Repair, "repair", false, "change Liana's edges to match the source")
 	flags.BoolVar(&f.DryRun, "dry-run", false, "with --repair, show what would change without changing it")
 	flags.BoolVar(&f.Yes, "yes", false,
-		"with --repair, confirm a repair that deletes most edges of a type, or whose sample has no edge in Liana")
+		"with --repair, confirm a repair that deletes over 1% of a type, or whose sample has no edge in Liana")
 	flags.IntVar(&f.MaxRepairs, "max-repairs", migrate.MaxSuspects,
 		"with --full --repair, repair nothing if more than this many edges differ")
 	flags.StringVar(&f.SaveDir, "save-dir", "",
@@ -54,8 +54,8 @@ Before --repair deletes or overwrites edges, it saves them to a new CSV file in 
 and prints the command that imports them again. --repair --dry-run changes nothing.
 
 A table, --where condition or key pattern that matches nothing is an error, and nothing is repaired.
-So is a repair that would delete most edges of a type, or that finds none of a type's sampled edges
-in Liana, unless you add --yes.
+So is a repair that would delete more than 1% of a type's edges, or that finds none of a type's
+sampled edges in Liana, unless you add --yes. A repair refuses to read a replica.
 
 Only the destination types in --to or in the Redis patterns are compared and repaired.
 For a symmetric type, a row in either direction matches the edge. Edges of vertices that
@@ -74,7 +74,7 @@ func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
 		migrate.TableOptions
 	})
 	cmd := &cobra.Command{
-		Use:   scheme + " URL",
+		Use:   scheme + " URL...",
 		Short: "Compare Liana's edges or counters with a table",
 		Long: "Compare Liana's edges or counters with a table. Specify the table as for \"liana import " + scheme +
 			"\".\nCounters are compared only with --full, and are not repaired.\n\n" +
@@ -88,7 +88,7 @@ func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
     --type like --from user --to note --full -o json
   liana verify %[1]s %[1]s://app@db.example/shop --table notes --vertex-type note \
     --columns vertex_id=id,metric:views=view_count --full`, scheme),
-		Args: cobra.ExactArgs(1),
+		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := flags.VerifyOptions.Validate(); err != nil {
 				return err
@@ -99,7 +99,7 @@ func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
 			if !flags.Full && flags.HasCounters() {
 				return cli.Usagef("counters are not sampled: add --full to compare them")
 			}
-			table, err := migrate.OpenTable(cmd.Context(), scheme, args[0], &flags.TableOptions, env.Logf)
+			table, err := migrate.OpenTable(cmd.Context(), scheme, args, &flags.TableOptions, env.Logf)
 			if err != nil {
 				return &cli.ExitError{Code: exitNotChecked, Err: err}
 			}
@@ -109,6 +109,7 @@ func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
 	}
 	addVerifyFlags(&flags.VerifyOptions, cmd)
 	addCounterTableFlags(&flags.TableOptions, cmd)
+	addAssumePrimaryFlag(&flags.TableOptions, cmd)
 	return cmd
 }
 

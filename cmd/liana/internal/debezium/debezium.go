@@ -76,7 +76,7 @@ type Status struct {
 type event struct {
 	record *kgo.Record // without its key and value
 	due    time.Time
-	keys   []migrate.RowKey
+	keys   []migrate.Change
 	// reason says why the record is invalid. text is then the start of its value.
 	reason, text string
 }
@@ -193,7 +193,12 @@ func (c *consumer) poll(ctx context.Context) error {
 			return fmt.Errorf("reading %s: %w", &c.Kafka, e.Err)
 		}
 	}
-	var recent []migrate.RowKey
+	if fetches.NumRecords() > 0 {
+		if err := c.table.Refresh(ctx); err != nil {
+			return err
+		}
+	}
+	var recent []migrate.Change
 	for r := range fetches.RecordsAll() {
 		if e := c.enqueue(r); time.Until(e.due) > 0 || !c.retryAt.IsZero() {
 			recent = append(recent, e.keys...)
@@ -214,7 +219,7 @@ func (c *consumer) enqueue(r *kgo.Record) event {
 	}
 	if r.Value != nil && !r.Attrs.IsControl() { // A tombstone only repeats the delete before it.
 		var err error
-		if e.keys, err = decodeEvent(r.Value, c.table); err != nil {
+		if e.keys, err = decodeEvent(r.Value, c.table.Names, c.table.KeyTypes); err != nil {
 			e.reason, e.text = err.Error(), fmt.Sprintf("%.8000s", r.Value)
 		}
 	}
@@ -225,7 +230,7 @@ func (c *consumer) enqueue(r *kgo.Record) event {
 
 // finish makes the final comparison for events, and allows their offsets to be committed.
 func (c *consumer) finish(ctx context.Context, events []event) error {
-	var keys []migrate.RowKey
+	var keys []migrate.Change
 	for _, e := range events {
 		keys = append(keys, e.keys...)
 	}
@@ -234,7 +239,8 @@ func (c *consumer) finish(ctx context.Context, events []event) error {
 		return err
 	}
 	for _, e := range events {
-		for _, key := range e.keys {
+		for _, change := range e.keys {
+			key := change.Key
 			if problems[key] != "" {
 				e.reason, e.text = problems[key], fmt.Sprintf("%q", key[:len(c.table.Names)])
 			}

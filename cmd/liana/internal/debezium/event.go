@@ -8,10 +8,10 @@ import (
 	"math/big"
 	"regexp"
 	"strconv"
-	"strings"
 
 	"github.com/lianadb/liana/cmd/liana/internal/datafile"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
 )
 
 // envelope is the value of a change event. If the converter includes schemas, Payload wraps the rest.
@@ -19,38 +19,42 @@ type envelope struct {
 	Payload       *envelope
 	Op            string
 	Before, After map[string]json.RawMessage
-	Source        struct{ Table string }
+	Source        sqltable.Origin
 }
 
 // decodeEvent returns the keys that the row of an event had before and after the change. It omits a
-// key that has a NULL, which is not an edge.
-func decodeEvent(value []byte, table *migrate.Follower) (keys []migrate.RowKey, err error) {
+// key that has a NULL, which is not an edge. names lists the key columns, and typesOf returns their types.
+func decodeEvent(
+	value []byte, names []string, typesOf func(sqltable.Origin) ([]string, error),
+) (keys []migrate.Change, err error) {
 	e := new(envelope)
 	if err = json.Unmarshal(value, e); e.Payload != nil {
 		e = e.Payload
 	}
-	switch {
-	case err != nil || e.Op != "t" && e.Before == nil && e.After == nil:
+	isChange := e.Op == "t" || e.Before != nil || e.After != nil
+	if err != nil || !isChange {
 		return nil, errors.New("the record is not a Debezium change event in JSON; " +
 			"use JsonConverter, and do not flatten the events with ExtractNewRecordState")
-	case !strings.EqualFold(e.Source.Table, table.Table):
-		return nil, fmt.Errorf("the event is for table %q, not %q; check --topic and --table",
-			e.Source.Table, table.Table)
-	case e.Op == "t":
+	}
+	types, err := typesOf(e.Source)
+	if err != nil {
+		return nil, err
+	}
+	if e.Op == "t" {
 		return nil, errors.New(`the table was truncated; delete its edges with "liana verify" and --full --repair`)
 	}
 nextImage:
 	for _, image := range []map[string]json.RawMessage{e.Before, e.After} {
 		var key migrate.RowKey
-		for i, name := range table.Names {
+		for i, name := range names {
 			if image == nil || string(image[name]) == "null" {
 				continue nextImage
 			}
-			if key[i], err = decodeValue(image[name], table.Types[i]); err != nil {
+			if key[i], err = decodeValue(image[name], types[i]); err != nil {
 				return nil, fmt.Errorf("column %s: %w", name, err)
 			}
 		}
-		keys = append(keys, key)
+		keys = append(keys, migrate.Change{Key: key, Inserted: e.Op == "c" || e.Op == "r"})
 	}
 	return keys, nil
 }

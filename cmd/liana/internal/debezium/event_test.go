@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
 )
 
 func TestDecodeValueIsExact(t *testing.T) {
@@ -44,8 +45,13 @@ func TestDecodeValueIsExact(t *testing.T) {
 	}
 }
 
-func likesTable() *migrate.Follower {
-	return &migrate.Follower{Table: "likes", Names: []string{"u", "n"}, Types: []string{"UNSIGNED BIGINT", "NUMERIC"}}
+func decodeLike(value []byte) ([]migrate.Change, error) {
+	return decodeEvent(value, []string{"u", "n"}, func(origin sqltable.Origin) ([]string, error) {
+		if origin.Table != "likes" {
+			return nil, fmt.Errorf("the event is for table %q, not %q", origin.Table, "likes")
+		}
+		return []string{"UNSIGNED BIGINT", "NUMERIC"}, nil
+	})
 }
 
 func TestDecodeEventReturnsOldAndNewKeys(t *testing.T) {
@@ -54,11 +60,11 @@ func TestDecodeEventReturnsOldAndNewKeys(t *testing.T) {
 	}
 	const row, moved = `{"u": 1, "n": 2, "other": [1.5]}`, `{"u": 1, "n": 3}`
 	for value, want := range map[string]string{
-		event("r", "null", row):                                      "[[1 2 ]]",
-		event("u", row, moved):                                       "[[1 2 ] [1 3 ]]",
-		event("d", row, "null"):                                      "[[1 2 ]]",
-		event("u", row, `{"u": null, "n": 2}`):                       "[[1 2 ]]",
-		`{"schema": {}, "payload": ` + event("c", "null", row) + `}`: "[[1 2 ]]",
+		event("r", "null", row):                                      "[{[1 2 ] true}]",
+		event("u", row, moved):                                       "[{[1 2 ] false} {[1 3 ] false}]",
+		event("d", row, "null"):                                      "[{[1 2 ] false}]",
+		event("u", row, `{"u": null, "n": 2}`):                       "[{[1 2 ] false}]",
+		`{"schema": {}, "payload": ` + event("c", "null", row) + `}`: "[{[1 2 ] true}]",
 
 		event("t", "null", "null"):     "truncated",
 		event("c", "null", `{"u": 1}`): "column n: the event lacks it",
@@ -67,7 +73,7 @@ func TestDecodeEventReturnsOldAndNewKeys(t *testing.T) {
 		"":                             "not a Debezium change event",
 		strings.Replace(event("c", "null", row), "likes", "votes", 1): `for table "votes", not "likes"`,
 	} {
-		keys, err := decodeEvent([]byte(value), likesTable())
+		keys, err := decodeLike([]byte(value))
 		if got := fmt.Sprint(keys, err); !strings.Contains(got, want) {
 			t.Errorf("%q: got %s, want %s", value, got, want)
 		}
@@ -77,8 +83,8 @@ func TestDecodeEventReturnsOldAndNewKeys(t *testing.T) {
 func FuzzDecodeEvent(f *testing.F) {
 	f.Add([]byte(`{"payload": {"after": {"u": -1, "n": {"scale": 0, "value": "BNI="}}, "source": {"table": "likes"}}}`))
 	f.Fuzz(func(t *testing.T, value []byte) {
-		if keys, err := decodeEvent(value, likesTable()); len(keys) > 2 || err != nil && keys != nil {
-			t.Errorf("got %q and error %v", keys, err)
+		if keys, err := decodeLike(value); len(keys) > 2 || err != nil && keys != nil {
+			t.Errorf("got %v and error %v", keys, err)
 		}
 	})
 }

@@ -22,4 +22,7 @@
 // written it, the import recreates the edge in Liana.
 //
 // A [Follower] applies the same comparison and repair to the edges that change events name.
+//
+// An edge is deleted only if its own, current source says so. A source therefore includes all shards of a
+// table, an event from any other table is invalid, and neither a repair nor a Follower reads a replica.
 package migrate

@@ -27,13 +27,19 @@ var ErrVertexBusy = errors.New("a vertex that has rows in the table is being del
 // RowKey holds the text of the src, dst and dst_type columns of a row. Several rows may have the same key.
 type RowKey [3]string
 
+// Change names a row before or after a change event.
+type Change struct {
+	Key RowKey
+	// Inserted is true for an insert and for a row of a snapshot. Such a change does not delete an edge whose
+	// row is absent: either the row's deletion has an event of its own, or the lookup cannot see the row.
+	Inserted bool
+}
+
 // Follower makes single edges equal to their current rows in a table. It compares and repairs them as
 // Verify does, so the two always agree. It is not safe for concurrent use.
 type Follower struct {
-	// Table is the name of the table without its schema.
-	Table string
-	// Names and Types describe the columns of a RowKey. They have two elements if there is no dst_type.
-	Names, Types []string
+	// Names lists the columns of a RowKey. It has two elements if there is no dst_type.
+	Names []string
 	// Checkpoint identifies the mapping and the cluster's timeline. See CheckCheckpoint.
 	Checkpoint string
 	// Changed counts the writes that changed an edge.
@@ -46,6 +52,9 @@ type Follower struct {
 	source  *tableSource
 	mapping *Mapping
 	columns []int // the index in a row of each element of Names
+	// unconfirmed holds the edges that were written from a row and await their final comparison. Such a write
+	// may have overtaken another process's deletion, so even an insert must be able to undo it.
+	unconfirmed map[edgeID]bool
 }
 
 // NewFollower checks a source from OpenTable as Import does, except for Doubt. duplicates is "first" or "last".
@@ -57,16 +66,22 @@ func NewFollower(
 		return nil, cli.Usagef("--columns: only a table of edges can be followed")
 	}
 	opts := table.opts
-	f := &Follower{Table: opts.Table[strings.Index(opts.Table, ".")+1:], source: table, mapping: &opts.Mapping}
+	f := &Follower{source: table, mapping: &opts.Mapping, unconfirmed: make(map[edgeID]bool)}
+	if err := f.Refresh(ctx); err != nil {
+		return nil, err
+	}
 	for _, i := range []int{f.mapping.vertices.src, f.mapping.vertices.dst, f.mapping.vertices.dstType} {
 		if i < 0 {
 			continue
 		}
 		name := opts.sqlColumns[i].Name
-		if err := table.CheckReplicaIdentity(ctx, name); err != nil {
-			return nil, err
+		for _, t := range table.Tables {
+			if err := t.CheckReplicaIdentity(ctx, name); err != nil {
+				return nil, err
+			}
 		}
-		f.columns, f.Names, f.Types = append(f.columns, i), append(f.Names, name), append(f.Types, table.Type(i))
+		f.columns = append(f.columns, i)
+		f.Names = append(f.Names, name)
 	}
 	resp, err := target.Counters.Get(ctx, tokenRequest(""))
 	if err != nil {
@@ -74,7 +89,7 @@ func NewFollower(
 	}
 	settings, _ := json.Marshal([]any{source.info().settings, duplicates}) // They are all strings.
 	f.Checkpoint = fmt.Sprintf("%.8x %s", sha256.Sum256(settings), resp.GetToken())
-	first, err := table.Page(ctx, nil, 1)
+	first, err := table.Page(ctx, sqltable.Position{}, 1)
 	if err != nil {
 		return nil, err
 	}
@@ -85,6 +100,24 @@ func NewFollower(
 	console.HideProgress = true
 	f.v, err = newVerifier(ctx, source, target, VerifyOptions{Duplicates: duplicates}, console)
 	return f, err
+}
+
+// Refresh returns an error if a server has become a replica, or if other tables now match the pattern. It must
+// be called between reading events and passing their origins to KeyTypes.
+func (f *Follower) Refresh(ctx context.Context) error { return f.source.requirePrimary(ctx) }
+
+// KeyTypes returns the SQL type of each of Names in the table of an event. It fails if that table is not part
+// of the source, which then cannot tell whether the event's row exists.
+func (f *Follower) KeyTypes(origin sqltable.Origin) ([]string, error) {
+	table, err := f.source.TableOf(origin)
+	if err != nil {
+		return nil, err
+	}
+	types := make([]string, len(f.columns))
+	for i, column := range f.columns {
+		types[i] = table.Type(column)
+	}
+	return types, nil
 }
 
 // CheckCheckpoint returns an error unless the edges that were written under a checkpoint are still
@@ -123,17 +156,19 @@ func (f *Follower) identify(key RowKey) (id edgeID, ok bool) {
 	return f.v.canonicalID(f.v.typeIndex(f.mapping.Type, m.DstType), m.SrcId, m.DstId), true
 }
 
-// Sync makes the edges of the keys equal to their rows, and returns the reason for each key for which
+// Sync makes the edges of the changes equal to their rows, and returns the reason for each key for which
 // it could not. Unless final is set, it makes one attempt and does not check the result.
 //
 // If final is set, it compares an edge again after each write. The last action for an edge is then
 // a comparison, so a write that raced with that of another process cannot be the one that remains. The
 // caller must repeat the call after ErrVertexBusy.
-func (f *Follower) Sync(ctx context.Context, keys []RowKey, final bool) (map[RowKey]string, error) {
+func (f *Follower) Sync(ctx context.Context, changes []Change, final bool) (map[RowKey]string, error) {
 	edges, problems := make(map[edgeID]RowKey), make(map[RowKey]string)
-	for _, key := range keys {
-		if id, ok := f.identify(key); ok {
-			edges[id] = key
+	deletable := make(map[edgeID]bool)
+	for _, change := range changes {
+		if id, ok := f.identify(change.Key); ok {
+			edges[id] = change.Key
+			deletable[id] = deletable[id] || !change.Inserted
 		}
 	}
 	clear(f.v.seenInSource)
@@ -141,7 +176,7 @@ func (f *Follower) Sync(ctx context.Context, keys []RowKey, final bool) (map[Row
 	f.v.deleteHidden = final
 	repeats := make(map[Difference]int)
 	for pending := slices.Collect(maps.Keys(edges)); len(pending) > 0; f.v.deleteHidden = false {
-		mismatches, err := f.compare(ctx, pending)
+		mismatches, err := f.compare(ctx, pending, deletable)
 		if err != nil {
 			return nil, err
 		}
@@ -178,7 +213,10 @@ func (f *Follower) Sync(ctx context.Context, keys []RowKey, final bool) (map[Row
 			}
 		}
 	}
-	return problems, f.findInvalidRows(ctx, keys, problems)
+	for id := range edges {
+		delete(f.unconfirmed, id)
+	}
+	return problems, f.findInvalidRows(ctx, changes, problems)
 }
 
 // checkNotUnhiding returns ErrVertexBusy if a vertex of the edge is being unhidden. Until the job reaches
@@ -194,7 +232,10 @@ func (f *Follower) checkNotUnhiding(ctx context.Context, id edgeID) error {
 	return nil
 }
 
-func (f *Follower) compare(ctx context.Context, ids []edgeID) (all []mismatch, err error) {
+// compare returns the differences that may be repaired. The absence of a row counts only for an edge that is
+// deletable or unconfirmed.
+func (f *Follower) compare(ctx context.Context, ids []edgeID, deletable map[edgeID]bool) (all []mismatch, err error) {
+	deletes := false
 	for _, id := range ids {
 		f.v.seenInSource[id] = false // An invalid row then protects its edge.
 	}
@@ -203,16 +244,30 @@ func (f *Follower) compare(ctx context.Context, ids []edgeID) (all []mismatch, e
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, mismatches...)
+		for _, d := range mismatches {
+			switch {
+			case d.hasRow:
+				f.unconfirmed[d.id] = true
+			case !deletable[d.id] && !f.unconfirmed[d.id]:
+				continue
+			default:
+				deletes = true
+			}
+			all = append(all, d)
+		}
+	}
+	if deletes { // The rows may have moved to a new table since the events were read.
+		return all, f.Refresh(ctx)
 	}
 	return all, nil
 }
 
 // findInvalidRows adds to problems the keys that have an invalid row. It reads the rows, because an
 // invalid key is no problem if --where excludes its rows, or if they have been corrected since.
-func (f *Follower) findInvalidRows(ctx context.Context, keys []RowKey, problems map[RowKey]string) error {
+func (f *Follower) findInvalidRows(ctx context.Context, changes []Change, problems map[RowKey]string) error {
 	var filters []sqltable.Filter
-	for _, key := range keys {
+	for _, change := range changes {
+		key := change.Key
 		if id, ok := f.identify(key); !ok || f.v.hasInvalidRow[id] {
 			filter := make(sqltable.Filter)
 			for i, column := range f.columns {

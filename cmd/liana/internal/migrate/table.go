@@ -32,6 +32,8 @@ type TableOptions struct {
 	Allow1970    bool
 	AllowDamaged bool
 	VertexType   string
+	// AssumePrimary disables the checks that a server is not a replica, and that it is the origin of an event.
+	AssumePrimary bool
 
 	// metrics is empty if the rows are edges. Otherwise sqlColumns holds the vertex ID and then the
 	// column of each metric.
@@ -84,55 +86,97 @@ func (o *TableOptions) Compile(now time.Time) error {
 	return o.Mapping.compile(now)
 }
 
+// tableSource is the union of the tables that match TableOptions.Table in one or more databases.
 type tableSource struct {
-	*sqltable.Table
-	database *sqltable.Database
-	opts     *TableOptions
-	address  string
+	*sqltable.Set
+	opts *TableOptions
 	// mayBeEmpty disables the doubt about a selection without valid rows.
 	mayBeEmpty bool
 }
 
-// OpenTable opens a table in the database at a URL. The scheme is "mysql" or "postgres". The
-// options must have been compiled. logf receives notices about retries and time zones.
+// OpenTable opens a table, or all of its shards, in the databases at one or more URLs. The scheme is
+// "mysql" or "postgres". The options must have been compiled. logf receives notices about the selected
+// tables, retries and time zones.
 func OpenTable(
-	ctx context.Context, scheme, address string, opts *TableOptions, logf func(string, ...any),
-) (LiveSource, error) {
-	u, password, err := opts.parseURL(scheme, address)
-	if err != nil {
-		return nil, err
+	ctx context.Context, scheme string, addresses []string, opts *TableOptions, logf func(string, ...any),
+) (_ LiveSource, err error) {
+	var databases []*sqltable.Database
+	defer func() {
+		if err != nil {
+			_ = closeDatabases(databases) // Nothing was written.
+		}
+	}()
+	// The order of the tables decides between duplicates, so it must not depend on that of the arguments.
+	addresses = slices.Sorted(slices.Values(addresses))
+	for i, address := range addresses {
+		u, password, err := opts.parseURL(scheme, address)
+		if err != nil {
+			return nil, err
+		}
+		if slices.Contains(addresses[i+1:], address) {
+			return nil, cli.Usagef("URL: %s%s is given twice; give the URL of each shard once", u.Host, u.Path)
+		}
+		database, err := sqltable.Open(ctx, u, password, opts.TimeZone, logf)
+		if err != nil {
+			return nil, err
+		}
+		databases = append(databases, database)
 	}
-	database, err := sqltable.Open(ctx, u, password, opts.TimeZone, logf)
-	if err != nil {
-		return nil, err
-	}
-	selection := sqltable.Selection{
+	set, err := sqltable.OpenSet(ctx, databases, sqltable.Selection{
 		Table: opts.Table, Columns: opts.sqlColumns, Where: opts.Where, KeyColumns: opts.KeyColumns,
+	})
+	if err != nil {
+		return nil, err
 	}
-	s := &tableSource{database: database, opts: opts, address: u.Host + u.Path}
-	if s.Table, err = database.Table(ctx, selection); err != nil {
-		return nil, errors.Join(err, s.Close())
+	s := &tableSource{Set: set, opts: opts}
+	for _, database := range databases {
+		if err := s.logSelection(ctx, database, logf); err != nil {
+			return nil, err
+		}
 	}
 	if opts.HasCounters() {
 		return &counterTable{tableSource: s}, nil
 	}
-	if len(s.Zoneless) > 0 {
-		zone, err := database.Zone(ctx)
-		if err != nil {
-			return nil, errors.Join(err, s.Close())
-		}
-		logf("%s has no time zone; assuming %s", strings.Join(s.Zoneless, ", "), zone)
-	}
 	return s, nil
 }
 
-func (s *tableSource) Close() error { return s.database.Close() }
+// logSelection reports which tables of a database match a pattern, and the time zone that is assumed for them.
+func (s *tableSource) logSelection(ctx context.Context, d *sqltable.Database, logf func(string, ...any)) error {
+	var names, zoneless []string
+	for _, t := range s.TablesIn(d) {
+		names = append(names, t.Name())
+		zoneless = append(zoneless, t.Zoneless...)
+	}
+	if len(s.Databases) > 1 || sqltable.IsPattern(s.opts.Table) {
+		logf("reading %s of %s: %s", cli.Plural(len(names), "table"), d.Address, strings.Join(names, ", "))
+	}
+	if len(zoneless) == 0 {
+		return nil
+	}
+	zone, err := d.Zone(ctx)
+	if err != nil {
+		return err
+	}
+	slices.Sort(zoneless)
+	logf("%s has no time zone; assuming %s", strings.Join(slices.Compact(zoneless), ", "), zone)
+	return nil
+}
+
+func closeDatabases(databases []*sqltable.Database) (err error) {
+	for _, database := range databases {
+		err = errors.Join(err, database.Close())
+	}
+	return err
+}
+
+func (s *tableSource) Close() error { return closeDatabases(s.Databases) }
 
 func (s *tableSource) info() sourceInfo {
 	opts := s.opts
+	fileName := strings.NewReplacer("*", "_", "?", "_", "[", "_", "]", "_").Replace(opts.Table)
 	return sourceInfo{
-		identity: s.address + " " + opts.Table, noun: "table", rowNoun: "row",
-		progressFile: opts.Table + ".liana-progress",
+		identity: fmt.Sprint(s.Tables), noun: "table", rowNoun: "row",
+		progressFile: fileName + ".liana-progress",
 		settings:     []any{&opts.Mapping, opts.Columns, opts.TimeZone, opts.NoTime, opts.Where, opts.KeyColumns},
 		defaultTime:  opts.defaultTime, mappings: []*Mapping{&opts.Mapping}, duplicates: []string{"first", "last"},
 		parts: []sourcePart{s.part()}, doubts: s.doubts, unitAdvice: columnUnitAdvice,
@@ -141,7 +185,7 @@ func (s *tableSource) info() sourceInfo {
 
 func (s *tableSource) part() sourcePart {
 	part := sourcePart{name: "--table " + s.opts.Table, rows: func(_ context.Context, pageRows int) rowReader {
-		return &tableRows{table: s.Table, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn()}
+		return &tableRows{table: s.Set, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn()}
 	}}
 	if s.opts.Where != "" {
 		part.name += fmt.Sprintf(" --where %q", s.opts.Where)
@@ -198,10 +242,10 @@ func (s *tableSource) doubts(ctx context.Context, _ []*lianav1.Mutation) []strin
 	}
 }
 
-// tableBookmark is the key of the last row read, and the number of rows read.
+// tableBookmark is the position of the last row read, and the number of rows read.
 type tableBookmark struct {
-	Rows uint64       `json:"rows"`
-	Key  sqltable.Key `json:"key"`
+	Rows uint64 `json:"rows"`
+	sqltable.Position
 }
 
 func (s *tableSource) rows(ctx context.Context, after json.RawMessage, pageRows int) (rowReader, error) {
@@ -209,14 +253,14 @@ func (s *tableSource) rows(ctx context.Context, after json.RawMessage, pageRows 
 	if err != nil {
 		return nil, err
 	}
-	r := &tableRows{table: s.Table, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn(), bookmark: at}
+	r := &tableRows{table: s.Set, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn(), bookmark: at}
 	r.estimate, err = s.Estimate(ctx)
 	return r, err
 }
 
 // tableRows reads a table one page at a time.
 type tableRows struct {
-	table    *sqltable.Table
+	table    *sqltable.Set
 	opts     *TableOptions
 	pageRows int
 	estimate uint64
@@ -234,7 +278,7 @@ func (r *tableRows) next(ctx context.Context) (row, error) {
 		if r.lastPage {
 			return row{}, io.EOF
 		}
-		page, err := r.table.Page(ctx, r.bookmark.Key, r.pageRows)
+		page, err := r.table.Page(ctx, r.bookmark.Position, r.pageRows)
 		if err != nil {
 			return row{}, err
 		}
@@ -245,7 +289,7 @@ func (r *tableRows) next(ctx context.Context) (row, error) {
 	}
 	read := r.page[0]
 	r.page = r.page[1:]
-	r.bookmark = tableBookmark{r.bookmark.Rows + 1, read.Key}
+	r.bookmark = tableBookmark{r.bookmark.Rows + 1, read.Position}
 	out := row{number: r.bookmark.Rows, fields: read.Values, mapping: &r.opts.Mapping, after: r.bookmark}
 	if i := r.timeColumn; i >= 0 && r.opts.defaultTime != 0 && isInvalidTime(read.Values[i]) {
 		read.Values[i] = strconv.AppendInt(nil, r.opts.defaultTime, 10)
@@ -264,7 +308,7 @@ func isInvalidTime(micros []byte) bool {
 // describe formats a row for the rejects file.
 func (r *tableRows) describe(read sqltable.Row) []byte {
 	r.text.Reset()
-	r.text.WriteString(r.table.Describe(read.Key))
+	r.text.WriteString(r.table.Describe(read.Position))
 	for i, value := range read.Values {
 		for _, part := range [][]byte{{' '}, []byte(r.opts.sqlColumns[i].Name), {'='}, value} {
 			r.text.Write(part)

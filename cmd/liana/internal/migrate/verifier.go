@@ -311,6 +311,7 @@ type mismatch struct {
 	id     edgeID
 	stored *lianav1.Edge // nil if Liana does not have the edge
 	repair *lianav1.Mutation
+	hasRow bool // whether the source has a valid row, which may have expired
 }
 
 // resolveSuspects rechecks the edges in v.suspects, repairs them if requested, and reports those that still
@@ -436,7 +437,7 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 	for _, id := range ids {
 		row := v.mergeRows(source[id], stored[id])
 		if d := v.describeDifference(id, row, stored[id]); d != nil {
-			out = append(out, mismatch{*d, id, stored[id], v.repairMutation(id, row, stored[id])})
+			out = append(out, mismatch{*d, id, stored[id], v.repairMutation(id, row, stored[id]), len(source[id]) > 0})
 		} else if v.deleteHidden && row == nil && !v.seenInSource[id] && v.types[id.typeIndex].def.ConflictWindow == 0 {
 			out = append(out, mismatch{id: id, repair: v.repairMutation(id, nil, nil)})
 		}

@@ -88,6 +88,11 @@ type Report struct {
 func Verify(
 	ctx context.Context, source LiveSource, target Target, opts VerifyOptions, console cli.Console,
 ) (Report, error) {
+	if opts.Repair {
+		if err := source.requirePrimary(ctx); err != nil {
+			return Report{}, err
+		}
+	}
 	v, err := newVerifier(ctx, source, target, opts, console)
 	if err != nil {
 		return Report{}, err
@@ -145,6 +150,9 @@ func (v *verifier) addTypes(mappings []*Mapping) {
 // LiveSource is a Source that supports point lookups, so that it can be verified while it changes.
 type LiveSource interface {
 	Source
+	// requirePrimary returns an error if a lookup could miss a current row, because a server is a replica
+	// or the source has gained a table.
+	requirePrimary(ctx context.Context) error
 	// sample reads about n random rows.
 	sample(ctx context.Context, n int) (rowReader, error)
 	// lookup reads the current rows, if any, of the given edges. It may return other rows too.

@@ -46,6 +46,15 @@ type typeTally struct {
 	extraExamples  []edgeID
 }
 
+// A repair may delete this percentage of a type's edges without confirmation, or this many if that is more.
+const unconfirmedPercent, unconfirmedDeletes = 1, 10
+
+// deletesTooMany reports whether so many edges exist only in Liana that the source may lack a shard.
+func (t *typeTally) deletesTooMany() bool {
+	allowed := max(t.stored*unconfirmedPercent/100, unconfirmedDeletes)
+	return t.extra > min(allowed, t.stored/2)
+}
+
 func (t *typeTally) addExtra(id edgeID) {
 	if t.extra++; len(t.extraExamples) < exampleEdges {
 		t.extraExamples = append(t.extraExamples, id)
@@ -98,7 +107,7 @@ func (v *verifier) checkRepair() error {
 	for i, t := range v.types {
 		var doubt string
 		switch tally := v.tallies[i]; {
-		case 2*tally.extra > tally.stored:
+		case tally.deletesTooMany():
 			doubt = fmt.Sprintf("it would delete %d of Liana's %s to a %s",
 				tally.extra, cli.Plural(tally.stored, t.name+" edge"), t.to.name)
 		case !v.opts.Full && tally.missing > 0 && tally.missing == tally.source:
@@ -116,7 +125,8 @@ func (v *verifier) checkRepair() error {
 		doubts = append(doubts, doubt)
 	}
 	text := strings.Join(doubts, "\nand because ") +
-		"\ncheck the key patterns, or --columns and --where; if the source is read correctly, add --yes"
+		"\ncheck that no shard is missing, and check the key patterns, or --columns and --where; " +
+		"if the source is read correctly, add --yes"
 	switch {
 	case len(doubts) == 0 || v.opts.Yes:
 	case v.opts.DryRun:
@@ -130,6 +140,10 @@ func (v *verifier) checkRepair() error {
 // repair makes Liana agree with the source. It first writes local backup files with every edge that
 // it will delete or overwrite.
 func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
+	// A comparison can take hours, during which the source may fail over or gain a table.
+	if err := v.source.requirePrimary(ctx); err != nil {
+		return err
+	}
 	var deletes, writes []mismatch
 	replaced := make([][]*lianav1.Edge, len(v.types))
 	for _, d := range mismatches {

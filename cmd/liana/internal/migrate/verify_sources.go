@@ -10,7 +10,16 @@ import (
 
 // readerFor returns a rowReader over rows that have already been fetched.
 func (s *tableSource) readerFor(rows []sqltable.Row) rowReader {
-	return &tableRows{table: s.Table, opts: s.opts, timeColumn: s.opts.timeColumn(), page: rows, lastPage: true}
+	return &tableRows{table: s.Set, opts: s.opts, timeColumn: s.opts.timeColumn(), page: rows, lastPage: true}
+}
+
+func (s *tableSource) requirePrimary(ctx context.Context) error {
+	if !s.opts.AssumePrimary {
+		if err := s.RequirePrimary(ctx); err != nil {
+			return err
+		}
+	}
+	return s.RequireSameTables(ctx)
 }
 
 func (s *tableSource) sample(ctx context.Context, n int) (rowReader, error) {
@@ -64,6 +73,8 @@ func (s *tableSource) neighbors(
 	neighbor, filter := s.listRows(t, d, id)
 	return s.Distinct(ctx, neighbor, filter, limit)
 }
+
+func (s *redisSource) requirePrimary(ctx context.Context) error { return s.client.RequirePrimary(ctx) }
 
 func (s *redisSource) sample(ctx context.Context, n int) (rowReader, error) {
 	items, err := s.client.Sample(ctx, s.patterns(), n)

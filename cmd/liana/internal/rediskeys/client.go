@@ -70,6 +70,21 @@ func Open(ctx context.Context, address *url.URL, password string, logf func(stri
 // Close closes all connections.
 func (c *Client) Close() error { return c.client.Close() }
 
+// RequirePrimary returns an error if the server is a replica. In a cluster, only primaries are read.
+func (c *Client) RequirePrimary(ctx context.Context) error {
+	if c.cluster != nil {
+		return nil
+	}
+	return c.withRetry(ctx, func() error {
+		info, err := c.client.Info(ctx, "replication").Result()
+		if strings.Contains(info, "role:slave") {
+			return errors.New("the Redis server is a replica, so it may lack members whose edges must not be " +
+				"deleted; use the primary")
+		}
+		return err
+	})
+}
+
 // withRetry runs the callback, and retries it while a Redis server is unavailable or failing over.
 func (c *Client) withRetry(ctx context.Context, do func() error) error {
 	policy := cli.RetryPolicy{Retryable: isTransient, Timeout: retryTimeout, OnFirstRetry: func(err error) {

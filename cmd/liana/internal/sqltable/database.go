@@ -1,4 +1,5 @@
-// Package sqltable reads tables from live MySQL, MariaDB and PostgreSQL servers.
+// Package sqltable reads tables from live MySQL, MariaDB and PostgreSQL servers. A [Set] reads the
+// shards of a table as one.
 //
 // It uses keyset pagination on the primary key, another unique NOT NULL key, or columns that the
 // caller names. Each page is a separate query, so no locks or transactions are held, and a server
@@ -30,8 +31,12 @@ const (
 
 // Database is a connection pool that retries queries across server restarts.
 type Database struct {
+	// Address is "host:port/database".
+	Address string
+
 	db *sql.DB
 	dialect
+	identity serverIdentity
 	// logf receives notices for the user, such as retries.
 	logf func(format string, args ...any)
 }
@@ -60,6 +65,11 @@ type dialect interface {
 	// uniqueKeysQuery selects (index, column, type, nullable) for the unique indexes of a table,
 	// starting with the primary key.
 	uniqueKeysQuery() string
+	// currentSchema returns an expression for the default schema.
+	currentSchema() string
+	// locationQuery selects the database and the schema of a table. Its arguments are the schema, which
+	// is NULL for the default, and the name. In MySQL, the two results are the same.
+	locationQuery() string
 	// rowEstimateQuery selects the approximate number of rows in a table.
 	rowEstimateQuery() string
 	// isTransient reports whether a failed query should be retried.
@@ -74,7 +84,7 @@ type dialect interface {
 func Open(
 	ctx context.Context, address *url.URL, password, timeZone string, logf func(string, ...any),
 ) (*Database, error) {
-	d := &Database{logf: logf}
+	d := &Database{Address: address.Host + address.Path, logf: logf}
 	var err error
 	switch address.Scheme {
 	case "mysql":

@@ -15,6 +15,15 @@ import (
 // Filter selects the rows that have all of the given values. Its keys are column indexes.
 type Filter map[int]string
 
+func (f Filter) matches(row Row) bool {
+	for column, value := range f {
+		if string(row.Values[column]) != value {
+			return false
+		}
+	}
+	return true
+}
+
 // Find returns the rows that match any of the filters.
 func (t *Table) Find(ctx context.Context, filters []Filter) ([]Row, error) {
 	where, args, err := t.where(filters...)

@@ -53,6 +53,13 @@ func openMySQL(address *url.URL, password, timeZone string) (*sql.DB, error) {
 
 func (mysqlDialect) quote(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
 
+func (mysqlDialect) currentSchema() string { return "DATABASE()" }
+
+func (mysqlDialect) locationQuery() string {
+	return `SELECT table_schema, table_schema FROM information_schema.tables
+		WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ?`
+}
+
 func (mysqlDialect) placeholder(int) string { return "?" }
 
 // keyAfter builds the comparison from AND and OR terms, because MySQL uses no index for (a, b) > (?, ?).

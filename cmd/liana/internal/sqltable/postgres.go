@@ -36,6 +36,13 @@ func openPostgres(address *url.URL, password, timeZone string) (*sql.DB, error) 
 
 func (postgresDialect) quote(name string) string { return pgx.Identifier{name}.Sanitize() }
 
+func (postgresDialect) currentSchema() string { return "current_schema()" }
+
+func (postgresDialect) locationQuery() string {
+	return `SELECT current_database(), n.nspname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+		WHERE c.oid = to_regclass(concat_ws('.', quote_ident($1::text), quote_ident($2::text)))`
+}
+
 func (postgresDialect) placeholder(n int) string { return "$" + strconv.Itoa(n) }
 
 func (d postgresDialect) keyAfter(key []string, values []any) (string, []any) {

@@ -24,7 +24,7 @@ type Column struct {
 
 // Row is a table row. Values are in the server's text format, and nil is NULL.
 type Row struct {
-	Key    Key
+	Position
 	Values [][]byte
 }
 
@@ -33,7 +33,7 @@ type Key [][]byte
 
 // Selection describes what to read from a table or view.
 type Selection struct {
-	// Table is "name" or "schema.name".
+	// Table is "name" or "schema.name". Both parts may have the wildcards of [path.Match].
 	Table   string
 	Columns []Column
 	// Where, if not empty, is an SQL condition. Every method of Table ignores the rows that do not
@@ -47,9 +47,11 @@ type Selection struct {
 
 // Table reads selected rows and columns of a SQL table or view, in key order.
 type Table struct {
-	db     *Database
-	schema sql.NullString
-	name   string
+	db *Database
+	// index is the position of the table in its Set.
+	index int
+	// In MySQL, database and schema are the same.
+	database, schema, name string
 	// condition is Selection.Where.
 	condition string
 	// These are the quoted names, plain names and types of the key columns.
@@ -62,13 +64,16 @@ type Table struct {
 	Zoneless []string
 }
 
-// Table opens a table or view for reading.
-func (d *Database) Table(ctx context.Context, s Selection) (*Table, error) {
+// openTable opens a table or view for reading.
+func (d *Database) openTable(ctx context.Context, s Selection) (*Table, error) {
 	t := &Table{db: d, name: s.Table, condition: s.Where}
 	if schema, rest, found := strings.Cut(s.Table, "."); found {
-		t.schema, t.name = sql.NullString{String: schema, Valid: true}, rest
+		t.schema, t.name = schema, rest
 	}
 	err := t.findColumns(ctx, s.Columns)
+	if err == nil {
+		err = t.locate(ctx)
+	}
 	if err == nil {
 		err = t.checkCondition(ctx)
 	}
@@ -81,9 +86,25 @@ func (d *Database) Table(ctx context.Context, s Selection) (*Table, error) {
 	return t, nil
 }
 
+// locate records the database and the schema to which the server resolves the table's name.
+func (t *Table) locate(ctx context.Context) error {
+	each := func(values [][]byte) error {
+		t.database, t.schema = string(values[0]), string(values[1])
+		return nil
+	}
+	schema := sql.NullString{String: t.schema, Valid: t.schema != ""}
+	return t.db.query(ctx, func() {}, each, t.db.locationQuery(), schema, t.name)
+}
+
+// Name returns "schema.name".
+func (t *Table) Name() string { return t.schema + "." + t.name }
+
+// String returns the address of the database and the name of the table.
+func (t *Table) String() string { return t.db.Address + " " + t.Name() }
+
 func (t *Table) qualifiedName() string {
-	if t.schema.Valid {
-		return t.db.quote(t.schema.String) + "." + t.db.quote(t.name)
+	if t.schema != "" {
+		return t.db.quote(t.schema) + "." + t.db.quote(t.name)
 	}
 	return t.db.quote(t.name)
 }
@@ -183,7 +204,8 @@ func (t *Table) read(ctx context.Context, condition, tail string, args []any) ([
 	var rows []Row
 	reset := func() { rows = rows[:0] }
 	each := func(values [][]byte) error {
-		rows = append(rows, Row{Key: values[:len(t.key):len(t.key)], Values: values[len(t.key):]})
+		position := Position{Table: t.index, Key: values[:len(t.key):len(t.key)]}
+		rows = append(rows, Row{Position: position, Values: values[len(t.key):]})
 		return nil
 	}
 	err := t.db.query(ctx, reset, each, "SELECT "+columns+t.from(condition)+tail, args...)
