@@ -293,7 +293,10 @@ var owners = []owner{
 	{"github.com/redis/rueidis", []string{"cmd/lianabench/..."}, nil},
 	{"github.com/HdrHistogram/hdrhistogram-go", []string{"cmd/lianabench/..."}, nil},
 	{"github.com/tidwall/redcon", []string{"server/..."}, nil},
-	{"github.com/prometheus/client_golang", []string{"server/..."}, []string{"cmd/lianad/..."}},
+	{
+		"github.com/prometheus/client_golang", []string{"server/...", "cmd/liana/internal/debezium"},
+		[]string{"cmd/lianad/..."},
+	},
 	{"github.com/prometheus/client_model", []string{"server/..."}, nil},
 	{
 		"google.golang.org/grpc",

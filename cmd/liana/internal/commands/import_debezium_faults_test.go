@@ -119,6 +119,7 @@ func TestDebeziumWithScriptedEvents(t *testing.T) {
 		"restore": testFollowerDetectsRestore, "hidden vertex": testFollowHiddenVertex, "by time": testFollowByTime,
 		"labels": testFollowLabels, "symmetric": testFollowSymmetric, "TLS and SASL": testFollowSecurely,
 		"vertex jobs": testFollowVertexJobs, "empty table": testFollowEmptyTable,
+		"stopped connector": testStoppedConnector, "cutover": testCutoverStopsFollowers,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, db) })
 	}
@@ -142,7 +143,7 @@ func testBadEvents(t *testing.T, db *databaseServer) {
 	s.insert("a,007", "a,3")
 	rejects := filepath.Join(t.TempDir(), "bad.csv")
 	catchUp(s.args, "--policy", "skip", "--rejects", rejects).expect(t, 3)
-	catchUp(s.args, "--policy", "skip", "--rejects", rejects).expect(t, 0)
+	catchUp(s.args, "--policy", "skip", "--rejects", rejects).expect(t, 1, "has not caught up")
 	s.want("a>1", "a>2", "a>3")
 	text, _ := os.ReadFile(rejects)
 	rows, err := csv.NewReader(strings.NewReader(string(text))).ReadAll()
@@ -185,7 +186,7 @@ func testDeletedEvents(t *testing.T, db *databaseServer) {
 		t.Fatal(err)
 	}
 	catchUp(s.args, "--policy", "skip").expect(t, 1, "Kafka has deleted unread events", "--full --repair")
-	catchUp(s.args, "--group", s.name).expect(t, 0, "warning: Kafka has deleted the first events")
+	catchUp(s.args, "--group", s.name).expect(t, 1, "warning: Kafka has deleted the first events", "note:2 (missing)")
 	s.want("a>1", "a>3")
 }
 

@@ -281,6 +281,7 @@ func (s *shardTest) testReplica() {
 		s.publish("u", 0)
 	})
 	catchUp(s.follow(s.args())).expect(s.T, 1, "is a replica")
+	s.run("cutover mysql", s.args()).expect(s.T, 1, "is a replica")
 	s.repair(s.args()).expect(s.T, exitNotChecked, s.servers[0].Source.Addr, "is a replica")
 	s.servers[0].Exec(s, "REVOKE REPLICATION CLIENT ON *.* FROM app")
 	defer s.servers[0].Exec(s, "GRANT REPLICATION CLIENT ON *.* TO app")

@@ -217,7 +217,9 @@ func (f *debeziumFlags) register(cmd *cobra.Command) {
 		"how long the database may take to show a change that is already in Kafka, at most 2m")
 	flags.DurationVar(&f.StatusInterval, "status-interval", 10*time.Second,
 		"how often to print the lag and commit the offsets")
-	flags.BoolVar(&f.UntilCaughtUp, "until-caught-up", false, "exit once all events in the topic have been applied")
+	flags.BoolVar(&f.UntilCaughtUp, "until-caught-up", false,
+		"apply all events in the topic, compare all edges with the table, and exit with code 0 if none differ")
+	flags.StringVar(&f.MetricsAddr, "metrics-addr", "", "serve Prometheus metrics at /metrics on this host:port")
 	flags.BoolVar(&f.tls.Enabled, "kafka-tls", false, "use TLS for Kafka, with the system's CA certificates")
 	flags.StringVar(&f.tls.CAFile, "kafka-ca", "", "use TLS for Kafka, with the CA in this PEM file")
 	flags.StringVar(&f.tls.CertFile, "kafka-cert", "", "PEM file with a client certificate for Kafka")
@@ -274,7 +276,8 @@ Liana has acknowledged the writes, so the same command resumes after a crash. Se
 the same flags share the partitions.
 
 It stops if Kafka has deleted unread events, if Liana has been restored from a backup, or if the
-group was used with another mapping. Then use a new --group, and run "liana verify --full --repair".`,
+group was used with another mapping. Then use a new --group, and run "liana verify --full --repair".
+It also stops when "liana cutover" ends the migration.`,
 		Example: `  liana import debezium mysql://liana@db.example/shop --brokers kafka:9092 --topic db1.shop.likes \
     --table likes --columns src=user_id,dst=note_id,time=created_at --type like --from user --to note
   liana import debezium postgres://liana@db.example/shop --brokers kafka:9093 --topic db1.public.votes \

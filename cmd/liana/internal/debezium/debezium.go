@@ -36,6 +36,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/server/sink/kafkasink"
 )
@@ -59,6 +60,7 @@ type Options struct {
 	Group, Policy, RejectsFile   string
 	RecheckAfter, StatusInterval time.Duration
 	UntilCaughtUp                bool
+	MetricsAddr                  string
 }
 
 // Status describes the progress of one process.
@@ -70,6 +72,8 @@ type Status struct {
 	// Lag is the number of unread records. If there are any, LagSeconds is the age of the last that was read.
 	Lag        int64   `json:"lag"`
 	LagSeconds float64 `json:"lag_seconds"`
+	// LastEvent is the time of the last record that was read. It reveals a stopped connector, unlike Lag.
+	LastEvent time.Time `json:"last_event,omitzero"`
 }
 
 // event is a record that awaits its final comparison.
@@ -88,6 +92,7 @@ type consumer struct {
 	client  *kgo.Client
 	rejects *os.File // nil if rejected events go to standard error
 	status  Status
+	metrics metrics
 
 	queue    []event // ordered by due
 	lastDue  time.Time
@@ -108,6 +113,13 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 		}
 		defer c.rejects.Close()
 	}
+	if c.MetricsAddr != "" {
+		server, err := c.metrics.serve(c.MetricsAddr)
+		if err != nil {
+			return c.status, err
+		}
+		defer server.Close()
+	}
 	c.client, err = kgo.NewClient(append(c.Kafka.ConnectOptions(), kgo.ConsumerGroup(c.Group),
 		kgo.ConsumeTopics(c.Kafka.Topic), kgo.ConsumeResetOffset(kgo.NoResetOffset().AtStart()),
 		kgo.DisableAutoCommit(), kgo.KeepControlRecords(), kgo.SessionTimeout(sessionTimeout),
@@ -121,6 +133,9 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 	// At the start, most errors mean that a flag is wrong. However, Kafka has no coordinator for a moment
 	// when its first group appears.
 	retry := cli.RetryPolicy{Timeout: retryTimeout, Retryable: func(err error) bool {
+		if errors.Is(err, graph.ErrCutOver) {
+			return false
+		}
 		_, outdated := errors.AsType[migrate.OutdatedError](err)
 		return !outdated && !next.IsZero() || kerr.IsRetriable(err) && !errors.Is(err, kerr.UnknownTopicOrPartition)
 	}, OnFirstRetry: func(err error) { env.Logf("%v; retrying for up to %s", err, retryTimeout) }}
@@ -137,6 +152,9 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 	}
 	if ctx.Err() != nil && !c.UntilCaughtUp {
 		err = nil
+	}
+	if err == nil && c.UntilCaughtUp && c.status.Rejected == 0 { // Rejected events have their own exit code.
+		err = table.CheckCaughtUp(ctx)
 	}
 	return c.status, err
 }
@@ -291,6 +309,9 @@ func (c *consumer) commit() {
 
 // report checks that the group's offsets are still valid, and prints the status.
 func (c *consumer) report(ctx context.Context, first bool) error {
+	if err := c.table.CheckNotCutOver(ctx); err != nil {
+		return err
+	}
 	admin, topic := kadm.NewClient(c.client), c.Kafka.Topic
 	starts, err := admin.ListStartOffsets(ctx, topic)
 	if err = cmp.Or(err, starts.Error()); err != nil {
@@ -327,6 +348,8 @@ func (c *consumer) report(ctx context.Context, first bool) error {
 	if s.Lag > 0 && s.Events > 0 {
 		s.LagSeconds = time.Since(c.lastRead).Round(time.Millisecond).Seconds()
 	}
+	s.LastEvent = c.lastRead
+	c.metrics.set(*s)
 	return c.env.Out.Value(s, func(w io.Writer) {
 		fmt.Fprintf(w, "events %d, changed %d, rejected %d, lag %d (%.1fs)\n",
 			s.Events, s.Changed, s.Rejected, s.Lag, s.LagSeconds)

@@ -61,6 +61,10 @@ type Follower struct {
 func NewFollower(
 	ctx context.Context, source LiveSource, target Target, duplicates string, console cli.Console,
 ) (*Follower, error) {
+	target, err := target.forMigration(ctx, source)
+	if err != nil {
+		return nil, err
+	}
 	table, ok := source.(*tableSource)
 	if !ok {
 		return nil, cli.Usagef("--columns: only a table of edges can be followed")

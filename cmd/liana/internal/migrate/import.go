@@ -149,6 +149,10 @@ type Summary struct {
 func Import(
 	ctx context.Context, source Source, target Target, opts ImportOptions, console cli.Console,
 ) (*Summary, error) {
+	target, err := target.forMigration(ctx, source)
+	if err != nil {
+		return nil, err
+	}
 	info := source.info()
 	r := &importer{target: target, source: info, console: console, stopAtBadRow: opts.Policy == "stop",
 		bar: console.NewProgress("rows")}

@@ -87,8 +87,12 @@ type Report struct {
 // options must be valid. Differences are returned in the report, not as errors.
 func Verify(
 	ctx context.Context, source LiveSource, target Target, opts VerifyOptions, console cli.Console,
-) (Report, error) {
+) (_ Report, err error) {
 	if opts.Repair {
+		target, err = target.forMigration(ctx, source)
+		if err != nil {
+			return Report{}, err
+		}
 		if err := source.requirePrimary(ctx); err != nil {
 			return Report{}, err
 		}

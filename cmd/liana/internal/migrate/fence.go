@@ -1,0 +1,81 @@
+package migrate
+
+import (
+	"context"
+	"slices"
+
+	"google.golang.org/grpc"
+
+	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// forMigration returns a target whose edge writes the cluster refuses after a cutover. It fails if the edges
+// of source have been cut over already.
+func (t Target) forMigration(ctx context.Context, source Source) (Target, error) {
+	if _, live := source.(LiveSource); !live {
+		return t, nil // A file may be an export of Liana's own data.
+	}
+	t.Graph = migrationClient{t.Graph}
+	return t, t.checkNotCutOver(ctx, source)
+}
+
+// checkNotCutOver returns an error that wraps graph.ErrCutOver if some edges of source have been cut over.
+func (t Target) checkNotCutOver(ctx context.Context, source Source) error {
+	resp, err := t.Admin.GetSchema(ctx, new(lianav1.GetSchemaRequest))
+	if err != nil {
+		return err
+	}
+	types := destinationTypes(source)
+	for _, c := range resp.GetCutovers() {
+		if slices.Contains(types[c.Type], c.DstType) {
+			return graph.Cutover{Time: c.Time, Complete: c.Complete}.Refusal(c.Type, c.DstType)
+		}
+	}
+	return nil
+}
+
+// CheckNotCutOver returns an error that wraps graph.ErrCutOver if the cluster would refuse the writes of f.
+func (f *Follower) CheckNotCutOver(ctx context.Context) error {
+	return f.v.target.checkNotCutOver(ctx, f.source)
+}
+
+// destinationTypes maps each edge type of source to the destination types that source has for it.
+func destinationTypes(source Source) map[string][]string {
+	types := map[string][]string{}
+	for _, m := range source.info().mappings {
+		for _, to := range m.vertices.to {
+			types[m.Type] = append(types[m.Type], to.name)
+		}
+	}
+	return types
+}
+
+// migrationClient marks its batches as migration writes. This package writes edges only in batches.
+type migrationClient struct{ lianav1.GraphClient }
+
+func (c migrationClient) MutateEdges(
+	ctx context.Context, req *lianav1.MutateEdgesRequest, opts ...grpc.CallOption,
+) (*lianav1.MutateEdgesResponse, error) {
+	req.Migration = true
+	return c.GraphClient.MutateEdges(ctx, req, opts...)
+}
+
+func (c migrationClient) StreamMutations(
+	ctx context.Context, opts ...grpc.CallOption,
+) (lianav1.Graph_StreamMutationsClient, error) {
+	stream, err := c.GraphClient.StreamMutations(ctx, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return migrationStream{stream}, nil
+}
+
+type migrationStream struct {
+	lianav1.Graph_StreamMutationsClient
+}
+
+func (s migrationStream) Send(req *lianav1.StreamMutationsRequest) error {
+	req.Migration = true
+	return s.Graph_StreamMutationsClient.Send(req)
+}
