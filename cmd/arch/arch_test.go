@@ -233,6 +233,7 @@ var layers = []layer{
 		"graph/client", "proto/liana/v1", "server/freeport", "server/testenv",
 	}},
 	{"docs/examples/likes", []string{"graph/client"}},
+	{"docs/examples/mysqlcopy", []string{"graph/client", "proto/liana/v1"}},
 	{"cmd/arch", nil},
 	{"server/node/...", []string{"..."}},
 	{"server/lianatest", []string{"graph/client", "server/node"}},
@@ -270,7 +271,7 @@ var owners = []owner{
 		"github.com/twmb/franz-go",
 		[]string{
 			"server/sink/kafkasink", "server/sink/sinktest", "server/testenv/kafkatest", "server/testenv/debeziumtest",
-			"cmd/liana/internal/debezium",
+			"cmd/liana/internal/debezium", "docs/examples/mysqlcopy",
 		},
 		[]string{"server/sink", "cmd/..."},
 	},
@@ -281,7 +282,10 @@ var owners = []owner{
 	},
 	{
 		"github.com/go-sql-driver/mysql",
-		[]string{"cmd/lianabench/...", "cmd/liana/internal/sqltable", "server/testenv/debeziumtest"},
+		[]string{
+			"cmd/lianabench/...", "cmd/liana/internal/sqltable", "server/testenv/debeziumtest",
+			"docs/examples/mysqlcopy",
+		},
 		[]string{"cmd/liana/..."},
 	},
 	{"github.com/parquet-go/parquet-go", []string{"cmd/liana/..."}, nil},

@@ -43,6 +43,7 @@ func newCutoverTableCommand(env *cli.Env, scheme string) *cobra.Command {
 		Args: cobra.MinimumNArgs(1),
 	}
 	addTableFlags(flags, cmd)
+	addAssumePrimaryFlag(flags, cmd)
 	configureCutover(env, cmd, func(ctx context.Context, urls []string) (migrate.LiveSource, error) {
 		if err := flags.Compile(time.Now()); err != nil {
 			return nil, err

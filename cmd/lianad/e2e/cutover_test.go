@@ -1,0 +1,62 @@
+package e2e
+
+import (
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/simtest"
+)
+
+// A gateway accepts writes before a cutover, but they reach the shard only after it.
+func TestCutoverRefusesDelayedWrites(t *testing.T) {
+	simtest.Run(t, func(t *testing.T, c *simtest.Cluster) {
+		machines := c.Start(2, func(i int, cfg *node.Config) {
+			if i == 1 {
+				cfg.Cluster.Roles = node.RoleGateway
+			}
+		})
+		storage, gateway := machines[0], machines[1]
+		graph := pb.NewGraphClient(c.Client(gateway).Conn())
+		write := func(edgeType string, migration, wantRefusal bool) {
+			resp, err := graph.MutateEdges(t.Context(), &pb.MutateEdgesRequest{
+				Mutations: []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: edgeType, SrcId: "1", DstId: "1"}},
+				Migration: migration,
+			})
+			ok := err == nil && len(resp.GetErrors()) == 0
+			if wantRefusal {
+				ok = err != nil && strings.Contains(err.Error(), "refused by a cutover")
+			}
+			if !ok {
+				t.Errorf("write of %s (migration: %t): got %v, %v", edgeType, migration, resp, err)
+			}
+		}
+		write("like", true, false)
+
+		c.Network.SetLink(gateway.Name, storage.Name, simtest.Link{Blocked: true})
+		var delayed sync.WaitGroup
+		delayed.Go(func() { write("like", true, true) })
+		delayed.Go(func() { write("like", false, false) })
+		delayed.Go(func() { write("favorite", true, false) })
+		time.Sleep(10 * time.Millisecond)
+		begin := &pb.SetCutoverRequest{Type: "like", Step: pb.CutoverStep_CUTOVER_BEGIN, Attempt: 1}
+		if _, err := pb.NewAdminClient(c.Client(storage).Conn()).SetCutover(t.Context(), begin); err != nil {
+			t.Error(err)
+		}
+		c.Network.Heal()
+		delayed.Wait()
+
+		for _, m := range machines {
+			m.Process().CutPower(0)
+		}
+		for _, m := range machines {
+			_ = m.Process().Wait() // It reports the power cut.
+			m.Start()
+		}
+		write("like", false, false)
+		write("like", true, true)
+	})
+}
