@@ -102,7 +102,7 @@ func TestEdgeTypeFieldsAreRecognized(t *testing.T) {
 		want := name != "Vertex.type" && name != "WatchRequest.vertex_types" && name != "VertexBatch.types" &&
 			!strings.HasSuffix(name, ".vertex_type") &&
 			!strings.HasSuffix(name, ".neighbor_type") && !strings.HasSuffix(name, ".dst_type") &&
-			!strings.HasSuffix(name, ".src_type")
+			!strings.HasSuffix(name, ".src_type") && !strings.HasSuffix(name, ".dst_types")
 		if edge != want {
 			t.Errorf("isEdgeType(%s) = %v, want the opposite", name, edge)
 		}
