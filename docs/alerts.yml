@@ -212,14 +212,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'The cluster has no successful backup from the last 25 hours.'
-          description: 'Check the job that runs liana backup create. This alert also fires if the cluster has never been backed up.'
-      - alert: LianaArchiveLagging
-        expr: 'time() - (max by (job) (liana_backup_archive_timestamp_seconds) > 0) > 60'
+          description: 'Check the log of liana backup run. This alert also fires if the cluster has never been backed up.'
+      - alert: LianaBackupFailing
+        expr: 'max by (job) (liana_health_problems{condition="backup_failing"}) > 0'
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'Point-in-time recovery is more than a minute behind.'
-          description: 'Check the log of liana backup archive. After a gap, such as a bulk load, run liana backup create.'
+          summary: 'The last minute cannot be restored, or a task of the backup service has failed.'
+          description: 'Run liana status for the cause, and check the log of liana backup run.'
       - alert: LianaCertificateExpiring
         expr: '0 < liana_certificate_expiry_timestamp_seconds - time() < 14 * 86400'
         for: 10m

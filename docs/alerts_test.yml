@@ -18,7 +18,7 @@ tests:
           - exp_labels: {job: liana, severity: warning}
             exp_annotations:
               summary: 'The cluster has no successful backup from the last 25 hours.'
-              description: 'Check the job that runs liana backup create. This alert also fires if the cluster has never been backed up.'
+              description: 'Check the log of liana backup run. This alert also fires if the cluster has never been backed up.'
       - {eval_time: 30h10m, alertname: LianaBackupTooOld, exp_alerts: []}
   - name: the alert fires if the cluster has never been backed up
     interval: 5m
@@ -27,24 +27,23 @@ tests:
         values: '0x330'
     alert_rule_test:
       - {eval_time: 27h, alertname: LianaBackupTooOld, exp_alerts: *tooOld}
-  - name: the archive alert fires while the archiver is behind, but not if it has never run
+  - name: failing backups cause one alert for the cluster, until they work again
     interval: 5m
     input_series:
-      - series: 'liana_backup_archive_timestamp_seconds{job="liana",instance="a"}'
-        values: '0x3 1190 1490 1490x3 2990' # stalled from 25 to 50 minutes
-      - series: 'liana_backup_archive_timestamp_seconds{job="liana",instance="b"}'
-        values: '0x10'
+      - series: 'liana_health_problems{job="liana",instance="a",condition="backup_failing"}'
+        values: '0 1 1 1 0'
+      - series: 'liana_health_problems{job="liana",instance="b",condition="backup_failing"}'
+        values: '0 1 1 1 0'
     alert_rule_test:
-      - {eval_time: 15m, alertname: LianaArchiveLagging, exp_alerts: []}
-      - {eval_time: 25m, alertname: LianaArchiveLagging, exp_alerts: []}
-      - eval_time: 40m
-        alertname: LianaArchiveLagging
+      - {eval_time: 5m, alertname: LianaBackupFailing, exp_alerts: []}
+      - eval_time: 15m
+        alertname: LianaBackupFailing
         exp_alerts:
           - exp_labels: {job: liana, severity: warning}
             exp_annotations:
-              summary: 'Point-in-time recovery is more than a minute behind.'
-              description: 'Check the log of liana backup archive. After a gap, such as a bulk load, run liana backup create.'
-      - {eval_time: 50m, alertname: LianaArchiveLagging, exp_alerts: []}
+              summary: 'The last minute cannot be restored, or a task of the backup service has failed.'
+              description: 'Run liana status for the cause, and check the log of liana backup run.'
+      - {eval_time: 20m, alertname: LianaBackupFailing, exp_alerts: []}
   - name: a certificate causes a warning 14 days before it expires, until it is renewed
     interval: 5m
     input_series:

@@ -355,10 +355,10 @@ func checkID(field string, id uint64) error {
 // fakeCluster is a bootstrapped cluster without other nodes or API keys.
 type fakeCluster struct{ backend.Cluster }
 
-func (fakeCluster) Bootstrapped() error       { return nil }
-func (fakeCluster) LastPoll() *health.Cluster { return nil }
-func (fakeCluster) LastBackup() int64         { return 0 }
-func (fakeCluster) ArchiveTime() int64        { return 0 }
+func (fakeCluster) Bootstrapped() error        { return nil }
+func (fakeCluster) LastPoll() *health.Cluster  { return nil }
+func (fakeCluster) LastBackup() int64          { return 0 }
+func (fakeCluster) ArchiveRange() (_, _ int64) { return 0, 0 }
 func (fakeCluster) AutoSplitStats() backend.AutoSplitStats {
 	return backend.AutoSplitStats{Started: map[string]uint64{"size": 1}}
 }

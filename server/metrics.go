@@ -168,9 +168,11 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	emit.gauge("liana_backup_last_success_timestamp_seconds",
 		"Unix time at which the last backup of the cluster was completed, or 0 if there is none.",
 		float64(a.Cluster.LastBackup()))
+	start, end := a.Cluster.ArchiveRange()
+	emit.gauge("liana_backup_archive_start_timestamp_seconds",
+		"Unix time at which the recoverable range starts, or 0 if no range is confirmed.", float64(start))
 	emit.gauge("liana_backup_archive_timestamp_seconds",
-		"Unix time up to which the change archive is complete, or 0 if the archiver has never run.",
-		float64(a.Cluster.ArchiveTime()))
+		"Unix time at which the last confirmed recoverable range ends, or 0 without backups.", float64(end))
 	emit.scrub(a.Cluster.ScrubStats())
 	emit.autoSplits(a.Cluster.AutoSplitStats())
 	if a.ReadStats != nil {

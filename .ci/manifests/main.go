@@ -15,7 +15,6 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	monitoringv1 "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
 	appsv1 "k8s.io/api/apps/v1"
-	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	policyv1 "k8s.io/api/policy/v1"
@@ -91,10 +90,10 @@ func kubernetes(text []byte) error {
 		}
 		kinds := map[string]any{
 			"v1 ConfigMap": &corev1.ConfigMap{}, "v1 Service": &corev1.Service{},
-			"apps/v1 StatefulSet":                &appsv1.StatefulSet{},
-			"policy/v1 PodDisruptionBudget":      &policyv1.PodDisruptionBudget{},
-			"networking.k8s.io/v1 NetworkPolicy": &networkingv1.NetworkPolicy{},
-			"apps/v1 Deployment":                 &appsv1.Deployment{}, "batch/v1 CronJob": &batchv1.CronJob{},
+			"apps/v1 StatefulSet":                     &appsv1.StatefulSet{},
+			"policy/v1 PodDisruptionBudget":           &policyv1.PodDisruptionBudget{},
+			"networking.k8s.io/v1 NetworkPolicy":      &networkingv1.NetworkPolicy{},
+			"apps/v1 Deployment":                      &appsv1.Deployment{},
 			"monitoring.coreos.com/v1 ServiceMonitor": &monitoringv1.ServiceMonitor{},
 		}
 		name := head.APIVersion + " " + head.Kind

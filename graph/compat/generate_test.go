@@ -351,7 +351,7 @@ func (g *generator) issueTokensAndKeys() {
 // archive takes a backup, and archives the changes that write makes.
 func (g *generator) archive(write func()) {
 	g.liana("backup", "create", g.backups)
-	g.liana("backup", "archive", g.backups, "--once")
+	g.liana("backup", "run", g.backups, "--once")
 	write()
 	// The pauses separate the recorded time from the commit times before and after it.
 	time.Sleep(time.Second)
@@ -359,7 +359,7 @@ func (g *generator) archive(write func()) {
 	time.Sleep(time.Second)
 	late := counterRef("key:late")
 	call(g.server, g.counters.Set, &pb.SetCounterRequest{Counter: late, Value: 1})
-	g.liana("backup", "archive", g.backups, "--once")
+	g.liana("backup", "run", g.backups, "--once")
 	call(g.server, g.counters.Delete, &pb.DeleteCounterRequest{Counter: late})
 }
 

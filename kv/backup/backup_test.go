@@ -195,6 +195,9 @@ func TestInterruptedWriterLeavesNoBackup(t *testing.T) {
 	if _, err := OpenDir(path, ReadWrite); !errors.Is(err, kv.ErrLocked) {
 		t.Errorf("second writer: got %v, want ErrLocked", err)
 	}
+	reader, err := OpenDir(path, ReadOnly) // A writer does not block readers.
+	must(t, err)
+	must(t, reader.Close())
 	must(t, d.Close())
 	part := blockPath(d, DigestOf(nil)) + ".123" + partSuffix
 	must(t, os.MkdirAll(filepath.Dir(part), 0o700))

@@ -12,7 +12,6 @@ import (
 	"regexp"
 	"slices"
 	"sync"
-	"syscall"
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/datadir"
@@ -29,8 +28,8 @@ type dirStorage struct {
 	dirty map[string]bool // directories with entries that may not have been synced
 }
 
-// OpenDir opens the repository in a local directory. Readers take a shared lock. Writers take an
-// exclusive lock and remove the partial files of interrupted writers.
+// OpenDir opens the repository in a local directory. Writers take an exclusive lock and remove the
+// partial files of interrupted writers. Readers take no lock, so a scheduled backup cannot block a restore.
 func OpenDir(dir string, mode Mode) (*Repository, error) {
 	if mode >= Create {
 		if err := prepare(dir); err != nil {
@@ -41,20 +40,16 @@ func OpenDir(dir string, mode Mode) (*Repository, error) {
 		return nil, fmt.Errorf("%s is not a backup directory: %w", dir, err)
 	}
 	d := &dirStorage{path: dir, dirty: map[string]bool{}}
-	if mode == Append {
+	if mode == Append || mode == ReadOnly {
 		return NewRepository(d, dir)
 	}
-	lock, err := datadir.Acquire(filepath.Join(dir, LockName), mode == ReadOnly)
-	if mode == ReadOnly && (errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS)) {
-		err = nil // read-only media need no lock
-	}
+	lock, err := datadir.Acquire(filepath.Join(dir, LockName), false)
 	if err != nil {
-		return nil, fmt.Errorf("cannot lock %s; another backup, restore or prune may be running: %w", dir, err)
+		return nil, fmt.Errorf("cannot lock %s; another backup or prune may be running: %w", dir, err)
 	}
-	if d.lock = lock; mode != ReadOnly {
-		if err := d.removePartialFiles(); err != nil {
-			return nil, errors.Join(err, d.Close())
-		}
+	d.lock = lock
+	if err := d.removePartialFiles(); err != nil {
+		return nil, errors.Join(err, d.Close())
 	}
 	return NewRepository(d, dir)
 }

@@ -25,6 +25,8 @@ type Manifest struct {
 	// lower level cannot read the backup.
 	FeatureLevel uint32  `json:"feature_level"`
 	Shards       []Shard `json:"shards"`
+	// Verified is true if the backup passed the checks of a restore before its manifest was written.
+	Verified bool `json:"verified,omitempty"`
 }
 
 // Shard describes the snapshot of one shard.

@@ -33,7 +33,19 @@ type PruneResult struct {
 // Prune fails without removing anything if no backup would remain, if the manifest or index of a
 // backup that it may have to retain is unreadable, or if a required backup lacks a block. The newest
 // retained backup is required, and so is the newest one of each cluster that loses a backup.
-func (r *Repository) Prune(ctx context.Context, keep int, removeClusters ...string) (p PruneResult, err error) {
+func (r *Repository) Prune(ctx context.Context, keep int, removeClusters ...string) (PruneResult, error) {
+	return r.prune(ctx, keep, "", removeClusters)
+}
+
+// PruneCluster is like Prune, but retains all backups of other clusters.
+func (r *Repository) PruneCluster(ctx context.Context, cluster string, keep int) (PruneResult, error) {
+	return r.prune(ctx, keep, cluster, nil)
+}
+
+// prune applies keep to the cluster with the ID only, or to all clusters if only is empty.
+func (r *Repository) prune(
+	ctx context.Context, keep int, only string, removeClusters []string,
+) (p PruneResult, err error) {
 	names, err := r.Names(ctx)
 	if err != nil {
 		return p, err
@@ -45,7 +57,7 @@ func (r *Repository) Prune(ctx context.Context, keep int, removeClusters ...stri
 	}
 	v := r.newInventory()
 	defer v.close()
-	plan, err := r.planPrune(ctx, names, max(1, keep), removeClusters)
+	plan, err := r.planPrune(ctx, names, max(1, keep), only, removeClusters)
 	if err == nil {
 		err = v.addRetained(ctx, plan)
 	}
@@ -90,7 +102,7 @@ type prunePlan struct {
 }
 
 func (r *Repository) planPrune(
-	ctx context.Context, names []string, keep int, removeClusters []string,
+	ctx context.Context, names []string, keep int, only string, removeClusters []string,
 ) (prunePlan, error) {
 	plan := prunePlan{retain: map[string]recordKind{}, manifests: map[string][]*Manifest{}}
 	backups := map[string][]string{} // by cluster ID, newest first
@@ -107,10 +119,11 @@ func (r *Repository) planPrune(
 		}
 		id := m.ClusterID
 		backups[id] = append(backups[id], name)
+		limited := only == "" || only == id
 		switch {
 		case slices.Contains(removeClusters, id):
 			plan.remove = append(plan.remove, name)
-		case len(backups[id]) > keep:
+		case limited && len(backups[id]) > keep:
 			plan.remove = append(plan.remove, name)
 			plan.retain[backups[id][0]] = kindRequirement
 		case len(plan.retain) == 0:

@@ -61,6 +61,7 @@ func (m *Map) Proto() *catalogv1.Map {
 		SettingsVersion: m.SettingsVersion, Replication: int32(m.Replication), Schema: m.Schema,
 		Bootstrapping: m.Bootstrapping, KeysVersion: m.KeysVersion, Keys: m.Keys, LastBackup: m.LastBackup,
 		DeletionVersion: m.DeletionVersion, Level: m.Level, ArchiveTime: m.ArchiveTime,
+		ArchiveStart: m.ArchiveStart, BackupProblem: m.BackupProblem,
 		Nodes: convert(m.Nodes, Node.Proto), Shards: convert(shards, Shard.proto),
 	}
 }
@@ -75,7 +76,7 @@ func mapFromProto(p *catalogv1.Map) Map {
 		SettingsVersion: p.SettingsVersion, Replication: int(p.Replication), Schema: p.Schema,
 		Bootstrapping: p.Bootstrapping, KeysVersion: p.KeysVersion, Keys: p.Keys, LastBackup: p.LastBackup,
 		DeletionVersion: p.DeletionVersion, Level: p.Level, Nodes: convert(p.Nodes, NodeFromProto),
-		ArchiveTime: p.ArchiveTime,
+		ArchiveTime: p.ArchiveTime, ArchiveStart: p.ArchiveStart, BackupProblem: p.BackupProblem,
 	}
 	shards := p.Shards
 	if len(shards) > 0 && shards[0].Id == CatalogShard {

@@ -33,7 +33,7 @@ func TestGoldenFormat(t *testing.T) {
 func fullSample() *Map {
 	m := withKeys()
 	m.Bootstrapping, m.LastBackup, m.DeletionVersion = true, 1_797_487_262, 840
-	m.ArchiveTime = 1_797_487_300
+	m.ArchiveStart, m.ArchiveTime, m.BackupProblem = 1_797_400_000, 1_797_487_300, "disk full"
 	m.Shards[0].Replicas, m.Shards[0].Moving = []Replica{{Node: "a"}}, &Move{To: "b", Next: "d"}
 	m.Shards[1].Splitting, m.Shards[1].Version = &Split{At: 1500, New: 10}, 2
 	return m
@@ -78,6 +78,26 @@ func TestEarlierBackupTimeReplacesLaterOne(t *testing.T) {
 	}
 	if m, err := sample().Advance(d); err != nil || m.LastBackup != edit.Time || m.Replication != 5 {
 		t.Errorf("map = %+v, %v; want the last backup at %d", m, err, edit.Time)
+	}
+}
+
+func TestOnlyRetirementClearsArchiveTime(t *testing.T) {
+	w := newState(*sample())
+	for _, step := range []struct {
+		edit       *catalogv1.RecordBackup
+		start, end int64
+	}{
+		{&catalogv1.RecordBackup{Archive: true, ArchiveStart: 10, Time: 20}, 10, 20},
+		{&catalogv1.RecordBackup{Archive: true, ArchiveStart: 10, Time: 15, Problem: "gap"}, 10, 15},
+		{&catalogv1.RecordBackup{Archive: true, Problem: "unreadable"}, 0, 15},
+		{&catalogv1.RecordBackup{Archive: true}, 0, 0},
+	} {
+		if _, err := w.apply(AnyVersion, step.edit); err != nil {
+			t.Fatal(err)
+		}
+		if w.m.ArchiveStart != step.start || w.m.ArchiveTime != step.end || w.m.BackupProblem != step.edit.Problem {
+			t.Errorf("%v: got %d to %d and %q", step.edit, w.m.ArchiveStart, w.m.ArchiveTime, w.m.BackupProblem)
+		}
 	}
 }
 

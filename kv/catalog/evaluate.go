@@ -81,14 +81,14 @@ func (w *state) editSettings(edit Edit) (change, error) {
 		}
 		next.Level, same = e.Level, e.Level <= w.m.Level
 	case *catalogv1.RecordBackup:
+		if e.Archive {
+			same = !next.recordArchive(e)
+			break
+		}
 		if e.Time <= 0 {
 			return nil, rejectf("backup time is %d, must be positive", e.Time)
 		}
-		field := &next.LastBackup
-		if e.Archive {
-			field = &next.ArchiveTime
-		}
-		*field, same = e.Time, e.Time == *field
+		next.LastBackup, same = e.Time, e.Time == w.m.LastBackup
 	default:
 		panic(fmt.Sprintf("bug: no evaluation for %T", edit))
 	}
@@ -348,4 +348,16 @@ func (w *state) checkSplit(s *Shard, v Split) error {
 		}
 	}
 	return nil
+}
+
+// recordArchive saves a report of the backup service. An empty report retires the service.
+func (m *Map) recordArchive(e *catalogv1.RecordBackup) (changed bool) {
+	end := e.Time
+	if end == 0 && e.Problem != "" {
+		// A service that cannot read its location must not release the changes that the shards hold for it.
+		end = m.ArchiveTime
+	}
+	changed = m.ArchiveTime != end || m.ArchiveStart != e.ArchiveStart || m.BackupProblem != e.Problem
+	m.ArchiveTime, m.ArchiveStart, m.BackupProblem = end, e.ArchiveStart, e.Problem
+	return changed
 }

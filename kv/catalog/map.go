@@ -56,8 +56,13 @@ type Map struct {
 
 	// LastBackup is the Unix time in seconds at which the last backup was completed, or 0.
 	LastBackup int64
-	// ArchiveTime is the Unix time in seconds up to which the change archive is complete, or 0.
+	// ArchiveTime is the Unix time in seconds up to which the change archive is recoverable, or 0.
 	ArchiveTime int64
+	// ArchiveStart is the start of the recoverable range that ends at ArchiveTime. It is 0 if the backup
+	// service cannot confirm any range.
+	ArchiveStart int64
+	// BackupProblem is the failure that the backup service last reported, if any.
+	BackupProblem string
 
 	// DeletionVersion is the map version at which a node was last deleted from Nodes, or 0.
 	DeletionVersion uint64

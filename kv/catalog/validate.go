@@ -42,10 +42,17 @@ func (m *Map) Validate() error {
 	return m.validateShards()
 }
 
+// MaxBackupProblem is the maximum length of Map.BackupProblem in bytes.
+const MaxBackupProblem = 400
+
 func (m *Map) validateHeader() error {
 	switch {
 	case m.Version > maxVersion || m.LastBackup < 0 || !utf8.ValidString(m.ClusterID):
 		return fmt.Errorf("invalid version %d, backup time %d or cluster ID %q", m.Version, m.LastBackup, m.ClusterID)
+	case m.ArchiveStart < 0 || m.ArchiveStart > m.ArchiveTime:
+		return fmt.Errorf("invalid recoverable range from %d to %d", m.ArchiveStart, m.ArchiveTime)
+	case len(m.BackupProblem) > MaxBackupProblem || !utf8.ValidString(m.BackupProblem):
+		return fmt.Errorf("backup problem must be at most %d bytes of UTF-8", MaxBackupProblem)
 	case m.ClusterID == "" || len(m.ClusterID) > MaxClusterID:
 		return fmt.Errorf("cluster ID has %d bytes, must be 1 to %d", len(m.ClusterID), MaxClusterID)
 	case len(m.PageKey) > MaxPageKey:

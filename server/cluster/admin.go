@@ -27,13 +27,21 @@ type admin struct {
 func (a *admin) Bootstrapped() error { return a.catalog.checkBootstrapped() }
 
 // RecordBackup implements backend.Cluster.
-func (a *admin) RecordBackup(ctx context.Context, archiveTime int64) error {
-	return a.catalog.editForOperator(ctx, catalog.AnyVersion,
-		&catalogv1.RecordBackup{Time: cmp.Or(archiveTime, a.nodes.now().Unix()), Archive: archiveTime != 0})
+func (a *admin) RecordBackup(ctx context.Context) error {
+	return a.catalog.editForOperator(ctx, catalog.AnyVersion, &catalogv1.RecordBackup{Time: a.nodes.now().Unix()})
 }
 
-// ArchiveTime implements backend.Cluster.
-func (a *admin) ArchiveTime() int64 { return a.catalog.maps.Map().ArchiveTime }
+// RecordArchive implements backend.Cluster.
+func (a *admin) RecordArchive(ctx context.Context, start, end int64, problem string) error {
+	return a.catalog.editForOperator(ctx, catalog.AnyVersion,
+		&catalogv1.RecordBackup{Archive: true, ArchiveStart: start, Time: end, Problem: problem})
+}
+
+// ArchiveRange implements backend.Cluster.
+func (a *admin) ArchiveRange() (start, end int64) {
+	mp := a.catalog.maps.Map()
+	return mp.ArchiveStart, mp.ArchiveTime
+}
 
 // FeatureLevel implements backend.Cluster.
 func (a *admin) FeatureLevel() uint32 { return a.catalog.maps.Map().Level }
@@ -62,7 +70,7 @@ func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.C
 	for _, s := range append(slices.Clone(mp.Shards), mp.Catalog) {
 		out.Shards = append(out.Shards, describeShard(s, groups[s.ID], reports))
 	}
-	return out, clusterHealth(a.nodes.self, mp, reports)
+	return out, a.nodes.healthOf(mp, reports)
 }
 
 func describeNode(mp *catalog.Map, n catalog.Node, rep *peerv1.GetReplicasResponse) *pb.ClusterNode {

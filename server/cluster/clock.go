@@ -126,8 +126,8 @@ func (a *admin) rewindBackupTimes(ctx context.Context, now int64) error {
 			return err
 		}
 	}
-	if a.ArchiveTime() > now {
-		return a.RecordBackup(ctx, now)
+	if _, end := a.ArchiveRange(); end > now {
+		return a.RecordArchive(ctx, 0, now, "a range that ends in the future, before the clock was reset")
 	}
 	return nil
 }

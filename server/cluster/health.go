@@ -53,7 +53,7 @@ func (h *healthPoller) run(ctx context.Context) {
 		mp := h.nodes.Map()
 		reports, samples := h.nodes.pollWithClocks(ctx, mp)
 		h.clocks.observe(mp, samples)
-		cluster := clusterHealth(h.nodes.self, mp, reports)
+		cluster := h.nodes.healthOf(mp, reports)
 		if cluster != nil && !caughtUp {
 			cluster.NotCaughtUp = checkCaughtUp(h.nodes.self, mp, reports)
 			caughtUp = cluster.NotCaughtUp == nil
@@ -129,6 +129,17 @@ func spareBytes(reports nodeReports) map[uint32]uint64 {
 		}
 	}
 	return spare
+}
+
+// healthOf is like clusterHealth, but includes the state of the backups.
+func (c *nodeClients) healthOf(mp *catalog.Map, reports nodeReports) *health.Cluster {
+	cluster := clusterHealth(c.self, mp, reports)
+	if cluster != nil {
+		cluster.Backups = health.Backups{
+			Start: mp.ArchiveStart, End: mp.ArchiveTime, Problem: mp.BackupProblem, Now: c.now().Unix(),
+		}
+	}
+	return cluster
 }
 
 // clusterHealth summarizes the nodes' reports for package health. It returns nil if the cluster has

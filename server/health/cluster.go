@@ -21,6 +21,7 @@ type Cluster struct {
 	// NotCaughtUp is non-nil from the start of the polling node until its replicas have caught up, and the
 	// replicas of any node that it replaces have been rebuilt.
 	NotCaughtUp error
+	Backups     Backups
 }
 
 const noRecentPoll = "this node has no recent view of the cluster"
@@ -55,7 +56,7 @@ func (c *Cluster) problems() []Problem {
 	if c == nil {
 		return []Problem{{Condition: Unconfirmed, Message: noRecentPoll}}
 	}
-	out := slices.Clone(c.Reported)
+	out := slices.Concat(c.Reported, c.Backups.problems())
 	for _, id := range c.Unreachable {
 		out = append(out, Problem{Condition: NodeUnreachable, Node: id, Message: "the node does not respond"})
 	}

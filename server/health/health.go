@@ -59,6 +59,7 @@ const (
 	SinkLagging        Condition = "sink_lagging"
 	ExpiryLagging      Condition = "expiry_lagging"
 	ChangeLogFilling   Condition = "change_log_filling"
+	BackupFailing      Condition = "backup_failing"
 	NotServing         Condition = "not_serving"
 	BulkLoad           Condition = "bulk_load"
 )
@@ -68,7 +69,7 @@ func Conditions() []Condition {
 	return []Condition{
 		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead,
 		Unconfirmed, NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, ApplySlow, ClockOffset,
-		SinkLagging, ExpiryLagging, ChangeLogFilling, NotServing, BulkLoad,
+		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, NotServing, BulkLoad,
 	}
 }
 
@@ -79,7 +80,7 @@ func (c Condition) State() State {
 	case NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead:
 		return Unhealthy
 	case NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, ApplySlow, ClockOffset,
-		SinkLagging, ExpiryLagging, ChangeLogFilling, NotServing, BulkLoad:
+		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, NotServing, BulkLoad:
 		return Degraded
 	}
 	return Unknown
@@ -106,7 +107,8 @@ type Report struct {
 	// the next node until both NotReady and NotCaughtUp are nil.
 	NotCaughtUp error
 
-	self string
+	self    string
+	backups Backups
 }
 
 // Evaluate builds a Report from the local node's state and the results of polling the cluster.
@@ -115,6 +117,7 @@ func Evaluate(self Node, cluster *Cluster) Report {
 	r := Report{Problems: self.Problems(), NotCaughtUp: errors.New(noRecentPoll), self: self.ID}
 	if cluster != nil {
 		r.NotCaughtUp = cluster.NotCaughtUp
+		r.backups = cluster.Backups
 	}
 	blocks := func(p Problem) bool { return p.blocksReadiness && !(p.lostLeader && cluster.reachesMajority(*p.Shard)) }
 	if i := slices.IndexFunc(r.Problems, blocks); i >= 0 {

@@ -1,13 +1,20 @@
 package health
 
-import pb "github.com/lianadb/liana/proto/liana/v1"
+import (
+	"slices"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
 
 // MaxProblems is the maximum number of problems in a response to a client.
 const MaxProblems = 1000
 
 // Proto converts the report to the protobuf message that the API returns.
 func (r Report) Proto() *pb.Health {
-	return &pb.Health{State: r.State().String(), Problems: Encode(r.Problems[:min(len(r.Problems), MaxProblems)])}
+	return &pb.Health{
+		State: r.State().String(), Problems: Encode(r.Problems[:min(len(r.Problems), MaxProblems)]),
+		Recoverable: r.backups.proto(),
+	}
 }
 
 // Encode converts problems to protobuf messages.
@@ -30,4 +37,9 @@ func Decode(problems []*pb.HealthProblem) []Problem {
 		})
 	}
 	return out
+}
+
+// HasCondition reports whether h lists a problem with the condition c.
+func HasCondition(h *pb.Health, c Condition) bool {
+	return slices.ContainsFunc(h.GetProblems(), func(p *pb.HealthProblem) bool { return p.GetCondition() == string(c) })
 }

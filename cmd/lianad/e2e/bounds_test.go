@@ -305,7 +305,7 @@ func (r *largestRun) checkReaders(after string) {
 	r.untilSuccess("the watch after "+after, r.checkWatch)
 	r.untilSuccess("the ranking after "+after, r.checkRanking)
 	r.untilSuccess("the cache after "+after, r.checkCache)
-	r.gateway.untilCLISucceeds("backup", "archive", r.backups, "--once")
+	r.gateway.untilCLISucceeds("backup", "run", r.backups, "--once")
 }
 
 func copyEdge(to sinktest.Data, e *pb.Edge) sinktest.EdgeKey {
@@ -467,7 +467,7 @@ func TestRestoreAfterApplyFailsOnAllReplicas(t *testing.T) {
 	tc.node(0).addLike(1, 1)
 	tc.node(0).untilCLISucceeds("backup", "create", backups)
 	tc.node(0).addLike(2, 1)
-	tc.node(0).untilCLISucceeds("backup", "archive", backups, "--once")
+	tc.node(0).untilCLISucceeds("backup", "run", backups, "--once")
 
 	// A leader trusts the rows in a delivery from another node. This is a codec.Delivery from shard 1 whose only
 	// row has an unknown version.

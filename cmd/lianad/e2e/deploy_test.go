@@ -71,12 +71,15 @@ func TestServiceUnitIsWellFormed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	unit := filepath.Join(t.TempDir(), "lianad.service")
-	text := strings.ReplaceAll(string(deployFile(t, "lianad.service")), "/usr/local/bin/lianad", self)
-	if err := os.WriteFile(unit, []byte(text), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	if out, err := exec.Command(tool, "verify", unit).CombinedOutput(); err != nil || len(out) > 0 {
-		t.Errorf("%v: %s", err, out)
+	programs := strings.NewReplacer("/usr/local/bin/lianad", self, "/usr/local/bin/liana", self)
+	for _, name := range []string{"lianad.service", "liana-backup.service"} {
+		unit := filepath.Join(t.TempDir(), name)
+		text := programs.Replace(string(deployFile(t, name)))
+		if err := os.WriteFile(unit, []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		if out, err := exec.Command(tool, "verify", unit).CombinedOutput(); err != nil || len(out) > 0 {
+			t.Errorf("%s: %v: %s", name, err, out)
+		}
 	}
 }

@@ -33,10 +33,7 @@ type (
 			Ports                    []kubePort
 			Template                 podTemplate
 			VolumeClaimTemplates     []struct{ Metadata kubeMetadata }
-			JobTemplate              struct {
-				Spec struct{ Template podTemplate }
-			}
-			Endpoints []struct {
+			Endpoints                []struct {
 				Port, Path, Scheme string
 				TLSConfig          struct{ ServerName string }
 				Authorization      struct{ Credentials struct{ Name, Key string } }
@@ -276,22 +273,6 @@ func (r *helmRelease) routeService(p *kubePod) {
 	for _, port := range service.Spec.Ports {
 		r.external[fmt.Sprintf("liana.social.svc:%d", port.Port)] = p.addr(port.TargetPort)
 	}
-}
-
-// runCronJob runs the containers of the backup job in order.
-func (r *helmRelease) runCronJob() error {
-	r.t.Helper()
-	template := r.objects["CronJob/liana-backup"].Spec.JobTemplate.Spec.Template
-	for _, spec := range append(template.Spec.InitContainers, template.Spec.Containers...) {
-		if spec.Command[0] != "/bin/liana" {
-			r.t.Fatalf("the backup job runs %q", spec.Command)
-		}
-		c, args := r.newContainer("backup", template, spec)
-		if _, err := c.runCLI(args...); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // addr returns the local address of a named container port.

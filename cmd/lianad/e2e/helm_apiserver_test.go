@@ -161,11 +161,9 @@ func TestHelmChartOnAPIServer(t *testing.T) {
 
 	// The ServiceMonitor is left out, because its type belongs to the Prometheus Operator.
 	c.run("helm install liana " + chart + " -n social -f " + chart + "/ci/full.yaml --set serviceMonitor.enabled=false")
-	c.run("kubectl -n social create job first --from cronjob/liana-backup")
 	c.await(kubeGet("pods", "storage", ".metadata.name"), "liana-storage-0 liana-storage-1 liana-storage-2")
 	c.await(kubeGet("pvc", "storage", ".status.phase"), "Bound Bound Bound")
 	c.await(kubeGet("pods", "gateway", ".status.phase"), "Pending Pending")
-	c.await(kubeGet("pods", "archiver", ".status.phase"), "Pending")
 	c.await(kubeGet("pods", "backup", ".status.phase"), "Pending")
 	c.await("kubectl -n social get service liana-gateway -o jsonpath='{.spec.clusterIP}'", "None")
 	for i := range 3 {

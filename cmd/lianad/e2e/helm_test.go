@@ -129,7 +129,7 @@ func TestHelmChartRunsACluster(t *testing.T) {
 	})
 	waitFor(t, "the cache has written to Redis", func() bool { return len(client.Keys(t.Context(), "l2{*").Val()) > 0 })
 
-	checkBackupJob(r)
+	checkBackupService(r)
 	checkServiceMonitor(r, map[string]*kubePod{"Service/liana": gateway, "Service/liana-storage": storage[0]})
 
 	// One gateway is scaled down, one is killed, and one stops responding for a while.
@@ -200,20 +200,29 @@ func (p *kubePod) clusterStatus() (out string) {
 	return out
 }
 
-// checkBackupJob runs the CronJob twice. It must keep only the second backup.
-func checkBackupJob(r *helmRelease) {
+// checkBackupService runs the container of the backup service. It must create a backup, and prune it once
+// there is a newer one.
+func checkBackupService(r *helmRelease) {
 	r.t.Helper()
-	template := r.objects["CronJob/liana-backup"].Spec.JobTemplate.Spec.Template
-	job, _ := r.newContainer("backup", template, template.Spec.Containers[0])
-	var lists []string
-	for range 2 {
-		retry(r.t, r.runCronJob)
-		lists = append(lists, job.retryCLI("backup", "list", "s3://backups/liana"))
+	const location = "s3://backups/liana"
+	template := r.objects["Deployment/liana-backup"].Spec.Template
+	spec := template.Spec.Containers[0]
+	if spec.Command[0] != "/bin/liana" {
+		r.t.Fatalf("the backup service runs %q", spec.Command)
 	}
-	if lists[0] == lists[1] || strings.Count(lists[1], "\n") != 2 {
-		r.t.Errorf("want a heading and one new backup after each run, got:\n%s", strings.Join(lists, "\n"))
-	}
-	job.retryCLI("backup", "verify", "s3://backups/liana", "--scratch", r.t.TempDir())
+	service, args := r.newContainer("backup", template, spec)
+	args = append(args, "--once")
+	service.retryCLI(args...)
+	service.retryCLI("backup", "verify", location)
+	service.retryCLI("backup", "create", location)
+	retry(r.t, func() error {
+		service.retryCLI(args...)
+		if list := service.retryCLI("backup", "list", location); strings.Count(list, "\n") != 2 {
+			return fmt.Errorf("want a heading and one backup, got:\n%s", list)
+		}
+		return nil
+	})
+	service.retryCLI("backup", "retire") // The cluster would otherwise become degraded.
 }
 
 // checkServiceMonitor scrapes one pod of each Service as the ServiceMonitor specifies.
@@ -283,7 +292,7 @@ func TestHelmChartRejectsInvalidValues(t *testing.T) {
 		"config.cluster.join=a":          "config.cluster.join is set by the chart",
 		"storage.config.memory=1GiB":     "use the value storage.memory",
 		"backup.location=":               "backup.location is required",
-		"backup.enabled=false":           "requires backup.enabled",
+		"backup.retain=7d":               "retain",
 		"serviceMonitor.keySecret.name=": "read role",
 	} {
 		if _, err := helmTemplate(t, "full.yaml", "--set", set); err == nil || !strings.Contains(err.Error(), want) {

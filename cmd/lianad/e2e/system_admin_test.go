@@ -122,7 +122,10 @@ func (s *systemRun) backup(rng *rand.Rand) error {
 	if err := s.runCLI(rng, "backup", "create", "backups"); err != nil {
 		return err
 	}
-	if err := s.runCLI(rng, "backup", "archive", "backups", "--once"); err != nil {
+	if err := s.runCLI(rng, "backup", "run", "backups", "--once"); err != nil {
+		return err
+	}
+	if err := s.runCLI(rng, "backup", "retire"); err != nil { // The cluster would otherwise become degraded.
 		return err
 	}
 	return s.runCLI(rng, "backup", "verify", "backups")

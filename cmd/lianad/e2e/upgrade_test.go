@@ -128,7 +128,7 @@ func verifyRestoreAcrossRise(tc *testCluster, older, newer release, backups stri
 	want := tc.node(0).loadFormats()
 	t.Logf("edges by client: %+v", want)
 	restore := []string{"restore", backups, "--yes", "--to-time", time.Now().Format(time.RFC3339Nano)}
-	newer.mustRun(tc.node(0), "backup", "archive", backups, "--once")
+	newer.mustRun(tc.node(0), "backup", "run", backups, "--once")
 
 	oldNode := older.launch(t, startArgs(filepath.Join(t.TempDir(), "data"))...).daemon()
 	newNode := newer.launch(t, startArgs(filepath.Join(t.TempDir(), "data"))...).daemon()

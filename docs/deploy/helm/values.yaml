@@ -113,20 +113,22 @@ networkPolicy:
   # Prometheus. An empty list allows everyone, or no one if insecure is true.
   clients: []
 
-# A CronJob that creates a backup and then prunes old ones.
+# The backup service. It archives all changes, and creates, verifies and prunes backups.
 backup:
   enabled: false
-  schedule: "17 3 * * *"
   location: "" # s3://BUCKET/PREFIX
   endpoint: "" # empty selects Amazon S3
   region: ""
-  keep: 7 # number of backups to retain
+  every: 24h # longest time between backups
+  retain: 168h # how far back the cluster stays recoverable
+  maxChanges: 50000000 # change log records after which a backup is created early
   # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. To use an IAM role instead, set
   # serviceAccountName.
   credentialsSecret: ""
   serviceAccountName: ""
-  # The job is stopped after this time, so that a stuck backup does not block later ones.
-  activeDeadlineSeconds: 72000
+  # The source of a volume with room for an uncompressed backup, such as {ephemeral: ...}. Each backup
+  # is verified there. The default is an emptyDir.
+  scratchVolume: {}
   env: []
   secretMounts: []
   resources:
@@ -134,13 +136,6 @@ backup:
     limits: {memory: 1Gi}
   nodeSelector: {}
   tolerations: []
-  # A Deployment that archives all changes to the same location, for point-in-time recovery. It uses
-  # the credentials, environment and placement above.
-  archive:
-    enabled: false
-    resources:
-      requests: {cpu: 250m, memory: 256Mi}
-      limits: {memory: 1Gi}
 
 # A ServiceMonitor for the Prometheus Operator.
 serviceMonitor:

@@ -41,7 +41,15 @@ func (s *backupService) KeepBackup(ctx context.Context, req *pb.KeepBackupReques
 func (s *backupService) RecordBackup(
 	ctx context.Context, req *pb.RecordBackupRequest,
 ) (*pb.RecordBackupResponse, error) {
-	return &pb.RecordBackupResponse{}, s.cluster.RecordBackup(ctx, req.GetArchiveTime())
+	start, end, problem := req.GetArchiveStart(), req.GetArchiveTime(), req.GetProblem()
+	isReport := start != 0 || end != 0 || problem != ""
+	switch {
+	case isReport && req.GetRetire():
+		return nil, graph.Invalidf("retire", "no other field", "is combined with a report")
+	case isReport || req.GetRetire():
+		return &pb.RecordBackupResponse{}, s.cluster.RecordArchive(ctx, start, end, problem)
+	}
+	return &pb.RecordBackupResponse{}, s.cluster.RecordBackup(ctx)
 }
 
 const maxChangeLogDelay = time.Minute

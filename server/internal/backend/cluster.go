@@ -45,11 +45,13 @@ type Cluster interface {
 	ScrubStats() ScrubStats
 	// AutoSplitStats describes the automatic splits that this node has handled as the catalog leader.
 	AutoSplitStats() AutoSplitStats
-	// RecordBackup saves the current time in the cluster map as the time of the last backup. If
-	// archiveTime is not 0, it saves that Unix time in seconds as the end of the change archive instead.
-	RecordBackup(ctx context.Context, archiveTime int64) error
-	// ArchiveTime returns the archiveTime that RecordBackup last saved, or 0.
-	ArchiveTime() int64
+	// RecordBackup saves the current time in the cluster map as the time of the last backup.
+	RecordBackup(ctx context.Context) error
+	// RecordArchive saves a report of the backup service: the recoverable range in Unix seconds, and any
+	// failure. A failure without a range keeps the previous end. An empty report retires the service.
+	RecordArchive(ctx context.Context, start, end int64, problem string) error
+	// ArchiveRange returns the range that RecordArchive has saved.
+	ArchiveRange() (start, end int64)
 	// FeatureLevel returns the cluster's feature level.
 	FeatureLevel() uint32
 	// LastBackup returns the Unix time in seconds that RecordBackup last saved, or 0.

@@ -82,7 +82,7 @@ func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error)
 		p.addShard(s, shardState(report, s))
 	}
 	p.Health = slices.Concat([]tile{nodesTile(p.Nodes)}, shardTiles(cluster, report),
-		[]tile{sinkTile(cluster, p.Nodes), backupTile(cluster, time.Now())})
+		[]tile{sinkTile(cluster, p.Nodes), backupTile(cluster, time.Now()), recoveryTile(cluster.GetHealth())})
 	p.Load = loadTiles(p.Nodes)
 	return p, activityErr
 }

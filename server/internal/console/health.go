@@ -181,7 +181,25 @@ func backupTile(cluster *pb.GetClusterResponse, now time.Time) tile {
 	case !confirmed:
 		return unknownTile(label, "last known: "+formatAge(at, now))
 	case never:
-		return tile{label, "never", "run liana backup create", "warn"}
+		return tile{label, "never", "start liana backup run", "warn"}
 	}
 	return tile{label, formatAge(at, now), date, toneIf(now.Sub(at) > maxBackupAge, "warn")}
+}
+
+// recoveryTile shows the range of times that can be restored.
+func recoveryTile(h *pb.Health) tile {
+	const label = "Recoverable to"
+	r := h.GetRecoverable()
+	switch {
+	case h == nil || health.HasCondition(h, health.Unconfirmed):
+		return unknownTile(label, "there is no recent view of the cluster")
+	case r == nil:
+		return tile{label, "off", "no backup service is configured", ""}
+	case r.GetEndTime() == 0:
+		return tile{label, "nothing", "no range is confirmed", "warn"}
+	}
+	failing := health.HasCondition(h, health.BackupFailing)
+	start, end := time.Unix(r.GetStartTime(), 0).UTC(), time.Unix(r.GetEndTime(), 0)
+	from := "from " + start.Format(time.DateTime) + " UTC"
+	return tile{label, formatAge(end, time.Now()), from, toneIf(failing, "warn")}
 }

@@ -1,20 +1,9 @@
-// Package archiver copies the change logs of a cluster to the change archive of a backup location.
-//
-// The archiver reads one round of changes at a time (see changelog.Round) and stores it as one or more
-// segments. Its only state is the last segment that it has stored, so it can be killed at any time. It
-// reports progress to the cluster only while a backup can be rolled forward to that segment, so that the
-// alert on the lag also fires after a gap.
 package archiver
 
 import (
 	"context"
 	"errors"
-	"io/fs"
-	"slices"
 	"time"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/kv"
@@ -33,68 +22,57 @@ const (
 // errOtherCluster ends a round that did not start at the last segment of the cluster that responded.
 var errOtherCluster = errors.New("the cluster ID has changed")
 
-// An Archiver archives the changes of one cluster. Its exported fields must be set.
-type Archiver struct {
+// An archiver copies the change logs of a cluster to the change archive. It reads one round of changes at a time
+// (see changelog.Round) and stores it as one or more segments.
+type archiver struct {
 	Client lianav1.BackupClient
 	Repo   *backup.Repository
 	cli.Console
 
-	last   backup.Segment       // the last stored segment, without rows; only ClusterID is set if there is none
-	origin []backup.LogPosition // the start of last's chain, or nil once a backup is known to follow it
-	warned bool                 // whether the lack of such a backup has been logged
+	last  backup.Segment // the last stored segment, without rows; only ClusterID is set if there is none
+	epoch int            // changes whenever last does not continue its previous value
 }
 
-// Run stores a round of changes after each interval until ctx ends. It retries all errors, except those that
-// require a different command line, key or server.
-func (a *Archiver) Run(ctx context.Context, interval time.Duration) error {
-	retries, failure := cli.NewBackOff(), ""
+// A round is the state of the archiver after it has tried to store a round.
+type round struct {
+	last  backup.Segment
+	epoch int
+	err   error
+}
+
+// run stores a round after each interval until ctx ends. It keeps the latest one in rounds, which must have a
+// capacity of 1, so a slow receiver does not delay it.
+func (a *archiver) run(ctx context.Context, interval time.Duration, rounds chan round) {
+	retries := cli.NewBackOff()
 	for delay := time.Duration(0); ctx.Err() == nil; {
 		start := time.Now()
-		err := a.Archive(ctx, delay)
-		_, isUsage := errors.AsType[*cli.UsageError](err)
-		switch code := status.Code(err); {
-		case ctx.Err() != nil:
-		case isUsage, errors.Is(err, backup.ErrFormat), code == codes.Unauthenticated, code == codes.PermissionDenied,
-			code == codes.Unimplemented:
-			return err
-		case err != nil:
-			if err.Error() != failure {
-				a.Logf("warning: archiving failed and will be retried: %v", err)
-			}
-			delay, failure = 0, err.Error()
-			_ = wait.Sleep(ctx, retries.NextBackOff())
+		r := a.archive(ctx, delay)
+		select {
+		case <-rounds:
 		default:
-			if failure != "" {
-				a.Logf("archiving has resumed")
-			}
-			retries.Reset()
-			// After a long round, the next one starts at once.
-			delay, failure = max(0, min(interval, 2*interval-time.Since(start))), ""
 		}
+		rounds <- r
+		if r.err != nil {
+			delay = 0
+			_ = wait.Sleep(ctx, retries.NextBackOff())
+			continue
+		}
+		retries.Reset()
+		// After a long round, the next one starts at once.
+		delay = max(0, min(interval, 2*interval-time.Since(start)))
 	}
-	return nil
 }
 
-// Archive waits for up to delay, and then stores all changes that the cluster has acknowledged.
-func (a *Archiver) Archive(ctx context.Context, delay time.Duration) error {
+// archive waits for up to delay, and then stores all changes that the cluster has acknowledged.
+func (a *archiver) archive(ctx context.Context, delay time.Duration) round {
 	err := a.storeRound(ctx, delay)
 	if errors.Is(err, errOtherCluster) {
 		err = a.storeRound(ctx, 0)
 	}
-	if err != nil {
-		return err
-	}
-	if ok, err := a.isRecoverable(ctx); err != nil || !ok {
-		return err
-	}
-	_, err = a.Client.RecordBackup(ctx, &lianav1.RecordBackupRequest{ArchiveTime: time.UnixMicro(a.last.Time).Unix()})
-	return err
+	return round{last: a.last, epoch: a.epoch, err: err}
 }
 
-// Time returns the commit time up to which the last successful call to Archive has stored the changes.
-func (a *Archiver) Time() time.Time { return time.UnixMicro(a.last.Time).UTC() }
-
-func (a *Archiver) storeRound(ctx context.Context, delay time.Duration) error {
+func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
 	req := &lianav1.ReadChangeLogsRequest{DelayMs: uint32(delay.Milliseconds())}
 	for _, p := range a.last.End {
 		req.Positions = append(req.Positions, &lianav1.ChangeLogPosition{
@@ -140,13 +118,14 @@ func logPositions(positions []*lianav1.ChangeLogPosition) (out []backup.LogPosit
 }
 
 // store stores s, and then turns it into the empty segment that follows.
-func (a *Archiver) store(ctx context.Context, s *backup.Segment, more bool) error {
+func (a *archiver) store(ctx context.Context, s *backup.Segment, more bool) error {
 	s.More = more
 	if err := a.Repo.PutSegment(ctx, s); err != nil {
 		return err
 	}
 	if s.Parent == "" {
-		if a.origin, a.warned = s.Start, false; a.last.ID != "" {
+		a.epoch++
+		if a.last.ID != "" {
 			a.Logf("warning: the archive has a gap after %s, because of a bulk load, a restore, a recovery, "+
 				"a clock reset, or changes that were trimmed before they were archived", cli.FormatTime(a.last.Time))
 		}
@@ -158,14 +137,11 @@ func (a *Archiver) store(ctx context.Context, s *backup.Segment, more bool) erro
 }
 
 // resume finds the last segment of a cluster. It returns errOtherCluster if it succeeds.
-func (a *Archiver) resume(ctx context.Context, cluster string) error {
+func (a *archiver) resume(ctx context.Context, cluster string) error {
 	chains, err := a.Repo.Chains(ctx)
 	last := &backup.Segment{SegmentInfo: backup.SegmentInfo{ClusterID: cluster}}
-	first := last
 	if all := chains[cluster]; err == nil && len(all) > 0 {
-		if first, err = a.Repo.ReadSegment(ctx, all[0][0]); err == nil {
-			last, err = a.Repo.ReadSegment(ctx, all[0].Last())
-		}
+		last, err = a.Repo.ReadSegment(ctx, all[0].Last())
 	}
 	switch {
 	case errors.Is(err, kv.ErrCorruption):
@@ -174,40 +150,10 @@ func (a *Archiver) resume(ctx context.Context, cluster string) error {
 	case err != nil:
 		return err
 	default:
-		a.last, a.origin, a.warned, a.last.Rows = *last, first.Start, false, nil
+		last.Rows = nil
+		a.last = *last
 	}
+	a.epoch++
 	a.Logf("archiving the changes of cluster %s", cluster)
 	return errOtherCluster
-}
-
-// isRecoverable reports whether the cluster's newest backup can be rolled forward to the last segment. It
-// also returns true if the cluster has no backup yet, because another alert covers that.
-func (a *Archiver) isRecoverable(ctx context.Context) (ok bool, _ error) {
-	if a.origin == nil {
-		return true, nil
-	}
-	names, err := a.Repo.Names(ctx)
-	if err != nil {
-		return false, err
-	}
-	ok = true
-	for _, name := range slices.Backward(names) {
-		m, err := a.Repo.Load(ctx, name)
-		if errors.Is(err, kv.ErrCorruption) || errors.Is(err, backup.ErrFormat) || errors.Is(err, fs.ErrNotExist) ||
-			err == nil && m.ClusterID != a.last.ClusterID {
-			continue
-		} else if err != nil {
-			return false, err
-		}
-		if ok = m.Follows(a.origin); ok {
-			a.origin = nil
-			return true, nil
-		}
-		break
-	}
-	if !a.warned {
-		a.Logf(`warning: the newest changes cannot be restored until you run "liana backup create"`)
-	}
-	a.warned = true
-	return ok, nil
 }

@@ -122,7 +122,7 @@ func newStatusCommand(env *cli.Env) *cobra.Command {
 func printStatus(w io.Writer, status *lianav1.GetStatusResponse) {
 	fmt.Fprintf(w, "version\t%s\ncluster\t%s\nnode\t%s\n",
 		status.GetVersion(), status.GetClusterId(), status.GetNodeId())
-	fmt.Fprintf(w, "health\t%s\n\n", healthState(status.GetHealth().GetState()))
+	printHealth(w, status.GetHealth())
 	fmt.Fprintln(w, "SHARD\tSLOTS\tLEADER\tAPPLIED\tPOSITION\tOUTBOX\tSTATE")
 	for _, shard := range status.GetShards() {
 		state := healthState(shard.GetHealth())

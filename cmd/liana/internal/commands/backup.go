@@ -11,7 +11,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/lianadb/liana/cmd/liana/internal/archiver"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/graph"
@@ -21,9 +20,9 @@ import (
 )
 
 func newBackupCommand(env *cli.Env) *cobra.Command {
-	return newGroup("backup", "Create, verify, list and prune backups, and archive changes",
-		newBackupCreateCommand(env), newBackupArchiveCommand(env), newBackupVerifyCommand(env),
-		newBackupListCommand(env), newBackupPruneCommand(env))
+	return newGroup("backup", "Run the backup service, or manage backups by hand",
+		newBackupRunCommand(env), newBackupCreateCommand(env), newBackupVerifyCommand(env),
+		newBackupListCommand(env), newBackupPruneCommand(env), newBackupRetireCommand(env))
 }
 
 // backupInfo is the JSON output of the backup and restore commands.
@@ -35,6 +34,8 @@ type backupInfo struct {
 	Rows        uint64    `json:"rows"`
 	Bytes       uint64    `json:"bytes"`        // uncompressed size of the rows
 	StoredBytes int64     `json:"stored_bytes"` // includes blocks shared with other backups
+	// Verified is true if the backup was verified when it was created.
+	Verified bool `json:"verified"`
 	// WrittenBytes is the size of the new blocks. Only "backup create" sets it.
 	WrittenBytes *int64 `json:"written_bytes,omitempty"`
 	// Lists, Edges and Counters are set after a full verification. Forward and inverse edges count
@@ -66,6 +67,7 @@ func (i *backupInfo) formatRange() string {
 func newBackupInfo(m *backup.Manifest) backupInfo {
 	i := backupInfo{Name: m.Name, StartTime: m.StartTime, ClusterID: m.ClusterID, Shards: len(m.Shards)}
 	i.Rows, i.Bytes, i.StoredBytes = m.Size()
+	i.Verified = m.Verified
 	return i
 }
 
@@ -95,25 +97,17 @@ transferred again. If the command is interrupted, no backup is recorded.`,
 			}
 			defer unlockRepository(env, repo)
 			env.UseBulkMode()
-			s := backupWriter{
-				client: env.Backup(), repo: repo, throttle: load.NewThrottle(rateMiB << 20),
-				bar: env.NewProgress("MiB"),
+			m, written, err := copyCluster(cmd.Context(), env, repo, rateMiB, full)
+			if err == nil {
+				err = repo.Commit(cmd.Context(), m)
 			}
-			if !full {
-				// If the previous backup is unreadable, fall back to a full backup.
-				if s.previous, err = previousShards(cmd.Context(), repo); err != nil && cmd.Context().Err() == nil {
-					env.Logf("warning: transferring all data, because the previous backup cannot be reused: %v", err)
-				}
-			}
-			m, err := s.run(cmd.Context())
-			s.bar.Clear()
 			if err != nil {
 				return fmt.Errorf("backup failed: %w", err)
 			}
-			if _, err := s.client.RecordBackup(cmd.Context(), &lianav1.RecordBackupRequest{}); err != nil {
+			if _, err := env.Backup().RecordBackup(cmd.Context(), &lianav1.RecordBackupRequest{}); err != nil {
 				env.Logf("warning: the backup is complete, but the cluster's last backup time was not updated: %v", err)
 			}
-			info, written := newBackupInfo(m), s.bytesWritten
+			info := newBackupInfo(m)
 			info.WrittenBytes = &written
 			return env.Out.Value(info, func(w io.Writer) {
 				fmt.Fprintf(w, "backup\t%s\nshards\t%d\nrows\t%d\nsize\t%s\nwritten\t%s\n",
@@ -121,60 +115,31 @@ transferred again. If the command is interrupted, no backup is recorded.`,
 			})
 		},
 	}
-	cmd.Flags().IntVar(&rateMiB, "rate", 100, "maximum read rate in MiB per second, or 0 for no limit")
+	addRateFlag(cmd, &rateMiB)
 	cmd.Flags().BoolVar(&full, "full", false, "download all data again, which replaces any corrupt blocks in LOCATION")
 	return withLocation(cmd)
 }
 
-const (
-	minArchiveInterval = 100 * time.Millisecond
-	// maxArchiveInterval leaves time to store the changes within a minute.
-	maxArchiveInterval = 30 * time.Second
-)
+func addRateFlag(cmd *cobra.Command, rateMiB *int) {
+	cmd.Flags().IntVar(rateMiB, "rate", 100, "maximum read rate in MiB per second, or 0 for no limit")
+}
 
-func newBackupArchiveCommand(env *cli.Env) *cobra.Command {
-	var interval time.Duration
-	var once bool
-	cmd := &cobra.Command{
-		Use:   "archive LOCATION",
-		Short: "Archive changes continuously, for point-in-time recovery",
-		Long: `Copy the cluster's changes to LOCATION until the command is stopped. Together with a backup in
-the same location, they let "liana restore --to-time" restore the state of any later time.
-
-The command continues where it stopped, and retries if the cluster or LOCATION is unavailable. List
-several nodes in --addr. Other backup commands can run at the same time.
-
-A bulk load, a restore, a recovery, or an outage that outlasts the retention of the change log
-leaves a gap in the archive. The recoverable range then resumes at the next backup.`,
-		Example: `  liana backup archive /backup/liana
-  liana backup archive s3://backups/liana --addr node1:7400,node2:7400,node3:7400
-  liana backup archive /backup/liana --once`,
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if interval < minArchiveInterval || interval > maxArchiveInterval {
-				return cli.Usagef("--interval: want %v to %v, got %v", minArchiveInterval, maxArchiveInterval, interval)
-			}
-			repo, err := openRepository(cmd, env, args[0], backup.Append)
-			if err != nil {
-				return err
-			}
-			defer repo.Close()
-			a := archiver.Archiver{Client: env.Backup(), Repo: repo, Console: env.Console}
-			if !once {
-				return a.Run(cmd.Context(), interval)
-			}
-			if err := a.Archive(cmd.Context(), 0); err != nil {
-				return err
-			}
-			return env.Out.Value(map[string]time.Time{"archived_to": a.Time()}, func(w io.Writer) {
-				fmt.Fprintf(w, "archived to\t%s\n", a.Time().Format(time.RFC3339Nano))
-			})
-		},
+// copyCluster stores the blocks of a new backup. The caller must commit the manifest.
+func copyCluster(
+	ctx context.Context, env *cli.Env, repo *backup.Repository, rateMiB int, full bool,
+) (m *backup.Manifest, bytesWritten int64, err error) {
+	s := backupWriter{
+		client: env.Backup(), repo: repo, throttle: load.NewThrottle(rateMiB << 20), bar: env.NewProgress("MiB"),
 	}
-	cmd.Flags().DurationVar(&interval, "interval", 10*time.Second,
-		"time between writes to LOCATION, 100ms to 30s; a cluster with many changes is archived more often")
-	cmd.Flags().BoolVar(&once, "once", false, "archive the changes up to now, and then exit")
-	return withLocation(cmd)
+	defer s.bar.Clear()
+	if !full {
+		s.previous, err = previousShards(ctx, repo)
+		if err != nil && ctx.Err() == nil {
+			env.Logf("warning: transferring all data, because the previous backup cannot be reused: %v", err)
+		}
+	}
+	m, err = s.run(ctx)
+	return m, s.bytesWritten, err
 }
 
 // printTotals prints the totals that a full verification has counted.
@@ -263,7 +228,7 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 		s.bytesWritten += w.WrittenBytes()
 		s.slotsDone += int(sh.GetLastSlot()-sh.GetFirstSlot()) + 1
 	}
-	return m, s.repo.Commit(ctx, m)
+	return m, nil
 }
 
 // copyShard adds the blocks of a shard to w. The server omits the content of the blocks that the
@@ -364,14 +329,14 @@ func newBackupListCommand(env *cli.Env) *cobra.Command {
 				infos = append(infos, info)
 			}
 			return env.Out.Value(infos, func(w io.Writer) {
-				fmt.Fprintln(w, "BACKUP\tCLUSTER\tSHARDS\tROWS\tSIZE\tRECOVERABLE")
+				fmt.Fprintln(w, "BACKUP\tCLUSTER\tSHARDS\tROWS\tSIZE\tVERIFIED\tRECOVERABLE")
 				for _, i := range infos {
 					if i.Error != "" {
 						fmt.Fprintf(w, "%s\tUNREADABLE: %s\n", i.Name, i.Error)
 						continue
 					}
-					fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\n",
-						i.Name, i.ClusterID, i.Shards, i.Rows, formatSize(i.StoredBytes), i.formatRange())
+					fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\t%s\n", i.Name, i.ClusterID, i.Shards, i.Rows,
+						formatSize(i.StoredBytes), yesNo(i.Verified), i.formatRange())
 				}
 			})
 		},

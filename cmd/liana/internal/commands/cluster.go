@@ -54,7 +54,7 @@ func newClusterStatusCommand(env *cli.Env) *cobra.Command {
 func printCluster(w io.Writer, resp *lianav1.GetClusterResponse) {
 	fmt.Fprintf(w, "cluster\t%s\nreplication\t%d\nmap\tversion %d, feature level %d\n",
 		resp.GetClusterId(), resp.GetReplication(), resp.GetMapVersion(), resp.GetLevel())
-	fmt.Fprintf(w, "health\t%s\n\n", healthState(resp.GetHealth().GetState()))
+	printHealth(w, resp.GetHealth())
 	fmt.Fprintln(w, "NODE\tPEER\tGRPC\tROLES\tZONE\tSTATE\tREPLICAS\tLEADERS\tCLOCK")
 	for _, n := range resp.GetNodes() {
 		state := n.GetState()

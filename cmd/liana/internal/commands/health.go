@@ -22,6 +22,24 @@ Exit codes: 0 healthy, 3 degraded (requests succeed, but redundancy is reduced),
 // healthState returns the health state that a server sent, or "unknown" if it sent none.
 func healthState(state string) string { return cmp.Or(state, health.Unknown.String()) }
 
+// printHealth prints the health state and the recoverable range.
+func printHealth(w io.Writer, h *lianav1.Health) {
+	fmt.Fprintf(w, "health\t%s\nbackups\t%s\n\n", healthState(h.GetState()), describeBackups(h))
+}
+
+func describeBackups(h *lianav1.Health) string {
+	r := h.GetRecoverable()
+	switch {
+	case h == nil || health.HasCondition(h, health.Unconfirmed):
+		return "unknown"
+	case r == nil:
+		return `not configured (see "liana backup run")`
+	case r.GetEndTime() == 0:
+		return "no recoverable range is confirmed"
+	}
+	return "recoverable from " + cli.FormatTime(r.GetStartTime()*1e6) + " to " + cli.FormatTime(r.GetEndTime()*1e6)
+}
+
 // printProblems prints a table of the problems in the health report h, if there are any.
 func printProblems(w io.Writer, h *lianav1.Health) {
 	if len(h.GetProblems()) > 0 {

@@ -28,7 +28,7 @@ but it is required if LOCATION has backups of several clusters. The backup may c
 with a different number of nodes or shards.
 
 With --to-time, the command restores the state of that time instead. It rolls the newest suitable
-backup forward with the changes that "liana backup archive" has stored. "liana backup list" shows
+backup forward with the changes that "liana backup run" has stored. "liana backup list" shows
 the times that can be restored.
 
 The backup is first verified, as by "liana backup verify". It is then uploaded while the cluster
@@ -172,7 +172,7 @@ func findRestorePoint(
 		}
 	}
 	return p, fmt.Errorf("%s: %s is not in a recoverable range, so nothing was changed. "+
-		"If the time is recent, wait for \"liana backup archive\" and try again. The range of each backup is:%s",
+		"If the time is recent, wait for \"liana backup run\" and try again. The range of each backup is:%s",
 		flag, cli.FormatTime(p.time), &ranges)
 }
 

@@ -426,7 +426,7 @@ func testArchiveGap(t *testing.T, location string) {
 	conn, addr := dialNode(t, n.Info().GRPCAddr), n.Info().GRPCAddr
 	archive := func() (at int64, log string) {
 		at = commitTime(t, conn)
-		r := liana("--addr", addr, "backup", "archive", location, "--once")
+		r := liana("--addr", addr, "backup", "run", location, "--once")
 		r.expect(t, 0)
 		return at, r.stderr
 	}
@@ -447,20 +447,15 @@ func testArchiveGap(t *testing.T, location string) {
 	}
 	beforeBackup, _ := archive()
 	n.want("edge add user:1 follow user:2", "")
-	n.want("backup create "+location, "")
 	n.want("edge add user:1 follow user:3", "")
 	beforeGap, _ := archive()
 	eventually(t, "the metric has advanced", func() bool { return metric() >= beforeGap/1e6 })
 
 	liana(importArgs(addr, writeTempFile(t, "1,1\n2,1\n"), "--mode", "bulk")...).expect(t, 0)
-	reported := metric()
-	eventually(t, "a new second has begun", func() bool { return commitTime(t, conn)/1e6 > reported+1 })
 	inGap, log := archive()
-	if !strings.Contains(log, "has a gap") || !strings.Contains(log, "liana backup create") || metric() > reported+1 {
-		t.Errorf("after a gap, the archive's time went from %d to %d, and the archiver logged %q",
-			reported, metric(), log)
+	if !strings.Contains(log, "creating a backup, because the archive has a gap") {
+		t.Errorf("after a gap, the service logged %q", log)
 	}
-	n.want("backup create "+location, "")
 	n.want("edge add user:3 like note:1", "")
 	afterGap, _ := archive()
 	eventually(t, "the metric has advanced", func() bool { return metric() >= afterGap/1e6 })
@@ -477,7 +472,7 @@ func testArchiveGap(t *testing.T, location string) {
 	n.want("edge count note:1 like --in --linearizable", `(?m)\b0$`)
 
 	// The restore has left another gap, and the history before it remains.
-	n.want("backup create "+location, "")
+	archive()
 	n.want("edge add user:9 like note:1", "")
 	afterRestore, _ := archive()
 	n.want("backup prune --keep 2 "+location, `removed\s+1`)
@@ -508,7 +503,7 @@ func TestLargeRoundAndCorruptSegment(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	exited := make(chan int)
 	go func() {
-		args := []string{"--addr", n.Info().GRPCAddr, "backup", "archive", location}
+		args := []string{"--addr", n.Info().GRPCAddr, "backup", "run", location}
 		exited <- Run(ctx, args, Config{Stdout: io.Discard, Stderr: t.Output()})
 	}()
 	awaitArchived(t, location, at)
@@ -539,7 +534,7 @@ func TestVerifyReportsMissingSegment(t *testing.T) {
 	n.want("backup create "+location, "")
 	for i := range 3 {
 		n.want(fmt.Sprintf("edge add user:%d like note:1", i), "")
-		n.want("backup archive --once "+location, "")
+		n.want("backup run --once "+location, "")
 	}
 	n.want("backup verify --quick "+location, "clean")
 	segments, _ := filepath.Glob(filepath.Join(location, "changes", "*", "*"))

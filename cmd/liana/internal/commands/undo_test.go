@@ -316,7 +316,7 @@ func TestRecoveryReportsBadInput(t *testing.T) {
 
 // startArchiver runs the change archiver in a process until the test ends.
 func startArchiver(t *testing.T, addr, location string) (stop func()) {
-	return startCommand(t, "--addr", addr, "backup", "archive", location, "--interval", "200ms")
+	return startCommand(t, "--addr", addr, "backup", "run", location, "--interval", "200ms")
 }
 
 // awaitArchive waits until the newest backup can be restored to the given time.

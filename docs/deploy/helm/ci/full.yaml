@@ -56,8 +56,8 @@ backup:
   location: s3://backups/liana
   endpoint: http://s3.example.com:9000
   region: us-east-1
-  keep: 1
-  archive: {enabled: true}
+  retain: 1s
+  scratchVolume: {emptyDir: {sizeLimit: 10Gi}}
   credentialsSecret: s3
   env:
     - {name: AWS_EC2_METADATA_DISABLED, value: "true"}

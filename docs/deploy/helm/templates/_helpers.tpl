@@ -1,4 +1,4 @@
-{{/* liana.name is the prefix of all object names. It leaves room for the suffixes of a CronJob. */}}
+{{/* liana.name is the prefix of all object names. It leaves room for their suffixes. */}}
 {{- define "liana.name" -}}
 {{- contains "liana" .Release.Name | ternary .Release.Name (printf "%s-liana" .Release.Name) | trunc 44 | trimSuffix "-" -}}
 {{- end }}
@@ -101,9 +101,6 @@ securityContext: {{ toJson .Values.securityContext }}
 {{- end -}}
 {{- if and $v.backup.enabled (not $v.backup.location) -}}
   {{- fail "backup.location is required if backup.enabled is true; use s3://BUCKET/PREFIX" -}}
-{{- end -}}
-{{- if and $v.backup.archive.enabled (not $v.backup.enabled) -}}
-  {{- fail "backup.archive.enabled requires backup.enabled, because a recovery starts from a backup" -}}
 {{- end -}}
 {{- if and $v.serviceMonitor.enabled $v.auth.adminKeySecret.name (not $v.serviceMonitor.keySecret.name) -}}
   {{- fail "serviceMonitor.keySecret.name is required, because /metrics needs an API key with the read role" -}}

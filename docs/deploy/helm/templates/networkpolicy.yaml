@@ -15,11 +15,9 @@ spec:
     - ports: [{port: grpc}, {port: http}, {port: resp}]
       {{- if or .Values.networkPolicy.clients .Values.insecure }}
       from:
-        {{- range list "backup" "archiver" }}
         - podSelector:
             matchLabels:
-              {{- include "liana.selector" (list $ .) | nindent 14 }}
-        {{- end }}
+              {{- include "liana.selector" (list . "backup") | nindent 14 }}
         {{- range .Values.networkPolicy.clients }}
         - {{ toJson . }}
         {{- end }}

@@ -1,0 +1,232 @@
+// Package archiver implements the backup service, which keeps a cluster recoverable to any recent time.
+//
+// Three goroutines share the work, so that a long backup delays neither the archive nor the reports:
+//
+//   - The archiver stores the cluster's changes as a chain of segments.
+//   - The main loop surveys the location, reports the recoverable range to the cluster, and decides which
+//     task is due. It owns all state of the Service.
+//   - A task creates, verifies, scrubs or prunes backups. One runs at a time.
+//
+// The reported range advances only while a recent survey has found a verified backup and an unbroken chain from
+// it to the archiver's last segment. The cluster judges the age of the range itself, so a service that hangs or
+// dies is noticed too. Everything that is due follows from the files in the location, so the service can be
+// killed at any time.
+package archiver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/catalog"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/auth"
+)
+
+const (
+	surveyInterval = time.Minute
+	scrubInterval  = time.Hour
+	// failureGrace is how long rounds and surveys may fail before that is reported. It outlasts an election.
+	failureGrace = 30 * time.Second
+)
+
+// Policy says when a Service acts.
+type Policy struct {
+	Interval   time.Duration // between rounds of the archiver
+	Every      time.Duration // between backups
+	Retain     time.Duration // how far back the cluster stays recoverable
+	MaxChanges uint64        // change log records after which a backup is taken early
+}
+
+// Config configures a Service. All fields must be set.
+type Config struct {
+	Policy
+	cli.Console
+	Client lianav1.BackupClient
+	// Repo is the location in mode backup.Append. Lock opens it for writing.
+	Repo *backup.Repository
+	Lock func() (*backup.Repository, error)
+	// Copy stores the blocks of a new backup, but not its manifest. If full is set, it replaces corrupt blocks.
+	Copy func(ctx context.Context, repo *backup.Repository, full bool) (*backup.Manifest, error)
+	// Verify returns an error if a restore would refuse the backup.
+	Verify func(ctx context.Context, repo *backup.Repository, m *backup.Manifest) error
+}
+
+// A Service maintains the backups of a cluster in one location.
+type Service struct {
+	cfg Config
+
+	round     round
+	survey    survey
+	surveyed  time.Time // zero if the survey is out of date
+	confirmed time.Time // when a round and its survey last succeeded
+	scrubbed  time.Time
+	// verdicts says by name whether a backup can be restored. It overrides Manifest.Verified.
+	verdicts map[string]bool
+	failures map[string]failure // by task name
+	warning  string             // the last problem that was logged
+}
+
+// New returns a Service.
+func New(cfg Config) *Service {
+	return &Service{cfg: cfg, verdicts: map[string]bool{}, failures: map[string]failure{}}
+}
+
+func (s *Service) newArchiver() *archiver {
+	return &archiver{Client: s.cfg.Client, Repo: s.cfg.Repo, Console: s.cfg.Console}
+}
+
+// Run runs the service until ctx ends. It retries all errors, except those that require a different command line,
+// key or server.
+func (s *Service) Run(ctx context.Context) error {
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	rounds, results := make(chan round, 1), make(chan result, 1)
+	workers.Go(func() { s.newArchiver().run(ctx, s.cfg.Interval, rounds) })
+	busy := false
+	for {
+		select {
+		case <-ctx.Done():
+		case s.round = <-rounds:
+		case r := <-results:
+			s.finish(r)
+			busy = false
+		}
+		err := s.update(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case isPermanent(s.round.err):
+			return s.round.err
+		case err != nil:
+			s.warn(err.Error())
+			continue
+		}
+		s.warn(s.problem())
+		if t := s.nextTask(); t != nil && !busy {
+			busy = true
+			workers.Go(func() { results <- t.do(ctx) })
+		}
+	}
+}
+
+// RunOnce archives the changes up to now and runs each task that is due. It returns the recoverable range.
+func (s *Service) RunOnce(ctx context.Context) (start, end time.Time, err error) {
+	a := s.newArchiver()
+	s.round = a.archive(ctx, 0)
+	done := map[string]bool{}
+	for {
+		if err := s.update(ctx); err != nil {
+			return start, end, err
+		}
+		tasks := slices.DeleteFunc(s.dueTasks(), func(t task) bool { return done[t.name] })
+		if len(tasks) == 0 {
+			break
+		}
+		t := tasks[0]
+		_, isRetry := s.failures[t.name]
+		r := t.do(ctx)
+		s.finish(r)
+		done[t.name] = r.err == nil || isRetry // The second attempt at a backup replaces corrupt blocks.
+		if t.name == backupTask {
+			s.round = a.archive(ctx, 0)
+		}
+	}
+	if problem := s.problem(); problem != "" {
+		return start, end, errors.New(problem)
+	}
+	return time.UnixMicro(s.survey.start).UTC(), time.UnixMicro(s.survey.end).UTC(), nil
+}
+
+func isPermanent(err error) bool {
+	switch status.Code(err) {
+	case codes.Unauthenticated, codes.PermissionDenied, codes.Unimplemented:
+		return true
+	}
+	_, isUsage := errors.AsType[*cli.UsageError](err)
+	return isUsage || errors.Is(err, backup.ErrFormat)
+}
+
+// update brings the survey up to date with the last round, and reports it to the cluster.
+func (s *Service) update(ctx context.Context) error {
+	if err := s.refreshSurvey(ctx); err != nil {
+		if time.Since(s.confirmed) > failureGrace {
+			_ = s.report(ctx, err.Error()) // If this fails too, the cluster notices that the range is old.
+		}
+		return err
+	}
+	s.confirmed = time.Now()
+	due := s.dueTasks()
+	maps.DeleteFunc(s.failures, func(name string, _ failure) bool {
+		return !slices.ContainsFunc(due, func(t task) bool { return t.name == name })
+	})
+	return s.report(ctx, s.problem())
+}
+
+func (s *Service) refreshSurvey(ctx context.Context) error {
+	if s.round.err != nil {
+		return fmt.Errorf("archiving failed: %w", s.round.err)
+	}
+	if s.survey.epoch != s.round.epoch || time.Since(s.surveyed) >= surveyInterval {
+		v, err := s.takeSurvey(ctx)
+		if err != nil {
+			return fmt.Errorf("checking the location failed: %w", err)
+		}
+		s.survey, s.surveyed = v, time.Now()
+	}
+	if s.survey.base != nil {
+		s.survey.end = max(s.survey.base.Time(), s.round.last.Time)
+	}
+	return nil
+}
+
+// problem describes what is wrong according to the survey and the tasks. It returns "" if nothing is.
+func (s *Service) problem() string {
+	var problems []string
+	if s.survey.base == nil {
+		problems = append(problems, "the newest changes cannot be restored until a backup is complete and verified")
+	} else if newest := s.survey.newest(); s.isRejected(newest) {
+		problems = append(problems, fmt.Sprintf("the newest backup, %s, cannot be restored", newest.Name))
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.failures)) {
+		problems = append(problems, fmt.Sprintf("%s failed: %v", name, s.failures[name].err))
+	}
+	return strings.Join(problems, "; ")
+}
+
+func (s *Service) report(ctx context.Context, problem string) error {
+	problem = auth.Redact(problem)
+	problem = strings.ToValidUTF8(problem[:min(len(problem), catalog.MaxBackupProblem)], "")
+	// Both times are rounded into the range.
+	end := s.survey.end / 1e6
+	start := min(end, (s.survey.start+1e6-1)/1e6)
+	req := &lianav1.RecordBackupRequest{ArchiveStart: start, ArchiveTime: end, Problem: problem}
+	if _, err := s.cfg.Client.RecordBackup(ctx, req); err != nil {
+		return fmt.Errorf("reporting to the cluster failed: %w", err)
+	}
+	return nil
+}
+
+// warn logs a problem, or its end, unless that would repeat the last call.
+func (s *Service) warn(problem string) {
+	switch problem {
+	case s.warning:
+	case "":
+		s.cfg.Logf("the cluster is recoverable from %s on", cli.FormatTime(s.survey.start))
+	default:
+		s.cfg.Logf("warning: %s", problem)
+	}
+	s.warning = problem
+}

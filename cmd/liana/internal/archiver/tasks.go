@@ -1,0 +1,241 @@
+package archiver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/backup"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// The names of the tasks appear in reports.
+const (
+	backupTask = "the backup"
+	verifyTask = "the verification"
+	scrubTask  = "the scrub"
+	pruneTask  = "pruning"
+)
+
+const maxRetryDelay = 10 * time.Minute
+
+// A task is work that can take long. Its function may use only the Config of the Service. It records in verdicts
+// what it learns about backups.
+type task struct {
+	name string
+	run  func(ctx context.Context, verdicts map[string]bool) error
+}
+
+type result struct {
+	name     string
+	verdicts map[string]bool
+	elapsed  time.Duration
+	err      error
+}
+
+type failure struct {
+	err   error
+	at    time.Time
+	delay time.Duration // before the next attempt
+}
+
+func (t task) do(ctx context.Context) result {
+	start := time.Now()
+	verdicts := map[string]bool{}
+	err := t.run(ctx, verdicts)
+	return result{name: t.name, verdicts: verdicts, elapsed: time.Since(start), err: err}
+}
+
+// finish records the result of a task.
+func (s *Service) finish(r result) {
+	s.surveyed = time.Time{}
+	maps.Copy(s.verdicts, r.verdicts)
+	if r.err != nil {
+		delay := min(maxRetryDelay, max(2*s.failures[r.name].delay, s.cfg.Interval, r.elapsed))
+		s.failures[r.name] = failure{err: r.err, at: time.Now(), delay: delay}
+		return
+	}
+	delete(s.failures, r.name)
+	if r.name == scrubTask {
+		s.scrubbed = time.Now()
+	}
+}
+
+// nextTask returns the first due task that is not waiting for a retry, or nil.
+func (s *Service) nextTask() *task {
+	for _, t := range s.dueTasks() {
+		if f := s.failures[t.name]; time.Since(f.at) >= f.delay {
+			return &t
+		}
+	}
+	return nil
+}
+
+// dueTasks returns the tasks that are due. A routine backup comes last, because one can always be due under a
+// heavy load.
+func (s *Service) dueTasks() []task {
+	v := s.survey
+	switch newest := v.newest(); {
+	case len(v.backups) == 0:
+		return []task{s.backup("the location has none of this cluster")}
+	case newest == nil:
+		return []task{s.backup("the archive has a gap or has lost a segment")}
+	case s.isRejected(newest):
+		return []task{s.backup("the newest one cannot be restored")}
+	case newest != v.base:
+		return []task{s.verify(newest)}
+	}
+	var due []task
+	if time.Since(s.scrubbed) >= scrubInterval {
+		due = append(due, s.scrub(v))
+	}
+	if oldest := s.oldestRetained(); oldest != v.backups[0] {
+		due = append(due, s.prune(oldest))
+	}
+	changes := changesSince(v.base, s.round.last.End)
+	switch {
+	case s.round.last.Time-v.base.Time() >= s.cfg.Every.Microseconds():
+		due = append(due, s.backup("it is scheduled"))
+	case changes >= s.cfg.MaxChanges:
+		due = append(due, s.backup(fmt.Sprintf("a restore would have to replay %d records", changes)))
+	}
+	return due
+}
+
+// oldestRetained returns the backup that is needed to restore the start of the retention period. It never
+// returns one that follows the base.
+func (s *Service) oldestRetained() *backup.Manifest {
+	cutoff := s.round.last.Time - s.cfg.Retain.Microseconds()
+	oldest := s.survey.backups[0]
+	for _, m := range s.survey.backups {
+		if m.Time() > cutoff {
+			break
+		}
+		if !s.isRejected(m) {
+			oldest = m
+		}
+		if m == s.survey.base {
+			break
+		}
+	}
+	return oldest
+}
+
+// withLock calls f with the location open for writing.
+func (c *Config) withLock(f func(*backup.Repository) error) error {
+	repo, err := c.Lock()
+	if err != nil {
+		return err
+	}
+	return errors.Join(f(repo), repo.Close())
+}
+
+// backup returns a task that creates a backup.
+func (s *Service) backup(reason string) task {
+	v := s.survey
+	full := errors.Is(s.failures[backupTask].err, kv.ErrCorruption)
+	return task{backupTask, func(ctx context.Context, verdicts map[string]bool) error {
+		s.cfg.Logf("creating a backup, because %s", reason)
+		err := s.cfg.withLock(func(repo *backup.Repository) error { return s.cfg.createBackup(ctx, repo, full) })
+		if errors.Is(err, kv.ErrCorruption) {
+			for _, m := range v.covered { // They may share the corrupt block.
+				verdicts[m.Name] = false
+			}
+		}
+		return err
+	}}
+}
+
+// createBackup writes the manifest only after the verification, so a backup that a restore would refuse is never
+// listed.
+func (c *Config) createBackup(ctx context.Context, repo *backup.Repository, full bool) error {
+	m, err := c.Copy(ctx, repo, full)
+	if err != nil {
+		return err
+	}
+	if err := c.Verify(ctx, repo, m); err != nil {
+		// The blocks of repeated attempts must not fill the location. If this fails, the next prune removes them.
+		_, _ = repo.PruneCluster(ctx, m.ClusterID, math.MaxInt)
+		return fmt.Errorf("verification (for faults in the data, run `liana check --repair`): %w", err)
+	}
+	m.Verified = true
+	if err := repo.Commit(ctx, m); err != nil {
+		return err
+	}
+	c.Logf("backup %s is complete and verified", m.Name)
+	if _, err := c.Client.RecordBackup(ctx, &lianav1.RecordBackupRequest{}); err != nil {
+		c.Logf("warning: the cluster's last backup time was not updated: %v", err)
+	}
+	return nil
+}
+
+// verify returns a task that verifies a backup that the service did not create. A backup that fails for any
+// reason is replaced.
+func (s *Service) verify(m *backup.Manifest) task {
+	return task{verifyTask, func(ctx context.Context, verdicts map[string]bool) error {
+		err := s.cfg.Verify(ctx, s.cfg.Repo, m)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err != nil {
+			s.cfg.Logf("warning: backup %s failed its verification: %v", m.Name, err)
+		}
+		verdicts[m.Name] = err == nil
+		return nil
+	}}
+}
+
+// scrub returns a task that looks for damage to the files that a restore of the latest time needs.
+func (s *Service) scrub(v survey) task {
+	return task{scrubTask, func(ctx context.Context, verdicts map[string]bool) error {
+		err := checkFiles(ctx, s.cfg.Repo, v.base)
+		if !isDamage(err) {
+			return err
+		}
+		s.cfg.Logf("warning: backup %s or the archive after it is damaged: %v", v.base.Name, err)
+		for _, m := range v.covered { // They need the same segments, and may share blocks.
+			verdicts[m.Name] = false
+		}
+		return nil
+	}}
+}
+
+// checkFiles checks that all blocks of a backup exist, and verifies the checksums of the segments after it.
+func checkFiles(ctx context.Context, repo *backup.Repository, m *backup.Manifest) error {
+	if err := repo.CheckStored(ctx, m); err != nil {
+		return err
+	}
+	chains, err := repo.Chains(ctx)
+	if err != nil {
+		return err
+	}
+	chain, err := repo.ChainAfter(ctx, chains, m)
+	if err != nil {
+		return err
+	}
+	return repo.ReadSegments(ctx, chain, func(*backup.Segment) error { return nil })
+}
+
+// prune returns a task that removes the backups of the cluster that precede oldest.
+func (s *Service) prune(oldest *backup.Manifest) task {
+	return task{pruneTask, func(ctx context.Context, _ map[string]bool) error {
+		return s.cfg.withLock(func(repo *backup.Repository) error {
+			// Another command may have added a backup since the survey.
+			backups, err := loadBackups(ctx, repo, oldest.ClusterID)
+			if err != nil {
+				return err
+			}
+			retained := slices.DeleteFunc(backups, func(m *backup.Manifest) bool { return m.Name < oldest.Name })
+			pruned, err := repo.PruneCluster(ctx, oldest.ClusterID, len(retained))
+			for _, name := range pruned.Backups {
+				s.cfg.Logf("pruned backup %s", name)
+			}
+			return err
+		})
+	}}
+}

@@ -1,0 +1,140 @@
+package commands
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/liana/internal/archiver"
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/kv/backup"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+const (
+	minArchiveInterval = 100 * time.Millisecond
+	// maxArchiveInterval leaves time to store the changes within a minute.
+	maxArchiveInterval = 30 * time.Second
+)
+
+type backupRunOptions struct {
+	archiver.Policy
+	rateMiB int
+	scratch string
+	once    bool
+}
+
+func newBackupRunCommand(env *cli.Env) *cobra.Command {
+	var o backupRunOptions
+	cmd := &cobra.Command{
+		Use:   "run LOCATION",
+		Short: "Run the backup service, which keeps the cluster recoverable",
+		Long: `Keep the cluster recoverable to any recent time, until the command is stopped.
+
+The service archives all changes to LOCATION. It creates and verifies a backup on a schedule, after
+many changes, and whenever the archive has a gap or a file is lost. It deletes the backups and changes
+that --retain no longer needs. It continues where it stopped, and retries if the cluster or LOCATION
+is unavailable. List several nodes in --addr.
+
+From the first run on, "liana status" reports a degraded cluster unless the last minute can be
+restored. "liana backup retire" ends that.`,
+		Example: `  liana backup run /backup/liana
+  liana backup run s3://backups/liana --addr node1:7400,node2:7400,node3:7400
+  liana backup run /backup/liana --every 12h --retain 720h`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error { return o.run(cmd, env, args[0]) },
+	}
+	flags := cmd.Flags()
+	flags.DurationVar(&o.Interval, "interval", 10*time.Second,
+		"time between writes to the archive, 100ms to 30s; a cluster with many changes is archived more often")
+	flags.DurationVar(&o.Every, "every", 24*time.Hour, "longest time between backups")
+	flags.DurationVar(&o.Retain, "retain", 7*24*time.Hour, "how far back the cluster stays recoverable")
+	flags.Uint64Var(&o.MaxChanges, "max-changes", 50_000_000,
+		"create a backup early after this many change log records, which limits the time that a restore replays")
+	flags.BoolVar(&o.once, "once", false, "archive the changes up to now, do what else is due, and then exit")
+	addRateFlag(cmd, &o.rateMiB)
+	addScratchFlag(cmd, &o.scratch)
+	return withLocation(cmd)
+}
+
+func (o *backupRunOptions) validate() error {
+	switch {
+	case o.Interval < minArchiveInterval || o.Interval > maxArchiveInterval:
+		return cli.Usagef("--interval: want %v to %v, got %v", minArchiveInterval, maxArchiveInterval, o.Interval)
+	case o.Every < o.Interval:
+		return cli.Usagef("--every: want at least --interval (%v), got %v", o.Interval, o.Every)
+	case o.Retain <= 0:
+		return cli.Usagef("--retain: want a positive duration, got %v", o.Retain)
+	case o.MaxChanges == 0:
+		return cli.Usagef("--max-changes: want 1 or more, got 0")
+	case o.rateMiB < 0:
+		return cli.Usagef("--rate: want 0 or more, got %d", o.rateMiB)
+	}
+	return nil
+}
+
+func (o *backupRunOptions) run(cmd *cobra.Command, env *cli.Env, location string) error {
+	if err := o.validate(); err != nil {
+		return err
+	}
+	repo, err := openRepository(cmd, env, location, backup.Append)
+	if err != nil {
+		return err
+	}
+	defer repo.Close()
+	env.UseBulkMode()
+	env.HideProgress = true
+	service := archiver.New(archiver.Config{
+		Policy: o.Policy, Console: env.Console, Client: env.Backup(), Repo: repo,
+		Lock: func() (*backup.Repository, error) { return openRepository(cmd, env, location, backup.Create) },
+		Copy: func(ctx context.Context, repo *backup.Repository, full bool) (*backup.Manifest, error) {
+			m, _, err := copyCluster(ctx, env, repo, o.rateMiB, full)
+			return m, err
+		},
+		Verify: func(ctx context.Context, repo *backup.Repository, m *backup.Manifest) error {
+			if err := checkLevel("backup "+m.Name, m.FeatureLevel); err != nil {
+				return err
+			}
+			unpacked, err := unpackBackup(ctx, env, repo, restorePoint{Manifest: m}, o.scratch)
+			if err != nil {
+				return err
+			}
+			return unpacked.close()
+		},
+	})
+	if !o.once {
+		return service.Run(cmd.Context())
+	}
+	start, end, err := service.RunOnce(cmd.Context())
+	if err != nil {
+		return err
+	}
+	return env.Out.Value(map[string]time.Time{"recoverable_from": start, "recoverable_to": end}, func(w io.Writer) {
+		fmt.Fprintf(w, "recoverable\t%s to %s\n", start.Format(time.RFC3339Nano), end.Format(time.RFC3339Nano))
+	})
+}
+
+func newBackupRetireCommand(env *cli.Env) *cobra.Command {
+	return &cobra.Command{
+		Use:   "retire",
+		Short: "Tell the cluster that it no longer has a backup service",
+		Long: `Tell the cluster that it no longer has a backup service. Its health then ignores backups, and its
+shards stop holding changes for the archive. No backup is deleted.
+
+Stop "liana backup run" first, because its next report reverses this command.`,
+		Example: `  liana backup retire`,
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			resp, err := env.Backup().RecordBackup(cmd.Context(), &lianav1.RecordBackupRequest{Retire: true})
+			if err != nil {
+				return err
+			}
+			return env.Out.Message(resp, func(w io.Writer) {
+				fmt.Fprintln(w, "backups are retired until a backup service reports again")
+			})
+		},
+	}
+}

@@ -1,0 +1,53 @@
+package commands
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/lianadb/liana/server/node"
+)
+
+func TestStatusFollowsBackupService(t *testing.T) {
+	t.Parallel()
+	n, location := startSchemaNode(t, func(*node.Config) {}), t.TempDir()
+	const off = `health +healthy\nbackups +not configured`
+	n.want("edge add user:1 like note:1", "")
+	n.want("backup create "+t.TempDir(), "") // A backup in another location does not count.
+	n.await("status", off)
+
+	run := "backup run --once " + location
+	n.want(run+" --scratch "+filepath.Join(location, "missing"), "error:(?s).*the backup failed")
+	eventually(t, "the cluster is degraded", func() bool {
+		return liana("--addr", n.Info().GRPCAddr, "status").code == exitDegraded
+	})
+	if got := listBackups(t, location); len(got) != 0 {
+		t.Errorf("the unverified backups %+v are listed", got)
+	}
+
+	n.want(run, "recoverable")
+	n.await("cluster status", `health +healthy\nbackups +recoverable from 20.* to 20`)
+	n.want("backup retire", "retired")
+	n.await("status", off)
+	if got := n.metric("liana_backup_archive_timestamp_seconds"); got != "0" {
+		t.Errorf("the archive's time is %s after the retirement, want 0", got)
+	}
+}
+
+func TestBackupServiceReplacesDamagedBlocks(t *testing.T) {
+	t.Parallel()
+	n, location := startSchemaNode(t, func(*node.Config) {}), t.TempDir()
+	n.want("edge add user:1 like note:1", "")
+	n.want("backup run --once "+location, "recoverable")
+	for _, damage := range []func(string) error{os.Remove, func(file string) error { return os.Truncate(file, 30) }} {
+		blocks, _ := filepath.Glob(filepath.Join(location, "blocks", "*", "*"))
+		for _, file := range blocks {
+			if err := damage(file); err != nil {
+				t.Fatal(err)
+			}
+		}
+		n.want("backup verify "+location, "error:.*cannot be restored")
+		n.want("backup run --once "+location, "recoverable")
+		n.want("backup verify "+location, "clean")
+	}
+}

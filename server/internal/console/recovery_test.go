@@ -1,0 +1,22 @@
+package console
+
+import (
+	"testing"
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+func TestRecoveryTile(t *testing.T) {
+	old := &pb.RecoverableRange{StartTime: 60, EndTime: time.Now().Add(-210 * time.Minute).Unix()}
+	for want, h := range map[string]*pb.Health{
+		"off":     {},
+		"unknown": {Problems: []*pb.HealthProblem{{Condition: "unconfirmed"}}},
+		"nothing": {Recoverable: &pb.RecoverableRange{}},
+		"3 h ago": {Recoverable: old},
+	} {
+		if got := recoveryTile(h); got.Value != want {
+			t.Errorf("%v: got %+v, want %q", h, got, want)
+		}
+	}
+}
