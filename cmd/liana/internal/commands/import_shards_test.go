@@ -314,6 +314,17 @@ func TestRepairRefusesReplicas(t *testing.T) {
 			db.start()
 		})
 	})
+	t.Run("PostgreSQL subscriber", func(t *testing.T) {
+		db := startPostgres(t)
+		check(t, db, "root", func() {
+			publisher := url.URL{
+				Scheme: "postgres", User: url.UserPassword("root", sourcePassword), Host: db.addr, Path: "shop",
+			}
+			db.exec("root", "shop", "CREATE PUBLICATION p FOR TABLE likes_1",
+				"CREATE SUBSCRIPTION s CONNECTION $$"+publisher.String()+"$$ PUBLICATION p "+
+					"WITH (enabled = false, create_slot = false)")
+		})
+	})
 	t.Run("Redis", func(t *testing.T) {
 		s := startRedis(t)
 		s.run("SADD likes:1 1", "REPLICAOF 127.0.0.1 1")
