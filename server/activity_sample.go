@@ -27,7 +27,7 @@ func (s *Server) recordActivity() {
 	sleepUntil := func(t time.Time) bool { return wait.Sleep(ctx, time.Until(t)) == nil }
 	for sleepUntil(time.Now().Truncate(activity.SampleInterval).Add(activity.SampleInterval)) {
 		now := time.Now()
-		s.recorder.Record(s.interceptor.metrics.sample(s.interceptor.methods, now))
+		s.recorder.Record(s.interceptor.sample(now))
 		a := s.attached.Load()
 		if a == nil {
 			continue
@@ -74,12 +74,16 @@ var serverErrorCodes = []codes.Code{
 }
 
 // sample returns the current values of the cumulative call metrics.
-func (m *callMetrics) sample(methods methodTable, now time.Time) activity.Sample {
-	out := activity.Sample{At: now, CPU: processCPUTime()}
+func (c *interceptor) sample(now time.Time) activity.Sample {
+	m := c.metrics
+	out := activity.Sample{At: now, CPU: processCPUTime(), Callers: map[string]activity.Usage{}}
+	for caller, usage := range c.authenticator.Usage() { // any order: fills a map
+		out.Callers[caller] = activity.Usage(usage)
+	}
 	for _, name := range m.names {
 		mm := m.methods[name]
 		method := activity.Method{Name: strings.TrimPrefix(name, "/"), Calls: readCallStats(mm.seconds)}
-		switch methods[name].class {
+		switch c.methods[name].class {
 		case pb.MethodPolicy_QUERY:
 			method.Kind = activity.Read
 		case pb.MethodPolicy_MUTATION:
@@ -89,8 +93,8 @@ func (m *callMetrics) sample(methods methodTable, now time.Time) activity.Sample
 		default:
 			method.Kind = activity.Other
 		}
-		for _, c := range serverErrorCodes {
-			method.Calls.Failed += uint64(readMetric(mm.byCode[c]).GetCounter().GetValue())
+		for _, code := range serverErrorCodes {
+			method.Calls.Failed += uint64(readMetric(mm.byCode[code]).GetCounter().GetValue())
 		}
 		out.Methods = append(out.Methods, method)
 	}

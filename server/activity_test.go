@@ -77,7 +77,7 @@ func TestActivityMergesAllNodes(t *testing.T) {
 		}
 	}
 	now := time.Now()
-	r.recorder.Record(r.interceptor.metrics.sample(r.interceptor.methods, now.Add(activity.SampleInterval)))
+	r.recorder.Record(r.interceptor.sample(now.Add(activity.SampleInterval)))
 	r.recorder.RecordSlots(now, func(emit func(int, uint64, uint64)) { emit(100, 7, 3) })
 	c := pb.NewActivityClient(r.conn)
 
@@ -156,7 +156,7 @@ func TestHistoryOfFailedNodeIsKept(t *testing.T) {
 	}
 	r.Attach(a)
 	ctx, now := testCtx(t), time.Now()
-	other.recorder.Record(other.interceptor.metrics.sample(other.interceptor.methods, now.Add(activity.SampleInterval)))
+	other.recorder.Record(other.interceptor.sample(now.Add(activity.SampleInterval)))
 	other.recorder.RecordSlots(now, func(emit func(int, uint64, uint64)) { emit(100, 7, 3) })
 	other.recorder.RecordHotVertices(now, []*pb.HotVertex{{Key: "only on b", Reads: 1000}})
 	other.services.RecordHotVertices(ctx, now)

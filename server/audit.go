@@ -2,9 +2,11 @@ package server
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"log/slog"
 	"os"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -15,16 +17,25 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// auditLog records the caller, request and status of each call that requires the admin role.
+// SensitiveCallMessage is the log message of the audit records of calls that delete data in bulk or change
+// access. A logger must not drop these records.
+const SensitiveCallMessage = "sensitive call"
+
+// adminCallMessage is the log message of all other audit records.
+const adminCallMessage = "admin call"
+
+// auditLog records the caller, request and status of each call that requires the admin role, or whose
+// policy has the option audited.
 type auditLog struct {
 	log  *slog.Logger
 	file *os.File // nil if records go to the process log
-	// denials rate-limits the audit records of denied calls, so that a client with a low-privilege key cannot
+	// denials rate-limits the audit records of rejected calls, so that a client with a restricted key cannot
 	// fill the disk. The process log has its own rate limit, but that does not cover the audit file.
 	denials    *rate.Limiter
 	suppressed atomic.Int64 // denials since the last one that was recorded
@@ -53,7 +64,7 @@ func (a *auditLog) close() {
 	}
 }
 
-// auditCall records a finished admin call or a failed authentication. req is nil if the call was
+// auditCall records a finished audited call or a failed authentication. req is nil if the call was
 // rejected before its request was read.
 func (c *interceptor) auditCall(
 	ctx context.Context, method string, caller *auth.Caller, req any, start time.Time, err error,
@@ -65,8 +76,11 @@ func (c *interceptor) auditCall(
 	switch {
 	case caller == nil && code == codes.Unauthenticated:
 		c.logAuthFailure(method, peerAddr(ctx), status.Convert(err).Message())
-	case caller != nil && c.methods.requiredRole(method) == auth.Admin:
-		c.audit.write(method, caller, peerAddr(ctx), func() string { return summarizeRequest(req) }, start, code)
+	case caller != nil:
+		if message := c.methods.auditMessage(method); message != "" {
+			request := func() string { return summarizeRequest(c.schema(), req) }
+			c.audit.write(message, method, caller, peerAddr(ctx), request, start, code)
+		}
 	}
 }
 
@@ -75,10 +89,10 @@ func (c *interceptor) logAuthFailure(method, from, reason string) {
 }
 
 func (a *auditLog) write(
-	method string, caller *auth.Caller, from string, request func() string, start time.Time, code codes.Code,
+	message, method string, caller *auth.Caller, from string, request func() string, start time.Time, code codes.Code,
 ) {
 	var attrs []any
-	if code == codes.PermissionDenied {
+	if code == codes.PermissionDenied || code == codes.ResourceExhausted {
 		if !a.denials.Allow() {
 			a.suppressed.Add(1)
 			return
@@ -87,7 +101,7 @@ func (a *auditLog) write(
 			attrs = []any{"suppressed", n}
 		}
 	}
-	a.log.Info("admin call", append([]any{"method", method, "caller", caller.String(), "peer", from,
+	a.log.Info(message, append([]any{"method", method, "caller", caller.String(), "peer", from,
 		"request", auth.Redact(request()), "code", code.String(),
 		"duration", time.Since(start).Round(time.Millisecond).String()}, attrs...)...)
 }
@@ -95,9 +109,9 @@ func (a *auditLog) write(
 // maxLoggedString is the length in bytes at which client-supplied strings are truncated in logs.
 const maxLoggedString = 64
 
-// summarizeRequest formats the top-level scalar fields of req on one line. It hides the values of
-// fields that have the redact option.
-func summarizeRequest(req any) string {
+// summarizeRequest formats the top-level scalar fields and vertices of req on one line. It hides the
+// values of fields that have the redact option.
+func summarizeRequest(schema *graph.Schema, req any) string {
 	m, ok := req.(proto.Message)
 	if !ok {
 		return ""
@@ -115,8 +129,12 @@ func summarizeRequest(req any) string {
 				parts = append(parts, fmt.Sprintf("%s=%q",
 					f.Name(), rpcerr.Truncate(r.Get(f).List().Get(j).String(), maxLoggedString)))
 			}
-		case f.IsList(), f.IsMap(), f.Message() != nil, f.Kind() == protoreflect.BytesKind:
+		case f.IsList(), f.IsMap(), f.Kind() == protoreflect.BytesKind:
 			parts = append(parts, string(f.Name())+"=(…)")
+		case f.Message() != nil:
+			parts = append(parts, string(f.Name())+"="+summarizeMessage(schema, r.Get(f).Message().Interface()))
+		case f.Enum() != nil && f.Enum().Values().ByNumber(r.Get(f).Enum()) != nil:
+			parts = append(parts, fmt.Sprintf("%s=%s", f.Name(), f.Enum().Values().ByNumber(r.Get(f).Enum()).Name()))
 		case f.Kind() == protoreflect.StringKind:
 			parts = append(parts, fmt.Sprintf("%s=%q", f.Name(), rpcerr.Truncate(r.Get(f).String(), maxLoggedString)))
 		default:
@@ -124,4 +142,24 @@ func summarizeRequest(req any) string {
 		}
 	}
 	return strings.Join(parts, " ")
+}
+
+// summarizeMessage names m if it is a vertex. A string ID may be personal data that the call is meant to
+// erase, so only its hash appears.
+func summarizeMessage(schema *graph.Schema, m proto.Message) string {
+	v, ok := m.(*pb.Vertex)
+	if !ok {
+		return "(…)"
+	}
+	vertexType, known := schema.VertexType(v.GetType())
+	id, err := strconv.ParseUint(v.GetId(), 10, 64)
+	if known && !schema.StringIDs(vertexType) && err == nil {
+		return fmt.Sprintf("%s:%d", v.GetType(), id)
+	}
+	name := v.GetType()
+	if !known {
+		name = "(unknown type)"
+	}
+	hash := sha256.Sum256([]byte(v.GetId()))
+	return fmt.Sprintf("%s:sha256:%x", name, hash[:8])
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 )
@@ -124,7 +125,8 @@ func TestAuditLogCountsSuppressedDenials(t *testing.T) {
 			t.Fatal(err)
 		}
 		deny := func() {
-			audit.write("method", caller, "peer", func() string { return "" }, time.Now(), codes.PermissionDenied)
+			audit.write(adminCallMessage, "method", caller, "peer",
+				func() string { return "" }, time.Now(), codes.PermissionDenied)
 		}
 		for range 1000 {
 			deny()
@@ -142,8 +144,28 @@ func TestAuditLogCountsSuppressedDenials(t *testing.T) {
 
 // String IDs may be personal data, and the audit log is never erased.
 func TestAuditOmitsStringIDs(t *testing.T) {
-	got := summarizeRequest(&pb.InternLoadIdsRequest{VertexType: "user", Ids: []string{"alice@example.com"}})
+	got := summarizeRequest(nil, &pb.InternLoadIdsRequest{VertexType: "user", Ids: []string{"alice@example.com"}})
 	if want := `vertex_type="user" ids=(secret)`; got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestAuditNamesVertices(t *testing.T) {
+	schema, err := graph.ParseSchema([]byte(`
+vertices: [{name: user, ids: string}, {name: note}]
+edges: [{name: like, from: user, to: note}]`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for want, v := range map[string]*pb.Vertex{
+		"note:123":                               {Type: "note", Id: "123"},
+		"user:sha256:a665a45920422f9d":           {Type: "user", Id: "123"},
+		"note:sha256:ba7816bf8f01cfea":           {Type: "note", Id: "abc"},
+		"(unknown type):sha256:a665a45920422f9d": {Type: "usr", Id: "123"},
+	} {
+		got := summarizeRequest(schema, &pb.ClearEdgesRequest{Vertex: v, Type: "like", Direction: pb.Direction_IN})
+		if want := "vertex=" + want + ` type="like" direction=IN`; got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
 	}
 }

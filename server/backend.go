@@ -75,6 +75,9 @@ type Attachment struct {
 	PeerCalls func() map[string]uint64
 	// Metrics are additional collectors for /metrics.
 	Metrics []prometheus.Collector
+	// Config is the node's whole configuration, which diagnostics include as YAML. It must refer to secrets
+	// only by the paths of their files.
+	Config any
 }
 
 // Node identifies the local node.

@@ -32,7 +32,7 @@ type Config struct {
 	Insecure bool       `yaml:"insecure"`
 	HTTP     HTTPConfig `yaml:"http"`
 	Auth     AuthConfig `yaml:"auth"`
-	// AuditFile receives one JSON record per admin call. If it is empty, the records go to the
+	// AuditFile receives one JSON record per audited call. If it is empty, the records go to the
 	// process log.
 	AuditFile string `yaml:"audit_file"`
 	// StopTimeout limits a graceful shutdown, from the signal until the process exits.

@@ -125,7 +125,7 @@ func (s *Server) requireRole(role auth.Role, next http.Handler) http.Handler {
 		caller, err := s.authenticateAndLog(r)
 		if caller != nil && role == auth.Admin {
 			defer func() {
-				s.interceptor.audit.write(requestName(r), caller, r.RemoteAddr,
+				s.interceptor.audit.write(adminCallMessage, requestName(r), caller, r.RemoteAddr,
 					func() string { return rpcerr.Truncate(r.URL.RawQuery, maxLoggedString) }, start, code)
 			}()
 		}

@@ -126,7 +126,8 @@ func (c *interceptor) serveCall(
 		err = c.finishCall(ctx, info.FullMethod, start, c.panicToError(info.FullMethod, recover(), err))
 		if elapsed := time.Since(start); c.isSlow(elapsed) && isLianaMethod(info.FullMethod) {
 			from := peerAddr(ctx)
-			c.logSlow(info.FullMethod, func() string { return from }, elapsed, trace, "code", status.Code(err).String())
+			c.logSlow(info.FullMethod, caller, func() string { return from }, elapsed, trace,
+				"code", status.Code(err).String())
 		}
 		c.auditCall(ctx, info.FullMethod, caller, req, start, err)
 	}()
@@ -141,6 +142,9 @@ func (c *interceptor) serveCall(
 	}
 	if err != nil {
 		return nil, err
+	}
+	if c.methods[info.FullMethod].audited {
+		return c.invoke(api.WithCaller(ctx, caller.String()), info.FullMethod, caller, req, handle)
 	}
 	return c.invoke(ctx, info.FullMethod, caller, req, handle)
 }
@@ -198,7 +202,7 @@ func (c *interceptor) stream(
 	// receives them may still be running after the handler returns.
 	in := &authorizedStream{
 		ServerStream: ss, interceptor: c,
-		audited: !info.IsClientStream && c.methods.requiredRole(info.FullMethod) == auth.Admin,
+		audited: !info.IsClientStream && c.methods.auditMessage(info.FullMethod) != "",
 	}
 	open, limit := c.streamCounter(info.FullMethod)
 	open.Add(1)
@@ -320,13 +324,14 @@ func (c *interceptor) isSlow(elapsed time.Duration) bool {
 
 // logSlow logs a call and the timing of its steps if it exceeded the threshold.
 func (c *interceptor) logSlow(
-	method string, from func() string, elapsed time.Duration, trace *calltrace.Trace, attrs ...any,
+	method string, caller *auth.Caller, from func() string, elapsed time.Duration, trace *calltrace.Trace, attrs ...any,
 ) {
 	if !c.isSlow(elapsed) {
 		return
 	}
 	c.log.Warn("slow call", append([]any{
 		"method", method, "duration", elapsed, "steps_ms", lazyString(trace.String), "peer", lazyString(from),
+		"caller", lazyString(caller.String),
 	}, attrs...)...)
 }
 

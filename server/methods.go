@@ -17,8 +17,9 @@ import (
 type methodTable map[string]methodPolicy
 
 type methodPolicy struct {
-	role  auth.Role
-	class pb.MethodPolicy_RequestClass
+	role    auth.Role
+	class   pb.MethodPolicy_RequestClass
+	audited bool
 }
 
 // loadMethodTable reads the policies of all liana.v1 methods. It fails if one is incomplete.
@@ -41,7 +42,7 @@ func loadMethodTable(files *protoregistry.Files) (methodTable, error) {
 					continue
 				}
 				table[fmt.Sprintf("/%s/%s", service.FullName(), method.Name())] = methodPolicy{
-					role, policy.GetRequestClass(),
+					role, policy.GetRequestClass(), policy.GetAudited(),
 				}
 			}
 		}
@@ -56,4 +57,16 @@ func (t methodTable) requiredRole(method string) auth.Role {
 		return policy.role
 	}
 	return auth.Admin
+}
+
+// auditMessage returns the log message of a method's audit records, or "" if it has none.
+func (t methodTable) auditMessage(method string) string {
+	policy, known := t[method]
+	switch {
+	case policy.audited:
+		return SensitiveCallMessage
+	case !known, policy.role == auth.Admin:
+		return adminCallMessage
+	}
+	return ""
 }

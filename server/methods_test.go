@@ -2,6 +2,7 @@ package server
 
 import (
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 
@@ -17,7 +18,15 @@ import (
 // The policies are repeated here so that an accidental edit of a .proto file cannot widen access.
 func TestMethodTable(t *testing.T) {
 	want := methodTable{}
-	for policy, methods := range map[methodPolicy]string{
+	audited := strings.Fields(`Graph/DeleteVertex Graph/HideVertex Graph/RestoreVertex Graph/ClearEdges
+		Admin/PutSchema Admin/SetCutover Auth/CreateKey Auth/RevokeKey Sink/ResumeSink
+		Cluster/RemoveNode Cluster/SetReplication Cluster/ResetClock
+		Uploads/BeginRestore Uploads/CommitUpload Uploads/AbortUpload`)
+	type access struct {
+		role  auth.Role
+		class pb.MethodPolicy_RequestClass
+	}
+	for policy, methods := range map[access]string{
 		{auth.Read, pb.MethodPolicy_QUERY}: `Graph/GetEdge Graph/HasEdge Graph/HasEdges Graph/ListEdges
 			Graph/CountEdges Graph/CountEdgesBatch Graph/Traverse Graph/CombineLists
 			Graph/IntersectMany Graph/GetVertices Graph/GetRanking Counters/Get Counters/BatchGet`,
@@ -33,13 +42,13 @@ func TestMethodTable(t *testing.T) {
 			Admin/SetCutover
 			Auth/CreateKey Auth/ListKeys Auth/RevokeKey Cache/WarmCache Cache/DropCached Sink/GetSinkStatus Sink/ResumeSink
 			Cluster/DrainNode Cluster/ActivateNode Cluster/RemoveNode Cluster/Rebalance
-			Cluster/SplitShard Cluster/SetReplication Cluster/ResetClock
+			Cluster/SplitShard Cluster/SetReplication Cluster/ResetClock Activity/GetDiagnostics
 			Backup/BeginBackup Backup/ReadBackup Backup/KeepBackup Backup/RecordBackup
 			Backup/ReadChangeLogs Changes/DecodeChanges Uploads/BeginRestore Uploads/BeginLoad Uploads/InternLoadIds
 			Uploads/StageUpload Uploads/CommitUpload Uploads/AbortUpload Uploads/GetUpload`,
 	} {
 		for method := range strings.FieldsSeq(methods) {
-			want["/liana.v1."+method] = policy
+			want["/liana.v1."+method] = methodPolicy{policy.role, policy.class, slices.Contains(audited, method)}
 		}
 	}
 	r := newTestEnv(t, nil)

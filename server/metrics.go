@@ -142,6 +142,7 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	emit.gauge("liana_grpc_streams_open", "Open streams, excluding health, reflection and multiplexing.",
 		float64(s.interceptor.streams.Load()))
 	emit.resp(s.resp.Stats())
+	emit.callers(s.interceptor.authenticator.Usage())
 	a := s.attached.Load()
 	if a == nil {
 		return

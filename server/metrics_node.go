@@ -38,6 +38,14 @@ func (e emitter) send(kind prometheus.ValueType, name, help string, v float64, l
 	e.ch <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, names, nil), kind, v, values...)
 }
 
+func (e emitter) callers(usage map[string]auth.Usage) {
+	for caller, u := range usage { // any order: the registry sorts the samples
+		e.counter("liana_key_requests_total", "Requests by API key.", float64(u.Requests), "caller", caller)
+		e.counter("liana_key_rate_limited_total", "Requests that exceeded the rate limit of their API key.",
+			float64(u.RateLimited), "caller", caller)
+	}
+}
+
 func (e emitter) shard(st replica.Status) {
 	id := strconv.FormatUint(uint64(st.ID), 10)
 	e.gauge("liana_shard_leader", "1 if this node leads the shard.", boolToFloat(st.Leader), "shard", id)

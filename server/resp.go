@@ -37,7 +37,7 @@ func (s *Server) listenRESP(listen ListenFunc) (*resp.Server, error) {
 // traceRESPBatch starts a trace for a batch of Redis commands and names the trace after the first
 // command. To finish the trace, call the returned function with the number of commands.
 func (c *interceptor) traceRESPBatch(
-	ctx context.Context, start time.Time, first string, from net.Addr,
+	ctx context.Context, start time.Time, first string, caller *auth.Caller, from net.Addr,
 ) (context.Context, func(int)) {
 	endSpan := func() {}
 	if c.tracer != nil {
@@ -48,7 +48,7 @@ func (c *interceptor) traceRESPBatch(
 		endSpan()
 		elapsed := time.Since(start)
 		c.metrics.respSeconds.Observe(elapsed.Seconds())
-		c.logSlow("resp "+first, from.String, elapsed, trace, "commands", commands)
+		c.logSlow("resp "+first, caller, from.String, elapsed, trace, "commands", commands)
 	}
 }
 
@@ -61,7 +61,7 @@ func (c *interceptor) auditRESPCommand(caller *auth.Caller, from net.Addr, comma
 	case text != "":
 		code = codes.InvalidArgument
 	}
-	c.audit.write("resp "+command, caller, from.String(),
+	c.audit.write(adminCallMessage, "resp "+command, caller, from.String(),
 		func() string { return rpcerr.Truncate(request, maxLoggedString) }, time.Now(), code)
 }
 

@@ -50,6 +50,7 @@ type Server struct {
 	services                   api.Services
 	attached                   atomic.Pointer[Attachment] // nil until Attach
 	recorder                   *activity.Recorder
+	registry                   *prometheus.Registry
 	started                    time.Time
 	tracer                     *tracing.Tracer // nil if tracing is disabled
 
@@ -95,21 +96,24 @@ func bind(
 		return nil, errors.Join(err, grpcListener.Close())
 	}
 	s := &Server{
-		cfg: cfg, log: log, certs: certs, interceptor: c, health: health.NewServer(),
+		cfg: cfg, log: log, certs: certs, interceptor: c, health: health.NewServer(), registry: reg,
 		grpcListener: grpcListener, httpListener: httpListener,
 		ready: make(chan struct{}), failed: make(chan error, 3), started: time.Now(),
 	}
 	s.interceptor.services = &s.services
-	s.inproc = inproc.New(s.interceptor.unary, s.interceptor.stream, rpcerr.Classify(rpcerr.ErrStopping).Status())
-	s.services.Register(s.inproc)
-	gateway, err := s.newGateway()
-	if err == nil {
-		s.tracer, err = tracing.Open(cfg.Tracing, log)
-	}
+	s.tracer, err = tracing.Open(cfg.Tracing, log)
 	if err != nil {
 		return nil, errors.Join(err, grpcListener.Close(), httpListener.Close())
 	}
-	if s.resp, err = s.listenRESP(listen); err != nil {
+	s.inproc = s.newInproc()
+	gateway, err := s.newGateway()
+	if err == nil {
+		s.resp, err = s.listenRESP(listen)
+	}
+	if err != nil {
+		if s.tracer != nil {
+			s.tracer.Close()
+		}
 		return nil, errors.Join(err, grpcListener.Close(), httpListener.Close())
 	}
 	if s.tracer != nil {
@@ -117,10 +121,21 @@ func bind(
 	}
 	reg.MustRegister(nodeCollector{s})
 	s.grpc = s.newGRPC()
-	s.recorder = activity.New(s.interceptor.metrics.sample(s.interceptor.methods, time.Now()))
+	s.recorder = activity.New(s.interceptor.sample(time.Now()))
 	s.http = s.newHTTP(reg, gateway)
 	s.serve()
 	return s, nil
+}
+
+func (s *Server) newInproc() *inproc.Conn {
+	unary, stream := s.interceptor.unary, s.interceptor.stream
+	if s.tracer != nil {
+		unary = s.tracer.WithSpans(unary)
+		stream = s.tracer.WithStreamSpans(stream)
+	}
+	conn := inproc.New(unary, stream, rpcerr.Classify(rpcerr.ErrStopping).Status())
+	s.services.Register(conn)
+	return conn
 }
 
 func bindPort(listen ListenFunc, field, addr string, limit int) (*connlimit.Listener, error) {
@@ -218,6 +233,9 @@ func (s *Server) Attach(a Attachment) {
 		Node: api.Node{
 			ID: a.Node.NodeID, ClusterID: a.Node.ClusterID, Version: a.Node.Version,
 			Health: a.NodeHealth, Usage: func() *pb.NodeActivity { return s.resourceUsage(&a) },
+			Diagnostics: func(ctx context.Context, cpu time.Duration) []*pb.DiagnosticFile {
+				return s.diagnostics(ctx, &a, cpu)
+			},
 		},
 		Streams: api.StreamConfig{Limiter: c, BatchTimeout: c.limits.RequestTimeout, Stopping: c.stopping.Done(),
 			Go: c.streamIO.Go},

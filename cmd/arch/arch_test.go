@@ -302,6 +302,7 @@ var owners = []owner{
 		[]string{"cmd/lianad/..."},
 	},
 	{"github.com/prometheus/client_model", []string{"server/..."}, nil},
+	{"github.com/prometheus/common", []string{"server/..."}, nil},
 	{
 		"google.golang.org/grpc",
 		[]string{"graph/callmux", "graph/client", "graph/protocodec", "proto/...", "server/...", "cmd/...", "docs/..."},

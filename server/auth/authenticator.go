@@ -106,6 +106,28 @@ func (a *Authenticator) UpdateKeys(version uint64, encoded []byte) error {
 // Keys returns the current keys. The slice must not be modified.
 func (a *Authenticator) Keys() []Key { return a.keyring.Load().keys }
 
+// Usage counts the requests of one API key on this node.
+type Usage struct {
+	Requests    uint64
+	RateLimited uint64 // the part of Requests that exceeded the key's rate limit
+}
+
+// Usage returns the totals of each current caller by Caller.String. They restart at 0 if a key changes.
+func (a *Authenticator) Usage() map[string]Usage {
+	r := a.keyring.Load()
+	callers := []*Caller{r.anonymous, a.nodeAdmin}
+	for _, k := range r.keys {
+		callers = append(callers, r.callers[k.ID])
+	}
+	usage := map[string]Usage{}
+	for _, c := range callers {
+		if c != nil {
+			usage[c.String()] = Usage{RateLimited: c.rateLimited.Load(), Requests: c.requests.Load()}
+		}
+	}
+	return usage
+}
+
 // AllowsAnonymous reports whether local clients can connect without a key.
 func (a *Authenticator) AllowsAnonymous() bool { return a.keyring.Load().anonymous != nil }
 
@@ -135,6 +157,9 @@ type Caller struct {
 	key     Key
 	limiter *rate.Limiter // nil if the key has no rate limit
 	revoked atomic.Bool
+
+	_                     [64]byte // keeps the counters out of the cache line that every request reads
+	requests, rateLimited atomic.Uint64
 }
 
 func newCaller(k Key) *Caller {
@@ -150,8 +175,11 @@ func (c *Caller) matchesSecret(secret string) bool {
 	return subtle.ConstantTimeCompare(sum[:], c.key.Hash) == 1
 }
 
-// String identifies the caller in logs.
+// String identifies the caller in logs, jobs and metrics. c is nil for a client that has not authenticated.
 func (c *Caller) String() string {
+	if c == nil {
+		return "unauthenticated"
+	}
 	if c.key.ID == "" {
 		return "anonymous"
 	}
@@ -185,7 +213,9 @@ func (c *Caller) AdmitRequest() error {
 	if err := c.CheckActive(); err != nil {
 		return err
 	}
+	c.requests.Add(1)
 	if c.limiter != nil && !c.limiter.Allow() {
+		c.rateLimited.Add(1)
 		return fmt.Errorf("%w (allowed: %d requests per second on each node)", ErrRateLimited, c.key.Rate)
 	}
 	return nil

@@ -8,11 +8,14 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/lianadb/liana/server"
 )
 
 // NewLogger returns a logger with the format and level of cfg. It limits the rate of each distinct
 // message, so that a persistent failure cannot fill a disk. After lines have been dropped, the next
-// line with that message reports their number as "suppressed".
+// line with that message reports their number as "suppressed". The audit records of sensitive calls are
+// exempt from the limit.
 func NewLogger(cfg Config, w io.Writer) *slog.Logger {
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(cfg.LogLevel)) // Validate reports an invalid level.
@@ -40,6 +43,9 @@ type rateLimitedHandler struct {
 
 // Handle implements slog.Handler.
 func (h rateLimitedHandler) Handle(ctx context.Context, r slog.Record) error {
+	if r.Message == server.SensitiveCallMessage {
+		return h.Handler.Handle(ctx, r)
+	}
 	suppressed, ok := h.limiter.allow(r.Message, r.Time)
 	if !ok {
 		return nil

@@ -294,6 +294,7 @@ func (n *Node) attachment() server.Attachment {
 		AdmissionStats: n.router.AdmissionStats, ReadStats: n.router.ReadStats,
 		BrokenLinks:  n.discovery.brokenLinks,
 		Certificates: n.certificateExpiries(),
+		Config:       n.cfg,
 	}
 	if n.cache != nil {
 		a.Cache = &n.cache.admin

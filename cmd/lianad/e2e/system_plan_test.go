@@ -142,7 +142,7 @@ func TestSystemTablesCoverEveryRPC(t *testing.T) {
 	const statistics = "returns statistics that the model cannot predict"
 	excused := map[string]string{
 		"Activity.GetActivity": statistics, "Activity.GetHeatMap": statistics, "Activity.ListFinishedJobs": statistics,
-		"Activity.ListLongest": statistics, "Activity.GetListShape": statistics,
+		"Activity.ListLongest": statistics, "Activity.GetListShape": statistics, "Activity.GetDiagnostics": statistics,
 		"Cache.ListHotKeys": statistics, "Cache.GetCacheStats": statistics,
 		"Multiplexer.Multiplex": "carries the other RPCs of the Go client; see graph/callmux",
 		"Admin.SetCutover":      "would refuse the repairs of other operations; see cutover_test.go",

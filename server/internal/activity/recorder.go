@@ -1,6 +1,7 @@
 package activity
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -36,6 +37,9 @@ type Method struct {
 	Calls CallStats
 }
 
+// Usage holds the cumulative request counts of one API key.
+type Usage struct{ Requests, RateLimited uint64 }
+
 // Sample holds a node's cumulative totals at one time. Every sample must list the same methods in
 // the same order.
 type Sample struct {
@@ -43,6 +47,7 @@ type Sample struct {
 	Methods []Method
 	RESP    CallStats
 	CPU     time.Duration
+	Callers map[string]Usage
 }
 
 // Recorder stores the history of one node. It is safe for concurrent use.
@@ -115,6 +120,30 @@ func (r *Recorder) Methods() []*pb.MethodActivity {
 				Method: last.Methods[i].Name, Calls: toProto(&delta, last.At.Sub(first.At)),
 			})
 		}
+	}
+	return out
+}
+
+// Callers returns the load of the API keys that were used in the last minute, sorted by name.
+func (r *Recorder) Callers() []*pb.CallerActivity {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	first, last := &r.samples[0], &r.samples[len(r.samples)-1]
+	elapsed := last.At.Sub(first.At)
+	var out []*pb.CallerActivity
+	for _, name := range slices.Sorted(maps.Keys(last.Callers)) {
+		before, now := first.Callers[name], last.Callers[name]
+		if now.Requests < before.Requests || now.RateLimited < before.RateLimited {
+			before = Usage{} // The totals have restarted.
+		}
+		if now.Requests == before.Requests {
+			continue
+		}
+		out = append(out, &pb.CallerActivity{
+			Caller:      name,
+			Rate:        perSecond(now.Requests-before.Requests, elapsed),
+			RateLimited: perSecond(now.RateLimited-before.RateLimited, elapsed),
+		})
 	}
 	return out
 }

@@ -68,7 +68,7 @@ func (s *localActivity) ListFinishedJobs(
 		job := &pb.FinishedJob{
 			Id:   fmt.Sprintf("%s/%d/%d/%d/%s", j.Kind, j.Vertex.Type, j.Vertex.ID, j.StartTime, j.Description),
 			Kind: string(j.Kind), Description: j.Description, Shards: []uint32{j.Shard},
-			StartTime: j.StartTime, EndTime: j.EndTime, Edges: j.Edges,
+			StartTime: j.StartTime, EndTime: j.EndTime, Edges: j.Edges, Caller: j.Caller,
 		}
 		if j.Description == "" {
 			if !enc.HasVertexType(j.Vertex.Type) {

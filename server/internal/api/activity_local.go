@@ -51,7 +51,7 @@ type activityDeps struct {
 	ids      idCodec
 	local    activityInspector
 	recorder *activity.Recorder
-	usage    func() *pb.NodeActivity
+	node     Node
 	peers    func() map[string]pb.ActivityClient // may be nil
 	now      func() time.Time                    // returns the cluster time
 }
@@ -85,7 +85,8 @@ func (s *localActivity) GetActivity(_ context.Context, req *pb.GetActivityReques
 	if err != nil {
 		return nil, err
 	}
-	node := a.usage()
+	node := a.node.Usage()
+	node.Callers = a.recorder.Callers()
 	node.Points, node.Methods = a.recorder.Points(n*int(time.Minute/activity.SampleInterval)), a.recorder.Methods()
 	return &pb.GetActivityResponse{Nodes: []*pb.NodeActivity{node}}, nil
 }

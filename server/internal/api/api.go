@@ -13,6 +13,7 @@
 package api
 
 import (
+	"context"
 	"log/slog"
 	"time"
 
@@ -71,9 +72,11 @@ type Metrics interface {
 type Node struct {
 	ID, ClusterID, Version string
 	Health                 func() health.Node
-	// Usage returns the node's current resource usage in a new message. It leaves the Points and
-	// Methods fields unset.
+	// Usage returns the node's current resource usage in a new message. It leaves the Points, Methods
+	// and Callers fields unset.
 	Usage func() *pb.NodeActivity
+	// Diagnostics returns the node's files for a debug bundle, with a CPU profile of the given length.
+	Diagnostics func(ctx context.Context, cpu time.Duration) []*pb.DiagnosticFile
 }
 
 // Dependencies holds everything that the handlers use. Only Cache, Sink, ActivityPeers and
@@ -168,7 +171,7 @@ func (s *Services) Attach(d Dependencies) {
 	}
 	s.activity = activityService{local: &s.localActivity}
 	s.localActivity.deps.Store(&activityDeps{
-		ids: ids, local: d.Local, recorder: d.Recorder, usage: d.Node.Usage, peers: d.ActivityPeers, now: now,
+		ids: ids, local: d.Local, recorder: d.Recorder, node: d.Node, peers: d.ActivityPeers, now: now,
 	})
 	s.sink = sinkService{local: &s.localSink, peers: d.SinkPeers, owners: d.Owners}
 	if d.Sink != nil {

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -14,6 +16,13 @@ type vertexJobRunner interface {
 	VertexJob(ctx context.Context, req graph.JobRequest) (graph.VertexJob, error)
 	// Jobs returns the running jobs of each shard.
 	Jobs(ctx context.Context) ([]graph.ShardJobs, error)
+}
+
+type callerKey struct{}
+
+// WithCaller returns a context that attributes the jobs that a call starts to the named API key.
+func WithCaller(ctx context.Context, caller string) context.Context {
+	return context.WithValue(ctx, callerKey{}, caller)
 }
 
 func (s *graphService) DeleteVertex(ctx context.Context, req *pb.DeleteVertexRequest) (*pb.VertexJob, error) {
@@ -94,6 +103,7 @@ func (s *graphService) startJob(
 	if unknown {
 		return encodeVertexJob(v, graph.VertexJob{}), nil
 	}
+	req.Caller, _ = ctx.Value(callerKey{}).(string)
 	job, err := s.backend.VertexJob(ctx, req)
 	if err != nil {
 		return nil, err
@@ -101,9 +111,12 @@ func (s *graphService) startJob(
 	return encodeVertexJob(v, job), nil
 }
 
-// maxListedJobs limits the vertex jobs in a ListJobsResponse. The message stays below gRPC's 4 MiB
-// limit even with the longest type names.
-const maxListedJobs = 10_000
+// These constants limit the vertex jobs in a ListJobsResponse. With long IDs and names, the message would
+// otherwise exceed gRPC's limit of 4 MiB.
+const (
+	maxListedJobs   = 10_000
+	maxJobListBytes = 4_000_000
+)
 
 func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb.ListJobsResponse, error) {
 	enc := s.ids.encoder(s.ids.codec(), 0)
@@ -128,13 +141,19 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 		b.Done = 1 - remaining[graph.Backfill{Vertex: b.Vertex, Metric: b.Metric}]
 		resp.Backfills = append(resp.Backfills, encodeBackfills(enc.Schema, []graph.Backfill{b})...)
 	}
-	return resp, enc.flush(ctx)
+	if err := enc.flush(ctx); err != nil {
+		return nil, err
+	}
+	for len(resp.Vertices) > 0 && proto.Size(resp) > maxJobListBytes {
+		resp.Vertices = resp.Vertices[:len(resp.Vertices)*9/10]
+	}
+	return resp, nil
 }
 
 func encodeVertexJob(v *pb.Vertex, j graph.VertexJob) *pb.VertexJob {
 	return &pb.VertexJob{
 		Vertex: v, State: encodeVertexState(j.State), StartTime: j.StartTime, Total: j.Total, Done: j.Done,
-		Clearing: j.Clearing,
+		Clearing: j.Clearing, Caller: j.Caller,
 	}
 }
 

@@ -34,6 +34,7 @@ type runningJob struct {
 	Done, Max float64 // Max is 0 if the job has no measure of progress
 	Progress  string
 	StartTime int64
+	Caller    string
 }
 
 type finishedJob struct {
@@ -116,7 +117,7 @@ func dataJobs(jobs *pb.ListJobsResponse) (out []runningJob) {
 			Kind: kind, Target: vertexTarget(j.GetVertex()), Done: float64(j.GetDone()),
 			Max:       float64(j.GetTotal()),
 			Progress:  formatCount(j.GetDone()) + " of " + formatCount(j.GetTotal()) + " edges",
-			StartTime: j.GetStartTime(),
+			StartTime: j.GetStartTime(), Caller: j.GetCaller(),
 		})
 	}
 	add := func(kind graph.JobKind, name string, done float64) {

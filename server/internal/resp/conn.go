@@ -239,7 +239,7 @@ func (c *conn) processBatch(args [][]byte) error {
 	}
 	decodeErr := c.planBatch(args, backend.NowMicros())
 	ctx, end := c.server.host.TraceBatch(c.timeout.get(c.server.ctx, start), start, c.batch.replies[0].cmd.name,
-		c.net.RemoteAddr())
+		c.caller, c.net.RemoteAddr())
 	commands := len(c.batch.replies)
 	err := c.executeAndReply(ctx, backend)
 	end(commands)

@@ -42,9 +42,9 @@ type Host struct {
 	// OnAuthFailure is called for each wrong password.
 	OnAuthFailure func(from net.Addr)
 	// TraceBatch is called before each batch with the name of its first command. The batch runs
-	// with the returned context, and end is called once its replies are rendered.
+	// with the returned context, and end is called once its replies are rendered. caller may be nil.
 	TraceBatch func(
-		ctx context.Context, start time.Time, first string, from net.Addr,
+		ctx context.Context, start time.Time, first string, caller *auth.Caller, from net.Addr,
 	) (inner context.Context, end func(commands int))
 	// Audit is called for each command that requires the admin role. errText is empty on success.
 	Audit func(caller *auth.Caller, from net.Addr, command, request, errText string)

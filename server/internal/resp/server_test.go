@@ -173,7 +173,9 @@ func newTestServer(t testing.TB, change func(*Config)) *testServer {
 			return "ERR " + err.Error()
 		},
 		Authenticator: r.authenticator, OnAuthFailure: func(net.Addr) { r.authFailures.Add(1) }, Audit: r.audit,
-		TraceBatch: func(ctx context.Context, _ time.Time, _ string, _ net.Addr) (context.Context, func(int)) {
+		TraceBatch: func(
+			ctx context.Context, _ time.Time, _ string, _ *auth.Caller, _ net.Addr,
+		) (context.Context, func(int)) {
 			return ctx, func(int) {}
 		},
 		Version: func() string { return "test" }, Log: slog.New(slog.DiscardHandler),

@@ -103,8 +103,8 @@ func (t *Tracer) statsHandler() stats.Handler {
 	)
 }
 
-// WithSpans wraps an interceptor of multiplexed calls, which gRPC does not see. Each call gets the span
-// that ServerOption creates for a plain call.
+// WithSpans wraps an interceptor of multiplexed or JSON calls, which gRPC does not see. Each call gets
+// the span that ServerOption creates for a plain call.
 func (t *Tracer) WithSpans(next grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
 	spans := t.statsHandler()
 	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
@@ -115,6 +115,25 @@ func (t *Tracer) WithSpans(next grpc.UnaryServerInterceptor) grpc.UnaryServerInt
 		return resp, err
 	}
 }
+
+// WithStreamSpans is like WithSpans, but for streams.
+func (t *Tracer) WithStreamSpans(next grpc.StreamServerInterceptor) grpc.StreamServerInterceptor {
+	spans := t.statsHandler()
+	return func(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+		start := time.Now()
+		ctx := spans.TagRPC(ss.Context(), &stats.RPCTagInfo{FullMethodName: info.FullMethod})
+		err := next(srv, tracedStream{ss, ctx}, info, handle)
+		spans.HandleRPC(ctx, &stats.End{BeginTime: start, EndTime: time.Now(), Error: err})
+		return err
+	}
+}
+
+type tracedStream struct {
+	grpc.ServerStream
+	ctx context.Context
+}
+
+func (s tracedStream) Context() context.Context { return s.ctx }
 
 // Start implements calltrace.Tracer.
 func (t *Tracer) Start(ctx context.Context, name string) (context.Context, func()) {

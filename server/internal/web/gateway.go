@@ -131,10 +131,15 @@ func (g *Gateway) serveAPI(w http.ResponseWriter, r *http.Request) {
 	g.mux.ServeHTTP(w, r.WithContext(withPeer(r)))
 }
 
-// withPeer adds the client's address and Authorization header to the request's context, as a gRPC
-// server would.
+// withPeer adds the client's address, Authorization header and trace context to the request's context,
+// as a gRPC server would.
 func withPeer(r *http.Request) context.Context {
-	ctx := metadata.NewIncomingContext(r.Context(), metadata.Pairs("authorization", r.Header.Get("Authorization")))
+	md := metadata.Pairs("authorization", r.Header.Get("Authorization"))
+	if parent := r.Header["Traceparent"]; parent != nil {
+		md["traceparent"] = parent
+		md["tracestate"] = r.Header["Tracestate"]
+	}
+	ctx := metadata.NewIncomingContext(r.Context(), md)
 	addr, err := netip.ParseAddrPort(r.RemoteAddr)
 	if err != nil {
 		return ctx

@@ -90,7 +90,7 @@ func setCORSHeaders(w http.ResponseWriter, r *http.Request, origin string) {
 	h.Set("Access-Control-Expose-Headers", "Retry-After")
 	if r.Method == http.MethodOptions {
 		h.Set("Access-Control-Allow-Methods", "GET, POST, PUT, PATCH, DELETE")
-		h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type, Grpc-Timeout")
+		h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type, Grpc-Timeout, Traceparent, Tracestate")
 		h.Set("Access-Control-Max-Age", preflightMaxAge)
 	}
 }

@@ -25,6 +25,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 var grpcOnly = map[protoreflect.FullName]string{
 	"liana.v1.Graph.StreamMutations": "bidirectional stream; HTTP clients use MutateEdges",
 
+	"liana.v1.Activity.GetDiagnostics": "returns compressed files; operators use the CLI",
+
 	"liana.v1.Admin.Check":            "reads all data; operators use the CLI",
 	"liana.v1.Admin.SetCutover":       "one step of a procedure; operators use the CLI",
 	"liana.v1.Changes.DecodeChanges":  "takes rows in the storage format; operators use the CLI",

@@ -128,7 +128,7 @@ The check, verify and status commands list their own exit codes.`,
 		newImportCommand(env), newVerifyCommand(env), newExportCommand(env), newBackupCommand(env),
 		newCutoverCommand(env), newRestoreCommand(env),
 		newStatusCommand(env), newTopCommand(env), newCheckCommand(env, cfg.checkOffline), newClusterCommand(env),
-		newCacheCommand(env),
+		newCacheCommand(env), newDebugCommand(env),
 		newSinkCommand(env), newSchemaCommand(env), newAuthCommand(env), newDemoCommand(env), newVersionCommand(env),
 	)
 	return root

@@ -28,8 +28,10 @@ func newTopCommand(env *cli.Env) *cobra.Command {
 		Use:   "top",
 		Short: "Show live request rates, latency, hot vertices and jobs",
 		Long: `Show cluster activity, and refresh it until you press Ctrl-C. Node statistics cover the last
-10 seconds, and method statistics cover the last minute. The command prints once and exits
-with --once, with -o json, or if the output is not a terminal.`,
+10 seconds, and those of methods and API keys cover the last minute. Hot vertices show the
+estimated accesses to storage in this minute and the previous one. With a cache, another table
+shows its most read entries. The command prints once and exits with --once, with -o json, or if
+the output is not a terminal.`,
 		Example: "  liana top\n  liana top --once\n  liana top -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -58,7 +60,34 @@ type topSnapshot struct {
 	Hot      cli.ProtoJSON[*lianav1.ListHotKeysResponse] `json:"hot"` // empty if caching is disabled
 	Longest  cli.ProtoJSON[*lianav1.ListLongestResponse] `json:"longest"`
 	Jobs     cli.ProtoJSON[*lianav1.ListJobsResponse]    `json:"jobs"`
-	noCache  bool
+	// HotVertices holds the vertices and counter keys with the most accesses to storage, hottest first.
+	HotVertices []hotVertex `json:"hot_vertices"`
+	noCache     bool
+}
+
+type hotVertex struct {
+	Name   string `json:"name"`
+	Reads  uint64 `json:"reads"`
+	Writes uint64 `json:"writes"`
+}
+
+// hottestVertices adds up the minutes of a heat map.
+func hottestVertices(heat *lianav1.GetHeatMapResponse) []hotVertex {
+	byName := map[string]hotVertex{}
+	for _, v := range heat.GetHotVertices() {
+		name := "counter " + cli.Escape(v.GetKey())
+		if v.GetVertex().GetId() != "" {
+			name = cli.FormatVertex(v.GetVertex())
+		} else if v.GetVertex() != nil {
+			name = fmt.Sprintf("%s with unknown ID in slot %d", v.GetVertex().GetType(), v.GetSlot())
+		}
+		sum := byName[name]
+		byName[name] = hotVertex{name, sum.Reads + uint64(v.GetReads()), sum.Writes + uint64(v.GetWrites())}
+	}
+	hot := slices.SortedFunc(maps.Values(byName), func(a, b hotVertex) int {
+		return cmp.Or(cmp.Compare(b.Reads+b.Writes, a.Reads+a.Writes), cmp.Compare(a.Name, b.Name))
+	})
+	return append([]hotVertex{}, hot[:min(len(hot), topRows)]...) // JSON shows [] instead of null.
 }
 
 // topRows is the maximum number of rows per table.
@@ -69,6 +98,12 @@ func fetchTop(ctx context.Context, env *cli.Env) (snapshot topSnapshot, err erro
 	if err != nil {
 		return snapshot, err
 	}
+	// The current minute alone may have only just begun.
+	heat, err := env.Activity().GetHeatMap(ctx, &lianav1.GetHeatMapRequest{Minutes: 2})
+	if err != nil {
+		return snapshot, err
+	}
+	snapshot.HotVertices = hottestVertices(heat)
 	snapshot.Hot.Msg, err = env.Cache().ListHotKeys(ctx, &lianav1.ListHotKeysRequest{Limit: topRows})
 	if snapshot.noCache = status.Code(err) == codes.FailedPrecondition; err != nil && !snapshot.noCache {
 		return snapshot, err
@@ -97,6 +132,11 @@ func (t topSnapshot) print(w io.Writer) {
 	}
 	printUnreachable(w, t.Activity.Msg.GetUnreachableNodes())
 	t.printMethods(w)
+	t.printCallers(w)
+	fmt.Fprintln(w, "\nHOT VERTEX\tREADS\tWRITES")
+	for _, v := range t.HotVertices {
+		fmt.Fprintf(w, "%s\t%d\t%d\n", v.Name, v.Reads, v.Writes)
+	}
 	if !t.noCache {
 		fmt.Fprintln(w)
 		printHotKeys(w, t.Hot.Msg)
@@ -135,15 +175,37 @@ func (t topSnapshot) printMethods(w io.Writer) {
 	}
 }
 
+// printCallers prints the API keys with the most requests across all nodes.
+func (t topSnapshot) printCallers(w io.Writer) {
+	rate, limited := map[string]float64{}, map[string]float64{}
+	for _, n := range t.Activity.Msg.GetNodes() {
+		for _, c := range n.GetCallers() {
+			rate[c.GetCaller()] += c.GetRate()
+			limited[c.GetCaller()] += c.GetRateLimited()
+		}
+	}
+	names := slices.SortedFunc(maps.Keys(rate), func(a, b string) int {
+		return cmp.Or(cmp.Compare(rate[b], rate[a]), cmp.Compare(a, b))
+	})
+	fmt.Fprintln(w, "\nAPI KEY\tREQUESTS/S\tRATE LIMITED/S")
+	for _, name := range names[:min(len(names), topRows)] {
+		fmt.Fprintf(w, "%s\t%.1f\t%.1f\n", cli.Escape(name), rate[name], limited[name])
+	}
+}
+
 func (t topSnapshot) printJobs(w io.Writer) {
 	if len(t.Jobs.Msg.GetVertices())+len(t.Jobs.Msg.GetBackfills()) == 0 && t.Jobs.Msg.GetDrop() == nil {
 		return
 	}
-	fmt.Fprintln(w, "\nJOB\tTARGET\tDONE")
+	fmt.Fprintln(w, "\nJOB\tTARGET\tDONE\tAPI KEY")
 	for _, j := range t.Jobs.Msg.GetVertices() {
 		activity := strings.ToLower(strings.TrimPrefix(j.GetState().String(), "VERTEX_"))
-		fmt.Fprintf(w, "%s\t%s\t%d of %s\n",
-			activity, cli.FormatVertex(j.GetVertex()), j.GetDone(), cli.Plural(j.GetTotal(), "edge"))
+		if j.GetClearing() {
+			activity = "clearing"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%d of %s\t%s\n",
+			activity, cli.FormatVertex(j.GetVertex()), j.GetDone(), cli.Plural(j.GetTotal(), "edge"),
+			cli.Escape(j.GetCaller()))
 	}
 	for _, name := range t.Jobs.Msg.GetDrop().GetDropped() {
 		fmt.Fprintf(w, "dropping\t%s\t%.0f%%\n", name, 100*t.Jobs.Msg.GetDrop().GetDone())

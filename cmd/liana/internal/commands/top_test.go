@@ -19,6 +19,7 @@ func (f *fakeServer) GetActivity(context.Context, *lianav1.GetActivityRequest) (
 					Writes: &lianav1.CallActivity{Rate: 56, Failures: 0.5}, Cpu: 0.25,
 				},
 			},
+			Callers: []*lianav1.CallerActivity{{Caller: "feed (k1)", Rate: 450, RateLimited: 2}},
 			Methods: []*lianav1.MethodActivity{
 				{Method: "liana.v1.Graph/HasEdge", Calls: &lianav1.CallActivity{Rate: 700, P50: 0.0002, P99: 0.002}},
 			},
@@ -35,6 +36,15 @@ func (f *fakeServer) ListLongest(context.Context, *lianav1.ListLongestRequest) (
 	}}, nil
 }
 
+func (f *fakeServer) GetHeatMap(context.Context, *lianav1.GetHeatMapRequest) (*lianav1.GetHeatMapResponse, error) {
+	note := &lianav1.Vertex{Type: "note", Id: "9"}
+	return &lianav1.GetHeatMapResponse{HotVertices: []*lianav1.HotVertex{
+		{Minute: 1, Key: "views", Writes: 500},
+		{Minute: 1, Vertex: note, Reads: 300, Writes: 1},
+		{Minute: 2, Vertex: note, Reads: 400, Writes: 2},
+	}}, nil
+}
+
 func TestTop(t *testing.T) {
 	_, addr := startFake(t)
 	out := mustRun(t, "top", "--once", "--addr", addr)
@@ -46,9 +56,17 @@ func TestTop(t *testing.T) {
 			t.Errorf("top lacks %q:\n%s", text, out)
 		}
 	}
-	var seen map[string]map[string]any
+	for _, rows := range []string{"feed (k1) 900.0 4.0", "note:9 700 3 counter views 0 500"} {
+		if !strings.Contains(strings.Join(strings.Fields(out), " "), rows) {
+			t.Errorf("top lacks %q:\n%s", rows, out)
+		}
+	}
+	var seen struct {
+		Activity struct{ Nodes []any }
+		Hot      []hotVertex `json:"hot_vertices"`
+	}
 	err := json.Unmarshal([]byte(mustRun(t, "top", "-o", "json", "--addr", addr)), &seen)
-	if err != nil || len(seen["activity"]["nodes"].([]any)) != 2 {
+	if err != nil || len(seen.Activity.Nodes) != 2 || len(seen.Hot) != 2 {
 		t.Errorf("json: %v, %v", seen, err)
 	}
 	liana("top", "--every", "1ms", "--addr", addr).expect(t, exitUsage, "--every")

@@ -111,11 +111,12 @@ func newVertexJobsCommand(env *cli.Env) *cobra.Command {
 
 // printFinishedJobs prints the last time before each vertex job, which is the time to restore to.
 func printFinishedJobs(w io.Writer, resp *lianav1.ListFinishedJobsResponse) {
-	fmt.Fprintln(w, "STARTED AFTER\tFINISHED\tJOB\tVERTEX\tEDGES")
+	fmt.Fprintln(w, "STARTED AFTER\tFINISHED\tJOB\tVERTEX\tEDGES\tAPI KEY")
 	for _, j := range resp.GetJobs() {
 		if j.GetVertex() != nil {
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\n", cli.FormatTime(j.GetStartTime()-1), cli.FormatTime(j.GetEndTime()),
-				j.GetKind(), cli.FormatVertex(j.GetVertex()), j.GetEdges())
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\n",
+				cli.FormatTime(j.GetStartTime()-1), cli.FormatTime(j.GetEndTime()),
+				j.GetKind(), cli.FormatVertex(j.GetVertex()), j.GetEdges(), cli.Escape(j.GetCaller()))
 		}
 	}
 }
@@ -165,14 +166,15 @@ func isJobRunning(j *lianav1.VertexJob) bool {
 		s == lianav1.VertexState_VERTEX_RESTORING || j.GetClearing()
 }
 
-const jobsHeader = "VERTEX\tSTATE\tTOTAL EDGES\tDONE"
+const jobsHeader = "VERTEX\tSTATE\tTOTAL EDGES\tDONE\tAPI KEY"
 
 func printVertexJob(w io.Writer, j *lianav1.VertexJob) {
 	state := strings.ToLower(strings.TrimPrefix(j.GetState().String(), "VERTEX_"))
 	if j.GetClearing() {
 		state = "clearing"
 	}
-	fmt.Fprintf(w, "%s\t%s\t%d\t%d\n", cli.FormatVertex(j.GetVertex()), state, j.GetTotal(), j.GetDone())
+	fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\n",
+		cli.FormatVertex(j.GetVertex()), state, j.GetTotal(), j.GetDone(), cli.Escape(j.GetCaller()))
 }
 
 func printJobs(w io.Writer, resp *lianav1.ListJobsResponse) {
