@@ -100,7 +100,11 @@ func (f fixture) testExpiry(t *testing.T) {
 
 func (f fixture) testBackup(t *testing.T) {
 	s, location := start(t, t.TempDir(), clockFrom(time.Hour)), unzip(t, filepath.Join(f.dir, "backups.zip"))
-	s.liana("restore", location, "--yes")
+	manifests, err := filepath.Glob(filepath.Join(location, "*Z"))
+	if err != nil || len(manifests) != 1 {
+		t.Fatalf("got the manifests %v, %v; want one", manifests, err)
+	}
+	s.liana("restore", location, filepath.Base(manifests[0]), "--yes")
 	s.checkRestored(readContents(t, f.dir, 1), 1)
 }
 

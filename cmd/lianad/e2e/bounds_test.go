@@ -135,7 +135,7 @@ func (r *largestRun) removeAndRestoreData() {
 	restored := startDaemon(r.t, r.t.TempDir())
 	deletedAt := r.gateway.latestRecoverableTime(r.backups)
 	for at, want := range map[string]sinktest.Data{labeledAt: labeled, deletedAt: r.want} {
-		restored.untilCLISucceeds("restore", r.backups, "--to-time", at, "--yes")
+		restored.untilCLISucceeds("restore", r.backups, "--to-time", at, "--yes", "--overwrite-other-cluster")
 		r.untilSuccess("restore to "+at, func(ctx context.Context) error { return checkExport(ctx, restored, want) })
 	}
 }
@@ -493,7 +493,8 @@ func TestRestoreAfterApplyFailsOnAllReplicas(t *testing.T) {
 	}
 
 	fresh := startDaemon(t, t.TempDir())
-	fresh.untilCLISucceeds("restore", backups, "--to-time", fresh.latestRecoverableTime(backups), "--yes")
+	fresh.untilCLISucceeds("restore", backups, "--to-time", fresh.latestRecoverableTime(backups), "--yes",
+		"--overwrite-other-cluster")
 	fresh.untilCLISucceeds("check")
 	if got := fresh.countLikes(1); got != 2 {
 		t.Errorf("the new cluster has %d likes, want 2", got)

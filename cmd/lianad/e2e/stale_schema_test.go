@@ -54,7 +54,7 @@ func TestPausedGatewayUsesCurrentNames(t *testing.T) {
 			run(t, other, "edge", "add", "user:1", "old", "note:1")
 			run(t, other, "counter", "incr", "note:1", "old")
 			run(t, other, "backup", "create", backup)
-			run(t, storage, "restore", "--yes", backup)
+			run(t, storage, "restore", "--yes", "--overwrite-other-cluster", backup)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

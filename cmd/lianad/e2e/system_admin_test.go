@@ -134,7 +134,8 @@ func (s *systemRun) backup(rng *rand.Rand) error {
 // restore restores the latest backup.
 func (s *systemRun) restore(rng *rand.Rand) error {
 	s.watcher.stop()
-	if err := s.runCLI(rng, "restore", "backups", "--yes"); err != nil {
+	manifests, _ := filepath.Glob(filepath.Join(s.dir, "backups", "*Z"))
+	if err := s.runCLI(rng, "restore", "backups", filepath.Base(slices.Max(manifests)), "--yes"); err != nil {
 		return err
 	}
 	if err := s.awaitRestoredSchema(rng); err != nil {

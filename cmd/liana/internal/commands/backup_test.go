@@ -64,7 +64,7 @@ func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 	to := startLianad(t, "--shards", "3")
 	to.run("edge add user:1 like note:99999999")
 	liana("--addr", to.addr, "restore", dir, "--scratch", scratch).expect(t, exitUsage, "--yes")
-	liana("--addr", to.addr, "restore", dir, "--scratch", scratch, "--yes").expect(t, 0)
+	liana("--addr", to.addr, "restore", dir, "--scratch", scratch, "--yes", "--overwrite-other-cluster").expect(t, 0)
 	if got, want := to.sortedEdges(), first.sortedEdges(); got != want {
 		t.Errorf("the restored export (%d bytes) differs from the original (%d bytes)", len(got), len(want))
 	}

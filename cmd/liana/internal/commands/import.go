@@ -221,7 +221,7 @@ func readOwnArchive(
 		return 0, err
 	}
 	defer repo.Close()
-	p, err := findRestorePoint(ctx, repo, nil, "--after", cli.FormatTime(after))
+	p, err := findRestorePoint(ctx, repo, nil, cli.FormatTime(after))
 	if err != nil {
 		return 0, err
 	}

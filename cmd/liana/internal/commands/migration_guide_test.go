@@ -213,7 +213,7 @@ func TestMigrationGuideEndToEnd(t *testing.T) {
 	}
 
 	nodes = startPublishingCluster(t, broker, "3")
-	nodes[1].retry("restore --yes --scratch " + t.TempDir() + " " + location)
+	nodes[1].retry("restore --yes --overwrite-other-cluster --scratch " + t.TempDir() + " " + location)
 	for _, node := range nodes {
 		app.checkCounts(t, node)
 	}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/upload"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
@@ -23,13 +24,13 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-const restoreHelp = `Replace all data in the cluster at --addr with a backup. BACKUP defaults to the newest backup,
-but it is required if LOCATION has backups of several clusters. The backup may come from a cluster
-with a different number of nodes or shards.
+const restoreHelp = `Replace all data in the cluster at --addr with the latest moment that LOCATION can recover, and print
+that moment. It is the newest backup, rolled forward with the changes that were archived after it.
+The backup may come from a cluster with a different number of nodes or shards.
 
-With --to-time, the command restores the state of that time instead. It rolls the newest suitable
-backup forward with the changes that "liana backup run" has stored. "liana backup list" shows
-the times that can be restored.
+--to-time restores an earlier moment. "liana backup list" shows the times that can be restored.
+If you name a BACKUP, it is restored as it was taken, unless you add --to-time with a time or with
+"latest". The name is required if LOCATION has backups of several clusters.
 
 The backup is first verified, as by "liana backup verify". It is then uploaded while the cluster
 serves its current data. Finally, all shards switch over together; during the switch, requests
@@ -43,11 +44,19 @@ does not contain. A type of the same name that was created separately does not c
 The restore is rejected if a node with a replica does not have enough free disk space, or does
 not respond. The error says how much space each node needs.
 
-The current data is lost unless you have backed it up. Use --yes to confirm.`
+The current data is lost unless you have backed it up. Use --yes to confirm. If the cluster has data
+and is not the one that was backed up, --overwrite-other-cluster is required too.`
+
+// latestTime is the value of --to-time that selects the end of a backup's recoverable range.
+const latestTime = "latest"
+
+type restoreFlags struct {
+	scratch, toTime                     string
+	yes, overwriteOther, skipSpaceCheck bool
+}
 
 func newRestoreCommand(env *cli.Env) *cobra.Command {
-	var scratch, toTime string
-	var yes, skipSpaceCheck bool
+	var f restoreFlags
 	cmd := &cobra.Command{
 		Use:   "restore LOCATION [BACKUP]",
 		Short: "Replace the cluster's data with a backup",
@@ -57,67 +66,139 @@ func newRestoreCommand(env *cli.Env) *cobra.Command {
   liana restore s3://backups/liana --to-time 2026-12-17T09:30:00Z --yes
   liana restore /backup/liana 2026-12-17T06-01-02.345Z --yes --addr 127.0.0.1:7400`,
 		Args: cobra.RangeArgs(1, 2),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if !yes {
-				return cli.Usagef(
-					"a restore replaces all edges and counters in the cluster at %s; add --yes to confirm",
-					env.Conn.Addr)
-			}
-			repo, m, err := openBackup(cmd, env, args)
-			if err != nil {
-				return err
-			}
-			defer repo.Close()
-			if len(args) == 1 {
-				if err := checkSingleCluster(cmd.Context(), repo, args[0]); err != nil {
-					return err
-				}
-			}
-			point := restorePoint{Manifest: m}
-			if cmd.Flags().Changed("to-time") {
-				if point, err = findRestorePoint(cmd.Context(), repo, args[1:], "--to-time", toTime); err != nil {
-					return err
-				}
-				m = point.Manifest
-			}
-			a, err := unpackBackup(cmd.Context(), env, repo, point, scratch)
-			if err != nil {
-				return fmt.Errorf("backup %s cannot be restored, nothing was changed: %w", m.Name, err)
-			}
-			plan, err := runRestore(cmd.Context(), env, a, skipSpaceCheck)
-			if err := errors.Join(err, a.close()); err != nil {
-				return err
-			}
-			info := restoreInfo{newBackupInfo(m), "", plan.GetSchemaChanges(), plan.GetRevokedGrants()}
-			if point.chain != nil {
-				info.Time = time.UnixMicro(point.time).UTC().Format(time.RFC3339Nano)
-			}
-			info.Lists, info.Edges, info.Counters = a.report.Lists, a.report.Edges, a.report.Counters
-			return env.Out.Value(info, info.print)
-		},
+		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd, env, args) },
 	}
-	addScratchFlag(cmd, &scratch)
-	cmd.Flags().StringVar(&toTime, "to-time", "",
-		"restore the state as of this `TIME`, such as 2026-12-17T09:30:00Z or -15m")
-	cmd.Flags().BoolVar(&yes, "yes", false, "confirm that the cluster's current data will be replaced")
-	cmd.Flags().BoolVar(&skipSpaceCheck, "skip-space-check", false,
+	addScratchFlag(cmd, &f.scratch)
+	cmd.Flags().StringVar(&f.toTime, "to-time", "",
+		"restore the state as of this `TIME`, such as 2026-12-17T09:30:00Z, -15m or latest")
+	cmd.Flags().BoolVar(&f.yes, "yes", false, "confirm that the cluster's current data will be replaced")
+	cmd.Flags().BoolVar(&f.overwriteOther, "overwrite-other-cluster", false,
+		"allow replacing the data of another cluster than the one that was backed up")
+	cmd.Flags().BoolVar(&f.skipSpaceCheck, "skip-space-check", false,
 		"do not check free disk space; a node whose disk fills up cannot start until its disk is enlarged")
 	return withLocation(cmd)
+}
+
+func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) error {
+	if !f.yes {
+		return cli.Usagef("a restore replaces all edges and counters in the cluster at %s; add --yes to confirm",
+			env.Conn.Addr)
+	}
+	env.UseBulkMode()
+	ctx := cmd.Context()
+	repo, m, err := openBackup(cmd, env, args)
+	if err != nil {
+		return err
+	}
+	defer repo.Close()
+	point, err := f.choosePoint(cmd, env, repo, m, args)
+	if err != nil {
+		return err
+	}
+	if !f.overwriteOther {
+		if err := checkRestoreTarget(ctx, env, point.ClusterID); err != nil {
+			return err
+		}
+	}
+	env.Logf("restoring the state of %s", cli.FormatTime(point.time))
+	a, err := unpackBackup(ctx, env, repo, point, f.scratch)
+	if err != nil {
+		return fmt.Errorf("backup %s cannot be restored, nothing was changed: %w", point.Name, err)
+	}
+	plan, err := runRestore(ctx, env, a, f.skipSpaceCheck)
+	if err := errors.Join(err, a.close()); err != nil {
+		return err
+	}
+	info := restoreInfo{
+		backupInfo: newBackupInfo(point.Manifest), Time: cli.FormatTime(point.time),
+		SchemaChanges: plan.GetSchemaChanges(), RevokedGrants: plan.GetRevokedGrants(),
+	}
+	info.Lists, info.Edges, info.Counters = a.report.Lists, a.report.Edges, a.report.Counters
+	return env.Out.Value(info, info.print)
+}
+
+// choosePoint returns the moment that the command line asks for. m is the named backup, or else the newest.
+func (f *restoreFlags) choosePoint(
+	cmd *cobra.Command, env *cli.Env, repo *backup.Repository, m *backup.Manifest, args []string,
+) (restorePoint, error) {
+	ctx := cmd.Context()
+	named, hasTime := len(args) > 1, cmd.Flags().Changed("to-time")
+	if !named {
+		if err := checkSingleCluster(ctx, repo, args[0]); err != nil {
+			return restorePoint{}, err
+		}
+	}
+	switch {
+	case hasTime && f.toTime != latestTime:
+		return findRestorePoint(ctx, repo, args[1:], f.toTime)
+	case named && !hasTime:
+		env.Logf("archived changes are not applied to a named backup unless you add --to-time latest")
+		return restorePoint{Manifest: m, time: m.Time()}, nil
+	}
+	p, err := latestRestorePoint(ctx, env, repo, m)
+	if err != nil {
+		return p, fmt.Errorf("nothing was changed: %w; choose an earlier moment with --to-time, "+
+			"or add %s after the location to restore only that backup", err, m.Name)
+	}
+	return p, nil
+}
+
+// latestRestorePoint returns the end of a backup's recoverable range. It warns if the archive goes on after a gap.
+func latestRestorePoint(
+	ctx context.Context, env *cli.Env, repo *backup.Repository, m *backup.Manifest,
+) (restorePoint, error) {
+	chains, err := repo.Chains(ctx)
+	if err != nil {
+		return restorePoint{}, err
+	}
+	chain, err := repo.ChainAfter(ctx, chains, m)
+	if err != nil {
+		return restorePoint{}, err
+	}
+	if isInFuture(chain.End()) { // See findRestorePoint.
+		return restorePoint{}, fmt.Errorf("the archive ends at %s, which is in the future", cli.FormatTime(chain.End()))
+	}
+	p := restorePoint{Manifest: m, time: max(m.Time(), chain.End())}
+	p.chain = chain.Until(p.time)
+	var archived int64
+	for _, c := range chains[m.ClusterID] {
+		archived = max(archived, c.End())
+	}
+	if archived > p.time {
+		env.Logf("warning: the changes from %s to %s are not restored, because the archive has a gap or lacks a file",
+			cli.FormatTime(p.time), cli.FormatTime(archived))
+	}
+	return p, nil
+}
+
+// checkRestoreTarget fails if the cluster at --addr has visible edges or counters, unless it has the given ID.
+func checkRestoreTarget(ctx context.Context, env *cli.Env, clusterID string) error {
+	target, err := env.Admin().GetStatus(ctx, new(lianav1.GetStatusRequest))
+	if err != nil || target.GetClusterId() == clusterID {
+		return err
+	}
+	refusal := cli.Usagef("cluster %s at %s has data, but the backup is of cluster %s, so nothing was changed; "+
+		"check --addr, or add --overwrite-other-cluster to replace that data",
+		target.GetClusterId(), env.Conn.Addr, clusterID)
+	r := export.Reader{Admin: env.Admin(), Console: env.Console, StallTimeout: env.StallTimeout}
+	if _, err := r.Edges(ctx, "", func(*lianav1.Edge) error { return refusal }); err != nil {
+		return err
+	}
+	_, err = r.Counters(ctx, func(*lianav1.ExportedCounter) error { return refusal })
+	return err
 }
 
 // restoreInfo is the output of a restore.
 type restoreInfo struct {
 	backupInfo
-	Time          string   `json:"time,omitempty"` // the value of --to-time
+	Time          string   `json:"time"` // the moment that was restored
 	SchemaChanges []string `json:"schema_changes,omitempty"`
 	RevokedGrants []string `json:"revoked_grants,omitempty"`
 }
 
 func (r restoreInfo) print(w io.Writer) {
 	fmt.Fprintf(w, "restored\t%s\n", r.Name)
-	if r.Time != "" {
-		fmt.Fprintf(w, "time\t%s\n", r.Time)
-	}
+	fmt.Fprintf(w, "time\t%s\n", r.Time)
 	r.printTotals(w)
 	for _, line := range r.SchemaChanges {
 		fmt.Fprintf(w, "schema\t%s\n", line)
@@ -135,11 +216,11 @@ type restorePoint struct {
 }
 
 // findRestorePoint returns the newest of the named backups whose recoverable range includes toTime. Without
-// names, it considers all backups. Errors attribute toTime to flag.
+// names, it considers all backups.
 func findRestorePoint(
-	ctx context.Context, repo *backup.Repository, names []string, flag, toTime string,
+	ctx context.Context, repo *backup.Repository, names []string, toTime string,
 ) (p restorePoint, err error) {
-	if p.time, err = cli.ParseEdgeTime(flag, toTime, time.Now()); err == nil && len(names) == 0 {
+	if p.time, err = cli.ParseEdgeTime("--to-time", toTime, time.Now()); err == nil && len(names) == 0 {
 		names, err = repo.Names(ctx)
 	}
 	if err != nil {
@@ -171,9 +252,9 @@ func findRestorePoint(
 			return p, checkLevel("backup "+name, p.FeatureLevel)
 		}
 	}
-	return p, fmt.Errorf("%s: %s is not in a recoverable range, so nothing was changed. "+
+	return p, fmt.Errorf("--to-time: %s is not in a recoverable range, so nothing was changed. "+
 		"If the time is recent, wait for \"liana backup run\" and try again. The range of each backup is:%s",
-		flag, cli.FormatTime(p.time), &ranges)
+		cli.FormatTime(p.time), &ranges)
 }
 
 func isInFuture(micros int64) bool { return time.Until(time.UnixMicro(micros)) > clock.MaxCorrection }
@@ -201,7 +282,7 @@ func checkSingleCluster(ctx context.Context, repo *backup.Repository, location s
 	}
 	if len(newest) > 1 {
 		return fmt.Errorf("%s has backups of %d clusters, so nothing was changed; "+
-			"add the name of a backup after the location. "+
+			"add the name of a backup and --to-time latest after the location. "+
 			"The newest backup of each cluster is:\n  %s", location, len(newest), strings.Join(newest, "\n  "))
 	}
 	return nil
@@ -220,7 +301,6 @@ const (
 func runRestore(
 	ctx context.Context, env *cli.Env, a *unpackedBackup, skipSpaceCheck bool,
 ) (*lianav1.BeginRestoreResponse, error) {
-	env.UseBulkMode()
 	schema, position, err := a.Schema()
 	if err != nil {
 		return nil, err

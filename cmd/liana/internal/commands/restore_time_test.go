@@ -309,8 +309,8 @@ func (m historyModel) compare(n *schemaNode, conn *grpc.ClientConn) {
 // verify restores m's time to n. It then also checks the state that only later writes reveal.
 func (m historyModel) verify(n *schemaNode, conn *grpc.ClientConn, location string, firstEdgeTime int64) {
 	n.t.Helper()
-	n.want(fmt.Sprintf("restore %s --yes --scratch %s --to-time %s", location, n.t.TempDir(), cli.FormatTime(m.time)),
-		"time +"+cli.FormatTime(m.time))
+	n.want(fmt.Sprintf("restore %s --yes --overwrite-other-cluster --scratch %s --to-time %s",
+		location, n.t.TempDir(), cli.FormatTime(m.time)), "time +"+cli.FormatTime(m.time))
 	if schema := n.want("schema show", ""); strings.Contains(schema, "board") != m.changed {
 		n.t.Fatalf("got the wrong schema:\n%s", schema)
 	}

@@ -50,7 +50,7 @@ func TestRestoreNeverWidensKeys(t *testing.T) {
 	n.want("edge count user:1 like"+renamed, `^2\n`)
 
 	// The other cluster's types have the same names and numeric IDs, but are not the same types.
-	n.want("restore --yes -o json "+foreign+admin, `(?s)revoked_grants.*key renamed`)
+	n.want("restore --yes --overwrite-other-cluster -o json "+foreign+admin, `(?s)revoked_grants.*key renamed`)
 	n.want("edge count user:1 like"+renamed, "error:.*limited to")
 	n.want("auth list"+admin, `old \(revoked\)`)
 }

@@ -256,7 +256,7 @@ func TestWritesDuringRestoreKeepTheirType(t *testing.T) {
 			}
 		})
 	}
-	storage.want("restore --yes "+backup, "")
+	storage.want("restore --yes --overwrite-other-cluster "+backup, "")
 	stop()
 	writers.Wait()
 	gateway.await("edge add user:1 like note:1", "")

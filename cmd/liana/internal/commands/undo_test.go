@@ -353,7 +353,7 @@ func TestRecoveryNeedsCompleteHistory(t *testing.T) {
 		return r.code == exitFailed && strings.Contains(r.stderr, "nothing was imported")
 	}
 	liana(strings.Fields("--addr "+s.addr+" "+line+" --after 2020 --archive "+location)...).
-		expect(t, exitFailed, "--after: 2020-01-01T00:00:00Z is not in a recoverable range")
+		expect(t, exitFailed, "2020-01-01T00:00:00Z is not in a recoverable range")
 	// flood makes other changes, fewer than a change log holds.
 	flood := func() {
 		request := new(lianav1.IncrByBatchRequest)
