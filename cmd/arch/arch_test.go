@@ -116,7 +116,7 @@ var layers = []layer{
 	}},
 	{"graph/archive", []string{
 		"edgelist", "graph", "graph/check", "graph/internal/codec", "graph/internal/outbox",
-		"graph/internal/pagecache", "graph/internal/state", "kv", "kv/shard",
+		"graph/internal/pagecache", "graph/internal/state", "kv", "kv/counter", "kv/shard",
 	}},
 	{"graph/snapshot", []string{
 		"edgelist", "graph", "graph/internal/codec", "graph/internal/view",

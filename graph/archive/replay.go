@@ -22,9 +22,11 @@ const (
 // rows must call add with the archived change log rows, starting no later than the backup, up to the end of
 // a changelog.Round whose time is at least until. The archive keeps the shards of the backup and routes each
 // record by its slot, so later splits do not matter.
-func (a *Archive) Replay(ctx context.Context, until int64, rows func(add func(row []byte) error) error) error {
+func (a *Archive) Replay(
+	ctx context.Context, until int64, omit Omission, rows func(add func(row []byte) error) error,
+) error {
 	r := &replayer{
-		network: newNetwork(), until: until, pending: map[uint32][]codec.Record{},
+		network: newNetwork(), until: until, omit: omit, pending: map[uint32][]codec.Record{},
 		unhidden: map[uint32][]graph.Vertex{},
 	}
 	defer r.close()
@@ -49,6 +51,7 @@ func (a *Archive) Replay(ctx context.Context, until int64, rows func(add func(ro
 type replayer struct {
 	*network
 	until  int64
+	omit   Omission
 	shards [graph.NumSlots]*Shard
 	// schema is the newest schema that any shard had by the end of the replay. A shard logs a schema before
 	// the changes that use it, so all shards can adopt it at once.
@@ -77,7 +80,13 @@ func (r *replayer) addRow(ctx context.Context, row []byte) (err error) {
 			}
 		case !rec.IsArchived() || rec.Slot() >= graph.NumSlots || r.shards[rec.Slot()] == nil:
 			err = kv.Corruptionf("change archive: change %d of kind %d cannot be replayed", rec.Position, rec.Kind)
-		case rec.Position > r.shards[rec.Slot()].Position && r.selects(rec, late):
+		case rec.Position <= r.shards[rec.Slot()].Position || !r.selects(rec, late):
+		case !r.omit.affects(r.schema, rec, in.CommitTime):
+			err = r.add(ctx, rec)
+		case !rec.ByJob:
+			if rec.Kind == codec.RecAdd {
+				rec.Kind = codec.RecUpdate // The edge still exists if its delete was left out.
+			}
 			err = r.add(ctx, rec)
 		}
 	}
@@ -112,7 +121,7 @@ func (r *replayer) selects(rec *codec.Record, late bool) bool {
 
 func (r *replayer) setSchema(encoded []byte) error {
 	s, err := graph.DecodeSchema(encoded)
-	if err != nil || s.Revision() <= r.schema.Revision() {
+	if err != nil || s.Revision() <= r.schema.Revision() || r.omit.selectsSchema(s) {
 		return err
 	}
 	r.schema = s

@@ -219,7 +219,7 @@ func (a *unpackedBackup) close() error {
 
 // replay rolls the backup forward to p.time.
 func (a *unpackedBackup) replay(ctx context.Context, env *cli.Env, repo *backup.Repository, p restorePoint) error {
-	return a.Replay(ctx, p.time, func(add func(row []byte) error) error {
+	return a.Replay(ctx, p.time, p.omit, func(add func(row []byte) error) error {
 		return readChain(ctx, env, repo, p.chain, func(s *backup.Segment) (err error) {
 			for i := 0; i < len(s.Rows) && err == nil; i++ {
 				err = add(s.Rows[i])

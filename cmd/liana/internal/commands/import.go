@@ -5,17 +5,12 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os"
 	"slices"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
-	"github.com/lianadb/liana/cmd/liana/internal/undo"
-	"github.com/lianadb/liana/kv/backup"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 const addHelp = `With --add NAME, the values are added to Liana's counters instead of replacing them. Each counter
@@ -124,120 +119,7 @@ func migrationTarget(env *cli.Env) migrate.Target {
 
 func newImportCommand(env *cli.Env) *cobra.Command {
 	return newGroup("import", "Import data from a file, MySQL, PostgreSQL, Redis or Debezium",
-		newImportEdgesCommand(env), newImportCountersCommand(env), newImportRecoveredCommand(env),
+		newImportEdgesCommand(env), newImportCountersCommand(env),
 		newImportTableCommand(env, "mysql"), newImportTableCommand(env, "postgres"), newImportRedisCommand(env),
 		newImportDebeziumCommand(env), newImportStatusCommand(env), newImportAbortCommand(env))
-}
-
-const importRecoveredHelp = `Add edges that were deleted by mistake back to the live cluster. FILE is an export in JSON Lines from
-a scratch cluster that was restored to the time of --after. See docs/undo.md for the whole procedure.
-
---after and --until give the period of the mistake, as "liana vertex jobs --finished" prints it. The
-command undoes the deletes that "liana vertex delete" and "liana edge clear" made in that period. With
---by-client, it undoes those of clients instead, including users' own, so keep the period short. For a
-dropped type, give the same time twice. An edge is skipped if it has been changed in any other way, so
-later likes and unlikes remain, and it is safe to run the command again.
-
-Select the edges with the same flags as for the export. The command reads their history from the change
-log, and also from the change archive in --archive LOCATION. It imports nothing unless that history
-reaches back to the mistake. It exits with code 3 if the server rejects some edges.`
-
-func newImportRecoveredCommand(env *cli.Env) *cobra.Command {
-	var opts undo.Options
-	var after, until, location string
-	cmd := &cobra.Command{
-		Use: "recovered FILE", Short: "Undo mistaken deletes of edges, keeping users' later changes",
-		Long: importRecoveredHelp, Args: cobra.ExactArgs(1),
-		Example: `  liana import recovered note-7.jsonl --vertex note:7 --archive s3://backups/liana \
-    --after 2026-12-17T09:30:00.123456Z --until 2026-12-17T09:30:04.5Z --dry-run`,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			env.UseBulkMode()
-			now := time.Now()
-			var errs [3]error
-			opts.After, errs[0] = cli.ParseEdgeTime("--after", after, now)
-			opts.Until, errs[1] = cli.ParseEdgeTime("--until", until, now)
-			opts.Filter, errs[2] = parseFilter(cmd, env)
-			if err := cmp.Or(errs[:]...); err != nil {
-				return err
-			}
-			if opts.Until < opts.After || opts.Until > now.UnixMicro() {
-				return cli.Usagef("--until: want a time from --after to now, got %s", cli.FormatTime(opts.Until))
-			}
-			file, err := os.Open(args[0])
-			if err != nil {
-				return err
-			}
-			defer file.Close()
-			opts.Admin, opts.Graph, opts.Changes, opts.Console = env.Admin(), env.Graph(), env.Changes(), env.Console
-			if cmd.Flags().Changed("archive") {
-				opts.Archive = func(visit func([][]byte) error) (int64, error) {
-					return readOwnArchive(cmd, env, location, opts.After, visit)
-				}
-			}
-			s, err := undo.Import(cmd.Context(), file, opts)
-			if err != nil {
-				return err
-			}
-			return printRecovered(env, s, opts.DryRun)
-		},
-	}
-	flags := cmd.Flags()
-	flags.StringVar(&after, "after", "", "the last time before the mistake (required)")
-	flags.StringVar(&until, "until", "", "the time at which the mistake had deleted its last edge (required)")
-	flags.StringVar(&location, "archive", "", "the `LOCATION` of the live cluster's backups and change archive")
-	flags.StringVar(&opts.EdgeType, "type", "", "recover the edges of this type")
-	flags.BoolVar(&opts.ByClient, "by-client", false, "undo the deletes of single edges instead of those of a job")
-	flags.BoolVar(&opts.DryRun, "dry-run", false, "count the edges that would be sent, and import nothing")
-	addFilterFlags(cmd, "recover the edges from and to")
-	cmd.MarkFlagsOneRequired("vertex", "vertex-type", "type")
-	_, _ = cmd.MarkFlagRequired("after"), cmd.MarkFlagRequired("until")
-	return withLocation(cmd)
-}
-
-func printRecovered(env *cli.Env, s undo.Summary, dryRun bool) error {
-	err := env.Out.Value(s, func(w io.Writer) {
-		fmt.Fprintf(w, "recovered %d, skipped %d, rejected %d\n", s.Recovered, s.Skipped, s.Rejected)
-		if s.Retimed > 0 {
-			fmt.Fprintln(w, "the edges of types with conflicts.by_time have the time just after --until")
-		}
-		if dryRun {
-			fmt.Fprintln(w, "dry run: nothing was imported")
-		}
-	})
-	if err == nil && s.Rejected > 0 {
-		return &cli.ExitError{Code: exitPartial}
-	}
-	return err
-}
-
-// readOwnArchive implements undo.Options.Archive. It starts at the last backup before the given time,
-// because only a backup's positions show that the archive has all later changes.
-func readOwnArchive(
-	cmd *cobra.Command, env *cli.Env, location string, after int64, visit func(rows [][]byte) error,
-) (end int64, err error) {
-	ctx := cmd.Context()
-	repo, err := openRepository(cmd, env, location, backup.ReadOnly)
-	if err != nil {
-		return 0, err
-	}
-	defer repo.Close()
-	p, err := findRestorePoint(ctx, repo, nil, cli.FormatTime(after))
-	if err != nil {
-		return 0, err
-	}
-	status, err := env.Admin().GetStatus(ctx, new(lianav1.GetStatusRequest))
-	if err == nil && status.GetClusterId() != p.ClusterID {
-		err = fmt.Errorf("it belongs to cluster %s, but --addr is cluster %s", p.ClusterID, status.GetClusterId())
-	}
-	if err != nil {
-		return 0, err
-	}
-	chains, err := repo.Chains(ctx)
-	if err == nil {
-		p.chain, err = repo.ChainAfter(ctx, chains, p.Manifest) // The restore point's chain ends at the mistake.
-	}
-	if err != nil {
-		return 0, err
-	}
-	return p.chain.End(), readChain(ctx, env, repo, p.chain, func(s *backup.Segment) error { return visit(s.Rows) })
 }

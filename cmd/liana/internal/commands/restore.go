@@ -17,6 +17,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/upload"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/archive"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/clock"
@@ -213,6 +214,7 @@ type restorePoint struct {
 	*backup.Manifest
 	chain backup.Chain
 	time  int64 // Unix microseconds
+	omit  archive.Omission
 }
 
 // findRestorePoint returns the newest of the named backups whose recoverable range includes toTime. Without

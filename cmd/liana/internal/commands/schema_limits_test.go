@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/lianadb/liana/server/node"
 )
@@ -97,10 +96,11 @@ func TestDisallowedLabelDoesNotBlockRecoveryOfOtherEdges(t *testing.T) {
 	n.want("edge add user:1 rate note:1 --label old", "yes")
 	n.want("edge add user:1 rate note:2 --label new", "yes")
 	n.want("schema put "+writeTempFile(t, tightLimits), "")
-	file := writeTempFile(t, n.want("export edges --format jsonl", ""))
-	before := time.Now()
+	location := t.TempDir()
+	n.want("backup create "+location, "")
+	startArchiver(t, n.Info().GRPCAddr, location)
 	n.want("vertex delete user:1 --yes --wait", "")
-	undo := fmt.Sprintf("import recovered %s --vertex user:1 --after %d --until now", file, before.UnixMicro())
+	undo := "undo vertex " + location + " user:1 --yes"
 
 	n.want(undo, `error:(?s).*unknown label "old"`)
 	n.want("edge count user:1 rate", `^1\n`)

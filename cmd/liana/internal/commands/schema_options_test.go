@@ -201,7 +201,7 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 	}
 
 	// A backup includes hidden edges, and unfinished vertex jobs complete after it is restored.
-	wantOutput(t, 0, "", "--addr", copied.addr, "restore", backups, "--yes")
+	wantOutput(t, 0, "", "--addr", copied.addr, "restore", backups, "--yes", "--overwrite-other-cluster")
 	copied.run("vertex restore user:1000001 --wait")
 	eventually(t, "the vertex jobs finish", func() bool {
 		return !strings.Contains(copied.run("vertex jobs"), "user:")

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -203,7 +202,6 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	t.Log("an operator deletes the popular note")
 	note := fmt.Sprint("note:", popularNote)
 	app.whileWriting(func() { mustRun(t, "vertex", "delete", note, "--wait", "--addr", addrs) })
-	after, until := mistakePeriod(nodes[1], note)
 	add(1, "favorite", popularNote) // This user favorites the note again, and the next one also takes it back.
 	add(2, "favorite", popularNote)
 	nodes[0].retry("edge delete user:2 favorite " + note)
@@ -219,23 +217,10 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	}
 
 	t.Log("the operator recovers the note while the application keeps writing")
-	edges, counters := filepath.Join(dir, "edges.jsonl"), filepath.Join(dir, "counters.csv")
-	importBoth := func() {
-		mustRun(t, "import", "recovered", edges, "--vertex", note, "--after", after, "--until", until,
-			"--archive", location, "--addr", addrs)
-		mustRun(t, "import", "counters", counters, "--add", "undo", "--addr", addrs)
-	}
-	app.whileWriting(func() {
-		scratch := startLianad(t)
-		end, _ := time.Parse(time.RFC3339Nano, until)
-		awaitArchive(t, location, end)
-		scratch.run("restore " + location + " --yes --to-time " + after + " --scratch " + t.TempDir())
-		scratch.run("export edges --vertex " + note + " --output " + edges)
-		scratch.run("export counters --vertex " + note + " --output " + counters)
-		importBoth()
-	})
+	undo := func() { mustRun(t, "undo", "vertex", location, note, "--yes", "--addr", addrs) }
+	app.whileWriting(undo)
 
-	// The import alone must recover everything. The repair may only remove the likes that were withdrawn
+	// The undo alone must recover everything. The repair may only remove the likes that were withdrawn
 	// in MySQL while Liana did not have them.
 	err := retryFor(time.Minute, func() error {
 		got := exportedData(nodes[2])
@@ -251,7 +236,7 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 		t.Fatal(err)
 	}
 	mustRun(t, table("verify", "mysql", "--full", "--repair", "--yes", "--save-dir", dir)...)
-	importBoth() // A repetition changes nothing.
+	undo() // A repetition changes nothing.
 	for _, node := range nodes {
 		app.awaitModel(node)
 	}

@@ -12,12 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// TestUndoGuide runs the marked code blocks of docs/undo.md in one shell, because they share variables
-// and background processes. A trailing "# → text" gives a part of the expected output.
+// TestUndoGuide runs the marked code blocks of docs/undo.md in one shell, because they share a
+// background process. A trailing "# → text" gives a part of the expected output.
 func TestUndoGuide(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
@@ -34,7 +33,7 @@ func TestUndoGuide(t *testing.T) {
 			fmt.Fprintf(&script, "%secho '%s'\n", line, separator)
 		}
 	}
-	if len(lines) < 20 {
+	if len(lines) < 15 {
 		t.Fatalf("the guide has only %d commands", len(lines))
 	}
 	s, dir := startLianad(t), t.TempDir()
@@ -50,16 +49,14 @@ func TestUndoGuide(t *testing.T) {
 	defer log.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	const anyPort = "127.0.0.1:0"
-	shell := exec.CommandContext(ctx, "sh", "-ec", strings.NewReplacer("127.0.0.1:7500", freeport.Addr(),
-		"127.0.0.1:7501", anyPort, "127.0.0.1:7502", anyPort, "127.0.0.1:7503", anyPort).Replace(script.String()))
+	shell := exec.CommandContext(ctx, "sh", "-ec", script.String())
 	shell.Dir, shell.Env, shell.Stdout, shell.Stderr = dir, append(os.Environ(), "LIANA_ADDR="+s.addr), log, log
 	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := shell.Start(); err != nil {
 		t.Fatal(err)
 	}
 	err = shell.Wait()
-	_ = syscall.Kill(-shell.Process.Pid, syscall.SIGKILL) // The group has the archiver and the scratch node.
+	_ = syscall.Kill(-shell.Process.Pid, syscall.SIGKILL) // The group has the archiver.
 	output, _ := os.ReadFile(log.Name())
 	if err != nil {
 		t.Fatalf("%v:\n%s", err, output)

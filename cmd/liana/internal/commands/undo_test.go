@@ -2,6 +2,7 @@ package commands
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -17,6 +18,8 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/undo"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/backup"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/sink/sinktest"
 )
@@ -62,19 +65,19 @@ func exportedData(s *lianadProcess) sinktest.Data {
 	return data
 }
 
-// mistakePeriod returns the two times that "vertex jobs --finished" prints for the last job of a vertex.
-func mistakePeriod(s *lianadProcess, vertex string) (after, until string) {
+// jobEnd returns the end time that "vertex jobs --finished" prints for the last job of a vertex.
+func jobEnd(s *lianadProcess, vertex string) (until string) {
 	s.t.Helper()
 	eventually(s.t, "the job is listed as finished", func() bool {
 		for line := range strings.Lines(s.retry("vertex jobs --finished")) {
 			if f := strings.Fields(line); slices.Contains(f, vertex) {
-				after, until = f[0], f[1]
+				until = f[1]
 				return true
 			}
 		}
 		return false
 	})
-	return after, until
+	return until
 }
 
 // undoModel writes random edges, most of them to or from user:star, and predicts the result.
@@ -133,10 +136,10 @@ func (m *undoModel) lose(deleted func(sinktest.EdgeKey) bool) {
 	maps.DeleteFunc(m.edges, func(key sinktest.EdgeKey, _ sinktest.Edge) bool { return deleted(key) })
 }
 
-// deleteStar deletes user:star and returns the period of that mistake.
-func (m *undoModel) deleteStar() (after, until string) {
+// deleteStar deletes user:star by mistake.
+func (m *undoModel) deleteStar() {
 	m.s.run("vertex delete user:star --wait")
-	after, until = mistakePeriod(m.s, "user:star")
+	until := jobEnd(m.s, "user:star")
 	m.lose(func(key sinktest.EdgeKey) bool { return key.Src == "user:star" || key.Dst == "user:star" })
 	end, _ := time.Parse(time.RFC3339Nano, until)
 	for key, e := range m.lost {
@@ -145,14 +148,13 @@ func (m *undoModel) deleteStar() (after, until string) {
 			m.lost[key] = e
 		}
 	}
-	return after, until
 }
 
-// recover runs an import, which must add exactly the lost edges.
+// recover runs an undo, which must add exactly the lost edges.
 func (m *undoModel) recover(line string) {
 	m.s.t.Helper()
-	if got, want := m.s.run(line), fmt.Sprintf("recovered %d,", len(m.lost)); !strings.HasPrefix(got, want) {
-		m.s.t.Errorf("got %q, want %q", got, want)
+	if got := runUndo(m.s, line+" --yes"); got.Edges != uint64(len(m.lost)) {
+		m.s.t.Errorf("got %+v, want %d edges", got, len(m.lost))
 	}
 	maps.Copy(m.edges, m.lost)
 	clear(m.lost)
@@ -166,24 +168,42 @@ func (m *undoModel) check() {
 	}
 }
 
-func TestRecoveredVertexMatchesModel(t *testing.T) {
+// runUndo runs "liana undo" with the given arguments.
+func runUndo(s *lianadProcess, line string) (info undoInfo) {
+	s.t.Helper()
+	if err := json.Unmarshal([]byte(s.run("-o json undo "+line)), &info); err != nil {
+		s.t.Fatal(err)
+	}
+	return info
+}
+
+// startBackups takes a backup and keeps archiving the changes. It returns the location.
+func startBackups(t *testing.T, s *lianadProcess) string {
+	location := t.TempDir()
+	s.run("backup create " + location)
+	startArchiver(t, s.addr, location)
+	return location
+}
+
+func TestUndoVertexMatchesModel(t *testing.T) {
 	t.Parallel()
 	s := startLianad(t, "--schema", writeTempFile(t, undoSchema))
 	s.awaitReady()
-	m, file := newUndoModel(s), filepath.Join(t.TempDir(), "star.jsonl")
+	m := newUndoModel(s)
 	m.write(300)
-	s.run("export edges --vertex user:star --output " + file)
-	m.write(60) // Only the change log has these writes.
-	after, until := m.deleteStar()
+	location := startBackups(t, s)
+	m.write(60) // Only the archive has these writes.
+	m.deleteStar()
 	m.write(60)
 	s.run("cluster split 0")
 	s.kill()
 	s.start()
 	s.retry("check")
+	s.retry("backup create " + location) // This backup is too new.
 	m.write(60)
 
-	line := fmt.Sprintf("import recovered %s --vertex user:star --after %s --until %s", file, after, until)
-	s.run(line + " --dry-run")
+	line := "vertex " + location + " user:star"
+	runUndo(s, line+" --dry-run")
 	m.check()
 	if len(m.lost) < 10 {
 		t.Fatalf("only %d edges are lost", len(m.lost))
@@ -194,36 +214,60 @@ func TestRecoveredVertexMatchesModel(t *testing.T) {
 	s.run("check")
 }
 
-func TestRecoveredTypesMatchModel(t *testing.T) {
+func TestUndoDropMatchesModel(t *testing.T) {
 	t.Parallel()
-	schema := writeTempFile(t, undoSchema)
-	s := startLianad(t, "--schema", schema)
-	s.awaitReady()
-	m, dir := newUndoModel(s), t.TempDir()
-	m.write(200)
-	s.run("counter set user:star visits 7")
-	s.run("counter set note:1 views 100")
-	s.run("export edges --vertex-type user --output " + dir + "/edges.jsonl")
-	s.run("export counters --vertex-type user --output " + dir + "/counters.csv")
-	at := cli.FormatTime(time.Now().UnixMicro())
-	s.run("schema put --yes " + writeTempFile(t,
-		"vertices: [{name: note, metrics: [{name: views}]}]\nedges: [{name: cites, from: note, to: note}]"))
-	m.lose(func(sinktest.EdgeKey) bool { return true })
+	for _, addedAgain := range []bool{false, true} {
+		schema := writeTempFile(t, undoSchema)
+		s := startLianad(t, "--schema", schema)
+		m, location := newUndoModel(s), startBackups(t, s)
+		m.write(200)
+		s.run("counter set user:star visits 7")
+		s.run("counter set note:1 views 100")
+		s.run("schema put --yes " + writeTempFile(t,
+			"vertices: [{name: note, metrics: [{name: views}]}]\nedges: [{name: cites, from: note, to: note}]"))
+		m.lose(func(sinktest.EdgeKey) bool { return true })
 
-	line := fmt.Sprintf("import recovered %s/edges.jsonl --after %s --until %[2]s --vertex-type user", dir, at)
-	liana(strings.Fields("--addr "+s.addr+" "+line)...).expect(t, exitUsage, `no vertex type "user"`)
-	s.run("schema put --yes " + schema)
-	m.write(100)
-	s.run("counter incr user:star visits 2")
-	for range 2 {
-		m.recover(line)
-		s.run("import counters " + dir + "/counters.csv --add undo")
-		want := map[string]int64{"user:star visits": 9, "note:1 views": 100}
-		if got := exportedData(s).Counters; !maps.Equal(got, want) {
-			t.Errorf("got the counters %v, want %v", got, want)
+		line := "drop " + location + " user"
+		preview := runUndo(s, line+" --dry-run")
+		if preview.Edges != uint64(len(m.lost)) || strings.Contains(s.run("schema show"), "user") {
+			t.Errorf("got the preview %+v, want %d edges and an unchanged schema", preview, len(m.lost))
 		}
-		m.write(50)
+		want := map[string]int64{"user:star visits": 7, "note:1 views": 100}
+		if addedAgain {
+			s.run("schema put --yes " + schema)
+			m.write(100)
+			s.run("counter incr user:star visits 2")
+			want["user:star visits"] += 2
+		}
+		for range 2 {
+			m.recover(line)
+			if got := exportedData(s).Counters; !maps.Equal(got, want) {
+				t.Errorf("got the counters %v, want %v", got, want)
+			}
+			m.write(50)
+		}
 	}
+}
+
+// The mistake drops a destination type, a metric and a derived counter. A rename follows it.
+func TestUndoDropAfterRename(t *testing.T) {
+	t.Parallel()
+	s := startLianad(t)
+	location := startBackups(t, s)
+	s.run("edge add user:1 like note:7")
+	s.run("edge add user:1 like comment:8")
+	s.run("edge add user:2 published note:7")
+	s.run("counter set note:7 views 5")
+	const rest = "{name: note}, {name: comment}]\nedges: [{name: like, to: note, from: "
+	s.run("schema put --yes " + writeTempFile(t, "vertices: [{name: user}, "+rest+"user}]"))
+	s.run("schema put --yes " + writeTempFile(t, "vertices: [{name: member, renamed_from: user}, "+rest+"member}]"))
+	if got := runUndo(s, "drop "+location+" note.views --yes"); got.Edges != 2 {
+		t.Errorf("got %+v, want 2 edges", got)
+	}
+	s.run("edge get member:1 like comment:8")
+	eventually(t, "the counters are back", func() bool {
+		return maps.Equal(exportedData(s).Counters, map[string]int64{"note:7 views": 5, "member:2 likes_received": 1})
+	})
 }
 
 // racingGraph calls before ahead of the first batch of writes.
@@ -240,25 +284,32 @@ func (g *racingGraph) MutateEdges(
 	return g.GraphClient.MutateEdges(ctx, req, opts...)
 }
 
-func TestRecoveryKeepsConcurrentWrites(t *testing.T) {
+func TestUndoKeepsConcurrentWrites(t *testing.T) {
 	t.Parallel()
 	s := startLianad(t)
-	const likes = 2500 // The import needs several batches.
+	const likes = 2500 // The undo needs several batches.
 	var rows strings.Builder
 	for user := range likes {
 		fmt.Fprintf(&rows, "%d,7,1700000000\n", user)
 	}
 	s.run("import edges --type like --from user --to note --columns src,dst,time_s " + writeTempFile(t, rows.String()))
-	want, file := exportedData(s), s.run("export edges --vertex note:7 --format jsonl")
-	after := time.Now().UnixMicro()
+	want, location := exportedData(s), startBackups(t, s)
 	s.run("edge clear note:7 like --in --wait")
-	until := time.Now().UnixMicro()
 
-	var log strings.Builder
+	repo, err := backup.OpenDir(location, backup.ReadOnly)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer repo.Close()
+	var log, out strings.Builder
 	conn := s.dial()
-	got, err := undo.Import(t.Context(), strings.NewReader(file), undo.Options{
-		Admin: lianav1.NewAdminClient(conn), Changes: lianav1.NewChangesClient(conn),
-		Console: cli.Console{Stderr: &log}, EdgeType: "like", After: after, Until: until,
+	env := &cli.Env{
+		Console: cli.Console{Stderr: &log}, Out: cli.Printer{W: &out},
+		Conn: cli.Conn{Addr: s.addr, Timeout: time.Minute},
+	}
+	defer env.Conn.Close()
+	flags := undoFlags{yes: true, scratch: t.TempDir(), Options: undo.Options{
+		Admin: env.Admin(), Changes: env.Changes(), Console: env.Console,
 		Graph: &racingGraph{lianav1.NewGraphClient(conn), func() {
 			for _, user := range []int{1, 2, likes - 1, likes - 2} {
 				s.run(fmt.Sprintf("edge add user:%d like note:7 --time 1750000000000ms --prop k=v", user))
@@ -270,47 +321,56 @@ func TestRecoveryKeepsConcurrentWrites(t *testing.T) {
 				}
 			}
 		}},
+	}}
+	err = flags.run(t.Context(), env, repo, &undo.Target{
+		Kind: undo.ClearedList, Vertex: &lianav1.Vertex{Type: "note", Id: "7"}, Type: "like", Dir: graph.In,
+		Until: time.Now().UnixMicro(),
 	})
-	if err != nil || got != (undo.Summary{Recovered: likes - 4, Skipped: 4}) {
-		t.Errorf("got %+v, %v", got, err)
+	for _, text := range []string{"2496 edges", "1 added again by", "2 added again, and then deleted", "1 superseded"} {
+		if err != nil || !strings.Contains(out.String(), text) {
+			t.Errorf("got the error %v, want %q in:\n%s", err, text, &out)
+		}
 	}
 	if text := log.String(); strings.Count(text, "deleting it again") != 1 || !strings.Contains(text, "user:2 like") {
-		t.Errorf("the import must report only user 2, but printed:\n%s", text)
+		t.Errorf("the undo must report only user 2, but printed:\n%s", text)
 	}
 	if err := exportedData(s).Equal(want); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestRecoveryReportsBadInput(t *testing.T) {
+func TestUndoReportsBadInput(t *testing.T) {
 	t.Parallel()
 	s := startLianad(t)
 	s.run("edge add user:1 like note:7")
 	s.run("edge add user:2 like note:7")
-	file := filepath.Join(t.TempDir(), "note.jsonl")
-	s.run("export edges --vertex note:007 --output " + file)
+	location := startBackups(t, s)
 	s.run("vertex delete note:7 --wait")
-	after, until := mistakePeriod(s, "note:7")
-	run := func(flags string) result {
-		return liana(strings.Fields(
-			fmt.Sprintf("--addr %s import recovered --after %s --until %s %s", s.addr, after, until, flags))...)
+	run := func(kind, args string) result {
+		return liana(strings.Fields(fmt.Sprintf("--addr %s undo %s %s %s", s.addr, kind, location, args))...)
 	}
-	run(file).expect(t, exitUsage, "vertex-type")
-	liana("import", "recovered", file, "--vertex", "note:7").expect(t, exitUsage, `required flag(s) "after", "until"`)
-	run(file+" --vertex note:7 --until +1h").expect(t, exitUsage, "--until")
-	run(file+" --vertex note:7 --until -1h").expect(t, exitUsage, "--until")
-	run(file+" --type love").expect(t, exitUsage, `no edge type "love"`)
-	run(file+" --vertex note:8").expect(t, exitFailed, "line 1", "not among the selected edges")
-	run(writeTempFile(t, "src,type,dst\n")+" --vertex note:7").expect(t, exitFailed, "line 1", "jsonl")
+	run("vertex", "note:7").expect(t, exitFailed, "add --yes")
+	run("vertex", "note:7 --yes --until +1h").expect(t, exitUsage, "--until")
+	run("vertex", "note:7 --yes --until -1h").expect(t, exitFailed, "found no deletion of note:7")
+	run("vertex", "note:8 --yes").expect(t, exitFailed, "found no deletion of note:8")
+	run("vertex", "post:7 --yes").expect(t, exitUsage, `no vertex type "post"`)
+	run("clear", "note:7 love --yes").expect(t, exitUsage, `no edge type "love"`)
+	run("clear", "note:7 like --in --yes").expect(t, exitFailed, "found no clear of the incoming like edges")
+	run("drop", "like --yes").expect(t, exitFailed, "found no drop of like")
+	run("deletes", "like --yes").expect(t, exitUsage, `required flag(s) "after", "until"`)
+	run("deletes", "like --yes --after -1m --until -1h").expect(t, exitUsage, "--after")
+	other := startLianad(t)
+	other.awaitReady()
+	run("vertex", "note:7 --yes --addr "+other.addr).expect(t, exitFailed, "no backup of cluster")
 	if edges := exportedData(s).Edges; len(edges) > 0 {
-		t.Errorf("a failed import wrote %v", edges)
+		t.Errorf("a failed undo wrote %v", edges)
 	}
 
 	s.run("vertex hide user:2 --wait")
-	run(file+" --vertex note:7").expect(t, exitPartial, "user:2 like note:7", "hidden")
+	run("vertex", "note:7 --yes").expect(t, exitPartial, "user:2 like note:7", "hidden")
 	s.run("vertex restore user:2 --wait")
-	if r := run(file + " --vertex note:007"); r.stdout != "recovered 1, skipped 1, rejected 0\n" {
-		t.Errorf("got %+v", r)
+	if got := runUndo(s, "vertex "+location+" note:007 --yes"); got.Edges != 1 || len(got.Skipped) != 1 {
+		t.Errorf("got %+v, want one recovered and one skipped edge", got)
 	}
 }
 
@@ -328,7 +388,7 @@ func awaitArchive(t *testing.T, location string, at time.Time) {
 	})
 }
 
-func TestRecoveryNeedsCompleteHistory(t *testing.T) {
+func TestUndoNeedsCompleteHistory(t *testing.T) {
 	t.Parallel()
 	config := filepath.Join(t.TempDir(), "liana.yaml")
 	const shortLog = "storage: {change_log_entries: 4000, change_log_unread_bytes: 0}"
@@ -337,23 +397,18 @@ func TestRecoveryNeedsCompleteHistory(t *testing.T) {
 	}
 	s := startLianad(t, "--schema", writeTempFile(t, undoSchema), "--config", config, "--shards", "2")
 	s.awaitReady()
-	m, file, location := newUndoModel(s), filepath.Join(t.TempDir(), "star.jsonl"), t.TempDir()
+	m, location := newUndoModel(s), t.TempDir()
 	m.write(200)
 	s.run("backup create " + location)
 	stopArchiver := startArchiver(t, s.addr, location)
-	s.run("export edges --vertex user:star --output " + file)
-	after, until := m.deleteStar()
+	m.deleteStar()
+	mistake := time.Now().UnixMicro()
 	m.write(60)
 	s.run("cluster split 0")
 	m.write(30)
 
-	line := fmt.Sprintf("import recovered %s --vertex user:star --after %s --until %s", file, after, until)
-	refused := func(flags string) bool {
-		r := liana(strings.Fields("--addr " + s.addr + " " + line + flags)...)
-		return r.code == exitFailed && strings.Contains(r.stderr, "nothing was imported")
-	}
-	liana(strings.Fields("--addr "+s.addr+" "+line+" --after 2020 --archive "+location)...).
-		expect(t, exitFailed, "2020-01-01T00:00:00Z is not in a recoverable range")
+	line := fmt.Sprintf("vertex %s user:star --until %d", location, mistake)
+	conn := s.dial()
 	// flood makes other changes, fewer than a change log holds.
 	flood := func() {
 		request := new(lianav1.IncrByBatchRequest)
@@ -361,70 +416,81 @@ func TestRecoveryNeedsCompleteHistory(t *testing.T) {
 			ref := &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: "note", Id: fmt.Sprint(id)}, Metric: "views"}
 			request.Increments = append(request.Increments, &lianav1.Increment{Counter: ref, Delta: 1})
 		}
-		if _, err := lianav1.NewCountersClient(s.dial()).IncrByBatch(t.Context(), request); err != nil {
+		if _, err := lianav1.NewCountersClient(conn).IncrByBatch(t.Context(), request); err != nil {
 			t.Fatal(err)
 		}
+	}
+	trimmedAfter := func(at int64) bool {
+		req := &lianav1.WatchRequest{Start: lianav1.WatchStart_OLDEST, CompleteAfter: at, UntilCaughtUp: true}
+		err := cli.Receive(t.Context(), time.Minute, lianav1.NewChangesClient(conn).Watch, req,
+			func(*lianav1.WatchResponse) error { return nil })
+		return cli.ErrorInfo(err).GetReason() == "CHANGES_TRIMMED"
 	}
 	eventually(t, "the change log no longer reaches the mistake", func() bool {
 		flood()
 		awaitArchive(t, location, time.Now())
-		return refused(" --dry-run")
+		return trimmedAfter(mistake)
 	})
-	if !refused("") {
-		t.Error("the import did not refuse")
-	}
-	m.check()
-
-	awaitArchive(t, location, time.Now())
 	stopArchiver()
+	stopped := time.Now().UnixMicro()
 	m.write(30) // Only the change log has these writes.
-	m.recover(line + " --archive " + location)
+	m.recover(line)
 
 	eventually(t, "the change log no longer reaches the archive", func() bool {
 		flood()
-		return refused(" --dry-run --archive " + location)
+		return trimmedAfter(stopped)
 	})
+	liana(strings.Fields("--addr "+s.addr+" undo "+line+" --yes")...).expect(t, exitFailed, "nothing was recovered")
+	m.check()
 }
 
-// The period of a mistake can also contain deletes that must remain.
-func TestRecoveryTellsJobsFromClients(t *testing.T) {
+// The period of a mistake can also contain deletes that must remain, and other jobs can follow it.
+func TestUndoKeepsOtherDeletes(t *testing.T) {
 	t.Parallel()
 	s := startLianad(t)
-	for user := range 3 {
+	for user := range 5 {
 		s.run(fmt.Sprintf("edge add user:%d like note:7", user))
 	}
-	file := filepath.Join(t.TempDir(), "note.jsonl")
-	s.run("export edges --vertex note:7 --output " + file)
+	location := startBackups(t, s)
 	after := time.Now().UnixMicro()
 	s.run("edge delete user:0 like note:7")
 	s.run("vertex delete note:7 --wait")
-	line := fmt.Sprintf("--addr %s import recovered %s --vertex note:7 --after %d --until %d",
-		s.addr, file, after, time.Now().UnixMicro())
+	until := time.Now().UnixMicro()
+	s.run("vertex delete user:1")
+	s.run("edge clear user:2 like --wait")
+	s.run("edge clear user:3 favorite --wait")
+	s.run("vertex delete note:7 --wait")
+	s.run("vertex delete user:1 --wait")
+	liana("--addr", s.addr, "undo", "vertex", location, "note:7", "--yes").expect(t, 0, "also an earlier deletion")
 
-	r := liana(strings.Fields(line + " --by-client --dry-run")...)
-	if !strings.HasPrefix(r.stdout, "recovered 1, skipped 2") || !strings.Contains(r.stderr, "2 other deletes") {
-		t.Errorf("with --by-client, got %+v", r)
-	}
-	r = liana(strings.Fields(line)...)
-	edges := exportedData(s).Edges
-	_, revived := edges[likeKey(0, 7)]
-	if revived || len(edges) != 2 || !strings.Contains(r.stderr, "1 other deletes") {
-		t.Errorf("got %+v and the edges %v, want those of users 1 and 2", r, edges)
+	want := map[sinktest.EdgeKey]bool{}
+	for _, step := range []struct {
+		line  string
+		users []int
+	}{
+		{"vertex " + location + " note:7", []int{3, 4}},
+		{fmt.Sprintf("deletes %s like --ignore-other-jobs --after %d", location, after), []int{0}},
+		{"vertex " + location + " note:7 --ignore-other-jobs", []int{1, 2}},
+	} {
+		info := runUndo(s, fmt.Sprintf("%s --yes --until %d", step.line, until))
+		for _, user := range step.users {
+			want[likeKey(user, 7)] = true
+		}
+		if got := exportedData(s).Edges; !maps.EqualFunc(got, want, func(sinktest.Edge, bool) bool { return true }) {
+			t.Fatalf("%s: got %+v and the edges %v, want %v", step.line, info, got, want)
+		}
 	}
 }
 
 // The change log reports the hiding of an edge as a delete, and does not report the delete of a hidden edge.
-func TestRecoveryOfHiddenVertex(t *testing.T) {
+func TestUndoOfHiddenVertex(t *testing.T) {
 	t.Parallel()
 	s := startLianad(t, "--schema", writeTempFile(t, undoSchema))
-	s.awaitReady()
-	m, file := newUndoModel(s), filepath.Join(t.TempDir(), "star.jsonl")
+	m, location := newUndoModel(s), startBackups(t, s)
 	m.write(100)
-	s.run("export edges --vertex user:star --output " + file)
 	s.run("vertex hide user:star --wait")
-	after, until := m.deleteStar()
+	m.deleteStar()
 	m.write(30)
-	line := fmt.Sprintf("import recovered %s --vertex user:star --after %s --until %s", file, after, until)
-	m.recover(line)
-	m.recover(line)
+	m.recover("vertex " + location + " user:star")
+	m.recover("vertex " + location + " user:star")
 }

@@ -22,14 +22,13 @@ const (
 // A history summarizes the changes of the selected edges in the live cluster.
 type history struct {
 	*Options
-	schema *graph.Schema
-	edges  map[string]edgeHistory // by edgeKey
+	mistake *Mistake
+	schema  *graph.Schema
+	edges   map[string]edgeHistory // by edgeKey
 	// positions holds the last position that was applied in each slot. A watch can repeat changes, and it
 	// overlaps with the archive.
 	positions [graph.NumSlots]uint64
-	watch     *lianav1.WatchRequest
-	// otherDeletes counts the deletes in the period of the mistake that are not part of it.
-	otherDeletes int
+	watch     *lianav1.WatchRequest // nil until load is called
 }
 
 type edgeHistory struct {
@@ -41,51 +40,34 @@ type edgeHistory struct {
 	deletedByUser, readded bool
 }
 
-// load reads the history up to now. It fails unless the history reaches back to the mistake.
-func (h *history) load(ctx context.Context) (err error) {
-	if h.schema, err = cli.FetchSchema(ctx, h.Admin); err != nil {
-		return err
-	}
-	if err := cli.CheckClock(ctx, h.Admin); err != nil {
-		return err
-	}
+// load reads the history of the given edge types up to now, or of all types if there are none. It fails unless
+// the history reaches back to the mistake.
+func (h *history) load(ctx context.Context, edgeTypes []string) (err error) {
 	h.edges = make(map[string]edgeHistory)
 	h.watch = &lianav1.WatchRequest{
-		Start: lianav1.WatchStart_OLDEST, CompleteAfter: h.After, UntilCaughtUp: true,
-		Vertex: h.Filter.Vertex, VertexTypes: h.Filter.VertexTypes, Kinds: []lianav1.ChangeKind{
+		Start: lianav1.WatchStart_OLDEST, UntilCaughtUp: true, Vertex: h.mistake.Vertex, EdgeTypes: edgeTypes,
+		Kinds: []lianav1.ChangeKind{
 			lianav1.ChangeKind_EDGE_ADDED, lianav1.ChangeKind_EDGE_DELETED, lianav1.ChangeKind_EDGE_UPDATED,
 		},
 	}
-	if h.EdgeType != "" {
-		if _, ok := h.schema.EdgeType(h.EdgeType); !ok {
-			return cli.Usagef("--type: the schema has no edge type %q; if it was dropped, add it again first",
-				h.EdgeType)
-		}
-		h.watch.EdgeTypes = []string{h.EdgeType}
-	}
-	if h.Archive != nil {
-		h.watch.CompleteAfter, err = h.Archive(func(rows [][]byte) error {
-			return changelog.EdgeRows(rows, h.After, func(rows [][]byte) error {
-				return cli.Receive(ctx, watchStallTimeout, h.Changes.DecodeChanges,
-					&lianav1.DecodeChangesRequest{Filter: h.watch, Rows: rows}, h.receive)
-			})
+	h.watch.CompleteAfter, err = h.Archive(func(rows [][]byte) error {
+		return changelog.EdgeRows(rows, h.mistake.after, func(rows [][]byte) error {
+			return cli.Receive(ctx, watchStallTimeout, h.Changes.DecodeChanges,
+				&lianav1.DecodeChangesRequest{Filter: h.watch, Rows: rows}, h.receive)
 		})
-		if err != nil {
-			return fmt.Errorf("--archive: nothing was imported: %w", err)
-		}
+	})
+	if err != nil {
+		return fmt.Errorf("nothing was recovered: %w", err)
 	}
-	if err = h.catchUp(ctx); cli.ErrorInfo(err).GetReason() == "CHANGES_TRIMMED" {
-		return cli.Annotate(err, "nothing was imported, because it is unknown what users have changed since the "+
-			"mistake; use --archive with a change archive that is up to date")
+	err = h.catchUp(ctx)
+	if cli.ErrorInfo(err).GetReason() == "CHANGES_TRIMMED" {
+		return cli.Annotate(err, "nothing was recovered, because it is unknown what users have changed since the "+
+			"archive ended at "+cli.FormatTime(h.watch.CompleteAfter))
 	}
 	return err
 }
 
-func (h *history) selects(e *lianav1.Edge) bool {
-	return h.Filter.Matches(e.GetSrc(), e.GetDst()) && (h.EdgeType == "" || e.GetType() == h.EdgeType)
-}
-
-// edgeKey identifies an edge. An export and a change may name the vertices of a symmetric edge in
+// edgeKey identifies an edge. A backup and a change may name the vertices of a symmetric edge in
 // opposite orders.
 func (h *history) edgeKey(e *lianav1.Edge) string {
 	src, dst := cli.FormatVertex(e.GetSrc()), cli.FormatVertex(e.GetDst())
@@ -97,29 +79,25 @@ func (h *history) edgeKey(e *lianav1.Edge) string {
 
 // apply adds a change. The changes of an edge must arrive in order.
 func (h *history) apply(c *lianav1.Change) error {
-	if c.Position <= h.positions[c.Slot] {
+	if c.Position <= h.positions[c.Slot] || c.CommitTime <= h.mistake.after {
 		return nil
 	}
 	h.positions[c.Slot] = c.Position
 	key := h.edgeKey(c.Edge)
 	e := h.edges[key]
 	deleted := c.Kind == lianav1.ChangeKind_EDGE_DELETED
-	if c.ByJob && c.CommitTime <= h.After {
-		// The job may have only hidden the edge. If it deleted the edge, the export does not have it.
-		delete(h.edges, key)
-		return nil
-	}
-	inPeriod := deleted && !c.Expired && c.CommitTime > h.After && c.CommitTime <= h.Until
-	if e.lost = inPeriod && !e.hit && c.ByJob != h.ByClient; inPeriod && !e.lost {
-		h.otherDeletes++
-	}
-	e.readded, e.deletedByUser = e.deletedByUser && !deleted, deleted && !e.lost
-	if e.hit = e.hit || e.lost; !deleted {
+	byJob := h.mistake.Kind != DeletedEdges
+	e.lost = deleted && !c.Expired && !e.hit && c.ByJob == byJob && c.CommitTime <= h.mistake.until
+	e.hit = e.hit || e.lost
+	e.readded = e.deletedByUser && !deleted
+	e.deletedByUser = deleted && !e.lost
+	if !deleted {
 		e.version = c.Edge
 	}
-	if h.edges[key] = e; len(h.edges) > maxChangedEdges {
-		return fmt.Errorf("more than %d of the selected edges have changed; recover one edge type or vertex at a time",
-			maxChangedEdges)
+	h.edges[key] = e
+	if len(h.edges) > maxChangedEdges {
+		return fmt.Errorf("more than %d of the affected edges have changed, which is too many for an undo; "+
+			"use `liana restore --to-time` instead", maxChangedEdges)
 	}
 	return nil
 }
@@ -136,5 +114,8 @@ func (h *history) receive(resp *lianav1.WatchResponse) error {
 
 // catchUp applies every change that the live cluster has acknowledged.
 func (h *history) catchUp(ctx context.Context) error {
+	if h.watch == nil {
+		return nil
+	}
 	return cli.Receive(ctx, watchStallTimeout, h.Changes.Watch, h.watch, h.receive)
 }

@@ -1,0 +1,173 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/undo"
+	"github.com/lianadb/liana/graph/archive"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/wait"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// maxUndoArchiveLag exceeds the longest interval between two segments of a running archive.
+const maxUndoArchiveLag = 90 * time.Second
+
+// findMistake returns the last occurrence of target in the cluster's archive, and the point that has the lost data.
+// It starts at the newest backup, so that it reads no more segments than it must.
+func findMistake(
+	ctx context.Context, env *cli.Env, repo *backup.Repository, target *undo.Target,
+) (m *undo.Mistake, p restorePoint, err error) {
+	schema, err := cli.FetchSchema(ctx, env.Admin())
+	if err != nil {
+		return nil, p, err
+	}
+	if err := target.Resolve(schema); err != nil {
+		return nil, p, err
+	}
+	if err := cli.CheckClock(ctx, env.Admin()); err != nil {
+		return nil, p, err
+	}
+	backups, err := loadOwnBackups(ctx, env, repo)
+	if err != nil {
+		return nil, p, err
+	}
+	chains, err := waitForArchive(ctx, env, repo, backups[0], target.Until)
+	if err != nil {
+		return nil, p, err
+	}
+	cache, since := eventCache{}, target.Until
+	for _, p.Manifest = range backups {
+		chain, err := repo.ChainAfter(ctx, chains, p.Manifest)
+		if err != nil {
+			return nil, p, err
+		}
+		if p.Time() > target.Until || chain.End() < target.Until {
+			continue
+		}
+		events, err := cache.read(ctx, env, repo, chain)
+		if err != nil {
+			return nil, p, err
+		}
+		m, since = target.Find(events), p.Time()
+		if m == nil || m.Start <= p.Time() {
+			continue
+		}
+		p.time, p.omit = m.Replay()
+		p.chain = chain.Until(p.time)
+		if !m.Finished() || p.chain == nil {
+			return nil, p, fmt.Errorf("the %s had not finished when the archive ended at %s; "+
+				"repeat the command once `liana vertex jobs` no longer lists it", target, cli.FormatTime(chain.End()))
+		}
+		return m, p, checkLevel("backup "+p.Name, p.FeatureLevel)
+	}
+	return nil, p, fmt.Errorf("found no %s from %s to %s, so nothing was changed; "+
+		"an earlier mistake cannot be undone, because no backup precedes it or the archive has a gap after it",
+		target, cli.FormatTime(since), cli.FormatTime(target.Until))
+}
+
+// loadOwnBackups returns the readable backups of the cluster at --addr, newest first. It fails if there are none.
+func loadOwnBackups(ctx context.Context, env *cli.Env, repo *backup.Repository) ([]*backup.Manifest, error) {
+	status, err := env.Admin().GetStatus(ctx, new(lianav1.GetStatusRequest))
+	if err != nil {
+		return nil, err
+	}
+	names, err := repo.Names(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var own []*backup.Manifest
+	for _, name := range slices.Backward(names) {
+		m, err := repo.Load(ctx, name)
+		switch {
+		case errors.Is(err, kv.ErrCorruption) || errors.Is(err, backup.ErrFormat):
+			env.Logf("warning: ignoring backup %s: %v", name, err)
+		case err != nil:
+			return nil, err
+		case m.ClusterID == status.GetClusterId():
+			own = append(own, m)
+		}
+	}
+	if own == nil {
+		return nil, fmt.Errorf("the location has no backup of cluster %s at %s; check LOCATION and --addr",
+			status.GetClusterId(), env.Conn.Addr)
+	}
+	return own, nil
+}
+
+// waitForArchive returns the chains once one of a backup's cluster reaches the given time. An archive that ends
+// sooner could show an earlier job as the last one.
+func waitForArchive(
+	ctx context.Context, env *cli.Env, repo *backup.Repository, newest *backup.Manifest, until int64,
+) (map[string][]backup.Chain, error) {
+	const firstDelay, maxDelay = 100 * time.Millisecond, 2 * time.Second
+	for delay := firstDelay; ; delay = min(2*delay, maxDelay) {
+		chains, err := repo.Chains(ctx)
+		if err != nil {
+			return nil, err
+		}
+		var end int64
+		for _, c := range chains[newest.ClusterID] {
+			end = max(end, c.End())
+		}
+		if end >= until {
+			return chains, nil
+		}
+		end = max(end, newest.Time())
+		if time.Since(time.UnixMicro(end)) > maxUndoArchiveLag {
+			return nil, fmt.Errorf("the location has no changes after %s; start the backup service, "+
+				"or set --until to that time if the mistake was earlier", cli.FormatTime(end))
+		}
+		if delay == firstDelay {
+			env.Logf("waiting for the change archive to reach %s", cli.FormatTime(until))
+		}
+		if err := wait.Sleep(ctx, delay); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// eventCache holds the events of segments by their IDs.
+type eventCache map[string][]archive.Event
+
+func (c eventCache) read(
+	ctx context.Context, env *cli.Env, repo *backup.Repository, chain backup.Chain,
+) (events []archive.Event, err error) {
+	unread := slices.DeleteFunc(slices.Clone(chain), func(s backup.SegmentInfo) bool {
+		_, ok := c[s.ID]
+		return ok
+	})
+	err = readChain(ctx, env, repo, unread, func(s *backup.Segment) (err error) {
+		c[s.ID], err = archive.Events(s.Rows)
+		return err
+	})
+	for _, s := range chain {
+		events = append(events, c[s.ID]...)
+	}
+	return events, err
+}
+
+// readArchiveAfter implements undo.Options.Archive. It lists the segments again, because the change logs may have
+// been trimmed while the backup was unpacked.
+func readArchiveAfter(
+	ctx context.Context, env *cli.Env, repo *backup.Repository, m *backup.Manifest, visit func(rows [][]byte) error,
+) (end int64, err error) {
+	chains, err := repo.Chains(ctx)
+	if err != nil {
+		return 0, err
+	}
+	chain, err := repo.ChainAfter(ctx, chains, m)
+	if err != nil {
+		return 0, err
+	}
+	if chain == nil {
+		return 0, fmt.Errorf("the changes after backup %s have been pruned", m.Name)
+	}
+	return chain.End(), readChain(ctx, env, repo, chain, func(s *backup.Segment) error { return visit(s.Rows) })
+}
