@@ -15,7 +15,7 @@ import (
 // A blind add writes an edge as a merge operand of its list's head page, without reading the list. The edge
 // becomes part of a packed list or of the tail of a tree, and a cached count is incremented. The edge must be new:
 //
-//   - For a forward edge, package edgefilter proves that.
+//   - For a forward edge, package edgefilter proves that. In a replay, the archived record does.
 //   - For an inverse edge, the forward edge was new, and its records arrive exactly once and in order. That argument
 //     fails while the shard is unverified; see recover.go.
 //
@@ -64,7 +64,7 @@ func (ls *listSet) canAddBlind(rec *codec.Record) bool {
 	if ls.cache.WasRead(key, ls.views.CacheVersion()) {
 		return false
 	}
-	return rec.List.Dir != graph.Out || ls.filter.AddIfAbsent(&rec.List, rec.Neighbor)
+	return rec.List.Dir != graph.Out || ls.cfg.Replay || ls.filter.AddIfAbsent(&rec.List, rec.Neighbor)
 }
 
 // addBlind adds rec's edge to its list without reading the list, and sets the list's version to

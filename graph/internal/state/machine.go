@@ -188,7 +188,9 @@ func (m *Machine) openSlots() error {
 	if own == nil {
 		return nil
 	}
-	m.lists.filter.SetSlots(own)
+	if !m.cfg.Replay { // A replay knows which edges are new.
+		m.lists.filter.SetSlots(own)
+	}
 	for s := own.First; s <= own.Last; s++ {
 		m.views.SetLastChange(s, m.log.pos)
 	}

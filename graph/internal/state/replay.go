@@ -14,7 +14,8 @@ import (
 )
 
 // Replay applies archived change log records at the given time, and commits them. It is for offline
-// restores only, and requires Config.Replay. The records must belong to the shard's slots.
+// restores only, and requires Config.Replay. The records must belong to the shard's slots, and must continue its
+// state without a gap.
 //
 // A record holds the result of a write, so no rule of the schema is applied again. Inverse edges, totals,
 // label indexes, derived counters and expiry queues follow as they do for ordinary writes. Replay ignores
@@ -44,13 +45,18 @@ func (m *Machine) Replay(now int64, records []codec.Record) (err error) {
 	return m.Commit()
 }
 
-// replay gives a forward edge the state that rec describes, whatever its previous state was.
+// replay gives a forward edge the state that rec describes.
 func (ew *edgeWriter) replay(rec *codec.Record) error {
 	f, ok := ew.resolve(rec.List.Type, rec.List.Vertex.ID, rec.Neighbor)
 	if !ok || f.def.Symmetric && f.src > f.dst { // The latter is the inverse of a symmetric edge.
 		return nil
 	}
-	_, err := ew.delete(f, deletion{})
+	var err error
+	if rec.Kind == codec.RecAdd && !ew.meta.recoveries.Unverified {
+		err = ew.deleteIfHidden(f) // The edge was not visible, so the add need not read its list.
+	} else {
+		_, err = ew.delete(f, deletion{})
+	}
 	if err != nil || rec.Kind == codec.RecDelete || rec.Kind == codec.RecDeleteHidden {
 		return err
 	}
@@ -58,6 +64,14 @@ func (ew *edgeWriter) replay(rec *codec.Record) error {
 		return err
 	}
 	return ew.hide(f, edgeOf(rec), rec.Bits)
+}
+
+func (ew *edgeWriter) deleteIfHidden(f forwardEdge) error {
+	_, _, hidden, err := ew.getHidden(f)
+	if err == nil && hidden {
+		_, err = ew.delete(f, deletion{})
+	}
+	return err
 }
 
 func (m *Machine) replayCounter(rec *codec.Record) error {

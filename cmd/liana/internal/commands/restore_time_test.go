@@ -235,7 +235,7 @@ func commitTime(t *testing.T, conn *grpc.ClientConn) (latest int64) {
 	return latest
 }
 
-func listBackups(t *testing.T, location string) (infos []backupInfo) {
+func listBackups(t testing.TB, location string) (infos []backupInfo) {
 	t.Helper()
 	if err := json.Unmarshal([]byte(mustRun(t, "-o", "json", "backup", "list", location)), &infos); err != nil {
 		t.Fatal(err)
