@@ -78,6 +78,8 @@ type ClusterConfig struct {
 	Roles string `yaml:"roles"`
 	// Zone is the node's failure domain, such as a rack.
 	Zone string `yaml:"zone"`
+	// RequireZone makes an empty Zone an error, for deployments that look the zone up at startup.
+	RequireZone bool `yaml:"require_zone"`
 	// DeadAfter is how long a node may be unreachable before its replicas are rebuilt elsewhere.
 	DeadAfter time.Duration `yaml:"dead_after"`
 	// GatewayTimeout is how long a node without the storage role may be unreachable before it is

@@ -74,6 +74,9 @@ func (c ClusterConfig) validate() error {
 			"cluster.replication: %d (allowed: 1, 3, 5 or 7)", c.Replication),
 		errorIf(slices.ContainsFunc(strings.Split(c.Roles, ","), isUnknownRole),
 			`cluster.roles: %q (allowed: "gateway", "storage", "gateway,storage")`, c.Roles),
+		errorIf(c.RequireZone && c.Zone == "",
+			"cluster.zone: is empty, but cluster.require_zone is set; pass --zone, or on Kubernetes, "+
+				"make sure that the pod gets the label topology.kubernetes.io/zone"),
 		errorIf(c.Join == "" && !c.HasRole(RoleStorage),
 			"cluster.roles: a node without the storage role requires --join"),
 		errorIf(c.DeadAfter < time.Second, "cluster.dead_after: %v (allowed: 1s or more)", c.DeadAfter),

@@ -117,7 +117,8 @@ type helmRelease struct {
 	*containerEnv
 	objects map[string]kubeObject
 	secrets map[string]map[string]string
-	claims  string // directory of the persistent volumes
+	claims  string            // directory of the persistent volumes
+	zones   map[string]string // the zone label of each pod that has one
 	client  *http.Client
 }
 
@@ -204,9 +205,12 @@ func (r *helmRelease) newContainer(pod string, template podTemplate, spec contai
 	}
 	ip := fmt.Sprintf("10.0.0.%d", len(r.hosts))
 	r.hosts["["+ip+"]"] = pod
+	fields := map[string]string{
+		"metadata.name": pod, "status.podIP": ip, "metadata.labels['topology.kubernetes.io/zone']": r.zones[pod],
+	}
 	var references []string
 	for _, e := range spec.Env {
-		value := e.Value + map[string]string{"metadata.name": pod, "status.podIP": ip}[e.ValueFrom.FieldRef.FieldPath]
+		value := e.Value + fields[e.ValueFrom.FieldRef.FieldPath]
 		c.vars, references = append(c.vars, e.Name+"="+value), append(references, "$("+e.Name+")", value)
 	}
 	var args []string

@@ -18,8 +18,9 @@ import (
 // controlPlane is etcd, a Kubernetes API server and its controllers. There is no kubelet, so pods are
 // created but do not run, and the test reports their status.
 type controlPlane struct {
-	t   *testing.T
-	env []string // of kubectl and helm
+	t          *testing.T
+	env        []string // of kubectl and helm
+	kubeconfig string
 }
 
 func startControlPlane(t *testing.T) *controlPlane {
@@ -38,12 +39,13 @@ users: [{name: test, user: {token: secret}}]
 contexts: [{name: test, context: {cluster: test, user: test}}]
 current-context: test
 `, port, ca.file("ca.pem")))
-	c := &controlPlane{t: t, env: append(os.Environ(), "KUBECONFIG="+kubeconfig, "HOME="+dir)}
+	c := &controlPlane{t: t, kubeconfig: kubeconfig, env: append(os.Environ(), "KUBECONFIG="+kubeconfig, "HOME="+dir)}
 	c.start("etcd", "--data-dir", filepath.Join(dir, "etcd"), "--unsafe-no-fsync",
 		"--listen-client-urls", etcd, "--advertise-client-urls", etcd, "--listen-peer-urls", etcdPeer)
 	c.start("kube-apiserver", "--etcd-servers", etcd, "--bind-address", "127.0.0.1", "--secure-port", fmt.Sprint(port),
 		"--advertise-address", "127.0.0.1", "--endpoint-reconciler-type", "none",
-		"--service-cluster-ip-range", "10.96.0.0/24",
+		"--service-cluster-ip-range", "10.96.0.0/24", "--feature-gates", "PodTopologyLabelsAdmission=true",
+		"--disable-admission-plugins", "TaintNodesByCondition", // No kubelet reports that a node is ready.
 		"--tls-cert-file", ca.file("server.pem"), "--tls-private-key-file", ca.file("server.key"),
 		"--token-auth-file", testenv.WriteFile(t, "tokens.csv", "secret,test,test,system:masters\n"),
 		"--authorization-mode", "RBAC", "--service-account-issuer", "https://kubernetes.default.svc",
@@ -185,6 +187,8 @@ func TestHelmChartOnAPIServer(t *testing.T) {
 	c.run("helm uninstall liana -n social")
 	c.await(kubeGet("pods", "storage", ".metadata.name"), "")
 	c.await(kubeGet("pvc", "storage", ".metadata.name")+" | wc -w | tr -d ' '", "4")
+
+	checkZoneScheduling(c, chart)
 }
 
 // checkVolumeChanges changes storage.volume by running the commands that the failed upgrades print.

@@ -14,6 +14,11 @@ image:
 replication: 3
 shards: 0 # 0 means 1; further storage pods get read replicas (see config.cluster.read_replicas)
 
+# Each pod takes its cluster.zone from its label topology.kubernetes.io/zone, and the pods prefer
+# different zones. If this is true, storage pods must be spread evenly over the zones, and do not
+# start without the label. See "Zones" in docs/deploy/README.md.
+requireZones: false
+
 # The three Secrets below are required unless insecure is true. Without them, traffic is not
 # encrypted, and every client has full access until an API key is created.
 insecure: false
@@ -72,6 +77,7 @@ storage:
   podLabels: {}
   nodeSelector: {}
   tolerations: []
+  # A constraint on topology.kubernetes.io/zone replaces the chart's own.
   topologySpreadConstraints: []
   # By default, the pods prefer separate Kubernetes nodes.
   affinity: {}

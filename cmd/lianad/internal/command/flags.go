@@ -58,6 +58,7 @@ func bindFlags(set *pflag.FlagSet, c *node.Config) {
 	stringFlag(&c.Cluster.Join, "join",
 		"comma-separated --peer-addr values of the cluster's storage nodes, which may include this one")
 	stringFlag(&c.Cluster.Roles, "roles", "comma-separated roles: gateway (serves clients), storage (holds replicas)")
+	stringFlag(&c.Cluster.Zone, "zone", "failure domain of this node; a shard's replicas are spread across zones")
 	stringFlag(&c.Redis.Addrs, "redis",
 		"host:port of the Redis cache, or comma-separated Redis Cluster nodes (default: no cache)")
 	stringFlag(&c.LogFormat, "log-format", "log format: text or json")

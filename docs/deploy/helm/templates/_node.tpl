@@ -11,6 +11,7 @@
   "data_dir" "storage.volume" "memory" "storage.memory or gateway.memory" "shards" "shards" "schema" "schema"
   "insecure" "insecure" "tls" "tls.clientSecret" "auth.admin_key_file" "auth.adminKeySecret"
   "grpc_addr" "" "http_addr" "" "resp_addr" "" "peer_addr" "" "cluster.join" "" "cluster.roles" ""
+  "cluster.zone" "" "cluster.require_zone" "requireZones"
   "cluster.replication" "replication" "cluster.tls" "tls.peerSecret" "redis.addrs" "redis.addrs" -}}
 {{- range $key, $replacement := $managed -}}
   {{- $path := splitList "." $key -}}
@@ -48,6 +49,9 @@
 {{- if and $v.schema (eq $role "storage") -}}
   {{- $_ := set $own "schema" "/etc/liana/config/schema.yaml" -}}
 {{- end -}}
+{{- if and $v.requireZones (eq $role "storage") -}}
+  {{- $own = merge $own (dict "cluster" (dict "require_zone" true)) -}}
+{{- end -}}
 {{- mergeOverwrite $config $own | toYaml -}}
 {{- end }}
 
@@ -60,6 +64,27 @@
   {{- fail (printf "%s.memory and memoryPercent leave %d MiB for lianad, which needs at least 256 MiB; raise one of them" (last .) $budget) -}}
 {{- end -}}
 {{ $budget }}MiB
+{{- end }}
+
+{{/* liana.spread is the JSON list of a role's topology spread constraints. */}}
+{{- define "liana.spread" -}}
+{{- $v := (first .).Values -}}
+{{- $zone := dict "topologyKey" "topology.kubernetes.io/zone" "maxSkew" 1 "whenUnsatisfiable" "ScheduleAnyway"
+  "labelSelector" (dict "matchLabels" (include "liana.selector" . | fromYaml)) -}}
+{{- /* Gateways must be able to move to the remaining zones during an outage. */ -}}
+{{- if and $v.requireZones (eq (last .) "storage") -}}
+  {{- /* minDomains is not set, because it would keep the pods of healthy zones from restarting once a failed zone's nodes are gone. */ -}}
+  {{- $_ := set $zone "whenUnsatisfiable" "DoNotSchedule" -}}
+  {{- $_ := set $zone "nodeTaintsPolicy" "Honor" -}}
+{{- end -}}
+{{- $given := (get $v (last .)).topologySpreadConstraints | default list -}}
+{{- $all := append $given $zone -}}
+{{- range $given -}}
+  {{- if eq .topologyKey $zone.topologyKey -}}
+    {{- $all = $given -}}
+  {{- end -}}
+{{- end -}}
+{{- toJson $all -}}
 {{- end }}
 
 {{/* liana.pod is the pod template of a role. */}}
@@ -77,7 +102,8 @@ metadata:
   labels: {{ merge (include "liana.selector" . | fromYaml) $node.podLabels | toJson }}
   annotations: {{ merge (dict "checksum/config" $checksum) $node.podAnnotations | toJson }}
 spec:
-  {{- include "liana.podSettings" (list $root $node) | nindent 2 }}
+  {{- include "liana.podSettings" (list $root (omit $node "topologySpreadConstraints")) | nindent 2 }}
+  topologySpreadConstraints: {{ include "liana.spread" . }}
   terminationGracePeriodSeconds: 60
   affinity:
     {{- if $node.affinity }}
@@ -100,6 +126,7 @@ spec:
         - start
         - --config=/etc/liana/config/{{ $role }}.yaml
         - --roles={{ $role }}
+        - --zone=$(POD_ZONE)
         - --memory={{ include "liana.memoryBudget" . }}
         - --grpc-addr=:7400
         - --http-addr=:7401
@@ -119,6 +146,9 @@ spec:
         - name: POD_IP
           valueFrom:
             fieldRef: {fieldPath: status.podIP}
+        - name: POD_ZONE
+          valueFrom:
+            fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
         {{- /* The LIANA variables configure the CLI for kubectl exec. */}}
         - {name: LIANA_ADDR, value: "localhost:7400"}
         {{- if $v.tls.clientSecret }}
