@@ -165,12 +165,6 @@ func testCutoverStopsFollowers(t *testing.T, db *databaseServer) {
 	start := func(flags ...string) *followerProcess {
 		return startFollower(t, slices.Concat(s.args, []string{"--recheck-after", "0s", "--policy", "skip"}, flags)...)
 	}
-	wantRefusal := func(p *followerProcess) {
-		t.Helper()
-		if code := p.wait(); code != 1 || !strings.Contains(testenv.LogTail(p.stderr), "refused by a cutover") {
-			t.Errorf("got exit code %d, want 1 and the reason", code)
-		}
-	}
 	paused := start("--status-interval", "1h", "--group", s.name) // Only the cluster can stop this one.
 	eventually(t, "the edges have arrived", func() bool { return len(exportedEdges(t, s.addr, "like")) == 2 })
 	metricsAddr := freeport.Addr()
@@ -180,14 +174,23 @@ func testCutoverStopsFollowers(t *testing.T, db *databaseServer) {
 
 	testenv.Pause(t, paused.command.Process)
 	s.cutOver().expect(t, 0)
-	wantRefusal(idle)
+	idle.wantCutOver()
 	s.exec("DELETE FROM %s", "a,1", "a,2")
 	if err := paused.command.Process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
-	wantRefusal(paused)
-	wantRefusal(start())
+	paused.wantCutOver()
+	start().wantCutOver()
 	s.want("a>1", "a>2")
+}
+
+// wantCutOver waits until a cutover has stopped the follower.
+func (p *followerProcess) wantCutOver() {
+	p.t.Helper()
+	code := p.wait()
+	if code != 1 || !strings.Contains(testenv.LogTail(p.stderr), "refused by a cutover") {
+		p.t.Errorf("got exit code %d, want 1 and the reason", code)
+	}
 }
 
 func wantFollowerMetrics(t *testing.T, addr string, samples ...string) {

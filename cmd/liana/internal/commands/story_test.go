@@ -2,6 +2,7 @@ package commands
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/sink/sinktest"
 	"github.com/lianadb/liana/server/testenv/kafkatest"
 )
@@ -45,13 +47,17 @@ func startCommand(t *testing.T, args ...string) (stop func()) {
 	return stop
 }
 
-// likingApp is an application with its likes in MySQL. want is what its users must see, whatever the
-// operator does.
+// likingApp is an application that moves its likes from MySQL to Liana. want is what its users must see,
+// whatever the operator does.
 type likingApp struct {
 	t      *testing.T
 	shards *shardedLikes
 	rng    *rand.Rand
 	want   sinktest.Data
+	// liana receives the writes after the cutover.
+	liana lianav1.GraphClient
+	// noteIsDeleted is true while the popular note is gone, so that users cannot see or withdraw their likes.
+	noteIsDeleted bool
 }
 
 func likeKey(user, note int) sinktest.EdgeKey {
@@ -92,7 +98,53 @@ func (a *likingApp) fillTables() {
 	}
 }
 
-// toggleInMySQL likes a note, or withdraws the like.
+// toggle likes a note, or withdraws the like.
+func (a *likingApp) toggle(user, note int) error {
+	if a.liana == nil {
+		return a.toggleInMySQL(user, note)
+	}
+	return a.send(a.recordToggle(user, note))
+}
+
+// recordToggle updates the model, and returns the write that does the same in Liana.
+func (a *likingApp) recordToggle(user, note int) *lianav1.Mutation {
+	m := &lianav1.Mutation{Type: "like", SrcId: fmt.Sprint(user), DstId: fmt.Sprint(note)}
+	if _, liked := a.want.Edges[likeKey(user, note)]; liked {
+		a.record(user, note, nil)
+		m.Op = lianav1.MutationOp_DELETE
+		return m
+	}
+	like := a.newLike()
+	a.record(user, note, like)
+	m.Op, m.Time, m.Properties = lianav1.MutationOp_ADD, like.Time, like.Properties
+	return m
+}
+
+// send writes to Liana. The mutations must be for different edges, so that they can be repeated.
+func (a *likingApp) send(mutations ...*lianav1.Mutation) error {
+	return retryFor(time.Minute, func() error {
+		resp, err := a.liana.MutateEdges(a.t.Context(), &lianav1.MutateEdgesRequest{Mutations: mutations})
+		if failed := resp.GetErrors(); len(failed) > 0 {
+			return errors.New(failed[0].GetMessage())
+		}
+		return err
+	})
+}
+
+// burst makes the users below a limit toggle their likes of all notes.
+func (a *likingApp) burst(users int) {
+	a.t.Helper()
+	for note := range storyNotes {
+		var mutations []*lianav1.Mutation
+		for user := range users {
+			mutations = append(mutations, a.recordToggle(user, note))
+		}
+		if err := a.send(mutations...); err != nil {
+			a.t.Fatal(err)
+		}
+	}
+}
+
 func (a *likingApp) toggleInMySQL(user, note int) (err error) {
 	db, table := a.shards.shard(user)
 	if _, liked := a.want.Edges[likeKey(user, note)]; liked {
@@ -107,7 +159,7 @@ func (a *likingApp) toggleInMySQL(user, note int) (err error) {
 	return err
 }
 
-// whileWriting calls f while users like and unlike notes in MySQL. Half of the writes go to the popular
+// whileWriting calls f while users like and unlike notes. Half of the writes go to the popular
 // note. f must not use the model.
 func (a *likingApp) whileWriting(f func()) {
 	done := make(chan struct{})
@@ -120,7 +172,10 @@ func (a *likingApp) whileWriting(f func()) {
 		for {
 			// Users 0 to 299 write often, so that they change the same edges several times.
 			note := []int{popularNote, a.rng.IntN(storyNotes)}[a.rng.IntN(2)]
-			if err := a.toggleInMySQL(a.rng.IntN(300), note); err != nil {
+			if note == popularNote && a.noteIsDeleted {
+				note++
+			}
+			if err := a.toggle(a.rng.IntN(300), note); err != nil {
 				a.t.Error(err)
 				return
 			}
@@ -152,8 +207,9 @@ func (a *likingApp) awaitModel(node *lianadProcess) {
 	}
 }
 
-// An application keeps writing to MySQL while Liana imports and follows it. Its reads move to Liana. An
-// operator then deletes a popular note by mistake, and recovers it as docs/undo.md describes.
+// An application keeps writing to MySQL while Liana imports and follows it, and then cuts over. With Liana as
+// its only copy, it survives a cleanup of the old tables, an outage of the backup service, the deletion of a
+// popular note, and the loss of all nodes.
 func TestMoveInAndUndoAMistake(t *testing.T) {
 	shards := startShardedLikes(t)
 	broker := kafkatest.Shared(t)
@@ -163,7 +219,7 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	nodes := []*lianadProcess{first, startLianad(t, "--join", first.peer), startLianad(t, "--join", first.peer)}
 	awaitThreeVoters(t, first)
 	addrs := nodes[0].addr + "," + nodes[1].addr + "," + nodes[2].addr
-	dir, location := t.TempDir(), t.TempDir()
+	location := t.TempDir()
 	table := func(args ...string) []string {
 		args = append(args, shards.args()...)
 		return append(args, "--addr", addrs, "--type", "like", "--from", "user",
@@ -171,11 +227,14 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	}
 
 	t.Log("Liana imports and follows 16 tables on two servers")
+	var follow []string
+	var follower *followerProcess
+	var stopBackups func()
 	app.whileWriting(func() {
-		topic := shards.capture(t, broker)
-		startCommand(t, table("import", "debezium", "--brokers", broker.Addr, "--topic", topic)...)
+		follow = table("import", "debezium", "--brokers", broker.Addr, "--topic", shards.capture(t, broker))
+		follower = startFollower(t, follow...)
 		nodes[0].retry("backup create " + location)
-		startArchiver(t, addrs, location)
+		stopBackups = startArchiver(t, addrs, location)
 	})
 
 	t.Log("reads move to Liana, and new features use only Liana")
@@ -199,8 +258,28 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 		app.awaitModel(node)
 	}
 
+	t.Log("writes move to Liana; someone empties the old tables, and the follower is restarted")
+	mustRun(t, table("cutover", "mysql")...)
+	app.liana = lianav1.NewGraphClient(nodes[1].dial())
+	app.whileWriting(func() {
+		shards.execAll(t, "DELETE FROM %s")
+		follower.wantCutOver()
+		startFollower(t, follow...).wantCutOver()
+	})
+	app.awaitModel(nodes[2])
+
+	t.Log("the backup service is lost during a burst")
+	app.whileWriting(stopBackups)
+	app.burst(1000)
+	stopBackups = startArchiver(t, addrs, location)
+	awaitArchive(t, location, time.Now())
+	if backups := listBackups(t, location); len(backups) != 1 {
+		t.Fatalf("got the backups %+v, want one whose archive has no gap", backups)
+	}
+
 	t.Log("an operator deletes the popular note")
 	note := fmt.Sprint("note:", popularNote)
+	app.noteIsDeleted = true
 	app.whileWriting(func() { mustRun(t, "vertex", "delete", note, "--wait", "--addr", addrs) })
 	add(1, "favorite", popularNote) // This user favorites the note again, and the next one also takes it back.
 	add(2, "favorite", popularNote)
@@ -208,38 +287,31 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	delete(app.want.Edges, sinktest.EdgeKey{Src: "user:2", Type: "favorite", Dst: note})
 	add(100, "favorite", popularNote)
 	view(popularNote, 5)
-	// This like is withdrawn while Liana does not have it, so only MySQL knows.
-	if err := app.toggleInMySQL(1000, popularNote); err != nil {
-		t.Fatal(err)
-	}
-	if left := exportedData(nodes[0]).Count("like", note); left > 300 {
+	if left := exportedData(nodes[0]).Count("like", note); left > 0 {
 		t.Fatalf("the deleted note still has %d likes", left)
 	}
 
 	t.Log("the operator recovers the note while the application keeps writing")
 	undo := func() { mustRun(t, "undo", "vertex", location, note, "--yes", "--addr", addrs) }
 	app.whileWriting(undo)
-
-	// The undo alone must recover everything. The repair may only remove the likes that were withdrawn
-	// in MySQL while Liana did not have them.
-	err := retryFor(time.Minute, func() error {
-		got := exportedData(nodes[2])
-		for key := range got.Edges {
-			if _, ok := app.want.Edges[key]; !ok && key.Type == "like" && key.Dst == note {
-				delete(got.Edges, key)
-				got.Counters[fmt.Sprintf("user:%d likes_received", popularNote)]--
-			}
-		}
-		return got.Equal(app.want)
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	mustRun(t, table("verify", "mysql", "--full", "--repair", "--yes", "--save-dir", dir)...)
+	app.awaitModel(nodes[2])
+	app.burst(100)
 	undo() // A repetition changes nothing.
 	for _, node := range nodes {
 		app.awaitModel(node)
 	}
-	wantOutput(t, 0, "no differences", table("verify", "mysql", "--full")...)
 	nodes[1].retry("check")
+
+	t.Log("all nodes are lost, and one command restores the data")
+	awaitArchive(t, location, time.Now())
+	stopBackups()
+	for _, node := range nodes {
+		node.kill()
+	}
+	replacement := startLianad(t)
+	replacement.awaitReady()
+	replacement.run("restore " + location + " --yes --scratch " + t.TempDir())
+	liana(append(follow, "--addr", replacement.addr)...).expect(t, 1, "were cut over")
+	app.awaitModel(replacement)
+	replacement.retry("check")
 }
