@@ -99,19 +99,19 @@ tests:
               description: 'Correct the clocks, and run liana cluster reset-clock.'
       - {eval_time: 20m, alertname: LianaLogTimeAhead, exp_alerts: []}
   - name: unread changes that near their budget are critical
-    interval: 1m
+    interval: 5m
     input_series:
       - series: 'liana_health_problems{job="liana",instance="a",condition="change_log_filling"}'
         values: '0 1 1 1 0'
     alert_rule_test:
-      - eval_time: 3m
+      - eval_time: 15m
         alertname: LianaChangeLogFilling
         exp_alerts:
           - exp_labels: {job: liana, instance: a, condition: change_log_filling, severity: critical}
             exp_annotations:
               summary: 'A shard on a will soon delete changes that the archive or the sink lacks.'
               description: 'Repair the backup service or the destination of the sink. See liana_change_log_unread_ratio.'
-      - {eval_time: 5m, alertname: LianaChangeLogFilling, exp_alerts: []}
+      - {eval_time: 20m, alertname: LianaChangeLogFilling, exp_alerts: []}
   - name: a lasting expiry lag causes a warning, until the shard has caught up
     interval: 5m
     input_series:
