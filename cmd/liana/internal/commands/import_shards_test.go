@@ -211,7 +211,7 @@ func (s *shardTest) testMovedRows() {
 	s.load()
 	s.insert(15, 2)
 	for _, user := range []int{0, 2} {
-		s.exec(s.T, user, fmt.Sprint("DELETE FROM %s WHERE user_id = ", user))
+		s.exec(s.T, user, "DELETE FROM %s WHERE user_id = "+fmt.Sprint(user))
 		s.publish("d", user)
 	}
 	s.likes = s.likes[1:]
