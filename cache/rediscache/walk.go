@@ -46,7 +46,11 @@ func (w *walker) scan(ctx context.Context, visit func(context.Context, string) e
 			return err
 		}
 		for _, key := range keys {
-			if err := visit(ctx, key); err != nil {
+			err := visit(ctx, key)
+			if owner, moved := redis.IsMovedError(err); moved {
+				err = w.visitAt(ctx, owner, key, visit)
+			}
+			if err != nil {
 				return fmt.Errorf("%s: %w", key, err)
 			}
 		}
@@ -54,6 +58,16 @@ func (w *walker) scan(ctx context.Context, visit func(context.Context, string) e
 			return nil
 		}
 	}
+}
+
+// visitAt visits a key on another server of a Redis Cluster. After a failover or a slot migration, SCAN can
+// return keys that the server no longer serves.
+func (w *walker) visitAt(ctx context.Context, addr, key string, visit func(context.Context, string) error) error {
+	scanned := w.server
+	w.server = redis.NewClient(&redis.Options{Addr: addr})
+	err := errors.Join(visit(ctx, key), w.server.Close())
+	w.server = scanned
+	return err
 }
 
 func (w *walker) visitHeader(ctx context.Context, key string) error {
