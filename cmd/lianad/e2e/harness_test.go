@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"strings"
@@ -212,7 +213,7 @@ func (p *process) daemon() *daemon {
 		t.Fatal("timed out waiting for the startup line")
 	}
 	conn, err := grpc.NewClient(d.info["grpc"], grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithPerRPCCredentials(defaultKeyCredentials{}), grpc.WithContextDialer(dialNode))
+		grpc.WithPerRPCCredentials(defaultKeyCredentials{}), grpc.WithContextDialer(d.dialWhileRunning))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -223,6 +224,17 @@ func (p *process) daemon() *daemon {
 	d.cache, d.changes = pb.NewCacheClient(conn), pb.NewChangesClient(conn)
 	d.activity = pb.NewActivityClient(conn)
 	return d
+}
+
+// dialWhileRunning does not connect after the process has exited, because a server of another test may have
+// taken its port.
+func (p *process) dialWhileRunning(ctx context.Context, addr string) (net.Conn, error) {
+	select {
+	case <-p.exited:
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
+	default:
+		return dialNode(ctx, addr)
+	}
 }
 
 func (p *process) signal(s syscall.Signal) {
