@@ -163,6 +163,7 @@ test-e2e-2:
 	$(SYSTEM_TEST) -skip '^Test([A-Q]|WholeSystem$$|Simulation$$)' $(E2E_PKG)
 test-cli:
 	$(SYSTEM_TEST) $(CLI_PKG)
+	$(SYSTEM_TEST) ./docs/examples/mysqlcopy
 test-lianabench:
 	$(SYSTEM_TEST) -p 1 $(BENCH_PKGS)
 
