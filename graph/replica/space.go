@@ -1,9 +1,6 @@
 package replica
 
-import (
-	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/kv/shard"
-)
+import "github.com/lianadb/liana/kv/shard"
 
 // Space has the operations that a node needs to reclaim the disk space of its replicas.
 type Space struct{ replicas *Set }
@@ -47,11 +44,11 @@ func (s Space) TrimChangeLogs(fraction float64) (shards int) {
 			continue
 		}
 		// The reduced retention is temporary, because the store's reconciler restores the configured limits.
-		bounds, ok := v.Retention.Reduced(fraction)
+		reduced, ok := v.Retention.Reduced(fraction)
 		if !ok {
 			continue
 		}
-		if _, err := group.ProposeAsync(codec.EncodeSetRetention(bounds), shard.System); err == nil {
+		if _, err := group.ProposeAsync(reduced.Encode(), shard.System); err == nil {
 			shards++
 		}
 	}

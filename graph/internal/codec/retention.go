@@ -157,16 +157,19 @@ func (r *LogRetention) NextTrimTime(pos graph.Position) int64 {
 // consumers that are nearly caught up do not miss changes.
 const minChangeLogBytes = 1 << 20
 
-// Reduced returns retention limits that trim about the given fraction of the log, or false if nothing can be
-// trimmed. The log can be cut only at the points in r.Marks, so the limits trim at least to the next such point.
-func (r *LogRetention) Reduced(fraction float64) (graph.Retention, bool) {
+// Reduced returns a command that trims about the given fraction of the log, or false if nothing can be trimmed.
+// The log can be cut only at the points in r.Marks, so the command trims at least to the next such point. It
+// keeps the hold, without which the other limits could trim far more unread changes.
+func (r *LogRetention) Reduced(fraction float64) (SetRetention, bool) {
 	if len(r.Marks) < 2 {
-		return graph.Retention{}, false
+		return SetRetention{}, false
 	}
 	size, afterNextMark := r.Written-r.Marks[0].Written, r.Written-r.Marks[1].Written
-	bounds := r.Bounds
-	bounds.Bytes = min(max(uint64(float64(size)*(1-fraction)), minChangeLogBytes), afterNextMark)
-	return bounds, bounds.Bytes >= minChangeLogBytes
+	target := min(max(uint64(float64(size)*(1-fraction)), minChangeLogBytes), afterNextMark)
+	c := SetRetention{Bounds: r.Bounds, Hold: r.Hold}
+	c.Bounds.Bytes = target
+	c.Hold.Bytes = min(c.Hold.Bytes, target)
+	return c, target >= minChangeLogBytes
 }
 
 const retentionVersion = 2
@@ -191,9 +194,6 @@ type SetRetention struct {
 
 // Encode returns c encoded for the Raft log.
 func (c SetRetention) Encode() []byte { return encode(CmdSetRetention, c) }
-
-// EncodeSetRetention returns a SetRetention without a hold, encoded for the Raft log.
-func EncodeSetRetention(r graph.Retention) []byte { return SetRetention{Bounds: r}.Encode() }
 
 func (c SetRetention) validate() error {
 	if c.Bounds.Age < 0 {

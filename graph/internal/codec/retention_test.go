@@ -39,13 +39,29 @@ func TestTrimmingAChangeLogAlwaysMakesProgress(t *testing.T) {
 		Marks:   []LogMark{{0, 0, 0}, {1, 0, 4 * mib}, {2, 0, 8 * mib}, {3, 0, 12 * mib}, {4, 0, 15*mib - 1}},
 	}
 	for _, want := range []uint64{11 * mib, 7 * mib, 3 * mib, 3 * mib} {
-		if bounds, ok := r.Reduced(0.5); ok {
-			r.Bounds = bounds
+		if c, ok := r.Reduced(0.5); ok {
+			r.Bounds = c.Bounds
 			r.Advance(4, 0)
 		}
 		if got := r.Written - r.Marks[0].Written; got != want {
 			t.Fatalf("the log has %d bytes, want %d", got, want)
 		}
+	}
+}
+
+func TestReducedTrimsOnlyItsShareOfHeldChanges(t *testing.T) {
+	const mib = 1 << 20
+	r := LogRetention{
+		Bounds:  graph.Retention{Entries: 1},
+		Hold:    LogHold{Bytes: 100 * mib},
+		Written: 16 * mib,
+		Marks:   []LogMark{{0, 0, 0}, {1, 0, 4 * mib}, {2, 0, 8 * mib}, {3, 0, 12 * mib}},
+	}
+	c, _ := r.Reduced(0.25)
+	r.Bounds, r.Hold = c.Bounds, c.Hold
+	r.Advance(4, 0)
+	if got := r.Written - r.Marks[0].Written; got != 12*mib {
+		t.Errorf("the log has %d bytes, want %d", got, 12*mib)
 	}
 }
 

@@ -141,7 +141,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("owners", codec.EncodeOwners(graph.InitialOwners(3)))
 	line("cmd verified", codec.EncodeVerified(7))
 	line("cmd recover", []byte{codec.CmdRecover})
-	line("cmd retain", codec.EncodeSetRetention(graph.Retention{Entries: 5, Bytes: 600, Age: time.Second}))
+	line("cmd retain", encodeRetention(graph.Retention{Entries: 5, Bytes: 600, Age: time.Second}))
 	log := codec.LogRetention{
 		Bounds: graph.Retention{Entries: 5, Bytes: 600, Age: time.Second}, Written: 70,
 		Marks: []codec.LogMark{{Position: 3, Time: 1000, Written: 7}, {Position: 300, Time: 1001, Written: 60}},

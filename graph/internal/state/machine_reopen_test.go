@@ -246,7 +246,7 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 	case 18:
 		return codec.EncodeClearList(graphtest.LikesOfNote(vertex.ID))
 	case 19:
-		return codec.EncodeSetRetention(graph.Retention{Entries: 5000, Age: time.Duration(rng.Intn(60)) * time.Second})
+		return encodeRetention(graph.Retention{Entries: 5000, Age: time.Duration(rng.Intn(60)) * time.Second})
 	case 20:
 		if rng.Intn(4) == 0 {
 			return []byte{codec.CmdRecover}

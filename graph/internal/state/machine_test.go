@@ -315,7 +315,7 @@ func TestDerivedCountersSeeEarlierOperationsInEntry(t *testing.T) {
 func TestChangeLogIsNumberedAndTrimmed(t *testing.T) {
 	m := graphtest.NewMachine(t, 0, 1)
 	defer m.Close()
-	graphtest.MustApply(t, m, 0, codec.EncodeSetRetention(graph.Retention{Entries: 100}))
+	graphtest.MustApply(t, m, 0, encodeRetention(graph.Retention{Entries: 100}))
 	n := uint64(0)
 	for round := range 40 {
 		ms := make([]graph.Mutation, 2000)

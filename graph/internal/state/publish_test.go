@@ -70,7 +70,7 @@ func TestCountersInViewAreImmutable(t *testing.T) {
 	if published == 0 {
 		t.Error("test setup: no unwritten change was published")
 	}
-	_, err := graphtest.ApplyCommands(m, 3000, codec.EncodeSetRetention(graph.Retention{Entries: 10}))
+	_, err := graphtest.ApplyCommands(m, 3000, encodeRetention(graph.Retention{Entries: 10}))
 	graphtest.Must(t, err)
 	if m.PublishUnwritten(3000) {
 		t.Error("PublishUnwritten = true after a change of the retention limits, want false")

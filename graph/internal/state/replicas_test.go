@@ -62,7 +62,7 @@ func runRandomReplicas(t *testing.T, seed int64) {
 		case n == 11:
 			s.clockOffset += rng.Int63n(200) * expiryStep // Advance up to 200 seconds so that request IDs expire.
 		case n == 12 && rng.Intn(4) == 0:
-			s.apply(m, false, codec.EncodeSetRetention(graph.Retention{
+			s.apply(m, false, encodeRetention(graph.Retention{
 				Entries: uint64(rng.Intn(2000)), Bytes: uint64(rng.Intn(1 << 18)),
 			}))
 		default:

@@ -43,7 +43,7 @@ func TestChangeLogRespectsRetention(t *testing.T) {
 			for i := range steps {
 				if i%(steps/len(bounds)) == 0 {
 					prevFloor = m.Applied().ChangeFloor
-					graphtest.MustApply(t, m, now, codec.EncodeSetRetention(bounds[i*len(bounds)/steps]))
+					graphtest.MustApply(t, m, now, encodeRetention(bounds[i*len(bounds)/steps]))
 				}
 				now += int64(rng.Intn(4_000_000))
 				ms := make([]graph.Mutation, 1+rng.Intn(100))
@@ -116,7 +116,7 @@ func verifyRetention(t *testing.T, m *state.Machine, history []loggedEntry, prev
 // A child shard inherits its parent's retention limits and starts with an empty change log.
 func TestChildInheritsRetention(t *testing.T) {
 	s := newTestCluster(t, 1)
-	s.apply(s.machines[0], true, codec.EncodeSetRetention(graph.Retention{Entries: 5000, Age: time.Hour}))
+	s.apply(s.machines[0], true, encodeRetention(graph.Retention{Entries: 5000, Age: time.Hour}))
 	for i := range 50 {
 		s.mutate(s.like(graph.OpAdd, uint64(i+1), 7), true)
 	}
@@ -135,4 +135,8 @@ func TestChildInheritsRetention(t *testing.T) {
 	s.restart(1)
 	s.drain()
 	s.verify()
+}
+
+func encodeRetention(bounds graph.Retention) []byte {
+	return codec.SetRetention{Bounds: bounds}.Encode()
 }
