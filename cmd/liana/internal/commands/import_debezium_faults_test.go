@@ -60,7 +60,11 @@ func (s *scriptedTable) exec(statement string, pairs ...string) {
 	s.Helper()
 	s.db.exec("root", "shop", fmt.Sprintf(statement, s.name))
 	for _, pair := range pairs {
-		s.publish(s.event(pair))
+		event := s.event(pair)
+		if strings.HasPrefix(statement, "DELETE") {
+			event = strings.Replace(event, `"op": "u", "after"`, `"op": "d", "before"`, 1)
+		}
+		s.publish(event)
 	}
 }
 
@@ -120,6 +124,7 @@ func TestDebeziumWithScriptedEvents(t *testing.T) {
 		"labels": testFollowLabels, "symmetric": testFollowSymmetric, "TLS and SASL": testFollowSecurely,
 		"vertex jobs": testFollowVertexJobs, "empty table": testFollowEmptyTable,
 		"stopped connector": testStoppedConnector, "cutover": testCutoverStopsFollowers,
+		"omitted server": testUpdateOnOmittedServer,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, db) })
 	}
@@ -173,6 +178,19 @@ func testLateCommit(t *testing.T, db *databaseServer) {
 	}
 	s.run(0)
 	s.want("a>1", "a>2")
+}
+
+// PostgreSQL's events do not name their server, so the follower accepts those of a server that it cannot read.
+func testUpdateOnOmittedServer(t *testing.T, db *databaseServer) {
+	s := newScriptedTable(t, db, "like")
+	s.args = append(s.args, "--where", "label IS NULL")
+	s.insert("a,1", "a,2")
+	s.run(0)
+	mustRun(t, "edge", "add", "user:b", "like", "note:1", "--addr", s.addr)
+	s.publish(s.event("b,1"))
+	s.exec("UPDATE %s SET label = 'deleted' WHERE n = '2'", "a,2")
+	s.run(1, "has not caught up", "user:b like note:1")
+	s.want("a>1", "b>1")
 }
 
 func testDeletedEvents(t *testing.T, db *databaseServer) {

@@ -44,7 +44,7 @@ func decodeEvent(
 		return nil, errors.New(`the table was truncated; delete its edges with "liana verify" and --full --repair`)
 	}
 nextImage:
-	for _, image := range []map[string]json.RawMessage{e.Before, e.After} {
+	for side, image := range []map[string]json.RawMessage{e.Before, e.After} {
 		var key migrate.RowKey
 		for i, name := range names {
 			if image == nil || string(image[name]) == "null" {
@@ -54,7 +54,10 @@ nextImage:
 				return nil, fmt.Errorf("column %s: %w", name, err)
 			}
 		}
-		keys = append(keys, migrate.Change{Key: key, Inserted: e.Op == "c" || e.Op == "r"})
+		keys = append(keys, migrate.Change{Key: key, Present: side == 1})
+	}
+	if len(keys) == 2 && keys[0].Key == keys[1].Key {
+		return keys[1:], nil
 	}
 	return keys, nil
 }

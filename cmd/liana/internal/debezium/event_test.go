@@ -61,7 +61,8 @@ func TestDecodeEventReturnsOldAndNewKeys(t *testing.T) {
 	const row, moved = `{"u": 1, "n": 2, "other": [1.5]}`, `{"u": 1, "n": 3}`
 	for value, want := range map[string]string{
 		event("r", "null", row):                                      "[{[1 2 ] true}]",
-		event("u", row, moved):                                       "[{[1 2 ] false} {[1 3 ] false}]",
+		event("u", row, moved):                                       "[{[1 2 ] false} {[1 3 ] true}]",
+		event("u", row, row):                                         "[{[1 2 ] true}]",
 		event("d", row, "null"):                                      "[{[1 2 ] false}]",
 		event("u", row, `{"u": null, "n": 2}`):                       "[{[1 2 ] false}]",
 		`{"schema": {}, "payload": ` + event("c", "null", row) + `}`: "[{[1 2 ] true}]",

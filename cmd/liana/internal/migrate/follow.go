@@ -30,9 +30,9 @@ type RowKey [3]string
 // Change names a row before or after a change event.
 type Change struct {
 	Key RowKey
-	// Inserted is true for an insert and for a row of a snapshot. Such a change does not delete an edge whose
-	// row is absent: either the row's deletion has an event of its own, or the lookup cannot see the row.
-	Inserted bool
+	// Present is true if the row has this key after the change. Such a change does not delete an edge whose row
+	// is absent: either the row's deletion has an event of its own, or the lookup cannot see the row.
+	Present bool
 }
 
 // Follower makes single edges equal to their current rows in a table. It compares and repairs them as
@@ -172,8 +172,11 @@ func (f *Follower) Sync(ctx context.Context, changes []Change, final bool) (map[
 	for _, change := range changes {
 		if id, ok := f.identify(change.Key); ok {
 			edges[id] = change.Key
-			deletable[id] = deletable[id] || !change.Inserted
+			deletable[id] = deletable[id] || !change.Present
 		}
+	}
+	if err := f.markExcluded(ctx, changes, deletable); err != nil {
+		return nil, err
 	}
 	clear(f.v.seenInSource)
 	clear(f.v.hasInvalidRow)
@@ -221,6 +224,43 @@ func (f *Follower) Sync(ctx context.Context, changes []Change, final bool) (map[
 		delete(f.unconfirmed, id)
 	}
 	return problems, f.findInvalidRows(ctx, changes, problems)
+}
+
+// markExcluded marks the edges as deletable that have a row that --where excludes, as after a soft delete.
+func (f *Follower) markExcluded(ctx context.Context, changes []Change, deletable map[edgeID]bool) error {
+	var filters []sqltable.Filter
+	for _, change := range changes {
+		if change.Present {
+			filters = append(filters, f.filter(change.Key))
+		}
+	}
+	for part := range slices.Chunk(filters, lookupBatch) {
+		rows, err := f.source.FindExcluded(ctx, part)
+		if err != nil {
+			return err
+		}
+		for _, row := range rows {
+			if id, ok := f.identify(f.keyOf(row.Values)); ok {
+				deletable[id] = true
+			}
+		}
+	}
+	return nil
+}
+
+func (f *Follower) filter(key RowKey) sqltable.Filter {
+	filter := make(sqltable.Filter)
+	for i, column := range f.columns {
+		filter[column] = key[i]
+	}
+	return filter
+}
+
+func (f *Follower) keyOf(row [][]byte) (key RowKey) {
+	for i, column := range f.columns {
+		key[i] = string(row[column])
+	}
+	return key
 }
 
 // checkNotUnhiding returns ErrVertexBusy if a vertex of the edge is being unhidden. Until the job reaches
@@ -273,11 +313,7 @@ func (f *Follower) findInvalidRows(ctx context.Context, changes []Change, proble
 	for _, change := range changes {
 		key := change.Key
 		if id, ok := f.identify(key); !ok || f.v.hasInvalidRow[id] {
-			filter := make(sqltable.Filter)
-			for i, column := range f.columns {
-				filter[column] = key[i]
-			}
-			filters = append(filters, filter)
+			filters = append(filters, f.filter(key))
 		}
 	}
 	for part := range slices.Chunk(filters, lookupBatch) {
@@ -288,10 +324,7 @@ func (f *Follower) findInvalidRows(ctx context.Context, changes []Change, proble
 		rows := f.source.readerFor(found)
 		for range found {
 			r, _ := rows.next(ctx) // The rows are in memory.
-			var key RowKey
-			for i, column := range f.columns {
-				key[i] = string(r.fields[column])
-			}
+			key := f.keyOf(r.fields)
 			err := f.mapping.apply(new(lianav1.Mutation), r.fields)
 			if _, ok := f.identify(key); !ok && err == nil {
 				err = errors.New("an integer ID has leading zeros or a prefix, or a symmetric edge is a self-loop")

@@ -148,6 +148,19 @@ func (s *Set) Find(ctx context.Context, filters []Filter) ([]Row, error) {
 	return append(rows, moved...), err
 }
 
+// FindExcluded returns the rows that match any of the filters, but not Selection.Where.
+func (s *Set) FindExcluded(ctx context.Context, filters []Filter) ([]Row, error) {
+	if s.Tables[0].condition == "" {
+		return nil, nil
+	}
+	rows, err := collect(ctx, s, func(ctx context.Context, t *Table) ([]Row, error) {
+		complement := *t
+		complement.condition = "(" + t.condition + "\n) IS NOT TRUE"
+		return complement.Find(ctx, filters)
+	})
+	return slices.Concat(rows...), err
+}
+
 func (s *Set) findOnce(ctx context.Context, filters []Filter) ([]Row, error) {
 	rows, err := collect(ctx, s, func(ctx context.Context, t *Table) ([]Row, error) { return t.Find(ctx, filters) })
 	return slices.Concat(rows...), err
