@@ -143,6 +143,20 @@ func TestCutoverSurvivesSchemaChangesAndRestores(t *testing.T) {
 	mustRun(t, m.args("import")...)
 }
 
+func TestUndoOfDropRestoresCutover(t *testing.T) {
+	t.Parallel()
+	m, location := startRedisMigration(t), t.TempDir()
+	archiveOnce(t, m.addr, location)
+	startFollower(t, "backup", "run", location, "--interval", "100ms", "--addr", m.addr)
+	m.cutOver().expect(t, 0)
+	m.run("schema put --yes " + writeTempFile(t, "vertices: [{name: a}]\nedges: [{name: b, from: a, to: a}]"))
+	m.wantStatus("no edge type")
+	for range 2 {
+		m.run("undo drop --yes " + location + " like")
+		liana(m.repairArgs()...).expect(t, exitNotChecked, "were cut over")
+	}
+}
+
 func (s *scriptedTable) cutOver() result {
 	return liana("cutover", "postgres", s.db.url("root", "shop"), "--addr", s.addr, "--table", s.name, "--settle", "0s",
 		"--type", s.edgeType, "--from", "user", "--to", "note", "--columns", "src=u,dst=n,time_s=at")

@@ -165,8 +165,40 @@ func (p *pass) recoverSchema(ctx context.Context) error {
 	if resp.Pending {
 		return errors.New("the types are declared again, but a shard has not confirmed that")
 	}
-	if p.preview || !resp.Changed {
+	if p.preview {
+		return nil
+	}
+	if err := p.recoverCutovers(ctx); err != nil {
+		return fmt.Errorf("the types are declared again, but do not refuse their old database yet: %w", err)
+	}
+	if !resp.Changed {
 		return nil
 	}
 	return p.loadHistory(ctx)
+}
+
+// recoverCutovers repeats the cutovers of the dropped types, or an old follower could delete the recovered edges.
+func (p *pass) recoverCutovers(ctx context.Context) error {
+	live, err := p.Admin.GetSchema(ctx, new(lianav1.GetSchemaRequest))
+	if err != nil {
+		return err
+	}
+	for _, def := range p.edgeTypes() {
+		name, dstType := p.edgeTypeName(def), p.vertexTypeName(def.To)
+		old, _ := p.old.Cutover(def.ID)
+		isCutOver := slices.ContainsFunc(live.Cutovers, func(c *lianav1.Cutover) bool {
+			return c.Complete && c.Type == name && c.DstType == dstType
+		})
+		if !old.Complete || isCutOver {
+			continue
+		}
+		steps := []lianav1.CutoverStep{lianav1.CutoverStep_CUTOVER_BEGIN, lianav1.CutoverStep_CUTOVER_COMPLETE}
+		for _, step := range steps {
+			req := &lianav1.SetCutoverRequest{Type: name, DstTypes: []string{dstType}, Step: step, Attempt: old.Attempt}
+			if _, err := p.Admin.SetCutover(ctx, req); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
