@@ -205,10 +205,12 @@ func (s *Service) scrub(v survey) task {
 	}}
 }
 
-// checkFiles checks that all blocks of a backup exist, and verifies the checksums of the segments after it.
+// checkFiles verifies the checksums of a backup's blocks and of the segments after it.
 func checkFiles(ctx context.Context, repo *backup.Repository, m *backup.Manifest) error {
-	if err := repo.CheckStored(ctx, m); err != nil {
-		return err
+	for _, shard := range m.Shards {
+		if err := repo.ReadEach(ctx, &shard, func(*backup.Block, []byte) error { return nil }); err != nil {
+			return err
+		}
 	}
 	chains, err := repo.Chains(ctx)
 	if err != nil {

@@ -1,10 +1,12 @@
 package commands
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
 
+	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/server/node"
 )
 
@@ -39,6 +41,9 @@ func TestBackupServiceReplacesDamagedBlocks(t *testing.T) {
 	n, location := startSchemaNode(t, func(*node.Config) {}), t.TempDir()
 	n.want("edge add user:1 like note:1", "")
 	n.want("backup run --once "+location, "recoverable")
+	corruptDataBlock(t, location)
+	n.want("backup run --once "+location, "recoverable")
+	n.want("backup verify "+location, "clean")
 	for _, damage := range []func(string) error{os.Remove, func(file string) error { return os.Truncate(file, 30) }} {
 		blocks, _ := filepath.Glob(filepath.Join(location, "blocks", "*", "*"))
 		for _, file := range blocks {
@@ -49,5 +54,29 @@ func TestBackupServiceReplacesDamagedBlocks(t *testing.T) {
 		n.want("backup verify "+location, "error:.*cannot be restored")
 		n.want("backup run --once "+location, "recoverable")
 		n.want("backup verify "+location, "clean")
+	}
+}
+
+// corruptDataBlock overwrites the data of a backup's first shard. It keeps the index and the sizes of the files.
+func corruptDataBlock(t *testing.T, location string) {
+	repo, err := backup.OpenDir(location, backup.ReadOnly)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer repo.Close()
+	m, err := repo.Load(t.Context(), listBackups(t, location)[0].Name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = repo.ReadEach(t.Context(), &m.Shards[0], func(b *backup.Block, _ []byte) error {
+		files, _ := filepath.Glob(filepath.Join(location, "blocks", "*", fmt.Sprint(b.Digest)+"*"))
+		info, err := os.Stat(files[0])
+		if err != nil {
+			return err
+		}
+		return os.WriteFile(files[0], make([]byte, info.Size()), 0o600)
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }
