@@ -340,7 +340,7 @@ var owners = []owner{
 	{"github.com/cenkalti/backoff/v5", []string{"..."}, nil},
 	{"github.com/KimMachineGun/automemlimit", []string{"server/node/memory"}, nil},
 	{"github.com/dustin/go-humanize", []string{"server/node/memory", "server/internal/console", "cmd/..."}, nil},
-	{"github.com/prometheus/procfs", []string{"cmd/lianabench/...", "server/cluster"}, nil},
+	{"github.com/prometheus/procfs", []string{"cmd/lianabench/...", "server/cluster"}, []string{"cmd/liana/..."}},
 	{"github.com/sony/gobreaker/v2", []string{"cache/rediscache"}, nil},
 	{"github.com/swaggest/swgui", []string{"server/internal/web"}, nil},
 	{"github.com/anishathalye/porcupine", nil, []string{"..."}},

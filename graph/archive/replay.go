@@ -44,7 +44,11 @@ func (a *Archive) Replay(
 	if err := rows(func(row []byte) error { return r.addRow(ctx, row) }); err != nil {
 		return err
 	}
-	return r.finish(ctx)
+	if err := r.finish(ctx); err != nil {
+		return err
+	}
+	// A flush combines the merge operands of each list, which every later scan would otherwise have to repeat.
+	return a.store.Flush()
 }
 
 // A replayer applies the change archive to the shards of a backup.

@@ -39,7 +39,7 @@ func (r unreliableRemote) Deliver(ctx context.Context, to uint32, cmd []byte) (r
 	_ = wait.Sleep(ctx, 100*time.Millisecond) // A sender pipelines deliveries if the network is steadily slow.
 	maybeDelay := func() {
 		if rand.N(3) == 0 {
-			_ = wait.Sleep(ctx, rand.N(200*time.Millisecond)) // Half of these exceed the receiver's patience.
+			_ = wait.Sleep(ctx, rand.N(200*time.Millisecond)) // Half of these exceed the receiver's timeout.
 		}
 	}
 	attempts, lost := 1, false

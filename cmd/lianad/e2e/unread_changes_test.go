@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -99,7 +98,7 @@ func TestUnpublishedChangesSurviveAnOutage(t *testing.T) {
 }
 
 func TestArchiveHasNoGapAfterTenMillionLikes(t *testing.T) {
-	if os.Getenv("LIANA_LONG") == "" {
+	if !isLongRun() {
 		t.Skip("long test: run make test-long")
 	}
 	d := startDaemon(t, t.TempDir(), "--shards", "1")

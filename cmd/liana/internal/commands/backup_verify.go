@@ -10,21 +10,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/scratchstore"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/archive"
 	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
-	"github.com/lianadb/liana/kv/pebblekv"
 )
-
-// openScratchStore opens a store for the rows of a backup. Its caches are small, so that the
-// command can run in a container with little memory.
-func openScratchStore(dir string) (kv.Store, error) {
-	return pebblekv.Open(dir, pebblekv.Options{
-		Profile: pebblekv.State, Merger: graph.Merger(), CacheBytes: 16 << 20, MemTableBytes: 8 << 20,
-	})
-}
 
 func newBackupVerifyCommand(env *cli.Env) *cobra.Command {
 	var scratch string
@@ -205,20 +197,14 @@ type unpackedBackup struct {
 	*archive.Archive
 	report check.Report
 	level  uint32 // the feature level that the data requires
-	dir    string
-	store  kv.Store
+	store  *scratchstore.Store
 }
 
-func (a *unpackedBackup) close() error {
-	var err error
-	if a.store != nil {
-		err = a.store.Close()
-	}
-	return errors.Join(err, os.RemoveAll(a.dir))
-}
+func (a *unpackedBackup) close() error { return a.store.Close() }
 
 // replay rolls the backup forward to p.time.
 func (a *unpackedBackup) replay(ctx context.Context, env *cli.Env, repo *backup.Repository, p restorePoint) error {
+	env.Logf("replaying %s of the archive", cli.Plural(len(p.chain), "segment"))
 	return a.Replay(ctx, p.time, p.omit, func(add func(row []byte) error) error {
 		return readChain(ctx, env, repo, p.chain, func(s *backup.Segment) (err error) {
 			for i := 0; i < len(s.Rows) && err == nil; i++ {
@@ -234,19 +220,16 @@ func (a *unpackedBackup) replay(ctx context.Context, env *cli.Env, repo *backup.
 func unpackBackup(
 	ctx context.Context, env *cli.Env, repo *backup.Repository, m restorePoint, scratch string,
 ) (a *unpackedBackup, err error) {
-	a = &unpackedBackup{}
+	store, err := scratchstore.Create(scratch, m.chain != nil)
+	if err != nil {
+		return nil, err
+	}
+	a = &unpackedBackup{Archive: archive.New(store.Store), store: store}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, a.close())
 		}
 	}()
-	if a.dir, err = os.MkdirTemp(scratch, "liana-backup-"); err != nil {
-		return a, err
-	}
-	if a.store, err = openScratchStore(a.dir + "/rows"); err != nil {
-		return a, err
-	}
-	a.Archive = archive.New(a.store)
 	r := newBlockReader(env, m.Manifest)
 	defer r.bar.Clear()
 	for _, s := range m.Shards {
@@ -272,6 +255,8 @@ func unpackBackup(
 	if a.level, err = a.FeatureLevel(); err != nil {
 		return a, err
 	}
+	r.bar.Clear()
+	env.Logf("checking the data of backup %s", m.Name)
 	// Tolerate faults that are lost string IDs. They cannot be repaired, so rejecting them would make
 	// every later backup of the cluster unusable. The same can hold for stale totals, which a restore recounts.
 	a.report, err = a.Check(ctx, nil)
@@ -281,7 +266,6 @@ func unpackBackup(
 		err = fmt.Errorf("%s could not be verified by the consistency check of the backup's data",
 			cli.Plural(a.report.Skipped, "item"))
 	} else if err == nil && a.report.LostStringIDs > 0 {
-		r.bar.Clear()
 		env.Logf("warning: the cluster had lost %s before the backup; see liana check",
 			cli.Plural(a.report.LostStringIDs, "string ID"))
 	}

@@ -106,6 +106,7 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 	if err != nil {
 		return fmt.Errorf("backup %s cannot be restored, nothing was changed: %w", point.Name, err)
 	}
+	env.Logf("uploading the data to the cluster")
 	plan, err := runRestore(ctx, env, a, f.skipSpaceCheck)
 	if err := errors.Join(err, a.close()); err != nil {
 		return err

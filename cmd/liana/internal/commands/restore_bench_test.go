@@ -1,69 +1,115 @@
 package commands
 
 import (
+	"bufio"
 	"cmp"
 	"errors"
+	"fmt"
+	"io"
 	"math/rand/v2"
 	"os"
 	"os/exec"
-	"runtime"
+	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sync/errgroup"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
 
-// BenchmarkRestore writes LIANA_LIKES likes to one node in batches. It restores them once from the archive and
-// once from a backup. The difference in the command's CPU time is the cost of the replay. Use -benchtime 1x.
+// BenchmarkRestore restores LIANA_LIKES likes into one node. A backup has three quarters of them. The others are
+// written in batches afterward, so the restore replays them. It needs Linux. Use -benchtime 1x.
 func BenchmarkRestore(b *testing.B) {
-	likes, err := strconv.Atoi(cmp.Or(os.Getenv("LIANA_LIKES"), "1000000"))
-	if err != nil || likes < 1000 {
+	total, err := strconv.Atoi(cmp.Or(os.Getenv("LIANA_LIKES"), "4000000"))
+	if err != nil || total < 1000 {
 		b.Fatal("LIANA_LIKES: want a number of at least 1000")
 	}
-	live, archived, backedUp := startLianad(b), b.TempDir(), b.TempDir()
-	live.run("backup create " + archived)
-	archiveOnce(b, live.addr, archived)
-	first := listBackups(b, archived)[0].Name
-	const round = 1_000_000 // The change logs retain this many unread likes.
-	for done := 0; done < likes; done += round {
-		writeRandomLikes(b, live, uint64(done), min(round, likes-done), uint64(likes))
-		archiveOnce(b, live.addr, archived)
-	}
-	live.kill()
-	liveCPU := cpuTime(live.command.ProcessState)
-	live.start()
-	live.retry("backup create " + backedUp)
+	replayed := total / 4
+	live, location, next := startLianad(b), b.TempDir(), randomLikes(uint64(total))
+	bulkLoadLikes(b, live, total-replayed, next)
+	archiveOnce(b, live.addr, location)
+
+	service := startFollower(b, "backup", "run", location, "--addr", live.addr, "--max-changes", "1000000000000")
+	before := cpuSeconds(b, live.command.Process)
+	writeLikes(b, live, replayed, next)
+	liveCPU := cpuSeconds(b, live.command.Process) - before
+	service.signal(syscall.SIGTERM)
+	archiveOnce(b, live.addr, location)
 	live.kill()
 
-	replayCPU := measureRestore(b, "archive", archived, first, "--to-time", "latest")
-	replayCPU -= measureRestore(b, "backup", backedUp)
+	replayCPU := measureRestore(b, location)
 	b.ReportMetric(0, "ns/op")
-	b.ReportMetric(float64(liveCPU.Microseconds())/float64(likes), "live-µs/like")
-	b.ReportMetric(float64(replayCPU.Microseconds())/float64(likes), "replay-µs/like")
-	b.ReportMetric(float64(replayCPU)/float64(liveCPU), "replay/live")
+	b.ReportMetric(1e6*liveCPU/float64(replayed), "live-µs/like")
+	b.ReportMetric(1e6*replayCPU/float64(replayed), "replay-µs/like")
+	b.ReportMetric(replayCPU/liveCPU, "replay/live")
 }
 
-func cpuTime(p *os.ProcessState) time.Duration { return p.UserTime() + p.SystemTime() }
+func cpuSeconds(b *testing.B, p *os.Process) float64 {
+	proc, err := procfs.NewProc(p.Pid)
+	if err != nil {
+		b.Fatal(err)
+	}
+	stat, err := proc.Stat()
+	if err != nil {
+		b.Fatal(err)
+	}
+	return stat.CPUTime()
+}
 
-// writeRandomLikes writes n of total likes. A user has 20 likes on average, and a few notes have most of them.
-func writeRandomLikes(b *testing.B, s *lianadProcess, seed uint64, n int, total uint64) {
-	const batch = 1000
-	client, rng := lianav1.NewGraphClient(s.dial()), rand.New(rand.NewPCG(seed, 1))
+func peakMiB(p *os.ProcessState) float64 {
+	return float64(p.SysUsage().(*syscall.Rusage).Maxrss) / 1024
+}
+
+type likeGenerator func() (user, note uint64)
+
+// randomLikes generates total likes. A user has 20 of them on average, and a few notes have most of them.
+func randomLikes(total uint64) likeGenerator {
+	rng := rand.New(rand.NewPCG(1, 1))
 	notes := rand.NewZipf(rng, 1.01, 100, total/10)
+	return func() (user, note uint64) { return rng.Uint64N(total / 20), notes.Uint64() }
+}
+
+func bulkLoadLikes(b *testing.B, s *lianadProcess, n int, next likeGenerator) {
+	file, err := os.Create(filepath.Join(b.TempDir(), "likes.csv"))
+	if err != nil {
+		b.Fatal(err)
+	}
+	w := bufio.NewWriter(file)
+	for i := range n {
+		user, note := next()
+		fmt.Fprintf(w, "%d,%d,%d\n", user, note, 1_700_000_000_000+i)
+	}
+	if err := errors.Join(w.Flush(), file.Close()); err != nil {
+		b.Fatal(err)
+	}
+	s.awaitReady()
+	// A child process inherits the peak memory of this one, so this one must not do the work.
+	args := "import edges --mode bulk --type like --from user --to note --columns src,dst,time_ms --addr " + s.addr
+	load := exec.Command(testenv.Binary(b, "liana"), append(strings.Fields(args), file.Name())...)
+	if out, err := load.CombinedOutput(); err != nil {
+		b.Fatalf("%v: %s", err, out)
+	}
+}
+
+func writeLikes(b *testing.B, s *lianadProcess, n int, next likeGenerator) {
+	const batch = 1000
+	client := lianav1.NewGraphClient(s.dial())
 	var calls errgroup.Group
 	calls.SetLimit(4)
 	for ; n > 0; n -= batch {
 		req := new(lianav1.MutateEdgesRequest)
 		for range min(batch, n) {
+			user, note := next()
 			req.Mutations = append(req.Mutations, &lianav1.Mutation{
 				Op: lianav1.MutationOp_ADD, Type: "like",
-				SrcId: lianav1.FormatID(rng.Uint64N(total / 20)), DstId: lianav1.FormatID(notes.Uint64()),
+				SrcId: lianav1.FormatID(user), DstId: lianav1.FormatID(note),
 			})
 		}
 		calls.Go(func() error {
@@ -81,22 +127,42 @@ func writeRandomLikes(b *testing.B, s *lianadProcess, seed uint64, n int, total 
 	}
 }
 
-// measureRestore restores into a new node. It reports the command's time and peak memory, and returns its CPU time.
-func measureRestore(b *testing.B, name string, args ...string) time.Duration {
+// measureRestore restores into a new node. It reports the time of each phase and the peak memory, and returns
+// the CPU seconds of the replay.
+func measureRestore(b *testing.B, location string) float64 {
 	target := startLianad(b)
-	defer target.kill()
 	target.awaitReady()
-	args = append([]string{"restore", "--yes", "--addr", target.addr, "--scratch", b.TempDir()}, args...)
-	cmd, start := exec.Command(testenv.Binary(b, "liana"), args...), time.Now()
-	out, err := cmd.CombinedOutput()
-	if err != nil || strings.Contains(string(out), "warning") {
-		b.Fatalf("%v: %s", err, out)
+	var out strings.Builder
+	cmd := exec.Command(testenv.Binary(b, "liana"), "restore", location, "--yes", "--addr", target.addr)
+	cmd.Stdout = &out
+	stderr, err := cmd.StderrPipe()
+	if err != nil {
+		b.Fatal(err)
 	}
-	b.ReportMetric(time.Since(start).Seconds(), name+"-s")
-	peak := float64(cmd.ProcessState.SysUsage().(*syscall.Rusage).Maxrss)
-	if runtime.GOOS != "darwin" { // Only macOS counts bytes.
-		peak *= 1024
+	if err := cmd.Start(); err != nil {
+		b.Fatal(err)
 	}
-	b.ReportMetric(peak/(1<<20), name+"-MiB")
-	return cpuTime(cmd.ProcessState)
+	phase, start := "unpacking", time.Now()
+	cpuBefore := map[string]float64{}
+	var log strings.Builder
+	for lines := bufio.NewScanner(io.TeeReader(stderr, &log)); lines.Scan(); {
+		next := restorePhase.FindString(lines.Text())
+		if next == "" {
+			continue
+		}
+		cpuBefore[next] = cpuSeconds(b, cmd.Process)
+		b.ReportMetric(time.Since(start).Seconds(), phase+"-s")
+		phase, start = next, time.Now()
+	}
+	if err := cmd.Wait(); err != nil || len(cpuBefore) != 3 || strings.Contains(log.String(), "warning") {
+		b.Fatalf("%v: %s", err, &log)
+	}
+	b.ReportMetric(time.Since(start).Seconds(), phase+"-s")
+	b.Log(&out)
+	target.kill()
+	b.ReportMetric(peakMiB(cmd.ProcessState), "command-MiB")
+	b.ReportMetric(peakMiB(target.command.ProcessState), "node-MiB")
+	return cpuBefore["checking"] - cpuBefore["replaying"]
 }
+
+var restorePhase = regexp.MustCompile("replaying|checking|uploading")
