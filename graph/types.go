@@ -83,6 +83,8 @@ type Mutation struct {
 
 	Conditions []Condition // must all hold
 	AllowOld   bool        // accept a time before the type's ConflictWindow
+	// UnchangedFrom, if not 0, requires that the shard's change log has no change of the edge from this position on.
+	UnchangedFrom Position
 
 	// ID, if set, makes a retry return the original result. Each mutation of a call may have any ID.
 	ID WriteID

@@ -267,6 +267,10 @@ func unknownLabelError(schema *graph.Schema, m *graph.Mutation, i int64) error {
 
 // conditionError returns an ErrConditionFailed that describes condition i of m.
 func conditionError(schema *graph.Schema, m *graph.Mutation, i int64) error {
+	if i == int64(len(m.Conditions)) && m.UnchangedFrom != 0 {
+		return fmt.Errorf("unchanged_since: the edge has changed, or the token is too old: %w",
+			graph.ErrConditionFailed)
+	}
 	if i >= int64(len(m.Conditions)) { // The shard may have returned the result of an earlier write with m's ID.
 		return graph.ErrConditionFailed
 	}

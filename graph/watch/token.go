@@ -2,6 +2,7 @@ package watch
 
 import (
 	"encoding/binary"
+	"sort"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
@@ -58,4 +59,27 @@ func parseResumeToken(text string) (t resumeToken, err error) {
 		return nil, invalid("the token's slot ranges are malformed")
 	}
 	return t, nil
+}
+
+// RequireUnchanged makes each mutation fail if its edge has a change that a watch would return after the resume
+// token. The mutations must be valid in the schema.
+func RequireUnchanged(ms []graph.Mutation, token string, schema *graph.Schema, timeline graph.Timeline) error {
+	cursors, err := parseResumeToken(token)
+	if err != nil || cursors == nil {
+		return graph.Invalidf("unchanged_since", "an unmodified resume token of a watch", "the token is malformed")
+	}
+	if cursors[0].Timeline != timeline {
+		return changelog.ErrRestored
+	}
+	for i, m := range ms {
+		def, _ := schema.EdgeTypeByID(m.Type)
+		src := m.Src
+		if def.Symmetric {
+			src = min(m.Src, m.Dst)
+		}
+		slot := graph.SlotOf(def.ForwardList(src).Vertex)
+		at := sort.Search(len(cursors), func(j int) bool { return cursors[j].Last >= slot })
+		ms[i].UnchangedFrom = cursors[at].After + 1
+	}
+	return nil
 }

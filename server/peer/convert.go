@@ -60,7 +60,8 @@ func mutationFromProto(m *peerv1.Mutation) graph.Mutation {
 		Op: graph.Op(m.GetOp()), Type: graph.EdgeType(m.GetType()), Src: m.GetSrc(), Dst: m.GetDst(),
 		Time: m.GetTime(), Props: m.GetProperties(), Quota: quotaFromProto(m.GetQuota()),
 		ID: writeIDFromProto(m), DstState: graph.VertexState(m.GetDstState()), ReturnCount: m.GetReturnCount(),
-		AllowOld: m.GetAllowOld(), Conditions: mapSlice(m.GetConditions(), func(c *peerv1.Condition) graph.Condition {
+		UnchangedFrom: graph.Position(m.GetUnchangedFrom()), AllowOld: m.GetAllowOld(),
+		Conditions: mapSlice(m.GetConditions(), func(c *peerv1.Condition) graph.Condition {
 			return graph.Condition{Type: graph.EdgeType(c.GetType()), Reverse: c.GetReverse(), Absent: c.GetAbsent()}
 		}),
 	}
@@ -72,7 +73,8 @@ func mutationToProto(m graph.Mutation) *peerv1.Mutation {
 		Quota: quotaToProto(m.Quota), DstState: uint32(m.DstState), ReturnCount: m.ReturnCount,
 		RequestId: m.ID.Request, Ordinal: m.ID.Ordinal, Sequence: m.ID.Sequence, AgeMillis: ageMillis(&m.ID),
 		WriterHigh: binary.BigEndian.Uint64(m.ID.Writer[:]), WriterLow: binary.BigEndian.Uint64(m.ID.Writer[8:]),
-		AllowOld: m.AllowOld, Conditions: mapSlice(m.Conditions, func(c graph.Condition) *peerv1.Condition {
+		UnchangedFrom: uint64(m.UnchangedFrom), AllowOld: m.AllowOld,
+		Conditions: mapSlice(m.Conditions, func(c graph.Condition) *peerv1.Condition {
 			return &peerv1.Condition{Type: uint32(c.Type), Reverse: c.Reverse, Absent: c.Absent}
 		}),
 	}

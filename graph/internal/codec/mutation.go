@@ -15,6 +15,7 @@ const (
 	mutationHasQuota
 	mutationHasDstState
 	mutationHasConditions
+	mutationHasUnchangedFrom
 	mutationFlagsEnd
 )
 
@@ -23,6 +24,7 @@ const (
 //
 //	mutation = operation [1] | flags | edge type | src | dst | ±time | "properties"
 //	           | quota | destination state [1] | n | n × (edge type | reverse [1] | absent [1])
+//	           | unchanged from
 //
 // The fields after the time are present only if their flags are set.
 func EncodeMutate(ms []graph.Mutation, indexes []int) []byte {
@@ -39,7 +41,8 @@ func mutationFlags(m *graph.Mutation) uint64 {
 		flagIf(len(m.Props) > 0, mutationHasProps) |
 		flagIf(m.Quota != nil, mutationHasQuota) |
 		flagIf(m.DstState != graph.VertexActive, mutationHasDstState) |
-		flagIf(len(m.Conditions) > 0, mutationHasConditions)
+		flagIf(len(m.Conditions) > 0, mutationHasConditions) |
+		flagIf(m.UnchangedFrom != 0, mutationHasUnchangedFrom)
 }
 
 func appendMutation(b []byte, m *graph.Mutation) []byte {
@@ -61,6 +64,9 @@ func appendMutation(b []byte, m *graph.Mutation) []byte {
 		for _, c := range m.Conditions {
 			b = wire.AppendBool(wire.AppendBool(appendUvarints(b, uint64(c.Type)), c.Reverse), c.Absent)
 		}
+	}
+	if flags&mutationHasUnchangedFrom != 0 {
+		b = appendUvarints(b, uint64(m.UnchangedFrom))
 	}
 	return b
 }
@@ -97,6 +103,9 @@ func DecodeMutation(d *wire.Decoder) graph.Mutation {
 			m.Conditions = append(m.Conditions, c)
 		}
 	}
+	if flags&mutationHasUnchangedFrom != 0 {
+		m.UnchangedFrom = graph.Position(d.Uvarint())
+	}
 	return m
 }
 
@@ -106,7 +115,7 @@ type MutationEffect struct {
 	Created bool
 	// Detail depends on Outcome. For RejectedQuota, it is when the quota resets, in Unix
 	// microseconds. For RejectedDegree, it is the maximum number of edges. For RejectedCondition, it is the
-	// index of the condition.
+	// index of the condition, or the number of conditions if Mutation.UnchangedFrom failed.
 	Detail        int64
 	PreviousLabel string // see graph.MutationResult
 	// Inverse holds the shard that stores the inverse edge, and the position of the last outbox

@@ -76,6 +76,30 @@ func (l *changeLog) write(b kv.Batch) error {
 
 func (l *changeLog) key(pos graph.Position) []byte { return codec.ChangeKey(nil, l.rows.shard, pos) }
 
+// forEachRow calls fn in order with each row that has a record at the position from or later, even if the row is
+// not stored or not finished yet.
+func (l *changeLog) forEachRow(from graph.Position, fn func(row []byte) error) error {
+	if from > l.pos {
+		return nil
+	}
+	stored := kv.Span{Lower: l.key(from), Upper: l.key(l.pos + 1)}
+	if err := kv.ForEach(l.rows.store, stored, func(_, row []byte) error { return fn(row) }); err != nil {
+		return err
+	}
+	for _, row := range l.unwritten {
+		if row.Last < from {
+			continue
+		}
+		if err := fn(row.Value); err != nil {
+			return err
+		}
+	}
+	if l.records.Position < from {
+		return nil
+	}
+	return fn(l.records.Buf)
+}
+
 // reserve allocates a position without marking any slot as changed, for example to number an
 // outbox record.
 func (l *changeLog) reserve() graph.Position {

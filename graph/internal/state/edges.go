@@ -18,6 +18,7 @@ type edgeWriter struct {
 	counters *counterSet
 	derived  *derivedCounters
 	work     *workBudget
+	recent   recentChanges // of the current command
 	// replaying disables requests and tombstones, because the change archive already has their effects.
 	replaying bool
 }

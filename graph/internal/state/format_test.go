@@ -74,6 +74,7 @@ func TestFormatsMatchGolden(t *testing.T) {
 	line("cmd mutate with conditions", graphtest.MutateCommand(graph.Mutation{
 		Op: graph.OpAdd, Type: 1, AllowOld: true, Conditions: []graph.Condition{{Type: 2, Absent: true}},
 	}))
+	line("cmd mutate if unchanged", graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, UnchangedFrom: 9}))
 	edited := counter.EditResult{
 		Before: counter.Counter{Value: 1, Exists: true, ExpireAt: 2}, Value: 3, Outcome: counter.Capped,
 	}

@@ -25,6 +25,7 @@ func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 	d := wire.Decoder{Rest: body}
 	n, id := d.Count(), graph.WriteID{}
 	res := make([]codec.MutationEffect, n)
+	defer ew.recent.reset()
 	for i := range n {
 		if !ew.work.allows(i) {
 			return res[:i], nil
@@ -47,6 +48,9 @@ func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 		}
 		if err != nil {
 			return nil, err
+		}
+		if res[i].Outcome == graph.Changed {
+			ew.recent.add(f.list(), f.dst, ew.log.pos)
 		}
 		// Even if the mutation changed nothing, the caller must wait for pending updates to reach the
 		// destination vertex's shard. The mutation may be a retry, and the first attempt's update may
@@ -132,6 +136,11 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 	if ew.mayBeOverdue(f) {
 		if err := ew.expire(f); err != nil {
 			return effect, err
+		}
+	}
+	if mu.UnchangedFrom != 0 {
+		if unchanged, err := ew.isUnchanged(f, mu.UnchangedFrom); !unchanged || err != nil {
+			return codec.MutationEffect{Outcome: graph.RejectedCondition, Detail: int64(len(mu.Conditions))}, err
 		}
 	}
 	w := write{forwardEdge: f, op: mu.Op}
@@ -270,4 +279,57 @@ func (ew *edgeWriter) outDegree(f forwardEdge) (degree uint64, err error) {
 		}
 	}
 	return degree, nil
+}
+
+const (
+	// maxRecentRecords limits how much of the change log isUnchanged reads.
+	maxRecentRecords = 1 << 15
+	recordsPerUnit   = 8 // of work
+)
+
+// recentChanges indexes the end of the change log, so that a batch reads it only once. It lasts for one
+// command, because the work that is charged must not depend on when a replica was restarted.
+type recentChanges struct {
+	from graph.Position
+	last map[listEntry]graph.Position // nil until the log is read
+}
+
+type listEntry struct {
+	list     graph.ListKey
+	neighbor uint64
+}
+
+func (r *recentChanges) reset() { r.last = nil }
+
+func (r *recentChanges) add(list graph.ListKey, neighbor uint64, pos graph.Position) {
+	if r.last != nil {
+		r.last[listEntry{list, neighbor}] = pos
+	}
+}
+
+func (r *recentChanges) addRow(row []byte) error {
+	in := codec.ReadRow(row)
+	for in.Next() {
+		switch rec := &in.Rec; rec.Kind {
+		case codec.RecAdd, codec.RecDelete, codec.RecUpdate:
+			r.add(rec.List, rec.Neighbor, rec.Position)
+		}
+	}
+	return in.Err()
+}
+
+// isUnchanged reports whether the change log proves that f has no change at the position from or later.
+func (ew *edgeWriter) isUnchanged(f forwardEdge, from graph.Position) (bool, error) {
+	next := ew.log.pos + 1
+	if from <= ew.log.floor || from > next || next-from > maxRecentRecords {
+		return false, nil
+	}
+	if ew.recent.last == nil || from < ew.recent.from {
+		ew.work.charge(scanWork + int(next-from)/recordsPerUnit)
+		ew.recent = recentChanges{from: from, last: map[listEntry]graph.Position{}}
+		if err := ew.log.forEachRow(from, ew.recent.addRow); err != nil {
+			return false, err
+		}
+	}
+	return ew.recent.last[listEntry{f.list(), f.dst}] < from, nil
 }

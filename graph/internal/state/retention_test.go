@@ -140,3 +140,51 @@ func TestChildInheritsRetention(t *testing.T) {
 func encodeRetention(bounds graph.Retention) []byte {
 	return codec.SetRetention{Bounds: bounds}.Encode()
 }
+
+// The earlier change of an edge may be stored, unwritten, in the same entry or in the same command.
+func TestUnchangedFromMatchesModel(t *testing.T) {
+	m := graphtest.NewMachine(t, 0, 1)
+	defer m.Close()
+	rng := rand.New(rand.NewSource(1))
+	var from graph.Position
+	changed := map[uint64]bool{}
+	for entry := range 300 {
+		if entry%3 == 0 {
+			graphtest.Commit(t, m)
+		}
+		if entry%6 == 0 {
+			from = m.Views().Peek().Position + 1
+			clear(changed)
+		}
+		ms := make([]graph.Mutation, 6)
+		for i := range ms {
+			ms[i] = graph.Mutation{Op: graph.OpToggle, Type: 1, Src: rng.Uint64() % 20, Dst: 7}
+			if rng.Intn(2) == 0 {
+				ms[i].UnchangedFrom = from
+			}
+		}
+		commands := [][]byte{graphtest.MutateCommand(ms[:3]...), graphtest.MutateCommand(ms[3:]...)}
+		results, err := m.Apply(kv.LogEntry{Now: int64(entry + 1), Commands: commands})
+		graphtest.Must(t, err)
+		for i, mu := range ms {
+			want := graph.Changed
+			if mu.UnchangedFrom != 0 && changed[mu.Src] {
+				want = graph.RejectedCondition
+			}
+			if got := results[i/3].([]codec.MutationEffect)[i%3].Outcome; got != want {
+				t.Fatalf("entry %d, mutation %d: got outcome %v, want %v", entry, i, got, want)
+			}
+			changed[mu.Src] = true
+		}
+	}
+
+	graphtest.MustApply(t, m, 1000, encodeRetention(graph.Retention{Entries: 1}))
+	for name, from := range map[string]graph.Position{"trimmed": 1, "future": 1 << 40} {
+		add := graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 99, Dst: 7, UnchangedFrom: from})
+		graphtest.MustApply(t, m, 1000, graphtest.MutateCommand(graph.Mutation{Op: graph.OpToggle, Type: 1}))
+		effects := graphtest.MustApply(t, m, 1000, add)[0].([]codec.MutationEffect)
+		if got := effects[0].Outcome; got != graph.RejectedCondition {
+			t.Errorf("%s position: got outcome %v, want a rejection", name, got)
+		}
+	}
+}

@@ -1305,9 +1305,13 @@ type MutateEdgesRequest struct {
 	AllowOld bool `protobuf:"varint,7,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
 	// Set by tools that copy edges from another database. The call then fails with CUT_OVER if an edge
 	// type has been cut over from that database. See Admin.SetCutover.
-	Migration     bool `protobuf:"varint,8,opt,name=migration,proto3" json:"migration,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Migration bool `protobuf:"varint,8,opt,name=migration,proto3" json:"migration,omitempty"`
+	// A resume token of Changes.Watch, for tools that decide from the history of an edge. A mutation
+	// fails with CONDITION_FAILED if its edge has changed since the token, or if its shard has logged
+	// more than 32,768 records since. Continue the watch, and then decide again.
+	UnchangedSince string `protobuf:"bytes,9,opt,name=unchanged_since,json=unchangedSince,proto3" json:"unchanged_since,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MutateEdgesRequest) Reset() {
@@ -1394,6 +1398,13 @@ func (x *MutateEdgesRequest) GetMigration() bool {
 		return x.Migration
 	}
 	return false
+}
+
+func (x *MutateEdgesRequest) GetUnchangedSince() string {
+	if x != nil {
+		return x.UnchangedSince
+	}
+	return ""
 }
 
 type MutateEdgesResponse struct {
@@ -3595,7 +3606,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1c\n" +
 	"\tretryable\x18\x04 \x01(\bR\tretryable\x12\x14\n" +
 	"\x05limit\x18\x05 \x01(\x03R\x05limit\x12\x19\n" +
-	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"\xa6\x02\n" +
+	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"\xcf\x02\n" +
 	"\x12MutateEdgesRequest\x120\n" +
 	"\tmutations\x18\x01 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
@@ -3605,7 +3616,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\tallow1970\x18\x05 \x01(\bR\tallow1970\x12,\n" +
 	"\x06writer\x18\x06 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x12\x1b\n" +
 	"\tallow_old\x18\a \x01(\bR\ballowOld\x12\x1c\n" +
-	"\tmigration\x18\b \x01(\bR\tmigration\"\xd3\x02\n" +
+	"\tmigration\x18\b \x01(\bR\tmigration\x12'\n" +
+	"\x0funchanged_since\x18\t \x01(\tR\x0eunchangedSince\"\xd3\x02\n" +
 	"\x13MutateEdgesResponse\x12-\n" +
 	"\boutcomes\x18\x01 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +
 	"\x06errors\x18\x02 \x03(\v2\x17.liana.v1.MutationErrorR\x06errors\x12\x14\n" +

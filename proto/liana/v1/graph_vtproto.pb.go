@@ -1059,6 +1059,13 @@ func (m *MutateEdgesRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if len(m.UnchangedSince) > 0 {
+		i -= len(m.UnchangedSince)
+		copy(dAtA[i:], m.UnchangedSince)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.UnchangedSince)))
+		i--
+		dAtA[i] = 0x4a
+	}
 	if m.Migration {
 		i--
 		if m.Migration {
@@ -3623,6 +3630,10 @@ func (m *MutateEdgesRequest) SizeVT() (n int) {
 	}
 	if m.Migration {
 		n += 2
+	}
+	l = len(m.UnchangedSince)
+	if l > 0 {
+		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -7529,6 +7540,38 @@ func (m *MutateEdgesRequest) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Migration = bool(v != 0)
+		case 9:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field UnchangedSince", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			m.UnchangedSince = string(dAtA[iNdEx:postIndex])
+			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

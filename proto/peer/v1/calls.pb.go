@@ -1376,6 +1376,7 @@ type Mutation struct {
 	ReturnCount   bool         `protobuf:"varint,15,opt,name=return_count,json=returnCount,proto3" json:"return_count,omitempty"`
 	Conditions    []*Condition `protobuf:"bytes,16,rep,name=conditions,proto3" json:"conditions,omitempty"`
 	AllowOld      bool         `protobuf:"varint,17,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
+	UnchangedFrom uint64       `protobuf:"varint,18,opt,name=unchanged_from,json=unchangedFrom,proto3" json:"unchanged_from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1527,6 +1528,13 @@ func (x *Mutation) GetAllowOld() bool {
 		return x.AllowOld
 	}
 	return false
+}
+
+func (x *Mutation) GetUnchangedFrom() uint64 {
+	if x != nil {
+		return x.UnchangedFrom
+	}
+	return 0
 }
 
 type Condition struct {
@@ -4655,7 +4663,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x05texts\x18\x03 \x03(\tR\x05texts\"9\n" +
 	"\vReadOptions\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xf1\x03\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\x98\x04\n" +
 	"\bMutation\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x10\n" +
@@ -4682,7 +4690,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\n" +
 	"conditions\x18\x10 \x03(\v2\x12.peer.v1.ConditionR\n" +
 	"conditions\x12\x1b\n" +
-	"\tallow_old\x18\x11 \x01(\bR\ballowOld\"Q\n" +
+	"\tallow_old\x18\x11 \x01(\bR\ballowOld\x12%\n" +
+	"\x0eunchanged_from\x18\x12 \x01(\x04R\runchangedFrom\"Q\n" +
 	"\tCondition\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\rR\x04type\x12\x18\n" +
 	"\areverse\x18\x02 \x01(\bR\areverse\x12\x16\n" +

@@ -1460,6 +1460,13 @@ func (m *Mutation) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.UnchangedFrom != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.UnchangedFrom))
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0x90
+	}
 	if m.AllowOld {
 		i--
 		if m.AllowOld {
@@ -5194,6 +5201,9 @@ func (m *Mutation) SizeVT() (n int) {
 	}
 	if m.AllowOld {
 		n += 3
+	}
+	if m.UnchangedFrom != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.UnchangedFrom))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -9820,6 +9830,25 @@ func (m *Mutation) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.AllowOld = bool(v != 0)
+		case 18:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field UnchangedFrom", wireType)
+			}
+			m.UnchangedFrom = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.UnchangedFrom |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/watch"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
@@ -342,10 +343,10 @@ func (s *graphService) mutateBatch(
 	var ms []graph.Mutation
 	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
 		ms, err = decodeMutations(sc, batch, id, opts.GetAllowOld())
-		if err == nil && opts.GetMigration() {
-			return sc.checkMigration(ms)
+		if err != nil {
+			return err
 		}
-		return err
+		return s.applyBatchOptions(sc, ms, opts)
 	}, func(md *graph.Metadata) error {
 		return md.NormalizeMutations(md.Schema(), ms)
 	})
@@ -378,6 +379,19 @@ func (s *graphService) mutateBatch(
 	}
 	s.metrics.CountOutcomes(a.outcomes)
 	return a, nil
+}
+
+// applyBatchOptions handles the options that tools set for a whole batch.
+func (s *graphService) applyBatchOptions(sc schemaCodec, ms []graph.Mutation, opts batchOptions) error {
+	if opts.GetMigration() {
+		if err := sc.checkMigration(ms); err != nil {
+			return err
+		}
+	}
+	if req, ok := opts.(*pb.MutateEdgesRequest); ok && req.GetUnchangedSince() != "" {
+		return watch.RequireUnchanged(ms, req.GetUnchangedSince(), sc.Schema, s.ids.dict.Meta().Timeline())
+	}
+	return nil
 }
 
 func decodeMutations(sc schemaCodec, batch []*pb.Mutation, id graph.WriteID, allowOld bool) ([]graph.Mutation, error) {

@@ -67,9 +67,22 @@ func findMistake(
 		}
 		return m, p, checkLevel("backup "+p.Name, p.FeatureLevel)
 	}
-	return nil, p, fmt.Errorf("found no %s from %s to %s, so nothing was changed; "+
-		"an earlier mistake cannot be undone, because no backup precedes it or the archive has a gap after it",
-		target, cli.FormatTime(since), cli.FormatTime(target.Until))
+	return nil, p, mistakeNotFound(target, since)
+}
+
+// mistakeNotFound returns the error for a search of the archive that reached back to since.
+func mistakeNotFound(target *undo.Target, since int64) error {
+	until := cli.FormatTime(target.Until)
+	if since == target.Until {
+		return fmt.Errorf("found no %s, so nothing was changed: no backup has an unbroken archive up to %s; "+
+			"see `liana backup list` and `liana backup verify`", target, until)
+	}
+	check := "the name and --until"
+	if target.Kind == undo.ClearedList {
+		check = "the names, --in and --until"
+	}
+	return fmt.Errorf("found no %s in the recoverable range from %s to %s, so nothing was changed; check %s",
+		target, cli.FormatTime(since), until, check)
 }
 
 // loadOwnBackups returns the readable backups of the cluster at --addr, newest first. It fails if there are none.
@@ -125,7 +138,7 @@ func waitForArchive(
 				"or set --until to that time if the mistake was earlier", cli.FormatTime(end))
 		}
 		if delay == firstDelay {
-			env.Logf("waiting for the change archive to reach %s", cli.FormatTime(until))
+			env.Logf("waiting for the backup service to archive the changes up to %s", cli.FormatTime(until))
 		}
 		if err := wait.Sleep(ctx, delay); err != nil {
 			return nil, err

@@ -281,6 +281,11 @@ func (g *racingGraph) MutateEdges(
 ) (*lianav1.MutateEdgesResponse, error) {
 	g.before()
 	g.before = func() {}
+	for _, m := range req.Mutations {
+		if m.Op != lianav1.MutationOp_ADD {
+			return nil, fmt.Errorf("the undo sent %v, which could destroy a user's write", m)
+		}
+	}
 	return g.GraphClient.MutateEdges(ctx, req, opts...)
 }
 
@@ -326,13 +331,10 @@ func TestUndoKeepsConcurrentWrites(t *testing.T) {
 		Kind: undo.ClearedList, Vertex: &lianav1.Vertex{Type: "note", Id: "7"}, Type: "like", Dir: graph.In,
 		Until: time.Now().UnixMicro(),
 	})
-	for _, text := range []string{"2496 edges", "1 added again by", "2 added again, and then deleted", "1 superseded"} {
+	for _, text := range []string{"2496 edges", "2 added again by", "2 added again, and then deleted"} {
 		if err != nil || !strings.Contains(out.String(), text) {
 			t.Errorf("got the error %v, want %q in:\n%s", err, text, &out)
 		}
-	}
-	if text := log.String(); strings.Count(text, "deleting it again") != 1 || !strings.Contains(text, "user:2 like") {
-		t.Errorf("the undo must report only user 2, but printed:\n%s", text)
 	}
 	if err := exportedData(s).Equal(want); err != nil {
 		t.Error(err)

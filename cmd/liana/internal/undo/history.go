@@ -36,8 +36,8 @@ type edgeHistory struct {
 	version *lianav1.Edge
 	// hit is true if the mistake has deleted the edge, and lost if that is also its last change.
 	hit, lost bool
-	// deletedByUser is true if the last change is any other delete, and readded if it follows such a delete.
-	deletedByUser, readded bool
+	// deletedByUser is true if the last change is any other delete.
+	deletedByUser bool
 }
 
 // load reads the history of the given edge types up to now, or of all types if there are none. It fails unless
@@ -89,7 +89,6 @@ func (h *history) apply(c *lianav1.Change) error {
 	byJob := h.mistake.Kind != DeletedEdges
 	e.lost = deleted && !c.Expired && !e.hit && c.ByJob == byJob && c.CommitTime <= h.mistake.until
 	e.hit = e.hit || e.lost
-	e.readded = e.deletedByUser && !deleted
 	e.deletedByUser = deleted && !e.lost
 	if !deleted {
 		e.version = c.Edge

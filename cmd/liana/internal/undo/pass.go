@@ -3,6 +3,7 @@ package undo
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -153,8 +154,9 @@ func (p *pass) otherJobCovers(e *lianav1.Edge, v *lianav1.Vertex, dir graph.Dire
 	})
 }
 
-// flush writes the batch, and then deletes the edges of it that a user deleted just before.
+// flush writes the batch. It decides again about each edge that has changed since the history was read.
 func (p *pass) flush(ctx context.Context) error {
+	const maxAttempts = 100
 	batch := p.batch
 	p.batch = nil
 	p.bar.Update(p.result.Edges, -1)
@@ -162,60 +164,65 @@ func (p *pass) flush(ctx context.Context) error {
 		p.result.Edges += uint64(len(batch))
 		return ctx.Err()
 	}
-	added, err := p.write(ctx, lianav1.MutationOp_ADD, batch)
-	if err != nil {
-		return err
-	}
-	if err := p.history.catchUp(ctx); err != nil {
-		return err
-	}
-	var revived []*lianav1.Edge
-	for _, e := range added {
-		key := p.history.edgeKey(e)
-		if now := p.history.edges[key]; now.readded && now.version.Time == e.Time {
-			p.Console.Logf("%s: a user deleted this edge during the undo; deleting it again", formatEdge(e))
-			revived = append(revived, &lianav1.Edge{Src: e.Src, Type: e.Type, Dst: e.Dst})
-		} else if !now.deletedByUser {
-			delete(p.history.edges, key) // Otherwise the history of a dropped type would grow with its edges.
+	for attempt := 0; len(batch) > 0; attempt++ {
+		if attempt == maxAttempts {
+			return errors.New("the undo cannot keep up with the cluster's changes; repeat it when the load is lower")
+		}
+		added, outdated, err := p.write(ctx, batch)
+		if err != nil {
+			return err
+		}
+		p.result.Edges += uint64(len(added))
+		if err := p.history.catchUp(ctx); err != nil {
+			return err
+		}
+		for _, e := range added {
+			// Otherwise the history of a dropped type would grow with its edges.
+			delete(p.history.edges, p.history.edgeKey(e))
+		}
+		batch = nil
+		for _, e := range outdated {
+			past, changed := p.history.edges[p.history.edgeKey(e)]
+			if reason := p.reasonToSkip(e, past, changed); reason != "" {
+				p.skip(reason, formatEdge(e))
+			} else {
+				batch = append(batch, e)
+			}
 		}
 	}
-	p.result.Edges += uint64(len(added) - len(revived))
-	deleted, err := p.write(ctx, lianav1.MutationOp_DELETE, revived)
-	for _, e := range deleted {
-		p.skip(reasonDeleted, formatEdge(e))
-	}
-	return err
+	return nil
 }
 
-// write applies op to the edges and returns those that it changed. It counts the others.
-func (p *pass) write(
-	ctx context.Context, op lianav1.MutationOp, edges []*lianav1.Edge,
-) (changed []*lianav1.Edge, err error) {
-	if len(edges) == 0 {
-		return nil, nil
+// write adds the edges, except for those whose history is outdated. It counts the edges that it does not return.
+func (p *pass) write(ctx context.Context, edges []*lianav1.Edge) (added, outdated []*lianav1.Edge, err error) {
+	request := &lianav1.MutateEdgesRequest{
+		Allow1970: true, AllowOld: true, UnchangedSince: p.history.watch.GetResumeToken(),
 	}
-	request := &lianav1.MutateEdgesRequest{Allow1970: true, AllowOld: true}
 	for _, e := range edges {
 		request.Mutations = append(request.Mutations, &lianav1.Mutation{
-			Op: op, Type: e.Type, SrcType: e.Src.GetType(), SrcId: e.Src.GetId(), DstType: e.Dst.GetType(),
-			DstId: e.Dst.GetId(), Time: e.Time, Properties: e.Properties, Labels: e.Labels, ExpireAt: e.ExpireAt,
+			Op: lianav1.MutationOp_ADD, Type: e.Type,
+			SrcType: e.Src.GetType(), SrcId: e.Src.GetId(), DstType: e.Dst.GetType(), DstId: e.Dst.GetId(),
+			Time: e.Time, Properties: e.Properties, Labels: e.Labels, ExpireAt: e.ExpireAt,
 		})
 	}
 	resp, err := p.Graph.MutateEdges(ctx, request)
 	for _, failure := range resp.GetErrors() {
-		if resp.Outcomes[failure.Index] != lianav1.Outcome_INVERSE_PENDING {
+		switch {
+		case failure.Reason == "CONDITION_FAILED":
+			outdated = append(outdated, edges[failure.Index])
+		case resp.Outcomes[failure.Index] != lianav1.Outcome_INVERSE_PENDING:
 			p.reject(formatEdge(edges[failure.Index]), failure.Message)
 		}
 	}
 	for i, outcome := range resp.GetOutcomes() {
 		switch outcome {
 		case lianav1.Outcome_CHANGED, lianav1.Outcome_INVERSE_PENDING:
-			changed = append(changed, edges[i])
+			added = append(added, edges[i])
 		case lianav1.Outcome_UNCHANGED:
 			p.skip(reasonNewer, formatEdge(edges[i]))
 		}
 	}
-	return changed, err
+	return added, outdated, err
 }
 
 // recoverCounters adds the lost values to the live ones, so that later increments remain.

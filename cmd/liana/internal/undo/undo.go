@@ -14,9 +14,9 @@
 //
 // The undo's own adds are changes too, and its increments have receipts, so repeating it has no effect.
 //
-// An add never replaces an edge that a user has just created. But a user can add and delete an edge
-// after the undo has read the history and before it writes. The undo therefore reads the history
-// again after each batch, and deletes the edges that it has revived in this way.
+// A user can change an edge after the undo has read the history. Each add therefore carries the position
+// up to which the history was read, and its shard rejects it if the edge has changed since. The undo then
+// reads on and decides again. It never deletes an edge, so it can be interrupted at any time.
 //
 // A type that resolves conflicts by time remembers the mistake's deletes, which defeat an add with
 // the original time. Such an edge gets the time just after the mistake instead. It then wins against
