@@ -1,8 +1,14 @@
 package commands
 
 import (
+	"context"
+	"errors"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
@@ -100,6 +106,51 @@ func TestRepairAbortsOnTooManyDifferences(t *testing.T) {
 	r.expect(t, exitFaults, "nothing was repaired")
 	if got := f.size(); got != migrate.MaxSuspects+1 {
 		t.Errorf("got %d edges, want %d", got, migrate.MaxSuspects+1)
+	}
+}
+
+// exportHook calls a function before each export.
+type exportHook struct {
+	lianav1.AdminClient
+	before func()
+}
+
+func (h exportHook) ExportEdges(
+	ctx context.Context, req *lianav1.ExportEdgesRequest, opts ...grpc.CallOption,
+) (lianav1.Admin_ExportEdgesClient, error) {
+	h.before()
+	return h.AdminClient.ExportEdges(ctx, req, opts...)
+}
+
+// An application writes to both databases between the scan of the source and that of Liana.
+func TestVerifyRechecksAllConcurrentWrites(t *testing.T) {
+	t.Parallel()
+	const keys, writes = "likers:{note}=user:like:note", migrate.MaxSuspects + 500
+	s, addr := startRedis(t), startWithSchema(t, followSchema)
+	s.run("SADD likers:1 1")
+	importArgs := redisArgs(t, "import", s, addr, "--set", keys)
+
+	flags, cmd := new(migrate.RedisOptions), new(cobra.Command)
+	addRedisFlags(flags, cmd)
+	if err := errors.Join(cmd.ParseFlags([]string{"--set", keys}), flags.Compile(time.Now())); err != nil {
+		t.Fatal(err)
+	}
+	source, err := migrate.OpenRedis(t.Context(), importArgs[2], flags, t.Logf)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer source.Close()
+	env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Addr: addr, Timeout: time.Minute}}
+	defer env.Conn.Close()
+	target := migrationTarget(env)
+	target.Admin = exportHook{target.Admin, func() {
+		s.addMembers("likers:2", writes)
+		mustRun(t, importArgs...)
+	}}
+	opts := migrate.VerifyOptions{Full: true, Duplicates: "first", MaxRepairs: migrate.MaxSuspects}
+	report, err := migrate.Verify(t.Context(), source, target, opts, env.Console)
+	if err != nil || report.DifferenceCount != 0 || report.Resolved != writes {
+		t.Errorf("got %+v and the error %v, want %d resolved differences", report, err, writes)
 	}
 }
 

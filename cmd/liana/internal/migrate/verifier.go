@@ -250,7 +250,7 @@ func (v *verifier) findSuspects(ctx context.Context, join edgeJoin) error {
 // the limit on repairs.
 func (v *verifier) addMissing(ctx context.Context, ids []edgeID) (err error) {
 	all := len(ids)
-	if v.overflows() { // Further vertex lookups cannot change the verdict.
+	if v.found > max(v.opts.MaxRepairs, MaxSuspects) { // No repair will run, and a recheck repeats the lookups.
 		ids = slices.DeleteFunc(ids, func(id edgeID) bool { return v.inactive.cached(v.endpoints(id)) })
 	} else if ids, err = withoutInactive(ctx, v.inactive, ids, v.endpoints); err != nil {
 		return err
@@ -262,33 +262,26 @@ func (v *verifier) addMissing(ctx context.Context, ids []edgeID) (err error) {
 	return err
 }
 
-// overflows reports whether so many edges differ that further ones are only counted.
-func (v *verifier) overflows() bool { return v.found > max(v.opts.MaxRepairs, MaxSuspects) }
-
 func (v *verifier) addSuspect(id edgeID, side byte) error {
-	if v.found++; v.overflows() {
-		return nil
-	}
+	v.found++
 	return v.queued[side].add(side, edgeRecord{edgeID: id})
 }
 
 // resolveQueued resolves the suspects of a full comparison in batches, so memory use does not depend on
-// their number. Without a repair, it rechecks only the first batch.
+// their number. Without a repair, it only counts the suspects after the first batch that has a difference.
 func (v *verifier) resolveQueued(ctx context.Context) error {
 	if err := v.limitRepair(); err != nil {
 		return err
 	}
 	total, done := v.found, 0
-	if !v.opts.Repair {
-		total = min(total, MaxSuspects)
-	}
-	v.report.DifferenceCount += uint64(v.found - total)
 	bar := v.console.NewProgress("differences")
 	defer bar.Clear()
 	// Deletions come first, because they make room in lists that have reached max_out_degree.
 	for _, side := range []int{storedSide, sourceSide} {
 		if err := v.queued[side].each(nil, func(p edgePair) error {
-			if done++; done > total {
+			done++
+			if !v.opts.Repair && done > MaxSuspects && v.report.DifferenceCount > 0 {
+				v.report.DifferenceCount++
 				return nil
 			}
 			v.suspects, v.seenInSource[p.edgeID] = append(v.suspects, p.edgeID), side == sourceSide
