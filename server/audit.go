@@ -67,7 +67,7 @@ func (a *auditLog) close() {
 // auditCall records a finished audited call or a failed authentication. req is nil if the call was
 // rejected before its request was read.
 func (c *interceptor) auditCall(
-	ctx context.Context, method string, caller *auth.Caller, req any, start time.Time, err error,
+	ctx context.Context, method string, caller *auth.Caller, req, resp any, start time.Time, err error,
 ) {
 	if !isLianaMethod(method) {
 		return
@@ -78,7 +78,7 @@ func (c *interceptor) auditCall(
 		c.logAuthFailure(method, peerAddr(ctx), status.Convert(err).Message())
 	case caller != nil:
 		if message := c.methods.auditMessage(method); message != "" {
-			request := func() string { return summarizeRequest(c.schema(), req) }
+			request := func() string { return summarizeRequest(c.schema(), req) + summarizeSchemaChange(resp) }
 			c.audit.write(message, method, caller, peerAddr(ctx), request, start, code)
 		}
 	}
@@ -142,6 +142,17 @@ func summarizeRequest(schema *graph.Schema, req any) string {
 		}
 	}
 	return strings.Join(parts, " ")
+}
+
+// summarizeSchemaChange describes the result of PutSchema, because its request does not say what it drops. It
+// returns "" for other responses.
+func summarizeSchemaChange(resp any) string {
+	const maxBytes = 4096
+	r, _ := resp.(*pb.PutSchemaResponse)
+	if !r.GetChanged() {
+		return ""
+	}
+	return fmt.Sprintf(" version=%d changes=%q", r.Version, rpcerr.Truncate(strings.Join(r.Changes, "; "), maxBytes))
 }
 
 // summarizeMessage names m if it is a vertex. A string ID may be personal data that the call is meant to

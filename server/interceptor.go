@@ -129,7 +129,7 @@ func (c *interceptor) serveCall(
 			c.logSlow(info.FullMethod, caller, func() string { return from }, elapsed, trace,
 				"code", status.Code(err).String())
 		}
-		c.auditCall(ctx, info.FullMethod, caller, req, start, err)
+		c.auditCall(ctx, info.FullMethod, caller, req, resp, start, err)
 	}()
 	if isLianaMethod(info.FullMethod) { // Health checks are exempt from the limits.
 		if err := cmp.Or(checkCapacity(&c.inFlight, c.maxCalls(info.FullMethod)), overBudget); err != nil {
@@ -210,7 +210,7 @@ func (c *interceptor) stream(
 		cancel(nil)
 		open.Add(-1)
 		err = c.finishCall(ctx, info.FullMethod, start, c.panicToError(info.FullMethod, recover(), err))
-		c.auditCall(ctx, info.FullMethod, in.caller, in.firstRequest, start, err)
+		c.auditCall(ctx, info.FullMethod, in.caller, in.firstRequest, nil, start, err)
 	}()
 	if err := checkCapacity(open, limit); err != nil {
 		return err

@@ -62,7 +62,7 @@ func (c *interceptor) multiplexedStream(srv any, ss grpc.ServerStream, handle gr
 	}
 	if err != nil {
 		err = c.finishCall(ctx, method, start, err)
-		c.auditCall(ctx, method, caller, nil, start, err)
+		c.auditCall(ctx, method, caller, nil, nil, start, err)
 		return err
 	}
 	return handle(srv, ss)

@@ -1,7 +1,10 @@
 package commands
 
 import (
+	"os"
+	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/lianadb/liana/server/node"
@@ -53,4 +56,14 @@ func TestRestoreNeverWidensKeys(t *testing.T) {
 	n.want("restore --yes --overwrite-other-cluster -o json "+foreign+admin, `(?s)revoked_grants.*key renamed`)
 	n.want("edge count user:1 like"+renamed, "error:.*limited to")
 	n.want("auth list"+admin, `old \(revoked\)`)
+}
+
+func TestAuditNamesDroppedTypes(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "audit")
+	n := startSchemaNode(t, func(c *node.Config) { c.AuditFile = path })
+	n.want("schema put --yes "+writeTempFile(t, "vertices: [{name: a}]\nedges: [{name: b, from: a, to: a}]"), "")
+	if text, err := os.ReadFile(path); !strings.Contains(string(text), "published") {
+		t.Errorf("got the error %v and no dropped type in: %s", err, text)
+	}
 }
