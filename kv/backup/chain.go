@@ -53,6 +53,17 @@ func (r *Repository) listSegments(ctx context.Context, visit func(name string, s
 	return err
 }
 
+// SegmentSizes returns the size in bytes of each segment's file, by segment ID.
+func (r *Repository) SegmentSizes(ctx context.Context) (map[string]int64, error) {
+	sizes := map[string]int64{}
+	err := r.listSegments(ctx, func(name string, size int64, s SegmentInfo) {
+		if name == s.name() {
+			sizes[s.ID] = size
+		}
+	})
+	return sizes, err
+}
+
 // Chains returns the longest chains of the change archive by cluster ID. The chain with the latest
 // segment comes first. Chains that have forked share their first segments.
 func (r *Repository) Chains(ctx context.Context) (map[string][]Chain, error) {

@@ -152,6 +152,20 @@ func (r *Repository) Commit(ctx context.Context, m *Manifest) error {
 	if slices.Contains(names, m.Name) {
 		return fmt.Errorf("cannot create backup %s/%s: %w", r.location, m.Name, fs.ErrExist)
 	}
+	return r.writeManifest(ctx, m)
+}
+
+// MarkUnverified clears Manifest.Verified in the stored manifest of a backup.
+func (r *Repository) MarkUnverified(ctx context.Context, name string) error {
+	m, err := r.Load(ctx, name)
+	if err != nil || !m.Verified {
+		return err
+	}
+	m.Verified = false
+	return r.writeManifest(ctx, m)
+}
+
+func (r *Repository) writeManifest(ctx context.Context, m *Manifest) error {
 	file, err := m.encode()
 	if err == nil && len(file) > maxManifest {
 		err = fmt.Errorf("backup manifest has %d bytes, limit is %d", len(file), maxManifest)

@@ -4,7 +4,7 @@
 //
 //   - The archiver stores the cluster's changes as a chain of segments.
 //   - The main loop surveys the location, reports the recoverable range to the cluster, and decides which
-//     task is due. It owns all state of the Service.
+//     task is due. It owns all state of the Service except for the scrubber.
 //   - A task creates, verifies, scrubs or prunes backups. One runs at a time.
 //
 // The reported range advances only while a recent survey has found a verified backup and an unbroken chain from
@@ -35,7 +35,6 @@ import (
 
 const (
 	surveyInterval = time.Minute
-	scrubInterval  = time.Hour
 	// failureGrace is how long rounds and surveys may fail before that is reported. It outlasts an election.
 	failureGrace = 30 * time.Second
 )
@@ -64,7 +63,8 @@ type Config struct {
 
 // A Service maintains the backups of a cluster in one location.
 type Service struct {
-	cfg Config
+	cfg      Config
+	scrubber scrubber // used only by tasks
 
 	round     round
 	survey    survey

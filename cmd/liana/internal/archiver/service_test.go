@@ -273,7 +273,8 @@ func TestDamageIsReportedAndRepaired(t *testing.T) {
 		"gap":               {(*world).trimLog, 40 * time.Second},
 		"lost segment":      {func(w *world) { delete(w.files, w.file("changes/a", 5)) }, soon},
 		"lost last segment": {func(w *world) { delete(w.files, w.file("changes/a", 1)) }, soon},
-		"corrupt segment":   {func(w *world) { w.files[w.file("changes/a", 5)] = []byte("x") }, scrubInterval},
+		"truncated segment": {func(w *world) { w.files[w.file("changes/a", 5)] = []byte("x") }, soon},
+		"corrupt segment":   {func(w *world) { clear(w.files[w.file("changes/a", 5)]) }, fullScrubInterval},
 		"lost manifest":     {func(w *world) { delete(w.files, w.file(".", 1)) }, soon},
 		"corrupt manifest":  {func(w *world) { w.files[w.file(".", 1)] = []byte("x") }, soon},
 		"emptied location":  {func(w *world) { clear(w.files) }, soon},
@@ -287,6 +288,9 @@ func TestDamageIsReportedAndRepaired(t *testing.T) {
 				}
 				w.awaitHealthy(verifyDuration + time.Minute)
 				w.staysHealthy(5 * time.Minute)
+				w.stop()
+				w.start()
+				w.staysHealthy(2 * time.Minute)
 			})
 		})
 	}

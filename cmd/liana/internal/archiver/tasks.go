@@ -24,8 +24,8 @@ const (
 
 const maxRetryDelay = 10 * time.Minute
 
-// A task is work that can take long. Its function may use only the Config of the Service. It records in verdicts
-// what it learns about backups.
+// A task is work that can take long. Its function may use only the Config and the scrubber of the Service. It
+// records in verdicts what it learns about backups.
 type task struct {
 	name string
 	run  func(ctx context.Context, verdicts map[string]bool) error
@@ -91,7 +91,7 @@ func (s *Service) dueTasks() []task {
 		return []task{s.verify(newest)}
 	}
 	var due []task
-	if time.Since(s.scrubbed) >= scrubInterval {
+	if time.Since(s.scrubbed) >= surveyInterval {
 		due = append(due, s.scrub(v))
 	}
 	if oldest := s.oldestRetained(); oldest != v.backups[0] {
@@ -143,9 +143,7 @@ func (s *Service) backup(reason string) task {
 		s.cfg.Logf("creating a backup, because %s", reason)
 		err := s.cfg.withLock(func(repo *backup.Repository) error { return s.cfg.createBackup(ctx, repo, full) })
 		if errors.Is(err, kv.ErrCorruption) {
-			for _, m := range v.covered { // They may share the corrupt block.
-				verdicts[m.Name] = false
-			}
+			s.cfg.reject(ctx, v.covered, verdicts) // They may share the corrupt block.
 		}
 		return err
 	}}
@@ -193,34 +191,26 @@ func (s *Service) verify(m *backup.Manifest) task {
 // scrub returns a task that looks for damage to the files that a restore of the latest time needs.
 func (s *Service) scrub(v survey) task {
 	return task{scrubTask, func(ctx context.Context, verdicts map[string]bool) error {
-		err := checkFiles(ctx, s.cfg.Repo, v.base)
+		err := s.scrubber.check(ctx, s.cfg.Repo, v.base)
 		if !isDamage(err) {
 			return err
 		}
 		s.cfg.Logf("warning: backup %s or the archive after it is damaged: %v", v.base.Name, err)
-		for _, m := range v.covered { // They need the same segments, and may share blocks.
-			verdicts[m.Name] = false
-		}
+		s.cfg.reject(ctx, v.covered, verdicts) // They need the same segments, and may share blocks.
 		return nil
 	}}
 }
 
-// checkFiles verifies the checksums of a backup's blocks and of the segments after it.
-func checkFiles(ctx context.Context, repo *backup.Repository, m *backup.Manifest) error {
-	for _, shard := range m.Shards {
-		if err := repo.ReadEach(ctx, &shard, func(*backup.Block, []byte) error { return nil }); err != nil {
-			return err
+// reject excludes backups from the recoverable range. It marks their manifests, so that a restart does not
+// include them again.
+func (c *Config) reject(ctx context.Context, backups []*backup.Manifest, verdicts map[string]bool) {
+	for _, m := range backups {
+		verdicts[m.Name] = false
+		err := c.withLock(func(repo *backup.Repository) error { return repo.MarkUnverified(ctx, m.Name) })
+		if err != nil {
+			c.Logf("warning: cannot mark backup %s as unverified: %v", m.Name, err)
 		}
 	}
-	chains, err := repo.Chains(ctx)
-	if err != nil {
-		return err
-	}
-	chain, err := repo.ChainAfter(ctx, chains, m)
-	if err != nil {
-		return err
-	}
-	return repo.ReadSegments(ctx, chain, func(*backup.Segment) error { return nil })
 }
 
 // prune returns a task that removes the backups of the cluster that precede oldest.

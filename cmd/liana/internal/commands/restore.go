@@ -111,6 +111,7 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 	if err := errors.Join(err, a.close()); err != nil {
 		return err
 	}
+	env.Logf("a backup has no API keys; on a new cluster, create them again and start the backup service")
 	info := restoreInfo{
 		backupInfo: newBackupInfo(point.Manifest), Time: cli.FormatTime(point.time),
 		SchemaChanges: plan.GetSchemaChanges(), RevokedGrants: plan.GetRevokedGrants(),
@@ -137,7 +138,7 @@ func (f *restoreFlags) choosePoint(
 		env.Logf("archived changes are not applied to a named backup unless you add --to-time latest")
 		return restorePoint{Manifest: m, time: m.Time()}, nil
 	}
-	p, err := latestRestorePoint(ctx, env, repo, m)
+	p, err := latestRestorePoint(ctx, repo, m)
 	if err != nil {
 		return p, fmt.Errorf("nothing was changed: %w; choose an earlier moment with --to-time, "+
 			"or add %s after the location to restore only that backup", err, m.Name)
@@ -145,10 +146,8 @@ func (f *restoreFlags) choosePoint(
 	return p, nil
 }
 
-// latestRestorePoint returns the end of a backup's recoverable range. It warns if the archive goes on after a gap.
-func latestRestorePoint(
-	ctx context.Context, env *cli.Env, repo *backup.Repository, m *backup.Manifest,
-) (restorePoint, error) {
+// latestRestorePoint returns the end of a backup's recoverable range. It fails if the archive goes on after a gap.
+func latestRestorePoint(ctx context.Context, repo *backup.Repository, m *backup.Manifest) (restorePoint, error) {
 	chains, err := repo.Chains(ctx)
 	if err != nil {
 		return restorePoint{}, err
@@ -167,7 +166,8 @@ func latestRestorePoint(
 		archived = max(archived, c.End())
 	}
 	if archived > p.time {
-		env.Logf("warning: the changes from %s to %s are not restored, because the archive has a gap or lacks a file",
+		return p, fmt.Errorf("the archive has a gap or lacks a file, so the last recoverable moment is %s, "+
+			"although changes go on until %s (see \"liana backup verify\")",
 			cli.FormatTime(p.time), cli.FormatTime(archived))
 	}
 	return p, nil

@@ -72,6 +72,8 @@ func TestRestoreDefaultsToLatestMoment(t *testing.T) {
 		t.Fatal(err)
 	}
 	liana("--addr", n.Info().GRPCAddr, "restore", "--yes", location, info.Name, "--to-time", "latest").
-		expect(t, 0, "are not restored, because the archive has a gap")
+		expect(t, exitFailed, "nothing was changed: the archive has a gap")
+	n.want(count, `^3\n`)
+	n.want(restore+"--to-time "+listBackups(t, location)[0].RecoverableTo.Format(time.RFC3339Nano), "")
 	n.want(count, `^1\n`)
 }
