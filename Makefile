@@ -172,7 +172,7 @@ test-clients: export LIANAD = $(CURDIR)/bin/lianad
 test-clients: build ## Check all clients and run their conformance suite (TEST_FLAGS)
 	@.ci/deps
 	@.ci/check-clients
-	LIANA_CLIENTS=1 $(PLAIN) $(GOTEST) -vet=off -p 1 -count 1 $(TEST_FLAGS) ./proto/clients/...
+	LIANA_CLIENTS=1 $(PLAIN) $(GOTEST) -vet=off -p 1 -count 1 $(TEST_FLAGS) ./cmd/conformance/...
 	bin/lianabench clients -q --clients jdbc --likes 2400 --notes 500 --rounds 1 --duration 200ms --jvm-warmup 0s \
 	  --pool 2 >/dev/null
 
@@ -246,7 +246,7 @@ bench-trickle: build
 .PHONY: bench-clients
 bench-clients: build ## Compare the clients of all languages with their stubs and with JDBC (BENCH_FLAGS)
 	@.ci/deps
-	$(PLAIN) go build -o bin/ ./proto/clients/conformance/godriver
+	$(PLAIN) go build -o bin/ ./cmd/conformance/godriver
 	proto/clients/java/scripts/check -DskipTests -pl liana-conformance -am
 	for client in python typescript; do LIANAD=$(CURDIR)/bin/lianad proto/clients/$$client/scripts/check; done
 	bin/lianabench clients $(BENCH_FLAGS)

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/lianadb/liana/graph/callmux"
+	"github.com/lianadb/liana/proto/callmux"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 )

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/lianadb/liana/graph/callmux"
+	"github.com/lianadb/liana/proto/callmux"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 

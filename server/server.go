@@ -21,8 +21,8 @@ import (
 	"google.golang.org/grpc/reflection"
 
 	"github.com/lianadb/liana/graph/calltrace"
-	"github.com/lianadb/liana/graph/protocodec"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/proto/protocodec"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/activity"
 	"github.com/lianadb/liana/server/internal/api"

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/callmux"
 	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/proto/callmux"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 

@@ -17,15 +17,15 @@ var clientLibraries = []string{
 func TestClientLinksNoServerCode(t *testing.T) {
 	allowed := slices.Concat(clientLibraries, []string{
 		module + "/proto/liana/v1", module + "/graph/consistency", module + "/kv/wire", module + "/kv/wait",
-		module + "/graph/callmux", module + "/graph/protocodec",
+		module + "/proto/callmux", module + "/proto/protocodec",
 	})
-	client, ok := listModule(t)["graph/client"]
+	client, ok := listModule(t)["proto/clients/go/client"]
 	if !ok {
-		t.Fatal("package graph/client does not exist")
+		t.Fatal("package proto/clients/go/client does not exist")
 	}
 	for _, dep := range client.Deps {
 		if !isStandard(dep) && !matches(allowed, dep) {
-			t.Errorf("graph/client depends on %s", dep)
+			t.Errorf("proto/clients/go/client depends on %s", dep)
 		}
 	}
 }
@@ -37,13 +37,13 @@ func TestClientTestsNeedNoServerLibraries(t *testing.T) {
 	forbidden := func(dep string) bool { return !isStandard(dep) && !matches(allowed, dep) }
 	pkgs := listModule(t)
 	find := func(path string) listedPackage { return pkgs[strings.TrimPrefix(path, module+"/")] }
-	for _, path := range slices.Concat([]string{"graph/client"}, pkgs["graph/client"].Deps) {
+	for _, path := range slices.Concat([]string{"proto/clients/go/client"}, pkgs["proto/clients/go/client"].Deps) {
 		p := find(path)
 		for _, imp := range slices.Concat(p.TestImports, p.XTestImports) {
 			deps := slices.Concat([]string{imp}, find(imp).Deps)
 			if i := slices.IndexFunc(deps, forbidden); i >= 0 {
 				t.Errorf("a test of %s imports %s, which adds %s to the go.sum of applications; "+
-					"move the test to graph/client/e2e", p.name(), imp, deps[i])
+					"move the test to cmd/conformance/goclient", p.name(), imp, deps[i])
 			}
 		}
 	}

@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/callmux"
 	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/proto/callmux"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )

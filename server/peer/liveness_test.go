@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/callmux"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/proto/callmux"
 )
 
 // pausableConn delivers no data while paused is locked.

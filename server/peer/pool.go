@@ -18,8 +18,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/protocodec"
 	"github.com/lianadb/liana/graph/router"
+	"github.com/lianadb/liana/proto/protocodec"
 )
 
 // PoolConfig configures a Pool.

@@ -19,13 +19,13 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/callmux"
 	"github.com/lianadb/liana/graph/calltrace"
-	"github.com/lianadb/liana/graph/protocodec"
 	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/kv/wait"
+	"github.com/lianadb/liana/proto/callmux"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/proto/protocodec"
 	"github.com/lianadb/liana/server/internal/connlimit"
 )
 

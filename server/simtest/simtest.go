@@ -21,7 +21,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/lianadb/liana/graph/client"
+	"github.com/lianadb/liana/proto/clients/go/client"
 	"github.com/lianadb/liana/server/node"
 )
 

@@ -144,7 +144,7 @@ func TestSystemTablesCoverEveryRPC(t *testing.T) {
 		"Activity.GetActivity": statistics, "Activity.GetHeatMap": statistics, "Activity.ListFinishedJobs": statistics,
 		"Activity.ListLongest": statistics, "Activity.GetListShape": statistics, "Activity.GetDiagnostics": statistics,
 		"Cache.ListHotKeys": statistics, "Cache.GetCacheStats": statistics,
-		"Multiplexer.Multiplex": "carries the other RPCs of the Go client; see graph/callmux",
+		"Multiplexer.Multiplex": "carries the other RPCs of the Go client; see proto/callmux",
 		"Admin.SetCutover":      "would refuse the repairs of other operations; see cutover_test.go",
 		"Cluster.ResetClock":    "has an effect only after most clocks were wrong; see clock_test.go",
 		"Changes.DecodeChanges": "serves only the recovery of deleted edges; see undo_test.go in cmd/liana",

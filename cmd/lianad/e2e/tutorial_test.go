@@ -21,7 +21,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/graph/client"
+	"github.com/lianadb/liana/proto/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"

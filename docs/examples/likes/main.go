@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lianadb/liana/graph/client"
+	"github.com/lianadb/liana/proto/clients/go/client"
 )
 
 func main() { log.Fatal(run()) }

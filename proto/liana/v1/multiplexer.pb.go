@@ -24,7 +24,7 @@ const (
 // Holds the requests or responses that were ready at the same time.
 type CallFrame struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Whole records in the format that the Go package graph/callmux documents.
+	// Whole records in the format that the Go package proto/callmux documents.
 	Records       []byte `protobuf:"bytes,1,opt,name=records,proto3" json:"records,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -6,8 +6,8 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/admission"
-	"github.com/lianadb/liana/graph/callmux"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/proto/callmux"
 )
 
 // combiner passes the single writes of one multiplexed frame to the backend together. They then share

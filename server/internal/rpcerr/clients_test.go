@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/graph/client"
+	"github.com/lianadb/liana/proto/clients/go/client"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
@@ -22,7 +22,7 @@ func TestClientsNameOnlyKnownReasons(t *testing.T) {
 			t.Errorf("respPrefixes names %s, which the server never returns", reason)
 		}
 	}
-	patterns := []string{"graph/client/*.go", "cmd/liana/internal/cli/errors.go", "cmd/liana/internal/load/*.go"}
+	patterns := []string{"proto/clients/go/client/*.go", "cmd/liana/internal/cli/errors.go", "cmd/liana/internal/load/*.go"}
 	for _, pattern := range patterns {
 		files, _ := filepath.Glob(filepath.Join("../../..", pattern))
 		if len(files) == 0 {

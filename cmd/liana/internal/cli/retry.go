@@ -19,7 +19,7 @@ func NewBackOff() backoff.BackOff {
 }
 
 // RetryPolicy defines which errors are retried, and for how long. It is for SQL queries and Redis
-// commands. Package graph/client retries calls to Liana itself.
+// commands. Package proto/clients/go/client retries calls to Liana itself.
 type RetryPolicy struct {
 	// Retryable reports whether an error is temporary.
 	Retryable func(error) bool

@@ -18,7 +18,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
-	"github.com/lianadb/liana/graph/client"
+	"github.com/lianadb/liana/proto/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 )

@@ -14,7 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/client"
+	"github.com/lianadb/liana/proto/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 )

@@ -3,7 +3,7 @@ package commands
 import (
 	"testing"
 
-	"github.com/lianadb/liana/graph/client"
+	"github.com/lianadb/liana/proto/clients/go/client"
 	"github.com/lianadb/liana/server/node"
 )
 

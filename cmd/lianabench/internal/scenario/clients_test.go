@@ -18,7 +18,7 @@ func TestClientsCommand(t *testing.T) {
 	lianad, dir := lianadBinary(t), t.TempDir()
 	driver := filepath.Join(dir, "typescript", "scripts", "driver")
 	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", driver,
-		"github.com/lianadb/liana/proto/clients/conformance/godriver")
+		"github.com/lianadb/liana/cmd/conformance/godriver")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

@@ -13,7 +13,7 @@ import (
 	"sync"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
-	"github.com/lianadb/liana/graph/client"
+	"github.com/lianadb/liana/proto/clients/go/client"
 )
 
 // BulkLoader is implemented by servers that have a fast way to load likes into an empty store.

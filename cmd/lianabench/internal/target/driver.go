@@ -24,7 +24,7 @@ type FeedLoad struct {
 }
 
 // Driver is a program that calls a server through a client library. It speaks the protocol of the
-// drivers in proto/clients/conformance. It is not safe for concurrent use.
+// drivers in cmd/conformance. It is not safe for concurrent use.
 type Driver struct {
 	server    Server
 	load      FeedLoad

@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lianadb/liana/graph/client"
+	"github.com/lianadb/liana/proto/clients/go/client"
 )
 
 // LianaOptions configures the Liana server and its clients.

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
-	"github.com/lianadb/liana/graph/client"
+	"github.com/lianadb/liana/proto/clients/go/client"
 )
 
 // cookieJar holds each user's session token, as the browsers of the tutorial's service do.

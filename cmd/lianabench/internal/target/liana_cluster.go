@@ -16,7 +16,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/client"
+	"github.com/lianadb/liana/proto/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/freeport"
 )

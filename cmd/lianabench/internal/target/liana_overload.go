@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/mem"
 
-	"github.com/lianadb/liana/graph/client"
-	"github.com/lianadb/liana/graph/protocodec"
+	"github.com/lianadb/liana/proto/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/proto/protocodec"
 )
 
 // RetryDelay returns the delay that the server suggested in err, and whether there is one.

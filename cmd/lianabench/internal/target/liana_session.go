@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
-	"github.com/lianadb/liana/graph/client"
+	"github.com/lianadb/liana/proto/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 

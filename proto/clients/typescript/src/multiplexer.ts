@@ -1,4 +1,4 @@
-// The Go package graph/callmux documents the protocol.
+// The Go package proto/callmux documents the protocol.
 
 import type { Client, ClientDuplexStream, Metadata } from "@grpc/grpc-js";
 import type { Call } from "./call";

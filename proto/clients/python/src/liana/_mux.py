@@ -1,4 +1,4 @@
-"""Carries the concurrent calls of an event loop on one gRPC stream. See graph/callmux/doc.go for the protocol."""
+"""Carries the concurrent calls of an event loop on one gRPC stream. See proto/callmux/doc.go for the protocol."""
 
 import asyncio
 import contextlib

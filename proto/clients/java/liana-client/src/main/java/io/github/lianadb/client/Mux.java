@@ -20,7 +20,7 @@ import java.util.Objects;
 import java.util.concurrent.Executor;
 
 /**
- * One stream that carries concurrent calls to a node, in the format that the Go package graph/callmux documents. A
+ * One stream that carries concurrent calls to a node, in the format that the Go package proto/callmux documents. A
  * frame is sent when the I/O thread has run the tasks that were already queued, so calls that are ready together
  * share a frame and none waits for a timer. Its state belongs to the I/O thread.
  */

@@ -30,7 +30,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 import java.util.function.Function;
 
-/** Executes the requests of the suite in proto/clients/conformance through the client's public API. */
+/** Executes the requests of the suite in cmd/conformance through the client's public API. */
 public final class Driver {
     private final Gson gson =
             new GsonBuilder().setFieldNamingPolicy(FieldNamingPolicy.LOWER_CASE_WITH_UNDERSCORES).create();

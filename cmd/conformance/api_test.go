@@ -1,0 +1,290 @@
+package conformance
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/lianadb/liana/cmd/conformance/clustertest"
+	"github.com/lianadb/liana/cmd/conformance/protocol"
+	"github.com/lianadb/liana/proto/clients/go/client"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+func withCount(req request) request {
+	req.ReturnCount = true
+	return req
+}
+
+func testCalls(sc *scenario) {
+	sc.each(func(a actor) {
+		a = a.resume("")
+		a.want(a.edge("has", 1, "like", 1), response{})
+		a.want(withCount(a.edge("add", 1, "like", 1)), response{Changed: true, Count: "1"})
+		a.want(withCount(a.edge("add", 1, "like", 1)), response{Count: "1"})
+		a.want(withCount(a.edge("toggle", 2, "like", 1)), response{Exists: true, Count: "2"})
+		a.want(a.edge("has", 2, "like", 1), response{Exists: true})
+		a.want(request{Op: "count", Vertex: a.note(1), Type: "like", In: true}, response{Count: "2"})
+		a.want(request{Op: "count", Vertex: a.user(1), Type: "like"}, response{Count: "1"})
+		a.want(a.views(2), response{Value: "0"})
+		a.want(a.incr(2), response{Value: "1"})
+		a.want(a.feed(1, 2, 1, 3, 1), response{
+			Counts: []string{"0", "2", "0", "2"}, Exists: []bool{false, true, false, true},
+			Metrics: []string{"1", "0", "0", "0"},
+		})
+		a.want(withCount(a.edge("toggle", 2, "like", 1)), response{Count: "1"})
+		a.want(withCount(a.edge("delete", 1, "like", 1)), response{Changed: true, Count: "0"})
+		a.want(a.edge("delete", 1, "like", 1), response{})
+
+		add, remove := a.edge("add", 1, "react", 1), a.edge("delete", 1, "react", 1)
+		add.Labels, remove.Labels = []string{"heart", "👍", "wow"}, []string{"wow"}
+		a.want(add, response{Changed: true})
+		a.want(remove, response{Changed: true})
+		edge := client.E(vertex(add.Src), "react", vertex(add.Dst))
+		edge, err := sc.cluster.Client.Linearizable().GetEdge(sc.t.Context(), edge)
+		if want := add.Labels[:2]; err != nil || !slices.Equal(edge.Labels, want) {
+			a.fatalf("the edge has the labels %q (error: %v), want %q", edge.Labels, err, want)
+		}
+	})
+}
+
+func testErrors(sc *scenario) {
+	sc.each(func(a actor) {
+		for _, req := range []request{
+			a.edge("add", 1, "unknown", 1), a.edge("has", 1, "unknown", 1),
+			{Op: "list", Vertex: a.user(1), Type: "unknown"}, {Op: "watch", Type: "unknown"},
+		} {
+			if e := a.wantError(req, "invalid", "INVALID_FIELD"); e.Metadata["field"] == "" {
+				a.fatalf("%s: the error names no field: %v", describe(req), e)
+			}
+		}
+
+		add := a.edge("add", 1, "like", 1)
+		add.Quota = &protocol.Quota{Name: "likes", Limit: 1, PeriodSeconds: 366 * 24 * 3600}
+		a.want(add, response{Changed: true})
+		add.Dst = a.note(2)
+		e := a.wantError(add, "quota_exceeded", "QUOTA_EXCEEDED")
+		if e.Metadata["limit"] != "1" || e.Metadata["reset_at"] == "" {
+			a.fatalf("the error lacks the limit or the time of the reset: %v", e)
+		}
+
+		a.call(mutate(a.mutation("add", 1, "pin", 1), a.mutation("add", 1, "pin", 2)))
+		a.wantError(a.edge("add", 1, "pin", 3), "other", "DEGREE_LIMIT_EXCEEDED")
+		a.want(a.incr(1), response{Value: "1"}) // The writer of a rejected call remains usable.
+	})
+}
+
+func testBatches(sc *scenario) {
+	sc.each(func(a actor) {
+		a = a.resume("")
+		a.want(mutate(
+			a.mutation("add", 1, "pin", 1), a.mutation("add", 1, "pin", 1), a.mutation("add", 1, "pin", 2),
+			a.mutation("add", 1, "pin", 3), a.mutation("delete", 1, "pin", 1), a.mutation("delete", 1, "pin", 1),
+			a.mutation("update", 2, "pin", 1), a.mutation("add", 2, "pin", 1),
+		), response{Results: []string{
+			"CHANGED", "UNCHANGED", "CHANGED", "DEGREE_LIMIT_EXCEEDED", "CHANGED", "UNCHANGED", "UNCHANGED", "CHANGED",
+		}})
+		a.want(request{Op: "list", Vertex: a.user(1), Type: "pin"}, response{IDs: []string{a.id(2)}})
+
+		invalid := mutate(a.mutation("add", 3, "like", 1), a.mutation("add", 3, "unknown", 1))
+		a.wantError(invalid, "invalid", "INVALID_FIELD")
+		a.linearizable().want(a.edge("has", 3, "like", 1), response{})
+
+		// This batch is too large for a multiplexed stream.
+		large := make([]protocol.Mutation, 1200)
+		for i := range large {
+			large[i] = a.mutation("add", 4, "like", i)
+		}
+		a.want(mutate(large...), response{Results: slices.Repeat([]string{"CHANGED"}, len(large))})
+		a.want(request{Op: "count", Vertex: a.user(4), Type: "like"}, response{Count: "1200"})
+	})
+}
+
+func testPages(sc *scenario) {
+	sc.each(func(a actor) {
+		const edges = 230 // more than two pages of the default size
+		var batch []client.Mutation
+		var newestFirst []string
+		now := time.Now()
+		for i := range edges {
+			n := i*7%edges + 1 // The order of the times differs from that of the IDs.
+			newestFirst = append(newestFirst, a.id(n))
+			for _, e := range []client.Edge{
+				client.E(vertex(a.user(0)), "like", vertex(a.note(n))),
+				client.E(vertex(a.user(n)), "like", vertex(a.note(0))),
+			} {
+				e.Time = now.Add(-time.Duration(i) * time.Second)
+				batch = append(batch, client.Mutation{Op: client.Add, Edge: e})
+			}
+		}
+		_, err := sc.cluster.Client.Mutate(sc.t.Context(), batch)
+		a.check(err)
+		a = a.linearizable()
+		for _, size := range []int{0, 23, 1000} {
+			want := response{IDs: newestFirst}
+			a.want(request{Op: "list", Vertex: a.user(0), Type: "like", PageSize: size}, want)
+			a.want(request{Op: "list", Vertex: a.note(0), Type: "like", In: true, PageSize: size}, want)
+		}
+		a.want(request{Op: "list", Vertex: a.user(edges + 1), Type: "like"}, response{})
+	})
+}
+
+// IDs and values keep all 64 bits, although they do not fit in a float or, for IDs, a signed integer.
+func testLargeNumbers(sc *scenario) {
+	sc.each(func(a actor) {
+		a = a.resume("")
+		w := a.watch(false)
+		var changes []protocol.Change
+		offset := 4 * uint64(a.index)
+		for _, c := range []struct {
+			id    uint64
+			delta int64
+		}{{1<<53 + 1 + offset, 1<<53 + 1}, {1<<63 + 1 + offset, math.MaxInt64}, {1<<64 - 2 - offset, -1<<53 - 1}} {
+			id, delta := fmt.Sprint(c.id), fmt.Sprint(c.delta)
+			user, note := "user:"+id, "note:"+id
+			a.want(request{Op: "add", Src: user, Type: "like", Dst: note}, response{Changed: true})
+			a.call(mutate(protocol.Mutation{Op: "add", Src: user, Type: a.watchedType(), Dst: note}))
+			changes = append(changes, protocol.Change{Kind: "EDGE_ADDED", Src: user, Dst: note})
+			a.want(request{Op: "incr", Vertex: note, Metric: "views", Delta: delta}, response{Value: delta})
+			a.want(request{Op: "get", Vertex: note, Metric: "views"}, response{Value: delta})
+			a.want(request{Op: "list", Vertex: user, Type: "like"}, response{IDs: []string{id}})
+			a.want(request{Op: "list", Vertex: note, Type: "like", In: true}, response{IDs: []string{id}})
+			feed := a.feed(0)
+			feed.Viewer, feed.IDs = user, []string{id, fmt.Sprint(c.id - 1)}
+			a.want(feed, response{
+				Counts: []string{"1", "0"}, Exists: []bool{true, false}, Metrics: []string{delta, "0"},
+			})
+		}
+		a.wantChanges(w, changes)
+
+		// An ID that is out of range must not wrap around.
+		for _, id := range []string{"18446744073709551615", "18446744073709551617", "-2"} {
+			feed := a.feed(0)
+			feed.IDs = []string{id}
+			a.wantError(feed, "invalid", "")
+		}
+	})
+}
+
+// A string ID may look like a number, so a client must not pack "007" as 7.
+func testStringIDs(sc *scenario) {
+	sc.each(func(a actor) {
+		a = a.resume("")
+		padded, text := "00"+a.id(7), "日本:"+a.id(7)
+		for _, id := range []string{padded, text} {
+			a.want(request{Op: "add", Src: a.user(1), Type: "subscribe", Dst: "tag:" + id}, response{Changed: true})
+			feed := a.feed(1)
+			feed.Type, feed.VertexType, feed.IDs = "subscribe", "tag", []string{id, a.id(7)}
+			a.want(feed, response{Counts: []string{"1", "0"}, Exists: []bool{true, false}, Metrics: []string{"0", "0"}})
+		}
+		ids := a.call(request{Op: "list", Vertex: a.user(1), Type: "subscribe"}).IDs
+		if slices.Sort(ids); !slices.Equal(ids, []string{padded, text}) {
+			a.fatalf("the list has the IDs %q, want %q and %q", ids, padded, text)
+		}
+	})
+}
+
+// On many systems, "localhost" also resolves to an IPv6 address, at which no node listens.
+func testDNSName(sc *scenario) {
+	sc.each(func(a actor) {
+		a = a.connectTo(strings.Replace(sc.cluster.Nodes[0].Addr, "127.0.0.1", "localhost", 1))
+		for i := range 4 {
+			a.want(a.incr(1), response{Value: strconv.Itoa(i + 1)})
+		}
+	})
+}
+
+func testWatch(sc *scenario) {
+	sc.each(func(a actor) {
+		a.call(a.edge("add", 1, a.watchedType(), 1))
+		fromNow, fromOldest := a.watch(false), a.watch(true)
+		a.call(a.edge("add", 1, "like", 2))
+		a.call(a.edge("add", 1, a.watchedType(), 2))
+		a.call(a.edge("delete", 1, a.watchedType(), 1))
+		deleted := protocol.Change{Kind: "EDGE_DELETED", Src: a.user(1), Dst: a.note(1)}
+		a.wantChanges(fromNow, []protocol.Change{a.added(1, 2), deleted})
+		a.eventually("the watch from the oldest change reports an earlier change", func() bool {
+			changes, _ := fromOldest.state()
+			return slices.Contains(changes, a.added(1, 1))
+		})
+	})
+}
+
+// The benchmark depends on this operation of the drivers. The scenario measures nothing.
+func testBench(sc *scenario) {
+	sc.each(func(a actor) {
+		for _, stubs := range []bool{false, true} {
+			req := request{
+				Op: "bench", Addrs: sc.cluster.Addrs(), Stubs: stubs, Callers: 2, Millis: 50,
+				Users: 10, Notes: 10, Page: 3,
+			}
+			a.eventually("the benchmark makes a call", func() bool { return a.call(req).Calls > 0 })
+		}
+	})
+}
+
+// Without TLS, a client must not send its API key to an address that is not a loopback address.
+func testKeyWithoutTLS(sc *scenario) {
+	const key = "liana_abcdefgh_0123456789abcdefghijklmnopqrstuv"
+	// The unspecified address reaches this machine, so even a faulty client sends nothing to the network.
+	addr := strings.Replace(sc.cluster.Nodes[0].Addr, "127.0.0.1", "0.0.0.0", 1)
+	sc.each(func(a actor) {
+		a, err := a.tryConnect(request{Addrs: []string{addr}, APIKey: key})
+		if err == nil {
+			_, err = a.within(time.Second).try(a.views(1))
+		}
+		e, ok := errors.AsType[*protocol.Error](err)
+		if !ok || e.Reason == "API_KEY_INVALID" || !strings.Contains(strings.ToUpper(e.Message), "TLS") {
+			a.fatalf("got the error %v, want one from the client that recommends TLS", err)
+		}
+		if strings.Contains(e.Error(), key) {
+			a.fatalf("the error contains the API key: %v", e)
+		}
+	})
+}
+
+func testTLSAndKeys(sc *scenario) {
+	c, ctx := sc.cluster, sc.t.Context()
+	reader, err := pb.NewAuthClient(c.Client.Conn()).CreateKey(ctx, &pb.CreateKeyRequest{Name: "ops", Role: "admin"})
+	if err == nil { // The first key must have the admin role.
+		reader, err = pb.NewAuthClient(c.Client.Conn()).CreateKey(ctx, &pb.CreateKeyRequest{Name: "feed", Role: "read"})
+	}
+	if err != nil {
+		sc.t.Fatal(err)
+	}
+	unrelatedCA := clustertest.UnrelatedCA(sc.t)
+	sc.each(func(a actor) {
+		a.want(a.incr(1), response{Value: "1"})
+		a.watch(false)
+
+		withKey := func(key string) actor {
+			return a.connect(request{Addrs: c.Addrs()[:1], CAFile: c.CAFile, APIKey: key})
+		}
+		withKey("").wantError(a.views(1), "unauthorized", "API_KEY_MISSING")
+		const unknown = "liana_abcdefgh_0123456789abcdefghijklmnopqrstuv"
+		e := withKey(unknown).wantError(a.incr(1), "unauthorized", "API_KEY_INVALID")
+		if strings.Contains(e.Error(), unknown) {
+			a.fatalf("the error contains the API key: %v", e)
+		}
+		readOnly := withKey(reader.GetSecret())
+		a.eventually("the node accepts the new key", func() bool {
+			_, err := readOnly.try(a.views(1))
+			return err == nil
+		})
+		readOnly.wantError(a.incr(1), "unauthorized", "FORBIDDEN")
+
+		untrusted := []request{
+			{Addrs: c.Addrs()[:1], CAFile: unrelatedCA},
+			{Addrs: []string{strings.Replace(c.Nodes[0].Addr, "localhost", "127.0.0.1", 1)}, CAFile: c.CAFile},
+		}
+		concurrently(len(untrusted), func(i int) {
+			untrusted[i].APIKey = c.AdminKey
+			a.connect(untrusted[i]).within(time.Second).failure(a.incr(1))
+		})
+		a.linearizable().want(a.views(1), response{Value: "1"})
+	})
+}

@@ -1,0 +1,194 @@
+// Package clustertest runs a cluster of three lianad processes for the tests of clients and examples. A
+// test can kill, pause and restart the nodes.
+//
+// The package runs the program that $LIANAD names, and expects liana in the same directory. If the
+// variable is empty, it builds both programs.
+package clustertest
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/proto/clients/go/client"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/testenv"
+)
+
+// waitLimit bounds every wait for a condition. It is long, because tests run on busy machines.
+const waitLimit = 2 * time.Minute
+
+// Options configures all nodes of a cluster.
+type Options struct {
+	// Args holds additional flags of "lianad start", such as "--redis" and its value.
+	Args []string
+	// Config is the text of a configuration file. It must not set "tls" or "auth" if Secure is true.
+	Config string
+	// Schema is the text of a schema file. If it is empty, the cluster has the default schema.
+	Schema string
+	// Secure makes the nodes require TLS and an API key. Their certificate is valid only for the name
+	// "localhost".
+	Secure bool
+}
+
+// Cluster is a running cluster in which every node has a replica of every shard. Call its methods from
+// the goroutine of the test that started it, or of a subtest that is not parallel.
+type Cluster struct {
+	Nodes []*Node
+	// CAFile and AdminKey are the path of the CA certificate and an admin API key of a secure cluster.
+	CAFile, AdminKey string
+	// Client is connected to all nodes.
+	Client *client.Client
+
+	tls *tls.Config // of clients; nil unless the cluster is secure
+}
+
+// Start starts a cluster on free loopback ports and waits until it is ready. When the test ends, the
+// nodes are killed, and the ends of their logs are printed if it has failed. Start skips the test
+// under "go test -short".
+func Start(t testing.TB, opts Options) *Cluster {
+	t.Helper()
+	testenv.Integration(t)
+	c, host := &Cluster{}, "127.0.0.1"
+	if opts.Secure {
+		opts.Config += "\n" + c.secure(t)
+		host = "localhost"
+	}
+	peers := []string{freeport.Addr(), freeport.Addr(), freeport.Addr()}
+	common := []string{"--replication", "3", "--join", strings.Join(peers, ","), "--resp-addr", "127.0.0.1:0"}
+	if opts.Config != "" {
+		common = append(common, "--config", testenv.WriteFile(t, "liana.yaml", opts.Config))
+	}
+	if opts.Schema != "" {
+		common = append(common, "--schema", testenv.WriteFile(t, "schema.yaml", opts.Schema))
+	}
+	for _, peer := range peers {
+		dir, grpcAddr, httpAddr := t.TempDir(), freeport.Addr(), freeport.Addr()
+		n := &Node{
+			Addr:     strings.Replace(grpcAddr, "127.0.0.1", host, 1),
+			HTTPAddr: strings.Replace(httpAddr, "127.0.0.1", host, 1),
+			cluster:  c, peerAddr: peer, logFile: filepath.Join(dir, "lianad.log"),
+			args: slices.Concat([]string{
+				"start", "--data-dir", filepath.Join(dir, "data"), "--grpc-addr", grpcAddr, "--http-addr", httpAddr,
+				"--peer-addr", peer,
+			}, common, opts.Args),
+		}
+		n.launch(t)
+		t.Cleanup(func() { n.cleanUp(t) })
+		c.Nodes = append(c.Nodes, n)
+	}
+	for _, n := range c.Nodes {
+		n.waitReady(t)
+	}
+	c.Client = c.Connect(t, client.Config{Addrs: c.Addrs()})
+	c.WaitStable(t)
+	return c
+}
+
+// Addrs returns the gRPC addresses of all nodes.
+func (c *Cluster) Addrs() []string {
+	var addrs []string
+	for _, n := range c.Nodes {
+		addrs = append(addrs, n.Addr)
+	}
+	return addrs
+}
+
+// Connect returns a client that is closed when the test ends. It sets the TLS configuration and the API
+// key of cfg.
+func (c *Cluster) Connect(t testing.TB, cfg client.Config) *client.Client {
+	t.Helper()
+	cfg.TLS, cfg.APIKey = c.tls, c.AdminKey
+	cl, err := client.New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = cl.Close() })
+	return cl
+}
+
+// WaitStable waits until every shard has a leader and three healthy voters. All nodes must be running.
+func (c *Cluster) WaitStable(t testing.TB) {
+	t.Helper()
+	c.stableStatus(t)
+}
+
+// BusiestLeader returns the node that leads the most shards. All nodes must be running.
+func (c *Cluster) BusiestLeader(t testing.TB) *Node {
+	t.Helper()
+	status := c.stableStatus(t)
+	peers, led := map[string]string{}, map[string]int{}
+	for _, n := range status.GetNodes() {
+		peers[n.GetId()] = n.GetPeerAddr()
+	}
+	for _, s := range status.GetShards() {
+		led[peers[s.GetLeader()]]++
+	}
+	return slices.MaxFunc(c.Nodes, func(a, b *Node) int { return led[a.peerAddr] - led[b.peerAddr] })
+}
+
+func (c *Cluster) stableStatus(t testing.TB) *pb.GetClusterResponse {
+	t.Helper()
+	for deadline := time.Now().Add(waitLimit); ; time.Sleep(50 * time.Millisecond) {
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		status, err := pb.NewClusterClient(c.Client.Conn()).GetCluster(ctx, &pb.GetClusterRequest{})
+		cancel()
+		if err == nil && isStable(status) {
+			return status
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("the cluster did not stabilize: status %v, error %v", status, err)
+		}
+	}
+}
+
+func isStable(status *pb.GetClusterResponse) bool {
+	for _, s := range status.GetShards() {
+		if s.GetLeader() == "" || s.GetMovingTo() != "" || len(s.GetReplicas()) != 3 {
+			return false
+		}
+		for _, r := range s.GetReplicas() {
+			if !r.GetVoter() || r.GetFault() != "" {
+				return false
+			}
+		}
+	}
+	return len(status.GetShards()) > 1 // The list includes the catalog.
+}
+
+// CLI runs the liana command against the first node and returns its standard output.
+func (c *Cluster) CLI(t testing.TB, args ...string) string {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, program(t, "liana"), args...)
+	cmd.Env = append(os.Environ(), "LIANA_ADDR="+c.Nodes[0].Addr, "LIANA_CA="+c.CAFile, "LIANA_KEY="+c.AdminKey)
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("liana %s: %v\n%s%s", strings.Join(args, " "), err, out, &stderr)
+	}
+	return string(out)
+}
+
+// program returns the path of "lianad" or "liana".
+func program(t testing.TB, name string) string {
+	t.Helper()
+	switch lianad := os.Getenv("LIANAD"); {
+	case lianad == "":
+		return testenv.Binary(t, name)
+	case name == "lianad":
+		return lianad
+	default:
+		return filepath.Join(filepath.Dir(lianad), name)
+	}
+}

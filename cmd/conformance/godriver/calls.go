@@ -1,0 +1,183 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/lianadb/liana/cmd/conformance/protocol"
+	"github.com/lianadb/liana/proto/clients/go/client"
+)
+
+func vertex(text string) client.Vertex {
+	vertexType, id, _ := strings.Cut(text, ":")
+	return client.V(vertexType, id)
+}
+
+func decimal(n int64) string { return strconv.FormatInt(n, 10) }
+
+// call performs an operation that has a deadline and one response.
+func call(ctx context.Context, c *client.Client, req protocol.Request) (protocol.Response, error) {
+	edge := client.E(vertex(req.Src), req.Type, vertex(req.Dst)).WithLabels(req.Labels...)
+	list := client.List{Vertex: vertex(req.Vertex), Type: req.Type, Incoming: req.In}
+	counter := vertex(req.Vertex).Metric(req.Metric)
+	switch req.Op {
+	case "add":
+		r, err := c.AddEdge(ctx, edge, writeOptions(req)...)
+		return protocol.Response{Changed: r.Changed, Count: edgeCount(r)}, err
+	case "delete":
+		r, err := c.DeleteEdge(ctx, edge, writeOptions(req)...)
+		return protocol.Response{Changed: r.Changed, Count: edgeCount(r)}, err
+	case "toggle":
+		r, err := c.ToggleEdge(ctx, edge, writeOptions(req)...)
+		return protocol.Response{Exists: r.Created, Count: edgeCount(r)}, err
+	case "has":
+		exists, err := c.HasEdge(ctx, edge)
+		return protocol.Response{Exists: exists}, err
+	case "count":
+		n, err := c.Count(ctx, list)
+		return protocol.Response{Count: decimal(n)}, err
+	case "list":
+		ids, err := neighborIDs(ctx, c, list, req.PageSize)
+		return protocol.Response{IDs: ids}, err
+	case "feed":
+		return feed(ctx, c, req)
+	case "mutate":
+		results, err := mutate(ctx, c, req.Mutations)
+		return protocol.Response{Results: results}, err
+	case "incr":
+		delta, err := strconv.ParseInt(req.Delta, 10, 64)
+		if err != nil {
+			return protocol.Response{}, err
+		}
+		r, err := c.Incr(ctx, counter, delta)
+		return protocol.Response{Value: decimal(r.Value)}, err
+	case "get":
+		value, err := c.GetCounter(ctx, counter)
+		return protocol.Response{Value: decimal(value)}, err
+	}
+	return protocol.Response{}, fmt.Errorf("unknown operation %q", req.Op)
+}
+
+func writeOptions(req protocol.Request) []client.WriteOption {
+	var opts []client.WriteOption
+	if req.ReturnCount {
+		opts = append(opts, client.ReturnCount())
+	}
+	if q := req.Quota; q != nil {
+		opts = append(opts, client.WithQuota(client.Quota{
+			Name: q.Name, Limit: q.Limit, Period: time.Duration(q.PeriodSeconds) * time.Second,
+		}))
+	}
+	return opts
+}
+
+func edgeCount(r client.EdgeResult) string {
+	if r.Count < 0 {
+		return ""
+	}
+	return decimal(r.Count)
+}
+
+// neighborIDs reads a whole list. The client's iterator chooses its own page size, so a request with a page
+// size uses ListEdges.
+func neighborIDs(ctx context.Context, c *client.Client, list client.List, pageSize int) ([]string, error) {
+	var ids []string
+	add := func(e client.Edge) {
+		if list.Incoming {
+			e.Dst = e.Src
+		}
+		ids = append(ids, e.Dst.ID)
+	}
+	if pageSize == 0 {
+		for e, err := range c.Edges(ctx, list, client.NewestFirst) {
+			if err != nil {
+				return nil, err
+			}
+			add(e)
+		}
+		return ids, nil
+	}
+	for page := (client.Page{Size: pageSize}); ; {
+		edges, next, err := c.ListEdges(ctx, list, page)
+		for _, e := range edges {
+			add(e)
+		}
+		if page.Token = next; err != nil || next == "" {
+			return ids, err
+		}
+	}
+}
+
+func feedQuery(viewer client.Vertex, edgeType, metric string) client.VertexQuery {
+	return client.VertexQuery{
+		Counts: []client.ListKind{client.In(edgeType)}, Metrics: []string{metric}, Viewer: viewer,
+		ViewerEdges: []string{edgeType},
+	}
+}
+
+func feed(ctx context.Context, c *client.Client, req protocol.Request) (protocol.Response, error) {
+	var vertices []client.Vertex
+	for _, id := range req.IDs {
+		vertices = append(vertices, client.V(req.VertexType, id))
+	}
+	rows, err := c.GetVertices(ctx, vertices, feedQuery(vertex(req.Viewer), req.Type, req.Metric))
+	var resp protocol.Response
+	var exists []bool
+	for _, row := range rows {
+		resp.Counts = append(resp.Counts, decimal(row.Counts[0]))
+		resp.Metrics = append(resp.Metrics, decimal(row.Metrics[0]))
+		exists = append(exists, row.ViewerEdges[0].Exists)
+	}
+	resp.Exists = exists
+	return resp, err
+}
+
+func mutate(ctx context.Context, c *client.Client, items []protocol.Mutation) ([]string, error) {
+	ops := map[string]client.Op{"add": client.Add, "delete": client.Delete, "update": client.Update}
+	var mutations []client.Mutation
+	for _, m := range items {
+		edge := client.E(vertex(m.Src), m.Type, vertex(m.Dst))
+		mutations = append(mutations, client.Mutation{Op: ops[m.Op], Edge: edge})
+	}
+	results, err := c.Mutate(ctx, mutations)
+	failed, partial := errors.AsType[*client.BatchError](err)
+	if err != nil && !partial {
+		return nil, err
+	}
+	var out []string
+	for i, r := range results {
+		switch {
+		case partial && failed.Items[i] != nil:
+			out = append(out, describe(failed.Items[i]).Reason)
+		case r.Changed:
+			out = append(out, "CHANGED")
+		default:
+			out = append(out, "UNCHANGED")
+		}
+	}
+	return out, nil
+}
+
+// watch reports changes until the watch fails.
+func watch(ctx context.Context, c *client.Client, req protocol.Request, respond func(protocol.Response)) error {
+	started := false
+	for batch, err := range c.Watch(ctx, client.WatchQuery{EdgeTypes: []string{req.Type}, FromOldest: req.FromOldest}) {
+		if err != nil {
+			return err
+		}
+		if !started {
+			started = true
+			respond(protocol.Response{Started: true})
+		}
+		for _, change := range batch.Changes {
+			respond(protocol.Response{Change: &protocol.Change{
+				Kind: change.Kind.String(), Src: change.Edge.Src.String(), Dst: change.Edge.Dst.String(),
+			}})
+		}
+	}
+	return errors.New("the watch ended without an error")
+}

@@ -1,0 +1,214 @@
+package spring
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/cookiejar"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"reflect"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/testenv"
+)
+
+const exampleDir = "../../../docs/examples/spring"
+
+// waitFor waits until check returns nil.
+func waitFor(t *testing.T, what string, check func() error) {
+	t.Helper()
+	for end := time.Now().Add(3 * time.Minute); ; time.Sleep(100 * time.Millisecond) {
+		err := check()
+		if err == nil {
+			return
+		}
+		if time.Now().After(end) {
+			t.Fatalf("timed out waiting until %s: %v", what, err)
+		}
+	}
+}
+
+// start runs a program in a temporary directory until the test ends, and logs its output if the test
+// fails. The result is closed when the program has exited.
+func start(t *testing.T, program string, args ...string) <-chan struct{} {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), program, args...)
+	cmd.Dir = t.TempDir()
+	output, err := os.Create(filepath.Join(cmd.Dir, "output"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer output.Close()
+	cmd.Stdout, cmd.Stderr = output, output
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	exited := make(chan struct{})
+	go func() {
+		defer close(exited)
+		_ = cmd.Wait()
+	}()
+	t.Cleanup(func() {
+		<-exited
+		if text, _ := os.ReadFile(output.Name()); t.Failed() {
+			t.Logf("output of %s:\n%s", program, text)
+		}
+	})
+	return exited
+}
+
+func startRedis(t *testing.T) (addr string) {
+	port := strconv.Itoa(freeport.Port())
+	start(t, testenv.Program(t, "redis-server"), "--bind", "127.0.0.1", "--port", port, "--save", "")
+	return "127.0.0.1:" + port
+}
+
+// service is the running example.
+type service struct {
+	url       string
+	transport *http.Transport
+}
+
+// startService runs the example's jar and waits until it reports that it is healthy.
+func startService(t *testing.T, args ...string) *service {
+	jar, err := filepath.Abs(exampleDir + "/target/likes.jar")
+	if err == nil {
+		_, err = os.Stat(jar)
+	}
+	if err != nil {
+		t.Fatalf("%v: run docs/examples/spring/scripts/check", err)
+	}
+	port := strconv.Itoa(freeport.Port())
+	exited := start(t, testenv.Program(t, "java"), append([]string{
+		"-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-jar", jar, "--server.port=" + port,
+		"--logging.level.org.apache.kafka=warn",
+	}, args...)...)
+	s := &service{"http://127.0.0.1:" + port, &http.Transport{MaxIdleConnsPerHost: 64}}
+	t.Cleanup(s.transport.CloseIdleConnections)
+	waitFor(t, "the service is healthy", func() error {
+		select {
+		case <-exited:
+			t.Fatal("the service has exited")
+		default:
+		}
+		return s.user("").expect("GET", "/actuator/health", `{"components": {"liana": {"status": "UP"}}}`)
+	})
+	return s
+}
+
+// user is a browser with its own cookies. It does not retry failed requests.
+type user struct {
+	id, url string
+	http.Client
+}
+
+func (s *service) user(id string) *user {
+	jar, _ := cookiejar.New(nil)
+	return &user{id, s.url, http.Client{Transport: s.transport, Jar: jar, Timeout: time.Minute}}
+}
+
+func (u *user) send(method, path string) (*http.Response, []byte, error) {
+	req, err := http.NewRequest(method, u.url+path, nil)
+	if err != nil {
+		return nil, nil, err
+	}
+	if u.id != "" {
+		req.Header.Set("X-User", u.id)
+	}
+	resp, err := u.Do(req)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	return resp, body, err
+}
+
+// get decodes the body of a successful response into result.
+func (u *user) get(path string, result any) error {
+	resp, body, err := u.send("GET", path)
+	if err != nil {
+		return err
+	}
+	if resp.StatusCode != http.StatusOK {
+		return fmt.Errorf("user %s: GET %s: got %s: %s", u.id, path, resp.Status, body)
+	}
+	return json.Unmarshal(body, result)
+}
+
+// expect checks that a request succeeds and that its response contains the JSON value want. The status
+// 202 reports a durable write and has no body.
+func (u *user) expect(method, path, want string) error {
+	resp, body, err := u.send(method, path)
+	if err != nil || resp.StatusCode == http.StatusAccepted && method != "GET" {
+		return err
+	}
+	var got, wanted any
+	if err := json.Unmarshal([]byte(want), &wanted); err != nil {
+		return err
+	}
+	if resp.StatusCode != http.StatusOK || json.Unmarshal(body, &got) != nil || !contains(got, wanted) {
+		return fmt.Errorf("user %s: %s %s: got %s: %s, want %s", u.id, method, path, resp.Status, body, want)
+	}
+	return nil
+}
+
+// contains reports whether two JSON values are equal, except that the objects in got may have more
+// fields. An empty object matches only itself.
+func contains(got, want any) bool {
+	switch want := want.(type) {
+	case map[string]any:
+		fields, ok := got.(map[string]any)
+		for name, value := range want {
+			ok = ok && contains(fields[name], value)
+		}
+		return ok && (len(want) > 0 || len(fields) == 0)
+	case []any:
+		items, ok := got.([]any)
+		ok = ok && len(items) == len(want)
+		for i, item := range want {
+			ok = ok && contains(items[i], item)
+		}
+		return ok
+	}
+	return reflect.DeepEqual(got, want)
+}
+
+// step is a request and a JSON value that its response must contain.
+type step struct{ method, path, want string }
+
+func (u *user) run(steps ...step) error {
+	for _, s := range steps {
+		if err := u.expect(s.method, s.path, s.want); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// like identifies a like and its notification.
+type like struct{ User, Note string }
+
+// notifications reads all pages of the user's notifications.
+func (u *user) notifications() ([]like, error) {
+	var all []like
+	for query := ""; ; {
+		var page []struct {
+			ID int64
+			like
+		}
+		if err := u.get("/me/notifications"+query, &page); err != nil || len(page) == 0 {
+			return all, err
+		}
+		for _, n := range page {
+			all = append(all, n.like)
+			query = fmt.Sprint("?before=", n.ID)
+		}
+	}
+}

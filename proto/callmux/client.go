@@ -1,0 +1,170 @@
+package callmux
+
+import (
+	"context"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/proto/protocodec"
+)
+
+const (
+	// reopenInterval is the minimum time between two attempts to open a stream. It limits the cost of
+	// a server that rejects streams or declines calls.
+	reopenInterval = 250 * time.Millisecond
+	// openTimeout is how long a client waits for the server to accept a stream.
+	openTimeout = 2 * time.Second
+	// maxFrameBytes limits a received frame. It exceeds the size of any response.
+	maxFrameBytes = 64 << 20
+)
+
+// ClientConfig holds the optional settings of a Client.
+type ClientConfig struct {
+	// StreamContext returns the context for a new stream. Canceling it fails the stream's calls.
+	StreamContext func() context.Context
+}
+
+// Client multiplexes calls to one server. It is safe for concurrent use.
+type Client struct {
+	rpc        pb.MultiplexerClient
+	cfg        ClientConfig
+	callPool   sync.Pool
+	closed     context.Context
+	close      context.CancelFunc
+	goroutines sync.WaitGroup
+
+	stream atomic.Pointer[clientStream] // the newest stream, or nil; changed under mu
+
+	mu       sync.Mutex
+	opening  bool      // a stream is being opened
+	nextOpen time.Time // the earliest time of the next attempt
+	drained  bool
+}
+
+// NewClient returns a client that opens a stream on conn when it needs one.
+func NewClient(conn grpc.ClientConnInterface, cfg ClientConfig) *Client {
+	if cfg.StreamContext == nil {
+		cfg.StreamContext = context.Background
+	}
+	c := &Client{rpc: pb.NewMultiplexerClient(conn), cfg: cfg}
+	c.callPool.New = func() any { return &clientCall{done: make(chan struct{}, 1)} }
+	c.closed, c.close = context.WithCancel(context.Background())
+	return c
+}
+
+// Close fails the calls in flight and declines later ones. It does not close the connection.
+func (c *Client) Close() {
+	c.Drain()
+	c.close()
+	c.goroutines.Wait()
+}
+
+// Drain declines all later calls, and closes the stream once the calls in flight have completed. It does
+// not wait for them.
+func (c *Client) Drain() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.drained = true
+	if s := c.stream.Swap(nil); s != nil {
+		s.drain()
+	}
+}
+
+// TryInvoke tries to make a call on a shared stream. If sent is false, the call had no effect. If
+// sent is false and err is nil, the call was declined, and the caller should make a plain unary
+// call instead.
+//
+// Errors are gRPC statuses. A broken stream results in UNAVAILABLE. TryInvoke does not send the
+// gRPC metadata of ctx.
+func (c *Client) TryInvoke(ctx context.Context, method string, req, reply proto.Message) (sent bool, err error) {
+	size := protocodec.Size(req)
+	if size > MaxRequestBytes || len(method) > math.MaxUint8 || ctx.Err() != nil {
+		return false, nil
+	}
+	call := c.callPool.Get().(*clientCall)
+	defer c.callPool.Put(call)
+	if call.request, err = protocodec.AppendSized(call.request[:0], req, size); err != nil {
+		return false, status.Errorf(codes.Internal, "cannot encode the request: %v", err)
+	}
+	stream := c.currentStream()
+	if stream == nil {
+		return false, nil
+	}
+	call.method = append(call.method[:0], method...)
+	call.deadline, _ = ctx.Deadline()
+	return stream.roundTrip(ctx, call).decode(reply)
+}
+
+// currentStream returns the stream for a call, or nil if none is open. It opens the next stream when needed.
+func (c *Client) currentStream() *clientStream {
+	s := c.stream.Load()
+	if s == nil || s.draining.Load() {
+		c.open(s)
+		return nil
+	}
+	return s
+}
+
+// open starts to open the successor of old, which may be nil, in the background.
+func (c *Client) open(old *clientStream) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := time.Now()
+	if c.drained || c.opening || c.stream.Load() != old || now.Before(c.nextOpen) {
+		return
+	}
+	c.opening = true
+	c.nextOpen = now.Add(reopenInterval)
+	c.goroutines.Go(c.runStream)
+}
+
+// runStream opens a stream and returns when the stream has ended. It ignores a failure to open the
+// stream, because callers then fall back to plain unary calls.
+func (c *Client) runStream() {
+	ctx, cancel := context.WithCancel(c.cfg.StreamContext())
+	defer cancel()
+	defer context.AfterFunc(c.closed, cancel)()
+	timeout := time.AfterFunc(openTimeout, cancel)
+	rpc, err := c.rpc.Multiplex(ctx, grpc.MaxCallRecvMsgSize(maxFrameBytes))
+	ready := err == nil && receiveReady(rpc)
+	if !timeout.Stop() || !ready {
+		c.finishOpen(nil)
+		return
+	}
+	s := newClientStream(rpc)
+	c.finishOpen(s)
+	c.goroutines.Go(s.sendLoop)
+	s.receiveLoop()
+}
+
+func receiveReady(rpc pb.Multiplexer_MultiplexClient) bool {
+	frame, err := rpc.Recv()
+	if err != nil {
+		return false
+	}
+	r, _, err := cutRecord(frame.Records)
+	return err == nil && r.kind == kindReady
+}
+
+// finishOpen makes s the stream for new calls. s is nil if it could not be opened.
+func (c *Client) finishOpen(s *clientStream) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.opening = false
+	if s == nil {
+		return
+	}
+	if c.drained {
+		s.drain()
+		return
+	}
+	c.stream.Store(s)
+}

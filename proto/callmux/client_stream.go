@@ -1,0 +1,240 @@
+package callmux
+
+import (
+	"context"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	statuspb "google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/proto/protocodec"
+)
+
+// clientCall is the state of one call. It is reused for later calls. A clientStream accesses it
+// only while holding the stream's lock.
+type clientCall struct {
+	id              uint32
+	method, request []byte
+	deadline        time.Time
+	result          result
+	done            chan struct{} // receives a value when result is set
+}
+
+func (c *clientCall) complete(r result) {
+	c.result = r
+	c.done <- struct{}{}
+}
+
+// result holds either the server's record for a call or a local error.
+type result struct {
+	kind    kind
+	payload []byte
+	err     error
+}
+
+func (r result) decode(reply proto.Message) (sent bool, err error) {
+	switch r.kind {
+	case kindDeclined:
+		return false, nil
+	case kindResponse:
+		if err := protocodec.Unmarshal(r.payload, reply); err != nil {
+			return true, status.Errorf(codes.Internal, "cannot decode the response: %v", err)
+		}
+	case kindError:
+		var st statuspb.Status
+		if proto.Unmarshal(r.payload, &st) != nil || st.Code == int32(codes.OK) {
+			return true, status.Error(codes.Internal, "cannot decode the server's error")
+		}
+		return true, status.ErrorProto(&st)
+	}
+	return true, r.err
+}
+
+// clientStream is the client's side of a stream. Only sendLoop calls Send. Callers queue their
+// calls instead, because a caller's context could not interrupt a blocked Send.
+type clientStream struct {
+	rpc pb.Multiplexer_MultiplexClient
+
+	mu       sync.Mutex
+	sendable sync.Cond // wakes sendLoop
+	lastID   uint32
+	queue    []*clientCall          // calls that have not been sent yet
+	inFlight map[uint32]*clientCall // calls that have been sent, by ID
+	canceled []uint32               // IDs whose cancellation is not sent yet
+	burst    bool                   // the last frame completed several calls
+	draining atomic.Bool            // new calls are declined; may be read without mu
+}
+
+func newClientStream(rpc pb.Multiplexer_MultiplexClient) *clientStream {
+	s := &clientStream{rpc: rpc, inFlight: map[uint32]*clientCall{}}
+	s.sendable.L = &s.mu
+	return s
+}
+
+// drain makes the stream decline new calls and close once the remaining calls have completed.
+func (s *clientStream) drain() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.draining.Store(true)
+	s.sendable.Signal()
+}
+
+func (s *clientStream) roundTrip(ctx context.Context, call *clientCall) (r result) {
+	s.mu.Lock()
+	if s.draining.Load() || len(s.queue)+len(s.inFlight) >= maxStreamCalls {
+		s.mu.Unlock()
+		return result{kind: kindDeclined}
+	}
+	s.lastID++
+	call.id = s.lastID
+	s.queue = append(s.queue, call)
+	s.mu.Unlock()
+	s.sendable.Signal()
+	select {
+	case <-call.done:
+	case <-ctx.Done():
+		s.abandon(call, ctx.Err())
+		<-call.done
+	}
+	r, call.result = call.result, result{}
+	return r
+}
+
+// abandon completes a call whose context has ended, unless the call is already complete.
+func (s *clientStream) abandon(call *clientCall, cause error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.inFlight[call.id] == call {
+		delete(s.inFlight, call.id)
+		s.canceled = append(s.canceled, call.id)
+		call.complete(result{err: status.FromContextError(cause).Err()})
+	} else if i := slices.Index(s.queue, call); i >= 0 {
+		s.queue = slices.Delete(s.queue, i, i+1)
+		call.complete(result{kind: kindDeclined})
+	}
+	s.sendable.Signal()
+}
+
+// sendLoop sends frames until the stream is drained or broken. receiveLoop reports any error.
+func (s *clientStream) sendLoop() {
+	var frame pb.CallFrame
+	for s.waitForRecords() {
+		if frame.Records = s.dequeue(frame.Records[:0]); s.rpc.Send(&frame) != nil {
+			return
+		}
+	}
+	_ = s.rpc.CloseSend()
+}
+
+// waitForRecords blocks until there is something to send. It returns false if there never will be.
+func (s *clientStream) waitForRecords() bool {
+	s.mu.Lock()
+	for len(s.queue) == 0 && len(s.canceled) == 0 {
+		if s.draining.Load() && len(s.inFlight) == 0 {
+			s.mu.Unlock()
+			return false
+		}
+		s.sendable.Wait()
+	}
+	burst := s.burst
+	s.mu.Unlock()
+	if burst {
+		runtime.Gosched() // Let the other runnable callers add their calls to this frame.
+	}
+	return true
+}
+
+// dequeue appends up to one frame of records to b and marks their calls as sent.
+func (s *clientStream) dequeue(b []byte) []byte {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, id := range s.canceled {
+		b = record{kind: kindCancel, id: id}.appendTo(b)
+	}
+	s.canceled = s.canceled[:0]
+	now, n := time.Now(), 0
+	for ; n < len(s.queue) && len(b) < fullFrameBytes; n++ {
+		call := s.queue[n]
+		r := record{kind: kindCall, id: call.id, method: call.method, payload: call.request}
+		// If the timeout is too long to encode, omit it. The client still cancels the call at its
+		// deadline.
+		if !call.deadline.IsZero() && call.deadline.Sub(now) <= maxTimeout {
+			if r.timeout = call.deadline.Sub(now); r.timeout < time.Microsecond {
+				call.complete(result{kind: kindDeclined})
+				continue
+			}
+		}
+		b, s.inFlight[call.id] = r.appendTo(b), call
+	}
+	s.queue = slices.Delete(s.queue, 0, n)
+	return b
+}
+
+// receiveLoop completes calls until the stream ends, and then fails the remaining ones.
+func (s *clientStream) receiveLoop() {
+	var err error
+	for err == nil {
+		var frame *pb.CallFrame
+		if frame, err = s.rpc.Recv(); err == nil {
+			err = s.dispatch(frame.Records)
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	// Always report UNAVAILABLE. The stream's own status code could wrongly suggest that the calls
+	// were rejected and had no effect.
+	s.endLocked(result{err: status.Error(codes.Unavailable, "the call stream broke: "+status.Convert(err).Message())})
+}
+
+func (s *clientStream) dispatch(records []byte) (err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	before := len(s.inFlight)
+	for len(records) > 0 {
+		var r record
+		if r, records, err = cutRecord(records); err != nil {
+			return err
+		}
+		switch r.kind {
+		case kindResponse, kindError, kindDeclined:
+			if call := s.inFlight[r.id]; call != nil {
+				delete(s.inFlight, r.id)
+				call.complete(result{kind: r.kind, payload: r.payload})
+			}
+			// Stop using the stream after a declined call. The server would probably decline the
+			// next call too, which wastes a round trip.
+			if r.kind == kindDeclined {
+				s.draining.Store(true)
+			}
+		case kindEnd:
+			s.endLocked(result{kind: kindDeclined})
+		default:
+			return errMalformed
+		}
+	}
+	s.burst = before-len(s.inFlight) > 1
+	if s.draining.Load() {
+		s.sendable.Signal()
+	}
+	return nil
+}
+
+// endLocked sets r as the result of every call that has been sent. It declines all other calls.
+func (s *clientStream) endLocked(r result) {
+	for _, call := range s.inFlight { // any order: the calls are independent
+		call.complete(r)
+	}
+	for _, call := range s.queue {
+		call.complete(result{kind: kindDeclined})
+	}
+	s.inFlight, s.queue, s.canceled = nil, nil, nil
+	s.draining.Store(true)
+	s.sendable.Signal()
+}
