@@ -18,6 +18,10 @@ type Request struct {
 	APIKey string   `json:"api_key,omitempty"`
 	Token  string   `json:"token,omitempty"`
 
+	MaxWaitingCalls int    `json:"max_waiting_calls,omitempty"`
+	Traceparent     string `json:"traceparent,omitempty"`
+	Method          string `json:"method,omitempty"`
+
 	Src         string     `json:"src,omitempty"`
 	Type        string     `json:"type,omitempty"`
 	Dst         string     `json:"dst,omitempty"`
@@ -42,6 +46,7 @@ type Request struct {
 	Users   int  `json:"users,omitempty"`
 	Notes   int  `json:"notes,omitempty"`
 	Page    int  `json:"page,omitempty"`
+	Rate    int  `json:"rate,omitempty"`
 }
 
 // Quota is the quota of an "add" request.
@@ -78,6 +83,9 @@ type Response struct {
 	Change  *Change  `json:"change,omitempty"`
 	Calls   int64    `json:"calls,omitempty"`
 	Millis  float64  `json:"millis,omitempty"`
+
+	Failures int64  `json:"failures,omitempty"`
+	Dump     string `json:"dump,omitempty"`
 }
 
 // Change is a change that a "watch" request reports.
