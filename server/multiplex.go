@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"github.com/lianadb/liana/proto/callmux"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -25,11 +26,28 @@ func (s *Server) newMultiplexer() *callmux.Server {
 		}
 	}
 	if s.tracer != nil {
-		cfg.Interceptor = s.tracer.WithSpans(cfg.Interceptor)
+		cfg.Interceptor = withTraceparent(s.tracer.WithSpans(cfg.Interceptor))
 	}
 	mux := callmux.NewServer(cfg)
 	s.services.Register(mux)
 	return mux
+}
+
+// withTraceparent puts the trace context of a multiplexed call in its metadata, where a unary call has it.
+// This replaces any trace context of the stream, which a proxy may have added.
+func withTraceparent(next grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
+	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+		parent := callmux.Traceparent(ctx)
+		if parent == "" {
+			return next(ctx, req, info, handle)
+		}
+		if md, ok := metadata.FromIncomingContext(ctx); ok {
+			md.Set("traceparent", parent)
+			md.Delete("tracestate")
+			ctx = metadata.NewIncomingContext(ctx, md)
+		}
+		return next(ctx, req, info, handle)
+	}
 }
 
 // streamGrace is how long a multiplexed stream may accept calls after its client was asked to reconnect.

@@ -1,5 +1,4 @@
-// Package consistency encodes and merges consistency tokens. Both the server and the Go client use
-// it. Applications should treat tokens as opaque text.
+// Package consistency encodes and merges consistency tokens. Clients treat tokens as opaque text.
 //
 // In the encoding, fields without a size in bytes are uvarints:
 //
@@ -8,7 +7,7 @@
 //	           | n | n × (first slot minus that of the previous floor, position)
 //	           | schema revision, if a flag says so | CRC-32C [4] )
 //
-// A client that cannot merge tokens may send several, joined with ".". The list "." is the empty token. If
+// A client may send several tokens, joined with ".". The list "." is the empty token. If
 // the list contains "~", the client has omitted some tokens, and the result has the strictest requirements.
 package consistency
 
@@ -24,8 +23,7 @@ const (
 	// MaxJoinedBytes limits a list of joined tokens.
 	MaxJoinedBytes = 4096
 
-	// numSlots duplicates kv.NumSlots, because the client library uses this package and must not
-	// depend on package kv.
+	// numSlots duplicates kv.NumSlots, so that this package does not depend on package kv.
 	numSlots = 4096
 )
 

@@ -101,44 +101,6 @@ func TestParseRejectsInvalidFloors(t *testing.T) {
 	}
 }
 
-func TestTracker(t *testing.T) {
-	token := func(timeline Timeline, slots ...Slot) string {
-		token := Token{Timeline: timeline}
-		for _, s := range slots {
-			token.Observe(s, 1)
-		}
-		return token.Encode()
-	}
-	var tracker Tracker
-	update := func(step string, sent Version, received, want string) Version {
-		t.Helper()
-		err := tracker.Update(sent, received)
-		got, version := tracker.Token()
-		if err != nil || got != want {
-			t.Fatalf("%s: got %q, %v; want %q", step, got, err, want)
-		}
-		return version
-	}
-	overflowed := (&Token{Timeline: 7, Overflow: true}).Encode()
-	first := update("cookie", 0, overflowed, overflowed)
-	second := update("compacted response", first, token(7, 1), token(7, 1))
-	update("concurrent response", first, token(7, 2), token(7, 1, 2))
-	update("response that covers only the older token", second, token(7, 3), token(7, 2, 3))
-	slots := []Slot{2, 3}
-	for s := range Slot(maxParts + 5) {
-		slots = append(slots, 10+s)
-		update("many concurrent responses", first, token(7, 10+s), token(7, slots...))
-	}
-	restored := token(NextTimeline(7), 4)
-	update("response after a restore", first, restored, restored)
-	tracker.Discard(second)
-	tracker.Discard(update("late response from before the restore", first, token(7, 5), restored))
-	update("response without a token", 0, "", "")
-	if err := tracker.Update(0, "bad"); err == nil {
-		t.Error("a malformed token was accepted")
-	}
-}
-
 func TestParseJoinedTokens(t *testing.T) {
 	seen := func(timeline Timeline, slots ...Slot) *Token {
 		token := &Token{Timeline: timeline}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/wait"
+	"github.com/lianadb/liana/proto/lazyctx"
 )
 
 // canRetry reports whether a failed request is safe to repeat and may succeed on another node.
@@ -54,7 +55,7 @@ func runAttempt(ctx context.Context, kind requestKind, call func(context.Context
 	if kind == kindWrite {
 		return call(ctx)
 	}
-	limited := &wait.LazyContext{Parent: ctx, Timeout: readAttemptTimeout}
+	limited := &lazyctx.Context{Parent: ctx, Timeout: readAttemptTimeout}
 	defer limited.Cancel()
 	err := call(limited)
 	if err != nil && ctx.Err() == nil && limited.Err() != nil {

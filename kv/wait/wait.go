@@ -1,6 +1,5 @@
-// Package wait provides waiting primitives that can be canceled: a sleep, a condition variable, a
-// context that starts its timer lazily, and the pauses that keep long scans from delaying client requests.
-// It also has a mutex for long waits.
+// Package wait provides waiting primitives that can be canceled: a sleep, a condition variable, and the
+// pauses that keep long scans from delaying client requests. It also has a mutex for long waits.
 package wait
 
 import (

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lianadb/liana/kv/wait"
+	"github.com/lianadb/liana/proto/lazyctx"
 )
 
 // deadlineTolerance divides a call's timeout to give the largest difference between its deadline and
@@ -28,7 +28,7 @@ type batch struct {
 	key      any // nil once the batch is closed
 	items    any // a *[]T
 	deadline time.Time
-	ctx      wait.LazyContext
+	ctx      lazyctx.Context
 	live     int // calls that have not been canceled
 	done     sync.WaitGroup
 }

@@ -1,3 +1,5 @@
+//go:build go1.25
+
 package callmux
 
 import (
@@ -348,4 +350,36 @@ func TestClientThatDoesNotReadLosesItsStream(t *testing.T) {
 		}
 		want(t, "status", status.Code(err), codes.ResourceExhausted)
 	})
+}
+
+func TestTraceparentBelongsToOneCall(t *testing.T) {
+	run(t, func(t *testing.T, e *env) {
+		e.handle = func(ctx context.Context, _ string) (string, error) { return Traceparent(ctx), nil }
+		var callers sync.WaitGroup
+		for size := range MaxTraceparentBytes + 1 {
+			callers.Go(func() {
+				for _, parent := range []string{strings.Repeat("x", size), ""} {
+					var reply pb.HasEdgeResponse
+					sent, err := e.client.TryInvokeTraced(t.Context(), testMethod, parent, &pb.HasEdgeRequest{}, &reply)
+					want(t, "success", sent && err == nil, true)
+					want(t, "traceparent", reply.Token, parent)
+				}
+			})
+		}
+		callers.Wait()
+	})
+}
+
+func TestMisplacedTraceRecordsAreRejected(t *testing.T) {
+	trace := record{kind: kindTrace, id: 1}
+	long := record{kind: kindTrace, id: 1, payload: make([]byte, MaxTraceparentBytes+1)}
+	for name, frame := range map[string][]byte{
+		"last record":     trace.appendTo(nil),
+		"another ID":      record{kind: kindCall, id: 2}.appendTo(trace.appendTo(nil)),
+		"before a cancel": record{kind: kindCancel, id: 1}.appendTo(trace.appendTo(nil)),
+		"too long":        record{kind: kindCall, id: 1}.appendTo(long.appendTo(nil)),
+	} {
+		_, _, _, err := cutTracedRecord(frame)
+		want(t, name, status.Code(err), codes.InvalidArgument)
+	}
 }

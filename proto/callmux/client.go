@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/proto/internal/goroutines"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/proto/protocodec"
 )
@@ -22,6 +23,8 @@ const (
 	reopenInterval = 250 * time.Millisecond
 	// openTimeout is how long a client waits for the server to accept a stream.
 	openTimeout = 2 * time.Second
+	// closeTimeout is how long a client waits for the server to end a stream that it no longer uses.
+	closeTimeout = 10 * time.Second
 	// maxFrameBytes limits a received frame. It exceeds the size of any response.
 	maxFrameBytes = 64 << 20
 )
@@ -39,7 +42,7 @@ type Client struct {
 	callPool   sync.Pool
 	closed     context.Context
 	close      context.CancelFunc
-	goroutines sync.WaitGroup
+	goroutines goroutines.Group
 
 	stream atomic.Pointer[clientStream] // the newest stream, or nil; changed under mu
 
@@ -78,6 +81,14 @@ func (c *Client) Drain() {
 	}
 }
 
+// ReplaceStream makes later calls use a new stream, which a proxy may send to another server. The calls in
+// flight stay on the old stream.
+func (c *Client) ReplaceStream() {
+	if s := c.stream.Load(); s != nil {
+		s.drain()
+	}
+}
+
 // TryInvoke tries to make a call on a shared stream. If sent is false, the call had no effect. If
 // sent is false and err is nil, the call was declined, and the caller should make a plain unary
 // call instead.
@@ -85,8 +96,18 @@ func (c *Client) Drain() {
 // Errors are gRPC statuses. A broken stream results in UNAVAILABLE. TryInvoke does not send the
 // gRPC metadata of ctx.
 func (c *Client) TryInvoke(ctx context.Context, method string, req, reply proto.Message) (sent bool, err error) {
+	return c.TryInvokeTraced(ctx, method, "", req, reply)
+}
+
+// TryInvokeTraced is like TryInvoke, but also sends a W3C traceparent unless that is empty.
+func (c *Client) TryInvokeTraced(
+	ctx context.Context, method, traceparent string, req, reply proto.Message,
+) (sent bool, err error) {
+	if len(method) > math.MaxUint8 || len(traceparent) > MaxTraceparentBytes {
+		return false, nil
+	}
 	size := protocodec.Size(req)
-	if size > MaxRequestBytes || len(method) > math.MaxUint8 || ctx.Err() != nil {
+	if size > MaxRequestBytes || ctx.Err() != nil {
 		return false, nil
 	}
 	call := c.callPool.Get().(*clientCall)
@@ -99,6 +120,7 @@ func (c *Client) TryInvoke(ctx context.Context, method string, req, reply proto.
 		return false, nil
 	}
 	call.method = append(call.method[:0], method...)
+	call.traceparent = append(call.traceparent[:0], traceparent...)
 	call.deadline, _ = ctx.Deadline()
 	return stream.roundTrip(ctx, call).decode(reply)
 }
@@ -141,7 +163,15 @@ func (c *Client) runStream() {
 	}
 	s := newClientStream(rpc)
 	c.finishOpen(s)
-	c.goroutines.Go(s.sendLoop)
+	c.goroutines.Go(func() {
+		s.sendLoop()
+		// A server that is paused behind a proxy would never end the stream.
+		select {
+		case <-ctx.Done():
+		case <-time.After(closeTimeout):
+			cancel()
+		}
+	})
 	s.receiveLoop()
 }
 

@@ -22,6 +22,7 @@ import (
 type clientCall struct {
 	id              uint32
 	method, request []byte
+	traceparent     []byte
 	deadline        time.Time
 	result          result
 	done            chan struct{} // receives a value when result is set
@@ -170,6 +171,9 @@ func (s *clientStream) dequeue(b []byte) []byte {
 				call.complete(result{kind: kindDeclined})
 				continue
 			}
+		}
+		if len(call.traceparent) > 0 {
+			b = record{kind: kindTrace, id: call.id, payload: call.traceparent}.appendTo(b)
 		}
 		b, s.inFlight[call.id] = r.appendTo(b), call
 	}

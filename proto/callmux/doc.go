@@ -25,6 +25,8 @@
 //	1 call      Starts a method such as "/liana.v1.Graph/AddEdge". The payload is the request, of at
 //	            most 32 KiB. The timeout is in microseconds, or 0 for none. IDs must not be reused.
 //	2 cancel    Cancels the context of a call.
+//	8 trace     Optionally precedes a call record with the same ID, directly and in the same frame. The
+//	            payload is the call's W3C traceparent, of at most 128 bytes.
 //
 // The server first sends a ready record. It then sends one response, error or declined record for
 // each call, in any order. Its last record has the kind end:

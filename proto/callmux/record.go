@@ -13,6 +13,8 @@ const (
 	// MaxRequestBytes is the size of the largest request that is multiplexed. A larger one would
 	// delay other calls and gain little.
 	MaxRequestBytes = 32 << 10
+	// MaxTraceparentBytes limits the trace context of a call.
+	MaxTraceparentBytes = 128
 	// fullFrameBytes is the size at which the client stops adding calls to a frame. A frame thus stays
 	// below maxCallFrameBytes.
 	fullFrameBytes = 24 << 10
@@ -39,10 +41,14 @@ const (
 	kindError
 	kindDeclined
 	kindEnd
+	kindTrace
 )
 
 var errMalformed = status.Error(codes.InvalidArgument,
 	"records: a multiplexed record is truncated, has an unknown kind or reuses a call ID")
+
+var errMalformedTrace = status.Errorf(codes.InvalidArgument,
+	"records: a trace record must have at most %d bytes and directly precede its call", MaxTraceparentBytes)
 
 type record struct {
 	kind            kind
@@ -75,4 +81,17 @@ func cutRecord(b []byte) (r record, rest []byte, err error) {
 		timeout: time.Duration(binary.LittleEndian.Uint32(b[5:])) * time.Microsecond,
 		method:  b[headerBytes:start], payload: b[start:end:end],
 	}, b[end:], nil
+}
+
+// cutTracedRecord is like cutRecord, but decodes a trace record together with its call record.
+func cutTracedRecord(b []byte) (r record, traceparent, rest []byte, err error) {
+	first, rest, err := cutRecord(b)
+	if err != nil || first.kind != kindTrace {
+		return first, nil, rest, err
+	}
+	r, rest, err = cutRecord(rest)
+	if err != nil || r.kind != kindCall || r.id != first.id || len(first.payload) > MaxTraceparentBytes {
+		return record{}, nil, nil, errMalformedTrace
+	}
+	return r, first.payload, rest, nil
 }

@@ -14,7 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/lianadb/liana/kv/wait"
+	"github.com/lianadb/liana/proto/internal/goroutines"
+	"github.com/lianadb/liana/proto/lazyctx"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/proto/protocodec"
 )
@@ -32,11 +33,12 @@ const (
 
 // serverCall is a call in progress, and the context of its handler.
 type serverCall struct {
-	wait.LazyContext
-	id      uint32
-	method  *method
-	request []byte
-	frame   *frame
+	lazyctx.Context
+	id          uint32
+	method      *method
+	request     []byte
+	frame       *frame
+	traceparent string
 
 	// The stream's lock guards these fields.
 	next     *serverCall // next call in the queue
@@ -49,7 +51,17 @@ func (c *serverCall) Value(key any) any {
 	if _, ok := key.(callKey); ok {
 		return c
 	}
-	return c.LazyContext.Value(key)
+	return c.Context.Value(key)
+}
+
+// Traceparent returns the W3C trace context that the client sent with a multiplexed call, or "" if there is
+// none. ctx is the context of the call's handler. The result is not validated.
+func Traceparent(ctx context.Context) string {
+	call, ok := ctx.Value(callKey{}).(*serverCall)
+	if !ok {
+		return ""
+	}
+	return call.traceparent
 }
 
 // cancelLocked cancels the call. It also cancels the call's batch if no other call needs that.
@@ -75,7 +87,7 @@ type serverStream struct {
 	server  *Server
 	rpc     pb.Multiplexer_MultiplexServer
 	values  context.Context
-	workers sync.WaitGroup
+	workers goroutines.Group
 	ended   chan struct{} // closed when no further frame will be sent
 
 	mu         sync.Mutex
@@ -173,12 +185,13 @@ func (s *serverStream) dispatch(records []byte) (err error) {
 	defer s.wakeSpareLocked()
 	for len(records) > 0 {
 		var r record
-		if r, records, err = cutRecord(records); err != nil {
+		var traceparent []byte
+		if r, traceparent, records, err = cutTracedRecord(records); err != nil {
 			return err
 		}
 		switch call := s.calls[r.id]; {
 		case r.kind == kindCall && call == nil:
-			s.enqueueLocked(r, f)
+			s.enqueueLocked(r, traceparent, f)
 		case r.kind != kindCancel:
 			return errMalformed
 		case call != nil:
@@ -188,7 +201,7 @@ func (s *serverStream) dispatch(records []byte) (err error) {
 	return nil
 }
 
-func (s *serverStream) enqueueLocked(r record, f *frame) {
+func (s *serverStream) enqueueLocked(r record, traceparent []byte, f *frame) {
 	m := s.server.methods[string(r.method)]
 	if m == nil || s.draining || len(r.payload) > MaxRequestBytes || len(s.calls) >= maxStreamCalls ||
 		!s.server.reserve() {
@@ -196,7 +209,7 @@ func (s *serverStream) enqueueLocked(r record, f *frame) {
 		s.respondLocked(record{kind: kindDeclined, id: r.id})
 		return
 	}
-	call := &serverCall{id: r.id, method: m, request: r.payload, frame: f}
+	call := &serverCall{id: r.id, method: m, request: r.payload, frame: f, traceparent: string(traceparent)}
 	call.Parent = s.values
 	s.received = f.received
 	f.calls++

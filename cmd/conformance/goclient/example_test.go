@@ -1,1 +1,1 @@
-../example_test.go
+../../../proto/clients/go/client/example_test.go

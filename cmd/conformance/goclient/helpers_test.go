@@ -1,1 +1,1 @@
-../helpers_test.go
+../../../proto/clients/go/client/helpers_test.go

@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
 
-	"github.com/lianadb/liana/kv/wait"
+	"github.com/lianadb/liana/proto/internal/goroutines"
 	"github.com/lianadb/liana/proto/protocodec"
 )
 
@@ -147,9 +147,9 @@ func (ch *channel) endCall() { ch.calls.Add(-1) }
 
 // monitor closes unresponsive sockets until ctx is done.
 func (ch *channel) monitor(ctx context.Context) {
-	var probes sync.WaitGroup
+	var probes goroutines.Group
 	defer probes.Wait()
-	for wait.Sleep(ctx, monitorTick) == nil {
+	for sleep(ctx, monitorTick) == nil {
 		for range ch.checkSockets() {
 			probes.Go(func() {
 				ctx, cancel := context.WithTimeout(ctx, closeAfterTicks*monitorTick)

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -10,7 +11,6 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/lianadb/liana/graph/consistency"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -58,7 +58,7 @@ func (c *Client) Linearizable() *Client {
 // restored data.
 type Session struct {
 	*Client
-	tracker consistency.Tracker
+	tokens tokenList
 
 	mu     sync.Mutex  // guards header
 	header http.Header // if non-nil, receives the cookie
@@ -70,14 +70,16 @@ type Session struct {
 func (c *Client) Session(token string) *Session {
 	view := *c
 	view.session = &Session{Client: &view}
-	_ = view.session.tracker.Update(0, token)
+	if isTokenText(token) {
+		view.session.tokens.replace(0, token)
+	}
 	return view.session
 }
 
-// Token returns the state of the session as URL-safe text of less than 1 KiB. It is not a secret.
+// Token returns the state of the session as URL-safe text of at most 3,000 bytes. It is not a secret.
 // Save it after each write.
 func (s *Session) Token() string {
-	token, _ := s.tracker.Token()
+	token, _ := s.tokens.current()
 	return token
 }
 
@@ -132,18 +134,19 @@ func read[Req any, Resp response](
 	if c.session == nil {
 		return call(ctx, req)
 	}
-	for discarded := ""; ; {
-		token, version := c.session.tracker.Token()
+	for retried := false; ; retried = true {
+		token, version := c.session.tokens.current()
 		*field = &pb.Consistency{Level: (*field).GetLevel(), Token: token}
 		resp, err := call(ctx, req)
 		if err == nil {
-			return resp, c.session.tracker.Update(version, resp.GetToken())
+			c.session.tokens.replace(version, resp.GetToken())
+			return resp, nil
 		}
-		if token == "" || token == discarded || !errors.Is(err, ErrOldTimeline) {
+		unusable := isInvalidToken(err) || errors.Is(err, ErrOldTimeline)
+		if token == "" || retried || !unusable {
 			return resp, err
 		}
-		c.session.tracker.Discard(version)
-		discarded = token
+		c.session.tokens.discard(version)
 	}
 }
 
@@ -155,19 +158,22 @@ func write[Req any, Resp response](
 	if c.session == nil {
 		return call(ctx, req)
 	}
-	var version consistency.Version
-	if *field, version = c.session.tracker.Token(); *field == "" {
-		*field = new(consistency.Token).Encode() // The server compacts its token only if the request has one.
+	for retried := false; ; retried = true {
+		sent, version := c.session.tokens.current()
+		*field = cmp.Or(sent, emptyToken) // The server compacts its token only if the request has one.
+		resp, err := call(ctx, req)
+		if sent != "" && !retried && isInvalidToken(err) {
+			c.session.tokens.discard(version)
+			continue
+		}
+		received := resp.GetToken()
+		if e, ok := asError(err); ok {
+			received = e.Metadata["token"] // set for ErrInversePending
+		}
+		if received != "" {
+			c.session.tokens.replace(version, received)
+			c.session.saveCookie()
+		}
+		return resp, err
 	}
-	resp, err := call(ctx, req)
-	token := resp.GetToken()
-	if e, ok := errors.AsType[*Error](err); ok {
-		token = e.Metadata["token"] // set for ErrInversePending
-	}
-	// Ignore a token that cannot be parsed, because the write has been applied and must not be
-	// reported as failed. The next read reports the problem.
-	if token != "" && c.session.tracker.Update(version, token) == nil {
-		c.session.saveCookie()
-	}
-	return resp, err
 }

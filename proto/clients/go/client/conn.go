@@ -6,7 +6,6 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"github.com/lianadb/liana/proto/internal/goroutines"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -40,7 +40,7 @@ type Conn struct {
 	writers           writerPool
 	reached           atomic.Bool // a call has reached a node
 	stop              context.CancelFunc
-	monitors          sync.WaitGroup
+	monitors          goroutines.Group
 }
 
 var _ grpc.ClientConnInterface = (*Conn)(nil)

@@ -1,3 +1,5 @@
+//go:build go1.25
+
 package client_test
 
 import (
@@ -20,7 +22,6 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/proto/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -287,8 +288,6 @@ func TestWatchResumesAfterTheLastToken(t *testing.T) {
 }
 
 func TestSessionDiscardsTokenFromBeforeRestore(t *testing.T) {
-	old := consistency.Token{Timeline: 1}
-	old.Observe(1, 1)
 	sent := make(chan string, 10)
 	n := serve(t, func(req *pb.HasEdgeRequest, s grpc.ServerStream) error {
 		if sent <- req.Consistency.GetToken(); req.Consistency.GetToken() != "" {
@@ -296,8 +295,8 @@ func TestSessionDiscardsTokenFromBeforeRestore(t *testing.T) {
 		}
 		return s.SendMsg(&pb.HasEdgeResponse{Exists: true})
 	})
-	s := newClient(t, client.Config{Addrs: []string{n.addr}}).Session(old.Encode())
-	want(t, "true true true", must(s.HasEdge(t.Context(), client.Edge{})), <-sent == old.Encode(), s.Token() == "")
+	s := newClient(t, client.Config{Addrs: []string{n.addr}}).Session("old")
+	want(t, "true true true", must(s.HasEdge(t.Context(), client.Edge{})), <-sent == "old", s.Token() == "")
 }
 
 func TestAPIKeyRequiresTLSOrLoopback(t *testing.T) {

@@ -134,6 +134,16 @@ func (e *Error) Is(target error) bool {
 	return false
 }
 
+// asError returns the first *Error in the tree of err.
+func asError(err error) (*Error, bool) {
+	if err == nil {
+		return nil, false // This saves the allocation of e.
+	}
+	var e *Error
+	ok := errors.As(err, &e)
+	return e, ok
+}
+
 // temporary reports whether the same request may succeed soon.
 func (e *Error) temporary() bool {
 	return e.Code == codes.Unavailable || e.Metadata["retryable"] == "true"

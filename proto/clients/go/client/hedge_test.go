@@ -1,3 +1,5 @@
+//go:build go1.25
+
 package client
 
 import (
@@ -15,7 +17,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/proto/callmux"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -33,7 +34,7 @@ type delayedNode struct {
 func (n delayedNode) HasEdge(ctx context.Context, req *pb.HasEdgeRequest) (*pb.HasEdgeResponse, error) {
 	n.requests.Add(1)
 	delay, failure := n.delay(n.index, req.Type)
-	if err := wait.Sleep(ctx, delay); err != nil {
+	if err := sleep(ctx, delay); err != nil {
 		return nil, err
 	}
 	return &pb.HasEdgeResponse{Token: req.Type}, failure

@@ -1,6 +1,6 @@
 package client_test
 
-// The tests in the directory e2e share this file through a symbolic link.
+// The tests in cmd/conformance/goclient share this file through a symbolic link.
 
 import (
 	"errors"
@@ -40,7 +40,8 @@ func wantError(t *testing.T, err, target error) {
 func errorOf[T any](_ T, err error) error { return err }
 
 func reasonOf(err error) string {
-	if e, ok := errors.AsType[*client.Error](err); ok {
+	var e *client.Error
+	if errors.As(err, &e) {
 		return e.Reason
 	}
 	return "OK"

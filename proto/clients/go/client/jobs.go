@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -102,7 +101,7 @@ func (c *Client) waitJob(ctx context.Context, v Vertex, edgeType string) (Job, e
 		if err != nil || !job.Running() {
 			return job, err
 		}
-		if err := wait.Sleep(ctx, delay); err != nil {
+		if err := sleep(ctx, delay); err != nil {
 			return job, err
 		}
 	}

@@ -3,19 +3,30 @@ package client_test
 import (
 	"flag"
 	"log"
+	"os"
+	"runtime"
+	"runtime/pprof"
 	"strings"
 	"testing"
-
-	"go.uber.org/goleak"
+	"time"
 )
 
-// TestMain leaves the examples to the directory e2e, which runs them against a node. The tests in this
-// directory must not import server code.
+// TestMain leaves the examples to cmd/conformance/goclient, which runs them against a node. It looks for leaked
+// goroutines without a library, because applications inherit every requirement of this module.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	skip := flag.Lookup("test.skip").Value
 	if err := skip.Set(strings.TrimSuffix("^Example|"+skip.String(), "|")); err != nil {
 		log.Fatal(err)
 	}
-	goleak.VerifyTestMain(m)
+	before := runtime.NumGoroutine()
+	m.Run()
+	deadline := time.Now().Add(5 * time.Second)
+	for runtime.NumGoroutine() > before {
+		if time.Now().After(deadline) {
+			_ = pprof.Lookup("goroutine").WriteTo(os.Stderr, 1)
+			log.Fatal("the tests leaked goroutines")
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
 }

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -140,7 +139,7 @@ func (c *Client) Traverse(ctx context.Context, t Traversal) (vertices []Reached,
 	) (end *pb.TraverseEnd, err error) {
 		for call := c.conn.newCall(pb.Graph_Traverse_FullMethodName, nil); ; {
 			vertices, end, err = c.traverseOnce(ctx, req)
-			if e, ok := errors.AsType[*Error](err); !ok || !e.temporary() || !call.wait(ctx, e) {
+			if e, ok := asError(err); !ok || !e.temporary() || !call.wait(ctx, e) {
 				return end, err
 			}
 		}

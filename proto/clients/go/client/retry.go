@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -51,11 +50,22 @@ func (c *call) wait(ctx context.Context, err *Error) bool {
 	if cfg.OnRetry != nil {
 		cfg.OnRetry(err)
 	}
-	if wait.Sleep(ctx, delay) != nil {
+	if sleep(ctx, delay) != nil {
 		err.cause = ctx.Err()
 		return false
 	}
 	return true
+}
+
+// sleep pauses for d or until ctx ends, and returns ctx.Err().
+func sleep(ctx context.Context, d time.Duration) error {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-ctx.Done():
+	case <-timer.C:
+	}
+	return ctx.Err()
 }
 
 // write sends req until it succeeds or cannot be retried. If req can be deduplicated but has no ID,

@@ -3,6 +3,8 @@ package client
 import (
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -172,10 +174,10 @@ func window(since, until time.Time, allow1970 bool) *pb.Window {
 	}
 	w := &pb.Window{Allow1970: allow1970}
 	if !since.IsZero() {
-		w.Since = new(since.UnixMicro())
+		w.Since = proto.Int64(since.UnixMicro())
 	}
 	if !until.IsZero() {
-		w.Until = new(until.UnixMicro())
+		w.Until = proto.Int64(until.UnixMicro())
 	}
 	return w
 }

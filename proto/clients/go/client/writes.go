@@ -132,7 +132,7 @@ func edgeResult(changed, created bool, count *uint64, previousLabel string) (Edg
 
 func edgeError(err error) (EdgeResult, error) {
 	r := EdgeResult{Count: -1}
-	if e, ok := errors.AsType[*Error](err); ok {
+	if e, ok := asError(err); ok {
 		r.Changed, r.Created = e.Metadata["changed"] == "true", e.Metadata["created"] == "true"
 		r.PreviousLabel = e.Metadata["previous_label"]
 	}

@@ -1,4 +1,5 @@
-package wait
+// Package lazyctx provides a context that creates its channel and timer only when they are needed.
+package lazyctx
 
 import (
 	"context"
@@ -7,10 +8,10 @@ import (
 	"time"
 )
 
-// LazyContext is a cancelable context for calls that rarely block, such as most reads. It creates a
+// Context is a cancelable context for calls that rarely block, such as most reads. It creates a
 // standard context, with its channel and timer, only when one is needed. Set the exported fields before
 // its first use, and call Cancel to release it.
-type LazyContext struct {
+type Context struct {
 	Parent context.Context
 	// Until is the deadline, or zero if there is none. If it is set, Parent must have no earlier deadline.
 	Until time.Time
@@ -25,7 +26,7 @@ type LazyContext struct {
 	stop     context.CancelFunc
 }
 
-func (c *LazyContext) standard() context.Context {
+func (c *Context) standard() context.Context {
 	c.once.Do(func() {
 		switch {
 		case c.Timeout != 0:
@@ -44,7 +45,7 @@ func (c *LazyContext) standard() context.Context {
 }
 
 // Cancel cancels the context and releases its timer.
-func (c *LazyContext) Cancel() {
+func (c *Context) Cancel() {
 	c.canceled.Store(true)
 	if c.created.Load() {
 		c.stop()
@@ -52,7 +53,7 @@ func (c *LazyContext) Cancel() {
 }
 
 // Deadline implements context.Context.
-func (c *LazyContext) Deadline() (time.Time, bool) {
+func (c *Context) Deadline() (time.Time, bool) {
 	switch {
 	case c.Timeout != 0:
 		return c.standard().Deadline()
@@ -63,10 +64,10 @@ func (c *LazyContext) Deadline() (time.Time, bool) {
 }
 
 // Done implements context.Context.
-func (c *LazyContext) Done() <-chan struct{} { return c.standard().Done() }
+func (c *Context) Done() <-chan struct{} { return c.standard().Done() }
 
 // Err implements context.Context.
-func (c *LazyContext) Err() error {
+func (c *Context) Err() error {
 	if c.created.Load() || c.canceled.Load() || !c.Until.IsZero() && time.Until(c.Until) <= 0 {
 		return c.standard().Err()
 	}
@@ -75,7 +76,7 @@ func (c *LazyContext) Err() error {
 
 // Value delegates to the standard context if that has been created. This lets package context link
 // derived contexts to it directly, instead of starting a goroutine for each.
-func (c *LazyContext) Value(key any) any {
+func (c *Context) Value(key any) any {
 	if c.created.Load() {
 		return c.inner.Value(key)
 	}

@@ -1,4 +1,6 @@
-package wait
+//go:build go1.25
+
+package lazyctx
 
 import (
 	"context"
@@ -17,8 +19,8 @@ func wantContextError(t *testing.T, what string, got, want error) {
 
 func TestLazyContextExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		polled := &LazyContext{Parent: t.Context(), Until: time.Now().Add(time.Second)}
-		child, cancel := context.WithCancel(&LazyContext{Parent: t.Context(), Until: polled.Until})
+		polled := &Context{Parent: t.Context(), Until: time.Now().Add(time.Second)}
+		child, cancel := context.WithCancel(&Context{Parent: t.Context(), Until: polled.Until})
 		defer cancel()
 		wantContextError(t, "before the deadline", errors.Join(polled.Err(), child.Err()), nil)
 		<-child.Done()
@@ -29,7 +31,7 @@ func TestLazyContextExpires(t *testing.T) {
 
 func TestLazyTimeoutStartsAtTheFirstWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx := &LazyContext{Parent: t.Context(), Timeout: time.Second}
+		ctx := &Context{Parent: t.Context(), Timeout: time.Second}
 		time.Sleep(time.Minute)
 		wantContextError(t, "before waiting", ctx.Err(), nil)
 		start := time.Now()
@@ -42,7 +44,7 @@ func TestLazyTimeoutStartsAtTheFirstWait(t *testing.T) {
 
 func TestLazyContextIsCanceled(t *testing.T) {
 	parent, cancel := context.WithCancel(t.Context())
-	direct, inherited := &LazyContext{Parent: t.Context()}, &LazyContext{Parent: parent, Timeout: time.Hour}
+	direct, inherited := &Context{Parent: t.Context()}, &Context{Parent: parent, Timeout: time.Hour}
 	direct.Cancel()
 	cancel()
 	for name, ctx := range map[string]context.Context{"directly": direct, "through its parent": inherited} {

@@ -1,0 +1,84 @@
+package client
+
+import (
+	"slices"
+	"strings"
+	"sync"
+)
+
+// See "Sessions" in proto/clients/README.md.
+const (
+	emptyToken     = "."
+	tokenSeparator = "."
+	omittedTokens  = "~"
+	maxTokenBytes  = 3000
+	tokenAlphabet  = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_.~"
+)
+
+// tokenList holds the consistency tokens of a session. The zero value is an empty session.
+//
+// The token in a response covers those of its request, so it replaces them. The tokens of concurrent calls
+// stay side by side until the server merges them in the next call.
+type tokenList struct {
+	mu      sync.Mutex
+	version uint64
+	entries []tokenEntry
+	joined  string
+}
+
+type tokenEntry struct {
+	version uint64 // the version of the list that first had the token
+	token   string
+}
+
+// current returns the token to send with a call, and the version to pass to replace or discard afterward.
+func (l *tokenList) current() (token string, version uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.joined, l.version
+}
+
+// replace records a received token in place of the tokens that were sent. An empty token changes nothing.
+func (l *tokenList) replace(sent uint64, received string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if received == "" || received == l.joined {
+		return // Reads often return the token that they were sent.
+	}
+	l.version++
+	l.entries = slices.DeleteFunc(l.entries, func(e tokenEntry) bool { return e.token == received })
+	l.entries = append(l.entries, tokenEntry{l.version, received})
+	l.discardLocked(sent)
+	if len(l.joined) > maxTokenBytes {
+		l.joined = received + tokenSeparator + omittedTokens
+		l.entries = []tokenEntry{{l.version, l.joined}}
+	}
+}
+
+// discard forgets the tokens that were sent, and keeps those that have been received since.
+func (l *tokenList) discard(sent uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.discardLocked(sent)
+}
+
+func (l *tokenList) discardLocked(sent uint64) {
+	l.entries = slices.DeleteFunc(l.entries, func(e tokenEntry) bool { return e.version <= sent })
+	tokens := convert(l.entries, func(e tokenEntry) string { return e.token })
+	l.joined = strings.Join(tokens, tokenSeparator)
+}
+
+// isTokenText reports whether text is safe to send as a token and to store in a cookie.
+func isTokenText(text string) bool {
+	return len(text) <= maxTokenBytes && strings.TrimLeft(text, tokenAlphabet) == ""
+}
+
+// isInvalidToken reports whether the server rejected a call because it could not parse the session's token.
+func isInvalidToken(err error) bool {
+	e, ok := asError(err)
+	if !ok || !e.Is(ErrInvalid) {
+		return false
+	}
+	field := e.Metadata["field"]
+	return field == "token" || field == "consistency.token"
+}
