@@ -154,6 +154,7 @@ var layers = []layer{
 	{"server/freeport", nil},
 	{"server/internal/connlimit", nil},
 	{"server/internal/inproc", nil},
+	{"server/fieldtest", nil},
 	{"server/testenv", nil},
 	{"server/testenv/kafkatest", []string{"server/freeport", "server/testenv"}},
 	{"server/testenv/debeziumtest", []string{"server/freeport", "server/testenv"}},

@@ -52,6 +52,19 @@ func testCalls(sc *scenario) {
 	})
 }
 
+// A visitor who has not signed in gets the same page, without edges of their own.
+func testAnonymousFeed(sc *scenario) {
+	sc.each(func(a actor) {
+		a.call(a.edge("add", 1, "like", 1))
+		a.call(a.incr(2))
+		feed := a.feed(1, 1, 2)
+		feed.Viewer = ""
+		a.linearizable().want(feed, response{
+			Counts: []string{"1", "0"}, Exists: []bool{false, false}, Metrics: []string{"0", "1"},
+		})
+	})
+}
+
 func testErrors(sc *scenario) {
 	sc.each(func(a actor) {
 		for _, req := range []request{
@@ -214,7 +227,7 @@ func testWatch(sc *scenario) {
 	})
 }
 
-// The benchmark depends on this operation of the drivers. The scenario measures nothing.
+// The benchmarks depend on these operations of the drivers. The scenario measures nothing.
 func testBench(sc *scenario) {
 	sc.each(func(a actor) {
 		for _, stubs := range []bool{false, true} {
@@ -223,6 +236,9 @@ func testBench(sc *scenario) {
 				Users: 10, Notes: 10, Page: 3,
 			}
 			a.eventually("the benchmark makes a call", func() bool { return a.call(req).Calls > 0 })
+		}
+		if got := a.call(request{Op: "load", Rate: 100, Millis: 200}); got.Calls == 0 || got.Failures > 0 {
+			a.fatalf("the open loop reported %s, want calls without failures", canonical(got))
 		}
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
@@ -245,9 +246,16 @@ func (u *user) verify(reader actor) {
 	})
 }
 
-// failover makes one node fail while all drivers are making calls and watching on that node. It pauses
-// the node, calls fail, and calls repair after the clients have made progress without the node.
-func failover(sc *scenario, fail func(*clustertest.Node), repair func(*clustertest.Node)) {
+// A fault describes how a node fails and returns.
+type fault struct {
+	// fail is called when the node is paused, and repair after the clients have made progress without it.
+	fail, repair func(*clustertest.Node)
+	// proxy, if set, is the only address that the clients know.
+	proxy string
+}
+
+// failover makes one node fail while all drivers are making calls and watching on that node.
+func failover(sc *scenario, f fault) {
 	victim := sc.cluster.BusiestLeader(sc.t)
 	users, watches := make([][]*user, len(sc.actors)), make([][]*watch, len(sc.actors))
 	// repeatUntilServed repeats an action until a metric of the victim shows that it has served it.
@@ -265,7 +273,12 @@ func failover(sc *scenario, fail func(*clustertest.Node), repair func(*clusterte
 		repeatUntilServed(a, "the client uses the node "+victim.Addr, reads, "liana_grpc_calls_total", "HasEdge")
 	}
 	sc.inTurn(func(a actor) {
-		useVictim(a)
+		if f.proxy == "" {
+			useVictim(a)
+		} else {
+			a = connectThrough(a, f.proxy, victim)
+			sc.actors[a.index] = a
+		}
 		repeatUntilServed(a, "a watch runs on the node "+victim.Addr, func() {
 			if watches[a.index] = append(watches[a.index], a.watch(false)); len(watches[a.index]) > 30 {
 				a.fatalf("none of 30 watches runs on the node %s", victim.Addr)
@@ -315,7 +328,7 @@ func failover(sc *scenario, fail func(*clustertest.Node), repair func(*clusterte
 			})
 		})
 	})
-	fail(victim)
+	f.fail(victim)
 	bursts.Wait()
 	sc.each(awaitProgress)
 	stop()
@@ -330,9 +343,11 @@ func failover(sc *scenario, fail func(*clustertest.Node), repair func(*clusterte
 	}
 	sc.each(verifyWatches) // They must have moved to another node, because the victim is still down.
 
-	repair(victim)
+	f.repair(victim)
 	sc.cluster.WaitStable(sc.t)
-	sc.inTurn(useVictim)
+	if f.proxy == "" { // Behind a proxy, a multiplexed stream stays on its node.
+		sc.inTurn(useVictim)
+	}
 	sc.each(func(a actor) {
 		var slowest time.Duration
 		for _, u := range users[a.index] {
@@ -345,11 +360,35 @@ func failover(sc *scenario, fail func(*clustertest.Node), repair func(*clusterte
 	})
 }
 
+// connectThrough returns an actor whose calls reach a given node through a proxy. The proxy chooses the node
+// of a multiplexed stream, so this may take several clients.
+func connectThrough(a actor, proxy string, node *clustertest.Node) actor {
+	served := func() float64 { return a.metric([]*clustertest.Node{node}, "liana_grpc_calls_total", "HasEdge") }
+	a.eventually("a client uses the node "+node.Addr, func() bool {
+		a = a.connectTo(proxy)
+		// Each watch advances the proxy's round robin, so the clients do not all get the same node.
+		for range rand.IntN(3) {
+			a.failure(request{Op: "watch", Type: "unknown"})
+		}
+		for range 3 {
+			concurrently(3, func(int) { a.call(a.views(0)) }) // This makes the client open a stream.
+		}
+		before := served()
+		concurrently(3, func(int) { a.call(a.edge("has", 0, "like", 0)) })
+		return served() > before
+	})
+	return a
+}
+
 // connectDuringFault checks that a client works if it is created while its first address is down.
 func connectDuringFault(sc *scenario, victim *clustertest.Node) {
 	others := slices.DeleteFunc(sc.cluster.Addrs(), func(addr string) bool { return addr == victim.Addr })
+	useNewClients(sc, append([]string{victim.Addr}, others...)...)
+}
+
+func useNewClients(sc *scenario, addrs ...string) {
 	sc.each(func(a actor) {
-		a = a.within(faultTimeout).connectTo(append([]string{victim.Addr}, others...)...)
+		a = a.within(faultTimeout).connectTo(addrs...)
 		for i := range 4 {
 			a.want(a.incr(200), response{Value: strconv.Itoa(i + 1)})
 			a.call(a.views(200))
@@ -358,16 +397,21 @@ func connectDuringFault(sc *scenario, victim *clustertest.Node) {
 }
 
 func testKilledNode(sc *scenario) {
-	failover(sc, func(victim *clustertest.Node) {
-		// The node dies while it holds calls. The delay is too short for a client to give up on it.
-		time.Sleep(300 * time.Millisecond)
-		victim.Kill()
-		connectDuringFault(sc, victim)
-	}, func(victim *clustertest.Node) { victim.Restart(sc.t) })
+	failover(sc, fault{
+		fail: func(victim *clustertest.Node) {
+			// The node dies while it holds calls. The delay is too short for a client to give up on it.
+			time.Sleep(300 * time.Millisecond)
+			victim.Kill()
+			connectDuringFault(sc, victim)
+		},
+		repair: func(victim *clustertest.Node) { victim.Restart(sc.t) },
+	})
 }
 
 // When the node resumes, it processes the attempts that it has received. They must not be applied again.
 func testPausedNode(sc *scenario) {
-	failover(sc, func(victim *clustertest.Node) { connectDuringFault(sc, victim) },
-		func(victim *clustertest.Node) { victim.Resume(sc.t) })
+	failover(sc, fault{
+		fail:   func(victim *clustertest.Node) { connectDuringFault(sc, victim) },
+		repair: func(victim *clustertest.Node) { victim.Resume(sc.t) },
+	})
 }

@@ -15,7 +15,7 @@ type proxy struct {
 	redirect atomic.Pointer[string]
 
 	mu        sync.Mutex
-	closed    bool
+	refusing  bool
 	listeners []net.Listener
 	links     []*link
 }
@@ -34,7 +34,8 @@ type trap struct {
 // A link is a forwarded connection.
 type link struct {
 	client, node net.Conn
-	dropping     atomic.Bool
+	dropping     atomic.Bool // responses are lost
+	silent       atomic.Bool // requests are lost too
 }
 
 func (l *link) close() {
@@ -73,9 +74,9 @@ func (p *proxy) forward(client net.Conn, addr string) {
 	l := &link{client: client, node: node}
 	p.mu.Lock()
 	p.links = append(p.links, l)
-	closed := p.closed
+	refusing := p.refusing
 	p.mu.Unlock()
-	if closed {
+	if refusing {
 		return
 	}
 	go func() {
@@ -84,6 +85,9 @@ func (p *proxy) forward(client net.Conn, addr string) {
 	}()
 	var recent []byte // It starts with the end of the previous read, because a marker may span two.
 	pipe(client, node, func(data []byte) bool {
+		if l.silent.Load() {
+			return false
+		}
 		if t := p.trap.Load(); t != nil {
 			recent = append(recent[max(0, len(recent)-len(t.marker)+1):], data...)
 			if bytes.Contains(recent, t.marker) {
@@ -137,15 +141,35 @@ func (p *proxy) cut() {
 	}
 }
 
-// close closes all connections and refuses new ones.
-func (p *proxy) close() {
+// silence makes the existing connections lose all data without closing them.
+func (p *proxy) silence() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.closed = true
-	for _, l := range p.listeners {
-		_ = l.Close()
+	for _, l := range p.links {
+		l.dropping.Store(true)
+		l.silent.Store(true)
 	}
+}
+
+// refuse closes all connections, including new ones, until reopen is called.
+func (p *proxy) refuse() (reopen func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.refusing = true
 	for _, l := range p.links {
 		l.close()
 	}
+	return func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.refusing = false
+	}
+}
+
+// close closes all listeners and connections.
+func (p *proxy) close() {
+	for _, l := range p.listeners {
+		_ = l.Close()
+	}
+	p.refuse()
 }

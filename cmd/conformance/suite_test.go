@@ -63,10 +63,18 @@ func TestClients(t *testing.T) {
 		d := drivertest.Start(t, name, "JAVA_OPTS=-XX:TieredStopAtLevel=1 -XX:+UseSerialGC")
 		s.drivers = append(s.drivers, d)
 	}
+	// These scenarios start their own servers instead of a cluster.
+	t.Run("Local", func(t *testing.T) {
+		s.run(t, "MethodNames", testMethodNames)
+		s.run(t, "Fields", testFields)
+		s.run(t, "SharedWaiting", testSharedWaiting)
+	})
 	t.Run("Plain", func(t *testing.T) {
+		traces := startCollector(t)
 		// With several shards and leaders, every node leads a shard, and tokens have several parts.
 		s.cluster = clustertest.Start(t, clustertest.Options{
 			Schema: schema(), Args: []string{"--shards", "3", "--spread-leaders"},
+			Config: fmt.Sprintf("tracing: {endpoint: %q}", traces.addr),
 		})
 		s.run(t, "Calls", testCalls)
 		s.run(t, "Errors", testErrors)
@@ -81,13 +89,18 @@ func TestClients(t *testing.T) {
 		s.run(t, "DNSName", testDNSName)
 		s.run(t, "KeyWithoutTLS", testKeyWithoutTLS)
 		s.run(t, "Watch", testWatch)
+		s.run(t, "AnonymousFeed", testAnonymousFeed)
+		s.run(t, "Tracing", func(sc *scenario) { testTracing(sc, traces) })
 		s.run(t, "Bench", testBench)
 		s.run(t, "LostResponse", testLostResponse)
 		s.run(t, "UnknownOutcome", testUnknownOutcome)
+		s.run(t, "DeadConnections", testDeadConnections)
 		s.run(t, "SlowNode", testSlowNode)
 		s.run(t, "WriteHints", testWriteHints)
 		s.run(t, "KilledNode", testKilledNode)
 		s.run(t, "PausedNode", testPausedNode)
+		s.run(t, "BehindNginx", testBehindNginx)
+		s.run(t, "WaitingLimit", testWaitingLimit)
 		s.run(t, "Restore", testRestore)
 	})
 	// This scenario mostly waits, so it runs together with the next ones. It needs other client names.
@@ -120,7 +133,7 @@ type suite struct {
 type scenario struct {
 	t       *testing.T
 	cluster *clustertest.Cluster
-	actors  []actor // one per driver, connected to all nodes
+	actors  []actor // one per driver, connected to all nodes if there is a cluster
 }
 
 func (s *suite) run(t *testing.T, name string, test func(*scenario)) {
@@ -133,11 +146,13 @@ func (s *suite) run(t *testing.T, name string, test func(*scenario)) {
 				firstID: (100*s.scenarios + i) * idsPerActor,
 			})
 		}
-		sc.each(func(a actor) {
-			sc.actors[a.index] = a.connect(request{
-				Addrs: s.cluster.Addrs(), CAFile: s.cluster.CAFile, APIKey: s.cluster.AdminKey,
+		if s.cluster != nil {
+			sc.each(func(a actor) {
+				sc.actors[a.index] = a.connect(request{
+					Addrs: s.cluster.Addrs(), CAFile: s.cluster.CAFile, APIKey: s.cluster.AdminKey,
+				})
 			})
-		})
+		}
 		test(sc)
 	})
 }

@@ -1,0 +1,204 @@
+package conformance
+
+import (
+	"context"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/health"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	"github.com/lianadb/liana/proto/callmux"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/fieldtest"
+)
+
+// A recorder is a server that keeps all requests, and responds with messages whose fields are all set.
+type recorder struct {
+	pb.UnimplementedGraphServer
+	pb.UnimplementedCountersServer
+	pb.UnimplementedChangesServer
+	addr string
+	rpcs map[string]protoreflect.MethodDescriptor
+
+	mu           sync.Mutex
+	requests     map[string][]proto.Message // by RPC
+	variant      int
+	changedField string
+}
+
+func startRecorder(a actor) *recorder {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	a.check(err)
+	r := &recorder{addr: listener.Addr().String(), rpcs: applicationRPCs(), requests: map[string][]proto.Message{}}
+	server := grpc.NewServer(grpc.UnaryInterceptor(r.intercept))
+	mux := callmux.NewServer(callmux.ServerConfig{Interceptor: r.intercept})
+	for _, registrar := range []grpc.ServiceRegistrar{server, mux} {
+		pb.RegisterGraphServer(registrar, r)
+		pb.RegisterCountersServer(registrar, r)
+	}
+	pb.RegisterChangesServer(server, r)
+	pb.RegisterMultiplexerServer(server, mux)
+	healthpb.RegisterHealthServer(server, health.NewServer())
+	go func() { _ = server.Serve(listener) }()
+	a.t.Cleanup(server.Stop)
+	return r
+}
+
+// respondWith selects the variant of later responses, and optionally a field that gets another value.
+func (r *recorder) respondWith(variant int, changedField string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.variant, r.changedField = variant, changedField
+}
+
+// received reports whether any request of an RPC has set a field.
+func (r *recorder) received(rpc, field string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.ContainsFunc(r.requests[rpc], func(req proto.Message) bool { return fieldtest.Has(req, field) })
+}
+
+func (r *recorder) intercept(
+	ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
+) (any, error) {
+	rpc := strings.ReplaceAll(strings.TrimPrefix(info.FullMethod, "/liana.v1."), "/", ".")
+	if r.rpcs[rpc] == nil {
+		return handle(ctx, req)
+	}
+	output, err := protoregistry.GlobalTypes.FindMessageByName(r.rpcs[rpc].Output().FullName())
+	if err != nil {
+		return nil, err
+	}
+	return r.respond(rpc, req.(proto.Message), output.New().Interface()), nil
+}
+
+func (r *recorder) Traverse(req *pb.TraverseRequest, stream pb.Graph_TraverseServer) error {
+	return stream.SendMsg(r.respond("Graph.Traverse", req, &pb.TraverseResponse{}))
+}
+
+func (r *recorder) Watch(req *pb.WatchRequest, stream pb.Changes_WatchServer) error {
+	if err := stream.SendMsg(r.respond("Changes.Watch", req, &pb.WatchResponse{})); err != nil {
+		return err
+	}
+	if !req.GetUntilCaughtUp() {
+		<-stream.Context().Done()
+	}
+	return nil
+}
+
+// respond records req, and fills in and returns the empty message resp.
+func (r *recorder) respond(rpc string, req, resp proto.Message) proto.Message {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.requests[rpc] = append(r.requests[rpc], proto.Clone(req))
+	fieldtest.Fill(resp)
+	selectVariant(resp, r.variant)
+	matchRequest(resp, req)
+	if slices.Contains(fieldtest.Paths(resp.ProtoReflect().Descriptor()), r.changedField) {
+		fieldtest.Change(resp, r.changedField)
+	}
+	return resp
+}
+
+// responseVariants is the number of variants that together contain all fields of any response.
+const responseVariants = 5
+
+// selectVariant chooses among the fields of a filled response that exclude each other.
+func selectVariant(resp proto.Message, variant int) {
+	switch resp := resp.(type) {
+	case *pb.MutateEdgesResponse:
+		if variant == 0 {
+			resp.Errors = nil
+			return
+		}
+		resp.Outcomes[0] = pb.Outcome_FAILED
+		resp.Errors[0].Reason, resp.Errors[0].Retryable = "QUOTA_EXCEEDED", false
+	case *pb.IncrByBatchResponse:
+		result := resp.Results[0]
+		result.ErrorReason, result.Retryable = "", false
+		if variant > 0 {
+			result.ErrorReason = "QUOTA_EXCEEDED"
+		}
+	case *pb.ListEdgesResponse:
+		resp.Packed = nil
+	case *pb.GetCounterResponse:
+		selectCounter(resp.Counters[0].Counter, variant)
+	case *pb.BatchGetCountersResponse:
+		selectCounter(resp.Counters[0].Counter, variant)
+	case *pb.WatchResponse:
+		switch change := resp.Changes[0]; variant {
+		case 0:
+			change.Kind, change.Counter = pb.ChangeKind_EDGE_UPDATED, nil
+		case 1:
+			change.Kind, change.Counter = pb.ChangeKind_EDGE_DELETED, nil
+		default:
+			change.Kind, change.Edge = pb.ChangeKind_COUNTER_CHANGED, nil
+			selectCounter(change.Counter, variant)
+		}
+	}
+}
+
+func selectCounter(c *pb.CounterRef, variant int) {
+	switch variant % 3 {
+	case 0:
+		c.Key, c.BinaryKey = "", nil
+	case 1:
+		c.Vertex, c.Metric, c.BinaryKey = nil, "", nil
+	default:
+		c.Vertex, c.Metric, c.Key = nil, "", ""
+	}
+}
+
+// matchRequest gives a response as many items as its request has.
+func matchRequest(resp, req proto.Message) {
+	switch req := req.(type) {
+	case *pb.MutateEdgesRequest:
+		resp := resp.(*pb.MutateEdgesResponse)
+		repeat(&resp.Outcomes, len(req.Mutations))
+		repeat(&resp.Errors, len(req.Mutations))
+		for i, e := range resp.Errors {
+			resp.Errors[i] = proto.CloneOf(e)
+			resp.Errors[i].Index = uint32(i)
+		}
+	case *pb.HasEdgesRequest:
+		resp := resp.(*pb.HasEdgesResponse)
+		n := max(len(req.SrcIds), len(req.DstIds), len(req.PackedSrcIds), len(req.PackedDstIds))
+		repeat(&resp.Exists, n)
+		repeat(&resp.Details, n)
+	case *pb.CountEdgesBatchRequest:
+		repeat(&resp.(*pb.CountEdgesBatchResponse).Counts, batchSize(req.Vertices)*len(req.Lists))
+	case *pb.GetVerticesRequest:
+		resp := resp.(*pb.GetVerticesResponse)
+		n := batchSize(req.Vertices)
+		repeat(&resp.Counts[0].Values, n)
+		repeat(&resp.Counts, len(req.Counts))
+		repeat(&resp.Metrics[0].Values, n)
+		repeat(&resp.Metrics, len(req.Metrics))
+		repeat(&resp.ViewerEdges[0].Exists, n)
+		repeat(&resp.ViewerEdges[0].Details, n)
+		repeat(&resp.ViewerEdges, len(req.ViewerEdges))
+		repeat(&resp.TopLabels[0].Values, n)
+		repeat(&resp.TopLabels, len(req.TopLabels))
+		repeat(&resp.NewestNeighbors[0].Values, n)
+		repeat(&resp.NewestNeighbors, len(req.NewestNeighbors))
+	case *pb.IntersectManyRequest:
+		repeat(&resp.(*pb.IntersectManyResponse).Results, batchSize(req.Vertices))
+	case *pb.IncrByBatchRequest:
+		repeat(&resp.(*pb.IncrByBatchResponse).Results, len(req.Increments))
+	case *pb.GetCounterRequest:
+		repeat(&resp.(*pb.GetCounterResponse).Counters, max(1, len(req.Metrics)))
+	case *pb.BatchGetCountersRequest:
+		repeat(&resp.(*pb.BatchGetCountersResponse).Counters, len(req.Counters))
+	}
+}
+
+func repeat[T any](list *[]T, n int) { *list = slices.Repeat(*list, n) }
+
+func batchSize(b *pb.VertexBatch) int { return len(b.GetIds()) + len(b.GetPackedIds()) }
