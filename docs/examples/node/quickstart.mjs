@@ -15,7 +15,7 @@ const notes = [vertex("note", 11), vertex("note", 18446744073709551614n)];
 for (const note of notes) {
   const { changed, count } = await session.addEdge({ src: user, type: "like", dst: note }, { returnCount: true });
   console.log(`like of note ${note.id}: new=${changed} likes=${count}`);
-  await session.increment({ vertex: note, metric: "views" });
+  await session.incrBy({ vertex: note, metric: "views" });
 }
 
 const page = await session.getVertices(notes, {

@@ -3,9 +3,11 @@
 
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
 import { credentials } from "@grpc/grpc-js";
 import * as liana from "../src";
 import { GetVerticesRequest, type GetVerticesResponse, GraphClient } from "../src/gen/liana/v1/graph";
+import { exercise, methodNames } from "./exercise";
 
 interface Request {
   id: number;
@@ -17,6 +19,10 @@ interface Request {
   addrs: string[];
   ca_file?: string;
   api_key?: string;
+  max_waiting_calls?: number;
+  traceparent?: string;
+  method: string;
+  rate: number;
   token?: string;
   src: string;
   type: string;
@@ -27,7 +33,7 @@ interface Request {
   vertex: string;
   in?: boolean;
   page_size?: number;
-  viewer: string;
+  viewer?: string;
   vertex_type: string;
   ids?: string[];
   metric: string;
@@ -55,6 +61,7 @@ const errorKinds = Object.entries({
 
 const clients = new Map<string, liana.Client>();
 const sessions = new Map<string, liana.Session>();
+const observedCalls = new Map<string, number>();
 
 function find<T>(values: Map<string, T>, name: string): T {
   const value = values.get(name);
@@ -75,12 +82,25 @@ function respond(id: number, fields: object): void {
   console.log(JSON.stringify({ id, ...fields }, (_, value) => (typeof value === "bigint" ? String(value) : value)));
 }
 
+function connect(r: Request): liana.Client {
+  observedCalls.set(r.client, 0);
+  const end = () => observedCalls.set(r.client, observedCalls.get(r.client)! + 1);
+  return new liana.Client({
+    addresses: r.addrs,
+    tls: r.ca_file ? { ca: readFileSync(r.ca_file) } : false,
+    apiKey: r.api_key,
+    maxWaitingCalls: r.max_waiting_calls || undefined,
+    observer: r.traceparent ? () => ({ traceparent: r.traceparent, end }) : undefined,
+  });
+}
+
 async function handle(r: Request): Promise<object> {
   if (r.op === "connect") {
-    const tls = r.ca_file ? { ca: readFileSync(r.ca_file) } : false;
-    clients.set(r.client, new liana.Client({ addresses: r.addrs, tls, apiKey: r.api_key }));
+    clients.set(r.client, connect(r));
     return {};
   }
+  if (r.op === "methods") return { ids: methodNames() };
+  if (r.op === "observed") return { calls: observedCalls.get(r.client) };
   if (r.op === "bench") return bench(r);
   const client = find(clients, r.client);
   const sessionName = `${r.client}/${r.session}`;
@@ -104,6 +124,10 @@ async function call(api: liana.Api, r: Request): Promise<object> {
   const list = { vertex: parseVertex(r.vertex), type: r.type, direction: r.in ? "IN" : "OUT", ...read } as const;
   const counter = { vertex: list.vertex, metric: r.metric };
   switch (r.op) {
+    case "exercise":
+      return { dump: await exercise(api, r.method) };
+    case "load":
+      return load(api, r, timeoutMs);
     case "add": {
       const quota = r.quota && { name: r.quota.name, limit: r.quota.limit, periodSeconds: r.quota.period_seconds };
       const { changed, count } = await api.addEdge(edge, { ...write, quota });
@@ -128,7 +152,8 @@ async function call(api: liana.Api, r: Request): Promise<object> {
     }
     case "feed": {
       const vertices = (r.ids ?? []).map((id) => liana.vertex(r.vertex_type, id));
-      const rows = await api.getVertices(vertices, { ...feedQuery(parseVertex(r.viewer), r.type, r.metric), ...read });
+      const viewer = r.viewer ? parseVertex(r.viewer) : undefined;
+      const rows = await api.getVertices(vertices, { ...feedQuery(viewer, r.type, r.metric), ...read });
       return {
         counts: rows.flatMap((row) => row.counts),
         exists: rows.flatMap((row) => row.viewerEdges),
@@ -149,7 +174,7 @@ async function call(api: liana.Api, r: Request): Promise<object> {
       return { results: results.map(describe) };
     }
     case "incr":
-      return { value: (await api.increment(counter, BigInt(r.delta ?? 0), { timeoutMs })).value };
+      return { value: (await api.incrBy(counter, BigInt(r.delta ?? 0), { timeoutMs })).value };
     case "get":
       return { value: await api.getCounter(counter, read) };
     case "watch": {
@@ -168,8 +193,33 @@ async function call(api: liana.Api, r: Request): Promise<object> {
   throw new Error(`unknown op ${r.op}`);
 }
 
-function feedQuery(viewer: liana.Vertex, type: string, metric: string) {
+function feedQuery(viewer: liana.Vertex | undefined, type: string, metric: string) {
   return { counts: [{ type, direction: "IN" as const }], metrics: metric ? [metric] : [], viewer, viewerEdges: [type] };
+}
+
+/** Starts calls at a fixed rate, whether or not the earlier ones have ended. */
+async function load(api: liana.Api, { rate, millis }: Request, timeoutMs: number): Promise<object> {
+  const totals = { calls: 0, failures: 0 };
+  async function send(n: number): Promise<void> {
+    const note = liana.vertex("note", n);
+    try {
+      if (n % 10 === 0) await api.addEdge({ src: liana.vertex("user", n), type: "like", dst: note }, { timeoutMs });
+      else await api.countEdges({ vertex: note, type: "like", direction: "IN", timeoutMs });
+      totals.calls++;
+    } catch {
+      totals.failures++;
+    }
+  }
+  const pending = new Set<Promise<void>>();
+  const start = performance.now();
+  for (let n = 1; n <= (rate * millis) / 1000; n++) {
+    const delayMs = start + (n * 1000) / rate - performance.now();
+    if (delayMs > 0) await sleep(delayMs);
+    const done = send(n).finally(() => pending.delete(done));
+    pending.add(done);
+  }
+  await Promise.all(pending);
+  return totals;
 }
 
 async function bench(r: Request): Promise<object> {

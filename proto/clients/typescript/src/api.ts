@@ -1,7 +1,7 @@
 import type { CallOptions } from "./call";
 import type { Batch, Connection, Method, ReadOptions } from "./connection";
-import { BatchError, invalid, itemError, LianaError, malformed } from "./errors";
-import { ChangesDefinition, type WatchRequest, type WatchResponse } from "./gen/liana/v1/changes";
+import { invalid, itemError, malformed } from "./errors";
+import { ChangesDefinition, type WatchRequest } from "./gen/liana/v1/changes";
 import * as counters from "./gen/liana/v1/counters";
 import * as graph from "./gen/liana/v1/graph";
 import type * as sets from "./gen/liana/v1/sets";
@@ -9,6 +9,25 @@ import type { ReachedVertex, TraverseEnd, TraverseRequest, TraverseResponse } fr
 import type { Edge, LabelCounts, Vertex } from "./gen/liana/v1/types";
 import type * as jobs from "./gen/liana/v1/vertex";
 import type { Id, Input } from "./input";
+import {
+  type Counter,
+  type EdgeDetails,
+  type Intersection,
+  type Jobs,
+  type Ranking,
+  type SetMember,
+  type SetPage,
+  type StoredEdge,
+  toChange,
+  toCounter,
+  toEdge,
+  toEdgeDetails,
+  toJob,
+  toMember,
+  toRanking,
+  type VertexJob,
+  type WatchResponse,
+} from "./results";
 import type { Tracker } from "./tracker";
 
 /** A vertex as an argument. */
@@ -17,8 +36,6 @@ export type VertexInput = { readonly type: string; readonly id: Id };
 export type EdgeKey = { readonly src: VertexInput; readonly type: string; readonly dst: VertexInput };
 /** An edge to write. It may also have `time`, `properties`, `labels` and `expireAt`. */
 export type EdgeInput = EdgeKey & Input<Omit<Edge, keyof EdgeKey>>;
-/** A stored edge. Its times are microseconds since the Unix epoch. */
-export type StoredEdge = Edge & { src: Vertex; dst: Vertex };
 /** Selects the edges of one type at a vertex. They are the outgoing ones, unless `direction` is "IN". */
 export type List = { readonly vertex: VertexInput; readonly type: string };
 /** Identifies a counter. */
@@ -30,7 +47,7 @@ export type CounterKey =
 export type Mutation = EdgeInput & { readonly op: "ADD" | "DELETE" | "UPDATE" | "UPSERT" } & Input<
     Pick<graph.Mutation, "quota" | "conditions">
   >;
-/** One item of `incrementBatch`. */
+/** One item of `incrByBatch`. */
 export type Increment = { readonly counter: CounterKey; readonly delta: bigint | number } & Input<
   Omit<counters.Increment, "counter" | "delta">
 >;
@@ -44,10 +61,10 @@ export type IncrementResult = { value: bigint; changed: boolean };
 export interface VertexData {
   counts: bigint[];
   metrics: bigint[];
-  /** Whether the viewer has an edge of each type to the vertex. */
+  /** Whether the viewer has an edge of each type to the vertex. All are false if the query has no viewer. */
   viewerEdges: boolean[];
-  /** Parallel to `viewerEdges` if the query sets `edgeDetails`, and otherwise empty. */
-  edgeDetails: graph.EdgeDetails[];
+  /** Parallel to `viewerEdges` if the query sets `edgeDetails`, and otherwise empty. A missing edge is undefined. */
+  edgeDetails: (EdgeDetails | undefined)[];
   topLabels: LabelCounts[];
   newestNeighbors: Vertex[][];
 }
@@ -61,10 +78,13 @@ export type Options<Request, Without extends string = never> = Input<Omit<Reques
 
 function methodsOf<Methods extends Record<string, { name: string }>>(service: { fullName: string; methods: Methods }) {
   const entries = Object.entries(service.methods).map(([key, method]) => {
-    const text = `/${service.fullName}/${method.name}`;
-    return [key, { ...method, path: { text, bytes: Buffer.from(text) } }];
+    const fullName = `${service.fullName}/${method.name}`;
+    const text = `/${fullName}`;
+    return [key, { ...method, fullName, path: { text, bytes: Buffer.from(text) } }];
   });
-  return Object.fromEntries(entries) as { [Name in keyof Methods]: Methods[Name] & Pick<Method<never, never>, "path"> };
+  return Object.fromEntries(entries) as {
+    [Name in keyof Methods]: Methods[Name] & Pick<Method<never, never>, "fullName" | "path">;
+  };
 }
 
 const graphRpc = methodsOf(graph.GraphDefinition);
@@ -100,11 +120,6 @@ function at<T>(values: readonly T[], i: number): T {
   const value = values[i];
   if (value === undefined) throw malformed();
   return value;
-}
-
-function resultsOrThrow<Result>(results: (Result | LianaError)[]): Result[] {
-  if (results.some((result) => result instanceof LianaError)) throw new BatchError(results);
-  return results as Result[];
 }
 
 /**
@@ -168,12 +183,14 @@ export class Api {
       return { srcType: src?.type, srcId: src?.id, dstType: dst?.type, dstId: dst?.id, ...rest };
     });
     const input = { mutations, ...options };
-    return resultsOrThrow(await this.#connection.write(graphRpc.mutateEdges, input, this.#tracker, mutationBatch));
+    return this.#connection.write(graphRpc.mutateEdges, input, this.#tracker, mutationBatch);
   }
 
   /** Returns an edge with its time, properties, labels and expiry, or fails with a NotFoundError. */
   async getEdge({ src, type, dst }: EdgeKey, options?: ReadOptions): Promise<StoredEdge> {
-    return (await this.#read(graphRpc.getEdge, { src, type, dst, ...options })).edge as StoredEdge;
+    const { edge } = await this.#read(graphRpc.getEdge, { src, type, dst, ...options });
+    if (!edge) throw malformed();
+    return toEdge(edge);
   }
 
   /** Reports whether an edge exists. */
@@ -182,14 +199,27 @@ export class Api {
   }
 
   /** Reports for each of up to 10,000 edges whether it exists. They must have the same edge type and vertex types. */
-  async hasEdges(edges: readonly EdgeKey[], options?: ReadOptions): Promise<boolean[]> {
+  hasEdges(edges: readonly EdgeKey[], options?: ReadOptions & { includeDetails?: false }): Promise<boolean[]>;
+  /** Returns the details of each of up to 1,000 edges, or undefined for an edge that does not exist. */
+  hasEdges(
+    edges: readonly EdgeKey[],
+    options: ReadOptions & { includeDetails: true },
+  ): Promise<(EdgeDetails | undefined)[]>;
+  async hasEdges(edges: readonly EdgeKey[], options?: ReadOptions & { includeDetails?: boolean }): Promise<unknown[]> {
     if (!edges[0]) return [];
     const { src, type, dst } = edges[0];
     const other = edges.findIndex((e) => e.type !== type || e.src.type !== src.type || e.dst.type !== dst.type);
     if (other >= 0) throw invalid(`edges[${other}]`, "must have the types of edges[0]; use getVertices to mix types");
     const ids = { srcIds: edges.map((e) => e.src.id), dstIds: edges.map((e) => e.dst.id) };
     const input = { type, srcType: src.type, dstType: dst.type, ...ids, ...options };
-    return (await this.#read(graphRpc.hasEdges, input)).exists;
+    const { exists, details } = await this.#read(graphRpc.hasEdges, input);
+    if (!options?.includeDetails) return exists;
+    let next = 0;
+    return exists.map((found) => {
+      if (!found) return undefined;
+      const { time, properties, labels, expireAt } = at(details, next++);
+      return toEdgeDetails({ time, properties, labels, expireAt });
+    });
   }
 
   /** Returns the exact number of edges in a list. */
@@ -222,7 +252,7 @@ export class Api {
     query: List & Query<graph.ListEdgesRequest, keyof List | "allowPacked">,
   ): Promise<{ edges: StoredEdge[]; nextPageToken: string }> {
     const { edges, nextPageToken } = await this.#read(graphRpc.listEdges, query);
-    return { edges: edges as StoredEdge[], nextPageToken };
+    return { edges: edges.map(toEdge), nextPageToken };
   }
 
   /** Iterates over a list, by default from the newest edge. The time limit applies to each page. */
@@ -238,26 +268,32 @@ export class Api {
     }
   }
 
-  /** Returns a feed page: one row for each of up to 1,000 vertices, in the same order. */
+  /** Returns a feed page: one row for each of up to 1,000 vertices, in the same order. `viewer` is optional. */
   async getVertices(
     vertices: readonly VertexInput[],
     query: Query<graph.GetVerticesRequest, "vertices">,
   ): Promise<VertexData[]> {
     const batch = vertexBatch(vertices);
-    const page = await this.#read(graphRpc.getVertices, { vertices: batch, ...query });
+    const input = { vertices: batch, ...query };
+    if (!query.viewer) input.viewerEdges = [];
+    const page = await this.#read(graphRpc.getVertices, input);
+    if (!query.viewer) {
+      const none = { exists: batch.ids.map(() => false), details: [] };
+      page.viewerEdges = (query.viewerEdges ?? []).map(() => none);
+    }
     return batch.ids.map((_, i) => ({
       counts: page.counts.map(({ values }) => at(values, i)),
       metrics: page.metrics.map(({ values }) => at(values, i)),
       viewerEdges: page.viewerEdges.map(({ exists }) => at(exists, i)),
-      edgeDetails: query.edgeDetails ? page.viewerEdges.map(({ details }) => at(details, i)) : [],
+      edgeDetails: query.edgeDetails ? page.viewerEdges.map((column) => detailsAt(column, i)) : [],
       topLabels: page.topLabels.map(({ values }) => at(values, i)),
       newestNeighbors: page.newestNeighbors.map(({ values }) => at(values, i).vertices),
     }));
   }
 
   /** Returns the top of a ranking in the schema. It is up to 10 seconds old, even in a session. */
-  getRanking(name: string, options?: Options<graph.GetRankingRequest, "name">): Promise<graph.GetRankingResponse> {
-    return this.#read(graphRpc.getRanking, { name, ...options });
+  getRanking(name: string, options?: Options<graph.GetRankingRequest, "name">): Promise<Ranking> {
+    return this.#read(graphRpc.getRanking, { name, ...options }).then(toRanking);
   }
 
   /** Searches breadth first. The result is complete only if `truncations` is empty. */
@@ -272,12 +308,13 @@ export class Api {
   }
 
   /** Returns one page of the intersection, difference or union of two lists. */
-  combineLists(query: Query<sets.CombineListsRequest>): Promise<sets.CombineListsResponse> {
-    return this.#read(graphRpc.combineLists, query);
+  async combineLists(query: Query<sets.CombineListsRequest>): Promise<SetPage> {
+    const page = await this.#read(graphRpc.combineLists, query);
+    return { ...page, members: page.members.map(toMember) };
   }
 
   /** Iterates over all pages of `combineLists`. The time limit applies to each page. */
-  async *members(query: Query<sets.CombineListsRequest>): AsyncGenerator<sets.SetMember, void> {
+  async *members(query: Query<sets.CombineListsRequest>): AsyncGenerator<SetMember, void> {
     do {
       const { members, nextPageToken } = await this.combineLists(query);
       yield* members;
@@ -289,41 +326,39 @@ export class Api {
   async intersectMany(
     vertices: readonly VertexInput[],
     query: Query<sets.IntersectManyRequest, "vertices">,
-  ): Promise<sets.IntersectManyResult[]> {
+  ): Promise<Intersection[]> {
     if (vertices.length === 0) return [];
-    return (await this.#read(graphRpc.intersectMany, { vertices: vertexBatch(vertices), ...query })).results;
+    const { results } = await this.#read(graphRpc.intersectMany, { vertices: vertexBatch(vertices), ...query });
+    return results.map((result) => ({ ...result, members: result.members.map(toMember) }));
   }
 
   /** Starts a job that deletes the counters of a vertex and its edges in both directions. See `waitForJob`. */
-  deleteVertex(vertex: VertexInput, options?: CallOptions): Promise<jobs.VertexJob> {
-    return this.#write(graphRpc.deleteVertex, { vertex, ...options });
+  deleteVertex(vertex: VertexInput, options?: CallOptions): Promise<VertexJob> {
+    return this.#write(graphRpc.deleteVertex, { vertex, ...options }).then(toJob);
   }
 
   /** Starts a job that hides the edges of a vertex from all lists and counts. */
-  hideVertex(vertex: VertexInput, options?: CallOptions): Promise<jobs.VertexJob> {
-    return this.#write(graphRpc.hideVertex, { vertex, ...options });
+  hideVertex(vertex: VertexInput, options?: CallOptions): Promise<VertexJob> {
+    return this.#write(graphRpc.hideVertex, { vertex, ...options }).then(toJob);
   }
 
   /** Starts a job that makes the edges of a hidden vertex visible again. */
-  restoreVertex(vertex: VertexInput, options?: CallOptions): Promise<jobs.VertexJob> {
-    return this.#write(graphRpc.restoreVertex, { vertex, ...options });
+  unhideVertex(vertex: VertexInput, options?: CallOptions): Promise<VertexJob> {
+    return this.#write(graphRpc.restoreVertex, { vertex, ...options }).then(toJob);
   }
 
   /** Starts a job that deletes the edges in one list. */
-  clearEdges(list: List & Options<jobs.ClearEdgesRequest, keyof List>): Promise<jobs.VertexJob> {
-    return this.#write(graphRpc.clearEdges, list);
+  clearEdges(list: List & Options<jobs.ClearEdgesRequest, keyof List>): Promise<VertexJob> {
+    return this.#write(graphRpc.clearEdges, list).then(toJob);
   }
 
   /** Returns the state of a vertex and the progress of its job. */
-  getVertexJob(vertex: VertexInput, options?: Options<jobs.GetVertexJobRequest, "vertex">): Promise<jobs.VertexJob> {
-    return this.#read(graphRpc.getVertexJob, { vertex, ...options });
+  getVertexJob(vertex: VertexInput, options?: Options<jobs.GetVertexJobRequest, "vertex">): Promise<VertexJob> {
+    return this.#read(graphRpc.getVertexJob, { vertex, ...options }).then(toJob);
   }
 
   /** Polls until the vertex has no running job. The time limit applies to each poll, so use `signal` to give up. */
-  async waitForJob(
-    vertex: VertexInput,
-    options?: Options<jobs.GetVertexJobRequest, "vertex">,
-  ): Promise<jobs.VertexJob> {
+  async waitForJob(vertex: VertexInput, options?: Options<jobs.GetVertexJobRequest, "vertex">): Promise<VertexJob> {
     for (let delayMs = 10; ; delayMs = Math.min(2 * delayMs, 1000)) {
       const job = await this.getVertexJob(vertex, options);
       if (!job.clearing && !["VERTEX_DELETING", "VERTEX_HIDING", "VERTEX_RESTORING"].includes(job.state)) return job;
@@ -332,29 +367,30 @@ export class Api {
   }
 
   /** Returns the running background jobs. */
-  listJobs(options?: CallOptions): Promise<jobs.ListJobsResponse> {
-    return this.#read(graphRpc.listJobs, { ...options });
+  async listJobs(options?: CallOptions): Promise<Jobs> {
+    const response = await this.#read(graphRpc.listJobs, { ...options });
+    return { ...response, vertices: response.vertices.map(toJob) };
   }
 
   /** Adds `delta` to a counter. */
-  async increment(
+  async incrBy(
     counter: CounterKey,
     delta: bigint | number = 1n,
     options: Options<counters.Increment & counters.IncrByRequest, "counter" | "delta" | "increment"> = {},
   ): Promise<IncrementResult> {
-    const { min, max, expireAt, quota, ...rest } = options;
-    const increment = { counter, delta, min, max, expireAt, quota };
+    const { min, max, expireAt, quota, receipt, ...rest } = options;
+    const increment = { counter, delta, min, max, expireAt, quota, receipt };
     const { value, changed } = await this.#write(counterRpc.incrBy, { increment, ...rest });
     return { value, changed };
   }
 
   /** Applies up to 10,000 increments. The batch is not atomic: if some items fail, it throws a BatchError. */
-  async incrementBatch(
+  async incrByBatch(
     increments: readonly Increment[],
     options?: Options<counters.IncrByBatchRequest, "increments">,
   ): Promise<IncrementResult[]> {
     const input = { increments, ...options };
-    return resultsOrThrow(await this.#connection.write(counterRpc.incrByBatch, input, this.#tracker, incrementBatch));
+    return this.#connection.write(counterRpc.incrByBatch, input, this.#tracker, incrementBatch);
   }
 
   /** Returns the value of a counter, which is 0 if it does not exist. */
@@ -363,12 +399,17 @@ export class Api {
   }
 
   /** Returns the states of up to 10,000 counters, in the same order. */
-  async getCounters(keys: readonly CounterKey[], options?: ReadOptions): Promise<counters.Counter[]> {
-    return keys.length === 0 ? [] : (await this.#read(counterRpc.batchGet, { counters: keys, ...options })).counters;
+  async getCounters(keys: readonly CounterKey[], options?: ReadOptions): Promise<Counter[]> {
+    if (keys.length === 0) return [];
+    const response = await this.#read(counterRpc.batchGet, { counters: keys, ...options });
+    return response.counters.map(toCounter);
   }
 
-  /** Returns all metrics of a vertex by name. */
-  async getMetrics(vertex: VertexInput, options?: ReadOptions): Promise<Record<string, bigint>> {
+  /** Returns the metrics of a vertex by name: those in `options.metrics`, or by default all. */
+  async getMetrics(
+    vertex: VertexInput,
+    options?: Query<counters.GetCounterRequest, "counter">,
+  ): Promise<Record<string, bigint>> {
     const response = await this.#read(counterRpc.get, { counter: { vertex }, ...options });
     return Object.fromEntries(response.counters.map(({ counter, value }) => [counter?.metric, value]));
   }
@@ -395,9 +436,15 @@ export class Api {
    * empty. Store a batch's `resumeToken` after you have processed its changes. The time limit applies only until the
    * first batch. From then on, the watch resumes after failures until you leave the loop or abort the signal.
    */
-  watch(query: Options<WatchRequest> = {}): AsyncGenerator<WatchResponse, void> {
-    return this.#connection.watch(changesRpc.watch, query);
+  async *watch(query: Options<WatchRequest> = {}): AsyncGenerator<WatchResponse, void> {
+    for await (const batch of this.#connection.watch(changesRpc.watch, query)) {
+      yield { ...batch, changes: batch.changes.map(toChange) };
+    }
   }
+}
+
+function detailsAt({ exists, details }: graph.ViewerEdgeColumn, i: number): EdgeDetails | undefined {
+  return exists[i] ? toEdgeDetails(at(details, i)) : undefined;
 }
 
 function vertexBatch(vertices: readonly VertexInput[]): { types: string[]; ids: Id[] } {

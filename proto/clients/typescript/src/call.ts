@@ -1,6 +1,5 @@
 import { status } from "@grpc/grpc-js";
 import { AbortError, invalid, type LianaError, TimeoutError } from "./errors";
-import type { Node } from "./node";
 
 /** The options of every call. */
 export interface CallOptions {
@@ -38,11 +37,24 @@ function expire(call: Call): void {
   call.end(new TimeoutError("the deadline passed", status.DEADLINE_EXCEEDED));
 }
 
+/** Returns the delay that the server asks for before a retry. */
+export function suggestedDelayMs(error: LianaError): number {
+  return nodeReasons.includes(error.reason) ? 0 : error.retryAfterMs;
+}
+
+/** A "job" starts a vertex job. Unlike a "write", it has no ID with which the server could detect a late attempt. */
+export type CallKind = "read" | "write" | "job" | "watch" | "internal";
+
 /** The state of one call across its attempts. */
-export class Call {
+export class Call<Node = unknown> {
   readonly start = performance.now();
   deadline: number;
   retries = 0;
+  /** The number of monitor ticks for which a response has been due. It is negative while none is expected. */
+  waitedTicks = 0;
+  /** How many attempts the client gave up because they may have reached a paused node behind a proxy. */
+  abandoned = 0;
+  retryAtOnce = false;
   /** The node to which the latest attempt was sent, or undefined if it was not sent. */
   node: Node | undefined;
   /** The latest node that the call has used, which a retry avoids. */
@@ -54,9 +66,15 @@ export class Call {
   readonly #signal: AbortSignal | undefined;
   readonly #timer: NodeJS.Timeout;
 
-  constructor(timeoutMs: number, signal: AbortSignal | undefined) {
+  constructor(
+    readonly kind: CallKind,
+    timeoutMs: number,
+    signal?: AbortSignal,
+    readonly traceparent?: string,
+  ) {
     if (signal?.aborted) throw abortError(signal);
-    if ((this.#signal = signal)) {
+    this.#signal = signal;
+    if (signal) {
       signal.addEventListener("abort", abortCalls);
       callsBySignal.set(signal, (callsBySignal.get(signal) ?? new Set<Call>()).add(this));
     }
@@ -78,11 +96,15 @@ export class Call {
     this.interrupt?.(error);
   }
 
-  /** Waits for the retry delay that follows `error`. It returns false if the call cannot be retried. */
-  async backOff(error: LianaError): Promise<boolean> {
-    let delay = minBackoffMs << Math.min(this.retries++, maxBackoffDoublings);
-    if (!nodeReasons.includes(error.reason)) delay = Math.max(delay, error.retryAfterMs);
-    delay *= 1 + Math.random() / 2;
+  /** The exponential delay before the next retry. */
+  get backoffMs(): number {
+    return this.retryAtOnce ? 0 : minBackoffMs << Math.min(this.retries, maxBackoffDoublings);
+  }
+
+  /** Waits for at least `ms`. It returns false if no time would be left for a retry. */
+  async sleepWithJitter(ms: number): Promise<boolean> {
+    if (ms === 0) return !this.ended;
+    const delay = ms * (1 + Math.random() / 2);
     return delay < this.remainingMs && this.sleep(delay);
   }
 

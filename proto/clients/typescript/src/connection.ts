@@ -1,6 +1,7 @@
 import { randomBytes } from "node:crypto";
 import type { Call, CallOptions } from "./call";
 import {
+  BatchError,
   InvalidArgumentError,
   InversePendingError,
   LianaError,
@@ -15,7 +16,8 @@ import { HedgePolicy } from "./hedge-policy";
 import { type Codec, encode, toMessage } from "./input";
 import type { Path } from "./multiplexer";
 import type { Node } from "./node";
-import { Pool } from "./pool";
+import { observe } from "./observer";
+import { Pool, tickMs } from "./pool";
 import { type RoutedFields, RouteTable } from "./route-table";
 import type { Tracker } from "./tracker";
 import { canRetry, findRetry, WriteState } from "./write-state";
@@ -27,6 +29,8 @@ export interface ReadOptions extends CallOptions {
 }
 
 export interface Method<Request, Response> {
+  /** A name such as "liana.v1.Graph/AddEdge". */
+  readonly fullName: string;
   readonly path: Path;
   readonly requestType: Codec<Request>;
   readonly responseType: Codec<Response>;
@@ -49,6 +53,8 @@ interface WriteFields extends RoutedFields {
   writer?: WriterCall | undefined;
 }
 
+const defaultHeartbeatMs = 5000;
+
 /** Adds retries, hedges, writer IDs and sessions to the calls on a pool of nodes. */
 export class Connection extends Pool {
   /** The writers that have no call. It is a stack, so that few are in use and the servers can forget the others. */
@@ -57,16 +63,28 @@ export class Connection extends Pool {
   readonly #routes = new RouteTable<Node>();
 
   /** Sends a read until it succeeds. If the response is a stream, `merge` combines its messages. */
-  async read<Request extends object, Response extends object>(
+  read<Request extends object, Response extends object>(
     method: Method<Request, Response>,
     input: ReadOptions,
     tracker: Tracker | undefined,
     merge?: (responses: Response[]) => Response & { token: string },
   ): Promise<Response> {
+    if (!this.observer) return this.#read(method, input, tracker, merge);
+    const observed = this.observer(method.fullName);
+    return observe(observed, (traceparent) => this.#read(method, input, tracker, merge, traceparent));
+  }
+
+  async #read<Request extends object, Response extends object>(
+    method: Method<Request, Response>,
+    input: ReadOptions,
+    tracker: Tracker | undefined,
+    merge?: (responses: Response[]) => Response & { token: string },
+    traceparent?: string,
+  ): Promise<Response> {
     const request: Request & ReadFields = toMessage(method.requestType, input);
     if (!("consistency" in request)) tracker = undefined;
     const level = input.linearizable ? "LINEARIZABLE" : "READ_LEVEL_UNSPECIFIED";
-    const call = this.begin(input);
+    const call = this.begin("read", input, traceparent);
     try {
       for (let discarded = false; ;) {
         const version = tracker?.version ?? 0;
@@ -78,13 +96,16 @@ export class Connection extends Pool {
             ? merge(await this.#collect(call, method, encoded))
             : decode(method, await this.#sendRead(call, method.path, encoded));
           tracker?.update(version, response.token);
+          this.gate.answered();
           return response;
         } catch (error) {
           if (!(error instanceof LianaError)) throw error;
-          if (token && !discarded && (error instanceof OldTimelineError || isBadToken(error))) {
+          if (isConclusive(error)) this.gate.answered();
+          const unusableToken = error instanceof OldTimelineError || isBadToken(error);
+          if (token && !discarded && unusableToken) {
             tracker?.discard(version);
             discarded = true;
-          } else if (!(error instanceof UnavailableError) || !(await call.backOff(error))) {
+          } else if (!(error instanceof UnavailableError) || !(await this.awaitRetry(call, error))) {
             throw call.failure(error);
           }
         }
@@ -95,22 +116,34 @@ export class Connection extends Pool {
   }
 
   /**
-   * Sends a write until all its items have succeeded or cannot be retried, and returns their results. It throws only
-   * if every attempt failed as a whole. Every write is safe to repeat: it either gets an ID, or starts a vertex job.
+   * Sends a write until all its items have succeeded or cannot be retried, and returns their results. If single items
+   * fail, it throws a BatchError. Every write can be repeated: it either gets an ID, or starts a vertex job.
    */
-  async write<Request extends object, Response extends object, Result>(
+  write<Request extends object, Response extends object, Result>(
     method: Method<Request, Response>,
     input: CallOptions,
     tracker: Tracker | undefined,
     batch: Batch<Request, Response, Result>,
-  ): Promise<(Result | LianaError)[]> {
+  ): Promise<Result[]> {
+    if (!this.observer) return this.#write(method, input, tracker, batch);
+    const observed = this.observer(method.fullName);
+    return observe(observed, (traceparent) => this.#write(method, input, tracker, batch, traceparent));
+  }
+
+  async #write<Request extends object, Response extends object, Result>(
+    method: Method<Request, Response>,
+    input: CallOptions,
+    tracker: Tracker | undefined,
+    batch: Batch<Request, Response, Result>,
+    traceparent?: string,
+  ): Promise<Result[]> {
     const request: Request & WriteFields = toMessage(method.requestType, input);
     if (!("token" in request)) tracker = undefined;
     const keys = batch.keys(request);
     if (keys.length === 0) return [];
     const whole = new WriteState<Response>();
     const items = keys.map(() => new WriteState<Result>());
-    const call = this.begin(input);
+    const call = this.begin("writer" in request ? "write" : "job", input, traceparent);
     const writer = request.requestId === "" ? (request.writer = this.#takeWriter()) : undefined;
     try {
       for (let discarded = false; ;) {
@@ -120,13 +153,14 @@ export class Connection extends Pool {
         const encoded = encode(method.requestType, request);
         let token: string | undefined;
         try {
-          const node = this.pick(call, "write", this.#routes.leader(request));
+          const node = this.pick(call, this.#routes.leader(request));
           const response: Response & { token?: string; hint?: WriteHint } = decode(
             method,
             await send(node, call, method.path, encoded),
           );
           const results = batch.results(response);
           if (results.length !== items.length) throw malformed();
+          if (results.some(isConclusive)) this.gate.answered();
           whole.record(response, true);
           results.forEach((result, i) => items[i]!.record(result, true));
           token = response.token;
@@ -134,6 +168,7 @@ export class Connection extends Pool {
           else if ("hint" in response) this.#routes.forget(request, node);
         } catch (error) {
           if (!(error instanceof LianaError)) throw error;
+          if (isConclusive(error)) this.gate.answered();
           if (tracker && !discarded && isBadToken(error)) {
             tracker.discard(version);
             discarded = true;
@@ -150,7 +185,7 @@ export class Connection extends Pool {
           tracker.onWrite?.(tracker.token);
         }
         const cause = findRetry(items, keys);
-        if (!cause || !(await call.backOff(cause))) break;
+        if (!cause || !(await this.awaitRetry(call, cause))) break;
       }
     } finally {
       if (writer) this.#writers.push(writer);
@@ -158,31 +193,53 @@ export class Connection extends Pool {
     }
     const outcome = whole.result(call);
     if (outcome instanceof LianaError) throw outcome;
-    return items.map((item) => item.result(call));
+    const results = items.map((item) => item.result(call));
+    if (results.some((result) => result instanceof LianaError)) throw new BatchError(results);
+    return results as Result[];
   }
 
   /** Streams changes. Once it has started, it resumes after failures without a time limit. */
   async *watch(method: Method<WatchRequest, WatchResponse>, input: CallOptions): AsyncGenerator<WatchResponse, void> {
+    const observed = this.observer?.(method.fullName);
+    let failure: Error | undefined;
+    try {
+      yield* this.#watch(method, input, observed?.traceparent);
+    } catch (error) {
+      failure = error as Error;
+      throw error;
+    } finally {
+      observed?.end(failure);
+    }
+  }
+
+  async *#watch(
+    method: Method<WatchRequest, WatchResponse>,
+    input: CallOptions,
+    traceparent?: string,
+  ): AsyncGenerator<WatchResponse, void> {
     const request = toMessage(method.requestType, input);
-    const call = this.begin(input);
+    const call = this.begin("watch", input, traceparent);
     try {
       for (;;) {
         if (request.resumeToken) request.start = "WATCH_START_UNSPECIFIED";
         const encoded = encode(method.requestType, request);
         try {
-          for await (const message of this.pick(call, "watch").stream(call, method.path, encoded)) {
+          for await (const message of this.pick(call).stream(call, method.path, encoded)) {
             const { changes, resumeToken } = decode(method, message);
             call.removeDeadline();
             if (resumeToken && resumeToken !== request.resumeToken) call.retries = 0;
             request.resumeToken = resumeToken || request.resumeToken;
+            call.abandoned = 0;
+            call.waitedTicks = -Infinity; // A slow consumer must not look like a silent node.
             yield { changes, resumeToken: request.resumeToken };
+            call.waitedTicks = -Math.ceil((request.heartbeatMs || defaultHeartbeatMs) / tickMs);
           }
           if (request.untilCaughtUp) return;
           throw unavailable("the server ended the watch");
         } catch (error) {
           if (!(error instanceof LianaError)) throw error;
           const resumable = error instanceof UnavailableError || error.reason === "SLOW_WATCHER";
-          if (!resumable || !(await call.backOff(error))) throw call.failure(error);
+          if (!resumable || !(await this.awaitRetry(call, error))) throw call.failure(error);
         }
       }
     } finally {
@@ -192,7 +249,7 @@ export class Connection extends Pool {
 
   /** Waits between two polls. It throws if the signal is aborted or the client is closed. */
   async sleep(ms: number, signal: AbortSignal | undefined): Promise<void> {
-    const call = this.begin({ signal });
+    const call = this.begin("internal", { signal });
     call.removeDeadline();
     await call.sleep(ms);
     this.finish(call);
@@ -200,12 +257,12 @@ export class Connection extends Pool {
   }
 
   /** Makes one attempt of a read. The first request decides the result, unless a hedge succeeds before it ends. */
-  async #sendRead(call: Call, path: Path, request: Uint8Array): Promise<Uint8Array> {
-    const node = this.pick(call, "read");
+  async #sendRead(call: Call<Node>, path: Path, request: Uint8Array): Promise<Uint8Array> {
+    const node = this.pick(call);
     if (!this.hasSeveralNodes) return send(node, call, path, request);
     const start = performance.now();
     let timer: NodeJS.Timeout | undefined;
-    let hedge: Call | undefined;
+    let hedge: Call<Node> | undefined;
     try {
       const response = await new Promise<Uint8Array>((resolve, reject) => {
         node.send({ call, path, request, resolve, reject });
@@ -216,7 +273,7 @@ export class Connection extends Pool {
           call.interrupt?.(unavailable("another node has answered"));
         };
         timer = setTimeout(() => {
-          hedge = this.#sendHedge(node, call.remainingMs, path, request, overtake);
+          hedge = this.#sendHedge(node, call, path, request, overtake);
         }, this.#hedging.delayMs(path.text));
       });
       this.#hedging.observe(path.text, performance.now() - start);
@@ -233,23 +290,27 @@ export class Connection extends Pool {
   /** Repeats a read on another node if the budget allows it. The result must be passed to `finish`. */
   #sendHedge(
     slow: Node,
-    timeoutMs: number,
+    { remainingMs: timeoutMs, traceparent }: Call,
     path: Path,
     request: Uint8Array,
     resolve: (response: Uint8Array) => void,
-  ): Call | undefined {
+  ): Call<Node> | undefined {
     if (timeoutMs <= 0) return undefined;
     const node = this.pickForHedge(slow, this.#hedging);
     if (!node) return undefined;
-    const call = this.begin({ timeoutMs });
+    const call = this.begin("internal", { timeoutMs }, traceparent);
     call.node = node;
     node.send({ call, path, request, resolve, reject: () => {} }); // The first request may still succeed.
     return call;
   }
 
-  async #collect<Response>(call: Call, method: Method<unknown, Response>, request: Uint8Array): Promise<Response[]> {
+  async #collect<Response>(
+    call: Call<Node>,
+    method: Method<unknown, Response>,
+    request: Uint8Array,
+  ): Promise<Response[]> {
     const responses = [];
-    for await (const message of this.pick(call, "read").stream(call, method.path, request)) {
+    for await (const message of this.pick(call).stream(call, method.path, request)) {
       responses.push(decode(method, message));
     }
     return responses;
@@ -266,7 +327,7 @@ export class Connection extends Pool {
   }
 }
 
-function send(node: Node, call: Call, path: Path, request: Uint8Array): Promise<Uint8Array> {
+function send(node: Node, call: Call<Node>, path: Path, request: Uint8Array): Promise<Uint8Array> {
   return new Promise((resolve, reject) => node.send({ call, path, request, resolve, reject }));
 }
 
@@ -276,6 +337,12 @@ function decode<Response>(method: Method<unknown, Response>, encoded: Uint8Array
   } catch {
     throw malformed();
   }
+}
+
+/** Reports whether a result shows that the cluster is serving calls. */
+function isConclusive(result: unknown): boolean {
+  if (!(result instanceof LianaError)) return true;
+  return !canRetry(result) && !["", "DEADLINE_EXCEEDED", "CANCELED"].includes(result.reason);
 }
 
 function isBadToken(error: LianaError): boolean {

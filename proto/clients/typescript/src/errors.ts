@@ -1,5 +1,6 @@
 import { BinaryReader, WireType } from "@bufbuild/protobuf/wire";
 import { type ServiceError, status } from "@grpc/grpc-js";
+import { toDate } from "./time";
 
 /**
  * A failed call or batch item. A write has changed nothing, unless the error is an {@link OutcomeUnknownError} or an
@@ -32,13 +33,18 @@ export class InversePendingError extends LianaError {}
 export class InvalidArgumentError extends LianaError {}
 /** The edge does not exist. */
 export class NotFoundError extends LianaError {}
-/** The quota of the write is used up. The metadata has `limit` and `reset_at` (Unix microseconds). */
-export class QuotaExceededError extends LianaError {}
+/** The quota of the write is used up. The metadata has its `limit`. */
+export class QuotaExceededError extends LianaError {
+  /** When the next period of the quota starts. */
+  get resetAt(): Date | undefined {
+    return this.metadata.reset_at ? toDate(BigInt(this.metadata.reset_at)) : undefined;
+  }
+}
 /** A condition of the write does not hold. */
 export class ConditionFailedError extends LianaError {}
 /** The API key is missing, is invalid or does not permit the call. */
 export class UnauthorizedError extends LianaError {}
-/** The cluster was unreachable or overloaded until the retries ended. */
+/** The cluster was unreachable or overloaded until the retries ended, or too many calls were waiting for it. */
 export class UnavailableError extends LianaError {}
 /** The deadline passed while the call waited for a response. */
 export class TimeoutError extends LianaError {}

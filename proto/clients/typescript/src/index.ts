@@ -18,10 +18,21 @@ export {
   UnauthorizedError,
   UnavailableError,
 } from "./errors";
-export type { Change, WatchResponse } from "./gen/liana/v1/changes";
-export type { Counter } from "./gen/liana/v1/counters";
-export type { SetMember } from "./gen/liana/v1/sets";
 export type { Condition, LabelCounts, Quota, Vertex } from "./gen/liana/v1/types";
-export type { VertexJob } from "./gen/liana/v1/vertex";
-export { type Id, type Input, toDate, vertex } from "./input";
+export { type Id, type Input, vertex } from "./input";
+export type { CallObserver, ObservedCall } from "./observer";
 export type { ClientOptions, TlsOptions } from "./pool";
+export type {
+  Change,
+  Counter,
+  EdgeDetails,
+  Intersection,
+  Jobs,
+  Ranking,
+  SetMember,
+  SetPage,
+  StoredEdge,
+  VertexJob,
+  WatchResponse,
+} from "./results";
+export { type PreciseDate, toDate, toMicros } from "./time";

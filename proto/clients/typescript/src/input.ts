@@ -1,23 +1,26 @@
 import { BinaryWriter } from "@bufbuild/protobuf/wire";
 import { invalid } from "./errors";
 import type { Vertex } from "./gen/liana/v1/types";
+import { toMicros } from "./time";
 
 /** A vertex ID. A number must be a safe integer, so pass an ID above 2^53 - 1 as a string or a bigint. */
 export type Id = string | bigint | number;
 
 const idFields = ["id", "ids", "srcId", "srcIds", "dstId", "dstIds"] as const;
-type TimeField = "time" | "expireAt" | "since" | "until" | "before";
+const timeFields = ["time", "expireAt", "since", "until", "before", "completeAfter"] as const;
 
 /**
  * The argument form of a generated message. Fields are optional, IDs have the type {@link Id}, 64-bit integers may be
- * safe numbers, and times may be Dates instead of microseconds since the Unix epoch.
+ * safe numbers, and times are Dates.
  */
 export type Input<Message> = { readonly [Field in keyof Message]?: InputValue<Message[Field], Field> | undefined };
 
 type InputValue<Value, Field> = Value extends readonly (infer Item)[]
   ? readonly InputValue<Item, Field>[]
   : Value extends bigint
-    ? bigint | number | (Field extends TimeField ? Date : never)
+    ? Field extends (typeof timeFields)[number]
+      ? Date
+      : bigint | number
     : Value extends string
       ? Field extends (typeof idFields)[number]
         ? Id
@@ -37,11 +40,6 @@ export interface Codec<Message> {
 export function vertex(type: string, id: Id): Vertex {
   if (typeof id === "number" && !Number.isSafeInteger(id)) throw invalid("id", unsafe(id));
   return { type, id: typeof id === "number" || typeof id === "bigint" ? String(id) : id };
-}
-
-/** Converts microseconds since the Unix epoch to a Date, which keeps only whole milliseconds. */
-export function toDate(micros: bigint): Date {
-  return new Date(Number(micros / 1000n));
 }
 
 function unsafe(value: number): string {
@@ -83,6 +81,7 @@ type Problem = { path: string; problem: string };
 
 const callOptions: ReadonlySet<string> = new Set(["signal", "timeoutMs", "linearizable"]);
 const isIdField: ReadonlySet<string> = new Set(idFields);
+const isTimeField: ReadonlySet<string> = new Set(timeFields);
 
 /**
  * Converts the IDs and Dates in `message`, which is the generated code's copy of `input`. It also finds what the
@@ -112,6 +111,11 @@ function convertValue(
   key: string | number,
   field: string,
 ): Problem | undefined {
+  if (value instanceof Date) return convertDate(value, message, field);
+  // A property of an edge may have the name of a time field, but it is a string.
+  if (typeof message?.[key] === "bigint" && value !== null && isTimeField.has(field)) {
+    return { path: "", problem: "a time must be a Date; toDate converts microseconds" };
+  }
   if (typeof value === "string") {
     if (!value.isWellFormed()) return { path: "", problem: "the string has a lone surrogate, so it has no UTF-8 form" };
   } else if (typeof value === "number" || typeof value === "bigint") {
@@ -119,13 +123,23 @@ function convertValue(
     if (message && isIdField.has(field)) message[key] = String(value);
   } else if (isIdField.has(field) && !(Array.isArray(value) && field.endsWith("s"))) {
     return { path: "", problem: "an ID must be a string, a bigint or a number" };
-  } else if (value instanceof Date) {
-    if (message && typeof message[key] !== "bigint") return { path: "", problem: "this field does not hold a time" };
-    // The server would take the Unix epoch for an absent time. A clear would then delete the whole list.
-    if (!value.getTime()) return { path: "", problem: "the Date is invalid or is the Unix epoch" };
-    if (message) message[key] = BigInt(value.getTime()) * 1000n;
   } else if (typeof value === "object" && value !== null && !(value instanceof Uint8Array)) {
     return convert(value as Values, message?.[key] as Values | undefined, field);
   }
+  return undefined;
+}
+
+function convertDate(date: Date, message: Values | undefined, field: string): Problem | undefined {
+  if (Number.isNaN(date.getTime())) return { path: "", problem: "the Date is invalid" };
+  if (!message) return undefined;
+  if (!isTimeField.has(field) || typeof message[field] !== "bigint") {
+    return { path: "", problem: "this field does not hold a time" };
+  }
+  const micros = toMicros(date);
+  // Except in a window, the server would take 0 for an absent time. A clear would then delete the whole list.
+  if (micros === 0n && field !== "since" && field !== "until") {
+    return { path: "", problem: "the Date must not be the Unix epoch; omit the field to get its default" };
+  }
+  message[field] = micros;
   return undefined;
 }

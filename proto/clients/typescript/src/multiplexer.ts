@@ -13,6 +13,7 @@ const enum Kind {
   Error,
   Declined,
   End,
+  Trace,
 }
 
 const headerBytes = 14;
@@ -22,6 +23,9 @@ const fullFrameBytes = 24 << 10;
 const maxCalls = 512;
 /** How long the server has to end a stream before the client cancels it. */
 const closeTimeoutMs = 1000;
+const readyWithinTicks = 2;
+/** This is longer than the limit of an attempt, so a live node has time to answer the attempt's cancel record. */
+const stuckAfterTicks = 6;
 
 /** The name of an RPC, as text and as the bytes of a record. */
 export interface Path {
@@ -56,6 +60,7 @@ export class MultiplexedStream {
   readonly #frame = Buffer.allocUnsafeSlow(60 << 10);
   #frameBytes = 0;
   #lastId = 0;
+  #silentTicks = 0;
   #ready = false;
   #closed = false;
 
@@ -81,8 +86,18 @@ export class MultiplexedStream {
       attempt.reject(error);
       this.#closeIfDrained();
     };
+    if (call.traceparent) this.#append(Kind.Trace, id, 0, empty, Buffer.from(call.traceparent));
     this.#append(Kind.Call, id, Math.max(1, Math.floor(call.remainingMs * 1000)), path.bytes, request);
     return true;
+  }
+
+  /** Whether the server has owed the stream a record for too many monitor ticks. */
+  get stuck(): boolean {
+    return this.#silentTicks >= (this.#ready ? stuckAfterTicks : readyWithinTicks);
+  }
+
+  tick(): void {
+    if (!this.#ready || this.#attempts.size > 0) this.#silentTicks++;
   }
 
   drain(): void {
@@ -101,7 +116,8 @@ export class MultiplexedStream {
     frame.set(method, start + headerBytes);
     frame.set(payload, start + headerBytes + method.length);
     this.#frameBytes += headerBytes + method.length + payload.length;
-    if (this.#frameBytes >= fullFrameBytes) this.#flush();
+    // A trace record must be in the same frame as its call.
+    if (this.#frameBytes >= fullFrameBytes && kind !== Kind.Trace) this.#flush();
     else if (start === 0) setImmediate(this.#flush);
   }
 
@@ -114,6 +130,7 @@ export class MultiplexedStream {
 
   #receive(records: Uint8Array): void {
     this.#peer.received();
+    this.#silentTicks = 0;
     const view = new DataView(records.buffer, records.byteOffset, records.length);
     for (let at = 0, end = 0; at < records.length; at = end) {
       const start = at + headerBytes + (records[at + 9] ?? 0);

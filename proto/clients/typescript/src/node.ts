@@ -1,15 +1,26 @@
 import { isIP } from "node:net";
-import { type ChannelCredentials, Client, connectivityState, Metadata, type ServiceError, status } from "@grpc/grpc-js";
+import {
+  type ChannelCredentials,
+  Client,
+  connectivityState,
+  type Metadata,
+  type ServiceError,
+  status,
+} from "@grpc/grpc-js";
 import type { Member } from "./balancer";
 import type { Call } from "./call";
-import { Fields, fromGrpc, type LianaError } from "./errors";
+import { fromGrpc, type LianaError } from "./errors";
 import { type Attempt, MultiplexedStream, type Path } from "./multiplexer";
+import { Probes } from "./probes";
+import { Witness } from "./witness";
 
 /** What all nodes of a client share. */
 export interface NodeOptions {
   readonly credentials: ChannelCredentials;
   readonly metadata: Metadata;
   readonly multiplexing: boolean;
+  /** Called when a node answers a probe. */
+  readonly onReachable: () => void;
 }
 
 /** The result of the latest health check. Calls go to the connected nodes that have the highest value. */
@@ -19,7 +30,10 @@ export const enum Health {
   Serving,
 }
 
-const probeTimeoutMs = 1250;
+const witnessAfterTicks = 6;
+const probesPerBurst = 3;
+/** Bursts are sent on this many ticks in a row, and then at this interval, which keeps a long outage cheap. */
+const burstTicks = 8;
 /** The interval between attempts to open a stream limits the cost of a server that rejects them. */
 const reopenMs = 250;
 
@@ -36,11 +50,14 @@ export class Node implements Member {
   unhealthyTicks = 0;
   /** Whether the node has responded since the last tick. */
   responded = false;
-  probing = false;
+  readonly probes = new Probes();
   /** Why the node is down. */
   problem = "connecting";
   readonly #options: NodeOptions;
-  readonly #client: Client;
+  readonly #witness = new Witness(() => this.#dial());
+  #client: Client;
+  /** The number of consecutive ticks on which a call or a probe was overdue. */
+  #overdueTicks = 0;
   #stream: MultiplexedStream | undefined;
   /** Whether the node has had a call since the client was idle. A stream for a single call would be wasted. */
   #used = false;
@@ -53,9 +70,14 @@ export class Node implements Member {
     readonly port: string,
     options: NodeOptions,
   ) {
-    const withPort = (name: string) => (isIP(name) === 6 ? `[${name}]:${port}` : `${name}:${port}`);
     this.#options = options;
-    this.#client = new Client(`ipv${isIP(ip)}:${withPort(ip)}`, options.credentials, {
+    this.#client = this.#dial();
+  }
+
+  #dial(): Client {
+    const { host, ip, port } = this;
+    const withPort = (name: string) => (isIP(name) === 6 ? `[${name}]:${port}` : `${name}:${port}`);
+    return new Client(`ipv${isIP(ip)}:${withPort(ip)}`, this.#options.credentials, {
       ...(host === ip ? {} : { "grpc.ssl_target_name_override": host }),
       "grpc.default_authority": withPort(host),
       "grpc.use_local_subchannel_pool": 1,
@@ -76,6 +98,11 @@ export class Node implements Member {
     return this.#client.getChannel().getConnectivityState(false) === connectivityState.READY;
   }
 
+  /** Whether connecting has failed. gRPC then keeps trying, and a probe would fail at once. */
+  get reconnecting(): boolean {
+    return this.#client.getChannel().getConnectivityState(false) === connectivityState.TRANSIENT_FAILURE;
+  }
+
   /** Reports whether the node has the given health and is connected. */
   is(health: Health): boolean {
     return this.health === health && this.connected;
@@ -87,25 +114,54 @@ export class Node implements Member {
 
   /** Starts a health check, unless one is in progress. It also makes the channel connect. */
   probe(): void {
-    if (this.probing) return;
-    this.probing = true;
-    const options = { deadline: Date.now() + probeTimeoutMs };
-    const isServing = (response: Buffer) => new Fields(response).number(1) === 1;
-    const done = (error: ServiceError | null, serving?: boolean) => {
-      this.probing = false;
+    if (!this.probes.pending) this.#sendProbe();
+  }
+
+  #sendProbe(): void {
+    this.probes.send(this.#client, (error, serving) => {
       if (error?.code === status.DEADLINE_EXCEEDED) {
         this.problem = "no response"; // This process may have been paused, so the monitor decides.
       } else if (error && !this.connected) {
         this.health = Health.Down;
         this.problem = error.details;
       } else {
-        // A proxy may not forward health checks.
-        this.health = serving || error?.code === status.UNIMPLEMENTED ? Health.Serving : Health.NotServing;
+        this.health = serving ? Health.Serving : Health.NotServing;
+        this.problem = serving ? "no response" : "not serving";
         this.received();
+        this.#options.onReachable();
       }
-    };
-    const path = "/grpc.health.v1.Health/Check";
-    this.#client.makeUnaryRequest(path, serialize, isServing, new Uint8Array(), new Metadata(), options, done);
+    });
+  }
+
+  /** Looks for a paused node behind a proxy, and moves the stream away from it. It runs on each monitor tick. */
+  checkProxy(hasOverdueCall: boolean): void {
+    this.probes.tick();
+    const overdue = hasOverdueCall || this.probes.overdue;
+    this.#overdueTicks = overdue ? this.#overdueTicks + 1 : 0;
+    const burstIsDue = this.#overdueTicks < burstTicks || this.#overdueTicks % burstTicks === 0;
+    if (overdue && burstIsDue && this.connected) {
+      for (let i = 0; i < probesPerBurst; i++) this.#sendProbe();
+    }
+    this.#stream?.tick();
+    if (this.#stream?.stuck && this.probes.partlyDown) {
+      this.#stream.drain();
+      this.#openStream();
+    }
+  }
+
+  /** Replaces the connection if it is dead, and reports whether it did. It runs on each monitor tick. */
+  replaceIfDead(): boolean {
+    if (this.silentTicks < witnessAfterTicks || !this.connected) {
+      this.#witness.reset();
+      return false;
+    }
+    const client = this.#witness.tick();
+    if (!client) return false;
+    this.close();
+    this.#client = client;
+    this.silentTicks = 0;
+    this.probe();
+    return true;
   }
 
   send(attempt: Attempt): void {
@@ -129,7 +185,7 @@ export class Node implements Member {
       this.received();
       resolve(response!);
     };
-    const { metadata } = this.#options;
+    const metadata = this.#metadata(call);
     const options = { deadline: Date.now() + call.remainingMs };
     const rpc = this.#client.makeUnaryRequest(path.text, serialize, deserialize, request, metadata, options, done);
     call.interrupt = (error) => {
@@ -140,13 +196,7 @@ export class Node implements Member {
 
   /** Makes one attempt of a call that has a stream of responses. */
   async *stream(call: Call, path: Path, request: Uint8Array): AsyncGenerator<Uint8Array, void> {
-    const rpc = this.#client.makeServerStreamRequest(
-      path.text,
-      serialize,
-      deserialize,
-      request,
-      this.#options.metadata,
-    );
+    const rpc = this.#client.makeServerStreamRequest(path.text, serialize, deserialize, request, this.#metadata(call));
     let interruption: LianaError | undefined;
     call.interrupt = (error) => {
       interruption ??= error;
@@ -157,6 +207,7 @@ export class Node implements Member {
       for await (const response of rpc) {
         if (interruption) break;
         this.received();
+        call.waitedTicks = 0;
         yield response;
       }
     } catch (error) {
@@ -165,6 +216,13 @@ export class Node implements Member {
       rpc.cancel();
     }
     if (interruption) throw interruption;
+  }
+
+  #metadata({ traceparent }: Call): Metadata {
+    if (!traceparent) return this.#options.metadata;
+    const metadata = this.#options.metadata.clone();
+    metadata.set("traceparent", traceparent);
+    return metadata;
   }
 
   #failed(grpcError: ServiceError): LianaError {
@@ -181,6 +239,8 @@ export class Node implements Member {
 
   close(): void {
     this.endStream();
+    this.probes.clear();
+    this.#witness.reset();
     this.#client.close();
   }
 }

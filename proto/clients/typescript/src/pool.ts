@@ -2,10 +2,12 @@ import dns from "node:dns";
 import { isIP } from "node:net";
 import { credentials, Metadata, status } from "@grpc/grpc-js";
 import { Balancer } from "./balancer";
-import { Call, type CallOptions, checkTimeout } from "./call";
+import { Call, type CallKind, type CallOptions, checkTimeout, suggestedDelayMs } from "./call";
 import { AbortError, invalid, type LianaError, unavailable } from "./errors";
+import { Gate } from "./gate";
 import type { HedgePolicy } from "./hedge-policy";
 import { Health, Node, type NodeOptions } from "./node";
+import { type CallObserver, guardObserver } from "./observer";
 
 /** Configures a client. Only `addresses` is required. */
 export interface ClientOptions {
@@ -21,6 +23,13 @@ export interface ClientOptions {
   readonly timeoutMs?: number | undefined;
   /** Set it to false if a proxy must see each call. By default, a client sends calls on one stream per node. */
   readonly multiplexing?: boolean | undefined;
+  /**
+   * How many calls may wait once the cluster has answered none for a second. Further calls fail at once with an
+   * UnavailableError whose reason is TOO_MANY_WAITING_CALLS. The default is 1,000. A healthy client has no limit.
+   */
+  readonly maxWaitingCalls?: number | undefined;
+  /** Sees the start and end of each call, and supplies its trace context. */
+  readonly observer?: CallObserver | undefined;
 }
 
 /** Each field holds the contents of a PEM file. */
@@ -32,12 +41,25 @@ export interface TlsOptions {
   readonly key?: string | Uint8Array | undefined;
 }
 
+const optionNames = [
+  "addresses",
+  "tls",
+  "apiKey",
+  "allowInsecureApiKey",
+  "timeoutMs",
+  "multiplexing",
+  "maxWaitingCalls",
+  "observer",
+];
 const maxAddresses = 1024;
 // The monitor counts ticks instead of measuring time, so that a pause of this process is not mistaken for a
 // failure of a node.
-const tickMs = 125;
+export const tickMs = 125;
 const probeAfterTicks = 3;
 const downAfterTicks = 10;
+/** The limit of an attempt on a connection that is partly down. It doubles after `shortAttempts`, so slow calls finish. */
+const abandonAfterTicks = 4;
+const shortAttempts = 6;
 /** The interval at which all nodes are probed, which finds those that respond but are not serving. */
 const healthTicks = 8;
 /** An idle client ends its streams, because they would keep the process from exiting. */
@@ -66,13 +88,18 @@ const insecureKey = "without TLS, the API key is sent only to loopback addresses
  * A paused or unplugged node leaves its socket open, and a timeout cannot distinguish it from a slow call. A monitor
  * therefore probes the nodes while one of them is silent. If that node stays silent while another responds, its calls
  * are interrupted, and it gets no new ones until it responds. The monitor runs only while there are calls.
+ *
+ * The monitor also drives three other mechanisms. A Witness finds dead connections to live nodes, Probes find a paused
+ * node behind a proxy, and the Gate holds the calls during an outage.
  */
 export class Pool {
+  protected readonly gate: Gate;
+  protected readonly observer: CallObserver | undefined;
   readonly #targets: Target[];
   readonly #nodeOptions: NodeOptions;
   readonly #loopbackOnly: boolean;
   readonly #timeoutMs: number;
-  readonly #calls = new Set<Call>();
+  readonly #calls = new Set<Call<Node>>();
   #nodes: Node[] = [];
   readonly #balancer = new Balancer<Node>();
   #monitor: NodeJS.Timeout | undefined;
@@ -80,11 +107,19 @@ export class Pool {
   #idleTicks = 0;
   #closed = false;
 
-  constructor({ addresses, tls, apiKey, allowInsecureApiKey, timeoutMs, multiplexing, ...unknown }: ClientOptions) {
+  constructor(options: ClientOptions) {
     // A misspelled option could otherwise turn off TLS.
-    for (const name of Object.keys(unknown)) {
-      throw invalid(name, "is not one of addresses, tls, apiKey, allowInsecureApiKey, timeoutMs and multiplexing");
+    for (const name of Object.keys(options)) {
+      if (!optionNames.includes(name)) throw invalid(name, `is not one of ${optionNames.join(", ")}`);
     }
+    const { addresses, tls, apiKey, allowInsecureApiKey, timeoutMs, multiplexing } = options;
+    const { maxWaitingCalls = 1000, observer } = options;
+    if (!Number.isInteger(maxWaitingCalls) || maxWaitingCalls < 1) {
+      throw invalid("maxWaitingCalls", `must be an integer of at least 1, got ${maxWaitingCalls}`);
+    }
+    if (observer && typeof observer !== "function") throw invalid("observer", "must be a function");
+    this.gate = new Gate(maxWaitingCalls);
+    this.observer = observer && guardObserver(observer);
     if (!Array.isArray(addresses) || addresses.length === 0 || addresses.length > maxAddresses) {
       throw invalid("addresses", `must be an array of 1 to ${maxAddresses} host:port addresses`);
     }
@@ -109,13 +144,16 @@ export class Pool {
       credentials: tls ? credentials.createSsl(pem(ca), pem(key), pem(cert)) : credentials.createInsecure(),
       metadata,
       multiplexing: multiplexing ?? true,
+      onReachable: () => this.gate.releaseUnlessStalled(),
     };
   }
 
   /** Starts a call, which must be passed to `finish`. */
-  begin({ timeoutMs, signal }: CallOptions): Call {
+  begin(kind: CallKind, { timeoutMs, signal }: CallOptions, traceparent?: string): Call<Node> {
     if (this.#closed) throw closedError();
-    const call = new Call(checkTimeout(timeoutMs ?? this.#timeoutMs), signal);
+    if (awaitsAnswer(kind)) this.gate.checkLimit();
+    const call = new Call<Node>(kind, checkTimeout(timeoutMs ?? this.#timeoutMs), signal, traceparent);
+    if (awaitsAnswer(kind)) this.gate.addPending(1);
     this.#calls.add(call);
     this.#idleTicks = 0;
     if (!this.#monitor) {
@@ -126,18 +164,36 @@ export class Pool {
     return call;
   }
 
-  finish(call: Call): void {
+  finish(call: Call<Node>): void {
+    if (awaitsAnswer(call.kind)) this.gate.addPending(-1);
     call.release();
     this.#calls.delete(call);
   }
 
   /** Selects the node for an attempt. It takes only a connected one, so a write that fails here has no effect. */
-  pick(call: Call, kind: "read" | "write" | "watch", leader?: Node): Node {
+  pick(call: Call<Node>, leader?: Node): Node {
     call.node = undefined;
     if (call.ended) throw call.ended;
-    call.node = this.#choose(kind, leader, call.lastNode);
+    if (call.retries === 0 && !this.gate.allowFirstAttempt()) throw this.#unreachable();
+    call.waitedTicks = 0;
+    call.retryAtOnce = false;
+    call.node = this.#choose(call.kind, leader, call.lastNode);
     call.lastNode = call.node;
     return call.node;
+  }
+
+  /** Waits until a call that failed with `error` may try again. It returns false if the call cannot be retried. */
+  async awaitRetry(call: Call, error: LianaError): Promise<boolean> {
+    const delayMs = Math.max(this.#inOutage ? 0 : call.backoffMs, suggestedDelayMs(error));
+    call.retries++;
+    if (!(await call.sleepWithJitter(delayMs))) return false;
+    if (!this.#inOutage) return true;
+    this.#monitor?.ref(); // A watch has no timer that would keep the process running.
+    return this.gate.wait(call);
+  }
+
+  get #inOutage(): boolean {
+    return this.gate.stalled || !this.#nodes.some((node) => node.connected);
   }
 
   get hasSeveralNodes(): boolean {
@@ -155,7 +211,7 @@ export class Pool {
     this.#balancer.avoid(slow, performance.now());
   }
 
-  #choose(kind: "read" | "write" | "watch", leader: Node | undefined, failed: Node | undefined): Node {
+  #choose(kind: CallKind, leader: Node | undefined, failed: Node | undefined): Node {
     if (leader?.is(Health.Serving)) {
       this.#balancer.countWrite(leader);
       return leader;
@@ -168,11 +224,15 @@ export class Pool {
       if (failed?.is(health)) return failed;
     }
     // The server may have ended an old connection, so the retry should not have to wait for the monitor.
-    for (const node of nodes) node.probe();
+    for (const node of nodes) if (!node.reconnecting) node.probe();
+    throw this.#unreachable();
+  }
+
+  #unreachable(): LianaError {
     const problems = this.#targets
       .slice(0, 3)
       .map(({ host, port, nodes, problem }) => `${host}:${port}: ${nodes[0]?.problem ?? problem}`);
-    throw unavailable(`no node is reachable (${problems.join("; ")})`);
+    return unavailable(`no node is reachable (${problems.join("; ")})`);
   }
 
   close(): void {
@@ -191,30 +251,68 @@ export class Pool {
       return;
     }
     this.#ticks++;
-    const busy = new Set<Node | undefined>();
-    for (const call of this.#calls) busy.add(call.node);
+    const busy = new Set<Node>();
+    const overdue = new Set<Node>();
+    for (const call of this.#calls) {
+      if (!call.node) continue;
+      call.waitedTicks++;
+      busy.add(call.node);
+      if (call.waitedTicks >= probeAfterTicks) overdue.add(call.node);
+    }
+    this.#checkNodes(busy);
+    for (const node of nodes) {
+      node.checkProxy(overdue.has(node));
+      if (node.probes.partlyDown) this.#abandonSlowAttempts(node);
+    }
+    const anyConnected = nodes.some((node) => node.connected);
+    const anyHealthy = nodes.some((node) => node.is(Health.Serving) && node.silentTicks <= probeAfterTicks);
+    this.gate.tick(anyConnected, anyHealthy);
+    this.#resolve();
+  }
+
+  /** Probes the nodes, and moves calls away from those that are silent or not serving. */
+  #checkNodes(busy: ReadonlySet<Node>): void {
+    const nodes = this.#nodes;
     const anyResponded = nodes.some((node) => node.responded);
     const anyServing = nodes.some((node) => node.health === Health.Serving && node.connected);
-    let probeAll = this.#ticks % healthTicks === 0;
+    let probeAll = false;
     for (const node of nodes) {
       if (!node.connected) node.health = Health.Down;
-      const awaited = node.silentTicks > 0 || node.probing || busy.has(node);
+      const awaited = node.silentTicks > 0 || node.probes.pending || busy.has(node);
       if (node.responded || !awaited) node.silentTicks = 0;
       // If no node responds, the local network may be down. All nodes then need time to respond when it recovers.
       else if (anyResponded || node.silentTicks < downAfterTicks - probeAfterTicks) node.silentTicks++;
       node.responded = false;
       node.unhealthyTicks = node.health !== Health.Serving && anyServing ? node.unhealthyTicks + 1 : 0;
-      if (node.silentTicks >= downAfterTicks) {
+      if (node.replaceIfDead()) {
+        this.#evict(node, "responds only on a new connection");
+      } else if (node.silentTicks >= downAfterTicks) {
         node.health = Health.Down;
         this.#evict(node, "does not respond");
       } else if (node.unhealthyTicks >= downAfterTicks) {
         this.#evict(node, "is not serving");
       }
-      probeAll ||= node.silentTicks >= probeAfterTicks && (node.health !== Health.Down || busy.has(node));
+      const inUse = node.health !== Health.Down || busy.has(node);
+      if (inUse && node.silentTicks >= probeAfterTicks) probeAll = true;
       if (node.health !== Health.Serving) node.endStream();
     }
-    for (const node of nodes) if (probeAll || node.health !== Health.Serving) node.probe();
-    this.#resolve();
+    for (const node of nodes) {
+      const suspect = probeAll || node.health !== Health.Serving;
+      const urgent = suspect && !node.reconnecting;
+      if (urgent || this.#ticks % healthTicks === 0) node.probe();
+    }
+  }
+
+  /** Retries the attempts that a proxy may have sent to a paused node. */
+  #abandonSlowAttempts(node: Node): void {
+    for (const call of this.#calls) {
+      if (call.node !== node || call.kind === "job") continue;
+      const doublings = Math.max(0, call.abandoned + 1 - shortAttempts);
+      if (call.waitedTicks < abandonAfterTicks * 2 ** doublings) continue;
+      call.abandoned++;
+      call.retryAtOnce = true;
+      call.interrupt?.(unavailable(`a node behind ${node.ip}:${node.port} does not respond`));
+    }
   }
 
   /** Interrupts the attempts on a node, so that they are retried on another. */
@@ -257,6 +355,11 @@ export class Pool {
       node.close();
     }
   }
+}
+
+/** Reports whether a call counts toward a stall and toward `maxWaitingCalls`. */
+function awaitsAnswer(kind: CallKind): boolean {
+  return kind !== "watch" && kind !== "internal";
 }
 
 function closedError(): LianaError {

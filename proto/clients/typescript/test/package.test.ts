@@ -42,7 +42,7 @@ test("a CommonJS program exits without closing its busy client", async (t) => {
     require("@lianadb/client/testing");
     const client = new (require("@lianadb/client").Client)({ addresses: ["${server.address}"] });
     (async () => {
-      for (let i = 0; i < 10; i++) await Promise.all(Array.from({ length: 20 }, () => client.increment({ key: "k" })));
+      for (let i = 0; i < 10; i++) await Promise.all(Array.from({ length: 20 }, () => client.incrBy({ key: "k" })));
       console.log(await client.getCounter({ key: "k" }, { linearizable: true }));
     })();`;
   assert.equal(await run(process.execPath, "--eval", program), "200n\n");

@@ -38,7 +38,7 @@ test("edges keep their IDs, times, labels and properties", async () => {
   await session.addEdge({ ...edge, time, labels: ["😀"], properties: { id: "x" } });
   const stored = await session.getEdge(edge);
   assert.deepEqual(
-    [stored.src.id, liana.toDate(stored.time), stored.labels, stored.properties],
+    [stored.src.id, stored.time, stored.labels, stored.properties],
     ["18446744073709551614", time, ["😀"], { id: "x" }],
   );
   assert.equal((await session.updateEdge({ ...stored, labels: ["wow"] })).previousLabel, "😀");
@@ -61,6 +61,23 @@ test("edges keep their IDs, times, labels and properties", async () => {
   await assert.rejects(session.countEdges(lowercase), liana.InvalidArgumentError);
 });
 
+test("a Date from a result keeps its microseconds", async () => {
+  const session = server.client.session();
+  const micros = 1_700_000_000_000_123n;
+  await session.addEdge({ ...like(2, 2), time: liana.toDate(micros), properties: { time: "noon" } });
+  const stored = await session.getEdge(like(2, 2));
+  assert.deepEqual([liana.toMicros(stored.time), stored.expireAt], [micros, undefined]);
+  assert.equal((await session.updateEdge(stored)).changed, false);
+  const [missing, found] = await session.hasEdges([like(2, 3), like(2, 2)], { includeDetails: true });
+  assert.deepEqual([missing, found?.time], [undefined, stored.time]);
+  assert.equal(liana.toMicros(liana.toDate(-1n)), -1n);
+});
+
+test("a feed page needs no viewer", async () => {
+  const [row] = await server.client.getVertices([note(1)], { viewerEdges: ["like"], edgeDetails: true });
+  assert.deepEqual([row?.viewerEdges, row?.edgeDetails], [[false], [undefined]]);
+});
+
 test("queries and jobs", async () => {
   const session = server.client.session();
   const follow = { src: user(10), type: "follow", dst: user(11) };
@@ -77,11 +94,11 @@ test("queries and jobs", async () => {
   assert.equal((await collect(session.edges({ vertex: user(11), type: "like", skip: 1, pageSize: 1 }))).length, 1);
   const reached = await session.traverse({ start: user(10), steps: [{ type: "follow" }, { type: "like" }] });
   assert.deepEqual([reached.vertices.map(({ depth }) => depth), reached.truncations], [[1, 2, 2], []]);
-  assert.equal((await session.getRanking("top", { limit: 1 })).since, 0n);
+  assert.equal((await session.getRanking("top", { limit: 1 })).since, undefined);
 
   await session.hideVertex(user(12));
   assert.equal((await session.waitForJob(user(12))).state, "VERTEX_HIDDEN");
-  await session.restoreVertex(user(12));
+  await session.unhideVertex(user(12));
   await session.deleteVertex(user(10));
   await session.clearEdges({ vertex: user(11), type: "like" });
   for (const id of [10, 11, 12]) await session.waitForJob(user(id));
@@ -94,12 +111,12 @@ test("counters have 64 bits, and a batch reports each item", async () => {
   const views = { vertex: note(20), metric: "views" };
   const max = 2n ** 63n - 1n;
   await session.setCounter(views, max - 1n);
-  assert.deepEqual(await session.increment(views), { value: max, changed: true });
-  assert.deepEqual(await session.increment(views, -5, { min: max }), { value: max, changed: false });
+  assert.deepEqual(await session.incrBy(views), { value: max, changed: true });
+  assert.deepEqual(await session.incrBy(views, -5, { min: max }), { value: max, changed: false });
   assert.deepEqual(await session.getMetrics(note(20)), { views: max });
   const key = { binaryKey: Uint8Array.of(0xff) };
   const item = { counter: key, delta: 1, quota: { name: "q", limit: 1, periodSeconds: 366 * 86400 } };
-  await assert.rejects(session.incrementBatch([item, { ...item, delta: 2 }]), (error) => {
+  await assert.rejects(session.incrByBatch([item, { ...item, delta: 2 }]), (error) => {
     assert.ok(error instanceof liana.BatchError && error.results[1] instanceof liana.QuotaExceededError);
     assert.deepEqual([error.results[0], error.results[1].metadata.limit], [{ value: 1n, changed: true }, "1"]);
     return true;
@@ -113,7 +130,7 @@ test("a busy client multiplexes small calls and sends large ones separately", as
   const unaryWrites = () => unary.mock.calls.filter((call) => call.arguments[0].endsWith("/IncrBy")).length;
   const session = server.client.session();
   const { signal } = new AbortController();
-  const increment = () => session.increment({ key: "busy" }, 1, { signal });
+  const increment = () => session.incrBy({ key: "busy" }, 1, { signal });
   const notFound = () => assert.rejects(session.getEdge(like(30, 30)), liana.NotFoundError);
   const large = () => session.getCounters(Array(100).fill({ key: "k".repeat(500) }));
   let calls = 0;
@@ -126,7 +143,7 @@ test("a busy client multiplexes small calls and sends large ones separately", as
   assert.equal(await session.getCounter({ key: "busy" }), BigInt(calls));
   assert.deepEqual(getEventListeners(signal, "abort"), []);
   const oversized = Array(10_000).fill({ counter: { key: "k".repeat(500) }, delta: 1 });
-  await assert.rejects(session.incrementBatch(oversized), liana.InvalidArgumentError);
+  await assert.rejects(session.incrByBatch(oversized), liana.InvalidArgumentError);
 });
 
 test("multiplexing can be turned off", async (t) => {

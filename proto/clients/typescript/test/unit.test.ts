@@ -27,10 +27,12 @@ test("input that would be rounded, dropped or altered is rejected", async () => 
     ["mutations[0].dstId", () => client.mutateEdges([{ op: "ADD", ...edge, dst: unsafe }])],
     ["vertices.ids[1]", () => client.getVertices([edge.dst, unsafe], {})],
     ["vertices.ids[0]", () => client.getVertices([{ type: "note" } as never], {})],
-    ["increment.delta", () => client.increment({ key: "k" }, 2 ** 53)],
-    ["increment.delta", () => client.increment({ key: "k" }, 0.5)],
-    ["request", () => client.increment({ key: "k" }, 2n ** 63n)],
+    ["increment.delta", () => client.incrBy({ key: "k" }, 2 ** 53)],
+    ["increment.delta", () => client.incrBy({ key: "k" }, 0.5)],
+    ["request", () => client.incrBy({ key: "k" }, 2n ** 63n)],
     ["timeoutMs", () => client.hasEdge(edge, { timeoutMs: 0 })],
+    // @ts-expect-error The unit of a number would be unclear.
+    ["edge.time", () => client.addEdge({ ...edge, time: Date.now() })],
     // @ts-expect-error The option is misspelled.
     ["returnCounts", () => client.addEdge(edge, { returnCounts: true })],
     // @ts-expect-error A delete has no quota.
@@ -80,7 +82,7 @@ function stateAfter(...results: (LianaError | "OK")[]): WriteState<"OK"> {
 }
 
 test("the result of a write accounts for all attempts", () => {
-  const call = new Call(1000, undefined);
+  const call = new Call("write", 1000);
   call.release();
   const cases: [string, ...(LianaError | "OK")[]][] = [
     ["OVERLOADED", overloaded],

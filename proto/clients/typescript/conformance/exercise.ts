@@ -1,0 +1,116 @@
+// These calls set every request field through the typed API. The suite compares what arrives and what is returned with
+// the protobuf descriptors.
+
+import { inspect } from "node:util";
+import * as liana from "../src";
+
+const user = liana.vertex("user", 1);
+const note = liana.vertex("note", 2);
+const time = liana.toDate(1_700_000_000_000_001n);
+const expireAt = liana.toDate(4_000_000_000_000_001n);
+const edge = { src: user, type: "like", dst: note, time, expireAt, properties: { k: "v" }, labels: ["label"] };
+const quota = { name: "quota", limit: 5, periodSeconds: 60, utcOffsetSeconds: 3600 };
+const conditions = [{ type: "block", reverse: true, absent: true }];
+const requestId = "request";
+const batchWrite = { wait: "FORWARD", requestId, allow1970: true } as const;
+const write = { ...batchWrite, returnCount: true, conditions };
+const read = { linearizable: true };
+const window = { since: time, until: expireAt, allow1970: true };
+const kind = { type: "like", direction: "IN", neighborType: "user" } as const;
+const labeled = { ...kind, label: "label" };
+const list = { vertex: note, ...kind, window };
+const page = { pageSize: 5, pageToken: "page", ...read };
+const listQuery = { ...list, ...page, label: "label", order: "OLDEST_FIRST", skip: 1 } as const;
+const setQuery = { op: "UNION", a: list, b: list, maxEdges: 9, ...page } as const;
+const top = [{ list: labeled, limit: 3 }];
+const counters = [{ vertex: note, metric: "views" }, { key: "key" }, { binaryKey: Uint8Array.of(0xff) }];
+const increment = { min: 1, max: 9, expireAt, quota, receipt: "receipt" };
+
+async function first<T>(items: AsyncIterable<T>, wanted = (_: T) => true): Promise<T | undefined> {
+  for await (const item of items) if (wanted(item)) return item;
+  return undefined;
+}
+
+const calls: Record<keyof liana.Api, (api: liana.Api) => Promise<unknown>[]> = {
+  addEdge: (api) => [api.addEdge(edge, { ...write, quota, upsert: true, allowOld: true })],
+  updateEdge: (api) => [api.updateEdge(edge, { ...write, allowOld: true })],
+  toggleEdge: (api) => [api.toggleEdge(edge, { ...write, quota })],
+  deleteEdge: (api) => [api.deleteEdge(edge, { ...write, time, allowOld: true })],
+  mutateEdges: (api) => [
+    api.mutateEdges([{ op: "ADD", ...edge, quota, conditions }], { ...batchWrite, allowOld: true }),
+  ],
+  getEdge: (api) => [api.getEdge(edge, read)],
+  hasEdge: (api) => [api.hasEdge(edge, read)],
+  hasEdges: (api) => [api.hasEdges([edge], read), api.hasEdges([edge], { includeDetails: true })],
+  listEdges: (api) => [api.listEdges(listQuery)],
+  edges: (api) => [first(api.edges(listQuery))],
+  countEdges: (api) => [api.countEdges({ ...list, label: "label", ...read })],
+  countEdgesBatch: (api) => [api.countEdgesBatch([note], { lists: [labeled], window, ...read })],
+  topLabels: (api) => [api.topLabels({ ...list, ...read }, 3)],
+  getVertices: (api) => [
+    api.getVertices([note], {
+      counts: [labeled],
+      metrics: ["views"],
+      viewer: user,
+      viewerEdges: ["like"],
+      edgeDetails: true,
+      topLabels: top,
+      newestNeighbors: top,
+      ...read,
+    }),
+  ],
+  getRanking: (api) => [api.getRanking("top", { limit: 3 })],
+  traverse(api) {
+    const step = { ...kind, order: "OLDEST_FIRST", window, limit: 3 } as const;
+    return [api.traverse({ start: note, steps: [step], depth: 2, limit: 5, maxEdges: 9, ...read })];
+  },
+  combineLists: (api) => [api.combineLists(setQuery)],
+  members: (api) => [first(api.members(setQuery))],
+  intersectMany: (api) => [
+    api.intersectMany([note], { a: list, type: "like", direction: "IN", window, limit: 3, maxEdges: 9, ...read }),
+  ],
+  deleteVertex: (api) => [api.deleteVertex(user)],
+  hideVertex: (api) => [api.hideVertex(user)],
+  unhideVertex: (api) => [api.unhideVertex(user)],
+  clearEdges: (api) => [api.clearEdges({ vertex: note, type: "like", direction: "IN", before: time })],
+  getVertexJob: (api) => [api.getVertexJob(user, { type: "like" })],
+  waitForJob: (api) => [api.waitForJob(user, { type: "like" })],
+  listJobs: (api) => [api.listJobs()],
+  incrBy: (api) => counters.map((counter) => api.incrBy(counter, 2, { ...increment, requestId })),
+  incrByBatch: (api) =>
+    counters.map((counter) => api.incrByBatch([{ counter, delta: 2, ...increment }], { requestId })),
+  getCounter: (api) => counters.map((counter) => api.getCounter(counter, read)),
+  getCounters: (api) => [api.getCounters(counters, read)],
+  getMetrics: (api) => [api.getMetrics(note, { metrics: ["views"], ...read })],
+  setCounter: (api) => counters.map((counter) => api.setCounter(counter, 2, { expireAt, requestId })),
+  deleteCounter: (api) => counters.map((counter) => api.deleteCounter(counter, { requestId })),
+  watch(api) {
+    const filter = { kinds: ["EDGE_ADDED"], edgeTypes: ["like"], vertexTypes: ["note"], vertex: note } as const;
+    const watches = [
+      api.watch({ ...filter, start: "OLDEST", heartbeatMs: 1000, untilCaughtUp: true, completeAfter: time }),
+      api.watch({ resumeToken: "resume" }),
+    ];
+    return watches.map((watch) => first(watch, ({ changes }) => changes.length > 0));
+  },
+};
+
+/** Drops the stack of a typed error, which is not deterministic. */
+function withoutStack(value: unknown): unknown {
+  if (value instanceof liana.BatchError) return value.results.map(withoutStack);
+  if (value instanceof liana.LianaError) return { ...value, message: value.message };
+  if (value instanceof Error) throw value;
+  return value;
+}
+
+/** Calls a method and returns its complete results as text. */
+export async function exercise(api: liana.Api, method: string): Promise<string> {
+  const started = calls[method as keyof liana.Api](api);
+  const results = await Promise.all(started.map((call) => call.catch(withoutStack)));
+  return inspect(results, { depth: null, sorted: true });
+}
+
+/** Returns the names of the methods that clients and sessions share. */
+export function methodNames(): string[] {
+  const names = Object.getOwnPropertyNames(Object.getPrototypeOf(liana.Client.prototype));
+  return names.filter((name) => name !== "constructor");
+}

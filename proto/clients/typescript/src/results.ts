@@ -1,0 +1,78 @@
+// This module has the result types that differ from the generated messages, because their times are Dates.
+
+import type * as changes from "./gen/liana/v1/changes";
+import type * as counters from "./gen/liana/v1/counters";
+import type * as graph from "./gen/liana/v1/graph";
+import type * as sets from "./gen/liana/v1/sets";
+import type { Edge, Vertex } from "./gen/liana/v1/types";
+import type * as jobs from "./gen/liana/v1/vertex";
+import { type PreciseDate, toDate } from "./time";
+
+type With<Message, Fields> = Omit<Message, keyof Fields> & Fields;
+type OptionalDate = PreciseDate | undefined;
+
+/** The time, properties, labels and expiry of an edge. `expireAt` is undefined if the edge does not expire. */
+export type EdgeDetails = With<graph.EdgeDetails, { time: PreciseDate; expireAt: OptionalDate }>;
+/** An edge with its details. */
+export type StoredEdge = With<Edge, EdgeDetails & { src: Vertex; dst: Vertex }>;
+/** The state of a counter. `expireAt` is undefined if the counter does not expire. */
+export type Counter = With<counters.Counter, { expireAt: OptionalDate }>;
+/** The top of a ranking. `since` is undefined if the ranking has no window. */
+export type Ranking = With<graph.GetRankingResponse, { since: OptionalDate }>;
+/** A vertex in the result of a set operation, with the time of its edge in each list that contains it. */
+export type SetMember = With<sets.SetMember, { aTime: OptionalDate; bTime: OptionalDate }>;
+/** One page of a set operation. `nextPageToken` is empty after the last page. */
+export type SetPage = With<sets.CombineListsResponse, { members: SetMember[] }>;
+/** The first members of one intersection. */
+export type Intersection = With<sets.IntersectManyResult, { members: SetMember[] }>;
+/** The state of a vertex and the progress of its job. `startTime` is undefined if it has no job. */
+export type VertexJob = With<jobs.VertexJob, { startTime: OptionalDate }>;
+/** The running background jobs. */
+export type Jobs = With<jobs.ListJobsResponse, { vertices: VertexJob[] }>;
+/** A committed change of an edge or a counter. */
+export type Change = With<
+  changes.Change,
+  { edge: StoredEdge | undefined; commitTime: PreciseDate; oldTime: OptionalDate; expireAt: OptionalDate }
+>;
+/** A batch of changes, with the token that resumes after them. */
+export type WatchResponse = With<changes.WatchResponse, { changes: Change[] }>;
+
+function dateUnlessZero(micros: bigint): OptionalDate {
+  return micros === 0n ? undefined : toDate(micros);
+}
+
+export function toEdgeDetails(details: graph.EdgeDetails): EdgeDetails {
+  return { ...details, time: toDate(details.time), expireAt: dateUnlessZero(details.expireAt) };
+}
+
+export function toEdge(edge: Edge): StoredEdge {
+  return toEdgeDetails(edge) as StoredEdge;
+}
+
+export function toCounter(counter: counters.Counter): Counter {
+  return { ...counter, expireAt: dateUnlessZero(counter.expireAt) };
+}
+
+export function toRanking(ranking: graph.GetRankingResponse): Ranking {
+  return { ...ranking, since: dateUnlessZero(ranking.since) };
+}
+
+export function toMember(member: sets.SetMember): SetMember {
+  const aTime = member.aTime === undefined ? undefined : toDate(member.aTime);
+  const bTime = member.bTime === undefined ? undefined : toDate(member.bTime);
+  return { ...member, aTime, bTime };
+}
+
+export function toJob(job: jobs.VertexJob): VertexJob {
+  return { ...job, startTime: dateUnlessZero(job.startTime) };
+}
+
+export function toChange(change: changes.Change): Change {
+  return {
+    ...change,
+    edge: change.edge && toEdge(change.edge),
+    commitTime: toDate(change.commitTime),
+    oldTime: dateUnlessZero(change.oldTime),
+    expireAt: dateUnlessZero(change.expireAt),
+  };
+}
