@@ -208,7 +208,7 @@ tour: build ## Run the commands in the README and the guides
 
 BENCH_STORES ?= $(or $(TMPDIR),/tmp)/lianabench-stores
 BENCH_RUNS = replicated app write batch large variants sql cache cache-cold
-BENCH_ROWS ?= $(BENCH_RUNS) scale-out gateways latency trickle clients
+BENCH_ROWS ?= $(BENCH_RUNS) scale-out gateways latency trickle clients outage
 
 .PHONY: bench bench-trickle bench-baseline bench-app-baseline $(BENCH_RUNS:%=bench-%)
 bench: ## Run most bench-* targets of docs/benchmarks.md, in over an hour (BENCH_ROWS, BENCH_FLAGS)
@@ -243,13 +243,18 @@ bench-billion: build
 bench-trickle: build
 	bin/lianabench trickle --store-dir $(BENCH_STORES)
 
-.PHONY: bench-clients
-bench-clients: build ## Compare the clients of all languages with their stubs and with JDBC (BENCH_FLAGS)
+.PHONY: bench-clients bench-outage bench-drivers
+bench-clients: bench-drivers ## Compare the clients of all languages with their stubs and with JDBC (BENCH_FLAGS)
+	bin/lianabench clients $(BENCH_FLAGS)
+
+bench-outage: bench-drivers ## Measure the CPU and memory of each client while the cluster is down (BENCH_FLAGS)
+	bin/lianabench outage $(BENCH_FLAGS)
+
+bench-drivers: build
 	@.ci/deps
 	$(PLAIN) go build -o bin/ ./cmd/conformance/godriver
 	proto/clients/java/scripts/check -DskipTests -pl liana-conformance -am
 	for client in python typescript; do LIANAD=$(CURDIR)/bin/lianad proto/clients/$$client/scripts/check; done
-	bin/lianabench clients $(BENCH_FLAGS)
 
 .PHONY: bench-debezium
 bench-debezium: ## Measure how soon Liana equals a MySQL table after 2,000 changes per second

@@ -43,14 +43,66 @@ var clientRows = []clientRow{
 	{"python-sync", "python", []string{"sync"}, "python-stubs"},
 }
 
-// clientsConfig holds the flags of the clients command.
-type clientsConfig struct {
-	runConfig
+// baselineSuffix marks the rows whose drivers come from another checkout.
+const baselineSuffix = "+baseline"
+
+// driverFlags selects and locates the drivers.
+type driverFlags struct {
 	rows       []string
 	clientsDir string
 	goDriver   string
-	replicated bool
-	jvmWarmup  time.Duration
+}
+
+// driversIn returns the locations at which "make bench-drivers" builds the drivers of a checkout.
+func driversIn(checkout string) driverFlags {
+	return driverFlags{
+		clientsDir: filepath.Join(checkout, "proto", "clients"), goDriver: filepath.Join(checkout, "bin", "godriver"),
+	}
+}
+
+func (c *driverFlags) addDriverFlags(cmd *cobra.Command, rows []string) {
+	defaults := driversIn(".")
+	f := cmd.Flags()
+	f.StringSliceVar(&c.rows, "clients", rows, "clients to measure")
+	f.StringVar(&c.clientsDir, "clients-dir", defaults.clientsDir, "directory of the built clients")
+	f.StringVar(&c.goDriver, "go-driver", defaults.goDriver, "path of the Go client's driver")
+}
+
+func (c *driverFlags) checkDrivers(allowed []string) error {
+	if len(c.rows) == 0 {
+		return errors.New("--clients: at least one client is required")
+	}
+	for _, name := range c.rows {
+		if !slices.Contains(allowed, name) {
+			return fmt.Errorf("--clients: unknown client %q (allowed: %v)", name, allowed)
+		}
+		if _, err := c.command(clientRows[slices.Index(clientNames(), name)]); err != nil {
+			return fmt.Errorf("the driver of %s is missing; run make bench-drivers in its checkout: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// command returns the absolute path and the arguments of a row's driver.
+func (c *driverFlags) command(row clientRow) ([]string, error) {
+	path := filepath.Join(c.clientsDir, row.language, "scripts", "driver")
+	if row.language == "go" {
+		path = c.goDriver
+	}
+	path, err := filepath.Abs(path)
+	if err == nil {
+		_, err = os.Stat(path)
+	}
+	return append([]string{path}, row.mode...), err
+}
+
+// clientsConfig holds the flags of the clients command.
+type clientsConfig struct {
+	runConfig
+	driverFlags
+	baselineCheckout string
+	replicated       bool
+	jvmWarmup        time.Duration
 }
 
 func newClientsCommand() *cobra.Command {
@@ -65,10 +117,9 @@ conformance suite. "make bench-clients" builds those and runs this command.`,
   lianabench clients --clients go,java-async,jdbc --duration 10s`,
 	}
 	bind(cmd, &c.Config, nil, c.checkClients, c.runClients)
+	c.addDriverFlags(cmd, clientNames())
 	f := cmd.Flags()
-	f.StringSliceVar(&c.rows, "clients", clientNames(), "clients to measure")
-	f.StringVar(&c.clientsDir, "clients-dir", filepath.Join("proto", "clients"), "directory of the built clients")
-	f.StringVar(&c.goDriver, "go-driver", filepath.Join("bin", "godriver"), "path of the Go client's driver")
+	f.StringVar(&c.baselineCheckout, "baseline-checkout", "", "another checkout with built drivers to compare with")
 	f.BoolVar(&c.replicated, "replicated", false, "run three Liana nodes, and PostgreSQL with two standbys")
 	f.IntVar(&c.likes, "likes", 1_000_000, "number of likes to bulk load first, 24 per user")
 	f.IntVar(&c.notes, "notes", 100_000, "number of notes")
@@ -94,37 +145,34 @@ func (c *clientsConfig) checkClients() error {
 	switch {
 	case c.IDs != "dense":
 		return errors.New("--ids: the drivers choose IDs from 1 to n; remove the flag")
-	case len(c.rows) == 0:
-		return errors.New("--clients: at least one client is required")
 	case c.duration < 10*time.Millisecond || c.jvmWarmup < 0:
 		return errors.New("--duration must be at least 10ms, and --jvm-warmup must not be negative")
 	}
 	if err := c.check(); err != nil {
 		return err
 	}
-	for _, name := range c.rows {
-		i := slices.Index(clientNames(), name)
-		if i < 0 {
-			return fmt.Errorf("--clients: unknown client %q (allowed: %v)", name, clientNames())
-		}
-		if _, err := c.command(clientRows[i]); err != nil {
-			return fmt.Errorf("the driver of %s is missing; run make bench-clients in the repository: %w", name, err)
+	for _, b := range c.builds() {
+		if err := b.checkDrivers(clientNames()); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// command returns the absolute path and the arguments of a row's driver.
-func (c *clientsConfig) command(row clientRow) ([]string, error) {
-	path := filepath.Join(c.clientsDir, row.language, "scripts", "driver")
-	if row.language == "go" {
-		path = c.goDriver
+// A driverBuild holds the drivers of one checkout.
+type driverBuild struct {
+	driverFlags
+	suffix string // of the labels of its rows
+}
+
+func (c *clientsConfig) builds() []driverBuild {
+	builds := []driverBuild{{c.driverFlags, ""}}
+	if c.baselineCheckout != "" {
+		baseline := driversIn(c.baselineCheckout)
+		baseline.rows = c.rows
+		builds = append(builds, driverBuild{baseline, baselineSuffix})
 	}
-	path, err := filepath.Abs(path)
-	if err == nil {
-		_, err = os.Stat(path)
-	}
-	return append([]string{path}, row.mode...), err
+	return builds
 }
 
 func (c *clientsConfig) runClients(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
@@ -148,22 +196,25 @@ func (c *clientsConfig) runClients(ctx context.Context, h *harness.Harness, ids 
 				return err
 			}
 		}
-		command, err := c.command(row)
-		if err != nil {
-			return err
+		for _, build := range c.builds() {
+			label := row.name + build.suffix
+			command, err := build.command(row)
+			if err != nil {
+				return err
+			}
+			d, err := target.StartDriver(ctx, systems[name].Server, command, target.FeedLoad{
+				Callers: c.callers, Users: c.users, Notes: c.notes, Stubs: strings.HasSuffix(row.name, "-stubs"),
+			})
+			if err != nil {
+				return fmt.Errorf("%s: %w", label, err)
+			}
+			defer d.Close()
+			if err := c.prepareDriver(ctx, h, row, d, mix); err != nil {
+				return fmt.Errorf("%s: %w", label, err)
+			}
+			comparison.Entries = append(comparison.Entries,
+				&harness.Entry{Label: label, System: systems[name], Driver: d})
 		}
-		d, err := target.StartDriver(ctx, systems[name].Server, command, target.FeedLoad{
-			Callers: c.callers, Users: c.users, Notes: c.notes, Stubs: strings.HasSuffix(row.name, "-stubs"),
-		})
-		if err != nil {
-			return fmt.Errorf("%s: %w", row.name, err)
-		}
-		defer d.Close()
-		if err := c.prepareDriver(ctx, h, row, d, mix); err != nil {
-			return fmt.Errorf("%s: %w", row.name, err)
-		}
-		comparison.Entries = append(comparison.Entries,
-			&harness.Entry{Label: row.name, System: systems[name], Driver: d})
 	}
 	return h.Compare(ctx, comparison)
 }
@@ -179,10 +230,11 @@ func (c *clientsConfig) systemOf(row clientRow) string {
 	return name
 }
 
-// clientPairs compares Java with Go, each client with its stubs, and every row with JDBC.
+// clientPairs compares Java with Go, each client with its baseline and its stubs, and every row with JDBC.
 func clientPairs() [][2]string {
 	pairs := [][2]string{{"java-blocking", "go"}, {"java-async", "go"}}
 	for _, row := range clientRows {
+		pairs = append(pairs, [2]string{row.name, row.name + baselineSuffix})
 		if row.stubs != "" {
 			pairs = append(pairs, [2]string{row.name, row.stubs})
 		}

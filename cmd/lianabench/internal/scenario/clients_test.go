@@ -13,16 +13,36 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-// The other drivers need their languages' tools, so Go's also runs in place of TypeScript's.
-func TestClientsCommand(t *testing.T) {
-	lianad, dir := lianadBinary(t), t.TempDir()
-	driver := filepath.Join(dir, "typescript", "scripts", "driver")
+func buildGoDriver(t *testing.T, driver string) {
+	t.Helper()
 	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", driver,
 		"github.com/lianadb/liana/cmd/conformance/godriver")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
+}
+
+func TestOutageCommand(t *testing.T) {
+	lianad, driver := lianadBinary(t), filepath.Join(t.TempDir(), "godriver")
+	buildGoDriver(t, driver)
+	r := runCommand(t, "outage", "--clients", "go", "--lianad", lianad, "--go-driver", driver,
+		"--rate", "50", "--warmup", "200ms", "--duration", "400ms")
+	if want := 6 + memorySamples; len(r.Metrics) != want {
+		t.Fatalf("got the metrics %+v, want %d", r.Metrics, want)
+	}
+	for _, m := range r.Metrics {
+		if m.Value.Median <= 0 {
+			t.Errorf("%s is %v, want a positive value", m.Name, m.Value.Median)
+		}
+	}
+}
+
+// The other drivers need their languages' tools, so Go's also runs in place of TypeScript's.
+func TestClientsCommand(t *testing.T) {
+	lianad, dir := lianadBinary(t), t.TempDir()
+	driver := filepath.Join(dir, "typescript", "scripts", "driver")
+	buildGoDriver(t, driver)
 	r := runCommand(t, "clients", "--clients", "go,typescript,typescript-stubs", "--lianad", lianad,
 		"--go-driver", driver, "--clients-dir", dir, "--likes", "2400", "--notes", "500", "--callers", "4",
 		"--rounds", "2", "--duration", "50ms", "--warmup", "50ms")
@@ -40,7 +60,7 @@ func TestClientsCommand(t *testing.T) {
 func TestClientsRejectsInvalidFlags(t *testing.T) {
 	for flag, want := range map[string]string{
 		"--ids=scattered": "--ids", "--clients=": "--clients", "--clients=rust": "unknown client",
-		"--duration=1ms": "--duration", "--callers=0": "--callers", "--go-driver=missing": "make bench-clients",
+		"--duration=1ms": "--duration", "--callers=0": "--callers", "--go-driver=missing": "make bench-drivers",
 	} {
 		root := NewRootCommand()
 		root.SetOut(io.Discard)

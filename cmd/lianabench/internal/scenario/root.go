@@ -42,6 +42,7 @@ and removes their data on exit, including after an error or Ctrl-C.`,
   lianabench cache
   lianabench rankings
   lianabench clients
+  lianabench outage
   lianabench counters`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
@@ -49,7 +50,7 @@ and removes their data on exit, including after an error or Ctrl-C.`,
 	root.AddCommand(newRunCommand(), newSizeCommand(), newImportCommand(), newScaleCommand(), newClusterCommand(),
 		newCountersCommand(), newCacheCommand(), newOverloadCommand(), newTrickleCommand(), newRankingsCommand(),
 		newClientsCommand(), newListCommand(), newCapacityCommand(), newScaleOutCommand(), newGatewaysCommand(),
-		newLatencyCommand())
+		newLatencyCommand(), newOutageCommand())
 	return root
 }
 
