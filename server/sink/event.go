@@ -60,6 +60,7 @@ type Edge struct {
 	OldProperties map[string]string `json:"old_properties,omitempty"`
 	OldLabels     []string          `json:"old_labels,omitempty"`
 	Expired       bool              `json:"expired,omitempty"`
+	ByJob         bool              `json:"by_job,omitempty"`
 }
 
 // Counter holds the fields of a counter event. It has either Vertex and Metric, or Key, or
@@ -154,7 +155,7 @@ func edgeOf(s *graph.Schema, c *graph.Change) (*Edge, error) {
 		Src: vertexName(s, c.List.Vertex, c.StringID), Type: def.Name,
 		Dst: vertexName(s, graph.Vertex{Type: def.To, ID: c.Edge.Neighbor}, c.NeighborStringID), Time: c.Edge.Time,
 		Properties: a.Properties, Labels: a.Labels,
-		OldProperties: old.Properties, OldLabels: old.Labels, Expired: c.Expired,
+		OldProperties: old.Properties, OldLabels: old.Labels, Expired: c.Expired, ByJob: c.ByJob,
 	}
 	if c.Kind == graph.EdgeUpdated {
 		e.OldTime = new(c.OldTime)

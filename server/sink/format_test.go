@@ -10,10 +10,11 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/fieldtest"
 )
 
-// Consumers depend on the format of events, and later versions must read stored checkpoints.
-func TestFormats(t *testing.T) {
+func sampleEvents(t *testing.T) []Event {
 	schema := graph.DefaultSchema()
 	like, _ := schema.EdgeType("like")
 	views, _ := schema.Metric(like.To, "views")
@@ -46,6 +47,7 @@ func TestFormats(t *testing.T) {
 			Kind: graph.EdgeDeleted, List: like.ForwardList(42), Edge: edgelist.Edge{Time: 6},
 			OldProps: heart, Expired: true,
 		},
+		{Kind: graph.EdgeDeleted, List: like.ForwardList(42), Edge: edgelist.Edge{Neighbor: 9, Time: 6}, ByJob: true},
 	}
 	s := sequencer{timeline: 0xabc, generation: 0x123}
 	events := s.control(Reset, 0, &graph.ShardDescriptor{Last: 2047})
@@ -60,6 +62,44 @@ func TestFormats(t *testing.T) {
 		}
 		events = append(events, e)
 	}
+	return events
+}
+
+// A consumer of a sink learns as much about a change as a caller of Watch.
+func TestEventsHaveAllFieldsOfChanges(t *testing.T) {
+	exemptions := map[string]string{"position": "The ID of an event contains it."}
+	published := map[string]bool{}
+	for _, e := range sampleEvents(t) {
+		text, _ := json.Marshal(e)
+		var fields map[string]any
+		if err := json.Unmarshal(text, &fields); err != nil {
+			t.Fatal(err)
+		}
+		for name, value := range fields {
+			if value != 0.0 && value != "" {
+				published[name] = true
+			}
+		}
+	}
+	// An event is flat, and has each vertex in one field.
+	flatten := strings.NewReplacer("edge.", "", "counter.", "", ".type", "", ".id", "")
+	for _, path := range fieldtest.Paths(new(pb.Change).ProtoReflect().Descriptor()) {
+		if published[flatten.Replace(path)] {
+			continue
+		}
+		if exemptions[path] == "" {
+			t.Errorf("no event has the field %s; add it to Event and sampleEvents, or exempt it", path)
+		}
+		delete(exemptions, path)
+	}
+	for path := range exemptions {
+		t.Errorf("the exemption of %s is not needed", path)
+	}
+}
+
+// Consumers depend on the format of events, and later versions must read stored checkpoints.
+func TestFormats(t *testing.T) {
+	events := sampleEvents(t)
 	datadriven.RunTest(t, "testdata/formats.txt", func(t *testing.T, d *datadriven.TestData) string {
 		if d.Cmd == "checkpoint" {
 			c, err := DecodeCheckpoint([]byte(d.Input))

@@ -290,6 +290,7 @@ func entryFields(e *sink.Event) fieldList {
 		f.addJSONIf(len(e.OldProperties) > 0, "old_properties", e.OldProperties)
 		f.addJSONIf(len(e.OldLabels) > 0, "old_labels", e.OldLabels)
 		f.addIf(e.Expired, "expired", 1)
+		f.addIf(e.ByJob, "by_job", 1)
 	}
 	if e.Counter != nil {
 		if e.Vertex != "" {

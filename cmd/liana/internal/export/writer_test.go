@@ -2,10 +2,14 @@ package export
 
 import (
 	"errors"
+	"io"
 	"strings"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
+
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/fieldtest"
 )
 
 // An export never drops an expiry, wherever the first one appears.
@@ -41,6 +45,43 @@ func TestJSONLineOmitsEmptyAttributes(t *testing.T) {
 		var out strings.Builder
 		if err := WriteJSONLine(&out, e); err != nil || out.String() != start+rest+"\n" {
 			t.Errorf("got %s, %v; want %s", &out, err, start+rest)
+		}
+	}
+}
+
+func TestEveryFieldIsExported(t *testing.T) {
+	for _, format := range []string{"csv", "jsonl", "parquet"} {
+		t.Run(format, func(t *testing.T) {
+			checkFields(t, new(lianav1.Edge), func(w io.Writer) Writer[*lianav1.Edge] {
+				return NewEdgeWriter(format, w, false)
+			})
+			checkFields(t, new(lianav1.ExportedCounter), func(w io.Writer) Writer[*lianav1.ExportedCounter] {
+				return NewCounterWriter(format, w)
+			})
+		})
+	}
+}
+
+// checkFields checks that a change to any field of a row changes the file.
+func checkFields[Row proto.Message](t *testing.T, empty Row, newWriter func(io.Writer) Writer[Row]) {
+	write := func(row Row) string {
+		var out strings.Builder
+		w := newWriter(&out)
+		if err := errors.Join(w.Write(row), w.Flush()); err != nil {
+			t.Fatal(err)
+		}
+		return out.String()
+	}
+	row := fieldtest.Fill(empty)
+	unchanged := write(row)
+	if write(row) != unchanged {
+		t.Fatalf("equal rows of the type %T give different files", row)
+	}
+	for _, path := range fieldtest.Paths(row.ProtoReflect().Descriptor()) {
+		changed := proto.CloneOf(row)
+		fieldtest.Change(changed, path)
+		if write(changed) == unchanged {
+			t.Errorf("the file lacks the field %s of %T", path, row)
 		}
 	}
 }
