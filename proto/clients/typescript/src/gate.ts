@@ -3,6 +3,8 @@ import type { Call } from "./call";
 import { UnavailableError } from "./errors";
 
 const stalledAfterTicks = 8;
+/** At this interval a call may exceed the limit, so that the calls to a dead shard cannot lock out all others. */
+const excessIntervalTicks = 8;
 /** A scout should have enough time left to get its answer. */
 const minScoutMs = 1000;
 
@@ -21,6 +23,7 @@ export class Gate {
   #anyHealthy = true;
   /** Whether a new call may still try in this tick. The pending calls may all need a dead shard that it does not. */
   #newScout = false;
+  #ticksSinceExcess = 0;
 
   constructor(limit: number) {
     this.#limit = limit;
@@ -33,7 +36,10 @@ export class Gate {
   /** Throws if a new call would exceed the limit. */
   checkLimit(): void {
     if (!this.stalled || this.#pending < this.#limit) return;
-    if (this.#anyHealthy && this.#takeNewScout()) return;
+    if (this.#anyHealthy && this.#ticksSinceExcess >= excessIntervalTicks) {
+      this.#ticksSinceExcess = 0;
+      return;
+    }
     const message =
       `the cluster is not answering, and the limit of ${this.#limit} waiting calls is reached; ` +
       "try again later or raise maxWaitingCalls";
@@ -46,7 +52,10 @@ export class Gate {
 
   /** Reports whether a call may make its first attempt without waiting. */
   allowFirstAttempt(): boolean {
-    return !this.stalled || this.#anyHealthy || this.#takeNewScout();
+    if (!this.stalled || this.#anyHealthy) return true;
+    const allowed = this.#newScout;
+    this.#newScout = false;
+    return allowed;
   }
 
   /** Waits until the call may try again. It returns false as soon as the call ends. */
@@ -74,6 +83,7 @@ export class Gate {
   /** A node is healthy if it is serving and responds. */
   tick(anyConnected: boolean, anyHealthy: boolean): void {
     this.#unansweredTicks = this.#pending > 0 ? this.#unansweredTicks + 1 : 0;
+    this.#ticksSinceExcess = this.stalled ? this.#ticksSinceExcess + 1 : 0;
     this.#anyHealthy = anyHealthy;
     this.#newScout = true;
     if (!anyConnected) return;
@@ -83,12 +93,6 @@ export class Gate {
       if (scout.remainingMs >= minScoutMs) break;
     }
     if (scout) this.#release(scout);
-  }
-
-  #takeNewScout(): boolean {
-    const allowed = this.#newScout;
-    this.#newScout = false;
-    return allowed;
   }
 
   #release(call: Call): void {

@@ -19,8 +19,8 @@ test("only a stalled client limits its calls", () => {
   assert.doesNotThrow(() => gate.checkLimit(), "the client is still connecting");
   stall(gate);
   assert.throws(() => gate.checkLimit(), tooMany);
-  gate.tick(true, true);
-  assert.doesNotThrow(() => gate.checkLimit(), "one call per tick may try another shard");
+  for (let i = 0; i < 8; i++) gate.tick(true, true);
+  assert.doesNotThrow(() => gate.checkLimit(), "one call per second may try another shard");
   assert.throws(() => gate.checkLimit(), tooMany);
   gate.answered();
   assert.doesNotThrow(() => gate.checkLimit());
