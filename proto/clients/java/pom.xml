@@ -20,7 +20,7 @@
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <grpc.version>1.73.0</grpc.version>
-    <!-- This is the version that gRPC uses. Its generated code also runs on protobuf-java 4. -->
+    <!-- This is the version that gRPC uses. -->
     <protobuf.version>3.25.5</protobuf.version>
     <junit.version>5.12.2</junit.version>
   </properties>

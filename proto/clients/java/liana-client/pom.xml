@@ -12,31 +12,43 @@
   <artifactId>liana-client</artifactId>
   <name>Liana client</name>
 
+  <!-- The jar contains these libraries, and the installed POM omits them. They are optional so that the other
+       modules of this build do not inherit them either. -->
   <dependencies>
     <dependency>
       <groupId>io.grpc</groupId>
       <artifactId>grpc-netty-shaded</artifactId>
       <version>${grpc.version}</version>
+      <optional>true</optional>
     </dependency>
     <dependency>
       <groupId>io.grpc</groupId>
       <artifactId>grpc-protobuf</artifactId>
       <version>${grpc.version}</version>
+      <optional>true</optional>
     </dependency>
     <dependency>
       <groupId>io.grpc</groupId>
       <artifactId>grpc-stub</artifactId>
       <version>${grpc.version}</version>
+      <optional>true</optional>
     </dependency>
     <dependency>
       <groupId>com.google.protobuf</groupId>
       <artifactId>protobuf-java</artifactId>
       <version>${protobuf.version}</version>
+      <optional>true</optional>
     </dependency>
     <dependency>
       <groupId>org.junit.jupiter</groupId>
       <artifactId>junit-jupiter</artifactId>
       <version>${junit.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>io.opentelemetry</groupId>
+      <artifactId>opentelemetry-sdk-testing</artifactId>
+      <version>1.49.0</version>
       <scope>test</scope>
     </dependency>
   </dependencies>
@@ -92,6 +104,97 @@
             <goals>
               <goal>compile</goal>
               <goal>compile-custom</goal>
+            </goals>
+          </execution>
+        </executions>
+      </plugin>
+      <plugin>
+        <artifactId>maven-jar-plugin</artifactId>
+        <configuration>
+          <!-- Otherwise a second build would shade the shaded jar. -->
+          <forceCreation>true</forceCreation>
+        </configuration>
+      </plugin>
+      <plugin>
+        <artifactId>maven-shade-plugin</artifactId>
+        <version>3.6.0</version>
+        <configuration>
+          <!-- After a change of the libraries, update src/main/resources/META-INF/liana/THIRD-PARTY.txt. -->
+          <filters>
+            <filter>
+              <!-- These annotations and resources are not needed at run time. -->
+              <artifact>*:*</artifact>
+              <excludes>
+                <exclude>**/*.proto</exclude>
+                <exclude>android/**</exclude>
+                <exclude>javax/**</exclude>
+                <exclude>org/**</exclude>
+                <exclude>com/google/errorprone/**</exclude>
+                <exclude>com/google/j2objc/**</exclude>
+                <exclude>META-INF/INDEX.LIST</exclude>
+                <exclude>META-INF/io.netty.versions.properties</exclude>
+                <exclude>META-INF/maven/com.*/**</exclude>
+                <exclude>META-INF/maven/org.*/**</exclude>
+                <exclude>META-INF/native-image/**</exclude>
+                <exclude>META-INF/proguard/**</exclude>
+                <exclude>META-INF/services/reactor.*</exclude>
+                <exclude>META-INF/versions/**</exclude>
+              </excludes>
+            </filter>
+            <filter>
+              <artifact>com.google.api.grpc:proto-google-common-protos</artifact>
+              <includes>
+                <include>com/google/api/AnnotationsProto*</include>
+                <include>com/google/api/CustomHttpPattern*</include>
+                <include>com/google/api/Http*</include>
+                <include>com/google/rpc/*</include>
+              </includes>
+            </filter>
+          </filters>
+          <relocations>
+            <relocation>
+              <pattern>com.google</pattern>
+              <shadedPattern>io.github.lianadb.shaded.com.google</shadedPattern>
+            </relocation>
+            <relocation>
+              <pattern>io.grpc</pattern>
+              <shadedPattern>io.github.lianadb.shaded.io.grpc</shadedPattern>
+            </relocation>
+            <relocation>
+              <pattern>io.perfmark</pattern>
+              <shadedPattern>io.github.lianadb.shaded.io.perfmark</shadedPattern>
+            </relocation>
+            <!-- An application may generate its own classes with these names. -->
+            <relocation>
+              <pattern>io.github.lianadb.liana.v1</pattern>
+              <shadedPattern>io.github.lianadb.shaded.liana.v1</shadedPattern>
+            </relocation>
+            <!-- Netty derives the names of its native libraries from its package. -->
+            <relocation>
+              <pattern>META-INF/native/libio_grpc</pattern>
+              <shadedPattern>META-INF/native/libio_github_lianadb_shaded_io_grpc</shadedPattern>
+            </relocation>
+            <relocation>
+              <pattern>META-INF/native/io_grpc</pattern>
+              <shadedPattern>META-INF/native/io_github_lianadb_shaded_io_grpc</shadedPattern>
+            </relocation>
+            <relocation>
+              <pattern>META-INF/license/</pattern>
+              <shadedPattern>META-INF/liana/netty/license/</shadedPattern>
+            </relocation>
+            <relocation>
+              <pattern>META-INF/NOTICE</pattern>
+              <shadedPattern>META-INF/liana/netty/NOTICE</shadedPattern>
+            </relocation>
+          </relocations>
+          <transformers>
+            <transformer implementation="org.apache.maven.plugins.shade.resource.ServicesResourceTransformer"/>
+          </transformers>
+        </configuration>
+        <executions>
+          <execution>
+            <goals>
+              <goal>shade</goal>
             </goals>
           </execution>
         </executions>

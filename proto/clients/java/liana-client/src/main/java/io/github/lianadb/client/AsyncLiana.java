@@ -1,11 +1,16 @@
 package io.github.lianadb.client;
 
 import com.google.protobuf.Message;
+import io.github.lianadb.client.LianaException.Code;
 import io.github.lianadb.liana.v1.*;
 import io.grpc.MethodDescriptor;
+import java.time.Duration;
+import java.time.Instant;
 import java.util.List;
+import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 import java.util.function.Function;
 
@@ -67,7 +72,32 @@ public final class AsyncLiana {
         return start(GraphGrpc.getGetEdgeMethod(), request, r -> Edge.fromProto(r.getEdge()));
     }
 
-    public CompletableFuture<Long> count(EdgeList list) {
+    public CompletableFuture<List<Boolean>> hasEdges(List<Edge> edges) {
+        var request = Protos.hasEdges(edges).build();
+        return start(GraphGrpc.getHasEdgesMethod(), request, r -> List.copyOf(r.getExistsList()));
+    }
+
+    public CompletableFuture<List<Optional<Edge>>> getEdges(List<Edge> edges) {
+        List<Edge> keys = List.copyOf(edges);
+        var request = Protos.hasEdges(keys).setIncludeDetails(true).build();
+        return start(GraphGrpc.getHasEdgesMethod(), request, r -> Protos.withDetails(keys, r));
+    }
+
+    public CompletableFuture<List<List<Long>>> countEdgesBatch(List<Vertex> vertices, List<ListKind> lists) {
+        return countEdgesBatch(vertices, lists, null, null);
+    }
+
+    public CompletableFuture<List<List<Long>>> countEdgesBatch(
+            List<Vertex> vertices, List<ListKind> lists, Instant since, Instant until) {
+        int rows = vertices.size();
+        int columns = lists.size();
+        var request = CountEdgesBatchRequest.newBuilder().setVertices(Protos.batch(vertices))
+                .addAllLists(Protos.map(lists, ListKind::toProto)).setWindow(Protos.window(since, until)).build();
+        return start(GraphGrpc.getCountEdgesBatchMethod(), request,
+                r -> Protos.list(rows, i -> Protos.list(columns, j -> r.getCounts(i * columns + j))));
+    }
+
+    public CompletableFuture<Long> countEdges(EdgeList list) {
         return start(GraphGrpc.getCountEdgesMethod(), countRequest(list).build(), CountEdgesResponse::getCount);
     }
 
@@ -83,26 +113,40 @@ public final class AsyncLiana {
         ListKind kind = list.kind();
         var request = ListEdgesRequest.newBuilder().setVertex(list.vertex().toProto()).setType(kind.type())
                 .setDirection(kind.direction()).setNeighborType(kind.neighborType()).setLabel(kind.label())
-                .setWindow(list.window()).setOrder(list.order()).setPageSize(pageSize)
-                .setPageToken(pageToken == null ? "" : pageToken).setAllowPacked(true).build();
-        return start(GraphGrpc.getListEdgesMethod(), request,
+                .setWindow(list.window()).setOrder(list.order().toProto()).setPageSize(pageSize).setAllowPacked(true);
+        if (pageToken == null || pageToken.isEmpty()) {
+            request.setSkip(list.skip());
+        } else {
+            request.setPageToken(pageToken);
+        }
+        return start(GraphGrpc.getListEdgesMethod(), request.build(),
                 r -> new Page<>(Protos.edges(list.vertex(), r), r.getNextPageToken()));
     }
 
     /** Passes each edge of a list to the action, in order. Cancel the future to stop after the current page. */
-    public CompletableFuture<Void> forEachEdge(EdgeList list, int pageSize, Consumer<Edge> action) {
+    public CompletableFuture<Void> edges(EdgeList list, int pageSize, Consumer<Edge> action) {
+        AsyncLiana calls = withCurrentSession();
         var done = new CompletableFuture<Void>();
-        readPages(list, pageSize, "", action, done);
+        readPages(token -> calls.listEdges(list, pageSize, token), "", action, done);
         return done;
     }
 
-    private void readPages(EdgeList list, int size, String token, Consumer<Edge> action, CompletableFuture<Void> done) {
-        listEdges(list, size, token).thenAcceptAsync(page -> {
+    /** Passes each member of a set to the action, in order. Cancel the future to stop after the current page. */
+    public CompletableFuture<Void> members(SetQuery query, int pageSize, Consumer<Member> action) {
+        AsyncLiana calls = withCurrentSession();
+        var done = new CompletableFuture<Void>();
+        readPages(token -> calls.combineLists(query, pageSize, token).thenApply(MemberPage::toPage), "", action, done);
+        return done;
+    }
+
+    private <T> void readPages(Function<String, CompletableFuture<Page<T>>> fetch, String token, Consumer<T> action,
+            CompletableFuture<Void> done) {
+        fetch.apply(token).thenAcceptAsync(page -> {
             if (!done.isDone()) {
                 page.items().forEach(action);
             }
             if (page.hasNext() && !done.isDone()) {
-                readPages(list, size, page.nextPageToken(), action, done);
+                readPages(fetch, page.nextPageToken(), action, done);
             } else {
                 done.complete(null);
             }
@@ -112,7 +156,7 @@ public final class AsyncLiana {
         });
     }
 
-    public CompletableFuture<List<FeedItem>> feed(Vertex viewer, List<Vertex> vertices, FeedQuery query) {
+    public CompletableFuture<List<FeedItem>> getVertices(Vertex viewer, List<Vertex> vertices, FeedQuery query) {
         List<Vertex> rows = List.copyOf(vertices);
         var request = query.request.toBuilder().setVertices(Protos.batch(rows));
         request = viewer == null ? request.clearViewerEdges().clearEdgeDetails() : request.setViewer(viewer.toProto());
@@ -120,10 +164,9 @@ public final class AsyncLiana {
                 r -> Protos.list(rows.size(), i -> new FeedItem(query, r, viewer, rows.get(i), i)));
     }
 
-    public CompletableFuture<List<RankedVertex>> ranking(String name, int limit) {
+    public CompletableFuture<Ranking> getRanking(String name, int limit) {
         var request = GetRankingRequest.newBuilder().setName(name).setLimit(limit).build();
-        return start(GraphGrpc.getGetRankingMethod(), request, r ->
-                Protos.map(r.getEntriesList(), e -> new RankedVertex(Vertex.fromProto(e.getVertex()), e.getCount())));
+        return start(GraphGrpc.getGetRankingMethod(), request, Ranking::fromProto);
     }
 
     public CompletableFuture<IncrResult> incrBy(Counter counter, long delta, WriteOption... options) {
@@ -142,28 +185,128 @@ public final class AsyncLiana {
         return start(CountersGrpc.getBatchGetMethod(), request, r -> r.getCounters(0).getValue());
     }
 
-    public CompletableFuture<List<Long>> getCounters(List<Counter> counters) {
+    public CompletableFuture<List<CounterValue>> getCounters(List<Counter> counters) {
         var request = BatchGetCountersRequest.newBuilder().addAllCounters(Protos.map(counters, Counter::toProto));
         return start(CountersGrpc.getBatchGetMethod(), request.build(),
-                r -> Protos.map(r.getCountersList(), c -> c.getValue()));
+                r -> Protos.map(r.getCountersList(), CounterValue::fromProto));
     }
 
-    public CompletableFuture<TraverseResponse> traverse(TraverseRequest request) {
-        return call(GraphGrpc.getTraverseMethod(), request);
+    public CompletableFuture<List<CounterValue>> getMetrics(Vertex vertex, String... metrics) {
+        var request = GetCounterRequest.newBuilder().setCounter(CounterRef.newBuilder().setVertex(vertex.toProto()))
+                .addAllMetrics(List.of(metrics)).build();
+        return start(CountersGrpc.getGetMethod(), request,
+                r -> Protos.map(r.getCountersList(), CounterValue::fromProto));
+    }
+
+    public CompletableFuture<Void> setCounter(Counter counter, long value, WriteOption... options) {
+        var request = SetCounterRequest.newBuilder().setCounter(counter.toProto()).setValue(value);
+        return start(CountersGrpc.getSetMethod(), WriteOption.apply(request, options).build(), r -> null);
+    }
+
+    public CompletableFuture<Boolean> deleteCounter(Counter counter, WriteOption... options) {
+        var request = WriteOption.apply(DeleteCounterRequest.newBuilder().setCounter(counter.toProto()), options);
+        return start(CountersGrpc.getDeleteMethod(), request.build(), DeleteCounterResponse::getChanged);
+    }
+
+    public CompletableFuture<TraversalResult> traverse(Traversal traversal) {
+        return start(GraphGrpc.getTraverseMethod(), traversal.request, TraversalResult::fromProto);
+    }
+
+    public CompletableFuture<MemberPage> combineLists(SetQuery query, int pageSize, String pageToken) {
+        var request = query.request.toBuilder().setPageSize(pageSize).setPageToken(pageToken == null ? "" : pageToken);
+        return start(GraphGrpc.getCombineListsMethod(), request.build(), MemberPage::fromProto);
+    }
+
+    public CompletableFuture<List<Intersection>> intersectMany(IntersectQuery query) {
+        return start(GraphGrpc.getIntersectManyMethod(), query.request, r -> Protos.map(r.getResultsList(),
+                result -> new Intersection(Protos.map(result.getMembersList(), Member::fromProto), result.getMore())));
+    }
+
+    public CompletableFuture<VertexJob> deleteVertex(Vertex vertex) {
+        var request = DeleteVertexRequest.newBuilder().setVertex(vertex.toProto()).build();
+        return start(GraphGrpc.getDeleteVertexMethod(), request, VertexJob::fromProto);
+    }
+
+    public CompletableFuture<VertexJob> hideVertex(Vertex vertex) {
+        var request = HideVertexRequest.newBuilder().setVertex(vertex.toProto()).build();
+        return start(GraphGrpc.getHideVertexMethod(), request, VertexJob::fromProto);
+    }
+
+    public CompletableFuture<VertexJob> unhideVertex(Vertex vertex) {
+        var request = RestoreVertexRequest.newBuilder().setVertex(vertex.toProto()).build();
+        return start(GraphGrpc.getRestoreVertexMethod(), request, VertexJob::fromProto);
+    }
+
+    public CompletableFuture<VertexJob> clearEdges(EdgeList list) {
+        ListKind kind = list.kind();
+        Protos.reject(!kind.label().isEmpty(), "label", "clearEdges");
+        Protos.reject(!kind.neighborType().isEmpty(), "neighbor_type", "clearEdges");
+        Protos.reject(list.since() != null, "since", "clearEdges");
+        Protos.reject(list.skip() != 0, "skip", "clearEdges");
+        var request = ClearEdgesRequest.newBuilder().setVertex(list.vertex().toProto()).setType(kind.type())
+                .setDirection(kind.direction()).setBefore(Protos.micros("until", list.until())).build();
+        return start(GraphGrpc.getClearEdgesMethod(), request, VertexJob::fromProto);
+    }
+
+    public CompletableFuture<VertexJob> getVertexJob(Vertex vertex) {
+        return getVertexJob(vertex, "");
+    }
+
+    public CompletableFuture<VertexJob> getVertexJob(Vertex vertex, String edgeType) {
+        var request = GetVertexJobRequest.newBuilder().setVertex(vertex.toProto()).setType(edgeType).build();
+        return start(GraphGrpc.getGetVertexJobMethod(), request, VertexJob::fromProto);
+    }
+
+    public CompletableFuture<Jobs> listJobs() {
+        return start(GraphGrpc.getListJobsMethod(), ListJobsRequest.getDefaultInstance(), Jobs::fromProto);
+    }
+
+    public CompletableFuture<ClusterHealth> clusterHealth() {
+        var request = GetStatusRequest.getDefaultInstance();
+        return start(AdminGrpc.getGetStatusMethod(), request, r -> ClusterHealth.fromProto(r.getHealth()));
+    }
+
+    public CompletableFuture<VertexJob> waitForJob(Vertex vertex, Duration maxWait) {
+        return waitForJob(vertex, "", maxWait);
+    }
+
+    public CompletableFuture<VertexJob> waitForJob(Vertex vertex, String edgeType, Duration maxWait) {
+        var done = new CompletableFuture<VertexJob>();
+        withCurrentSession().pollJob(vertex, edgeType, System.nanoTime(), maxWait, done);
+        return done;
+    }
+
+    private void pollJob(Vertex vertex, String type, long start, Duration maxWait, CompletableFuture<VertexJob> done) {
+        getVertexJob(vertex, type).whenComplete((job, error) -> {
+            Duration waited = Duration.ofNanos(System.nanoTime() - start);
+            if (error != null) {
+                done.completeExceptionally(error);
+            } else if (!job.running()) {
+                done.complete(job);
+            } else if (waited.compareTo(maxWait) >= 0) {
+                done.completeExceptionally(LianaException.of(Code.DEADLINE_EXCEEDED,
+                        "the job of " + vertex + " is still running after " + maxWait + "; wait for it again"));
+            } else if (!done.isDone()) {
+                long delayMillis = Math.min(20 + waited.toMillis() / 10, 1000);
+                CompletableFuture.delayedExecutor(delayMillis, TimeUnit.MILLISECONDS, scope.cluster()::callback)
+                        .execute(() -> pollJob(vertex, type, start, maxWait, done));
+            }
+        });
     }
 
     /**
      * Passes each batch of a {@link Watch} to the handler, one at a time. The future completes when the watch ends,
      * and fails if the watch or the handler does. Cancel it to stop the watch.
      */
-    public CompletableFuture<Void> watch(WatchRequest request, Consumer<WatchResponse> handler) {
-        return new Watcher(scope, request).forEach(handler);
+    public CompletableFuture<Void> watch(WatchQuery query, Consumer<ChangeBatch> handler) {
+        return new Watcher(scope, query.request).forEach(handler);
     }
 
-    public <Q extends Message, R extends Message> CompletableFuture<R> call(MethodDescriptor<Q, R> method, Q request) {
-        return start(method, request, r -> r);
+    private AsyncLiana withCurrentSession() {
+        return new AsyncLiana(scope.withCurrentSession(), false);
     }
 
+    /** Starts a call. The retry rules require that a write has a writer field or is idempotent. */
     private <Q extends Message, R extends Message, T> CompletableFuture<T> start(
             MethodDescriptor<Q, R> method, Q request, Function<R, T> convert) {
         if (blocking) {

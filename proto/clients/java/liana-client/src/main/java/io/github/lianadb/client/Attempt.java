@@ -9,6 +9,7 @@ final class Attempt {
     final long start = System.nanoTime();
     /** Stops the request. The transport that carries the request sets it. */
     Runnable onCancel;
+    int ticks; // how long it has been in flight
     private boolean ended;
 
     Attempt(Call<?, ?> call, Node node) {

@@ -1,9 +1,9 @@
 package io.github.lianadb.client;
 
 import com.google.protobuf.Message;
+import io.github.lianadb.client.LianaException.Code;
 import io.github.lianadb.client.Progress.Stage;
 import io.github.lianadb.liana.v1.*;
-import io.grpc.Status.Code;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -124,12 +124,13 @@ final class Batch {
                 default -> LianaException.OUTCOME_UNKNOWN;
             };
             return new ItemResult(response.getOutcomes(i) == Outcome.CHANGED, 0,
+                    response.getPreviousLabelsOrDefault(i, ""),
                     error(reason, e.getMessage(), e.getRetryable(), e.getLimit(), e.getResetAt()));
         });
     }
 
     static List<ItemResult> results(IncrByBatchResponse response) {
-        return Protos.map(response.getResultsList(), r -> new ItemResult(r.getChanged(), r.getValue(),
+        return Protos.map(response.getResultsList(), r -> new ItemResult(r.getChanged(), r.getValue(), "",
                 error(r.getErrorReason(), r.getErrorMessage(), r.getRetryable(), r.getLimit(), r.getResetAt())));
     }
 

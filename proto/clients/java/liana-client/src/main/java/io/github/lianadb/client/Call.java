@@ -3,12 +3,12 @@ package io.github.lianadb.client;
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
 import com.google.protobuf.Message;
+import io.github.lianadb.client.LianaException.Code;
 import io.github.lianadb.liana.v1.Consistency;
 import io.github.lianadb.liana.v1.ReadLevel;
 import io.github.lianadb.liana.v1.TraverseResponse;
 import io.github.lianadb.liana.v1.WriteHint;
 import io.github.lianadb.liana.v1.WriterCall;
-import io.grpc.Status.Code;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.function.Function;
@@ -19,7 +19,9 @@ import java.util.function.Function;
  */
 final class Call<R, T> extends CompletableFuture<T> implements Task {
     final Rpc rpc;
+    final Observation observation;
     private final Scope scope;
+    private final Tokens tokens; // It is null without a session.
     private final Cluster cluster;
     private final Message original;
     private final Function<R, T> convert;
@@ -36,6 +38,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
     private Future<?> deadlineTimer;
     private Future<?> retryTimer;
     private int retries;
+    private int abandonedAttempts;
     private Tokens.Token sentToken; // It is null if the session does not apply to this call.
     private WriterCall writer;
     private boolean pooledWriter;
@@ -46,16 +49,18 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
     Call(Scope scope, Rpc rpc, Message request, Function<R, T> convert, boolean blocking) {
         this.scope = scope;
         this.cluster = scope.cluster();
+        this.tokens = scope.tokens().get();
         this.rpc = rpc;
         this.original = request;
         this.convert = convert;
         handoff = blocking ? new CompletableFuture<>() : null;
         progress = rpc.write() ? new Progress() : null;
         batch = Batch.of(request);
-        if (scope.tokens() != null && (rpc.token() != null || rpc.consistency() != null)) {
-            sentToken = scope.tokens().current();
+        if (tokens != null && (rpc.token() != null || rpc.consistency() != null)) {
+            sentToken = tokens.current();
         }
         this.request = withToken(sentToken == null ? "" : sentToken.text());
+        observation = Observation.start(cluster.observer, rpc.method().getFullMethodName());
     }
 
     /** Returns the original request with the consistency level, and with a token in addition to its own. */
@@ -89,6 +94,10 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
 
     @Override
     public void start() {
+        if (!cluster.gate.enter(this)) {
+            cluster.remove(this, null);
+            return;
+        }
         if (rpc.writer() != null && original.hasField(rpc.writer())) {
             writer = (WriterCall) original.getField(rpc.writer());
         } else if (rpc.writer() != null && original.getField(rpc.requestId()).equals("")) {
@@ -100,6 +109,10 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
     }
 
     private void expire() {
+        if (cluster.gate.isParked(this)) {
+            finish(); // The error of the last attempt says more than a timeout.
+            return;
+        }
         if (current != null) {
             forgetRoute(current.node);
         }
@@ -127,6 +140,31 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
             hedgeTimer = cluster.loop.schedule(this::sendHedge, cluster.hedging.delayNanos(rpc), NANOSECONDS);
         }
         send(current);
+    }
+
+    @Override
+    public void tick() {
+        if (current == null) {
+            return;
+        }
+        current.ticks++;
+        boolean stuck = current.node.reportWait(current.ticks, abandonedAttempts);
+        // A paused node could apply a write without an ID long after its retry.
+        boolean safe = !rpc.write() || rpc.writer() != null;
+        if (!stuck || !safe) {
+            return;
+        }
+        abandonedAttempts++;
+        failedNode = current.node;
+        forgetRoute(failedNode);
+        endAttempt();
+        if (!record(LianaException.of(Code.UNAVAILABLE, "a node behind the proxy did not respond"), true)) {
+            finish();
+        } else if (cluster.gate.stalled()) {
+            cluster.gate.park(this);
+        } else {
+            attempt();
+        }
     }
 
     private void sendHedge() {
@@ -183,6 +221,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         if (cause == null) {
             response = received;
             finish();
+            cluster.gate.open();
             return;
         }
         if (received.getField(rpc.responseToken()) instanceof String token && !token.isEmpty()) {
@@ -200,13 +239,17 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         boolean retryable = record(e, true);
         if (retryable) {
             forgetRoute(failedNode);
-            failedNode.probe();
+            if (!cluster.gate.stalled()) {
+                failedNode.probe();
+            }
+        } else if (!e.temporary() && e.code() != Code.DEADLINE_EXCEEDED) {
+            cluster.gate.open();
         }
         if (sentToken != null && e instanceof LianaException.InversePending) {
             recordToken(e.metadata().getOrDefault("token", ""));
         }
         if (rejectsSession(e)) {
-            scope.tokens().discard(sentToken.version());
+            tokens.discard(sentToken.version());
             sentToken = new Tokens.Token(0, "");
             request = withToken("");
             // If an earlier attempt may have been applied, only the same sequence number prevents a duplicate.
@@ -256,10 +299,15 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
     }
 
     private void recordToken(String token) {
-        scope.tokens().update(sentToken.version(), token);
+        tokens.update(sentToken.version(), token);
     }
 
     private void retry(LianaException cause) {
+        // A server that sheds load has said when to try again, and a scout would come earlier.
+        if (cause.code() != Code.RESOURCE_EXHAUSTED && cluster.gate.stalled()) {
+            cluster.gate.park(this);
+            return;
+        }
         long delay = Task.backoffNanos(retries++, cause);
         if (delay >= remainingNanos()) {
             finish();
@@ -285,6 +333,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         finished = true;
         if (deadlineTimer != null) {
             deadlineTimer.cancel(false);
+            cluster.gate.leave(this);
             cluster.remove(this, pooledWriter ? writer : null);
         }
         if (retryTimer != null) {
@@ -296,17 +345,29 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         }
         cluster.callback(() -> {
             try {
-                complete(result());
+                complete(observedResult());
             } catch (RuntimeException | Error e) {
                 completeExceptionally(e);
             }
         });
     }
 
+    private T observedResult() {
+        Throwable failure = null;
+        try {
+            return result();
+        } catch (RuntimeException | Error e) {
+            failure = e;
+            throw e;
+        } finally {
+            observation.end(failure);
+        }
+    }
+
     @SuppressWarnings("unchecked") // The response has the type of the method that the call was created for.
     private T result() {
         if (sentToken != null && rpc.write()) {
-            scope.tokens().publish();
+            tokens.publish();
         }
         Message message = batch == null ? response : batch.response();
         if (message == null) {
@@ -320,7 +381,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
     /** Waits for the result of a blocking call. */
     T await() {
         Cluster.await(handoff, () -> cluster.cancel(this));
-        return result();
+        return observedResult();
     }
 
     @Override

@@ -3,14 +3,13 @@ package io.github.lianadb.client;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
+import io.github.lianadb.client.LianaException.Code;
 import io.github.lianadb.client.NodeHealth.State;
 import io.github.lianadb.liana.v1.WriterCall;
 import io.grpc.ChannelCredentials;
-import io.grpc.ClientInterceptor;
 import io.grpc.InsecureChannelCredentials;
 import io.grpc.ManagedChannel;
 import io.grpc.Metadata;
-import io.grpc.Status.Code;
 import io.grpc.netty.shaded.io.grpc.netty.NettyChannelBuilder;
 import io.grpc.netty.shaded.io.netty.channel.EventLoop;
 import io.grpc.netty.shaded.io.netty.channel.nio.NioEventLoopGroup;
@@ -43,28 +42,34 @@ import java.util.stream.Collectors;
  * Balances calls over the nodes, and finds nodes that have failed.
  *
  * <p>One I/O thread runs the sockets, timers and retries, and owns the state of all nodes and calls. A call therefore
- * changes threads once in each direction and takes no locks. User code never runs on that thread, except interceptors.
+ * changes threads once in each direction and takes no locks. User code never runs on that thread.
  *
  * <p>A paused node leaves its socket open, and a timeout cannot distinguish it from a slow call. The cluster therefore
  * sends health checks while a node is silent, and replaces the connection if the node stays silent while another one
  * responds. It counts ticks instead of measuring time, so that a pause of this process is not taken for a failure.
+ *
+ * <p>If no node responds, the connections themselves may be dead, as after a NAT timeout. Each silent node then opens
+ * a second connection, called a witness. It replaces the first one only if it responds while that stays silent.
  */
 final class Cluster {
     static final int MAX_NODES = 1024;
-    private static final int TICK_MILLIS = 125;
-    private static final int PROBE_AFTER_TICKS = 3;
+    static final int TICK_MILLIS = 125;
+    static final int PROBE_AFTER_TICKS = 3;
     private static final int RESET_AFTER_TICKS = 10;
     private static final int IDLE_AFTER_TICKS = 20;
     private static final int RESOLVE_TICKS = 240;
-    private static final int TICKS_PER_SECOND = 1000 / TICK_MILLIS;
+    static final int TICKS_PER_SECOND = 1000 / TICK_MILLIS;
     private static final Metadata.Key<String> AUTHORIZATION =
             Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER);
+    private static final Metadata.Key<String> TRACEPARENT =
+            Metadata.Key.of("traceparent", Metadata.ASCII_STRING_MARSHALLER);
 
     final EventLoop loop;
+    final Gate gate;
     final HedgePolicy hedging = new HedgePolicy();
     final RouteTable routes = new RouteTable();
     final boolean multiplexing;
-    final List<ClientInterceptor> interceptors;
+    final CallObserver observer; // It may be null.
     private final ChannelCredentials credentials;
     private final String apiKey;
     private final List<Endpoint> endpoints;
@@ -92,8 +97,8 @@ final class Cluster {
         endpoints = Protos.list(config.addresses.size(), i -> new Endpoint(i, config.addresses.get(i), loopbackOnly));
         credentials = config.tls != null ? config.tls : InsecureChannelCredentials.create();
         apiKey = config.apiKey;
-        interceptors = List.copyOf(config.interceptors);
-        multiplexing = config.multiplexing && interceptors.isEmpty();
+        observer = config.observer;
+        multiplexing = config.multiplexing;
         callbacks = config.callbackExecutor != null ? config.callbackExecutor : ownPool;
         for (Endpoint endpoint : endpoints) {
             // This reports an unusable certificate or host name to the caller instead of the I/O thread.
@@ -101,6 +106,7 @@ final class Cluster {
                     .overrideAuthority(endpoint.address);
         }
         loop = new NioEventLoopGroup(1, new DefaultThreadFactory("liana-io", true)).next();
+        gate = new Gate(loop, config.maxWaitingCalls, this::disconnected);
         loop.execute(() -> endpoints.forEach(this::resolve));
         loop.scheduleWithFixedDelay(this::tick, TICK_MILLIS, TICK_MILLIS, MILLISECONDS);
     }
@@ -265,6 +271,16 @@ final class Cluster {
         return node;
     }
 
+    /** A client that is still making its first attempt to connect does not count, so it accepts any burst. */
+    private boolean disconnected() {
+        for (Node node : nodes) {
+            if (!node.failedToConnect()) {
+                return false;
+            }
+        }
+        return !nodes.isEmpty();
+    }
+
     boolean hasSeveralNodes() {
         return nodes.size() > 1;
     }
@@ -316,10 +332,13 @@ final class Cluster {
         return next.setSequence(next.getSequence() + 1).build();
     }
 
-    Metadata headers() {
+    Metadata headers(String traceparent) {
         var headers = new Metadata();
         if (!apiKey.isEmpty()) {
             headers.put(AUTHORIZATION, "Bearer " + apiKey);
+        }
+        if (traceparent != null) {
+            headers.put(TRACEPARENT, traceparent);
         }
         return headers;
     }
@@ -392,12 +411,15 @@ final class Cluster {
             if (!busy || n.received || n.state == State.UNREACHABLE
                     || n.state == State.NOT_SERVING && (n.calls == 0 || !anyServing && n.responded)) {
                 n.silentTicks = 0;
-            } else if (responding || n.silentTicks < RESET_AFTER_TICKS - PROBE_AFTER_TICKS) {
+                n.closeWitness();
+            } else if (responding || n.witnessResponded() || n.silentTicks < RESET_AFTER_TICKS - PROBE_AFTER_TICKS) {
                 // If no node responds, the local network may be down. The count then stops early, so that all nodes
                 // have time to respond when the network recovers.
                 n.silentTicks++;
+            } else {
+                n.openWitness();
             }
-            if (n.silentTicks >= RESET_AFTER_TICKS && nodes.size() > 1) {
+            if (n.silentTicks >= RESET_AFTER_TICKS) {
                 n.reset("the node stopped responding");
             }
             anySilent |= n.silentTicks >= PROBE_AFTER_TICKS;
@@ -407,6 +429,8 @@ final class Cluster {
         for (Node n : nodes) {
             n.tick(anySilent || busy && newSecond);
         }
+        gate.tick();
+        List.copyOf(tasks).forEach(Task::tick);
         for (Endpoint e : endpoints) {
             if (!e.literal && newSecond && (ticks % RESOLVE_TICKS == 0 || e.nodes.isEmpty()
                     || e.nodes.stream().anyMatch(n -> n.state == State.UNREACHABLE))) {

@@ -29,12 +29,12 @@ public record Edge(Vertex src, String type, Vertex dst, Instant time, List<Strin
         return new Edge(src, type, dst, null, List.of(), Map.of(), null);
     }
 
-    public static Edge fromProto(io.github.lianadb.liana.v1.Edge e) {
+    static Edge fromProto(io.github.lianadb.liana.v1.Edge e) {
         return new Edge(Vertex.fromProto(e.getSrc()), e.getType(), Vertex.fromProto(e.getDst()),
                 Protos.instant(e.getTime()), e.getLabelsList(), e.getPropertiesMap(), Protos.instant(e.getExpireAt()));
     }
 
-    public io.github.lianadb.liana.v1.Edge toProto() {
+    io.github.lianadb.liana.v1.Edge toProto() {
         return io.github.lianadb.liana.v1.Edge.newBuilder().setSrc(src.toProto()).setType(type).setDst(dst.toProto())
                 .setTime(Protos.micros("time", time)).addAllLabels(labels).putAllProperties(properties)
                 .setExpireAt(Protos.micros("expire_at", expireAt)).build();

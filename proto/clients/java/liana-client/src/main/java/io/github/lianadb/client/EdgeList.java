@@ -1,6 +1,5 @@
 package io.github.lianadb.client;
 
-import io.github.lianadb.liana.v1.Order;
 import io.github.lianadb.liana.v1.Window;
 import java.time.Instant;
 
@@ -9,34 +8,43 @@ import java.time.Instant;
  *
  * @param since the inclusive lower bound of the edges' times, or null
  * @param until the exclusive upper bound, or null
+ * @param skip the number of edges to skip before the first page
  */
-public record EdgeList(Vertex vertex, ListKind kind, Order order, Instant since, Instant until) {
+public record EdgeList(Vertex vertex, ListKind kind, Order order, Instant since, Instant until, long skip) {
     public EdgeList withLabel(String label) {
-        return new EdgeList(vertex, kind.withLabel(label), order, since, until);
+        return new EdgeList(vertex, kind.withLabel(label), order, since, until, skip);
     }
 
     public EdgeList withNeighborType(String neighborType) {
-        return new EdgeList(vertex, kind.withNeighborType(neighborType), order, since, until);
+        return new EdgeList(vertex, kind.withNeighborType(neighborType), order, since, until, skip);
     }
 
     public EdgeList withOrder(Order order) {
-        return new EdgeList(vertex, kind, order, since, until);
+        return new EdgeList(vertex, kind, order, since, until, skip);
     }
 
     /** Restricts the edges to a time range. Either bound may be null. */
     public EdgeList between(Instant since, Instant until) {
-        return new EdgeList(vertex, kind, order, since, until);
+        return new EdgeList(vertex, kind, order, since, until, skip);
+    }
+
+    /** Skips edges before the first page, as for a numbered page. Counts ignore it, as they ignore the order. */
+    public EdgeList withSkip(long skip) {
+        if (skip < 0) {
+            throw LianaException.invalid("skip", "must not be negative, but is " + skip);
+        }
+        return new EdgeList(vertex, kind, order, since, until, skip);
     }
 
     Window window() {
-        // An Instant cannot have the wrong unit, which is what the server's check of early times detects.
-        var window = Window.newBuilder().setAllow1970(since != null || until != null);
-        if (since != null) {
-            window.setSince(Protos.micros(since));
-        }
-        if (until != null) {
-            window.setUntil(Protos.micros(until));
-        }
-        return window.build();
+        return Protos.window(since, until);
+    }
+
+    /** Converts an operand of a set operation. */
+    io.github.lianadb.liana.v1.EdgeList toProto() {
+        Protos.reject(!kind.label().isEmpty(), "label", "a set operation");
+        Protos.reject(skip != 0, "skip", "a set operation");
+        return io.github.lianadb.liana.v1.EdgeList.newBuilder().setVertex(vertex.toProto()).setType(kind.type())
+                .setDirection(kind.direction()).setNeighborType(kind.neighborType()).setWindow(window()).build();
     }
 }

@@ -6,7 +6,7 @@ import java.util.ArrayList;
 import java.util.List;
 
 /**
- * Selects the data that {@link Liana#feed} returns for each vertex. It is immutable, so keep it in a constant.
+ * Selects the data that {@link Liana#getVertices} returns for each vertex. It is immutable, so keep it in a constant.
  *
  * <pre>{@code
  * FeedQuery.builder().count(ListKind.in("like")).viewerEdge("like").metric("views").build()

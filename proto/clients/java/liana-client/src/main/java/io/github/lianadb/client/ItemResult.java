@@ -4,9 +4,10 @@ package io.github.lianadb.client;
  * The result of one item of a batch.
  *
  * @param value for an increment, the counter's value after it; otherwise 0
+ * @param previousLabel for a mutation, the label that it replaced or found; otherwise ""
  * @param error why the item failed, or null if it succeeded
  */
-public record ItemResult(boolean changed, long value, LianaException error) {
+public record ItemResult(boolean changed, long value, String previousLabel, LianaException error) {
     public boolean succeeded() {
         return error == null;
     }

@@ -1,13 +1,12 @@
 package io.github.lianadb.client;
 
-import com.google.protobuf.Message;
-import io.github.lianadb.liana.v1.TraverseRequest;
-import io.github.lianadb.liana.v1.TraverseResponse;
-import io.github.lianadb.liana.v1.WatchRequest;
-import io.grpc.MethodDescriptor;
+import io.github.lianadb.client.LianaException.Code;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.List;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 
 /**
  * The blocking calls of a {@link LianaClient} or a {@link Session}. They are safe for concurrent use.
@@ -86,9 +85,30 @@ public class Liana {
         return await(calls.getEdge(edge));
     }
 
+    /** Reports whether each of 1 to 10,000 edges exists. They must have the same edge type and vertex types. */
+    public List<Boolean> hasEdges(List<Edge> edges) {
+        return await(calls.hasEdges(edges));
+    }
+
+    /** Works like {@link #hasEdges} for up to 1,000 edges, and returns those that exist with their details. */
+    public List<Optional<Edge>> getEdges(List<Edge> edges) {
+        return await(calls.getEdges(edges));
+    }
+
+    /** Returns a row for each vertex, with a count for each list. A call returns 1 to 10,000 counts. */
+    public List<List<Long>> countEdgesBatch(List<Vertex> vertices, List<ListKind> lists) {
+        return await(calls.countEdgesBatch(vertices, lists));
+    }
+
+    /** Counts only the edges in a time range. See {@link EdgeList#between}. */
+    public List<List<Long>> countEdgesBatch(
+            List<Vertex> vertices, List<ListKind> lists, Instant since, Instant until) {
+        return await(calls.countEdgesBatch(vertices, lists, since, until));
+    }
+
     /** Returns the exact number of edges in a list. */
-    public long count(EdgeList list) {
-        return await(calls.count(list));
+    public long countEdges(EdgeList list) {
+        return await(calls.countEdges(list));
     }
 
     /** Returns the exact counts of the 1 to 100 most used labels in a list. */
@@ -116,13 +136,13 @@ public class Liana {
      * Returns a feed page: one item for each of up to 1,000 vertices, in the same order. The viewer is null for an
      * anonymous visitor.
      */
-    public List<FeedItem> feed(Vertex viewer, List<Vertex> vertices, FeedQuery query) {
-        return await(calls.feed(viewer, vertices, query));
+    public List<FeedItem> getVertices(Vertex viewer, List<Vertex> vertices, FeedQuery query) {
+        return await(calls.getVertices(viewer, vertices, query));
     }
 
     /** Returns the first 1 to 1,000 vertices of a ranking. It is up to 10 seconds old, even in a session. */
-    public List<RankedVertex> ranking(String name, int limit) {
-        return await(calls.ranking(name, limit));
+    public Ranking getRanking(String name, int limit) {
+        return await(calls.getRanking(name, limit));
     }
 
     /** Adds a delta to a counter. */
@@ -140,32 +160,117 @@ public class Liana {
         return await(calls.getCounter(counter));
     }
 
-    /** Returns the values of 1 to 10,000 counters, in the same order. */
-    public List<Long> getCounters(List<Counter> counters) {
+    /** Returns the state of 1 to 10,000 counters, in the same order. */
+    public List<CounterValue> getCounters(List<Counter> counters) {
         return await(calls.getCounters(counters));
     }
 
-    /** Runs a breadth-first traversal, and returns all of its vertices and its summary in one response. */
-    public TraverseResponse traverse(TraverseRequest request) {
-        return await(calls.traverse(request));
+    /** Returns the named metrics of a vertex, or all of them if none is named. */
+    public List<CounterValue> getMetrics(Vertex vertex, String... metrics) {
+        return await(calls.getMetrics(vertex, metrics));
+    }
+
+    /** Sets a counter. Without {@link WriteOption#expireAt}, the counter no longer expires. */
+    public void setCounter(Counter counter, long value, WriteOption... options) {
+        await(calls.setCounter(counter, value, options));
+    }
+
+    /** Deletes a counter, and reports whether it existed. */
+    public boolean deleteCounter(Counter counter, WriteOption... options) {
+        return await(calls.deleteCounter(counter, options));
+    }
+
+    /** Runs a breadth-first traversal, and returns all of its vertices and its summary. */
+    public TraversalResult traverse(Traversal traversal) {
+        return await(calls.traverse(traversal));
+    }
+
+    /** Returns a page of up to 10,000 members of a set. The page token is null or empty for the first page. */
+    public MemberPage combineLists(SetQuery query, int pageSize, String pageToken) {
+        return await(calls.combineLists(query, pageSize, pageToken));
+    }
+
+    /** Iterates over a set, and fetches its pages as needed. The timeout applies to each page. */
+    public Pages<Member> members(SetQuery query) {
+        return new Pages<>(token -> combineLists(query, token.isEmpty() ? 100 : 1000, token).toPage());
+    }
+
+    /** Intersects one list with a list of each vertex of the query, and returns the results in the same order. */
+    public List<Intersection> intersectMany(IntersectQuery query) {
+        return await(calls.intersectMany(query));
+    }
+
+    /** Starts a job that deletes the edges of a vertex in both directions, and its counters. */
+    public VertexJob deleteVertex(Vertex vertex) {
+        return await(calls.deleteVertex(vertex));
+    }
+
+    /** Starts a job that hides the edges of a vertex from all lists and counts. */
+    public VertexJob hideVertex(Vertex vertex) {
+        return await(calls.hideVertex(vertex));
+    }
+
+    /** Starts a job that shows the edges of a hidden vertex again. */
+    public VertexJob unhideVertex(Vertex vertex) {
+        return await(calls.unhideVertex(vertex));
+    }
+
+    /** Starts a job that deletes the edges of a list. The only filter allowed is {@code between(null, until)}. */
+    public VertexJob clearEdges(EdgeList list) {
+        return await(calls.clearEdges(list));
+    }
+
+    /** Returns the state of a vertex and the progress of its job. */
+    public VertexJob getVertexJob(Vertex vertex) {
+        return await(calls.getVertexJob(vertex));
+    }
+
+    /** Describes only a job that clears a list of this type. A key that is restricted to edge types needs it. */
+    public VertexJob getVertexJob(Vertex vertex, String edgeType) {
+        return await(calls.getVertexJob(vertex, edgeType));
+    }
+
+    /** Returns the running background jobs. */
+    public Jobs listJobs() {
+        return await(calls.listJobs());
+    }
+
+    /** Returns the health of the cluster, as "liana status" does. */
+    public ClusterHealth clusterHealth() {
+        return await(calls.clusterHealth());
+    }
+
+    /**
+     * Waits until a vertex has no running job, and returns its state. If the job still runs after {@code maxWait}, it
+     * throws {@link LianaException.Unavailable}, and the job continues. The timeout applies to each poll.
+     */
+    public VertexJob waitForJob(Vertex vertex, Duration maxWait) {
+        return waitForJob(vertex, "", maxWait);
+    }
+
+    /** Waits only for a job that clears a list of this type. See {@link #getVertexJob(Vertex, String)}. */
+    public VertexJob waitForJob(Vertex vertex, String edgeType, Duration maxWait) {
+        scope.cluster().checkMayBlock();
+        CompletableFuture<VertexJob> job = async().waitForJob(vertex, edgeType, maxWait);
+        Cluster.await(job, () -> job.completeExceptionally(LianaException.of(Code.CANCELLED, "the wait was canceled")));
+        try {
+            return job.join();
+        } catch (CompletionException e) {
+            if (e.getCause() instanceof LianaException cause) {
+                cause.fillInStackTrace();
+                throw cause;
+            }
+            throw e;
+        }
     }
 
     /**
      * Starts a stream of committed changes, and returns once the server has accepted it. The timeout applies only to
      * that start. Close the result when you are done.
      */
-    public Watch watch(WatchRequest request) {
+    public Watch watch(WatchQuery query) {
         scope.cluster().checkMayBlock();
-        return new Watch(new Watcher(scope, request));
-    }
-
-    /**
-     * Calls any method of the Graph or Counters service except StreamMutations, with retries and the session. For
-     * example, {@code call(GraphGrpc.getCombineListsMethod(), request)} intersects two lists. It also accepts
-     * GetStatus of the Admin service, which reports the health of the cluster.
-     */
-    public <Q extends Message, R extends Message> R call(MethodDescriptor<Q, R> method, Q request) {
-        return await(calls.call(method, request));
+        return new Watch(new Watcher(scope, query.request));
     }
 
     private static <T> T await(CompletableFuture<T> call) {

@@ -1,17 +1,18 @@
 package io.github.lianadb.client;
 
 import io.grpc.ChannelCredentials;
-import io.grpc.ClientInterceptor;
 import io.grpc.TlsChannelCredentials;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.nio.file.Path;
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.Executor;
 import java.util.function.Consumer;
+import java.util.function.Supplier;
+import javax.net.ssl.KeyManager;
+import javax.net.ssl.TrustManager;
 
 /**
  * A connection to a Liana cluster, with load balancing, failover and safe retries. Share one in a process.
@@ -53,7 +54,20 @@ public class LianaClient extends Liana implements AutoCloseable {
      * calls do not overlap. It may be null, and must not throw or wait for another write of the session.
      */
     public Session session(String token, Consumer<String> onWrite) {
-        return new Session(scope.withTokens(new Tokens(token, onWrite)));
+        var tokens = new Tokens(token, onWrite);
+        return new Session(scope.withTokens(() -> tokens));
+    }
+
+    /**
+     * Returns a view that asks for the session of each call on the calling thread, for example from the current HTTP
+     * request. If the supplier returns null, the call has no session.
+     */
+    public Liana withSessions(Supplier<Session> sessions) {
+        Objects.requireNonNull(sessions, "sessions");
+        return new Liana(scope.withTokens(() -> {
+            Session session = sessions.get();
+            return session == null ? null : session.tokens;
+        }));
     }
 
     /** Checks all nodes now. It waits for at most {@code timeout}, and reports slower nodes as unreachable. */
@@ -70,7 +84,8 @@ public class LianaClient extends Liana implements AutoCloseable {
     /** Configures a client. An invalid setting throws {@link IllegalArgumentException}. */
     public static final class Builder {
         final List<String> addresses;
-        final List<ClientInterceptor> interceptors = new ArrayList<>();
+        CallObserver observer;
+        int maxWaitingCalls = 1000;
         ChannelCredentials tls;
         String apiKey = "";
         boolean allowInsecureApiKey;
@@ -84,24 +99,29 @@ public class LianaClient extends Liana implements AutoCloseable {
 
         /** Enables TLS with the JVM's certificate authorities. */
         public Builder tls() {
-            return tls(TlsChannelCredentials.create());
+            return tls(null, null);
         }
 
         /** Enables TLS with the certificate authorities in a PEM file. */
         public Builder tls(Path caFile) {
             try {
-                return tls(TlsChannelCredentials.newBuilder().trustManager(caFile.toFile()).build());
+                tls = TlsChannelCredentials.newBuilder().trustManager(caFile.toFile()).build();
+                return this;
             } catch (IOException e) {
                 throw new UncheckedIOException("cannot read the CA file " + caFile, e);
             }
         }
 
-        /** Enables TLS with the result of {@link TlsChannelCredentials#newBuilder}, as for a client certificate. */
-        public Builder tls(ChannelCredentials credentials) {
-            if (!(credentials instanceof TlsChannelCredentials)) {
-                throw new IllegalArgumentException("tls: the credentials must be TlsChannelCredentials");
+        /** Enables TLS with a client certificate or a trust store. Either array may be null for the default. */
+        public Builder tls(KeyManager[] keyManagers, TrustManager[] trustManagers) {
+            var credentials = TlsChannelCredentials.newBuilder();
+            if (keyManagers != null) {
+                credentials.keyManager(keyManagers);
             }
-            tls = credentials;
+            if (trustManagers != null) {
+                credentials.trustManager(trustManagers);
+            }
+            tls = credentials.build();
             return this;
         }
 
@@ -133,9 +153,22 @@ public class LianaClient extends Liana implements AutoCloseable {
             return this;
         }
 
-        /** Adds an interceptor and disables multiplexing. It runs on the client's I/O thread and must not block. */
-        public Builder interceptor(ClientInterceptor interceptor) {
-            interceptors.add(Objects.requireNonNull(interceptor, "interceptor"));
+        /** Sets the observer of all calls, for metrics and traces. */
+        public Builder observer(CallObserver observer) {
+            this.observer = Objects.requireNonNull(observer, "observer");
+            return this;
+        }
+
+        /**
+         * Limits the calls that wait while the cluster is not answering. Further calls fail at once with
+         * {@link LianaException.Unavailable} and the reason TOO_MANY_WAITING_CALLS. The default is 1,000. There is no
+         * limit while the cluster answers.
+         */
+        public Builder maxWaitingCalls(int limit) {
+            if (limit < 1) {
+                throw new IllegalArgumentException("maxWaitingCalls: must be at least 1, but is " + limit);
+            }
+            maxWaitingCalls = limit;
             return this;
         }
 
@@ -150,7 +183,7 @@ public class LianaClient extends Liana implements AutoCloseable {
 
         /** Returns a client that connects in the background, so the cluster need not be up yet. */
         public LianaClient build() {
-            return new LianaClient(new Scope(new Cluster(this), timeoutNanos, false, null));
+            return new LianaClient(new Scope(new Cluster(this), timeoutNanos, false, () -> null));
         }
     }
 }

@@ -6,7 +6,6 @@ import com.google.rpc.ErrorInfo;
 import com.google.rpc.RetryInfo;
 import io.grpc.Metadata;
 import io.grpc.Status;
-import io.grpc.Status.Code;
 import io.grpc.protobuf.StatusProto;
 import java.time.Duration;
 import java.time.Instant;
@@ -20,6 +19,13 @@ import java.util.Map;
 public class LianaException extends RuntimeException {
     static final String OUTCOME_UNKNOWN = "OUTCOME_UNKNOWN";
     static final String INVERSE_PENDING = "INVERSE_PENDING";
+
+    /** The status codes of gRPC. */
+    public enum Code {
+        OK, CANCELLED, UNKNOWN, INVALID_ARGUMENT, DEADLINE_EXCEEDED, NOT_FOUND, ALREADY_EXISTS, PERMISSION_DENIED,
+        RESOURCE_EXHAUSTED, FAILED_PRECONDITION, ABORTED, OUT_OF_RANGE, UNIMPLEMENTED, INTERNAL, UNAVAILABLE,
+        DATA_LOSS, UNAUTHENTICATED
+    }
 
     private record Details(Code code, String reason, String text, Map<String, String> metadata, Duration retryAfter)
             implements java.io.Serializable {}
@@ -36,7 +42,7 @@ public class LianaException extends RuntimeException {
         return details.code;
     }
 
-    /** Returns one of the stable reasons in docs/api.md, or "" if no server responded. */
+    /** Returns one of the stable reasons in docs/api.md, TOO_MANY_WAITING_CALLS, or "" if no server responded. */
     public String reason() {
         return details.reason;
     }
@@ -158,7 +164,7 @@ public class LianaException extends RuntimeException {
         return of(Code.INVALID_ARGUMENT, "INVALID_FIELD", field + ": " + text, Map.of("field", field));
     }
 
-    /** Converts an exception from starting a gRPC call, which usually comes from an interceptor. */
+    /** Converts an exception from starting a gRPC call. */
     static LianaException internal(RuntimeException cause) {
         LianaException e = of(Code.INTERNAL, "cannot send the call: " + cause);
         e.initCause(cause);
@@ -183,7 +189,7 @@ public class LianaException extends RuntimeException {
         // gRPC reports a broken connection or a reset stream with any of these codes.
         Code code = switch (status.getCode()) {
             case UNKNOWN, INTERNAL, CANCELLED -> Code.UNAVAILABLE;
-            default -> status.getCode();
+            default -> Code.valueOf(status.getCode().name());
         };
         LianaException e = of(code, status.getCause() == null ? text : text + ": " + status.getCause());
         e.initCause(status.getCause());
@@ -205,8 +211,9 @@ public class LianaException extends RuntimeException {
         } catch (InvalidProtocolBufferException e) {
             return of(Code.INTERNAL, "cannot decode the details of the error: " + status.getMessage());
         }
-        return of(new Details(Status.fromCodeValue(status.getCode()).getCode(), info.getReason(), status.getMessage(),
-                Map.copyOf(info.getMetadataMap()), retryAfter));
+        Code code = Code.valueOf(Status.fromCodeValue(status.getCode()).getCode().name());
+        Map<String, String> metadata = Map.copyOf(info.getMetadataMap());
+        return of(new Details(code, info.getReason(), status.getMessage(), metadata, retryAfter));
     }
 
     /** Returns the message without the reason. */

@@ -1,7 +1,6 @@
 package io.github.lianadb.client;
 
 import io.github.lianadb.liana.v1.Direction;
-import io.github.lianadb.liana.v1.Order;
 
 /**
  * Describes an edge list without naming a vertex, such as "incoming likes".
@@ -28,7 +27,7 @@ public record ListKind(String type, boolean incoming, String neighborType, Strin
 
     /** Selects the list of this kind that belongs to a vertex, newest edge first. */
     public EdgeList of(Vertex vertex) {
-        return new EdgeList(vertex, this, Order.NEWEST_FIRST, null, null);
+        return new EdgeList(vertex, this, Order.NEWEST_FIRST, null, null, 0);
     }
 
     Direction direction() {

@@ -3,6 +3,7 @@ package io.github.lianadb.client;
 import com.google.protobuf.CodedOutputStream;
 import com.google.protobuf.Message;
 import com.google.protobuf.UnsafeByteOperations;
+import io.github.lianadb.client.LianaException.Code;
 import io.github.lianadb.liana.v1.CallFrame;
 import io.github.lianadb.liana.v1.MultiplexerGrpc;
 import io.grpc.CallOptions;
@@ -12,6 +13,7 @@ import io.grpc.Status;
 import java.io.IOException;
 import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
+import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
@@ -26,6 +28,7 @@ import java.util.concurrent.Executor;
  */
 final class Mux extends ClientCall.Listener<CallFrame> {
     private static final byte CALL = 1, CANCEL = 2, READY = 3, RESPONSE = 4, ERROR = 5, DECLINED = 6, END = 7;
+    private static final byte TRACE = 8;
     private static final int HEADER_BYTES = 14;
     private static final int MAX_REQUEST_BYTES = 32 << 10;
     /** A frame is sent at this size, so that it stays below the server's limit of 60 KiB. */
@@ -38,6 +41,8 @@ final class Mux extends ClientCall.Listener<CallFrame> {
     private final Map<Integer, Attempt> inFlight = new HashMap<>();
     private final ByteBuffer frame = ByteBuffer.allocate(60 << 10).order(ByteOrder.LITTLE_ENDIAN);
     private int lastId;
+    private int silentTicks; // ticks spent waiting since the last message
+    private boolean stuck;
     private boolean ready;
     private boolean draining;
     private boolean closed; // Nothing more may be sent.
@@ -45,7 +50,8 @@ final class Mux extends ClientCall.Listener<CallFrame> {
     Mux(Node node, Executor loop) {
         this.node = node;
         this.loop = loop;
-        stream = node.open(MultiplexerGrpc.getMultiplexMethod(), CallOptions.DEFAULT, this, null, Integer.MAX_VALUE);
+        stream = node.open(MultiplexerGrpc.getMultiplexMethod(), CallOptions.DEFAULT, this, null, Integer.MAX_VALUE,
+                null);
     }
 
     boolean draining() {
@@ -60,6 +66,12 @@ final class Mux extends ClientCall.Listener<CallFrame> {
             return false;
         }
         Integer id = ++lastId;
+        makeRoom();
+        String traceparent = call.observation.traceparent();
+        if (traceparent != null) {
+            header(TRACE, id, 0, 0, traceparent.length());
+            frame.put(traceparent.getBytes(StandardCharsets.US_ASCII));
+        }
         header(CALL, id, (int) Math.max(1, call.remainingNanos() / 1000), call.rpc.path().length, size);
         frame.put(call.rpc.path());
         try {
@@ -71,17 +83,22 @@ final class Mux extends ClientCall.Listener<CallFrame> {
         inFlight.put(id, attempt);
         attempt.onCancel = () -> {
             inFlight.remove(id);
+            makeRoom();
             header(CANCEL, id, 0, 0, 0);
         };
         return true;
     }
 
-    private void header(byte kind, int id, int timeoutMicros, int methodSize, int payloadSize) {
+    /** Prepares the frame for the records of one call, which must stay together. */
+    private void makeRoom() {
         if (frame.position() >= FULL_FRAME_BYTES) {
             flush();
         } else if (frame.position() == 0) {
             loop.execute(this::flush);
         }
+    }
+
+    private void header(byte kind, int id, int timeoutMicros, int methodSize, int payloadSize) {
         frame.put(kind).putInt(id).putInt(timeoutMicros).put((byte) methodSize).putInt(payloadSize);
     }
 
@@ -93,7 +110,24 @@ final class Mux extends ClientCall.Listener<CallFrame> {
         frame.clear();
         if (draining && !closed && inFlight.isEmpty()) {
             closed = true;
-            stream.halfClose();
+            if (stuck) {
+                stream.cancel("the stream is stuck", null); // A paused node would not end it.
+            } else {
+                stream.halfClose();
+            }
+        }
+    }
+
+    /** Drains the stream if a proxy has probably connected it to a paused node. */
+    void tick() {
+        boolean waiting = !ready || !inFlight.isEmpty();
+        if (draining || !waiting) {
+            return;
+        }
+        silentTicks++;
+        if (node.reportWait(silentTicks, 0)) {
+            stuck = true;
+            drain();
         }
     }
 
@@ -106,6 +140,7 @@ final class Mux extends ClientCall.Listener<CallFrame> {
     @Override
     public void onMessage(CallFrame message) {
         node.received = true;
+        silentTicks = 0;
         var records = ByteBuffer.wrap(message.getRecords().toByteArray()).order(ByteOrder.LITTLE_ENDIAN);
         // If this method throws because a record is malformed, gRPC cancels the stream and calls onClose.
         for (int at = 0; at < records.limit(); ) {
@@ -141,7 +176,7 @@ final class Mux extends ClientCall.Listener<CallFrame> {
                 attempt.onResponse(response);
             }
         } catch (IOException e) {
-            attempt.onFailure(LianaException.of(Status.Code.INTERNAL, "cannot decode the response: " + e.getMessage()));
+            attempt.onFailure(LianaException.of(Code.INTERNAL, "cannot decode the response: " + e.getMessage()));
         }
     }
 
@@ -159,7 +194,7 @@ final class Mux extends ClientCall.Listener<CallFrame> {
         // The stream's own code could wrongly suggest that the calls were rejected and had no effect.
         for (Attempt attempt : takeAll()) {
             String cause = LianaException.of(status, trailers).text();
-            attempt.onFailure(LianaException.of(Status.Code.UNAVAILABLE, "the call stream broke: " + cause));
+            attempt.onFailure(LianaException.of(Code.UNAVAILABLE, "the call stream broke: " + cause));
         }
     }
 }

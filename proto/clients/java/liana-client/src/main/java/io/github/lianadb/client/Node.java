@@ -3,11 +3,11 @@ package io.github.lianadb.client;
 import com.google.protobuf.Empty;
 import com.google.protobuf.Int32Value;
 import com.google.protobuf.Message;
+import io.github.lianadb.client.LianaException.Code;
 import io.github.lianadb.client.NodeHealth.State;
 import io.grpc.CallOptions;
 import io.grpc.Channel;
 import io.grpc.ClientCall;
-import io.grpc.ClientInterceptors;
 import io.grpc.ConnectivityState;
 import io.grpc.ManagedChannel;
 import io.grpc.Metadata;
@@ -15,11 +15,20 @@ import io.grpc.MethodDescriptor;
 import io.grpc.Status;
 import io.grpc.protobuf.ProtoUtils;
 import java.net.InetSocketAddress;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.concurrent.TimeUnit;
 
-/** The channel to one IP address, and what is known about its health. Its state belongs to the I/O thread. */
+/**
+ * The channel to one IP address, and what is known about its health. Its state belongs to the I/O thread.
+ *
+ * <p>The address may be a proxy that spreads the calls of one connection over several nodes. While a call is slow, the
+ * client therefore sends overlapping health checks. If one stays unanswered although a later one was answered, the
+ * connection is partly down, and slow attempts are abandoned and retried. On a direct connection, that would only add
+ * to an overload.
+ */
 final class Node extends Balancer.Member {
-    /** These types have the same encoding as those of grpc.health.v1, which saves applications a dependency. */
+    /** These types have the same encoding as those of grpc.health.v1, which saves a dependency. */
     private static final MethodDescriptor<Empty, Int32Value> CHECK = MethodDescriptor
             .newBuilder(ProtoUtils.marshaller(Empty.getDefaultInstance()),
                     ProtoUtils.marshaller(Int32Value.getDefaultInstance()))
@@ -28,6 +37,13 @@ final class Node extends Balancer.Member {
     /** The interval between attempts to open a stream limits the cost of a server that rejects them. */
     private static final long REOPEN_NANOS = 250_000_000;
     private static final int CONNECT_TICKS = 40;
+    private static final int WITNESS_TICKS = 3 * Cluster.TICKS_PER_SECOND;
+    private static final int PARTLY_DOWN_TICKS = 60 * Cluster.TICKS_PER_SECOND;
+    private static final int STUCK_TICKS = 4;
+    /** After this many abandoned attempts, each one gets twice as long, so that a slow call can finish. */
+    private static final int SHORT_ATTEMPTS = 6;
+    private static final int PROBES_PER_BURST = 3;
+    private static final int MAX_PROBES = 12;
 
     final InetSocketAddress address;
     State state = State.UNREACHABLE;
@@ -44,7 +60,11 @@ final class Node extends Balancer.Member {
     private ManagedChannel channel;
     private Mux mux;
     private long nextOpen = System.nanoTime();
-    private Probe probe;
+    private final List<Probe> probes = new ArrayList<>(); // those in flight, oldest first
+    private Witness witness;
+    private boolean slow; // Something was overdue in this tick.
+    private int slowTicks;
+    private int partlyDownTicks; // how much longer the connection counts as partly down
     private int probeTicks; // ticks since the last health check started
     private int failedProbes;
     private boolean closed;
@@ -69,11 +89,9 @@ final class Node extends Balancer.Member {
 
     /** Starts a gRPC call. If the request is null, the stream stays open for sending. */
     <Q, R> ClientCall<Q, R> open(MethodDescriptor<Q, R> method, CallOptions options, ClientCall.Listener<R> listener,
-            Q request, int responses) {
-        // Health checks bypass the interceptors, which would otherwise trace several of them per second.
-        Channel via = listener instanceof Probe ? channel : ClientInterceptors.intercept(channel, cluster.interceptors);
-        ClientCall<Q, R> call = via.newCall(method, options);
-        call.start(listener, cluster.headers());
+            Q request, int responses, String traceparent) {
+        ClientCall<Q, R> call = channel.newCall(method, options);
+        call.start(listener, cluster.headers(traceparent));
         call.request(responses);
         if (request != null) {
             call.sendMessage(request);
@@ -121,22 +139,73 @@ final class Node extends Balancer.Member {
                 if (status.isOk() && response != null) {
                     attempt.onResponse(merged == null ? response : merged.build());
                 } else {
-                    attempt.onFailure(status.isOk() ? LianaException.of(Status.Code.INTERNAL, "the response is missing")
+                    attempt.onFailure(status.isOk() ? LianaException.of(Code.INTERNAL, "the response is missing")
                             : LianaException.of(status, trailers));
                 }
             }
         };
         var options = CallOptions.DEFAULT.withDeadlineAfter(call.remainingNanos(), TimeUnit.NANOSECONDS);
-        var unary = open(call.rpc.method(), options, listener, call.request, Integer.MAX_VALUE);
+        var unary = open(call.rpc.method(), options, listener, call.request, Integer.MAX_VALUE,
+                call.observation.traceparent());
         attempt.onCancel = () -> unary.cancel("the call has ended", null);
     }
 
     /** Starts a health check, unless one is in flight. */
     void probe() {
-        if (probe == null && !closed) {
-            probe = new Probe();
-            probeTicks = 0;
-            open(CHECK, CallOptions.DEFAULT, probe, Empty.getDefaultInstance(), 2);
+        if (probes.isEmpty() && !closed) {
+            startProbe();
+        }
+    }
+
+    private void startProbe() {
+        var probe = new Probe();
+        probes.add(probe);
+        probeTicks = 0;
+        probe.call = check(channel, probe);
+    }
+
+    private ClientCall<?, ?> check(Channel via, ClientCall.Listener<Int32Value> listener) {
+        ClientCall<Empty, Int32Value> call = via.newCall(CHECK, CallOptions.DEFAULT);
+        call.start(listener, cluster.headers(null));
+        call.request(2);
+        call.sendMessage(Empty.getDefaultInstance());
+        call.halfClose();
+        return call;
+    }
+
+    /** Reports whether a health check got no response. The error is null after a success. */
+    private static boolean unreachable(LianaException e) {
+        return e != null && e.code() == Code.UNAVAILABLE && e.reason().isEmpty();
+    }
+
+    boolean failedToConnect() {
+        return state == State.UNREACHABLE && failedProbes > 0;
+    }
+
+    /** Notes how long an attempt has waited, and reports whether to abandon it. */
+    boolean reportWait(int ticks, int abandonedAttempts) {
+        slow |= ticks >= Cluster.PROBE_AFTER_TICKS;
+        int doublings = Math.max(0, abandonedAttempts + 1 - SHORT_ATTEMPTS);
+        return partlyDownTicks > 0 && ticks >= STUCK_TICKS << doublings;
+    }
+
+    /** Opens a witness, unless there is a recent one. */
+    void openWitness() {
+        if (witness == null || witness.ticks >= WITNESS_TICKS) {
+            closeWitness();
+            witness = new Witness();
+            check(witness.channel, witness);
+        }
+    }
+
+    boolean witnessResponded() {
+        return witness != null && witness.responded;
+    }
+
+    void closeWitness() {
+        if (witness != null) {
+            witness.channel.shutdownNow();
+            witness = null;
         }
     }
 
@@ -147,33 +216,94 @@ final class Node extends Balancer.Member {
             mux = null;
         }
         probeTicks++;
-        if (probe != null && state == State.UNREACHABLE && probeTicks >= CONNECT_TICKS) {
+        detectPartialFailure();
+        if (mux != null) {
+            mux.tick();
+        }
+        if (witness != null) {
+            witness.ticks++;
+        }
+        if (state == State.UNREACHABLE && !probes.isEmpty() && probes.get(0).ticks >= CONNECT_TICKS) {
             reset("the node did not respond to a new connection");
         } else if (checkDue || state != State.SERVING && (failedProbes < 8 || probeTicks >= 4)) {
             probe();
         }
     }
 
-    /** Replaces the connection, which fails its calls so that they move to other nodes. */
+    private void detectPartialFailure() {
+        partlyDownTicks = Math.max(0, partlyDownTicks - 1);
+        List.copyOf(probes).forEach(Probe::tick);
+        slowTicks = slow ? slowTicks + 1 : 0;
+        // After the first second, one burst per second keeps a long outage cheap.
+        boolean due = slowTicks < Cluster.TICKS_PER_SECOND || slowTicks % Cluster.TICKS_PER_SECOND == 0;
+        if (slow && due && channel.getState(false) == ConnectivityState.READY) {
+            for (int i = 0; i < PROBES_PER_BURST && probes.size() < MAX_PROBES; i++) {
+                startProbe();
+            }
+        }
+        slow = false;
+    }
+
+    /** Replaces the connection, which fails its calls so that they are retried. */
     void reset(String reason) {
         channel.shutdownNow();
-        channel = cluster.newChannel(address, authority);
+        if (witnessResponded()) {
+            channel = witness.channel;
+            witness = null;
+        } else {
+            channel = cluster.newChannel(address, authority);
+        }
+        silentTicks = 0;
         state = State.UNREACHABLE;
         detail = reason;
         mux = null;
-        probe = null;
+        probes.clear();
         probe();
     }
 
     void close() {
         closed = true;
         state = State.UNREACHABLE;
-        probe = null;
+        probes.clear();
+        closeWitness();
         channel.shutdownNow();
     }
 
+    private final class Witness extends ClientCall.Listener<Int32Value> {
+        final ManagedChannel channel = cluster.newChannel(address, authority);
+        int ticks;
+        boolean responded;
+
+        @Override
+        public void onClose(Status status, Metadata trailers) {
+            responded = status.isOk() || !unreachable(LianaException.of(status, trailers));
+        }
+    }
+
     private final class Probe extends ClientCall.Listener<Int32Value> {
+        ClientCall<?, ?> call;
+        int ticks; // since it started or was overtaken
+        private boolean overtaken; // A later health check has been answered.
         private boolean serving;
+
+        /** It restarts the count, because a node that resumes answers its old checks in any order. */
+        void overtake() {
+            if (!overtaken) {
+                overtaken = true;
+                ticks = 0;
+            }
+        }
+
+        void tick() {
+            ticks++;
+            if (!overtaken) {
+                slow |= ticks >= Cluster.PROBE_AFTER_TICKS;
+            } else if (ticks >= STUCK_TICKS) {
+                partlyDownTicks = PARTLY_DOWN_TICKS;
+                probes.remove(this);
+                call.cancel("the health check is stuck", null);
+            }
+        }
 
         @Override
         public void onMessage(Int32Value status) {
@@ -182,19 +312,21 @@ final class Node extends Balancer.Member {
 
         @Override
         public void onClose(Status status, Metadata trailers) {
-            if (probe != this) {
+            int position = probes.indexOf(this);
+            probes.remove(this);
+            if (position < 0 || overtaken) {
                 return;
             }
-            probe = null;
             checkedAt = System.nanoTime();
             LianaException e = status.isOk() ? null : LianaException.of(status, trailers);
-            if (e != null && e.code() == Status.Code.UNAVAILABLE && e.reason().isEmpty()) {
+            if (unreachable(e)) {
                 state = State.UNREACHABLE;
                 detail = e.text();
                 failedProbes++;
                 channel.resetConnectBackoff(); // gRPC would wait for up to two minutes before it reconnects.
                 return;
             }
+            probes.subList(0, position).forEach(Probe::overtake);
             // A proxy may reject health checks. Its response still shows that calls can get a specific error.
             state = serving || e != null && !e.temporary() ? State.SERVING : State.NOT_SERVING;
             detail = "";

@@ -1,6 +1,6 @@
 package io.github.lianadb.client;
 
-import io.grpc.Status.Code;
+import io.github.lianadb.client.LianaException.Code;
 import java.util.Map;
 import java.util.Set;
 

@@ -1,8 +1,11 @@
 package io.github.lianadb.client;
 
+import io.github.lianadb.liana.v1.HasEdgesRequest;
+import io.github.lianadb.liana.v1.HasEdgesResponse;
 import io.github.lianadb.liana.v1.ListEdgesResponse;
 import io.github.lianadb.liana.v1.PackedEdges;
 import io.github.lianadb.liana.v1.VertexBatch;
+import io.github.lianadb.liana.v1.Window;
 import java.time.Instant;
 import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
@@ -10,6 +13,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.function.Function;
 import java.util.function.IntFunction;
 
@@ -47,6 +51,35 @@ final class Protos {
         return time == null ? 0 : micros(time);
     }
 
+    static Window window(Instant since, Instant until) {
+        // An Instant cannot have the wrong unit, which is what the server's check of early times detects.
+        var window = Window.newBuilder().setAllow1970(since != null || until != null);
+        if (since != null) {
+            window.setSince(micros(since));
+        }
+        if (until != null) {
+            window.setUntil(micros(until));
+        }
+        return window.build();
+    }
+
+    /** Rejects a filter that a request cannot express, because the call would otherwise select too many edges. */
+    static void reject(boolean present, String field, String operation) {
+        if (present) {
+            throw LianaException.invalid(field, "is not supported by " + operation + "; remove it");
+        }
+    }
+
+    /** Returns the constant with the name of a generated one, or the fallback for a value of a newer server. */
+    static <E extends Enum<E>> E constant(Enum<?> generated, E fallback) {
+        for (E constant : fallback.getDeclaringClass().getEnumConstants()) {
+            if (constant.name().equals(generated.name())) {
+                return constant;
+            }
+        }
+        return fallback;
+    }
+
     static <T> List<T> list(int size, IntFunction<T> element) {
         var list = new ArrayList<T>(size);
         for (int i = 0; i < size; i++) {
@@ -70,6 +103,39 @@ final class Protos {
             batch.addPackedIds(id);
         }
         return vertices.isEmpty() ? batch : batch.addTypes(vertices.get(0).type());
+    }
+
+    static HasEdgesRequest.Builder hasEdges(List<Edge> edges) {
+        if (edges.isEmpty()) {
+            throw LianaException.invalid("edges", "must have at least 1 element");
+        }
+        Edge first = edges.get(0);
+        for (Edge edge : edges) {
+            if (!edge.type().equals(first.type()) || !edge.src().type().equals(first.src().type())
+                    || !edge.dst().type().equals(first.dst().type())) {
+                throw LianaException.invalid("edges", "must have the same edge and vertex types; make a call for each");
+            }
+        }
+        boolean oneSource = edges.stream().allMatch(edge -> edge.src().equals(first.src()));
+        var sources = batch(oneSource ? List.of(first.src()) : map(edges, Edge::src));
+        var destinations = batch(map(edges, Edge::dst));
+        return HasEdgesRequest.newBuilder().setType(first.type())
+                .setSrcType(first.src().type()).setDstType(first.dst().type())
+                .addAllSrcIds(sources.getIdsList()).addAllPackedSrcIds(sources.getPackedIdsList())
+                .addAllDstIds(destinations.getIdsList()).addAllPackedDstIds(destinations.getPackedIdsList());
+    }
+
+    static List<Optional<Edge>> withDetails(List<Edge> edges, HasEdgesResponse response) {
+        var details = response.getDetailsList().iterator();
+        return list(edges.size(), i -> {
+            if (!response.getExists(i)) {
+                return Optional.empty();
+            }
+            Edge key = edges.get(i);
+            var found = details.next();
+            return Optional.of(new Edge(key.src(), key.type(), key.dst(), instant(found.getTime()),
+                    found.getLabelsList(), found.getPropertiesMap(), instant(found.getExpireAt())));
+        });
     }
 
     /** Returns the number whose decimal form is exactly {@code id}, or a negative number. "07" may be a string ID. */

@@ -31,7 +31,7 @@ public record Quota(String name, long limit, Duration period, ZoneOffset offset)
         return new Quota(name, limit, period, offset);
     }
 
-    public io.github.lianadb.liana.v1.Quota toProto() {
+    io.github.lianadb.liana.v1.Quota toProto() {
         return io.github.lianadb.liana.v1.Quota.newBuilder().setName(name).setLimit(limit)
                 .setPeriodSeconds(period.getSeconds()).setUtcOffsetSeconds(offset.getTotalSeconds()).build();
     }

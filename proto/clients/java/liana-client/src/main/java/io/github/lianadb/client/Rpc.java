@@ -3,8 +3,6 @@ package io.github.lianadb.client;
 import com.google.protobuf.Descriptors.FieldDescriptor;
 import com.google.protobuf.Message;
 import io.github.lianadb.liana.v1.AdminGrpc;
-import io.github.lianadb.liana.v1.CountersGrpc;
-import io.github.lianadb.liana.v1.GraphGrpc;
 import io.github.lianadb.liana.v1.MethodPolicy;
 import io.github.lianadb.liana.v1.PolicyProto;
 import io.grpc.MethodDescriptor;
@@ -31,16 +29,8 @@ record Rpc(MethodDescriptor<Message, Message> method, byte[] path, Message respo
                 && !AdminGrpc.SERVICE_NAME.equals(method.getServiceName());
     }
 
-    @SuppressWarnings("unchecked") // The signature of Liana.call ensures that a request has the method's type.
+    @SuppressWarnings("unchecked") // The signature of AsyncLiana.start ensures that a request has the method's type.
     private static Rpc describe(MethodDescriptor<? extends Message, ? extends Message> method) {
-        // The retry rules rely on this check: every write of these services has a writer field or is idempotent.
-        String service = method.getServiceName();
-        boolean supported = GraphGrpc.SERVICE_NAME.equals(service) || CountersGrpc.SERVICE_NAME.equals(service)
-                || AdminGrpc.getGetStatusMethod().getFullMethodName().equals(method.getFullMethodName());
-        if (!supported || !method.getType().clientSendsOneMessage()) {
-            throw LianaException.invalid("method", "must belong to the Graph or Counters service and take one request,"
-                    + " but is " + method.getFullMethodName());
-        }
         var proto = ((ProtoMethodDescriptorSupplier) method.getSchemaDescriptor()).getMethodDescriptor();
         var in = proto.getInputType();
         var out = proto.getOutputType();

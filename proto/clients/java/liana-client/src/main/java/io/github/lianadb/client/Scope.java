@@ -1,9 +1,10 @@
 package io.github.lianadb.client;
 
 import java.time.Duration;
+import java.util.function.Supplier;
 
-/** The settings that a view of a client applies to its calls. Without a session, {@code tokens} is null. */
-record Scope(Cluster cluster, long timeoutNanos, boolean linearizable, Tokens tokens) {
+/** The settings that a view of a client applies to its calls. Without a session, the supplier returns null. */
+record Scope(Cluster cluster, long timeoutNanos, boolean linearizable, Supplier<Tokens> tokens) {
     Scope withTimeout(Duration timeout) {
         return new Scope(cluster, nanos(timeout), linearizable, tokens);
     }
@@ -12,8 +13,14 @@ record Scope(Cluster cluster, long timeoutNanos, boolean linearizable, Tokens to
         return new Scope(cluster, timeoutNanos, true, tokens);
     }
 
-    Scope withTokens(Tokens tokens) {
+    Scope withTokens(Supplier<Tokens> tokens) {
         return new Scope(cluster, timeoutNanos, linearizable, tokens);
+    }
+
+    /** Keeps the calling thread's session for later calls on other threads. */
+    Scope withCurrentSession() {
+        Tokens current = tokens.get();
+        return withTokens(() -> current);
     }
 
     /** Converts a timeout. The limit is the age after which the server no longer applies a retry of a write. */

@@ -8,11 +8,11 @@ public class Session extends Liana {
     /** The name of the cookie in which all Liana clients keep the token. */
     public static final String COOKIE_NAME = "liana_session";
 
-    private final Tokens tokens;
+    final Tokens tokens;
 
     Session(Scope scope) {
         super(scope);
-        tokens = scope.tokens();
+        tokens = scope.tokens().get();
     }
 
     /** Returns the state of the session for {@link LianaClient#session(String)}. It is safe in a cookie. */

@@ -9,6 +9,9 @@ interface Task {
     /** Makes an attempt. The cluster calls it for a task that was waiting for a node. */
     void attempt();
 
+    /** Checks whether the current attempt is stuck. It must not end any other task. */
+    void tick();
+
     /** Ends the task early. If the cluster has stopped, it may be called on another thread instead of start. */
     void abort(LianaException cause);
 

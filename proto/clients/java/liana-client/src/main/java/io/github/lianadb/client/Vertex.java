@@ -23,11 +23,11 @@ public record Vertex(String type, String id) {
         return new Vertex(type, Long.toString(id));
     }
 
-    public static Vertex fromProto(io.github.lianadb.liana.v1.Vertex vertex) {
+    static Vertex fromProto(io.github.lianadb.liana.v1.Vertex vertex) {
         return new Vertex(vertex.getType(), vertex.getId());
     }
 
-    public io.github.lianadb.liana.v1.Vertex toProto() {
+    io.github.lianadb.liana.v1.Vertex toProto() {
         return io.github.lianadb.liana.v1.Vertex.newBuilder().setType(type).setId(id).build();
     }
 
@@ -48,7 +48,7 @@ public record Vertex(String type, String id) {
 
     /** Selects a counter of this vertex that the schema declares. */
     public Counter metric(String name) {
-        return new Counter(this, name, "");
+        return new Counter(this, name, "", false);
     }
 
     @Override

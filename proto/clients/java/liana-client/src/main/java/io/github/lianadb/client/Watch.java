@@ -12,10 +12,10 @@ import java.util.concurrent.CompletionException;
  * you can store it once you have processed the batch.
  *
  * <p>Iterate on one thread. The iteration ends after {@link #close}, which any thread may call, or when a watch with
- * {@code until_caught_up} has caught up. It throws {@link LianaException} if resuming is impossible, if the client is
- * closed or if the thread is interrupted.
+ * {@link WatchQuery#untilCaughtUp} has caught up. It throws {@link LianaException} if resuming is impossible, if the
+ * client is closed or if the thread is interrupted.
  */
-public final class Watch implements Iterable<WatchResponse>, AutoCloseable {
+public final class Watch implements Iterable<ChangeBatch>, AutoCloseable {
     private final Watcher watcher;
     private CompletableFuture<WatchResponse> next;
     private volatile boolean closed;
@@ -40,7 +40,7 @@ public final class Watch implements Iterable<WatchResponse>, AutoCloseable {
 
     /** Returns an iterator that continues after the last batch that any iterator of this watch returned. */
     @Override
-    public Iterator<WatchResponse> iterator() {
+    public Iterator<ChangeBatch> iterator() {
         return new Iterator<>() {
             private WatchResponse batch;
 
@@ -50,11 +50,11 @@ public final class Watch implements Iterable<WatchResponse>, AutoCloseable {
             }
 
             @Override
-            public WatchResponse next() {
+            public ChangeBatch next() {
                 if (!hasNext()) {
                     throw new NoSuchElementException();
                 }
-                WatchResponse result = batch;
+                ChangeBatch result = ChangeBatch.fromProto(batch);
                 batch = null;
                 next = null;
                 return result;

@@ -2,6 +2,7 @@ package io.github.lianadb.client;
 
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
+import io.github.lianadb.client.LianaException.Code;
 import io.github.lianadb.liana.v1.ChangesGrpc;
 import io.github.lianadb.liana.v1.WatchRequest;
 import io.github.lianadb.liana.v1.WatchResponse;
@@ -19,16 +20,21 @@ import java.util.function.Consumer;
  * its consumer asks for one, so a slow consumer causes no buffering. Its state belongs to the I/O thread.
  */
 final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
+    private static final int DEFAULT_HEARTBEAT_MILLIS = 5000;
+
     final Cluster cluster;
     /** The result of the first request for a batch, which the constructor makes. */
     final CompletableFuture<WatchResponse> first = new CompletableFuture<>();
     private final long timeoutNanos;
+    private final Observation observation;
     private WatchRequest request;
     private CompletableFuture<WatchResponse> waiter = first;
     private ClientCall<WatchRequest, WatchResponse> stream;
     private Node node;
     private Future<?> startTimer;
     private int retries;
+    private int overdueTicks; // It is negative until the next batch is due.
+    private int abandonedAttempts;
     private LianaException lastError;
     private volatile LianaException failure;
     private volatile boolean ended;
@@ -37,6 +43,7 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
         this.cluster = scope.cluster();
         this.timeoutNanos = scope.timeoutNanos();
         this.request = request;
+        observation = Observation.start(cluster.observer, ChangesGrpc.getWatchMethod().getFullMethodName());
         cluster.submit(this);
     }
 
@@ -59,14 +66,14 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
         return batch;
     }
 
-    CompletableFuture<Void> forEach(Consumer<WatchResponse> handler) {
+    CompletableFuture<Void> forEach(Consumer<ChangeBatch> handler) {
         var done = new CompletableFuture<Void>();
         done.whenComplete((ignored, e) -> cluster.cancel(this));
         consume(first, handler, done);
         return done;
     }
 
-    private void consume(CompletableFuture<WatchResponse> next, Consumer<WatchResponse> handler,
+    private void consume(CompletableFuture<WatchResponse> next, Consumer<ChangeBatch> handler,
             CompletableFuture<Void> done) {
         next.whenComplete((batch, error) -> cluster.callback(() -> {
             try {
@@ -75,7 +82,7 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
                 } else if (batch == null || done.isDone()) {
                     done.complete(null);
                 } else {
-                    handler.accept(batch);
+                    handler.accept(ChangeBatch.fromProto(batch));
                     consume(next(), handler, done);
                 }
             } catch (RuntimeException | Error e) {
@@ -98,11 +105,25 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
             return;
         }
         node = next;
+        overdueTicks = 0;
         try {
-            stream = node.open(ChangesGrpc.getWatchMethod(), CallOptions.DEFAULT, this, request, 1);
+            stream = node.open(ChangesGrpc.getWatchMethod(), CallOptions.DEFAULT, this, request, 1,
+                    observation.traceparent());
             node.calls++;
         } catch (RuntimeException e) {
             abort(LianaException.internal(e));
+        }
+    }
+
+    @Override
+    public void tick() {
+        if (stream == null || waiter == null) {
+            return;
+        }
+        overdueTicks++;
+        if (node.reportWait(overdueTicks, abandonedAttempts)) {
+            abandonedAttempts++;
+            stream.cancel("a node behind the proxy did not respond", null); // onClose resumes the watch.
         }
     }
 
@@ -112,9 +133,13 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
             return;
         }
         node.received = true;
+        int heartbeatMillis = request.getHeartbeatMs() == 0 ? DEFAULT_HEARTBEAT_MILLIS : request.getHeartbeatMs();
+        overdueTicks = -heartbeatMillis / Cluster.TICK_MILLIS;
+        abandonedAttempts = 0;
         startTimer.cancel(false);
         if (!batch.getResumeToken().isEmpty() && !batch.getResumeToken().equals(request.getResumeToken())) {
-            request = request.toBuilder().setResumeToken(batch.getResumeToken()).clearStart().build();
+            request = request.toBuilder().setResumeToken(batch.getResumeToken()).clearStart().clearCompleteAfter()
+                    .build();
             retries = 0;
         }
         var taker = waiter;
@@ -131,7 +156,7 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
         }
         LianaException e = status.isOk() ? null : LianaException.of(status, trailers);
         if (e == null && !request.getUntilCaughtUp()) { // A proxy can end a stream without an error.
-            e = LianaException.of(Status.Code.UNAVAILABLE, "the server ended the watch");
+            e = LianaException.of(Code.UNAVAILABLE, "the server ended the watch");
         }
         if (e == null || !e.temporary() && !e.reason().equals("SLOW_WATCHER")) {
             end(e);
@@ -159,6 +184,11 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
             if (stream != null) {
                 stream.cancel("the watch has ended", null);
             }
+        }
+        if (!ended && observation.call() != null) {
+            // Closing a watch is the normal way to end it.
+            boolean failed = cause != null && cause.code() != Code.CANCELLED;
+            cluster.callback(() -> observation.end(failed ? cause : null));
         }
         ended = true;
         if (waiter != null && cause != null) {

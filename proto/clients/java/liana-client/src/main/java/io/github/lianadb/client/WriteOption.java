@@ -38,19 +38,53 @@ public final class WriteOption {
         return new WriteOption("request_id", id);
     }
 
-    /** Requires that an edge of this type leads from the write's source to its destination. */
+    /**
+     * Requires that an edge of this type leads from the write's source to its destination. A write may have up to
+     * 4 conditions, and throws {@link LianaException.ConditionFailed} unless all hold.
+     */
     public static WriteOption ifExists(String edgeType) {
-        return condition(Condition.newBuilder().setType(edgeType).build());
+        return condition(Condition.newBuilder().setType(edgeType));
+    }
+
+    /** Requires that no edge of this type leads from the write's source to its destination. */
+    public static WriteOption unlessExists(String edgeType) {
+        return condition(Condition.newBuilder().setType(edgeType).setAbsent(true));
+    }
+
+    /** Requires that an edge of this type leads from the write's destination to its source. */
+    public static WriteOption ifReverseExists(String edgeType) {
+        return condition(Condition.newBuilder().setType(edgeType).setReverse(true));
     }
 
     /** Requires that no edge of this type leads from the write's destination to its source, such as a block. */
     public static WriteOption unlessReverseExists(String edgeType) {
-        return condition(Condition.newBuilder().setType(edgeType).setReverse(true).setAbsent(true).build());
+        return condition(Condition.newBuilder().setType(edgeType).setReverse(true).setAbsent(true));
     }
 
-    /** Adds one of up to 4 conditions. The write throws {@link LianaException.ConditionFailed} unless all hold. */
-    public static WriteOption condition(Condition condition) {
-        return new WriteOption("conditions", condition);
+    private static WriteOption condition(Condition.Builder condition) {
+        return new WriteOption("conditions", condition.build());
+    }
+
+    /** Accepts an edge time in 1970, which usually results from a number in the wrong unit. */
+    public static WriteOption allow1970() {
+        return new WriteOption("allow1970", true);
+    }
+
+    /**
+     * Accepts a time that is older than the type's {@code conflicts.by_time}. The write may then undo a delete that
+     * the server no longer remembers, so use it only to load history.
+     */
+    public static WriteOption allowOld() {
+        return new WriteOption("allow_old", true);
+    }
+
+    /**
+     * Stores a receipt of up to 64 bytes with an increment. It never expires, and a later increment of the counter
+     * with the same receipt throws {@link LianaException.ConditionFailed}.
+     */
+    public static WriteOption receipt(String name) {
+        Protos.checkText("receipt", name);
+        return new WriteOption("receipt", name);
     }
 
     /** Returns before the destination's incoming edges and their count reflect the write. */

@@ -8,10 +8,10 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertNull;
 
+import io.github.lianadb.client.LianaException.Code;
 import io.github.lianadb.liana.v1.MutateEdgesRequest;
 import io.github.lianadb.liana.v1.MutateEdgesResponse;
 import io.github.lianadb.liana.v1.Outcome;
-import io.grpc.Status.Code;
 import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Test;

@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.google.protobuf.ByteString;
 import com.google.protobuf.InvalidProtocolBufferException;
+import io.github.lianadb.client.LianaException.Code;
 import io.github.lianadb.liana.v1.CallFrame;
 import io.github.lianadb.liana.v1.CountersGrpc;
 import io.github.lianadb.liana.v1.IncrByRequest;
@@ -179,7 +180,7 @@ class TransportTest {
         client.close();
         Throwable cause = assertThrows(CompletionException.class, call::join).getCause();
         assertInstanceOf(LianaException.OutcomeUnknown.class, cause);
-        assertEquals(Status.Code.CANCELLED, assertThrows(LianaException.class, () -> client.incrBy(COUNTER, 1)).code());
+        assertEquals(Code.CANCELLED, assertThrows(LianaException.class, () -> client.incrBy(COUNTER, 1)).code());
         assertThrows(CompletionException.class, client.async().incrBy(COUNTER, 1)::join);
     }
 
