@@ -84,8 +84,10 @@ func checkClientsRun(t *testing.T, repo, dist string) {
 		mustRun(t, dir, nil, "mvn", "-q", "-B", "-DincludeScope=runtime", "-Dmdep.outputFile=classpath",
 			"org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath")
 		must(t, os.WriteFile(filepath.Join(dir, "Main.java"), fmt.Appendf(nil, javaProgram, addr), 0o644))
-		classPath := strings.TrimSpace(readFile(t, dir, "classpath")) + ":" +
-			filepath.Join(dist, "liana-client-"+testVersion+".jar")
+		if dependencies := strings.TrimSpace(readFile(t, dir, "classpath")); dependencies != "" {
+			t.Errorf("the client's POM has the dependencies %s, want none", dependencies)
+		}
+		classPath := filepath.Join(dist, "liana-client-"+testVersion+".jar")
 		requireText(t, "the output", mustRun(t, dir, nil, "java", "-cp", classPath, "Main.java"), "found=true")
 	})
 }

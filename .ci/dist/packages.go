@@ -65,8 +65,12 @@ func (r *release) packageJava() error {
 	err = copyFile(filepath.Join(dir, "pom.xml"), filepath.Join(r.out, fmt.Sprintf("liana-parent-%s.pom", r.version)))
 	for _, module := range modules {
 		name := fmt.Sprintf("%s-%s", module, r.version)
+		pom := "pom.xml"
+		if module == "liana-client" {
+			pom = "dependency-reduced-pom.xml" // It omits the libraries that the jar contains.
+		}
 		err = errors.Join(err,
-			copyFile(filepath.Join(dir, module, "pom.xml"), filepath.Join(r.out, name+".pom")),
+			copyFile(filepath.Join(dir, module, pom), filepath.Join(r.out, name+".pom")),
 			copyFile(filepath.Join(dir, module, "target", name+".jar"), filepath.Join(r.out, name+".jar")))
 	}
 	return err

@@ -36,6 +36,18 @@
       <version>42.7.7</version>
       <scope>runtime</scope>
     </dependency>
+    <dependency>
+      <groupId>io.github.lianadb</groupId>
+      <artifactId>liana-junit</artifactId>
+      <version>${project.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.junit.jupiter</groupId>
+      <artifactId>junit-jupiter</artifactId>
+      <version>${junit.version}</version>
+      <scope>test</scope>
+    </dependency>
   </dependencies>
 
   <build>
@@ -58,6 +70,85 @@
             </manifestEntries>
           </archive>
         </configuration>
+      </plugin>
+      <plugin>
+        <artifactId>maven-surefire-plugin</artifactId>
+        <executions>
+          <execution>
+            <id>default-test</id>
+            <configuration>
+              <systemPropertyVariables>
+                <expectedJars>grpc-api-1.76.0 protobuf-java-4.33.0 guava-33.5.0-jre</expectedJars>
+              </systemPropertyVariables>
+              <additionalClasspathDependencies>
+                <dependency>
+                  <groupId>com.google.protobuf</groupId>
+                  <artifactId>protobuf-java</artifactId>
+                  <version>4.33.0</version>
+                </dependency>
+                <dependency>
+                  <groupId>com.google.guava</groupId>
+                  <artifactId>guava</artifactId>
+                  <version>33.5.0-jre</version>
+                </dependency>
+                <dependency>
+                  <groupId>io.grpc</groupId>
+                  <artifactId>grpc-netty-shaded</artifactId>
+                  <version>1.76.0</version>
+                </dependency>
+                <dependency>
+                  <groupId>io.grpc</groupId>
+                  <artifactId>grpc-protobuf</artifactId>
+                  <version>1.76.0</version>
+                </dependency>
+                <dependency>
+                  <groupId>io.grpc</groupId>
+                  <artifactId>grpc-stub</artifactId>
+                  <version>1.76.0</version>
+                </dependency>
+              </additionalClasspathDependencies>
+            </configuration>
+          </execution>
+          <execution>
+            <id>old-libraries</id>
+            <goals>
+              <goal>test</goal>
+            </goals>
+            <configuration>
+              <test>LibrariesTest</test>
+              <systemPropertyVariables>
+                <expectedJars>grpc-api-1.22.3 protobuf-java-3.6.1 guava-22.0</expectedJars>
+              </systemPropertyVariables>
+              <additionalClasspathDependencies>
+                <dependency>
+                  <groupId>com.google.protobuf</groupId>
+                  <artifactId>protobuf-java</artifactId>
+                  <version>3.6.1</version>
+                </dependency>
+                <dependency>
+                  <groupId>com.google.guava</groupId>
+                  <artifactId>guava</artifactId>
+                  <version>22.0</version>
+                </dependency>
+                <dependency>
+                  <groupId>io.grpc</groupId>
+                  <artifactId>grpc-netty-shaded</artifactId>
+                  <version>1.22.3</version>
+                </dependency>
+                <dependency>
+                  <groupId>io.grpc</groupId>
+                  <artifactId>grpc-protobuf</artifactId>
+                  <version>1.22.3</version>
+                </dependency>
+                <dependency>
+                  <groupId>io.grpc</groupId>
+                  <artifactId>grpc-stub</artifactId>
+                  <version>1.22.3</version>
+                </dependency>
+              </additionalClasspathDependencies>
+            </configuration>
+          </execution>
+        </executions>
       </plugin>
     </plugins>
   </build>

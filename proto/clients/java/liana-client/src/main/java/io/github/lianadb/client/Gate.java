@@ -20,13 +20,15 @@ import java.util.function.BooleanSupplier;
  */
 final class Gate {
     private static final int SCOUT_MILLIS = 50;
+    private static final long SCOUT_NANOS_LEFT = 1_000_000_000;
 
     private final ScheduledExecutorService loop;
     private final int maxWaitingCalls;
     private final BooleanSupplier disconnected;
-    private final Set<Task> parked = new LinkedHashSet<>();
+    private final Set<Call<?, ?>> parked = new LinkedHashSet<>();
     private int pending;
     private int unansweredTicks;
+    private int ticksSinceEntry;
     private boolean scoutScheduled;
 
     Gate(ScheduledExecutorService loop, int maxWaitingCalls, BooleanSupplier disconnected) {
@@ -37,6 +39,7 @@ final class Gate {
 
     void tick() {
         unansweredTicks = pending == 0 ? 0 : unansweredTicks + 1;
+        ticksSinceEntry++;
     }
 
     boolean stalled() {
@@ -44,8 +47,10 @@ final class Gate {
     }
 
     /** Counts a new call, or aborts it and returns false. A call that has entered must leave. */
-    boolean enter(Task call) {
-        if (pending >= maxWaitingCalls && stalled()) {
+    boolean enter(Call<?, ?> call) {
+        // An occasional call may exceed the limit. Otherwise the calls to one shard could lock out all others.
+        boolean exempt = ticksSinceEntry >= 2 * Cluster.TICKS_PER_SECOND && !disconnected.getAsBoolean();
+        if (pending >= maxWaitingCalls && stalled() && !exempt) {
             String text = "the cluster is not answering, and the limit of " + maxWaitingCalls
                     + " waiting calls is reached; try again later, or raise maxWaitingCalls";
             Map<String, String> metadata = Map.of("limit", Integer.toString(maxWaitingCalls));
@@ -53,20 +58,21 @@ final class Gate {
             return false;
         }
         pending++;
+        ticksSinceEntry = 0;
         return true;
     }
 
-    void leave(Task call) {
+    void leave(Call<?, ?> call) {
         pending--;
         parked.remove(call);
     }
 
-    void park(Task call) {
+    void park(Call<?, ?> call) {
         parked.add(call);
         scheduleScout();
     }
 
-    boolean isParked(Task call) {
+    boolean isParked(Call<?, ?> call) {
         return parked.contains(call);
     }
 
@@ -74,9 +80,9 @@ final class Gate {
     void open() {
         unansweredTicks = 0;
         if (!parked.isEmpty()) {
-            List<Task> released = List.copyOf(parked);
+            List<Call<?, ?>> released = List.copyOf(parked);
             parked.clear();
-            released.forEach(Task::attempt);
+            released.forEach(Call::attempt);
         }
     }
 
@@ -88,11 +94,23 @@ final class Gate {
         }
     }
 
+    /** Prefers the call that has been parked longest, but not one that could expire before its answer arrives. */
+    private Call<?, ?> chooseScout() {
+        Call<?, ?> scout = null;
+        for (Call<?, ?> call : parked) {
+            scout = call;
+            if (call.remainingNanos() >= SCOUT_NANOS_LEFT) {
+                break;
+            }
+        }
+        return scout;
+    }
+
     /** It does not wait for the previous scout, which may be stuck on a paused node. */
     private void sendScout() {
         scoutScheduled = false;
         if (!parked.isEmpty()) {
-            Task scout = parked.iterator().next();
+            Call<?, ?> scout = chooseScout();
             parked.remove(scout);
             scout.attempt();
             scheduleScout();

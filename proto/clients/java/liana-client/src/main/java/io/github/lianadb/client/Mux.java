@@ -34,6 +34,8 @@ final class Mux extends ClientCall.Listener<CallFrame> {
     /** A frame is sent at this size, so that it stays below the server's limit of 60 KiB. */
     private static final int FULL_FRAME_BYTES = 24 << 10;
     private static final int MAX_CALLS = 512;
+    /** A live node answers the cancellation of an abandoned call in this time, which shows that the stream works. */
+    private static final int GRACE_TICKS = 2;
 
     private final Node node;
     private final Executor loop;
@@ -125,7 +127,7 @@ final class Mux extends ClientCall.Listener<CallFrame> {
             return;
         }
         silentTicks++;
-        if (node.reportWait(silentTicks, 0)) {
+        if (node.reportWait(ready ? silentTicks - GRACE_TICKS : silentTicks, 0)) {
             stuck = true;
             drain();
         }

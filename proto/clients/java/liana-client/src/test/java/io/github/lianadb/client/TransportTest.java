@@ -15,16 +15,18 @@ import io.github.lianadb.liana.v1.IncrByRequest;
 import io.github.lianadb.liana.v1.IncrByResponse;
 import io.github.lianadb.liana.v1.MultiplexerGrpc;
 import io.github.lianadb.liana.v1.WriterCall;
-import io.grpc.CallOptions;
-import io.grpc.Channel;
-import io.grpc.ClientCall;
-import io.grpc.ClientInterceptor;
 import io.grpc.Context;
-import io.grpc.MethodDescriptor;
 import io.grpc.Server;
 import io.grpc.Status;
 import io.grpc.netty.shaded.io.grpc.netty.NettyServerBuilder;
 import io.grpc.stub.StreamObserver;
+import io.opentelemetry.api.trace.Span;
+import io.opentelemetry.api.trace.StatusCode;
+import io.opentelemetry.api.trace.Tracer;
+import io.opentelemetry.sdk.testing.exporter.InMemorySpanExporter;
+import io.opentelemetry.sdk.trace.SdkTracerProvider;
+import io.opentelemetry.sdk.trace.data.SpanData;
+import io.opentelemetry.sdk.trace.export.SimpleSpanProcessor;
 import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.nio.ByteBuffer;
@@ -57,6 +59,7 @@ class TransportTest {
     private final List<WriterCall> unary = new CopyOnWriteArrayList<>();
     private volatile Consumer<StreamObserver<CallFrame>> onCall;
     private volatile int callId;
+    private volatile String traceparent;
     private Server server;
     private LianaClient client;
 
@@ -109,6 +112,11 @@ class TransportTest {
                 @Override
                 public void onNext(CallFrame frame) {
                     ByteString record = frame.getRecords();
+                    if (record.byteAt(0) == 8) {
+                        int end = 14 + record.byteAt(10);
+                        traceparent = record.substring(14, end).toStringUtf8();
+                        record = record.substring(end);
+                    }
                     callId = record.asReadOnlyByteBuffer().order(ByteOrder.LITTLE_ENDIAN).getInt(1);
                     try {
                         var request = IncrByRequest.parseFrom(record.substring(14 + record.byteAt(9)));
@@ -202,16 +210,52 @@ class TransportTest {
     }
 
     @Test
-    void anInterceptorThatThrowsFailsTheCall() {
-        var interceptor = new ClientInterceptor() {
+    void anObserverThatThrowsDoesNotFailTheCall() {
+        var broken = new CallObserver.ObservedCall() {
             @Override
-            public <Q, R> ClientCall<Q, R> interceptCall(MethodDescriptor<Q, R> m, CallOptions options, Channel next) {
+            public String traceparent() {
+                throw new ArithmeticException();
+            }
+
+            @Override
+            public void end(Throwable error) {
                 throw new ArithmeticException();
             }
         };
-        try (var traced = builder().interceptor(interceptor).build()) {
-            Throwable cause = assertThrows(LianaException.class, () -> traced.getCounter(COUNTER)).getCause();
-            assertInstanceOf(ArithmeticException.class, cause);
+        try (var traced = builder().observer(method -> broken).build()) {
+            assertEquals(1, traced.incrBy(COUNTER, 1).value());
+        }
+    }
+
+    @Test
+    void aMultiplexedCallCarriesItsOpenTelemetrySpan() {
+        onCall = out -> out.onError(Status.UNAVAILABLE.asException()); // The retry must not start another span.
+        var exporter = InMemorySpanExporter.create();
+        var provider = SdkTracerProvider.builder().addSpanProcessor(SimpleSpanProcessor.create(exporter)).build();
+        Tracer tracer = provider.get("test");
+        Span handler = tracer.spanBuilder("handler").startSpan();
+        var scope = handler.makeCurrent();
+        try (provider; scope; var traced = builder().observer(method -> TracedCall.start(tracer, method)).build()) {
+            while (!multiplexed.isDone()) {
+                exporter.reset();
+                traced.async().incrBy(COUNTER, 1).join();
+            }
+            assertThrows(LianaException.class, () -> traced.getCounter(COUNTER));
+            List<SpanData> spans = exporter.getFinishedSpanItems();
+            assertEquals(List.of(StatusCode.UNSET, StatusCode.ERROR),
+                    Protos.map(spans, span -> span.getStatus().getStatusCode()));
+            SpanData write = spans.get(0);
+            assertEquals("liana.v1.Counters/IncrBy", write.getName());
+            assertEquals(handler.getSpanContext(), write.getParentSpanContext());
+            assertEquals("00-" + write.getTraceId() + "-" + write.getSpanId() + "-01", traceparent);
+        }
+    }
+
+    @Test
+    void aNewClientAcceptsABurstAboveTheWaitingLimit() {
+        try (var limited = builder().maxWaitingCalls(1).build()) {
+            var calls = Stream.generate(() -> limited.async().incrBy(COUNTER, 1)).limit(5).toList();
+            calls.forEach(call -> assertEquals(1, call.join().value()));
         }
     }
 

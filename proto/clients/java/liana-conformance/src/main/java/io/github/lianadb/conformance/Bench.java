@@ -5,13 +5,13 @@ import io.github.lianadb.client.FeedQuery;
 import io.github.lianadb.client.LianaClient;
 import io.github.lianadb.client.ListKind;
 import io.github.lianadb.client.Vertex;
-import io.github.lianadb.liana.v1.Direction;
-import io.github.lianadb.liana.v1.GetVerticesRequest;
-import io.github.lianadb.liana.v1.GetVerticesResponse;
-import io.github.lianadb.liana.v1.GraphGrpc;
-import io.grpc.Grpc;
-import io.grpc.InsecureChannelCredentials;
-import io.grpc.ManagedChannel;
+import io.github.lianadb.shaded.io.grpc.Grpc;
+import io.github.lianadb.shaded.io.grpc.InsecureChannelCredentials;
+import io.github.lianadb.shaded.io.grpc.ManagedChannel;
+import io.github.lianadb.shaded.liana.v1.Direction;
+import io.github.lianadb.shaded.liana.v1.GetVerticesRequest;
+import io.github.lianadb.shaded.liana.v1.GetVerticesResponse;
+import io.github.lianadb.shaded.liana.v1.GraphGrpc;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -21,7 +21,10 @@ import java.util.concurrent.atomic.LongAdder;
 import java.util.function.LongSupplier;
 import java.util.function.Supplier;
 
-/** Reads feed pages in closed loops. The plain stub is the blocking one in both modes. */
+/**
+ * Reads feed pages in closed loops. The plain stub is the blocking one in both modes. It comes from the relocated
+ * classes in the client's jar, so both sides of the comparison use the same version of gRPC.
+ */
 final class Bench {
     private static final ListKind LIKES = ListKind.in("like");
     private static final FeedQuery QUERY = FeedQuery.builder().count(LIKES).viewerEdge("like").metric("views").build();
@@ -41,7 +44,7 @@ final class Bench {
     Map<String, ?> run(LianaClient client) {
         if (client != null) {
             return measure(async ? () -> loop(client, new CompletableFuture<>())
-                    : () -> thread(() -> sum(client.feed(viewer(), notes(), QUERY))));
+                    : () -> thread(() -> sum(client.getVertices(viewer(), notes(), QUERY))));
         }
         ManagedChannel channel = Grpc.newChannelBuilder(r.addrs.get(0), InsecureChannelCredentials.create()).build();
         try {
@@ -82,7 +85,7 @@ final class Bench {
     }
 
     private CompletableFuture<Void> loop(LianaClient client, CompletableFuture<Void> done) {
-        client.async().feed(viewer(), notes(), QUERY).thenAccept(items -> {
+        client.async().getVertices(viewer(), notes(), QUERY).thenAccept(items -> {
             if (count(sum(items))) {
                 loop(client, done);
             } else {
@@ -120,8 +123,8 @@ final class Bench {
     }
 
     private GetVerticesRequest request() {
-        var request = GetVerticesRequest.newBuilder().setViewer(viewer().toProto()).addViewerEdges("like")
-                .addMetrics("views");
+        var request = GetVerticesRequest.newBuilder().addViewerEdges("like").addMetrics("views");
+        request.getViewerBuilder().setType("user").setId(Long.toString(random(r.users)));
         request.addCountsBuilder().setType("like").setDirection(Direction.IN);
         var vertices = request.getVerticesBuilder().addTypes("note");
         for (int i = 0; i < r.page; i++) {

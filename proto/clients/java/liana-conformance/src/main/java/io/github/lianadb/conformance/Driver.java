@@ -6,13 +6,11 @@ import com.google.gson.FieldNamingPolicy;
 import com.google.gson.Gson;
 import com.google.gson.GsonBuilder;
 import io.github.lianadb.client.*;
-import io.github.lianadb.liana.v1.WatchRequest;
-import io.github.lianadb.liana.v1.WatchResponse;
-import io.github.lianadb.liana.v1.WatchStart;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
+import java.lang.reflect.Method;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -27,6 +25,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Phaser;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.LongAdder;
 import java.util.function.Consumer;
 import java.util.function.Function;
 
@@ -37,6 +36,7 @@ public final class Driver {
     private final PrintStream out = new PrintStream(System.out, true, UTF_8);
     private final Map<String, LianaClient> clients = new ConcurrentHashMap<>();
     private final Map<List<String>, Session> sessions = new ConcurrentHashMap<>();
+    private final Map<String, LongAdder> observed = new ConcurrentHashMap<>();
     private final boolean async;
 
     private Driver(boolean async) {
@@ -111,10 +111,7 @@ public final class Driver {
 
     private Map<String, ?> handle(Request r) {
         switch (r.op) {
-            case "connect" -> {
-                var builder = LianaClient.builder(r.addrs).apiKey(r.apiKey);
-                clients.put(r.client, (r.caFile.isEmpty() ? builder : builder.tls(Path.of(r.caFile))).build());
-            }
+            case "connect" -> connect(r);
             case "close" -> {
                 LianaClient client = client(r);
                 clients.remove(r.client);
@@ -128,6 +125,29 @@ public final class Driver {
             }
         }
         return Map.of();
+    }
+
+    private void connect(Request r) {
+        var builder = LianaClient.builder(r.addrs).apiKey(r.apiKey);
+        if (!r.caFile.isEmpty()) {
+            builder.tls(Path.of(r.caFile));
+        }
+        if (r.maxWaitingCalls != 0) {
+            builder.maxWaitingCalls(r.maxWaitingCalls);
+        }
+        var ended = new LongAdder();
+        if (!r.traceparent.isEmpty()) {
+            builder.observer(method -> new CountedCall(r.traceparent, ended));
+        }
+        observed.put(r.client, ended);
+        clients.put(r.client, builder.build());
+    }
+
+    private record CountedCall(String traceparent, LongAdder ended) implements CallObserver.ObservedCall {
+        @Override
+        public void end(Throwable error) {
+            ended.increment();
+        }
     }
 
     private Map<String, ?> call(Request r) {
@@ -145,7 +165,8 @@ public final class Driver {
                 yield withCount("exists", result.exists(), result.count());
             }
             case "has" -> Map.of("exists", call(r, l -> l.hasEdge(r.edge()), l -> l.hasEdge(r.edge())));
-            case "count" -> Map.of("count", call(r, l -> l.count(r.list()), l -> l.count(r.list())).toString());
+            case "count" -> Map.of("count",
+                    call(r, l -> l.countEdges(r.list()), l -> l.countEdges(r.list())).toString());
             case "list" -> Map.of("ids", map(list(r), e -> (r.in ? e.src() : e.dst()).id()));
             case "feed" -> feed(r);
             case "mutate" -> {
@@ -162,6 +183,13 @@ public final class Driver {
                 Counter c = Request.vertex(r.vertex).metric(r.metric);
                 yield Map.of("value", call(r, l -> l.getCounter(c), l -> l.getCounter(c)).toString());
             }
+            case "observed" -> Map.of("calls", observed.get(r.client).sum());
+            case "methods" -> {
+                Class<?> api = async ? AsyncLiana.class : Liana.class;
+                yield Map.of("ids", map(List.of(api.getMethods()), Method::getName));
+            }
+            case "exercise" -> Map.of("dump", Exercise.dump(view(r), r.method));
+            case "load" -> new Load(view(r), async).run(r.rate, r.millis);
             case "bench" -> new Bench(r, async).run(r.stubs ? null : client(r));
             default -> throw new UnsupportedOperationException("unknown op " + r.op);
         };
@@ -207,7 +235,7 @@ public final class Driver {
             return view(r).edges(r.list(), r.pageSize).stream().toList();
         }
         var edges = new ArrayList<Edge>();
-        view(r).async().forEachEdge(r.list(), r.pageSize, edges::add).join();
+        view(r).async().edges(r.list(), r.pageSize, edges::add).join();
         return edges;
     }
 
@@ -217,31 +245,32 @@ public final class Driver {
         FeedQuery query = (r.metric.isEmpty() ? builder : builder.metric(r.metric)).build();
         Vertex viewer = r.viewer.isEmpty() ? null : Request.vertex(r.viewer);
         List<Vertex> vertices = map(r.ids, id -> Vertex.of(r.vertexType, id));
-        List<FeedItem> items = call(r, l -> l.feed(viewer, vertices, query), l -> l.feed(viewer, vertices, query));
+        List<FeedItem> items =
+                call(r, l -> l.getVertices(viewer, vertices, query), l -> l.getVertices(viewer, vertices, query));
         return Map.of("counts", map(items, i -> Long.toString(i.count(incoming))),
                 "exists", map(items, i -> i.viewerHas(r.type)),
                 "metrics", r.metric.isEmpty() ? List.of() : map(items, i -> Long.toString(i.metric(r.metric))));
     }
 
     private void watch(Request r) {
-        var request = WatchRequest.newBuilder().setStart(r.fromOldest ? WatchStart.OLDEST : WatchStart.NOW)
-                .addAllEdgeTypes(r.type.isEmpty() ? List.of() : List.of(r.type)).build();
+        WatchQuery all = r.fromOldest ? WatchQuery.fromOldest() : WatchQuery.fromNow();
+        WatchQuery query = r.type.isEmpty() ? all : all.withEdgeTypes(r.type);
         var started = new AtomicBoolean();
-        Consumer<WatchResponse> handler = batch -> {
+        Consumer<ChangeBatch> handler = batch -> {
             if (!started.getAndSet(true)) {
                 write(r, Map.of("started", true));
             }
-            for (var change : batch.getChangesList()) {
-                Edge edge = Edge.fromProto(change.getEdge());
+            for (var change : batch.changes()) {
+                Edge edge = change.edge();
                 write(r, Map.of("change", Map.of(
-                        "kind", change.getKind().name(), "src", edge.src().toString(), "dst", edge.dst().toString())));
+                        "kind", change.kind().name(), "src", edge.src().toString(), "dst", edge.dst().toString())));
             }
         };
         if (async) {
-            client(r).async().watch(request, handler).join();
+            client(r).async().watch(query, handler).join();
             return;
         }
-        try (Watch watch = client(r).watch(request)) {
+        try (Watch watch = client(r).watch(query)) {
             watch.forEach(handler);
         }
     }

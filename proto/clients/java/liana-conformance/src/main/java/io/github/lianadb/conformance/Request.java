@@ -43,6 +43,10 @@ final class Request {
     long users;
     long notes;
     int page;
+    int maxWaitingCalls;
+    String traceparent = "";
+    String method = "";
+    int rate;
 
     record QuotaFields(String name, long limit, long periodSeconds) {}
 

@@ -9,14 +9,6 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.github.lianadb.client.*;
-import io.github.lianadb.liana.v1.CombineListsRequest;
-import io.github.lianadb.liana.v1.GraphGrpc;
-import io.github.lianadb.liana.v1.HideVertexRequest;
-import io.github.lianadb.liana.v1.Order;
-import io.github.lianadb.liana.v1.SetOp;
-import io.github.lianadb.liana.v1.TraverseRequest;
-import io.github.lianadb.liana.v1.WatchRequest;
-import io.github.lianadb.liana.v1.WatchStart;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
@@ -97,10 +89,11 @@ class ClientTest {
         assertEquals(new IncrResult(4, false), session.incrBy(views, 2, WriteOption.max(5)));
         List<ItemResult> results = session.incrByBatch(
                 List.of(Increment.of(Counter.of("visits"), 7), Increment.of(views, 6, five)));
-        assertEquals(new ItemResult(true, 7, null), results.get(0));
+        assertEquals(new ItemResult(true, 7, "", null), results.get(0));
         var error = assertInstanceOf(LianaException.QuotaExceeded.class, results.get(1).error());
         assertEquals(0, error.resetAt().getEpochSecond() % 86400);
-        assertEquals(List.of(4L, 7L), session.getCounters(List.of(views, Counter.of("visits"))));
+        assertEquals(List.of(4L, 7L),
+                session.getCounters(List.of(views, Counter.of("visits"))).stream().map(CounterValue::value).toList());
     }
 
     @Test
@@ -111,7 +104,7 @@ class ClientTest {
         ListKind reactions = ListKind.in("reaction");
         FeedQuery query = FeedQuery.builder().count(reactions).count(reactions.withLabel("wow")).viewerEdge("reaction")
                 .edgeDetails().topLabels(reactions, 1).newestNeighbors(reactions, 1).build();
-        List<FeedItem> page = session.feed(user(4), List.of(note(44), note(4)), query);
+        List<FeedItem> page = session.getVertices(user(4), List.of(note(44), note(4)), query);
         FeedItem item = page.get(1);
         assertEquals(List.of(2L, 1L), List.of(item.count(reactions), item.count(reactions.withLabel("wow"))));
         assertEquals(Optional.of(reaction), item.viewerEdge("reaction"));
@@ -120,8 +113,8 @@ class ClientTest {
         assertEquals(item.topLabels(reactions), session.topLabels(reactions.of(note(4)), 1));
         assertEquals(List.of(user(40)), item.newestNeighbors(reactions));
         assertThrows(IllegalArgumentException.class, () -> item.metric("views"));
-        assertFalse(session.feed(null, List.of(note(4)), query).get(0).viewerHas("reaction"));
-        assertEquals(List.of(), session.feed(user(4), List.of(), query));
+        assertFalse(session.getVertices(null, List.of(note(4)), query).get(0).viewerHas("reaction"));
+        assertEquals(List.of(), session.getVertices(user(4), List.of(), query));
     }
 
     @Test
@@ -129,8 +122,8 @@ class ClientTest {
         session.addEdge(Edge.of(user(5), "subscribe", Vertex.of("tag", "7")));
         FeedQuery query = FeedQuery.builder().viewerEdge("subscribe").build();
         for (String id : List.of("7", "07", "+7", "18446744073709551623")) {
-            assertEquals(id.equals("7"),
-                    session.feed(user(5), List.of(Vertex.of("tag", id)), query).get(0).viewerHas("subscribe"), id);
+            FeedItem item = session.getVertices(user(5), List.of(Vertex.of("tag", id)), query).get(0);
+            assertEquals(id.equals("7"), item.viewerHas("subscribe"), id);
         }
     }
 
@@ -144,29 +137,85 @@ class ClientTest {
         Page<Edge> first = session.listEdges(likes, 3, null);
         assertEquals(new Page<>(edges.subList(3, 5), ""), session.listEdges(likes, 3, first.nextPageToken()));
         assertEquals(edges, session.edges(likes).stream().toList());
-        assertEquals(2, session.count(likes.between(TIME.plusSeconds(1), TIME.plusSeconds(3))));
-        assertEquals(5, session.count(likes.between(Instant.EPOCH, Instant.MAX)));
+        assertEquals(edges.subList(1, 5), session.edges(likes.withSkip(1), 2).stream().toList());
+        assertEquals(2, session.countEdges(likes.between(TIME.plusSeconds(1), TIME.plusSeconds(3))));
+        assertEquals(5, session.countEdges(likes.between(Instant.EPOCH, Instant.MAX)));
     }
 
     @Test
-    void generatedRequestsUseTheSession() {
+    void traversalsAndSetsSpanSeveralResponses() {
         session.mutateEdges(IntStream.range(0, 3000)
                 .mapToObj(i -> Mutation.add(Edge.of(user(7), "follow", user(7000 + i)))).toList());
-        var traversal = TraverseRequest.newBuilder().setStart(user(7).toProto());
-        traversal.addStepsBuilder().setType("follow").setLimit(5000);
-        var reached = session.traverse(traversal.build());
-        assertEquals(3000, reached.getVerticesCount());
-        assertEquals(reached.getEnd().getToken(), session.token());
+        Session reader = LIANA.client().session();
+        var traversal = Traversal.from(user(7), Step.of(ListKind.out("follow")).withLimit(5000));
+        assertEquals(3000, reader.linearizable().traverse(traversal).vertices().size());
+        assertFalse(reader.token().isEmpty());
 
-        var union = CombineListsRequest.newBuilder().setOp(SetOp.UNION).setPageSize(2);
-        union.getABuilder().setVertex(user(7).toProto()).setType("follow");
-        union.getBBuilder().setVertex(user(70).toProto()).setType("follow");
-        assertEquals(2, session.call(GraphGrpc.getCombineListsMethod(), union.build()).getMembersCount());
+        var union = SetQuery.union(user(7).out("follow"), user(70).out("follow"));
+        assertEquals(2, session.combineLists(union, 2, null).items().size());
+        assertEquals(3000, session.members(union).stream().count());
+        var members = new ArrayList<Member>();
+        session.async().members(union, 2000, members::add).join();
+        assertEquals(3000, members.size());
+    }
 
-        var hide = HideVertexRequest.newBuilder().setVertex(user(70).toProto()).build();
-        session.call(GraphGrpc.getHideVertexMethod(), hide);
+    @Test
+    void jobsHideAndClearEdges() {
+        Duration wait = Duration.ofMinutes(1);
+        EdgeList likes = user(11).out("like");
+        session.addEdge(Edge.of(user(11), "like", note(11)));
+        session.hideVertex(user(11));
+        assertEquals(VertexJob.State.HIDDEN, session.waitForJob(user(11), wait).state());
         assertEquals("VERTEX_HIDDEN",
-                assertThrows(LianaException.class, () -> session.addEdge(Edge.of(user(70), "like", note(7)))).reason());
+                assertThrows(LianaException.class, () -> session.addEdge(Edge.of(user(11), "like", note(7)))).reason());
+        session.unhideVertex(user(11));
+        session.waitForJob(user(11), wait);
+        for (EdgeList part : List.of(likes.withLabel("a"), likes.withNeighborType("note"), likes.withSkip(1),
+                likes.between(TIME, null), likes.between(null, Instant.EPOCH))) {
+            assertThrows(LianaException.Invalid.class, () -> session.clearEdges(part));
+        }
+        assertEquals(1, session.linearizable().countEdges(likes));
+        session.clearEdges(likes);
+        session.waitForJob(user(11), "like", wait);
+        assertEquals(0, session.linearizable().countEdges(likes));
+    }
+
+    @Test
+    void batchReadsKeepTheOrderOfTheirArguments() {
+        Edge like = Edge.of(user(12), "like", note(12)).withTime(TIME);
+        session.addEdge(like);
+        session.addEdge(Edge.of(user(120), "follow", user(12)));
+        List<Edge> edges = List.of(Edge.of(user(120), "like", note(12)), like);
+        assertEquals(List.of(false, true), session.hasEdges(edges));
+        assertEquals(List.of(Optional.empty(), Optional.of(like)), session.getEdges(edges));
+        List<Vertex> notes = List.of(note(120), note(12));
+        assertEquals(List.of(List.of(0L, 0L), List.of(1L, 0L)),
+                session.countEdgesBatch(notes, List.of(ListKind.in("like"), ListKind.in("reaction"))));
+        var friends = session.intersectMany(IntersectQuery.of(user(120).out("follow"), ListKind.in("like"), notes));
+        assertEquals(List.of(), friends.get(0).members());
+        assertEquals(TIME, friends.get(1).members().get(0).bTime());
+    }
+
+    @Test
+    void countersCanBeSetAndDeleted() {
+        Counter views = note(13).metric("views");
+        session.setCounter(views, 5);
+        assertEquals(List.of(new CounterValue(views, 5, true, null)), session.getMetrics(note(13), "views"));
+        Counter binary = Counter.of(new byte[] {-1, 0});
+        session.setCounter(binary, 6);
+        assertEquals(6, session.getCounter(binary));
+        assertTrue(session.deleteCounter(binary));
+        assertFalse(session.getCounters(List.of(binary)).get(0).exists());
+    }
+
+    @Test
+    void aViewAsksForTheSessionOfEachCall(LianaClient client) {
+        var current = new ThreadLocal<Session>();
+        AsyncLiana view = client.withSessions(current::get).async();
+        view.incrBy(Counter.of("view"), 1).join();
+        current.set(session);
+        view.incrBy(Counter.of("view"), 1).join();
+        assertFalse(session.token().isEmpty());
     }
 
     @Test
@@ -183,29 +232,29 @@ class ClientTest {
     void aWatchEndsWhenItHasCaughtUpOrIsClosed() {
         Edge like = Edge.of(user(9), "like", note(9)).withTime(TIME);
         session.addEdge(like);
-        var request = WatchRequest.newBuilder().setVertex(user(9).toProto()).setStart(WatchStart.OLDEST);
+        var query = WatchQuery.fromOldest().withVertex(user(9));
         var edges = new ArrayList<Edge>();
-        try (Watch watch = session.watch(request.setUntilCaughtUp(true).build())) {
-            watch.forEach(batch -> batch.getChangesList().forEach(c -> edges.add(Edge.fromProto(c.getEdge()))));
+        try (Watch watch = session.watch(query.untilCaughtUp())) {
+            watch.forEach(batch -> batch.changes().forEach(c -> edges.add(c.edge())));
         }
         assertEquals(List.of(like), edges);
 
-        Watch endless = session.watch(request.setUntilCaughtUp(false).build());
+        Watch endless = session.watch(query);
         endless.forEach(batch -> endless.close());
-        var failing = session.async().watch(request.build(), batch -> {
+        var failing = session.async().watch(query, batch -> {
             throw new ArithmeticException();
         });
         assertInstanceOf(ArithmeticException.class, assertThrows(CompletionException.class, failing::join).getCause());
-        assertThrows(LianaException.Invalid.class, () -> session.watch(request.addEdgeTypes("unknown").build()));
+        assertThrows(LianaException.Invalid.class, () -> session.watch(query.withEdgeTypes("unknown")));
     }
 
     @Test
     void aRankingListsTheLargestCounts() throws InterruptedException {
         session.incrBy(note(10).metric("shares"), 3);
-        while (session.ranking("most_shared", 5).isEmpty()) { // A ranking does not follow the session.
+        while (session.getRanking("most_shared", 5).entries().isEmpty()) { // A ranking does not follow the session.
             Thread.sleep(20);
         }
-        assertEquals(List.of(new RankedVertex(note(10), 3)), session.ranking("most_shared", 5));
+        assertEquals(List.of(new RankedVertex(note(10), 3)), session.getRanking("most_shared", 5).entries());
     }
 
     @Test

@@ -1,0 +1,119 @@
+package io.github.lianadb.conformance;
+
+import static io.github.lianadb.client.WriteOption.*;
+
+import io.github.lianadb.client.*;
+import java.time.Duration;
+import java.time.Instant;
+import java.time.ZoneOffset;
+import java.util.List;
+import java.util.Map;
+import java.util.stream.Stream;
+
+/** Calls a typed method with every option. Both modes use the blocking calls, which wrap the asynchronous ones. */
+final class Exercise {
+    private static final Instant TIME = Instant.parse("2024-01-02T03:04:05.000006Z");
+    private static final Instant LATER = TIME.plusSeconds(60);
+    private static final Vertex USER = Vertex.of("user", "ann");
+    private static final Vertex NOTE = Vertex.of("note", "first");
+    private static final Edge EDGE = new Edge(USER, "like", NOTE, TIME, List.of("fire"), Map.of("k", "v"), LATER);
+    private static final ListKind LIKES = ListKind.in("like");
+    private static final ListKind KIND = LIKES.withNeighborType("user").withLabel("fire");
+    private static final EdgeList LIST = KIND.of(NOTE).between(TIME, LATER);
+    private static final EdgeList OPERAND = LIST.withLabel("");
+    private static final SetQuery SET = SetQuery.intersection(OPERAND, OPERAND).withMaxEdges(9);
+    private static final List<Counter> COUNTERS =
+            List.of(NOTE.metric("views"), Counter.of("key"), Counter.of(new byte[] {-1}));
+    private static final WriteOption ID = requestId("id");
+    private static final WriteOption QUOTA = quota(Quota.perDay("daily", 5).withOffset(ZoneOffset.ofHours(8)));
+    private static final WriteOption CONDITION = unlessReverseExists("block");
+    private static final WriteOption[] EDGE_OPTIONS = {ID, CONDITION, forwardOnly(), returnCount(), allow1970()};
+    private static final WriteOption[] INCREMENT_OPTIONS = {min(1), max(9), expireAt(LATER), QUOTA, receipt("r")};
+
+    private Exercise() {}
+
+    static String dump(Liana liana, String method) {
+        try {
+            return call(liana, method).toString();
+        } catch (LianaException e) {
+            return e + " " + e.metadata();
+        }
+    }
+
+    private static Object call(Liana liana, String method) {
+        return switch (method) {
+            case "addEdge" -> liana.addEdge(EDGE, plus(EDGE_OPTIONS, QUOTA, upsert(), allowOld()));
+            case "updateEdge" -> liana.updateEdge(EDGE, plus(EDGE_OPTIONS, allowOld()));
+            case "toggleEdge" -> liana.toggleEdge(EDGE, plus(EDGE_OPTIONS, QUOTA));
+            case "deleteEdge" -> liana.deleteEdge(EDGE, plus(EDGE_OPTIONS, deleteAt(TIME), allowOld()));
+            case "mutateEdges" -> {
+                Mutation add = Mutation.add(EDGE, QUOTA, CONDITION);
+                yield describe(liana.mutateEdges(List.of(add, add), ID, forwardOnly(), allow1970(), allowOld()));
+            }
+            case "getEdge" -> liana.getEdge(EDGE);
+            case "hasEdge" -> liana.hasEdge(EDGE);
+            case "hasEdges" -> List.of(liana.hasEdges(List.of(EDGE)), liana.getEdges(List.of(EDGE)));
+            case "listEdges" -> liana.listEdges(LIST, 9, "page");
+            case "edges" -> liana.edges(LIST.withSkip(3)).stream().findFirst();
+            case "countEdges" -> liana.countEdges(LIST);
+            case "countEdgesBatch" -> liana.countEdgesBatch(List.of(NOTE), List.of(KIND), TIME, LATER);
+            case "topLabels" -> liana.topLabels(OPERAND, 3);
+            case "getVertices" -> getVertices(liana);
+            case "getRanking" -> liana.getRanking("top", 3);
+            case "traverse" -> {
+                Step step = Step.of(OPERAND.kind()).withOrder(Order.OLDEST_FIRST).between(TIME, LATER).withLimit(3);
+                yield liana.traverse(Traversal.from(NOTE, step).withDepth(2).withLimit(5).withMaxEdges(9));
+            }
+            case "combineLists" -> liana.combineLists(SET, 9, "page");
+            case "members" -> liana.members(SET).stream().findFirst();
+            case "intersectMany" -> liana.intersectMany(
+                    IntersectQuery.of(OPERAND, LIKES, List.of(NOTE)).between(TIME, LATER).withLimit(3).withMaxEdges(9));
+            case "deleteVertex" -> liana.deleteVertex(USER);
+            case "hideVertex" -> liana.hideVertex(USER);
+            case "unhideVertex" -> liana.unhideVertex(USER);
+            case "clearEdges" -> liana.clearEdges(LIKES.of(NOTE).between(null, TIME));
+            case "getVertexJob" -> liana.getVertexJob(USER, "like");
+            case "listJobs" -> liana.listJobs();
+            case "incrBy" -> COUNTERS.stream().map(c -> liana.incrBy(c, 2, plus(INCREMENT_OPTIONS, ID))).toList();
+            case "incrByBatch" -> describe(
+                    liana.incrByBatch(COUNTERS.stream().map(c -> Increment.of(c, 2, INCREMENT_OPTIONS)).toList(), ID));
+            case "getCounter" -> liana.getCounter(COUNTERS.get(0));
+            case "getCounters" -> liana.getCounters(COUNTERS);
+            case "getMetrics" -> liana.getMetrics(NOTE, "views");
+            case "setCounter" -> {
+                COUNTERS.forEach(c -> liana.setCounter(c, 2, ID, expireAt(LATER)));
+                yield "";
+            }
+            case "deleteCounter" -> COUNTERS.stream().map(c -> liana.deleteCounter(c, ID)).toList();
+            case "watch" -> {
+                WatchQuery query = WatchQuery.fromOldest().completeAfter(TIME).withKinds(Change.Kind.EDGE_ADDED)
+                        .withEdgeTypes("like").withVertexTypes("note").withVertex(NOTE)
+                        .withHeartbeat(Duration.ofSeconds(1)).untilCaughtUp();
+                yield List.of(firstBatch(liana, query), firstBatch(liana, query.resumeAfter("token")));
+            }
+            default -> throw new UnsupportedOperationException("unknown method " + method);
+        };
+    }
+
+    private static WriteOption[] plus(WriteOption[] options, WriteOption... more) {
+        return Stream.concat(Stream.of(options), Stream.of(more)).toArray(WriteOption[]::new);
+    }
+
+    private static List<String> describe(List<ItemResult> results) {
+        return results.stream().map(r -> r.succeeded() ? r.toString() : r + " " + r.error().metadata()).toList();
+    }
+
+    private static List<?> getVertices(Liana liana) {
+        FeedQuery query = FeedQuery.builder().count(KIND).metric("views").viewerEdge("like").edgeDetails()
+                .topLabels(KIND, 3).newestNeighbors(KIND, 3).build();
+        FeedItem item = liana.getVertices(USER, List.of(NOTE), query).get(0);
+        return List.of(item.count(KIND), item.metric("views"), item.viewerEdge("like"), item.topLabels(KIND),
+                item.newestNeighbors(KIND));
+    }
+
+    private static ChangeBatch firstBatch(Liana liana, WatchQuery query) {
+        try (Watch watch = liana.watch(query)) {
+            return watch.iterator().next();
+        }
+    }
+}
