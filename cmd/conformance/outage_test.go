@@ -144,15 +144,16 @@ func testWaitingLimit(sc *scenario) {
 	})
 }
 
-// A leaderlessNode counts the attempts that it rejects until it recovers.
+// A leaderlessNode counts the attempts that it rejects until it recovers. It always answers reads of
+// favorites, as if they were on another shard.
 type leaderlessNode struct {
 	pb.UnimplementedGraphServer
 	recovered atomic.Bool
 	attempts  atomic.Int64
 }
 
-func (n *leaderlessNode) HasEdge(context.Context, *pb.HasEdgeRequest) (*pb.HasEdgeResponse, error) {
-	if n.recovered.Load() {
+func (n *leaderlessNode) HasEdge(_ context.Context, req *pb.HasEdgeRequest) (*pb.HasEdgeResponse, error) {
+	if n.recovered.Load() || req.GetType() == "favorite" {
 		return &pb.HasEdgeResponse{}, nil
 	}
 	n.attempts.Add(1)
@@ -179,5 +180,21 @@ func testSharedWaiting(sc *scenario) {
 		})
 		n.recovered.Store(true)
 		b.drain()
+	})
+}
+
+// The calls that wait for one shard do not block the calls to another.
+func testOneShardDown(sc *scenario) {
+	sc.each(func(a actor) {
+		n := &leaderlessNode{}
+		a = a.connectTo(serveFakeNode(a, n))
+		var waiting sync.WaitGroup
+		defer waiting.Wait()
+		defer n.recovered.Store(true)
+		for range 10 {
+			waiting.Go(func() { a.call(a.edge("has", 0, "like", 0)) })
+		}
+		time.Sleep(2 * time.Second) // The client becomes stalled.
+		concurrently(10, func(int) { a.within(faultTimeout).call(a.edge("has", 0, "favorite", 0)) })
 	})
 }

@@ -68,6 +68,7 @@ func TestClients(t *testing.T) {
 		s.run(t, "MethodNames", testMethodNames)
 		s.run(t, "Fields", testFields)
 		s.run(t, "SharedWaiting", testSharedWaiting)
+		s.run(t, "OneShardDown", testOneShardDown)
 	})
 	t.Run("Plain", func(t *testing.T) {
 		traces := startCollector(t)
