@@ -13,12 +13,14 @@ with liana.Client(sys.argv[1] if len(sys.argv) > 1 else "127.0.0.1:7400") as cli
     for note in (21, 22, 23):
         result = session.add_edge("user:301", "like", ("note", note), return_count=True)
         print(f"likes of note {note}: {result.count}")
-    session.incr("note:21", "views")
+    session.incr_by("note:21", "views")
 
     # The user's next request can reach another process, which has only the token from a cookie.
     session = client.session(session.token)
     notes = [21, 22, 23, 24]
-    feed = session.feed("note", notes, incoming=["like"], metrics=["views"], viewer="user:301", viewer_edges=["like"])
+    feed = session.get_vertices(
+        "note", notes, incoming=["like"], metrics=["views"], viewer="user:301", viewer_edges=["like"]
+    )
     for i, note in enumerate(notes):
         liked, likes, views = feed.viewer_edges["like"][i], feed.incoming["like"][i], feed.metrics["views"][i]
         print(f"note {note}: liked={liked} likes={likes} views={views}")

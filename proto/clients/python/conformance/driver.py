@@ -8,15 +8,18 @@ import contextlib
 import inspect
 import json
 import random
+import re
 import sys
 import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 from pathlib import Path
 from typing import Any, TypeVar
 
 import grpc
+from exercises import EXERCISES
 
 import liana
 from liana import pb
@@ -61,11 +64,45 @@ def with_count(response: Json, count: int | None) -> Json:
     return response if count is None else {**response, "count": str(count)}
 
 
+def quota_of(fields: Json) -> liana.Quota:
+    return liana.Quota(fields["name"], fields["limit"], timedelta(seconds=fields["period_seconds"]))
+
+
+def dump_error(error: liana.LianaError) -> str:
+    if isinstance(error, liana.BatchError):
+        return repr((error.results, {i: dump_error(item) for i, item in error.errors.items()}))
+    return repr((error, error.metadata))
+
+
+async def first_result(result: Any) -> object:
+    """Returns the result of a call, the first item of an iterator or the first batch with changes."""
+    if not isinstance(result, (Iterator, AsyncIterator)):
+        return await value(result)
+    async for item in each(result):
+        if not isinstance(item, liana.ChangeBatch) or item.changes:
+            return item
+    return None
+
+
+class Observer:
+    def __init__(self, traceparent: str) -> None:
+        self.traceparent = traceparent
+        self.ended: list[str] = []
+
+    @contextlib.contextmanager
+    def __call__(self, method: str) -> Iterator[str]:
+        try:
+            yield self.traceparent
+        finally:
+            self.ended.append(method)
+
+
 class Driver:
     def __init__(self, blocking: bool) -> None:
         self.blocking = blocking
         self.clients: dict[str, AnyClient] = {}
         self.sessions: dict[tuple[str, str], AnyClient] = {}
+        self.observers: dict[str, Observer] = {}
         self.output = threading.Lock()
 
     def reply(self, request: Json, response: Json) -> None:
@@ -88,8 +125,17 @@ class Driver:
             case "connect":
                 tls = liana.TLS(ca=Path(r["ca_file"]).read_bytes()) if r.get("ca_file") else None  # noqa: ASYNC240
                 cls = liana.Client if self.blocking else liana.AsyncClient
-                self.clients[name] = cls(r.get("addrs") or [], tls=tls, api_key=r.get("api_key"))
+                options: Json = {"tls": tls, "api_key": r.get("api_key")}
+                if r.get("max_waiting_calls"):
+                    options["max_waiting_calls"] = r["max_waiting_calls"]
+                if r.get("traceparent"):
+                    options["observer"] = self.observers[name] = Observer(r["traceparent"])
+                self.clients[name] = cls(r.get("addrs") or [], **options)
                 return {}
+            case "observed":
+                return {"calls": len(self.observers[name].ended)}
+            case "methods":
+                return {"ids": [method for method in dir(self.clients[name]) if not method.startswith("_")]}
             case "close":
                 await value(self.clients[name].close())
                 return {}
@@ -110,7 +156,7 @@ class Driver:
             case "token":
                 return {"token": c.token}
             case "add":
-                quota = pb.Quota(**r["quota"]) if r.get("quota") else None
+                quota = quota_of(r["quota"]) if r.get("quota") else None
                 result = await value(c.add_edge(src, edge_type, dst, labels=labels, quota=quota, return_count=counted))
                 return with_count({"changed": result.changed}, result.count)
             case "delete":
@@ -127,9 +173,9 @@ class Driver:
                 edges = c.edges(vertex, edge_type, incoming=incoming, page_size=r.get("page_size") or 100)
                 return {"ids": [(edge.src if incoming else edge.dst).id async for edge in each(edges)]}
             case "feed":
-                result = await value(c.feed(
-                    r["vertex_type"], r.get("ids") or [], incoming=[edge_type], metrics=[metric], viewer=r["viewer"],
-                    viewer_edges=[edge_type],
+                result = await value(c.get_vertices(
+                    r["vertex_type"], r.get("ids") or [], incoming=[edge_type], metrics=[metric],
+                    viewer=r.get("viewer") or None, viewer_edges=[edge_type],
                 ))
                 return {
                     "counts": [str(n) for n in result.incoming[edge_type]],
@@ -139,20 +185,64 @@ class Driver:
             case "mutate":
                 return {"results": await self.mutate(c, r.get("mutations") or [])}
             case "incr":
-                return {"value": str((await value(c.incr(vertex, metric, int(r.get("delta") or 0)))).value)}
+                return {"value": str((await value(c.incr_by(vertex, metric, int(r.get("delta") or 0)))).value)}
             case "get":
                 return {"value": str(await value(c.get_counter(vertex, metric)))}
+            case "exercise":
+                return {"dump": await self.exercise(c, r["method"])}
+            case "load":
+                return await self.load(c, r["rate"], r["millis"])
             case "watch":
                 await self.watch(c, r)
         raise ValueError(f"unknown op {r['op']}")
 
     async def mutate(self, c: Any, items: list[Json]) -> list[str]:
+        mutations = [liana.Mutation(m["op"], m["src"], m["type"], m["dst"]) for m in items]
+        outcomes = {}
         try:
-            changed = await value(c.mutate(liana.mutation(m["op"], m["src"], m["type"], m["dst"]) for m in items))
+            results = dict(enumerate(await value(c.mutate_edges(mutations))))
         except liana.BatchError as e:
-            outcomes = enumerate(e.response.outcomes)
-            return [e.errors[i].reason if i in e.errors else pb.Outcome.Name(outcome) for i, outcome in outcomes]
-        return ["CHANGED" if item else "UNCHANGED" for item in changed]
+            results = e.results
+            outcomes = {i: error.reason for i, error in e.errors.items()}
+        for i, result in results.items():
+            outcomes[i] = "CHANGED" if result.changed else "UNCHANGED"
+        return [outcomes[i] for i in range(len(items))]
+
+    async def exercise(self, c: Any, method: str) -> str:
+        name = re.sub("([A-Z])", r"_\1", method).lower()
+        dumps = []
+        for call in EXERCISES[name]:
+            try:
+                dumps.append(repr(await first_result(call(getattr(c, name)))))
+            except liana.LianaError as e:
+                dumps.append(dump_error(e))
+        return "\n".join(dumps)
+
+    async def load(self, c: Any, rate: int, millis: int) -> Json:
+        total, start, succeeded = rate * millis // 1000, time.monotonic(), list[bool]()
+
+        async def call(n: int) -> None:
+            with contextlib.suppress(liana.LianaError):
+                if n % 10 == 9:
+                    await value(c.add_edge(("user", n), "like", ("note", n)))
+                else:
+                    await value(c.count_edges(("note", n), "like", incoming=True))
+                succeeded.append(True)
+
+        sleep: Any = time.sleep if self.blocking else asyncio.sleep
+        tasks = set[asyncio.Task[None]]()
+        with ThreadPoolExecutor(total + 1) as threads:
+            for n in range(total):
+                await value(sleep(max(start + n / rate - time.monotonic(), 0)))
+                if self.blocking:
+                    threads.submit(run_blocking, call(n))
+                else:
+                    task = asyncio.create_task(call(n))
+                    tasks.add(task)
+                    task.add_done_callback(tasks.discard)
+        if tasks:
+            await asyncio.gather(*tasks)
+        return {"calls": len(succeeded), "failures": total - len(succeeded)}
 
     async def watch(self, c: Any, r: Json) -> None:
         started = False
@@ -162,8 +252,8 @@ class Driver:
                 started = True
                 self.reply(r, {"started": True})
             for change in batch.changes:
-                src, dst = (f"{v.type}:{v.id}" for v in (change.edge.src, change.edge.dst))
-                self.reply(r, {"change": {"kind": pb.ChangeKind.Name(change.kind), "src": src, "dst": dst}})
+                src, dst = (str(change.edge.src), str(change.edge.dst)) if change.edge else ("", "")
+                self.reply(r, {"change": {"kind": change.kind.name, "src": src, "dst": dst}})
 
     async def bench(self, r: Json) -> Json:
         if not r.get("stubs"):
@@ -177,7 +267,7 @@ class Driver:
             await value(channel.close())
 
     async def read_feed(self, client: Any, viewer: int, ids: list[int]) -> int:
-        page = client.feed(
+        page = client.get_vertices(
             "note", ids, incoming=["like"], metrics=["views"], viewer=("user", viewer), viewer_edges=["like"]
         )
         feed: liana.Feed = page if self.blocking else await page

@@ -24,12 +24,12 @@ stop, watching = threading.Event(), threading.Event()
 
 async def increment_concurrently() -> None:
     for _ in range(CALLS // 4):
-        await asyncio.gather(*(async_client.incr(key="forks") for _ in range(4)))
+        await asyncio.gather(*(async_client.incr_by(key="forks") for _ in range(4)))
 
 
 def work() -> None:
     for _ in range(CALLS):
-        client.incr(key="forks")
+        client.incr_by(key="forks")
     asyncio.run(increment_concurrently())
 
 

@@ -59,5 +59,5 @@ def test_a_write_finds_the_leader(liana_server: Server) -> None:
         client.add_edge("user:1", "like", "note:1")  # Its hint covers only one of the two shards.
         assert pool.routes.leader(unlike) is pool._nodes[0]
         assert pool.routes.leader(pb.IncrByRequest()) is None
-        client.incr(key="k")
+        client.incr_by(key="k")
         assert pool.routes.leader(pb.IncrByRequest()) is pool._nodes[0]

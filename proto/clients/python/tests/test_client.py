@@ -7,7 +7,7 @@ import signal
 import socket
 import time
 from collections.abc import AsyncGenerator, Callable, Generator
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -15,8 +15,9 @@ import pytest
 
 import liana
 from liana import pb, rpc
+from liana._call import Call
 from liana._mux import Multiplexer
-from liana._transport import AsyncTransport, Route
+from liana._transport import AsyncTransport
 from liana.testing import Server
 from liana.v1 import counters_pb2, graph_pb2
 
@@ -26,8 +27,8 @@ if TYPE_CHECKING:
     async def check_types(client: liana.Client, async_client: liana.AsyncClient) -> None:
         assert_type(client.session().has_edge("user:1", "like", "note:1"), bool)
         assert_type(await async_client.session().toggle_edge("user:1", "like", "note:1"), liana.ToggleResult)
-        assert_type(client.edges("user:1", "like"), Generator[pb.Edge, None, None])
-        assert_type(async_client.watch(), AsyncGenerator[pb.WatchResponse, None])
+        assert_type(client.edges("user:1", "like"), Generator[liana.Edge, None, None])
+        assert_type(async_client.watch(), AsyncGenerator[liana.ChangeBatch, None])
         assert_type(await async_client.call(rpc.HideVertex, pb.HideVertexRequest()), pb.VertexJob)
         client.add_edge("user:1", "like", 7)  # type: ignore[arg-type]
         async_client.has_edge("user:1", "like", "note:1")  # type: ignore[unused-coroutine]
@@ -58,10 +59,14 @@ def test_every_application_method_is_listed() -> None:
         ("token", lambda c: c.token),
         ("src", lambda c: c.has_edge("42", "like", "note:1")),
         ("dst", lambda c: c.has_edge("user:1", "like", ("note", 2.0**60))),
-        ("ids", lambda c: c.feed("note", [1, True])),
-        ("ids", lambda c: c.feed("note", "123")),
+        ("ids", lambda c: c.get_vertices("note", [1, True])),
+        ("ids", lambda c: c.get_vertices("note", "123")),
         ("labels", lambda c: c.add_edge("user:1", "like", "note:1", labels="heart")),
         ("time", lambda c: c.add_edge("user:1", "like", "note:1", time=datetime(2024, 1, 1))),
+        ("time", lambda c: c.add_edge("user:1", "like", "note:1", time=1704067200)),
+        ("quota.period", lambda c: c.incr_by(key="k", quota=liana.Quota("q", 1, timedelta(seconds=1.5)))),
+        ("dsts", lambda c: c.has_edges(["user:1"], "like", ["note:1", "post:1"])),
+        ("max_waiting_calls", lambda c: liana.Client("127.0.0.1:1", max_waiting_calls=0)),
         ("counter", lambda c: c.get_counter("note:1")),
         ("request", lambda c: c.call(rpc.AddEdge, pb.ToggleEdgeRequest())),
     ],
@@ -84,59 +89,92 @@ def test_options(liana_client: liana.Client) -> None:
     session, big, when = liana_client.session(), 2**64 - 2, datetime(2024, 1, 1, 0, 0, 0, 1, timezone.utc)
     post = ("post", big)
     added = session.add_edge("user:1", "react", post, labels=["heart"], properties={"via": "web"}, time=when)
-    assert added == liana.WriteResult(changed=True, count=None, previous_label="")
+    assert added == liana.WriteResult(changed=True, count=None, previous_label="", created=True)
     edge = session.get_edge("user:1", "react", post)
-    assert (edge.dst.id, edge.time, dict(edge.properties)) == (str(big), 1704067200000001, {"via": "web"})
-    assert session.count_edges(edge.dst, "react", incoming=True, label="heart", since=when) == 1
-    assert session.count_edges(edge.dst, "react", incoming=True, until=when) == 0
+    assert (edge.dst.id, edge.time, dict(edge.properties)) == (str(big), when, {"via": "web"})
+    assert session.count_edges(edge.dst, "react", incoming=True, label="heart", window=liana.Window(since=when)) == 1
+    assert session.count_edges(edge.dst, "react", incoming=True, window=liana.Window(until=when)) == 0
     assert session.toggle_edge("user:1", "react", post, label="laugh") == liana.ToggleResult(True, None, "heart")
     with pytest.raises(liana.ConditionFailedError):
-        session.add_edge("user:1", "save", post, conditions=[pb.Condition(type="react", absent=True)])
+        session.add_edge("user:1", "save", post, conditions=[liana.Condition(type="react", absent=True)])
     with pytest.raises(liana.NotFoundError):
         session.get_edge("user:1", "save", post)
 
-    assert session.incr(post, "claps", 5, max=5) == liana.IncrResult(5, True)
-    assert session.incr(post, "claps", max=5) == liana.IncrResult(5, False)
-    assert [session.incr(key="k", request_id="once").value for _ in range(2)] == [1, 1]
-    limited = liana.increment(key="limited", delta=2)
-    limited.quota.CopyFrom(pb.Quota(name="q", limit=1, period_seconds=60))
+    assert session.incr_by(post, "claps", 5, max=5) == liana.IncrResult(5, True)
+    assert session.incr_by(post, "claps", max=5) == liana.IncrResult(5, False)
+    assert [session.incr_by(key="k", request_id="once").value for _ in range(2)] == [1, 1]
+    limited = liana.Increment(key="limited", delta=2, quota=liana.Quota("q", 1, timedelta(minutes=1)))
     with pytest.raises(liana.BatchError) as caught:
-        session.incr_batch([liana.increment(key="k"), limited])
+        session.incr_by_batch([liana.Increment(key="k"), limited])
     batch = pickle.loads(pickle.dumps(caught.value.errors))
     assert (list(batch), type(batch[1]), batch[1].metadata["limit"]) == ([1], liana.QuotaExceededError, "1")
-    assert caught.value.response.results[0].value == session.get_counter(key="k") == 2
+    assert caught.value.results[0].value == session.get_counter(key="k") == 2
 
     for first in (big, str(big)):
-        assert session.feed("post", [first, 1], incoming=["react"], metrics=["claps"]) == liana.Feed(
-            incoming={"react": [1, 0]}, outgoing={}, metrics={"claps": [5, 0]}, viewer_edges={}
+        assert session.get_vertices("post", [first, 1], incoming=["react"], metrics=["claps"]) == liana.Feed(
+            incoming={"react": [1, 0]}, outgoing={}, metrics={"claps": [5, 0]}, viewer_edges={}, edge_details={},
+            counts={}, top_labels={}, newest_neighbors={},
         )
     with pytest.raises(liana.InvalidError, match="ids"):
-        session.feed("post", [1, 2**64], metrics=["claps"])
-    assert session.feed("user", [1], outgoing=["react", "save"]).outgoing == {"react": [1], "save": [0]}
+        session.get_vertices("post", [1, 2**64], metrics=["claps"])
+    assert session.get_vertices("user", [1], outgoing=["react", "save"]).outgoing == {"react": [1], "save": [0]}
 
-    assert session.mutate(liana.mutation("add", "user:1", "save", ("post", n)) for n in (1, 2, 1)) == [1, 1, 0]
-    saved, reacted = (pb.EdgeList(vertex=edge.src, type=name) for name in ("save", "react"))
-    request = pb.CombineListsRequest(op=pb.UNION, a=saved, b=reacted, page_size=1)
-    assert [member.id for member in session.combine_lists(request)] == ["1", "2", str(big)]
-    assert request == pb.CombineListsRequest(op=pb.UNION, a=saved, b=reacted, page_size=1)
+    results = session.mutate_edges(liana.Mutation("add", "user:1", "save", ("post", n)) for n in (1, 2, 1))
+    assert [result.changed for result in results] == [True, True, False]
+    saved, reacted = (liana.EdgeList(edge.src, name) for name in ("save", "react"))
+    members = session.members(liana.SetOp.UNION, saved, reacted, page_size=1)
+    assert [member.vertex.id for member in members] == ["1", "2", str(big)]
 
-    session.call(rpc.HideVertex, pb.HideVertexRequest(vertex=edge.src))
-    assert session.wait_job("user:1").state == pb.VERTEX_HIDDEN
+    request = pb.HasEdgesRequest(type="save", src_ids=["1"], dst_ids=["1"])
+    assert session.call(rpc.HasEdges, request).exists == [True]
+    assert not request.HasField("consistency")
+
+    session.hide_vertex(edge.src)
+    assert session.wait_for_job("user:1").state is liana.VertexState.HIDDEN
     with pytest.raises(liana.InvalidError, match="send fewer items"):
-        session.incr(key="k" * (5 << 20))
+        session.incr_by(key="k" * (5 << 20))
 
     session.close()
     assert session.get_counter(key="k") == 2
     liana_client.close()
     with pytest.raises(liana.ClosedError):
-        session.incr(key="k")
+        session.incr_by(key="k")
+
+
+@pytest.mark.parametrize("liana_schema", [SCHEMA], ids=["reactions"])
+def test_results_line_up_with_their_requests(liana_client: liana.Client) -> None:
+    session, when = liana_client.session(), datetime(2024, 1, 1, tzinfo=timezone.utc)
+    session.mutate_edges(liana.Mutation("add", ("user", n), "save", "post:2", time=when) for n in (1, 2, 3))
+    session.add_edge("user:1", "react", "post:2", labels=["heart"], time=when)
+    saves, reactions = liana.ListKind("save", incoming=True), liana.ListKind("react", incoming=True)
+    details = [None, liana.EdgeDetails(when, {}, ["heart"], None)]
+
+    edges = session.edges("post:2", "save", incoming=True, order=liana.Order.ID_ASCENDING, skip=1, page_size=1)
+    assert list(edges) == [session.get_edge(("user", n), "save", "post:2") for n in (2, 3)]
+    assert session.has_edges(["user:1"], "react", ["post:1", ("post", 2)], details=True).details == details
+    assert session.count_edges_batch("post", [1, 2], [saves, reactions]) == {saves: [0, 3], reactions: [0, 1]}
+    for viewer, expected in (("user:1", details), (None, [None, None])):
+        feed = session.get_vertices(
+            ["user", "post"], [1, 2], incoming=["react"], counts=[saves], viewer=viewer, viewer_edges=["react"],
+            edge_details=True, top_labels={reactions: 1}, newest_neighbors={reactions: 1},
+        )
+        assert feed.edge_details == {"react": expected}
+        assert feed.counts == {saves: [0, 3]}
+        assert feed.top_labels[reactions][1] == liana.LabelCounts({"heart": 1}, 0)
+        assert feed.newest_neighbors[reactions] == [[], [liana.Vertex("user", "1")]]
+
+    expiry = datetime.now(timezone.utc) + timedelta(days=1)
+    session.set_counter(key=b"\xff", value=7, expire_at=expiry)
+    assert session.get_counters([liana.CounterRef(key=b"\xff")]) == [liana.Counter(None, "", b"\xff", 7, True, expiry)]
+    assert session.delete_counter(key=b"\xff")
+    assert not session.get_metrics("post:2")["claps"].exists
 
 
 def test_write_to_unreachable_cluster_is_not_unknown() -> None:
     with socket.socket() as reserved:
         reserved.bind(("127.0.0.1", 0))
         client = liana.Client(f"127.0.0.1:{reserved.getsockname()[1]}")
-        error = client._transport.send(rpc.IncrBy, b"", time.monotonic() + 30, Route())
+        error = client._transport.send(rpc.IncrBy, b"", Call(time.monotonic() + 30))
         client.close()
     assert isinstance(error, liana.UnavailableError)
     assert not liana._errors.ambiguous(error)
@@ -151,7 +189,7 @@ def test_name_is_resolved_again(liana_server: Server, monkeypatch: pytest.Monkey
 
     monkeypatch.setattr(socket, "getaddrinfo", lookup)
     with liana.Client(f"liana.test:{port}") as client:
-        assert client.incr(key="k").value == 1
+        assert client.incr_by(key="k").value == 1
 
 
 def test_key_is_not_sent_to_remote_localhost(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -177,7 +215,8 @@ def test_asyncio_multiplexing(liana_server: Server, monkeypatch: pytest.MonkeyPa
         while True:
             unary_calls.clear()
             await asyncio.gather(*(client.get_counter(key="k") for _ in range(8)))
-            if not unary_calls and (multiplexer := client._transport.pool._nodes[0].multiplexer):
+            multiplexer = client._transport.pool._nodes[0].multiplexer
+            if not unary_calls and isinstance(multiplexer, Multiplexer):
                 return multiplexer
 
     async def use_stream() -> None:
@@ -185,9 +224,9 @@ def test_asyncio_multiplexing(liana_server: Server, monkeypatch: pytest.MonkeyPa
         with pytest.raises(liana.NotFoundError, match="EDGE_NOT_FOUND"):
             await client.get_edge("user:1", "like", "note:1")
         # These calls exceed the limits of a frame, of the calls on a stream, and of a request.
-        results = await asyncio.gather(*(client.incr(key=f"{n:200}", delta=n) for n in range(1, 531)))
+        results = await asyncio.gather(*(client.incr_by(key=f"{n:200}", delta=n) for n in range(1, 531)))
         assert [result.value for result in results] == list(range(1, 531))
-        assert len(await client.incr_batch([liana.increment(key="b" * 500)] * 130)) == 130
+        assert len(await client.incr_by_batch([liana.Increment(key="b" * 500)] * 130)) == 130
         # A call waits only briefly for slow calls.
         multiplexer = await until_multiplexed()
         slow = {-n: (multiplexer.loop.create_future(), float("inf")) for n in range(1, 9)}
@@ -200,11 +239,11 @@ def test_asyncio_multiplexing(liana_server: Server, monkeypatch: pytest.MonkeyPa
         os.kill(liana_server.pid, signal.SIGSTOP)
         os.waitpid(liana_server.pid, os.WUNTRACED)  # noqa: ASYNC222
         try:
-            patient, canceled = (asyncio.ensure_future(client.incr(key=key)) for key in ("patient", "canceled"))
+            patient, canceled = (asyncio.ensure_future(client.incr_by(key=key)) for key in ("patient", "canceled"))
             await asyncio.sleep(0)
             canceled.cancel()
             with pytest.raises(liana.OutcomeUnknownError):
-                await client.with_timeout(0.05).incr(key="hasty")
+                await client.with_timeout(0.05).incr_by(key="hasty")
             assert not patient.done()
         finally:
             os.kill(liana_server.pid, signal.SIGCONT)

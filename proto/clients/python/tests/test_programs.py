@@ -1,5 +1,6 @@
 """Runs whole programs: the documentation's examples, and those that fork or exit."""
 
+import graphlib
 import re
 import subprocess
 import sys
@@ -55,11 +56,11 @@ def test_fork_without_grpc_support_is_an_error(liana_server: Server, monkeypatch
     program = """
 import os, signal, sys, liana
 client = liana.Client(sys.argv[1])
-client.incr(key="k")
+client.incr_by(key="k")
 if os.fork() == 0:
     signal.alarm(30)
     try:
-        client.incr(key="k")
+        client.incr_by(key="k")
     except liana.LianaError as error:
         print(error, flush=True)
     os._exit(0)
@@ -83,3 +84,44 @@ async def main():
 asyncio.run(main())
 """
     run("-c", program, liana_server.addr)
+
+
+def test_paused_node_does_not_block_other_greenlets(liana_server: Server) -> None:
+    with Server() as healthy:
+        run(ROOT / "tests/gevent_app.py", liana_server.addr, str(liana_server.pid), healthy.addr)
+
+
+def test_gevent_without_grpc_support_is_an_error() -> None:
+    program = """
+from gevent import monkey
+monkey.patch_all()
+import liana
+try:
+    liana.Client("127.0.0.1:1").incr_by(key="k")
+except liana.LianaError as error:
+    print(error)
+"""
+    assert "init_gevent()" in run("-c", program)
+
+
+def test_googleapis_is_neither_needed_nor_in_conflict() -> None:
+    program = """
+import sys, liana, liana.v1.admin_pb2_grpc
+assert not {"google.api.annotations_pb2", "google.rpc.status_pb2"} & set(sys.modules)
+from google.api import annotations_pb2
+from google.rpc import error_details_pb2 as details, status_pb2
+status = status_pb2.Status(code=8, message="busy")
+status.details.add().Pack(details.ErrorInfo(reason="OVERLOADED", domain="liana.dev", metadata={"a": "b"}))
+status.details.add().Pack(details.RetryInfo(retry_delay={"seconds": 1, "nanos": 5000}))
+error = liana._errors.from_status(status.SerializeToString())
+print(error, error.code.name, error.metadata, error.retry_after)
+"""
+    assert run("-c", program) == "busy (OVERLOADED) RESOURCE_EXHAUSTED {'a': 'b'} 0:00:01.000005\n"
+
+
+def test_modules_have_no_import_cycle() -> None:
+    imports = {}
+    for path in (ROOT / "src/liana").glob("*.py"):
+        module = f"liana.{path.stem}".removesuffix(".__init__")
+        imports[module] = re.findall(r"^\s*(?:from|import) (liana[\w.]*)", path.read_text(), re.MULTILINE)
+    graphlib.TopologicalSorter(imports).prepare()

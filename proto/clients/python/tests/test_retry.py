@@ -7,9 +7,10 @@ from google.protobuf.message import Message
 
 import liana
 from liana import pb, rpc
+from liana._call import Call
 from liana._errors import Code, invalid, new_error, unavailable
 from liana._session import MAX_TOKEN_BYTES, Tracker
-from liana._transport import Route, Transport
+from liana._transport import Transport
 
 
 class Script(Transport):
@@ -22,9 +23,7 @@ class Script(Transport):
         self.results = list(results)
         self.requests: list[Any] = []
 
-    def send(
-        self, method: rpc.Method[Any, Any], request: bytes, deadline: float, route: Route, multiplex: bool = True
-    ) -> object:
+    def send(self, method: rpc.Method[Any, Any], request: bytes, call: Call, multiplex: bool = True) -> object:
         self.requests.append(method.request.FromString(request))
         result = self.results.pop(0)
         return result.SerializeToString() if isinstance(result, Message) else result
@@ -40,14 +39,14 @@ def outcomes(*values: pb.Outcome) -> pb.MutateEdgesResponse:
     return pb.MutateEdgesResponse(outcomes=values, errors=errors)
 
 
-def likes(*users: int) -> list[pb.Mutation]:
-    return [liana.mutation("add", ("user", user), "like", "note:1") for user in users]
+def likes(*users: int) -> list[liana.Mutation]:
+    return [liana.Mutation("add", ("user", user), "like", "note:1") for user in users]
 
 
 def test_retry_keeps_the_sequence_and_reports_its_age() -> None:
     script = Script(unavailable("lost"), None, pb.IncrByResponse(), pb.IncrByResponse())
-    script.client.incr(key="k")
-    script.client.incr(key="k")
+    script.client.incr_by(key="k")
+    script.client.incr_by(key="k")
     writers = [request.writer for request in script.requests]
     assert [(w.sequence, w.age_millis > 0) for w in writers] == [(1, False), (1, True), (1, True), (2, False)]
     assert len({(w.id_high, w.id_low) for w in writers}) == 1
@@ -70,13 +69,13 @@ def test_error_covers_all_attempts(first: liana.LianaError, second: liana.LianaE
 
 def test_batch_keeps_earlier_results() -> None:
     script = Script(outcomes(pb.CHANGED, pb.FAILED), outcomes(pb.FAILED, pb.UNCHANGED))
-    assert script.client.mutate(likes(1, 2)) == [True, False]
+    assert [result.changed for result in script.client.mutate_edges(likes(1, 2))] == [True, False]
     assert script.requests[0].mutations == script.requests[1].mutations
 
 
 def test_batch_is_not_reordered() -> None:
     with pytest.raises(liana.BatchError) as caught:
-        Script(outcomes(pb.FAILED, pb.CHANGED)).client.mutate(likes(1, 1))
+        Script(outcomes(pb.FAILED, pb.CHANGED)).client.mutate_edges(likes(1, 1))
     assert {i: type(error) for i, error in caught.value.errors.items()} == {0: liana.UnavailableError}
 
 

@@ -4,21 +4,35 @@
         client.add_edge("user:42", "like", "note:7")
 """
 
-from liana import pb, rpc
+import liana.pb as pb
+import liana.rpc as rpc
 from liana._client import AsyncClient, Client
 from liana._errors import (
     BatchError, ChangesTrimmedError, ClosedError, ConditionFailedError, InvalidError, InversePendingError, LianaError,
     ListFullError, NotFoundError, OldTimelineError, OutcomeUnknownError, QuotaExceededError, UnauthorizedError,
     UnavailableError, VertexInactiveError,
 )
-from liana._pool import TLS
+from liana._node import TLS
+from liana._observer import CallObserver
+from liana._results import (
+    Backfill, Change, ChangeBatch, ChangeKind, Counter, DropJob, Edge, EdgeDetails, EdgeLookups, EdgePage, Feed,
+    IncrResult, Intersection, Jobs, LabelCounts, MemberPage, MutationResult, RankedVertex, Ranking, ReachedVertex,
+    SetMember, ToggleResult, Traversal, TraversalLimit, Truncation, VertexJob, VertexState, WriteResult,
+)
 from liana._session import COOKIE_NAME
-from liana._types import Feed, IncrResult, TimeLike, ToggleResult, VertexLike, WriteResult, increment, mutation
+from liana._types import (
+    Condition, CounterRef, EdgeList, Increment, ListKind, Mutation, Order, Quota, SetOp, Step, Vertex, VertexLike,
+    Window,
+)
 
 __all__ = [
-    "COOKIE_NAME", "TLS", "AsyncClient", "BatchError", "ChangesTrimmedError", "Client", "ClosedError",
-    "ConditionFailedError", "Feed", "IncrResult", "InvalidError", "InversePendingError", "LianaError", "ListFullError",
-    "NotFoundError", "OldTimelineError", "OutcomeUnknownError", "QuotaExceededError", "TimeLike", "ToggleResult",
-    "UnauthorizedError", "UnavailableError", "VertexInactiveError", "VertexLike", "WriteResult", "increment",
-    "mutation", "pb", "rpc",
+    "COOKIE_NAME", "TLS", "AsyncClient", "Backfill", "BatchError", "CallObserver", "Change", "ChangeBatch",
+    "ChangeKind", "ChangesTrimmedError", "Client", "ClosedError", "Condition", "ConditionFailedError", "Counter",
+    "CounterRef", "DropJob", "Edge", "EdgeDetails", "EdgeList", "EdgeLookups", "EdgePage", "Feed", "IncrResult",
+    "Increment", "Intersection", "InvalidError", "InversePendingError", "Jobs", "LabelCounts", "LianaError",
+    "ListFullError", "ListKind", "MemberPage", "Mutation", "MutationResult", "NotFoundError", "OldTimelineError",
+    "Order", "OutcomeUnknownError", "Quota", "QuotaExceededError", "RankedVertex", "Ranking", "ReachedVertex",
+    "SetMember", "SetOp", "Step", "ToggleResult", "Traversal", "TraversalLimit", "Truncation", "UnauthorizedError",
+    "UnavailableError", "Vertex", "VertexInactiveError", "VertexJob", "VertexLike", "VertexState", "Window",
+    "WriteResult", "pb", "rpc",
 ]

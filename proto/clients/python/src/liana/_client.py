@@ -5,18 +5,33 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterable, Mapping, Sequence
+from datetime import datetime, timedelta
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, overload
 
-from liana import _retry, pb, rpc
+import liana._retry as _retry
+import liana.pb as pb
+import liana.rpc as rpc
+from liana._call import Call
 from liana._errors import BatchError, Code, InvalidError, LianaError, OldTimelineError, invalid, unavailable
-from liana._pool import TLS, Pool
+from liana._node import TLS
+from liana._observer import CallObserver, observe
+from liana._pool import Pool
+from liana._results import (
+    ChangeBatch, ChangeKind, Counter, Edge, EdgeLookups, EdgePage, Feed, IncrResult, Intersection, Jobs, LabelCounts,
+    MemberPage, MutationResult, Ranking, SetMember, ToggleResult, Traversal, VertexJob, WriteResult, absent_edges,
+    count_of, counter_of, edge_of, edge_page_of, incr_results_of, job_of, jobs_of, label_counts_of, lookups_of,
+    member_of, member_page_of, mutation_results_of, neighbors_of, ranking_of, traversal_of, vertex_of,
+    viewer_details_of,
+)
 from liana._retry import Emit
 from liana._session import Tracker
 from liana._transport import AsyncTransport, Steps, Transport
 from liana._types import (
-    Feed, IncrResult, TimeLike, ToggleResult, VertexLike, WriteResult, count_of, set_ids, split_vertex, to_counter,
-    to_edge, to_list, to_micros, to_vertex,
+    Condition, CounterRef, EdgeList, Increment, ListKind, Mutation, Order, Quota, SetOp, Step, VertexLike, Window,
+    set_ids, split_vertex, to_batch, to_conditions, to_counter, to_direction, to_edge, to_edge_list, to_increment,
+    to_list, to_list_kind, to_list_tops, to_micros, to_mutation, to_quota, to_step, to_uniform_batch, to_units,
+    to_vertex, to_wait, to_window,
 )
 from liana.rpc import Request, Response
 
@@ -30,6 +45,8 @@ Items = Generator[Emit[T] | Any, Any, None]
 
 DEFAULT_TIMEOUT = 30.0
 MAX_TIMEOUT = 86_400
+DEFAULT_MAX_WAITING_CALLS = 1000
+DEFAULT_HEARTBEAT = timedelta(seconds=5)
 
 
 class _Operation(Protocol[P, T_co]):
@@ -66,35 +83,28 @@ def _iteration(steps: Callable[Concatenate[Any, P], Items[T]]) -> _Iteration[P, 
     return cast("_Iteration[P, T]", method)
 
 
-def _check_timeout(seconds: float) -> float:
+def _check_timeout(timeout: float | timedelta) -> float:
+    seconds = timeout.total_seconds() if isinstance(timeout, timedelta) else timeout
     if not 0 < seconds <= MAX_TIMEOUT:
         raise invalid("timeout", f"got {seconds}, but it must be more than 0 and at most {MAX_TIMEOUT} seconds")
     return seconds
 
 
-def _direction(incoming: bool) -> pb.Direction | None:
-    return pb.IN if incoming else None
-
-
-def _window(since: TimeLike | None, until: TimeLike | None) -> pb.Window | None:
-    if since is None and until is None:
-        return None
-    return pb.Window(since=to_micros(since, "since"), until=to_micros(until, "until"))
-
-
 @functools.lru_cache(maxsize=256)
 def _feed_template(
-    type: str, incoming: tuple[str, ...], outgoing: tuple[str, ...], metrics: tuple[str, ...], edges: tuple[str, ...]
+    types: tuple[str, ...], incoming: tuple[str, ...], outgoing: tuple[str, ...], metrics: tuple[str, ...],
+    edges: tuple[str, ...],
 ) -> bytes:
     """Encodes the fields that all pages of a feed share. Decoding them is much faster than building them."""
     counts = [pb.ListKind(type=t, direction=pb.IN) for t in incoming] + [pb.ListKind(type=t) for t in outgoing]
     return pb.GetVerticesRequest(
-        vertices=pb.VertexBatch(types=[type]), counts=counts, metrics=metrics, viewer_edges=edges
+        vertices=pb.VertexBatch(types=types), counts=counts, metrics=metrics, viewer_edges=edges
     ).SerializeToString()
 
 
 class _BaseClient:
-    def __init__(self, transport: Transport, timeout: float) -> None:
+    def __init__(self, transport: Transport, timeout: float | timedelta, observer: CallObserver | None) -> None:
+        self._observer = observer
         self._transport = transport
         self._timeout = _check_timeout(timeout)
         self._linearizable = False
@@ -124,9 +134,9 @@ class _BaseClient:
         """Returns a view whose reads include every write that was acknowledged before they started."""
         return self._view(_linearizable=True)
 
-    def with_timeout(self, seconds: float) -> Self:
-        """Returns a view with another timeout. It applies to each call or page, including its retries."""
-        return self._view(_timeout=_check_timeout(seconds))
+    def with_timeout(self, timeout: float | timedelta) -> Self:
+        """Returns a view with another timeout, in seconds. It applies to each call or page, including its retries."""
+        return self._view(_timeout=_check_timeout(timeout))
 
     def _close(self) -> None:
         if self._tracker is None:
@@ -139,18 +149,30 @@ class _BaseClient:
         copy.CopyFrom(request)
         return (yield from self._call(method, copy))
 
-    def _call(self, method: rpc.Method[Request, Response], request: Request) -> Steps[Response]:
+    def _call(self, method: rpc.Method[Request, Response], request: Request, deadline: float = 0) -> Steps[Response]:
         """Makes a call with retries. It modifies the request."""
         if self._linearizable and method.has_token and not method.write:
             cast(Any, request).consistency.level = pb.LINEARIZABLE
-        send, deadline = _retry.write if method.write else _retry.read, monotonic() + self._timeout
+        send = _retry.write if method.write else _retry.read
+        call = Call(deadline or monotonic() + self._timeout)
         if self._tracker and method.has_token:
-            return self._call_in_session(self._tracker, send, method, request, deadline)
-        return send(self._transport, method, request, deadline)
+            steps = self._call_in_session(self._tracker, send, method, request, call)
+        else:
+            steps = send(self._transport, method, request, call)
+        return steps if self._observer is None else observe(self._observer, method.path, call, steps)
+
+    def _call_batch(
+        self, method: rpc.Method[Request, Response], request: Request, convert: Callable[[Response], list[T]]
+    ) -> Steps[list[T]]:
+        try:
+            return convert((yield from self._call(method, request)))
+        except BatchError as error:
+            error.results = {i: result for i, result in enumerate(convert(error.response)) if i not in error.errors}
+            raise
 
     def _call_in_session(
         self, tracker: Tracker, send: Callable[..., Steps[Any]], method: rpc.Method[Any, Any], request: Any,
-        deadline: float,
+        call: Call,
     ) -> Steps[Any]:
         holder = request if method.write else request.consistency
         own, retried = holder.token, False
@@ -159,7 +181,7 @@ class _BaseClient:
             # The server compacts the token of a write only if the request has one.
             holder.token = f"{own}.{sent}" if own and sent else own or sent or ("." if method.write else "")
             try:
-                response = yield from send(self._transport, method, request, deadline)
+                response = yield from send(self._transport, method, request, call)
             except LianaError as error:
                 if token := error.response.token if isinstance(error, BatchError) else error.metadata.get("token"):
                     tracker.update(version, token)
@@ -177,53 +199,93 @@ class _BaseClient:
     @_operation
     def add_edge(
         self, src: VertexLike, type: str, dst: VertexLike, *, labels: Sequence[str] = (),
-        properties: Mapping[str, str] | None = None, time: TimeLike | None = None, expire_at: TimeLike | None = None,
-        upsert: bool = False, quota: pb.Quota | None = None, conditions: Sequence[pb.Condition] = (),
-        return_count: bool = False, request_id: str = "",
+        properties: Mapping[str, str] | None = None, time: datetime | None = None, expire_at: datetime | None = None,
+        upsert: bool = False, quota: Quota | None = None, conditions: Sequence[Condition] = (),
+        return_count: bool = False, request_id: str = "", wait_for_inverse: bool = True, allow_1970: bool = False,
+        allow_old: bool = False,
     ) -> Steps[WriteResult]:
-        """Adds an edge. It leaves an existing edge unchanged, unless `upsert` is set."""
+        """Adds an edge. It leaves an existing edge unchanged, unless `upsert` is set.
+
+        Args:
+            time: The time of the edge. The default is the server's current time.
+            expire_at: When the edge is deleted. The default follows from the `ttl` of its type.
+            quota: A quota of the source, which only a new edge consumes.
+            conditions: Up to 4 conditions. If one does not hold, the call raises ConditionFailedError.
+            return_count: Also returns the count of the destination. It requires `wait_for_inverse`.
+            request_id: Up to 64 bytes. A write with the same ID within 10 minutes is not applied again.
+            wait_for_inverse: If false, the destination's incoming edges are updated in the background.
+            allow_1970: Accepts a time in 1970, which usually results from a wrong unit.
+            allow_old: Accepts a time before the period of `conflicts.by_time`. Use it only to load history.
+        """
         request = pb.AddEdgeRequest(
-            edge=to_edge(src, type, dst, labels, properties, time, expire_at), upsert=upsert, quota=quota,
-            conditions=conditions, return_count=return_count, request_id=request_id,
+            edge=to_edge(src, type, dst, labels, properties, time, expire_at), upsert=upsert, quota=to_quota(quota),
+            conditions=to_conditions(conditions), return_count=return_count, request_id=request_id,
+            wait=to_wait(wait_for_inverse), allow1970=allow_1970, allow_old=allow_old,
         )
         response = yield from self._call(rpc.AddEdge, request)
+        return WriteResult(response.changed, count_of(response), response.previous_label, response.created)
+
+    @_operation
+    def update_edge(
+        self, src: VertexLike, type: str, dst: VertexLike, *, labels: Sequence[str] = (),
+        properties: Mapping[str, str] | None = None, time: datetime | None = None, expire_at: datetime | None = None,
+        conditions: Sequence[Condition] = (), return_count: bool = False, request_id: str = "",
+        wait_for_inverse: bool = True, allow_1970: bool = False, allow_old: bool = False,
+    ) -> Steps[WriteResult]:
+        """Replaces the details of an existing edge, or raises NotFoundError. See `add_edge` for the options."""
+        request = pb.UpdateEdgeRequest(
+            edge=to_edge(src, type, dst, labels, properties, time, expire_at), conditions=to_conditions(conditions),
+            return_count=return_count, request_id=request_id, wait=to_wait(wait_for_inverse), allow1970=allow_1970,
+            allow_old=allow_old,
+        )
+        response = yield from self._call(rpc.UpdateEdge, request)
         return WriteResult(response.changed, count_of(response), response.previous_label)
 
     @_operation
     def delete_edge(
-        self, src: VertexLike, type: str, dst: VertexLike, *, labels: Sequence[str] = (),
-        conditions: Sequence[pb.Condition] = (), return_count: bool = False, request_id: str = "",
+        self, src: VertexLike, type: str, dst: VertexLike, *, labels: Sequence[str] = (), time: datetime | None = None,
+        conditions: Sequence[Condition] = (), return_count: bool = False, request_id: str = "",
+        wait_for_inverse: bool = True, allow_1970: bool = False, allow_old: bool = False,
     ) -> Steps[WriteResult]:
-        """Deletes an edge, or only the given labels. A missing edge is not an error."""
+        """Deletes an edge, or only the given labels. A missing edge is not an error.
+
+        `time` is the time of the delete, for a type with `conflicts.by_time`. See `add_edge` for the other options.
+        """
         request = pb.DeleteEdgeRequest(
             src=to_vertex(src, "src"), type=type, dst=to_vertex(dst, "dst"), labels=to_list(labels, "labels"),
-            conditions=conditions, return_count=return_count, request_id=request_id,
+            time=to_micros(time, "time"), conditions=to_conditions(conditions), return_count=return_count,
+            request_id=request_id, wait=to_wait(wait_for_inverse), allow1970=allow_1970, allow_old=allow_old,
         )
         response = yield from self._call(rpc.DeleteEdge, request)
         return WriteResult(response.changed, count_of(response), response.previous_label)
 
     @_operation
     def toggle_edge(
-        self, src: VertexLike, type: str, dst: VertexLike, *, label: str = "", quota: pb.Quota | None = None,
-        conditions: Sequence[pb.Condition] = (), return_count: bool = False, request_id: str = "",
+        self, src: VertexLike, type: str, dst: VertexLike, *, label: str = "",
+        properties: Mapping[str, str] | None = None, time: datetime | None = None, expire_at: datetime | None = None,
+        quota: Quota | None = None, conditions: Sequence[Condition] = (), return_count: bool = False,
+        request_id: str = "", wait_for_inverse: bool = True, allow_1970: bool = False,
     ) -> Steps[ToggleResult]:
-        """Atomically deletes an edge or a label if it exists, and adds it otherwise."""
+        """Atomically deletes an edge or a label if it exists, and adds it otherwise. See `add_edge` for the options."""
         request = pb.ToggleEdgeRequest(
-            edge=to_edge(src, type, dst, [label] if label else (), None, None, None), quota=quota,
-            conditions=conditions, return_count=return_count, request_id=request_id,
+            edge=to_edge(src, type, dst, [label] if label else (), properties, time, expire_at), quota=to_quota(quota),
+            conditions=to_conditions(conditions), return_count=return_count, request_id=request_id,
+            wait=to_wait(wait_for_inverse), allow1970=allow_1970,
         )
         response = yield from self._call(rpc.ToggleEdge, request)
         return ToggleResult(response.exists, count_of(response), response.previous_label)
 
     @_operation
-    def mutate(self, mutations: Iterable[pb.Mutation], *, request_id: str = "") -> Steps[list[bool]]:
-        """Applies 1 to 10,000 mutations, and returns whether each changed its edge.
-
-        It raises BatchError if some of them fail. See `liana.mutation`.
-        """
-        request = pb.MutateEdgesRequest(mutations=mutations, request_id=request_id)
-        response = yield from self._call(rpc.MutateEdges, request)
-        return [outcome == pb.CHANGED for outcome in response.outcomes]
+    def mutate_edges(
+        self, mutations: Iterable[Mutation], *, request_id: str = "", wait_for_inverse: bool = True,
+        allow_1970: bool = False, allow_old: bool = False,
+    ) -> Steps[list[MutationResult]]:
+        """Applies 1 to 10,000 mutations. It raises BatchError if some of them fail. See `add_edge` for the options."""
+        request = pb.MutateEdgesRequest(
+            mutations=[to_mutation(item) for item in mutations], request_id=request_id, wait=to_wait(wait_for_inverse),
+            allow1970=allow_1970, allow_old=allow_old,
+        )
+        return (yield from self._call_batch(rpc.MutateEdges, request, mutation_results_of))
 
     @_operation
     def has_edge(self, src: VertexLike, type: str, dst: VertexLike) -> Steps[bool]:
@@ -232,71 +294,198 @@ class _BaseClient:
         return (yield from self._call(rpc.HasEdge, request)).exists
 
     @_operation
-    def get_edge(self, src: VertexLike, type: str, dst: VertexLike) -> Steps[pb.Edge]:
+    def has_edges(
+        self, srcs: Sequence[VertexLike], type: str, dsts: Sequence[VertexLike], *, details: bool = False
+    ) -> Steps[EdgeLookups]:
+        """Looks up the edges to 1 to 10,000 destinations of one type, or with `details`, up to 1,000.
+
+        `srcs` has either one source for all destinations, or one source per destination.
+        """
+        sources, destinations = to_uniform_batch(srcs, "srcs"), to_uniform_batch(dsts, "dsts")
+        request = pb.HasEdgesRequest(
+            type=type, include_details=details,
+            src_type=sources.types[0], src_ids=sources.ids, packed_src_ids=sources.packed_ids,
+            dst_type=destinations.types[0], dst_ids=destinations.ids, packed_dst_ids=destinations.packed_ids,
+        )
+        return lookups_of((yield from self._call(rpc.HasEdges, request)), details)
+
+    @_operation
+    def get_edge(self, src: VertexLike, type: str, dst: VertexLike) -> Steps[Edge]:
         """Returns an edge with its time, properties, labels and expiry, or raises NotFoundError."""
         request = pb.GetEdgeRequest(src=to_vertex(src, "src"), type=type, dst=to_vertex(dst, "dst"))
-        return (yield from self._call(rpc.GetEdge, request)).edge
+        return edge_of((yield from self._call(rpc.GetEdge, request)).edge)
 
     @_operation
     def count_edges(
-        self, vertex: VertexLike, type: str, *, incoming: bool = False, label: str = "",
-        since: TimeLike | None = None, until: TimeLike | None = None,
+        self, vertex: VertexLike, type: str, *, incoming: bool = False, label: str = "", neighbor_type: str = "",
+        window: Window | None = None,
     ) -> Steps[int]:
-        """Counts the outgoing or incoming edges of a vertex. `since` is inclusive, and `until` is exclusive."""
+        """Counts the outgoing or incoming edges of a vertex that match all filters."""
         request = pb.CountEdgesRequest(
-            vertex=to_vertex(vertex, "vertex"), type=type, direction=_direction(incoming), label=label,
-            window=_window(since, until),
+            vertex=to_vertex(vertex, "vertex"), type=type, direction=to_direction(incoming), label=label,
+            neighbor_type=neighbor_type, window=to_window(window),
         )
         return (yield from self._call(rpc.CountEdges, request)).count
 
+    @_operation
+    def count_edges_batch(
+        self, type: str | Sequence[str], ids: Sequence[int | str], lists: Sequence[ListKind], *,
+        window: Window | None = None,
+    ) -> Steps[dict[ListKind, list[int]]]:
+        """Returns one count per vertex for each list, 1 to 10,000 in total. `type` is as in `get_vertices`."""
+        request = pb.CountEdgesBatchRequest(
+            vertices=to_batch(type, ids), lists=[to_list_kind(kind) for kind in lists], window=to_window(window)
+        )
+        counts = (yield from self._call(rpc.CountEdgesBatch, request)).counts[:]
+        return {kind: counts[i :: len(lists)] for i, kind in enumerate(lists)}
+
+    @_operation
+    def top_labels(
+        self, vertex: VertexLike, type: str, limit: int, *, incoming: bool = False, neighbor_type: str = "",
+        window: Window | None = None,
+    ) -> Steps[LabelCounts]:
+        """Returns the counts of the 1 to 100 most used labels among the edges of a vertex."""
+        if limit < 1:
+            raise invalid("limit", f"got {limit}, but it must be 1 to 100")
+        request = pb.CountEdgesRequest(
+            vertex=to_vertex(vertex, "vertex"), type=type, direction=to_direction(incoming), top_labels=limit,
+            neighbor_type=neighbor_type, window=to_window(window),
+        )
+        return label_counts_of((yield from self._call(rpc.CountEdges, request)).labels)
+
+    @_operation
+    def list_edges(
+        self, vertex: VertexLike, type: str, *, incoming: bool = False, label: str = "", neighbor_type: str = "",
+        window: Window | None = None, order: Order = Order.NEWEST_FIRST, page_size: int = 100, skip: int = 0,
+        page_token: str = "",
+    ) -> Steps[EdgePage]:
+        """Returns one page of up to 10,000 edges. It starts either after `skip` edges or at `page_token`."""
+        request = pb.ListEdgesRequest(
+            vertex=to_vertex(vertex, "vertex"), type=type, direction=to_direction(incoming), label=label,
+            neighbor_type=neighbor_type, window=to_window(window), order=order.name, page_size=page_size, skip=skip,
+            page_token=page_token, allow_packed=True,
+        )
+        return edge_page_of((yield from self._call(rpc.ListEdges, request)), vertex_of(request.vertex))
+
     @_iteration
     def edges(
-        self, vertex: VertexLike, type: str, *, incoming: bool = False, label: str = "",
-        since: TimeLike | None = None, until: TimeLike | None = None, order: pb.Order = pb.NEWEST_FIRST,
-        page_size: int = 100,
-    ) -> Items[pb.Edge]:
+        self, vertex: VertexLike, type: str, *, incoming: bool = False, label: str = "", neighbor_type: str = "",
+        window: Window | None = None, order: Order = Order.NEWEST_FIRST, page_size: int = 100, skip: int = 0,
+    ) -> Items[Edge]:
         """Iterates over the outgoing or incoming edges of a vertex. It reads each page when it is needed."""
         request = pb.ListEdgesRequest(
-            vertex=to_vertex(vertex, "vertex"), type=type, direction=_direction(incoming), label=label,
-            window=_window(since, until), order=order, page_size=page_size,
+            vertex=to_vertex(vertex, "vertex"), type=type, direction=to_direction(incoming), label=label,
+            neighbor_type=neighbor_type, window=to_window(window), order=order.name, page_size=page_size, skip=skip,
+            allow_packed=True,
         )
-        return self._pages(rpc.ListEdges, request, "edges")
+        return self._pages(rpc.ListEdges, request, lambda page: edge_page_of(page, vertex_of(request.vertex)).edges)
+
+    @_operation
+    def combine_lists(
+        self, op: SetOp, a: EdgeList, b: EdgeList, *, page_size: int = 100, max_edges: int | None = None,
+        page_token: str = "",
+    ) -> Steps[MemberPage]:
+        """Returns one page of a set operation. A page scans up to `max_edges` edges, by default 100,000."""
+        request = pb.CombineListsRequest(
+            op=op.name, a=to_edge_list(a, "a"), b=to_edge_list(b, "b"), page_size=page_size, max_edges=max_edges,
+            page_token=page_token,
+        )
+        return member_page_of((yield from self._call(rpc.CombineLists, request)))
 
     @_iteration
-    def combine_lists(self, request: pb.CombineListsRequest) -> Items[pb.SetMember]:
-        """Iterates over the intersection, difference or union of two edge lists."""
-        return self._pages(rpc.CombineLists, pb.CombineListsRequest.FromString(request.SerializeToString()), "members")
+    def members(
+        self, op: SetOp, a: EdgeList, b: EdgeList, *, page_size: int = 100, max_edges: int | None = None
+    ) -> Items[SetMember]:
+        """Iterates over all pages of `combine_lists`."""
+        request = pb.CombineListsRequest(
+            op=op.name, a=to_edge_list(a, "a"), b=to_edge_list(b, "b"), page_size=page_size, max_edges=max_edges
+        )
+        return self._pages(rpc.CombineLists, request, lambda page: member_page_of(page).members)
 
-    def _pages(self, method: rpc.Method[Any, Any], request: Any, field: str) -> Items[Any]:
+    def _pages(self, method: rpc.Method[Any, Any], request: Any, items: Callable[[Any], list[T]]) -> Items[T]:
         while True:
             page = yield from self._call_copy(method, request)
-            yield Emit(getattr(page, field))
+            yield Emit(items(page))
             if not page.next_page_token:
                 return
             request.page_token = page.next_page_token
+            if method is rpc.ListEdges:
+                request.skip = 0
 
     @_operation
-    def feed(
-        self, type: str, ids: Sequence[int | str], *, incoming: Sequence[str] = (), outgoing: Sequence[str] = (),
-        metrics: Sequence[str] = (), viewer: VertexLike | None = None, viewer_edges: Sequence[str] = (),
-    ) -> Steps[Feed]:
-        """Reads a feed page of up to 1,000 vertices of one type.
+    def intersect_many(
+        self, a: EdgeList, type: str | Sequence[str], ids: Sequence[int | str], edge_type: str, *,
+        incoming: bool = False, window: Window | None = None, limit: int = 3, max_edges: int | None = None,
+    ) -> Steps[list[Intersection]]:
+        """Intersects `a` with a list of each of 1 to 1,000 vertices, and returns up to `limit` members for each.
 
-        `incoming` and `outgoing` name the edge types to count. `viewer_edges` names the edge types to look up
-        from the viewer to each vertex.
+        `type` is as in `get_vertices`. The call scans up to `max_edges` edges, by default 100,000.
         """
+        request = pb.IntersectManyRequest(
+            a=to_edge_list(a, "a"), vertices=to_batch(type, ids), type=edge_type, direction=to_direction(incoming),
+            window=to_window(window), limit=limit, max_edges=max_edges,
+        )
+        response = yield from self._call(rpc.IntersectMany, request)
+        return [Intersection([member_of(m) for m in result.members], result.more) for result in response.results]
+
+    @_operation
+    def traverse(
+        self, start: VertexLike, steps: Sequence[Step], *, depth: int | None = None, limit: int | None = None,
+        max_edges: int | None = None,
+    ) -> Steps[Traversal]:
+        """Follows edges for 1 to 16 hops. The last step repeats until `depth` is reached.
+
+        It stops at `limit` vertices (by default 10,000), or after reading `max_edges` edges (by default 1,000,000).
+        """
+        request = pb.TraverseRequest(
+            start=to_vertex(start, "start"), steps=[to_step(step) for step in steps], depth=depth, limit=limit,
+            max_edges=max_edges,
+        )
+        return traversal_of((yield from self._call(rpc.Traverse, request)))
+
+    @_operation
+    def get_vertices(
+        self, type: str | Sequence[str], ids: Sequence[int | str], *, incoming: Sequence[str] = (),
+        outgoing: Sequence[str] = (), metrics: Sequence[str] = (), viewer: VertexLike | None = None,
+        viewer_edges: Sequence[str] = (), edge_details: bool = False, counts: Sequence[ListKind] = (),
+        top_labels: Mapping[ListKind, int] | None = None, newest_neighbors: Mapping[ListKind, int] | None = None,
+    ) -> Steps[Feed]:
+        """Reads a feed page of up to 1,000 vertices.
+
+        Args:
+            type: One vertex type for all IDs, or one type per ID.
+            incoming, outgoing: The edge types to count.
+            viewer: The vertex that views the page, or None for an anonymous visitor, who has no edges.
+            viewer_edges: The edge types to look up from the viewer to each vertex.
+            edge_details: Also returns the details of the viewer's edges.
+            counts: Further lists to count, such as those with one label.
+            top_labels: The number of most used labels to return for each list, 1 to 100.
+            newest_neighbors: The number of newest neighbors to return for each list, 1 to 20.
+        """
+        types = (type,) if isinstance(type, str) else tuple(type)
+        to_list(viewer_edges, "viewer_edges")
         template = _feed_template(
-            type, tuple(to_list(incoming, "incoming")), tuple(to_list(outgoing, "outgoing")),
-            tuple(to_list(metrics, "metrics")), tuple(to_list(viewer_edges, "viewer_edges")),
+            types, tuple(to_list(incoming, "incoming")), tuple(to_list(outgoing, "outgoing")),
+            tuple(to_list(metrics, "metrics")), () if viewer is None else tuple(viewer_edges),
         )
         request = pb.GetVerticesRequest.FromString(template)
-        set_ids(request.vertices, ids)
+        set_ids(request.vertices, ids, len(types) > 1)
         if viewer is not None:
             target = request.viewer
             target.type, target.id = split_vertex(viewer, "viewer")
+            if edge_details:
+                request.edge_details = True
+        for kind in counts:
+            request.counts.append(to_list_kind(kind))
+        if top_labels:
+            request.top_labels.extend(to_list_tops(top_labels))
+        if newest_neighbors:
+            request.newest_neighbors.extend(to_list_tops(newest_neighbors))
+
         page = yield from self._call(rpc.GetVertices, request)
+
         # A slice is the fastest way to copy a repeated field to a list.
-        feed = Feed({}, {}, {}, {})
+        feed = Feed({}, {}, {}, {}, {}, {}, {}, {})
         for i, name in enumerate(incoming):
             feed.incoming[name] = page.counts[i].values[:]
         for i, name in enumerate(outgoing, len(incoming)):
@@ -304,43 +493,128 @@ class _BaseClient:
         for i, name in enumerate(metrics):
             feed.metrics[name] = page.metrics[i].values[:]
         for i, name in enumerate(viewer_edges):
-            feed.viewer_edges[name] = page.viewer_edges[i].exists[:]
+            column = absent_edges(len(ids)) if viewer is None else page.viewer_edges[i]
+            feed.viewer_edges[name] = column.exists[:]
+            if edge_details:
+                feed.edge_details[name] = viewer_details_of(column)
+        if counts:
+            for i, kind in enumerate(counts, len(incoming) + len(outgoing)):
+                feed.counts[kind] = page.counts[i].values[:]
+        if top_labels:
+            for i, kind in enumerate(top_labels):
+                feed.top_labels[kind] = [label_counts_of(value) for value in page.top_labels[i].values]
+        if newest_neighbors:
+            for i, kind in enumerate(newest_neighbors):
+                feed.newest_neighbors[kind] = neighbors_of(page.newest_neighbors[i])
         return feed
 
     @_operation
-    def ranking(self, name: str, limit: int = 100) -> Steps[list[pb.RankedVertex]]:
+    def get_ranking(self, name: str, limit: int = 100) -> Steps[Ranking]:
         """Returns the top 1 to 1,000 vertices of a ranking. It is up to 10 seconds old, even in a session."""
-        return list((yield from self._call(rpc.GetRanking, pb.GetRankingRequest(name=name, limit=limit))).entries)
+        return ranking_of((yield from self._call(rpc.GetRanking, pb.GetRankingRequest(name=name, limit=limit))))
 
     @_operation
-    def incr(
-        self, vertex: VertexLike | None = None, metric: str = "", delta: int = 1, *, key: str = "",
-        min: int | None = None, max: int | None = None, expire_at: TimeLike | None = None,
-        quota: pb.Quota | None = None, request_id: str = "",
+    def incr_by(
+        self, vertex: VertexLike | None = None, metric: str = "", delta: int = 1, *, key: str | bytes = "",
+        min: int | None = None, max: int | None = None, expire_at: datetime | None = None,
+        quota: Quota | None = None, receipt: str = "", request_id: str = "",
     ) -> Steps[IncrResult]:
-        """Adds `delta` to a metric of a vertex, or to the counter with a free-form `key`."""
-        increment = pb.Increment(
-            counter=to_counter(vertex, metric, key), delta=delta, min=min, max=max,
-            expire_at=to_micros(expire_at, "expire_at"), quota=quota,
+        """Adds `delta` to a metric of a vertex, or to the counter with a free-form `key`.
+
+        A sum outside of `min` and `max` leaves the counter unchanged. `expire_at` applies only if the counter has no
+        expiry yet. Every later increment of this counter with the same `receipt` raises ConditionFailedError.
+        """
+        item = Increment(
+            vertex, metric, delta, key=key, min=min, max=max, expire_at=expire_at, quota=quota, receipt=receipt
         )
-        response = yield from self._call(rpc.IncrBy, pb.IncrByRequest(increment=increment, request_id=request_id))
+        request = pb.IncrByRequest(increment=to_increment(item), request_id=request_id)
+        response = yield from self._call(rpc.IncrBy, request)
         return IncrResult(response.value, response.changed)
 
     @_operation
-    def incr_batch(self, increments: Iterable[pb.Increment], *, request_id: str = "") -> Steps[list[IncrResult]]:
-        """Applies 1 to 10,000 increments. It raises BatchError if some of them fail. See `liana.increment`."""
-        request = pb.IncrByBatchRequest(increments=increments, request_id=request_id)
-        response = yield from self._call(rpc.IncrByBatch, request)
-        return [IncrResult(result.value, result.changed) for result in response.results]
+    def incr_by_batch(self, increments: Iterable[Increment], *, request_id: str = "") -> Steps[list[IncrResult]]:
+        """Applies 1 to 10,000 increments. It raises BatchError if some of them fail."""
+        request = pb.IncrByBatchRequest(increments=[to_increment(item) for item in increments], request_id=request_id)
+        return (yield from self._call_batch(rpc.IncrByBatch, request, incr_results_of))
 
     @_operation
-    def get_counter(self, vertex: VertexLike | None = None, metric: str = "", *, key: str = "") -> Steps[int]:
+    def get_counter(self, vertex: VertexLike | None = None, metric: str = "", *, key: str | bytes = "") -> Steps[int]:
         """Returns a metric of a vertex, or the counter with a free-form `key`. A missing counter is 0."""
         request = pb.GetCounterRequest(counter=to_counter(vertex, metric, key))
         return (yield from self._call(rpc.GetCounter, request)).counters[0].value
 
     @_operation
-    def wait_job(self, vertex: VertexLike, type: str = "") -> Steps[pb.VertexJob]:
+    def get_counters(self, counters: Iterable[CounterRef]) -> Steps[list[Counter]]:
+        """Returns 1 to 10,000 counters with their expiry, in request order."""
+        request = pb.BatchGetCountersRequest(counters=[to_counter(c.vertex, c.metric, c.key) for c in counters])
+        response = yield from self._call(rpc.BatchGetCounters, request)
+        return [counter_of(counter) for counter in response.counters]
+
+    @_operation
+    def get_metrics(self, vertex: VertexLike, metrics: Sequence[str] = ()) -> Steps[dict[str, Counter]]:
+        """Returns the given metrics of a vertex by name, or by default all of them."""
+        ref = pb.CounterRef(vertex=to_vertex(vertex, "vertex"))
+        request = pb.GetCounterRequest(counter=ref, metrics=to_list(metrics, "metrics"))
+        response = yield from self._call(rpc.GetCounter, request)
+        return {counter.metric: counter for counter in map(counter_of, response.counters)}
+
+    @_operation
+    def set_counter(
+        self, vertex: VertexLike | None = None, metric: str = "", *, key: str | bytes = "", value: int,
+        expire_at: datetime | None = None, request_id: str = "",
+    ) -> Steps[None]:
+        """Sets the value and the expiry of a counter. Without `expire_at`, the counter does not expire."""
+        request = pb.SetCounterRequest(
+            counter=to_counter(vertex, metric, key), value=value, expire_at=to_micros(expire_at, "expire_at"),
+            request_id=request_id,
+        )
+        yield from self._call(rpc.SetCounter, request)
+
+    @_operation
+    def delete_counter(
+        self, vertex: VertexLike | None = None, metric: str = "", *, key: str | bytes = "", request_id: str = ""
+    ) -> Steps[bool]:
+        """Deletes a counter, and reports whether it existed."""
+        request = pb.DeleteCounterRequest(counter=to_counter(vertex, metric, key), request_id=request_id)
+        return (yield from self._call(rpc.DeleteCounter, request)).changed
+
+    @_operation
+    def delete_vertex(self, vertex: VertexLike) -> Steps[VertexJob]:
+        """Starts a job that deletes a vertex with all its edges. See `wait_for_job`."""
+        request = pb.DeleteVertexRequest(vertex=to_vertex(vertex, "vertex"))
+        return job_of((yield from self._call(rpc.DeleteVertex, request)))
+
+    @_operation
+    def hide_vertex(self, vertex: VertexLike) -> Steps[VertexJob]:
+        """Starts a job that hides all edges of a vertex until `unhide_vertex`. See `wait_for_job`."""
+        request = pb.HideVertexRequest(vertex=to_vertex(vertex, "vertex"))
+        return job_of((yield from self._call(rpc.HideVertex, request)))
+
+    @_operation
+    def unhide_vertex(self, vertex: VertexLike) -> Steps[VertexJob]:
+        """Starts a job that restores the edges of a hidden vertex. See `wait_for_job`."""
+        request = pb.RestoreVertexRequest(vertex=to_vertex(vertex, "vertex"))
+        return job_of((yield from self._call(rpc.RestoreVertex, request)))
+
+    @_operation
+    def clear_edges(
+        self, vertex: VertexLike, type: str, *, incoming: bool = False, before: datetime | None = None
+    ) -> Steps[VertexJob]:
+        """Starts a job that deletes the edges of one list, or only those `before` a time. See `wait_for_job`."""
+        request = pb.ClearEdgesRequest(
+            vertex=to_vertex(vertex, "vertex"), type=type, direction=to_direction(incoming),
+            before=to_micros(before, "before"),
+        )
+        return job_of((yield from self._call(rpc.ClearEdges, request)))
+
+    @_operation
+    def get_vertex_job(self, vertex: VertexLike, type: str = "") -> Steps[VertexJob]:
+        """Returns the state and the job of a vertex, or with `type`, only a job that clears that edge type."""
+        request = pb.GetVertexJobRequest(vertex=to_vertex(vertex, "vertex"), type=type)
+        return job_of((yield from self._call(rpc.GetVertexJob, request)))
+
+    @_operation
+    def wait_for_job(self, vertex: VertexLike, type: str = "") -> Steps[VertexJob]:
         """Polls until the vertex has no running job, or with `type`, no job that clears that edge type.
 
         It raises UnavailableError after the timeout, but the job continues.
@@ -348,32 +622,48 @@ class _BaseClient:
         request = pb.GetVertexJobRequest(vertex=to_vertex(vertex, "vertex"), type=type)
         deadline, delay = monotonic() + self._timeout, _retry.MIN_BACKOFF
         while True:
-            job: pb.VertexJob = yield from _retry.read(self._transport, rpc.GetVertexJob, request, deadline)
+            job = yield from self._call(rpc.GetVertexJob, request, deadline)
             if not job.clearing and job.state not in (pb.VERTEX_DELETING, pb.VERTEX_HIDING, pb.VERTEX_RESTORING):
-                return job
+                return job_of(job)
             if monotonic() + delay > deadline:
                 raise unavailable("the job is still running; wait again or raise the timeout", Code.DEADLINE_EXCEEDED)
             yield self._transport.sleep(delay)
             delay = min(2 * delay, 1)
 
+    @_operation
+    def list_jobs(self) -> Steps[Jobs]:
+        """Returns the running jobs, including up to 10,000 vertex jobs."""
+        return jobs_of((yield from self._call(rpc.ListJobs, pb.ListJobsRequest())))
+
     @_iteration
     def watch(
-        self, *, resume_token: str = "", from_oldest: bool = False, until_caught_up: bool = False,
-        kinds: Sequence[pb.ChangeKind] = (), edge_types: Sequence[str] = (), vertex_types: Sequence[str] = (),
-        vertex: VertexLike | None = None, heartbeat_ms: int = 5000,
-    ) -> Items[pb.WatchResponse]:
+        self, *, resume_token: str = "", from_oldest: bool = False, complete_after: datetime | None = None,
+        until_caught_up: bool = False, kinds: Sequence[ChangeKind] = (), edge_types: Sequence[str] = (),
+        vertex_types: Sequence[str] = (), vertex: VertexLike | None = None, heartbeat: timedelta = DEFAULT_HEARTBEAT,
+    ) -> Items[ChangeBatch]:
         """Iterates over batches of committed changes that match all filters. Delivery is at least once.
 
         The first batch and heartbeats have no changes. Store a batch's `resume_token` after processing it. Once
-        started, the watch resumes after failures without a time limit.
+        started, the watch resumes after failures without a time limit. With `from_oldest`, it raises
+        ChangesTrimmedError unless all changes since `complete_after` are still retained.
         """
         request = pb.WatchRequest(
-            resume_token=resume_token, start=pb.OLDEST if from_oldest and not resume_token else None,
-            until_caught_up=until_caught_up, kinds=kinds, edge_types=to_list(edge_types, "edge_types"),
-            vertex_types=to_list(vertex_types, "vertex_types"), heartbeat_ms=heartbeat_ms,
+            resume_token=resume_token, until_caught_up=until_caught_up, kinds=[kind.name for kind in kinds],
+            edge_types=to_list(edge_types, "edge_types"), vertex_types=to_list(vertex_types, "vertex_types"),
+            heartbeat_ms=to_units(heartbeat or DEFAULT_HEARTBEAT, "milliseconds", "heartbeat"),
             vertex=None if vertex is None else to_vertex(vertex, "vertex"),
         )
-        return _retry.watch(self._transport, request, self._timeout)
+        if not resume_token:
+            request.start = pb.OLDEST if from_oldest else pb.NOW
+            request.complete_after = to_micros(complete_after, "complete_after") or 0
+        return self._watch(request)
+
+    def _watch(self, request: pb.WatchRequest) -> Items[ChangeBatch]:
+        call = Call(monotonic() + self._timeout)
+        steps = _retry.watch(self._transport, request, call)
+        if self._observer is not None:
+            steps = observe(self._observer, _retry.WATCH_PATH, call, steps)
+        yield from steps
 
 
 class Client(_BaseClient):
@@ -384,14 +674,19 @@ class Client(_BaseClient):
         tls: Enables TLS.
         api_key: The key to send with every call. Without TLS, it is sent only to loopback addresses.
         allow_insecure_api_key: Allows sending the key in clear text to any address.
-        timeout: The seconds that a call may take, including its retries.
+        timeout: The time that a call may take, including its retries. A number is in seconds.
+        max_waiting_calls: While the cluster does not answer, further calls fail at once if this many are waiting.
+        observer: Takes the name of each call's method, and returns a context manager that surrounds the call. Its
+            value is a W3C traceparent for the server, or None.
     """
 
     def __init__(
         self, addrs: str | Sequence[str], *, tls: TLS | None = None, api_key: str | None = None,
-        allow_insecure_api_key: bool = False, timeout: float = DEFAULT_TIMEOUT,
+        allow_insecure_api_key: bool = False, timeout: float | timedelta = DEFAULT_TIMEOUT,
+        max_waiting_calls: int = DEFAULT_MAX_WAITING_CALLS, observer: CallObserver | None = None,
     ) -> None:
-        super().__init__(Transport(Pool(addrs, tls, api_key, allow_insecure_api_key)), timeout)
+        pool = Pool(addrs, tls, api_key, allow_insecure_api_key, max_waiting_calls)
+        super().__init__(Transport(pool), timeout, observer)
 
     def call(self, method: rpc.Method[Request, Response], request: Request) -> Response:
         """Calls any method in `liana.rpc`, with retries and the session. It does not modify the request."""
@@ -437,9 +732,11 @@ class AsyncClient(_BaseClient):
 
     def __init__(
         self, addrs: str | Sequence[str], *, tls: TLS | None = None, api_key: str | None = None,
-        allow_insecure_api_key: bool = False, timeout: float = DEFAULT_TIMEOUT, multiplex: bool = True,
+        allow_insecure_api_key: bool = False, timeout: float | timedelta = DEFAULT_TIMEOUT, multiplex: bool = True,
+        max_waiting_calls: int = DEFAULT_MAX_WAITING_CALLS, observer: CallObserver | None = None,
     ) -> None:
-        super().__init__(AsyncTransport(Pool(addrs, tls, api_key, allow_insecure_api_key), multiplex), timeout)
+        pool = Pool(addrs, tls, api_key, allow_insecure_api_key, max_waiting_calls)
+        super().__init__(AsyncTransport(pool, multiplex), timeout, observer)
 
     async def call(self, method: rpc.Method[Request, Response], request: Request) -> Response:
         """Calls any method in `liana.rpc`, with retries and the session. It does not modify the request."""
@@ -462,8 +759,11 @@ class AsyncClient(_BaseClient):
                 step = steps.send(await step)
         except StopIteration as stop:
             return cast(T, stop.value)
+        except asyncio.CancelledError as error:
+            steps.throw(error)  # This releases the writer, and tells the observer.
+            raise
         finally:
-            steps.close()  # If the task was canceled, this releases its writer.
+            steps.close()
 
     async def _iterate(self, steps: Items[T]) -> AsyncGenerator[T, None]:
         try:

@@ -2,13 +2,16 @@
 
 import re
 from collections.abc import Mapping
+from datetime import datetime, timedelta, timezone
 from typing import Any
 
 import grpc
 from google.protobuf.message import DecodeError
-from google.rpc import error_details_pb2, status_pb2
+
+from liana._status import ErrorInfo, RetryInfo, Status
 
 Code = grpc.StatusCode
+EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
 
 class LianaError(Exception):
@@ -22,7 +25,7 @@ class LianaError(Exception):
         reason: One of the stable reasons in docs/api.md. It is empty if no server responded.
         code: The gRPC status code. It is UNKNOWN for a batch item.
         metadata: Details, such as the "field" and "limit" of an invalid argument.
-        retry_after: The delay that the server suggested, in seconds, or 0.
+        retry_after: The delay that the server suggested, or zero.
     """
 
     def __init__(
@@ -33,8 +36,9 @@ class LianaError(Exception):
         self.reason = reason
         self.code = code
         self.metadata = dict(metadata or {})
-        self.retry_after = 0.0
+        self.retry_after = timedelta()
         self._sent = True  # The request may have reached a node.
+        self._abandoned = False  # The client has ended the attempt, and may retry at once.
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self.message, self.reason), self.__dict__
@@ -57,7 +61,12 @@ class NotFoundError(LianaError):
 
 
 class QuotaExceededError(LianaError):
-    """The quota is used up. The metadata has "limit" and "reset_at" (Unix microseconds)."""
+    """The quota is used up. The metadata has the "limit"."""
+
+    @property
+    def reset_at(self) -> datetime:
+        """When the next period of the quota starts."""
+        return EPOCH + timedelta(microseconds=int(self.metadata["reset_at"]))
 
 
 class ListFullError(LianaError):
@@ -77,7 +86,7 @@ class UnauthorizedError(LianaError):
 
 
 class UnavailableError(LianaError):
-    """The cluster was unreachable, overloaded or too slow until the timeout."""
+    """The cluster was unreachable, overloaded or too slow until the timeout, or too many calls were waiting for it."""
 
 
 class OldTimelineError(LianaError):
@@ -97,10 +106,12 @@ class BatchError(LianaError):
 
     Attributes:
         errors: The error of each failed item, by its index in the batch.
+        results: From `mutate_edges` and `incr_by_batch`, the result of each other item, by its index.
         response: The MutateEdgesResponse or IncrByBatchResponse. It is valid only for the other items.
     """
 
     errors: dict[int, LianaError]
+    results: dict[int, Any]
     response: Any
 
 
@@ -154,16 +165,19 @@ def item_error(reason: str, message: str, retryable: bool, limit: int, reset_at:
 
 def from_status(encoded: bytes) -> LianaError:
     """Converts an encoded google.rpc.Status."""
-    info, retry = error_details_pb2.ErrorInfo(), error_details_pb2.RetryInfo()
+    info, retry = ErrorInfo(), RetryInfo()
     try:
-        status = status_pb2.Status.FromString(encoded)
+        status = Status.FromString(encoded)
         for detail in status.details:
-            if not detail.Unpack(info):
-                detail.Unpack(retry)
+            if detail.type_url.endswith("/google.rpc.ErrorInfo"):
+                info.ParseFromString(detail.value)
+            elif detail.type_url.endswith("/google.rpc.RetryInfo"):
+                retry.ParseFromString(detail.value)
     except DecodeError:
         return LianaError("cannot decode the server's error", code=Code.INTERNAL)
-    error = new_error(status.message, info.reason, _CODES.get(status.code, Code.UNKNOWN), info.metadata)
-    error.retry_after = retry.retry_delay.ToNanoseconds() / 1e9
+    metadata = {entry.key: entry.value for entry in info.metadata}
+    error = new_error(status.message, info.reason, _CODES.get(status.code, Code.UNKNOWN), metadata)
+    error.retry_after = timedelta(seconds=retry.retry_delay.seconds, microseconds=retry.retry_delay.nanos // 1000)
     return error
 
 
@@ -195,3 +209,8 @@ def ambiguous(error: LianaError) -> bool:
         return error.reason in ("OUTCOME_UNKNOWN", "CONNECTION_LOST", "INTERNAL", "DEADLINE_EXCEEDED", "CANCELED")
     codes = (Code.UNAVAILABLE, Code.UNKNOWN, Code.INTERNAL, Code.DEADLINE_EXCEEDED, Code.CANCELLED)
     return error._sent and error.code in codes
+
+
+def conclusive(error: LianaError) -> bool:
+    """Reports whether the error is a node's final answer, which shows that the cluster works."""
+    return bool(error.reason) and not temporary(error) and not ambiguous(error)

@@ -13,24 +13,22 @@ from typing import Any
 import grpc
 from google.protobuf.message import DecodeError
 
-from liana._errors import Code, LianaError, from_call, from_status, unavailable
-from liana._pool import Node
+from liana._errors import Code, from_call, from_status, unavailable
+from liana._node import Node, Result
 from liana.v1.multiplexer_pb2 import CallFrame
 
 MAX_REQUEST_BYTES = 32 << 10
 FULL_FRAME_BYTES = 24 << 10  # One more request keeps a frame below the server's limit of 60 KiB.
 MAX_CALLS = 512
 IDLE_SECONDS = 5
+READY_SECONDS = 0.5  # On a channel that is partly down, a stream must become ready within this time.
 # A frame costs as much CPU as several calls. While most calls are in flight, a frame therefore waits this long
 # for their callers to return and join it.
 LINGER_SECONDS = 0.002
 MAX_CALLS_WITHOUT_LINGER = 4
 
 _HEADER = struct.Struct("<BIIBI")  # kind, call ID, timeout in microseconds, method size, payload size
-_CALL, _CANCEL, _READY, _RESPONSE, _ERROR, _DECLINED, _END = range(1, 8)
-
-# The result of an attempt is an encoded response, an error, or None if the call was declined.
-Result = bytes | LianaError | None
+_CALL, _CANCEL, _READY, _RESPONSE, _ERROR, _DECLINED, _END, _TRACE = range(1, 9)
 
 
 def post(loop: asyncio.AbstractEventLoop, callback: Callable[..., None], *args: Any) -> None:
@@ -63,10 +61,14 @@ class Multiplexer:
         self._last_id = 0
         self._timer: asyncio.TimerHandle | None = None
         self._timer_deadline = math.inf
+        self._call: Any = None
+        self._canceled = False
         node.multiplexer = self
+        if node.partly_down_until:
+            loop.call_later(READY_SECONDS, self._cancel_if_unused)
         threading.Thread(target=self._read_frames, name="liana-multiplexer", daemon=True).start()
 
-    def send(self, path: bytes, request: bytes, deadline: float) -> asyncio.Future[Result] | None:
+    def send(self, path: bytes, request: bytes, deadline: float, traceparent: str) -> asyncio.Future[Result] | None:
         """Queues a call. It returns None if the call needs a gRPC call of its own."""
         micros = int((deadline - time.monotonic()) * 1e6)
         size = len(request)
@@ -75,6 +77,9 @@ class Multiplexer:
         if not self._unsent:
             self.loop.call_soon(self._flush_or_linger)
         self._last_id = call_id = self._last_id + 1  # The server ends a stream long before this overflows.
+        if traceparent:
+            self._unsent += (_HEADER.pack(_TRACE, call_id, 0, 0, len(traceparent)), traceparent.encode())
+            self._unsent_bytes += _HEADER.size + len(traceparent)
         self._unsent += (_HEADER.pack(_CALL, call_id, micros, len(path), size), path, request)
         self._unsent_bytes += _HEADER.size + len(path) + size
         self._unsent_calls += 1
@@ -115,6 +120,15 @@ class Multiplexer:
                 resolve(future, unavailable("the deadline passed", Code.DEADLINE_EXCEEDED))
                 self._drain()  # If the node is stuck, further frames would accumulate without a limit.
         self._set_timer(min((deadline for _, deadline in self._pending.values()), default=math.inf))
+        self._cancel_if_unused()
+
+    def _cancel_if_unused(self) -> None:
+        """Ends a stream that has no calls and accepts none. A paused node would never end it."""
+        if self.ready or self._pending or self._call is None:
+            return
+        self._canceled = True
+        self._detach()
+        self._call.cancel()
 
     def _detach(self) -> None:
         self.ready = False
@@ -174,11 +188,13 @@ class Multiplexer:
         node.calls.add(self)
         try:
             multiplex: Any = node.channel.stream_stream("/liana.v1.Multiplexer/Multiplex")
-            for frame in multiplex(self._write_frames(), metadata=node.metadata):
+            self._call = multiplex(self._write_frames(), metadata=node.metadata)
+            for frame in self._call:
                 node.heard = True
                 post(self.loop, self._dispatch, frame)
         except grpc.RpcError as error:
-            failure = node.failed(from_call(error)).message
+            if not self._canceled:
+                failure = node.failed(from_call(error)).message
         except ValueError:
             pass  # The channel is closed.
         finally:

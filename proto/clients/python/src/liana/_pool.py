@@ -7,6 +7,13 @@ A paused node leaves its sockets open, and gRPC keepalive needs more than 10 sec
 thread therefore sends health checks while a node is silent. If the node stays silent while another responds,
 the monitor closes its channel, which fails its calls so that they are retried elsewhere. The monitor counts
 ticks instead of measuring time, so a pause of this process is not mistaken for a failure of a node.
+
+If no node responds, the connections themselves may be dead, as after a NAT timeout. The monitor then opens a second
+channel to each silent node, called a witness. A witness that responds replaces a channel that stays silent.
+
+Behind a proxy that balances calls, one channel reaches several nodes. If some probes get no response while later
+ones do, the channel is partly down, and attempts on it get a short time limit. gRPC cannot cancel a blocking call,
+so the monitor replaces the channel once to end the attempts that have no limit yet.
 """
 
 import atexit
@@ -19,59 +26,31 @@ import threading
 import time
 import weakref
 from collections.abc import Sequence
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple
 
 import grpc
 
-from liana import pb
-from liana._balancer import Balancer, HedgePolicy, Member
-from liana._errors import ClosedError, Code, LianaError, from_call, invalid, unavailable
+import liana._gevent as _gevent
+import liana.pb as pb
+from liana._balancer import Balancer, HedgePolicy
+from liana._call import Gate
+from liana._errors import ClosedError, Code, LianaError, invalid, unavailable
+from liana._node import CLOSE_AFTER_TICKS, PROBE_AFTER_TICKS, TICK, TLS, Address, Node, Stream, Witness
 from liana._routes import RouteTable
 
-if TYPE_CHECKING:
-    from liana._mux import Multiplexer
-
-TICK = 0.125
-PROBE_AFTER_TICKS = 3
-CLOSE_AFTER_TICKS = 10
+# If no node responds, the local network may be down. A node's count of silent ticks then stops here, so that all
+# nodes have time to respond when the network recovers.
+UNREACHABLE_TICKS = CLOSE_AFTER_TICKS - PROBE_AFTER_TICKS
+WITNESS_PROBE_TICKS = 4
+WITNESS_LIFE_TICKS = 24
+WITNESS_LEAD_TICKS = 3  # A node that resumes answers on both connections, but not at the same instant.
+PARTLY_DOWN_SECONDS = 60
 IDLE_AFTER_TICKS = 20
 # These are the seconds between DNS lookups if all nodes are up, and otherwise.
 RESOLVE_INTERVAL = 30
 RESOLVE_INTERVAL_AFTER_FAILURE = 1
 DISCONNECT_SECONDS = 5
 
-_SERVING = b"\x08\x01"  # an encoded grpc.health.v1.HealthCheckResponse
 _ADDRESS = re.compile(r"(?:\[([0-9A-Fa-f:.]+)\]|([\w.-]{1,253})):(\d{1,5})", re.ASCII)
-_OPTIONS = (
-    ("grpc.use_local_subchannel_pool", 1),  # A new channel must not reuse the socket of a closed one.
-    ("grpc.enable_http_proxy", 0),
-    ("grpc.enable_retries", 0),
-    ("grpc.keepalive_time_ms", 15_000),  # The server disconnects clients that ping more often than every 10 s.
-    ("grpc.keepalive_timeout_ms", 10_000),
-    ("grpc.http2.ping_timeout_ms", 10_000),
-    ("grpc.http2.max_pings_without_data", 0),
-    ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.min_reconnect_backoff_ms", 5_000),  # Despite its name, this is the timeout for connecting.
-    ("grpc.max_reconnect_backoff_ms", 1_000),
-    ("grpc.max_receive_message_length", 64 << 20),
-    ("grpc.max_metadata_size", 1 << 20),  # The error of a watch contains a resume token.
-)
-
-
-@dataclass(frozen=True, kw_only=True)
-class TLS:
-    """TLS settings. Each field holds PEM data. Without `ca`, the client trusts gRPC's default authorities."""
-
-    ca: bytes | None = None
-    cert: bytes | None = None
-    key: bytes | None = field(default=None, repr=False)
-
-
-class Address(NamedTuple):
-    host: str  # the name that the user gave, which TLS verifies
-    port: int
-    ip: str  # empty if the host is a name that has not been resolved
 
 
 def _parse_address(text: str, index: int) -> Address:
@@ -90,104 +69,16 @@ def _is_loopback(ip: str) -> bool:
     return bool(ip) and ipaddress.ip_address(ip).is_loopback
 
 
-def _join(host: str, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-
-
-class Node(Member):
-    """A gRPC channel to one IP address. Requests and responses are encoded messages."""
-
-    def __init__(self, address: Address, tls: TLS | None, metadata: tuple[tuple[str, str], ...]) -> None:
-        target = ("ipv6:" if ":" in address.ip else "ipv4:") + _join(address.ip, address.port)
-        options = (*_OPTIONS, ("grpc.default_authority", _join(address.host, address.port)))
-        _registry.prepare()
-        if tls is None:
-            self.channel = grpc.insecure_channel(target, options)
-        else:
-            credentials = grpc.ssl_channel_credentials(tls.ca, tls.key, tls.cert)
-            self.channel = grpc.secure_channel(
-                target, credentials, (*options, ("grpc.ssl_target_name_override", address.host))
-            )
-        self.address = address
-        self.metadata = metadata
-        self.calls: set[object] = set()  # the calls and streams in flight
-        self.multiplexer: Multiplexer | None = None
-        self.next_open = float("-inf")  # the earliest time at which another multiplexer may start
-        self.heard = False  # The node has responded since the last tick.
-        self.suspect = False  # The node's health may have changed.
-        self.silent_ticks = 0
-        self._probing = False
-        self._methods: dict[str, Any] = {}
-
-    def close(self) -> None:
-        self.channel.close()
-        self.up = False  # The balancer may still refer to this node.
-
-    def unary(self, path: str) -> Any:
-        """Returns the callable for a method. Using it raises ValueError if the channel is closed."""
-        method = self._methods.get(path)
-        if method is None:
-            method = self._methods[path] = self.channel.unary_unary(path)
-        return method
-
-    def failed(self, error: LianaError) -> LianaError:
-        """Updates the node's health after a failed call, and returns the error."""
-        if error.reason:
-            self.heard = True
-        if error.code is Code.UNAVAILABLE:
-            self.suspect = True
-            if error.reason in ("", "STOPPING", "NOT_READY"):
-                self.up = False
-        return error
-
-    def probe(self) -> None:
-        if not self._probing:
-            self._probing, self.suspect = True, False
-            check = self.unary("/grpc.health.v1.Health/Check")
-            call = check.future(b"", timeout=CLOSE_AFTER_TICKS * TICK, metadata=self.metadata)
-            call.add_done_callback(self._probed)
-
-    def _probed(self, call: Any) -> None:
-        code = call.code()
-        # A timeout proves nothing, because this process may have been paused.
-        if code not in (Code.DEADLINE_EXCEEDED, Code.CANCELLED):
-            # Other errors show that the node responds, for example by rejecting the API key. A node that is
-            # not serving counts as silent, so that the calls that are stuck there move to another node.
-            self.up = call.result() == _SERVING if code is Code.OK else code is not Code.UNAVAILABLE
-            self.heard = self.heard or self.up
-        self._probing = False
-
-
-class Stream:
-    """A call with a stream of responses."""
-
-    def __init__(self, node: Node, path: str, request: bytes, timeout: float | None) -> None:
-        self._node = node
-        method: Any = node.channel.unary_stream(path)
-        self._call = method(request, timeout=timeout, metadata=node.metadata)
-        node.calls.add(self)
-
-    def read(self) -> bytes | LianaError | None:
-        """Blocks until the next message arrives. It returns None if the stream has ended normally."""
-        try:
-            message: bytes | None = next(self._call, None)
-        except grpc.RpcError as error:
-            # Closing a stream interrupts its read, which says nothing about the node.
-            return self._node.failed(from_call(error)) if self in self._node.calls else None
-        except ValueError:
-            return unavailable("the connection was closed")
-        self._node.heard = True
-        return message
-
-    def close(self) -> None:
-        self._node.calls.discard(self)
-        self._call.cancel()
-
-
 class Pool:
     """The state that all sessions of a client share. It connects on first use and is safe for concurrent use."""
 
-    def __init__(self, addrs: str | Sequence[str], tls: TLS | None, api_key: str | None, allow_insecure: bool) -> None:
+    def __init__(
+        self, addrs: str | Sequence[str], tls: TLS | None, api_key: str | None, allow_insecure: bool,
+        max_waiting_calls: int,
+    ) -> None:
+        if max_waiting_calls < 1:
+            raise invalid("max_waiting_calls", f"got {max_waiting_calls}, but it must be at least 1")
+        self._max_waiting_calls = max_waiting_calls
         texts = addrs.split(",") if isinstance(addrs, str) else addrs
         self._seeds = [_parse_address(text.strip(), i) for i, text in enumerate(texts)]
         if not self._seeds:
@@ -219,7 +110,9 @@ class Pool:
         self.balancer: Balancer[Node] = Balancer()
         self.routes: RouteTable[Node] = RouteTable()
         self.hedging = HedgePolicy()
+        self.gate = Gate(self._max_waiting_calls)
         self._active = self._monitoring = self._resolving = False
+        self._monitor_id: object = None
         self._resolved_at = float("-inf")
         self._pid = os.getpid()
 
@@ -242,9 +135,12 @@ class Pool:
                 if _registry.grpc_broken:  # Using gRPC would crash or hang this process.
                     message = "this process was forked without gRPC's fork support; unset GRPC_ENABLE_FORK_SUPPORT"
                     return LianaError(message, code=Code.FAILED_PRECONDITION)
+                if _gevent.blocked_by_grpc():
+                    return LianaError(_gevent.REMEDY, code=Code.FAILED_PRECONDITION)
                 self._connect()
                 if not self._monitoring:
-                    threading.Thread(target=self._monitor, name="liana-monitor", daemon=True).start()
+                    self._monitor_id = monitor_id = object()
+                    threading.Thread(target=self._monitor, args=[monitor_id], name="liana-monitor", daemon=True).start()
                     self._monitoring = True
                 if not (nodes := self._nodes):
                     return unavailable(f"no node has an address: {self._resolve_error}", sent=False)
@@ -268,6 +164,7 @@ class Pool:
         with self._lock:
             self.closed = True
             self._disconnect()
+            self.gate.open()
 
     def _disconnect(self) -> None:
         nodes, self._nodes = self._nodes, []
@@ -281,11 +178,15 @@ class Pool:
                 break  # A signal handler may have interrupted a call of this thread.
             time.sleep(0.001)
 
+    def _open(self, address: Address) -> Node:
+        _registry.prepare()
+        return Node(address, self._tls, self._metadata)
+
     def _connect(self) -> None:
         """Makes the nodes match the addresses, and starts a DNS lookup if one is due."""
         old = {node.address: node for node in self._nodes}
         addresses = dict.fromkeys(itertools.chain(*self._resolved.values()))
-        self._nodes = [old.pop(a) if a in old else Node(a, self._tls, self._metadata) for a in addresses]
+        self._nodes = [old.pop(a) if a in old else self._open(a) for a in addresses]
         for node in old.values():
             node.close()
         healthy = all(self._resolved.values()) and all(node.up for node in self._nodes)
@@ -310,16 +211,19 @@ class Pool:
             self._resolved[seed] = [seed._replace(ip=ip) for ip in ips]
         self._resolved_at, self._resolving = time.monotonic(), False
 
-    def _monitor(self) -> None:
+    def _monitor(self, monitor_id: object) -> None:
         """Checks the nodes until the client is idle or closed."""
         idle_ticks = 0
-        while True:
+        while self._monitor_id is monitor_id:  # Unlike a thread, a greenlet survives a fork.
             with self._lock:
-                busy, self._active = self._active or any(node.calls for node in self._nodes), False
+                busy = self._active or bool(self.gate.pending) or any(node.calls for node in self._nodes)
+                self._active = False
                 idle_ticks = 0 if busy else idle_ticks + 1
                 if self.closed or idle_ticks > IDLE_AFTER_TICKS:
                     self._monitoring = False
                     if self.closed or not self._active:  # A concurrent pick may have seen the old flag.
+                        for node in self._nodes:
+                            node.close_witness()
                         return
                     self._monitoring = True
                 if self._nodes or busy:
@@ -329,23 +233,60 @@ class Pool:
     def _tick(self) -> None:
         responding = False
         for node in self._nodes:
-            if node.heard or len(self._nodes) == 1:
+            if node.heard:
                 node.heard, node.silent_ticks, responding = False, 0, True
             elif not node.up and not node.calls:
                 node.silent_ticks = 0  # No call depends on this node, so it may take its time to connect.
-        silent = [node for node in self._nodes if node.silent_ticks >= CLOSE_AFTER_TICKS]
-        self._nodes = [node for node in self._nodes if node not in silent]
-        for node in silent:
-            node.close()
+        old = self._nodes
+        self._nodes = [self._check(node, responding) for node in old]
+        for node in old:
+            if node not in self._nodes:
+                node.close()
         self._connect()
+        usable = [node for node in self._nodes if not node.down and node.silent_ticks < UNREACHABLE_TICKS]
+        self.gate.tick(disconnected=bool(self._nodes) and not usable)
         probe_all = any(node.silent_ticks >= PROBE_AFTER_TICKS for node in self._nodes)
         for node in self._nodes:
-            if probe_all or node.suspect or not node.up:
+            node.check_streams()
+            if node.slow:  # Behind a proxy, consecutive probes reach different nodes.
                 node.probe()
-            # If no node responds, the local network may be down. The count then stays below the limit, so
-            # that all nodes have time to respond when the network recovers.
-            if responding or node.silent_ticks < CLOSE_AFTER_TICKS - PROBE_AFTER_TICKS:
+                node.probe()
+            elif probe_all or node.suspect or not node.up:
+                node.probe()
+            if responding or node.silent_ticks < UNREACHABLE_TICKS:
                 node.silent_ticks += 1
+
+    def _check(self, node: Node, responding: bool) -> Node:
+        """Returns the node, or a new one that must replace it."""
+        if node.silent_ticks >= CLOSE_AFTER_TICKS:
+            return node.take_witness() or self._open(node.address)
+        now = time.monotonic()
+        if node.lost_probe():
+            if not node.partly_down_until:
+                node = self._open(node.address)
+            node.partly_down_until = now + PARTLY_DOWN_SECONDS
+        elif now > node.partly_down_until:
+            node.partly_down_until = 0
+        return self._check_witness(node, responding) or node
+
+    def _check_witness(self, node: Node, responding: bool) -> Node | None:
+        """Returns the witness of a node once it has shown that the node's connection is dead."""
+        if node.silent_ticks < UNREACHABLE_TICKS:
+            node.close_witness()
+            return None
+        if node.witness is None:
+            if responding:
+                return None
+            node.witness = Witness(self._open(node.address))
+        witness = node.witness
+        if witness.node.up:
+            witness.lead_ticks += 1
+        elif witness.ticks >= WITNESS_LIFE_TICKS:
+            node.close_witness()  # Its connection may have died too.
+        elif witness.ticks % WITNESS_PROBE_TICKS == 0:
+            witness.node.probe()
+        witness.ticks += 1
+        return node.take_witness() if witness.lead_ticks >= WITNESS_LEAD_TICKS else None
 
 
 class _Registry:

@@ -9,11 +9,14 @@ from typing import Any, Generic, TypeVar
 
 from google.protobuf.message import DecodeError
 
-from liana import pb, rpc
+import liana.pb as pb
+import liana.rpc as rpc
+from liana._call import Call
 from liana._errors import (
-    BatchError, Code, LianaError, OutcomeUnknownError, ambiguous, item_error, temporary, unavailable,
+    BatchError, Code, LianaError, OutcomeUnknownError, ambiguous, conclusive, item_error, temporary, unavailable,
 )
-from liana._transport import Route, Steps, Transport
+from liana._results import change_batch_of
+from liana._transport import Steps, Transport
 
 T = TypeVar("T")
 
@@ -21,6 +24,9 @@ MIN_BACKOFF = 0.01
 MAX_BACKOFF_DOUBLINGS = 5  # The delay stays below 0.5 s, so a call completes soon after a leader election.
 MAX_RETRY_SECONDS = 300  # The server does not apply a writer's call after this time.
 MAX_TRAVERSAL_BYTES = 128 << 20  # This exceeds the size of 100,000 vertices with the longest IDs.
+MIN_ATTEMPT_SECONDS = 0.005  # An attempt without any time would turn a clean failure into an unknown outcome.
+HEARTBEAT_GRACE_SECONDS = 1
+WATCH_PATH = "/liana.v1.Changes/Watch"
 
 # The server remembers these errors for the ID of a write, and returns them for every attempt.
 _STORED_REASONS = frozenset(
@@ -40,7 +46,7 @@ def backoff(error: LianaError, retries: int, deadline: float) -> float | None:
     """Returns the seconds to wait before the next attempt, or None if the deadline allows no attempt."""
     delay = MIN_BACKOFF * (1 << min(retries, MAX_BACKOFF_DOUBLINGS))
     if error.reason not in ("STOPPING", "REPLICA_BEHIND", "SHARD_FAILED"):  # Another node can serve these now.
-        delay = max(delay, error.retry_after)
+        delay = max(delay, error.retry_after.total_seconds())
     delay *= random.uniform(1, 1.5)
     return delay if time.monotonic() + delay < deadline else None
 
@@ -54,20 +60,59 @@ def _decode(response_type: Any, result: bytes | LianaError) -> Any:
         return LianaError(f"cannot decode the response: {error}", code=Code.INTERNAL)
 
 
-def _attempt(
-    transport: Transport, method: rpc.Method[Any, Any], request: bytes, deadline: float, route: Route
-) -> Steps[Any]:
-    """Sends a request once, and returns the response or an error."""
-    if method is rpc.Traverse:
-        result = yield from _read_all(transport, method.path, request, deadline)
-    elif (result := (yield transport.send(method, request, deadline, route))) is None:
-        result = yield transport.send(method, request, deadline, route, multiplex=False)
-    return _decode(method.response, result)
+def _park(transport: Transport, call: Call, deadline: float) -> Steps[bool]:
+    """Waits while the client is stalled, and reports whether there is time for an attempt."""
+    if transport.pool.gate.stalled:
+        yield transport.park(call, deadline)
+    return time.monotonic() + MIN_ATTEMPT_SECONDS < deadline
 
 
-def _read_all(transport: Transport, path: str, request: bytes, deadline: float) -> Steps[bytes | LianaError]:
+def _admit(transport: Transport, call: Call) -> Steps[None]:
+    """Adds a new call to those of a stalled client. It returns when the call may be sent."""
+    gate = transport.pool.gate
+    gate.check_limit()
+    gate.pending.add(call)
+    if gate.disconnected and not (yield from _park(transport, call, call.deadline)):
+        raise unavailable(f"no node was available until the timeout: {gate.last_failure}", sent=False)
+
+
+def _wait_for_retry(transport: Transport, call: Call, error: LianaError, deadline: float) -> Steps[bool]:
+    """Waits after a failed attempt, and reports whether there is time for another one."""
+    call.ticks = 0
+    if error._abandoned:
+        return time.monotonic() < deadline
+    gate = transport.pool.gate
+    gate.last_failure = str(error)
+    call.ticks = None
+    if not gate.stalled or error.code is Code.RESOURCE_EXHAUSTED:  # A scout must obey a rate limit too.
+        delay = backoff(error, call.retries, deadline)
+        if delay is None:
+            return False
+        yield transport.sleep(delay)
+        call.retries += 1
+    in_time = yield from _park(transport, call, deadline)
+    call.ticks = 0
+    return in_time
+
+
+def _check_abandoned(call: Call, result: Any) -> Any:
+    """Makes the error of an attempt temporary if only the attempt's own time limit has passed."""
+    abandon_at, call.abandon_at = call.abandon_at, None
+    if abandon_at is None or not isinstance(result, LianaError) or conclusive(result):
+        return result
+    if result.code is not Code.DEADLINE_EXCEEDED and time.monotonic() < abandon_at:
+        return result
+    call.abandoned += 1
+    if call.node:
+        call.node.slow = True
+    error = unavailable(f"a node behind the proxy does not respond: {result}")
+    error._abandoned = True
+    return error
+
+
+def _read_all(transport: Transport, path: str, request: bytes, call: Call) -> Steps[bytes | LianaError]:
     """Concatenates the messages of a stream. Decoding the result merges them."""
-    stream = transport.open(path, request, deadline - time.monotonic())
+    stream = transport.open(path, request, call, call.deadline - time.monotonic())
     if isinstance(stream, LianaError):
         return stream
     try:
@@ -78,17 +123,33 @@ def _read_all(transport: Transport, path: str, request: bytes, deadline: float) 
                 return LianaError(f"the result exceeds {MAX_TRAVERSAL_BYTES} bytes; lower the limit of the request")
         return message or bytes(merged)
     finally:
+        call.abandoned += stream.abandoned
         stream.close()
 
 
-def read(transport: Transport, method: rpc.Method[Any, Any], request: Any, deadline: float) -> Steps[Any]:
-    encoded, retries, route = request.SerializeToString(), 0, Route()
-    while isinstance(result := (yield from _attempt(transport, method, encoded, deadline, route)), LianaError):
-        if not temporary(result) or (delay := backoff(result, retries, deadline)) is None:
-            raise result
-        yield transport.sleep(delay)
-        retries += 1
-    return result
+def read(transport: Transport, method: rpc.Method[Any, Any], request: Any, call: Call) -> Steps[Any]:
+    """Sends a read until it succeeds or cannot be retried."""
+    encoded, gate = request.SerializeToString(), transport.pool.gate
+    try:
+        if gate.stalled:
+            yield from _admit(transport, call)
+        gate.pending.add(call)
+        while True:
+            if method is rpc.Traverse:
+                result = yield from _read_all(transport, method.path, encoded, call)
+            elif (result := (yield transport.send(method, encoded, call))) is None:
+                result = yield transport.send(method, encoded, call, multiplex=False)
+            response = _decode(method.response, result)
+            if not isinstance(response, LianaError):
+                gate.answer()
+                return response
+            error = _check_abandoned(call, response)
+            if conclusive(error):
+                gate.answer()
+            if not temporary(error) or not (yield from _wait_for_retry(transport, call, error, call.deadline)):
+                raise error
+    finally:
+        gate.pending.discard(call)
 
 
 class _Progress(enum.IntEnum):
@@ -216,63 +277,73 @@ class _Batch:
         index, first = next(iter(errors.items()))
         failure = BatchError(f"{len(errors)} of {len(self._states)} items failed, first item {index}: {first}")
         failure.errors, failure.response = errors, self._response
+        failure.results = {}
         raise failure
 
 
-def write(transport: Transport, method: rpc.Method[Any, Any], request: Any, deadline: float) -> Steps[Any]:
+def write(transport: Transport, method: rpc.Method[Any, Any], request: Any, call: Call) -> Steps[Any]:
     """Sends a write until it succeeds or cannot be retried. It modifies the request."""
-    if not method.has_writer or request.request_id or request.HasField("writer"):
-        return (yield from _write(transport, method, request, deadline))
     idle = transport.pool.writers()
+    gate = transport.pool.gate
+    writer = None
     try:
-        writer = idle.pop()
-    except IndexError:
-        writer = pb.WriterCall(id_high=secrets.randbits(64), id_low=secrets.randbits(64))
-    writer.sequence += 1
-    request.writer.CopyFrom(writer)
-    try:
-        return (yield from _write(transport, method, request, deadline))
+        if gate.stalled:
+            yield from _admit(transport, call)
+        gate.pending.add(call)
+        if method.has_writer and not request.request_id and not request.HasField("writer"):
+            try:
+                writer = idle.pop()
+            except IndexError:
+                writer = pb.WriterCall(id_high=secrets.randbits(64), id_low=secrets.randbits(64))
+            writer.sequence += 1
+            request.writer.CopyFrom(writer)
+        return (yield from _write(transport, method, request, call))
     finally:
-        request.ClearField("writer")
-        idle.append(writer)
+        gate.pending.discard(call)
+        if writer is not None:
+            request.ClearField("writer")
+            idle.append(writer)
 
 
-def _follow_hint(transport: Transport, route: Route, result: Any) -> None:
+def _follow_hint(transport: Transport, call: Call, result: Any) -> None:
     """Updates the route of a write after an attempt."""
-    if route.node is None:
+    if call.node is None:
         return
     routes = transport.pool.routes
     if isinstance(result, LianaError):
         if temporary(result) or ambiguous(result):
-            routes.forget(route.request, route.node)
+            routes.forget(call.request, call.node)
     elif result.HasField("hint"):
-        routes.learn(route.request, route.node, result.hint)
+        routes.learn(call.request, call.node, result.hint)
     else:
-        routes.forget(route.request, route.node)
+        routes.forget(call.request, call.node)
 
 
-def _write(transport: Transport, method: rpc.Method[Any, Any], request: Any, deadline: float) -> Steps[Any]:
-    start, retries, state = time.monotonic(), 0, _WriteState()
+def _write(transport: Transport, method: rpc.Method[Any, Any], request: Any, call: Call) -> Steps[Any]:
+    start, state = time.monotonic(), _WriteState()
     writer = request.writer if method.has_writer and request.HasField("writer") else None
     initial_age = writer.age_millis if writer else 0
     batch = _Batch(request) if method is rpc.MutateEdges or method is rpc.IncrByBatch else None
-    route = Route()
-    route.request = request
+    call.request = request
     while True:
-        result = yield from _attempt(transport, method, request.SerializeToString(), deadline, route)
+        encoded = request.SerializeToString()
+        result = yield transport.send(method, encoded, call)
+        if result is None:
+            result = yield transport.send(method, encoded, call, multiplex=False)
+        result = _check_abandoned(call, _decode(method.response, result))
         if method.has_hint:
-            _follow_hint(transport, route, result)
+            _follow_hint(transport, call, result)
         if batch:
             state.record(batch.record(result))
         else:
             state.record(result if isinstance(result, LianaError) else None)
         cause = batch.retry_cause() if batch else state.retry_cause()
-        if cause is None or (delay := backoff(cause, retries, min(deadline, start + MAX_RETRY_SECONDS))) is None:
+        if cause is None:
+            if not isinstance(result, LianaError) or conclusive(result):
+                transport.pool.gate.answer()
             break
-        yield transport.sleep(delay)
-        if time.monotonic() >= deadline:
-            break  # An attempt without any time left would turn a clean failure into an unknown outcome.
-        retries += 1
+        if not (yield from _wait_for_retry(transport, call, cause, min(call.deadline, start + MAX_RETRY_SECONDS))):
+            break
         if writer:
             writer.age_millis = min(initial_age + int((time.monotonic() - start) * 1000), (1 << 32) - 1)
     if error := state.error():
@@ -280,11 +351,11 @@ def _write(transport: Transport, method: rpc.Method[Any, Any], request: Any, dea
     return batch.result() if batch else result
 
 
-def watch(transport: Transport, request: pb.WatchRequest, timeout: float) -> Steps[None]:
-    """Emits the messages of a watch. The timeout limits only the retries before the first message."""
-    deadline, retries, started = time.monotonic() + timeout, 0, False
+def watch(transport: Transport, request: pb.WatchRequest, call: Call) -> Steps[None]:
+    """Emits the messages of a watch. The deadline limits only the retries before the first message."""
+    deadline, retries, started = call.deadline, 0, False
     while True:
-        result = stream = transport.open("/liana.v1.Changes/Watch", request.SerializeToString(), None)
+        result = stream = transport.open(WATCH_PATH, request.SerializeToString(), call, None)
         if not isinstance(stream, LianaError):
             try:
                 while (result := (yield transport.read(stream))) is not None:
@@ -293,9 +364,13 @@ def watch(transport: Transport, request: pb.WatchRequest, timeout: float) -> Ste
                     if result.resume_token and result.resume_token != request.resume_token:
                         request.resume_token, retries = result.resume_token, 0
                         request.ClearField("start")
+                        request.ClearField("complete_after")
                     result.resume_token, started, deadline = request.resume_token, True, float("inf")
-                    yield Emit((result,))
+                    stream.patience = request.heartbeat_ms / 1000 + HEARTBEAT_GRACE_SECONDS
+                    call.abandoned = 0
+                    yield Emit((change_batch_of(result),))
             finally:
+                call.abandoned += stream.abandoned
                 stream.close()
         if result is None and request.until_caught_up:
             return

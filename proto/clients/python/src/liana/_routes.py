@@ -2,7 +2,7 @@
 
 from typing import Any, Generic, TypeVar
 
-from liana import pb
+import liana.pb as pb
 
 N = TypeVar("N")
 

@@ -6,6 +6,7 @@ future. Errors are results too, so that a failed attempt needs no exception.
 """
 
 import asyncio
+import functools
 import queue
 import threading
 import time
@@ -14,9 +15,11 @@ from typing import Any, TypeVar
 
 import grpc
 
+from liana._call import Call
 from liana._errors import Code, LianaError, from_call, unavailable
-from liana._mux import Multiplexer, Result, post, resolve
-from liana._pool import Node, Pool, Stream
+from liana._mux import Multiplexer, post, resolve
+from liana._node import Node, Result, Stream
+from liana._pool import Pool
 from liana.rpc import Method
 
 T = TypeVar("T")
@@ -26,23 +29,19 @@ Steps = Generator[Any, Any, T]
 REOPEN_SECONDS = 0.25
 
 
-class Route:
-    """Holds what determines the node of a call's next attempt."""
-
-    node: Node | None = None  # the node of the latest attempt, which a retry avoids
-    request: object = None  # the message of a write
-
-
 def _channel_closed() -> LianaError:
     return unavailable("the connection was closed", sent=False)
 
 
-def _call(node: Node, path: str, request: bytes, deadline: float) -> bytes | LianaError:
-    """Makes a unary call on this thread."""
+def _call(node: Node, path: str, request: bytes, deadline: float, trace: str) -> bytes | LianaError:
+    """Makes a unary call on this thread. `trace` is a traceparent, or is empty."""
+    if node.under_gevent:
+        return _call_with_future(node, path, request, deadline, trace)
+    metadata = node.metadata_with(trace)
     key = object()
     node.calls.add(key)
     try:
-        response: bytes = node.unary(path)(request, timeout=deadline - time.monotonic(), metadata=node.metadata)
+        response: bytes = node.unary(path)(request, timeout=deadline - time.monotonic(), metadata=metadata)
     except grpc.RpcError as error:
         return node.failed(from_call(error))
     except ValueError:
@@ -54,7 +53,7 @@ def _call(node: Node, path: str, request: bytes, deadline: float) -> bytes | Lia
 
 
 def _start_call(
-    node: Node, path: str, request: bytes, deadline: float, report: Callable[[Result], None]
+    node: Node, path: str, request: bytes, deadline: float, trace: str, report: Callable[[bytes | LianaError], None]
 ) -> Callable[[], object]:
     """Starts a unary call, and returns a function that cancels it. Any thread may run `report`."""
 
@@ -66,8 +65,9 @@ def _start_call(
         elif not call.cancelled():
             report(node.failed(from_call(call)))
 
+    metadata = node.metadata_with(trace)
     try:
-        call = node.unary(path).future(request, timeout=deadline - time.monotonic(), metadata=node.metadata)
+        call = node.unary(path).future(request, timeout=deadline - time.monotonic(), metadata=metadata)
     except ValueError:
         report(_channel_closed())
         return lambda: None
@@ -77,8 +77,20 @@ def _start_call(
     return cancel
 
 
+def _call_with_future(node: Node, path: str, request: bytes, deadline: float, trace: str) -> bytes | LianaError:
+    """Is like _call, but waits outside of gRPC. It costs more to start, and nothing while it waits."""
+    results: queue.SimpleQueue[bytes | LianaError] = queue.SimpleQueue()
+    cancel = _start_call(node, path, request, deadline, trace, results.put)
+    try:
+        return results.get()
+    finally:
+        cancel()
+
+
 class Transport:
     """Makes single attempts, and blocks until they end."""
+
+    _stream_type: type[Stream] = Stream
 
     def __init__(self, pool: Pool) -> None:
         self.pool = pool
@@ -87,24 +99,39 @@ class Transport:
         time.sleep(seconds)
         return None
 
-    def send(
-        self, method: Method[Any, Any], request: bytes, deadline: float, route: Route, multiplex: bool = True
-    ) -> object:
+    def park(self, call: Call, until: float) -> object:
+        """Waits until the gate releases the call, or at most until the given time."""
+        gate = self.pool.gate
+        released = threading.Lock()
+        released.acquire()
+        try:
+            gate.park(call, released.release)
+            released.acquire(timeout=max(until - time.monotonic(), 0))
+        finally:
+            gate.unpark(call)
+        return None
+
+    def send(self, method: Method[Any, Any], request: bytes, call: Call, multiplex: bool = True) -> object:
         """Produces a Result. It is None only if the call was multiplexed."""
-        node = self.pool.pick(method.write, route.node, route.request)
+        node = self.pool.pick(method.write, call.node, call.request)
         if isinstance(node, LianaError):
             return node
-        retry = route.node is not None
-        route.node = node
+        retry = call.node is not None
+        call.node = node
+        deadline, trace = call.deadline, call.traceparent
+        if node.partly_down_until and method.may_abandon:
+            deadline = call.limit_attempt()
+        if self.pool.gate.stalled:  # Each thread that waits in gRPC wakes up five times per second.
+            return _call_with_future(node, method.path, request, deadline, trace)
         if method.write or retry or not self.pool.has_several_nodes():
-            return _call(node, method.path, request, deadline)
+            return _call(node, method.path, request, deadline, trace)
         start = time.monotonic()
-        result = self._read_hedged(node, method.path, request, deadline)
+        result = self._read_hedged(node, method.path, request, deadline, trace)
         if isinstance(result, bytes):
             self.pool.hedging.observe(method.path, time.monotonic() - start)
         return result
 
-    def _read_hedged(self, node: Node, path: str, request: bytes, deadline: float) -> Result:
+    def _read_hedged(self, node: Node, path: str, request: bytes, deadline: float, trace: str) -> Result:
         """Lets a slow read time out, and then sends it to both its node and another one.
 
         Only a gRPC future could keep the first request running, and that would double the CPU time of every read.
@@ -112,8 +139,8 @@ class Transport:
         hedging = self.pool.hedging
         slow_at = time.monotonic() + hedging.delay(path)
         if slow_at >= deadline or not hedging.allowed():
-            return _call(node, path, request, deadline)
-        result = _call(node, path, request, slow_at)
+            return _call(node, path, request, deadline, trace)
+        result = _call(node, path, request, slow_at, trace)
         if isinstance(result, bytes):
             return result
         if result.code is not Code.DEADLINE_EXCEEDED and time.monotonic() < slow_at:
@@ -121,14 +148,14 @@ class Transport:
         other = self.pool.pick_for_hedge(node)
         hedging.spend()  # The repeated request is extra load too.
         if other is None:
-            return _call(node, path, request, deadline)
-        return self._race(node, other, path, request, deadline)
+            return _call(node, path, request, deadline, trace)
+        return self._race(node, other, path, request, deadline, trace)
 
-    def _race(self, slow: Node, other: Node, path: str, request: bytes, deadline: float) -> Result:
+    def _race(self, slow: Node, other: Node, path: str, request: bytes, deadline: float, trace: str) -> Result:
         """Returns the result of the slow node, unless the other one succeeds earlier."""
         results: queue.SimpleQueue[tuple[Node, Result]] = queue.SimpleQueue()
-        cancel_first = _start_call(slow, path, request, deadline, lambda result: results.put((slow, result)))
-        cancel_hedge = _start_call(other, path, request, deadline, lambda result: results.put((other, result)))
+        cancel_first = _start_call(slow, path, request, deadline, trace, lambda result: results.put((slow, result)))
+        cancel_hedge = _start_call(other, path, request, deadline, trace, lambda result: results.put((other, result)))
         try:
             while True:
                 node, result = results.get()
@@ -141,16 +168,15 @@ class Transport:
             cancel_first()
             cancel_hedge()
 
-    def open(self, path: str, request: bytes, timeout: float | None) -> Stream | LianaError:
+    def open(self, path: str, request: bytes, call: Call, timeout: float | None) -> Stream | LianaError:
         """Starts a call with a stream of responses. It does not wait."""
         node = self.pool.pick()
+        if isinstance(node, LianaError):
+            return node
         try:
-            return node if isinstance(node, LianaError) else self._new_stream(node, path, request, timeout)
+            return self._stream_type(node, path, request, timeout, call.traceparent, call.attempt_seconds())
         except ValueError:
             return _channel_closed()
-
-    def _new_stream(self, node: Node, path: str, request: bytes, timeout: float | None) -> Stream:
-        return Stream(node, path, request, timeout)
 
     def read(self, stream: Any) -> object:
         """Produces the result of Stream.read."""
@@ -160,8 +186,8 @@ class Transport:
 class _AsyncStream(Stream):
     """Reads on a daemon thread. An executor's thread would keep the process from exiting during a watch."""
 
-    def __init__(self, node: Node, path: str, request: bytes, timeout: float | None) -> None:
-        super().__init__(node, path, request, timeout)
+    def __init__(self, *args: Any) -> None:
+        super().__init__(*args)
         self.reads: queue.SimpleQueue[asyncio.Future[Result] | None] = queue.SimpleQueue()
         threading.Thread(target=self._serve, name="liana-stream", daemon=True).start()
 
@@ -177,6 +203,8 @@ class _AsyncStream(Stream):
 class AsyncTransport(Transport):
     """Makes single attempts, and returns futures of the running loop."""
 
+    _stream_type = _AsyncStream
+
     def __init__(self, pool: Pool, multiplex: bool) -> None:
         super().__init__(pool)
         self._multiplex = multiplex
@@ -184,28 +212,41 @@ class AsyncTransport(Transport):
     def sleep(self, seconds: float) -> object:
         return asyncio.sleep(seconds)
 
-    def send(
-        self, method: Method[Any, Any], request: bytes, deadline: float, route: Route, multiplex: bool = True
-    ) -> object:
+    async def park(self, call: Call, until: float) -> None:
+        gate = self.pool.gate
         loop = asyncio.get_running_loop()
+        released: asyncio.Future[Result] = loop.create_future()
+        timer = loop.call_later(until - time.monotonic(), resolve, released, None)
+        try:
+            gate.park(call, lambda: post(loop, resolve, released, None))
+            await released
+        finally:
+            timer.cancel()
+            gate.unpark(call)
+
+    def send(self, method: Method[Any, Any], request: bytes, call: Call, multiplex: bool = True) -> object:
+        self.pool.gate.loop = loop = asyncio.get_running_loop()
         # A declined call has not failed, so it may use the same node again.
-        node = self.pool.pick(method.write, route.node if multiplex else None, route.request)
+        node = self.pool.pick(method.write, call.node if multiplex else None, call.request)
         if isinstance(node, LianaError):
             failed = loop.create_future()
             failed.set_result(node)
             return failed
-        route.node = node
+        call.node = node
+        deadline, trace = call.deadline, call.traceparent
+        if node.partly_down_until and method.may_abandon:
+            deadline = call.limit_attempt()
         future = None
         if multiplex and self._multiplex:
-            future = self._send_multiplexed(loop, node, method.encoded_path, request, deadline)
+            future = self._send_multiplexed(loop, node, method.encoded_path, request, deadline, trace)
         if future is None:
-            future = self._send_unary(loop, node, method.path, request, deadline)
-        if not method.write and self.pool.has_several_nodes():
-            self._hedge_if_slow(future, node, method.path, request, deadline)
+            future = self._send_unary(loop, node, method.path, request, deadline, trace)
+        if not method.write and self.pool.has_several_nodes() and not self.pool.gate.stalled:
+            self._hedge_if_slow(future, node, method.path, request, deadline, trace)
         return future
 
     def _hedge_if_slow(
-        self, first: asyncio.Future[Result], node: Node, path: str, request: bytes, deadline: float
+        self, first: asyncio.Future[Result], node: Node, path: str, request: bytes, deadline: float, trace: str
     ) -> None:
         """Sends a read to another node after a delay. If that succeeds earlier, it resolves `first`."""
         loop, pool, start = first.get_loop(), self.pool, time.monotonic()
@@ -218,7 +259,7 @@ class AsyncTransport(Transport):
         def send_hedge() -> None:
             other = None if first.done() else pool.pick_for_hedge(node)
             if other:
-                cancel = _start_call(other, path, request, deadline, lambda result: post(loop, overtake, result))
+                cancel = _start_call(other, path, request, deadline, trace, functools.partial(post, loop, overtake))
                 first.add_done_callback(lambda _: cancel())
 
         def finish(_: object) -> None:
@@ -230,12 +271,12 @@ class AsyncTransport(Transport):
         first.add_done_callback(finish)
 
     def _send_multiplexed(
-        self, loop: asyncio.AbstractEventLoop, node: Node, path: bytes, request: bytes, deadline: float
+        self, loop: asyncio.AbstractEventLoop, node: Node, path: bytes, request: bytes, deadline: float, trace: str
     ) -> asyncio.Future[Result] | None:
         """Queues a call on the node's stream. If there is no stream, it opens one for later calls."""
         mux = node.multiplexer
         if mux:
-            return mux.send(path, request, deadline) if mux.loop is loop else None
+            return mux.send(path, request, deadline, trace) if mux.loop is loop else None
         now = time.monotonic()
         if node.up and now >= node.next_open:
             node.next_open = now + REOPEN_SECONDS
@@ -243,17 +284,15 @@ class AsyncTransport(Transport):
         return None
 
     def _send_unary(
-        self, loop: asyncio.AbstractEventLoop, node: Node, path: str, request: bytes, deadline: float
+        self, loop: asyncio.AbstractEventLoop, node: Node, path: str, request: bytes, deadline: float, trace: str
     ) -> asyncio.Future[Result]:
         future: asyncio.Future[Result] = loop.create_future()
-        cancel = _start_call(node, path, request, deadline, lambda result: post(loop, resolve, future, result))
+        cancel = _start_call(node, path, request, deadline, trace, lambda result: post(loop, resolve, future, result))
         future.add_done_callback(lambda _: cancel())
         return future
 
-    def _new_stream(self, node: Node, path: str, request: bytes, timeout: float | None) -> Stream:
-        return _AsyncStream(node, path, request, timeout)
-
     def read(self, stream: Any) -> object:
-        future = asyncio.get_running_loop().create_future()
+        self.pool.gate.loop = loop = asyncio.get_running_loop()
+        future = loop.create_future()
         stream.reads.put(future)
         return future

@@ -1,59 +1,159 @@
-"""The arguments and results of the short methods."""
+"""The arguments of the typed methods, and their conversion to messages."""
 
+from __future__ import annotations
+
+import enum
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from datetime import datetime, timedelta, timezone
-from typing import Any, Literal
+from dataclasses import KW_ONLY, dataclass
+from datetime import datetime, timedelta
+from typing import Any, Literal, NamedTuple
 
-from liana import pb
-from liana._errors import invalid
+import liana.pb as pb
+from liana._errors import EPOCH, invalid
 
-# A vertex is "type:id", a pair of a type and an ID, or a message from a response.
+# A vertex is "type:id", a pair of a type and an ID such as a Vertex, or a message.
 VertexLike = str | tuple[str, int | str] | pb.Vertex
-# A time is a datetime with a time zone, or microseconds since the Unix epoch.
-TimeLike = datetime | int
-
-_EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 
 
-@dataclass(slots=True)
-class WriteResult:
-    """The result of adding, updating or deleting an edge.
+class Vertex(NamedTuple):
+    """A vertex in a result. Its ID is a string, even if the type has integer IDs."""
 
-    `count` is the number of edges of the type that point to the destination. It is None without `return_count`,
-    or if the write succeeded but the count could not be read in time.
+    type: str
+    id: str
+
+    def __str__(self) -> str:
+        return f"{self.type}:{self.id}"
+
+
+class Order(enum.Enum):
+    """Sorts edges by their time, or by the ID of the vertex at the other end."""
+
+    NEWEST_FIRST = pb.NEWEST_FIRST
+    OLDEST_FIRST = pb.OLDEST_FIRST
+    ID_ASCENDING = pb.ID_ASCENDING
+    ID_DESCENDING = pb.ID_DESCENDING
+
+
+class SetOp(enum.Enum):
+    """Selects the vertices that are in both lists, only in the first, or in either."""
+
+    INTERSECTION = pb.INTERSECTION
+    DIFFERENCE = pb.DIFFERENCE
+    UNION = pb.UNION
+
+
+@dataclass(frozen=True, slots=True)
+class Quota:
+    """Limits the new edges of a source, or the sum of a counter's deltas, per period of 1 second to 366 days.
+
+    Periods are aligned to the Unix epoch in the time zone that is `utc_offset` east of UTC.
     """
 
-    changed: bool
-    count: int | None
-    previous_label: str
+    name: str
+    limit: int
+    period: timedelta
+    utc_offset: timedelta = timedelta()
+
+
+@dataclass(frozen=True, slots=True)
+class Condition:
+    """Requires an edge of this type between the vertices of a write, or with `absent`, that there is none.
+
+    `reverse` checks the edge from the write's destination to its source.
+    """
+
+    type: str
+    _: KW_ONLY
+    reverse: bool = False
+    absent: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Window:
+    """A range of edge times. `since` is inclusive, and `until` is exclusive. Times before 1971 need `allow_1970`."""
+
+    since: datetime | None = None
+    until: datetime | None = None
+    allow_1970: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class ListKind:
+    """Selects an edge list of each vertex in a batch, optionally only one label or type of neighbor."""
+
+    type: str
+    _: KW_ONLY
+    incoming: bool = False
+    neighbor_type: str = ""
+    label: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class EdgeList:
+    """An operand of a set operation: the vertices at the other end of a vertex's edges."""
+
+    vertex: VertexLike
+    type: str
+    _: KW_ONLY
+    incoming: bool = False
+    neighbor_type: str = ""
+    window: Window | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """One hop of a traversal. It follows up to `limit` edges from each vertex, by default 1,000."""
+
+    type: str
+    _: KW_ONLY
+    incoming: bool = False
+    neighbor_type: str = ""
+    window: Window | None = None
+    order: Order = Order.NEWEST_FIRST
+    limit: int | None = None
 
 
 @dataclass(slots=True)
-class ToggleResult:
-    """The result of a toggle. `exists` is true if it added the edge or label. See WriteResult for `count`."""
+class Mutation:
+    """An item for `mutate_edges`. See `add_edge` and `delete_edge` for the fields."""
 
-    exists: bool
-    count: int | None
-    previous_label: str
+    op: Literal["add", "delete", "update", "upsert"]
+    src: VertexLike
+    type: str
+    dst: VertexLike
+    _: KW_ONLY
+    labels: Sequence[str] = ()
+    properties: Mapping[str, str] | None = None
+    time: datetime | None = None
+    expire_at: datetime | None = None
+    quota: Quota | None = None
+    conditions: Sequence[Condition] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class CounterRef:
+    """An item for `get_counters`: a metric of a vertex, or a free-form key."""
+
+    vertex: VertexLike | None = None
+    metric: str = ""
+    _: KW_ONLY
+    key: str | bytes = ""
 
 
 @dataclass(slots=True)
-class IncrResult:
-    """The value after an increment. `changed` is false if the sum would have crossed a bound."""
+class Increment:
+    """An item for `incr_by_batch`. See `incr_by` for the fields."""
 
-    value: int
-    changed: bool
-
-
-@dataclass(slots=True)
-class Feed:
-    """The columns of a feed page by edge type or metric. Each has one value per vertex, in request order."""
-
-    incoming: dict[str, list[int]]
-    outgoing: dict[str, list[int]]
-    metrics: dict[str, list[int]]
-    viewer_edges: dict[str, list[bool]]
+    vertex: VertexLike | None = None
+    metric: str = ""
+    delta: int = 1
+    _: KW_ONLY
+    key: str | bytes = ""
+    min: int | None = None
+    max: int | None = None
+    expire_at: datetime | None = None
+    quota: Quota | None = None
+    receipt: str = ""
 
 
 def id_text(value: int | str, field: str) -> str:
@@ -63,10 +163,10 @@ def id_text(value: int | str, field: str) -> str:
     return value if isinstance(value, str) else str(int(value))
 
 
-def set_ids(batch: pb.VertexBatch, ids: Any) -> None:
+def set_ids(batch: pb.VertexBatch, ids: Any, mixed_types: bool = False) -> None:
     """Stores IDs in a batch. It packs integers, which is much faster than formatting them."""
     ids = tuple(to_list(ids, "ids"))
-    if set(map(type, ids)) == {int}:
+    if set(map(type, ids)) == {int} and not mixed_types:
         try:
             batch.packed_ids.extend(ids)
             return
@@ -93,14 +193,16 @@ def to_vertex(value: VertexLike, field: str) -> pb.Vertex:
     return pb.Vertex(type=vertex_type, id=vertex_id)
 
 
-def to_micros(value: TimeLike | None, field: str) -> int | None:
+def to_micros(value: datetime | None, field: str) -> int | None:
+    if value is None:
+        return None
     if not isinstance(value, datetime):
-        return value
+        raise invalid(field, f"must be a datetime, not {type(value).__name__}")
     if value.utcoffset() is None:
         raise invalid(field, "the datetime has no time zone; use one such as datetime.now(timezone.utc)")
-    if value == _EPOCH:
+    if value == EPOCH:
         raise invalid(field, "must not be the Unix epoch, which the server takes for an absent time")
-    return (value - _EPOCH) // timedelta(microseconds=1)
+    return (value - EPOCH) // timedelta(microseconds=1)
 
 
 def to_list(values: Any, field: str) -> Any:
@@ -110,17 +212,17 @@ def to_list(values: Any, field: str) -> Any:
     return values
 
 
-def to_counter(vertex: VertexLike | None, metric: str, key: str) -> pb.CounterRef:
+def to_counter(vertex: VertexLike | None, metric: str, key: str | bytes) -> pb.CounterRef:
     if (vertex is not None, bool(metric)) != (not key, not key):
         raise invalid("counter", "pass either a vertex and a metric, or a key")
     if vertex is None:
-        return pb.CounterRef(key=key)
+        return pb.CounterRef(key=key) if isinstance(key, str) else pb.CounterRef(binary_key=key)
     return pb.CounterRef(vertex=to_vertex(vertex, "vertex"), metric=metric)
 
 
 def to_edge(
     src: VertexLike, type: str, dst: VertexLike, labels: Sequence[str], properties: Mapping[str, str] | None,
-    time: TimeLike | None, expire_at: TimeLike | None,
+    time: datetime | None, expire_at: datetime | None,
 ) -> pb.Edge:
     return pb.Edge(
         src=to_vertex(src, "src"), type=type, dst=to_vertex(dst, "dst"), labels=to_list(labels, "labels"),
@@ -128,20 +230,101 @@ def to_edge(
     )
 
 
-def count_of(response: Any) -> int | None:
-    return response.count if response.HasField("count") else None
+def to_units(value: timedelta, unit: Literal["seconds", "milliseconds"], field: str) -> int:
+    size = timedelta(**{unit: 1})
+    if not isinstance(value, timedelta) or value % size:
+        raise invalid(field, f"must be a timedelta of whole {unit}")
+    return value // size
 
 
-def mutation(
-    op: Literal["add", "delete", "update", "upsert"], src: VertexLike, type: str, dst: VertexLike
-) -> pb.Mutation:
-    """Returns an item for `mutate`. Set its other fields, such as `labels` or `quota`, on the result."""
-    if op not in ("add", "delete", "update", "upsert"):
+def to_batch(types: str | Sequence[str], ids: Sequence[int | str]) -> pb.VertexBatch:
+    batch = pb.VertexBatch(types=[types] if isinstance(types, str) else types)
+    set_ids(batch, ids, mixed_types=len(batch.types) > 1)
+    return batch
+
+
+def to_uniform_batch(vertices: Sequence[VertexLike], field: str) -> pb.VertexBatch:
+    """Converts vertices that must all have the same type."""
+    types, ids = set[str](), list[int | str]()
+    for vertex in to_list(vertices, field):
+        vertex_type, text = split_vertex(vertex, field)
+        types.add(vertex_type)
+        ids.append(vertex[1] if isinstance(vertex, tuple) else text)
+    if len(types) != 1:
+        raise invalid(field, f"got vertices of {len(types)} types, but need exactly one; make one call per type")
+    return to_batch(types.pop(), ids)
+
+
+def to_direction(incoming: bool) -> pb.Direction | None:
+    return pb.IN if incoming else None
+
+
+def to_wait(wait_for_inverse: bool) -> pb.Wait | None:
+    return None if wait_for_inverse else pb.FORWARD
+
+
+def to_window(window: Window | None) -> pb.Window | None:
+    if window is None:
+        return None
+    since = 0 if window.since == EPOCH else to_micros(window.since, "window.since")
+    until = 0 if window.until == EPOCH else to_micros(window.until, "window.until")
+    return pb.Window(since=since, until=until, allow1970=window.allow_1970)
+
+
+def to_quota(quota: Quota | None) -> pb.Quota | None:
+    if quota is None:
+        return None
+    return pb.Quota(
+        name=quota.name, limit=quota.limit, period_seconds=to_units(quota.period, "seconds", "quota.period"),
+        utc_offset_seconds=to_units(quota.utc_offset, "seconds", "quota.utc_offset"),
+    )
+
+
+def to_conditions(conditions: Sequence[Condition]) -> list[pb.Condition] | None:
+    if not conditions:
+        return None
+    return [pb.Condition(type=c.type, reverse=c.reverse, absent=c.absent) for c in conditions]
+
+
+def to_list_kind(kind: ListKind) -> pb.ListKind:
+    return pb.ListKind(
+        type=kind.type, direction=to_direction(kind.incoming), neighbor_type=kind.neighbor_type, label=kind.label
+    )
+
+
+def to_list_tops(limits: Mapping[ListKind, int]) -> list[pb.ListTop]:
+    return [pb.ListTop(list=to_list_kind(kind), limit=limit) for kind, limit in limits.items()]
+
+
+def to_edge_list(edges: EdgeList, field: str) -> pb.EdgeList:
+    return pb.EdgeList(
+        vertex=to_vertex(edges.vertex, f"{field}.vertex"), type=edges.type, direction=to_direction(edges.incoming),
+        neighbor_type=edges.neighbor_type, window=to_window(edges.window),
+    )
+
+
+def to_step(step: Step) -> pb.Step:
+    return pb.Step(
+        type=step.type, direction=to_direction(step.incoming), neighbor_type=step.neighbor_type,
+        window=to_window(step.window), order=step.order.name, limit=step.limit,
+    )
+
+
+def to_mutation(item: Mutation) -> pb.Mutation:
+    if item.op not in ("add", "delete", "update", "upsert"):
         raise invalid("op", 'must be "add", "delete", "update" or "upsert"')
-    s, d = to_vertex(src, "src"), to_vertex(dst, "dst")
-    return pb.Mutation(op=op.upper(), type=type, src_type=s.type, src_id=s.id, dst_type=d.type, dst_id=d.id)
+    src_type, src_id = split_vertex(item.src, "src")
+    dst_type, dst_id = split_vertex(item.dst, "dst")
+    return pb.Mutation(
+        op=item.op.upper(), type=item.type, src_type=src_type, src_id=src_id, dst_type=dst_type, dst_id=dst_id,
+        labels=to_list(item.labels, "labels"), properties=item.properties, time=to_micros(item.time, "time"),
+        expire_at=to_micros(item.expire_at, "expire_at"), quota=to_quota(item.quota),
+        conditions=to_conditions(item.conditions),
+    )
 
 
-def increment(vertex: VertexLike | None = None, metric: str = "", delta: int = 1, *, key: str = "") -> pb.Increment:
-    """Returns an item for `incr_batch`. Set its other fields, such as `max` or `quota`, on the result."""
-    return pb.Increment(counter=to_counter(vertex, metric, key), delta=delta)
+def to_increment(item: Increment) -> pb.Increment:
+    return pb.Increment(
+        counter=to_counter(item.vertex, item.metric, item.key), delta=item.delta, min=item.min, max=item.max,
+        expire_at=to_micros(item.expire_at, "expire_at"), quota=to_quota(item.quota), receipt=item.receipt,
+    )

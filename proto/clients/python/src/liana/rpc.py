@@ -4,7 +4,7 @@ from typing import Generic, TypeVar
 
 from google.protobuf.message import Message
 
-from liana import pb
+import liana.pb as pb
 
 Request = TypeVar("Request", bound=Message)
 Response = TypeVar("Response", bound=Message)
@@ -22,6 +22,8 @@ class Method(Generic[Request, Response]):
         fields = request.DESCRIPTOR.fields_by_name
         # The writes without a writer field start vertex jobs, which are idempotent.
         self.has_writer = "writer" in fields
+        # An abandoned attempt may run much later, when it could undo a newer vertex job.
+        self.may_abandon = self.has_writer or not write
         self.has_hint = "hint" in response.DESCRIPTOR.fields_by_name
         self.has_token = ("token" if write else "consistency") in fields
 

@@ -1,0 +1,79 @@
+"""Calls each typed method so that together its calls set every field of the request."""
+
+from collections.abc import Callable
+from datetime import datetime, timedelta, timezone
+from typing import Any
+
+import liana
+
+Options = dict[str, Any]
+
+TIME = datetime(2024, 1, 2, 3, 4, 5, 6, timezone.utc)
+USER, NOTE = "user:1", "note:2"
+EDGE = (USER, "like", NOTE)
+ID_LISTS: list[list[int | str]] = [[1], ["a"]]
+QUOTA = liana.Quota("daily", 5, timedelta(days=1), timedelta(hours=8))
+CONDITIONS = [liana.Condition("block", reverse=True, absent=True)]
+WINDOW = liana.Window(TIME, TIME + timedelta(days=1), allow_1970=True)
+KIND = liana.ListKind("like", incoming=True, neighbor_type="user", label="heart")
+
+DETAILS: Options = {"properties": {"via": "web"}, "time": TIME, "expire_at": TIME}
+BATCH: Options = {"request_id": "r", "wait_for_inverse": False, "allow_1970": True}
+WRITE: Options = {**BATCH, "conditions": CONDITIONS, "return_count": True}
+FILTER: Options = {"incoming": True, "neighbor_type": "user", "window": WINDOW}
+PAGE: Options = {**FILTER, "label": "heart", "order": liana.Order.OLDEST_FIRST, "page_size": 5, "skip": 2}
+INCREMENT: Options = {"delta": 2, "min": 1, "max": 9, "expire_at": TIME, "quota": QUOTA, "receipt": "order"}
+COUNTERS: list[Options] = [{"vertex": NOTE, "metric": "views"}, {"key": "k"}, {"key": b"\xff"}]
+FEED: Options = {
+    "counts": [KIND], "metrics": ["views"], "viewer": USER, "viewer_edges": ["like"], "edge_details": True,
+    "top_labels": {KIND: 2}, "newest_neighbors": {KIND: 2},
+}
+WATCH: Options = {
+    "until_caught_up": True, "kinds": [liana.ChangeKind.EDGE_ADDED], "edge_types": ["like"], "vertex_types": ["note"],
+    "vertex": NOTE, "heartbeat": timedelta(seconds=1),
+}
+
+LIST = liana.EdgeList(NOTE, "like", **FILTER)
+STEP = liana.Step("like", order=liana.Order.OLDEST_FIRST, limit=5, **FILTER)
+MUTATION = liana.Mutation("add", *EDGE, labels=["heart"], quota=QUOTA, conditions=CONDITIONS, **DETAILS)
+
+
+def call(*args: Any, **options: Any) -> Callable[[Any], Any]:
+    return lambda method: method(*args, **options)
+
+
+EXERCISES = {
+    "add_edge": [call(*EDGE, labels=["heart"], upsert=True, quota=QUOTA, allow_old=True, **DETAILS, **WRITE)],
+    "update_edge": [call(*EDGE, labels=["heart"], allow_old=True, **DETAILS, **WRITE)],
+    "toggle_edge": [call(*EDGE, label="heart", quota=QUOTA, **DETAILS, **WRITE)],
+    "delete_edge": [call(*EDGE, labels=["heart"], time=TIME, allow_old=True, **WRITE)],
+    "mutate_edges": [call([MUTATION, MUTATION], allow_old=True, **BATCH)],
+    "get_edge": [call(*EDGE)],
+    "has_edge": [call(*EDGE)],
+    "has_edges": [call([("user", ids[0])], "like", [("note", ids[0])], details=True) for ids in ID_LISTS],
+    "list_edges": [call(NOTE, "like", page_token="p", **PAGE)],
+    "edges": [call(NOTE, "like", **PAGE)],
+    "count_edges": [call(NOTE, "like", label="heart", **FILTER)],
+    "count_edges_batch": [call("note", ids, [KIND], window=WINDOW) for ids in ID_LISTS],
+    "top_labels": [call(NOTE, "like", 3, **FILTER)],
+    "get_vertices": [call("note", ids, **FEED) for ids in ID_LISTS],
+    "get_ranking": [call("top", 5)],
+    "traverse": [call(USER, [STEP], depth=2, limit=5, max_edges=9)],
+    "combine_lists": [call(liana.SetOp.UNION, LIST, LIST, page_size=5, max_edges=9, page_token="p")],
+    "members": [call(liana.SetOp.UNION, LIST, LIST, page_size=5, max_edges=9)],
+    "intersect_many": [call(LIST, "note", ids, "like", incoming=True, window=WINDOW, max_edges=9) for ids in ID_LISTS],
+    "delete_vertex": [call(USER)],
+    "hide_vertex": [call(USER)],
+    "unhide_vertex": [call(USER)],
+    "clear_edges": [call(NOTE, "like", incoming=True, before=TIME)],
+    "get_vertex_job": [call(USER, "like")],
+    "list_jobs": [call()],
+    "incr_by": [call(request_id="r", **counter, **INCREMENT) for counter in COUNTERS],
+    "incr_by_batch": [call([liana.Increment(**counter, **INCREMENT) for counter in COUNTERS], request_id="r")],
+    "get_counter": [call(**counter) for counter in COUNTERS],
+    "get_counters": [call([liana.CounterRef(**counter) for counter in COUNTERS])],
+    "get_metrics": [call(NOTE, ["views"])],
+    "set_counter": [call(value=3, expire_at=TIME, request_id="r", **counter) for counter in COUNTERS],
+    "delete_counter": [call(request_id="r", **counter) for counter in COUNTERS],
+    "watch": [call(from_oldest=True, complete_after=TIME, **WATCH), call(resume_token="t")],
+}

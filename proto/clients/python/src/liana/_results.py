@@ -1,0 +1,432 @@
+"""The results of the typed methods, and their conversion from messages. All times are in UTC."""
+
+import enum
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Any, Literal
+
+import liana.pb as pb
+from liana._errors import EPOCH
+from liana._types import ListKind, Vertex
+
+
+class _OpenEnum(enum.Enum):
+    """Maps the values that a newer server may send to UNSPECIFIED."""
+
+    @classmethod
+    def _missing_(cls, value: object) -> Any:
+        return cls(0)
+
+
+class ChangeKind(_OpenEnum):
+    UNSPECIFIED = 0
+    EDGE_ADDED = pb.EDGE_ADDED
+    EDGE_DELETED = pb.EDGE_DELETED
+    EDGE_UPDATED = pb.EDGE_UPDATED
+    COUNTER_CHANGED = pb.COUNTER_CHANGED
+
+
+class VertexState(_OpenEnum):
+    """The state of a vertex. It is ACTIVE again after its deletion."""
+
+    UNSPECIFIED = 0
+    ACTIVE = pb.VERTEX_ACTIVE
+    DELETING = pb.VERTEX_DELETING
+    HIDING = pb.VERTEX_HIDING
+    HIDDEN = pb.VERTEX_HIDDEN
+    RESTORING = pb.VERTEX_RESTORING
+
+
+class TraversalLimit(_OpenEnum):
+    """Names the `limit` of a step, or the `limit` or `max_edges` of a traversal."""
+
+    UNSPECIFIED = 0
+    STEP_LIMIT = pb.TraverseTruncation.STEP_LIMIT
+    VERTICES = pb.TraverseTruncation.VERTICES
+    MAX_EDGES = pb.TraverseTruncation.MAX_EDGES
+
+
+@dataclass(slots=True)
+class WriteResult:
+    """The result of adding, updating or deleting an edge.
+
+    `count` is the number of edges of the type that point to the destination. It is None without `return_count`,
+    or if the write succeeded but the count could not be read in time. `created` is true if the edge is new.
+    """
+
+    changed: bool
+    count: int | None
+    previous_label: str
+    created: bool = False
+
+
+@dataclass(slots=True)
+class ToggleResult:
+    """The result of a toggle. `exists` is true if it added the edge or label. See WriteResult for `count`."""
+
+    exists: bool
+    count: int | None
+    previous_label: str
+
+
+@dataclass(slots=True)
+class MutationResult:
+    """The result of one mutation in a batch."""
+
+    changed: bool
+    previous_label: str
+
+
+@dataclass(slots=True)
+class IncrResult:
+    """The value after an increment. `changed` is false if the sum would have crossed a bound."""
+
+    value: int
+    changed: bool
+
+
+@dataclass(slots=True)
+class Edge:
+    """A directed edge. `expire_at` is None if it does not expire."""
+
+    src: Vertex
+    type: str
+    dst: Vertex
+    time: datetime
+    properties: dict[str, str]
+    labels: list[str]
+    expire_at: datetime | None
+
+
+@dataclass(slots=True)
+class EdgeDetails:
+    """The fields of an edge other than its type and vertices."""
+
+    time: datetime
+    properties: dict[str, str]
+    labels: list[str]
+    expire_at: datetime | None
+
+
+@dataclass(slots=True)
+class EdgeLookups:
+    """One element per destination. `details` is empty unless it was requested, and has None for a missing edge."""
+
+    exists: list[bool]
+    details: list[EdgeDetails | None]
+
+
+@dataclass(slots=True)
+class EdgePage:
+    """A page of edges. `next_page_token` is empty on the last page."""
+
+    edges: list[Edge]
+    next_page_token: str
+
+
+@dataclass(slots=True)
+class LabelCounts:
+    """The counts of the most used labels in descending order, and the sum of the counts of all other labels."""
+
+    top: dict[str, int]
+    other: int
+
+
+@dataclass(slots=True)
+class Feed:
+    """The columns of a feed page, under the keys of the request. Each has one value per vertex, in request order."""
+
+    incoming: dict[str, list[int]]
+    outgoing: dict[str, list[int]]
+    metrics: dict[str, list[int]]
+    viewer_edges: dict[str, list[bool]]
+    edge_details: dict[str, list[EdgeDetails | None]]
+    counts: dict[ListKind, list[int]]
+    top_labels: dict[ListKind, list[LabelCounts]]
+    newest_neighbors: dict[ListKind, list[list[Vertex]]]
+
+
+@dataclass(slots=True)
+class RankedVertex:
+    """A vertex with its number of edges or the value of its metric."""
+
+    vertex: Vertex
+    count: int
+
+
+@dataclass(slots=True)
+class Ranking:
+    """The top vertices in descending order. `since` is the start of the ranking's window, if it has one."""
+
+    entries: list[RankedVertex]
+    since: datetime | None
+
+
+@dataclass(slots=True)
+class ReachedVertex:
+    """A vertex that is `depth` hops from the start, and was reached from `parent`."""
+
+    vertex: Vertex
+    depth: int
+    parent: Vertex
+
+
+@dataclass(slots=True)
+class Truncation:
+    """Reports that the edges of this many `vertices` were not read completely at the hop `depth`."""
+
+    limit: TraversalLimit
+    depth: int
+    vertices: int
+
+
+@dataclass(slots=True)
+class Traversal:
+    """The reached vertices by depth, and the limits that applied. It is complete if it has no truncations."""
+
+    vertices: list[ReachedVertex]
+    truncations: list[Truncation]
+    step_limits: list[int]
+    limit: int
+    max_edges: int
+    edges_read: int
+
+
+@dataclass(slots=True)
+class SetMember:
+    """A vertex with the time of its edge in each list, or None if it is not in that list."""
+
+    vertex: Vertex
+    a_time: datetime | None
+    b_time: datetime | None
+
+
+@dataclass(slots=True)
+class MemberPage:
+    """A page of a set operation. It may be empty although it has a `next_page_token`."""
+
+    members: list[SetMember]
+    ordered_by: Literal["a", "b"] | None  # the list whose times determine the order
+    next_page_token: str
+
+
+@dataclass(slots=True)
+class Intersection:
+    """The newest members of an intersection. `more` is true if a limit was reached."""
+
+    members: list[SetMember]
+    more: bool
+
+
+@dataclass(slots=True)
+class VertexJob:
+    """The state of a vertex, and the progress of its job in edges. `done` can exceed `total`."""
+
+    vertex: Vertex
+    state: VertexState
+    start_time: datetime | None
+    total: int
+    done: int
+    clearing: bool  # The job deletes the edges of one list.
+    caller: str  # the API key that started the job
+
+
+@dataclass(slots=True)
+class Backfill:
+    """The computation of a new derived metric. `done` is a fraction from 0 to 1."""
+
+    vertex_type: str
+    metric: str
+    done: float
+
+
+@dataclass(slots=True)
+class DropJob:
+    """The deletion of the data of dropped types and metrics. `done` is a fraction from 0 to 1."""
+
+    dropped: list[str]
+    done: float
+
+
+@dataclass(slots=True)
+class Jobs:
+    """The running jobs of a cluster."""
+
+    vertices: list[VertexJob]
+    backfills: list[Backfill]
+    drop: DropJob | None
+
+
+@dataclass(slots=True)
+class Counter:
+    """A metric of a vertex, or a counter with a key. A missing counter has the value 0."""
+
+    vertex: Vertex | None
+    metric: str
+    key: str | bytes
+    value: int
+    exists: bool
+    expire_at: datetime | None
+
+
+@dataclass(slots=True)
+class Change:
+    """A committed change. Either `edge` or `counter` holds the state after it."""
+
+    kind: ChangeKind
+    edge: Edge | None
+    counter: Counter | None
+    delta: int  # the counter's new value minus its previous value
+    old_time: datetime | None
+    old_properties: dict[str, str]
+    old_labels: list[str]
+    expired: bool  # The edge was deleted because it expired.
+    by_job: bool  # The edge was deleted because a vertex was deleted or hidden, or a list was cleared.
+    slot: int
+    position: int  # It increases within a slot.
+    commit_time: datetime
+
+
+@dataclass(slots=True)
+class ChangeBatch:
+    """Changes, and the token to store once they are processed."""
+
+    changes: list[Change]
+    resume_token: str
+
+
+def time_of(micros: int) -> datetime:
+    return EPOCH + timedelta(microseconds=micros)
+
+
+def optional_time_of(micros: int) -> datetime | None:
+    return time_of(micros) if micros else None
+
+
+def count_of(response: Any) -> int | None:
+    return response.count if response.HasField("count") else None
+
+
+def vertex_of(vertex: pb.Vertex) -> Vertex:
+    return Vertex(vertex.type, vertex.id)
+
+
+def edge_of(edge: pb.Edge) -> Edge:
+    return Edge(
+        vertex_of(edge.src), edge.type, vertex_of(edge.dst), time_of(edge.time), dict(edge.properties),
+        edge.labels[:], optional_time_of(edge.expire_at),
+    )
+
+
+def details_of(edge: pb.Edge | pb.EdgeDetails) -> EdgeDetails:
+    return EdgeDetails(time_of(edge.time), dict(edge.properties), edge.labels[:], optional_time_of(edge.expire_at))
+
+
+def lookups_of(response: pb.HasEdgesResponse, with_details: bool) -> EdgeLookups:
+    lookups = EdgeLookups(response.exists[:], [])
+    if with_details:
+        details = map(details_of, response.details)
+        lookups.details = [next(details, None) if exists else None for exists in lookups.exists]
+    return lookups
+
+
+def absent_edges(count: int) -> pb.ViewerEdgeColumn:
+    """Returns the edges of an anonymous visitor."""
+    return pb.ViewerEdgeColumn(exists=[False] * count)
+
+
+def viewer_details_of(column: pb.ViewerEdgeColumn) -> list[EdgeDetails | None]:
+    return [details_of(column.details[i]) if exists else None for i, exists in enumerate(column.exists)]
+
+
+def neighbors_of(column: pb.NeighborsColumn) -> list[list[Vertex]]:
+    return [list(map(vertex_of, neighbors.vertices)) for neighbors in column.values]
+
+
+def edge_page_of(response: pb.ListEdgesResponse, vertex: Vertex) -> EdgePage:
+    edges = [edge_of(edge) for edge in response.edges]
+    packed = response.packed
+    for neighbor_id, micros in zip(packed.neighbor_ids, packed.times, strict=True):
+        neighbor = Vertex(packed.neighbor_type, str(neighbor_id))
+        src, dst = (neighbor, vertex) if packed.incoming else (vertex, neighbor)
+        edges.append(Edge(src, packed.type, dst, time_of(micros), {}, [], None))
+    return EdgePage(edges, response.next_page_token)
+
+
+def mutation_results_of(response: pb.MutateEdgesResponse) -> list[MutationResult]:
+    labels = dict(response.previous_labels)
+    return [MutationResult(outcome == pb.CHANGED, labels.get(i, "")) for i, outcome in enumerate(response.outcomes)]
+
+
+def incr_results_of(response: pb.IncrByBatchResponse) -> list[IncrResult]:
+    return [IncrResult(result.value, result.changed) for result in response.results]
+
+
+def label_counts_of(counts: pb.LabelCounts) -> LabelCounts:
+    return LabelCounts({entry.label: entry.count for entry in counts.top}, counts.other)
+
+
+def ranking_of(response: pb.GetRankingResponse) -> Ranking:
+    entries = [RankedVertex(vertex_of(entry.vertex), entry.count) for entry in response.entries]
+    return Ranking(entries, optional_time_of(response.since))
+
+
+def traversal_of(response: pb.TraverseResponse) -> Traversal:
+    end = response.end
+    vertices = [ReachedVertex(vertex_of(v.vertex), v.depth, vertex_of(getattr(v, "from"))) for v in response.vertices]
+    truncations = [Truncation(TraversalLimit(t.limit), t.depth, t.vertices) for t in end.truncations]
+    return Traversal(vertices, truncations, end.step_limits[:], end.limit, end.max_edges, end.edges_read)
+
+
+def member_of(member: pb.SetMember) -> SetMember:
+    a_time = time_of(member.a_time) if member.HasField("a_time") else None
+    b_time = time_of(member.b_time) if member.HasField("b_time") else None
+    return SetMember(Vertex(member.type, member.id), a_time, b_time)
+
+
+def member_page_of(response: pb.CombineListsResponse) -> MemberPage:
+    sides: dict[int, Literal["a", "b"]] = {pb.A: "a", pb.B: "b"}
+    members = [member_of(member) for member in response.members]
+    return MemberPage(members, sides.get(response.ordered_by), response.next_page_token)
+
+
+def job_of(job: pb.VertexJob) -> VertexJob:
+    return VertexJob(
+        vertex_of(job.vertex), VertexState(job.state), optional_time_of(job.start_time), job.total, job.done,
+        job.clearing, job.caller,
+    )
+
+
+def jobs_of(response: pb.ListJobsResponse) -> Jobs:
+    backfills = [Backfill(job.vertex_type, job.metric, job.done) for job in response.backfills]
+    drop = DropJob(response.drop.dropped[:], response.drop.done) if response.HasField("drop") else None
+    return Jobs([job_of(job) for job in response.vertices], backfills, drop)
+
+
+def counter_of(message: pb.Counter | pb.Change) -> Counter:
+    ref = message.counter
+    vertex = vertex_of(ref.vertex) if ref.HasField("vertex") else None
+    key = ref.binary_key or ref.key
+    exists = message.exists if isinstance(message, pb.Counter) else not message.deleted
+    return Counter(vertex, ref.metric, key, message.value, exists, optional_time_of(message.expire_at))
+
+
+def change_of(change: pb.Change) -> Change:
+    return Change(
+        kind=ChangeKind(change.kind),
+        edge=edge_of(change.edge) if change.HasField("edge") else None,
+        counter=counter_of(change) if change.HasField("counter") else None,
+        delta=change.delta,
+        old_time=optional_time_of(change.old_time),
+        old_properties=dict(change.old_properties),
+        old_labels=change.old_labels[:],
+        expired=change.expired,
+        by_job=change.by_job,
+        slot=change.slot,
+        position=change.position,
+        commit_time=time_of(change.commit_time),
+    )
+
+
+def change_batch_of(response: pb.WatchResponse) -> ChangeBatch:
+    return ChangeBatch([change_of(change) for change in response.changes], response.resume_token)
