@@ -360,7 +360,8 @@ func TestTraceparentBelongsToOneCall(t *testing.T) {
 			callers.Go(func() {
 				for _, parent := range []string{strings.Repeat("x", size), ""} {
 					var reply pb.HasEdgeResponse
-					sent, err := e.client.TryInvokeTraced(t.Context(), testMethod, parent, &pb.HasEdgeRequest{}, &reply)
+					opts := CallOptions{Traceparent: parent}
+					sent, err := e.client.TryInvokeWith(t.Context(), testMethod, &pb.HasEdgeRequest{}, &reply, opts)
 					want(t, "success", sent && err == nil, true)
 					want(t, "traceparent", reply.Token, parent)
 				}

@@ -1,6 +1,7 @@
 package callmux
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"sync"
@@ -33,6 +34,8 @@ const (
 type ClientConfig struct {
 	// StreamContext returns the context for a new stream. Canceling it fails the stream's calls.
 	StreamContext func() context.Context
+	// OpenTimeout returns how long the server may take to accept a new stream. 0 means 2 seconds.
+	OpenTimeout func() time.Duration
 }
 
 // Client multiplexes calls to one server. It is safe for concurrent use.
@@ -56,6 +59,9 @@ type Client struct {
 func NewClient(conn grpc.ClientConnInterface, cfg ClientConfig) *Client {
 	if cfg.StreamContext == nil {
 		cfg.StreamContext = context.Background
+	}
+	if cfg.OpenTimeout == nil {
+		cfg.OpenTimeout = func() time.Duration { return 0 }
 	}
 	c := &Client{rpc: pb.NewMultiplexerClient(conn), cfg: cfg}
 	c.callPool.New = func() any { return &clientCall{done: make(chan struct{}, 1)} }
@@ -81,14 +87,6 @@ func (c *Client) Drain() {
 	}
 }
 
-// ReplaceStream makes later calls use a new stream, which a proxy may send to another server. The calls in
-// flight stay on the old stream.
-func (c *Client) ReplaceStream() {
-	if s := c.stream.Load(); s != nil {
-		s.drain()
-	}
-}
-
 // TryInvoke tries to make a call on a shared stream. If sent is false, the call had no effect. If
 // sent is false and err is nil, the call was declined, and the caller should make a plain unary
 // call instead.
@@ -96,14 +94,26 @@ func (c *Client) ReplaceStream() {
 // Errors are gRPC statuses. A broken stream results in UNAVAILABLE. TryInvoke does not send the
 // gRPC metadata of ctx.
 func (c *Client) TryInvoke(ctx context.Context, method string, req, reply proto.Message) (sent bool, err error) {
-	return c.TryInvokeTraced(ctx, method, "", req, reply)
+	return c.TryInvokeWith(ctx, method, req, reply, CallOptions{})
 }
 
-// TryInvokeTraced is like TryInvoke, but also sends a W3C traceparent unless that is empty.
-func (c *Client) TryInvokeTraced(
-	ctx context.Context, method, traceparent string, req, reply proto.Message,
+// CallOptions holds the optional settings of one call.
+type CallOptions struct {
+	// Traceparent is the call's W3C trace context.
+	Traceparent string
+	// Closing Abandon cancels the call, which then fails with ErrAbandoned. If the stream has been silent since
+	// the call began, later calls use a new stream, which a proxy may send to another server.
+	Abandon <-chan struct{}
+}
+
+// ErrAbandoned is the error of a call that was sent and then abandoned. The call may have had an effect.
+var ErrAbandoned = status.Error(codes.Unavailable, "the node did not respond in time")
+
+// TryInvokeWith is like TryInvoke, but takes options.
+func (c *Client) TryInvokeWith(
+	ctx context.Context, method string, req, reply proto.Message, opts CallOptions,
 ) (sent bool, err error) {
-	if len(method) > math.MaxUint8 || len(traceparent) > MaxTraceparentBytes {
+	if len(method) > math.MaxUint8 || len(opts.Traceparent) > MaxTraceparentBytes {
 		return false, nil
 	}
 	size := protocodec.Size(req)
@@ -120,9 +130,9 @@ func (c *Client) TryInvokeTraced(
 		return false, nil
 	}
 	call.method = append(call.method[:0], method...)
-	call.traceparent = append(call.traceparent[:0], traceparent...)
+	call.traceparent = append(call.traceparent[:0], opts.Traceparent...)
 	call.deadline, _ = ctx.Deadline()
-	return stream.roundTrip(ctx, call).decode(reply)
+	return stream.roundTrip(ctx, call, opts.Abandon).decode(reply)
 }
 
 // currentStream returns the stream for a call, or nil if none is open. It opens the next stream when needed.
@@ -154,7 +164,7 @@ func (c *Client) runStream() {
 	ctx, cancel := context.WithCancel(c.cfg.StreamContext())
 	defer cancel()
 	defer context.AfterFunc(c.closed, cancel)()
-	timeout := time.AfterFunc(openTimeout, cancel)
+	timeout := time.AfterFunc(cmp.Or(c.cfg.OpenTimeout(), openTimeout), cancel)
 	rpc, err := c.rpc.Multiplex(ctx, grpc.MaxCallRecvMsgSize(maxFrameBytes))
 	ready := err == nil && receiveReady(rpc)
 	if !timeout.Stop() || !ready {

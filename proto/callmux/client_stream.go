@@ -61,7 +61,8 @@ func (r result) decode(reply proto.Message) (sent bool, err error) {
 // clientStream is the client's side of a stream. Only sendLoop calls Send. Callers queue their
 // calls instead, because a caller's context could not interrupt a blocked Send.
 type clientStream struct {
-	rpc pb.Multiplexer_MultiplexClient
+	rpc    pb.Multiplexer_MultiplexClient
+	frames atomic.Uint64 // counts the received frames
 
 	mu       sync.Mutex
 	sendable sync.Cond // wakes sendLoop
@@ -87,12 +88,13 @@ func (s *clientStream) drain() {
 	s.sendable.Signal()
 }
 
-func (s *clientStream) roundTrip(ctx context.Context, call *clientCall) (r result) {
+func (s *clientStream) roundTrip(ctx context.Context, call *clientCall, abandon <-chan struct{}) (r result) {
 	s.mu.Lock()
 	if s.draining.Load() || len(s.queue)+len(s.inFlight) >= maxStreamCalls {
 		s.mu.Unlock()
 		return result{kind: kindDeclined}
 	}
+	frames := s.frames.Load()
 	s.lastID++
 	call.id = s.lastID
 	s.queue = append(s.queue, call)
@@ -101,21 +103,27 @@ func (s *clientStream) roundTrip(ctx context.Context, call *clientCall) (r resul
 	select {
 	case <-call.done:
 	case <-ctx.Done():
-		s.abandon(call, ctx.Err())
+		s.abandon(call, status.FromContextError(ctx.Err()).Err())
+		<-call.done
+	case <-abandon:
+		if s.frames.Load() == frames {
+			s.drain()
+		}
+		s.abandon(call, ErrAbandoned)
 		<-call.done
 	}
 	r, call.result = call.result, result{}
 	return r
 }
 
-// abandon completes a call whose context has ended, unless the call is already complete.
-func (s *clientStream) abandon(call *clientCall, cause error) {
+// abandon completes a call that its caller no longer waits for, unless the call is already complete.
+func (s *clientStream) abandon(call *clientCall, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.inFlight[call.id] == call {
 		delete(s.inFlight, call.id)
 		s.canceled = append(s.canceled, call.id)
-		call.complete(result{err: status.FromContextError(cause).Err()})
+		call.complete(result{err: err})
 	} else if i := slices.Index(s.queue, call); i >= 0 {
 		s.queue = slices.Delete(s.queue, i, i+1)
 		call.complete(result{kind: kindDeclined})
@@ -200,6 +208,7 @@ func (s *clientStream) receiveLoop() {
 func (s *clientStream) dispatch(records []byte) (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.frames.Add(1)
 	before := len(s.inFlight)
 	for len(records) > 0 {
 		var r record

@@ -1,13 +1,16 @@
 package client
 
 import (
+	"cmp"
 	"sync/atomic"
 
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/balancer/endpointsharding"
 	"google.golang.org/grpc/balancer/roundrobin"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/resolver"
+	"google.golang.org/grpc/status"
 )
 
 // gRPC's registry of balancers may be changed only during initialization.
@@ -15,6 +18,11 @@ func init() { balancer.Register(preferringBuilder{}) }
 
 // preferredNode is the context key for the address to which a call should be sent.
 type preferredNode struct{}
+
+// requiredNode is like preferredNode, but the call fails if that node is not ready.
+type requiredNode struct{}
+
+var errNodeNotReady = status.Error(codes.Unavailable, "the node is not ready")
 
 // preferringBuilder builds a round-robin balancer that sends a call to its preferredNode if that is ready.
 // The balancer also reports the ready nodes to the nodeSet that it gets from a nodeSetResolver.
@@ -71,11 +79,15 @@ func (c *preferringConn) report(ready []string) {
 type preferringPicker struct{ roundRobin balancer.Picker }
 
 func (p preferringPicker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
-	addr := info.Ctx.Value(preferredNode{})
+	required := info.Ctx.Value(requiredNode{})
+	addr := cmp.Or(required, info.Ctx.Value(preferredNode{}))
 	for _, c := range endpointsharding.ChildStatesFromPicker(p.roundRobin) {
 		if c.State.ConnectivityState == connectivity.Ready && addr == c.Endpoint.Addresses[0].Addr {
 			return c.State.Picker.Pick(info)
 		}
+	}
+	if required != nil {
+		return balancer.PickResult{}, errNodeNotReady
 	}
 	return p.roundRobin.Pick(info)
 }

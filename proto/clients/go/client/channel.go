@@ -15,29 +15,18 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	_ "google.golang.org/grpc/health" // Enables client-side health checking.
-	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
 
-	"github.com/lianadb/liana/proto/internal/goroutines"
 	"github.com/lianadb/liana/proto/protocodec"
 )
 
 // These gRPC service configurations select the nodes that a channel uses.
 const (
 	readyNodes = `{"loadBalancingConfig": [{"liana_round_robin": {}}], "healthCheckConfig": {"serviceName": ""}}`
-	allNodes   = `{"loadBalancingConfig": [{"round_robin": {}}]}`
+	allNodes   = `{"loadBalancingConfig": [{"liana_round_robin": {}}]}`
 	firstNode  = `{"loadBalancingConfig": [{"pick_first": {}}]}`
-)
-
-// The monitor counts ticks instead of measuring time, so that a pause of the local process is not
-// mistaken for a failure of a node.
-const (
-	monitorTick     = 125 * time.Millisecond
-	probeAfterTicks = 3
-	closeAfterTicks = 10
-	idleAfterTicks  = 2 * closeAfterTicks
 )
 
 // These are the flow control windows for responses, in bytes.
@@ -53,14 +42,17 @@ const (
 // therefore sends health checks while a socket receives no data. If the socket stays silent while another
 // socket responds, the monitor closes the silent one. gRPC then fails the calls on that socket and avoids
 // the node until a new handshake succeeds. gRPC routes no health checks to a node that is not ready, so its
-// socket also falls silent, and calls that are stuck there move to another node.
+// socket also falls silent, and calls that are stuck there move to another node. If all sockets are silent,
+// a witness takes the role of the socket that responds.
 //
 // At the server's maximum connection age, gRPC opens a new socket and lets the calls on the old one finish.
 // Such a draining socket gets no health checks, so its silence means nothing. The monitor closes it only
 // together with the socket that replaced it.
 type channel struct {
 	*grpc.ClientConn
-	nodes        nodeSet // empty unless the channel uses readyNodes
+	nodes        nodeSet // used only with readyNodes
+	needsServing bool    // the channel uses readyNodes
+	witness      witness
 	loopbackOnly bool
 	connect      func(ctx context.Context, addr string) (net.Conn, error)
 	calls        atomic.Int64 // calls and streams in flight
@@ -74,6 +66,7 @@ type channel struct {
 func newChannel(cfg *Config, serviceConfig string) (*channel, error) {
 	ch := &channel{loopbackOnly: cfg.loopbackOnly(), connect: cfg.Dial, sockets: map[*socket]struct{}{}}
 	ch.nodes.conn = ch
+	ch.needsServing = serviceConfig == readyNodes
 	if ch.connect == nil {
 		ch.connect = dialTCP
 	}
@@ -94,7 +87,7 @@ func newChannel(cfg *Config, serviceConfig string) (*channel, error) {
 			MinConnectTimeout: 5 * time.Second,
 		}),
 	}
-	if serviceConfig == readyNodes {
+	if ch.needsServing {
 		// Fixed windows disable gRPC's bandwidth estimation, which sends a ping for almost every response.
 		opts = append(opts, grpc.WithInitialWindowSize(streamWindow), grpc.WithInitialConnWindowSize(connWindow))
 	}
@@ -145,50 +138,11 @@ func (ch *channel) beginCall() {
 
 func (ch *channel) endCall() { ch.calls.Add(-1) }
 
-// monitor closes unresponsive sockets until ctx is done.
-func (ch *channel) monitor(ctx context.Context) {
-	var probes goroutines.Group
-	defer probes.Wait()
-	for sleep(ctx, monitorTick) == nil {
-		for range ch.checkSockets() {
-			probes.Go(func() {
-				ctx, cancel := context.WithTimeout(ctx, closeAfterTicks*monitorTick)
-				defer cancel()
-				// Ignore the result. The health check only serves to make the socket receive data, which
-				// shows that the node is alive.
-				_, _ = healthpb.NewHealthClient(ch).Check(ctx, &healthpb.HealthCheckRequest{})
-			})
-		}
-	}
-}
-
-// checkSockets performs one tick of the monitor and returns the number of health checks to send.
-// Round-robin balancing spreads them over the sockets.
-func (ch *channel) checkSockets() (probes int) {
+// monitored returns the newest socket of each address.
+func (ch *channel) monitored() []*socket {
 	ch.mu.Lock()
-	sockets := slices.Collect(maps.Keys(ch.sockets))
-	ch.mu.Unlock()
-	idle := ch.calls.Load() == 0 && ch.idleTicks.Add(1) > idleAfterTicks
-	responding := false
-	for _, s := range sockets {
-		if s.received.Swap(false) || idle || len(sockets) == 1 {
-			s.silentTicks, responding = 0, true
-		}
-	}
-	for _, s := range sockets {
-		if s.silentTicks >= probeAfterTicks {
-			probes = len(sockets)
-		}
-		if s.silentTicks >= closeAfterTicks {
-			ch.disconnect(s)
-		}
-		// If no node responds, the local network may be down. In that case, hold silentTicks below the
-		// threshold for closing the socket, so that all nodes have time to respond when the network recovers.
-		if responding || s.silentTicks < closeAfterTicks-probeAfterTicks {
-			s.silentTicks++
-		}
-	}
-	return probes
+	defer ch.mu.Unlock()
+	return slices.Collect(maps.Keys(ch.sockets))
 }
 
 // add starts to monitor s in place of any older socket with the same address.
@@ -220,11 +174,14 @@ func (ch *channel) disconnect(s *socket) {
 // channel monitors it for inactivity.
 type socket struct {
 	net.Conn
-	channel     *channel
-	dialed      string // the address that gRPC asked for
-	register    sync.Once
-	received    atomic.Bool // data arrived since the last tick
-	silentTicks int         // used only by the monitor
+	channel  *channel
+	dialed   string // the address that gRPC asked for
+	register sync.Once
+	received atomic.Bool // data arrived since the last tick
+
+	// Only the monitor uses these fields.
+	silentTicks int
+	probes      []*probe // oldest first
 }
 
 func (s *socket) Read(b []byte) (int, error) {

@@ -18,8 +18,8 @@ func TestSilentSocketIsClosedOnlyIfAnotherResponds(t *testing.T) {
 	for range 3 * closeAfterTicks {
 		ch.checkSockets()
 	}
-	if probes := ch.checkSockets(); probes != 2 {
-		t.Fatalf("got %d probes while both sockets are silent, want 2", probes)
+	if some, all := ch.checkSockets(); !some || !all || len(ch.sockets) != 2 {
+		t.Fatal("want probes, a witness and two open sockets while both are silent")
 	}
 	for i := range closeAfterTicks {
 		a.received.Store(i%2 == 0)

@@ -26,6 +26,12 @@ type Config struct {
 	// RetryTimeout is how long a call is retried if its context has no deadline. It does not
 	// interrupt an attempt. The default is 30 seconds.
 	RetryTimeout time.Duration
+	// MaxWaitingCalls limits the pending calls while no node is connected or no call has been answered for a
+	// second. Further calls are not sent, and fail with ErrUnavailable and the reason TOO_MANY_WAITING_CALLS.
+	// The default is 1,000. There is no limit while the cluster responds.
+	MaxWaitingCalls int
+	// Observer, if non-nil, sees the start and the end of each call. It keeps multiplexing and hedging on.
+	Observer CallObserver
 	// FailFast disables retries of connection failures until a call has reached a node. It lets
 	// interactive programs report a wrong address immediately.
 	FailFast bool
@@ -42,7 +48,7 @@ type Config struct {
 	// OnRetry, if non-nil, receives the cause of each retry. It runs in the goroutine that makes the
 	// call or reads the stream.
 	OnRetry func(error)
-	// DialOptions holds additional gRPC options, for example for tracing. Setting it disables
+	// DialOptions holds additional gRPC options. For tracing, prefer Observer. Setting this disables
 	// multiplexing, so that interceptors and stats handlers see every attempt.
 	// Replacing the dialer here disables the detection of unresponsive nodes, so use Dial for that.
 	DialOptions []grpc.DialOption
@@ -57,7 +63,10 @@ func (c *Config) validate() error {
 	if c.RetryTimeout < 0 {
 		return fmt.Errorf("liana: RetryTimeout is %v, but must not be negative", c.RetryTimeout)
 	}
-	if strings.ContainsFunc(c.APIKey, func(r rune) bool { return r <= ' ' || r > '~' }) {
+	if c.MaxWaitingCalls < 0 {
+		return fmt.Errorf("liana: MaxWaitingCalls is %d, but must not be negative", c.MaxWaitingCalls)
+	}
+	if !isPrintable(c.APIKey) {
 		return errors.New("liana: APIKey must be printable ASCII without spaces or line breaks")
 	}
 	for i, addr := range c.Addrs {
@@ -71,6 +80,11 @@ func (c *Config) validate() error {
 		}
 	}
 	return nil
+}
+
+// isPrintable reports whether s is printable ASCII without spaces.
+func isPrintable(s string) bool {
+	return !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r > '~' })
 }
 
 // loopbackOnly reports whether connections must be restricted to loopback addresses because the API

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
+	"github.com/lianadb/liana/proto/callmux"
 	"github.com/lianadb/liana/proto/internal/goroutines"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -38,6 +39,8 @@ type Conn struct {
 	hedges            hedgeBudget
 	routes            routeTable
 	writers           writerPool
+	attempts          attemptSet
+	gate              gate
 	reached           atomic.Bool // a call has reached a node
 	stop              context.CancelFunc
 	monitors          goroutines.Group
@@ -52,6 +55,7 @@ func Dial(cfg Config) (*Conn, error) {
 		return nil, err
 	}
 	cfg.RetryTimeout = cmp.Or(cfg.RetryTimeout, 30*time.Second)
+	cfg.MaxWaitingCalls = cmp.Or(cfg.MaxWaitingCalls, defaultMaxWaitingCalls)
 	cfg.DisableMultiplexing = cfg.DisableMultiplexing || len(cfg.DialOptions) > 0
 	c := &Conn{cfg: cfg, methods: loadMethods()}
 	c.routes.routes.Store(new([]route))
@@ -65,10 +69,10 @@ func Dial(cfg Config) (*Conn, error) {
 	if c.first, err = newChannel(&cfg, firstNode); err != nil {
 		return nil, errors.Join(err, c.ready.Close(), c.all.Close())
 	}
+	c.ready.nodes.openTimeout = c.attempts.openTimeout
 	ctx, stop := context.WithCancel(context.Background())
 	c.stop = stop
-	c.monitors.Go(func() { c.ready.monitor(ctx) })
-	c.monitors.Go(func() { c.all.monitor(ctx) })
+	c.monitors.Go(func() { c.monitor(ctx) })
 	return c, nil
 }
 
@@ -82,15 +86,31 @@ func (c *Conn) Close() error {
 // Invoke implements grpc.ClientConnInterface. It does not modify req.
 func (c *Conn) Invoke(ctx context.Context, name string, req, reply any, opts ...grpc.CallOption) error {
 	call := c.newCall(name, opts)
-	if !call.readOnly {
-		return call.write(ctx, req.(proto.Message), reply.(proto.Message))
+	end := call.observe(ctx)
+	err := call.run(ctx, req, reply)
+	if end != nil {
+		end(err)
+	}
+	return err
+}
+
+// run makes all attempts of a unary call.
+func (c *call) run(ctx context.Context, req, reply any) error {
+	if c.gated {
+		if err := c.enter(ctx); err != nil {
+			return err
+		}
+		defer c.leave()
+	}
+	if !c.readOnly {
+		return c.write(ctx, req.(proto.Message), reply.(proto.Message))
 	}
 	for {
-		_, err := call.attempt(ctx, req, reply)
+		_, err := c.attempt(ctx, req, reply)
 		if err == nil {
 			return nil
 		}
-		if !err.temporary() || !call.wait(ctx, err) {
+		if !err.temporary() || !c.wait(ctx, err) {
 			return err
 		}
 	}
@@ -105,6 +125,11 @@ type call struct {
 	start   time.Time
 	retries int
 	node    *node // the node of the latest attempt, or nil if gRPC chose it
+
+	abandoned   int  // the retries that followed an abandoned attempt
+	hasID       bool // the request has a request ID or a writer
+	isBatch     bool // a successful response may hold nothing but failed items
+	traceparent string
 }
 
 func (c *Conn) newCall(name string, opts []grpc.CallOption) call {
@@ -144,7 +169,13 @@ func (c *call) attempt(ctx context.Context, req, reply any) (sent bool, failure 
 		if failure = requestError(req, err); failure.temporary() || failure.ambiguous() {
 			c.conn.routes.update(req, used, "", nil) // Let the next attempt go to any node.
 		}
+		if c.gated {
+			c.conn.gate.record(failure)
+		}
 		return sent, failure
+	}
+	if c.gated && !c.isBatch {
+		c.conn.gate.record(nil)
 	}
 	if routed && c.node != nil {
 		c.conn.routes.update(req, used, c.node.addr, response.GetHint())
@@ -177,7 +208,10 @@ func (c *call) invoke(ctx context.Context, n *node, req, reply any) (sent bool, 
 	}
 	if n.answered.Load() && c.canMultiplex(ctx) {
 		c.conn.ready.beginCall()
-		sent, err = n.mux.TryInvoke(ctx, c.name, req.(proto.Message), reply.(proto.Message))
+		a := c.conn.attempts.begin(attemptConfig{channel: c.conn.ready, limit: c.attemptLimit()})
+		opts := callmux.CallOptions{Traceparent: c.traceparent, Abandon: a.abandon}
+		sent, err = n.mux.TryInvokeWith(ctx, c.name, req.(proto.Message), reply.(proto.Message), opts)
+		c.conn.attempts.end(a)
 		c.conn.ready.endCall()
 		if sent || err != nil {
 			return sent, err
@@ -213,8 +247,13 @@ func (c *call) invokeUnary(ctx context.Context, req, reply any) (sent bool, err 
 	sent = c.send(ctx, func(ch *channel) bool {
 		ch.beginCall()
 		defer ch.endCall()
+		ctx, cancel := context.WithCancelCause(c.withTraceparent(ctx))
+		defer cancel(nil)
+		a := c.conn.attempts.begin(attemptConfig{channel: ch, limit: c.attemptLimit(), cancel: cancel})
+		defer c.conn.attempts.end(a)
 		var p peer.Peer // gRPC sets it only if the call was assigned to a socket.
 		err = ch.Invoke(ctx, c.name, req, reply, append(c.opts, grpc.Peer(&p))...)
+		err = attemptError(ctx, err)
 		return err == nil || p.Addr != nil
 	})
 	return sent, err
@@ -223,6 +262,7 @@ func (c *call) invokeUnary(ctx context.Context, req, reply any) (sent bool, err 
 // method describes how an RPC is routed and retried.
 type method struct {
 	balanced    bool
+	gated       bool // retries wait at the gate
 	readOnly    bool
 	idempotent  bool                         // the write may be repeated without an ID
 	writerField protoreflect.FieldDescriptor // nil if the request has no such field
@@ -255,6 +295,7 @@ func loadMethods() map[string]method {
 					idempotent:  slices.Contains(idempotent, m.Name()),
 					writerField: m.Input().Fields().ByName("writer"),
 				}
+				entry.gated = entry.balanced && service.Name() != "Changes" && !m.IsStreamingClient()
 				if entry.balanced && entry.readOnly {
 					entry.latency = newLatencyAverage()
 				}

@@ -9,6 +9,8 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/lianadb/liana/proto/callmux"
 )
 
 // Use errors.Is to test for these errors. A write that fails with an error other than
@@ -41,7 +43,8 @@ var (
 	ErrVertexBusy = errors.New("the vertex has another job")
 	// ErrUnauthorized means that the API key is missing, is invalid or does not permit the call.
 	ErrUnauthorized = errors.New("unauthorized")
-	// ErrUnavailable means that the cluster was unreachable or overloaded until the retries ended.
+	// ErrUnavailable means that the cluster was unreachable or overloaded until the retries ended, or that
+	// Config.MaxWaitingCalls calls were already waiting for it.
 	ErrUnavailable = errors.New("the cluster is unavailable")
 	// ErrOldTimeline means that a page or resume token is from before a restore or from another cluster.
 	ErrOldTimeline = errors.New("the token is from before a restore or from another cluster")
@@ -70,8 +73,9 @@ type Error struct {
 	// RetryAfter is the delay that the server suggested, or 0.
 	RetryAfter time.Duration
 
-	status *status.Status
-	cause  error // the context's error, if it ended the call
+	status    *status.Status
+	cause     error // the context's error, if it ended the call
+	abandoned bool  // the client gave up on the attempt
 }
 
 func (e *Error) Error() string {
@@ -149,6 +153,15 @@ func (e *Error) temporary() bool {
 	return e.Code == codes.Unavailable || e.Metadata["retryable"] == "true"
 }
 
+// conclusive reports whether e, which may be nil, shows that the cluster serves calls. That includes a rejection
+// because of a limit, since such a call must follow the server's retry delay instead of the gate.
+func (e *Error) conclusive() bool {
+	if e == nil || e.Code == codes.ResourceExhausted {
+		return true
+	}
+	return !e.temporary() && !e.ambiguous()
+}
+
 // ambiguous reports whether a write that was sent and failed with e may have been applied.
 func (e *Error) ambiguous() bool {
 	switch e.Reason {
@@ -170,7 +183,7 @@ func (e *Error) storedWithID() bool {
 // fromStatus converts a non-nil gRPC error.
 func fromStatus(err error) *Error {
 	st := status.Convert(err)
-	e := &Error{Code: st.Code(), Message: st.Message(), status: st}
+	e := &Error{Code: st.Code(), Message: st.Message(), status: st, abandoned: err == callmux.ErrAbandoned}
 	for _, detail := range st.Details() {
 		switch d := detail.(type) {
 		case *errdetails.ErrorInfo:

@@ -43,7 +43,8 @@ type node struct {
 // Nodes take turns at serving reads, so concurrent reads share a frame however many nodes there are. The next
 // turn goes to the node that has been sent the least work. That includes writes, so a leader gets fewer reads.
 type nodeSet struct {
-	conn grpc.ClientConnInterface
+	conn        grpc.ClientConnInterface
+	openTimeout func() time.Duration // see callmux.ClientConfig
 
 	mu        sync.Mutex
 	ready     []*node
@@ -71,7 +72,10 @@ func (s *nodeSet) setReady(addrs []string) {
 			continue
 		}
 		ctx := context.WithValue(context.Background(), preferredNode{}, addr)
-		mux := callmux.NewClient(s.conn, callmux.ClientConfig{StreamContext: func() context.Context { return ctx }})
+		mux := callmux.NewClient(s.conn, callmux.ClientConfig{
+			StreamContext: func() context.Context { return ctx },
+			OpenTimeout:   s.openTimeout,
+		})
 		// A random order keeps clients from visiting the nodes in step.
 		ready = slices.Insert(ready, rand.N(len(ready)+1), &node{addr: addr, mux: mux})
 	}

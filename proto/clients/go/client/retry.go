@@ -22,12 +22,58 @@ const (
 	maxRetryTime = 5 * time.Minute
 )
 
-// wait sleeps for the backoff delay and reports whether to retry. If ctx prevents the retry, wait
-// records the context error in err.
+// wait sleeps for the backoff delay, waits at the gate, and reports whether to retry. If ctx prevents the
+// retry, wait records the context error in err.
 func (c *call) wait(ctx context.Context, err *Error) bool {
-	cfg := &c.conn.cfg
-	if cfg.DisableRetries || cfg.FailFast && !c.conn.reached.Load() {
+	if !c.retriesEnabled() {
 		return false
+	}
+	delay := c.backoff(err)
+	c.retries++
+	if err.abandoned {
+		c.abandoned++
+	}
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < delay {
+		err.cause = context.DeadlineExceeded
+		return false
+	}
+	until := c.retryUntil(ctx)
+	if time.Until(until) < delay {
+		return false
+	}
+	if onRetry := c.conn.cfg.OnRetry; onRetry != nil {
+		onRetry(err)
+	}
+	retry := sleep(ctx, delay) == nil
+	// An abandoned attempt skips the gate, because other nodes behind the proxy are known to respond.
+	if retry && c.gated && !err.abandoned {
+		retry = c.conn.gate.wait(ctx, until)
+	}
+	if !retry {
+		err.cause = ctx.Err()
+	}
+	return retry
+}
+
+func (c *call) retriesEnabled() bool {
+	if c.conn.cfg.FailFast && !c.conn.reached.Load() {
+		return false
+	}
+	return !c.conn.cfg.DisableRetries
+}
+
+// retryUntil returns the time after which no attempt may start, even if ctx has not ended.
+func (c *call) retryUntil(ctx context.Context) time.Time {
+	if _, ok := ctx.Deadline(); ok {
+		return c.start.Add(maxRetryTime)
+	}
+	return c.start.Add(min(c.conn.cfg.RetryTimeout, maxRetryTime))
+}
+
+// backoff returns the delay before the attempt that follows err.
+func (c *call) backoff(err *Error) time.Duration {
+	if err.abandoned {
+		return 0
 	}
 	delay := minBackoff << min(c.retries, maxBackoffDoublings)
 	switch err.Reason {
@@ -35,26 +81,7 @@ func (c *call) wait(ctx context.Context, err *Error) bool {
 	default:
 		delay = max(delay, err.RetryAfter)
 	}
-	delay += rand.N(delay / 2)
-	c.retries++
-	limit := min(cfg.RetryTimeout, maxRetryTime)
-	if deadline, ok := ctx.Deadline(); ok {
-		if limit = maxRetryTime; time.Until(deadline) < delay {
-			err.cause = context.DeadlineExceeded
-			return false
-		}
-	}
-	if time.Since(c.start)+delay > limit {
-		return false
-	}
-	if cfg.OnRetry != nil {
-		cfg.OnRetry(err)
-	}
-	if sleep(ctx, delay) != nil {
-		err.cause = ctx.Err()
-		return false
-	}
-	return true
+	return delay + rand.N(delay/2)
 }
 
 // sleep pauses for d or until ctx ends, and returns ctx.Err().
@@ -124,14 +151,15 @@ type identified interface {
 type writeCall struct {
 	*call
 	req        proto.Message
-	hasID      bool           // req has a request ID or a writer
 	writer     *pb.WriterCall // the field of req, or nil
 	initialAge uint32         // nonzero if the caller is itself retrying with a writer of its own
 }
 
 // attempt sends the request once, with its current age.
 func (w *writeCall) attempt(ctx context.Context, req, reply any) (sent bool, failure *Error) {
-	if w.writer != nil && w.retries > 0 {
+	// A first attempt has no age, unless it repeats the caller's own attempt. It may have waited at the gate.
+	repeated := w.retries > 0 || w.initialAge > 0
+	if w.writer != nil && repeated {
 		w.writer.AgeMillis = uint32(min(int64(w.initialAge)+time.Since(w.start).Milliseconds(), math.MaxUint32))
 	}
 	return w.call.attempt(ctx, req, reply)

@@ -22,9 +22,13 @@ func (w *writeCall) runBatch(ctx context.Context, states []writeState, key func(
 	for i := range indexes {
 		indexes[i] = i
 	}
+	w.isBatch = true
 	var whole writeState
 	for {
 		items, sent, err := send(indexes)
+		if slices.ContainsFunc(items, (*Error).conclusive) {
+			w.conn.gate.record(nil)
+		}
 		w.record(&whole, err, sent)
 		for j, i := range indexes {
 			if err != nil {
@@ -154,7 +158,8 @@ func (w *writeCall) incrByBatch(ctx context.Context, req *pb.IncrByBatchRequest,
 	states, results := make([]writeState, len(all)), make([]*pb.IncrementResult, len(all))
 	key := func(i int) orderKey {
 		c := all[i].GetCounter()
-		return orderKey{c.GetVertex().GetType(), c.GetVertex().GetId(), c.GetMetric() + c.GetKey()}
+		name := c.GetMetric() + c.GetKey() + string(c.GetBinaryKey())
+		return orderKey{c.GetVertex().GetType(), c.GetVertex().GetId(), name}
 	}
 	err := w.runBatch(ctx, states, key, func(indexes []int) ([]*Error, bool, *Error) {
 		req.Increments = selectItems(all, indexes)
