@@ -134,7 +134,7 @@ func testPages(sc *scenario) {
 				batch = append(batch, client.Mutation{Op: client.Add, Edge: e})
 			}
 		}
-		_, err := sc.cluster.Client.Mutate(sc.t.Context(), batch)
+		_, err := sc.cluster.Client.MutateEdges(sc.t.Context(), batch)
 		a.check(err)
 		a = a.linearizable()
 		for _, size := range []int{0, 23, 1000} {

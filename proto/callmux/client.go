@@ -24,6 +24,8 @@ const (
 	reopenInterval = 250 * time.Millisecond
 	// openTimeout is how long a client waits for the server to accept a stream.
 	openTimeout = 2 * time.Second
+	// cancelTimeout is how long a stream may stay silent after one of its calls was abandoned.
+	cancelTimeout = 250 * time.Millisecond
 	// closeTimeout is how long a client waits for the server to end a stream that it no longer uses.
 	closeTimeout = 10 * time.Second
 	// maxFrameBytes limits a received frame. It exceeds the size of any response.
@@ -101,8 +103,8 @@ func (c *Client) TryInvoke(ctx context.Context, method string, req, reply proto.
 type CallOptions struct {
 	// Traceparent is the call's W3C trace context.
 	Traceparent string
-	// Closing Abandon cancels the call, which then fails with ErrAbandoned. If the stream has been silent since
-	// the call began, later calls use a new stream, which a proxy may send to another server.
+	// Closing Abandon cancels the call, which then fails with ErrAbandoned. If the server does not react to
+	// that, later calls use a new stream, which a proxy may send to another server.
 	Abandon <-chan struct{}
 }
 

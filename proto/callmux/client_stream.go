@@ -94,7 +94,6 @@ func (s *clientStream) roundTrip(ctx context.Context, call *clientCall, abandon 
 		s.mu.Unlock()
 		return result{kind: kindDeclined}
 	}
-	frames := s.frames.Load()
 	s.lastID++
 	call.id = s.lastID
 	s.queue = append(s.queue, call)
@@ -106,14 +105,22 @@ func (s *clientStream) roundTrip(ctx context.Context, call *clientCall, abandon 
 		s.abandon(call, status.FromContextError(ctx.Err()).Err())
 		<-call.done
 	case <-abandon:
-		if s.frames.Load() == frames {
-			s.drain()
-		}
+		s.drainIfStuck()
 		s.abandon(call, ErrAbandoned)
 		<-call.done
 	}
 	r, call.result = call.result, result{}
 	return r
+}
+
+// drainIfStuck drains the stream unless a frame arrives soon. A running server responds to a canceled call.
+func (s *clientStream) drainIfStuck() {
+	frames := s.frames.Load()
+	time.AfterFunc(cancelTimeout, func() {
+		if s.frames.Load() == frames {
+			s.drain()
+		}
+	})
 }
 
 // abandon completes a call that its caller no longer waits for, unless the call is already complete.

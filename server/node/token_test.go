@@ -155,8 +155,8 @@ func TestConcurrentSessionOnThreeNodes(t *testing.T) {
 		notes[i] = client.V("note", fmt.Sprint(i))
 		group.Go(func() error {
 			_, likeErr := session.AddEdge(ctx, client.E(client.V("user", "0"), "like", notes[i]))
-			_, viewErr := session.Incr(ctx, client.Counter{Key: notes[i].ID}, 1)
-			counts, err := session.CountMany(ctx, likes, notes[i:i+1])
+			_, viewErr := session.IncrBy(ctx, client.Counter{Key: notes[i].ID}, 1)
+			counts, err := session.CountEdgesBatch(ctx, likes, notes[i:i+1])
 			if err == nil && counts[0] != 1 {
 				err = fmt.Errorf("the session missed its like of note %d", i)
 			}
@@ -165,7 +165,7 @@ func TestConcurrentSessionOnThreeNodes(t *testing.T) {
 	}
 	must(group.Wait())
 	for compact := false; !compact; {
-		counts, err := session.CountMany(ctx, likes, notes)
+		counts, err := session.CountEdgesBatch(ctx, likes, notes)
 		if err != nil || slices.Contains(counts, 0) {
 			t.Fatalf("got counts %v, %v; want all 1", counts, err)
 		}

@@ -81,7 +81,7 @@ func TestClusterKeepsDataHoweverProcessesEnd(t *testing.T) {
 		cl := c.Client(machines...)
 		cutPower := func(p *Process) { p.CutPower(0) }
 		for i, end := range []func(*Process){cutPower, (*Process).Kill, (*Process).Stop, cutPower} {
-			got, err := cl.Incr(t.Context(), client.Counter{Key: "k"}, 1)
+			got, err := cl.IncrBy(t.Context(), client.Counter{Key: "k"}, 1)
 			if err != nil || got.Value != int64(i+1) {
 				t.Fatalf("got %+v, %v; want the value %d", got, err, i+1)
 			}

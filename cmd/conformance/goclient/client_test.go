@@ -47,8 +47,8 @@ func testEdges(t *testing.T, s *client.Session) {
 	}
 	want(t, "{false false -1 }", must(s.AddEdge(ctx, e, client.ForwardOnly())))
 	e.Time, e.Properties = time.Unix(5, 0).UTC(), map[string]string{"emoji": "heart"}
-	wantError(t, errorOf(s.UpsertEdge(ctx, e)), client.ErrInvalid)
-	want(t, "{true false -1 } {false false -1 }", must(s.UpsertEdge(ctx, e, client.Allow1970())),
+	wantError(t, errorOf(s.AddEdge(ctx, e, client.WithUpsert())), client.ErrInvalid)
+	want(t, "{true false -1 } {false false -1 }", must(s.AddEdge(ctx, e, client.WithUpsert(), client.Allow1970())),
 		must(s.UpdateEdge(ctx, e, client.Allow1970())))
 	want(t, fmt.Sprint(e), must(s.Linearizable().GetEdge(ctx, client.E(e.Src, e.Type, e.Dst))))
 	want(t, "true [true false]", must(s.HasEdge(ctx, e)),
@@ -58,7 +58,7 @@ func testEdges(t *testing.T, s *client.Session) {
 	wantError(t, errorOf(s.DeleteEdge(ctx, e, client.WithQuota(client.Quota{Limit: 1}))), client.ErrInvalid)
 	wantError(t, errorOf(s.AddEdge(ctx, client.E(ann, "like", client.V("note", "x")))), client.ErrInvalid)
 
-	results, err := s.Mutate(ctx, []client.Mutation{
+	results, err := s.MutateEdges(ctx, []client.Mutation{
 		{Op: client.Add, Edge: client.E(ann, "follow", client.V("user", "x"))},
 		{Op: client.Add, Edge: client.E(ann, "follow", client.V("user", "y"))}, {Op: client.Delete, Edge: e},
 	})
@@ -69,7 +69,8 @@ func testEdges(t *testing.T, s *client.Session) {
 	must(s.HideVertex(ctx, ann))
 	wantError(t, errorOf(s.AddEdge(ctx, e, client.Allow1970())), client.ErrVertexInactive)
 	want(t, "user:ann user:ann user:ann",
-		must(s.GetJob(ctx, ann)).Vertex, must(s.RestoreVertex(ctx, ann)).Vertex, must(s.DeleteVertex(ctx, ann)).Vertex)
+		must(s.GetVertexJob(ctx, ann)).Vertex, must(s.UnhideVertex(ctx, ann)).Vertex,
+		must(s.DeleteVertex(ctx, ann)).Vertex)
 	must(s.ListJobs(ctx))
 }
 
@@ -81,25 +82,32 @@ func testLists(t *testing.T, s *client.Session) {
 		batch = append(batch, client.Mutation{Op: client.Add,
 			Edge: client.Edge{Src: bob, Type: "like", Dst: client.V("note", fmt.Sprint(i)), Time: time.Unix(i, 0)}})
 	}
-	must(s.Mutate(ctx, batch, client.Allow1970()))
+	must(s.MutateEdges(ctx, batch, client.Allow1970()))
 	a, b := bob.Out("like"), eve.Out("like")
 	all := collect(s.Edges(ctx, a, client.OldestFirst))
 	want(t, "150 note:150", len(all), all[149].Dst)
 	page, next, err := s.ListEdges(ctx, a, client.Page{Size: 1, Skip: 2})
 	want(t, "note:148 true", must(page, err)[0].Dst, next != "")
-	want(t, "3 2", must(s.Count(ctx, client.List{
+	want(t, "3 2", must(s.CountEdges(ctx, client.List{
 		Vertex: bob, Type: "like", Since: time.Unix(2, 0), Until: time.Unix(5, 0), Allow1970: true,
 	})),
-		must(s.Count(ctx, note.Out("liked_by"))))
+		must(s.CountEdges(ctx, note.Out("liked_by"))))
 	want(t,
-		"[0 1]", must(s.CountMany(ctx, client.List{Type: "like", NeighborType: "comment"}, []client.Vertex{bob, eve})))
-	want(t, "note:1 149 151", collect(s.Intersect(ctx, a, b))[0].Vertex, len(collect(s.Difference(ctx, a, b))),
-		len(collect(s.Union(ctx, a, b))))
+		"[0 1]",
+		must(s.CountEdgesBatch(ctx, client.List{Type: "like", NeighborType: "comment"}, []client.Vertex{bob, eve})))
+	want(t, "note:1 149 151", collect(s.Members(ctx, client.Intersect(a, b)))[0].Vertex,
+		len(collect(s.Members(ctx, client.Difference(a, b)))),
+		len(collect(s.Members(ctx, client.Union(a, b)))))
 	want(t, "note:1",
-		must(s.IntersectMany(ctx, a, client.List{Type: "like"}, []client.Vertex{eve}, 3))[0].Members[0].Vertex)
-	reached, truncated, err := s.Traverse(ctx, client.Traversal{Start: eve,
+		must(s.IntersectMany(ctx, a, client.List{Type: "like"}, []client.Vertex{eve},
+			client.SetLimits{}))[0].Members[0].Vertex)
+	found := must(s.GetEdges(ctx, []client.Edge{
+		client.E(bob, "like", client.V("note", "9999")), client.E(bob, "like", client.V("note", "1")),
+	}))
+	want(t, "<nil> note:1 false", found[0], found[1].Dst, found[1].Time.IsZero())
+	reached, err := s.Traverse(ctx, client.Traversal{Start: eve,
 		Steps: []client.Step{{Edges: client.Out("like")}, {Edges: client.In("like")}}})
-	want(t, "[{user:bob note:1 2}] false", must(reached, err)[2:], truncated)
+	want(t, "[{user:bob note:1 2}] false", must(reached, err).Vertices[2:], len(reached.Truncations) > 0)
 	for _, err = range s.Edges(ctx, bob.Out("unknown"), client.NewestFirst) {
 	}
 	wantError(t, err, client.ErrInvalid)
@@ -108,15 +116,21 @@ func testLists(t *testing.T, s *client.Session) {
 func testCounters(t *testing.T, s *client.Session) {
 	ctx, views, key := t.Context(), client.V("note", "1").Metric("views"), client.Counter{Key: "k"}
 	expiry := time.Now().Add(time.Hour).Truncate(time.Second)
-	want(t, "{2 true} <nil>", must(s.Incr(ctx, views, 2)), s.SetCounter(ctx, key, 7, expiry))
-	results, err := s.IncrBatch(ctx, []client.Increment{
+	want(t, "{2 true} <nil>", must(s.IncrBy(ctx, views, 2)), s.SetCounter(ctx, key, 7, expiry))
+	results, err := s.IncrByBatch(ctx, []client.Increment{
 		{Counter: views, Delta: 1}, {Counter: key, Delta: 1, Max: new(int64(7))},
 		{Counter: key, Delta: 2, Quota: client.Quota{Name: "q", Limit: 1, Period: time.Hour}},
 	})
 	wantError(t, err, client.ErrQuotaExceeded)
-	want(t, "[{3 true} {7 false}] map[views:3]", results[:2], must(s.Metrics(ctx, views.Vertex)))
+	want(t, "[{3 true} {7 false}] map[views:3]", results[:2], must(s.GetMetrics(ctx, views.Vertex)))
 	want(t, "true", must(s.GetCounters(ctx, []client.Counter{key}))[0].ExpireAt.Equal(expiry))
 	want(t, "true 0", must(s.DeleteCounter(ctx, key)), must(s.GetCounter(ctx, key)))
+
+	binary := client.Counter{Key: "\xff"}
+	want(t, "{5 true}", must(s.IncrBy(ctx, binary, 5, client.WithReceipt("r"))))
+	wantError(t, errorOf(s.IncrBy(ctx, binary, 5, client.WithReceipt("r"))), client.ErrConditionFailed)
+	want(t, "{5 false}", must(s.IncrBy(ctx, binary, 1, client.WithMax(5))))
+	want(t, "{5 false}", must(s.IncrBy(ctx, binary, -1, client.WithMin(5))))
 
 	var changes []string
 	for batch, err := range s.Watch(ctx, client.WatchQuery{FromOldest: true, UntilCaughtUp: true}) {
@@ -149,7 +163,7 @@ func testCookie(t *testing.T, c *client.Client) {
 	r.AddCookie(cookies[1])
 	next := c.HTTPSession(w, r)
 	want(t, s.Token(), next.Token())
-	want(t, "40 map[]", must(next.Count(t.Context(), note.In("like"))), w.Header())
+	want(t, "40 map[]", must(next.CountEdges(t.Context(), note.In("like"))), w.Header())
 }
 
 // Repeating SetCounter or DeleteCounter must not erase the increments since the first attempt.
@@ -160,7 +174,7 @@ func testCounterRetries(t *testing.T, s *client.Session) {
 		for _, value := range []string{"1", "2"} {
 			want(t, "false <nil> true "+value, must(s.DeleteCounter(ctx, c, id("absent"))),
 				s.SetCounter(ctx, c, 7, never, id("set")),
-				must(s.DeleteCounter(ctx, c, id("present"))), must(s.Incr(ctx, c, 1)).Value)
+				must(s.DeleteCounter(ctx, c, id("present"))), must(s.IncrBy(ctx, c, 1)).Value)
 		}
 		want(t, "REQUEST_ID_REUSED", reasonOf(s.SetCounter(ctx, c, 8, never, id("set"))))
 		want(t, "REQUEST_ID_REUSED", reasonOf(errorOf(s.DeleteCounter(ctx, c, id("set")))))
@@ -174,7 +188,7 @@ func testCounterRetries(t *testing.T, s *client.Session) {
 
 func testMutateChecksSourceType(t *testing.T, s *client.Session) {
 	e := client.E(client.V("note", "77"), "like", client.V("note", "78"))
-	wantError(t, errorOf(s.Mutate(t.Context(), []client.Mutation{{Op: client.Add, Edge: e}})), client.ErrInvalid)
+	wantError(t, errorOf(s.MutateEdges(t.Context(), []client.Mutation{{Op: client.Add, Edge: e}})), client.ErrInvalid)
 	e.Src.Type = "user"
 	want(t, "false", must(s.HasEdge(t.Context(), e)))
 }

@@ -36,7 +36,7 @@ func testLabelWrites(t *testing.T, s *client.Session) {
 	want(t, "{true true -1 } {true false -1 fire}",
 		must(s.ToggleEdge(ctx, e.WithLabels("wow"))), must(s.ToggleEdge(ctx, e.WithLabels("fire"))))
 	want(t, "{true false -1 wow}", must(s.DeleteEdge(ctx, e.WithLabels("wow"))))
-	want(t, "[{true } {true heart}]", must(s.Mutate(ctx, []client.Mutation{
+	want(t, "[{true } {true heart}]", must(s.MutateEdges(ctx, []client.Mutation{
 		{Op: client.Add, Edge: e.WithLabels("sad")}, {Op: client.Delete, Edge: e.WithLabels("heart")},
 	})))
 	got := must(s.GetEdge(ctx, e))
@@ -55,7 +55,8 @@ func testLabelReads(t *testing.T, s *client.Session) {
 	}
 	all := note.In("reaction")
 	fire := all.WithLabel("fire")
-	want(t, "2 [2] {[{fire 2}] 2}", must(s.Count(ctx, fire)), must(s.CountMany(ctx, fire, []client.Vertex{note})),
+	want(t, "2 [2] {[{fire 2}] 2}", must(s.CountEdges(ctx, fire)),
+		must(s.CountEdgesBatch(ctx, fire, []client.Vertex{note})),
 		must(s.TopLabels(ctx, all, 1)))
 	want(t, "[[fire] [fire heart]]", convert(collect(s.Edges(ctx, fire, client.NewestFirst)),
 		func(e client.Edge) []string { return e.Labels }))
@@ -84,9 +85,9 @@ func testClearAndExpire(t *testing.T, c *client.Client) {
 		must(c.AddEdge(ctx, e))
 	}
 	must(c.ClearEdges(ctx, old))
-	want(t, "<nil> false", c.WaitClear(ctx, old), must(c.GetJob(ctx, user)).Running())
+	want(t, "<nil> false", c.WaitForClear(ctx, old), must(c.GetVertexJob(ctx, user)).Running())
 	must(c.ClearEdges(ctx, old))
-	want(t, "false", must(c.WaitJob(ctx, user)).Running())
+	want(t, "false", must(c.WaitForJob(ctx, user)).Running())
 	want(t, "[false true]", must(c.Linearizable().HasEdges(ctx, []client.Edge{edge("10", 0), edge("11", 0)})))
 	deleted := map[string]bool{}
 	query := client.WatchQuery{FromOldest: true, Vertex: user, Kinds: []client.ChangeKind{client.EdgeDeleted}}
@@ -109,7 +110,7 @@ func testConditions(t *testing.T, s *client.Session) {
 	wantError(t, errorOf(s.ToggleEdge(ctx, follow, blocked)), client.ErrConditionFailed)
 	wantError(t, errorOf(s.UpdateEdge(ctx, follow, blocked)), client.ErrConditionFailed)
 	wantError(t, errorOf(s.DeleteEdge(ctx, follow, blocked)), client.ErrConditionFailed)
-	results, err := s.Mutate(ctx, []client.Mutation{
+	results, err := s.MutateEdges(ctx, []client.Mutation{
 		{Op: client.Add, Edge: follow, If: []client.Condition{client.Exists("block")}},
 		{Op: client.Add, Edge: follow, If: []client.Condition{{Type: "block", Reverse: true}}},
 	})
@@ -122,10 +123,10 @@ func testRanking(t *testing.T, c *client.Client) {
 	var ranking client.Ranking
 	for deadline := time.Now().Add(time.Minute); len(ranking.Entries) == 0 && time.Now().Before(deadline); {
 		time.Sleep(10 * time.Millisecond)
-		ranking = must(c.Ranking(t.Context(), "blocked", 10))
+		ranking = must(c.GetRanking(t.Context(), "blocked", 10))
 	}
 	want(t, "[{user:ann 1}] true", ranking.Entries, (time.Since(ranking.Since)-24*time.Hour).Abs() < 2*time.Hour)
-	wantError(t, errorOf(c.Ranking(t.Context(), "blocked", -1)), client.ErrInvalid)
+	wantError(t, errorOf(c.GetRanking(t.Context(), "blocked", -1)), client.ErrInvalid)
 }
 
 func testLateEvents(t *testing.T, s *client.Session) {
@@ -136,7 +137,7 @@ func testLateEvents(t *testing.T, s *client.Session) {
 	want(t, "{true true -1 } {false false -1 up}", must(s.AddEdge(ctx, e.WithLabels("up"), old)),
 		must(s.DeleteEdge(ctx, e, client.DeleteAt(before), old)))
 	want(t, "{false false -1 up}", must(s.UpdateEdge(ctx, e.WithLabels("up"), old)))
-	want(t, "[{false up} {true up}]", must(s.Mutate(ctx, []client.Mutation{
+	want(t, "[{false up} {true up}]", must(s.MutateEdges(ctx, []client.Mutation{
 		{Op: client.Delete, Edge: e, DeleteAt: before}, {Op: client.Delete, Edge: e, DeleteAt: e.Time},
 	}, old)))
 }
@@ -146,17 +147,17 @@ func testUnsupportedArguments(t *testing.T, c *client.Client) {
 	ctx, ann, condition := t.Context(), client.V("user", "ann"), client.If(client.Exists("block"))
 	all, e := ann.Out("reaction"), client.E(ann, "follow", client.V("user", "eve"))
 	hearts := all.WithLabel("heart")
-	_, _, errTraverse := c.Traverse(ctx, client.Traversal{
+	_, errTraverse := c.Traverse(ctx, client.Traversal{
 		Start: ann, Steps: []client.Step{{Edges: client.ListKind{Type: "reaction", Label: "heart"}}},
 	})
 	errs := []error{
-		errTraverse, errorOf(c.IntersectMany(ctx, all, hearts, []client.Vertex{ann}, 1)),
+		errTraverse, errorOf(c.IntersectMany(ctx, all, hearts, []client.Vertex{ann}, client.SetLimits{})),
 		errorOf(c.TopLabels(ctx, all, 0)), errorOf(c.ClearEdges(ctx, hearts)),
 		errorOf(c.ClearEdges(ctx, client.List{Vertex: ann, Type: "reaction", Until: time.Unix(0, 0)})),
-		errorOf(c.AddEdge(ctx, e, client.DeleteAt(time.Now()))), errorOf(c.Mutate(ctx, nil, condition)),
-		errorOf(c.Incr(ctx, client.Counter{Key: "k"}, 1, condition)), nil,
+		errorOf(c.AddEdge(ctx, e, client.DeleteAt(time.Now()))), errorOf(c.MutateEdges(ctx, nil, condition)),
+		errorOf(c.IncrBy(ctx, client.Counter{Key: "k"}, 1, condition)), nil,
 	}
-	for _, err := range c.Difference(ctx, all, hearts) {
+	for _, err := range c.Members(ctx, client.Difference(all, hearts)) {
 		errs[len(errs)-1] = err
 	}
 	for i, err := range errs {

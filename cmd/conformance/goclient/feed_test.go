@@ -22,7 +22,7 @@ edges: [{name: like, from: user, to: tag}]`)).Session("")
 	never := time.Time{}.String()
 	ids := []string{"7", "0", "07", "00", "+7", "18446744073709551615", "18446744073709551616", "x"}
 	for i, id := range ids {
-		must(c.Incr(ctx, client.V("tag", id).Metric("views"), int64(i+1)))
+		must(c.IncrBy(ctx, client.V("tag", id).Metric("views"), int64(i+1)))
 	}
 	like := client.E(me, "like", client.V("tag", "7"))
 	like.Time, like.Properties = time.Unix(1e9, 0).UTC(), map[string]string{"emoji": "heart"}
@@ -55,7 +55,7 @@ func BenchmarkSession(b *testing.B) {
 		for i := range batch {
 			batch[i] = client.Mutation{Op: client.Add, Edge: client.E(vertex("user", rand.IntN(users)), "like", note())}
 		}
-		must(c.Mutate(ctx, batch))
+		must(c.MutateEdges(ctx, batch))
 	}
 	first := c.Session("")
 	for id := 0; id < notes/10; id += 1000 {
@@ -63,7 +63,7 @@ func BenchmarkSession(b *testing.B) {
 		for i := range views {
 			views[i] = client.Increment{Counter: noteIDs[id+i].Metric("views"), Delta: 1e9 / int64(id+i+1)}
 		}
-		must(c.IncrBatch(ctx, views))
+		must(c.IncrByBatch(ctx, views))
 	}
 	must(first.AddEdge(ctx, client.E(vertex("user", 0), "like", note())))
 	cookies, viewers := make([]atomic.Value, activeUsers), make([]client.Vertex, activeUsers)

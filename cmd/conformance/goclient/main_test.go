@@ -1,5 +1,4 @@
-// These tests of the Go client import server code. They have their own directory because
-// "go mod tidy" adds the test dependencies of every imported package to an application's go.sum.
+// These tests of the Go client need the server or other libraries, which the client's module must not require.
 //
 // The file example_test.go is a symbolic link. The examples belong to the client's documentation, but
 // they run here, where they have a node.

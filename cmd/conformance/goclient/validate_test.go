@@ -32,7 +32,9 @@ func TestUnsendableRequestsNameTheField(t *testing.T) {
 		wantField("edge.properties", errorOf(s.ToggleEdge(ctx, badProperty)))
 		wantField("dst.id", errorOf(s.HasEdge(ctx, badID)))
 		wantField("mutations[1].dst_id",
-			errorOf(s.Mutate(ctx, []client.Mutation{{Op: client.Add, Edge: valid}, {Op: client.Add, Edge: badID}})))
+			errorOf(s.MutateEdges(ctx, []client.Mutation{
+				{Op: client.Add, Edge: valid}, {Op: client.Add, Edge: badID},
+			})))
 		for _, err := range c.Watch(ctx, client.WatchQuery{EdgeTypes: []string{"like", text}}) {
 			wantField("edge_types[1]", err)
 		}
@@ -44,5 +46,6 @@ func TestUnsendableRequestsNameTheField(t *testing.T) {
 		wantField(streamField, err)
 	}
 	valid.Properties = map[string]string{"p": strings.Repeat("x", 1000)}
-	wantField("request", errorOf(s.Mutate(ctx, slices.Repeat([]client.Mutation{{Op: client.Add, Edge: valid}}, 5000))))
+	wantField("request",
+		errorOf(s.MutateEdges(ctx, slices.Repeat([]client.Mutation{{Op: client.Add, Edge: valid}}, 5000))))
 }

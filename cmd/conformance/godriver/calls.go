@@ -38,11 +38,14 @@ func call(ctx context.Context, c *client.Client, req protocol.Request) (protocol
 		exists, err := c.HasEdge(ctx, edge)
 		return protocol.Response{Exists: exists}, err
 	case "count":
-		n, err := c.Count(ctx, list)
+		n, err := c.CountEdges(ctx, list)
 		return protocol.Response{Count: decimal(n)}, err
 	case "list":
 		ids, err := neighborIDs(ctx, c, list, req.PageSize)
 		return protocol.Response{IDs: ids}, err
+	case "exercise":
+		dump, err := exercise(ctx, c, req.Method)
+		return protocol.Response{Dump: dump}, err
 	case "feed":
 		return feed(ctx, c, req)
 	case "mutate":
@@ -53,7 +56,7 @@ func call(ctx context.Context, c *client.Client, req protocol.Request) (protocol
 		if err != nil {
 			return protocol.Response{}, err
 		}
-		r, err := c.Incr(ctx, counter, delta)
+		r, err := c.IncrBy(ctx, counter, delta)
 		return protocol.Response{Value: decimal(r.Value)}, err
 	case "get":
 		value, err := c.GetCounter(ctx, counter)
@@ -143,7 +146,7 @@ func mutate(ctx context.Context, c *client.Client, items []protocol.Mutation) ([
 		edge := client.E(vertex(m.Src), m.Type, vertex(m.Dst))
 		mutations = append(mutations, client.Mutation{Op: ops[m.Op], Edge: edge})
 	}
-	results, err := c.Mutate(ctx, mutations)
+	results, err := c.MutateEdges(ctx, mutations)
 	failed, partial := errors.AsType[*client.BatchError](err)
 	if err != nil && !partial {
 		return nil, err

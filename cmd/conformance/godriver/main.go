@@ -14,6 +14,7 @@ import (
 	"log"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/cmd/conformance/protocol"
@@ -50,6 +51,7 @@ type namedClient struct {
 	sessions map[string]*client.Session
 	open     context.Context // ends the watches when the client is closed
 	cancel   context.CancelFunc
+	observed atomic.Int64 // the calls whose end the observer has seen
 }
 
 func (d *driver) respond(req protocol.Request, resp protocol.Response) {
@@ -92,10 +94,20 @@ func (d *driver) handle(req protocol.Request) (resp protocol.Response, err error
 		return resp, watch(named.open, c, req, func(resp protocol.Response) { d.respond(req, resp) })
 	case "bench":
 		return benchClient(c, req)
+	case "load":
+		return load(c, req), nil
+	case "observed":
+		return protocol.Response{Calls: named.observed.Load()}, nil
+	case "methods":
+		return protocol.Response{IDs: methodNames()}, nil
 	}
-	ctx, cancel := context.WithTimeout(named.open, time.Duration(cmp.Or(req.TimeoutMillis, 5000))*time.Millisecond)
+	ctx, cancel := context.WithTimeout(named.open, timeout(req))
 	defer cancel()
 	return call(ctx, c, req)
+}
+
+func timeout(req protocol.Request) time.Duration {
+	return time.Duration(cmp.Or(req.TimeoutMillis, 5000)) * time.Millisecond
 }
 
 // lookUp returns the client of a request, and its session if it names one. A "session" request creates
@@ -123,7 +135,13 @@ func (d *driver) lookUp(req protocol.Request) (*namedClient, *client.Session, er
 }
 
 func (d *driver) connect(req protocol.Request) error {
-	cfg := client.Config{Addrs: req.Addrs, APIKey: req.APIKey}
+	cfg := client.Config{Addrs: req.Addrs, APIKey: req.APIKey, MaxWaitingCalls: req.MaxWaitingCalls}
+	named := &namedClient{sessions: map[string]*client.Session{}}
+	if req.Traceparent != "" {
+		cfg.Observer = func(context.Context, string) (string, func(error)) {
+			return req.Traceparent, func(error) { named.observed.Add(1) }
+		}
+	}
 	if req.CAFile != "" {
 		pem, err := os.ReadFile(req.CAFile)
 		if err != nil {
@@ -137,7 +155,7 @@ func (d *driver) connect(req protocol.Request) error {
 	if err != nil {
 		return err
 	}
-	named := &namedClient{Client: c, sessions: map[string]*client.Session{}}
+	named.Client = c
 	named.open, named.cancel = context.WithCancel(context.Background())
 	d.mu.Lock()
 	defer d.mu.Unlock()

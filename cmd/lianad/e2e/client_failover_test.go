@@ -47,7 +47,7 @@ func (u *failoverUser) call(ctx context.Context, kind int) error {
 		return wantResult("toggle", r.Created, u.liked, err)
 	case 1:
 		u.views++
-		r, err := u.session.Incr(ctx, views, 1)
+		r, err := u.session.IncrBy(ctx, views, 1)
 		return wantResult("increment", r.Value, u.views, err)
 	case 2:
 		page, err := u.session.GetVertices(ctx, []liana.Vertex{u.note}, liana.VertexQuery{
@@ -67,13 +67,13 @@ func (u *failoverUser) call(ctx context.Context, kind int) error {
 		return err
 	case 5:
 		kept, undone := u.nextFollow(), liana.E(u.user, "favorite", u.note)
-		changed, err := u.session.Mutate(ctx,
+		changed, err := u.session.MutateEdges(ctx,
 			[]liana.Mutation{
 				{Op: liana.Add, Edge: undone}, {Op: liana.Add, Edge: kept}, {Op: liana.Delete, Edge: undone},
 			})
 		return wantResult("mutate", fmt.Sprint(changed), "[{true } {true } {true }]", err)
 	case 6:
-		n, err := u.client.Linearizable().Count(ctx, u.user.Out("follow"))
+		n, err := u.client.Linearizable().CountEdges(ctx, u.user.Out("follow"))
 		return wantResult("linearizable read", n, u.follows, err)
 	case 7:
 		scratch := liana.Counter{Key: "scratch" + u.user.ID}
@@ -84,7 +84,7 @@ func (u *failoverUser) call(ctx context.Context, kind int) error {
 		return wantResult("delete counter", existed, true, err)
 	default:
 		u.views, u.batches = u.views+1, u.batches+1
-		r, err := u.session.IncrBatch(ctx,
+		r, err := u.session.IncrByBatch(ctx,
 			[]liana.Increment{{Counter: views, Delta: 1}, {Counter: liana.Counter{Key: "k" + u.user.ID}, Delta: 1}})
 		return wantResult("batch increment", fmt.Sprint(r), fmt.Sprintf("[{%d true} {%d true}]",
 			u.views, u.batches), err)

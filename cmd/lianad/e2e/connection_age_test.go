@@ -88,7 +88,7 @@ func TestConnectionAgeMovesClientsToNewGateway(t *testing.T) {
 	calls := map[string]func() error{
 		"IncrBy": func() error {
 			increments.Add(1)
-			_, err := c.Incr(ctx, views, 1)
+			_, err := c.IncrBy(ctx, views, 1)
 			return err
 		},
 		"ToggleEdge": func() error {

@@ -306,7 +306,7 @@ func TestEverythingTheAPIAcceptsSurvivesExportAndImport(t *testing.T) {
 			})
 	}
 	source := connect(from)
-	if _, err := source.Mutate(ctx, edges, client.Allow1970()); err != nil {
+	if _, err := source.MutateEdges(ctx, edges, client.Allow1970()); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range counters {

@@ -25,7 +25,7 @@ func TestClientSessionContinuesAfterRestore(t *testing.T) {
 	}
 	wantLikes := func(s *client.Session, want int) {
 		t.Helper()
-		if got, err := s.Count(ctx, clip.In("like")); err != nil || int(got) != want {
+		if got, err := s.CountEdges(ctx, clip.In("like")); err != nil || int(got) != want {
 			t.Fatalf("got %d likes, %v, want %d", got, err, want)
 		}
 	}

@@ -65,7 +65,7 @@ func (s *lianaServer) Load(ctx context.Context, d Data) error {
 		views = append(views, client.Increment{Counter: counter, Delta: t.Views})
 	}
 	for batch := range slices.Chunk(views, 1000) {
-		if _, err := s.conns[0].IncrBatch(ctx, batch); err != nil {
+		if _, err := s.conns[0].IncrByBatch(ctx, batch); err != nil {
 			return err
 		}
 	}

@@ -174,7 +174,7 @@ func TestUnknownConditionalWriteWithoutIDIsNotRepeated(t *testing.T) {
 	for i, conditions := range [][]client.Condition{{client.Absent("block")}, nil} {
 		wantError(t, errorOf(c.AddEdge(ctx, client.Edge{}, client.If(conditions...))), client.ErrOutcomeUnknown)
 		want(t, fmt.Sprint(i+1), attempts.Swap(0))
-		wantError(t, errorOf(c.Mutate(ctx, []client.Mutation{{}, {If: conditions}})), client.ErrOutcomeUnknown)
+		wantError(t, errorOf(c.MutateEdges(ctx, []client.Mutation{{}, {If: conditions}})), client.ErrOutcomeUnknown)
 		want(t, fmt.Sprint(i+1), attempts.Swap(0))
 	}
 }
@@ -195,14 +195,14 @@ func TestPreviousLabelsSurviveRetries(t *testing.T) {
 	batch := convert([]string{"a", "b", "c"}, func(id string) client.Mutation {
 		return client.Mutation{Edge: client.Edge{Src: client.V("user", id)}}
 	})
-	want(t, "[{true a} {true b} {true c}]", must(c.Mutate(t.Context(), batch)))
+	want(t, "[{true a} {true b} {true c}]", must(c.MutateEdges(t.Context(), batch)))
 
 	n = serve(t, func(*pb.AddEdgeRequest, grpc.ServerStream) error {
 		return &client.Error{Code: codes.Aborted, Reason: "INVERSE_PENDING",
 			Metadata: map[string]string{"changed": "true", "previous_label": "up"}}
 	})
 	c = newClient(t, client.Config{Addrs: []string{n.addr}, DisableWriterIDs: true})
-	result, err := c.UpsertEdge(t.Context(), client.Edge{})
+	result, err := c.AddEdge(t.Context(), client.Edge{}, client.WithUpsert())
 	want(t, "{true false -1 up} INVERSE_PENDING", result, reasonOf(err))
 }
 
@@ -216,7 +216,7 @@ func TestUnknownIncrementWithoutIDIsNotRepeated(t *testing.T) {
 		return s.SendMsg(&pb.IncrByBatchResponse{Results: results})
 	})
 	c := newClient(t, client.Config{Addrs: []string{n.addr}, DisableWriterIDs: true})
-	results, err := c.IncrBatch(t.Context(), []client.Increment{{Delta: 1}, {Delta: 2},
+	results, err := c.IncrByBatch(t.Context(), []client.Increment{{Delta: 1}, {Delta: 2},
 		{Delta: 3, Counter: client.Counter{Key: "other"}}})
 	want(t, "3 [OK OUTCOME_UNKNOWN OK]", results[2].Value, convert(err.(*client.BatchError).Items, reasonOf))
 }

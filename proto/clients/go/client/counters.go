@@ -1,13 +1,15 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"time"
+	"unicode/utf8"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Counter identifies a counter by either Vertex and Metric, or a free-form Key.
+// Counter identifies a counter by either Vertex and Metric, or a free-form Key of 1 to 512 arbitrary bytes.
 type Counter struct {
 	Vertex Vertex
 	Metric string
@@ -15,7 +17,17 @@ type Counter struct {
 }
 
 func (c Counter) proto() *pb.CounterRef {
-	return &pb.CounterRef{Vertex: c.Vertex.proto(), Metric: c.Metric, Key: c.Key}
+	ref := &pb.CounterRef{Vertex: c.Vertex.proto(), Metric: c.Metric}
+	if utf8.ValidString(c.Key) {
+		ref.Key = c.Key
+	} else {
+		ref.BinaryKey = []byte(c.Key)
+	}
+	return ref
+}
+
+func fromCounter(ref *pb.CounterRef) Counter {
+	return Counter{fromVertex(ref.GetVertex()), ref.GetMetric(), cmp.Or(string(ref.GetBinaryKey()), ref.GetKey())}
 }
 
 // Increment is one write in a batch.
@@ -27,12 +39,15 @@ type Increment struct {
 	// ExpireAt, if set, applies only if the counter has no expiration time yet.
 	ExpireAt time.Time
 	Quota    Quota
+	// Receipt is an optional name of up to 64 bytes. Once the increment is applied, every later increment of this
+	// counter with the same receipt fails with ErrConditionFailed. Unlike a request ID, a receipt does not expire.
+	Receipt string
 }
 
 func (in Increment) proto() *pb.Increment {
 	return &pb.Increment{
 		Counter: in.Counter.proto(), Delta: in.Delta, Min: in.Min, Max: in.Max, ExpireAt: toMicros(in.ExpireAt),
-		Quota: in.Quota.proto(),
+		Quota: in.Quota.proto(), Receipt: in.Receipt,
 	}
 }
 
@@ -44,23 +59,25 @@ type IncrResult struct {
 	Changed bool
 }
 
-// Incr adds delta to a counter. Use IncrBatch for bounds and expiration times.
-func (c *Client) Incr(ctx context.Context, counter Counter, delta int64, opts ...WriteOption) (IncrResult, error) {
-	o, err := counterOptions(opts)
+// IncrBy adds delta to a counter. See [WithMin], [WithMax], [ExpireAt], [WithQuota] and [WithReceipt].
+func (c *Client) IncrBy(ctx context.Context, counter Counter, delta int64, opts ...WriteOption) (IncrResult, error) {
+	o, err := applyOptions(opts, optionQuota, optionMin, optionMax, optionExpireAt, optionReceipt)
 	if err != nil {
 		return IncrResult{}, err
 	}
-	req := &pb.IncrByRequest{
-		Increment: Increment{Counter: counter, Delta: delta, Quota: o.quota}.proto(), RequestId: o.requestID,
+	increment := Increment{
+		Counter: counter, Delta: delta, Min: o.min, Max: o.max,
+		ExpireAt: o.expireAt, Quota: o.quota, Receipt: o.receipt,
 	}
+	req := &pb.IncrByRequest{Increment: increment.proto(), RequestId: o.requestID}
 	resp, err := write(ctx, c, c.counters.IncrBy, req, &req.Token)
 	return IncrResult{resp.GetValue(), resp.GetChanged()}, err
 }
 
-// IncrBatch applies up to 10,000 increments and returns one result for each. The batch is not
+// IncrByBatch applies up to 10,000 increments and returns one result for each. The batch is not
 // atomic: if individual increments fail, the error is a [*BatchError].
-func (c *Client) IncrBatch(ctx context.Context, increments []Increment, opts ...WriteOption) ([]IncrResult, error) {
-	o, err := counterOptions(opts, optionQuota)
+func (c *Client) IncrByBatch(ctx context.Context, increments []Increment, opts ...WriteOption) ([]IncrResult, error) {
+	o, err := applyOptions(opts)
 	if err != nil || len(increments) == 0 {
 		return nil, err
 	}
@@ -114,9 +131,9 @@ func (c *Client) GetCounters(ctx context.Context, counters []Counter) ([]Counter
 	}), nil
 }
 
-// Metrics returns all metrics of a vertex by name.
-func (c *Client) Metrics(ctx context.Context, v Vertex) (map[string]int64, error) {
-	req := &pb.GetCounterRequest{Counter: Counter{Vertex: v}.proto()}
+// GetMetrics returns the named metrics of a vertex, or all of them if names is empty.
+func (c *Client) GetMetrics(ctx context.Context, v Vertex, names ...string) (map[string]int64, error) {
+	req := &pb.GetCounterRequest{Counter: Counter{Vertex: v}.proto(), Metrics: names}
 	resp, err := read(ctx, c, c.counters.Get, req, &req.Consistency)
 	if err != nil {
 		return nil, err
@@ -133,7 +150,7 @@ func (c *Client) Metrics(ctx context.Context, v Vertex) (map[string]int64, error
 func (c *Client) SetCounter(
 	ctx context.Context, counter Counter, value int64, expireAt time.Time, opts ...WriteOption,
 ) error {
-	o, err := counterOptions(opts, optionQuota)
+	o, err := applyOptions(opts)
 	if err != nil {
 		return err
 	}
@@ -146,7 +163,7 @@ func (c *Client) SetCounter(
 
 // DeleteCounter deletes a counter and reports whether it existed.
 func (c *Client) DeleteCounter(ctx context.Context, counter Counter, opts ...WriteOption) (bool, error) {
-	o, err := counterOptions(opts, optionQuota)
+	o, err := applyOptions(opts)
 	if err != nil {
 		return false, err
 	}

@@ -39,7 +39,7 @@ var (
 	ErrWriteTooOld = errors.New("the write is too old")
 	// ErrVertexInactive means that a vertex is hidden or is being deleted.
 	ErrVertexInactive = errors.New("the vertex is hidden or is being deleted")
-	// ErrVertexBusy means that a job cannot start, because the vertex has a different one. See WaitJob.
+	// ErrVertexBusy means that a job cannot start, because the vertex has a different one. See WaitForJob.
 	ErrVertexBusy = errors.New("the vertex has another job")
 	// ErrUnauthorized means that the API key is missing, is invalid or does not permit the call.
 	ErrUnauthorized = errors.New("unauthorized")

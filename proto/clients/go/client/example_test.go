@@ -93,7 +93,7 @@ func ExampleWithQuota() {
 
 	// User 42 may share a note five times per day.
 	quota := client.WithQuota(client.Quota{Name: "user:42", Limit: 5, Period: 24 * time.Hour})
-	_, err = c.Incr(context.Background(), client.V("note", "7").Metric("shares"), 6, quota)
+	_, err = c.IncrBy(context.Background(), client.V("note", "7").Metric("shares"), 6, quota)
 	var e *client.Error
 	if errors.As(err, &e) && errors.Is(err, client.ErrQuotaExceeded) {
 		fmt.Println("the limit is", e.Metadata["limit"])

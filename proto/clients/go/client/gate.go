@@ -25,6 +25,9 @@ type gate struct {
 	pending     atomic.Int64 // calls that have started and not returned
 	answered    atomic.Bool  // a call got a conclusive answer since the last tick
 	lastFailure atomic.Pointer[string]
+	// exemption lets one call per second exceed the limit, so that the calls of a dead shard cannot lock out
+	// all others.
+	exemption atomic.Bool
 	// These fields change only under mu.
 	stalled, disconnected atomic.Bool
 
@@ -81,6 +84,9 @@ func (g *gate) tick(disconnected bool) {
 	}
 	g.stalled.Store(true)
 	g.disconnected.Store(disconnected)
+	if !disconnected && g.quietTicks%stallAfterTicks == 0 {
+		g.exemption.Store(true)
+	}
 	g.needsScout = len(g.waiters) == 0
 	// The oldest call would be a poor scout, because it is about to reach its deadline.
 	for waiter := range g.waiters { // any order: a random scout gives each shard a chance
@@ -143,7 +149,7 @@ func (g *gate) unsentError(message string) *Error {
 func (c *call) enter(ctx context.Context) error {
 	g := &c.conn.gate
 	limit := c.conn.cfg.MaxWaitingCalls
-	if g.pending.Add(1) > int64(limit) && g.stalled.Load() {
+	if g.pending.Add(1) > int64(limit) && g.stalled.Load() && !g.exemption.Swap(false) {
 		c.leave()
 		e := g.unsentError(fmt.Sprintf("the call was not sent, because %d calls are already waiting for the cluster "+
 			"(Config.MaxWaitingCalls)", limit))

@@ -35,6 +35,8 @@ type Job struct {
 	Done, Total int64
 	// Clearing is true while the job deletes the edges of one list, which does not change State.
 	Clearing bool
+	// Caller is the API key that started the job, as "NAME (ID)", or "anonymous" in a cluster without keys.
+	Caller string
 }
 
 // Running reports whether the job has yet to finish.
@@ -45,7 +47,7 @@ func (j Job) Running() bool {
 func fromJob(j *pb.VertexJob) Job {
 	return Job{
 		fromVertex(j.GetVertex()), VertexState(j.GetState()), fromMicros(j.GetStartTime()), int64(j.GetDone()),
-		int64(j.GetTotal()), j.GetClearing(),
+		int64(j.GetTotal()), j.GetClearing(), j.GetCaller(),
 	}
 }
 
@@ -61,15 +63,15 @@ func (c *Client) HideVertex(ctx context.Context, v Vertex) (Job, error) {
 	return fromJob(job), err
 }
 
-// RestoreVertex starts a job that makes the edges of a hidden vertex visible again.
-func (c *Client) RestoreVertex(ctx context.Context, v Vertex) (Job, error) {
+// UnhideVertex starts a job that makes the edges of a hidden vertex visible again.
+func (c *Client) UnhideVertex(ctx context.Context, v Vertex) (Job, error) {
 	job, err := c.graph.RestoreVertex(ctx, &pb.RestoreVertexRequest{Vertex: v.proto()})
 	return fromJob(job), err
 }
 
 // ClearEdges starts a job that deletes the edges in a list, including hidden ones. It deletes only the
 // edges before list.Until, which defaults to the time of the call. The list must have no other filter.
-// It fails with ErrVertexBusy if the vertex has a different job. See WaitClear.
+// It fails with ErrVertexBusy if the vertex has a different job. See WaitForClear.
 func (c *Client) ClearEdges(ctx context.Context, list List) (Job, error) {
 	// The server would take the Unix epoch for the default, and delete the whole list.
 	isEpoch := !list.Until.IsZero() && list.Until.UnixMicro() == 0
@@ -83,21 +85,20 @@ func (c *Client) ClearEdges(ctx context.Context, list List) (Job, error) {
 	return fromJob(job), err
 }
 
-// WaitJob polls until the vertex has no running job, and returns its state. If ctx ends first, the job
+// WaitForJob polls until the vertex has no running job, and returns its state. If ctx ends first, the job
 // continues.
-func (c *Client) WaitJob(ctx context.Context, v Vertex) (Job, error) { return c.waitJob(ctx, v, "") }
+func (c *Client) WaitForJob(ctx context.Context, v Vertex) (Job, error) { return c.waitJob(ctx, v, "") }
 
-// WaitClear polls until no job clears the edges of list.Type at list.Vertex. Unlike WaitJob, it works with
+// WaitForClear polls until no job clears the edges of list.Type at list.Vertex. Unlike WaitForJob, it works with
 // an API key that is restricted to that edge type. If ctx ends first, the job continues.
-func (c *Client) WaitClear(ctx context.Context, list List) error {
+func (c *Client) WaitForClear(ctx context.Context, list List) error {
 	_, err := c.waitJob(ctx, list.Vertex, list.Type)
 	return err
 }
 
 func (c *Client) waitJob(ctx context.Context, v Vertex, edgeType string) (Job, error) {
 	for delay := minBackoff; ; delay = min(2*delay, time.Second) {
-		resp, err := c.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: v.proto(), Type: edgeType})
-		job := fromJob(resp)
+		job, err := c.getJob(ctx, v, edgeType)
 		if err != nil || !job.Running() {
 			return job, err
 		}
@@ -107,14 +108,56 @@ func (c *Client) waitJob(ctx context.Context, v Vertex, edgeType string) (Job, e
 	}
 }
 
-// GetJob returns the state of a vertex and the progress of its job.
-func (c *Client) GetJob(ctx context.Context, v Vertex) (Job, error) {
-	job, err := c.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: v.proto()})
+// GetVertexJob returns the state of a vertex and the progress of its job.
+func (c *Client) GetVertexJob(ctx context.Context, v Vertex) (Job, error) {
+	return c.getJob(ctx, v, "")
+}
+
+// GetClearJob returns the progress of the job that clears the edges of list.Type at list.Vertex. Unlike
+// GetVertexJob, it works with an API key that is restricted to that edge type, and it reports no State.
+func (c *Client) GetClearJob(ctx context.Context, list List) (Job, error) {
+	return c.getJob(ctx, list.Vertex, list.Type)
+}
+
+func (c *Client) getJob(ctx context.Context, v Vertex, edgeType string) (Job, error) {
+	job, err := c.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: v.proto(), Type: edgeType})
 	return fromJob(job), err
 }
 
-// ListJobs returns up to 10,000 running vertex jobs.
-func (c *Client) ListJobs(ctx context.Context) ([]Job, error) {
+// Jobs holds the running background jobs of a cluster.
+type Jobs struct {
+	// Vertices has at most 10,000 elements.
+	Vertices  []Job
+	Backfills []Backfill
+	// Drop is nil unless the data of dropped types is being deleted.
+	Drop *DropJob
+}
+
+// Backfill is a job that computes a new metric from existing data.
+type Backfill struct {
+	VertexType, Metric string
+	Done               float64 // from 0 to 1
+}
+
+// DropJob is a job that deletes the data of dropped types.
+type DropJob struct {
+	// Dropped describes the first 100 types, such as "edge type like (to note)".
+	Dropped []string
+	Done    float64 // from 0 to 1
+}
+
+// ListJobs returns the running jobs.
+func (c *Client) ListJobs(ctx context.Context) (Jobs, error) {
 	resp, err := c.graph.ListJobs(ctx, &pb.ListJobsRequest{})
-	return convert(resp.GetVertices(), fromJob), err
+	if err != nil {
+		return Jobs{}, err
+	}
+	jobs := Jobs{Vertices: convert(resp.Vertices, fromJob)}
+	for _, b := range resp.Backfills {
+		jobs.Backfills = append(jobs.Backfills, Backfill{b.VertexType, b.Metric, b.Done})
+	}
+	if resp.Drop != nil {
+		jobs.Drop = &DropJob{resp.Drop.Dropped, resp.Drop.Done}
+	}
+	return jobs, nil
 }

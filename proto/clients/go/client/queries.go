@@ -29,30 +29,71 @@ func fromMembers(members []*pb.SetMember) []Member {
 	})
 }
 
-// Intersect iterates over the vertices that are in both lists. They are ordered by the time of
-// their edges in the shorter list, newest first.
-func (c *Client) Intersect(ctx context.Context, a, b List) iter.Seq2[Member, error] {
-	return c.combine(ctx, pb.SetOp_INTERSECTION, a, b)
+// A Combination is a set operation on two lists. [Intersect], [Difference] and [Union] return one.
+type Combination struct {
+	op   pb.SetOp
+	a, b List
 }
 
-// Difference iterates over the vertices that are in a but not in b, newest first.
-func (c *Client) Difference(ctx context.Context, a, b List) iter.Seq2[Member, error] {
-	return c.combine(ctx, pb.SetOp_DIFFERENCE, a, b)
+// Intersect selects the vertices that are in both lists. They are ordered by the time of their edges in the
+// shorter list, newest first.
+func Intersect(a, b List) Combination { return Combination{pb.SetOp_INTERSECTION, a, b} }
+
+// Difference selects the vertices that are in a but not in b, newest first.
+func Difference(a, b List) Combination { return Combination{pb.SetOp_DIFFERENCE, a, b} }
+
+// Union selects the vertices that are in either list. The lists must not have a time range.
+func Union(a, b List) Combination { return Combination{pb.SetOp_UNION, a, b} }
+
+// SetLimits limits a set operation. A zero field selects its default.
+type SetLimits struct {
+	// Members is the maximum size of a result. It is up to 10,000 in CombineLists (default 100), and up to 1,000
+	// in IntersectMany (default 3).
+	Members int
+	// MaxEdges is the maximum number of edges that one call scans, up to 1,000,000 (default 100,000).
+	MaxEdges int
 }
 
-// Union iterates over the vertices that are in either list. The lists must not have a time range.
-func (c *Client) Union(ctx context.Context, a, b List) iter.Seq2[Member, error] {
-	return c.combine(ctx, pb.SetOp_UNION, a, b)
+// Side identifies one of the two lists of a Combination.
+type Side int32
+
+// These are the sides of a Combination.
+const (
+	SideA = Side(pb.SetSide_A)
+	SideB = Side(pb.SetSide_B)
+)
+
+// MemberPage is one page of a Combination.
+type MemberPage struct {
+	// Members may be empty before the last page, if the call reached SetLimits.MaxEdges.
+	Members []Member
+	// OrderedBy is the list whose times determine the order. It is zero for a Union.
+	OrderedBy Side
+	// Next is the token of the next page, or "" after the last page.
+	Next string
 }
 
-func (c *Client) combine(ctx context.Context, op pb.SetOp, a, b List) iter.Seq2[Member, error] {
+// CombineLists returns one page of a set operation. pageToken is MemberPage.Next of the previous page, or ""
+// for the first page.
+func (c *Client) CombineLists(
+	ctx context.Context, q Combination, pageToken string, limits SetLimits,
+) (MemberPage, error) {
+	if q.a.Label != "" || q.b.Label != "" {
+		return MemberPage{}, errLabelFilter
+	}
+	req := &pb.CombineListsRequest{
+		Op: q.op, A: q.a.proto(), B: q.b.proto(), PageToken: pageToken,
+		PageSize: toInt32(limits.Members), MaxEdges: toInt32(limits.MaxEdges),
+	}
+	resp, err := read(ctx, c, c.graph.CombineLists, req, &req.Consistency)
+	return MemberPage{fromMembers(resp.GetMembers()), Side(resp.GetOrderedBy()), resp.GetNextPageToken()}, err
+}
+
+// Members iterates over the result of a set operation and fetches pages as needed. An error ends the iteration.
+func (c *Client) Members(ctx context.Context, q Combination) iter.Seq2[Member, error] {
 	return paginate(func(token string, size int32) ([]Member, string, error) {
-		if a.Label != "" || b.Label != "" {
-			return nil, "", errLabelFilter
-		}
-		req := &pb.CombineListsRequest{Op: op, A: a.proto(), B: b.proto(), PageToken: token, PageSize: size}
-		resp, err := read(ctx, c, c.graph.CombineLists, req, &req.Consistency)
-		return fromMembers(resp.GetMembers()), resp.GetNextPageToken(), err
+		page, err := c.CombineLists(ctx, q, token, SetLimits{Members: int(size)})
+		return page.Members, page.Next, err
 	})
 }
 
@@ -64,9 +105,10 @@ type Intersection struct {
 }
 
 // IntersectMany computes one intersection of lists a and b for each of up to 1,000 vertices, using
-// that vertex as b.Vertex. limit caps the members of each result. For example, it finds the friends
-// who liked each note of a feed.
-func (c *Client) IntersectMany(ctx context.Context, a, b List, vertices []Vertex, limit int) ([]Intersection, error) {
+// that vertex as b.Vertex. For example, it finds the friends who liked each note of a feed.
+func (c *Client) IntersectMany(
+	ctx context.Context, a, b List, vertices []Vertex, limits SetLimits,
+) ([]Intersection, error) {
 	if b.NeighborType != "" {
 		return nil, fmt.Errorf("liana: %w: b.NeighborType is not supported; set a.NeighborType instead", ErrInvalid)
 	}
@@ -78,7 +120,8 @@ func (c *Client) IntersectMany(ctx context.Context, a, b List, vertices []Vertex
 	}
 	req := &pb.IntersectManyRequest{
 		A: a.proto(), Vertices: vertexBatch(vertices), Type: b.Type, Direction: direction(b.Incoming),
-		Window: window(b.Since, b.Until, b.Allow1970), Limit: toInt32(limit),
+		Window: window(b.Since, b.Until, b.Allow1970),
+		Limit:  toInt32(limits.Members), MaxEdges: toInt32(limits.MaxEdges),
 	}
 	resp, err := read(ctx, c, c.graph.IntersectMany, req, &req.Consistency)
 	return convert(resp.GetResults(), func(r *pb.IntersectManyResult) Intersection {
@@ -122,47 +165,113 @@ type Reached struct {
 	Depth        int
 }
 
-// Traverse returns each reachable vertex once, sorted by depth, and reports whether a limit
-// truncated the result.
-func (c *Client) Traverse(ctx context.Context, t Traversal) (vertices []Reached, truncated bool, err error) {
+// TraversalResult holds the vertices that a traversal found.
+type TraversalResult struct {
+	// Vertices has each reachable vertex once, sorted by depth.
+	Vertices []Reached
+	// Truncations is empty if the result is complete.
+	Truncations []Truncation
+	EdgesRead   int64
+	// These are the limits that applied, with defaults filled in.
+	StepLimits      []int
+	Limit, MaxEdges int
+}
+
+// Truncation reports that a traversal reached a limit at the hop Depth.
+type Truncation struct {
+	Limit TraversalLimit
+	Depth int
+	// Vertices is the number of vertices whose edges were not read completely at that hop.
+	Vertices int
+}
+
+// TraversalLimit identifies a limit of a traversal.
+type TraversalLimit int32
+
+// These constants stand for Step.Limit, Traversal.Limit and Traversal.MaxEdges.
+const (
+	StepLimit   = TraversalLimit(pb.TraverseTruncation_STEP_LIMIT)
+	VertexLimit = TraversalLimit(pb.TraverseTruncation_VERTICES)
+	EdgeLimit   = TraversalLimit(pb.TraverseTruncation_MAX_EDGES)
+)
+
+func (l TraversalLimit) String() string { return pb.TraverseTruncation_Limit(l).String() }
+
+// Traverse runs a breadth-first search.
+func (c *Client) Traverse(ctx context.Context, t Traversal) (TraversalResult, error) {
 	if slices.ContainsFunc(t.Steps, func(s Step) bool { return s.Edges.Label != "" }) {
-		return nil, false, errLabelFilter
+		return TraversalResult{}, errLabelFilter
 	}
 	req := &pb.TraverseRequest{
 		Start: t.Start.proto(), Steps: convert(t.Steps, Step.proto),
 		Depth: toInt32(t.Depth), Limit: toInt32(t.Limit), MaxEdges: toInt32(t.MaxEdges),
 	}
-	// An interrupted Traverse stream cannot be resumed, so each retry restarts the traversal from the
-	// beginning.
+	call := c.conn.newCall(pb.Graph_Traverse_FullMethodName, nil)
+	var vertices []Reached
 	collect := func(
 		ctx context.Context, req *pb.TraverseRequest, _ ...grpc.CallOption,
 	) (end *pb.TraverseEnd, err error) {
-		for call := c.conn.newCall(pb.Graph_Traverse_FullMethodName, nil); ; {
-			vertices, end, err = c.traverseOnce(ctx, req)
-			if e, ok := asError(err); !ok || !e.temporary() || !call.wait(ctx, e) {
-				return end, err
-			}
-		}
+		vertices, end, err = call.traverse(ctx, req)
+		return end, err
 	}
+	observeEnd := call.observe(ctx)
 	end, err := read(ctx, c, collect, req, &req.Consistency)
-	return vertices, len(end.GetTruncations()) > 0, err
+	if observeEnd != nil {
+		observeEnd(err)
+	}
+	if err != nil {
+		return TraversalResult{}, err
+	}
+	truncations := convert(end.Truncations, func(t *pb.TraverseTruncation) Truncation {
+		return Truncation{TraversalLimit(t.Limit), int(t.Depth), int(t.Vertices)}
+	})
+	return TraversalResult{
+		Vertices: vertices, Truncations: truncations, EdgesRead: int64(end.EdgesRead),
+		Limit: int(end.Limit), MaxEdges: int(end.MaxEdges),
+		StepLimits: convert(end.StepLimits, func(n int32) int { return int(n) }),
+	}, nil
 }
 
-func (c *Client) traverseOnce(ctx context.Context, req *pb.TraverseRequest) ([]Reached, *pb.TraverseEnd, error) {
+// traverse makes all attempts of a traversal. An interrupted stream cannot be resumed, so each retry starts
+// from the beginning.
+func (c *call) traverse(ctx context.Context, req *pb.TraverseRequest) ([]Reached, *pb.TraverseEnd, error) {
+	if err := c.enter(ctx); err != nil {
+		return nil, nil, err
+	}
+	defer c.leave()
+	for {
+		vertices, end, err := c.traverseOnce(ctx, req)
+		if e, ok := asError(err); !ok || !e.temporary() || !c.wait(ctx, e) {
+			return vertices, end, err
+		}
+	}
+}
+
+func (c *call) traverseOnce(ctx context.Context, req *pb.TraverseRequest) ([]Reached, *pb.TraverseEnd, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	s := &stream{call: c, ctx: ctx, desc: &grpc.StreamDesc{ServerStreams: true}}
+	if err := s.open(); err != nil {
+		return nil, nil, err
+	}
+	if err := s.SendMsg(req); err != nil {
+		return nil, nil, err
+	}
+	_ = s.CloseSend() // RecvMsg reports any error.
 	var vertices []Reached
-	stream, err := c.graph.Traverse(ctx, req)
-	for err == nil {
-		var resp *pb.TraverseResponse
-		resp, err = stream.Recv()
-		for _, v := range resp.GetVertices() {
+	for {
+		var resp pb.TraverseResponse
+		if err := s.RecvMsg(&resp); err != nil {
+			return nil, nil, err
+		}
+		c.conn.gate.record(nil)
+		for _, v := range resp.Vertices {
 			vertices = append(vertices, Reached{fromVertex(v.Vertex), fromVertex(v.From), int(v.Depth)})
 		}
-		if resp.GetEnd() != nil {
-			_, _ = stream.Recv() // Wait for the status, so that the server does not count a canceled call.
+		if resp.End != nil {
+			// Wait for the status, so that the server does not count a canceled call.
+			_ = s.RecvMsg(new(pb.TraverseResponse))
 			return vertices, resp.End, nil
 		}
 	}
-	return nil, nil, err
 }

@@ -28,10 +28,44 @@ func (c *Client) HasEdge(ctx context.Context, e Edge) (bool, error) {
 // HasEdges reports for each of up to 10,000 edges whether it exists. The edges must have the same
 // edge type and vertex types.
 func (c *Client) HasEdges(ctx context.Context, edges []Edge) ([]bool, error) {
-	if len(edges) == 0 {
-		return nil, nil
+	resp, err := c.hasEdges(ctx, edges, false)
+	return resp.GetExists(), err
+}
+
+// GetEdges is like HasEdges for up to 1,000 edges, but returns each edge with its stored time, properties, labels
+// and expiry, or nil if it does not exist.
+func (c *Client) GetEdges(ctx context.Context, edges []Edge) ([]*Edge, error) {
+	resp, err := c.hasEdges(ctx, edges, true)
+	if err != nil {
+		return nil, err
 	}
-	req := &pb.HasEdgesRequest{Type: edges[0].Type, SrcType: edges[0].Src.Type, DstType: edges[0].Dst.Type}
+	if len(resp.Exists) != len(edges) {
+		return nil, errMalformed
+	}
+	found := make([]*Edge, len(edges))
+	details := resp.Details
+	for i, e := range edges {
+		if !resp.Exists[i] {
+			continue
+		}
+		if len(details) == 0 {
+			return nil, errMalformed
+		}
+		stored := fromEdge(details[0])
+		stored.Src, stored.Type, stored.Dst = e.Src, e.Type, e.Dst
+		found[i] = &stored
+		details = details[1:]
+	}
+	return found, nil
+}
+
+func (c *Client) hasEdges(ctx context.Context, edges []Edge, details bool) (*pb.HasEdgesResponse, error) {
+	if len(edges) == 0 {
+		return &pb.HasEdgesResponse{}, nil
+	}
+	req := &pb.HasEdgesRequest{
+		Type: edges[0].Type, SrcType: edges[0].Src.Type, DstType: edges[0].Dst.Type, IncludeDetails: details,
+	}
 	for i, e := range edges {
 		if e.Type != req.Type || e.Dst.Type != req.DstType || e.Src.Type != edges[0].Src.Type {
 			return nil,
@@ -43,12 +77,11 @@ func (c *Client) HasEdges(ctx context.Context, edges []Edge) ([]bool, error) {
 	if slices.ContainsFunc(edges, func(e Edge) bool { return e.Src != edges[0].Src }) {
 		req.SrcIds = convert(edges, func(e Edge) string { return e.Src.ID })
 	}
-	resp, err := read(ctx, c, c.graph.HasEdges, req, &req.Consistency)
-	return resp.GetExists(), err
+	return read(ctx, c, c.graph.HasEdges, req, &req.Consistency)
 }
 
-// Count returns the exact number of edges in a list.
-func (c *Client) Count(ctx context.Context, list List) (int64, error) {
+// CountEdges returns the exact number of edges in a list.
+func (c *Client) CountEdges(ctx context.Context, list List) (int64, error) {
 	resp, err := c.count(ctx, list, 0)
 	return int64(resp.GetCount()), err
 }
@@ -91,9 +124,9 @@ func (c *Client) TopLabels(ctx context.Context, list List, n int) (LabelCounts, 
 	return fromLabelCounts(resp.GetLabels()), err
 }
 
-// CountMany is like Count, but returns one count for each of up to 10,000 vertices, using that
+// CountEdgesBatch is like CountEdges, but returns one count for each of up to 10,000 vertices, using that
 // vertex as list.Vertex.
-func (c *Client) CountMany(ctx context.Context, list List, vertices []Vertex) ([]int64, error) {
+func (c *Client) CountEdgesBatch(ctx context.Context, list List, vertices []Vertex) ([]int64, error) {
 	if len(vertices) == 0 {
 		return nil, nil
 	}
@@ -236,7 +269,8 @@ type VertexQuery struct {
 	Counts  []ListKind
 	Metrics []string
 	// Viewer is typically the current user. For each edge type in ViewerEdges, GetVertices checks
-	// whether Viewer has such an edge to each requested vertex.
+	// whether Viewer has such an edge to each requested vertex. The zero Viewer is an anonymous
+	// visitor, who has no edges.
 	Viewer      Vertex
 	ViewerEdges []string
 	// EdgeDetails also returns the time, properties, labels and expiry of the viewer's edges.
@@ -275,6 +309,10 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 		Vertices: vertexBatch(vertices), Counts: convert(q.Counts, ListKind.proto), Metrics: q.Metrics,
 		Viewer: q.Viewer.proto(), ViewerEdges: q.ViewerEdges, EdgeDetails: q.EdgeDetails,
 		TopLabels: convert(q.TopLabels, ListTop.proto), NewestNeighbors: convert(q.NewestNeighbors, ListTop.proto),
+	}
+	if req.Viewer == nil {
+		req.ViewerEdges = nil
+		req.EdgeDetails = false
 	}
 	resp, err := read(ctx, c, c.graph.GetVertices, req, &req.Consistency)
 	if err != nil {
@@ -327,9 +365,9 @@ type RankedVertex struct {
 	Count  int64
 }
 
-// Ranking returns the first vertices of the named ranking. limit is at most 1,000, and 0 means 100.
+// GetRanking returns the first vertices of the named ranking. limit is at most 1,000, and 0 means 100.
 // The result is exact, but up to 10 seconds old, even in a Session or a Linearizable view.
-func (c *Client) Ranking(ctx context.Context, name string, limit int) (Ranking, error) {
+func (c *Client) GetRanking(ctx context.Context, name string, limit int) (Ranking, error) {
 	resp, err := c.graph.GetRanking(ctx, &pb.GetRankingRequest{Name: name, Limit: uint32(toInt32(limit))})
 	entries := convert(resp.GetEntries(), func(e *pb.RankedVertex) RankedVertex {
 		return RankedVertex{fromVertex(e.Vertex), e.Count}

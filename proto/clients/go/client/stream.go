@@ -183,6 +183,7 @@ func (s *stream) advance(m any) {
 	}
 	if resp.ResumeToken != "" && resp.ResumeToken != req.ResumeToken {
 		req.ResumeToken, req.Start = resp.ResumeToken, pb.WatchStart_WATCH_START_UNSPECIFIED
+		req.CompleteAfter = 0
 		s.call.retries = 0
 	}
 	s.watching = true

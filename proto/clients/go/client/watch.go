@@ -31,6 +31,12 @@ type WatchQuery struct {
 	ResumeToken string
 	// FromOldest starts at the oldest retained change if ResumeToken is empty.
 	FromOldest bool
+	// CompleteAfter, if set, makes a watch with FromOldest fail with ErrChangesTrimmed unless every change that
+	// was committed after this time is still retained. It is ignored if ResumeToken is set.
+	CompleteAfter time.Time
+	// Heartbeat is the interval between the empty batches of an idle watch, from 100 ms to one minute. The default
+	// is 5 seconds.
+	Heartbeat time.Duration
 	// UntilCaughtUp ends the watch without an error once it has returned every change that was
 	// acknowledged before it started.
 	UntilCaughtUp bool
@@ -73,7 +79,7 @@ func fromChange(c *pb.Change) Change {
 		Kind: ChangeKind(c.Kind), CommitTime: fromMicros(c.CommitTime),
 		Edge: fromEdge(c.Edge), OldTime: fromMicros(c.OldTime), OldProperties: c.OldProperties,
 		OldLabels: c.OldLabels, Expired: c.Expired, ByJob: c.ByJob,
-		Counter: Counter{fromVertex(c.Counter.GetVertex()), c.Counter.GetMetric(), c.Counter.GetKey()},
+		Counter: fromCounter(c.Counter),
 		Value:   c.Value, Delta: c.Delta, Deleted: c.Deleted, ExpireAt: fromMicros(c.ExpireAt),
 		Slot: c.Slot, Position: c.Position,
 	}
@@ -96,7 +102,10 @@ func (c *Client) Watch(ctx context.Context, q WatchQuery) iter.Seq2[ChangeBatch,
 	req := &pb.WatchRequest{
 		ResumeToken: q.ResumeToken, EdgeTypes: q.EdgeTypes, VertexTypes: q.VertexTypes, Vertex: q.Vertex.proto(),
 		Kinds:         convert(q.Kinds, func(k ChangeKind) pb.ChangeKind { return pb.ChangeKind(k) }),
-		UntilCaughtUp: q.UntilCaughtUp,
+		UntilCaughtUp: q.UntilCaughtUp, HeartbeatMs: toInt32(int(q.Heartbeat.Milliseconds())),
+	}
+	if q.ResumeToken == "" {
+		req.CompleteAfter = toMicros(q.CompleteAfter)
 	}
 	if q.FromOldest && q.ResumeToken == "" {
 		req.Start = pb.WatchStart_OLDEST

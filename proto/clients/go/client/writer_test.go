@@ -26,11 +26,11 @@ func TestWriterMakesOneCallAtATime(t *testing.T) {
 		OnRetry: func(error) { <-release },
 	})
 	var wg sync.WaitGroup
-	wg.Go(func() { must(c.Incr(t.Context(), client.Counter{Key: "k"}, 0)) })
+	wg.Go(func() { must(c.IncrBy(t.Context(), client.Counter{Key: "k"}, 0)) })
 	stuck := <-calls
-	must(c.Incr(t.Context(), client.Counter{Key: "k"}, 1))
-	must(c.Incr(t.Context(), client.Counter{Key: "k"}, 1, client.WithRequestID("id")))
-	must(c.Incr(t.Context(), client.Counter{Key: "k"}, 1))
+	must(c.IncrBy(t.Context(), client.Counter{Key: "k"}, 1))
+	must(c.IncrBy(t.Context(), client.Counter{Key: "k"}, 1, client.WithRequestID("id")))
+	must(c.IncrBy(t.Context(), client.Counter{Key: "k"}, 1))
 	close(release)
 	wg.Wait()
 	first, withID, second := <-calls, <-calls, <-calls

@@ -25,15 +25,26 @@ type writeOptions struct {
 	allowOld   bool
 	deleteAt   time.Time
 	conditions []*pb.Condition
+	upsert     bool
+	min, max   *int64
+	expireAt   time.Time
+	receipt    string
 }
 
 const (
-	optionCount    = "ReturnCount"
-	optionQuota    = "WithQuota"
-	optionForward  = "ForwardOnly"
-	optionIf       = "If"
-	optionAllowOld = "AllowOld"
-	optionDeleteAt = "DeleteAt"
+	optionCount     = "ReturnCount"
+	optionQuota     = "WithQuota"
+	optionForward   = "ForwardOnly"
+	optionIf        = "If"
+	optionAllowOld  = "AllowOld"
+	optionDeleteAt  = "DeleteAt"
+	optionAllow1970 = "Allow1970"
+	optionRequestID = "WithRequestID"
+	optionUpsert    = "WithUpsert"
+	optionMin       = "WithMin"
+	optionMax       = "WithMax"
+	optionExpireAt  = "ExpireAt"
+	optionReceipt   = "WithReceipt"
 )
 
 // ReturnCount makes a single-edge write return the destination's new edge count in EdgeResult.Count.
@@ -41,7 +52,7 @@ func ReturnCount() WriteOption {
 	return WriteOption{optionCount, func(o *writeOptions) { o.count = true }}
 }
 
-// WithQuota makes AddEdge, UpsertEdge, ToggleEdge or Incr consume q atomically with the write. If q
+// WithQuota makes AddEdge, ToggleEdge or IncrBy consume q atomically with the write. If q
 // is used up, the write fails with ErrQuotaExceeded.
 func WithQuota(q Quota) WriteOption {
 	return WriteOption{optionQuota, func(o *writeOptions) { o.quota = q }}
@@ -51,7 +62,7 @@ func WithQuota(q Quota) WriteOption {
 // within 10 minutes returns the original result, even from another process. The client's own retries
 // do not need it, and it makes the write more expensive for the server.
 func WithRequestID(id string) WriteOption {
-	return WriteOption{"WithRequestID", func(o *writeOptions) { o.requestID = id }}
+	return WriteOption{optionRequestID, func(o *writeOptions) { o.requestID = id }}
 }
 
 // ForwardOnly makes an edge write return as soon as it is durable. The destination vertex's
@@ -63,7 +74,7 @@ func ForwardOnly() WriteOption {
 // Allow1970 makes an edge write accept a time in 1970. Without it, such a time fails with ErrInvalid,
 // because it usually results from a wrong unit.
 func Allow1970() WriteOption {
-	return WriteOption{"Allow1970", func(o *writeOptions) { o.allow1970 = true }}
+	return WriteOption{optionAllow1970, func(o *writeOptions) { o.allow1970 = true }}
 }
 
 // If makes a single-edge write fail with ErrConditionFailed unless all of up to 4 conditions hold. The
@@ -88,21 +99,48 @@ func DeleteAt(t time.Time) WriteOption {
 	return WriteOption{optionDeleteAt, func(o *writeOptions) { o.deleteAt = t }}
 }
 
-// counterOptions is like applyOptions, but also rejects the options that only edge writes support.
-func counterOptions(opts []WriteOption, unsupported ...string) (writeOptions, error) {
-	edgeOnly := [...]string{optionCount, optionForward, optionIf, optionAllowOld, optionDeleteAt}
-	return applyOptions(opts, append(edgeOnly[:], unsupported...)...)
+// WithUpsert makes AddEdge replace the time, properties, labels and expiry of an edge that already exists.
+func WithUpsert() WriteOption {
+	return WriteOption{optionUpsert, func(o *writeOptions) { o.upsert = true }}
 }
 
-func applyOptions(opts []WriteOption, unsupported ...string) (writeOptions, error) {
+// WithMin makes IncrBy leave the counter unchanged if its new value would be less than n.
+func WithMin(n int64) WriteOption {
+	return WriteOption{optionMin, func(o *writeOptions) { o.min = &n }}
+}
+
+// WithMax makes IncrBy leave the counter unchanged if its new value would be greater than n.
+func WithMax(n int64) WriteOption {
+	return WriteOption{optionMax, func(o *writeOptions) { o.max = &n }}
+}
+
+// ExpireAt makes IncrBy set the counter's expiration time, unless it already has one.
+func ExpireAt(t time.Time) WriteOption {
+	return WriteOption{optionExpireAt, func(o *writeOptions) { o.expireAt = t }}
+}
+
+// WithReceipt makes IncrBy store a receipt. See Increment.Receipt.
+func WithReceipt(name string) WriteOption {
+	return WriteOption{optionReceipt, func(o *writeOptions) { o.receipt = name }}
+}
+
+// edgeOptions is like applyOptions, but also accepts the options that all writes of one edge support.
+func edgeOptions(opts []WriteOption, supported ...string) (writeOptions, error) {
+	all := append(make([]string, 0, 8), optionCount, optionForward, optionIf, optionAllow1970)
+	return applyOptions(opts, append(all, supported...)...)
+}
+
+// applyOptions accepts WithRequestID and the supported options.
+func applyOptions(opts []WriteOption, supported ...string) (writeOptions, error) {
 	var o writeOptions
 	for _, opt := range opts {
-		if slices.Contains(unsupported, opt.name) {
+		if opt.apply == nil {
+			continue
+		}
+		if opt.name != optionRequestID && !slices.Contains(supported, opt.name) {
 			return o, fmt.Errorf("liana: %w: this method does not support the option %s", ErrInvalid, opt.name)
 		}
-		if opt.apply != nil {
-			opt.apply(&o)
-		}
+		opt.apply(&o)
 	}
 	return o, nil
 }
@@ -140,24 +178,15 @@ func edgeError(err error) (EdgeResult, error) {
 }
 
 // AddEdge adds an edge. An existing edge does not change, except that with `labels: many` it gains
-// the labels of e. For a type with `conflicts.by_time`, AddEdge is the same as UpsertEdge.
+// the labels of e. To replace it, use [WithUpsert], which a type with `conflicts.by_time` implies.
 func (c *Client) AddEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
-	return c.addEdge(ctx, e, false, opts)
-}
-
-// UpsertEdge adds an edge, or replaces its time, properties, labels and expiry if it exists.
-func (c *Client) UpsertEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
-	return c.addEdge(ctx, e, true, opts)
-}
-
-func (c *Client) addEdge(ctx context.Context, e Edge, upsert bool, opts []WriteOption) (EdgeResult, error) {
-	o, err := applyOptions(opts, optionDeleteAt)
+	o, err := edgeOptions(opts, optionQuota, optionAllowOld, optionUpsert)
 	if err != nil {
 		return edgeError(err)
 	}
 	req := &pb.AddEdgeRequest{
 		Edge: e.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count, Quota: o.quota.proto(),
-		Upsert: upsert, Allow1970: o.allow1970, Conditions: o.conditions, AllowOld: o.allowOld,
+		Upsert: o.upsert, Allow1970: o.allow1970, Conditions: o.conditions, AllowOld: o.allowOld,
 	}
 	resp, err := write(ctx, c, c.graph.AddEdge, req, &req.Token)
 	if err != nil {
@@ -169,7 +198,7 @@ func (c *Client) addEdge(ctx context.Context, e Edge, upsert bool, opts []WriteO
 // ToggleEdge atomically deletes an edge if it exists, and adds it otherwise. If e has a label,
 // ToggleEdge removes that label if it is present, and sets it otherwise.
 func (c *Client) ToggleEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
-	o, err := applyOptions(opts, optionDeleteAt, optionAllowOld)
+	o, err := edgeOptions(opts, optionQuota)
 	if err != nil {
 		return edgeError(err)
 	}
@@ -185,9 +214,9 @@ func (c *Client) ToggleEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 }
 
 // UpdateEdge replaces the time, properties, labels and expiry of an edge, or fails with ErrNotFound.
-// For a type with `conflicts.by_time`, it is the same as UpsertEdge.
+// For a type with `conflicts.by_time`, it is the same as AddEdge.
 func (c *Client) UpdateEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
-	o, err := applyOptions(opts, optionQuota, optionDeleteAt)
+	o, err := edgeOptions(opts, optionAllowOld)
 	if err != nil {
 		return edgeError(err)
 	}
@@ -206,7 +235,7 @@ func (c *Client) UpdateEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 // if no other label remains. It ignores the time, properties and expiry of e, so pass the time of a
 // late event with [DeleteAt].
 func (c *Client) DeleteEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
-	o, err := applyOptions(opts, optionQuota)
+	o, err := edgeOptions(opts, optionAllowOld, optionDeleteAt)
 	if err != nil {
 		return edgeError(err)
 	}
@@ -295,10 +324,10 @@ func batchError(items []*Error) error {
 	return out
 }
 
-// Mutate applies up to 10,000 mutations and returns one result for each. The batch is not
+// MutateEdges applies up to 10,000 mutations and returns one result for each. The batch is not
 // atomic: if individual mutations fail, the error is a [*BatchError].
-func (c *Client) Mutate(ctx context.Context, mutations []Mutation, opts ...WriteOption) ([]MutationResult, error) {
-	o, err := applyOptions(opts, optionQuota, optionCount, optionIf, optionDeleteAt)
+func (c *Client) MutateEdges(ctx context.Context, mutations []Mutation, opts ...WriteOption) ([]MutationResult, error) {
+	o, err := applyOptions(opts, optionForward, optionAllow1970, optionAllowOld)
 	if err != nil || len(mutations) == 0 {
 		return nil, err
 	}

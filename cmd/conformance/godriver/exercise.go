@@ -1,0 +1,205 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"reflect"
+	"time"
+
+	"github.com/lianadb/liana/proto/clients/go/client"
+)
+
+func methodNames() []string {
+	var names []string
+	for method := range reflect.TypeFor[*client.Client]().Methods() {
+		names = append(names, method.Name)
+	}
+	return names
+}
+
+// samples holds arguments whose fields are all set.
+type samples struct {
+	time      time.Time
+	vertex    client.Vertex
+	edge      client.Edge
+	list      client.List // It has no label, because some methods reject one.
+	quota     client.Quota
+	condition client.Condition
+}
+
+func newSamples() samples {
+	t := time.UnixMicro(1_700_000_000_000_001)
+	v := client.V("user", "ann")
+	return samples{
+		time:   t,
+		vertex: v,
+		edge: client.Edge{
+			Src: v, Type: "follow", Dst: v, Time: t, ExpireAt: t,
+			Properties: map[string]string{"k": "v"}, Labels: []string{"close"},
+		},
+		list: client.List{
+			Vertex: v, Type: "follow", Incoming: true, NeighborType: "user", Since: t, Until: t, Allow1970: true,
+		},
+		quota:     client.Quota{Name: "daily", Limit: 1, Period: time.Hour, UTCOffset: time.Minute},
+		condition: client.Condition{Type: "block", Reverse: true, Absent: true},
+	}
+}
+
+// An exerciser calls typed methods and collects their results. Each of its methods ignores unknown names.
+type exerciser struct {
+	samples
+	c       *client.Client
+	results []any
+}
+
+// exercise calls a method so that every request field is set, and returns all results as text.
+func exercise(ctx context.Context, c *client.Client, method string) (string, error) {
+	x := &exerciser{samples: newSamples(), c: c}
+	x.writes(ctx, method)
+	x.reads(ctx, method)
+	x.queries(ctx, method)
+	x.jobs(ctx, method)
+	for _, counter := range []client.Counter{x.vertex.Metric("views"), {Key: "key"}, {Key: "\xff"}} {
+		x.counters(ctx, method, counter)
+	}
+	if len(x.results) == 0 {
+		return "", fmt.Errorf("unknown method %q", method)
+	}
+	dump, err := json.Marshal(x.results)
+	return string(dump), err
+}
+
+func (x *exerciser) add(results ...any) { x.results = append(x.results, results...) }
+
+func first[T any](items iter.Seq2[T, error]) (item T, err error) {
+	for item, err = range items {
+		break
+	}
+	return item, err
+}
+
+func (x *exerciser) writes(ctx context.Context, method string) {
+	batch := func(more ...client.WriteOption) []client.WriteOption {
+		return append(more, client.ForwardOnly(), client.WithRequestID("id"), client.Allow1970())
+	}
+	single := func(more ...client.WriteOption) []client.WriteOption {
+		return append(batch(more...), client.ReturnCount(), client.If(x.condition))
+	}
+	switch method {
+	case "addEdge":
+		x.add(x.c.AddEdge(ctx, x.edge, single(client.WithQuota(x.quota), client.AllowOld(), client.WithUpsert())...))
+	case "updateEdge":
+		x.add(x.c.UpdateEdge(ctx, x.edge, single(client.AllowOld())...))
+	case "toggleEdge":
+		x.add(x.c.ToggleEdge(ctx, x.edge, single(client.WithQuota(x.quota))...))
+	case "deleteEdge":
+		x.add(x.c.DeleteEdge(ctx, x.edge, single(client.AllowOld(), client.DeleteAt(x.time))...))
+	case "mutateEdges":
+		m := client.Mutation{Op: client.Add, Edge: x.edge, Quota: x.quota, If: []client.Condition{x.condition}}
+		x.add(x.c.MutateEdges(ctx, []client.Mutation{m}, batch(client.AllowOld())...))
+	}
+}
+
+func (x *exerciser) reads(ctx context.Context, method string) {
+	labeled := x.list.WithLabel("close")
+	switch method {
+	case "getEdge":
+		x.add(x.c.GetEdge(ctx, x.edge))
+	case "hasEdge":
+		x.add(x.c.HasEdge(ctx, x.edge))
+	case "hasEdges":
+		x.add(x.c.HasEdges(ctx, []client.Edge{x.edge}))
+		x.add(x.c.GetEdges(ctx, []client.Edge{x.edge}))
+	case "listEdges":
+		x.add(x.c.ListEdges(ctx, labeled, client.Page{Order: client.OldestFirst, Size: 1, Token: "page", Skip: 1}))
+	case "edges":
+		x.add(first(x.c.Edges(ctx, labeled, client.OldestFirst)))
+	case "countEdges":
+		x.add(x.c.CountEdges(ctx, labeled))
+	case "countEdgesBatch":
+		x.add(x.c.CountEdgesBatch(ctx, labeled, []client.Vertex{x.vertex}))
+	case "topLabels":
+		x.add(x.c.TopLabels(ctx, x.list, 1))
+	case "getVertices":
+		kind := client.ListKind{Type: "follow", Incoming: true, NeighborType: "user", Label: "close"}
+		x.add(x.c.GetVertices(ctx, []client.Vertex{x.vertex}, client.VertexQuery{
+			Counts: []client.ListKind{kind}, Metrics: []string{"views"},
+			Viewer: x.vertex, ViewerEdges: []string{"follow"}, EdgeDetails: true,
+			TopLabels: []client.ListTop{kind.Top(1)}, NewestNeighbors: []client.ListTop{kind.Top(1)},
+		}))
+	case "getRanking":
+		x.add(x.c.GetRanking(ctx, "top", 1))
+	}
+}
+
+func (x *exerciser) queries(ctx context.Context, method string) {
+	limits := client.SetLimits{Members: 1, MaxEdges: 1}
+	switch method {
+	case "traverse":
+		step := client.Step{
+			Edges: client.ListKind{Type: "follow", Incoming: true, NeighborType: "user"},
+			Order: client.OldestFirst, Since: x.time, Until: x.time, Allow1970: true, Limit: 1,
+		}
+		t := client.Traversal{Start: x.vertex, Steps: []client.Step{step}, Depth: 1, Limit: 1, MaxEdges: 1}
+		x.add(x.c.Traverse(ctx, t))
+	case "combineLists":
+		x.add(x.c.CombineLists(ctx, client.Intersect(x.list, x.list), "page", limits))
+	case "members":
+		x.add(first(x.c.Members(ctx, client.Difference(x.list, x.list))))
+	case "intersectMany":
+		other := x.list
+		other.NeighborType = ""
+		x.add(x.c.IntersectMany(ctx, x.list, other, []client.Vertex{x.vertex}, limits))
+	case "watch":
+		x.add(first(x.c.Watch(ctx, client.WatchQuery{ResumeToken: "resume"})))
+		x.add(first(x.c.Watch(ctx, client.WatchQuery{
+			FromOldest: true, CompleteAfter: x.time, Heartbeat: time.Second, UntilCaughtUp: true, Vertex: x.vertex,
+			Kinds: []client.ChangeKind{client.EdgeAdded}, EdgeTypes: []string{"follow"}, VertexTypes: []string{"user"},
+		})))
+	}
+}
+
+func (x *exerciser) jobs(ctx context.Context, method string) {
+	switch method {
+	case "deleteVertex":
+		x.add(x.c.DeleteVertex(ctx, x.vertex))
+	case "hideVertex":
+		x.add(x.c.HideVertex(ctx, x.vertex))
+	case "unhideVertex":
+		x.add(x.c.UnhideVertex(ctx, x.vertex))
+	case "clearEdges":
+		x.add(x.c.ClearEdges(ctx, client.List{Vertex: x.vertex, Type: "follow", Incoming: true, Until: x.time}))
+	case "getVertexJob":
+		x.add(x.c.GetVertexJob(ctx, x.vertex))
+		x.add(x.c.GetClearJob(ctx, x.list))
+	case "listJobs":
+		x.add(x.c.ListJobs(ctx))
+	}
+}
+
+func (x *exerciser) counters(ctx context.Context, method string, counter client.Counter) {
+	id := client.WithRequestID("id")
+	switch method {
+	case "incrBy":
+		x.add(x.c.IncrBy(ctx, counter, 1, id, client.WithMin(1), client.WithMax(2), client.ExpireAt(x.time),
+			client.WithQuota(x.quota), client.WithReceipt("receipt")))
+	case "incrByBatch":
+		increment := client.Increment{
+			Counter: counter, Delta: 1, Min: new(int64(1)), Max: new(int64(2)),
+			ExpireAt: x.time, Quota: x.quota, Receipt: "receipt",
+		}
+		x.add(x.c.IncrByBatch(ctx, []client.Increment{increment}, id))
+	case "getCounter":
+		x.add(x.c.GetCounter(ctx, counter))
+	case "getCounters":
+		x.add(x.c.GetCounters(ctx, []client.Counter{counter}))
+	case "getMetrics":
+		x.add(x.c.GetMetrics(ctx, x.vertex, "views"))
+	case "setCounter":
+		x.add(x.c.SetCounter(ctx, counter, 1, x.time, id))
+	case "deleteCounter":
+		x.add(x.c.DeleteCounter(ctx, counter, id))
+	}
+}
