@@ -45,6 +45,9 @@ func (r *release) packageJava() error {
 	dir := filepath.Join(r.src, "proto/clients/java")
 	modules := []string{"liana-client", "liana-junit", "liana-spring-boot-starter"}
 	poms, err := filepath.Glob(filepath.Join(dir, "*", "pom.xml"))
+	nested, nestedErr := filepath.Glob(filepath.Join(dir, "*", "*", "pom.xml"))
+	poms = append(poms, nested...)
+	err = errors.Join(err, nestedErr)
 	for _, pom := range append(poms, filepath.Join(dir, "pom.xml")) {
 		err = errors.Join(err, replaceOnce(pom, `<version>[0-9.]+-SNAPSHOT<`, fmt.Sprintf("<version>%s<", r.version)))
 	}

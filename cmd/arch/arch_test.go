@@ -328,7 +328,7 @@ var owners = []owner{
 	{"github.com/spf13/cobra", []string{"cmd/..."}, nil},
 	{"github.com/spf13/pflag", []string{"cmd/..."}, nil},
 	{"go.yaml.in/yaml/v3", []string{"kv/datadir", "graph", "server/...", "cmd/..."}, nil},
-	{"go.opentelemetry.io", []string{"server/internal/tracing"}, []string{"cmd/lianad/..."}},
+	{"go.opentelemetry.io", []string{"server/internal/tracing"}, []string{"cmd/lianad/...", "cmd/conformance/spring"}},
 	{"github.com/google/btree", []string{"..."}, nil},
 	{"github.com/cespare/xxhash/v2", []string{"..."}, nil},
 	{"golang.org/x/sync", []string{"..."}, nil},

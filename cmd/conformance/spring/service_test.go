@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -35,8 +36,8 @@ func waitFor(t *testing.T, what string, check func() error) {
 }
 
 // start runs a program in a temporary directory until the test ends, and logs its output if the test
-// fails. The result is closed when the program has exited.
-func start(t *testing.T, program string, args ...string) <-chan struct{} {
+// fails. The channel is closed when the program has exited.
+func start(t *testing.T, program string, args ...string) (*os.Process, <-chan struct{}) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), program, args...)
 	cmd.Dir = t.TempDir()
@@ -60,7 +61,7 @@ func start(t *testing.T, program string, args ...string) <-chan struct{} {
 			t.Logf("output of %s:\n%s", program, text)
 		}
 	})
-	return exited
+	return cmd.Process, exited
 }
 
 func startRedis(t *testing.T) (addr string) {
@@ -73,27 +74,39 @@ func startRedis(t *testing.T) (addr string) {
 type service struct {
 	url       string
 	transport *http.Transport
+	process   *os.Process
+	exited    <-chan struct{}
 }
 
-// startService runs the example's jar and waits until it reports that it is healthy.
-func startService(t *testing.T, args ...string) *service {
-	jar, err := filepath.Abs(exampleDir + "/target/likes.jar")
-	if err == nil {
-		_, err = os.Stat(jar)
-	}
-	if err != nil {
+// kill ends the service with SIGKILL.
+func (s *service) kill() {
+	_ = s.process.Kill()
+	<-s.exited
+}
+
+// built returns the absolute path of a result of the example's build.
+func built(t *testing.T, name string) string {
+	path, err := filepath.Abs(filepath.Join(exampleDir, "target", name))
+	must(t, err)
+	if _, err := os.Stat(path); err != nil {
 		t.Fatalf("%v: run docs/examples/spring/scripts/check", err)
 	}
+	return path
+}
+
+// startService runs java with the arguments, and waits until the service reports that it is healthy.
+func startService(t *testing.T, args ...string) *service {
 	port := strconv.Itoa(freeport.Port())
-	exited := start(t, testenv.Program(t, "java"), append([]string{
-		"-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-jar", jar, "--server.port=" + port,
-		"--logging.level.org.apache.kafka=warn",
-	}, args...)...)
-	s := &service{"http://127.0.0.1:" + port, &http.Transport{MaxIdleConnsPerHost: 64}}
+	s := &service{url: "http://127.0.0.1:" + port, transport: &http.Transport{MaxIdleConnsPerHost: 64}}
+	s.process, s.exited = start(t, testenv.Program(t, "java"), slices.Concat(
+		[]string{"-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"},
+		args,
+		[]string{"--server.port=" + port, "--logging.level.org.apache.kafka=warn"},
+	)...)
 	t.Cleanup(s.transport.CloseIdleConnections)
 	waitFor(t, "the service is healthy", func() error {
 		select {
-		case <-exited:
+		case <-s.exited:
 			t.Fatal("the service has exited")
 		default:
 		}

@@ -26,8 +26,11 @@ const bigNote = "9007199254740993"
 // system is the example with everything that it depends on.
 type system struct {
 	*service
-	cluster *clustertest.Cluster
-	broker  *sinktest.Broker
+	cluster   *clustertest.Cluster
+	broker    *sinktest.Broker
+	collector *collector
+	killed    []*clustertest.Node
+	args      []string // of the java command
 }
 
 func TestSpringService(t *testing.T) {
@@ -35,20 +38,53 @@ func TestSpringService(t *testing.T) {
 	if os.Getenv("LIANA_CLIENTS") != "1" {
 		t.Skip("the test needs the example's jar: run make test-clients")
 	}
+	sinktest.StartReal(t) // This keeps the shared broker running between the subtests.
+	t.Run("alone", func(t *testing.T) {
+		s := startSystem(t, "-jar", built(t, "likes.jar"))
+		if s.test(t) {
+			t.Run("outbox", s.testOutbox)
+		}
+	})
+	t.Run("Canal, jetcd, Liana", func(t *testing.T) {
+		startSystem(t, "-cp", classPath(t, canal+jetcd, ""), mainClass).test(t)
+	})
+	t.Run("Liana, jetcd, Canal", func(t *testing.T) {
+		startSystem(t, "-cp", classPath(t, "", jetcd+canal), mainClass).test(t)
+	})
+}
+
+// startSystem takes the arguments with which java finds the example.
+func startSystem(t *testing.T, program ...string) *system {
 	schema, err := os.ReadFile(exampleDir + "/liana-schema.yaml")
 	must(t, err)
-	s := &system{broker: sinktest.StartReal(t)}
+	s := &system{broker: sinktest.StartReal(t), collector: startCollector(t)}
+	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "200") // By default, the nodes export spans only every 5 seconds.
 	s.cluster = clustertest.Start(t, clustertest.Options{
 		Schema: string(schema), Args: []string{"--shards", "4", "--redis", startRedis(t)},
-		Config: s.broker.Config() + "cache: {redis_timeout: 250ms, memory_percent: 0}\n",
+		Config: s.broker.Config() + "cache: {redis_timeout: 250ms, memory_percent: 0}\n" +
+			fmt.Sprintf("tracing: {endpoint: %q}\n", s.collector.addr),
 	})
-	s.service = startService(t, "--liana.addresses="+strings.Join(s.cluster.Addrs(), ","),
-		"--spring.kafka.bootstrap-servers="+s.broker.Addrs[0], "--likes.topic="+s.broker.Topic)
+	s.args = append(program,
+		"--liana.addresses="+strings.Join(s.cluster.Addrs(), ","),
+		"--likes.topic="+s.broker.Topic,
+		"--spring.kafka.bootstrap-servers="+s.broker.Addrs[0],
+		"--spring.kafka.consumer.group-id="+s.broker.Topic,
+		"--spring.datasource.url=jdbc:h2:file:"+t.TempDir()+"/likes;WRITE_DELAY=0",
+		"--management.otlp.tracing.endpoint=http://"+s.collector.addr,
+		"--management.otlp.tracing.transport=grpc",
+		"--management.tracing.sampling.probability=1",
+		"--management.tracing.opentelemetry.export.schedule-delay=200ms",
+	)
+	s.service = startService(t, s.args...)
+	return s
+}
 
-	// Each part depends on the state that the earlier ones leave.
-	_ = t.Run("endpoints", s.testEndpoints) &&
+// test reports whether all parts have passed. Each part depends on the state that the earlier ones leave.
+func (s *system) test(t *testing.T) bool {
+	return t.Run("endpoints", s.testEndpoints) &&
 		t.Run("errors", s.testErrors) &&
 		t.Run("cookie", s.testCookie) &&
+		t.Run("trace", s.testTrace) &&
 		t.Run("snapshot", s.testSnapshot) &&
 		t.Run("asynchronous reads", s.testAsynchronousReads) &&
 		t.Run("killed node", s.testKilledNode) &&
@@ -234,6 +270,7 @@ func (s *system) testKilledNode(t *testing.T) {
 		must(t, s.user(authorID).expect("PUT", fmt.Sprint("/notes/", firstNote+w), `{"changed": true}`))
 	}
 	victim := s.cluster.BusiestLeader(t)
+	s.killed = append(s.killed, victim)
 	var (
 		wg       sync.WaitGroup
 		users    atomic.Int64
@@ -275,8 +312,12 @@ func (s *system) testKilledNode(t *testing.T) {
 }
 
 func (s *system) testLostQuorum(t *testing.T) {
-	s.cluster.Nodes[0].Kill()
-	s.cluster.Nodes[1].Kill()
+	victim := s.cluster.Nodes[0]
+	if slices.Contains(s.killed, victim) {
+		victim = s.cluster.Nodes[1]
+	}
+	victim.Kill()
+	s.killed = append(s.killed, victim)
 	waitFor(t, "the service reports that Liana is down", func() error {
 		resp, body, err := s.user("").send("GET", "/actuator/health")
 		must(t, err)
@@ -285,6 +326,34 @@ func (s *system) testLostQuorum(t *testing.T) {
 			return fmt.Errorf("got %s: %s", resp.Status, body)
 		}
 		return nil
+	})
+}
+
+// testOutbox commits transactions while the cluster has no quorum, and then kills the service.
+func (s *system) testOutbox(t *testing.T) {
+	buy := step{"PUT", "/notes/50/purchase", `{"changed": true}`}
+	refund := step{"DELETE", buy.path, `{"changed": true}`}
+	rejected := step{"PUT", "/notes/-1/purchase", `{"changed": true}`}
+	rolledBack := step{"PUT", buy.path, `{"changed": false}`}
+	must(t, s.user("1").run(buy, rolledBack, refund))
+	must(t, s.user("2").run(rejected, buy, refund, buy))
+	s.kill()
+	for _, n := range s.killed {
+		n.Restart(t)
+	}
+	s.cluster.WaitStable(t)
+
+	// This row is a late copy of a purchase that another relay has sent, followed by its refund.
+	s.cluster.CLI(t, "edge", "add", "user:3", "bought", "note:50", "--request-id", "late")
+	s.cluster.CLI(t, "edge", "delete", "user:3", "bought", "note:50")
+	late := testenv.WriteFile(t, "late.sql",
+		"INSERT INTO outbox (request_id, user_id, edge_type, note_id, present) VALUES ('late', 3, 'bought', 50, TRUE)")
+
+	s.service = startService(t, append(s.args, "--spring.sql.init.data-locations=file:"+late)...)
+	last := s.user("4")
+	must(t, last.run(buy))
+	waitFor(t, "the edges match the purchases", func() error {
+		return last.expect("GET", "/notes/50/buyers", `["4", "2"]`)
 	})
 }
 

@@ -7,6 +7,7 @@ edges:
   - {name: published, from: user, to: note}
   - {name: like, from: user, to: note, inverse: liked_by}
   - {name: favorite, from: user, to: note}
+  - {name: bought, from: user, to: note}
   - {name: reaction, from: user, to: note, labels: many, allowed_labels: [heart, fire, laugh, wow, sad]}
 rankings:
   - {name: hot_notes, count: liked_by, window: 24h}

@@ -13,6 +13,7 @@
     <module>liana-client</module>
     <module>liana-junit</module>
     <module>liana-spring-boot-starter</module>
+    <module>liana-spring-tests</module>
     <module>liana-conformance</module>
   </modules>
 

@@ -9,6 +9,7 @@ server:
   address: 127.0.0.1 # The service trusts the X-User header, so it must not be reachable from outside.
 
 spring:
+  application.name: likes
   datasource:
     # By default, H2 delays its writes, so a crash could lose a row whose Kafka offset is committed.
     url: jdbc:h2:file:./notifications;WRITE_DELAY=0
@@ -21,6 +22,7 @@ spring:
       auto-offset-reset: earliest
 
 management:
+  observations.enable.tasks.scheduled: false # Each poll of the outbox would start a trace.
   endpoint.health:
     show-details: always
     # By default, Spring reports UP and 200 even if a component is UNKNOWN.

@@ -6,3 +6,19 @@ CREATE TABLE IF NOT EXISTS notification (
   CONSTRAINT one_per_like UNIQUE (user_id, note_id)
 );
 CREATE INDEX IF NOT EXISTS notification_by_author ON notification (author_id, id);
+
+CREATE TABLE IF NOT EXISTS purchase (
+  user_id BIGINT NOT NULL,
+  note_id BIGINT NOT NULL,
+  PRIMARY KEY (user_id, note_id)
+);
+
+CREATE TABLE IF NOT EXISTS outbox (
+  id         BIGINT AUTO_INCREMENT PRIMARY KEY,
+  request_id VARCHAR(36) NOT NULL,
+  user_id    BIGINT NOT NULL,
+  edge_type  VARCHAR(64) NOT NULL,
+  note_id    BIGINT NOT NULL,
+  present    BOOLEAN NOT NULL, -- whether to add or to delete the edge
+  rejection  VARCHAR(64)       -- the reason for which Liana has rejected the write
+);

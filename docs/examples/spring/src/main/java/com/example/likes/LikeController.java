@@ -24,70 +24,75 @@ class LikeController {
     record Note(String id, long likes, long favorites, long views, long claps, Map<String, Long> reactions,
             boolean liked, boolean favorited, List<String> myReactions) {}
 
+    private final Liana liana; // It uses the session of the current request.
+
+    LikeController(Liana liana) {
+        this.liana = liana;
+    }
+
     @PutMapping("/notes/{id}")
-    Map<String, ?> publish(Session liana, @RequestHeader(USER) long me, @PathVariable long id) {
+    Map<String, ?> publish(@RequestHeader(USER) long me, @PathVariable long id) {
         return Map.of("changed", liana.addEdge(edge(me, "published", id)).changed());
     }
 
     @PutMapping("/notes/{id}/like")
-    Map<String, ?> like(Session liana, @RequestHeader(USER) long me, @PathVariable long id) {
+    Map<String, ?> like(@RequestHeader(USER) long me, @PathVariable long id) {
         var result = liana.addEdge(edge(me, "like", id), returnCount());
         return Map.of("changed", result.changed(), "likes", result.count());
     }
 
     @DeleteMapping("/notes/{id}/like")
-    Map<String, ?> unlike(Session liana, @RequestHeader(USER) long me, @PathVariable long id) {
+    Map<String, ?> unlike(@RequestHeader(USER) long me, @PathVariable long id) {
         var result = liana.deleteEdge(edge(me, "like", id), returnCount());
         return Map.of("changed", result.changed(), "likes", result.count());
     }
 
     @PostMapping("/notes/{id}/favorite")
-    Map<String, ?> toggleFavorite(Session liana, @RequestHeader(USER) long me, @PathVariable long id) {
+    Map<String, ?> toggleFavorite(@RequestHeader(USER) long me, @PathVariable long id) {
         var result = liana.toggleEdge(edge(me, "favorite", id), returnCount());
         return Map.of("favorited", result.exists(), "favorites", result.count());
     }
 
     @PostMapping("/notes/{id}/claps")
-    Map<String, ?> clap(Session liana, @RequestHeader(USER) long me, @PathVariable long id) {
+    Map<String, ?> clap(@RequestHeader(USER) long me, @PathVariable long id) {
         // The quota belongs to the note's counter, so its name must identify the user.
         var fivePerDay = quota(Quota.perDay("user:" + me, 5));
         return Map.of("claps", liana.incrBy(note(id).metric("claps"), 1, fivePerDay).value());
     }
 
     @PostMapping("/notes/{id}/views")
-    Map<String, ?> view(Session liana, @PathVariable long id) {
+    Map<String, ?> view(@PathVariable long id) {
         return Map.of("views", liana.incrBy(note(id).metric("views"), 1).value());
     }
 
     @PostMapping("/notes/{id}/reactions/{emoji}")
-    Map<String, ?> react(Session liana, @RequestHeader(USER) long me, @PathVariable long id,
-            @PathVariable String emoji) {
+    Map<String, ?> react(@RequestHeader(USER) long me, @PathVariable long id, @PathVariable String emoji) {
         return Map.of("reacted", liana.toggleEdge(edge(me, "reaction", id).withLabels(emoji)).exists());
     }
 
     @GetMapping("/feed")
-    List<Note> feed(Session liana, @RequestHeader(USER) long me, @RequestParam long[] notes) {
+    List<Note> feed(@RequestHeader(USER) long me, @RequestParam long[] notes) {
         var vertices = Arrays.stream(notes).mapToObj(LikeController::note).toList();
-        return liana.feed(user(me), vertices, FEED).stream().map(n -> new Note(
+        return liana.getVertices(user(me), vertices, FEED).stream().map(n -> new Note(
                 n.vertex().id(), n.count(LIKES), n.count(FAVORITES), n.metric("views"), n.metric("claps"),
                 n.topLabels(REACTIONS).top(), n.viewerHas("like"), n.viewerHas("favorite"),
                 n.viewerEdge("reaction").map(Edge::labels).orElse(List.of()))).toList();
     }
 
     @GetMapping("/me/likes")
-    Map<String, ?> myLikes(Session liana, @RequestHeader(USER) long me, @RequestParam(defaultValue = "") String page) {
+    Map<String, ?> myLikes(@RequestHeader(USER) long me, @RequestParam(defaultValue = "") String page) {
         var likes = liana.listEdges(user(me).out("like"), 20, page);
         return Map.of("notes", likes.items().stream().map(e -> e.dst().id()).toList(), "next", likes.nextPageToken());
     }
 
     @GetMapping("/hot")
-    List<?> hotNotes(Session liana) {
-        var ranking = liana.ranking("hot_notes", 10);
+    List<?> hotNotes() {
+        var ranking = liana.getRanking("hot_notes", 10).entries();
         return ranking.stream().map(n -> Map.of("id", n.vertex().id(), "likes", n.count())).toList();
     }
 
     @GetMapping("/authors/{id}")
-    Map<String, ?> author(Session liana, @PathVariable long id) {
+    Map<String, ?> author(@PathVariable long id) {
         return Map.of("likes", liana.getCounter(user(id).metric("likes_received")));
     }
 

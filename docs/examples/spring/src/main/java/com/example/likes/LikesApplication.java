@@ -7,10 +7,12 @@ import org.springframework.boot.autoconfigure.SpringBootApplication;
 import org.springframework.context.annotation.Bean;
 import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.kafka.support.converter.StringJsonMessageConverter;
+import org.springframework.scheduling.annotation.EnableScheduling;
 import org.springframework.util.backoff.FixedBackOff;
 
 /** The like service that docs/spring.md describes. */
 @SpringBootApplication
+@EnableScheduling
 public class LikesApplication {
     private static final Logger log = LoggerFactory.getLogger(LikesApplication.class);
 

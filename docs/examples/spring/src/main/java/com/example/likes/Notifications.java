@@ -1,9 +1,8 @@
 package com.example.likes;
 
 import io.github.lianadb.client.Liana;
-import io.github.lianadb.client.LianaClient;
+import io.github.lianadb.client.Order;
 import io.github.lianadb.client.Vertex;
-import io.github.lianadb.liana.v1.Order;
 import java.util.List;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
@@ -25,7 +24,7 @@ class Notifications {
     private final Liana liana;
     private final JdbcClient db;
 
-    Notifications(LianaClient liana, JdbcClient db) {
+    Notifications(Liana liana, JdbcClient db) {
         this.liana = liana.linearizable(); // A default read could miss a note that was just published.
         this.db = db;
     }

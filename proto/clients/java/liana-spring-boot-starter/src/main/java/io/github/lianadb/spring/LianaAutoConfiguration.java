@@ -1,38 +1,38 @@
 package io.github.lianadb.spring;
 
+import io.github.lianadb.client.Liana;
 import io.github.lianadb.client.LianaClient;
-import io.github.lianadb.client.Session;
-import jakarta.servlet.http.HttpServletRequest;
-import java.util.List;
+import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.ObjectProvider;
-import org.springframework.boot.actuate.autoconfigure.health.ConditionalOnEnabledHealthIndicator;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.context.annotation.Bean;
-import org.springframework.context.annotation.Configuration;
-import org.springframework.core.MethodParameter;
-import org.springframework.web.bind.support.WebDataBinderFactory;
-import org.springframework.web.context.request.NativeWebRequest;
-import org.springframework.web.method.support.HandlerMethodArgumentResolver;
-import org.springframework.web.method.support.ModelAndViewContainer;
-import org.springframework.web.servlet.config.annotation.WebMvcConfigurer;
+import org.springframework.context.annotation.Import;
+import org.springframework.context.annotation.Primary;
 
 /**
- * Provides a {@link LianaClient}. With Spring Boot Actuator, it adds the health indicator "liana". With Spring MVC, it
- * passes the user's {@link Session} to each handler that declares a parameter of that type.
+ * Provides a {@link LianaClient}, and a {@link Liana} that uses the session of the current request. With Spring Boot
+ * Actuator, it adds the health indicator "liana" and observes all calls.
+ *
+ * <p>The same jar runs on Spring Boot 2.7, 3 and 4. Each API that differs among them is confined to a class that is
+ * loaded only if the application has that API.
  */
 @AutoConfiguration
 @EnableConfigurationProperties(LianaProperties.class)
+@Import({ActuatorHealthConfiguration.class, Boot4HealthConfiguration.class, SessionConfiguration.class})
 public class LianaAutoConfiguration {
     @Bean
     @ConditionalOnMissingBean
-    LianaClient lianaClient(LianaProperties properties, ObjectProvider<LianaClientCustomizer> customizers) {
-        var builder = LianaClient.builder(properties.addresses()).timeout(properties.timeout())
-                .apiKey(properties.apiKey()).allowInsecureApiKey(properties.allowInsecureApiKey())
-                .multiplexing(properties.multiplexing());
+    LianaClient lianaClient(LianaProperties properties, MicrometerObserver observer,
+            ObjectProvider<LianaClientCustomizer> customizers) {
+        var builder = LianaClient.builder(properties.addresses())
+                .timeout(properties.timeout())
+                .apiKey(properties.apiKey())
+                .allowInsecureApiKey(properties.allowInsecureApiKey())
+                .multiplexing(properties.multiplexing())
+                .maxWaitingCalls(properties.maxWaitingCalls())
+                .observer(observer);
         if (properties.tls().ca() != null) {
             builder.tls(properties.tls().ca().toPath());
         } else if (properties.tls().enabled()) {
@@ -42,48 +42,15 @@ public class LianaAutoConfiguration {
         return builder.build();
     }
 
-    @Configuration(proxyBeanMethods = false)
-    @ConditionalOnClass(ConditionalOnEnabledHealthIndicator.class)
-    static class HealthConfiguration {
-        @Bean
-        @ConditionalOnEnabledHealthIndicator("liana")
-        @ConditionalOnMissingBean(name = "lianaHealthIndicator")
-        LianaHealthIndicator lianaHealthIndicator(LianaClient client, LianaProperties properties) {
-            return new LianaHealthIndicator(client, properties.healthTimeout());
-        }
+    /** The bean is primary, because the client is also a {@link Liana}. */
+    @Bean
+    @Primary
+    Liana currentSessionLiana(LianaClient client) {
+        return client.withSessions(LianaSessions::current);
     }
 
-    @Configuration(proxyBeanMethods = false)
-    @ConditionalOnClass(WebMvcConfigurer.class)
-    @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
-    static class SessionConfiguration {
-        @Bean
-        @ConditionalOnMissingBean
-        LianaSessionFilter lianaSessionFilter(LianaClient client, LianaProperties properties) {
-            return new LianaSessionFilter(client, properties.cookie());
-        }
-
-        @Bean
-        WebMvcConfigurer lianaWebMvcConfigurer() {
-            return new WebMvcConfigurer() {
-                @Override
-                public void addArgumentResolvers(List<HandlerMethodArgumentResolver> resolvers) {
-                    resolvers.add(new SessionResolver());
-                }
-            };
-        }
-    }
-
-    private static final class SessionResolver implements HandlerMethodArgumentResolver {
-        @Override
-        public boolean supportsParameter(MethodParameter parameter) {
-            return parameter.getParameterType() == Session.class;
-        }
-
-        @Override
-        public Session resolveArgument(MethodParameter parameter, ModelAndViewContainer container,
-                NativeWebRequest request, WebDataBinderFactory binders) {
-            return LianaSessionFilter.session(request.getNativeRequest(HttpServletRequest.class));
-        }
+    @Bean
+    MicrometerObserver lianaCallObserver(BeanFactory beans) {
+        return new MicrometerObserver(beans);
     }
 }

@@ -1,0 +1,54 @@
+package spring
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/lianadb/liana/server/testenv"
+)
+
+const mainClass = "com.example.likes.LikesApplication"
+
+// These libraries bring their own versions of protobuf, gRPC, Guava and Netty.
+const (
+	canal = `
+<dependency>
+  <groupId>com.alibaba.otter</groupId><artifactId>canal.client</artifactId><version>1.1.8</version>
+</dependency>
+<dependency>
+  <groupId>com.alibaba.otter</groupId><artifactId>canal.protocol</artifactId><version>1.1.8</version>
+</dependency>`
+	jetcd = `
+<dependency>
+  <groupId>io.etcd</groupId><artifactId>jetcd-core</artifactId><version>0.7.7</version>
+</dependency>`
+)
+
+// classPath returns the class path of the example with more dependencies before and after its own.
+// Maven resolves them, because their order also decides which versions it selects.
+func classPath(t *testing.T, before, after string) string {
+	original, err := os.ReadFile(exampleDir + "/pom.xml")
+	must(t, err)
+	pom := strings.Replace(string(original), "<dependencies>", "<dependencies>"+before, 1)
+	pom = strings.Replace(pom, "</dependencies>", after+"</dependencies>", 1)
+
+	cmd := exec.CommandContext(t.Context(), testenv.Program(t, "mvn"), "-q", "-B", "-Dmdep.outputFile=classpath",
+		"org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath")
+	cmd.Dir = filepath.Dir(testenv.WriteFile(t, "pom.xml", pom))
+	cmd.Env = append(os.Environ(), "MAVEN_OPTS=-XX:TieredStopAtLevel=1 -XX:+UseSerialGC "+os.Getenv("MAVEN_OPTS"))
+	if output, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("mvn: %v\n%s", err, output)
+	}
+	jars, err := os.ReadFile(filepath.Join(cmd.Dir, "classpath"))
+	must(t, err)
+	// The libraries select these versions in an application without Liana too.
+	for _, jar := range []string{"protobuf-java-3.6.1.jar", "grpc-core-1.60.0.jar"} {
+		if !strings.Contains(string(jars), jar) {
+			t.Fatalf("the class path lacks %s: %s", jar, jars)
+		}
+	}
+	return built(t, "classes") + string(os.PathListSeparator) + string(jars)
+}

@@ -1,0 +1,27 @@
+package io.github.lianadb.spring;
+
+import io.github.lianadb.client.Liana;
+import io.github.lianadb.client.LianaClient;
+import org.springframework.boot.actuate.autoconfigure.health.ConditionalOnEnabledHealthIndicator;
+import org.springframework.boot.actuate.health.Health;
+import org.springframework.boot.actuate.health.HealthIndicator;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Configuration;
+
+/** Adds the health indicator on Spring Boot 2.7 and 3. */
+@Configuration(proxyBeanMethods = false)
+@ConditionalOnClass(ConditionalOnEnabledHealthIndicator.class)
+class ActuatorHealthConfiguration {
+    @Bean
+    @ConditionalOnEnabledHealthIndicator("liana")
+    @ConditionalOnMissingBean(name = "lianaHealthIndicator")
+    HealthIndicator lianaHealthIndicator(LianaClient client, LianaProperties properties) {
+        Liana liana = client.withTimeout(properties.healthTimeout());
+        return () -> {
+            var report = HealthReport.check(liana);
+            return Health.status(report.status()).withDetails(report.details()).build();
+        };
+    }
+}
