@@ -57,7 +57,7 @@ const maxAddresses = 1024;
 export const tickMs = 125;
 const probeAfterTicks = 3;
 const downAfterTicks = 10;
-/** The limit of an attempt on a connection that is partly down. It doubles after `shortAttempts`, so slow calls finish. */
+/** The limit of an attempt on a partly down connection. It doubles after `shortAttempts`, so slow calls finish. */
 const abandonAfterTicks = 4;
 const shortAttempts = 6;
 /** The interval at which all nodes are probed, which finds those that respond but are not serving. */

@@ -1,6 +1,6 @@
 /**
  * A time in a result. Liana stores microseconds but a Date holds milliseconds, so the remainder is a property. The
- * client sends it back if you pass this Date as an argument. A copy, such as `new Date(time)` or JSON, does not have it.
+ * client sends it back if you pass this Date as an argument. A copy, such as `new Date(time)` or JSON, loses it.
  */
 export interface PreciseDate extends Date {
   /** The microseconds after `getTime()`, from 1 to 999. It is absent for a whole millisecond. */
