@@ -122,5 +122,5 @@ func sample(field protoreflect.FieldDescriptor, n int) protoreflect.Value {
 	case protoreflect.DoubleKind:
 		return protoreflect.ValueOfFloat64(float64(n) / 4)
 	}
-	panic("fieldtest: the type of " + field.FullName() + " is not supported")
+	panic("bug: no sample value for the type of " + string(field.FullName()))
 }

@@ -40,6 +40,11 @@ type Request struct {
 	Delta      string   `json:"delta,omitempty"`
 	FromOldest bool     `json:"from_oldest,omitempty"`
 
+	Load
+}
+
+// Load holds the fields of the requests "bench" and "load".
+type Load struct {
 	Stubs   bool `json:"stubs,omitempty"`
 	Callers int  `json:"callers,omitempty"`
 	Millis  int  `json:"millis,omitempty"`
