@@ -9,7 +9,7 @@ SHELL := /bin/bash
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 BUF         := github.com/bufbuild/buf/cmd/buf@v1.57.2
 
-VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
+VERSION ?= $(shell git describe --tags --match 'v*' --always --dirty 2>/dev/null || echo unknown)
 LDFLAGS := -X main.version=$(VERSION)
 
 # All builds without the race detector use the same flags, so that they share the build cache.
@@ -19,10 +19,14 @@ RACE  := CGO_ENABLED=1 GORACE=atexit_sleep_ms=0
 # The flag -race also checks each use of unsafe, which is slow in Pebble. test-long keeps those checks.
 RACE_FLAGS := -race -trimpath -gcflags=all=-d=checkptr=0
 
+# proto/ is a module of its own, so ./... omits it. Naming its packages by import path builds them with this
+# module's library versions, which shares the build cache. TestApplicationKeepsItsVersions uses the oldest ones.
+PROTO := github.com/lianadb/liana/proto
+
 # cmd/arch only reads the sources, so it does not need the race detector.
 LAYERS    := $(wildcard edgelist kv graph cache server cmd)
 GO_FILES   = $$(find $(LAYERS) proto docs .ci -name node_modules -prune -o -name '*.go' -print)
-ALL_PKGS   = $$(go list $(LAYERS:%=./%/...) | grep -v /cmd/arch$$)
+ALL_PKGS   = $$(go list $(LAYERS:%=./%/...) $(PROTO)/... | grep -v /cmd/arch$$)
 
 # The tests of these packages use whole nodes from the outside, which takes many minutes with the race
 # detector. test-integration enables it only for CLI_RACE_TESTS, which cover the goroutines of the liana
@@ -34,8 +38,11 @@ CLI_RACE_TESTS := ^Test(ImportedLabelsAndExpiryMatchModel|ImportStopsAtDoubtsUnt
 CLI_RACE_TESTS := $(CLI_RACE_TESTS)|BackupAndRestoreWithS3|EverythingTheAPIAcceptsSurvivesExportAndImport)$$
 
 # test-integration uses the race detector for the other packages whose code or tests start goroutines.
-RACE_PKGS = $(filter-out $(addsuffix /,$(E2E_PKG) $(CLI_PKG) $(BENCH_PKGS)) ./cmd/arch/%,$(sort $(dir $(shell \
-  grep -rlE --include='*.go' '^[[:space:]]*go |\.Go\b' $(LAYERS:%=./%)))))
+# test-clients runs the conformance suite.
+CONCURRENT_PKGS = $(sort $(dir $(shell grep -rlE --include='*.go' '^[[:space:]]*go |\.Go\b' $(LAYERS:%=./%))))
+NO_RACE_PKGS    = $(addsuffix /,$(E2E_PKG) $(CLI_PKG) $(BENCH_PKGS)) ./cmd/arch/% ./cmd/conformance/%
+RACE_PKGS       = $(filter-out $(NO_RACE_PKGS),$(CONCURRENT_PKGS)) ./cmd/conformance/goclient \
+  $(PROTO)/callmux $(PROTO)/clients/go/client
 
 # These tests use one goroutine, break the code on purpose, or need much data to reach code that other
 # tests run concurrently. `make test` runs them in full, and only test-long adds the race detector.
@@ -47,7 +54,7 @@ NO_RACE_TESTS := $(NO_RACE_TESTS)|ClearsByTimeIgnoreOrder|ValidateKeyRejectsUnkn
 NO_RACE_TESTS := $(NO_RACE_TESTS)|WriterTogglesAcrossSplitsAndRestarts|DamagedMessagesDecodeLikePackageProto
 NO_RACE_TESTS := $(NO_RACE_TESTS)|ProtocolNeedsEachRule|SplitIncludesUnwrittenChanges|OrderOfEventsDoesNotMatter
 NO_RACE_TESTS := $(NO_RACE_TESTS)|DeferredWritesMatchModel|PaginationDuringWritesReturnsEachEdgeOnce
-NO_RACE_TESTS := $(NO_RACE_TESTS)|Counterexamples|ProtocolHolds
+NO_RACE_TESTS := $(NO_RACE_TESTS)|Counterexamples|ProtocolHolds|ApplicationKeepsItsVersions
 NO_RACE_TESTS := $(NO_RACE_TESTS)|Largest.*DefaultClientLimit|ResponsesFitWithLongestIDs|EncodedSizeOfLargeCluster
 NO_RACE_TESTS := $(NO_RACE_TESTS)|LargeRestoreIngestsRows|DeleteHighDegreeVertex|FilterGrowsWithinItsShare
 NO_RACE_TESTS := $(NO_RACE_TESTS)|Conformance(OfModel)?|BalancingTakesTheFewestMoves|RandomEditsKeepMapValid.*
@@ -135,7 +142,7 @@ clean: ## Remove binaries and benchmark results (never a data directory)
 
 .PHONY: test
 test: ## Run the tests that need only Go (TEST_FLAGS)
-	$(PLAIN) $(GOTEST) -short -vet=off -p 3 $(TEST_FLAGS) ./...
+	$(PLAIN) $(GOTEST) -short -vet=off -p 3 $(TEST_FLAGS) ./... $(PROTO)/...
 
 .PHONY: test-integration
 test-integration: ## Run all tests, adding the race detector, real servers and a browser (TEST_FLAGS)
@@ -284,15 +291,16 @@ fmt-check: ## List the Go files that gofmt would change
 
 .PHONY: vet
 vet: ## Run go vet
-	$(PLAIN) go vet ./...
+	$(PLAIN) go vet ./... $(PROTO)/...
 
 .PHONY: staticcheck
 staticcheck: ## Run staticcheck at its pinned version
-	$(PLAIN) go run $(STATICCHECK) ./...
+	$(PLAIN) go run $(STATICCHECK) ./... $(PROTO)/...
 
 .PHONY: mod-check
 mod-check: ## Check that go.mod and go.sum are tidy, writing nothing
 	go mod tidy -diff
+	go -C proto mod tidy -diff
 	go mod verify
 
 .PHONY: alerts-check

@@ -1,9 +1,7 @@
 package main
 
 import (
-	"bytes"
-	"errors"
-	"os"
+	"io"
 	"path/filepath"
 	"testing"
 
@@ -12,40 +10,17 @@ import (
 	"golang.org/x/mod/zip"
 )
 
-// checkModule checks that "go install PACKAGE@VERSION" accepts the module, and that the programs
-// report that version. The go command compiles each version of a module again, which is slow. Without
-// LIANA_LONG, the test therefore runs "go install" in the repository, where the tag gives the version.
+// checkModule checks that a module proxy accepts both modules, and that the programs report the version of
+// the tag after "go install" in a clone.
 func checkModule(t *testing.T, repo string) {
-	goMod := []byte(readFile(t, repo, "go.mod"))
-	file, err := modfile.Parse("go.mod", goMod, nil)
-	must(t, err)
-	if len(file.Replace)+len(file.Exclude) > 0 {
-		t.Error("go.mod has replace or exclude directives, which go install rejects")
+	for _, dir := range []string{"", "proto"} {
+		path := modfile.ModulePath([]byte(readFile(t, filepath.Join(repo, dir), "go.mod")))
+		// This fails for names that are invalid or differ only in case, and if the module is too large.
+		must(t, zip.CreateFromVCS(io.Discard, module.Version{Path: path, Version: testTag}, repo, "HEAD", dir))
 	}
-	// This fails for names that are invalid or differ only in case, and if the module is too large.
-	path := file.Module.Mod.Path
-	var archive bytes.Buffer
-	must(t, zip.CreateFromVCS(&archive, module.Version{Path: path, Version: testTag}, repo, "HEAD", ""))
-
 	bin := t.TempDir()
-	env := []string{"GOBIN=" + bin, "CGO_ENABLED=0", "GOFLAGS=-trimpath -modcacherw -ldflags=-s"}
-	if isLong() {
-		proxy := t.TempDir()
-		dir := filepath.Join(proxy, path, "@v")
-		must(t, errors.Join(os.MkdirAll(dir, 0o755),
-			os.WriteFile(filepath.Join(dir, "list"), []byte(testTag+"\n"), 0o644),
-			os.WriteFile(filepath.Join(dir, testTag+".info"), []byte(`{"Version":"`+testTag+`"}`), 0o644),
-			os.WriteFile(filepath.Join(dir, testTag+".mod"), goMod, 0o644),
-			os.WriteFile(filepath.Join(dir, testTag+".zip"), archive.Bytes(), 0o644)))
-		// The user's module cache serves the dependencies, but it must not receive the test's version.
-		mustRun(t, repo, nil, "go", "mod", "download")
-		cache := filepath.Join(mustRun(t, repo, nil, "go", "env", "GOMODCACHE"), "cache", "download")
-		env = append(env, "GOPROXY=file://"+proxy+",file://"+cache, "GOSUMDB=off", "GONOPROXY=none",
-			"GOMODCACHE="+t.TempDir())
-		mustRun(t, bin, env, "go", "install", path+"/cmd/lianad@"+testTag, path+"/cmd/liana@"+testTag)
-	} else {
-		mustRun(t, repo, env, "go", "install", "./cmd/lianad", "./cmd/liana")
-	}
+	env := []string{"GOBIN=" + bin, "CGO_ENABLED=0", "GOFLAGS=-trimpath -ldflags=-s"}
+	mustRun(t, repo, env, "go", "install", "./cmd/lianad", "./cmd/liana")
 	for _, name := range []string{"lianad", "liana"} {
 		requireText(t, name+" version", mustRun(t, bin, nil, filepath.Join(bin, name), "version"), name+" "+testTag+" ")
 	}

@@ -83,7 +83,8 @@ var licenseFile = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice)([.-](md|t
 // thirdPartyNotices returns the licenses of the code that is linked into the programs. Most of those
 // licenses require that a binary distribution includes them.
 func (r *release) thirdPartyNotices(p platform) ([]byte, error) {
-	const format = "{{with .Module}}{{if not .Main}}{{.Path}}@{{.Version}}\t{{.Dir}}{{end}}{{end}}"
+	const own = `or .Main (eq .Path "github.com/lianadb/liana/proto")`
+	const format = "{{with .Module}}{{if not (" + own + ")}}{{.Path}}@{{.Version}}\t{{.Dir}}{{end}}{{end}}"
 	list, err := output(r.src, p.env(), append([]string{"go", "list", "-deps", "-f", format}, programPackages...)...)
 	if err != nil {
 		return nil, err

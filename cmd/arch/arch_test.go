@@ -43,6 +43,7 @@ var layers = []layer{
 	{"kv/datadir", []string{"kv"}},
 	{"kv/kvtest", []string{"kv"}},
 	{"kv/backup", []string{"kv", "kv/datadir", "kv/extsort", "kv/wire"}},
+	{"proto/lazyctx", nil},
 	{"proto/catalog/v1", nil},
 	{"kv/catalog", []string{"kv", "proto/catalog/v1"}},
 	{"kv/pebblekv/pebbletest", nil},
@@ -96,7 +97,7 @@ var layers = []layer{
 	}},
 	{"graph/router", []string{
 		"edgelist", "graph", "graph/dictionary", "graph/admission", "graph/calltrace", "graph/query",
-		"graph/watch", "graph/consistency", "kv",
+		"graph/watch", "graph/consistency", "kv", "proto/lazyctx",
 	}},
 	{"graph/check", []string{
 		"edgelist", "graph", "graph/internal/codec", "graph/internal/outbox",
@@ -145,8 +146,11 @@ var layers = []layer{
 	{"proto/liana/v1", nil},
 	{"proto/peer/v1", []string{"proto/catalog/v1", "proto/liana/v1"}},
 	{"proto/protocodec", nil},
-	{"proto/callmux", []string{"proto/protocodec", "proto/liana/v1"}},
-	{"proto/clients/go/client", []string{"proto/callmux", "graph/consistency", "proto/protocodec", "proto/liana/v1"}},
+	{"proto/internal/goroutines", nil},
+	{"proto/callmux", []string{"proto/internal/goroutines", "proto/lazyctx", "proto/protocodec", "proto/liana/v1"}},
+	{"proto/clients/go/client", []string{
+		"proto/callmux", "proto/internal/goroutines", "proto/protocodec", "proto/liana/v1",
+	}},
 	{"cmd/conformance/goclient", nil},
 	{"graph/compat", nil},
 	{"server/auth", nil},
@@ -306,17 +310,17 @@ var owners = []owner{
 	{"github.com/prometheus/common", []string{"server/..."}, nil},
 	{
 		"google.golang.org/grpc",
-		[]string{"proto/callmux", "proto/clients/go/client", "proto/protocodec", "proto/...", "server/...", "cmd/...", "docs/..."},
-		[]string{"cmd/conformance/goclient", "graph/compat"},
+		[]string{"proto/...", "server/...", "cmd/...", "docs/..."},
+		[]string{"graph/compat"},
 	},
 	{
 		"google.golang.org/protobuf",
 		[]string{
-			"kv/catalog", "proto/callmux", "proto/clients/go/client", "proto/protocodec", "proto/...", "server/...", "cmd/...",
+			"kv/catalog", "proto/...", "server/...", "cmd/...",
 		}, nil,
 	},
 	{
-		"google.golang.org/genproto", []string{"proto/callmux", "proto/clients/go/client", "server/...", "cmd/...", "docs/..."},
+		"google.golang.org/genproto", []string{"proto/...", "server/...", "cmd/...", "docs/..."},
 		[]string{"graph/compat"},
 	},
 	{
@@ -328,7 +332,7 @@ var owners = []owner{
 	{"github.com/spf13/cobra", []string{"cmd/..."}, nil},
 	{"github.com/spf13/pflag", []string{"cmd/..."}, nil},
 	{"go.yaml.in/yaml/v3", []string{"kv/datadir", "graph", "server/...", "cmd/..."}, nil},
-	{"go.opentelemetry.io", []string{"server/internal/tracing"}, []string{"cmd/lianad/...", "cmd/conformance/spring"}},
+	{"go.opentelemetry.io", []string{"server/internal/tracing"}, []string{"cmd/lianad/...", "cmd/conformance/..."}},
 	{"github.com/google/btree", []string{"..."}, nil},
 	{"github.com/cespare/xxhash/v2", []string{"..."}, nil},
 	{"golang.org/x/sync", []string{"..."}, nil},
@@ -400,12 +404,12 @@ type listedPackage struct {
 
 func (p listedPackage) name() string { return strings.TrimPrefix(p.ImportPath, module+"/") }
 
-// goList runs `go list` over the whole module with the flags given.
+// goList runs `go list` over both modules with the flags given.
 func goList(flags ...string) (map[string]listedPackage, error) {
 	args := append([]string{
 		"list", "-json=ImportPath,Dir,Doc,Export,Standard,GoFiles,Imports,Deps,TestImports,XTestImports",
 	}, flags...)
-	cmd := exec.Command("go", append(args, "./...")...)
+	cmd := exec.Command("go", append(args, "./...", module+"/proto/...")...)
 	cmd.Dir = root
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
@@ -501,6 +505,21 @@ func TestImportsFollowTheTable(t *testing.T) {
 		}
 		for _, imp := range slices.Concat(p.TestImports, p.XTestImports) {
 			checkImport(t, name, l.imports, imp, true)
+		}
+	}
+}
+
+// Outside tests, the top-level directories import each other in one direction only.
+func TestTopLevelImportsRunOneWay(t *testing.T) {
+	order := []string{"proto", "edgelist", "kv", "graph", "cache", "server", "cmd", "docs"}
+	rank := func(path string) int {
+		return slices.IndexFunc(order, func(dir string) bool { return within(path, module+"/"+dir) })
+	}
+	for name, p := range listModule(t) {
+		for _, imp := range p.Imports {
+			if rank(imp) > rank(p.ImportPath) {
+				t.Errorf("%s imports %s, but a directory may import only those before it in %v", name, imp, order)
+			}
 		}
 	}
 }

@@ -72,7 +72,8 @@ func typeCheck(t *testing.T) []*typedPackage {
 	pkgs, imp := compiled(t, fset)
 	var all []*typedPackage
 	for name, p := range pkgs {
-		if !within(p.ImportPath, module) || within(name, "proto") {
+		generated := within(name, "proto") && filepath.Base(name) == "v1"
+		if !within(p.ImportPath, module) || generated {
 			continue
 		}
 		var sources []string

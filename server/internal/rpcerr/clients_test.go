@@ -22,7 +22,10 @@ func TestClientsNameOnlyKnownReasons(t *testing.T) {
 			t.Errorf("respPrefixes names %s, which the server never returns", reason)
 		}
 	}
-	patterns := []string{"proto/clients/go/client/*.go", "cmd/liana/internal/cli/errors.go", "cmd/liana/internal/load/*.go"}
+	known["TOO_MANY_WAITING_CALLS"] = true // The client creates this error itself.
+	patterns := []string{
+		"proto/clients/go/client/*.go", "cmd/liana/internal/cli/errors.go", "cmd/liana/internal/load/*.go",
+	}
 	for _, pattern := range patterns {
 		files, _ := filepath.Glob(filepath.Join("../../..", pattern))
 		if len(files) == 0 {

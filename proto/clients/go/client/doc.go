@@ -31,6 +31,12 @@
 // responds, its calls move to another node after about 1.5 seconds. A slow call on a responsive
 // node is not interrupted. Give calls a deadline of 5 seconds or more to outlast an election.
 //
+// If all connections fall silent but a new one works, the client replaces them in about the same time. Behind a
+// proxy that balances calls, it notices a paused node by its unanswered health checks. For the next minute, it
+// retries reads and writes with an ID if an attempt takes half a second.
+//
+// While the cluster is down, calls wait together instead of retrying separately. See Config.MaxWaitingCalls.
+//
 // # Retries
 //
 // Temporary failures are retried with exponential backoff and jitter until the context's deadline,
