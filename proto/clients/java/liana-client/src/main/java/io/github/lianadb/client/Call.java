@@ -105,11 +105,16 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
             pooledWriter = true;
         }
         deadlineTimer = cluster.loop.schedule(this::expire, remainingNanos(), NANOSECONDS);
-        attempt();
+        if (cluster.gate.stalled() && cluster.onlyUnhealthyNodes() && !cluster.gate.takePass()) {
+            cluster.gate.park(this);
+        } else {
+            attempt();
+        }
     }
 
     private void expire() {
-        if (cluster.gate.isParked(this)) {
+        boolean attempted = error != null || hasBatchResponse();
+        if (attempted && cluster.gate.isParked(this)) {
             finish(); // The error of the last attempt says more than a timeout.
             return;
         }

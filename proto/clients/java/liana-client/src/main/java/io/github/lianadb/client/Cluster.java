@@ -281,6 +281,18 @@ final class Cluster {
         return !nodes.isEmpty();
     }
 
+    /** Reports whether some nodes are connected, but each of them is silent or not serving. */
+    boolean onlyUnhealthyNodes() {
+        boolean connected = false;
+        for (Node node : nodes) {
+            if (node.state == State.SERVING && node.silentTicks <= PROBE_AFTER_TICKS) {
+                return false;
+            }
+            connected |= node.state != State.UNREACHABLE;
+        }
+        return connected;
+    }
+
     boolean hasSeveralNodes() {
         return nodes.size() > 1;
     }
@@ -311,6 +323,9 @@ final class Cluster {
         if (waiting.contains(task)) {
             return LianaException.of(Code.UNAVAILABLE, text + ", because no node is reachable: " + snapshot(n -> true)
                     .stream().limit(5).map(n -> n.address() + ": " + n.detail()).collect(Collectors.joining("; ")));
+        }
+        if (gate.isParked(task)) {
+            return LianaException.of(Code.UNAVAILABLE, text + ", because no node is serving");
         }
         return LianaException.of(Code.DEADLINE_EXCEEDED, last == null ? text : text + "; last error: " + last.text());
     }

@@ -16,7 +16,7 @@ import java.util.function.BooleanSupplier;
  * <p>The client is stalled if no pending call has had a conclusive answer for a second, or if it has failed to connect
  * to every node. Calls that must retry then park here. They take turns as the scout that tries again, and any
  * conclusive answer releases them all. A new call still makes its first attempt, so a shard that is down does not
- * block the calls to other shards.
+ * block the calls to other shards. If no node is healthy either, only one new call per tick does so.
  */
 final class Gate {
     private static final int SCOUT_MILLIS = 50;
@@ -29,6 +29,7 @@ final class Gate {
     private int pending;
     private int unansweredTicks;
     private int ticksSinceEntry;
+    private boolean passUsed; // A new call was sent in this tick although no node was healthy.
     private boolean scoutScheduled;
 
     Gate(ScheduledExecutorService loop, int maxWaitingCalls, BooleanSupplier disconnected) {
@@ -40,6 +41,7 @@ final class Gate {
     void tick() {
         unansweredTicks = pending == 0 ? 0 : unansweredTicks + 1;
         ticksSinceEntry++;
+        passUsed = false;
     }
 
     boolean stalled() {
@@ -62,6 +64,13 @@ final class Gate {
         return true;
     }
 
+    /** Reports whether a new call may be sent although no node is healthy. */
+    boolean takePass() {
+        boolean available = !passUsed;
+        passUsed = true;
+        return available;
+    }
+
     void leave(Call<?, ?> call) {
         pending--;
         parked.remove(call);
@@ -72,7 +81,7 @@ final class Gate {
         scheduleScout();
     }
 
-    boolean isParked(Call<?, ?> call) {
+    boolean isParked(Task call) {
         return parked.contains(call);
     }
 
