@@ -65,7 +65,7 @@ class Gate:
         self._limit = max_waiting_calls
         self._parked: dict[Call, Callable[[], object]] = {}
         self._quiet_ticks = 0
-        self._admitted_tick = STALL_TICKS
+        self._admitted_tick = STALL_TICKS  # when a call last exceeded the limit
 
     def check_limit(self) -> None:
         """Raises an error if a stalled client has no room for another call."""
