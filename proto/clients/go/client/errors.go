@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strconv"
+	"strings"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -183,6 +184,9 @@ func (e *Error) storedWithID() bool {
 // fromStatus converts a non-nil gRPC error.
 func fromStatus(err error) *Error {
 	st := status.Convert(err)
+	if isInterruption(st) {
+		st = status.New(codes.Unavailable, st.Message())
+	}
 	e := &Error{Code: st.Code(), Message: st.Message(), status: st, abandoned: err == callmux.ErrAbandoned}
 	for _, detail := range st.Details() {
 		switch d := detail.(type) {
@@ -199,6 +203,15 @@ func fromStatus(err error) *Error {
 		e.cause = context.Canceled
 	}
 	return e
+}
+
+// isInterruption reports whether a response was cut short, as happens when a node dies behind a proxy. Only the
+// message distinguishes that from the errors of encoding and decoding, which a retry would repeat.
+func isInterruption(st *status.Status) bool {
+	if st.Code() != codes.Internal || len(st.Details()) > 0 {
+		return false
+	}
+	return strings.Contains(st.Message(), "RST_STREAM") || strings.Contains(st.Message(), "without sending trailers")
 }
 
 // unknownOutcome converts the error of a write's last attempt to one that matches ErrOutcomeUnknown.
