@@ -19,7 +19,7 @@ const nginxConfig = `
 daemon off;
 master_process off;
 pid nginx.pid;
-events {}
+events { worker_connections 8192; }
 http {
     access_log off;
     client_body_temp_path body;
