@@ -2,7 +2,9 @@ package client
 
 import (
 	"cmp"
+	"sync"
 	"sync/atomic"
+	"time"
 
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/balancer/endpointsharding"
@@ -76,9 +78,69 @@ func (c *preferringConn) report(ready []string) {
 	}
 }
 
+func (c *preferringConn) NewSubConn(
+	addrs []resolver.Address, opts balancer.NewSubConnOptions,
+) (balancer.SubConn, error) {
+	s := &subConn{}
+	listener := opts.StateListener
+	opts.StateListener = func(state balancer.SubConnState) {
+		s.nextUpdate()
+		listener(state)
+	}
+	var err error
+	//lint:ignore SA1019 Only passing several addresses is deprecated, and the caller passes one.
+	s.SubConn, err = c.ClientConn.NewSubConn(addrs, opts)
+	return s, err
+}
+
+// healthTimeout is how long a new connection waits for its first health status.
+const healthTimeout = 250 * time.Millisecond
+
+// A subConn counts as ready while its first health status is overdue. A proxy may send gRPC's health watch to
+// a paused node, which would block all calls although the other nodes can serve them.
+type subConn struct {
+	balancer.SubConn
+
+	mu      sync.Mutex
+	updates int // of the connection's state and its health
+}
+
+// nextUpdate cancels the timeout of the previous update, and returns the number of the new one.
+func (s *subConn) nextUpdate() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.updates++
+	return s.updates
+}
+
+func (s *subConn) RegisterHealthListener(listener func(balancer.SubConnState)) {
+	s.SubConn.RegisterHealthListener(func(state balancer.SubConnState) {
+		update := s.nextUpdate()
+		listener(state)
+		if state.ConnectivityState != connectivity.Connecting {
+			return
+		}
+		time.AfterFunc(healthTimeout, func() {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			if s.updates == update {
+				listener(balancer.SubConnState{ConnectivityState: connectivity.Ready})
+			}
+		})
+	})
+}
+
 type preferringPicker struct{ roundRobin balancer.Picker }
 
 func (p preferringPicker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
+	result, err := p.pick(info)
+	if s, ok := result.SubConn.(*subConn); ok {
+		result.SubConn = s.SubConn // gRPC accepts only its own type.
+	}
+	return result, err
+}
+
+func (p preferringPicker) pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	required := info.Ctx.Value(requiredNode{})
 	addr := cmp.Or(required, info.Ctx.Value(preferredNode{}))
 	for _, c := range endpointsharding.ChildStatesFromPicker(p.roundRobin) {

@@ -206,7 +206,9 @@ func (c *call) invoke(ctx context.Context, n *node, req, reply any) (sent bool, 
 	if n == nil {
 		return c.invokeUnary(ctx, req, reply)
 	}
-	if n.answered.Load() && c.canMultiplex(ctx) {
+	// Behind a proxy, an open stream has reached a working node, while each unary call may reach the paused one.
+	wantsStream := n.answered.Load() || c.conn.attempts.partlyDown()
+	if wantsStream && c.canMultiplex(ctx) {
 		c.conn.ready.beginCall()
 		a := c.conn.attempts.begin(attemptConfig{channel: c.conn.ready, limit: c.attemptLimit()})
 		opts := callmux.CallOptions{Traceparent: c.traceparent, Abandon: a.abandon}
