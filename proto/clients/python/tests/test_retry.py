@@ -1,7 +1,9 @@
 """Tests sequences of failures that a real cluster cannot produce on demand."""
 
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+import grpc
 import pytest
 from google.protobuf.message import Message
 
@@ -65,6 +67,31 @@ def test_retry_keeps_the_sequence_and_reports_its_age() -> None:
 def test_error_covers_all_attempts(first: liana.LianaError, second: liana.LianaError, expected: Any) -> None:
     with pytest.raises(expected):
         Script(first, second).client.session("cookie").add_edge("user:1", "like", "note:1")
+
+
+@pytest.mark.parametrize("code", [Code.UNKNOWN, Code.INTERNAL])
+def test_interrupted_response_is_retried(code: Code) -> None:
+    """gRPC reports these codes without details if a node dies behind a proxy during a response."""
+    requests = list[bytes]()
+
+    def respond(request: bytes, context: Any) -> Any:
+        requests.append(request)
+        if len(requests) % 2:
+            context.abort(code, "Stream removed")
+        yield b""
+
+    server = grpc.server(ThreadPoolExecutor())
+    handler: Any = grpc.unary_stream_rpc_method_handler(respond)
+    for service, method in (("liana.v1.Counters", "IncrBy"), ("liana.v1.Changes", "Watch")):
+        server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler(service, {method: handler})])
+    port = server.add_insecure_port("127.0.0.1:0")
+    server.start()
+    try:
+        with liana.Client(f"127.0.0.1:{port}") as client:
+            client.incr_by(key="k")
+            assert len(list(client.watch(until_caught_up=True))) == 1
+    finally:
+        server.stop(None).wait()
 
 
 def test_batch_keeps_earlier_results() -> None:

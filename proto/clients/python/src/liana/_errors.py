@@ -187,7 +187,8 @@ def from_call(call: Any) -> LianaError:
         if key == "grpc-status-details-bin":
             return from_status(value)
     code, message = call.code(), call.details() or ""
-    if code is Code.CANCELLED:  # The client closed the channel, or a proxy reset the stream.
+    # The client closed the channel, or a proxy reset the stream or ended it without a status.
+    if code in (Code.CANCELLED, Code.UNKNOWN, Code.INTERNAL):
         return unavailable(f"the connection was closed: {message}")
     if code is Code.UNAVAILABLE:
         # gRPC has no other way to report that a call never got a connection. If this text changes, such

@@ -353,7 +353,7 @@ def _write(transport: Transport, method: rpc.Method[Any, Any], request: Any, cal
 
 def watch(transport: Transport, request: pb.WatchRequest, call: Call) -> Steps[None]:
     """Emits the messages of a watch. The deadline limits only the retries before the first message."""
-    deadline, retries, started = call.deadline, 0, False
+    deadline, retries = call.deadline, 0
     while True:
         result = stream = transport.open(WATCH_PATH, request.SerializeToString(), call, None)
         if not isinstance(stream, LianaError):
@@ -365,7 +365,7 @@ def watch(transport: Transport, request: pb.WatchRequest, call: Call) -> Steps[N
                         request.resume_token, retries = result.resume_token, 0
                         request.ClearField("start")
                         request.ClearField("complete_after")
-                    result.resume_token, started, deadline = request.resume_token, True, float("inf")
+                    result.resume_token, deadline = request.resume_token, float("inf")
                     stream.patience = request.heartbeat_ms / 1000 + HEARTBEAT_GRACE_SECONDS
                     call.abandoned = 0
                     yield Emit((change_batch_of(result),))
@@ -375,9 +375,8 @@ def watch(transport: Transport, request: pb.WatchRequest, call: Call) -> Steps[N
         if result is None and request.until_caught_up:
             return
         error = result if isinstance(result, LianaError) else unavailable("the server ended the watch")
-        # If a proxy resets a long-lived stream, the error has the code INTERNAL and no reason.
-        interrupted = error.reason == "SLOW_WATCHER" or (not error.reason and error.code is Code.INTERNAL)
-        if not (temporary(error) or (started and interrupted)) or (delay := backoff(error, retries, deadline)) is None:
+        resumable = temporary(error) or error.reason == "SLOW_WATCHER"
+        if not resumable or (delay := backoff(error, retries, deadline)) is None:
             raise error
         yield transport.sleep(delay)
         retries += 1
