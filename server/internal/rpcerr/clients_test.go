@@ -23,6 +23,7 @@ func TestClientsNameOnlyKnownReasons(t *testing.T) {
 		}
 	}
 	known["TOO_MANY_WAITING_CALLS"] = true // The client creates this error itself.
+	known["RST_STREAM"] = true             // This is a frame type of HTTP/2.
 	patterns := []string{
 		"proto/clients/go/client/*.go", "cmd/liana/internal/cli/errors.go", "cmd/liana/internal/load/*.go",
 	}
