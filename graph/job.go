@@ -11,18 +11,18 @@ type VertexState uint8
 
 // Vertex states.
 const (
-	VertexActive    VertexState = iota // the normal state
-	VertexDeleting                     // the vertex's edges are being deleted
-	VertexHiding                       // the vertex's edges are being hidden
-	VertexHidden                       // the vertex's edges are hidden
-	VertexRestoring                    // the vertex's edges are being made visible again
+	VertexActive   VertexState = iota // the normal state
+	VertexDeleting                    // the vertex's edges are being deleted
+	VertexHiding                      // the vertex's edges are being hidden
+	VertexHidden                      // the vertex's edges are hidden
+	VertexUnhiding                    // the vertex's edges are being made visible again
 )
 
 // VertexNotLocal is returned in place of a state if the node does not lead the vertex's shard.
 const VertexNotLocal VertexState = 0xff
 
 func (s VertexState) String() string {
-	return [...]string{"active", "deleting", "hiding", "hidden", "restoring"}[min(s, VertexRestoring)]
+	return [...]string{"active", "deleting", "hiding", "hidden", "unhiding"}[min(s, VertexUnhiding)]
 }
 
 // HidesEdges reports whether the edges of a vertex in this state must be hidden.
@@ -36,7 +36,7 @@ const (
 	VertexGet VertexOp = iota // returns the state without changing it
 	VertexDelete
 	VertexHide
-	VertexRestore
+	VertexUnhide
 	VertexClear
 )
 
@@ -98,14 +98,14 @@ type JobKind string
 
 // The kinds of background jobs.
 const (
-	JobDeleteVertex  JobKind = "delete vertex"
-	JobHideVertex    JobKind = "hide vertex"
-	JobRestoreVertex JobKind = "restore vertex"
-	JobClearEdges    JobKind = "clear edges"
-	JobBackfill      JobKind = "backfill counter"
-	JobPurge         JobKind = "delete dropped data"
-	JobMoveReplica   JobKind = "move replica"
-	JobSplitShard    JobKind = "split shard"
+	JobDeleteVertex JobKind = "delete vertex"
+	JobHideVertex   JobKind = "hide vertex"
+	JobUnhideVertex JobKind = "unhide vertex"
+	JobClearEdges   JobKind = "clear edges"
+	JobBackfill     JobKind = "backfill counter"
+	JobPurge        JobKind = "delete dropped data"
+	JobMoveReplica  JobKind = "move replica"
+	JobSplitShard   JobKind = "split shard"
 )
 
 // FinishedJob records that a background job has finished on one shard.

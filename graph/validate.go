@@ -332,7 +332,7 @@ func (md *Metadata) ValidateJobRequest(req JobRequest) error {
 		return Invalidf("vertex.type", "a vertex type declared in the schema",
 			"unknown vertex type %d", req.Vertex.Type)
 	case req.Op > VertexClear:
-		return Invalidf("op", "get, delete, hide, restore or clear", "unknown operation %d", req.Op)
+		return Invalidf("op", "get, delete, hide, unhide or clear", "unknown operation %d", req.Op)
 	case req.Op != VertexClear:
 	case !isEdgeType || c.Dir > In || len(def.Select(req.Vertex.Type, c.Dir, 0)) == 0:
 		return Invalidf("type", "an edge type of the vertex",

@@ -18,7 +18,7 @@ import (
 // The policies are repeated here so that an accidental edit of a .proto file cannot widen access.
 func TestMethodTable(t *testing.T) {
 	want := methodTable{}
-	audited := strings.Fields(`Graph/DeleteVertex Graph/HideVertex Graph/RestoreVertex Graph/ClearEdges
+	audited := strings.Fields(`Graph/DeleteVertex Graph/HideVertex Graph/UnhideVertex Graph/ClearEdges
 		Admin/PutSchema Admin/SetCutover Auth/CreateKey Auth/RevokeKey Sink/ResumeSink
 		Cluster/RemoveNode Cluster/SetReplication Cluster/ResetClock
 		Uploads/BeginRestore Uploads/CommitUpload Uploads/AbortUpload`)
@@ -36,7 +36,7 @@ func TestMethodTable(t *testing.T) {
 		{auth.Write, pb.MethodPolicy_MUTATION}: `Graph/AddEdge Graph/DeleteEdge Graph/UpdateEdge Graph/ToggleEdge
 			Counters/IncrBy Counters/Set Counters/Delete Graph/MutateEdges Counters/IncrByBatch`,
 		{auth.Write, pb.MethodPolicy_STREAM_MUTATION}: `Graph/StreamMutations`,
-		{auth.Write, pb.MethodPolicy_OTHER}: `Graph/DeleteVertex Graph/HideVertex Graph/RestoreVertex
+		{auth.Write, pb.MethodPolicy_OTHER}: `Graph/DeleteVertex Graph/HideVertex Graph/UnhideVertex
 			Graph/ClearEdges`,
 		{auth.Admin, pb.MethodPolicy_OTHER}: `Admin/PutSchema Admin/Check Admin/ExportEdges Admin/ExportCounters
 			Admin/SetCutover

@@ -42,7 +42,7 @@ func TestVertexJobs(t *testing.T) {
 	}
 	waitForState(note(5), pb.VertexState_VERTEX_HIDDEN)
 	likes(0)
-	if _, err := r.graph.RestoreVertex(ctx, &pb.RestoreVertexRequest{Vertex: note(5)}); err != nil {
+	if _, err := r.graph.UnhideVertex(ctx, &pb.UnhideVertexRequest{Vertex: note(5)}); err != nil {
 		t.Fatal(err)
 	}
 	waitForState(note(5), pb.VertexState_VERTEX_ACTIVE)

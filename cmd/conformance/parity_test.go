@@ -35,7 +35,7 @@ var typedMethods = map[string][]string{
 	"Graph.IntersectMany":   {"intersectMany"},
 	"Graph.DeleteVertex":    {"deleteVertex"},
 	"Graph.HideVertex":      {"hideVertex"},
-	"Graph.RestoreVertex":   {"unhideVertex"},
+	"Graph.UnhideVertex":    {"unhideVertex"},
 	"Graph.ClearEdges":      {"clearEdges"},
 	"Graph.GetVertexJob":    {"getVertexJob"},
 	"Graph.ListJobs":        {"listJobs"},

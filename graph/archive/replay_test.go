@@ -85,9 +85,9 @@ func TestReplayRestartsInterruptedJobs(t *testing.T) {
 		"edge hidden late": {
 			[]change{added, mark(onTime, graph.VertexHidden), edge(late, codec.RecHide)}, graph.VertexHiding,
 		},
-		"job starts late": {[]change{mark(late, graph.VertexHiding), hidden}, graph.VertexRestoring},
+		"job starts late": {[]change{mark(late, graph.VertexHiding), hidden}, graph.VertexUnhiding},
 		"edge shown late": {
-			[]change{hidden, mark(onTime, graph.VertexActive), edge(late, codec.RecAdd)}, graph.VertexRestoring,
+			[]change{hidden, mark(onTime, graph.VertexActive), edge(late, codec.RecAdd)}, graph.VertexUnhiding,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

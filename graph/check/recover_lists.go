@@ -237,7 +237,7 @@ func (b *listRebuilder) hiddenBits(def *graph.EdgeTypeDef, l graph.ListKey, dst 
 	switch {
 	case bits != 0:
 		return bits
-	case source.State == graph.VertexRestoring && source.HasNotReached(l, dst):
+	case source.State == graph.VertexUnhiding && source.HasNotReached(l, dst):
 		return codec.HiddenBySource
 	}
 	return codec.HiddenByDestination

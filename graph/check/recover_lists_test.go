@@ -66,7 +66,7 @@ func TestShardRestartsAfterListRecovery(t *testing.T) {
 
 	n.Open()
 	repairAll(t, n.Store)
-	runVertexJob(t, n.Store, graph.VertexRestore, graph.Vertex{Type: 2, ID: hiddenNote}, graph.VertexActive)
+	runVertexJob(t, n.Store, graph.VertexUnhide, graph.Vertex{Type: 2, ID: hiddenNote}, graph.VertexActive)
 	for i := uint64(1); i <= 101; i++ {
 		if !n.Has(like.ID, user, i) {
 			t.Errorf("the like of note %d is missing", i)

@@ -309,7 +309,7 @@ func (r round) writeCounters() {
 	}
 }
 
-// runJobs hides, restores, clears and deletes vertices.
+// runJobs hides, unhides, clears and deletes vertices.
 func (r round) runJobs() {
 	r.add(withProperties(r.edge("user:$06 like note:4", -21), "device", "phone"))
 	r.add(r.edge("user:$02 follow user:$06", -22))
@@ -321,7 +321,7 @@ func (r round) runJobs() {
 	call(r.server, r.graph.HideVertex, &pb.HideVertexRequest{Vertex: r.vertex("user:$06")})
 	if r.number > 1 {
 		previous := round{r.server, r.number - 1}
-		call(r.server, r.graph.RestoreVertex, &pb.RestoreVertexRequest{Vertex: previous.vertex("user:$06")})
+		call(r.server, r.graph.UnhideVertex, &pb.UnhideVertexRequest{Vertex: previous.vertex("user:$06")})
 	}
 	call(r.server, r.graph.ClearEdges,
 		&pb.ClearEdgesRequest{Vertex: r.vertex("user:$07"), Type: "follow", Before: at(-40)})
@@ -399,7 +399,7 @@ func (g *generator) crashDuringJob() []byte {
 	r.addMany(40, 49, "like note:$07")
 	call(g.server, g.graph.HideVertex, &pb.HideVertexRequest{Vertex: r.vertex("note:$07")})
 	g.awaitJobs()
-	call(g.server, g.graph.RestoreVertex, &pb.RestoreVertexRequest{Vertex: r.vertex("note:$07")})
+	call(g.server, g.graph.UnhideVertex, &pb.UnhideVertexRequest{Vertex: r.vertex("note:$07")})
 	g.awaitJobs()
 	r.addMany(50, 99, "like note:$07")
 	call(g.server, g.graph.DeleteVertex, &pb.DeleteVertexRequest{Vertex: r.vertex("note:$07")})

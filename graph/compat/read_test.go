@@ -243,7 +243,7 @@ func (s *server) write(want *contents, lastRound int) {
 	if reason(err) != "VERTEX_HIDDEN" {
 		s.t.Errorf("add an edge of the hidden vertex: got %v", err)
 	}
-	call(s, s.graph.RestoreVertex, &pb.RestoreVertexRequest{Vertex: r.vertex("user:$06")})
+	call(s, s.graph.UnhideVertex, &pb.UnhideVertexRequest{Vertex: r.vertex("user:$06")})
 	maps.Copy(want.edges, want.hidden)
 	for _, e := range []*pb.Edge{
 		r.edge("user:900 like note:1", -115), r.edge("user:901 like note:1", 1), r.edge("user:900 like note:2", 2),

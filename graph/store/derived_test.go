@@ -19,7 +19,7 @@ import (
 )
 
 // These tests replay a stream of likes and compare each author's likes_received with a model. They
-// compare again after notes change authors, and after vertices are deleted, hidden and restored.
+// compare again after notes change authors, and after vertices are deleted, hidden and unhidden.
 
 const numAuthors = 300
 
@@ -222,12 +222,12 @@ func testLikesReceived(t *testing.T, likes []graph.Mutation) {
 	compare(hidden, "after deletions, with some hidden")
 	ends = nil
 	for id := range hidden {
-		remove(graph.VertexRestore, graph.Vertex{Type: 1, ID: id}, graph.VertexActive)
+		remove(graph.VertexUnhide, graph.Vertex{Type: 1, ID: id}, graph.VertexActive)
 	}
 	for _, end := range ends {
 		end()
 	}
-	compare(nil, "after all are restored")
+	compare(nil, "after all are unhidden")
 	node.Check()
 }
 

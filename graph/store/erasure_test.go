@@ -115,7 +115,7 @@ func TestJobWaitsForInverseEdges(t *testing.T) {
 	waitForVertexState(t, node, user, graph.VertexHidden)
 	unreachable := func() error { return graph.ErrUnreachable }
 	pair.Fail.Store(&unreachable)
-	startJob(node, graph.VertexRestore, user)
+	startJob(node, graph.VertexUnhide, user)
 	rep := node.Store.Replicas.Get(node.Store.Meta().ShardOf(graph.SlotOf(user)))
 	storetest.Eventually(t, "the inverse edge is queued", func() bool { return !rep.Outbox.AckedUpTo(math.MaxUint64) })
 	// A later job on the same shard shows that the worker has had the chance to end the first one.
@@ -126,8 +126,8 @@ func TestJobWaitsForInverseEdges(t *testing.T) {
 	startJob(node, graph.VertexHide, other)
 	waitForVertexState(t, node, other, graph.VertexHidden)
 	job, err := node.Store.VertexJob(t.Context(), graph.JobRequest{Op: graph.VertexGet, Vertex: user})
-	if err != nil || job.State != graph.VertexRestoring {
-		t.Errorf("before the inverse edge is delivered: got %v, %v; want the state restoring", job.State, err)
+	if err != nil || job.State != graph.VertexUnhiding {
+		t.Errorf("before the inverse edge is delivered: got %v, %v; want the state unhiding", job.State, err)
 	}
 	pair.Fail.Store(nil)
 	waitForVertexState(t, node, user, graph.VertexActive)

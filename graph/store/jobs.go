@@ -257,7 +257,7 @@ func (w *jobWorker) canEnd(job *codec.RunningJob, wait *jobWait) bool {
 	switch {
 	case job.Clearing():
 		rounds = 3
-	case job.State != graph.VertexRestoring && w.hasPeers() && time.Since(wait.since) < w.markDelay:
+	case job.State != graph.VertexUnhiding && w.hasPeers() && time.Since(wait.since) < w.markDelay:
 		return false
 	case job.State != graph.VertexDeleting:
 		return true // A late edge to a hidden vertex is hidden on arrival.

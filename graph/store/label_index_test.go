@@ -91,13 +91,13 @@ func TestLabelIndexSurvivesLoadRestartAndRestore(t *testing.T) {
 	commitRestore(node, stageRestore(node, verifiedArchive(t, takeBackup(node, 1)), 20<<10))
 	verify("a restore")
 
-	for _, op := range []graph.VertexOp{graph.VertexHide, graph.VertexRestore} {
+	for _, op := range []graph.VertexOp{graph.VertexHide, graph.VertexUnhide} {
 		_, err = node.Store.VertexJob(t.Context(), graph.JobRequest{Op: op, Vertex: graph.Vertex{Type: def.To}})
 		graphtest.Must(t, err)
 		waitForJobs(node)
 		node.Check()
 	}
-	verify("hiding and restoring a note")
+	verify("hiding and unhiding a note")
 }
 
 func TestLabelsThatOneReadRanksAreLimited(t *testing.T) {

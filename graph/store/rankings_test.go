@@ -187,7 +187,7 @@ func TestRankingsMatchModel(t *testing.T) {
 	}
 	n.Open()
 	write(600)
-	setHidden(graph.Vertex{Type: 1, ID: 3}, graph.VertexRestore, graph.VertexActive)
+	setHidden(graph.Vertex{Type: 1, ID: 3}, graph.VertexUnhide, graph.VertexActive)
 	verify("a restart")
 	n.Check()
 

@@ -109,7 +109,7 @@ func TestDeleteVertex(t *testing.T) {
 	node.Check()
 }
 
-// Vertices are deleted, hidden and restored during writes and across a restart.
+// Vertices are deleted, hidden and unhidden during writes and across a restart.
 func TestJobsRunUnderWrites(t *testing.T) {
 	for name, change := range configVariants() {
 		t.Run(name, func(t *testing.T) {
@@ -133,9 +133,9 @@ func jobsUnderWrites(t *testing.T, node *storetest.Node) {
 		ms = append(ms, mu)
 	}
 	node.Mutate(ms...)
-	deleted, hidden, restored := graph.Vertex{Type: 1, ID: 3}, graph.Vertex{Type: 2, ID: 5},
+	deleted, hidden, unhidden := graph.Vertex{Type: 1, ID: 3}, graph.Vertex{Type: 2, ID: 5},
 		graph.Vertex{Type: 1, ID: 9}
-	for _, v := range []graph.Vertex{hidden, restored} {
+	for _, v := range []graph.Vertex{hidden, unhidden} {
 		startJob(node, graph.VertexHide, v)
 	}
 	startJob(node, graph.VertexDelete, deleted)
@@ -157,12 +157,12 @@ func jobsUnderWrites(t *testing.T, node *storetest.Node) {
 		})
 	}
 	writers.Wait()
-	waitForVertexState(t, node, restored, graph.VertexHidden)
-	startJob(node, graph.VertexRestore, restored)
+	waitForVertexState(t, node, unhidden, graph.VertexHidden)
+	startJob(node, graph.VertexUnhide, unhidden)
 	node.Reopen()
 	waitForVertexState(t, node, deleted, graph.VertexActive)
 	waitForVertexState(t, node, hidden, graph.VertexHidden)
-	waitForVertexState(t, node, restored, graph.VertexActive)
+	waitForVertexState(t, node, unhidden, graph.VertexActive)
 	waitForDeliveries(t, node)
 	for k := range all {
 		if k.Touches(deleted) || k.Touches(hidden) {
@@ -223,7 +223,7 @@ func TestEdgesToMarkedVerticesAreRejected(t *testing.T) {
 	if err := add(x); err != nil && !errors.Is(err, graph.ErrHidden) {
 		t.Errorf("existing hidden edge: got %v, want nil or ErrHidden", err)
 	}
-	startJob(node, graph.VertexRestore, note)
+	startJob(node, graph.VertexUnhide, note)
 	waitForVertexState(t, node, note, graph.VertexActive)
 	graphtest.Must(t, add(x+1))
 	startJob(node, graph.VertexDelete, note)
@@ -295,7 +295,7 @@ func TestEdgesToRemoteMarkedVerticesAreRejected(t *testing.T) {
 			t.Errorf("add %d to a remote hidden note: got %v, want ErrHidden", i, err)
 		}
 	}
-	change(graph.VertexRestore, graph.VertexActive)
+	change(graph.VertexUnhide, graph.VertexActive)
 	graphtest.Must(t, add(5)[0])
 	if _, err := storetest.CountEdges(ctx, r, graph.ReadOptions{Level: graph.Linearizable},
 		[]graph.ListKey{{Vertex: note, Type: like, Dir: graph.In}}, graph.AllTime(), []uint64{0}); err != nil {

@@ -117,7 +117,7 @@ edges: [{name: like, from: user, to: [note, comment], max_out_degree: 4}]
 		func() {},
 		func() { setHidden(graph.VertexHide, graph.VertexHidden) },
 		node.Reopen,
-		func() { setHidden(graph.VertexRestore, graph.VertexActive) },
+		func() { setHidden(graph.VertexUnhide, graph.VertexActive) },
 		func() {
 			// The writes may not touch the children, but the check and the backup need them.
 			for _, child := range []uint32{4, 5} {

@@ -237,7 +237,7 @@ func (m *feedModel) checkHidden(t *testing.T, n feedNode) {
 	checked(n.HideVertex(t.Context(), &pb.HideVertexRequest{Vertex: user}))(t)
 	maps.DeleteFunc(m.edges, func(key [3]string, _ *pb.Edge) bool { return key[0] == name || key[2] == name })
 	check(pb.VertexState_VERTEX_HIDDEN)
-	checked(n.RestoreVertex(t.Context(), &pb.RestoreVertexRequest{Vertex: user}))(t)
+	checked(n.UnhideVertex(t.Context(), &pb.UnhideVertexRequest{Vertex: user}))(t)
 	m.edges = all
 	check(pb.VertexState_VERTEX_ACTIVE)
 }

@@ -35,8 +35,8 @@ func TestFinishedJobsAreListed(t *testing.T) {
 
 	checked(n.HideVertex(ctx, &pb.HideVertexRequest{Vertex: userOf("ann")}))(t)
 	waitForJob("hide vertex: ann")
-	checked(n.RestoreVertex(ctx, &pb.RestoreVertexRequest{Vertex: userOf("ann")}))(t)
-	waitForJob("restore vertex: ann")
+	checked(n.UnhideVertex(ctx, &pb.UnhideVertexRequest{Vertex: userOf("ann")}))(t)
+	waitForJob("unhide vertex: ann")
 	checked(n.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: userOf("ann")}))(t)
 	job := waitForJob("delete vertex: ann")
 	if job.GetEdges() != 1 || job.GetStartTime() == 0 || job.GetEndTime() < job.GetStartTime() {

@@ -123,7 +123,7 @@ func (r *largestRun) removeAndRestoreData() {
 	clear(r.want.Edges)
 	r.checkReaders("hiding")
 	r.untilSuccess("unhide", func(ctx context.Context) error {
-		_, err := r.gateway.graph.RestoreVertex(ctx, &pb.RestoreVertexRequest{Vertex: r.user})
+		_, err := r.gateway.graph.UnhideVertex(ctx, &pb.UnhideVertexRequest{Vertex: r.user})
 		return err
 	})
 	maps.Copy(r.want.Edges, labeled.Edges)

@@ -47,10 +47,10 @@ type edgeAPI interface {
 type vertexOp string
 
 const (
-	vertexDelete  vertexOp = "delete"
-	vertexHide    vertexOp = "hide"
-	vertexRestore vertexOp = "restore"
-	vertexStatus  vertexOp = "look"
+	vertexDelete vertexOp = "delete"
+	vertexHide   vertexOp = "hide"
+	vertexUnhide vertexOp = "unhide"
+	vertexStatus vertexOp = "look"
 )
 
 // vertexName is a vertex of the default schema.
@@ -168,8 +168,8 @@ func (g grpcAPI) job(op vertexOp, v vertexName) (*pb.VertexJob, error) {
 		return g.d.graph.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: v.ref()})
 	case vertexHide:
 		return g.d.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertex: v.ref()})
-	case vertexRestore:
-		return g.d.graph.RestoreVertex(ctx, &pb.RestoreVertexRequest{Vertex: v.ref()})
+	case vertexUnhide:
+		return g.d.graph.UnhideVertex(ctx, &pb.UnhideVertexRequest{Vertex: v.ref()})
 	default:
 		return g.d.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: v.ref()})
 	}

@@ -104,7 +104,7 @@ func countOf(edges map[edgeName]int64, kind string, note uint64) (n uint64) {
 func (v *protocolClient) step() error {
 	switch n := v.rnd.Intn(40); {
 	case n == 0:
-		return v.stepVertex(pick(v.rnd, []vertexOp{vertexDelete, vertexHide, vertexHide, vertexRestore}),
+		return v.stepVertex(pick(v.rnd, []vertexOp{vertexDelete, vertexHide, vertexHide, vertexUnhide}),
 			vertexName{pick(v.rnd, []string{"user", "note"}), v.id()})
 	case n < 20:
 		return v.stepCounter(v.name(), pick(v.rnd, v.counters))

@@ -56,7 +56,7 @@ func (b *bulkRound) prepare(s *systemRun, rng *rand.Rand) error {
 			if !c.model.hidden[v] {
 				continue
 			}
-			if err := c.runVertexJob(vertexRestore, v); err != nil {
+			if err := c.runVertexJob(vertexUnhide, v); err != nil {
 				return err
 			}
 		}

@@ -342,15 +342,15 @@ func (c *systemClient) observeCounter(n counterName) (contestOp, error) {
 	return contestOp{text: fmt.Sprintf("read %v: %v", n, got), apply: apply}, err
 }
 
-// competeForVertex hides, restores or deletes a vertex while two rivals add and delete its edges.
+// competeForVertex hides, unhides or deletes a vertex while two rivals add and delete its edges.
 func (c *systemClient) competeForVertex() error {
 	v := c.drawVertex()
 	if !c.mayChangeVertex(v) {
 		return nil
 	}
-	ops := drawFrom(c.rng, []vertexOp{vertexDelete}, []vertexOp{vertexHide}, []vertexOp{vertexHide, vertexRestore})
+	ops := drawFrom(c.rng, []vertexOp{vertexDelete}, []vertexOp{vertexHide}, []vertexOp{vertexHide, vertexUnhide})
 	if c.model.hidden[v] && ops[0] == vertexHide {
-		ops = []vertexOp{vertexRestore}
+		ops = []vertexOp{vertexUnhide}
 	}
 	ms := c.drawMutationsAt(v, 6)
 	changed := make([]bool, len(ms))

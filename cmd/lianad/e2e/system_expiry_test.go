@@ -209,7 +209,7 @@ func (m *systemModel) setExpiringEdge(e modelEdge, v edgeValue) {
 }
 
 // awaitExpiredEdges waits until the expiring edges are gone. The expiry of a hidden edge cannot be observed, so
-// the model expects it only after the edge's vertices have been restored.
+// the model expects it only after the edge's vertices have been unhidden.
 func (s *systemRun) awaitExpiredEdges(rng *rand.Rand) error {
 	for _, c := range s.clients {
 		for e := range c.model.expiringEdges {

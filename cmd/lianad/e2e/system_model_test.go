@@ -307,7 +307,7 @@ func (m *systemModel) incremented(n counterName, in *pb.Increment) (counterValue
 	return counterValue{true, sum, cmp.Or(old.expireAt, in.GetExpireAt())}, true
 }
 
-// changeVertex deletes, hides or restores a vertex and returns the affected edges.
+// changeVertex deletes, hides or unhides a vertex and returns the affected edges.
 func (m *systemModel) changeVertex(op vertexOp, v vertexName) (edges []modelEdge) {
 	m.hidden[v] = op == vertexHide
 	for e, value := range m.stored {

@@ -104,7 +104,7 @@ func (e *untimedEdge) clear() error {
 	}
 	e.value = edgeValue{}
 	e.c.s.count("clear of an edge with an assigned time")
-	return e.c.awaitVertexJob(vertexRestore, l.vertex())
+	return e.c.awaitVertexJob(vertexUnhide, l.vertex())
 }
 
 // check compares the lists of both vertices with the expected value.

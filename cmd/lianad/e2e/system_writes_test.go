@@ -29,7 +29,7 @@ func systemWrites() []clientOp {
 		{"read your write", 8, (*systemClient).readYourWrite},
 		{"Graph.MutateEdges", 6, (*systemClient).mutateEdges},
 		{"Graph.StreamMutations", 2, (*systemClient).streamMutations},
-		{"Graph.HideVertex Graph.RestoreVertex Graph.DeleteVertex Graph.GetVertexJob", 2, (*systemClient).changeVertex},
+		{"Graph.HideVertex Graph.UnhideVertex Graph.DeleteVertex Graph.GetVertexJob", 2, (*systemClient).changeVertex},
 		{"Graph.ClearEdges", 1, (*systemClient).clearEdges},
 		{"add an edge to a hidden vertex", 1, (*systemClient).addToHiddenVertex},
 		{"Counters.IncrBy Counters.IncrByBatch", 5, (*systemClient).increment},
@@ -43,7 +43,7 @@ func systemWrites() []clientOp {
 	}
 }
 
-// drawVertex returns a random vertex. It prefers hidden ones, so that they are soon restored or deleted.
+// drawVertex returns a random vertex. It prefers hidden ones, so that they are soon unhidden or deleted.
 func (c *systemClient) drawVertex() vertexName {
 	for _, v := range c.model.vertices("user", "note", "post") {
 		if c.model.hidden[v] && c.rng.Intn(3) == 0 {
@@ -70,7 +70,7 @@ func (c *systemClient) changeVertex() error {
 		return nil
 	case c.rng.Intn(4) == 0:
 	case c.model.hidden[v]:
-		op = vertexRestore
+		op = vertexUnhide
 	default:
 		op = vertexHide
 	}
@@ -96,7 +96,7 @@ func (c *systemClient) startVertexJob(op vertexOp, v vertexName) (repeated bool,
 		case vertexHide:
 			_, err = d.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertex: v.ref()})
 		default:
-			_, err = d.graph.RestoreVertex(ctx, &pb.RestoreVertexRequest{Vertex: v.ref()})
+			_, err = d.graph.UnhideVertex(ctx, &pb.UnhideVertexRequest{Vertex: v.ref()})
 		}
 		return "", err
 	})
@@ -133,7 +133,7 @@ func (c *systemClient) clearEdges() error {
 	}); err != nil {
 		return err
 	}
-	op := vertexRestore
+	op := vertexUnhide
 	if c.model.hidden[v] {
 		op = vertexHide
 	}

@@ -134,7 +134,7 @@ func waitForJobEnd(t *testing.T, d *daemon, note uint64) {
 	}
 }
 
-// A leader is killed while a note is being hidden. Restoring the note must bring back its likes and
+// A leader is killed while a note is being hidden. Unhiding the note must bring back its likes and
 // its author's derived counter.
 func TestHiddenEdgesSurviveTheLossOfALeader(t *testing.T) {
 	testenv.Integration(t)
@@ -193,7 +193,7 @@ func testHiddenEdgesSurviveTheLossOfALeader(t *testing.T) {
 	likes(0)
 	tc.restart(lost)
 	d.retryWrite(func(ctx context.Context) error {
-		_, err := d.graph.RestoreVertex(ctx, &pb.RestoreVertexRequest{Vertex: v})
+		_, err := d.graph.UnhideVertex(ctx, &pb.UnhideVertexRequest{Vertex: v})
 		return err
 	})
 	waitForState(pb.VertexState_VERTEX_ACTIVE)

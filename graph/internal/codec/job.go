@@ -31,7 +31,7 @@ func (m *Mark) Encode() []byte { return encode(markVersion, m) }
 // DecodeMark decodes a row written by Mark.Encode.
 func DecodeMark(row []byte) (Mark, error) {
 	m, err := decodeRow[Mark](markVersion, row)
-	if err == nil && (m.State == graph.VertexActive && !m.Clearing() || m.State > graph.VertexRestoring ||
+	if err == nil && (m.State == graph.VertexActive && !m.Clearing() || m.State > graph.VertexUnhiding ||
 		m.Cursor.Dir > graph.HiddenIn) {
 		err = kv.Corruptionf("vertex state row has an invalid state %d or direction %d", m.State, m.Cursor.Dir)
 	}

@@ -152,7 +152,7 @@ func TestClearAndOtherJobs(t *testing.T) {
 	expect("clear during a hide", s.clearEdges(user, oldLikes, true), graph.ErrVertexBusy)
 	s.finishJobs()
 	expect("clear of a hidden vertex", s.clearEdges(user, graph.Clear{Type: 1, Before: 4}, true), nil)
-	expect("restore during a clear", s.markVertex(graph.VertexRestore, user, true), graph.ErrVertexBusy)
+	expect("unhide during a clear", s.markVertex(graph.VertexUnhide, user, true), graph.ErrVertexBusy)
 	s.finishAndVerify()
 	if state := s.machines[0].VertexState(user); state != graph.VertexHidden {
 		t.Errorf("state after the clear = %v, want hidden", state)

@@ -176,8 +176,8 @@ func nextVertexState(s graph.VertexState, op graph.VertexOp) (graph.VertexState,
 		return s, graph.ErrDeleting
 	case op == graph.VertexHide && !s.HidesEdges():
 		return graph.VertexHiding, nil
-	case op == graph.VertexRestore && s.HidesEdges():
-		return graph.VertexRestoring, nil
+	case op == graph.VertexUnhide && s.HidesEdges():
+		return graph.VertexUnhiding, nil
 	}
 	return s, nil
 }
@@ -199,7 +199,7 @@ func listsToScan(schema *graph.Schema, v graph.Vertex, mark *codec.Mark) (lists 
 		}
 		add(graph.HiddenOut, isSrc)
 		add(graph.HiddenIn, isDst)
-		if mark.State != graph.VertexRestoring {
+		if mark.State != graph.VertexUnhiding {
 			add(graph.Out, isSrc)
 			add(graph.In, isDst && !def.Symmetric)
 		}
@@ -334,7 +334,7 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) error {
 		}
 		finished.Kind, mark = graph.JobDeleteVertex, codec.Mark{}
 	default:
-		finished.Kind, mark = graph.JobRestoreVertex, codec.Mark{}
+		finished.Kind, mark = graph.JobUnhideVertex, codec.Mark{}
 	}
 	jr.setAndLog(cmd.Vertex, mark)
 	jr.log.reportFinished(finished, jr.meta.clock.Now)

@@ -17,7 +17,7 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// jobCluster extends testCluster with a model of the jobs that delete, hide, restore and clear vertices.
+// jobCluster extends testCluster with a model of the jobs that delete, hide, unhide and clear vertices.
 type jobCluster struct {
 	*testCluster
 	states map[graph.Vertex]graph.VertexState // last known state of each vertex
@@ -256,7 +256,7 @@ func (s *jobCluster) finishAndVerify() {
 	}
 }
 
-// This test deletes, hides, restores and clears random vertices during writes, expiries, splits and restarts.
+// This test deletes, hides, unhides and clears random vertices during writes, expiries, splits and restarts.
 // Deliveries are delayed, duplicated and reordered across streams. At the end, every edge without a
 // hidden endpoint must be intact in both of its lists, and derived counters must match the model.
 func TestRandomJobsMatchModel(t *testing.T) {
@@ -450,9 +450,9 @@ func TestSourceChangesEdgeDuringDeletion(t *testing.T) {
 
 // This test covers three rules for hidden edges:
 //   - An edge that is deleted while hidden stays deleted.
-//   - An edge with two hidden endpoints stays hidden until both are restored.
+//   - An edge with two hidden endpoints stays hidden until both are unhidden.
 //   - An edge that arrives after the hide job has finished is also hidden.
-func TestHideAndRestoreEdges(t *testing.T) {
+func TestHideAndUnhideEdges(t *testing.T) {
 	s := newJobCluster(t, 2)
 	x, n := graphtest.CrossShardPair()
 	user, note := graph.Vertex{Type: 1, ID: x}, graph.Vertex{Type: 2, ID: n}
@@ -474,17 +474,17 @@ func TestHideAndRestoreEdges(t *testing.T) {
 	if got := s.mutateEdge(s.like(graph.OpDelete, x, n), true); got != graph.Changed {
 		t.Errorf("deleting a hidden edge: got %v, want Changed", got)
 	}
-	s.markVertex(graph.VertexRestore, note, true)
+	s.markVertex(graph.VertexUnhide, note, true)
 	expectEdges(0, "edge deleted while hidden")
 
 	s.mutateEdge(add, true)
 	s.markVertex(graph.VertexHide, user, true)
 	s.markVertex(graph.VertexHide, note, true)
 	expectEdges(0, "both endpoints hidden")
-	s.markVertex(graph.VertexRestore, user, true)
-	expectEdges(0, "only the user restored")
-	s.markVertex(graph.VertexRestore, note, true)
-	expectEdges(1, "both endpoints restored")
+	s.markVertex(graph.VertexUnhide, user, true)
+	expectEdges(0, "only the user unhidden")
+	s.markVertex(graph.VertexUnhide, note, true)
+	expectEdges(1, "both endpoints unhidden")
 
 	s.mutateEdge(s.like(graph.OpDelete, x, n), true)
 	s.markVertex(graph.VertexHide, note, true)
@@ -493,8 +493,8 @@ func TestHideAndRestoreEdges(t *testing.T) {
 		t.Errorf("adding an edge to a hidden note on another shard: got %v, want Changed", got)
 	}
 	expectEdges(0, "edge added after the hide job")
-	s.markVertex(graph.VertexRestore, note, true)
-	expectEdges(1, "note restored after the late add")
+	s.markVertex(graph.VertexUnhide, note, true)
+	expectEdges(1, "note unhidden after the late add")
 	s.finishAndVerify()
 }
 
@@ -561,7 +561,7 @@ func TestDerivedCounterOfDeletedAuthor(t *testing.T) {
 }
 
 // Deleting a vertex removes its writable counters. During the deletion, the shard rejects new edges
-// of the vertex and requests to hide or restore it.
+// of the vertex and requests to hide or unhide it.
 func TestDeletionRemovesCountersAndRejectsWrites(t *testing.T) {
 	s := newJobCluster(t, 1)
 	note := graph.Vertex{Type: 2, ID: 7}
@@ -572,7 +572,7 @@ func TestDeletionRemovesCountersAndRejectsWrites(t *testing.T) {
 	s.apply(m, true, inc)
 	s.markVertex(graph.VertexDelete, note, true)
 	s.apply(m, true, inc)
-	for _, op := range []graph.VertexOp{graph.VertexHide, graph.VertexRestore} {
+	for _, op := range []graph.VertexOp{graph.VertexHide, graph.VertexUnhide} {
 		if res := s.markVertex(op, note, true); res.Rejected == nil {
 			t.Errorf("vertex operation %d was accepted during a deletion", op)
 		}
@@ -592,7 +592,7 @@ func TestDeletionRemovesCountersAndRejectsWrites(t *testing.T) {
 }
 
 // The destination hides an edge after the source's hide job has scanned the hidden list, but before
-// that job reaches the edge. The edge must stay hidden until the source is also restored.
+// that job reaches the edge. The edge must stay hidden until the source is also unhidden.
 func TestEdgeHiddenByBothEndpointsConcurrently(t *testing.T) {
 	s := newJobCluster(t, 2)
 	x, n := graphtest.CrossShardPair()
@@ -613,15 +613,15 @@ func TestEdgeHiddenByBothEndpointsConcurrently(t *testing.T) {
 		t.Fatalf("test setup: got %d hidden edges, want 2", got)
 	}
 	s.finishJobs()
-	s.markVertex(graph.VertexRestore, note, true)
+	s.markVertex(graph.VertexUnhide, note, true)
 	s.finishJobs()
 	if got := s.countEdges(graph.ListKey{Vertex: user, Type: 1, Dir: graph.Out}); got != 0 {
 		t.Errorf("hidden user has %d visible edges, want 0", got)
 	}
-	s.markVertex(graph.VertexRestore, user, true)
+	s.markVertex(graph.VertexUnhide, user, true)
 	s.finishAndVerify()
 	if got := s.countEdges(graph.ListKey{Vertex: user, Type: 1, Dir: graph.Out}); got != 2 {
-		t.Errorf("restored user has %d edges, want 2", got)
+		t.Errorf("unhidden user has %d edges, want 2", got)
 	}
 }
 
@@ -678,9 +678,9 @@ func TestEdgeHiddenDuringSourceDeletion(t *testing.T) {
 	s.finishAndVerify()
 }
 
-// Both endpoints are hidden concurrently. The destination is restored before its shard learns that
-// the source has hidden the edge. Restoring the source must make the edge visible again.
-func TestEdgeHiddenByBothEndpointsIsRestored(t *testing.T) {
+// Both endpoints are hidden concurrently. The destination is unhidden before its shard learns that
+// the source has hidden the edge. Unhiding the source must make the edge visible again.
+func TestEdgeHiddenByBothEndpointsIsUnhidden(t *testing.T) {
 	s := newJobCluster(t, 2)
 	x, n := graphtest.CrossShardPair()
 	user, note := graph.Vertex{Type: 1, ID: x}, graph.Vertex{Type: 2, ID: n}
@@ -691,10 +691,10 @@ func TestEdgeHiddenByBothEndpointsIsRestored(t *testing.T) {
 	s.markVertex(graph.VertexHide, user, true)
 	s.finishScan(0)
 	s.drainStream(1, 0)
-	s.markVertex(graph.VertexRestore, note, true)
+	s.markVertex(graph.VertexUnhide, note, true)
 	s.finishScan(1)
 	s.drainStream(0, 1)
 	s.finishJobs()
-	s.markVertex(graph.VertexRestore, user, true)
+	s.markVertex(graph.VertexUnhide, user, true)
 	s.finishAndVerify()
 }

@@ -139,7 +139,7 @@ func (jr *jobRunner) replayMark(v graph.Vertex, row []byte) (err error) {
 func (m *Machine) RestartJobs(unhidden []graph.Vertex) error {
 	for _, v := range slices.Concat(slices.SortedFunc(maps.Keys(m.marks.byVertex), compareVertices), unhidden) {
 		mark := m.marks.byVertex[v]
-		hidden, hiddenErr := m.jobs.countEdges(v, &codec.Mark{State: graph.VertexRestoring})
+		hidden, hiddenErr := m.jobs.countEdges(v, &codec.Mark{State: graph.VertexUnhiding})
 		all, err := m.jobs.countEdges(v, &codec.Mark{State: graph.VertexHiding})
 		if err = cmp.Or(hiddenErr, err); err == nil && m.bufferFull() {
 			err = m.Commit()
@@ -151,7 +151,7 @@ func (m *Machine) RestartJobs(unhidden []graph.Vertex) error {
 		case mark.State == graph.VertexHidden && all > hidden:
 			mark.State = graph.VertexHiding
 		case mark.State == graph.VertexActive && hidden > 0:
-			mark = codec.Mark{State: graph.VertexRestoring, StartTime: m.meta.clock.Now, Total: hidden}
+			mark = codec.Mark{State: graph.VertexUnhiding, StartTime: m.meta.clock.Now, Total: hidden}
 		default:
 			continue
 		}

@@ -189,7 +189,7 @@ func TestLabelsOfHiddenEdge(t *testing.T) {
 	write(graph.OpToggle, graph.RejectedHidden, "a")
 	write(graph.OpDelete, graph.Unchanged, "c")
 	write(graph.OpDelete, graph.Changed, "a")
-	s.runJob(graph.VertexRestore, def.ForwardList(1).Vertex)
+	s.runJob(graph.VertexUnhide, def.ForwardList(1).Vertex)
 	if got := s.describe(def, 1, 2); got != "5 [b]" {
 		t.Errorf("the unhidden edge is %q, want only label b", got)
 	}
@@ -251,7 +251,7 @@ func TestConditionsSeeHiddenButNotOverdueEdges(t *testing.T) {
 			}
 			s.runJob(graph.VertexHide, def.ForwardList(a).Vertex)
 			want("hidden", true)
-			s.runJob(graph.VertexRestore, def.ForwardList(a).Vertex)
+			s.runJob(graph.VertexUnhide, def.ForwardList(a).Vertex)
 			want("visible", true)
 			s.clockOffset += time.Hour.Microseconds()
 			want("overdue", false)

@@ -874,7 +874,7 @@ type FinishedJob struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// An opaque ID that is the same on all nodes.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// One of "delete vertex", "hide vertex", "restore vertex", "clear edges", "backfill counter",
+	// One of "delete vertex", "hide vertex", "unhide vertex", "clear edges", "backfill counter",
 	// "delete dropped data", "move replica" and "split shard".
 	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
 	// Set for a vertex job. The ID is empty if it is a string ID that could not be looked up.

@@ -3801,7 +3801,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fINVERSE_PENDING\x10\x03\x12\n" +
 	"\n" +
 	"\x06FAILED\x10\x04\x12\x13\n" +
-	"\x0fOUTCOME_UNKNOWN\x10\x052\xb4\x16\n" +
+	"\x0fOUTCOME_UNKNOWN\x10\x052\xb1\x16\n" +
 	"\x05Graph\x12\\\n" +
 	"\aAddEdge\x12\x18.liana.v1.AddEdgeRequest\x1a\x19.liana.v1.AddEdgeResponse\"\x1c\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x0e:\x01*\"\t/v1/edges\x12\xb1\x01\n" +
 	"\n" +
@@ -3824,8 +3824,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"GetRanking\x12\x1b.liana.v1.GetRankingRequest\x1a\x1c.liana.v1.GetRankingResponse\"#\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/rankings/{name}\x12|\n" +
 	"\fDeleteVertex\x12\x1d.liana.v1.DeleteVertexRequest\x1a\x13.liana.v1.VertexJob\"8\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x82\xd3\xe4\x93\x02(*&/v1/vertices/{vertex.type}/{vertex.id}\x12\x80\x01\n" +
 	"\n" +
-	"HideVertex\x12\x1b.liana.v1.HideVertexRequest\x1a\x13.liana.v1.VertexJob\"@\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x82\xd3\xe4\x93\x020:\x01*\"+/v1/vertices/{vertex.type}/{vertex.id}:hide\x12\x89\x01\n" +
-	"\rRestoreVertex\x12\x1e.liana.v1.RestoreVertexRequest\x1a\x13.liana.v1.VertexJob\"C\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x82\xd3\xe4\x93\x023:\x01*\"./v1/vertices/{vertex.type}/{vertex.id}:restore\x12\x8e\x01\n" +
+	"HideVertex\x12\x1b.liana.v1.HideVertexRequest\x1a\x13.liana.v1.VertexJob\"@\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x82\xd3\xe4\x93\x020:\x01*\"+/v1/vertices/{vertex.type}/{vertex.id}:hide\x12\x86\x01\n" +
+	"\fUnhideVertex\x12\x1d.liana.v1.UnhideVertexRequest\x1a\x13.liana.v1.VertexJob\"B\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x82\xd3\xe4\x93\x022:\x01*\"-/v1/vertices/{vertex.type}/{vertex.id}:unhide\x12\x8e\x01\n" +
 	"\n" +
 	"ClearEdges\x12\x1b.liana.v1.ClearEdgesRequest\x1a\x13.liana.v1.VertexJob\"N\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x82\xd3\xe4\x93\x02>:\x01*\"9/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:clear\x12~\n" +
 	"\fGetVertexJob\x12\x1d.liana.v1.GetVertexJobRequest\x1a\x13.liana.v1.VertexJob\":\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02,\x12*/v1/vertices/{vertex.type}/{vertex.id}/job\x12[\n" +
@@ -3913,7 +3913,7 @@ var file_liana_v1_graph_proto_goTypes = []any{
 	(Order)(0),                      // 58: liana.v1.Order
 	(*DeleteVertexRequest)(nil),     // 59: liana.v1.DeleteVertexRequest
 	(*HideVertexRequest)(nil),       // 60: liana.v1.HideVertexRequest
-	(*RestoreVertexRequest)(nil),    // 61: liana.v1.RestoreVertexRequest
+	(*UnhideVertexRequest)(nil),     // 61: liana.v1.UnhideVertexRequest
 	(*ClearEdgesRequest)(nil),       // 62: liana.v1.ClearEdgesRequest
 	(*GetVertexJobRequest)(nil),     // 63: liana.v1.GetVertexJobRequest
 	(*ListJobsRequest)(nil),         // 64: liana.v1.ListJobsRequest
@@ -4027,7 +4027,7 @@ var file_liana_v1_graph_proto_depIdxs = []int32{
 	40,  // 97: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
 	59,  // 98: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
 	60,  // 99: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
-	61,  // 100: liana.v1.Graph.RestoreVertex:input_type -> liana.v1.RestoreVertexRequest
+	61,  // 100: liana.v1.Graph.UnhideVertex:input_type -> liana.v1.UnhideVertexRequest
 	62,  // 101: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
 	63,  // 102: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
 	64,  // 103: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
@@ -4050,7 +4050,7 @@ var file_liana_v1_graph_proto_depIdxs = []int32{
 	41,  // 120: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
 	68,  // 121: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
 	68,  // 122: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
-	68,  // 123: liana.v1.Graph.RestoreVertex:output_type -> liana.v1.VertexJob
+	68,  // 123: liana.v1.Graph.UnhideVertex:output_type -> liana.v1.VertexJob
 	68,  // 124: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
 	68,  // 125: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
 	69,  // 126: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse

@@ -35,7 +35,7 @@ const (
 	Graph_GetRanking_FullMethodName      = "/liana.v1.Graph/GetRanking"
 	Graph_DeleteVertex_FullMethodName    = "/liana.v1.Graph/DeleteVertex"
 	Graph_HideVertex_FullMethodName      = "/liana.v1.Graph/HideVertex"
-	Graph_RestoreVertex_FullMethodName   = "/liana.v1.Graph/RestoreVertex"
+	Graph_UnhideVertex_FullMethodName    = "/liana.v1.Graph/UnhideVertex"
 	Graph_ClearEdges_FullMethodName      = "/liana.v1.Graph/ClearEdges"
 	Graph_GetVertexJob_FullMethodName    = "/liana.v1.Graph/GetVertexJob"
 	Graph_ListJobs_FullMethodName        = "/liana.v1.Graph/ListJobs"
@@ -98,7 +98,7 @@ type GraphClient interface {
 	GetRanking(ctx context.Context, in *GetRankingRequest, opts ...grpc.CallOption) (*GetRankingResponse, error)
 	// Deletes the edges of a vertex in both directions, and its counters.
 	//
-	// DeleteVertex, HideVertex and RestoreVertex start a background job and return immediately. They
+	// DeleteVertex, HideVertex and UnhideVertex start a background job and return immediately. They
 	// are idempotent. Use GetVertexJob or ListJobs to follow the progress. While a deletion runs, new
 	// edges of the vertex are rejected with VERTEX_DELETING. Afterward the vertex can be used again.
 	DeleteVertex(ctx context.Context, in *DeleteVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
@@ -107,7 +107,7 @@ type GraphClient interface {
 	// Hidden edges can still be deleted. New edges of the vertex are rejected with VERTEX_HIDDEN.
 	HideVertex(ctx context.Context, in *HideVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
 	// Makes the edges of a hidden vertex visible again, unless their other vertex is also hidden.
-	RestoreVertex(ctx context.Context, in *RestoreVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
+	UnhideVertex(ctx context.Context, in *UnhideVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
 	// Deletes the edges in one list of a vertex, including hidden ones.
 	//
 	// It starts a background job and returns immediately. Use GetVertexJob to follow the progress. The
@@ -299,10 +299,10 @@ func (c *graphClient) HideVertex(ctx context.Context, in *HideVertexRequest, opt
 	return out, nil
 }
 
-func (c *graphClient) RestoreVertex(ctx context.Context, in *RestoreVertexRequest, opts ...grpc.CallOption) (*VertexJob, error) {
+func (c *graphClient) UnhideVertex(ctx context.Context, in *UnhideVertexRequest, opts ...grpc.CallOption) (*VertexJob, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(VertexJob)
-	err := c.cc.Invoke(ctx, Graph_RestoreVertex_FullMethodName, in, out, cOpts...)
+	err := c.cc.Invoke(ctx, Graph_UnhideVertex_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -432,7 +432,7 @@ type GraphServer interface {
 	GetRanking(context.Context, *GetRankingRequest) (*GetRankingResponse, error)
 	// Deletes the edges of a vertex in both directions, and its counters.
 	//
-	// DeleteVertex, HideVertex and RestoreVertex start a background job and return immediately. They
+	// DeleteVertex, HideVertex and UnhideVertex start a background job and return immediately. They
 	// are idempotent. Use GetVertexJob or ListJobs to follow the progress. While a deletion runs, new
 	// edges of the vertex are rejected with VERTEX_DELETING. Afterward the vertex can be used again.
 	DeleteVertex(context.Context, *DeleteVertexRequest) (*VertexJob, error)
@@ -441,7 +441,7 @@ type GraphServer interface {
 	// Hidden edges can still be deleted. New edges of the vertex are rejected with VERTEX_HIDDEN.
 	HideVertex(context.Context, *HideVertexRequest) (*VertexJob, error)
 	// Makes the edges of a hidden vertex visible again, unless their other vertex is also hidden.
-	RestoreVertex(context.Context, *RestoreVertexRequest) (*VertexJob, error)
+	UnhideVertex(context.Context, *UnhideVertexRequest) (*VertexJob, error)
 	// Deletes the edges in one list of a vertex, including hidden ones.
 	//
 	// It starts a background job and returns immediately. Use GetVertexJob to follow the progress. The
@@ -518,8 +518,8 @@ func (UnimplementedGraphServer) DeleteVertex(context.Context, *DeleteVertexReque
 func (UnimplementedGraphServer) HideVertex(context.Context, *HideVertexRequest) (*VertexJob, error) {
 	return nil, status.Error(codes.Unimplemented, "method HideVertex not implemented")
 }
-func (UnimplementedGraphServer) RestoreVertex(context.Context, *RestoreVertexRequest) (*VertexJob, error) {
-	return nil, status.Error(codes.Unimplemented, "method RestoreVertex not implemented")
+func (UnimplementedGraphServer) UnhideVertex(context.Context, *UnhideVertexRequest) (*VertexJob, error) {
+	return nil, status.Error(codes.Unimplemented, "method UnhideVertex not implemented")
 }
 func (UnimplementedGraphServer) ClearEdges(context.Context, *ClearEdgesRequest) (*VertexJob, error) {
 	return nil, status.Error(codes.Unimplemented, "method ClearEdges not implemented")
@@ -837,20 +837,20 @@ func _Graph_HideVertex_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Graph_RestoreVertex_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(RestoreVertexRequest)
+func _Graph_UnhideVertex_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(UnhideVertexRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(GraphServer).RestoreVertex(ctx, in)
+		return srv.(GraphServer).UnhideVertex(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: Graph_RestoreVertex_FullMethodName,
+		FullMethod: Graph_UnhideVertex_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(GraphServer).RestoreVertex(ctx, req.(*RestoreVertexRequest))
+		return srv.(GraphServer).UnhideVertex(ctx, req.(*UnhideVertexRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1024,8 +1024,8 @@ var Graph_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Graph_HideVertex_Handler,
 		},
 		{
-			MethodName: "RestoreVertex",
-			Handler:    _Graph_RestoreVertex_Handler,
+			MethodName: "UnhideVertex",
+			Handler:    _Graph_UnhideVertex_Handler,
 		},
 		{
 			MethodName: "ClearEdges",

@@ -30,8 +30,8 @@ const (
 	VertexState_VERTEX_DELETING VertexState = 2
 	VertexState_VERTEX_HIDING   VertexState = 3
 	// All edges of the vertex are hidden.
-	VertexState_VERTEX_HIDDEN    VertexState = 4
-	VertexState_VERTEX_RESTORING VertexState = 5
+	VertexState_VERTEX_HIDDEN   VertexState = 4
+	VertexState_VERTEX_UNHIDING VertexState = 5
 )
 
 // Enum value maps for VertexState.
@@ -42,7 +42,7 @@ var (
 		2: "VERTEX_DELETING",
 		3: "VERTEX_HIDING",
 		4: "VERTEX_HIDDEN",
-		5: "VERTEX_RESTORING",
+		5: "VERTEX_UNHIDING",
 	}
 	VertexState_value = map[string]int32{
 		"VERTEX_STATE_UNSPECIFIED": 0,
@@ -50,7 +50,7 @@ var (
 		"VERTEX_DELETING":          2,
 		"VERTEX_HIDING":            3,
 		"VERTEX_HIDDEN":            4,
-		"VERTEX_RESTORING":         5,
+		"VERTEX_UNHIDING":          5,
 	}
 )
 
@@ -81,7 +81,7 @@ func (VertexState) EnumDescriptor() ([]byte, []int) {
 	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{0}
 }
 
-// The state of a vertex and the progress of the job that deletes, hides, restores or clears it.
+// The state of a vertex and the progress of the job that deletes, hides, unhides or clears it.
 type VertexJob struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
@@ -267,27 +267,27 @@ func (x *HideVertexRequest) GetVertex() *Vertex {
 	return nil
 }
 
-type RestoreVertexRequest struct {
+type UnhideVertexRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Vertex        *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *RestoreVertexRequest) Reset() {
-	*x = RestoreVertexRequest{}
+func (x *UnhideVertexRequest) Reset() {
+	*x = UnhideVertexRequest{}
 	mi := &file_liana_v1_vertex_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *RestoreVertexRequest) String() string {
+func (x *UnhideVertexRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*RestoreVertexRequest) ProtoMessage() {}
+func (*UnhideVertexRequest) ProtoMessage() {}
 
-func (x *RestoreVertexRequest) ProtoReflect() protoreflect.Message {
+func (x *UnhideVertexRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_liana_v1_vertex_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -299,12 +299,12 @@ func (x *RestoreVertexRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use RestoreVertexRequest.ProtoReflect.Descriptor instead.
-func (*RestoreVertexRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use UnhideVertexRequest.ProtoReflect.Descriptor instead.
+func (*UnhideVertexRequest) Descriptor() ([]byte, []int) {
 	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{3}
 }
 
-func (x *RestoreVertexRequest) GetVertex() *Vertex {
+func (x *UnhideVertexRequest) GetVertex() *Vertex {
 	if x != nil {
 		return x.Vertex
 	}
@@ -613,8 +613,8 @@ const file_liana_v1_vertex_proto_rawDesc = "" +
 	"\x13DeleteVertexRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"=\n" +
 	"\x11HideVertexRequest\x12(\n" +
-	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"@\n" +
-	"\x14RestoreVertexRequest\x12(\n" +
+	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"?\n" +
+	"\x13UnhideVertexRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"\x9c\x01\n" +
 	"\x11ClearEdgesRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
@@ -631,14 +631,14 @@ const file_liana_v1_vertex_proto_rawDesc = "" +
 	"\x04drop\x18\x03 \x01(\v2\x11.liana.v1.DropJobR\x04drop\"7\n" +
 	"\aDropJob\x12\x18\n" +
 	"\adropped\x18\x01 \x03(\tR\adropped\x12\x12\n" +
-	"\x04done\x18\x02 \x01(\x01R\x04done*\x8f\x01\n" +
+	"\x04done\x18\x02 \x01(\x01R\x04done*\x8e\x01\n" +
 	"\vVertexState\x12\x1c\n" +
 	"\x18VERTEX_STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rVERTEX_ACTIVE\x10\x01\x12\x13\n" +
 	"\x0fVERTEX_DELETING\x10\x02\x12\x11\n" +
 	"\rVERTEX_HIDING\x10\x03\x12\x11\n" +
-	"\rVERTEX_HIDDEN\x10\x04\x12\x14\n" +
-	"\x10VERTEX_RESTORING\x10\x05B\\\n" +
+	"\rVERTEX_HIDDEN\x10\x04\x12\x13\n" +
+	"\x0fVERTEX_UNHIDING\x10\x05B\\\n" +
 	"\x1aio.github.lianadb.liana.v1B\vVertexProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (
@@ -656,26 +656,26 @@ func file_liana_v1_vertex_proto_rawDescGZIP() []byte {
 var file_liana_v1_vertex_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_liana_v1_vertex_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_liana_v1_vertex_proto_goTypes = []any{
-	(VertexState)(0),             // 0: liana.v1.VertexState
-	(*VertexJob)(nil),            // 1: liana.v1.VertexJob
-	(*DeleteVertexRequest)(nil),  // 2: liana.v1.DeleteVertexRequest
-	(*HideVertexRequest)(nil),    // 3: liana.v1.HideVertexRequest
-	(*RestoreVertexRequest)(nil), // 4: liana.v1.RestoreVertexRequest
-	(*ClearEdgesRequest)(nil),    // 5: liana.v1.ClearEdgesRequest
-	(*GetVertexJobRequest)(nil),  // 6: liana.v1.GetVertexJobRequest
-	(*ListJobsRequest)(nil),      // 7: liana.v1.ListJobsRequest
-	(*ListJobsResponse)(nil),     // 8: liana.v1.ListJobsResponse
-	(*DropJob)(nil),              // 9: liana.v1.DropJob
-	(*Vertex)(nil),               // 10: liana.v1.Vertex
-	(Direction)(0),               // 11: liana.v1.Direction
-	(*Backfill)(nil),             // 12: liana.v1.Backfill
+	(VertexState)(0),            // 0: liana.v1.VertexState
+	(*VertexJob)(nil),           // 1: liana.v1.VertexJob
+	(*DeleteVertexRequest)(nil), // 2: liana.v1.DeleteVertexRequest
+	(*HideVertexRequest)(nil),   // 3: liana.v1.HideVertexRequest
+	(*UnhideVertexRequest)(nil), // 4: liana.v1.UnhideVertexRequest
+	(*ClearEdgesRequest)(nil),   // 5: liana.v1.ClearEdgesRequest
+	(*GetVertexJobRequest)(nil), // 6: liana.v1.GetVertexJobRequest
+	(*ListJobsRequest)(nil),     // 7: liana.v1.ListJobsRequest
+	(*ListJobsResponse)(nil),    // 8: liana.v1.ListJobsResponse
+	(*DropJob)(nil),             // 9: liana.v1.DropJob
+	(*Vertex)(nil),              // 10: liana.v1.Vertex
+	(Direction)(0),              // 11: liana.v1.Direction
+	(*Backfill)(nil),            // 12: liana.v1.Backfill
 }
 var file_liana_v1_vertex_proto_depIdxs = []int32{
 	10, // 0: liana.v1.VertexJob.vertex:type_name -> liana.v1.Vertex
 	0,  // 1: liana.v1.VertexJob.state:type_name -> liana.v1.VertexState
 	10, // 2: liana.v1.DeleteVertexRequest.vertex:type_name -> liana.v1.Vertex
 	10, // 3: liana.v1.HideVertexRequest.vertex:type_name -> liana.v1.Vertex
-	10, // 4: liana.v1.RestoreVertexRequest.vertex:type_name -> liana.v1.Vertex
+	10, // 4: liana.v1.UnhideVertexRequest.vertex:type_name -> liana.v1.Vertex
 	10, // 5: liana.v1.ClearEdgesRequest.vertex:type_name -> liana.v1.Vertex
 	11, // 6: liana.v1.ClearEdgesRequest.direction:type_name -> liana.v1.Direction
 	10, // 7: liana.v1.GetVertexJobRequest.vertex:type_name -> liana.v1.Vertex

@@ -186,7 +186,7 @@ func (m *HideVertexRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *RestoreVertexRequest) MarshalVT() (dAtA []byte, err error) {
+func (m *UnhideVertexRequest) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -199,12 +199,12 @@ func (m *RestoreVertexRequest) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *RestoreVertexRequest) MarshalToVT(dAtA []byte) (int, error) {
+func (m *UnhideVertexRequest) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *RestoreVertexRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *UnhideVertexRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -548,7 +548,7 @@ func (m *HideVertexRequest) SizeVT() (n int) {
 	return n
 }
 
-func (m *RestoreVertexRequest) SizeVT() (n int) {
+func (m *UnhideVertexRequest) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
@@ -1048,7 +1048,7 @@ func (m *HideVertexRequest) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *RestoreVertexRequest) UnmarshalVT(dAtA []byte) error {
+func (m *UnhideVertexRequest) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -1071,10 +1071,10 @@ func (m *RestoreVertexRequest) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: RestoreVertexRequest: wiretype end group for non-group")
+			return fmt.Errorf("proto: UnhideVertexRequest: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: RestoreVertexRequest: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: UnhideVertexRequest: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		case 1:

@@ -33,8 +33,8 @@ func (s *graphService) HideVertex(ctx context.Context, req *pb.HideVertexRequest
 	return s.vertexJob(ctx, graph.VertexHide, req.GetVertex())
 }
 
-func (s *graphService) RestoreVertex(ctx context.Context, req *pb.RestoreVertexRequest) (*pb.VertexJob, error) {
-	return s.vertexJob(ctx, graph.VertexRestore, req.GetVertex())
+func (s *graphService) UnhideVertex(ctx context.Context, req *pb.UnhideVertexRequest) (*pb.VertexJob, error) {
+	return s.vertexJob(ctx, graph.VertexUnhide, req.GetVertex())
 }
 
 func (s *graphService) GetVertexJob(ctx context.Context, req *pb.GetVertexJobRequest) (*pb.VertexJob, error) {
@@ -167,8 +167,8 @@ func encodeVertexState(s graph.VertexState) pb.VertexState {
 		return pb.VertexState_VERTEX_HIDING
 	case graph.VertexHidden:
 		return pb.VertexState_VERTEX_HIDDEN
-	case graph.VertexRestoring:
-		return pb.VertexState_VERTEX_RESTORING
+	case graph.VertexUnhiding:
+		return pb.VertexState_VERTEX_UNHIDING
 	}
 	return pb.VertexState_VERTEX_STATE_UNSPECIFIED
 }

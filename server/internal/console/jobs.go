@@ -106,7 +106,7 @@ func (c *Console) loadJobs(ctx context.Context, _ *http.Request) (any, error) {
 func dataJobs(jobs *pb.ListJobsResponse) (out []runningJob) {
 	kinds := map[pb.VertexState]graph.JobKind{
 		pb.VertexState_VERTEX_DELETING: graph.JobDeleteVertex, pb.VertexState_VERTEX_HIDING: graph.JobHideVertex,
-		pb.VertexState_VERTEX_RESTORING: graph.JobRestoreVertex,
+		pb.VertexState_VERTEX_UNHIDING: graph.JobUnhideVertex,
 	}
 	for _, j := range jobs.GetVertices() {
 		kind := kinds[j.GetState()]

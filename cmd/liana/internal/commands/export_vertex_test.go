@@ -33,7 +33,7 @@ func TestExportVertex(t *testing.T) {
 		}
 	}
 	for flags, want := range map[string]string{
-		"--vertex user:hidden":          "liana vertex restore user:hidden",
+		"--vertex user:hidden":          "liana vertex unhide user:hidden",
 		"--vertex=":                     "--vertex: want type:id",
 		"--vertex nothing:1":            "nothing",
 		"--vertex note:1 --type follow": `has no edge type "follow"`,

@@ -236,7 +236,7 @@ func testFollowHiddenVertex(t *testing.T, db *databaseServer) {
 	s.exec("DELETE FROM %s WHERE u = 'a'", "a,1")
 	s.insert("c,1")
 	s.run(1, "offset 3", "hidden")
-	mustRun(t, "vertex", "restore", "note:1", "--wait", "--addr", s.addr)
+	mustRun(t, "vertex", "unhide", "note:1", "--wait", "--addr", s.addr)
 	s.run(0)
 	s.want("b>1", "c>1")
 }
@@ -253,7 +253,7 @@ func testFollowVertexJobs(t *testing.T, db *databaseServer) {
 	s.run(0)
 	mustRun(t, "vertex", "hide", "note:1", "--wait", "--addr", s.addr)
 	s.exec("UPDATE %s SET at = at + 60", pairs...)
-	mustRun(t, "vertex", "restore", "note:1", "--addr", s.addr)
+	mustRun(t, "vertex", "unhide", "note:1", "--addr", s.addr)
 	s.run(0)
 	s.want("a>1", "b>1", "c>1", "d>1", "e>1", "f>1")
 

@@ -322,7 +322,7 @@ func (m historyModel) verify(n *schemaNode, conn *grpc.ClientConn, location stri
 	n.want("counter get --key legacy --linearizable", fmt.Sprintf(`\b%d\b`, m.claps+10))
 	for vertex := range m.hidden {
 		n.want("vertex show "+vertex, "hidden")
-		n.want("vertex restore --wait "+vertex, "")
+		n.want("vertex unhide --wait "+vertex, "")
 	}
 	for e := range m.unfollowed {
 		n.want(fmt.Sprintf("edge add %s follow %s --time %d", e.src, e.dst, firstEdgeTime), "")
@@ -377,7 +377,7 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 	w.write(30)
 	first.retry("cluster split 1") // The archiver must find the new shard's first changes in its parent's log.
 	w.changeSchema(t)
-	w.job("restore", "user:1")
+	w.job("unhide", "user:1")
 	w.job("hide", "user:3")
 	w.write(40)
 	checkpoint()

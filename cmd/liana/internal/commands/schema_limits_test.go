@@ -49,7 +49,7 @@ func TestTightenedLimitsDoNotTrapData(t *testing.T) {
 
 	for _, n := range []*schemaNode{original, restored} {
 		n.want("vertex hide user:1 --wait", "")
-		n.want("vertex restore user:1 --wait", "")
+		n.want("vertex unhide user:1 --wait", "")
 		for _, step := range [][2]string{
 			{"counter incr note:1 score 1", `\b50\b`},
 			{"counter incr note:1 score -- -1", `\b49\b`},

@@ -75,7 +75,7 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 			verifyAll("no differences")
 			s.run("vertex hide user:2 --wait")
 			verifyAll("not compared: 2 edges")
-			s.run("vertex restore user:2 --wait")
+			s.run("vertex unhide user:2 --wait")
 			if after := s.sortedEdges(); after != before {
 				t.Fatalf("repair changed correct edges:\n%s\nwant:\n%s", after, before)
 			}
@@ -187,7 +187,7 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 	s.kill()
 	s.flags = append(s.flags, "--config", writeTempFile(t, "storage: {job_edges_per_second: 1}\n"))
 	s.start()
-	s.run("vertex restore user:1000002")
+	s.run("vertex unhide user:1000002")
 	s.run("vertex hide user:1000003")
 	s.run("vertex delete user:1000004")
 	backups := t.TempDir()
@@ -196,13 +196,13 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 	wantOutput(t, 0, "note:1,views,,100,", "--addr", s.addr, "export", "counters")
 	s.run("backup create " + backups)
 	wantOutput(t, 0, "clean\n", "backup", "verify", backups)
-	for _, state := range []string{"restoring", "hiding", "deleting"} {
+	for _, state := range []string{"unhiding", "hiding", "deleting"} {
 		wantOutput(t, 0, state, "--addr", s.addr, "vertex", "jobs")
 	}
 
 	// A backup includes hidden edges, and unfinished vertex jobs complete after it is restored.
 	wantOutput(t, 0, "", "--addr", copied.addr, "restore", backups, "--yes", "--overwrite-other-cluster")
-	copied.run("vertex restore user:1000001 --wait")
+	copied.run("vertex unhide user:1000001 --wait")
 	eventually(t, "the vertex jobs finish", func() bool {
 		return !strings.Contains(copied.run("vertex jobs"), "user:")
 	})

@@ -370,7 +370,7 @@ func TestUndoReportsBadInput(t *testing.T) {
 
 	s.run("vertex hide user:2 --wait")
 	run("vertex", "note:7 --yes").expect(t, exitPartial, "user:2 like note:7", "hidden")
-	s.run("vertex restore user:2 --wait")
+	s.run("vertex unhide user:2 --wait")
 	if got := runUndo(s, "vertex "+location+" note:007 --yes"); got.Edges != 1 || len(got.Skipped) != 1 {
 		t.Errorf("got %+v, want one recovered and one skipped edge", got)
 	}

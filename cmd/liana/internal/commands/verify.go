@@ -208,7 +208,7 @@ func printVerifyReport(w io.Writer, v migrate.Report) {
 			cli.Plural(v.Lost, "edge"))
 	}
 	if v.Skipped > 0 {
-		fmt.Fprintf(w, "not compared: %s of vertices that are hidden, or are being hidden, restored or deleted\n",
+		fmt.Fprintf(w, "not compared: %s of vertices that are hidden, or are being hidden, unhidden or deleted\n",
 			cli.Plural(v.Skipped, "edge"))
 	}
 	if v.SkippedCounts > 0 {

@@ -186,7 +186,7 @@ func TestRepairSkipsInactiveVertices(t *testing.T) {
 	f.mu.Lock()
 	f.states = map[string]lianav1.VertexState{
 		"note:1": lianav1.VertexState_VERTEX_HIDDEN, "user:1": lianav1.VertexState_VERTEX_HIDING,
-		"user:2": lianav1.VertexState_VERTEX_RESTORING, "user:3": lianav1.VertexState_VERTEX_DELETING,
+		"user:2": lianav1.VertexState_VERTEX_UNHIDING, "user:3": lianav1.VertexState_VERTEX_DELETING,
 	}
 	f.mu.Unlock()
 	verify := redisArgs(t, "verify", s, addr, "--set", "likers:{note}=user:like:note")

@@ -57,22 +57,22 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 			return g.DeleteVertex(ctx, &lianav1.DeleteVertexRequest{Vertex: v})
 		})
 	deleteCmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation on a terminal")
-	return newGroup("vertex", "Read, delete, hide and restore (unhide) vertices",
+	return newGroup("vertex", "Read, delete, hide and unhide vertices",
 		newVertexGetCommand(env), deleteCmd,
 		startJob("hide", "Hide a vertex's edges from all lists and counts",
 			"Start a background job that hides a vertex's edges from all lists and counts.\n"+
-				"New edges to or from the vertex are rejected until you unhide it with \"liana vertex restore\".",
+				"New edges to or from the vertex are rejected until you unhide it with \"liana vertex unhide\".",
 			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
 				return g.HideVertex(ctx, &lianav1.HideVertexRequest{Vertex: v})
 			}),
-		startJob("restore", "Unhide a vertex, so that its edges are visible again",
+		startJob("unhide", "Unhide a vertex, so that its edges are visible again",
 			"Start a background job that makes a hidden vertex's edges visible again.\n"+
 				"Edges to or from other hidden vertices stay hidden.\n\n"+
 				"It does not bring back a deleted vertex. For that, see docs/undo.md.",
 			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
-				job, err := g.RestoreVertex(ctx, &lianav1.RestoreVertexRequest{Vertex: v})
+				job, err := g.UnhideVertex(ctx, &lianav1.UnhideVertexRequest{Vertex: v})
 				if job.GetState() == lianav1.VertexState_VERTEX_ACTIVE { // The server forgets a finished deletion.
-					env.Logf("%s is not hidden, so there is nothing to restore; if it was deleted, "+
+					env.Logf("%s is not hidden, so there is nothing to unhide; if it was deleted, "+
 						"recover it from a backup as described in docs/undo.md", cli.FormatVertex(v))
 				}
 				return job, err
@@ -163,7 +163,7 @@ func runVertexCall(
 func isJobRunning(j *lianav1.VertexJob) bool {
 	s := j.GetState()
 	return s == lianav1.VertexState_VERTEX_DELETING || s == lianav1.VertexState_VERTEX_HIDING ||
-		s == lianav1.VertexState_VERTEX_RESTORING || j.GetClearing()
+		s == lianav1.VertexState_VERTEX_UNHIDING || j.GetClearing()
 }
 
 const jobsHeader = "VERTEX\tSTATE\tTOTAL EDGES\tDONE\tAPI KEY"

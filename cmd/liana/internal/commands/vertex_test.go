@@ -26,8 +26,8 @@ func (f *fakeServer) HideVertex(_ context.Context, r *lianav1.HideVertexRequest)
 	return &lianav1.VertexJob{Vertex: r.Vertex, State: lianav1.VertexState_VERTEX_HIDING, Total: 7}, nil
 }
 
-func (f *fakeServer) RestoreVertex(_ context.Context, r *lianav1.RestoreVertexRequest) (*lianav1.VertexJob, error) {
-	f.record("restore vertex", r)
+func (f *fakeServer) UnhideVertex(_ context.Context, r *lianav1.UnhideVertexRequest) (*lianav1.VertexJob, error) {
+	f.record("unhide vertex", r)
 	return &lianav1.VertexJob{Vertex: r.Vertex, State: lianav1.VertexState_VERTEX_ACTIVE}, nil
 }
 
@@ -57,7 +57,7 @@ func TestVertexCommands(t *testing.T) {
 		{"vertex delete user:42", "delete vertex", "deleting"},
 		{"vertex delete user:42 --wait", "vertex job", "deleted"},
 		{"vertex hide user:42 --wait", "vertex job", "hidden"},
-		{"vertex restore user:42", "restore vertex", "active"},
+		{"vertex unhide user:42", "unhide vertex", "active"},
 		{"vertex show user:42", "vertex job", "hidden"},
 		{"vertex jobs", "", "25%"},
 	} {
@@ -93,14 +93,14 @@ func TestClearWaitsForItsEdgeType(t *testing.T) {
 	}
 }
 
-func TestRestoreOfDeletedVertexExplainsItself(t *testing.T) {
+func TestUnhideOfDeletedVertexExplainsItself(t *testing.T) {
 	t.Parallel()
 	s := startLianad(t)
 	s.run("edge add user:1 like note:7")
 	s.run("vertex hide note:7 --wait")
-	if r := liana("vertex", "restore", "note:7", "--wait", "--addr", s.addr); r.code != 0 || r.stderr != "" {
-		t.Errorf("restoring a hidden vertex: %+v", r)
+	if r := liana("vertex", "unhide", "note:7", "--wait", "--addr", s.addr); r.code != 0 || r.stderr != "" {
+		t.Errorf("unhiding a hidden vertex: %+v", r)
 	}
 	s.run("vertex delete note:7 --wait")
-	liana("vertex", "restore", "note:7", "--addr", s.addr).expect(t, 0, "nothing to restore", "docs/undo.md")
+	liana("vertex", "unhide", "note:7", "--addr", s.addr).expect(t, 0, "nothing to unhide", "docs/undo.md")
 }

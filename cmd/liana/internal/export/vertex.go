@@ -54,7 +54,7 @@ func (r Reader) checkActive(ctx context.Context, v *lianav1.Vertex) error {
 		return fmt.Errorf("cannot export the edges of %s because it is being deleted", name)
 	}
 	return fmt.Errorf("cannot export the edges of %s because its state is %s and hidden edges cannot be read; "+
-		"run `liana vertex restore %s --wait` first",
+		"run `liana vertex unhide %s --wait` first",
 		name, strings.ToLower(strings.TrimPrefix(job.GetState().String(), "VERTEX_")), name)
 }
 

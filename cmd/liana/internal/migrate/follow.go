@@ -269,7 +269,7 @@ func (f *Follower) checkNotUnhiding(ctx context.Context, id edgeID) error {
 	for _, v := range f.v.endpoints(id) {
 		job, err := f.v.target.Graph.GetVertexJob(ctx,
 			&lianav1.GetVertexJobRequest{Vertex: &lianav1.Vertex{Type: v.vertexType, Id: v.id}})
-		if err != nil || job.GetState() == lianav1.VertexState_VERTEX_RESTORING {
+		if err != nil || job.GetState() == lianav1.VertexState_VERTEX_UNHIDING {
 			return cmp.Or(err, ErrVertexBusy)
 		}
 	}

@@ -280,7 +280,7 @@ func loadMethods() map[string]method {
 	}
 	// Counters.Set and Counters.Delete are not listed, because a retry could erase concurrent increments.
 	idempotent := []protoreflect.Name{
-		"AddEdge", "DeleteEdge", "UpdateEdge", "MutateEdges", "DeleteVertex", "HideVertex", "RestoreVertex",
+		"AddEdge", "DeleteEdge", "UpdateEdge", "MutateEdges", "DeleteVertex", "HideVertex", "UnhideVertex",
 		"ClearEdges",
 		"KeepBackup", "RecordBackup", "BeginLoad", "InternLoadIds", "StageUpload", "CommitUpload", "AbortUpload",
 	}

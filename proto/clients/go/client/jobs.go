@@ -9,22 +9,22 @@ import (
 )
 
 // VertexState indicates whether a vertex is visible, and whether a background job is deleting,
-// hiding or restoring it.
+// hiding or unhiding it.
 type VertexState int32
 
 // These are the states of a vertex. Once a deletion finishes, the vertex is Active again and can
 // receive new edges.
 const (
-	Active    = VertexState(pb.VertexState_VERTEX_ACTIVE)
-	Deleting  = VertexState(pb.VertexState_VERTEX_DELETING)
-	Hiding    = VertexState(pb.VertexState_VERTEX_HIDING)
-	Hidden    = VertexState(pb.VertexState_VERTEX_HIDDEN)
-	Restoring = VertexState(pb.VertexState_VERTEX_RESTORING)
+	Active   = VertexState(pb.VertexState_VERTEX_ACTIVE)
+	Deleting = VertexState(pb.VertexState_VERTEX_DELETING)
+	Hiding   = VertexState(pb.VertexState_VERTEX_HIDING)
+	Hidden   = VertexState(pb.VertexState_VERTEX_HIDDEN)
+	Unhiding = VertexState(pb.VertexState_VERTEX_UNHIDING)
 )
 
 func (s VertexState) String() string { return pb.VertexState(s).String() }
 
-// Job is the progress of deleting, hiding or restoring a vertex in the background, or of clearing one
+// Job is the progress of deleting, hiding or unhiding a vertex in the background, or of clearing one
 // of its lists. A session's read-your-writes guarantee does not cover the changes that a job makes.
 type Job struct {
 	Vertex Vertex
@@ -41,7 +41,7 @@ type Job struct {
 
 // Running reports whether the job has yet to finish.
 func (j Job) Running() bool {
-	return j.Clearing || j.State == Deleting || j.State == Hiding || j.State == Restoring
+	return j.Clearing || j.State == Deleting || j.State == Hiding || j.State == Unhiding
 }
 
 func fromJob(j *pb.VertexJob) Job {
@@ -65,7 +65,7 @@ func (c *Client) HideVertex(ctx context.Context, v Vertex) (Job, error) {
 
 // UnhideVertex starts a job that makes the edges of a hidden vertex visible again.
 func (c *Client) UnhideVertex(ctx context.Context, v Vertex) (Job, error) {
-	job, err := c.graph.RestoreVertex(ctx, &pb.RestoreVertexRequest{Vertex: v.proto()})
+	job, err := c.graph.UnhideVertex(ctx, &pb.UnhideVertexRequest{Vertex: v.proto()})
 	return fromJob(job), err
 }
 

@@ -344,7 +344,7 @@ export class Api {
 
   /** Starts a job that makes the edges of a hidden vertex visible again. */
   unhideVertex(vertex: VertexInput, options?: CallOptions): Promise<VertexJob> {
-    return this.#write(graphRpc.restoreVertex, { vertex, ...options }).then(toJob);
+    return this.#write(graphRpc.unhideVertex, { vertex, ...options }).then(toJob);
   }
 
   /** Starts a job that deletes the edges in one list. */
@@ -361,7 +361,7 @@ export class Api {
   async waitForJob(vertex: VertexInput, options?: Options<jobs.GetVertexJobRequest, "vertex">): Promise<VertexJob> {
     for (let delayMs = 10; ; delayMs = Math.min(2 * delayMs, 1000)) {
       const job = await this.getVertexJob(vertex, options);
-      if (!job.clearing && !["VERTEX_DELETING", "VERTEX_HIDING", "VERTEX_RESTORING"].includes(job.state)) return job;
+      if (!job.clearing && !["VERTEX_DELETING", "VERTEX_HIDING", "VERTEX_UNHIDING"].includes(job.state)) return job;
       await this.#connection.sleep(delayMs, options?.signal);
     }
   }

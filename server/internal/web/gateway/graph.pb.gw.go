@@ -956,9 +956,9 @@ func local_request_Graph_HideVertex_0(ctx context.Context, marshaler runtime.Mar
 	return msg, metadata, err
 }
 
-func request_Graph_RestoreVertex_0(ctx context.Context, marshaler runtime.Marshaler, client extLianav1.GraphClient, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
+func request_Graph_UnhideVertex_0(ctx context.Context, marshaler runtime.Marshaler, client extLianav1.GraphClient, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
 	var (
-		protoReq extLianav1.RestoreVertexRequest
+		protoReq extLianav1.UnhideVertexRequest
 		metadata runtime.ServerMetadata
 		err      error
 	)
@@ -984,13 +984,13 @@ func request_Graph_RestoreVertex_0(ctx context.Context, marshaler runtime.Marsha
 	if req.Body != nil {
 		_, _ = io.Copy(io.Discard, req.Body)
 	}
-	msg, err := client.RestoreVertex(ctx, &protoReq, grpc.Header(&metadata.HeaderMD), grpc.Trailer(&metadata.TrailerMD))
+	msg, err := client.UnhideVertex(ctx, &protoReq, grpc.Header(&metadata.HeaderMD), grpc.Trailer(&metadata.TrailerMD))
 	return msg, metadata, err
 }
 
-func local_request_Graph_RestoreVertex_0(ctx context.Context, marshaler runtime.Marshaler, server extLianav1.GraphServer, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
+func local_request_Graph_UnhideVertex_0(ctx context.Context, marshaler runtime.Marshaler, server extLianav1.GraphServer, req *http.Request, pathParams map[string]string) (proto.Message, runtime.ServerMetadata, error) {
 	var (
-		protoReq extLianav1.RestoreVertexRequest
+		protoReq extLianav1.UnhideVertexRequest
 		metadata runtime.ServerMetadata
 		err      error
 	)
@@ -1013,7 +1013,7 @@ func local_request_Graph_RestoreVertex_0(ctx context.Context, marshaler runtime.
 	if err != nil {
 		return nil, metadata, status.Errorf(codes.InvalidArgument, "type mismatch, parameter: %s, error: %v", "vertex.id", err)
 	}
-	msg, err := server.RestoreVertex(ctx, &protoReq)
+	msg, err := server.UnhideVertex(ctx, &protoReq)
 	return msg, metadata, err
 }
 
@@ -1587,25 +1587,25 @@ func RegisterGraphHandlerServer(ctx context.Context, mux *runtime.ServeMux, serv
 		}
 		forward_Graph_HideVertex_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
-	mux.Handle(http.MethodPost, pattern_Graph_RestoreVertex_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+	mux.Handle(http.MethodPost, pattern_Graph_UnhideVertex_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
 		defer cancel()
 		var stream runtime.ServerTransportStream
 		ctx = grpc.NewContextWithServerTransportStream(ctx, &stream)
 		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
-		annotatedContext, err := runtime.AnnotateIncomingContext(ctx, mux, req, "/liana.v1.Graph/RestoreVertex", runtime.WithHTTPPathPattern("/v1/vertices/{vertex.type}/{vertex.id}:restore"))
+		annotatedContext, err := runtime.AnnotateIncomingContext(ctx, mux, req, "/liana.v1.Graph/UnhideVertex", runtime.WithHTTPPathPattern("/v1/vertices/{vertex.type}/{vertex.id}:unhide"))
 		if err != nil {
 			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
 			return
 		}
-		resp, md, err := local_request_Graph_RestoreVertex_0(annotatedContext, inboundMarshaler, server, req, pathParams)
+		resp, md, err := local_request_Graph_UnhideVertex_0(annotatedContext, inboundMarshaler, server, req, pathParams)
 		md.HeaderMD, md.TrailerMD = metadata.Join(md.HeaderMD, stream.Header()), metadata.Join(md.TrailerMD, stream.Trailer())
 		annotatedContext = runtime.NewServerMetadataContext(annotatedContext, md)
 		if err != nil {
 			runtime.HTTPError(annotatedContext, mux, outboundMarshaler, w, req, err)
 			return
 		}
-		forward_Graph_RestoreVertex_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
+		forward_Graph_UnhideVertex_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
 	mux.Handle(http.MethodPost, pattern_Graph_ClearEdges_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
@@ -2026,22 +2026,22 @@ func RegisterGraphHandlerClient(ctx context.Context, mux *runtime.ServeMux, clie
 		}
 		forward_Graph_HideVertex_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
-	mux.Handle(http.MethodPost, pattern_Graph_RestoreVertex_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
+	mux.Handle(http.MethodPost, pattern_Graph_UnhideVertex_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
 		defer cancel()
 		inboundMarshaler, outboundMarshaler := runtime.MarshalerForRequest(mux, req)
-		annotatedContext, err := runtime.AnnotateContext(ctx, mux, req, "/liana.v1.Graph/RestoreVertex", runtime.WithHTTPPathPattern("/v1/vertices/{vertex.type}/{vertex.id}:restore"))
+		annotatedContext, err := runtime.AnnotateContext(ctx, mux, req, "/liana.v1.Graph/UnhideVertex", runtime.WithHTTPPathPattern("/v1/vertices/{vertex.type}/{vertex.id}:unhide"))
 		if err != nil {
 			runtime.HTTPError(ctx, mux, outboundMarshaler, w, req, err)
 			return
 		}
-		resp, md, err := request_Graph_RestoreVertex_0(annotatedContext, inboundMarshaler, client, req, pathParams)
+		resp, md, err := request_Graph_UnhideVertex_0(annotatedContext, inboundMarshaler, client, req, pathParams)
 		annotatedContext = runtime.NewServerMetadataContext(annotatedContext, md)
 		if err != nil {
 			runtime.HTTPError(annotatedContext, mux, outboundMarshaler, w, req, err)
 			return
 		}
-		forward_Graph_RestoreVertex_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
+		forward_Graph_UnhideVertex_0(annotatedContext, mux, outboundMarshaler, w, req, resp, mux.GetForwardResponseOptions()...)
 	})
 	mux.Handle(http.MethodPost, pattern_Graph_ClearEdges_0, func(w http.ResponseWriter, req *http.Request, pathParams map[string]string) {
 		ctx, cancel := context.WithCancel(req.Context())
@@ -2165,7 +2165,7 @@ var (
 	pattern_Graph_GetRanking_0      = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2}, []string{"v1", "rankings", "name"}, ""))
 	pattern_Graph_DeleteVertex_0    = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 1, 0, 4, 1, 5, 3}, []string{"v1", "vertices", "vertex.type", "vertex.id"}, ""))
 	pattern_Graph_HideVertex_0      = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 1, 0, 4, 1, 5, 3}, []string{"v1", "vertices", "vertex.type", "vertex.id"}, "hide"))
-	pattern_Graph_RestoreVertex_0   = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 1, 0, 4, 1, 5, 3}, []string{"v1", "vertices", "vertex.type", "vertex.id"}, "restore"))
+	pattern_Graph_UnhideVertex_0    = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 1, 0, 4, 1, 5, 3}, []string{"v1", "vertices", "vertex.type", "vertex.id"}, "unhide"))
 	pattern_Graph_ClearEdges_0      = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 1, 0, 4, 1, 5, 3, 2, 4, 1, 0, 4, 1, 5, 5}, []string{"v1", "vertices", "vertex.type", "vertex.id", "edges", "type"}, "clear"))
 	pattern_Graph_GetVertexJob_0    = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1, 1, 0, 4, 1, 5, 2, 1, 0, 4, 1, 5, 3, 2, 4}, []string{"v1", "vertices", "vertex.type", "vertex.id", "job"}, ""))
 	pattern_Graph_ListJobs_0        = runtime.MustPattern(runtime.NewPattern(1, []int{2, 0, 2, 1}, []string{"v1", "jobs"}, ""))
@@ -2191,7 +2191,7 @@ var (
 	forward_Graph_GetRanking_0      = runtime.ForwardResponseMessage
 	forward_Graph_DeleteVertex_0    = runtime.ForwardResponseMessage
 	forward_Graph_HideVertex_0      = runtime.ForwardResponseMessage
-	forward_Graph_RestoreVertex_0   = runtime.ForwardResponseMessage
+	forward_Graph_UnhideVertex_0    = runtime.ForwardResponseMessage
 	forward_Graph_ClearEdges_0      = runtime.ForwardResponseMessage
 	forward_Graph_GetVertexJob_0    = runtime.ForwardResponseMessage
 	forward_Graph_ListJobs_0        = runtime.ForwardResponseMessage

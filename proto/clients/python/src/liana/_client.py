@@ -592,9 +592,9 @@ class _BaseClient:
 
     @_operation
     def unhide_vertex(self, vertex: VertexLike) -> Steps[VertexJob]:
-        """Starts a job that restores the edges of a hidden vertex. See `wait_for_job`."""
-        request = pb.RestoreVertexRequest(vertex=to_vertex(vertex, "vertex"))
-        return job_of((yield from self._call(rpc.RestoreVertex, request)))
+        """Starts a job that unhides the edges of a hidden vertex. See `wait_for_job`."""
+        request = pb.UnhideVertexRequest(vertex=to_vertex(vertex, "vertex"))
+        return job_of((yield from self._call(rpc.UnhideVertex, request)))
 
     @_operation
     def clear_edges(
@@ -623,7 +623,7 @@ class _BaseClient:
         deadline, delay = monotonic() + self._timeout, _retry.MIN_BACKOFF
         while True:
             job = yield from self._call(rpc.GetVertexJob, request, deadline)
-            if not job.clearing and job.state not in (pb.VERTEX_DELETING, pb.VERTEX_HIDING, pb.VERTEX_RESTORING):
+            if not job.clearing and job.state not in (pb.VERTEX_DELETING, pb.VERTEX_HIDING, pb.VERTEX_UNHIDING):
                 return job_of(job)
             if monotonic() + delay > deadline:
                 raise unavailable("the job is still running; wait again or raise the timeout", Code.DEADLINE_EXCEEDED)

@@ -34,7 +34,7 @@ class VertexState(_OpenEnum):
     DELETING = pb.VERTEX_DELETING
     HIDING = pb.VERTEX_HIDING
     HIDDEN = pb.VERTEX_HIDDEN
-    RESTORING = pb.VERTEX_RESTORING
+    UNHIDING = pb.VERTEX_UNHIDING
 
 
 class TraversalLimit(_OpenEnum):

@@ -43,7 +43,7 @@ GetVertices = Method("Graph/GetVertices", pb.GetVerticesRequest, pb.GetVerticesR
 GetRanking = Method("Graph/GetRanking", pb.GetRankingRequest, pb.GetRankingResponse)
 DeleteVertex = Method("Graph/DeleteVertex", pb.DeleteVertexRequest, pb.VertexJob, write=True)
 HideVertex = Method("Graph/HideVertex", pb.HideVertexRequest, pb.VertexJob, write=True)
-RestoreVertex = Method("Graph/RestoreVertex", pb.RestoreVertexRequest, pb.VertexJob, write=True)
+UnhideVertex = Method("Graph/UnhideVertex", pb.UnhideVertexRequest, pb.VertexJob, write=True)
 ClearEdges = Method("Graph/ClearEdges", pb.ClearEdgesRequest, pb.VertexJob, write=True)
 GetVertexJob = Method("Graph/GetVertexJob", pb.GetVertexJobRequest, pb.VertexJob)
 ListJobs = Method("Graph/ListJobs", pb.ListJobsRequest, pb.ListJobsResponse)

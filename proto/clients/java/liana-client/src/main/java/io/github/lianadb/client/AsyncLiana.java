@@ -233,8 +233,8 @@ public final class AsyncLiana {
     }
 
     public CompletableFuture<VertexJob> unhideVertex(Vertex vertex) {
-        var request = RestoreVertexRequest.newBuilder().setVertex(vertex.toProto()).build();
-        return start(GraphGrpc.getRestoreVertexMethod(), request, VertexJob::fromProto);
+        var request = UnhideVertexRequest.newBuilder().setVertex(vertex.toProto()).build();
+        return start(GraphGrpc.getUnhideVertexMethod(), request, VertexJob::fromProto);
     }
 
     public CompletableFuture<VertexJob> clearEdges(EdgeList list) {

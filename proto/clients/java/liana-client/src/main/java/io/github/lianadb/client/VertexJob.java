@@ -26,7 +26,7 @@ public record VertexJob(Vertex vertex, State state, Instant startTime, long tota
             case VERTEX_DELETING -> State.DELETING;
             case VERTEX_HIDING -> State.HIDING;
             case VERTEX_HIDDEN -> State.HIDDEN;
-            case VERTEX_RESTORING -> State.UNHIDING;
+            case VERTEX_UNHIDING -> State.UNHIDING;
             case VERTEX_STATE_UNSPECIFIED, UNRECOGNIZED -> State.UNKNOWN;
         };
         return new VertexJob(Vertex.fromProto(job.getVertex()), state, Protos.instant(job.getStartTime()),
