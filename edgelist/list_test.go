@@ -6,14 +6,13 @@ import (
 	"maps"
 	"math"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"sync"
 	"testing"
 	"time"
-)
 
-func isLongRun() bool { return os.Getenv("LIANA_LONG") == "1" }
+	"github.com/lianadb/liana/kv/testscale"
+)
 
 // watchPage returns a function that fails the test if p has changed since this call.
 func (s *memStore) watchPage(t *testing.T, p *Page) func() {
@@ -237,7 +236,7 @@ func growAndShrink(t *testing.T, n int, id func(i int) uint64) {
 
 func TestGrowthAndShrinking(t *testing.T) {
 	n := 10_000
-	if isLongRun() {
+	if testscale.Long() {
 		n = 2_000_000
 	}
 	for name, id := range map[string]func(i int) uint64{

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +17,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // These tests check common cache failure modes against a real Redis.
@@ -72,7 +72,7 @@ func TestLateFillIsRejected(t *testing.T) {
 // and the staleness bound, and the cache must match storage at the end.
 func TestManyReadersFewWriters(t *testing.T) {
 	duration := 2 * time.Second
-	if os.Getenv("LIANA_LONG") != "" {
+	if testscale.Long() {
 		duration = 10 * time.Minute
 	}
 	ctx, stop := context.WithCancel(context.Background())
@@ -190,7 +190,7 @@ func TestLargeIDsAndCloseTimes(t *testing.T) {
 // keys intact, and runs only short scripts.
 func TestSharedServer(t *testing.T) {
 	foreign := 100_000
-	if os.Getenv("LIANA_LONG") != "" {
+	if testscale.Long() {
 		foreign = 1_000_000
 	}
 	s := startServer(t, "--rename-command", "KEYS", "", "--rename-command", "FLUSHALL", "", "--rename-command",

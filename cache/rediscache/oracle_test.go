@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,6 +15,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // oracle runs two gateways and a feeder against a real Redis, with clients that verify every
@@ -151,7 +151,7 @@ func (s *server) injectFaults(ctx context.Context, c redis.UniversalClient, done
 // bound. Afterward the cache must match storage.
 func TestOracleOnRedisUnderFaults(t *testing.T) {
 	duration := 3 * time.Second
-	if os.Getenv("LIANA_LONG") != "" {
+	if testscale.Long() {
 		duration = 2 * time.Minute
 	}
 	ctx, stop := context.WithCancel(context.Background())

@@ -1,13 +1,14 @@
 package rediscache
 
 import (
-	"os"
 	"strings"
 	"testing"
+
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 func simSeeds() uint64 {
-	if os.Getenv("LIANA_LONG") != "" {
+	if testscale.Long() {
 		return 10_000
 	}
 	return 150

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -34,7 +35,7 @@ func TestFixturesStayReadable(t *testing.T) {
 		generate(t, filepath.Join("testdata", *generateFlag))
 	}
 	dirs := fixtures(t)
-	if os.Getenv("LIANA_LONG") != "" { // This keeps the generator working between releases.
+	if testscale.Long() { // This keeps the generator working between releases.
 		fresh := filepath.Join(t.TempDir(), "fresh")
 		generate(t, fresh)
 		text, err := os.ReadFile(filepath.Join(dirs[len(dirs)-1], "contents.txt"))

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"testing"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/query"
 	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // modelList returns the model's edges of a list in the given order and window.
@@ -289,7 +289,7 @@ func TestTraversalIsBounded(t *testing.T) {
 	edge(1002, 1001)
 	edge(1003, 1003)
 	many := 50_000
-	if os.Getenv("LIANA_LONG") != "" {
+	if testscale.Long() {
 		many = 1_000_000
 	}
 	for k := range many {

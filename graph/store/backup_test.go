@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand"
-	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -27,6 +26,7 @@ import (
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // savedShard is one shard of an in-memory backup.
@@ -175,7 +175,7 @@ func dumpContent(t testing.TB, store kv.Reader) string {
 // exact counters, although the shards are captured at different times.
 func TestBackupsUnderLoadAreConsistent(t *testing.T) {
 	rounds := uint64(5)
-	if os.Getenv("LIANA_LONG") != "" {
+	if testscale.Long() {
 		rounds = 100
 	}
 	node := storetest.NewNode(t, true, nil)

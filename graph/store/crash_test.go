@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // writeHistory records the last acknowledged state of each edge and the operations in flight.
@@ -115,7 +116,7 @@ func (j *writeHistory) verify(t *testing.T, node *storetest.Node) {
 // as a power loss or a process crash would.
 func TestAcknowledgedWritesSurviveCrashes(t *testing.T) {
 	images := 6
-	if isLongRun() {
+	if testscale.Long() {
 		images = 200
 	}
 	fs := pebbletest.NewCrashFS()

@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // These tests replay a stream of likes and compare each author's likes_received with a model. They
@@ -50,7 +51,7 @@ func loadRatings(t *testing.T) (likes []graph.Mutation) {
 
 func TestLikesReceivedWithRealData(t *testing.T) {
 	t.Parallel()
-	if graphtest.RaceEnabled {
+	if testscale.Race {
 		t.Skip("`make test` runs it without the race detector; the generated stream runs with it")
 	}
 	likes := loadRatings(t)

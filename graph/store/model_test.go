@@ -13,6 +13,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // configVariants returns configurations that must not affect the results of any operation.
@@ -32,7 +33,7 @@ func configVariants() map[string]func(*store.Config) {
 func TestStoreMatchesModel(t *testing.T) {
 	for name, change := range configVariants() {
 		engines := []bool{true, false}
-		if graphtest.RaceEnabled && name != "default" {
+		if testscale.Race && name != "default" {
 			engines = engines[:1] // Skip Pebble; `make test` covers it without the race detector.
 		}
 		for _, mem := range engines {
@@ -50,7 +51,7 @@ func runModel(t *testing.T, node *storetest.Node, seed int64) {
 	m := graphtest.Model{}
 	types := []graph.EdgeType{node.EdgeType("like"), node.EdgeType("follow"), node.EdgeType("published")}
 	steps := 120
-	if graphtest.RaceEnabled && !node.InMemory {
+	if testscale.Race && !node.InMemory {
 		steps = 40
 	}
 	for step := range steps {

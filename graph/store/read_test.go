@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 func TestDestroyedReplicaIsNotLeader(t *testing.T) {
@@ -205,7 +206,7 @@ func TestSlotAndListStats(t *testing.T) {
 // Pagination handles equal timestamps, adjacent timestamps and lists that end at a page boundary.
 func TestPaginationWithEqualTimes(t *testing.T) {
 	n := 1000
-	if isLongRun() {
+	if testscale.Long() {
 		n = 10_000
 	}
 	node := storetest.NewNode(t, true, nil)

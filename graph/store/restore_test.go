@@ -23,6 +23,7 @@ import (
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // restoredSchema returns the schema to install with a backup that has the given schema.
@@ -128,7 +129,7 @@ func newPopulatedNode(t *testing.T) *storetest.Node {
 func TestRestoreReplacesAllShards(t *testing.T) {
 	t.Parallel()
 	a := verifiedArchive(t, takeBackup(newPopulatedNode(t), 1))
-	node := storetest.NewNode(t, graphtest.RaceEnabled, func(c *store.Config) {
+	node := storetest.NewNode(t, testscale.Race, func(c *store.Config) {
 		c.Shards = 3
 		c.MaxStaleness = 10 * time.Millisecond
 	})
@@ -362,11 +363,11 @@ func (s *backupFiles) read(name string) (out []savedShard, err error) {
 func TestBackupRestoreRoundTrip(t *testing.T) {
 	t.Parallel()
 	rounds := 3
-	if os.Getenv("LIANA_LONG") != "" {
+	if testscale.Long() {
 		rounds = 200
 	}
 	fast := func(c *store.Config) { c.MaxStaleness = 10 * time.Millisecond }
-	from, to := storetest.NewNode(t, graphtest.RaceEnabled, fast), storetest.NewNode(t, graphtest.RaceEnabled,
+	from, to := storetest.NewNode(t, testscale.Race, fast), storetest.NewNode(t, testscale.Race,
 		func(c *store.Config) { fast(c); c.Shards = 3 })
 	r, written := rand.New(rand.NewSource(1)), 0
 	files := newBackupFiles(t, r)
@@ -411,12 +412,12 @@ func TestInterruptedRestoreIsAtomic(t *testing.T) {
 	a := verifiedArchive(t, takeBackup(newPopulatedNode(t), 1))
 	want := dumpContent(t, a.store)
 	seeds := int64(1)
-	if os.Getenv("LIANA_LONG") != "" {
+	if testscale.Long() {
 		seeds = 40
 	}
 	for seed := range seeds {
 		r := rand.New(rand.NewSource(seed))
-		node := storetest.NewNode(t, graphtest.RaceEnabled, func(c *store.Config) {
+		node := storetest.NewNode(t, testscale.Race, func(c *store.Config) {
 			c.Shards = 5
 			c.MaxStaleness = 10 * time.Millisecond
 		})

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math"
 	"math/rand"
-	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -20,6 +19,7 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // Backpressure must survive a leader change and a split, so a new sender recomputes its backlog.
@@ -80,13 +80,10 @@ func TestNewSenderKnowsItsBacklog(t *testing.T) {
 	graphtest.Must(t, add())
 }
 
-// isLongRun reports whether tests should use their full-size workloads.
-func isLongRun() bool { return os.Getenv("LIANA_LONG") != "" }
-
 // Many clients add the same edges concurrently, each in a different order.
 func TestConcurrentAddsOfSameEdges(t *testing.T) {
 	clients, pairs := 16, 1024
-	if isLongRun() {
+	if testscale.Long() {
 		clients, pairs = 64, 16384
 	}
 	node := storetest.NewNode(t, false, nil)
@@ -338,7 +335,7 @@ func TestCanceledWritesStayConsistent(t *testing.T) {
 	node := storetest.NewNode(t, false, nil)
 	like := node.EdgeType("like")
 	n := 300
-	if isLongRun() {
+	if testscale.Long() {
 		n = 10_000
 	}
 	var acked sync.Map

@@ -5,11 +5,11 @@ import (
 	"math"
 	"math/big"
 	"math/rand/v2"
-	"os"
 	"testing"
 	"time"
 
 	"github.com/lianadb/liana/kv/expiry"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // model is a reference implementation of State without storage, batches or indexes.
@@ -240,7 +240,7 @@ func (c commitPolicy) run(t *testing.T, cfg Config, seed uint64, ops []op, want 
 func TestStateMatchesModelAcrossCommitsAndRestarts(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	runs := 15
-	if os.Getenv("LIANA_LONG") == "1" {
+	if testscale.Long() {
 		runs = 4000
 	}
 	cfg := testConfig()

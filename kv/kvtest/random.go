@@ -5,20 +5,20 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // testRandom applies random operations to the store and to a Go map, and compares the results. Each
 // subtest's name contains its seed. Set LIANA_LONG=1 to run more seeds and operations.
 func testRandom(t *testing.T, open New) {
 	rounds, steps := 2, 1000
-	if os.Getenv("LIANA_LONG") == "1" {
+	if testscale.Long() {
 		rounds, steps = 100, 10_000
 	}
 	start := uint64(time.Now().UnixNano())

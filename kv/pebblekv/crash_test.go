@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,6 +15,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // script generates a deterministic sequence of batches. Batch n also sets lastKey to n, which
@@ -179,7 +179,7 @@ func (r *crashRun) check(durable uint64) {
 // batches that includes all synced or flushed ones.
 func TestCrashKeepsSyncedBatchesAndAPrefix(t *testing.T) {
 	rounds := 3
-	if os.Getenv("LIANA_LONG") == "1" {
+	if testscale.Long() {
 		rounds = 200
 	}
 	start := uint64(time.Now().UnixNano())

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,6 +15,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // faultRecorder records the errors passed to OnFault.
@@ -199,7 +199,7 @@ func TestOneFailedWriteLosesNothingAcknowledged(t *testing.T) {
 	}
 	// Test every fourth write, starting at a random offset. A long run tests all of them.
 	hit, first, step := 0, time.Now().UnixNano()%4, int64(4)
-	if os.Getenv("LIANA_LONG") == "1" {
+	if testscale.Long() {
 		first, step = 0, 1
 	}
 	for i := first; i < 120; i += step {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -14,13 +13,14 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv/shard/internal/override"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // A follower must catch up with at most two snapshots, even though the log exceeds its size limit
 // several times during a transfer.
 func TestLaggingFollowerCatchesUpUnderLoad(t *testing.T) {
 	writes, counters := int64(30_000), 50_000
-	if os.Getenv("LIANA_LONG") == "1" {
+	if testscale.Long() {
 		writes, counters = 500_000, 500_000
 	}
 	tc := newCluster(t, 3, func(c *NodeConfig) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // crashDisk is the disk of a node: two crashable file systems and a stable store.
@@ -94,7 +95,7 @@ func (c *crashNode) close(t *testing.T) {
 // The node crashes at random times under load, and a random part of the unsynced data survives.
 func TestAcknowledgedCommandsSurvivePowerLoss(t *testing.T) {
 	rounds := 12
-	if os.Getenv("LIANA_LONG") == "1" {
+	if testscale.Long() {
 		rounds = 300
 	}
 	seed := rand.Uint64()

@@ -18,6 +18,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 const killDirEnv = "LIANA_SHARD_KILL_DIR"
@@ -100,7 +101,7 @@ func serveUntilKilled(dir string) {
 
 func TestCommandsApplyExactlyOnceAcrossKills(t *testing.T) {
 	rounds := 6
-	if os.Getenv("LIANA_LONG") == "1" {
+	if testscale.Long() {
 		rounds = 200
 	}
 	dir := t.TempDir()

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -20,6 +19,7 @@ import (
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // splitMachine is a counterMachine whose first "split" command creates childShard with a copy of
@@ -277,7 +277,7 @@ func (tc *splitCluster) victims() []int {
 // once, with the parent's state at the split, and no acknowledged write may be lost.
 func TestSplitSurvivesPowerLoss(t *testing.T) {
 	rounds := 6
-	if os.Getenv("LIANA_LONG") == "1" {
+	if testscale.Long() {
 		rounds = 100
 	}
 	seed := rand.Uint64()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/lianadb/liana/kv/testscale"
 	"github.com/lianadb/liana/server/sink"
 	"github.com/lianadb/liana/server/sink/kafkasink"
 	"github.com/lianadb/liana/server/sink/sinktest"
@@ -58,9 +59,7 @@ func TestKafkaBrokerRestart(t *testing.T) {
 
 // Each broker is killed once, so that the leaders of all partitions and of the checkpoints fail.
 func TestKafkaClusterLosesEachBroker(t *testing.T) {
-	if os.Getenv("LIANA_LONG") == "" {
-		t.Skip("long test: run make test-long")
-	}
+	testscale.RequireLong(t, "the test starts three Kafka brokers")
 	broker, servers := sinktest.StartReplicated(t)
 	m := newModel(t, 1, 1)
 	s, _ := run(t, m.Store, sink.Config{Destination: kafkaBackend(broker)})

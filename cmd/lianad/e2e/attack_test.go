@@ -26,6 +26,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/testenv"
@@ -150,7 +151,7 @@ func TestAttacksOnEveryPort(t *testing.T) {
 	t.Run("oversized and slow", sn.testOversizedRequests)
 	t.Run("idle connections", sn.testIdleConnections)
 	bound := int64(256 << 20)
-	if isLongRun() { // The memory of 10,000 connections is not released immediately.
+	if testscale.Long() { // The memory of 10,000 connections is not released immediately.
 		bound *= 2
 	}
 	if grown := sn.residentBytes() - before; grown > bound {
@@ -234,7 +235,7 @@ func (sn *secureNode) testForgedPeers(t *testing.T) {
 
 func (sn *secureNode) testRandomBytes(t *testing.T) {
 	rounds := 20
-	if isLongRun() {
+	if testscale.Long() {
 		rounds = 1000
 	}
 	var wg sync.WaitGroup
@@ -294,7 +295,7 @@ func (sn *secureNode) testOversizedRequests(t *testing.T) {
 			t.Errorf("%q without a key: %q", sent, got)
 		}
 	}
-	if !isLongRun() {
+	if !testscale.Long() {
 		return
 	}
 	start := time.Now()
@@ -312,7 +313,7 @@ func (sn *secureNode) testOversizedRequests(t *testing.T) {
 // testIdleConnections holds many connections open while an authenticated client sends requests.
 func (sn *secureNode) testIdleConnections(t *testing.T) {
 	n, calls := 200, 300
-	if isLongRun() {
+	if testscale.Long() {
 		n, calls = 10_000, 20_000
 	}
 	baseline := sn.p99(calls)
@@ -343,7 +344,7 @@ func (sn *secureNode) testIdleConnections(t *testing.T) {
 	if grown > 64<<20+int64(n)*96<<10 {
 		t.Errorf("%d idle connections take %d MiB", n, grown>>20)
 	}
-	if isLongRun() && busy > 2*baseline {
+	if testscale.Long() && busy > 2*baseline {
 		t.Errorf("p99 latency is %v with %d idle connections, want at most twice %v", busy, n, baseline)
 	}
 }

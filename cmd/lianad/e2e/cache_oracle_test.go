@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -204,7 +205,7 @@ func (o *cacheOracle) checkCoverage() {
 }
 
 func faultDuration() time.Duration {
-	if isLongRun() {
+	if testscale.Long() {
 		return 4 * time.Minute
 	}
 	return 15 * time.Second

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -73,7 +74,7 @@ func testShardsFailOver(t *testing.T) {
 
 func TestOperationsAreLinearizableUnderFaults(t *testing.T) {
 	duration := time.Minute
-	if isLongRun() {
+	if testscale.Long() {
 		duration = 10 * time.Minute
 	}
 	rng := rand.New(rand.NewSource(seedOf(t, time.Now().UnixNano())))

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -124,7 +125,7 @@ func (d *daemon) check() {
 // be present, request IDs must still deduplicate, and the consistency check must pass.
 func TestAcknowledgedWritesSurviveCrashes(t *testing.T) {
 	kills := 10
-	if isLongRun() {
+	if testscale.Long() {
 		kills = 200
 	}
 	dir := filepath.Join(t.TempDir(), "data")

@@ -376,8 +376,6 @@ func runInProcess(args ...string) (code int, stdout, stderr string) {
 
 func pidText(p *process) string { return fmt.Sprint(p.cmd.Process.Pid) }
 
-func isLongRun() bool { return os.Getenv("LIANA_LONG") != "" }
-
 func user(id uint64) *pb.Vertex { return &pb.Vertex{Type: "user", Id: pb.FormatID(id)} }
 
 func note(id uint64) *pb.Vertex { return &pb.Vertex{Type: "note", Id: pb.FormatID(id)} }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/kv/testscale"
 	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -149,9 +150,7 @@ spec: {storageClassName: ssd, capacity: {storage: 100Gi}, accessModes: [ReadWrit
 `
 
 func TestHelmChartOnAPIServer(t *testing.T) {
-	if !isLongRun() {
-		t.Skip("the test starts a Kubernetes control plane: run make test-long")
-	}
+	testscale.RequireLong(t, "the test starts a Kubernetes control plane")
 	c := startControlPlane(t)
 	objects := kubePrerequisites
 	for i := range 4 {

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
@@ -91,7 +92,7 @@ func retryable(err error) bool {
 // Afterward the forward edges, inverse edges and counts must match the acknowledged writes.
 func TestInverseEdgesSurviveLeaderFailures(t *testing.T) {
 	stops := 20
-	if isLongRun() {
+	if testscale.Long() {
 		stops = 200
 	}
 	tc := startThreeNodes(t)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/peer"
 )
@@ -75,7 +76,7 @@ func TestPartialPartitions(t *testing.T) {
 		storage, gateways int
 	}
 	topologies := []topology{{"three nodes", 3, 0}}
-	if isLongRun() {
+	if testscale.Long() {
 		topologies = append(topologies, topology{"five nodes", 5, 0}, topology{"gateway", 3, 1})
 	}
 	for _, top := range topologies {
@@ -83,7 +84,7 @@ func TestPartialPartitions(t *testing.T) {
 			nc := startNetnsCluster(t, top.storage, top.gateways)
 			nc.setFirewall(t)
 			for i, c := range partitionCases(len(nc.nodes), 0, 0) {
-				if !c.short && !isLongRun() {
+				if !c.short && !testscale.Long() {
 					continue
 				}
 				t.Run(c.name, func(t *testing.T) {
@@ -96,7 +97,7 @@ func TestPartialPartitions(t *testing.T) {
 					nc.runPartitionCase(t, partitionCases(len(nc.nodes), x, y)[i], x)
 				})
 			}
-			if isLongRun() {
+			if testscale.Long() {
 				t.Run("isolation", nc.testIsolation)
 			}
 			nc.awaitBalanced(t)
@@ -179,7 +180,7 @@ func (nc netnsCluster) reportsBrokenLinks(t *testing.T, viewer int, broken func(
 func (nc netnsCluster) awaitRecovery(t *testing.T, when string) {
 	t.Helper()
 	period := 3 * time.Second // longer than a cycle of the leader balancer
-	if isLongRun() {
+	if testscale.Long() {
 		period = 15 * time.Second
 	}
 	start := time.Now()

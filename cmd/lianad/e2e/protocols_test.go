@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -322,7 +323,7 @@ func checkReplay(
 // A write over any protocol must be visible over all others, in exports and in the change stream.
 func TestAllProtocolsMatchModel(t *testing.T) {
 	steps := 120
-	if isLongRun() {
+	if testscale.Long() {
 		steps = 10_000
 	}
 	seed := seedOf(t, time.Now().UnixNano())

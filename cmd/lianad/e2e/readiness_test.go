@@ -16,6 +16,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -208,7 +209,7 @@ func TestNodeIsReadyOnlyAfterCatchingUp(t *testing.T) {
 
 func testNodeIsReadyOnlyAfterCatchingUp(t *testing.T) {
 	likes := uint64(1_000)
-	if isLongRun() {
+	if testscale.Long() {
 		likes = 20_000
 	}
 	tc := startThreeNodes(t)

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -19,7 +20,7 @@ func TestRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 
 func testRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 	watched := 10 * time.Second
-	if isLongRun() {
+	if testscale.Long() {
 		watched = time.Minute
 	}
 	tc := startCluster(t, 4)

@@ -21,6 +21,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -64,7 +65,7 @@ func TestRedisClientCompatibility(t *testing.T) {
 	})
 	t.Run("redis-cli --pipe", func(t *testing.T) {
 		n := 100_000
-		if isLongRun() {
+		if testscale.Long() {
 			n = 1_000_000
 		}
 		out := runRedisTool(t, addr, strings.Repeat("*2\r\n$4\r\nINCR\r\n$4\r\npipe\r\n", n), "redis-cli", "--pipe")
@@ -333,7 +334,7 @@ func (w *respWriter) readReplies(c *respClient, n int) error {
 // After SIGKILL under load, acknowledged increments must be present and rejected ones absent.
 func TestAcknowledgedRESPWritesSurviveCrashes(t *testing.T) {
 	kills := 4
-	if isLongRun() {
+	if testscale.Long() {
 		kills = 100
 	}
 	dir := filepath.Join(t.TempDir(), "data")

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/kv/testscale"
 	"github.com/lianadb/liana/server/testenv"
 )
 
@@ -80,7 +81,7 @@ func soakDuration(t *testing.T) time.Duration {
 		}
 		return d
 	}
-	if isLongRun() && os.Getenv("LIANA_SEED") == "" {
+	if testscale.Long() && os.Getenv("LIANA_SEED") == "" {
 		return 30 * time.Minute
 	}
 	return 0

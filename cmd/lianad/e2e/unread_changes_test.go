@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/sink/sinktest"
 	"github.com/lianadb/liana/server/testenv"
@@ -98,9 +99,7 @@ func TestUnpublishedChangesSurviveAnOutage(t *testing.T) {
 }
 
 func TestArchiveHasNoGapAfterTenMillionLikes(t *testing.T) {
-	if !isLongRun() {
-		t.Skip("long test: run make test-long")
-	}
+	testscale.RequireLong(t, "the test writes 10 million likes")
 	d := startDaemon(t, t.TempDir(), "--shards", "1")
 	round := archiveRound(t, d, nil)
 	d.likeInBatches(0, 10_000_000)

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -84,7 +85,7 @@ func (d *daemon) wantOneLikeEach(n int) {
 // like from every user.
 func TestVertexDeletionResumesAfterCrashes(t *testing.T) {
 	likers := 20_000
-	if isLongRun() {
+	if testscale.Long() {
 		likers = 1_000_000
 	}
 	const note = 7

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/sink/sinktest"
 	"github.com/lianadb/liana/server/testenv"
@@ -178,7 +179,7 @@ func TestWatchAndSinkDeliverEveryChangeOnce(t *testing.T) {
 	}
 	env := &redisFaultEnv{nodes: tc, servers: []*redisServer{server}}
 	injectWatchFaults(t, tc, env, rng)
-	if isLongRun() {
+	if testscale.Long() {
 		for range 40 {
 			all := redisNemeses()[:8] // Exclude eviction, which would delete the streams.
 			all[rng.Intn(len(all))].inject(env, rng)
@@ -214,7 +215,7 @@ func TestWatchAndSinkDeliverEveryChangeOnce(t *testing.T) {
 		}
 		return got.Err()
 	})
-	if consumer.Duplicates > 0 && !isLongRun() { // Only the long run deletes streams.
+	if consumer.Duplicates > 0 && !testscale.Long() { // Only the long run deletes streams.
 		t.Errorf("the streams have %d duplicates", consumer.Duplicates)
 	}
 }

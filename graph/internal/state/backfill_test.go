@@ -3,7 +3,6 @@ package state_test
 import (
 	"fmt"
 	"math/rand"
-	"os"
 	"testing"
 
 	"github.com/lianadb/liana/graph"
@@ -11,6 +10,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // stepBackfill applies the next backfill step of m and reports whether there was one.
@@ -53,10 +53,10 @@ func (s *testCluster) verifyDerivedCounters(sum graph.EdgeType, metric graph.Met
 // must pass while the backfill is in progress.
 func TestRandomBackfillsMatchModel(t *testing.T) {
 	seeds := int64(60)
-	if graphtest.RaceEnabled {
+	if testscale.Race {
 		seeds = 12
 	}
-	if os.Getenv("LIANA_LONG") != "" {
+	if testscale.Long() {
 		seeds = 2000
 	}
 	for seed := range seeds {

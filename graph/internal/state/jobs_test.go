@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand"
-	"os"
 	"slices"
 	"testing"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // jobCluster extends testCluster with a model of the jobs that delete, hide, unhide and clear vertices.
@@ -261,10 +261,10 @@ func (s *jobCluster) finishAndVerify() {
 // hidden endpoint must be intact in both of its lists, and derived counters must match the model.
 func TestRandomJobsMatchModel(t *testing.T) {
 	seeds := int64(150)
-	if graphtest.RaceEnabled {
+	if testscale.Race {
 		seeds = 20
 	}
-	if os.Getenv("LIANA_LONG") != "" {
+	if testscale.Long() {
 		seeds = 3000
 	}
 	for seed := range seeds {

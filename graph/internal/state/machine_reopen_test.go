@@ -3,7 +3,6 @@ package state_test
 import (
 	"fmt"
 	"math/rand"
-	"os"
 	"reflect"
 	"strings"
 	"testing"
@@ -18,6 +17,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // Two sets of state machines apply the same random log. One set keeps running, and the other is
@@ -25,10 +25,10 @@ import (
 // rows must be equal.
 func TestReopenedMachineMatchesRunningMachine(t *testing.T) {
 	seeds := int64(12)
-	if graphtest.RaceEnabled {
+	if testscale.Race {
 		seeds = 3
 	}
-	if os.Getenv("LIANA_LONG") != "" {
+	if testscale.Long() {
 		seeds = 400
 	}
 	applied, ran := map[byte]bool{}, int64(0)

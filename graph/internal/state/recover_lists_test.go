@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand"
-	"os"
 	"testing"
 
 	"github.com/lianadb/liana/edgelist"
@@ -16,6 +15,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // laggingShard simulates a shard whose last entries are in its Raft log but not in its stored
@@ -101,10 +101,10 @@ func (s *testCluster) startAndReplay(l *laggingShard) {
 // keep working afterward.
 func TestLostListsAreRebuiltFromInverseEdges(t *testing.T) {
 	seeds := int64(50)
-	if graphtest.RaceEnabled {
+	if testscale.Race {
 		seeds = 20
 	}
-	if os.Getenv("LIANA_LONG") != "" {
+	if testscale.Long() {
 		seeds = 1000
 	}
 	for seed := range seeds {

@@ -3,7 +3,6 @@ package state_test
 import (
 	"fmt"
 	"math/rand"
-	"os"
 	"reflect"
 	"slices"
 	"testing"
@@ -17,6 +16,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // appliedEntry records a log entry, its results, and the counters and lists after it. The counters
@@ -34,10 +34,10 @@ type appliedEntry struct {
 // matter.
 func TestReplicasAgree(t *testing.T) {
 	seeds := int64(30)
-	if graphtest.RaceEnabled {
+	if testscale.Race {
 		seeds = 5
 	}
-	if os.Getenv("LIANA_LONG") != "" {
+	if testscale.Long() {
 		seeds = 2000
 	}
 	for seed := range seeds {

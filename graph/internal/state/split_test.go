@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand"
-	"os"
 	"testing"
 
 	"github.com/lianadb/liana/graph"
@@ -14,6 +13,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 func (s *testCluster) edgeType(name string) graph.EdgeType {
@@ -409,7 +409,7 @@ func backupRowsWithMark(vertex uint64) []byte {
 // the end, forward edges, inverse edges, totals and derived counters must be consistent.
 func TestRandomSplitsMatchModel(t *testing.T) {
 	seeds := int64(50)
-	if os.Getenv("LIANA_LONG") != "" {
+	if testscale.Long() {
 		seeds = 2000
 	}
 	for seed := range seeds {

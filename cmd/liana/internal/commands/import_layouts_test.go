@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/kv/testscale"
 	"github.com/lianadb/liana/server/testenv"
 )
 
@@ -233,7 +234,7 @@ func TestRepairLimit(t *testing.T) {
 	f, addr := startFake(t)
 	repair := redisArgs(t, "verify", s, addr, "--set", "likes:{user}=user:like:note", "--full", "--repair")
 	liana(append(repair, "--max-repairs", "2")...).expect(t, exitFaults, "3 edges differ", "--max-repairs above 3")
-	if os.Getenv("LIANA_LONG") != "1" {
+	if !testscale.Long() {
 		return
 	}
 	const n = 2*migrate.MaxSuspects + 1

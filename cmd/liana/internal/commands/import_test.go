@@ -14,6 +14,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/datafile"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/kv/testscale"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -293,7 +294,7 @@ func bigFile(n int, bad ...int) string {
 
 // scale returns n if LIANA_LONG=1, and n/50 otherwise.
 func scale(n int) int {
-	if os.Getenv("LIANA_LONG") == "1" {
+	if testscale.Long() {
 		return n
 	}
 	return n / 50

@@ -1,11 +1,11 @@
 package scenario
 
 import (
-	"os"
 	"strings"
 	"testing"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 func TestOverloadSharesOfPeak(t *testing.T) {
@@ -30,7 +30,7 @@ func TestOverloadSharesOfPeak(t *testing.T) {
 func TestOverloadCommand(t *testing.T) {
 	binary := lianadBinary(t)
 	args := []string{"overload", "--lianad", binary}
-	if os.Getenv("LIANA_LONG") == "" {
+	if !testscale.Long() {
 		r := runCommand(t, append(args, "--writers", "2", "--batch", "20", "--traversers", "2", "--warmup", "0s",
 			"--duration", "2s", "--users", "100", "--degree", "5")...)
 		if len(r.Overload) != 2 || r.Overload[0].LeaderChanges == nil ||

@@ -1,10 +1,10 @@
 package scenario
 
 import (
-	"os"
 	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/kv/testscale"
 	"github.com/lianadb/liana/server/testenv"
 )
 
@@ -34,15 +34,8 @@ func TestScaleOutCountsEvents(t *testing.T) {
 	}
 }
 
-func requireLong(t *testing.T) {
-	t.Helper()
-	if os.Getenv("LIANA_LONG") == "" {
-		t.Skip("long test: run make test-long")
-	}
-}
-
 func TestGatewaysReportHitsAndFlush(t *testing.T) {
-	requireLong(t)
+	testscale.RequireLong(t, "the benchmark takes most of a minute")
 	requireRedis(t)
 	r := runCommand(t, "gateways", "--lianad", lianadBinary(t), "--gateways", "1,2", "--shards", "1",
 		"--likes", "4000", "--rounds", "1", "--duration", "500ms")
@@ -67,7 +60,7 @@ func TestGatewaysReportHitsAndFlush(t *testing.T) {
 }
 
 func TestLatencyReportsStallsAndRoundTrips(t *testing.T) {
-	requireLong(t)
+	testscale.RequireLong(t, "the benchmark takes most of a minute")
 	testenv.Root(t)
 	testenv.Program(t, "unshare")
 	r := runCommand(t, "latency", "--lianad", lianadBinary(t), "--rtt", "20ms", "--duration", "1500ms")
