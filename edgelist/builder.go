@@ -78,7 +78,8 @@ func (b *Builder) Add(e Edge) error {
 
 // IsTree reports whether the edges that were added so far need more than one page.
 func (b *Builder) IsTree() bool {
-	return b.head.nextPage > 1 || b.parent != nil && b.head.count > maxInlineEdges
+	tooLongToInline := b.parent != nil && b.head.count > maxInlineEdges
+	return b.head.nextPage > 1 || tooLongToInline
 }
 
 // AddByTime adds the next edge in ByTime order.
@@ -249,8 +250,10 @@ func InspectPage(id PageID, value []byte) (count uint64, isTree bool, err error)
 	}
 	count, isHead := CountFromHead(&p)
 	order := p.kind.order()
+	inLabelIndex := !isHead && id.Order == labelIndex
+	rightOrder := order == id.Order || inLabelIndex
 	switch {
-	case isHead != (id.Num == 0) || order != id.Order && (isHead || id.Order != labelIndex):
+	case isHead != (id.Num == 0) || !rightOrder:
 		return 0, false, corruptf("page %s cannot be of kind %d", id, p.kind)
 	case len(value) > maxPageBytes:
 		return 0, false, corruptf("page %s: size %d exceeds the limit of %d bytes", id, len(value), maxPageBytes)

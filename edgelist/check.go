@@ -143,7 +143,9 @@ func (c *checker) checkSubtree(o Order, num uint32, level uint8, lower Key, uppe
 	rows := decodeRows(p)
 	for i := range rows.n {
 		k := rows.keyAt(o, i)
-		if o.compare(k, lower) < 0 || upper != nil && o.compare(k, *upper) >= 0 {
+		tooLow := o.compare(k, lower) < 0
+		tooHigh := upper != nil && o.compare(k, *upper) >= 0
+		if tooLow || tooHigh {
 			return 0, corruptf("page %s: entry %d (id %d, time %d) is outside the page's key range",
 				id, i, k.ID, k.Time)
 		}

@@ -235,7 +235,12 @@ func (b *block) lowerBound(o Order, k Key) int {
 	lo, hi := 0, b.n
 	for lo < hi {
 		mid := int(uint(lo+hi) >> 1)
-		if t := int64(b.at(colTime, mid)); t < k.Time || t == k.Time && b.at(colID, mid) < k.ID {
+		t := int64(b.at(colTime, mid))
+		less := t < k.Time
+		if t == k.Time {
+			less = b.at(colID, mid) < k.ID
+		}
+		if less {
 			lo = mid + 1
 		} else {
 			hi = mid
@@ -303,7 +308,11 @@ func (r *reader) readBlock(cols, keys columns, props bool) (b block, err error) 
 		c := cols[i]
 		header := r.byte()
 		minlen, width := int(header>>4), header&15
-		if minlen > 8 || width > 8 || c == colChild && (minlen > 4 || width > 4) {
+		maxWidth := 8
+		if c == colChild {
+			maxWidth = 4
+		}
+		if minlen > maxWidth || int(width) > maxWidth {
 			return b, corruptf("invalid column header %#x", header)
 		}
 		b.cols[c] = column{min: readUint(r.take(minlen)), width: width}
@@ -320,7 +329,8 @@ func (r *reader) readBlock(cols, keys columns, props bool) (b block, err error) 
 	for i := range len(keys) {
 		keyWidth += int(b.cols[keys[i]].width)
 	}
-	if r.failed || b.n > 1 && keyWidth == 0 {
+	keysRepeat := b.n > 1 && keyWidth == 0
+	if r.failed || keysRepeat {
 		return b, corruptf("page's column data is too short for %d entries", n)
 	}
 	if props {

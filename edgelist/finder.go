@@ -21,7 +21,8 @@ func (f *Finder) Time(neighbor uint64) (int64, bool, error) {
 		r, ok := head.get(head.find(Key{ID: neighbor}))
 		return r.time, ok, nil
 	}
-	if f.leaf == nil || neighbor < f.lower || f.hasUpper && neighbor >= f.upper {
+	pastLeaf := f.hasUpper && neighbor >= f.upper
+	if f.leaf == nil || neighbor < f.lower || pastLeaf {
 		if err := f.descend(neighbor); err != nil {
 			return 0, false, err
 		}

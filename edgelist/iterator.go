@@ -31,7 +31,10 @@ func (q *Query) windowed() bool { return q.Since != 0 || q.Until != 0 }
 
 // contains reports whether t is in the time window.
 func (q *Query) contains(t int64) bool {
-	return !q.windowed() || t >= q.Since && (t < q.Until || q.Until == math.MaxInt64)
+	if !q.windowed() {
+		return true
+	}
+	return t >= q.Since && (t < q.Until || q.Until == math.MaxInt64)
 }
 
 // bounds returns the start and end of the key range that q selects.
@@ -115,8 +118,10 @@ func (it *Iterator) Next() bool {
 // start positions the iterator before the first edge to return. It seeks by key or, if the query
 // skips edges, by index.
 func (it *Iterator) start() error {
-	if it.q.windowed() && it.q.Since >= it.q.Until && it.q.Until != math.MaxInt64 ||
-		it.lo.compare(it.q.Order, it.hi) >= 0 || it.q.Skip >= it.list.Count() && it.q.Skip > 0 {
+	emptyWindow := it.q.windowed() && it.q.Since >= it.q.Until && it.q.Until != math.MaxInt64
+	emptyRange := it.lo.compare(it.q.Order, it.hi) >= 0
+	skipsAll := it.q.Skip > 0 && it.q.Skip >= it.list.Count()
+	if emptyWindow || emptyRange || skipsAll {
 		it.done = true
 		return nil
 	}

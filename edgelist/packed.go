@@ -36,9 +36,7 @@ type timeHeap struct {
 // timeOrder returns a heap of the keys of p that are between lo and hi in time order.
 func (p *Page) timeOrder(lo, hi gap, desc bool) timeHeap {
 	keys := slices.DeleteFunc(p.timeKeys(), func(k Key) bool {
-		low := timeLess(k, lo.key) || lo.after && k == lo.key
-		high := timeLess(hi.key, k) || !hi.after && k == hi.key
-		return low || high
+		return precedesGap(k, lo) || !precedesGap(k, hi)
 	})
 	h := timeHeap{keys: keys, desc: desc}
 	for i := len(h.keys)/2 - 1; i >= 0; i-- {
@@ -76,7 +74,20 @@ func (h *timeHeap) less(i, j int) bool {
 	return timeLess(h.keys[i], h.keys[j])
 }
 
-func timeLess(a, b Key) bool { return a.Time < b.Time || a.Time == b.Time && a.ID < b.ID }
+func timeLess(a, b Key) bool {
+	if a.Time != b.Time {
+		return a.Time < b.Time
+	}
+	return a.ID < b.ID
+}
+
+// precedesGap reports whether k comes before g in time order.
+func precedesGap(k Key, g gap) bool {
+	if k == g.key {
+		return g.after
+	}
+	return timeLess(k, g.key)
+}
 
 func (h *timeHeap) down(i int) {
 	for {

@@ -93,7 +93,8 @@ func (t *table) at(i int) row {
 	cols := t.kind.columns()
 	for j := range len(cols) {
 		c := cols[j]
-		switch v := t.cols[c][i]; c {
+		v := t.cols[c][i]
+		switch c {
 		case colTime:
 			r.time = int64(v)
 		case colChild:

@@ -123,8 +123,11 @@ func (w *Writer) treeUpdate(n row) (row, bool, error) {
 		return row{}, false, err
 	}
 	old, ok := w.path[len(w.path)-1].page.get(at)
-	if !ok || old.time == n.time && bytes.Equal(old.props, n.props) {
-		return old, ok, nil
+	if !ok {
+		return old, false, nil
+	}
+	if old.time == n.time && bytes.Equal(old.props, n.props) {
+		return old, true, nil
 	}
 	if err := w.modifyLeaf(ByID, at, 0, func(p *Page) { p.put(at, n) }); err != nil {
 		return row{}, false, err
