@@ -151,7 +151,8 @@ func (r *Repository) pruneSegments(
 	}
 	keepFrom := map[string]int64{}     // commit times by cluster ID
 	for cluster, all := range chains { // any order: the clusters are independent
-		if keepFrom[cluster] = all[0].Last().Time; slices.Contains(removeClusters, cluster) {
+		keepFrom[cluster] = all[0].Last().Time
+		if slices.Contains(removeClusters, cluster) {
 			keepFrom[cluster] = math.MaxInt64
 		}
 		for _, m := range retained[cluster] {

@@ -175,7 +175,8 @@ func (d *dirStorage) List(
 			if err != nil {
 				break
 			}
-			if name := path.Join(dir, e.Name()); !e.IsDir() {
+			name := path.Join(dir, e.Name())
+			if !e.IsDir() {
 				err = visit(name, e.Size())
 			} else if recursive {
 				err = d.List(ctx, name, true, visit)

@@ -56,7 +56,8 @@ func (w *ShardWriter) Add(ctx context.Context, b Block, content []byte) error {
 
 func (w *ShardWriter) put(ctx context.Context, b *Block, content []byte) error {
 	stored, added, err := w.repo.Put(ctx, content)
-	if b.StoredBytes = stored; added {
+	b.StoredBytes = stored
+	if added {
 		w.written.Add(stored)
 	}
 	return err
@@ -67,8 +68,11 @@ func (w *ShardWriter) Flush(ctx context.Context) error {
 	if w.uploads == nil {
 		return nil
 	}
-	entries, err := w.entries, w.uploads.Wait()
-	if w.entries, w.uploads = entries[:0], nil; err != nil {
+	err := w.uploads.Wait()
+	w.uploads = nil
+	entries := w.entries
+	w.entries = entries[:0]
+	if err != nil {
 		return err
 	}
 	if err := ctx.Err(); err != nil {

@@ -137,7 +137,8 @@ func (r *Repository) planPrune(
 		for i := range m.Shards {
 			m.Shards[i].Index = nil
 		}
-		if plan.manifests[id] = append(plan.manifests[id], m); len(backups[id]) == 1 {
+		plan.manifests[id] = append(plan.manifests[id], m)
+		if len(backups[id]) == 1 {
 			plan.clusters = append(plan.clusters, id)
 		}
 	}

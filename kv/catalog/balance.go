@@ -171,7 +171,8 @@ func (l *layout) findMovable(from, to int) int {
 		if !l.canMove(k, from, to) {
 			continue
 		}
-		if best = k; !l.isLeader(&l.shards[k], from) {
+		best = k
+		if !l.isLeader(&l.shards[k], from) {
 			break
 		}
 	}

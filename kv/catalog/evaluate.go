@@ -107,7 +107,8 @@ func (w *state) nodeChange(n Node) (change, error) {
 		return nil, rejectf("%w", err)
 	}
 	if old := w.m.Node(n.ID); old != nil {
-		if n.Changed = old.Changed; n == *old {
+		n.Changed = old.Changed
+		if n == *old {
 			return nil, nil
 		}
 	}
@@ -290,7 +291,8 @@ func (w *state) finishMove(s Shard) (change, error) {
 			ShardName(s.ID), v.To)
 	}
 	arrived := Replica{Node: v.To, ID: v.ID}
-	switch i := s.ReplicaIndex(v.From); {
+	i := s.ReplicaIndex(v.From)
+	switch {
 	case v.From == "":
 		s.Replicas = append(s.Replicas, arrived)
 	case v.To == "":

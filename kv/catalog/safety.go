@@ -45,7 +45,9 @@ func StartableSteps(m *Map, plan Plan, status ClusterStatus, limits Limits) []St
 		}
 		full := limits.Total > 0 && total >= limits.Total
 		for _, node := range participants(s, step.To, step.Next, status) {
-			full = full || limits.PerNode > 0 && load[node] >= limits.PerNode
+			if limits.PerNode > 0 && load[node] >= limits.PerNode {
+				full = true
+			}
 		}
 		// Mark the shard as considered even if this step cannot start yet, so that the shard's later
 		// steps do not start before this one.
@@ -233,8 +235,8 @@ func lostQuorumMessage(s *Shard, status ClusterStatus) string {
 	slices.Sort(unreachable)
 	n, live := len(s.Replicas), reachableReplicas(s, status)
 	which := "it"
-	if need := quorum(n) - live; len(unreachable) > 1 {
-		which = fmt.Sprintf("%d of them", need)
+	if len(unreachable) > 1 {
+		which = fmt.Sprintf("%d of them", quorum(n)-live)
 	}
 	return fmt.Sprintf("%s has lost quorum: %d of its %d replicas are reachable, and it needs %d to elect a leader. "+
 		"Unreachable nodes: %s. Bring %s back with the original data directory (the address may change), "+

@@ -61,7 +61,9 @@ func (m *Map) validateHeader() error {
 		return fmt.Errorf("schema has %d bytes, must be at most %d", len(m.Schema), MaxSchema)
 	case len(m.Keys) > MaxKeys:
 		return fmt.Errorf("encoded API keys have %d bytes, must be at most %d", len(m.Keys), MaxKeys)
-	case m.KeysVersion > m.Version || m.KeysVersion == 0 && len(m.Keys) > 0:
+	case m.KeysVersion == 0 && len(m.Keys) > 0:
+		return fmt.Errorf("API keys have no version in map version %d", m.Version)
+	case m.KeysVersion > m.Version:
 		return fmt.Errorf("invalid API keys version %d in map version %d", m.KeysVersion, m.Version)
 	case m.DeletionVersion > m.Version:
 		return fmt.Errorf("invalid node deletion version %d in map version %d", m.DeletionVersion, m.Version)

@@ -97,7 +97,8 @@ func (e *Edit) Evaluate(old Counter, now int64) (EditResult, Counter) {
 	case e.Kind == Put && !bounds.Contains(e.Value):
 		outcome = Capped
 	case e.Kind == Put:
-		if next.Value, next.Exists = e.Value, true; !e.KeepExpiry {
+		next.Value, next.Exists = e.Value, true
+		if !e.KeepExpiry {
 			next.ExpireAt = e.ExpireAt
 		}
 	case e.Kind == Expire:
@@ -106,7 +107,8 @@ func (e *Edit) Evaluate(old Counter, now int64) (EditResult, Counter) {
 	if outcome != Applied || e.Kind == Read {
 		return EditResult{Before: old, Value: old.Value, Outcome: outcome}, old
 	}
-	if e.Kind == Remove || next.ExpireAt != 0 && next.ExpireAt <= now {
+	expired := next.ExpireAt != 0 && next.ExpireAt <= now
+	if e.Kind == Remove || expired {
 		next = Counter{}
 	}
 	return EditResult{Before: old, Value: next.Value, Outcome: Applied, Changed: old.Exists || next.Exists}, next

@@ -29,8 +29,10 @@ func ParseRow(b []byte) (Row, error) {
 	if len(b) < rowTrailer {
 		return Row{}, kv.Corruptionf("counter row is too short (%d bytes)", len(b))
 	}
-	body, n, version := b[:len(b)-rowTrailer], int(b[len(b)-2]), b[len(b)-1]
-	if n < 1 || n > MaxFields || (version != rowPlain && version != rowExpiring) {
+	body := b[:len(b)-rowTrailer]
+	n, version := int(b[len(b)-2]), b[len(b)-1]
+	knownVersion := version == rowPlain || version == rowExpiring
+	if n < 1 || n > MaxFields || !knownVersion {
 		return Row{}, kv.Corruptionf("counter row has invalid field count %d or version %d", n, version)
 	}
 	r := Row{raw: b, n: n}

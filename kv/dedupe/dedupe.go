@@ -200,8 +200,11 @@ func (t *Table) setKey(req Request) (name []byte) {
 
 // AppendName appends the part of a record's key that follows Config.RecordPrefix.
 func (id *ID) AppendName(b []byte) []byte {
-	if b = append(append(b, byte(len(id.Request))), id.Request...); id.Request == "" {
-		b = binary.BigEndian.AppendUint64(append(b, id.Writer[:]...), id.Sequence)
+	b = append(b, byte(len(id.Request)))
+	b = append(b, id.Request...)
+	if id.Request == "" {
+		b = append(b, id.Writer[:]...)
+		b = binary.BigEndian.AppendUint64(b, id.Sequence)
 	}
 	return binary.BigEndian.AppendUint32(b, id.Ordinal)
 }
@@ -247,7 +250,8 @@ func (t *Table) read(key []byte) (rec record, found bool, err error) {
 		row, err = t.view.Get(t.buf[:0], key)
 		t.buf = row
 	}
-	if found && row == nil || errors.Is(err, kv.ErrNotFound) {
+	deleted := found && row == nil
+	if deleted || errors.Is(err, kv.ErrNotFound) {
 		return rec, false, nil
 	}
 	if err == nil {

@@ -153,8 +153,10 @@ func (s *writerSet) save(req *Request, clk Clock, result []byte, limit int) bool
 	}
 	s.markDirty(req.id.Writer, w)
 	s.bytes -= w.size()
-	if w.saved = clk.Elapsed; w.sequence != req.id.Sequence {
-		w.sequence, w.items, w.results = req.id.Sequence, w.items[:0], w.results[:0]
+	w.saved = clk.Elapsed
+	if w.sequence != req.id.Sequence {
+		w.sequence = req.id.Sequence
+		w.items, w.results = w.items[:0], w.results[:0]
 		if cap(w.items) > reusedItems {
 			w.items, w.results = nil, nil
 		}

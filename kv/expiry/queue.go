@@ -179,7 +179,9 @@ func (q *Queue) pop(slot uint16, trigger, until int64, limit int) (int, error) {
 	}
 	for i, key := range keys {
 		// The first entry that stays is now the slot's oldest, so its time becomes the bound.
-		if *b = q.scannedTime(key); *b > until || i == limit || (i == 0 && *b > trigger) {
+		*b = q.scannedTime(key)
+		tooEarly := i == 0 && *b > trigger
+		if *b > until || i == limit || tooEarly {
 			return i, nil
 		}
 		q.pending.ReplaceOrInsert(write{key, true})
@@ -197,10 +199,11 @@ func (q *Queue) scan(slot uint16, n int, until int64) ([][]byte, error) {
 	q.lower, q.upper = q.keys.appendKey(q.lower[:0], slot, *q.bound(slot)), q.keys.appendEnd(q.upper[:0], slot)
 	var found [][]byte
 	q.pending.AscendRange(write{key: q.lower}, write{key: q.upper}, func(w write) bool {
-		if !w.deleted {
-			found = append(found, w.key)
+		if w.deleted {
+			return true
 		}
-		return w.deleted || len(found) < n && q.scannedTime(w.key) <= until
+		found = append(found, w.key)
+		return len(found) < n && q.scannedTime(w.key) <= until
 	})
 	stored, err := q.scanView(n, until)
 	found = append(found, stored...)

@@ -120,10 +120,10 @@ func testReplaceSpans(t *testing.T, open New) {
 			for _, key := range c.set {
 				pairs = append(pairs, string(key), "w")
 			}
-			err, want := replace(t, s, c.parts, c.rows, pairs...), c.want
-			if !errors.Is(err, c.err) || c.err == nil && err != nil {
+			if err := replace(t, s, c.parts, c.rows, pairs...); !errors.Is(err, c.err) {
 				t.Errorf("Replace: got error %v, want %v", err, c.err)
 			}
+			want := c.want
 			if c.err != nil {
 				want = initialContent
 			}

@@ -65,7 +65,9 @@ func (r *replacement) Set(key, value []byte) error {
 	if err != nil {
 		return err
 	}
-	if r.table == nil || span != r.span || span == 0 && r.table.Raw().EstimatedSize() > tableBytes {
+	sameSpan := r.table != nil && span == r.span
+	full := sameSpan && span == 0 && r.table.Raw().EstimatedSize() > tableBytes
+	if !sameSpan || full {
 		if err := r.startTable(span); err != nil {
 			return err
 		}

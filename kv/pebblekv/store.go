@@ -151,7 +151,8 @@ func (s *Store) get(r pebble.Reader, dst, key []byte) ([]byte, error) {
 	if err == nil {
 		dst = append(dst, v...)
 	}
-	if cerr := closer.Close(); err == nil {
+	cerr := closer.Close()
+	if err == nil {
 		err = cerr
 	}
 	if err != nil {

@@ -120,7 +120,8 @@ func verifyNewestWAL(fs vfs.FS, dir string, mark syncMark, log *slog.Logger) err
 	}
 	path := fs.PathJoin(dir, fmt.Sprintf("%06d.log", mark.FileNumber))
 	valid, intact, err := verifyRecords(fs, path, mark, log)
-	if errors.Is(err, os.ErrNotExist) || err == nil && !intact {
+	damaged := err == nil && !intact
+	if errors.Is(err, os.ErrNotExist) || damaged {
 		return &CorruptWALError{Path: path, Valid: valid, Synced: max(mark.Length, valid)}
 	}
 	return err

@@ -119,8 +119,9 @@ func (c *NodeConfig) setDefaults() {
 
 func (c *NodeConfig) validate() error {
 	l := c.Limits
+	lacksPath := c.StablePath == "" && !c.InMemory
 	switch {
-	case c.State == nil || c.Log == nil || c.StablePath == "" && !c.InMemory:
+	case c.State == nil || c.Log == nil || lacksPath:
 		return errors.New("shard: State, Log and StablePath are required")
 	case len(c.NodeID) > maxNodeID || !regexp.MustCompile(`^[A-Za-z0-9._-]*$`).MatchString(c.NodeID):
 		return fmt.Errorf("shard: node ID %q is invalid: use at most %d letters, digits, '.', '_' and '-'",

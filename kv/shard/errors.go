@@ -51,7 +51,10 @@ var (
 // must be rebuilt from the leader. It returns false for rows that are unreadable because a newer
 // version of Liana wrote them, since a rebuild would copy the same rows again.
 func IsCorrupt(err error) bool {
-	return errors.Is(err, kv.ErrCorruption) && !errors.Is(err, snapshot.ErrUnknownRow) || errors.Is(err, ErrLogLost)
+	if errors.Is(err, ErrLogLost) {
+		return true
+	}
+	return errors.Is(err, kv.ErrCorruption) && !errors.Is(err, snapshot.ErrUnknownRow)
 }
 
 // proposalError maps a Raft error to kv.ErrNotLeader if the entry was certainly not appended, and

@@ -144,7 +144,10 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 			return err
 		}
 	}
-	if s.unwritten < s.policy.minEntries || !configChanged && s.publishUnwritten() {
+	if s.unwritten < s.policy.minEntries {
+		return nil
+	}
+	if !configChanged && s.publishUnwritten() {
 		return nil
 	}
 	return s.writeBatch()

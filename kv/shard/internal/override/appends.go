@@ -108,9 +108,8 @@ func serveAppends(conns *transport.Conns, handle func(req any) raft.RPCResponse)
 		}
 		var b []byte
 		if resp, ok := result.Response.(*raft.AppendEntriesResponse); ok {
-			if b = append(binary.AppendUvarint(b, resp.Term), 0); resp.Success {
-				b[len(b)-1] = 1
-			}
+			b = binary.AppendUvarint(b, resp.Term)
+			b = wire.AppendBool(b, resp.Success)
 		}
 		a.Respond(b, cmp.Or(err, result.Error))
 	}

@@ -74,7 +74,12 @@ func (t *raftTransport) admitCandidate(candidate []byte, index, term uint64) (vo
 	if len(candidate) == 0 || len(known) == 0 || slices.Contains(known, string(candidate)) {
 		return nil
 	}
-	if lastIndex, lastTerm := t.lastEntry(); term < lastTerm || term == lastTerm && index <= lastIndex {
+	lastIndex, lastTerm := t.lastEntry()
+	hasNewerLog := term > lastTerm
+	if term == lastTerm {
+		hasNewerLog = index > lastIndex
+	}
+	if !hasNewerLog {
 		return nil
 	}
 	return []byte(known[0])

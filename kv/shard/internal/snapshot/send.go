@@ -30,7 +30,8 @@ func (o *Outgoing) Close() error {
 
 func (o *Outgoing) closeView() error {
 	v := o.View
-	if o.View = nil; v == nil {
+	o.View = nil
+	if v == nil {
 		return nil
 	}
 	return v.Close()

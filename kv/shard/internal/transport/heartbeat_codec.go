@@ -68,7 +68,8 @@ func decodeHeartbeats(b []byte) (timestamp uint64, heartbeats []Heartbeat, err e
 func encodeResults(timestamp uint64, results []HeartbeatResult) []byte {
 	b := binary.AppendUvarint(nil, timestamp)
 	for _, r := range results {
-		if b = wire.AppendBool(b, r.Err != nil); r.Err != nil {
+		b = wire.AppendBool(b, r.Err != nil)
+		if r.Err != nil {
 			text := r.Err.Error()
 			b = wire.AppendBytes(b, text[:min(len(text), maxStringBytes)])
 			continue

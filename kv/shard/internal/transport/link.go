@@ -123,7 +123,8 @@ func (l *link) complete(_ uint32, id uint64, failure string, response []byte) {
 		done(response, nil)
 	}
 	var deadline time.Time
-	if delete(l.pending, id); len(l.pending) > 0 {
+	delete(l.pending, id)
+	if len(l.pending) > 0 {
 		deadline = time.Now().Add(Timeout)
 	}
 	_ = l.SetReadDeadline(deadline) // It fails only if the link is closed.
