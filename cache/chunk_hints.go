@@ -29,9 +29,14 @@ func (h *chunkHints) preferChunk(hash uint64) bool { return h.cell(hash).Load() 
 // observe uses e, the entry that a HasEdge query just loaded, to record whether later queries
 // should try the bitmap (Chunk) first. hash is the hash of the Chunk's key.
 func (h *chunkHints) observe(kind Kind, e *Entry, hash uint64) {
-	if kind == KindWindow && (e.IsZero() || len(e.Window.Edges) < minLongWindowEdges && e.Window.Complete() ||
-		!e.Window.isDense()) {
-		return
+	if kind == KindWindow {
+		if e.IsZero() {
+			return
+		}
+		short := len(e.Window.Edges) < minLongWindowEdges && e.Window.Complete()
+		if short || !e.Window.isDense() {
+			return
+		}
 	}
 	cell := h.cell(hash)
 	old, hint := cell.Load(), hash|1

@@ -256,7 +256,10 @@ func (b *batch) key(i int, first bool) (Key, bool) {
 	case q.Kind == graph.LookupExists:
 		// Only the source vertex's outgoing list is authoritative for whether an edge exists. Incoming
 		// lists are updated asynchronously, so even a freshly cached one can be missing the edge.
-		if q.List.Dir == graph.In && !b.allowInverse || !first && !state.tryOther {
+		if q.List.Dir == graph.In && !b.allowInverse {
+			return Key{}, false
+		}
+		if !first && !state.tryOther {
 			return Key{}, false
 		}
 		chunk := ChunkKey(state.slot.slot, q.List, q.Neighbor)
@@ -322,7 +325,8 @@ func (b *batch) readFromCache(ctx context.Context, first bool) error {
 func (b *batch) resolve(i int, req *Request, e *Entry, hits, notCovered *uint64) {
 	state := &b.states[i]
 	if b.qs[i].Kind == graph.LookupExists {
-		state.tryOther = req.Key.Kind == KindChunk || e.Window != nil && e.Window.isDense()
+		denseWindow := e.Window != nil && e.Window.isDense()
+		state.tryOther = req.Key.Kind == KindChunk || denseWindow
 		b.r.hints.observe(req.Key.Kind, e, state.hash)
 	}
 	switch {

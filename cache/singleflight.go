@@ -103,10 +103,10 @@ func (f *SingleFlight) loadOrJoin(
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
-		switch {
-		case fl.failed || !fl.entry.IsZero() && !fl.entry.At.Covers(reqs[i].Min):
+		stale := !fl.entry.IsZero() && !fl.entry.At.Covers(reqs[i].Min)
+		if fl.failed || stale {
 			retry = append(retry, i)
-		default:
+		} else {
 			got[i] = fl.entry
 		}
 	}

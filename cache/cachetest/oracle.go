@@ -32,7 +32,8 @@ func evaluate(q *Query, edges []cache.Edge, value cache.Field) Result {
 		skip := q.Page.Skip
 		for i := len(edges) - 1; i >= 0; i-- {
 			e := edges[i]
-			if !in(e) || q.Page.From != nil && e.Compare(*q.Page.From) >= 0 {
+			onEarlierPage := q.Page.From != nil && e.Compare(*q.Page.From) >= 0
+			if !in(e) || onEarlierPage {
 				continue
 			}
 			if skip > 0 {

@@ -111,7 +111,8 @@ func (r *Reader) lookup(
 	}
 	t, err := r.Lookup(ctx, graph.ReadOptions{Token: &opt.Token}, lookups, qs[batch[0]].window(), found)
 	for j, i := range batch {
-		switch f := found[j]; qs[i].Kind {
+		f := found[j]
+		switch qs[i].Kind {
 		case CountEdges:
 			results[i] = Result{Count: uint64(f.Value)}
 		case GetEdge:
@@ -161,8 +162,10 @@ func (s lookupStorage) Lookup(
 	}
 	t, err := s.Read(ctx, Options{Token: *ro.Token}, qs, results)
 	for i, r := range results {
-		if found[i] = (graph.LookupResult{Found: r.Found, Value: r.Value + int64(r.Count)}); qs[i].Kind == GetEdge {
+		if qs[i].Kind == GetEdge {
 			found[i] = graph.LookupResult{Found: r.Found, Time: r.Value}
+		} else {
+			found[i] = graph.LookupResult{Found: r.Found, Value: r.Value + int64(r.Count)}
 		}
 	}
 	return &t, err

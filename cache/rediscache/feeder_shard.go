@@ -318,8 +318,10 @@ func (s *shardFeeder) advanceIdleSlots(ctx context.Context, to graph.Position) e
 		if sl.lastUncached > sl.header.applied {
 			interval = min(interval, uncachedAdvanceInterval)
 		}
-		if !sl.known || sl.header.applied >= to || sl.readThrough < to ||
-			!sl.advancedAt.IsZero() && now.Sub(sl.advancedAt) < interval {
+		if !sl.known || sl.header.applied >= to || sl.readThrough < to {
+			continue
+		}
+		if !sl.advancedAt.IsZero() && now.Sub(sl.advancedAt) < interval {
 			continue
 		}
 		calls = append(calls, s.pushCall(i, sl.header, to, nil))

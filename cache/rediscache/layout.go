@@ -124,7 +124,8 @@ func (s *entryDecoder) decode(k cache.Kind, b []byte, n int) (e cache.Entry, err
 	switch k {
 	case cache.KindRow:
 		row := allocFrom(&s.rows, n)
-		if row.Bytes = b[numberSize:]; !row.Valid() {
+		row.Bytes = b[numberSize:]
+		if !row.Valid() {
 			return e, corruptf("cached vertex counters %x are malformed", row.Bytes)
 		}
 		e.Row = row
@@ -148,7 +149,8 @@ func decodeWindow(b []byte) (*cache.Window, error) {
 	}
 	flags, size := b[numberSize], len(b)
 	partial := flags&flagPartial != 0
-	if flags > flagProps|flagPartial || partial && size < windowHeader+partialHeaderSize {
+	truncated := partial && size < windowHeader+partialHeaderSize
+	if flags > flagProps|flagPartial || truncated {
 		return nil, corruptf("cached edge list has invalid length %d or flags %#x", size, flags)
 	}
 	w := &cache.Window{HasProps: flags&flagProps != 0}

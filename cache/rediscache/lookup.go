@@ -81,7 +81,8 @@ func (l *lookup) fetch(ctx context.Context, indexes []int) (retry []int) {
 	}
 	for j, r := range l.t.do(ctx, calls) {
 		for at := 0; at < len(calls[j].keys); at += 1 + len(group) {
-			if group, indexes = l.cutSlot(indexes); r.err != nil {
+			group, indexes = l.cutSlot(indexes)
+			if r.err != nil {
 				l.setOutcome(group, unavailable)
 			} else if !l.decodeGroup(group, r.values[at], r.values[at+1:]) {
 				l.setOutcome(group, uninitialized) // This remains if the nonce changes on every attempt.
@@ -174,11 +175,16 @@ func (l *lookup) fillable(i int) bool {
 // limits. Queries whose entries are not selected bypass the cache.
 func (l *lookup) selectLoads() (indexes []int) {
 	for i, m := range l.outcomes {
-		switch key := &l.reqs[i].Key; {
 		// While Redis is down, the memory tier can still cache the entry.
-		case m != absent && m != corrupt && (m != unavailable || l.storedOnly):
+		forMemoryTier := m == unavailable && !l.storedOnly
+		if m != absent && m != corrupt && !forMemoryTier {
+			continue
+		}
+		switch key := &l.reqs[i].Key; {
+		case len(indexes) == cache.MaxLoads:
+			l.t.stats.Throttled.Add(1)
 		// Loading a row is not rate limited, because it costs little more than an uncached query.
-		case len(indexes) == cache.MaxLoads || key.Kind != cache.KindRow && !l.t.rebuilds.Allow(*key):
+		case key.Kind != cache.KindRow && !l.t.rebuilds.Allow(*key):
 			l.t.stats.Throttled.Add(1)
 		default:
 			indexes = append(indexes, i)

@@ -73,10 +73,13 @@ func parseMGetReply(text []byte) ([][]byte, error) {
 	}
 	values := make([][]byte, n)
 	for i := range values {
-		if kind, rest, text, ok = cutLine(text); !ok || kind != '$' && kind != '_' {
+		kind, rest, text, ok = cutLine(text)
+		stringOrNull := kind == '$' || kind == '_'
+		if !ok || !stringOrNull {
 			return nil, fmt.Errorf("%w: cannot parse the value at index %d", errMalformedReply, i)
 		}
-		if kind == '_' || len(rest) == 2 && rest[0] == '-' {
+		nullInRESP2 := len(rest) == 2 && rest[0] == '-'
+		if kind == '_' || nullInRESP2 {
 			continue
 		}
 		size, err := strconv.Atoi(string(rest))

@@ -70,7 +70,11 @@ func (s *scanner) beginValue(line []byte) (ended bool, err error) {
 	}
 	digits, whole := bytes.CutSuffix(line[1:], []byte("\r\n"))
 	n, err := strconv.ParseInt(string(digits), 10, 64)
-	if err != nil || !whole || n < -1 || n == -1 && line[0] != '$' && line[0] != '*' {
+	minLength := int64(0)
+	if line[0] == '$' || line[0] == '*' {
+		minLength = -1 // RESP2 encodes null in this way.
+	}
+	if err != nil || !whole || n < minLength {
 		return false, errors.New("reply header has an invalid length")
 	}
 	if n == -1 {
