@@ -80,11 +80,14 @@ func Join[K comparable, T any](ctx context.Context, key K, item T, run func(cont
 
 // admit adds a call with the given deadline, unless that differs too much from the first call's.
 func (b *batch) admit(deadline, received time.Time) bool {
-	if deadline.IsZero() != b.deadline.IsZero() ||
-		!deadline.IsZero() && deadline.Sub(b.deadline).Abs() > deadline.Sub(received)/deadlineTolerance {
+	if deadline.IsZero() != b.deadline.IsZero() {
 		return false
 	}
-	if b.live++; deadline.Before(b.ctx.Until) {
+	if !deadline.IsZero() && deadline.Sub(b.deadline).Abs() > deadline.Sub(received)/deadlineTolerance {
+		return false
+	}
+	b.live++
+	if deadline.Before(b.ctx.Until) {
 		b.ctx.Until = deadline
 	}
 	return true

@@ -142,7 +142,8 @@ func (s *clientStream) abandon(call *clientCall, err error) {
 func (s *clientStream) sendLoop() {
 	var frame pb.CallFrame
 	for s.waitForRecords() {
-		if frame.Records = s.dequeue(frame.Records[:0]); s.rpc.Send(&frame) != nil {
+		frame.Records = s.dequeue(frame.Records[:0])
+		if s.rpc.Send(&frame) != nil {
 			return
 		}
 	}

@@ -294,15 +294,19 @@ func (s *serverStream) sendLoop() {
 	timeout := time.AfterFunc(maxSendTime, s.abort)
 	timeout.Stop()
 	var frame pb.CallFrame
-	var err error
+	failed := false
 	for last := false; !last; {
-		if frame.Records, last = s.nextFrame(frame.Records[:0]); err != nil {
+		frame.Records, last = s.nextFrame(frame.Records[:0])
+		if failed {
 			continue
 		}
 		timeout.Reset(maxSendTime)
-		if err = s.rpc.Send(&frame); !timeout.Stop() {
+		err := s.rpc.Send(&frame)
+		if !timeout.Stop() {
 			return // abort ends the stream.
-		} else if err != nil {
+		}
+		if err != nil {
+			failed = true
 			s.drain(err)
 		}
 	}

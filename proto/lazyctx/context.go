@@ -68,11 +68,13 @@ func (c *Context) Done() <-chan struct{} { return c.standard().Done() }
 
 // Err implements context.Context.
 func (c *Context) Err() error {
-	if c.created.Load() || c.canceled.Load() || !c.Until.IsZero() && time.Until(c.Until) <= 0 {
+	if c.created.Load() || c.canceled.Load() || c.expired() {
 		return c.standard().Err()
 	}
 	return c.Parent.Err()
 }
+
+func (c *Context) expired() bool { return !c.Until.IsZero() && time.Until(c.Until) <= 0 }
 
 // Value delegates to the standard context if that has been created. This lets package context link
 // derived contexts to it directly, instead of starting a goroutine for each.

@@ -144,10 +144,13 @@ func (c *Conn) newCall(name string, opts []grpc.CallOption) call {
 // request may have reached a node.
 func (c *call) send(ctx context.Context, try func(*channel) (sent bool)) (sent bool) {
 	if c.balanced {
+		sent = try(c.conn.ready)
 		// If no node is ready, fall back to any reachable node. That node may still serve some shards,
 		// or can at least return a more specific error. gRPC fails the waiting calls before it changes
 		// the channel's state, so the state may still be Connecting instead of TransientFailure.
-		sent = try(c.conn.ready) || ctx.Err() == nil && c.conn.ready.GetState() != connectivity.Ready && try(c.conn.all)
+		if !sent && ctx.Err() == nil && c.conn.ready.GetState() != connectivity.Ready {
+			sent = try(c.conn.all)
+		}
 	} else {
 		sent = try(c.conn.first)
 	}

@@ -142,12 +142,16 @@ func (c *Client) CountEdgesBatch(ctx context.Context, list List, vertices []Vert
 func vertexBatch(vertices []Vertex) *pb.VertexBatch {
 	packed := make([]uint64, 0, len(vertices))
 	for _, v := range vertices {
-		// An ID with a leading zero may be a string ID, which differs from the ID without the zero.
 		id := pb.IntID(v.ID)
-		if id == math.MaxUint64 || v.ID[0] == '0' && v.ID != "0" || v.Type != vertices[0].Type {
+		if id == math.MaxUint64 || v.Type != vertices[0].Type {
 			break
 		}
-		if packed = append(packed, id); len(packed) == len(vertices) {
+		// An ID with a leading zero may be a string ID, which differs from the ID without the zero.
+		if v.ID[0] == '0' && v.ID != "0" {
+			break
+		}
+		packed = append(packed, id)
+		if len(packed) == len(vertices) {
 			return &pb.VertexBatch{Types: []string{v.Type}, PackedIds: packed}
 		}
 	}
@@ -336,7 +340,8 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 		}
 		for j, column := range resp.ViewerEdges {
 			e := &d.ViewerEdges[j]
-			if e.Exists = column.Exists[i]; q.EdgeDetails {
+			e.Exists = column.Exists[i]
+			if q.EdgeDetails {
 				e.Time, e.Properties = fromMicros(column.Details[i].Time), column.Details[i].Properties
 				e.Labels, e.ExpireAt = column.Details[i].Labels, fromMicros(column.Details[i].ExpireAt)
 			}

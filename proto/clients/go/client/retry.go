@@ -106,7 +106,8 @@ func (c *call) write(ctx context.Context, req, reply proto.Message) error {
 			w.writer = c.conn.writers.begin()
 			defer c.conn.writers.end(w.writer)
 		}
-		if w.hasID = w.writer != nil || r.GetRequestId() != ""; w.writer != nil {
+		w.hasID = w.writer != nil || r.GetRequestId() != ""
+		if w.writer != nil {
 			w.req = shallowCopy(req)
 			w.req.ProtoReflect().Set(c.writerField, protoreflect.ValueOfMessage(w.writer.ProtoReflect()))
 		}
@@ -167,8 +168,12 @@ func (w *writeCall) attempt(ctx context.Context, req, reply any) (sent bool, fai
 
 // canRetry reports whether a write is safe to retry and whether a retry could help.
 func (w *writeCall) canRetry(s writeState) bool {
-	if s.progress == applied ||
-		!w.hasID && (s.progress == inversePending || s.progress == maybeApplied && !w.idempotent) {
+	if s.progress == applied {
+		return false
+	}
+	mayApplyTwice := s.progress == maybeApplied && !w.idempotent
+	needsID := s.progress == inversePending || mayApplyTwice
+	if needsID && !w.hasID {
 		return false
 	}
 	if s.last.Metadata["cause"] == "call_expired" {

@@ -43,7 +43,10 @@ func (w *writeCall) runBatch(ctx context.Context, states []writeState, key func(
 		}
 		// The server deduplicates items by the ID of the call and their index in the batch. Omitting an
 		// item would shift the indexes, so a batch with an ID is resent in full or not at all.
-		if w.hasID && reorders || !w.wait(ctx, states[retry[0]].last) {
+		if w.hasID && reorders {
+			break
+		}
+		if !w.wait(ctx, states[retry[0]].last) {
 			break
 		}
 		if !w.hasID {
@@ -139,7 +142,8 @@ func mutationErrors(resp *pb.MutateEdgesResponse) []*Error {
 	}
 	errs := make([]*Error, len(resp.Outcomes))
 	for i, outcome := range resp.Outcomes {
-		switch d := details[i]; outcome {
+		d := details[i]
+		switch outcome {
 		case pb.Outcome_CHANGED, pb.Outcome_UNCHANGED:
 		case pb.Outcome_FAILED:
 			errs[i] = itemError(cmp.Or(d.GetReason(), "UNREACHABLE"), d.GetMessage(), d.GetRetryable()).

@@ -65,14 +65,16 @@ func (t *routeTable) find(req any) route {
 // update drops that route, so that writes are balanced over all nodes until one of them sends a hint.
 func (t *routeTable) update(req any, used route, node string, hint *pb.WriteHint) {
 	next := route{hint.GetFirstSlot(), hint.GetLastSlot(), node}
-	if hint == nil && used.node == "" ||
-		hint != nil && node == used.node && used.first <= next.first && next.last <= used.last {
+	nothingToDrop := hint == nil && used.node == ""
+	alreadyKnown := hint != nil && node == used.node && used.first <= next.first && next.last <= used.last
+	if nothingToDrop || alreadyKnown {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	routes := slices.DeleteFunc(slices.Clone(*t.routes.Load()), func(r route) bool {
-		return r == used || hint != nil && r.first <= next.last && next.first <= r.last
+		overlapsHint := hint != nil && r.first <= next.last && next.first <= r.last
+		return r == used || overlapsHint
 	})
 	if hint != nil {
 		routes = append(routes, next)

@@ -109,8 +109,8 @@ func (s *stream) shouldRetry(e *Error) bool {
 	if s.watching {
 		s.call.start = time.Now()
 		// If a proxy resets a long-lived stream, the error has codes.Internal and an empty Reason.
-		// Retry that too.
-		retryable = retryable || e.Reason == "SLOW_WATCHER" || e.Reason == "" && e.Code == codes.Internal
+		resetByProxy := e.Reason == "" && e.Code == codes.Internal
+		retryable = retryable || e.Reason == "SLOW_WATCHER" || resetByProxy
 	}
 	return retryable && s.call.wait(s.ctx, e)
 }
