@@ -95,8 +95,8 @@ func (c *interceptor) authenticate(authorization string, isLocal func() bool) (*
 func isForwarded(headers map[string][]string) bool {
 	const family = "x-forwarded-"
 	for name := range headers { // any order: one match is enough
-		if len(name) > len(family) && strings.EqualFold(name[:len(family)], family) ||
-			strings.EqualFold(name, "forwarded") || strings.EqualFold(name, "via") ||
+		inFamily := len(name) > len(family) && strings.EqualFold(name[:len(family)], family)
+		if inFamily || strings.EqualFold(name, "forwarded") || strings.EqualFold(name, "via") ||
 			strings.EqualFold(name, "x-real-ip") {
 			return true
 		}

@@ -79,7 +79,9 @@ type TLSConfig struct {
 }
 
 func (t TLSConfig) validate() error {
-	if (t.Cert == "") != (t.Key == "") || t.ClientCA != "" && t.Cert == "" {
+	halfPair := (t.Cert == "") != (t.Key == "")
+	caWithoutCert := t.ClientCA != "" && t.Cert == ""
+	if halfPair || caWithoutCert {
 		return errors.New("tls: cert and key must be set together, and client_ca requires both")
 	}
 	return nil

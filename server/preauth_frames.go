@@ -22,7 +22,8 @@ func (h frameHeader) stream() uint32 { return binary.BigEndian.Uint32(h[5:]) &^ 
 
 // endsResponse reports whether the frame is the last that a gRPC server sends on its stream.
 func (h frameHeader) endsResponse() bool {
-	return h.kind() == frameRSTStream || h.kind() == frameHeaders && h[4]&flagEndStream != 0
+	isTrailers := h.kind() == frameHeaders && h[4]&flagEndStream != 0
+	return h.kind() == frameRSTStream || isTrailers
 }
 
 // frameScanner finds the frame headers in one direction of an HTTP/2 connection.

@@ -245,8 +245,7 @@ func (c *Caller) CheckEdgeTypes(types []string, nameOf NameFunc) error {
 
 // IsLoopback reports whether host is "localhost" or a loopback IP address.
 func IsLoopback(host string) bool {
-	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
 // IsLocal reports whether a connection comes from this machine: its remote IP address is a loopback
@@ -256,6 +255,9 @@ func IsLocal(remoteAddr, localAddr net.Addr) bool {
 	if !ok {
 		return false
 	}
+	if r.IP.IsLoopback() {
+		return true
+	}
 	l, ok := localAddr.(*net.TCPAddr)
-	return r.IP.IsLoopback() || ok && l.IP.Equal(r.IP)
+	return ok && l.IP.Equal(r.IP)
 }

@@ -153,7 +153,10 @@ func (r Report) State() State { return r.worst(func(Problem) bool { return true 
 // NodeState returns the health of one node. It considers the node's own problems and those of the
 // data shards that have a replica on it.
 func (r Report) NodeState(id string, shards map[uint32]bool) State {
-	return r.worst(func(p Problem) bool { return p.Node == id || p.Node == "" && p.Shard != nil && shards[*p.Shard] })
+	return r.worst(func(p Problem) bool {
+		ofHostedShard := p.Node == "" && p.Shard != nil && shards[*p.Shard]
+		return p.Node == id || ofHostedShard
+	})
 }
 
 // ShardState returns the state of one data shard.

@@ -80,7 +80,8 @@ const redisTopologyMaxAge = time.Second
 
 // newRedisClient is like redis.NewUniversalClient, whose options lack the age limit of the slot table.
 func newRedisClient(opts redis.UniversalOptions) redis.UniversalClient {
-	if opts.MasterName != "" || len(opts.Addrs) == 1 && !opts.IsClusterMode {
+	standalone := len(opts.Addrs) == 1 && !opts.IsClusterMode
+	if opts.MasterName != "" || standalone {
 		return redis.NewUniversalClient(&opts)
 	}
 	cluster := opts.Cluster()

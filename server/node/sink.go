@@ -136,10 +136,12 @@ type changeSink struct {
 }
 
 func (n *Node) openSink() (err error) {
-	cfg, s := n.cfg.Sink, &changeSink{}
-	if cfg.Kafka.Brokers == "" && cfg.Redis.Addrs == "" || !n.cfg.Cluster.HasRole(RoleStorage) {
+	cfg := n.cfg.Sink
+	configured := cfg.Kafka.Brokers != "" || cfg.Redis.Addrs != ""
+	if !configured || !n.cfg.Cluster.HasRole(RoleStorage) {
 		return nil
 	}
+	s := &changeSink{}
 	var destination sink.Destination
 	if cfg.Kafka.Brokers != "" {
 		if destination, err = cfg.Kafka.destination(); err != nil {

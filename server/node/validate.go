@@ -134,10 +134,12 @@ func (c RedisConfig) validate(key string) error {
 		_, _, err := net.SplitHostPort(addr)
 		errs = append(errs, errorIf(err != nil, "%s.addrs: %q is not host:port, such as 127.0.0.1:6379", key, addr))
 	}
-	isCluster := c.Cluster || c.SentinelMaster == "" && len(addrs) > 1
+	impliesCluster := c.SentinelMaster == "" && len(addrs) > 1
+	isCluster := c.Cluster || impliesCluster
+	databaseInCluster := isCluster && c.Database != 0
 	return errors.Join(append(errs,
 		errorIf(c.SentinelMaster != "" && c.Cluster, "%s.cluster: cannot be combined with sentinel_master", key),
-		errorIf(c.Database < 0 || isCluster && c.Database != 0,
+		errorIf(c.Database < 0 || databaseInCluster,
 			"%s.database: %d (allowed: 0 or more; only 0 with Redis Cluster, "+
 				"which is used if addrs has several entries)", key, c.Database),
 		c.TLS.validate(key+".tls"),

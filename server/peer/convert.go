@@ -348,8 +348,9 @@ func (c *Client) fillFromProto(w *graph.FillRequest, e *peerv1.Fill) (graph.Fill
 			return graph.ListCount{List: list, Count: l.GetCount()}
 		}),
 	}
-	if len(e.GetTimes()) != len(e.GetNeighbors()) ||
-		w.Kind == graph.FillNeighbors && e.GetTimeline() != 0 && uint64(len(e.GetBits()))*8 != w.Span {
+	hasBitmap := w.Kind == graph.FillNeighbors && e.GetTimeline() != 0
+	wrongBitmapSize := hasBitmap && uint64(len(e.GetBits()))*8 != w.Span
+	if len(e.GetTimes()) != len(e.GetNeighbors()) || wrongBitmapSize {
 		return out, &remoteError{
 			c.node,
 			fmt.Sprintf("malformed cache fill response from a peer: inconsistent field lengths: %d vertex IDs, "+

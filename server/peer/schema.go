@@ -24,7 +24,8 @@ func (c *Client) exchangeSchema(
 	if c.meta != nil {
 		meta = c.meta.Load()
 	}
-	if req.SchemaRevision = graph.SchemaRevisionFrom(ctx); meta != nil {
+	req.SchemaRevision = graph.SchemaRevisionFrom(ctx)
+	if meta != nil {
 		req.SchemaRevision = cmp.Or(req.SchemaRevision, meta.Schema().Revision())
 	}
 	res, err := send()

@@ -114,7 +114,8 @@ func (a *attempt) planFromHead(ctx context.Context) error {
 // must not go back to names that were replaced before the generation started.
 func (a *attempt) schema() (*graph.Schema, error) {
 	s := a.cfg.Source.Schema()
-	if s == nil || !a.at.Pending && s.Revision() < a.at.Schema {
+	outdated := s != nil && !a.at.Pending && s.Revision() < a.at.Schema
+	if s == nil || outdated {
 		return nil, fmt.Errorf("this node has not received the current schema yet: %w", graph.ErrNotFresh)
 	}
 	return s, nil

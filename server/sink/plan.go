@@ -61,7 +61,8 @@ func isLost(own *Checkpoint, timeline graph.Timeline, seen Generation) bool {
 	if own == nil {
 		return seen > 0
 	}
-	return own.Deleted || own.Timeline == timeline && own.Generation < seen
+	rolledBack := own.Timeline == timeline && own.Generation < seen
+	return own.Deleted || rolledBack
 }
 
 // hasWholeHistory reports whether the change log alone can rebuild exactly the shard's current slots.

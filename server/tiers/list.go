@@ -42,7 +42,8 @@ func (r *Reader) cachedPage(ctx context.Context, ro graph.ReadOptions, q graph.L
 		return graph.ListPage{}, false
 	}
 	page, more := mergePages(&q, pages)
-	if page.Token = token; more {
+	page.Token = token
+	if more {
 		page.Next = meta.NextPageToken(&q, &page, first)
 	}
 	return page, true

@@ -35,8 +35,13 @@ func (s *Services) RecordHotVertices(ctx context.Context, now time.Time) {
 	}
 	enc := a.ids.encoder(a.ids.codec(), activity.HotPerMinute)
 	loads := slices.DeleteFunc(a.local.TakeHotKeys(), func(l graph.HotKeyLoad) bool {
-		return l.Key == "" && (!enc.HasVertexType(l.Vertex.Type) ||
-			enc.StringIDs(l.Vertex.Type) && l.Vertex.IsPlaceholder())
+		if l.Key != "" {
+			return false
+		}
+		if !enc.HasVertexType(l.Vertex.Type) {
+			return true
+		}
+		return enc.StringIDs(l.Vertex.Type) && l.Vertex.IsPlaceholder()
 	})
 	slices.SortFunc(loads, func(a, b graph.HotKeyLoad) int { return cmp.Compare(b.Reads+b.Writes, a.Reads+a.Writes) })
 	var hot []*pb.HotVertex

@@ -78,7 +78,8 @@ func (s *changeService) watch(
 		if !started && current.CheckRevision(sc.Revision()) != nil {
 			return errRestartWatch
 		}
-		if started = true; current.Restores != sc.Restores {
+		started = true
+		if current.Restores != sc.Restores {
 			return fmt.Errorf("a backup was restored during the watch: %w", graph.ErrOldTimeline)
 		}
 		if err := sc.checkFilterNames(req, current); err != nil {

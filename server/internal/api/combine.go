@@ -76,7 +76,9 @@ func combine[I, R any](
 		}
 		results, err := apply(ctx, items)
 		for i, w := range batch {
-			if w.err, w.shared = err, len(batch) > 1; err == nil {
+			w.err = err
+			w.shared = len(batch) > 1
+			if err == nil {
 				w.result = results[i]
 			}
 		}

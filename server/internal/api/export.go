@@ -69,7 +69,10 @@ func (s *adminService) export(
 			}
 		}
 		sc := s.ids.codec()
-		if sc.Restores != first.Restores || !started && q.Edges != 0 && sc.CheckRevision(first.Revision()) != nil {
+		if sc.Restores != first.Restores {
+			return graph.ErrSchemaChanged
+		}
+		if !started && q.Edges != 0 && sc.CheckRevision(first.Revision()) != nil {
 			return graph.ErrSchemaChanged
 		}
 		started = true

@@ -248,13 +248,15 @@ func (p *feedPlan) encode(
 	}
 	resp.Counts, resp.Metrics, resp.ViewerEdges = columns[:nc:nc], columns[nc:], newMessages[pb.ViewerEdgeColumn](ne)
 	for i, c := range resp.ViewerEdges {
-		if c.Exists = exists[i*n:][:n:n]; req.GetEdgeDetails() {
+		c.Exists = exists[i*n:][:n:n]
+		if req.GetEdgeDetails() {
 			c.Details = newMessages[pb.EdgeDetails](n)
 		}
 	}
 	propBytes := 0
 	for i, cell := range p.batch.cells {
-		switch r := &results[i]; p.batch.qs[i].Kind {
+		r := &results[i]
+		switch p.batch.qs[i].Kind {
 		case graph.LookupCount:
 			resp.Counts[cell.column].Values[cell.row] += r.Value
 		case graph.LookupCounter:

@@ -79,7 +79,8 @@ type requestIDs struct {
 func (sc schemaCodec) resolve(ctx context.Context, opts graph.ReadOptions, decode func(schemaCodec) error) error {
 	ids := sc.stringIDs
 	changed, err := ids.Resolve(ctx, opts)
-	if ids.resolved = true; !changed {
+	ids.resolved = true
+	if !changed {
 		return err
 	}
 	ids.remaining = ids.IDs()
@@ -90,8 +91,10 @@ func (sc schemaCodec) decodeStringID(field string, t graph.VertexType, text stri
 	if err := graph.ValidateStringID(field, text); err != nil {
 		return 0, err
 	}
-	switch ids := sc.stringIDs; {
-	case ids == nil || ids.resolved && len(ids.remaining) == 0:
+	ids := sc.stringIDs
+	exhausted := ids != nil && ids.resolved && len(ids.remaining) == 0
+	switch {
+	case ids == nil || exhausted:
 		return 0, errors.New("bug: a string ID was decoded outside idCodec.read and idCodec.write")
 	case ids.resolved:
 		id, ids.remaining = ids.remaining[0], ids.remaining[1:]

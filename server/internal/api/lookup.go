@@ -74,7 +74,8 @@ type listLookup struct {
 func (b *lookupBatch) addList(l listLookup, variants []*graph.EdgeTypeDef, id uint64) {
 	for _, def := range variants {
 		q := b.next(l.kind)
-		if q.Key, q.Limit = l.label, l.limit; l.dir == graph.In {
+		q.Key, q.Limit = l.label, l.limit
+		if l.dir == graph.In {
 			q.List = def.InverseList(id)
 		} else {
 			q.List = def.ForwardList(id)

@@ -37,7 +37,8 @@ func (s *graphService) HasEdges(ctx context.Context, req *pb.HasEdgesRequest) (_
 	}, func(results []graph.LookupResult) error {
 		resp.Exists = make([]bool, len(results))
 		for i := range results {
-			if resp.Exists[i] = results[i].Found; !results[i].Found || !req.GetIncludeDetails() {
+			resp.Exists[i] = results[i].Found
+			if !results[i].Found || !req.GetIncludeDetails() {
 				continue
 			}
 			edge := &pb.Edge{Time: results[i].Time}
@@ -63,7 +64,8 @@ func (sc schemaCodec) decodeHasEdges(b *lookupBatch, req *pb.HasEdgesRequest) er
 	}
 	kind := graph.LookupExists
 	if req.GetIncludeDetails() {
-		if kind = graph.LookupEdge; n > maxDetailedEdges {
+		kind = graph.LookupEdge
+		if n > maxDetailedEdges {
 			return graph.Invalidf("dst_ids", fmt.Sprintf("1 to %d IDs with include_details", maxDetailedEdges),
 				"the list has %d IDs; divide it among several calls", n)
 		}
@@ -131,7 +133,8 @@ func (s *graphService) CountEdges(
 		b.window, err = decodeWindow(req.GetWindow())
 		return err
 	}, func(results []graph.LookupResult) error {
-		if resp.Count = sumCounts(results); req.GetTopLabels() == 0 {
+		resp.Count = sumCounts(results)
+		if req.GetTopLabels() == 0 {
 			return nil
 		}
 		resp.Labels = &pb.LabelCounts{}

@@ -111,7 +111,8 @@ func (p *batchPipeline) fillQueue(running context.Context) {
 			limiter.ReleaseBytes(b.size)
 			break
 		}
-		if p.queue <- b; b.err != nil {
+		p.queue <- b
+		if b.err != nil {
 			break
 		}
 	}

@@ -67,7 +67,8 @@ func (s *session) extend(ctx context.Context, result *graph.Token) string {
 	case s.Token != nil:
 		revision := s.Token.SchemaRevision
 		modified := s.owner.extender.ExtendToken(ctx, s.Token, result, s.write) || consistency.IsJoined(s.text)
-		if s.owner.ids.schema().StampToken(s.Token); !modified && !s.write && s.Token.SchemaRevision == revision {
+		s.owner.ids.schema().StampToken(s.Token)
+		if !modified && !s.write && s.Token.SchemaRevision == revision {
 			return s.text
 		}
 		return s.Token.Encode()

@@ -215,7 +215,9 @@ func (s *graphService) mutateOne(
 	}
 	if m.Op == graph.OpToggle && def.Labels != graph.NoLabels { // A toggle also reports a new label as created.
 		a, _ := graph.DecodeAttributes(m.Props) // The handler encoded them.
-		r.Created = r.Created || len(a.Labels) > 0 && a.Labels[0] != r.PreviousLabel
+		if len(a.Labels) > 0 && a.Labels[0] != r.PreviousLabel {
+			r.Created = true
+		}
 	}
 	s.metrics.CountOutcomes([]pb.Outcome{encodeOutcome(r.Outcome)})
 	switch r.Outcome {

@@ -60,8 +60,13 @@ func coversAllShards(report health.Report) bool {
 
 func hasProblem(report health.Report, s *pb.ClusterShard, c health.Condition) bool {
 	return slices.ContainsFunc(report.Problems, func(p health.Problem) bool {
-		return p.Condition == c && (s.GetCatalog() && p.Shard == nil ||
-			!s.GetCatalog() && p.Shard != nil && *p.Shard == s.GetId())
+		if p.Condition != c {
+			return false
+		}
+		if s.GetCatalog() {
+			return p.Shard == nil
+		}
+		return p.Shard != nil && *p.Shard == s.GetId()
 	})
 }
 
@@ -96,10 +101,10 @@ func shardTiles(cluster *pb.GetClusterResponse, report health.Report) []tile {
 		if lost {
 			noQuorum++
 		}
+		faulty := slices.ContainsFunc(s.GetReplicas(), func(r *pb.ClusterReplica) bool { return r.GetFault() != "" })
 		// The report lists only the more severe condition for a shard that has both.
-		if hasProblem(report, s, health.UnderReplicated) ||
-			lost && slices.ContainsFunc(s.GetReplicas(),
-				func(r *pb.ClusterReplica) bool { return r.GetFault() != "" }) {
+		unlisted := lost && faulty
+		if hasProblem(report, s, health.UnderReplicated) || unlisted {
 			under++
 		}
 	}

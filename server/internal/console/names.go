@@ -20,13 +20,18 @@ func nameNodes(cluster *pb.GetClusterResponse) nodeNames {
 		if host, _, _ := net.SplitHostPort(addr); host == "" || net.ParseIP(host).IsUnspecified() {
 			addr = cmp.Or(n.GetPeerAddr(), addr)
 		}
-		if names[n.GetId()] = addr; n.GetState() != "removed" {
+		names[n.GetId()] = addr
+		if n.GetState() != "removed" {
 			members[addr]++
 		}
 	}
 	for _, n := range cluster.GetNodes() {
 		addr := names[n.GetId()]
-		if addr != "" && (members[addr] > 1 || members[addr] == 1 && n.GetState() == "removed") {
+		others := members[addr]
+		if n.GetState() != "removed" {
+			others--
+		}
+		if addr != "" && others > 0 {
 			names[n.GetId()] += " (" + abbreviateID(n.GetId()) + ")"
 		}
 	}

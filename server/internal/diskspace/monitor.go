@@ -131,7 +131,10 @@ func nextLevel(free, reserve uint64, before Level) Level {
 // Admit returns an error that wraps graph.ErrDiskFull if a write must be rejected.
 func (m *Monitor) Admit(isDelete bool) error {
 	level := Level(m.level.Load())
-	if level == OK || (level == Low && isDelete) {
+	if level == OK {
+		return nil
+	}
+	if level == Low && isDelete {
 		return nil
 	}
 	return fmt.Errorf("%w: %d bytes are free, the reserve is %d", graph.ErrDiskFull, m.lastFree.Load(), m.reserve)

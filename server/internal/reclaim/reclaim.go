@@ -138,9 +138,10 @@ func (r *Reclaimer) round(ctx context.Context) error {
 		return errors.Join(logErr, err)
 	}
 	threshold := max(size/divisor, minGarbageBytes)
-	due := r.garbage+r.trimmed >= threshold && (quiet || low) ||
-		low && !start.Before(r.lowDiskAt) ||
-		r.pinned && !r.hasSnapshotBefore(r.compacted)
+	enoughGarbage := r.garbage+r.trimmed >= threshold && (quiet || low)
+	needsSpace := low && !start.Before(r.lowDiskAt)
+	unpinned := r.pinned && !r.hasSnapshotBefore(r.compacted)
+	due := enoughGarbage || needsSpace || unpinned
 	switch {
 	case due && !start.Before(r.retryAt):
 		bulkDelete := r.garbage >= threshold

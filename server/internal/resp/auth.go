@@ -164,7 +164,8 @@ func parseHello(args [][]byte) (h helloArgs, errText string) {
 		if !ok {
 			return h, "ERR Protocol version is not an integer or out of range"
 		}
-		if h.version = v; v != 2 && v != 3 {
+		h.version = v
+		if v != 2 && v != 3 {
 			return h, "NOPROTO unsupported protocol version"
 		}
 	}

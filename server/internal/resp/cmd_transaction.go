@@ -92,7 +92,8 @@ func planExec(p *planner, _ [][]byte) {
 	for _, args := range tx.queue {
 		p.planQueued(args)
 	}
-	if !p.isSingleSlot(from) && !p.isSingleVertexKey(from) || len(p.batch.edits)-from > maxEdits {
+	colocated := p.isSingleSlot(from) || p.isSingleVertexKey(from)
+	if !colocated || len(p.batch.edits)-from > maxEdits {
 		p.batch.truncate(replies, from)
 		p.from, p.cmd = from, p.conn.server.commands.byName["exec"]
 		p.fail(errCrossSlot)

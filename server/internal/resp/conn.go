@@ -285,7 +285,8 @@ func (c *conn) planBatch(args [][]byte, now int64) (err error) {
 	p := planner{conn: c, batch: c.batch, schema: c.batch.schema, now: now}
 	for ok := true; ok && err == nil; {
 		p.plan(args)
-		if c.batch.isFull() || p.quit || c.caller == nil && len(c.batch.replies) >= preAuthMaxArgs {
+		atPreAuthLimit := c.caller == nil && len(c.batch.replies) >= preAuthMaxArgs
+		if c.batch.isFull() || p.quit || atPreAuthLimit {
 			return nil
 		}
 		args, ok, err = c.in.next()

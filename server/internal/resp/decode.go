@@ -253,7 +253,7 @@ func splitWords(words [][]byte, line []byte) ([][]byte, bool) {
 	}
 }
 
-func isSpace(c byte) bool { return c == ' ' || c >= '\t' && c <= '\r' }
+func isSpace(c byte) bool { return strings.IndexByte(" \t\n\v\f\r", c) >= 0 }
 
 // parseWord returns the first word of line and the number of bytes consumed.
 func parseWord(line []byte) (word []byte, n int, ok bool) {
@@ -296,7 +296,7 @@ func unescape(c byte) byte {
 	return c
 }
 
-func isHex(c byte) bool { return c >= '0' && c <= '9' || c|0x20 >= 'a' && c|0x20 <= 'f' }
+func isHex(c byte) bool { return strings.IndexByte("0123456789abcdefABCDEF", c) >= 0 }
 
 func unhex(c byte) byte {
 	if c <= '9' {
@@ -315,7 +315,10 @@ func parseInt64(b []byte) (int64, bool) {
 	if neg {
 		digits = b[1:]
 	}
-	if len(digits) == 0 || digits[0] == '0' && len(b) > 1 {
+	if len(digits) == 0 {
+		return 0, false
+	}
+	if digits[0] == '0' && len(b) > 1 { // Redis rejects leading zeros and "-0".
 		return 0, false
 	}
 	u, ok := parseUint(digits)

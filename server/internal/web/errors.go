@@ -51,7 +51,8 @@ func handleRPCError(
 ) {
 	st := status.Convert(err)
 	_, malformed := errors.AsType[*runtime.HTTPStatusError](err)
-	if malformed || len(st.Details()) == 0 && st.Code() == codes.InvalidArgument {
+	rejectedByGateway := len(st.Details()) == 0 && st.Code() == codes.InvalidArgument
+	if malformed || rejectedByGateway {
 		method, _ := runtime.RPCMethod(ctx)
 		st = invalidRequest(method, st.Message())
 	}
@@ -102,7 +103,8 @@ func enumValues(method, field string) string {
 			if f.Message() != nil && !slices.Contains(messages, f.Message()) {
 				messages = append(messages, f.Message())
 			}
-			if f.Enum() == nil || name != string(f.Name()) && name != f.JSONName() {
+			named := name == string(f.Name()) || name == f.JSONName()
+			if f.Enum() == nil || !named {
 				continue
 			}
 			var names []string

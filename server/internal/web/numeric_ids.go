@@ -15,6 +15,8 @@ func isIDField(key string) bool {
 	return false
 }
 
+func isDigit(c byte) bool { return '0' <= c && c <= '9' }
+
 // quoteNumericIDs converts JSON numbers in vertex ID fields to strings, as the protobuf fields
 // require. It copies the digits verbatim, so large IDs lose no precision. Syntax errors are left
 // for the JSON decoder to report.
@@ -34,8 +36,9 @@ func quoteNumericIDs(body []byte) []byte {
 		case c == ':':
 			key = lastString
 		case c == '{' || c == '}':
-			inProperties, key = c == '{' && string(key) == "properties", nil
-		case c == '-' || '0' <= c && c <= '9':
+			inProperties = c == '{' && string(key) == "properties"
+			key = nil
+		case c == '-' || isDigit(c):
 			for i+1 < len(body) && strings.IndexByte("0123456789+-.eE", body[i+1]) >= 0 {
 				i++
 			}

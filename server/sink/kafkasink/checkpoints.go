@@ -235,7 +235,8 @@ func (l *checkpointLog) offsets(ctx context.Context, topic topicInfo, timestamp 
 	offsets := make([]int64, topic.partitions)
 	for i := 0; err == nil && i < len(offsets); i++ {
 		p := resp.Topics[0].Partitions[i]
-		if err = kerr.ErrorForCode(p.ErrorCode); p.Partition >= 0 && int(p.Partition) < len(offsets) {
+		err = kerr.ErrorForCode(p.ErrorCode)
+		if p.Partition >= 0 && int(p.Partition) < len(offsets) {
 			offsets[p.Partition] = p.Offset
 		}
 	}

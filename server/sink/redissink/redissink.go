@@ -194,11 +194,15 @@ func (w *writer) LastGeneration(ctx context.Context) (sink.Generation, error) {
 
 func (w *writer) Trimmed(ctx context.Context, generation sink.Generation) (bool, error) {
 	s, err := w.read(ctx, w.shard)
-	if err != nil || s.last.generation != generation {
+	if err != nil {
 		return false, err
 	}
-	return s.first == entryID{} || s.first.generation == generation && s.first.number > 1 ||
-		s.deleted.generation == generation, nil
+	if s.last.generation != generation {
+		return false, nil
+	}
+	empty := s.first == entryID{}
+	lacksStart := s.first.generation == generation && s.first.number > 1
+	return empty || lacksStart || s.deleted.generation == generation, nil
 }
 
 func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Checkpoint) error {
@@ -245,9 +249,11 @@ func (i entryID) next(generation sink.Generation) entryID {
 func parseID(text string) (i entryID, err error) {
 	generation, number, _ := strings.Cut(text, "-")
 	g, err := strconv.ParseUint(generation, 10, 64)
-	if i.generation = sink.Generation(g); err == nil {
-		i.number, err = strconv.ParseUint(number, 10, 64)
+	if err != nil {
+		return entryID{}, err
 	}
+	i.generation = sink.Generation(g)
+	i.number, err = strconv.ParseUint(number, 10, 64)
 	return i, err
 }
 

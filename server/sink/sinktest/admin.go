@@ -93,7 +93,8 @@ func (b *Broker) DeleteTopic(t testing.TB, name string) {
 	b.retry(t, "delete topic "+name, func(ctx context.Context, client *kgo.Client) error {
 		topic, err := describe(ctx, client, name)
 		id = cmp.Or(id, topic.TopicID)
-		if errors.Is(err, kerr.UnknownTopicOrPartition) || err == nil && topic.TopicID != id {
+		recreated := err == nil && topic.TopicID != id
+		if errors.Is(err, kerr.UnknownTopicOrPartition) || recreated {
 			return nil
 		}
 		req := kmsg.NewPtrDeleteTopicsRequest()
@@ -236,7 +237,8 @@ func (b *Broker) ForgetProducers(t testing.TB) {
 		resp, err := req.RequestWith(ctx, client)
 		for i := 0; err == nil && i < Partitions; i++ {
 			p := resp.Topics[0].Partitions[i]
-			if err = kerr.ErrorForCode(p.ErrorCode); len(p.ActiveProducers) > 0 {
+			err = kerr.ErrorForCode(p.ErrorCode)
+			if len(p.ActiveProducers) > 0 {
 				err = errors.New("a producer is still active")
 			}
 		}

@@ -158,7 +158,8 @@ func (c *Copy) Apply(partition int, value []byte) error {
 		if generationOf(e.ID) != generationOf(c.lastID[from]) { // No RESET or GAP came before the event.
 			c.missed[generationOf(e.ID)] = true
 		}
-		if c.lastID[from] = e.ID; e.Kind == "COUNTER_CHANGED" {
+		c.lastID[from] = e.ID
+		if e.Kind == "COUNTER_CHANGED" {
 			consistent = c.applyCounter(from, &e)
 		} else {
 			consistent = c.applyEdge(from, &e) || e.Repair
@@ -197,8 +198,11 @@ func (c *Copy) applyEdge(from source, e *event) (consistent bool) {
 	delete(c.Edges, key)
 	if e.Expired {
 		c.Expired++
+		if old.ExpireAt == 0 || old.ExpireAt > e.CommitTime {
+			return false
+		}
 	}
-	return matches && e.Kind == "EDGE_DELETED" && (!e.Expired || old.ExpireAt != 0 && old.ExpireAt <= e.CommitTime)
+	return matches && e.Kind == "EDGE_DELETED"
 }
 
 func (c *Copy) applyCounter(from source, e *event) (consistent bool) {

@@ -79,8 +79,9 @@ func entryJSON(e redis.XMessage) []byte {
 		case "deleted", "snapshot", "repair", "expired", "by_job":
 			fields[name] = text == "1"
 		default:
-			if fields[name] = text; !utf8.ValidString(text) {
-				delete(fields, name)
+			if utf8.ValidString(text) {
+				fields[name] = text
+			} else {
 				fields["binary_"+name] = []byte(text)
 			}
 		}

@@ -39,8 +39,11 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 	}
 	c.report.Repairs.Lists = c.listsToClear()
 	done, err := c.shards.Repair(ctx, &c.report)
-	if err != nil || done == 0 && c.report.Skipped == 0 {
+	if err != nil {
 		return false, err
+	}
+	if done == 0 && c.report.Skipped == 0 {
+		return false, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, repairDeliveryTimeout)
 	defer cancel()

@@ -63,7 +63,8 @@ func rebuildSources(m *catalog.Map, node string) (addrs []string) {
 // SharesShards reports whether any shard on the given node also has a replica on another node.
 func SharesShards(m *catalog.Map, node string) bool {
 	shared := func(s catalog.Shard) bool {
-		return s.ReplicaIndex(node) >= 0 && len(s.Replicas) > 1 || s.Moving.Adds(node)
+		hasPeers := s.ReplicaIndex(node) >= 0 && len(s.Replicas) > 1
+		return hasPeers || s.Moving.Adds(node)
 	}
 	return shared(m.Catalog) || slices.ContainsFunc(m.Shards, shared)
 }
