@@ -117,7 +117,8 @@ func report(events io.Reader, log *json.Encoder) error {
 		case e.Test != "" && e.Action == "output" && !strings.HasPrefix(e.Output, "=== "):
 			running[e.Test] = append(running[e.Test], e.Output)
 		case e.Test != "" && done:
-			if lines := running[e.Test]; e.Action == "fail" {
+			if e.Action == "fail" {
+				lines := running[e.Test]
 				fmt.Print(strings.Join(lines, ""))
 				e.Output = strings.Join(lines[:min(len(lines), summaryLines)], "")
 			} else if e.Action == "skip" {

@@ -138,8 +138,10 @@ func (n *Node) Metric(name string, labels ...string) (float64, error) {
 	sum, lines := 0.0, bufio.NewScanner(resp.Body)
 	for lines.Scan() {
 		line := lines.Text()
-		if !strings.HasPrefix(line, name+"{") && !strings.HasPrefix(line, name+" ") ||
-			slices.ContainsFunc(labels, func(label string) bool { return !strings.Contains(line, label) }) {
+		if !strings.HasPrefix(line, name+"{") && !strings.HasPrefix(line, name+" ") {
+			continue
+		}
+		if slices.ContainsFunc(labels, func(label string) bool { return !strings.Contains(line, label) }) {
 			continue
 		}
 		value, err := strconv.ParseFloat(line[strings.LastIndexByte(line, ' ')+1:], 64)

@@ -57,7 +57,8 @@ func benchClient(c *client.Client, req protocol.Request) (protocol.Response, err
 		}
 		rows, err := c.GetVertices(ctx, notes, feedQuery(client.V("user", randomID(req.Users)), "like", "views"))
 		for _, row := range rows {
-			if sum += row.Counts[0] + row.Metrics[0]; row.ViewerEdges[0].Exists {
+			sum += row.Counts[0] + row.Metrics[0]
+			if row.ViewerEdges[0].Exists {
 				sum++
 			}
 		}
@@ -89,7 +90,8 @@ func benchStubs(req protocol.Request) (protocol.Response, error) {
 			return 0, err
 		}
 		for i := range notes {
-			if sum += resp.Counts[0].Values[i] + resp.Metrics[0].Values[i]; resp.ViewerEdges[0].Exists[i] {
+			sum += resp.Counts[0].Values[i] + resp.Metrics[0].Values[i]
+			if resp.ViewerEdges[0].Exists[i] {
 				sum++
 			}
 		}

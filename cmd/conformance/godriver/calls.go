@@ -109,9 +109,13 @@ func neighborIDs(ctx context.Context, c *client.Client, list client.List, pageSi
 		for _, e := range edges {
 			add(e)
 		}
-		if page.Token = next; err != nil || next == "" {
+		if err != nil {
 			return ids, err
 		}
+		if next == "" {
+			return ids, nil
+		}
+		page.Token = next
 	}
 }
 

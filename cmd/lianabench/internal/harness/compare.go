@@ -145,11 +145,12 @@ func (h *Harness) warmUp(ctx context.Context, c *Comparison, e *Entry) (err erro
 	if !ok {
 		return nil
 	}
-	best, bestRate := cmp.Or(h.Config.PoolSize, 1), 0.0
+	if h.Config.PoolSize > 0 {
+		return p.SetPoolSize(h.Config.PoolSize)
+	}
+	best, bestRate := 1, 0.0
 	for _, size := range p.PoolSizes() {
-		if size = min(size, e.Callers); h.Config.PoolSize > 0 {
-			break
-		}
+		size = min(size, e.Callers)
 		if err := p.SetPoolSize(size); err != nil {
 			return err
 		}
@@ -159,7 +160,8 @@ func (h *Harness) warmUp(ctx context.Context, c *Comparison, e *Entry) (err erro
 			return err
 		}
 		h.Progress.Logf("%s · pool of %d: %s %s/s", e.Label, size, report.Number(r.Rate()), c.Unit)
-		if e.issued += r.Issued; r.Rate() > bestRate {
+		e.issued += r.Issued
+		if r.Rate() > bestRate {
 			best, bestRate = size, r.Rate()
 		}
 		if size == e.Callers {

@@ -77,7 +77,8 @@ func verifyPages(
 	}
 	ids := slices.Clone(op.IDs)
 	for i, like := range list {
-		if liked[like.ID] != 1 || i > 0 && like.Time > list[i-1].Time {
+		outOfOrder := i > 0 && like.Time > list[i-1].Time
+		if liked[like.ID] != 1 || outOfOrder {
 			return fmt.Errorf("the like %+v is unexpected or out of order", like)
 		}
 		ids = append(ids, like.ID)
@@ -90,7 +91,8 @@ func verifyPages(
 	}
 	for i, id := range ids {
 		want := notes[id]
-		if want.Liked = liked[id] == 1; page[i] != want {
+		want.Liked = liked[id] == 1
+		if page[i] != want {
 			return fmt.Errorf("note %d is %+v, want %+v", id, page[i], want)
 		}
 	}

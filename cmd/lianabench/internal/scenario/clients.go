@@ -322,7 +322,9 @@ func verifyFeed(
 		}
 		for i, id := range ids {
 			want := notes[id]
-			if want.Favorites, want.Liked = 0, slices.Contains(liked, id); page[i] != want {
+			want.Favorites = 0
+			want.Liked = slices.Contains(liked, id)
+			if page[i] != want {
 				return fmt.Errorf("user %d sees note %d as %+v, want %+v", viewer, id, page[i], want)
 			}
 		}

@@ -113,7 +113,8 @@ func verifyList(
 				e := older.star.Edge(fromEnd)
 				ok = got == target.Neighbor{ID: e.Src, Time: e.Time}
 			}
-			if !ok || seen[got.ID] || i > 0 && got.Time > page[i-1].Time {
+			outOfOrder := i > 0 && got.Time > page[i-1].Time
+			if !ok || seen[got.ID] || outOfOrder {
 				return fmt.Errorf("edge %+v at offset %d is unexpected, repeated or out of order", got, skip+i)
 			}
 			seen[got.ID] = true

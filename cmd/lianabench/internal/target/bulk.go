@@ -199,7 +199,8 @@ func (r *redisServer) Load(ctx context.Context, d Data) error {
 	pending := 0
 	for list, edges := range lists {
 		pending += r.appendList(c, list, edges, totals[list.Vertex])
-		if delete(lists, list); len(c.out) < 1<<20 && len(lists) > 0 {
+		delete(lists, list)
+		if len(c.out) < 1<<20 && len(lists) > 0 {
 			continue
 		}
 		for err = c.send(ctx); err == nil && pending > 0; pending-- {

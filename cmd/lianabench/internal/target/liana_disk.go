@@ -78,13 +78,13 @@ func stateParts(path string, shards int) (parts []DiskPart, err error) {
 	tables := uint64(0)
 	defer func() {
 		err = errors.Join(err, store.Close())
-		if files, sizeErr := DirBytes(path); err == nil {
-			// Recycled WAL files and metadata do not grow with the data.
-			parts = append(parts, DiskPart{
-				Name: "other Pebble files", Bytes: files - min(tables, files), Excluded: true,
-			})
-			err = sizeErr
+		if err != nil {
+			return
 		}
+		var files uint64
+		files, err = DirBytes(path)
+		// Recycled WAL files and metadata do not grow with the data.
+		parts = append(parts, DiskPart{Name: "other Pebble files", Bytes: files - min(tables, files), Excluded: true})
 	}()
 	if err := errors.Join(store.Flush(), store.Compact(kv.Span{})); err != nil {
 		return nil, err

@@ -165,7 +165,8 @@ func (s *postgresSession) Feed(ctx context.Context, viewer uint64, notes []uint6
 	var id, likes, favorites, views int64
 	rows, _ := s.server.pool.Query(ctx, sqlFeed, int64(viewer), ids) // ForEachRow returns the error.
 	_, err := pgx.ForEachRow(rows, []any{&id, &likes, &favorites, &views}, func() error {
-		if n := &page[slices.Index(ids, id)]; likes < 0 {
+		n := &page[slices.Index(ids, id)]
+		if likes < 0 {
 			n.Liked = true
 		} else {
 			n.Likes, n.Favorites, n.Views = likes, favorites, views
