@@ -385,7 +385,7 @@ var unreachable = []struct {
 // topLevel lists the allowed entries of the repository root, except for hidden files.
 var topLevel = []string{
 	"cmd", "graph", "edgelist", "kv", "cache", "server", "proto", // the code
-	"docs", "LICENSE", "README.md", "Makefile", "go.mod", "go.sum",
+	"docs", "LICENSE", "README.md", "README.zh-CN.md", "Makefile", "go.mod", "go.sum",
 	"bin", "bench-out", "dist", "liana-data", "liana-cluster", // ignored by Git
 }
 

@@ -23,7 +23,7 @@ var tours = []struct {
 	inRoot      bool
 	minCommands int
 }{
-	{"README.md", false, 10},
+	{"docs/quickstart.md", false, 10},
 	{"docs/api.md", false, 20},
 	{"docs/clients.md", true, 3}, // `make test-clients` runs the examples of the clients.
 	{"docs/resp.md", false, 4},
