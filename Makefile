@@ -224,7 +224,7 @@ bench: ## Run most bench-* targets of docs/benchmarks.md, in over an hour (BENCH
 bench-replicated: ARGS = --mix write --callers 64 --targets liana-replicated,liana-12-shards,postgres-replicated
 bench-app: ARGS = --mix app --callers 32 --cache-fill 5m --targets liana-replicated,postgres-replicated,liana,postgres,redis-fsync
 bench-write: ARGS = --mix write --callers 64 --targets liana,postgres,redis-fsync
-bench-batch: ARGS = --mix write --callers 16 --batch 1000 --count 2000 --duration 10m --warmup 0s --targets liana,postgres
+bench-batch: ARGS = --mix write --callers 16 --batch 1000 --max-calls 2000 --duration 10m --warmup 0s --targets liana,postgres
 bench-large: ARGS = --mix write --likes 120000000 --age 5000000 --targets liana,liana+cold,liana+empty
 bench-variants: ARGS = --mix write,likers --likes 10000000 --notes 100000 --age 500000 --memory-mib 256 --duration 5s --targets liana-uuid,liana-labels,liana-authors,liana
 bench-sql: ARGS = --mix app,write --likes 50000000 --memory-mib 256 --cache-fill 5m --cache-fill-calls 50000 --targets liana+cold,postgres+cold,mysql+cold

@@ -240,7 +240,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'A cached entry differed from storage.'
-          description: 'Find the vertex in the log, invalidate it with liana cache drop, and report a bug.'
+          description: 'Find the vertex in the log, invalidate it with liana cache invalidate, and report a bug.'
       - alert: LianaCacheLag
         expr: 'liana_cache_lag_seconds > 60'
         for: 5m

@@ -54,7 +54,7 @@ func TestRankingWithoutInverse(t *testing.T) {
 	}
 }
 
-// The guides add an edge type by appending a line to the output of "liana schema show".
+// The guides add an edge type by appending a line to the output of "liana schema get".
 func TestAppendEdgeTypeToYAMLWithRankings(t *testing.T) {
 	s, err := parseRankings("{name: a, count: like}")
 	graphtest.Must(t, err)

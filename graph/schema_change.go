@@ -37,7 +37,7 @@ func (s *Schema) Successor(file *Schema) (*Schema, error) {
 	if saved := file.source.Version; saved != 0 && saved != s.Version && next.RenamesOrDrops(s) {
 		return nil, schemaErrorf("version: the file is based on version %d, but the cluster has version %d, "+
 			"and the file would rename or drop %s; "+
-			"start again from `liana schema show`, or update the version in the file",
+			"start again from `liana schema get`, or update the version in the file",
 			saved, s.Version, next.describe(next.retired[len(s.retired)].declaration))
 	}
 	return next, nil

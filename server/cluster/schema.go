@@ -114,7 +114,7 @@ func (m *schemaManager) reportDifferences(ctx context.Context, file *graph.Schem
 			if diff := file.DiffByName(current); len(diff) > 0 {
 				m.log.Warn("the --schema file differs from the cluster's schema and is ignored, "+
 					"because it only creates a cluster; "+
-					"apply it with `liana schema put FILE`, or update it with `liana schema show`",
+					"apply it with `liana schema put FILE`, or update it with `liana schema get`",
 					"cluster_version", current.Version, "differences", len(diff), "file_would",
 					diff[:min(len(diff), maxLines)])
 			}

@@ -211,7 +211,7 @@ func checkTransfersAcrossConnections(t *testing.T, addr string, storage *daemon)
 	for i := range edges {
 		fmt.Fprintf(&csv, "%d,%d\n", i+1, i%100+edges+1)
 	}
-	liana("import", "edges", testenv.WriteFile(t, "follows.csv", csv.String()), "--type", "follow",
+	liana("import", "edges", testenv.WriteFile(t, "follows.csv", csv.String()), "--edge-type", "follow",
 		"--from", "user", "--to", "user", "--columns", "src,dst", "--mode", "bulk")
 	backups := filepath.Join(t.TempDir(), "backups")
 	liana("backup", "create", backups)
@@ -219,7 +219,7 @@ func checkTransfersAcrossConnections(t *testing.T, addr string, storage *daemon)
 
 	// This stream is read only after the next command has finished, so it outlasts its connection's age.
 	export, err := storage.admin.ExportEdges(testCtx(t), &pb.ExportEdgesRequest{Type: "follow"})
-	if lines := strings.Count(liana("export", "edges", "--type", "follow"), "\n"); lines != edges+1 {
+	if lines := strings.Count(liana("export", "edges", "--edge-type", "follow"), "\n"); lines != edges+1 {
 		t.Errorf("the export has %d lines, want a heading and %d edges", lines, edges)
 	}
 	exported := 0

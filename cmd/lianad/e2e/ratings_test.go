@@ -50,7 +50,7 @@ func TestRatingHistogramsAndRankings(t *testing.T) {
 	for _, e := range imported {
 		fmt.Fprintf(&file, "%d::%07d::%d::%d\n", e.user, e.movie, e.stars, e.time)
 	}
-	r.run("import", "edges", testenv.WriteFile(t, "ratings.dat", file.String()), "--type", "rated",
+	r.run("import", "edges", testenv.WriteFile(t, "ratings.dat", file.String()), "--edge-type", "rated",
 		"--from", "user", "--to", "movie", "--columns", "src,dst,label,time_s", "--delimiter", "::")
 	r.send(generated)
 	r.verify("the import")

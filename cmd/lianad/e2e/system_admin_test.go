@@ -256,7 +256,7 @@ func (s *systemRun) writeImportFile(t modelEdgeType, ms []edgeMutation) (args []
 		columns = strings.Replace(columns, "labels", "-", 1)
 	}
 	args = []string{
-		"import", "edges", "edges.csv", "--type", t.name, "--from", t.from,
+		"import", "edges", "edges.csv", "--edge-type", t.name, "--from", t.from,
 		"--to", strings.Join(s.schema.destinations(t.name), ","), "--columns", columns,
 		"--where", "5=up", "--duplicates", "first",
 	}
@@ -296,7 +296,7 @@ func (s *systemRun) repairFromSource(rng *rand.Rand, t modelEdgeType) error {
 	if added, err := pipe.Exec(s.ctx); err != nil || len(added) == 0 {
 		return err
 	}
-	err := s.runCLI(rng, "verify", "redis", "redis://"+s.source.addr, "--full", "--repair", "--yes",
+	err := s.runCLI(rng, "verify", "redis", "redis://"+s.source.addr, "--full", "--repair", "--trust-source",
 		"--zset", fmt.Sprintf("%s{src}=%s:%s:%s", prefix, t.from, t.name, t.to))
 	for c, ms := range changes {
 		c.recordToolWrites(ms)

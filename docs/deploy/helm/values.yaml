@@ -125,7 +125,7 @@ backup:
   location: "" # s3://BUCKET/PREFIX
   endpoint: "" # empty selects Amazon S3
   region: ""
-  every: 24h # longest time between backups
+  interval: 24h # longest time between backups
   retain: 168h # how far back the cluster stays recoverable
   maxChanges: 50000000 # change log records after which a backup is created early
   # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. To use an IAM role instead, set

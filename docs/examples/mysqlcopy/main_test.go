@@ -150,7 +150,7 @@ func testWayBack(t *testing.T, db *debeziumtest.MySQL) {
 		s.want[like{user, 1}] = 1_600_000_000
 	}
 	source := " mysql " + db.URL() +
-		" --table likes --columns src=user_id,dst=note_id,time=created_at --type like --from user --to note"
+		" --table likes --columns src=user_id,dst=note_id,time=created_at --edge-type like --from user --to note"
 	must(t, s.command("import"+source))
 	wantRefusal()
 	must(t, s.command("cutover"+source+" --settle 0s"))

@@ -41,10 +41,10 @@ const (
 
 // Policy says when a Service acts.
 type Policy struct {
-	Interval   time.Duration // between rounds of the archiver
-	Every      time.Duration // between backups
-	Retain     time.Duration // how far back the cluster stays recoverable
-	MaxChanges uint64        // change log records after which a backup is taken early
+	ArchiveInterval time.Duration // between rounds of the archiver
+	BackupInterval  time.Duration // between backups
+	Retain          time.Duration // how far back the cluster stays recoverable
+	MaxChanges      uint64        // change log records after which a backup is taken early
 }
 
 // Config configures a Service. All fields must be set.
@@ -94,7 +94,7 @@ func (s *Service) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	rounds, results := make(chan round, 1), make(chan result, 1)
-	workers.Go(func() { s.newArchiver().run(ctx, s.cfg.Interval, rounds) })
+	workers.Go(func() { s.newArchiver().run(ctx, s.cfg.ArchiveInterval, rounds) })
 	busy := false
 	for {
 		select {

@@ -154,7 +154,9 @@ func (w *world) must(err error) {
 func (w *world) start() {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	s := New(Config{
-		Policy:  Policy{Interval: 30 * time.Second, Every: 90 * time.Minute, Retain: 2 * time.Hour, MaxChanges: 1000},
+		Policy: Policy{
+			ArchiveInterval: 30 * time.Second, BackupInterval: 90 * time.Minute, Retain: 2 * time.Hour, MaxChanges: 1000,
+		},
 		Console: cli.Console{Stderr: w.t.Output()}, Client: w, Repo: w.repo, Copy: w.copy, Verify: w.verify,
 		Lock: func() (*backup.Repository, error) { return w.repo, nil },
 	})

@@ -56,7 +56,7 @@ func (s *Service) finish(r result) {
 	s.surveyed = time.Time{}
 	maps.Copy(s.verdicts, r.verdicts)
 	if r.err != nil {
-		delay := min(maxRetryDelay, max(2*s.failures[r.name].delay, s.cfg.Interval, r.elapsed))
+		delay := min(maxRetryDelay, max(2*s.failures[r.name].delay, s.cfg.ArchiveInterval, r.elapsed))
 		s.failures[r.name] = failure{err: r.err, at: time.Now(), delay: delay}
 		return
 	}
@@ -99,7 +99,7 @@ func (s *Service) dueTasks() []task {
 	}
 	changes := changesSince(v.base, s.round.last.End)
 	switch {
-	case s.round.last.Time-v.base.Time() >= s.cfg.Every.Microseconds():
+	case s.round.last.Time-v.base.Time() >= s.cfg.BackupInterval.Microseconds():
 		due = append(due, s.backup("it is scheduled"))
 	case changes >= s.cfg.MaxChanges:
 		due = append(due, s.backup(fmt.Sprintf("a restore would have to replay %d records", changes)))

@@ -117,7 +117,7 @@ func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo)
 			"an admin can create one with: liana auth create-key NAME --role read\n" +
 			"if all admin keys are lost, restart one node with auth.admin_key_file (see docs/security.md)"
 	case reason == "INVALID_FIELD" && info.Metadata["resume_token"] != "" && info.Metadata["field"] != "resume_token":
-		return "to continue the watch, use the same --resume-file, or --token " + info.Metadata["resume_token"]
+		return "to continue the watch, use the same --progress-file, or --resume-token " + info.Metadata["resume_token"]
 	case reason == "INVALID_FIELD" && strings.Contains(message, "use the opposite direction"):
 		return "add or remove --in; if the command has no such flag, add or remove the suffix in TYPE:in"
 	case reason == "INVALID_FIELD" && strings.Contains(message, "check the field reverse"):

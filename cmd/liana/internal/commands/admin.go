@@ -14,11 +14,11 @@ import (
 )
 
 func newSchemaCommand(env *cli.Env) *cobra.Command {
-	show := &cobra.Command{
-		Use:   "show",
+	get := &cobra.Command{
+		Use:   "get",
 		Short: "Print the schema as YAML",
-		Example: `  liana schema show
-  liana schema show > schema.yaml`,
+		Example: `  liana schema get
+  liana schema get > schema.yaml`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := env.Admin().GetSchema(cmd.Context(), new(lianav1.GetSchemaRequest))
@@ -30,7 +30,7 @@ func newSchemaCommand(env *cli.Env) *cobra.Command {
 			})
 		},
 	}
-	return newGroup("schema", "Show and change the schema", show, newSchemaPutCommand(env))
+	return newGroup("schema", "Show and change the schema", get, newSchemaPutCommand(env))
 }
 
 func newSchemaPutCommand(env *cli.Env) *cobra.Command {
@@ -39,14 +39,14 @@ func newSchemaPutCommand(env *cli.Env) *cobra.Command {
 		Use:   "put FILE",
 		Short: "Apply a schema to the cluster",
 		Long: `Apply a schema to the cluster and print what has changed. Start from the output of
-"liana schema show". If FILE is "-", the schema is read from standard input.
+"liana schema get". If FILE is "-", the schema is read from standard input.
 
 Types and metrics that FILE omits are dropped, which needs --yes if they may have data.
 To rename one and keep its data, change its name and add "renamed_from: OLD_NAME".
 
 After a rename or a drop, a sink automatically publishes all data again. With "sink.start: now",
 it publishes a GAP event instead.`,
-		Example: `  liana schema show > schema.yaml
+		Example: `  liana schema get > schema.yaml
   liana schema put schema.yaml --dry-run
   liana schema put schema.yaml
   liana schema put schema.yaml --yes --if-version 3`,

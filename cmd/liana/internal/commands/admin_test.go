@@ -14,10 +14,10 @@ import (
 
 func TestSchemaAndStatus(t *testing.T) {
 	_, addr := startFake(t)
-	if out := mustRun(t, "schema", "show", "--addr", addr); out != graph.DefaultSchema().YAML() {
+	if out := mustRun(t, "schema", "get", "--addr", addr); out != graph.DefaultSchema().YAML() {
 		t.Errorf("got %q", out)
 	}
-	if s := runJSON(t, new(lianav1.GetSchemaResponse), "schema", "show", "--addr", addr); s.Version != 1 {
+	if s := runJSON(t, new(lianav1.GetSchemaResponse), "schema", "get", "--addr", addr); s.Version != 1 {
 		t.Errorf("got %v", s)
 	}
 	out := mustRun(t, "status", "--addr", addr)
@@ -128,8 +128,8 @@ func TestCacheCommands(t *testing.T) {
 				"2      user:1  chunk of like out from id 4096", "node n9 is unreachable",
 			},
 		},
-		{[]string{"hot", "--top", "1"}, []string{"note:7  row"}},
-		{[]string{"warm", "--top", "30"}, []string{"29 of the 30 hottest entries are in Redis"}},
+		{[]string{"hot", "--limit", "1"}, []string{"note:7  row"}},
+		{[]string{"warm", "--limit", "30"}, []string{"29 of the 30 hottest entries are in Redis"}},
 		{
 			[]string{"stats"},
 			[]string{
@@ -137,7 +137,7 @@ func TestCacheCommands(t *testing.T) {
 				"feeder  lag_seconds    -         0.25",
 			},
 		},
-		{[]string{"drop", "note:7"}, []string{"dropped"}},
+		{[]string{"invalidate", "note:7"}, []string{"invalidated"}},
 	} {
 		out := mustRun(t, append([]string{"cache", "--addr", addr}, c.args...)...)
 		for _, text := range c.want {
@@ -149,6 +149,6 @@ func TestCacheCommands(t *testing.T) {
 	if m := runJSON(t, new(lianav1.GetCacheStatsResponse), "cache", "stats", "--addr", addr); len(m.GetNodes()) != 2 {
 		t.Errorf("stats as JSON: %v", m)
 	}
-	liana("cache", "warm", "--addr", addr, "--top", "1").expect(t, 1, "check that Redis is reachable")
-	liana("cache", "drop", "--addr", addr, "seven").expect(t, exitUsage, "VERTEX: want type:id")
+	liana("cache", "warm", "--addr", addr, "--limit", "1").expect(t, 1, "check that Redis is reachable")
+	liana("cache", "invalidate", "--addr", addr, "seven").expect(t, exitUsage, "VERTEX: want type:id")
 }

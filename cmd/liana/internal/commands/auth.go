@@ -57,7 +57,7 @@ The key is printed before the cluster activates it, so a lost response cannot lo
 out. If the command fails after printing, keep the output and follow its instructions.`,
 		Example: `  liana auth create-key ops --role admin > admin.key
   liana auth create-key feed --role read
-  liana auth create-key importer --role write --edge-type like --rate 500`,
+  liana auth create-key importer --role write --edge-type like --requests-per-second 500`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Name = args[0]
@@ -67,7 +67,7 @@ out. If the command fails after printing, keep the output and follow its instruc
 	cmd.Flags().StringVar(&req.Role, "role", "read",
 		"role of the key: read, write (includes read) or admin (includes write)")
 	cmd.Flags().StringSliceVar(&req.EdgeTypes, "edge-type", nil, "restrict the key to these edge types")
-	cmd.Flags().Uint32Var(&req.Rate, "rate", 0,
+	cmd.Flags().Uint32Var(&req.Rate, "requests-per-second", 0,
 		"maximum requests per second that each node accepts with this key (default: unlimited)")
 	return cmd
 }

@@ -83,13 +83,13 @@ A backup is a consistent snapshot of all shards. It contains every write that wa
 before it started. Backups are incremental: blocks that are already in LOCATION are not
 transferred again. If the command is interrupted, no backup is recorded.`,
 		Example: `  liana backup create /backup/liana
-  liana backup create /backup/liana --rate 20 -o json
+  liana backup create /backup/liana --mib-per-second 20 -o json
   liana backup create s3://backups/liana
   liana backup create s3://backups/liana --s3-endpoint http://127.0.0.1:9000`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if rateMiB < 0 {
-				return cli.Usagef("--rate: want 0 or more, got %d", rateMiB)
+				return cli.Usagef("--mib-per-second: want 0 or more, got %d", rateMiB)
 			}
 			repo, err := openRepository(cmd, env, args[0], backup.Create)
 			if err != nil {
@@ -121,7 +121,7 @@ transferred again. If the command is interrupted, no backup is recorded.`,
 }
 
 func addRateFlag(cmd *cobra.Command, rateMiB *int) {
-	cmd.Flags().IntVar(rateMiB, "rate", 100, "maximum read rate in MiB per second, or 0 for no limit")
+	cmd.Flags().IntVar(rateMiB, "mib-per-second", 100, "maximum read rate in MiB per second, or 0 for no limit")
 }
 
 // copyCluster stores the blocks of a new backup. The caller must commit the manifest.

@@ -23,7 +23,7 @@ const (
 type backupRunOptions struct {
 	archiver.Policy
 	rateMiB int
-	scratch string
+	tempDir string
 	once    bool
 }
 
@@ -43,35 +43,37 @@ From the first run on, "liana status" reports a degraded cluster unless the last
 restored. "liana backup retire" ends that.`,
 		Example: `  liana backup run /backup/liana
   liana backup run s3://backups/liana --addr node1:7400,node2:7400,node3:7400
-  liana backup run /backup/liana --every 12h --retain 720h`,
+  liana backup run /backup/liana --backup-interval 12h --retain 720h`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error { return o.run(cmd, env, args[0]) },
 	}
 	flags := cmd.Flags()
-	flags.DurationVar(&o.Interval, "interval", 10*time.Second,
+	flags.DurationVar(&o.ArchiveInterval, "archive-interval", 10*time.Second,
 		"time between writes to the archive, 100ms to 30s; a cluster with many changes is archived more often")
-	flags.DurationVar(&o.Every, "every", 24*time.Hour, "longest time between backups")
+	flags.DurationVar(&o.BackupInterval, "backup-interval", 24*time.Hour, "longest time between backups")
 	flags.DurationVar(&o.Retain, "retain", 7*24*time.Hour, "how far back the cluster stays recoverable")
 	flags.Uint64Var(&o.MaxChanges, "max-changes", 50_000_000,
 		"create a backup early after this many change log records, which limits the time that a restore replays")
 	flags.BoolVar(&o.once, "once", false, "archive the changes up to now, do what else is due, and then exit")
 	addRateFlag(cmd, &o.rateMiB)
-	addScratchFlag(cmd, &o.scratch)
+	addTempDirFlag(cmd, &o.tempDir)
 	return withLocation(cmd)
 }
 
 func (o *backupRunOptions) validate() error {
 	switch {
-	case o.Interval < minArchiveInterval || o.Interval > maxArchiveInterval:
-		return cli.Usagef("--interval: want %v to %v, got %v", minArchiveInterval, maxArchiveInterval, o.Interval)
-	case o.Every < o.Interval:
-		return cli.Usagef("--every: want at least --interval (%v), got %v", o.Interval, o.Every)
+	case o.ArchiveInterval < minArchiveInterval || o.ArchiveInterval > maxArchiveInterval:
+		return cli.Usagef("--archive-interval: want %v to %v, got %v",
+			minArchiveInterval, maxArchiveInterval, o.ArchiveInterval)
+	case o.BackupInterval < o.ArchiveInterval:
+		return cli.Usagef("--backup-interval: want at least --archive-interval (%v), got %v",
+			o.ArchiveInterval, o.BackupInterval)
 	case o.Retain <= 0:
 		return cli.Usagef("--retain: want a positive duration, got %v", o.Retain)
 	case o.MaxChanges == 0:
 		return cli.Usagef("--max-changes: want 1 or more, got 0")
 	case o.rateMiB < 0:
-		return cli.Usagef("--rate: want 0 or more, got %d", o.rateMiB)
+		return cli.Usagef("--mib-per-second: want 0 or more, got %d", o.rateMiB)
 	}
 	return nil
 }
@@ -98,7 +100,7 @@ func (o *backupRunOptions) run(cmd *cobra.Command, env *cli.Env, location string
 			if err := checkLevel("backup "+m.Name, m.FeatureLevel); err != nil {
 				return err
 			}
-			unpacked, err := unpackBackup(ctx, env, repo, restorePoint{Manifest: m}, o.scratch)
+			unpacked, err := unpackBackup(ctx, env, repo, restorePoint{Manifest: m}, o.tempDir)
 			if err != nil {
 				return err
 			}

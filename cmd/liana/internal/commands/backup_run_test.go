@@ -19,7 +19,7 @@ func TestStatusFollowsBackupService(t *testing.T) {
 	n.await("status", off)
 
 	run := "backup run --once " + location
-	n.want(run+" --scratch "+filepath.Join(location, "missing"), "error:(?s).*the backup failed")
+	n.want(run+" --temp-dir "+filepath.Join(location, "missing"), "error:(?s).*the backup failed")
 	eventually(t, "the cluster is degraded", func() bool {
 		return liana("--addr", n.Info().GRPCAddr, "status").code == exitDegraded
 	})

@@ -101,10 +101,10 @@ func TestBackupAndRestoreWithS3(t *testing.T) {
 	n.want("edge add user:3 like note:7", "")
 	n.want("backup create "+location, "")
 	n.want("backup prune --keep 1 "+location, `removed\s+1`)
-	n.want("backup verify --scratch "+t.TempDir()+" "+location, "clean")
+	n.want("backup verify --temp-dir "+t.TempDir()+" "+location, "clean")
 
 	target := startSchemaNode(t, func(c *node.Config) { c.Shards = 1 })
-	target.want("restore --yes --scratch "+t.TempDir()+" "+location, "restored")
+	target.want("restore --yes --temp-dir "+t.TempDir()+" "+location, "restored")
 	target.want("edge count note:7 like --in --linearizable", `(?m)\b3$`)
 
 	n.want("backup list s3://missing/liana", "error:.*NoSuchBucket")

@@ -29,7 +29,7 @@ func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 	const derived = "  metrics:\n        - name: favorites_received\n          id: 9\n          derived:\n" +
 		"            sum: favorite\n            over: published\n"
 	schema := filepath.Join(t.TempDir(), "schema.yaml")
-	text := strings.Replace(first.run("schema show"), "  metrics:\n", derived, 1)
+	text := strings.Replace(first.run("schema get"), "  metrics:\n", derived, 1)
 	if err := os.WriteFile(schema, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -50,7 +50,7 @@ func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 		r := liana("--addr", first.addr, "backup", "create", dir)
 		r.expect(t, 0)
 		time.Sleep(20 * time.Millisecond)
-		liana("backup", "verify", dir, "--scratch", scratch).expect(t, 0)
+		liana("backup", "verify", dir, "--temp-dir", scratch).expect(t, 0)
 	}
 	stop()
 	writers.Wait()
@@ -63,8 +63,8 @@ func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 
 	to := startLianad(t, "--shards", "3")
 	to.run("edge add user:1 like note:99999999")
-	liana("--addr", to.addr, "restore", dir, "--scratch", scratch).expect(t, exitUsage, "--yes")
-	liana("--addr", to.addr, "restore", dir, "--scratch", scratch, "--yes", "--overwrite-other-cluster").expect(t, 0)
+	liana("--addr", to.addr, "restore", dir, "--temp-dir", scratch).expect(t, exitUsage, "--yes")
+	liana("--addr", to.addr, "restore", dir, "--temp-dir", scratch, "--yes", "--overwrite-other-cluster").expect(t, 0)
 	if got, want := to.sortedEdges(), first.sortedEdges(); got != want {
 		t.Errorf("the restored export (%d bytes) differs from the original (%d bytes)", len(got), len(want))
 	}
@@ -75,7 +75,7 @@ func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 		t.Errorf("check printed %s, want a clean result", out)
 	}
 	liana("backup", "prune", dir, "--keep", "1").expect(t, 0)
-	liana("backup", "verify", dir, "--scratch", scratch).expect(t, 0)
+	liana("backup", "verify", dir, "--temp-dir", scratch).expect(t, 0)
 	if left, err := os.ReadDir(scratch); err != nil || len(left) > 0 {
 		t.Errorf("left in the scratch directory: %v, %v", left, err)
 	}
@@ -98,7 +98,7 @@ func TestImportRestartsAfterRestore(t *testing.T) {
 	args := importArgs(s.addr, writeTempFile(t, "1,1\n1,2\nno number,3\n"))
 	liana(args...).expect(t, exitFailed, "stopped at a bad row")
 	liana(args...).expect(t, exitFailed, "resuming after line 2")
-	liana("--addr", s.addr, "restore", dir, "--yes", "--scratch", t.TempDir()).expect(t, 0)
+	liana("--addr", s.addr, "restore", dir, "--yes", "--temp-dir", t.TempDir()).expect(t, 0)
 	liana(args...).expect(t, exitFailed, "restored from a backup; starting from the beginning")
 	if got := s.sortedEdges(); !strings.Contains(got, "note:2") {
 		t.Errorf("edges after the import: %s", got)
@@ -113,7 +113,9 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 	done := make(chan result, 1)
 	// The proxy keeps the backup from finishing, however long it takes to kill the server.
 	proxy, closeProxy := startStallingProxy(t, s.addr, 300<<10)
-	go func() { done <- liana("--addr", proxy, "--timeout", "5s", "backup", "create", dir, "--rate", "1") }()
+	go func() {
+		done <- liana("--addr", proxy, "--timeout", "5s", "backup", "create", dir, "--mib-per-second", "1")
+	}()
 	for started := time.Now(); ; time.Sleep(5 * time.Millisecond) {
 		if blocks, _ := filepath.Glob(filepath.Join(dir, "blocks", "*", "*")); len(blocks) > 0 {
 			break
@@ -143,14 +145,14 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 		if err := os.WriteFile(block, bad, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		r := liana("--addr", s.addr, "restore", dir, "--yes", "--scratch", scratch)
+		r := liana("--addr", s.addr, "restore", dir, "--yes", "--temp-dir", scratch)
 		r.expect(t, exitFailed, "nothing was changed")
 		if s.sortedEdges() != before {
 			t.Errorf("restoring a backup with a %s block changed the cluster", what)
 		}
 	}
 	liana("--addr", s.addr, "backup", "create", dir, "--full").expect(t, 0) // rewrites the damaged block
-	liana("--addr", s.addr, "restore", dir, "--yes", "--scratch", scratch).expect(t, 0)
+	liana("--addr", s.addr, "restore", dir, "--yes", "--temp-dir", scratch).expect(t, 0)
 	if s.sortedEdges() != before {
 		t.Error("the restored data differs from the backup")
 	}

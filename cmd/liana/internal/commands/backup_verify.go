@@ -19,7 +19,7 @@ import (
 )
 
 func newBackupVerifyCommand(env *cli.Env) *cobra.Command {
-	var scratch string
+	var tempDir string
 	var quick bool
 	cmd := &cobra.Command{
 		Use:   "verify LOCATION [BACKUP]",
@@ -27,7 +27,7 @@ func newBackupVerifyCommand(env *cli.Env) *cobra.Command {
 		Long: `Verify a backup without a server. BACKUP defaults to the newest backup.
 
 The command verifies every checksum of the backup and of the changes that were archived after it.
-It then loads the backup into a temporary store under --scratch and runs the same checks as
+It then loads the backup into a temporary store under --temp-dir and runs the same checks as
 "liana check". Use --quick to skip the second step.`,
 		Example: `  liana backup verify /backup/liana
   liana backup verify s3://backups/liana
@@ -44,7 +44,7 @@ It then loads the backup into a temporary store under --scratch and runs the sam
 				err = verifyChecksums(cmd.Context(), env, repo, m)
 			} else {
 				var a *unpackedBackup
-				if a, err = unpackBackup(cmd.Context(), env, repo, restorePoint{Manifest: m}, scratch); err == nil {
+				if a, err = unpackBackup(cmd.Context(), env, repo, restorePoint{Manifest: m}, tempDir); err == nil {
 					info.Lists, info.Edges, info.Counters = a.report.Lists, a.report.Edges, a.report.Counters
 					err = a.close()
 				}
@@ -69,13 +69,13 @@ It then loads the backup into a temporary store under --scratch and runs the sam
 			})
 		},
 	}
-	addScratchFlag(cmd, &scratch)
+	addTempDirFlag(cmd, &tempDir)
 	cmd.Flags().BoolVar(&quick, "quick", false, "verify only the checksums, not the consistency of edges and counts")
 	return withLocation(cmd)
 }
 
-func addScratchFlag(cmd *cobra.Command, scratch *string) {
-	cmd.Flags().StringVar(scratch, "scratch", os.TempDir(),
+func addTempDirFlag(cmd *cobra.Command, tempDir *string) {
+	cmd.Flags().StringVar(tempDir, "temp-dir", os.TempDir(),
 		"directory for temporary files; needs space for the uncompressed backup")
 }
 
@@ -218,9 +218,9 @@ func (a *unpackedBackup) replay(ctx context.Context, env *cli.Env, repo *backup.
 // unpackBackup loads a backup into a temporary store, rolls it forward and verifies the result, so that
 // corrupt data never reaches a cluster.
 func unpackBackup(
-	ctx context.Context, env *cli.Env, repo *backup.Repository, m restorePoint, scratch string,
+	ctx context.Context, env *cli.Env, repo *backup.Repository, m restorePoint, tempDir string,
 ) (a *unpackedBackup, err error) {
-	store, err := scratchstore.Create(scratch, m.chain != nil)
+	store, err := scratchstore.Create(tempDir, m.chain != nil)
 	if err != nil {
 		return nil, err
 	}

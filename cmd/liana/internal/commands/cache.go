@@ -15,11 +15,11 @@ import (
 
 func newCacheCommand(env *cli.Env) *cobra.Command {
 	return newGroup("cache", "Inspect, warm and invalidate the cache",
-		newCacheHotCommand(env), newCacheWarmCommand(env), newCacheStatsCommand(env), newCacheDropCommand(env))
+		newCacheHotCommand(env), newCacheWarmCommand(env), newCacheStatsCommand(env), newCacheInvalidateCommand(env))
 }
 
 func newCacheHotCommand(env *cli.Env) *cobra.Command {
-	var top uint32
+	var limit uint32
 	cmd := &cobra.Command{
 		Use:   "hot",
 		Short: "List the most frequently read cache entries",
@@ -28,14 +28,14 @@ func newCacheHotCommand(env *cli.Env) *cobra.Command {
   row     the edge counts and metrics of a vertex
   window  the newest edges of a list
   chunk   the members of a list within a range of IDs`,
-		Example: "  liana cache hot\n  liana cache hot --top 100 -o json",
+		Example: "  liana cache hot\n  liana cache hot --limit 100 -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			req := &lianav1.ListHotKeysRequest{Limit: top}
+			req := &lianav1.ListHotKeysRequest{Limit: limit}
 			return printCall(cmd.Context(), env, env.Cache().ListHotKeys, req, printHotKeys)
 		},
 	}
-	cmd.Flags().Uint32Var(&top, "top", 20, "number of most frequently read cache entries to include, up to 4096")
+	cmd.Flags().Uint32Var(&limit, "limit", 20, "number of most frequently read cache entries to include, up to 4096")
 	return cmd
 }
 
@@ -76,16 +76,16 @@ func printUnreachable(w io.Writer, nodes []string) {
 }
 
 func newCacheWarmCommand(env *cli.Env) *cobra.Command {
-	var top uint32
+	var limit uint32
 	cmd := &cobra.Command{
 		Use:   "warm",
 		Short: "Load the most frequently read cache entries into Redis",
 		Long: `Load the most frequently read cache entries into Redis, for example after Redis has restarted.
 Gateways remember these entries across idle periods and their own restarts.`,
-		Example: "  liana cache warm\n  liana cache warm --top 4000 --timeout 1m",
+		Example: "  liana cache warm\n  liana cache warm --limit 4000 --timeout 1m",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := env.Cache().WarmCache(cmd.Context(), &lianav1.WarmCacheRequest{Top: top})
+			resp, err := env.Cache().WarmCache(cmd.Context(), &lianav1.WarmCacheRequest{Top: limit})
 			if err != nil {
 				return err
 			}
@@ -100,7 +100,7 @@ Gateways remember these entries across idle periods and their own restarts.`,
 			})
 		},
 	}
-	cmd.Flags().Uint32Var(&top, "top", 1000, "number of most frequently read cache entries to include, up to 4096")
+	cmd.Flags().Uint32Var(&limit, "limit", 1000, "number of most frequently read cache entries to include, up to 4096")
 	return cmd
 }
 
@@ -147,14 +147,14 @@ func printCacheStats(w io.Writer, resp *lianav1.GetCacheStatsResponse) {
 	printUnreachable(w, resp.GetUnreachableNodes())
 }
 
-func newCacheDropCommand(env *cli.Env) *cobra.Command {
+func newCacheInvalidateCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
-		Use:   "drop VERTEX",
+		Use:   "invalidate VERTEX",
 		Short: "Invalidate the cached entries of a vertex",
 		Long: `Invalidate the cached entries of a vertex. This is needed only if the entries were modified
 directly in Redis. The command also invalidates the Redis entries of all other vertices in the
 same hash slot (1/4096 of the cache).`,
-		Example: "  liana cache drop note:7",
+		Example: "  liana cache invalidate note:7",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			v, err := cli.ParseVertex("VERTEX", args[0])
@@ -166,7 +166,7 @@ same hash slot (1/4096 of the cache).`,
 				return err
 			}
 			return env.Out.Message(resp, func(w io.Writer) {
-				fmt.Fprintln(w, "dropped")
+				fmt.Fprintln(w, "invalidated")
 				printUnreachable(w, resp.GetUnreachableNodes())
 			})
 		},

@@ -94,7 +94,7 @@ func TestCheckOfflineDetectsLostState(t *testing.T) {
 func TestCheckOfflineAfterCrash(t *testing.T) {
 	s := startLianad(t)
 	s.run("edge add user:1 like note:1")
-	s.run("edge add user:2 like note:1 --wait forward")
+	s.run("edge add user:2 like note:1 --ack forward")
 	offline := func(dir string) result {
 		return liana("check", "--data-dir", dir)
 	}

@@ -355,14 +355,18 @@ if no other node can take a replica.`,
 }
 
 func newClusterReplicationCommand(env *cli.Env) *cobra.Command {
-	var replicas uint32
-	cmd := &cobra.Command{
-		Use:     "replication --replicas N",
-		Short:   "Set the number of replicas per shard",
-		Example: `  liana cluster replication --replicas 3`,
-		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := env.Cluster().SetReplication(cmd.Context(), &lianav1.SetReplicationRequest{Replicas: replicas})
+	return &cobra.Command{
+		Use:     "replication N",
+		Short:   "Set the number of replicas per shard to 1, 3, 5 or 7",
+		Example: `  liana cluster replication 3`,
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			replicas, err := strconv.ParseUint(args[0], 10, 32)
+			if err != nil {
+				return cli.Usagef("N: want 1, 3, 5 or 7, got %q", args[0])
+			}
+			req := &lianav1.SetReplicationRequest{Replicas: uint32(replicas)}
+			resp, err := env.Cluster().SetReplication(cmd.Context(), req)
 			if err != nil {
 				return err
 			}
@@ -371,9 +375,6 @@ func newClusterReplicationCommand(env *cli.Env) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().Uint32Var(&replicas, "replicas", 0, "replicas per shard: 1, 3, 5 or 7")
-	_ = cmd.MarkFlagRequired("replicas")
-	return cmd
 }
 
 func newClusterRebalanceCommand(env *cli.Env) *cobra.Command {

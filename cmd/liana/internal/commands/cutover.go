@@ -39,7 +39,7 @@ func newCutoverTableCommand(env *cli.Env, scheme string) *cobra.Command {
 		Use:   scheme + " URL...",
 		Short: "Prove that Liana has the edges of a table, and refuse further changes from it",
 		Example: fmt.Sprintf(`  liana cutover %[1]s %[1]s://app@db.example/shop --table likes \
-    --columns src=user_id,dst=note_id,time=created_at --type like --from user --to note`, scheme),
+    --columns src=user_id,dst=note_id,time=created_at --edge-type like --from user --to note`, scheme),
 		Args: cobra.MinimumNArgs(1),
 	}
 	addTableFlags(flags, cmd)
@@ -89,7 +89,8 @@ func configureCutover(
 		"maximum allowed difference between an edge's time in the source and in Liana")
 	flags.StringVar(&opts.Duplicates, "duplicates", "first",
 		"which row to compare if the source repeats an edge: first or last")
-	flags.BoolVar(&opts.SkipInvalid, "skip-invalid", false, "accept that Liana lacks the invalid rows of the source")
+	flags.StringVar(&opts.Policy, "policy", "stop",
+		"what to do with an invalid row: stop (cancel the cutover) or skip (accept that Liana lacks it)")
 	cmd.Long = cutoverHelp
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := opts.Validate(); err != nil {

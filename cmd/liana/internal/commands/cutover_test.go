@@ -96,10 +96,10 @@ func TestCutoverNeedsProof(t *testing.T) {
 	during(t.Context(), func() { m.run("cutover revert like --yes") }).expect(t, 1, "replaced or reverted")
 
 	m.source.run("SADD likes:a x")
-	m.cutOver().expect(t, 1, "1 invalid row", "--skip-invalid")
+	m.cutOver().expect(t, 1, "1 invalid row", "--policy skip")
 	m.wantStatus("no edge type")
 	// Neither an earlier nor a later attempt may cancel a complete one.
-	during(t.Context(), func() { m.cutOver("--skip-invalid").expect(t, 0) }).expect(t, 1)
+	during(t.Context(), func() { m.cutOver("--policy=skip").expect(t, 0) }).expect(t, 1)
 	m.cutOver().expect(t, 1, "were cut over")
 	m.wantStatus("like note complete")
 }
@@ -127,16 +127,16 @@ func TestCutoverSurvivesSchemaChangesAndRestores(t *testing.T) {
 	m.run("backup create " + before)
 	m.cutOver().expect(t, 0)
 	m.run("edge add user:b like note:1")
-	m.run("import edges --type like --from user --to note " + writeTempFile(t, "src,dst\nc,1\n"))
+	m.run("import edges --edge-type like --from user --to note " + writeTempFile(t, "src,dst\nc,1\n"))
 	mustRun(t, redisArgs(t, "import", m.source, m.addr, "--set", "likes:{user}=user:like:comment")...)
 	m.run("schema put " + writeTempFile(t, followSchema+"- {name: other, from: user, to: note}\n"))
 	wantRefusal()
 
 	m.run("backup create " + after)
-	m.run("restore --yes --scratch " + t.TempDir() + " " + before)
+	m.run("restore --yes --temp-dir " + t.TempDir() + " " + before)
 	wantRefusal()
 	m.addr = startWithSchema(t, followSchema)
-	m.run("restore --yes --scratch " + t.TempDir() + " " + after)
+	m.run("restore --yes --temp-dir " + t.TempDir() + " " + after)
 	wantRefusal()
 
 	m.run("cutover revert like --to note --yes")
@@ -147,7 +147,7 @@ func TestUndoOfDropRestoresCutover(t *testing.T) {
 	t.Parallel()
 	m, location := startRedisMigration(t), t.TempDir()
 	archiveOnce(t, m.addr, location)
-	startFollower(t, "backup", "run", location, "--interval", "100ms", "--addr", m.addr)
+	startFollower(t, "backup", "run", location, "--archive-interval", "100ms", "--addr", m.addr)
 	m.cutOver().expect(t, 0)
 	m.run("schema put --yes " + writeTempFile(t, "vertices: [{name: a}]\nedges: [{name: b, from: a, to: a}]"))
 	m.wantStatus("no edge type")
@@ -159,7 +159,7 @@ func TestUndoOfDropRestoresCutover(t *testing.T) {
 
 func (s *scriptedTable) cutOver() result {
 	return liana("cutover", "postgres", s.db.url("root", "shop"), "--addr", s.addr, "--table", s.name, "--settle", "0s",
-		"--type", s.edgeType, "--from", "user", "--to", "note", "--columns", "src=u,dst=n,time_s=at")
+		"--edge-type", s.edgeType, "--from", "user", "--to", "note", "--columns", "src=u,dst=n,time_s=at")
 }
 
 func testStoppedConnector(t *testing.T, db *databaseServer) {
@@ -231,7 +231,7 @@ func BenchmarkCutover(b *testing.B) {
 		SELECT a.n * 50 + b.n DIV 20, a.n * 7 + b.n * 13, '2024-01-01' FROM s a, s b ORDER BY 1, 2`)
 	server := startLianad(b)
 	source := " mysql " + db.URL() +
-		" --table likes --columns src=user_id,dst=note_id,time=created_at --type like --from user --to note"
+		" --table likes --columns src=user_id,dst=note_id,time=created_at --edge-type like --from user --to note"
 	server.run("import" + source + " --mode bulk --progress-file " + filepath.Join(b.TempDir(), "progress"))
 	for b.Loop() {
 		b.Log(server.run("cutover" + source))

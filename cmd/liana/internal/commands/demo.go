@@ -28,7 +28,7 @@ type demoResult struct {
 func newDemoCommand(env *cli.Env) *cobra.Command {
 	flags := new(struct {
 		load.BatchOptions
-		waitFlag
+		ackFlag
 		seed  uint64
 		likes int
 	})
@@ -62,7 +62,7 @@ generates the same likes.`,
 		},
 	}
 	addBatchFlags(&flags.BatchOptions, cmd)
-	flags.waitFlag.register(cmd)
+	flags.ackFlag.register(cmd)
 	cmd.Flags().Uint64Var(&flags.seed, "seed", 1, "random seed")
 	cmd.Flags().IntVar(&flags.likes, "likes", demoLikes, "number of likes to load, oldest first")
 	return cmd

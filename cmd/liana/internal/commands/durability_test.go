@@ -46,7 +46,7 @@ func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
 	model.out[undoneUser] = nil
 	nodes[0].retry(fmt.Sprintf("edge add user:%d like note:%d", uint64(undoneUser), notes[0]))
 	nodes[0].retry(fmt.Sprintf("edge delete user:%d like note:%d", users[1], model.out[users[1]][0].neighbor))
-	liana("--addr", nodes[2].addr, "restore", backups, "--yes", "--scratch", t.TempDir()).expect(t, 0)
+	liana("--addr", nodes[2].addr, "restore", backups, "--yes", "--temp-dir", t.TempDir()).expect(t, 0)
 
 	// The first writes all have the same source vertex. When the nodes crash, inverse edges have
 	// therefore been sent between shards in only one direction.

@@ -129,7 +129,7 @@ func TestCommandsAgainstRealServer(t *testing.T) {
 		{"edge get user:42 like note:7", `2013-09-02T00:00:00Z  {"device":"tv"}`},
 		{"edge delete user:43 like note:7", "yes"},
 		{"edge delete user:43 like note:7", "no"},
-		{"edge add user:44 like note:7 --wait forward", "yes"},
+		{"edge add user:44 like note:7 --ack forward", "yes"},
 		{"edge has user:44 like note:7", "yes"},
 		{"counter incr note:7 views 10", "10"},
 		{"counter incr note:7 views -3", "7"},
@@ -139,7 +139,7 @@ func TestCommandsAgainstRealServer(t *testing.T) {
 		{"counter set note:7 shares 5", "TOKEN"},
 		{"counter get note:7", "note:7 shares   5      yes"},
 		{"counter delete note:7 shares", "yes"},
-		{"schema show", "like"},
+		{"schema get", "like"},
 		{"status", "LEADER"},
 		{"check", "clean"},
 	} {
@@ -159,7 +159,7 @@ func TestCommandsAgainstRealServer(t *testing.T) {
 		"edge get user:1 like note:1":                            "reason: EDGE_NOT_FOUND",
 		"counter incr note:7 likes":                              "field: increment.counter.metric",
 		"counter incr --key invites 9223372036854775807":         "reason: OVERFLOW",
-		"export edges --type love":                               "field: type",
+		"export edges --edge-type love":                          "field: type",
 	} {
 		liana(strings.Fields("--addr "+s.addr+" "+line)...).expect(t, exitFailed, text)
 	}
@@ -259,14 +259,14 @@ func TestExportImportRoundTripOnRealServer(t *testing.T) {
 	s.run("edge add user:1 like note:1000000 --time 2013-01-01 --prop device=phone")
 	s.run("edge add user:1 follow user:1")
 	name := filepath.Join(t.TempDir(), "likes.csv")
-	s.run("export edges --type like --output " + name)
+	s.run("export edges --edge-type like --file " + name)
 	to := startLianad(t)
 	importLine := "import edges " + name +
-		" --type like --from user --to note --columns src,type,dst,time,properties --header"
+		" --edge-type like --from user --to note --columns src,type,dst,time,properties --header"
 	if out := to.run(importLine); out != "read 3001 = created 3001 + existing 0 + rejected 0\n" {
 		t.Errorf("got %s", out)
 	}
-	if a, b := s.run("export edges --type like"), to.run("export edges"); a != b {
+	if a, b := s.run("export edges --edge-type like"), to.run("export edges"); a != b {
 		t.Errorf("the exports differ: %d and %d bytes", len(a), len(b))
 	}
 	for _, line := range []string{"edge list user:1 like --all -o json", "edge get user:1 like note:1000000"} {

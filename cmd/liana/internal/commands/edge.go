@@ -70,7 +70,7 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
   liana edge count user:42 like --neighbor-type comment
   liana edge count note:7 like --in --since 2013-03-01 --until 2013-04-01
   liana edge count note:7 reaction --in --label heart
-  liana edge count note:7 reaction --in --by-label --top 3`,
+  liana edge count note:7 reaction --in --by-label --limit 3`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			vertex, err := cli.ParseVertex("VERTEX", args[0])
@@ -81,8 +81,8 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 				Vertex: vertex, Type: args[1], Direction: direction(in), NeighborType: neighborType,
 				Label: label, Consistency: flags.consistency,
 			}
-			if top == 0 || cmd.Flags().Changed("top") && !byLabel {
-				return cli.Usagef("--top: want 1 to 100, together with --by-label")
+			if top == 0 || cmd.Flags().Changed("limit") && !byLabel {
+				return cli.Usagef("--limit: want 1 to 100, together with --by-label")
 			}
 			if byLabel {
 				request.TopLabels = top
@@ -112,7 +112,7 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 	addWindowFlags(cmd, &window)
 	addLabelFilterFlag(cmd, &label)
 	cmd.Flags().BoolVar(&byLabel, "by-label", false, "print the count of each label, most used first")
-	cmd.Flags().Uint32Var(&top, "top", 100, "with --by-label, the number of labels to print; the rest are summed")
+	cmd.Flags().Uint32Var(&top, "limit", 100, "with --by-label, the number of labels to print; the rest are summed")
 	cmd.MarkFlagsMutuallyExclusive("label", "by-label")
 	return cmd
 }
@@ -144,23 +144,23 @@ func formatLabels(labels ...string) string {
 
 func newEdgeClearCommand(env *cli.Env) *cobra.Command {
 	var in, wait bool
-	var before string
+	var until string
 	cmd := &cobra.Command{
 		Use:   "clear VERTEX TYPE",
 		Short: "Delete the edges in one list of a vertex",
 		Long: `Start a background job that deletes the outgoing or incoming edges of one type, including hidden
-ones. The vertex still accepts new edges. "liana vertex show" prints the progress.
+ones. The vertex still accepts new edges. "liana vertex status" prints the progress.
 
 A vertex runs one job at a time. While another of its lists is being cleared, or while it is being
 deleted, hidden or unhidden, the command fails. Use --wait to clear several lists in a row.`,
 		Example: `  liana edge clear user:90 like --wait
   liana edge clear user:42 follow --in
-  liana edge clear user:42 viewed --before -30d`,
+  liana edge clear user:42 viewed --until -30d`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			req := &lianav1.ClearEdgesRequest{Type: args[1], Direction: direction(in)}
-			if cmd.Flags().Changed("before") && before != "now" { // An empty value must not clear the whole list.
-				if req.Before, err = cli.ParseEdgeTime("--before", before, time.Now()); err != nil {
+			if cmd.Flags().Changed("until") && until != "now" { // An empty value must not clear the whole list.
+				if req.Before, err = cli.ParseEdgeTime("--until", until, time.Now()); err != nil {
 					return err
 				}
 			}
@@ -172,7 +172,7 @@ deleted, hidden or unhidden, the command fails. Use --wait to clear several list
 		},
 	}
 	addDirectionFlag(cmd, &in)
-	cmd.Flags().StringVar(&before, "before", "", "delete only edges with a timestamp before this time (default: now)")
+	cmd.Flags().StringVar(&until, "until", "", "delete only edges with a timestamp before this time (default: now)")
 	cmd.Flags().BoolVar(&wait, "wait", false, jobWaitHelp)
 	return cmd
 }

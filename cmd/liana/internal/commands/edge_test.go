@@ -168,7 +168,7 @@ func TestReadLevelsAndWaitsReachTheServer(t *testing.T) {
 	if c := f.last["count"].(*lianav1.CountEdgesRequest).Consistency; c.Level != lianav1.ReadLevel_LINEARIZABLE {
 		t.Errorf("got %v", c)
 	}
-	mustRun(t, "edge", "add", "user:1", "like", "note:2", "--wait", "forward", "--addr", addr)
+	mustRun(t, "edge", "add", "user:1", "like", "note:2", "--ack", "forward", "--addr", addr)
 	if wait := f.last["add"].(*lianav1.AddEdgeRequest).Wait; wait != lianav1.Wait_FORWARD {
 		t.Errorf("got %v", wait)
 	}

@@ -17,7 +17,7 @@ import (
 // edgeWrite holds the arguments of a command that writes one edge.
 type edgeWrite struct {
 	writeFlags
-	waitFlag                   waitFlag
+	ackFlag                    ackFlag
 	count, allow1970, allowOld bool
 	time, expireAt             string
 	properties, labels         []string
@@ -32,9 +32,10 @@ type edgeWrite struct {
 // register adds the common flags to cmd, and makes it parse its arguments before it runs.
 func (w *edgeWrite) register(cmd *cobra.Command) {
 	cmd.Args, cmd.PreRunE = cobra.ExactArgs(3), w.parse
-	w.waitFlag.register(cmd)
+	w.ackFlag.register(cmd)
 	w.writeFlags.register(cmd)
-	cmd.Flags().BoolVar(&w.count, "count", false, "also print the number of edges of this type that point to DST")
+	cmd.Flags().BoolVar(&w.count, "return-count", false,
+		"also print the number of edges of this type that point to DST")
 	cmd.Flags().StringVar(&w.time, "time", "", "timestamp of the write (default: the server's current time)")
 	addAllow1970Flag(&w.allow1970, cmd)
 	cmd.Flags().StringArrayVar(&w.labels, "label", nil,
@@ -93,8 +94,8 @@ func (w *edgeWrite) parse(_ *cobra.Command, args []string) error {
 	if w.edge.Properties, err = cli.ParseProperties(w.properties); err != nil {
 		return err
 	}
-	if w.wait, err = w.waitFlag.wait(); w.count && w.wait == lianav1.Wait_FORWARD {
-		return cli.Usagef("--count and --wait forward cannot be used together")
+	if w.wait, err = w.ackFlag.wait(); w.count && w.wait == lianav1.Wait_FORWARD {
+		return cli.Usagef("--return-count and --ack forward cannot be used together")
 	}
 	return err
 }
@@ -135,7 +136,7 @@ func newEdgeAddCommand(env *cli.Env) *cobra.Command {
 declares "conflicts". If the type declares "labels: many", an existing edge gains the given labels.`,
 		Example: `  liana edge add user:42 like note:7
   liana edge add user:42 like note:7 --time 2013-09-01T12:00:00Z --prop device=phone
-  liana edge add user:42 like note:7 --count --quota likes=100/1d --request-id tap-1
+  liana edge add user:42 like note:7 --return-count --quota likes=100/1d --request-id tap-1
   liana edge add user:42 vote note:7 --upsert --label up
   liana edge add user:42 reaction note:7 --label heart --label fire
   liana edge add user:42 mute user:43 --expire-at +1h
@@ -224,7 +225,7 @@ exists afterward. --time, --prop, --expire-at and --quota apply only if the edge
 With --label, remove that label if the edge has it, and set it otherwise. The output then says
 whether the edge has the label afterward.`,
 		Example: `  liana edge toggle user:42 favorite note:7
-  liana edge toggle user:42 like note:7 --count --request-id tap-2
+  liana edge toggle user:42 like note:7 --return-count --request-id tap-2
   liana edge toggle user:42 reaction note:7 --label heart`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := env.Graph().ToggleEdge(cmd.Context(), &lianav1.ToggleEdgeRequest{

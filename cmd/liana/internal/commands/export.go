@@ -21,12 +21,12 @@ type exportFlags struct {
 }
 
 func (f *exportFlags) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.format, "format", "",
-		"file format: csv, jsonl or parquet (default: the extension of --output, or csv if there is none)")
-	cmd.Flags().StringVar(&f.file, "output", "", "write to this file (default: standard output)")
+	cmd.Flags().StringVar(&f.format, "file-format", "",
+		"file format: csv, jsonl or parquet (default: the extension of --file, or csv if there is none)")
+	cmd.Flags().StringVar(&f.file, "file", "", "write to this file (default: standard output)")
 }
 
-// resolveFormat applies the default of --format and checks the result.
+// resolveFormat applies the default of --file-format and checks the result.
 func (f *exportFlags) resolveFormat() error {
 	extension := strings.ToLower(strings.TrimPrefix(filepath.Ext(f.file), "."))
 	switch format := cmp.Or(f.format, extension, "csv"); {
@@ -34,10 +34,10 @@ func (f *exportFlags) resolveFormat() error {
 		f.format = format
 		return nil
 	case f.format == "":
-		return cli.Usagef("--output: the extension %q is not csv, jsonl or parquet; change it, or choose one of "+
-			"these formats with --format (to compress an export, pipe it to gzip)", extension)
+		return cli.Usagef("--file: the extension %q is not csv, jsonl or parquet; change it, or choose one of "+
+			"these formats with --file-format (to compress an export, pipe it to gzip)", extension)
 	}
-	return cli.Usagef("--format: want csv, jsonl or parquet, got %q", f.format)
+	return cli.Usagef("--file-format: want csv, jsonl or parquet, got %q", f.format)
 }
 
 // addFilterFlags adds --vertex and --vertex-type. The verb begins their help texts.
@@ -67,7 +67,7 @@ func parseFilter(cmd *cobra.Command, env *cli.Env) (f export.Filter, err error) 
 	}
 	t, ok := schema.VertexType(vertexType)
 	if f.VertexTypes = []string{vertexType}; !ok {
-		return f, cli.Usagef("--%s: the schema has no vertex type %q; see `liana schema show`", flag.Name, vertexType)
+		return f, cli.Usagef("--%s: the schema has no vertex type %q; see `liana schema get`", flag.Name, vertexType)
 	}
 	if f.Vertex != nil {
 		if f.Vertex.Id, err = cli.CanonicalID(f.Vertex.Id, schema.StringIDs(t)); err != nil {
@@ -81,7 +81,7 @@ const exportHelp = `
 An export is a consistent snapshot of the whole cluster. It contains every write that was
 acknowledged before it started. You can connect to any node, and writes continue meanwhile.
 
-With --output, the file is created or replaced only when the export is complete.`
+With --file, the file is created or replaced only when the export is complete.`
 
 func newExportCommand(env *cli.Env) *cobra.Command {
 	return newGroup("export", "Export edges or counters", newExportEdgesCommand(env), newExportCountersCommand(env))
@@ -110,10 +110,10 @@ The edges of hidden vertices are not exported; only a backup keeps them.
 --vertex exports the outgoing and incoming edges of one vertex, with that vertex as the source of
 symmetric edges. It reads only the lists of that vertex and needs only the read role, but it is
 not a snapshot. It fails if the vertex is hidden, and omits edges to or from other hidden vertices.`,
-		Example: `  liana export edges --output edges.csv
-  liana export edges --type like --output likes.parquet
-  liana export edges --type like --format jsonl | gzip > likes.jsonl.gz
-  liana export edges --vertex user:42 --output user-42.csv`,
+		Example: `  liana export edges --file edges.csv
+  liana export edges --edge-type like --file likes.parquet
+  liana export edges --edge-type like --file-format jsonl | gzip > likes.jsonl.gz
+  liana export edges --vertex user:42 --file user-42.csv`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			filter, err := parseFilter(cmd, env)
@@ -141,7 +141,7 @@ not a snapshot. It fails if the vertex is hidden, and omits edges to or from oth
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&edgeType, "type", "", "export only edges of this type (default: all types)")
+	cmd.Flags().StringVar(&edgeType, "edge-type", "", "export only edges of this type (default: all types)")
 	addFilterFlags(cmd, "export only the edges from and to")
 	cmd.Flags().BoolVar(&allColumns, "all-columns", false,
 		"always write the columns labels and expire_at; use it for standard output if any write sets an expiry")
@@ -165,9 +165,9 @@ func newExportCountersCommand(env *cli.Env) *cobra.Command {
 Derived counters, which Liana computes from edges, are included.
 They can lag behind their edges by up to a second.
 ` + exportHelp,
-		Example: `  liana export counters --output counters.csv
-  liana export counters --output counters.parquet
-  liana export counters --vertex note:7 --output note-7.csv`,
+		Example: `  liana export counters --file counters.csv
+  liana export counters --file counters.parquet
+  liana export counters --vertex note:7 --file note-7.csv`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			filter, err := parseFilter(cmd, env)

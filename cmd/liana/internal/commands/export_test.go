@@ -25,7 +25,7 @@ func TestExportParquet(t *testing.T) {
 	mustRun(t, "--addr", addr, "edge", "add", "user:18446744073709551614", "like", "note:7", "--time",
 		"2013-09-01T12:00:00.5Z", "--prop", "device=phone")
 	name := filepath.Join(t.TempDir(), "likes.parquet")
-	mustRun(t, "--addr", addr, "export", "edges", "--output", name)
+	mustRun(t, "--addr", addr, "export", "edges", "--file", name)
 	rows, err := parquet.ReadFile[export.ParquetEdge](name)
 	want := export.ParquetEdge{
 		SrcType: "user", SrcID: "18446744073709551614", Type: "like", DstType: "note", DstID: "7",
@@ -41,7 +41,7 @@ func TestExportCounters(t *testing.T) {
 	mustRun(t, "--addr", addr, "counter", "incr", "note:7", "views", "5")
 	mustRun(t, "--addr", addr, "counter", "incr", "--key", "a,b", "-3", "--expire-at", "2113-09-01T12:00:00Z")
 	name := filepath.Join(t.TempDir(), "counters")
-	mustRun(t, "--addr", addr, "export", "counters", "--output", name)
+	mustRun(t, "--addr", addr, "export", "counters", "--file", name)
 	text, err := os.ReadFile(name)
 	lines := strings.Split(strings.TrimSpace(string(text)), "\n")
 	slices.Sort(lines)
@@ -49,7 +49,7 @@ func TestExportCounters(t *testing.T) {
 	if err != nil || !slices.Equal(lines, want) {
 		t.Errorf("%v: got %q, want %q", err, lines, want)
 	}
-	mustRun(t, "--addr", addr, "export", "counters", "--output", name, "--format", "parquet")
+	mustRun(t, "--addr", addr, "export", "counters", "--file", name, "--file-format", "parquet")
 	rows, err := parquet.ReadFile[export.ParquetCounter](name)
 	if err != nil || len(rows) != 2 {
 		t.Fatalf("%v: got %+v", err, rows)
@@ -80,7 +80,7 @@ func TestExport(t *testing.T) {
 	if !slices.ContainsFunc(rows, func(row []string) bool { return slices.Equal(row, want) }) {
 		t.Errorf("no row %q in %q", want, rows)
 	}
-	out := mustRun(t, "export", "edges", "--type", "follow", "--format", "jsonl", "--addr", addr)
+	out := mustRun(t, "export", "edges", "--edge-type", "follow", "--file-format", "jsonl", "--addr", addr)
 	if strings.Contains(out, " ") {
 		t.Errorf("not compact: %q", out) // protojson inserts random spaces.
 	}
@@ -99,7 +99,7 @@ func TestExportToFileIsAtomic(t *testing.T) {
 		Edges int
 		File  string
 	}
-	out := mustRun(t, "export", "edges", "--output", name, "-o", "json", "--addr", addr)
+	out := mustRun(t, "export", "edges", "--file", name, "-o", "json", "--addr", addr)
 	if err := json.Unmarshal([]byte(out), &summary); err != nil || summary.Edges != 3 || summary.File != name {
 		t.Errorf("got %q, %v", out, err)
 	}
@@ -113,7 +113,7 @@ func TestExportToFileIsAtomic(t *testing.T) {
 		}
 		return nil
 	})
-	liana("export", "edges", "--output", name, "--addr", addr).expect(t, exitFailed, "a page is corrupt")
+	liana("export", "edges", "--file", name, "--addr", addr).expect(t, exitFailed, "a page is corrupt")
 	after, err := os.ReadFile(name)
 	if err != nil || string(after) != string(before) {
 		t.Errorf("a failed export modified the existing file: %v", err)
@@ -128,9 +128,9 @@ func TestExportImportRoundTrip(t *testing.T) {
 	addLikes(from, 50)
 	from.put("like", 2, 9, 5, map[string]string{"b": `quote " and, comma`, "a": "line\nend", "empty": ""})
 	name := filepath.Join(t.TempDir(), "edges.csv")
-	mustRun(t, "export", "edges", "--output", name, "--addr", addr)
+	mustRun(t, "export", "edges", "--file", name, "--addr", addr)
 	to, addr := startFake(t)
-	mustRun(t, "import", "edges", name, "--type", "like", "--from", "user", "--to", "note",
+	mustRun(t, "import", "edges", name, "--edge-type", "like", "--from", "user", "--to", "note",
 		"--columns", "src,type,dst,time,properties", "--header", "--addr", addr)
 	if len(to.edges) != 51 {
 		t.Errorf("imported %d edges, want 51", len(to.edges))

@@ -23,9 +23,9 @@ func TestExportVertex(t *testing.T) {
 		"user:a": {"user:a,follow,user:a,T,", "user:a,friend,user:b,T,", "user:a,friend,user:c,T,",
 			"user:a,like,comment:c,T,",
 			`user:a,like,note:1,T,"{""k"":""v""}"`, `user:b,follow,user:a,T,"{""k"":""w""}"`},
-		"user:c --type friend": {"user:c,friend,user:a,T,", "user:c,friend,user:b,T,"},
-		"note:001":             {`user:a,like,note:1,T,"{""k"":""v""}"`, "user:b,like,note:1,T,"},
-		"user:unknown":         nil,
+		"user:c --edge-type friend": {"user:c,friend,user:a,T,", "user:c,friend,user:b,T,"},
+		"note:001":                  {`user:a,like,note:1,T,"{""k"":""v""}"`, "user:b,like,note:1,T,"},
+		"user:unknown":              nil,
 	} {
 		got := strings.Fields(strings.ReplaceAll(s.run("export edges --vertex "+flags), "1378036800000000", "T"))[1:]
 		if slices.Sort(got); !slices.Equal(got, want) {
@@ -33,10 +33,10 @@ func TestExportVertex(t *testing.T) {
 		}
 	}
 	for flags, want := range map[string]string{
-		"--vertex user:hidden":          "liana vertex unhide user:hidden",
-		"--vertex=":                     "--vertex: want type:id",
-		"--vertex nothing:1":            "nothing",
-		"--vertex note:1 --type follow": `has no edge type "follow"`,
+		"--vertex user:hidden":               "liana vertex unhide user:hidden",
+		"--vertex=":                          "--vertex: want type:id",
+		"--vertex nothing:1":                 "nothing",
+		"--vertex note:1 --edge-type follow": `has no edge type "follow"`,
 	} {
 		r := liana(strings.Fields("export edges --addr " + s.addr + " " + flags)...)
 		if r.code == 0 || r.stdout != "" || !strings.Contains(r.stderr, want) {
@@ -49,7 +49,7 @@ func TestExportVertex(t *testing.T) {
 	for i := range edges {
 		fmt.Fprintf(&file, "many,%d\n", i)
 	}
-	s.run("import edges " + writeTempFile(t, file.String()) + " --type like --from user --to video")
+	s.run("import edges " + writeTempFile(t, file.String()) + " --edge-type like --from user --to video")
 	if got := strings.Count(s.run("export edges --vertex user:many"), "user:many"); got != edges {
 		t.Errorf("exported %d edges of a list with several pages, want %d", got, edges)
 	}

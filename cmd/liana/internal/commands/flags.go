@@ -63,22 +63,22 @@ func (f *writeFlags) register(cmd *cobra.Command) {
 		"idempotency key of 1 to 64 bytes; retries with the same ID are applied once")
 }
 
-// waitFlag is the --wait flag of commands that write edges.
-type waitFlag struct{ text string }
+// ackFlag is the --ack flag of commands that write edges.
+type ackFlag struct{ text string }
 
-func (f *waitFlag) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.text, "wait", "both", "which copies of the edge must be durable before a write "+
+func (f *ackFlag) register(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.text, "ack", "both", "which copies of the edge must be durable before a write "+
 		"returns: both (source and destination) or forward (source only)")
 }
 
-func (f *waitFlag) wait() (lianav1.Wait, error) {
+func (f *ackFlag) wait() (lianav1.Wait, error) {
 	switch f.text {
 	case "both":
 		return lianav1.Wait_BOTH, nil
 	case "forward":
 		return lianav1.Wait_FORWARD, nil
 	default:
-		return 0, cli.Usagef("--wait: want both or forward, got %q", f.text)
+		return 0, cli.Usagef("--ack: want both or forward, got %q", f.text)
 	}
 }
 

@@ -23,8 +23,8 @@ func configureImport(
 	env *cli.Env, cmd *cobra.Command, source string, open func(context.Context, []string) (migrate.Source, error),
 ) {
 	var f migrate.ImportOptions
-	var wait waitFlag
-	wait.register(cmd)
+	var ack ackFlag
+	ack.register(cmd)
 	addBatchFlags(&f.BatchOptions, cmd)
 	flags := cmd.Flags()
 	flags.StringVar(&f.Policy, "policy", "stop",
@@ -35,7 +35,7 @@ func configureImport(
 	flags.StringVar(&f.RejectsFile, "rejects", "", "write rejected rows to this CSV file (default: standard error)")
 	flags.StringVar(&f.ProgressFile, "progress-file", "",
 		"checkpoint file for resuming (default: "+source+".liana-progress)")
-	flags.IntVar(&f.Rate, "rate", 0, "maximum rows per second (default: unlimited)")
+	flags.IntVar(&f.Rate, "rows-per-second", 0, "maximum rows per second (default: unlimited)")
 	flags.StringVar(&f.Mode, "mode", "auto",
 		"online (ordinary writes), bulk (much faster; needs an empty edge type), "+
 			"or auto (bulk for files of 8 MiB or more, if possible)")
@@ -46,15 +46,12 @@ func configureImport(
 			"add to the counters instead of setting them; each counter is changed only once for this `NAME`")
 	}
 	dryRun := flags.Bool("dry-run", false, "show how the first 10 rows are interpreted, and import nothing")
-	resume := flags.Bool("resume", true, "resume an interrupted import of the same source")
 	flags.BoolVar(&f.NoResume, "no-resume", false, "ignore the progress file and start from the beginning")
-	cmd.MarkFlagsMutuallyExclusive("resume", "no-resume")
 	if cmd.Args == nil {
 		cmd.Args = cobra.ExactArgs(1)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
-		f.NoResume = f.NoResume || !*resume
-		f.Wait, err = wait.wait()
+		f.Wait, err = ack.wait()
 		if err := cmp.Or(err, f.Validate()); err != nil {
 			return err
 		}

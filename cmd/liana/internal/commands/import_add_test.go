@@ -85,7 +85,7 @@ func TestImportAddsExactlyOnceAcrossFailures(t *testing.T) {
 	}
 	stored := func() int { return len(exportedCounters(t, nodes[0].retry("export counters"))) }
 
-	killed := exec.Command(os.Args[0], args(nodes[1], "old", 0, "--rate", "20", "--in-flight", "1")...)
+	killed := exec.Command(os.Args[0], args(nodes[1], "old", 0, "--rows-per-second", "20", "--in-flight", "1")...)
 	killed.Env = append(os.Environ(), runAsCommandEnv+"=1")
 	if err := killed.Start(); err != nil {
 		t.Fatal(err)
@@ -98,7 +98,7 @@ func TestImportAddsExactlyOnceAcrossFailures(t *testing.T) {
 
 	var runs sync.WaitGroup
 	for _, s := range nodes { // These runs may fail, but must not add anything twice.
-		line := args(s, "old", 0, "--rate", "500", "--in-flight", "1")
+		line := args(s, "old", 0, "--rows-per-second", "500", "--in-flight", "1")
 		runs.Go(func() { liana(line...) })
 	}
 	eventually(t, "the concurrent runs have added some counters", func() bool { return stored() > partial })
@@ -121,7 +121,7 @@ func TestImportAddsExactlyOnceAcrossFailures(t *testing.T) {
 	repeat("after a repeat")
 
 	// The backup has the receipts of exactly those values that it has.
-	nodes[0].retry("restore --yes --scratch " + t.TempDir() + " " + backups)
+	nodes[0].retry("restore --yes --temp-dir " + t.TempDir() + " " + backups)
 	nodes[1].retry(strings.Join(args(nodes[1], "old", 0)[:5], " "))
 	repeat("after a restore")
 

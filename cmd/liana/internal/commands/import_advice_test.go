@@ -12,7 +12,7 @@ func TestImportErrorsGiveAdviceThatFits(t *testing.T) {
 	const (
 		views    = "note_id,day,views\n503,2024-01-01,10\n503,2024-01-02,7\n"
 		ofNotes  = "counters --vertex-type note --metric views"
-		edges    = "edges --type like --from user --to note"
+		edges    = "edges --edge-type like --from user --to note"
 		byVertex = "--columns vertex_id=NAME,value=NAME"
 	)
 	for _, c := range []struct {

@@ -39,8 +39,8 @@ func TestBulkImportMatchesOnlineImport(t *testing.T) {
 		return writeTempFile(t, text) + " --to " + strings.Join(types, ",")
 	}
 	imports := []string{
-		rows("note", "clip") + " --type like", rows("note", "clip") + " --type wrote --duplicates last",
-		rows("user") + " --type friend",
+		rows("note", "clip") + " --edge-type like", rows("note", "clip") + " --edge-type wrote --duplicates last",
+		rows("user") + " --edge-type friend",
 	}
 	run := func(mode string) (results []string) {
 		n := startBulkNode(t)
@@ -64,7 +64,7 @@ func TestImportChoosesMode(t *testing.T) {
 	addr := n.Info().GRPCAddr
 	large := writeTempFile(t, strings.Repeat("1,2,"+strings.Repeat("x", 1<<19)+"\n", 16))
 	auto := func(edgeType string) result {
-		return liana(importArgs(addr, large, "--columns", "src,dst,-", "--type", edgeType)...)
+		return liana(importArgs(addr, large, "--columns", "src,dst,-", "--edge-type", edgeType)...)
 	}
 	watchError := n.startWatch(new(lianav1.WatchRequest))
 	auto("like").expect(t, 0, "loading in bulk")
@@ -75,11 +75,11 @@ func TestImportChoosesMode(t *testing.T) {
 	auto("like").expect(t, 0, "ordinary writes", "is not empty")
 	auto("pin").expect(t, 0, "ordinary writes", "max_out_degree")
 	n.want("vertex hide note:5", "")
-	liana(importArgs(addr, large, "--type", "wrote", "--mode", "bulk")...).expect(t, 1, "is hidden")
+	liana(importArgs(addr, large, "--edge-type", "wrote", "--mode", "bulk")...).expect(t, 1, "is hidden")
 
 	friends := func(text string) result {
 		return lianaWith(Config{Stdin: strings.NewReader(text)},
-			importArgs(addr, "-", "--type", "friend", "--to", "user", "--mode", "bulk")...)
+			importArgs(addr, "-", "--edge-type", "friend", "--to", "user", "--mode", "bulk")...)
 	}
 	truncated := gzipText(t, "1,2\n1,3\n")
 	friends(truncated[:len(truncated)-4]).expect(t, 1, "aborted and imported nothing")
@@ -169,7 +169,7 @@ func TestBulkImportResumesInCachedCluster(t *testing.T) {
 	for range 2 {
 		nodes = append(nodes, startLianad(t, "--join", first.peer, "--redis", redis.addr))
 	}
-	first.retry("cluster replication --replicas 3")
+	first.retry("cluster replication 3")
 	awaitThreeVoters(t, first)
 	hasCount := func(s *lianadProcess, want string) bool {
 		return slices.Contains(strings.Fields(s.retry("edge count note:7 like --in")), want)

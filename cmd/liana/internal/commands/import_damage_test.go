@@ -27,7 +27,7 @@ func TestImportStopsAtDamagedValuesInFiles(t *testing.T) {
 	}
 	utf16 := func(ascii string) string { return strings.Join(strings.Split(ascii, ""), "\x00") + "\x00" }
 	const (
-		edges     = "edges --type like --from user --to note"
+		edges     = "edges --edge-type like --from user --to note"
 		rounded   = "floating-point.*as text"
 		replaced  = `U\+FFFD.*original`
 		surrogate = "surrogate.*original"
@@ -69,8 +69,8 @@ func TestImportStopsAtDamagedValuesInFiles(t *testing.T) {
 		}
 		n.want(command, "error:(?s).*"+c.want)
 	}
-	n.want("export edges --format jsonl", "^$")
-	n.want("export counters --format jsonl", "^$")
+	n.want("export edges --file-format jsonl", "^$")
+	n.want("export counters --file-format jsonl", "^$")
 	for _, c := range cases {
 		if c.storable {
 			n.want("import "+c.command+" --allow-damaged "+writeTempFile(t, c.text), `rejected 0`)
@@ -100,8 +100,8 @@ func TestImportStopsAtDamagedValuesInDatabases(t *testing.T) {
 				s.exec("root", "shop", "CREATE TABLE likes (id INT PRIMARY KEY, who VARCHAR(20), f FLOAT4)",
 					"INSERT INTO likes VALUES (1, '1.31164E+18', 123456789), (2, 'ann', 123456789)")
 				table := scheme + " " + s.url(s.account(), "shop") + " --table likes"
-				edges = table + " --type like --from user --to note --columns src=who,dst=id"
-				floats = table + " --type like --from user --to note --columns src=id,dst=f"
+				edges = table + " --edge-type like --from user --to note --columns src=who,dst=id"
+				floats = table + " --edge-type like --from user --to note --columns src=id,dst=f"
 				counters = table + " --vertex-type user --columns vertex_id=who,metric:visits=id"
 			}
 			n := startDamageNode(t)

@@ -49,7 +49,7 @@ func newScriptedTable(t *testing.T, db *databaseServer, edgeType string, flags .
 		"PRIMARY KEY (id, u, n))")
 	s.args = followArgs(s.broker, s.name,
 		[]string{db.url("root", "shop"), "--addr", s.addr, "--table", s.name}, flags...)
-	if s.args = append(s.args, "--type", edgeType, "--to", "note"); len(flags) == 0 {
+	if s.args = append(s.args, "--edge-type", edgeType, "--to", "note"); len(flags) == 0 {
 		s.args = append(s.args, "--from", "user", "--columns", "src=u,dst=n,time_s=at")
 	}
 	return s
@@ -216,7 +216,7 @@ func testFollowerDetectsRestore(t *testing.T, db *databaseServer) {
 	eventually(t, "the event has been committed", func() bool {
 		return follower.status().Events == 1 && s.committed() == 1
 	})
-	mustRun(t, "restore", backup, "--yes", "--scratch", t.TempDir(), "--addr", s.addr)
+	mustRun(t, "restore", backup, "--yes", "--temp-dir", t.TempDir(), "--addr", s.addr)
 	code := follower.wait()
 	if log := testenv.LogTail(follower.stderr); code != 1 || !strings.Contains(log, "restored") {
 		t.Errorf("exit code %d after a restore, want 1 and the reason", code)
@@ -356,7 +356,7 @@ func TestDebeziumUsageErrors(t *testing.T) {
 		"--duplicates newest":                     "--duplicates: want first or last",
 	} {
 		r := liana(strings.Fields("import debezium mysql://app@127.0.0.1:1/shop --brokers 127.0.0.1:1 --topic t " +
-			"--table likes --columns src=u,dst=n --type like --from user --to note " + flags)...)
+			"--table likes --columns src=u,dst=n --edge-type like --from user --to note " + flags)...)
 		if r.expect(t, exitUsage, text); strings.Contains(r.stderr, "secret") {
 			t.Errorf("the error reveals a password: %s", r.stderr)
 		}

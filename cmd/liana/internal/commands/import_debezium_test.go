@@ -86,7 +86,7 @@ func lastStatus(stdout string) (last debezium.Status) {
 func exportedEdges(t testing.TB, addr, edgeType string) map[string]string {
 	t.Helper()
 	edges := map[string]string{}
-	for line := range strings.Lines(mustRun(t, "export", "edges", "--type", edgeType, "--format", "jsonl",
+	for line := range strings.Lines(mustRun(t, "export", "edges", "--edge-type", edgeType, "--file-format", "jsonl",
 		"--addr", addr)) {
 		var e struct {
 			Src, Dst   struct{ Type, ID string }
@@ -203,7 +203,7 @@ func (v *voteTable) edges() map[string]string {
 
 func voteFlags(url, addr string) []string {
 	return []string{
-		url, "--addr", addr, "--table", "votes", "--type", "like", "--from", "user",
+		url, "--addr", addr, "--table", "votes", "--edge-type", "like", "--from", "user",
 		"--to", "note=Post,comment=Comment",
 		"--columns", "src=user_id,dst=target_id,dst_type=target_type,time=created_at,prop:device=device",
 		"--where", "score > 0 AND deleted_at IS NULL AND target_type <> 'Photo'",
@@ -312,7 +312,7 @@ func BenchmarkDebezium(b *testing.B) {
 	table := []string{
 		db.URL(), "--addr", nodes[0].addr + "," + nodes[1].addr + "," + nodes[2].addr, "--table", "likes",
 		"--columns", "src=user_id,dst=note_id,time=created_at", "--where", "deleted_at IS NULL",
-		"--type", "like", "--from", "user", "--to", "note",
+		"--edge-type", "like", "--from", "user", "--to", "note",
 	}
 	topic := debeziumtest.Capture(b, broker.Addr, db.Source, "likes", "converter.schemas.enable=false")
 	startFollower(b, followArgs(broker, topic, table)...)

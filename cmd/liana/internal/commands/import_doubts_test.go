@@ -28,7 +28,7 @@ func startWithSchema(t *testing.T, schema string) string {
 func storedEdges(t *testing.T, addr, edgeType string) string {
 	t.Helper()
 	var edges []string
-	for line := range strings.Lines(mustRun(t, "export", "edges", "--type", edgeType, "--format", "jsonl",
+	for line := range strings.Lines(mustRun(t, "export", "edges", "--edge-type", edgeType, "--file-format", "jsonl",
 		"--addr", addr)) {
 		var e struct {
 			Src, Dst struct{ ID string }
@@ -136,7 +136,7 @@ func TestImportStopsAtDoubtsUntilFlagsSettleThem(t *testing.T) {
 			name, edgeType := writeTempFile(t, c.text), fmt.Sprint("e", i)
 			for j, attempt := range c.attempts {
 				r := liana(strings.Fields(fmt.Sprintf(
-					"import edges %s --type %s --from user --to note --no-resume --mode %s --addr %s %s",
+					"import edges %s --edge-type %s --from user --to note --no-resume --mode %s --addr %s %s",
 					name, edgeType, mode, addr, attempt[0]))...)
 				last, want := j == len(c.attempts)-1, ""
 				if last {
@@ -199,7 +199,7 @@ func TestImportNewestMatchesModel(t *testing.T) {
 			}
 			newest[edges[1]] = vote{9, true}
 		}
-		args := strings.Fields(fmt.Sprintf("import edges %s --type %s --mode %[2]s --from user --to user "+
+		args := strings.Fields(fmt.Sprintf("import edges %s --edge-type %s --mode %[2]s --from user --to user "+
 			"--columns src,dst,time,- "+
 			"--where 4=true --duplicates newest --batch 7 --addr %s", writeTempFile(t, text+"bad\n"), mode, addr))
 		liana(args...).expect(t, exitFailed, "line 301")
@@ -327,7 +327,7 @@ func TestEverythingTheAPIAcceptsSurvivesExportAndImport(t *testing.T) {
 		}
 		for kind, flags := range map[string][]string{"edges": {"--mode", c[1]}, "counters": nil} {
 			name := filepath.Join(t.TempDir(), kind)
-			mustRun(t, "export", kind, "--format", c[0], "--output", name, "--addr", from)
+			mustRun(t, "export", kind, "--file-format", c[0], "--file", name, "--addr", from)
 			got := importJSON(t, 0, append([]string{"import", kind, name, "--addr", addr}, flags...)...)
 			want := map[string]int{"edges": len(edges), "counters": len(counters)}[kind]
 			if got.Created != uint64(want) {

@@ -48,7 +48,7 @@ const importEdgesHelp = `Import edges from a file with one edge per row. If FILE
 The format (delimited text, JSON Lines or Parquet), compression, delimiter, comments and header are
 detected. Use --dry-run to see how the first rows are interpreted.
 
-A file from "liana export edges" needs no flags. For other files, give --type, --from and --to.
+A file from "liana export edges" needs no flags. For other files, give --edge-type, --from and --to.
 Columns with common names, such as src, target or user_id, are found automatically. Otherwise select
 them by name (--columns src=who,dst=post.id) or list the role of each field (--columns src,dst,-,time_s).
 
@@ -91,12 +91,12 @@ func newImportEdgesCommand(env *cli.Env) *cobra.Command {
 		Short: "Import edges from a CSV, JSON Lines or Parquet file",
 		Long:  importEdgesHelp,
 		Example: `  liana import edges export.parquet
-  liana import edges likes.csv.gz --type like --from user --to note \
+  liana import edges likes.csv.gz --edge-type like --from user --to note \
     --columns src=user_id,dst=photo_id,time=created_at --time-zone Europe/Berlin --dry-run
-  liana import edges votes.csv --type like --from user --to note --where direction=up --duplicates newest
-  liana import edges ratings.dat --type like --from user --to note --columns src,dst,-,time_s
-  liana import edges ratings.dat --type rating --from user --to movie --columns src,dst,label,time_s
-  liana import edges events.jsonl --type like --from user --to note \
+  liana import edges votes.csv --edge-type like --from user --to note --where direction=up --duplicates newest
+  liana import edges ratings.dat --edge-type like --from user --to note --columns src,dst,-,time_s
+  liana import edges ratings.dat --edge-type rating --from user --to movie --columns src,dst,label,time_s
+  liana import edges events.jsonl --edge-type like --from user --to note \
     --columns src=actor.id,dst=post.id,time_ms=at,prop:device=client --policy skip --rejects bad.csv`,
 	}
 	addMappingFlags(&opts.Mapping, cmd)
@@ -138,7 +138,7 @@ See "liana import edges --help" for the formats, the summary, rejected rows and 
 	cmd.Flags().StringVar(&opts.VertexType, "vertex-type", "", "vertex type of the vertex_id column, such as note")
 	cmd.Flags().StringVar(&opts.Metric, "metric", "",
 		"metric of all rows, such as views, if the file has no metric column")
-	edgeFlags := []string{"mode", "temp-dir", "wait"}
+	edgeFlags := []string{"mode", "temp-dir", "ack"}
 	configureImport(env, cmd, "FILE", func(_ context.Context, args []string) (migrate.Source, error) {
 		name := args[0]
 		for _, flag := range edgeFlags {

@@ -140,7 +140,7 @@ edges:
 	dir, formats := t.TempDir(), []string{"csv", "jsonl", "parquet"}
 	export := func(kind, format string) string {
 		name := filepath.Join(dir, kind+format)
-		from("export", kind, "--format", format, "--output", name)
+		from("export", kind, "--file-format", format, "--file", name)
 		return name
 	}
 	for _, format := range formats {
@@ -156,12 +156,12 @@ edges:
 	}
 	from("import", "counters", writeTempFile(t, "binary_key,value\n/wAN,1\n/gAN,2\n"))
 	from("import", "edges", writeTempFile(t, `{"src":"a","dst":0,"time":"2013-09-01","label":"NULL"}`),
-		"--type", "wrote", "--from", "user", "--to", "note")
+		"--edge-type", "wrote", "--from", "user", "--to", "note")
 	from("import", "edges", writeTempFile(t, `{"src":"a","dst":1,"labels":["<\"a\",\n>","🔥"],"expire_at":"2113-09-01"}`),
-		"--type", "like", "--from", "user", "--to", "note")
+		"--edge-type", "like", "--from", "user", "--to", "note")
 	from("edge", "add", "user:a", "friend", "user:#a")
 	dump := func(run func(...string) string) []string {
-		text := run("export", "edges", "--format", "jsonl") + run("export", "counters", "--format", "jsonl")
+		text := run("export", "edges", "--file-format", "jsonl") + run("export", "counters", "--file-format", "jsonl")
 		// A symmetric edge with string IDs may be exported in either direction. Derived counters may lag.
 		text = strings.ReplaceAll(text, `"a"},"type":"friend","dst":{"type":"user","id":"#a"`,
 			`"#a"},"type":"friend","dst":{"type":"user","id":"a"`)

@@ -52,17 +52,18 @@ func TestImportAndExportPreserveIDs(t *testing.T) {
 	}
 	slices.Sort(want)
 	file.WriteString(",1,note\na,x,note\na,1,user\n\xff,1,note\n" + strings.Repeat("x", 257) + ",1,note\n")
-	importText(addr, file.String(), "--type like --to note,comment,video --columns src,dst,dst_type --policy skip").
+	importText(addr, file.String(),
+		"--edge-type like --to note,comment,video --columns src,dst,dst_type --policy skip").
 		expect(t, exitPartial, "is empty", "not an unsigned", `"user" is not listed in --to`, "not valid UTF-8",
 			"the limit is 256", "prefix was kept")
 
 	copied, _ := startWithMixedIDs(t)
-	exported, flags := s.run("export edges"), "--type like --header --columns "+export.EdgeColumns
-	importText(copied.addr, exported, flags+" --dst-type comment --policy skip").expect(t, exitPartial,
+	exported, flags := s.run("export edges"), "--edge-type like --header --columns "+export.EdgeColumns
+	importText(copied.addr, exported, flags+" --to comment --policy skip").expect(t, exitPartial,
 		`"note" is not listed`)
 	importText(copied.addr, exported, flags+" --to video,comment,note").expect(t, 0)
 	name := filepath.Join(t.TempDir(), "edges")
-	copied.run("export edges --format parquet --output " + name)
+	copied.run("export edges --file-format parquet --file " + name)
 	edges, err := parquet.ReadFile[export.ParquetEdge](name)
 	var got []string
 	for _, e := range edges {
@@ -71,14 +72,14 @@ func TestImportAndExportPreserveIDs(t *testing.T) {
 	if slices.Sort(got); err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q, %v\nwant %q", got, err, want)
 	}
-	wantOutput(t, 0, `user:" 7" like note:0`, "watch", "--snapshot", "--until-idle", "--vertex", "note:00",
+	wantOutput(t, 0, `user:" 7" like note:0`, "watch", "--start=snapshot", "--until-caught-up", "--vertex", "note:00",
 		"--addr", addr)
 
-	importText(addr, "a,b\na,c\na,b\na,d\nb,a\n", "--type follow --to user --header=false").expect(t, exitFailed,
+	importText(addr, "a,b\na,c\na,b\na,d\nb,a\n", "--edge-type follow --to user --header=false").expect(t, exitFailed,
 		"bad row", "later rows", "line 4:", "max_out_degree")
 	wantOutput(t, 0, "yes", "edge", "has", "user:b", "follow", "user:a", "--linearizable", "--addr", addr)
 	importText(copied.addr, s.run("export edges"), flags+" --to video,comment,note").
-		expect(t, exitFailed, "(all earlier rows were imported)", `got "follow"`, "omit --type")
+		expect(t, exitFailed, "(all earlier rows were imported)", `got "follow"`, "omit --edge-type")
 }
 
 func TestVerifyWithStringIDsAndDestinationTypes(t *testing.T) {
@@ -149,7 +150,7 @@ func startMixedIDSource(t *testing.T, scheme string) (likes, friends string) {
 	s.exec("root", "shop", sql...)
 	source := scheme + " " + s.url(s.account(), "shop") + " --from user"
 	return source +
-			" --table likes --type like --to note=Note,comment=Comment --columns " +
+			" --table likes --edge-type like --to note=Note,comment=Comment --columns " +
 			"src=who,dst_type=kind,dst=what,time_s=t",
-		source + " --table friends --type friend --to user --columns src=a,dst=b"
+		source + " --table friends --edge-type friend --to user --columns src=a,dst=b"
 }

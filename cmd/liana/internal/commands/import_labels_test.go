@@ -32,13 +32,13 @@ edges:
 
 // runOn runs a command that reads edges from user to note.
 func (n *schemaNode) runOn(edgeType, command string) result {
-	command += " --from user --to note --type " + edgeType
+	command += " --from user --to note --edge-type " + edgeType
 	return liana(append(strings.Fields(command), "--addr", n.Info().GRPCAddr)...)
 }
 
 // liveEdges returns "time labels expire_at" for each edge that has not expired, by "src dst".
 func (n *schemaNode) liveEdges(edgeType string) map[string]string {
-	rows, err := csv.NewReader(strings.NewReader(n.want("export edges --type "+edgeType, ""))).ReadAll()
+	rows, err := csv.NewReader(strings.NewReader(n.want("export edges --edge-type "+edgeType, ""))).ReadAll()
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -141,7 +141,8 @@ func TestImportedLabelsAndExpiryMatchModel(t *testing.T) {
 			summaries[edgeType] = r.stdout
 		}
 		if mode == "online" {
-			n.await("watch --oldest --until-idle", `(?s)labels=\["."\] expire_at=2017.* old_labels=\["."\] expired`)
+			n.await("watch --start oldest --until-caught-up",
+				`(?s)labels=\["."\] expire_at=2017.* old_labels=\["."\] expired`)
 		}
 	}
 }
@@ -156,7 +157,7 @@ func verifyTableAttributes(t *testing.T, s *databaseServer) {
 	n := startLabelNode(t)
 	args := func(command, edgeType, columns string, more ...string) []string {
 		return tableArgs(s, command, n.Info().GRPCAddr, append(more,
-			"--table", "marks", "--type", edgeType, "--columns", "src=u,dst=n,time_s=at"+columns)...)
+			"--table", "marks", "--edge-type", edgeType, "--columns", "src=u,dst=n,time_s=at"+columns)...)
 	}
 	repair := func(code int, edgeType, columns string) migrate.Report {
 		return verifyJSON(t, code,

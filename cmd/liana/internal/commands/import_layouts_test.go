@@ -157,7 +157,7 @@ func checkCounterColumns(t *testing.T, s *databaseServer) {
 	run("import", columns+" --vertex-type=").expect(t, exitUsage, "--vertex-type is required")
 	run("import", "--columns vertex_id=id").expect(t, exitUsage, "metric:views=view_count")
 	run("import", "--columns vertex_id=id,metric:views=viewnum,time=id").expect(t, exitUsage, "for counters")
-	run("import", columns+" --type like").expect(t, exitUsage, "only to edges")
+	run("import", columns+" --edge-type like").expect(t, exitUsage, "only to edges")
 	run("import", "--columns vertex_id=id,metric:viewnum=viewnum").expect(t, exitFailed, `metric "viewnum"`,
 		"as in metric:views=view_count")
 	run("import", "--columns vertex_id=author,metric:views=viewnum").expect(t, exitFailed, "have the same author")
@@ -210,11 +210,12 @@ func TestRepairInSeveralBatches(t *testing.T) {
 	}
 	run("import", "--set old:{user}=user:like:note").expect(t, 0)
 	run("verify", "--set new:{user}=user:like:note --max-repairs 5").expect(t, exitUsage, "requires --full")
-	repair("other", " --max-repairs 100000").expect(t, exitNotChecked, "delete 11220 of Liana's 11220", "--yes")
+	repair("other", " --max-repairs 100000").
+		expect(t, exitNotChecked, "delete 11220 of Liana's 11220", "--trust-source")
 	wantEdges(t, addr, "like", before)
 
-	repair("new", " --max-repairs 10200").expect(t, exitNotChecked, "delete 5100 of", "--yes")
-	repair("new", " --max-repairs 10200 --yes").prints(t, 0, "10200 differences, 10200 repaired, 0 left")
+	repair("new", " --max-repairs 10200").expect(t, exitNotChecked, "delete 5100 of", "--trust-source")
+	repair("new", " --max-repairs 10200 --trust-source").prints(t, 0, "10200 differences, 10200 repaired, 0 left")
 	wantEdges(t, addr, "like", after)
 	files, _ := filepath.Glob(filepath.Join(saved, "*.csv"))
 	var savedEdges int

@@ -107,7 +107,7 @@ func (s *shardTest) insert(shard, user int) {
 }
 
 func (s *shardTest) flags(source []string) []string {
-	return slices.Concat(source, strings.Fields("--type like --from user --to note "+
+	return slices.Concat(source, strings.Fields("--edge-type like --from user --to note "+
 		"--columns src=user_id,dst=note_id,time=created_at --addr "+s.addr))
 }
 
@@ -203,7 +203,8 @@ func (s *shardTest) testMissingShards() {
 	s.publish("u", 1)
 	catchUp(s.follow(oneServer)).expect(s.T, 1, "offset 1", "on another server")
 	catchUp(s.follow(oneDatabase)).expect(s.T, 1, "offset 0", "part_0.likes_0", "not part of the source")
-	s.repair(append(s.args(), "--table", "part_*.likes_[0-2]")).expect(s.T, exitNotChecked, "delete 20 of", "--yes")
+	s.repair(append(s.args(), "--table", "part_*.likes_[0-2]")).
+		expect(s.T, exitNotChecked, "delete 20 of", "--trust-source")
 	s.check()
 }
 
@@ -292,7 +293,8 @@ func (s *shardTest) testReplica() {
 
 func TestRepairRefusesReplicas(t *testing.T) {
 	t.Parallel()
-	const flags = " --table likes_* --columns src=u,dst=n --type like --from user --to note --full --repair --dry-run"
+	const flags = " --table likes_* --columns src=u,dst=n --edge-type like --from user --to note" +
+		" --full --repair --dry-run"
 	check := func(t *testing.T, db *databaseServer, account string, demote func()) {
 		db.exec("root", "shop", "CREATE TABLE likes_0 (u int PRIMARY KEY, n int)",
 			"CREATE TABLE likes_1 (u int PRIMARY KEY, n int)", "INSERT INTO likes_1 VALUES (1, 1)")

@@ -22,15 +22,13 @@ func addPasswordFlag(f *migrate.Credentials, cmd *cobra.Command) {
 }
 
 func addMappingFlags(m *migrate.Mapping, cmd *cobra.Command) {
-	cmd.Flags().StringVar(&m.Type, "type", "", "edge type, such as like")
+	cmd.Flags().StringVar(&m.Type, "edge-type", "", "edge type, such as like")
 	cmd.Flags().StringVar(&m.From, "from", "", "source vertex type, such as user")
 	cmd.Flags().StringVar(&m.To, "to", "",
 		"destination vertex types, such as note,comment; if the dst_type column holds codes, "+
 			"map them as note=1,comment=2")
-	cmd.Flags().StringVar(&m.To, "dst-type", "", "same as --to")
 	cmd.Flags().StringVar(&m.Label, "label", "",
 		"label of every edge, if no column has the role label; a comma is part of the label")
-	cmd.MarkFlagsMutuallyExclusive("to", "dst-type")
 }
 
 func addRedisFlags(f *migrate.RedisOptions, cmd *cobra.Command) {
@@ -173,14 +171,14 @@ vertex_id column must be unique, and should have an index.
 See "liana import edges --help" for the summary, rejected rows and resuming.`,
 		Example: fmt.Sprintf(
 			`  liana import %[1]s %[1]s://app@db.example/shop --table likes \
-    --columns src=user_id,dst=note_id,time=created_at --type like --from user --to note
+    --columns src=user_id,dst=note_id,time=created_at --edge-type like --from user --to note
   liana import %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id,prop:device=client \
-    --type like --from user --to note --rate 5000 --policy skip --rejects bad.csv
+    --edge-type like --from user --to note --rows-per-second 5000 --policy skip --rejects bad.csv
   liana import %[1]s %[1]s://app@db.example/shop --table votes \
     --columns src=user_id,dst=target_id,dst_type=target_type \
-    --type like --from user --to note=Post,comment=Comment --where 'score = 1 AND deleted_at IS NULL'
+    --edge-type like --from user --to note=Post,comment=Comment --where 'score = 1 AND deleted_at IS NULL'
   liana import %[1]s %[1]s://app@db.example/shop --table post_likes --key-columns id \
-    --columns src=user_id,dst=target_id --type like --from user --to note
+    --columns src=user_id,dst=target_id --edge-type like --from user --to note
   liana import %[1]s %[1]s://app@db.example/shop --table notes --vertex-type note \
     --columns vertex_id=id,metric:views=view_count,metric:shares=share_count`, scheme),
 	}
@@ -279,11 +277,11 @@ It stops if Kafka has deleted unread events, if Liana has been restored from a b
 group was used with another mapping. Then use a new --group, and run "liana verify --full --repair".
 It also stops when "liana cutover" ends the migration.`,
 		Example: `  liana import debezium mysql://liana@db.example/shop --brokers kafka:9092 --topic db1.shop.likes \
-    --table likes --columns src=user_id,dst=note_id,time=created_at --type like --from user --to note
+    --table likes --columns src=user_id,dst=note_id,time=created_at --edge-type like --from user --to note
   liana import debezium postgres://liana@db.example/shop --brokers kafka:9093 --topic db1.public.votes \
     --kafka-tls --kafka-sasl SCRAM-SHA-512 --kafka-username liana --policy skip --rejects bad.csv \
     --table votes --columns src=user_id,dst=target_id,dst_type=target_type --where 'deleted_at IS NULL' \
-    --type like --from user --to note=Post,comment=Comment`,
+    --edge-type like --from user --to note=Post,comment=Comment`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := f.compile(); err != nil {

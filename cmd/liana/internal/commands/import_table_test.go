@@ -21,7 +21,7 @@ func (s *databaseServer) account() string {
 // tableArgs returns the arguments that import or verify the table "likes".
 func tableArgs(s *databaseServer, command, liana string, more ...string) []string {
 	return append([]string{command, s.scheme, s.url(s.account(), "shop"), "--addr", liana, "--table", "likes",
-		"--type", "like", "--from", "user", "--to", "note"}, more...)
+		"--edge-type", "like", "--from", "user", "--to", "note"}, more...)
 }
 
 // The table covers unsigned IDs, zero dates, NULL, time zones, character sets and duplicates.

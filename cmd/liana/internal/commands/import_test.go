@@ -30,7 +30,7 @@ func writeTempFile(t *testing.T, text string) string {
 // importArgs returns the arguments that import likes from a file.
 func importArgs(addr, file string, more ...string) []string {
 	return append([]string{
-		"import", "edges", file, "--addr", addr, "--type", "like", "--from", "user", "--to", "note",
+		"import", "edges", file, "--addr", addr, "--edge-type", "like", "--from", "user", "--to", "note",
 	}, more...)
 }
 
@@ -393,20 +393,20 @@ func TestImportUsage(t *testing.T) {
 		"--columns src,dst,prop:":       `got "prop:"`,
 		"--delimiter \"":                "--delimiter: want",
 		"--to a,b":                      "require a dst_type column",
-		"--type=":                       "--type is required",
+		"--edge-type=":                  "--edge-type is required",
 		"--policy maybe":                "--policy: want stop or skip",
 		"--batch 0":                     "--batch: want 1 to 10000",
 		"--batch 10001":                 "--batch: want 1 to 10000",
 		"--in-flight 0":                 "--in-flight: want",
-		"--resume --no-resume":          "none of the others",
+		"--resume":                      "unknown flag",
 	} {
 		liana(importArgs(addr, name, strings.Fields(flags)...)...).expect(t, exitUsage, text)
 	}
 	liana(importArgs(addr, name+"x")...).expect(t, exitFailed, "no such file")
 	liana(importArgs(addr, filepath.Dir(name))...).expect(t, exitFailed, "is a directory")
-	liana("import", "edges", name, "--addr", addr, "--type", "like", "--from", "note", "--to", "user").
-		expect(t, exitFailed, "--type like --from note --to user: like goes from user to note")
-	liana("import", "edges", name, "--addr", addr, "--type", "love", "--from", "user", "--to", "note").
+	liana("import", "edges", name, "--addr", addr, "--edge-type", "like", "--from", "note", "--to", "user").
+		expect(t, exitFailed, "--edge-type like --from note --to user: like goes from user to note")
+	liana("import", "edges", name, "--addr", addr, "--edge-type", "love", "--from", "user", "--to", "note").
 		expect(t, exitFailed, `unknown edge type "love"`)
 	liana(importArgs(addr, writeTempFile(t, "1,2,1365029107\n"), "--columns", "src,dst,time_us", "--allow-1970")...).
 		expect(t, 0, "warning: the earliest time is 1970-01-01T00:22:45.029107Z")

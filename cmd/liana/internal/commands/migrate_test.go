@@ -49,7 +49,7 @@ func importWithKills(t *testing.T, n int, args []string) {
 	for _, until := range []int{n / 6, n / 3, -1} {
 		all := append(slices.Clone(args), "--progress-file", progress)
 		if until >= 0 { // Slow the import so that it can be killed before it finishes.
-			all = append(all, "--rate", strconv.Itoa(n/5))
+			all = append(all, "--rows-per-second", strconv.Itoa(n/5))
 		}
 		command := exec.Command(binary, all...)
 		var out bytes.Buffer
@@ -155,7 +155,7 @@ func runMigration(
 	start := time.Now()
 	// The import can resurrect a like that was deleted after the import read it. Running verify
 	// with --repair removes such likes while writes continue.
-	v := verifyJSON(t, 0, append(verifies, "--full", "--repair", "--yes", "--save-dir", t.TempDir())...)
+	v := verifyJSON(t, 0, append(verifies, "--full", "--repair", "--trust-source", "--save-dir", t.TempDir())...)
 	t.Logf("verified under writes in %s: %+v", time.Since(start), v)
 	stop()
 	v = verifyJSON(t, 0, append(verifies, "--full")...)

@@ -109,7 +109,7 @@ func (a *votingApp) args(command string, node *lianadProcess, more ...string) []
 		command, "postgres", a.db.url(a.db.account(), "shop"), "--addr", node.addr, "--table", "votes",
 		"--where", "score = 1 AND deleted_at IS NULL",
 		"--columns", "src=user_id,dst=target_id,dst_type=target_type,time=created_at",
-		"--type", "like", "--from", "user", "--to", "note=Post,comment=Comment",
+		"--edge-type", "like", "--from", "user", "--to", "note=Post,comment=Comment",
 	}, more...)
 }
 
@@ -196,7 +196,7 @@ func TestMigrationGuideEndToEnd(t *testing.T) {
 	broker.Replay(t, topicMatches)
 
 	nodes[0].retry("backup create " + location)
-	wantOutput(t, 0, "clean", "backup", "verify", "--scratch", t.TempDir(), location)
+	wantOutput(t, 0, "clean", "backup", "verify", "--temp-dir", t.TempDir(), location)
 	// The topic receives this like, but the backup does not have it.
 	nodes[0].retry("edge add user:9999 like note:1")
 	broker.Replay(t, func(c *sinktest.Copy) error {
@@ -213,7 +213,7 @@ func TestMigrationGuideEndToEnd(t *testing.T) {
 	}
 
 	nodes = startPublishingCluster(t, broker, "3")
-	nodes[1].retry("restore --yes --overwrite-other-cluster --scratch " + t.TempDir() + " " + location)
+	nodes[1].retry("restore --yes --overwrite-other-cluster --temp-dir " + t.TempDir() + " " + location)
 	for _, node := range nodes {
 		app.checkCounts(t, node)
 	}

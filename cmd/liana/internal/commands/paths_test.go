@@ -11,15 +11,15 @@ func TestURLsAreNotLocalPaths(t *testing.T) {
 	_, addr := startFake(t)
 	for _, line := range []string{
 		"backup create URL", "backup list URL", "backup prune URL --keep 1", "backup verify URL",
-		"backup verify dir --scratch URL", "restore URL", "restore dir --scratch URL", "schema put URL",
+		"backup verify dir --temp-dir URL", "restore URL", "restore dir --temp-dir URL", "schema put URL",
 		"import edges URL", "import edges file --rejects URL", "import edges file --progress-file URL",
 		"import mysql mysql://host/db --password-file URL", "verify redis redis://host --repair --save-dir URL",
-		"export edges --output URL", "export counters --output URL", "watch --resume-file URL", "check --data-dir URL",
+		"export edges --file URL", "export counters --file URL", "watch --progress-file URL", "check --data-dir URL",
 		"status --key-file URL", "status --ca URL", "status --cert URL", "status --cert-key URL",
 	} {
 		schemes := []string{"gs://", "s3://"}
 		isLocation := strings.HasPrefix(line, "backup") || strings.HasPrefix(line, "restore")
-		if isLocation && !strings.Contains(line, "--scratch") {
+		if isLocation && !strings.Contains(line, "--temp-dir") {
 			schemes = schemes[:1] // A backup location may be in S3.
 		}
 		for _, scheme := range schemes {
@@ -40,12 +40,12 @@ func TestFlagsWithoutEffectAreRejected(t *testing.T) {
 	for line, want := range map[string]string{
 		verify:                                             "--full",
 		verify + "--full --samples 5":                      "samples",
-		verify + "--full --yes":                            "--repair",
+		verify + "--full --trust-source":                   "--repair",
 		verify + "--full --dry-run":                        "--repair",
 		verify + "--full --save-dir dir":                   "--repair",
 		"backup list dir --s3-endpoint http://127.0.0.1:1": "starts with s3://",
-		"schema show --cert-key key.pem":                   "--cert",
-		"import edges - --progress-file p --type like --from user --to note": "standard input",
+		"schema get --cert-key key.pem":                    "--cert",
+		"import edges - --progress-file p --edge-type like --from user --to note": "standard input",
 	} {
 		liana(strings.Fields(line+" --addr "+addr)...).expect(t, exitUsage, want)
 	}

@@ -19,7 +19,7 @@ func newRankingListCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:     "list",
 		Short:   "List the names of the rankings",
-		Long:    `List the names of the rankings. "liana schema show" prints their definitions.`,
+		Long:    `List the names of the rankings. "liana schema get" prints their definitions.`,
 		Example: "  liana ranking list",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

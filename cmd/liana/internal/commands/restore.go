@@ -52,7 +52,7 @@ and is not the one that was backed up, --overwrite-other-cluster is required too
 const latestTime = "latest"
 
 type restoreFlags struct {
-	scratch, toTime                     string
+	tempDir, toTime                     string
 	yes, overwriteOther, skipSpaceCheck bool
 }
 
@@ -69,7 +69,7 @@ func newRestoreCommand(env *cli.Env) *cobra.Command {
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd, env, args) },
 	}
-	addScratchFlag(cmd, &f.scratch)
+	addTempDirFlag(cmd, &f.tempDir)
 	cmd.Flags().StringVar(&f.toTime, "to-time", "",
 		"restore the state as of this `TIME`, such as 2026-12-17T09:30:00Z, -15m or latest")
 	cmd.Flags().BoolVar(&f.yes, "yes", false, "confirm that the cluster's current data will be replaced")
@@ -102,7 +102,7 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 		}
 	}
 	env.Logf("restoring the state of %s", cli.FormatTime(point.time))
-	a, err := unpackBackup(ctx, env, repo, point, f.scratch)
+	a, err := unpackBackup(ctx, env, repo, point, f.tempDir)
 	if err != nil {
 		return fmt.Errorf("backup %s cannot be restored, nothing was changed: %w", point.Name, err)
 	}

@@ -31,7 +31,7 @@ func TestRestoreRequiresNameIfClustersShareLocation(t *testing.T) {
 	if err := repo.Close(); err != nil {
 		t.Fatal(err)
 	}
-	r := liana("restore", dir, "--yes", "--scratch", t.TempDir())
+	r := liana("restore", dir, "--yes", "--temp-dir", t.TempDir())
 	r.expect(t, exitFailed, "backups of 2 clusters")
 	if want := "1970-01-01T00-00-01.000Z (cluster lost"; !strings.Contains(r.stderr, want) {
 		t.Errorf("got %q, want it to contain %q", r.stderr, want)

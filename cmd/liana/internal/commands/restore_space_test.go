@@ -16,7 +16,7 @@ func TestRestoreIsRejectedIfAnotherNodeLacksSpace(t *testing.T) {
 	dir, scratch := filepath.Join(t.TempDir(), "backups"), t.TempDir()
 	liana("--addr", first.addr, "backup", "create", dir).expect(t, 0)
 	first.retry("edge add user:1 like note:1")
-	restore := []string{"--addr", first.addr, "restore", dir, "--yes", "--scratch", scratch}
+	restore := []string{"--addr", first.addr, "restore", dir, "--yes", "--temp-dir", scratch}
 
 	small.kill()
 	liana(restore...).expect(t, exitFailed, "nothing was changed", "free disk space is unknown")

@@ -309,9 +309,9 @@ func (m historyModel) compare(n *schemaNode, conn *grpc.ClientConn) {
 // verify restores m's time to n. It then also checks the state that only later writes reveal.
 func (m historyModel) verify(n *schemaNode, conn *grpc.ClientConn, location string, firstEdgeTime int64) {
 	n.t.Helper()
-	n.want(fmt.Sprintf("restore %s --yes --overwrite-other-cluster --scratch %s --to-time %s",
+	n.want(fmt.Sprintf("restore %s --yes --overwrite-other-cluster --temp-dir %s --to-time %s",
 		location, n.t.TempDir(), cli.FormatTime(m.time)), "time +"+cli.FormatTime(m.time))
-	if schema := n.want("schema show", ""); strings.Contains(schema, "board") != m.changed {
+	if schema := n.want("schema get", ""); strings.Contains(schema, "board") != m.changed {
 		n.t.Fatalf("got the wrong schema:\n%s", schema)
 	}
 	m.compare(n, conn)
@@ -321,7 +321,7 @@ func (m historyModel) verify(n *schemaNode, conn *grpc.ClientConn, location stri
 	n.want(fmt.Sprintf("import counters %s --add legacy%d", m.legacyFile, m.claps+10), "created 1")
 	n.want("counter get --key legacy --linearizable", fmt.Sprintf(`\b%d\b`, m.claps+10))
 	for vertex := range m.hidden {
-		n.want("vertex show "+vertex, "hidden")
+		n.want("vertex status "+vertex, "hidden")
 		n.want("vertex unhide --wait "+vertex, "")
 	}
 	for e := range m.unfollowed {
@@ -390,7 +390,7 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 	killSecond()
 	second.kill()
 	w.write(40)
-	first.retry("edge clear user:5 like --wait --before " + fmt.Sprint(w.clock+1))
+	first.retry("edge clear user:5 like --wait --until " + fmt.Sprint(w.clock+1))
 	maps.DeleteFunc(w.edges, func(e historyEdge, _ string) bool { return e.src == "user:5" && e.edgeType == "like" })
 	checkpoint()
 	first.retry("edge add user:200 seen note:200") // No restore may include this edge.
@@ -432,7 +432,7 @@ func testArchiveGap(t *testing.T, location string) {
 	}
 	restore := func(at int64, pattern string) {
 		t.Helper()
-		n.want(fmt.Sprintf("restore %s --yes --scratch %s --to-time %d", location, t.TempDir(), at), pattern)
+		n.want(fmt.Sprintf("restore %s --yes --temp-dir %s --to-time %d", location, t.TempDir(), at), pattern)
 	}
 	metric := func() int64 {
 		value, err := strconv.ParseFloat(n.metric("liana_backup_archive_timestamp_seconds"), 64)
@@ -510,7 +510,7 @@ func TestLargeRoundAndCorruptSegment(t *testing.T) {
 	if stop(); <-exited != 0 {
 		t.Error("the archiver failed when it was stopped")
 	}
-	restore := fmt.Sprintf("restore %s --yes --scratch %s --to-time %d", location, t.TempDir(), at)
+	restore := fmt.Sprintf("restore %s --yes --temp-dir %s --to-time %d", location, t.TempDir(), at)
 	n.want(restore, "restored")
 	if got := exportedHistory(t, conn); len(got) != edges || !maps.Equal(got, want) {
 		t.Errorf("the %d restored edges differ from the %d original ones", len(got), len(want))

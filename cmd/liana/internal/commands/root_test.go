@@ -65,7 +65,7 @@ func TestUsageErrors(t *testing.T) {
 		"edge add user:1 like note:1 --time soon":              "--time: want RFC 3339",
 		"edge add user:1 like note:1 --time 0":                 "must be after 1970",
 		"edge add user:1 like note:1 --time -1":                "must be after 1970",
-		"edge add user:1 like note:1 --wait maybe":             "--wait: want both or forward",
+		"edge add user:1 like note:1 --ack maybe":              "--ack: want both or forward",
 		"edge add user:1 like note:1 --prop x":                 "--prop: want name=value",
 		"edge add user:1 like note:1 --nonsense":               "unknown flag",
 		"traverse user:1 follow like --neighbor-type note":     "one element per step",
@@ -91,9 +91,9 @@ func TestUsageErrors(t *testing.T) {
 		"--timeout soon version":                               "invalid argument",
 		"--addr nowhere status":                                "--addr: want host:port",
 		"check --data-dir d --addr 127.0.0.1:1":                "cannot be used together",
-		"export edges --format xml":                            "--format: want csv, jsonl or parquet",
-		"export edges --output x.csv.gz":                       `the extension "gz"`,
-		"export edges --type a --type b":                       "--type takes one value",
+		"export edges --file-format xml":                       "--file-format: want csv, jsonl or parquet",
+		"export edges --file x.csv.gz":                         `the extension "gz"`,
+		"export edges --edge-type a --edge-type b":             "--edge-type takes one value",
 		"-o json version --output-format=table":                "--output-format takes one value",
 		"edge list user:1 like --in --in=false":                "--in takes one value",
 		"counter incr note:1 views -3 --max 1 --max 2":         "--max takes one value",
@@ -115,14 +115,14 @@ func TestUsageErrors(t *testing.T) {
 func TestInvalidUTF8IsUsageError(t *testing.T) {
 	_, addr := startFake(t)
 	for line, field := range map[string]string{
-		"edge add user\xff:1 like note:1":                    "SRC",
-		"edge add user:1 like note:1 --prop k=\xff":          "edge.properties",
-		"edge add user:1 like note:1 --prop \xff=v":          "edge.properties",
-		"counter get note:1 views \xff":                      "metrics[1]",
-		"counter incr --key \xff":                            "increment.counter.key",
-		"edge list user:1 like --page-token a\xff":           "page_token",
-		"edge get user:1 like note:1 --token a\xff":          "consistency.token",
-		"import edges /dev/null --type \xff --from a --to b": "type",
+		"edge add user\xff:1 like note:1":                         "SRC",
+		"edge add user:1 like note:1 --prop k=\xff":               "edge.properties",
+		"edge add user:1 like note:1 --prop \xff=v":               "edge.properties",
+		"counter get note:1 views \xff":                           "metrics[1]",
+		"counter incr --key \xff":                                 "increment.counter.key",
+		"edge list user:1 like --page-token a\xff":                "page_token",
+		"edge get user:1 like note:1 --token a\xff":               "consistency.token",
+		"import edges /dev/null --edge-type \xff --from a --to b": "type",
 	} {
 		r := liana(append(strings.Fields(line), "--addr", addr)...)
 		r.expect(t, exitUsage, "error: "+field+": must be valid UTF-8")
@@ -156,7 +156,7 @@ func TestNegativeNumbersAreNotFlags(t *testing.T) {
 
 func TestUnreachableServerHint(t *testing.T) {
 	for _, line := range []string{
-		"edge add user:1 like note:1", "edge list user:1 like", "status", "schema show", "export edges", "demo",
+		"edge add user:1 like note:1", "edge list user:1 like", "status", "schema get", "export edges", "demo",
 	} {
 		r := liana(append(strings.Fields(line), "--addr", "127.0.0.1:1")...)
 		r.expect(t, exitFailed, "error: ", "hint: cannot reach a server at 127.0.0.1:1", "lianad start")

@@ -112,7 +112,7 @@ func startPairSource(t *testing.T, scheme string, rows [][3]int) func(kind strin
 	s.exec("root", "shop", statements...)
 	return func(kind string) []string {
 		return []string{scheme, s.url(s.account(), "shop"), "--table", "pairs", "--columns", "src=a,dst=b,time_s=made",
-			"--type", kind, "--from", "user", "--to", "user"}
+			"--edge-type", kind, "--from", "user", "--to", "user"}
 	}
 }
 
@@ -164,7 +164,7 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 	file := writeTempFile(t, rows.String())
 	ends := map[string]string{"like": "note", "published": "note", "follow": "user", "friend": "user"}
 	for kind, to := range ends {
-		s.run("import edges " + file + " --from user --type " + kind + " --to " + to)
+		s.run("import edges " + file + " --from user --edge-type " + kind + " --to " + to)
 	}
 	s.run("counter set note:1 views 100")
 	s.run("vertex hide user:1000001 --wait")
@@ -174,9 +174,9 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 	// An export holds the visible edges, each once, and can be imported.
 	copied := startWithAllOptions(t)
 	for kind, to := range ends {
-		name := writeTempFile(t, s.run("export edges --type "+kind))
+		name := writeTempFile(t, s.run("export edges --edge-type "+kind))
 		wantOutput(t, 0, "existing 0 + rejected 0", "--addr", copied.addr, "import", "edges", name, "--from", "user",
-			"--type", kind, "--to", to, "--columns", "src,type,dst,time,properties", "--header")
+			"--edge-type", kind, "--to", to, "--columns", "src,type,dst,time,properties", "--header")
 	}
 	if edges := copied.sortedEdges(); edges != s.sortedEdges() || strings.Contains(edges, "user:1000001,") {
 		t.Error("the imported export differs from the visible edges")

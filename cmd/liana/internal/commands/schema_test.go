@@ -141,7 +141,7 @@ func TestDropThroughGatewayAndUndoByRestore(t *testing.T) {
 	n.want(drop, "error:.*--yes")
 	n.want(drop+" --yes --if-version 1", "error:.*if_version")
 	n.want(drop+" --yes", "version 3")
-	n.want("export edges --type liked_by", `^src.*\nuser:1,like,note:1.*\n$`)
+	n.want("export edges --edge-type liked_by", `^src.*\nuser:1,like,note:1.*\n$`)
 	n.await("counter get user:9 total", `\b1\b`)
 	n.await("vertex jobs", `^.*\n$`)
 	if e := n.firstEdgeChange("liked_by"); e.GetDst().GetType() != "note" {
@@ -159,7 +159,7 @@ func TestDropThroughGatewayAndUndoByRestore(t *testing.T) {
 	n.want("check --cluster", "clean")
 
 	n.want("restore --yes "+backup+both, "")
-	n.await("schema show", `version: 6\n`)
+	n.await("schema get", `version: 6\n`)
 	n.want("export edges", "^"+regexp.QuoteMeta(edges)+"$")
 	n.await("counter get user:9 total", `\b3\b`)
 	n.want("schema put "+clipSchemaFile(t), "unchanged")
@@ -204,7 +204,7 @@ func TestInverseNamesAndRenames(t *testing.T) {
 	n.want("union user:2 liked_by:in user:3 like", `^.*\nclip:5 .*\n$`)
 	n.want("intersect note:1 liked_by clip:5 clip:6 liked_by", `clip:5 .*user:1`)
 	n.want("traverse user:9 wrote liked_by", `user:2 .*clip:5`)
-	n.want("export edges --type liked_by --format jsonl", `"type": ?"clip", ?"id": ?"5"`)
+	n.want("export edges --edge-type liked_by --file-format jsonl", `"type": ?"clip", ?"id": ?"5"`)
 	n.want("edge add note:1 liked_by user:3", `error:.*inverse name.*use "like"`)
 
 	resp, err := http.Post("http://"+n.Info().HTTPAddr+"/v1/schema", "application/json",
@@ -268,7 +268,7 @@ func TestSwitchDefaultSchemaToStringIDs(t *testing.T) {
 	n := startSchemaNode(t, func(*node.Config) {})
 	putStringIDs := func(name string) string {
 		declaration := regexp.MustCompile(`(?m)^( *)- name: ` + name + `\n`)
-		shown := n.want("schema show", "")
+		shown := n.want("schema get", "")
 		return "schema put " + writeTempFile(t, declaration.ReplaceAllString(shown, "${0}${1}  ids: string\n"))
 	}
 	n.want("edge add user:1 like comment:1", "yes")
@@ -330,7 +330,8 @@ func TestWatchEndsAfterRenameDropOrRestore(t *testing.T) {
 			t.Fatalf("got %v, want an error for %s", err, field)
 		}
 		if field == "edge_types[1]" {
-			n.await("watch --until-idle --edge-type love --token "+err.Metadata["resume_token"], "user:1 love note:a")
+			n.await("watch --until-caught-up --edge-type love --resume-token "+err.Metadata["resume_token"],
+				"user:1 love note:a")
 		}
 	}
 	backup := t.TempDir()

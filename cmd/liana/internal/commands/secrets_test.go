@@ -12,7 +12,7 @@ func TestMisplacedSecretsAreNotEchoed(t *testing.T) {
 	const password = "hunter2x"
 	_, key := auth.GenerateKey(auth.Key{})
 	secret := strings.ToLower(key[strings.LastIndex(key, "_")+1:])
-	table := "--table likes --columns src=a,dst=b --type like --from user --to note"
+	table := "--table likes --columns src=a,dst=b --edge-type like --from user --to note"
 	for _, line := range []string{
 		"import mysql mysql://app:hunter2x@127.0.0.1:1/shop " + table,
 		"import mysql mysql://app@127.0.0.1:1/shop?password=hunter2x " + table,
@@ -40,7 +40,7 @@ func TestMisplacedSecretsAreNotEchoed(t *testing.T) {
 
 // An unescaped delimiter in a password moves parts of it into the port, path, query or fragment.
 func TestPasswordsWithDelimitersAreNotEchoed(t *testing.T) {
-	const table = " --table likes --columns src=a,dst=b --type like --from user --to note"
+	const table = " --table likes --columns src=a,dst=b --edge-type like --from user --to note"
 	for _, password := range []string{
 		"12/s3cr", "12?s3cr", "12#s3cr", "/s3cr", "12/x@s3cr", "12 s3cr", "12%s3cr", `12"s3cr`,
 	} {

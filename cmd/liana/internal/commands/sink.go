@@ -82,7 +82,7 @@ func printSinkStatus(w io.Writer, resp *lianav1.GetSinkStatusResponse) {
 }
 
 func newSinkResumeCommand(env *cli.Env) *cobra.Command {
-	var from string
+	var start string
 	var all bool
 	cmd := &cobra.Command{
 		Use:   "resume",
@@ -91,25 +91,25 @@ func newSinkResumeCommand(env *cli.Env) *cobra.Command {
 its change log, for example after a long outage or a bulk load, and after a restore.
 
 By default, each of these shards publishes a RESET event, all of its edges and counters, and then
-new changes. Consumers can rebuild an exact copy from that. With --from now, it publishes a GAP
+new changes. Consumers can rebuild an exact copy from that. With --start now, it publishes a GAP
 event and continues with new changes, so consumers miss the changes in between.
 
 The command returns once the destination has stored the request. Use "liana sink status" to follow
 the progress. If a shard could not be resumed, the exit code is 1 and you can run the command again.`,
 		Example: `  liana sink resume
-  liana sink resume --from now
+  liana sink resume --start now
   liana sink resume --all    # publish everything again, for a consumer that is new or has missed events`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if from != "snapshot" && from != "now" {
-				return cli.Usagef("--from: want snapshot or now, got %q", from)
+			if start != "snapshot" && start != "now" {
+				return cli.Usagef("--start: want snapshot or now, got %q", start)
 			}
 			resp, err := env.Sink().ResumeSink(cmd.Context(),
-				&lianav1.ResumeSinkRequest{SkipSnapshot: from == "now", All: all})
+				&lianav1.ResumeSinkRequest{SkipSnapshot: start == "now", All: all})
 			if err != nil {
 				return err
 			}
-			if err := env.Out.Message(resp, func(w io.Writer) { printSinkResume(w, resp, from) }); err != nil {
+			if err := env.Out.Message(resp, func(w io.Writer) { printSinkResume(w, resp, start) }); err != nil {
 				return err
 			}
 			if slices.ContainsFunc(resp.GetShards(),
@@ -119,13 +119,13 @@ the progress. If a shard could not be resumed, the exit code is 1 and you can ru
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&from, "from", "snapshot",
+	cmd.Flags().StringVar(&start, "start", "snapshot",
 		"snapshot (publish the existing data first) or now (skip the missed changes)")
 	cmd.Flags().BoolVar(&all, "all", false, "restart publishing for every shard, not only where it has stopped")
 	return cmd
 }
 
-func printSinkResume(w io.Writer, resp *lianav1.ResumeSinkResponse, from string) {
+func printSinkResume(w io.Writer, resp *lianav1.ResumeSinkResponse, start string) {
 	fmt.Fprintln(w, "SHARD\tRESULT")
 	for _, r := range resp.GetShards() {
 		result := "unchanged, because it had not stopped"
@@ -133,7 +133,7 @@ func printSinkResume(w io.Writer, resp *lianav1.ResumeSinkResponse, from string)
 		case r.GetError() != "":
 			result = "failed: " + r.GetError()
 		case r.GetResumed():
-			result = "resumed from " + from
+			result = "resumed from " + start
 		}
 		fmt.Fprintf(w, "%d\t%s\n", r.GetShard(), result)
 	}

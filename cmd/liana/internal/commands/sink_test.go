@@ -47,6 +47,6 @@ func TestSinkCommands(t *testing.T) {
 	if err := protojson.Unmarshal([]byte(r.stdout), new(lianav1.GetSinkStatusResponse)); err != nil {
 		t.Errorf("invalid JSON output %q: %v", r.stdout, err)
 	}
-	liana("sink", "resume", "--from", "now", "--addr", addr).expect(t, exitFailed, "not all shards could be resumed")
-	liana("sink", "resume", "--from", "oldest").expect(t, exitUsage, "want snapshot or now")
+	liana("sink", "resume", "--start", "now", "--addr", addr).expect(t, exitFailed, "not all shards could be resumed")
+	liana("sink", "resume", "--start", "oldest").expect(t, exitUsage, "want snapshot or now")
 }

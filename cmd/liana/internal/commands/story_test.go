@@ -222,7 +222,7 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	location := t.TempDir()
 	table := func(args ...string) []string {
 		args = append(args, shards.args()...)
-		return append(args, "--addr", addrs, "--type", "like", "--from", "user",
+		return append(args, "--addr", addrs, "--edge-type", "like", "--from", "user",
 			"--to", "note", "--columns", "src=user_id,dst=note_id,time=created_at,prop:device=device")
 	}
 
@@ -310,7 +310,7 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	}
 	replacement := startLianad(t)
 	replacement.awaitReady()
-	replacement.run("restore " + location + " --yes --scratch " + t.TempDir())
+	replacement.run("restore " + location + " --yes --temp-dir " + t.TempDir())
 	liana(append(follow, "--addr", replacement.addr)...).expect(t, 1, "were cut over")
 	app.awaitModel(replacement)
 	replacement.retry("check")

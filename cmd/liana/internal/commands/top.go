@@ -36,7 +36,7 @@ the output is not a terminal.`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if interval < time.Second {
-				return cli.Usagef("--every: want 1s or more, got %s", interval)
+				return cli.Usagef("--refresh-interval: want 1s or more, got %s", interval)
 			}
 			screen, live := env.Stdout.(*os.File)
 			if once || env.Out.JSON || !live || !cli.IsTerminal(screen) {
@@ -50,7 +50,7 @@ the output is not a terminal.`,
 		},
 	}
 	cmd.Flags().BoolVar(&once, "once", false, "print once and exit")
-	cmd.Flags().DurationVar(&interval, "every", interval, "refresh interval")
+	cmd.Flags().DurationVar(&interval, "refresh-interval", interval, "time between updates of the screen")
 	return cmd
 }
 

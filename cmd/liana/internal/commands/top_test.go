@@ -69,5 +69,5 @@ func TestTop(t *testing.T) {
 	if err != nil || len(seen.Activity.Nodes) != 2 || len(seen.Hot) != 2 {
 		t.Errorf("json: %v, %v", seen, err)
 	}
-	liana("top", "--every", "1ms", "--addr", addr).expect(t, exitUsage, "--every")
+	liana("top", "--refresh-interval", "1ms", "--addr", addr).expect(t, exitUsage, "--refresh-interval")
 }

@@ -42,15 +42,15 @@ func newUndoCommand(env *cli.Env) *cobra.Command {
 		}),
 		configureUndo(env, undo.DeletedEdges, &cobra.Command{
 			Use: "deletes LOCATION TYPE", Short: "Undo all deletes of single edges in a period, including users' own",
-			Example: "  liana undo deletes backups like --after 2026-12-17T09:30:00Z --until 2026-12-17T09:31:00Z",
+			Example: "  liana undo deletes backups like --after 2026-12-17T09:30:00Z --through 2026-12-17T09:31:00Z",
 			Args:    cobra.ExactArgs(2),
 		}))
 }
 
 type undoFlags struct {
 	undo.Options
-	after, until, scratch string
-	in, yes, dryRun       bool
+	after, through, tempDir string
+	in, yes, dryRun         bool
 }
 
 func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Command {
@@ -59,10 +59,10 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 	flags := cmd.Flags()
 	if kind == undo.DeletedEdges {
 		flags.StringVar(&f.after, "after", "", "the last `TIME` before the first delete (required)")
-		flags.StringVar(&f.until, "until", "", "the `TIME` of the last delete (required)")
-		_, _ = cmd.MarkFlagRequired("after"), cmd.MarkFlagRequired("until")
+		flags.StringVar(&f.through, "through", "", "the `TIME` of the last delete (required)")
+		_, _ = cmd.MarkFlagRequired("after"), cmd.MarkFlagRequired("through")
 	} else {
-		flags.StringVar(&f.until, "until", "now", "undo the last such mistake that had started by this `TIME`")
+		flags.StringVar(&f.through, "through", "now", "undo the last such mistake that had started by this `TIME`")
 	}
 	if kind == undo.ClearedList {
 		flags.BoolVar(&f.in, "in", false, "the incoming edges were cleared")
@@ -72,8 +72,8 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 	cmd.MarkFlagsMutuallyExclusive("yes", "dry-run")
 	flags.BoolVar(&f.IgnoreOtherJobs, "ignore-other-jobs", false,
 		"also recover data of other vertices that have been deleted or cleared since")
-	flags.IntVar(&f.Examples, "examples", 5, "how many skipped edges to name for each reason")
-	addScratchFlag(cmd, &f.scratch)
+	flags.IntVar(&f.Examples, "limit", 5, "how many skipped edges to name for each reason")
+	addTempDirFlag(cmd, &f.tempDir)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		target, err := f.parseTarget(kind, args[1:])
 		if err != nil {
@@ -95,11 +95,11 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 func (f *undoFlags) parseTarget(kind undo.Kind, args []string) (t *undo.Target, err error) {
 	t = &undo.Target{Kind: kind, Dir: graph.Out}
 	now := time.Now()
-	if t.Until, err = cli.ParseEdgeTime("--until", f.until, now); err != nil {
+	if t.Until, err = cli.ParseEdgeTime("--through", f.through, now); err != nil {
 		return nil, err
 	}
 	if t.Until > now.UnixMicro() {
-		return nil, cli.Usagef("--until: %s is in the future", cli.FormatTime(t.Until))
+		return nil, cli.Usagef("--through: %s is in the future", cli.FormatTime(t.Until))
 	}
 	if f.in {
 		t.Dir = graph.In
@@ -113,7 +113,7 @@ func (f *undoFlags) parseTarget(kind undo.Kind, args []string) (t *undo.Target, 
 	case undo.DeletedEdges:
 		t.After, err = cli.ParseEdgeTime("--after", f.after, now)
 		if err == nil && t.After >= t.Until {
-			err = cli.Usagef("--after: want a time before --until, got %s", cli.FormatTime(t.After))
+			err = cli.Usagef("--after: want a time before --through, got %s", cli.FormatTime(t.After))
 		}
 	}
 	return t, err
@@ -125,9 +125,9 @@ func (f *undoFlags) run(ctx context.Context, env *cli.Env, repo *backup.Reposito
 		return err
 	}
 	if m.Earlier != 0 {
-		env.Logf("there is also an earlier %s; select it with --until %s", target, cli.FormatTime(m.Earlier))
+		env.Logf("there is also an earlier %s; select it with --through %s", target, cli.FormatTime(m.Earlier))
 	}
-	data, err := unpackBackup(ctx, env, repo, point, f.scratch)
+	data, err := unpackBackup(ctx, env, repo, point, f.tempDir)
 	if err != nil {
 		return fmt.Errorf("backup %s cannot be read, so nothing was changed: %w", point.Name, err)
 	}

@@ -77,9 +77,9 @@ func mistakeNotFound(target *undo.Target, since int64) error {
 		return fmt.Errorf("found no %s, so nothing was changed: no backup has an unbroken archive up to %s; "+
 			"see `liana backup list` and `liana backup verify`", target, until)
 	}
-	check := "the name and --until"
+	check := "the name and --through"
 	if target.Kind == undo.ClearedList {
-		check = "the names, --in and --until"
+		check = "the names, --in and --through"
 	}
 	return fmt.Errorf("found no %s in the recoverable range from %s to %s, so nothing was changed; check %s",
 		target, cli.FormatTime(since), until, check)
@@ -135,7 +135,7 @@ func waitForArchive(
 		end = max(end, newest.Time())
 		if time.Since(time.UnixMicro(end)) > maxUndoArchiveLag {
 			return nil, fmt.Errorf("the location has no changes after %s; start the backup service, "+
-				"or set --until to that time if the mistake was earlier", cli.FormatTime(end))
+				"or set --through to that time if the mistake was earlier", cli.FormatTime(end))
 		}
 		if delay == firstDelay {
 			env.Logf("waiting for the backup service to archive the changes up to %s", cli.FormatTime(until))

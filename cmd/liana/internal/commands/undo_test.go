@@ -46,7 +46,7 @@ func modelKey(src, edgeType, dst string) sinktest.EdgeKey {
 func exportedData(s *lianadProcess) sinktest.Data {
 	s.t.Helper()
 	data, name := sinktest.NewData(), func(v *lianav1.Vertex) string { return v.Type + ":" + v.Id }
-	for line := range strings.Lines(s.retry("export edges --format jsonl")) {
+	for line := range strings.Lines(s.retry("export edges --file-format jsonl")) {
 		e := new(lianav1.Edge)
 		if err := protojson.Unmarshal([]byte(line), e); err != nil {
 			s.t.Fatal(err)
@@ -55,7 +55,7 @@ func exportedData(s *lianadProcess) sinktest.Data {
 			Time: e.Time, Properties: e.Properties, Labels: e.Labels, ExpireAt: e.ExpireAt,
 		}
 	}
-	for line := range strings.Lines(s.retry("export counters --format jsonl")) {
+	for line := range strings.Lines(s.retry("export counters --file-format jsonl")) {
 		c := new(lianav1.ExportedCounter)
 		if err := protojson.Unmarshal([]byte(line), c); err != nil {
 			s.t.Fatal(err)
@@ -229,7 +229,7 @@ func TestUndoDropMatchesModel(t *testing.T) {
 
 		line := "drop " + location + " user"
 		preview := runUndo(s, line+" --dry-run")
-		if preview.Edges != uint64(len(m.lost)) || strings.Contains(s.run("schema show"), "user") {
+		if preview.Edges != uint64(len(m.lost)) || strings.Contains(s.run("schema get"), "user") {
 			t.Errorf("got the preview %+v, want %d edges and an unchanged schema", preview, len(m.lost))
 		}
 		want := map[string]int64{"user:star visits": 7, "note:1 views": 100}
@@ -297,7 +297,8 @@ func TestUndoKeepsConcurrentWrites(t *testing.T) {
 	for user := range likes {
 		fmt.Fprintf(&rows, "%d,7,1700000000\n", user)
 	}
-	s.run("import edges --type like --from user --to note --columns src,dst,time_s " + writeTempFile(t, rows.String()))
+	s.run("import edges --edge-type like --from user --to note --columns src,dst,time_s " +
+		writeTempFile(t, rows.String()))
 	want, location := exportedData(s), startBackups(t, s)
 	s.run("edge clear note:7 like --in --wait")
 
@@ -313,7 +314,7 @@ func TestUndoKeepsConcurrentWrites(t *testing.T) {
 		Conn: cli.Conn{Addr: s.addr, Timeout: time.Minute},
 	}
 	defer env.Conn.Close()
-	flags := undoFlags{yes: true, scratch: t.TempDir(), Options: undo.Options{
+	flags := undoFlags{yes: true, tempDir: t.TempDir(), Options: undo.Options{
 		Admin: env.Admin(), Changes: env.Changes(), Console: env.Console,
 		Graph: &racingGraph{lianav1.NewGraphClient(conn), func() {
 			for _, user := range []int{1, 2, likes - 1, likes - 2} {
@@ -352,15 +353,15 @@ func TestUndoReportsBadInput(t *testing.T) {
 		return liana(strings.Fields(fmt.Sprintf("--addr %s undo %s %s %s", s.addr, kind, location, args))...)
 	}
 	run("vertex", "note:7").expect(t, exitFailed, "add --yes")
-	run("vertex", "note:7 --yes --until +1h").expect(t, exitUsage, "--until")
-	run("vertex", "note:7 --yes --until -1h").expect(t, exitFailed, "found no deletion of note:7")
+	run("vertex", "note:7 --yes --through +1h").expect(t, exitUsage, "--through")
+	run("vertex", "note:7 --yes --through -1h").expect(t, exitFailed, "found no deletion of note:7")
 	run("vertex", "note:8 --yes").expect(t, exitFailed, "found no deletion of note:8")
 	run("vertex", "post:7 --yes").expect(t, exitUsage, `no vertex type "post"`)
 	run("clear", "note:7 love --yes").expect(t, exitUsage, `no edge type "love"`)
 	run("clear", "note:7 like --in --yes").expect(t, exitFailed, "found no clear of the incoming like edges")
 	run("drop", "like --yes").expect(t, exitFailed, "found no drop of like")
 	run("deletes", "like --yes").expect(t, exitUsage, `required flag(s) "after", "until"`)
-	run("deletes", "like --yes --after -1m --until -1h").expect(t, exitUsage, "--after")
+	run("deletes", "like --yes --after -1m --through -1h").expect(t, exitUsage, "--after")
 	other := startLianad(t)
 	other.awaitReady()
 	run("vertex", "note:7 --yes --addr "+other.addr).expect(t, exitFailed, "no backup of cluster")
@@ -378,7 +379,7 @@ func TestUndoReportsBadInput(t *testing.T) {
 
 // startArchiver runs the change archiver in a process until the test ends.
 func startArchiver(t *testing.T, addr, location string) (stop func()) {
-	return startCommand(t, "--addr", addr, "backup", "run", location, "--interval", "200ms")
+	return startCommand(t, "--addr", addr, "backup", "run", location, "--archive-interval", "200ms")
 }
 
 // awaitArchive waits until the newest backup can be restored to the given time.
@@ -409,7 +410,7 @@ func TestUndoNeedsCompleteHistory(t *testing.T) {
 	s.run("cluster split 0")
 	m.write(30)
 
-	line := fmt.Sprintf("vertex %s user:star --until %d", location, mistake)
+	line := fmt.Sprintf("vertex %s user:star --through %d", location, mistake)
 	conn := s.dial()
 	// flood makes other changes, fewer than a change log holds.
 	flood := func() {
@@ -474,7 +475,7 @@ func TestUndoKeepsOtherDeletes(t *testing.T) {
 		{fmt.Sprintf("deletes %s like --ignore-other-jobs --after %d", location, after), []int{0}},
 		{"vertex " + location + " note:7 --ignore-other-jobs", []int{1, 2}},
 	} {
-		info := runUndo(s, fmt.Sprintf("%s --yes --until %d", step.line, until))
+		info := runUndo(s, fmt.Sprintf("%s --yes --through %d", step.line, until))
 		for _, user := range step.users {
 			want[likeKey(user, 7)] = true
 		}

@@ -17,8 +17,8 @@ func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command) {
 	flags.BoolVar(&f.Full, "full", false, "compare every edge in the source and in Liana instead of a sample")
 	flags.BoolVar(&f.Repair, "repair", false, "change Liana's edges to match the source")
 	flags.BoolVar(&f.DryRun, "dry-run", false, "with --repair, show what would change without changing it")
-	flags.BoolVar(&f.Yes, "yes", false,
-		"with --repair, confirm a repair that deletes over 1% of a type, or whose sample has no edge in Liana")
+	flags.BoolVar(&f.TrustSource, "trust-source", false,
+		"with --repair, allow a repair that deletes over 1% of a type, or whose sample has no edge in Liana")
 	flags.IntVar(&f.MaxRepairs, "max-repairs", migrate.MaxSuspects,
 		"with --full --repair, repair nothing if more than this many edges differ")
 	flags.StringVar(&f.SaveDir, "save-dir", "",
@@ -55,7 +55,7 @@ and prints the command that imports them again. --repair --dry-run changes nothi
 
 A table, --where condition or key pattern that matches nothing is an error, and nothing is repaired.
 So is a repair that would delete more than 1% of a type's edges, or that finds none of a type's
-sampled edges in Liana, unless you add --yes. A repair refuses to read a replica.
+sampled edges in Liana, unless you add --trust-source. A repair refuses to read a replica.
 
 Only the destination types in --to or in the Redis patterns are compared and repaired.
 For a symmetric type, a row in either direction matches the edge. Edges of vertices that
@@ -83,9 +83,9 @@ func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
 			"\nRows that do not satisfy --where count as absent, so --repair deletes their edges.",
 		Example: fmt.Sprintf(
 			`  liana verify %[1]s %[1]s://app@db.example/shop --table likes \
-    --columns src=user_id,dst=note_id,time=created_at --type like --from user --to note
+    --columns src=user_id,dst=note_id,time=created_at --edge-type like --from user --to note
   liana verify %[1]s %[1]s://app@db.example/shop --table likes --columns src=user_id,dst=note_id \
-    --type like --from user --to note --full -o json
+    --edge-type like --from user --to note --full -o json
   liana verify %[1]s %[1]s://app@db.example/shop --table notes --vertex-type note \
     --columns vertex_id=id,metric:views=view_count --full`, scheme),
 		Args: cobra.MinimumNArgs(1),

@@ -86,7 +86,7 @@ func TestPatternThatMatchesNothingIsAnError(t *testing.T) {
 		t.Errorf("got edges:\n%s\nwant:\n%s", after, before)
 	}
 	s.run("SADD likes:a 2")
-	r := run("verify", good+repair+" --yes")
+	r := run("verify", good+repair+" --trust-source")
 	if r.code != 0 || !strings.HasSuffix(r.stdout, ": 2 differences, 2 repaired, 0 left\n") {
 		t.Errorf("exit code %d: %s%s", r.code, r.stdout, r.stderr)
 	}
@@ -218,16 +218,16 @@ func TestRepairRefusesUnrelatedSource(t *testing.T) {
 			run("import", "fav:{user}", "").expect(t, 0)
 			before, repair := storedEdges(t, addr, "favorite"), "--repair --save-dir "+t.TempDir()
 			run("verify", c.pattern, repair+" --full").
-				expect(t, exitNotChecked, "delete 4 of Liana's 4 favorite edges", "--yes", c.row,
+				expect(t, exitNotChecked, "delete 4 of Liana's 4 favorite edges", "--trust-source", c.row,
 					"user:1 favorite note:11")
-			run("verify", c.pattern, repair).expect(t, exitNotChecked, "Liana has none of the", "--yes")
+			run("verify", c.pattern, repair).expect(t, exitNotChecked, "Liana has none of the", "--trust-source")
 			run("verify", "few:{user}", repair+" --full").expect(t, exitNotChecked,
 				"delete 3 of Liana's 4 favorite edges")
-			run("verify", "few:{user}", repair+" --full --dry-run").expect(t, exitFaults, "--yes")
+			run("verify", "few:{user}", repair+" --full --dry-run").expect(t, exitFaults, "--trust-source")
 			if after := storedEdges(t, addr, "favorite"); after != before {
 				t.Fatalf("got edges %s, want %s", after, before)
 			}
-			run("verify", "few:{user}", repair+" --full --yes").expect(t, 0)
+			run("verify", "few:{user}", repair+" --full --trust-source").expect(t, 0)
 			if got, want := storedEdges(t, addr, "favorite"), "1>11@1970-01-02T00:00:00"; got != want {
 				t.Errorf("got edges %s, want %s", got, want)
 			}

@@ -38,9 +38,9 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 		cmd.Flags().BoolVar(&wait, "wait", false, jobWaitHelp)
 		return cmd
 	}
-	show := &cobra.Command{
-		Use: "show VERTEX", Short: "Show the state of a vertex and the progress of its background job",
-		Example: "  liana vertex show user:42", Args: cobra.ExactArgs(1),
+	status := &cobra.Command{
+		Use: "status VERTEX", Short: "Show the state of a vertex and the progress of its background job",
+		Example: "  liana vertex status user:42", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runVertexCall(cmd.Context(), env, args[0], "", false, "active", getVertexJob)
 		},
@@ -77,7 +77,7 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 				}
 				return job, err
 			}),
-		show, newVertexJobsCommand(env))
+		status, newVertexJobsCommand(env))
 }
 
 const vertexDeleteHelp = `Start a background job that deletes a vertex's incoming edges, outgoing edges and counters.

@@ -58,7 +58,7 @@ func TestVertexCommands(t *testing.T) {
 		{"vertex delete user:42 --wait", "vertex job", "deleted"},
 		{"vertex hide user:42 --wait", "vertex job", "hidden"},
 		{"vertex unhide user:42", "unhide vertex", "active"},
-		{"vertex show user:42", "vertex job", "hidden"},
+		{"vertex status user:42", "vertex job", "hidden"},
 		{"vertex jobs", "", "25%"},
 	} {
 		out := mustRun(t, append(strings.Fields(c.line), "--addr", addr)...)

@@ -17,8 +17,10 @@ import (
 )
 
 type watchFlags struct {
-	token, resumeFile             string
-	oldest, snapshot, untilIdle   bool
+	token, progressFile           string
+	start                         string
+	untilCaughtUp                 bool
+	snapshot                      bool // whether to print the existing edges first; set by request
 	printTokens                   bool
 	kinds, edgeTypes, vertexTypes []string
 	vertex                        string
@@ -32,22 +34,22 @@ func newWatchCommand(env *cli.Env) *cobra.Command {
 		Long: `Print changes to edges and counters, one per line, until interrupted. The command reconnects
 automatically if the server restarts or the connection is lost.
 
---resume-file saves a resume token in a file, so that the next run continues where this one
+--progress-file saves a resume token in a file, so that the next run continues where this one
 stopped. Changes may be repeated but are never skipped. To detect duplicates, use each change's
 hash slot and position (the position that its shard assigned).
 
---snapshot first prints all existing edges as EDGE_ADDED changes without a position, and then
+--start snapshot first prints all existing edges as EDGE_ADDED changes without a position, and then
 all changes since it started. Applying the lines in order produces an exact copy.
 
-If a consumer crashes, lines that are still in its pipe are lost. To handle this, use --tokens.
+If a consumer crashes, lines that are still in its pipe are lost. To handle this, use --print-tokens.
 Each {"resume_token": ...} line covers all lines before it. Store the latest token with your
-data, and restart with --token. If the consumer crashed before it stored a token, discard its
+data, and restart with --resume-token. If the consumer crashed before it stored a token, discard its
 data and start again.`,
 		Example: `  liana watch
   liana watch --edge-type like --vertex note:7
-  liana watch --snapshot --resume-file likes.token --edge-type like -o json > likes.jsonl
-  liana watch --snapshot --tokens --edge-type like -o json | indexer
-  liana watch --token "$(indexer last-token)" --tokens --edge-type like -o json | indexer`,
+  liana watch --start snapshot --progress-file likes.token --edge-type like -o json > likes.jsonl
+  liana watch --start snapshot --print-tokens --edge-type like -o json | indexer
+  liana watch --resume-token "$(indexer last-token)" --print-tokens --edge-type like -o json | indexer`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			request, err := flags.request()
@@ -55,7 +57,7 @@ data and start again.`,
 				return err
 			}
 			if flags.printTokens && !env.Out.JSON {
-				return cli.Usagef("--tokens requires -o json")
+				return cli.Usagef("--print-tokens requires -o json")
 			}
 			if err := runWatch(cmd.Context(), env, flags, request); cmd.Context().Err() == nil {
 				return err
@@ -64,20 +66,21 @@ data and start again.`,
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&flags.token, "token", "", "resume after this resume_token from an earlier watch")
-	f.StringVar(&flags.resumeFile, "resume-file", "",
+	f.StringVar(&flags.token, "resume-token", "", "resume after this resume_token from an earlier watch")
+	f.StringVar(&flags.progressFile, "progress-file", "",
 		"save the resume token in this file, and resume from it if it exists")
-	f.BoolVar(&flags.oldest, "oldest", false, "start at the oldest retained change (default: new changes only)")
-	f.BoolVar(&flags.snapshot, "snapshot", false, "print all existing edges before streaming changes")
-	f.BoolVar(&flags.printTokens, "tokens", false, "with -o json, print a resume token after each group of changes")
-	f.BoolVar(&flags.untilIdle, "until-idle", false,
+	f.StringVar(&flags.start, "start", "now",
+		"now (new changes only), oldest (the oldest retained change) or snapshot (all existing edges first)")
+	f.BoolVar(&flags.printTokens, "print-tokens", false,
+		"with -o json, print a resume token after each group of changes")
+	f.BoolVar(&flags.untilCaughtUp, "until-caught-up", false,
 		"exit after printing the changes made before the watch started, even if writes continue")
 	f.StringSliceVar(&flags.kinds, "kind", nil, "print only these kinds of change: added, deleted, updated, counter")
 	f.StringSliceVar(&flags.edgeTypes, "edge-type", nil, "print only edges of these types")
 	f.StringSliceVar(&flags.vertexTypes, "vertex-type", nil, "print only changes that involve these vertex types")
 	f.StringVar(&flags.vertex, "vertex", "", "print only changes that involve this vertex")
-	cmd.MarkFlagsMutuallyExclusive("token", "oldest", "snapshot")
-	cmd.MarkFlagsMutuallyExclusive("token", "resume-file")
+	cmd.MarkFlagsMutuallyExclusive("resume-token", "start")
+	cmd.MarkFlagsMutuallyExclusive("resume-token", "progress-file")
 	return cmd
 }
 
@@ -90,8 +93,14 @@ func (f *watchFlags) request() (*lianav1.WatchRequest, error) {
 	r := &lianav1.WatchRequest{
 		ResumeToken: f.token, EdgeTypes: f.edgeTypes, VertexTypes: f.vertexTypes, HeartbeatMs: 1000,
 	}
-	if f.oldest {
+	switch f.start {
+	case "now":
+	case "oldest":
 		r.Start = lianav1.WatchStart_OLDEST
+	case "snapshot":
+		f.snapshot = true
+	default:
+		return nil, cli.Usagef("--start: want now, oldest or snapshot, got %q", f.start)
 	}
 	for _, name := range f.kinds {
 		kind, ok := kindNames[name]
@@ -106,10 +115,10 @@ func (f *watchFlags) request() (*lianav1.WatchRequest, error) {
 			return nil, err
 		}
 	}
-	if f.resumeFile == "" {
+	if f.progressFile == "" {
 		return r, nil
 	}
-	text, err := os.ReadFile(f.resumeFile)
+	text, err := os.ReadFile(f.progressFile)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
@@ -120,7 +129,7 @@ func (f *watchFlags) request() (*lianav1.WatchRequest, error) {
 	return r, nil
 }
 
-// snapshotPending follows the resume token in the resume file while the initial snapshot is being printed.
+// snapshotPending follows the resume token in the progress file while the initial snapshot is being printed.
 // If a run is interrupted, the next run sees this marker and prints the snapshot again, but keeps the saved
 // token. A newer token would skip the deletions of edges that the interrupted run had already printed.
 const snapshotPending = "snapshot"
@@ -144,14 +153,14 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 			return err
 		}
 	}
-	request.UntilCaughtUp = flags.untilIdle
+	request.UntilCaughtUp = flags.untilCaughtUp
 	stream, err := env.Changes().Watch(ctx, request)
 	if err != nil {
 		return err
 	}
 	for {
 		m, err := stream.Recv()
-		if flags.untilIdle && errors.Is(err, io.EOF) {
+		if flags.untilCaughtUp && errors.Is(err, io.EOF) {
 			return nil
 		}
 		if err != nil {
@@ -205,12 +214,12 @@ func commitToken(env *cli.Env, flags *watchFlags, token string) error {
 	return flags.save(token)
 }
 
-// save writes the resume file, if there is one.
+// save writes the progress file, if there is one.
 func (f *watchFlags) save(words ...string) error {
-	if f.resumeFile == "" {
+	if f.progressFile == "" {
 		return nil
 	}
-	return cli.WriteFileAtomic(f.resumeFile, func(w io.Writer) error {
+	return cli.WriteFileAtomic(f.progressFile, func(w io.Writer) error {
 		_, err := fmt.Fprintln(w, strings.Join(words, " "))
 		return err
 	})

@@ -63,7 +63,7 @@ func TestWatchPrintsChangesAndResumes(t *testing.T) {
 	fake.put("like", 91, 8, 1, nil)
 	addr := fake.serve(t)
 	file := filepath.Join(t.TempDir(), "token")
-	out := mustRun(t, "watch", "--snapshot", "--until-idle", "--resume-file", file, "--vertex", "note:7",
+	out := mustRun(t, "watch", "--start=snapshot", "--until-caught-up", "--progress-file", file, "--vertex", "note:7",
 		"-o", "json", "--addr", addr)
 	var users []string
 	for line := range strings.Lines(out) {
@@ -85,8 +85,8 @@ func TestWatchPrintsChangesAndResumes(t *testing.T) {
 	if last := changes.requests[n-1]; n != 3 || last.ResumeToken != "xx" || last.Vertex.GetId() != "7" {
 		t.Errorf("%d requests, the last %v", n, last)
 	}
-	if out := mustRun(t, "watch", "--snapshot", "--until-idle", "--resume-file", file, "-o", "json", "--addr",
-		addr); out != "" {
+	if out := mustRun(t, "watch", "--start=snapshot", "--until-caught-up", "--progress-file", file,
+		"-o", "json", "--addr", addr); out != "" {
 		t.Errorf("the resumed watch printed %s, want nothing", out)
 	}
 	liana("watch", "--kind", "x").expect(t, exitUsage, "--help")
@@ -111,7 +111,7 @@ func (f *startingChangesServer) Watch(
 
 func TestWatchReportsRetryReasonOnce(t *testing.T) {
 	fake := &fakeServer{changes: &startingChangesServer{failuresLeft: 3}}
-	r := liana("watch", "--until-idle", "--addr", fake.serve(t))
+	r := liana("watch", "--until-caught-up", "--addr", fake.serve(t))
 	if n := strings.Count(r.stderr, "the server is starting; retrying"); r.code != 0 || n != 1 {
 		t.Errorf("got exit code %d and %d retry messages, want 0 and 1:\n%s", r.code, n, r.stderr)
 	}
@@ -184,12 +184,12 @@ func (x *indexer) applyLine(line []byte) error {
 // follow runs "liana watch" from the committed token, and simulates a crash after the given number of lines.
 func (x *indexer) follow(addr string, lines int, more ...string) {
 	x.linesLeft, x.unread, x.pending = lines, nil, maps.Clone(x.committed)
-	args := append([]string{"watch", "--addr", addr, "--edge-type", "like", "--tokens", "-o", "json"}, more...)
+	args := append([]string{"watch", "--addr", addr, "--edge-type", "like", "--print-tokens", "-o", "json"}, more...)
 	if x.token == "" {
-		args = append(args, "--snapshot")
+		args = append(args, "--start=snapshot")
 		x.pending = map[string]bool{}
 	} else {
-		args = append(args, "--token", x.token)
+		args = append(args, "--resume-token", x.token)
 	}
 	Run(x.t.Context(), args, Config{Stdin: strings.NewReader(""), Stdout: x, Stderr: x.t.Output()})
 }
@@ -247,7 +247,7 @@ func TestCrashingConsumerBuildsExactIndex(t *testing.T) {
 	}
 	close(stop)
 	writing.Wait()
-	x.follow(s.addr, 1<<30, "--until-idle")
+	x.follow(s.addr, 1<<30, "--until-caught-up")
 	if !maps.Equal(x.committed, want) {
 		t.Errorf("the index (%d likes) differs from the model (%d likes)", len(x.committed), len(want))
 	}
@@ -260,7 +260,8 @@ func TestInterruptedSnapshotRestarts(t *testing.T) {
 	s.run("edge add user:2 like note:7")
 	file := filepath.Join(t.TempDir(), "token")
 	x := &indexer{t: t, linesLeft: 1, pending: map[string]bool{}}
-	args := []string{"watch", "--addr", s.addr, "--snapshot", "--resume-file", file, "-o", "json", "--until-idle"}
+	args := []string{"watch", "--addr", s.addr, "--start=snapshot", "--progress-file", file,
+		"-o", "json", "--until-caught-up"}
 	Run(t.Context(), args, Config{Stdin: strings.NewReader(""), Stdout: x, Stderr: t.Output()})
 	if len(x.pending) != 1 {
 		t.Fatalf("printed %v", x.pending)

@@ -30,7 +30,7 @@ func (r Reader) vertexEdges(
 	}
 	requests := listRequests(schema, v, edgeType)
 	if len(requests) == 0 && edgeType != "" {
-		return 0, cli.Usagef("--type: vertex type %q has no edge type %q; see `liana schema show`",
+		return 0, cli.Usagef("--edge-type: vertex type %q has no edge type %q; see `liana schema get`",
 			v.GetType(), edgeType)
 	}
 	sink := rowSink[*lianav1.Edge]{fn: fn, bar: r.Console.NewProgress("edges")}

@@ -16,14 +16,17 @@ import (
 
 // CutoverOptions configure Cutover. The fields correspond to the flags of "liana cutover".
 type CutoverOptions struct {
-	Settle      time.Duration
-	Tolerance   time.Duration
-	Duplicates  string
-	SkipInvalid bool
+	Settle     time.Duration
+	Tolerance  time.Duration
+	Duplicates string
+	Policy     string
 }
 
 // Validate returns a usage error for invalid options.
 func (o *CutoverOptions) Validate() error {
+	if err := checkPolicy(o.Policy); err != nil {
+		return err
+	}
 	if o.Settle < 0 || o.Tolerance < 0 {
 		return cli.Usagef("--settle and --tolerance must not be negative")
 	}
@@ -127,9 +130,9 @@ func (a *cutoverAttempt) prove(ctx context.Context) (*Report, error) {
 		return nil, err
 	case report.DifferenceCount > 0:
 		return report, notCaughtUp(report)
-	case report.Rejected > 0 && !a.SkipInvalid:
+	case report.Rejected > 0 && a.Policy != "skip":
 		return report, fmt.Errorf("the source has %s that Liana would lose; list them with \"liana import\" and "+
-			"--policy skip, and correct them or add --skip-invalid", cli.Plural(report.Rejected, "invalid row"))
+			"--policy skip, and correct them or add that flag here", cli.Plural(report.Rejected, "invalid row"))
 	}
 	return report, nil
 }

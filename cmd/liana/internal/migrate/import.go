@@ -40,8 +40,8 @@ type ImportOptions struct {
 
 // Validate returns a usage error for invalid options.
 func (o *ImportOptions) Validate() error {
-	if o.Policy != "stop" && o.Policy != "skip" {
-		return cli.Usagef("--policy: want stop or skip, got %q", o.Policy)
+	if err := checkPolicy(o.Policy); err != nil {
+		return err
 	}
 	if !slices.Contains([]string{"", "first", "last", "newest", "sum"}, o.Duplicates) {
 		return cli.Usagef(
@@ -52,15 +52,22 @@ func (o *ImportOptions) Validate() error {
 		return cli.Usagef("--mode: want auto, bulk or online, got %q", o.Mode)
 	}
 	if o.Mode == "bulk" && o.Rate > 0 {
-		return cli.Usagef("--rate: a bulk load has no rate limit; use --mode online")
+		return cli.Usagef("--rows-per-second: a bulk load has no rate limit; use --mode online")
 	}
 	if len(o.Add) > graph.MaxReceipt || !utf8.ValidString(o.Add) {
 		return cli.Usagef("--add: want a name of 1 to %d bytes of UTF-8, got %q", graph.MaxReceipt, o.Add)
 	}
 	if o.Rate < 0 {
-		return cli.Usagef("--rate: want rows per second, or 0 for no limit, got %d", o.Rate)
+		return cli.Usagef("--rows-per-second: want a positive number, or 0 for no limit, got %d", o.Rate)
 	}
 	return o.BatchOptions.Validate()
+}
+
+func checkPolicy(policy string) error {
+	if policy != "stop" && policy != "skip" {
+		return cli.Usagef("--policy: want stop or skip, got %q", policy)
+	}
+	return nil
 }
 
 // Target is the Liana cluster to import into or to verify. Its clients must retry each unary

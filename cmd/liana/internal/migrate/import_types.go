@@ -39,7 +39,7 @@ func (r *importer) loadSource(ctx context.Context, source Source, opts ImportOpt
 func (r *importer) findTypes(ctx context.Context, source Source) (types []string, err error) {
 	if r.source.path == "" {
 		return nil, cli.Usagef("--mode: a bulk load reads its input once for each edge type, so it needs a file; " +
-			"to load one type from a stream, use --type, --from and --to")
+			"to load one type from a stream, use --edge-type, --from and --to")
 	}
 	if r.checkpoint.Bookmark != nil {
 		return nil,

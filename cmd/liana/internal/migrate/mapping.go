@@ -56,10 +56,11 @@ const FileColumnRoles = "src, dst, time, time_s, time_ms, time_us, time_ns, type
 
 // compile validates the mapping and builds its column parsers.
 func (m *Mapping) compile(now time.Time) error {
-	for _, flag := range [][2]string{{"--type", m.Type}, {"--from", m.From}, {"--to", m.To}} {
+	for _, flag := range [][2]string{{"--edge-type", m.Type}, {"--from", m.From}, {"--to", m.To}} {
 		if flag[1] == "" {
 			return cli.Usagef(
-				"%s is required: specify the edge type with --type, and its vertex types with --from and --to", flag[0])
+				"%s is required: specify the edge type with --edge-type, and its vertex types with --from and --to",
+				flag[0])
 		}
 	}
 	m.maxTime = now.Add(maxFutureTime).UnixMicro()
@@ -233,7 +234,7 @@ func (m *Mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
 	err := m.vertices.apply(mutation, fields)
 	// Another edge type usually has other vertex types too, so its error takes precedence.
 	if m.typeIndex >= 0 && string(fields[m.typeIndex]) != m.Type {
-		return rejectf("type: want %s, got %q; to import all edge types of a file, omit --type, --from and --to",
+		return rejectf("type: want %s, got %q; to import all edge types of a file, omit --edge-type, --from and --to",
 			m.Type, fields[m.typeIndex])
 	}
 	if err != nil {

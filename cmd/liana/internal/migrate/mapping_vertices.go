@@ -169,8 +169,8 @@ func (m *Mapping) bind(ctx context.Context, client lianav1.GraphClient, schema *
 	}
 	def, ok := schema.EdgeType(m.Type)
 	if !ok {
-		return fmt.Errorf("--type: %q is not the name of an edge type; an inverse name, such as liked_by for like, "+
-			"cannot be imported or verified", m.Type)
+		return fmt.Errorf("--edge-type: %q is not the name of an edge type; an inverse name, "+
+			"such as liked_by for like, cannot be imported or verified", m.Type)
 	}
 	m.useSchema(schema, def)
 	return nil
@@ -192,7 +192,7 @@ func CheckEdgeType(ctx context.Context, client lianav1.GraphClient, from, edgeTy
 	_, err := client.HasEdge(ctx, &lianav1.HasEdgeRequest{
 		Src: &lianav1.Vertex{Type: from, Id: "1"}, Type: edgeType, Dst: &lianav1.Vertex{Type: to, Id: "1"}})
 	if err != nil && load.IsRejected(err) {
-		return cli.Annotate(err, fmt.Sprintf("--type %s --from %s --to %s", edgeType, from, to))
+		return cli.Annotate(err, fmt.Sprintf("--edge-type %s --from %s --to %s", edgeType, from, to))
 	}
 	return err
 }

@@ -33,7 +33,7 @@ func checkMetrics(schema *graph.Schema, metrics []metricMapping, write bool) err
 			if m.flag == "--columns" {
 				example = "metric:views=view_count"
 			}
-			return fmt.Errorf(`%s: the schema has no vertex type %q with a metric %q; see "liana schema show", `+
+			return fmt.Errorf(`%s: the schema has no vertex type %q with a metric %q; see "liana schema get", `+
 				"and put the metric before the name in the source, as in %s", m.flag, m.vertex, m.metric, example)
 		case write && def.Derived:
 			return fmt.Errorf("%s: Liana computes %s:%s from the edges, so it cannot be imported; "+
@@ -70,7 +70,7 @@ func (o *TableOptions) compileCounters(roles []string) error {
 		}
 	}
 	if m := &o.Mapping; m.Type+m.From+m.To+m.Label != "" {
-		return cli.Usagef("--type, --from, --to and --label apply only to edges; import the counters separately")
+		return cli.Usagef("--edge-type, --from, --to and --label apply only to edges; import the counters separately")
 	}
 	if o.VertexType == "" {
 		return cli.Usagef("--vertex-type is required for counters, as in --vertex-type note")

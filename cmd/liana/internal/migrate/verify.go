@@ -12,22 +12,22 @@ import (
 
 // VerifyOptions configure Verify. The fields correspond to the flags of "liana verify".
 type VerifyOptions struct {
-	Full       bool
-	Repair     bool
-	DryRun     bool
-	Yes        bool
-	SaveDir    string
-	Samples    int
-	Tolerance  time.Duration
-	Duplicates string
-	MaxListed  int
-	MaxRepairs int
+	Full        bool
+	Repair      bool
+	DryRun      bool
+	TrustSource bool
+	SaveDir     string
+	Samples     int
+	Tolerance   time.Duration
+	Duplicates  string
+	MaxListed   int
+	MaxRepairs  int
 }
 
 // Validate returns a usage error for invalid options.
 func (o *VerifyOptions) Validate() error {
-	if !o.Repair && (o.DryRun || o.Yes || o.SaveDir != "") {
-		return cli.Usagef("--dry-run, --yes and --save-dir require --repair")
+	if !o.Repair && (o.DryRun || o.TrustSource || o.SaveDir != "") {
+		return cli.Usagef("--dry-run, --trust-source and --save-dir require --repair")
 	}
 	if o.Duplicates != "first" && o.Duplicates != "last" {
 		return cli.Usagef("--duplicates: want first or last, got %q", o.Duplicates)

@@ -126,9 +126,9 @@ func (v *verifier) checkRepair() error {
 	}
 	text := strings.Join(doubts, "\nand because ") +
 		"\ncheck that no shard is missing, and check the key patterns, or --columns and --where; " +
-		"if the source is read correctly, add --yes"
+		"if the source is read correctly, add --trust-source"
 	switch {
-	case len(doubts) == 0 || v.opts.Yes:
+	case len(doubts) == 0 || v.opts.TrustSource:
 	case v.opts.DryRun:
 		v.console.Logf("warning: --repair would stop, because %s", text)
 	default:

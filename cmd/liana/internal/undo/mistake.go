@@ -66,7 +66,7 @@ func (t *Target) Resolve(live *graph.Schema) error {
 	if t.Kind == ClearedList || t.Kind == DeletedEdges {
 		def, ok := live.EdgeType(t.Type)
 		if !ok {
-			return cli.Usagef("the schema has no edge type %q; see `liana schema show`", t.Type)
+			return cli.Usagef("the schema has no edge type %q; see `liana schema get`", t.Type)
 		}
 		t.edgeType = def
 		if def.Symmetric {
@@ -78,7 +78,7 @@ func (t *Target) Resolve(live *graph.Schema) error {
 	}
 	vertexType, ok := live.VertexType(t.Vertex.Type)
 	if !ok {
-		return cli.Usagef("the schema has no vertex type %q; see `liana schema show`", t.Vertex.Type)
+		return cli.Usagef("the schema has no vertex type %q; see `liana schema get`", t.Vertex.Type)
 	}
 	id, err := cli.CanonicalID(t.Vertex.Id, live.StringIDs(vertexType))
 	if err != nil {

@@ -45,7 +45,7 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 		"distribution of vertex IDs: scattered (spread over a 62-bit range) or dense (1 to n)")
 	f.Uint64Var(&c.Seed, "seed", 1, "random seed of the workload")
 	f.StringVar(&c.WorkDir, "work-dir", os.TempDir(), "directory for server data, on the disk that you want to measure")
-	f.StringVarP(&c.Output, "output", "o", "table", "output format: table or json")
+	f.StringVarP(&c.Output, "output-format", "o", "table", "output format: table or json")
 	f.BoolVarP(&c.Quiet, "quiet", "q", false, "do not print progress to standard error")
 	f.StringVar(&c.Liana.Binary, "lianad", defaultLianad(), "path of the lianad binary to start")
 	f.StringVar(&c.Liana.Addr, "liana-addr", "",
@@ -74,7 +74,7 @@ func defaultLianad() string {
 // Validate checks the shared flags, makes the paths absolute and returns the parsed --ids.
 func (c *Config) Validate() (workload.IDs, error) {
 	if c.Output != "table" && c.Output != "json" {
-		return workload.IDs{}, fmt.Errorf("--output: unknown format %q (allowed: table, json)", c.Output)
+		return workload.IDs{}, fmt.Errorf("--output-format: unknown format %q (allowed: table, json)", c.Output)
 	}
 	if c.PoolSize < 0 || c.PoolSize > 256 {
 		return workload.IDs{}, fmt.Errorf("--pool: %d is out of range (allowed: 0 to 256)", c.PoolSize)

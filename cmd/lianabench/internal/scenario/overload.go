@@ -61,7 +61,7 @@ about four minutes.`,
 		"number of concurrent graph traversals in the final benchmark phase (0 skips that phase)")
 	f.IntVar(&plan.users, "users", 2000, "number of users and of notes that are loaded before each phase")
 	f.IntVar(&plan.degree, "degree", 40, "likes per user in the traversal phase")
-	f.DurationVar(&plan.deadline, "deadline", 5*time.Second, "timeout for each write request")
+	f.DurationVar(&plan.deadline, "timeout", 5*time.Second, "timeout for each write request")
 	f.DurationVar(&plan.warmup, "warmup", 6*time.Second, "warm-up time before each benchmark phase is measured")
 	f.DurationVar(&plan.duration, "duration", 20*time.Second, "how long to measure each benchmark phase")
 	return cmd
@@ -82,7 +82,7 @@ func (p *overloadPlan) check() error {
 	case p.users < 1 || p.degree < 1 || p.users > maxLikes/p.degree:
 		return fmt.Errorf("--users and --degree must be positive, with a product of at most %d", maxLikes)
 	case p.deadline <= 0 || p.duration <= 0 || p.warmup < 0:
-		return errors.New("--deadline and --duration must be positive, and --warmup must not be negative")
+		return errors.New("--timeout and --duration must be positive, and --warmup must not be negative")
 	}
 	return nil
 }

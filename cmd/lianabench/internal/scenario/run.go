@@ -122,7 +122,7 @@ func (c *runConfig) addFlags(cmd *cobra.Command) {
 	f.IntVar(&c.rounds, "rounds", 5, "number of measurement rounds for each system under test")
 	f.DurationVar(&c.duration, "duration", 10*time.Second, "measured duration of each round")
 	f.DurationVar(&c.warmup, "warmup", time.Second, "unmeasured warm-up before each round")
-	f.Int64Var(&c.count, "count", 0, "maximum number of calls per round (0: unlimited)")
+	f.Int64Var(&c.count, "max-calls", 0, "maximum number of calls per round (0: unlimited)")
 	f.Float64Var(&c.rate, "rate", 0,
 		"fixed total rate in calls per second (0: each caller starts a call when its last one returns)")
 }
@@ -136,7 +136,7 @@ func (c *runConfig) check() error {
 	case c.duration <= 0 || c.warmup < 0:
 		return errors.New("--duration must be positive, and --warmup must not be negative")
 	case c.count < 0 || c.rate < 0:
-		return errors.New("--count and --rate must not be negative")
+		return errors.New("--max-calls and --rate must not be negative")
 	case c.batch < 1 || c.batch > 10_000:
 		return fmt.Errorf("--batch: %d is out of range (allowed: 1 to 10000)", c.batch)
 	case c.likes != 0 && (c.likes < 1000 || c.likes > 1_000_000_000):

@@ -70,7 +70,7 @@ Loads:
 	f.IntSliceVar(&c.nodes, "nodes", []int{3, 6, 12}, "cluster sizes, which must be multiples of 3")
 	f.StringSliceVar(&c.mixes, "mix", []string{"app", "write"}, "workload mixes: app, write or app,write")
 	f.StringSliceVar(&c.loads, "loads", []string{"normal", "heavy", "clients", "lone"}, "loads to apply")
-	f.BoolVar(&c.Liana.Cached, "redis", false, "give each cluster a Redis cache")
+	f.BoolVar(&c.Liana.Cached, "cache", false, "give each cluster a Redis cache")
 	c.addRoundFlags(cmd)
 	return cmd
 }

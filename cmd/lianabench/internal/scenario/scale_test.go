@@ -104,7 +104,7 @@ func TestLargeDataScenarios(t *testing.T) {
 	run("list", "--edges", "5000", "--adds", "30", "--duration", "50ms",
 		"--targets", "liana+baseline", "--baseline", filepath.Dir(lianad))
 	r = run("run", "--mix", "churn,likers", "--targets", "liana-authors", "--likes", "2400", "--notes", "500",
-		"--age", "500", "--callers", "2", "--count", "60", "--warmup", "0s", "--duration", "1m")
+		"--age", "500", "--callers", "2", "--max-calls", "60", "--warmup", "0s", "--duration", "1m")
 	for _, load := range r.Loads {
 		if c := load.Cells[0]; len(c.Kinds) != 2 {
 			t.Errorf("%s made these calls: %+v, want two kinds", load.Name, c.Kinds)

@@ -74,7 +74,7 @@ func requireRedis(t *testing.T) {
 func TestRunComparesSystems(t *testing.T) {
 	requireRedis(t)
 	r := runCommand(t, "run", "--mix", "write", "--targets", "redis-fsync,redis", "--callers", "4", "--rounds", "2",
-		"--duration", "1m", "--count", "100", "--warmup", "20ms", "--pool", "1",
+		"--duration", "1m", "--max-calls", "100", "--warmup", "20ms", "--pool", "1",
 		"--users", "1000", "--notes", "1000")
 	if len(r.Loads) != 1 || len(r.Loads[0].Cells) != 2 || len(r.Systems) != 2 {
 		t.Fatalf("%+v", r)
@@ -91,7 +91,7 @@ func TestRunReadMixes(t *testing.T) {
 	requireRedis(t)
 	for _, mix := range []string{"has", "feed"} {
 		r := runCommand(t, "run", "--mix", mix, "--targets", "redis", "--callers", "2", "--rounds", "1",
-			"--duration", "20s", "--count", "60", "--warmup", "10ms", "--users", "200", "--notes", "2000",
+			"--duration", "20s", "--max-calls", "60", "--warmup", "10ms", "--users", "200", "--notes", "2000",
 			"--ids", "dense")
 		if c := r.Loads[0].Cells[0]; c.Calls != 60 || c.Errors != 0 {
 			t.Errorf("%s: %+v", mix, c)
@@ -261,7 +261,8 @@ func TestFeedMixWithUUIDs(t *testing.T) {
 	binary := lianadBinary(t)
 	r := runCommand(t, "run", "--mix", "feed", "--targets", "liana-uuid", "--lianad", binary,
 		"--callers", "2",
-		"--rounds", "1", "--duration", "1m", "--count", "300", "--warmup", "0s", "--users", "200", "--notes", "1000")
+		"--rounds", "1", "--duration", "1m", "--max-calls", "300", "--warmup", "0s",
+		"--users", "200", "--notes", "1000")
 	if cell := r.Loads[0].Cells[0]; cell.Rate.Median == 0 {
 		t.Errorf("no call succeeded: %+v", cell)
 	}
@@ -274,7 +275,8 @@ func TestAppMix(t *testing.T) {
 	stores := t.TempDir()
 	args := []string{
 		"run", "--mix", "app", "--lianad", lianadBinary(t), "--likes", "2400", "--notes", "500", "--callers", "4",
-		"--rounds", "1", "--duration", "1m", "--count", "300", "--warmup", "0s", "--pool", "2", "--store-dir", stores,
+		"--rounds", "1", "--duration", "1m", "--max-calls", "300", "--warmup", "0s",
+		"--pool", "2", "--store-dir", stores,
 	}
 	r := runCommand(t, append(args, "--targets",
 		"liana-replicated,liana-cached+cold,liana-gateway+cold,postgres-replicated,redis-fsync")...)

@@ -105,7 +105,7 @@ func (s *lianaServer) BulkLoad(ctx context.Context, csv io.Reader) error {
 // importEdges runs "liana import edges". The liana binary must be in the same directory as lianad.
 func (s *lianaServer) importEdges(ctx context.Context, edgeType, columns string, csv io.Reader) error {
 	cmd := exec.CommandContext(ctx, filepath.Join(filepath.Dir(s.opts.Binary), "liana"), "import", "edges", "-",
-		"--addr", s.addr, "--type", edgeType, "--from", userType, "--to", noteType, "--columns", columns,
+		"--addr", s.addr, "--edge-type", edgeType, "--from", userType, "--to", noteType, "--columns", columns,
 		"--mode", "bulk")
 	out := &tailBuffer{}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = csv, out, out

@@ -23,7 +23,7 @@ spec:
             - backup
             - run
             - {{ quote $v.backup.location }}
-            - --every={{ $v.backup.every }}
+            - --backup-interval={{ $v.backup.interval }}
             - --retain={{ $v.backup.retain }}
             - --max-changes={{ int64 $v.backup.maxChanges }}
             {{- if not $v.tls.clientSecret }}
