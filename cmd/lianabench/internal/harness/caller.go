@@ -120,9 +120,8 @@ func resize[T any](s []T, n int) []T {
 // Pool is a set of workers that send requests to one system. In each benchmark round, a worker
 // continues its sequence of operations, so that it does not repeat the writes of earlier rounds.
 type Pool struct {
-	callers     []*caller
-	Workers     []measure.Worker
-	respClients []*target.RESPClient
+	callers []*caller
+	Workers []measure.Worker
 }
 
 // NewPool opens one session per caller. If batch is greater than 1, each call adds that many edges.
@@ -154,30 +153,11 @@ func JoinPools(pools []*Pool) *Pool {
 	return joined
 }
 
-// NewRESPPool opens n connections to the Redis protocol port of s, and creates a worker for each. The
-// pool must be closed.
-func NewRESPPool(
-	ctx context.Context, s *System, n int, newWorker func(i int, client *target.RESPClient) measure.Worker,
-) (*Pool, error) {
-	c := &Pool{}
-	for i := range n {
-		client, err := target.NewRESPClient(ctx, s.Server)
-		if err != nil {
-			return nil, errors.Join(err, c.Close())
-		}
-		c.respClients, c.Workers = append(c.respClients, client), append(c.Workers, newWorker(i, client))
-	}
-	return c, nil
-}
-
-// Close closes all sessions and connections.
+// Close closes all sessions.
 func (c *Pool) Close() error {
 	var errs []error
 	for _, caller := range c.callers {
 		errs = append(errs, caller.session.Close())
-	}
-	for _, p := range c.respClients {
-		errs = append(errs, p.Close())
 	}
 	return errors.Join(errs...)
 }

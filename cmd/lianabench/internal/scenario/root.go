@@ -39,16 +39,14 @@ and removes their data on exit, including after an error or Ctrl-C.`,
   lianabench list
   lianabench cluster
   lianabench overload
-  lianabench cache
   lianabench rankings
   lianabench clients
-  lianabench outage
-  lianabench counters`,
+  lianabench outage`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
 	root.AddCommand(newRunCommand(), newSizeCommand(), newImportCommand(), newScaleCommand(), newClusterCommand(),
-		newCountersCommand(), newCacheCommand(), newOverloadCommand(), newTrickleCommand(), newRankingsCommand(),
+		newOverloadCommand(), newTrickleCommand(), newRankingsCommand(),
 		newClientsCommand(), newListCommand(), newCapacityCommand(), newScaleOutCommand(), newGatewaysCommand(),
 		newLatencyCommand(), newOutageCommand())
 	return root

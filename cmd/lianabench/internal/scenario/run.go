@@ -433,3 +433,23 @@ func compareWithHitRates(ctx context.Context, h *harness.Harness, c *harness.Com
 		100*delta("redis hits_total")/max(delta("redis hits_total")+delta("redis misses_total"), 1))
 	return nil
 }
+
+func cacheStats(ctx context.Context, s *harness.System) (map[string]float64, error) {
+	provider, ok := s.Server.(target.CacheStatsProvider)
+	if !ok {
+		return nil, fmt.Errorf("%s does not report cache stats", s.Name())
+	}
+	stats, err := provider.CacheStats(ctx)
+	if err != nil {
+		return nil, err
+	}
+	// A missing counter would be reported as zero reads.
+	for _, name := range []string{
+		"redis hits_total", "redis misses_total", "reader hits_total", "reader storage_reads_total",
+	} {
+		if _, ok := stats[name]; !ok {
+			return nil, fmt.Errorf("%s does not report the cache statistic %q", s.Name(), name)
+		}
+	}
+	return stats, nil
+}

@@ -120,8 +120,7 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 		{"run", "--batch", "0"},
 		{"run", "--mix", "feed", "--batch", "10"}, {"trickle", "--rate", "0"}, {"run", "extra"},
 		{"size", "--likes", "0"}, {"scale", "--probes", "1"}, {"cluster", "--only", "x"},
-		{"counters", "--commands", "x"},
-		{"import", "--rounds", "0"}, {"overload", "--batch", "0"}, {"cache", "--liana-addr", "127.0.0.1:1"},
+		{"import", "--rounds", "0"}, {"overload", "--batch", "0"}, {"size", "--liana-addr", "127.0.0.1:1"},
 	} {
 		root := NewRootCommand()
 		root.SetOut(&bytes.Buffer{})
@@ -205,38 +204,6 @@ func TestProbesRejectIncorrectResults(t *testing.T) {
 		if _, err := p.measure(&q); err == nil {
 			t.Errorf("%s: an incorrect result was accepted", q.name)
 		}
-	}
-}
-
-func TestCacheRunsAllSteps(t *testing.T) {
-	requireRedis(t)
-	cfg := &harness.Config{WorkDir: publicTempDir(t), Quiet: true, Output: "json", IDs: "dense", Seed: 1}
-	cfg.Liana = target.LianaOptions{Binary: lianadBinary(t), Shards: 4}
-	ids, err := cfg.Validate()
-	if err != nil {
-		t.Fatal(err)
-	}
-	var out bytes.Buffer
-	err = harness.Run(cfg, "tiny caches", &out, func(h *harness.Harness) error {
-		r := &cacheScenario{load: measure.Load{Duration: time.Second}, rounds: 1, users: 50, notes: 1000, rate: 100,
-			outageTime: time.Second}
-		return r.run(t.Context(), h, ids)
-	})
-	if err != nil {
-		t.Fatalf("%v\n%s", err, &out)
-	}
-	r := decodeCompleteReport(t, out.Bytes())
-	if len(r.Loads) != 2 || len(r.Metrics) != 4 {
-		t.Fatalf("got %d comparisons and %d metrics, want 2 and 4", len(r.Loads), len(r.Metrics))
-	}
-	clientReads, backendReads := r.Metrics[0].Value.Median, r.Metrics[1].Value.Median+r.Metrics[2].Value.Median
-	outageRatio := r.Metrics[3].Value.Median
-	if min(clientReads, outageRatio) <= 0 {
-		t.Errorf("metrics = %+v, want positive values", r.Metrics)
-	}
-	// The gateway keeps the note in memory for longer than this run, so it may read nothing from the backends.
-	if backendReads < 0 || backendReads >= clientReads {
-		t.Errorf("the hot note caused %v backend reads for %v client reads, want fewer", backendReads, clientReads)
 	}
 }
 

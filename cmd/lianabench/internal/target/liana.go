@@ -53,7 +53,6 @@ type lianaServer struct {
 	proc       *process // nil for an external server
 	addr       string   // comma-separated gRPC addresses
 	http       string   // address of the HTTP port
-	resp       string   // address of the Redis-protocol port
 	peer       string   // address for the other nodes
 	launcher   []string // command that runs lianad, or nil to run it directly
 	shards     string   // shard count from the startup message
@@ -108,10 +107,7 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 		args = append(args, "--memory", fmt.Sprintf("%dMiB", s.opts.MemoryMiB))
 	}
 	args = append(args, s.opts.Args...)
-	line := newLineMatcher(
-		regexp.MustCompile(
-			`\bgrpc=([0-9.:\[\]a-f]+).*\bhttp=(\S+).*\bresp=([0-9.:\[\]a-f]+)` +
-				`.*\bpeer=(\S+).*\bshards=(\d+)`))
+	line := newLineMatcher(regexp.MustCompile(`\bgrpc=([0-9.:\[\]a-f]+).*\bhttp=(\S+).*\bpeer=(\S+).*\bshards=(\d+)`))
 	command := slices.Concat(s.launcher, []string{s.opts.Binary}, args)
 	proc, err := startProcess(command[0], command[1:], nil, line)
 	if errors.Is(err, os.ErrNotExist) {
@@ -123,7 +119,7 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 	s.proc = proc
 	select {
 	case match := <-line.found:
-		s.addr, s.http, s.resp, s.peer, s.shards = match[1], match[2], match[3], match[4], match[5]
+		s.addr, s.http, s.peer, s.shards = match[1], match[2], match[3], match[4]
 		return s.connect()
 	case <-proc.exited:
 		return fmt.Errorf("lianad exited: %s", proc.out)

@@ -11,8 +11,8 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// StartGateway starts a gateway-only node that joins the given storage node's cluster.
-func StartGateway(ctx context.Context, name, dir string, storage Server, o LianaOptions) (Server, error) {
+// startGateway starts a gateway-only node that joins the given storage node's cluster.
+func startGateway(ctx context.Context, name, dir string, storage Server, o LianaOptions) (Server, error) {
 	node, ok := storage.(*lianaServer)
 	if !ok || node.peer == "" {
 		return nil, fmt.Errorf("cannot join %s: it is not a Liana node started by this benchmark", storage.Name())
@@ -31,7 +31,7 @@ func StartGateway(ctx context.Context, name, dir string, storage Server, o Liana
 func (c *Cluster) WithGateways(ctx context.Context, n int) (*Cluster, error) {
 	for len(c.gateways) < n {
 		name := fmt.Sprintf("gateway-%d", len(c.gateways)+1)
-		gateway, err := StartGateway(ctx, name, filepath.Join(c.dir, name), c.nodes[0], c.opts)
+		gateway, err := startGateway(ctx, name, filepath.Join(c.dir, name), c.nodes[0], c.opts)
 		if err != nil {
 			return nil, err
 		}
@@ -65,15 +65,6 @@ func (c *Cluster) RedisRoundTrips(ctx context.Context) (float64, error) {
 		return 0, fmt.Errorf("read total_writes_processed from Redis: %w", err)
 	}
 	return writes, nil
-}
-
-// RedisAddr returns the address at which s serves the Redis protocol.
-func RedisAddr(s Server) (string, error) {
-	r, ok := s.(respServer)
-	if !ok {
-		return "", fmt.Errorf("%s does not speak the Redis protocol", s.Name())
-	}
-	return r.respAddr()
 }
 
 // CacheStatsProvider is implemented by servers that report cache statistics.
@@ -131,7 +122,7 @@ func startTiers(ctx context.Context, name, dir string, cached bool, o LianaOptio
 		return nil, err
 	}
 	t.Parts, o.MemoryMiB = slices.Insert(t.Parts, 0, storage), gatewayMemoryMiB
-	gateway, err := StartGateway(ctx, "gateway", filepath.Join(dir, "gateway"), storage, o)
+	gateway, err := startGateway(ctx, "gateway", filepath.Join(dir, "gateway"), storage, o)
 	if err != nil {
 		return nil, err
 	}
