@@ -185,3 +185,18 @@ func (s *Services) LocalSink() pb.SinkServer { return &s.localSink }
 // LocalActivity returns an Activity service that reports only on this node. It is safe to use
 // before Attach.
 func (s *Services) LocalActivity() pb.ActivityServer { return &s.localActivity }
+
+// graphService implements liana.v1.Graph.
+type graphService struct {
+	pb.UnimplementedGraphServer
+	schema   schemaFunc
+	ids      idCodec
+	backend  graphBackend
+	streams  StreamConfig
+	metrics  Metrics
+	log      *slog.Logger
+	sessions *sessions
+	lookups  *lookups
+	combiner *combiner
+	hints    hinter
+}

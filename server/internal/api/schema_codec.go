@@ -2,9 +2,7 @@ package api
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -140,58 +138,6 @@ func (sc schemaCodec) decodeMetric(field string, t graph.VertexType, name string
 	}
 	return 0, unknownNameError(field, name, sc.VertexTypeName(t)+" metric", known)
 }
-
-// maxKnownNames limits how many valid names are listed in the error for an unknown name.
-const maxKnownNames = 8
-
-func unknownNameError(field, name, kind string, known []string) error {
-	limit := "none"
-	if len(known) > 0 {
-		limit = strings.Join(known[:min(len(known), maxKnownNames)], ", ")
-	}
-	if len(known) > maxKnownNames {
-		limit += ", ..."
-	}
-	if name == "" {
-		return graph.Invalidf(field, limit, "is missing")
-	}
-	return graph.Invalidf(field, limit, "unknown %s %q", kind, rpcerr.Truncate(name, 64))
-}
-
-// fieldMap translates the field paths in a backend's validation errors, such as
-// mutations[0].src_id, to the paths that the client wrote, such as edge.src.id. It holds
-// alternating old and new path prefixes.
-type fieldMap []string
-
-func (p fieldMap) rename(err error) error {
-	invalidErr, ok := errors.AsType[*graph.InvalidError](err)
-	if !ok {
-		return err
-	}
-	for i := 0; i+1 < len(p); i += 2 {
-		rest, ok := strings.CutPrefix(invalidErr.Field, p[i])
-		if ok && (rest == "" || rest[0] == '.' || rest[0] == '[') {
-			return &graph.InvalidError{Field: p[i+1] + rest, Limit: invalidErr.Limit, Msg: invalidErr.Msg}
-		}
-	}
-	return err
-}
-
-// prefixField prepends path to the field of a validation error.
-func prefixField(path string, err error) error {
-	invalidErr, ok := errors.AsType[*graph.InvalidError](err)
-	if !ok {
-		return err
-	}
-	return &graph.InvalidError{Field: path + "." + invalidErr.Field, Limit: invalidErr.Limit, Msg: invalidErr.Msg}
-}
-
-// batchSizeError reports an empty or oversized batch.
-func batchSizeError(field string, n int) error {
-	return graph.Invalidf(field, fmt.Sprintf("1 to %d", graph.MaxBatch), "the list has %d elements", n)
-}
-
-func elementPath(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }
 
 // decodeLimit validates a numeric field in which 0 selects the default.
 func decodeLimit(field string, requested uint32, defaultValue, maxValue int) (int, error) {

@@ -3,15 +3,12 @@ package api
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strconv"
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/watch"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
@@ -20,21 +17,6 @@ type edgeWriter interface {
 	// Mutate applies ms and returns one result per mutation. Mutations with the same source vertex
 	// are applied in order. An error means that nothing was changed.
 	Mutate(ctx context.Context, ms []graph.Mutation, wait graph.Wait) ([]graph.MutationResult, *graph.Token, error)
-}
-
-// graphService implements liana.v1.Graph.
-type graphService struct {
-	pb.UnimplementedGraphServer
-	schema   schemaFunc
-	ids      idCodec
-	backend  graphBackend
-	streams  StreamConfig
-	metrics  Metrics
-	log      *slog.Logger
-	sessions *sessions
-	lookups  *lookups
-	combiner *combiner
-	hints    hinter
 }
 
 // These maps translate the field paths in the backend's validation errors to the field paths of
@@ -97,23 +79,6 @@ func (s *graphService) ToggleEdge(ctx context.Context, req *pb.ToggleEdgeRequest
 	return &pb.ToggleEdgeResponse{
 		Exists: r.Created, Token: r.token, Count: r.Count, Hint: r.hint, PreviousLabel: r.PreviousLabel,
 	}, nil
-}
-
-// identified provides the fields with which a write request can be deduplicated.
-type identified interface {
-	GetRequestId() string
-	GetWriter() *pb.WriterCall
-}
-
-// decodeWriteID returns the ID of the first write in req.
-func decodeWriteID(req identified) (id graph.WriteID, _ error) {
-	if w := req.GetWriter(); w != nil {
-		if id = graph.WriterCall(w.IdHigh, w.IdLow, w.Sequence, uint64(w.AgeMillis)); !id.IsSet() {
-			return id, graph.Invalidf("writer", "a random ID in id_high and id_low", "the ID is 0")
-		}
-	}
-	id.Request = req.GetRequestId()
-	return id, graph.ValidateWriteID(&id)
 }
 
 // edgeWriteOptions provides the fields that are common to all requests that write a single edge.
@@ -280,175 +245,6 @@ func decodeQuota(q *pb.Quota) *graph.Quota {
 	return &graph.Quota{
 		Name: q.Name, Limit: q.Limit, PeriodSeconds: q.PeriodSeconds, UTCOffsetSeconds: int64(q.UtcOffsetSeconds),
 	}
-}
-
-func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesRequest) (*pb.MutateEdgesResponse, error) {
-	session, err := s.sessions.write(req.GetToken())
-	id, idErr := decodeWriteID(req)
-	if err := cmp.Or(err, idErr, validateTimeUnits(req.GetMutations(), req.GetAllow1970())); err != nil {
-		return nil, err
-	}
-	b, err := s.mutateBatch(ctx, req.GetMutations(), req, id)
-	if err != nil {
-		return nil, err
-	}
-	return &pb.MutateEdgesResponse{
-		Outcomes: b.outcomes, Errors: b.errors, Token: session.extend(ctx, b.token), Hint: s.hints.forAll(),
-		PreviousLabels: b.previousLabels(0, len(b.outcomes)),
-	}, nil
-}
-
-func validateTimeUnits(batch []*pb.Mutation, allow1970 bool) error {
-	for i, m := range batch {
-		if err := graph.ValidateTimeUnit("time", m.GetTime(), allow1970); err != nil {
-			return prefixField(elementPath("mutations", i), err)
-		}
-	}
-	return nil
-}
-
-type batchResult struct {
-	outcomes []pb.Outcome
-	errors   []*pb.MutationError
-	token    *graph.Token
-	results  []graph.MutationResult
-}
-
-// previousLabels returns the previous labels of the mutations from start to end, by their offset from start.
-func (b *batchResult) previousLabels(start, end int) (labels map[uint32]string) {
-	for i := start; i < end; i++ {
-		if label := b.results[i].PreviousLabel; label != "" {
-			if labels == nil {
-				labels = map[uint32]string{}
-			}
-			labels[uint32(i-start)] = label
-		}
-	}
-	return labels
-}
-
-// batchOptions provides the fields that are common to all requests that write a batch.
-type batchOptions interface {
-	GetWait() pb.Wait
-	GetAllowOld() bool
-	GetMigration() bool
-}
-
-// mutateBatch applies a batch. An error means that no mutation was applied.
-func (s *graphService) mutateBatch(
-	ctx context.Context, batch []*pb.Mutation, opts batchOptions, id graph.WriteID,
-) (batchResult, error) {
-	w, err := decodeWait(opts.GetWait())
-	if err != nil {
-		return batchResult{}, err
-	}
-	var ms []graph.Mutation
-	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		ms, err = decodeMutations(sc, batch, id, opts.GetAllowOld())
-		if err != nil {
-			return err
-		}
-		return s.applyBatchOptions(sc, ms, opts)
-	}, func(md *graph.Metadata) error {
-		return md.NormalizeMutations(md.Schema(), ms)
-	})
-	if err != nil {
-		return batchResult{}, err
-	}
-	if opts.GetMigration() {
-		ctx = graph.WithSchemaRevision(ctx, graph.MigrationRevision(graph.SchemaRevisionFrom(ctx)))
-	}
-	results, token, err := s.backend.Mutate(ctx, ms, w)
-	if err == nil && !slices.ContainsFunc(results, func(r graph.MutationResult) bool {
-		return !errors.Is(r.Err, graph.ErrSchemaChanged)
-	}) {
-		err = graph.ErrSchemaChanged // No mutation was applied, so the whole batch can be repeated.
-	}
-	if err != nil {
-		return batchResult{}, err
-	}
-	a := batchResult{outcomes: make([]pb.Outcome, len(results)), token: token, results: results}
-	for i, r := range results {
-		a.outcomes[i] = encodeOutcome(r.Outcome)
-		if r.Err == nil {
-			continue
-		}
-		v := rpcerr.Report(ctx, s.log, r.Err)
-		a.errors = append(a.errors, &pb.MutationError{
-			Index: uint32(i), Reason: v.Reason, Message: v.Message, Retryable: v.Retryable(), Limit: v.Limit,
-			ResetAt: v.ResetAt,
-		})
-	}
-	s.metrics.CountOutcomes(a.outcomes)
-	return a, nil
-}
-
-// applyBatchOptions handles the options that tools set for a whole batch.
-func (s *graphService) applyBatchOptions(sc schemaCodec, ms []graph.Mutation, opts batchOptions) error {
-	if opts.GetMigration() {
-		if err := sc.checkMigration(ms); err != nil {
-			return err
-		}
-	}
-	if req, ok := opts.(*pb.MutateEdgesRequest); ok && req.GetUnchangedSince() != "" {
-		return watch.RequireUnchanged(ms, req.GetUnchangedSince(), sc.Schema, s.ids.dict.Meta().Timeline())
-	}
-	return nil
-}
-
-func decodeMutations(sc schemaCodec, batch []*pb.Mutation, id graph.WriteID, allowOld bool) ([]graph.Mutation, error) {
-	if len(batch) == 0 || len(batch) > graph.MaxBatch {
-		return nil, batchSizeError("mutations", len(batch))
-	}
-	ms := make([]graph.Mutation, len(batch))
-	for i, m := range batch {
-		id.Ordinal = uint32(i)
-		ms[i] = graph.Mutation{Time: m.GetTime(), Quota: decodeQuota(m.GetQuota()), ID: id, AllowOld: allowOld}
-		if err := sc.decodeMutation(&ms[i], m); err != nil {
-			return nil, prefixField(elementPath("mutations", i), err)
-		}
-	}
-	return ms, nil
-}
-
-// decodeMutation sets the fields of out whose conversion can fail.
-func (sc schemaCodec) decodeMutation(out *graph.Mutation, m *pb.Mutation) (err error) {
-	if out.Op, err = decodeOp("op", m.GetOp()); err != nil {
-		return err
-	}
-	def, err := sc.decodeEdgeType("type", m.GetType())
-	if t := m.GetSrcType(); err == nil && t != "" && t != sc.VertexTypeName(def.From) {
-		err = endpointTypeError("src_type", "source", def, t, sc.VertexTypeName(def.From))
-	}
-	if err == nil {
-		def, err = sc.decodeVariant("dst_type", def, m.GetDstType())
-	}
-	switch isDelete := out.Op == graph.OpDelete; {
-	case err != nil:
-		return err
-	case isDelete && len(m.GetProperties()) > 0:
-		return graph.Invalidf("properties", "none with DELETE",
-			"a DELETE removes the whole edge; use UPDATE to remove properties")
-	case isDelete && m.GetExpireAt() != 0:
-		return graph.Invalidf("expire_at", "0 with DELETE", "use UPDATE to make an edge expire")
-	}
-	var propsErr, srcErr, dstErr error
-	out.Type, sc = def.ID, sc.creating(needsStableIDs(def, out))
-	out.Props, propsErr = decodeAttributes(m)
-	out.Src, srcErr = sc.decodeID("src_id", def.From, m.GetSrcId())
-	out.Dst, dstErr = sc.decodeID("dst_id", def.To, m.GetDstId())
-	out.Conditions, err = sc.decodeConditions(def, m.GetConditions())
-	return cmp.Or(checkDeleteTime(def, out), propsErr, srcErr, dstErr, err)
-}
-
-// decodeAttributes returns the value for graph.Mutation.Props.
-func decodeAttributes(m interface {
-	GetProperties() map[string]string
-	GetLabels() []string
-	GetExpireAt() int64
-},
-) ([]byte, error) {
-	return graph.Attributes{Properties: m.GetProperties(), Labels: m.GetLabels(), ExpireAt: m.GetExpireAt()}.Encode()
 }
 
 // checkDeleteTime rejects a delete whose time would be ignored.
