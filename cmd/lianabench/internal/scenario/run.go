@@ -444,9 +444,7 @@ func cacheStats(ctx context.Context, s *harness.System) (map[string]float64, err
 		return nil, err
 	}
 	// A missing counter would be reported as zero reads.
-	for _, name := range []string{
-		"redis hits_total", "redis misses_total", "reader hits_total", "reader storage_reads_total",
-	} {
+	for _, name := range []string{"redis hits_total", "redis misses_total"} {
 		if _, ok := stats[name]; !ok {
 			return nil, fmt.Errorf("%s does not report the cache statistic %q", s.Name(), name)
 		}

@@ -207,23 +207,6 @@ func TestProbesRejectIncorrectResults(t *testing.T) {
 	}
 }
 
-// decodeCompleteReport decodes a JSON report and checks that every system completed some calls.
-func decodeCompleteReport(t *testing.T, data []byte) *report.Report {
-	t.Helper()
-	var r report.Report
-	if err := json.Unmarshal(data, &r); err != nil {
-		t.Fatal(err)
-	}
-	for _, load := range r.Loads {
-		for _, cell := range load.Cells {
-			if cell.Rate.Median <= 0 {
-				t.Errorf("%s, %s: rate = %v, want > 0", load.Name, cell.Label, cell.Rate.Median)
-			}
-		}
-	}
-	return &r
-}
-
 func TestFeedMixWithUUIDs(t *testing.T) {
 	binary := lianadBinary(t)
 	r := runCommand(t, "run", "--mix", "feed", "--targets", "liana-uuid", "--lianad", binary,
