@@ -166,14 +166,22 @@ func IsWrongReplica(err error) bool {
 // CanRetryWrite reports whether a write that failed with err certainly changed nothing and may
 // succeed on another node.
 func CanRetryWrite(err error) bool {
-	return err != nil && (IsWrongReplica(err) ||
-		errors.Is(err, ErrUnreachable) && !errors.Is(err, kv.ErrOutcomeUnknown))
+	if err == nil {
+		return false
+	}
+	if IsWrongReplica(err) {
+		return true
+	}
+	return errors.Is(err, ErrUnreachable) && !errors.Is(err, kv.ErrOutcomeUnknown)
 }
 
 // CanRetryRead reports whether a read that failed with err may succeed on another node.
 func CanRetryRead(err error) bool {
-	return err != nil && (CanRetryWrite(err) || errors.Is(err, ErrConnectionLost) ||
-		errors.Is(err, ErrNotFresh) || errors.Is(err, ErrReplicaBehind))
+	if err == nil {
+		return false
+	}
+	return CanRetryWrite(err) || errors.Is(err, ErrConnectionLost) ||
+		errors.Is(err, ErrNotFresh) || errors.Is(err, ErrReplicaBehind)
 }
 
 // IsOutcomeUnknown reports whether a write that failed with err may still have been applied.

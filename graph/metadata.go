@@ -114,8 +114,11 @@ func (md *Metadata) ObserveDescriptors(descriptors []ShardDescriptor) error {
 	}
 	for {
 		old := md.owners.Load()
+		if !old.OlderThan(descriptors) {
+			return nil
+		}
 		next := old.Merge(descriptors)
-		if len(next) == len(*old) && &next[0] == &(*old)[0] || md.owners.CompareAndSwap(old, &next) {
+		if md.owners.CompareAndSwap(old, &next) {
 			return nil
 		}
 	}

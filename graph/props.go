@@ -22,8 +22,11 @@ type Attributes struct {
 // so equal attributes have equal encodings. An empty a encodes as nil.
 func (a Attributes) Encode() ([]byte, error) {
 	data, err := EncodeProps(a.Properties)
-	if err != nil || len(a.Labels) == 0 && a.ExpireAt == 0 {
-		return data, err
+	if err != nil {
+		return nil, err
+	}
+	if len(a.Labels) == 0 && a.ExpireAt == 0 {
+		return data, nil
 	}
 	labels := slices.Compact(slices.Sorted(slices.Values(a.Labels)))
 	if len(labels) > MaxLabels {

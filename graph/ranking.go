@@ -107,7 +107,8 @@ func (s *Schema) addRanking(doc rankingDoc) (err error) {
 	d := &RankingDef{Name: doc.Name, Index: len(s.rankings)}
 	_, duplicate := s.Ranking(doc.Name)
 	var known bool
-	switch d.Vertex, known = s.VertexType(doc.Vertex); {
+	d.Vertex, known = s.VertexType(doc.Vertex)
+	switch {
 	case d.Index == MaxRankings:
 		return schemaErrorf("rankings: too many rankings (allowed: at most %d)", MaxRankings)
 	case duplicate:
@@ -143,7 +144,8 @@ func (d *RankingDef) resolveEdges(s *Schema, path string, doc rankingDoc) (err e
 	}
 	d.Dir, d.Vertex = Out, cmp.Or(d.Vertex, def.From)
 	if doc.Count != def.Name && !def.Symmetric {
-		if d.Dir = In; doc.Vertex == "" {
+		d.Dir = In
+		if doc.Vertex == "" {
 			d.Vertex = def.To
 		}
 	}
@@ -164,8 +166,12 @@ func (d *RankingDef) resolveEdges(s *Schema, path string, doc rankingDoc) (err e
 func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) error {
 	var owners []VertexType
 	for _, v := range s.vertices {
-		if m, ok := s.Metric(v.ID, doc.Metric); ok && (doc.Vertex == "" || doc.Vertex == v.Name) {
-			d.Vertex, d.Metric, owners = v.ID, m.ID, append(owners, v.ID)
+		if doc.Vertex != "" && doc.Vertex != v.Name {
+			continue
+		}
+		if m, ok := s.Metric(v.ID, doc.Metric); ok {
+			d.Vertex, d.Metric = v.ID, m.ID
+			owners = append(owners, v.ID)
 		}
 	}
 	switch {

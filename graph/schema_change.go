@@ -20,7 +20,8 @@ func (s *Schema) Successor(file *Schema) (*Schema, error) {
 	if err != nil {
 		return nil, err
 	}
-	if next.Version = s.Version; bytes.Equal(next.Encode(), s.Encode()) {
+	next.Version = s.Version
+	if bytes.Equal(next.Encode(), s.Encode()) {
 		return s, nil
 	}
 	next.Version++

@@ -109,7 +109,8 @@ func (s *Schema) Restored(backup *Schema) *Schema {
 	for i := range doc.Edges {
 		e := &doc.Edges[i]
 		identity, ok := identities[backup.edgeByName[e.Name].origin]
-		if e.Identity = identity; !ok {
+		e.Identity = identity
+		if !ok {
 			e.Identity = doc.newOrigin(e.ID[0])
 		}
 	}

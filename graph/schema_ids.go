@@ -201,9 +201,12 @@ func (s *Schema) assignEdgeIDs(
 		if err != nil {
 			return nil, err
 		}
-		if continued[i] = s.edgeByName[current]; current == "" {
+		if current == "" {
 			continued[i] = new(EdgeTypeDef)
-		} else if err := s.checkEdgeChange(continued[i], e, vertexIDs); err != nil {
+			continue
+		}
+		continued[i] = s.edgeByName[current]
+		if err := s.checkEdgeChange(continued[i], e, vertexIDs); err != nil {
 			return nil, err
 		}
 	}

@@ -195,8 +195,10 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 		s.edgeByID[id] = variants[i]
 	}
 	s.edges = append(s.edges, variants...)
-	s.edgeByName[e.Name], s.edgeNameByIdentity[identity] = variants[0], e.Name
-	if e.Inverse == "" || e.Symmetric && e.Inverse == e.Name {
+	s.edgeByName[e.Name] = variants[0]
+	s.edgeNameByIdentity[identity] = e.Name
+	isOwnInverse := e.Symmetric && e.Inverse == e.Name
+	if e.Inverse == "" || isOwnInverse {
 		return nil
 	}
 	if s.edgeByName[e.Inverse] != nil || s.edgeByInverse[e.Inverse] != nil {
@@ -241,7 +243,11 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 func validateName(path, name string) error {
 	ok := len(name) > 0 && len(name) <= maxNameSize && name[0] >= 'a' && name[0] <= 'z'
 	for _, c := range []byte(name) {
-		ok = ok && (c >= 'a' && c <= 'z' || c >= '0' && c <= '9' || c == '_')
+		isLetter := c >= 'a' && c <= 'z'
+		isDigit := c >= '0' && c <= '9'
+		if !isLetter && !isDigit && c != '_' {
+			ok = false
+		}
 	}
 	if !ok {
 		return fmt.Errorf("%w: %s: must start with a letter and consist of at most %d characters from a-z, 0-9 and _",

@@ -95,7 +95,10 @@ func (s *Session) ObserveRead(t *Token) {
 // Join merges a token into the session. It returns ErrOldTimeline for a token from before a
 // restore.
 func (s *Session) Join(t *Token) error {
-	if t == nil || t.IsEmpty() && s.ValidFor(t.Timeline) {
+	if t == nil {
+		return nil
+	}
+	if t.IsEmpty() && s.ValidFor(t.Timeline) {
 		return nil
 	}
 	if !s.advance(t.Timeline) {

@@ -61,10 +61,11 @@ func validateUnit(field string, t int64, allow1970 bool, remedy string) error {
 // ID, because the request may be a retry of one that succeeded earlier and must get the original result.
 func validateExpiry(field string, at, now int64, hasID bool) error {
 	const limit = "a future time in microseconds since 1970, before the year 10000, or 0 for none"
+	expiredWithoutID := at > 0 && at <= now && !hasID
 	switch {
 	case at >= StartOf10000:
 		return ValidateTimeUnit(field, at, false)
-	case at < 0 || at > 0 && at <= now && !hasID:
+	case at < 0 || expiredWithoutID:
 		return Invalidf(field, limit, "%d is in the past; multiply milliseconds by 1000 and seconds by 1000000", at)
 	}
 	return nil

@@ -115,7 +115,9 @@ func (r *replayer) selects(rec *codec.Record, late bool) bool {
 	// For the same reason, edges can be hidden before their job starts, or unhidden after it has ended.
 	if _, isMark := codec.ParseMarkKey(key); isMark {
 		mark, _ := codec.DecodeMark(rec.Props) // The end of a job can leave no mark.
-		if late && mark.State == graph.VertexHiding || !late && len(rec.Props) == 0 {
+		hideStartsLate := late && mark.State == graph.VertexHiding
+		jobEndedInTime := !late && len(rec.Props) == 0
+		if hideStartsLate || jobEndedInTime {
 			id := r.shards[rec.Slot()].ID
 			r.unhidden[id] = append(r.unhidden[id], v)
 		}
@@ -150,7 +152,8 @@ func (r *replayer) raiseLevel(encoded []byte) error {
 func (r *replayer) add(ctx context.Context, rec *codec.Record) error {
 	id := r.shards[rec.Slot()].ID
 	r.pending[id] = append(r.pending[id], *rec)
-	if r.pendingSize++; r.pendingSize < maxPendingRecords {
+	r.pendingSize++
+	if r.pendingSize < maxPendingRecords {
 		return nil
 	}
 	return r.flush(ctx)
@@ -162,7 +165,8 @@ func (r *replayer) flush(ctx context.Context) error {
 		return replica.machine.Replay(r.until, r.pending[id])
 	})
 	clear(r.pending)
-	if r.pendingSize = 0; err != nil {
+	r.pendingSize = 0
+	if err != nil {
 		return err
 	}
 	return r.waitUntilDrained(ctx)

@@ -284,12 +284,13 @@ func (w *listWriter) addLabels() error {
 	}
 	err := w.byLabel.Each(func(r *extsort.Record) (err error) {
 		if pages == nil || r.Key != hash {
-			if err = finishLabel(); err == nil {
-				pages, err = w.pages.StartLabel(r.Data[8:])
-			}
-			if hash = r.Key; err != nil {
+			if err := finishLabel(); err != nil {
 				return err
 			}
+			if pages, err = w.pages.StartLabel(r.Data[8:]); err != nil {
+				return err
+			}
+			hash = r.Key
 		}
 		return w.addByID(pages, edgelist.Edge{Neighbor: r.Value, Time: int64(binary.BigEndian.Uint64(r.Data))})
 	})

@@ -11,7 +11,8 @@ import (
 func Merge(o *graph.EdgeOptions, kept, next edgelist.Edge, keepLast bool, now int64) (edgelist.Edge, graph.Outcome) {
 	switch expired := kept.ExpireAt() != 0 && kept.ExpireAt() <= now; {
 	case o.ConflictWindow > 0:
-		if graph.CompareAdds(next, kept) > 0 && (!expired || next.Time > kept.Time) { // An expiry wins a tie.
+		losesToExpiry := expired && next.Time <= kept.Time // An expiry wins a tie.
+		if graph.CompareAdds(next, kept) > 0 && !losesToExpiry {
 			return next, graph.Changed
 		}
 	case expired:

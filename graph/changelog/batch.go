@@ -77,7 +77,9 @@ func EdgeRows(rows [][]byte, after int64, emit func(rows [][]byte) error) error 
 			}
 			out := codec.RowWriter{ChangeLog: true, CommitTime: in.CommitTime}
 			out.Add(&in.Rec)
-			if batch, size = append(batch, out.Buf), size+len(out.Buf); size >= graph.MaxChangeBytes {
+			batch = append(batch, out.Buf)
+			size += len(out.Buf)
+			if size >= graph.MaxChangeBytes {
 				if err := emit(batch); err != nil {
 					return err
 				}

@@ -48,8 +48,8 @@ func NewRound(source Source, owners graph.Owners, cursors []Cursor) (*Round, err
 	}
 	next := graph.Slot(0)
 	for i, c := range cursors {
-		if c.First != next || c.Last < c.First || c.Last >= graph.NumSlots ||
-			i == len(cursors)-1 && c.Last != graph.NumSlots-1 {
+		endsEarly := i == len(cursors)-1 && c.Last != graph.NumSlots-1
+		if c.First != next || c.Last < c.First || c.Last >= graph.NumSlots || endsEarly {
 			return nil, graph.Invalidf("positions", "consecutive ranges that cover all slots",
 				"range %d has the slots %d to %d", i, c.First, c.Last)
 		}
@@ -149,12 +149,13 @@ func (r *Round) Read(ctx context.Context, emit func(rows [][]byte) error) error 
 				continue
 			}
 			rows, err := r.readBatch(ctx, c)
-			if err == nil {
-				err = emit(rows)
-			}
-			if more = true; err != nil {
+			if err != nil {
 				return err
 			}
+			if err := emit(rows); err != nil {
+				return err
+			}
+			more = true
 		}
 	}
 	return nil
@@ -162,25 +163,35 @@ func (r *Round) Read(ctx context.Context, emit func(rows [][]byte) error) error 
 
 func (r *Round) readBatch(ctx context.Context, c *Cursor) (rows [][]byte, err error) {
 	shard, end, err := r.locate(c)
+	if err != nil {
+		return nil, err
+	}
 	b := Batch{Shard: shard, After: c.After}
-	if err == nil {
-		b.ChangeRows, err = r.source(ctx, graph.ChangesRequest{Shard: shard, After: c.After, Wait: pollInterval})
+	b.ChangeRows, err = r.source(ctx, graph.ChangesRequest{Shard: shard, After: c.After, Wait: pollInterval})
+	if err != nil {
+		return nil, err
 	}
-	if err == nil {
-		_, _, err = c.Advance(&b, end)
+	if _, _, err := c.Advance(&b, end); err != nil {
+		return nil, err
 	}
-	for i := 0; i < len(b.Rows) && err == nil; i++ {
-		in := codec.ReadRow(b.Rows[i])
+	for _, row := range b.Rows {
+		in := codec.ReadRow(row)
 		out := codec.RowWriter{ChangeLog: true, CommitTime: in.CommitTime}
 		for in.Next() {
-			if rec := &in.Rec; rec.Position > b.After && rec.Position <= c.After && rec.IsArchived() &&
-				(rec.LocalFamily() != 0 || c.Covers(rec.Slot())) {
+			rec := &in.Rec
+			if rec.Position <= b.After || rec.Position > c.After || !rec.IsArchived() {
+				continue
+			}
+			if rec.LocalFamily() != 0 || c.Covers(rec.Slot()) {
 				out.Add(rec)
 			}
 		}
-		if err = in.Err(); !out.Empty() {
+		if err := in.Err(); err != nil {
+			return nil, err
+		}
+		if !out.Empty() {
 			rows = append(rows, out.Buf)
 		}
 	}
-	return rows, err
+	return rows, nil
 }

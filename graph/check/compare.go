@@ -132,7 +132,9 @@ func (c *Comparison) confirmEdges(ctx context.Context, edges []suspect) error {
 				undecided = append(undecided, e)
 			}
 		}
-		if edges, prev = undecided, cur; len(edges) == 0 {
+		edges = undecided
+		prev = cur
+		if len(edges) == 0 {
 			return nil
 		}
 		if err := wait.Sleep(ctx, pollInterval); err != nil {

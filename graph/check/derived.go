@@ -110,7 +110,8 @@ func (c *Comparison) confirmDerived(ctx context.Context, buckets []uint32) error
 	}
 	// If some buckets were not examined, increment Skipped to show that the check is incomplete. Do
 	// not do so if wrong counters were found, because Repair fixes counters only if Skipped is zero.
-	if !conclusive || len(wrong) == 0 && len(buckets) > maxDerivedBuckets {
+	incomplete := len(wrong) == 0 && len(buckets) > maxDerivedBuckets
+	if !conclusive || incomplete {
 		c.Report.Skipped++
 	}
 	for _, p := range wrong.sorted() {
@@ -215,7 +216,9 @@ func (r *DerivedParts) read(ctx context.Context, v *view.View, req DerivedReques
 	}
 	// Subtract the counter updates in the outbox that their destination shards had not yet applied.
 	for to, cursor := range req.Received { // any order: addition commutes
-		if s := streams[to]; s != nil && cursor < s.Trimmed || cursor > v.Position {
+		s := streams[to]
+		trimmed := s != nil && cursor < s.Trimmed
+		if trimmed || cursor > v.Position {
 			r.Retry = true
 			return nil
 		}

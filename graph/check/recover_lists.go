@@ -103,7 +103,8 @@ func (b *listRebuilder) readInverseEdges(ctx context.Context) error {
 	visit := func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
 		// Only two kinds of lists hold copies of another list's edges: inverse lists, and non-hidden
 		// lists of a symmetric edge type. Skip all others.
-		if !l.IsInverse() && (l.Dir == graph.HiddenOut || !def.Symmetric) {
+		visibleSymmetric := def.Symmetric && l.Dir != graph.HiddenOut
+		if !l.IsInverse() && !visibleSymmetric {
 			return nil
 		}
 		if edges, ok := b.edges[def.ForwardList(e.Neighbor)]; ok {

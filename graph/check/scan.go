@@ -245,8 +245,11 @@ func (s *scan) compareEntry(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist
 	if err := edge.states[other].read(v, s.edges.seed, edge.name, at[other]); err != nil {
 		return nil, err
 	}
+	if edge.matches() {
+		return nil, nil
+	}
 	// If both copies exist, the scan visits the edge twice. Report the mismatch only for the forward copy.
-	if edge.matches() || own == inverse && edge.states[forward].Hash != 0 {
+	if own == inverse && edge.states[forward].Hash != 0 {
 		return nil, nil
 	}
 	return &edge, nil
@@ -309,8 +312,11 @@ func (s *scan) verifyEdgeExpiry(v *view.View, slot uint16, key []byte) error {
 			return err
 		}
 		e, _, err := list.Get(x.Neighbor)
-		if stored, ok := codec.ExpiryOf(def, l, e); err != nil || ok && stored == x {
+		if err != nil {
 			return err
+		}
+		if stored, ok := codec.ExpiryOf(def, l, e); ok && stored == x {
+			return nil
 		}
 	}
 	s.report.Faultf("%s: the expiry queue has an entry for ID %d at %d, but no such edge expires then",

@@ -35,7 +35,8 @@ func (d totalDeltas) add(totals codec.Totals, sign int64) {
 		for dir := range deltas {
 			deltas[dir] += sign * int64(t.Edges[dir])
 		}
-		if d[t.Type] = deltas; deltas == [4]int64{} {
+		d[t.Type] = deltas
+		if deltas == [4]int64{} {
 			delete(d, t.Type)
 		}
 	}

@@ -56,7 +56,10 @@ func (s *viewSet) release() {
 func (s *viewSet) of(v graph.Vertex) *view.View { return s.bySlot[graph.SlotOf(v)] }
 
 func newerSchema(a, b *graph.Schema) *graph.Schema {
-	if a == nil || b != nil && b.Version > a.Version {
+	if a == nil {
+		return b
+	}
+	if b != nil && b.Version > a.Version {
 		return b
 	}
 	return a

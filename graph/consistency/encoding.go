@@ -128,7 +128,11 @@ func Parse(text string) (*Token, error) {
 	var merged *Token
 	omitted, timelines := false, 1
 	for part := range strings.SplitSeq(text, separator) {
-		if omitted = omitted || part == omittedTokens; part == "" || part == omittedTokens {
+		if part == "" {
+			continue
+		}
+		if part == omittedTokens {
+			omitted = true
 			continue
 		}
 		t, err := parseOne(part)
@@ -137,7 +141,8 @@ func Parse(text string) (*Token, error) {
 		}
 		merged = cmp.Or(merged, &Token{Timeline: t.Timeline})
 		before := merged.Timeline
-		if merged.Merge(t); merged.Timeline != before {
+		merged.Merge(t)
+		if merged.Timeline != before {
 			timelines++
 		}
 		if timelines > maxJoinedTimelines {
@@ -172,7 +177,9 @@ func parseOne(text string) (*Token, error) {
 	var first Slot
 	for n := d.Count(); n > 0 && d.Err == nil; n-- {
 		step := DecodeSlot(&d)
-		if first += step; first >= numSlots || step == 0 && len(t.Floors) > 0 {
+		first += step
+		repeated := step == 0 && len(t.Floors) > 0
+		if first >= numSlots || repeated {
 			d.Failf("the token's slot range starting at slot %d is out of order or out of range", first)
 		}
 		t.Floors = append(t.Floors, Floor{first, Position(d.Uvarint())})

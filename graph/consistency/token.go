@@ -132,7 +132,10 @@ func (t *Token) SatisfiedBy(first, last Slot, pos Position) bool {
 // one stays valid after a backup is restored, because it may come from a node that has no replicas
 // and is unaware of the restore.
 func (t *Token) IsEmpty() bool {
-	return t == nil || !t.Overflow && len(t.Seen)+len(t.Pending)+len(t.Floors) == 0
+	if t == nil {
+		return true
+	}
+	return !t.Overflow && len(t.Seen)+len(t.Pending)+len(t.Floors) == 0
 }
 
 // Merge adds the read requirements of another token, which may be nil, to t. Tokens with different

@@ -226,14 +226,21 @@ func (c *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 	}
 	a, b := c.a.appendEdges(nil, &runs[0]), c.b.appendEdges(nil, &runs[1])
 	for i, j := 0, 0; ; {
+		endA, endB := i == len(a), j == len(b)
 		// Stop if a list has more edges but its fetched edges are used up. Its next ID is unknown, so
 		// the merge cannot continue in order.
-		switch endA, endB := i == len(a), j == len(b); {
-		case endA && endB:
-			return runs[0].More || runs[1].More, nil
-		case endA && runs[0].More || endB && runs[1].More, len(c.page.Members) == c.q.PageSize:
+		mustFetchA := endA && runs[0].More
+		mustFetchB := endB && runs[1].More
+		if mustFetchA || mustFetchB {
 			return true, nil
-		case endB || !endA && compareNeighbors(a[i].neighbor, b[j].neighbor) < 0:
+		}
+		aIsSmaller := !endA && !endB && compareNeighbors(a[i].neighbor, b[j].neighbor) < 0
+		switch {
+		case endA && endB:
+			return false, nil
+		case len(c.page.Members) == c.q.PageSize:
+			return true, nil
+		case endB || aIsSmaller:
 			c.add(newMember(a[i], false, 0, false))
 			i++
 		case endA || a[i].neighbor != b[j].neighbor:

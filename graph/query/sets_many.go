@@ -133,8 +133,10 @@ func (m *multiIntersection) readShort(ctx context.Context, todo []int) ([][]list
 		requested := todo
 		todo = nil
 		for k, i := range requested {
-			edges[i], m.results[i].More = m.lists[i].appendEdges(edges[i], &got[k]), got[k].More
-			if !got[k].Done || got[k].More && len(edges[i]) < m.budget {
+			edges[i] = m.lists[i].appendEdges(edges[i], &got[k])
+			m.results[i].More = got[k].More
+			wantsMore := got[k].More && len(edges[i]) < m.budget
+			if !got[k].Done || wantsMore {
 				todo = append(todo, i)
 			}
 		}

@@ -249,7 +249,8 @@ func (w *traversal) processRound(
 		if !run.More {
 			continue
 		}
-		if s.remaining -= len(run.Neighbors); s.remaining == 0 {
+		s.remaining -= len(run.Neighbors)
+		if s.remaining == 0 {
 			w.recordTruncation(StepLimit, depth, 1)
 			continue
 		}

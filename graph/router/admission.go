@@ -95,7 +95,8 @@ func (t *throttledLister) yield() {
 // startStep adds cost to the query. If the query is expensive, startStep then waits for its next turn.
 func (t *throttledLister) startStep(ctx context.Context, cost int, lease time.Duration) (err error) {
 	t.yield()
-	if t.cost += cost; t.cost > query.CheapEdges {
+	t.cost += cost
+	if t.cost > query.CheapEdges {
 		t.release, err = t.slots.Acquire(ctx, lease)
 	}
 	return err

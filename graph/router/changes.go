@@ -164,8 +164,11 @@ func (r *Router) AwaitSchema(ctx context.Context, revision uint64) error {
 				behind.Store(true)
 			}
 		})
-		if err != nil || !behind.Load() && slices.Equal(owners, r.meta.Owners()) {
+		if err != nil {
 			return err
+		}
+		if !behind.Load() && slices.Equal(owners, r.meta.Owners()) {
+			return nil
 		}
 		if err := wait.Sleep(ctx, schemaPollInterval); err != nil {
 			return err

@@ -63,7 +63,9 @@ func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit
 		}
 		var entries []graph.RankedVertex
 		for _, part := range parts {
-			if since, entries = max(since, part.Since), append(entries, part.Entries...); part.Since != parts[0].Since {
+			since = max(since, part.Since)
+			entries = append(entries, part.Entries...)
+			if part.Since != parts[0].Since {
 				err = fmt.Errorf("the window is advancing: %w", graph.ErrRankingNotReady)
 			}
 		}

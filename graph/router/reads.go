@@ -60,7 +60,9 @@ func (r *Router) Lookup(
 ) (*graph.Token, error) {
 	kind := readKind(ro)
 	var localErr error
-	if leads := r.leadsAllShards(); leads || kind == kindLocalRead && r.servesAllShards() {
+	leads := r.leadsAllShards()
+	servesAsFollower := !leads && kind == kindLocalRead && r.servesAllShards()
+	if leads || servesAsFollower {
 		var token *graph.Token
 		var err error
 		inner, step := r.startSpan(ctx, r.cfg.Self)
@@ -72,7 +74,8 @@ func (r *Router) Lookup(
 				return err
 			})
 		}
-		if step.End(); !canRetry(err, kind) {
+		step.End()
+		if !canRetry(err, kind) {
 			r.refreshTimeline(ctx, err)
 			return token, err
 		}

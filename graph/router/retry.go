@@ -39,7 +39,8 @@ func newRetrier(timeout time.Duration) retrier {
 // because it usually follows a referral to the leader. It is allowed even after r.deadline, because the
 // first attempt may have used up the time waiting for a former leader.
 func (r *retrier) next(ctx context.Context) bool {
-	if r.attempt++; r.attempt == 1 {
+	r.attempt++
+	if r.attempt == 1 {
 		return ctx.Err() == nil
 	}
 	return !time.Now().After(r.deadline) && wait.Sleep(ctx, r.delay.NextBackOff()) == nil

@@ -130,7 +130,10 @@ func (r *Router) servesAllShards() bool {
 // chooseNode returns the node to try for a shard. Only the first attempt of a read prefers a local
 // follower.
 func (r *Router) chooseNode(id uint32, attempt int, kind requestKind) string {
-	if r.cfg.Local.IsLeader(id) || attempt == 0 && kind == kindLocalRead && r.cfg.Local.CanServeStale(id) {
+	if r.cfg.Local.IsLeader(id) {
+		return r.cfg.Self
+	}
+	if attempt == 0 && kind == kindLocalRead && r.cfg.Local.CanServeStale(id) {
 		return r.cfg.Self
 	}
 	if leader := r.knownLeader(id); leader != "" {

@@ -38,16 +38,19 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 	if result.IsEmpty() {
 		result = &graph.Token{Timeline: session.Timeline}
 	}
-	if modified = result.Timeline != session.Timeline; modified {
-		if session.Merge(result); result.Timeline != session.Timeline {
-			return true
+	if result.Timeline != session.Timeline {
+		session.Merge(result)
+		if result.Timeline != session.Timeline {
+			return true // The session is from a later restore than the result.
 		}
+		modified = true
 	}
 	modified = modified || write || session.Overflow || session.Undelivered || len(session.Pending) > 0
 	// If the client chose not to wait for a write's inverse edges, compacting the token must not wait
 	// for them either.
 	async := write && result.Undelivered
-	if async && !result.Overflow && (session.Overflow || len(session.Pending) >= maxUnresolved) {
+	sessionFull := session.Overflow || len(session.Pending) >= maxUnresolved
+	if async && !result.Overflow && sessionFull {
 		r.resolve(ctx, session, write)
 	}
 	if write {
@@ -57,7 +60,8 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 	} else if !result.Overflow {
 		resolveFromRead(session, result)
 	}
-	if write || !result.Overflow && len(result.Seen) <= recentSlots {
+	fewSlots := !result.Overflow && len(result.Seen) <= recentSlots
+	if write || fewSlots {
 		for _, s := range result.Seen {
 			if s.Position > max(session.Position(s.Slot), session.Floor(s.Slot)) {
 				observeRecent(session, s)
@@ -88,7 +92,9 @@ func resolveFromRead(session, result *graph.Token) {
 		observeRecent(session, graph.SlotPosition{Slot: p.Dst, Position: pos})
 		return true
 	})
-	session.Undelivered = session.Undelivered && (session.Overflow || len(session.Pending) > 0)
+	if !session.Overflow && len(session.Pending) == 0 {
+		session.Undelivered = false
+	}
 }
 
 // observeRecent is like Token.Observe, but moves the slot to the end of t.Seen to mark it as most

@@ -105,7 +105,10 @@ func (l *noMarksLease) grant(start time.Duration) {
 // returns true to only one caller, so that an unresponsive shard does not delay the others.
 func (l *noMarksLease) mustCheck(now time.Duration) bool {
 	renewAt, end := l.renewAt.Load(), l.end.Load()
-	return int64(now) >= end || int64(now) >= renewAt && l.renewAt.CompareAndSwap(renewAt, end)
+	if int64(now) >= end {
+		return true
+	}
+	return int64(now) >= renewAt && l.renewAt.CompareAndSwap(renewAt, end)
 }
 
 // verticesToCheck returns the destination vertices of the edges that ms adds, if their state must
@@ -126,7 +129,8 @@ func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, r
 		id := r.meta.ShardOf(graph.SlotOf(v))
 		here := r.cfg.Local.CanServeStale(id)
 		switch {
-		case here && !marked || seen[v]:
+		case here && !marked: // No local replica has a vertex that is hidden or being deleted.
+		case seen[v]:
 		case here:
 			if state := r.cfg.Local.LocalVertexState(v); state == graph.VertexDeleting || state.HidesEdges() {
 				local = append(local, v)

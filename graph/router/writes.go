@@ -120,8 +120,9 @@ func routeWrites[I, R any, W writeKind[I, R]](
 	}
 	defer permit.Release()
 	// Avoid the cost of routing if this node leads the shards and no write must be retried.
-	if len(items) == 1 && r.cfg.Local.IsLeader(r.meta.ShardOf(w.slot(&items[0]))) ||
-		len(items) > 1 && r.leadsAllShards() {
+	leadsOnlyItem := len(items) == 1 && r.cfg.Local.IsLeader(r.meta.ShardOf(w.slot(&items[0])))
+	leadsBatch := len(items) > 1 && r.leadsAllShards()
+	if leadsOnlyItem || leadsBatch {
 		inner, step := r.startSpan(ctx, r.cfg.Self)
 		results, token, err = w.send(inner, r.cfg.Local, items)
 		step.End()

@@ -128,7 +128,8 @@ func (x *exporter) run(from ExportCursor) error {
 			return err
 		}
 		from.Neighbor = 0
-		if x.rows.moved || isList && len(page) > 0 {
+		isTreePage := isList && len(page) > 0
+		if x.rows.moved || isTreePage {
 			x.rows.moved = false
 			ok = x.rows.SeekGE(codec.ListSpan(l).Upper)
 		} else {
@@ -170,7 +171,8 @@ func (x *exporter) readList(l graph.ListKey, first uint64) error {
 		x.out.Edges = append(x.out.Edges, ExportedEdge{
 			Type: l.Type, Src: l.Vertex.ID, Dst: e.Neighbor, Time: e.Time, Props: bytes.Clone(e.Props),
 		})
-		if x.size += 32 + len(e.Props); x.full() {
+		x.size += 32 + len(e.Props)
+		if x.full() {
 			x.out.Next.Neighbor = e.Neighbor + 1
 			return nil
 		}

@@ -45,8 +45,12 @@ func (d *drainer) advance(ctx context.Context) {
 	if d.finished == d.wanted || start.Before(d.pausedUntil) {
 		return
 	}
+	failedToStart := false
+	if d.started == d.finished {
+		failedToStart = !d.startRound(ctx)
+	}
 	// A shard that responds causes no pause. Otherwise one slow response would delay every job's end.
-	if d.started == d.finished && !d.startRound(ctx) || d.poll(ctx) != nil {
+	if failedToStart || d.poll(ctx) != nil {
 		now := d.now()
 		d.pausedUntil = now.Add(drainBackoffFactor * now.Sub(start))
 	} else if len(d.pending) == 0 {

@@ -130,8 +130,11 @@ func (r *Reader) newReadTxn(opts graph.ReadOptions, firstPage *graph.Token) (*re
 	}
 	tx.reader, tx.level, tx.observed.Timeline = r, opts.Level, timeline
 	for _, t := range [...]*graph.Token{opts.Token, firstPage} {
+		if t == nil {
+			continue
+		}
 		// An empty token requires nothing, so it stays valid after a restore.
-		if t == nil || t.IsEmpty() && t.Timeline != timeline && consistency.TimelineAfter(timeline, t.Timeline) {
+		if t.IsEmpty() && t.Timeline != timeline && consistency.TimelineAfter(timeline, t.Timeline) {
 			continue
 		}
 		if err := r.meta.CheckTimeline(t.Timeline); err != nil {
@@ -333,7 +336,8 @@ const readReplicaWait = 60 * time.Millisecond
 // the read to the leader instead, because the followers of an idle shard learn of a commit tens of
 // milliseconds late, which is much longer than a round trip.
 func (r *Reader) acquireView(ctx context.Context, rep *replica.Replica, required view.Freshness) (*view.View, error) {
-	if required.Position == 0 && len(required.Incoming) == 0 || rep.Views.IsLeader() {
+	requiresNothing := required.Position == 0 && len(required.Incoming) == 0
+	if requiresNothing || rep.Views.IsLeader() {
 		return rep.Views.AcquireAt(ctx, r.tokenWaitTimeout, required)
 	}
 	v, err := rep.Views.AcquireAt(ctx, 0, required)

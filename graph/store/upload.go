@@ -84,9 +84,12 @@ func (u *Uploader) begin(
 		return nil, err
 	}
 	shards, err = u.start(ctx, cmd)
+	if err == nil {
+		return shards, nil
+	}
 	// Only a bulk load that was interrupted can be resumed. If the abort fails, a load remains visible
 	// in the status, and a restore expires.
-	if errors.Is(err, graph.ErrLoadRejected) || err != nil && kind == graph.UploadRestore {
+	if kind == graph.UploadRestore || errors.Is(err, graph.ErrLoadRejected) {
 		_ = u.Abort(context.WithoutCancel(ctx), cmd.UploadID)
 	}
 	return shards, err
@@ -136,11 +139,12 @@ func (u *Uploader) Commit(ctx context.Context, id graph.UploadID, digest uint64)
 		return err
 	}
 	first := &shards[0]
-	if first.LastCommitted == id.ID && (first.ID != id.ID || first.Digest == digest) {
+	hasOtherInput := func(s *graph.UploadShard) bool { return s.ID == id.ID && s.Digest != digest }
+	if first.LastCommitted == id.ID && !hasOtherInput(first) {
 		return nil
 	}
 	for _, s := range shards {
-		if !hasAllParts(&s, id) || s.ID == id.ID && s.Digest != digest {
+		if !hasAllParts(&s, id) || hasOtherInput(&s) {
 			return id.Kind.Rejectf("shard %d does not have all parts (upload %d is %v)", s.Shard, s.ID, s.Phase)
 		}
 	}
@@ -161,7 +165,8 @@ func (u *Uploader) Commit(ctx context.Context, id graph.UploadID, digest uint64)
 
 // hasAllParts reports whether a shard has staged or committed all parts of an upload.
 func hasAllParts(s *graph.UploadShard, id graph.UploadID) bool {
-	return s.LastCommitted == id.ID || s.ID == id.ID && s.Phase >= graph.UploadStaged && s.Phase <= graph.UploadPrepared
+	staged := s.ID == id.ID && s.Phase >= graph.UploadStaged && s.Phase <= graph.UploadPrepared
+	return staged || s.LastCommitted == id.ID
 }
 
 // decide prepares all shards for the upload that the first shard has prepared. It then proposes the

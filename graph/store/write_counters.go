@@ -42,7 +42,10 @@ func (w *Writer) EditCounters(ctx context.Context, edits []graph.CounterEdit) ([
 			r, slot := &results[i], edits[i].Counter.Slot()
 			if err != nil {
 				r.Err = err
-			} else if *r = res.([]graph.EditResult)[j]; r.Outcome == 0 && r.Err == nil {
+				continue
+			}
+			*r = res.([]graph.EditResult)[j]
+			if r.Outcome == 0 && r.Err == nil {
 				r.Err = w.errNotOwned(b.shard, slot)
 			} else {
 				r.Position, r.Timeline = w.replicas.LastChange(b.shard, slot), w.meta.Timeline()

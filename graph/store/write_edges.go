@@ -103,7 +103,8 @@ type pendingWrite struct {
 // originals on another node.
 func (w *Writer) newPendingWrite(schema *graph.Schema, mutations []graph.Mutation, wait graph.Wait) *pendingWrite {
 	p := &pendingWrite{writer: w, schema: schema, owners: w.meta.Owners(), wait: wait}
-	if s := &p.single; len(mutations) == 1 {
+	if len(mutations) == 1 {
+		s := &p.single
 		p.mutations = append(s.mutation[:0], mutations...)
 		p.results = s.result[:]
 		p.inverses = s.inverse[:]
@@ -296,10 +297,7 @@ func conditionError(schema *graph.Schema, m *graph.Mutation, i int64) error {
 func (p *pendingWrite) token(start, end int) *graph.Token {
 	replicas := p.writer.replicas
 	t := graph.Token{Timeline: p.writer.meta.Timeline(), Seen: make([]graph.SlotPosition, 0, 2)}
-	t.Undelivered = p.wait != graph.WaitBoth && slices.ContainsFunc(p.inverses[start:end],
-		func(e inverseEdge) bool { return e.pos > 0 }) ||
-		slices.ContainsFunc(p.results[start:end],
-			func(r graph.MutationResult) bool { return r.Outcome == graph.InversePending })
+	t.Undelivered = p.hasUndelivered(start, end)
 	for i := start; i < end && !t.Overflow; i++ {
 		outcome, e := p.results[i].Outcome, p.inverses[i]
 		if outcome == graph.Failed || outcome == graph.Unknown {
@@ -307,7 +305,9 @@ func (p *pendingWrite) token(start, end int) *graph.Token {
 		}
 		src, dst := p.slots(i)
 		t.Observe(src, replicas.LastChange(e.from, src))
-		if e.from == e.to || p.wait == graph.WaitBoth && outcome != graph.InversePending && replicas.IsLeader(e.to) {
+		delivered := p.wait == graph.WaitBoth && outcome != graph.InversePending
+		deliveredHere := delivered && replicas.IsLeader(e.to)
+		if e.from == e.to || deliveredHere {
 			t.Observe(dst, replicas.LastChange(e.to, dst))
 		} else if e.appliedAt > 0 {
 			t.Observe(dst, e.appliedAt)
@@ -320,6 +320,17 @@ func (p *pendingWrite) token(start, end int) *graph.Token {
 		}
 	}
 	return &t
+}
+
+// hasUndelivered reports whether a mutation from start to end is acknowledged before its inverse edge is confirmed.
+func (p *pendingWrite) hasUndelivered(start, end int) bool {
+	for i := start; i < end; i++ {
+		notAwaited := p.wait != graph.WaitBoth && p.inverses[i].pos > 0
+		if notAwaited || p.results[i].Outcome == graph.InversePending {
+			return true
+		}
+	}
+	return false
 }
 
 // count returns the count that mutation i asks for. It returns nil if the inverse edge is pending, or if

@@ -61,7 +61,8 @@ func (w *Writer) checkBacklogs(inverses []inverseEdge, wait graph.Wait) error {
 			continue
 		}
 		bytes, age := stream.Backlog(now)
-		if bytes > w.maxBacklogBytes || wait == graph.WaitBoth && age > w.maxBacklogAge {
+		tooOld := wait == graph.WaitBoth && age > w.maxBacklogAge
+		if bytes > w.maxBacklogBytes || tooOld {
 			return fmt.Errorf("the outbox from shard %d to shard %d is behind by %d bytes and %v: %w",
 				e.from, e.to, bytes, age, graph.ErrBacklogged)
 		}

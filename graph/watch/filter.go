@@ -38,7 +38,8 @@ func (f *Filter) Matches(s *graph.Schema, c *graph.Change) bool {
 		return f.matchesCounter(c)
 	}
 	def, ok := s.EdgeTypeByID(c.List.Type)
-	if ok && def.Symmetric && c.List.Vertex.ID > c.Edge.Neighbor || c.List.Dir == graph.In {
+	symmetricInverse := ok && def.Symmetric && c.List.Vertex.ID > c.Edge.Neighbor
+	if c.List.Dir == graph.In || symmetricInverse {
 		return false
 	}
 	if len(f.EdgeTypes) > 0 && !slices.Contains(f.EdgeTypes, c.List.Type) &&
@@ -57,11 +58,14 @@ func (f *Filter) Matches(s *graph.Schema, c *graph.Change) bool {
 }
 
 func (f *Filter) matchesCounter(c *graph.Change) bool {
-	if len(f.EdgeTypes) > 0 || c.Counter.Key != "" && len(f.VertexTypes) > 0 {
+	if len(f.EdgeTypes) > 0 {
 		return false
+	}
+	if c.Counter.Key != "" { // A free-form counter belongs to no vertex.
+		return len(f.VertexTypes) == 0 && f.Vertex == nil
 	}
 	if len(f.VertexTypes) > 0 && !slices.Contains(f.VertexTypes, c.Counter.Vertex.Type) {
 		return false
 	}
-	return f.Vertex == nil || c.Counter.Key == "" && f.isVertex(c.Counter.Vertex, c.StringID)
+	return f.Vertex == nil || f.isVertex(c.Counter.Vertex, c.StringID)
 }

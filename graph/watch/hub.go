@@ -168,7 +168,8 @@ func (h *Hub) logCursors(ctx context.Context, q *Query) (cursors resumeToken, er
 			if head, err = h.oldestLog(ctx, head); err != nil {
 				return nil, err
 			}
-			if c.After = head.Floor; q.CompleteAfter != 0 && head.FloorTime > q.CompleteAfter {
+			c.After = head.Floor
+			if q.CompleteAfter != 0 && head.FloorTime > q.CompleteAfter {
 				return nil, fmt.Errorf("the change log of shard %d is complete only after %s: %w", owner.Shard,
 					time.UnixMicro(head.FloorTime).UTC().Format(time.RFC3339Nano), graph.ErrTrimmed)
 			}

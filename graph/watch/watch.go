@@ -146,7 +146,8 @@ type rangeUpdate struct {
 func (w *watch) startReaders(ctx context.Context, cursors []changelog.Cursor) {
 	for _, at := range cursors {
 		w.readers.Go(func() {
-			if err := w.readRange(ctx, at); ctx.Err() == nil {
+			err := w.readRange(ctx, at)
+			if ctx.Err() == nil {
 				select {
 				case w.failed <- err:
 				default:

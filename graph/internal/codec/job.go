@@ -31,11 +31,14 @@ func (m *Mark) Encode() []byte { return encode(markVersion, m) }
 // DecodeMark decodes a row written by Mark.Encode.
 func DecodeMark(row []byte) (Mark, error) {
 	m, err := decodeRow[Mark](markVersion, row)
-	if err == nil && (m.State == graph.VertexActive && !m.Clearing() || m.State > graph.VertexUnhiding ||
-		m.Cursor.Dir > graph.HiddenIn) {
-		err = kv.Corruptionf("vertex state row has an invalid state %d or direction %d", m.State, m.Cursor.Dir)
+	if err != nil {
+		return m, err
 	}
-	return m, err
+	needsNoMark := m.State == graph.VertexActive && !m.Clearing()
+	if needsNoMark || m.State > graph.VertexUnhiding || m.Cursor.Dir > graph.HiddenIn {
+		return m, kv.Corruptionf("vertex state row has an invalid state %d or direction %d", m.State, m.Cursor.Dir)
+	}
+	return m, nil
 }
 
 // Describe returns the job status that clients see.
@@ -59,7 +62,8 @@ func (m *Mark) DescribeClear(v graph.Vertex, def *graph.EdgeTypeDef) graph.Verte
 
 // Running reports whether the vertex has an unfinished job.
 func (m *Mark) Running() bool {
-	return m.Clearing() || m.State != graph.VertexActive && m.State != graph.VertexHidden
+	changingState := m.State != graph.VertexActive && m.State != graph.VertexHidden
+	return changingState || m.Clearing()
 }
 
 // Clearing reports whether the vertex has an unfinished clear job.
@@ -67,8 +71,13 @@ func (m *Mark) Clearing() bool { return m.Clear.Type != 0 }
 
 // HasNotReached reports whether the job has yet to process the edge to neighbor in list l.
 func (m *Mark) HasNotReached(l graph.ListKey, neighbor uint64) bool {
-	in := m.Cursor.Type == l.Type && m.Cursor.Dir == l.Dir
-	return !m.Scanned && m.Cursor.HasNotPassed(l) && (!in || m.Cursor.Next <= neighbor)
+	if m.Scanned {
+		return false
+	}
+	if m.Cursor.Type == l.Type && m.Cursor.Dir == l.Dir {
+		return m.Cursor.Next <= neighbor
+	}
+	return m.Cursor.HasNotPassed(l)
 }
 
 // RunningJob pairs a vertex with the progress of its unfinished job.

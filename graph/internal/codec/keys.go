@@ -97,7 +97,8 @@ func ListSpan(l graph.ListKey) kv.Span {
 // ParseListKey parses the key of an edge list page. page is the key's suffix that identifies the
 // page, or empty for the head page.
 func ParseListKey(k []byte) (l graph.ListKey, page []byte, ok bool) {
-	if len(k) != HeadSize && len(k) != HeadSize+PageSuffix || k[12] != FamilyList {
+	hasPageKeySize := len(k) == HeadSize || len(k) == HeadSize+PageSuffix
+	if !hasPageKeySize || k[12] != FamilyList {
 		return graph.ListKey{}, nil, false
 	}
 	l.Vertex = graph.Vertex{Type: graph.VertexType(binary.BigEndian.Uint16(k[2:])), ID: binary.BigEndian.Uint64(k[4:])}
@@ -121,8 +122,9 @@ func CompareLists(a, b *graph.ListKey) int {
 
 // IsCounterKey reports whether key belongs to a vertex's counter row or to a free-form counter.
 func IsCounterKey(key []byte) bool {
-	return len(key) == 13 && key[12] == FamilyCounter && key[2] != 0xff ||
-		len(key) > 4 && key[2] == 0xff && key[3] == 0xff
+	ofVertex := len(key) == 13 && key[12] == FamilyCounter && key[2] != 0xff
+	freeForm := len(key) > 4 && key[2] == 0xff && key[3] == 0xff
+	return ofVertex || freeForm
 }
 
 // MarkKey appends the key of the row that holds a vertex's state and job progress (see Mark).
@@ -221,8 +223,8 @@ func InBackup(key []byte) bool {
 	switch {
 	case binary.BigEndian.Uint16(key) == LocalPrefix:
 		return key[6] != LocalChange && key[6] != LocalStaged && key[6] != LocalLoad && key[6] != LocalWriters
-	case binary.BigEndian.Uint16(key[2:]) == TypeDedupe:
-		return len(key) == 4 || key[4] != slotRequestExpiry && key[4] != slotRequest
+	case binary.BigEndian.Uint16(key[2:]) == TypeDedupe && len(key) >= kindPrefixSize:
+		return key[4] != slotRequestExpiry && key[4] != slotRequest
 	}
 	return true
 }

@@ -35,7 +35,8 @@ func (r OutboxRow) AppendTo(shared []byte) []byte {
 func ForEachOutboxRow(shared []byte, fn func(OutboxRow)) error {
 	d := wire.Decoder{Rest: shared}
 	for len(d.Rest) > 0 {
-		if r := (OutboxRow{d.Uint32(), graph.Position(d.Uvarint()), d.Bytes()}); d.Err == nil {
+		r := OutboxRow{d.Uint32(), graph.Position(d.Uvarint()), d.Bytes()}
+		if d.Err == nil {
 			fn(r)
 		}
 	}

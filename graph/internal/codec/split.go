@@ -25,7 +25,9 @@ func DecodeOwners(b []byte) (graph.Owners, error) {
 		c := graph.ShardDescriptor{
 			First: consistency.DecodeSlot(&d), Last: graph.NumSlots - 1, Shard: d.Uint32(), Version: d.Uint32(),
 		}
-		if n := len(o); d.Err == nil && n > 0 && o[n-1].First >= c.First || c.Shard >= graph.MaxShards {
+		n := len(o)
+		outOfOrder := d.Err == nil && n > 0 && o[n-1].First >= c.First
+		if outOfOrder || c.Shard >= graph.MaxShards {
 			d.Failf("slot ownership table: descriptor of shard %d is out of order or out of range", c.Shard)
 		} else if n > 0 {
 			o[n-1].Last = c.First - 1

@@ -44,7 +44,8 @@ type UploadCommand struct {
 func (c UploadCommand) Encode() []byte { return encode(CmdUpload, c) }
 
 func (c UploadCommand) validate() error {
-	if c.Op > UploadOpDiscard || c.Kind != graph.UploadRestore && c.Kind != graph.UploadLoad {
+	knownKind := c.Kind == graph.UploadRestore || c.Kind == graph.UploadLoad
+	if c.Op > UploadOpDiscard || !knownKind {
 		return kv.Corruptionf("upload command has an unknown operation %d or kind %d", c.Op, c.Kind)
 	}
 	return nil

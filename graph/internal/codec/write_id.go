@@ -53,7 +53,8 @@ func DecodeWriteID(d *wire.Decoder, id *graph.WriteID) {
 	default:
 		d.Failf("write ID has unknown kind %d", kind)
 	}
-	if id.Ordinal = tag / idKinds; !id.IsSet() {
+	id.Ordinal = tag / idKinds
+	if !id.IsSet() {
 		d.Failf("write ID is empty")
 	}
 }

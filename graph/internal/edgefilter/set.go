@@ -53,7 +53,8 @@ func (p *Pool) throttle(urgent bool, scan func()) {
 	if urgent {
 		return
 	}
-	if p.worked += time.Since(start); p.worked >= timeSlice {
+	p.worked += time.Since(start)
+	if p.worked >= timeSlice {
 		time.Sleep(min(p.worked, time.Second))
 		p.worked = 0
 	}
@@ -202,7 +203,8 @@ func (fs *Set) ListWritten(l *graph.ListKey, list *edgelist.List) {
 	if l.Dir != graph.Out || s == nil {
 		return
 	}
-	if fs.neighbors = fs.neighbors[:0]; !list.IsTree() {
+	fs.neighbors = fs.neighbors[:0]
+	if !list.IsTree() {
 		for it := list.Iter(edgelist.Query{}); it.Next(); { // Reading a single page cannot fail.
 			fs.neighbors = append(fs.neighbors, it.Edge().Neighbor)
 		}
@@ -248,7 +250,8 @@ func (fs *Set) start(s *slot, edges int) (words int) {
 	}
 	words = min(max(edges/newEdgesPerWord, minWords), fs.maxWords)
 	if words == 0 || !fs.cache.Borrow(8*words) {
-		if fs.release(&s.active); words == 0 || !fs.cache.Borrow(8*words) {
+		fs.release(&s.active)
+		if words == 0 || !fs.cache.Borrow(8*words) {
 			s.busy, s.reads = false, 0
 			return 0
 		}
@@ -286,12 +289,15 @@ func (fs *Set) complete(s *slot, maxWords int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	fs.release(&s.active)
-	if s.busy, s.reads = false, 0; err != nil {
+	s.busy = false
+	s.reads = 0
+	if err != nil {
 		fs.release(&s.next)
 		s.reads = -retryAfterReads
 	}
+	f.full = len(f.words) * fullEdgesPerWord
 	// A filter that cannot grow is rebuilt less often, only to drop the edges that were deleted.
-	if f.full = len(f.words) * fullEdgesPerWord; len(f.words) >= maxWords {
+	if len(f.words) >= maxWords {
 		f.full = max(f.full, f.edges*3/2)
 	}
 	s.active, s.next = s.next, nil

@@ -119,7 +119,8 @@ func WithoutProps(edges []edgelist.Edge) (out []edgelist.Edge) {
 func IDInSlots(t graph.VertexType, first, last graph.Slot, n int) uint64 {
 	for id := uint64(1); ; id++ {
 		if s := graph.SlotOf(graph.Vertex{Type: t, ID: id}); s >= first && s <= last {
-			if n--; n == 0 {
+			n--
+			if n == 0 {
 				return id
 			}
 		}

@@ -80,7 +80,8 @@ func (c *deliverCommand) Build(ordered bool) []byte {
 	n := 0
 	for ; n < limit && len(cmd) < MaxDeliveryBytes; n++ {
 		s := d.ready[n]
-		if s.ready = false; !s.canSend() {
+		s.ready = false
+		if !s.canSend() {
 			s.advance()
 		} else if v := s.views.Peek(); v != nil {
 			first := s.queue.sent
@@ -144,7 +145,8 @@ func (c *deliverCommand) Done(results []codec.DeliverResult, err error) {
 	// The error affects the whole destination shard, so the streams that were waiting to send also
 	// back off.
 	for _, s := range d.ready {
-		if s.ready = false; s.canSend() {
+		s.ready = false
+		if s.canSend() {
 			s.fail(err)
 		}
 		s.advance()

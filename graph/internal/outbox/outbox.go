@@ -183,7 +183,14 @@ func (o *Outbox) Pending() (n uint64) {
 func (o *Outbox) Stuck() (worst *graph.StuckOutbox) {
 	now := time.Now()
 	for _, s := range o.Streams() {
-		if _, stuck := s.Status(now); stuck != nil && (worst == nil || worst.NoLeader && !stuck.NoLeader) {
+		_, stuck := s.Status(now)
+		if stuck == nil {
+			continue
+		}
+		if !stuck.NoLeader {
+			return stuck
+		}
+		if worst == nil {
 			worst = stuck
 		}
 	}
@@ -213,7 +220,9 @@ func (o *Outbox) Trim() codec.Trim {
 func (o *Outbox) trim() (t codec.Trim, end graph.Position) {
 	t = codec.Trim{Epoch: o.epoch, UpTo: math.MaxUint64}
 	o.forEachStream(func(s *Stream) {
-		if s.trimmed, end = s.acked, max(end, s.last); s.acked > 0 {
+		s.trimmed = s.acked
+		end = max(end, s.last)
+		if s.acked > 0 {
 			t.Acked = append(t.Acked, codec.StreamPosition{Shard: s.To(), Position: s.acked})
 		}
 		if s.acked < s.last {

@@ -69,7 +69,8 @@ func (s *Stream) push(last graph.Position, records []byte, now time.Time) {
 		return // The row was already stored when the stream was started or rerouted.
 	}
 	caughtUp := s.loaded >= s.last
-	if s.extend(last, now); last <= s.acked {
+	s.extend(last, now)
+	if last <= s.acked {
 		return // The receiver already has the row from a newer leader.
 	}
 	s.backlog.add(last, len(records), now)
@@ -104,8 +105,10 @@ func (s *Stream) pauseUntil(t time.Time) {
 }
 
 func (s *Stream) canSend() bool {
-	return !s.stopped && !s.paused && !s.awaitsResult && (s.queue.hasUnsent() || s.probe ||
-		s.sent < min(s.reach, s.loaded))
+	if s.stopped || s.paused || s.awaitsResult {
+		return false
+	}
+	return s.queue.hasUnsent() || s.probe || s.sent < min(s.reach, s.loaded)
 }
 
 // canPipeline reports whether another delivery may follow those that are on their way to another node. A

@@ -137,7 +137,9 @@ func isLarge(count uint64) bool { return count > codeMask-codeZero && count != U
 
 // set stores a count. It returns t, or a larger copy that must replace t.
 func (t *countTable) set(v graph.Vertex, count uint64) *countTable {
-	if t.used*6 >= len(t.cells)*5-5 || isLarge(count) && t.largeUsed*4 >= len(t.large)*3-3 {
+	needsCells := t.used*6 >= len(t.cells)*5-5
+	needsLargeCells := isLarge(count) && t.largeUsed*4 >= len(t.large)*3-3
+	if needsCells || needsLargeCells {
 		t = t.resized(isLarge(count), func(value uint64) uint64 { return value })
 	}
 	t.store(tagOf(v), 0, count)
@@ -155,7 +157,8 @@ func (t *countTable) store(tag, flags, count uint64) {
 		code = codeUnknown
 	} else if isLarge(count) {
 		c := t.findLarge(tag)
-		if code = codeLarge; c.key.Swap(tag+1) == 0 {
+		code = codeLarge
+		if c.key.Swap(tag+1) == 0 {
 			t.largeUsed++
 		}
 		c.count.Store(count)
@@ -170,7 +173,8 @@ func (t *countTable) resized(needLarge bool, keep func(value uint64) uint64) *co
 	kept, large := make([]uint64, 0, t.used), 0
 	for i := range t.cells {
 		if value := keep(t.cells[i].Load()); value != 0 {
-			if kept = append(kept, value); value&codeMask == codeLarge {
+			kept = append(kept, value)
+			if value&codeMask == codeLarge {
 				large++
 			}
 		}

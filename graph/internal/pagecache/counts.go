@@ -90,7 +90,8 @@ func (c *Cache) trimSlot(slot graph.Slot, current *countTable) int {
 			case current != nil && !SameRange(Version(t.version.Load()), Version(current.version.Load())):
 				k.tables[slot].Store(nil)
 			default:
-				if size += t.bytes(); largest == nil || t.used > largest.Load().used {
+				size += t.bytes()
+				if largest == nil || t.used > largest.Load().used {
 					largest = &k.tables[slot]
 				}
 			}

@@ -105,7 +105,8 @@ func (s *segment) put(hash uint32, e *entry) {
 	le.PutUint64(b[16:], e.key.page)
 	le.PutUint64(b[24:], uint64(e.version))
 	le.PutUint32(b[32:], form)
-	if b[wasReadAt] = 0; e.wasRead {
+	b[wasReadAt] = 0
+	if e.wasRead {
 		b[wasReadAt] = 1
 	}
 	copy(b[recordHeader:], e.encoded)

@@ -125,7 +125,8 @@ func (p *Prefetcher) Start(commands [][]byte, plan func(job *Job, command []byte
 	var wanted [numKinds]bool
 	for kind := range wanted {
 		credit := p.credit[kind].Load()
-		if wanted[kind] = credit > 0 && cost > 0; wanted[kind] {
+		wanted[kind] = credit > 0 && cost > 0
+		if wanted[kind] {
 			p.credit[kind].Add(-min(cost, credit))
 		}
 	}
@@ -152,7 +153,8 @@ func (p *Prefetcher) Start(commands [][]byte, plan func(job *Job, command []byte
 		job.done.Wait()
 	}()
 	return func() {
-		if <-finished; job.View != nil {
+		<-finished
+		if job.View != nil {
 			p.current = job
 		}
 	}
@@ -212,7 +214,11 @@ func (r *jobReader) Get(dst, key []byte) ([]byte, error) {
 func (j *Job) keep(key []byte, r row) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.rowBytes < maxRowBytes && (r.err == nil || errors.Is(r.err, kv.ErrNotFound)) {
-		j.rows[string(key)], j.rowBytes = r, j.rowBytes+len(key)+len(r.value)
+	if r.err != nil && !errors.Is(r.err, kv.ErrNotFound) {
+		return
+	}
+	if j.rowBytes < maxRowBytes {
+		j.rows[string(key)] = r
+		j.rowBytes += len(key) + len(r.value)
 	}
 }

@@ -68,13 +68,17 @@ func (x *index) changed(src source, at graph.Slot, id uint64, newBound func(int6
 	s := &x.slots[at-x.first]
 	for i := range s.entries {
 		if e := &s.entries[i]; e.ID == id {
-			e.Count, e.exact, x.sorted = newBound(e.Count), false, false
+			e.Count = newBound(e.Count)
+			e.exact = false
+			x.sorted = false
 			return nil
 		}
 	}
 	v := graph.RankedVertex{ID: id, Count: newBound(s.rest.Count)}
-	if v.Count > s.rest.Count || v.Count > 0 && v.Compare(s.rest) < 0 {
-		s.entries, x.sorted = append(s.entries, entry{RankedVertex: v}), false
+	outranksRest := v.Count > 0 && v.Compare(s.rest) < 0
+	if v.Count > s.rest.Count || outranksRest {
+		s.entries = append(s.entries, entry{RankedVertex: v})
+		x.sorted = false
 	}
 	return x.evict(src, s)
 }
@@ -167,7 +171,10 @@ func (x *index) sort(src source) error {
 	for i, n := range ranked {
 		x.slots[i].ranked = n
 	}
-	if x.top, x.cutoff, x.sorted = top, (graph.RankedVertex{}), true; len(top) == graph.MaxRankingSize {
+	x.top = top
+	x.sorted = true
+	x.cutoff = graph.RankedVertex{}
+	if len(top) == graph.MaxRankingSize {
 		x.cutoff = top[len(top)-1]
 	}
 	return nil
@@ -178,7 +185,8 @@ func (x *index) mustScan(s *slot) bool { return !s.known || s.rest.Compare(x.cut
 
 // shouldScan reports whether a scan of s would save work or keep a later result from waiting for it.
 func (x *index) shouldScan(s *slot) bool {
-	return s.inflated && (s.credit < 0 || s.rest.Count > x.cutoff.Count-x.cutoff.Count/3)
+	nearCutoff := s.rest.Count > x.cutoff.Count-x.cutoff.Count/3
+	return s.inflated && (s.credit < 0 || nearCutoff)
 }
 
 // rank returns the start of the shard's ranking, as far as it is certain, and the number of slots that must

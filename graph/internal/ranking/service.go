@@ -154,10 +154,13 @@ func (s *Service) updateReplica(ctx context.Context, r *replica.Replica, deadlin
 		}
 		res, err := s.update(ctx, t, v, def, deadline)
 		if replaced := v.Validate(); replaced != nil {
-			t.index, err = index{}, replaced // The index may hold counts of incomplete data.
+			t.index = index{} // The index may hold counts of incomplete data.
+			err = replaced
 		}
-		if s.report(ctx, fmt.Sprintf("failed to compute ranking %s in shard %d", def.Name, r.ID), err); err == nil {
-			res.asOf, scanning = now.Add(-age), scanning || res.unranked > 0
+		s.report(ctx, fmt.Sprintf("failed to compute ranking %s in shard %d", def.Name, r.ID), err)
+		if err == nil {
+			res.asOf = now.Add(-age)
+			scanning = scanning || res.unranked > 0
 			t.result.Store(res)
 		}
 	}

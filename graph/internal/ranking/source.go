@@ -89,7 +89,9 @@ func (s viewSource) scan(ctx context.Context, slot graph.Slot, emit func(graph.R
 // countRow returns what the iterator's row adds to the count of its vertex.
 func (s viewSource) countRow(it kv.Iterator) (int64, error) {
 	l, _, isList := codec.ParseListKey(it.Key())
-	if isList && !s.def.Counts(l) || !isList && (s.def.Metric == 0 || !codec.IsCounterKey(it.Key())) {
+	isRankedList := isList && s.def.Counts(l)
+	hasRankedMetric := !isList && s.def.Metric != 0 && codec.IsCounterKey(it.Key())
+	if !isRankedList && !hasRankedMetric {
 		return 0, nil
 	}
 	value, err := it.Value()

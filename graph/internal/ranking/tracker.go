@@ -50,9 +50,10 @@ func (t *tracker) advance(
 		t.index = index{first: own.First, slots: make([]slot, size)}
 		t.RankingPosition = codec.RankingPosition{Position: v.Position}
 	}
-	// The change log does not record that a metric has expired.
 	since := max(t.Since, def.Since(now), min(t.wantedSince.Swap(0), latest))
-	if since != t.Since || def.Metric != 0 && v.Now != t.now {
+	// The change log does not record that a metric has expired.
+	mayHaveExpired := def.Metric != 0 && v.Now != t.now
+	if since != t.Since || mayHaveExpired {
 		t.countsMayHaveFallen()
 	}
 	t.Since, t.now = since, v.Now
@@ -99,7 +100,9 @@ func (t *tracker) apply(src viewSource, c *graph.Change, onSplit splitFunc) erro
 		newBound = func(int64) int64 { return c.Value }
 	case !def.Counts(c.List):
 		return nil
-	case c.Kind == graph.EdgeDeleted || def.Window != 0 && c.Edge.Time < t.Since:
+	case c.Kind == graph.EdgeDeleted:
+		newBound = func(n int64) int64 { return n }
+	case def.Window != 0 && c.Edge.Time < t.Since: // The edge is too old to count.
 		newBound = func(n int64) int64 { return n }
 	default:
 		newBound = func(n int64) int64 { return n + 1 }

@@ -227,8 +227,10 @@ func (bl *bulkLoader) deleteLists(b kv.Batch, span kv.Span) error {
 	}
 	for ok := it.First(); ok && err == nil; {
 		l, page, isList := codec.ParseListKey(it.Key())
-		x, isExpiry := codec.ParseEdgeExpiryKey(it.Key())
-		loaded := isList && slices.Contains(bl.Types, l.Type) || isExpiry && slices.Contains(bl.Types, x.List.Type)
+		loaded := isList && slices.Contains(bl.Types, l.Type)
+		if x, isExpiry := codec.ParseEdgeExpiryKey(it.Key()); isExpiry {
+			loaded = slices.Contains(bl.Types, x.List.Type)
+		}
 		if !isList || len(page) == 0 {
 			if loaded {
 				err = b.Delete(it.Key())

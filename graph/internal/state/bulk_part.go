@@ -77,8 +77,12 @@ func inspectList(rows []kv.Row, first, last bool) (count uint64, err error) {
 		return 0, err
 	}
 	count, isTree, err := edgelist.InspectPage(edgelist.PageID{}, rows[0].Value)
-	if err != nil || len(rows) == 1 && (!isTree || first && last) {
-		return count, err
+	if err != nil {
+		return 0, err
+	}
+	spansParts := isTree && first && last
+	if len(rows) == 1 && (!isTree || spansParts) {
+		return count, nil
 	}
 	pages, ids := partPages{{}: rows[0].Value}, make([]edgelist.PageID, len(rows)-1)
 	for i, r := range rows[1:] {

@@ -29,10 +29,8 @@ const maxTimeLead = 10 * time.Minute
 
 // resolveConflict returns 0 if w wins and must be applied, and otherwise its outcome.
 func (ew *edgeWriter) resolveConflict(w *write, allowOld bool) (graph.Outcome, error) {
-	now, exists := ew.meta.clock.Now, w.visible || w.hidden
-	if ew.isFromWrongClock(w.old.Time) {
-		exists = false
-	}
+	now := ew.meta.clock.Now
+	exists := w.exists() && !ew.isFromWrongClock(w.old.Time)
 	switch {
 	case !allowOld && w.edge.Time < now-w.def.ConflictWindow.Microseconds():
 		return graph.RejectedTooOld, nil

@@ -143,7 +143,8 @@ func (cs *counterSet) applyEdits(body []byte) ([]graph.EditResult, error) {
 		codec.DecodeWriteID(&d, &id)
 		rest := d.Rest
 		e := codec.DecodeEdit(&d)
-		if e.ID = id; d.Err != nil {
+		e.ID = id
+		if d.Err != nil {
 			break
 		}
 		bounds, allowed := cs.schemaBounds(&e)
@@ -239,7 +240,8 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 			return effect, err
 		}
 	}
-	if effect.EditResult, err = cs.state.Edit(edit, now); effect.Changed {
+	effect.EditResult, err = cs.state.Edit(edit, now)
+	if effect.Changed {
 		cs.markChanged(e.Counter, effect.Before.Value)
 		if e.Receipt != "" {
 			_, err = cs.state.Edit(counter.Edit{Ref: receipt, Kind: counter.Put}, now)

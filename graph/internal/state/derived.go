@@ -238,7 +238,8 @@ func (dc *derivedCounters) applyBackfill(step codec.BackfillStep) error {
 		step.To = reached
 	}
 	next := slices.Clone(dc.backfills)
-	if next[i].UpTo = step.To; step.To == end || !advances {
+	next[i].UpTo = step.To
+	if step.To == end || !advances {
 		next = slices.Delete(next, i, i+1)
 	}
 	dc.setBackfills(next)

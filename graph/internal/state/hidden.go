@@ -113,13 +113,17 @@ func (ew *edgeWriter) setHiddenBits(f forwardEdge, set, unset byte) error {
 		set, unset = set|codec.HiddenBySource, unset&^codec.HiddenBySource
 	}
 	_, e, visible, err := ew.lists.get(f.list(), f.dst)
-	if err != nil || visible && set&^unset == 0 {
+	if err != nil {
 		return err
 	}
 	if !visible {
 		return ew.updateHiddenBits(f, set, unset)
 	}
-	return ew.hide(f, e, set&^unset)
+	bits := set &^ unset
+	if bits == 0 {
+		return nil
+	}
+	return ew.hide(f, e, bits)
 }
 
 // hide hides the visible forward edge e with the given HiddenBy bits.
@@ -233,13 +237,14 @@ func (ew *edgeWriter) moveInverse(rec *codec.Record) error {
 // deletes, hides or unhides a vertex can therefore scan each list once and ignore edges that arrive later.
 func (ew *edgeWriter) enforceMark(rec *codec.Record) error {
 	hiddenByDst := rec.Kind == codec.RecHide && rec.Bits&codec.HiddenByDestination != 0
+	syncedAsHidden := rec.Kind == codec.RecSync && rec.Bits == codec.SyncHidden
 	switch state := ew.marks.state(rec.List.Vertex); {
 	case state == graph.VertexDeleting:
 		startTime := ew.marks.byVertex[rec.List.Vertex].StartTime
 		return ew.request(deleteRequest(codec.DeleteAnyTime, startTime), rec.List, rec.Neighbor)
 	case state.HidesEdges() && !hiddenByDst:
 		return ew.request(codec.Record{Kind: codec.RecRequestHide}, rec.List, rec.Neighbor)
-	case !state.HidesEdges() && (hiddenByDst || rec.Kind == codec.RecSync && rec.Bits == codec.SyncHidden):
+	case !state.HidesEdges() && (hiddenByDst || syncedAsHidden):
 		// The destination vertex is visible, but the edge is hidden. The vertex may have been
 		// unhidden after this shard requested to hide the edge, so send a request that undoes the
 		// earlier one.
@@ -292,9 +297,14 @@ func (ew *edgeWriter) changeOnBehalfOf(bit byte, request *codec.Record, f forwar
 	}
 	if request.Bits != codec.DeleteAnyTime {
 		w := write{forwardEdge: f}
-		err := ew.find(&w)
-		if err != nil || w.old.Time > request.Time || request.Bits == codec.DeleteAtTime && w.old.Time != request.Time {
+		if err := ew.find(&w); err != nil {
 			return err
+		}
+		if w.old.Time > request.Time {
+			return nil // The edge is newer than the request.
+		}
+		if request.Bits == codec.DeleteAtTime && w.old.Time != request.Time {
+			return nil // The request is for another version of the edge.
 		}
 	}
 	_, err := ew.delete(f, deletion{time: request.Time, byJob: true})

@@ -40,7 +40,8 @@ func (jr *jobRunner) applyMark(cmd codec.MarkCommand) (res codec.MarkResult, err
 	v, schema := cmd.Vertex, jr.meta.schema
 	clearing := cmd.Op == graph.VertexClear
 	def, isEdgeType := schema.EdgeTypeByID(cmd.Clear.Type)
-	if !schema.HasVertexType(v.Type) || clearing && !isEdgeType || !jr.meta.serves(graph.SlotOf(v)) {
+	clearsUnknownType := clearing && !isEdgeType
+	if !schema.HasVertexType(v.Type) || clearsUnknownType || !jr.meta.serves(graph.SlotOf(v)) {
 		return codec.MarkResult{NotOwned: true}, nil
 	}
 	if clearing && def.Symmetric {
@@ -140,13 +141,17 @@ func (jr *jobRunner) clearFutureEdges(v graph.Vertex, mark *codec.Mark) error {
 }
 
 // rememberJob leaves a tombstone with the given time for each list that a job empties.
-func (jr *jobRunner) rememberJob(v graph.Vertex, mark *codec.Mark, time int64) (err error) {
+func (jr *jobRunner) rememberJob(v graph.Vertex, mark *codec.Mark, time int64) error {
 	for _, l := range listsToScan(jr.meta.schema, v, mark) {
-		if def, _ := jr.meta.schema.EdgeTypeByID(l.Type); l.Dir <= graph.In && err == nil {
-			err = jr.edges.rememberDelete(def, l, codec.AllNeighbors, time)
+		if l.Dir >= graph.HiddenOut {
+			continue
+		}
+		def, _ := jr.meta.schema.EdgeTypeByID(l.Type)
+		if err := jr.edges.rememberDelete(def, l, codec.AllNeighbors, time); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // countEdges returns the number of edges that a job would process if it scanned its lists now.
@@ -193,9 +198,12 @@ func listsToScan(schema *graph.Schema, v graph.Vertex, mark *codec.Mark) (lists 
 			}
 		}
 		isSrc, isDst := def.From == v.Type, def.To == v.Type
-		if c := mark.Clear; mark.Clearing() {
-			isSrc = isSrc && def.HasVariant(c.Type) && c.Dir == graph.Out
-			isDst = isDst && def.HasVariant(c.Type) && (c.Dir == graph.In || def.Symmetric)
+		if mark.Clearing() {
+			if !def.HasVariant(mark.Clear.Type) {
+				continue
+			}
+			isSrc = isSrc && mark.Clear.Dir == graph.Out
+			isDst = isDst && (mark.Clear.Dir == graph.In || def.Symmetric)
 		}
 		add(graph.HiddenOut, isSrc)
 		add(graph.HiddenIn, isDst)
@@ -296,7 +304,8 @@ func (jr *jobRunner) processEdge(l graph.ListKey, neighbor uint64, request codec
 	jr.work.charge(1)
 	def, _ := jr.meta.schema.EdgeTypeByID(l.Type)
 	// For a symmetric edge type, the vertex with the smaller ID stores the authoritative copy of the edge.
-	if l.IsInverse() || def.Symmetric && l.Dir == graph.Out && l.Vertex.ID >= neighbor {
+	symmetricInverse := def.Symmetric && l.Dir == graph.Out && l.Vertex.ID >= neighbor
+	if l.IsInverse() || symmetricInverse {
 		return jr.edges.request(request, l, neighbor)
 	}
 	return jr.edges.changeOnBehalfOf(codec.HiddenBySource, &request, forwardEdge{def, l.Vertex.ID, neighbor})

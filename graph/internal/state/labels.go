@@ -39,10 +39,11 @@ func (w *write) indexUnknownLabel() int {
 // mergeLabels turns a write of some labels of an existing edge into a write of the whole edge. It returns
 // 0 if w must be applied, and otherwise the outcome.
 func (w *write) mergeLabels() graph.Outcome {
-	given, a := edgelist.ParseAttributes(w.edge.Props).Labels, edgelist.ParseAttributes(w.old.Props)
-	if len(given) == 0 || !w.visible && !w.hidden {
+	given := edgelist.ParseAttributes(w.edge.Props).Labels
+	if len(given) == 0 || !w.exists() {
 		return 0
 	}
+	a := edgelist.ParseAttributes(w.old.Props)
 	before := len(a.Labels)
 	switch {
 	case w.op == graph.OpDelete, w.op == graph.OpToggle && w.visible && slices.Contains(a.Labels, given[0]):
@@ -50,10 +51,11 @@ func (w *write) mergeLabels() graph.Outcome {
 		if len(a.Labels) == before {
 			return graph.Unchanged
 		}
-		if w.op = graph.OpUpdate; len(a.Labels) == 0 {
+		if len(a.Labels) == 0 {
 			w.op = graph.OpDelete
 			return 0
 		}
+		w.op = graph.OpUpdate
 	case w.op == graph.OpToggle && (w.def.Labels == graph.OneLabel || w.hidden):
 		w.op = graph.OpUpsert
 		return 0
@@ -63,7 +65,8 @@ func (w *write) mergeLabels() graph.Outcome {
 			return graph.RejectedLabels
 		}
 		if len(props) > len(w.old.Props) {
-			w.op, w.edge.Time, w.edge.Props = graph.OpUpsert, w.old.Time, props
+			w.op = graph.OpUpsert
+			w.edge.Time, w.edge.Props = w.old.Time, props
 		}
 		return 0
 	default:

@@ -245,11 +245,13 @@ func (m *Machine) Apply(e kv.LogEntry) ([]any, error) {
 // applyInit applies CmdInit, which initializes a new shard or updates the schema of an existing one.
 func (m *Machine) applyInit(body []byte) error {
 	timeline, schema, shards, err := codec.DecodeInit(body)
-	old := m.meta.schema
-	if err != nil || old != nil && schema.Revision() <= old.Revision() {
+	if err != nil {
 		return err
 	}
-	if old != nil {
+	if old := m.meta.schema; old != nil {
+		if schema.Revision() <= old.Revision() {
+			return nil
+		}
 		m.meta.setSchema(schema)
 		m.log.appendState(m.log.rows.key(codec.LocalSchema), schema.Encode())
 		m.derived.startBackfills(old)

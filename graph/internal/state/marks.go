@@ -41,7 +41,8 @@ func (ms *markSet) set(v graph.Vertex, mark codec.Mark) {
 		delete(ms.byVertex, v)
 		return
 	}
-	if ms.byVertex[v] = mark; mark.Running() {
+	ms.byVertex[v] = mark
+	if mark.Running() {
 		ms.running[v] = struct{}{}
 	}
 }

@@ -32,7 +32,8 @@ func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 		}
 		codec.DecodeWriteID(&d, &id)
 		mu := codec.DecodeMutation(&d)
-		if mu.ID = id; d.Err != nil {
+		mu.ID = id
+		if d.Err != nil {
 			break
 		}
 		f, ok := ew.resolve(mu.Type, mu.Src, mu.Dst)
@@ -56,7 +57,8 @@ func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 		// destination vertex's shard. The mutation may be a retry, and the first attempt's update may
 		// not have been delivered yet.
 		shard, local := ew.meta.shardOf(f.inverseList().Vertex)
-		if res[i].Inverse.Shard = shard; !local {
+		res[i].Inverse.Shard = shard
+		if !local {
 			res[i].Inverse.Position = ew.streams.get(shard).Last
 		}
 	}
@@ -111,6 +113,9 @@ type write struct {
 	old             edgelist.Edge
 	visible, hidden bool
 }
+
+// exists reports whether find has found a stored edge.
+func (w *write) exists() bool { return w.visible || w.hidden }
 
 // find sets the stored edge of w.
 func (ew *edgeWriter) find(w *write) (err error) {
@@ -183,8 +188,13 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 
 // needsStoredEdge reports whether the rules for mu depend on the edge that it would replace.
 func needsStoredEdge(def *graph.EdgeTypeDef, mu *graph.Mutation) bool {
-	return mu.Op == graph.OpUpsert || mu.Op == graph.OpToggle || mu.Op == graph.OpAdd && isLimited(def, mu) ||
-		def.Labels != graph.NoLabels || def.ConflictWindow > 0
+	if def.Labels != graph.NoLabels || def.ConflictWindow > 0 {
+		return true
+	}
+	if mu.Op == graph.OpAdd {
+		return isLimited(def, mu)
+	}
+	return mu.Op == graph.OpUpsert || mu.Op == graph.OpToggle
 }
 
 func isLimited(def *graph.EdgeTypeDef, mu *graph.Mutation) bool {
@@ -232,8 +242,12 @@ func (ew *edgeWriter) checkConditions(f forwardEdge, conditions []graph.Conditio
 // connects reports whether an edge of type def leads from f's source to its destination, or back if reverse
 // is true. Hidden edges count. Otherwise a write could pass while a job is unhiding the edge that forbids it.
 func (ew *edgeWriter) connects(def *graph.EdgeTypeDef, f forwardEdge, reverse bool) (bool, error) {
+	inverse := reverse
+	if def.Symmetric {
+		inverse = f.src > f.dst
+	}
 	visible, hidden := def.ForwardList(f.src), graph.HiddenOut
-	if def.Symmetric && f.src > f.dst || !def.Symmetric && reverse {
+	if inverse {
 		visible, hidden = def.InverseList(f.src), graph.HiddenIn
 	}
 	_, e, found, err := ew.lists.get(visible, f.dst)

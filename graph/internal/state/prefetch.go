@@ -30,7 +30,8 @@ func (m *Machine) prefetchDue(due []codec.EdgeExpiry) {
 		names[i] = x.Name()
 	}
 	wait := m.prefetcher.Start(names, func(job *prefetch.Job, name []byte) {
-		if x, _ := codec.ParseEdgeExpiry(0, name); job.View.Schema != nil {
+		if job.View.Schema != nil {
+			x, _ := codec.ParseEdgeExpiry(0, name)
 			mu := graph.Mutation{Op: graph.OpDelete, Type: x.List.Type, Src: x.List.Vertex.ID, Dst: x.Neighbor}
 			planner{job, m.loadedLists.Load()}.mutation(&mu, &mu.ID)
 		}
@@ -86,7 +87,8 @@ func (p planner) command(cmd []byte) {
 			codec.DecodeWriteID(&d, &id)
 			e := codec.DecodeEdit(&d)
 			p.request(e.Counter.Slot(), &id)
-			if p.counter(e.Counter); e.Quota != nil {
+			p.counter(e.Counter)
+			if e.Quota != nil {
 				p.quota(codec.CounterRowRef(&e.Counter), e.Quota)
 			}
 			if e.Receipt != "" && p.wants(prefetch.Counters, e.Counter.Slot()) {
@@ -139,9 +141,10 @@ func (p planner) mutation(mu *graph.Mutation, id *graph.WriteID) {
 	if p.View.Totals.Has(def.ID, graph.HiddenOut) {
 		p.edge(rec.List.WithDir(graph.HiddenOut), rec.Neighbor, rec.Time, nil)
 	}
+	rec.List, rec.Neighbor = def.InverseList(mu.Dst), mu.Src
 	// Whether an upsert or a toggle adds the edge depends on the outgoing list, which has not been read yet.
 	// They are therefore planned like deletes, which always read the inverse list.
-	if rec.List, rec.Neighbor = def.InverseList(mu.Dst), mu.Src; mu.Op != graph.OpAdd {
+	if mu.Op != graph.OpAdd {
 		rec.Kind = codec.RecDelete
 	}
 	p.inverse(&rec)
@@ -178,7 +181,8 @@ func (p planner) inverse(rec *codec.Record) {
 // are known only once the list has been read, so one task reads both.
 func (p planner) owners(d *graph.Derived, v graph.Vertex) {
 	const maxOwners = 8
-	if !p.Wants(prefetch.Pages) && !p.Wants(prefetch.Counters) || !p.View.Serves(graph.SlotOf(v)) {
+	wanted := p.Wants(prefetch.Pages) || p.Wants(prefetch.Counters)
+	if !wanted || !p.View.Serves(graph.SlotOf(v)) {
 		return
 	}
 	p.Add(func() {

@@ -48,8 +48,11 @@ func (m *Machine) Replay(now int64, records []codec.Record) (err error) {
 // replay gives a forward edge the state that rec describes.
 func (ew *edgeWriter) replay(rec *codec.Record) error {
 	f, ok := ew.resolve(rec.List.Type, rec.List.Vertex.ID, rec.Neighbor)
-	if !ok || f.def.Symmetric && f.src > f.dst { // The latter is the inverse of a symmetric edge.
+	if !ok {
 		return nil
+	}
+	if f.def.Symmetric && f.src > f.dst {
+		return nil // The record is for the inverse of a symmetric edge.
 	}
 	var err error
 	if rec.Kind == codec.RecAdd && !ew.meta.recoveries.Unverified {
@@ -57,11 +60,17 @@ func (ew *edgeWriter) replay(rec *codec.Record) error {
 	} else {
 		_, err = ew.delete(f, deletion{})
 	}
-	if err != nil || rec.Kind == codec.RecDelete || rec.Kind == codec.RecDeleteHidden {
+	if err != nil {
 		return err
 	}
-	if _, err := ew.add(f, edgeOf(rec), rec.Newest); err != nil || rec.Kind != codec.RecHide {
+	if rec.Kind == codec.RecDelete || rec.Kind == codec.RecDeleteHidden {
+		return nil
+	}
+	if _, err := ew.add(f, edgeOf(rec), rec.Newest); err != nil {
 		return err
+	}
+	if rec.Kind != codec.RecHide {
+		return nil
 	}
 	return ew.hide(f, edgeOf(rec), rec.Bits)
 }
@@ -122,15 +131,19 @@ func (m *Machine) replayState(rec *codec.Record) error {
 func (jr *jobRunner) replayMark(v graph.Vertex, row []byte) (err error) {
 	var mark codec.Mark
 	if len(row) > 0 {
-		mark, err = codec.DecodeMark(row)
+		if mark, err = codec.DecodeMark(row); err != nil {
+			return err
+		}
 	}
 	// A deletion removes the vertex's quota usage when it starts and when it ends, without logging that.
-	if err == nil && (mark.State == graph.VertexDeleting || jr.marks.state(v) == graph.VertexDeleting) {
-		_, err = jr.counters.removeVertex(v, math.MaxInt)
+	if mark.State == graph.VertexDeleting || jr.marks.state(v) == graph.VertexDeleting {
+		if _, err := jr.counters.removeVertex(v, math.MaxInt); err != nil {
+			return err
+		}
 	}
 	mark.LastRequest = 0 // The position belongs to the archived cluster.
 	jr.marks.set(v, mark)
-	return err
+	return nil
 }
 
 // RestartJobs ends a replay. A replay loses the requests that were between two shards at its end, so every

@@ -45,9 +45,7 @@ func (m restorer) begin(cmd *codec.UploadCommand) (rejected string) {
 func (m restorer) stage(content []byte) (rejected string, _ error) {
 	prefix, rows := m.restore.rows.key(codec.LocalStaged), m.restore.unwritten
 	err := backup.EachRow(content, func(key, value []byte) (err error) {
-		if !codec.IsKnownKey(key) || !m.meta.own.Owns(graph.Slot(binary.BigEndian.Uint16(key))) ||
-			!codec.InBackup(key) || len(prefix)+len(key) > kv.MaxKeySize ||
-			codec.IsListKey(key) && edgelist.IsOperand(value) {
+		if !m.accepts(key, value) || len(prefix)+len(key) > kv.MaxKeySize {
 			return fmt.Errorf("the row with key %x is not valid backup data for this shard", key)
 		}
 		// A row that adoptRow cannot decode would stop every replica at the commit.
@@ -64,6 +62,17 @@ func (m restorer) stage(content []byte) (rejected string, _ error) {
 	}
 	m.restore.unwritten = rows
 	return "", nil
+}
+
+// accepts reports whether a backup of this shard's slots can contain the row.
+func (m restorer) accepts(key, value []byte) bool {
+	if !codec.IsKnownKey(key) || !m.meta.own.Owns(graph.Slot(binary.BigEndian.Uint16(key))) {
+		return false
+	}
+	if codec.IsListKey(key) && edgelist.IsOperand(value) {
+		return false
+	}
+	return codec.InBackup(key)
 }
 
 func (m restorer) abortStep() { m.restore.abort() }

@@ -39,7 +39,8 @@ func (r *restoreState) closed() bool {
 }
 
 func (r *restoreState) blocksSplit(now int64) bool {
-	return r.closed() || r.staging() && now < r.idleAt()
+	receivingParts := r.staging() && now < r.idleAt()
+	return r.closed() || receivingParts
 }
 
 func (r *restoreState) idleAt() int64 {

@@ -124,9 +124,12 @@ func (m *Machine) adoptOwners(owners graph.Owners) error {
 	}
 	next := m.meta.owners.Merge(owners)
 	own := next.OfShard(m.cfg.ID)
+	if own == nil || m.meta.own == nil {
+		return nil
+	}
 	// Ignore an update that changes this shard's own slots, because only a split entry in its Raft log may do
 	// that. Allow it during recovery from quorum loss, because the split entry may have been lost.
-	if own == nil || m.meta.own == nil || *own != *m.meta.own && !m.entry.recovered {
+	if *own != *m.meta.own && !m.entry.recovered {
 		return nil
 	}
 	children := childrenByParent(m.meta.owners, next)

@@ -152,11 +152,14 @@ func (ss *streamSet) finishRow() {
 	for _, s := range ss.sending {
 		row.Value = codec.OutboxRow{To: s.Remote, Last: s.records.Position, Records: s.records.Buf}.AppendTo(row.Value)
 		row.Last = max(row.Last, s.records.Position)
-		if s.records.Reset(); cap(s.records.Buf)*len(ss.streams) > maxIdleRecordBytes {
+		s.records.Reset()
+		if cap(s.records.Buf)*len(ss.streams) > maxIdleRecordBytes {
 			s.records.Buf = nil
 		}
 	}
-	ss.sending, ss.shared, ss.unsent = ss.sending[:0], append(ss.shared, row), append(ss.unsent, row.Value)
+	ss.sending = ss.sending[:0]
+	ss.shared = append(ss.shared, row)
+	ss.unsent = append(ss.unsent, row.Value)
 }
 
 // trimmedUpTo reports whether all outbox records up to pos have been trimmed, which implies that
@@ -184,7 +187,9 @@ func (ss *streamSet) hasSharedUpTo(pos graph.Position) (found bool, err error) {
 	}
 	err = codec.ForEachOutboxRow(oldest, func(r codec.OutboxRow) {
 		records := codec.ReadRow(r.Records)
-		found = found || records.Next() && records.Rec.Position <= pos
+		if !found && records.Next() {
+			found = records.Rec.Position <= pos
+		}
 	})
 	return found, err
 }
@@ -226,7 +231,8 @@ func (ss *streamSet) deleteShared(upTo graph.Position) error {
 	const maxPointDeletes = 64
 	var keys [][]byte
 	err := ss.scan(ss.span(codec.SharedOutbox, floor, upTo), func(last graph.Position, row []byte) error {
-		if ss.sharedFloor = last; len(keys) <= maxPointDeletes {
+		ss.sharedFloor = last
+		if len(keys) <= maxPointDeletes {
 			keys = append(keys, ss.key(codec.SharedOutbox, last))
 		}
 		return codec.ForEachOutboxRow(row, spill)
@@ -304,7 +310,8 @@ func (ss *streamSet) writeStreamRow(b kv.Batch, remote uint32) error {
 
 func (ss *streamSet) writeRows(b kv.Batch, rows []codec.OutboxRow) (err error) {
 	for _, r := range rows {
-		if key := ss.key(r.To, r.Last); r.Records == nil {
+		key := ss.key(r.To, r.Last)
+		if r.Records == nil {
 			err = cmp.Or(err, b.Delete(key))
 		} else {
 			err = cmp.Or(err, b.Set(key, r.Records))
@@ -385,8 +392,11 @@ func (ss *streamSet) reroute(parent uint32, children []uint32, owners graph.Owne
 	ss.spilled = spilled
 	return ss.scan(ss.span(parent, from.Trimmed, math.MaxUint64), func(last graph.Position, row []byte) error {
 		parts, err := partitionRow(row, owners)
-		if err != nil || len(parts) == 1 && parts[0].To == parent {
+		if err != nil {
 			return err
+		}
+		if len(parts) == 1 && parts[0].To == parent {
+			return nil // No record of the row has moved.
 		}
 		ss.moved = append(append(ss.moved, codec.OutboxRow{To: parent, Last: last}), parts...)
 		return nil

@@ -31,7 +31,8 @@ func (v *View) NextBackfill(maxSums, maxScanned int) (s codec.BackfillStep, ok b
 		if w.HasInEdges {
 			sums++
 		}
-		if scanned++; sums == maxSums || scanned == maxScanned {
+		scanned++
+		if sums == maxSums || scanned == maxScanned {
 			s.To = codec.PrefixOf(w.Vertex)
 			break
 		}

@@ -93,7 +93,8 @@ func (v *View) scanCounts(
 	for ok, rows := it.First(), 0; ok; rows++ {
 		x, isVertex := codec.VertexOfKey(it.Key())
 		if isVertex && x.ID != previous {
-			if previous = x.ID; rows >= pagecache.ScanRows {
+			previous = x.ID
+			if rows >= pagecache.ScanRows {
 				return counts, x.ID, nil
 			}
 		}

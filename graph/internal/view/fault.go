@@ -68,7 +68,8 @@ func (p *Publisher) listError(err error, l graph.ListKey) error {
 	if !errors.Is(err, kv.ErrCorruption) {
 		return err
 	}
-	if err = p.Fail(err); p.stopped.Load() {
+	err = p.Fail(err)
+	if p.stopped.Load() {
 		return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, err) // The router retries on another replica.
 	}
 	return err

@@ -56,7 +56,8 @@ func (v *View) metrics(x graph.Vertex) ([]graph.CounterValue, error) {
 func (v *View) Counts(x graph.Vertex) (out []graph.ListCount, err error) {
 	for _, d := range v.Schema.EdgeTypes() {
 		for i, l := range [...]graph.ListKey{d.ForwardList(x.ID), d.InverseList(x.ID)} {
-			if l.Vertex != x || d.Symmetric && i > 0 {
+			sameAsForward := d.Symmetric && i > 0
+			if l.Vertex != x || sameAsForward {
 				continue
 			}
 			n, err := v.Count(l)

@@ -168,7 +168,8 @@ func (v *View) assertCounterChange(c *graph.Change) {
 	if row, err := counter.ParseRow(encoded); err == nil {
 		got = row.Get(ref.Field, v.Now)
 	}
-	if !c.Deleted && (c.ExpireAt == 0 || c.ExpireAt > v.Now) {
+	expired := c.ExpireAt != 0 && c.ExpireAt <= v.Now
+	if !c.Deleted && !expired {
 		want = counter.Counter{Value: c.Value, Exists: true, ExpireAt: c.ExpireAt}
 	}
 	if ok && got != want {
@@ -185,13 +186,17 @@ func (v *View) assertEdgeChange(c *graph.Change) {
 		return
 	}
 	e, found, err := list.Get(c.Edge.Neighbor)
+	if err != nil {
+		return
+	}
 	matches := found && e.Time == c.Edge.Time && bytes.Equal(e.Props, c.Edge.Props)
 	if c.Kind == graph.EdgeDeleted {
 		matches = !found
 	}
 	// An empty list has no version, and a repair record does not change the list.
 	tooOld := list.Count() > 0 && !c.Repair && graph.Position(list.Version()) < c.Position
-	if err == nil && (!matches || tooOld || graph.Position(list.Version()) > v.Position) {
+	tooNew := graph.Position(list.Version()) > v.Position
+	if !matches || tooOld || tooNew {
 		v.failf("list %v has version %d and edge %+v (found: %t), but the last change of that edge is %+v",
 			c.List, list.Version(), e, found, *c)
 	}

@@ -38,7 +38,8 @@ func (v *View) Scan(ctx context.Context, fn func(*StoredRow) error) error {
 		switch {
 		case codec.IsListKey(row.Key):
 			row.Kind = codec.FamilyList
-			if ok = row.ConsumeList(it); v.Schema.EdgeTypeDropped(row.List.Type) {
+			ok = row.ConsumeList(it)
+			if v.Schema.EdgeTypeDropped(row.List.Type) {
 				continue
 			}
 		case codec.IsCounterKey(row.Key):

@@ -98,9 +98,12 @@ func (u *Unwritten) SetPage(l *graph.ListKey, id edgelist.PageID, page *edgelist
 	if page != nil {
 		v.bytes += page.MemSize()
 	}
-	if invariants.Enabled && (oldestInUse >= version || v.prev != nil && v.prev.version > version) {
-		panic(fmt.Sprintf("bug: version %d of a page of list %v is not the newest; %d is in use",
-			version, *l, oldestInUse))
+	if invariants.Enabled {
+		superseded := v.prev != nil && v.prev.version > version
+		if oldestInUse >= version || superseded {
+			panic(fmt.Sprintf("bug: version %d of a page of list %v is not the newest; %d is in use",
+				version, *l, oldestInUse))
+		}
 	}
 	u.bytes += v.bytes
 	u.markChanged(l)
@@ -124,10 +127,13 @@ func (u *Unwritten) SetPage(l *graph.ListKey, id edgelist.PageID, page *edgelist
 
 // Add makes an edge visible to views whose Position is at least a.Position.
 func (u *Unwritten) Add(a BlindAdd) {
-	if invariants.Enabled && (len(u.adds) > 0 && a.Position <= u.adds[len(u.adds)-1].Position ||
-		u.pages[pagecache.MakeKey(&a.List, edgelist.PageID{})] != nil) {
-		panic(fmt.Sprintf("bug: blind add %d to list %v follows a newer add or an unwritten head page",
-			a.Position, a.List))
+	if invariants.Enabled {
+		outOfOrder := len(u.adds) > 0 && a.Position <= u.adds[len(u.adds)-1].Position
+		hasUnwrittenHead := u.pages[pagecache.MakeKey(&a.List, edgelist.PageID{})] != nil
+		if outOfOrder || hasUnwrittenHead {
+			panic(fmt.Sprintf("bug: blind add %d to list %v follows a newer add or an unwritten head page",
+				a.Position, a.List))
+		}
 	}
 	a.count = u.countAdds(&a.List, a.Position) + 1
 	u.bytes += entryBytes
