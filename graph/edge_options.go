@@ -102,7 +102,9 @@ func (e *edgeDoc) options(path string) (o EdgeOptions, err error) {
 }
 
 func (e *edgeDoc) setOptions(o *EdgeOptions) {
-	e.Labels, e.AllowedLabels, e.TTL = o.Labels, o.AllowedLabels, formatDuration(o.TTL)
+	e.Labels = o.Labels
+	e.AllowedLabels = o.AllowedLabels
+	e.TTL = formatDuration(o.TTL)
 	if o.ConflictWindow != 0 {
 		e.Conflicts = &conflictsDoc{formatDuration(o.ConflictWindow)}
 	}

@@ -150,7 +150,8 @@ func (s *Schema) doc() schemaDoc {
 		}
 		ed.setOptions(&e.EdgeOptions)
 		for _, v := range e.variants {
-			ed.ID, ed.To = append(ed.ID, uint32(v.ID)), append(ed.To, s.VertexTypeName(v.To))
+			ed.ID = append(ed.ID, uint32(v.ID))
+			ed.To = append(ed.To, s.VertexTypeName(v.To))
 		}
 		if e.origin != uint64(e.ID) {
 			ed.Origin = e.origin

@@ -99,7 +99,9 @@ func (s *Schema) assignIdentities(doc *schemaDoc) {
 // instead, because changing a row's type ID would change its hash slot.
 func (s *Schema) Restored(backup *Schema) *Schema {
 	doc := backup.doc()
-	doc.Cluster, doc.Restores, doc.Version = s.cluster, s.Restores+1, max(s.Version, backup.Version)+1
+	doc.Cluster = s.cluster
+	doc.Restores = s.Restores + 1
+	doc.Version = max(s.Version, backup.Version) + 1
 	doc.NamesSince = doc.Version
 	doc.Cutovers = s.restoredCutovers(backup)
 	identities := map[uint64]uint64{} // by origin
@@ -109,10 +111,10 @@ func (s *Schema) Restored(backup *Schema) *Schema {
 	for i := range doc.Edges {
 		e := &doc.Edges[i]
 		identity, ok := identities[backup.edgeByName[e.Name].origin]
-		e.Identity = identity
 		if !ok {
-			e.Identity = doc.newOrigin(e.ID[0])
+			identity = doc.newOrigin(e.ID[0])
 		}
+		e.Identity = identity
 	}
 	return doc.mustBuild()
 }

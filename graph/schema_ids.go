@@ -137,7 +137,10 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 		}
 	}
 	if s.Version > 0 {
-		doc.Version, doc.Restores, doc.NamesSince, doc.Cluster = s.Version+1, s.Restores, s.namesSince, s.cluster
+		doc.Version = s.Version + 1
+		doc.Restores = s.Restores
+		doc.NamesSince = s.namesSince
+		doc.Cluster = s.cluster
 		s.assignIdentities(&doc)
 	}
 	next, err := newSchema(doc)

@@ -132,7 +132,8 @@ func (c shapeChecker) checkMapping(n *yaml.Node, t reflect.Type, path string) er
 	var types []reflect.Type
 	for _, f := range reflect.VisibleFields(t) {
 		if key, _, _ := strings.Cut(f.Tag.Get("yaml"), ","); key != "-" {
-			keys, types = append(keys, key), append(types, f.Type)
+			keys = append(keys, key)
+			types = append(types, f.Type)
 		}
 	}
 	allowed := strings.Join(keys, ", ")

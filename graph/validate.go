@@ -137,7 +137,8 @@ func normalizeMutation(s *Schema, field func(string) string, m *Mutation, now in
 				"symmetric edge type %s cannot connect a vertex to itself", def.Name)
 		}
 		if m.Src > m.Dst {
-			m.Src, m.Dst, m.Conditions = m.Dst, m.Src, slices.Clone(m.Conditions)
+			m.Src, m.Dst = m.Dst, m.Src
+			m.Conditions = slices.Clone(m.Conditions)
 			for i := range m.Conditions {
 				m.Conditions[i].Reverse = !m.Conditions[i].Reverse
 			}

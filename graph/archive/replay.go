@@ -127,8 +127,11 @@ func (r *replayer) selects(rec *codec.Record, late bool) bool {
 
 func (r *replayer) setSchema(encoded []byte) error {
 	s, err := graph.DecodeSchema(encoded)
-	if err != nil || s.Revision() <= r.schema.Revision() || r.omit.selectsSchema(s) {
+	if err != nil {
 		return err
+	}
+	if s.Revision() <= r.schema.Revision() || r.omit.selectsSchema(s) {
+		return nil
 	}
 	r.schema = s
 	return r.forEachShard(func(_ uint32, replica *replica) error {

@@ -103,7 +103,8 @@ func (b *Builder) Add(def *graph.EdgeTypeDef, m *graph.Mutation, origin ...byte)
 	r := extsort.Record{Key: sortKey(def.ForwardList(m.Src), m.Dst), Value: uint64(time), Data: m.Props}
 	inverse := extsort.Record{Key: sortKey(def.InverseList(m.Dst), m.Src), Value: r.Value, Data: m.Props}
 	if def.Labels == graph.ManyLabels { // Only one copy has the origin, so that it is reported once.
-		r.Data, inverse.Data = append(wire.AppendBytes(nil, origin), m.Props...), append([]byte{0}, m.Props...)
+		r.Data = append(wire.AppendBytes(nil, origin), m.Props...)
+		inverse.Data = append([]byte{0}, m.Props...)
 	}
 	if err := b.sorter.Add(r); err != nil {
 		return err
@@ -199,7 +200,7 @@ func (w *listWriter) add(r *extsort.Record) (err error) {
 	}
 	e, _ := w.decode(r)
 	w.key = r.Key
-	w.edge, w.edge.Props = e, append(w.edge.Props[:0], e.Props...)
+	w.setEdge(e)
 	return err
 }
 
@@ -220,13 +221,19 @@ func (w *listWriter) decode(r *extsort.Record) (e edgelist.Edge, origin []byte) 
 func (w *listWriter) merge(r *extsort.Record) error {
 	next, origin := w.decode(r)
 	e, outcome := Merge(&w.def.EdgeOptions, w.edge, next, w.cfg.KeepLast, w.now)
-	w.edge, w.edge.Props = e, append(w.edge.Props[:0], e.Props...)
+	w.setEdge(e)
 	if outcome == graph.Changed {
 		w.written++
 	} else if outcome == graph.RejectedLabels && len(origin) > 0 {
 		return w.cfg.OnLabelLimit(origin)
 	}
 	return nil
+}
+
+// setEdge copies e to w.edge, and reuses the memory of the previous edge's Props.
+func (w *listWriter) setEdge(e edgelist.Edge) {
+	e.Props = append(w.edge.Props[:0], e.Props...)
+	w.edge = e
 }
 
 func (w *listWriter) writeEdge() error {
@@ -313,8 +320,11 @@ func (w *listWriter) finishList(next graph.Slot) error {
 		return err
 	}
 	w.byLabel.Reset()
-	if err := w.pages.Finish(listVersion); err != nil || next == graph.SlotOf(w.parts.list.Vertex) {
+	if err := w.pages.Finish(listVersion); err != nil {
 		return err
+	}
+	if next == graph.SlotOf(w.parts.list.Vertex) {
+		return nil
 	}
 	defer w.expiries.Reset()
 	return w.expiries.Each(func(r *extsort.Record) error { return w.parts.addExpiry(r.Data) })

@@ -32,7 +32,9 @@ type partWriter struct {
 
 func (w *partWriter) startList(l graph.ListKey) error {
 	err := w.advanceTo(graph.SlotOf(l.Vertex))
-	w.list, w.listStart, w.spans = l, len(w.rows), false
+	w.list = l
+	w.listStart = len(w.rows)
+	w.spans = false
 	return err
 }
 
@@ -42,7 +44,9 @@ func (w *partWriter) advanceTo(slot graph.Slot) error {
 		if err := w.emitPart(w.rows, true); err != nil {
 			return err
 		}
-		w.shards, w.index, w.rows = w.shards[1:], 0, w.rows[:0]
+		w.shards = w.shards[1:]
+		w.index = 0
+		w.rows = w.rows[:0]
 	}
 	return nil
 }
@@ -56,7 +60,8 @@ func (w *partWriter) addPage(id edgelist.PageID, value []byte) error {
 		if err := w.emitPart(w.rows[:n], false); err != nil {
 			return err
 		}
-		w.rows, w.listStart = append(w.rows[:0], w.rows[n:]...), 0
+		w.rows = append(w.rows[:0], w.rows[n:]...)
+		w.listStart = 0
 	}
 	w.key = codec.AppendPageKey(w.key[:0], w.list, id)
 	w.row = wire.AppendBytes(wire.AppendBytes(w.row[:0], w.key), value)

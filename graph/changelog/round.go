@@ -100,7 +100,8 @@ func (r *Round) readHeads(ctx context.Context, tick bool) error {
 			return fmt.Errorf("shard %d does not start at slot %d: %w", shard, slot, graph.ErrNotFresh)
 		}
 		r.heads[shard], r.owners = head, r.owners.Merge(head.Owners)
-		owners, slot = append(owners, *own), own.Last+1
+		owners = append(owners, *own)
+		slot = own.Last + 1
 	}
 	var cursors []Cursor
 	for _, c := range r.Cursors {
@@ -124,13 +125,18 @@ func (r *Round) locate(c *Cursor) (shard uint32, end graph.Position, err error) 
 // backups as possible.
 func (r *Round) skipGap(c *Cursor) error {
 	if head := r.head(c); c.Timeline != head.Timeline || c.After > head.Through {
-		c.Timeline, c.After, r.Gap = head.Timeline, 0, true
+		c.Timeline = head.Timeline
+		c.After = 0
+		r.Gap = true
 	}
 	for {
 		shard, end, err := r.locate(c)
 		floor := r.heads[shard].Floor
-		if err != nil || floor <= c.After {
+		if err != nil {
 			return err
+		}
+		if floor <= c.After {
+			return nil
 		}
 		c.After, r.Gap = min(floor, end), true
 	}

@@ -50,8 +50,11 @@ type suspect struct {
 // CheckEdges compares all forward edges with their inverse edges.
 func (c *Comparison) CheckEdges(ctx context.Context) error {
 	buckets, err := c.suspectBuckets(ctx, c.Source.SumEdges)
-	if err != nil || len(buckets) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(buckets) == 0 {
+		return nil
 	}
 	var edges []suspect
 	index := map[graph.EdgeName]int{}

@@ -231,8 +231,11 @@ func (r *DerivedParts) read(ctx context.Context, v *view.View, req DerivedReques
 			return err
 		}
 	}
-	if err := forEachPart(ctx, v, add); err != nil || r.Retry {
+	if err := forEachPart(ctx, v, add); err != nil {
 		return err
+	}
+	if r.Retry {
+		return nil
 	}
 	r.Parts = sums.sorted()
 	return nil

@@ -120,8 +120,11 @@ func (s *scan) verifyRow(ctx context.Context, v *view.View, row *view.StoredRow,
 		s.report.Counters++
 		err = counter.CheckRow(codec.CounterConfig(v.Descriptor), v.Snapshot, slot, row.Key, row.Value, s.reportFault)
 	}
-	if err != nil || s.derived == nil {
+	if err != nil {
 		return err
+	}
+	if s.derived == nil {
+		return nil
 	}
 	if err = forEachPartInRow(ctx, v, row, s.derived.addDerived); errors.Is(err, edgelist.ErrCorrupt) {
 		s.derived = nil

@@ -51,13 +51,16 @@ func maxFloors(a, b []Floor) []Floor {
 			slot = a[0].First
 		}
 		if len(b) > 0 && b[0].First <= slot {
-			slot, posB, b = b[0].First, b[0].Position, b[1:]
+			slot = b[0].First
+			posB = b[0].Position
+			b = b[1:]
 		}
 		if len(a) > 0 && a[0].First == slot {
 			posA, a = a[0].Position, a[1:]
 		}
 		if pos := max(posA, posB); pos != previous {
-			out, previous = append(out, Floor{slot, pos}), pos
+			out = append(out, Floor{slot, pos})
+			previous = pos
 		}
 	}
 	return out

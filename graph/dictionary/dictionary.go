@@ -102,7 +102,8 @@ func (d *Dictionary) AnnotateChanges(ctx context.Context, timeline graph.Timelin
 	var targets []*string
 	add := func(target *string, v graph.Vertex) {
 		if schema.StringIDs(v.Type) {
-			vertices, targets = append(vertices, v), append(targets, target)
+			vertices = append(vertices, v)
+			targets = append(targets, target)
 		}
 	}
 	for i := range changes {
@@ -143,7 +144,8 @@ func fetch[K comparable, V any](keys []K, results []V, wanted func(i int) bool, 
 			distinct, indexOf = make([]K, 0, len(keys)-i), make(map[K]int, len(keys)-i)
 		}
 		if _, seen := indexOf[key]; !seen {
-			indexOf[key], distinct = len(distinct), append(distinct, key)
+			indexOf[key] = len(distinct)
+			distinct = append(distinct, key)
 		}
 	}
 	var values []V

@@ -86,7 +86,8 @@ func (r *operandReader) count(ctx context.Context, operands ...operand) ([]uint6
 	for i := range operands {
 		for _, t := range operands[i].types {
 			q := graph.Lookup{Kind: graph.LookupCount, List: r.variant(&operands[i], t)}
-			lookups, owners = append(lookups, q), append(owners, i)
+			lookups = append(lookups, q)
+			owners = append(owners, i)
 		}
 	}
 	sums := make([]uint64, len(operands))
@@ -99,7 +100,8 @@ func (r *operandReader) count(ctx context.Context, operands ...operand) ([]uint6
 		for i, n := range counts {
 			sums[owners[i]] += uint64(n.Value)
 		}
-		r.tokens, owners = append(r.tokens, token), owners[len(chunk):]
+		r.tokens = append(r.tokens, token)
+		owners = owners[len(chunk):]
 	}
 	return sums, nil
 }
@@ -127,7 +129,8 @@ func (r *operandReader) find(
 		var owners []int
 		for i := range operands {
 			if slices.Contains(operands[i].types, t) {
-				lists, owners = append(lists, r.variant(&operands[i], t)), append(owners, i)
+				lists = append(lists, r.variant(&operands[i], t))
+				owners = append(owners, i)
 			}
 		}
 		if len(lists) == 0 {

@@ -194,8 +194,11 @@ func (s *Set) abandon(id uint32, err error) (corrupt bool) {
 func (s *Set) StartReplica(id uint32, join bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := validateID(id); err != nil || s.Get(id) != nil {
+	if err := validateID(id); err != nil {
 		return err
+	}
+	if s.Get(id) != nil {
+		return nil
 	}
 	err := s.openMachine(id, join)
 	if err == nil {

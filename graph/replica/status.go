@@ -80,7 +80,9 @@ func (r *Replica) status() Status {
 		st.Leader, st.Applied = st.Raft.IsLeader, st.Raft.Applied
 	}
 	if v, err := r.Views.Acquire(); err == nil {
-		st.Position, st.Log, st.Backfills = v.Position, v.ChangeLogSize(), v.BackfillProgress()
+		st.Position = v.Position
+		st.Log = v.ChangeLogSize()
+		st.Backfills = v.BackfillProgress()
 		if v.Descriptor != nil {
 			st.FirstSlot, st.LastSlot = uint16(v.Descriptor.First), uint16(v.Descriptor.Last)
 		}

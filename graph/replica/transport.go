@@ -266,8 +266,11 @@ func (t *Transport) propose(to uint32, cmd []byte) (*shard.Proposal, error) {
 // schema.
 func checkSchemaVersion(r *Replica, cmd []byte) error {
 	required, err := codec.DeliveryVersion(cmd[1:])
-	if err != nil || !r.Views.IsLeader() { // Only the leader checks; a follower's schema may be stale.
+	if err != nil {
 		return err
+	}
+	if !r.Views.IsLeader() { // Only the leader checks; a follower's schema may be stale.
+		return nil
 	}
 	v, err := r.Views.Acquire()
 	if err != nil {

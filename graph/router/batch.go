@@ -70,7 +70,8 @@ func (r *Router) routeItems(
 			}
 			switch {
 			case canRetry(s.err, kind):
-				remaining, err = append(remaining, s.indexes...), s.err
+				remaining = append(remaining, s.indexes...)
+				err = s.err
 			case s.err != nil:
 				r.refreshTimeline(ctx, s.err)
 				return nil, nil, s.err

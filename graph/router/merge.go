@@ -42,7 +42,9 @@ type merger[I, R any] struct {
 type mergedSender[I, R any] func(ctx context.Context, s Service, items []I, results []R, vs []graph.ReadVersion) error
 
 func (m *merger[I, R]) init(r *Router, node string, send mergedSender[I, R]) {
-	m.router, m.node, m.send = r, node, send
+	m.router = r
+	m.node = node
+	m.send = send
 }
 
 // mergedRequest holds the items of several calls.

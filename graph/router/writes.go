@@ -166,7 +166,8 @@ func (b *writeBatch[I, R]) route(
 	pending := allIndexes(len(b.items))
 	var tokens []*graph.Token
 	if first != nil {
-		pending, tokens = b.record(pending, first), append(tokens, firstToken)
+		pending = b.record(pending, first)
+		tokens = append(tokens, firstToken)
 	}
 	slotAt := func(i int) graph.Slot { return b.kind.slot(&b.items[i]) }
 	token, remaining, err := r.routeItems(ctx, permit, pending, tokens, kindWrite, slotAt, b.send)

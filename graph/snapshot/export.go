@@ -124,8 +124,11 @@ func (x *exporter) run(from ExportCursor) error {
 		case x.q.Counters && codec.IsCounterKey(x.out.Next.Row):
 			err = x.readCounters(x.out.Next.Row)
 		}
-		if err != nil || x.out.Next.Neighbor != 0 { // The next page resumes within this list.
+		if err != nil {
 			return err
+		}
+		if x.out.Next.Neighbor != 0 { // The next page resumes within this list.
+			return nil
 		}
 		from.Neighbor = 0
 		isTreePage := isList && len(page) > 0

@@ -210,7 +210,9 @@ func pinView(v *view.View) (*pinnedSnapshot, Info, error) {
 		Received: map[uint32]graph.Position{},
 	}
 	for id, s := range streams {
-		info.Queued[id], info.Trimmed[id], info.Received[id] = s.Last, s.Trimmed, s.Cursor
+		info.Queued[id] = s.Last
+		info.Trimmed[id] = s.Trimmed
+		info.Received[id] = s.Cursor
 	}
 	return p, info, err
 }
@@ -285,8 +287,11 @@ func (p *pinnedSnapshot) readBlock(b *backup.Builder, after []byte) error {
 			}
 			b.Add(it.Key(), value)
 		}
-		if err := it.Error(); err != nil || b.Rows > 0 {
+		if err := it.Error(); err != nil {
 			return err
+		}
+		if b.Rows > 0 {
+			return nil
 		}
 	}
 	return nil

@@ -83,12 +83,14 @@ func (w *jobWorker) run(ctx context.Context) {
 		for _, r := range w.replicas.All() {
 			r.Views.Checkpoint.Expire()
 			n, more := w.step(ctx, r)
-			edges, pending = edges+n, pending || more
+			edges += n
+			pending = pending || more
 		}
 		maps.DeleteFunc(w.waits, func(_ jobID, wait *jobWait) bool { return wait.pass != w.pass })
 		delay := jobIdleInterval
-		switch elapsed := time.Since(start); {
+		switch {
 		case edges > 0:
+			elapsed := time.Since(start)
 			// Stay below the rate limit, and work at most half of the time.
 			delay = max(elapsed, time.Duration(edges)*time.Second/time.Duration(w.edgesPerSecond)-elapsed)
 		case pending:

@@ -128,7 +128,9 @@ func (r *Reader) newReadTxn(opts graph.ReadOptions, firstPage *graph.Token) (*re
 	if !ok {
 		tx = &readTxn{viewIndex: new([graph.MaxShards]uint16)}
 	}
-	tx.reader, tx.level, tx.observed.Timeline = r, opts.Level, timeline
+	tx.reader = r
+	tx.level = opts.Level
+	tx.observed.Timeline = timeline
 	for _, t := range [...]*graph.Token{opts.Token, firstPage} {
 		if t == nil {
 			continue

@@ -114,7 +114,9 @@ func (tx *readTxn) lookupMetrics(
 		if err != nil {
 			return err
 		}
-		results[i].Found, results[i].Value, results[i].Time = c.Exists, c.Value, c.ExpireAt
+		results[i].Found = c.Exists
+		results[i].Value = c.Value
+		results[i].Time = c.ExpireAt
 	}
 	return nil
 }

@@ -77,7 +77,8 @@ func (tx *readTxn) openVariants(
 		if part.List, err = withLabel(part.List, label); err != nil {
 			return nil, 0, v.ListError(err, key)
 		}
-		parts, total = append(parts, part), total+part.List.Count()
+		parts = append(parts, part)
+		total += part.List.Count()
 	}
 	return parts, total, nil
 }
@@ -192,7 +193,8 @@ func (tx *readTxn) readRun(
 			return ctx.Err()
 		}
 		e := it.Edge()
-		run.Neighbors, run.Times = append(run.Neighbors, e.Neighbor), append(run.Times, e.Time)
+		run.Neighbors = append(run.Neighbors, e.Neighbor)
+		run.Times = append(run.Times, e.Time)
 		if len(parts) > 1 {
 			run.NeighborTypes = append(run.NeighborTypes, graph.VertexType(it.Tag()))
 		}
@@ -228,7 +230,8 @@ func findNeighbors(ctx context.Context, found *graph.FoundNeighbors, list *edgel
 			return err
 		}
 		if ok {
-			found.Indexes, found.Times = append(found.Indexes, uint32(i)), append(found.Times, t)
+			found.Indexes = append(found.Indexes, uint32(i))
+			found.Times = append(found.Times, t)
 		}
 	}
 	return nil

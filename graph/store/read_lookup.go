@@ -120,7 +120,9 @@ func (tx *readTxn) lookupKeyedCounter(
 		return err
 	}
 	c, err := tx.readCounter(ctx, &ref)
-	result.Found, result.Value, result.Time = c.Exists, c.Value, c.ExpireAt
+	result.Found = c.Exists
+	result.Value = c.Value
+	result.Time = c.ExpireAt
 	return err
 }
 

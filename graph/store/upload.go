@@ -190,8 +190,11 @@ func (u *Uploader) decide(ctx context.Context, first *graph.UploadShard) error {
 func (u *Uploader) Abort(ctx context.Context, id graph.UploadID) error {
 	shards, err := u.Status(ctx, id.Kind)
 	knows := func(s graph.UploadShard) bool { return s.ID == id.ID || s.LastCommitted == id.ID }
-	if err != nil || !slices.ContainsFunc(shards, knows) {
+	if err != nil {
 		return err
+	}
+	if !slices.ContainsFunc(shards, knows) {
+		return nil
 	}
 	first := &shards[0]
 	if err := u.step(ctx, first, uploadCommand(codec.UploadOpAbort, id)); err != nil {

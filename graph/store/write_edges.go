@@ -221,7 +221,8 @@ func (p *pendingWrite) recordResult(b *shardBatch, effects []codec.MutationEffec
 
 // rejection returns the error for mutation i, or nil if the shard accepted it.
 func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffect) error {
-	switch m := &p.mutations[i]; effect.Outcome {
+	m := &p.mutations[i]
+	switch effect.Outcome {
 	case graph.RejectedDeleting:
 		return graph.ErrDeleting
 	case graph.RejectedHidden:

@@ -20,7 +20,9 @@ func IncrBy(
 ) ([]graph.EditResult, *graph.Token, error) {
 	es = slices.Clone(es)
 	for i := range es {
-		es[i].Kind, es[i].ID.Request, es[i].ID.Ordinal = counter.Add, requestID, uint32(i)
+		es[i].Kind = counter.Add
+		es[i].ID.Request = requestID
+		es[i].ID.Ordinal = uint32(i)
 	}
 	results, err := to.EditCounters(ctx, es)
 	token, tokenErr := graph.EditsToken(es, results)

@@ -276,7 +276,8 @@ func (n *Node) Mutate(ms ...graph.Mutation) []graph.MutationResult {
 	var again []graph.Mutation
 	for i, r := range res {
 		if r.Outcome == graph.Failed && errors.Is(r.Err, shard.ErrBusy) {
-			rejected, again = append(rejected, i), append(again, ms[i])
+			rejected = append(rejected, i)
+			again = append(again, ms[i])
 		} else {
 			graphtest.Must(n.T, r.Err)
 		}

@@ -26,7 +26,9 @@ type RandomGraph struct {
 func NewRandomGraph(t *testing.T, mutations int, seed int64) *RandomGraph {
 	t.Helper()
 	small := edgelist.DefaultOptions()
-	small.SplitEntries, small.MaxChildren, small.MaxDeltas = 8, 5, 4
+	small.SplitEntries = 8
+	small.MaxChildren = 5
+	small.MaxDeltas = 4
 	g := &RandomGraph{
 		Pair:  NewPair(t, func(_ int, c *store.Config) { c.Lists = small }),
 		Model: graphtest.Model{}, Rand: rand.New(rand.NewSource(seed)),
@@ -81,7 +83,9 @@ func (s partialReader) ReadLists(
 	token, err := s.Service.ReadLists(ctx, ro, reads[:n], runs[:n])
 	if last := &runs[n-1]; len(last.Neighbors) > 1 {
 		k := 1 + s.rng.Intn(len(last.Neighbors)-1)
-		last.Neighbors, last.Times, last.More = last.Neighbors[:k], last.Times[:k], true
+		last.Neighbors = last.Neighbors[:k]
+		last.Times = last.Times[:k]
+		last.More = true
 	}
 	return token, err
 }

@@ -97,7 +97,8 @@ func (f *feed) run(ctx context.Context) {
 func (f *feed) update(b *changeBatch, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.err = err; err == nil {
+	f.err = err
+	if err == nil {
 		f.dropTrimmed(b.Floor)
 	}
 	switch {
@@ -105,11 +106,14 @@ func (f *feed) update(b *changeBatch, err error) {
 	case !f.started:
 		f.started, f.head = true, b.Through
 	case b.Floor > f.head: // Unread changes were trimmed; subscribers get a TrimmedError.
-		f.head, f.batches, f.size = max(b.Floor, b.Through), nil, 0
+		f.head = max(b.Floor, b.Through)
+		f.batches = nil
+		f.size = 0
 	case b.Through > f.head:
 		f.head = b.Through
 		f.batches = append(f.batches, b)
-		for f.size += b.size; f.size > feedBufferBytes && len(f.batches) > 1; {
+		f.size += b.size
+		for f.size > feedBufferBytes && len(f.batches) > 1 {
 			f.dropOldest()
 		}
 	default:

@@ -226,7 +226,8 @@ func (w *watch) coalesce(ctx context.Context, to *Batch, d time.Duration) {
 		select {
 		case p := <-w.updates:
 			w.advance(ctx, p)
-			to.Changes, to.Converted = append(to.Changes, p.Changes...), append(to.Converted, p.Converted...)
+			to.Changes = append(to.Changes, p.Changes...)
+			to.Converted = append(to.Converted, p.Converted...)
 		case <-end.C:
 			return
 		case <-ctx.Done():

@@ -293,7 +293,9 @@ func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 		}
 		return d.Varint()
 	}
-	e.Value, e.Bounds.Min, e.Bounds.Max = d.Varint(), optional(editHasMin), optional(editHasMax)
+	e.Value = d.Varint()
+	e.Bounds.Min = optional(editHasMin)
+	e.Bounds.Max = optional(editHasMax)
 	e.ExpireAt = optional(editHasExpiry)
 	e.Bounds.HasMin, e.Bounds.HasMax = flags&editHasMin != 0, flags&editHasMax != 0
 	e.KeepExpiry, e.RejectPastExpiry = flags&editKeepExpiry != 0, flags&editRejectPastExpiry != 0
@@ -341,6 +343,9 @@ func DecodeEditEffect(b []byte) (e EditEffect, err error) {
 	flags := decodeFlags(&d, "saved result of a counter edit", editEffectFlagsEnd-1)
 	e.Changed = flags&editEffectChanged != 0
 	e.Before.Exists = flags&editEffectExisted != 0
-	e.Value, e.Before.Value, e.Before.ExpireAt, e.QuotaResetAt = d.Varint(), d.Varint(), d.Varint(), d.Varint()
+	e.Value = d.Varint()
+	e.Before.Value = d.Varint()
+	e.Before.ExpireAt = d.Varint()
+	e.QuotaResetAt = d.Varint()
 	return e, d.Finish()
 }

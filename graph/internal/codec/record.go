@@ -436,22 +436,35 @@ func changeOf(r *Record) (graph.Change, error) {
 			RecAdd: graph.EdgeAdded, RecDelete: graph.EdgeDeleted, RecUpdate: graph.EdgeUpdated,
 		}[r.Kind]
 		c.Edge, c.OldTime = edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time, Props: r.Props}, r.OldTime
-		c.OldProps, c.Expired, c.ByJob = r.OldProps, r.Expired, r.ByJob
+		c.OldProps = r.OldProps
+		c.Expired = r.Expired
+		c.ByJob = r.ByJob
 		if r.Kind == RecDelete {
 			c.Edge.Props, c.OldProps = nil, r.Props
 		}
 	case RecSync:
-		c.Kind, c.Repair, c.Edge = graph.EdgeDeleted, true, edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time}
+		c.Kind = graph.EdgeDeleted
+		c.Repair = true
+		c.Edge = edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time}
 		if r.Bits == SyncVisible {
-			c.Kind, c.Edge.Props, c.OldTime, c.OldProps = graph.EdgeUpdated, r.Props, r.Time, r.Props
+			c.Kind = graph.EdgeUpdated
+			c.Edge.Props = r.Props
+			c.OldTime = r.Time
+			c.OldProps = r.Props
 		}
 	case RecRepaired:
 		c.Kind, c.Edge = graph.ListRepaired, edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time}
 	case RecCounter:
 		c.Kind, c.Counter = graph.CounterChanged, graph.CounterRef{Vertex: r.List.Vertex, Metric: r.Metric, Key: r.Key}
-		c.Slot, c.Value, c.Delta, c.Deleted, c.ExpireAt = c.Counter.Slot(), r.Value, r.Delta, r.Deleted, r.ExpireAt
+		c.Slot = c.Counter.Slot()
+		c.Value = r.Value
+		c.Delta = r.Delta
+		c.Deleted = r.Deleted
+		c.ExpireAt = r.ExpireAt
 	case RecSplit:
-		c.Kind, c.Child, c.Slot = graph.SlotsMoved, uint32(r.Value>>16), graph.Slot(r.Value&0xffff)
+		c.Kind = graph.SlotsMoved
+		c.Child = uint32(r.Value >> 16)
+		c.Slot = graph.Slot(r.Value & 0xffff)
 	default:
 		return c, kv.Corruptionf("change %d has unexpected record kind %d", r.Position, r.Kind)
 	}

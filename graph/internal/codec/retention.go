@@ -129,7 +129,8 @@ func share(used, limit uint64) float64 {
 // one is due and drops those outside the retention limits. It reports whether r.Marks changed.
 func (r *LogRetention) Advance(pos graph.Position, now int64) (changed bool) {
 	if r.isMarkDue(pos, now) {
-		r.Marks, changed = append(r.Marks, LogMark{pos, now, r.Written}), true
+		r.Marks = append(r.Marks, LogMark{pos, now, r.Written})
+		changed = true
 	}
 	for len(r.Marks) > 1 && r.exceedsBounds(r.Marks[1], pos, now) {
 		r.Marks, changed = r.Marks[1:], true

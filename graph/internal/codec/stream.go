@@ -147,8 +147,11 @@ func ForEachDelivery(b []byte, fn func(*Delivery) error) error {
 		if d.Err != nil {
 			return d.Err
 		}
-		if err := fn(v); err != nil || len(d.Rest) == 0 {
+		if err := fn(v); err != nil {
 			return err
+		}
+		if len(d.Rest) == 0 {
+			return nil
 		}
 	}
 }

@@ -187,7 +187,8 @@ func (fs *Set) AddIfAbsent(l *graph.ListKey, neighbor uint64) bool {
 		due = s.reads >= scanAfterReads
 	}
 	if due && !s.busy {
-		s.busy, fs.due = true, append(fs.due, s)
+		s.busy = true
+		fs.due = append(fs.due, s)
 	}
 	if !s.active.lacks(l, neighbor) {
 		return false
@@ -232,7 +233,8 @@ func (fs *Set) Build(edges uint64) {
 			continue // The slot was discarded.
 		}
 		if words := fs.start(s, int(min(edges/uint64(fs.owned), math.MaxInt32))); words > 0 {
-			fs.scans, fs.scanWords = append(fs.scans, s), fs.scanWords+words
+			fs.scans = append(fs.scans, s)
+			fs.scanWords += words
 			s.words = words
 			if len(fs.scans) == 1 {
 				go fs.scanAll()

@@ -69,7 +69,9 @@ func EditCommand(requestID string, es ...graph.CounterEdit) []byte {
 	es = slices.Clone(es)
 	indexes := make([]int, len(es))
 	for i := range indexes {
-		indexes[i], es[i].ID.Request, es[i].ID.Ordinal = i, requestID, uint32(i)
+		indexes[i] = i
+		es[i].ID.Request = requestID
+		es[i].ID.Ordinal = uint32(i)
 	}
 	return codec.EncodeEdits(es, indexes)
 }

@@ -43,7 +43,9 @@ func (b *backlog) add(last graph.Position, size int, now time.Time) {
 	b.bytes += size
 	if n := len(b.groups); n > 0 {
 		if g := &b.groups[n-1]; now.Sub(g.at) < groupInterval && g.bytes+size <= maxGroupBytes {
-			g.last, g.bytes, g.rows = last, g.bytes+size, g.rows+1
+			g.last = last
+			g.bytes += size
+			g.rows++
 			return
 		}
 	}

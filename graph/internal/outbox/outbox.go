@@ -41,7 +41,10 @@ func New(views *view.Publisher, sender *Sender) *Outbox {
 func (o *Outbox) Start(epoch codec.Epoch, streams []*codec.Stream) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.running, o.epoch, o.lastTrim, o.lastEnd = true, epoch, codec.Trim{}, 0
+	o.running = true
+	o.epoch = epoch
+	o.lastTrim = codec.Trim{}
+	o.lastEnd = 0
 	for _, st := range streams {
 		if st.Last > 0 {
 			// A write from an earlier term may still be about to wait, and its destination may have
@@ -102,7 +105,9 @@ func (o *Outbox) reload(st *codec.Stream, routesVersion uint64) {
 		s := o.ensureStream(st)
 		s.dest.mu.Lock()
 		defer s.dest.mu.Unlock()
-		s.reroutedUpTo, s.routesVersion, s.lastSlot = st.Last, routesVersion, o.lastSlotOf(st.Remote)
+		s.reroutedUpTo = st.Last
+		s.routesVersion = routesVersion
+		s.lastSlot = o.lastSlotOf(st.Remote)
 		s.reload(st)
 	}
 }

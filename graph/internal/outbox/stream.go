@@ -94,7 +94,9 @@ func (s *Stream) reload(st *codec.Stream) {
 func (s *Stream) rewind() {
 	s.attempt++
 	s.inflight = nil
-	s.sent, s.loaded, s.awaitsResult = s.acked, s.acked, false
+	s.sent = s.acked
+	s.loaded = s.acked
+	s.awaitsResult = false
 	s.queue.removeUpTo(math.MaxUint64)
 	s.changed.notify()
 }
@@ -124,7 +126,8 @@ func (s *Stream) advance() {
 	switch {
 	case s.ready || s.paused || s.stopped:
 	case s.canSend():
-		s.ready, s.dest.ready = true, append(s.dest.ready, s)
+		s.ready = true
+		s.dest.ready = append(s.dest.ready, s)
 	case s.loaded < s.last && s.queue.bytes < MaxQueueBytes:
 		s.pauseUntil(time.Time{})
 	}
@@ -139,7 +142,9 @@ func (s *Stream) appendDelivery(cmd []byte, schemaVersion uint64, featureLevel u
 	}
 	for size := len(cmd); s.queue.hasUnsent() && size < MaxDeliveryBytes; {
 		r := s.queue.takeUnsent()
-		d.Rows, s.sent, size = append(d.Rows, r.records), r.last, size+len(r.records)
+		d.Rows = append(d.Rows, r.records)
+		s.sent = r.last
+		size += len(r.records)
 	}
 	if len(d.Rows) == 0 { // An empty delivery advances or queries the receiver's position.
 		s.sent = max(s.sent, min(s.reach, s.loaded))
@@ -194,7 +199,9 @@ func (s *Stream) ack(cursor graph.Position, now time.Time) {
 	if cursor <= s.acked {
 		return
 	}
-	s.acked, s.sent, s.loaded = cursor, max(s.sent, cursor), max(s.loaded, cursor)
+	s.acked = cursor
+	s.sent = max(s.sent, cursor)
+	s.loaded = max(s.loaded, cursor)
 	s.progress.restart(now)
 	s.backlog.removeUpTo(cursor)
 	s.queue.removeUpTo(cursor)

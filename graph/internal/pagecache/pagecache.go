@@ -176,7 +176,9 @@ func (c *Cache) get(k Key, version Version, markRead bool) (page *edgelist.Page,
 	n := 0
 	p, hash := c.lockPartition(k)
 	if e, ok := p.get(k, hash, markRead, c.partitionLimit()); ok && Visible(e.version, version) {
-		page, n, known = e.page, copy(buf[:], e.encoded), true
+		page = e.page
+		n = copy(buf[:], e.encoded)
+		known = true
 	} else {
 		known = k.isHead() && c.isAbsent(k, version)
 	}

@@ -92,7 +92,8 @@ func (s *segment) put(hash uint32, e *entry) {
 	if e.page != nil {
 		i, ok := pop(&s.freePages)
 		if !ok {
-			i, s.pages = uint32(len(s.pages)), append(s.pages, nil)
+			i = uint32(len(s.pages))
+			s.pages = append(s.pages, nil)
 		}
 		s.pages[i], form = e.page, decodedFlag+i
 		s.size += e.page.MemSize()
@@ -126,7 +127,8 @@ func (s *segment) allocate(units int) uint32 {
 	}
 	last, n := len(s.chunks)-1, units*unitBytes
 	if last < 0 || len(s.chunks[last])+n > chunkUnits*unitBytes {
-		last, s.chunks = last+1, append(s.chunks, make([]byte, 0, chunkUnits*unitBytes))
+		last++
+		s.chunks = append(s.chunks, make([]byte, 0, chunkUnits*unitBytes))
 	}
 	used := len(s.chunks[last])
 	s.chunks[last] = s.chunks[last][:used+n]
@@ -140,7 +142,8 @@ func (s *segment) release(addr uint32) {
 	if form >= decodedFlag {
 		i := form - decodedFlag
 		s.size -= s.pages[i].MemSize()
-		s.pages[i], s.freePages = nil, append(s.freePages, i)
+		s.pages[i] = nil
+		s.freePages = append(s.freePages, i)
 	} else {
 		units = recordUnits(int(form))
 	}

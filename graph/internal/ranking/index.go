@@ -97,7 +97,9 @@ func (x *index) evict(src source, s *slot) error {
 			if err != nil {
 				return err
 			}
-			e.Count, e.exact, s.credit = n, true, s.credit-rowsPerCount
+			e.Count = n
+			e.exact = true
+			s.credit -= rowsPerCount
 		}
 		if e.Compare(s.rest) < 0 {
 			s.rest, s.inflated = e.RankedVertex, !e.exact
@@ -147,7 +149,8 @@ func (x *index) sort(src source) error {
 			return err
 		}
 		for j := range s.entries {
-			s.entries[j].slot, queue = uint16(i), append(queue, &s.entries[j])
+			s.entries[j].slot = uint16(i)
+			queue = append(queue, &s.entries[j])
 		}
 	}
 	heap.Init(&queue)

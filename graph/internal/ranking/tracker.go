@@ -64,7 +64,9 @@ func (t *tracker) advance(
 				t.slots[i] = slot{}
 			}
 		}
-		t.Position, t.slots, t.sorted = v.Position, t.slots[:size], false
+		t.Position = v.Position
+		t.slots = t.slots[:size]
+		t.sorted = false
 	}
 	for t.Position < v.Position {
 		rows, through, err := v.ChangeRows(ctx, t.Position)
@@ -129,7 +131,8 @@ func (t *tracker) checkpoint() []byte {
 				rest = e.RankedVertex
 			}
 		}
-		if saved.Rest.Count = rest.Count; rest.Count == t.cutoff.Count && rest.ID >= t.cutoff.ID {
+		saved.Rest.Count = rest.Count
+		if rest.Count == t.cutoff.Count && rest.ID >= t.cutoff.ID {
 			saved.Rest = t.cutoff
 		}
 		c.Slots = append(c.Slots, saved)

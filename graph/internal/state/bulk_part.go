@@ -25,7 +25,9 @@ func (bl *bulkLoader) decodePart(content []byte) (rows []kv.Row, totals codec.To
 	err = backup.EachRow(content, func(key, value []byte) error {
 		l, page, ok := codec.ParseListKey(key)
 		if x, isExpiry := codec.ParseEdgeExpiryKey(key); isExpiry {
-			l, page, ok = x.List, nil, x.Time > 0 && len(value) == 0 && bytes.Equal(key, x.Key())
+			l = x.List
+			page = nil
+			ok = x.Time > 0 && len(value) == 0 && bytes.Equal(key, x.Key())
 		}
 		if !ok || !bl.accepts(l, graph.Slot(binary.BigEndian.Uint16(key))) {
 			return fmt.Errorf("key %x does not belong to this shard and edge type", key)

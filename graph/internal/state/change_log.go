@@ -40,7 +40,10 @@ func (l *changeLog) load() (found bool, err error) {
 	if err := loadRow(l.rows, codec.LocalMeta, &meta, codec.DecodeMeta); err != nil || meta == nil {
 		return false, err
 	}
-	l.timeline, l.pos, l.floor, l.storedFloor = meta.Timeline, meta.Position, meta.ChangeFloor, meta.ChangeFloor
+	l.timeline = meta.Timeline
+	l.pos = meta.Position
+	l.floor = meta.ChangeFloor
+	l.storedFloor = meta.ChangeFloor
 	l.clock = edgeClock{last: meta.EdgeTime, rewoundFrom: meta.RewoundFrom}
 	err = loadRow(l.rows, codec.LocalRetention, &l.retention, codec.DecodeLogRetention)
 	l.retention.Written = meta.ChangeBytes
@@ -65,8 +68,11 @@ func (l *changeLog) write(b kv.Batch) error {
 		l.retentionDirty = false
 		rows = append(rows, l.rows.row(codec.LocalRetention, l.retention.Encode()))
 	}
-	if err := setRows(b, rows); err != nil || l.floor == l.storedFloor {
+	if err := setRows(b, rows); err != nil {
 		return err
+	}
+	if l.floor == l.storedFloor {
+		return nil
 	}
 	// The span excludes earlier trims, because the cost of overlapping range deletions is quadratic.
 	trimmed := kv.Span{Lower: l.key(l.storedFloor + 1), Upper: l.key(l.floor + 1)}

@@ -105,8 +105,11 @@ func (ew *edgeWriter) resolveInverseConflict(rec *codec.Record) error {
 		return nil
 	}
 	deleted, err := ew.tombstone(rec.List, codec.AllNeighbors)
-	if err != nil || deleted < rec.Time {
+	if err != nil {
 		return err
+	}
+	if deleted < rec.Time {
+		return nil
 	}
 	return ew.request(deleteRequest(codec.DeleteUpToTime, deleted), rec.List, rec.Neighbor)
 }

@@ -116,8 +116,11 @@ func (dc *derivedCounters) addToOwners(d *graph.Derived, v graph.Vertex, delta i
 	s := summand{d, v}
 	if _, ok := dc.unsent[s]; !ok {
 		owners, err := dc.lists.count(s.owners())
-		if err != nil || owners == 0 {
+		if err != nil {
 			return err
+		}
+		if owners == 0 {
+			return nil
 		}
 		dc.work.charge(min(int(owners), dc.work.owners) * seekWork)
 		dc.unsentOrder = append(dc.unsentOrder, s)

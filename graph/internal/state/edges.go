@@ -141,9 +141,13 @@ func (ew *edgeWriter) logRecord(rec *codec.Record) graph.Position {
 
 // sendInverse passes a change of a forward edge to the shard of its inverse edge.
 func (ew *edgeWriter) sendInverse(f forwardEdge, rec codec.Record) error {
-	rec.List, rec.Neighbor, rec.OldProps = f.inverseList(), f.src, nil
+	rec.List = f.inverseList()
+	rec.Neighbor = f.src
+	rec.OldProps = nil
 	if rec.Kind == codec.RecDelete {
-		rec.Props, rec.Expired, rec.ByJob = nil, false, false
+		rec.Props = nil
+		rec.Expired = false
+		rec.ByJob = false
 	}
 	shard, local := ew.meta.shardOf(rec.List.Vertex)
 	if local {
@@ -161,8 +165,11 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 	case rec.Kind == codec.RecSync:
 		return ew.lists.tolerate(rec.List, ew.syncInverse(rec))
 	case rec.Kind >= codec.RecHide:
-		if err := ew.lists.tolerate(rec.List, ew.moveInverse(rec)); err != nil || rec.Kind == codec.RecDeleteHidden {
+		if err := ew.lists.tolerate(rec.List, ew.moveInverse(rec)); err != nil {
 			return err
+		}
+		if rec.Kind == codec.RecDeleteHidden {
+			return nil
 		}
 		return ew.enforceMark(rec)
 	case !ew.meta.recoveries.Unverified && ew.lists.canAddBlind(rec):
@@ -170,8 +177,11 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 	default:
 		matched, err := ew.writeInverse(rec)
 		if err == nil && !matched {
-			if err := ew.repairMismatch(rec); err != nil || rec.Kind != codec.RecAdd {
+			if err := ew.repairMismatch(rec); err != nil {
 				return err
+			}
+			if rec.Kind != codec.RecAdd {
+				return nil
 			}
 			return ew.resolveInverseConflict(rec)
 		}
@@ -185,8 +195,11 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 		}
 	}
 	err := ew.derived.edgeChanged(rec.List, rec.Neighbor, visibleDelta(rec.Kind))
-	if err != nil || rec.Kind != codec.RecAdd {
+	if err != nil {
 		return err
+	}
+	if rec.Kind != codec.RecAdd {
+		return nil
 	}
 	if err := ew.enforceMark(rec); err != nil {
 		return err

@@ -265,7 +265,9 @@ func (ew *edgeWriter) request(rec codec.Record, l graph.ListKey, src uint64) err
 		return nil
 	}
 	def, _ := ew.meta.schema.EdgeTypeByID(l.Type)
-	rec.Position, rec.List, rec.Neighbor = ew.log.reserve(), def.ForwardList(src), l.Vertex.ID
+	rec.Position = ew.log.reserve()
+	rec.List = def.ForwardList(src)
+	rec.Neighbor = l.Vertex.ID
 	if mark, ok := ew.marks.byVertex[l.Vertex]; ok {
 		mark.LastRequest = rec.Position
 		ew.marks.set(l.Vertex, mark)

@@ -134,7 +134,9 @@ func (jr *jobRunner) clearFutureEdges(v graph.Vertex, mark *codec.Mark) error {
 			if err := jr.processEdge(l, e.ID, deleteRequest(codec.DeleteAtTime, e.Time)); err != nil {
 				return err
 			}
-			remaining, mark.Done, mark.LastRequest = remaining-1, mark.Done+1, jr.log.pos
+			remaining--
+			mark.Done++
+			mark.LastRequest = jr.log.pos
 		}
 	}
 	return nil

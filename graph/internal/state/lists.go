@@ -219,7 +219,8 @@ func (ls *listSet) publish(version uint64) error {
 		l.touched = false
 		err := l.w.Publish(func(id edgelist.PageID, p *edgelist.Page) {
 			if id == (edgelist.PageID{}) {
-				ls.headBytes, l.headBytes = ls.headBytes-l.headBytes, 0
+				ls.headBytes -= l.headBytes
+				l.headBytes = 0
 			}
 			ls.unwritten.SetPage(&l.key, id, p, version, oldest)
 		})

@@ -109,7 +109,9 @@ func (ew *edgeWriter) sendSync(f forwardEdge) error {
 	if err != nil {
 		return err
 	}
-	rec.List, rec.Neighbor, rec.Time = f.list(), f.dst, e.Time
+	rec.List = f.list()
+	rec.Neighbor = f.dst
+	rec.Time = e.Time
 	rec.Position = ew.log.append(graph.SlotOf(rec.List.Vertex), rec)
 	return ew.sendInverse(f, rec)
 }

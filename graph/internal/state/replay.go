@@ -168,7 +168,9 @@ func (m *Machine) RestartJobs(unhidden []graph.Vertex) error {
 		default:
 			continue
 		}
-		mark.Scanned, mark.Cursor, mark.Done = false, codec.JobCursor{}, 0
+		mark.Scanned = false
+		mark.Cursor = codec.JobCursor{}
+		mark.Done = 0
 		m.marks.set(v, mark)
 	}
 	return m.Commit()

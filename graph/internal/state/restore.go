@@ -102,13 +102,17 @@ func (m restorer) commitStep() error {
 		if err := m.adoptRow(&row); err != nil {
 			return fmt.Errorf("restored row %x: %w", row.Key, err)
 		}
-		rows, size = append(rows, row), size+len(row.Key)+len(value)
+		rows = append(rows, row)
+		size += len(row.Key) + len(value)
 	}
 	if err := it.Error(); err != nil {
 		return err
 	}
-	if err := r.install(rows); err != nil || more {
+	if err := r.install(rows); err != nil {
 		return err
+	}
+	if more {
+		return nil
 	}
 	return m.startNewTimeline()
 }

@@ -129,6 +129,8 @@ func (r *restoreState) write(b kv.Batch) (err error) {
 		err = cmp.Or(err, b.DeleteRange(span))
 	}
 	err = cmp.Or(err, setRows(b, append(r.unwritten, r.rows.row(codec.LocalRestore, r.Encode()))))
-	r.deletes, r.unwritten, r.dirty = nil, nil, false
+	r.deletes = nil
+	r.unwritten = nil
+	r.dirty = false
 	return err
 }

@@ -73,7 +73,9 @@ func (ss *streamSet) load() error {
 	stored, err := codec.ReadStreams(ss.rows.store, ss.rows.shard)
 	for remote, state := range stored { // any order: the streams are independent
 		s := ss.get(remote)
-		s.Stream, s.received, ss.received = *state, true, append(ss.received, s)
+		s.Stream = *state
+		s.received = true
+		ss.received = append(ss.received, s)
 	}
 	return err
 }
@@ -104,7 +106,8 @@ func (ss *streamSet) discard() { *ss = streamSet{rows: ss.rows} }
 
 func (ss *streamSet) markDirty(s *stream) {
 	if !s.dirty {
-		s.dirty, ss.dirty = true, append(ss.dirty, s)
+		s.dirty = true
+		ss.dirty = append(ss.dirty, s)
 	}
 }
 
@@ -112,7 +115,8 @@ func (ss *streamSet) setCursor(s *stream, pos graph.Position) {
 	s.Cursor, s.HasCursor = pos, true
 	ss.markDirty(s)
 	if !s.received {
-		s.received, ss.received = true, append(ss.received, s)
+		s.received = true
+		ss.received = append(ss.received, s)
 	}
 }
 
@@ -120,7 +124,9 @@ func (ss *streamSet) setCursor(s *stream, pos graph.Position) {
 // receiving shard is then advanced to pos even if no record has that number.
 func (ss *streamSet) extendTo(remote uint32, pos graph.Position) *stream {
 	s := ss.get(remote)
-	s.Last, s.Reach, ss.rerouted = pos, pos, append(ss.rerouted, s)
+	s.Last = pos
+	s.Reach = pos
+	ss.rerouted = append(ss.rerouted, s)
 	ss.markDirty(s)
 	return s
 }
@@ -292,7 +298,11 @@ func (ss *streamSet) write(b kv.Batch) error {
 		}
 	}
 	err = cmp.Or(err, ss.writeRows(b, ss.moved), ss.writeRows(b, ss.spilled))
-	ss.dirty, ss.shared, ss.spilled, ss.moved, ss.deletes = ss.dirty[:0], nil, nil, nil, nil
+	ss.dirty = ss.dirty[:0]
+	ss.shared = nil
+	ss.spilled = nil
+	ss.moved = nil
+	ss.deletes = nil
 	return err
 }
 
@@ -302,7 +312,8 @@ func (ss *streamSet) writeStreamRow(b kv.Batch, remote uint32) error {
 	states := make([]*codec.Stream, 0, codec.StreamsPerRow)
 	for i := range uint32(codec.StreamsPerRow) {
 		if s := ss.streams[remote-remote%codec.StreamsPerRow+i]; s != nil {
-			s.dirty, states = false, append(states, &s.Stream)
+			s.dirty = false
+			states = append(states, &s.Stream)
 		}
 	}
 	return b.Set(codec.StreamKey(nil, ss.rows.shard, remote), codec.EncodeStreams(states...))

@@ -141,7 +141,9 @@ func (u *upload) stageOnce(id uint64, part *graph.UploadPart, target uploadTarge
 	if rejected, err = target.stage(part.Rows); rejected != "" {
 		return fmt.Sprintf("part %d: %s", part.Index, rejected), nil
 	}
-	u.Parts, u.Digest, u.dirty = u.Parts+1, part.Digest, true
+	u.Parts++
+	u.Digest = part.Digest
+	u.dirty = true
 	if part.Last {
 		u.Phase = graph.UploadStaged
 	}

@@ -22,7 +22,9 @@ func (s *Checkpoint) pin(id uint64, v *View) {
 	s.release()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.id, s.view, s.pinnedAt = id, v, time.Now()
+	s.id = id
+	s.view = v
+	s.pinnedAt = time.Now()
 }
 
 // Take returns the view pinned under id, or nil. The caller must release it.

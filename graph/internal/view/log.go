@@ -46,7 +46,9 @@ func (v *View) ChangeRows(
 ) (rows [][]byte, through graph.Position, err error) {
 	size := 0
 	add := func(row []byte, last graph.Position) (more bool, err error) {
-		rows, size, after = append(rows, slices.Clone(row)), size+len(row), last
+		rows = append(rows, slices.Clone(row))
+		size += len(row)
+		after = last
 		return size < graph.MaxChangeBytes, ctx.Err()
 	}
 	if after < v.Snapshot.position {

@@ -192,7 +192,9 @@ func (p *Publisher) OldestOverlay() uint64 {
 }
 
 func (p *Publisher) install(v *View, checkpoint uint64) {
-	v.publisher, v.Shard, v.cacheVersion = p, p.shard, p.CacheVersion()
+	v.publisher = p
+	v.Shard = p.shard
+	v.cacheVersion = p.CacheVersion()
 	if invariants.Enabled {
 		p.assertNext(v)
 	}

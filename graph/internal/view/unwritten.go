@@ -169,7 +169,8 @@ func (u *Unwritten) AppendAdds(
 	start := len(dst)
 	for i := *u.bucket(l); i != 0; i = u.adds[i-1].prev {
 		if a := &u.adds[i-1]; a.List == *l && a.Position <= pos {
-			dst, last = append(dst, edgelist.Edge{Neighbor: a.Neighbor, Time: a.Time}), max(last, a.Position)
+			dst = append(dst, edgelist.Edge{Neighbor: a.Neighbor, Time: a.Time})
+			last = max(last, a.Position)
 		}
 	}
 	slices.Reverse(dst[start:])
