@@ -27,6 +27,9 @@ func (d Direction) String() string {
 	return [...]string{"out", "in", "hidden", "hidden in"}[min(d, HiddenIn)]
 }
 
+// IsHidden reports whether lists with this direction hold hidden edges.
+func (d Direction) IsHidden() bool { return d == HiddenOut || d == HiddenIn }
+
 // ListKey identifies an edge list.
 type ListKey struct {
 	Vertex Vertex

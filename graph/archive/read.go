@@ -75,7 +75,7 @@ func (a *Archive) readList(def *graph.EdgeTypeDef, l graph.ListKey, fn func(Edge
 		if l.IsInverse() {
 			e.Src, e.Dst = e.Dst, e.Src
 		}
-		if l.Dir >= graph.HiddenOut {
+		if l.Dir.IsHidden() {
 			e.Hidden = true
 			if e.Props, err = a.hiddenProps(e); err != nil {
 				return err
@@ -88,7 +88,7 @@ func (a *Archive) readList(def *graph.EdgeTypeDef, l graph.ListKey, fn func(Edge
 	return it.Err()
 }
 
-// hiddenProps returns the properties of a hidden edge. Only its forward copy has them, after a byte of flags.
+// hiddenProps returns the properties of a hidden edge. Only its forward copy has them.
 func (a *Archive) hiddenProps(e Edge) ([]byte, error) {
 	l := e.Type.ForwardList(e.Src).WithDir(graph.HiddenOut)
 	list, err := edgelist.Open(&codec.UncachedSource{Key: l, Rows: a.store})
@@ -99,10 +99,11 @@ func (a *Archive) hiddenProps(e Edge) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !found || len(forward.Props) == 0 {
+	hidden := codec.DecodeHiddenEdge(forward)
+	if !found || hidden.By == 0 {
 		return nil, kv.Corruptionf("list %v lacks the hidden edge to %d", l, e.Dst)
 	}
-	return forward.Props[1:], nil
+	return hidden.Edge.Props, nil
 }
 
 // VertexMetrics calls fn with the metrics of v that have not expired by now, in Unix microseconds.

@@ -64,7 +64,7 @@ func TestReplayRestartsInterruptedJobs(t *testing.T) {
 	note := like.InverseList(id).Vertex
 	edge := func(time int64, kind codec.RecordKind) change {
 		return change{time, codec.Record{
-			Kind: kind, List: like.ForwardList(user), Neighbor: id, Time: 1, Bits: codec.HiddenByDestination,
+			Kind: kind, List: like.ForwardList(user), Neighbor: id, Time: 1, Bits: byte(codec.HiddenByDestination),
 		}}
 	}
 	mark := func(time int64, state graph.VertexState) change {

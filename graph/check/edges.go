@@ -26,7 +26,7 @@ type Entry struct {
 func newEntry(
 	seed uint64, def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge,
 ) (entry Entry, bucket uint64, paired bool) {
-	entry.EdgeName = graph.EdgeName{Type: def.ID, Src: l.Vertex.ID, Dst: e.Neighbor, Hidden: l.Dir >= graph.HiddenOut}
+	entry.EdgeName = graph.EdgeName{Type: def.ID, Src: l.Vertex.ID, Dst: e.Neighbor, Hidden: l.Dir.IsHidden()}
 	entry.Forward = !l.IsInverse()
 	if def.Symmetric {
 		entry.Forward = l.Vertex.ID <= e.Neighbor

@@ -158,8 +158,8 @@ func (b *listRebuilder) applyRecord(rec *codec.Record) {
 	}
 	dst := rec.List.Vertex.ID
 	switch {
-	case rec.Kind == codec.RecDelete, rec.Kind == codec.RecDeleteHidden, rec.Kind == codec.RecSync &&
-		rec.Bits == codec.SyncAbsent:
+	case rec.Kind == codec.RecDelete, rec.Kind == codec.RecDeleteHidden,
+		rec.Kind == codec.RecSync && rec.Bits == codec.SyncAbsent:
 		delete(edges, dst)
 	case rec.Kind == codec.RecHide, rec.Kind == codec.RecSync && rec.Bits == codec.SyncHidden:
 		edges[dst] = recoveredEdge{edgelist.Edge{Neighbor: dst, Time: rec.Time, Props: edges[dst].Props}, true}
@@ -192,7 +192,7 @@ func (b *listRebuilder) lostLists() ([]LostList, error) {
 					continue
 				}
 				if l.Dir == graph.HiddenOut {
-					e.Props = append([]byte{b.hiddenBits(def, l, dst)}, e.Props...)
+					e.Edge = codec.HiddenEdge{Edge: e.Edge, By: b.hiddenBits(def, l, dst)}.Encode()
 				}
 				lost.Edges = append(lost.Edges, e.Edge)
 			}
@@ -227,7 +227,7 @@ func (b *listRebuilder) belongsIn(l graph.ListKey, e *recoveredEdge) (bool, erro
 // The inverse edge does not store the cause. If neither vertex is hidden now, one of them must be in the
 // process of being unhidden. The cause is then the source if the source's unhide job has not reached the
 // edge yet. Otherwise the cause is the destination, whose request to unhide the edge is still in flight.
-func (b *listRebuilder) hiddenBits(def *graph.EdgeTypeDef, l graph.ListKey, dst uint64) (bits byte) {
+func (b *listRebuilder) hiddenBits(def *graph.EdgeTypeDef, l graph.ListKey, dst uint64) (bits codec.HiddenBy) {
 	source, dest := b.markOf(l.Vertex), b.markOf(def.InverseList(dst).Vertex)
 	if source.State.HidesEdges() {
 		bits |= codec.HiddenBySource

@@ -152,7 +152,7 @@ func (s *scan) verifyList(ctx context.Context, v *view.View, row *view.StoredRow
 		return err
 	}
 	return view.ForEachEdge(ctx, list, func(e *edgelist.Edge) error {
-		if err := codec.CheckStoredProps(l, e.Props); err != nil {
+		if err := edgelist.CheckAttributes(codec.DecodeEdge(l.Dir, *e).Props); err != nil {
 			s.report.Faultf("%s: the edge to ID %d is unreadable: %v", listName(v.Schema, l), e.Neighbor, err)
 		}
 		s.report.Edges++

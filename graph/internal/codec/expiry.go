@@ -63,11 +63,9 @@ func ExpiringTypes(r kv.Reader, own *graph.ShardDescriptor) ([]graph.EdgeType, e
 // ExpiryOf returns the entry for e, which is stored in l. It returns false if e does not expire or is an
 // inverse edge.
 func ExpiryOf(def *graph.EdgeTypeDef, l graph.ListKey, e edgelist.Edge) (EdgeExpiry, bool) {
-	if l.Dir == graph.HiddenOut {
-		e.Props = e.Props[min(1, len(e.Props)):]
-	}
-	x := EdgeExpiry{e.ExpireAt(), l.WithDir(graph.Out), e.Neighbor}
-	return x, x.Time != 0 && !l.IsInverse() && !(def.Symmetric && l.Vertex.ID > e.Neighbor)
+	x := EdgeExpiry{DecodeEdge(l.Dir, e).ExpireAt(), l.WithDir(graph.Out), e.Neighbor}
+	symmetricInverse := def.Symmetric && l.Vertex.ID > e.Neighbor
+	return x, x.Time != 0 && !l.IsInverse() && !symmetricInverse
 }
 
 // Slot returns the slot whose queue holds the entry.

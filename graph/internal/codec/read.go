@@ -70,14 +70,6 @@ func (s *UncachedSource) Page(id edgelist.PageID) (*edgelist.Page, error) {
 	return page, err
 }
 
-// CheckStoredProps is edgelist.CheckAttributes for an edge of list l. It skips the flags of a hidden edge.
-func CheckStoredProps(l graph.ListKey, props []byte) error {
-	if l.Dir >= graph.HiddenOut && len(props) > 0 {
-		props = props[1:]
-	}
-	return edgelist.CheckAttributes(props)
-}
-
 // MarkCorruption wraps edgelist.ErrCorrupt in kv.ErrCorruption and returns other errors unchanged.
 func MarkCorruption(err error) error {
 	if errors.Is(err, edgelist.ErrCorrupt) && !errors.Is(err, kv.ErrCorruption) {

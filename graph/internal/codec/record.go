@@ -190,13 +190,6 @@ type CounterState struct{ Value, ExpireAt int64 }
 // EncodeCounterState returns the Props of a RecState. Decode is its inverse.
 func EncodeCounterState(c CounterState) []byte { return encode(0, c)[1:] }
 
-// These flags record whether an edge is hidden because of its source vertex, its destination vertex
-// or both.
-const (
-	HiddenBySource byte = 1 << iota
-	HiddenByDestination
-)
-
 // These are the values of Record.Bits in a RecSync record. They give the current state of the forward edge.
 const (
 	SyncAbsent byte = iota

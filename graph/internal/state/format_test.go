@@ -302,7 +302,7 @@ func hiddenRecords() []codec.Record {
 		{Position: 7, Kind: codec.RecRequestShow, List: to, Neighbor: 7},
 		{
 			Position: 9, Kind: codec.RecHide, List: at, Neighbor: 9, Time: 1000,
-			Bits: codec.HiddenBySource | codec.HiddenByDestination,
+			Bits: byte(codec.HiddenBySource | codec.HiddenByDestination),
 		},
 		{Position: 10, Kind: codec.RecShow, List: at, Neighbor: 9, Time: 1000, Props: []byte("p")},
 		{Position: 300, Kind: codec.RecDeleteHidden, List: at, Neighbor: 9, Time: 1000},

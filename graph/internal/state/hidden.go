@@ -12,7 +12,7 @@ import (
 
 // When an edge is hidden, both of its copies (forward and inverse) move to separate lists of hidden
 // edges, so reads and counts need no filter. The change log reports hiding as a delete and unhiding
-// as an add. The first property byte of a hidden forward edge records which of its two vertices
+// as an add. A hidden forward edge is a codec.HiddenEdge, which records which of its two vertices
 // caused it to be hidden. A hidden inverse edge has no properties.
 //
 // Only the shard of the source vertex changes a forward edge. The shard of the destination vertex
@@ -20,11 +20,12 @@ import (
 // arrives late or twice.
 
 // getHidden looks up a hidden forward edge.
-func (ew *edgeWriter) getHidden(f forwardEdge) (l *openList, e edgelist.Edge, found bool, err error) {
+func (ew *edgeWriter) getHidden(f forwardEdge) (l *openList, h codec.HiddenEdge, found bool, err error) {
 	if !ew.lists.mayHave(f.def.ID, graph.HiddenOut) {
-		return nil, e, false, nil
+		return nil, h, false, nil
 	}
-	return ew.lists.get(f.list().WithDir(graph.HiddenOut), f.dst)
+	l, stored, found, err := ew.lists.get(f.list().WithDir(graph.HiddenOut), f.dst)
+	return l, codec.DecodeHiddenEdge(stored), found, err
 }
 
 // checkHidden returns 0 if op may add the edge. If the edge is hidden, or one of its vertices is
@@ -49,45 +50,52 @@ func (ew *edgeWriter) checkHidden(f forwardEdge, op graph.Op, dst graph.VertexSt
 	return graph.RejectedHidden, nil
 }
 
-// deleteHidden deletes a hidden forward edge and returns it, without the flags in its properties.
+// deleteHidden deletes a hidden forward edge and returns it.
 func (ew *edgeWriter) deleteHidden(f forwardEdge) (old edgelist.Edge, found bool, err error) {
-	hidden, old, found, err := ew.getHidden(f)
+	hidden, h, found, err := ew.getHidden(f)
 	if err != nil || !found {
 		return old, false, err
 	}
+	old = h.Edge
 	if _, _, err := hidden.w.Delete(f.dst); err != nil {
 		return old, false, hidden.wrap(err)
 	}
 	rec := codec.Record{Kind: codec.RecDeleteHidden, Time: old.Time}
 	rec.Position = ew.countHiddenChange(hidden, codec.RecDelete)
 	ew.log.appendForArchive(codec.Record{Kind: rec.Kind, List: f.list(), Neighbor: f.dst, Time: old.Time})
-	return withoutHiddenBits(old), true, ew.sendInverse(f, rec)
-}
-
-func withoutHiddenBits(e edgelist.Edge) edgelist.Edge {
-	e.Props = e.Props[min(1, len(e.Props)):]
-	return e
+	return old, true, ew.sendInverse(f, rec)
 }
 
 // setHiddenProps replaces the properties of a hidden forward edge, which must exist.
 func (ew *edgeWriter) setHiddenProps(f forwardEdge, props []byte) error {
-	hidden, e, _, err := ew.getHidden(f)
+	hidden, h, _, err := ew.getHidden(f)
 	if err != nil {
 		return err
 	}
-	ew.moveExpiry(f, withoutHiddenBits(e).ExpireAt(), edgelist.Edge{Props: props}.ExpireAt())
-	e.Props = slices.Concat(e.Props[:1], props)
-	_, _, err = hidden.w.Update(e)
-	ew.countHiddenChange(hidden, codec.RecUpdate)
-	ew.logHidden(f, e)
-	return hidden.wrap(err)
+	oldExpiry := h.Edge.ExpireAt()
+	h.Edge.Props = props
+	ew.moveExpiry(f, oldExpiry, h.Edge.ExpireAt())
+	_, err = ew.updateHidden(f, hidden, h)
+	return err
 }
 
-// logHidden logs the new state of a hidden forward edge, whose properties start with the HiddenBy bits.
-func (ew *edgeWriter) logHidden(f forwardEdge, e edgelist.Edge) {
-	ew.work.charge(1 + len(e.Props)/bytesPerUnit)
+// updateHidden replaces a hidden forward edge in its list l. It returns the position of the change.
+func (ew *edgeWriter) updateHidden(f forwardEdge, l *openList, h codec.HiddenEdge) (graph.Position, error) {
+	stored := h.Encode()
+	if _, _, err := l.w.Update(stored); err != nil {
+		return 0, l.wrap(err)
+	}
+	pos := ew.countHiddenChange(l, codec.RecUpdate)
+	ew.logHidden(f, stored)
+	return pos, nil
+}
+
+// logHidden logs the entry that has been stored for a hidden forward edge.
+func (ew *edgeWriter) logHidden(f forwardEdge, stored edgelist.Edge) {
+	ew.work.charge(1 + len(stored.Props)/bytesPerUnit)
+	h := codec.DecodeHiddenEdge(stored)
 	ew.log.appendForArchive(codec.Record{
-		Kind: codec.RecHide, List: f.list(), Neighbor: f.dst, Time: e.Time, Bits: e.Props[0], Props: e.Props[1:],
+		Kind: codec.RecHide, List: f.list(), Neighbor: f.dst, Time: h.Edge.Time, Bits: byte(h.By), Props: h.Edge.Props,
 	})
 }
 
@@ -102,7 +110,7 @@ func (ew *edgeWriter) countHiddenChange(l *openList, kind codec.RecordKind) grap
 
 // setHiddenBits sets and clears the HiddenBy bits of a forward edge. Regardless of the arguments,
 // the edge is hidden if its source is hidden, and deleted if its source is being deleted.
-func (ew *edgeWriter) setHiddenBits(f forwardEdge, set, unset byte) error {
+func (ew *edgeWriter) setHiddenBits(f forwardEdge, set, unset codec.HiddenBy) error {
 	switch state := ew.marks.state(f.list().Vertex); {
 	case state == graph.VertexDeleting:
 		// Delete the edge now instead of hiding it. The job that deletes the vertex scans hidden edges
@@ -110,7 +118,8 @@ func (ew *edgeWriter) setHiddenBits(f forwardEdge, set, unset byte) error {
 		_, err := ew.delete(f, deletion{time: ew.marks.byVertex[f.list().Vertex].StartTime, byJob: true})
 		return err
 	case state.HidesEdges():
-		set, unset = set|codec.HiddenBySource, unset&^codec.HiddenBySource
+		set |= codec.HiddenBySource
+		unset &^= codec.HiddenBySource
 	}
 	_, e, visible, err := ew.lists.get(f.list(), f.dst)
 	if err != nil {
@@ -127,53 +136,53 @@ func (ew *edgeWriter) setHiddenBits(f forwardEdge, set, unset byte) error {
 }
 
 // hide hides the visible forward edge e with the given HiddenBy bits.
-func (ew *edgeWriter) hide(f forwardEdge, e edgelist.Edge, bits byte) (err error) {
-	rec := codec.Record{Kind: codec.RecHide, Time: e.Time, Bits: bits}
-	e.Props = append([]byte{bits}, e.Props...)
-	if rec.Position, err = ew.move(f.list(), graph.HiddenOut, rec.Kind, e); err != nil {
+func (ew *edgeWriter) hide(f forwardEdge, e edgelist.Edge, bits codec.HiddenBy) (err error) {
+	rec := codec.Record{Kind: codec.RecHide, Time: e.Time, Bits: byte(bits)}
+	stored := codec.HiddenEdge{Edge: e, By: bits}.Encode()
+	if rec.Position, err = ew.move(f.list(), graph.HiddenOut, rec.Kind, stored); err != nil {
 		return err
 	}
-	ew.logHidden(f, e)
+	ew.logHidden(f, stored)
 	return ew.sendInverse(f, rec)
 }
 
 // updateHiddenBits is setHiddenBits for an edge that is not visible.
-func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset byte) error {
-	hidden, e, found, err := ew.getHidden(f)
+func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset codec.HiddenBy) error {
+	hidden, h, found, err := ew.getHidden(f)
 	if err != nil || !found {
 		return err
 	}
-	if len(e.Props) == 0 {
+	if h.By == 0 {
 		return hidden.wrap(kv.Corruptionf("the hidden edge to vertex %d lacks the flags that record whether its "+
 			"source or destination vertex is hidden", f.dst))
 	}
-	bits := (e.Props[0] | set) &^ unset
-	if bits == e.Props[0] {
+	bits := (h.By | set) &^ unset
+	if bits == h.By {
 		return nil
 	}
 	if bits == 0 {
-		rec := codec.Record{Kind: codec.RecShow, Neighbor: f.dst, Time: e.Time, Props: slices.Clone(e.Props[1:])}
+		rec := codec.Record{Kind: codec.RecShow, Neighbor: f.dst, Time: h.Edge.Time, Props: slices.Clone(h.Edge.Props)}
 		if rec.Position, err = ew.move(f.list(), graph.HiddenOut, rec.Kind, edgeOf(&rec)); err != nil {
 			return err
 		}
 		return ew.sendInverse(f, rec)
 	}
-	e.Props = append([]byte{bits}, e.Props[1:]...)
-	if _, _, err := hidden.w.Update(e); err != nil {
-		return hidden.wrap(err)
+	h.By = bits
+	pos, err := ew.updateHidden(f, hidden, h)
+	if err != nil {
+		return err
 	}
-	pos := ew.countHiddenChange(hidden, codec.RecUpdate)
-	ew.logHidden(f, e)
 	if _, local := ew.meta.shardOf(f.inverseList().Vertex); local || set&codec.HiddenByDestination == 0 {
 		return nil
 	}
 	// The destination vertex may have been unhidden while the request to hide this edge was in flight. Send a
 	// RecSync, so that the destination's shard rechecks the vertex and has the edge unhidden if necessary.
-	return ew.sendInverse(f, codec.Record{Kind: codec.RecSync, Bits: codec.SyncHidden, Position: pos, Time: e.Time})
+	rec := codec.Record{Kind: codec.RecSync, Bits: codec.SyncHidden, Position: pos, Time: h.Edge.Time}
+	return ew.sendInverse(f, rec)
 }
 
 // move moves edge e from the list of visible edges to the list of hidden edges (RecHide) or back
-// (RecShow). It returns the position of the change.
+// (RecShow). e must be encoded for the list that receives it. move returns the position of the change.
 func (ew *edgeWriter) move(
 	key graph.ListKey, hiddenDir graph.Direction, kind codec.RecordKind, e edgelist.Edge,
 ) (graph.Position, error) {
@@ -188,7 +197,8 @@ func (ew *edgeWriter) move(
 	from, to, hiddenChange := visible, hidden, codec.RecAdd
 	change := codec.Record{Kind: codec.RecDelete, Neighbor: e.Neighbor, Time: e.Time}
 	if kind == codec.RecHide && hiddenDir == graph.HiddenOut {
-		change.Props, change.ByJob = onlyLabels(withoutHiddenBits(e).Props), true
+		change.Props = onlyLabels(codec.DecodeHiddenEdge(e).Edge.Props)
+		change.ByJob = true
 	} else if kind == codec.RecShow {
 		from, to, hiddenChange = hidden, visible, codec.RecDelete
 		change.Kind, change.Props = codec.RecAdd, e.Props
@@ -236,7 +246,7 @@ func (ew *edgeWriter) moveInverse(rec *codec.Record) error {
 // unhide the edge if that is needed to match the state of the destination vertex. The background job that
 // deletes, hides or unhides a vertex can therefore scan each list once and ignore edges that arrive later.
 func (ew *edgeWriter) enforceMark(rec *codec.Record) error {
-	hiddenByDst := rec.Kind == codec.RecHide && rec.Bits&codec.HiddenByDestination != 0
+	hiddenByDst := rec.Kind == codec.RecHide && codec.HiddenBy(rec.Bits)&codec.HiddenByDestination != 0
 	syncedAsHidden := rec.Kind == codec.RecSync && rec.Bits == codec.SyncHidden
 	switch state := ew.marks.state(rec.List.Vertex); {
 	case state == graph.VertexDeleting:
@@ -290,7 +300,7 @@ func (ew *edgeWriter) applyRequest(rec *codec.Record) error {
 
 // changeOnBehalfOf deletes, hides or unhides an edge for the job of one of its two vertices.
 // bit identifies that vertex: HiddenBySource or HiddenByDestination.
-func (ew *edgeWriter) changeOnBehalfOf(bit byte, request *codec.Record, f forwardEdge) error {
+func (ew *edgeWriter) changeOnBehalfOf(bit codec.HiddenBy, request *codec.Record, f forwardEdge) error {
 	switch request.Kind {
 	case codec.RecRequestHide:
 		return ew.setHiddenBits(f, bit, 0)

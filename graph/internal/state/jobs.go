@@ -145,7 +145,7 @@ func (jr *jobRunner) clearFutureEdges(v graph.Vertex, mark *codec.Mark) error {
 // rememberJob leaves a tombstone with the given time for each list that a job empties.
 func (jr *jobRunner) rememberJob(v graph.Vertex, mark *codec.Mark, time int64) error {
 	for _, l := range listsToScan(jr.meta.schema, v, mark) {
-		if l.Dir >= graph.HiddenOut {
+		if l.Dir.IsHidden() {
 			continue
 		}
 		def, _ := jr.meta.schema.EdgeTypeByID(l.Type)

@@ -215,10 +215,7 @@ func (s *jobCluster) finishAndVerify() {
 			list, err := s.view(l).List(l)
 			graphtest.Must(s.t, err)
 			if e, ok, err := list.Get(k.Dst); ok && err == nil {
-				if l.Dir == graph.HiddenOut {
-					e.Props = slices.Clone(e.Props[1:])
-				}
-				s.model[k] = edgelist.Edge{Time: e.Time, Props: e.Props}
+				s.model[k] = edgelist.Edge{Time: e.Time, Props: slices.Clone(codec.DecodeEdge(l.Dir, e).Props)}
 			}
 		}
 	}

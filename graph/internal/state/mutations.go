@@ -119,12 +119,15 @@ func (w *write) exists() bool { return w.visible || w.hidden }
 
 // find sets the stored edge of w.
 func (ew *edgeWriter) find(w *write) (err error) {
-	if _, w.old, w.visible, err = ew.lists.get(w.list(), w.dst); err == nil && !w.visible {
-		_, w.old, w.hidden, err = ew.getHidden(w.forwardEdge)
-		w.old = withoutHiddenBits(w.old)
-	}
-	if err != nil {
+	if _, w.old, w.visible, err = ew.lists.get(w.list(), w.dst); err != nil {
 		return err
+	}
+	if !w.visible {
+		_, h, found, err := ew.getHidden(w.forwardEdge)
+		if err != nil {
+			return err
+		}
+		w.old, w.hidden = h.Edge, found
 	}
 	// The rules encode the stored attributes again, which would drop unknown ones.
 	if err := edgelist.CheckAttributes(w.old.Props); err != nil {
@@ -253,7 +256,7 @@ func (ew *edgeWriter) connects(def *graph.EdgeTypeDef, f forwardEdge, reverse bo
 	_, e, found, err := ew.lists.get(visible, f.dst)
 	if err == nil && !found && ew.lists.mayHave(def.ID, hidden) {
 		_, e, found, err = ew.lists.get(visible.WithDir(hidden), f.dst)
-		e = withoutHiddenBits(e)
+		e = codec.DecodeEdge(hidden, e)
 	}
 	return found && !ew.isOverdue(e.ExpireAt()), err
 }

@@ -99,19 +99,23 @@ func (ew *edgeWriter) requeue(f forwardEdge) error {
 // is the copy that was damaged, then caches, watchers and sinks disagree with it too.
 func (ew *edgeWriter) sendSync(f forwardEdge) error {
 	_, e, found, err := ew.lists.get(f.list(), f.dst)
-	rec := codec.Record{Kind: codec.RecSync, Bits: codec.SyncVisible, Props: bytes.Clone(e.Props)}
-	if err == nil && !found {
-		rec.Bits = codec.SyncAbsent
-		if _, e, found, err = ew.getHidden(f); found {
-			rec.Bits = codec.SyncHidden
-		}
-	}
 	if err != nil {
 		return err
 	}
-	rec.List = f.list()
-	rec.Neighbor = f.dst
-	rec.Time = e.Time
+	rec := codec.Record{Kind: codec.RecSync, List: f.list(), Neighbor: f.dst, Bits: codec.SyncAbsent}
+	if found {
+		rec.Bits = codec.SyncVisible
+		rec.Time, rec.Props = e.Time, bytes.Clone(e.Props)
+	} else {
+		_, h, hidden, err := ew.getHidden(f)
+		if err != nil {
+			return err
+		}
+		if hidden {
+			rec.Bits = codec.SyncHidden
+			rec.Time = h.Edge.Time
+		}
+	}
 	rec.Position = ew.log.append(graph.SlotOf(rec.List.Vertex), rec)
 	return ew.sendInverse(f, rec)
 }

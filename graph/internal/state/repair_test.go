@@ -212,7 +212,7 @@ func TestCorruptHiddenInverseListIsTolerated(t *testing.T) {
 			Kind: codec.RecAdd, List: in, Neighbor: i + 1, Time: int64(i + 1), Position: graph.Position(2*i + 1),
 		}
 		h := r
-		h.Kind, h.Position, h.Bits = codec.RecHide, r.Position+1, codec.HiddenBySource
+		h.Kind, h.Position, h.Bits = codec.RecHide, r.Position+1, byte(codec.HiddenBySource)
 		recs = append(recs, r, h)
 	}
 	deliver(recs...)

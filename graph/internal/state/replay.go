@@ -72,7 +72,7 @@ func (ew *edgeWriter) replay(rec *codec.Record) error {
 	if rec.Kind != codec.RecHide {
 		return nil
 	}
-	return ew.hide(f, edgeOf(rec), rec.Bits)
+	return ew.hide(f, edgeOf(rec), codec.HiddenBy(rec.Bits))
 }
 
 func (ew *edgeWriter) deleteIfHidden(f forwardEdge) error {
