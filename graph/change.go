@@ -156,3 +156,12 @@ func (r *ChangeRows) Size() (n int) {
 
 // More reports whether the response reached its size limit, in which case more rows may be available.
 func (r *ChangeRows) More() bool { return r.Size() >= MaxChangeBytes }
+
+// ShardHead identifies the current state of a shard. Timeline is an ID that changes when a backup
+// is restored, and Position is that of the shard's last change. SchemaRevision identifies
+// the schema that the shard has applied.
+type ShardHead struct {
+	Timeline       Timeline
+	Position       Position
+	SchemaRevision uint64
+}

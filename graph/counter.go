@@ -89,3 +89,78 @@ func EditsToken(es []CounterEdit, results []EditResult) (*Token, error) {
 	}
 	return t, nil
 }
+
+// ValidateCounter checks a counter against the schema. It returns ErrDerived if write is true and
+// the counter is computed from edges.
+func (s *Schema) ValidateCounter(field string, c *CounterRef, write bool) error {
+	if c.Key != "" {
+		if len(c.Key) > MaxCounterKey || c.Vertex != (Vertex{}) || c.Metric != 0 {
+			return Invalidf(field+".key", fmt.Sprintf("a key of 1 to %d bytes, with the vertex and metric unset",
+				MaxCounterKey),
+				"got %d bytes", len(c.Key))
+		}
+		return nil
+	}
+	if err := ValidateID(field+".vertex.id", c.Vertex.ID); err != nil {
+		return err
+	}
+	def, ok := s.MetricByID(c.Vertex.Type, c.Metric)
+	if !ok {
+		return Invalidf(field+".metric", "a metric declared for the vertex type",
+			"unknown metric %d for vertex type %s", c.Metric, s.VertexTypeName(c.Vertex.Type))
+	}
+	if write && def.Derived {
+		return fmt.Errorf("%s: %s: %w", field+".metric", def.Name, ErrDerived)
+	}
+	return nil
+}
+
+// ValidateEdits validates a batch of counter edits.
+func (md *Metadata) ValidateEdits(es []CounterEdit) error {
+	if err := md.CheckClock(); err != nil {
+		return err
+	}
+	s, now := md.Schema(), md.NowMicros()
+	return validateWrites("edits", len(es), func(i int) *WriteID { return &es[i].ID },
+		func(i int, field func(string) string) error { return s.validateEdit(field, &es[i], now) })
+}
+
+func (s *Schema) validateEdit(field func(string) string, e *CounterEdit, now int64) error {
+	if err := s.ValidateCounter(field("counter"), &e.Counter, e.Kind != counter.Read); err != nil {
+		return err
+	}
+	switch b := e.Bounds; {
+	case e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0:
+		return Invalidf(field("kind"), "the edit kinds and condition flags defined in package kv/counter",
+			"unknown edit kind %d or condition %#x", e.Kind, byte(e.If))
+	case b.HasMin && b.HasMax && b.Min > b.Max:
+		return Invalidf(field("max"), "a value greater than or equal to min", "%d is less than %d", b.Max, b.Min)
+	case len(e.Receipt) > MaxReceipt:
+		return Invalidf(field("receipt"), fmt.Sprintf("at most %d bytes", MaxReceipt), "got %d bytes", len(e.Receipt))
+	case e.Quota == nil:
+	case e.Kind != counter.Add || e.Value < 1:
+		return Invalidf(field("delta"), "at least 1 if a quota is set", "got %d", e.Value)
+	default:
+		if err := validateQuota(field, e.Quota); err != nil {
+			return err
+		}
+	}
+	if e.ExpireAt < 0 || e.Kind == counter.Add || e.RejectPastExpiry {
+		return validateExpiry(field("expire_at"), e.ExpireAt, now, e.ID.IsSet())
+	}
+	return nil
+}
+
+// validateExpiry checks the expiration time of a counter. The time may be in the past if there is a request
+// ID, because the request may be a retry of one that succeeded earlier and must get the original result.
+func validateExpiry(field string, at, now int64, hasID bool) error {
+	const limit = "a future time in microseconds since 1970, before the year 10000, or 0 for none"
+	expiredWithoutID := at > 0 && at <= now && !hasID
+	switch {
+	case at >= StartOf10000:
+		return ValidateTimeUnit(field, at, false)
+	case at < 0 || expiredWithoutID:
+		return Invalidf(field, limit, "%d is in the past; multiply milliseconds by 1000 and seconds by 1000000", at)
+	}
+	return nil
+}

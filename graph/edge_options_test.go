@@ -104,7 +104,7 @@ func TestMutationsAreCheckedAgainstEdgeOptions(t *testing.T) {
 		if c.m.Props, err = c.a.Encode(); err == nil {
 			c.m.Type = 1
 			field := func(name string) string { return name }
-			err = normalizeMutation(mustSchemaWithOptions(t, c.options), field, &c.m, 2*StartOf1971)
+			err = mustSchemaWithOptions(t, c.options).normalizeMutation(field, &c.m, 2*StartOf1971)
 		}
 		if invalid, ok := errors.AsType[*InvalidError](err); ok != (c.field != "") || ok && invalid.Field != c.field {
 			t.Errorf("%s: operation %d with %+v: error = %v, want field %q", c.options, c.m.Op, c.a, err, c.field)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 )
 
 // Schema declares vertex types, edge types, metrics and derived counters. It is immutable.
@@ -246,4 +247,13 @@ func (s *Schema) DerivedAddedSince(old *Schema) (added []*Derived) {
 		}
 	}
 	return added
+}
+
+// VertexTypeNames returns the names of the types, separated by commas.
+func (s *Schema) VertexTypeNames(types []VertexType) string {
+	names := make([]string, len(types))
+	for i, t := range types {
+		names[i] = s.VertexTypeName(t)
+	}
+	return strings.Join(names, ", ")
 }

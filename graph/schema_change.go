@@ -85,7 +85,7 @@ func (s *Schema) Diff(old *Schema) (lines []string) {
 			lines = append(lines, "- drop "+s.describe(r.declaration))
 		}
 	}
-	return append(lines, diffRankings(old, s)...)
+	return append(lines, s.diffRankings(old)...)
 }
 
 // DiffByName is like Diff, but for schemas that need not be related, such as a cluster's and a
@@ -104,7 +104,7 @@ func (s *Schema) DiffByName(old *Schema) (lines []string) {
 			lines = append(lines, "- drop "+name)
 		}
 	}
-	return append(lines, diffRankings(old, s)...)
+	return append(lines, s.diffRankings(old)...)
 }
 
 func (s *Schema) settingsByName() map[string][]setting {

@@ -86,12 +86,3 @@ func RequireTokenSchema(ctx context.Context, node SchemaSource, t *Token) error 
 	return fmt.Errorf("this node does not have the schema that the consistency token requires yet: %w",
 		cmp.Or(err, ErrNotFresh))
 }
-
-// ShardHead identifies the current state of a shard. Timeline is an ID that changes when a backup
-// is restored, and Position is that of the shard's last change. SchemaRevision identifies
-// the schema that the shard has applied.
-type ShardHead struct {
-	Timeline       Timeline
-	Position       Position
-	SchemaRevision uint64
-}

@@ -1,9 +1,6 @@
 package graph
 
-import (
-	"slices"
-	"strings"
-)
+import "slices"
 
 // NeighborType returns the vertex type at the far end of an edge: the source type if dir is In, and the
 // destination type otherwise.
@@ -90,15 +87,6 @@ func (s *Schema) SelectVariants(
 	}
 	return nil, Invalidf("vertex.type", s.VertexTypeNames(slices.Compact(NeighborTypes(def.Variants(), opposite))),
 		"vertex type %q has no %s %q edges%s", s.VertexTypeName(owner), adjective, def.Name, hint)
-}
-
-// VertexTypeNames returns the names of the types, separated by commas.
-func (s *Schema) VertexTypeNames(types []VertexType) string {
-	names := make([]string, len(types))
-	for i, t := range types {
-		names[i] = s.VertexTypeName(t)
-	}
-	return strings.Join(names, ", ")
 }
 
 // VariantLabel returns the name of l's destination vertex type, to distinguish l from the vertex's

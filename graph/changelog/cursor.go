@@ -93,7 +93,8 @@ func (c Cursor) Divide(owners graph.Owners) (parts []Cursor) {
 func (c *Cursor) Locate(
 	owner uint32, originOf func(shard uint32) (*graph.SplitOrigin, error),
 ) (shard uint32, end graph.Position, err error) {
-	for shard, end = owner, NoEnd; ; {
+	shard, end = owner, NoEnd
+	for {
 		origin, err := originOf(shard)
 		if err != nil || origin == nil || c.After >= origin.Base {
 			return shard, end, err

@@ -3,8 +3,6 @@ package router
 import (
 	"sync/atomic"
 	"time"
-
-	"github.com/lianadb/liana/graph"
 )
 
 const (
@@ -65,16 +63,5 @@ func (b *hedgeBudget) spend(items int) bool {
 		if b.debt.CompareAndSwap(debt, next) {
 			return true
 		}
-	}
-}
-
-type readCounters struct{ merged, hedged, hedgesWon, hedgesDenied, behind atomic.Uint64 }
-
-// ReadStats returns the counts since the router was created.
-func (r *Router) ReadStats() graph.ReadStats {
-	c := &r.readCounters
-	return graph.ReadStats{
-		Merged: c.merged.Load(), Hedged: c.hedged.Load(), HedgesWon: c.hedgesWon.Load(),
-		HedgesDenied: c.hedgesDenied.Load(), Behind: c.behind.Load(),
 	}
 }

@@ -37,8 +37,8 @@ func (tx *readTxn) hasExpired(c counter.Counter) bool {
 }
 
 func validateCounter(schema *graph.Schema, ref *graph.CounterRef) error {
-	if graph.ValidateCounter(schema, "", ref, false) == nil { // Build the field path only on failure.
+	if schema.ValidateCounter("", ref, false) == nil { // Build the field path only on failure.
 		return nil
 	}
-	return graph.ValidateCounter(schema, "counter", ref, false)
+	return schema.ValidateCounter("counter", ref, false)
 }

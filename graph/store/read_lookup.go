@@ -93,7 +93,8 @@ func (tx *readTxn) lookup(
 	}
 	for i, n, touched := 0, 0, 0; i < len(qs); i += n {
 		n = columnLen(qs[i:], window)
-		for touched = max(touched, i); touched < i+n; {
+		touched = max(touched, i)
+		for touched < i+n {
 			touched += tx.reader.replicas.PageCache().Touch(qs[touched:])
 		}
 		switch q := &qs[i]; {

@@ -54,3 +54,10 @@ func decodeProps(d *wire.Decoder) []byte {
 	}
 	return props
 }
+
+func appendVarints(b []byte, values ...int64) []byte {
+	for _, v := range values {
+		b = binary.AppendVarint(b, v)
+	}
+	return b
+}

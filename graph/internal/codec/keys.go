@@ -228,3 +228,13 @@ func InBackup(key []byte) bool {
 	}
 	return true
 }
+
+// VertexOfKey returns the vertex to which a data row belongs, or false if it belongs to none.
+func VertexOfKey(key []byte) (graph.Vertex, bool) {
+	if len(key) <= len(VertexPrefix{}) || binary.BigEndian.Uint16(key[2:]) > graph.MaxTypeID {
+		return ParseMarkKey(key)
+	}
+	return graph.Vertex{
+		Type: graph.VertexType(binary.BigEndian.Uint16(key[2:])), ID: binary.BigEndian.Uint64(key[4:]),
+	}, true
+}

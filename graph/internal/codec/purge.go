@@ -1,11 +1,5 @@
 package codec
 
-import (
-	"encoding/binary"
-
-	"github.com/lianadb/liana/graph"
-)
-
 // Purge is a shard's progress in deleting the rows of dropped types. It is immutable once shared.
 type Purge struct {
 	Job   uint64 // position at which the purge started
@@ -31,13 +25,3 @@ type PurgeStep struct {
 
 // Encode returns the command encoded for the Raft log.
 func (s PurgeStep) Encode() []byte { return encode(CmdPurge, s) }
-
-// VertexOfKey returns the vertex to which a data row belongs, or false if it belongs to none.
-func VertexOfKey(key []byte) (graph.Vertex, bool) {
-	if len(key) <= len(VertexPrefix{}) || binary.BigEndian.Uint16(key[2:]) > graph.MaxTypeID {
-		return ParseMarkKey(key)
-	}
-	return graph.Vertex{
-		Type: graph.VertexType(binary.BigEndian.Uint16(key[2:])), ID: binary.BigEndian.Uint64(key[4:]),
-	}, true
-}

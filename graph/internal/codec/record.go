@@ -4,9 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 
-	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/wire"
 )
 
@@ -401,68 +399,6 @@ func (r *RowReader) readValue(flags uint64) {
 
 // Err returns the decoding error that stopped Next, if any.
 func (r *RowReader) Err() error { return r.in.Err }
-
-// ForEachChange calls fn for each change in row with a position > after. The changes share
-// memory with row, and fn must not retain the pointer. It skips the records that only the change
-// archive reads.
-func ForEachChange(row []byte, after graph.Position, fn func(*graph.Change)) (err error) {
-	r := ReadRow(row)
-	var c graph.Change
-	for r.Next() {
-		if k := r.Rec.Kind; r.Rec.Position <= after || k == RecState || k == RecHide || k == RecDeleteHidden {
-			continue
-		}
-		if c, err = changeOf(&r.Rec); err != nil {
-			return err
-		}
-		c.CommitTime = r.CommitTime
-		fn(&c)
-	}
-	return r.Err()
-}
-
-func changeOf(r *Record) (graph.Change, error) {
-	c := graph.Change{Position: r.Position, List: r.List, Slot: graph.SlotOf(r.List.Vertex)}
-	switch r.Kind {
-	case RecAdd, RecDelete, RecUpdate:
-		c.Kind = [...]graph.ChangeKind{
-			RecAdd: graph.EdgeAdded, RecDelete: graph.EdgeDeleted, RecUpdate: graph.EdgeUpdated,
-		}[r.Kind]
-		c.Edge, c.OldTime = edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time, Props: r.Props}, r.OldTime
-		c.OldProps = r.OldProps
-		c.Expired = r.Expired
-		c.ByJob = r.ByJob
-		if r.Kind == RecDelete {
-			c.Edge.Props, c.OldProps = nil, r.Props
-		}
-	case RecSync:
-		c.Kind = graph.EdgeDeleted
-		c.Repair = true
-		c.Edge = edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time}
-		if r.Bits == SyncVisible {
-			c.Kind = graph.EdgeUpdated
-			c.Edge.Props = r.Props
-			c.OldTime = r.Time
-			c.OldProps = r.Props
-		}
-	case RecRepaired:
-		c.Kind, c.Edge = graph.ListRepaired, edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time}
-	case RecCounter:
-		c.Kind, c.Counter = graph.CounterChanged, graph.CounterRef{Vertex: r.List.Vertex, Metric: r.Metric, Key: r.Key}
-		c.Slot = c.Counter.Slot()
-		c.Value = r.Value
-		c.Delta = r.Delta
-		c.Deleted = r.Deleted
-		c.ExpireAt = r.ExpireAt
-	case RecSplit:
-		c.Kind = graph.SlotsMoved
-		c.Child = uint32(r.Value >> 16)
-		c.Slot = graph.Slot(r.Value & 0xffff)
-	default:
-		return c, kv.Corruptionf("change %d has unexpected record kind %d", r.Position, r.Kind)
-	}
-	return c, nil
-}
 
 // ForEachRecordAfter decodes row and calls fn for each record with Position > cursor.
 func ForEachRecordAfter(cursor graph.Position, row []byte, fn func(*Record)) error {

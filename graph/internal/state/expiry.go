@@ -97,34 +97,6 @@ func (ew *edgeWriter) expire(f forwardEdge) error {
 	return err
 }
 
-// makeRoom reports whether f's source has fewer than limit edges of f's type that are not overdue. If the source
-// is at the limit, makeRoom sweeps its slot until there is room or nothing is due. A search of the source's lists
-// would be repeated by every rejected write, whereas a sweep only does the work of a later CmdExpire.
-// makeRoom returns errPostponed if the work budget runs out first.
-func (ew *edgeWriter) makeRoom(f forwardEdge, limit uint64) (bool, error) {
-	slot := uint16(graph.SlotOf(f.list().Vertex))
-	for sweeps := 0; ; sweeps++ {
-		degree, err := ew.outDegree(f)
-		if err != nil {
-			return false, err
-		}
-		if degree < limit {
-			return true, nil
-		}
-		if !ew.work.allows(sweeps) {
-			return false, errPostponed
-		}
-		due, err := ew.counters.edgeQueues.sweepSlot(slot)
-		if err != nil || due == 0 {
-			return false, err
-		}
-		if _, err := ew.expireDue(); err != nil {
-			return false, err
-		}
-		ew.work.charge(scanWork)
-	}
-}
-
 // ReconcileExpiry removes the queue entries of the edges that ReplaceList has left out of a list. Call it
 // after all lists have been replaced. A hidden edge is rebuilt without its properties, so it takes its
 // expiry time from its entry.

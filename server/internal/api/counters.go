@@ -259,7 +259,7 @@ func (sc schemaCodec) addCounterLookup(b *lookupBatch, ref *pb.CounterRef) error
 		return err
 	}
 	b.addCounter(c)
-	return graph.ValidateCounter(sc.Schema, "counter", &c, false)
+	return sc.Schema.ValidateCounter("counter", &c, false)
 }
 
 func encodeCounters(requested []*pb.CounterRef, values []graph.LookupResult) []*pb.Counter {

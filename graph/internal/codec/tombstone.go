@@ -1,0 +1,32 @@
+package codec
+
+import (
+	"encoding/binary"
+	"math"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/counter"
+)
+
+// AllNeighbors selects the tombstone of a whole list. It is not a valid vertex ID.
+const AllNeighbors = math.MaxUint64
+
+// SlotTombstonePrefix returns the key prefix of all tombstones in a slot.
+func SlotTombstonePrefix(slot uint16) []byte {
+	return append(AppendSlotRowPrefix(make([]byte, 0, 32), slot), slotTombstone)
+}
+
+// TombstonePrefix returns the key prefix of a slot's tombstones of one edge type.
+func TombstonePrefix(slot uint16, t graph.EdgeType) []byte {
+	return binary.BigEndian.AppendUint16(SlotTombstonePrefix(slot), uint16(t))
+}
+
+// TombstoneRef returns the counter that remembers the deletion of the edge to neighbor in l. Its value is
+// the time of the deletion.
+//
+//	slot [2] | TypeDedupe [2] | slotTombstone [1] | edge type [2] | direction [1] | vertex | neighbor [8]
+func TombstoneRef(l graph.ListKey, neighbor uint64) counter.Ref {
+	slot := uint16(graph.SlotOf(l.Vertex))
+	row := AppendVertexKey(append(TombstonePrefix(slot, l.Type), byte(l.Dir)), l.Vertex)
+	return counter.Ref{Slot: slot, Row: binary.BigEndian.AppendUint64(row, neighbor)}
+}

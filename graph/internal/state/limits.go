@@ -1,0 +1,75 @@
+package state
+
+import (
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+)
+
+func isLimited(def *graph.EdgeTypeDef, mu *graph.Mutation) bool {
+	return mu.Quota != nil || def.MaxOutDegree > 0
+}
+
+// enforceLimits checks max_out_degree and charges a new edge to the quota, which may be nil. It
+// returns a zero MutationEffect if the edge may be added. It must be the last check on a write, so
+// that a rejected write never consumes quota.
+func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *graph.Quota) (codec.MutationEffect, error) {
+	if limit := uint64(f.def.MaxOutDegree); limit > 0 {
+		if ok, err := ew.makeRoom(f, limit); !ok || err != nil {
+			return codec.MutationEffect{Outcome: graph.RejectedDegree, Detail: int64(limit)}, err
+		}
+	}
+	if quota != nil {
+		owner := edgeQuotaOwner(f.list().Vertex)
+		if resetAt, err := ew.counters.consumeQuota(owner, quota, 1); resetAt != 0 || err != nil {
+			return codec.MutationEffect{Outcome: graph.RejectedQuota, Detail: resetAt}, err
+		}
+	}
+	return codec.MutationEffect{}, nil
+}
+
+// outDegree counts the source vertex's outgoing edges of f's edge type, across all destination
+// vertex types. It includes hidden edges, so that unhiding them later cannot exceed max_out_degree.
+func (ew *edgeWriter) outDegree(f forwardEdge) (degree uint64, err error) {
+	for _, def := range f.def.Variants() {
+		for _, dir := range [...]graph.Direction{graph.Out, graph.HiddenOut} {
+			if !ew.lists.mayHave(def.ID, dir) {
+				continue
+			}
+			n, err := ew.lists.count(def.ForwardList(f.src).WithDir(dir))
+			if err != nil {
+				return 0, err
+			}
+			ew.work.charge(1)
+			degree += n
+		}
+	}
+	return degree, nil
+}
+
+// makeRoom reports whether f's source has fewer than limit edges of f's type that are not overdue. If the source
+// is at the limit, makeRoom sweeps its slot until there is room or nothing is due. A search of the source's lists
+// would be repeated by every rejected write, whereas a sweep only does the work of a later CmdExpire.
+// makeRoom returns errPostponed if the work budget runs out first.
+func (ew *edgeWriter) makeRoom(f forwardEdge, limit uint64) (bool, error) {
+	slot := uint16(graph.SlotOf(f.list().Vertex))
+	for sweeps := 0; ; sweeps++ {
+		degree, err := ew.outDegree(f)
+		if err != nil {
+			return false, err
+		}
+		if degree < limit {
+			return true, nil
+		}
+		if !ew.work.allows(sweeps) {
+			return false, errPostponed
+		}
+		due, err := ew.counters.edgeQueues.sweepSlot(slot)
+		if err != nil || due == 0 {
+			return false, err
+		}
+		if _, err := ew.expireDue(); err != nil {
+			return false, err
+		}
+		ew.work.charge(scanWork)
+	}
+}

@@ -1,0 +1,139 @@
+package graph
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+)
+
+// Rankings returns all rankings in declared order. The caller must not modify them.
+func (s *Schema) Rankings() []*RankingDef { return s.rankings }
+
+// Ranking finds a ranking by name.
+func (s *Schema) Ranking(name string) (*RankingDef, bool) {
+	for _, d := range s.rankings {
+		if d.Name == name {
+			return d, true
+		}
+	}
+	return nil, false
+}
+
+// HasRanking reports whether s has a ranking with the name and key of d.
+func (s *Schema) HasRanking(d *RankingDef) bool {
+	own, ok := s.Ranking(d.Name)
+	return ok && own.Key == d.Key
+}
+
+type rankingDoc struct {
+	Name   string `yaml:"name" json:"name"`
+	Count  string `yaml:"count,omitempty" json:"count,omitempty"`
+	Metric string `yaml:"metric,omitempty" json:"metric,omitempty"`
+	Vertex string `yaml:"vertex,omitempty" json:"vertex,omitempty"`
+	Window string `yaml:"window,omitempty" json:"window,omitempty"`
+}
+
+func (s *Schema) addRanking(doc rankingDoc) (err error) {
+	path := fmt.Sprintf("rankings[%s]", doc.Name)
+	d := &RankingDef{Name: doc.Name, Index: len(s.rankings)}
+	_, duplicate := s.Ranking(doc.Name)
+	var known bool
+	d.Vertex, known = s.VertexType(doc.Vertex)
+	switch {
+	case d.Index == MaxRankings:
+		return schemaErrorf("rankings: too many rankings (allowed: at most %d)", MaxRankings)
+	case duplicate:
+		return schemaErrorf("%s: the name is already in use by another ranking", path)
+	case doc.Vertex != "" && !known:
+		return schemaErrorf("%s.vertex: unknown vertex type %.64q; declare it under vertices", path, doc.Vertex)
+	case (doc.Count == "") == (doc.Metric == ""):
+		return schemaErrorf(`%s: set either "count" to an edge type or its inverse name, or "metric" to a metric`, path)
+	case doc.Count != "":
+		err = d.resolveEdges(s, path, doc)
+	default:
+		err = d.resolveMetric(s, path, doc)
+	}
+	if err := cmp.Or(validateName(path+".name", doc.Name), err); err != nil {
+		return err
+	}
+	d.doc = doc
+	d.doc.Vertex, d.doc.Window = s.VertexTypeName(d.Vertex), formatDuration(d.Window)
+	d.Key = fmt.Sprint(s.Restores, d.Vertex, d.Metric, uint8(d.Dir), int64(d.Window))
+	for _, e := range d.Edges {
+		d.Key += fmt.Sprint(" ", e.ID)
+	}
+	s.rankings = append(s.rankings, d)
+	return nil
+}
+
+func (d *RankingDef) resolveEdges(s *Schema, path string, doc rankingDoc) (err error) {
+	def := cmp.Or(s.edgeByName[doc.Count], s.edgeByInverse[doc.Count])
+	if def == nil {
+		return schemaErrorf("%s.count: %.64q is not an edge type or an inverse name; to rank the destinations of an "+
+			"edge type, add `inverse: NAME` to that type; if you renamed or dropped it, update or remove the "+
+			"ranking too", path, doc.Count)
+	}
+	d.Dir, d.Vertex = Out, cmp.Or(d.Vertex, def.From)
+	if doc.Count != def.Name && !def.Symmetric {
+		d.Dir = In
+		if doc.Vertex == "" {
+			d.Vertex = def.To
+		}
+	}
+	if d.Edges = def.Select(d.Vertex, d.Dir, 0); len(d.Edges) == 0 {
+		if def.Inverse == "" && len(def.Select(d.Vertex, In, 0)) > 0 {
+			return schemaErrorf("%s.vertex: vertex type %q is a destination of %q; to rank it, add `inverse: NAME` "+
+				"to the edge type, and set count to that name", path, doc.Vertex, doc.Count)
+		}
+		return schemaErrorf("%s.vertex: vertex type %q has no %q edges; the name of an edge type ranks its "+
+			"sources, and its inverse name ranks its destinations", path, doc.Vertex, doc.Count)
+	}
+	if doc.Window != "" {
+		d.Window, err = parseDuration(path+".window", doc.Window, time.Minute)
+	}
+	return err
+}
+
+func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) error {
+	var owners []VertexType
+	for _, v := range s.vertices {
+		if doc.Vertex != "" && doc.Vertex != v.Name {
+			continue
+		}
+		if m, ok := s.Metric(v.ID, doc.Metric); ok {
+			d.Vertex, d.Metric = v.ID, m.ID
+			owners = append(owners, v.ID)
+		}
+	}
+	switch {
+	case doc.Window != "":
+		return schemaErrorf("%s.window: a metric has no times, so it cannot have a window; count edges instead", path)
+	case len(owners) == 0:
+		return schemaErrorf("%s.metric: %.64q is not a metric of %s; if you renamed or dropped it, update or "+
+			"remove the ranking too", path, doc.Metric, cmp.Or(doc.Vertex, "any vertex type"))
+	case len(owners) > 1:
+		return schemaErrorf(`%s.vertex: several vertex types have the metric %q; set "vertex" to one of %s`,
+			path, doc.Metric, s.VertexTypeNames(owners))
+	}
+	return nil
+}
+
+// diffRankings is the part of Diff and DiffByName that describes rankings.
+func (s *Schema) diffRankings(old *Schema) (lines []string) {
+	settings := func(d rankingDoc) []setting {
+		return []setting{{"count", d.Count}, {"metric", d.Metric}, {"vertex", d.Vertex}, {"window", d.Window}}
+	}
+	for _, d := range s.rankings {
+		if before, ok := old.Ranking(d.Name); ok {
+			lines = appendChanges(lines, "ranking "+d.Name, settings(before.doc), settings(d.doc))
+		} else {
+			lines = append(lines, "+ add ranking "+d.Name+formatSettings(settings(d.doc)))
+		}
+	}
+	for _, d := range old.rankings {
+		if _, ok := s.Ranking(d.Name); !ok {
+			lines = append(lines, "- drop ranking "+d.Name)
+		}
+	}
+	return lines
+}
