@@ -47,7 +47,7 @@ func TestAdminCallsAreAudited(t *testing.T) {
 	for err == nil {
 		_, err = stream.Recv()
 	}
-	waitFor(t, "the audit record of the export", func() bool {
+	poll.Until(t, "the audit record of the export", func() bool {
 		text, _ := os.ReadFile(path)
 		return strings.Count(string(text), "\n") >= 4
 	})
@@ -102,7 +102,7 @@ func TestProfilesAndDeniedCallsAreAudited(t *testing.T) {
 		t.Fatal(got.code)
 	}
 	var text string
-	waitFor(t, "the audit record of the profile", func() bool {
+	poll.Until(t, "the audit record of the profile", func() bool {
 		b, _ := os.ReadFile(path)
 		text = string(b)
 		return strings.Contains(text, `"caller":"ops (`)

@@ -48,7 +48,7 @@ func TestLocalProblemsAppearInEveryView(t *testing.T) {
 			t.Errorf("%s is missing from the status, /readyz or the metrics", c)
 		}
 	}
-	waitFor(t, "NOT_SERVING", func() bool {
+	poll.Until(t, "NOT_SERVING", func() bool {
 		h, _ := healthpb.NewHealthClient(r.conn).Check(ctx, &healthpb.HealthCheckRequest{})
 		return h.GetStatus() == healthpb.HealthCheckResponse_NOT_SERVING
 	})

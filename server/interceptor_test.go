@@ -18,21 +18,14 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/kv/polltest"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/freeport"
 )
 
-var hasRequest = &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1)}
+var poll = polltest.Poller{Interval: time.Millisecond, Timeout: time.Minute}
 
-// waitFor polls until ok returns true.
-func waitFor(t *testing.T, name string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out waiting for %s", name)
-		}
-	}
-}
+var hasRequest = &pb.HasEdgeRequest{Src: user(1), Type: "like", Dst: note(1)}
 
 // A nil pointer in an error does not panic until the interceptor converts the error to a status.
 func TestPanicInErrorFailsOnlyItsCall(t *testing.T) {
@@ -104,7 +97,7 @@ func TestConcurrentCallLimit(t *testing.T) {
 			}
 		})
 	}
-	waitFor(t, "two calls", func() bool { return r.interceptor.inFlight.Load() == 2 })
+	poll.Until(t, "two calls", func() bool { return r.interceptor.inFlight.Load() == 2 })
 	_, err := r.graph.HasEdge(ctx, hasRequest)
 	if info := wantError(t, err, codes.ResourceExhausted, "OVERLOADED", ""); info.Metadata["retryable"] != "true" {
 		t.Errorf("unexpected error metadata: %v", info.Metadata)
@@ -289,7 +282,7 @@ func TestStartingServerIsLiveButNotReady(t *testing.T) {
 		}
 	}
 	f.hook(func(f *fakeBackend) { f.notReady = errors.New("shard 1 has no leader") })
-	waitFor(t, "NOT_SERVING", func() bool {
+	poll.Until(t, "NOT_SERVING", func() bool {
 		return serving("liana.v1.Graph") == healthpb.HealthCheckResponse_NOT_SERVING
 	})
 	if code, _ := get(t, s, "/healthz"); code != 200 {

@@ -467,14 +467,14 @@ func TestHalfSentBodiesAreBounded(t *testing.T) {
 	const part = minMessageBytes - 10
 	fmt.Fprintf(conn, "POST /v1/edges HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"+
 		"Content-Length: %d\r\n\r\n%s", minMessageBytes, strings.Repeat(" ", part))
-	waitFor(t, "the partial body to be counted", func() bool { return r.httpBodyBytes.Load() == part })
+	poll.Until(t, "the partial body to be counted", func() bool { return r.httpBodyBytes.Load() == part })
 	got := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON)
 	wantHTTPError(t, got, 429, "OVERLOADED", "")
 	if got.header.Get("Retry-After") == "" {
 		t.Errorf("headers %v lack Retry-After", got.header)
 	}
 	_ = conn.Close()
-	waitFor(t, "the body bytes to be released", func() bool { return r.httpBodyBytes.Load() == 0 })
+	poll.Until(t, "the body bytes to be released", func() bool { return r.httpBodyBytes.Load() == 0 })
 	if got := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON); got.code != 200 {
 		t.Errorf("%d %s", got.code, got.text)
 	}

@@ -63,7 +63,7 @@ func TestRequestByteLimit(t *testing.T) {
 			t.Errorf("a call within the limit: %v", err)
 		}
 	})
-	waitFor(t, "the first call", func() bool { return r.interceptor.requestBytes.Load() > minMessageBytes/2 })
+	poll.Until(t, "the first call", func() bool { return r.interceptor.requestBytes.Load() > minMessageBytes/2 })
 	info := wantError(t, big(2), codes.ResourceExhausted, "OVERLOADED", "")
 	if info.Metadata["retryable"] != "true" {
 		t.Errorf("unexpected error metadata: %v", info.Metadata)
@@ -90,7 +90,7 @@ func TestRequestByteLimit(t *testing.T) {
 	if err := big(2); err != nil {
 		t.Errorf("call after the load ended: %v", err)
 	}
-	waitFor(t, "all request bytes to be released", func() bool { return r.interceptor.requestBytes.Load() == 0 })
+	poll.Until(t, "all request bytes to be released", func() bool { return r.interceptor.requestBytes.Load() == 0 })
 }
 
 func TestRequestByteLimitIncludesStreams(t *testing.T) {
@@ -107,17 +107,17 @@ func TestRequestByteLimitIncludesStreams(t *testing.T) {
 		return stream
 	}
 	stream := open(1)
-	waitFor(t, "the batch", func() bool { return r.interceptor.requestBytes.Load() > minMessageBytes/2 })
+	poll.Until(t, "the batch", func() bool { return r.interceptor.requestBytes.Load() > minMessageBytes/2 })
 	_, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: bigBatch(2)})
 	wantError(t, err, codes.ResourceExhausted, "OVERLOADED", "")
 	close(release)
 	if _, err := stream.Recv(); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "all request bytes to be released", func() bool { return r.interceptor.requestBytes.Load() == 0 })
+	poll.Until(t, "all request bytes to be released", func() bool { return r.interceptor.requestBytes.Load() == 0 })
 	_, err = open(13).Recv()
 	wantError(t, err, codes.Internal, "INTERNAL", "")
-	waitFor(t, "all request bytes to be released after a panic",
+	poll.Until(t, "all request bytes to be released after a panic",
 		func() bool { return r.interceptor.requestBytes.Load() == 0 })
 }
 
@@ -146,7 +146,7 @@ func TestSlowConsumerIsDisconnected(t *testing.T) {
 	r := newTestEnv(t, func(c *Config) { c.Limits.RequestTimeout = time.Second })
 	addManyEdges(r.fake)
 	first, second := openStalledExport(t, r), openStalledExport(t, r)
-	waitFor(t, "a check to be admitted", func() bool {
+	poll.Until(t, "a check to be admitted", func() bool {
 		checkStream, err := r.admin.Check(testCtx(t), &pb.CheckRequest{})
 		if err == nil {
 			_, err = checkStream.Recv()
@@ -173,7 +173,7 @@ func TestStopDoesNotWaitForSlowConsumer(t *testing.T) {
 		close(stopped)
 	}()
 	<-r.interceptor.stopping.Done()
-	waitFor(t, "the export handler to return", func() bool { return r.interceptor.streams.Load() == 0 })
+	poll.Until(t, "the export handler to return", func() bool { return r.interceptor.streams.Load() == 0 })
 	var err error
 	for err == nil { // gRPC keeps the connection until the client has drained the stream.
 		_, err = stream.Recv()

@@ -125,7 +125,7 @@ func TestStreamCommitsWaitingBatchesTogether(t *testing.T) {
 					t.Fatal(err)
 				}
 				sent += int64(proto.Size(req))
-				waitFor(t, "the batch", func() bool {
+				poll.Until(t, "the batch", func() bool {
 					return len(writes) == 1 && r.interceptor.requestBytes.Load() == sent
 				})
 			}
@@ -151,7 +151,7 @@ func TestStreamCommitsWaitingBatchesTogether(t *testing.T) {
 			if !slices.Equal(got, c.wantWrites) {
 				t.Errorf("got writes of %v mutations, want %v", got, c.wantWrites)
 			}
-			waitFor(t, "the release of all memory", func() bool { return r.interceptor.requestBytes.Load() == 0 })
+			poll.Until(t, "the release of all memory", func() bool { return r.interceptor.requestBytes.Load() == 0 })
 		})
 	}
 }
@@ -277,7 +277,7 @@ func TestStopCompletesCallsAndEndsStreams(t *testing.T) {
 		<-entered
 	}
 	sendBatch(t, busy, 2, like(1, 2)) // This batch is read ahead but never applied.
-	waitFor(t, "all streams", func() bool {
+	poll.Until(t, "all streams", func() bool {
 		return r.interceptor.streams.Load() == 52 && r.interceptor.publicStreams.Load() == 2
 	})
 
@@ -335,7 +335,7 @@ func TestStopTimeoutCancelsCalls(t *testing.T) {
 			t.Error("the call succeeded, want it canceled")
 		}
 	})
-	waitFor(t, "the call", func() bool { return r.interceptor.inFlight.Load() == 1 })
+	poll.Until(t, "the call", func() bool { return r.interceptor.inFlight.Load() == 1 })
 	short, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	defer cancel()
 	if err := r.Stop(short); err == nil {

@@ -76,7 +76,7 @@ func lastRESPLine(t *testing.T, r *testEnv, commands ...string) (last string) {
 
 func TestTokenReadUsesNamesOfItsWrite(t *testing.T) {
 	g := openGraph(t)
-	waitFor(t, "the shard to be ready", func() bool { return g.Store.Ready() == nil })
+	poll.Until(t, "the shard to be ready", func() bool { return g.Store.Ready() == nil })
 	old := changeSchema(t, g, "like")
 	changeSchema(t, g, "old, renamed_from: like")
 	changeSchema(t, g, "old", "like")

@@ -37,7 +37,7 @@ func TestAuditorDetectsManualEdit(t *testing.T) {
 		return results[0].Count
 	}
 	await := func(desc string, done func() bool) {
-		eventually(t, desc, func() error {
+		poll.UntilSuccess(t, desc, func() error {
 			if read(); !done() {
 				return fmt.Errorf("got %d matches, %d mismatches, %d skipped",
 					audit.Stats().Matches.Load(), audit.Stats().Mismatches.Load(), audit.Stats().Skipped.Load())

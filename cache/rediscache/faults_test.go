@@ -72,7 +72,7 @@ func TestUnresponsiveRedis(t *testing.T) {
 	const timeout = 150 * time.Millisecond
 	w := newRedisEnv(t, TierConfig{Timeout: timeout}, s.client(), s.client(withFeederOptions))
 	must(t, w.feeder.Sync(t.Context()))
-	eventually(t, "a read hits Redis", func() error {
+	poll.UntilSuccess(t, "a read hits Redis", func() error {
 		if w.checkRead(count(1)); w.tier.Stats().Hits.Load() == 0 {
 			return errors.New("no hit")
 		}
@@ -93,7 +93,7 @@ func TestUnresponsiveRedis(t *testing.T) {
 	}
 	w.m.Apply(cachetest.Add(cachetest.Like(1), 5, 5))
 	s.resume()
-	eventually(t, "Redis is used again", func() error {
+	poll.UntilSuccess(t, "Redis is used again", func() error {
 		before := w.tier.Stats().Hits.Load()
 		_ = w.feeder.Sync(t.Context())
 		w.checkRead(count(1))
@@ -168,7 +168,7 @@ func TestRedisRestartsEmpty(t *testing.T) {
 		w.m.Apply(cachetest.Add(cachetest.Like(1), round+1, 5))
 		must(t, w.feeder.Sync(t.Context()))
 		// The connection pool may take a second to redial.
-		eventually(t, "a read hits Redis", func() error {
+		poll.UntilSuccess(t, "a read hits Redis", func() error {
 			before := w.tier.Stats().Hits.Load()
 			id += 16 // Use a new vertex in the same slot to avoid per-key load limits.
 			must(t, w.feeder.Sync(t.Context()))
@@ -187,7 +187,7 @@ func TestRedisRestartsEmpty(t *testing.T) {
 			t.Error("Sync succeeded while Redis was down")
 		}
 		s.start()
-		eventually(t, "the feeder recovers", func() error { return w.feeder.Sync(t.Context()) })
+		poll.UntilSuccess(t, "the feeder recovers", func() error { return w.feeder.Sync(t.Context()) })
 		must(t, w.feeder.Sync(t.Context()))
 		w.tier.breakers = newReaderBreakers()
 	}
@@ -235,7 +235,7 @@ func TestSlowDialCompletesInBackground(t *testing.T) {
 	// InvalidateSlot has a longer timeout than reads.
 	must(t, NewTier(cfg, s.client(far), w.m).InvalidateSlot(t.Context(), 1, 1))
 	for range 2 {
-		eventually(t, "a read hits Redis", func() error {
+		poll.UntilSuccess(t, "a read hits Redis", func() error {
 			if err := w.feeder.Sync(t.Context()); err != nil { // Sync creates the slot headers in Redis.
 				return err
 			}
@@ -246,7 +246,7 @@ func TestSlowDialCompletesInBackground(t *testing.T) {
 			return nil
 		})
 		s.kill()
-		eventually(t, "the breaker opens", func() error {
+		poll.UntilSuccess(t, "the breaker opens", func() error {
 			if w.checkRead(count(1)); w.tier.OpenBreakers() == 0 {
 				return errors.New("no breaker is open")
 			}

@@ -191,7 +191,7 @@ func TestOracleOnRedisUnderFaults(t *testing.T) {
 func (o *oracle) waitUntilCached(ctx context.Context, admin redis.UniversalClient) {
 	o.t.Helper()
 	before := o.tiers[0].Stats().Hits.Load()
-	eventually(o.t, "the cache is in use", func() error {
+	poll.UntilSuccess(o.t, "the cache is in use", func() error {
 		hits, matches := o.tiers[0].Stats().Hits.Load()-before, o.audits[0].Stats().Matches.Load()
 		// With few keys, slots change so often that nearly all audits are skipped.
 		if hits < 20 || matches == 0 && !o.fewKeys {
@@ -209,7 +209,7 @@ func (o *oracle) waitUntilCached(ctx context.Context, admin redis.UniversalClien
 // verifyWhenIdle waits for the feeder to catch up and compares every cached entry with storage.
 func (o *oracle) verifyWhenIdle(ctx context.Context, admin redis.UniversalClient) {
 	o.t.Helper()
-	eventually(o.t, "the feeder catches up", func() error {
+	poll.UntilSuccess(o.t, "the feeder catches up", func() error {
 		for slot := range graph.Slot(16) {
 			v, err := admin.Get(ctx, headerKey(1, slot)).Bytes()
 			if err != nil {

@@ -80,7 +80,7 @@ func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
 		s.kill()
 		killed = append(killed, measureLatencies(m, read)...)
 		s.start()
-		eventually(b, "the feeder recovers", func() error { return feeder.Sync(b.Context()) })
+		poll.UntilSuccess(b, "the feeder recovers", func() error { return feeder.Sync(b.Context()) })
 	}
 	b.ReportMetric(0, "ns/op")
 	for _, p := range []struct {

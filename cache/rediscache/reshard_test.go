@@ -126,9 +126,9 @@ func TestReshardingUnderChanges(t *testing.T) {
 				}
 			}
 			m.finish()
-			eventually(t, "Sync succeeds after the migration", round)
+			poll.UntilSuccess(t, "Sync succeeds after the migration", round)
 			change(30)
-			eventually(t, "Sync succeeds after another write", round)
+			poll.UntilSuccess(t, "Sync succeeds after another write", round)
 			if p := w.feeder.shards[1].slots[5].header; (faults > 0) != (p.nonce != before.nonce) {
 				t.Errorf("%d syncs failed and the nonce went from %d to %d; want a change only after failures",
 					faults, before.nonce, p.nonce)

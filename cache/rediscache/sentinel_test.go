@@ -42,7 +42,7 @@ sentinel failover-timeout %s 3000
 	}
 	watch := redis.NewSentinelClient(&redis.Options{Addr: o.Addrs[0]})
 	t.Cleanup(func() { watch.Close() })
-	eventually(t, "the sentinels know each other and the replica", func() error {
+	poll.UntilSuccess(t, "the sentinels know each other and the replica", func() error {
 		replicas, err := watch.Replicas(context.Background(), sentinelMaster).Result()
 		if err != nil {
 			return err
@@ -92,7 +92,7 @@ func TestOracleOnSentinelFailovers(t *testing.T) {
 		for i, tier := range o.tiers {
 			from[i] = tier.Stats().Hits.Load()
 		}
-		eventually(t, desc, func() error {
+		poll.UntilSuccess(t, desc, func() error {
 			for i, tier := range o.tiers {
 				if n := tier.Stats().Hits.Load() - from[i]; n < 50 {
 					return fmt.Errorf("gateway %d: %d hits", i, n)
@@ -103,11 +103,11 @@ func TestOracleOnSentinelFailovers(t *testing.T) {
 	}
 	waitForHits("Redis is used")
 	pair[0].pause()
-	eventually(t, "the replica is promoted", func() error { return isMaster(pair[1], opts) })
+	poll.UntilSuccess(t, "the replica is promoted", func() error { return isMaster(pair[1], opts) })
 	waitForHits("Redis is used after the failover")
 	pair[0].resume()
 	old := pair[0].client()
-	eventually(t, "the old master is demoted", func() error {
+	poll.UntilSuccess(t, "the old master is demoted", func() error {
 		role, err := old.Do(ctx, "role").Slice()
 		if err == nil && (role[0] != "slave" || role[3] != "connected") {
 			err = fmt.Errorf("role is %v", role)
@@ -116,7 +116,7 @@ func TestOracleOnSentinelFailovers(t *testing.T) {
 	})
 	waitForHits("Redis is used with the old master back")
 	pair[1].kill()
-	eventually(t, "the old master is promoted again", func() error { return isMaster(pair[0], opts) })
+	poll.UntilSuccess(t, "the old master is promoted again", func() error { return isMaster(pair[0], opts) })
 	waitForHits("Redis is used after the second failover")
 	o.waitUntilCached(ctx, dial())
 	end()

@@ -13,9 +13,12 @@ import (
 	"github.com/redis/go-redis/v9"
 	"go.uber.org/goleak"
 
+	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/testenv"
 )
+
+var poll = polltest.Poller{Interval: 10 * time.Millisecond, Timeout: time.Minute}
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -50,7 +53,7 @@ func (s *server) start() {
 	}
 	c := redis.NewClient(&redis.Options{Addr: s.addr(), MaxRetries: -1})
 	defer c.Close()
-	eventually(s.t, "redis-server responds", func() error { return c.Ping(context.Background()).Err() })
+	poll.UntilSuccess(s.t, "redis-server responds", func() error { return c.Ping(context.Background()).Err() })
 }
 
 func (s *server) kill() {
@@ -79,17 +82,6 @@ func newClient(t testing.TB, o redis.UniversalOptions, change ...func(*redis.Uni
 	c := redis.NewUniversalClient(&o)
 	t.Cleanup(func() { c.Close() })
 	return c
-}
-
-func eventually(t testing.TB, desc string, f func() error) {
-	t.Helper()
-	var err error
-	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if err = f(); err == nil {
-			return
-		}
-	}
-	t.Fatalf("%s: %v", desc, err)
 }
 
 // cluster is a Redis Cluster of three masters.
@@ -121,7 +113,7 @@ func startCluster(t testing.TB) *cluster {
 	for _, s := range c.servers {
 		one := redis.NewClient(&redis.Options{Addr: s.addr()})
 		defer one.Close()
-		eventually(t, "the cluster is ready", func() error {
+		poll.UntilSuccess(t, "the cluster is ready", func() error {
 			info, err := one.ClusterInfo(ctx).Result()
 			if err == nil && (!strings.Contains(info, "cluster_state:ok") ||
 				!strings.Contains(info, "cluster_known_nodes:3") || !strings.Contains(info, "cluster_size:3")) {

@@ -14,8 +14,11 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/kv/shard"
 )
+
+var poll = polltest.Poller{Interval: 5 * time.Millisecond, Timeout: time.Minute}
 
 // A write to an unreadable list stops the shard's only replica, and does so again at every restart.
 // After the lists are rebuilt, the shard starts and applies that write.
@@ -56,7 +59,7 @@ func TestShardRestartsAfterListRecovery(t *testing.T) {
 	}
 	n.Close()
 	if err := n.TryOpen(); err == nil {
-		storetest.Eventually(t, "the shard stops again", func() bool {
+		poll.Until(t, "the shard stops again", func() bool {
 			return n.Store.Replicas.Fault(n.Store.Meta().ShardOf(graph.SlotOf(friends.Vertex))) != nil
 		})
 		n.Close()

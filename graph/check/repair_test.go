@@ -245,7 +245,7 @@ func runVertexJob(t *testing.T, s *store.Store, op graph.VertexOp, v graph.Verte
 	t.Helper()
 	_, err := s.VertexJob(t.Context(), graph.JobRequest{Op: op, Vertex: v})
 	graphtest.Must(t, err)
-	storetest.Eventually(t, "the vertex job finishes", func() bool {
+	poll.Until(t, "the vertex job finishes", func() bool {
 		job, err := s.VertexJob(t.Context(), graph.JobRequest{Op: graph.VertexGet, Vertex: v})
 		graphtest.Must(t, err)
 		return job.State == want

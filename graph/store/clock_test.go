@@ -36,7 +36,7 @@ edges: [{name: follow, id: 1, from: user, to: user, conflicts: {by_time: 7d}}]
 			list := graph.Clear{Type: 1, Dir: graph.In, Before: before}
 			_, err = router.VertexJob(t.Context(), graph.JobRequest{Op: graph.VertexClear, Vertex: star, Clear: list})
 			graphtest.Must(t, err)
-			storetest.Eventually(t, "the clear has ended", func() bool {
+			poll.Until(t, "the clear has ended", func() bool {
 				job, err := router.VertexJob(t.Context(), graph.JobRequest{Op: graph.VertexGet, Vertex: star})
 				return err == nil && !job.Clearing
 			})

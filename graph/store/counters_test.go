@@ -353,7 +353,7 @@ func TestSweepRemovesRequestIDBacklog(t *testing.T) {
 	ahead.Store(int64(time.Hour))
 	_, _, err := storetest.IncrBy(t.Context(), node.Store, ins[:1], "") // Only a log entry advances the shard's clock.
 	graphtest.Must(t, err)
-	storetest.Eventually(t, "the request IDs are removed", empty)
+	poll.Until(t, "the request IDs are removed", empty)
 }
 
 // A counter row that readers have cached follows the writes to the store.

@@ -266,13 +266,13 @@ func TestBackfillResumesAfterRestart(t *testing.T) {
 			written.Add(1)
 		}
 	})
-	storetest.Eventually(t, "the backfill has started", func() bool {
+	poll.Until(t, "the backfill has started", func() bool {
 		return backfillRemaining(node.Store) < 1 && written.Load() > 5
 	})
 	stop()
 	writer.Wait()
 	node.Reopen()
-	storetest.Eventually(t, "the backfill has finished", func() bool {
+	poll.Until(t, "the backfill has finished", func() bool {
 		return node.Store.Meta().Schema().Version == 2 && backfillRemaining(node.Store) == 0
 	})
 	waitForDeliveries(t, node)

@@ -117,7 +117,7 @@ func TestJobWaitsForInverseEdges(t *testing.T) {
 	pair.Fail.Store(&unreachable)
 	startJob(node, graph.VertexUnhide, user)
 	rep := node.Store.Replicas.Get(node.Store.Meta().ShardOf(graph.SlotOf(user)))
-	storetest.Eventually(t, "the inverse edge is queued", func() bool { return !rep.Outbox.AckedUpTo(math.MaxUint64) })
+	poll.Until(t, "the inverse edge is queued", func() bool { return !rep.Outbox.AckedUpTo(math.MaxUint64) })
 	// A later job on the same shard shows that the worker has had the chance to end the first one.
 	other := graph.Vertex{Type: 2, ID: 1}
 	for node.Store.Meta().ShardOf(graph.SlotOf(other)) != rep.ID {

@@ -29,7 +29,7 @@ func TestIdleShardsExpireEdges(t *testing.T) {
 	saved := takeBackup(node, 1)
 	awaitExpiry := func() {
 		t.Helper()
-		storetest.Eventually(t, "only one like remains", func() bool {
+		poll.Until(t, "only one like remains", func() bool {
 			return node.Count(graphtest.LikesOfNote(note), graph.AllTime()) == 1 && node.Counter(received) == 1
 		})
 	}
@@ -72,18 +72,18 @@ func TestExpiryWaitsForBackloggedOutbox(t *testing.T) {
 	_, _, err := node.Store.Mutate(t.Context(), ms, graph.WaitForward)
 	graphtest.Must(t, err)
 	r := node.Store.Replicas.Get(meta.ShardOf(graph.SlotOf(graph.Vertex{Type: 1, ID: user})))
-	storetest.Eventually(t, "the outbox has a backlog", func() bool { return r.Outbox.Pending() > 0 })
+	poll.Until(t, "the outbox has a backlog", func() bool { return r.Outbox.Pending() > 0 })
 	overdue := graph.Mutation{
 		Op: graph.OpAdd, Type: like, Src: user, Time: 1, Props: edgelist.Attributes{ExpireAt: 2}.Encode(),
 	}
 	_, _, err = node.Store.Mutate(t.Context(), []graph.Mutation{overdue}, graph.WaitForward)
 	graphtest.Must(t, err)
-	storetest.Eventually(t, "the leader reports a lag", func() bool { return r.ExpiryLag() > 0 })
+	poll.Until(t, "the leader reports a lag", func() bool { return r.ExpiryLag() > 0 })
 	if lag := r.ExpiryLag(); !node.Has(like, user, 0) || lag > time.Hour {
 		t.Errorf("the edge expired despite the backlog, or the lag of %v includes the time before the write", lag)
 	}
 	pair.Fail.Store(nil)
-	storetest.Eventually(t, "the leader has caught up", func() bool { return r.ExpiryLag() == 0 })
+	poll.Until(t, "the leader has caught up", func() bool { return r.ExpiryLag() == 0 })
 	if node.Has(like, user, 0) {
 		t.Error("the overdue edge still exists")
 	}

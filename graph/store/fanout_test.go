@@ -39,7 +39,7 @@ func TestLikesReachManyOwnersInSteps(t *testing.T) {
 	node.Add(node.EdgeType("like"), 3, note, 0)
 	node.Config.JobEdgesPerSecond = 0
 	node.Reopen()
-	storetest.Eventually(t, "all authors have three likes", func() bool { return allHave(3) })
+	poll.Until(t, "all authors have three likes", func() bool { return allHave(3) })
 
 	commitRestore(node, stageRestore(node, verifiedArchive(t, saved), 1<<20))
 	if !allHave(2) {

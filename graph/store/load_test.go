@@ -73,7 +73,7 @@ func (l *testLoad) commit() error {
 }
 
 func (l *testLoad) wait() {
-	storetest.Eventually(l.T, "the load has ended", func() bool {
+	poll.Until(l.T, "the load has ended", func() bool {
 		shards, err := l.Store.Uploader.Status(l.T.Context(), graph.UploadLoad)
 		return err == nil && !slices.ContainsFunc(shards,
 			func(s graph.UploadShard) bool { return s.Active || s.Backfilling })
@@ -165,7 +165,7 @@ func TestBulkLoadIsIsolatedUntilCommit(t *testing.T) {
 	_, err = readChanges(node, 0, bounds.Last, func(*graph.Change) {})
 	wantLoadError(t, "changes", err, graph.ErrTrimmed)
 	l.writeAndVerify()
-	storetest.Eventually(t, "the derived counter includes the loaded edges", func() bool {
+	poll.Until(t, "the derived counter includes the loaded edges", func() bool {
 		got := node.Counter(graph.CounterRef{
 			Vertex: graph.Vertex{Type: 1, ID: 3}, Metric: metricID(node, 1, "likes_received"),
 		})

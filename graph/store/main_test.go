@@ -12,7 +12,10 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv/polltest"
 )
+
+var poll = polltest.Poller{Interval: 5 * time.Millisecond, Timeout: time.Minute}
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -47,7 +50,7 @@ func waitForDeliveries(t *testing.T, node *storetest.Node) {
 				v.Release()
 				graphtest.Must(t, err)
 				// WaitAcked fails at once from a slow election until the receiver's next response.
-				storetest.Eventually(t, "the stream is acknowledged", func() bool {
+				poll.Until(t, "the stream is acknowledged", func() bool {
 					return stream.WaitAcked(ctx, streams[stream.To()].Last, math.MaxUint64) == nil
 				})
 			}

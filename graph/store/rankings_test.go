@@ -138,7 +138,7 @@ func TestRankingsMatchModel(t *testing.T) {
 	verify := func(step string) {
 		t.Helper()
 		for _, def := range n.Store.Meta().Schema().Rankings() {
-			storetest.Eventually(t, def.Name+" matches the model after "+step, func() bool {
+			poll.Until(t, def.Name+" matches the model after "+step, func() bool {
 				start := now().Add(-def.Window)
 				got, err := n.Router().Ranking(ctx, def, graph.MaxRankingSize)
 				graphtest.Must(t, err)
@@ -154,7 +154,7 @@ func TestRankingsMatchModel(t *testing.T) {
 		}
 	}
 	setHidden := func(v graph.Vertex, op graph.VertexOp, want graph.VertexState) {
-		storetest.Eventually(t, "the vertex job has ended", func() bool {
+		poll.Until(t, "the vertex job has ended", func() bool {
 			job, err := n.Store.VertexJob(ctx, graph.JobRequest{Op: op, Vertex: v})
 			graphtest.Must(t, err)
 			return job.State == want
@@ -215,7 +215,7 @@ func TestRankingNeedsEveryShardAndOneWindow(t *testing.T) {
 	_, _, err = pair.Routers[0].Mutate(ctx, ms, graph.WaitBoth)
 	graphtest.Must(t, err)
 	def := pair.Nodes[0].Store.Meta().Schema().Rankings()[0]
-	storetest.Eventually(t, "the node with the slower clock uses the later window", func() bool {
+	poll.Until(t, "the node with the slower clock uses the later window", func() bool {
 		got, err := pair.Routers[0].Ranking(ctx, def, 100)
 		if graphtest.Must(t, err); got.Since != since || len(got.Entries) > 0 && got.Entries[0].Count != 1 {
 			t.Fatalf("got %+v, want the window that starts at %d", got, since)
@@ -243,7 +243,7 @@ func TestRankingsSeeUnloggedChanges(t *testing.T) {
 	})
 	await := func(name string, want ...graph.RankedVertex) {
 		t.Helper()
-		storetest.Eventually(t, fmt.Sprint(name, " starts with ", want), func() bool {
+		poll.Until(t, fmt.Sprint(name, " starts with ", want), func() bool {
 			def, _ := n.Store.Meta().Schema().Ranking(name)
 			got, err := n.Router().Ranking(t.Context(), def, 1)
 			graphtest.Must(t, err)

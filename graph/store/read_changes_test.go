@@ -178,7 +178,7 @@ func TestChangeLogReproducesState(t *testing.T) {
 				}
 				if step%20 == 19 {
 					node.Check()
-					storetest.Eventually(t, "the outboxes are empty", func() bool {
+					poll.Until(t, "the outboxes are empty", func() bool {
 						return !slices.ContainsFunc(node.Store.Replicas.Status(),
 							func(s replica.Status) bool { return s.OutboxPending > 0 })
 					})
@@ -292,7 +292,7 @@ func TestTrimmedChangeLog(t *testing.T) {
 		c.Shards = 1
 		c.Retention = graph.Retention{Entries: 10}
 	})
-	storetest.Eventually(t, "the shard has its retention limits", func() bool {
+	poll.Until(t, "the shard has its retention limits", func() bool {
 		v, err := node.Store.Replicas.View(0)
 		graphtest.Must(t, err)
 		defer v.Release()
@@ -363,7 +363,7 @@ func TestIdleChangeLogIsTrimmed(t *testing.T) {
 		c.Retention = graph.Retention{Age: time.Second}
 	})
 	node.Add(node.EdgeType("like"), 1, 2, 3)
-	storetest.Eventually(t, "the log is empty", func() bool {
+	poll.Until(t, "the log is empty", func() bool {
 		b, err := node.Store.ChangeBounds(0)
 		graphtest.Must(t, err)
 		return b.Last > 0 && b.Floor == b.Last

@@ -92,7 +92,7 @@ func TestReceiptsAreErasedWithTheirOwners(t *testing.T) {
 	maps.DeleteFunc(want, func(c graph.CounterRef, _ bool) bool {
 		return c.Vertex.Type == 3 || c.Vertex.Type == 2 && c.Metric == 1
 	})
-	storetest.Eventually(t, "the receipts of dropped metrics are deleted",
+	poll.Until(t, "the receipts of dropped metrics are deleted",
 		func() bool { return storedReceipts() == len(want) })
 	add(graph.ErrConditionFailed)
 	node.Check()

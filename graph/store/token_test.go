@@ -232,7 +232,7 @@ edges: [{name: like, id: 1, from: user, to: note}]
 		graphtest.Must(t, err)
 		node.Store.Meta().ObserveSchema(next)
 		for _, r := range node.Store.Replicas.All() {
-			storetest.Eventually(t, "the shard has the schema", func() bool {
+			poll.Until(t, "the shard has the schema", func() bool {
 				return r.Views.Peek().Schema.Version == next.Version
 			})
 		}
@@ -433,7 +433,7 @@ func TestReplicaBehindRestoreRejectsReads(t *testing.T) {
 func TestFloorAcrossSplit(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	graphtest.Must(t, node.Store.Replicas.Split(t.Context(), 0, 1, graphtest.HalfSlot))
-	storetest.Eventually(t, "the child has a leader", func() bool { return node.Store.IsLeader(1) })
+	poll.Until(t, "the child has a leader", func() bool { return node.Store.IsLeader(1) })
 	var refs [2]graph.CounterRef
 	refs[0] = graph.CounterRef{
 		Vertex: graph.Vertex{Type: 2, ID: graphtest.IDInSlots(2, 0, graphtest.HalfSlot-1, 1)}, Metric: 1,
@@ -475,7 +475,7 @@ func TestRetryAfterSplitCoversInverseEdge(t *testing.T) {
 	}
 	node.Mutate(m)
 	graphtest.Must(t, node.Store.Replicas.Split(t.Context(), 0, 1, graphtest.HalfSlot))
-	storetest.Eventually(t, "the child has a leader", func() bool { return node.Store.IsLeader(1) })
+	poll.Until(t, "the child has a leader", func() bool { return node.Store.IsLeader(1) })
 	results, token, err := node.Store.Mutate(t.Context(), []graph.Mutation{m}, graph.WaitForward)
 	graphtest.Must(t, err)
 	if dst := graph.SlotOf(graph.Vertex{Type: 2, ID: m.Dst}); !results[0].Changed ||

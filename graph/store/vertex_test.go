@@ -28,7 +28,7 @@ func startJob(node *storetest.Node, op graph.VertexOp, v graph.Vertex) {
 // waitForVertexState waits until a vertex has the given state.
 func waitForVertexState(t *testing.T, node *storetest.Node, v graph.Vertex, want graph.VertexState) {
 	t.Helper()
-	storetest.Eventually(t, fmt.Sprintf("vertex %v is %v", v, want), func() bool {
+	poll.Until(t, fmt.Sprintf("vertex %v is %v", v, want), func() bool {
 		job, err := node.Store.VertexJob(context.Background(), graph.JobRequest{Op: graph.VertexGet, Vertex: v})
 		return err == nil && job.State == want
 	})
@@ -282,7 +282,7 @@ func TestEdgesToRemoteMarkedVerticesAreRejected(t *testing.T) {
 		t.Helper()
 		_, err := r.VertexJob(ctx, graph.JobRequest{Op: op, Vertex: note})
 		graphtest.Must(t, err)
-		storetest.Eventually(t, "the note is "+to.String(), func() bool {
+		poll.Until(t, "the note is "+to.String(), func() bool {
 			job, err := r.VertexJob(ctx, graph.JobRequest{Op: graph.VertexGet, Vertex: note})
 			graphtest.Must(t, err)
 			return job.State == to

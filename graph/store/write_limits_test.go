@@ -122,12 +122,12 @@ edges: [{name: like, from: user, to: [note, comment], max_out_degree: 4}]
 			// The writes may not touch the children, but the check and the backup need them.
 			for _, child := range []uint32{4, 5} {
 				node.SplitRandomShard(rng, child)
-				storetest.Eventually(t, "the child has a leader", func() bool { return node.Store.IsLeader(child) })
+				poll.Until(t, "the child has a leader", func() bool { return node.Store.IsLeader(child) })
 			}
 		},
 		func() {
 			for _, r := range node.Store.Replicas.All() {
-				storetest.Eventually(t, "the shard knows of the splits", func() bool {
+				poll.Until(t, "the shard knows of the splits", func() bool {
 					return !r.Views.Routes().OlderThan(node.Store.Meta().Owners())
 				})
 			}
@@ -206,7 +206,7 @@ func TestRetryWaitsForInverseEdge(t *testing.T) {
 	setDelivering(node, false)
 	_, _, err := node.Store.Mutate(t.Context(), toggle, graph.WaitForward)
 	graphtest.Must(t, err)
-	storetest.Eventually(t, "a retry reports the pending inverse edge", func() bool {
+	poll.Until(t, "a retry reports the pending inverse edge", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		res, _, err := node.Store.Mutate(ctx, toggle, graph.WaitBoth)

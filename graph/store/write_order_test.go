@@ -31,7 +31,7 @@ func TestCommandsAfterRejectedCommandAreNotProposed(t *testing.T) {
 	}
 	group := node.Store.Replicas.Get(0).Group()
 	wait := node.Store.StartMutate(t.Context(), ms)
-	storetest.Eventually(t, "the first command", func() bool { return node.Has(ms[0].Type, 1, 1) })
+	poll.Until(t, "the first command", func() bool { return node.Has(ms[0].Type, 1, 1) })
 	var results []graph.MutationResult
 	// No entry is applied during the callback, so another write leaves room only for the small command.
 	graphtest.Must(t, group.Flush(func() {

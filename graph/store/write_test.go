@@ -66,7 +66,7 @@ func TestNewSenderKnowsItsBacklog(t *testing.T) {
 		"a rerouted stream": func() { m.Outbox.Reroute(streams[1], m.Views.Routes().Version) },
 	} {
 		do()
-		storetest.Eventually(t, what+" knows its backlog", func() bool {
+		poll.Until(t, what+" knows its backlog", func() bool {
 			return backlog() == want && g.Replicas.Status()[0].OutboxPending == rows
 		})
 		if err := add(); !errors.Is(err, graph.ErrBacklogged) {
@@ -74,7 +74,7 @@ func TestNewSenderKnowsItsBacklog(t *testing.T) {
 		}
 	}
 	pair.Fail.Store(nil)
-	storetest.Eventually(t, "the backlog is empty", func() bool {
+	poll.Until(t, "the backlog is empty", func() bool {
 		return backlog() == 0 && g.Replicas.Status()[0].OutboxPending == 0
 	})
 	graphtest.Must(t, add())
@@ -380,7 +380,7 @@ func TestWriteBeforeInitializationIsRetryable(t *testing.T) {
 		node.Config = store.Config{Shards: 1, Timeline: storetest.Timeline, PageKey: graphtest.PageKey}
 		graphtest.Must(t, node.TryOpen())
 		t.Cleanup(node.Close)
-		storetest.Eventually(t, "a write succeeds", func() bool {
+		poll.Until(t, "a write succeeds", func() bool {
 			_, err := storetest.SetCounter(t.Context(), node.Store, graph.CounterRef{Key: "k"}, 1, 0)
 			if err != nil && !errors.Is(err, kv.ErrNotLeader) {
 				t.Fatal(err)

@@ -26,8 +26,11 @@ import (
 	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
+	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/kv/shard"
 )
+
+var poll = polltest.Poller{Interval: 2 * time.Millisecond, Timeout: time.Minute}
 
 // Timeline is the value of store.Config.Timeline, the ID of the data history, for test nodes.
 const Timeline = 77
@@ -156,16 +159,10 @@ func (n *Node) storeDir() string {
 // WaitReady waits until all replicas serve requests.
 func (n *Node) WaitReady() {
 	n.T.Helper()
-	deadline := time.Now().Add(time.Minute)
-	for n.Store.Ready() != nil {
-		if time.Now().After(deadline) {
-			n.T.Fatalf("not ready: %v", n.Store.Ready())
-		}
-		time.Sleep(2 * time.Millisecond)
-	}
+	poll.UntilSuccess(n.T, "the store is ready", n.Store.Ready)
 	// Store.Ready ignores new shards, because a split must not take a node out of service.
 	for _, child := range n.children {
-		Eventually(n.T, "the new shard has a leader", func() bool { return n.Store.IsLeader(child) })
+		poll.Until(n.T, "the new shard has a leader", func() bool { return n.Store.IsLeader(child) })
 	}
 }
 
@@ -355,15 +352,4 @@ func (n *Node) Counter(c graph.CounterRef) int64 {
 	v, _, err := GetCounters(context.Background(), n.Store, graph.ReadOptions{}, []graph.CounterRef{c})
 	graphtest.Must(n.T, err)
 	return v[0].Value
-}
-
-// Eventually waits up to a minute for ok to return true. The string describes the condition in the
-// failure message.
-func Eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
 }

@@ -18,7 +18,10 @@ import (
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/graph/watch"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/polltest"
 )
+
+var poll = polltest.Poller{Interval: 5 * time.Millisecond, Timeout: time.Minute}
 
 // replay rebuilds the graph from a watch. It fails on duplicate or reordered changes.
 type replay struct {
@@ -161,8 +164,8 @@ func TestReplayedWatchMatchesModel(t *testing.T) {
 		late.follow(ctx, rand.New(rand.NewSource(2)), watch.Query{Start: watch.StartOldest}, g.Routers[1], g.Routers[0])
 	})
 	for _, f := range []*replay{f, late} {
-		storetest.Eventually(t, "the replayed edges match the model", func() bool { return f.equals(g.Model) })
-		storetest.Eventually(t, "the replayed counters match the model", func() bool {
+		poll.Until(t, "the replayed edges match the model", func() bool { return f.equals(g.Model) })
+		poll.Until(t, "the replayed counters match the model", func() bool {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			for c, v := range want {
@@ -261,7 +264,7 @@ func watchOverSplits(t *testing.T, seed int64) {
 		fresh.follow(ctx, rand.New(rand.NewSource(seed+19)), watch.Query{Start: watch.StartOldest}, r)
 	})
 	for _, f := range []*replay{live, late, fresh} {
-		storetest.Eventually(t, "the replayed edges match the model", func() bool { return f.equals(m) })
+		poll.Until(t, "the replayed edges match the model", func() bool { return f.equals(m) })
 	}
 }
 
@@ -304,8 +307,8 @@ func TestFilter(t *testing.T) {
 				t.Errorf("%s: %v", name, err)
 			}
 		})
-		storetest.Eventually(t, name, func() bool { return f.equals(want) })
-		storetest.Eventually(t, "a heartbeat arrives", func() bool {
+		poll.Until(t, name, func() bool { return f.equals(want) })
+		poll.Until(t, "a heartbeat arrives", func() bool {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			return f.heartbeats > 1
@@ -329,21 +332,21 @@ func TestWatchUsesCurrentSchema(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	storetest.Eventually(t, "the watch starts", func() bool {
+	poll.Until(t, "the watch starts", func() bool {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		return f.heartbeats > 0
 	})
 	w.Store.Meta().ObserveSchema(graphtest.WithFriends())
 	add := []graph.Mutation{{Op: graph.OpAdd, Type: graphtest.FriendType, Src: 1, Dst: 2, Time: 1}}
-	storetest.Eventually(t, "the shards have the schema", func() bool {
+	poll.Until(t, "the shards have the schema", func() bool {
 		res, _, err := w.Store.Mutate(ctx, add, graph.WaitForward)
 		return err == nil && res[0].Err == nil
 	})
 	w.Mutate(add...) // Repeating the write waits for its inverse edge.
 	w.Mutate(graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 1, Dst: 9, Time: 1},
 		graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 2, Dst: 9, Time: 1})
-	storetest.Eventually(t, "the last edges arrive", func() bool { edges, _ := f.size(); return edges >= 3 })
+	poll.Until(t, "the last edges arrive", func() bool { edges, _ := f.size(); return edges >= 3 })
 	if edges, received := f.size(); edges != 3 || received != 3 {
 		t.Errorf("got %d edges from %d changes, want 3 of each", edges, received)
 	}
@@ -363,7 +366,7 @@ func TestUnusableResumeTokensAreRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 	dst := uint64(1)
-	storetest.Eventually(t, "trimmed", func() bool {
+	poll.Until(t, "trimmed", func() bool {
 		ms := make([]graph.Mutation, 100)
 		for i := range ms {
 			dst++
@@ -431,12 +434,12 @@ func TestStalledWatchDoesNotBlockOthers(t *testing.T) {
 		}
 		w.Mutate(ms...)
 	}
-	storetest.Eventually(t, "the healthy watch has all edges", func() bool { return healthy.equals(m) })
+	poll.Until(t, "the healthy watch has all edges", func() bool { return healthy.equals(m) })
 	if n, _ := stalled.size(); n > 0 {
 		t.Errorf("the stalled watch received %d edges, want 0", n)
 	}
 	close(resume)
-	storetest.Eventually(t, "the stalled watch catches up", func() bool { return stalled.equals(m) })
+	poll.Until(t, "the stalled watch catches up", func() bool { return stalled.equals(m) })
 }
 
 // A lagging watch receives every change even if the shard splits while the watch is catching up.

@@ -15,8 +15,11 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
+	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/kv/testscale"
 )
+
+var poll = polltest.Poller{Interval: time.Millisecond, Timeout: time.Minute}
 
 // faultRecorder records the errors passed to OnFault.
 type faultRecorder struct {
@@ -51,16 +54,6 @@ func (f *faultRecorder) contains(target error) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return errors.Is(errors.Join(f.errs...), target)
-}
-
-// waitFor polls until ok returns true. It fails the test after one minute.
-func waitFor(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
 }
 
 // failingFS returns a file system that fails matching operations while on is set.
@@ -105,7 +98,7 @@ func TestFailedFlushIsReportedAndRetried(t *testing.T) {
 	if err := s.Flush(); !errors.Is(err, errorfs.ErrInjected) {
 		t.Errorf("Flush: got %v, want the injected error", err)
 	}
-	waitFor(t, "fault", func() bool { return f.contains(errorfs.ErrInjected) })
+	poll.Until(t, "fault", func() bool { return f.contains(errorfs.ErrInjected) })
 	if err := setOne(s, "b", kv.NoSync); err != nil {
 		t.Errorf("commit after a failed flush: %v", err)
 	}
@@ -113,7 +106,7 @@ func TestFailedFlushIsReportedAndRetried(t *testing.T) {
 		t.Error("no background error counted")
 	}
 	on.Store(false)
-	waitFor(t, "flush", func() bool { _, err := s.GetDurable(nil, []byte("a")); return err == nil })
+	poll.Until(t, "flush", func() bool { _, err := s.GetDurable(nil, []byte("a")); return err == nil })
 	if err := errors.Join(s.Flush(), s.Close()); err != nil {
 		t.Error(err)
 	}
@@ -148,7 +141,7 @@ func TestFailedReadIsNotErrNotFound(t *testing.T) {
 	on.Store(false)
 	// Pebble also opens the table in the background to collect statistics. A read shares the result of
 	// an attempt that is still in progress, and that attempt may have hit the injected error.
-	waitFor(t, "failed attempts to open the table to end", func() bool {
+	poll.Until(t, "failed attempts to open the table to end", func() bool {
 		_, err := s.Get(nil, []byte("a"))
 		return !errors.Is(err, errorfs.ErrInjected)
 	})

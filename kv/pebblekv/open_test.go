@@ -145,12 +145,12 @@ func TestOnFlushFollowsTheDurableState(t *testing.T) {
 	for n := range 300 { // enough data to trigger automatic flushes
 		put(n)
 	}
-	waitFor(t, "OnFlush", func() bool { return calls.Load() > 0 })
+	poll.Until(t, "OnFlush", func() bool { return calls.Load() > 0 })
 	put(1000)
 	if err := s.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "the durable state in OnFlush", func() bool { return seen.Load() == 1000 })
+	poll.Until(t, "the durable state in OnFlush", func() bool { return seen.Load() == 1000 })
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}
@@ -220,7 +220,7 @@ func TestCorruptTableIsReported(t *testing.T) {
 	if v, err := s.Get(nil, []byte("key 0")); string(v) != "v" || err != nil {
 		t.Errorf("after set: %q, %v", v, err)
 	}
-	waitFor(t, "fault", func() bool { return f.contains(kv.ErrCorruption) })
+	poll.Until(t, "fault", func() bool { return f.contains(kv.ErrCorruption) })
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}

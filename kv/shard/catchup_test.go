@@ -42,7 +42,7 @@ func TestLaggingFollowerCatchesUpUnderLoad(t *testing.T) {
 	w.await(w.done.Load() + 1) // Check that the writers are still running.
 	start, before := time.Now(), w.done.Load()
 	tc.isolate(false, 3)
-	eventuallyIn(t, 2*time.Minute, "the follower to catch up under load", func() bool {
+	poll.Within(2*time.Minute).Until(t, "the follower to catch up under load", func() bool {
 		return lagging.Status().SnapshotsInstalled > 0 &&
 			lagging.Status().Applied+maxPromoteLag/4 > tc.leader().Status().Applied
 	})
@@ -100,7 +100,9 @@ func (w *writers) write(name []byte) {
 
 func (w *writers) await(n int64) {
 	w.cluster.t.Helper()
-	eventuallyIn(w.cluster.t, 5*time.Minute, fmt.Sprintf("%d writes", n), func() bool { return w.done.Load() >= n })
+	poll.Within(5*time.Minute).Until(w.cluster.t, fmt.Sprintf("%d writes", n), func() bool {
+		return w.done.Load() >= n
+	})
 }
 
 func (w *writers) close() {
@@ -154,7 +156,7 @@ func TestTruncationKeepsLastAppliedEntry(t *testing.T) {
 	tc.waitForConvergence()
 	tc.close(tc.nodes[2]) // The quorum now needs both remaining nodes.
 	l, other := tc.nodes[0], tc.nodes[1].shards[1]
-	eventuallyIn(t, time.Minute, "an entry that only n1 has", func() bool {
+	poll.Until(t, "an entry that only n1 has", func() bool {
 		tc.makeFirstLeader()
 		tc.isolate(true, 2)
 		if p, err := l.shards[1].ProposeAsync([]byte("a"), Client); err == nil {
@@ -258,7 +260,7 @@ func appendUncommitted(t *testing.T, tc *testCluster, l *Shard, n int) {
 		}
 		l.raft().Apply(e.encode(), 0)
 	}
-	eventually(t, "the entries to be stored", func() bool { return l.Status().LastLog >= before+uint64(n) })
+	poll.Until(t, "the entries to be stored", func() bool { return l.Status().LastLog >= before+uint64(n) })
 }
 
 // A replica receives a snapshot that ends before its divergent log does. It must recover without a
@@ -289,10 +291,10 @@ func TestSnapshotDiscardsLongerDivergentLog(t *testing.T) {
 			}
 		}
 		appendUncommitted(t, tc, old, 400)
-		eventually(t, "the learner to receive divergent entries", func() bool {
+		poll.Until(t, "the learner to receive divergent entries", func() bool {
 			return tc.nodes[3].shards[1].Status().LastLog > 100
 		})
-		eventually(t, "another leader", func() bool { return tc.leader().node.ID() != "n1" })
+		poll.Until(t, "another leader", func() bool { return tc.leader().node.ID() != "n1" })
 		for range 40 {
 			tc.add("b")
 		}
@@ -320,7 +322,7 @@ func TestSnapshotDiscardsLongerDivergentLog(t *testing.T) {
 		tc.waitForConvergence()
 		for i, r := range []*testNode{tc.nodes[0], tc.nodes[3]} {
 			s := r.shards[1]
-			eventually(t, r.node.ID()+" to restart Raft", func() bool { return s.raft() != first[i] })
+			poll.Until(t, r.node.ID()+" to restart Raft", func() bool { return s.raft() != first[i] })
 			if got := s.Status().SnapshotsInstalled; got < 1 || got > 2 {
 				t.Errorf("%s: %d installs", r.node.ID(), got)
 			}
@@ -383,7 +385,7 @@ func TestAppendAfterSnapshotIsIdempotent(t *testing.T) {
 		}
 		send(at.Index)
 		send(at.Index + 1)
-		eventually(t, "the entry to be applied", func() bool { return s.fsm.written.Load().Index > at.Index })
+		poll.Until(t, "the entry to be applied", func() bool { return s.fsm.written.Load().Index > at.Index })
 		send(at.Index + 1)
 		if got := r.machines[1].get("b"); got != 1 {
 			t.Errorf("applied %d times, want 1", got)
@@ -441,7 +443,7 @@ func TestUnverifiedEntryIsNotCommitted(t *testing.T) {
 		send(term+1, last.Index+1, nil)
 		send(term+1, last.Index+1, entry(term+1, "b"))
 		m := r.machines[1]
-		eventually(t, "the next entry to be applied", func() bool { return m.get("lost")+m.get("b") > 0 })
+		poll.Until(t, "the next entry to be applied", func() bool { return m.get("lost")+m.get("b") > 0 })
 		if m.get("lost") != 0 {
 			t.Error("an uncommitted entry was applied")
 		}

@@ -184,7 +184,7 @@ func (tc *testCluster) addVoter(id string) {
 // retryOnLeader calls do with the current leader until it succeeds.
 func (tc *testCluster) retryOnLeader(what string, do func(l *Shard) error) {
 	tc.t.Helper()
-	eventually(tc.t, what, func() bool {
+	poll.Until(tc.t, what, func() bool {
 		err := do(tc.leader())
 		if err != nil && !errors.Is(err, kv.ErrNotLeader) && !errors.Is(err, kv.ErrOutcomeUnknown) &&
 			!errors.Is(err, ErrLagging) && !errors.Is(err, ErrNoQuorum) {
@@ -213,7 +213,7 @@ func (tc *testCluster) must(err error) {
 func (tc *testCluster) leader() *Shard {
 	tc.t.Helper()
 	var found *Shard
-	eventually(tc.t, "a leader", func() bool {
+	poll.Until(tc.t, "a leader", func() bool {
 		for _, r := range tc.nodes {
 			if r.node == nil || r.shards[1] == nil || r.shards[1].proposer.openTerm.Load() == 0 {
 				continue
@@ -238,7 +238,7 @@ func (tc *testCluster) add(name string) int64 {
 	key, _, _ := strings.Cut(name, " ")
 	var v int64
 	unknown, before := false, int64(0)
-	eventually(tc.t, "a successful response", func() bool {
+	poll.Until(tc.t, "a successful response", func() bool {
 		l := tc.leader()
 		m, counts := l.fsm.machine.(interface{ get(string) int64 })
 		if counts {
@@ -264,7 +264,7 @@ func (tc *testCluster) add(name string) int64 {
 // waitForConvergence waits until all running replicas have published the same values.
 func (tc *testCluster) waitForConvergence() {
 	tc.t.Helper()
-	eventually(tc.t, "the replicas to converge", func() bool {
+	poll.Until(tc.t, "the replicas to converge", func() bool {
 		var want map[string]int64
 		for _, r := range tc.nodes {
 			if r.node == nil || r.machines[1] == nil {
@@ -288,7 +288,7 @@ func (tc *testCluster) waitForConvergence() {
 // write retries an increment until it is acknowledged. It may be applied more than once.
 func (tc *testCluster) write(name string) {
 	tc.t.Helper()
-	eventually(tc.t, "a write", func() bool {
+	poll.Until(tc.t, "a write", func() bool {
 		c, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		_, err := tc.leader().Propose(c, []byte(name))

@@ -43,7 +43,7 @@ func newFaultyCluster(t *testing.T) (tc *testCluster, log, state *faultyStore) {
 func (tc *testCluster) waitForOtherLeader() {
 	tc.t.Helper()
 	start := time.Now()
-	eventually(tc.t, "another leader", func() bool { return tc.leader() != tc.nodes[0].shards[1] })
+	poll.Until(tc.t, "another leader", func() bool { return tc.leader() != tc.nodes[0].shards[1] })
 	tc.write("b")
 	tc.t.Logf("the leader changed after %v (expected within %v)", time.Since(start), 3*testStoreTimeout)
 }
@@ -76,12 +76,12 @@ func TestSlowDiskTransfersLeadership(t *testing.T) {
 		t.Errorf("got fault %v, %d transfers, disk problem %q; want no fault and at most one transfer",
 			st.Fault, st.SlowDiskTransfers, st.DiskProblem)
 	}
-	eventually(t, "the node to report a slow disk", func() bool {
+	poll.Until(t, "the node to report a slow disk", func() bool {
 		tc.write("c")
 		return strings.Contains(tc.nodes[0].node.DiskProblem(), "slow")
 	})
 	log.set(func(l *faultyStore) { l.setDelay = 0 })
-	eventually(t, "the disk to recover", func() bool { tc.write("c"); return tc.nodes[0].node.DiskProblem() == "" })
+	poll.Until(t, "the disk to recover", func() bool { tc.write("c"); return tc.nodes[0].node.DiskProblem() == "" })
 	stopLoad()
 	tc.waitForConvergence()
 }
@@ -96,7 +96,7 @@ func TestLeadershipDoesNotFlapIfAllDisksAreSlow(t *testing.T) {
 		tc.write("a")
 	}
 	var transfers uint64
-	eventually(t, "a leadership transfer", func() bool {
+	poll.Until(t, "a leadership transfer", func() bool {
 		tc.write("a")
 		transfers = 0
 		for _, r := range tc.nodes {
@@ -127,7 +127,7 @@ func TestStalledStateStoreTransfersLeadership(t *testing.T) {
 	close(release)
 	stopLoad()
 	tc.waitForConvergence()
-	eventually(t, "the disk to recover", func() bool { return tc.nodes[0].node.DiskProblem() == "" })
+	poll.Until(t, "the disk to recover", func() bool { return tc.nodes[0].node.DiskProblem() == "" })
 }
 
 // An idle shard cannot detect a disk stall. It must transfer leadership when another local shard stalls.
@@ -215,7 +215,7 @@ func TestFullStateDiskTransfersLeadership(t *testing.T) {
 	w := startWriters(tc, 20_000)
 	defer w.close()
 	first := tc.nodes[0].shards[1]
-	eventuallyIn(t, time.Minute, "a disk problem", func() bool {
+	poll.Until(t, "a disk problem", func() bool {
 		return strings.Contains(first.Status().DiskProblem, "applying")
 	})
 	tc.waitForOtherLeader()
@@ -224,7 +224,7 @@ func TestFullStateDiskTransfersLeadership(t *testing.T) {
 	}
 	w.await(w.done.Load() + 1000)
 	full.Store(false)
-	eventually(t, "the disk to recover", func() bool { return tc.nodes[0].node.DiskProblem() == "" })
+	poll.Until(t, "the disk to recover", func() bool { return tc.nodes[0].node.DiskProblem() == "" })
 	w.close()
 	tc.waitForConvergence()
 }

@@ -59,7 +59,7 @@ func TestOneFollowerCannotDeposeReachableLeader(t *testing.T) {
 		term := leader.raft().CurrentTerm()
 		tc.setBlocked(true, 3, 1)
 		s := partitioned.shards[1]
-		eventually(t, "the follower to forget the leader", func() bool {
+		poll.Until(t, "the follower to forget the leader", func() bool {
 			_, id := s.raft().LeaderWithID()
 			if id != "" { // An in-flight message may have made n1 the known leader again.
 				s.raft().NodeDown("n1")
@@ -108,7 +108,7 @@ func TestSilentLeaderIsReplacedWithoutRaftTimers(t *testing.T) {
 		term := old.raft().CurrentTerm()
 		waitForHeartbeats(old)
 		tc.isolate(true, silent+1)
-		eventually(t, "an election", func() bool { return followers[0].shards[1].raft().CurrentTerm() > term })
+		poll.Until(t, "an election", func() bool { return followers[0].shards[1].raft().CurrentTerm() > term })
 		for _, r := range followers { // Restore Raft's timers, which split votes and shutdown rely on.
 			tc.must(r.shards[1].raft().ReloadConfig(old.raft().ReloadableConfig()))
 		}
@@ -161,13 +161,13 @@ func TestCloseLeaderWithStalledLog(t *testing.T) {
 		s := tc.nodes[0].shards[1]
 		_, err := s.ProposeAsync([]byte("a"), Client)
 		tc.must(err)
-		eventually(t, "the log write to block", func() bool { return s.fsm.timers.Log.Running() })
+		poll.Until(t, "the log write to block", func() bool { return s.fsm.timers.Log.Running() })
 		closed := make(chan struct{})
 		go func() {
 			defer close(closed)
 			_ = s.Close()
 		}()
-		eventually(t, "another leader", func() bool {
+		poll.Until(t, "another leader", func() bool {
 			return tc.nodes[1].shards[1].proposer.openTerm.Load()+tc.nodes[2].shards[1].proposer.openTerm.Load() != 0
 		})
 		select {
@@ -177,7 +177,7 @@ func TestCloseLeaderWithStalledLog(t *testing.T) {
 		}
 		hang.set(func(h *faultyStore) { h.setWait = nil })
 		close(release)
-		eventually(t, "the store call to return", func() bool { return !s.fsm.timers.Log.Running() })
+		poll.Until(t, "the store call to return", func() bool { return !s.fsm.timers.Log.Running() })
 		tc.nodes[0].shards[1] = nil
 		tc.write("b")
 	})

@@ -183,7 +183,7 @@ func TestFixedVersionContinuesAfterApplyFailed(t *testing.T) {
 			t.Fatalf("the command returned %v", err)
 		}
 		// The last replica may never learn that the entry is committed.
-		eventually(t, "a majority to fail", func() bool {
+		poll.Until(t, "a majority to fail", func() bool {
 			failed := 0
 			for _, r := range tc.nodes {
 				if r.shards[1].Fault() != nil {

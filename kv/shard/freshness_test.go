@@ -28,7 +28,7 @@ func TestLaggingReplicaReportsStaleness(t *testing.T) {
 		r := tc.nodes[2]
 		s := r.shards[1]
 		age := func() time.Duration { _, age := s.Leader(); return age }
-		eventually(t, "a fresh follower", func() bool { return age() < 400*time.Millisecond })
+		poll.Until(t, "a fresh follower", func() bool { return age() < 400*time.Millisecond })
 
 		block := make(chan struct{})
 		s.fsm.mu.Lock() // Synchronize with Apply.
@@ -36,14 +36,14 @@ func TestLaggingReplicaReportsStaleness(t *testing.T) {
 		s.fsm.mu.Unlock()
 		tc.add("a")
 		written := time.Now()
-		eventually(t, "a heartbeat 0.7 s after the write", func() bool {
+		poll.Until(t, "a heartbeat 0.7 s after the write", func() bool {
 			return s.raft().LastContact().Sub(written) > 700*time.Millisecond
 		})
 		if got := age(); got < 500*time.Millisecond {
 			t.Errorf("age = %v after lagging for 0.7 s", got)
 		}
 		close(block)
-		eventually(t, "a fresh follower again", func() bool { return age() < 400*time.Millisecond })
+		poll.Until(t, "a fresh follower again", func() bool { return age() < 400*time.Millisecond })
 		if got := r.machines[1].get("a"); got != 2 {
 			t.Errorf("a = %d", got)
 		}

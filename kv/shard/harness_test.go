@@ -21,7 +21,10 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/polltest"
 )
+
+var poll = polltest.Poller{Interval: time.Millisecond, Timeout: time.Minute}
 
 func TestMain(m *testing.M) {
 	if dir := os.Getenv(killDirEnv); dir != "" {
@@ -276,20 +279,6 @@ func ctx(t testing.TB) context.Context {
 	c, cancel := context.WithTimeout(context.Background(), time.Minute)
 	t.Cleanup(cancel)
 	return c
-}
-
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	eventuallyIn(t, time.Minute, what, ok)
-}
-
-func eventuallyIn(t testing.TB, within time.Duration, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(within); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out after %v waiting for %s", within, what)
-		}
-	}
 }
 
 // withFakeClock runs test in a synctest bubble. Time advances only while all goroutines are blocked,

@@ -102,13 +102,13 @@ func (tc *testCluster) addLearnerBySnapshot(r *testNode) *Shard {
 	tc.isolate(true, 2)
 	l := tc.leader()
 	tc.must(l.AddLearner(ctx(tc.t), id))
-	eventually(tc.t, "the leader to apply its log", func() bool {
+	poll.Until(tc.t, "the leader to apply its log", func() bool {
 		_, last := l.log.Bounds()
 		return l.fsm.appliedIndex.Load() == last
 	})
 	tc.must(tc.nodes[0].node.Truncate(true)) // This keeps only the last entry.
 	tc.isolate(false, 2)
-	eventually(tc.t, "the learner to install the snapshot", func() bool {
+	poll.Until(tc.t, "the learner to install the snapshot", func() bool {
 		return r.shards[1].Status().SnapshotsInstalled == 1
 	})
 	if first, _ := r.shards[1].log.Bounds(); first != 0 {
@@ -179,7 +179,7 @@ func (tc *testCluster) bootstrapWithLearner() (learner string) {
 	tc.must(err)
 	tc.startJoined(joining)
 	tc.retryOnLeader("AddLearner", func(l *Shard) error { return l.AddLearner(ctx(tc.t), id) })
-	eventually(tc.t, "all replicas to catch up", func() bool {
+	poll.Until(tc.t, "all replicas to catch up", func() bool {
 		return !slices.ContainsFunc(tc.nodes, func(r *testNode) bool {
 			return r.shards[1].raft().Status().LastIndex != tc.nodes[0].shards[1].raft().Status().LastIndex
 		})
@@ -206,7 +206,7 @@ func TestPromotionCommitsAfterEarlyAcknowledgment(t *testing.T) {
 	var once sync.Once
 	observeRaft(t, &dispatchHook{do: func() {
 		once.Do(func() {
-			eventually(t, "the learner to store the entry", func() bool {
+			poll.Until(t, "the learner to store the entry", func() bool {
 				return joining.shards[1].raft().Status().LastIndex > last
 			})
 			time.Sleep(50 * time.Millisecond) // Let the acknowledgment arrive.
@@ -235,11 +235,11 @@ func TestVoterThatMissedPromotionGrantsVote(t *testing.T) {
 	tc.retryOnLeader("removal of n3", func(l *Shard) error { return l.RemoveReplica(ctx(t), third) })
 	tc.close(tc.nodes[2])
 	want := tc.add("a")
-	eventually(t, "n4 to catch up", func() bool { return tc.nodes[3].machines[1].get("a") == want })
+	poll.Until(t, "n4 to catch up", func() bool { return tc.nodes[3].machines[1].get("a") == want })
 	tc.isolate(true, 1)
 	tc.setBlocked(false, 2, 4)
 	tc.setBlocked(false, 4, 2)
-	eventually(t, "n4 to lead", func() bool {
+	poll.Until(t, "n4 to lead", func() bool {
 		c, cancel := context.WithTimeout(ctx(t), time.Second)
 		defer cancel()
 		return tc.nodes[3].shards[1].ReadIndex(c) == nil

@@ -26,7 +26,7 @@ func TestExpiredCommandIsNotProposed(t *testing.T) {
 	if v, err := s.Propose(ctx(t), []byte("a")); err != nil || v.(int64) != 1 {
 		t.Errorf("got %v, %v: the expired command was applied", v, err)
 	}
-	eventually(t, "the queue to drain", s.queue.empty)
+	poll.Until(t, "the queue to drain", s.queue.empty)
 }
 
 func TestQueueRejectsClientsWhenLongAndSlow(t *testing.T) {
@@ -53,7 +53,7 @@ func TestSlowApplyIsNotASlowDisk(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
 		const timeout = 10 * time.Second
 		s, _ := newBlockedShard(t, func(c *NodeConfig) { c.Limits.StoreTimeout = timeout })
-		eventually(t, "the apply to begin", s.fsm.timers.Apply.Running)
+		poll.Until(t, "the apply to begin", s.fsm.timers.Apply.Running)
 		d := s.node.disk
 		time.Sleep(2 * timeout)
 		if reason, _ := d.Check(s.fsm.timers); reason != "" {

@@ -28,7 +28,7 @@ func newBlockedShard(t *testing.T, cfg func(*NodeConfig)) (*Shard, func()) {
 	if _, err := s.ProposeAsync([]byte("first"), Client); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the first command to leave the queue", func() bool { return s.Status().Queued == 0 })
+	poll.Until(t, "the first command to leave the queue", func() bool { return s.Status().Queued == 0 })
 	unblock := func() {
 		select {
 		case <-gate:
@@ -108,7 +108,7 @@ func TestCancelInFlightReturnsOutcomeUnknown(t *testing.T) {
 		t.Fatal(err)
 	}
 	forceEntry(t, s)
-	eventually(t, "the second command to leave the queue", func() bool { return s.Status().Entries == 2 })
+	poll.Until(t, "the second command to leave the queue", func() bool { return s.Status().Entries == 2 })
 	cancel()
 	if _, err := p.Wait(c); !errors.Is(err, kv.ErrOutcomeUnknown) || !errors.Is(err, context.Canceled) {
 		t.Fatalf("got %v, want ErrOutcomeUnknown and Canceled", err)
@@ -137,7 +137,7 @@ func TestFullQueueAcceptsOnlySystemCommands(t *testing.T) {
 	if v, err := p.Wait(ctx(t)); err != nil || v.(int64) != 3 {
 		t.Fatalf("%v, %v", v, err)
 	}
-	eventually(t, "the queue to drain", s.queue.empty)
+	poll.Until(t, "the queue to drain", s.queue.empty)
 	if st := s.Status(); st.Rejected != 1 {
 		t.Errorf("Rejected = %d, want 1", st.Rejected)
 	}
@@ -237,7 +237,7 @@ func TestLosingAndRegainingLeadership(t *testing.T) {
 		return append([]bool(nil), m.leaderChanges...)
 	}
 	s.proposer.notify <- false
-	eventually(t, "the leadership to end", func() bool { return len(leaderChanges()) == 2 })
+	poll.Until(t, "the leadership to end", func() bool { return len(leaderChanges()) == 2 })
 	if _, err := s.Propose(ctx(t), []byte("a")); !errors.Is(err, kv.ErrNotLeader) {
 		t.Errorf("Propose: %v", err)
 	}

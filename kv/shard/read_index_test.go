@@ -44,7 +44,7 @@ func TestReadIndexCallsShareNextRound(t *testing.T) {
 	}
 	rounds := func() int { mu.Lock(); defer mu.Unlock(); return start }
 	first, _ := c.join(verify)
-	eventually(t, "the first round to start", func() bool { return rounds() == 1 })
+	poll.Until(t, "the first round to start", func() bool { return rounds() == 1 })
 	second, _ := c.join(verify)
 	third, _ := c.join(verify)
 	if second == first || second != third {

@@ -90,7 +90,7 @@ func TestRecoverAppliesUncommittedEntries(t *testing.T) {
 	_, before := leader.shards[1].log.Bounds()
 	_, err := leader.shards[1].ProposeAsync([]byte("lonely"), Client)
 	tc.must(err)
-	eventually(t, "the entry to be stored", func() bool {
+	poll.Until(t, "the entry to be stored", func() bool {
 		_, last := leader.shards[1].log.Bounds()
 		return last > before
 	})

@@ -368,7 +368,7 @@ func TestConnectionsToRemovedReplicaAreClosed(t *testing.T) {
 		tc.makeLeader(tc.nodes[1].shards[1])
 		tc.retryOnLeader("RemoveReplica", func(l *Shard) error { return l.RemoveReplica(ctx(t), target) })
 		for _, r := range tc.nodes[:2] {
-			eventually(t, "the connections to close", func() bool {
+			poll.Until(t, "the connections to close", func() bool {
 				r.node.closeUnusedConns()
 				return !connected(r.shards[1])
 			})

@@ -217,7 +217,7 @@ func (tc *splitCluster) startChildren() (running int) {
 // outcome.
 func (tc *splitCluster) propose(shard uint32, name string) (unknown int64) {
 	tc.t.Helper()
-	eventually(tc.t, name+" to be acknowledged", func() bool {
+	poll.Until(tc.t, name+" to be acknowledged", func() bool {
 		tc.startChildren()
 		for _, r := range tc.nodes {
 			s := r.shards[shard]
@@ -242,7 +242,7 @@ func (tc *splitCluster) propose(shard uint32, name string) (unknown int64) {
 // values waits until the replicas of a shard converge and returns their counters.
 func (tc *splitCluster) values(shard uint32) (values map[string]int64) {
 	tc.t.Helper()
-	eventually(tc.t, "the replicas to converge", func() bool {
+	poll.Until(tc.t, "the replicas to converge", func() bool {
 		tc.startChildren()
 		values = nil
 		for _, r := range tc.nodes {
@@ -393,7 +393,7 @@ func TestLeaderWithUnappliedSplitWithholdsOldData(t *testing.T) {
 	tc.must(err)
 	tc.start(r, true)
 	tc.isolate(true, 3)
-	eventually(t, "n1 to lead and n2 to catch up", func() bool {
+	poll.Until(t, "n1 to lead and n2 to catch up", func() bool {
 		if second.proposer.openTerm.Load() != 0 {
 			_ = second.TransferLeadership(ctx(t), first.replica)
 		}
@@ -403,7 +403,7 @@ func TestLeaderWithUnappliedSplitWithholdsOldData(t *testing.T) {
 	_, err = first.Propose(ctx(t), []byte("split"))
 	tc.must(err)
 	tc.must(first.AddLearner(ctx(t), id))
-	eventually(t, "n2 to be elected", func() bool {
+	poll.Until(t, "n2 to be elected", func() bool {
 		if second.raft().State() != raft.Leader {
 			_ = first.TransferLeadership(ctx(t), second.replica) // A transfer can time out on a busy machine.
 		}
@@ -422,7 +422,7 @@ func TestLeaderWithUnappliedSplitWithholdsOldData(t *testing.T) {
 	}
 	unblock()
 	tc.propose(1, "a")
-	eventually(t, "the snapshot to be installed", func() bool { return r.shards[1].Status().SnapshotsInstalled == 1 })
+	poll.Until(t, "the snapshot to be installed", func() bool { return r.shards[1].Status().SnapshotsInstalled == 1 })
 	tc.must(tc.leader().Promote(ctx(t), id))
 	tc.propose(1, "a")
 	tc.values(1)
@@ -454,14 +454,14 @@ func TestLeaderReplayingSplitWithholdsOldData(t *testing.T) {
 	tc.isolate(true, 3)
 	tc.propose(1, "split")
 	tc.retryOnLeader("AddLearner", func(l *Shard) error { return l.AddLearner(ctx(t), id) })
-	eventually(t, "n2 to have the whole log", func() bool {
+	poll.Until(t, "n2 to have the whole log", func() bool {
 		return tc.nodes[1].shards[1].raft().Status().LastIndex == tc.nodes[0].shards[1].raft().Status().LastIndex
 	})
 	hang.set(func(f *faultyStore) { f.setWait = release }) // Stall log writes, so that no new entry can commit.
 	tc.losePowerKeeping(func() int { return 0 }, 0, 1)
 	bootstrapper := tc.nodes[0].shards[1]
 	bootstrapper.raft().ForceElection()
-	eventually(t, "n1 to be elected", func() bool { return bootstrapper.raft().State() == raft.Leader })
+	poll.Until(t, "n1 to be elected", func() bool { return bootstrapper.raft().State() == raft.Leader })
 	tc.isolate(false, 3)
 	for range 40 { // Give the leader time to send something.
 		if _, last := r.shards[1].log.Bounds(); last > 0 || r.shards[1].Status().SnapshotsInstalled > 0 {
@@ -475,7 +475,7 @@ func TestLeaderReplayingSplitWithholdsOldData(t *testing.T) {
 	}
 	unblock()
 	tc.propose(1, "a")
-	eventually(t, "the snapshot to be installed", func() bool { return r.shards[1].Status().SnapshotsInstalled == 1 })
+	poll.Until(t, "the snapshot to be installed", func() bool { return r.shards[1].Status().SnapshotsInstalled == 1 })
 	if got := r.replicas(); !slices.Equal(got, []uint32{1}) {
 		t.Errorf("the new node has shards %v, want [1]", got)
 	}
@@ -486,7 +486,7 @@ func TestChildElectsLeaderWithoutTimeout(t *testing.T) {
 	tc := newSplitCluster(t, 1, 3, func(c *NodeConfig) { c.PeerHeartbeat = time.Hour })
 	tc.propose(1, "a")
 	tc.propose(1, "split")
-	eventually(t, "the child replicas to start", func() bool { return tc.startChildren() == 3 })
+	poll.Until(t, "the child replicas to start", func() bool { return tc.startChildren() == 3 })
 	child := tc.nodes[0].shards[childShard]
 	child.Campaign(ctx(t))
 	tc.must(child.WaitForLeadership(ctx(t)))
@@ -529,7 +529,7 @@ func TestLateSplitKeepsReplacementChild(t *testing.T) {
 	tc.propose(childShard, "b")
 	lead := func(what string, do func(l *Shard) error) {
 		t.Helper()
-		eventually(t, what, func() bool {
+		poll.Until(t, what, func() bool {
 			return slices.ContainsFunc(tc.nodes[:2], func(r *testNode) bool { return do(r.shards[childShard]) == nil })
 		})
 	}
@@ -546,7 +546,7 @@ func TestLateSplitKeepsReplacementChild(t *testing.T) {
 	tc.must(err)
 	tc.startChildren()
 	tc.isolate(false, 3)
-	eventually(t, "n3 to apply the split", func() bool { return r.machines[1].get("split") == 1 })
+	poll.Until(t, "n3 to apply the split", func() bool { return r.machines[1].get("split") == 1 })
 	for _, again := range []bool{false, true} {
 		if again {
 			tc.losePowerKeeping(func() int { return 100 }, 2)

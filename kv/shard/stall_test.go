@@ -39,7 +39,7 @@ func TestStuckReplicaCannotBeDestroyedOrRestarted(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, "the store call to start", func() bool {
+			poll.Until(t, "the store call to start", func() bool {
 				return s.fsm.timers.Log.Running() || s.fsm.timers.Apply.Running()
 			})
 			for range 3 { // These queue up behind the stuck call.
@@ -64,7 +64,7 @@ func TestStuckReplicaCannotBeDestroyedOrRestarted(t *testing.T) {
 				t.Errorf("unexpected replicas %v", got)
 			}
 			unblock()
-			eventually(t, "DestroyReplica to succeed", func() bool {
+			poll.Until(t, "DestroyReplica to succeed", func() bool {
 				err := r.node.DestroyReplica(1, parts, true)
 				if err != nil && !errors.Is(err, ErrRunning) {
 					t.Fatal(err)
@@ -105,7 +105,7 @@ func TestReplicaCreationDoesNotBlockHeartbeats(t *testing.T) {
 		_, err := n.NewReplica(2)
 		made <- err
 	}()
-	eventually(t, "NewReplica to start", func() bool {
+	poll.Until(t, "NewReplica to start", func() bool {
 		if n.replicaMu.TryLock() {
 			n.replicaMu.Unlock()
 			return false
@@ -141,7 +141,7 @@ func TestExpiredMembershipChangeIsNotStarted(t *testing.T) {
 	if _, err := s.ProposeAsync([]byte("a"), Client); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "Raft to block in the log store", func() bool { return s.fsm.timers.Log.Running() })
+	poll.Until(t, "Raft to block in the log store", func() bool { return s.fsm.timers.Log.Running() })
 	expired, cancel := context.WithDeadline(context.Background(), time.Now())
 	defer cancel()
 	done := make(chan error, 1)

@@ -89,7 +89,7 @@ func TestOversizedLogForcesFlush(t *testing.T) {
 	for range 30 {
 		r.add(1, big)
 	}
-	eventually(t, "the log to be truncated", func() bool { return r.shards[1].Status().LogBytes < 1<<20 })
+	poll.Until(t, "the log to be truncated", func() bool { return r.shards[1].Status().LogBytes < 1<<20 })
 	if got := r.add(1, big); got != 31 {
 		t.Errorf("%d, want 31", got)
 	}

@@ -70,7 +70,7 @@ func TestDeletedStreamAfterSplit(t *testing.T) {
 			if test.restart {
 				s, _ = run(t, m.Store, sink.Config{Destination: streams(c)})
 			}
-			eventually(t, "the stream starts with a RESET", func() bool {
+			poll.Until(t, "the stream starts with a RESET", func() bool {
 				first := c.XRangeN(t.Context(), test.keys[0], "-", "+", 1).Val()
 				return len(first) > 0 && first[0].Values["kind"] == "RESET"
 			})
@@ -227,7 +227,7 @@ func TestRenameAndDropReplaceCopy(t *testing.T) {
 			}},
 		})
 		b.replay(t, m.matches)
-		eventually(t, "the deletion is published", func() bool { _, ok := kinds.Load(sink.EdgeDeleted); return ok })
+		poll.Until(t, "the deletion is published", func() bool { _, ok := kinds.Load(sink.EdgeDeleted); return ok })
 	})
 }
 
@@ -287,7 +287,7 @@ func TestRepairOfOrphanIsPublished(t *testing.T) {
 		delete(m.data.Edges, key)
 
 		run(t, m.Store, sink.Config{Destination: b})
-		eventually(t, "the data is repaired", func() bool {
+		poll.Until(t, "the data is repaired", func() bool {
 			report, err := m.Store.Checker.Check(t.Context(), nil)
 			must(t, err)
 			_, err = m.Store.Checker.Repair(t.Context(), &report)

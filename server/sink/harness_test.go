@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 	"go.uber.org/goleak"
@@ -20,6 +21,7 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/sink"
 	"github.com/lianadb/liana/server/sink/kafkasink"
@@ -28,7 +30,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-var eventually = storetest.Eventually
+var poll = polltest.Poller{Interval: 5 * time.Millisecond, Timeout: time.Minute}
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -74,7 +76,7 @@ func run(t *testing.T, g *store.Store, cfg sink.Config) (s *sink.Sink, stop func
 // waitForStates waits until the sink's shards have the given states, in the order of their IDs.
 func waitForStates(t *testing.T, s *sink.Sink, want ...health.SinkState) {
 	t.Helper()
-	eventually(t, fmt.Sprint("the states are ", want), func() bool {
+	poll.Until(t, fmt.Sprint("the states are ", want), func() bool {
 		return slices.EqualFunc(s.Health(), want,
 			func(h health.Sink, state health.SinkState) bool { return h.State == state })
 	})
@@ -290,7 +292,7 @@ func bulkLoad(t *testing.T, g *store.Store, def *graph.EdgeTypeDef) {
 		err = errors.Join(err, g.Uploader.Stage(t.Context(), s.UploadID, graph.UploadPart{Shard: s.Shard, Last: true}))
 	}
 	must(t, errors.Join(err, g.Uploader.Commit(t.Context(), shards[0].UploadID, 0)))
-	eventually(t, "the load has ended", func() bool {
+	poll.Until(t, "the load has ended", func() bool {
 		status, err := g.Uploader.Status(t.Context(), graph.UploadLoad)
 		return err == nil && !slices.ContainsFunc(status, func(s graph.UploadShard) bool { return s.Active })
 	})
@@ -300,7 +302,7 @@ func bulkLoad(t *testing.T, g *store.Store, def *graph.EdgeTypeDef) {
 func (m *model) split(parent, child uint32) {
 	own := m.Store.Meta().Owners().OfShard(parent)
 	must(m.t, m.Store.Replicas.Split(m.t.Context(), parent, child, (own.First+own.Last)/2))
-	eventually(m.t, "the new shard has a leader", func() bool {
+	poll.Until(m.t, "the new shard has a leader", func() bool {
 		return m.Store.Replicas.IsLeader(child) && m.Store.Meta().Owners().OfShard(child) != nil &&
 			m.Store.Ready() == nil
 	})

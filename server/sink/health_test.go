@@ -15,14 +15,14 @@ func TestHealthReportsErrorUntilStreamAdvances(t *testing.T) {
 		t.Fatal(err)
 	}
 	s, _ := run(t, openGraph(t, graph.Retention{}), sink.Config{Destination: streams(c)})
-	eventually(t, "only the second stream is stalled", func() bool {
+	poll.Until(t, "only the second stream is stalled", func() bool {
 		h := s.Health()
 		return len(h) == 2 && h[1].Err != nil && h[0].Err == nil && h[1].Stalled > h[0].Stalled+time.Second/2
 	})
 	if err := c.Del(t.Context(), "s:1").Err(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the stream recovers", func() bool {
+	poll.Until(t, "the stream recovers", func() bool {
 		h := s.Health()
 		return len(h) == 2 && h[1].Err == nil
 	})

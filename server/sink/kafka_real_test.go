@@ -81,7 +81,7 @@ func waitForCheckpoint(t *testing.T, s *sink.Sink, m *model) {
 	t.Helper()
 	bounds, err := m.Store.ChangeBounds(0)
 	must(t, err)
-	eventually(t, "the checkpoint reaches the end of the log", func() bool {
+	poll.Until(t, "the checkpoint reaches the end of the log", func() bool {
 		saved, _ := s.Saved(0)
 		return saved >= bounds.Last
 	})

@@ -20,7 +20,7 @@ import (
 
 func waitForError(t *testing.T, s *sink.Sink, text string) {
 	t.Helper()
-	eventually(t, "the sink reports "+text, func() bool {
+	poll.Until(t, "the sink reports "+text, func() bool {
 		h := s.Health()
 		return len(h) > 0 && strings.Contains(fmt.Sprint(h[0].Err), text)
 	})
@@ -110,7 +110,7 @@ func TestKafkaDeletedCheckpointsAreReplaced(t *testing.T) {
 	resets[1].Store(0)
 	broker.DeleteTopic(t, broker.Topic+kafkasink.CheckpointSuffix)
 	m.write(10)
-	eventually(t, "both shards start again", func() bool { return resets[0].Load() > 0 && resets[1].Load() > 0 })
+	poll.Until(t, "both shards start again", func() bool { return resets[0].Load() > 0 && resets[1].Load() > 0 })
 	m.write(10)
 	broker.Replay(t, m.matches)
 	waitForStates(t, s, publishing, publishing)

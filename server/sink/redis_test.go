@@ -53,7 +53,7 @@ func startRedis(t *testing.T) *redis.Client {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 	})
-	eventually(t, "redis-server responds", func() bool { return c.Ping(t.Context()).Err() == nil })
+	poll.Until(t, "redis-server responds", func() bool { return c.Ping(t.Context()).Err() == nil })
 	return c
 }
 
@@ -265,7 +265,7 @@ func TestDeletedEntriesAreNotRewritten(t *testing.T) {
 	run(t, g, sink.Config{Destination: streams(c)})
 	write(t, g, rng, 10)
 	want := expectedEntries(t, g, 0)[before:]
-	eventually(t, "the stream holds only the new entries", func() bool {
+	poll.Until(t, "the stream holds only the new entries", func() bool {
 		return slices.Equal(streamEntries(t, c, 0), want)
 	})
 }
@@ -281,7 +281,7 @@ func TestGapIsReported(t *testing.T) {
 	waitForStreams(t, g, c)
 	stop()
 	last := streamEntries(t, c, 0)
-	eventually(t, "the log is trimmed", func() bool {
+	poll.Until(t, "the log is trimmed", func() bool {
 		write(t, g, rng, 20)
 		b, err := g.ChangeBounds(0)
 		other, otherErr := g.ChangeBounds(1)
@@ -296,7 +296,7 @@ func TestGapIsReported(t *testing.T) {
 	b, err := g.ChangeBounds(0)
 	must(t, err)
 	want := append(last, fmt.Sprintf("%d GAP 0 \"\" 0", b.Last))
-	eventually(t, "the stream has a GAP entry", func() bool { return slices.Equal(streamEntries(t, c, 0), want) })
+	poll.Until(t, "the stream has a GAP entry", func() bool { return slices.Equal(streamEntries(t, c, 0), want) })
 }
 
 // A bulk load is often the first write of a cluster, so the streams have no entries yet.
@@ -307,7 +307,7 @@ func TestBulkLoadIsReportedOnEmptyStream(t *testing.T) {
 	bulkLoad(t, g, like)
 	run(t, g, sink.Config{Destination: streams(c), Start: sink.StartNow})
 	for shard := range uint32(2) {
-		eventually(t, "the stream has a GAP entry", func() bool {
+		poll.Until(t, "the stream has a GAP entry", func() bool {
 			entries := streamEntries(t, c, shard)
 			return len(entries) == 1 && strings.HasSuffix(entries[0], ` GAP 0 "" 0`)
 		})
@@ -321,7 +321,7 @@ func TestMaxLenTrimsStream(t *testing.T) {
 	write(t, g, rand.New(rand.NewSource(5)), 100)
 	want := expectedEntries(t, g, 0)
 	var got []string
-	eventually(t, "the last change is published", func() bool {
+	poll.Until(t, "the last change is published", func() bool {
 		got = streamEntries(t, c, 0)
 		return len(got) > 0 && got[len(got)-1] == want[len(want)-1]
 	})
@@ -361,7 +361,7 @@ func TestMetrics(t *testing.T) {
 	waitForStreams(t, g, c)
 	// Each stream starts with a RESET.
 	want := float64(len(expectedEntries(t, g, 0)) + len(expectedEntries(t, g, 1)) + 2)
-	eventually(t, "all entries are counted", func() bool { return metricSum(t, s, "liana_sink_entries_total") >= want })
+	poll.Until(t, "all entries are counted", func() bool { return metricSum(t, s, "liana_sink_entries_total") >= want })
 	if got := metricSum(t, s, "liana_sink_entries_total"); got != want {
 		t.Errorf("%v entries written, want %v", got, want)
 	}
@@ -369,14 +369,14 @@ func TestMetrics(t *testing.T) {
 		t.Fatal(err)
 	}
 	write(t, g, rand.New(rand.NewSource(7)), 1)
-	eventually(t, "errors are counted, and the lag rises", func() bool {
+	poll.Until(t, "errors are counted, and the lag rises", func() bool {
 		return metricSum(t, s, "liana_sink_errors_total") > 1 && metricSum(t, s, "liana_sink_lag_seconds") > 2.5
 	})
 	if err := c.ConfigSet(t.Context(), "maxmemory", "0").Err(); err != nil {
 		t.Fatal(err)
 	}
 	waitForStreams(t, g, c)
-	eventually(t, "the lag falls", func() bool { return metricSum(t, s, "liana_sink_lag_seconds") < 2.2 })
+	poll.Until(t, "the lag falls", func() bool { return metricSum(t, s, "liana_sink_lag_seconds") < 2.2 })
 }
 
 // outdatedSource simulates a node that has not received the latest schema.
@@ -462,7 +462,7 @@ func TestSkipsTypeDroppedDuringBatch(t *testing.T) {
 	run(t, g, sink.Config{
 		Source: droppingSource{sourceOf(g), func() { g.Meta().ObserveSchema(next) }}, Destination: streams(c),
 	})
-	eventually(t, "both streams have changes", func() bool {
+	poll.Until(t, "both streams have changes", func() bool {
 		return len(streamEntries(t, c, 0)) > 0 && len(streamEntries(t, c, 1)) > 0
 	})
 	for id := range uint32(2) {

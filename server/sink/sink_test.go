@@ -222,7 +222,7 @@ func TestDeposedLeaderCannotStartGeneration(t *testing.T) {
 		return nil
 	}}
 	s, _ := run(t, m.Store, sink.Config{Destination: d, Source: &deposedSource{Source: sourceOf(m.Store)}})
-	eventually(t, "the attempt fails", func() bool {
+	poll.Until(t, "the attempt fails", func() bool {
 		h := s.Health()
 		return len(h) == 1 && errors.Is(h[0].Err, errDeposed)
 	})
@@ -259,7 +259,7 @@ func TestCheckpointOfFormerLeaderDoesNotStopShard(t *testing.T) {
 	b.replay(t, m.matches)
 	stop()
 	release()
-	eventually(t, "the new leader has read the checkpoint", func() bool {
+	poll.Until(t, "the new leader has read the checkpoint", func() bool {
 		state := s.Health()[0].State
 		return state == publishing || state.NeedsResume()
 	})

@@ -171,13 +171,13 @@ func TestLongSessionReturnsToCache(t *testing.T) {
 			s.toggle(wait, rng.Perm(len(s.liked))...)
 		}
 		if wait == graph.WaitBoth { // A cookie may store only the tokens of writes.
-			eventually(t, "a write returns a compact token", func() bool {
+			poll.Until(t, "a write returns a compact token", func() bool {
 				s.toggle(wait, rng.Perm(len(s.liked))[:10+round*10]...)
 				return !s.token.Overflow && len(s.token.Pending) == 0
 			})
 		}
 		s.checkFeed()
-		eventually(t, "the cache serves the whole feed", func() bool {
+		poll.Until(t, "the cache serves the whole feed", func() bool {
 			s.poll()
 			before := misses()
 			s.checkFeed()

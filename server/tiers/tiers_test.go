@@ -15,8 +15,11 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/kv/shard"
 )
+
+var poll = polltest.Poller{Interval: time.Millisecond, Timeout: time.Minute}
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -42,19 +45,10 @@ func open(t *testing.T) (*store.Store, *router.Router) {
 		_ = node.Close()
 		_, _ = state.Close(), log.Close()
 	})
-	eventually(t, "the shard is ready", func() bool { return g.Ready() == nil })
+	poll.Until(t, "the shard is ready", func() bool { return g.Ready() == nil })
 	return g, router.New(router.Config{
 		Local: g, Self: node.ID(), Replicas: func(uint32) []string { return []string{node.ID()} },
 	})
-}
-
-func eventually(t *testing.T, desc string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out waiting until %s", desc)
-		}
-	}
 }
 
 func TestRowMarksUncacheableFields(t *testing.T) {

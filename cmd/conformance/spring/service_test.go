@@ -15,25 +15,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/testenv"
 )
 
-const exampleDir = "../../../docs/examples/spring"
+var poll = polltest.Poller{Interval: 100 * time.Millisecond, Timeout: 3 * time.Minute}
 
-// waitFor waits until check returns nil.
-func waitFor(t *testing.T, what string, check func() error) {
-	t.Helper()
-	for end := time.Now().Add(3 * time.Minute); ; time.Sleep(100 * time.Millisecond) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatalf("timed out waiting until %s: %v", what, err)
-		}
-	}
-}
+const exampleDir = "../../../docs/examples/spring"
 
 // start runs a program in a temporary directory until the test ends, and logs its output if the test
 // fails. The channel is closed when the program has exited.
@@ -104,7 +93,7 @@ func startService(t *testing.T, args ...string) *service {
 		[]string{"--server.port=" + port, "--logging.level.org.apache.kafka=warn"},
 	)...)
 	t.Cleanup(s.transport.CloseIdleConnections)
-	waitFor(t, "the service is healthy", func() error {
+	poll.UntilSuccess(t, "the service is healthy", func() error {
 		select {
 		case <-s.exited:
 			t.Fatal("the service has exited")

@@ -227,7 +227,7 @@ func (s *system) testSnapshot(t *testing.T) {
 
 func (s *system) testAsynchronousReads(t *testing.T) {
 	visitor := s.user("8")
-	waitFor(t, "the author's total and the ranking include all likes", func() error {
+	poll.UntilSuccess(t, "the author's total and the ranking include all likes", func() error {
 		var hot []struct {
 			ID    string
 			Likes int
@@ -238,7 +238,7 @@ func (s *system) testAsynchronousReads(t *testing.T) {
 		}
 		return visitor.expect("GET", "/authors/1", `{"likes": 3}`)
 	})
-	waitFor(t, "Redis serves reads", func() error {
+	poll.UntilSuccess(t, "Redis serves reads", func() error {
 		must(t, visitor.expect("GET", "/feed?notes=8", `[{"id": "8"}]`))
 		for _, n := range s.cluster.Nodes {
 			hits, err := n.Metric("liana_cache_hits_total", `tier="redis"`)
@@ -303,7 +303,7 @@ func (s *system) testKilledNode(t *testing.T) {
 		return
 	}
 	s.waitForNotifications(t, authorID, slices.Concat(likes[:]...))
-	waitFor(t, "the author's total is exact and the service is healthy with two nodes", func() error {
+	poll.UntilSuccess(t, "the author's total is exact and the service is healthy with two nodes", func() error {
 		return s.user(authorID).run(
 			step{"GET", "/authors/" + authorID, fmt.Sprintf(`{"likes": %d}`, visitsBefore+visitsAfter)},
 			step{"GET", "/actuator/health", `{"status": "UP"}`},
@@ -318,7 +318,7 @@ func (s *system) testLostQuorum(t *testing.T) {
 	}
 	victim.Kill()
 	s.killed = append(s.killed, victim)
-	waitFor(t, "the service reports that Liana is down", func() error {
+	poll.UntilSuccess(t, "the service reports that Liana is down", func() error {
 		resp, body, err := s.user("").send("GET", "/actuator/health")
 		must(t, err)
 		down := strings.Contains(string(body), `"liana":{"status":"DOWN"`)
@@ -352,7 +352,7 @@ func (s *system) testOutbox(t *testing.T) {
 	s.service = startService(t, append(s.args, "--spring.sql.init.data-locations=file:"+late)...)
 	last := s.user("4")
 	must(t, last.run(buy))
-	waitFor(t, "the edges match the purchases", func() error {
+	poll.UntilSuccess(t, "the edges match the purchases", func() error {
 		return last.expect("GET", "/notes/50/buyers", `["4", "2"]`)
 	})
 }
@@ -362,7 +362,7 @@ func (s *system) testOutbox(t *testing.T) {
 func (s *system) waitForNotifications(t *testing.T, author string, want []like) {
 	t.Helper()
 	var got []like
-	waitFor(t, "each like has a notification", func() (err error) {
+	poll.UntilSuccess(t, "each like has a notification", func() (err error) {
 		got, err = s.user(author).notifications()
 		must(t, err)
 		for _, l := range want {

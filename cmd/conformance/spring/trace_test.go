@@ -98,7 +98,7 @@ func (s *system) testTrace(t *testing.T) {
 	}
 	const method = "liana.v1.Counters/BatchGet"
 	const want = "likes: http get /authors/{id} > likes: " + method + " > lianad: " + method
-	waitFor(t, "one trace spans the handler, the client and the node", func() error {
+	poll.UntilSuccess(t, "one trace spans the handler, the client and the node", func() error {
 		if got := s.collector.paths(); !slices.Contains(got, want) {
 			return fmt.Errorf("want %s, got:\n%s", want, strings.Join(got, "\n"))
 		}

@@ -221,7 +221,7 @@ func (sn *secureNode) testForgedPeers(t *testing.T) {
 			}
 		}
 	}
-	waitFor(t, "the node logs the rejected peer", func() bool {
+	poll.Until(t, "the node logs the rejected peer", func() bool {
 		log := sn.stderr.String()
 		return strings.Contains(log, "rejected a peer connection") && strings.Contains(log, "from=127.0.0.1:")
 	})

@@ -15,7 +15,7 @@ func wantBootstrapping(t *testing.T, d *daemon) {
 	if body := d.get("/readyz"); !strings.Contains(body, `"ready":false`) {
 		t.Errorf("/readyz: %s", body)
 	}
-	waitFor(t, "the node has confirmed its clock", func() bool { // Until then, writes fail with NO_LEADER.
+	poll.Until(t, "the node has confirmed its clock", func() bool { // Until then, writes fail with NO_LEADER.
 		_, err := d.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(1, 1)})
 		if err == nil {
 			t.Fatal("a write was acknowledged")

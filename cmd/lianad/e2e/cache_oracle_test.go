@@ -100,7 +100,7 @@ func (o *cacheOracle) run(duration time.Duration, faults ...[]redisNemesis) {
 		{"memory", "hits_total"}, {"redis", "misses_total", "stale"}, {"audit", "audit_matches_total"},
 	} {
 		isPositive := func(d *daemon) bool { return d.cacheMetric(stat[0], stat[1], stat[2]) > 0 }
-		waitFor(o.t, fmt.Sprint(stat, " is positive"), func() bool {
+		poll.Until(o.t, fmt.Sprint(stat, " is positive"), func() bool {
 			return !o.running() || slices.ContainsFunc(o.gateways, isPositive)
 		})
 	}

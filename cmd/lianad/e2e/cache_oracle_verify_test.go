@@ -61,7 +61,7 @@ func (o *cacheOracle) waitForFeeder() {
 	o.t.Helper()
 	time.Sleep(staleness)
 	at := time.Now()
-	waitFor(o.t, "all changes are in Redis", func() bool {
+	poll.Until(o.t, "all changes are in Redis", func() bool {
 		done := true
 		for _, p := range o.env.nodes.nodes {
 			var lag float64

@@ -258,7 +258,7 @@ func TestCachedReadsMatchStorage(t *testing.T) {
 		}
 		compareWithStorage(t, d, s.randomQuery(r), s.token())
 	}
-	waitFor(t, "Redis has 1,000 hits", func() bool {
+	poll.Until(t, "Redis has 1,000 hits", func() bool {
 		compareWithStorage(t, d, s.randomQuery(r), s.token())
 		return server.stat("keyspace_hits") >= 1000
 	})
@@ -279,7 +279,7 @@ func TestWarmAfterRestartOfNodeAndRedis(t *testing.T) {
 	server.kill()
 	server.start()
 	d = startDaemon(t, dir, "--redis", server.addr)
-	waitFor(t, "WarmCache loads all notes without any new reads", warmsAllNotes)
+	poll.Until(t, "WarmCache loads all notes without any new reads", warmsAllNotes)
 }
 
 // runWorkloadFor repeats runWorkloadSteps for the given duration.
@@ -321,7 +321,7 @@ func TestRedisOutageFailsNoRequests(t *testing.T) {
 		runBriefly()
 	}
 	server.start()
-	waitFor(t, "Redis is used again", func() bool {
+	poll.Until(t, "Redis is used again", func() bool {
 		runWorkloadFor(t, []*daemon{d}, r, s, 200*time.Millisecond)
 		// Pushing changes to Redis also causes keyspace hits, so check the node's own hit metric too.
 		return server.stat("keyspace_hits") > 100 &&
@@ -337,7 +337,7 @@ func TestRedisOutageFailsNoRequests(t *testing.T) {
 		}
 	}
 	server.pause()
-	waitFor(t, "the cluster status warns about Redis", func() bool {
+	poll.Until(t, "the cluster status warns about Redis", func() bool {
 		runWorkloadFor(t, []*daemon{d}, r, s, 200*time.Millisecond)
 		all := strings.Join(d.overview(t).GetWarnings(), "\n")
 		return strings.Contains(all, "cannot read from 1 Redis server") &&
@@ -390,7 +390,7 @@ func TestThreeNodesShareACache(t *testing.T) {
 	ds := []*daemon{tc.node(0), tc.node(1), tc.node(2), gateway.daemon()}
 	r, s := rand.New(rand.NewSource(5)), &clientSession{t: t}
 	runWorkloadSteps(t, ds, r, s, 400)
-	waitFor(t, "Redis has 500 hits", func() bool {
+	poll.Until(t, "Redis has 500 hits", func() bool {
 		runWorkloadSteps(t, ds, r, s, 10)
 		return server.stat("keyspace_hits") >= 500
 	})
@@ -413,7 +413,7 @@ func TestThreeNodesShareACache(t *testing.T) {
 	tc.nodes[at].markDown().signal(syscall.SIGTERM)
 	ds = slices.DeleteFunc(ds, func(d *daemon) bool { return d == tc.node(at) })
 	edge := like(1, 1)
-	waitFor(t, "writes are accepted again", func() bool {
+	poll.Until(t, "writes are accepted again", func() bool {
 		resp, err := ds[0].graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: edge})
 		if err == nil { // Without this token, reads could miss the write.
 			s.observe(ds[0], resp.GetToken(), edge.GetDst())
@@ -422,7 +422,7 @@ func TestThreeNodesShareACache(t *testing.T) {
 	})
 	hits := ds[0].cacheMetric("redis", "hits_total", "")
 	runWorkloadSteps(t, ds, r, s, 200)
-	waitFor(t, "Redis serves reads after the failover", func() bool {
+	poll.Until(t, "Redis serves reads after the failover", func() bool {
 		runWorkloadSteps(t, ds, r, s, 10)
 		return ds[0].cacheMetric("redis", "hits_total", "") > hits
 	})
@@ -436,7 +436,7 @@ func (d *daemon) readUntil(what string, condition func() bool) {
 	for id := range uint64(workloadNotes) {
 		req.Vertices = req.Vertices.Append(note(id + 1))
 	}
-	waitFor(d.t, what, func() bool {
+	poll.Until(d.t, what, func() bool {
 		for range 8 {
 			if _, err := d.graph.CountEdgesBatch(testCtx(d.t), req); err != nil {
 				d.t.Fatal(err)
@@ -471,7 +471,7 @@ func checkCacheAdmin(t *testing.T, server *redisServer, d *daemon) {
 		n, err := c.DBSize(testCtx(t)).Result()
 		return err == nil && warm.GetWarm() > 0 && n > 4096 // The 4096 per-slot position keys are not cache entries.
 	})
-	waitFor(t, "DropCached succeeds", func() bool {
+	poll.Until(t, "DropCached succeeds", func() bool {
 		_, err := d.cache.DropCached(testCtx(t), &pb.DropCachedRequest{Vertex: note(1)})
 		if err != nil && reason(err) != "CACHE_UNAVAILABLE" { // Redis can time out on a busy machine.
 			t.Fatal(err)

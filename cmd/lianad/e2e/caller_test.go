@@ -53,7 +53,7 @@ auth: {admin_key_file: %q}`, c.addr, testenv.WriteFile(t, "key", secret)))
 			t.Fatal(err)
 		}
 	}
-	retry(t, func() error {
+	slowPoll.UntilSuccess(t, "the jobs have finished", func() error {
 		if jobs := callJSON("GET", "/v1/activity/jobs"); strings.Count(jobs, caller) != clears+1 {
 			return fmt.Errorf("not all finished jobs name their key: %s", jobs)
 		}

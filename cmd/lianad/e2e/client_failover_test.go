@@ -172,13 +172,13 @@ func TestClientSurvivesNodeFailure(t *testing.T) {
 		}
 		var toggles int64
 		for i, u := range users {
-			waitFor(t, "each kind of call", func() bool {
+			poll.Until(t, "each kind of call", func() bool {
 				return t.Failed() || u.calls.Load() > before[i]+failoverCalls
 			})
 			toggles += u.calls.Load() / failoverCalls
 		}
 		for _, n := range changes {
-			waitFor(t, "the watch to catch up", func() bool { return t.Failed() || n.Load() >= toggles })
+			poll.Until(t, "the watch to catch up", func() bool { return t.Failed() || n.Load() >= toggles })
 		}
 	}
 
@@ -202,7 +202,7 @@ func TestClientSurvivesNodeFailure(t *testing.T) {
 		toggles, slowest = toggles+u.toggles, max(slowest, u.slowest)
 	}
 	for _, n := range changes {
-		waitFor(t, "one change per toggle", func() bool { return t.Failed() || n.Load() == toggles })
+		poll.Until(t, "one change per toggle", func() bool { return t.Failed() || n.Load() == toggles })
 	}
 	t.Logf("%d toggles; the slowest call took %v", toggles, slowest)
 }

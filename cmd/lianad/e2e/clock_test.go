@@ -107,7 +107,7 @@ func (c *clockCluster) clearFollowers() {
 		_, err := d.graph.ClearEdges(ctx, req)
 		return err
 	})
-	waitFor(c.t, "the clear to end", func() bool {
+	poll.Until(c.t, "the clear to end", func() bool {
 		resp, err := d.graph.GetVertexJob(testCtx(c.t), &pb.GetVertexJobRequest{Vertex: user(clockStar)})
 		return err == nil && !resp.GetClearing()
 	})
@@ -141,7 +141,7 @@ func (c *clockCluster) expectTrueTimes(edgeType string) {
 
 func (c *clockCluster) awaitCondition(condition string) {
 	c.t.Helper()
-	waitFor(c.t, condition, func() bool {
+	poll.Until(c.t, condition, func() bool {
 		matches := func(p *pb.HealthProblem) bool { return p.GetCondition() == condition }
 		return slices.ContainsFunc(c.overview().GetHealth().GetProblems(), matches)
 	})
@@ -149,7 +149,7 @@ func (c *clockCluster) awaitCondition(condition string) {
 
 func (c *clockCluster) awaitHealthy() {
 	c.t.Helper()
-	waitFor(c.t, "a healthy cluster", func() bool { return c.overview().GetHealth().GetState() == "healthy" })
+	poll.Until(c.t, "a healthy cluster", func() bool { return c.overview().GetHealth().GetState() == "healthy" })
 }
 
 func (c *clockCluster) resetClock(callerOffset time.Duration) (*pb.ResetClockResponse, error) {
@@ -209,7 +209,7 @@ func TestWrongClockIsReportedAndCannotLeadOrJoin(t *testing.T) {
 		c.skew(0, 10*time.Second)
 		c.awaitCondition("clock_offset")
 		id := c.id(0)
-		waitFor(t, "other nodes to lead", func() bool {
+		poll.Until(t, "other nodes to lead", func() bool {
 			status := c.overview()
 			leads := func(s *pb.ClusterShard) bool { return s.GetLeader() == id }
 			return allHaveLeaders(status) && !slices.ContainsFunc(status.GetShards(), leads)
@@ -220,7 +220,7 @@ func TestWrongClockIsReportedAndCannotLeadOrJoin(t *testing.T) {
 		if metrics := c.node(0).get("/metrics"); !strings.Contains(metrics, "liana_clock_offset_seconds 10\n") {
 			t.Error("the metrics lack the offset")
 		}
-		waitFor(t, "a warning", func() bool { return strings.Contains(c.node(0).stderr.String(), "10s ahead of") })
+		poll.Until(t, "a warning", func() bool { return strings.Contains(c.node(0).stderr.String(), "10s ahead of") })
 		if _, err := c.resetClock(0); reason(err) != "CLUSTER_OPERATION_REJECTED" {
 			t.Errorf("reset with clocks that disagree: got %v, want a rejection", err)
 		}
@@ -232,7 +232,9 @@ func TestWrongClockIsReportedAndCannotLeadOrJoin(t *testing.T) {
 
 		c.skew(0, 0)
 		c.awaitHealthy()
-		waitFor(t, "the node to lead again", func() bool { return nodeAt(c.overview(), c.nodes[0].peer).Leaders > 0 })
+		poll.Until(t, "the node to lead again", func() bool {
+			return nodeAt(c.overview(), c.nodes[0].peer).Leaders > 0
+		})
 	})
 }
 

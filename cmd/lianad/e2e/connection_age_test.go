@@ -119,11 +119,11 @@ func TestConnectionAgeMovesClientsToNewGateway(t *testing.T) {
 	grpcFront.route(storage.info["grpc"], gateway.info["grpc"])
 	httpFront.route(storage.info["http"], gateway.info["http"])
 	for method := range calls {
-		waitFor(t, "the new gateway serves "+method, func() bool { return t.Failed() || hasServed(gateway, method) })
+		poll.Until(t, "the new gateway serves "+method, func() bool { return t.Failed() || hasServed(gateway, method) })
 	}
 	// The streams must stay silent for longer than the Go client waits for a silent node.
 	since := time.Now()
-	waitFor(t, "many connections have been replaced", func() bool {
+	poll.Until(t, "many connections have been replaced", func() bool {
 		return t.Failed() || grpcFront.accepted.Load() > 40 && time.Since(since) > 2*time.Second
 	})
 	stop()

@@ -126,14 +126,14 @@ func TestWritesResumeAfterDeletingFromAFullDisk(t *testing.T) {
 	if err := os.WriteFile(dir+".capacity", fmt.Append(nil, capacity), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "DISK_FULL", func() bool {
+	poll.Until(t, "DISK_FULL", func() bool {
 		_, err := d.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(1<<40, 1<<40)})
 		return err != nil && reason(err) == "DISK_FULL"
 	})
 	for batch := range uint64(batches) {
-		waitFor(t, "deletes are accepted", func() bool { return d.mutateBulky(pb.MutationOp_DELETE, batch) })
+		poll.Until(t, "deletes are accepted", func() bool { return d.mutateBulky(pb.MutationOp_DELETE, batch) })
 	}
-	waitFor(t, "writes resume", func() bool { return d.mutateBulky(pb.MutationOp_ADD, 0) })
+	poll.Until(t, "writes resume", func() bool { return d.mutateBulky(pb.MutationOp_ADD, 0) })
 	if n := d.countLikes(bulkyNote()); n != 1 {
 		t.Errorf("the note has %d likes, want 1", n)
 	}
@@ -160,7 +160,7 @@ func TestTablesShrinkAfterABulkDelete(t *testing.T) {
 	const live = 2*batches/5*bulkyBatchEdges*bulkyPropBytes + changeLog
 	tables := func() uint64 { return fileBytes(filepath.Join(dir, "state"), ".sst") }
 	t.Logf("after the deletes: %d bytes of tables, %d live", tables(), live)
-	waitFor(t, "the tables shrink", func() bool { return tables() > 0 && tables() <= live*3/2 })
+	poll.Until(t, "the tables shrink", func() bool { return tables() > 0 && tables() <= live*3/2 })
 	if n := d.countLikes(bulkyNote()); n != batches/5 {
 		t.Errorf("the note has %d likes, want %d", n, batches/5)
 	}
@@ -183,7 +183,7 @@ func testLowDiskNodeGivesUpItsLeaderships(t *testing.T) {
 		})
 	}
 	setDiskFree(t, tc.nodes[low].dir, 400<<20)
-	waitFor(t, "the node leads no shard", func() bool { return !leads(id, "") })
+	poll.Until(t, "the node leads no shard", func() bool { return !leads(id, "") })
 	// The writes span several rounds of the balancer and go through every node.
 	for i, deadline := uint64(1), time.Now().Add(3*time.Second); i < 50 || time.Now().Before(deadline); i++ {
 		_, err := tc.node(int(i%3)).graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(i, i)})
@@ -193,5 +193,5 @@ func testLowDiskNodeGivesUpItsLeaderships(t *testing.T) {
 		time.Sleep(20 * time.Millisecond)
 	}
 	setDiskFree(t, tc.nodes[low].dir, 1<<40)
-	waitFor(t, "the node leads again", func() bool { return leads(id) })
+	poll.Until(t, "the node leads again", func() bool { return leads(id) })
 }

@@ -22,7 +22,7 @@ func TestCanceledExportsReleaseSnapshots(t *testing.T) {
 		cancel()
 	}
 	canceledAt := time.Now()
-	waitFor(t, "all iterators are closed", func() bool {
+	poll.Until(t, "all iterators are closed", func() bool {
 		// A leaked snapshot would expire after one minute.
 		return strings.Contains(d.get("/metrics"), "\nliana_store_open_iterators{store=\"state\"} 0\n") ||
 			time.Since(canceledAt) > 50*time.Second

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/testenv"
@@ -124,23 +123,9 @@ func (c *container) runCLI(args ...string) (string, error) {
 // retryCLI repeats a command until it succeeds, because an election on a busy machine can fail it.
 func (c *container) retryCLI(args ...string) (out string) {
 	c.env.t.Helper()
-	retry(c.env.t, func() (err error) {
+	slowPoll.UntilSuccess(c.env.t, "the command succeeds", func() (err error) {
 		out, err = c.runCLI(args...)
 		return err
 	})
 	return out
-}
-
-// retry calls f until it returns nil. On timeout, it fails the test with the last error.
-func retry(t *testing.T, f func() error) {
-	t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(100 * time.Millisecond) {
-		err := f()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out: %v", err)
-		}
-	}
 }

@@ -140,7 +140,7 @@ func (tc *testCluster) stallAndWait(i int) {
 	tc.t.Helper()
 	tc.stall(i, true)
 	n := uint64(0)
-	waitFor(tc.t, "the disk stalls", func() bool {
+	poll.Until(tc.t, "the disk stalls", func() bool {
 		n++
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 		defer cancel()
@@ -162,7 +162,7 @@ func TestFaultsReachANode(t *testing.T) {
 		return err
 	})
 	tc.skew(0, time.Hour)
-	waitFor(t, "the clock to be an hour ahead", func() bool {
+	poll.Until(t, "the clock to be an hour ahead", func() bool {
 		return tc.overview().GetNodes()[0].GetClockOffsetMs() > (55 * time.Minute).Milliseconds()
 	})
 }

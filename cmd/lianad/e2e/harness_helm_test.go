@@ -294,7 +294,7 @@ func (p *kubePod) addr(port string) string {
 // The request uses the name of the Service as its Host header.
 func (r *helmRelease) awaitStatus(url, key string, want int) (body []byte) {
 	r.t.Helper()
-	retry(r.t, func() error {
+	slowPoll.UntilSuccess(r.t, "the expected HTTP status", func() error {
 		req, err := http.NewRequestWithContext(testCtx(r.t), http.MethodGet, url, nil)
 		if err != nil {
 			return err

@@ -155,7 +155,7 @@ func clusterCLI(args ...string) ([]byte, error) {
 func (c *redisCluster) waitForSlotAgreement() {
 	c.t.Helper()
 	c.waitForMembership()
-	waitFor(c.t, "the servers agree about all slots", func() bool {
+	poll.Until(c.t, "the servers agree about all slots", func() bool {
 		_, err := clusterCLI("check", c.servers[0].addr)
 		if err != nil {
 			_, _ = clusterCLI("fix", c.servers[0].addr) // The next check verifies the result.
@@ -169,7 +169,7 @@ func (c *redisCluster) waitForMembership() {
 	c.t.Helper()
 	for _, s := range c.servers {
 		one := s.client()
-		waitFor(c.t, "the Redis Cluster is healthy", func() bool {
+		poll.Until(c.t, "the Redis Cluster is healthy", func() bool {
 			info, err := one.ClusterInfo(context.Background()).Result()
 			return err == nil && strings.Contains(info, "cluster_state:ok") &&
 				strings.Contains(info, fmt.Sprintf("cluster_known_nodes:%d", len(c.servers)))

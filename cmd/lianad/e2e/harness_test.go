@@ -23,9 +23,16 @@ import (
 
 	"github.com/lianadb/liana/cmd/lianad/internal/command"
 	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/kv/polltest"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
+)
+
+// poll waits for most conditions, and slowPoll for those that run a program or involve every node.
+var (
+	poll     = polltest.Poller{Interval: 20 * time.Millisecond, Timeout: 2 * time.Minute}
+	slowPoll = polltest.Poller{Interval: 100 * time.Millisecond, Timeout: 2 * time.Minute}
 )
 
 // Exit codes of lianad, as docs/configuration.md describes them.
@@ -379,15 +386,6 @@ func pidText(p *process) string { return fmt.Sprint(p.cmd.Process.Pid) }
 func user(id uint64) *pb.Vertex { return &pb.Vertex{Type: "user", Id: pb.FormatID(id)} }
 
 func note(id uint64) *pb.Vertex { return &pb.Vertex{Type: "note", Id: pb.FormatID(id)} }
-
-func waitFor(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for: %s", what)
-		}
-	}
-}
 
 func reason(err error) string {
 	r, _ := reasonOf(err)

@@ -20,7 +20,7 @@ func (d *daemon) awaitHealth(t *testing.T, state, condition string, ready bool) 
 		return h.GetState() == state && (condition == "" || strings.Contains(h.String(), condition))
 	}
 	probe := &readinessProbe{t: t, http: d.info["http"]}
-	waitFor(t, "all views report "+state+" "+condition, func() bool {
+	poll.Until(t, "all views report "+state+" "+condition, func() bool {
 		node, _ := d.admin.GetStatus(t.Context(), &pb.GetStatusRequest{})
 		cluster, _ := d.cluster.GetCluster(t.Context(), &pb.GetClusterRequest{})
 		code, readyz := probe.get(t.Context(), "/readyz")
@@ -44,7 +44,7 @@ func testQuorumLossIsReported(t *testing.T) {
 	d.awaitHealth(t, "degraded", "under_replicated", true)
 	tc.nodes[1].kill()
 	d.awaitHealth(t, "unhealthy", "no_quorum", false)
-	waitFor(t, "all leaders step down", func() bool {
+	poll.Until(t, "all leaders step down", func() bool {
 		return !slices.ContainsFunc(tc.overview().GetShards(),
 			func(s *pb.ClusterShard) bool { return s.GetLeader() != "" })
 	})
@@ -75,7 +75,7 @@ func TestStuckOutboxFailsRepairAndStatus(t *testing.T) {
 
 func testStuckOutboxFailsRepairAndStatus(t *testing.T) {
 	tc := startClusterWithReplication(t, 2, 1)
-	waitFor(t, "every node leads a shard", func() bool {
+	poll.Until(t, "every node leads a shard", func() bool {
 		a := tc.overview()
 		return isStable(a) && !slices.ContainsFunc(a.GetNodes(),
 			func(n *pb.ClusterNode) bool { return n.GetLeaders() == 0 })

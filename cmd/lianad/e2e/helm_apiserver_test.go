@@ -99,7 +99,7 @@ func (c *controlPlane) run(script string) string {
 // await repeats a script until it prints want.
 func (c *controlPlane) await(script, want string) {
 	c.t.Helper()
-	retry(c.t, func() error {
+	slowPoll.UntilSuccess(c.t, "the expected output", func() error {
 		if out, err := c.try(script); err != nil || out != want {
 			return fmt.Errorf("%s: got %q, %v; want %q", script, out, err, want)
 		}

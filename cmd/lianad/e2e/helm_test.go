@@ -60,7 +60,7 @@ func newFullRelease(t *testing.T) (*helmRelease, *redisServer) {
 func (p *kubePod) awaitHealthy(nodes, removed int) *pb.GetClusterResponse {
 	p.t.Helper()
 	status := &pb.GetClusterResponse{}
-	retry(p.t, func() error {
+	slowPoll.UntilSuccess(p.t, "the cluster is healthy", func() error {
 		out, err := p.runCLI("cluster", "status", "-o", "json")
 		if err == nil {
 			err = protojson.Unmarshal([]byte(out), status)
@@ -86,7 +86,7 @@ func (p *kubePod) kill() {
 func (p *kubePod) createKey(role string) (secret string) {
 	p.t.Helper()
 	attempt := 0
-	retry(p.t, func() (err error) {
+	slowPoll.UntilSuccess(p.t, "the key is created", func() (err error) {
 		attempt++
 		secret, err = p.runCLI("auth", "create-key", fmt.Sprint(role, "-", attempt), "--role", role)
 		return err
@@ -124,10 +124,12 @@ func TestHelmChartRunsACluster(t *testing.T) {
 	r.awaitStatus(schemaURL, r.secrets["admin"]["key"], http.StatusOK)
 	client := redis.client()
 	defer client.Close()
-	waitFor(t, "the sink has written to Redis", func() bool {
+	poll.Until(t, "the sink has written to Redis", func() bool {
 		return len(client.Keys(t.Context(), "liana:changes:*").Val()) > 0
 	})
-	waitFor(t, "the cache has written to Redis", func() bool { return len(client.Keys(t.Context(), "l2{*").Val()) > 0 })
+	poll.Until(t, "the cache has written to Redis", func() bool {
+		return len(client.Keys(t.Context(), "l2{*").Val()) > 0
+	})
 
 	checkBackupService(r)
 	checkServiceMonitor(r, map[string]*kubePod{"Service/liana": gateway, "Service/liana-storage": storage[0]})
@@ -148,7 +150,7 @@ func TestHelmChartRunsACluster(t *testing.T) {
 	}
 	r.deleteVolume(storage[0])
 	storage[0] = r.startStorage(0)
-	waitFor(t, "the empty pod declines to create a cluster", func() bool {
+	poll.Until(t, "the empty pod declines to create a cluster", func() bool {
 		return strings.Contains(storage[0].stderr.String(), "has not confirmed that it is empty")
 	})
 	r.awaitProbes(http.StatusServiceUnavailable, storage[0], gateway)
@@ -191,7 +193,7 @@ func checkReadyOnlyAfterRebuild(r *helmRelease, p *kubePod) {
 // clusterStatus returns the output of `liana cluster status` as JSON, even if the cluster is not healthy.
 func (p *kubePod) clusterStatus() (out string) {
 	p.t.Helper()
-	retry(p.t, func() (err error) {
+	slowPoll.UntilSuccess(p.t, "the cluster status", func() (err error) {
 		if out, err = p.runCLI("cluster", "status", "-o", "json"); out != "" {
 			return nil
 		}
@@ -215,7 +217,7 @@ func checkBackupService(r *helmRelease) {
 	service.retryCLI(args...)
 	service.retryCLI("backup", "verify", location)
 	service.retryCLI("backup", "create", location)
-	retry(r.t, func() error {
+	slowPoll.UntilSuccess(r.t, "the backup is listed", func() error {
 		service.retryCLI(args...)
 		if list := service.retryCLI("backup", "list", location); strings.Count(list, "\n") != 2 {
 			return fmt.Errorf("want a heading and one backup, got:\n%s", list)

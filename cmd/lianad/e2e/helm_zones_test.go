@@ -22,7 +22,7 @@ func TestHelmChartSpreadsReplicasAcrossZones(t *testing.T) {
 		r.zones[fmt.Sprint("liana-storage-", i)] = zone
 		pods = append(pods, r.startStorage(i))
 	}
-	retry(t, func() error {
+	slowPoll.UntilSuccess(t, "the replicas are spread over the zones", func() error {
 		cluster := pods[0].awaitHealthy(len(pods), 0)
 		zoneOf := map[string]string{}
 		for _, n := range cluster.GetNodes() {

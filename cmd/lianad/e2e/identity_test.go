@@ -332,7 +332,7 @@ func (p *clusterNode) waitForReplicaDeletion() {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	waitFor(t, "the node has deleted its replicas", func() bool {
+	poll.Until(t, "the node has deleted its replicas", func() bool {
 		report, err := peerv1.NewClusterClient(conn).GetReplicas(testCtx(t), &peerv1.GetReplicasRequest{})
 		return err == nil && len(report.GetReplicas()) == 0
 	})

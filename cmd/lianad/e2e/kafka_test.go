@@ -258,7 +258,7 @@ sink:
 		t.Parallel()
 		_, d := start(t, "PLAIN", wrong)
 		var status *pb.GetSinkStatusResponse
-		waitFor(t, "the sink reports the failure", func() bool {
+		poll.Until(t, "the sink reports the failure", func() bool {
 			status, _ = pb.NewSinkClient(d.conn).GetSinkStatus(testCtx(t), &pb.GetSinkStatusRequest{})
 			return slices.ContainsFunc(status.GetShards(),
 				func(s *pb.SinkShardStatus) bool { return s.GetState() == "retrying" })

@@ -192,7 +192,7 @@ edges:
 	added := testenv.WriteFile(t, "added.yaml", limited+"  - {name: follow, from: user, to: user}\n")
 	for file, difference := range map[string]string{good: "max_out_degree 1 -> unset", added: "add edge type follow"} {
 		d = startDaemon(t, dir, "--schema", file)
-		waitFor(t, "a warning about the file", func() bool {
+		poll.Until(t, "a warning about the file", func() bool {
 			return strings.Contains(d.stderr.String(), difference) &&
 				strings.Contains(d.stderr.String(), "liana schema put")
 		})
@@ -237,7 +237,7 @@ func TestShutdownFinishesWritesAndEndsStreams(t *testing.T) {
 			}
 		})
 	}
-	waitFor(t, "all writers are running", func() bool { return d.countLikes(2) == 16 })
+	poll.Until(t, "all writers are running", func() bool { return d.countLikes(2) == 16 })
 	d.signal(syscall.SIGTERM)
 	_, err = idle.Recv()
 	if status.Code(err) != codes.Unavailable || reason(err) != "STOPPING" {
@@ -258,7 +258,7 @@ func TestSecondSignalForcesExit(t *testing.T) {
 	tc.stallAndWait(0)
 	var write sync.WaitGroup
 	write.Go(func() { _, _ = d.graph.AddEdge(testCtx(t), &pb.AddEdgeRequest{Edge: like(1, 1)}) })
-	waitFor(t, "a write is blocked on the disk", func() bool {
+	poll.Until(t, "a write is blocked on the disk", func() bool {
 		return strings.Contains(d.get("/metrics"), "\nliana_grpc_calls_in_flight 1\n")
 	})
 	d.signal(syscall.SIGTERM)
@@ -280,7 +280,7 @@ func TestSecondSignalForcesExit(t *testing.T) {
 func TestDuplicateSignalStopsGracefully(t *testing.T) {
 	// A busy machine can deliver the signals too far apart, so the test retries.
 	// TestSuperviseBoundsTheShutdown checks the exact timing.
-	waitFor(t, "two simultaneous signals cause a graceful shutdown", func() bool {
+	poll.Until(t, "two simultaneous signals cause a graceful shutdown", func() bool {
 		d := startDaemon(t, filepath.Join(t.TempDir(), "data"))
 		d.signal(syscall.SIGTERM)
 		_ = d.cmd.Process.Signal(syscall.SIGINT) // The kernel would merge two identical signals.
@@ -319,7 +319,7 @@ func TestFullDiskRejectsOnlyWrites(t *testing.T) {
 
 func TestSignalDuringJoinStopsGracefully(t *testing.T) {
 	p := launch(t, startArgs(t.TempDir(), "--join", "127.0.0.1:1")...)
-	waitFor(t, "the node starts", func() bool { return strings.Contains(p.stderr.String(), "msg=starting") })
+	poll.Until(t, "the node starts", func() bool { return strings.Contains(p.stderr.String(), "msg=starting") })
 	p.signal(syscall.SIGTERM)
 	p.wantExit(exitOK)
 }

@@ -28,7 +28,7 @@ func TestMetricsMatchDocsDashboardAndAlerts(t *testing.T) {
 	conf := testenv.WriteFile(t, "sink.yaml", string(peerTLS)+"sink: {redis: {addrs: '"+redis.addr+"'}}\n")
 	d := startDaemon(t, t.TempDir(), "--redis", redis.addr, "--config", conf)
 	d.addLike(1, 7)
-	waitFor(t, "the change log and sink metrics appear", func() bool {
+	poll.Until(t, "the change log and sink metrics appear", func() bool {
 		text := d.get("/metrics")
 		return strings.Contains(text, "liana_change_log_oldest") && strings.Contains(text, "liana_sink_lag")
 	})

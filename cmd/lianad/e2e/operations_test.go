@@ -39,7 +39,7 @@ func (tc *testCluster) await(what string, wanted func(*pb.GetClusterResponse) bo
 // catalog leader after a restart.
 func (tc *testCluster) retryWhileRejected(what string, call func() error) {
 	tc.t.Helper()
-	waitFor(tc.t, what, func() bool {
+	poll.Until(tc.t, what, func() bool {
 		err := call()
 		if err != nil && status.Code(err) != codes.FailedPrecondition && status.Code(err) != codes.Unavailable {
 			tc.t.Fatal(err)
@@ -53,7 +53,7 @@ func (tc *testCluster) retryWhileRejected(what string, call func() error) {
 // status poll counts as unreachable.
 func (tc *testCluster) awaitRejection(text string, call func() error) {
 	tc.t.Helper()
-	waitFor(tc.t, fmt.Sprintf("a rejection with %q", text), func() bool {
+	poll.Until(tc.t, fmt.Sprintf("a rejection with %q", text), func() bool {
 		err := call()
 		if status.Code(err) != codes.FailedPrecondition {
 			tc.t.Fatalf("got %v, want a rejection with %q", err, text)

@@ -114,7 +114,7 @@ func (nc netnsCluster) testIsolation(t *testing.T) {
 	defer nc.setFirewall(t)
 	rest := netnsCluster{&testCluster{t: nc.t, nodes: nc.nodes[:last]}}
 	rest.awaitRecovery(t, "of the other nodes")
-	waitFor(t, "only the isolated node is not ready", func() bool {
+	poll.Until(t, "only the isolated node is not ready", func() bool {
 		return nc.readyNodes(t) == last && rest.readyNodes(t) == last
 	})
 }
@@ -124,7 +124,7 @@ func (nc netnsCluster) testIsolation(t *testing.T) {
 func (nc netnsCluster) awaitBalanced(t *testing.T) (catalogLeader int) {
 	t.Helper()
 	for i := range nc.nodes {
-		waitFor(t, "a healthy and balanced cluster", func() bool {
+		poll.Until(t, "a healthy and balanced cluster", func() bool {
 			a, _ := nc.node(i).cluster.GetCluster(t.Context(), &pb.GetClusterRequest{})
 			for _, s := range a.GetShards() {
 				if s.GetCatalog() {
@@ -148,7 +148,7 @@ func (nc netnsCluster) runPartitionCase(t *testing.T, c partitionCase, x int) {
 	nc.awaitRecovery(t, "after the fault")
 	if c.broken != nil {
 		for i := range nc.nodes {
-			waitFor(t, "the status names exactly the broken links",
+			poll.Until(t, "the status names exactly the broken links",
 				func() bool { return nc.reportsBrokenLinks(t, i, c.broken) })
 		}
 	}

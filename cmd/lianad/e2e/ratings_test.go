@@ -298,7 +298,7 @@ func (r *ratingsRun) split() {
 		}
 		return transientIf("SPLIT_REJECTED", transientIf("CLUSTER_OPERATION_REJECTED", err))
 	}))
-	waitFor(r.t, "a new shard", func() bool { return len(r.cluster.tryOverview().GetShards()) > before })
+	poll.Until(r.t, "a new shard", func() bool { return len(r.cluster.tryOverview().GetShards()) > before })
 }
 
 // verify waits until every running node returns the expected histograms and rankings. Both may be stale at first.

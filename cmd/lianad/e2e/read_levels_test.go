@@ -287,7 +287,7 @@ func testReadIndexBatching(t *testing.T) {
 	}
 	// The first read finds the leader and measures the duration of one ReadIndex round.
 	var one time.Duration
-	waitFor(t, "the first read", func() bool {
+	poll.Until(t, "the first read", func() bool {
 		start := time.Now()
 		_, err := tr.read(testCtx(t), tc.node(0), &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE})
 		if err != nil && status.Code(err) != codes.Unavailable {
@@ -297,7 +297,7 @@ func testReadIndexBatching(t *testing.T) {
 		return err == nil
 	})
 	// Retry, because a leader change can slow down one attempt. Without batching, every attempt is too slow.
-	waitFor(t, "concurrent reads share their quorum rounds", func() bool {
+	poll.Until(t, "concurrent reads share their quorum rounds", func() bool {
 		start := time.Now()
 		var wg sync.WaitGroup
 		var unavailable atomic.Bool // A leader change invalidates the attempt.

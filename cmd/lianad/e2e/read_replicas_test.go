@@ -23,7 +23,7 @@ func readReplicasCaughtUp(a *pb.GetClusterResponse) bool {
 func (tc *testCluster) waitForReadReplicas(n int) {
 	tc.t.Helper()
 	differs := func(s *pb.ClusterShard) bool { return !s.GetCatalog() && len(s.GetReadReplicas()) != n }
-	waitFor(tc.t, fmt.Sprint(n, " read replicas per shard"), func() bool {
+	poll.Until(tc.t, fmt.Sprint(n, " read replicas per shard"), func() bool {
 		time.Sleep(500 * time.Millisecond) // Each overview polls all nodes.
 		a := tc.tryOverview()
 		return isStable(a) && readReplicasCaughtUp(a) && !slices.ContainsFunc(a.GetShards(), differs)

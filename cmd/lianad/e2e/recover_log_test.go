@@ -79,7 +79,7 @@ func TestSingleNodeWithCorruptLogRefusesToStartUntilRecovered(t *testing.T) {
 				}
 			}
 			d = startDaemon(t, dir)
-			waitFor(t, "the surviving likes", func() bool { return d.countLikes(1) >= c.atLeast })
+			poll.Until(t, "the surviving likes", func() bool { return d.countLikes(1) >= c.atLeast })
 			for i := range uint64(likes + 10) {
 				d.addLike(i+1, 1)
 			}

@@ -37,14 +37,14 @@ func TestRedisClusterFailover(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			waitFor(t, "the replica has the stream and cache entries", func() bool {
+			poll.Until(t, "the replica has the stream and cache entries", func() bool {
 				step()
 				return len(c.Keys(t.Context(), "liana:changes:0").Val()) > 0 &&
 					len(c.Keys(t.Context(), "l2*").Val()) > 0
 			})
 
 			fail(master)
-			waitFor(t, "the replica is promoted", func() bool {
+			poll.Until(t, "the replica is promoted", func() bool {
 				step()
 				return c.InfoMap(t.Context(), "replication").Item("Replication", "role") == "master"
 			})
@@ -57,7 +57,7 @@ func TestRedisClusterFailover(t *testing.T) {
 				return map[string]int64{"the sink": c.XLen(t.Context(), "liana:changes:0").Val(), "the cache": entries}
 			}
 			waiting := sizes()
-			waitFor(t, "the sink and the cache use the new master", func() bool {
+			poll.Until(t, "the sink and the cache use the new master", func() bool {
 				step()
 				for user, size := range sizes() {
 					if before, ok := waiting[user]; ok && size > before {
@@ -80,7 +80,7 @@ func (c *redisCluster) serversOf(key string) (master, replica *redisServer) {
 	defer client.Close()
 	slot := int(client.ClusterKeySlot(c.t.Context(), key).Val())
 	var nodes []redis.ClusterNode
-	waitFor(c.t, "the master has a replica", func() bool {
+	poll.Until(c.t, "the master has a replica", func() bool {
 		for _, s := range c.servers { // Redis lists a replica only after it has received a write.
 			s.tryCommand("set", "{"+key+"}probe", "")
 		}

@@ -217,7 +217,7 @@ func loseMaster(w *redisFaultEnv, rng *rand.Rand) {
 // at any time and makes redis-cli give up, so reshard repairs the cluster and tries again.
 func reshard(w *redisFaultEnv, rng *rand.Rand) {
 	slots := fmt.Sprint(100 + rng.Intn(300))
-	waitFor(w.cluster.t, "redis-cli has moved the slots", func() bool {
+	poll.Until(w.cluster.t, "redis-cli has moved the slots", func() bool {
 		w.cluster.waitForSlotAgreement()
 		masters, _ := w.roles()
 		order := rng.Perm(len(masters))

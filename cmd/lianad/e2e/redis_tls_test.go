@@ -101,14 +101,14 @@ func TestSinkWithTLSAndACL(t *testing.T) {
 	d.addLike(1, 1)
 	c := s.client()
 	defer c.Close()
-	waitFor(t, "the like is in a stream", func() bool {
+	poll.Until(t, "the like is in a stream", func() bool {
 		n := int64(0)
 		for i := range 4 {
 			n += c.XLen(t.Context(), fmt.Sprint("liana:changes:", i)).Val()
 		}
 		return n > 4 // Each stream starts with a RESET.
 	})
-	waitFor(t, "the sink metrics appear", func() bool {
+	poll.Until(t, "the sink metrics appear", func() bool {
 		return strings.Contains(d.get("/metrics"), "liana_sink_entries_total")
 	})
 	if strings.Contains(d.stderr.String(), "cannot publish changes") {
@@ -149,11 +149,11 @@ func TestCacheWithTLSAndACL(t *testing.T) {
 				if hits := d.cacheMetric("redis", "hits_total", ""); hits > 0 {
 					t.Errorf("got %v hits, want none", hits)
 				}
-				waitFor(t, "the node logs the Redis error", func() bool {
+				poll.Until(t, "the node logs the Redis error", func() bool {
 					return strings.Contains(d.stderr.String(), "cannot push changes to Redis")
 				})
 			} else {
-				waitFor(t, "Redis hits", func() bool {
+				poll.Until(t, "Redis hits", func() bool {
 					runBriefly()
 					return d.cacheMetric("redis", "hits_total", "") > 20
 				})
@@ -196,7 +196,7 @@ func TestRedisSentinelWithTLS(t *testing.T) {
 		Addr: sentinels[0].addr, TLSConfig: master.options.TLSConfig, Password: redisSecret,
 	})
 	defer sentinel.Close()
-	waitFor(t, "the sentinels know each other and the replica", func() bool {
+	poll.Until(t, "the sentinels know each other and the replica", func() bool {
 		replicas, err := sentinel.Replicas(context.Background(), "liana").Result()
 		others, other := sentinel.Sentinels(context.Background(), "liana").Result()
 		return err == nil && other == nil && len(others) == 2 && len(replicas) == 1 &&
@@ -207,7 +207,7 @@ func TestRedisSentinelWithTLS(t *testing.T) {
 	used := func(when string) {
 		t.Helper()
 		from := d.cacheMetric("redis", "hits_total", "")
-		waitFor(t, "Redis hits "+when, func() bool {
+		poll.Until(t, "Redis hits "+when, func() bool {
 			runWorkloadFor(t, []*daemon{d}, rng, all, 200*time.Millisecond)
 			return d.cacheMetric("redis", "hits_total", "") > from+20
 		})

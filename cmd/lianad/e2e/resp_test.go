@@ -298,7 +298,7 @@ func waitForProgress(t *testing.T, writers []respWriter) {
 	t.Helper()
 	for i := range writers {
 		want := writers[i].progress.Load() + 60
-		waitFor(t, writers[i].key+" is incremented", func() bool {
+		poll.Until(t, writers[i].key+" is incremented", func() bool {
 			return t.Failed() || writers[i].progress.Load() >= want
 		})
 	}

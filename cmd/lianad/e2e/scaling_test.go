@@ -123,7 +123,7 @@ func TestTiersScaleIndependently(t *testing.T) {
 	waitForTraffic := func(what string) {
 		t.Helper()
 		reads, hits := c.reads.Load(), rc.hits()
-		waitFor(t, "Redis hits "+what, func() bool {
+		poll.Until(t, "Redis hits "+what, func() bool {
 			return t.Failed() || c.reads.Load() > reads+40 && rc.hits() > hits+500
 		})
 	}
@@ -188,7 +188,7 @@ func TestKeysWithHashTagsAndRedisCluster(t *testing.T) {
 		}
 		do("5", "HGET", "note:7", "views")
 	}
-	waitFor(t, "the vertex is read from Redis", func() bool {
+	poll.Until(t, "the vertex is read from Redis", func() bool {
 		do("5", "HGET", "note:7", "views")
 		return d.cacheMetric("redis", "hits_total", "") > 0
 	})
@@ -202,7 +202,7 @@ func TestKeysWithHashTagsAndRedisCluster(t *testing.T) {
 		one := s.client()
 		defer one.Close()
 		var found []string
-		waitFor(t, "the server holds its third of the 4,096 slot positions", func() bool {
+		poll.Until(t, "the server holds its third of the 4,096 slot positions", func() bool {
 			found = one.Keys(testCtx(t), "*").Val()
 			return len(found) >= 1000
 		})

@@ -70,7 +70,7 @@ func testShardsAreSplitUnderLoad(t *testing.T) {
 	awaitWrites := func() {
 		for _, l := range writers {
 			before := l.done.Load()
-			waitFor(t, "more acknowledged writes", func() bool { return l.done.Load() >= before+3 })
+			poll.Until(t, "more acknowledged writes", func() bool { return l.done.Load() >= before+3 })
 		}
 	}
 	awaitWrites()

@@ -64,7 +64,7 @@ func TestPausedGatewayUsesCurrentNames(t *testing.T) {
 			storage, gateway := tc.node(0), tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon()
 			gateway.addLike(1, 1)
 			run(t, gateway, "counter", "incr", "note:1", "like")
-			waitFor(t, "the like to be readable", func() bool {
+			poll.Until(t, "the like to be readable", func() bool {
 				resp, _ := gateway.graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{Vertex: user(1), Type: "like"})
 				return resp.GetCount() == 1
 			})

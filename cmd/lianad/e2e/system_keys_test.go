@@ -76,7 +76,7 @@ func (s *systemRun) requireKeys() {
 	}
 	// A node that does not have the key yet would admit a request as anonymous, and fail it when the key arrives.
 	for i := range s.cluster.nodes {
-		waitFor(s.t, "every node requires a key", func() bool {
+		poll.Until(s.t, "every node requires a key", func() bool {
 			ctx := metadata.AppendToOutgoingContext(testCtx(s.t), "authorization", "Bearer wrong")
 			_, err := s.cluster.node(i).admin.GetSchema(ctx, &pb.GetSchemaRequest{})
 			return status.Code(err) == codes.Unauthenticated

@@ -153,7 +153,7 @@ func testClusterWithMutualTLS(t *testing.T) {
 	if n := len(tc.overview().GetNodes()); n != 3 {
 		t.Errorf("the cluster has %d nodes, want 3", n)
 	}
-	waitFor(t, "the seed node logs the rejected connection", func() bool {
+	poll.Until(t, "the seed node logs the rejected connection", func() bool {
 		return strings.Contains(tc.node(0).stderr.String(), "rejected a peer connection")
 	})
 	if _, err := tc.node(0).admin.GetStatus(testCtx(t), &pb.GetStatusRequest{}); err != nil {

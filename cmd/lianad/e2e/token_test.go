@@ -37,14 +37,14 @@ func checkBatchReadsHonorTokens(t *testing.T, tc *testCluster) {
 				Op: pb.MutationOp_ADD, Type: "like", SrcId: pb.FormatID(uint64(round + 1)), DstId: pb.FormatID(id),
 			})
 		}
-		waitFor(t, "an acknowledged write", func() bool {
+		poll.Until(t, "an acknowledged write", func() bool {
 			resp, err := tc.node(round%3).graph.MutateEdges(testCtx(t), write)
 			read.Consistency = &pb.Consistency{Token: resp.GetToken()}
 			return err == nil && len(resp.GetErrors()) == 0
 		})
 		var resp *pb.CountEdgesBatchResponse
 		var err error
-		waitFor(t, "an available replica", func() bool {
+		poll.Until(t, "an available replica", func() bool {
 			resp, err = tc.node((round+1)%3).graph.CountEdgesBatch(testCtx(t), read)
 			return status.Code(err) != codes.Unavailable
 		})

@@ -196,7 +196,7 @@ func (run *tutorialRun) load(addrs []string, ratings []movieRating) {
 		all = append(all, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: u.id, DstId: movie, Time: r.time})
 	}
 	for batch := range slices.Chunk(all, 5000) {
-		waitFor(run.t, "a batch is loaded", func() bool {
+		poll.Until(run.t, "a batch is loaded", func() bool {
 			resp, err := pb.NewGraphClient(conn).MutateEdges(testCtx(run.t), &pb.MutateEdgesRequest{Mutations: batch})
 			if err != nil {
 				run.t.Fatal(err)
@@ -322,14 +322,14 @@ func (run *tutorialRun) verify() {
 	}
 	viewer := run.users[1]
 	for ids := range slices.Chunk(slices.Collect(maps.Keys(run.movies)), 1000) {
-		waitFor(run.t, "the counts include the writes of all users", func() bool {
+		poll.Until(run.t, "the counts include the writes of all users", func() bool {
 			return run.t.Failed() || !slices.ContainsFunc(run.checkFeed(viewer, ids), func(n tutorialNote) bool {
 				return n.Likes != likes[n.ID] || n.Favorites != favorites[n.ID]
 			})
 		})
 	}
 	for author, want := range totals {
-		waitFor(run.t, fmt.Sprintf("author %d has %d likes", author, want), func() bool {
+		poll.Until(run.t, fmt.Sprintf("author %d has %d likes", author, want), func() bool {
 			var got struct{ Likes int }
 			run.call(viewer, "GET", "/authors/"+run.id(author), &got)
 			return run.t.Failed() || got.Likes == want

@@ -74,7 +74,7 @@ func TestUnarchivedChangesSurviveFailoverAndSplit(t *testing.T) {
 		tc.node(0).likeInBatches(3000, 10_000)
 		time.Sleep(2 * time.Second)
 		archiveRound(t, tc.node(0), round)
-		waitFor(t, "the archived changes are trimmed", func() bool {
+		poll.Until(t, "the archived changes are trimmed", func() bool {
 			time.Sleep(time.Second)
 			return tc.sumSamples("liana_change_log_entries") < 3*5000
 		})
@@ -90,7 +90,7 @@ func TestUnpublishedChangesSurviveAnOutage(t *testing.T) {
 	broker.Replay(t, func(c *sinktest.Copy) error { return wantLikes(c, 1) })
 	broker.SetDown(true)
 	d.likeInBatches(0, 2000)
-	waitFor(t, "the metric shows unread changes", func() bool {
+	poll.Until(t, "the metric shows unread changes", func() bool {
 		return !strings.Contains(d.get("/metrics"), "liana_change_log_unread_ratio{shard=\"0\"} 0\n")
 	})
 	d.likeInBatches(2000, 10_000)

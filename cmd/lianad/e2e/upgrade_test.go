@@ -39,7 +39,7 @@ func TestUpgradeAndRollbackBetweenReleases(t *testing.T) {
 		t.Errorf("the level rose %v after the last upgrade, want at least %v", elapsed, delay)
 	}
 	for client := range loadClients {
-		waitFor(t, "edges in the new format", func() bool { return tc.node(0).loadFormats()[client].stamped > 0 })
+		poll.Until(t, "edges in the new format", func() bool { return tc.node(0).loadFormats()[client].stamped > 0 })
 	}
 	l.stopAndVerify()
 	tc.verifyConsistent() // The checksums differ unless all replicas changed the format at the same entry.
@@ -49,7 +49,7 @@ func TestUpgradeAndRollbackBetweenReleases(t *testing.T) {
 	joining := older.launch(t, startArgs(filepath.Join(t.TempDir(), "data"), "--join", tc.nodes[0].peer)...)
 	joining.wantExit(exitFailed, "upgrade the node")
 	last := tc.nodes[2]
-	waitFor(t, "the new level on the last node", func() bool {
+	poll.Until(t, "the new level on the last node", func() bool {
 		a, _ := last.daemon().cluster.GetCluster(testCtx(t), &pb.GetClusterRequest{})
 		return a.GetLevel() == newer.level
 	})
@@ -66,7 +66,7 @@ func (l *writeLoad) rollTo(r release, args ...string) (lastStart time.Time) {
 	tc.binary = r.lianad
 	for i, p := range tc.nodes {
 		before := l.done.Load()
-		waitFor(t, "writes between restarts", func() bool { return l.done.Load() >= before+40 })
+		poll.Until(t, "writes between restarts", func() bool { return l.done.Load() >= before+40 })
 		if got := tc.overview().GetLevel(); got != graph.CurrentFeatureLevel {
 			t.Fatalf("the cluster has level %d before node %d changes to level %d", got, i, r.level)
 		}

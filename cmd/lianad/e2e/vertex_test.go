@@ -27,7 +27,7 @@ func (d *daemon) addLikers(n int, note uint64) {
 				})
 			}
 		}
-		waitFor(d.t, "a batch of likes is acknowledged", func() bool {
+		poll.Until(d.t, "a batch of likes is acknowledged", func() bool {
 			resp, err := d.graph.MutateEdges(testCtx(d.t), &pb.MutateEdgesRequest{Mutations: ms})
 			if err != nil && (!d.clustered || status.Code(err) != codes.Unavailable) {
 				d.t.Fatal(err)

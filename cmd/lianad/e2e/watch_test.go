@@ -140,7 +140,7 @@ func injectWatchFaults(t *testing.T, tc *testCluster, w *redisFaultEnv, rng *ran
 	tc.nodes[victim].kill()
 	tc.fillLogs(t, rng)
 	tc.restart(victim)
-	waitFor(t, "the restarted node applies a snapshot", func() bool {
+	poll.Until(t, "the restarted node applies a snapshot", func() bool {
 		return tc.node(victim).shardsWithSnapshots() > 0
 	})
 	killRedis(w, rng)

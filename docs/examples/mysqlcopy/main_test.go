@@ -11,10 +11,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/proto/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
@@ -22,6 +23,8 @@ import (
 	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/debeziumtest"
 )
+
+var poll = polltest.Poller{Interval: 5 * time.Millisecond, Timeout: time.Minute}
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -131,7 +134,7 @@ func (s *service) catchUp(likes *table) {
 			s.Error(err)
 		}
 	})
-	storetest.Eventually(s, "the table equals the model", func() bool {
+	poll.Until(s, "the table equals the model", func() bool {
 		return s.Failed() || maps.Equal(readLikes(s.T, likes), s.want)
 	})
 }
@@ -165,7 +168,7 @@ func testWayBack(t *testing.T, db *debeziumtest.MySQL) {
 	s.catchUp(likes)
 	must(t, s.command("restore --yes "+backup))
 	s.want = saved
-	storetest.Eventually(t, "the sink has resumed", func() bool { return s.command("sink resume --all") == nil })
+	poll.Until(t, "the sink has resumed", func() bool { return s.command("sink resume --all") == nil })
 	s.catchUp(likes)
 
 	s.change()

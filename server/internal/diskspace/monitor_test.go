@@ -8,7 +8,10 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/polltest"
 )
+
+var poll = polltest.Poller{Interval: time.Millisecond, Timeout: time.Minute}
 
 func TestDiskLevels(t *testing.T) {
 	const reserve = 1600
@@ -60,12 +63,12 @@ func TestMonitorRejectsWritesUntilSpaceIsFreed(t *testing.T) {
 		t.Fatal("a write was rejected despite enough free space")
 	}
 	free.Store(999)
-	waitFor(t, "writes to be rejected", func() bool { return rejects(false) })
+	poll.Until(t, "writes to be rejected", func() bool { return rejects(false) })
 	if rejects(true) {
 		t.Error("a delete was rejected with more than half the reserve free")
 	}
 	free.Store(499)
-	waitFor(t, "deletes to be rejected", func() bool { return rejects(true) })
+	poll.Until(t, "deletes to be rejected", func() bool { return rejects(true) })
 	broken.Store(true)
 	time.Sleep(10 * time.Millisecond)
 	if !rejects(true) {
@@ -73,7 +76,7 @@ func TestMonitorRejectsWritesUntilSpaceIsFreed(t *testing.T) {
 	}
 	broken.Store(false)
 	free.Store(10_000)
-	waitFor(t, "writes to be accepted again", func() bool { return !rejects(false) })
+	poll.Until(t, "writes to be accepted again", func() bool { return !rejects(false) })
 }
 
 func TestFreeBytesReadsTheFileSystem(t *testing.T) {
@@ -82,14 +85,5 @@ func TestFreeBytesReadsTheFileSystem(t *testing.T) {
 	}
 	if _, err := freeBytes("/does/not/exist"); err == nil {
 		t.Error("freeBytes succeeded for a nonexistent path")
-	}
-}
-
-func waitFor(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
 	}
 }

@@ -20,19 +20,13 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/server/auth"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+var poll = polltest.Poller{Interval: time.Millisecond, Timeout: 30 * time.Second}
 
-func waitFor(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	for end := time.Now().Add(30 * time.Second); !cond(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func (r *testServer) disconnects(reason string) uint64 {
 	for _, e := range r.Stats().Disconnects {
@@ -63,7 +57,7 @@ func TestHTTPRequestIsNotExecuted(t *testing.T) {
 		t.Fatalf("GET k = %s, want nil", got)
 	}
 	// Counted only after the connection closes.
-	waitFor(t, "six attacks are counted", func() bool { return r.disconnects("attack") == 6 })
+	poll.Until(t, "six attacks are counted", func() bool { return r.disconnects("attack") == 6 })
 }
 
 func TestProtocolErrorClosesConnection(t *testing.T) {
@@ -122,7 +116,7 @@ func TestDeclaredLengthAllocatesNothing(t *testing.T) {
 	for range 200 {
 		r.dial().send(fmt.Sprintf("*3\r\n$3\r\nSET\r\n$%d\r\nx", r.cfg.MaxCommandBytes-100))
 	}
-	waitFor(t, "all input is read", func() bool { return r.Stats().BytesIn >= 200*20 })
+	poll.Until(t, "all input is read", func() bool { return r.Stats().BytesIn >= 200*20 })
 	if n := r.Stats().BufferBytes; n != 0 {
 		t.Errorf("too much is buffered: %d bytes", n)
 	}
@@ -135,7 +129,7 @@ func TestBuffersOfAllConnectionsAreBounded(t *testing.T) {
 		// The write fails if the server closes the connection for exceeding the budget.
 		_, _ = fmt.Fprintf(r.dial().net, "*2\r\n$4\r\nECHO\r\n$%d\r\n%s", r.cfg.MaxCommandBytes-4, half)
 	}
-	waitFor(t, "a connection is closed", func() bool { return r.disconnects("buffers") > 0 })
+	poll.Until(t, "a connection is closed", func() bool { return r.disconnects("buffers") > 0 })
 	ping := r.dial().do("PING")
 	if n := r.Stats().BufferBytes; n > int64(r.cfg.MaxBufferBytes) {
 		t.Errorf("%d bytes are buffered, want at most %d", n, r.cfg.MaxBufferBytes)
@@ -181,11 +175,11 @@ func TestOpenTransactionsAreBounded(t *testing.T) {
 	}
 	c := r.dial()
 	_, _ = io.WriteString(c.net, largeTx) // the server may close the connection during the write
-	waitFor(t, "the third connection is closed", func() bool { return r.disconnects("buffers") > 0 })
+	poll.Until(t, "the third connection is closed", func() bool { return r.disconnects("buffers") > 0 })
 	for _, c := range open {
 		c.do("DISCARD")
 	}
-	waitFor(t, "the discarded transactions release their memory", func() bool {
+	poll.Until(t, "the discarded transactions release their memory", func() bool {
 		return r.Stats().BufferBytes < int64(r.cfg.MaxCommandBytes)/4
 	})
 }
@@ -307,7 +301,7 @@ func TestIdleConnectionMemory(t *testing.T) {
 		c := r.dial()
 		c.send("*1\r\n")
 	}
-	waitFor(t, "all connections are open", func() bool { return r.Stats().BytesIn == n*4 })
+	poll.Until(t, "all connections are open", func() bool { return r.Stats().BytesIn == n*4 })
 	// The measurement includes 4 KiB for each test client.
 	if perConn := (int64(memoryInUse()) - int64(before)) / n; perConn > 40<<10 {
 		t.Errorf("got %d bytes per connection, want at most 40 KiB", perConn)
@@ -358,7 +352,7 @@ func TestSlowReader(t *testing.T) {
 			t.Fatalf("too much is buffered: %d bytes", n)
 		}
 	}
-	waitFor(t, "the slow reader is counted", func() bool { return r.disconnects("slow_reader") == 1 })
+	poll.Until(t, "the slow reader is counted", func() bool { return r.disconnects("slow_reader") == 1 })
 	if got := r.dial().do("PING"); got != "+PONG" {
 		t.Fatal(got)
 	}

@@ -20,7 +20,7 @@ func TestStatusFollowsBackupService(t *testing.T) {
 
 	run := "backup run --once " + location
 	n.want(run+" --temp-dir "+filepath.Join(location, "missing"), "error:(?s).*the backup failed")
-	eventually(t, "the cluster is degraded", func() bool {
+	poll.Until(t, "the cluster is degraded", func() bool {
 		return liana("--addr", n.Info().GRPCAddr, "status").code == exitDegraded
 	})
 	if got := listBackups(t, location); len(got) != 0 {

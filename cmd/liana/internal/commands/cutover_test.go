@@ -180,10 +180,10 @@ func testCutoverStopsFollowers(t *testing.T, db *databaseServer) {
 		return startFollower(t, slices.Concat(s.args, []string{"--recheck-after", "0s", "--policy", "skip"}, flags)...)
 	}
 	paused := start("--status-interval", "1h", "--group", s.name) // Only the cluster can stop this one.
-	eventually(t, "the edges have arrived", func() bool { return len(exportedEdges(t, s.addr, "like")) == 2 })
+	poll.Until(t, "the edges have arrived", func() bool { return len(exportedEdges(t, s.addr, "like")) == 2 })
 	metricsAddr := freeport.Addr()
 	idle := start("--status-interval", "50ms", "--metrics-addr", metricsAddr)
-	eventually(t, "the events have been read", func() bool { return idle.status().Events == 2 })
+	poll.Until(t, "the events have been read", func() bool { return idle.status().Events == 2 })
 	wantFollowerMetrics(t, metricsAddr, "events_total 2\n", "lag_events 0\n", "last_event_timestamp_seconds 1.")
 
 	testenv.Pause(t, paused.command.Process)

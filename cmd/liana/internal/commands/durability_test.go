@@ -120,7 +120,7 @@ func (m *likeModel) delete(user, note uint64) {
 func (m *likeModel) send(t *testing.T, s *lianadProcess) {
 	t.Helper()
 	g := lianav1.NewGraphClient(s.dial())
-	err := retryFor(time.Minute, func() error {
+	err := slowPoll.Retry(func() error {
 		resp, err := g.MutateEdges(t.Context(), &lianav1.MutateEdgesRequest{Mutations: m.pending})
 		if failed := resp.GetErrors(); len(failed) > 0 {
 			return fmt.Errorf("%d of %d mutations failed, first: %v", len(failed), len(m.pending), failed[0])
@@ -141,7 +141,7 @@ func compareReplica(t *testing.T, g lianav1.GraphClient, vertexType string, d li
 	workers.SetLimit(16)
 	for ids := range slices.Chunk(slices.Sorted(maps.Keys(want)), 500) {
 		workers.Go(func() (err error) {
-			_ = retryFor(time.Minute, func() error { // The result is stored in err.
+			_ = slowPoll.Retry(func() error { // The result is stored in err.
 				err = compareCounts(ctx, g, vertexType, d, ids, want, math.MaxInt64)
 				for i := 0; err == nil && i < len(ids); i++ {
 					err = compareList(ctx, g, &lianav1.Vertex{Type: vertexType, Id: lianav1.FormatID(ids[i])},
@@ -172,7 +172,7 @@ func startThreeNodes(t testing.TB) []*lianadProcess {
 func awaitThreeVoters(t testing.TB, first *lianadProcess) {
 	t.Helper()
 	client := lianav1.NewClusterClient(first.dial())
-	eventually(t, "every shard has three voters", func() bool {
+	poll.Until(t, "every shard has three voters", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		resp, _ := client.GetCluster(ctx, &lianav1.GetClusterRequest{})
@@ -212,7 +212,7 @@ func (s *lianadProcess) dial() *grpc.ClientConn {
 func (s *lianadProcess) retry(line string) string {
 	s.t.Helper()
 	var r result
-	err := retryFor(time.Minute, func() error {
+	err := slowPoll.Retry(func() error {
 		if r = liana(strings.Fields("--addr " + s.addr + " " + line)...); r.code != 0 {
 			return fmt.Errorf("liana %s: exit code %d: %s%s", line, r.code, r.stdout, r.stderr)
 		}
@@ -222,13 +222,4 @@ func (s *lianadProcess) retry(line string) string {
 		s.t.Fatal(err)
 	}
 	return r.stdout
-}
-
-// retryFor calls f until it succeeds or the time is up, and returns its last error.
-func retryFor(limit time.Duration, f func() error) error {
-	for end := time.Now().Add(limit); ; time.Sleep(100 * time.Millisecond) {
-		if err := f(); err == nil || time.Now().After(end) {
-			return err
-		}
-	}
 }

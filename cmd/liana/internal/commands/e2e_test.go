@@ -15,9 +15,16 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/kv/polltest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/testenv"
+)
+
+// poll waits for most conditions, and slowPoll for those that write or that read much data.
+var (
+	poll     = polltest.Poller{Interval: 20 * time.Millisecond, Timeout: time.Minute}
+	slowPoll = polltest.Poller{Interval: 100 * time.Millisecond, Timeout: time.Minute}
 )
 
 type lianadProcess struct {
@@ -229,7 +236,7 @@ func TestImportSurvivesServerCrashes(t *testing.T) {
 	done := make(chan result, 1)
 	go func() { done <- liana(args...) }()
 	// The import does not retry its setup calls, so let it reach its first checkpoint.
-	eventually(t, "the import has started", func() bool {
+	poll.Until(t, "the import has started", func() bool {
 		_, err := os.Stat(name + ".liana-progress")
 		return err == nil || len(done) > 0
 	})

@@ -90,7 +90,7 @@ func TestImportAddsExactlyOnceAcrossFailures(t *testing.T) {
 	if err := killed.Start(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the first run has added some counters", func() bool { return stored() > live })
+	poll.Until(t, "the first run has added some counters", func() bool { return stored() > live })
 	_ = killed.Process.Kill() // The process may have exited already.
 	_ = killed.Wait()
 	partial, backups := stored(), t.TempDir()
@@ -101,7 +101,7 @@ func TestImportAddsExactlyOnceAcrossFailures(t *testing.T) {
 		line := args(s, "old", 0, "--rows-per-second", "500", "--in-flight", "1")
 		runs.Go(func() { liana(line...) })
 	}
-	eventually(t, "the concurrent runs have added some counters", func() bool { return stored() > partial })
+	poll.Until(t, "the concurrent runs have added some counters", func() bool { return stored() > partial })
 	nodes[2].kill()
 	nodes[2].start()
 	nodes[0].retry("cluster split 1")

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
 
@@ -117,7 +116,7 @@ func (m *bulkModel) await(t *testing.T, nodes []*lianadProcess) {
 		for n := range 8 {
 			for _, prefix := range []string{"user:", "note:", "clip:c"} {
 				vertex := fmt.Sprint(prefix, n)
-				err := retryFor(time.Minute, func() error { return m.compare(t.Context(), conn, vertex) })
+				err := slowPoll.Retry(func() error { return m.compare(t.Context(), conn, vertex) })
 				if err != nil {
 					t.Fatalf("node %d, %s: %v", i, vertex, err)
 				}
@@ -129,7 +128,7 @@ func (m *bulkModel) await(t *testing.T, nodes []*lianadProcess) {
 // awaitFromRedis repeats await until Redis has served a read on every node.
 func (m *bulkModel) awaitFromRedis(t *testing.T, nodes []*lianadProcess) {
 	t.Helper()
-	eventually(t, "every node has read from Redis", func() bool {
+	poll.Until(t, "every node has read from Redis", func() bool {
 		m.await(t, nodes)
 		res, _ := lianav1.NewCacheClient(nodes[0].dial()).GetCacheStats(t.Context(), new(lianav1.GetCacheStatsRequest))
 		return len(res.GetNodes()) == len(nodes) &&

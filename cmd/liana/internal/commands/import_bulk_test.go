@@ -136,11 +136,11 @@ func TestInterruptedBulkImportIsAbortedOrReplaced(t *testing.T) {
 	}
 	status := func() string { return liana("status", "--addr", n.Info().GRPCAddr).stdout }
 	interrupt()
-	eventually(t, "the status shows the load", func() bool {
+	poll.Until(t, "the status shows the load", func() bool {
 		return strings.Contains(status(), `blocked writes to edge type "like"`)
 	})
 	n.want("import abort", "aborted")
-	eventually(t, "the status no longer shows the load", func() bool {
+	poll.Until(t, "the status no longer shows the load", func() bool {
 		return !strings.Contains(status(), "bulk_load")
 	})
 	n.want("check", "")
@@ -183,7 +183,7 @@ func TestBulkImportResumesInCachedCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, s := range nodes {
-		eventually(t, "the node serves the loaded edges", func() bool { return hasCount(s, "2000") })
+		poll.Until(t, "the node serves the loaded edges", func() bool { return hasCount(s, "2000") })
 	}
 	first.retry("check")
 }

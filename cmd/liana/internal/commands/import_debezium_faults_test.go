@@ -170,7 +170,7 @@ func testLateCommit(t *testing.T, db *databaseServer) {
 	s.publish(s.event("a,2"))
 	s.insert("a,1")
 	follower := startFollower(t, append(s.args, "--recheck-after", "2m", "--status-interval", "50ms")...)
-	eventually(t, "both events have been read", func() bool { return follower.status().Events == 2 })
+	poll.Until(t, "both events have been read", func() bool { return follower.status().Events == 2 })
 	s.want("a>1")
 	s.exec("INSERT INTO %s (u, n) VALUES ('a', '2')")
 	if code, at := follower.signal(syscall.SIGTERM), s.committed(); code != 0 || at > 0 {
@@ -213,7 +213,7 @@ func testFollowerDetectsRestore(t *testing.T, db *databaseServer) {
 	mustRun(t, "backup", "create", backup, "--addr", s.addr)
 	s.insert("a,1")
 	follower := startFollower(t, append(s.args, "--recheck-after", "0s", "--status-interval", "50ms")...)
-	eventually(t, "the event has been committed", func() bool {
+	poll.Until(t, "the event has been committed", func() bool {
 		return follower.status().Events == 1 && s.committed() == 1
 	})
 	mustRun(t, "restore", backup, "--yes", "--temp-dir", t.TempDir(), "--addr", s.addr)
@@ -323,7 +323,7 @@ func testFollowSecurely(t *testing.T, db *databaseServer) {
 	if _, err := kadm.NewClient(s.client).CreateACLs(t.Context(), acls); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the permissions are in effect", func() bool { return catchUp(args).code == 0 })
+	poll.Until(t, "the permissions are in effect", func() bool { return catchUp(args).code == 0 })
 	s.want("a>1")
 }
 
@@ -332,15 +332,15 @@ func TestDebeziumSurvivesKafkaRestart(t *testing.T) {
 	s := newScriptedTable(t, startPostgres(t), "like")
 	s.insert("a,1")
 	follower := startFollower(t, append(s.args, "--recheck-after", "0s", "--status-interval", "50ms")...)
-	eventually(t, "the event has been read", func() bool { return follower.status().Events == 1 })
+	poll.Until(t, "the event has been read", func() bool { return follower.status().Events == 1 })
 	s.broker.Kill()
 	defer s.broker.Restart(t)
-	eventually(t, "the follower has missed Kafka", func() bool {
+	poll.Until(t, "the follower has missed Kafka", func() bool {
 		return strings.Contains(testenv.LogTail(follower.stderr), "reading ")
 	})
 	s.broker.Restart(t)
 	s.insert("a,2")
-	eventually(t, "the next event has been read", func() bool { return follower.status().Events >= 2 })
+	poll.Until(t, "the next event has been read", func() bool { return follower.status().Events >= 2 })
 }
 
 func TestDebeziumUsageErrors(t *testing.T) {

@@ -104,7 +104,7 @@ func exportedEdges(t testing.TB, addr, edgeType string) map[string]string {
 
 func awaitEdges(t *testing.T, addr, edgeType string, want map[string]string) {
 	t.Helper()
-	err := retryFor(2*time.Minute, func() error {
+	err := slowPoll.Within(2 * time.Minute).Retry(func() error {
 		if got := exportedEdges(t, addr, edgeType); !maps.Equal(got, want) {
 			return fmt.Errorf("got edges %.3000s\nwant %.3000s", fmt.Sprint(got), fmt.Sprint(want))
 		}
@@ -238,7 +238,7 @@ func TestDebeziumFollowsMySQL(t *testing.T) {
 	awaitEdges(t, addr, "like", votes.edges())
 
 	second := startFollower(t, args...)
-	eventually(t, "the second process has taken over partitions", func() bool {
+	poll.Until(t, "the second process has taken over partitions", func() bool {
 		votes.change(5)
 		return second.status().Events > 0
 	})
@@ -248,7 +248,7 @@ func TestDebeziumFollowsMySQL(t *testing.T) {
 	awaitEdges(t, addr, "like", votes.edges())
 	wantOutput(t, 0, "no differences", slices.Concat([]string{"verify", "mysql"}, table, []string{"--full"})...)
 
-	eventually(t, "the lag is 0", func() bool { return second.status().Lag == 0 })
+	poll.Until(t, "the lag is 0", func() bool { return second.status().Lag == 0 })
 	if code := second.signal(syscall.SIGTERM); code != 0 {
 		t.Errorf("exit code %d after SIGTERM, want 0", code)
 	}
@@ -317,7 +317,7 @@ func BenchmarkDebezium(b *testing.B) {
 	topic := debeziumtest.Capture(b, broker.Addr, db.Source, "likes", "converter.schemas.enable=false")
 	startFollower(b, followArgs(broker, topic, table)...)
 	awaitEqual := func() {
-		err := retryFor(time.Minute, func() error {
+		err := slowPoll.Retry(func() error {
 			if r := liana(slices.Concat([]string{"verify", "mysql"}, table, []string{"--full"})...); r.code != 0 {
 				return fmt.Errorf("verify: %.1000s%s", r.stdout, r.stderr)
 			}
@@ -327,7 +327,7 @@ func BenchmarkDebezium(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
-	eventually(b, "the snapshot has been imported", func() bool {
+	poll.Until(b, "the snapshot has been imported", func() bool {
 		return len(exportedEdges(b, nodes[0].addr, "like")) > initialRows*9/10
 	})
 	awaitEqual()
@@ -369,7 +369,7 @@ func BenchmarkDebezium(b *testing.B) {
 	// A verify that starts earlier only takes CPU time from the connector and the follower.
 	db.Exec(b, "INSERT INTO likes VALUES (-1, 1000000, 1, NOW(6), NULL)")
 	stop := time.Now()
-	eventually(b, "the last row has arrived", func() bool {
+	poll.Until(b, "the last row has arrived", func() bool {
 		time.Sleep(100 * time.Millisecond)
 		return strings.HasSuffix(nodes[0].retry("edge has user:1000000 like note:1"), "yes\n")
 	})

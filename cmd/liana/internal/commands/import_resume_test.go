@@ -173,7 +173,7 @@ func TestImportResumesAfterKill(t *testing.T) {
 			t.Fatal("no progress was saved")
 		}
 	}
-	eventually(t, "rows beyond the checkpoint are written", func() bool { return uint64(f.size()) > saved.LastRow })
+	poll.Until(t, "rows beyond the checkpoint are written", func() bool { return uint64(f.size()) > saved.LastRow })
 	if err := command.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}

@@ -160,7 +160,7 @@ func (s *shardTest) wantStop(reason string, change func()) {
 	s.Helper()
 	s.publish("u", 1)
 	follower := startFollower(s, s.follow(s.args())...)
-	eventually(s, "the follower has started", func() bool { return follower.status().Events > 0 })
+	poll.Until(s, "the follower has started", func() bool { return follower.status().Events > 0 })
 	change()
 	code := follower.wait()
 	if code != 1 || !strings.Contains(testenv.LogTail(follower.stderr), reason) {
@@ -264,7 +264,7 @@ func (s *shardTest) testMoveDuringLookup() {
 			s.Errorf("got rows %v and error %v, want the moved row", rows, err)
 		}
 	})
-	eventually(s, "the lookup waits for the lock", func() bool {
+	poll.Until(s, "the lookup waits for the lock", func() bool {
 		const waiting = "SELECT 1 FROM information_schema.processlist WHERE state LIKE '%metadata lock'"
 		return server.DB.QueryRow(waiting).Scan(new(int)) == nil
 	})

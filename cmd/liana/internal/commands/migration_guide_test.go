@@ -149,7 +149,7 @@ func (a *votingApp) checkCounts(t *testing.T, node *lianadProcess) {
 		}
 		return nil
 	}
-	if err := retryFor(time.Minute, compare); err != nil { // Followers and derived counters can lag.
+	if err := slowPoll.Retry(compare); err != nil { // Followers and derived counters can lag.
 		t.Fatal(err)
 	}
 }
@@ -220,7 +220,7 @@ func TestMigrationGuideEndToEnd(t *testing.T) {
 	wantOutput(t, 0, "no differences", app.args("verify", nodes[0], "--full")...)
 	nodes[2].retry("check")
 
-	eventually(t, "the status names the command that resumes publishing", func() bool {
+	poll.Until(t, "the status names the command that resumes publishing", func() bool {
 		return strings.Contains(liana("status", "--addr", nodes[0].addr).stdout, "liana sink resume")
 	})
 	nodes[2].retry("sink resume")

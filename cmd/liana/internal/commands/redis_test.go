@@ -45,22 +45,12 @@ func (s *redisServer) start() {
 	if err := s.running.Start(); err != nil {
 		s.t.Fatal(err)
 	}
-	eventually(s.t, "redis-server responds", func() bool { return s.Ping(context.Background()).Err() == nil })
+	poll.Until(s.t, "redis-server responds", func() bool { return s.Ping(context.Background()).Err() == nil })
 }
 
 func (s *redisServer) kill() {
 	_ = s.running.Process.Kill()
 	_ = s.running.Wait()
-}
-
-// eventually waits up to a minute for a condition.
-func eventually(t testing.TB, what string, condition func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !condition(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
 }
 
 // run sends commands in one pipeline.
@@ -136,7 +126,7 @@ func startRedisCluster(t *testing.T) []*redisServer {
 		node.run(fmt.Sprintf("CLUSTER MEET 127.0.0.1 %s %s", port, strings.Fields(bus)[0]))
 	}
 	for _, node := range nodes {
-		eventually(t, "the Redis cluster is ready", func() bool {
+		poll.Until(t, "the Redis cluster is ready", func() bool {
 			return strings.Contains(node.ClusterInfo(t.Context()).Val(), "cluster_state:ok") &&
 				len(node.ClusterShards(t.Context()).Val()) == 3
 		})

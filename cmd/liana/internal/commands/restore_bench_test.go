@@ -113,7 +113,7 @@ func writeLikes(b *testing.B, s *lianadProcess, n int, next likeGenerator) {
 			})
 		}
 		calls.Go(func() error {
-			return retryFor(time.Minute, func() error {
+			return slowPoll.Retry(func() error {
 				resp, err := client.MutateEdges(b.Context(), req)
 				if len(resp.GetErrors()) > 0 {
 					return errors.New(resp.Errors[0].Message)

@@ -27,7 +27,7 @@ func TestRestoreIsRejectedIfAnotherNodeLacksSpace(t *testing.T) {
 	}
 	small.flags = append(small.flags, "--config", config)
 	small.start()
-	eventually(t, "the restarted node reports its free space", func() bool {
+	poll.Until(t, "the restarted node reports its free space", func() bool {
 		r := liana(restore...)
 		r.expect(t, exitFailed, "nothing was changed")
 		return strings.Contains(r.stderr, "of free disk space and needs")

@@ -216,7 +216,7 @@ func commitTime(t *testing.T, conn *grpc.ClientConn) (latest int64) {
 	client := lianav1.NewBackupClient(conn)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	eventually(t, "the clocks have been read", func() bool {
+	poll.Until(t, "the clocks have been read", func() bool {
 		snapshot, err := client.BeginBackup(ctx, &lianav1.BeginBackupRequest{})
 		for _, s := range snapshot.GetShards() {
 			latest = max(latest, s.GetTime())
@@ -224,7 +224,7 @@ func commitTime(t *testing.T, conn *grpc.ClientConn) (latest int64) {
 		_, _ = client.KeepBackup(ctx, &lianav1.KeepBackupRequest{Backup: snapshot.GetBackup(), Done: true})
 		return err == nil
 	})
-	eventually(t, "all clocks have passed the latest one", func() bool {
+	poll.Until(t, "all clocks have passed the latest one", func() bool {
 		stream, err := client.ReadChangeLogs(ctx, &lianav1.ReadChangeLogsRequest{})
 		if err != nil {
 			return false
@@ -245,7 +245,7 @@ func listBackups(t testing.TB, location string) (infos []backupInfo) {
 
 func awaitArchived(t *testing.T, location string, commitTime int64) {
 	t.Helper()
-	eventually(t, "the changes are archived", func() bool {
+	poll.Until(t, "the changes are archived", func() bool {
 		return slices.ContainsFunc(listBackups(t, location),
 			func(i backupInfo) bool { return i.RecoverableTo.UnixMicro() >= commitTime })
 	})
@@ -449,7 +449,7 @@ func testArchiveGap(t *testing.T, location string) {
 	n.want("edge add user:1 follow user:2", "")
 	n.want("edge add user:1 follow user:3", "")
 	beforeGap, _ := archive()
-	eventually(t, "the metric has advanced", func() bool { return metric() >= beforeGap/1e6 })
+	poll.Until(t, "the metric has advanced", func() bool { return metric() >= beforeGap/1e6 })
 
 	liana(importArgs(addr, writeTempFile(t, "1,1\n2,1\n"), "--mode", "bulk")...).expect(t, 0)
 	inGap, log := archive()
@@ -458,7 +458,7 @@ func testArchiveGap(t *testing.T, location string) {
 	}
 	n.want("edge add user:3 like note:1", "")
 	afterGap, _ := archive()
-	eventually(t, "the metric has advanced", func() bool { return metric() >= afterGap/1e6 })
+	poll.Until(t, "the metric has advanced", func() bool { return metric() >= afterGap/1e6 })
 
 	infos := listBackups(t, location)
 	if len(infos) != 2 || infos[0].RecoverableTo.UnixMicro() >= inGap || infos[1].RecoverableFrom.UnixMicro() <= inGap {

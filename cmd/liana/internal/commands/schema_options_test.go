@@ -203,7 +203,7 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 	// A backup includes hidden edges, and unfinished vertex jobs complete after it is restored.
 	wantOutput(t, 0, "", "--addr", copied.addr, "restore", backups, "--yes", "--overwrite-other-cluster")
 	copied.run("vertex unhide user:1000001 --wait")
-	eventually(t, "the vertex jobs finish", func() bool {
+	poll.Until(t, "the vertex jobs finish", func() bool {
 		return !strings.Contains(copied.run("vertex jobs"), "user:")
 	})
 	for user, want := range []string{"200\n", "200\n", "0\n", "0\n"} {

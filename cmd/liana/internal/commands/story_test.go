@@ -122,7 +122,7 @@ func (a *likingApp) recordToggle(user, note int) *lianav1.Mutation {
 
 // send writes to Liana. The mutations must be for different edges, so that they can be repeated.
 func (a *likingApp) send(mutations ...*lianav1.Mutation) error {
-	return retryFor(time.Minute, func() error {
+	return slowPoll.Retry(func() error {
 		resp, err := a.liana.MutateEdges(a.t.Context(), &lianav1.MutateEdgesRequest{Mutations: mutations})
 		if failed := resp.GetErrors(); len(failed) > 0 {
 			return errors.New(failed[0].GetMessage())
@@ -192,7 +192,7 @@ func (a *likingApp) whileWriting(f func()) {
 // awaitModel waits until a node has the edges and counters of the model, and serves the right counts.
 func (a *likingApp) awaitModel(node *lianadProcess) {
 	a.t.Helper()
-	err := retryFor(time.Minute, func() error {
+	err := slowPoll.Retry(func() error {
 		for note := range storyNotes {
 			name := fmt.Sprint("note:", note)
 			got := strings.Fields(node.retry("edge count " + name + " like --in"))

@@ -68,7 +68,7 @@ func exportedData(s *lianadProcess) sinktest.Data {
 // jobEnd returns the end time that "vertex jobs --finished" prints for the last job of a vertex.
 func jobEnd(s *lianadProcess, vertex string) (until string) {
 	s.t.Helper()
-	eventually(s.t, "the job is listed as finished", func() bool {
+	poll.Until(s.t, "the job is listed as finished", func() bool {
 		for line := range strings.Lines(s.retry("vertex jobs --finished")) {
 			if f := strings.Fields(line); slices.Contains(f, vertex) {
 				until = f[1]
@@ -265,7 +265,7 @@ func TestUndoDropAfterRename(t *testing.T) {
 		t.Errorf("got %+v, want 2 edges", got)
 	}
 	s.run("edge get member:1 like comment:8")
-	eventually(t, "the counters are back", func() bool {
+	poll.Until(t, "the counters are back", func() bool {
 		return maps.Equal(exportedData(s).Counters, map[string]int64{"note:7 views": 5, "member:2 likes_received": 1})
 	})
 }
@@ -385,7 +385,7 @@ func startArchiver(t *testing.T, addr, location string) (stop func()) {
 // awaitArchive waits until the newest backup can be restored to the given time.
 func awaitArchive(t *testing.T, location string, at time.Time) {
 	t.Helper()
-	eventually(t, "the archive has caught up", func() bool {
+	poll.Until(t, "the archive has caught up", func() bool {
 		backups := listBackups(t, location)
 		return backups[len(backups)-1].RecoverableTo.After(at)
 	})
@@ -429,7 +429,7 @@ func TestUndoNeedsCompleteHistory(t *testing.T) {
 			func(*lianav1.WatchResponse) error { return nil })
 		return cli.ErrorInfo(err).GetReason() == "CHANGES_TRIMMED"
 	}
-	eventually(t, "the change log no longer reaches the mistake", func() bool {
+	poll.Until(t, "the change log no longer reaches the mistake", func() bool {
 		flood()
 		awaitArchive(t, location, time.Now())
 		return trimmedAfter(mistake)
@@ -439,7 +439,7 @@ func TestUndoNeedsCompleteHistory(t *testing.T) {
 	m.write(30) // Only the change log has these writes.
 	m.recover(line)
 
-	eventually(t, "the change log no longer reaches the archive", func() bool {
+	poll.Until(t, "the change log no longer reaches the archive", func() bool {
 		flood()
 		return trimmedAfter(stopped)
 	})

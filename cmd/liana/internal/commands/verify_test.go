@@ -89,7 +89,7 @@ func TestVerifyRedis(t *testing.T) {
 	s.run(lines...)
 	node := startLianad(t, "--replication", "1")
 	other := startLianad(t, "--join", node.peer)
-	eventually(t, "no node has all shards", func() bool {
+	poll.Until(t, "no node has all shards", func() bool {
 		node.run("cluster rebalance")
 		partial := func(addr string) bool {
 			r := liana("status", "--addr", addr, "-o", "json")
