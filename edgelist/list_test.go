@@ -114,7 +114,7 @@ func TestResultsAreIndependentOfOptions(t *testing.T) {
 // An edge that exists throughout a paginated scan must be returned exactly once, in every order and
 // direction, even if many edges have the same time.
 func TestPaginationDuringWritesReturnsEachEdgeOnce(t *testing.T) {
-	for seed := range uint64(24) {
+	for seed := range testscale.LowerForRace[uint64](24, 4) {
 		rng := rand.New(rand.NewPCG(seed, 9))
 		q := Query{Order: Order(seed % 2), Descending: seed/2%2 == 0}
 		times := []int64{1, 3, 1 << 40}[rng.IntN(3)]
@@ -235,10 +235,7 @@ func growAndShrink(t *testing.T, n int, id func(i int) uint64) {
 }
 
 func TestGrowthAndShrinking(t *testing.T) {
-	n := 10_000
-	if testscale.Long() {
-		n = 2_000_000
-	}
+	n := testscale.RaiseForLong(10_000, 2_000_000)
 	for name, id := range map[string]func(i int) uint64{
 		"ascending":  func(i int) uint64 { return uint64(i) },
 		"descending": func(i int) uint64 { return math.MaxUint64 - uint64(i) },

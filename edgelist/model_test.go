@@ -8,6 +8,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // model is the reference implementation of an edge list.
@@ -358,7 +360,7 @@ func (r *modelRun) finish() {
 
 func TestRandomHistoriesAgreeWithTheModel(t *testing.T) {
 	start := uint64(time.Now().UnixNano())
-	for i := range uint64(20) {
+	for i := range testscale.LowerForRace[uint64](20, 2) {
 		seed := start + i
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			newModelRun(t, seed).runHistory(800)

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -61,6 +62,7 @@ func longCtx(t *testing.T) context.Context {
 // Watch splits large batches into messages that a default gRPC client accepts. The token in the
 // last message resumes after the whole batch.
 func TestWatchMessagesFitDefaultClientLimit(t *testing.T) {
+	testscale.SkipRace(t, "the responses must reach the message limit")
 	r, ctx := serveBackend(t, openGraph(t), nil), longCtx(t)
 	c := pb.NewChangesClient(r.conn)
 	addLargeLikes(t, r, 7, 6000)

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -30,6 +31,7 @@ func TestGetVerticesHonorsKeyRestrictions(t *testing.T) {
 }
 
 func TestGetVerticesFitsTheMessageLimit(t *testing.T) {
+	testscale.SkipRace(t, "the responses must reach the message limit")
 	r := newTestEnv(t, nil)
 	props := map[string]string{} // Many short names take the most space on the wire.
 	for i := range graph.MaxProps / 4 {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/query"
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
@@ -35,6 +36,7 @@ edges:
 }
 
 func TestLargestPagesFitDefaultClientLimit(t *testing.T) {
+	testscale.SkipRace(t, "the responses must reach the message limit")
 	many := map[string]string{} // Many small pairs have the highest encoding overhead.
 	for i := range 200 {
 		many[fmt.Sprintf("%c%c", 'a'+i/26, 'a'+i%26)] = ""
@@ -95,6 +97,7 @@ func TestLargestPagesFitDefaultClientLimit(t *testing.T) {
 }
 
 func TestLargestBatchResponsesFitDefaultClientLimit(t *testing.T) {
+	testscale.SkipRace(t, "the responses must reach the message limit")
 	r, ctx := newTestEnv(t, func(c *Config) { c.Limits.MaxMessageBytes = 16 << 20 }), testCtx(t)
 	key := strings.Repeat("k", 500)
 	refs := make([]*pb.CounterRef, graph.MaxBatch)
@@ -125,6 +128,7 @@ func TestLargestBatchResponsesFitDefaultClientLimit(t *testing.T) {
 }
 
 func TestLargestIntersectManyResponseFitsDefaultClientLimit(t *testing.T) {
+	testscale.SkipRace(t, "the responses must reach the message limit")
 	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
 	ms := make([]*pb.Mutation, 0, 2*query.MaxManyMembers)
 	for i := range uint64(query.MaxManyMembers) {

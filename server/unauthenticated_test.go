@@ -20,6 +20,7 @@ import (
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/connlimit"
 )
@@ -157,6 +158,7 @@ func TestUnreadResponsesCountAsOpenCalls(t *testing.T) {
 }
 
 func TestRejectedCallsWithDeadlinesDoNotAccumulate(t *testing.T) {
+	testscale.SkipRace(t, "a leak shows only after thousands of calls")
 	r := newTestEnv(t, nil)
 	newKeyring(t, r.Server)
 	ctx, cancel := context.WithTimeout(t.Context(), 1000*time.Hour)

@@ -71,10 +71,7 @@ func TestLateFillIsRejected(t *testing.T) {
 // Many clients contend for twenty lists through two gateways. Every result must satisfy its token
 // and the staleness bound, and the cache must match storage at the end.
 func TestManyReadersFewWriters(t *testing.T) {
-	duration := 2 * time.Second
-	if testscale.Long() {
-		duration = 10 * time.Minute
-	}
+	duration := testscale.RaiseForLong(2*time.Second, 10*time.Minute)
 	ctx, stop := context.WithCancel(context.Background())
 	var running, clients sync.WaitGroup
 	defer running.Wait()
@@ -189,10 +186,7 @@ func TestLargeIDsAndCloseTimes(t *testing.T) {
 // Liana can share a Redis server: it avoids blocking and commonly disabled commands, leaves other
 // keys intact, and runs only short scripts.
 func TestSharedServer(t *testing.T) {
-	foreign := 100_000
-	if testscale.Long() {
-		foreign = 1_000_000
-	}
+	foreign := testscale.RaiseForLong(100_000, 1_000_000)
 	s := startServer(t, "--rename-command", "KEYS", "", "--rename-command", "FLUSHALL", "", "--rename-command",
 		"FLUSHDB", "", "--slowlog-log-slower-than", "10000", "--slowlog-max-len", "1000")
 	c := s.client(func(o *redis.UniversalOptions) { o.ReadTimeout = time.Minute })

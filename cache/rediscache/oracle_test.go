@@ -150,10 +150,7 @@ func (s *server) injectFaults(ctx context.Context, c redis.UniversalClient, done
 // Under Redis faults, every result must be a real state that satisfies its token and the staleness
 // bound. Afterward the cache must match storage.
 func TestOracleOnRedisUnderFaults(t *testing.T) {
-	duration := 3 * time.Second
-	if testscale.Long() {
-		duration = 2 * time.Minute
-	}
+	duration := testscale.RaiseForLong(3*time.Second, 2*time.Minute)
 	ctx, stop := context.WithCancel(context.Background())
 	var running, clients sync.WaitGroup
 	defer running.Wait()

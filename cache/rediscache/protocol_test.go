@@ -11,7 +11,7 @@ func simSeeds() uint64 {
 	if testscale.Long() {
 		return 10_000
 	}
-	return 150
+	return testscale.LowerForRace[uint64](150, 15)
 }
 
 // The protocol must tolerate all faults at once.
@@ -27,6 +27,7 @@ func TestProtocolHolds(t *testing.T) {
 
 // Breaking any one invariant must make the simulator find a violation.
 func TestProtocolNeedsEachRule(t *testing.T) {
+	testscale.SkipRace(t, "some violations take hundreds of seeds to find")
 	// These starting seeds find the rare violations quickly. Update them if the simulator changes.
 	first := map[string]uint64{
 		"floor includes the neighbor": 3326, "shared loads are checked": 78,

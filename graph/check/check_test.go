@@ -21,6 +21,7 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // A faultFixture is a closed store that a test can corrupt. Its twin holds slightly different data
@@ -225,6 +226,7 @@ func TestCheckReportsCorruptListOnce(t *testing.T) {
 
 // The check must count every mismatched edge, even if they do not all fit in one batch.
 func TestCheckCountsAllMismatches(t *testing.T) {
+	testscale.SkipRace(t, "the test needs more than a full batch of mismatches")
 	node := storetest.NewNode(t, true, nil)
 	like := node.EdgeType("like")
 	def, _ := node.Store.Meta().Schema().EdgeTypeByID(like)

@@ -288,10 +288,7 @@ func TestTraversalIsBounded(t *testing.T) {
 	edge(1001, 1002)
 	edge(1002, 1001)
 	edge(1003, 1003)
-	many := 50_000
-	if testscale.Long() {
-		many = 1_000_000
-	}
+	many := testscale.RaiseForLong(50_000, 1_000_000)
 	for k := range many {
 		edge(2000, 10_000+uint64(k))
 	}

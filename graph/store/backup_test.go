@@ -174,10 +174,7 @@ func dumpContent(t testing.TB, store kv.Reader) string {
 // A backup taken under load contains every earlier acknowledged write, with its inverse edge and
 // exact counters, although the shards are captured at different times.
 func TestBackupsUnderLoadAreConsistent(t *testing.T) {
-	rounds := uint64(5)
-	if testscale.Long() {
-		rounds = 100
-	}
+	rounds := testscale.RaiseForLong[uint64](5, 100)
 	node := storetest.NewNode(t, true, nil)
 	like, published := node.EdgeType("like"), node.EdgeType("published")
 	var acked [4]atomic.Uint64
@@ -242,6 +239,7 @@ func TestBackupsUnderLoadAreConsistent(t *testing.T) {
 }
 
 func TestBackupMatchesIdleStore(t *testing.T) {
+	testscale.SkipRace(t, "the test needs a list that is long enough to be a tree")
 	t.Parallel()
 	node := storetest.NewNode(t, false, nil)
 	like, follow := node.EdgeType("like"), node.EdgeType("follow")

@@ -115,10 +115,7 @@ func (j *writeHistory) verify(t *testing.T, node *storetest.Node) {
 // The test opens disk images taken under load. Each keeps none, half or all of the unsynced data,
 // as a power loss or a process crash would.
 func TestAcknowledgedWritesSurviveCrashes(t *testing.T) {
-	images := 6
-	if testscale.Long() {
-		images = 200
-	}
+	images := testscale.RaiseForLong(6, 200)
 	fs := pebbletest.NewCrashFS()
 	node := &storetest.Node{
 		T: t, Dir: t.TempDir(), FS: fs, Config: store.Config{Timeline: 77, PageKey: graphtest.PageKey},

@@ -51,9 +51,7 @@ func loadRatings(t *testing.T) (likes []graph.Mutation) {
 
 func TestLikesReceivedWithRealData(t *testing.T) {
 	t.Parallel()
-	if testscale.Race {
-		t.Skip("`make test` runs it without the race detector; the generated stream runs with it")
-	}
+	testscale.SkipRace(t, "the data set has 100,000 likes")
 	likes := loadRatings(t)
 	if likes == nil {
 		t.Skip("set LIANA_RATINGS to the ratings.dat of MovieTweetings 100k")
@@ -68,7 +66,7 @@ func TestLikesReceivedWithGeneratedData(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewSource(5))
 	notes := rand.NewZipf(rng, 1.2, 8, 4000)
-	likes := make([]graph.Mutation, 20_000)
+	likes := make([]graph.Mutation, testscale.LowerForRace(20_000, 1000))
 	for i := range likes {
 		likes[i] = graph.Mutation{
 			Op: graph.OpAdd, Type: 1, Src: 1 + uint64(rng.Intn(6000)), Dst: 1 + notes.Uint64(), Time: int64(i + 1),
@@ -236,9 +234,9 @@ func testLikesReceived(t *testing.T, likes []graph.Mutation) {
 func TestBackfillResumesAfterRestart(t *testing.T) {
 	t.Parallel()
 	node := storetest.NewNode(t, true, nil)
-	const notes = 3000
+	notes := testscale.LowerForRace(3000, 600)
 	ms := make([]graph.Mutation, 0, 2*notes)
-	for n := uint64(1); n <= notes; n++ {
+	for n := uint64(1); n <= uint64(notes); n++ {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: 4, Src: 1 + n%50, Dst: n, Time: 1},
 			graph.Mutation{Op: graph.OpAdd, Type: 2, Src: 1 + n%7, Dst: n, Time: 1})
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
+	"github.com/lianadb/liana/kv/testscale"
 	"github.com/lianadb/liana/kv/wire"
 )
 
@@ -320,6 +321,7 @@ func TestAbortAndRestoreDiscardBulkLoad(t *testing.T) {
 
 // A restore ingests the rows that follow its first 4 MiB in the same way as a bulk load.
 func TestLargeRestoreIngestsRows(t *testing.T) {
+	testscale.SkipRace(t, "only a restore of megabytes ingests its rows")
 	t.Parallel()
 	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards, c.MaxStaleness = 1, time.Millisecond })
 	ms, props := make([]graph.Mutation, 2500), mustPropsOf(t, map[string]string{"p": strings.Repeat("x", 1000)})

@@ -205,10 +205,7 @@ func TestSlotAndListStats(t *testing.T) {
 
 // Pagination handles equal timestamps, adjacent timestamps and lists that end at a page boundary.
 func TestPaginationWithEqualTimes(t *testing.T) {
-	n := 1000
-	if testscale.Long() {
-		n = 10_000
-	}
+	n := testscale.RaiseForLong(1000, 10_000)
 	node := storetest.NewNode(t, true, nil)
 	like := node.EdgeType("like")
 	load := func(src uint64, n int, time func(i int) int64) {

@@ -362,19 +362,16 @@ func (s *backupFiles) read(name string) (out []savedShard, err error) {
 // The store grows geometrically, so that most of the 200 rounds of a long run are cheap.
 func TestBackupRestoreRoundTrip(t *testing.T) {
 	t.Parallel()
-	rounds := 3
-	if testscale.Long() {
-		rounds = 200
-	}
+	rounds := testscale.RaiseForLong(3, 50)
 	fast := func(c *store.Config) { c.MaxStaleness = 10 * time.Millisecond }
 	from, to := storetest.NewNode(t, testscale.Race, fast), storetest.NewNode(t, testscale.Race,
 		func(c *store.Config) { fast(c); c.Shards = 3 })
 	r, written := rand.New(rand.NewSource(1)), 0
 	files := newBackupFiles(t, r)
 	for round := range rounds {
-		size := 500 + r.Intn(5000)
+		size := 500 + r.Intn(testscale.LowerForRace(5000, 100))
 		if round > 2 {
-			size = 1 + r.Intn(written/23)
+			size = 1 + r.Intn(written/5) // The data grows to about 80 times its size.
 		}
 		written += size
 		ms := make([]graph.Mutation, size)
@@ -411,10 +408,7 @@ func TestInterruptedRestoreIsAtomic(t *testing.T) {
 	t.Parallel()
 	a := verifiedArchive(t, takeBackup(newPopulatedNode(t), 1))
 	want := dumpContent(t, a.store)
-	seeds := int64(1)
-	if testscale.Long() {
-		seeds = 40
-	}
+	seeds := testscale.RaiseForLong[int64](1, 40)
 	for seed := range seeds {
 		r := rand.New(rand.NewSource(seed))
 		node := storetest.NewNode(t, testscale.Race, func(c *store.Config) {

@@ -16,12 +16,13 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // An export contains each edge and counter once, even if a list spans several pages.
 func TestExportContainsEverythingOnce(t *testing.T) {
 	t.Parallel()
-	node := storetest.NewNode(t, false, func(c *store.Config) { c.Shards = 3 })
+	node := storetest.NewNode(t, testscale.Race, func(c *store.Config) { c.Shards = 3 })
 	like, follow := node.EdgeType("like"), node.EdgeType("follow")
 	var ms []graph.Mutation
 	long := mustPropsOf(t, map[string]string{"text": strings.Repeat("x", 900)})

@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/graph/router"
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // startJob starts an operation on a vertex.
@@ -305,6 +306,7 @@ func TestEdgesToRemoteMarkedVerticesAreRejected(t *testing.T) {
 
 // A note with many likes from all shards is deleted during other writes. Each liker loses one edge.
 func TestDeleteHighDegreeVertex(t *testing.T) {
+	testscale.SkipRace(t, "the job must be large enough to outlast a restart")
 	t.Parallel()
 	const likers = 20_000
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.JobEdgesPerSecond = 1 << 20 })

@@ -334,10 +334,7 @@ edges: [{name: friend, id: 1, from: user, to: user, symmetric: true}]
 func TestCanceledWritesStayConsistent(t *testing.T) {
 	node := storetest.NewNode(t, false, nil)
 	like := node.EdgeType("like")
-	n := 300
-	if testscale.Long() {
-		n = 10_000
-	}
+	n := testscale.RaiseForLong(300, 10_000)
 	var acked sync.Map
 	var wg sync.WaitGroup
 	for c := range 8 {

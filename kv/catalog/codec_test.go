@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/goldentest"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/testscale"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
@@ -397,6 +398,7 @@ func FuzzParseCommand(f *testing.F) {
 
 // The cluster has 1,000 nodes and 4,096 shards with three replicas each.
 func TestEncodedSizeOfLargeCluster(t *testing.T) {
+	testscale.SkipRace(t, "the test has one goroutine")
 	nodes := makeNodes(1000, zonesOf(3))
 	for i := range nodes {
 		nodes[i].ID = "00112233-4455-4677-8899-aabbcc" + nodes[i].ID[:1] + "0" + nodes[i].ID[1:]

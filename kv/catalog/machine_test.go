@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/testscale"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
@@ -156,6 +157,7 @@ func randomEdit(rng *rand.Rand, m *Map) Edit {
 }
 
 func TestRandomEditsKeepMapValidAndReplicasEqual(t *testing.T) {
+	testscale.SkipRace(t, "the test has one goroutine")
 	rejected := map[string]int{}
 	for seed := range int64(20) {
 		h := newHistory(t, rand.New(rand.NewSource(seed)))

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/lianadb/liana/kv/testscale"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
@@ -55,6 +56,7 @@ func randomSimulation(t *testing.T, seed int64, zones int) *simulation {
 
 // Without zones, balancing any layout takes the minimum number of moves.
 func TestBalancingTakesTheFewestMoves(t *testing.T) {
+	testscale.SkipRace(t, "the test has one goroutine")
 	moved := 0
 	for seed := range int64(300) {
 		s := randomSimulation(t, seed, 1)
@@ -101,6 +103,7 @@ func zoneLimits(s *simulation) (eligible map[string]int, maxPerZone int) {
 }
 
 func TestRandomClustersWithZonesConverge(t *testing.T) {
+	testscale.SkipRace(t, "the test has one goroutine")
 	reasons, off := map[Reason]int{}, 0
 	// With these seeds, a node can be filled only through an intermediate node.
 	seeds := []int64{566, 623, 778, 959, 1385, 1475}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/testscale"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
@@ -298,6 +299,7 @@ func (s *simulation) report(what string, moves, optimal int) {
 }
 
 func TestAThousandNodesStayBalancedWithFewMoves(t *testing.T) {
+	testscale.SkipRace(t, "the test has one goroutine")
 	const nodes, shards, replication = 1000, 4096, 3
 	all := makeNodes(nodes+100, oneZone)
 	s := newSimulation(t, all[:nodes], shards, replication)
@@ -380,6 +382,7 @@ func (s *simulation) mustBeBalanced(moves, optimal int) {
 
 // With more than 20 replicas per node, the 5% tolerance is wider than one replica.
 func TestAHundredNodesStayWithinFivePercent(t *testing.T) {
+	testscale.SkipRace(t, "the test has one goroutine")
 	all := makeNodes(120, oneZone)
 	s := newSimulation(t, all[:100], 4096, 3)
 	s.limits.PerNode = 8
@@ -421,6 +424,7 @@ func (s *simulation) zoneCounts() (maxPerZone int, zones map[string]int) {
 }
 
 func TestZonesHoldOneReplicaOfEachShard(t *testing.T) {
+	testscale.SkipRace(t, "the test has one goroutine")
 	for _, c := range []struct {
 		name string
 		zone func(i int) string

@@ -239,10 +239,7 @@ func (c commitPolicy) run(t *testing.T, cfg Config, seed uint64, ops []op, want 
 
 func TestStateMatchesModelAcrossCommitsAndRestarts(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
-	runs := 15
-	if testscale.Long() {
-		runs = 4000
-	}
+	runs := testscale.RaiseForLong(15, 4000)
 	cfg := testConfig()
 	for i := range runs {
 		seed := seed + uint64(i)

@@ -178,10 +178,7 @@ func (r *crashRun) check(durable uint64) {
 // The test crashes a store repeatedly. Each time, the store must contain a prefix of the committed
 // batches that includes all synced or flushed ones.
 func TestCrashKeepsSyncedBatchesAndAPrefix(t *testing.T) {
-	rounds := 3
-	if testscale.Long() {
-		rounds = 200
-	}
+	rounds := testscale.RaiseForLong(3, 200)
 	start := uint64(time.Now().UnixNano())
 	for i := range uint64(rounds) {
 		seed := start + i

@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 const reclaimKeys = 1000
@@ -38,6 +39,7 @@ func (smallDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 }
 
 func TestReclaimOnASmallDisk(t *testing.T) {
+	testscale.SkipRace(t, "the data must exceed the free space")
 	s, err := Open("store", Options{FS: smallDisk{vfs.NewMem()}})
 	if err != nil {
 		t.Fatal(err)

@@ -94,10 +94,7 @@ func (c *crashNode) close(t *testing.T) {
 
 // The node crashes at random times under load, and a random part of the unsynced data survives.
 func TestAcknowledgedCommandsSurvivePowerLoss(t *testing.T) {
-	rounds := 12
-	if testscale.Long() {
-		rounds = 300
-	}
+	rounds := testscale.RaiseForLong(12, 300)
 	seed := rand.Uint64()
 	rng := rand.New(rand.NewPCG(seed, 0))
 	d := crashDisk{pebbletest.NewCrashFS(), pebbletest.NewCrashFS(), filepath.Join(t.TempDir(), "raft.db")}

@@ -100,10 +100,7 @@ func serveUntilKilled(dir string) {
 }
 
 func TestCommandsApplyExactlyOnceAcrossKills(t *testing.T) {
-	rounds := 6
-	if testscale.Long() {
-		rounds = 200
-	}
+	rounds := testscale.RaiseForLong(6, 200)
 	dir := t.TempDir()
 	acked := map[string]int64{}
 	slowest := 0

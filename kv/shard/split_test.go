@@ -276,10 +276,7 @@ func (tc *splitCluster) victims() []int {
 // Nodes lose power during a split and again afterward. Each node must create the child exactly
 // once, with the parent's state at the split, and no acknowledged write may be lost.
 func TestSplitSurvivesPowerLoss(t *testing.T) {
-	rounds := 6
-	if testscale.Long() {
-		rounds = 100
-	}
+	rounds := testscale.RaiseForLong(6, 100)
 	seed := rand.Uint64()
 	for round := range uint64(rounds) { // Subtests close their nodes before the next round.
 		t.Run(fmt.Sprint(seed+round), func(t *testing.T) { runSplitWithPowerLoss(t, seed+round) })

@@ -17,6 +17,14 @@ import (
 // Long reports whether tests should use their large sizes. LIANA_LONG=1 selects them.
 func Long() bool { return os.Getenv("LIANA_LONG") != "" }
 
+// RaiseForLong returns large if [Long] is true, and ordinary otherwise.
+func RaiseForLong[T any](ordinary, large T) T {
+	if Long() {
+		return large
+	}
+	return ordinary
+}
+
 // RequireLong skips the test unless [Long] is true. The reason says what makes the test expensive.
 func RequireLong(t testing.TB, reason string) {
 	t.Helper()

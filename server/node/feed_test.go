@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/node"
@@ -366,7 +367,7 @@ func TestGetVerticesInACluster(t *testing.T) {
 	}
 	uncached, cached, m := gateway(""), gateway(counter.redis), newFeedModel()
 	nodes = append(nodes, uncached, cached)
-	for i := range 40 {
+	for i := range testscale.LowerForRace(40, 15) {
 		m.write(t, nodes[i%len(nodes)])
 		for _, n := range nodes {
 			m.check(t, n, m.request())

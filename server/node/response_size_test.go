@@ -11,11 +11,13 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // The connection has gRPC's default limit, so a response above 4 MiB fails the call.
 func TestResponsesFitWithLongestIDs(t *testing.T) {
+	testscale.SkipRace(t, "the responses must reach the message limit")
 	const total, batchSize = graph.MaxPageSize, 2500
 	ctx, cfg := testContext(t), stringIDConfig(t)
 	vertexType, edgeType := strings.Repeat("v", 63), strings.Repeat("e", 63)

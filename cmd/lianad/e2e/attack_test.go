@@ -138,6 +138,8 @@ func (sn *secureNode) residentBytes() int64 {
 }
 
 // Hostile traffic on any port must not gain access, change data or exhaust the node's memory.
+//
+//liana:alone
 func TestAttacksOnEveryPort(t *testing.T) {
 	sn := startSecureNode(t)
 	ops := withKey(testCtx(t), sn.adminKey)
@@ -234,10 +236,7 @@ func (sn *secureNode) testForgedPeers(t *testing.T) {
 }
 
 func (sn *secureNode) testRandomBytes(t *testing.T) {
-	rounds := 20
-	if testscale.Long() {
-		rounds = 1000
-	}
+	rounds := testscale.RaiseForLong(20, 1000)
 	var wg sync.WaitGroup
 	for _, port := range []string{"grpc", "http", "resp", "peer"} {
 		wg.Go(func() {

@@ -73,10 +73,7 @@ func testShardsFailOver(t *testing.T) {
 }
 
 func TestOperationsAreLinearizableUnderFaults(t *testing.T) {
-	duration := time.Minute
-	if testscale.Long() {
-		duration = 10 * time.Minute
-	}
+	duration := testscale.RaiseForLong(time.Minute, 10*time.Minute)
 	rng := rand.New(rand.NewSource(seedOf(t, time.Now().UnixNano())))
 	tc := startCluster(t, 4)
 	h, stop := &history{}, make(chan struct{})

@@ -124,10 +124,7 @@ func (d *daemon) check() {
 // The process is killed at random times during writes. After each restart, acknowledged writes must
 // be present, request IDs must still deduplicate, and the consistency check must pass.
 func TestAcknowledgedWritesSurviveCrashes(t *testing.T) {
-	kills := 10
-	if testscale.Long() {
-		kills = 200
-	}
+	kills := testscale.RaiseForLong(10, 200)
 	dir := filepath.Join(t.TempDir(), "data")
 	rng := rand.New(rand.NewSource(time.Now().UnixNano()))
 	j := &crashModel{state: map[[2]uint64]bool{}, ambiguous: map[[2]uint64]bool{}}

@@ -91,10 +91,7 @@ func retryable(err error) bool {
 // The leader of the destination shard is repeatedly killed, paused or replaced during edge writes.
 // Afterward the forward edges, inverse edges and counts must match the acknowledged writes.
 func TestInverseEdgesSurviveLeaderFailures(t *testing.T) {
-	stops := 20
-	if testscale.Long() {
-		stops = 200
-	}
+	stops := testscale.RaiseForLong(20, 200)
 	tc := startThreeNodes(t)
 	seed := time.Now().UnixNano()
 	t.Logf("seed %d", seed)

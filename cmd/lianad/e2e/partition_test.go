@@ -179,10 +179,7 @@ func (nc netnsCluster) reportsBrokenLinks(t *testing.T, viewer int, broken func(
 // nodes were ready, all requests succeeded and no Raft group had an election.
 func (nc netnsCluster) awaitRecovery(t *testing.T, when string) {
 	t.Helper()
-	period := 3 * time.Second // longer than a cycle of the leader balancer
-	if testscale.Long() {
-		period = 15 * time.Second
-	}
+	period := testscale.RaiseForLong(3*time.Second, 15*time.Second) // longer than a cycle of the leader balancer
 	start := time.Now()
 	var mu sync.Mutex
 	var lastErr error

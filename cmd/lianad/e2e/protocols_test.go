@@ -322,10 +322,7 @@ func checkReplay(
 
 // A write over any protocol must be visible over all others, in exports and in the change stream.
 func TestAllProtocolsMatchModel(t *testing.T) {
-	steps := 120
-	if testscale.Long() {
-		steps = 10_000
-	}
+	steps := testscale.RaiseForLong(120, 10_000)
 	seed := seedOf(t, time.Now().UnixNano())
 	d := startDaemon(t, t.TempDir(), "--config",
 		testenv.WriteFile(t, "jobs.yaml", "storage:\n  job_edges_per_second: 100000\n"))

@@ -208,10 +208,7 @@ func TestNodeIsReadyOnlyAfterCatchingUp(t *testing.T) {
 }
 
 func testNodeIsReadyOnlyAfterCatchingUp(t *testing.T) {
-	likes := uint64(1_000)
-	if testscale.Long() {
-		likes = 20_000
-	}
+	likes := testscale.RaiseForLong(uint64(1_000), 20_000)
 	tc := startThreeNodes(t)
 	edges := func(i uint64) *pb.Edge { return bigLike(i+1, i%50+1) }
 	tc.addAll(likes/2, edges)

@@ -19,10 +19,7 @@ func TestRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 }
 
 func testRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
-	watched := 10 * time.Second
-	if testscale.Long() {
-		watched = time.Minute
-	}
+	watched := testscale.RaiseForLong(10*time.Second, time.Minute)
 	tc := startCluster(t, 4)
 	for i := range uint64(40) {
 		tc.node(0).addLike(i+1, i%4+1)

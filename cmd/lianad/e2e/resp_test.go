@@ -64,10 +64,7 @@ func TestRedisClientCompatibility(t *testing.T) {
 		}
 	})
 	t.Run("redis-cli --pipe", func(t *testing.T) {
-		n := 100_000
-		if testscale.Long() {
-			n = 1_000_000
-		}
+		n := testscale.RaiseForLong(100_000, 1_000_000)
 		out := runRedisTool(t, addr, strings.Repeat("*2\r\n$4\r\nINCR\r\n$4\r\npipe\r\n", n), "redis-cli", "--pipe")
 		if want := fmt.Sprintf("errors: 0, replies: %d", n); !strings.Contains(out, want) {
 			t.Errorf("%s\nwant %s", out, want)
@@ -122,14 +119,7 @@ func TestRedisClientCompatibility(t *testing.T) {
 	})
 	t.Run("ioredis", func(t *testing.T) {
 		testenv.Program(t, "node")
-		// Installed for the documentation examples.
-		modules, err := filepath.Abs("../../../docs/examples/node/node_modules")
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := os.Stat(filepath.Join(modules, "ioredis")); err != nil {
-			t.Skip("ioredis is not installed: npm ci --prefix docs/examples/node")
-		}
+		modules := installIORedis(t)
 		_, port, _ := net.SplitHostPort(addr)
 		cmd := exec.Command("node", "-e", ioredisProgram, port)
 		cmd.Env = append(os.Environ(), "NODE_PATH="+modules)
@@ -333,10 +323,7 @@ func (w *respWriter) readReplies(c *respClient, n int) error {
 
 // After SIGKILL under load, acknowledged increments must be present and rejected ones absent.
 func TestAcknowledgedRESPWritesSurviveCrashes(t *testing.T) {
-	kills := 4
-	if testscale.Long() {
-		kills = 100
-	}
+	kills := testscale.RaiseForLong(4, 100)
 	dir := filepath.Join(t.TempDir(), "data")
 	rng := rand.New(rand.NewSource(time.Now().UnixNano()))
 	var addr atomic.Pointer[string]
@@ -418,4 +405,24 @@ func testRESPFailover(t *testing.T, tc *testCluster) {
 		unknown += w.unknownOutcomes
 	}
 	t.Logf("%d increments had an unknown outcome", unknown)
+}
+
+// installIORedis installs the version that the documentation uses, and returns the node_modules directory.
+func installIORedis(t *testing.T) string {
+	t.Helper()
+	cmd := exec.Command(testenv.Program(t, "npm"), "ci", "--prefer-offline", "--ignore-scripts", "--no-audit")
+	cmd.Dir = t.TempDir()
+	for _, name := range []string{"package.json", "package-lock.json"} {
+		text, err := os.ReadFile(filepath.Join("../../../docs/examples/node", name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(cmd.Dir, name), text, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("npm ci: %v\n%s", err, out)
+	}
+	return filepath.Join(cmd.Dir, "node_modules")
 }

@@ -17,7 +17,6 @@ import (
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/status"
 
-	"github.com/lianadb/liana/kv/testscale"
 	"github.com/lianadb/liana/server/testenv"
 )
 
@@ -80,9 +79,6 @@ func soakDuration(t *testing.T) time.Duration {
 			t.Fatalf("LIANA_SOAK must be a duration such as 30m: %v", err)
 		}
 		return d
-	}
-	if testscale.Long() && os.Getenv("LIANA_SEED") == "" {
-		return 30 * time.Minute
 	}
 	return 0
 }

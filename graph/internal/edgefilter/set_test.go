@@ -13,6 +13,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // shard adds edges to the lists of one slot as a state machine does, and keeps a model of them.
@@ -140,6 +141,7 @@ func (s *shard) check() float64 {
 }
 
 func TestFilterGrowsWithinItsShare(t *testing.T) {
+	testscale.SkipRace(t, "the rates of false positives need a large sample")
 	const edges = 24_000 // distinct ones among 28,500 adds
 	for _, c := range []struct {
 		bitsPerEdge int

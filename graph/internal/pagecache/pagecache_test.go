@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // A new versionRange hides the cached pages of one shard and does not affect other shards.
@@ -146,6 +147,7 @@ func TestConcurrentCountsMatchTheirVersion(t *testing.T) {
 }
 
 func TestPagesAndCountsShareTheMemoryLimit(t *testing.T) {
+	testscale.SkipRace(t, "the test has one goroutine")
 	const limit = 4 << 20
 	c, hot := New(limit), Key{id: 1 << 40}
 	var latest atomic.Uint64

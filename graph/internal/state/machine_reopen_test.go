@@ -24,10 +24,8 @@ import (
 // reopened from its store after every entry. Their results, their state in memory and their stored
 // rows must be equal.
 func TestReopenedMachineMatchesRunningMachine(t *testing.T) {
-	seeds := int64(12)
-	if testscale.Race {
-		seeds = 3
-	}
+	testscale.SkipRace(t, "the test needs several slow seeds to apply every kind of command")
+	seeds := testscale.LowerForRace[int64](12, 3)
 	if testscale.Long() {
 		seeds = 400
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // dumpState formats the logical content of m's store for comparison. It prints the lists that m
@@ -313,6 +314,7 @@ func TestDerivedCountersSeeEarlierOperationsInEntry(t *testing.T) {
 // Changes have consecutive positions. The log keeps at least Retention.Entries of them and trims
 // older ones.
 func TestChangeLogIsNumberedAndTrimmed(t *testing.T) {
+	testscale.SkipRace(t, "one goroutine applies thousands of writes")
 	m := graphtest.NewMachine(t, 0, 1)
 	defer m.Close()
 	graphtest.MustApply(t, m, 0, encodeRetention(graph.Retention{Entries: 100}))

@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // A view returns the counter values from the time when it was acquired, regardless of whether or
@@ -32,7 +33,7 @@ func TestCountersInViewAreImmutable(t *testing.T) {
 	}
 	var views []heldView
 	values, published := map[graph.CounterRef]int64{}, 0
-	for step := range 2000 {
+	for step := range testscale.LowerForRace(2000, 200) {
 		e := graph.CounterEdit{Counter: refs[rng.Intn(len(refs))], Kind: counter.Add, Value: 1}
 		if rng.Intn(4) == 0 {
 			e.Kind = counter.Remove

@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // onlyFollows returns the default schema after everything but users and follows has been dropped.
@@ -52,6 +53,7 @@ func nextPurgeStep(t *testing.T, m *state.Machine) []byte {
 
 // The model is a shard that never had the dropped data.
 func TestPurgeLeavesOnlyRemainingTypes(t *testing.T) {
+	testscale.SkipRace(t, "one goroutine applies thousands of writes")
 	var kept, dropped []graph.Mutation
 	for i := range uint64(3000) {
 		dropped = append(dropped, graph.Mutation{

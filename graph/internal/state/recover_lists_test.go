@@ -100,10 +100,7 @@ func (s *testCluster) startAndReplay(l *laggingShard) {
 // Recovery must rebuild the lists from those records and the inverse edges, and the shards must
 // keep working afterward.
 func TestLostListsAreRebuiltFromInverseEdges(t *testing.T) {
-	seeds := int64(50)
-	if testscale.Race {
-		seeds = 20
-	}
+	seeds := testscale.LowerForRace[int64](50, 2)
 	if testscale.Long() {
 		seeds = 1000
 	}

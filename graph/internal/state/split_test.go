@@ -72,6 +72,7 @@ func (s *testCluster) hasInverse(m graph.Mutation) bool {
 // A shard splits with thousands of operations applied but not yet written. The child must receive
 // all of them, including small lists, large lists and counters.
 func TestSplitIncludesUnwrittenChanges(t *testing.T) {
+	testscale.SkipRace(t, "one goroutine applies thousands of writes")
 	s := newTestCluster(t, 1)
 	hot := graphtest.IDInSlots(2, graphtest.ThreeQuarterSlot, graph.NumSlots-1, 1)
 	for i := range 3000 { // These are enough edges to make the list a tree.
@@ -102,6 +103,7 @@ func TestSplitIncludesUnwrittenChanges(t *testing.T) {
 // A snapshot from a newer binary may contain unknown kinds of rows. ValidateKey must reject those
 // and accept every kind that this binary writes.
 func TestValidateKeyRejectsUnknownRows(t *testing.T) {
+	testscale.SkipRace(t, "one goroutine applies thousands of writes")
 	s := newTestCluster(t, 2)
 	hot := graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 1)
 	for i := range 1500 {
@@ -408,7 +410,7 @@ func backupRowsWithMark(vertex uint64) []byte {
 // delayed, duplicated and reordered across streams, and ownership updates are delayed or lost. At
 // the end, forward edges, inverse edges, totals and derived counters must be consistent.
 func TestRandomSplitsMatchModel(t *testing.T) {
-	seeds := int64(50)
+	seeds := testscale.LowerForRace[int64](50, 2)
 	if testscale.Long() {
 		seeds = 2000
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 const modelVertices = 40
@@ -86,7 +87,8 @@ func TestDeferredWritesMatchModel(t *testing.T) {
 		}
 		pending = nil
 	}
-	for step := int64(1); step <= 4000 && !t.Failed(); step++ {
+	steps := testscale.LowerForRace[int64](4000, 2000)
+	for step := int64(1); step <= steps && !t.Failed(); step++ {
 		// Lists alternately grow into trees and shrink to single pages.
 		mu := graph.Mutation{Op: graph.OpAdd, Type: 1, Src: uint64(rng.Intn(modelVertices)), Time: step}
 		mu.Dst = uint64(rng.Intn(int(mu.Src) + 1))

@@ -13,6 +13,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // toggleAttempt is one attempt of a toggle. Its copies share the first result.
@@ -24,7 +25,7 @@ type toggleAttempt struct {
 // Each command mixes attempts of many calls and goes to all shards, so a batch is regrouped after a
 // split. A toggle that is applied twice or not at all differs from the model.
 func TestWriterTogglesAcrossSplitsAndRestarts(t *testing.T) {
-	for seed := range int64(8) {
+	for seed := range testscale.LowerForRace[int64](8, 1) {
 		rng, s := rand.New(rand.NewSource(seed)), newTestCluster(t, 1)
 		var attempts []toggleAttempt
 		var sequences [4]uint64

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 func redisArgs(t *testing.T, command string, s *redisServer, addr string, more ...string) []string {
@@ -70,7 +72,7 @@ func TestImportRedisKinds(t *testing.T) {
 // and restarts with a different scan order.
 func TestImportRedisThatGrowsAndRestarts(t *testing.T) {
 	s := startRedis(t, "--appendonly", "yes", "--appendfsync", "always")
-	n := scale(1_000_000)
+	n := testscale.RaiseForLong(20_000, 1_000_000)
 	var lines []string
 	for i := range n / 10 {
 		lines = append(lines, fmt.Sprintf("SADD likes:%d %d %d", i+1, i+1, i+2))

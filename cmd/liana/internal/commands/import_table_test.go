@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // databases maps URL schemes to functions that start a server, or skip if it is not installed.
@@ -124,7 +125,7 @@ func TestImportTableUnderWritesAndRestarts(t *testing.T) {
 		t.Run(scheme, func(t *testing.T) {
 			t.Parallel()
 			s := start(t)
-			n := scale(1_000_000)
+			n := testscale.RaiseForLong(20_000, 1_000_000)
 			s.fill(n)
 			f, addr := startFake(t)
 			progress := filepath.Join(t.TempDir(), "progress")

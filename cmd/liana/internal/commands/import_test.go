@@ -292,17 +292,9 @@ func bigFile(n int, bad ...int) string {
 	return text.String()
 }
 
-// scale returns n if LIANA_LONG=1, and n/50 otherwise.
-func scale(n int) int {
-	if testscale.Long() {
-		return n
-	}
-	return n / 50
-}
-
 func TestImportBadRowsFirstMiddleAndLast(t *testing.T) {
 	_, addr := startFake(t)
-	n := scale(1_000_000)
+	n := testscale.RaiseForLong(20_000, 1_000_000)
 	name := writeTempFile(t, bigFile(n, 1, n/2, n))
 	rejects := filepath.Join(t.TempDir(), "rejects.csv")
 	got := importJSON(t, exitPartial, importArgs(addr, name, "--policy", "skip", "--rejects", rejects)...)

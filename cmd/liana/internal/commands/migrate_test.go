@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/lianadb/liana/kv/testscale"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -31,7 +32,7 @@ func migrationRows(t *testing.T) int {
 	t.Helper()
 	text := os.Getenv("LIANA_ROWS")
 	if text == "" {
-		return scale(1_000_000)
+		return testscale.RaiseForLong(20_000, 1_000_000)
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil {

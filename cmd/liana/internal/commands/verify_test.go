@@ -79,6 +79,7 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 	}
 }
 
+//liana:race
 func TestVerifyRedis(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
