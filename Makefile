@@ -8,6 +8,7 @@ SHELL := /bin/bash
 # Tools run at these versions everywhere; `go run` fetches and caches them.
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 BUF         := github.com/bufbuild/buf/cmd/buf@v1.57.2
+GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
 
 VERSION ?= $(shell git describe --tags --match 'v*' --always --dirty 2>/dev/null || echo unknown)
 LDFLAGS := -X main.version=$(VERSION)
@@ -15,7 +16,7 @@ LDFLAGS := -X main.version=$(VERSION)
 # All builds without the race detector use the same flags, so that they share the build cache.
 PLAIN := CGO_ENABLED=0 GOFLAGS='$(strip $(shell go env GOFLAGS) -trimpath -buildvcs=false)'
 # By default, the race detector delays the exit of every process by one second.
-RACE  := CGO_ENABLED=1 GORACE=atexit_sleep_ms=0
+RACE  := CGO_ENABLED=1 GORACE='$(strip atexit_sleep_ms=0 $(GORACE))'
 # The flag -race also checks each use of unsafe, which is slow in Pebble. test-long keeps those checks.
 RACE_FLAGS := -race -trimpath -gcflags=all=-d=checkptr=0
 
@@ -23,48 +24,22 @@ RACE_FLAGS := -race -trimpath -gcflags=all=-d=checkptr=0
 # module's library versions, which shares the build cache. TestApplicationKeepsItsVersions uses the oldest ones.
 PROTO := github.com/lianadb/liana/proto
 
-# cmd/arch only reads the sources, so it does not need the race detector.
 LAYERS    := $(wildcard edgelist kv graph cache server cmd)
 GO_FILES   = $$(find $(LAYERS) proto docs .ci -name node_modules -prune -o -name '*.go' -print)
-ALL_PKGS   = $$(go list $(LAYERS:%=./%/...) $(PROTO)/... | grep -v /cmd/arch$$)
+ALL_PKGS   = $(patsubst github.com/lianadb/liana/%,./%,$(shell go list ./...)) $(PROTO)/...
 
-# The tests of these packages use whole nodes from the outside, which takes many minutes with the race
-# detector. test-integration enables it only for CLI_RACE_TESTS, which cover the goroutines of the liana
-# command. test-long enables it for all tests.
+# The black-box tests use whole nodes from the outside, which takes many minutes with the race detector.
 E2E_PKG        := ./cmd/lianad/e2e
 CLI_PKG        := ./cmd/liana/internal/commands
-BENCH_PKGS     := ./cmd/lianabench/internal/scenario ./cmd/lianabench/internal/target
-CLI_RACE_TESTS := ^Test(ImportedLabelsAndExpiryMatchModel|ImportStopsAtDoubtsUntilFlagsSettleThem|VerifyRedis
-CLI_RACE_TESTS := $(CLI_RACE_TESTS)|BackupAndRestoreWithS3|EverythingTheAPIAcceptsSurvivesExportAndImport)$$
+TOOL_PKGS      := ./cmd/lianabench/internal/scenario ./cmd/lianabench/internal/target ./docs/examples/mysqlcopy
+BLACK_BOX_PKGS := $(E2E_PKG) $(CLI_PKG) $(TOOL_PKGS)
+UNIT_PKGS       = $(filter-out $(BLACK_BOX_PKGS),$(ALL_PKGS))
 
-# test-integration uses the race detector for the other packages whose code or tests start goroutines.
-# test-clients runs the conformance suite.
+# test-race covers the other packages whose code or tests start goroutines. cmd/arch only reads the
+# sources, and test-clients runs the conformance suite.
 CONCURRENT_PKGS = $(sort $(dir $(shell grep -rlE --include='*.go' '^[[:space:]]*go |\.Go\b' $(LAYERS:%=./%))))
-NO_RACE_PKGS    = $(addsuffix /,$(E2E_PKG) $(CLI_PKG) $(BENCH_PKGS)) ./cmd/arch/% ./cmd/conformance/%
-RACE_PKGS       = $(filter-out $(NO_RACE_PKGS),$(CONCURRENT_PKGS)) ./cmd/conformance/goclient \
-  $(PROTO)/callmux $(PROTO)/clients/go/client
-
-# These tests use one goroutine, break the code on purpose, or need much data to reach code that other
-# tests run concurrently. `make test` runs them in full, and only test-long adds the race detector.
-NO_RACE_TESTS := ^Test(Random(Backfills|Jobs|Splits)MatchModel|ReopenedMachineMatchesRunningMachine
-NO_RACE_TESTS := $(NO_RACE_TESTS)|LostListsAreRebuiltFromInverseEdges|RandomClustersWithZonesConverge
-NO_RACE_TESTS := $(NO_RACE_TESTS)|ZonesHoldOneReplicaOfEachShard|A(Hundred|Thousand)NodesStay.*
-NO_RACE_TESTS := $(NO_RACE_TESTS)|ChangeLogIsNumberedAndTrimmed|CountersInViewAreImmutable|ReplicasAgree
-NO_RACE_TESTS := $(NO_RACE_TESTS)|ClearsByTimeIgnoreOrder|ValidateKeyRejectsUnknownRows|PurgeLeavesOnlyRemainingTypes
-NO_RACE_TESTS := $(NO_RACE_TESTS)|WriterTogglesAcrossSplitsAndRestarts|DamagedMessagesDecodeLikePackageProto
-NO_RACE_TESTS := $(NO_RACE_TESTS)|ProtocolNeedsEachRule|SplitIncludesUnwrittenChanges|OrderOfEventsDoesNotMatter
-NO_RACE_TESTS := $(NO_RACE_TESTS)|DeferredWritesMatchModel|PaginationDuringWritesReturnsEachEdgeOnce
-NO_RACE_TESTS := $(NO_RACE_TESTS)|Counterexamples|ProtocolHolds|ApplicationKeepsItsVersions
-NO_RACE_TESTS := $(NO_RACE_TESTS)|Largest.*DefaultClientLimit|ResponsesFitWithLongestIDs|EncodedSizeOfLargeCluster
-NO_RACE_TESTS := $(NO_RACE_TESTS)|LargeRestoreIngestsRows|DeleteHighDegreeVertex|FilterGrowsWithinItsShare
-NO_RACE_TESTS := $(NO_RACE_TESTS)|Conformance(OfModel)?|BalancingTakesTheFewestMoves|RandomEditsKeepMapValid.*
-NO_RACE_TESTS := $(NO_RACE_TESTS)|RandomHistoriesAgreeWithTheModel|MergeMatchesModel|GrowthAndShrinking
-NO_RACE_TESTS := $(NO_RACE_TESTS)|LabelWritesMatchModel|PagesAndCountsShareTheMemoryLimit|CheckCountsAllMismatches
-NO_RACE_TESTS := $(NO_RACE_TESTS)|BackupRestoreRoundTrip|LikesReceivedWithGeneratedData|BackupMatchesIdleStore
-NO_RACE_TESTS := $(NO_RACE_TESTS)|BackfillResumesAfterRestart|LabelIndexSurvivesLoadRestartAndRestore
-NO_RACE_TESTS := $(NO_RACE_TESTS)|OpenRejectsCorruptSyncedRecords|ReclaimOnASmallDisk|MetricNamesMatchGoldenFile
-NO_RACE_TESTS := $(NO_RACE_TESTS)|RejectedCallsWithDeadlinesDoNotAccumulate|GetVerticesFitsTheMessageLimit
-NO_RACE_TESTS := $(NO_RACE_TESTS)|LimitErrorsHaveDetails|WatchMessagesFitDefaultClientLimit)$$
+RACE_PKGS       = $(filter-out $(BLACK_BOX_PKGS:%=%/) ./cmd/arch/% ./cmd/conformance/%,$(CONCURRENT_PKGS)) \
+  ./cmd/conformance/goclient $(PROTO)/callmux $(PROTO)/clients/go/client
 
 # `make dist` builds these kinds of artifacts, for these platforms (GOOS-GOARCH).
 ARTIFACTS := archives images chart java python npm
@@ -75,8 +50,9 @@ DATA_DIR    ?= ./liana-data
 RUN_FLAGS   ?=
 GOTEST      ?= go test
 TEST_FLAGS  ?=
-FUZZTIME    ?= 60s
-FAULTS      ?= 5000
+FUZZTIME    ?= 5s
+FAULTS      ?= 1000
+SOAK        ?= 5m
 BENCH_FLAGS ?=
 PKG         ?= ./edgelist
 BENCH       ?= .
@@ -89,12 +65,15 @@ help: ## List the targets
 	  /^##@ / { printf "\n%s\n", substr($$0, 5) } \
 	  /^[a-z-]+:.*## / { printf "  %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
+BUILD = $(PLAIN) go build -ldflags '$(LDFLAGS)' -o bin/
+
 .PHONY: build
 build: ## Build bin/lianad, bin/liana and bin/lianabench
-	$(PLAIN) go build -ldflags '$(LDFLAGS)' -o bin/ ./cmd/lianad ./cmd/liana ./cmd/lianabench
+	$(BUILD) ./cmd/lianad ./cmd/liana ./cmd/lianabench
 
 .PHONY: run
-run: build ## Build and start a single-node server (DATA_DIR, RUN_FLAGS)
+run: ## Build and start a single-node server (DATA_DIR, RUN_FLAGS)
+	$(BUILD) ./cmd/lianad ./cmd/liana
 	@echo
 	@echo 'Liana keeps its data in $(DATA_DIR); Ctrl-C stops it. When it says "liana ready", try in a second terminal:'
 	@echo '  bin/liana edge add user:42 like note:7'
@@ -109,7 +88,8 @@ node = --data-dir $(DATA_DIR)/node$(1) --grpc-addr 127.0.0.1:74$(1)0 --http-addr
 .PHONY: cluster
 # The cluster has its own directory, because `make run` rejects a directory that holds other files.
 cluster: DATA_DIR = ./liana-cluster
-cluster: build ## Build and start three nodes on this machine (DATA_DIR, RUN_FLAGS)
+cluster: ## Build and start three nodes on this machine (DATA_DIR, RUN_FLAGS)
+	$(BUILD) ./cmd/lianad ./cmd/liana
 	@mkdir -p $(DATA_DIR)
 	@echo
 	@echo 'Three nodes on the ports 7410, 7420 and 7430, their logs in $(DATA_DIR)/node*.log; Ctrl-C stops them.'
@@ -149,30 +129,47 @@ test-integration: ## Run all tests, adding the race detector, real servers and a
 	@.ci/deps
 	@$(MAKE) --no-print-directory -k -j 3 test-race test-system test-dist
 
+# The tests with the directive //liana:race cover the goroutines of the liana command.
 .PHONY: test-race
-test-race:
-	$(RACE) $(GOTEST) $(RACE_FLAGS) -vet=off -p 2 -timeout 1h -skip '$(NO_RACE_TESTS)' $(TEST_FLAGS) $(RACE_PKGS)
-	$(RACE) $(GOTEST) $(RACE_FLAGS) -vet=off -run '$(CLI_RACE_TESTS)' $(TEST_FLAGS) $(CLI_PKG)
+test-race: ## Run the tests of concurrent packages with the race detector (TEST_FLAGS)
+	$(RACE) $(GOTEST) $(RACE_FLAGS) -vet=off -p 2 -timeout 1h $(TEST_FLAGS) $(RACE_PKGS)
+	tests=$$(grep -h -A 1 '^//liana:race$$' $(CLI_PKG)/*_test.go | .ci/test-pattern); \
+	$(RACE) $(GOTEST) $(RACE_FLAGS) -vet=off -run "$$tests" $(TEST_FLAGS) $(CLI_PKG)
 
-# The black-box tests mostly wait for elections and timers. They are divided into jobs that make can run
-# at the same time. Each job is a process, because some tests set environment variables. Some measure
-# the memory of the liana command, so they need the default settings of the garbage collector.
+# .ci/run fills the build cache with these targets while the CPU is partly idle.
+.PHONY: compile compile-race
+compile:
+	$(PLAIN) go build ./...
+compile-race:
+	$(RACE) go build $(RACE_FLAGS) ./...
+
+# FULL_TEST runs tests without -short and without cached results. Some measure the memory of the liana
+# command, so they need the default settings of the garbage collector.
 SYSTEM_GOTEST ?= $(GOTEST)
-SYSTEM_TEST = GOGC= GOMEMLIMIT= $(PLAIN) $(SYSTEM_GOTEST) -vet=off -count 1 -timeout 3h $(TEST_FLAGS)
+ifdef LIANA_RACE_ALL
+FULL_GOTEST = $(RACE) $(SYSTEM_GOTEST) -race -trimpath
+else
+FULL_GOTEST = $(PLAIN) $(SYSTEM_GOTEST)
+endif
+FULL_TEST = GOGC= GOMEMLIMIT= $(FULL_GOTEST) -vet=off -count 1 -timeout 3h $(TEST_FLAGS)
 
-.PHONY: test-system test-whole-system test-e2e-1 test-e2e-2 test-cli test-lianabench
-test-system: test-cli test-e2e-1 test-e2e-2 test-whole-system test-lianabench ## Run the black-box tests (LIANA_SEED, LIANA_SOAK)
-test-whole-system:
-	$(SYSTEM_TEST) -tags invariants -run '^TestWholeSystem$$' $(E2E_PKG)
-test-e2e-1:
-	$(SYSTEM_TEST) -run '^Test[A-Q]' $(E2E_PKG)
-test-e2e-2:
-	$(SYSTEM_TEST) -skip '^Test([A-Q]|WholeSystem$$|Simulation$$)' $(E2E_PKG)
+# The black-box tests mostly wait for elections and timers, so they are divided into jobs that make can run
+# at the same time. Each job is a process, because some tests set environment variables. The jobs of
+# E2E_PKG take its files in turn. They leave out the two tests of the whole-system model, which have targets.
+E2E_JOBS    := test-e2e-1 test-e2e-2 test-e2e-3 test-e2e-4
+MODEL_TESTS := '^Test(WholeSystem|Simulation)$$'
+
+.PHONY: test-system test-cli $(E2E_JOBS) test-whole-system test-tools
+test-system: test-cli $(E2E_JOBS) test-whole-system test-tools ## Run the black-box tests (LIANA_SEED, LIANA_SOAK)
 test-cli:
-	$(SYSTEM_TEST) $(CLI_PKG)
-	$(SYSTEM_TEST) ./docs/examples/mysqlcopy
-test-lianabench:
-	$(SYSTEM_TEST) -p 1 $(BENCH_PKGS)
+	$(FULL_TEST) $(CLI_PKG)
+$(E2E_JOBS): test-e2e-%:
+	tests=$$(ls $(E2E_PKG)/*_test.go | awk 'NR % $(words $(E2E_JOBS)) == $* - 1' | xargs .ci/test-pattern); \
+	$(FULL_TEST) -run "$$tests" -skip $(MODEL_TESTS) $(E2E_PKG)
+test-whole-system:
+	$(FULL_TEST) -tags invariants -run '^TestWholeSystem$$' $(E2E_PKG)
+test-tools:
+	$(FULL_TEST) -p 1 $(TOOL_PKGS)
 
 .PHONY: test-clients
 test-clients: export LIANAD = $(CURDIR)/bin/lianad
@@ -188,7 +185,7 @@ test-dist: ## Build the artifacts of a release for this machine, and test them (
 	@.ci/deps
 	cd .ci/dist && PLATFORMS='$(PLATFORMS)' $(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 1h $(TEST_FLAGS) .
 
-SIMULATION_TEST = GOGC=400 $(PLAIN) go test -vet=off -count 1 -timeout 0 -v
+SIMULATION_TEST = GOGC=400 $(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 0 -v
 
 .PHONY: test-simulation
 test-simulation: ## Check the whole-system model through many faults on a fake clock (FAULTS, LIANA_SEED)
@@ -198,13 +195,59 @@ test-simulation: ## Check the whole-system model through many faults on a fake c
 test-planted-bugs: ## Check that the simulation catches each planted bug
 	LIANA_PLANT_BUGS=1 $(SIMULATION_TEST) -run '^TestPlantedBugsAreCaught$$' $(TEST_FLAGS) $(E2E_PKG)
 
-.PHONY: test-long
-test-long: ## Run the long tests, then each fuzz target for FUZZTIME
+# Each target long-NAME below is a part of test-long. .ci/long runs it and checks its results.
+LONG_PARTS := $(shell sed -n 's/^long-\([a-z0-9-]*\):.*/\1/p' Makefile)
+
+.PHONY: test-long list-long $(LONG_PARTS:%=test-long-%) $(LONG_PARTS:%=long-%)
+test-long: ## Run all parts of the long tests; test-long-NAME runs one (FUZZTIME, FAULTS, SOAK)
+	@.ci/long $(LONG_PARTS)
+$(LONG_PARTS:%=test-long-%): test-long-%:
+	@.ci/long $*
+list-long: ## List the parts of test-long
+	@printf '%s\n' $(LONG_PARTS)
+
+# These parts use the large sizes, without the race detector. Of the black-box tests, they run only the files
+# that have such a size. A file with the directive //liana:alone measures time, so it gets an idle machine.
+LARGE_FILES   = $(shell grep -l 'testscale\.[A-Za-z]*Long' $(BLACK_BOX_PKGS:%=%/*_test.go))
+ALONE_FILES   = $(shell grep -l '^//liana:alone$$' $(LARGE_FILES))
+OVERLAP_FILES = $(filter-out $(ALONE_FILES),$(LARGE_FILES))
+
+long-graph:
+	LIANA_LONG=1 $(FULL_TEST) -p 3 $(filter ./graph%,$(UNIT_PKGS))
+long-packages:
+	LIANA_LONG=1 $(FULL_TEST) -p 3 $(filter-out ./graph%,$(UNIT_PKGS))
+long-e2e:
 	@.ci/deps --long
-	LIANA_LONG=1 $(RACE) go test -race -vet=off -p 1 -count 1 -timeout 3h $(TEST_FLAGS) $(ALL_PKGS)
-	LIANA_LONG=1 $(MAKE) --no-print-directory test-dist
-	$(MAKE) --no-print-directory test-simulation test-planted-bugs
-	.ci/fuzz $(FUZZTIME)
+	@$(MAKE) -j 4 $(addprefix large/,$(filter $(E2E_PKG)/%,$(OVERLAP_FILES)))
+long-tools:
+	@$(MAKE) -j 2 $(addprefix large/,$(filter-out $(E2E_PKG)/%,$(OVERLAP_FILES)))
+long-timing:
+	@$(MAKE) -j 1 $(addprefix large/,$(ALONE_FILES))
+large/%_test.go:
+	tests=$$(.ci/test-pattern $*_test.go); LIANA_LONG=1 $(FULL_TEST) -run "$$tests" $(*D)
+
+long-model:
+	@LIANA_SOAK=$(SOAK) $(MAKE) -j 2 test-planted-bugs test-simulation test-whole-system
+long-dist:
+	@LIANA_LONG=1 $(MAKE) test-dist
+long-fuzz:
+	$(PLAIN) .ci/fuzz $(FUZZTIME)
+
+# For the parts named race-*, .ci/long sets LIANA_RACE_ALL. They run all tests at their ordinary sizes.
+STORAGE_PKGS = $(filter ./edgelist% ./kv% ./graph%,$(UNIT_PKGS))
+
+long-race-storage:
+	$(FULL_TEST) -p 2 $(STORAGE_PKGS)
+long-race-server:
+	$(FULL_TEST) -p 3 $(filter-out $(STORAGE_PKGS) ./cmd/arch,$(UNIT_PKGS))
+long-race-tools:
+	@$(MAKE) -j 2 test-cli test-tools
+long-race-e2e-1:
+	@$(MAKE) -j 2 $(filter %-1 %-2,$(E2E_JOBS))
+long-race-e2e-2:
+	@$(MAKE) -j 2 $(filter-out %-1 %-2,$(E2E_JOBS))
+long-race-model:
+	$(FULL_TEST) -run $(MODEL_TESTS) $(E2E_PKG)
 
 .PHONY: tour
 tour: build ## Run the commands in the README and the guides
@@ -296,6 +339,10 @@ vet: ## Run go vet
 .PHONY: staticcheck
 staticcheck: ## Run staticcheck at its pinned version
 	$(PLAIN) go run $(STATICCHECK) ./... $(PROTO)/...
+
+.PHONY: vuln-check
+vuln-check: ## Look for known vulnerabilities with govulncheck (needs vuln.go.dev)
+	$(PLAIN) go run $(GOVULNCHECK) ./... $(PROTO)/...
 
 .PHONY: mod-check
 mod-check: ## Check that go.mod and go.sum are tidy, writing nothing

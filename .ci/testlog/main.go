@@ -3,7 +3,8 @@
 //	testlog run LOG ARGS...     runs "go test ARGS..." and appends the result of each test to LOG
 //	testlog rest LOG ARGS...    is like run, but leaves out the tests that LOG shows to have passed in full
 //	testlog failures LOG        prints the start of the output of each test that failed
-//	testlog check LOG ALLOWED   fails if a test was only ever skipped and is not listed in ALLOWED
+//	testlog times LOG           prints the tests that took at least a second, the slowest last
+//	testlog check LOG FILES...  fails if a test was only ever skipped and none of FILES allows that
 //
 // CI runs the tests in several steps, and a test that one step skips often runs in another. Only the
 // combined results show which tests never ran.
@@ -11,6 +12,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -38,7 +40,7 @@ type event struct {
 func (e event) name() string { return strings.TrimPrefix(e.Package, module) + "." + e.Test }
 
 func main() {
-	err := errors.New("usage: testlog run|rest LOG ARGS... | testlog failures LOG | testlog check LOG ALLOWED")
+	err := errors.New("usage: testlog run|rest LOG ARGS... | testlog failures|times LOG | testlog check LOG FILES...")
 	switch args := os.Args[1:]; {
 	case len(args) >= 2 && args[0] == "run":
 		err = run(args[1], args[2:])
@@ -46,8 +48,10 @@ func main() {
 		err = runRest(args[1], args[2:])
 	case len(args) == 2 && args[0] == "failures":
 		err = readLog(args[1], printFailure)
-	case len(args) == 3 && args[0] == "check":
-		err = check(args[1], args[2])
+	case len(args) == 2 && args[0] == "times":
+		err = printTimes(args[1])
+	case len(args) >= 3 && args[0] == "check":
+		err = check(args[1], args[2:])
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "testlog:", err)
@@ -160,13 +164,36 @@ func printFailure(e event) {
 	}
 }
 
-func check(logPath, allowedPath string) error {
-	allowed, err := readPatterns(allowedPath)
-	if err != nil {
-		return err
+func printTimes(logPath string) error {
+	var slow []event
+	err := readLog(logPath, func(e event) {
+		// A test may have thousands of subtests, so only the slowest are of interest.
+		minSeconds := 1.0
+		if strings.Contains(e.Test, "/") {
+			minSeconds = 10
+		}
+		if e.Elapsed >= minSeconds {
+			slow = append(slow, e)
+		}
+	})
+	slices.SortFunc(slow, func(a, b event) int { return cmp.Compare(a.Elapsed, b.Elapsed) })
+	for _, e := range slow {
+		fmt.Printf("%6.0f s  %s  %s\n", e.Elapsed, e.Action, e.name())
+	}
+	return err
+}
+
+func check(logPath string, allowedPaths []string) error {
+	var allowed []string
+	for _, name := range allowedPaths {
+		patterns, err := readPatterns(name)
+		if err != nil {
+			return err
+		}
+		allowed = append(allowed, patterns...)
 	}
 	ran, skipped := map[string]bool{}, map[string]string{}
-	err = readLog(logPath, func(e event) {
+	err := readLog(logPath, func(e event) {
 		if e.Action == "skip" {
 			skipped[e.name()] = e.Output
 		} else {
@@ -189,7 +216,7 @@ func check(logPath, allowedPath string) error {
 	}
 	if unexpected > 0 {
 		return fmt.Errorf("%d tests never ran; make them run, or list them with a reason in %s",
-			unexpected, allowedPath)
+			unexpected, allowedPaths[0])
 	}
 	if len(ran) == 0 {
 		return fmt.Errorf("%s has no test results", logPath)

@@ -14,9 +14,30 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  ci:
+  list:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 5
+    outputs:
+      stages: ${{ steps.list.outputs.stages }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        shell: bash
+        run: |
+          stages=$(.ci/run --list | jq -Rnc '[inputs]')
+          echo "stages=$stages" >>"$GITHUB_OUTPUT"
+
+  stage:
+    name: ${{ matrix.stage }}
+    needs: list
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: ${{ fromJSON(needs.list.outputs.stages) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
     # .ci/run needs root and Debian's packages, and the runner has neither. The tests of partitions
     # need privileges to create namespaces. The init process reaps the children of killed servers.
     container:
@@ -27,14 +48,54 @@ jobs:
         with:
           fetch-depth: 0 # The version of a build comes from the tags.
           persist-credentials: false
-      # The workspace belongs to the runner's user, so Git would refuse to read it as root.
-      - name: Trust the workspace
-        run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
-      # .ci/deps uses micromamba for the programs that Debian lacks.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: ./.github/actions/setup
+      - id: go
+        run: echo "version=$(go env GOVERSION)" >>"$GITHUB_OUTPUT"
+      # The stages compile with different flags, so each has a cache. It is replaced when a dependency changes.
+      - uses: actions/cache@v4
         with:
-          micromamba-binary-path: /usr/local/bin/micromamba
-          init-shell: none
-          generate-run-shell: false
-          post-cleanup: none
-      - run: .ci/run
+          key: >-
+            ${{ matrix.stage }}-${{ steps.go.outputs.version }}-${{
+            hashFiles('Makefile', '**/go.sum', '**/pom.xml', '**/package-lock.json') }}
+          path: |
+            /go/pkg/mod
+            /root/.m2/repository
+            ~/.cache
+            ~/.npm
+      - run: .ci/run ${{ matrix.stage }}
+        env:
+          LIANA_TEST_RESULTS: /tmp/results.json
+      - uses: actions/upload-artifact@v4
+        with:
+          name: results-${{ matrix.stage }}
+          path: /tmp/results.json
+          if-no-files-found: error
+          overwrite: true
+
+  # This is the job to require for a merge. GitHub counts a skipped job as passed, so it always runs.
+  result:
+    needs: stage
+    if: always()
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - name: Check that every stage passed
+        run: test "$RESULT" = success
+        env:
+          RESULT: ${{ needs.stage.result }}
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache: false
+      - uses: actions/download-artifact@v5
+        with:
+          pattern: results-*
+          path: /tmp/results
+      - name: Check that no test was skipped in every stage
+        run: |
+          cat /tmp/results/*/results.json >/tmp/all.json
+          go run .ci/testlog/main.go check /tmp/all.json .ci/allowed-skips
