@@ -86,9 +86,13 @@ func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
 			if resp.ClusterId != a.last.ClusterID {
 				return a.resume(ctx, resp.ClusterId)
 			}
-			s.End, s.FeatureLevel, s.Rows = logPositions(resp.Positions), resp.Level, append(s.Rows, resp.Rows...)
+			s.End = logPositions(resp.Positions)
+			s.FeatureLevel = resp.Level
+			s.Rows = append(s.Rows, resp.Rows...)
 			if s.Start == nil {
-				s.ClusterID, s.Time, s.Start = resp.ClusterId, resp.Time, s.End
+				s.ClusterID = resp.ClusterId
+				s.Time = resp.Time
+				s.Start = s.End
 				if !resp.Gap {
 					s.Parent = a.last.ID
 				}

@@ -155,7 +155,8 @@ func (w *world) start() {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	s := New(Config{
 		Policy: Policy{
-			ArchiveInterval: 30 * time.Second, BackupInterval: 90 * time.Minute, Retain: 2 * time.Hour, MaxChanges: 1000,
+			ArchiveInterval: 30 * time.Second, BackupInterval: 90 * time.Minute,
+			Retain: 2 * time.Hour, MaxChanges: 1000,
 		},
 		Console: cli.Console{Stderr: w.t.Output()}, Client: w, Repo: w.repo, Copy: w.copy, Verify: w.verify,
 		Lock: func() (*backup.Repository, error) { return w.repo, nil },
@@ -218,7 +219,8 @@ func (w *world) staysHealthy(d time.Duration) (r *lianav1.RecordBackupRequest) {
 	w.t.Helper()
 	for start := time.Now(); time.Since(start) < d; {
 		var healthy bool
-		if r, healthy = w.poll(); !healthy {
+		r, healthy = w.poll()
+		if !healthy {
 			w.t.Fatalf("after %v, the report is %v", time.Since(start), r)
 		}
 	}

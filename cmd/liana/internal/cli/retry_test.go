@@ -20,7 +20,8 @@ func TestRetryPolicyStopsAtPermanentError(t *testing.T) {
 				t.Errorf("waited %s, want at most 2s", delay)
 			}
 			last = time.Now()
-			if attempts++; attempts < 50 {
+			attempts++
+			if attempts < 50 {
 				return errors.New("temporary")
 			}
 			return io.EOF

@@ -39,7 +39,8 @@ func TestCheckExitCodes(t *testing.T) {
 	if f.wholeCluster {
 		t.Error("check without --cluster requested a cluster check")
 	}
-	if mustRun(t, "check", "--addr", addr, "--cluster"); !f.wholeCluster {
+	mustRun(t, "check", "--addr", addr, "--cluster")
+	if !f.wholeCluster {
 		t.Error("check --cluster did not request a cluster check")
 	}
 	liana("check", "--data-dir", "d", "--cluster").expect(t, exitUsage, "cannot be used with --cluster")

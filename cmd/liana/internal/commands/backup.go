@@ -53,7 +53,8 @@ type backupInfo struct {
 // setRange sets the recoverable range. chain is the result of backup.Repository.ChainAfter.
 func (i *backupInfo) setRange(m *backup.Manifest, chain backup.Chain) {
 	if chain != nil {
-		i.RecoverableFrom, i.RecoverableTo = time.UnixMicro(m.Time()).UTC(), time.UnixMicro(chain.End()).UTC()
+		i.RecoverableFrom = time.UnixMicro(m.Time()).UTC()
+		i.RecoverableTo = time.UnixMicro(chain.End()).UTC()
 	}
 }
 

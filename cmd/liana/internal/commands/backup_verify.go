@@ -45,7 +45,9 @@ It then loads the backup into a temporary store under --temp-dir and runs the sa
 			} else {
 				var a *unpackedBackup
 				if a, err = unpackBackup(cmd.Context(), env, repo, restorePoint{Manifest: m}, tempDir); err == nil {
-					info.Lists, info.Edges, info.Counters = a.report.Lists, a.report.Edges, a.report.Counters
+					info.Lists = a.report.Lists
+					info.Edges = a.report.Edges
+					info.Counters = a.report.Counters
 					err = a.close()
 				}
 			}

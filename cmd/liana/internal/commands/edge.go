@@ -81,8 +81,11 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 				Vertex: vertex, Type: args[1], Direction: direction(in), NeighborType: neighborType,
 				Label: label, Consistency: flags.consistency,
 			}
-			if top == 0 || cmd.Flags().Changed("limit") && !byLabel {
-				return cli.Usagef("--limit: want 1 to 100, together with --by-label")
+			if cmd.Flags().Changed("limit") && !byLabel {
+				return cli.Usagef("--limit requires --by-label")
+			}
+			if top == 0 {
+				return cli.Usagef("--limit: want 1 to 100, got 0")
 			}
 			if byLabel {
 				request.TopLabels = top

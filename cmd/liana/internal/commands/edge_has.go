@@ -82,7 +82,8 @@ func (m *hasQuery) readType(ctx context.Context, env *cli.Env, dstType string, o
 	var indexes []int
 	for i, dst := range m.dsts {
 		if dst.Type == dstType {
-			indexes, request.DstIds = append(indexes, i), append(request.DstIds, dst.Id)
+			indexes = append(indexes, i)
+			request.DstIds = append(request.DstIds, dst.Id)
 		}
 	}
 	resp, err := env.Graph().HasEdges(ctx, request)

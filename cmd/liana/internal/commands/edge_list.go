@@ -223,7 +223,8 @@ type edgeDetails interface {
 type detailColumns struct{ labels, expiry bool }
 
 func (c *detailColumns) include(e edgeDetails) {
-	c.labels, c.expiry = c.labels || len(e.GetLabels()) > 0, c.expiry || e.GetExpireAt() != 0
+	c.labels = c.labels || len(e.GetLabels()) > 0
+	c.expiry = c.expiry || e.GetExpireAt() != 0
 }
 
 func (c *detailColumns) header() string { return c.join("TIME", "LABELS", "EXPIRES", "PROPERTIES") }

@@ -94,10 +94,13 @@ func (w *edgeWrite) parse(_ *cobra.Command, args []string) error {
 	if w.edge.Properties, err = cli.ParseProperties(w.properties); err != nil {
 		return err
 	}
-	if w.wait, err = w.ackFlag.wait(); w.count && w.wait == lianav1.Wait_FORWARD {
+	if w.wait, err = w.ackFlag.wait(); err != nil {
+		return err
+	}
+	if w.count && w.wait == lianav1.Wait_FORWARD {
 		return cli.Usagef("--return-count and --ack forward cannot be used together")
 	}
-	return err
+	return nil
 }
 
 type edgeWriteResponse interface {

@@ -66,9 +66,10 @@ func parseFilter(cmd *cobra.Command, env *cli.Env) (f export.Filter, err error) 
 		return f, err
 	}
 	t, ok := schema.VertexType(vertexType)
-	if f.VertexTypes = []string{vertexType}; !ok {
+	if !ok {
 		return f, cli.Usagef("--%s: the schema has no vertex type %q; see `liana schema get`", flag.Name, vertexType)
 	}
+	f.VertexTypes = []string{vertexType}
 	if f.Vertex != nil {
 		if f.Vertex.Id, err = cli.CanonicalID(f.Vertex.Id, schema.StringIDs(t)); err != nil {
 			return f, cli.Usagef("--vertex: %v", err)
@@ -134,7 +135,8 @@ not a snapshot. It fails if the vertex is hidden, and omits edges to or from oth
 				return n, rows.Flush()
 			}
 			err = runExport(env, flags, "edge", write)
-			if allColumns = errors.Is(err, export.ErrNeedsAllColumns); allColumns && flags.file != "" {
+			allColumns = errors.Is(err, export.ErrNeedsAllColumns)
+			if allColumns && flags.file != "" {
 				env.Logf("an edge has an expiry; starting again with --all-columns")
 				return runExport(env, flags, "edge", write)
 			}

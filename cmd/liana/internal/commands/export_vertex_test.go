@@ -28,7 +28,8 @@ func TestExportVertex(t *testing.T) {
 		"user:unknown":              nil,
 	} {
 		got := strings.Fields(strings.ReplaceAll(s.run("export edges --vertex "+flags), "1378036800000000", "T"))[1:]
-		if slices.Sort(got); !slices.Equal(got, want) {
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
 			t.Errorf("--vertex %s:\ngot  %q\nwant %q", flags, got, want)
 		}
 	}

@@ -33,7 +33,9 @@ func (f *fakeServer) IncrBy(_ context.Context, r *lianav1.IncrByRequest) (*liana
 	if i.Delta > 0 && c.Value > math.MaxInt64-i.Delta {
 		return nil, status.Error(codes.OutOfRange, "the counter would overflow")
 	}
-	if i.Max != nil && sum > *i.Max || i.Min != nil && sum < *i.Min {
+	aboveMax := i.Max != nil && sum > *i.Max
+	belowMin := i.Min != nil && sum < *i.Min
+	if aboveMax || belowMin {
 		return &lianav1.IncrByResponse{Value: c.Value, Token: f.token()}, nil
 	}
 	c.Value, c.Exists = sum, true

@@ -242,7 +242,8 @@ func (f *fakeServer) HasEdges(_ context.Context, r *lianav1.HasEdgesRequest) (*l
 	for i, dst := range r.GetDstIds() {
 		src := r.GetSrcIds()[i%len(r.GetSrcIds())]
 		e := f.edges[edgeKey{r.GetType(), lianav1.IntID(src), lianav1.IntID(dst)}]
-		if resp.Exists = append(resp.Exists, e != nil); e != nil && r.GetIncludeDetails() {
+		resp.Exists = append(resp.Exists, e != nil)
+		if e != nil && r.GetIncludeDetails() {
 			resp.Details = append(resp.Details, e)
 		}
 	}
@@ -257,8 +258,12 @@ func (f *fakeServer) list(v *lianav1.Vertex, kind string, d lianav1.Direction, w
 		if d == lianav1.Direction_IN {
 			end = e.Dst
 		}
-		if key.kind != kind || end.Type != v.GetType() || end.Id != v.GetId() ||
-			w != nil && w.Since != nil && e.Time < *w.Since || w != nil && w.Until != nil && e.Time >= *w.Until {
+		if key.kind != kind || end.Type != v.GetType() || end.Id != v.GetId() {
+			continue
+		}
+		tooOld := w != nil && w.Since != nil && e.Time < *w.Since
+		tooNew := w != nil && w.Until != nil && e.Time >= *w.Until
+		if tooOld || tooNew {
 			continue
 		}
 		out = append(out, e)
@@ -338,7 +343,8 @@ func (f *fakeServer) mutate(batch []*lianav1.Mutation) ([]lianav1.Outcome, []*li
 	for i, m := range batch {
 		if f.onMutation != nil {
 			outcome, failure := f.onMutation(m)
-			if outcomes[i] = outcome; failure != nil {
+			outcomes[i] = outcome
+			if failure != nil {
 				failure.Index = uint32(i)
 				failures = append(failures, failure)
 			}

@@ -81,10 +81,13 @@ func runImport(ctx context.Context, env *cli.Env, source migrate.Source, opts mi
 	printErr := env.Out.Value(s, func(w io.Writer) {
 		fmt.Fprintf(w, "read %d = created %d + existing %d + rejected %d\n", s.Read, s.Created, s.Existing, s.Rejected)
 	})
-	if err = cmp.Or(err, printErr); err == nil && s.Rejected > 0 {
+	if err := cmp.Or(err, printErr); err != nil {
+		return err
+	}
+	if s.Rejected > 0 {
 		return &cli.ExitError{Code: exitPartial}
 	}
-	return err
+	return nil
 }
 
 func previewImport(ctx context.Context, env *cli.Env, source migrate.Source, opts migrate.ImportOptions) error {

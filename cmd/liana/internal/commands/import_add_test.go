@@ -141,7 +141,8 @@ func (c *forgetfulCounters) IncrByBatch(
 	ctx context.Context, req *lianav1.IncrByBatchRequest, opts ...grpc.CallOption,
 ) (*lianav1.IncrByBatchResponse, error) {
 	resp, err := c.CountersClient.IncrByBatch(ctx, req, opts...)
-	if c.calls++; c.calls%3 == 0 {
+	c.calls++
+	if c.calls%3 == 0 {
 		return nil, status.Error(codes.Unavailable, "the response was lost")
 	}
 	return resp, err

@@ -31,7 +31,10 @@ func getBulkLoad(ctx context.Context, env *cli.Env) (s bulkLoadStatus, err error
 		if !sh.GetActive() {
 			continue
 		}
-		s.id, s.Active, s.Type, s.Parts = sh.GetUpload(), true, sh.GetType(), s.Parts+sh.GetParts()
+		s.id = sh.GetUpload()
+		s.Active = true
+		s.Type = sh.GetType()
+		s.Parts += sh.GetParts()
 		if s.Phase == "" || sh.GetPhase() != "staged" {
 			s.Phase = sh.GetPhase()
 		}

@@ -101,7 +101,8 @@ func (m *bulkModel) compare(ctx context.Context, conn *grpc.ClientConn, vertex s
 		}
 		got = append(got, neighbor.Type+":"+neighbor.Id)
 	}
-	if want = want[:min(len(want), pageSize)]; err != nil || !slices.Equal(got, want) {
+	want = want[:min(len(want), pageSize)]
+	if err != nil || !slices.Equal(got, want) {
 		return fmt.Errorf("got list %v and error %v, want %v", got, err, want)
 	}
 	return nil
@@ -150,7 +151,8 @@ type hookedLoadClient struct {
 func (c *hookedLoadClient) StageUpload(
 	ctx context.Context, req *lianav1.StageUploadRequest, _ ...grpc.CallOption,
 ) (*lianav1.StageUploadResponse, error) {
-	if c.parts++; c.parts == 3 {
+	c.parts++
+	if c.parts == 3 {
 		c.hook()
 	}
 	return c.UploadsClient.StageUpload(ctx, req)

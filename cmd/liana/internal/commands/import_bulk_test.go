@@ -98,7 +98,8 @@ type failingLoadClient struct {
 func (c *failingLoadClient) StageUpload(
 	ctx context.Context, req *lianav1.StageUploadRequest, _ ...grpc.CallOption,
 ) (*lianav1.StageUploadResponse, error) {
-	if c.parts--; c.parts < 0 {
+	c.parts--
+	if c.parts < 0 {
 		return nil, errors.New("injected failure")
 	}
 	return c.UploadsClient.StageUpload(ctx, req)

@@ -49,7 +49,8 @@ func newScriptedTable(t *testing.T, db *databaseServer, edgeType string, flags .
 		"PRIMARY KEY (id, u, n))")
 	s.args = followArgs(s.broker, s.name,
 		[]string{db.url("root", "shop"), "--addr", s.addr, "--table", s.name}, flags...)
-	if s.args = append(s.args, "--edge-type", edgeType, "--to", "note"); len(flags) == 0 {
+	s.args = append(s.args, "--edge-type", edgeType, "--to", "note")
+	if len(flags) == 0 {
 		s.args = append(s.args, "--from", "user", "--columns", "src=u,dst=n,time_s=at")
 	}
 	return s
@@ -95,7 +96,8 @@ func (s *scriptedTable) want(edges ...string) {
 	for name := range exportedEdges(s, s.addr, s.edgeType) {
 		got = append(got, strings.Replace(name, "note:", "", 1))
 	}
-	if slices.Sort(got); !slices.Equal(got, edges) {
+	slices.Sort(got)
+	if !slices.Equal(got, edges) {
 		s.Errorf("got edges %q, want %q", got, edges)
 	}
 }
@@ -357,7 +359,8 @@ func TestDebeziumUsageErrors(t *testing.T) {
 	} {
 		r := liana(strings.Fields("import debezium mysql://app@127.0.0.1:1/shop --brokers 127.0.0.1:1 --topic t " +
 			"--table likes --columns src=u,dst=n --edge-type like --from user --to note " + flags)...)
-		if r.expect(t, exitUsage, text); strings.Contains(r.stderr, "secret") {
+		r.expect(t, exitUsage, text)
+		if strings.Contains(r.stderr, "secret") {
 			t.Errorf("the error reveals a password: %s", r.stderr)
 		}
 	}

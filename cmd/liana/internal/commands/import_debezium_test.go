@@ -58,7 +58,8 @@ func startFollower(t testing.TB, args ...string) *followerProcess {
 		return p.command.ProcessState.ExitCode()
 	})
 	t.Cleanup(func() {
-		if p.signal(syscall.SIGKILL); t.Failed() {
+		p.signal(syscall.SIGKILL)
+		if t.Failed() {
 			t.Logf("the follower's status is %+v, and its log is:\n%s", p.status(), testenv.LogTail(p.stderr))
 		}
 	})
@@ -182,7 +183,8 @@ func (v *voteTable) change(n int) {
 			row.score, row.device = next.score, next.device
 			set = fmt.Sprintf("score = %d, device = '%s'", row.score, row.device)
 		}
-		if v.rows[id] = row; set != "" {
+		v.rows[id] = row
+		if set != "" {
 			statements = append(statements, fmt.Sprintf("UPDATE votes SET %s WHERE id = %d", set, id))
 		}
 	}

@@ -208,7 +208,8 @@ func TestImportNewestMatchesModel(t *testing.T) {
 		for _, edge := range edges {
 			want = append(want, fmt.Sprintf("%s@2024-01-0%dT00:00:00", edge, newest[edge].day))
 		}
-		if slices.Sort(want); storedEdges(t, addr, mode) != strings.Join(want, " ") {
+		slices.Sort(want)
+		if storedEdges(t, addr, mode) != strings.Join(want, " ") {
 			t.Errorf("%s: got %s\nwant %s", mode, storedEdges(t, addr, mode), want)
 		}
 	}

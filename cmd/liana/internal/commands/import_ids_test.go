@@ -69,7 +69,8 @@ func TestImportAndExportPreserveIDs(t *testing.T) {
 	for _, e := range edges {
 		got = append(got, e.SrcID+"|"+e.DstType+"|"+e.DstID)
 	}
-	if slices.Sort(got); err != nil || !slices.Equal(got, want) {
+	slices.Sort(got)
+	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q, %v\nwant %q", got, err, want)
 	}
 	wantOutput(t, 0, `user:" 7" like note:0`, "watch", "--start=snapshot", "--until-caught-up", "--vertex", "note:00",

@@ -134,9 +134,12 @@ func TestImportedLabelsAndExpiryMatchModel(t *testing.T) {
 					t.Errorf("%s: the rejects file lacks line %s:\n%s", mode, line, report)
 				}
 			}
+			if edgeType == "react" && len(wantRejected) == 0 {
+				t.Errorf("%s: the input has no reaction that must be rejected", mode)
+			}
+			differsFromOnline := mode == "bulk" && edgeType != "last" && r.stdout != summaries[edgeType]
 			if !strings.HasSuffix(r.stdout, fmt.Sprintf("rejected %d\n", len(wantRejected))) ||
-				!strings.Contains(r.stderr, "deleted at once") || edgeType == "react" && len(wantRejected) == 0 ||
-				mode == "bulk" && edgeType != "last" && r.stdout != summaries[edgeType] {
+				!strings.Contains(r.stderr, "deleted at once") || differsFromOnline {
 				t.Errorf("%s, %s: got %+v; the online summary is %q", mode, edgeType, r, summaries[edgeType])
 			}
 			summaries[edgeType] = r.stdout

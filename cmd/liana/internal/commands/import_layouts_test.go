@@ -37,7 +37,8 @@ func wantEdges(t *testing.T, addr, edgeType string, pairs []string) {
 	t.Helper()
 	got := strings.Fields(strings.ReplaceAll(storedEdges(t, addr, edgeType), "@1970-01-02T00:00:00", ""))
 	slices.Sort(got)
-	if pairs = slices.Compact(slices.Sorted(slices.Values(pairs))); !slices.Equal(got, pairs) {
+	pairs = slices.Compact(slices.Sorted(slices.Values(pairs)))
+	if !slices.Equal(got, pairs) {
 		t.Fatalf("got %d %s edges, want %d:\n%.300s\n%.300s", len(got), edgeType, len(pairs), fmt.Sprint(got),
 			fmt.Sprint(pairs))
 	}

@@ -246,8 +246,10 @@ func (f *debeziumFlags) compile() (err error) {
 			"LIANA_KAFKA_PASSWORD", mechanisms)
 	case f.RecheckAfter < 0 || f.RecheckAfter > debezium.MaxRecheckAfter || f.StatusInterval <= 0:
 		return cli.Usagef("--recheck-after must be 0s to 2m, and --status-interval must be above 0s")
-	case f.Policy != "skip" && (f.Policy != "stop" || f.RejectsFile != ""):
-		return cli.Usagef("--policy: want stop or skip, and skip with --rejects; got %q", f.Policy)
+	case f.Policy != "stop" && f.Policy != "skip":
+		return cli.Usagef("--policy: want stop or skip, got %q", f.Policy)
+	case f.Policy == "stop" && f.RejectsFile != "":
+		return cli.Usagef("--policy: want skip with --rejects, got stop")
 	case f.duplicates != "first" && f.duplicates != "last":
 		return cli.Usagef("--duplicates: want first or last, got %q", f.duplicates)
 	}

@@ -74,7 +74,8 @@ func importWithKills(t *testing.T, n int, args []string) {
 			if text, err := os.ReadFile(progress); err == nil {
 				_ = json.Unmarshal(text, &saved) // The file is replaced atomically.
 			}
-			if ended = int(saved.Counts.Read) >= until; ended {
+			ended = int(saved.Counts.Read) >= until
+			if ended {
 				_ = command.Process.Kill()
 			}
 		}
@@ -233,7 +234,8 @@ func TestMigrateLargeRedisValues(t *testing.T) {
 		}
 	}
 	write := func(add bool, user, note int) error {
-		switch key := fmt.Sprintf("likers:%d", note); {
+		key := fmt.Sprintf("likers:%d", note)
+		switch {
 		case add:
 			return s.SAdd(context.Background(), key, user).Err()
 		case note == 2:

@@ -116,7 +116,9 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 		backupInfo: newBackupInfo(point.Manifest), Time: cli.FormatTime(point.time),
 		SchemaChanges: plan.GetSchemaChanges(), RevokedGrants: plan.GetRevokedGrants(),
 	}
-	info.Lists, info.Edges, info.Counters = a.report.Lists, a.report.Edges, a.report.Counters
+	info.Lists = a.report.Lists
+	info.Edges = a.report.Edges
+	info.Counters = a.report.Counters
 	return env.Out.Value(info, info.print)
 }
 

@@ -179,7 +179,8 @@ func (w *historyWriter) write(n int) {
 // job runs a vertex job.
 func (w *historyWriter) job(op, vertex string) {
 	w.run(fmt.Sprintf("vertex %s %s --wait", op, vertex))
-	if delete(w.hidden, vertex); op == "hide" {
+	delete(w.hidden, vertex)
+	if op == "hide" {
 		w.hidden[vertex] = true
 	}
 	if op == "delete" {
@@ -507,7 +508,8 @@ func TestLargeRoundAndCorruptSegment(t *testing.T) {
 		exited <- Run(ctx, args, Config{Stdout: io.Discard, Stderr: t.Output()})
 	}()
 	awaitArchived(t, location, at)
-	if stop(); <-exited != 0 {
+	stop()
+	if <-exited != 0 {
 		t.Error("the archiver failed when it was stopped")
 	}
 	restore := fmt.Sprintf("restore %s --yes --temp-dir %s --to-time %d", location, t.TempDir(), at)

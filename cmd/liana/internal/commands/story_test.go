@@ -35,12 +35,14 @@ func startCommand(t *testing.T, args ...string) (stop func()) {
 	}
 	stop = sync.OnceFunc(func() {
 		_ = command.Process.Kill()
-		if _ = command.Wait(); command.ProcessState.Exited() {
+		_ = command.Wait()
+		if command.ProcessState.Exited() {
 			t.Errorf("liana %s ended by itself", strings.Join(args, " "))
 		}
 	})
 	t.Cleanup(func() {
-		if stop(); t.Failed() {
+		stop()
+		if t.Failed() {
 			t.Logf("liana %s:\n%s", strings.Join(args, " "), &log)
 		}
 	})

@@ -105,7 +105,8 @@ func fetchTop(ctx context.Context, env *cli.Env) (snapshot topSnapshot, err erro
 	}
 	snapshot.HotVertices = hottestVertices(heat)
 	snapshot.Hot.Msg, err = env.Cache().ListHotKeys(ctx, &lianav1.ListHotKeysRequest{Limit: topRows})
-	if snapshot.noCache = status.Code(err) == codes.FailedPrecondition; err != nil && !snapshot.noCache {
+	snapshot.noCache = status.Code(err) == codes.FailedPrecondition
+	if err != nil && !snapshot.noCache {
 		return snapshot, err
 	}
 	snapshot.Longest.Msg, err = env.Activity().ListLongest(ctx, &lianav1.ListLongestRequest{Limit: topRows})
@@ -159,8 +160,10 @@ func (t topSnapshot) printMethods(w io.Writer) {
 				sum = &lianav1.CallActivity{}
 				all[m.GetMethod()] = sum
 			}
-			sum.Rate, sum.Failures = sum.GetRate()+m.GetCalls().GetRate(), sum.GetFailures()+m.GetCalls().GetFailures()
-			sum.P50, sum.P99 = max(sum.GetP50(), m.GetCalls().GetP50()), max(sum.GetP99(), m.GetCalls().GetP99())
+			sum.Rate = sum.GetRate() + m.GetCalls().GetRate()
+			sum.Failures = sum.GetFailures() + m.GetCalls().GetFailures()
+			sum.P50 = max(sum.GetP50(), m.GetCalls().GetP50())
+			sum.P99 = max(sum.GetP99(), m.GetCalls().GetP99())
 		}
 	}
 	names := slices.SortedFunc(maps.Keys(all), func(a, b string) int {

@@ -85,7 +85,10 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 		}
 		defer repo.Close()
 		env.UseBulkMode()
-		f.Admin, f.Graph, f.Counters, f.Changes = env.Admin(), env.Graph(), env.Counters(), env.Changes()
+		f.Admin = env.Admin()
+		f.Graph = env.Graph()
+		f.Counters = env.Counters()
+		f.Changes = env.Changes()
 		f.Console = env.Console
 		return f.run(cmd.Context(), env, repo, target)
 	}

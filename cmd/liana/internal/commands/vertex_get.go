@@ -106,7 +106,9 @@ func parseListKinds(flag string, values []string) (lists []*lianav1.ListKind, _ 
 	for _, text := range values {
 		kind, label, hasLabel := strings.Cut(text, "=")
 		name, dir, rest := cutDirection(kind)
-		if dir == 0 && name != kind || hasLabel && label == "" {
+		badDirection := dir == 0 && name != kind
+		emptyLabel := hasLabel && label == ""
+		if badDirection || emptyLabel {
 			return nil,
 				cli.Usagef("%s: want TYPE[:in|out[:NEIGHBOR_TYPE]][=LABEL], such as like:in, got %q", flag, text)
 		}

@@ -59,10 +59,11 @@ data and start again.`,
 			if flags.printTokens && !env.Out.JSON {
 				return cli.Usagef("--print-tokens requires -o json")
 			}
-			if err := runWatch(cmd.Context(), env, flags, request); cmd.Context().Err() == nil {
-				return err
+			err = runWatch(cmd.Context(), env, flags, request)
+			if cmd.Context().Err() != nil {
+				return nil // An interrupt is the normal way to end a watch.
 			}
-			return nil // An interrupt is the normal way to end a watch.
+			return err
 		},
 	}
 	f := cmd.Flags()

@@ -102,7 +102,8 @@ type startingChangesServer struct {
 func (f *startingChangesServer) Watch(
 	_ *lianav1.WatchRequest, s grpc.ServerStreamingServer[lianav1.WatchResponse],
 ) error {
-	if f.failuresLeft--; f.failuresLeft >= 0 {
+	f.failuresLeft--
+	if f.failuresLeft >= 0 {
 		return status.Error(codes.Unavailable, "the server is starting")
 	}
 	return errors.Join(s.Send(&lianav1.WatchResponse{ResumeToken: "x"}),
@@ -150,7 +151,8 @@ func (x *indexer) Write(p []byte) (int, error) {
 		if !whole {
 			return len(p), nil
 		}
-		if x.linesLeft--; x.linesLeft < 0 {
+		x.linesLeft--
+		if x.linesLeft < 0 {
 			return 0, syscall.EPIPE
 		}
 		x.unread = rest

@@ -83,8 +83,13 @@ var mysqlEscape = regexp.MustCompile(`\\[\\0\r\n]`)
 // tab-separated files are database dumps. In other files, only MySQL's escapes are suspect, and
 // only outside of JSON objects.
 func (r *delimitedReader) mayBeEscaped(field []byte) bool {
-	return bytes.IndexByte(field, '\\') >= 0 && (r.records.delimiter == "\t" ||
-		field[0] != '{' && mysqlEscape.Match(field))
+	if bytes.IndexByte(field, '\\') < 0 {
+		return false
+	}
+	if r.records.delimiter == "\t" {
+		return true
+	}
+	return field[0] != '{' && mysqlEscape.Match(field)
 }
 
 // isDecoded reports whether text was valid in its original encoding. Decoders replace invalid input

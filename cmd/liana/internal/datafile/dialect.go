@@ -73,7 +73,8 @@ func detectDialect(head []byte, opts Options) (d dialect, err error) {
 		d.delimiter, d.preamble = cmp.Or(d.delimiter, declared), 1
 	}
 	comments := d.skipComments(lines, opts.Comment)
-	if lines = lines[d.preamble:]; len(lines) == 0 && opts.Comment == "" {
+	lines = lines[d.preamble:]
+	if len(lines) == 0 && opts.Comment == "" {
 		lines = comments // They may all be rows.
 	}
 	if d.delimiter == "" {
@@ -123,7 +124,8 @@ func (d *dialect) skipComments(lines []string, option string) (comments []string
 		case strings.TrimSpace(text) == "":
 		case option == "" && (text[0] == '#' || text[0] == '%'):
 			// An ID can start with these characters too, so later comments also need a space.
-			d.comment, comments = text[:1]+" ", append(comments, text)
+			d.comment = text[:1] + " "
+			comments = append(comments, text)
 		case option != "" && d.comment != "" && strings.HasPrefix(text, d.comment):
 			comments = append(comments, text)
 		default:

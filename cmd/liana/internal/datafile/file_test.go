@@ -73,8 +73,10 @@ func readFile(t *testing.T, f *File, at Bookmark, names ...string) (records []st
 func checkRecords(t *testing.T, f *File, want []string, names ...string) {
 	t.Helper()
 	matches := func(got, want string) bool {
-		return got == want || strings.HasPrefix(want, "rejected: ") && strings.HasPrefix(got, "rejected: ") &&
-			strings.Contains(got, want[10:])
+		if reason, ok := strings.CutPrefix(want, "rejected: "); ok {
+			return strings.HasPrefix(got, "rejected: ") && strings.Contains(got, reason)
+		}
+		return got == want
 	}
 	got, ends := readFile(t, f, Bookmark{}, names...)
 	if !slices.EqualFunc(got, want, matches) {

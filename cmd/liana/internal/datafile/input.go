@@ -95,7 +95,8 @@ func (in *input) fingerprint() error {
 	if info.IsDir() {
 		return fmt.Errorf("%s is a directory", in.name)
 	}
-	if in.seekable = info.Mode().IsRegular(); !in.seekable {
+	in.seekable = info.Mode().IsRegular()
+	if !in.seekable {
 		return nil
 	}
 	hash := sha256.New()
@@ -130,7 +131,8 @@ func (in *input) start(r io.Reader) error {
 	if decompressed != nil {
 		data, head, readErr = peek(&stream{r: decompressed, name: in.name, compression: in.compression})
 	}
-	if in.isParquet = hasParquetMagic(head); in.isParquet {
+	in.isParquet = hasParquetMagic(head)
+	if in.isParquet {
 		return nil
 	}
 	if in.encoding, err = detectEncoding(in.name, head, in.opts.Encoding); err != nil {
@@ -143,7 +145,9 @@ func (in *input) start(r io.Reader) error {
 		}
 		data, head, readErr = peek(encoding.NewDecoder().Reader(data))
 	}
-	in.data, in.head, in.complete = data, bytes.Clone(head), errors.Is(readErr, io.EOF)
+	in.data = data
+	in.head = bytes.Clone(head)
+	in.complete = errors.Is(readErr, io.EOF)
 	if len(head) == 0 && !in.complete {
 		return readErr
 	}

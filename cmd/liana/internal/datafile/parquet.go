@@ -65,7 +65,8 @@ func (f *parquetFile) read(columns []Column, skip uint64) (Reader, error) {
 			return nil, fmt.Errorf("column %q has the Parquet type %s, which is not supported; convert it to a string",
 				column.Name, leaf.Node.Type())
 		}
-		r.indexes, r.formatters = append(r.indexes, index), append(r.formatters, formatter)
+		r.indexes = append(r.indexes, index)
+		r.formatters = append(r.formatters, formatter)
 	}
 	f.closeReader()
 	f.reader, r.rows = r, parquet.NewGenericReader[any](f.file)
@@ -128,7 +129,8 @@ func (r *parquetReader) Next(out *Record) error {
 			r.text = append(r.text, ',')
 		}
 		r.fields[i] = nil
-		if start := len(r.text); !r.values[index].IsNull() {
+		if !r.values[index].IsNull() {
+			start := len(r.text)
 			r.text = r.formatters[i](r.text, r.values[index])
 			r.fields[i] = r.text[start:]
 		}
@@ -241,7 +243,8 @@ func decimalFormatter(scale int) valueFormatter {
 			n.SetInt64(v.Int64())
 		default: // big-endian two's complement
 			raw := v.ByteArray()
-			if n.SetBytes(raw); len(raw) > 0 && raw[0] >= 0x80 {
+			n.SetBytes(raw)
+			if len(raw) > 0 && raw[0] >= 0x80 {
 				n.Sub(n, new(big.Int).Lsh(big.NewInt(1), uint(8*len(raw))))
 			}
 		}

@@ -316,8 +316,10 @@ func (r *recordReader) unescape(text []byte) (rest []byte, found bool, err error
 	if quoted {
 		rest, closed = bytes.CutPrefix(rest, terminator)
 	}
-	switch rest, found = bytes.CutPrefix(rest, r.separator); {
-	case !closed || !found && len(rest) > 0:
+	rest, found = bytes.CutPrefix(rest, r.separator)
+	atFieldEnd := found || len(rest) == 0
+	switch {
+	case !closed || !atFieldEnd:
 		return nil, false, Rejectf("field %d: want a closing quote before the delimiter or the end of the line",
 			len(r.fields))
 	case !quoted && r.delimiter != "\t" && hasPrefix(raw, `"`) && bytes.HasSuffix(raw, []byte(`"`)):

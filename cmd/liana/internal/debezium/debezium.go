@@ -137,7 +137,10 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 			return false
 		}
 		_, outdated := errors.AsType[migrate.OutdatedError](err)
-		return !outdated && !next.IsZero() || kerr.IsRetriable(err) && !errors.Is(err, kerr.UnknownTopicOrPartition)
+		if started := !next.IsZero(); started && !outdated {
+			return true
+		}
+		return kerr.IsRetriable(err) && !errors.Is(err, kerr.UnknownTopicOrPartition)
 	}, OnFirstRetry: func(err error) { env.Logf("%v; retrying for up to %s", err, retryTimeout) }}
 	for err == nil {
 		if time.Now().Before(next) {
@@ -146,7 +149,8 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 		}
 		err = retry.Do(ctx, func() error { return c.report(ctx, next.IsZero()) })
 		next = time.Now().Add(c.StatusInterval)
-		if c.commit(); c.UntilCaughtUp && c.status.Lag == 0 && len(c.queue) == 0 {
+		c.commit()
+		if c.UntilCaughtUp && c.status.Lag == 0 && len(c.queue) == 0 {
 			break
 		}
 	}
@@ -241,7 +245,9 @@ func (c *consumer) enqueue(r *kgo.Record) event {
 			e.reason, e.text = err.Error(), fmt.Sprintf("%.8000s", r.Value)
 		}
 	}
-	c.queue, c.read[r.Partition], c.lastRead = append(c.queue, e), r.Offset+1, r.Timestamp
+	c.queue = append(c.queue, e)
+	c.read[r.Partition] = r.Offset + 1
+	c.lastRead = r.Timestamp
 	c.status.Events++
 	return e
 }
@@ -279,7 +285,8 @@ func (c *consumer) reject(e event) error {
 	if c.Policy == "stop" {
 		return fmt.Errorf("stopped at a bad event (%s): %s; correct the cause, or use --policy skip", where, e.reason)
 	}
-	if c.status.Rejected++; c.rejects == nil {
+	c.status.Rejected++
+	if c.rejects == nil {
 		c.env.Logf("%s: %s", where, e.reason)
 		return nil
 	}
@@ -326,7 +333,9 @@ func (c *consumer) report(ctx context.Context, first bool) error {
 		return c.table.Doubt
 	}
 	s, checkpoints := &c.status, map[string]bool{c.table.Checkpoint: true}
-	s.Changed, s.Lag, s.LagSeconds = c.table.Changed, 0, 0
+	s.Changed = c.table.Changed
+	s.Lag = 0
+	s.LagSeconds = 0
 	for p, end := range ends[topic] {
 		at, resumed := committed.Lookup(topic, p)
 		if !resumed {

@@ -28,7 +28,8 @@ func decodeEvent(
 	value []byte, names []string, typesOf func(sqltable.Origin) ([]string, error),
 ) (keys []migrate.Change, err error) {
 	e := new(envelope)
-	if err = json.Unmarshal(value, e); e.Payload != nil {
+	err = json.Unmarshal(value, e)
+	if e.Payload != nil {
 		e = e.Payload
 	}
 	isChange := e.Op == "t" || e.Before != nil || e.After != nil

@@ -84,7 +84,11 @@ func TestDecodeEventReturnsOldAndNewKeys(t *testing.T) {
 func FuzzDecodeEvent(f *testing.F) {
 	f.Add([]byte(`{"payload": {"after": {"u": -1, "n": {"scale": 0, "value": "BNI="}}, "source": {"table": "likes"}}}`))
 	f.Fuzz(func(t *testing.T, value []byte) {
-		if keys, err := decodeLike(value); len(keys) > 2 || err != nil && keys != nil {
+		keys, err := decodeLike(value)
+		if len(keys) > 2 {
+			t.Errorf("got %v, want at most two keys", keys)
+		}
+		if err != nil && keys != nil {
 			t.Errorf("got %v and error %v", keys, err)
 		}
 	})

@@ -38,8 +38,11 @@ type Filter struct {
 
 // Matches reports whether f selects the edge between the vertices a and b. For a counter, b is nil.
 func (f Filter) Matches(a, b *lianav1.Vertex) bool {
-	return (f.Vertex == nil || proto.Equal(f.Vertex, a) || proto.Equal(f.Vertex, b)) && (len(f.VertexTypes) == 0 ||
-		slices.Contains(f.VertexTypes, a.GetType()) || slices.Contains(f.VertexTypes, b.GetType()))
+	if f.Vertex != nil && !proto.Equal(f.Vertex, a) && !proto.Equal(f.Vertex, b) {
+		return false
+	}
+	return len(f.VertexTypes) == 0 ||
+		slices.Contains(f.VertexTypes, a.GetType()) || slices.Contains(f.VertexTypes, b.GetType())
 }
 
 // Edges calls fn for each edge of a type, or of all types if edgeType is empty. It returns the

@@ -101,7 +101,8 @@ func (r Reader) readList(ctx context.Context, request *lianav1.ListEdgesRequest,
 		if err := sink.add(edges, -1); err != nil {
 			return err
 		}
-		if request.PageToken = page.GetNextPageToken(); request.PageToken == "" {
+		request.PageToken = page.GetNextPageToken()
+		if request.PageToken == "" {
 			return nil
 		}
 	}

@@ -171,7 +171,9 @@ func NewEdgeWriter(format string, w io.Writer, allColumns bool) Writer[*lianav1.
 	return Writer[*lianav1.Edge]{Write: func(e *lianav1.Edge) error {
 		switch needsAll := len(e.GetLabels()) > 0 || e.GetExpireAt() != 0; {
 		case out.Write == nil:
-			if held, allColumns = append(held, e), needsAll; needsAll || len(held) == lookaheadEdges {
+			held = append(held, e)
+			allColumns = needsAll
+			if needsAll || len(held) == lookaheadEdges {
 				return start()
 			}
 			return nil

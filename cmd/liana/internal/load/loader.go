@@ -189,7 +189,8 @@ func (l *loader) fillWindow(ctx context.Context, s *mutationStream) {
 			return
 		}
 		s.send(sequence, l.unsent, l.opts.Wait)
-		l.pending, l.unsent = append(l.pending, l.unsent), nil
+		l.pending = append(l.pending, l.unsent)
+		l.unsent = nil
 	}
 }
 

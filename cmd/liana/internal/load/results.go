@@ -147,7 +147,8 @@ func (l *loader) overwriteExisting(ctx context.Context, t *batchTally) error {
 		if !overwrite[i] {
 			continue
 		}
-		m.Op, indexes = lianav1.MutationOp_UPDATE, append(indexes, t.existingIndexes[i])
+		m.Op = lianav1.MutationOp_UPDATE
+		indexes = append(indexes, t.existingIndexes[i])
 		edge := l.order.hash(m)
 		if updated[edge] { // The earlier update may make the edge expire at once.
 			m.Op = lianav1.MutationOp_UPSERT

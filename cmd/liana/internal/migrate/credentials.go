@@ -22,11 +22,19 @@ type Credentials struct {
 // passwordParameter matches a password parameter anywhere in a URL, regardless of the separator before it.
 var passwordParameter = regexp.MustCompile(`(?i)(password|passwd|pwd)=`)
 
+// isServerURL reports whether u has the scheme and can name a server, either as its host or in a parameter.
+func isServerURL(u *url.URL, scheme string) bool {
+	if u.Opaque != "" || !strings.HasPrefix(u.Scheme, scheme) {
+		return false
+	}
+	return u.Host != "" || u.RawQuery != ""
+}
+
 // parseURL parses a source URL and loads the password. It rejects a URL that contains a password,
 // because other users of the machine can read command lines.
 func (c *Credentials) parseURL(scheme, text string) (u *url.URL, password string, err error) {
 	u, err = url.Parse(text)
-	if err != nil || u.Opaque != "" || u.Host == "" && u.RawQuery == "" || !strings.HasPrefix(u.Scheme, scheme) {
+	if err != nil || !isServerURL(u, scheme) {
 		// Do not echo the URL, which may contain a password.
 		return nil, "", cli.Usagef("URL: want %s://user@host:port/database", scheme)
 	}

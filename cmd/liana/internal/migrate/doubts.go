@@ -78,7 +78,9 @@ func readSample(ctx context.Context, part sourcePart, pageRows int) (s sample, e
 		m := new(lianav1.Mutation)
 		err = r.mapping.apply(m, r.fields)
 		if early, ok := errors.AsType[*earlyTimeError](err); ok {
-			s.times, s.early, s.earlyTime = s.times+1, s.early+1, early.micros
+			s.times++
+			s.early++
+			s.earlyTime = early.micros
 		}
 		if err != nil {
 			s.firstError = cmp.Or(s.firstError, err)
@@ -89,7 +91,8 @@ func readSample(ctx context.Context, part sourcePart, pageRows int) (s sample, e
 		} else if m.Time != 0 {
 			s.times++
 		}
-		if s.valid++; len(s.edges) < sampleEdges {
+		s.valid++
+		if len(s.edges) < sampleEdges {
 			s.edges = append(s.edges, m)
 		}
 	}
@@ -172,12 +175,14 @@ func (in inspection) checkOverwrite(ctx context.Context, source Source, target T
 	seen := make(map[edgeName]bool)
 	for _, m := range in.edges {
 		def, _ := in.schema.EdgeType(m.Type)
-		if def.ConflictWindow > 0 || def.Labels == graph.ManyLabels && len(m.Labels) > 0 {
+		addsLabels := def.Labels == graph.ManyLabels && len(m.Labels) > 0
+		if def.ConflictWindow > 0 || addsLabels {
 			continue // Such a row can change a stored edge.
 		}
 		hasData := m.Time != 0 || len(m.Properties) > 0 || len(m.Labels) > 0 || m.ExpireAt != 0
 		if name := nameOf(m, def.Symmetric); !seen[name] && hasData {
-			seen[name], edges = true, append(edges, m)
+			seen[name] = true
+			edges = append(edges, m)
 		}
 	}
 	stored, err := storedEdges(ctx, target, in.schema, edges)
@@ -186,11 +191,7 @@ func (in inspection) checkOverwrite(ctx context.Context, source Source, target T
 	}
 	var differing int
 	for i, m := range edges {
-		delta := time.Duration(m.Time-stored[i].GetTime()) * time.Microsecond
-		if stored[i] != nil && (m.Time != 0 && delta.Abs() > time.Second ||
-			len(m.Properties) > 0 && !maps.Equal(m.Properties, stored[i].Properties) ||
-			len(m.Labels) > 0 && !slices.Equal(m.Labels, stored[i].Labels) ||
-			m.ExpireAt != 0 && m.ExpireAt != stored[i].ExpireAt) {
+		if stored[i] != nil && contradicts(m, stored[i]) {
 			differing++
 		}
 	}
@@ -201,6 +202,16 @@ func (in inspection) checkOverwrite(ctx context.Context, source Source, target T
 		fmt.Sprintf("%d of the first %s already exist with another time or other properties, labels or expiry; "+
 			"use --duplicates last to overwrite them, or --duplicates first to keep them", differing,
 			cli.Plural(len(edges), "edge")))
+}
+
+// contradicts reports whether m sets a time or an attribute that differs from the stored edge's.
+func contradicts(m *lianav1.Mutation, stored *lianav1.Edge) bool {
+	delta := time.Duration(m.Time-stored.Time) * time.Microsecond
+	otherTime := m.Time != 0 && delta.Abs() > time.Second
+	otherProperties := len(m.Properties) > 0 && !maps.Equal(m.Properties, stored.Properties)
+	otherLabels := len(m.Labels) > 0 && !slices.Equal(m.Labels, stored.Labels)
+	otherExpiry := m.ExpireAt != 0 && m.ExpireAt != stored.ExpireAt
+	return otherTime || otherProperties || otherLabels || otherExpiry
 }
 
 // storedEdges returns the edge that Liana has for each mutation, or nil if it has none.
@@ -218,7 +229,8 @@ func storedEdges(
 				Dst:         &lianav1.Vertex{Type: m.DstType, Id: m.DstId},
 				Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
 			})
-			if stored[i] = resp.GetEdge(); load.IsRejected(err) { // The edge does not exist, or cannot exist.
+			stored[i] = resp.GetEdge()
+			if load.IsRejected(err) { // The edge does not exist, or cannot exist.
 				return nil
 			}
 			return err

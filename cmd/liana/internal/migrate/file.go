@@ -234,8 +234,12 @@ func (r *fileRecords) read(out *row) error {
 		if err != nil {
 			return err
 		}
-		out.fields, out.excluded = r.record.Fields[:len(c.roles):len(c.roles)], !c.matches(r.record.Fields)
-		if r.unfiltered || !out.excluded && !r.file.choice.dropped(out.number) {
+		out.fields = r.record.Fields[:len(c.roles):len(c.roles)]
+		out.excluded = !c.matches(r.record.Fields)
+		if r.unfiltered {
+			return nil
+		}
+		if !out.excluded && !r.file.choice.dropped(out.number) {
 			return nil
 		}
 	}

@@ -41,7 +41,8 @@ func edgeKind(from, to string) recordKind {
 		name, _, _ := strings.Cut(entry, "=")
 		toNames = append(toNames, normalizeName(name))
 	}
-	if from = normalizeName(from); from != "" && !slices.Contains(toNames, from) {
+	from = normalizeName(from)
+	if from != "" && !slices.Contains(toNames, from) {
 		src = append(src, from, from+"id")
 		if len(toNames) == 1 {
 			dst = append(dst, toNames[0], toNames[0]+"id")
@@ -195,7 +196,8 @@ func (c *fileColumns) hasTime() bool { return slices.ContainsFunc(c.roles, isTim
 
 // resolveColumns interprets --columns and --header for a file. header is nil if the flag is omitted.
 func resolveColumns(file *datafile.File, kind recordKind, spec string, header *bool) (*fileColumns, error) {
-	c := &fileColumns{isExport: kind.isExport(file) || file.Empty && spec == ""}
+	emptyExport := file.Empty && spec == ""
+	c := &fileColumns{isExport: kind.isExport(file) || emptyExport}
 	c.selection = datafile.Selection{Width: len(file.Names), Verbatim: c.isExport}
 	named := file.Format != datafile.Delimited || strings.Contains(spec, "=")
 	if len(file.Names) > 2 {
@@ -247,7 +249,7 @@ func (c *fileColumns) byPosition(file *datafile.File, kind recordKind, roles []s
 			continue
 		}
 		name := file.Names[i]
-		if suggested := kind.roleOf(name); role == "src" && suggested == "dst" || role == "dst" && suggested == "src" {
+		if areOppositeEnds(role, kind.roleOf(name)) {
 			return cli.Usagef("--columns: column %d is read as %s, but the header calls it %q; "+
 				"omit --columns, or select the columns by name, as in %s", i+1, role, name, kind.example)
 		}
@@ -308,9 +310,7 @@ func (c *fileColumns) infer(file *datafile.File, kind recordKind) error {
 		case role == "" && isRowKey(name):
 		case role == "":
 			c.ignored = append(c.ignored, name)
-		case slices.ContainsFunc(c.roles, func(other string) bool {
-			return other == role || isTimeRole(other) && isTimeRole(role)
-		}):
+		case slices.ContainsFunc(c.roles, func(other string) bool { return setSameField(role, other) }):
 			return cli.Usagef("several of the columns %s could be %s; choose with --columns %s",
 				quoteAll(file.Names), role, kind.example)
 		default:
@@ -370,4 +370,20 @@ func quoteAll(names []string) string {
 		quoted = append(quoted, "...")
 	}
 	return strings.Join(quoted, ", ")
+}
+
+// areOppositeEnds reports whether one role is src and the other is dst.
+func areOppositeEnds(a, b string) bool {
+	if a == "src" {
+		return b == "dst"
+	}
+	return a == "dst" && b == "src"
+}
+
+// setSameField reports whether two roles are equal, apart from the unit of a time.
+func setSameField(a, b string) bool {
+	if isTimeRole(a) {
+		return isTimeRole(b)
+	}
+	return a == b
 }

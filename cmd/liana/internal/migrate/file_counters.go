@@ -67,6 +67,11 @@ func (o *CounterFileOptions) validate(kind recordKind, roles []string) error {
 	}
 	has := func(role string) bool { return slices.Contains(roles, role) }
 	hasVertex := has("vertex") || has("vertex_id")
+	hasTwoVertices := has("vertex") && has("vertex_id")
+	hasType := has("vertex_type") || o.VertexType != ""
+	hasTwoTypes := has("vertex_type") && o.VertexType != ""
+	hasMetric := has("metric") || o.Metric != ""
+	hasTwoMetrics := has("metric") && o.Metric != ""
 	switch {
 	case !hasVertex && (o.VertexType != "" || o.Metric != ""):
 		return cli.Usagef("cannot tell which column holds the vertex IDs; choose with --columns %s "+
@@ -77,12 +82,12 @@ func (o *CounterFileOptions) validate(kind recordKind, roles []string) error {
 		return cli.Usagef(
 			"--vertex-type: a vertex column includes the type, as in note:7; for plain IDs, use --columns %s",
 			kind.example)
-	case !has("value") || has("vertex") && has("vertex_id"):
+	case !has("value") || hasTwoVertices:
 		return cli.Usagef("--columns: want value, and vertex, vertex_id or key; got %q", strings.Join(roles, ","))
-	case has("vertex_id") != (has("vertex_type") || o.VertexType != ""), has("vertex_type") && o.VertexType != "":
+	case has("vertex_id") != hasType || hasTwoTypes:
 		return cli.Usagef(
 			"--columns: vertex_id must be used together with either a vertex_type column or --vertex-type")
-	case hasVertex != (has("metric") || o.Metric != ""), has("metric") && o.Metric != "":
+	case hasVertex != hasMetric || hasTwoMetrics:
 		return cli.Usagef(
 			"--columns: vertex or vertex_id must be used together with either a metric column or --metric")
 	}

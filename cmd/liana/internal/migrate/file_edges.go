@@ -185,8 +185,10 @@ func (r *edgeRows) next(context.Context) (out row, err error) {
 		return out, err
 	}
 	s := r.source
-	if out.mapping = s.mapping; out.mapping == nil {
-		if out.mapping = s.byType[string(out.fields[s.typeIndex])]; out.mapping == nil {
+	out.mapping = s.mapping
+	if out.mapping == nil {
+		out.mapping = s.byType[string(out.fields[s.typeIndex])]
+		if out.mapping == nil {
 			return out, rejectf("type: the schema has no edge type %q", out.fields[s.typeIndex])
 		}
 	}

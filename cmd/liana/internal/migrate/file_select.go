@@ -36,10 +36,11 @@ func (c *fileColumns) addConditions(file *datafile.File, where []string) error {
 		index, err := findColumn(file.Names, name)
 		if file.Format == datafile.Delimited && !c.selection.Header {
 			n, _ := strconv.Atoi(name)
-			if index, err = n-1, nil; n < 1 || n > c.selection.Width {
+			if n < 1 || n > c.selection.Width {
 				return cli.Usagef("--where: the file has no header, so COLUMN must be a number from 1 to %d, got %q",
 					c.selection.Width, name)
 			}
+			index = n - 1
 		} else if err != nil || index < 0 {
 			return cli.Usagef("--where: the file does not have exactly one column %q; its columns are %s",
 				name, quoteAll(file.Names))
@@ -147,7 +148,8 @@ func identify(r row, m *lianav1.Mutation) (_ edgeName, value int64, ok bool) {
 		v := c.Ref.GetVertex()
 		return edgeName{v.GetType(), v.GetId(), c.Ref.Metric, c.Ref.Key + string(c.Ref.BinaryKey)}, c.Value, true
 	}
-	if m.Reset(); r.mapping == nil || r.mapping.apply(m, r.fields) != nil {
+	m.Reset()
+	if r.mapping == nil || r.mapping.apply(m, r.fields) != nil {
 		return edgeName{}, 0, false
 	}
 	name := nameOf(m, r.mapping.def.Symmetric)
@@ -210,10 +212,12 @@ func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (do
 		m.duplicates = duplicates
 	}
 	newest := duplicates == "newest"
+	checksExcludedRows := duplicates == "" && len(s.where) > 0
+	readsTwice := newest || checksExcludedRows
 	switch {
 	case newest && !s.columns.hasTime():
 		return nil, cli.Usagef("--duplicates: newest requires a time column in --columns")
-	case !s.Seekable() && (newest || duplicates == "" && len(s.where) > 0):
+	case !s.Seekable() && readsTwice:
 		return nil, cli.Usagef(
 			"--duplicates: standard input can be read only once; import a file, or use --duplicates first or last")
 	case !newest && len(s.where) == 0:

@@ -153,8 +153,10 @@ func (f *Follower) identify(key RowKey) (id edgeID, ok bool) {
 		fields[column] = []byte(key[i])
 	}
 	var m lianav1.Mutation
-	if f.mapping.vertices.apply(&m, fields) != nil || m.SrcId != key[0] || m.DstId != key[1] ||
-		f.mapping.def.Symmetric && m.SrcId == m.DstId {
+	if f.mapping.vertices.apply(&m, fields) != nil || m.SrcId != key[0] || m.DstId != key[1] {
+		return id, false
+	}
+	if f.mapping.def.Symmetric && m.SrcId == m.DstId {
 		return id, false
 	}
 	return f.v.canonicalID(f.v.typeIndex(f.mapping.Type, m.DstType), m.SrcId, m.DstId), true
@@ -194,7 +196,9 @@ func (f *Follower) Sync(ctx context.Context, changes []Change, final bool) (map[
 					return nil, err
 				}
 			}
-			if repeats[d.Difference]++; d.repair != nil && (d.Kind == "" || repeats[d.Difference] <= maxRepeats) {
+			repeats[d.Difference]++
+			stuck := d.isVisible() && repeats[d.Difference] > maxRepeats
+			if d.repair != nil && !stuck {
 				batch.Mutations = append(batch.Mutations, d.repair)
 				batch.RowNumbers = append(batch.RowNumbers, uint64(i))
 			} else {
@@ -204,8 +208,12 @@ func (f *Follower) Sync(ctx context.Context, changes []Change, final bool) (map[
 		}
 		batch.RowTexts = make([][]byte, len(batch.Mutations))
 		result, err := load.Write(ctx, f.v.target.Graph, batch)
-		if f.Changed += result.Created; err != nil || !final {
+		f.Changed += result.Created
+		if err != nil {
 			return nil, err
+		}
+		if !final {
+			return nil, nil
 		}
 		if result.Deleting {
 			return nil, ErrVertexBusy
@@ -215,7 +223,8 @@ func (f *Follower) Sync(ctx context.Context, changes []Change, final bool) (map[
 		}
 		pending = nil
 		for _, d := range mismatches {
-			if problems[edges[d.id]] == "" && (d.Kind != "" || result.Created > 0) {
+			mayHaveChanged := d.isVisible() || result.Created > 0
+			if mayHaveChanged && problems[edges[d.id]] == "" {
 				pending = append(pending, d.id)
 			}
 		}

@@ -181,7 +181,8 @@ func Import(
 	if r.checkpoint, err = newCheckpoint(ctx, target, info, node.GetClusterId()); err != nil {
 		return nil, err
 	}
-	if r.checkpoint.Add = opts.Add; !opts.NoResume {
+	r.checkpoint.Add = opts.Add
+	if !opts.NoResume {
 		if err := r.resume(ctx); err != nil {
 			return nil, err
 		}

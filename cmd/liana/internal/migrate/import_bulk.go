@@ -30,8 +30,13 @@ const (
 
 // wantsBulk reports whether the import should try a bulk load.
 func (r *importer) wantsBulk(opts ImportOptions) bool {
-	return opts.Mode == "bulk" ||
-		opts.Mode != "online" && r.source.size >= minAutoBulkBytes && opts.Rate == 0 && r.checkpoint.Bookmark == nil
+	switch opts.Mode {
+	case "bulk":
+		return true
+	case "online":
+		return false
+	}
+	return r.source.size >= minAutoBulkBytes && opts.Rate == 0 && r.checkpoint.Bookmark == nil
 }
 
 // beginBulk starts or resumes a bulk load. It returns nil if the import should use ordinary writes.
@@ -87,7 +92,9 @@ func (r *importer) loadBulk(ctx context.Context, session *upload.Session, batche
 		err = r.commitBulk(ctx, session, r.counts.Created-before.Counts.Created)
 	}
 	if err != nil {
-		r.checkpoint, r.counts, r.stopped = before, before.Counts, true
+		r.checkpoint = before
+		r.counts = before.Counts
+		r.stopped = true
 		return abandonBulk(ctx, session, err)
 	}
 	if err := session.Wait(ctx); err != nil {

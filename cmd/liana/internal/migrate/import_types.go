@@ -90,10 +90,17 @@ type typeFilter struct {
 func (f typeFilter) next(ctx context.Context) (row, error) {
 	for ctx.Err() == nil {
 		out, err := f.rowReader.next(ctx)
-		if out.mapping != nil && out.mapping.Type == f.edgeType ||
-			out.mapping == nil && (f.keepUnknown || !isRowError(err)) {
+		if f.keeps(out, err) {
 			return out, err
 		}
 	}
 	return row{}, ctx.Err()
+}
+
+// keeps reports whether the result of a read belongs to this pass. An error that ends the import always does.
+func (f typeFilter) keeps(r row, err error) bool {
+	if r.mapping != nil {
+		return r.mapping.Type == f.edgeType
+	}
+	return f.keepUnknown || !isRowError(err)
 }

@@ -64,7 +64,9 @@ func (r *importer) resume(ctx context.Context) error {
 		r.logf("ignoring %s: %s; starting from the beginning", r.progress.name, reason)
 		return nil
 	}
-	r.checkpoint, r.counts, r.bar.Resumed = *earlier, earlier.Counts, earlier.Counts.Read
+	r.checkpoint = *earlier
+	r.counts = earlier.Counts
+	r.bar.Resumed = earlier.Counts.Read
 	if edgeType := r.checkpoint.currentType(); edgeType != "" {
 		r.logf("resuming with edge type %q (%s already read)", edgeType, cli.Plural(r.counts.Read, "row"))
 		return nil

@@ -22,12 +22,17 @@ func (m *Mapping) compileAttributes(roles []string) error {
 		return len(slices.DeleteFunc(slices.Clone(roles), func(r string) bool { return !strings.HasPrefix(r, prefix) }))
 	}
 	labels, expiries := count("label"), count("expire_at")
-	if labels > 1 || labels > 0 && m.Label != "" || expiries > 1 {
+	if m.Label != "" {
+		labels++
+	}
+	if labels > 1 || expiries > 1 {
 		return cli.Usagef("--columns: want at most one expire_at column, and only one of label, labels and --label; "+
 			"got %q", m.Columns)
 	}
 	m.labelRows = m.Label != "" || slices.Contains(roles, "label")
-	m.hasProperties, m.hasLabels, m.hasExpiry = count("prop") > 0, labels > 0 || m.labelRows, expiries > 0
+	m.hasProperties = count("prop") > 0
+	m.hasLabels = labels > 0
+	m.hasExpiry = expiries > 0
 	return nil
 }
 
@@ -80,7 +85,8 @@ func (m *Mapping) applyOptions(mutation *lianav1.Mutation) error {
 	}
 	if m.def.ConflictWindow > 0 && !m.hasTime {
 		// The time of the import would defeat every earlier write and delete of the application.
-		if mutation.Time = m.defaultTime; mutation.Time == 0 {
+		mutation.Time = m.defaultTime
+		if mutation.Time == 0 {
 			return rejectf("the row has no time, but edge type %q resolves conflicts by time; "+
 				"add a time to --columns, or use --no-time", m.Type)
 		}

@@ -134,7 +134,8 @@ func parseEpoch(field []byte, unit timeUnit) (int64, error) {
 		overflow = overflow || whole >= math.MaxInt64/10
 		whole = whole*10 + int64(digits[end]-'0')
 	}
-	if end == 0 || end < len(digits) && digits[end] != '.' {
+	badSeparator := end < len(digits) && digits[end] != '.'
+	if end == 0 || badSeparator {
 		return 0, strconv.ErrSyntax
 	}
 	for i, weight := end+1, unit.nanos/10; i < len(digits); i, weight = i+1, weight/10 {

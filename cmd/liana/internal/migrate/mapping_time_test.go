@@ -54,7 +54,11 @@ func TestTimeFormats(t *testing.T) {
 		for text, want := range c.want {
 			for layout := range dateLayouts { // The result must not depend on the previous row.
 				micros, err := (&timeParser{timeUnits[c.role], zone, layout}).parse([]byte(text))
-				if err == nil && cli.FormatTime(micros) != want || err != nil && !strings.Contains(err.Error(), want) {
+				ok := cli.FormatTime(micros) == want
+				if err != nil {
+					ok = strings.Contains(err.Error(), want)
+				}
+				if !ok {
 					t.Errorf("%s %q in %s: got %s, %v; want %s",
 						c.role, text, c.zone, cli.FormatTime(micros), err, want)
 					break

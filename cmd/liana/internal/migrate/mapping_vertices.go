@@ -65,8 +65,9 @@ func newVertexColumns(from, to string, roles []string) (vertexColumns, error) {
 	for entry := range strings.SplitSeq(to, ",") {
 		name, label, labeled := strings.Cut(entry, "=")
 		e := endpoint{name: name, label: cmp.Or(label, name)}
+		emptyLabel := labeled && label == ""
 		switch {
-		case name == "" || labeled && label == "":
+		case name == "" || emptyLabel:
 			return c, cli.Usagef("--to: want vertex types such as note,comment or note=1,comment=2, got %q", to)
 		case labeled && c.dstType < 0:
 			return c, cli.Usagef("--to: %s requires a dst_type column in --columns", entry)
@@ -130,8 +131,11 @@ func (c *vertexColumns) parseID(role string, e endpoint, field []byte) (string, 
 // warning returns a warning if a string ID in m still begins with "type:", which suggests that an
 // exported file is being read with the wrong --columns. Otherwise it returns "".
 func (c *vertexColumns) warning(m *lianav1.Mutation) string {
-	if c.prefixed || c.hasSrcType || !c.from.looksPrefixed(m.SrcId) && !slices.ContainsFunc(c.to,
-		func(e endpoint) bool { return e.looksPrefixed(m.DstId) }) {
+	if c.prefixed || c.hasSrcType {
+		return ""
+	}
+	prefixesDst := func(e endpoint) bool { return e.looksPrefixed(m.DstId) }
+	if !c.from.looksPrefixed(m.SrcId) && !slices.ContainsFunc(c.to, prefixesDst) {
 		return ""
 	}
 	return `a "type:" prefix was kept as part of a string ID; to import an export, include type in --columns`

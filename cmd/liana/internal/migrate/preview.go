@@ -120,7 +120,8 @@ func (p *PreviewRow) setEdge(r row) error {
 		return err
 	}
 	src, dst := &lianav1.Vertex{Type: r.mapping.From, Id: m.SrcId}, &lianav1.Vertex{Type: m.DstType, Id: m.DstId}
-	p.Edge, p.Properties = cli.FormatVertex(src)+" "+m.Type+" "+cli.FormatVertex(dst), m.Properties
+	p.Edge = cli.FormatVertex(src) + " " + m.Type + " " + cli.FormatVertex(dst)
+	p.Properties = m.Properties
 	if m.Time != 0 {
 		p.Time = cli.FormatTime(m.Time)
 	}

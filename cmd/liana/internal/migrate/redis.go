@@ -173,7 +173,8 @@ func (s *redisSource) part(index int, field string) sourcePart {
 	if field != "" {
 		part.name = fmt.Sprintf("the field %q of %s", field, key.flag)
 	}
-	if key.edges != nil && s.opts.scoreMicros != 0 && (key.Kind == rediskeys.SortedSet || key.Kind == rediskeys.Hash) {
+	hasScores := key.Kind == rediskeys.SortedSet || key.Kind == rediskeys.Hash
+	if key.edges != nil && hasScores && s.opts.scoreMicros != 0 {
 		part.timeRole = "time_" + s.opts.ScoreUnit
 		part.useRole = func(role string) string { return "--score " + strings.TrimPrefix(role, "time_") }
 		part.otherRemedy = "if the values are not times, use --score none; "
@@ -215,6 +216,14 @@ type redisRows struct {
 
 func (r *redisRows) fraction() float64 { return -1 } // The total is unknown.
 
+// selectsField reports whether a field of a hash holds a metric that r reads.
+func (r *redisRows) selectsField(key *keyMapping, field string) bool {
+	if key.metric(field) == "" {
+		return false
+	}
+	return r.field == "" || r.field == field
+}
+
 func (r *redisRows) next(ctx context.Context) (row, error) {
 	for {
 		item, err := r.reader.Next(ctx)
@@ -222,9 +231,9 @@ func (r *redisRows) next(ctx context.Context) (row, error) {
 			return row{}, err
 		}
 		key := r.opts.keys[item.Pattern]
-		if key.edges == nil && key.Kind == rediskeys.Hash && !item.Vanished && item.Err == nil &&
-			(key.metric(item.Member) == "" || r.field != "" && r.field != item.Member) {
-			continue // This hash field is not a selected metric.
+		isCounterField := key.edges == nil && key.Kind == rediskeys.Hash && !item.Vanished && item.Err == nil
+		if isCounterField && !r.selectsField(key, item.Member) {
+			continue
 		}
 		if key.edges != nil && item.ExpireAt != 0 && r.opts.Expiring == "skip" {
 			continue
@@ -305,7 +314,9 @@ func (s *redisSource) readCounters(ctx context.Context, rows []*load.CounterRow)
 		return err
 	}
 	for i, row := range rows {
-		row.Vanished, row.ExpireAt, row.Err = readings[i].Vanished, readings[i].ExpireAt, readings[i].Err
+		row.Vanished = readings[i].Vanished
+		row.ExpireAt = readings[i].ExpireAt
+		row.Err = readings[i].Err
 		if !row.Vanished && row.Err == nil {
 			row.Value, row.Err = parseCounterValue(readings[i].Value)
 		}

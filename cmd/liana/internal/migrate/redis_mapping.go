@@ -87,10 +87,12 @@ func parseCounterKeys(flag string, kind rediskeys.Kind, text string) (*keyMappin
 	for entry := range strings.SplitSeq(metrics, ",") {
 		metric, field, renamed := strings.Cut(entry, "=")
 		m := metricMapping{flag, vertex, metric, cmp.Or(field, metric)}
+		emptyField := renamed && field == ""
+		repeated := out.metric(m.field) != "" || slices.ContainsFunc(out.metrics, m.sameMetric)
 		switch {
 		case kind != rediskeys.Hash && metric != metrics:
 			return nil, cli.Usagef("%s: %s, got %q", flag, counterPatternUsage, text)
-		case renamed && field == "" || out.metric(m.field) != "" || slices.ContainsFunc(out.metrics, m.sameMetric):
+		case emptyField || repeated:
 			return nil, cli.Usagef("%s: want METRIC or METRIC=FIELD, such as views=viewnum, "+
 				"with each metric and each field only once; got %q", flag, metrics)
 		}

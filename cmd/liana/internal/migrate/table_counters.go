@@ -93,8 +93,12 @@ type counterTable struct {
 func (s *counterTable) info() sourceInfo {
 	info := s.tableSource.info()
 	info.settings = []any{info.settings, s.opts.VertexType}
-	info.mappings, info.doubts, info.duplicates = nil, nil, nil
-	info.metrics, info.readCounters, info.resolveDuplicates = s.opts.metrics, s.readCounters, s.findRepeatedID
+	info.mappings = nil
+	info.doubts = nil
+	info.duplicates = nil
+	info.metrics = s.opts.metrics
+	info.readCounters = s.readCounters
+	info.resolveDuplicates = s.findRepeatedID
 	info.bind = func(schema *graph.Schema) { s.stringIDs = cli.HasStringIDs(schema, s.opts.VertexType) }
 	tableRows := info.parts[0].rows
 	info.parts[0].rows = func(ctx context.Context, pageRows int) rowReader {
@@ -146,7 +150,8 @@ func (r *metricRows) next(ctx context.Context) (out row, err error) {
 	}
 	m, text := r.left[0], string(r.current.fields[0])
 	out = row{number: r.current.number, text: r.current.text, after: r.current.after}
-	if r.left = r.left[1:]; len(r.left) > 0 { // A resumed import must read the remaining metrics.
+	r.left = r.left[1:]
+	if len(r.left) > 0 { // A resumed import must read the remaining metrics.
 		out.after = r.before
 	}
 	id, err := parseSourceID(text, r.source.stringIDs)
@@ -181,7 +186,9 @@ func (s *counterTable) readCounters(ctx context.Context, rows []*load.CounterRow
 		}
 		for _, row := range part {
 			values := byID[row.Key]
-			row.Value, row.Err, row.Vanished = 0, nil, values == nil
+			row.Value = 0
+			row.Err = nil
+			row.Vanished = values == nil
 			i := slices.IndexFunc(s.opts.metrics, func(m metricMapping) bool { return m.field == row.Field })
 			if values != nil && values[i] != nil {
 				row.Value, row.Err = parseCounterValue(string(values[i]))

@@ -95,7 +95,8 @@ func (v *verifier) protectInvalidRow(r row, m *lianav1.Mutation) {
 	columns := &r.mapping.vertices
 	for _, to := range columns.to {
 		dst, err := columns.parseID("dst", to, r.fields[columns.dst])
-		if err != nil || m.DstType != "" && m.DstType != to.name {
+		otherType := m.DstType != "" && m.DstType != to.name
+		if err != nil || otherType {
 			continue
 		}
 		id := v.canonicalID(v.typeIndex(m.Type, to.name), m.SrcId, dst)
@@ -126,7 +127,8 @@ func (v *verifier) readSource(
 		case row.vanished:
 			continue
 		case row.counter != nil:
-			if counters = append(counters, row.counter); len(counters) == 1000 {
+			counters = append(counters, row.counter)
+			if len(counters) == 1000 {
 				if err := v.compareCounters(ctx, counters); err != nil {
 					return err
 				}
@@ -137,8 +139,8 @@ func (v *verifier) readSource(
 		m := new(lianav1.Mutation)
 		err = row.mapping.apply(m, row.fields)
 		props, propsErr := load.EncodeAttributes(m)
-		// Symmetric types forbid self-loops.
-		if err != nil || propsErr != nil || row.mapping.def.Symmetric && m.SrcId == m.DstId {
+		forbiddenSelfLoop := row.mapping.def.Symmetric && m.SrcId == m.DstId
+		if err != nil || propsErr != nil || forbiddenSelfLoop {
 			v.report.Rejected++
 			v.protectInvalidRow(row, m)
 			continue
@@ -224,7 +226,8 @@ func (v *verifier) findSuspects(ctx context.Context, join edgeJoin) error {
 			if v.hasExpired(source) {
 				return nil
 			}
-			if missing = append(missing, p.edgeID); len(missing) == lookupBatch {
+			missing = append(missing, p.edgeID)
+			if len(missing) == lookupBatch {
 				missing, err = missing[:0], v.addMissing(ctx, missing)
 			}
 			return err
@@ -284,7 +287,8 @@ func (v *verifier) resolveQueued(ctx context.Context) error {
 				v.report.DifferenceCount++
 				return nil
 			}
-			v.suspects, v.seenInSource[p.edgeID] = append(v.suspects, p.edgeID), side == sourceSide
+			v.suspects = append(v.suspects, p.edgeID)
+			v.seenInSource[p.edgeID] = side == sourceSide
 			if len(v.suspects) < MaxSuspects && done < total {
 				return nil
 			}
@@ -306,6 +310,10 @@ type mismatch struct {
 	repair *lianav1.Mutation
 	hasRow bool // whether the source has a valid row, which may have expired
 }
+
+// isVisible reports whether reads show the mismatch. Otherwise neither side shows the edge, and the repair
+// deletes it in case it is hidden. See verifier.deleteHidden.
+func (d mismatch) isVisible() bool { return d.Kind != "" }
 
 // resolveSuspects rechecks the edges in v.suspects, repairs them if requested, and reports those that still
 // differ. It then forgets them.
@@ -359,7 +367,8 @@ func (v *verifier) recheck(ctx context.Context) (mismatches []mismatch, matched 
 			matched += uint64(len(part) - len(differing))
 			mismatches = append(mismatches, differing...)
 		}
-		if all := len(mismatches); attempt == maxRechecks {
+		if attempt == maxRechecks {
+			all := len(mismatches)
 			endpoints := func(d mismatch) []vertexID { return v.endpoints(d.id) }
 			mismatches, err = withoutInactive(ctx, v.inactive, mismatches, endpoints)
 			v.report.Skipped += uint64(all - len(mismatches))
@@ -431,7 +440,10 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 		row := v.mergeRows(source[id], stored[id])
 		if d := v.describeDifference(id, row, stored[id]); d != nil {
 			out = append(out, mismatch{*d, id, stored[id], v.repairMutation(id, row, stored[id]), len(source[id]) > 0})
-		} else if v.deleteHidden && row == nil && !v.seenInSource[id] && v.types[id.typeIndex].def.ConflictWindow == 0 {
+			continue
+		}
+		absentFromSource := row == nil && !v.seenInSource[id]
+		if v.deleteHidden && absentFromSource && v.types[id.typeIndex].def.ConflictWindow == 0 {
 			out = append(out, mismatch{id: id, repair: v.repairMutation(id, nil, nil)})
 		}
 	}
@@ -445,7 +457,8 @@ func (v *verifier) getEdges(ctx context.Context, m comparedType, ids []edgeID, s
 		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
 	}
 	for _, id := range ids {
-		req.SrcIds, req.DstIds = append(req.SrcIds, id.src), append(req.DstIds, id.dst)
+		req.SrcIds = append(req.SrcIds, id.src)
+		req.DstIds = append(req.DstIds, id.dst)
 	}
 	resp, err := v.target.Graph.HasEdges(ctx, req)
 	details := resp.GetDetails()
@@ -454,8 +467,11 @@ func (v *verifier) getEdges(ctx context.Context, m comparedType, ids []edgeID, s
 			continue
 		}
 		e, id := details[0], ids[i]
-		e.Src, e.Dst = &lianav1.Vertex{Type: m.from.name, Id: id.src}, &lianav1.Vertex{Type: m.to.name, Id: id.dst}
-		if e.Type, details = m.name, details[1:]; !hasExpired(&m.def, 0, e.ExpireAt) {
+		e.Src = &lianav1.Vertex{Type: m.from.name, Id: id.src}
+		e.Dst = &lianav1.Vertex{Type: m.to.name, Id: id.dst}
+		details = details[1:]
+		e.Type = m.name
+		if !hasExpired(&m.def, 0, e.ExpireAt) {
 			stored[id] = e
 		}
 	}

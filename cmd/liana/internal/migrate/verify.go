@@ -146,7 +146,9 @@ func (v *verifier) addTypes(mappings []*Mapping) {
 			}
 			t := &v.types[v.typeIndex(m.Type, to.name)] // Only some of a type's Redis patterns may have a label.
 			t.labels = t.labels || m.hasLabels
-			t.united = t.united || m.labelRows && m.def.Labels == graph.ManyLabels
+			if m.labelRows && m.def.Labels == graph.ManyLabels {
+				t.united = true
+			}
 		}
 	}
 }

@@ -62,7 +62,8 @@ type sourceEdge struct {
 func (v *verifier) mergeRows(rows []sourceEdge, stored *lianav1.Edge) (all *edgeRecord) {
 	byDirection := make(map[bool]*edgeRecord)
 	for _, r := range rows {
-		all, byDirection[r.reversed] = v.merge(all, r.edgeRecord), v.merge(byDirection[r.reversed], r.edgeRecord)
+		all = v.merge(all, r.edgeRecord)
+		byDirection[r.reversed] = v.merge(byDirection[r.reversed], r.edgeRecord)
 	}
 	for _, r := range byDirection { // any order: a match has no difference to report
 		if t := &v.types[r.typeIndex]; stored != nil && t.def.Labels != graph.ManyLabels && t.def.ConflictWindow == 0 &&
@@ -104,7 +105,8 @@ func (v *verifier) describeDifference(id edgeID, source *edgeRecord, stored *lia
 	case source == nil:
 		d.Kind = "extra"
 	default:
-		if d.Kind = v.differenceKind(*source, v.recordOf(id.typeIndex, stored)); d.Kind == "" {
+		d.Kind = v.differenceKind(*source, v.recordOf(id.typeIndex, stored))
+		if d.Kind == "" {
 			return nil
 		}
 	}
@@ -146,7 +148,8 @@ func (v *verifier) repairMutation(id edgeID, source *edgeRecord, stored *lianav1
 		// from Liana is not safe.
 		return nil
 	case source == nil:
-		if m.Op = lianav1.MutationOp_DELETE; t.def.ConflictWindow > 0 {
+		m.Op = lianav1.MutationOp_DELETE
+		if t.def.ConflictWindow > 0 {
 			m.Time = stored.GetTime() // A later time would also defeat newer adds that are still on their way.
 		}
 		return m
@@ -154,12 +157,15 @@ func (v *verifier) repairMutation(id edgeID, source *edgeRecord, stored *lianav1
 		return nil
 	}
 	a, _ := graph.DecodeAttributes([]byte(source.props)) // readSource has encoded them.
-	m.Time, m.Properties, m.Labels = source.time, a.Properties, a.Labels
+	m.Time = source.time
+	m.Properties = a.Properties
+	m.Labels = a.Labels
 	m.ExpireAt = t.ownExpiry(source.time, a.ExpireAt)
 	if stored == nil {
 		return m
 	}
-	if m.Op = lianav1.MutationOp_UPDATE; !v.hasTime(source) || t.united {
+	m.Op = lianav1.MutationOp_UPDATE
+	if !v.hasTime(source) || t.united {
 		m.Time = stored.GetTime()
 	}
 	if !t.properties {

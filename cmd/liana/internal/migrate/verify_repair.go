@@ -56,13 +56,15 @@ func (t *typeTally) deletesTooMany() bool {
 }
 
 func (t *typeTally) addExtra(id edgeID) {
-	if t.extra++; len(t.extraExamples) < exampleEdges {
+	t.extra++
+	if len(t.extraExamples) < exampleEdges {
 		t.extraExamples = append(t.extraExamples, id)
 	}
 }
 
 func (t *typeTally) addSource(id edgeID) {
-	if t.source++; len(t.examples) < exampleEdges {
+	t.source++
+	if len(t.examples) < exampleEdges {
 		t.examples = append(t.examples, id)
 	}
 }
@@ -92,7 +94,8 @@ func (v *verifier) recount(mismatches []mismatch) {
 		v.tallies[i].extra, v.tallies[i].extraExamples = 0, nil
 	}
 	for _, d := range mismatches {
-		if tally := &v.tallies[d.id.typeIndex]; d.stored == nil {
+		tally := &v.tallies[d.id.typeIndex]
+		if d.stored == nil {
 			tally.missing++
 		} else if d.repair.GetOp() == lianav1.MutationOp_DELETE {
 			tally.addExtra(d.id)

@@ -32,7 +32,8 @@ func (v *verifier) compareSamples(ctx context.Context) error {
 		if !sampled[f.edgeID] {
 			sampled[f.edgeID] = true
 			v.tallies[f.typeIndex].addSource(f.edgeID)
-			v.suspects, v.seenInSource[f.edgeID] = append(v.suspects, f.edgeID), true
+			v.suspects = append(v.suspects, f.edgeID)
+			v.seenInSource[f.edgeID] = true
 		}
 		return nil
 	})
@@ -198,7 +199,8 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 		request := &lianav1.HasEdgesRequest{Type: v.types[l.typeIndex].name, DstType: v.types[l.typeIndex].to.name,
 			Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}}
 		for _, e := range part {
-			request.SrcIds, request.DstIds = append(request.SrcIds, e.src), append(request.DstIds, e.dst)
+			request.SrcIds = append(request.SrcIds, e.src)
+			request.DstIds = append(request.DstIds, e.dst)
 		}
 		response, err := v.target.Graph.HasEdges(ctx, request)
 		if err != nil {
@@ -225,7 +227,8 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 			}
 			unexplained = len(differing)
 		}
-		if count -= len(absent) - unexplained; unexplained > 0 {
+		count -= len(absent) - unexplained
+		if unexplained > 0 {
 			break
 		}
 	}

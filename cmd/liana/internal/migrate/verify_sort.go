@@ -95,7 +95,8 @@ func (j edgeJoin) each(merge func(kept, next *edgeRecord) *edgeRecord, fn func(e
 		id := edgeID{int(key[0]), text[:srcEnd], text[srcEnd:dstEnd]}
 		i := slices.IndexFunc(group, func(p edgePair) bool { return p.edgeID == id })
 		if i < 0 {
-			i, group = len(group), append(group, edgePair{edgeID: id})
+			i = len(group)
+			group = append(group, edgePair{edgeID: id})
 		}
 		p, next := &group[i], &edgeRecord{id, int64(r.Value), text[dstEnd:]}
 		if side == sourceSide && p.sides[side] != nil {

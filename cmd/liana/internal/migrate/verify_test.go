@@ -30,7 +30,8 @@ func TestRepairMutation(t *testing.T) {
 	if m := v.repairMutation(id, nil, stored); m.Op != lianav1.MutationOp_DELETE {
 		t.Errorf("extra edge: got %v, want a delete", m)
 	}
-	if v.seenInSource[id] = true; v.repairMutation(id, nil, stored) != nil {
+	v.seenInSource[id] = true
+	if v.repairMutation(id, nil, stored) != nil {
 		t.Error("got a repair for an edge that was seen in the source, want none")
 	}
 }

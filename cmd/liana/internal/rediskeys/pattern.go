@@ -64,9 +64,11 @@ func (p *Pattern) chunk(key string) string {
 // id returns the ID in key, and whether the key matches the pattern.
 func (p *Pattern) id(key string) (string, bool) {
 	chunk := p.chunk(key)
+	if p.ChunkSize > 0 && chunk == "" {
+		return "", false
+	}
 	prefix, suffix := p.affixes(chunk)
-	if len(key) <= len(prefix)+len(suffix) || !strings.HasPrefix(key, prefix) || !strings.HasSuffix(key, suffix) ||
-		p.ChunkSize > 0 && chunk == "" {
+	if len(key) <= len(prefix)+len(suffix) || !strings.HasPrefix(key, prefix) || !strings.HasSuffix(key, suffix) {
 		return "", false
 	}
 	id := key[len(prefix) : len(key)-len(suffix)]

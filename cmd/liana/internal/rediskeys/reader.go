@@ -110,8 +110,11 @@ func (r *Reader) fill(ctx context.Context) error {
 		}
 		if v.cursor != 0 {
 			after.Key, after.MemberCursor = v.key, v.cursor
-		} else if r.page = r.page[:n-1]; n == 1 {
-			after = r.nextPage
+		} else {
+			r.page = r.page[:n-1]
+			if len(r.page) == 0 {
+				after = r.nextPage
+			}
 		}
 		r.emit(v, &before, &after)
 		if v.cursor == 0 {
@@ -135,7 +138,9 @@ func (r *Reader) emit(v *keyScan, before, after *Bookmark) {
 	members := v.allMembers()
 	r.items = make([]Item, 0, len(members))
 	for _, m := range members {
-		item.Member, item.Value, item.After = m.name, m.value, before
+		item.Member = m.name
+		item.Value = m.value
+		item.After = before
 		r.items = append(r.items, item)
 	}
 	if n := len(r.items); n > 0 {
@@ -178,8 +183,11 @@ func (r *Reader) readPage(ctx context.Context) error {
 		}
 	}
 	r.pageStart, r.nextPage = r.bookmark, r.bookmark
-	if r.lastPage = cursor == 0; !r.lastPage {
-		r.nextPage.Cursor, r.nextPage.Key, r.nextPage.MemberCursor = cursor, "", 0
+	r.lastPage = cursor == 0
+	if !r.lastPage {
+		r.nextPage.Cursor = cursor
+		r.nextPage.Key = ""
+		r.nextPage.MemberCursor = 0
 	}
 	r.page = r.page[:0]
 	for _, key := range keys {
@@ -199,7 +207,11 @@ func (r *Reader) restartNode(run string) {
 	if r.bookmark.RunID != "" {
 		r.client.logf("Redis at %s has restarted or been replaced; rescanning its keys", r.nodes[0].Options().Addr)
 	}
-	r.bookmark.RunID, r.bookmark.Cursor, r.bookmark.Key, r.bookmark.MemberCursor, r.lastPage = run, 0, "", 0, false
+	r.bookmark.RunID = run
+	r.bookmark.Cursor = 0
+	r.bookmark.Key = ""
+	r.bookmark.MemberCursor = 0
+	r.lastPage = false
 }
 
 // finishNode marks the current Redis node as fully scanned. If the node restarted during the scan,
@@ -218,7 +230,11 @@ func (r *Reader) finishNode(ctx context.Context) error {
 		return nil
 	}
 	r.bookmark.Done = append(slices.Clone(r.bookmark.Done), r.bookmark.RunID)
-	r.bookmark.RunID, r.bookmark.Cursor, r.bookmark.Key, r.bookmark.MemberCursor, r.lastPage = "", 0, "", 0, false
+	r.bookmark.RunID = ""
+	r.bookmark.Cursor = 0
+	r.bookmark.Key = ""
+	r.bookmark.MemberCursor = 0
+	r.lastPage = false
 	r.nodes = r.nodes[1:]
 	return nil
 }
@@ -246,7 +262,10 @@ func (r *Reader) match(key string) *keyScan {
 			best = &keyScan{key: key, id: id, pattern: i}
 		}
 	}
-	if best == nil || r.only != nil && r.only != &r.patterns[best.pattern] {
+	if best == nil {
+		return nil
+	}
+	if r.only != nil && r.only != &r.patterns[best.pattern] {
 		return nil
 	}
 	if key == r.bookmark.Key {
@@ -290,7 +309,9 @@ func (r *Reader) startRound(ctx context.Context, only slotMap) error {
 		return err
 	}
 	r.bookmark = Bookmark{Only: only, Slots: slots, Round: r.bookmark.Round + 1}
-	r.started, r.nodes, r.lastPage = true, nil, false
+	r.started = true
+	r.nodes = nil
+	r.lastPage = false
 	return nil
 }
 

@@ -186,7 +186,8 @@ func (c *Client) ReadCounters(ctx context.Context, keys, fields []string) ([]Cou
 	err := c.pipeline(ctx, c.client, func(pipe redis.Pipeliner) {
 		for i, key := range keys {
 			ttls[i] = pipe.PTTL(ctx, key)
-			if gets[i] = pipe.Get(ctx, key); fields[i] != "" {
+			gets[i] = pipe.Get(ctx, key)
+			if fields[i] != "" {
 				gets[i] = pipe.HGet(ctx, key, fields[i])
 			}
 		}
@@ -194,7 +195,8 @@ func (c *Client) ReadCounters(ctx context.Context, keys, fields []string) ([]Cou
 	out := make([]CounterValue, len(keys))
 	now := time.Now()
 	for i := range out {
-		if out[i].Value, out[i].Err = gets[i].Result(); errors.Is(out[i].Err, redis.Nil) {
+		out[i].Value, out[i].Err = gets[i].Result()
+		if errors.Is(out[i].Err, redis.Nil) {
 			out[i].Vanished, out[i].Err = true, nil
 		}
 		if ttl := ttls[i].Val(); ttl > 0 {

@@ -57,9 +57,15 @@ func ParseLocation(text, endpoint string) (Location, error) {
 // parseEndpoint parses the URL of a server. The setting names the source of the text.
 func parseEndpoint(setting, text string) (*url.URL, error) {
 	u, err := url.Parse(strings.TrimSuffix(text, "/"))
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.String() != u.Scheme+"://"+u.Host {
+	if err != nil || !isOrigin(u) {
 		return nil, fmt.Errorf("%s: want https://HOST[:PORT] or http://HOST[:PORT], without credentials or a path",
 			setting)
 	}
 	return u, nil
+}
+
+// isOrigin reports whether u consists only of an HTTP or HTTPS scheme, a host and an optional port.
+func isOrigin(u *url.URL) bool {
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	return isHTTP && u.Host != "" && u.String() == u.Scheme+"://"+u.Host
 }

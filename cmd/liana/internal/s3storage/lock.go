@@ -123,7 +123,8 @@ func (l *lock) check() error {
 	defer l.mu.Unlock()
 	// The wall clock is needed too, because the monotonic clock stops while the machine is suspended.
 	age := max(time.Since(l.renewed), time.Since(l.renewed.Round(0)))
-	if l.expired = l.expired || age >= l.lease/2; l.expired {
+	l.expired = l.expired || age >= l.lease/2
+	if l.expired {
 		return fmt.Errorf("lost the lock on %s because it could not be renewed for %v; run the command again",
 			l.storage.location, l.lease/2)
 	}

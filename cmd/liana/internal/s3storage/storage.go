@@ -93,7 +93,9 @@ func (s *storage) checkContents(ctx context.Context, mode backup.Mode) error {
 	err := s.listObjects(ctx, "", false, func(name string, _ minio.ObjectInfo) error {
 		found = found || name == backup.BlocksDir+"/" || name == backup.ChangesDir+"/"
 		// The empty name is the marker that web consoles create for a folder.
-		unrelated = unrelated || name != "" && !strings.HasPrefix(name, backup.LockName)
+		if name != "" && !strings.HasPrefix(name, backup.LockName) {
+			unrelated = true
+		}
 		return nil
 	})
 	switch {

@@ -131,7 +131,8 @@ func testExpiredLock(t *testing.T) {
 	must(t, err)
 	old := time.Now().Add(-time.Minute)
 	renewed.lock.renewed = old
-	if renewed.lock.renew(); !renewed.lock.renewed.After(old) {
+	renewed.lock.renew()
+	if !renewed.lock.renewed.After(old) {
 		t.Error("a valid lock was not renewed")
 	}
 	renewed.lock.renewed = time.Now().Add(-lockLease)
@@ -192,7 +193,8 @@ func TestLockIsRemovedAfterUploadTimeout(t *testing.T) {
 	s.client, err = minio.New(s.location.endpoint.Host,
 		&minio.Options{Creds: s.creds, Region: "us-east-1", MaxRetries: 1,
 			Transport: transportFunc(func(r *http.Request) (*http.Response, error) {
-				if methods = append(methods, r.Method); r.Method == http.MethodPut {
+				methods = append(methods, r.Method)
+				if r.Method == http.MethodPut {
 					return nil, context.DeadlineExceeded
 				}
 				return &http.Response{StatusCode: http.StatusNoContent, Body: io.NopCloser(strings.NewReader(""))}, nil

@@ -89,7 +89,8 @@ nextFilter:
 				terms = append(terms, operand+" = "+t.db.placeholder(len(extended)))
 			}
 		}
-		alternatives, args = append(alternatives, "("+strings.Join(terms, " AND ")+")"), extended
+		alternatives = append(alternatives, "("+strings.Join(terms, " AND ")+")")
+		args = extended
 	}
 	return strings.Join(alternatives, " OR "), args, nil
 }

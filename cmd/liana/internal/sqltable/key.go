@@ -58,7 +58,8 @@ func (t *Table) findKey(ctx context.Context) error {
 		}
 		for _, p := range keys[index] {
 			t.key = append(t.key, t.db.quote(p.name))
-			t.keyNames, t.keyTypes = append(t.keyNames, p.name), append(t.keyTypes, p.kind)
+			t.keyNames = append(t.keyNames, p.name)
+			t.keyTypes = append(t.keyTypes, p.kind)
 		}
 		return nil
 	}

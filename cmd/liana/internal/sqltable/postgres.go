@@ -91,8 +91,17 @@ var (
 )
 
 func (d postgresDialect) lookupArgument(sqlType, value string) (any, error) {
-	if sqlType == "UUID" && !uuidText.MatchString(value) || sqlType == "NUMERIC" && !numericText.MatchString(value) ||
-		sqlType != "BYTEA" && strings.ContainsRune(value, 0) {
+	valid := true
+	switch sqlType {
+	case "UUID":
+		valid = uuidText.MatchString(value)
+	case "NUMERIC":
+		valid = numericText.MatchString(value)
+	case "BYTEA":
+	default:
+		valid = !strings.ContainsRune(value, 0)
+	}
+	if !valid {
 		return nil, strconv.ErrSyntax
 	}
 	return d.argument(sqlType, []byte(value))

@@ -167,7 +167,8 @@ func (t *Table) findColumns(ctx context.Context, columns []Column) (err error) {
 		expression := t.names[i]
 		if column.IsTime {
 			var zoneless bool
-			if expression, zoneless = t.db.toMicros(t.names[i], t.types[i]); zoneless {
+			expression, zoneless = t.db.toMicros(t.names[i], t.types[i])
+			if zoneless {
 				t.Zoneless = append(t.Zoneless, column.Name)
 			}
 		}

@@ -196,7 +196,9 @@ func (m *Mistake) findJob(jobs []job) {
 		}
 		if m.matches(j) && j.start <= m.Until {
 			m.Earlier = m.Start
-			m.Start, m.End, m.clear = j.start, j.end, j.Clear
+			m.Start = j.start
+			m.End = j.end
+			m.clear = j.Clear
 			m.after = max(j.start-clockMargin, min(previousEnd, j.start-1))
 			m.until = min(j.end, unfinished-clockMargin) + clockMargin
 		} else {
@@ -216,7 +218,9 @@ func (m *Mistake) findDrop(events []archive.Event) {
 			m.Start, m.End = min(m.Start, e.Time), max(m.End, e.Time)
 		case e.Time <= m.Until && drops(e.Schema, m.Type):
 			m.Earlier = m.Start
-			m.Start, m.End, m.schema = e.Time, e.Time, e.Schema
+			m.Start = e.Time
+			m.End = e.Time
+			m.schema = e.Schema
 		}
 	}
 	m.after, m.until = m.Start-1, m.Start-1 // A drop deletes no single edges.

@@ -97,7 +97,8 @@ func newConverter(client lianav1.UploadsClient, edgeType string, res *lianav1.Be
 // edge properties.
 func (c *converter) resolve(ctx context.Context, batch []*lianav1.Mutation) error {
 	c.now = time.Now().Add(c.skew)
-	c.mutations, c.defs = slices.Grow(c.mutations[:0], len(batch))[:len(batch)], c.defs[:0]
+	c.mutations = slices.Grow(c.mutations[:0], len(batch))[:len(batch)]
+	c.defs = c.defs[:0]
 	for i, in := range batch {
 		at := slices.IndexFunc(c.to, func(e *endpoint) bool { return e.name == in.GetDstType() })
 		if at < 0 {
@@ -121,7 +122,8 @@ func (c *converter) resolve(ctx context.Context, batch []*lianav1.Mutation) erro
 // requests its integer from the server.
 func (e *endpoint) add(id string, target *uint64) (err error) {
 	if e.stringIDs {
-		e.pending, e.targets = append(e.pending, id), append(e.targets, target)
+		e.pending = append(e.pending, id)
+		e.targets = append(e.targets, target)
 		return nil
 	}
 	*target, err = cli.ParseDecimal(id)
