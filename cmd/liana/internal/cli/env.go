@@ -3,17 +3,10 @@
 package cli
 
 import (
-	"bufio"
 	"cmp"
-	"context"
-	"errors"
 	"fmt"
 	"io"
-	"os"
-	"strings"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
@@ -31,6 +24,8 @@ type Env struct {
 	// if the user did not set the flag. Streaming commands then use their own, longer defaults,
 	// because the server can take a long time to produce one message.
 	StallTimeout time.Duration
+	// Yes is the value of --yes, which confirms a destructive command in advance.
+	Yes bool
 }
 
 // UseBulkMode configures the connection for a long transfer. It raises the default timeout so that
@@ -81,36 +76,4 @@ type Console struct {
 // Logf prints one line. It redacts passwords and API keys, because the output may be logged.
 func (c Console) Logf(format string, args ...any) {
 	fmt.Fprintln(c.Stderr, auth.Redact(fmt.Sprintf(format, args...)))
-}
-
-// Confirm asks a question and returns an error unless the answer is yes. It returns nil without asking
-// unless the standard input and standard error are terminals, so that it never blocks a script.
-func (env *Env) Confirm(ctx context.Context, question string) error {
-	if !IsTerminal(env.Stdin) || !IsTerminal(env.Stderr) {
-		return nil
-	}
-	fmt.Fprintf(env.Stderr, "%s [y/N] ", question)
-	answers := make(chan string, 1)
-	go func() { // A read from a terminal cannot be canceled. After Ctrl-C, it ends with the process.
-		line, _ := bufio.NewReader(env.Stdin).ReadString('\n')
-		answers <- strings.ToLower(strings.TrimSpace(line))
-	}()
-	select {
-	case answer := <-answers:
-		if answer == "y" || answer == "yes" {
-			return nil
-		}
-	case <-ctx.Done():
-	}
-	return errors.New("not confirmed, so nothing was changed")
-}
-
-// IsTerminal reports whether stream is a terminal.
-func IsTerminal(stream any) bool {
-	f, ok := stream.(*os.File)
-	if !ok {
-		return false
-	}
-	_, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
-	return err == nil
 }

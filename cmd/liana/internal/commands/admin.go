@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -41,8 +42,9 @@ func newSchemaPutCommand(env *cli.Env) *cobra.Command {
 		Long: `Apply a schema to the cluster and print what has changed. Start from the output of
 "liana schema get". If FILE is "-", the schema is read from standard input.
 
-Types and metrics that FILE omits are dropped, which needs --yes if they may have data.
-To rename one and keep its data, change its name and add "renamed_from: OLD_NAME".
+Types and metrics that FILE omits are dropped. If they may have data, the command asks for
+confirmation, so a script must add --yes. To rename one and keep its data, change its name and add
+"renamed_from: OLD_NAME".
 
 After a rename or a drop, a sink automatically publishes all data again. With "sink.start: now",
 it publishes a GAP event instead.`,
@@ -57,6 +59,12 @@ it publishes a GAP event instead.`,
 				return err
 			}
 			req.Yaml = string(text)
+			req.Confirm = env.Yes
+			if env.Asks() && !req.DryRun {
+				if err := confirmSchemaChange(cmd.Context(), env, req); err != nil {
+					return err
+				}
+			}
 			resp, err := env.Admin().PutSchema(cmd.Context(), req)
 			if err != nil {
 				return err
@@ -65,10 +73,31 @@ it publishes a GAP event instead.`,
 		},
 	}
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "print the changes without applying them")
-	cmd.Flags().BoolVar(&req.Confirm, "yes", false,
-		"confirm that the data of dropped types and metrics will be deleted")
+	addYesFlag(cmd, env)
 	cmd.Flags().Uint64Var(&req.IfVersion, "if-version", 0, "fail unless the current schema has this version")
 	return cmd
+}
+
+// confirmSchemaChange asks the user if req may delete data, and records the consent in req.
+func confirmSchemaChange(ctx context.Context, env *cli.Env, req *lianav1.PutSchemaRequest) error {
+	dryRun := &lianav1.PutSchemaRequest{Yaml: req.Yaml, IfVersion: req.IfVersion, DryRun: true}
+	plan, err := env.Admin().PutSchema(ctx, dryRun)
+	if err != nil {
+		return err
+	}
+	if plan.GetConfirmationReason() == "" {
+		return nil
+	}
+	for _, line := range plan.GetChanges() {
+		env.Logf("%s", line)
+	}
+	env.Logf("warning: %s", plan.GetConfirmationReason())
+	if err := env.Confirm(ctx, "apply this schema to the cluster at "+env.Conn.Addr); err != nil {
+		return err
+	}
+	req.Confirm = true
+	req.IfVersion = plan.GetVersion() // The answer does not cover a type that someone has added since.
+	return nil
 }
 
 func printSchemaChange(w io.Writer, resp *lianav1.PutSchemaResponse, dryRun bool) {

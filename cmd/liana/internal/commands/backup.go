@@ -365,6 +365,13 @@ If LOCATION has backups of several clusters, the newest N of each cluster are ke
 			if keep < 1 {
 				return cli.Usagef("--keep: want 1 or more, got %d", keep)
 			}
+			action := fmt.Sprintf("delete all but the newest %s of each cluster", cli.Plural(keep, "backup"))
+			for _, id := range removeClusters {
+				action += ", and all backups of cluster " + id
+			}
+			if err := env.Confirm(cmd.Context(), action); err != nil {
+				return err
+			}
 			repo, err := openRepository(cmd, env, args[0], backup.ReadWrite)
 			if err != nil {
 				return err
@@ -387,5 +394,6 @@ If LOCATION has backups of several clusters, the newest N of each cluster are ke
 	cmd.Flags().StringSliceVar(&removeClusters, "remove-cluster", nil,
 		"delete all backups of the cluster with this `ID`, as shown by \"liana backup list\"")
 	_ = cmd.MarkFlagRequired("keep")
+	addYesFlag(cmd, env)
 	return withLocation(cmd)
 }

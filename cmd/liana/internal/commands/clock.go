@@ -25,7 +25,6 @@ const resetClockLimits = `Setting the time back cannot repair these:
   - The change log gets a gap. Resume the sink, and take a new backup in a new location.`
 
 func newResetClockCommand(env *cli.Env) *cobra.Command {
-	var yes bool
 	cmd := &cobra.Command{
 		Use:     "reset-clock",
 		Short:   "Set the cluster time to the nodes' clocks after they were wrong",
@@ -33,12 +32,10 @@ func newResetClockCommand(env *cli.Env) *cobra.Command {
 		Example: `  liana cluster reset-clock`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if !yes {
-				question := fmt.Sprintf("Set the time of the cluster at %s to about %s?",
-					env.Conn.Addr, time.Now().UTC().Format(time.RFC3339))
-				if err := env.Confirm(cmd.Context(), question); err != nil {
-					return err
-				}
+			action := fmt.Sprintf("set the time of the cluster at %s to about %s",
+				env.Conn.Addr, time.Now().UTC().Format(time.RFC3339))
+			if err := env.Confirm(cmd.Context(), action); err != nil {
+				return err
 			}
 			req := &lianav1.ResetClockRequest{CallerTime: time.Now().UnixMicro()}
 			resp, err := env.Cluster().ResetClock(cmd.Context(), req)
@@ -53,7 +50,7 @@ func newResetClockCommand(env *cli.Env) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation on a terminal")
+	addYesFlag(cmd, env)
 	return cmd
 }
 

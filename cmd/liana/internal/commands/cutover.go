@@ -155,21 +155,21 @@ func printCutovers(w io.Writer, cutovers []*lianav1.Cutover) {
 
 func newCutoverRevertCommand(env *cli.Env) *cobra.Command {
 	req := &lianav1.SetCutoverRequest{Step: lianav1.CutoverStep_CUTOVER_REVERT}
-	var yes bool
 	cmd := &cobra.Command{
 		Use:   "revert TYPE",
 		Short: "Let the old database change the edges of a type again",
 		Long: `Accept followers, repairs and database imports of an edge type again.
 
 They delete the edges that the old database lacks, including those that the application has written
-since the cutover. First bring that database up to date, and check it with "liana verify --full".`,
+since the cutover. First bring that database up to date, and check it with "liana verify --full".
+The command asks for confirmation, so a script must add --yes.`,
 		Example: "  liana cutover revert like --to note --yes",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			req.Type = args[0]
-			if !yes {
-				return cli.Usagef("followers and repairs could then delete the %s edges that the old database "+
-					"lacks; add --yes to confirm", req.Type)
+			action := fmt.Sprintf("let followers and repairs delete the %s edges that the old database lacks", req.Type)
+			if err := env.RequireConfirmation(cmd.Context(), action); err != nil {
+				return err
 			}
 			return printCall(cmd.Context(), env, env.Admin().SetCutover, req,
 				func(w io.Writer, _ *lianav1.SetCutoverResponse) {
@@ -178,6 +178,6 @@ since the cutover. First bring that database up to date, and check it with "lian
 		},
 	}
 	cmd.Flags().StringSliceVar(&req.DstTypes, "to", nil, "destination types, such as note,comment (default: all)")
-	cmd.Flags().BoolVar(&yes, "yes", false, "confirm that the old database is current")
+	addYesFlag(cmd, env)
 	return cmd
 }

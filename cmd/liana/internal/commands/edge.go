@@ -155,7 +155,9 @@ func newEdgeClearCommand(env *cli.Env) *cobra.Command {
 ones. The vertex still accepts new edges. "liana vertex status" prints the progress.
 
 A vertex runs one job at a time. While another of its lists is being cleared, or while it is being
-deleted, hidden or unhidden, the command fails. Use --wait to clear several lists in a row.`,
+deleted, hidden or unhidden, the command fails. Use --wait to clear several lists in a row.
+
+On a terminal, the command asks for confirmation unless you add --yes.`,
 		Example: `  liana edge clear user:90 like --wait
   liana edge clear user:42 follow --in
   liana edge clear user:42 viewed --until -30d`,
@@ -170,6 +172,10 @@ deleted, hidden or unhidden, the command fails. Use --wait to clear several list
 			return runVertexCall(cmd.Context(), env, args[0], args[1], wait, "cleared",
 				func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
 					req.Vertex = v
+					action := fmt.Sprintf("delete %s in the cluster at %s", describeClear(req), env.Conn.Addr)
+					if err := env.Confirm(ctx, action); err != nil {
+						return nil, err
+					}
 					return g.ClearEdges(ctx, req)
 				})
 		},
@@ -177,7 +183,20 @@ deleted, hidden or unhidden, the command fails. Use --wait to clear several list
 	addDirectionFlag(cmd, &in)
 	cmd.Flags().StringVar(&until, "until", "", "delete only edges with a timestamp before this time (default: now)")
 	cmd.Flags().BoolVar(&wait, "wait", false, jobWaitHelp)
+	addYesFlag(cmd, env)
 	return cmd
+}
+
+// describeClear names the edges that req deletes, such as "all incoming follow edges of user:42".
+func describeClear(req *lianav1.ClearEdgesRequest) string {
+	edges := req.Type + " edges of " + cli.FormatVertex(req.Vertex)
+	if req.Direction == lianav1.Direction_IN {
+		edges = "incoming " + edges
+	}
+	if req.Before != 0 {
+		return "the " + edges + " from before " + cli.FormatTime(req.Before)
+	}
+	return "all " + edges
 }
 
 // parseVertices parses each element of args. name identifies the arguments in error messages.

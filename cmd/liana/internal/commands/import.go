@@ -25,6 +25,7 @@ func configureImport(
 	var f migrate.ImportOptions
 	var ack ackFlag
 	ack.register(cmd)
+	addYesFlag(cmd, env)
 	addBatchFlags(&f.BatchOptions, cmd)
 	flags := cmd.Flags()
 	flags.StringVar(&f.Policy, "policy", "stop",
@@ -68,6 +69,12 @@ func configureImport(
 		defer src.Close()
 		if *dryRun {
 			return previewImport(cmd.Context(), env, src, f)
+		}
+		if f.Overwrites(src) {
+			action := fmt.Sprintf("overwrite data in the cluster at %s with the imported values", env.Conn.Addr)
+			if err := env.Confirm(cmd.Context(), action); err != nil {
+				return err
+			}
 		}
 		return runImport(cmd.Context(), env, src, f)
 	}

@@ -67,7 +67,7 @@ func newImportStatusCommand(env *cli.Env) *cobra.Command {
 }
 
 func newImportAbortCommand(env *cli.Env) *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "abort",
 		Short: "Abort the running or interrupted bulk load",
 		Long: `Abort a bulk load that has not been committed. The uploaded edges are deleted, and the edge type
@@ -81,6 +81,10 @@ accepts writes again. Online imports are not affected.`,
 				return err
 			}
 			if s.Active {
+				action := fmt.Sprintf("abort the bulk load and delete the %s edges that it has uploaded", s.Type)
+				if err := env.Confirm(cmd.Context(), action); err != nil {
+					return err
+				}
 				id := &lianav1.UploadId{Kind: lianav1.UploadKind_UPLOAD_BULK_LOAD, Id: s.id}
 				if err := (upload.Upload{Client: env.Uploads(), ID: id}).Abort(cmd.Context()); err != nil {
 					return err
@@ -90,4 +94,6 @@ accepts writes again. Online imports are not affected.`,
 			return env.Out.Value(s, s.print)
 		},
 	}
+	addYesFlag(cmd, env)
+	return cmd
 }

@@ -45,15 +45,16 @@ does not contain. A type of the same name that was created separately does not c
 The restore is rejected if a node with a replica does not have enough free disk space, or does
 not respond. The error says how much space each node needs.
 
-The current data is lost unless you have backed it up. Use --yes to confirm. If the cluster has data
-and is not the one that was backed up, --overwrite-other-cluster is required too.`
+The current data is lost unless you have backed it up. The command asks for confirmation, so a
+script must add --yes. If the cluster has data and is not the one that was backed up,
+--overwrite-other-cluster is required too.`
 
 // latestTime is the value of --to-time that selects the end of a backup's recoverable range.
 const latestTime = "latest"
 
 type restoreFlags struct {
-	tempDir, toTime                     string
-	yes, overwriteOther, skipSpaceCheck bool
+	tempDir, toTime                string
+	overwriteOther, skipSpaceCheck bool
 }
 
 func newRestoreCommand(env *cli.Env) *cobra.Command {
@@ -72,7 +73,7 @@ func newRestoreCommand(env *cli.Env) *cobra.Command {
 	addTempDirFlag(cmd, &f.tempDir)
 	cmd.Flags().StringVar(&f.toTime, "to-time", "",
 		"restore the state as of this `TIME`, such as 2026-12-17T09:30:00Z, -15m or latest")
-	cmd.Flags().BoolVar(&f.yes, "yes", false, "confirm that the cluster's current data will be replaced")
+	addYesFlag(cmd, env)
 	cmd.Flags().BoolVar(&f.overwriteOther, "overwrite-other-cluster", false,
 		"allow replacing the data of another cluster than the one that was backed up")
 	cmd.Flags().BoolVar(&f.skipSpaceCheck, "skip-space-check", false,
@@ -81,9 +82,9 @@ func newRestoreCommand(env *cli.Env) *cobra.Command {
 }
 
 func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) error {
-	if !f.yes {
-		return cli.Usagef("a restore replaces all edges and counters in the cluster at %s; add --yes to confirm",
-			env.Conn.Addr)
+	action := "replace all edges and counters in the cluster at " + env.Conn.Addr
+	if err := env.RequireConfirmation(cmd.Context(), action); err != nil {
+		return err
 	}
 	env.UseBulkMode()
 	ctx := cmd.Context()

@@ -82,6 +82,9 @@ quote IDs that contain unprintable characters. Times can have these formats:
   Unix time           1378036800s, 1378036800000ms, 1378036800000000 (microseconds)
   Relative            now, -1h, -30d, +1d
 
+On a terminal, a command that destroys more than one edge or counter asks first, unless you add
+--yes. A script needs --yes only for restore, undo, cutover revert and a schema that drops data.
+
 Exit codes: 0 success, 1 failure, 2 invalid usage, 3 an import skipped rows.
 The check, verify and status commands list their own exit codes.`,
 		Example: `  liana demo
@@ -121,17 +124,30 @@ The check, verify and status commands list their own exit codes.`,
 	flags.StringVar(&env.Conn.KeyFile, "key-file", "",
 		"file that contains the API key (default: the key in $LIANA_KEY, or the file in $LIANA_KEY_FILE)")
 	flags.StringVarP(&format, "output-format", "o", "table", "output format: table or json")
-	root.AddCommand(
-		newEdgeCommand(env), newVertexCommand(env), newCounterCommand(env), newRankingCommand(env),
-		newWatchCommand(env),
-		newTraverseCommand(env), newIntersectCommand(env), newDifferenceCommand(env), newUnionCommand(env),
-		newImportCommand(env), newVerifyCommand(env), newExportCommand(env), newBackupCommand(env),
-		newCutoverCommand(env), newRestoreCommand(env), newUndoCommand(env),
-		newStatusCommand(env), newTopCommand(env), newCheckCommand(env, cfg.checkOffline), newClusterCommand(env),
-		newCacheCommand(env), newDebugCommand(env),
-		newSinkCommand(env), newSchemaCommand(env), newAuthCommand(env), newDemoCommand(env), newVersionCommand(env),
-	)
+	addCommands(root, env, cfg)
 	return root
+}
+
+// addCommands adds the top-level commands, grouped by task for the help.
+func addCommands(root *cobra.Command, env *cli.Env, cfg Config) {
+	add := func(task string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: task, Title: task + ":"})
+		for _, cmd := range commands {
+			cmd.GroupID = task
+			root.AddCommand(cmd)
+		}
+	}
+	add("Set up", newDemoCommand(env), newSchemaCommand(env), newAuthCommand(env))
+	add("Read and write data", newEdgeCommand(env), newVertexCommand(env), newCounterCommand(env),
+		newRankingCommand(env), newWatchCommand(env))
+	add("Query several lists", newTraverseCommand(env), newIntersectCommand(env), newDifferenceCommand(env),
+		newUnionCommand(env))
+	add("Migrate data", newImportCommand(env), newVerifyCommand(env), newCutoverCommand(env), newExportCommand(env))
+	add("Back up and recover", newBackupCommand(env), newRestoreCommand(env), newUndoCommand(env))
+	add("Operate the cluster", newClusterCommand(env), newCacheCommand(env), newSinkCommand(env))
+	add("Monitor and troubleshoot", newStatusCommand(env), newTopCommand(env), newCheckCommand(env, cfg.checkOffline),
+		newDebugCommand(env))
+	root.AddCommand(newVersionCommand(env))
 }
 
 func checkRootFlags(env *cli.Env, format string) error {

@@ -2,7 +2,6 @@ package commands
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -50,7 +49,7 @@ func newUndoCommand(env *cli.Env) *cobra.Command {
 type undoFlags struct {
 	undo.Options
 	after, through, tempDir string
-	in, yes, dryRun         bool
+	in, dryRun              bool
 }
 
 func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Command {
@@ -67,7 +66,7 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 	if kind == undo.ClearedList {
 		flags.BoolVar(&f.in, "in", false, "the incoming edges were cleared")
 	}
-	flags.BoolVar(&f.yes, "yes", false, "recover the data without a preview")
+	addYesFlag(cmd, env)
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show the preview and change nothing")
 	cmd.MarkFlagsMutuallyExclusive("yes", "dry-run")
 	flags.BoolVar(&f.IgnoreOtherJobs, "ignore-other-jobs", false,
@@ -147,8 +146,14 @@ func (f *undoFlags) run(ctx context.Context, env *cli.Env, repo *backup.Reposito
 		return err
 	}
 	info := undoInfo{Mistake: target.String(), Start: cli.FormatTime(m.Start), End: cli.FormatTime(m.End)}
-	if !f.yes {
-		if err := f.preview(ctx, env, u, info); err != nil || f.dryRun {
+	if !env.Yes {
+		if err := f.preview(ctx, env, u, info); err != nil {
+			return err
+		}
+		if f.dryRun {
+			return nil
+		}
+		if err := env.RequireConfirmation(ctx, "recover this data"); err != nil {
 			return err
 		}
 	}
@@ -162,19 +167,13 @@ func (f *undoFlags) run(ctx context.Context, env *cli.Env, repo *backup.Reposito
 	return err
 }
 
-// preview prints the preview. Except in a dry run, it then fails unless the user confirms it.
+// preview prints what the undo would recover.
 func (f *undoFlags) preview(ctx context.Context, env *cli.Env, u *undo.Undo, info undoInfo) (err error) {
 	info.Preview = true
 	if info.Summary, err = u.Preview(ctx); err != nil {
 		return err
 	}
-	if err := env.Out.Value(info, info.print); err != nil || f.dryRun {
-		return err
-	}
-	if !cli.IsTerminal(env.Stdin) || !cli.IsTerminal(env.Stderr) {
-		return errors.New("nothing was changed; add --yes to recover this data")
-	}
-	return env.Confirm(ctx, "Recover this data?")
+	return env.Out.Value(info, info.print)
 }
 
 // undoInfo is the output of an undo or of its preview.

@@ -311,10 +311,10 @@ func TestUndoKeepsConcurrentWrites(t *testing.T) {
 	conn := s.dial()
 	env := &cli.Env{
 		Console: cli.Console{Stderr: &log}, Out: cli.Printer{W: &out},
-		Conn: cli.Conn{Addr: s.addr, Timeout: time.Minute},
+		Conn: cli.Conn{Addr: s.addr, Timeout: time.Minute}, Yes: true,
 	}
 	defer env.Conn.Close()
-	flags := undoFlags{yes: true, tempDir: t.TempDir(), Options: undo.Options{
+	flags := undoFlags{tempDir: t.TempDir(), Options: undo.Options{
 		Admin: env.Admin(), Changes: env.Changes(), Console: env.Console,
 		Graph: &racingGraph{lianav1.NewGraphClient(conn), func() {
 			for _, user := range []int{1, 2, likes - 1, likes - 2} {
@@ -352,7 +352,7 @@ func TestUndoReportsBadInput(t *testing.T) {
 	run := func(kind, args string) result {
 		return liana(strings.Fields(fmt.Sprintf("--addr %s undo %s %s %s", s.addr, kind, location, args))...)
 	}
-	run("vertex", "note:7").expect(t, exitFailed, "add --yes")
+	run("vertex", "note:7").expect(t, exitUsage, "add --yes")
 	run("vertex", "note:7 --yes --through +1h").expect(t, exitUsage, "--through")
 	run("vertex", "note:7 --yes --through -1h").expect(t, exitFailed, "found no deletion of note:7")
 	run("vertex", "note:8 --yes").expect(t, exitFailed, "found no deletion of note:8")

@@ -12,7 +12,8 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 )
 
-func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command) {
+func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command, env *cli.Env) {
+	addYesFlag(cmd, env)
 	flags := cmd.Flags()
 	flags.BoolVar(&f.Full, "full", false, "compare every edge in the source and in Liana instead of a sample")
 	flags.BoolVar(&f.Repair, "repair", false, "change Liana's edges to match the source")
@@ -107,7 +108,7 @@ func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
 			return runVerify(cmd.Context(), env, table, flags.VerifyOptions)
 		},
 	}
-	addVerifyFlags(&flags.VerifyOptions, cmd)
+	addVerifyFlags(&flags.VerifyOptions, cmd, env)
 	addCounterTableFlags(&flags.TableOptions, cmd)
 	addAssumePrimaryFlag(&flags.TableOptions, cmd)
 	return cmd
@@ -150,12 +151,20 @@ func newVerifyRedisCommand(env *cli.Env) *cobra.Command {
 			return runVerify(cmd.Context(), env, keys, flags.VerifyOptions)
 		},
 	}
-	addVerifyFlags(&flags.VerifyOptions, cmd)
+	addVerifyFlags(&flags.VerifyOptions, cmd, env)
 	addRedisFlags(&flags.RedisOptions, cmd)
 	return cmd
 }
 
 func runVerify(ctx context.Context, env *cli.Env, source migrate.LiveSource, opts migrate.VerifyOptions) error {
+	// Ask before the comparison, because its results would become stale while the user decides.
+	if opts.Repair && !opts.DryRun {
+		action := fmt.Sprintf("delete or overwrite the edges in the cluster at %s that differ from the source",
+			env.Conn.Addr)
+		if err := env.Confirm(ctx, action); err != nil {
+			return &cli.ExitError{Code: exitNotChecked, Err: err}
+		}
+	}
 	report, err := migrate.Verify(ctx, source, migrationTarget(env), opts, env.Console)
 	if err != nil {
 		return &cli.ExitError{Code: exitNotChecked, Err: err}

@@ -45,18 +45,16 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 			return runVertexCall(cmd.Context(), env, args[0], "", false, "active", getVertexJob)
 		},
 	}
-	var yes bool
 	deleteCmd := startJob("delete", "Delete all edges and counters of a vertex", vertexDeleteHelp,
 		func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
-			if !yes {
-				if err := env.Confirm(ctx, fmt.Sprintf("Delete all edges and counters of %s in the cluster at %s?",
-					cli.FormatVertex(v), env.Conn.Addr)); err != nil {
-					return nil, err
-				}
+			action := fmt.Sprintf("delete all edges and counters of %s in the cluster at %s",
+				cli.FormatVertex(v), env.Conn.Addr)
+			if err := env.Confirm(ctx, action); err != nil {
+				return nil, err
 			}
 			return g.DeleteVertex(ctx, &lianav1.DeleteVertexRequest{Vertex: v})
 		})
-	deleteCmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation on a terminal")
+	addYesFlag(deleteCmd, env)
 	return newGroup("vertex", "Read, delete, hide and unhide vertices",
 		newVertexGetCommand(env), deleteCmd,
 		startJob("hide", "Hide a vertex's edges from all lists and counts",

@@ -105,6 +105,7 @@ func (s *counterFile) info() sourceInfo {
 	if !s.Seekable() { // Only the first of several rows of a counter would be added.
 		info.addConflict = "standard input cannot be checked for duplicate counters; save it to a file first"
 	}
+	info.hasCounters = true
 	info.readCounters = func(_ context.Context, rows []*load.CounterRow) error {
 		now := time.Now().UnixMicro()
 		for _, row := range rows {

@@ -63,6 +63,15 @@ func (o *ImportOptions) Validate() error {
 	return o.BatchOptions.Validate()
 }
 
+// Overwrites reports whether the options make an import of source replace stored counters or edges.
+func (o *ImportOptions) Overwrites(source Source) bool {
+	info := source.info()
+	setsCounters := info.hasCounters && o.Add == ""
+	hasEdges := len(info.mappings) > 0 || info.byType
+	replacesEdges := hasEdges && o.Duplicates == "last"
+	return setsCounters || replacesEdges
+}
+
 func checkPolicy(policy string) error {
 	if policy != "stop" && policy != "skip" {
 		return cli.Usagef("--policy: want stop or skip, got %q", policy)
@@ -113,6 +122,8 @@ type sourceInfo struct {
 	mappings   []*Mapping
 	// byType is true if each row names its edge type. mappings is then empty.
 	byType bool
+	// hasCounters is true if the source has rows that are counters.
+	hasCounters bool
 	// countersExpire is true if the source's counters can have expiry times.
 	countersExpire bool
 	// mustImportRows makes it an error if every row is rejected.

@@ -139,8 +139,9 @@ func (s *redisSource) info() sourceInfo {
 			opts.Expiring, opts.ChunkSize,
 		},
 		defaultTime: opts.defaultTime, readCounters: s.readCounters, bind: opts.bind, countersExpire: true,
-		duplicates: []string{"first", "last"},
-		unitAdvice: scoreUnitAdvice,
+		duplicates:  []string{"first", "last"},
+		unitAdvice:  scoreUnitAdvice,
+		hasCounters: opts.HasCounters(),
 	}
 	for i, key := range opts.keys {
 		info.parts = append(info.parts, s.part(i, ""))

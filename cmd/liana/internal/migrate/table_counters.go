@@ -97,6 +97,7 @@ func (s *counterTable) info() sourceInfo {
 	info.doubts = nil
 	info.duplicates = nil
 	info.metrics = s.opts.metrics
+	info.hasCounters = true
 	info.readCounters = s.readCounters
 	info.resolveDuplicates = s.findRepeatedID
 	info.bind = func(schema *graph.Schema) { s.stringIDs = cli.HasStringIDs(schema, s.opts.VertexType) }
