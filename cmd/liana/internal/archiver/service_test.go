@@ -245,7 +245,7 @@ func (w *world) checkRange(r *lianav1.RecordBackupRequest) {
 }
 
 func (w *world) backups(cluster string) []*backup.Manifest {
-	backups, err := loadBackups(w.t.Context(), w.repo, cluster)
+	backups, err := LoadBackups(w.t.Context(), w.repo, cluster, nil)
 	w.must(err)
 	return backups
 }

@@ -53,7 +53,7 @@ func isDamage(err error) bool {
 func (s *Service) takeSurvey(ctx context.Context) (v survey, err error) {
 	repo, last := s.cfg.Repo, s.round.last
 	v.epoch = s.round.epoch
-	v.backups, err = loadBackups(ctx, repo, last.ClusterID)
+	v.backups, err = LoadBackups(ctx, repo, last.ClusterID, nil)
 	if err != nil {
 		return v, err
 	}
@@ -89,8 +89,11 @@ func (s *Service) takeSurvey(ctx context.Context) (v survey, err error) {
 	return v, nil
 }
 
-// loadBackups returns the readable backups of a cluster, sorted by name.
-func loadBackups(ctx context.Context, repo *backup.Repository, cluster string) ([]*backup.Manifest, error) {
+// LoadBackups returns the readable backups of a cluster, oldest first. It calls onUnreadable, if non-nil, for each
+// backup that is damaged or has an unknown format.
+func LoadBackups(
+	ctx context.Context, repo *backup.Repository, cluster string, onUnreadable func(name string, err error),
+) ([]*backup.Manifest, error) {
 	names, err := repo.Names(ctx)
 	if err != nil {
 		return nil, err
@@ -100,6 +103,9 @@ func loadBackups(ctx context.Context, repo *backup.Repository, cluster string) (
 		m, err := repo.Load(ctx, name)
 		switch {
 		case isDamage(err), errors.Is(err, backup.ErrFormat):
+			if onUnreadable != nil {
+				onUnreadable(name, err)
+			}
 		case err != nil:
 			return nil, err
 		case m.ClusterID == cluster:

@@ -218,7 +218,7 @@ func (s *Service) prune(oldest *backup.Manifest) task {
 	return task{pruneTask, func(ctx context.Context, _ map[string]bool) error {
 		return s.cfg.withLock(func(repo *backup.Repository) error {
 			// Another command may have added a backup since the survey.
-			backups, err := loadBackups(ctx, repo, oldest.ClusterID)
+			backups, err := LoadBackups(ctx, repo, oldest.ClusterID, nil)
 			if err != nil {
 				return err
 			}

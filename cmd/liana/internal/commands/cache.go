@@ -40,7 +40,11 @@ func newCacheHotCommand(env *cli.Env) *cobra.Command {
 }
 
 func printHotKeys(w io.Writer, resp *lianav1.ListHotKeysResponse) {
-	fmt.Fprintln(w, "READS\tVERTEX\tENTRY")
+	if len(resp.GetKeys()) == 0 {
+		fmt.Fprintln(w, "no cache entry is read frequently")
+	} else {
+		fmt.Fprintln(w, "READS\tVERTEX\tENTRY")
+	}
 	for _, k := range resp.GetKeys() {
 		fmt.Fprintf(w, "%d\t%s\t%s\n", k.GetReads(), cli.FormatVertex(k.GetVertex()), formatHotKey(k))
 	}

@@ -134,7 +134,7 @@ func (t topSnapshot) print(w io.Writer) {
 	printUnreachable(w, t.Activity.Msg.GetUnreachableNodes())
 	t.printMethods(w)
 	t.printCallers(w)
-	fmt.Fprintln(w, "\nHOT VERTEX\tREADS\tWRITES")
+	startTable(w, "HOT VERTEX\tREADS\tWRITES", len(t.HotVertices), "no vertex was hot in the last two minutes")
 	for _, v := range t.HotVertices {
 		fmt.Fprintf(w, "%s\t%d\t%d\n", v.Name, v.Reads, v.Writes)
 	}
@@ -142,12 +142,35 @@ func (t topSnapshot) print(w io.Writer) {
 		fmt.Fprintln(w)
 		printHotKeys(w, t.Hot.Msg)
 	}
-	fmt.Fprintln(w, "\nLENGTH\tVERTEX\tEDGES")
+	startTable(w, "LENGTH\tVERTEX\tEDGES", len(t.Longest.Msg.GetLists()),
+		"no long edge list was read or written since the nodes started")
 	for _, l := range t.Longest.Msg.GetLists() {
 		fmt.Fprintf(w, "%d\t%s\t%s\n", l.GetCount(), cli.FormatVertex(l.GetVertex()),
 			formatStoredList(l.GetType(), l.GetDirection(), l.GetNeighborType()))
 	}
-	t.printJobs(w)
+	jobs := t.Jobs.Msg
+	if len(jobs.GetVertices()) > 0 || len(jobs.GetBackfills()) > 0 || jobs.GetDrop() != nil {
+		fmt.Fprintln(w)
+		printJobs(w, jobs)
+	}
+}
+
+// startTable prints a blank line and then the header, or the explanation if the table has no rows.
+func startTable(w io.Writer, header string, rows int, explanation string) {
+	fmt.Fprintln(w)
+	if rows == 0 {
+		fmt.Fprintln(w, explanation)
+		return
+	}
+	fmt.Fprintln(w, header)
+}
+
+// busiest returns up to topRows names with the highest rates, highest first.
+func busiest[A interface{ GetRate() float64 }](activity map[string]A) []string {
+	names := slices.SortedFunc(maps.Keys(activity), func(a, b string) int {
+		return cmp.Or(cmp.Compare(activity[b].GetRate(), activity[a].GetRate()), cmp.Compare(a, b))
+	})
+	return names[:min(len(names), topRows)]
 }
 
 // printMethods prints the most frequently called methods across all nodes.
@@ -160,17 +183,15 @@ func (t topSnapshot) printMethods(w io.Writer) {
 				sum = &lianav1.CallActivity{}
 				all[m.GetMethod()] = sum
 			}
-			sum.Rate = sum.GetRate() + m.GetCalls().GetRate()
-			sum.Failures = sum.GetFailures() + m.GetCalls().GetFailures()
+			sum.Rate += m.GetCalls().GetRate()
+			sum.Failures += m.GetCalls().GetFailures()
 			sum.P50 = max(sum.GetP50(), m.GetCalls().GetP50())
 			sum.P99 = max(sum.GetP99(), m.GetCalls().GetP99())
 		}
 	}
-	names := slices.SortedFunc(maps.Keys(all), func(a, b string) int {
-		return cmp.Or(cmp.Compare(all[b].GetRate(), all[a].GetRate()), cmp.Compare(a, b))
-	})
-	fmt.Fprintln(w, "\nMETHOD\tCALLS/S\tFAILED/S\tMEDIAN\tP99")
-	for _, name := range names[:min(len(names), topRows)] {
+	startTable(w, "METHOD\tCALLS/S\tFAILED/S\tMEDIAN\tP99", len(all),
+		"no calls were recorded in the last minute; new calls appear within 10 seconds")
+	for _, name := range busiest(all) {
 		m := all[name]
 		fmt.Fprintf(w, "%s\t%.1f\t%.1f\t%s\t%s\n",
 			strings.TrimPrefix(name, "liana.v1."), m.GetRate(), m.GetFailures(), formatLatency(m.GetP50()),
@@ -180,41 +201,24 @@ func (t topSnapshot) printMethods(w io.Writer) {
 
 // printCallers prints the API keys with the most requests across all nodes.
 func (t topSnapshot) printCallers(w io.Writer) {
-	rate, limited := map[string]float64{}, map[string]float64{}
+	all := map[string]*lianav1.CallerActivity{}
 	for _, n := range t.Activity.Msg.GetNodes() {
 		for _, c := range n.GetCallers() {
-			rate[c.GetCaller()] += c.GetRate()
-			limited[c.GetCaller()] += c.GetRateLimited()
+			sum := all[c.GetCaller()]
+			if sum == nil {
+				sum = &lianav1.CallerActivity{}
+				all[c.GetCaller()] = sum
+			}
+			sum.Rate += c.GetRate()
+			sum.RateLimited += c.GetRateLimited()
 		}
 	}
-	names := slices.SortedFunc(maps.Keys(rate), func(a, b string) int {
-		return cmp.Or(cmp.Compare(rate[b], rate[a]), cmp.Compare(a, b))
-	})
-	fmt.Fprintln(w, "\nAPI KEY\tREQUESTS/S\tRATE LIMITED/S")
-	for _, name := range names[:min(len(names), topRows)] {
-		fmt.Fprintf(w, "%s\t%.1f\t%.1f\n", cli.Escape(name), rate[name], limited[name])
-	}
-}
-
-func (t topSnapshot) printJobs(w io.Writer) {
-	if len(t.Jobs.Msg.GetVertices())+len(t.Jobs.Msg.GetBackfills()) == 0 && t.Jobs.Msg.GetDrop() == nil {
+	if len(all) == 0 {
 		return
 	}
-	fmt.Fprintln(w, "\nJOB\tTARGET\tDONE\tAPI KEY")
-	for _, j := range t.Jobs.Msg.GetVertices() {
-		activity := strings.ToLower(strings.TrimPrefix(j.GetState().String(), "VERTEX_"))
-		if j.GetClearing() {
-			activity = "clearing"
-		}
-		fmt.Fprintf(w, "%s\t%s\t%d of %s\t%s\n",
-			activity, cli.FormatVertex(j.GetVertex()), j.GetDone(), cli.Plural(j.GetTotal(), "edge"),
-			cli.Escape(j.GetCaller()))
-	}
-	for _, name := range t.Jobs.Msg.GetDrop().GetDropped() {
-		fmt.Fprintf(w, "dropping\t%s\t%.0f%%\n", name, 100*t.Jobs.Msg.GetDrop().GetDone())
-	}
-	for _, b := range t.Jobs.Msg.GetBackfills() {
-		fmt.Fprintf(w, "backfilling\t%s %s\t%.0f%%\n", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())
+	fmt.Fprintln(w, "\nAPI KEY\tREQUESTS/S\tRATE LIMITED/S")
+	for _, name := range busiest(all) {
+		fmt.Fprintf(w, "%s\t%.1f\t%.1f\n", cli.Escape(name), all[name].Rate, all[name].RateLimited)
 	}
 }
 

@@ -50,13 +50,15 @@ func TestTop(t *testing.T) {
 	out := mustRun(t, "top", "--once", "--addr", addr)
 	for _, text := range []string{
 		"aaaa ", "1234", "2.1ms", "node cccc-3 is unreachable", "Graph/HasEdge", "1400.0", "98765", "like in",
-		"10 of 1000 edges", "user likes_received  25%",
 	} {
 		if !strings.Contains(out, text) {
 			t.Errorf("top lacks %q:\n%s", text, out)
 		}
 	}
-	for _, rows := range []string{"feed (k1) 900.0 4.0", "note:9 700 3 counter views 0 500"} {
+	for _, rows := range []string{
+		"feed (k1) 900.0 4.0", "note:9 700 3 counter views 0 500", "user:8 deleting 1000 10",
+		"user likes_received backfilling 25%",
+	} {
 		if !strings.Contains(strings.Join(strings.Fields(out), " "), rows) {
 			t.Errorf("top lacks %q:\n%s", rows, out)
 		}
@@ -70,4 +72,13 @@ func TestTop(t *testing.T) {
 		t.Errorf("json: %v, %v", seen, err)
 	}
 	liana("top", "--refresh-interval", "1ms", "--addr", addr).expect(t, exitUsage, "--refresh-interval")
+}
+
+func TestTopExplainsEmptyTables(t *testing.T) {
+	var out strings.Builder
+	topSnapshot{}.print(&out)
+	_, belowNodes, _ := strings.Cut(out.String(), "\n")
+	if strings.Contains(belowNodes, "\t") || !strings.Contains(belowNodes, "no calls") {
+		t.Errorf("want explanations instead of headers, got:\n%s", &out)
+	}
 }

@@ -2,15 +2,14 @@ package commands
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/lianadb/liana/cmd/liana/internal/archiver"
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/undo"
 	"github.com/lianadb/liana/graph/archive"
-	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -91,26 +90,17 @@ func loadOwnBackups(ctx context.Context, env *cli.Env, repo *backup.Repository) 
 	if err != nil {
 		return nil, err
 	}
-	names, err := repo.Names(ctx)
+	own, err := archiver.LoadBackups(ctx, repo, status.GetClusterId(), func(name string, err error) {
+		env.Logf("warning: ignoring backup %s: %v", name, err)
+	})
 	if err != nil {
 		return nil, err
-	}
-	var own []*backup.Manifest
-	for _, name := range slices.Backward(names) {
-		m, err := repo.Load(ctx, name)
-		switch {
-		case errors.Is(err, kv.ErrCorruption) || errors.Is(err, backup.ErrFormat):
-			env.Logf("warning: ignoring backup %s: %v", name, err)
-		case err != nil:
-			return nil, err
-		case m.ClusterID == status.GetClusterId():
-			own = append(own, m)
-		}
 	}
 	if own == nil {
 		return nil, fmt.Errorf("the location has no backup of cluster %s at %s; check LOCATION and --addr",
 			status.GetClusterId(), env.Conn.Addr)
 	}
+	slices.Reverse(own)
 	return own, nil
 }
 

@@ -109,12 +109,12 @@ func newVertexJobsCommand(env *cli.Env) *cobra.Command {
 
 // printFinishedJobs prints the last time before each vertex job, which is the time to restore to.
 func printFinishedJobs(w io.Writer, resp *lianav1.ListFinishedJobsResponse) {
-	fmt.Fprintln(w, "STARTED AFTER\tFINISHED\tJOB\tVERTEX\tEDGES\tAPI KEY")
+	fmt.Fprintln(w, "STARTED AFTER\tFINISHED\tJOB\tVERTEX\tEDGES"+callerHeader(resp.GetJobs()...))
 	for _, j := range resp.GetJobs() {
 		if j.GetVertex() != nil {
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%s\n",
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d%s\n",
 				cli.FormatTime(j.GetStartTime()-1), cli.FormatTime(j.GetEndTime()),
-				j.GetKind(), cli.FormatVertex(j.GetVertex()), j.GetEdges(), cli.Escape(j.GetCaller()))
+				j.GetKind(), cli.FormatVertex(j.GetVertex()), j.GetEdges(), callerCell(j))
 		}
 	}
 }
@@ -149,7 +149,7 @@ func runVertexCall(
 		job.Total, totalText = total, fmt.Sprint(total)
 	}
 	return env.Out.Message(job, func(w io.Writer) {
-		fmt.Fprintln(w, jobsHeader)
+		fmt.Fprintln(w, jobsHeader+callerHeader(job))
 		if idle {
 			fmt.Fprintf(w, "%s\t%s\t%s\t-\n", cli.FormatVertex(job.GetVertex()), finalState, totalText)
 			return
@@ -164,19 +164,40 @@ func isJobRunning(j *lianav1.VertexJob) bool {
 		s == lianav1.VertexState_VERTEX_UNHIDING || j.GetClearing()
 }
 
-const jobsHeader = "VERTEX\tSTATE\tTOTAL EDGES\tDONE\tAPI KEY"
+const jobsHeader = "VERTEX\tSTATE\tTOTAL EDGES\tDONE"
+
+// jobWithCaller is a running or finished job. Its caller is the API key that started it, if any.
+type jobWithCaller interface{ GetCaller() string }
+
+// callerHeader returns the last cell of a table's header, or "" if no job has a caller.
+func callerHeader[J jobWithCaller](jobs ...J) string {
+	for _, j := range jobs {
+		if j.GetCaller() != "" {
+			return "\tAPI KEY"
+		}
+	}
+	return ""
+}
+
+// callerCell returns the last cell of a job's row, or "" if the job has no caller.
+func callerCell(j jobWithCaller) string {
+	if j.GetCaller() == "" {
+		return ""
+	}
+	return "\t" + cli.Escape(j.GetCaller())
+}
 
 func printVertexJob(w io.Writer, j *lianav1.VertexJob) {
 	state := strings.ToLower(strings.TrimPrefix(j.GetState().String(), "VERTEX_"))
 	if j.GetClearing() {
 		state = "clearing"
 	}
-	fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\n",
-		cli.FormatVertex(j.GetVertex()), state, j.GetTotal(), j.GetDone(), cli.Escape(j.GetCaller()))
+	fmt.Fprintf(w, "%s\t%s\t%d\t%d%s\n",
+		cli.FormatVertex(j.GetVertex()), state, j.GetTotal(), j.GetDone(), callerCell(j))
 }
 
 func printJobs(w io.Writer, resp *lianav1.ListJobsResponse) {
-	fmt.Fprintln(w, jobsHeader)
+	fmt.Fprintln(w, jobsHeader+callerHeader(resp.GetVertices()...))
 	for _, j := range resp.GetVertices() {
 		printVertexJob(w, j)
 	}
