@@ -55,10 +55,17 @@ type sample struct {
 	edges        []*lianav1.Mutation // the first valid edges
 }
 
+// needsMore reports whether the sample is still too small to judge part.
+func (s *sample) needsMore(part sourcePart) bool {
+	if s.rows >= maxSampleRows || s.times >= sampleTimes {
+		return false
+	}
+	return part.timeRole != "" || s.valid < sampleEdges
+}
+
 func readSample(ctx context.Context, part sourcePart, pageRows int) (s sample, err error) {
 	rows := part.rows(ctx, pageRows)
-	for s.rows < maxSampleRows && s.times < sampleTimes && (part.timeRole != "" || s.valid < sampleEdges) &&
-		ctx.Err() == nil {
+	for s.needsMore(part) && ctx.Err() == nil {
 		r, err := rows.next(ctx)
 		if errors.Is(err, io.EOF) {
 			break

@@ -68,7 +68,8 @@ func (o *ImportOptions) Overwrites(source Source) bool {
 	info := source.info()
 	setsCounters := info.hasCounters && o.Add == ""
 	hasEdges := len(info.mappings) > 0 || info.byType
-	replacesEdges := hasEdges && o.Duplicates == "last"
+	rowsWin := o.Duplicates == "last" || o.Duplicates == "newest"
+	replacesEdges := hasEdges && rowsWin
 	return setsCounters || replacesEdges
 }
 
