@@ -5,15 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/scratchstore"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/archive"
-	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 )
@@ -74,11 +70,6 @@ It then loads the backup into a temporary store under --temp-dir and runs the sa
 	addTempDirFlag(cmd, &tempDir)
 	cmd.Flags().BoolVar(&quick, "quick", false, "verify only the checksums, not the consistency of edges and counts")
 	return withLocation(cmd)
-}
-
-func addTempDirFlag(cmd *cobra.Command, tempDir *string) {
-	cmd.Flags().StringVar(tempDir, "temp-dir", os.TempDir(),
-		"directory for temporary files; needs space for the uncompressed backup")
 }
 
 // openBackup opens the backup named by the arguments LOCATION [BACKUP]. The default is the newest.
@@ -192,84 +183,4 @@ func verifyChecksums(ctx context.Context, env *cli.Env, repo *backup.Repository,
 		}
 	}
 	return nil
-}
-
-// unpackedBackup is a verified backup in a temporary store.
-type unpackedBackup struct {
-	*archive.Archive
-	report check.Report
-	level  uint32 // the feature level that the data requires
-	store  *scratchstore.Store
-}
-
-func (a *unpackedBackup) close() error { return a.store.Close() }
-
-// replay rolls the backup forward to p.time.
-func (a *unpackedBackup) replay(ctx context.Context, env *cli.Env, repo *backup.Repository, p restorePoint) error {
-	env.Logf("replaying %s of the archive", cli.Plural(len(p.chain), "segment"))
-	return a.Replay(ctx, p.time, p.omit, func(add func(row []byte) error) error {
-		return readChain(ctx, env, repo, p.chain, func(s *backup.Segment) (err error) {
-			for i := 0; i < len(s.Rows) && err == nil; i++ {
-				err = add(s.Rows[i])
-			}
-			return err
-		})
-	})
-}
-
-// unpackBackup loads a backup into a temporary store, rolls it forward and verifies the result, so that
-// corrupt data never reaches a cluster.
-func unpackBackup(
-	ctx context.Context, env *cli.Env, repo *backup.Repository, m restorePoint, tempDir string,
-) (a *unpackedBackup, err error) {
-	store, err := scratchstore.Create(tempDir, m.chain != nil)
-	if err != nil {
-		return nil, err
-	}
-	a = &unpackedBackup{Archive: archive.New(store.Store), store: store}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, a.close())
-		}
-	}()
-	r := newBlockReader(env, m.Manifest)
-	defer r.bar.Clear()
-	for _, s := range m.Shards {
-		shard := archive.Shard{
-			ID: s.ID, First: graph.Slot(s.FirstSlot), Last: graph.Slot(s.LastSlot),
-			Position: graph.Position(s.Position), Time: s.Time,
-		}
-		err := a.Load(shard, func(add func(key, value []byte) error) error {
-			return r.read(ctx, repo, &s, add)
-		})
-		if err != nil {
-			return a, err
-		}
-	}
-	if err = a.DrainOutboxes(ctx); err == nil && m.chain != nil {
-		r.bar.Clear()
-		err = a.replay(ctx, env, repo, m)
-	}
-	if err != nil {
-		return a, err
-	}
-	// The level in a manifest comes from one node's cluster map, which can lag behind the shards.
-	if a.level, err = a.FeatureLevel(); err != nil {
-		return a, err
-	}
-	r.bar.Clear()
-	env.Logf("checking the data of backup %s", m.Name)
-	// Tolerate faults that are lost string IDs. They cannot be repaired, so rejecting them would make
-	// every later backup of the cluster unusable. The same can hold for stale totals, which a restore recounts.
-	a.report, err = a.Check(ctx, nil)
-	if err == nil && a.report.Faults > a.report.LostStringIDs+a.report.StaleTotals {
-		err = fmt.Errorf("found %s; the first is: %s", cli.Plural(a.report.Faults, "fault"), a.report.Findings[0])
-	} else if err == nil && a.report.Skipped > 0 {
-		err = fmt.Errorf("%s could not be verified by the consistency check of the backup's data",
-			cli.Plural(a.report.Skipped, "item"))
-	} else if err == nil && a.report.LostStringIDs > 0 {
-		env.Logf("warning: the cluster had lost %s before the backup; see liana check",
-			cli.Plural(a.report.LostStringIDs, "string ID"))
-	}
-	return a, err
 }

@@ -2,7 +2,6 @@ package commands
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"io"
 	"strconv"
@@ -143,60 +142,6 @@ func formatLabels(labels ...string) string {
 		}
 	}
 	return cmp.Or(strings.Join(out, ","), "-")
-}
-
-func newEdgeClearCommand(env *cli.Env) *cobra.Command {
-	var in, wait bool
-	var until string
-	cmd := &cobra.Command{
-		Use:   "clear VERTEX TYPE",
-		Short: "Delete the edges in one list of a vertex",
-		Long: `Start a background job that deletes the outgoing or incoming edges of one type, including hidden
-ones. The vertex still accepts new edges. "liana vertex status" prints the progress.
-
-A vertex runs one job at a time. While another of its lists is being cleared, or while it is being
-deleted, hidden or unhidden, the command fails. Use --wait to clear several lists in a row.
-
-On a terminal, the command asks for confirmation unless you add --yes.`,
-		Example: `  liana edge clear user:90 like --wait
-  liana edge clear user:42 follow --in
-  liana edge clear user:42 viewed --until -30d`,
-		Args: cobra.ExactArgs(2),
-		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			req := &lianav1.ClearEdgesRequest{Type: args[1], Direction: direction(in)}
-			if cmd.Flags().Changed("until") && until != "now" { // An empty value must not clear the whole list.
-				if req.Before, err = cli.ParseEdgeTime("--until", until, time.Now()); err != nil {
-					return err
-				}
-			}
-			return runVertexCall(cmd.Context(), env, args[0], args[1], wait, "cleared",
-				func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
-					req.Vertex = v
-					action := fmt.Sprintf("delete %s in the cluster at %s", describeClear(req), env.Conn.Addr)
-					if err := env.Confirm(ctx, action); err != nil {
-						return nil, err
-					}
-					return g.ClearEdges(ctx, req)
-				})
-		},
-	}
-	addDirectionFlag(cmd, &in)
-	cmd.Flags().StringVar(&until, "until", "", "delete only edges with a timestamp before this time (default: now)")
-	cmd.Flags().BoolVar(&wait, "wait", false, jobWaitHelp)
-	addYesFlag(cmd, env)
-	return cmd
-}
-
-// describeClear names the edges that req deletes, such as "all incoming follow edges of user:42".
-func describeClear(req *lianav1.ClearEdgesRequest) string {
-	edges := req.Type + " edges of " + cli.FormatVertex(req.Vertex)
-	if req.Direction == lianav1.Direction_IN {
-		edges = "incoming " + edges
-	}
-	if req.Before != 0 {
-		return "the " + edges + " from before " + cli.FormatTime(req.Before)
-	}
-	return "all " + edges
 }
 
 // parseVertices parses each element of args. name identifies the arguments in error messages.

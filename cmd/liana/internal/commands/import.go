@@ -130,3 +130,18 @@ func newImportCommand(env *cli.Env) *cobra.Command {
 		newImportTableCommand(env, "mysql"), newImportTableCommand(env, "postgres"), newImportRedisCommand(env),
 		newImportDebeziumCommand(env), newImportStatusCommand(env), newImportAbortCommand(env))
 }
+
+func addPasswordFlag(f *migrate.Credentials, cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.PasswordFile, "password-file", "",
+		"file that contains the password of the source database (default: the password in $"+migrate.PasswordEnv+")")
+}
+
+func addMappingFlags(m *migrate.Mapping, cmd *cobra.Command) {
+	cmd.Flags().StringVar(&m.Type, "edge-type", "", "edge type, such as like")
+	cmd.Flags().StringVar(&m.From, "from", "", "source vertex type, such as user")
+	cmd.Flags().StringVar(&m.To, "to", "",
+		"destination vertex types, such as note,comment; if the dst_type column holds codes, "+
+			"map them as note=1,comment=2")
+	cmd.Flags().StringVar(&m.Label, "label", "",
+		"label of every edge, if no column has the role label; a comma is part of the label")
+}

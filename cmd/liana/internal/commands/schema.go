@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"runtime"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -126,61 +125,4 @@ func readFileOrStdin(stdin io.Reader, path string) ([]byte, error) {
 		return io.ReadAll(stdin)
 	}
 	return os.ReadFile(path)
-}
-
-func newStatusCommand(env *cli.Env) *cobra.Command {
-	return &cobra.Command{
-		Use:     "status",
-		Short:   "Show the health of the cluster and the shards of one node",
-		Long:    healthHelp,
-		Example: "  liana status\n  liana status -o json",
-		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := env.Admin().GetStatus(cmd.Context(), new(lianav1.GetStatusRequest))
-			if err != nil {
-				return err
-			}
-			if err := env.Out.Message(resp, func(w io.Writer) { printStatus(w, resp) }); err != nil {
-				return err
-			}
-			return healthExit(resp.GetHealth())
-		},
-	}
-}
-
-func printStatus(w io.Writer, status *lianav1.GetStatusResponse) {
-	fmt.Fprintf(w, "version\t%s\ncluster\t%s\nnode\t%s\n",
-		status.GetVersion(), status.GetClusterId(), status.GetNodeId())
-	printHealth(w, status.GetHealth())
-	fmt.Fprintln(w, "SHARD\tSLOTS\tLEADER\tAPPLIED\tPOSITION\tOUTBOX\tSTATE")
-	for _, shard := range status.GetShards() {
-		state := healthState(shard.GetHealth())
-		for _, b := range shard.GetBackfills() {
-			state += fmt.Sprintf(", backfilling %s %s (%.0f%%)", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())
-		}
-		fmt.Fprintf(w, "%d\t%d-%d\t%s\t%d\t%d\t%d\t%s\n", shard.GetId(), shard.GetFirstSlot(), shard.GetLastSlot(),
-			yesNo(shard.GetLeader()), shard.GetApplied(), shard.GetPosition(), shard.GetOutboxPending(), state)
-	}
-	printProblems(w, status.GetHealth())
-}
-
-type buildVersion struct {
-	Version string `json:"version"`
-	Go      string `json:"go"`
-	API     string `json:"api"`
-}
-
-func newVersionCommand(env *cli.Env) *cobra.Command {
-	return &cobra.Command{
-		Use:     "version",
-		Short:   "Print the version of this client",
-		Example: `  liana version`,
-		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			v := buildVersion{Version: cmd.Root().Version, Go: runtime.Version(), API: "liana.v1"}
-			return env.Out.Value(v, func(w io.Writer) {
-				fmt.Fprintf(w, "liana %s (%s, API %s)\n", v.Version, v.Go, v.API)
-			})
-		},
-	}
 }

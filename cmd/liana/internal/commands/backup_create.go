@@ -1,0 +1,222 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/wait"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+func newBackupCreateCommand(env *cli.Env) *cobra.Command {
+	var rateMiB int
+	var full bool
+	cmd := &cobra.Command{
+		Use:   "create LOCATION",
+		Short: "Back up a running cluster to a directory or S3",
+		Long: `Back up a running cluster to a directory or S3.
+
+A backup is a consistent snapshot of all shards. It contains every write that was acknowledged
+before it started. Backups are incremental: blocks that are already in LOCATION are not
+transferred again. If the command is interrupted, no backup is recorded.`,
+		Example: `  liana backup create /backup/liana
+  liana backup create /backup/liana --mib-per-second 20 -o json
+  liana backup create s3://backups/liana
+  liana backup create s3://backups/liana --s3-endpoint http://127.0.0.1:9000`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if rateMiB < 0 {
+				return cli.Usagef("--mib-per-second: want 0 or more, got %d", rateMiB)
+			}
+			repo, err := openRepository(cmd, env, args[0], backup.Create)
+			if err != nil {
+				return err
+			}
+			defer unlockRepository(env, repo)
+			env.UseBulkMode()
+			m, written, err := copyCluster(cmd.Context(), env, repo, rateMiB, full)
+			if err == nil {
+				err = repo.Commit(cmd.Context(), m)
+			}
+			if err != nil {
+				return fmt.Errorf("backup failed: %w", err)
+			}
+			if _, err := env.Backup().RecordBackup(cmd.Context(), &lianav1.RecordBackupRequest{}); err != nil {
+				env.Logf("warning: the backup is complete, but the cluster's last backup time was not updated: %v", err)
+			}
+			info := newBackupInfo(m)
+			info.WrittenBytes = &written
+			return env.Out.Value(info, func(w io.Writer) {
+				fmt.Fprintf(w, "backup\t%s\nshards\t%d\nrows\t%d\nsize\t%s\nwritten\t%s\n",
+					info.Name, info.Shards, info.Rows, formatSize(info.StoredBytes), formatSize(written))
+			})
+		},
+	}
+	addRateFlag(cmd, &rateMiB)
+	cmd.Flags().BoolVar(&full, "full", false, "download all data again, which replaces any corrupt blocks in LOCATION")
+	return withLocation(cmd)
+}
+
+func addRateFlag(cmd *cobra.Command, rateMiB *int) {
+	cmd.Flags().IntVar(rateMiB, "mib-per-second", 100, "maximum read rate in MiB per second, or 0 for no limit")
+}
+
+// copyCluster stores the blocks of a new backup. The caller must commit the manifest.
+func copyCluster(
+	ctx context.Context, env *cli.Env, repo *backup.Repository, rateMiB int, full bool,
+) (m *backup.Manifest, bytesWritten int64, err error) {
+	s := backupWriter{
+		client: env.Backup(), repo: repo, throttle: load.NewThrottle(rateMiB << 20), bar: env.NewProgress("MiB"),
+	}
+	defer s.bar.Clear()
+	if !full {
+		s.previous, err = previousShards(ctx, repo)
+		if err != nil && ctx.Err() == nil {
+			env.Logf("warning: transferring all data, because the previous backup cannot be reused: %v", err)
+		}
+	}
+	m, err = s.run(ctx)
+	return m, s.bytesWritten, err
+}
+
+// backupWriter copies a cluster snapshot into a repository.
+type backupWriter struct {
+	client   lianav1.BackupClient
+	repo     *backup.Repository
+	throttle load.Throttle // limits the bytes transferred per second
+	bar      *cli.Progress
+	previous []backup.Shard // shards whose blocks can be reused
+
+	bytesRead    int
+	slotsDone    int // number of hash slots in the shards copied so far
+	bytesWritten int64
+}
+
+// previousShards returns the shards of the latest backup, if there is one. It returns an error if
+// that backup lacks a block.
+func previousShards(ctx context.Context, repo *backup.Repository) ([]backup.Shard, error) {
+	names, err := repo.Names(ctx)
+	if err != nil || len(names) == 0 {
+		return nil, err
+	}
+	m, err := repo.Load(ctx, names[len(names)-1])
+	if err == nil {
+		err = repo.CheckStored(ctx, m)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return m.Shards, nil
+}
+
+// keepAliveInterval is the time between the calls that keep the backup snapshot from expiring.
+const keepAliveInterval = 15 * time.Second
+
+func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
+	now := time.Now()
+	m := &backup.Manifest{Name: backup.NameAt(now), StartTime: now.UTC()}
+	start, err := s.client.BeginBackup(ctx, &lianav1.BeginBackupRequest{})
+	if err != nil {
+		return nil, err
+	}
+	m.ClusterID, m.FeatureLevel = start.GetClusterId(), start.GetLevel()
+	keepAliveCtx, stop := context.WithCancel(ctx)
+	stopped := make(chan struct{})
+	go func() {
+		defer close(stopped)
+		for keepAliveCtx.Err() == nil {
+			// A failed keepalive is harmless if a later one succeeds.
+			_, _ = s.client.KeepBackup(keepAliveCtx, &lianav1.KeepBackupRequest{Backup: start.GetBackup()})
+			_ = wait.Sleep(keepAliveCtx, keepAliveInterval)
+		}
+	}()
+	defer func() {
+		stop()
+		<-stopped
+		_, _ = s.client.KeepBackup(context.WithoutCancel(ctx),
+			&lianav1.KeepBackupRequest{Backup: start.GetBackup(), Done: true})
+	}()
+	for _, sh := range start.GetShards() {
+		shard := backup.Shard{
+			ID: sh.GetId(), FirstSlot: uint16(sh.GetFirstSlot()), LastSlot: uint16(sh.GetLastSlot()),
+			Position: sh.GetPosition(), Time: sh.GetTime(),
+		}
+		w := s.repo.NewShardWriter(&shard)
+		if err := cmp.Or(s.copyShard(ctx, w, start.GetBackup(), sh), w.Flush(ctx)); err != nil {
+			return nil, fmt.Errorf("shard %d: %w", sh.GetId(), err)
+		}
+		m.Shards = append(m.Shards, shard)
+		s.bytesWritten += w.WrittenBytes()
+		s.slotsDone += int(sh.GetLastSlot()-sh.GetFirstSlot()) + 1
+	}
+	return m, nil
+}
+
+// copyShard adds the blocks of a shard to w. The server omits the content of the blocks that the
+// previous backup has.
+func (s *backupWriter) copyShard(
+	ctx context.Context, w *backup.ShardWriter, backupID uint64, sh *lianav1.BackupShard,
+) error {
+	var previous backup.Shard
+	if i := slices.IndexFunc(s.previous, func(p backup.Shard) bool { return p.ID == sh.GetId() }); i >= 0 {
+		previous = s.previous[i]
+	}
+	known := s.repo.NewCursor(&previous)
+	var after []byte
+	for {
+		b, err := known.BlockAfter(ctx, after)
+		if err != nil {
+			return err
+		}
+		req := &lianav1.ReadBackupRequest{Backup: backupID, Shard: sh.GetId(), Node: sh.GetNode(), After: after}
+		if b != nil {
+			req.KnownChecksum = b.Digest[:]
+		}
+		resp, err := s.client.ReadBackup(ctx, req)
+		if err != nil || resp.GetRows() == 0 {
+			return err
+		}
+		content := resp.GetContent()
+		if len(content) > 0 {
+			b = &backup.Block{
+				Digest: backup.DigestOf(content), Rows: int(resp.GetRows()), Bytes: len(content),
+				LastKey: resp.GetLast(),
+			}
+			if string(b.Digest[:]) != string(resp.GetChecksum()) {
+				return errors.New("checksum mismatch in a block received from the server")
+			}
+		} else if b == nil || string(resp.GetChecksum()) != string(b.Digest[:]) {
+			return errors.New("the server skipped a data block that should already be in the backup location, " +
+				"but the location has no matching block")
+		}
+		if err := w.Add(ctx, *b, content); err != nil {
+			return err
+		}
+		after = b.LastKey
+		s.updateProgress(sh, int(resp.GetBytes()), after)
+		if err := s.throttle.Wait(ctx, int(resp.GetBytes())); err != nil {
+			return err
+		}
+	}
+}
+
+func (s *backupWriter) updateProgress(sh *lianav1.BackupShard, n int, lastKey []byte) {
+	s.bytesRead += n
+	done := s.slotsDone
+	// A data key starts with its two-byte hash slot. Metadata keys sort after all data keys.
+	if slot := int(lastKey[0])<<8 | int(lastKey[1]); slot <= int(sh.GetLastSlot()) {
+		done += slot - int(sh.GetFirstSlot())
+	}
+	s.bar.Update(uint64(s.bytesRead>>20), float64(done)/graph.NumSlots)
+}

@@ -1,0 +1,136 @@
+package commands
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/debezium"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/server/sink/kafkasink"
+)
+
+// debeziumFlags are the flags of "liana import debezium".
+type debeziumFlags struct {
+	debezium.Options
+	table      migrate.TableOptions
+	duplicates string
+	tls        cli.TLSOptions
+	sasl       migrate.Credentials
+}
+
+func (f *debeziumFlags) register(cmd *cobra.Command) {
+	addTableFlags(&f.table, cmd)
+	addAssumePrimaryFlag(&f.table, cmd)
+	flags := cmd.Flags()
+	flags.StringSliceVar(&f.Kafka.Brokers, "brokers", nil, "Kafka brokers, as host:port,host:port")
+	flags.StringVar(&f.Kafka.Topic, "topic", "", "topic with the table's change events, such as db1.shop.likes")
+	flags.StringVar(&f.Group, "group", "", "consumer group that stores the progress (default: liana.TOPIC.TYPE)")
+	flags.StringVar(&f.duplicates, "duplicates", "first", "which of several rows of an edge wins: first or last")
+	flags.StringVar(&f.Policy, "policy", "stop", "what to do with a bad event: stop or skip (report it and continue)")
+	flags.StringVar(&f.RejectsFile, "rejects", "", "append skipped events to this CSV file (default: standard error)")
+	flags.DurationVar(&f.RecheckAfter, "recheck-after", 15*time.Second,
+		"how long the database may take to show a change that is already in Kafka, at most 2m")
+	flags.DurationVar(&f.StatusInterval, "status-interval", 10*time.Second,
+		"how often to print the lag and commit the offsets")
+	flags.BoolVar(&f.UntilCaughtUp, "until-caught-up", false,
+		"apply all events in the topic, compare all edges with the table, and exit with code 0 if none differ")
+	flags.StringVar(&f.MetricsAddr, "metrics-addr", "", "serve Prometheus metrics at /metrics on this host:port")
+	flags.BoolVar(&f.tls.Enabled, "kafka-tls", false, "use TLS for Kafka, with the system's CA certificates")
+	flags.StringVar(&f.tls.CAFile, "kafka-ca", "", "use TLS for Kafka, with the CA in this PEM file")
+	flags.StringVar(&f.tls.CertFile, "kafka-cert", "", "PEM file with a client certificate for Kafka")
+	flags.StringVar(&f.tls.KeyFile, "kafka-cert-key", "", "PEM file with the private key for --kafka-cert")
+	flags.StringVar(&f.Kafka.Mechanism, "kafka-sasl", "", "SASL mechanism: PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")
+	flags.StringVar(&f.Kafka.Username, "kafka-username", "", "user name for --kafka-sasl")
+	flags.StringVar(&f.sasl.PasswordFile, "kafka-password-file", "",
+		"file that contains the password for --kafka-sasl (default: the password in $LIANA_KAFKA_PASSWORD)")
+	cmd.MarkFlagsRequiredTogether("kafka-sasl", "kafka-username")
+}
+
+// compile validates the flags and reads the credentials for Kafka.
+func (f *debeziumFlags) compile() (err error) {
+	k := &f.Kafka
+	if k.Password, err = f.sasl.Password("LIANA_KAFKA_PASSWORD"); err != nil {
+		return err
+	}
+	mechanisms := []string{kafkasink.Plain, kafkasink.ScramSHA256, kafkasink.ScramSHA512}
+	switch {
+	case len(k.Brokers) == 0 || k.Topic == "":
+		return cli.Usagef("--brokers and --topic are required, as in --brokers kafka:9092 --topic db1.shop.likes")
+	case strings.ContainsAny(strings.Join(k.Brokers, ""), "@=/"):
+		return cli.Usagef("--brokers: want host:port without a password or a scheme")
+	case k.Mechanism != "" && (!slices.Contains(mechanisms, k.Mechanism) || k.Password == ""):
+		return cli.Usagef("--kafka-sasl: want one of %s, and a password in --kafka-password-file or "+
+			"LIANA_KAFKA_PASSWORD", mechanisms)
+	case f.RecheckAfter < 0 || f.RecheckAfter > debezium.MaxRecheckAfter || f.StatusInterval <= 0:
+		return cli.Usagef("--recheck-after must be 0s to 2m, and --status-interval must be above 0s")
+	case f.Policy != "stop" && f.Policy != "skip":
+		return cli.Usagef("--policy: want stop or skip, got %q", f.Policy)
+	case f.Policy == "stop" && f.RejectsFile != "":
+		return cli.Usagef("--policy: want skip with --rejects, got stop")
+	case f.duplicates != "first" && f.duplicates != "last":
+		return cli.Usagef("--duplicates: want first or last, got %q", f.duplicates)
+	}
+	f.Group = cmp.Or(f.Group, "liana."+k.Topic+"."+f.table.Mapping.Type)
+	k.TLS, err = f.tls.Config("--kafka-", "LIANA_KAFKA_")
+	return cmp.Or(err, f.table.Compile(time.Now()))
+}
+
+func newImportDebeziumCommand(env *cli.Env) *cobra.Command {
+	f := new(debeziumFlags)
+	cmd := &cobra.Command{
+		Use:   "debezium URL...",
+		Short: "Keep edges equal to a MySQL or PostgreSQL table by following its Debezium topic",
+		Long: `Keep edges equal to a table by following the change events that Debezium publishes to Kafka.
+
+Specify the database and the table as for "liana import mysql" or "liana import postgres". For each
+event, the command reads the current rows of the affected edges, and adds, updates or deletes these
+edges in Liana. The table needs an index that starts with the src column, ideally followed by dst.
+A replica is refused. For a sharded table, give all of its servers and tables to one command, and
+route their events to one topic. The events must be JSON, with or without schemas.
+
+The command runs until it is interrupted, and prints its lag regularly. It commits an offset only after
+Liana has acknowledged the writes, so the same command resumes after a crash. Several processes with
+the same flags share the partitions.
+
+It stops if Kafka has deleted unread events, if Liana has been restored from a backup, or if the
+group was used with another mapping. Then use a new --group, and run "liana verify --full --repair".
+It also stops when "liana cutover" ends the migration.`,
+		Example: `  liana import debezium mysql://liana@db.example/shop --brokers kafka:9092 --topic db1.shop.likes \
+    --table likes --columns src=user_id,dst=note_id,time=created_at --edge-type like --from user --to note
+  liana import debezium postgres://liana@db.example/shop --brokers kafka:9093 --topic db1.public.votes \
+    --kafka-tls --kafka-sasl SCRAM-SHA-512 --kafka-username liana --policy skip --rejects bad.csv \
+    --table votes --columns src=user_id,dst=target_id,dst_type=target_type --where 'deleted_at IS NULL' \
+    --edge-type like --from user --to note=Post,comment=Comment`,
+		Args: cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := f.compile(); err != nil {
+				return err
+			}
+			ctx, scheme := cmd.Context(), "mysql"
+			if strings.HasPrefix(args[0], "postgres") {
+				scheme = "postgres"
+			}
+			table, err := migrate.OpenTable(ctx, scheme, args, &f.table, env.Logf)
+			if err != nil {
+				return err
+			}
+			defer table.Close()
+			follower, err := migrate.NewFollower(ctx, table, migrationTarget(env), f.duplicates, env.Console)
+			if err != nil {
+				return err
+			}
+			status, err := debezium.Run(ctx, env, follower, f.Options)
+			if err == nil && status.Rejected > 0 {
+				return &cli.ExitError{Code: exitPartial}
+			}
+			return err
+		},
+	}
+	f.register(cmd)
+	return cmd
+}

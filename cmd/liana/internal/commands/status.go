@@ -1,0 +1,47 @@
+package commands
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+func newStatusCommand(env *cli.Env) *cobra.Command {
+	return &cobra.Command{
+		Use:     "status",
+		Short:   "Show the health of the cluster and the shards of one node",
+		Long:    healthHelp,
+		Example: "  liana status\n  liana status -o json",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			resp, err := env.Admin().GetStatus(cmd.Context(), new(lianav1.GetStatusRequest))
+			if err != nil {
+				return err
+			}
+			if err := env.Out.Message(resp, func(w io.Writer) { printStatus(w, resp) }); err != nil {
+				return err
+			}
+			return healthExit(resp.GetHealth())
+		},
+	}
+}
+
+func printStatus(w io.Writer, status *lianav1.GetStatusResponse) {
+	fmt.Fprintf(w, "version\t%s\ncluster\t%s\nnode\t%s\n",
+		status.GetVersion(), status.GetClusterId(), status.GetNodeId())
+	printHealth(w, status.GetHealth())
+	fmt.Fprintln(w, "SHARD\tSLOTS\tLEADER\tAPPLIED\tPOSITION\tOUTBOX\tSTATE")
+	for _, shard := range status.GetShards() {
+		state := healthState(shard.GetHealth())
+		for _, b := range shard.GetBackfills() {
+			state += fmt.Sprintf(", backfilling %s %s (%.0f%%)", b.GetVertexType(), b.GetMetric(), 100*b.GetDone())
+		}
+		fmt.Fprintf(w, "%d\t%d-%d\t%s\t%d\t%d\t%d\t%s\n", shard.GetId(), shard.GetFirstSlot(), shard.GetLastSlot(),
+			yesNo(shard.GetLeader()), shard.GetApplied(), shard.GetPosition(), shard.GetOutboxPending(), state)
+	}
+	printProblems(w, status.GetHealth())
+}
