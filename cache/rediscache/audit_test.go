@@ -9,6 +9,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 )
 
 // The protocol cannot detect a manual SET in Redis. The auditor reports it, and invalidating the
@@ -54,8 +55,8 @@ func TestAuditorDetectsManualEdit(t *testing.T) {
 	fields := e.Row.Fields()
 	fields[cache.CountField(l)] = 77
 	e.Row = cache.NewRow(fields...)
-	must(t,
-		s.client().Set(ctx, entryKey(w.feeder.shards[1].slots[1].header.nonce, &k), encodeEntry(&e), time.Hour).Err())
+	key := layout.EntryKey(w.feeder.shards[1].slots[1].header.Nonce, &k)
+	must(t, s.client().Set(ctx, key, layout.EncodeEntry(&e), time.Hour).Err())
 	if read() != 77 {
 		t.Fatal("read did not return the edited row")
 	}

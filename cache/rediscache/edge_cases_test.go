@@ -16,6 +16,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/testscale"
 )
@@ -107,13 +108,13 @@ func TestWindowKeepsNewestEdges(t *testing.T) {
 	k := cache.WindowKey(1, l)
 	must(t, w.feeder.Sync(t.Context()))
 	w.checkRead(page(1)) // Cache the empty window.
-	key := entryKey(w.feeder.shards[1].slots[1].header.nonce, &k)
+	key := layout.EntryKey(w.feeder.shards[1].slots[1].header.Nonce, &k)
 	for n := 1; n <= 1500; n++ {
 		w.m.Apply(cachetest.Add(l, uint64(n), int64(n/2)))
 		must(t, w.feeder.Sync(t.Context()))
 		v, err := c.Get(t.Context(), key).Bytes()
 		must(t, err)
-		e, err := decodeEntry(cache.KindWindow, v)
+		e, err := layout.DecodeEntry(cache.KindWindow, v)
 		must(t, err)
 		held := min(n, cache.WindowEdges)
 		if len(e.Window.Edges) != held || e.Window.Total != uint64(n) ||

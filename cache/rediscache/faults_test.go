@@ -15,6 +15,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -136,7 +137,7 @@ func TestAuthErrorIsReported(t *testing.T) {
 					"requirepass", "secret").Err())
 			}
 			o.Password = "wrong"
-			client, key := newClient(t, o), headerKey(1, 0)
+			client, key := newClient(t, o), layout.HeaderKey(1, 0)
 			for _, r := range newRedisConn(client).do(t.Context(),
 				[]call{{keys: []string{key}}, {scriptInit, []string{key}, []string{"p"}}}) {
 				if r.err == nil || !strings.Contains(r.err.Error(), "WRONGPASS") {

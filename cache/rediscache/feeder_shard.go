@@ -10,6 +10,7 @@ import (
 	"github.com/sony/gobreaker/v2"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
 )
@@ -43,7 +44,7 @@ type slotState struct {
 	known bool // whether the header field is believed to match Redis
 	// needsReset is set if entries may have missed changes during a Redis Cluster migration.
 	needsReset   bool
-	header       slotHeader
+	header       layout.SlotHeader
 	readThrough  graph.Position // changes up to this position have been sent to Redis
 	lastUncached graph.Position // position of the last change to a counter with a string key, which is never cached
 	advancedAt   time.Time
@@ -53,7 +54,7 @@ type slotState struct {
 
 func (s *shardFeeder) slot(i int) graph.Slot { return s.First + graph.Slot(i) }
 
-func (s *shardFeeder) headerKey(i int) string { return headerKey(s.Timeline, s.slot(i)) }
+func (s *shardFeeder) headerKey(i int) string { return layout.HeaderKey(s.Timeline, s.slot(i)) }
 
 // sync pushes the changes within the bounds b, which were read after the time start.
 func (s *shardFeeder) sync(ctx context.Context, b graph.ChangeBounds, start time.Time) error {
@@ -112,9 +113,9 @@ func (s *shardFeeder) refreshHeaders(ctx context.Context, b graph.ChangeBounds) 
 			firstErr = s.recordFailure(i, r.err, firstErr)
 			continue
 		}
-		header, err := decodeHeader(r.values[0])
+		header, err := layout.DecodeHeader(r.values[0])
 		// If another feeder wrote the header first, the next sync reads it from Redis again.
-		if err == nil && header.encode() == expectedHeader(&repairs[j]) {
+		if err == nil && header.Encode() == expectedHeader(&repairs[j]) {
 			s.countSuccess(&repairs[j])
 			s.slots[i].needsReset = false
 			s.setHeader(i, header)
@@ -127,26 +128,26 @@ func (s *shardFeeder) refreshHeaders(ctx context.Context, b graph.ChangeBounds) 
 // missing or unusable, checkHeader instead returns the script call that replaces it.
 func (s *shardFeeder) checkHeader(i int, value []byte, b graph.ChangeBounds) (c call, needsRepair bool) {
 	sl := &s.slots[i]
-	if sl.known && string(value) == sl.header.encode() {
+	if sl.known && string(value) == sl.header.Encode() {
 		sl.checkedAt = time.Now()
 		return call{}, false
 	}
 	sl.known = false
-	fresh := slotHeader{newNonce(s.cfg.Rand), b.Last}.encode()
+	fresh := layout.SlotHeader{Nonce: layout.NewNonce(s.cfg.Rand), Applied: b.Last}.Encode()
 	if value == nil {
 		return call{scriptInit, []string{s.headerKey(i)}, []string{fresh}}, true
 	}
-	header, err := decodeHeader(value)
-	if err != nil || sl.needsReset || header.applied < b.Floor {
+	header, err := layout.DecodeHeader(value)
+	if err != nil || sl.needsReset || header.Applied < b.Floor {
 		return call{scriptReset, []string{s.headerKey(i)}, []string{string(value), fresh}}, true
 	}
 	s.setHeader(i, header)
 	return call{}, false
 }
 
-func (s *shardFeeder) setHeader(i int, header slotHeader) {
+func (s *shardFeeder) setHeader(i int, header layout.SlotHeader) {
 	sl := &s.slots[i]
-	sl.known, sl.header, sl.readThrough, sl.checkedAt = true, header, header.applied, time.Now()
+	sl.known, sl.header, sl.readThrough, sl.checkedAt = true, header, header.Applied, time.Now()
 }
 
 // recordFailure handles a failed call by marking the header of slot i to be reread from Redis. It
@@ -228,10 +229,10 @@ func (s *shardFeeder) buildPushes(i int, cs []graph.Change, through graph.Positi
 	header := s.slots[i].header
 	for len(cs) > 0 {
 		part, to := changelog.Cut(cs, maxPushChanges, through)
-		next := slotHeader{header.nonce, to}
+		next := layout.SlotHeader{Nonce: header.Nonce, Applied: to}
 		if slices.ContainsFunc(part, invalidatesSlot) {
-			next.nonce = newNonce(s.cfg.Rand)
-			calls = append(calls, call{scriptReset, []string{s.headerKey(i)}, []string{header.encode(), next.encode()}})
+			next.Nonce = layout.NewNonce(s.cfg.Rand)
+			calls = append(calls, call{scriptReset, []string{s.headerKey(i)}, []string{header.Encode(), next.Encode()}})
 		} else {
 			calls = append(calls, s.pushCall(i, header, to, part))
 		}
@@ -252,11 +253,11 @@ func invalidatesSlot(c graph.Change) bool {
 
 // pushCall builds a call of push.lua that applies cs to slot i. The argument to is the new change
 // log position to store in the slot's header.
-func (s *shardFeeder) pushCall(i int, header slotHeader, to graph.Position, cs []graph.Change) call {
+func (s *shardFeeder) pushCall(i int, header layout.SlotHeader, to graph.Position, cs []graph.Change) call {
 	c := call{scriptPush, []string{s.headerKey(i)}, pushArgs(header, to, s.cfg.MaxWindowEdges, s.cfg.MinWindowEdges)}
 	ops := groupOpsByEntry(cs)
 	for _, o := range ops {
-		c.keys = append(c.keys, entryKey(header.nonce, &o.key))
+		c.keys = append(c.keys, layout.EntryKey(header.Nonce, &o.key))
 		c.args = append(c.args, string(o.ops))
 	}
 	return c
@@ -272,8 +273,8 @@ func (s *shardFeeder) handleReplies(indexes []int, calls []call, replies []reply
 			firstErr = s.recordFailure(i, r.err, firstErr)
 			continue
 		}
-		header, err := decodeHeader(r.values[0])
-		if err != nil || header.encode() != expectedHeader(&calls[j]) {
+		header, err := layout.DecodeHeader(r.values[0])
+		if err != nil || header.Encode() != expectedHeader(&calls[j]) {
 			sl.known = false
 			continue
 		}
@@ -288,7 +289,7 @@ func (s *shardFeeder) handleReplies(indexes []int, calls []call, replies []reply
 // expectedHeader returns the encoded slot header that Redis holds after the script call c succeeds.
 func expectedHeader(c *call) string {
 	if c.script == scriptPush {
-		return c.args[0][:numberSize] + c.args[1]
+		return c.args[0][:layout.NumberSize] + c.args[1]
 	}
 	return c.args[len(c.args)-1]
 }
@@ -315,10 +316,10 @@ func (s *shardFeeder) advanceIdleSlots(ctx context.Context, to graph.Position) e
 		interval := s.cfg.IdleAdvanceInterval
 		// Readers treat a slot's entries as stale while the position in its header is behind the slot's last
 		// change, even if that change affected no cached data. Update the header sooner in that case.
-		if sl.lastUncached > sl.header.applied {
+		if sl.lastUncached > sl.header.Applied {
 			interval = min(interval, uncachedAdvanceInterval)
 		}
-		if !sl.known || sl.header.applied >= to || sl.readThrough < to {
+		if !sl.known || sl.header.Applied >= to || sl.readThrough < to {
 			continue
 		}
 		if !sl.advancedAt.IsZero() && now.Sub(sl.advancedAt) < interval {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
@@ -50,7 +51,7 @@ func TestFeederReportsLag(t *testing.T) {
 			t.Errorf("Lag() = %v after Sync, want 0", f.Lag())
 		}
 		m.Apply(graph.Change{Kind: graph.EdgeAdded, List: cachetest.Like(3), Edge: edgelist.Edge{Neighbor: 1}})
-		delete(c.keys, headerKey(1, 3))
+		delete(c.keys, layout.HeaderKey(1, 3))
 		time.Sleep(headerCheckInterval)
 		must(t, f.Sync(t.Context()))
 		s := f.Stats()
@@ -78,8 +79,8 @@ func TestHangingServerDoesNotDelayOtherSlots(t *testing.T) {
 				t.Fatal("Sync succeeded while a server was hanging")
 			}
 			waited += time.Since(at)
-			if p := f.shards[1].slots[1].header; neighbor > 3 && p.applied < m.Last(1).Position {
-				t.Fatalf("sync %d: healthy server is at position %d, want %d", neighbor, p.applied, m.Last(1).Position)
+			if p := f.shards[1].slots[1].header; neighbor > 3 && p.Applied < m.Last(1).Position {
+				t.Fatalf("sync %d: healthy server is at position %d, want %d", neighbor, p.Applied, m.Last(1).Position)
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
@@ -93,8 +94,8 @@ func TestHangingServerDoesNotDelayOtherSlots(t *testing.T) {
 		time.Sleep(feederCooldown)
 		_ = f.Sync(t.Context()) // This call closes the circuit breaker.
 		must(t, f.Sync(t.Context()))
-		if p := f.shards[1].slots[0].header; p.applied < m.Last(0).Position || f.OpenBreakers() > 0 {
-			t.Errorf("recovered server is at position %d, want %d and a closed breaker", p.applied, m.Last(0).Position)
+		if p := f.shards[1].slots[0].header; p.Applied < m.Last(0).Position || f.OpenBreakers() > 0 {
+			t.Errorf("recovered server is at position %d, want %d and a closed breaker", p.Applied, m.Last(0).Position)
 		}
 	})
 }
@@ -177,11 +178,11 @@ func TestFeederStopsAtSplit(t *testing.T) {
 	must(t, f.Sync(t.Context()))
 	m.Apply(cachetest.Add(cachetest.Like(3), 1, 1))
 	log.beforeRead = func() error { m.Split(2); return nil }
-	if err := f.Sync(t.Context()); !errors.Is(err, changelog.ErrSplit) || f.shards[1].slots[3].header.applied != 0 {
+	if err := f.Sync(t.Context()); !errors.Is(err, changelog.ErrSplit) || f.shards[1].slots[3].header.Applied != 0 {
 		t.Fatalf("got %v and header %+v, want ErrSplit and no progress", err, f.shards[1].slots[3].header)
 	}
 	must(t, f.Sync(t.Context()))
-	if f.shards[1].Last != 1 || f.shards[2].slots[1].header.applied < m.Last(3).Position {
+	if f.shards[1].Last != 1 || f.shards[2].slots[1].header.Applied < m.Last(3).Position {
 		t.Errorf("got the feeders %+v and %+v, want one for each half", f.shards[1].Cursor, f.shards[2].Cursor)
 	}
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 )
@@ -381,7 +382,7 @@ func (w *feedWorkload) idealLRU(all int) *lru {
 	keys := w.keys()
 	for _, k := range keys {
 		e := w.m.Entry(&k)
-		c.sizes[k] = len(encodeEntry(&e))
+		c.sizes[k] = len(layout.EncodeEntry(&e))
 		all -= c.sizes[k]
 	}
 	for _, k := range keys {

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
@@ -42,45 +43,47 @@ func goldenEntries() []struct {
 
 func TestKeyRoundTrip(t *testing.T) {
 	for _, g := range goldenEntries() {
-		key := entryKey(1<<47+35, &g.key)
-		if at, k, ok := parseEntryKey(key); !ok || at != 1<<47+35 || k != g.key {
+		key := layout.EntryKey(1<<47+35, &g.key)
+		if at, k, ok := layout.ParseEntryKey(key); !ok || at != 1<<47+35 || k != g.key {
 			t.Errorf("key %v parsed as %v, nonce %d", g.key, k, at)
 		}
-		if _, _, ok := parseHeaderKey(key); ok {
+		if _, _, ok := layout.ParseHeaderKey(key); ok {
 			t.Errorf("entry key %s parsed as a header key", key)
 		}
-		if _, k, ok := parseEntryKey(entryKey(35, &g.key) + ":x"); ok {
+		if _, k, ok := layout.ParseEntryKey(layout.EntryKey(35, &g.key) + ":x"); ok {
 			t.Errorf("foreign key parsed as entry key %v", k)
 		}
 	}
 	for _, slot := range []graph.Slot{0, 77, graph.NumSlots - 1} {
-		if timeline, s, ok := parseHeaderKey(headerKey(1<<64-1, slot)); !ok || timeline != 1<<64-1 || s != slot {
+		key := layout.HeaderKey(1<<64-1, slot)
+		if timeline, s, ok := layout.ParseHeaderKey(key); !ok || timeline != 1<<64-1 || s != slot {
 			t.Errorf("header key of slot %d parsed as slot %d, timeline %d", slot, s, timeline)
 		}
 	}
 	for _, key := range []string{
-		"", headerKey(1, 2), headerKey(1<<64-1, 2), "l2{005}00000001c1.1:x", "l2{005}00000001c1.1>1",
+		"", layout.HeaderKey(1, 2), layout.HeaderKey(1<<64-1, 2), "l2{005}00000001c1.1:x", "l2{005}00000001c1.1>1",
 		"l2{005}00000001c1", "l2{005}00000001c01.1", "l2{005}0000001c1.1", "l2{005}00000001a1.1",
 		"l1{005}00000001c1.1", "l2{05}00000001c1.1", "l2{00g}00000001c1.1", "l2{005}0000000?c1.1",
 		"l2{005}00000001l1.1", "l2{005}00000001l1.1<1.1", "l2{005}00000001b1.1<1", "l2{005}00000001c1.g_________-",
 	} {
-		if _, k, ok := parseEntryKey(key); ok {
+		if _, k, ok := layout.ParseEntryKey(key); ok {
 			t.Errorf("invalid key %q parsed as %v", key, k)
 		}
 	}
 }
 
-// Entries in Redis outlive an upgrade, so any change to testdata/layout requires a new keyVersion.
+// Entries in Redis outlive an upgrade, so any change to testdata/layout requires a new layout.KeyVersion.
 func TestGoldenLayout(t *testing.T) {
 	datadriven.RunTest(t, "testdata/layout", func(t *testing.T, d *datadriven.TestData) string {
 		var out strings.Builder
 		switch d.Cmd {
 		case "entries":
-			fmt.Fprintf(&out, "%s\n  %x\n", headerKey(1<<63, 4095), slotHeader{1<<nonceBits - 1, 5}.encode())
+			header := layout.SlotHeader{Nonce: 1<<layout.NonceBits - 1, Applied: 5}
+			fmt.Fprintf(&out, "%s\n  %x\n", layout.HeaderKey(1<<63, 4095), header.Encode())
 			for _, g := range goldenEntries() {
 				g.entry.At.Position = 258
-				fmt.Fprintf(&out, "%s\n", entryKey(35, &g.key))
-				text := hex.EncodeToString([]byte(encodeEntry(&g.entry)))
+				fmt.Fprintf(&out, "%s\n", layout.EntryKey(35, &g.key))
+				text := hex.EncodeToString([]byte(layout.EncodeEntry(&g.entry)))
 				if len(text) > 400 {
 					text = text[:64] + fmt.Sprintf("… (%d bytes)", len(text)/2)
 				}
@@ -108,7 +111,7 @@ func TestGoldenLayout(t *testing.T) {
 					Counter: metric, Deleted: true,
 				},
 			}) {
-				fmt.Fprintf(&out, "%s\n  %c %x\n", entryKey(35, &o.key), o.ops[0], o.ops[1:])
+				fmt.Fprintf(&out, "%s\n  %c %x\n", layout.EntryKey(35, &o.key), o.ops[0], o.ops[1:])
 			}
 		}
 		return out.String()
@@ -118,9 +121,9 @@ func TestGoldenLayout(t *testing.T) {
 func TestEntryRoundTrip(t *testing.T) {
 	for _, g := range goldenEntries() {
 		g.entry.At.Position = 258
-		text := encodeEntry(&g.entry)
-		e, err := decodeEntry(g.key.Kind, []byte(text))
-		if err != nil || encodeEntry(&e) != text {
+		text := layout.EncodeEntry(&g.entry)
+		e, err := layout.DecodeEntry(g.key.Kind, []byte(text))
+		if err != nil || layout.EncodeEntry(&e) != text {
 			t.Errorf("%v: %+v, %v", g.key, e, err)
 		}
 	}
@@ -128,20 +131,20 @@ func TestEntryRoundTrip(t *testing.T) {
 
 func FuzzDecodeEntry(f *testing.F) {
 	for _, g := range goldenEntries() {
-		f.Add(uint8(g.key.Kind), []byte(encodeEntry(&g.entry)))
+		f.Add(uint8(g.key.Kind), []byte(layout.EncodeEntry(&g.entry)))
 	}
 	f.Fuzz(func(t *testing.T, kind uint8, b []byte) {
-		e, err := decodeEntry(cache.Kind(kind), b)
-		if err == nil && !bytes.Equal([]byte(encodeEntry(&e)), b) {
-			t.Errorf("%x decodes to %+v, which encodes to %x", b, e, encodeEntry(&e))
+		e, err := layout.DecodeEntry(cache.Kind(kind), b)
+		if err == nil && !bytes.Equal([]byte(layout.EncodeEntry(&e)), b) {
+			t.Errorf("%x decodes to %+v, which encodes to %x", b, e, layout.EncodeEntry(&e))
 		}
 	})
 }
 
 func FuzzDecodeHeader(f *testing.F) {
-	f.Add([]byte(slotHeader{1, 2}.encode()))
+	f.Add([]byte(layout.SlotHeader{Nonce: 1, Applied: 2}.Encode()))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if p, err := decodeHeader(b); err == nil && p.encode() != string(b) {
+		if p, err := layout.DecodeHeader(b); err == nil && p.Encode() != string(b) {
 			t.Errorf("%x decodes to %+v, which encodes differently", b, p)
 		}
 	})
@@ -151,8 +154,8 @@ func FuzzDecodeHeader(f *testing.F) {
 func TestWindowMemoryUsage(t *testing.T) {
 	c := startServer(t).client()
 	conn, ctx := newRedisConn(c), context.Background()
-	p := slotHeader{1<<47 + 1, 10}
-	must(t, c.Set(ctx, headerKey(1<<63, 5), p.encode(), 0).Err())
+	p := layout.SlotHeader{Nonce: 1<<47 + 1, Applied: 10}
+	must(t, c.Set(ctx, layout.HeaderKey(1<<63, 5), p.Encode(), 0).Err())
 	for _, n := range []int{0, 4, 10, 100, 500, 999, 1000} {
 		l := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1<<60 + uint64(n)}, Type: 1}
 		w := &cache.Window{Total: uint64(n)}
@@ -160,13 +163,13 @@ func TestWindowMemoryUsage(t *testing.T) {
 			w.Edges = append(w.Edges, cache.Edge{Time: int64(i), Neighbor: uint64(i)})
 		}
 		k := cache.WindowKey(5, l)
-		key := entryKey(p.nonce, &k)
+		key := layout.EntryKey(p.Nonce, &k)
 		r := conn.do(ctx, []call{
 			{
-				scriptFill, []string{headerKey(1<<63, 5), key},
+				scriptFill, []string{layout.HeaderKey(1<<63, 5), key},
 				[]string{
-					encodeNumber(uint64(p.nonce)),
-					encodeEntry(&cache.Entry{At: cache.Version{Position: p.applied}, Window: w}), "3600000",
+					layout.EncodeNumber(uint64(p.Nonce)),
+					layout.EncodeEntry(&cache.Entry{At: cache.Version{Position: p.Applied}, Window: w}), "3600000",
 				},
 			},
 		})
@@ -176,14 +179,14 @@ func TestWindowMemoryUsage(t *testing.T) {
 			Cursor: changelog.Cursor{Timeline: 1 << 63, First: 5, Last: 5},
 			cfg:    &newFeeder(FeederConfig{}, nil, nil).cfg,
 		}
-		push := sh.pushCall(0, p, p.applied+1, []graph.Change{
+		push := sh.pushCall(0, p, p.Applied+1, []graph.Change{
 			{
-				Kind: graph.EdgeAdded, Position: p.applied + 1, Slot: 5, List: l,
+				Kind: graph.EdgeAdded, Position: p.Applied + 1, Slot: 5, List: l,
 				Edge: edgelist.Edge{Time: 1e6, Neighbor: 1e6},
 			},
 		})
 		must(t, conn.do(ctx, []call{push})[0].err)
-		p.applied++
+		p.Applied++
 		pushed := c.MemoryUsage(ctx, key).Val()
 		if string(r[0].values[0]) != "1" || filled == 0 || pushed == 0 {
 			t.Fatalf("%d edges: fill returned %q; %d bytes before the push, %d after",

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 )
 
 // outcome is the result of looking up one entry.
@@ -27,10 +28,10 @@ type lookup struct {
 	t          *Tier
 	reqs       []cache.Request
 	got        []cache.Entry
-	storedOnly bool      // omit entries that could not be stored in Redis
-	outcomes   []outcome // outcomes[i] belongs to reqs[i]
-	nonces     []nonce   // nonces[i] is the nonce in the Redis key of reqs[i]
-	decoder    entryDecoder
+	storedOnly bool           // omit entries that could not be stored in Redis
+	outcomes   []outcome      // outcomes[i] belongs to reqs[i]
+	nonces     []layout.Nonce // nonces[i] is the nonce in the Redis key of reqs[i]
+	decoder    layout.EntryDecoder
 }
 
 // fetchAll reads the requested entries from Redis. It skips the requests for edge lists beyond
@@ -67,17 +68,17 @@ func (l *lookup) cutSlot(indexes []int) (group, rest []int) {
 func (l *lookup) fetch(ctx context.Context, indexes []int) (retry []int) {
 	var calls []call
 	var group []int
-	keys, crossSlot := newKeyBuilder(2*len(indexes)), l.t.conn.allowsCrossSlot()
+	keys, crossSlot := layout.NewKeyBuilder(2*len(indexes)), l.t.conn.allowsCrossSlot()
 	for rest := indexes; len(rest) > 0; {
 		group, rest = l.cutSlot(rest)
-		first, from := &l.reqs[group[0]], len(keys.keys)
-		keys.addHeader(first.Min.Timeline, first.Key.Slot)
-		guess := nonce(l.t.nonces[first.Key.Slot].Load())
+		first, from := &l.reqs[group[0]], len(keys.Keys())
+		keys.AddHeader(first.Min.Timeline, first.Key.Slot)
+		guess := layout.Nonce(l.t.nonces[first.Key.Slot].Load())
 		for _, i := range group {
 			l.nonces[i] = guess
-			keys.addEntry(guess, &l.reqs[i].Key)
+			keys.AddEntry(guess, &l.reqs[i].Key)
 		}
-		calls = appendMGet(calls, keys.keys[from:], crossSlot)
+		calls = appendMGet(calls, keys.Keys()[from:], crossSlot)
 	}
 	for j, r := range l.t.do(ctx, calls) {
 		for at := 0; at < len(calls[j].keys); at += 1 + len(group) {
@@ -102,14 +103,14 @@ func (l *lookup) setOutcome(group []int, m outcome) {
 // decodeGroup sets the outcomes of requests that share a slot header. It returns false if the header
 // has another nonce than the keys that were read.
 func (l *lookup) decodeGroup(group []int, rawHeader []byte, values [][]byte) bool {
-	header, err := decodeHeader(rawHeader)
+	header, err := layout.DecodeHeader(rawHeader)
 	switch {
 	case rawHeader == nil:
 		l.setOutcome(group, uninitialized)
 	case err != nil:
 		l.setOutcome(group, corrupt)
-	case header.nonce != l.nonces[group[0]]:
-		l.t.nonces[l.reqs[group[0]].Key.Slot].Store(uint64(header.nonce))
+	case header.Nonce != l.nonces[group[0]]:
+		l.t.nonces[l.reqs[group[0]].Key.Slot].Store(uint64(header.Nonce))
 		return false
 	default:
 		for j, i := range group {
@@ -120,18 +121,18 @@ func (l *lookup) decodeGroup(group []int, rawHeader []byte, values [][]byte) boo
 }
 
 // decodeValue decodes the entry for request i.
-func (l *lookup) decodeValue(i int, header slotHeader, value []byte) outcome {
+func (l *lookup) decodeValue(i int, header layout.SlotHeader, value []byte) outcome {
 	if value == nil {
 		return absent
 	}
 	w := &l.reqs[i]
-	e, err := l.decoder.decode(w.Key.Kind, value, len(l.reqs)-i)
+	e, err := l.decoder.Decode(w.Key.Kind, value, len(l.reqs)-i)
 	if err != nil {
 		return corrupt
 	}
-	// The entry is up to date through header.applied even if its own position is older, because the
+	// The entry is up to date through header.Applied even if its own position is older, because the
 	// feeder rewrites only the entries that a change affects.
-	e.At = cache.Version{Timeline: w.Min.Timeline, Position: max(e.At.Position, header.applied)}
+	e.At = cache.Version{Timeline: w.Min.Timeline, Position: max(e.At.Position, header.Applied)}
 	if !e.At.Covers(w.Min) {
 		return stale
 	}
@@ -194,7 +195,7 @@ func (l *lookup) selectLoads() (indexes []int) {
 }
 
 func (l *lookup) entryKey(i int) string {
-	return entryKey(l.nonces[i], &l.reqs[i].Key)
+	return layout.EntryKey(l.nonces[i], &l.reqs[i].Key)
 }
 
 func millis(d time.Duration) string { return strconv.FormatInt(max(d.Milliseconds(), 1), 10) }
@@ -208,7 +209,7 @@ func (l *lookup) fill(ctx context.Context, indexes []int) {
 			l.markNotStored(i)
 			continue
 		}
-		w, value := &l.reqs[i], encodeEntry(&l.got[i])
+		w, value := &l.reqs[i], layout.EncodeEntry(&l.got[i])
 		if !l.t.admission.shouldStore(w.Key.Kind, len(value), l.t.cfg.Rand) {
 			l.t.admission.recordMiss(l.entryKey(i))
 			l.t.stats.Throttled.Add(1)
@@ -218,8 +219,8 @@ func (l *lookup) fill(ctx context.Context, indexes []int) {
 		called = append(called, i)
 		calls = append(calls, call{
 			scriptFill,
-			[]string{headerKey(w.Min.Timeline, w.Key.Slot), l.entryKey(i)},
-			[]string{encodeNumber(uint64(l.nonces[i])), value, millis(l.t.randomTTL())},
+			[]string{layout.HeaderKey(w.Min.Timeline, w.Key.Slot), l.entryKey(i)},
+			[]string{layout.EncodeNumber(uint64(l.nonces[i])), value, millis(l.t.randomTTL())},
 		})
 	}
 	for j, r := range l.t.do(ctx, calls) {

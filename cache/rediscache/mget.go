@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 )
 
 // replyBuffer collects a raw RESP reply. Values of known length are read straight into the buffer
@@ -19,11 +20,11 @@ type replyBuffer []byte
 const typicalValueBytes = 32
 
 // chunkValueBytes is the size of a cache.Chunk bitmap in a RESP reply.
-const chunkValueBytes = len("$264\r\n") + numberSize + cache.ChunkBytes + len("\r\n")
+const chunkValueBytes = len("$264\r\n") + layout.NumberSize + cache.ChunkBytes + len("\r\n")
 
 // estimateValueBytes estimates the RESP size of key's value. It may overestimate for slot header keys.
 func estimateValueBytes(key string) int {
-	if at := tagSize + nonceDigits; len(key) > at && key[at] == letterChunk {
+	if layout.IsChunkKey(key) {
 		return chunkValueBytes
 	}
 	return typicalValueBytes

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -111,7 +112,7 @@ func (r *modelRedis) push(c *call) reply {
 		arg := c.args[4+i]
 		v, ok := r.keys[key]
 		if !ok && r.bugs.pushCreates && arg[0] == 'c' {
-			v, ok = encodeEntry(&cache.Entry{Row: cache.NewRow(make([]cache.Field, 12)...)}), true
+			v, ok = layout.EncodeEntry(&cache.Entry{Row: cache.NewRow(make([]cache.Field, 12)...)}), true
 		}
 		if !ok {
 			continue
@@ -133,7 +134,7 @@ func (r *modelRedis) push(c *call) reply {
 func (r *modelRedis) apply(v string, kind byte, ops string, limit, minEdges int) (string, bool) {
 	kinds := map[byte]cache.Kind{'c': cache.KindRow, 'l': cache.KindWindow, 'b': cache.KindChunk}
 	sizes := map[byte]int{'c': rowOpSize, 'l': windowOpSize, 'b': chunkOpSize}
-	e, err := decodeEntry(kinds[kind], []byte(v))
+	e, err := layout.DecodeEntry(kinds[kind], []byte(v))
 	if err != nil {
 		return "", false
 	}
@@ -163,7 +164,7 @@ func (r *modelRedis) apply(v string, kind byte, ops string, limit, minEdges int)
 	if w := e.Window; w != nil && !w.Complete() && len(w.Edges) < minEdges {
 		return "", false
 	}
-	return encodeEntry(&e), true
+	return layout.EncodeEntry(&e), true
 }
 
 func applyRowOp(row *cache.Row, op string) bool {
@@ -190,7 +191,7 @@ func applyRowOp(row *cache.Row, op string) bool {
 }
 
 func (r *modelRedis) applyWindowOp(w *cache.Window, op string, limit int) bool {
-	edge, old := decodeEdge([]byte(op[2:])), decodeEdge([]byte(op[18:]))
+	edge, old := layout.DecodeEdge([]byte(op[2:])), layout.DecodeEdge([]byte(op[18:]))
 	complete := w.Complete()
 	covered := func(e cache.Edge) bool {
 		return complete || e.Compare(w.Floor) >= 0 || r.bugs.floorIsTime && e.Time >= w.Floor.Time

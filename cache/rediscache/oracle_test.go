@@ -14,6 +14,8 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
+	"github.com/lianadb/liana/cache/rediscache/rediscachetest"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/testscale"
 )
@@ -195,7 +197,7 @@ func (o *oracle) waitUntilCached(ctx context.Context, admin redis.UniversalClien
 			return fmt.Errorf("%d hits, %d matching audits", hits, matches)
 		}
 		kinds := map[cache.Kind]int{}
-		err := Walk(ctx, admin.(*redis.Client), func(k cache.Key, _ cache.Entry) { kinds[k.Kind]++ })
+		err := rediscachetest.Walk(ctx, admin.(*redis.Client), func(k cache.Key, _ cache.Entry) { kinds[k.Kind]++ })
 		if err == nil && min(kinds[cache.KindRow], kinds[cache.KindWindow]) < 5 {
 			err = fmt.Errorf("entries by kind: %v", kinds)
 		}
@@ -208,18 +210,18 @@ func (o *oracle) verifyWhenIdle(ctx context.Context, admin redis.UniversalClient
 	o.t.Helper()
 	poll.UntilSuccess(o.t, "the feeder catches up", func() error {
 		for slot := range graph.Slot(16) {
-			v, err := admin.Get(ctx, headerKey(1, slot)).Bytes()
+			v, err := admin.Get(ctx, layout.HeaderKey(1, slot)).Bytes()
 			if err != nil {
 				return err
 			}
-			if p, err := decodeHeader(v); err != nil || p.applied < o.m.Last(slot).Position {
+			if p, err := layout.DecodeHeader(v); err != nil || p.Applied < o.m.Last(slot).Position {
 				return errLost
 			}
 		}
 		return nil
 	})
 	kinds := map[cache.Kind]int{}
-	must(o.t, Walk(ctx, admin.(*redis.Client), func(k cache.Key, e cache.Entry) {
+	must(o.t, rediscachetest.Walk(ctx, admin.(*redis.Client), func(k cache.Key, e cache.Entry) {
 		stored := o.m.Entry(&k)
 		if stored.IsZero() { // Storage returns no entry for a bitmap chunk with too few edges.
 			return

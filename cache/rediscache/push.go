@@ -1,9 +1,11 @@
 package rediscache
 
 import (
+	"encoding/binary"
 	"strconv"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -11,12 +13,12 @@ import (
 // script push.lua, with which a shard leader applies committed changes to the entries in Redis.
 type entryOps struct {
 	key cache.Key
-	ops []byte // letterOf(key.Kind), followed by the encoded operations
+	ops []byte // layout.LetterOf(key.Kind), followed by the encoded operations
 }
 
 // pushArgs returns the fixed leading arguments of the push script.
-func pushArgs(header slotHeader, to graph.Position, maxEdges, minEdges int) []string {
-	return []string{header.encode(), encodeNumber(uint64(to)), strconv.Itoa(maxEdges), strconv.Itoa(minEdges)}
+func pushArgs(header layout.SlotHeader, to graph.Position, maxEdges, minEdges int) []string {
+	return []string{header.Encode(), layout.EncodeNumber(uint64(to)), strconv.Itoa(maxEdges), strconv.Itoa(minEdges)}
 }
 
 // groupOpsByEntry converts changes to operations and groups them by entry.
@@ -28,7 +30,7 @@ func groupOpsByEntry(cs []graph.Change) []entryOps {
 		if !ok {
 			i = len(out)
 			index[k] = i
-			out = append(out, entryOps{key: k, ops: []byte{letterOf(k.Kind)}})
+			out = append(out, entryOps{key: k, ops: []byte{layout.LetterOf(k.Kind)}})
 		}
 		return &out[i]
 	}
@@ -51,4 +53,56 @@ func groupOpsByEntry(cs []graph.Change) []entryOps {
 		}
 	}
 	return out
+}
+
+// Operation codes and encodings must match scripts/push.lua.
+
+const (
+	opAdd    = 1
+	opDelete = 2
+	opUpdate = 3
+
+	rowSet = 0
+	rowInc = 1
+	rowDec = 2
+)
+
+func appendWindowOp(b []byte, c *graph.Change) []byte {
+	b = binary.BigEndian.AppendUint64(b, uint64(c.Position))
+	kind, old := byte(opAdd), cache.Edge{}
+	switch c.Kind {
+	case graph.EdgeDeleted:
+		kind = opDelete
+	case graph.EdgeUpdated:
+		kind, old = opUpdate, cache.Edge{Time: c.OldTime, Neighbor: c.Edge.Neighbor}
+	}
+	b = append(b, kind, byte(min(len(c.Edge.Props), 1)))
+	return layout.AppendEdge(layout.AppendEdge(b, cache.Edge{Time: c.Edge.Time, Neighbor: c.Edge.Neighbor}), old)
+}
+
+func appendRowOp(b []byte, c *graph.Change) []byte {
+	b = binary.BigEndian.AppendUint64(b, uint64(c.Position))
+	mode, field, value := byte(rowSet), cache.MetricField(c.Counter.Metric), cache.FieldOf(c.Value)
+	switch {
+	case c.Kind == graph.EdgeAdded:
+		mode, field = rowInc, cache.CountField(c.List)
+	case c.Kind == graph.EdgeDeleted:
+		mode, field = rowDec, cache.CountField(c.List)
+	case c.Deleted:
+		value = cache.Absent
+	case c.ExpireAt != 0:
+		value = cache.Unknown
+	}
+	b = append(b, mode)
+	b = binary.BigEndian.AppendUint16(b, uint16(field))
+	return binary.BigEndian.AppendUint64(b, uint64(value))
+}
+
+func appendChunkOp(b []byte, c *graph.Change) []byte {
+	b = binary.BigEndian.AppendUint64(b, uint64(c.Position))
+	b = binary.BigEndian.AppendUint16(b, uint16(c.Edge.Neighbor%cache.ChunkNeighbors))
+	if c.Kind == graph.EdgeAdded {
+		return append(b, 1)
+	}
+	return append(b, 0)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -86,7 +87,7 @@ func (m *migration) finish() {
 }
 
 func isHeaderKey(key string) bool {
-	_, _, ok := parseHeaderKey(key)
+	_, _, ok := layout.ParseHeaderKey(key)
 	return ok
 }
 
@@ -116,7 +117,7 @@ func TestReshardingUnderChanges(t *testing.T) {
 				must(t, round())
 			}
 			before := w.feeder.shards[1].slots[5].header
-			m := startMigration(t, cl, headerKey(1, 5))
+			m := startMigration(t, cl, layout.HeaderKey(1, 5))
 			m.move(first)
 			faults := 0
 			for neighbor := range uint64(4) {
@@ -129,9 +130,9 @@ func TestReshardingUnderChanges(t *testing.T) {
 			poll.UntilSuccess(t, "Sync succeeds after the migration", round)
 			change(30)
 			poll.UntilSuccess(t, "Sync succeeds after another write", round)
-			if p := w.feeder.shards[1].slots[5].header; (faults > 0) != (p.nonce != before.nonce) {
+			if p := w.feeder.shards[1].slots[5].header; (faults > 0) != (p.Nonce != before.Nonce) {
 				t.Errorf("%d syncs failed and the nonce went from %d to %d; want a change only after failures",
-					faults, before.nonce, p.nonce)
+					faults, before.Nonce, p.Nonce)
 			}
 			w.verifySlot(newClient(t, cl.options()), 5)
 		})
@@ -142,20 +143,20 @@ func TestReshardingUnderChanges(t *testing.T) {
 func (w *redisEnv) verifySlot(c redis.UniversalClient, slot graph.Slot) {
 	w.t.Helper()
 	ctx, last := context.Background(), w.m.Last(slot)
-	v, err := c.Get(ctx, headerKey(last.Timeline, slot)).Bytes()
+	v, err := c.Get(ctx, layout.HeaderKey(last.Timeline, slot)).Bytes()
 	must(w.t, err)
-	p, err := decodeHeader(v)
+	p, err := layout.DecodeHeader(v)
 	must(w.t, err)
-	if p.applied < last.Position {
-		w.t.Errorf("slot %d is at position %d, want %d", slot, p.applied, last.Position)
+	if p.Applied < last.Position {
+		w.t.Errorf("slot %d is at position %d, want %d", slot, p.Applied, last.Position)
 	}
 	for id := uint64(slot); id < 200; id += uint64(w.m.Slots) {
 		k := cache.RowKey(slot, cachetest.Like(id).Vertex)
-		v, err := c.Get(ctx, entryKey(p.nonce, &k)).Bytes()
+		v, err := c.Get(ctx, layout.EntryKey(p.Nonce, &k)).Bytes()
 		if err != nil {
 			continue
 		}
-		e, err := decodeEntry(k.Kind, v)
+		e, err := layout.DecodeEntry(k.Kind, v)
 		must(w.t, err)
 		want := w.m.Entry(&k)
 		if !bytes.Equal(e.Row.Bytes, want.Row.Bytes) {

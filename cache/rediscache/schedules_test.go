@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -193,7 +194,8 @@ func TestCounterexamples(t *testing.T) {
 		"evicted row changes": {func(w *scenario) {
 			w.m.Apply(set(l.Vertex, 0, 10), set(l.Vertex, 1, 54))
 			w.feed()
-			delete(w.redis.keys, entryKey(w.feeder.shards[1].slots[1].header.nonce, ptr(cache.RowKey(1, l.Vertex))))
+			nonce := w.feeder.shards[1].slots[1].header.Nonce
+			delete(w.redis.keys, layout.EntryKey(nonce, ptr(cache.RowKey(1, l.Vertex))))
 			w.m.Apply(set(l.Vertex, 0, 11))
 			w.feed()
 			w.checkAllReads(l)
@@ -219,7 +221,7 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			w.checkAllReads(l)
 			for k := range maps.Clone(w.redis.keys) {
-				if _, key, ok := parseEntryKey(k); ok && key.Kind == cache.KindChunk {
+				if _, key, ok := layout.ParseEntryKey(k); ok && key.Kind == cache.KindChunk {
 					delete(w.redis.keys, k)
 				}
 			}
@@ -291,7 +293,7 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(cachetest.Add(l, 1, 1))
 			w.feed()
 			w.checkAllReads(l)
-			delete(w.redis.keys, headerKey(1, 1))
+			delete(w.redis.keys, layout.HeaderKey(1, 1))
 			w.m.Apply(cachetest.Add(l, 2, 2))
 			w.m.Trim(0)
 			w.feed()
@@ -363,7 +365,7 @@ func TestCounterexamples(t *testing.T) {
 		}, nil},
 		"row predates a metric": {func(w *scenario) {
 			w.checkAllReads(l)
-			if _, ok := w.redis.keys[headerKey(1, 1)]; !ok {
+			if _, ok := w.redis.keys[layout.HeaderKey(1, 1)]; !ok {
 				w.t.Fatal("slot header is missing")
 			}
 			storageReads := w.reads(func() {
@@ -440,8 +442,8 @@ func TestServerOutageIsIsolated(t *testing.T) {
 	if err := f.Sync(t.Context()); err == nil {
 		t.Error("Sync succeeded while a server was down")
 	}
-	if p := f.shards[1].slots[1].header; p.applied < m.Last(1).Position {
-		t.Errorf("healthy server is at position %d, want %d", p.applied, m.Last(1).Position)
+	if p := f.shards[1].slots[1].header; p.Applied < m.Last(1).Position {
+		t.Errorf("healthy server is at position %d, want %d", p.Applied, m.Last(1).Position)
 	}
 	if s := tier.Stats(); s.Hits.Load() != 4 || tier.OpenBreakers() != 1 {
 		t.Errorf("got %d hits and %d open breakers, want 4 and 1", s.Hits.Load(), tier.OpenBreakers())
@@ -475,16 +477,16 @@ func TestInvalidateSlot(t *testing.T) {
 		w.m.Apply(cachetest.Add(l, 1, 1))
 		w.feed()
 		w.checkAllReads(l)
-		before := w.redis.keys[headerKey(1, 1)]
+		before := w.redis.keys[layout.HeaderKey(1, 1)]
 		for k := range maps.Clone(w.redis.keys) { // Overwrite the rows with wrong values.
-			if _, key, ok := parseEntryKey(k); ok && key.Kind == cache.KindRow {
-				w.redis.keys[k] = encodeEntry(&cache.Entry{
+			if _, key, ok := layout.ParseEntryKey(k); ok && key.Kind == cache.KindRow {
+				w.redis.keys[k] = layout.EncodeEntry(&cache.Entry{
 					At: cache.Version{Position: 1}, Row: cache.NewRow(make([]cache.Field, 12)...),
 				})
 			}
 		}
 		must(t, w.tier.InvalidateSlot(t.Context(), 1, 1))
-		if after := w.redis.keys[headerKey(1, 1)]; after == before || after[8:] != before[8:] {
+		if after := w.redis.keys[layout.HeaderKey(1, 1)]; after == before || after[8:] != before[8:] {
 			t.Errorf("header went from %x to %x, want a new nonce at the same position", before, after)
 		}
 		w.checkAllReads(l)
@@ -501,7 +503,7 @@ func TestHugePositionsAreNotCached(t *testing.T) {
 	c, far := newModelRedis(), graph.Position(math.MaxUint64/4)
 	l := cachetest.Like(1)
 	tier := newTier(testTierConfig(), c, fixedSource(cache.Version{Timeline: 1, Position: far}))
-	c.keys[headerKey(1, 1)] = slotHeader{3, 5}.encode()
+	c.keys[layout.HeaderKey(1, 1)] = layout.SlotHeader{Nonce: 3, Applied: 5}.Encode()
 	for range 3 {
 		got := make([]cache.Entry, 1)
 		must(t, tier.Load(t.Context(), []cache.Request{

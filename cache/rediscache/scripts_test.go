@@ -12,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
@@ -21,13 +22,13 @@ import (
 type callGenerator struct {
 	r    *rand.Rand
 	slot graph.Slot
-	gens [2]nonce
+	gens [2]layout.Nonce
 	at   graph.Position // position of the last change
 }
 
 func (s *callGenerator) number() graph.Position { return max(3, s.at) - graph.Position(s.r.Uint64N(3)) }
 
-func (s *callGenerator) nonce() nonce { return s.gens[s.r.IntN(8)/7] }
+func (s *callGenerator) nonce() layout.Nonce { return s.gens[s.r.IntN(8)/7] }
 
 func (s *callGenerator) edge() cache.Edge {
 	times := []int64{0, 1, -1, 1<<63 - 1, -1 << 63, 1 << 32, 1<<32 - 1, -1 << 32, 255, 256}
@@ -96,22 +97,24 @@ func (s *callGenerator) key() cache.Key {
 
 // next returns a random call, given the slot's current header.
 func (s *callGenerator) next(now []byte) call {
-	hdrKey := headerKey(1, s.slot)
-	p, _ := decodeHeader(now)
+	hdrKey := layout.HeaderKey(1, s.slot)
+	p, _ := layout.DecodeHeader(now)
 	switch n := s.r.IntN(20); {
 	case n == 0:
-		return call{scriptInit, []string{hdrKey}, []string{slotHeader{s.gens[0], s.number()}.encode()}}
+		first := layout.SlotHeader{Nonce: s.gens[0], Applied: s.number()}
+		return call{scriptInit, []string{hdrKey}, []string{first.Encode()}}
 	case n == 1:
 		old := now
 		if old == nil || s.r.IntN(3) == 0 {
-			old = []byte(slotHeader{s.nonce(), s.number()}.encode())
+			old = []byte(layout.SlotHeader{Nonce: s.nonce(), Applied: s.number()}.Encode())
 		}
-		return call{scriptReset, []string{hdrKey}, []string{string(old), slotHeader{s.nonce(), s.number()}.encode()}}
+		next := layout.SlotHeader{Nonce: s.nonce(), Applied: s.number()}
+		return call{scriptReset, []string{hdrKey}, []string{string(old), next.Encode()}}
 	case n < 9:
 		k := s.key()
 		return call{
-			scriptFill, []string{hdrKey, entryKey(p.nonce, &k)},
-			[]string{encodeNumber(uint64(s.nonce())), encodeEntry(ptr(s.entry(k.Kind))), "100000"},
+			scriptFill, []string{hdrKey, layout.EntryKey(p.Nonce, &k)},
+			[]string{layout.EncodeNumber(uint64(s.nonce())), layout.EncodeEntry(ptr(s.entry(k.Kind))), "100000"},
 		}
 	}
 	var cs []graph.Change
@@ -120,13 +123,13 @@ func (s *callGenerator) next(now []byte) call {
 		cs = append(cs, s.change())
 	}
 	if s.r.IntN(12) > 0 {
-		from = p.applied
+		from = p.Applied
 	}
 	sh := &shardFeeder{
 		Cursor: changelog.Cursor{Timeline: 1, First: s.slot, Last: s.slot},
 		cfg:    &newFeeder(FeederConfig{MaxWindowEdges: 6, MinWindowEdges: 3}, nil, nil).cfg,
 	}
-	return sh.pushCall(0, slotHeader{p.nonce, from}, s.at+graph.Position(s.r.Uint64N(2)), cs)
+	return sh.pushCall(0, layout.SlotHeader{Nonce: p.Nonce, Applied: from}, s.at+graph.Position(s.r.Uint64N(2)), cs)
 }
 
 func ptr[T any](v T) *T { return &v }
@@ -153,9 +156,9 @@ func TestScriptsMatchModel(t *testing.T) {
 	for seed := range uint64(10) {
 		must(t, c.FlushDB(ctx).Err())
 		model := newModelRedis()
-		s := &callGenerator{r: rand.New(rand.NewPCG(seed, 1)), slot: 77, gens: [2]nonce{1<<47 + 5, 9}, at: 10}
+		s := &callGenerator{r: rand.New(rand.NewPCG(seed, 1)), slot: 77, gens: [2]layout.Nonce{1<<47 + 5, 9}, at: 10}
 		for step := range 300 {
-			call := s.next(model.get(headerKey(1, s.slot)).values[0])
+			call := s.next(model.get(layout.HeaderKey(1, s.slot)).values[0])
 			before := dump(t, c)
 			got, want := real.do(ctx, []call1{call})[0], model.do(ctx, []call1{call})[0]
 			must(t, got.err)
@@ -207,8 +210,8 @@ func changed(a, b map[string]string) (n int) {
 func TestScriptsTolerateCorruptValues(t *testing.T) {
 	c := startServer(t).client()
 	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
-	p := slotHeader{3, 10}
-	must(t, c.Set(ctx, headerKey(1, 5), p.encode(), 0).Err())
+	p := layout.SlotHeader{Nonce: 3, Applied: 10}
+	must(t, c.Set(ctx, layout.HeaderKey(1, 5), p.Encode(), 0).Err())
 	sh := &shardFeeder{
 		Cursor: changelog.Cursor{Timeline: 1, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg,
 	}
@@ -223,20 +226,20 @@ func TestScriptsTolerateCorruptValues(t *testing.T) {
 		}
 		r := conn.do(ctx, []call1{call})[0]
 		must(t, r.err)
-		if string(r.values[0]) != (slotHeader{3, 11}).encode() {
+		if string(r.values[0]) != (layout.SlotHeader{Nonce: 3, Applied: 11}).Encode() {
 			t.Errorf("%q: PUSH returned %q", foreign, r.values[0])
 		}
 		fill := call1{
 			scriptFill, []string{call.keys[0], call.keys[1]},
 			[]string{
-				encodeNumber(3),
-				encodeEntry(&cache.Entry{At: cache.Version{Position: 1 << 52}, Row: &cache.Row{}}), "1000",
+				layout.EncodeNumber(3),
+				layout.EncodeEntry(&cache.Entry{At: cache.Version{Position: 1 << 52}, Row: &cache.Row{}}), "1000",
 			},
 		}
 		if r := conn.do(ctx, []call1{fill})[0]; r.err != nil {
 			t.Errorf("%q: FILL: %v", foreign, r.err)
 		}
-		must(t, c.Set(ctx, headerKey(1, 5), p.encode(), 0).Err())
+		must(t, c.Set(ctx, layout.HeaderKey(1, 5), p.Encode(), 0).Err())
 	}
 }
 
@@ -246,10 +249,11 @@ func TestScriptsAreReloaded(t *testing.T) {
 	conn, ctx := newRedisConn(c), context.Background()
 	for i := range 3 {
 		must(t, c.ScriptFlush(ctx).Err())
+		header := layout.SlotHeader{Nonce: 3, Applied: graph.Position(i)}
 		calls := []call{
-			{scriptInit, []string{headerKey(1, 5)}, []string{slotHeader{3, graph.Position(i)}.encode()}},
+			{scriptInit, []string{layout.HeaderKey(1, 5)}, []string{header.Encode()}},
 			{scriptInit, []string{fmt.Sprint("x", i)}, []string{"1"}},
-			{keys: []string{headerKey(1, 5)}},
+			{keys: []string{layout.HeaderKey(1, 5)}},
 		}
 		for j, r := range conn.do(ctx, calls) {
 			if r.err != nil || r.values[0] == nil && j < 2 {
@@ -262,7 +266,7 @@ func TestScriptsAreReloaded(t *testing.T) {
 func TestPushKeepsTTL(t *testing.T) {
 	c := startServer(t).client()
 	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
-	p, k := slotHeader{3, 10}, cache.WindowKey(5, l)
+	p, k := layout.SlotHeader{Nonce: 3, Applied: 10}, cache.WindowKey(5, l)
 	sh := &shardFeeder{
 		Cursor: changelog.Cursor{Timeline: 1, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg,
 	}
@@ -270,25 +274,26 @@ func TestPushKeepsTTL(t *testing.T) {
 		{Kind: graph.EdgeAdded, Position: 11, Slot: 5, List: l, Edge: edgelist.Edge{Neighbor: 1}},
 	})
 	for _, call := range []call{
-		{scriptInit, []string{headerKey(1, 5)}, []string{p.encode()}},
+		{scriptInit, []string{layout.HeaderKey(1, 5)}, []string{p.Encode()}},
 		{
-			scriptFill, []string{headerKey(1, 5), entryKey(3, &k)},
+			scriptFill, []string{layout.HeaderKey(1, 5), layout.EntryKey(3, &k)},
 			[]string{
-				encodeNumber(3),
-				encodeEntry(&cache.Entry{At: cache.Version{Position: 10}, Window: &cache.Window{}}), "60000",
+				layout.EncodeNumber(3),
+				layout.EncodeEntry(&cache.Entry{At: cache.Version{Position: 10}, Window: &cache.Window{}}), "60000",
 			},
 		},
 		push,
 	} {
 		must(t, conn.do(ctx, []call1{call})[0].err)
 	}
-	if v, err := c.Get(ctx, entryKey(3, &k)).Result(); err != nil || len(v) != windowHeader+edgeSize {
+	v, err := c.Get(ctx, layout.EntryKey(3, &k)).Result()
+	if err != nil || len(v) != layout.WindowHeader+layout.EdgeSize {
 		t.Errorf("got a %d-byte window, error %v; want one edge", len(v), err)
 	}
-	if ttl := c.PTTL(ctx, entryKey(3, &k)).Val(); ttl <= 0 || ttl > time.Minute {
+	if ttl := c.PTTL(ctx, layout.EntryKey(3, &k)).Val(); ttl <= 0 || ttl > time.Minute {
 		t.Errorf("window TTL = %v, want up to 1m", ttl)
 	}
-	if ttl := c.PTTL(ctx, headerKey(1, 5)).Val(); ttl != -1 {
+	if ttl := c.PTTL(ctx, layout.HeaderKey(1, 5)).Val(); ttl != -1 {
 		t.Errorf("header TTL = %v, want none", ttl)
 	}
 }

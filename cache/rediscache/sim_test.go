@@ -17,6 +17,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -201,7 +202,7 @@ type simConn struct {
 func (c *simConn) serverFor(string) string { return "" }
 
 func nodeOf(key string, n int) int {
-	return int(slotOfKey(key)) % n
+	return int(layout.SlotOfKey(key)) % n
 }
 
 func (c *simConn) allowsCrossSlot() bool { return false }
@@ -507,11 +508,11 @@ func (s *sim) writeRow(ctx context.Context, c *graph.Change) {
 	}
 	g := s.gateways[0]
 	at := s.m.Last(c.Slot)
-	guess := nonce(g.tier.nonces[c.Slot].Load())
+	guess := layout.Nonce(g.tier.nonces[c.Slot].Load())
 	key := cache.RowKey(c.Slot, c.List.Vertex)
 	s.send(g.name+" row", nil, []func(){func() {
-		r := s.nodes[nodeOf(headerKey(at.Timeline, c.Slot), len(s.nodes))].master
-		name := entryKey(guess, &key)
+		r := s.nodes[nodeOf(layout.HeaderKey(at.Timeline, c.Slot), len(s.nodes))].master
+		name := layout.EntryKey(guess, &key)
 		if v, ok := r.keys[name]; ok {
 			if v, ok = r.apply(v, 'c', string(appendRowOp(nil, c)), 3, 1); ok {
 				r.keys[name] = v
@@ -606,7 +607,7 @@ func (s *sim) feed(ctx context.Context, f *simFeeder) {
 func (f *simFeeder) keepCursor() {
 	for _, sh := range f.f.shards {
 		for i := range sh.slots {
-			if sl := &sh.slots[i]; sl.header.nonce != 0 {
+			if sl := &sh.slots[i]; sl.header.Nonce != 0 {
 				sl.known, sl.checkedAt = true, time.Now().Add(time.Hour)
 			}
 		}
@@ -675,20 +676,20 @@ func (s *sim) compare() error {
 	for _, node := range s.nodes {
 		for slot := range graph.Slot(3) {
 			last := s.m.Last(slot)
-			v, ok := node.master.keys[headerKey(last.Timeline, slot)]
+			v, ok := node.master.keys[layout.HeaderKey(last.Timeline, slot)]
 			if !ok {
 				continue
 			}
-			p, err := decodeHeader([]byte(v))
+			p, err := layout.DecodeHeader([]byte(v))
 			if err != nil {
 				return err
 			}
 			for _, k := range s.keys(slot) {
-				v, ok := node.master.keys[entryKey(p.nonce, &k)]
+				v, ok := node.master.keys[layout.EntryKey(p.Nonce, &k)]
 				if !ok {
 					continue
 				}
-				if err := s.compareEntry(&k, v, uint64(p.applied), last.Position); err != nil {
+				if err := s.compareEntry(&k, v, uint64(p.Applied), last.Position); err != nil {
 					return fmt.Errorf("final state of %v: %w", k, err)
 				}
 			}
@@ -711,7 +712,7 @@ func (s *sim) keys(slot graph.Slot) (out []cache.Key) {
 }
 
 func (s *sim) compareEntry(k *cache.Key, v string, h uint64, last graph.Position) error {
-	e, err := decodeEntry(k.Kind, []byte(v))
+	e, err := layout.DecodeEntry(k.Kind, []byte(v))
 	if err != nil {
 		return err
 	}
@@ -736,7 +737,7 @@ func (s *sim) compareEntry(k *cache.Key, v string, h uint64, last graph.Position
 	if w := e.Window; w != nil {
 		want.Window.HasProps = w.HasProps // A cached window never clears this flag.
 	}
-	if encodeEntry(&e) != encodeEntry(&want) {
+	if layout.EncodeEntry(&e) != layout.EncodeEntry(&want) {
 		return fmt.Errorf("cached %s, storage %s", formatEntry(&e), formatEntry(&want))
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -112,7 +113,7 @@ func (k storedOnlySource) Load(ctx context.Context, reqs []cache.Request, got []
 func (t *Tier) load(ctx context.Context, reqs []cache.Request, got []cache.Entry, storedOnly bool) error {
 	l := lookup{
 		t: t, reqs: reqs, got: got, storedOnly: storedOnly,
-		outcomes: make([]outcome, len(reqs)), nonces: make([]nonce, len(reqs)),
+		outcomes: make([]outcome, len(reqs)), nonces: make([]layout.Nonce, len(reqs)),
 	}
 	l.fetchAll(ctx)
 	t.count(l.outcomes)
@@ -168,7 +169,7 @@ const invalidateTimeout = 5 * time.Second
 func (t *Tier) InvalidateSlot(ctx context.Context, timeline graph.Timeline, slot graph.Slot) error {
 	ctx, cancel := context.WithTimeout(ctx, invalidateTimeout)
 	defer cancel()
-	key, c := headerKey(timeline, slot), t.conn
+	key, c := layout.HeaderKey(timeline, slot), t.conn
 	if shared, ok := c.(*sharedConn); ok {
 		c = shared.conn // A shared pipeline has the short timeout of reads.
 	}
@@ -177,12 +178,12 @@ func (t *Tier) InvalidateSlot(ctx context.Context, timeline graph.Timeline, slot
 		if r.err != nil || r.values[0] == nil {
 			return r.err
 		}
-		header, err := decodeHeader(r.values[0])
+		header, err := layout.DecodeHeader(r.values[0])
 		if err != nil {
 			return err
 		}
-		next := slotHeader{newNonce(t.cfg.Rand), header.applied}.encode()
-		if r = c.do(ctx, []call{{scriptReset, []string{key}, []string{header.encode(), next}}})[0]; r.err != nil {
+		next := layout.SlotHeader{Nonce: layout.NewNonce(t.cfg.Rand), Applied: header.Applied}.Encode()
+		if r = c.do(ctx, []call{{scriptReset, []string{key}, []string{header.Encode(), next}}})[0]; r.err != nil {
 			return r.err
 		}
 		if string(r.values[0]) == next {

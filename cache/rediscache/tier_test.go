@@ -11,6 +11,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 )
 
 // testTierConfig has a timeout that is long enough for a busy machine.
@@ -220,7 +221,7 @@ func (c *windowCounter) do(ctx context.Context, calls []call) []reply {
 	n := 0
 	for _, call := range calls {
 		for _, key := range call.keys {
-			if _, k, ok := parseEntryKey(key); ok && k.Kind == cache.KindWindow && call.script == scriptNone {
+			if _, k, ok := layout.ParseEntryKey(key); ok && k.Kind == cache.KindWindow && call.script == scriptNone {
 				n++
 			}
 		}

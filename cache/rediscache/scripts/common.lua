@@ -1,4 +1,4 @@
--- Helpers prepended to push.lua and fill.lua. Value formats are described in ../doc.go.
+-- Helpers prepended to push.lua and fill.lua. Value formats are described in ../internal/layout/doc.go.
 --
 -- Lua numbers are exact only up to 2^53, and string order depends on the locale. Times and IDs
 -- are therefore compared as 32-bit halves.

@@ -10,7 +10,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/cache"
-	"github.com/lianadb/liana/cache/rediscache"
+	"github.com/lianadb/liana/cache/rediscache/rediscachetest"
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -22,7 +22,7 @@ func (o *cacheOracle) verifyQuiescent() {
 	o.waitForFeeder()
 	kinds := map[cache.Kind]int{}
 	o.env.everyMaster(func(c *redis.Client) {
-		err := rediscache.Walk(testCtx(o.t), c, func(k cache.Key, e cache.Entry) {
+		err := rediscachetest.Walk(testCtx(o.t), c, func(k cache.Key, e cache.Entry) {
 			kinds[k.Kind]++
 			want := o.stored(k, &e)
 			if err := e.Verify(&want); err != nil {

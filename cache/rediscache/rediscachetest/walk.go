@@ -1,4 +1,5 @@
-package rediscache
+// Package rediscachetest lets tests inspect the contents of a Redis cache.
+package rediscachetest
 
 import (
 	"context"
@@ -8,6 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/cache"
+	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
 )
 
@@ -15,7 +17,7 @@ import (
 const scanCount = 256
 
 // Walk calls emit for every entry on server that has not been invalidated. Each entry has the
-// position that Tier.Load would report. Walk scans the keyspace twice and is intended for tests.
+// position that rediscache.Tier.Load would report. Walk scans the keyspace twice.
 func Walk(ctx context.Context, server *redis.Client, emit func(cache.Key, cache.Entry)) error {
 	w := walker{server, emit, map[slotNonce]graph.Timeline{}}
 	for _, visit := range []func(context.Context, string) error{w.visitHeader, w.visitEntry} {
@@ -36,12 +38,12 @@ type walker struct {
 
 type slotNonce struct {
 	slot  graph.Slot
-	nonce nonce
+	nonce layout.Nonce
 }
 
 func (w *walker) scan(ctx context.Context, visit func(context.Context, string) error) error {
 	for cursor := uint64(0); ; {
-		keys, next, err := w.server.Scan(ctx, cursor, keyVersion+"{*", scanCount).Result()
+		keys, next, err := w.server.Scan(ctx, cursor, layout.KeyVersion+"{*", scanCount).Result()
 		if err != nil {
 			return err
 		}
@@ -71,7 +73,7 @@ func (w *walker) visitAt(ctx context.Context, addr, key string, visit func(conte
 }
 
 func (w *walker) visitHeader(ctx context.Context, key string) error {
-	timeline, slot, ok := parseHeaderKey(key)
+	timeline, slot, ok := layout.ParseHeaderKey(key)
 	if !ok {
 		return nil
 	}
@@ -81,18 +83,18 @@ func (w *walker) visitHeader(ctx context.Context, key string) error {
 	} else if err != nil {
 		return err
 	}
-	header, err := decodeHeader(value)
-	w.timelines[slotNonce{slot, header.nonce}] = timeline
+	header, err := layout.DecodeHeader(value)
+	w.timelines[slotNonce{slot, header.Nonce}] = timeline
 	return err
 }
 
 func (w *walker) visitEntry(ctx context.Context, key string) error {
-	g, k, ok := parseEntryKey(key)
+	g, k, ok := layout.ParseEntryKey(key)
 	timeline, current := w.timelines[slotNonce{k.Slot, g}]
 	if !ok || !current {
 		return nil
 	}
-	values, err := w.server.MGet(ctx, headerKey(timeline, k.Slot), key).Result()
+	values, err := w.server.MGet(ctx, layout.HeaderKey(timeline, k.Slot), key).Result()
 	if err != nil {
 		return err
 	}
@@ -101,15 +103,15 @@ func (w *walker) visitEntry(ctx context.Context, key string) error {
 	if rawHeader == "" || !exists {
 		return nil
 	}
-	header, err := decodeHeader([]byte(rawHeader))
-	if err != nil || header.nonce != g {
+	header, err := layout.DecodeHeader([]byte(rawHeader))
+	if err != nil || header.Nonce != g {
 		return err
 	}
-	e, err := decodeEntry(k.Kind, []byte(value))
+	e, err := layout.DecodeEntry(k.Kind, []byte(value))
 	if err != nil {
 		return err
 	}
-	e.At = cache.Version{Timeline: timeline, Position: max(e.At.Position, header.applied)}
+	e.At = cache.Version{Timeline: timeline, Position: max(e.At.Position, header.Applied)}
 	w.emit(k, e)
 	return nil
 }

@@ -1,4 +1,4 @@
-package rediscache
+package layout
 
 import (
 	"math/bits"
@@ -9,20 +9,22 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// keyVersion prefixes all keys. It must change whenever a key or value format changes.
-const keyVersion = "l2"
+// KeyVersion prefixes all keys. It must change whenever a key or value format changes.
+const KeyVersion = "l2"
 
-// nonce is a random 48-bit ID that is part of every entry's Redis key. Each slot's header
+// Nonce is a random 48-bit ID that is part of every entry's Redis key. Each slot's header
 // stores the current nonce, so changing it invalidates all of the slot's entries. After a
 // restore from backup, each slot gets a new header and nonce, so older entries are not read.
-type nonce uint64
+type Nonce uint64
 
 const (
 	nonceDigits = 8
-	nonceBits   = digitBits * nonceDigits
+	// NonceBits is the size of a Nonce.
+	NonceBits = digitBits * nonceDigits
 )
 
-func newNonce(rand func() uint64) nonce { return nonce(rand() & (1<<nonceBits - 1)) }
+// NewNonce returns a random nonce.
+func NewNonce(rand func() uint64) Nonce { return Nonce(rand() & (1<<NonceBits - 1)) }
 
 // Numbers in keys use base 64 to keep keys short. The key accounts for more than half of the memory
 // that a cache.Row uses in Redis.
@@ -48,12 +50,13 @@ func parseNumber(s string) (n uint64) {
 
 // appendTag appends the version and the hash tag, which is the slot in three hexadecimal digits.
 func appendTag(b []byte, s graph.Slot) []byte {
-	return append(b, keyVersion[0], keyVersion[1], '{', digits[s>>8&15], digits[s>>4&15], digits[s&15], '}')
+	return append(b, KeyVersion[0], KeyVersion[1], '{', digits[s>>8&15], digits[s>>4&15], digits[s&15], '}')
 }
 
-const tagSize = len(keyVersion) + len("{123}")
+const tagSize = len(KeyVersion) + len("{123}")
 
-func headerKey(timeline graph.Timeline, s graph.Slot) string {
+// HeaderKey returns the key of a slot's header.
+func HeaderKey(timeline graph.Timeline, s graph.Slot) string {
 	var stack [32]byte
 	return string(appendHeaderKey(stack[:0], timeline, s))
 }
@@ -62,17 +65,18 @@ func appendHeaderKey(b []byte, timeline graph.Timeline, s graph.Slot) []byte {
 	return appendNumber(append(appendTag(b, s), ':'), uint64(timeline))
 }
 
-func entryKey(g nonce, k *cache.Key) string {
+// EntryKey returns the key of an entry while its slot has the nonce g.
+func EntryKey(g Nonce, k *cache.Key) string {
 	var stack [64]byte
 	return string(appendEntryKey(stack[:0], g, k))
 }
 
-func appendEntryKey(b []byte, g nonce, k *cache.Key) []byte {
+func appendEntryKey(b []byte, g Nonce, k *cache.Key) []byte {
 	b = appendTag(b, k.Slot)
-	for shift := nonceBits - digitBits; shift >= 0; shift -= digitBits {
+	for shift := NonceBits - digitBits; shift >= 0; shift -= digitBits {
 		b = append(b, digits[g>>shift&(1<<digitBits-1)])
 	}
-	b = appendNumber(append(b, letterOf(k.Kind)), uint64(k.Vertex.Type))
+	b = appendNumber(append(b, LetterOf(k.Kind)), uint64(k.Vertex.Type))
 	b = appendNumber(append(b, '.'), k.Vertex.ID)
 	if k.Kind == cache.KindRow {
 		return b
@@ -90,57 +94,70 @@ func appendEntryKey(b []byte, g nonce, k *cache.Key) []byte {
 
 // These letters identify the kind of a cache entry in Redis keys and in the arguments of push.lua.
 const (
-	letterRow    = 'c'
-	letterWindow = 'l'
-	letterChunk  = 'b'
+	LetterRow    = 'c'
+	LetterWindow = 'l'
+	LetterChunk  = 'b'
 )
 
-func letterOf(k cache.Kind) byte {
+// LetterOf returns the letter for a kind of entry.
+func LetterOf(k cache.Kind) byte {
 	switch k {
 	case cache.KindRow:
-		return letterRow
+		return LetterRow
 	case cache.KindWindow:
-		return letterWindow
+		return LetterWindow
 	}
-	return letterChunk
+	return LetterChunk
 }
 
-// keyBuilder builds many keys in a single allocation.
-type keyBuilder struct {
+// IsChunkKey reports whether a key that this package built belongs to a chunk.
+func IsChunkKey(key string) bool {
+	const at = tagSize + nonceDigits
+	return len(key) > at && key[at] == LetterChunk
+}
+
+// KeyBuilder builds many keys in a single allocation.
+type KeyBuilder struct {
 	text []byte
 	keys []string
 }
 
-// newKeyBuilder returns a keyBuilder that can hold the given number of keys without moving them.
-func newKeyBuilder(keys int) keyBuilder {
+// NewKeyBuilder returns a KeyBuilder that can hold the given number of keys without moving them.
+func NewKeyBuilder(keys int) KeyBuilder {
 	const typical = 24
-	return keyBuilder{make([]byte, 0, keys*typical), make([]string, 0, keys)}
+	return KeyBuilder{make([]byte, 0, keys*typical), make([]string, 0, keys)}
 }
 
-func (n *keyBuilder) addHeader(timeline graph.Timeline, s graph.Slot) {
+// AddHeader adds the key of a slot's header.
+func (n *KeyBuilder) AddHeader(timeline graph.Timeline, s graph.Slot) {
 	n.add(appendHeaderKey(n.text, timeline, s))
 }
 
-func (n *keyBuilder) addEntry(g nonce, k *cache.Key) { n.add(appendEntryKey(n.text, g, k)) }
+// AddEntry adds the key of an entry.
+func (n *KeyBuilder) AddEntry(g Nonce, k *cache.Key) { n.add(appendEntryKey(n.text, g, k)) }
+
+// Keys returns the keys in the order in which they were added.
+func (n *KeyBuilder) Keys() []string { return n.keys }
 
 // add records a key. text must be n.text with the key appended.
-func (n *keyBuilder) add(text []byte) {
+func (n *KeyBuilder) add(text []byte) {
 	key := text[len(n.text):]
 	n.keys = append(n.keys, unsafe.String(unsafe.SliceData(key), len(key))) // These bytes are never modified.
 	n.text = text
 }
 
-// parseHeaderKey is the inverse of headerKey. It returns false for any other key.
-func parseHeaderKey(text string) (timeline graph.Timeline, s graph.Slot, ok bool) {
+// ParseHeaderKey is the inverse of HeaderKey. It returns false for any other key.
+func ParseHeaderKey(text string) (timeline graph.Timeline, s graph.Slot, ok bool) {
 	if len(text) <= tagSize {
 		return 0, 0, false
 	}
-	s, timeline = slotOfKey(text), graph.Timeline(parseNumber(text[tagSize+1:]))
-	return timeline, s, headerKey(timeline, s) == text
+	s, timeline = SlotOfKey(text), graph.Timeline(parseNumber(text[tagSize+1:]))
+	return timeline, s, HeaderKey(timeline, s) == text
 }
 
-func slotOfKey(text string) graph.Slot {
-	tag := text[len(keyVersion)+1 : tagSize-1]
+// SlotOfKey returns the slot of a key that this package built.
+func SlotOfKey(text string) graph.Slot {
+	tag := text[len(KeyVersion)+1 : tagSize-1]
 	n := 0
 	for i := range len(tag) {
 		n = n<<4 | strings.IndexByte(digits, tag[i])
@@ -148,19 +165,19 @@ func slotOfKey(text string) graph.Slot {
 	return graph.Slot(n)
 }
 
-// parseEntryKey is the inverse of entryKey. It returns false for any other key.
-func parseEntryKey(text string) (g nonce, k cache.Key, ok bool) {
+// ParseEntryKey is the inverse of EntryKey. It returns false for any other key.
+func ParseEntryKey(text string) (g Nonce, k cache.Key, ok bool) {
 	const prefixSize = tagSize + nonceDigits
 	if len(text) <= prefixSize {
 		return 0, k, false
 	}
-	k.Slot, g = slotOfKey(text), nonce(parseNumber(text[tagSize:prefixSize]))
+	k.Slot, g = SlotOfKey(text), Nonce(parseNumber(text[tagSize:prefixSize]))
 	switch text[prefixSize] {
-	case letterRow:
+	case LetterRow:
 		k.Kind = cache.KindRow
-	case letterWindow:
+	case LetterWindow:
 		k.Kind = cache.KindWindow
-	case letterChunk:
+	case LetterChunk:
 		k.Kind = cache.KindChunk
 	}
 	vertex, list := text[prefixSize+1:], ""
@@ -174,5 +191,5 @@ func parseEntryKey(text string) (g nonce, k cache.Key, ok bool) {
 	edge, chunk, _ := strings.Cut(list, ".")
 	k.Vertex = graph.Vertex{Type: graph.VertexType(parseNumber(kind)), ID: parseNumber(id)}
 	k.Type, k.Chunk = graph.EdgeType(parseNumber(edge)), parseNumber(chunk)
-	return g, k, k.Kind != 0 && entryKey(g, &k) == text
+	return g, k, k.Kind != 0 && EntryKey(g, &k) == text
 }
