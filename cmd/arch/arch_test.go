@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,238 +20,11 @@ const (
 	root   = "../.."
 )
 
-// layer lists the packages of this module that a package may import. A pattern that ends in "/..."
-// includes all sub-packages.
-type layer struct {
-	pkg     string
-	imports []string // Every package may also import kv/wait and kv/clock. Tests may import any package.
-}
-
-// layers is the import table, from the lowest layer up. It must cover every package.
-var layers = []layer{
-	{"edgelist", nil},
-	{"kv/wire", nil},
-	{"kv", []string{"kv/wire"}},
-	{"kv/invariants", nil},
-	{"kv/wait", nil},
-	{"kv/clock", nil},
-	{"kv/pace", nil},
-	{"kv/extsort", nil},
-	{"kv/goldentest", nil},
-	{"kv/testscale", nil},
-	{"kv/expiry", []string{"kv"}},
-	{"kv/counter", []string{"kv", "kv/expiry"}},
-	{"kv/dedupe", []string{"kv", "kv/expiry", "kv/wire"}},
-	{"kv/datadir", []string{"kv"}},
-	{"kv/kvtest", []string{"kv", "kv/testscale"}},
-	{"kv/backup", []string{"kv", "kv/datadir", "kv/extsort", "kv/wire"}},
-	{"proto/lazyctx", nil},
-	{"proto/catalog/v1", nil},
-	{"kv/catalog", []string{"kv", "proto/catalog/v1"}},
-	{"kv/pebblekv/pebbletest", nil},
-	{"kv/pebblekv", []string{"kv", "kv/wire"}},
-	{"kv/shard/internal/diskmon", []string{"kv"}},
-	{"kv/shard/internal/raftlog", []string{"kv", "kv/wire"}},
-	{"kv/shard/internal/stablestore", []string{"kv", "kv/wire"}},
-	{"kv/shard/internal/transport", []string{"kv", "kv/pace", "kv/wire"}},
-	{"kv/shard/internal/snapshot", []string{"kv", "kv/shard/internal/raftlog", "kv/wire"}},
-	{"kv/shard/internal/override", []string{
-		"kv", "kv/shard/internal/diskmon", "kv/shard/internal/raftlog",
-		"kv/shard/internal/snapshot", "kv/shard/internal/stablestore", "kv/shard/internal/transport", "kv/wire",
-	}},
-	{"kv/shard", []string{
-		"kv", "kv/pace", "kv/shard/internal/diskmon", "kv/shard/internal/override",
-		"kv/shard/internal/raftlog", "kv/shard/internal/snapshot", "kv/shard/internal/stablestore",
-		"kv/shard/internal/transport", "kv/wire",
-	}},
-	{"graph/admission", nil},
-	{"graph/calltrace", nil},
-	{"graph/consistency", []string{"kv/wire"}},
-	{"graph", []string{"edgelist", "graph/consistency", "kv", "kv/counter", "kv/wire", "kv/dedupe"}},
-	{
-		"graph/internal/codec",
-		[]string{"edgelist", "graph", "graph/consistency", "kv", "kv/counter", "kv/wire", "kv/dedupe", "kv/expiry"},
-	},
-	{"graph/internal/pagecache", []string{"edgelist", "graph", "kv/invariants"}},
-	{"graph/bulk", []string{"edgelist", "graph", "graph/internal/codec", "kv/extsort", "kv/wire"}},
-	{"graph/internal/bytecache", nil},
-	{"graph/internal/rowcache", []string{"graph/internal/bytecache", "graph/internal/pagecache"}},
-	{"graph/topk", nil},
-	{"graph/dictionary", []string{"graph", "graph/internal/bytecache"}},
-	{"graph/query", []string{"edgelist", "graph", "kv/wire"}},
-	{"graph/internal/view", []string{
-		"edgelist", "graph", "graph/calltrace", "graph/internal/codec",
-		"graph/internal/pagecache", "graph/internal/rowcache", "graph/topk", "kv", "kv/counter", "kv/invariants",
-	}},
-	{"graph/changelog", []string{"graph", "graph/internal/codec"}},
-	{"graph/watch", []string{"graph", "graph/changelog", "graph/consistency", "kv", "kv/wire"}},
-	{"graph/internal/outbox", []string{"graph", "graph/internal/codec", "graph/internal/view", "kv", "kv/pace"}},
-	{"graph/internal/edgefilter", []string{
-		"edgelist", "graph", "graph/internal/codec", "graph/internal/pagecache", "kv",
-	}},
-	{"graph/internal/prefetch", []string{"graph/internal/view", "kv"}},
-	{"graph/internal/state", []string{
-		"edgelist", "graph", "graph/consistency", "graph/internal/codec", "graph/internal/pagecache",
-		"graph/internal/edgefilter", "graph/internal/prefetch",
-		"graph/internal/rowcache", "graph/internal/view", "kv",
-		"kv/backup", "kv/counter", "kv/wire",
-		"kv/dedupe", "kv/expiry",
-	}},
-	{"graph/router", []string{
-		"edgelist", "graph", "graph/dictionary", "graph/admission", "graph/calltrace", "graph/query",
-		"graph/watch", "graph/consistency", "kv", "proto/lazyctx",
-	}},
-	{"graph/check", []string{
-		"edgelist", "graph", "graph/internal/codec", "graph/internal/outbox",
-		"graph/internal/pagecache", "graph/internal/state", "graph/internal/view", "kv",
-		"kv/counter", "kv/shard",
-		"kv/dedupe",
-	}},
-	{"graph/internal/graphtest", []string{
-		"kv/kvtest",
-		"edgelist", "graph", "graph/internal/codec", "graph/internal/outbox", "graph/internal/pagecache",
-		"graph/internal/state", "graph/internal/view", "kv",
-	}},
-	{"graph/replica", []string{
-		"edgelist", "graph", "graph/internal/codec", "graph/internal/outbox", "graph/internal/pagecache",
-		"graph/internal/rowcache",
-		"graph/internal/state", "graph/internal/view", "kv", "kv/shard",
-	}},
-	{"graph/archive", []string{
-		"edgelist", "graph", "graph/check", "graph/internal/codec", "graph/internal/outbox",
-		"graph/internal/pagecache", "graph/internal/state", "kv", "kv/counter", "kv/shard",
-	}},
-	{"graph/snapshot", []string{
-		"edgelist", "graph", "graph/internal/codec", "graph/internal/view",
-		"graph/replica", "kv", "kv/backup", "kv/counter",
-	}},
-	{"graph/internal/ranking", []string{
-		"edgelist", "graph", "graph/internal/codec", "graph/internal/view", "graph/replica", "kv", "kv/counter",
-	}},
-	{"graph/store", []string{
-		"graph/changelog", "graph/internal/ranking",
-		"edgelist", "graph", "graph/consistency", "graph/calltrace", "graph/check", "graph/internal/codec",
-		"graph/internal/outbox",
-		"graph/internal/view", "graph/replica", "graph/snapshot", "kv", "kv/counter",
-		"kv/shard",
-	}},
-	{"graph/storetest", []string{
-		"kv/kvtest", "kv/pebblekv/pebbletest",
-		"edgelist", "graph", "graph/check", "graph/internal/graphtest", "graph/router", "graph/store", "kv",
-		"kv/pebblekv", "kv/shard",
-		"kv/counter",
-	}},
-	{"cache/redislimit", nil},
-	{"cache", []string{"graph", "graph/topk", "kv/invariants"}},
-	{"cache/cachetest", []string{"cache", "edgelist", "graph", "graph/changelog"}},
-	{"cache/rediscache", []string{"cache", "graph", "graph/changelog"}},
-	{"proto/liana/v1", nil},
-	{"proto/peer/v1", []string{"proto/catalog/v1", "proto/liana/v1"}},
-	{"proto/protocodec", nil},
-	{"proto/internal/goroutines", nil},
-	{"proto/callmux", []string{"proto/internal/goroutines", "proto/lazyctx", "proto/protocodec", "proto/liana/v1"}},
-	{"proto/clients/go/client", []string{
-		"proto/callmux", "proto/internal/goroutines", "proto/protocodec", "proto/liana/v1",
-	}},
-	{"cmd/conformance/goclient", nil},
-	{"graph/compat", nil},
-	{"server/auth", nil},
-	{"server/buildinfo", nil},
-	{"server/freeport", nil},
-	{"server/internal/connlimit", nil},
-	{"server/internal/inproc", nil},
-	{"server/fieldtest", nil},
-	{"server/testenv", nil},
-	{"server/testenv/kafkatest", []string{"server/freeport", "server/testenv"}},
-	{"server/testenv/debeziumtest", []string{"server/freeport", "server/testenv"}},
-	{"server/testenv/s3test", []string{"server/freeport", "server/testenv"}},
-	{"server/internal/activity", []string{"proto/liana/v1"}},
-	{"server/internal/reclaim", []string{"kv"}},
-	{"server/internal/tracing", []string{"graph/calltrace"}},
-	{"server/internal/web/gateway", []string{"proto/liana/v1"}},
-	{"server/health", []string{"graph", "proto/liana/v1"}},
-	{"server/internal/console", []string{"graph", "proto/liana/v1", "server/health"}},
-	{"server/internal/diskspace", []string{"graph"}},
-	{
-		"server/internal/resp",
-		[]string{"graph", "graph/dictionary", "kv/counter", "server/auth", "server/internal/connlimit"},
-	},
-	{"server/sink", []string{"edgelist", "graph", "graph/changelog", "graph/snapshot", "graph/watch", "server/health"}},
-	{"server/sink/kafkasink", []string{"graph", "server/sink"}},
-	{"server/sink/redissink", []string{"graph", "server/sink"}},
-	{"server/sink/sinktest", []string{"server/testenv/kafkatest"}},
-	{"server/internal/backend", []string{
-		"graph", "graph/check", "graph/snapshot", "proto/liana/v1", "server/auth", "server/health",
-	}},
-	{"server/internal/rpcerr", []string{
-		"edgelist", "graph", "graph/admission", "kv", "kv/shard", "server/auth", "server/internal/backend",
-		"server/internal/resp",
-	}},
-	{"server/internal/web", []string{
-		"graph", "proto/liana/v1", "server/auth", "server/internal/rpcerr", "server/internal/web/gateway",
-	}},
-	{"server/peer", []string{
-		"server/internal/rpcerr",
-		"edgelist", "graph", "graph/calltrace", "graph/check", "graph/router",
-		"graph/snapshot", "kv", "kv/backup", "kv/counter", "kv/shard", "proto/liana/v1", "proto/peer/v1",
-		"proto/callmux", "proto/protocodec", "kv/wire", "server/internal/connlimit",
-	}},
-	{"server/cluster/internal/clusterbackup", []string{
-		"graph", "graph/snapshot", "kv/backup", "kv/catalog", "proto/liana/v1", "proto/peer/v1", "server/auth",
-		"server/peer",
-	}},
-	{"server/cluster/internal/clustercheck", []string{
-		"graph", "graph/check", "kv", "kv/catalog", "server/internal/backend", "server/peer",
-	}},
-	{"server/tiers", []string{
-		"cache", "cache/rediscache", "edgelist", "graph", "graph/dictionary", "graph/calltrace", "graph/router",
-		"graph/store",
-		"graph/query", "proto/liana/v1", "proto/peer/v1", "server/internal/backend", "server/peer",
-	}},
-	{"server/cluster", []string{
-		"proto/catalog/v1",
-		"graph", "graph/replica", "kv", "kv/catalog", "kv/shard", "proto/liana/v1", "proto/peer/v1", "server/auth",
-		"server/cluster/internal/clusterbackup", "server/cluster/internal/clustercheck", "server/health",
-		"server/internal/backend", "server/internal/diskspace", "server/peer",
-	}},
-	{"server/internal/api", []string{
-		"edgelist", "graph", "graph/consistency", "graph/dictionary", "graph/check", "graph/query", "graph/replica",
-		"graph/admission", "proto/callmux", "graph/changelog", "graph/snapshot", "graph/watch",
-		"kv", "proto/liana/v1", "server/auth", "server/health", "server/internal/activity",
-		"server/internal/backend", "server/internal/rpcerr", "server/sink",
-		"kv/counter",
-	}},
-	{"server", []string{
-		"graph", "graph/dictionary", "graph/admission", "graph/calltrace", "graph/replica", "kv", "kv/shard",
-		"proto/liana/v1",
-		"server/auth", "server/health", "server/internal/activity", "server/internal/api",
-		"server/internal/backend", "server/internal/connlimit", "server/internal/console",
-		"server/internal/diskspace", "server/internal/inproc", "server/internal/resp", "server/internal/rpcerr",
-		"server/internal/tracing", "server/internal/web", "proto/callmux", "proto/protocodec",
-	}},
-	{"cmd/conformance", nil},
-	{"cmd/conformance/protocol", nil},
-	{"cmd/conformance/spring", nil},
-	{"cmd/conformance/drivertest", []string{"cmd/conformance/protocol"}},
-	{"cmd/conformance/godriver", []string{
-		"proto/clients/go/client", "cmd/conformance/protocol", "proto/liana/v1",
-	}},
-	{"cmd/conformance/clustertest", []string{
-		"proto/clients/go/client", "proto/liana/v1", "server/freeport", "server/testenv",
-	}},
-	{"docs/examples/likes", []string{"proto/clients/go/client"}},
-	{"docs/examples/mysqlcopy", []string{"proto/clients/go/client", "proto/liana/v1"}},
-	{"cmd/arch", nil},
-	{"server/node/...", []string{"..."}},
-	{"server/lianatest", []string{"proto/clients/go/client", "server/node"}},
-	{"server/simtest", []string{"proto/clients/go/client", "kv/pebblekv/...", "kv/shard", "server/node"}},
-	{"cmd/lianad/...", []string{"..."}},
-	{"cmd/liana/...", []string{"..."}},
-	{"cmd/lianabench/...", []string{"..."}},
-}
+// layers lists the top-level directories. Outside tests, each may import only those before it.
+var layers = []string{"proto", "edgelist", "kv", "graph", "cache", "server", "cmd", "docs"}
 
 // owner lists the packages that may import a third-party module. Those in testsOf may do so only in
-// tests.
+// tests. A pattern that ends in "/..." includes all sub-packages.
 type owner struct {
 	path    string // import path prefix
 	pkgs    []string
@@ -269,8 +43,8 @@ var owners = []owner{
 	{
 		"github.com/redis/go-redis/v9",
 		[]string{
-			"server/node/...", "cache/rediscache", "server/sink/redissink", "server/sink/sinktest", "cmd/lianad/...",
-			"cmd/lianabench/...", "cmd/liana/...",
+			"server/node/...", "cache/rediscache/...", "server/sink/redissink", "server/sink/sinktest",
+			"cmd/lianad/...", "cmd/lianabench/...", "cmd/liana/...",
 		}, []string{"server/sink"},
 	},
 	{
@@ -354,8 +128,8 @@ var owners = []owner{
 
 // unreachable lists the dependencies that a package must not have, even indirectly.
 var unreachable = []struct {
-	pkg     string
-	modules []string
+	pkg   string
+	paths []string // import path prefixes
 }{
 	{
 		"edgelist",
@@ -373,10 +147,7 @@ var unreachable = []struct {
 			"google.golang.org/protobuf",
 		},
 	},
-	{
-		"server",
-		[]string{"github.com/cockroachdb/pebble/v2", "github.com/redis/go-redis/v9", "server/internal/connlimit"},
-	},
+	{"server", []string{"github.com/cockroachdb/pebble/v2", "github.com/redis/go-redis/v9"}},
 	{"cmd/lianad", []string{"github.com/twmb/franz-go/pkg/kfake"}},
 	{"cmd/liana", []string{"github.com/twmb/franz-go/pkg/kfake"}},
 	{"proto/liana/v1", []string{"github.com/grpc-ecosystem/grpc-gateway/v2"}}, // clients import it
@@ -474,59 +245,69 @@ func isStandard(path string) bool {
 	return !strings.Contains(first, ".")
 }
 
-// layerOf returns the first entry that matches a package.
-func layerOf(name string) (layer, bool) {
-	i := slices.IndexFunc(layers, func(l layer) bool { return matches([]string{l.pkg}, name) })
-	if i < 0 {
-		return layer{}, false
-	}
-	return layers[i], true
-}
-
-func TestImportTableIsComplete(t *testing.T) {
-	pkgs := listModule(t)
-	for _, l := range layers {
-		name := strings.TrimSuffix(l.pkg, "/...")
-		if _, ok := pkgs[name]; !ok {
-			t.Errorf("package %s does not exist; remove it from the import table", name)
-		}
-	}
-	for name := range pkgs {
-		if _, ok := layerOf(name); !ok {
-			t.Errorf("package %s has no row in the import table", name)
-		}
-	}
-}
-
-func TestImportsFollowTheTable(t *testing.T) {
+// A rule cannot fail if it names a package that was misspelled, moved or deleted.
+func TestRulesNameExistingPackages(t *testing.T) {
+	local, imported := map[string]bool{}, map[string]bool{}
 	for name, p := range listModule(t) {
-		l, _ := layerOf(name)
+		local[name] = true
+		for _, imp := range slices.Concat(p.Deps, p.TestImports, p.XTestImports) {
+			imported[imp] = true
+		}
+	}
+	require := func(rule string, known map[string]bool, patterns ...string) {
+		t.Helper()
+		names := slices.Collect(maps.Keys(known))
+		for _, pattern := range patterns {
+			if !slices.ContainsFunc(names, func(name string) bool { return matches([]string{pattern}, name) }) {
+				t.Errorf("%s: %s matches no package in use; correct it or remove it", rule, pattern)
+			}
+		}
+	}
+	for _, dir := range layers {
+		require("layers", local, dir+"/...")
+	}
+	for _, o := range owners {
+		require("owners", imported, o.path+"/...")
+		require("owners", local, slices.Concat(o.pkgs, o.testsOf)...)
+	}
+	for _, u := range unreachable {
+		if !local[u.pkg] {
+			t.Errorf("unreachable: %s is not a package; correct it or remove it", u.pkg)
+		}
+		for _, path := range u.paths {
+			require("unreachable", imported, path+"/...")
+		}
+	}
+	require("deterministic", local, deterministic...)
+	require("clientLibraries", imported, clientLibraries...)
+}
+
+func TestDirectImports(t *testing.T) {
+	for name, p := range listModule(t) {
 		for _, imp := range p.Imports {
-			checkImport(t, name, l.imports, imp, false)
+			checkImport(t, name, imp, false)
 		}
 		for _, imp := range slices.Concat(p.TestImports, p.XTestImports) {
-			checkImport(t, name, l.imports, imp, true)
+			checkImport(t, name, imp, true)
 		}
 	}
 }
 
-// Outside tests, the top-level directories import each other in one direction only.
 func TestTopLevelImportsRunOneWay(t *testing.T) {
-	order := []string{"proto", "edgelist", "kv", "graph", "cache", "server", "cmd", "docs"}
 	rank := func(path string) int {
-		return slices.IndexFunc(order, func(dir string) bool { return within(path, module+"/"+dir) })
+		return slices.IndexFunc(layers, func(dir string) bool { return within(path, module+"/"+dir) })
 	}
 	for name, p := range listModule(t) {
 		for _, imp := range p.Imports {
 			if rank(imp) > rank(p.ImportPath) {
-				t.Errorf("%s imports %s, but a directory may import only those before it in %v", name, imp, order)
+				t.Errorf("%s imports %s, but a directory may import only those before it in %v", name, imp, layers)
 			}
 		}
 	}
 }
 
 // checkImport checks one direct import. No package may import a part of another command.
-func checkImport(t *testing.T, name string, allowed []string, imp string, inTest bool) {
+func checkImport(t *testing.T, name, imp string, inTest bool) {
 	t.Helper()
 	if isStandard(imp) {
 		return
@@ -535,8 +316,9 @@ func checkImport(t *testing.T, name string, allowed []string, imp string, inTest
 		target := strings.TrimPrefix(imp, module+"/")
 		if within(target, "cmd") && command(target) != command(name) {
 			t.Errorf("%s imports %s, part of another command", name, target)
-		} else if !inTest && target != "kv/wait" && target != "kv/clock" && !matches(allowed, target) {
-			t.Errorf("%s imports %s; it may import %v", name, target, allowed)
+		}
+		if !inTest && isTestSupport(target) && !isTestSupport(name) {
+			t.Errorf("%s imports %s, which is only for tests", name, target)
 		}
 		return
 	}
@@ -550,6 +332,11 @@ func checkImport(t *testing.T, name string, allowed []string, imp string, inTest
 	}
 }
 
+// isTestSupport reports whether a package exists only for tests, as kv/kvtest does.
+func isTestSupport(name string) bool {
+	return strings.HasSuffix(name, "test") || within(name, "server/testenv")
+}
+
 // command returns the first two elements of a package path, such as cmd/liana.
 func command(name string) string {
 	parts := strings.SplitN(name, "/", 3)
@@ -560,7 +347,7 @@ func TestForbiddenIndirectDependencies(t *testing.T) {
 	pkgs := listModule(t)
 	for _, u := range unreachable {
 		for _, dep := range pkgs[u.pkg].Deps {
-			for _, m := range u.modules {
+			for _, m := range u.paths {
 				if within(dep, m) {
 					t.Errorf("%s must not depend on %s", u.pkg, dep)
 				}

@@ -161,11 +161,43 @@ var panics = map[string]string{
 	"kv/pebblekv/store.go:openDB":         "it rethrows panics that it does not recognize",
 }
 
-// isDeterministic reports whether a file must produce the same state on every replica.
-func isDeterministic(file string) bool {
-	return matches([]string{
-		"edgelist", "kv/counter", "kv/dedupe", "kv/expiry", "graph/internal/codec", "graph/internal/state",
-	}, path.Dir(file))
+// deterministic lists the packages that must produce the same state on every replica.
+var deterministic = []string{
+	"edgelist", "kv/counter", "kv/dedupe", "kv/expiry", "graph/internal/codec", "graph/internal/state",
+}
+
+func isDeterministic(file string) bool { return matches(deterministic, path.Dir(file)) }
+
+// A ban cannot fail if its name is misspelled, and an exemption must not outlive its function.
+func TestRulesNameExistingFunctions(t *testing.T) {
+	fset := token.NewFileSet()
+	_, imp := compiled(t, fset)
+	for _, b := range bans {
+		for _, name := range b.names {
+			importPath, function, _ := strings.Cut(name, ".")
+			pkg, err := imp.Import(importPath)
+			if err != nil {
+				t.Fatalf("bans: %s: %v", name, err)
+			}
+			if pkg.Scope().Lookup(function) == nil {
+				t.Errorf("bans: %s does not exist", name)
+			}
+		}
+	}
+	for name := range panics {
+		source, function, _ := strings.Cut(name, ":")
+		file, err := parser.ParseFile(fset, filepath.Join(root, source), nil, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatalf("panics: %s: %v", name, err)
+		}
+		declared := slices.ContainsFunc(file.Decls, func(d ast.Decl) bool {
+			f, ok := d.(*ast.FuncDecl)
+			return ok && functionName(f) == function
+		})
+		if !declared {
+			t.Errorf("panics: %s does not exist", name)
+		}
+	}
 }
 
 func TestSourceRules(t *testing.T) {
@@ -415,4 +447,22 @@ func registersBalancer(f *ast.FuncDecl) bool {
 	}
 	statement, ok := f.Body.List[0].(*ast.ExprStmt)
 	return ok && strings.HasPrefix(types.ExprString(statement.X), "balancer.Register(")
+}
+
+// functionName returns "Func" or "Type.Method".
+func functionName(f *ast.FuncDecl) string {
+	if f.Recv == nil {
+		return f.Name.Name
+	}
+	recv := f.Recv.List[0].Type
+	if star, ok := recv.(*ast.StarExpr); ok {
+		recv = star.X
+	}
+	switch generic := recv.(type) {
+	case *ast.IndexExpr:
+		recv = generic.X
+	case *ast.IndexListExpr:
+		recv = generic.X
+	}
+	return fmt.Sprintf("%s.%s", recv, f.Name.Name)
 }

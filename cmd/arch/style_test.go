@@ -3,11 +3,13 @@ package arch
 import (
 	"go/ast"
 	"go/parser"
+	"go/scanner"
 	"go/token"
 	"go/types"
 	"slices"
 	"strings"
 	"testing"
+	"unicode/utf8"
 )
 
 const (
@@ -155,4 +157,30 @@ func TestFindDenseCode(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", test.code, got, test.want)
 		}
 	}
+}
+
+const maxLineWidth = 120
+
+// A tab counts as four columns. Generated code and raw strings, such as SQL, are exempt.
+func TestLinesAreShort(t *testing.T) {
+	sourceFiles(t, func(file string, content []byte) {
+		if !strings.HasSuffix(file, ".go") || strings.Contains(file, ".pb.") {
+			return
+		}
+		fset, exempt := token.NewFileSet(), map[int]bool{}
+		var s scanner.Scanner
+		s.Init(fset.AddFile(file, -1, len(content)), content, nil, 0)
+		for pos, tok, text := s.Scan(); tok != token.EOF; pos, tok, text = s.Scan() {
+			if tok == token.STRING && text[0] == '`' {
+				for i := range strings.Count(text, "\n") + 1 {
+					exempt[fset.Position(pos).Line+i] = true
+				}
+			}
+		}
+		for i, line := range strings.Split(string(content), "\n") {
+			if n := utf8.RuneCountInString(line) + 3*strings.Count(line, "\t"); n > maxLineWidth && !exempt[i+1] {
+				t.Errorf("%s:%d has %d columns, the limit is %d", file, i+1, n, maxLineWidth)
+			}
+		}
+	})
 }
