@@ -146,7 +146,8 @@ func TestMemoryTierChecksPosition(t *testing.T) {
 			t.Errorf("got position %d, want 11", at.Position)
 		}
 		time.Sleep(2 * memoryTTL)
-		if load(11); g.count() != 3 {
+		load(11)
+		if g.count() != 3 {
 			t.Errorf("got %d loads after the TTL, want 3", g.count())
 		}
 	})
@@ -201,7 +202,8 @@ func TestTokenPositionIsLimitedToLastChange(t *testing.T) {
 	p.record(5, time.Now(), Version{1, 30}, 40)
 	for seen, want := range map[graph.Position]graph.Position{0: 10, 15: 10, 20: 10, 21: 21, 35: 30, 40: 30, 41: 41} {
 		s := []slotState{{slot: 5, seen: seen}}
-		if p.setMinPositions(s); s[0].bypass || s[0].min.Position != want {
+		p.setMinPositions(s)
+		if s[0].bypass || s[0].min.Position != want {
 			t.Errorf("token at position %d: got %+v, want position %d", seen, s[0], want)
 		}
 	}
@@ -213,7 +215,8 @@ func TestMemoryTierReplacesStaleEntries(t *testing.T) {
 	g.set(10, nil)
 	h := NewMemoryTier(g, NewTopK(8, 100), 2, 1<<16, 0)
 	for _, at := range []graph.Position{10, 10, 10, 11, 11, 12, 12} {
-		if g.set(at, nil); at > 10 {
+		g.set(at, nil)
+		if at > 10 {
 			h.reads = new(readCounter)
 		}
 		if err := h.Load(t.Context(), requestAt(at), make([]Entry, 1)); err != nil {
@@ -376,10 +379,12 @@ func TestRebuildsAreLimited(t *testing.T) {
 			}
 		}
 		r.Postpone(RowKey(1, graph.Vertex{Type: 1, ID: 2}))
-		if time.Sleep(limits.MaxBackoff - time.Nanosecond); r.Allow(RowKey(1, graph.Vertex{Type: 1, ID: 2})) {
+		time.Sleep(limits.MaxBackoff - time.Nanosecond)
+		if r.Allow(RowKey(1, graph.Vertex{Type: 1, ID: 2})) {
 			t.Error("postponed load was allowed before MaxBackoff")
 		}
-		if time.Sleep(time.Nanosecond); !r.Allow(RowKey(1, graph.Vertex{Type: 1, ID: 2})) {
+		time.Sleep(time.Nanosecond)
+		if !r.Allow(RowKey(1, graph.Vertex{Type: 1, ID: 2})) {
 			t.Error("postponed load was rejected after MaxBackoff")
 		}
 		for i := range uint64(3 * maxRebuildKeys) {

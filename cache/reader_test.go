@@ -70,7 +70,11 @@ func TestKeyIndexDeduplicates(t *testing.T) {
 				RowKey(graph.Slot(r.IntN(2)), l.Vertex), WindowKey(1, l), ChunkKey(1, l, r.Uint64N(3)*ChunkNeighbors),
 			}[r.IntN(3)]
 			index, known := x.findOrAdd(reqs, &k)
-			if old, exists := indexes[k]; known != exists || known && index != old || !known && index != len(reqs) {
+			want, exists := indexes[k]
+			if !exists {
+				want = len(reqs)
+			}
+			if known != exists || index != want {
 				t.Fatalf("findOrAdd(%v) = %d, %v with %d requests; want known = %v", k, index, known, len(reqs), exists)
 			}
 			if !known {

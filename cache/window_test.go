@@ -11,7 +11,8 @@ func TestNewestNeedsEnoughCachedEdges(t *testing.T) {
 	}{{2, 3, true}, {5, 2, true}, {5, 3, false}} {
 		result, known := (&Window{Edges: edges, Total: c.total, Floor: edges[0], HasProps: true}).newest(c.n)
 		keys, err := result.Newest()
-		if known != c.known || known && (err != nil || len(keys) != 2 || keys[0].ID != 8 || keys[1].Time != 1) {
+		wrongKeys := known && (err != nil || len(keys) != 2 || keys[0].ID != 8 || keys[1].Time != 1)
+		if known != c.known || wrongKeys {
 			t.Errorf("%+v: got %v, %t, %v", c, keys, known, err)
 		}
 	}

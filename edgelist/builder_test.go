@@ -35,7 +35,8 @@ func TestBuilderBuildsValidListsOfEveryLength(t *testing.T) {
 				}
 				keys[i], err = Key{edges[i].Time, edges[i].Neighbor}, errors.Join(err, b.Add(edges[i]))
 			}
-			if slices.SortFunc(keys, ByTime.compare); b.IsTree() {
+			slices.SortFunc(keys, ByTime.compare)
+			if b.IsTree() {
 				for _, k := range keys {
 					err = errors.Join(err, b.AddByTime(k))
 				}

@@ -281,7 +281,8 @@ func TestLabelCostIsLogarithmic(t *testing.T) {
 		wantLoads("Iter", 3*path+5*path, nil)
 	}
 	one, err := l.WithLabel("rare3")
-	if must(t, err); a.Count() != n/4 || len(collect(t, one, Query{OmitProps: true}, 9)) != 1 {
+	must(t, err)
+	if a.Count() != n/4 || len(collect(t, one, Query{OmitProps: true}, 9)) != 1 {
 		t.Errorf("got counts %d and %d, want %d and 1", a.Count(), one.Count(), n/4)
 	}
 	wantLoads("rare label", path, nil)
@@ -375,7 +376,8 @@ func FuzzLabelEntry(f *testing.F) {
 		w, err := new(Scratch).OpenWriter(pages, &opt)
 		must(t, err)
 		filtered, err := w.WithLabel("a")
-		if requireKnownError(t, err); err == nil {
+		requireKnownError(t, err)
+		if err == nil {
 			readAll(t, filtered)
 		}
 		_, _, err = TopLabels([]*List{&w.List}, 1, 2, 9, new(math.MaxInt))

@@ -133,7 +133,10 @@ func TestPaginationDuringWritesReturnsEachEdgeOnce(t *testing.T) {
 				}
 				if rng.IntN(2) == 0 && !stable {
 					_, _, err = w.Delete(e.Neighbor)
-				} else if _, err = w.Insert(e); stable {
+				} else {
+					_, err = w.Insert(e)
+				}
+				if stable {
 					stableEdges[e.Neighbor] = 0
 				}
 				if err != nil {

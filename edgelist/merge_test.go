@@ -55,7 +55,8 @@ func TestMergeMatchesModel(t *testing.T) {
 				return cmp.Or(q.Order.compare(a.Key, b.Key), cmp.Compare(a.tag, b.tag))
 			}
 			want := slices.DeleteFunc(slices.SortedFunc(slices.Values(all), compare), func(k taggedKey) bool {
-				return !q.contains(k.Time) || q.From != nil && compare(k, from) <= 0
+				onEarlierPage := q.From != nil && compare(k, from) <= 0
+				return !q.contains(k.Time) || onEarlierPage
 			})
 			want = want[min(int(q.Skip), len(want)):]
 			var got []taggedKey

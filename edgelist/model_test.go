@@ -109,7 +109,9 @@ func newEdgeGenerator(rng *rand.Rand, size int) *edgeGenerator {
 	kind := rng.IntN(4)
 	w.props = func() []byte {
 		switch {
-		case kind == 0 || kind == 1 && rng.IntN(20) > 0:
+		case kind == 0:
+			return nil
+		case kind == 1 && rng.IntN(20) > 0:
 			return nil
 		case kind == 2:
 			return randBytes(rng, rng.IntN(20))
@@ -229,7 +231,8 @@ func (r *modelRun) step() {
 			r.model[e.Neighbor] = e
 		}
 	}
-	if err != nil || ok != existed || existed && !sameEdge(got, old) {
+	wrongEdge := existed && !sameEdge(got, old)
+	if err != nil || ok != existed || wrongEdge {
 		r.t.Fatalf("change of %d: %.80v %v %v, want %.80v %v", e.Neighbor, got, ok, err, old, existed)
 	}
 	r.ver++
@@ -240,7 +243,8 @@ func (r *modelRun) step() {
 func (r *modelRun) checkReads(l *List) {
 	r.t.Helper()
 	rng := r.gen.rng
-	if l.Count() != uint64(len(r.model)) || l.Count() > 0 && l.Version() != r.ver {
+	wrongVersion := l.Count() > 0 && l.Version() != r.ver
+	if l.Count() != uint64(len(r.model)) || wrongVersion {
 		r.t.Fatalf("count %d version %d, want %d %d", l.Count(), l.Version(), len(r.model), r.ver)
 	}
 	if t := l.head.tree; t != nil {
@@ -251,7 +255,9 @@ func (r *modelRun) checkReads(l *List) {
 	for range 5 {
 		id := r.gen.ids()
 		want, existed := r.model[id]
-		if got, ok, err := l.Get(id); err != nil || ok != existed || existed && !sameEdge(got, want) {
+		got, ok, err := l.Get(id)
+		wrongEdge := existed && !sameEdge(got, want)
+		if err != nil || ok != existed || wrongEdge {
 			r.t.Fatalf("get %d: %.80v %v %v, want %.80v %v", id, got, ok, err, want, existed)
 		}
 		since, until := r.gen.times(), r.gen.times()
@@ -293,7 +299,9 @@ func (r *modelRun) checkFinder(l *List) {
 	slices.Sort(neighbors[4:])
 	for _, neighbor := range neighbors {
 		want, existed := r.model[neighbor]
-		if got, ok, err := f.Time(neighbor); err != nil || ok != existed || existed && got != want.Time {
+		got, ok, err := f.Time(neighbor)
+		wrongTime := existed && got != want.Time
+		if err != nil || ok != existed || wrongTime {
 			r.t.Fatalf("find %d: %d %v %v, want %d %v", neighbor, got, ok, err, want.Time, existed)
 		}
 	}

@@ -91,7 +91,7 @@ func (s *script) change(d *datadriven.TestData) string {
 	d.MaybeScanArgs(s.t, "props", &props)
 	timed := d.MaybeScanArgs(s.t, "time", &at)
 	done := 0
-	for id := from; step > 0 && id <= to || step < 0 && id >= to; id += step {
+	for id := from; (to-id)*step >= 0; id += step { // A negative step counts down.
 		e := Edge{Neighbor: uint64(id), Time: int64(1000 + id), Props: slices.Repeat([]byte{'p'}, props)}
 		if timed {
 			e.Time = at

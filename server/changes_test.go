@@ -85,8 +85,10 @@ func TestWatchMessagesFitDefaultClientLimit(t *testing.T) {
 		got = append(got, m.Changes...)
 	}
 	for i, x := range got {
-		if x.Edge.Src.Id != "8" || x.Kind != pb.ChangeKind_EDGE_ADDED || len(x.Edge.Properties["p"]) != 1000 ||
-			i > 0 && x.Position <= got[i-1].Position {
+		if i > 0 && x.Position <= got[i-1].Position {
+			t.Errorf("change %d is out of order after resuming: %v", i, x)
+		}
+		if x.Edge.Src.Id != "8" || x.Kind != pb.ChangeKind_EDGE_ADDED || len(x.Edge.Properties["p"]) != 1000 {
 			t.Errorf("unexpected change %d after resuming: %v", i, x)
 		}
 	}

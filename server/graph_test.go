@@ -105,8 +105,12 @@ func TestEdgeTimeValidation(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, err := r.graph.GetEdge(ctx, &pb.GetEdgeRequest{Src: user(1), Type: "like", Dst: note(uint64(i + 1))})
-		if err != nil || (at != 0 && got.Edge.Time != at) || got.Edge.Time == 0 {
-			t.Errorf("stored time %d, got %v, %v", at, got, err)
+		if err != nil {
+			t.Fatal(err)
+		}
+		changed := at != 0 && got.Edge.Time != at
+		if changed || got.Edge.Time == 0 {
+			t.Errorf("stored time %d, got %v", at, got)
 		}
 	}
 	seen, token := 0, ""

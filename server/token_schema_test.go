@@ -28,7 +28,8 @@ type laggingBackend struct {
 func (b *laggingBackend) Schema() *graph.Schema { return b.known.Load() }
 
 func (b *laggingBackend) SyncSchema(context.Context) error {
-	if b.syncs.Add(1); !b.unreachable.Load() {
+	b.syncs.Add(1)
+	if !b.unreachable.Load() {
 		b.known.Store(b.routedStore.Schema())
 	}
 	return nil

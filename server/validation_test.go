@@ -216,8 +216,11 @@ func TestInvalidRequestsReportField(t *testing.T) {
 				})
 			}
 			report, err := b.Check(testCtx(t), func(check.Progress) {})
-			if err != nil || (name == "graph" && report.Edges+report.Counters != 0) {
-				t.Errorf("invalid requests changed data: %+v, %v", report, err)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if name == "graph" && report.Edges+report.Counters != 0 {
+				t.Errorf("invalid requests changed data: %+v", report)
 			}
 		})
 	}

@@ -202,7 +202,8 @@ func (c *container) checkRootCertificates() {
 	cmd := c.command("/bin/liana", "backup", "list", "s3://backups/liana")
 	cmd.Env = append(cmd.Env, "AWS_ENDPOINT_URL="+s3.URL, "AWS_REGION=us-east-1", "AWS_ACCESS_KEY_ID=test",
 		"AWS_SECRET_ACCESS_KEY=test")
-	if err := cmd.Run(); !reached.Load() {
+	err := cmd.Run()
+	if !reached.Load() {
 		c.t.Errorf("liana backup list did not complete a TLS handshake: %v", err)
 	}
 }

@@ -39,7 +39,8 @@ func TestAuditorDetectsManualEdit(t *testing.T) {
 	}
 	await := func(desc string, done func() bool) {
 		poll.UntilSuccess(t, desc, func() error {
-			if read(); !done() {
+			read()
+			if !done() {
 				return fmt.Errorf("got %d matches, %d mismatches, %d skipped",
 					audit.Stats().Matches.Load(), audit.Stats().Mismatches.Load(), audit.Stats().Skipped.Load())
 			}

@@ -121,7 +121,8 @@ func TestWindowKeepsNewestEdges(t *testing.T) {
 			e.Window.Edges[0].Neighbor != uint64(n-held+1) || e.Window.Edges[held-1].Neighbor != uint64(n) {
 			t.Fatalf("after %d edges the window holds %d of %d", n, len(e.Window.Edges), e.Window.Total)
 		}
-		if n >= 999 && n <= 1001 || n == 1500 {
+		nearLimit := n >= 999 && n <= 1001
+		if nearLimit || n == 1500 {
 			must(t, w.poller.PollOnce(t.Context(), w.m))
 			for _, q := range []cachetest.Query{
 				page(1), page(999), page(1000), page(1001),

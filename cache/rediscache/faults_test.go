@@ -74,7 +74,8 @@ func TestUnresponsiveRedis(t *testing.T) {
 	w := newRedisEnv(t, TierConfig{Timeout: timeout}, s.client(), s.client(withFeederOptions))
 	must(t, w.feeder.Sync(t.Context()))
 	poll.UntilSuccess(t, "a read hits Redis", func() error {
-		if w.checkRead(count(1)); w.tier.Stats().Hits.Load() == 0 {
+		w.checkRead(count(1))
+		if w.tier.Stats().Hits.Load() == 0 {
 			return errors.New("no hit")
 		}
 		return nil
@@ -241,14 +242,16 @@ func TestSlowDialCompletesInBackground(t *testing.T) {
 				return err
 			}
 			before := w.tier.Stats().Hits.Load()
-			if w.checkRead(count(1)); w.tier.Stats().Hits.Load() == before {
+			w.checkRead(count(1))
+			if w.tier.Stats().Hits.Load() == before {
 				return errors.New("no hit")
 			}
 			return nil
 		})
 		s.kill()
 		poll.UntilSuccess(t, "the breaker opens", func() error {
-			if w.checkRead(count(1)); w.tier.OpenBreakers() == 0 {
+			w.checkRead(count(1))
+			if w.tier.OpenBreakers() == 0 {
 				return errors.New("no breaker is open")
 			}
 			return nil

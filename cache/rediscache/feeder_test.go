@@ -136,7 +136,8 @@ func TestUncachedChangeAdvancesSlot(t *testing.T) {
 		}
 		m.Apply(cachetest.Add(cachetest.Like(1), 1, 1))
 		must(t, f.Sync(t.Context()))
-		if load(); !load() {
+		load()
+		if !load() {
 			t.Fatal("setup failed: row is not cached")
 		}
 		for range 5 {
@@ -209,7 +210,8 @@ func TestChangesThatCannotBeApplied(t *testing.T) {
 	expiring.ExpireAt = 1
 	m.Apply(expiring)
 	must(t, f.Sync(t.Context()))
-	if load(); tier.Stats().Hits.Load() != 1 || got[0].Row.Fields()[cache.MetricField(1)] != cache.Unknown {
+	load()
+	if tier.Stats().Hits.Load() != 1 || got[0].Row.Fields()[cache.MetricField(1)] != cache.Unknown {
 		t.Errorf("got %d hits and fields %v, want a hit with an unknown metric",
 			tier.Stats().Hits.Load(), got[0].Row.Fields())
 	}

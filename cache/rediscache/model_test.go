@@ -103,7 +103,8 @@ func bigEndian(s string) graph.Position { return graph.Position(binary.BigEndian
 
 func (r *modelRedis) push(c *call) reply {
 	p, ok := r.keys[c.keys[0]]
-	if !ok || p != c.args[0] && !r.bugs.pushWithoutCAS {
+	conflict := p != c.args[0] && !r.bugs.pushWithoutCAS
+	if !ok || conflict {
 		return r.get(c.keys[0])
 	}
 	limit, _ := strconv.Atoi(c.args[2])
@@ -194,7 +195,8 @@ func (r *modelRedis) applyWindowOp(w *cache.Window, op string, limit int) bool {
 	edge, old := layout.DecodeEdge([]byte(op[2:])), layout.DecodeEdge([]byte(op[18:]))
 	complete := w.Complete()
 	covered := func(e cache.Edge) bool {
-		return complete || e.Compare(w.Floor) >= 0 || r.bugs.floorIsTime && e.Time >= w.Floor.Time
+		coveredByBug := r.bugs.floorIsTime && e.Time >= w.Floor.Time
+		return complete || e.Compare(w.Floor) >= 0 || coveredByBug
 	}
 	add := func(e cache.Edge) bool {
 		i, found := slices.BinarySearchFunc(w.Edges, e, cache.Edge.Compare)
@@ -243,7 +245,10 @@ func (r *modelRedis) applyWindowOp(w *cache.Window, op string, limit int) bool {
 
 func (r *modelRedis) fill(c *call) reply {
 	p, ok := r.keys[c.keys[0]]
-	if !ok || p[:8] != c.args[0] || bigEndian(c.args[1]) < bigEndian(p[8:]) && !r.bugs.fillAnyPosition {
+	if !ok || p[:8] != c.args[0] {
+		return singleReply("0")
+	}
+	if bigEndian(c.args[1]) < bigEndian(p[8:]) && !r.bugs.fillAnyPosition {
 		return singleReply("0")
 	}
 	if was, ok := r.keys[c.keys[1]]; ok && bigEndian(was) >= bigEndian(c.args[1]) {

@@ -76,7 +76,8 @@ func (h *naiveMemory) Load(ctx context.Context, reqs []cache.Request, got []cach
 		if err := h.next.Load(ctx, reqs[i:i+1], one); err != nil {
 			return err
 		}
-		if got[i] = one[0]; !one[0].IsZero() {
+		got[i] = one[0]
+		if !one[0].IsZero() {
 			h.mu.Lock()
 			h.copies[reqs[i].Key] = naiveCopy{one[0], time.Now()}
 			h.mu.Unlock()

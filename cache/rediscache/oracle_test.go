@@ -170,7 +170,10 @@ func TestOracleOnRedisUnderFaults(t *testing.T) {
 	start := time.Now()
 	s.injectFaults(ctx, admin, func() bool {
 		noticed := o.tiers[0].Stats().Unavailable.Load() > 0
-		return time.Since(start) > duration && noticed || time.Since(start) > duration+time.Minute
+		if noticed {
+			return time.Since(start) > duration
+		}
+		return time.Since(start) > duration+time.Minute
 	})
 	o.waitUntilCached(ctx, admin)
 	end()
@@ -193,7 +196,8 @@ func (o *oracle) waitUntilCached(ctx context.Context, admin redis.UniversalClien
 	poll.UntilSuccess(o.t, "the cache is in use", func() error {
 		hits, matches := o.tiers[0].Stats().Hits.Load()-before, o.audits[0].Stats().Matches.Load()
 		// With few keys, slots change so often that nearly all audits are skipped.
-		if hits < 20 || matches == 0 && !o.fewKeys {
+		awaitsAudit := matches == 0 && !o.fewKeys
+		if hits < 20 || awaitsAudit {
 			return fmt.Errorf("%d hits, %d matching audits", hits, matches)
 		}
 		kinds := map[cache.Kind]int{}

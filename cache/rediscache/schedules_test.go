@@ -359,7 +359,8 @@ func TestCounterexamples(t *testing.T) {
 				w.checkRead(cachetest.Query{Kind: cachetest.ReadMetric, List: graph.ListKey{Vertex: l.Vertex}},
 					graph.Token{})
 			})
-			if w.violation = nil; storageReads < 2 { // checkRead always reads storage once before it polls.
+			w.violation = nil
+			if storageReads < 2 { // checkRead always reads storage once before it polls.
 				w.violation = errors.New("expiring counter was served from the cache")
 			}
 		}, nil},
@@ -381,7 +382,8 @@ func TestCounterexamples(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newScenario(t, simFaults{})
-				if c.run(w); w.violation != nil {
+				c.run(w)
+				if w.violation != nil {
 					t.Fatal(w.violation)
 				}
 				if c.without == nil {
@@ -390,7 +392,8 @@ func TestCounterexamples(t *testing.T) {
 				var f simFaults
 				c.without(&f)
 				w = newScenario(t, f)
-				if c.run(w); w.violation == nil {
+				c.run(w)
+				if w.violation == nil {
 					t.Error("scenario still passes with its invariant disabled")
 				} else {
 					t.Logf("with the invariant disabled: %v", w.violation)

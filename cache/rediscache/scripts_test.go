@@ -256,8 +256,10 @@ func TestScriptsAreReloaded(t *testing.T) {
 			{keys: []string{layout.HeaderKey(1, 5)}},
 		}
 		for j, r := range conn.do(ctx, calls) {
-			if r.err != nil || r.values[0] == nil && j < 2 {
-				t.Errorf("round %d, call %d: %q, %v", i, j, r.values, r.err)
+			if r.err != nil {
+				t.Errorf("round %d, call %d: %v", i, j, r.err)
+			} else if j < 2 && r.values[0] == nil {
+				t.Errorf("round %d, call %d returned no value", i, j)
 			}
 		}
 	}

@@ -20,7 +20,8 @@ func (c *echoConn) do(ctx context.Context, calls []call) []reply {
 	replies, keys := make([]reply, len(calls)), 0
 	for i, call := range calls {
 		for _, key := range call.keys {
-			if keys++; key == "hang" {
+			keys++
+			if key == "hang" {
 				<-ctx.Done()
 			}
 			replies[i] = reply{append(replies[i].values, []byte(key)), ctx.Err()}

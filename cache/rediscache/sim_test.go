@@ -396,7 +396,8 @@ func (s *sim) run(steps int) error {
 		if s.r.IntN(3) == 0 {
 			time.Sleep(time.Duration(s.r.IntN(200)) * time.Millisecond)
 		}
-		if synctest.Wait(); s.violation != nil {
+		synctest.Wait()
+		if s.violation != nil {
 			return s.violation
 		}
 	}

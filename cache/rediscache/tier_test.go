@@ -185,7 +185,8 @@ func TestWindowsPerCallAreLimited(t *testing.T) {
 		for i := range reqs {
 			l := cachetest.Like(uint64(i / 2))
 			s := m.SlotOf(l.Vertex)
-			if reqs[i] = (cache.Request{Key: cache.RowKey(s, l.Vertex), Min: m.Last(s)}); i%2 == 0 {
+			reqs[i] = cache.Request{Key: cache.RowKey(s, l.Vertex), Min: m.Last(s)}
+			if i%2 == 0 {
 				reqs[i].Key = cache.WindowKey(s, l)
 			}
 		}

@@ -72,8 +72,8 @@ func FuzzReplies(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data string, step uint8) {
 		want, wantErr := io.ReadAll(newConn(data, 1))
 		got, err := io.ReadAll(newConn(data, int(step)+1))
-		if !strings.HasPrefix(data, string(got)) || (err == nil) != (wantErr == nil) ||
-			err == nil && len(got) != len(want) {
+		wrongLength := err == nil && len(got) != len(want)
+		if !strings.HasPrefix(data, string(got)) || (err == nil) != (wantErr == nil) || wrongLength {
 			t.Errorf("got %q, %v; byte by byte %q, %v", got, err, want, wantErr)
 		}
 	})

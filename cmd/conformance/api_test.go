@@ -195,7 +195,8 @@ func testStringIDs(sc *scenario) {
 			a.want(feed, response{Counts: []string{"1", "0"}, Exists: []bool{true, false}, Metrics: []string{"0", "0"}})
 		}
 		ids := a.call(request{Op: "list", Vertex: a.user(1), Type: "subscribe"}).IDs
-		if slices.Sort(ids); !slices.Equal(ids, []string{padded, text}) {
+		slices.Sort(ids)
+		if !slices.Equal(ids, []string{padded, text}) {
 			a.fatalf("the list has the IDs %q, want %q and %q", ids, padded, text)
 		}
 	})

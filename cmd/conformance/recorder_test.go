@@ -133,7 +133,8 @@ func selectVariant(resp proto.Message, variant int) {
 	case *pb.BatchGetCountersResponse:
 		selectCounter(resp.Counters[0].Counter, variant)
 	case *pb.WatchResponse:
-		switch change := resp.Changes[0]; variant {
+		change := resp.Changes[0]
+		switch variant {
 		case 0:
 			change.Kind, change.Counter = pb.ChangeKind_EDGE_UPDATED, nil
 		case 1:

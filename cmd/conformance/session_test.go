@@ -47,7 +47,8 @@ func (sc *scenario) wantCovered(a actor, text, v string, n int) {
 		a.check(err)
 		for _, c := range batch.Changes {
 			slot := consistency.Slot(c.Slot)
-			if found++; !token.Overflow && uint64(max(token.Position(slot), token.Floor(slot))) < c.Position {
+			found++
+			if !token.Overflow && uint64(max(token.Position(slot), token.Floor(slot))) < c.Position {
 				a.fatalf("the session's token %+v does not cover the write %+v", token, c)
 			}
 		}
@@ -92,7 +93,8 @@ func testSessionAcrossNodes(sc *scenario) {
 			a.edge("toggle", 1, "like", 2), a.incr(2), mutate(a.mutation("add", 2, "like", 2)),
 		} {
 			trap := p.setTrap(session.token(), 0)
-			if session.call(req); !trap.sprung.Load() {
+			session.call(req)
+			if !trap.sprung.Load() {
 				a.fatalf("%s did not send the session's token", describe(req))
 			}
 		}

@@ -337,7 +337,8 @@ func (a actor) want(req request, want response) {
 }
 
 func canonical(resp response) string {
-	if resp.ID = 0; resp.Exists == false {
+	resp.ID = 0
+	if resp.Exists == false {
 		resp.Exists = nil
 	}
 	text, _ := json.Marshal(resp)
@@ -366,7 +367,8 @@ func (a actor) failure(req request) *protocol.Error {
 func (a actor) wantError(req request, kind, reason string) *protocol.Error {
 	a.t.Helper()
 	e := a.failure(req)
-	if e.Kind != kind || reason != "" && e.Reason != reason || e.Message == "" {
+	wrongReason := reason != "" && e.Reason != reason
+	if e.Kind != kind || wrongReason || e.Message == "" {
 		a.fatalf("%s: got the error %v, want a message, the kind %s and the reason %q", describe(req), e, kind, reason)
 	}
 	return e

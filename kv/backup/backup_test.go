@@ -337,7 +337,9 @@ func TestIndexSpansSeveralBlocks(t *testing.T) {
 	for i := 0; i <= 2*blocks; i += 1 + i%2*i%5 {
 		b, err := cursor.BlockAfter(t.Context(), key(i))
 		must(t, err)
-		if want := i%2 == 0 && i < 2*(blocks-1); want != (b != nil) || want && !bytes.Equal(b.LastKey, key(i+2)) {
+		want := i%2 == 0 && i < 2*(blocks-1)
+		wrongBlock := b != nil && !bytes.Equal(b.LastKey, key(i+2))
+		if want != (b != nil) || wrongBlock {
 			t.Fatalf("BlockAfter(%d) = %+v", i, b)
 		}
 	}

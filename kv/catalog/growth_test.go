@@ -70,7 +70,8 @@ func TestDefaultShardsGetDisjointReplicaSets(t *testing.T) {
 				s := newSimulation(t, nodes[:1], n/3, 1)
 				s.w.m.Replication = 3
 				for _, node := range nodes[1:] {
-					if s.add(node); !together {
+					s.add(node)
+					if !together {
 						s.converge()
 					}
 				}

@@ -42,7 +42,9 @@ func TestShardsWithTheSameReplicasShareALeader(t *testing.T) {
 			}
 			slices.Sort(nodes)
 			key, leader := strings.Join(nodes, ","), status.Leaders[s.ID]
-			if other, ok := leaderOf[key]; ok && other != leader || !slices.Contains(nodes, leader) {
+			other, ok := leaderOf[key]
+			twoLeaders := ok && other != leader
+			if twoLeaders || !slices.Contains(nodes, leader) {
 				t.Fatalf("seed %d: the shards on %s have the leaders %s and %s", seed, key, other, leader)
 			}
 			leaderOf[key] = leader
@@ -93,7 +95,8 @@ func TestLeadersSpreadOnlyIfThatHelps(t *testing.T) {
 			cpu := map[string]CPU{}
 			for _, id := range nodes {
 				cpu[id] = CPU{}
-				if used := phase.load * (1 + float64(led[id])/6) / 2; phase.oneMachine {
+				used := phase.load * (1 + float64(led[id])/6) / 2
+				if phase.oneMachine {
 					cpu[id] = CPU{used * used / 64 * 1.5, 0.165}
 				} else if used > 0 {
 					cpu[id] = CPU{used, cores - used}

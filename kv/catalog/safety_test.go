@@ -360,7 +360,8 @@ func TestStartableStepsRespectLimits(t *testing.T) {
 	// Two nodes become unreachable after the plan was made.
 	for _, s := range StartableSteps(m, plan, ClusterStatus{Unreachable: set("n0001", "n0002")}, Limits{}) {
 		sh := m.Shard(s.Shard)
-		if sh.ReplicaIndex("n0001") >= 0 && sh.ReplicaIndex("n0002") >= 0 || s.To == "n0001" || s.To == "n0002" {
+		lostQuorum := sh.ReplicaIndex("n0001") >= 0 && sh.ReplicaIndex("n0002") >= 0
+		if lostQuorum || s.To == "n0001" || s.To == "n0002" {
 			t.Errorf("unsafe step %+v can start", s)
 		}
 	}
@@ -430,7 +431,7 @@ func TestCheckDrain(t *testing.T) {
 
 func wantError(t *testing.T, i int, err, is error, words []string) {
 	t.Helper()
-	if is == nil && err != nil || is != nil && !errors.Is(err, is) {
+	if !errors.Is(err, is) {
 		t.Errorf("%d: %v, want %v", i, err, is)
 		return
 	}

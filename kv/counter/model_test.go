@@ -17,7 +17,8 @@ type model struct{ counters map[string]*Counter }
 
 func (m *model) at(r Ref, now int64) *Counter {
 	c := m.counters[r.String()]
-	if c == nil || (c.ExpireAt != 0 && c.ExpireAt <= now) {
+	expired := c != nil && c.ExpireAt != 0 && c.ExpireAt <= now
+	if c == nil || expired {
 		c = &Counter{}
 		m.counters[r.String()] = c
 	}
@@ -42,7 +43,9 @@ func (m *model) add(in Edit, now int64) EditResult {
 		return EditResult{Before: before, Value: c.Value, Outcome: ExpiryInPast}
 	}
 	sum := new(big.Int).Add(big.NewInt(c.Value), big.NewInt(in.Value))
-	if b := in.Bounds; b.HasMin && sum.Cmp(big.NewInt(b.Min)) < 0 || b.HasMax && sum.Cmp(big.NewInt(b.Max)) > 0 {
+	tooLow := in.Bounds.HasMin && sum.Cmp(big.NewInt(in.Bounds.Min)) < 0
+	tooHigh := in.Bounds.HasMax && sum.Cmp(big.NewInt(in.Bounds.Max)) > 0
+	if tooLow || tooHigh {
 		return EditResult{Before: before, Value: c.Value, Outcome: Capped}
 	}
 	if movesAway(in.Limits, c.Value, sum) {

@@ -217,7 +217,8 @@ func TestInlineCleanupWaitsAndIsBounded(t *testing.T) {
 			t.Fatalf("%+v: Sweep = %d, %v", step, n, err)
 		}
 	}
-	if h.commit(); h.dump() != "" || h.NextExpiry() != expiry.Never {
+	h.commit()
+	if h.dump() != "" || h.NextExpiry() != expiry.Never {
 		t.Fatalf("NextExpiry = %d, want Never and an empty store:\n%s", h.NextExpiry(), h.dump())
 	}
 }
@@ -264,7 +265,8 @@ func TestTableMatchesModelAcrossCommitsAndRestarts(t *testing.T) {
 		for _, commitOdds := range []int{1 << 30, 1, 3, 30} {
 			h, committed := newHarness(t), 0
 			for i := 0; i < len(ops); i++ {
-				if h.applied = ops[i].applied; ops[i].sweep > 0 {
+				h.applied = ops[i].applied
+				if ops[i].sweep > 0 {
 					_, err := h.Sweep(ops[i].clk, ops[i].sweep)
 					must(t, err)
 				} else if got, err := h.try(ops[i].req, ops[i].clk); got != ops[i].want || err != nil {
@@ -358,7 +360,10 @@ func FuzzParseRecord(f *testing.F) {
 	f.Add(record{hash: 4, elapsed: 5, result: []byte{6}}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		rec, err := parseRecord(b)
-		if err != nil && !errors.Is(err, kv.ErrCorruption) || err == nil && !bytes.Equal(rec.encode(), b) {
+		if errors.Is(err, kv.ErrCorruption) {
+			return
+		}
+		if err != nil || !bytes.Equal(rec.encode(), b) {
 			t.Fatalf("round trip of %x = %x, %v", b, rec.encode(), err)
 		}
 	})

@@ -65,7 +65,8 @@ func TestWriterLifecycle(t *testing.T) {
 	h.want(late(call(1, 3, 4)), at(Window-1), "expired")
 
 	h.sweepAll(at(h.NextExpiry()))
-	if h.commit(); h.dump() != "" || h.NextExpiry() != expiry.Never {
+	h.commit()
+	if h.dump() != "" || h.NextExpiry() != expiry.Never {
 		t.Fatalf("an expired writer left the expiry time %d and the rows\n%s", h.NextExpiry(), h.dump())
 	}
 	h.want(late(call(1, 3, 5)), at(hour), "expired")
@@ -95,7 +96,8 @@ func TestBusyWriterCostsOneRowAndNoRead(t *testing.T) {
 		}
 		h.Save(call(1, sequence, 0), at(0), nil)
 	})
-	if h.commit(); allocs > 0 || reader.gets > 0 || strings.Count(h.dump(), "\n") != 1 {
+	h.commit()
+	if allocs > 0 || reader.gets > 0 || strings.Count(h.dump(), "\n") != 1 {
 		t.Errorf("got %v allocations per write, %d reads and the rows\n%s", allocs, reader.gets, h.dump())
 	}
 }
@@ -210,7 +212,8 @@ func (m *writerModel) step() {
 		s.replicas[1].sweepAll(clk)
 		s.replicas[0].commit()
 	case n < 99:
-		if s.replicas[1].commit(); n < 97 {
+		s.replicas[1].commit()
+		if n < 97 {
 			m.open(s, s.replicas[1])
 		}
 	case s.end-s.first > 1 && m.rng.IntN(4) == 0:
@@ -255,7 +258,8 @@ func (m *writerModel) deliver(a modelAttempt) {
 	for i, h := range s.replicas {
 		status, result, err := h.Find(req, clk)
 		must(m.t, err)
-		if statuses[i], results[i] = status, string(result); status == New {
+		statuses[i], results[i] = status, string(result)
+		if status == New {
 			h.Save(req, clk, []byte(fresh))
 		}
 		size := 0
@@ -276,7 +280,9 @@ func (m *writerModel) deliver(a modelAttempt) {
 	switch status := statuses[0]; {
 	case status != statuses[1] || results[0] != results[1]:
 	case status == New && !applied && !id.Late && (!superseded || m.bytes < 1<<20):
-		if name, a.results[a.ordinal] = "new", fresh; !superseded {
+		name = "new"
+		a.results[a.ordinal] = fresh
+		if !superseded {
 			s.latest[a.writer] = a.modelCall
 		}
 	case status == Retry && applied && results[0] == first:
@@ -288,7 +294,8 @@ func (m *writerModel) deliver(a modelAttempt) {
 	case status == Expired && id.Late && m.now >= a.start+Window:
 		name = "forgotten"
 	}
-	if m.seen[name]++; name == "" {
+	m.seen[name]++
+	if name == "" {
 		m.t.Fatalf("item %d of %+v at age %d and time %d: got the statuses %v and the results %q",
 			a.ordinal, *a.modelCall, a.age, m.now, statuses, results)
 	}

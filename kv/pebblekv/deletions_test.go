@@ -41,7 +41,9 @@ func TestOnlyLargeRangeDeletionsFlush(t *testing.T) {
 				}
 			}
 			size := s.Stats().DiskBytes
-			if n := flushes(0, reclaimKeys, 1); n != 1 || profile == State && s.Stats().DiskBytes > size/2 {
+			n := flushes(0, reclaimKeys, 1)
+			keptSpace := profile == State && s.Stats().DiskBytes > size/2
+			if n != 1 || keptSpace {
 				t.Errorf("profile %d: a large deletion caused %d flushes and left %d of %d bytes",
 					profile, n, s.Stats().DiskBytes, size)
 			}

@@ -324,7 +324,8 @@ func TestCloseReportsUnsavedBatches(t *testing.T) {
 			FS: failingFS(pebbletest.NewCrashFS(), &on, writesTo(".sst")), MemTableBytes: minMemTable,
 		})
 		on.Store(true)
-		for i := 0; i == 0 || full && !s.isFull(); i++ {
+		needsMore := func() bool { return full && !s.isFull() }
+		for i := 0; i == 0 || needsMore(); i++ {
 			if err := setOne(s, fmt.Sprintf("%1000d", i), kv.NoSync); err != nil {
 				t.Fatal(err)
 			}

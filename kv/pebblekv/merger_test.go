@@ -58,11 +58,11 @@ func TestFold(t *testing.T) {
 			entries = append(entries, []byte(e))
 		}
 		got, err := testMergeAdapter().fold([]byte("k"), entries, c.complete)
-		if c.name == "empty value is a value" {
-			if err != nil || len(got) != 0 {
-				t.Errorf("%s: %q, %v", c.name, got, err)
+		if c.want == "" && c.name != "empty value is a value" {
+			if !errors.Is(err, kv.ErrCorruption) {
+				t.Errorf("%s: %q, %v; want a corruption error", c.name, got, err)
 			}
-		} else if c.want == "" != errors.Is(err, kv.ErrCorruption) || c.want != "" && string(got) != c.want {
+		} else if err != nil || string(got) != c.want {
 			t.Errorf("%s: %q, %v; want %q", c.name, got, err, c.want)
 		}
 	}

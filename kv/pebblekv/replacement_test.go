@@ -293,7 +293,7 @@ func TestCorruptionAtExciseBoundIsFatal(t *testing.T) {
 		}
 		err = r.Commit(nil)
 		if errors.Is(err, ErrFatal) != fatal || errors.Is(err, kv.ErrCorruption) != fatal ||
-			f.contains(ErrFatal) != fatal || !fatal && err != nil {
+			f.contains(ErrFatal) != fatal || (err != nil) != fatal {
 			t.Errorf("corrupt key %d: unexpected result of Commit: %v", at, err)
 		}
 		if err := errors.Join(r.Close(), s.Close()); (err != nil) != fatal {

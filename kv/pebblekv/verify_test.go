@@ -132,7 +132,8 @@ func TestOpenLogsAndAcceptsTornWrites(t *testing.T) {
 			_, err = s.Get(nil, []byte("19"))
 			noError(t, errors.Join(err, s.Close()))
 			log := out.String()
-			if !strings.Contains(log, c.warning) || c.warning == "" && strings.Contains(log, "truncating") {
+			falseAlarm := c.warning == "" && strings.Contains(log, "truncating")
+			if !strings.Contains(log, c.warning) || falseAlarm {
 				t.Errorf("got log %q, want %q", log, c.warning)
 			}
 		})

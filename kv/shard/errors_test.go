@@ -26,8 +26,7 @@ func TestProposalError(t *testing.T) {
 		if !errors.Is(got, c.want) || !errors.Is(got, c.in) {
 			t.Errorf("proposalError(%v) = %v, want %v", c.in, got, c.want)
 		}
-		if c.want == kv.ErrOutcomeUnknown && errors.Is(got, kv.ErrNotLeader) ||
-			c.want == kv.ErrNotLeader && errors.Is(got, kv.ErrOutcomeUnknown) {
+		if errors.Is(got, kv.ErrNotLeader) && errors.Is(got, kv.ErrOutcomeUnknown) {
 			t.Errorf("proposalError(%v) = %v, which matches both errors", c.in, got)
 		}
 	}

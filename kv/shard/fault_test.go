@@ -314,7 +314,10 @@ func TestStableStoreIsLocked(t *testing.T) {
 	cfg := r.config()
 	cfg.StablePath = cfg.StablePath + "/no/such/dir"
 	_, err := OpenNode(cfg)
-	if err == nil || !errors.Is(err, os.ErrNotExist) && !strings.Contains(err.Error(), "not a directory") {
+	if err == nil {
+		t.Fatal("a bad path was accepted")
+	}
+	if !errors.Is(err, os.ErrNotExist) && !strings.Contains(err.Error(), "not a directory") {
 		t.Errorf("bad path: %v", err)
 	}
 }

@@ -110,8 +110,10 @@ func TestFSMStopsAfterFailure(t *testing.T) {
 			got = append(got, s.ApplyBatch([]*raft.Log{commandLog(5, 1, "a")})...)
 			for i, r := range got {
 				err := r.(applyResult).err
-				if !errors.Is(err, kv.ErrOutcomeUnknown) ||
-					!strings.Contains(err.Error(), "entry 3") && !strings.Contains(err.Error(), "bug") {
+				if !errors.Is(err, kv.ErrOutcomeUnknown) {
+					t.Fatalf("response %d: got %v, want an unknown outcome", i, err)
+				}
+				if !strings.Contains(err.Error(), "entry 3") && !strings.Contains(err.Error(), "bug") {
 					t.Errorf("response %d: %v", i, err)
 				}
 			}

@@ -35,7 +35,8 @@ func TestEachEntryIsPrefetchedOnceWithinTheWindow(t *testing.T) {
 	for i := uint64(2); i <= 3*prefetchWindow; i++ {
 		logs = append(logs, commandLog(i, 1, fmt.Sprint("c", i)))
 	}
-	if s.Prefetch(logs); len(m.events) != prefetchWindow-1 {
+	s.Prefetch(logs)
+	if len(m.events) != prefetchWindow-1 {
 		t.Fatalf("appending started %q, want the commands of the first %d entries", m.events, prefetchWindow)
 	}
 	s.ApplyBatch(logs)

@@ -46,7 +46,7 @@ type proposer struct {
 	retry      *time.Timer  // schedules another attempt to commit the term's first entry
 
 	// Both terms are 0 until the leader has applied the first entry of its term. They are written under
-	// lock and read concurrently. They differ only while the state machine is told of the leadership.
+	// lock and read concurrently. They differ only while the state machine is notified of the leadership.
 	servingTerm atomic.Uint64 // term in which proposals and linearizable reads are accepted
 	openTerm    atomic.Uint64 // term in which the replica reports itself as the leader
 

@@ -118,7 +118,7 @@ func TestReadIndexOnIdleGroup(t *testing.T) {
 	})
 }
 
-// pausingMachine calls pause when it is told that its replica leads.
+// pausingMachine calls pause when it is notified that its replica leads.
 type pausingMachine struct {
 	*counterMachine
 	pause func()

@@ -42,7 +42,8 @@ func TestRoundTripAndTruncation(t *testing.T) {
 	}
 	for n := range b {
 		d := Decoder{Rest: b[:n]}
-		if readMessage(&d); !errors.Is(d.Finish(), ErrCorruption) {
+		readMessage(&d)
+		if !errors.Is(d.Finish(), ErrCorruption) {
 			t.Errorf("first %d bytes: got %v, want ErrCorruption", n, d.Err)
 		}
 	}

@@ -35,7 +35,8 @@ func TestLazyTimeoutStartsAtTheFirstWait(t *testing.T) {
 		time.Sleep(time.Minute)
 		wantContextError(t, "before waiting", ctx.Err(), nil)
 		start := time.Now()
-		if <-ctx.Done(); time.Since(start) != time.Second {
+		<-ctx.Done()
+		if time.Since(start) != time.Second {
 			t.Errorf("waited for %v, want 1s", time.Since(start))
 		}
 		wantContextError(t, "after waiting", ctx.Err(), context.DeadlineExceeded)

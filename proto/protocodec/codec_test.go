@@ -48,7 +48,8 @@ func TestDamagedMessagesDecodeLikePackageProto(t *testing.T) {
 				b[rng.IntN(len(b))] = byte(rng.Uint32()) >> rng.IntN(6)
 			}
 			gotErr, wantErr := Unmarshal(b, got), proto.Unmarshal(b, want)
-			if (gotErr == nil) != (wantErr == nil) || gotErr == nil && !proto.Equal(got, want) {
+			wrongMessage := gotErr == nil && !proto.Equal(got, want)
+			if (gotErr == nil) != (wantErr == nil) || wrongMessage {
 				t.Fatalf("%T %x: got %v (%v), want %v (%v)", m, b, got, gotErr, want, wantErr)
 			}
 		}

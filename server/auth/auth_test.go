@@ -54,7 +54,8 @@ func TestAuthenticate(t *testing.T) {
 		{"liana_" + admin.ID + other[len("liana_")+len(admin.ID):], None, ErrInvalidKey},
 	} {
 		got, err := a.Authenticate(c.secret, local)
-		if !errors.Is(err, c.err) || err == nil && got.Role() != c.role {
+		wrongRole := err == nil && got.Role() != c.role
+		if !errors.Is(err, c.err) || wrongRole {
 			t.Errorf("%q: %v, %v", c.secret, got, err)
 		}
 	}
@@ -218,7 +219,10 @@ func TestRevocationAffectsExistingCallers(t *testing.T) {
 				t.Fatalf("key %s (exists: %v): Authenticate returned %v", id, exists[id], err)
 			}
 			old := callers[id]
-			if old != nil && (old.CheckActive() == nil) != exists[id] || exists[id] && old != nil && old != c {
+			if old != nil && exists[id] && old != c {
+				t.Fatalf("the caller of key %s was replaced", id)
+			}
+			if old != nil && (old.CheckActive() == nil) != exists[id] {
 				t.Fatalf("existing caller of key %s: CheckActive returned %v (key exists: %v)",
 					id, old.CheckActive(), exists[id])
 			}

@@ -61,7 +61,8 @@ func TestCheckCaughtUp(t *testing.T) {
 		}
 		test.change(f)
 		err := checkCaughtUp("a", f.mp, f.reports)
-		if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
+		wrongMessage := err != nil && !strings.Contains(err.Error(), test.want)
+		if (err == nil) != (test.want == "") || wrongMessage {
 			t.Errorf("%s: got %v, want %q", name, err, test.want)
 		}
 	}

@@ -199,8 +199,8 @@ func TestPlanRecoveryErrors(t *testing.T) {
 		"the cluster map stored on node n02": {{ClusterID: "c", Node: "n02", Map: []byte("?")}},
 	} {
 		_, err := PlanRecovery(survivors)
-		if err == nil || !strings.Contains(err.Error(), want) ||
-			!errors.Is(err, ErrUnrecoverable) && !errors.Is(err, ErrQuorumIntact) {
+		refused := errors.Is(err, ErrUnrecoverable) || errors.Is(err, ErrQuorumIntact)
+		if !refused || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q, got %v", want, err)
 		}
 	}

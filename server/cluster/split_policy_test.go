@@ -89,12 +89,14 @@ func (c *splitSim) run(d time.Duration) (waitingFor string) {
 		}
 		waitingFor = ""
 		for _, w := range c.policy.decide(c.mp, reports, status, c.now) {
-			if waitingFor += w.waitingFor; w.waitingFor == "" {
+			waitingFor += w.waitingFor
+			if w.waitingFor == "" {
 				c.split(w)
 			}
 		}
 		for _, step := range catalog.MakePlan(c.mp, status).Steps {
-			if s := c.mp.Shard(step.Shard); !c.frozen {
+			s := c.mp.Shard(step.Shard)
+			if !c.frozen {
 				s.Replicas[s.ReplicaIndex(step.From)].Node = step.To
 			}
 		}
@@ -186,15 +188,16 @@ func TestSplitPolicyTriggersAndBlockers(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			c := newSplitSim(t, 3)
 			test.setup(c)
-			if c.run(simDelay); len(c.splits) > 0 {
+			c.run(simDelay)
+			if len(c.splits) > 0 {
 				t.Fatalf("split before the delay: %+v", c.splits)
 			}
 			waiting, triggers := c.run(3*simDelay), ""
 			for _, w := range c.splits {
 				triggers += w.condition.trigger
 			}
-			if triggers != test.trigger || !strings.Contains(waiting, test.waiting) ||
-				test.waiting == "" && waiting != "" {
+			unexpectedWait := test.waiting == "" && waiting != ""
+			if triggers != test.trigger || !strings.Contains(waiting, test.waiting) || unexpectedWait {
 				t.Errorf("split for %q and waiting for %q, want %q and %q",
 					triggers, waiting, test.trigger, test.waiting)
 			}
@@ -224,10 +227,12 @@ func TestSplitDelayRestarts(t *testing.T) {
 		c.run(simRound)
 		c.setLoad(0, 1, 0.001)
 		c.edit = func(nodeReports) {}
-		if c.run(simDelay - simRound); (len(c.splits) == 0) != test.restarts {
+		c.run(simDelay - simRound)
+		if (len(c.splits) == 0) != test.restarts {
 			t.Errorf("%s: %d splits, want the delay to restart: %t", name, len(c.splits), test.restarts)
 		}
-		if c.run(2 * simRound); len(c.splits) != 1 {
+		c.run(2 * simRound)
+		if len(c.splits) != 1 {
 			t.Errorf("%s: %d splits after another delay, want 1", name, len(c.splits))
 		}
 	}

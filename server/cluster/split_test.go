@@ -44,7 +44,8 @@ func TestMissingReplicaIsConsideredLost(t *testing.T) {
 			}
 			reports["c"] = c.late
 			m, lost := l.findLostMember(s, reports, nil, start.Add(missingReplicaTimeout+time.Second))
-			if lost != c.gone || lost && m.node != "c" {
+			wrongMember := lost && m.node != "c"
+			if lost != c.gone || wrongMember {
 				t.Errorf("%s, voter %v: %v, %v", c.name, third.voter, m, lost)
 			}
 		}

@@ -83,9 +83,9 @@ func (m *feedModel) list(owner string, kind *pb.ListKind, window *pb.Window) (ed
 		if kind.Direction == pb.Direction_IN {
 			key[0], key[2] = key[2], key[0]
 		}
-		if key[0] == owner && key[1] == kind.Type && strings.HasPrefix(key[2], kind.NeighborType) &&
-			(kind.Label == "" || slices.Contains(e.Labels, kind.Label)) &&
-			(window == nil || e.Time >= *window.Since && e.Time < *window.Until) {
+		inList := key[0] == owner && key[1] == kind.Type && strings.HasPrefix(key[2], kind.NeighborType)
+		hasLabel := kind.Label == "" || slices.Contains(e.Labels, kind.Label)
+		if inList && hasLabel && inWindow(window, e.Time) {
 			edges = append(edges, feedEdge{e, key[2]})
 		}
 	}
@@ -159,7 +159,8 @@ func (m *feedModel) checkList(t *testing.T, n feedNode) {
 			})
 			return err
 		})
-		if want.Token = got.Token; !proto.Equal(got, want) {
+		want.Token = got.Token
+		if !proto.Equal(got, want) {
 			t.Fatalf("count of %v, label %q, top %d: got %v, want %v", req, label, top, got, want)
 		}
 	}
@@ -312,4 +313,11 @@ func checkLabelsOverJSON(t *testing.T, n feedNode) {
 			t.Errorf("%s %s: got %s, want %s", c.method, c.path, got, c.want)
 		}
 	}
+}
+
+func inWindow(w *pb.Window, at int64) bool {
+	if w == nil {
+		return true
+	}
+	return at >= *w.Since && at < *w.Until
 }

@@ -128,7 +128,8 @@ func (m *feedModel) write(t *testing.T, n feedNode) {
 	})
 	m.token = resp.GetToken()
 	for _, key := range keys {
-		if m.edges[key] = e; remove {
+		m.edges[key] = e
+		if remove {
 			delete(m.edges, key)
 		}
 	}
@@ -195,7 +196,8 @@ func (m *feedModel) check(t *testing.T, n feedNode, req *pb.GetVerticesRequest) 
 		column := &pb.ViewerEdgeColumn{}
 		for _, name := range names {
 			e, exists := m.edges[[3]string{req.Viewer.Type + ":" + req.Viewer.Id, edgeType, name}]
-			if column.Exists = append(column.Exists, exists); req.EdgeDetails {
+			column.Exists = append(column.Exists, exists)
+			if req.EdgeDetails {
 				details := &pb.EdgeDetails{
 					Time: e.GetTime(), Properties: e.GetProperties(), Labels: e.GetLabels(), ExpireAt: e.GetExpireAt(),
 				}

@@ -52,7 +52,8 @@ func TestRankingThroughGateway(t *testing.T) {
 				t.Fatalf("got %q, want %q", got, want)
 			}
 			resp, err := g.GetRanking(ctx, &pb.GetRankingRequest{Name: "hot", Limit: 3})
-			if got = ""; err != nil {
+			got = ""
+			if err != nil {
 				got = status.Code(err).String()
 			}
 			for _, e := range resp.GetEntries() {

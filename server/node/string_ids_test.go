@@ -69,7 +69,8 @@ func receiveAll[T any](t *testing.T, stream interface{ Recv() (*T, error) }) (al
 func sameIDs(t *testing.T, what string, got, want []string) {
 	t.Helper()
 	slices.Sort(got)
-	if slices.Sort(want); !slices.Equal(got, want) {
+	slices.Sort(want)
+	if !slices.Equal(got, want) {
 		t.Errorf("%s: got %.40q, want %.40q", what, got, want)
 	}
 }
@@ -184,7 +185,8 @@ func (n stringNode) mutateRandomly(t *testing.T, model likeModel) {
 		}
 		notes := model[m.SrcId]
 		before := notes[m.DstId]
-		if notes[m.DstId] = true; rng.IntN(3) == 0 {
+		notes[m.DstId] = true
+		if rng.IntN(3) == 0 {
 			m.Op = pb.MutationOp_DELETE
 			delete(notes, m.DstId)
 		}

@@ -149,8 +149,7 @@ func (m *variantModel) peers(order pb.Order, lists ...*pb.EdgeList) (out []strin
 	for _, e := range m.edges {
 		for _, l := range lists {
 			if strconv.Itoa(e.user) == l.Vertex.Id && e.edgeType == l.Type &&
-				e.dstType == cmp.Or(l.NeighborType, e.dstType) &&
-				(l.Window == nil || e.time >= *l.Window.Since && e.time < *l.Window.Until) {
+				e.dstType == cmp.Or(l.NeighborType, e.dstType) && inWindow(l.Window, e.time) {
 				out = append(out, e.peer())
 			}
 		}
@@ -208,10 +207,15 @@ func appendMemberNames(names []string, members []*pb.SetMember) []string {
 }
 
 func (m *variantModel) members(read func(pageToken string) (*pb.CombineListsResponse, error)) (got []string) {
-	for i, token := 0, ""; i == 0 || token != "" && i < len(m.edges); i++ {
+	token := ""
+	for range max(1, len(m.edges)) {
 		page, err := read(token)
 		m.must(err)
-		got, token = appendMemberNames(got, page.GetMembers()), page.GetNextPageToken()
+		got = appendMemberNames(got, page.GetMembers())
+		token = page.GetNextPageToken()
+		if token == "" {
+			break
+		}
 	}
 	return got
 }

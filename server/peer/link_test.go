@@ -152,7 +152,8 @@ func TestRelayRejectsUnknownTargetsAndSecondHops(t *testing.T) {
 		if err == nil {
 			_ = conn.Close()
 		}
-		if err == nil || ctx.Err() == nil && !strings.Contains(err.Error(), want) {
+		wrongError := err != nil && ctx.Err() == nil && !strings.Contains(err.Error(), want)
+		if err == nil || wrongError {
 			t.Errorf("relay to %s: got %v, want an error with %q", target, err, want)
 		}
 		cancel()

@@ -79,7 +79,8 @@ func TestCallsDoNotWaitForAPausedNode(t *testing.T) {
 	for name, call := range calls {
 		wg.Go(func() {
 			err := call()
-			if !errors.Is(err, graph.ErrConnectionLost) || name == "write" && !errors.Is(err, kv.ErrOutcomeUnknown) {
+			claimsOutcome := name == "write" && !errors.Is(err, kv.ErrOutcomeUnknown)
+			if !errors.Is(err, graph.ErrConnectionLost) || claimsOutcome {
 				t.Errorf("%s in flight: %v", name, err)
 			}
 			if err := call(); !errors.Is(err, graph.ErrUnreachable) || !strings.Contains(err.Error(), "liveness") {

@@ -16,7 +16,8 @@ func TestForwardedWriteKeepsItsIDAndAge(t *testing.T) {
 		counterEditFromProto(counterEditToProto(graph.CounterEdit{ID: want})).ID,
 	} {
 		age := got.Age(time.Now())
-		if got.Start = want.Start; got != want || age < time.Minute || age > 2*time.Minute {
+		got.Start = want.Start
+		if got != want || age < time.Minute || age > 2*time.Minute {
 			t.Errorf("got %+v with age %v, want %+v with an age of a minute", got, age, want)
 		}
 	}

@@ -53,7 +53,8 @@ func sampleEvents(t *testing.T) []Event {
 	events := s.control(Reset, 0, &graph.ShardDescriptor{Last: 2047})
 	for i, c := range changes {
 		c.CommitTime = 1_700_000_000_000_000
-		if c.Slot = graph.SlotOf(c.List.Vertex); c.Kind == graph.CounterChanged {
+		c.Slot = graph.SlotOf(c.List.Vertex)
+		if c.Kind == graph.CounterChanged {
 			c.Slot = c.Counter.Slot()
 		}
 		e := s.next(kindOf(c.Kind), graph.Position(i+1), c.Slot)

@@ -72,7 +72,8 @@ func TestPlan(t *testing.T) {
 	} {
 		got, err := plan(t.Context(), checkpointMap{0: test.shard0, 1: test.own}, 1,
 			&changelog.Batch{ChangeRows: test.head}, StartSnapshot, 0)
-		if !errors.Is(err, test.err) || err == nil && got != *test.want {
+		wrongPlan := err == nil && test.err == nil && got != *test.want
+		if !errors.Is(err, test.err) || wrongPlan {
 			t.Errorf("%s: got %+v, %v; want %+v, %v", test.name, got, err, test.want, test.err)
 		}
 	}
@@ -87,7 +88,8 @@ func TestRepeatedWorkIsNotProgress(t *testing.T) {
 	attempt()
 	p.setState(health.SinkRetrying, errors.New("rejected"))
 	p.advancedAt = time.Time{}
-	if attempt(); !p.advancedAt.IsZero() || p.err == nil {
+	attempt()
+	if !p.advancedAt.IsZero() || p.err == nil {
 		t.Errorf("got %+v, want a stall with its error", p.report(0))
 	}
 }

@@ -205,7 +205,9 @@ func TestReadResolvesPendingInverseWithoutAnotherRequest(t *testing.T) {
 	} {
 		session := graph.Token{Undelivered: true, Pending: []graph.PendingInverse{pending[0]}}
 		pair.Routers[0].ExtendToken(ctx, &session, &test.result, false)
-		if resolved := len(session.Pending) == 0; resolved != test.resolved || resolved && session.Position(7) != 9 {
+		resolved := len(session.Pending) == 0
+		wrongPosition := resolved && session.Position(7) != 9
+		if resolved != test.resolved || wrongPosition {
 			t.Errorf("%s: got %+v, want resolved=%t", test.name, session, test.resolved)
 		}
 	}

@@ -46,7 +46,8 @@ func start(t *testing.T, program string, args ...string) (*os.Process, <-chan st
 	}()
 	t.Cleanup(func() {
 		<-exited
-		if text, _ := os.ReadFile(output.Name()); t.Failed() {
+		if t.Failed() {
+			text, _ := os.ReadFile(output.Name())
 			t.Logf("output of %s:\n%s", program, text)
 		}
 	})
@@ -148,8 +149,11 @@ func (u *user) get(path string, result any) error {
 // 202 reports a durable write and has no body.
 func (u *user) expect(method, path, want string) error {
 	resp, body, err := u.send(method, path)
-	if err != nil || resp.StatusCode == http.StatusAccepted && method != "GET" {
+	if err != nil {
 		return err
+	}
+	if resp.StatusCode == http.StatusAccepted && method != "GET" {
+		return nil
 	}
 	var got, wanted any
 	if err := json.Unmarshal([]byte(want), &wanted); err != nil {

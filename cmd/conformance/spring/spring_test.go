@@ -140,7 +140,8 @@ func (s *system) testErrors(t *testing.T) {
 	expectStatus := func(method, path string, want int) {
 		t.Helper()
 		resp, body, err := bob.send(method, path)
-		if must(t, err); resp.StatusCode != want {
+		must(t, err)
+		if resp.StatusCode != want {
 			t.Errorf("%s %s: got %s: %s, want status %d", method, path, resp.Status, body, want)
 		}
 	}
@@ -155,7 +156,8 @@ func (s *system) testErrors(t *testing.T) {
 			must(t, bob.expect("POST", path, fmt.Sprintf(`{"claps": %d}`, i+1)))
 		}
 		resp, body, err := bob.send("POST", path)
-		if must(t, err); today() != day {
+		must(t, err)
+		if today() != day {
 			continue
 		}
 		if resp.StatusCode != http.StatusTooManyRequests {
@@ -176,7 +178,9 @@ func (s *system) testCookie(t *testing.T) {
 	}{{"POST", "/notes/30/favorite", 1}, {"GET", "/feed?notes=30", 0}} {
 		resp, _, err := eve.send(c.method, c.path)
 		must(t, err)
-		if got := resp.Cookies(); len(got) != c.cookies || len(got) > 0 && got[0].Name != client.CookieName {
+		got := resp.Cookies()
+		wrongName := len(got) > 0 && got[0].Name != client.CookieName
+		if len(got) != c.cookies || wrongName {
 			t.Errorf("%s %s: got the cookies %v, want %d", c.method, c.path, got, c.cookies)
 		}
 	}
@@ -203,7 +207,8 @@ func (s *system) testSnapshot(t *testing.T) {
 		Notes []string
 		Next  string
 	}
-	if must(t, fan.get("/me/likes", &page)); len(page.Notes) != 20 {
+	must(t, fan.get("/me/likes", &page))
+	if len(page.Notes) != 20 {
 		t.Errorf("the first page has the notes %v, want 20", page.Notes)
 	}
 	must(t, fan.run(
@@ -242,7 +247,8 @@ func (s *system) testAsynchronousReads(t *testing.T) {
 		must(t, visitor.expect("GET", "/feed?notes=8", `[{"id": "8"}]`))
 		for _, n := range s.cluster.Nodes {
 			hits, err := n.Metric("liana_cache_hits_total", `tier="redis"`)
-			if must(t, err); hits > 0 {
+			must(t, err)
+			if hits > 0 {
 				return nil
 			}
 		}
@@ -299,7 +305,8 @@ func (s *system) testKilledNode(t *testing.T) {
 			}
 		})
 	}
-	if wg.Wait(); t.Failed() {
+	wg.Wait()
+	if t.Failed() {
 		return
 	}
 	s.waitForNotifications(t, authorID, slices.Concat(likes[:]...))

@@ -130,8 +130,11 @@ func (o *cacheOracle) injectFaults(rng *rand.Rand, duration time.Duration, group
 			return d.cacheMetric("redis", "misses_total", "unavailable") > 0
 		})
 	}
-	for n, deadline := 0, time.Now().Add(duration); (time.Now().Before(deadline) || n < len(all) && !sawFailure()) &&
-		o.running(); n++ {
+	deadline := time.Now().Add(duration)
+	for n := 0; o.running(); n++ {
+		if time.Now().After(deadline) && (n >= len(all) || sawFailure()) {
+			break
+		}
 		one := all[n%len(all)]
 		if n >= len(all) {
 			one = all[rng.Intn(len(all))]

@@ -155,7 +155,11 @@ func (o *cacheOracle) storedRow(v graph.Vertex, fields int) *cache.Row {
 	}
 	for _, def := range o.schema.EdgeTypes() {
 		for _, in := range []bool{false, true} {
-			if end := def.From; in && def.To != v.Type || !in && end != v.Type {
+			owner := def.From
+			if in {
+				owner = def.To
+			}
+			if owner != v.Type {
 				continue
 			}
 			l, dir := graph.ListKey{Vertex: v, Type: def.ID}, pb.Direction_OUT

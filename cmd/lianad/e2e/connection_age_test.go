@@ -124,7 +124,8 @@ func TestConnectionAgeMovesClientsToNewGateway(t *testing.T) {
 	// The streams must stay silent for longer than the Go client waits for a silent node.
 	since := time.Now()
 	poll.Until(t, "many connections have been replaced", func() bool {
-		return t.Failed() || grpcFront.accepted.Load() > 40 && time.Since(since) > 2*time.Second
+		done := grpcFront.accepted.Load() > 40 && time.Since(since) > 2*time.Second
+		return t.Failed() || done
 	})
 	stop()
 	for _, check := range checks {

@@ -92,7 +92,9 @@ func (d *daemon) mutateBulky(op pb.MutationOp, batch uint64) bool {
 	}
 	resp, err := d.graph.MutateEdges(testCtx(d.t), req)
 	failed := resp.GetErrors()
-	if err != nil && reason(err) == "DISK_FULL" || len(failed) > 0 && failed[0].GetReason() == "DISK_FULL" {
+	callRejected := err != nil && reason(err) == "DISK_FULL"
+	itemRejected := len(failed) > 0 && failed[0].GetReason() == "DISK_FULL"
+	if callRejected || itemRejected {
 		return false
 	}
 	if err != nil || len(failed) > 0 {

@@ -72,7 +72,8 @@ func startNetnsCluster(t *testing.T, storage, gateways int) netnsCluster {
 			ip -n %[1]s link set dev eth0 up
 			ip -n %[1]s link set dev lo up`, p.name, nodeIP(i)))
 		t.Cleanup(func() { runShell(t, fmt.Sprintf("ip link del dev %[1]s; ip netns del %[1]s", p.name)) })
-		switch p.args = []string{"--join", nodeIP(0) + ":" + peerPort}; {
+		p.args = []string{"--join", nodeIP(0) + ":" + peerPort}
+		switch {
 		case i == 0:
 			p.args = []string{"--replication", "3", "--shards", fmt.Sprint(storage)}
 		case i >= storage:

@@ -194,7 +194,9 @@ func (b *faultProxy) waitUnblocked(c *proxiedConn, from, to string, gone <-chan 
 	for {
 		w, changed := b.link(from, to)
 		dialedHere, dialing := from == c.from, gone != nil
-		if !w.blocked && !(dialedHere && (w.portBlocked || w.dialBlocked && dialing)) {
+		portBlocked := dialedHere && w.portBlocked
+		dialBlocked := dialedHere && dialing && w.dialBlocked
+		if !w.blocked && !portBlocked && !dialBlocked {
 			return true
 		}
 		select {
@@ -302,7 +304,10 @@ func (b *faultProxy) reset(one, other string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for c := range b.conns {
-		if to := b.names[c.to]; c.from == one && to == other || c.from == other && to == one {
+		to := b.names[c.to]
+		forward := c.from == one && to == other
+		backward := c.from == other && to == one
+		if forward || backward {
 			c.close()
 		}
 	}

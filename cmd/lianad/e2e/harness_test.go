@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -331,8 +332,8 @@ func (d *daemon) retryWrite(call func(context.Context) error) {
 	err := call(testCtx(d.t))
 	for range 10 {
 		reason, _ := reasonOf(err)
-		if reason != "OUTCOME_UNKNOWN" && reason != "INVERSE_PENDING" && reason != "NO_LEADER" &&
-			reason != "UNREACHABLE" || !d.clustered {
+		transient := slices.Contains([]string{"OUTCOME_UNKNOWN", "INVERSE_PENDING", "NO_LEADER", "UNREACHABLE"}, reason)
+		if !transient || !d.clustered {
 			break
 		}
 		err = call(testCtx(d.t))
@@ -349,8 +350,8 @@ func retryRead[Req, Resp any](
 ) (Resp, error) {
 	for retries := 0; ; retries++ {
 		resp, err := call(testCtx(d.t), req)
-		r := reason(err)
-		if r != "NO_LEADER" && r != "UNREACHABLE" && r != "CONNECTION_LOST" || !d.clustered || retries == 10 {
+		transient := slices.Contains([]string{"NO_LEADER", "UNREACHABLE", "CONNECTION_LOST"}, reason(err))
+		if !transient || !d.clustered || retries == 10 {
 			return resp, err
 		}
 	}

@@ -69,7 +69,8 @@ func (c *controlPlane) start(program string, args ...string) {
 	c.t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
-		if text := log.String(); c.t.Failed() {
+		if c.t.Failed() {
+			text := log.String()
 			c.t.Logf("the log of %s ends with:\n%s", program, text[max(0, len(text)-2000):])
 		}
 	})

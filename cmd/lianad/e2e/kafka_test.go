@@ -47,7 +47,8 @@ func (r *kafkaRun) write() {
 				DstId: strconv.Itoa(1 + r.rng.Intn(5)),
 			}
 			key := sinktest.EdgeKey{Src: "user:" + m.SrcId, Type: "like", Dst: "note:" + m.DstId}
-			if delete(r.want.Edges, key); r.rng.Intn(3) > 0 {
+			delete(r.want.Edges, key)
+			if r.rng.Intn(3) > 0 {
 				m.Op = pb.MutationOp_UPSERT
 				m.Time = 1 + r.rng.Int63n(1000)
 				m.Properties = map[string]string{"p": strconv.Itoa(r.rng.Int())}

@@ -81,11 +81,13 @@ func toggleEdge(ctx context.Context, d *daemon, e *pb.Edge, add bool) (changed b
 
 // retryable reports whether docs/api.md allows retrying an edge write after err.
 func retryable(err error) bool {
-	reason, _ := reasonOf(err)
-	return nothingChanged(err) ||
-		slices.Contains([]string{"OUTCOME_UNKNOWN", "INVERSE_PENDING", "CONNECTION_LOST"}, reason) ||
-		reason == "" &&
-			slices.Contains([]codes.Code{codes.Unavailable, codes.DeadlineExceeded, codes.Canceled}, status.Code(err))
+	if nothingChanged(err) {
+		return true
+	}
+	if reason, _ := reasonOf(err); reason != "" {
+		return slices.Contains([]string{"OUTCOME_UNKNOWN", "INVERSE_PENDING", "CONNECTION_LOST"}, reason)
+	}
+	return slices.Contains([]codes.Code{codes.Unavailable, codes.DeadlineExceeded, codes.Canceled}, status.Code(err))
 }
 
 // The leader of the destination shard is repeatedly killed, paused or replaced during edge writes.

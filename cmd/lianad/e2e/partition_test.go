@@ -31,7 +31,11 @@ func partitionCases(nodes, x, y int) []partitionCase {
 	const port = "tcp dport " + peerPort
 	toX := func(_, to int) bool { return to == x }
 	fromX := func(from, _ int) bool { return from == x }
-	between := func(from, to int) bool { return from == x && to == y || from == y && to == x }
+	between := func(from, to int) bool {
+		forward := from == x && to == y
+		backward := from == y && to == x
+		return forward || backward
+	}
 	in := func(rule string) firewallRule { return firewallRule{x, "input", rule} }
 	out := func(rule string) firewallRule { return firewallRule{x, "output", rule} }
 	fromY, toY := "ip saddr "+nodeIP(y)+" ", "ip daddr "+nodeIP(y)+" "
@@ -218,7 +222,9 @@ func (nc netnsCluster) awaitRecovery(t *testing.T, when string) {
 		if !maps.Equal(terms, current) {
 			lastTrouble, lastElection = time.Now(), time.Now()
 		}
-		if terms, fewestReady = current, min(fewestReady, ready); ready < len(nc.nodes) {
+		terms = current
+		fewestReady = min(fewestReady, ready)
+		if ready < len(nc.nodes) {
 			lastTrouble = time.Now()
 		}
 		stable := slices.MinFunc(lastSuccess, time.Time.Compare).Sub(lastTrouble) > period

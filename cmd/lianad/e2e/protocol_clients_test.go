@@ -163,7 +163,8 @@ func (g grpcAPI) list(edge string, note uint64, token string) ([]*pb.Edge, error
 }
 
 func (g grpcAPI) job(op vertexOp, v vertexName) (*pb.VertexJob, error) {
-	switch ctx := testCtx(g.t); op {
+	ctx := testCtx(g.t)
+	switch op {
 	case vertexDelete:
 		return g.d.graph.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: v.ref()})
 	case vertexHide:

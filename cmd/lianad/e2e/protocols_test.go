@@ -157,7 +157,9 @@ func (v *protocolClient) stepCounter(ref counterName, api counterAPI) error {
 		want = sum
 	default:
 		delta := pick(v.rnd, []int64{1, -1, 7, 1 << 53, math.MaxInt64, math.MinInt64 + 1})
-		if (delta > 0 && sum > math.MaxInt64-delta) || (delta < 0 && sum < math.MinInt64-delta) {
+		overflows := delta > 0 && sum > math.MaxInt64-delta
+		underflows := delta < 0 && sum < math.MinInt64-delta
+		if overflows || underflows {
 			if _, _, err := api.incr(ref, delta); !errors.Is(err, errOverflow) {
 				return fmt.Errorf("%T: %v: %d and %d: %v, want an overflow", api, ref, sum, delta, err)
 			}
@@ -190,7 +192,8 @@ func (v *protocolClient) stepEdge(e edgeName, api edgeAPI) error {
 	default:
 		at := 1_700_000_000_000_000 + int64(v.rnd.Intn(1e9))
 		got, token, err = api.addEdge(e.edge(at))
-		if v.hidden[e.dst()] || v.hidden[e.src()] && !present {
+		newFromHidden := v.hidden[e.src()] && !present
+		if v.hidden[e.dst()] || newFromHidden {
 			if status.Code(err) != codes.FailedPrecondition {
 				return fmt.Errorf("%T: %v: got %v, %w; want a rejection because a vertex is hidden", api, e, got, err)
 			}
@@ -283,7 +286,8 @@ func (k graphState) apply(m *pb.WatchResponse) error {
 			if x := c.Counter.Vertex; x != nil {
 				ref.vertex = vertexName{x.Type, pb.IntID(x.Id)}
 			}
-			if k.counters[ref] = c.Value; c.Deleted {
+			k.counters[ref] = c.Value
+			if c.Deleted {
 				delete(k.counters, ref)
 			}
 		case kind == pb.ChangeKind_EDGE_ADDED && !present:

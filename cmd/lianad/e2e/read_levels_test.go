@@ -221,7 +221,10 @@ func testReadsUnderFaults(t *testing.T, tc *testCluster) {
 		return !slices.ContainsFunc(kinds, func(name string) bool { return served[name] < 50 })
 	}
 	start := time.Now()
-	for time.Since(start) < 8*time.Second || !enough() && time.Since(start) < 2*time.Minute {
+	for time.Since(start) < 2*time.Minute {
+		if time.Since(start) >= 8*time.Second && enough() {
+			break
+		}
 		switch rng.Intn(5) {
 		case 0:
 			d := tc.node(1 + rng.Intn(2))

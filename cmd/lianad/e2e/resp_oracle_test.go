@@ -193,7 +193,10 @@ func (o *respOracle) compare(args []string) {
 
 // repliesMatch reports whether two replies are equivalent for a client.
 func repliesMatch(args []string, a, b respReply) bool {
-	if a.kind != b.kind || len(a.items) != len(b.items) && !isServerSpecific(args) {
+	if a.kind != b.kind {
+		return false
+	}
+	if len(a.items) != len(b.items) && !isServerSpecific(args) {
 		return false
 	}
 	switch {
@@ -456,9 +459,13 @@ func (o *respOracle) mixesTypes(args []string) bool {
 	if len(args) < 2 || !isVertex(args[1]) {
 		return false
 	}
-	holds := o.typeOf(args[1])
-	return holds == "hash" && slices.Contains(numberCommands, commandName(args)) ||
-		holds == "string" && strings.HasPrefix(commandName(args), "h")
+	switch o.typeOf(args[1]) {
+	case "hash":
+		return slices.Contains(numberCommands, commandName(args))
+	case "string":
+		return strings.HasPrefix(commandName(args), "h")
+	}
+	return false
 }
 
 func isHashOnPlainKey(o *respOracle, args []string) bool {

@@ -124,7 +124,10 @@ func TestTiersScaleIndependently(t *testing.T) {
 		t.Helper()
 		reads, hits := c.reads.Load(), rc.hits()
 		poll.Until(t, "Redis hits "+what, func() bool {
-			return t.Failed() || c.reads.Load() > reads+40 && rc.hits() > hits+500
+			if t.Failed() {
+				return true
+			}
+			return c.reads.Load() > reads+40 && rc.hits() > hits+500
 		})
 	}
 	waitForTraffic("at the beginning")

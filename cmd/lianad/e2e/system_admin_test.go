@@ -275,10 +275,12 @@ func (s *systemRun) repairFromSource(rng *rand.Rand, t modelEdgeType) error {
 		for _, m := range c.drawMutations(12, t) {
 			// The copy in Redis has only times, so the repair must keep everything else.
 			old, time := edges[m.edge], m.value.time
-			if m.value = old; old.expireAt == old.time+t.ttl.Microseconds() {
+			m.value = old
+			if old.expireAt == old.time+t.ttl.Microseconds() {
 				m.value.expireAt = 0
 			}
-			if m.value.time = time; m.op == pb.MutationOp_DELETE {
+			m.value.time = time
+			if m.op == pb.MutationOp_DELETE {
 				m = c.deleteOf(m.edge)
 			}
 			if !c.model.isHidden(m.edge) && old.exists() != (m.op == pb.MutationOp_ADD) &&
@@ -387,7 +389,8 @@ func (s *systemRun) endDrain(rng *rand.Rand) error {
 		p.markDown()
 	}
 	err = s.changeCluster(rng, func(ctx context.Context, d *daemon, cluster *pb.GetClusterResponse) (err error) {
-		if n := p.member(cluster); !remove {
+		n := p.member(cluster)
+		if !remove {
 			_, err = d.cluster.ActivateNode(ctx, &pb.ActivateNodeRequest{Node: n.GetId()})
 		} else if n != nil && n.GetState() != "removed" {
 			_, err = d.cluster.RemoveNode(ctx, &pb.RemoveNodeRequest{Node: n.GetId()})

@@ -118,7 +118,8 @@ func (c *systemClient) write(
 	token, retries := "", c.connRetries
 	err = c.call(func(ctx context.Context, d *daemon) (err error) {
 		token, err = do(ctx, d)
-		repeated = repeated || c.connRetries != retries || isTransient(err) && !nothingChanged(err)
+		inDoubt := isTransient(err) && !nothingChanged(err)
+		repeated = repeated || c.connRetries != retries || inDoubt
 		return err
 	})
 	c.token = token
@@ -304,7 +305,8 @@ func (j jsonConn) Invoke(ctx context.Context, method string, req, resp any, _ ..
 				query.Del(field)
 			}
 		}
-		if strings.Contains(path, "{") || rule.GetBody() == "" && query.Has("conditions") {
+		needsBody := rule.GetBody() == "" && query.Has("conditions")
+		if strings.Contains(path, "{") || needsBody {
 			continue
 		}
 		if rule.GetBody() == "" {
@@ -321,7 +323,8 @@ func (j jsonConn) Invoke(ctx context.Context, method string, req, resp any, _ ..
 // flattenFields adds the fields of a message to a URL query.
 func flattenFields(m protoreflect.Message, prefix string, query url.Values) {
 	for field, v := range m.Range {
-		switch path := prefix + string(field.Name()); {
+		path := prefix + string(field.Name())
+		switch {
 		case field.IsMap():
 		case field.IsList():
 			for i := range v.List().Len() {

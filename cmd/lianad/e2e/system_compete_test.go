@@ -393,7 +393,8 @@ func (c *systemClient) drawMutationsAt(v vertexName, n int) (ms []edgeMutation) 
 		other := e.source()
 		if e.kind.to == v.kind && c.rng.Intn(3) > 0 {
 			e = e.kind.edge(e.src, v.id)
-		} else if other = e.destination(); e.kind.from == v.kind {
+		} else if e.kind.from == v.kind {
+			other = e.destination()
 			e = e.kind.edge(v.id, e.dst)
 		} else {
 			continue
@@ -413,7 +414,8 @@ func (c *systemClient) drawMutationsAt(v vertexName, n int) (ms []edgeMutation) 
 // mutateAtVertex adds or deletes an edge while the state of one of its vertices changes.
 func (c *systemClient) mutateAtVertex(m edgeMutation, deleting bool) (bool, error) {
 	resp, err := c.sendOnce(edgeWrite{mutations: []edgeMutation{m}, wait: pb.Wait_BOTH})
-	if m.mayCreate() && (hasReason(err, "VERTEX_HIDDEN") || deleting && hasReason(err, "VERTEX_DELETING")) {
+	rejectedByDelete := deleting && hasReason(err, "VERTEX_DELETING")
+	if m.mayCreate() && (hasReason(err, "VERTEX_HIDDEN") || rejectedByDelete) {
 		c.s.count("add rejected by a competing vertex job")
 		return false, nil
 	}

@@ -90,7 +90,8 @@ func (c *systemClient) drawMutations(n int, types ...modelEdgeType) (ms []edgeMu
 		m := c.drawMutationOf(e, op)
 		// Only some edges get properties or an expiry, because such lists bypass the cache.
 		if e.dst%4 == 1 && m.op != pb.MutationOp_DELETE {
-			if m.value.expireAt = c.drawExpiry(); !e.kind.byTime {
+			m.value.expireAt = c.drawExpiry()
+			if !e.kind.byTime {
 				m.value.tag = drawFrom(c.rng, "", "a", "b")
 			}
 		}
@@ -108,7 +109,8 @@ func (c *systemClient) drawMutationOf(e modelEdge, ops ...pb.MutationOp) edgeMut
 	if e.kind.byTime && m.op == mutationToggle {
 		m.op = pb.MutationOp_ADD
 	}
-	if m.src, m.dst = c.drawEnds(e); m.op != pb.MutationOp_DELETE || e.kind.byTime {
+	m.src, m.dst = c.drawEnds(e)
+	if m.op != pb.MutationOp_DELETE || e.kind.byTime {
 		m.value.time = c.drawTime()
 	}
 	if old := c.model.stored[e]; e.kind.byTime && old.exists() && c.rng.Intn(3) == 0 {
@@ -126,7 +128,8 @@ func (c *systemClient) drawMutationOf(e modelEdge, ops ...pb.MutationOp) edgeMut
 // deleteOf returns a mutation that deletes an edge with all its labels.
 func (c *systemClient) deleteOf(e modelEdge) edgeMutation {
 	m := edgeMutation{op: pb.MutationOp_DELETE, edge: e, allowOld: true}
-	if m.src, m.dst = c.drawEnds(e); e.kind.byTime {
+	m.src, m.dst = c.drawEnds(e)
+	if e.kind.byTime {
 		m.value.time = c.model.stored[e].time
 	}
 	return m
@@ -186,7 +189,8 @@ func (c *systemClient) writeEdges(w edgeWrite, send edgeSender) error {
 	for i := range w.mutations {
 		err = errors.Join(err, c.applyMutation(w, resp, i, repeated))
 	}
-	if m := w.mutations[0]; resp.count != nil {
+	m := w.mutations[0]
+	if resp.count != nil {
 		c.s.count("return_count")
 		l, v := modelList{kind: m.edge.kind, id: vertexOf(m.dst).id, in: true}, c.view(pb.ReadLevel_MINIMIZE_LATENCY)
 		v.covered, v.cutoff = c.covered, c.tokenReadCutoff()
@@ -213,7 +217,8 @@ func (c *systemClient) applyMutation(w edgeWrite, resp edgeResponse, i int, repe
 	c.countCases(m)
 	want := c.model.mutate(m, w.wait != pb.Wait_FORWARD && c.token != "")
 	again := edgeResult{rejection: want.rejection, previousLabel: m.previousLabel(c.model.stored[m.edge])}
-	if want.created = want.created && resp.single && m.op != pb.MutationOp_UPDATE; !resp.single {
+	want.created = want.created && resp.single && m.op != pb.MutationOp_UPDATE
+	if !resp.single {
 		want.rejection, again.rejection = "", ""
 	} else if want.rejection != "" {
 		want.previousLabel, again.previousLabel = "", ""

@@ -50,8 +50,10 @@ func (m *systemModel) expiringCounters() []counterName {
 
 // isExpiring reports whether n is one of the expiringCounters. A copy of the data may or may not have them.
 func (n copiedName) isExpiring() bool {
-	return strings.HasPrefix(n.name, expiringPrefix) ||
-		n.src.kind == "note" && n.src.id%clientIDRange == clientIDRange-1
+	if strings.HasPrefix(n.name, expiringPrefix) {
+		return true
+	}
+	return n.src.kind == "note" && n.src.id%clientIDRange == clientIDRange-1
 }
 
 // clockProbe returns an increment that always exceeds its quota. The error tells when the current second ends.

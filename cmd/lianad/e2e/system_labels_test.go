@@ -113,7 +113,8 @@ func (v modelView) checkTopLabels(l modelList, w *pb.Window, limit uint32, got *
 			err = errors.Join(err,
 				fmt.Errorf("want %d to %d of %q", least[entry.Label], most[entry.Label], entry.Label))
 		}
-		if i >= int(limit) || i > 0 && !precedes(top[i-1], entry) {
+		outOfOrder := i > 0 && !precedes(top[i-1], entry)
+		if i >= int(limit) || outOfOrder {
 			err = errors.Join(err, fmt.Errorf("%q is out of order or beyond the limit", entry.Label))
 		}
 		delete(least, entry.Label)

@@ -70,7 +70,8 @@ func (l modelList) selector() *pb.ListKind {
 
 // at returns the list of owner that corresponds to l, and false if the type of owner has no such list.
 func (l modelList) at(owner vertexName) (modelList, bool) {
-	if l.id = owner.id; l.in && !l.kind.symmetric {
+	l.id = owner.id
+	if l.in && !l.kind.symmetric {
 		l.kind.to = owner.kind
 	}
 	return l, l.vertex() == owner
@@ -301,7 +302,9 @@ func (m *systemModel) incremented(n counterName, in *pb.Increment) (counterValue
 			return old, false
 		}
 	}
-	if in.Min != nil && sum < in.GetMin() || in.Max != nil && sum > in.GetMax() {
+	tooLow := in.Min != nil && sum < in.GetMin()
+	tooHigh := in.Max != nil && sum > in.GetMax()
+	if tooLow || tooHigh {
 		return old, false
 	}
 	return counterValue{true, sum, cmp.Or(old.expireAt, in.GetExpireAt())}, true
@@ -332,7 +335,9 @@ func (m *systemModel) changeVertex(op vertexOp, v vertexName) (edges []modelEdge
 		}
 	}
 	for q := range m.quotas {
-		if n, isCounter := q.owner.(counterName); op == vertexDelete && (q.owner == v || isCounter && n.vertex == v) {
+		n, isCounter := q.owner.(counterName)
+		ofItsCounter := isCounter && n.vertex == v
+		if op == vertexDelete && (q.owner == v || ofItsCounter) {
 			delete(m.quotas, q)
 		}
 	}
@@ -450,7 +455,9 @@ func (v modelView) edgeValues(l modelList, peer vertexName, w *pb.Window) (value
 	e := l.edge(peer)
 	label := l.label
 	l.kind, l.label = e.kind, 0
-	switch h, inverse := v.visible[e], l.in || l.id != e.src; {
+	h := v.visible[e]
+	inverse := l.in || l.id != e.src
+	switch {
 	case v.exact || v.covered[e]:
 		values = []edgeValue{h.latest()}
 	case v.covered[l]:
@@ -459,7 +466,8 @@ func (v modelView) edgeValues(l modelList, peer vertexName, w *pb.Window) (value
 		values = h.since(v.cutoff, inverse)
 	}
 	for i, value := range values {
-		if value.labels&label != label || w != nil && (value.time < w.GetSince() || value.time >= w.GetUntil()) {
+		outsideWindow := w != nil && (value.time < w.GetSince() || value.time >= w.GetUntil())
+		if value.labels&label != label || outsideWindow {
 			values[i] = edgeValue{}
 		}
 	}

@@ -117,8 +117,9 @@ func (d *daemon) checkRanking(ctx context.Context, r modelRanking, limit int, vi
 		if b, ok := want[vertex]; ok && (entry.Count < b.least || entry.Count > b.most) {
 			err = errors.Join(err, fmt.Errorf("want %d to %d for %v", b.least, b.most, vertex))
 		}
-		if seen[vertex] || vertex.kind != r.vertex || vertex.id == math.MaxUint64 || entry.Count <= 0 || i >= limit ||
-			i > 0 && precedes(entry, entries[i-1]) {
+		invalid := vertex.kind != r.vertex || vertex.id == math.MaxUint64 || entry.Count <= 0
+		outOfOrder := i > 0 && precedes(entry, entries[i-1])
+		if seen[vertex] || invalid || i >= limit || outOfOrder {
 			err = errors.Join(err, fmt.Errorf("{%v} is unexpected or out of order", entry))
 		}
 		seen[vertex] = true

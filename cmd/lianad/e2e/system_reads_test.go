@@ -34,7 +34,8 @@ const onePage = 1000
 
 // drawEdgeArgs returns the arguments of a read of e, some of which use the inverse name.
 func (c *systemClient) drawEdgeArgs(e modelEdge) (src *pb.Vertex, name string, dst *pb.Vertex) {
-	if src, dst = c.drawEnds(e); !e.kind.symmetric && c.rng.Intn(3) == 0 {
+	src, dst = c.drawEnds(e)
+	if !e.kind.symmetric && c.rng.Intn(3) == 0 {
 		return dst, e.kind.inverse(), src
 	}
 	return src, e.kind.name, dst
@@ -364,7 +365,8 @@ func (c *systemClient) getVertices() error {
 		Viewer: e.source().ref(), ViewerEdges: []string{e.kind.name}, EdgeDetails: c.rng.Intn(2) == 0,
 	}
 	labeled := lists[0]
-	if labeled.label = 0; labeled.kind.labels != "" {
+	labeled.label = 0
+	if labeled.kind.labels != "" {
 		req.TopLabels = []*pb.ListTop{{List: labeled.selector(), Limit: drawFrom[uint32](c.rng, 1, 3, 100)}}
 	}
 	if c.rng.Intn(2) == 0 {
@@ -385,7 +387,8 @@ func (c *systemClient) getVertices() error {
 		for i := 0; i < len(vertices) && err == nil; i++ {
 			vertex := vertices[i]
 			own := e.lists()[0].edge(vertex)
-			if err = v.checkExists(own, resp.ViewerEdges[0].Exists[i]); req.EdgeDetails {
+			err = v.checkExists(own, resp.ViewerEdges[0].Exists[i])
+			if req.EdgeDetails {
 				edge, allowed := resp.ViewerEdges[0].Details[i], v.edgeValues(own.lists()[0], own.destination(), nil)
 				err = errors.Join(err, checkOneOf(own, edgeValueOf(edge), allowed...))
 			}

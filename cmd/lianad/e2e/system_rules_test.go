@@ -30,7 +30,9 @@ func (m edgeMutation) applyTo(old edgeValue, deletedAt int64) edgeValue {
 	isToggle, many := m.op == mutationToggle, m.edge.kind.labels == "many"
 	switch {
 	case m.edge.kind.byTime:
-		if m.op == pb.MutationOp_DELETE && m.value.time >= old.time || v.time > deletedAt && v.supersedes(old) {
+		deleteWins := m.op == pb.MutationOp_DELETE && m.value.time >= old.time
+		addWins := v.time > deletedAt && v.supersedes(old)
+		if deleteWins || addWins {
 			return v
 		}
 		return old
@@ -39,7 +41,8 @@ func (m edgeMutation) applyTo(old edgeValue, deletedAt int64) edgeValue {
 	case !old.exists():
 		return v
 	case m.op == pb.MutationOp_DELETE, isToggle && old.labels&given == given:
-		if given == 0 || old.labels != 0 && old.labels&^given == 0 {
+		removesLastLabel := old.labels != 0 && old.labels&^given == 0
+		if given == 0 || removesLastLabel {
 			return edgeValue{}
 		}
 		old.labels &^= given
@@ -154,8 +157,12 @@ func (c *systemClient) possibleConditions(m edgeMutation) (all []modelCondition)
 				from, to = to, from
 			}
 			e := t.edge(from.id, to.id)
-			if h := c.model.visible[e]; t.from != from.kind || t.to != to.kind || !c.mayWrite(e) ||
-				e.source() != m.edge.source() && len(h) > 0 && h[len(h)-1].inverseAcked.IsZero() {
+			if t.from != from.kind || t.to != to.kind || !c.mayWrite(e) {
+				continue
+			}
+			h := c.model.visible[e]
+			inversePending := len(h) > 0 && h[len(h)-1].inverseAcked.IsZero()
+			if e.source() != m.edge.source() && inversePending {
 				continue
 			}
 			cond := &pb.Condition{Type: t.name, Reverse: reverse}

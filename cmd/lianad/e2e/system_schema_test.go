@@ -237,12 +237,14 @@ func (s modelSchema) yaml() string {
 // setSchema moves the data of renamed types and deletes the data of dropped types.
 func (m *systemModel) setSchema(next modelSchema) {
 	old := m.schema
-	if m.schema = next; old.generation == next.generation {
+	m.schema = next
+	if old.generation == next.generation {
 		return
 	}
 	for e, value := range maps.Clone(m.stored) {
-		switch moved := e; e.kind.name {
+		switch e.kind.name {
 		case old.renamed():
+			moved := e
 			moved.kind.name = next.renamed()
 			m.stored[moved], m.visible[moved] = value, slices.Clone(m.visible[e])
 			fallthrough
@@ -251,8 +253,9 @@ func (m *systemModel) setSchema(next modelSchema) {
 		}
 	}
 	for n, history := range maps.Clone(m.counters) {
-		switch moved := n; n.metric {
+		switch n.metric {
 		case old.renamed():
+			moved := n
 			moved.metric = next.renamed()
 			m.counters[moved] = slices.Clone(history)
 			fallthrough
@@ -261,8 +264,9 @@ func (m *systemModel) setSchema(next modelSchema) {
 		}
 	}
 	for r := range maps.Clone(m.receipts) {
-		switch moved := r; r.counter.metric {
+		switch r.counter.metric {
 		case old.renamed():
+			moved := r
 			moved.counter.metric = next.renamed()
 			m.receipts[moved] = true
 			fallthrough
@@ -286,7 +290,9 @@ func (s *systemRun) prepareRenameAndDrop(rng *rand.Rand) error {
 	for _, c := range s.clients {
 		c.model.schema.permanentOnly, c.replays = true, nil
 		for e, value := range c.model.stored {
-			hasData = hasData || e.kind.name == old.dropped() && value.exists()
+			if e.kind.name == old.dropped() && value.exists() {
+				hasData = true
+			}
 		}
 	}
 	return s.changeCluster(rng, func(ctx context.Context, d *daemon, _ *pb.GetClusterResponse) error {

@@ -55,7 +55,9 @@ func (c *systemClient) drawVertex() vertexName {
 
 func (c *systemClient) mayChangeVertex(v vertexName) bool {
 	for key := range c.inDoubt {
-		if e, ok := key.(modelEdge); key == v || ok && (e.source() == v || e.destination() == v) {
+		e, ok := key.(modelEdge)
+		isItsEdge := ok && (e.source() == v || e.destination() == v)
+		if key == v || isItsEdge {
 			return false
 		}
 	}
@@ -255,7 +257,8 @@ func (c *systemClient) applyIncrement(n counterName, in *pb.Increment, got *pb.I
 		delete(c.covered, n)
 		return checkOneOf(n, got.ErrorReason, "QUOTA_EXCEEDED")
 	}
-	if c.model.setCounter(n, want); changed {
+	c.model.setCounter(n, want)
+	if changed {
 		c.model.consumeQuota(n, in.Quota, in.Delta)
 		if in.Receipt != "" {
 			c.model.receipts[receipt] = true
@@ -333,7 +336,8 @@ func (c *systemClient) writeRESP() error {
 			return "", err
 		}
 		c.model.setCounter(n, want)
-		if replies = replies[len(replies)-2:]; want.exists {
+		replies = replies[len(replies)-2:]
+		if want.exists {
 			err = checkOneOf(n, replies[0].text, fmt.Sprint(want.value))
 		}
 		return replies[1].text, err

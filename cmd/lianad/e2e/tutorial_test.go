@@ -169,7 +169,8 @@ func newTutorialRun(t *testing.T, id func(int) string, ratings []movieRating) *t
 	transport := &http.Transport{MaxIdleConnsPerHost: tutorialWorkers}
 	t.Cleanup(transport.CloseIdleConnections)
 	for _, r := range ratings {
-		if run.movies[id(r.movie)] = r.movie; run.users[r.user] == nil {
+		run.movies[id(r.movie)] = r.movie
+		if run.users[r.user] == nil {
 			jar, _ := cookiejar.New(nil)
 			run.users[r.user] = &tutorialUser{id: id(r.user), browser: http.Client{Transport: transport, Jar: jar}}
 		}
@@ -251,7 +252,8 @@ func (run *tutorialRun) checkLikes(u *tutorialUser) {
 		run.call(u, "GET", "/me/likes?page="+next, &page)
 		got, next = append(got, page.Notes...), page.Next
 	}
-	if slices.Reverse(got); !slices.Equal(got, u.likes) {
+	slices.Reverse(got)
+	if !slices.Equal(got, u.likes) {
 		run.t.Errorf("user %s has the likes %v, want %v", u.id, got, u.likes)
 	}
 }
@@ -262,7 +264,8 @@ func (run *tutorialRun) rate(r movieRating, page []string) {
 	u, movie := run.users[r.user], run.id(r.movie)
 	write := func(method, path, field string) {
 		var result map[string]any
-		if run.call(u, method, "/notes/"+movie+path, &result); result[field] != true {
+		run.call(u, method, "/notes/"+movie+path, &result)
+		if result[field] != true {
 			run.t.Errorf("user %s: %s %s of %s returned %v, want %s to be true",
 				u.id, method, path, movie, result, field)
 		}
@@ -294,7 +297,8 @@ func (run *tutorialRun) replay(ratings []movieRating, fault func()) {
 			for _, recent := range ratings[max(0, i-19) : i+1] {
 				page = append(page, run.id(recent.movie))
 			}
-			if run.rate(r, page); done.Add(1) == int64(len(ratings)/3) {
+			run.rate(r, page)
+			if done.Add(1) == int64(len(ratings)/3) {
 				fault()
 			}
 		}

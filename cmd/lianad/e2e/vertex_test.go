@@ -34,7 +34,8 @@ func (d *daemon) addLikers(n int, note uint64) {
 			}
 			for _, e := range resp.GetErrors() {
 				// A slow machine can delay the inverse edges, and a cluster can change its leaders.
-				if e.Reason != "INVERSE_PENDING" && (!d.clustered || !e.Retryable && e.Reason != "OUTCOME_UNKNOWN") {
+				leaderChanged := d.clustered && (e.Retryable || e.Reason == "OUTCOME_UNKNOWN")
+				if e.Reason != "INVERSE_PENDING" && !leaderChanged {
 					d.t.Fatal(e)
 				}
 			}

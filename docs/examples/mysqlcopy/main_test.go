@@ -130,7 +130,8 @@ func (s *service) catchUp(likes *table) {
 	ctx, cancel := context.WithCancel(s.Context())
 	defer cancel()
 	running.Go(func() {
-		if err := run(ctx, s.options, likes); ctx.Err() == nil {
+		err := run(ctx, s.options, likes)
+		if ctx.Err() == nil {
 			s.Error(err)
 		}
 	})

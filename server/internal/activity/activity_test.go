@@ -22,7 +22,9 @@ func TestQuantilesAreWithinTheirBucket(t *testing.T) {
 		for _, q := range []float64{0.5, 0.99} {
 			exact := latencies[int(math.Ceil(q*float64(len(latencies))))-1]
 			got := c.quantile(q)
-			if got > 2*max(exact, firstBound) || got < exact/2 && got < firstBound/2 && exact > firstBound {
+			tooHigh := got > 2*max(exact, firstBound)
+			tooLow := got < exact/2 && got < firstBound/2 && exact > firstBound
+			if tooHigh || tooLow {
 				t.Fatalf("quantile %g of %d latencies = %g, want about %g", q, len(latencies), got, exact)
 			}
 		}
@@ -114,7 +116,8 @@ func TestMergeHeatMap(t *testing.T) {
 		for i := range Ranges {
 			c, at := cell{got.GetFirst() + int64(m), i}, m*Ranges+i
 			lost := m == 0 // the node that is ahead does not report the first minute
-			if got.Reads[at] != wantReads[c] && !lost || got.Writes[at] != wantWrites[c] {
+			wrongReads := got.Reads[at] != wantReads[c] && !lost
+			if wrongReads || got.Writes[at] != wantWrites[c] {
 				t.Fatalf("minute %d, range %d: %d reads and %d writes, want %d and %d",
 					m, i, got.Reads[at], got.Writes[at], wantReads[c], wantWrites[c])
 			}

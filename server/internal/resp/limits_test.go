@@ -49,7 +49,9 @@ func TestHTTPRequestIsNotExecuted(t *testing.T) {
 	} {
 		c := r.dial()
 		c.send(request)
-		if rest, err := io.ReadAll(c.in); err != nil && !isClosed(err) || strings.Contains(string(rest), ":1") {
+		rest, err := io.ReadAll(c.in)
+		stayedOpen := err != nil && !isClosed(err)
+		if stayedOpen || strings.Contains(string(rest), ":1") {
 			t.Errorf("request %d: %q, %v", i, rest, err)
 		}
 	}

@@ -270,8 +270,11 @@ func (c *client) expectClosed() {
 }
 
 func isClosed(err error) bool {
+	if errors.Is(err, io.EOF) {
+		return true
+	}
 	var op *net.OpError
-	return errors.Is(err, io.EOF) || errors.As(err, &op) && !op.Timeout()
+	return errors.As(err, &op) && !op.Timeout()
 }
 
 // readReply reads one reply: ":5", "+OK", "-ERR …", "$text", "nil", "[…]", "{…}", "=text".

@@ -62,9 +62,11 @@ func TestDocsMatchTheTable(t *testing.T) {
 		if heading, ok := strings.CutPrefix(line, "### "); ok {
 			section = strings.TrimSpace(heading)
 		}
-		if cells := strings.Split(line, "|"); strings.HasPrefix(line, "| `") {
+		if strings.HasPrefix(line, "| `") {
+			cells := strings.Split(line, "|")
 			reason := strings.Trim(cells[1], " `")
-			if rows[reason] = (row{section, cells[2]}); !known[reason] {
+			rows[reason] = row{section, cells[2]}
+			if !known[reason] {
 				t.Errorf("docs/api.md documents %s, which the server never returns", reason)
 			}
 		}

@@ -64,7 +64,8 @@ func TestGCPercentFollowsHeapSize(t *testing.T) {
 		t.Helper()
 		sample := []metrics.Sample{{Name: "/gc/gogc:percent"}}
 		for start := time.Now(); time.Since(start) < 20*time.Second; runtime.GC() {
-			if metrics.Read(sample); sample[0].Value.Uint64() >= low && sample[0].Value.Uint64() <= high {
+			metrics.Read(sample)
+			if sample[0].Value.Uint64() >= low && sample[0].Value.Uint64() <= high {
 				return
 			}
 		}

@@ -114,8 +114,9 @@ func (f *fakeGraph) list(v *lianav1.Vertex, d lianav1.Direction) []*lianav1.Edge
 	defer f.mu.Unlock()
 	var out []*lianav1.Edge
 	for key, at := range f.likes {
-		in := d == lianav1.Direction_IN && v.GetType() == "note" && key[1] == lianav1.IntID(v.GetId())
-		if in || d == lianav1.Direction_OUT && v.GetType() == "user" && key[0] == lianav1.IntID(v.GetId()) {
+		incoming := d == lianav1.Direction_IN && v.GetType() == "note" && key[1] == lianav1.IntID(v.GetId())
+		outgoing := d == lianav1.Direction_OUT && v.GetType() == "user" && key[0] == lianav1.IntID(v.GetId())
+		if incoming || outgoing {
 			out = append(out, &lianav1.Edge{
 				Src: idFormat{}.user(key[0]), Type: "like", Dst: idFormat{}.note(key[1]), Time: at,
 			})

@@ -97,7 +97,8 @@ func TestIDsAreOneToOne(t *testing.T) {
 				if id == 0 || id >= 1<<62 || seen[id] {
 					t.Fatalf("%s, n %d: rank %d has id %d (seen before: %v)", kind, n, r, id, seen[id])
 				}
-				if kind == "dense" && id != uint64(r)+1 && r >= n || kind == "dense" && id > uint64(n)+10 {
+				outOfSequence := r >= n && id != uint64(r)+1
+				if kind == "dense" && (outOfSequence || id > uint64(n)+10) {
 					t.Fatalf("dense, n %d: rank %d has id %d", n, r, id)
 				}
 				seen[id] = true

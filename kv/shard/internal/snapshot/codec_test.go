@@ -94,8 +94,11 @@ func FuzzDecodeHandle(f *testing.F) {
 				t.Fatalf("got %v, want a corruption error", err)
 			}
 		}
-		if err1 == nil && !bytes.Equal(h.encode(), b) || err2 == nil && !bytes.Equal(k.Encode(), b) {
-			t.Fatalf("%x does not round-trip", b)
+		if err1 == nil && !bytes.Equal(h.encode(), b) {
+			t.Fatalf("%x does not round-trip as a %T", b, h)
+		}
+		if err2 == nil && !bytes.Equal(k.Encode(), b) {
+			t.Fatalf("%x does not round-trip as a %T", b, k)
 		}
 	})
 }

@@ -132,11 +132,13 @@ func TestPendingHandshakesAreBounded(t *testing.T) {
 			_, server := net.Pipe()
 			go func() { h.Accept(server); closed.Add(1) }()
 		}
-		if synctest.Wait(); closed.Load() != 20 {
+		synctest.Wait()
+		if closed.Load() != 20 {
 			t.Errorf("rejected %d connections, want 20", closed.Load())
 		}
 		h.Close()
-		if synctest.Wait(); closed.Load() != maxHandshakes+20 {
+		synctest.Wait()
+		if closed.Load() != maxHandshakes+20 {
 			t.Errorf("only %d connections were closed with the host", closed.Load())
 		}
 	})

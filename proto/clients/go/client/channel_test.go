@@ -50,10 +50,12 @@ func TestDrainingSocketIsClosedOnlyWithItsReplacement(t *testing.T) {
 		}
 	}
 	isOpen := func(s *socket) bool { return s.SetDeadline(time.Time{}) == nil }
-	if run(a, b); !isOpen(oldA) || !isOpen(oldB) || len(ch.sockets) != 2 {
+	run(a, b)
+	if !isOpen(oldA) || !isOpen(oldB) || len(ch.sockets) != 2 {
 		t.Fatalf("got %d nodes and %d draining sockets, want 2 of each", len(ch.sockets), len(ch.draining))
 	}
-	if run(a); !isOpen(a) || !isOpen(oldA) || isOpen(b) || isOpen(oldB) || len(ch.draining) != 1 {
+	run(a)
+	if !isOpen(a) || !isOpen(oldA) || isOpen(b) || isOpen(oldB) || len(ch.draining) != 1 {
 		t.Error("want only the two sockets of the silent node to be closed")
 	}
 }

@@ -290,7 +290,8 @@ func TestWatchResumesAfterTheLastToken(t *testing.T) {
 func TestSessionDiscardsTokenFromBeforeRestore(t *testing.T) {
 	sent := make(chan string, 10)
 	n := serve(t, func(req *pb.HasEdgeRequest, s grpc.ServerStream) error {
-		if sent <- req.Consistency.GetToken(); req.Consistency.GetToken() != "" {
+		sent <- req.Consistency.GetToken()
+		if req.Consistency.GetToken() != "" {
 			return client.ItemError("OLD_TIMELINE", "", false)
 		}
 		return s.SendMsg(&pb.HasEdgeResponse{Exists: true})

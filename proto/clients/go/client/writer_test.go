@@ -16,7 +16,8 @@ import (
 func TestWriterMakesOneCallAtATime(t *testing.T) {
 	calls, release := make(chan *pb.WriterCall, 10), make(chan struct{})
 	n := serve(t, func(req *pb.IncrByRequest, s grpc.ServerStream) error {
-		if calls <- req.Writer; req.Increment.Delta == 0 && req.Writer.AgeMillis == 0 {
+		calls <- req.Writer
+		if req.Increment.Delta == 0 && req.Writer.AgeMillis == 0 {
 			return scripted('R')
 		}
 		return s.SendMsg(&pb.IncrByResponse{})

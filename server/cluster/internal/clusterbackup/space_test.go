@@ -39,8 +39,11 @@ func TestRestoreSpaceIsCheckedOnEveryAffectedNode(t *testing.T) {
 			reports[node] = &peerv1.GetReplicasResponse{DiskFreeBytes: free << 20, DiskReserveBytes: 100 << 20}
 		}
 		got := restoreSpaceProblems(mp, reports, sizes, test.copies)
-		if test.want == "" && len(got) > 0 ||
-			test.want != "" && (len(got) != 1 || !strings.HasPrefix(got[0], test.want)) {
+		ok := len(got) == 0
+		if test.want != "" {
+			ok = len(got) == 1 && strings.HasPrefix(got[0], test.want)
+		}
+		if !ok {
 			t.Errorf("free %v: got %q, want %q", test.freeMiB, got, test.want)
 		}
 	}

@@ -162,7 +162,8 @@ func TestCheckRestartsWhenAReplicaMoves(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			cluster := &flakyCluster{errs: c.errs}
 			report, err := New(cluster, cluster).Check(t.Context(), false, nil)
-			if !errors.Is(err, c.want) || err == nil && report.Lists != 7 {
+			incomplete := err == nil && report.Lists != 7
+			if !errors.Is(err, c.want) || incomplete {
 				t.Errorf("%s: got %d lists and error %v, want error %v", name, report.Lists, err, c.want)
 			}
 		})
