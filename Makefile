@@ -290,6 +290,11 @@ bench-list: build
 bench-billion: build
 	bin/lianabench capacity --likes 10000000,120000000,1000000000 --memory-mib 12288 $(BENCH_FLAGS)
 
+.PHONY: bench-soak
+bench-soak: build ## Run three nodes with Redis, Kafka and backups for an hour while nodes are killed (BENCH_FLAGS)
+	@.ci/deps
+	bin/lianabench soak $(BENCH_FLAGS)
+
 bench-trickle: build
 	bin/lianabench trickle --store-dir $(BENCH_STORES)
 

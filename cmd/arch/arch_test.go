@@ -51,7 +51,7 @@ var owners = []owner{
 		"github.com/twmb/franz-go",
 		[]string{
 			"server/sink/kafkasink", "server/sink/sinktest", "server/testenv/kafkatest", "server/testenv/debeziumtest",
-			"cmd/liana/internal/debezium", "docs/examples/mysqlcopy",
+			"cmd/liana/internal/debezium", "cmd/lianabench/internal/target", "docs/examples/mysqlcopy",
 		},
 		[]string{"server/sink", "cmd/..."},
 	},

@@ -86,12 +86,26 @@ func StartCluster(t testing.TB, n int) []*Broker {
 	return brokers
 }
 
-func (b *Broker) remove(t testing.TB) {
+// Launch starts a broker without topics for a program that is not a test. The caller must call Close.
+func Launch() (*Broker, error) { return start(1, []string{freeport.Addr()}) }
+
+// PID returns the process ID of a running broker.
+func (b *Broker) PID() int { return b.process.Pid }
+
+// Dir returns the directory that holds the broker's files.
+func (b *Broker) Dir() string { return b.dir }
+
+// Close kills the broker and removes its files.
+func (b *Broker) Close() error {
 	b.Kill()
+	return os.RemoveAll(b.dir)
+}
+
+func (b *Broker) remove(t testing.TB) {
 	if t.Failed() {
-		t.Log(b.logTail())
+		t.Log(b.LogTail())
 	}
-	if err := os.RemoveAll(b.dir); err != nil {
+	if err := b.Close(); err != nil {
 		t.Error(err)
 	}
 }
@@ -126,7 +140,7 @@ func (s *sharedBroker) acquire() (*Broker, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.broker == nil && s.err == nil {
-		s.broker, s.err = start(1, []string{freeport.Addr()})
+		s.broker, s.err = Launch()
 	}
 	s.users++
 	return s.broker, s.err
@@ -232,7 +246,7 @@ func (b *Broker) run() error {
 	b.process = cmd.Process
 	if err := b.waitUntilReady(); err != nil {
 		b.Kill()
-		return fmt.Errorf("start Kafka: %w\n%s", err, b.logTail())
+		return fmt.Errorf("start Kafka: %w\n%s", err, b.LogTail())
 	}
 	return nil
 }
@@ -279,6 +293,7 @@ func (b *Broker) Restart(t testing.TB) {
 	}
 }
 
-func (b *Broker) logTail() string {
+// LogTail returns the end of the broker's log.
+func (b *Broker) LogTail() string {
 	return "Kafka's log ends with:\n" + testenv.LogTail(filepath.Join(b.dir, "log"))
 }

@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -15,7 +16,7 @@ import (
 	"github.com/lianadb/liana/kv/datadir"
 )
 
-// defaultMemoryMiB is the default of --memory-mib.
+// defaultMemoryMiB is the default of --memory-mib, unless a scenario sets another before AddFlags.
 const defaultMemoryMiB = 1024
 
 // Config holds the flags that all commands share.
@@ -52,7 +53,7 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 		"measure the running server at this gRPC address instead of starting one")
 	f.StringVar(&c.Liana.ReadReplicas, "read-replicas", "", "read replicas per shard (default: that of lianad)")
 	f.IntVar(&c.Liana.Shards, "shards", 0, "number of shards (0: the lianad default)")
-	f.IntVar(&c.Liana.MemoryMiB, "memory-mib", defaultMemoryMiB,
+	f.IntVar(&c.Liana.MemoryMiB, "memory-mib", cmp.Or(c.Liana.MemoryMiB, defaultMemoryMiB),
 		"memory limit of each Liana node, and size of the buffer pools of PostgreSQL and MySQL, in MiB")
 	f.StringVar(&c.ProfileDir, "profile-dir", "",
 		"directory for a CPU profile of each Liana system in the last round of each comparison")

@@ -44,6 +44,9 @@ type Load struct {
 	Poisson bool
 	// Progress, if non-nil, is increased by the Outcome.Units of each measured operation.
 	Progress *atomic.Int64
+	// Observe, if non-nil, receives the result of each operation, which the Result then omits. Errors do not
+	// abort such a load. Workers call it concurrently.
+	Observe func(latency time.Duration, err error)
 }
 
 // errorLimit is the number of failed operations that aborts a run.
@@ -125,6 +128,8 @@ func (r *run) runWorker(ctx context.Context, w Worker, out *Result) {
 		switch {
 		case err != nil && contextEnded(ctx):
 			return
+		case r.load.Observe != nil:
+			r.load.Observe(now.Sub(due), err)
 		case err != nil:
 			out.recordError(err)
 			if r.failed.Add(1) >= errorLimit {

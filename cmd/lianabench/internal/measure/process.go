@@ -55,6 +55,15 @@ func UsageOf(pids ...int) Usage {
 	return u
 }
 
+// OpenFiles returns the number of file descriptors of a process, which include its sockets.
+func OpenFiles(pid int) (int, error) {
+	proc, err := procfs.NewProc(pid)
+	if err != nil {
+		return 0, err
+	}
+	return proc.FileDescriptorsLen()
+}
+
 // SelfCPU returns the CPU time of this process, excluding its children.
 func SelfCPU() time.Duration {
 	var r syscall.Rusage

@@ -22,6 +22,7 @@ type Report struct {
 	Lists    []ListCosts     `json:"lists,omitempty"`
 	Overload []OverloadPhase `json:"overload,omitempty"`
 	ScaleOut []ScaleOutRow   `json:"scale_out,omitempty"`
+	Soak     *Soak           `json:"soak,omitempty"`
 	Systems  []System        `json:"systems,omitempty"`
 	Notes    []string        `json:"notes,omitempty"`
 }

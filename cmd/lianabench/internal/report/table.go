@@ -20,6 +20,7 @@ func (r *Report) WriteTable(w io.Writer) error {
 	t.writeLists(r.Lists)
 	t.writeOverload(r.Overload)
 	t.writeScaleOut(r.ScaleOut)
+	t.writeSoak(r.Soak)
 	t.writeMetrics(r.Metrics)
 	t.writeSystems(r.Systems)
 	for _, n := range r.Notes {

@@ -60,11 +60,15 @@ func checkBulkLoad(c *harness.Config, likes int) error {
 		}
 		need += bytesPerLike[name] * uint64(likes)
 	}
-	free, err := measure.FreeDisk(c.WorkDir)
+	return checkFreeDisk(c.WorkDir, need)
+}
+
+func checkFreeDisk(workDir string, need uint64) error {
+	free, err := measure.FreeDisk(workDir)
 	if err == nil && free < need {
 		return fmt.Errorf("--work-dir: %s has %s of free disk space, but the run needs about %s; "+
 			"choose another directory or lower --likes",
-			c.WorkDir, report.Bytes(free), report.Bytes(need))
+			workDir, report.Bytes(free), report.Bytes(need))
 	}
 	return err
 }

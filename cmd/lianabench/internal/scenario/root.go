@@ -38,6 +38,7 @@ and removes their data on exit, including after an error or Ctrl-C.`,
   lianabench latency
   lianabench list
   lianabench cluster
+  lianabench soak
   lianabench overload
   lianabench rankings
   lianabench clients
@@ -48,7 +49,7 @@ and removes their data on exit, including after an error or Ctrl-C.`,
 	root.AddCommand(newRunCommand(), newSizeCommand(), newImportCommand(), newScaleCommand(), newClusterCommand(),
 		newOverloadCommand(), newTrickleCommand(), newRankingsCommand(),
 		newClientsCommand(), newListCommand(), newCapacityCommand(), newScaleOutCommand(), newGatewaysCommand(),
-		newLatencyCommand(), newOutageCommand())
+		newLatencyCommand(), newOutageCommand(), newSoakCommand())
 	return root
 }
 

@@ -106,7 +106,7 @@ func (s *lianaServer) BulkLoad(ctx context.Context, csv io.Reader) error {
 func (s *lianaServer) importEdges(ctx context.Context, edgeType, columns string, csv io.Reader) error {
 	cmd := exec.CommandContext(ctx, filepath.Join(filepath.Dir(s.opts.Binary), "liana"), "import", "edges", "-",
 		"--addr", s.addr, "--edge-type", edgeType, "--from", userType, "--to", noteType, "--columns", columns,
-		"--mode", "bulk")
+		"--mode", "bulk", "--timeout", "10m")
 	out := &tailBuffer{}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = csv, out, out
 	cmd.Dir, cmd.Env = s.dir, append(cmd.Environ(), "TMPDIR="+s.dir)

@@ -2,10 +2,13 @@ package target
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -17,6 +20,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/server/freeport"
 )
 
 // LianaOptions configures the Liana server and its clients.
@@ -44,6 +48,18 @@ type LianaOptions struct {
 	DisableRetries bool
 	// Args holds extra arguments for "lianad start".
 	Args []string
+	// StablePorts keeps a node's gRPC and HTTP ports across restarts, so that running clients find it again.
+	StablePorts bool
+	// LogDir, if set, is an existing directory that receives the log of each node.
+	LogDir string
+}
+
+// log returns the writer for the log of the named process.
+func (o *LianaOptions) log(name string) io.Writer {
+	if o.LogDir == "" {
+		return io.Discard
+	}
+	return logFile(filepath.Join(o.LogDir, name+".log"))
 }
 
 type lianaServer struct {
@@ -82,14 +98,7 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 	if s.opts.Addr != "" {
 		return errors.New("cannot restart an external server given by --liana-addr")
 	}
-	args := []string{"start", "--data-dir", s.dataDir()}
-	for _, port := range []string{"grpc", "http", "resp"} {
-		args = append(args, "--"+port+"-addr", "127.0.0.1:0")
-	}
-	if s.peer == "" {
-		s.peer = "127.0.0.1:0"
-	}
-	args = append(args, "--peer-addr", s.peer) // Other nodes expect the same address after a restart.
+	args := append([]string{"start", "--data-dir", s.dataDir()}, s.addressFlags()...)
 	if s.opts.Shards != 0 {
 		args = append(args, "--shards", strconv.Itoa(s.opts.Shards))
 	}
@@ -109,7 +118,9 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 	args = append(args, s.opts.Args...)
 	line := newLineMatcher(regexp.MustCompile(`\bgrpc=([0-9.:\[\]a-f]+).*\bhttp=(\S+).*\bpeer=(\S+).*\bshards=(\d+)`))
 	command := slices.Concat(s.launcher, []string{s.opts.Binary}, args)
-	proc, err := startProcess(command[0], command[1:], nil, line)
+	cmd := exec.Command(command[0], command[1:]...)
+	cmd.Stderr = s.opts.log(s.name)
+	proc, err := startCommand(cmd, nil, line)
 	if errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("lianad not found (run make build, or set --lianad): %w", err)
 	}
@@ -130,6 +141,20 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 	}
 	proc.kill()
 	return err
+}
+
+// addressFlags returns the flags that choose the node's ports.
+func (s *lianaServer) addressFlags() []string {
+	const anyPort = "127.0.0.1:0"
+	grpc, http := anyPort, anyPort
+	if s.opts.StablePorts {
+		if s.addr == "" {
+			s.addr, s.http = freeport.Addr(), freeport.Addr()
+		}
+		grpc, http = s.addr, s.http
+	}
+	peer := cmp.Or(s.peer, anyPort) // Other nodes expect the same address after a restart.
+	return []string{"--grpc-addr", grpc, "--http-addr", http, "--resp-addr", anyPort, "--peer-addr", peer}
 }
 
 func (s *lianaServer) dataDir() string { return filepath.Join(s.dir, "data") }

@@ -33,25 +33,47 @@ func CPUProfile(ctx context.Context, node Server, d time.Duration) ([]byte, erro
 	return node.(*lianaServer).get(ctx, fmt.Sprintf("/debug/pprof/profile?seconds=%d", max(d/time.Second, 1)))
 }
 
-// SumMetrics returns, for each prefix, the sum of a Liana node's series that start with it. A prefix that
-// matches no series is an error, so a renamed metric cannot be reported as 0.
-func SumMetrics(ctx context.Context, node Server, prefixes []string) ([]float64, error) {
+// Profile returns a profile of a Liana node's current state, such as "heap" or "goroutine".
+func Profile(ctx context.Context, node Server, kind string) ([]byte, error) {
+	return node.(*lianaServer).get(ctx, "/debug/pprof/"+kind)
+}
+
+// Metrics holds the metrics of a Liana node at one time.
+type Metrics struct{ node, text string }
+
+// ReadMetrics returns the current metrics of a Liana node.
+func ReadMetrics(ctx context.Context, node Server) (Metrics, error) {
 	text, err := node.(*lianaServer).metrics(ctx)
+	return Metrics{node.Name(), text}, err
+}
+
+// SumMetrics calls ReadMetrics and then Metrics.Sums.
+func SumMetrics(ctx context.Context, node Server, prefixes []string) ([]float64, error) {
+	m, err := ReadMetrics(ctx, node)
 	if err != nil {
 		return nil, err
 	}
+	return m.Sums(prefixes)
+}
+
+// Has reports whether any series starts with prefix.
+func (m Metrics) Has(prefix string) bool { return strings.Contains(m.text, "\n"+prefix) }
+
+// Sums returns, for each prefix, the sum of the series that start with it. A prefix that matches no series
+// is an error, so a renamed metric cannot be reported as 0.
+func (m Metrics) Sums(prefixes []string) ([]float64, error) {
 	sums := make([]float64, len(prefixes))
 	for i, prefix := range prefixes {
-		if !strings.Contains(text, "\n"+prefix) {
-			return nil, fmt.Errorf("%s does not report the metric %s", node.Name(), prefix)
+		if !m.Has(prefix) {
+			return nil, fmt.Errorf("%s does not report the metric %s", m.node, prefix)
 		}
-		for line := range strings.SplitSeq(text, "\n") {
+		for line := range strings.SplitSeq(m.text, "\n") {
 			if !strings.HasPrefix(line, prefix) {
 				continue
 			}
 			value, err := strconv.ParseFloat(line[strings.LastIndexByte(line, ' ')+1:], 64)
 			if err != nil {
-				return nil, fmt.Errorf("metric %s of %s: %w", prefix, node.Name(), err)
+				return nil, fmt.Errorf("metric %s of %s: %w", prefix, m.node, err)
 			}
 			sums[i] += value
 		}

@@ -34,7 +34,11 @@ func startCommand(cmd *exec.Cmd, account *syscall.Credential, stdout io.Writer) 
 	p := &process{cmd: cmd, exited: make(chan struct{}), out: &tailBuffer{}}
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL, Credential: account}
 	p.cmd.Dir = "/"
-	p.cmd.Stderr = p.out
+	if p.cmd.Stderr == nil {
+		p.cmd.Stderr = p.out
+	} else {
+		p.cmd.Stderr = io.MultiWriter(p.out, p.cmd.Stderr)
+	}
 	if p.cmd.Stdout == nil {
 		p.cmd.Stdout = p.out
 	}
@@ -86,6 +90,27 @@ func (p *process) hasExited() bool {
 	default:
 		return false
 	}
+}
+
+// checkRunning returns an error with the end of the output if the process has exited.
+func (p *process) checkRunning(name string) error {
+	if p.hasExited() {
+		return fmt.Errorf("%s exited (%v): %s", name, p.cmd.ProcessState, p.out)
+	}
+	return nil
+}
+
+// logFile is an io.Writer that appends to the file with this path. It opens the file for each write, so
+// it needs no closing and can span the restarts of a process.
+type logFile string
+
+func (path logFile) Write(p []byte) (int, error) {
+	f, err := os.OpenFile(string(path), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
+	if err != nil {
+		return 0, err
+	}
+	n, err := f.Write(p)
+	return n, errors.Join(err, f.Close())
 }
 
 // tailBuffer keeps the end of a process's output for error messages.

@@ -1,0 +1,86 @@
+package soak
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+)
+
+func TestRulesTellGrowthFromNoise(t *testing.T) {
+	// during returns a series that is usual, except from one minute until another.
+	during := func(from, until, value, usual int) func(int) int {
+		return func(minute int) int {
+			if minute >= from && minute < until {
+				return value
+			}
+			return usual
+		}
+	}
+	for _, c := range []struct {
+		name    string
+		rule    rule
+		minutes int
+		value   func(minute int) int
+		want    report.Verdict
+	}{
+		{"cache that fills", memoryRule, 60, func(m int) int { return min(100+20*m, 500) }, report.Level},
+		{"garbage collection", memoryRule, 60, func(m int) int { return 300 + m%3*100 }, report.Level},
+		{"memory leak", memoryRule, 60, func(m int) int { return 300 + 3*m }, report.Growing},
+		{"late jump", memoryRule, 60, during(48, 60, 400, 300), report.Growing},
+		{"leak of one per minute", countRule, 60, func(m int) int { return 100 + m }, report.Growing},
+		{"a few more files", countRule, 60, during(40, 60, 15, 10), report.Level},
+		{"scrub", latencyRule, 60, during(42, 54, 200, 10), report.Level},
+		{"lasting slowdown", latencyRule, 60, during(40, 60, 16, 10), report.Growing},
+		{"short run", memoryRule, 29, func(int) int { return 300 }, report.Unknown},
+		{"no samples", memoryRule, 0, nil, report.Unknown},
+		{"process that died", memoryRule, 60, during(45, 60, 0, 300), report.Unknown},
+	} {
+		var values []float64
+		for minute := range c.minutes {
+			values = append(values, float64(c.value(minute)))
+		}
+		if got := c.rule.judge(c.name, values, time.Duration(c.minutes)*time.Minute); got.Verdict != c.want {
+			t.Errorf("got %+v, want %s", got, c.want)
+		}
+	}
+}
+
+func TestTrendsFollowTheSurvivor(t *testing.T) {
+	s := &report.Soak{Survivor: "node-2"}
+	for minute := range 60 {
+		s.Samples = append(s.Samples, report.SoakSample{P99: 5000, Processes: []report.ProcessSample{
+			{Name: "node-1", Resident: 1 << 30, OpenFiles: 50, Goroutines: 100 + minute%10},
+			{Name: "node-2", Resident: 1 << 30, OpenFiles: 50, Goroutines: 100 + minute},
+			{Name: "backup", Resident: 1 << 20, OpenFiles: 10},
+		}})
+	}
+	s.Trends = judgeTrends(s, time.Hour)
+	_, err := (&run{report: s}).checkTrends(t.Context())
+	if want := "node-2 goroutines: growing"; err == nil || err.Error() != want {
+		t.Errorf("got the error %v, want %q", err, want)
+	}
+}
+
+func TestKillsFallInTheMiddleOfEachPeriod(t *testing.T) {
+	p := Plan{Duration: time.Hour, Interval: time.Minute, KillEvery: 10 * time.Minute}
+	var got []int
+	for n := 1; n <= p.samples(); n++ {
+		if p.killsAfter(n) {
+			got = append(got, n)
+		}
+	}
+	if want := []int{5, 15, 25, 35, 45, 55}; !slices.Equal(got, want) {
+		t.Errorf("kills after the minutes %v, want %v", got, want)
+	}
+}
+
+func TestVictimIsNeverTheSurvivor(t *testing.T) {
+	const survivor = 1
+	for _, c := range []struct{ previous, leader, want int }{{0, 0, 0}, {0, 2, 2}, {0, survivor, 2}, {2, survivor, 0}} {
+		if got := nextVictim(c.previous, c.leader, survivor); got != c.want {
+			t.Errorf("%+v: got %d", c, got)
+		}
+	}
+}

@@ -1,0 +1,82 @@
+package soak
+
+import (
+	"slices"
+	"time"
+
+	"github.com/lianadb/liana/cmd/lianabench/internal/report"
+	"github.com/lianadb/liana/cmd/lianabench/internal/target"
+)
+
+// A verdict needs a run of minTrendDuration, and minTrendSamples in each third that it compares.
+const (
+	minTrendDuration = 30 * time.Minute
+	minTrendSamples  = 8
+)
+
+// A rule decides whether a series levels off. It ignores the first third of the run, in which caches fill.
+// The typical value of the last third may exceed that of the middle third by growth or by slack, whichever
+// is more.
+type rule struct {
+	quantile float64 // selects the typical value
+	growth   float64 // a fraction of the middle third's value
+	slack    float64 // in the unit of the series
+}
+
+var (
+	memoryRule = rule{quantile: 0.5, growth: 0.1, slack: 16} // MiB
+	countRule  = rule{quantile: 0.5, growth: 0.1, slack: 10}
+	// Restarts and scrubs can disturb half of the intervals, so the median would only show in which third
+	// they fell. A lasting slowdown also raises the lower quartile.
+	latencyRule = rule{quantile: 0.25, growth: 0.5, slack: 1} // milliseconds
+)
+
+// judge applies the rule to values that are evenly spaced over a run. Zero means that a value is missing.
+func (r rule) judge(name string, values []float64, duration time.Duration) report.Trend {
+	n := len(values)
+	middle, middleOK := r.typical(values[n/3 : 2*n/3])
+	last, lastOK := r.typical(values[2*n/3:])
+	if duration < minTrendDuration || !middleOK || !lastOK {
+		return report.Trend{Name: name, Verdict: report.Unknown}
+	}
+	limit := middle + max(middle*r.growth, r.slack)
+	verdict := report.Level
+	if last > limit {
+		verdict = report.Growing
+	}
+	return report.Trend{Name: name, Middle: middle, Last: last, Limit: limit, Verdict: verdict}
+}
+
+func (r rule) typical(values []float64) (value float64, ok bool) {
+	known := slices.DeleteFunc(slices.Clone(values), func(v float64) bool { return v == 0 })
+	if len(known) < minTrendSamples {
+		return 0, false
+	}
+	slices.Sort(known)
+	return known[int(r.quantile*float64(len(known)))], true
+}
+
+// judgeTrends judges the latency, and the resources of those of Liana's processes that never restart.
+func judgeTrends(s *report.Soak, duration time.Duration) []report.Trend {
+	var p99 []float64
+	for _, sample := range s.Samples {
+		p99 = append(p99, sample.P99/1000)
+	}
+	trends := []report.Trend{latencyRule.judge("p99 (ms)", p99, duration)}
+	for _, name := range []string{s.Survivor, target.BackupService} {
+		var memory, files, goroutines []float64
+		for _, sample := range s.Samples {
+			p := sample.Process(name)
+			memory = append(memory, float64(p.Resident)/(1<<20))
+			files = append(files, float64(p.OpenFiles))
+			goroutines = append(goroutines, float64(p.Goroutines))
+		}
+		trends = append(trends,
+			memoryRule.judge(name+" memory (MiB)", memory, duration),
+			countRule.judge(name+" open files", files, duration))
+		if name == s.Survivor {
+			trends = append(trends, countRule.judge(name+" goroutines", goroutines, duration))
+		}
+	}
+	return trends
+}

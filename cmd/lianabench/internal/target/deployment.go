@@ -1,0 +1,176 @@
+package target
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cenkalti/backoff/v5"
+
+	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/server/testenv/kafkatest"
+)
+
+// BackupService is the name of the Component that runs "liana backup run".
+const BackupService = "backup"
+
+// Deployment is a cluster of three nodes with a Redis cache, a Kafka sink and the backup service.
+// Components and Client may be used while another goroutine kills and revives nodes.
+type Deployment struct {
+	*Cluster
+	kafka  *kafkatest.Broker
+	backup *process // nil until StartBackups
+
+	mu         sync.Mutex
+	components []Component // the nodes come first, in order
+}
+
+// Component is one process of a Deployment.
+type Component struct {
+	Name string
+	PID  int
+	Dir  string // empty if the process stores nothing
+	Node Server // for ReadMetrics and Profile; nil unless the process is a Liana node
+}
+
+// StartDeployment starts everything except the backup service. o.LogDir must exist.
+func StartDeployment(ctx context.Context, dir string, o LianaOptions) (_ *Deployment, err error) {
+	kafka, err := kafkatest.Launch()
+	if err != nil {
+		return nil, err
+	}
+	d := &Deployment{kafka: kafka}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, d.Stop())
+		}
+	}()
+	if err := d.createTopic(ctx); err != nil {
+		return nil, fmt.Errorf("create the Kafka topic: %w", err)
+	}
+	config := filepath.Join(dir, "liana.yaml")
+	text := fmt.Sprintf("sink: {kafka: {brokers: %q, topic: %q}}\n", kafka.Addr, sinkTopic)
+	if err := os.WriteFile(config, []byte(text), 0o644); err != nil {
+		return nil, err
+	}
+	o.Args = []string{"--config", config}
+	o.Cached = true
+	o.StablePorts = true
+	if d.Cluster, err = StartCluster(ctx, "node", dir, replicas, o); err != nil {
+		return nil, err
+	}
+	// These are the settings that docs/cache.md recommends.
+	limit := d.redis.client.B().Arbitrary("CONFIG", "SET").Args("maxmemory", strconv.Itoa(o.MemoryMiB<<20),
+		"maxmemory-policy", "volatile-lfu", "lfu-log-factor", "1", "maxmemory-samples", "10")
+	if err := d.redis.client.Do(ctx, limit.Build()).Error(); err != nil {
+		return nil, fmt.Errorf("limit the memory of Redis: %w", err)
+	}
+	for _, n := range d.nodes {
+		// A restart writes the fields of n, so concurrent readers get a copy.
+		node := &lianaServer{name: n.name, http: n.http}
+		d.components = append(d.components, Component{Name: n.name, PID: n.proc.pid(), Dir: n.dataDir(), Node: node})
+	}
+	d.components = append(d.components,
+		Component{Name: "redis", PID: d.redis.proc.pid()},
+		Component{Name: "kafka", PID: kafka.PID(), Dir: kafka.Dir()})
+	return d, nil
+}
+
+// Components returns all processes, including those that have exited. Element i is node i.
+func (d *Deployment) Components() []Component {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Clone(d.components)
+}
+
+// Client returns the client that the sessions share. It knows all nodes.
+func (d *Deployment) Client() *client.Client { return d.conns[0] }
+
+// BackupDir returns the location to which the backup service writes.
+func (d *Deployment) BackupDir() string { return filepath.Join(d.dir, "backups") }
+
+// StartBackups starts the backup service. It does not wait for the first backup.
+func (d *Deployment) StartBackups() (err error) {
+	cmd := d.command(context.Background(), "backup", "run", d.BackupDir())
+	log := d.opts.log(BackupService)
+	cmd.Stderr = log
+	if d.backup, err = startCommand(cmd, nil, log); err != nil {
+		return err
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.components = append(d.components, Component{Name: BackupService, PID: d.backup.pid(), Dir: d.BackupDir()})
+	return nil
+}
+
+// RunCLI runs the liana command against the cluster and returns its standard output.
+func (d *Deployment) RunCLI(ctx context.Context, args ...string) (string, error) {
+	var stdout strings.Builder
+	tail := &tailBuffer{}
+	log := d.opts.log("liana")
+	cmd := d.command(ctx, args...)
+	cmd.Stdout = io.MultiWriter(&stdout, tail, log)
+	cmd.Stderr = io.MultiWriter(tail, log)
+	if err := cmd.Run(); err != nil {
+		return "", fmt.Errorf("liana %s: %w: %s", args[0], err, tail)
+	}
+	return stdout.String(), nil
+}
+
+func (d *Deployment) command(ctx context.Context, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, filepath.Join(filepath.Dir(d.opts.Binary), "liana"), args...)
+	cmd.Env = append(cmd.Environ(), "LIANA_ADDR="+d.addr, "TMPDIR="+d.dir)
+	return cmd
+}
+
+// CheckRunning returns an error if a node, Redis or the backup service has exited.
+func (d *Deployment) CheckRunning() error {
+	errs := []error{d.redis.proc.checkRunning("Redis")}
+	if d.backup != nil {
+		errs = append(errs, d.backup.checkRunning("the backup service"))
+	}
+	for _, n := range d.nodes {
+		errs = append(errs, n.proc.checkRunning(n.name))
+	}
+	return errors.Join(errs...)
+}
+
+// Revive restarts a killed node, and waits until it has caught up with the others.
+func (d *Deployment) Revive(ctx context.Context, node int, timeout time.Duration) error {
+	if err := d.RestartNode(ctx, node); err != nil {
+		return err
+	}
+	n := d.nodes[node]
+	d.mu.Lock()
+	d.components[node].PID = n.proc.pid()
+	d.mu.Unlock()
+	return Poll(ctx, 200*time.Millisecond, timeout, func(ctx context.Context) error {
+		if err := n.proc.checkRunning(n.name); err != nil {
+			return backoff.Permanent(err)
+		}
+		_, err := n.get(ctx, "/readyz?caught_up")
+		return err
+	})
+}
+
+// Stop ends all processes. It saves the ends of the logs of Redis and Kafka.
+func (d *Deployment) Stop() error {
+	if d.Cluster == nil {
+		return d.kafka.Close()
+	}
+	if d.backup != nil {
+		d.backup.kill()
+	}
+	_, redisErr := fmt.Fprintln(d.opts.log("redis"), d.redis.proc.out)
+	_, kafkaErr := fmt.Fprintln(d.opts.log("kafka"), d.kafka.LogTail())
+	return errors.Join(redisErr, kafkaErr, d.Cluster.Stop(), d.kafka.Close())
+}
