@@ -1,6 +1,7 @@
 """Runs whole programs: the documentation's examples, and those that fork or exit."""
 
 import graphlib
+import importlib.util
 import re
 import subprocess
 import sys
@@ -123,5 +124,8 @@ def test_modules_have_no_import_cycle() -> None:
     imports = {}
     for path in (ROOT / "src/liana").glob("*.py"):
         module = f"liana.{path.stem}".removesuffix(".__init__")
-        imports[module] = re.findall(r"^\s*(?:from|import) (liana[\w.]*)", path.read_text(), re.MULTILINE)
+        # Indented imports count too, such as those under TYPE_CHECKING.
+        names = re.findall(r"^\s*(?:from|import) ([\w.]+)", path.read_text(), re.MULTILINE)
+        imports[module] = [importlib.util.resolve_name(name, "liana") for name in names]
+    assert "liana._client" in imports["liana"]
     graphlib.TopologicalSorter(imports).prepare()
