@@ -1,0 +1,205 @@
+package commands
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+)
+
+// sharedMeanings defines the flags whose help differs between commands. Any other flag must have the same help
+// everywhere. If a new use of a flag does not fit its definition, choose another name.
+var sharedMeanings = map[string]string{
+	"all":             "act on every item instead of the default selection",
+	"columns":         "the roles of the source's columns",
+	"dry-run":         "show what would happen, and change nothing",
+	"duplicates":      "which of several rows for one edge or counter wins",
+	"edge-type":       "the name of an edge type",
+	"expire-at":       "the time at which the written item expires",
+	"full":            "read all data instead of a part",
+	"in":              "incoming instead of outgoing edges",
+	"label":           "a label of an edge",
+	"limit":           "the maximum number of items in a result",
+	"max-edges":       "the maximum number of edges that a query reads",
+	"metric":          "the name of a metric",
+	"neighbor-type":   "the vertex type at the other end of an edge",
+	"no-time":         "the time of a row that has none",
+	"oldest":          "read edges oldest first",
+	"once":            "do one round and exit",
+	"policy":          "whether to stop at an invalid row or skip it",
+	"progress-file":   "the file from which the next run resumes",
+	"quota":           "a limit on writes per period",
+	"rejects":         "the file that receives invalid rows",
+	"repair":          "fix what the command finds",
+	"since":           "the inclusive lower bound of edge times",
+	"start":           "where a stream of changes begins",
+	"through":         "the inclusive upper bound of the time of a mistake",
+	"time-zone":       "the zone of dates that have none",
+	"to":              "destination vertex types",
+	"token":           "a consistency token",
+	"until":           "the exclusive upper bound of edge times",
+	"until-caught-up": "exit after the changes that already exist",
+	"vertex":          "only the data of this vertex",
+	"vertex-type":     "the name of a vertex type",
+	"where":           "a condition that selects the source's rows",
+}
+
+// avoidedWords maps synonyms and ambiguous words to what the CLI uses instead.
+var avoidedWords = map[string]string{
+	"--before":      "--until",
+	"--dst-type":    "--to",
+	"--every":       "--NOUN-interval",
+	"--force":       "--yes, or a flag that names the skipped check",
+	"--format":      "--output-format or --file-format",
+	"--interval":    "--NOUN-interval",
+	"--output":      "--output-format or --file",
+	"--rate":        "--UNIT-per-second",
+	"--resume":      "--no-resume",
+	"--resume-file": "--progress-file",
+	"--scratch":     "--temp-dir",
+	"--top":         "--limit",
+	"--type":        "--edge-type or --vertex-type",
+	"show":          "get or status",
+}
+
+func allCommands() []*cobra.Command {
+	return leafCommands(newRootCommand(new(cli.Env), Config{}, nil))
+}
+
+// valueKind returns the type of a flag as users see it. It ignores whether the flag can be repeated.
+func valueKind(f *pflag.Flag) string {
+	switch kind := f.Value.Type(); kind {
+	case "int", "int32", "int64", "uint", "uint32", "uint64":
+		return "integer"
+	case "stringSlice", "stringArray", "func":
+		return "string"
+	default:
+		return kind
+	}
+}
+
+func TestFlagsHaveOneMeaning(t *testing.T) {
+	first := map[string]*pflag.Flag{}
+	helpDiffers := map[string]bool{}
+	for _, cmd := range allCommands() {
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			if cmd.Root().PersistentFlags().Lookup(f.Name) != nil {
+				t.Errorf("%s: --%s shadows a global flag", cmd.CommandPath(), f.Name)
+			}
+			other, seen := first[f.Name]
+			if !seen {
+				first[f.Name] = f
+				return
+			}
+			if got, want := valueKind(f), valueKind(other); got != want {
+				t.Errorf("%s: --%s has the type %s, but %s elsewhere", cmd.CommandPath(), f.Name, got, want)
+			}
+			if f.Usage != other.Usage {
+				helpDiffers[f.Name] = true
+			}
+		})
+	}
+	for name := range helpDiffers {
+		if sharedMeanings[name] == "" {
+			t.Errorf("the help of --%s differs between commands; rename one, or define it in sharedMeanings", name)
+		}
+	}
+	for name := range sharedMeanings {
+		if !helpDiffers[name] {
+			t.Errorf("remove --%s from sharedMeanings", name)
+		}
+	}
+}
+
+func TestNoSynonyms(t *testing.T) {
+	for _, cmd := range allCommands() {
+		if len(cmd.Aliases) > 0 {
+			t.Errorf("%s has the aliases %q", cmd.CommandPath(), cmd.Aliases)
+		}
+		words := strings.Fields(cmd.CommandPath())
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) { words = append(words, "--"+f.Name) })
+		for _, word := range words {
+			if better := avoidedWords[word]; better != "" {
+				t.Errorf("%s: use %s instead of %s", cmd.CommandPath(), better, word)
+			}
+		}
+	}
+}
+
+func TestHelpNamesOnlyExistingFlags(t *testing.T) {
+	commands := allCommands()
+	flagName := regexp.MustCompile(`--([a-z][a-z0-9-]*)`)
+	for _, cmd := range commands {
+		for _, match := range flagName.FindAllStringSubmatch(cmd.Example, -1) {
+			if cmd.Flag(match[1]) == nil {
+				t.Errorf("%s: an example uses the unknown flag %s", cmd.CommandPath(), match[0])
+			}
+		}
+		// A description may refer to other commands.
+		for _, match := range flagName.FindAllStringSubmatch(cmd.Long+cmd.LocalFlags().FlagUsages(), -1) {
+			hasFlag := func(other *cobra.Command) bool { return other.Flag(match[1]) != nil }
+			if match[1] != "help" && !slices.ContainsFunc(commands, hasFlag) {
+				t.Errorf("%s: the help names the unknown flag %s", cmd.CommandPath(), match[0])
+			}
+		}
+	}
+}
+
+// confirmedCommands can destroy more than one edge or counter, so they ask on a terminal.
+var confirmedCommands = []string{
+	"backup prune", "cluster reset-clock", "cutover revert", "edge clear", "restore", "schema put", "vertex delete",
+	"import abort", "import counters", "import edges", "import mysql", "import postgres", "import redis",
+	"undo clear", "undo deletes", "undo drop", "undo vertex", "verify mysql", "verify postgres", "verify redis",
+}
+
+// unconfirmedCommands lists all other commands by the reason that they do not ask.
+var unconfirmedCommands = map[string][]string{
+	"only reads the cluster": {
+		"auth list", "backup list", "backup verify", "cache hot", "cache stats", "cluster add-node",
+		"cluster status", "counter get", "cutover status", "debug bundle", "difference", "edge count", "edge get",
+		"edge has", "edge list", "export counters", "export edges", "import status", "intersect", "ranking get",
+		"ranking list", "schema get", "sink status", "status", "top", "traverse", "union", "version",
+		"vertex get", "vertex jobs", "vertex status", "watch",
+	},
+	"changes one edge or counter": {
+		"counter delete", "counter incr", "counter set", "edge add", "edge delete", "edge toggle", "edge update",
+	},
+	"keeps all edges and counters": {
+		"auth create-key", "auth revoke", "backup create", "backup retire", "cache invalidate", "cache warm",
+		"cluster activate", "cluster drain", "cluster rebalance", "cluster remove-node", "cluster replication",
+		"cluster split", "cutover mysql", "cutover postgres", "cutover redis", "demo", "sink resume",
+		"vertex hide", "vertex unhide",
+	},
+	"makes only the repairs that the cluster also makes by itself": {"check"},
+	"is a service that runs unattended":                            {"backup run", "import debezium"},
+}
+
+func TestEveryCommandIsClassified(t *testing.T) {
+	asks := map[string]bool{}
+	for _, name := range confirmedCommands {
+		asks[name] = true
+	}
+	for _, names := range unconfirmedCommands {
+		for _, name := range names {
+			asks[name] = false
+		}
+	}
+	for _, cmd := range allCommands() {
+		name := strings.TrimPrefix(cmd.CommandPath(), "liana ")
+		want, classified := asks[name]
+		if !classified {
+			t.Errorf("add %q to confirmedCommands or unconfirmedCommands", name)
+		} else if got := cmd.Flag("yes") != nil; got != want {
+			t.Errorf("%s: has --yes is %t, want %t", name, got, want)
+		}
+		delete(asks, name)
+	}
+	for name := range asks {
+		t.Errorf("%q is not a command", name)
+	}
+}
