@@ -317,7 +317,9 @@ func checkImport(t *testing.T, name, imp string, inTest bool) {
 		if within(target, "cmd") && command(target) != command(name) {
 			t.Errorf("%s imports %s, part of another command", name, target)
 		}
-		if !inTest && isTestSupport(target) && !isTestSupport(name) {
+		// The benchmark starts its servers with the same fixtures as the tests.
+		mayUseFixtures := inTest || isTestSupport(name) || within(name, "cmd/lianabench")
+		if isTestSupport(target) && !mayUseFixtures {
 			t.Errorf("%s imports %s, which is only for tests", name, target)
 		}
 		return
