@@ -71,9 +71,12 @@ func (s Span) Empty() bool {
 
 // Overlaps reports whether the two spans intersect.
 func (s Span) Overlaps(other Span) bool {
-	return !s.Empty() && !other.Empty() &&
-		(s.Upper == nil || bytes.Compare(other.Lower, s.Upper) < 0) && (other.Upper == nil ||
-		bytes.Compare(s.Lower, other.Upper) < 0)
+	if s.Empty() || other.Empty() {
+		return false
+	}
+	endsBefore := s.Upper != nil && bytes.Compare(s.Upper, other.Lower) <= 0
+	startsAfter := other.Upper != nil && bytes.Compare(s.Lower, other.Upper) >= 0
+	return !endsBefore && !startsAfter
 }
 
 // PrefixSpan returns the span of all keys that begin with prefix.

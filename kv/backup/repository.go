@@ -124,8 +124,10 @@ func (r *Repository) Read(ctx context.Context, b *Block) ([]byte, error) {
 	var content []byte
 	if int64(len(file)) != b.StoredBytes {
 		err = kv.Corruptionf("file size is %d bytes, expected %d", len(file), b.StoredBytes)
-	} else if content, err = r.codec.decode(file); err == nil && (len(content) != b.Bytes ||
-		DigestOf(content) != b.Digest) {
+	} else {
+		content, err = r.codec.decode(file)
+	}
+	if err == nil && (len(content) != b.Bytes || DigestOf(content) != b.Digest) {
 		err = kv.Corruptionf("content does not match its SHA-256 digest")
 	}
 	if err != nil {

@@ -108,7 +108,10 @@ func (l *layout) fixWorstFirst(need func(*nodeLoad) int, move func(i int) bool) 
 		worst := -1
 		for i := range l.nodes {
 			c := &l.nodes[i]
-			if c.available && !failed[i] && need(c) > 0 && (worst < 0 || need(c) > need(&l.nodes[worst])) {
+			if !c.available || failed[i] || need(c) <= 0 {
+				continue
+			}
+			if worst < 0 || need(c) > need(&l.nodes[worst]) {
 				worst = i
 			}
 		}
@@ -130,7 +133,10 @@ func (l *layout) tryNodes(rank func(*nodeLoad) int, fits func(*nodeLoad) bool, t
 	first := -1
 	for i := range l.nodes {
 		c := &l.nodes[i]
-		if c.available && fits(c) && (first < 0 || rank(c) < rank(&l.nodes[first])) {
+		if !c.available || !fits(c) {
+			continue
+		}
+		if first < 0 || rank(c) < rank(&l.nodes[first]) {
 			first = i
 		}
 	}

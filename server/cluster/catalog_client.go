@@ -196,8 +196,10 @@ func (c *catalogClient) propose(ctx context.Context, cmd []byte) (catalog.Result
 
 // isSafeToRetry reports whether err guarantees that the command was not proposed.
 func isSafeToRetry(err error) bool {
-	return !errors.Is(err, kv.ErrOutcomeUnknown) && (errors.Is(err, kv.ErrNotLeader) ||
-		errors.Is(err, graph.ErrUnreachable))
+	if errors.Is(err, kv.ErrOutcomeUnknown) {
+		return false
+	}
+	return errors.Is(err, kv.ErrNotLeader) || errors.Is(err, graph.ErrUnreachable)
 }
 
 func (c *catalogClient) proposeAt(ctx context.Context, node string, cmd []byte) (catalog.Result, error) {

@@ -92,12 +92,17 @@ func mergePages(q *graph.ListQuery, results []cache.Page) (page graph.ListPage, 
 	skip := int(min(q.Skip, uint64(total)))
 	size := min(q.PageSize, total-skip)
 	page.Edges, page.NeighborTypes = make([]edgelist.Edge, 0, size), make([]graph.VertexType, 0, size)
+	isNewer := func(i, j int) bool {
+		byEdge := results[i].Edges[0].Compare(results[j].Edges[0])
+		return cmp.Or(byEdge, cmp.Compare(q.NeighborTypes[i], q.NeighborTypes[j])) > 0
+	}
 	for n := range skip + size {
 		newest := -1
 		for i := range results {
-			if edges := results[i].Edges; len(edges) > 0 && (newest < 0 ||
-				cmp.Or(edges[0].Compare(results[newest].Edges[0]),
-					cmp.Compare(q.NeighborTypes[i], q.NeighborTypes[newest])) > 0) {
+			if len(results[i].Edges) == 0 {
+				continue
+			}
+			if newest < 0 || isNewer(i, newest) {
 				newest = i
 			}
 		}

@@ -115,7 +115,9 @@ func (c *pass) replicasToRebuild() (out []replicaLocation) {
 		if bad > 0 && !slices.Contains(voters, p.node) {
 			continue
 		}
-		if 2*bad < len(voters) && (len(out) == 0 || out[0].node == p.node) && !slices.Contains(out, p) {
+		inMinority := 2*bad < len(voters)
+		sameNode := len(out) == 0 || out[0].node == p.node
+		if inMinority && sameNode && !slices.Contains(out, p) {
 			out = append(out, p)
 		}
 	}
