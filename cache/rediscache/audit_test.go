@@ -10,13 +10,14 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // The protocol cannot detect a manual SET in Redis. The auditor reports it, and invalidating the
 // slot repairs it.
 func TestAuditorDetectsManualEdit(t *testing.T) {
-	s := startServer(t)
-	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
+	s := redistest.Start(t)
+	w := newRedisEnv(t, testTierConfig(), clientOf(t, s), clientOf(t, s, withFeederOptions))
 	l := cachetest.Like(1)
 	w.m.Apply(cachetest.Add(l, 1, 1), cachetest.Add(l, 2, 2))
 	must(t, w.feeder.Sync(t.Context()))
@@ -57,7 +58,7 @@ func TestAuditorDetectsManualEdit(t *testing.T) {
 	fields[cache.CountField(l)] = 77
 	e.Row = cache.NewRow(fields...)
 	key := layout.EntryKey(w.feeder.shards[1].slots[1].header.Nonce, &k)
-	must(t, s.client().Set(ctx, key, layout.EncodeEntry(&e), time.Hour).Err())
+	must(t, clientOf(t, s).Set(ctx, key, layout.EncodeEntry(&e), time.Hour).Err())
 	if read() != 77 {
 		t.Fatal("read did not return the edited row")
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // The benchmark's users like notes with dense IDs. As in LinkBench, most lists are short and a few
@@ -150,8 +151,8 @@ func userRange(first, n int) func(*rand.Rand) int {
 // BenchmarkReads compares the throughput of Redis hits and memory hits with that of a plain Redis
 // client.
 func BenchmarkReads(b *testing.B) {
-	s := startServer(b)
-	w := newBenchEnv(b, s.client)
+	s := redistest.Start(b)
+	w := newBenchEnv(b, dialerOf(b, s))
 	b.Run("CountEdgesBatch", func(b *testing.B) {
 		w.compare(b, func(r *rand.Rand) []cachetest.Query {
 			qs := make([]cachetest.Query, benchBatch)

@@ -5,12 +5,13 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/cache/cachetest"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // BenchmarkCallCost measures the time and allocations of one batch of queries.
 func BenchmarkCallCost(b *testing.B) {
-	s := startServer(b)
-	w := newBenchEnv(b, s.client)
+	s := redistest.Start(b)
+	w := newBenchEnv(b, dialerOf(b, s))
 	for _, from := range []struct {
 		name string
 		r    *cachetest.Reader

@@ -19,6 +19,7 @@ import (
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // These tests check common cache failure modes against a real Redis.
@@ -40,10 +41,10 @@ func (h *hookedSource) Load(ctx context.Context, reqs []cache.Request, got []cac
 
 // A reader must not store an entry if a later write has already been pushed to Redis.
 func TestLateFillIsRejected(t *testing.T) {
-	s := startServer(t)
-	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
+	s := redistest.Start(t)
+	w := newRedisEnv(t, testTierConfig(), clientOf(t, s), clientOf(t, s, withFeederOptions))
 	held := &hookedSource{Source: w.m}
-	tier := NewTier(testTierConfig(), s.client(), held)
+	tier := NewTier(testTierConfig(), clientOf(t, s), held)
 	slow := cachetest.NewReader(w.m, tier, w.poller)
 	must(t, w.feeder.Sync(t.Context()))
 	for i, c := range []cachetest.Query{
@@ -77,8 +78,8 @@ func TestManyReadersFewWriters(t *testing.T) {
 	var running, clients sync.WaitGroup
 	defer running.Wait()
 	defer stop()
-	s := startServer(t)
-	o := startOracle(t, ctx, &running, s.client)
+	s := redistest.Start(t)
+	o := startOracle(t, ctx, &running, dialerOf(t, s))
 	o.fewKeys = true
 	working, end := context.WithCancel(ctx)
 	defer clients.Wait()
@@ -87,20 +88,20 @@ func TestManyReadersFewWriters(t *testing.T) {
 		clients.Go(func() { o.client(working, i) })
 	}
 	time.Sleep(duration)
-	o.waitUntilCached(ctx, s.client())
+	o.waitUntilCached(ctx, clientOf(t, s))
 	end()
 	clients.Wait()
 	if !t.Failed() {
-		o.verifyWhenIdle(ctx, s.client())
+		o.verifyWhenIdle(ctx, clientOf(t, s))
 		o.totals()
 	}
 }
 
 // A window holds exactly the newest edges as its list grows past the window size.
 func TestWindowKeepsNewestEdges(t *testing.T) {
-	s := startServer(t)
-	c := s.client()
-	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
+	s := redistest.Start(t)
+	c := clientOf(t, s)
+	w := newRedisEnv(t, testTierConfig(), clientOf(t, s), clientOf(t, s, withFeederOptions))
 	l := cachetest.Like(1)
 	page := func(limit int) cachetest.Query {
 		return cachetest.Query{Kind: cachetest.ListPage, List: l, Page: cache.PageQuery{Limit: limit}.AllTime()}
@@ -143,8 +144,8 @@ func TestWindowKeepsNewestEdges(t *testing.T) {
 // IDs near 2^63 and 2^64 and timestamps a microsecond apart keep their values and order, including
 // when pagination crosses from Redis to storage.
 func TestLargeIDsAndCloseTimes(t *testing.T) {
-	s := startServer(t)
-	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
+	s := redistest.Start(t)
+	w := newRedisEnv(t, testTierConfig(), clientOf(t, s), clientOf(t, s, withFeederOptions))
 	l := cachetest.Like(1)
 	add := func(from, to uint64) {
 		for i := from; i < to; i++ {
@@ -189,15 +190,15 @@ func TestLargeIDsAndCloseTimes(t *testing.T) {
 // keys intact, and runs only short scripts.
 func TestSharedServer(t *testing.T) {
 	foreign := testscale.RaiseForLong(100_000, 1_000_000)
-	s := startServer(t, "--rename-command", "KEYS", "", "--rename-command", "FLUSHALL", "", "--rename-command",
+	s := redistest.Start(t, "--rename-command", "KEYS", "", "--rename-command", "FLUSHALL", "", "--rename-command",
 		"FLUSHDB", "", "--slowlog-log-slower-than", "10000", "--slowlog-max-len", "1000")
-	c := s.client(func(o *redis.UniversalOptions) { o.ReadTimeout = time.Minute })
+	c := clientOf(t, s, func(o *redis.UniversalOptions) { o.ReadTimeout = time.Minute })
 	ctx := t.Context()
 	must(t,
 		c.Eval(ctx, "for i = 1, ARGV[1] do redis.call('SET', 'l2{foreign}' .. i, i) end return 1", nil, foreign).Err())
 	must(t, c.ConfigResetStat(ctx).Err())
 	must(t, c.SlowLogReset(ctx).Err())
-	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
+	w := newRedisEnv(t, testTierConfig(), clientOf(t, s), clientOf(t, s, withFeederOptions))
 	must(t, w.feeder.Sync(ctx))
 	for i := range uint64(1200) { // Long lists are the most expensive for the script to update.
 		w.m.Apply(cachetest.Add(cachetest.Like(1), i, int64(i)))
@@ -281,12 +282,12 @@ func hashSlot(tag string) int {
 }
 
 func TestDeadlinesAreMetWhileRedisHangs(t *testing.T) {
-	s := startServer(t)
-	w := newRedisEnv(t, TierConfig{Timeout: time.Minute}, s.client(), s.client(withFeederOptions))
+	s := redistest.Start(t)
+	w := newRedisEnv(t, TierConfig{Timeout: time.Minute}, clientOf(t, s), clientOf(t, s, withFeederOptions))
 	must(t, w.feeder.Sync(t.Context()))
 	w.checkRead(count(1))
-	s.pause()
-	defer s.resume()
+	s.Pause(t)
+	defer s.Resume(t)
 	var late int
 	for i := range uint64(12) { // A read waits for Redis for at most half of its timeout.
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -308,9 +309,9 @@ func TestDeadlinesAreMetWhileRedisHangs(t *testing.T) {
 
 // IDs must not be used directly as bitmap offsets, or large IDs would exhaust memory.
 func TestHugeIDsUseLittleMemory(t *testing.T) {
-	s := startServer(t)
-	c := s.client()
-	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
+	s := redistest.Start(t)
+	c := clientOf(t, s)
+	w := newRedisEnv(t, testTierConfig(), clientOf(t, s), clientOf(t, s, withFeederOptions))
 	neighbors := []uint64{0, math.MaxUint32, math.MaxUint32 + 1, 1_000_000_000_000_000_000, math.MaxUint64 - 1}
 	memory := func() (n int) {
 		for line := range strings.Lines(c.Info(t.Context(), "memory").Val()) {

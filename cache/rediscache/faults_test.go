@@ -17,6 +17,7 @@ import (
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // envBound is the cache's staleness bound. It outlasts any test, even on a slow machine.
@@ -69,9 +70,9 @@ func withFeederOptions(o *redis.UniversalOptions) { *o = FeederOptions(*o) }
 
 // Only a few reads wait for a hanging Redis, and it is used again once it recovers.
 func TestUnresponsiveRedis(t *testing.T) {
-	s := startServer(t)
+	s := redistest.Start(t)
 	const timeout = 150 * time.Millisecond
-	w := newRedisEnv(t, TierConfig{Timeout: timeout}, s.client(), s.client(withFeederOptions))
+	w := newRedisEnv(t, TierConfig{Timeout: timeout}, clientOf(t, s), clientOf(t, s, withFeederOptions))
 	must(t, w.feeder.Sync(t.Context()))
 	poll.UntilSuccess(t, "a read hits Redis", func() error {
 		w.checkRead(count(1))
@@ -80,7 +81,7 @@ func TestUnresponsiveRedis(t *testing.T) {
 		}
 		return nil
 	})
-	s.pause()
+	s.Pause(t)
 	waited := 0
 	for i := range uint64(200) {
 		if w.checkRead(count(i%4)) >= timeout {
@@ -94,7 +95,7 @@ func TestUnresponsiveRedis(t *testing.T) {
 		t.Error("circuit breaker is not open")
 	}
 	w.m.Apply(cachetest.Add(cachetest.Like(1), 5, 5))
-	s.resume()
+	s.Resume(t)
 	poll.UntilSuccess(t, "Redis is used again", func() error {
 		before := w.tier.Stats().Hits.Load()
 		_ = w.feeder.Sync(t.Context())
@@ -108,11 +109,11 @@ func TestUnresponsiveRedis(t *testing.T) {
 
 // A full Redis with the noeviction policy rejects writes. That must not open the circuit breaker.
 func TestFullRedisStillServesReads(t *testing.T) {
-	s := startServer(t)
-	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
+	s := redistest.Start(t)
+	w := newRedisEnv(t, testTierConfig(), clientOf(t, s), clientOf(t, s, withFeederOptions))
 	must(t, w.feeder.Sync(t.Context()))
 	w.checkRead(count(1))
-	must(t, s.client().ConfigSet(t.Context(), "maxmemory", "1").Err())
+	must(t, clientOf(t, s).ConfigSet(t.Context(), "maxmemory", "1").Err())
 	for range breakerFailures {
 		r := w.tier.do(t.Context(), []call{{scriptInit, []string{"l2{000}x"}, []string{"1"}}})
 		if !isReadOnly(r[0].err) {
@@ -128,9 +129,9 @@ func TestFullRedisStillServesReads(t *testing.T) {
 
 // The server's authentication error must reach the operator.
 func TestAuthErrorIsReported(t *testing.T) {
-	standalone, clustered := startServer(t), startCluster(t)
+	standalone, clustered := redistest.Start(t), startCluster(t)
 	for name, o := range map[string]redis.UniversalOptions{
-		"one server": {Addrs: []string{standalone.addr()}}, "a cluster": clustered.options(),
+		"one server": {Addrs: []string{standalone.Addr}}, "a cluster": clustered.options(),
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, addr := range o.Addrs {
@@ -162,8 +163,8 @@ func TestAuthErrorIsReported(t *testing.T) {
 
 // The feeder initializes the slots again after Redis restarts without data.
 func TestRedisRestartsEmpty(t *testing.T) {
-	s := startServer(t)
-	w := newRedisEnv(t, testTierConfig(), s.client(), s.client(withFeederOptions))
+	s := redistest.Start(t)
+	w := newRedisEnv(t, testTierConfig(), clientOf(t, s), clientOf(t, s, withFeederOptions))
 	must(t, w.feeder.Sync(t.Context()))
 	id := uint64(1)
 	for round := range uint64(3) {
@@ -182,13 +183,13 @@ func TestRedisRestartsEmpty(t *testing.T) {
 			}
 			return nil
 		})
-		s.kill()
+		s.Kill()
 		w.checkRead(count(1))
 		w.m.Apply(cachetest.Add(cachetest.Like(2), round+1, 5))
 		if err := w.feeder.Sync(t.Context()); err == nil {
 			t.Error("Sync succeeded while Redis was down")
 		}
-		s.start()
+		s.Start(t)
 		poll.UntilSuccess(t, "the feeder recovers", func() error { return w.feeder.Sync(t.Context()) })
 		must(t, w.feeder.Sync(t.Context()))
 		w.tier.breakers = newReaderBreakers()
@@ -197,14 +198,14 @@ func TestRedisRestartsEmpty(t *testing.T) {
 
 // Concurrent misses cause at most one load per gateway.
 func TestOneLoadPerGateway(t *testing.T) {
-	s := startServer(t)
+	s := redistest.Start(t)
 	cfg := testTierConfig()
-	w := newRedisEnv(t, cfg, s.client(), s.client(withFeederOptions))
+	w := newRedisEnv(t, cfg, clientOf(t, s), clientOf(t, s, withFeederOptions))
 	must(t, w.feeder.Sync(t.Context()))
 	loads, _ := w.m.Calls()
 	var all sync.WaitGroup
 	for range 4 {
-		reader := cachetest.NewReader(w.m, cache.NewSingleFlight(NewTier(cfg, s.client(), w.m)), w.poller)
+		reader := cachetest.NewReader(w.m, cache.NewSingleFlight(NewTier(cfg, clientOf(t, s), w.m)), w.poller)
 		for range 16 {
 			all.Go(func() {
 				q := count(3)
@@ -225,7 +226,7 @@ func TestOneLoadPerGateway(t *testing.T) {
 // A dial that outlasts the read timeout, as with TLS to a distant server, completes in the
 // background and serves the next read. This must work at startup and for circuit breaker probes.
 func TestSlowDialCompletesInBackground(t *testing.T) {
-	s := startServer(t)
+	s := redistest.Start(t)
 	cfg := TierConfig{Timeout: 100 * time.Millisecond}
 	far := func(o *redis.UniversalOptions) {
 		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -233,9 +234,9 @@ func TestSlowDialCompletesInBackground(t *testing.T) {
 			return new(net.Dialer).DialContext(ctx, network, addr)
 		}
 	}
-	w := newRedisEnv(t, cfg, s.client(far), s.client(withFeederOptions))
+	w := newRedisEnv(t, cfg, clientOf(t, s, far), clientOf(t, s, withFeederOptions))
 	// InvalidateSlot has a longer timeout than reads.
-	must(t, NewTier(cfg, s.client(far), w.m).InvalidateSlot(t.Context(), 1, 1))
+	must(t, NewTier(cfg, clientOf(t, s, far), w.m).InvalidateSlot(t.Context(), 1, 1))
 	for range 2 {
 		poll.UntilSuccess(t, "a read hits Redis", func() error {
 			if err := w.feeder.Sync(t.Context()); err != nil { // Sync creates the slot headers in Redis.
@@ -248,7 +249,7 @@ func TestSlowDialCompletesInBackground(t *testing.T) {
 			}
 			return nil
 		})
-		s.kill()
+		s.Kill()
 		poll.UntilSuccess(t, "the breaker opens", func() error {
 			w.checkRead(count(1))
 			if w.tier.OpenBreakers() == 0 {
@@ -256,7 +257,7 @@ func TestSlowDialCompletesInBackground(t *testing.T) {
 			}
 			return nil
 		})
-		s.start()
+		s.Start(t)
 	}
 }
 

@@ -24,6 +24,7 @@ import (
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 type like struct {
@@ -298,18 +299,18 @@ func BenchmarkHitRate(b *testing.B) {
 }
 
 func hitRate(b *testing.B, w *feedWorkload) {
-	s := startServer(b,
+	s := redistest.Start(b,
 		append([]string{"--maxmemory-policy", "volatile-lfu"}, strings.Fields(os.Getenv("LIANA_REDIS_ARGS"))...)...)
-	admin := s.client()
+	admin := clientOf(b, s)
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer stop()
 	q := &queryHitCounter{loaded: map[cache.Key]bool{}, missed: map[cache.Key]bool{}}
-	tier := NewTier(TierConfig{Timeout: time.Second}, s.client(),
+	tier := NewTier(TierConfig{Timeout: time.Second}, clientOf(b, s),
 		loadRecorder{cache.NewSingleFlight(w.m), q.loaded})
 	hot := cache.NewMemoryTier(tier, cache.NewTopK(1024, 64), 2, 1<<20, 0)
-	feeder := NewFeeder(FeederConfig{}, s.client(withFeederOptions), w.m)
+	feeder := NewFeeder(FeederConfig{}, clientOf(b, s, withFeederOptions), w.m)
 	must(b, feeder.Sync(ctx))
 	before := usedMemory(b, admin)
 	n, err := cache.Warm(ctx, w.m, tier, w.keys())

@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 func goldenEntries() []struct {
@@ -152,7 +153,7 @@ func FuzzDecodeHeader(f *testing.F) {
 
 // TestWindowMemoryUsage measures Redis memory per cached edge, including the key.
 func TestWindowMemoryUsage(t *testing.T) {
-	c := startServer(t).client()
+	c := clientOf(t, redistest.Start(t))
 	conn, ctx := newRedisConn(c), context.Background()
 	p := layout.SlotHeader{Nonce: 1<<47 + 1, Applied: 10}
 	must(t, c.Set(ctx, layout.HeaderKey(1<<63, 5), p.Encode(), 0).Err())

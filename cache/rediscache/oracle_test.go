@@ -18,6 +18,7 @@ import (
 	"github.com/lianadb/liana/cache/rediscache/rediscachetest"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // oracle runs two gateways and a feeder against a real Redis, with clients that verify every
@@ -120,7 +121,7 @@ func (o *oracle) client(ctx context.Context, seed uint64) {
 
 // injectFaults flushes, pauses, restarts and evicts keys from Redis. It injects each kind of fault
 // at least once and continues until done returns true.
-func (s *server) injectFaults(ctx context.Context, c redis.UniversalClient, done func() bool) {
+func injectFaults(ctx context.Context, t *testing.T, s *redistest.Server, c redis.UniversalClient, done func() bool) {
 	r := rand.New(rand.NewPCG(3, 3))
 	for i := 0; i < 7 || !done(); i++ {
 		time.Sleep(time.Duration(20+r.IntN(150)) * time.Millisecond)
@@ -130,17 +131,17 @@ func (s *server) injectFaults(ctx context.Context, c redis.UniversalClient, done
 		case 1:
 			c.ScriptFlush(ctx)
 		case 2:
-			s.pause()
+			s.Pause(t)
 			time.Sleep(200 * time.Millisecond)
-			s.resume()
+			s.Resume(t)
 		case 3:
 			c.ConfigSet(ctx, "maxmemory-policy", "allkeys-random")
 			c.ConfigSet(ctx, "maxmemory", "1500kb")
 			time.Sleep(200 * time.Millisecond)
 			c.ConfigSet(ctx, "maxmemory", "0")
 		case 6:
-			s.kill()
-			s.start()
+			s.Kill()
+			s.Start(t)
 		default:
 			for range 20 {
 				c.Del(ctx, c.RandomKey(ctx).Val())
@@ -157,8 +158,8 @@ func TestOracleOnRedisUnderFaults(t *testing.T) {
 	var running, clients sync.WaitGroup
 	defer running.Wait()
 	defer stop()
-	s := startServer(t)
-	dial := s.client
+	s := redistest.Start(t)
+	dial := dialerOf(t, s)
 	o := startOracle(t, ctx, &running, dial)
 	admin := dial()
 	working, end := context.WithCancel(ctx)
@@ -168,7 +169,7 @@ func TestOracleOnRedisUnderFaults(t *testing.T) {
 		clients.Go(func() { o.client(working, i) })
 	}
 	start := time.Now()
-	s.injectFaults(ctx, admin, func() bool {
+	injectFaults(ctx, t, s, admin, func() bool {
 		noticed := o.tiers[0].Stats().Unavailable.Load() > 0
 		if noticed {
 			return time.Since(start) > duration

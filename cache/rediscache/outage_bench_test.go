@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // slowStorage adds latency to a Model.
@@ -35,7 +36,7 @@ func (f slowStorage) Read(
 // cache. Storage takes 300 µs. The measurements include the time to detect each outage.
 func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
 	b.Cleanup(func() { time.Sleep(1100 * time.Millisecond) }) // Wait for the pools' redial loops to exit.
-	s := startServer(b)
+	s := redistest.Start(b)
 	m := cachetest.NewModel(16)
 	for id := range uint64(5000) {
 		for neighbor := range id % 16 {
@@ -44,9 +45,9 @@ func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
 	}
 	storage := slowStorage{m, 300 * time.Microsecond}
 	poller := cache.NewPoller(time.Hour)
-	feeder := NewFeeder(FeederConfig{}, s.client(withFeederOptions), m)
+	feeder := NewFeeder(FeederConfig{}, clientOf(b, s, withFeederOptions), m)
 	gateway := func() func(cachetest.Query) {
-		hot := cache.NewMemoryTier(NewTier(TierConfig{}, s.client(), cache.NewSingleFlight(storage)),
+		hot := cache.NewMemoryTier(NewTier(TierConfig{}, clientOf(b, s), cache.NewSingleFlight(storage)),
 			cache.NewTopK(4096, 64), 2, 1<<24, 0)
 		r := cachetest.NewReader(storage, hot, poller)
 		return func(q cachetest.Query) {
@@ -72,14 +73,14 @@ func BenchmarkReadsWhileRedisIsDown(b *testing.B) {
 		none = append(none, measureLatencies(m, plain)...)
 		read := gateway()
 		measureLatencies(m, read)
-		s.pause()
+		s.Pause(b)
 		hangs = append(hangs, measureLatencies(m, read)...)
-		s.resume()
+		s.Resume(b)
 		read = gateway()
 		measureLatencies(m, read)
-		s.kill()
+		s.Kill()
 		killed = append(killed, measureLatencies(m, read)...)
-		s.start()
+		s.Start(b)
 		poll.UntilSuccess(b, "the feeder recovers", func() error { return feeder.Sync(b.Context()) })
 	}
 	b.ReportMetric(0, "ns/op")

@@ -22,7 +22,7 @@ type migration struct {
 	hash     int64
 	from, to *redis.Client
 	ids      [2]string
-	port     int
+	port     string
 }
 
 func startMigration(t *testing.T, c *cluster, key string) *migration {
@@ -30,7 +30,7 @@ func startMigration(t *testing.T, c *cluster, key string) *migration {
 	ctx, m := context.Background(), &migration{t: t}
 	var err error
 	for _, s := range c.servers {
-		one := redis.NewClient(&redis.Options{Addr: s.addr()})
+		one := redis.NewClient(&redis.Options{Addr: s.Addr})
 		t.Cleanup(func() { one.Close() })
 		m.hash, err = one.ClusterKeySlot(ctx, key).Result()
 		must(t, err)
@@ -41,7 +41,7 @@ func startMigration(t *testing.T, c *cluster, key string) *migration {
 		if m.from == nil && ownsHash(owned, m.hash) {
 			m.from, m.ids[0] = one, id
 		} else if m.to == nil {
-			m.to, m.ids[1], m.port = one, id, s.port
+			m.to, m.ids[1], m.port = one, id, s.Port
 		}
 	}
 	must(t, m.to.Do(ctx, "cluster", "setslot", m.hash, "importing", m.ids[0]).Err())
@@ -73,7 +73,7 @@ func (m *migration) move(pick func(string) bool) {
 	must(m.t, err)
 	for _, k := range keys {
 		if pick(k) {
-			must(m.t, m.from.Migrate(ctx, "127.0.0.1", fmt.Sprint(m.port), k, 0, 5*time.Second).Err())
+			must(m.t, m.from.Migrate(ctx, "127.0.0.1", m.port, k, 0, 5*time.Second).Err())
 		}
 	}
 }

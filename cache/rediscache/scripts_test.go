@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // callGenerator generates random script calls. It uses few keys so that calls interact.
@@ -150,7 +151,7 @@ func dump(t *testing.T, c redis.UniversalClient) map[string]string {
 
 // modelRedis must behave exactly like the Lua scripts, because the simulator uses it in their place.
 func TestScriptsMatchModel(t *testing.T) {
-	c := startServer(t).client()
+	c := clientOf(t, redistest.Start(t))
 	real, ctx := newRedisConn(c), context.Background()
 	counts := map[string]int{}
 	for seed := range uint64(10) {
@@ -208,7 +209,7 @@ func changed(a, b map[string]string) (n int) {
 }
 
 func TestScriptsTolerateCorruptValues(t *testing.T) {
-	c := startServer(t).client()
+	c := clientOf(t, redistest.Start(t))
 	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
 	p := layout.SlotHeader{Nonce: 3, Applied: 10}
 	must(t, c.Set(ctx, layout.HeaderKey(1, 5), p.Encode(), 0).Err())
@@ -245,7 +246,7 @@ func TestScriptsTolerateCorruptValues(t *testing.T) {
 
 // A call succeeds even if the server's script cache was flushed.
 func TestScriptsAreReloaded(t *testing.T) {
-	c := startServer(t).client()
+	c := clientOf(t, redistest.Start(t))
 	conn, ctx := newRedisConn(c), context.Background()
 	for i := range 3 {
 		must(t, c.ScriptFlush(ctx).Err())
@@ -266,7 +267,7 @@ func TestScriptsAreReloaded(t *testing.T) {
 }
 
 func TestPushKeepsTTL(t *testing.T) {
-	c := startServer(t).client()
+	c := clientOf(t, redistest.Start(t))
 	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
 	p, k := layout.SlotHeader{Nonce: 3, Applied: 10}, cache.WindowKey(5, l)
 	sh := &shardFeeder{

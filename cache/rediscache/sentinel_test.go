@@ -4,41 +4,29 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"os"
-	"path/filepath"
-	"strconv"
 	"sync"
 	"testing"
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/lianadb/liana/server/freeport"
-	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 const sentinelMaster = "liana"
 
 // startSentinels starts a master, its replica and three sentinels that watch them.
-func startSentinels(t *testing.T) (pair [2]*server, o redis.UniversalOptions) {
+func startSentinels(t *testing.T) (pair [2]*redistest.Server, o redis.UniversalOptions) {
 	t.Helper()
-	pair[0] = startServer(t)
-	pair[1] = startServer(t, "--replicaof", "127.0.0.1 "+strconv.Itoa(pair[0].port), "--repl-diskless-sync-delay", "0")
+	pair[0] = redistest.Start(t)
+	pair[1] = redistest.Start(t, "--replicaof", "127.0.0.1 "+pair[0].Port, "--repl-diskless-sync-delay", "0")
 	o.MasterName = sentinelMaster
 	for range 3 {
-		s := &server{t: t, port: freeport.Port()}
-		dir := t.TempDir()
-		conf := filepath.Join(dir, "sentinel.conf")
-		must(t, os.WriteFile(conf, fmt.Appendf(nil, `port %d
-bind 127.0.0.1
-dir %s
-sentinel monitor %s 127.0.0.1 %d 2
-sentinel down-after-milliseconds %s 500
-sentinel failover-timeout %s 3000
-`, s.port, dir, sentinelMaster, pair[0].port, sentinelMaster, sentinelMaster), 0o600))
-		s.args = []string{conf, "--sentinel"}
-		s.start()
-		t.Cleanup(s.kill)
-		o.Addrs = append(o.Addrs, s.addr())
+		s := redistest.StartWith(t, redistest.Options{Args: []string{"--sentinel"}, Config: []string{
+			fmt.Sprintf("sentinel monitor %s 127.0.0.1 %s 2", sentinelMaster, pair[0].Port),
+			fmt.Sprintf("sentinel down-after-milliseconds %s 500", sentinelMaster),
+			fmt.Sprintf("sentinel failover-timeout %s 3000", sentinelMaster),
+		}})
+		o.Addrs = append(o.Addrs, s.Addr)
 	}
 	watch := redis.NewSentinelClient(&redis.Options{Addr: o.Addrs[0]})
 	t.Cleanup(func() { watch.Close() })
@@ -57,11 +45,11 @@ sentinel failover-timeout %s 3000
 }
 
 // isMaster returns an error unless the sentinels consider s the master.
-func isMaster(s *server, o redis.UniversalOptions) error {
+func isMaster(s *redistest.Server, o redis.UniversalOptions) error {
 	watch := redis.NewSentinelClient(&redis.Options{Addr: o.Addrs[1]})
 	defer watch.Close()
 	at, err := watch.GetMasterAddrByName(context.Background(), sentinelMaster).Result()
-	if err == nil && net.JoinHostPort(at[0], at[1]) != s.addr() {
+	if err == nil && net.JoinHostPort(at[0], at[1]) != s.Addr {
 		err = fmt.Errorf("the master is %v", at)
 	}
 	return err
@@ -70,7 +58,6 @@ func isMaster(s *server, o redis.UniversalOptions) error {
 // Sentinel first replaces a hanging master, which later returns, and then a killed one. Reads must
 // stay correct, and Redis must be used again after each failover.
 func TestOracleOnSentinelFailovers(t *testing.T) {
-	testenv.Program(t, "redis-server")
 	pair, opts := startSentinels(t)
 	dial := func(change ...func(*redis.UniversalOptions)) redis.UniversalClient {
 		return newClient(t, opts, change...)
@@ -102,11 +89,11 @@ func TestOracleOnSentinelFailovers(t *testing.T) {
 		})
 	}
 	waitForHits("Redis is used")
-	pair[0].pause()
+	pair[0].Pause(t)
 	poll.UntilSuccess(t, "the replica is promoted", func() error { return isMaster(pair[1], opts) })
 	waitForHits("Redis is used after the failover")
-	pair[0].resume()
-	old := pair[0].client()
+	pair[0].Resume(t)
+	old := clientOf(t, pair[0])
 	poll.UntilSuccess(t, "the old master is demoted", func() error {
 		role, err := old.Do(ctx, "role").Slice()
 		if err == nil && (role[0] != "slave" || role[3] != "connected") {
@@ -115,7 +102,7 @@ func TestOracleOnSentinelFailovers(t *testing.T) {
 		return err
 	})
 	waitForHits("Redis is used with the old master back")
-	pair[1].kill()
+	pair[1].Kill()
 	poll.UntilSuccess(t, "the old master is promoted again", func() error { return isMaster(pair[0], opts) })
 	waitForHits("Redis is used after the second failover")
 	o.waitUntilCached(ctx, dial())

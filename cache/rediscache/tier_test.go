@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // testTierConfig has a timeout that is long enough for a busy machine.
@@ -68,10 +69,10 @@ func TestConformanceOfModel(t *testing.T) {
 }
 
 func TestConformanceStandalone(t *testing.T) {
-	s := startServer(t)
-	c := s.client()
+	s := redistest.Start(t)
+	c := clientOf(t, s)
 	runSuite(t, &sharedConn{conn: newRedisConn(c), timeout: time.Minute},
-		newRedisConn(s.client(func(o *redis.UniversalOptions) { *o = FeederOptions(*o) })), func() {
+		newRedisConn(clientOf(t, s, func(o *redis.UniversalOptions) { *o = FeederOptions(*o) })), func() {
 			must(t, c.FlushAll(context.Background()).Err())
 		})
 }

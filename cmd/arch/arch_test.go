@@ -44,7 +44,7 @@ var owners = []owner{
 		"github.com/redis/go-redis/v9",
 		[]string{
 			"server/node/...", "cache/rediscache/...", "server/sink/redissink", "server/sink/sinktest",
-			"cmd/lianad/...", "cmd/lianabench/...", "cmd/liana/...",
+			"server/testenv/redistest", "cmd/lianad/...", "cmd/lianabench/...", "cmd/liana/...",
 		}, []string{"server/sink"},
 	},
 	{

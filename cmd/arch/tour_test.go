@@ -1,8 +1,6 @@
 package arch
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // tours lists the documents whose commands are executed. Each gets its own server. The commands run
@@ -210,43 +210,23 @@ func (a addresses) substitute(command string) string {
 		"-p 7402", "-p "+port).Replace(command)
 }
 
-var readyLine = regexp.MustCompile(`\bgrpc=(\S+) http=(\S+) resp=(\S+)`)
-
 // startServer starts a server on free ports and waits until it is ready. The cleanup sends SIGTERM
 // and requires a clean exit.
 func startServer(ctx context.Context, t *testing.T, lianad, dir string) addresses {
 	t.Helper()
-	const free = "127.0.0.1:0"
-	cmd := exec.CommandContext(ctx, lianad, "start", "--data-dir", filepath.Join(dir, "data"), "--shards", "4",
-		"--grpc-addr", free, "--http-addr", free, "--resp-addr", free, "--peer-addr", free)
-	var stderr bytes.Buffer
-	cmd.Stderr = &stderr
-	stdout, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	lines := bufio.NewScanner(stdout)
-	var at addresses
-	for at.grpc == "" && lines.Scan() {
-		if m := readyLine.FindStringSubmatch(lines.Text()); m != nil {
-			at = addresses{m[1], m[2], m[3]}
-		}
-	}
+	server := testenv.NewLianad(t, lianad, filepath.Join(dir, "data"))
+	server.Start(t, "--shards", "4")
+	fields := server.WaitReady(t).Fields
 	t.Cleanup(func() {
-		if err := cmd.Process.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
-			t.Error(err)
-		}
-		for lines.Scan() { // Drain the output so that the server cannot block.
-		}
-		if err := cmd.Wait(); err != nil {
-			t.Errorf("lianad: %v\n%s", err, &stderr)
+		_ = server.Cmd.Process.Signal(syscall.SIGTERM) // The exit code reveals an earlier crash.
+		select {
+		case <-server.Exited():
+			if code := server.ExitCode(); code != 0 {
+				t.Errorf("lianad exited with code %d", code)
+			}
+		case <-ctx.Done():
+			t.Error("lianad did not stop in time")
 		}
 	})
-	if at.grpc == "" {
-		t.Fatal("lianad ended before it was ready")
-	}
-	return at
+	return addresses{fields["grpc"], fields["http"], fields["resp"]}
 }

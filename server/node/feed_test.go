@@ -7,7 +7,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,9 +22,9 @@ import (
 
 	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 const feedSchema = `
@@ -343,14 +342,7 @@ func (c *countedConn) Write(b []byte) (int, error) {
 }
 
 func TestGetVerticesInACluster(t *testing.T) {
-	port := strconv.Itoa(freeport.Port())
-	redis := exec.CommandContext(t.Context(), testenv.Program(t, "redis-server"), "--bind", "127.0.0.1",
-		"--port", port, "--save", "")
-	if err := redis.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = redis.Wait() })
-	counter := &tripCounter{redis: "127.0.0.1:" + port}
+	counter := &tripCounter{redis: redistest.Start(t).Addr}
 	nodes := []feedNode{startFeedNode(t, func(c *node.Config) {
 		c.Cluster.Replication = 3
 		c.Redis.Addrs = counter.redis

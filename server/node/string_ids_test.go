@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -20,10 +19,9 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/proto/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/sink/sinktest"
-	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 const stringIDSchema = `
@@ -112,13 +110,10 @@ func stringIDConfig(t *testing.T) node.Config {
 
 // startWithCacheAndSink returns a node with one shard, its Redis server and the key of its stream.
 func startWithCacheAndSink(t *testing.T) (stringNode, *redis.Client, string) {
-	port := fmt.Sprint(freeport.Port())
-	server := exec.CommandContext(t.Context(), testenv.Program(t, "redis-server"), "--bind", "127.0.0.1",
-		"--port", port, "--save", "")
-	checked(0, server.Start())(t)
-	t.Cleanup(func() { _ = server.Wait() })
+	addr := redistest.Start(t).Addr
 	cfg := stringIDConfig(t)
-	cfg.Shards, cfg.Redis.Addrs, cfg.Sink.Redis.Addrs = 1, "127.0.0.1:"+port, "127.0.0.1:"+port
+	cfg.Shards = 1
+	cfg.Redis.Addrs, cfg.Sink.Redis.Addrs = addr, addr
 	rdb := redis.NewClient(&redis.Options{Addr: cfg.Redis.Addrs})
 	t.Cleanup(func() { _ = rdb.Close() })
 	return startStringNode(t, cfg), rdb, cfg.Sink.Stream + ":0"

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"math"
 	"math/rand/v2"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,9 +21,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // The content types are declared in alphabetical order, so their names sort like their IDs.
@@ -367,13 +366,9 @@ func (m *variantModel) cacheHits() (hits float64) {
 }
 
 func TestDestinationTypesThroughCachedGateway(t *testing.T) {
-	port := strconv.Itoa(freeport.Port())
-	redis := exec.CommandContext(t.Context(), testenv.Program(t, "redis-server"), "--bind", "127.0.0.1",
-		"--port", port, "--save", "")
+	redis := redistest.Start(t)
 	m, cfg := newVariantModel(t)
-	m.must(redis.Start())
-	t.Cleanup(func() { _ = redis.Wait() })
-	cfg.Redis.Addrs = "127.0.0.1:" + port
+	cfg.Redis.Addrs = redis.Addr
 	gateway := testConfig(t)
 	gateway.Cluster.Join, gateway.Cluster.Roles = m.start(cfg).Info().PeerAddr, node.RoleGateway
 	gateway.Redis, gateway.Cache.RedisTimeout = cfg.Redis, 250*time.Millisecond

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,10 +21,9 @@ import (
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/graph/watch"
 	"github.com/lianadb/liana/kv/counter"
-	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/sink"
 	"github.com/lianadb/liana/server/sink/redissink"
-	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // openGraph returns an in-memory store with two shards.
@@ -38,22 +36,11 @@ func streams(c *redis.Client) redissink.Destination {
 	return redissink.Destination{Client: c, Prefix: "s"}
 }
 
-// startRedis starts a redis-server and stops it when the test ends.
+// startRedis returns a client for a new Redis server.
 func startRedis(t *testing.T) *redis.Client {
 	t.Helper()
-	testenv.Program(t, "redis-server")
-	port := strconv.Itoa(freeport.Port())
-	cmd := exec.Command("redis-server", "--port", port, "--bind", "127.0.0.1", "--save", "", "--dir", t.TempDir())
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	c := redis.NewClient(&redis.Options{Addr: "127.0.0.1:" + port, MaxRetries: -1})
-	t.Cleanup(func() {
-		_ = c.Close()
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-	})
-	poll.Until(t, "redis-server responds", func() bool { return c.Ping(t.Context()).Err() == nil })
+	c := redistest.Start(t).NewClient()
+	t.Cleanup(func() { _ = c.Close() })
 	return c
 }
 

@@ -1,4 +1,5 @@
-// Package testenv provides the external resources that tests need: programs, files and fake servers.
+// Package testenv provides the external resources that tests need: programs, processes, files and
+// servers. Process supervises any program, and Lianad runs a node. The subpackages run other servers.
 //
 // "make test" runs "go test -short", which skips every test that calls Integration or Program.
 // "make test-integration" runs all tests. The -short flag is used instead of a build tag, so that

@@ -63,7 +63,7 @@ func Start(t testing.TB, opts Options) *Cluster {
 		host = "localhost"
 	}
 	peers := []string{freeport.Addr(), freeport.Addr(), freeport.Addr()}
-	common := []string{"--replication", "3", "--join", strings.Join(peers, ","), "--resp-addr", "127.0.0.1:0"}
+	common := []string{"--replication", "3", "--join", strings.Join(peers, ",")}
 	if opts.Config != "" {
 		common = append(common, "--config", testenv.WriteFile(t, "liana.yaml", opts.Config))
 	}
@@ -71,22 +71,21 @@ func Start(t testing.TB, opts Options) *Cluster {
 		common = append(common, "--schema", testenv.WriteFile(t, "schema.yaml", opts.Schema))
 	}
 	for _, peer := range peers {
-		dir, grpcAddr, httpAddr := t.TempDir(), freeport.Addr(), freeport.Addr()
+		grpcAddr, httpAddr := freeport.Addr(), freeport.Addr()
+		addrFlags := []string{"--grpc-addr", grpcAddr, "--http-addr", httpAddr, "--peer-addr", peer}
 		n := &Node{
 			Addr:     strings.Replace(grpcAddr, "127.0.0.1", host, 1),
 			HTTPAddr: strings.Replace(httpAddr, "127.0.0.1", host, 1),
-			cluster:  c, peerAddr: peer, logFile: filepath.Join(dir, "lianad.log"),
-			args: slices.Concat([]string{
-				"start", "--data-dir", filepath.Join(dir, "data"), "--grpc-addr", grpcAddr, "--http-addr", httpAddr,
-				"--peer-addr", peer,
-			}, common, opts.Args),
+			cluster:  c,
+			peerAddr: peer,
+			flags:    slices.Concat(addrFlags, common, opts.Args),
+			process:  testenv.NewLianad(t, program(t, "lianad"), t.TempDir()),
 		}
-		n.launch(t)
-		t.Cleanup(func() { n.cleanUp(t) })
+		n.process.Start(t, n.flags...)
 		c.Nodes = append(c.Nodes, n)
 	}
 	for _, n := range c.Nodes {
-		n.waitReady(t)
+		n.process.WaitReady(t)
 	}
 	c.Client = c.Connect(t, client.Config{Addrs: c.Addrs()})
 	c.WaitStable(t)

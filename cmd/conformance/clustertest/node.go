@@ -3,16 +3,11 @@ package clustertest
 import (
 	"bufio"
 	"fmt"
-	"io"
 	"net/http"
-	"os"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
 
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -22,94 +17,37 @@ type Node struct {
 	// Addr and HTTPAddr are the addresses of the gRPC API and the HTTP API.
 	Addr, HTTPAddr string
 
-	cluster           *Cluster
-	peerAddr, logFile string
-	args              []string
-	process           *os.Process
-	ready, exited     chan struct{}
-}
-
-func (n *Node) launch(t testing.TB) {
-	t.Helper()
-	log, err := os.OpenFile(n.logFile, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer log.Close()
-	cmd := exec.Command(program(t, "lianad"), n.args...)
-	cmd.Stderr = log
-	stdout, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	ready, exited := make(chan struct{}), make(chan struct{})
-	n.process, n.ready, n.exited = cmd.Process, ready, exited
-	go func() {
-		defer close(exited)
-		for lines := bufio.NewScanner(stdout); lines.Scan(); {
-			if strings.HasPrefix(lines.Text(), "liana ready ") {
-				close(ready)
-				break
-			}
-		}
-		_, _ = io.Copy(io.Discard, stdout)
-		_ = cmd.Wait()
-	}()
-}
-
-func (n *Node) waitReady(t testing.TB) {
-	t.Helper()
-	select {
-	case <-n.ready:
-	case <-n.exited:
-		t.Fatalf("node %s exited before it was ready", n.Addr)
-	case <-time.After(waitLimit):
-		t.Fatalf("node %s was not ready after %v", n.Addr, waitLimit)
-	}
-}
-
-func (n *Node) cleanUp(t testing.TB) {
-	n.Kill()
-	if t.Failed() {
-		log, _ := os.ReadFile(n.logFile)
-		lines := strings.SplitAfter(string(log), "\n")
-		t.Logf("the log of node %s ends with:\n%s", n.Addr, strings.Join(lines[max(0, len(lines)-15):], ""))
-	}
+	cluster  *Cluster
+	peerAddr string
+	flags    []string
+	process  *testenv.Lianad
 }
 
 // PID returns the ID of the node's current process.
-func (n *Node) PID() int { return n.process.Pid }
+func (n *Node) PID() int { return n.process.Cmd.Process.Pid }
 
 // Kill ends the node's process with SIGKILL and waits until it has exited. It does nothing if the node
 // is not running.
-func (n *Node) Kill() {
-	_ = n.process.Kill()
-	<-n.exited
-}
+func (n *Node) Kill() { n.process.Kill() }
 
 // Restart kills the node if it is running, starts it again and waits until it is ready.
 func (n *Node) Restart(t testing.TB) {
 	t.Helper()
 	n.Kill()
-	n.launch(t)
-	n.waitReady(t)
+	n.process.Start(t, n.flags...)
+	n.process.WaitReady(t)
 }
 
 // Pause suspends the node's process. Its sockets stay open, and the kernel still accepts connections.
 func (n *Node) Pause(t testing.TB) {
 	t.Helper()
-	testenv.Pause(t, n.process)
+	n.process.Pause(t)
 }
 
 // Resume continues a paused node.
 func (n *Node) Resume(t testing.TB) {
 	t.Helper()
-	if err := n.process.Signal(syscall.SIGCONT); err != nil {
-		t.Fatalf("cannot resume node %s: %v", n.Addr, err)
-	}
+	n.process.Resume(t)
 }
 
 // Metric returns the sum of the node's Prometheus series that have the given name and whose labels

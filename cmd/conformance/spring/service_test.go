@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"net/http/cookiejar"
 	"os"
@@ -24,54 +25,11 @@ var poll = polltest.Poller{Interval: 100 * time.Millisecond, Timeout: 3 * time.M
 
 const exampleDir = "../../../docs/examples/spring"
 
-// start runs a program in a temporary directory until the test ends, and logs its output if the test
-// fails. The channel is closed when the program has exited.
-func start(t *testing.T, program string, args ...string) (*os.Process, <-chan struct{}) {
-	t.Helper()
-	cmd := exec.CommandContext(t.Context(), program, args...)
-	cmd.Dir = t.TempDir()
-	output, err := os.Create(filepath.Join(cmd.Dir, "output"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer output.Close()
-	cmd.Stdout, cmd.Stderr = output, output
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	exited := make(chan struct{})
-	go func() {
-		defer close(exited)
-		_ = cmd.Wait()
-	}()
-	t.Cleanup(func() {
-		<-exited
-		if t.Failed() {
-			text, _ := os.ReadFile(output.Name())
-			t.Logf("output of %s:\n%s", program, text)
-		}
-	})
-	return cmd.Process, exited
-}
-
-func startRedis(t *testing.T) (addr string) {
-	port := strconv.Itoa(freeport.Port())
-	start(t, testenv.Program(t, "redis-server"), "--bind", "127.0.0.1", "--port", port, "--save", "")
-	return "127.0.0.1:" + port
-}
-
 // service is the running example.
 type service struct {
+	*testenv.Process
 	url       string
 	transport *http.Transport
-	process   *os.Process
-	exited    <-chan struct{}
-}
-
-// kill ends the service with SIGKILL.
-func (s *service) kill() {
-	_ = s.process.Kill()
-	<-s.exited
 }
 
 // built returns the absolute path of a result of the example's build.
@@ -88,17 +46,18 @@ func built(t *testing.T, name string) string {
 func startService(t *testing.T, args ...string) *service {
 	port := strconv.Itoa(freeport.Port())
 	s := &service{url: "http://127.0.0.1:" + port, transport: &http.Transport{MaxIdleConnsPerHost: 64}}
-	s.process, s.exited = start(t, testenv.Program(t, "java"), slices.Concat(
+	cmd := exec.Command(testenv.Program(t, "java"), slices.Concat(
 		[]string{"-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"},
 		args,
 		[]string{"--server.port=" + port, "--logging.level.org.apache.kafka=warn"},
 	)...)
+	cmd.Dir = t.TempDir()
+	s.Process = testenv.StartProcess(t, cmd)
+	s.TailBytes = math.MaxInt // Java prints long stack traces.
 	t.Cleanup(s.transport.CloseIdleConnections)
 	poll.UntilSuccess(t, "the service is healthy", func() error {
-		select {
-		case <-s.exited:
+		if !s.Running() {
 			t.Fatal("the service has exited")
-		default:
 		}
 		return s.user("").expect("GET", "/actuator/health", `{"components": {"liana": {"status": "UP"}}}`)
 	})

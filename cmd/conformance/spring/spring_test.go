@@ -18,6 +18,7 @@ import (
 	"github.com/lianadb/liana/proto/clients/go/client"
 	"github.com/lianadb/liana/server/sink/sinktest"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // bigNote is an ID that a float64 cannot represent.
@@ -60,7 +61,7 @@ func startSystem(t *testing.T, program ...string) *system {
 	s := &system{broker: sinktest.StartReal(t), collector: startCollector(t)}
 	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "200") // By default, the nodes export spans only every 5 seconds.
 	s.cluster = clustertest.Start(t, clustertest.Options{
-		Schema: string(schema), Args: []string{"--shards", "4", "--redis", startRedis(t)},
+		Schema: string(schema), Args: []string{"--shards", "4", "--redis", redistest.Start(t).Addr},
 		Config: s.broker.Config() + "cache: {redis_timeout: 250ms, memory_percent: 0}\n" +
 			fmt.Sprintf("tracing: {endpoint: %q}\n", s.collector.addr),
 	})
@@ -344,7 +345,7 @@ func (s *system) testOutbox(t *testing.T) {
 	rolledBack := step{"PUT", buy.path, `{"changed": false}`}
 	must(t, s.user("1").run(buy, rolledBack, refund))
 	must(t, s.user("2").run(rejected, buy, refund, buy))
-	s.kill()
+	s.Kill()
 	for _, n := range s.killed {
 		n.Restart(t)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/lianadb/liana/server/peer"
 	"github.com/lianadb/liana/server/sink/sinktest"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 const largestSchema = `vertices:
@@ -67,9 +68,9 @@ func TestLargestRequestsReachEveryReader(t *testing.T) {
 		r.removeAndRestoreData()
 	})
 	t.Run("redis", func(t *testing.T) {
-		server := startRedis(t)
-		r := startLargestRun(t, "sink: {redis: {addrs: '"+server.addr+"'}}\n")
-		client := server.client()
+		server := redistest.Start(t)
+		r := startLargestRun(t, "sink: {redis: {addrs: '"+server.Addr+"'}}\n")
+		client := server.NewClient()
 		defer client.Close()
 		consumer := sinktest.NewStreamConsumer(client, "liana:changes")
 		r.sink = sinkConsumer{Copy: consumer.Copy, poll: consumer.Poll}
@@ -79,7 +80,7 @@ func TestLargestRequestsReachEveryReader(t *testing.T) {
 }
 
 func startLargestRun(t *testing.T, sinkConfig string) *largestRun {
-	tc := startClusterWithReplication(t, 2, 1, "--redis", startRedis(t).addr,
+	tc := startClusterWithReplication(t, 2, 1, "--redis", redistest.Start(t).Addr,
 		"--config", testenv.WriteFile(t, "config.yaml", sinkConfig+"\nstorage: {job_edges_per_second: 1000000}\n"),
 		"--schema", testenv.WriteFile(t, "schema.yaml", largestSchema))
 	r := &largestRun{

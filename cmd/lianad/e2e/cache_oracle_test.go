@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // cacheOracle runs two gateways, a storage node and a faulty Redis, and checks every response
@@ -217,8 +218,8 @@ func faultDuration() time.Duration {
 // Under any Redis or network fault, every read must succeed and return a state that existed and
 // that satisfies its token and the staleness bound. Afterward the cache must equal storage.
 func TestCacheConsistencyUnderRedisFaults(t *testing.T) {
-	s := startRedis(t)
-	o := newCacheOracle(t, &redisFaultEnv{servers: []*redisServer{s}}, s.addr)
+	s := redistest.Start(t)
+	o := newCacheOracle(t, &redisFaultEnv{servers: []*redistest.Server{s}}, s.Addr)
 	o.run(faultDuration(), redisNemeses())
 }
 

@@ -20,6 +20,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // readQuery performs a read at a consistency level and returns the formatted response without its
@@ -248,8 +249,8 @@ func compareWithStorage(t *testing.T, d *daemon, q readQuery, token string) {
 
 // A cached read with the tokens of all earlier writes must return the same result as storage.
 func TestCachedReadsMatchStorage(t *testing.T) {
-	server := startRedis(t)
-	d := startDaemon(t, t.TempDir(), "--redis", server.addr)
+	server := redistest.Start(t)
+	d := startDaemon(t, t.TempDir(), "--redis", server.Addr)
 	r := rand.New(rand.NewSource(4))
 	s := clientSession{t: t}
 	for range 1500 {
@@ -260,15 +261,15 @@ func TestCachedReadsMatchStorage(t *testing.T) {
 	}
 	poll.Until(t, "Redis has 1,000 hits", func() bool {
 		compareWithStorage(t, d, s.randomQuery(r), s.token())
-		return server.stat("keyspace_hits") >= 1000
+		return redisStat(t, server, "keyspace_hits") >= 1000
 	})
 	d.signal(syscall.SIGTERM)
 	d.wantExit(exitOK)
 }
 
 func TestWarmAfterRestartOfNodeAndRedis(t *testing.T) {
-	server, dir := startRedis(t), t.TempDir()
-	d := startDaemon(t, dir, "--redis", server.addr)
+	server, dir := redistest.Start(t), t.TempDir()
+	d := startDaemon(t, dir, "--redis", server.Addr)
 	warmsAllNotes := func() bool {
 		warm, err := d.cache.WarmCache(testCtx(t), &pb.WarmCacheRequest{})
 		return err == nil && warm.GetWarm() == workloadNotes
@@ -276,9 +277,9 @@ func TestWarmAfterRestartOfNodeAndRedis(t *testing.T) {
 	d.readUntil("all notes are in the hot set", warmsAllNotes)
 	d.signal(syscall.SIGTERM)
 	d.wantExit(exitOK)
-	server.kill()
-	server.start()
-	d = startDaemon(t, dir, "--redis", server.addr)
+	server.Kill()
+	server.Start(t)
+	d = startDaemon(t, dir, "--redis", server.Addr)
 	poll.Until(t, "WarmCache loads all notes without any new reads", warmsAllNotes)
 }
 
@@ -304,27 +305,27 @@ func runWorkloadSteps(t *testing.T, ds []*daemon, r *rand.Rand, s *clientSession
 
 // Requests succeed with correct results while Redis is missing, paused, killed or restarted empty.
 func TestRedisOutageFailsNoRequests(t *testing.T) {
-	server := startRedis(t)
-	server.kill()
-	d := startDaemon(t, t.TempDir(), "--redis", server.addr)
+	server := redistest.Start(t)
+	server.Kill()
+	d := startDaemon(t, t.TempDir(), "--redis", server.Addr)
 	r, s := rand.New(rand.NewSource(9)), &clientSession{t: t}
 	runBriefly := func() { runWorkloadFor(t, []*daemon{d}, r, s, 1500*time.Millisecond) }
 	runBriefly()
 	for range 2 {
-		server.start()
+		server.Start(t)
 		runBriefly()
-		server.pause()
+		server.Pause(t)
 		runBriefly()
-		server.resume()
+		server.Resume(t)
 		runBriefly()
-		server.kill()
+		server.Kill()
 		runBriefly()
 	}
-	server.start()
+	server.Start(t)
 	poll.Until(t, "Redis is used again", func() bool {
 		runWorkloadFor(t, []*daemon{d}, r, s, 200*time.Millisecond)
 		// Pushing changes to Redis also causes keyspace hits, so check the node's own hit metric too.
-		return server.stat("keyspace_hits") > 100 &&
+		return redisStat(t, server, "keyspace_hits") > 100 &&
 			!strings.Contains(d.get("/metrics"), "\nliana_cache_hits_total{tier=\"redis\"} 0\n")
 	})
 	metrics := d.get("/metrics")
@@ -336,7 +337,7 @@ func TestRedisOutageFailsNoRequests(t *testing.T) {
 			t.Errorf("metric %s is missing or zero", m)
 		}
 	}
-	server.pause()
+	server.Pause(t)
 	poll.Until(t, "the cluster status warns about Redis", func() bool {
 		runWorkloadFor(t, []*daemon{d}, r, s, 200*time.Millisecond)
 		all := strings.Join(d.overview(t).GetWarnings(), "\n")
@@ -384,15 +385,15 @@ func (d *daemon) get(path string) string {
 // A write through one node is visible with its token on all nodes that share a Redis, also after
 // leaders change.
 func TestThreeNodesShareACache(t *testing.T) {
-	server := startRedis(t)
-	tc := startThreeNodes(t, "--redis", server.addr)
+	server := redistest.Start(t)
+	tc := startThreeNodes(t, "--redis", server.Addr)
 	gateway := tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway")
 	ds := []*daemon{tc.node(0), tc.node(1), tc.node(2), gateway.daemon()}
 	r, s := rand.New(rand.NewSource(5)), &clientSession{t: t}
 	runWorkloadSteps(t, ds, r, s, 400)
 	poll.Until(t, "Redis has 500 hits", func() bool {
 		runWorkloadSteps(t, ds, r, s, 10)
-		return server.stat("keyspace_hits") >= 500
+		return redisStat(t, server, "keyspace_hits") >= 500
 	})
 	checkCacheAdmin(t, server, gateway.daemon())
 	for _, stat := range []string{
@@ -447,7 +448,7 @@ func (d *daemon) readUntil(what string, condition func() bool) {
 }
 
 // checkCacheAdmin lists the hot keys, warms an emptied Redis and invalidates a vertex.
-func checkCacheAdmin(t *testing.T, server *redisServer, d *daemon) {
+func checkCacheAdmin(t *testing.T, server *redistest.Server, d *daemon) {
 	t.Helper()
 	d.readUntil("all nodes respond and 10 keys are hot", func() bool {
 		hot, err := d.cache.ListHotKeys(testCtx(t), &pb.ListHotKeysRequest{Limit: 10})
@@ -458,7 +459,7 @@ func checkCacheAdmin(t *testing.T, server *redisServer, d *daemon) {
 		}
 		return len(keys) == 10 && len(hot.GetUnreachableNodes()) == 0
 	})
-	c := server.client()
+	c := server.NewClient()
 	defer c.Close()
 	if err := c.FlushDB(testCtx(t)).Err(); err != nil {
 		t.Fatal(err)
@@ -499,8 +500,8 @@ func (d *daemon) clusterCacheStats() (totals map[string]float64, nodes int) {
 // A read without a token must include every write that was acknowledged more than the staleness
 // bound earlier.
 func TestCachedReadsHonorStalenessBound(t *testing.T) {
-	server := startRedis(t)
-	tc := startThreeNodes(t, "--redis", server.addr)
+	server := redistest.Start(t)
+	tc := startThreeNodes(t, "--redis", server.Addr)
 	gateway := tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon()
 	type step struct {
 		at    time.Time

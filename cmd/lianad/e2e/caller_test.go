@@ -25,7 +25,8 @@ tracing: {endpoint: %q, sample_ratio: 0}
 auth: {admin_key_file: %q}`, c.addr, testenv.WriteFile(t, "key", secret)))
 	storage := startDaemon(t, t.TempDir())
 	gateway := launch(t,
-		startArgs(t.TempDir(), "--config", cfg, "--join", storage.info["peer"], "--roles", "gateway")...).daemon()
+		testenv.StartArgs(t.TempDir(), "--config", cfg, "--join", storage.info["peer"], "--roles", "gateway")...,
+	).daemon()
 	callJSON := func(method, path string) string {
 		req, err := http.NewRequestWithContext(testCtx(t), method, "http://"+gateway.info["http"]+path, nil)
 		if err != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 const (
@@ -227,7 +228,7 @@ func TestWrongClockIsReportedAndCannotLeadOrJoin(t *testing.T) {
 
 		// The new node agrees with the wall clock of its seed, but not with the cluster.
 		simulation.Machine("new").SetClockOffset(10 * time.Second)
-		joining := launchWith(t, c.proxy.env("new"), startArgs(t.TempDir(), "--join", c.nodes[0].peer)...)
+		joining := launchWith(t, c.proxy.env("new"), testenv.StartArgs(t.TempDir(), "--join", c.nodes[0].peer)...)
 		joining.wantExit(exitFailed, "10s ahead of the cluster time")
 
 		c.skew(0, 0)
@@ -280,7 +281,8 @@ func TestFirstNodeWithWrongClock(t *testing.T) {
 		simulation.Machine("0").SetClockOffset(oneYear)
 		c := &clockCluster{testCluster: newEmptyCluster(t)}
 		c.addNode("--replication", "3")
-		launch(t, startArgs(t.TempDir(), "--join", c.nodes[0].peer)...).wantExit(exitFailed, "behind", "reset-clock")
+		launch(t, testenv.StartArgs(t.TempDir(), "--join", c.nodes[0].peer)...).
+			wantExit(exitFailed, "behind", "reset-clock")
 		c.skew(0, 0)
 		time.Sleep(time.Second)
 		if _, err := c.resetClock(0); err != nil {

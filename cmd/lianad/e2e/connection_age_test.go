@@ -114,7 +114,7 @@ func TestConnectionAgeMovesClientsToNewGateway(t *testing.T) {
 		}
 	}
 
-	gateway := launch(t, startArgs(t.TempDir(), "--config", config, "--roles", "gateway",
+	gateway := launch(t, testenv.StartArgs(t.TempDir(), "--config", config, "--roles", "gateway",
 		"--join", storage.info["peer"])...).daemon()
 	grpcFront.route(storage.info["grpc"], gateway.info["grpc"])
 	httpFront.route(storage.info["http"], gateway.info["http"])

@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // bigLike returns a like with a large property, so that a few of them fill an SSTable block.
@@ -180,7 +181,7 @@ func TestCorruptReplicasAreRebuilt(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	node := launchWith(t, tc.proxy.env(p.name), startArgs(p.dir, "--peer-addr", p.peer, "--read-replicas=0")...)
+	node := launchWith(t, tc.proxy.env(p.name), testenv.StartArgs(p.dir, "--peer-addr", p.peer, "--read-replicas=0")...)
 	a := tc.await("a warning about corruption", func(a *pb.GetClusterResponse) bool {
 		return hasWarning(a, "is corrupt and will be rebuilt")
 	})
@@ -232,7 +233,7 @@ func checkNodeRebuild(t *testing.T, tc *testCluster, victim int) {
 			t.Fatal(err)
 		}
 	}
-	launchWith(t, tc.proxy.env(p.name), startArgs(p.dir, "--peer-addr", p.peer)...).
+	launchWith(t, tc.proxy.env(p.name), testenv.StartArgs(p.dir, "--peer-addr", p.peer)...).
 		wantExit(exitFailed, "the data of this node cannot be used any more", "remove-node "+lost)
 	if err := os.RemoveAll(p.dir); err != nil {
 		t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 const deployDir = "../../../docs/deploy"
@@ -35,7 +36,7 @@ func TestComposeFileRunsACluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	env := newContainerEnv(t)
-	env.external["redis:6379"] = startRedis(t).addr
+	env.external["redis:6379"] = redistest.Start(t).Addr
 	delete(file.Services, "redis")
 	if len(file.Services) != 3 {
 		t.Fatalf("%d nodes, want 3", len(file.Services))

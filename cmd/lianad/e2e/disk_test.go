@@ -112,7 +112,7 @@ func TestWritesResumeAfterDeletingFromAFullDisk(t *testing.T) {
 		fmt.Sprintf("disk:\n  reserve_bytes: %d\nstorage:\n  change_log_bytes: 33554432\n", reserve))
 	start := func() *daemon {
 		return launchWith(t, []string{simulateDiskEnv + "=1"},
-			startArgs(dir, "--shards", "1", "--config", cfg)...).daemon()
+			testenv.StartArgs(dir, "--shards", "1", "--config", cfg)...).daemon()
 	}
 	d := start()
 	for batch := range uint64(batches) {

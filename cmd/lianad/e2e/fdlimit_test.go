@@ -9,13 +9,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // Running out of file descriptors is fatal to storage, so clients must not be able to cause it.
 func TestConnectionsCannotExhaustFileDescriptors(t *testing.T) {
 	const files, clients = 200, 150
 	limited := []string{"-c", fmt.Sprintf(`ulimit -n %d && exec "$0" "$@"`, files), os.Args[0]}
-	args := startArgs(t.TempDir(), "--shards", "2")
+	args := testenv.StartArgs(t.TempDir(), "--shards", "2")
 	d := launchCommand(t, nil, exec.Command("sh", append(limited, args...)...)).daemon()
 	served := 0
 	for range clients {

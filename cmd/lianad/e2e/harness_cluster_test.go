@@ -148,7 +148,7 @@ func (p *clusterNode) start(args ...string) {
 
 func (p *clusterNode) launch(args ...string) *process {
 	p.cluster.t.Helper()
-	args = startArgs(p.dir, slices.Concat(p.cluster.commonArgs, p.args, args)...)
+	args = testenv.StartArgs(p.dir, slices.Concat(p.cluster.commonArgs, p.args, args)...)
 	var launched *process
 	if p.cluster.binary == "" {
 		launched = launchWith(p.cluster.t, p.cluster.proxy.env(p.name), args...)

@@ -90,7 +90,7 @@ func startNetnsCluster(t *testing.T, storage, gateways int) netnsCluster {
 func (nc netnsCluster) startNode(t *testing.T, i int) {
 	t.Helper()
 	p, ip := nc.nodes[i], nodeIP(i)
-	args := startArgs(p.dir, "--spread-leaders", "--read-replicas=0", "--insecure", "--grpc-addr", ip+":7400",
+	args := testenv.StartArgs(p.dir, "--spread-leaders", "--read-replicas=0", "--insecure", "--grpc-addr", ip+":7400",
 		"--http-addr", ip+":7401", "--peer-addr",
 		ip+":"+peerPort)
 	args = append(append([]string{"netns", "exec", p.name, os.Args[0]}, args...), p.args...)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/simtest"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // costlyWritesEnv makes writes count as load in a simulation, so that a few of them can cause a split.
@@ -81,21 +82,23 @@ func launchSimulated(t *testing.T, env, args []string) *process {
 		cfg.Host.OperationCost = 10 * time.Millisecond
 	}
 	cfg.Host.WrapRemote = newUnreliableRemote
-	p := newProcess(t)
+	lines := make(chan string, 2)
+	exited := make(chan struct{})
+	p := &process{t: t, lines: lines, stderr: new(testenv.Buffer), exited: exited}
 	m := simulation.Machine(cmp.Or(getenv(proxyNameEnv), cfg.DataDir))
 	m.Config, m.Log = cfg, p.stderr
 	running := m.Start()
 	p.simulated = new(simulatedProcess)
 	p.simulated.running.Store(running)
-	go printStartupLines(running, cfg.DataDir, p.lines)
+	go printStartupLines(running, cfg.DataDir, lines)
 	go func() {
 		err := running.Wait()
 		if err != nil {
 			fmt.Fprintf(p.stderr, "time=%s lianad: %v\n", time.Now().Format(historyTimeFormat), err)
 		}
-		p.code = exitCodeOf(err)
+		p.exitCode = func() int { return exitCodeOf(err) }
 		p.simulated.running.Store(nil)
-		close(p.exited)
+		close(exited)
 	}()
 	p.killAtCleanup(args)
 	return p

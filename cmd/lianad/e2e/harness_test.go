@@ -1,17 +1,14 @@
 package e2e
 
 import (
-	"bufio"
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -75,37 +72,16 @@ func configureHost(h *node.Host, getenv func(string) string) {
 
 // process is a running lianad, or a simulated node.
 type process struct {
-	t      *testing.T
-	cmd    *exec.Cmd
-	lines  chan string // standard output
-	stderr *lockedBuffer
-	exited chan struct{} // closed after code is set
-	code   int
+	t        *testing.T
+	cmd      *exec.Cmd
+	lines    <-chan string // standard output
+	stderr   *testenv.Buffer
+	exited   <-chan struct{}
+	exitCode func() int // valid after exited is closed
 
 	peer      string            // the peer address of a cluster node, if it is known
 	omitLog   bool              // do not print stderr if the test fails
 	simulated *simulatedProcess // replaces cmd in a simulation
-}
-
-func newProcess(t *testing.T) *process {
-	return &process{t: t, lines: make(chan string, 16), stderr: &lockedBuffer{}, exited: make(chan struct{})}
-}
-
-type lockedBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *lockedBuffer) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(b)
-}
-
-func (l *lockedBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
 }
 
 // launch starts lianad. The process is killed when the test ends.
@@ -126,28 +102,11 @@ func launchWith(t *testing.T, env []string, args ...string) *process {
 // launchCommand is launchWith for any command that executes the test binary or lianad.
 func launchCommand(t *testing.T, env []string, cmd *exec.Cmd) *process {
 	t.Helper()
-	p := newProcess(t)
-	p.cmd = cmd
-	p.cmd.Env = append(append(os.Environ(), daemonEnv+"=1"), env...)
-	p.cmd.Stderr = p.stderr
-	out, err := p.cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := p.cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	go func() {
-		sc := bufio.NewScanner(out)
-		for sc.Scan() {
-			p.lines <- sc.Text()
-		}
-		var exit *exec.ExitError
-		if err := p.cmd.Wait(); errors.As(err, &exit) {
-			p.code = exit.ExitCode()
-		}
-		close(p.exited)
-	}()
+	cmd.Env = append(append(os.Environ(), daemonEnv+"=1"), env...)
+	lines := testenv.StdoutLines(cmd)
+	child := testenv.StartProcess(t, cmd)
+	child.TailBytes = 0 // killAtCleanup prints the whole log.
+	p := &process{t: t, cmd: cmd, lines: lines, stderr: &child.Log, exited: child.Exited(), exitCode: child.ExitCode}
 	p.killAtCleanup(cmd.Args[1:])
 	return p
 }
@@ -160,12 +119,6 @@ func (p *process) killAtCleanup(args []string) {
 			p.t.Logf("standard error of %v:\n%s", args, p.stderr)
 		}
 	})
-}
-
-// startArgs returns the arguments that start a node on free ports.
-func startArgs(dir string, args ...string) []string {
-	return append([]string{"start", "--data-dir", dir, "--grpc-addr", "127.0.0.1:0", "--http-addr", "127.0.0.1:0",
-		"--resp-addr", "127.0.0.1:0", "--peer-addr", "127.0.0.1:0"}, args...)
 }
 
 // daemon is a started process with gRPC clients.
@@ -188,7 +141,7 @@ type daemon struct {
 // startDaemon starts a standalone node with four shards.
 func startDaemon(t *testing.T, dir string, args ...string) *daemon {
 	t.Helper()
-	return launch(t, startArgs(dir, append([]string{"--shards", "4"}, args...)...)...).daemon()
+	return launch(t, testenv.StartArgs(dir, append([]string{"--shards", "4"}, args...)...)...).daemon()
 }
 
 // awaitReady waits until a node of a new cluster accepts writes.
@@ -203,23 +156,8 @@ func (d *daemon) awaitReady() {
 func (p *process) daemon() *daemon {
 	t := p.t
 	t.Helper()
-	d := &daemon{process: p, info: map[string]string{}}
-	select {
-	case line := <-d.lines:
-		rest, ok := strings.CutPrefix(line, "liana ready ")
-		rest, d.waiting = strings.CutPrefix(rest, "liana waiting ")
-		if !ok && !d.waiting {
-			t.Fatalf("got %q, want a startup line", line)
-		}
-		for _, w := range strings.Fields(rest) {
-			k, v, _ := strings.Cut(w, "=")
-			d.info[k] = v
-		}
-	case <-d.exited:
-		t.Fatalf("the process exited with code %d", d.code)
-	case <-time.After(2 * time.Minute):
-		t.Fatal("timed out waiting for the startup line")
-	}
+	startup := testenv.ReadStatus(t, p.lines, p.exited)
+	d := &daemon{process: p, info: startup.Fields, waiting: !startup.Ready}
 	conn, err := grpc.NewClient(d.info["grpc"], grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithPerRPCCredentials(defaultKeyCredentials{}), grpc.WithContextDialer(d.dialWhileRunning))
 	if err != nil {
@@ -276,7 +214,7 @@ func (p *process) wait() int {
 	case <-time.After(2 * time.Minute):
 		p.t.Fatal("timed out waiting for the process to exit")
 	}
-	return p.code
+	return p.exitCode()
 }
 
 // wantExit waits for the process to exit, and checks its exit code and standard error.

@@ -61,19 +61,7 @@ current-context: test
 
 func (c *controlPlane) start(program string, args ...string) {
 	c.t.Helper()
-	cmd, log := exec.Command(program, args...), &lockedBuffer{}
-	cmd.Stderr = log
-	if err := cmd.Start(); err != nil {
-		c.t.Fatal(err)
-	}
-	c.t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-		if c.t.Failed() {
-			text := log.String()
-			c.t.Logf("the log of %s ends with:\n%s", program, text[max(0, len(text)-2000):])
-		}
-	})
+	testenv.StartProcess(c.t, exec.Command(program, args...))
 }
 
 // try runs a shell script and returns its standard output. The error includes the standard error.

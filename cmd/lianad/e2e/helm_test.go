@@ -16,11 +16,12 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/peer"
+	"github.com/lianadb/liana/server/testenv/redistest"
 	"github.com/lianadb/liana/server/testenv/s3test"
 )
 
 // newFullRelease renders ci/full.yaml and provides the Secrets and servers that the file refers to.
-func newFullRelease(t *testing.T) (*helmRelease, *redisServer) {
+func newFullRelease(t *testing.T) (*helmRelease, *redistest.Server) {
 	t.Helper()
 	r := newHelmRelease(t, "full.yaml")
 	read := func(ca *testCA, name string) string {
@@ -50,7 +51,7 @@ func newFullRelease(t *testing.T) (*helmRelease, *redisServer) {
 	transport.TLSClientConfig.ServerName = r.objects["ServiceMonitor/liana"].Spec.Endpoints[0].TLSConfig.ServerName
 
 	redis := secured.start(cacheACL, nil, "tls-auth-clients no")
-	r.external["redis.example.com:6379"] = redis.addr
+	r.external["redis.example.com:6379"] = redis.Addr
 	r.external["s3.example.com:9000"] = s3test.Start(t).EndpointURL().Host
 	return r, redis
 }
@@ -122,7 +123,7 @@ func TestHelmChartRunsACluster(t *testing.T) {
 	schemaURL := "https://" + gateway.addr("http") + "/v1/schema"
 	r.awaitStatus(schemaURL, "", http.StatusUnauthorized)
 	r.awaitStatus(schemaURL, r.secrets["admin"]["key"], http.StatusOK)
-	client := redis.client()
+	client := redis.NewClient()
 	defer client.Close()
 	poll.Until(t, "the sink has written to Redis", func() bool {
 		return len(client.Keys(t.Context(), "liana:changes:*").Val()) > 0

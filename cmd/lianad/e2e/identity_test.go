@@ -36,7 +36,7 @@ func (tc *testCluster) startAll(args func(i int) []string) {
 	tc.t.Helper()
 	started := make([]*process, len(tc.nodes))
 	for i, p := range tc.nodes {
-		started[i] = launchWith(tc.t, tc.proxy.env(p.name), startArgs(p.dir, args(i)...)...)
+		started[i] = launchWith(tc.t, tc.proxy.env(p.name), testenv.StartArgs(p.dir, args(i)...)...)
 	}
 	for i, p := range tc.nodes {
 		p.mu.Lock()
@@ -140,7 +140,7 @@ func testLeftoverFlagsDoNotBootstrapAgain(t *testing.T) {
 	tc := startThreeNodes(t)
 	tc.node(0).addLike(1, 1)
 	dir := filepath.Join(t.TempDir(), "data")
-	lost := launch(t, startArgs(dir, "--replication", "3", "--join", "127.0.0.1:1,127.0.0.1:2")...)
+	lost := launch(t, testenv.StartArgs(dir, "--replication", "3", "--join", "127.0.0.1:1,127.0.0.1:2")...)
 	id := tc.overview().GetClusterId()
 	all := strings.Join([]string{tc.nodes[0].peer, tc.nodes[1].peer, tc.nodes[2].peer}, ",")
 	tc.stopAll()
@@ -149,7 +149,7 @@ func testLeftoverFlagsDoNotBootstrapAgain(t *testing.T) {
 	flags := func(i int) []string {
 		return []string{"--peer-addr", tc.nodes[i].peer, "--replication", "3", "--join", all}
 	}
-	alone := launch(t, startArgs(tc.nodes[0].dir, flags(0)...)...)
+	alone := launch(t, testenv.StartArgs(tc.nodes[0].dir, flags(0)...)...)
 	select {
 	case line := <-alone.lines:
 		t.Errorf("a node without quorum printed %q", line)
@@ -378,7 +378,7 @@ func testCorruptMapDoesNotBootstrapAgain(t *testing.T) {
 	})
 	tc.nodes[0].waitForReplicaDeletion()
 	tc.corruptMap(0)
-	launchWith(t, tc.proxy.env("0"), startArgs(tc.nodes[0].dir, "--peer-addr", tc.nodes[0].peer)...).
+	launchWith(t, tc.proxy.env("0"), testenv.StartArgs(tc.nodes[0].dir, "--peer-addr", tc.nodes[0].peer)...).
 		wantExit(exitFailed, "start it with --join")
 	tc.nodes[0].start("--peer-addr", tc.nodes[0].peer, "--join", tc.nodes[1].peer)
 	checkData()

@@ -243,7 +243,7 @@ sink:
     tls: {enabled: true, ca: %q, cert: %q, key: %q}
     sasl: {mechanism: %s, username: %s}
 `, server.SecureAddr, broker.Topic, server.CAFile, server.CertFile, server.KeyFile, mechanism, kafkatest.User)
-		args := startArgs(t.TempDir(), "--shards", "1", "--config", testenv.WriteFile(t, "sink.yaml", config))
+		args := testenv.StartArgs(t.TempDir(), "--shards", "1", "--config", testenv.WriteFile(t, "sink.yaml", config))
 		d := launchWith(t, []string{"LIANA_KAFKA_PASSWORD=" + secret}, args...).daemon()
 		d.addLike(1, 7)
 		return broker, d

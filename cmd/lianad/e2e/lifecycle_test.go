@@ -76,7 +76,7 @@ func TestDataAndTokensSurviveRestart(t *testing.T) {
 
 // gRPC's own logging must not add plain text to a JSON log.
 func TestJSONLogContainsOnlyJSON(t *testing.T) {
-	args := startArgs(filepath.Join(t.TempDir(), "data"), "--log-format", "json", "--shards", "2")
+	args := testenv.StartArgs(filepath.Join(t.TempDir(), "data"), "--log-format", "json", "--shards", "2")
 	d := launchWith(t, []string{"GRPC_GO_LOG_SEVERITY_LEVEL=info"}, args...).daemon()
 	d.addLike(1, 7)
 	d.signal(syscall.SIGTERM)
@@ -91,7 +91,7 @@ func TestJSONLogContainsOnlyJSON(t *testing.T) {
 func TestDataDirectoryIsLocked(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	d := startDaemon(t, dir)
-	second := launch(t, startArgs(dir)...)
+	second := launch(t, testenv.StartArgs(dir)...)
 	second.wantExit(exitFailed, "in use by another process (process "+pidText(d.process)+")", dir)
 	d.addLike(1, 1)
 	if n := d.countLikes(1); n != 1 {
@@ -106,7 +106,7 @@ func TestBusyPortLeavesNoDataDirectory(t *testing.T) {
 	}
 	defer busy.Close()
 	dir := filepath.Join(t.TempDir(), "data")
-	p := launch(t, startArgs(dir, "--grpc-addr", busy.Addr().String())...)
+	p := launch(t, testenv.StartArgs(dir, "--grpc-addr", busy.Addr().String())...)
 	p.wantExit(exitFailed, "grpc_addr", "address already in use", "choose another address")
 	if _, err := os.Stat(dir); !os.IsNotExist(err) {
 		t.Errorf("the data directory was created: %v", err)
@@ -114,7 +114,7 @@ func TestBusyPortLeavesNoDataDirectory(t *testing.T) {
 }
 
 func TestNewClusterHasOneShard(t *testing.T) {
-	d := launchWith(t, []string{"GOMAXPROCS=5"}, startArgs(t.TempDir())...).daemon()
+	d := launchWith(t, []string{"GOMAXPROCS=5"}, testenv.StartArgs(t.TempDir())...).daemon()
 	if d.info["shards"] != "1" {
 		t.Errorf("unexpected startup line: %v", d.info)
 	}
@@ -127,9 +127,10 @@ func TestIncompatibleDataDirectoryIsRejected(t *testing.T) {
 	d.signal(syscall.SIGTERM)
 	d.wantExit(exitOK)
 
-	launch(t, startArgs(dir, "--shards", "3")...).wantExit(exitFailed, "the directory has 2, but 3 were requested")
+	launch(t, testenv.StartArgs(dir, "--shards", "3")...).
+		wantExit(exitFailed, "the directory has 2, but 3 were requested")
 
-	d = launch(t, startArgs(dir)...).daemon() // Without --shards, the stored count applies.
+	d = launch(t, testenv.StartArgs(dir)...).daemon() // Without --shards, the stored count applies.
 	if d.info["shards"] != "2" || d.countLikes(1) != 1 {
 		t.Errorf("unexpected startup line: %v", d.info)
 	}
@@ -145,7 +146,7 @@ func TestIncompatibleDataDirectoryIsRejected(t *testing.T) {
 	if err := os.WriteFile(identity, []byte(other), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	launch(t, startArgs(dir)...).wantExit(exitFailed, "format 9", "use the version of Liana that wrote it")
+	launch(t, testenv.StartArgs(dir)...).wantExit(exitFailed, "format 9", "use the version of Liana that wrote it")
 
 	// Combine the identity file of one node with the data of another.
 	if err := os.Remove(identity); err != nil {
@@ -162,7 +163,7 @@ func TestIncompatibleDataDirectoryIsRejected(t *testing.T) {
 	if err := os.WriteFile(identity, b, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	launch(t, startArgs(dir)...).wantExit(exitFailed, "does not belong to this node")
+	launch(t, testenv.StartArgs(dir)...).wantExit(exitFailed, "does not belong to this node")
 }
 
 func TestSchemaFileOnlyCreatesCluster(t *testing.T) {
@@ -203,8 +204,8 @@ edges:
 		d.wantExit(exitOK)
 	}
 	broken := testenv.WriteFile(t, "broken.yaml", schema+"colour: red\n")
-	launch(t, startArgs(dir, "--schema", broken)...).wantExit(exitUsage, "colour", "broken.yaml")
-	launch(t, startArgs(dir, "--schema", "/does/not/exist.yaml")...).wantExit(exitUsage, "/does/not/exist.yaml")
+	launch(t, testenv.StartArgs(dir, "--schema", broken)...).wantExit(exitUsage, "colour", "broken.yaml")
+	launch(t, testenv.StartArgs(dir, "--schema", "/does/not/exist.yaml")...).wantExit(exitUsage, "/does/not/exist.yaml")
 }
 
 func TestShutdownFinishesWritesAndEndsStreams(t *testing.T) {
@@ -318,7 +319,7 @@ func TestFullDiskRejectsOnlyWrites(t *testing.T) {
 }
 
 func TestSignalDuringJoinStopsGracefully(t *testing.T) {
-	p := launch(t, startArgs(t.TempDir(), "--join", "127.0.0.1:1")...)
+	p := launch(t, testenv.StartArgs(t.TempDir(), "--join", "127.0.0.1:1")...)
 	poll.Until(t, "the node starts", func() bool { return strings.Contains(p.stderr.String(), "msg=starting") })
 	p.signal(syscall.SIGTERM)
 	p.wantExit(exitOK)

@@ -14,19 +14,20 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // A node with every feature enabled exports exactly the metrics in docs/metrics.md, and the
 // dashboard and alerts use no others. The test also renders each console page.
 func TestMetricsMatchDocsDashboardAndAlerts(t *testing.T) {
-	redis := startRedis(t)
+	redis := redistest.Start(t)
 	ca := newTestCA(t)
 	peerTLS, err := os.ReadFile(ca.nodeConfig("node"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	conf := testenv.WriteFile(t, "sink.yaml", string(peerTLS)+"sink: {redis: {addrs: '"+redis.addr+"'}}\n")
-	d := startDaemon(t, t.TempDir(), "--redis", redis.addr, "--config", conf)
+	conf := testenv.WriteFile(t, "sink.yaml", string(peerTLS)+"sink: {redis: {addrs: '"+redis.Addr+"'}}\n")
+	d := startDaemon(t, t.TempDir(), "--redis", redis.Addr, "--config", conf)
 	d.addLike(1, 7)
 	poll.Until(t, "the change log and sink metrics appear", func() bool {
 		text := d.get("/metrics")

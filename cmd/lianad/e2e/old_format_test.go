@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/lianadb/liana/server/testenv"
 )
 
 func TestOlderDataDirectoryIsRejectedUntouched(t *testing.T) {
@@ -15,7 +17,7 @@ func TestOlderDataDirectoryIsRejectedUntouched(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, args := range [][]string{
-		startArgs(dir),
+		testenv.StartArgs(dir),
 		{"recover", "report", "--data-dir", dir},
 		{"recover", "apply", "--yes", "--data-dir", dir},
 		{"recover", "lists", "--yes", "--data-dir", dir},

@@ -295,7 +295,7 @@ func TestQuorumRecoveryFromOneSurvivor(t *testing.T) {
 	tc.nodes[2].destroy()
 
 	// Before the recovery, the survivor cannot become ready.
-	alone := launch(t, startArgs(left.dir, "--peer-addr", left.peer)...)
+	alone := launch(t, testenv.StartArgs(left.dir, "--peer-addr", left.peer)...)
 	select {
 	case line := <-alone.lines:
 		t.Errorf("a node without quorum printed %q", line)

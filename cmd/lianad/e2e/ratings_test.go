@@ -18,6 +18,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 const ratingsSchema = `
@@ -41,7 +42,7 @@ func TestRatingHistogramsAndRankings(t *testing.T) {
 	r := &ratingsRun{
 		t: t, cli: testenv.Binary(t, "liana"), want: finalRatings(events),
 		cluster: startThreeNodes(t,
-			"--redis", startRedis(t).addr, "--schema", testenv.WriteFile(t, "schema.yaml", ratingsSchema)),
+			"--redis", redistest.Start(t).Addr, "--schema", testenv.WriteFile(t, "schema.yaml", ratingsSchema)),
 	}
 	empty, full := t.TempDir(), t.TempDir()
 	r.run("backup", "create", empty)

@@ -224,7 +224,7 @@ func testNodeIsReadyOnlyAfterCatchingUp(t *testing.T) {
 	for _, other := range rest { // Slow down the catch-up.
 		tc.proxy.set(other.name, p.name, linkFault{rate: int(250 * likes)})
 	}
-	node := launchWith(t, tc.proxy.env(p.name), startArgs(p.dir, "--peer-addr", p.peer)...)
+	node := launchWith(t, tc.proxy.env(p.name), testenv.StartArgs(p.dir, "--peer-addr", p.peer)...)
 	l := newReadinessProbe(t, node)
 	l.edges, l.n, l.minApplied = edges, likes, minApplied
 	l.pollUntil("a restart", func(r readiness) bool { return r.Ready })
@@ -240,7 +240,7 @@ func testNodeIsReadyOnlyAfterCatchingUp(t *testing.T) {
 	minApplied = tc.appliedIndexes()
 	name := "3"
 	joined := &clusterNode{cluster: tc, name: name, dir: t.TempDir() + "/data"}
-	node = launchWith(t, tc.proxy.env(name), startArgs(joined.dir, "--join", tc.nodes[0].peer)...)
+	node = launchWith(t, tc.proxy.env(name), testenv.StartArgs(joined.dir, "--join", tc.nodes[0].peer)...)
 	l = newReadinessProbe(t, node)
 	l.edges, l.n, l.minApplied = edges, likes, minApplied
 	l.pollUntil("a join", func(r readiness) bool {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // A write to a corrupt list stops the only replica of its shard, and the replica stops again after
@@ -30,7 +31,7 @@ func TestRecoverListsRebuildsCorruptList(t *testing.T) {
 		t.Fatal("a write to a corrupt list succeeded")
 	}
 	p.stop()
-	again := launchWith(t, tc.proxy.env(p.name), startArgs(p.dir, "--peer-addr", p.peer)...)
+	again := launchWith(t, tc.proxy.env(p.name), testenv.StartArgs(p.dir, "--peer-addr", p.peer)...)
 	for deadline := time.Now().Add(2 * time.Minute); !strings.Contains(again.stderr.String(),
 		"corrupt"); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {

@@ -73,7 +73,8 @@ func TestSingleNodeWithCorruptLogRefusesToStartUntilRecovered(t *testing.T) {
 			corruptNewest(t, dir, c.pattern, c.beforeEnd)
 
 			for _, yes := range []string{"--yes=false", "--yes"} {
-				wantStartupFailure(launch(t, startArgs(dir)...), "is corrupt", "lianad recover log --data-dir "+dir)
+				wantStartupFailure(launch(t, testenv.StartArgs(dir)...),
+					"is corrupt", "lianad recover log --data-dir "+dir)
 				if code, out, errs := runInProcess("recover", "log", "--data-dir", dir, yes); code != exitOK {
 					t.Fatalf("recover log %s: %d\n%s%s", yes, code, out, errs)
 				}
@@ -100,7 +101,7 @@ func TestInterruptedLogRecoveryMustBeFinished(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "RECOVERING"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	wantStartupFailure(launch(t, startArgs(dir)...), "did not finish")
+	wantStartupFailure(launch(t, testenv.StartArgs(dir)...), "did not finish")
 	if code, out, errs := runInProcess("recover", "log", "--data-dir", dir, "--yes"); code != exitOK {
 		t.Fatalf("recover log: %d\n%s%s", code, out, errs)
 	}

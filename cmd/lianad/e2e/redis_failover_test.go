@@ -9,20 +9,21 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // A master that has crashed or hangs cannot redirect clients, so they must look up its successor.
 // The test logs how long that takes. Its limit only rules out the minute that go-redis takes by default.
 func TestRedisClusterFailover(t *testing.T) {
-	for name, fail := range map[string]func(*redisServer){"kill": (*redisServer).kill, "pause": (*redisServer).pause} {
-		t.Run(name, func(t *testing.T) {
+	for _, fault := range []string{"kill", "pause"} {
+		t.Run(fault, func(t *testing.T) {
 			t.Parallel()
 			cluster := startReplicatedRedisCluster(t)
 			config := fmt.Sprintf("sink: {redis: {addrs: %q}}\n", cluster.addrs())
 			d := startDaemon(t, t.TempDir(), "--shards", "1", "--redis", cluster.addrs(), "--config",
 				testenv.WriteFile(t, "sink.yaml", config))
 			master, replica := cluster.serversOf("liana:changes:0")
-			c := replica.client()
+			c := replica.NewClient()
 			defer c.Close()
 			// Each step writes a like, and reads counts that the in-process cache does not hold yet.
 			var steps uint64
@@ -43,7 +44,11 @@ func TestRedisClusterFailover(t *testing.T) {
 					len(c.Keys(t.Context(), "l2*").Val()) > 0
 			})
 
-			fail(master)
+			if fault == "kill" {
+				master.Kill()
+			} else {
+				master.Pause(t)
+			}
 			poll.Until(t, "the replica is promoted", func() bool {
 				step()
 				return c.InfoMap(t.Context(), "replication").Item("Replication", "role") == "master"
@@ -75,14 +80,14 @@ func TestRedisClusterFailover(t *testing.T) {
 }
 
 // serversOf returns the master that holds a key, and its replica.
-func (c *redisCluster) serversOf(key string) (master, replica *redisServer) {
-	client := c.servers[0].client()
+func (c *redisCluster) serversOf(key string) (master, replica *redistest.Server) {
+	client := c.servers[0].NewClient()
 	defer client.Close()
 	slot := int(client.ClusterKeySlot(c.t.Context(), key).Val())
 	var nodes []redis.ClusterNode
 	poll.Until(c.t, "the master has a replica", func() bool {
 		for _, s := range c.servers { // Redis lists a replica only after it has received a write.
-			s.tryCommand("set", "{"+key+"}probe", "")
+			tryRedisCommand(s, "set", "{"+key+"}probe", "")
 		}
 		//lint:ignore SA1019 The cluster client under test reads the same table.
 		for _, r := range client.ClusterSlots(c.t.Context()).Val() {
@@ -92,9 +97,9 @@ func (c *redisCluster) serversOf(key string) (master, replica *redisServer) {
 		}
 		return len(nodes) > 1
 	})
-	byAddr := map[string]*redisServer{}
+	byAddr := map[string]*redistest.Server{}
 	for _, s := range c.servers {
-		byAddr[s.addr] = s
+		byAddr[s.Addr] = s
 	}
 	return byAddr[nodes[0].Addr], byAddr[nodes[1].Addr]
 }

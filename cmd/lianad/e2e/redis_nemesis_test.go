@@ -5,9 +5,12 @@ import (
 	"fmt"
 	"math/rand"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // redisNemesis is a kind of Redis or network fault. inject starts the fault, waits and ends it.
@@ -19,7 +22,7 @@ type redisNemesis struct {
 // redisFaultEnv holds the Redis servers and the nodes that use them.
 type redisFaultEnv struct {
 	nodes   *testCluster
-	servers []*redisServer
+	servers []*redistest.Server
 	cluster *redisCluster // nil for a standalone server
 }
 
@@ -38,42 +41,41 @@ func clusterNemeses() []redisNemesis {
 	return []redisNemesis{{"fail over", promoteRedisReplica}, {"lose a master", loseMaster}, {"reshard", reshard}}
 }
 
-func (w *redisFaultEnv) randomServer(rng *rand.Rand) *redisServer {
+func (w *redisFaultEnv) randomServer(rng *rand.Rand) *redistest.Server {
 	return w.servers[rng.Intn(len(w.servers))]
 }
 
-// setLinks sets the faults of both directions between the given nodes and servers.
-func (w *redisFaultEnv) setLinks(servers []*redisServer, nodes []*clusterNode, requests, replies linkFault) {
+// setLinks sets the faults of both directions between the given nodes and servers. The fault proxy
+// knows a server by its address.
+func (w *redisFaultEnv) setLinks(servers []*redistest.Server, nodes []*clusterNode, requests, replies linkFault) {
 	for _, s := range servers {
 		for _, p := range nodes {
-			w.nodes.proxy.set(p.name, s.name(), requests)
-			w.nodes.proxy.set(s.name(), p.name, replies)
+			w.nodes.proxy.set(p.name, s.Addr, requests)
+			w.nodes.proxy.set(s.Addr, p.name, replies)
 		}
 	}
 }
 
-// name returns the server's name in the fault proxy.
-func (s *redisServer) name() string { return s.addr }
-
 // killRedis kills a server and restarts it without data.
 func killRedis(w *redisFaultEnv, rng *rand.Rand) {
 	s := w.randomServer(rng)
-	s.kill()
+	s.Kill()
 	sleepBetween(rng, 50, 600)
-	s.start()
+	s.Start(w.nodes.t)
 }
 
 func pauseRedis(w *redisFaultEnv, rng *rand.Rand) {
 	s := w.randomServer(rng)
-	s.pause()
+	s.Pause(w.nodes.t)
 	sleepBetween(rng, 50, 1000)
-	s.resume()
+	s.Resume(w.nodes.t)
 }
 
 // partitionRedis partitions a server from all nodes. Their commands arrive after the partition
 // heals.
 func partitionRedis(w *redisFaultEnv, rng *rand.Rand) {
-	w.setLinks([]*redisServer{w.randomServer(rng)}, w.nodes.nodes, linkFault{blocked: true}, linkFault{blocked: true})
+	s := w.randomServer(rng)
+	w.setLinks([]*redistest.Server{s}, w.nodes.nodes, linkFault{blocked: true}, linkFault{blocked: true})
 	sleepBetween(rng, 100, 1200)
 	w.nodes.proxy.heal()
 }
@@ -117,14 +119,14 @@ func slowRedis(w *redisFaultEnv, rng *rand.Rand) {
 // flushRedis deletes all keys of random servers.
 func flushRedis(w *redisFaultEnv, rng *rand.Rand) {
 	for range 1 + rng.Intn(4) {
-		w.randomServer(rng).tryCommand("flushall")
+		tryRedisCommand(w.randomServer(rng), "flushall")
 		sleepBetween(rng, 10, 300)
 	}
 }
 
 func flushScripts(w *redisFaultEnv, rng *rand.Rand) {
 	for _, s := range w.servers {
-		s.tryCommand("script", "flush")
+		tryRedisCommand(s, "script", "flush")
 		sleepBetween(rng, 1, 50)
 	}
 }
@@ -132,20 +134,20 @@ func flushScripts(w *redisFaultEnv, rng *rand.Rand) {
 // forceEvictions makes a server evict random keys, including those that record each slot's log position.
 func forceEvictions(w *redisFaultEnv, rng *rand.Rand) {
 	s := w.randomServer(rng)
-	s.tryCommand("config", "set", "maxmemory-policy", "allkeys-random")
+	tryRedisCommand(s, "config", "set", "maxmemory-policy", "allkeys-random")
 	for range 10 { // The cache refills between rounds.
-		if used := s.memory(); used > 0 {
-			s.tryCommand("config", "set", "maxmemory", fmt.Sprint(used-used/50))
+		if used := redisMemory(s); used > 0 {
+			tryRedisCommand(s, "config", "set", "maxmemory", fmt.Sprint(used-used/50))
 		}
 		sleepBetween(rng, 20, 150)
-		s.tryCommand("config", "set", "maxmemory", "0")
+		tryRedisCommand(s, "config", "set", "maxmemory", "0")
 		sleepBetween(rng, 20, 100)
 	}
 }
 
-// tryCommand runs a command and ignores errors.
-func (s *redisServer) tryCommand(args ...string) {
-	c := s.client()
+// tryRedisCommand runs a command and ignores errors.
+func tryRedisCommand(s *redistest.Server, args ...string) {
+	c := s.NewClient()
 	defer c.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
@@ -156,9 +158,9 @@ func (s *redisServer) tryCommand(args ...string) {
 	_ = c.Do(ctx, all...).Err()
 }
 
-// memory returns the server's used memory in bytes, or 0 on error.
-func (s *redisServer) memory() (n int) {
-	c := s.client()
+// redisMemory returns the server's used memory in bytes, or 0 on error.
+func redisMemory(s *redistest.Server) (n int) {
+	c := s.NewClient()
 	defer c.Close()
 	for line := range strings.Lines(c.Info(context.Background(), "memory").Val()) {
 		_, _ = fmt.Sscanf(line, "used_memory:%d", &n)
@@ -167,9 +169,9 @@ func (s *redisServer) memory() (n int) {
 }
 
 // roles groups the reachable servers by the role that they report.
-func (w *redisFaultEnv) roles() (masters, replicas []*redisServer) {
+func (w *redisFaultEnv) roles() (masters, replicas []*redistest.Server) {
 	for _, s := range w.servers {
-		c := s.client()
+		c := s.NewClient()
 		switch role, err := c.Do(context.Background(), "role").Slice(); {
 		case err != nil || len(role) == 0:
 		case role[0] == "master":
@@ -190,7 +192,7 @@ func promoteRedisReplica(w *redisFaultEnv, rng *rand.Rand) {
 	}
 	s := replicas[rng.Intn(len(replicas))]
 	how := [][]string{{"cluster", "failover"}, {"cluster", "failover", "force"}, {"cluster", "failover", "takeover"}}
-	s.tryCommand(how[rng.Intn(len(how))]...)
+	tryRedisCommand(s, how[rng.Intn(len(how))]...)
 	sleepBetween(rng, 500, 1500)
 }
 
@@ -203,14 +205,14 @@ func loseMaster(w *redisFaultEnv, rng *rand.Rand) {
 	}
 	s := masters[rng.Intn(len(masters))]
 	if rng.Intn(2) == 0 {
-		s.pause()
+		s.Pause(w.nodes.t)
 		sleepBetween(rng, 2500, 4000)
-		s.resume()
+		s.Resume(w.nodes.t)
 		return
 	}
-	s.kill()
+	s.Kill()
 	sleepBetween(rng, 2500, 4000)
-	s.start()
+	s.Start(w.nodes.t)
 }
 
 // reshard moves hash slots from one master to another. The failover of an earlier fault can complete
@@ -221,8 +223,8 @@ func reshard(w *redisFaultEnv, rng *rand.Rand) {
 		w.cluster.waitForSlotAgreement()
 		masters, _ := w.roles()
 		order := rng.Perm(len(masters))
-		from, to := masters[order[0]].id(), masters[order[1]].id()
-		out, err := clusterCLI("reshard", masters[0].addr, "--cluster-from", from, "--cluster-to", to,
+		from, to := redisNodeID(w.cluster.t, masters[order[0]]), redisNodeID(w.cluster.t, masters[order[1]])
+		out, err := clusterCLI("reshard", masters[0].Addr, "--cluster-from", from, "--cluster-to", to,
 			"--cluster-slots", slots)
 		if err != nil {
 			w.cluster.t.Logf("redis-cli --cluster reshard: %v: %s", err, out[max(0, len(out)-200):])
@@ -231,14 +233,14 @@ func reshard(w *redisFaultEnv, rng *rand.Rand) {
 	})
 }
 
-// id returns the server's Redis Cluster node ID.
-func (s *redisServer) id() string {
-	s.t.Helper()
-	c := s.client()
+// redisNodeID returns the server's Redis Cluster node ID.
+func redisNodeID(t *testing.T, s *redistest.Server) string {
+	t.Helper()
+	c := s.NewClient()
 	defer c.Close()
 	id, err := c.Do(context.Background(), "cluster", "myid").Text()
 	if err != nil {
-		s.t.Fatal(err)
+		t.Fatal(err)
 	}
 	return id
 }
@@ -247,7 +249,7 @@ func (s *redisServer) id() string {
 func (w *redisFaultEnv) everyMaster(do func(*redis.Client)) {
 	masters, _ := w.roles()
 	for _, s := range masters {
-		c := s.client()
+		c := s.NewClient()
 		do(c)
 		c.Close()
 	}

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"math/rand"
 	"net"
-	"os"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -17,6 +15,7 @@ import (
 
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // securedRedis starts servers that require mutual TLS and have an ACL user.
@@ -50,23 +49,15 @@ func newSecuredRedis(t *testing.T) *securedRedis {
 }
 
 // start starts a server with additional configuration lines.
-func (r *securedRedis) start(acl string, args []string, lines ...string) *redisServer {
+func (r *securedRedis) start(acl string, args []string, lines ...string) *redistest.Server {
 	r.t.Helper()
-	s := newRedisServer(r.t)
-	_, port, _ := net.SplitHostPort(s.addr)
-	lines = append(lines, "port 0", "tls-port "+port, "bind 127.0.0.1", `save ""`, "dir "+r.t.TempDir(),
-		"tls-replication yes",
+	lines = append(lines, "tls-replication yes",
 		"tls-cert-file "+r.ca.file("redis.pem"), "tls-key-file "+r.ca.file("redis.key"),
 		"tls-ca-cert-file "+r.ca.file("ca.pem"),
 		"user default on >"+redisSecret+" ~* &* +@all", fmt.Sprintf("user %s on >%s %s", redisUser, redisSecret, acl))
-	conf := filepath.Join(r.t.TempDir(), "redis.conf")
-	if err := os.WriteFile(conf, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
-		r.t.Fatal(err)
-	}
-	s.args = append([]string{conf}, args...)
-	s.options = redis.Options{TLSConfig: r.ca.clientConfig("client"), Password: redisSecret}
-	s.start()
-	return s
+	return redistest.StartWith(r.t, redistest.Options{
+		Args: args, Config: lines, Password: redisSecret, TLS: r.ca.clientConfig("client"),
+	})
 }
 
 // config writes a node configuration that uses c and returns its path.
@@ -95,11 +86,11 @@ const sinkACL = "~liana:changes:* resetchannels -@all +xadd +xinfo +get +set +@s
 func TestSinkWithTLSAndACL(t *testing.T) {
 	r := newSecuredRedis(t)
 	s := r.start(sinkACL, nil)
-	text := redisYAML(node.RedisConfig{Addrs: s.addr, Username: redisUser, PasswordFile: r.passwordFile, TLS: r.tls})
+	text := redisYAML(node.RedisConfig{Addrs: s.Addr, Username: redisUser, PasswordFile: r.passwordFile, TLS: r.tls})
 	d := startDaemon(t, t.TempDir(), "--config",
 		testenv.WriteFile(t, "sink.yaml", "sink:\n  "+strings.ReplaceAll(strings.TrimSpace(text), "\n", "\n  ")+"\n"))
 	d.addLike(1, 1)
-	c := s.client()
+	c := s.NewClient()
 	defer c.Close()
 	poll.Until(t, "the like is in a stream", func() bool {
 		n := int64(0)
@@ -121,9 +112,9 @@ func TestSinkWithTLSAndACL(t *testing.T) {
 func TestCacheWithTLSAndACL(t *testing.T) {
 	r := newSecuredRedis(t)
 	s := r.start(cacheACL, nil)
-	admin := s.client()
+	admin := s.NewClient()
 	defer admin.Close()
-	good := node.RedisConfig{Addrs: s.addr, Username: redisUser, PasswordFile: r.passwordFile, TLS: r.tls}
+	good := node.RedisConfig{Addrs: s.Addr, Username: redisUser, PasswordFile: r.passwordFile, TLS: r.tls}
 	for name, c := range map[string]struct {
 		change func(*node.RedisConfig)
 		used   bool
@@ -177,23 +168,22 @@ func TestRedisSentinelWithTLS(t *testing.T) {
 	r := newSecuredRedis(t)
 	repl := []string{"masterauth " + redisSecret, "repl-diskless-sync-delay 0"}
 	master := r.start(cacheACL, nil, repl...)
-	_, port, _ := net.SplitHostPort(master.addr)
-	r.start(cacheACL, nil, append(repl, "replicaof 127.0.0.1 "+port)...)
+	r.start(cacheACL, nil, append(repl, "replicaof 127.0.0.1 "+master.Port)...)
 	c := node.RedisConfig{
 		SentinelMaster: "liana", Username: redisUser, PasswordFile: r.passwordFile, SentinelUsername: redisUser,
 		SentinelPasswordFile: r.passwordFile, TLS: r.tls,
 	}
-	var sentinels []*redisServer
+	var sentinels []*redistest.Server
 	for range 3 {
-		s := r.start(sentinelACL, []string{"--sentinel"}, "sentinel monitor liana 127.0.0.1 "+port+" 2",
+		s := r.start(sentinelACL, []string{"--sentinel"}, "sentinel monitor liana 127.0.0.1 "+master.Port+" 2",
 			"sentinel auth-pass liana "+redisSecret,
 			"sentinel sentinel-pass "+redisSecret, "sentinel down-after-milliseconds liana 500",
 			"sentinel failover-timeout liana 3000")
 		sentinels = append(sentinels, s)
-		c.Addrs = strings.TrimPrefix(c.Addrs+","+s.addr, ",")
+		c.Addrs = strings.TrimPrefix(c.Addrs+","+s.Addr, ",")
 	}
 	sentinel := redis.NewSentinelClient(&redis.Options{
-		Addr: sentinels[0].addr, TLSConfig: master.options.TLSConfig, Password: redisSecret,
+		Addr: sentinels[0].Addr, TLSConfig: r.ca.clientConfig("client"), Password: redisSecret,
 	})
 	defer sentinel.Close()
 	poll.Until(t, "the sentinels know each other and the replica", func() bool {
@@ -213,6 +203,6 @@ func TestRedisSentinelWithTLS(t *testing.T) {
 		})
 	}
 	used("before the failover")
-	master.kill()
+	master.Kill()
 	used("after the failover")
 }

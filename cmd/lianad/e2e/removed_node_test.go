@@ -73,7 +73,7 @@ func testRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 	}
 	d.wantExit(exitFailed, "cannot be reused")
 	// The removed node cannot restart with its old data.
-	launchWith(t, tc.proxy.env("3"), startArgs(tc.nodes[out].dir, "--peer-addr", tc.nodes[out].peer)...).
+	launchWith(t, tc.proxy.env("3"), testenv.StartArgs(tc.nodes[out].dir, "--peer-addr", tc.nodes[out].peer)...).
 		wantExit(exitFailed, "cannot be reused")
 	if err := os.RemoveAll(tc.nodes[out].dir); err != nil {
 		t.Fatal(err)

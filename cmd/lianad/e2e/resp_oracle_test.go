@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // oracleLines is the number of random commands whose replies are compared between Liana and Redis.
@@ -104,11 +106,11 @@ type respOracle struct {
 // Random commands must get the same replies from Liana and a real Redis. Errors must have the same
 // prefix.
 func TestRESPRepliesMatchRedis(t *testing.T) {
-	r := startRedis(t)
+	r := redistest.Start(t)
 	d := startDaemon(t, t.TempDir()+"/data")
 	o := &respOracle{
 		t: t, rnd: rand.New(rand.NewSource(seedOf(t, oracleSeed))), liana: dialRESP(t, d.info["resp"]),
-		redis:    dialRESP(t, r.addr),
+		redis:    dialRESP(t, r.Addr),
 		excluded: map[string]int{}, kinds: map[string]int{},
 	}
 	for o.compared < oracleLines && o.mismatches < 20 {
@@ -130,10 +132,10 @@ func TestRESPRepliesMatchRedis(t *testing.T) {
 
 // This test covers integer limits, malformed numbers and wrong argument counts exhaustively.
 func TestRESPBoundaryValuesMatchRedis(t *testing.T) {
-	r := startRedis(t)
+	r := redistest.Start(t)
 	d := startDaemon(t, t.TempDir()+"/data")
 	o := &respOracle{
-		t: t, liana: dialRESP(t, d.info["resp"]), redis: dialRESP(t, r.addr), excluded: map[string]int{},
+		t: t, liana: dialRESP(t, d.info["resp"]), redis: dialRESP(t, r.Addr), excluded: map[string]int{},
 		kinds: map[string]int{},
 	}
 	do := func(line ...string) { o.compare(line) }

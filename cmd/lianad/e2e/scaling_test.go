@@ -135,7 +135,7 @@ func TestTiersScaleIndependently(t *testing.T) {
 	waitForTraffic("with one more gateway")
 	rc.grow()
 	waitForTraffic("after adding a Redis server")
-	rc.servers[1].kill()
+	rc.servers[1].Kill()
 	waitForTraffic("after losing a Redis server")
 	join("storage")
 	waitForTraffic("after adding a storage node")
@@ -202,7 +202,7 @@ func TestKeysWithHashTagsAndRedisCluster(t *testing.T) {
 	}
 	cacheKeyPattern := regexp.MustCompile(`^l2\{[0-9a-f]{3}\}[^{}]+$`)
 	for _, s := range rc.servers {
-		one := s.client()
+		one := s.NewClient()
 		defer one.Close()
 		var found []string
 		poll.Until(t, "the server holds its third of the 4,096 slot positions", func() bool {

@@ -16,6 +16,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // staleSchema returns a schema with the given edge types and metrics, which are numbered in that order.
@@ -58,7 +59,7 @@ func TestPausedGatewayUsesCurrentNames(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			redis := startRedis(t).addr
+			redis := redistest.Start(t).Addr
 			tc := startClusterWithReplication(t, 1, 1, "--redis", redis, "--schema",
 				testenv.WriteFile(t, "schema.yaml", staleSchema("like")))
 			storage, gateway := tc.node(0), tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon()

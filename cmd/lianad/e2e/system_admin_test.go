@@ -267,7 +267,7 @@ func (s *systemRun) writeImportFile(t modelEdgeType, ms []edgeMutation) (args []
 // there, and has `liana verify --repair` make the same changes in the cluster.
 func (s *systemRun) repairFromSource(rng *rand.Rand, t modelEdgeType) error {
 	prefix := fmt.Sprintf("source%d:", rng.Int63())
-	source := s.source.client()
+	source := s.source.NewClient()
 	defer source.Close()
 	pipe, changes := source.Pipeline(), map[*systemClient][]edgeMutation{}
 	for _, c := range s.clients {
@@ -298,7 +298,7 @@ func (s *systemRun) repairFromSource(rng *rand.Rand, t modelEdgeType) error {
 	if added, err := pipe.Exec(s.ctx); err != nil || len(added) == 0 {
 		return err
 	}
-	err := s.runCLI(rng, "verify", "redis", "redis://"+s.source.addr, "--full", "--repair", "--trust-source",
+	err := s.runCLI(rng, "verify", "redis", "redis://"+s.source.Addr, "--full", "--repair", "--trust-source",
 		"--zset", fmt.Sprintf("%s{src}=%s:%s:%s", prefix, t.from, t.name, t.to))
 	for c, ms := range changes {
 		c.recordToolWrites(ms)

@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // linearizableCount returns a request for the number of user 1's edges of a type.
@@ -56,7 +57,8 @@ func (s *systemRun) restoreIntoNewCluster(rng *rand.Rand) error {
 	if err := s.runCLI(rng, "backup", "create", dir); err != nil {
 		return err
 	}
-	d := launch(s.t, startArgs(filepath.Join(s.t.TempDir(), "data"), "--shards", fmt.Sprint(1+rng.Intn(3)))...).daemon()
+	dataDir := filepath.Join(s.t.TempDir(), "data")
+	d := launch(s.t, testenv.StartArgs(dataDir, "--shards", fmt.Sprint(1+rng.Intn(3)))...).daemon()
 	defer func() { d.signal(syscall.SIGKILL); d.wait() }()
 	ctx, cancel := context.WithTimeout(s.ctx, systemTimeout)
 	defer cancel()

@@ -11,12 +11,13 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/sink/sinktest"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // systemSink is the destination of the cluster's sink. Exactly one of broker and redis is set.
 type systemSink struct {
 	broker *sinktest.Broker
-	redis  *redisServer
+	redis  *redistest.Server
 	first  sinkConsumer // has followed the destination since the start of the run
 }
 
@@ -33,8 +34,8 @@ func (s *systemRun) startSink(seed int64) (config string) {
 		return ""
 	}
 	if (seed+seed/2+seed/4)%2 == 0 {
-		s.sink.redis = startRedis(s.t)
-		config = "sink: {redis: {addrs: '" + s.sink.redis.addr + "'}}\n"
+		s.sink.redis = redistest.Start(s.t)
+		config = "sink: {redis: {addrs: '" + s.sink.redis.Addr + "'}}\n"
 	} else {
 		s.sink.broker = sinktest.StartBroker(s.t)
 		config = s.sink.broker.Config()
@@ -49,7 +50,7 @@ func (s *systemRun) newSinkConsumer() sinkConsumer {
 		c := s.sink.broker.NewConsumer(s.t)
 		return sinkConsumer{c.Copy, c.Poll, c.Close}
 	}
-	client := s.sink.redis.client()
+	client := s.sink.redis.NewClient()
 	c := sinktest.NewStreamConsumer(client, "liana:changes")
 	return sinkConsumer{c.Copy, c.Poll, func() { _ = client.Close() }}
 }
@@ -61,7 +62,7 @@ func (s *systemRun) checkSink(rng *rand.Rand) error {
 		return nil
 	}
 	if s.sink.redis != nil && rng.Intn(3) == 0 {
-		client := s.sink.redis.client()
+		client := s.sink.redis.NewClient()
 		defer client.Close()
 		if keys := client.Keys(s.ctx, "liana:changes:[0-9]*").Val(); len(keys) > 0 {
 			key := drawFrom(rng, keys...)

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // TestWholeSystem runs random combinations of client operations, admin operations and faults
@@ -31,7 +32,7 @@ func TestWholeSystem(t *testing.T) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			config, rounds := systemPlan(seed)
 			s := startSystem(t, seed, config, rounds)
-			s.cli, s.source = cli, startRedis(t)
+			s.cli, s.source = cli, redistest.Start(t)
 			if err := s.run(); err != nil {
 				t.Fatal(s.abortOn(err))
 			}
@@ -40,7 +41,7 @@ func TestWholeSystem(t *testing.T) {
 	}
 	switch soak := soakDuration(t); {
 	case soak > 0:
-		newRedisServer(t) // Without Redis, skip once instead of once per seed.
+		testenv.Program(t, "redis-server") // Without Redis, skip once instead of once per seed.
 		for seed, deadline := seedOf(t, rand.Int63n(1e9)), time.Now().Add(soak); time.Now().Before(deadline); seed++ {
 			runSeed(seed)
 		}
@@ -101,7 +102,7 @@ type systemRun struct {
 	rounds  []systemRound
 	ctx     context.Context
 	abort   context.CancelCauseFunc // ends the run with its first failure
-	steps   lockedBuffer
+	steps   testenv.Buffer
 	started time.Time
 
 	isDefaultSeed bool // the run must be short
@@ -114,8 +115,8 @@ type systemRun struct {
 	cluster       *testCluster
 	nodes         atomic.Pointer[[]*clusterNode] // a copy of cluster.nodes for other goroutines
 	cache         *redisFaultEnv
-	source        *redisServer // the Redis server that `liana verify` compares the cluster with
-	cli, dir      string       // the liana command and its working directory
+	source        *redistest.Server // the Redis server that `liana verify` compares the cluster with
+	cli, dir      string            // the liana command and its working directory
 	clients       []*systemClient
 	operating     *semaphore.Weighted // each client holds one unit during a step
 	hurry         chan struct{}       // ends the pause of a client
@@ -158,8 +159,8 @@ func startSystem(t *testing.T, seed int64, config systemConfig, rounds []systemR
 	t.Logf("%+v, small pages: %t, storage: {%s}", config, os.Getenv(smallPagesEnv) != "", storage)
 	s.cache = &redisFaultEnv{}
 	if config.cache {
-		s.cache.servers = []*redisServer{startRedis(t)}
-		args = append(args, "--redis", s.cache.servers[0].addr)
+		s.cache.servers = []*redistest.Server{redistest.Start(t)}
+		args = append(args, "--redis", s.cache.servers[0].Addr)
 	}
 	nodes := 1
 	if config.cluster {
@@ -353,7 +354,7 @@ func (s *systemRun) drawNode(rng *rand.Rand) *daemon {
 	}
 	select {
 	case <-p.d.exited:
-		s.abort(fmt.Errorf("node %s exited unexpectedly with code %d", p.peer, p.d.code))
+		s.abort(fmt.Errorf("node %s exited unexpectedly with code %d", p.peer, p.d.exitCode()))
 	default:
 	}
 	return p.d

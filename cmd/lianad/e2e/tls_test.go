@@ -139,7 +139,8 @@ func testClusterWithMutualTLS(t *testing.T) {
 		"without a certificate":              testenv.WriteFile(t, "plain.yaml", "cluster: {}\n"),
 		"with a certificate from another CA": newTestCA(t).nodeConfig("stranger"),
 	} {
-		p := launch(t, startArgs(filepath.Join(t.TempDir(), "data"), "--join", tc.nodes[0].peer, "--config", conf)...)
+		dir := filepath.Join(t.TempDir(), "data")
+		p := launch(t, testenv.StartArgs(dir, "--join", tc.nodes[0].peer, "--config", conf)...)
 		joining.Go(func() {
 			select {
 			case line := <-p.lines:

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // A batch read on another node must see the write whose token it passes, even if the written list
@@ -16,7 +17,7 @@ func TestBatchReadsHonorTokensAcrossNodes(t *testing.T) {
 		simulate(t, func(t *testing.T) { checkBatchReadsHonorTokens(t, startThreeNodes(t)) })
 	})
 	t.Run("with cache", func(t *testing.T) {
-		checkBatchReadsHonorTokens(t, startThreeNodes(t, "--redis", startRedis(t).addr))
+		checkBatchReadsHonorTokens(t, startThreeNodes(t, "--redis", redistest.Start(t).Addr))
 	})
 }
 

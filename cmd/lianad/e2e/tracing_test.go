@@ -74,7 +74,8 @@ func TestTracesAndSlowCallLogListSteps(t *testing.T) {
 		"slow_call_threshold: 1ns\ntracing:\n  endpoint: "+c.addr+"\n  sample_ratio: 1\n")
 	storage := startDaemon(t, t.TempDir(), "--config", cfg)
 	gateway := launch(t,
-		startArgs(t.TempDir(), "--config", cfg, "--join", storage.info["peer"], "--roles", "gateway")...).daemon()
+		testenv.StartArgs(t.TempDir(), "--config", cfg, "--join", storage.info["peer"], "--roles", "gateway")...,
+	).daemon()
 	gateway.addLike(1, 7)
 	storage.addLike(2, 7)
 	r := redis.NewClient(&redis.Options{Addr: storage.info["resp"]})

@@ -25,6 +25,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 const (
@@ -57,7 +58,7 @@ func TestTutorialSurvivesNodeFailure(t *testing.T) {
 		id           func(int) string
 	}{{"integers", "", strconv.Itoa}, {"UUIDs", ", ids: string", uuid}} {
 		t.Run(test.name, func(t *testing.T) {
-			tc := newEmptyCluster(t, "--redis", startRedis(t).addr, "--spread-leaders=false")
+			tc := newEmptyCluster(t, "--redis", redistest.Start(t).Addr, "--spread-leaders=false")
 			tc.addNode("--replication", "3", "--shards", "4",
 				"--schema", testenv.WriteFile(t, "schema.yaml", fmt.Sprintf(tutorialSchema, test.option)))
 			tc.join()

@@ -46,7 +46,7 @@ func TestUpgradeAndRollbackBetweenReleases(t *testing.T) {
 	verifyRestoreAcrossRise(tc, older, newer, backups)
 
 	// The older release can no longer join, restart or recover a data directory.
-	joining := older.launch(t, startArgs(filepath.Join(t.TempDir(), "data"), "--join", tc.nodes[0].peer)...)
+	joining := older.launch(t, testenv.StartArgs(filepath.Join(t.TempDir(), "data"), "--join", tc.nodes[0].peer)...)
 	joining.wantExit(exitFailed, "upgrade the node")
 	last := tc.nodes[2]
 	poll.Until(t, "the new level on the last node", func() bool {
@@ -54,7 +54,7 @@ func TestUpgradeAndRollbackBetweenReleases(t *testing.T) {
 		return a.GetLevel() == newer.level
 	})
 	last.stop()
-	older.launch(t, startArgs(last.dir)...).wantExit(exitFailed, "upgrade the node")
+	older.launch(t, testenv.StartArgs(last.dir)...).wantExit(exitFailed, "upgrade the node")
 	older.launch(t, "recover", "lists", "--yes", "--data-dir", last.dir).wantExit(exitFailed, "upgrade the node")
 }
 
@@ -130,8 +130,8 @@ func verifyRestoreAcrossRise(tc *testCluster, older, newer release, backups stri
 	restore := []string{"restore", backups, "--yes", "--to-time", time.Now().Format(time.RFC3339Nano)}
 	newer.mustRun(tc.node(0), "backup", "run", backups, "--once")
 
-	oldNode := older.launch(t, startArgs(filepath.Join(t.TempDir(), "data"))...).daemon()
-	newNode := newer.launch(t, startArgs(filepath.Join(t.TempDir(), "data"))...).daemon()
+	oldNode := older.launch(t, testenv.StartArgs(filepath.Join(t.TempDir(), "data"))...).daemon()
+	newNode := newer.launch(t, testenv.StartArgs(filepath.Join(t.TempDir(), "data"))...).daemon()
 	for name, err := range map[string]error{
 		"CLI":  older.run(newNode, restore...),
 		"node": newer.run(oldNode, restore...),

@@ -17,6 +17,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/sink/sinktest"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
 // edgeCopy is a copy of all likes and their times, built from a change stream.
@@ -154,9 +155,9 @@ func injectWatchFaults(t *testing.T, tc *testCluster, w *redisFaultEnv, rng *ran
 // A watch that switches nodes and the Redis sink must both deliver every change exactly once across
 // crashes, snapshots, moves, splits and Redis faults.
 func TestWatchAndSinkDeliverEveryChangeOnce(t *testing.T) {
-	server := startRedis(t)
+	server := redistest.Start(t)
 	file := testenv.WriteFile(t, "sink.yaml",
-		"sink:\n  redis:\n    addrs: "+server.addr+"\nstorage:\n  raft_log_bytes: 1048576\n")
+		"sink:\n  redis:\n    addrs: "+server.Addr+"\nstorage:\n  raft_log_bytes: 1048576\n")
 	tc := startCluster(t, 4, "--config", file)
 	ctx, cancel := context.WithCancel(context.Background())
 	var watching, writing sync.WaitGroup
@@ -177,7 +178,7 @@ func TestWatchAndSinkDeliverEveryChangeOnce(t *testing.T) {
 		r := rand.New(rand.NewSource(rng.Int63()))
 		writing.Go(func() { likers[i].run(tc, r, stop) })
 	}
-	env := &redisFaultEnv{nodes: tc, servers: []*redisServer{server}}
+	env := &redisFaultEnv{nodes: tc, servers: []*redistest.Server{server}}
 	injectWatchFaults(t, tc, env, rng)
 	if testscale.Long() {
 		for range 40 {
@@ -200,7 +201,7 @@ func TestWatchAndSinkDeliverEveryChangeOnce(t *testing.T) {
 			t.Fatalf("the watch has %d edges, want %d", len(c.edges), len(want))
 		}
 	}
-	client := server.client()
+	client := server.NewClient()
 	defer client.Close()
 	consumer := sinktest.NewStreamConsumer(client, "liana:changes")
 	consumer.PollUntil(t, consumer.Poll, func(got *sinktest.Copy) error {

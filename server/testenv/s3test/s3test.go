@@ -13,6 +13,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
+	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -62,30 +63,23 @@ func Start(t *testing.T) *minio.Client {
 		"MINIO_UPDATE=off", "MINIO_BROWSER=off", "MINIO_CALLHOME_ENABLE=off",
 		"MINIO_CI_CD=on", // allows the root file system and preallocates less memory
 	}
-	server.Stdout, server.Stderr = t.Output(), t.Output()
-	if err := server.Start(); err != nil {
-		t.Fatal(err)
-	}
+	testenv.StartProcess(t, server)
 	transport := &http.Transport{}
-	t.Cleanup(func() {
-		transport.CloseIdleConnections()
-		_ = server.Process.Kill()
-		_ = server.Wait()
-	})
+	t.Cleanup(transport.CloseIdleConnections)
 	client, err := minio.New(addr, &minio.Options{
 		Creds: credentials.NewStaticV4(AccessKey, SecretKey, ""), Transport: transport, MaxRetries: 1,
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
+	poll := polltest.Poller{Interval: 50 * time.Millisecond, Timeout: 2 * time.Minute}
+	poll.UntilSuccess(t, "MinIO has started", func() error {
 		err := client.MakeBucket(t.Context(), Bucket, minio.MakeBucketOptions{})
 		// An earlier attempt may have created the bucket even though it failed.
-		if err == nil || minio.ToErrorResponse(err).Code == "BucketAlreadyOwnedByYou" {
-			return client
+		if minio.ToErrorResponse(err).Code == "BucketAlreadyOwnedByYou" {
+			return nil
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("MinIO did not start: %v", err)
-		}
-	}
+		return err
+	})
+	return client
 }

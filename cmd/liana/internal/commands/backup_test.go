@@ -124,7 +124,7 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 			t.Fatalf("the backup wrote no block: %+v", <-done)
 		}
 	}
-	s.kill()
+	s.Kill()
 	closeProxy()
 	(<-done).expect(t, exitFailed, "backup failed")
 	if r := liana("-o", "json", "backup", "list", dir); strings.TrimSpace(r.stdout) != "[]" {

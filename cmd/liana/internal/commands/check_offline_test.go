@@ -17,7 +17,7 @@ import (
 func TestCheckOfflineDetectsCorruptRaftFiles(t *testing.T) {
 	s := startLianad(t)
 	s.run("edge add user:1 like note:1")
-	s.kill()
+	s.Kill()
 	d, err := datadir.Open(s.dir, datadir.Options{ReadOnly: true})
 	if err != nil {
 		t.Fatal(err)
@@ -99,7 +99,7 @@ func TestCheckOfflineAfterCrash(t *testing.T) {
 		return liana("check", "--data-dir", dir)
 	}
 	offline(s.dir).expect(t, exitNotChecked, "another process")
-	s.kill()
+	s.Kill()
 	if r := offline(s.dir); !strings.Contains(r.stdout, " 2 edges: clean") {
 		// Whether the state store has the writes at the time of the kill depends on timing.
 		r.expect(t, exitNotChecked, "only in the Raft log")

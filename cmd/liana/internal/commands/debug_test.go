@@ -60,7 +60,7 @@ func TestDebugBundle(t *testing.T) {
 		t.Error("the configuration contains a password")
 	}
 
-	gateway.kill()
+	gateway.Kill()
 	name := filepath.Join(t.TempDir(), "bundle.zip")
 	liana("debug", "bundle", name, "--cpu-seconds=0", "--addr", storage.addr, "--key-file", keyFile).
 		expect(t, exitFailed, "the bundle was written", "did not respond")

@@ -60,7 +60,7 @@ func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
 
 	// Kill each node in turn, so that it misses some writes and must catch up.
 	for n, node := range nodes {
-		node.kill()
+		node.Kill()
 		for i := 2 + n; i < len(users); i += 20 {
 			model.delete(users[i], model.out[users[i]][0].neighbor)
 			model.add(users[i-1], notes[i%len(notes)])
@@ -187,14 +187,13 @@ func awaitThreeVoters(t testing.TB, first *lianadProcess) {
 func crashAll(t *testing.T, nodes []*lianadProcess) {
 	t.Helper()
 	for _, node := range nodes {
-		node.kill()
+		node.Kill()
 	}
-	var starts errgroup.Group
 	for _, node := range nodes {
-		starts.Go(node.launch)
+		node.launch()
 	}
-	if err := starts.Wait(); err != nil {
-		t.Fatal(err)
+	for _, node := range nodes {
+		node.WaitJoined(t)
 	}
 }
 

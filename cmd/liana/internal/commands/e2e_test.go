@@ -1,16 +1,12 @@
 package commands
 
 import (
-	"bufio"
-	"bytes"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -27,95 +23,48 @@ var (
 	slowPoll = polltest.Poller{Interval: 100 * time.Millisecond, Timeout: time.Minute}
 )
 
+// lianadProcess is a node that keeps its addresses when it restarts.
 type lianadProcess struct {
+	*testenv.Lianad
 	t         testing.TB
-	binary    string
 	dir, addr string
 	peer      string // address for other nodes
 	flags     []string
-	command   *exec.Cmd
-	// awaitReady returns once the server accepts writes. In a new replicated cluster, that
-	// is only after enough nodes have joined.
-	awaitReady func()
 }
 
 // startLianad starts lianad with a new data directory and waits until it listens. A new cluster has
 // four shards, whose leaders are spread over its nodes.
 func startLianad(t testing.TB, flags ...string) *lianadProcess {
 	t.Helper()
-	binary := testenv.Binary(t, "lianad")
 	if !slices.Contains(flags, "--join") {
 		flags = append([]string{"--shards", "4"}, flags...)
 	}
 	flags = append(flags, "--spread-leaders", "--read-replicas=0")
-	s := &lianadProcess{t: t, binary: binary, dir: t.TempDir(), flags: flags}
-	for try := 1; ; try++ {
-		// Fixed ports let the server restart at the same addresses. Another process may take them
-		// before the server listens, so retry.
-		s.addr, s.peer = freeport.Addr(), freeport.Addr()
-		err := s.launch()
-		if err == nil {
-			break
-		}
-		if try == 5 || !strings.Contains(err.Error(), "address already in use") {
-			t.Fatal(err)
-		}
-	}
-	t.Cleanup(s.kill)
+	s := &lianadProcess{t: t, dir: t.TempDir(), addr: freeport.Addr(), peer: freeport.Addr(), flags: flags}
+	s.Lianad = testenv.NewLianad(t, testenv.Binary(t, "lianad"), s.dir)
+	s.start()
 	return s
 }
 
-const startTimeout = 2 * time.Minute
+// launch starts the process without waiting for it.
+func (s *lianadProcess) launch() {
+	s.t.Helper()
+	s.Start(s.t, append([]string{"--grpc-addr", s.addr, "--peer-addr", s.peer}, s.flags...)...)
+}
 
+// start starts the process and waits until it listens.
 func (s *lianadProcess) start() {
 	s.t.Helper()
-	if err := s.launch(); err != nil {
-		s.t.Fatal(err)
+	s.launch()
+	if got := s.WaitJoined(s.t).Fields["grpc"]; got != s.addr {
+		s.t.Fatalf("the node listens at %s, want %s", got, s.addr)
 	}
-}
-
-// launch starts the process and waits until it listens.
-func (s *lianadProcess) launch() error {
-	s.command = exec.Command(s.binary, append([]string{"start", "--data-dir", s.dir, "--grpc-addr", s.addr,
-		"--http-addr", "127.0.0.1:0", "--resp-addr", "127.0.0.1:0", "--peer-addr", s.peer}, s.flags...)...)
-	var log bytes.Buffer
-	s.command.Stderr = &log
-	stdout, err := s.command.StdoutPipe()
-	if err != nil {
-		return err
-	}
-	if err := s.command.Start(); err != nil {
-		return err
-	}
-	limit := time.AfterFunc(startTimeout, func() { _ = s.command.Process.Kill() }) // Unblocks the read below.
-	lines := bufio.NewReader(stdout)
-	line, err := lines.ReadString('\n')
-	if !limit.Stop() || err != nil || !strings.Contains(line, "grpc="+s.addr) {
-		s.kill()
-		return fmt.Errorf("start-up line %q, %v\n%.4000s", line, err, log.String())
-	}
-	s.awaitReady = sync.OnceFunc(func() {
-		if strings.HasPrefix(line, "liana waiting ") {
-			limit.Reset(startTimeout)
-			defer limit.Stop()
-			if _, err := lines.ReadString('\n'); err != nil {
-				s.t.Errorf("the server did not become ready: %v", err)
-			}
-		}
-	})
-	return nil
-}
-
-// kill sends SIGKILL and waits for the process to exit.
-func (s *lianadProcess) kill() {
-	_ = s.command.Process.Kill() // The process may have exited already.
-	_ = s.command.Wait()
 }
 
 // run runs a command line against the server, once it is ready.
 func (s *lianadProcess) run(line string) string {
 	s.t.Helper()
-	s.awaitReady()
+	s.WaitReady(s.t)
 	return mustRun(s.t, strings.Fields("--addr "+s.addr+" "+line)...)
 }
 
@@ -242,7 +191,7 @@ func TestImportSurvivesServerCrashes(t *testing.T) {
 	})
 	for range 3 {
 		time.Sleep(200 * time.Millisecond)
-		s.kill()
+		s.Kill()
 		s.start()
 	}
 	first := <-done

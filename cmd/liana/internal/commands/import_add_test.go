@@ -102,7 +102,7 @@ func TestImportAddsExactlyOnceAcrossFailures(t *testing.T) {
 		runs.Go(func() { liana(line...) })
 	}
 	poll.Until(t, "the concurrent runs have added some counters", func() bool { return stored() > partial })
-	nodes[2].kill()
+	nodes[2].Kill()
 	nodes[2].start()
 	nodes[0].retry("cluster split 1")
 	runs.Wait()

@@ -205,9 +205,9 @@ func TestBulkImportMatchesModelAfterCrashes(t *testing.T) {
 		m.add(0, fmt.Sprint("note:", n))
 		m.add(rng.IntN(100), randomDst())
 	}
-	loadWithHook(t, first.addr, m.rows.String(), nodes[1].kill)
+	loadWithHook(t, first.addr, m.rows.String(), nodes[1].Kill)
 	nodes[1].start()
-	first.kill()
+	first.Kill()
 	first.start()
 	m.await(t, nodes)
 

@@ -160,11 +160,11 @@ func TestBulkImportResumesInCachedCluster(t *testing.T) {
 	t.Parallel()
 	redis := startCacheRedis(t)
 	first := startLianad(t, "--redis", redis.addr)
-	first.awaitReady()
+	first.WaitReady(t)
 	if loadParts(t, first.addr, 2000, 3) == nil {
 		t.Fatal("the load was not interrupted")
 	}
-	first.kill()
+	first.Kill()
 	first.start()
 	nodes := []*lianadProcess{first}
 	for range 2 {

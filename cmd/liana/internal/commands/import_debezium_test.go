@@ -52,7 +52,7 @@ func startFollower(t testing.TB, args ...string) *followerProcess {
 		t.Fatal(err)
 	}
 	p.wait = sync.OnceValue(func() int {
-		limit := time.AfterFunc(startTimeout, func() { _ = p.command.Process.Kill() })
+		limit := time.AfterFunc(2*time.Minute, func() { _ = p.command.Process.Kill() })
 		defer limit.Stop()
 		_ = p.command.Wait()
 		return p.command.ProcessState.ExitCode()

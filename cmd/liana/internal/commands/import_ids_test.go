@@ -30,7 +30,7 @@ edges:
 func startWithMixedIDs(t *testing.T) (*lianadProcess, string) {
 	t.Helper()
 	s := startLianad(t, "--schema", writeTempFile(t, mixedIDSchema))
-	s.awaitReady()
+	s.WaitReady(t)
 	return s, freeport.Addr() + "," + s.addr
 }
 

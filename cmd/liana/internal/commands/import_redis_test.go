@@ -94,8 +94,8 @@ func TestImportRedisThatGrowsAndRestarts(t *testing.T) {
 			s.run(lines...)
 		}
 		if batch == 15 {
-			s.kill()
-			s.start()
+			s.process.Kill()
+			s.process.Start(t)
 		}
 		return nil
 	})
@@ -182,8 +182,8 @@ func TestImportRedisRestartsWithinItsLastValue(t *testing.T) {
 	f, addr := startFake(t)
 	f.setBatchHook(func(batch int) error {
 		if batch == 15 {
-			s.kill()
-			s.start()
+			s.process.Kill()
+			s.process.Start(t)
 		}
 		return nil
 	})

@@ -47,7 +47,7 @@ func votesArgs(t *testing.T, s *databaseServer, command, addr string, more ...st
 
 func testWhere(t *testing.T, s *databaseServer) {
 	node := startLianad(t)
-	node.awaitReady()
+	node.WaitReady(t)
 	// The OR and the comment must not affect the conditions that the import adds.
 	const where = "score > 5 OR score = 1 AND deleted_at IS NULL AND target_type NOT LIKE '%?%' -- upvotes"
 	wantOutput(t, 0, "read 3 = created 3 ", votesArgs(t, s, "import", node.addr, "--where", where)...)
@@ -173,7 +173,7 @@ func TestImportRedisSkipsEveryKindOfBadRecord(t *testing.T) {
 		"SADD quota:set 1", "SET views:99999999999999999999 1", "SET likes:2 text",
 		"ZADD likes:1 1378036800000 2 +inf 3 -inf 4 0 5 1378036800 \xff", "HSET follows:1 2 yesterday 3 NaN")
 	node := startLianad(t)
-	node.awaitReady()
+	node.WaitReady(t)
 	keys := []string{
 		"--counter", "quota:*", "--counter", "views:{note}=note:views", "--zset", "likes:{user}=user:like:note",
 		"--hash", "follows:{src}=user:follow:user",

@@ -206,7 +206,7 @@ func TestMigrationGuideEndToEnd(t *testing.T) {
 		return nil
 	})
 	for _, node := range nodes {
-		node.kill()
+		node.Kill()
 		if err := os.RemoveAll(node.dir); err != nil {
 			t.Fatal(err)
 		}

@@ -4,53 +4,40 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"os/exec"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/lianadb/liana/server/freeport"
-	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
-// redisServer is a redis-server process with a client.
+// redisServer is a Redis server from which a test migrates, with a client.
 type redisServer struct {
 	*redis.Client
 	t       *testing.T
 	addr    string
-	args    []string
-	running *exec.Cmd
+	process *redistest.Server
 }
 
-// startRedis starts a redis-server whose data directory survives restarts.
+// redisSourceOptions configures a server that requires a password and logs slow commands.
+func redisSourceOptions(args ...string) redistest.Options {
+	return redistest.Options{
+		Args:     append([]string{"--requirepass", sourcePassword, "--slowlog-log-slower-than", "50000"}, args...),
+		Password: sourcePassword,
+	}
+}
+
 func startRedis(t *testing.T, args ...string) *redisServer {
 	t.Helper()
-	testenv.Program(t, "redis-server")
-	s := &redisServer{t: t, addr: freeport.Addr()}
-	_, port, _ := net.SplitHostPort(s.addr)
-	s.args = append([]string{"--port", port, "--bind", "127.0.0.1", "--save", "", "--dir", t.TempDir(),
-		"--requirepass", sourcePassword, "--slowlog-log-slower-than", "50000"}, args...)
-	s.Client = redis.NewClient(&redis.Options{Addr: s.addr, Password: sourcePassword, ClientName: testClient})
-	s.start()
-	t.Cleanup(func() { _ = s.Close(); s.kill() })
-	return s
+	return connectRedis(t, redistest.StartWith(t, redisSourceOptions(args...)))
 }
 
-func (s *redisServer) start() {
-	s.t.Helper()
-	s.running = exec.Command("redis-server", s.args...)
-	if err := s.running.Start(); err != nil {
-		s.t.Fatal(err)
-	}
-	poll.Until(s.t, "redis-server responds", func() bool { return s.Ping(context.Background()).Err() == nil })
-}
-
-func (s *redisServer) kill() {
-	_ = s.running.Process.Kill()
-	_ = s.running.Wait()
+func connectRedis(t *testing.T, s *redistest.Server) *redisServer {
+	client := redis.NewClient(&redis.Options{Addr: s.Addr, Password: sourcePassword, ClientName: testClient})
+	t.Cleanup(func() { _ = client.Close() })
+	return &redisServer{Client: client, t: t, addr: s.Addr, process: s}
 }
 
 // run sends commands in one pipeline.
@@ -110,26 +97,8 @@ func (s *redisServer) slowCommands() (commands []string) {
 func startRedisCluster(t *testing.T) []*redisServer {
 	t.Helper()
 	var nodes []*redisServer
-	for range 3 {
-		// The default cluster bus port is the client port plus 10,000, which could exceed 65,535.
-		bus := strconv.Itoa(freeport.Port())
-		nodes = append(nodes,
-			startRedis(t, "--cluster-enabled", "yes", "--cluster-port", bus, "--cluster-node-timeout", "5000"))
-	}
-	for i, node := range nodes {
-		node.run(fmt.Sprintf("CLUSTER ADDSLOTSRANGE %d %d", i*16384/3, (i+1)*16384/3-1),
-			fmt.Sprintf("CLUSTER SET-CONFIG-EPOCH %d", i+1))
-	}
-	for _, node := range nodes[1:] {
-		_, port, _ := net.SplitHostPort(nodes[0].addr)
-		_, bus, _ := strings.Cut(strings.Join(nodes[0].args, " "), "--cluster-port ")
-		node.run(fmt.Sprintf("CLUSTER MEET 127.0.0.1 %s %s", port, strings.Fields(bus)[0]))
-	}
-	for _, node := range nodes {
-		poll.Until(t, "the Redis cluster is ready", func() bool {
-			return strings.Contains(node.ClusterInfo(t.Context()).Val(), "cluster_state:ok") &&
-				len(node.ClusterShards(t.Context()).Val()) == 3
-		})
+	for _, s := range redistest.StartCluster(t, redisSourceOptions("--cluster-node-timeout", "5000")) {
+		nodes = append(nodes, connectRedis(t, s))
 	}
 	return nodes
 }

@@ -37,12 +37,12 @@ func BenchmarkRestore(b *testing.B) {
 	archiveOnce(b, live.addr, location)
 
 	service := startFollower(b, "backup", "run", location, "--addr", live.addr, "--max-changes", "1000000000000")
-	before := cpuSeconds(b, live.command.Process)
+	before := cpuSeconds(b, live.Cmd.Process)
 	writeLikes(b, live, replayed, next)
-	liveCPU := cpuSeconds(b, live.command.Process) - before
+	liveCPU := cpuSeconds(b, live.Cmd.Process) - before
 	service.signal(syscall.SIGTERM)
 	archiveOnce(b, live.addr, location)
-	live.kill()
+	live.Kill()
 
 	replayCPU := measureRestore(b, location)
 	b.ReportMetric(0, "ns/op")
@@ -89,7 +89,7 @@ func bulkLoadLikes(b *testing.B, s *lianadProcess, n int, next likeGenerator) {
 	if err := errors.Join(w.Flush(), file.Close()); err != nil {
 		b.Fatal(err)
 	}
-	s.awaitReady()
+	s.WaitReady(b)
 	// A child process inherits the peak memory of this one, so this one must not do the work.
 	args := "import edges --mode bulk --edge-type like --from user --to note --columns src,dst,time_ms --addr " + s.addr
 	load := exec.Command(testenv.Binary(b, "liana"), append(strings.Fields(args), file.Name())...)
@@ -131,7 +131,7 @@ func writeLikes(b *testing.B, s *lianadProcess, n int, next likeGenerator) {
 // the CPU seconds of the replay.
 func measureRestore(b *testing.B, location string) float64 {
 	target := startLianad(b)
-	target.awaitReady()
+	target.WaitReady(b)
 	var out strings.Builder
 	cmd := exec.Command(testenv.Binary(b, "liana"), "restore", location, "--yes", "--addr", target.addr)
 	cmd.Stdout = &out
@@ -159,9 +159,9 @@ func measureRestore(b *testing.B, location string) float64 {
 	}
 	b.ReportMetric(time.Since(start).Seconds(), phase+"-s")
 	b.Log(&out)
-	target.kill()
+	target.Kill()
 	b.ReportMetric(peakMiB(cmd.ProcessState), "command-MiB")
-	b.ReportMetric(peakMiB(target.command.ProcessState), "node-MiB")
+	b.ReportMetric(peakMiB(target.Cmd.ProcessState), "node-MiB")
 	return cpuBefore["checking"] - cpuBefore["replaying"]
 }
 

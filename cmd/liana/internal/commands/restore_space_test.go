@@ -18,7 +18,7 @@ func TestRestoreIsRejectedIfAnotherNodeLacksSpace(t *testing.T) {
 	first.retry("edge add user:1 like note:1")
 	restore := []string{"--addr", first.addr, "restore", dir, "--yes", "--temp-dir", scratch}
 
-	small.kill()
+	small.Kill()
 	liana(restore...).expect(t, exitFailed, "nothing was changed", "free disk space is unknown")
 
 	config := filepath.Join(t.TempDir(), "liana.yaml")

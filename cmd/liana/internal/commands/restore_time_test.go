@@ -389,7 +389,7 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 	w.job("delete", "note:4")
 	first.retry("backup create " + location)
 	killSecond()
-	second.kill()
+	second.Kill()
 	w.write(40)
 	first.retry("edge clear user:5 like --wait --until " + fmt.Sprint(w.clock+1))
 	maps.DeleteFunc(w.edges, func(e historyEdge, _ string) bool { return e.src == "user:5" && e.edgeType == "like" })

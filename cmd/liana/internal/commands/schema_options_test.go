@@ -184,7 +184,7 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 	liana(importArgs(s.addr, writeTempFile(t, "1000001,5\n"))...).expect(t, exitFailed, "line 1", "hidden")
 
 	// At one edge per second, these jobs outlast the test.
-	s.kill()
+	s.Kill()
 	s.flags = append(s.flags, "--config", writeTempFile(t, "storage: {job_edges_per_second: 1}\n"))
 	s.start()
 	s.run("vertex unhide user:1000002")

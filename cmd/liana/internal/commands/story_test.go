@@ -308,10 +308,10 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	awaitArchive(t, location, time.Now())
 	stopBackups()
 	for _, node := range nodes {
-		node.kill()
+		node.Kill()
 	}
 	replacement := startLianad(t)
-	replacement.awaitReady()
+	replacement.WaitReady(t)
 	replacement.run("restore " + location + " --yes --temp-dir " + t.TempDir())
 	liana(append(follow, "--addr", replacement.addr)...).expect(t, 1, "were cut over")
 	app.awaitModel(replacement)

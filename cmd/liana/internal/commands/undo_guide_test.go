@@ -37,8 +37,8 @@ func TestUndoGuide(t *testing.T) {
 		t.Fatalf("the guide has only %d commands", len(lines))
 	}
 	s, dir := startLianad(t), t.TempDir()
-	s.awaitReady()
-	if err := os.Symlink(filepath.Dir(s.binary), filepath.Join(dir, "bin")); err != nil {
+	s.WaitReady(t)
+	if err := os.Symlink(filepath.Dir(s.Cmd.Path), filepath.Join(dir, "bin")); err != nil {
 		t.Fatal(err)
 	}
 	// A pipe would stay open until the background processes have ended.

@@ -188,7 +188,7 @@ func startBackups(t *testing.T, s *lianadProcess) string {
 func TestUndoVertexMatchesModel(t *testing.T) {
 	t.Parallel()
 	s := startLianad(t, "--schema", writeTempFile(t, undoSchema))
-	s.awaitReady()
+	s.WaitReady(t)
 	m := newUndoModel(s)
 	m.write(300)
 	location := startBackups(t, s)
@@ -196,7 +196,7 @@ func TestUndoVertexMatchesModel(t *testing.T) {
 	m.deleteStar()
 	m.write(60)
 	s.run("cluster split 0")
-	s.kill()
+	s.Kill()
 	s.start()
 	s.retry("check")
 	s.retry("backup create " + location) // This backup is too new.
@@ -363,7 +363,7 @@ func TestUndoReportsBadInput(t *testing.T) {
 	run("deletes", "like --yes").expect(t, exitUsage, `required flag(s) "after", "until"`)
 	run("deletes", "like --yes --after -1m --through -1h").expect(t, exitUsage, "--after")
 	other := startLianad(t)
-	other.awaitReady()
+	other.WaitReady(t)
 	run("vertex", "note:7 --yes --addr "+other.addr).expect(t, exitFailed, "no backup of cluster")
 	if edges := exportedData(s).Edges; len(edges) > 0 {
 		t.Errorf("a failed undo wrote %v", edges)
@@ -399,7 +399,7 @@ func TestUndoNeedsCompleteHistory(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := startLianad(t, "--schema", writeTempFile(t, undoSchema), "--config", config, "--shards", "2")
-	s.awaitReady()
+	s.WaitReady(t)
 	m, location := newUndoModel(s), t.TempDir()
 	m.write(200)
 	s.run("backup create " + location)
