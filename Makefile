@@ -78,7 +78,7 @@ run: ## Build and start a single-node server (DATA_DIR, RUN_FLAGS)
 	@echo 'Liana keeps its data in $(DATA_DIR); Ctrl-C stops it. When it says "liana ready", try in a second terminal:'
 	@echo '  bin/liana edge add user:42 like note:7'
 	@echo '  bin/liana demo'
-	@echo 'See the README for more.'
+	@echo 'See docs/quickstart.md for more.'
 	@echo
 	@exec bin/lianad start --data-dir $(DATA_DIR) $(RUN_FLAGS)
 
@@ -250,7 +250,7 @@ long-race-model:
 	$(FULL_TEST) -run $(MODEL_TESTS) $(E2E_PKG)
 
 .PHONY: tour
-tour: build ## Run the commands in the README and the guides
+tour: build ## Run the commands in the guides
 	@.ci/deps
 	LIANA_TOUR=1 $(PLAIN) $(GOTEST) -count 1 -run TestTours $(TEST_FLAGS) ./cmd/arch
 

@@ -14,6 +14,7 @@
     <module>liana-junit</module>
     <module>liana-spring-boot-starter</module>
     <module>liana-spring-tests</module>
+    <module>liana-docs-tests</module>
     <module>liana-conformance</module>
   </modules>
 

@@ -1,0 +1,3 @@
+vertices: [{name: user}]
+edges:
+  - {name: mute, from: user, to: user}
