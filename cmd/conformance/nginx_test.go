@@ -7,7 +7,6 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/lianadb/liana/cmd/conformance/clustertest"
 	"github.com/lianadb/liana/server/freeport"
@@ -66,16 +65,14 @@ func startNginx(t *testing.T, nodes []string) string {
 		t.Fatalf("cannot start nginx; install it with .ci/deps: %v", err)
 	}
 	t.Cleanup(func() { _ = cmd.Wait() })
-	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(20 * time.Millisecond) {
+	poll.UntilSuccess(t, "nginx accepts connections", func() error {
 		conn, err := net.Dial("tcp", addr)
-		if err == nil {
-			_ = conn.Close()
-			return addr
+		if err != nil {
+			return err
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("nginx does not accept connections: %v", err)
-		}
-	}
+		return conn.Close()
+	})
+	return addr
 }
 
 // Behind nginx, one connection reaches all nodes. It stays responsive while every third attempt gets stuck.

@@ -17,8 +17,11 @@ import (
 	"github.com/lianadb/liana/cmd/conformance/clustertest"
 	"github.com/lianadb/liana/cmd/conformance/drivertest"
 	"github.com/lianadb/liana/cmd/conformance/protocol"
+	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/proto/clients/go/client"
 )
+
+var poll = polltest.Poller{Interval: 20 * time.Millisecond, Timeout: waitTimeout}
 
 type (
 	request  = protocol.Request
@@ -377,10 +380,17 @@ func (a actor) wantError(req request, kind, reason string) *protocol.Error {
 // eventually waits until done returns true.
 func (a actor) eventually(what string, done func() bool) {
 	a.t.Helper()
-	for deadline := time.Now().Add(waitTimeout); !done(); time.Sleep(20 * time.Millisecond) {
-		if a.failed.Load() || time.Now().After(deadline) {
-			a.fatalf("timed out waiting until %s", what)
+	err := poll.Retry(func() error {
+		if done() {
+			return nil
 		}
+		if a.failed.Load() {
+			a.fatalf("stopped waiting until %s, because the scenario has failed", what)
+		}
+		return fmt.Errorf("timed out waiting until %s", what)
+	})
+	if err != nil {
+		a.fatalf("%v", err)
 	}
 }
 

@@ -2,6 +2,7 @@ package compat
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -148,10 +149,18 @@ func diff(what string, got, want []string) (text string) {
 func (s *server) verify(want *contents) {
 	s.t.Helper()
 	s.awaitJobs()
-	eventually(s.t, func() string {
-		return diff("export", s.export().lines(), want.lines()) + s.diffDerived(want)
+	s.awaitNoDiff(func() string { return diff("export", s.export().lines(), want.lines()) + s.diffDerived(want) })
+	s.awaitNoDiff(func() string { return s.diffLists(want) })
+}
+
+func (s *server) awaitNoDiff(compare func() string) {
+	s.t.Helper()
+	poll.UntilSuccess(s.t, "the expected contents", func() error {
+		if text := compare(); text != "" {
+			return errors.New(text)
+		}
+		return nil
 	})
-	eventually(s.t, func() string { return s.diffLists(want) })
 }
 
 func (s *server) export() *contents {
@@ -256,7 +265,7 @@ func (s *server) verifyRankings(want *contents) {
 		}
 	}
 	for name, want := range counts {
-		eventually(s.t, func() string {
+		s.awaitNoDiff(func() string {
 			resp, err := s.graph.GetRanking(s.ctx, &pb.GetRankingRequest{Name: name})
 			got := map[string]int64{}
 			for _, e := range resp.GetEntries() {

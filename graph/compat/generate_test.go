@@ -186,12 +186,9 @@ func (g *generator) writeRound(number int) {
 	shortLived := r.edge("user:$01 visited note:2", -1)
 	shortLived.ExpireAt = g.now().Add(time.Second).UnixMicro()
 	r.add(shortLived)
-	eventually(g.t, func() string {
+	poll.Until(g.t, "the edge has expired", func() bool {
 		req := &pb.HasEdgeRequest{Src: shortLived.Src, Type: shortLived.Type, Dst: shortLived.Dst}
-		if call(g.server, g.graph.HasEdge, req).Exists {
-			return "the edge does not expire"
-		}
-		return ""
+		return !call(g.server, g.graph.HasEdge, req).Exists
 	})
 
 	r.add(r.edge("user:$01 scratch note:1", -1))
@@ -403,23 +400,14 @@ func (g *generator) crashDuringJob() []byte {
 	g.awaitJobs()
 	r.addMany(50, 99, "like note:$07")
 	call(g.server, g.graph.DeleteVertex, &pb.DeleteVertexRequest{Vertex: r.vertex("note:$07")})
-	var job *pb.VertexJob
-	eventually(g.t, func() string {
-		job = call(g.server, g.graph.GetVertexJob, &pb.GetVertexJobRequest{Vertex: r.vertex("note:$07")})
-		if job.State == pb.VertexState_VERTEX_DELETING && job.Done == 0 {
-			return "the job makes no progress"
-		}
-		return ""
+	poll.Until(g.t, "the job makes progress", func() bool {
+		job := call(g.server, g.graph.GetVertexJob, &pb.GetVertexJobRequest{Vertex: r.vertex("note:$07")})
+		return job.State != pb.VertexState_VERTEX_DELETING || job.Done > 0
 	})
 	// The new shard flushes the state store when it starts, so the split cannot finish.
 	g.flushing.Store(false)
 	go func() { _, _ = pb.NewClusterClient(g.conn).SplitShard(g.ctx, &pb.SplitShardRequest{Shard: 1}) }()
-	eventually(g.t, func() string {
-		if !g.flushing.Load() {
-			return "the new shard does not start"
-		}
-		return ""
-	})
+	poll.Until(g.t, "the new shard starts", g.flushing.Load)
 	g.disk.Lock()
 	defer g.disk.Unlock()
 	// Writes that have passed the lock may still change the files, so copy them until they are stable.

@@ -18,11 +18,14 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/kv/shard"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
 )
+
+var poll = polltest.Poller{Interval: 50 * time.Millisecond, Timeout: 2 * time.Minute}
 
 const (
 	// epoch is 2020-01-01T00:00:00Z in Unix seconds. The generator's clock starts at this time.
@@ -140,27 +143,15 @@ func reason(err error) string {
 	return fmt.Sprint(err)
 }
 
-// eventually waits until f reports no problem.
-func eventually(t *testing.T, f func() (problem string)) {
-	t.Helper()
-	deadline := time.Now().Add(2 * time.Minute)
-	for problem := f(); problem != ""; problem = f() {
-		if time.Now().After(deadline) {
-			t.Fatal(problem)
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
-}
-
 // awaitJobs waits until no vertex job, backfill or purge is running.
 func (s *server) awaitJobs() {
 	s.t.Helper()
-	eventually(s.t, func() string {
+	poll.UntilSuccess(s.t, "all jobs have finished", func() error {
 		jobs := call(s, s.graph.ListJobs, &pb.ListJobsRequest{})
 		if len(jobs.Vertices)+len(jobs.Backfills) > 0 || jobs.Drop != nil {
-			return fmt.Sprintf("jobs are running: %v", jobs)
+			return fmt.Errorf("got %v", jobs)
 		}
-		return ""
+		return nil
 	})
 }
 

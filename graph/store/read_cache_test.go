@@ -240,11 +240,7 @@ func TestLastChangesAfterARecovery(t *testing.T) {
 func TestLastChangesOfASplitShard(t *testing.T) {
 	node := storetest.NewNode(t, true, func(c *store.Config) { c.Shards = 1 })
 	graphtest.Must(t, node.Store.Replicas.Split(context.Background(), 0, 1, 2048))
-	for end := time.Now().Add(time.Minute); !node.Store.IsLeader(1); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("the child has no leader")
-		}
-	}
+	poll.Until(t, "the child has a leader", func() bool { return node.Store.IsLeader(1) })
 	at := make([]graph.Position, 1)
 	_, err := node.Store.LastChanges(context.Background(), graph.ReadOptions{Level: graph.Linearizable},
 		0, []graph.Slot{3000}, at)

@@ -3,6 +3,7 @@ package store_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -39,15 +40,10 @@ func newNodeWithLostLog(
 		node.Add(like, nthIDInShard(1, 0, i+1), nthIDInShard(2, 1, 1), int64(i+1))
 	}
 	var cursor graph.Position
-	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+	poll.Until(t, "the stream is trimmed", func() bool {
 		cursor = storedStream(node, 1, 0).Cursor
-		if trimmed := storedStream(node, 0, 1).Trimmed; trimmed == cursor {
-			break
-		}
-		if time.Now().After(end) {
-			t.Fatal("the stream is not trimmed")
-		}
-	}
+		return storedStream(node, 0, 1).Trimmed == cursor
+	})
 	node.Close()
 	key, row := change(node, cursor)
 	b := node.State.NewBatch()
@@ -185,13 +181,10 @@ func TestIdleStreamCatchesUpWithARecoveredReceiver(t *testing.T) {
 		return codec.StreamKey(nil, 1, 0), codec.EncodeStreams(&codec.Stream{HasCursor: true, Cursor: cursor - 5})
 	})
 	recoverShard(node, 1)
-	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-		got := storedStream(node, 1, 0).Cursor
-		if got == want {
-			return
+	poll.UntilSuccess(t, "the receiver's cursor", func() error {
+		if got := storedStream(node, 1, 0).Cursor; got != want {
+			return fmt.Errorf("got %d, want %d", got, want)
 		}
-		if time.Now().After(end) {
-			t.Fatalf("the receiver's cursor is %d, want %d", got, want)
-		}
-	}
+		return nil
+	})
 }

@@ -77,18 +77,15 @@ func commitRestore(node *storetest.Node, id graph.UploadID) {
 // waitForRestore waits until a restore has ended in all shards with the given outcome.
 func waitForRestore(node *storetest.Node, id graph.UploadID, outcome graph.UploadPhase) {
 	node.T.Helper()
-	for start := time.Now(); ; time.Sleep(5 * time.Millisecond) {
+	isPending := func(s graph.UploadShard) bool { return s.UploadID != id || s.Active || s.Phase != outcome }
+	poll.UntilSuccess(node.T, "the restore has ended", func() error {
 		shards, err := node.Store.Uploader.Status(context.Background(), graph.UploadRestore)
 		graphtest.Must(node.T, err)
-		if !slices.ContainsFunc(shards, func(s graph.UploadShard) bool {
-			return s.UploadID != id || s.Active || s.Phase != outcome
-		}) {
-			return
+		if slices.ContainsFunc(shards, isPending) {
+			return fmt.Errorf("got %+v", shards)
 		}
-		if time.Since(start) > time.Minute {
-			node.T.Fatalf("timed out waiting for the restore: %+v", shards)
-		}
-	}
+		return nil
+	})
 }
 
 // newPopulatedNode returns a node with packed and tree lists, a hidden vertex and counters.
@@ -225,7 +222,7 @@ func metricID(node *storetest.Node, v graph.VertexType, name string) graph.Metri
 // waitForJobs waits until no vertex job is running.
 func waitForJobs(node *storetest.Node) {
 	node.T.Helper()
-	for start := time.Now(); ; time.Sleep(5 * time.Millisecond) {
+	poll.Until(node.T, "all jobs have finished", func() bool {
 		jobs := 0
 		for _, rep := range node.Store.Replicas.All() {
 			v, err := rep.Views.Acquire()
@@ -233,13 +230,8 @@ func waitForJobs(node *storetest.Node) {
 			jobs += len(v.Jobs)
 			v.Release()
 		}
-		if jobs == 0 {
-			return
-		}
-		if time.Since(start) > time.Minute {
-			node.T.Fatal("timed out waiting for jobs")
-		}
-	}
+		return jobs == 0
+	})
 }
 
 // A restore cannot be committed until every shard has its rows, and aborting it changes nothing.

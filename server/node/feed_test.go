@@ -20,12 +20,15 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
+
+var poll = polltest.Poller{Interval: 10 * time.Millisecond, Timeout: time.Minute}
 
 const feedSchema = `
 vertices:
@@ -66,13 +69,13 @@ func startFeedNode(t testing.TB, configure func(*node.Config)) feedNode {
 // untilSuccess repeats call while nodes start, leaders move or caches fill.
 func untilSuccess(t testing.TB, call func() error) {
 	t.Helper()
-	deadline := time.Now().Add(time.Minute)
-	for err := call(); err != nil; err = call() {
-		if time.Now().After(deadline) || status.Code(err) == codes.InvalidArgument {
+	poll.UntilSuccess(t, "the call succeeds", func() error {
+		err := call()
+		if status.Code(err) == codes.InvalidArgument {
 			t.Fatal(err)
 		}
-		time.Sleep(10 * time.Millisecond)
-	}
+		return err
+	})
 }
 
 func feedVertex(name string) *pb.Vertex {

@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 	"crypto/tls"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -13,8 +14,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/kv/shard"
 )
+
+var poll = polltest.Poller{Interval: 20 * time.Millisecond, Timeout: time.Minute}
 
 // testMesh is a set of nodes with TLS, some of which cannot dial each other. Their Raft handlers respond
 // with the node's ID.
@@ -98,20 +102,18 @@ func (m *testMesh) reaches(from, to string) bool {
 // awaitPath waits until one node reaches another and reports the given path.
 func (m *testMesh) awaitPath(from, to string, want Path) {
 	m.t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+	poll.UntilSuccess(m.t, "a working path from "+from+" to "+to, func() error {
 		var got Path
 		for _, l := range m.pools[from].BrokenLinks() {
 			if l.Node == to {
 				got = l.Path
 			}
 		}
-		if got == want && m.reaches(from, to) {
-			return
+		if got != want || !m.reaches(from, to) {
+			return fmt.Errorf("got %+v, want %+v", got, want)
 		}
-		if time.Now().After(deadline) {
-			m.t.Fatalf("from %s to %s: got path %+v, want a working path %+v", from, to, got, want)
-		}
-	}
+		return nil
+	})
 }
 
 func TestBlockedDirectionUsesReverseConnections(t *testing.T) {

@@ -243,11 +243,7 @@ func TestCertificatesAreReloaded(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for end := time.Now().Add(time.Minute); call(oldConfig) == nil; time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("certificates of the old CA are still accepted")
-		}
-	}
+	poll.Until(t, "certificates of the old CA are rejected", func() bool { return call(oldConfig) != nil })
 	if err := call(certs.ClientConfig); err != nil {
 		t.Errorf("with the new certificate: %v", err)
 	}

@@ -9,6 +9,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,11 +18,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/proto/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/testenv"
 )
+
+var poll = polltest.Poller{Interval: 50 * time.Millisecond, Timeout: waitLimit}
 
 // waitLimit bounds every wait for a condition. It is long, because tests run on busy machines.
 const waitLimit = 2 * time.Minute
@@ -136,17 +140,20 @@ func (c *Cluster) BusiestLeader(t testing.TB) *Node {
 
 func (c *Cluster) stableStatus(t testing.TB) *pb.GetClusterResponse {
 	t.Helper()
-	for deadline := time.Now().Add(waitLimit); ; time.Sleep(50 * time.Millisecond) {
+	var status *pb.GetClusterResponse
+	poll.UntilSuccess(t, "the cluster is stable", func() (err error) {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-		status, err := pb.NewClusterClient(c.Client.Conn()).GetCluster(ctx, &pb.GetClusterRequest{})
-		cancel()
-		if err == nil && isStable(status) {
-			return status
+		defer cancel()
+		status, err = pb.NewClusterClient(c.Client.Conn()).GetCluster(ctx, &pb.GetClusterRequest{})
+		if err != nil {
+			return err
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("the cluster did not stabilize: status %v, error %v", status, err)
+		if !isStable(status) {
+			return fmt.Errorf("got status %v", status)
 		}
-	}
+		return nil
+	})
+	return status
 }
 
 func isStable(status *pb.GetClusterResponse) bool {

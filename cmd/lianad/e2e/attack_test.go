@@ -403,20 +403,15 @@ func TestCertificatesAreRenewedWithoutARestart(t *testing.T) {
 		}
 	}
 	replace("key")
-	for deadline := time.Now().Add(2 * time.Minute); !strings.Contains(sn.stderr.String(),
-		"failed to reload TLS"); time.Sleep(100 * time.Millisecond) {
-		if got := servedCert("http"); got != "server" || time.Now().After(deadline) {
-			t.Fatalf("after replacing only the key: got certificate %s, want the old one and a logged warning", got)
+	slowPoll.Until(t, "the node logs a warning", func() bool {
+		if got := servedCert("http"); got != "server" {
+			t.Fatalf("after replacing only the key: got certificate %s, want the old one", got)
 		}
-	}
+		return strings.Contains(sn.stderr.String(), "failed to reload TLS")
+	})
 	replace("pem")
 	for _, port := range []string{"grpc", "http", "resp"} {
-		for deadline := time.Now().
-			Add(2 * time.Minute); servedCert(port) != "renewed"; time.Sleep(100 * time.Millisecond) {
-			if time.Now().After(deadline) {
-				t.Fatalf("%s still presents the old certificate", port)
-			}
-		}
+		slowPoll.Until(t, port+" presents the new certificate", func() bool { return servedCert(port) == "renewed" })
 	}
 	if got := sn.authCode(sn.readKey); got != codes.OK {
 		t.Errorf("existing connection: got %v, want OK", got)

@@ -162,11 +162,12 @@ func testClusterCheckFindsMissingInverseOnAnotherNode(t *testing.T) {
 		}
 		return isStable(overview)
 	}
-	for deadline := time.Now().Add(2 * time.Minute); !spread(); time.Sleep(200 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("the shards were not spread over all nodes: %v", tc.tryOverview())
+	slowPoll.UntilSuccess(t, "the shards are spread over all nodes", func() error {
+		if !spread() {
+			return fmt.Errorf("cluster status: %v", tc.tryOverview())
 		}
-	}
+		return nil
+	})
 	tc.verifyConsistent()
 	victim := tc.leaderOfVertex(graph.Vertex{Type: 2, ID: 3})
 	tc.nodes[victim].deleteList(graph.Vertex{Type: 2, ID: 3}, graph.In)
@@ -231,12 +232,12 @@ func testScrubRepairsCorruption(t *testing.T) {
 		})
 		return fmt.Sprint(r.GetCount(), err)
 	}
-	for deadline := time.Now().Add(2 * time.Minute); count(2)+
-		count(3) != "10 <nil>10 <nil>"; time.Sleep(100 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("likes of notes 2 and 3: got %s and %s, want 10 each", count(2), count(3))
+	slowPoll.UntilSuccess(t, "notes 2 and 3 have 10 likes each", func() error {
+		if two, three := count(2), count(3); two != "10 <nil>" || three != "10 <nil>" {
+			return fmt.Errorf("got %s and %s", two, three)
 		}
-	}
+		return nil
+	})
 	status, err := tc.node(0).admin.GetStatus(testCtx(t), &pb.GetStatusRequest{})
 	if err != nil {
 		t.Fatal(err)

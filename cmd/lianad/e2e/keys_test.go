@@ -2,8 +2,8 @@ package e2e
 
 import (
 	"context"
+	"fmt"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -44,12 +44,12 @@ func (d *daemon) authCode(secret string) codes.Code {
 func (tc *testCluster) waitForAuthCode(secret string, want codes.Code) {
 	tc.t.Helper()
 	for i := range tc.nodes {
-		for deadline := time.Now().Add(2 * time.Minute); tc.node(i).
-			authCode(secret) != want; time.Sleep(10 * time.Millisecond) {
-			if time.Now().After(deadline) {
-				tc.t.Fatalf("node %d: got %v, want %v", i, tc.node(i).authCode(secret), want)
+		poll.UntilSuccess(tc.t, "the change of the key takes effect", func() error {
+			if got := tc.node(i).authCode(secret); got != want {
+				return fmt.Errorf("node %d: got %v, want %v", i, got, want)
 			}
-		}
+			return nil
+		})
 	}
 }
 

@@ -25,13 +25,14 @@ import (
 func (tc *testCluster) await(what string, wanted func(*pb.GetClusterResponse) bool) *pb.GetClusterResponse {
 	tc.t.Helper()
 	var last *pb.GetClusterResponse
-	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
-		if last = tc.tryOverview(); last != nil && wanted(last) {
-			return last
+	slowPoll.UntilSuccess(tc.t, what, func() error {
+		last = tc.tryOverview()
+		if last == nil || !wanted(last) {
+			return fmt.Errorf("cluster status:\n%v", last)
 		}
-	}
-	tc.t.Fatalf("timed out waiting for: %s; cluster status:\n%v", what, last)
-	return nil
+		return nil
+	})
+	return last
 }
 
 // retryWhileRejected retries an admin request while it fails with FailedPrecondition or

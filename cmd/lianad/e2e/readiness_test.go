@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"regexp"
@@ -168,16 +169,15 @@ func (l *readinessProbe) get(ctx context.Context, path string) (int, []byte) {
 // pollUntil polls until the readiness satisfies wanted.
 func (l *readinessProbe) pollUntil(what string, wanted func(r readiness) bool) {
 	l.t.Helper()
-	for attempt, deadline := 0, time.Now().Add(4*time.Minute); ; attempt++ {
+	attempt := 0
+	poll.Within(4*time.Minute).UntilSuccess(l.t, what, func() error {
 		r := l.poll(attempt)
-		if wanted(r) {
-			break
+		attempt++
+		if !wanted(r) {
+			return fmt.Errorf("got readiness %+v", r)
 		}
-		if time.Now().After(deadline) {
-			l.t.Fatalf("%s: timed out with readiness %+v", what, r)
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
+		return nil
+	})
 	l.t.Logf("%s: %d reads served, %d rejected, %d probes not serving; states %v",
 		what, l.served, l.rejected, l.notServing, l.states)
 }

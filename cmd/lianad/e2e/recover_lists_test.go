@@ -6,7 +6,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -32,12 +31,9 @@ func TestRecoverListsRebuildsCorruptList(t *testing.T) {
 	}
 	p.stop()
 	again := launchWith(t, tc.proxy.env(p.name), testenv.StartArgs(p.dir, "--peer-addr", p.peer)...)
-	for deadline := time.Now().Add(2 * time.Minute); !strings.Contains(again.stderr.String(),
-		"corrupt"); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("the restarted node did not report the corruption")
-		}
-	}
+	poll.Until(t, "the restarted node reports the corruption", func() bool {
+		return strings.Contains(again.stderr.String(), "corrupt")
+	})
 	if code, _, stderr := runInProcess("recover", "lists", "--data-dir", p.dir); code != exitFailed ||
 		!strings.Contains(stderr, "in use") {
 		t.Errorf("recovery of a running node: exit code %d, %s", code, stderr)

@@ -42,20 +42,15 @@ func (d *daemon) addEdgeOfType(name string, src, dst uint64) error {
 
 func (d *daemon) awaitType(name string) {
 	d.t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
-		failed := error(nil)
+	slowPoll.UntilSuccess(d.t, "all shards accept the type "+name, func() error {
+		var failed error
 		for i := range uint64(20) { // Cover all shards as source and as destination.
 			if err := d.addEdgeOfType(name, 700+i, i+1); err != nil {
 				failed = err
 			}
 		}
-		if failed == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			d.t.Fatalf("type %s: %v", name, failed)
-		}
-	}
+		return failed
+	})
 }
 
 // Any node accepts a schema change, and nodes that were down receive it later. Of several
@@ -120,15 +115,11 @@ func testSchemaChangeReachesAllNodes(t *testing.T) {
 
 func waitForEqualSchemas(t *testing.T, tc *testCluster) {
 	t.Helper()
-	var texts map[string]bool
-	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
-		texts = map[string]bool{}
+	slowPoll.Until(t, "all nodes have the same schema", func() bool {
+		texts := map[string]bool{}
 		for i := range tc.nodes {
 			texts[tc.node(i).schema().GetYaml()] = true
 		}
-		if len(texts) == 1 {
-			return
-		}
-	}
-	t.Errorf("the nodes have %d different schemas, want 1", len(texts))
+		return len(texts) == 1
+	})
 }

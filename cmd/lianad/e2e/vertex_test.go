@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"fmt"
 	"path/filepath"
 	"syscall"
 	"testing"
@@ -47,16 +48,13 @@ func (d *daemon) addLikers(n int, note uint64) {
 // job returns the vertex job of a note. It retries while the shard has no leader.
 func (d *daemon) job(note uint64) *pb.VertexJob {
 	d.t.Helper()
-	for start := time.Now(); ; time.Sleep(20 * time.Millisecond) {
-		j, err := d.graph.GetVertexJob(testCtx(d.t),
-			&pb.GetVertexJobRequest{Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}})
-		if err == nil {
-			return j
-		}
-		if time.Since(start) > time.Minute {
-			d.t.Fatal(err)
-		}
-	}
+	req := &pb.GetVertexJobRequest{Vertex: &pb.Vertex{Type: "note", Id: pb.FormatID(note)}}
+	var job *pb.VertexJob
+	poll.Within(time.Minute).UntilSuccess(d.t, "the status of the job", func() (err error) {
+		job, err = d.graph.GetVertexJob(testCtx(d.t), req)
+		return err
+	})
+	return job
 }
 
 // wantOneLikeEach fails the test unless users 1 through n each like exactly one note.
@@ -126,11 +124,12 @@ func TestVertexDeletionResumesAfterCrashes(t *testing.T) {
 
 func waitForJobEnd(t *testing.T, d *daemon, note uint64) {
 	t.Helper()
-	for start := time.Now(); d.job(note).State != pb.VertexState_VERTEX_ACTIVE; time.Sleep(20 * time.Millisecond) {
-		if time.Since(start) > 10*time.Minute {
-			t.Fatalf("the job did not finish: %v", d.job(note))
+	poll.Within(10*time.Minute).UntilSuccess(t, "the job has finished", func() error {
+		if job := d.job(note); job.State != pb.VertexState_VERTEX_ACTIVE {
+			return fmt.Errorf("got %v", job)
 		}
-	}
+		return nil
+	})
 }
 
 // A leader is killed while a note is being hidden. Unhiding the note must bring back its likes and
@@ -161,11 +160,12 @@ func testHiddenEdgesSurviveTheLossOfALeader(t *testing.T) {
 	d = tc.node((lost + 1) % 3)
 	waitForState := func(want pb.VertexState) {
 		t.Helper()
-		for start := time.Now(); d.job(note).State != want; time.Sleep(20 * time.Millisecond) {
-			if time.Since(start) > time.Minute {
-				t.Fatalf("%v, want %v", d.job(note), want)
+		poll.Within(time.Minute).UntilSuccess(t, "the job has finished", func() error {
+			if job := d.job(note); job.State != want {
+				return fmt.Errorf("got %v, want %v", job, want)
 			}
-		}
+			return nil
+		})
 	}
 	likes := func(want int64) {
 		t.Helper()

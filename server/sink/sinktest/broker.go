@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/server/testenv/kafkatest"
 )
 
@@ -183,16 +184,15 @@ func (b *Broker) Replay(t testing.TB, check func(*Copy) error) *Copy {
 // error of check if that takes more than two minutes.
 func (c *Copy) PollUntil(t testing.TB, poll func(context.Context) error, check func(*Copy) error) *Copy {
 	t.Helper()
-	for end := time.Now().Add(2 * time.Minute); ; time.Sleep(10 * time.Millisecond) {
+	poller := polltest.Poller{Interval: 10 * time.Millisecond, Timeout: 2 * time.Minute}
+	err := poller.Retry(func() error {
 		if err := poll(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		err := check(c)
-		if err == nil {
-			return c
-		}
-		if time.Now().After(end) {
-			t.Fatalf("after replaying %v: %v", c.Kinds, err)
-		}
+		return check(c)
+	})
+	if err != nil {
+		t.Fatalf("after replaying %v: %v", c.Kinds, err)
 	}
+	return c
 }

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/go-sql-driver/mysql"
 	"github.com/jackc/pgx/v5"
@@ -146,16 +145,13 @@ func (s *databaseServer) start() {
 	if err := s.running.Start(); err != nil {
 		s.t.Fatal(err)
 	}
-	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
-		db, err := s.open("root", map[string]string{"mysql": "mysql", "postgres": "postgres"}[s.scheme])
+	poll.UntilSuccess(s.t, s.scheme+" has started", func() error {
+		db, err := s.open("root", s.scheme) // Each server has a database with this name.
 		if err == nil {
 			_ = db.Close()
-			return
 		}
-		if time.Now().After(end) {
-			s.t.Fatalf("%s did not start: %v", s.scheme, err)
-		}
-	}
+		return err
+	})
 }
 
 // stop terminates the server without a clean shutdown.

@@ -165,14 +165,12 @@ func TestImportResumesAfterKill(t *testing.T) {
 		t.Fatal(err)
 	}
 	var saved savedProgress
-	for deadline := time.Now().Add(time.Minute); saved.LastRow < 1000; time.Sleep(20 * time.Millisecond) {
+	poll.Until(t, "progress is saved", func() bool {
 		if text, err := os.ReadFile(progress); err == nil {
 			_ = json.Unmarshal(text, &saved) // The file is replaced atomically.
 		}
-		if time.Now().After(deadline) {
-			t.Fatal("no progress was saved")
-		}
-	}
+		return saved.LastRow >= 1000
+	})
 	poll.Until(t, "rows beyond the checkpoint are written", func() bool { return uint64(f.size()) > saved.LastRow })
 	if err := command.Process.Kill(); err != nil {
 		t.Fatal(err)
