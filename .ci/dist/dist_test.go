@@ -102,6 +102,8 @@ func TestRelease(t *testing.T) {
 	t.Run("chart", func(t *testing.T) { checkChart(t, dist) })
 	t.Run("client versions", func(t *testing.T) { checkClientVersions(t, dist) })
 	t.Run("image", func(t *testing.T) { checkImage(t, dist) })
+	t.Run("published ports", func(t *testing.T) { checkPublishedPorts(t, repo, dist) })
+	t.Run("SBOMs", func(t *testing.T) { checkSBOMs(t, repo, dist) })
 	t.Run("module", func(t *testing.T) { checkModule(t, repo) })
 	if !isLong() {
 		return
@@ -122,13 +124,13 @@ func checkChecksums(t *testing.T, dist string, platforms []string) {
 	names := []string{
 		"liana-" + testVersion + ".tgz", "lianadb-client-" + testVersion + ".tgz",
 		"liana_client-" + pythonVersion + ".tar.gz", "liana_client-" + pythonVersion + "-py3-none-any.whl",
-		"liana-parent-" + testVersion + ".pom",
+		"liana-parent-" + testVersion + ".pom", "liana-client-" + testVersion + ".cdx.json",
 	}
 	for _, module := range javaModules {
 		names = append(names, module+"-"+testVersion+".jar", module+"-"+testVersion+".pom")
 	}
 	for _, p := range platforms {
-		names = append(names, "liana-"+testVersion+"-"+p+".tar.gz")
+		names = append(names, "liana-"+testVersion+"-"+p+".tar.gz", "liana-"+testVersion+"-"+p+".cdx.json")
 		if strings.HasPrefix(p, "linux-") {
 			names = append(names, "liana-"+testVersion+"-"+p+".oci.tar")
 		}

@@ -152,11 +152,16 @@ func (c *container) start() (addr string, stop func()) {
 	return startServer(c.t, c.command(args...))
 }
 
-// startServer starts lianad on free ports and waits until it is ready. stop requires a clean exit.
+// startServer starts lianad on free ports and waits until it is ready.
 func startServer(t *testing.T, cmd *exec.Cmd) (addr string, stop func()) {
 	for _, listener := range []string{"grpc", "http", "resp", "peer"} {
 		cmd.Args = append(cmd.Args, "--"+listener+"-addr", "127.0.0.1:0")
 	}
+	return waitUntilReady(t, cmd)
+}
+
+// waitUntilReady starts a lianad command and returns its gRPC address. stop requires a clean exit.
+func waitUntilReady(t *testing.T, cmd *exec.Cmd) (addr string, stop func()) {
 	stdout, err := cmd.StdoutPipe()
 	must(t, err)
 	must(t, cmd.Start())

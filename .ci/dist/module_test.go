@@ -5,16 +5,13 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"golang.org/x/mod/modfile"
 	"golang.org/x/mod/module"
+	"golang.org/x/mod/semver"
 	"golang.org/x/mod/zip"
-)
-
-const (
-	serverModule = "github.com/lianadb/liana"
-	protoModule  = serverModule + "/proto"
 )
 
 // checkModule checks that "go install PACKAGE@VERSION" accepts a release's modules, and that the programs
@@ -63,4 +60,12 @@ func publishModule(t *testing.T, proxy, src string) {
 		os.WriteFile(filepath.Join(dir, testTag+".info"), []byte(`{"Version":"`+testTag+`"}`), 0o644),
 		os.WriteFile(filepath.Join(dir, testTag+".mod"), goMod, 0o644),
 		os.WriteFile(filepath.Join(dir, testTag+".zip"), archive.Bytes(), 0o644)))
+}
+
+func TestReleaseWorkflowUsesNewestGoPatch(t *testing.T) {
+	goMod, err := modfile.Parse("go.mod", []byte(readFile(t, "../../go.mod")), nil)
+	must(t, err)
+	minor := strings.TrimPrefix(semver.MajorMinor("v"+goMod.Go.Version), "v")
+	requireText(t, "release.yml", readFile(t, "../../.github/workflows/release.yml"),
+		"go-version: "+minor+".x\n", "check-latest: true\n")
 }

@@ -16,6 +16,9 @@ const chartDir = "docs/deploy/helm"
 // hatchling is pinned, because a wheel records the version of the tool that built it.
 const hatchling = "hatchling==1.33.0"
 
+// makeBOM is the Maven goal that writes target/bom.json.
+const makeBOM = "org.cyclonedx:cyclonedx-maven-plugin:2.9.1:makeBom"
+
 // packageChart writes the Helm chart. Its default image tag is the version of the release.
 func (r *release) packageChart() error {
 	dir, unpacked := filepath.Join(r.src, chartDir), filepath.Join(r.work, "chart")
@@ -41,6 +44,7 @@ func (r *release) packageChart() error {
 }
 
 // packageJava writes the jar and the POM of each module that applications use, and their parent POM.
+// It also writes an SBOM for the client, whose POM does not list the libraries inside its jar.
 func (r *release) packageJava() error {
 	dir := filepath.Join(r.src, "proto/clients/java")
 	modules := []string{"liana-client", "liana-junit", "liana-spring-boot-starter"}
@@ -59,7 +63,8 @@ func (r *release) packageJava() error {
 	}
 	err = r.runAll(dir, []string{"MAVEN_OPTS=-XX:TieredStopAtLevel=1 -XX:+UseSerialGC " + os.Getenv("MAVEN_OPTS")},
 		[]string{
-			"mvn", "-q", "-B", "package", "-pl", strings.Join(modules, ","), "-Dmaven.test.skip",
+			"mvn", "-q", "-B", makeBOM, "package", "-pl", strings.Join(modules, ","), "-Dmaven.test.skip",
+			"-DoutputFormat=json", "-Dcyclonedx.skipNotDeployed=false",
 			"-Dproject.build.outputTimestamp=" + r.time.Format(time.RFC3339),
 		})
 	if err != nil {
@@ -71,6 +76,8 @@ func (r *release) packageJava() error {
 		pom := "pom.xml"
 		if module == "liana-client" {
 			pom = "dependency-reduced-pom.xml" // It omits the libraries that the jar contains.
+			bom := filepath.Join(dir, module, "target", "bom.json")
+			err = errors.Join(err, copyFile(bom, filepath.Join(r.out, name+".cdx.json")))
 		}
 		err = errors.Join(err,
 			copyFile(filepath.Join(dir, module, pom), filepath.Join(r.out, name+".pom")),

@@ -10,6 +10,12 @@ import (
 	"strings"
 )
 
+const (
+	serverModule = "github.com/lianadb/liana"
+	protoModule  = serverModule + "/proto"
+	uPlotDir     = "server/internal/console/static/uplot"
+)
+
 // platform is a target of the Go compiler.
 type platform struct{ os, arch string }
 
@@ -48,12 +54,15 @@ func (r *release) licenseDir(p platform) string { return filepath.Join(r.work, p
 
 var programPackages = []string{"./cmd/lianad", "./cmd/liana"}
 
-// compile fills binDir and licenseDir for each platform. The programs are static and stripped.
+// compile fills binDir and licenseDir for each platform, and writes its SBOM. The programs are static and stripped.
 func (r *release) compile() error {
 	for _, p := range r.platforms {
 		fmt.Println("dist: compiling for", p)
 		build := []string{"go", "build", "-ldflags=-s -w -X main.version=" + r.version.tag(), "-o", r.binDir(p) + "/"}
 		if err := r.runAll(r.src, p.env(), append(build, programPackages...)); err != nil {
+			return err
+		}
+		if err := r.writeSBOM(p); err != nil {
 			return err
 		}
 		notices, err := r.thirdPartyNotices(p)
@@ -83,13 +92,13 @@ var licenseFile = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice)([.-](md|t
 // thirdPartyNotices returns the licenses of the code that is linked into the programs. Most of those
 // licenses require that a binary distribution includes them.
 func (r *release) thirdPartyNotices(p platform) ([]byte, error) {
-	const own = `or .Main (eq .Path "github.com/lianadb/liana/proto")`
+	const own = `or .Main (eq .Path "` + protoModule + `")`
 	const format = "{{with .Module}}{{if not (" + own + ")}}{{.Path}}@{{.Version}}\t{{.Dir}}{{end}}{{end}}"
 	list, err := output(r.src, p.env(), append([]string{"go", "list", "-deps", "-f", format}, programPackages...)...)
 	if err != nil {
 		return nil, err
 	}
-	modules := append(strings.Split(list, "\n"), "uPlot\t"+filepath.Join(r.src, "server/internal/console/static/uplot"))
+	modules := append(strings.Split(list, "\n"), "uPlot\t"+filepath.Join(r.src, uPlotDir))
 	slices.Sort(modules)
 	notices := []byte(noticesHeader)
 	for _, line := range slices.Compact(modules) {
