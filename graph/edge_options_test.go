@@ -106,7 +106,9 @@ func TestMutationsAreCheckedAgainstEdgeOptions(t *testing.T) {
 			field := func(name string) string { return name }
 			err = mustSchemaWithOptions(t, c.options).normalizeMutation(field, &c.m, 2*StartOf1971)
 		}
-		if invalid, ok := errors.AsType[*InvalidError](err); ok != (c.field != "") || ok && invalid.Field != c.field {
+		invalid, ok := errors.AsType[*InvalidError](err)
+		wrongField := ok && invalid.Field != c.field
+		if ok != (c.field != "") || wrongField {
 			t.Errorf("%s: operation %d with %+v: error = %v, want field %q", c.options, c.m.Op, c.a, err, c.field)
 		}
 	}

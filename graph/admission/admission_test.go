@@ -128,7 +128,8 @@ func TestLimitersKeepASharedQueueShort(t *testing.T) {
 				})
 			}
 		}
-		if wg.Wait(); shard.longest > 900*time.Millisecond {
+		wg.Wait()
+		if shard.longest > 900*time.Millisecond {
 			t.Errorf("an admitted write waited for %v, want well under a second", shard.longest)
 		}
 	})

@@ -97,7 +97,8 @@ func TestReplayRestartsInterruptedJobs(t *testing.T) {
 				got, err = codec.DecodeMark(row)
 				graphtest.Must(t, err)
 			}
-			if got.State != test.want || got.Running() && got.Scanned || got.LastRequest != 0 {
+			keptProgress := got.Running() && got.Scanned
+			if got.State != test.want || keptProgress || got.LastRequest != 0 {
 				t.Errorf("got the mark %+v, want the state %v and no progress", got, test.want)
 			}
 			if lists, _ := graphtest.ForwardLists(t, store); len(lists) != 1 {

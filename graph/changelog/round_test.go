@@ -35,14 +35,16 @@ func (l *splitLogs) source(_ context.Context, req graph.ChangesRequest) (graph.C
 		out.Through, out.Time = l.heads[req.Shard], l.clocks[req.Shard]
 		return out, nil
 	}
-	if l.reads++; l.reads%2 == 0 || req.After < out.Floor { // Every other read goes to a lagging follower.
+	l.reads++
+	if l.reads%2 == 0 || req.After < out.Floor { // Every other read goes to a lagging follower.
 		return out, nil
 	}
 	w := codec.RowWriter{ChangeLog: true}
 	for out.Through < req.After+3 { // The row can extend beyond the end of the round.
 		out.Through++
 		rec := codec.Record{Kind: codec.RecState, Position: out.Through, Key: "\x00\x00"}
-		if req.Shard == 1 || out.Through <= splitBase && out.Through%2 == 0 {
+		movesToChild := out.Through <= splitBase && out.Through%2 == 0
+		if req.Shard == 1 || movesToChild {
 			rec.Key = "\x08\x00"
 		}
 		w.Add(&rec)

@@ -37,7 +37,9 @@ func readContents(t *testing.T, dir string, rounds int) *contents {
 		for line := range strings.Lines(inRound(string(text), number)) {
 			line, onlyLast := strings.CutPrefix(strings.TrimSpace(line), "last ")
 			line, onlyEarlier := strings.CutPrefix(line, "earlier ")
-			if line == "" || line[0] == '#' || onlyLast && number < rounds || onlyEarlier && number == rounds {
+			tooEarly := onlyLast && number < rounds
+			tooLate := onlyEarlier && number == rounds
+			if line == "" || line[0] == '#' || tooEarly || tooLate {
 				continue
 			}
 			m := numberRange.FindStringSubmatch(line)

@@ -130,15 +130,19 @@ func (s kindSet) addDirectory(t *testing.T, dir string) {
 func (s kindSet) addRow(key, value []byte) error {
 	prefix := int(binary.BigEndian.Uint16(key))
 	if prefix == codec.LocalPrefix {
-		if s[kind{"Local", int(key[6])}] = true; key[6] == codec.LocalChange {
+		s[kind{"Local", int(key[6])}] = true
+		if key[6] == codec.LocalChange {
 			return s.addRecords(value)
 		}
 	} else if prefix >= graph.NumSlots {
 		s[kind{"prefix", prefix}] = true
 	} else if typ := int(binary.BigEndian.Uint16(key[2:])); typ <= graph.MaxTypeID {
 		s[kind{"Family", int(key[12])}] = true
-	} else if s[kind{"Type", typ}] = true; typ == codec.TypeDedupe {
-		s[kind{"slot", int(key[4])}] = true
+	} else {
+		s[kind{"Type", typ}] = true
+		if typ == codec.TypeDedupe {
+			s[kind{"slot", int(key[4])}] = true
+		}
 	}
 	return nil
 }

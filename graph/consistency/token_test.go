@@ -58,7 +58,9 @@ func TestMergeKeepsEveryRequirement(t *testing.T) {
 		}
 		for s := range Slot(numSlots) {
 			exact := seed < 4 // These tokens are too small to be coarsened.
-			if got := max(merged.Position(s), merged.Floor(s)); got < want[s] || exact && got != want[s] {
+			got := max(merged.Position(s), merged.Floor(s))
+			tooStrict := exact && got > want[s]
+			if got < want[s] || tooStrict {
 				t.Fatalf("seed %d: slot %d requires position %d, want %d", seed, s, got, want[s])
 			}
 		}

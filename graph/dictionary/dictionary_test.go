@@ -23,7 +23,8 @@ type laggingStore struct {
 func (s *laggingStore) IsLocal(graph.Slot) bool { return !s.remote }
 
 func (s *laggingStore) probe(ids []graph.StringID, current, create bool) (internal []uint64, _ error) {
-	if s.calls++; s.onCall != nil {
+	s.calls++
+	if s.onCall != nil {
 		s.onCall()
 	}
 	for _, id := range ids {
@@ -131,7 +132,8 @@ func TestInternalIDsAreStable(t *testing.T) {
 	id := new(laggingStore).newNode().StringID(1, "alice")
 	var candidates []uint64
 	last, _, _ := id.Probe(func(v graph.Vertex) (string, error) {
-		if candidates = append(candidates, v.ID); graph.SlotOf(v) != id.Slot() || v.IsPlaceholder() {
+		candidates = append(candidates, v.ID)
+		if graph.SlotOf(v) != id.Slot() || v.IsPlaceholder() {
 			t.Errorf("candidate %v is a placeholder or is not in slot %d", v, id.Slot())
 		}
 		return "taken", nil

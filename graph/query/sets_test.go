@@ -34,7 +34,8 @@ func modelSet(g *storetest.RandomGraph, q query.SetQuery) []query.SetMember {
 		m := query.SetMember{Type: def.NeighborType(q.A.List.Dir), ID: e.Neighbor}
 		m.TimeA, m.InA = timesA[e.Neighbor], has(timesA, e.Neighbor)
 		m.TimeB, m.InB = timesB[e.Neighbor], has(timesB, e.Neighbor)
-		if q.Op == query.Union || m.InA && m.InB == (q.Op == query.Intersect) {
+		selected := m.InA && m.InB == (q.Op == query.Intersect)
+		if q.Op == query.Union || selected {
 			out = append(out, m)
 		}
 	}
@@ -83,7 +84,8 @@ func readAllPages(g *storetest.RandomGraph, t *testing.T, q query.SetQuery) (got
 		if len(page.Members) < q.PageSize {
 			short++
 		}
-		if q.PageToken = page.Next; i > 10_000 {
+		q.PageToken = page.Next
+		if i > 10_000 {
 			t.Fatalf("%+v: pagination does not end", q)
 		}
 	}
@@ -136,7 +138,8 @@ func TestIntersectManyMatchesModel(t *testing.T) {
 				want = want[:q.Limit]
 				full++
 			}
-			if fmt.Sprint(got[j].Members) != fmt.Sprint(want) || more && !got[j].More {
+			endedEarly := more && !got[j].More
+			if fmt.Sprint(got[j].Members) != fmt.Sprint(want) || endedEarly {
 				t.Fatalf("%+v, list %d: %+v, want %v more %v", q, j, got[j], want, more)
 			}
 		}

@@ -98,7 +98,11 @@ func TestTraverseMatchesModel(t *testing.T) {
 				}
 				depth = x.Depth
 				got[x.Vertex] = depth
-				if before := want[x.From]; depth > 1 && before != depth-1 || depth == 1 && x.From != q.Start {
+				fromPreviousDepth := x.From == q.Start
+				if depth > 1 {
+					fromPreviousDepth = want[x.From] == depth-1
+				}
+				if depth > 0 && !fromPreviousDepth {
 					t.Fatalf("%+v: %v at depth %d from %v", q, x.Vertex, depth, x.From)
 				}
 			}

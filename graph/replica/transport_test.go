@@ -26,7 +26,8 @@ func TestCommandBuiltDuringBackupIsNotSent(t *testing.T) {
 	if deferred.Build() != nil {
 		t.Error("the command was sent")
 	}
-	if deferred.Done(nil, nil); command.err == nil {
+	deferred.Done(nil, nil)
+	if command.err == nil {
 		t.Error("the outbox got no error, want one that makes it resend the records")
 	}
 }

@@ -155,7 +155,8 @@ func TestRetriedIncrementsApplyOnce(t *testing.T) {
 				t.Errorf("%d of %d: %v, want an unknown outcome", i, len(some), e)
 			}
 		}
-		if err != nil && !graph.IsOutcomeUnknown(err) || calls.Load() < 2 {
+		definiteFailure := err != nil && !graph.IsOutcomeUnknown(err)
+		if definiteFailure || calls.Load() < 2 {
 			t.Errorf("%d counters: %v after %d calls", len(some), err, calls.Load())
 		}
 	}

@@ -76,7 +76,8 @@ func TestVertexStateChecksAreShared(t *testing.T) {
 		t.Error("a second writer checks concurrently with the first")
 	}
 	states := map[graph.Vertex]graph.VertexState{}
-	if router.CheckRemoteStates(r, t.Context(), []graph.Vertex{note}, states); len(states) > 0 {
+	router.CheckRemoteStates(r, t.Context(), []graph.Vertex{note}, states)
+	if len(states) > 0 {
 		t.Errorf("got states %v, want none", states)
 	}
 	if _, remote := router.VerticesToCheck(r, s, m); len(remote) > 0 {

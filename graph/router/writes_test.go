@@ -29,7 +29,8 @@ func (l *scriptedLeader) Mutate(
 	context.Context, []graph.Mutation, graph.Wait,
 ) ([]graph.MutationResult, *graph.Token, error) {
 	next := l.script[0]
-	if l.script = l.script[1:]; next.Outcome == 0 {
+	l.script = l.script[1:]
+	if next.Outcome == 0 {
 		return nil, nil, next.Err
 	}
 	return []graph.MutationResult{next}, nil, nil
@@ -85,7 +86,9 @@ func (l *scriptedEditor) EditCounters(_ context.Context, es []graph.CounterEdit)
 	for _, e := range es {
 		keys += e.Counter.Key
 	}
-	if l.steps, l.sent = l.steps[1:], append(l.sent, keys); step.call != nil {
+	l.steps = l.steps[1:]
+	l.sent = append(l.sent, keys)
+	if step.call != nil {
 		return nil, step.call
 	}
 	results := make([]graph.EditResult, len(es))
@@ -158,8 +161,8 @@ func TestSingleMutationsGetTheirOwnTokens(t *testing.T) {
 	for i, r := range results {
 		src, dst := graph.SlotOf(def.ForwardList(ms[i].Src).Vertex), graph.SlotOf(def.InverseList(ms[i].Dst).Vertex)
 		pending := len(r.Token.Pending) == 1 && r.Token.Pending[0].Dst == dst
-		if r.Token.Overflow || len(r.Token.Seen) > 2 || r.Token.Position(src) == 0 ||
-			r.Token.Position(dst) == 0 && !pending {
+		coversInverse := r.Token.Position(dst) != 0 || pending
+		if r.Token.Overflow || len(r.Token.Seen) > 2 || r.Token.Position(src) == 0 || !coversInverse {
 			t.Errorf("mutation %d in slots %d and %d: got the token %+v", i, src, dst, r.Token)
 		}
 	}

@@ -46,7 +46,8 @@ func TestJobsBackOffFromUnreachableShard(t *testing.T) {
 		if i == 2 {
 			f.clock = f.clock.Add(time.Minute)
 		}
-		if w.drainer.advance(t.Context()); f.queries != want || w.drainer.finished > 0 {
+		w.drainer.advance(t.Context())
+		if f.queries != want || w.drainer.finished > 0 {
 			t.Errorf("step %d: got %d queries and %d rounds, want %d and 0", i, f.queries, w.drainer.finished, want)
 		}
 	}
@@ -57,7 +58,8 @@ func TestSlowShardDoesNotPauseDrain(t *testing.T) {
 	f.position[1] = 5
 	w.drainer.request(1)
 	for want := range 2 {
-		if w.drainer.advance(t.Context()); w.drainer.finished != want {
+		w.drainer.advance(t.Context())
+		if w.drainer.finished != want {
 			t.Errorf("step %d: got %d rounds, want %d", want, w.drainer.finished, want)
 		}
 		f.drained[1] = 5

@@ -77,7 +77,8 @@ func TestLabelIndexSurvivesLoadRestartAndRestore(t *testing.T) {
 
 	var ms []graph.Mutation
 	for user := uint64(100); user < 200; user++ {
-		if note := user / 150; user%3 == 0 {
+		note := user / 150
+		if user%3 == 0 {
 			ms = append(ms, upsert(user, note))
 		} else {
 			ms = append(ms, graph.Mutation{Op: graph.OpDelete, Type: def.ID, Src: user, Dst: note})

@@ -47,7 +47,9 @@ func beginLoad(node *storetest.Node) *testLoad {
 	rng := rand.New(rand.NewSource(1))
 	for i := range 700 {
 		m := graphtest.RandomMutation(rng, []graph.EdgeType{l.def.ID})
-		if m.Op, m.Time = graph.OpAdd, m.Time+1; i%2 == 0 {
+		m.Op = graph.OpAdd
+		m.Time++
+		if i%2 == 0 {
 			m.Src, m.Dst = rng.Uint64(), 0
 		}
 		l.model.Apply(m)

@@ -90,12 +90,14 @@ func (m *rankingModel) write(n *storetest.Node, rng *rand.Rand, notes []uint64, 
 			continue
 		}
 		mut := graph.Mutation{Op: graph.OpDelete, Type: e.def.ID, Src: e.src, Dst: e.dst}
-		if delete(m.times, e); rng.Intn(5) > 0 {
+		delete(m.times, e)
+		if rng.Intn(5) > 0 {
 			age := time.Duration(rng.Int63n(int64(30*time.Hour))) - time.Minute
 			mut.Op, mut.Time = graph.OpUpsert, now-age.Microseconds()
 			m.times[e] = mut.Time
 		}
-		if ms = append(ms, mut); rng.Intn(4) == 0 {
+		ms = append(ms, mut)
+		if rng.Intn(4) == 0 {
 			id, delta := notes[rng.Intn(len(notes))], rng.Int63n(9)-3
 			m.views[id] += delta
 			edits = append(edits, graph.CounterEdit{
@@ -217,7 +219,9 @@ func TestRankingNeedsEveryShardAndOneWindow(t *testing.T) {
 	def := pair.Nodes[0].Store.Meta().Schema().Rankings()[0]
 	poll.Until(t, "the node with the slower clock uses the later window", func() bool {
 		got, err := pair.Routers[0].Ranking(ctx, def, 100)
-		if graphtest.Must(t, err); got.Since != since || len(got.Entries) > 0 && got.Entries[0].Count != 1 {
+		graphtest.Must(t, err)
+		wrongCount := len(got.Entries) > 0 && got.Entries[0].Count != 1
+		if got.Since != since || wrongCount {
 			t.Fatalf("got %+v, want the window that starts at %d", got, since)
 		}
 		return slices.Equal(got.Entries, want)

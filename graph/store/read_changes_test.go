@@ -93,8 +93,16 @@ func (f *logReader) apply(t *testing.T, c *graph.Change) {
 		f.lists[c.List] = list
 	}
 	old, exists := list[c.Edge.Neighbor]
-	if exists == (c.Kind == graph.EdgeAdded) || exists && c.Kind == graph.EdgeDeleted && old.Time != c.Edge.Time ||
-		exists && c.Kind == graph.EdgeUpdated && old.Time != c.OldTime {
+	matches := exists
+	switch c.Kind {
+	case graph.EdgeAdded:
+		matches = !exists
+	case graph.EdgeDeleted:
+		matches = exists && old.Time == c.Edge.Time
+	case graph.EdgeUpdated:
+		matches = exists && old.Time == c.OldTime
+	}
+	if !matches {
 		t.Fatalf("change %+v does not match the previous edge %+v (exists: %v)", *c, old, exists)
 	}
 	e := c.Edge

@@ -162,7 +162,8 @@ type countdownContext struct {
 }
 
 func (c *countdownContext) Err() error {
-	if c.left--; c.left < 0 {
+	c.left--
+	if c.left < 0 {
 		return context.Canceled
 	}
 	return nil
@@ -254,7 +255,8 @@ func TestPaginationWithEqualTimes(t *testing.T) {
 			p, err := node.Store.ListEdges(context.Background(), graph.ReadOptions{}, q)
 			graphtest.Must(t, err)
 			got += len(p.Edges)
-			if q.PageToken = p.Next; p.Next == "" {
+			q.PageToken = p.Next
+			if p.Next == "" {
 				if got != size {
 					t.Errorf("%d edges, want %d", got, size)
 				}
@@ -351,7 +353,8 @@ func TestListingIsStableWhileTheListChanges(t *testing.T) {
 			for _, e := range p.Edges {
 				seen[e.Neighbor]++
 			}
-			if q.PageToken = p.Next; p.Next == "" {
+			q.PageToken = p.Next
+			if p.Next == "" {
 				break
 			}
 			var ms []graph.Mutation

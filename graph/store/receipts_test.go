@@ -90,7 +90,8 @@ func TestReceiptsAreErasedWithTheirOwners(t *testing.T) {
 	graphtest.Must(t, err)
 	node.Store.Meta().ObserveSchema(schema)
 	maps.DeleteFunc(want, func(c graph.CounterRef, _ bool) bool {
-		return c.Vertex.Type == 3 || c.Vertex.Type == 2 && c.Metric == 1
+		metricDropped := c.Vertex.Type == 2 && c.Metric == 1
+		return c.Vertex.Type == 3 || metricDropped
 	})
 	poll.Until(t, "the receipts of dropped metrics are deleted",
 		func() bool { return storedReceipts() == len(want) })

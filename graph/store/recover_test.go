@@ -21,7 +21,8 @@ import (
 func nthIDInShard(t graph.VertexType, shard uint32, n int) uint64 {
 	for id := uint64(1); ; id++ {
 		if uint32(graph.SlotOf(graph.Vertex{Type: t, ID: id}))*2/graph.NumSlots == shard {
-			if n--; n == 0 {
+			n--
+			if n == 0 {
 				return id
 			}
 		}

@@ -57,7 +57,8 @@ func stageRestore(node *storetest.Node, a *testArchive, size int) graph.UploadID
 			part, b = part+1, backup.Builder{}
 		}
 		graphtest.Must(node.T, a.Rows(s.First, s.Last, func(key, value []byte) error {
-			if b.Add(key, value); len(b.Content) > size {
+			b.Add(key, value)
+			if len(b.Content) > size {
 				send(false)
 			}
 			return nil

@@ -478,8 +478,9 @@ func TestRetryAfterSplitCoversInverseEdge(t *testing.T) {
 	poll.Until(t, "the child has a leader", func() bool { return node.Store.IsLeader(1) })
 	results, token, err := node.Store.Mutate(t.Context(), []graph.Mutation{m}, graph.WaitForward)
 	graphtest.Must(t, err)
-	if dst := graph.SlotOf(graph.Vertex{Type: 2, ID: m.Dst}); !results[0].Changed ||
-		!token.Overflow && token.Position(dst) == 0 {
+	dst := graph.SlotOf(graph.Vertex{Type: 2, ID: m.Dst})
+	coversInverse := token.Overflow || token.Position(dst) != 0
+	if !results[0].Changed || !coversInverse {
 		t.Errorf("got %+v and the token %+v, want a change and a token that covers slot %d", results[0], token, dst)
 	}
 }

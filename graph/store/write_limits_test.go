@@ -99,7 +99,8 @@ edges: [{name: like, from: user, to: [note, comment], max_out_degree: 4}]
 		results, _, err := node.Router().Mutate(t.Context(), r.ms, graph.WaitBoth)
 		graphtest.Must(t, err)
 		for i, want := range r.want {
-			if seen[want] = true; describeResult(results[i]) != want {
+			seen[want] = true
+			if describeResult(results[i]) != want {
 				t.Fatalf("%+v: got %s, want %s", r.ms[i], describeResult(results[i]), want)
 			}
 		}

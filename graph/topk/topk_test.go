@@ -29,7 +29,8 @@ func TestCountsAreWithinBounds(t *testing.T) {
 		}
 	}
 	before := table.Count(0)
-	if table.Halve(1); before == 0 || table.Count(0) != before/2 {
+	table.Halve(1)
+	if before == 0 || table.Count(0) != before/2 {
 		t.Errorf("Halve changed the count %d to %d", before, table.Count(0))
 	}
 }

@@ -61,7 +61,9 @@ func (f *replay) applyBatch(w watch.Batch) error {
 
 func (f *replay) apply(c *graph.Change) error {
 	slot := c.Slot
-	if last := f.last[slot]; c.Position < last || c.Position == last && c.Kind != graph.CounterChanged {
+	last := f.last[slot]
+	repeated := c.Position == last && c.Kind != graph.CounterChanged
+	if c.Position < last || repeated {
 		return fmt.Errorf("slot %d: position %d after %d", slot, c.Position, last)
 	}
 	f.last[slot] = c.Position
@@ -77,8 +79,16 @@ func (f *replay) apply(c *graph.Change) error {
 	}
 	k := graphtest.EdgeKey{Type: c.List.Type, Src: c.List.Vertex.ID, Dst: c.Edge.Neighbor}
 	old, exists := f.edges[k]
-	if exists == (c.Kind == graph.EdgeAdded) || exists && c.Kind == graph.EdgeDeleted && old.Time != c.Edge.Time ||
-		c.Kind == graph.EdgeUpdated && (old.Time != c.OldTime || string(old.Props) != string(c.OldProps)) {
+	applies := exists
+	switch c.Kind {
+	case graph.EdgeAdded:
+		applies = !exists
+	case graph.EdgeDeleted:
+		applies = exists && old.Time == c.Edge.Time
+	case graph.EdgeUpdated:
+		applies = exists && old.Time == c.OldTime && string(old.Props) == string(c.OldProps)
+	}
+	if !applies {
 		return fmt.Errorf("change %+v does not apply to edge %+v (exists: %v)", *c, old, exists)
 	}
 	if c.Kind == graph.EdgeDeleted {
@@ -281,7 +291,8 @@ func TestFilter(t *testing.T) {
 			func(k graphtest.EdgeKey) bool { return k.Type == g.Like },
 		},
 		"vertex": {watch.Filter{Vertex: &one}, func(k graphtest.EdgeKey) bool {
-			return k.Src == 2 || k.Dst == 2 && k.Type == g.Follow
+			followsUser := k.Type == g.Follow && k.Dst == 2
+			return k.Src == 2 || followsUser
 		}},
 		"ends": {
 			watch.Filter{VertexTypes: []graph.VertexType{note}},
@@ -470,7 +481,8 @@ func TestSplitDuringCatchUp(t *testing.T) {
 	defer cancel()
 	received := 0
 	_ = h.Watch(ctx, watch.Query{Start: watch.StartOldest}, func(p watch.Batch) error {
-		if received += len(p.Changes); received >= calls*each {
+		received += len(p.Changes)
+		if received >= calls*each {
 			cancel()
 		}
 		return nil
@@ -497,7 +509,8 @@ func TestCatchUpRetriesLaggingReplica(t *testing.T) {
 	defer cancel()
 	received := 0
 	_ = h.Watch(ctx, watch.Query{Start: watch.StartOldest}, func(p watch.Batch) error {
-		if received += len(p.Changes); received > 0 {
+		received += len(p.Changes)
+		if received > 0 {
 			cancel()
 		}
 		return nil

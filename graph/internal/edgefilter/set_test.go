@@ -97,7 +97,8 @@ func (s *shard) write() {
 			_, err := w.Insert(e)
 			s.must(err)
 		}
-		if s.must(w.Flush(batchSink{b, l})); s.opened[l] {
+		s.must(w.Flush(batchSink{b, l}))
+		if s.opened[l] {
 			s.ListWritten(&l, &w.List)
 		}
 	}
@@ -164,7 +165,8 @@ func TestFilterGrowsWithinItsShare(t *testing.T) {
 				}
 				s.Reset()
 			}
-			if s.Close(); !s.cache.Borrow(s.cache.Lendable()) || s.pool.slots.Load() != 0 {
+			s.Close()
+			if !s.cache.Borrow(s.cache.Lendable()) || s.pool.slots.Load() != 0 {
 				t.Error("Close did not give back all memory and slots")
 			}
 		})
@@ -199,7 +201,8 @@ func TestTreesAndCorruptListsAreAlwaysRead(t *testing.T) {
 			s.add(tree, neighbor)
 		}
 		for _, when := range []string{"written", "scanned"} {
-			if s.settle(); s.Lacks(&tree, 1000) || !s.Lacks(&other, 1000) {
+			s.settle()
+			if s.Lacks(&tree, 1000) || !s.Lacks(&other, 1000) {
 				t.Errorf("after the tree was %s, the filter treats it like a single page, or is missing", when)
 			}
 			s.Reset()
@@ -209,7 +212,8 @@ func TestTreesAndCorruptListsAreAlwaysRead(t *testing.T) {
 		corrupt.Type++
 		s.must(b.Set(codec.AppendHeadKey(nil, corrupt), []byte{1}))
 		s.must(b.Commit(kv.NoSync))
-		if s.settle(); s.Lacks(&corrupt, 1000) {
+		s.settle()
+		if s.Lacks(&corrupt, 1000) {
 			t.Error("a filter is in use although its scan failed")
 		}
 	})

@@ -184,14 +184,16 @@ func TestCommandsAndRowsDoNotGrowWithPairsOfShards(t *testing.T) {
 		}
 		c := newCluster(t, uint32(len(all)))
 		for _, from := range all {
-			if c.toggle(from, 1, all...); c.storedRows(from) != 1 {
+			c.toggle(from, 1, all...)
+			if c.storedRows(from) != 1 {
 				t.Errorf("one entry wrote %d outbox rows, want 1", c.storedRows(from))
 			}
 		}
 		if len(c.calls) != len(all) {
 			t.Errorf("got %d delivery commands, want %d", len(c.calls), len(all))
 		}
-		if c.run(); c.trims != len(all) {
+		c.run()
+		if c.trims != len(all) {
 			t.Errorf("got %d trim commands, want %d", c.trims, len(all))
 		}
 		c.verify()

@@ -54,7 +54,8 @@ func TestBacklogGroupsRows(t *testing.T) {
 		t.Errorf("got %d rows and %d bytes in %d groups, want all rows in few groups",
 			n, s.backlog.bytes, len(s.backlog.groups))
 	}
-	if s.ack(rows); len(s.backlog.groups) > 0 || s.backlog.bytes != 0 {
+	s.ack(rows)
+	if len(s.backlog.groups) > 0 || s.backlog.bytes != 0 {
 		t.Errorf("backlog = %d bytes, want 0", s.backlog.bytes)
 	}
 }
@@ -64,7 +65,9 @@ func TestOutboxIsStuckOnlyWithoutProgress(t *testing.T) {
 		o, s := newTestStream()
 		expect := func(when string, stuck, noLeader bool) {
 			t.Helper()
-			if got := o.Stuck(); (got != nil) != stuck || stuck && got.NoLeader != noLeader {
+			got := o.Stuck()
+			wrongCause := got != nil && got.NoLeader != noLeader
+			if (got != nil) != stuck || wrongCause {
 				t.Errorf("%s: got %v, want stuck %v, no leader %v", when, got, stuck, noLeader)
 			}
 		}

@@ -58,7 +58,8 @@ func TestWasReadIgnoresWrites(t *testing.T) {
 		{"Replace after Drop", func() { c.Replace(k, nil, 0) }, false},
 		{"Fill", func() { c.Fill(k, nil, 0, &latest) }, true},
 	} {
-		if step.do(); c.WasRead(k, 0) != step.want {
+		step.do()
+		if c.WasRead(k, 0) != step.want {
 			t.Errorf("after %s: WasRead = %t, want %t", step.name, !step.want, step.want)
 		}
 	}

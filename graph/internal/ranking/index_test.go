@@ -54,7 +54,8 @@ func verify(t *testing.T, x *index, m *model) {
 	for want := m.top(); ; {
 		got, left, err := x.rank(t.Context(), m, time.Time{})
 		isPrefix := slices.Equal(got, want[:min(len(got), len(want))])
-		if err != nil || !isPrefix || left == 0 && len(got) < len(want) {
+		endedEarly := left == 0 && len(got) < len(want)
+		if err != nil || !isPrefix || endedEarly {
 			t.Fatalf("got %d of %d vertices (prefix: %t), %d slots left and error %v",
 				len(got), len(want), isPrefix, left, err)
 		}

@@ -31,8 +31,15 @@ func randomClear(rng *rand.Rand, types ...graph.EdgeType) (graph.Vertex, graph.C
 // inClearedList reports whether the edge k is in the list of v that c selects.
 func inClearedList(k graphtest.EdgeKey, v graph.Vertex, c graph.Clear) bool {
 	src, dst := k.Ends()
-	both := k.Type == graphtest.FriendType
-	return k.Type == c.Type && (src == v && (both || c.Dir == graph.Out) || dst == v && (both || c.Dir == graph.In))
+	switch {
+	case k.Type != c.Type:
+		return false
+	case k.Type == graphtest.FriendType:
+		return src == v || dst == v
+	case c.Dir == graph.Out:
+		return src == v
+	}
+	return dst == v
 }
 
 func (s *jobCluster) isBeingCleared(k graphtest.EdgeKey) bool {
@@ -51,7 +58,8 @@ func (s *jobCluster) clearEdges(v graph.Vertex, c graph.Clear, commit bool) code
 	s.t.Helper()
 	res := s.startJob(graph.JobRequest{Op: graph.VertexClear, Vertex: v, Clear: c}, commit)
 	for k, e := range s.model {
-		if res.Rejected != nil || !inClearedList(k, v, c) || c.Before != 0 && e.Time >= c.Before {
+		tooNew := c.Before != 0 && e.Time >= c.Before
+		if res.Rejected != nil || !inClearedList(k, v, c) || tooNew {
 			continue
 		}
 		delete(s.model, k)
@@ -114,7 +122,8 @@ func TestClearDeletesFutureEdges(t *testing.T) {
 		if job := s.clearEdges(user, graph.Clear{Type: 1}, true).Job; !job.Clearing || job.Total != future {
 			t.Errorf("got job %+v, want a clear of %d edges", job, future)
 		}
-		if add := likeAt(graph.OpAdd, 1, 7, s.now()+1); future == 3 {
+		if future == 3 {
+			add := likeAt(graph.OpAdd, 1, 7, s.now()+1)
 			s.write(add, true)
 			s.model.Apply(add)
 		}
@@ -226,7 +235,9 @@ func (s *jobCluster) randomEvents(rng *rand.Rand) (events []func()) {
 			req = graph.JobRequest{Op: graph.VertexDelete, Vertex: v}
 		}
 		for k, e := range s.model {
-			if e.Time <= deleted[k] || i == 0 && k.Touches(v) || inClearedList(k, v, c) && e.Time < c.Before {
+			vertexDeleted := req.Op == graph.VertexDelete && k.Touches(v)
+			cleared := inClearedList(k, v, c) && e.Time < c.Before
+			if e.Time <= deleted[k] || vertexDeleted || cleared {
 				delete(s.model, k)
 			}
 		}
@@ -272,6 +283,22 @@ func TestJobDeletesAtItsStartTime(t *testing.T) {
 	}
 }
 
+// The source's shard accepts an old add just before the conflict window ends, and delivers it afterward.
+// The destination's shard must still remember that it has cleared the list.
+func TestClearDefeatsAddDeliveredAfterConflictWindow(t *testing.T) {
+	s := newByTimeCluster(t, 2)
+	user, note := graphtest.CrossShardPair()
+	start := s.clearEdges(graph.Vertex{Type: 2, ID: note}, incomingLikes, true).Job.StartTime
+	s.finishJobs()
+
+	s.clockOffset += (59 * time.Minute).Microseconds()
+	if got := s.write(likeAt(graph.OpAdd, user, note, start-1), true); got != graph.Changed {
+		t.Fatalf("late add: got %v, want Changed", got)
+	}
+	s.clockOffset += (30 * time.Minute).Microseconds()
+	s.finishAndVerify() // The model has no edges.
+}
+
 func (s *testCluster) countTombstones() (n int) {
 	graphtest.Must(s.t, kv.ForEach(s.store, kv.Span{}, func(key, _ []byte) error {
 		if strings.HasPrefix(string(key[2:]), string(codec.SlotTombstonePrefix(0)[2:])) {
@@ -295,7 +322,8 @@ func TestDescribeClearRevealsNoOtherJob(t *testing.T) {
 		{graph.VertexDeleting, 0, graph.VertexJob{Clearing: true}},
 	} {
 		mark := codec.Mark{State: c.state, StartTime: 1, Total: 3, Done: 2, Clear: graph.Clear{Type: c.cleared}}
-		if c.want.Vertex = v; mark.DescribeClear(v, like) != c.want {
+		c.want.Vertex = v
+		if mark.DescribeClear(v, like) != c.want {
 			t.Errorf("%+v: got %+v, want %+v", mark, mark.DescribeClear(v, like), c.want)
 		}
 	}

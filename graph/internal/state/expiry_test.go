@@ -179,7 +179,8 @@ func TestLoadedEdgesExpireAfterRelease(t *testing.T) {
 			if restart {
 				s.restart(0)
 			}
-			if s.sweep(); len(s.queuedEdges()) != 100 {
+			s.sweep()
+			if len(s.queuedEdges()) != 100 {
 				t.Fatalf("got %d queue entries during the load, want only the loaded 100", len(s.queuedEdges()))
 			}
 			s.loadStep(op, graph.UploadPart{})

@@ -351,7 +351,8 @@ func (s *jobCluster) step(rng *rand.Rand, n int) {
 	case n == 23 && rng.Intn(20) == 0:
 		s.finishAndVerify()
 	case n == 24:
-		if s.clockOffset += expiryStep; rng.Intn(3) == 0 {
+		s.clockOffset += expiryStep
+		if rng.Intn(3) == 0 {
 			s.apply(s.randomMachine(rng), rng.Intn(2) == 0, []byte{codec.CmdExpire})
 		}
 	}

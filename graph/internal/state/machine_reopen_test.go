@@ -224,7 +224,8 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 			return codec.EncodeFanOutStep(codec.FanOutKey{Vertex: vertex})
 		}
 		step, ok, err := view.NextBackfill(2, 100)
-		if graphtest.Must(r.t, err); ok {
+		graphtest.Must(r.t, err)
+		if ok {
 			return step.Encode()
 		}
 	case 14:

@@ -69,7 +69,8 @@ func TestPrefetchLeavesNoReadsToApply(t *testing.T) {
 		cmds := clientCommands(rng, op)
 		m.Prefetch(cmds)()
 		graphtest.MustApply(t, m, 1, cmds...)
-		if reads := m.Views().ApplyReads.Load() - before; op != graph.OpAdd {
+		reads := m.Views().ApplyReads.Load() - before
+		if op != graph.OpAdd {
 			otherReads += reads
 		} else if before == 0 || reads > 0 {
 			t.Fatalf("Apply read %d rows without a prefetch and %d with one, want some and none", before, reads)
@@ -91,7 +92,8 @@ func TestPrefetchChangesNoResult(t *testing.T) {
 	var waits []func()
 	for step := range 400 {
 		cmds := clientCommands(rng, graph.OpAdd, graph.OpAdd, graph.OpDelete, graph.OpToggle, graph.OpUpsert)
-		if wait := m.Prefetch(cmds); rng.Intn(10) > 0 {
+		wait := m.Prefetch(cmds)
+		if rng.Intn(10) > 0 {
 			entries, waits = append(entries, cmds), append(waits, wait)
 		}
 		if len(entries) < 4 {
@@ -105,7 +107,8 @@ func TestPrefetchChangesNoResult(t *testing.T) {
 		if want := graphtest.MustApply(t, plain, 1, entries[0]...); !reflect.DeepEqual(got, want) {
 			t.Fatalf("step %d: got %v, want %v", step, got, want)
 		}
-		if entries, waits = entries[1:], waits[1:]; rng.Intn(3) == 0 || !m.PublishUnwritten(0) {
+		entries, waits = entries[1:], waits[1:]
+		if rng.Intn(3) == 0 || !m.PublishUnwritten(0) {
 			graphtest.Commit(t, m)
 		}
 		m.EvictList(graphtest.LikesOfNote(uint64(rng.Intn(30))))

@@ -100,7 +100,8 @@ func TestPurgeLeavesOnlyRemainingTypes(t *testing.T) {
 				step := nextPurgeStep(t, m)
 				// The deletion of a vertex must not end while its edges of a dropped type may remain.
 				res, err := m.ApplyCommand(codec.Drain{}.Encode())
-				if graphtest.Must(t, err); (res.(codec.DeliverResult).Rejected != "") != (step != nil) {
+				graphtest.Must(t, err)
+				if (res.(codec.DeliverResult).Rejected != "") != (step != nil) {
 					t.Fatalf("a drain returned %+v, but the purge is running: %t", res, step != nil)
 				}
 				if step == nil {

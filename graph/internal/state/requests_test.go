@@ -230,7 +230,8 @@ func TestQuotaOfIncrements(t *testing.T) {
 		t.Errorf("stored\n%s\nwant the row\n%s", rows, golden)
 	}
 	ed.now = 40 * hour
-	if ed.apply([]byte{codec.CmdExpire}); len(ed.rows(slotRows[:2])) != 1 {
+	ed.apply([]byte{codec.CmdExpire})
+	if len(ed.rows(slotRows[:2])) != 1 {
 		t.Errorf("want only the counter row after all quotas have expired: %v", ed.rows(slotRows[:2]))
 	}
 }

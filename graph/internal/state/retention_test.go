@@ -84,9 +84,10 @@ func verifyRetention(t *testing.T, m *state.Machine, history []loggedEntry, prev
 		e := history[i]
 		exceedsLimits := func(slack uint64) bool {
 			entries, size, age := m.Applied().Position-e.pos, bytes, uint64(now-e.at)
-			return b.Entries > 0 && entries >= graph.Position(b.Entries+slack*2*codec.MinMarkEntries) ||
-				b.Bytes > 0 && size >= b.Bytes+slack*2*codec.MinMarkBytes ||
-				b.Age > 0 && age >= uint64(b.Age.Microseconds())+slack*5_000_000
+			tooMany := b.Entries > 0 && entries >= graph.Position(b.Entries+slack*2*codec.MinMarkEntries)
+			tooLarge := b.Bytes > 0 && size >= b.Bytes+slack*2*codec.MinMarkBytes
+			tooOld := b.Age > 0 && age >= uint64(b.Age.Microseconds())+slack*5_000_000
+			return tooMany || tooLarge || tooOld
 		}
 		switch trimmed := e.pos <= m.Applied().ChangeFloor; {
 		case trimmed && e.pos > prevFloor && !exceedsLimits(0):

@@ -30,7 +30,8 @@ func (em edgeModel) apply(mu graph.Mutation) bool {
 	if _, exists := em[key]; exists == (mu.Op == graph.OpAdd) {
 		return false
 	}
-	if em[key] = mu.Time; mu.Op == graph.OpDelete {
+	em[key] = mu.Time
+	if mu.Op == graph.OpDelete {
 		delete(em, key)
 	}
 	return true
@@ -124,7 +125,8 @@ func TestDeferredWritesMatchModel(t *testing.T) {
 			unwritten = nil
 		case !m.PublishUnwritten(0):
 			graphtest.Commit(t, m)
-			if unwritten = nil; step > 1 {
+			unwritten = nil
+			if step > 1 {
 				t.Errorf("step %d: PublishUnwritten = false, want true", step)
 			}
 		}
@@ -170,7 +172,8 @@ func TestUnwrittenMemoryIsBounded(t *testing.T) {
 			_, err := graphtest.ApplyCommands(m, 1,
 				graphtest.MutateCommand(graph.Mutation{Op: graph.OpUpsert, Type: 1, Src: 1, Dst: 2, Time: i}))
 			graphtest.Must(t, err)
-			if deferred = m.PublishUnwritten(0); holdView && i == 1 {
+			deferred = m.PublishUnwritten(0)
+			if holdView && i == 1 {
 				v, err := m.Views().Acquire()
 				graphtest.Must(t, err)
 				defer v.Release()
@@ -200,7 +203,8 @@ func TestUnchangedListsCountAgainstMemory(t *testing.T) {
 	graphtest.Commit(t, m)
 	m.Config().Memory = state.NewMemory(lists * edges * propBytes / 2)
 	for src := range uint64(lists) {
-		if add(src, 0); !m.PublishUnwritten(0) {
+		add(src, 0)
+		if !m.PublishUnwritten(0) {
 			if src < lists/4 {
 				t.Errorf("PublishUnwritten = false after only %d of %d lists", src+1, lists)
 			}

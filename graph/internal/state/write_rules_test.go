@@ -65,7 +65,8 @@ func (s *ruleCluster) describe(def *graph.EdgeTypeDef, src, dst uint64) string {
 		list, err := s.view(l).List(l)
 		graphtest.Must(s.t, err)
 		e, found, err := list.Get(neighbor)
-		if graphtest.Must(s.t, err); !found {
+		graphtest.Must(s.t, err)
+		if !found {
 			return ""
 		}
 		return fmt.Sprint(e.Time, edgelist.ParseAttributes(e.Props).Labels)
@@ -102,13 +103,15 @@ func (e *labeledEdge) apply(many bool, op graph.Op, at int64, label string) (pre
 	}
 	fresh := labeledEdge{at, map[string]bool{label: true}}
 	delete(fresh.labels, "")
-	removes := op == graph.OpDelete || op == graph.OpToggle && (e.labels[label] || label == "")
+	togglesOff := op == graph.OpToggle && (e.labels[label] || label == "")
+	removes := op == graph.OpDelete || togglesOff
+	isOnlyLabel := e.labels[label] && len(e.labels) == 1
 	switch {
 	case e.labels == nil:
 		if op.MayAdd() {
 			*e = fresh
 		}
-	case removes && (label == "" || e.labels[label] && len(e.labels) == 1):
+	case removes && (label == "" || isOnlyLabel):
 		*e = labeledEdge{}
 	case removes:
 		delete(e.labels, label)
@@ -218,7 +221,8 @@ func TestConditions(t *testing.T) {
 			if c.Reverse {
 				k = key(other, mu.Dst, mu.Src)
 			}
-			if mu.Conditions = append(mu.Conditions, c); exists[k] == c.Absent && want.Outcome == graph.Changed {
+			mu.Conditions = append(mu.Conditions, c)
+			if exists[k] == c.Absent && want.Outcome == graph.Changed {
 				want = codec.MutationEffect{Outcome: graph.RejectedCondition, Detail: int64(i)}
 			}
 		}
@@ -260,6 +264,26 @@ func TestConditionsSeeHiddenButNotOverdueEdges(t *testing.T) {
 	}
 }
 
+func TestConditionIgnoresHiddenEdgeOnceOverdue(t *testing.T) {
+	s := newRuleCluster(t)
+	block := s.def("block")
+	expiry := expiring(ruleStart + time.Hour.Microseconds())
+	s.write(graph.Mutation{Op: graph.OpAdd, Type: block.ID, Src: 1, Dst: 2, Time: 1, Props: expiry})
+	s.runJob(graph.VertexHide, block.ForwardList(1).Vertex)
+
+	unlessBlocked := graph.Mutation{
+		Op: graph.OpDelete, Type: s.def("follow").ID, Src: 1, Dst: 2,
+		Conditions: []graph.Condition{{Type: block.ID, Absent: true}},
+	}
+	if got := s.write(unlessBlocked).Outcome; got != graph.RejectedCondition {
+		t.Errorf("before the expiry: got %v, want RejectedCondition", got)
+	}
+	s.clockOffset += time.Hour.Microseconds()
+	if got := s.write(unlessBlocked).Outcome; got != graph.Unchanged {
+		t.Errorf("after the expiry: got %v, want Unchanged", got)
+	}
+}
+
 // randomLateEvents returns adds and deletes of a few likes with many ties. Some adds expire within a minute.
 func randomLateEvents(rng *rand.Rand, def *graph.EdgeTypeDef) (events []graph.Mutation) {
 	for range 40 {
@@ -267,7 +291,8 @@ func randomLateEvents(rng *rand.Rand, def *graph.EdgeTypeDef) (events []graph.Mu
 			Op:   []graph.Op{graph.OpAdd, graph.OpUpsert, graph.OpUpdate, graph.OpDelete}[rng.Intn(4)],
 			Type: def.ID, Src: uint64(rng.Intn(4)), Dst: uint64(rng.Intn(3)), Time: ruleStart - rng.Int63n(3),
 		}
-		if a := (edgelist.Attributes{Labels: []string{fmt.Sprint(rng.Intn(3))}}); mu.Op != graph.OpDelete {
+		a := edgelist.Attributes{Labels: []string{fmt.Sprint(rng.Intn(3))}}
+		if mu.Op != graph.OpDelete {
 			if rng.Intn(4) == 0 {
 				a.ExpireAt = ruleStart + rng.Int63n(60e6) + 1
 			}

@@ -51,7 +51,8 @@ func TestWriterTogglesAcrossSplitsAndRestarts(t *testing.T) {
 				m, latest := s.machines[id], applied[id]
 				for i, got := range s.apply(m, false, graphtest.MutateCommand(ms...))[0].([]codec.MutationEffect) {
 					a, want := sent[i], *sent[i].first
-					switch got.Inverse = (codec.StreamPosition{}); {
+					got.Inverse = codec.StreamPosition{}
+					switch {
 					case !m.Owns(graph.SlotOf(graph.Vertex{Type: 1, ID: a.Src})):
 						want = codec.MutationEffect{Outcome: graph.Failed}
 					case a.ID.Sequence < latest[a.ID.Writer[0]]:
@@ -66,7 +67,8 @@ func TestWriterTogglesAcrossSplitsAndRestarts(t *testing.T) {
 					}
 				}
 			}
-			if child := uint32(len(s.machines)); step%40 == 39 {
+			if step%40 == 39 {
+				child := uint32(len(s.machines))
 				s.split(0, child, graph.NumSlots>>child)
 				applied[child] = maps.Clone(applied[0])
 			} else if rng.Intn(8) == 0 {

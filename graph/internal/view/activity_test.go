@@ -20,13 +20,15 @@ func TestLongestListsAreFound(t *testing.T) {
 		lengths[i] += uint64(r.Intn(5))
 		a.longest.observe(key(i), lengths[i])
 	}
-	for before, passes := a.longest.known.Load(), 0; ; passes++ {
+	for passes := 0; ; passes++ {
+		before := a.longest.known.Load()
 		for i, n := range lengths {
 			a.longest.observe(key(i), n)
 		}
-		if after := a.longest.known.Load(); after == before {
+		if a.longest.known.Load() == before {
 			break
-		} else if before = after; passes == 10 {
+		}
+		if passes == 10 {
 			t.Fatal("the candidates do not converge")
 		}
 	}

@@ -204,7 +204,8 @@ func (f *countFixture) setMetric(x graph.Vertex, c counter.Counter) {
 	}
 	b, key := f.store.NewBatch(), codec.AppendCounterKey(nil, &graph.CounterRef{Vertex: x})
 	f.views.BeginWrite()
-	if f.views.CounterRowWritten(key, row); c.Exists {
+	f.views.CounterRowWritten(key, row)
+	if c.Exists {
 		f.must(b.Set(key, row))
 	} else {
 		f.must(b.Delete(key))
