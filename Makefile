@@ -380,3 +380,25 @@ proto-check: ## Check the .proto files for breaking changes, and that the genera
 .PHONY: proto-baseline
 proto-baseline: proto-check ## Record the .proto files of a release, for proto-check to compare with
 	cd proto && $(PLAIN) go run $(BUF) build --exclude-source-info -o released.binpb.gz
+
+##@ Documentation
+
+DOCS_PYTHON := .ci/docs/.venv/bin/python
+
+.PHONY: docs
+docs: build ## Build the documentation site in bin/docs, and check its links and plots
+	@.ci/docs/install
+	$(PLAIN) go run $(BUF) generate --template .ci/docs/buf.gen.yaml
+	$(DOCS_PYTHON) .ci/docs/cli.py bin/liana >.ci/docs/generated/liana.md
+	$(DOCS_PYTHON) .ci/docs/cli.py bin/lianad >.ci/docs/generated/lianad.md
+	$(DOCS_PYTHON) .ci/docs/plots.py --check docs/results
+	$(DOCS_PYTHON) -m mkdocs build --config-file .ci/docs/mkdocs.yml
+
+.PHONY: docs-serve
+docs-serve: docs ## Build the site and serve it at http://127.0.0.1:8000
+	$(DOCS_PYTHON) -m http.server --bind 127.0.0.1 --directory bin/docs 8000
+
+.PHONY: plots
+plots: ## Draw the plots in docs/results from the benchmark reports there
+	@.ci/docs/install
+	$(DOCS_PYTHON) .ci/docs/plots.py docs/results

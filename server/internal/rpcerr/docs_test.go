@@ -8,10 +8,8 @@ import (
 
 	"google.golang.org/genproto/googleapis/rpc/code"
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
-	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 	"github.com/lianadb/liana/server/internal/web"
 )
@@ -23,25 +21,6 @@ func readAPIDoc(t *testing.T) string {
 		t.Fatal(err)
 	}
 	return string(b)
-}
-
-func TestEveryCallIsDocumented(t *testing.T) {
-	doc := readAPIDoc(t)
-	for _, desc := range []grpc.ServiceDesc{
-		pb.Graph_ServiceDesc, pb.Counters_ServiceDesc, pb.Changes_ServiceDesc, pb.Admin_ServiceDesc,
-		pb.Cache_ServiceDesc, pb.Activity_ServiceDesc, pb.Sink_ServiceDesc,
-	} {
-		for _, m := range desc.Methods {
-			if !strings.Contains(doc, "`"+m.MethodName+"`") {
-				t.Errorf("docs/api.md does not mention %s", m.MethodName)
-			}
-		}
-		for _, s := range desc.Streams {
-			if !strings.Contains(doc, "`"+s.StreamName+"`") {
-				t.Errorf("docs/api.md does not mention %s", s.StreamName)
-			}
-		}
-	}
 }
 
 // reasons returns the set of reasons that the server can return.

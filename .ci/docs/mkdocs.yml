@@ -1,0 +1,130 @@
+# The documentation site. `make docs` builds it; see docs/development.md.
+site_name: Liana
+site_description: A database for likes, favorites, follows and counters
+docs_dir: static
+site_dir: ../../bin/docs
+hooks: [hooks.py]
+extra_css: [site.css]
+extra_javascript: [site.js]
+
+extra:
+  # hooks.py adds these files of the repository to the site.
+  sources:
+    - README*.md
+    - cache/DESIGN.md
+    - docs/*.*
+    - docs/*/*.md
+    - docs/images/*
+    - docs/results/*
+    - kv/shard/DESIGN.md
+    - proto/clients/README.md
+    - proto/clients/*/README.md
+  # Links to other files lead here. With the standard repo_url, each page would call GitHub's API.
+  source_url: https://github.com/lianadb/liana/blob/main/
+
+strict: true
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+theme:
+  name: material
+  font: false
+  icon:
+    logo: material/leaf
+  palette:
+    - {media: "(prefers-color-scheme: light)", scheme: default, primary: custom, accent: custom}
+    - {media: "(prefers-color-scheme: dark)", scheme: slate, primary: custom, accent: custom}
+  features: [content.code.copy, navigation.footer, navigation.sections, navigation.tabs, toc.follow]
+
+plugins:
+  - search:
+      # jieba separates Chinese words with zero-width spaces.
+      separator: '[\s\u200b\-,:;!=\[\]()"`/，。、：；？（）“”]+|\.(?!\d)'
+      pipeline: [stemmer]
+
+markdown_extensions:
+  - attr_list
+  - pymdownx.highlight
+  - pymdownx.superfences:
+      custom_fences:
+        - name: mermaid
+          class: mermaid
+          format: !!python/name:pymdownx.superfences.fence_code_format
+  - sane_lists
+  - toc:
+      permalink: true
+      # Headings get the same anchors as on GitHub.
+      slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}
+
+nav:
+  - Get started:
+      - Overview: README.md
+      - docs/quickstart.md
+      - Concepts: docs/concepts.md
+      - A like service in Java: docs/spring.md
+      - A like service in Go: docs/tutorial.md
+      - Benchmarks: docs/benchmarks.md
+      - Limits: docs/limits.md
+      - Related designs: docs/designs.md
+      - All guides: docs/README.md
+  - Develop:
+      - Connect:
+          - Connect an application: docs/clients.md
+          - Java: proto/clients/java/README.md
+          - Python: proto/clients/python/README.md
+          - TypeScript: proto/clients/typescript/README.md
+      - Build features:
+          - docs/recipes.md
+          - docs/labels.md
+          - docs/expiry.md
+          - docs/late-events.md
+          - docs/rankings.md
+      - Feed other systems:
+          - docs/changes.md
+          - docs/sinks.md
+  - Migrate:
+      - docs/migration.md
+      - docs/cutover.md
+  - Operate:
+      - Set up:
+          - docs/cluster.md
+          - docs/deploy/README.md
+          - docs/security.md
+          - docs/scale.md
+          - docs/cache.md
+      - Maintain:
+          - docs/backup.md
+          - docs/compatibility.md
+          - docs/erasure.md
+      - Solve problems:
+          - docs/troubleshooting.md
+          - docs/undo.md
+          - docs/clocks.md
+          - docs/recovery.md
+  - Reference:
+      - API:
+          - docs/api.md
+          - docs/reference/api.md
+          - docs/resp.md
+          - docs/schema.md
+          - docs/string-ids.md
+      - Programs:
+          - docs/reference/liana.md
+          - docs/reference/lianad.md
+          - docs/configuration.md
+          - docs/metrics.md
+          - docs/CHANGELOG.md
+  - Contribute:
+      - docs/development.md
+      - docs/architecture.md
+      - kv/shard/DESIGN.md
+      - cache/DESIGN.md
+      - proto/clients/README.md
+      - docs/glossary.md
+  - 中文:
+      - 简介: README.zh-CN.md
+      - docs/concepts.zh-CN.md
+      - docs/spring.zh-CN.md

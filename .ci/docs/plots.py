@@ -1,0 +1,185 @@
+"""Draws NAME.svg for each NAME.json in a directory, which is the output of `lianabench NAME -o json`."""
+
+import argparse
+import io
+import json
+import math
+import re
+import sys
+from pathlib import Path
+
+import matplotlib.style
+from matplotlib.figure import Figure
+from matplotlib.ticker import EngFormatter
+
+STYLE = {
+    "axes.grid": True,
+    "axes.spines.right": False,
+    "axes.spines.top": False,
+    "axes.titlelocation": "left",
+    "axes.titlesize": 11,
+    "figure.constrained_layout.use": True,
+    "grid.color": "0.92",
+    "legend.frameon": False,
+    "svg.fonttype": "none",
+    # Without a fixed salt, the IDs in the file are random.
+    "svg.hashsalt": "liana",
+}
+# The size of each cluster in the control of `lianabench scale-out`.
+CONTROL_NODES = 3
+
+
+def plot_spreads(axes, spreads, label):
+    """Draws a line through medians, with bars for their ranges. The keys of spreads are the x values."""
+    medians = [s["median"] for s in spreads.values()]
+    below = [s["median"] - s["min"] for s in spreads.values()]
+    above = [s["max"] - s["median"] for s in spreads.values()]
+    axes.errorbar(list(spreads), medians, yerr=[below, above], label=label, marker="o", capsize=3, elinewidth=1)
+
+
+def by_size(results, name):
+    """Returns the results with the given name, keyed by the number of likes that replaces its "{}"."""
+    found = {}
+    for result in results:
+        match = re.fullmatch(name.format("([0-9,]+)"), result["name"])
+        if match:
+            found[int(match[1].replace(",", ""))] = result
+    if not found:
+        sys.exit(f"plots.py: the report has no result named {name!r}")
+    return found
+
+
+def start_at_zero(axes):
+    axes.set_ylim(0, 1.1 * axes.get_ylim()[1])
+
+
+def draw_capacity(report):
+    figure = Figure(figsize=(9, 3.2))
+    cpu, blocks, disk = figure.subplots(1, 3)
+    cpu.set_title("Server CPU per call (µs)")
+    blocks.set_title("Pebble blocks per call")
+    for name, label in [("feed pages on {} likes", "Feed page"), ("write on {} likes", "Like")]:
+        cells = {size: load["cells"][0] for size, load in by_size(report["loads"], name).items()}
+        plot_spreads(cpu, {size: cell["server_cpu_us"] for size, cell in cells.items()}, label)
+        blocks.plot(list(cells), [cell["events_per_call"]["blocks"] for cell in cells.values()], marker="o")
+    cpu.legend()
+
+    disk.set_title("Disk bytes per like, with logs")
+    usage = by_size(report["metrics"], "liana, {} likes: data directory after the load")
+    disk.plot(list(usage), [metric["value"]["median"] for metric in usage.values()], marker="o", color="0.3")
+
+    for axes in figure.axes:
+        axes.set(xscale="log", xlabel="Likes stored (log scale)")
+        axes.set_xticks(list(usage))
+        axes.xaxis.set_major_formatter(EngFormatter(sep=""))
+        axes.minorticks_off()
+        start_at_zero(axes)
+    return figure
+
+
+def draw_scale_out(report):
+    # A control of N nodes has N/3 times the capacity of three nodes, and efficiency is relative to it.
+    capacities = {}
+    for row in report["scale_out"]:
+        if row["load"] != "normal" or "efficiency" not in row:
+            continue
+        nodes = row["nodes_per_cluster"]
+        by_nodes = capacities.setdefault(row["mix"], {CONTROL_NODES: {"median": 1, "min": 1, "max": 1}})
+        by_nodes[nodes] = {key: value * nodes / CONTROL_NODES for key, value in row["efficiency"].items()}
+    sizes = list(capacities["app"])
+
+    figure = Figure(figsize=(6.5, 3.6))
+    axes = figure.subplots()
+    axes.plot(sizes, [nodes / CONTROL_NODES for nodes in sizes], "--", color="0.5", label="Linear growth")
+    for mix, by_nodes in capacities.items():
+        plot_spreads(axes, by_nodes, mix)
+    axes.set(title="Capacity relative to three nodes, estimated from CPU time", xlabel="Nodes", xticks=sizes)
+    axes.legend()
+    start_at_zero(axes)
+    return figure
+
+
+def process_series(samples, name, field):
+    """Returns a field of a process in each sample. NaN leaves a gap where the value is unknown."""
+    values = []
+    for sample in samples:
+        process = next((p for p in sample["processes"] if p["name"] == name), {})
+        values.append(process.get(field) or math.nan)
+    return values
+
+
+def draw_soak(report):
+    soak = report["soak"]
+    samples = soak["samples"]
+    minutes = [sample["end_seconds"] / 60 for sample in samples]
+    figure = Figure(figsize=(9, 9))
+    calls, latency, memory, goroutines, files = figure.subplots(5, sharex=True)
+
+    calls.set_title("Successful calls per second")
+    calls.plot(minutes, [sample["rate"] for sample in samples], color="0.2")
+    start_at_zero(calls)
+
+    latency.set(title="Latency (ms, log scale)", yscale="log")
+    latency.yaxis.set_major_formatter("{x:g}")
+    for percentile, color in [("p99", "0.2"), ("p50", "0.6")]:
+        latency.plot(minutes, [sample[f"{percentile}_us"] / 1000 for sample in samples], color=color, label=percentile)
+
+    names = dict.fromkeys(process["name"] for sample in samples for process in sample["processes"])
+    for axes, title, field, unit in [
+        (memory, "Resident memory (MiB)", "resident_bytes", 2**20),
+        (goroutines, "Goroutines", "goroutines", 1),
+        (files, "Open files", "open_files", 1),
+    ]:
+        axes.set_title(title)
+        for name in names:
+            label = f"{name} (never killed)" if name == soak["survivor"] else name
+            axes.plot(minutes, [value / unit for value in process_series(samples, name, field)], label=label)
+        start_at_zero(axes)
+
+    for axes in figure.axes:
+        axes.grid(visible=False, axis="x")
+        for kill in soak["kills"] or []:
+            axes.axvline(kill["at_seconds"] / 60, color="0.4", linestyle=":", linewidth=1)
+    for axes in (latency, memory):
+        axes.legend(loc="center left", bbox_to_anchor=(1, 0.5))
+    files.set(xlabel="Minutes. Each dotted line marks the kill of a node.", xlim=(0, minutes[-1]))
+    return figure
+
+
+PLOTS = {"capacity": draw_capacity, "scale-out": draw_scale_out, "soak": draw_soak}
+
+
+def render(path):
+    """Returns the plot of a report as SVG."""
+    if path.stem not in PLOTS:
+        sys.exit(f"{path}: there is no plot with this name (allowed: {', '.join(PLOTS)})")
+    text = path.read_text("utf-8")
+    absolute_path = re.search(r'[" =](/\w+/[^" ]*)', text)
+    if absolute_path:
+        sys.exit(f"{path} contains the local path {absolute_path[1]}; give lianabench only relative paths")
+    svg = io.BytesIO()
+    PLOTS[path.stem](json.loads(text)).savefig(svg, format="svg", metadata={"Date": None})
+    return svg.getvalue()
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--check", action="store_true", help="write nothing, and fail if a plot is out of date")
+    parser.add_argument("directory", type=Path)
+    args = parser.parse_args()
+
+    matplotlib.style.use(["default", STYLE])
+    for plot in args.directory.glob("*.svg"):
+        if not plot.with_suffix(".json").exists():
+            sys.exit(f"{plot} has no report; add {plot.stem}.json, or delete the plot")
+    for report in sorted(args.directory.glob("*.json")):
+        plot = report.with_suffix(".svg")
+        svg = render(report)
+        if not args.check:
+            plot.write_bytes(svg)
+        elif not plot.exists() or plot.read_bytes() != svg:
+            sys.exit(f"{plot} does not match {report.name}; run make plots")
+
+
+if __name__ == "__main__":
+    main()
