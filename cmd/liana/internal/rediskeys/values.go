@@ -186,8 +186,9 @@ func (c *Client) ReadCounters(ctx context.Context, keys, fields []string) ([]Cou
 	err := c.pipeline(ctx, c.client, func(pipe redis.Pipeliner) {
 		for i, key := range keys {
 			ttls[i] = pipe.PTTL(ctx, key)
-			gets[i] = pipe.Get(ctx, key)
-			if fields[i] != "" {
+			if fields[i] == "" {
+				gets[i] = pipe.Get(ctx, key)
+			} else {
 				gets[i] = pipe.HGet(ctx, key, fields[i])
 			}
 		}

@@ -91,13 +91,14 @@ var (
 )
 
 func (d postgresDialect) lookupArgument(sqlType, value string) (any, error) {
-	valid := true
+	var valid bool
 	switch sqlType {
 	case "UUID":
 		valid = uuidText.MatchString(value)
 	case "NUMERIC":
 		valid = numericText.MatchString(value)
 	case "BYTEA":
+		valid = true
 	default:
 		valid = !strings.ContainsRune(value, 0)
 	}
