@@ -38,6 +38,7 @@ var sharedMeanings = map[string]string{
 	"repair":          "fix what the command finds",
 	"since":           "the inclusive lower bound of edge times",
 	"start":           "where a stream of changes begins",
+	"temp-dir":        "the directory for temporary files",
 	"through":         "the inclusive upper bound of the time of a mistake",
 	"time-zone":       "the zone of dates that have none",
 	"to":              "destination vertex types",
