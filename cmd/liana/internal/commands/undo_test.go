@@ -360,7 +360,7 @@ func TestUndoReportsBadInput(t *testing.T) {
 	run("clear", "note:7 love --yes").expect(t, exitUsage, `no edge type "love"`)
 	run("clear", "note:7 like --in --yes").expect(t, exitFailed, "found no clear of the incoming like edges")
 	run("drop", "like --yes").expect(t, exitFailed, "found no drop of like")
-	run("deletes", "like --yes").expect(t, exitUsage, `required flag(s) "after", "until"`)
+	run("deletes", "like --yes").expect(t, exitUsage, `required flag(s) "after", "through"`)
 	run("deletes", "like --yes --after -1m --through -1h").expect(t, exitUsage, "--after")
 	other := startLianad(t)
 	other.WaitReady(t)
