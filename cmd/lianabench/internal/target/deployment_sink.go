@@ -3,6 +3,7 @@ package target
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -32,8 +33,16 @@ func (d *Deployment) ResumeSink(ctx context.Context) error {
 	loaded := time.Now()
 	sink := lianav1.NewSinkClient(d.Client().Conn())
 	return Poll(ctx, time.Second, startTimeout, func(ctx context.Context) error {
-		if _, err := sink.ResumeSink(ctx, &lianav1.ResumeSinkRequest{SkipSnapshot: true}); err != nil {
+		shards, err := d.SinkStatus(ctx)
+		if err != nil {
 			return err
+		}
+		// A request also interrupts the shards that are publishing, so it is sent only when needed.
+		stopped := func(s *lianav1.SinkShardStatus) bool { return s.GetState() == "trimmed" }
+		if slices.ContainsFunc(shards, stopped) {
+			if _, err := sink.ResumeSink(ctx, &lianav1.ResumeSinkRequest{SkipSnapshot: true}); err != nil {
+				return err
+			}
 		}
 		return d.CheckPublished(ctx, loaded)
 	})
