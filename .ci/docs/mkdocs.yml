@@ -34,16 +34,13 @@ theme:
   font: false
   icon:
     logo: material/leaf
-  palette:
-    - {media: "(prefers-color-scheme: light)", scheme: default, primary: custom, accent: custom}
-    - {media: "(prefers-color-scheme: dark)", scheme: slate, primary: custom, accent: custom}
+  palette: {primary: custom, accent: custom}
   features: [content.code.copy, navigation.footer, navigation.sections, navigation.tabs, toc.follow]
 
 plugins:
   - search:
       # jieba separates Chinese words with zero-width spaces.
       separator: '[\s\u200b\-,:;!=\[\]()"`/，。、：；？（）“”]+|\.(?!\d)'
-      pipeline: [stemmer]
 
 markdown_extensions:
   - attr_list
@@ -120,9 +117,9 @@ nav:
   - Contribute:
       - docs/development.md
       - docs/architecture.md
-      - kv/shard/DESIGN.md
+      - Shards and Raft: kv/shard/DESIGN.md
       - cache/DESIGN.md
-      - proto/clients/README.md
+      - Client conventions: proto/clients/README.md
       - docs/glossary.md
   - 中文:
       - 简介: README.zh-CN.md

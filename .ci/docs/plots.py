@@ -111,6 +111,8 @@ def process_series(samples, name, field):
 def draw_soak(report):
     soak = report["soak"]
     samples = soak["samples"]
+    if not samples:
+        sys.exit("plots.py: the soak report has no samples; repeat the run")
     minutes = [sample["end_seconds"] / 60 for sample in samples]
     figure = Figure(figsize=(9, 9))
     calls, latency, memory, goroutines, files = figure.subplots(5, sharex=True)
