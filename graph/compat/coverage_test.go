@@ -55,6 +55,14 @@ type kind struct {
 	value int
 }
 
+// These kinds are optional parts of a row or a command, for which package codec has no kind constant.
+var (
+	storedCutover   = kind{"part", 1}
+	storedLogHold   = kind{"part", 2}
+	proposedLogHold = kind{"part", 3}
+	unchangedFrom   = kind{"part", 4}
+)
+
 // Every kind of stored row must be in the state store of some fixture, and every command in the unapplied
 // part of its Raft log. Otherwise no test would notice if a later version could not read it.
 func TestFixturesCoverEveryStoredKind(t *testing.T) {
@@ -66,6 +74,10 @@ func TestFixturesCoverEveryStoredKind(t *testing.T) {
 	must(t, err)
 	declared := declaredKinds(t)
 	declared[kind{"prefix", 0xfff1}], declared[kind{"prefix", 0xfff2}] = "catalog rows", "ranking checkpoints"
+	declared[storedCutover] = "a stored schema with a cutover"
+	declared[storedLogHold] = "a stored LogHold at a mark of its log"
+	declared[proposedLogHold] = "a CmdSetRetention with a LogHold"
+	declared[unchangedFrom] = "a mutation with UnchangedFrom"
 	for k, name := range declared {
 		if line, ok := onlyInGoldenFile[name]; ok {
 			if !bytes.Contains(golden, []byte("\n"+line+" ")) {
@@ -130,22 +142,47 @@ func (s kindSet) addDirectory(t *testing.T, dir string) {
 func (s kindSet) addRow(key, value []byte) error {
 	prefix := int(binary.BigEndian.Uint16(key))
 	if prefix == codec.LocalPrefix {
-		s[kind{"Local", int(key[6])}] = true
-		if key[6] == codec.LocalChange {
-			return s.addRecords(value)
-		}
-	} else if prefix >= graph.NumSlots {
+		return s.addLocalRow(key[6], value)
+	}
+	if prefix >= graph.NumSlots {
 		s[kind{"prefix", prefix}] = true
-	} else if typ := int(binary.BigEndian.Uint16(key[2:])); typ <= graph.MaxTypeID {
+		return nil
+	}
+	typ := int(binary.BigEndian.Uint16(key[2:]))
+	if typ <= graph.MaxTypeID {
 		s[kind{"Family", int(key[12])}] = true
-	} else {
-		s[kind{"Type", typ}] = true
-		if typ == codec.TypeDedupe {
-			s[kind{"slot", int(key[4])}] = true
+		return nil
+	}
+	s[kind{"Type", typ}] = true
+	if typ == codec.TypeDedupe {
+		s[kind{"slot", int(key[4])}] = true
+	}
+	return nil
+}
+
+func (s kindSet) addLocalRow(family byte, value []byte) error {
+	s[kind{"Local", int(family)}] = true
+	switch family {
+	case codec.LocalChange:
+		return s.addRecords(value)
+	case codec.LocalSchema:
+		if bytes.Contains(value, []byte(`"cutovers":`)) {
+			s[storedCutover] = true
+		}
+	case codec.LocalRetention:
+		log, err := codec.DecodeLogRetention(value)
+		if err != nil {
+			return err
+		}
+		atMark := slices.ContainsFunc(log.Marks, func(m codec.LogMark) bool { return m.Position == log.Hold.After })
+		if atMark && hasBothFields(log.Hold) {
+			s[storedLogHold] = true
 		}
 	}
 	return nil
 }
+
+func hasBothFields(hold codec.LogHold) bool { return hold.After != 0 && hold.Bytes != 0 }
 
 func (s kindSet) addRecords(row []byte) error {
 	return codec.ForEachRecordAfter(0, row, func(r *codec.Record) { s[kind{"Rec", int(r.Kind)}] = true })
@@ -178,6 +215,16 @@ func (s kindSet) addCommand(cmd []byte) error {
 			return err
 		}
 		return s.addCommand(guarded)
+	case codec.CmdMutate:
+		return s.addMutations(cmd[1:])
+	case codec.CmdSetRetention:
+		c, err := codec.Decode[codec.SetRetention](cmd[1:])
+		if err != nil {
+			return err
+		}
+		if hasBothFields(c.Hold) {
+			s[proposedLogHold] = true
+		}
 	case codec.CmdDeliver:
 		return codec.ForEachDelivery(cmd[1:], func(d *codec.Delivery) error {
 			for _, row := range d.Rows {
@@ -189,4 +236,16 @@ func (s kindSet) addCommand(cmd []byte) error {
 		})
 	}
 	return nil
+}
+
+func (s kindSet) addMutations(body []byte) error {
+	d := wire.Decoder{Rest: body}
+	var id graph.WriteID
+	for range d.Count() {
+		codec.DecodeWriteID(&d, &id)
+		if codec.DecodeMutation(&d).UnchangedFrom != 0 {
+			s[unchangedFrom] = true
+		}
+	}
+	return d.Finish()
 }

@@ -4,6 +4,7 @@ import (
 	"archive/zip"
 	"bufio"
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -180,6 +181,8 @@ func (g *generator) writeRound(number int) {
 	r := round{g.server, number}
 	g.putSchema(importedType, scratchType)
 	r.writeEdges()
+	r.writeIfUnchanged()
+	r.cutOver()
 	r.writeCounters()
 	r.runJobs()
 
@@ -270,6 +273,44 @@ func (r round) writeEdges() {
 	r.toggleWithRequestID()
 }
 
+// writeIfUnchanged sends two migration writes that require an unchanged edge, of which only one applies.
+// A version that ignored the requirement in the Raft log would lose an edge.
+func (r round) writeIfUnchanged() {
+	token := r.resumeToken()
+	r.add(r.edge("user:$02 pinned note:1", -16))
+	changed, unchanged := inRound("$02", r.number), inRound("$03", r.number)
+	resp := call(r.server, r.graph.MutateEdges, &pb.MutateEdgesRequest{
+		UnchangedSince: token,
+		Migration:      true,
+		Mutations: []*pb.Mutation{
+			{Op: pb.MutationOp_DELETE, Type: "pinned", SrcId: changed, DstId: "1"},
+			{Op: pb.MutationOp_ADD, Type: "pinned", SrcId: unchanged, DstId: "1", Time: at(-17)},
+		},
+	})
+	if len(resp.Errors) != 1 || resp.Errors[0].Reason != "CONDITION_FAILED" {
+		r.t.Fatalf("got %v, want one failed condition", resp)
+	}
+}
+
+// resumeToken returns a token that continues a watch after the changes so far.
+func (s *server) resumeToken() string {
+	ctx, cancel := context.WithCancel(s.ctx)
+	defer cancel()
+	watch, err := pb.NewChangesClient(s.conn).Watch(ctx, &pb.WatchRequest{Start: pb.WatchStart_NOW})
+	must(s.t, err)
+	first, err := watch.Recv()
+	must(s.t, err)
+	return first.ResumeToken
+}
+
+// cutOver begins the cutover of this round, and completes that of the previous one.
+func (r round) cutOver() {
+	r.stepCutover(pb.CutoverStep_CUTOVER_BEGIN)
+	if r.number > 1 {
+		round{r.server, r.number - 1}.stepCutover(pb.CutoverStep_CUTOVER_COMPLETE)
+	}
+}
+
 func (r round) writeCounters() {
 	bounded, limited := r.increment("key:daily$", 1), r.increment("note:$01/shares", 5)
 	bounded.Min, bounded.Max, bounded.ExpireAt, limited.Quota = new(int64(0)), new(int64(1)), at(86400), dailyQuota(5)
@@ -332,9 +373,7 @@ func (g *generator) issueTokensAndKeys() {
 	g.issued.PageToken = call(g.server, g.graph.ListEdges, &pb.ListEdgesRequest{
 		Vertex: vertex("note:1"), Type: "liked_by", PageSize: 10,
 	}).NextPageToken
-	first, err := call(g.server, pb.NewChangesClient(g.conn).Watch, &pb.WatchRequest{Start: pb.WatchStart_NOW}).Recv()
-	must(g.t, err)
-	g.issued.ResumeToken = first.ResumeToken
+	g.issued.ResumeToken = g.resumeToken()
 
 	auth := pb.NewAuthClient(g.conn)
 	call(g.server, auth.CreateKey, &pb.CreateKeyRequest{Name: "operator", Role: "admin"})
@@ -345,7 +384,8 @@ func (g *generator) issueTokensAndKeys() {
 	g.issued.RevokedKey = revoked.Secret
 }
 
-// archive takes a backup, and archives the changes that write makes.
+// archive takes a backup, and archives the changes that write makes. From then on, every shard has a
+// codec.LogHold for the archive.
 func (g *generator) archive(write func()) {
 	g.liana("backup", "create", g.backups)
 	g.liana("backup", "run", g.backups, "--once")

@@ -221,6 +221,19 @@ func (r round) increment(counter string, delta int64) *pb.Increment {
 	return &pb.Increment{Counter: counterRef(inRound(counter, r.number)), Delta: delta}
 }
 
+// cutoverVariants has the edge type and the destination type whose cutover each round begins.
+var cutoverVariants = map[int]struct{ edgeType, dstType string }{
+	1: {"imported", "note"}, 2: {"like", "comment"}, 3: {"friend", "user"},
+}
+
+func (r round) stepCutover(step pb.CutoverStep) {
+	v := cutoverVariants[r.number]
+	call(r.server, r.admin.SetCutover, &pb.SetCutoverRequest{
+		Type: v.edgeType, DstTypes: []string{v.dstType}, Step: step,
+		Attempt: 1<<63 + uint64(r.number), // A float64 cannot hold this JSON number.
+	})
+}
+
 // The generator sends the following requests once, and the reader retries them.
 
 func (r round) toggleWithRequestID() *pb.ToggleEdgeResponse {

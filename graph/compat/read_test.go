@@ -3,6 +3,7 @@ package compat
 import (
 	"encoding/json"
 	"flag"
+	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -79,6 +80,7 @@ func (f fixture) testDirectory(t *testing.T) {
 		r.checkRules()
 		r.importAdditively()
 	}
+	s.checkCutovers(3)
 	s.write(want, 3)
 	s.liana("check")
 	must(t, s.Close())
@@ -123,6 +125,7 @@ func (s *server) checkRestored(want *contents, rounds int) {
 		round{s, number}.checkRules()
 		round{s, number}.importAdditively()
 	}
+	s.checkCutovers(rounds)
 	s.write(want, rounds)
 	s.liana("check")
 }
@@ -235,6 +238,32 @@ func (r round) checkRules() {
 	if resp := call(r.server, r.counters.IncrBy, credit); resp.Changed {
 		r.t.Errorf("round %d: an increment crossed the maximum of its metric: %v", r.number, resp)
 	}
+}
+
+// checkCutovers checks that the cutover of each round refuses migration writes, and that only the last one
+// is incomplete. It then completes that one, which requires its stored attempt.
+func (s *server) checkCutovers(lastRound int) {
+	const format = "%s to a %s, complete=%t"
+	var got, want []string
+	for _, c := range call(s, s.admin.GetSchema, &pb.GetSchemaRequest{}).Cutovers {
+		got = append(got, fmt.Sprintf(format, c.Type, c.DstType, c.Complete))
+		if c.Time < at(0) || c.Time >= at(3600) {
+			s.t.Errorf("the cutover {%v} did not begin while the generator ran", c)
+		}
+	}
+	for number := 1; number <= lastRound; number++ {
+		v := cutoverVariants[number]
+		want = append(want, fmt.Sprintf(format, v.edgeType, v.dstType, number < lastRound))
+		add := &pb.Mutation{Op: pb.MutationOp_ADD, Type: v.edgeType, DstType: v.dstType, SrcId: "900", DstId: "901"}
+		_, err := s.graph.MutateEdges(s.ctx, &pb.MutateEdgesRequest{Migration: true, Mutations: []*pb.Mutation{add}})
+		if reason(err) != "CUT_OVER" {
+			s.t.Errorf("migration write {%v}: got %v, want CUT_OVER", add, err)
+		}
+	}
+	if text := diff("cutovers", got, want); text != "" {
+		s.t.Error(text)
+	}
+	round{s, lastRound}.stepCutover(pb.CutoverStep_CUTOVER_COMPLETE)
 }
 
 // write changes each kind of stored data, updates want and verifies the result.
