@@ -30,7 +30,7 @@ func TestProtocolNeedsEachRule(t *testing.T) {
 	testscale.SkipRace(t, "some violations take hundreds of seeds to find")
 	// These starting seeds find the rare violations quickly. Update them if the simulator changes.
 	first := map[string]uint64{
-		"floor includes the neighbor": 3326, "shared loads are checked": 78,
+		"floor includes the neighbor": 4228, "shared loads are checked": 286,
 	}
 	for name, breakRule := range map[string]func(*simFaults){
 		"split inherits the position":  func(f *simFaults) { f.storage.SplitResetsPosition = true },
