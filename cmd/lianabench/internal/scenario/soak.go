@@ -51,7 +51,7 @@ It needs Redis 7 or newer, and Java and Maven for Kafka.`,
 	bind(cmd, &c.Config, nil, c.check, c.run)
 	f := cmd.Flags()
 	f.IntVar(&c.likes, "likes", 50_000_000, "number of likes to load before the run")
-	f.Float64Var(&c.Rate, "rate", 1000, "calls per second")
+	f.Float64Var(&c.Rate, "rate", 500, "calls per second")
 	f.DurationVar(&c.Duration, "duration", time.Hour, "how long the workload runs")
 	f.DurationVar(&c.Interval, "interval", time.Minute, "time between samples")
 	f.DurationVar(&c.KillEvery, "kill-every", 10*time.Minute, "time between kills")
