@@ -55,9 +55,9 @@ func (c *callStats) take() (s report.SoakSample, succeeded int64) {
 
 // counters holds the totals of a process since it started.
 type counters struct {
-	cpu          time.Duration
-	hits, misses float64
-	faults       float64 // see nodeMetrics
+	cpu           time.Duration
+	hits, lookups float64 // of cache entries
+	faults        float64 // see nodeMetrics
 }
 
 // A monitor takes the samples of a run. It logs and omits a value that it cannot read, because nodes are
@@ -95,9 +95,8 @@ func (m *monitor) sample(ctx context.Context) report.SoakSample {
 	before := m.total()
 	s.Processes = m.sampleProcesses(ctx, elapsed)
 	after := m.total()
-	hits := after.hits - before.hits
-	if reads := hits + after.misses - before.misses; reads > 0 {
-		s.CacheHitRate = new(hits / reads)
+	if lookups := after.lookups - before.lookups; lookups > 0 {
+		s.CacheHitRate = new((after.hits - before.hits) / lookups)
 	}
 	s.SinkLag = m.sinkLag(ctx)
 	health, err := readHealth(ctx, m.deployment)
@@ -121,7 +120,7 @@ func (m *monitor) total() (sum counters) {
 	for _, c := range m.counters {
 		sum.cpu += c.cpu
 		sum.hits += c.hits
-		sum.misses += c.misses
+		sum.lookups += c.lookups
 		sum.faults += c.faults
 	}
 	return sum
@@ -165,15 +164,19 @@ func nodeMetrics(ctx context.Context, node target.Server, p *report.ProcessSampl
 	}
 	v, err := metrics.Sums([]string{
 		"go_memstats_heap_alloc_bytes ", "go_goroutines ",
-		`liana_cache_hits_total{tier="reader"}`, "liana_cache_storage_reads_total",
+		// The hits of the tier "reader" would include entries that it has just loaded from storage.
+		`liana_cache_hits_total{tier="memory"}`, `liana_cache_hits_total{tier="redis"}`,
+		`liana_cache_misses_total{reason="absent",tier="memory"}`,
+		`liana_cache_misses_total{reason="stale",tier="memory"}`,
 	})
 	if err != nil {
 		return err
 	}
 	p.Heap = uint64(v[0])
 	p.Goroutines = int(v[1])
-	c.hits = v[2]
-	c.misses = v[3]
+	memoryHits, redisHits, memoryMisses := v[2], v[3], v[4]+v[5]
+	c.hits = memoryHits + redisHits
+	c.lookups = memoryHits + memoryMisses
 
 	names := []string{
 		"liana_grpc_panics_total", "liana_shard_inverse_mismatches_total", "liana_cache_audit_mismatches_total",
