@@ -96,6 +96,8 @@ type Entry struct {
 	Row    *Row
 	Window *Window
 	Chunk  *Chunk
+	// FromStorage means that no tier had the entry, so the read that has loaded it is not a hit.
+	FromStorage bool
 }
 
 // IsZero reports whether e holds no data.
@@ -103,7 +105,7 @@ func (e *Entry) IsZero() bool { return e.Row == nil && e.Window == nil && e.Chun
 
 // size returns the entry's approximate memory use in bytes.
 func (e *Entry) size() int {
-	n := 176
+	n := 184
 	switch {
 	case e.Row != nil:
 		n += len(e.Row.Bytes)

@@ -98,7 +98,9 @@ func (m *MemoryTier) Load(ctx context.Context, reqs []Request, got []Entry) erro
 		}
 		// An outdated entry has been admitted before. Any write to its slot makes it stale.
 		if k := &reqs[i].Key; !got[i].IsZero() && (m.table.get(k) != nil || m.reads.add(k) >= m.admitAfter) {
-			m.table.put(reqs[i].Key, got[i], m.now())
+			cached := got[i]
+			cached.FromStorage = false
+			m.table.put(reqs[i].Key, cached, m.now())
 		}
 	}
 	return nil

@@ -309,20 +309,24 @@ func (b *batch) readFromCache(ctx context.Context, first bool) error {
 	b.entries = append(b.entries[:0], make([]Entry, len(reqs))...)
 	got := b.entries
 	err := b.r.source.Load(ctx, reqs, got)
-	var hits, notCovered uint64
+	var counts queryCounts
 	for i := range b.qs {
 		// Even if the load failed, use the entries that it did return, so that fewer queries fall back
 		// to storage while storage is failing.
 		if j := b.states[i].request; j >= 0 && (err == nil || !got[j].IsZero()) {
-			b.resolve(i, &reqs[j], &got[j], &hits, &notCovered)
+			b.resolve(i, &reqs[j], &got[j], &counts)
 		}
 	}
-	b.r.stats.Hits.Add(hits)
-	b.r.stats.NotCovered.Add(notCovered)
+	b.r.stats.Hits.Add(counts.hits)
+	b.r.stats.Loads.Add(counts.loads)
+	b.r.stats.NotCovered.Add(counts.notCovered)
 	return err
 }
 
-func (b *batch) resolve(i int, req *Request, e *Entry, hits, notCovered *uint64) {
+// queryCounts collects the additions to Stats, so that a batch needs few atomic operations.
+type queryCounts struct{ hits, loads, notCovered uint64 }
+
+func (b *batch) resolve(i int, req *Request, e *Entry, counts *queryCounts) {
 	state := &b.states[i]
 	if b.qs[i].Kind == graph.LookupExists {
 		denseWindow := e.Window != nil && e.Window.isDense()
@@ -335,9 +339,13 @@ func (b *batch) resolve(i int, req *Request, e *Entry, hits, notCovered *uint64)
 		state.done = true
 		state.slot.hit = true
 		state.slot.served = Version{e.At.Timeline, max(state.slot.served.Position, e.At.Position)}
-		*hits++
+		if e.FromStorage {
+			counts.loads++
+		} else {
+			counts.hits++
+		}
 	default:
-		*notCovered++
+		counts.notCovered++
 	}
 }
 

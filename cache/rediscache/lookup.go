@@ -160,6 +160,7 @@ func (l *lookup) loadMissing(ctx context.Context) error {
 			continue
 		}
 		l.got[i] = found[j]
+		l.got[i].FromStorage = true
 	}
 	l.fill(ctx, indexes)
 	return nil

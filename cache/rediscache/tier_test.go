@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/cachetest"
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
@@ -314,5 +315,30 @@ func TestWarmCountsOnlyStoredEntries(t *testing.T) {
 				t.Errorf("Redis %s: warmed %d entries through %T, error %v; want %d", c.name, n, s.source, err, s.want)
 			}
 		}
+	}
+}
+
+// An empty cache must not report a high hit rate.
+func TestReadThatLoadsItsEntryIsNotAHit(t *testing.T) {
+	for name, memoryBytes := range map[string]uint64{"Redis": 0, "MemoryOverRedis": 1 << 20} {
+		t.Run(name, func(t *testing.T) {
+			w := newScenario(t, simFaults{})
+			poller := cache.NewPoller(time.Hour)
+			memory := cache.NewMemoryTier(w.tier, cache.NewTopK(64, 1), 1, memoryBytes, 0)
+			reader := cachetest.NewReader(w.m, memory, poller)
+			v := graph.Vertex{Type: 1, ID: 7}
+			queries := []cachetest.Query{
+				{Kind: cachetest.ReadMetric, List: graph.ListKey{Vertex: v}, Metric: 1, Slot: w.m.SlotOf(v)},
+			}
+			// The first read bypasses the cache, because its slot has not been polled. The second loads the entry.
+			for range 5 {
+				_, err := reader.Read(t.Context(), cachetest.Options{}, queries, make([]cachetest.Result, 1))
+				must(t, err)
+				must(t, poller.PollOnce(t.Context(), w.m))
+			}
+			if s := reader.Stats(); s.Loads.Load() != 1 || s.Hits.Load() != 3 {
+				t.Errorf("got %d loads and %d hits, want 1 and 3", s.Loads.Load(), s.Hits.Load())
+			}
+		})
 	}
 }

@@ -56,9 +56,11 @@ const (
 func (f *statList) addGatewayStats(admin *Admin) {
 	r := admin.Reader.Stats()
 	f.counter("reader", "hits_total", hitsHelp, &r.Hits)
-	f.counter("reader", "storage_reads_total", "Queries that fell back to storage after a cache miss.", &r.StorageReads)
+	f.add("reader", "storage_reads_total", "Queries that needed storage after a cache miss.",
+		float64(r.Loads.Load()+r.StorageReads.Load()))
 	f.counter("reader", "linearizable_reads_total",
 		"Queries that bypassed the cache because they must be linearizable.", &r.Linearizable)
+	f.miss("reader", "absent", &r.Loads)
 	f.miss("reader", "freshness_unknown", &r.FreshnessUnknown)
 	f.miss("reader", "not_covered", &r.NotCovered)
 	h := admin.Memory.Stats()

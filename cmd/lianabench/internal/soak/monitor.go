@@ -56,7 +56,7 @@ func (c *callStats) take() (s report.SoakSample, succeeded int64) {
 // counters holds the totals of a process since it started.
 type counters struct {
 	cpu           time.Duration
-	hits, lookups float64 // of cache entries
+	hits, lookups float64 // in the cache
 	faults        float64 // see nodeMetrics
 }
 
@@ -164,19 +164,16 @@ func nodeMetrics(ctx context.Context, node target.Server, p *report.ProcessSampl
 	}
 	v, err := metrics.Sums([]string{
 		"go_memstats_heap_alloc_bytes ", "go_goroutines ",
-		// The hits of the tier "reader" would include entries that it has just loaded from storage.
-		`liana_cache_hits_total{tier="memory"}`, `liana_cache_hits_total{tier="redis"}`,
-		`liana_cache_misses_total{reason="absent",tier="memory"}`,
-		`liana_cache_misses_total{reason="stale",tier="memory"}`,
+		`liana_cache_hits_total{tier="reader"}`, "liana_cache_storage_reads_total",
 	})
 	if err != nil {
 		return err
 	}
 	p.Heap = uint64(v[0])
 	p.Goroutines = int(v[1])
-	memoryHits, redisHits, memoryMisses := v[2], v[3], v[4]+v[5]
-	c.hits = memoryHits + redisHits
-	c.lookups = memoryHits + memoryMisses
+	hits, misses := v[2], v[3]
+	c.hits = hits
+	c.lookups = hits + misses
 
 	names := []string{
 		"liana_grpc_panics_total", "liana_shard_inverse_mismatches_total", "liana_cache_audit_mismatches_total",
