@@ -32,6 +32,8 @@ type testCluster struct {
 	workLimit   int    // replaces the soft limit of the work budget, unless it is 0
 	maxLevel    uint32 // for state.Config.MaxFeatureLevel
 	stepOwners  int    // if not 0, replaces the number of owners that a command visits
+	// onMismatch is state.Config.OnMismatch for the machines that are opened later.
+	onMismatch func(error)
 	// onApply, if non-nil, is called after each entry is applied.
 	onApply func(id uint32, e kv.LogEntry, res []any)
 }
@@ -40,6 +42,7 @@ func newTestCluster(t *testing.T, numShards int) *testCluster {
 	s := &testCluster{
 		t: t, store: kvtest.NewMem(graph.Merger()), machines: map[uint32]*state.Machine{},
 		acked: map[[2]uint32]graph.Position{}, model: graphtest.Model{},
+		onMismatch: func(err error) { t.Error(err) },
 	}
 	for i := range numShards {
 		s.machines[uint32(i)] = graphtest.OpenInitialized(t, s.store, uint32(i), uint32(numShards))
@@ -79,7 +82,7 @@ func (s *testCluster) apply(m *state.Machine, commit bool, cmds ...[]byte) []any
 func (s *testCluster) open(id uint32) {
 	s.t.Helper()
 	m, err := state.Open(state.Config{
-		ID: id, Store: s.store, Lists: edgelist.DefaultOptions(), OnMismatch: func(err error) { s.t.Error(err) },
+		ID: id, Store: s.store, Lists: edgelist.DefaultOptions(), OnMismatch: s.onMismatch,
 		MaxFeatureLevel: s.maxLevel,
 	}, pagecache.New(1<<20))
 	graphtest.Must(s.t, err)

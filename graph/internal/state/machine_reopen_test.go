@@ -71,7 +71,9 @@ func newReopenTest(t *testing.T, seed int64, applied map[byte]bool) *reopenTest 
 	r.running, r.reopened = newJobCluster(t, 2).testCluster, newJobCluster(t, 2).testCluster
 	for _, s := range []*testCluster{r.running, r.reopened} {
 		s.smallPages = seed%2 == 0
+		s.onMismatch = nil // Random repair commands clear inverse lists.
 		for _, m := range s.machines {
+			m.Config().OnMismatch = nil
 			s.configurePages(m)
 		}
 	}
@@ -94,8 +96,6 @@ func (r *reopenTest) replay(id uint32, e kv.LogEntry, want []any) {
 	}
 	s.machines[id].Close()
 	s.open(id)
-	// Random repair commands cause inverse list mismatches, so ignore them.
-	running.Config().OnMismatch, s.machines[id].Config().OnMismatch = nil, nil
 	if running.AfterEntry().Write || running.Applied().Restoring {
 		return // The running machine completes a split or a restore when it writes its batch.
 	}
@@ -342,6 +342,13 @@ func (r *reopenTest) dropTypes() {
 		r.runSteps(5)
 		s.apply(m, false, step)
 		r.runSteps(5)
+	}
+	// A shard that was split off during a purge must finish that purge itself.
+	for _, id := range s.ids() {
+		if m := s.machines[id]; m.Applied().Purge != nil {
+			graphtest.Commit(r.t, m)
+			s.apply(m, false, nextPurgeStep(r.t, m))
+		}
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand"
+	"slices"
 	"testing"
 
 	"github.com/lianadb/liana/edgelist"
@@ -157,7 +158,7 @@ func runRandomListLoss(t *testing.T, seed int64) {
 			got = graphtest.WithoutProps(got)
 			for _, e := range original[l] {
 				k := (graphtest.EdgeKey{Type: l.Type, Src: l.Vertex.ID, Dst: e.Neighbor})
-				if s.model[k].Time == e.Time {
+				if s.model[k].Time == e.Time && !keepsProps(lost[i], e) {
 					s.model[k] = edgelist.Edge{Time: e.Time, Props: expiring(s.model[k].ExpireAt())}
 				}
 			}
@@ -174,4 +175,13 @@ func runRandomListLoss(t *testing.T, seed int64) {
 		s.randomStep(rng)
 	}
 	s.finishAndVerify()
+}
+
+// keepsProps reports whether a hidden edge was rebuilt with its original properties. That is possible as long as
+// its inverse edge is still visible.
+func keepsProps(l check.LostList, original edgelist.Edge) bool {
+	want := codec.DecodeHiddenEdge(original).Edge.Props
+	return slices.ContainsFunc(l.Edges, func(e edgelist.Edge) bool {
+		return e.Neighbor == original.Neighbor && bytes.Equal(codec.DecodeHiddenEdge(e).Edge.Props, want)
+	})
 }
