@@ -52,6 +52,7 @@ func (s *testCluster) verifyDerivedCounters(sum graph.EdgeType, metric graph.Met
 // repeated backfill steps. The counter must converge to the model's value, and consistency checks
 // must pass while the backfill is in progress.
 func TestRandomBackfillsMatchModel(t *testing.T) {
+	t.Parallel()
 	seeds := testscale.LowerForRace[int64](60, 2)
 	if testscale.Long() {
 		seeds = 2000

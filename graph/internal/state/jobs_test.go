@@ -257,6 +257,7 @@ func (s *jobCluster) finishAndVerify() {
 // Deliveries are delayed, duplicated and reordered across streams. At the end, every edge without a
 // hidden endpoint must be intact in both of its lists, and derived counters must match the model.
 func TestRandomJobsMatchModel(t *testing.T) {
+	t.Parallel()
 	seeds := testscale.LowerForRace[int64](150, 2)
 	if testscale.Long() {
 		seeds = 3000

@@ -24,6 +24,7 @@ import (
 // reopened from its store after every entry. Their results, their state in memory and their stored
 // rows must be equal.
 func TestReopenedMachineMatchesRunningMachine(t *testing.T) {
+	t.Parallel()
 	testscale.SkipRace(t, "the test needs several slow seeds to apply every kind of command")
 	seeds := testscale.LowerForRace[int64](12, 3)
 	if testscale.Long() {

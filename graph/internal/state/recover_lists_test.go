@@ -101,6 +101,7 @@ func (s *testCluster) startAndReplay(l *laggingShard) {
 // Recovery must rebuild the lists from those records and the inverse edges, and the shards must
 // keep working afterward.
 func TestLostListsAreRebuiltFromInverseEdges(t *testing.T) {
+	t.Parallel()
 	seeds := testscale.LowerForRace[int64](50, 2)
 	if testscale.Long() {
 		seeds = 1000

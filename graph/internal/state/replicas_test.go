@@ -33,6 +33,7 @@ type appliedEntry struct {
 // boundaries, publication of unwritten changes, page sizes, cache sizes and crashes must not
 // matter.
 func TestReplicasAgree(t *testing.T) {
+	t.Parallel()
 	seeds := testscale.LowerForRace[int64](30, 1)
 	if testscale.Long() {
 		seeds = 2000

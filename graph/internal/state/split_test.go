@@ -410,6 +410,7 @@ func backupRowsWithMark(vertex uint64) []byte {
 // delayed, duplicated and reordered across streams, and ownership updates are delayed or lost. At
 // the end, forward edges, inverse edges, totals and derived counters must be consistent.
 func TestRandomSplitsMatchModel(t *testing.T) {
+	t.Parallel()
 	seeds := testscale.LowerForRace[int64](50, 2)
 	if testscale.Long() {
 		seeds = 2000
