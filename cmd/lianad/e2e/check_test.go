@@ -42,10 +42,11 @@ func (tc *testCluster) runFullCheck() *pb.CheckResponse {
 	tc.t.Helper()
 	var r *pb.CheckResponse
 	var err error
-	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); time.Sleep(200 * time.Millisecond) {
-		ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
+	// The attempts share one deadline, because a canceled check starts over. Long tests write a million lists.
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	defer cancel()
+	for ; ctx.Err() == nil; time.Sleep(200 * time.Millisecond) {
 		r, err = tc.node(0).runCheck(ctx, &pb.CheckRequest{Cluster: true})
-		cancel()
 		if err == nil && r.GetSkipped() == 0 {
 			return r
 		}
