@@ -80,8 +80,9 @@ func TestImportRedisThatGrowsAndRestarts(t *testing.T) {
 	for i := range 100 {
 		lines = append(lines, fmt.Sprintf("SET views:%d %d PX %d", i+1, i, 1+i*5))
 	}
-	s.run(lines...)
+	lines = append(lines, "SET views:1000 1") // The import refuses a pattern whose keys have all expired.
 	s.addMembers("likes:999999999", n)
+	s.run(lines...)
 	f, addr := startFake(t)
 	added := 1_000_000
 	f.setBatchHook(func(batch int) error {
