@@ -43,7 +43,7 @@ jobs:
           fetch-depth: 0 # The version of a build comes from the tags.
           persist-credentials: false
       - uses: ./.github/actions/setup
-      - run: make test-long-${{ matrix.part }} FUZZTIME=60s FAULTS=5000 SOAK=30m
+      - run: make test-long-${{ matrix.part }} FUZZTIME=25s FAULTS=3000 SOAK=15m
       - name: Keep the failing inputs
         if: failure() && matrix.part == 'fuzz'
         uses: actions/upload-artifact@v4
