@@ -9,11 +9,13 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lianadb/liana/server/auth"
 )
 
-// Asks reports whether Confirm would ask the user. It does so only on a terminal, and only without --yes.
+// Asks reports whether Confirm would ask the user. It does so if standard input is a terminal, except with --yes.
 func (env *Env) Asks() bool {
-	return !env.Yes && IsTerminal(env.Stdin) && IsTerminal(env.Stderr)
+	return !env.Yes && IsTerminal(env.Stdin)
 }
 
 // RequireConfirmation is like Confirm, but also stops a script that does not pass --yes.
@@ -25,12 +27,15 @@ func (env *Env) RequireConfirmation(ctx context.Context, action string) error {
 }
 
 // Confirm asks whether to perform an action, such as "delete user:42", and returns an error unless the answer
-// is yes. It returns nil with --yes or without a terminal, so it never blocks a script.
+// is yes. It returns nil with --yes or if standard input is not a terminal, so it never blocks a script.
 func (env *Env) Confirm(ctx context.Context, action string) error {
 	if !env.Asks() {
 		return nil
 	}
-	fmt.Fprintf(env.Stderr, "Do you want to %s? [y/N] ", action)
+	question := fmt.Sprintf("Do you want to %s? [y/N] ", auth.Redact(action))
+	if err := prompt(env.Stdin.(*os.File), question); err != nil {
+		return Usagef("cannot ask for confirmation: %v; add --yes to %s", err, action)
+	}
 	answers := make(chan string, 1)
 	go func() { // A read from a terminal cannot be canceled. After Ctrl-C, it ends with the process.
 		line, _ := bufio.NewReader(env.Stdin).ReadString('\n')
@@ -44,6 +49,21 @@ func (env *Env) Confirm(ctx context.Context, action string) error {
 	case <-ctx.Done():
 	}
 	return errors.New("not confirmed, so nothing was changed")
+}
+
+// prompt writes a question to the terminal itself, because standard error may be redirected. It fails in a
+// background process, which SIGTTIN would stop when it reads the answer.
+func prompt(terminal *os.File, question string) error {
+	// The call fails unless this is the controlling terminal, which is the only one with job control.
+	foreground, err := unix.IoctlGetInt(int(terminal.Fd()), unix.TIOCGPGRP)
+	if err == nil && foreground != unix.Getpgrp() {
+		return errors.New("the command is running in the background")
+	}
+	_, err = terminal.WriteString(question)
+	if errors.Is(err, unix.EBADF) { // A redirection such as </dev/tty opens the terminal only for reading.
+		return os.WriteFile("/dev/tty", []byte(question), 0)
+	}
+	return err
 }
 
 // IsTerminal reports whether stream is a terminal.

@@ -155,7 +155,11 @@ If LOCATION has backups of several clusters, the newest N of each cluster are ke
 			if keep < 1 {
 				return cli.Usagef("--keep: want 1 or more, got %d", keep)
 			}
-			action := fmt.Sprintf("delete all but the newest %s of each cluster", cli.Plural(keep, "backup"))
+			kept := "backup"
+			if keep > 1 {
+				kept = cli.Plural(keep, "backup")
+			}
+			action := fmt.Sprintf("delete all but the newest %s of each cluster in %s", kept, args[0])
 			for _, id := range removeClusters {
 				action += ", and all backups of cluster " + id
 			}

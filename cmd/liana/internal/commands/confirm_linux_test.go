@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"strings"
+	"syscall"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -95,8 +97,14 @@ edges:
 	before := export()
 	for _, c := range []struct{ line, action string }{
 		{"edge clear note:7 pin --in", "delete all incoming pin edges of note:7"},
-		{"edge clear user:1 pin --until 2020", "delete the pin edges of user:1 from before 2020"},
+		{"edge clear user:1 pin --until 2020", "delete the outgoing pin edges of user:1 from before 2020"},
 		{"backup prune backups --keep 2", "delete all but the newest 2 backups"},
+		{"backup prune /old --keep 1", "delete all but the newest backup of each cluster in /old?"},
+		{
+			"import debezium mysql://liana@127.0.0.1:1/shop --brokers 127.0.0.1:1 --topic pins --table pins " +
+				"--columns src=user_id,dst=note_id --edge-type pin --from user --to note",
+			"delete or overwrite pin edges",
+		},
 		{"restore backups", "replace all edges and counters"},
 		{"cluster reset-clock", "set the time"},
 		{"cutover revert pin", "let followers and repairs delete"},
@@ -131,4 +139,67 @@ func TestRepairAsksOnTerminal(t *testing.T) {
 	decline(t, "delete or overwrite the edges", m.repairArgs()...)
 	// Skipping the question does not skip the check for a misread source.
 	liana(append(m.repairArgs(), "--yes")...).expect(t, exitNotChecked, "delete 3 of", "--trust-source")
+}
+
+func TestImportByTimeAsksOnTerminal(t *testing.T) {
+	t.Parallel()
+	n := startLabelNode(t)
+	importRow := func(edgeType, row string) []string {
+		return []string{
+			"import", "edges", writeTempFile(t, "src,dst,label,time\n"+row), "--duplicates", "first",
+			"--edge-type", edgeType, "--from", "user", "--to", "note", "--addr", n.Info().GRPCAddr,
+		}
+	}
+	const older, newer = "1,7,old,2020-01-01\n", "1,7,new,2021-01-01\n"
+	// An empty type has nothing to lose, and "labels: one" alone keeps the stored edge.
+	for _, args := range [][]string{importRow("first", older), importRow("rate", older), importRow("first", newer)} {
+		if code, screen := runOnTerminal(t, "n\n", args...); code != 0 {
+			t.Fatalf("%q: exit code %d:\n%s", args, code, screen)
+		}
+	}
+	decline(t, "overwrite data", importRow("rate", newer)...)
+	exported := writeTempFile(t, n.want("export edges", ""))
+	decline(t, "overwrite data", "import", "edges", exported, "--addr", n.Info().GRPCAddr)
+	for _, edgeType := range []string{"first", "rate"} {
+		if edge := n.liveEdges(edgeType)["user:1 note:7"]; !strings.Contains(edge, "old") {
+			t.Errorf("the %s edge is %q, want the old label", edgeType, edge)
+		}
+	}
+}
+
+func TestConfirmationInShellOnTerminal(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		script, want string
+		deletes      bool
+	}{
+		{`"$@" 2>/dev/null`, "[y/N]", false},
+		{`"$@" 2>&1 | cat`, "[y/N]", false},
+		{`"$@" </dev/tty 2>/dev/null`, "[y/N]", false},
+		{`echo n | "$@"`, "deleting", true},
+		{`set -m; "$@" & wait`, "in the background; add --yes", false},
+		{`set -m; "$@" --yes & wait`, "deleting", true},
+	} {
+		f, addr := startFake(t)
+		user, program := openTerminal(t)
+		if _, err := user.WriteString("n\n"); err != nil {
+			t.Fatal(err)
+		}
+		shell := exec.Command("sh", "-c", c.script, "sh", os.Args[0], "vertex", "delete", "note:7", "--addr", addr)
+		shell.Env = append(os.Environ(), runAsCommandEnv+"=1")
+		shell.Stdin, shell.Stdout, shell.Stderr = program, program, program
+		shell.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
+		if err := shell.Start(); err != nil {
+			t.Fatal(err)
+		}
+		_ = program.Close()
+		screen, _ := io.ReadAll(user) // Linux reports the end as an error.
+		_ = shell.Wait()              // Most of the scripts hide the command's exit code.
+		f.mu.Lock()
+		deleted := f.last["delete vertex"] != nil
+		f.mu.Unlock()
+		if deleted != c.deletes || !strings.Contains(string(screen), c.want) {
+			t.Errorf("%+v: deleted %t:\n%s", c, deleted, screen)
+		}
+	}
 }

@@ -23,7 +23,7 @@ ones. The vertex still accepts new edges. "liana vertex status" prints the progr
 A vertex runs one job at a time. While another of its lists is being cleared, or while it is being
 deleted, hidden or unhidden, the command fails. Use --wait to clear several lists in a row.
 
-On a terminal, the command asks for confirmation unless you add --yes.`,
+If standard input is a terminal, the command asks for confirmation unless you add --yes.`,
 		Example: `  liana edge clear user:90 like --wait
   liana edge clear user:42 follow --in
   liana edge clear user:42 viewed --until -30d`,
@@ -55,10 +55,11 @@ On a terminal, the command asks for confirmation unless you add --yes.`,
 
 // describeClear names the edges that req deletes, such as "all incoming follow edges of user:42".
 func describeClear(req *lianav1.ClearEdgesRequest) string {
-	edges := req.Type + " edges of " + cli.FormatVertex(req.Vertex)
+	dir := "outgoing"
 	if req.Direction == lianav1.Direction_IN {
-		edges = "incoming " + edges
+		dir = "incoming"
 	}
+	edges := fmt.Sprintf("%s %s edges of %s", dir, req.Type, cli.FormatVertex(req.Vertex))
 	if req.Before != 0 {
 		return "the " + edges + " from before " + cli.FormatTime(req.Before)
 	}

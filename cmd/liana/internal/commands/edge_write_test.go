@@ -125,7 +125,7 @@ rankings: [{name: top_notes, count: reacted_by}]
 		{"edge update user:a follow user:b --if-exists block", 1, "CONDITION_FAILED"},
 		{"edge delete user:a follow user:b --if-exists block", 1, "CONDITION_FAILED"},
 
-		{"edge clear note:7 reaction --in --until 2021 --wait", 0, "note:7 cleared 1 -"},
+		{"edge clear note:7 reaction --in --until 2021 --wait", 0, "note:7 cleared 1 1"},
 		{"edge count note:7 reaction --in --linearizable", 0, "2"},
 
 		{"edge add user:a follow user:b --if-exists block:up", 2, "want TYPE or TYPE:in"},

@@ -142,3 +142,7 @@ func TestExportImportRoundTrip(t *testing.T) {
 		}
 	}
 }
+
+func TestExportSuggestsFileFlag(t *testing.T) {
+	liana("export", "edges", "-o", "edges.csv").expect(t, exitUsage, "use --file")
+}

@@ -70,14 +70,26 @@ func configureImport(
 		if *dryRun {
 			return previewImport(cmd.Context(), env, src, f)
 		}
-		if f.Overwrites(src) {
-			action := fmt.Sprintf("overwrite data in the cluster at %s with the imported values", env.Conn.Addr)
-			if err := env.Confirm(cmd.Context(), action); err != nil {
-				return err
-			}
+		if err := confirmImport(cmd.Context(), env, src, f); err != nil {
+			return err
 		}
 		return runImport(cmd.Context(), env, src, f)
 	}
+}
+
+// confirmImport asks the user if the import can overwrite stored data.
+func confirmImport(ctx context.Context, env *cli.Env, source migrate.Source, opts migrate.ImportOptions) error {
+	if !env.Asks() {
+		return nil
+	}
+	overwrites, err := opts.Overwrites(ctx, source, migrationTarget(env))
+	if err != nil {
+		return err
+	}
+	if !overwrites {
+		return nil
+	}
+	return env.Confirm(ctx, fmt.Sprintf("overwrite data in the cluster at %s with the imported values", env.Conn.Addr))
 }
 
 func runImport(ctx context.Context, env *cli.Env, source migrate.Source, opts migrate.ImportOptions) error {

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -99,7 +100,9 @@ the same flags share the partitions.
 
 It stops if Kafka has deleted unread events, if Liana has been restored from a backup, or if the
 group was used with another mapping. Then use a new --group, and run "liana verify --full --repair".
-It also stops when "liana cutover" ends the migration.`,
+It also stops when "liana cutover" ends the migration.
+
+If standard input is a terminal, the command asks for confirmation unless you add --yes.`,
 		Example: `  liana import debezium mysql://liana@db.example/shop --brokers kafka:9092 --topic db1.shop.likes \
     --table likes --columns src=user_id,dst=note_id,time=created_at --edge-type like --from user --to note
   liana import debezium postgres://liana@db.example/shop --brokers kafka:9093 --topic db1.public.votes \
@@ -111,7 +114,13 @@ It also stops when "liana cutover" ends the migration.`,
 			if err := f.compile(); err != nil {
 				return err
 			}
-			ctx, scheme := cmd.Context(), "mysql"
+			ctx := cmd.Context()
+			action := fmt.Sprintf("delete or overwrite %s edges in the cluster at %s as the table changes",
+				f.table.Mapping.Type, env.Conn.Addr)
+			if err := env.Confirm(ctx, action); err != nil {
+				return err
+			}
+			scheme := "mysql"
 			if strings.HasPrefix(args[0], "postgres") {
 				scheme = "postgres"
 			}
@@ -132,5 +141,6 @@ It also stops when "liana cutover" ends the migration.`,
 		},
 	}
 	f.register(cmd)
+	addYesFlag(cmd, env)
 	return cmd
 }

@@ -101,7 +101,7 @@ func newImportEdgesCommand(env *cli.Env) *cobra.Command {
 	}
 	addMappingFlags(&opts.Mapping, cmd)
 	finish := addFileFlags(&opts.FileOptions, cmd, migrate.FileColumnRoles)
-	cmd.Flags().StringVar(&opts.NoTime, "no-time", "",
+	cmd.Flags().StringVar(&opts.DefaultTime, "default-time", "",
 		"time for rows that have none (default: reject a NULL time, "+
 			"and use the current time if there is no time column)")
 	addAllow1970Flag(&opts.Allow1970, cmd)

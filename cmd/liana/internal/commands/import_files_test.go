@@ -34,12 +34,12 @@ func TestImportInterpretsColumns(t *testing.T) {
 		{"a,a\n5,9\n", "--columns src=a,dst=a", exitUsage, "several columns"},
 		{"src,dst\n5,9\nsrc,dst\n", "", exitPartial, "line 3  rejected: the row repeats the header"},
 		{"5,9\n", "--header --columns src,dst", exitFailed, "no rows were read"},
-		{"5,9,\\N\n", "--columns src,dst,time", exitPartial, "use --no-time"},
+		{"5,9,\\N\n", "--columns src,dst,time", exitPartial, "use --default-time"},
 		{
-			"5,9,0000-00-00 00:00:00\n", "--columns src,dst,time_s --no-time 2001-02-03", 0,
+			"5,9,0000-00-00 00:00:00\n", "--columns src,dst,time_s --default-time 2001-02-03", 0,
 			edge + "2001-02-03T00:00:00Z",
 		},
-		{"5 9\n", "--no-time 2001-02-03", 0, edge + "2001-02-03T00:00:00Z"},
+		{"5 9\n", "--default-time 2001-02-03", 0, edge + "2001-02-03T00:00:00Z"},
 		{`{"by":{"id":5},"post":"9","at":1500000001.25,"via":"web"}`,
 			"--columns src=by.id,dst=post,time_s=at,prop:via", 0,
 			edge + `2017-07-14T02:40:01.25Z  {"via":"web"}`},
@@ -85,8 +85,8 @@ func TestImportNoticesLateJSONKeys(t *testing.T) {
 	}
 	run("--policy skip").expect(t, exitPartial, `line 4: the key "via" does not occur`,
 		`line 5: the key "created_at" does not occur`)
-	run("--columns src,dst,time=created_at --no-time 2001-02-03").expect(t, exitFailed, "are in 1970")
-	run("--columns src,dst,time_s=created_at --no-time 2001-02-03").expect(t, 0)
+	run("--columns src,dst,time=created_at --default-time 2001-02-03").expect(t, exitFailed, "are in 1970")
+	run("--columns src,dst,time_s=created_at --default-time 2001-02-03").expect(t, 0)
 	if got := f.edges[edgeKey{"like", 1, 4}].GetTime(); got != 1500000001e6 {
 		t.Errorf("got the time %d, want 1500000001000000", got)
 	}

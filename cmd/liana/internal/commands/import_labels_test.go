@@ -117,7 +117,7 @@ func TestImportedLabelsAndExpiryMatchModel(t *testing.T) {
 			if r := n.runOn("rate", untimed); !strings.Contains(r.stdout, "rejected: the row has no time") {
 				t.Errorf("got %+v, want a rejected row", r)
 			}
-			if r := n.runOn("view", untimed+" --no-time 2013-01-01"); !strings.Contains(r.stdout, `["x"]`) {
+			if r := n.runOn("view", untimed+" --default-time 2013-01-01"); !strings.Contains(r.stdout, `["x"]`) {
 				t.Errorf("got %+v, want the label", r)
 			}
 		}

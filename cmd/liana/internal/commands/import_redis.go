@@ -29,7 +29,8 @@ func addRedisFlags(f *migrate.RedisOptions, cmd *cobra.Command) {
 			"key ('quota:*')")
 	flags.StringVar(&f.ScoreUnit, "score", "s",
 		"unit of the timestamps in Redis sorted set scores and hash values: s, ms, us, or none (not timestamps)")
-	flags.StringVar(&f.NoTime, "no-time", "1970-01-02", "time to assign to edges that have no timestamp in Redis")
+	flags.StringVar(&f.DefaultTime, "default-time", "1970-01-02",
+		"time to assign to edges that have no timestamp in Redis")
 	addAllow1970Flag(&f.Allow1970, cmd)
 	addAllowDamagedFlag(&f.AllowDamaged, cmd)
 	flags.StringVar(&f.Expiring, "expiring", "keep",

@@ -154,7 +154,7 @@ func testExtremeDates(t *testing.T, s *databaseServer) {
 		`INSERT INTO likes VALUES (1, '5874897-12-31', '294276-12-31'), (2, '4714-11-24 BC', '4714-11-24 BC'), (3, '2020-01-01', '2020-01-01')`)
 	_, addr := startFake(t)
 	for _, column := range []string{"day", "at"} {
-		r := liana(tableArgs(s, "import", addr, "--columns", "src=id,dst=id,time="+column, "--no-time",
+		r := liana(tableArgs(s, "import", addr, "--columns", "src=id,dst=id,time="+column, "--default-time",
 			"reject", "--policy", "skip",
 			"--progress-file", filepath.Join(t.TempDir(), "progress"))...)
 		if r.code != exitPartial || !strings.HasPrefix(r.stdout, "read 3 ") ||

@@ -26,7 +26,7 @@ func addTableFlags(f *migrate.TableOptions, cmd *cobra.Command) {
 		"comma-separated ROLE=COLUMN pairs, such as src=user_id,dst=note_id; the roles are "+migrate.TableColumnRoles)
 	flags.StringVar(&f.TimeZone, "time-zone", "",
 		"time zone to assume for date columns that do not store one, such as +05:30 (default: the database server's)")
-	flags.StringVar(&f.NoTime, "no-time", "1970-01-02",
+	flags.StringVar(&f.DefaultTime, "default-time", "1970-01-02",
 		`time to use if a row's time is NULL, zero or invalid, or "reject" to reject the row`)
 	addAllow1970Flag(&f.Allow1970, cmd)
 	addAllowDamagedFlag(&f.AllowDamaged, cmd)
@@ -70,7 +70,7 @@ neither --columns nor --where. To accept such rows, use --where true, or end --w
 Provide the password in $` + migrate.PasswordEnv + ` or with --password-file, not in the URL.
 
 Dates without a time zone use --time-zone. NULL and invalid dates, such as '0000-00-00', are
-replaced by --no-time, with a warning.
+replaced by --default-time, with a warning.
 
 For counters, give --vertex-type, and the roles vertex_id and metric:NAME. Each counter is
 incremented by the difference between its values in the table and in Liana. NULL counts as 0. The

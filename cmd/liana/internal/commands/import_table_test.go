@@ -67,7 +67,7 @@ func TestImportTableCornerCases(t *testing.T) {
 			check(6, 1, "2021-01-01T00:00:00Z", "last")
 			check(4, 1, "2020-06-30T18:30:00.123456Z", "é")
 			// Override the time zone, and reject rows without a time.
-			r = liana(append(args, "--duplicates", "last", "--time-zone", "+00:00", "--no-time", "reject")...)
+			r = liana(append(args, "--duplicates", "last", "--time-zone", "+00:00", "--default-time", "reject")...)
 			r.expect(t, exitPartial, "time: must not be NULL")
 			check(4, 1, "2020-07-01T00:00:00.123456Z", "é")
 			// A column that has a time zone ignores --time-zone.

@@ -171,7 +171,7 @@ func TestImportRejectsBadRows(t *testing.T) {
 		{"note:1,1,5,", "not an unsigned decimal number"},
 		{"1,2,0,", "the time is NULL, empty or zero"},
 		{"1,2,-5,", "not after 1970"},
-		{"1,2,,", "use --no-time"},
+		{"1,2,,", "use --default-time"},
 		{"1,2,1.5x,", "nor a decimal number of seconds"},
 		{"1,2,9223372036854775807,", "out of range"},
 		{"1,2,9000000000,", "is in the future"},

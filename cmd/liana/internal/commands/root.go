@@ -82,8 +82,9 @@ quote IDs that contain unprintable characters. Times can have these formats:
   Unix time           1378036800s, 1378036800000ms, 1378036800000000 (microseconds)
   Relative            now, -1h, -30d, +1d
 
-On a terminal, a command that destroys more than one edge or counter asks first, unless you add
---yes. A script needs --yes only for restore, undo, cutover revert and a schema that drops data.
+If standard input is a terminal, a command that destroys more than one edge or counter asks first,
+unless you add --yes. In the background, it fails instead. With any other input, such as a pipe,
+--yes is needed only for restore, undo, cutover revert and a schema that drops data.
 
 Exit codes: 0 success, 1 failure, 2 invalid usage, 3 an import skipped rows.
 The check, verify and status commands list their own exit codes.`,
@@ -94,8 +95,8 @@ The check, verify and status commands list their own exit codes.`,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
-			if err := errors.Join(checkRootFlags(env, format), cmd.ValidateRequiredFlags(), cmd.ValidateFlagGroups(),
-				checkLocalPaths(cmd, args)); err != nil {
+			if err := errors.Join(checkRootFlags(cmd, env, format), cmd.ValidateRequiredFlags(),
+				cmd.ValidateFlagGroups(), checkLocalPaths(cmd, args)); err != nil {
 				return err
 			}
 			env.Out = cli.Printer{W: env.Stdout, JSON: format == "json"}
@@ -150,8 +151,11 @@ func addCommands(root *cobra.Command, env *cli.Env, cfg Config) {
 	root.AddCommand(newVersionCommand(env))
 }
 
-func checkRootFlags(env *cli.Env, format string) error {
+func checkRootFlags(cmd *cobra.Command, env *cli.Env, format string) error {
 	if format != "table" && format != "json" {
+		if cmd.Flag("file") != nil {
+			return cli.Usagef("-o: want table or json, got %q; to write to a file, use --file", format)
+		}
 		return cli.Usagef("-o: want table or json, got %q", format)
 	}
 	if strings.Contains(env.Conn.Addr, "@") {

@@ -91,7 +91,8 @@ func confirmSchemaChange(ctx context.Context, env *cli.Env, req *lianav1.PutSche
 		env.Logf("%s", line)
 	}
 	env.Logf("warning: %s", plan.GetConfirmationReason())
-	if err := env.Confirm(ctx, "apply this schema to the cluster at "+env.Conn.Addr); err != nil {
+	action := "apply this schema, which may delete data, to the cluster at " + env.Conn.Addr
+	if err := env.Confirm(ctx, action); err != nil {
 		return err
 	}
 	req.Confirm = true

@@ -24,6 +24,8 @@ live cluster. Users' later changes remain, and it is safe to repeat the command.
 Without --yes, it shows a preview and asks for confirmation. It exits with code 3 if the cluster rejects
 some of the data.`
 
+const undoJobHelp = `To undo an earlier job, set --through to its FINISHED column in "liana vertex jobs --finished".`
+
 func newUndoCommand(env *cli.Env) *cobra.Command {
 	return newGroup("undo", "Recover a deleted vertex, a cleared list or a dropped type from the backups",
 		configureUndo(env, undo.DeletedVertex, &cobra.Command{
@@ -55,6 +57,9 @@ type undoFlags struct {
 func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Command {
 	var f undoFlags
 	cmd.Long = cmd.Short + "." + undoHelp
+	if kind == undo.DeletedVertex || kind == undo.ClearedList {
+		cmd.Long += "\n\n" + undoJobHelp
+	}
 	flags := cmd.Flags()
 	if kind == undo.DeletedEdges {
 		flags.StringVar(&f.after, "after", "", "the last `TIME` before the first delete (required)")

@@ -80,7 +80,8 @@ func mistakeNotFound(target *undo.Target, since int64) error {
 	if target.Kind == undo.ClearedList {
 		check = "the names, --in and --through"
 	}
-	return fmt.Errorf("found no %s in the recoverable range from %s to %s, so nothing was changed; check %s",
+	return fmt.Errorf("found no %s in the recoverable range from %s to %s, so nothing was changed; check %s; "+
+		"undo cannot reach a mistake before a gap in the archive (see `liana backup list`)",
 		target, cli.FormatTime(since), until, check)
 }
 

@@ -355,7 +355,8 @@ func TestUndoReportsBadInput(t *testing.T) {
 	run("vertex", "note:7").expect(t, exitUsage, "add --yes")
 	run("vertex", "note:7 --yes --through +1h").expect(t, exitUsage, "--through")
 	run("vertex", "note:7 --yes --through -1h").expect(t, exitFailed, "found no deletion of note:7")
-	run("vertex", "note:8 --yes").expect(t, exitFailed, "found no deletion of note:8")
+	run("vertex", "note:8 --yes").expect(t, exitFailed, "found no deletion of note:8",
+		"in the recoverable range from 20", "before a gap")
 	run("vertex", "post:7 --yes").expect(t, exitUsage, `no vertex type "post"`)
 	run("clear", "note:7 love --yes").expect(t, exitUsage, `no edge type "love"`)
 	run("clear", "note:7 like --in --yes").expect(t, exitFailed, "found no clear of the incoming like edges")

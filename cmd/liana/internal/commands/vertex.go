@@ -81,8 +81,8 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 const vertexDeleteHelp = `Start a background job that deletes a vertex's incoming edges, outgoing edges and counters.
 New edges to or from the vertex are rejected until the job finishes.
 
-On a terminal, the command asks for confirmation unless you add --yes. Only a backup can bring the
-data back (see docs/undo.md), so use "liana vertex hide" if you may need it again.
+If standard input is a terminal, the command asks for confirmation unless you add --yes. Only a
+backup can bring the data back (see docs/undo.md), so use "liana vertex hide" if you may need it again.
 
 The deleted data remains in the change log (7 days by default), in backups and elsewhere.
 See docs/erasure.md.`
@@ -146,12 +146,13 @@ func runVertexCall(
 	}
 	idle := !job.GetClearing() && (clearedType != "" || job.GetState() == lianav1.VertexState_VERTEX_ACTIVE)
 	if await && idle { // The server has forgotten the job.
-		job.Total, totalText = total, fmt.Sprint(total)
+		job.Total, job.Done = total, total
+		totalText = fmt.Sprint(total)
 	}
 	return env.Out.Message(job, func(w io.Writer) {
 		fmt.Fprintln(w, jobsHeader+callerHeader(job))
 		if idle {
-			fmt.Fprintf(w, "%s\t%s\t%s\t-\n", cli.FormatVertex(job.GetVertex()), finalState, totalText)
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", cli.FormatVertex(job.GetVertex()), finalState, totalText, totalText)
 			return
 		}
 		printVertexJob(w, job)

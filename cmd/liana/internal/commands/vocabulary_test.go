@@ -17,6 +17,7 @@ import (
 var sharedMeanings = map[string]string{
 	"all":             "act on every item instead of the default selection",
 	"columns":         "the roles of the source's columns",
+	"default-time":    "the time of a row that has none",
 	"dry-run":         "show what would happen, and change nothing",
 	"duplicates":      "which of several rows for one edge or counter wins",
 	"edge-type":       "the name of an edge type",
@@ -28,7 +29,6 @@ var sharedMeanings = map[string]string{
 	"max-edges":       "the maximum number of edges that a query reads",
 	"metric":          "the name of a metric",
 	"neighbor-type":   "the vertex type at the other end of an edge",
-	"no-time":         "the time of a row that has none",
 	"oldest":          "read edges oldest first",
 	"once":            "do one round and exit",
 	"policy":          "whether to stop at an invalid row or skip it",
@@ -154,8 +154,9 @@ func TestHelpNamesOnlyExistingFlags(t *testing.T) {
 // confirmedCommands can destroy more than one edge or counter, so they ask on a terminal.
 var confirmedCommands = []string{
 	"backup prune", "cluster reset-clock", "cutover revert", "edge clear", "restore", "schema put", "vertex delete",
-	"import abort", "import counters", "import edges", "import mysql", "import postgres", "import redis",
-	"undo clear", "undo deletes", "undo drop", "undo vertex", "verify mysql", "verify postgres", "verify redis",
+	"import abort", "import counters", "import debezium", "import edges", "import mysql", "import postgres",
+	"import redis", "undo clear", "undo deletes", "undo drop", "undo vertex",
+	"verify mysql", "verify postgres", "verify redis",
 }
 
 // unconfirmedCommands lists all other commands by the reason that they do not ask.
@@ -177,7 +178,7 @@ var unconfirmedCommands = map[string][]string{
 		"vertex hide", "vertex unhide",
 	},
 	"makes only the repairs that the cluster also makes by itself": {"check"},
-	"is a service that runs unattended":                            {"backup run", "import debezium"},
+	"is a service that runs unattended":                            {"backup run"},
 }
 
 func TestEveryCommandIsClassified(t *testing.T) {

@@ -20,8 +20,8 @@ type EdgeFileOptions struct {
 	FileOptions
 	// Mapping supplies Type, From, To and Label. If the first three are empty, the file must have a type column.
 	Mapping Mapping
-	// NoTime is the time for rows that have none. If it is empty, a NULL time is rejected.
-	NoTime string
+	// DefaultTime is the time for rows that have none. If it is empty, a NULL time is rejected.
+	DefaultTime string
 	// Allow1970 accepts times in 1970.
 	Allow1970 bool
 	// Newest is set by the import. It makes a checkpoint depend on --duplicates newest.
@@ -63,8 +63,8 @@ func OpenEdgeFile(name string, stdin io.Reader, opts EdgeFileOptions, logf func(
 
 func (s *edgeFile) compile(now time.Time) (err error) {
 	roles := s.columns.roles
-	if s.opts.NoTime != "" {
-		if s.defaultTime, err = cli.ParseEdgeTime("--no-time", s.opts.NoTime, now); err != nil {
+	if s.opts.DefaultTime != "" {
+		if s.defaultTime, err = cli.ParseEdgeTime("--default-time", s.opts.DefaultTime, now); err != nil {
 			return err
 		}
 		if !slices.ContainsFunc(roles, isTimeRole) {
@@ -175,7 +175,7 @@ func (s *edgeFile) newRows(records fileRecords) rowReader {
 type edgeRows struct {
 	fileRecords
 	source *edgeFile
-	// defaultTime is the formatted value of --no-time, or nil.
+	// defaultTime is the formatted value of --default-time, or nil.
 	defaultTime    []byte
 	defaultWarning string
 }
@@ -192,11 +192,11 @@ func (r *edgeRows) next(context.Context) (out row, err error) {
 			return out, rejectf("type: the schema has no edge type %q", out.fields[s.typeIndex])
 		}
 	}
-	if s.timeIndex == len(out.fields) { // The file has no time column, but --no-time is set.
+	if s.timeIndex == len(out.fields) { // The file has no time column, but --default-time is set.
 		out.fields = append(out.fields, r.defaultTime)
 	} else if s.timeIndex >= 0 && isMissingTime(out.fields[s.timeIndex]) {
 		if r.defaultTime == nil {
-			return out, rejectf("the time is NULL, empty or zero; use --no-time to give such rows a time")
+			return out, rejectf("the time is NULL, empty or zero; use --default-time to give such rows a time")
 		}
 		out.fields[s.timeIndex], out.warning = r.defaultTime, r.defaultWarning
 	}

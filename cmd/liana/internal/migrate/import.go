@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -63,14 +64,29 @@ func (o *ImportOptions) Validate() error {
 	return o.BatchOptions.Validate()
 }
 
-// Overwrites reports whether the options make an import of source replace stored counters or edges.
-func (o *ImportOptions) Overwrites(source Source) bool {
+// Overwrites reports whether an import of source can replace counters or edges that target stores.
+func (o *ImportOptions) Overwrites(ctx context.Context, source Source, target Target) (bool, error) {
 	info := source.info()
 	setsCounters := info.hasCounters && o.Add == ""
 	hasEdges := len(info.mappings) > 0 || info.byType
 	rowsWin := o.Duplicates == "last" || o.Duplicates == "newest"
 	replacesEdges := hasEdges && rowsWin
-	return setsCounters || replacesEdges
+	if setsCounters || replacesEdges {
+		return true, nil
+	}
+	schema, err := cli.FetchSchema(ctx, target.Admin)
+	if err != nil {
+		return false, err
+	}
+	// If a type resolves conflicts by time, a newer row replaces the stored edge regardless of the options.
+	for _, def := range schema.EdgeTypes() {
+		isMapped := slices.ContainsFunc(info.mappings, func(m *Mapping) bool { return m.Type == def.Name })
+		isImported := isMapped || info.byType
+		if isImported && def.ConflictWindow > 0 && target.mayHaveEdges(ctx, def.Name) {
+			return true, nil
+		}
+	}
+	return false, nil
 }
 
 func checkPolicy(policy string) error {
@@ -91,6 +107,15 @@ type Target struct {
 	Addr string
 	// StallTimeout limits the wait for each message of a stream. Zero selects a default.
 	StallTimeout time.Duration
+}
+
+// mayHaveEdges returns false only if an export of the edge type is empty. A failed export must not stop
+// the import, because an API key may be allowed to write but not to export.
+func (t Target) mayHaveEdges(ctx context.Context, edgeType string) bool {
+	errFound := errors.New("found an edge")
+	reader := export.Reader{Admin: t.Admin, StallTimeout: t.StallTimeout, Console: cli.Console{Stderr: io.Discard}}
+	_, err := reader.Edges(ctx, edgeType, func(*lianav1.Edge) error { return errFound })
+	return err != nil
 }
 
 // Source is data to import. See OpenEdgeFile, OpenCounterFile, OpenTable and OpenRedis.

@@ -88,7 +88,7 @@ func (m *Mapping) applyOptions(mutation *lianav1.Mutation) error {
 		mutation.Time = m.defaultTime
 		if mutation.Time == 0 {
 			return rejectf("the row has no time, but edge type %q resolves conflicts by time; "+
-				"add a time to --columns, or use --no-time", m.Type)
+				"add a time to --columns, or use --default-time", m.Type)
 		}
 	}
 	if m.def.Labels == graph.ManyLabels && m.duplicates == "last" {

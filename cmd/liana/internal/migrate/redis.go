@@ -22,7 +22,7 @@ import (
 type RedisOptions struct {
 	Credentials
 	Sets, SortedSets, Hashes, Bitmaps, Counters []string
-	ScoreUnit, NoTime, Expiring                 string
+	ScoreUnit, DefaultTime, Expiring            string
 	Allow1970, AllowDamaged                     bool
 	ChunkSize                                   uint64
 
@@ -88,7 +88,7 @@ func (o *RedisOptions) Compile(now time.Time) error {
 		o.scoreMicros = float64(unit)
 	}
 	var err error
-	o.defaultTime, err = cli.ParseEdgeTime("--no-time", o.NoTime, now)
+	o.defaultTime, err = cli.ParseEdgeTime("--default-time", o.DefaultTime, now)
 	for _, key := range o.keys {
 		if key.edges != nil {
 			key.edges.allow1970, key.edges.defaultTime = o.Allow1970, o.defaultTime
@@ -135,7 +135,7 @@ func (s *redisSource) info() sourceInfo {
 	info := sourceInfo{
 		identity: s.address, noun: "Redis address", rowNoun: "member", progressFile: "redis.liana-progress",
 		settings: []any{
-			opts.Sets, opts.SortedSets, opts.Hashes, opts.Bitmaps, opts.Counters, opts.ScoreUnit, opts.NoTime,
+			opts.Sets, opts.SortedSets, opts.Hashes, opts.Bitmaps, opts.Counters, opts.ScoreUnit, opts.DefaultTime,
 			opts.Expiring, opts.ChunkSize,
 		},
 		defaultTime: opts.defaultTime, readCounters: s.readCounters, bind: opts.bind, countersExpire: true,

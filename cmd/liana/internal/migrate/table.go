@@ -28,7 +28,7 @@ type TableOptions struct {
 	Where        string
 	KeyColumns   []string
 	TimeZone     string
-	NoTime       string
+	DefaultTime  string
 	Allow1970    bool
 	AllowDamaged bool
 	VertexType   string
@@ -40,7 +40,7 @@ type TableOptions struct {
 	metrics []metricMapping
 	// sqlColumns lists the table columns to read, in the order of Mapping.Columns. Compile sets it.
 	sqlColumns []sqltable.Column
-	// defaultTime is the --no-time value in microseconds, or 0 if rows without a time are rejected.
+	// defaultTime is the --default-time value in microseconds, or 0 if rows without a time are rejected.
 	defaultTime int64
 }
 
@@ -75,9 +75,9 @@ func (o *TableOptions) Compile(now time.Time) error {
 		return cli.Usagef("--columns: in ROLE=COLUMN, valid roles are %s", TableColumnRoles)
 	}
 	o.Mapping.Columns = strings.Join(roles, ",")
-	if o.NoTime != "reject" {
+	if o.DefaultTime != "reject" {
 		var err error
-		if o.defaultTime, err = cli.ParseEdgeTime("--no-time", o.NoTime, now); err != nil {
+		if o.defaultTime, err = cli.ParseEdgeTime("--default-time", o.DefaultTime, now); err != nil {
 			return err
 		}
 	}
@@ -177,7 +177,7 @@ func (s *tableSource) info() sourceInfo {
 	return sourceInfo{
 		identity: fmt.Sprint(s.Tables), noun: "table", rowNoun: "row",
 		progressFile: fileName + ".liana-progress",
-		settings:     []any{&opts.Mapping, opts.Columns, opts.TimeZone, opts.NoTime, opts.Where, opts.KeyColumns},
+		settings:     []any{&opts.Mapping, opts.Columns, opts.TimeZone, opts.DefaultTime, opts.Where, opts.KeyColumns},
 		defaultTime:  opts.defaultTime, mappings: []*Mapping{&opts.Mapping}, duplicates: []string{"first", "last"},
 		parts: []sourcePart{s.part()}, doubts: s.doubts, unitAdvice: columnUnitAdvice,
 	}
