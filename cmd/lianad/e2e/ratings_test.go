@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/redistest"
@@ -113,7 +114,7 @@ func loadRatings(t *testing.T, rng *rand.Rand) (events []ratingEvent) {
 	if path == "" {
 		t.Log("LIANA_RATINGS names no file; using generated data")
 		movies := rand.NewZipf(rng, 1.2, 8, 5000)
-		for i := range uint64(50_000) {
+		for i := range testscale.LowerForRace[uint64](50_000, 5000) {
 			key := ratingKey{i / 6, movies.Uint64()}
 			events = append(events, ratingEvent{key, rng.Int63n(1e7), rng.Intn(maxStars + 1)})
 		}
@@ -256,7 +257,9 @@ func (r *ratingsRun) send(events []ratingEvent) {
 	var group errgroup.Group
 	group.SetLimit(3)
 	nodes := r.runningNodes()
-	for i, batch := range slices.Collect(slices.Chunk(events, 5000)) {
+	// With the race detector, applying a large batch can take so long that the shard replaces its leader.
+	batchSize := testscale.LowerForRace(5000, 250)
+	for i, batch := range slices.Collect(slices.Chunk(events, batchSize)) {
 		req := &pb.MutateEdgesRequest{}
 		for _, e := range batch {
 			m := &pb.Mutation{
