@@ -162,6 +162,12 @@ func (d Delta) Encode() []byte {
 // the nodes and shards; Map.Advance does.
 func DecodeDelta(b []byte) (Delta, error) {
 	var p catalogv1.Delta
-	err := unmarshal(b, &p)
-	return Delta{Base: p.Base, Part: mapFromProto(p.Part)}, err
+	if err := unmarshal(b, &p); err != nil {
+		return Delta{}, err
+	}
+	// Encode writes even an empty part, so truncated input cannot pass for an empty map.
+	if p.Part == nil {
+		return Delta{}, corruptf("the cluster map is truncated after %d bytes", len(b))
+	}
+	return Delta{Base: p.Base, Part: mapFromProto(p.Part)}, nil
 }
