@@ -124,6 +124,7 @@ var owners = []owner{
 	{"github.com/sony/gobreaker/v2", []string{"cache/rediscache"}, nil},
 	{"github.com/swaggest/swgui", []string{"server/internal/web"}, nil},
 	{"github.com/anishathalye/porcupine", nil, []string{"..."}},
+	{"github.com/google/go-cmp", nil, []string{"..."}},
 }
 
 // unreachable lists the dependencies that a package must not have, even indirectly.

@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
@@ -245,10 +248,18 @@ func sampleUploadState() codec.UploadState {
 
 // fuzzFields checks that a value that decodes from b survives a round trip.
 func fuzzFields[T interface{ Encode() []byte }](t *testing.T, b []byte) {
-	if v, err := codec.Decode[T](b); err == nil {
-		if again, err := codec.Decode[T](v.Encode()[1:]); err != nil || !reflect.DeepEqual(again, v) {
-			t.Fatalf("round trip of %+v = %+v, %v", v, again, err)
-		}
+	v, err := codec.Decode[T](b)
+	if err != nil {
+		return
+	}
+	again, err := codec.Decode[T](v.Encode()[1:])
+	if err != nil {
+		t.Fatalf("round trip of %+v: %v", v, err)
+	}
+	// The field encoding does not distinguish an empty slice from nil.
+	allFields := cmp.Exporter(func(reflect.Type) bool { return true })
+	if diff := cmp.Diff(v, again, cmpopts.EquateEmpty(), allFields); diff != "" {
+		t.Fatalf("a round trip changed the value:\n%s", diff)
 	}
 }
 

@@ -134,9 +134,13 @@ func FuzzReceive(f *testing.F) {
 		var r Receiver
 		c := newScriptedConn(b)
 		err := r.Receive(c, memTarget{store}, func() uint64 { return 1 })
-		if ready := bytes.Contains(c.written.Bytes(), codeReceived.encode("")); ready != (err == nil) &&
-			!bytes.HasPrefix(c.written.Bytes(), codeUpToDate.encode("")) {
-			t.Fatalf("input %x: response %x does not match error %v", b, c.written.Bytes(), err)
+		// The last response decides, because data after a complete snapshot causes a late rejection.
+		responses := c.written.Bytes()
+		received := bytes.HasSuffix(responses, codeReceived.encode(""))
+		upToDate := bytes.Equal(responses, codeUpToDate.encode(""))
+		accepted := received || upToDate
+		if accepted != (err == nil) {
+			t.Fatalf("input %x: responses %x do not match error %v", b, responses, err)
 		}
 		if r.newest != nil {
 			t.Fatal("the snapshot outlived its connection")
