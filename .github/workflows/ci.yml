@@ -51,6 +51,9 @@ jobs:
       - uses: ./.github/actions/setup
       - id: go
         run: echo "version=$(go env GOVERSION)" >>"$GITHUB_OUTPUT"
+      # Java takes the home directory from the user database, and ignores the HOME that the runner sets.
+      - id: java
+        run: echo "home=$(getent passwd "$(id -u)" | cut -d ':' -f 6)" >>"$GITHUB_OUTPUT"
       # The stages compile with different flags, so each has a cache. It is replaced when a dependency changes.
       - uses: actions/cache@v4
         with:
@@ -59,7 +62,7 @@ jobs:
             hashFiles('Makefile', '**/go.sum', '**/pom.xml', '**/package-lock.json') }}
           path: |
             /go/pkg/mod
-            /root/.m2/repository
+            ${{ steps.java.outputs.home }}/.m2/repository
             ~/.cache
             ~/.npm
       - run: .ci/run ${{ matrix.stage }}

@@ -168,7 +168,7 @@ var deterministic = []string{
 
 func isDeterministic(file string) bool { return matches(deterministic, path.Dir(file)) }
 
-// A ban cannot fail if its name is misspelled, and an exemption must not outlive its function.
+// A rule that names a missing function checks nothing, so every name in the rules must exist.
 func TestRulesNameExistingFunctions(t *testing.T) {
 	fset := token.NewFileSet()
 	_, imp := compiled(t, fset)
