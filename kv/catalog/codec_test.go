@@ -330,6 +330,23 @@ func TestMismatchedDeltasAreRejected(t *testing.T) {
 	}
 }
 
+func TestDecodeDeltaRejectsValuesThatItWouldLose(t *testing.T) {
+	for name, shard := range map[string]*catalogv1.Shard{
+		"first slot out of range":   {Id: 1, First: 1 << 20},
+		"split out of range":        {Id: 1, Splitting: &catalogv1.Split{At: kv.NumSlots + 1}},
+		"catalog without a version": {Id: CatalogShard},
+	} {
+		part := &catalogv1.Map{Version: 2, Shards: []*catalogv1.Shard{shard}}
+		b, err := marshal(&catalogv1.Delta{Base: 1, Part: part})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := DecodeDelta(b); !errors.Is(err, kv.ErrCorruption) {
+			t.Errorf("%s: DecodeDelta = %v, want a corruption error", name, err)
+		}
+	}
+}
+
 func fuzzDecoder(f *testing.F, seeds [][]byte, decode func(b []byte) (encoded []byte, err error)) {
 	for _, s := range seeds {
 		f.Add(s)

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
@@ -169,5 +171,10 @@ func DecodeDelta(b []byte) (Delta, error) {
 	if p.Part == nil {
 		return Delta{}, corruptf("the cluster map is truncated after %d bytes", len(b))
 	}
-	return Delta{Base: p.Base, Part: mapFromProto(p.Part)}, nil
+	part := mapFromProto(p.Part)
+	// The conversion clamps or drops values that Encode cannot have written, so Advance would not see them.
+	if !proto.Equal(part.Proto(), p.Part) {
+		return Delta{}, corruptf("version %d of the cluster map has a field that is out of range", part.Version)
+	}
+	return Delta{Base: p.Base, Part: part}, nil
 }
