@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/peer"
 	"github.com/lianadb/liana/server/sink/sinktest"
@@ -31,6 +32,13 @@ rankings:
 edges:
   - {name: like, from: user, to: note, labels: many}
 `
+
+// With the race detector, the largest requests exceed the server's own timeouts. That build only looks for races
+// on their paths, so it uses smaller requests.
+var (
+	largestBatch   = testscale.LowerForRace(graph.MaxBatch, 500) // mutations or increments
+	largestCommand = testscale.LowerForRace(1<<16, 2000)         // arguments of a RESP command
+)
 
 // largestRun sends the largest requests through a gateway, so that they and their changes cross peer
 // connections. Each request goes to one shard. All clients have gRPC's default limit of 4 MiB.
@@ -145,17 +153,17 @@ func (r *largestRun) removeAndRestoreData() {
 // A clear and the deletion of the user then each remove more edges than one message could hold.
 func (r *largestRun) streamAndRemoveByJobs() {
 	edge := largeEdge()
-	middle := edge.Time + graph.MaxBatch/2
+	middle := edge.Time + int64(largestBatch/2)
 	var ms []*pb.Mutation
-	for i := range graph.MaxBatch {
+	for i := range largestBatch {
 		ms = append(ms, &pb.Mutation{
-			Op: pb.MutationOp_ADD, Type: "like", SrcId: r.user.Id, DstId: fmt.Sprint(graph.MaxBatch + i),
+			Op: pb.MutationOp_ADD, Type: "like", SrcId: r.user.Id, DstId: fmt.Sprint(largestBatch + i),
 			Time: edge.Time, Properties: edge.Properties,
 		})
-		r.want.Edges[r.likeKey(graph.MaxBatch+i)] = edge
+		r.want.Edges[r.likeKey(largestBatch+i)] = edge
 		edge.Time++
 	}
-	r.firstNote = graph.MaxBatch
+	r.firstNote = largestBatch
 	r.untilSuccess("StreamMutations", func(ctx context.Context) error { return r.stream(ctx, ms) })
 	r.checkReaders("streamed adds")
 
@@ -171,7 +179,7 @@ func (r *largestRun) streamAndRemoveByJobs() {
 		return err
 	})
 	clear(r.want.Edges)
-	r.firstNote += graph.MaxBatch / 2
+	r.firstNote += largestBatch / 2
 	r.checkReaders("the deletion")
 }
 
@@ -226,7 +234,7 @@ func fullRequests[T proto.Message](items []T) [][]T {
 
 // mutate applies a mutation to each of the user's likes. want is the resulting edge, or nil.
 func (r *largestRun) mutate(template *pb.Mutation, want *sinktest.Edge) {
-	ms := make([]*pb.Mutation, graph.MaxBatch)
+	ms := make([]*pb.Mutation, largestBatch)
 	for i := range ms {
 		m := proto.CloneOf(template)
 		m.Type, m.SrcId, m.DstId = "like", r.user.Id, fmt.Sprint(i)
@@ -253,7 +261,7 @@ func (r *largestRun) mutate(template *pb.Mutation, want *sinktest.Edge) {
 // incrementCounters sends increments that each log a counter, a quota and a receipt.
 func (r *largestRun) incrementCounters() {
 	var increments []*pb.Increment
-	for i := 0; len(increments) < graph.MaxBatch; i++ {
+	for i := 0; len(increments) < largestBatch; i++ {
 		key := fmt.Sprintf("%0*d", graph.MaxCounterKey, i)
 		if graph.SlotOfKey(key) < graph.NumSlots/4 {
 			increments = append(increments, &pb.Increment{
@@ -280,7 +288,7 @@ func (r *largestRun) incrementCounters() {
 // setCountersOverRESP sends a command that is just within the limits of 65,536 arguments and 1 MiB.
 func (r *largestRun) setCountersOverRESP() {
 	args := []string{"MSET"}
-	for i := 0; len(args)+2 <= 1<<16; i++ {
+	for i := 0; len(args)+2 <= largestCommand; i++ {
 		key := fmt.Sprintf("%018d", i)
 		if graph.SlotOfKey(key) < graph.NumSlots/4 {
 			args = append(args, key, "2")
