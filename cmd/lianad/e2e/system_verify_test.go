@@ -388,9 +388,13 @@ func (s *systemRun) checkNoSelfRepair(*rand.Rand) error {
 
 // checkLogs fails if a node has logged corruption or a bug. No fault of this test damages synced data.
 func (s *systemRun) checkLogs() error {
+	forbidden := []string{
+		"kv: corruption", "replica is corrupt", "DATA RACE", "panic: ", "bug: ",
+		"inverse edge did not match", // A metric counts these too, but a restart resets it.
+	}
 	for _, p := range s.cluster.launched {
 		log := p.stderr.String()
-		for _, text := range []string{"kv: corruption", "replica is corrupt", "DATA RACE", "panic: ", "bug: "} {
+		for _, text := range forbidden {
 			if _, rest, found := strings.Cut(log, text); found {
 				details, _, _ := strings.Cut(rest, "\n")
 				return fmt.Errorf("node %s logged: %s%s", p.peer, text, details)
