@@ -227,7 +227,8 @@ large/%_test.go:
 	tests=$$(.ci/test-pattern $*_test.go); LIANA_LONG=1 $(FULL_TEST) -run "$$tests" $(*D)
 
 long-model:
-	@LIANA_SOAK=$(SOAK) $(MAKE) -j 2 test-planted-bugs test-simulation test-whole-system
+	@LIANA_SOAK=$(SOAK) $(MAKE) -j 2 test-simulation test-whole-system
+long-planted-bugs: test-planted-bugs
 long-dist:
 	@LIANA_LONG=1 $(MAKE) test-dist
 long-fuzz:
@@ -242,10 +243,11 @@ long-race-server:
 	$(FULL_TEST) -p 3 $(filter-out $(STORAGE_PKGS) ./cmd/arch,$(UNIT_PKGS))
 long-race-tools:
 	@$(MAKE) -j 2 test-cli test-tools
-long-race-e2e-1:
-	@$(MAKE) -j 2 $(filter %-1 %-2,$(E2E_JOBS))
-long-race-e2e-2:
-	@$(MAKE) -j 2 $(filter-out %-1 %-2,$(E2E_JOBS))
+# With the race detector, one cluster can need two cores to keep its leaders, so these jobs do not overlap.
+long-race-e2e-1: test-e2e-1
+long-race-e2e-2: test-e2e-2
+long-race-e2e-3: test-e2e-3
+long-race-e2e-4: test-e2e-4
 long-race-model:
 	$(FULL_TEST) -run $(MODEL_TESTS) $(E2E_PKG)
 
