@@ -21,6 +21,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/lianadb/liana/kv/testscale"
 	"github.com/lianadb/liana/proto/clients/go/client"
 	"github.com/lianadb/liana/server/node"
 )
@@ -41,6 +42,11 @@ type Cluster struct {
 // The test must not be parallel, and cannot have subtests.
 func Run(t *testing.T, test func(*testing.T, *Cluster)) {
 	t.Helper()
+	if testscale.Race {
+		// The timers of a bubble share one context of the race detector, which can crash if two threads
+		// run timers at once (https://go.dev/issue/78156). It finds races with one thread too.
+		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	}
 	emptyPools()
 	defer emptyPools()
 	var ticks atomic.Int64
