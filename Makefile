@@ -15,6 +15,8 @@ LDFLAGS := -X main.version=$(VERSION)
 
 # All builds without the race detector use the same flags, so that they share the build cache.
 PLAIN := CGO_ENABLED=0 GOFLAGS='$(strip $(shell go env GOFLAGS) -trimpath -buildvcs=false)'
+# The compiler, the linker and the tests need less CPU time if they collect garbage less often.
+RARE_GC := GOGC=400 GOMEMLIMIT=3GiB
 # By default, the race detector delays the exit of every process by one second.
 RACE  := CGO_ENABLED=1 GORACE='$(strip atexit_sleep_ms=0 $(GORACE))'
 # The flag -race also checks each use of unsafe, which is slow in Pebble. test-long keeps those checks.
@@ -65,7 +67,7 @@ help: ## List the targets
 	  /^##@ / { printf "\n%s\n", substr($$0, 5) } \
 	  /^[a-z-]+:.*## / { printf "  %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-BUILD = $(PLAIN) go build -ldflags '$(LDFLAGS)' -o bin/
+BUILD = $(RARE_GC) $(PLAIN) go build -ldflags '$(LDFLAGS)' -o bin/
 
 .PHONY: build
 build: ## Build bin/lianad, bin/liana and bin/lianabench
@@ -122,7 +124,7 @@ clean: ## Remove binaries and benchmark results (never a data directory)
 
 .PHONY: test
 test: ## Run the tests that need only Go (TEST_FLAGS)
-	$(PLAIN) $(GOTEST) -short -vet=off -p 3 $(TEST_FLAGS) ./... $(PROTO)/...
+	$(RARE_GC) $(PLAIN) $(GOTEST) -short -vet=off -p 3 $(TEST_FLAGS) ./... $(PROTO)/...
 
 .PHONY: test-integration
 test-integration: ## Run all tests, adding the race detector, real servers and a browser (TEST_FLAGS)
