@@ -11,10 +11,11 @@ BUF         := github.com/bufbuild/buf/cmd/buf@v1.57.2
 GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
 
 VERSION ?= $(shell git describe --tags --match 'v*' --always --dirty 2>/dev/null || echo unknown)
-LDFLAGS := -X main.version=$(VERSION)
+LDFLAGS := -w -X main.version=$(VERSION)
 
-# All builds without the race detector use the same flags, so that they share the build cache.
-PLAIN := CGO_ENABLED=0 GOFLAGS='$(strip $(shell go env GOFLAGS) -trimpath -buildvcs=false)'
+# All builds without the race detector use the same flags, so that they share the build cache. They omit
+# DWARF data, which takes time to generate. Stack traces and profiles do not need it.
+PLAIN := CGO_ENABLED=0 GOFLAGS='$(strip $(shell go env GOFLAGS) -trimpath -buildvcs=false -gcflags=all=-dwarf=false)'
 # The compiler, the linker and the tests need less CPU time if they collect garbage less often.
 RARE_GC := GOGC=400 GOMEMLIMIT=3GiB
 # By default, the race detector delays the exit of every process by one second.
@@ -122,9 +123,12 @@ clean: ## Remove binaries and benchmark results (never a data directory)
 
 ##@ Tests
 
+# These packages mostly wait for timers. They start first, so that the others can use the idle CPU.
+WAITING_PKGS := $(E2E_PKG) $(CLI_PKG) ./server/node ./graph/store ./kv/shard ./server
+
 .PHONY: test
 test: ## Run the tests that need only Go (TEST_FLAGS)
-	$(RARE_GC) $(PLAIN) $(GOTEST) -short -vet=off -p 3 $(TEST_FLAGS) ./... $(PROTO)/...
+	$(RARE_GC) $(PLAIN) $(GOTEST) -short -vet=off -p 4 $(TEST_FLAGS) $(WAITING_PKGS) ./... $(PROTO)/...
 
 .PHONY: test-integration
 test-integration: ## Run all tests, adding the race detector, real servers and a browser (TEST_FLAGS)

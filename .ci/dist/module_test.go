@@ -26,7 +26,9 @@ func checkModule(t *testing.T, repo string) {
 	publishModule(t, proxy, filepath.Join(released, "proto"))
 
 	bin := t.TempDir()
-	env := []string{"GOBIN=" + bin, "CGO_ENABLED=0", "GOFLAGS=-trimpath -modcacherw -ldflags=-s"}
+	env := []string{
+		"GOBIN=" + bin, "CGO_ENABLED=0", "GOFLAGS=-trimpath -modcacherw -gcflags=all=-dwarf=false -ldflags=-s",
+	}
 	if isLong() {
 		// The user's module cache serves the dependencies, but it must not receive the test's version.
 		mustRun(t, repo, nil, "go", "mod", "download")

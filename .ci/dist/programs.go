@@ -40,7 +40,8 @@ func parsePlatforms(names []string) (platforms []platform, err error) {
 // env overrides the user's settings of the go command that would change the programs.
 func (p platform) env() []string {
 	return []string{
-		"GOOS=" + p.os, "GOARCH=" + p.arch, "CGO_ENABLED=0", "GOFLAGS=-trimpath -buildvcs=false", "GOWORK=off",
+		"GOOS=" + p.os, "GOARCH=" + p.arch, "CGO_ENABLED=0", "GOWORK=off",
+		"GOFLAGS=-trimpath -buildvcs=false -gcflags=all=-dwarf=false",
 		"GOAMD64=v1", "GOARM64=v8.0", "GOFIPS140=off", "GOEXPERIMENT=",
 	}
 }

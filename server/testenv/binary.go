@@ -22,9 +22,17 @@ func Binary(t testing.TB, name string) string {
 	return filepath.Join(dir, name)
 }
 
-// build compiles the programs into bin/test and returns that directory. All test packages share it,
-// because linking takes seconds and "go build" skips a program that is up to date. The flags match
+// GoBuild returns a "go build" command with the given arguments. Its compiler flags match those of
 // "make build", so that both use the same cached packages.
+func GoBuild(args ...string) *exec.Cmd {
+	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false", "-ldflags=-s")
+	cmd.Args = append(cmd.Args, args...)
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
+	return cmd
+}
+
+// build compiles the programs into bin/test and returns that directory. All test packages share it,
+// because linking takes seconds and "go build" skips a program that is up to date.
 var build = sync.OnceValues(func() (string, error) {
 	goMod, err := exec.Command("go", "env", "GOMOD").Output()
 	if err != nil {
@@ -44,9 +52,8 @@ var build = sync.OnceValues(func() (string, error) {
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return "", fmt.Errorf("lock %s: %w", dir, err)
 	}
-	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", dir,
-		"./cmd/liana", "./cmd/lianad", "./docs/examples/likes")
-	cmd.Dir, cmd.Env = root, append(os.Environ(), "CGO_ENABLED=0")
+	cmd := GoBuild("-o", dir, "./cmd/liana", "./cmd/lianad", "./docs/examples/likes")
+	cmd.Dir = root
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("go build: %w\n%s", err, out)
 	}

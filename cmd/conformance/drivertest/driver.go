@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/conformance/protocol"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // These are the messages of the protocol.
@@ -121,11 +122,9 @@ func command(t testing.TB, name string) *exec.Cmd {
 		dir, mode, _ := strings.Cut(name, "-")
 		return exec.Command(filepath.Join(root, "proto", "clients", dir, "scripts", "driver"), strings.Fields(mode)...)
 	}
-	// The flags match "make build", so that both use the same cached packages.
 	path := filepath.Join(root, "bin", "test", "godriver")
-	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", path,
-		"./cmd/conformance/godriver")
-	build.Dir, build.Env = root, append(os.Environ(), "CGO_ENABLED=0")
+	build := testenv.GoBuild("-o", path, "./cmd/conformance/godriver")
+	build.Dir = root
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("cannot build the Go driver: %v\n%s", err, out)
 	}

@@ -95,8 +95,7 @@ func buildThisRelease(t *testing.T) release {
 	return release{testenv.Binary(t, "lianad"), testenv.Binary(t, "liana"), graph.CurrentFeatureLevel}
 }
 
-// buildNextRelease builds with an overlay, so the source tree stays unchanged. The flags match those of
-// testenv.Binary, so only the affected packages are compiled again.
+// buildNextRelease builds with an overlay, so the source tree stays unchanged.
 func buildNextRelease(t *testing.T) release {
 	t.Helper()
 	replace := map[string]string{}
@@ -108,10 +107,9 @@ func buildNextRelease(t *testing.T) release {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	cmd := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags=-s", "-o", dir,
-		"-overlay", testenv.WriteFile(t, "overlay.json", string(overlay)), "./cmd/lianad", "./cmd/liana")
+	overlayFile := testenv.WriteFile(t, "overlay.json", string(overlay))
+	cmd := testenv.GoBuild("-o", dir, "-overlay", overlayFile, "./cmd/lianad", "./cmd/liana")
 	cmd.Dir = moduleRoot
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("building the next release: %v\n%s", err, out)
 	}

@@ -3,21 +3,18 @@ package scenario
 import (
 	"context"
 	"io"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 func buildGoDriver(t *testing.T, driver string) {
 	t.Helper()
-	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-o", driver,
-		"github.com/lianadb/liana/cmd/conformance/godriver")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	build := testenv.GoBuild("-o", driver, "github.com/lianadb/liana/cmd/conformance/godriver")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
