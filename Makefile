@@ -164,9 +164,10 @@ FULL_TEST = GOGC= GOMEMLIMIT= $(FULL_GOTEST) -vet=off -count 1 -timeout 3h $(TES
 # E2E_PKG take its files in turn. They leave out the two tests of the whole-system model, which have targets.
 E2E_JOBS    := test-e2e-1 test-e2e-2 test-e2e-3 test-e2e-4
 MODEL_TESTS := '^Test(WholeSystem|Simulation)$$'
+SYSTEM_JOBS := test-cli $(E2E_JOBS) test-whole-system test-simulation-seed test-tools
 
-.PHONY: test-system test-cli $(E2E_JOBS) test-whole-system test-tools
-test-system: test-cli $(E2E_JOBS) test-whole-system test-tools ## Run the black-box tests (LIANA_SEED, LIANA_SOAK)
+.PHONY: test-system $(SYSTEM_JOBS)
+test-system: $(SYSTEM_JOBS) ## Run the black-box tests (LIANA_SEED, LIANA_SOAK)
 test-cli:
 	$(FULL_TEST) $(CLI_PKG)
 $(E2E_JOBS): test-e2e-%:
@@ -174,6 +175,8 @@ $(E2E_JOBS): test-e2e-%:
 	$(FULL_TEST) -run "$$tests" -skip $(MODEL_TESTS) $(E2E_PKG)
 test-whole-system:
 	$(FULL_TEST) -tags invariants -run '^TestWholeSystem$$' $(E2E_PKG)
+test-simulation-seed:
+	$(FULL_TEST) -run '^TestSimulation$$' $(E2E_PKG)
 test-tools:
 	$(FULL_TEST) -p 1 $(TOOL_PKGS)
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/lianadb/liana/kv/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // crashModel is the state that must survive crashes.
@@ -124,6 +125,7 @@ func (d *daemon) check() {
 // The process is killed at random times during writes. After each restart, acknowledged writes must
 // be present, request IDs must still deduplicate, and the consistency check must pass.
 func TestAcknowledgedWritesSurviveCrashes(t *testing.T) {
+	testenv.Integration(t)
 	kills := testscale.RaiseForLong(10, 200)
 	dir := filepath.Join(t.TempDir(), "data")
 	rng := rand.New(rand.NewSource(time.Now().UnixNano()))

@@ -12,11 +12,13 @@ import (
 	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // TestSimulation runs the model of TestWholeSystem on simulated clusters, where a fault costs only a
 // fraction of a second. docs/development.md explains how to run and extend it.
 func TestSimulation(t *testing.T) {
+	testenv.Integration(t)
 	wanted, err := strconv.Atoi(cmp.Or(os.Getenv("LIANA_FAULTS"), "0"))
 	if err != nil {
 		t.Fatalf("LIANA_FAULTS must be a number such as 5000: %v", err)

@@ -92,6 +92,7 @@ func parseBackupInfo(t *testing.T, r result) (i backupInfo) {
 
 // A restore may discard the rows of an interrupted import, so the import must not resume.
 func TestImportRestartsAfterRestore(t *testing.T) {
+	testenv.Integration(t)
 	s := startLianad(t)
 	dir := filepath.Join(t.TempDir(), "backups")
 	liana("--addr", s.addr, "backup", "create", dir).expect(t, 0)
@@ -107,6 +108,7 @@ func TestImportRestartsAfterRestore(t *testing.T) {
 
 // An interrupted backup is not listed, and a corrupt one is rejected before the cluster changes.
 func TestBrokenBackupsChangeNothing(t *testing.T) {
+	testenv.Integration(t)
 	s := startLianad(t)
 	s.run("demo --likes 20000")
 	dir, scratch := filepath.Join(t.TempDir(), "backups"), t.TempDir()

@@ -21,6 +21,7 @@ import (
 	"github.com/lianadb/liana/proto/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // counterValues maps the first three columns of a counter export, such as "note:7,views,", to the value.
@@ -71,6 +72,7 @@ func (c counterValues) check(t *testing.T, when, export string) {
 
 // Every run reads a new file in another order, so no run can use the progress file of an earlier one.
 func TestImportAddsExactlyOnceAcrossFailures(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	nodes := startThreeNodes(t)
 	source, want := counterValues{}, counterValues{}
