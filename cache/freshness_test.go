@@ -301,11 +301,12 @@ func TestPollsRunWhileSlotsAreRead(t *testing.T) {
 func TestBusyGatewayNeedsNoExtraPolls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, l := NewPoller(time.Second), &countingLeaders{}
-		go p.Run(t.Context(), l, func(err error) { t.Error(err) })
 		const recent = 600
 		for slot := range graph.Slot(recent) {
 			requiredPosition(p, slot)
 		}
+		// Run polls at once, so it must start after the reads that make the gateway busy.
+		go p.Run(t.Context(), l, func(err error) { t.Error(err) })
 		time.Sleep(100 * time.Millisecond)
 		l.poller.Store(0)
 		misses := 0
