@@ -112,7 +112,9 @@ func (s *Server) port() int {
 
 // Serve accepts connections until Stop is called, and then returns nil.
 func (s *Server) Serve() error {
-	s.wg.Add(1)
+	if !s.beginServing() {
+		return nil
+	}
 	defer s.wg.Done()
 	retry := backoff.ExponentialBackOff{InitialInterval: time.Millisecond, Multiplier: 2, MaxInterval: time.Second}
 	for {
@@ -131,6 +133,18 @@ func (s *Server) Serve() error {
 		s.host.Log.Warn("cannot accept a connection", "port", "resp", "error", err)
 		time.Sleep(retry.NextBackOff())
 	}
+}
+
+// beginServing adds the accept loop to s.wg, unless Stop has been called. Stop acquires s.mu before it
+// waits, so the addition cannot race with that wait.
+func (s *Server) beginServing() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.stopping.Load() {
+		return false
+	}
+	s.wg.Add(1)
+	return true
 }
 
 // reject notifies a client that the connection limit has been reached.

@@ -322,3 +322,21 @@ func readReply(in *bufio.Reader) (string, error) {
 	}
 	return "", fmt.Errorf("malformed reply %q", line)
 }
+
+// A node that fails to start stops the server at once. The race detector checks the order of the two calls.
+func TestStopWhileServeStarts(t *testing.T) {
+	for range 500 {
+		s, err := Listen(net.Listen, "127.0.0.1:0", Defaults(), Host{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		served := make(chan error)
+		go func() { served <- s.Serve() }()
+		if err := s.Stop(t.Context()); err != nil {
+			t.Errorf("Stop: %v", err)
+		}
+		if err := <-served; err != nil {
+			t.Errorf("Serve: %v", err)
+		}
+	}
+}
