@@ -30,6 +30,15 @@ func (m *Machine) RestorePhase() graph.UploadPhase              { return m.resto
 func (m *Machine) RestoreRow() []byte                           { return m.restore.Encode() }
 func (m *Machine) ApplyCommand(cmd []byte) (any, error)         { return m.applyCommand(cmd) }
 
+// RequestFilter asks for the edge filter of an empty forward list, and reports whether that filter is ready.
+// The store must hold all applied changes.
+func (m *Machine) RequestFilter(key graph.ListKey) bool {
+	const unusedNeighbor = 1 << 60
+	ready := m.lists.filter.AddIfAbsent(&key, unusedNeighbor)
+	m.lists.filter.Build(0)
+	return ready
+}
+
 // HasBlindAdds reports whether the current batch has added to a list without reading it.
 func (m *Machine) HasBlindAdds(key graph.ListKey) bool {
 	adds, _ := m.lists.blindAdds(&key)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -16,6 +17,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/kv/testscale"
 )
 
@@ -79,6 +81,12 @@ func TestDeferredWritesMatchModel(t *testing.T) {
 	}
 	m, model, blind := open(), edgeModel{}, 0
 	def, _ := m.Applied().Schema.EdgeTypeByID(1)
+	// A list may become a tree before a background scan has built its filter, and then gets no blind adds.
+	// Half of the lists therefore start with a filter.
+	poll := polltest.Poller{Interval: time.Millisecond, Timeout: time.Minute}
+	for src := uint64(0); src < modelVertices; src += 2 {
+		poll.Until(t, "the edge filter", func() bool { return m.RequestFilter(def.ForwardList(src)) })
+	}
 	var unwritten [][]byte
 	var pending []func() // checks of views that are still held
 	var readers sync.WaitGroup
