@@ -25,10 +25,14 @@ type sourceEdit struct{ file, old, new string }
 type plantedBug struct {
 	name  string
 	edits []sourceEdit
+	// procedure names the procedure of the simulation that must catch the bug. If it is empty, ordinary seeds must.
+	procedure string
 }
 
 func plantedBugs() []plantedBug {
-	bug := func(name, file, old, new string) plantedBug { return plantedBug{name, []sourceEdit{{file, old, new}}} }
+	bug := func(name, file, old, new string) plantedBug {
+		return plantedBug{name: name, edits: []sourceEdit{{file, old, new}}}
+	}
 	return []plantedBug{
 		bug("unsynced log", "kv/shard/internal/raftlog/committer.go",
 			"return b.Commit(kv.Sync)", "if $BUG { return b.Commit(kv.NoSync) }; $OLD"),
@@ -38,7 +42,7 @@ func plantedBugs() []plantedBug {
 			"if r.Rec.Position <= s.Cursor", "$OLD && !$BUG"),
 		bug("read ignores its token", "graph/store/read.go",
 			"tx.tokens = append(tx.tokens, t)", "if $BUG { continue }; $OLD"),
-		{"edge times from the local clock", localEdgeTimes()},
+		{name: "edge times from the local clock", edits: localEdgeTimes()},
 		bug("linearizable read skips ReadIndex", "graph/store/read.go",
 			"case level == graph.Linearizable:", "$OLD if $BUG { return nil }"),
 		bug("write does not wait for its inverse", "graph/store/write_edges.go",
@@ -146,7 +150,8 @@ func TestPlantedBugsAreCaught(t *testing.T) {
 	for _, bug := range plantedBugs() {
 		t.Run(bug.name, func(t *testing.T) {
 			start := time.Now()
-			out, err := run(plantedBugEnv+"="+bug.name, "LIANA_SEED=1", "LIANA_FAULTS=1000000")
+			out, err := run(plantedBugEnv+"="+bug.name, procedureEnv+"="+bug.procedure,
+				"LIANA_SEED=1", "LIANA_FAULTS=1000000")
 			violation := regexp.MustCompile(violationPrefix + ".*").Find(out)
 			if violation == nil {
 				t.Fatalf("no violation within %v: %v\n%s", limit, err, out)

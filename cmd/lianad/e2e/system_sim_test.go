@@ -12,13 +12,11 @@ import (
 	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/testenv"
 )
 
 // TestSimulation runs the model of TestWholeSystem on simulated clusters, where a fault costs only a
 // fraction of a second. docs/development.md explains how to run and extend it.
 func TestSimulation(t *testing.T) {
-	testenv.Integration(t)
 	wanted, err := strconv.Atoi(cmp.Or(os.Getenv("LIANA_FAULTS"), "0"))
 	if err != nil {
 		t.Fatalf("LIANA_FAULTS must be a number such as 5000: %v", err)
@@ -30,22 +28,22 @@ func TestSimulation(t *testing.T) {
 	const maxFailedSeeds = 10
 	faults, failed, started := 0, 0, time.Now()
 	for seed := seedOf(t, rand.Int63n(1e9)); faults < wanted && failed < maxFailedSeeds; seed++ {
-		passed := simulateSeed(t, seed)
-		if passed == 0 {
+		injected, passed := simulateSeed(t, seed)
+		if !passed {
 			failed++
 			continue
 		}
-		faults += passed
+		faults += injected
 		t.Logf("%d of %d faults have passed after %v", faults, wanted, time.Since(started).Round(time.Second))
 	}
 }
 
-// simulateSeed returns the number of faults that the seed has injected, or 0 if it did not pass.
-func simulateSeed(t *testing.T, seed int64) (faults int) {
-	passed := t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+// simulateSeed returns the number of faults that the seed has injected, and whether it passed.
+func simulateSeed(t *testing.T, seed int64) (faults int, passed bool) {
+	passed = t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 		simulate(t, func(t *testing.T) {
 			t.Setenv(costlyWritesEnv, "1")
-			config, rounds := simulationPlan(seed)
+			config, rounds := simulationPlan(t, seed)
 			s := startSystem(t, seed, config, rounds)
 			defer func() { // If a node does not start, the run ends before its next checks.
 				if err := s.checkLogs(); err != nil {
@@ -68,51 +66,122 @@ func simulateSeed(t *testing.T, seed int64) (faults int) {
 			t.Logf("%d faults in %v of simulated time", faults, time.Since(s.started).Round(time.Second))
 		})
 	})
-	if !passed {
-		return 0
-	}
-	return faults
+	return faults, passed
 }
 
 // violationPrefix distinguishes the failures of the model and its checks from those of the harness.
 const violationPrefix = "violation:"
 
-// simulationPlan returns the configuration and the rounds of a seed. A seed runs some admin operations, and every
-// fault that its configuration allows. The checks after a round are costly, so each round has many faults.
-func simulationPlan(seed int64) (systemConfig, []systemRound) {
-	rng, config := rand.New(rand.NewSource(seed)), systemConfig{cluster: seed%8 != 7}
+// procedureEnv names the only procedure that a simulation runs.
+const procedureEnv = "LIANA_PROCEDURE"
+
+// procedure is an operator's task, such as a rolling restart, or a scenario that random faults would rarely produce.
+type procedure struct {
+	name  string
+	needs systemConfig
+	// rounds returns the rounds of the procedure. The argument injects a sequence of random faults. A procedure
+	// uses it wherever its guarantees must hold in spite of other faults.
+	rounds func(faults systemFault) []systemRound
+}
+
+// simulationProcedures returns all procedures. Each seed but the default one ends with one of them.
+func simulationProcedures() []procedure {
+	return []procedure{
+		// Restarts
+
+		// Recoveries
+
+		// Checks
+
+		// Optional copies
+
+		// Retries and broken links
+	}
+}
+
+// simulationPlan returns the configuration and the rounds of a seed. A seed runs some admin operations, every fault
+// that its configuration allows, and a procedure. The checks after a round are costly, so each round has many faults.
+func simulationPlan(t *testing.T, seed int64) (systemConfig, []systemRound) {
+	const faultsPerProcedure = 4
+	rng := rand.New(rand.NewSource(seed))
+
+	if name := os.Getenv(procedureEnv); name != "" {
+		procedures := simulationProcedures()
+		i := slices.IndexFunc(procedures, func(p procedure) bool { return p.name == name })
+		if i < 0 {
+			t.Fatalf("%s=%q is not the name of a procedure; see simulationProcedures", procedureEnv, name)
+		}
+
+		config := procedures[i].needs
+		faults := faultDeck{rng: rng, config: config}
+		return config, procedures[i].rounds(faults.draw(faultsPerProcedure))
+	}
+
+	config := systemConfig{cluster: seed%8 != 7}
+	faults := faultDeck{rng: rng, config: config}
+	rounds := adminRounds(seed, &faults)
+
+	procedures := slices.DeleteFunc(simulationProcedures(), func(p procedure) bool {
+		return !config.provides(p.needs)
+	})
+	if seed != 0 && len(procedures) > 0 {
+		rounds = append(rounds, drawFrom(rng, procedures...).rounds(faults.draw(faultsPerProcedure))...)
+	}
+	return config, rounds
+}
+
+// adminRounds returns the rounds that combine the admin operations of a seed with faults.
+func adminRounds(seed int64, faults *faultDeck) []systemRound {
+	rng := faults.rng
 	ops := slices.DeleteFunc(systemAdminOps(), func(op adminOp) bool {
-		return op.usesCLI || !config.provides(op.needs)
+		return op.usesCLI || !faults.config.provides(op.needs)
 	})
 	ops = append(shuffledCopy(rng, ops)[:3], autoSplitOp(drawFrom(rng, splitBySize, splitByLoad)))
 	if seed%8 == 1 {
 		ops[0] = writerExpiryOp()
 	}
+
 	faultsPerRound := 15
 	if seed == 0 { // The default seed must be short.
 		faultsPerRound = 5
 	}
+
 	var rounds []systemRound
-	var unused []systemFault
+	if faults.config.cluster && seed%2 == 0 { // These seeds spread the leaders, so deliveries cross the network.
+		rounds = append(rounds, reorderingRound())
+	}
 	for _, op := range shuffledCopy(rng, ops) {
-		var faults []systemFault
-		for len(faults) < faultsPerRound {
-			if len(unused) == 0 {
-				unused = shuffledCopy(rng, simulatedSystemFaults())
-			}
-			f := unused[0]
-			unused = unused[1:]
-			usesUpShardLimit := op.name == autoSplitName && f.name == "split"
-			if config.provides(f.needs) && !usesUpShardLimit {
-				faults = append(faults, f)
-			}
+		var excluded []string
+		if op.name == autoSplitName { // A manual split would use up the limit on shards.
+			excluded = append(excluded, "split")
 		}
-		rounds = append(rounds, systemRound{admin: op, fault: faultSequence(faults)})
+		rounds = append(rounds, systemRound{admin: op, fault: faults.draw(faultsPerRound, excluded...)})
 	}
-	if config.cluster && seed%2 == 0 { // These seeds spread the leaders, so deliveries cross the network.
-		rounds = slices.Insert(rounds, 0, reorderingRound())
+	return rounds
+}
+
+// faultDeck draws the faults that a configuration allows. It repeats a fault only after it has drawn all others.
+type faultDeck struct {
+	rng    *rand.Rand
+	config systemConfig
+	unused []systemFault
+}
+
+// draw returns a sequence of n faults, none of which has an excluded name.
+func (d *faultDeck) draw(n int, excluded ...string) systemFault {
+	var faults []systemFault
+	for len(faults) < n {
+		if len(d.unused) == 0 {
+			d.unused = shuffledCopy(d.rng, simulatedSystemFaults())
+		}
+
+		f := d.unused[0]
+		d.unused = d.unused[1:]
+		if d.config.provides(f.needs) && !slices.Contains(excluded, f.name) {
+			faults = append(faults, f)
+		}
 	}
-	return config, rounds
+	return faultSequence(faults)
 }
 
 // reorderingRound disturbs deliveries until a node reports that one has arrived out of order.
