@@ -78,7 +78,8 @@ func start(t *testing.T, dir string, clock shard.Clock, configure ...func(*node.
 	const anyPort = "127.0.0.1:0"
 	cfg := node.DefaultConfig()
 	cfg.GRPCAddr, cfg.HTTPAddr, cfg.RESPAddr, cfg.PeerAddr = anyPort, anyPort, anyPort, anyPort
-	cfg.DataDir, cfg.Disk.ReserveBytes, cfg.LogLevel = dir, 0, "warn"
+	cfg.DataDir, cfg.LogLevel = dir, "warn"
+	cfg.Disk.ReserveBytes = 0 // Temporary file systems are often smaller than the default reserve.
 	cfg.Auth.AdminKeyFile = testenv.WriteFile(t, "key", adminKey)
 	cfg.Host.Clock, cfg.Host.Logger = clock, node.NewLogger(cfg, t.Output())
 	for _, f := range configure {

@@ -29,7 +29,6 @@ func testConfig(t testing.TB) node.Config {
 	cfg := node.DefaultConfig()
 	cfg.DataDir = t.TempDir()
 	cfg.Cluster.SpreadLeaders = true // Forwards and deliveries must cross the network.
-	cfg.Cluster.ReadReplicas = 0     // So must reads.
 	cfg.GRPCAddr, cfg.HTTPAddr, cfg.RESPAddr, cfg.PeerAddr = anyPort, anyPort, anyPort, anyPort
 	cfg.Host.Logger = node.NewLogger(cfg, t.Output())
 	return cfg

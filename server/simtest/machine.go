@@ -33,7 +33,7 @@ type Machine struct {
 func newMachine(c *Cluster, name string) *Machine {
 	cfg := node.DefaultConfig()
 	cfg.DataDir = filepath.Join(c.dir, "data-"+name)
-	cfg.Memory = 256 << 20
+	cfg.Memory = 256 << 20 // The default is a share of the machine, but all nodes run in one process.
 	for _, addr := range []*string{&cfg.GRPCAddr, &cfg.HTTPAddr, &cfg.RESPAddr, &cfg.PeerAddr} {
 		*addr = c.Network.freeAddr().String()
 	}

@@ -27,7 +27,8 @@ func TestMain(m *testing.M) {
 	check(err)
 	const anyPort = "127.0.0.1:0"
 	cfg := node.DefaultConfig()
-	cfg.DataDir, cfg.Shards, cfg.LogLevel = dir, 2, "error"
+	cfg.DataDir, cfg.LogLevel = dir, "error"
+	cfg.Shards = 2 // Some edges must cross shards.
 	cfg.GRPCAddr, cfg.HTTPAddr, cfg.RESPAddr, cfg.PeerAddr = anyPort, anyPort, anyPort, anyPort
 	cfg.Host.Logger = node.NewLogger(cfg, os.Stderr)
 	n, err := node.Start(context.Background(), cfg)

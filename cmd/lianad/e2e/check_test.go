@@ -150,7 +150,8 @@ func TestClusterCheckFindsMissingInverseOnAnotherNode(t *testing.T) {
 }
 
 func testClusterCheckFindsMissingInverseOnAnotherNode(t *testing.T) {
-	tc := startClusterWithReplication(t, 3, 1)
+	// The damaged list must be the only copy, so that no comparison of replicas finds the fault.
+	tc := startClusterWithReplication(t, 3, 1, "--read-replicas=0")
 	for i := range uint64(200) {
 		tc.node(0).addLike(i+1, i%11+1)
 	}

@@ -181,7 +181,7 @@ func TestCorruptReplicasAreRebuilt(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	node := launchWith(t, tc.proxy.env(p.name), testenv.StartArgs(p.dir, "--peer-addr", p.peer, "--read-replicas=0")...)
+	node := launchWith(t, tc.proxy.env(p.name), testenv.StartArgs(p.dir, "--peer-addr", p.peer)...)
 	a := tc.await("a warning about corruption", func(a *pb.GetClusterResponse) bool {
 		return hasWarning(a, "is corrupt and will be rebuilt")
 	})

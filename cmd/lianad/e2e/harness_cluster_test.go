@@ -45,7 +45,8 @@ type clusterNode struct {
 	up      bool
 }
 
-// startCluster starts a cluster and waits until every shard has three voters.
+// startCluster starts a cluster and waits until every shard has three voters. It has four shards instead of
+// the default of one, so that most edges cross shards.
 func startCluster(t *testing.T, nodes int, args ...string) *testCluster {
 	t.Helper()
 	return startClusterWithReplication(t, nodes, 3, args...)
@@ -66,11 +67,11 @@ func startClusterWithReplication(t *testing.T, nodes, replication int, args ...s
 }
 
 // newEmptyCluster returns a cluster without nodes. args apply to every node that is added. Unless they
-// say otherwise, leaders are spread and there are no read replicas, so that forwards, deliveries and
-// reads cross the network.
+// say otherwise, the only setting that differs from the default is that leaders are spread. Otherwise one
+// node would lead all shards, and no delivery would cross the network.
 func newEmptyCluster(t *testing.T, args ...string) *testCluster {
 	t.Helper()
-	args = append([]string{"--spread-leaders", "--read-replicas=0"}, args...)
+	args = append([]string{"--spread-leaders"}, args...)
 	return &testCluster{t: t, proxy: newFaultController(t), commonArgs: args}
 }
 

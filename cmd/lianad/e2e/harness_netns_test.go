@@ -90,9 +90,9 @@ func startNetnsCluster(t *testing.T, storage, gateways int) netnsCluster {
 func (nc netnsCluster) startNode(t *testing.T, i int) {
 	t.Helper()
 	p, ip := nc.nodes[i], nodeIP(i)
-	args := testenv.StartArgs(p.dir, "--spread-leaders", "--read-replicas=0", "--insecure", "--grpc-addr", ip+":7400",
-		"--http-addr", ip+":7401", "--peer-addr",
-		ip+":"+peerPort)
+	// Leaders are spread so that every link carries deliveries.
+	args := testenv.StartArgs(p.dir, "--spread-leaders", "--insecure", "--grpc-addr", ip+":7400",
+		"--http-addr", ip+":7401", "--peer-addr", ip+":"+peerPort)
 	args = append(append([]string{"netns", "exec", p.name, os.Args[0]}, args...), p.args...)
 	d := launchCommand(t, nil, exec.Command("ip", args...)).daemon()
 	p.mu.Lock()

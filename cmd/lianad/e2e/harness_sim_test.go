@@ -69,6 +69,7 @@ func launchSimulated(t *testing.T, env, args []string) *process {
 		}
 		return os.Getenv(name)
 	}
+	// The default memory budget is a share of the machine, but all simulated nodes run in one process.
 	code, yaml, stderr := runInProcess(slices.Concat([]string{"config", "--memory", "256MiB"}, args[1:])...)
 	cfg := node.DefaultConfig()
 	if err := cfg.DecodeYAML([]byte(yaml)); err != nil || code != exitOK || args[0] != "start" {

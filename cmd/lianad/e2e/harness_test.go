@@ -138,7 +138,7 @@ type daemon struct {
 	clustered bool // other nodes hold replicas of this node's shards
 }
 
-// startDaemon starts a standalone node with four shards.
+// startDaemon starts a standalone node with four shards, so that most edges cross shards.
 func startDaemon(t *testing.T, dir string, args ...string) *daemon {
 	t.Helper()
 	return launch(t, testenv.StartArgs(dir, append([]string{"--shards", "4"}, args...)...)...).daemon()

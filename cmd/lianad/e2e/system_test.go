@@ -148,7 +148,10 @@ func startSystem(t *testing.T, seed int64, config systemConfig, rounds []systemR
 	// Small pages turn short lists into trees with short tails. A small log makes replicas recover from snapshots.
 	t.Setenv(smallPagesEnv, drawFrom(s.rng, "", "1"))
 	storage := drawFrom(s.rng, "", "raft_log_bytes: 1048576")
-	readReplicas := [...]string{"4", "auto", "0", "0", "auto"}[uint64(seed)%5]
+	// Some seeds start with read replicas, and the others get them when a node joins. A number selects other rules.
+	hasFourthNode := [...]bool{true, true, false, false, true}[uint64(seed)%5]
+	readReplicas := [...]string{"4", "auto", "auto", "auto", "auto"}[uint64(seed)%5]
+	// A busy machine often exceeds the default Redis timeout, and reads would then not test the cache.
 	args := []string{
 		"--config",
 		testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\nstorage: {"+storage+"}\n"+s.startSink(seed)),
@@ -167,7 +170,7 @@ func startSystem(t *testing.T, seed int64, config systemConfig, rounds []systemR
 		nodes = 3
 	}
 	s.cluster = startClusterWithReplication(t, nodes, nodes, args...)
-	if config.cluster && readReplicas != "0" { // Each node then has three voters and one read replica.
+	if config.cluster && hasFourthNode { // Each node then has three voters and one read replica.
 		s.cluster.join()
 		s.cluster.waitForReadReplicas(1)
 	}

@@ -72,7 +72,9 @@ func startService(t *testing.T) *service {
 	const anyPort = "127.0.0.1:0"
 	broker := sinktest.StartFake(t)
 	cfg := node.DefaultConfig()
-	cfg.DataDir, cfg.Shards, cfg.LogLevel, cfg.Disk.ReserveBytes = t.TempDir(), 2, "error", 0
+	cfg.DataDir, cfg.LogLevel = t.TempDir(), "error"
+	cfg.Shards = 2            // Some edges must cross shards.
+	cfg.Disk.ReserveBytes = 0 // Temporary file systems are often smaller than the default reserve.
 	cfg.GRPCAddr, cfg.HTTPAddr, cfg.RESPAddr, cfg.PeerAddr = anyPort, anyPort, anyPort, anyPort
 	cfg.Sink.Kafka = node.KafkaConfig{Brokers: strings.Join(broker.Addrs, ","), Topic: broker.Topic}
 	cfg.Host.Logger = node.NewLogger(cfg, t.Output())

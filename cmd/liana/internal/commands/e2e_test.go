@@ -33,13 +33,13 @@ type lianadProcess struct {
 }
 
 // startLianad starts lianad with a new data directory and waits until it listens. A new cluster has
-// four shards, whose leaders are spread over its nodes.
+// four shards, whose leaders are spread over its nodes. With the defaults, no edge would cross shards or nodes.
 func startLianad(t testing.TB, flags ...string) *lianadProcess {
 	t.Helper()
 	if !slices.Contains(flags, "--join") {
 		flags = append([]string{"--shards", "4"}, flags...)
 	}
-	flags = append(flags, "--spread-leaders", "--read-replicas=0")
+	flags = append(flags, "--spread-leaders")
 	s := &lianadProcess{t: t, dir: t.TempDir(), addr: freeport.Addr(), peer: freeport.Addr(), flags: flags}
 	s.Lianad = testenv.NewLianad(t, testenv.Binary(t, "lianad"), s.dir)
 	s.start()

@@ -88,8 +88,9 @@ func TestVerifyRedis(t *testing.T) {
 		lines = append(lines, fmt.Sprintf("SADD likes:%d %d %d", i+1, i+1, i+2), fmt.Sprintf("SET views:%d %d", i+1, i))
 	}
 	s.run(lines...)
-	node := startLianad(t, "--replication", "1")
-	other := startLianad(t, "--join", node.peer)
+	// With read replicas, each node would have all shards.
+	node := startLianad(t, "--replication", "1", "--read-replicas=0")
+	other := startLianad(t, "--join", node.peer, "--read-replicas=0")
 	poll.Until(t, "no node has all shards", func() bool {
 		node.run("cluster rebalance")
 		partial := func(addr string) bool {
