@@ -80,7 +80,7 @@ func (c *Conns) untrack(conn *trackedConn) {
 
 // Dial connects to another replica of the shard. ctx must have a deadline.
 func (c *Conns) Dial(ctx context.Context, target string, purpose Purpose) (net.Conn, error) {
-	conn, err := c.host.cfg.dial(ctx, kv.NodeOf(target))
+	conn, err := c.host.dialerFor(kv.NodeOf(target)).dial(ctx)
 	if err == nil {
 		conn, err = c.track(conn, target)
 	}

@@ -4,6 +4,22 @@
 // carries Raft RPCs, probes, one snapshot, or the heartbeats or pipelined appends of all groups
 // between two nodes.
 //
+// # Dialing
+//
+// After an outage, all replicas reconnect at once. If each of them dialed by itself, the TLS handshakes
+// would compete for the CPU until all of them timed out and started over. The replicas of a node
+// therefore wait in one queue for each peer:
+//
+//   - A few dials run at a time, and fewer if they are slow. After a failure, one runs after a delay.
+//   - A dial continues if its caller gives up, and the connection goes to the newest waiter. In a long
+//     queue, the oldest waiter would be too close to its deadline to use it.
+//   - A failure is reported to all callers that were waiting when the dial started, and to no others.
+//
+// The connections for heartbeats and appends bypass the queue, because all groups depend on them. A node
+// dials one of each at a time.
+//
+// # Formats
+//
 // In the formats below, sizes are in bytes and fixed-size integers are big-endian.
 //
 // # Handshake

@@ -68,15 +68,16 @@ type Host struct {
 
 	handshakes, nodeConns *semaphore.Weighted
 
-	mu      sync.Mutex // guards senders and keeps goroutines from starting during Close
+	mu      sync.Mutex // guards the maps and keeps goroutines from starting during Close
 	senders map[string]*heartbeatSender
+	dialers map[string]*dialer
 	links   sync.Map // node ID to outgoing *link
 }
 
 // NewHost returns a Host, which the caller must close.
 func NewHost(cfg Config) *Host {
 	h := &Host{
-		cfg: cfg, start: time.Now(), senders: make(map[string]*heartbeatSender),
+		cfg: cfg, start: time.Now(), senders: make(map[string]*heartbeatSender), dialers: make(map[string]*dialer),
 		handshakes: semaphore.NewWeighted(maxHandshakes), nodeConns: semaphore.NewWeighted(maxAccepted),
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())

@@ -82,6 +82,14 @@ func (l *link) run(ctx context.Context, receive func(shard uint32, id uint64, te
 
 // linkTo returns the link to a node, and dials it if necessary.
 func (h *Host) linkTo(ctx context.Context, node string) (*link, error) {
+	linking := h.dialerFor(node).linking
+	select {
+	case linking <- struct{}{}:
+		defer func() { <-linking }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+
 	if l, ok := h.links.Load(node); ok {
 		return l.(*link), nil
 	}
@@ -96,10 +104,7 @@ func (h *Host) linkTo(ctx context.Context, node string) (*link, error) {
 		return nil, errors.Join(err, conn.Close())
 	}
 	l := &link{Conn: conn, unsent: newMailbox[[]byte](), pending: map[uint64]func([]byte, error){}}
-	if other, ok := h.links.LoadOrStore(node, l); ok {
-		_ = conn.Close()
-		return other.(*link), nil
-	}
+	h.links.Store(node, l)
 	h.wg.Go(func() {
 		err := l.run(h.ctx, l.complete)
 		h.links.Delete(node)
