@@ -127,6 +127,13 @@ func TestClients(t *testing.T) {
 	})
 }
 
+// The Go client needs no other program, so make test notices a field of the API that no client has.
+func TestGoClientHasEveryField(t *testing.T) {
+	s := &suite{drivers: []*drivertest.Driver{drivertest.Start(t, "go")}}
+	s.run(t, "MethodNames", testMethodNames)
+	s.run(t, "Fields", testFields)
+}
+
 type suite struct {
 	drivers   []*drivertest.Driver
 	cluster   *clustertest.Cluster
