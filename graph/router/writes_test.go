@@ -3,6 +3,7 @@ package router_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -144,6 +145,61 @@ func TestOnlyUnfinishedWritesOfBatchAreRetried(t *testing.T) {
 		if sent := strings.Join(l.sent, " "); !same || !errors.Is(err, tc.want.call) || sent != tc.sent {
 			t.Errorf("%s: got %+v, %v after sending %q; want %v after %q", name, res, err, sent, tc.want, tc.sent)
 		}
+	}
+}
+
+// recordingEditor accepts or rejects all edits, and records their values in the order of arrival.
+type recordingEditor struct {
+	router.Service
+	err    error
+	values *[]int64
+}
+
+func (e recordingEditor) EditCounters(_ context.Context, es []graph.CounterEdit) ([]graph.EditResult, error) {
+	if e.err != nil {
+		return nil, e.err
+	}
+
+	for _, edit := range es {
+		*e.values = append(*e.values, edit.Value)
+	}
+	return make([]graph.EditResult, len(es)), nil
+}
+
+// The retries of a batch are collected from several nodes, and must still arrive in the caller's order.
+func TestRetriedWritesKeepTheirOrder(t *testing.T) {
+	g := gateway{meta: graph.NewMetadata(0, graph.InitialOwners(3), nil, time.Now)}
+	g.meta.ObserveSchema(graph.DefaultSchema())
+
+	var edits []graph.CounterEdit
+	var got, want []int64
+	for i := range int64(20) {
+		ref := graph.CounterRef{Key: fmt.Sprint("k", i)}
+		edits = append(edits, graph.CounterEdit{Counter: ref, Kind: counter.Put, Value: i})
+		if g.meta.ShardOf(ref.Slot()) != 2 {
+			want = append(want, i)
+		}
+	}
+
+	// The former leaders of shards 0 and 1 refer to the same new leader. Shard 2 needs no retry.
+	nodes := map[string]router.Service{
+		"node0": recordingEditor{err: &graph.MovedError{Shard: 0, Leader: "new"}},
+		"node1": recordingEditor{err: &graph.MovedError{Shard: 1, Leader: "new"}},
+		"node2": recordingEditor{values: new([]int64)},
+		"new":   recordingEditor{values: &got},
+	}
+	r := router.New(router.Config{
+		Local:    g,
+		Self:     "gateway",
+		Replicas: func(shard uint32) []string { return []string{fmt.Sprint("node", shard)} },
+		Service:  func(node string) (router.Service, error) { return nodes[node], nil },
+	})
+
+	if _, err := r.EditCounters(t.Context(), edits); err != nil {
+		t.Fatal(err)
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the new leader received %v, want %v", got, want)
 	}
 }
 
