@@ -124,6 +124,6 @@ type MutationResult struct {
 	Err           error
 	Token         *Token // covers only this mutation; nil unless it is Single and was applied
 	// Count is the length of the destination's list after the mutation. It is nil unless the mutation has
-	// ReturnCount and one node leads the shards of both vertices.
+	// ReturnCount. It is also nil if the leader did not learn the length, and the caller must then read it.
 	Count *uint64
 }

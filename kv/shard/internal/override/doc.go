@@ -43,4 +43,5 @@
 //	Sends heartbeats separately for each group  sendHeartbeat          TestIdleHeartbeats
 //	Resends an unchanged commit index           pipeline               TestIdleAppends
 //	Sends each entry to each learner at once    learnerBatcher         TestLearnerBatches
+//	Busy-waits during a leadership transfer     slowDownBusyWait       TestTransferBusyWait
 package override
