@@ -356,9 +356,11 @@ vet: ## Run go vet
 staticcheck: ## Run staticcheck at its pinned version
 	$(PLAIN) go run $(STATICCHECK) ./... $(PROTO)/...
 
+# The second command checks the library versions that an application inherits with the Go client.
 .PHONY: vuln-check
 vuln-check: ## Look for known vulnerabilities with govulncheck (needs vuln.go.dev)
 	$(PLAIN) go run $(GOVULNCHECK) ./... $(PROTO)/...
+	$(PLAIN) go -C proto run $(GOVULNCHECK) ./...
 
 .PHONY: mod-check
 mod-check: ## Check that go.mod and go.sum are tidy, writing nothing

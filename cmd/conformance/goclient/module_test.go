@@ -30,18 +30,18 @@ func TestApplicationKeepsItsVersions(t *testing.T) {
 	versions := map[string]string{
 		"github.com/redis/go-redis/v9":   "v9.7.0",
 		"github.com/go-sql-driver/mysql": "v1.8.1",
-		"google.golang.org/grpc":         "v1.71.1",
-		"google.golang.org/protobuf":     "v1.36.6",
+		"google.golang.org/grpc":         "v1.83.2",
+		"google.golang.org/protobuf":     "v1.36.11",
 	}
 	runGo("mod", "init", "example.com/oldapp")
-	runGo("mod", "edit", "-go", "1.23.0")
+	runGo("mod", "edit", "-go", "1.25.0")
 	for path, version := range versions {
 		runGo("mod", "edit", "-require", path+"@"+version)
 	}
 	runGo("mod", "edit", "-replace", "github.com/lianadb/liana/proto="+must(filepath.Abs("../../../proto")))
 	runGo("mod", "tidy")
 
-	want(t, "1.23.0", runGo("list", "-m", "-f", "{{.GoVersion}}"))
+	want(t, "1.25.0", runGo("list", "-m", "-f", "{{.GoVersion}}"))
 	for path, version := range versions {
 		want(t, path+" "+version, runGo("list", "-m", path))
 	}
