@@ -115,6 +115,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot connect to {{ $value }} nodes and uses indirect paths.'
           description: 'Run liana status to list the links. Check the firewalls and routes between those nodes.'
+      - alert: LianaLimitExhausted
+        expr: 'liana_health_problems{condition="limit_exhausted"} > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} rejects requests because a client has used up its share of a limit.'
+          description: 'Run liana status to see the limit and the API keys that hold it.'
       - alert: LianaUnderReplicated
         expr: 'max by (job) (liana_health_problems{condition="under_replicated"}) > 0'
         for: 10m

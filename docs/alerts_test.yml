@@ -27,6 +27,20 @@ tests:
         values: '0x330'
     alert_rule_test:
       - {eval_time: 27h, alertname: LianaBackupTooOld, exp_alerts: *tooOld}
+  - name: an exhausted limit causes an alert only if it lasts
+    interval: 5m
+    input_series:
+      - series: 'liana_health_problems{job="liana",instance="a",condition="limit_exhausted"}'
+        values: '1 0 1 1'
+    alert_rule_test:
+      - {eval_time: 10m, alertname: LianaLimitExhausted, exp_alerts: []}
+      - eval_time: 15m
+        alertname: LianaLimitExhausted
+        exp_alerts:
+          - exp_labels: {job: liana, instance: a, condition: limit_exhausted, severity: warning}
+            exp_annotations:
+              summary: 'a rejects requests because a client has used up its share of a limit.'
+              description: 'Run liana status to see the limit and the API keys that hold it.'
   - name: failing backups cause one alert for the cluster, until they work again
     interval: 5m
     input_series:

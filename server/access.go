@@ -29,9 +29,6 @@ type callerKey struct{}
 func (c *interceptor) checkHeaders(ctx context.Context, info *tap.Info) (context.Context, error) {
 	start, conn, method := time.Now(), connFromContext(ctx), info.FullMethodName
 	caller, err := c.authorizeHeaders(ctx, method, info.Header)
-	if caller != nil {
-		conn.limited.MarkAuthenticated()
-	}
 	if !isLianaMethod(method) {
 		err = conn.admitCall(method)
 	}
@@ -78,6 +75,9 @@ func (c *interceptor) authorizeHeaders(ctx context.Context, method string, heade
 	})
 	if err != nil {
 		return nil, err
+	}
+	if err := c.admitConn(ctx, caller, method); err != nil {
+		return caller, err
 	}
 	return caller, caller.CheckRole(c.methods.requiredRole(method))
 }

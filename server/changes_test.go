@@ -162,7 +162,7 @@ func TestStalledWatcherIsDisconnected(t *testing.T) {
 		addLargeLikes(t, r, uint64(7+round), changes)
 		wg.Wait()
 	}
-	for r.interceptor.streams.Load() > healthy {
+	for r.interceptor.shared.streams.Used() > healthy {
 		if ctx.Err() != nil {
 			t.Fatal("the stalled watcher was not disconnected")
 		}

@@ -7,13 +7,14 @@ import (
 )
 
 // NodeHealth collects the state of this node for health.Evaluate. It performs no I/O.
-func (a *Attachment) NodeHealth() health.Node {
+func (s *Server) NodeHealth(a *Attachment) health.Node {
 	n := health.Node{ID: a.Node.NodeID, NotServing: a.Backend.Ready(), Replicas: a.Backend.ReplicaHealth()}
 	n.Bootstrapping = a.Cluster.Bootstrapped()
 	if a.Disk != nil {
 		free, level := a.Disk.State()
 		n.DiskLow, n.DiskFree = level != diskspace.OK, free
 	}
+	n.ExhaustedLimits = s.exhaustedLimits()
 	if a.Clock != nil {
 		n.ClockProblem = a.Clock.Problem()
 	}
@@ -35,7 +36,7 @@ func (s *Server) recentHealth() health.Report {
 	case a == nil:
 		return health.Evaluate(health.Node{NotServing: rpcerr.ErrNotReady}, nil)
 	}
-	return health.Evaluate(a.NodeHealth(), a.Cluster.LastPoll())
+	return health.Evaluate(s.NodeHealth(a), a.Cluster.LastPoll())
 }
 
 // Readiness returns nil if load balancers should send requests to this node.

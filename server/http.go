@@ -106,17 +106,6 @@ func requestName(r *http.Request) string {
 	return r.Method + " " + rpcerr.Truncate(r.URL.Path, maxLoggedString)
 }
 
-// reserveBodyBytes counts n bytes against the memory limit for HTTP request bodies. A negative n
-// releases bytes. Bodies need their own accounting because the JSON gateway buffers each one in
-// full before the gRPC interceptor's limit applies.
-func (s *Server) reserveBodyBytes(n int) error {
-	limit := s.cfg.Limits.MaxCallBytes
-	if held := s.httpBodyBytes.Add(int64(n)); n <= 0 || held <= int64(limit) {
-		return nil
-	}
-	return fmt.Errorf("%w (allowed: %d bytes of request bodies)", rpcerr.ErrTooManyCalls, limit)
-}
-
 // requireRole wraps a handler so that only callers with the given role can use it. Requests to
 // admin endpoints are written to the audit log.
 func (s *Server) requireRole(role auth.Role, next http.Handler) http.Handler {
@@ -158,7 +147,7 @@ func (s *Server) newGateway() (*web.Gateway, error) {
 	pages := console.New(s.inproc, func(err error) { s.log.Error("console request failed", "error", err) })
 	return web.New(web.Config{
 		Console: s.requireRole(auth.Read, pages.Handler()), // Browsers prompt for the key.
-		Conn:    s.inproc, Authenticate: s.authenticateAndLog, ReserveBytes: s.reserveBodyBytes,
+		Conn:    s.inproc, Admit: s.admitAPIRequest,
 		MaxBodyBytes: s.cfg.Limits.MaxMessageBytes, IOTimeout: s.cfg.Limits.RequestTimeout,
 		Hosts: append(s.cfg.HTTP.hosts(), host), Origins: s.cfg.HTTP.origins(),
 	})

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,20 +14,18 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/graph/calltrace"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/proto/protocodec"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/api"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// interceptor wraps every gRPC and JSON call. It enforces limits, authorizes the caller, sets a
+// interceptor wraps every gRPC and JSON call. It authorizes the caller, enforces limits, sets a
 // deadline, recovers from panics, converts errors to statuses, and records metrics and logs. The
 // order of these steps matters, so they are in one function instead of an interceptor chain.
 type interceptor struct {
@@ -45,11 +42,7 @@ type interceptor struct {
 	serving atomic.Bool
 	schema  func() *graph.Schema // set before serving
 
-	inFlight      atomic.Int64
-	streams       atomic.Int64 // open streams of Liana's services
-	publicStreams atomic.Int64 // open health and reflection streams
-	muxStreams    atomic.Int64 // open streams of the Multiplexer service
-	requestBytes  atomic.Int64 // encoded size of the requests in flight
+	shared sharedLimits
 
 	// stopping is canceled when shutdown starts. The cancellation ends open streams, but unary
 	// calls keep running.
@@ -79,22 +72,13 @@ func newInterceptor(cfg Config, log *slog.Logger, m *callMetrics) (*interceptor,
 	ctx, cancel := context.WithCancel(context.Background())
 	return &interceptor{
 		limits: cfg.Limits, slowThreshold: cfg.SlowCallThreshold, log: log, metrics: m, stopping: ctx, stop: cancel,
-		authenticator: authenticator, methods: methods, audit: audit,
+		authenticator: authenticator, methods: methods, audit: audit, shared: newSharedLimits(cfg.Limits),
 	}, nil
 }
 
 // isLianaMethod reports whether method belongs to Liana's own API instead of the gRPC health or
 // reflection services. Those two services need no API key and are available during startup.
 func isLianaMethod(method string) bool { return strings.HasPrefix(method, "/liana.") }
-
-// checkCapacity rejects a call if n exceeds limit. n is the number of calls in flight and must already
-// include this one.
-func checkCapacity(n *atomic.Int64, limit int) error {
-	if n.Load() > int64(limit) {
-		return fmt.Errorf("%w (allowed: %d)", rpcerr.ErrTooManyCalls, limit)
-	}
-	return nil
-}
 
 func (c *interceptor) unary(
 	ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
@@ -114,12 +98,9 @@ func (c *interceptor) serveCall(
 ) (resp any, err error) {
 	start := time.Now()
 	var caller *auth.Caller
-	c.inFlight.Add(1)
-	size, overBudget := c.ReserveBytes(req)
+	size := requestSize(req)
 	ctx, trace := c.startTrace(ctx, start)
 	defer func() {
-		c.inFlight.Add(-1)
-		c.ReleaseBytes(size)
 		if err != nil && c.methods.requiredRole(info.FullMethod) == auth.Write {
 			c.PaceRejection(ctx, err, req, size)
 		}
@@ -131,16 +112,29 @@ func (c *interceptor) serveCall(
 		}
 		c.auditCall(ctx, info.FullMethod, caller, req, resp, start, err)
 	}()
-	if isLianaMethod(info.FullMethod) { // Health checks are exempt from the limits.
-		if err := cmp.Or(checkCapacity(&c.inFlight, c.maxCalls(info.FullMethod)), overBudget); err != nil {
+
+	if caller, err = c.authorize(ctx, info.FullMethod); err != nil {
+		return nil, err
+	}
+
+	if caller != nil { // Health checks are exempt from the limits.
+		class := c.methods.capacityClass(caller, info.FullMethod)
+		calls := c.shared.calls.Share(caller, class)
+		if err := calls.Acquire(1); err != nil {
 			return nil, err
 		}
+		defer calls.Release(1)
+
+		if size > smallRequestBytes {
+			bytes := c.shared.requestBytes.Share(caller, class)
+			if err := bytes.Acquire(size); err != nil {
+				return nil, err
+			}
+			defer bytes.Release(size)
+		}
 	}
-	caller, err = c.authorize(ctx, info.FullMethod)
-	if err == nil {
-		err = admitRequest(caller, req)
-	}
-	if err != nil {
+
+	if err := admitRequest(caller, req); err != nil {
 		return nil, err
 	}
 	if c.methods[info.FullMethod].audited {
@@ -162,33 +156,6 @@ func (c *interceptor) handlerTimeout(requested time.Duration) time.Duration {
 	return min(c.limits.RequestTimeout, requested-min(requested/10, maxResponseMargin))
 }
 
-// ReserveBytes counts the size of req against the limit on request bytes in flight. The caller must
-// pass the returned size to ReleaseBytes, even after an error. gRPC has already decoded req, so the
-// limit cannot prevent that allocation. It only bounds the memory held by requests that are waiting
-// for disks or other nodes.
-func (c *interceptor) ReserveBytes(req any) (size int64, err error) {
-	if m, ok := req.(proto.Message); ok {
-		size = int64(protocodec.Size(m))
-	}
-	if c.requestBytes.Add(size) > int64(c.limits.MaxCallBytes) && size > smallRequestBytes {
-		err = fmt.Errorf("%w (allowed: %d bytes of requests)", rpcerr.ErrTooManyCalls, c.limits.MaxCallBytes)
-	}
-	return size, err
-}
-
-// ReleaseBytes undoes ReserveBytes.
-func (c *interceptor) ReleaseBytes(size int64) { c.requestBytes.Add(-size) }
-
-// streamCounter returns the open stream count and limit that apply to a method. gRPC health watches
-// are counted separately. They need no API key and every connection may open one, so they could
-// otherwise use up the limit for data streams.
-func (c *interceptor) streamCounter(method string) (open *atomic.Int64, limit int) {
-	if isLianaMethod(method) {
-		return &c.streams, c.limits.MaxStreams
-	}
-	return &c.publicStreams, c.limits.MaxConnections
-}
-
 func (c *interceptor) stream(
 	srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler,
 ) (err error) {
@@ -204,20 +171,21 @@ func (c *interceptor) stream(
 		ServerStream: ss, interceptor: c,
 		audited: !info.IsClientStream && c.methods.auditMessage(info.FullMethod) != "",
 	}
-	open, limit := c.streamCounter(info.FullMethod)
-	open.Add(1)
 	defer func() {
 		cancel(nil)
-		open.Add(-1)
 		err = c.finishCall(ctx, info.FullMethod, start, c.panicToError(info.FullMethod, recover(), err))
 		c.auditCall(ctx, info.FullMethod, in.caller, in.firstRequest, nil, start, err)
 	}()
-	if err := checkCapacity(open, limit); err != nil {
-		return err
-	}
 	if in.caller, err = c.authorize(ctx, info.FullMethod); err != nil {
 		return err
 	}
+
+	streams := c.streamShare(ctx, in.caller, info.FullMethod)
+	if err := streams.Acquire(1); err != nil {
+		return err
+	}
+	defer streams.Release(1)
+
 	if in.caller != nil && in.caller.HasTypeRestriction() {
 		in.schema, in.writes = c.schema(), c.methods.requiredRole(info.FullMethod) == auth.Write
 	}

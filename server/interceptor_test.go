@@ -97,7 +97,7 @@ func TestConcurrentCallLimit(t *testing.T) {
 			}
 		})
 	}
-	poll.Until(t, "two calls", func() bool { return r.interceptor.inFlight.Load() == 2 })
+	poll.Until(t, "two calls", func() bool { return r.interceptor.shared.calls.Used() == 2 })
 	_, err := r.graph.HasEdge(ctx, hasRequest)
 	if info := wantError(t, err, codes.ResourceExhausted, "OVERLOADED", ""); info.Metadata["retryable"] != "true" {
 		t.Errorf("unexpected error metadata: %v", info.Metadata)

@@ -388,7 +388,7 @@ func TestJSONErrorsUseRPCStatus(t *testing.T) {
 	}
 	r.fake.hook(func(f *fakeBackend) { f.onMutate = nil; f.onRead = func(context.Context) error { panic("oh") } })
 	wantHTTPError(t, doHTTP(t, r.Server, "GET", edgePath, ""), 500, "INTERNAL", "")
-	if n := r.interceptor.inFlight.Load() + r.interceptor.requestBytes.Load(); n != 0 {
+	if n := r.interceptor.shared.calls.Used() + r.interceptor.shared.requestBytes.Used(); n != 0 {
 		t.Errorf("%d calls and bytes are still counted", n)
 	}
 	_, body := get(t, r.Server, "/metrics")
@@ -467,14 +467,15 @@ func TestHalfSentBodiesAreBounded(t *testing.T) {
 	const part = minMessageBytes - 10
 	fmt.Fprintf(conn, "POST /v1/edges HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n"+
 		"Content-Length: %d\r\n\r\n%s", minMessageBytes, strings.Repeat(" ", part))
-	poll.Until(t, "the partial body to be counted", func() bool { return r.httpBodyBytes.Load() == part })
+	poll.Until(t, "the partial body to be counted",
+		func() bool { return r.interceptor.shared.bodyBytes.Used() == part })
 	got := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON)
 	wantHTTPError(t, got, 429, "OVERLOADED", "")
 	if got.header.Get("Retry-After") == "" {
 		t.Errorf("headers %v lack Retry-After", got.header)
 	}
 	_ = conn.Close()
-	poll.Until(t, "the body bytes to be released", func() bool { return r.httpBodyBytes.Load() == 0 })
+	poll.Until(t, "the body bytes to be released", func() bool { return r.interceptor.shared.bodyBytes.Used() == 0 })
 	if got := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON); got.code != 200 {
 		t.Errorf("%d %s", got.code, got.text)
 	}
@@ -623,7 +624,7 @@ func TestExportEndsWhenClientDisconnects(t *testing.T) {
 	}
 	conn.Close()
 	deadline := time.Now().Add(time.Minute)
-	for r.interceptor.streams.Load() > 0 {
+	for r.interceptor.shared.streams.Used() > 0 {
 		if time.Now().After(deadline) {
 			t.Fatal("the export is still running")
 		}

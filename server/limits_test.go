@@ -63,7 +63,7 @@ func TestRequestByteLimit(t *testing.T) {
 			t.Errorf("a call within the limit: %v", err)
 		}
 	})
-	poll.Until(t, "the first call", func() bool { return r.interceptor.requestBytes.Load() > minMessageBytes/2 })
+	poll.Until(t, "the first call", func() bool { return r.interceptor.shared.requestBytes.Used() > minMessageBytes/2 })
 	info := wantError(t, big(2), codes.ResourceExhausted, "OVERLOADED", "")
 	if info.Metadata["retryable"] != "true" {
 		t.Errorf("unexpected error metadata: %v", info.Metadata)
@@ -90,7 +90,8 @@ func TestRequestByteLimit(t *testing.T) {
 	if err := big(2); err != nil {
 		t.Errorf("call after the load ended: %v", err)
 	}
-	poll.Until(t, "all request bytes to be released", func() bool { return r.interceptor.requestBytes.Load() == 0 })
+	poll.Until(t, "all request bytes to be released",
+		func() bool { return r.interceptor.shared.requestBytes.Used() == 0 })
 }
 
 func TestRequestByteLimitIncludesStreams(t *testing.T) {
@@ -107,18 +108,19 @@ func TestRequestByteLimitIncludesStreams(t *testing.T) {
 		return stream
 	}
 	stream := open(1)
-	poll.Until(t, "the batch", func() bool { return r.interceptor.requestBytes.Load() > minMessageBytes/2 })
+	poll.Until(t, "the batch", func() bool { return r.interceptor.shared.requestBytes.Used() > minMessageBytes/2 })
 	_, err := r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Mutations: bigBatch(2)})
 	wantError(t, err, codes.ResourceExhausted, "OVERLOADED", "")
 	close(release)
 	if _, err := stream.Recv(); err != nil {
 		t.Fatal(err)
 	}
-	poll.Until(t, "all request bytes to be released", func() bool { return r.interceptor.requestBytes.Load() == 0 })
+	poll.Until(t, "all request bytes to be released",
+		func() bool { return r.interceptor.shared.requestBytes.Used() == 0 })
 	_, err = open(13).Recv()
 	wantError(t, err, codes.Internal, "INTERNAL", "")
 	poll.Until(t, "all request bytes to be released after a panic",
-		func() bool { return r.interceptor.requestBytes.Load() == 0 })
+		func() bool { return r.interceptor.shared.requestBytes.Used() == 0 })
 }
 
 // openStalledExport starts an export that exceeds the flow control window and reads only its first
@@ -173,7 +175,7 @@ func TestStopDoesNotWaitForSlowConsumer(t *testing.T) {
 		close(stopped)
 	}()
 	<-r.interceptor.stopping.Done()
-	poll.Until(t, "the export handler to return", func() bool { return r.interceptor.streams.Load() == 0 })
+	poll.Until(t, "the export handler to return", func() bool { return r.interceptor.shared.streams.Used() == 0 })
 	var err error
 	for err == nil { // gRPC keeps the connection until the client has drained the stream.
 		_, err = stream.Recv()

@@ -10,6 +10,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/capacity"
 )
 
 // methodTable maps "/package.Service/Method" to the policy option in the method's .proto file. It
@@ -26,6 +27,7 @@ type methodPolicy struct {
 func loadMethodTable(files *protoregistry.Files) (methodTable, error) {
 	roles := map[pb.MethodPolicy_Role]auth.Role{
 		pb.MethodPolicy_READ: auth.Read, pb.MethodPolicy_WRITE: auth.Write, pb.MethodPolicy_ADMIN: auth.Admin,
+		pb.MethodPolicy_BACKUP: auth.Backup,
 	}
 	table := methodTable{}
 	var errs []error
@@ -59,13 +61,28 @@ func (t methodTable) requiredRole(method string) auth.Role {
 	return auth.Admin
 }
 
+// capacityClass returns the class of a call. It depends on the method as well as on the key, because an
+// application may have an admin key, and every client is an admin in a cluster without keys.
+func (t methodTable) capacityClass(caller *auth.Caller, method string) capacity.Class {
+	policy := t[method]
+	switch {
+	case policy.role == auth.Write:
+		return capacity.Write
+	case policy.class != pb.MethodPolicy_OTHER, !caller.Role().Includes(auth.Backup):
+		return capacity.Read
+	case method == pb.Changes_Watch_FullMethodName, method == pb.Multiplexer_Multiplex_FullMethodName:
+		return capacity.Read
+	}
+	return capacity.Operator
+}
+
 // auditMessage returns the log message of a method's audit records, or "" if it has none.
 func (t methodTable) auditMessage(method string) string {
 	policy, known := t[method]
 	switch {
 	case policy.audited:
 		return SensitiveCallMessage
-	case !known, policy.role == auth.Admin:
+	case !known, policy.role.Includes(auth.Backup):
 		return adminCallMessage
 	}
 	return ""

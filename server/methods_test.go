@@ -38,13 +38,14 @@ func TestMethodTable(t *testing.T) {
 		{auth.Write, pb.MethodPolicy_STREAM_MUTATION}: `Graph/StreamMutations`,
 		{auth.Write, pb.MethodPolicy_OTHER}: `Graph/DeleteVertex Graph/HideVertex Graph/UnhideVertex
 			Graph/ClearEdges`,
+		{auth.Backup, pb.MethodPolicy_OTHER}: `Backup/BeginBackup Backup/ReadBackup Backup/KeepBackup
+			Backup/RecordBackup Backup/ReadChangeLogs`,
 		{auth.Admin, pb.MethodPolicy_OTHER}: `Admin/PutSchema Admin/Check Admin/ExportEdges Admin/ExportCounters
 			Admin/SetCutover
 			Auth/CreateKey Auth/ListKeys Auth/RevokeKey Cache/WarmCache Cache/DropCached Sink/GetSinkStatus Sink/ResumeSink
 			Cluster/DrainNode Cluster/ActivateNode Cluster/RemoveNode Cluster/Rebalance
 			Cluster/SplitShard Cluster/SetReplication Cluster/ResetClock Activity/GetDiagnostics
-			Backup/BeginBackup Backup/ReadBackup Backup/KeepBackup Backup/RecordBackup
-			Backup/ReadChangeLogs Changes/DecodeChanges Uploads/BeginRestore Uploads/BeginLoad Uploads/InternLoadIds
+			Changes/DecodeChanges Uploads/BeginRestore Uploads/BeginLoad Uploads/InternLoadIds
 			Uploads/StageUpload Uploads/CommitUpload Uploads/AbortUpload Uploads/GetUpload`,
 	} {
 		for method := range strings.FieldsSeq(methods) {

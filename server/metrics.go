@@ -136,11 +136,14 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	s := n.server
 	emit := emitter{ch: ch}
 	emit.health(s.recentHealth())
-	emit.gauge("liana_grpc_calls_in_flight", "Unary calls in flight.", float64(s.interceptor.inFlight.Load()))
-	emit.gauge("liana_grpc_request_bytes_in_flight", "Encoded size of the requests in flight.",
-		float64(s.interceptor.requestBytes.Load()))
+	emit.gauge("liana_grpc_calls_in_flight", "Unary calls in flight.", float64(s.interceptor.shared.calls.Used()))
+	emit.gauge("liana_grpc_request_bytes_in_flight", "Encoded size of the large requests in flight.",
+		float64(s.interceptor.shared.requestBytes.Used()))
 	emit.gauge("liana_grpc_streams_open", "Open streams, excluding health, reflection and multiplexing.",
-		float64(s.interceptor.streams.Load()))
+		float64(s.interceptor.shared.streams.Used()))
+	for _, l := range s.allLimits() {
+		emit.limit(l.Usage())
+	}
 	emit.resp(s.resp.Stats())
 	emit.callers(s.interceptor.authenticator.Usage())
 	a := s.attached.Load()

@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/proto/callmux"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/capacity"
 )
 
 // newMultiplexer returns the service that carries unary calls on streams. These calls use the same
@@ -64,7 +65,7 @@ func maxStreamAge(connectionAge, limit time.Duration) time.Duration {
 // authenticates that call with the current API keys, and reports and audits any denial.
 func (c *interceptor) acceptMultiplexed(ctx context.Context, method string) bool {
 	caller, _ := ctx.Value(callerKey{}).(*auth.Caller)
-	return caller != nil && caller.CheckActive() == nil && caller.Role() >= c.methods.requiredRole(method)
+	return caller != nil && caller.CheckActive() == nil && caller.Role().Includes(c.methods.requiredRole(method))
 }
 
 // multiplexedStream intercepts a stream of the Multiplexer service. Each call on the stream counts
@@ -72,11 +73,12 @@ func (c *interceptor) acceptMultiplexed(ctx context.Context, method string) bool
 func (c *interceptor) multiplexedStream(srv any, ss grpc.ServerStream, handle grpc.StreamHandler) error {
 	const method = pb.Multiplexer_Multiplex_FullMethodName
 	ctx, start := ss.Context(), time.Now()
-	c.muxStreams.Add(1)
-	defer c.muxStreams.Add(-1)
 	caller, err := c.authorize(ctx, method)
 	if err == nil {
-		err = checkCapacity(&c.muxStreams, c.limits.MaxConnections)
+		streams := c.shared.muxStreams.Share(caller, capacity.Read)
+		if err = streams.Acquire(1); err == nil {
+			defer streams.Release(1)
+		}
 	}
 	if err != nil {
 		err = c.finishCall(ctx, method, start, err)

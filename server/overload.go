@@ -8,34 +8,18 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/admission"
-	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/capacity"
 	"github.com/lianadb/liana/server/internal/resp"
-	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-const (
-	// smallRequestBytes is the size up to which a request is exempt from Limits.MaxCallBytes, so
-	// that queued batches cannot lock out point reads. Limits.MaxCalls still limits the number of
-	// small requests, and therefore their memory.
-	smallRequestBytes = 1 << 10
-	// respCommandBytes is the typical size of a Redis-protocol write command.
-	respCommandBytes = 32
-)
-
-// maxCalls returns the limit on in-flight calls that applies when a call to the given method arrives.
-// Writes may use only 7/8 of Limits.MaxCalls, so that the rest stays available for reads and admin calls.
-func (c *interceptor) maxCalls(method string) int {
-	if c.methods.requiredRole(method) == auth.Write {
-		return c.limits.MaxCalls - c.limits.MaxCalls/8
-	}
-	return c.limits.MaxCalls
-}
+// respCommandBytes is the typical size of a Redis-protocol write command.
+const respCommandBytes = 32
 
 // PaceRejection delays the response to a write if err is an overload error and such rejections are
 // frequent. The delay slows down clients that retry immediately. PaceRejection clears req, which
 // may be nil, to free its memory during the delay.
 func (c *interceptor) PaceRejection(ctx context.Context, err error, req any, size int64) {
-	if !errors.Is(err, admission.ErrOverloaded) && !errors.Is(err, rpcerr.ErrTooManyCalls) {
+	if !errors.Is(err, admission.ErrOverloaded) && !errors.Is(err, capacity.ErrExhausted) {
 		return
 	}
 	if m, ok := req.(proto.Message); ok {

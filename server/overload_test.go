@@ -17,6 +17,7 @@ import (
 	"github.com/lianadb/liana/graph/admission"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/capacity"
 )
 
 func TestOverloadIsRetryableOnEveryProtocol(t *testing.T) {
@@ -81,7 +82,7 @@ func TestFrequentRejectionsAreDelayedWithoutHoldingCapacity(t *testing.T) {
 		if n := len(responses); n == 0 || n > writers/2 {
 			t.Errorf("%d of %d rejections were immediate, want only the first ones", n, writers)
 		}
-		if calls, bytes := c.inFlight.Load(), c.requestBytes.Load(); calls != 0 || bytes != 0 {
+		if calls, bytes := c.shared.calls.Used(), c.shared.requestBytes.Used(); calls != 0 || bytes != 0 {
 			t.Errorf("delayed rejections hold %d calls and %d bytes", calls, bytes)
 		}
 		start := time.Now()
@@ -115,7 +116,8 @@ func TestWritesLeaveRoomForPointReads(t *testing.T) {
 		})
 		<-settled // The write is blocked or was rejected.
 	}
-	r.interceptor.requestBytes.Add(int64(r.cfg.Limits.MaxCallBytes))
+	others := r.interceptor.shared.requestBytes.Share(capacity.Group("others"), capacity.Write)
+	others.Force(int64(r.cfg.Limits.MaxCallBytes))
 	if _, err := r.graph.HasEdge(ctx, hasRequest); err != nil {
 		t.Errorf("point read while writes exhaust the limits: %v", err)
 	}

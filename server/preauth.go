@@ -12,8 +12,9 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
+	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/capacity"
 	"github.com/lianadb/liana/server/internal/connlimit"
-	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 // These limits apply to a gRPC connection until it authenticates. Such a connection can call only
@@ -38,7 +39,8 @@ type preAuthConn struct {
 	net.Conn
 	limited *connlimit.Conn
 	opened  time.Time
-	in, out frameScanner // in is used only by Read, and out only by Write
+	owner   atomic.Pointer[auth.Caller] // nil until the client authenticates
+	in, out frameScanner                // in is used only by Read, and out only by Write
 
 	mu           sync.Mutex
 	newest       uint32                 // stream of the last HEADERS frame received
@@ -111,8 +113,8 @@ func (c *preAuthConn) admitCall(method string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.open) >= maxPreAuthCalls {
-		return fmt.Errorf("%w (allowed: %d on a connection without an API key)",
-			rpcerr.ErrTooManyCalls, maxPreAuthCalls)
+		return fmt.Errorf("%w (allowed: %d calls on a connection without an API key)",
+			capacity.ErrExhausted, maxPreAuthCalls)
 	}
 	call := preAuthCall{cost: preAuthCallCost}
 	if strings.Contains(method, "grpc.reflection.") {
@@ -169,8 +171,13 @@ type connInfo struct {
 	conn *preAuthConn
 }
 
-// connFromContext returns the connection of a call on the gRPC port.
+// connFromContext returns the connection of a call on the gRPC port, or nil for any other call.
 func connFromContext(ctx context.Context) *preAuthConn {
-	p, _ := peer.FromContext(ctx)
-	return p.AuthInfo.(connInfo).conn
+	p, ok := peer.FromContext(ctx)
+	if !ok {
+		return nil
+	}
+
+	info, _ := p.AuthInfo.(connInfo)
+	return info.conn
 }

@@ -33,6 +33,8 @@ func withConn(ctx context.Context, conn net.Conn) context.Context {
 
 // limitUnauthenticated returns a handler that reserves memory for each request on an unauthenticated
 // connection. A connection becomes authenticated with its first request that has a valid API key.
+// If that key has used up its share of connections, only the JSON API rejects the request. Probes and
+// metrics keep working.
 func (s *Server) limitUnauthenticated(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		conn, ok := r.Context().Value(connKey{}).(*connlimit.Conn)
@@ -40,8 +42,7 @@ func (s *Server) limitUnauthenticated(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		if _, err := s.authenticate(r); err == nil {
-			conn.MarkAuthenticated()
+		if caller, err := s.authenticate(r); err == nil && s.admitHTTPConn(r, caller) == nil {
 			next.ServeHTTP(w, r)
 			return
 		}

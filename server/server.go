@@ -24,6 +24,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/proto/protocodec"
 	"github.com/lianadb/liana/server/auth"
+	nodehealth "github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/activity"
 	"github.com/lianadb/liana/server/internal/api"
 	"github.com/lianadb/liana/server/internal/connlimit"
@@ -35,15 +36,14 @@ import (
 
 // Server serves the gRPC, HTTP and Redis-protocol ports of a node.
 type Server struct {
-	cfg           Config
-	log           *slog.Logger
-	certs         *auth.Certificates // nil if TLS is disabled
-	interceptor   *interceptor
-	health        *health.Server
-	grpc          *grpc.Server
-	inproc        *inproc.Conn // connects the JSON gateway and the console to the services
-	http          *http.Server
-	httpBodyBytes atomic.Int64 // size of the buffered HTTP request bodies
+	cfg         Config
+	log         *slog.Logger
+	certs       *auth.Certificates // nil if TLS is disabled
+	interceptor *interceptor
+	health      *health.Server
+	grpc        *grpc.Server
+	inproc      *inproc.Conn // connects the JSON gateway and the console to the services
+	http        *http.Server
 
 	grpcListener, httpListener *connlimit.Listener
 	resp                       *resp.Server
@@ -232,13 +232,18 @@ func (s *Server) Attach(a Attachment) {
 		Uploader:   a.Uploader, MaxMessageBytes: s.cfg.Limits.MaxMessageBytes,
 		Node: api.Node{
 			ID: a.Node.NodeID, ClusterID: a.Node.ClusterID, Version: a.Node.Version,
-			Health: a.NodeHealth, Usage: func() *pb.NodeActivity { return s.resourceUsage(&a) },
+			Health: func() nodehealth.Node { return s.NodeHealth(&a) },
+			Usage:  func() *pb.NodeActivity { return s.resourceUsage(&a) },
 			Diagnostics: func(ctx context.Context, cpu time.Duration) []*pb.DiagnosticFile {
 				return s.diagnostics(ctx, &a, cpu)
 			},
 		},
-		Streams: api.StreamConfig{Limiter: c, BatchTimeout: c.limits.RequestTimeout, Stopping: c.stopping.Done(),
-			Go: c.streamIO.Go},
+		Streams: api.StreamConfig{
+			NewLimiter:   c.newStreamLimiter,
+			BatchTimeout: c.limits.RequestTimeout,
+			Stopping:     c.stopping.Done(),
+			Go:           c.streamIO.Go,
+		},
 		Recorder: s.recorder, ActivityPeers: a.ActivityPeers,
 		Sink: a.Sink, SinkPeers: a.SinkPeers, Owners: a.Backend.Owners,
 		Keys: c.authenticator.Keys, Metrics: c.metrics, Log: s.log,
@@ -362,8 +367,9 @@ func (s *Server) Stop(ctx context.Context) error {
 	select {
 	case <-graceful:
 	case <-ctx.Done():
+		l := &s.interceptor.shared
 		err = fmt.Errorf("shutdown timed out; canceled %d calls and %d streams",
-			s.interceptor.inFlight.Load(), s.interceptor.streams.Load()+s.interceptor.publicStreams.Load())
+			l.calls.Used(), l.streams.Used()+l.publicStreams.Used())
 		s.grpc.Stop()
 		_ = s.http.Close() // This cancels the JSON calls.
 		<-graceful

@@ -126,7 +126,7 @@ func TestStreamCommitsWaitingBatchesTogether(t *testing.T) {
 				}
 				sent += int64(proto.Size(req))
 				poll.Until(t, "the batch", func() bool {
-					return len(writes) == 1 && r.interceptor.requestBytes.Load() == sent
+					return len(writes) == 1 && r.interceptor.shared.requestBytes.Used() == sent
 				})
 			}
 			close(release)
@@ -151,7 +151,8 @@ func TestStreamCommitsWaitingBatchesTogether(t *testing.T) {
 			if !slices.Equal(got, c.wantWrites) {
 				t.Errorf("got writes of %v mutations, want %v", got, c.wantWrites)
 			}
-			poll.Until(t, "the release of all memory", func() bool { return r.interceptor.requestBytes.Load() == 0 })
+			poll.Until(t, "the release of all memory",
+				func() bool { return r.interceptor.shared.requestBytes.Used() == 0 })
 		})
 	}
 }
@@ -278,7 +279,7 @@ func TestStopCompletesCallsAndEndsStreams(t *testing.T) {
 	}
 	sendBatch(t, busy, 2, like(1, 2)) // This batch is read ahead but never applied.
 	poll.Until(t, "all streams", func() bool {
-		return r.interceptor.streams.Load() == 52 && r.interceptor.publicStreams.Load() == 2
+		return r.interceptor.shared.streams.Used() == 52 && r.interceptor.shared.publicStreams.Used() == 2
 	})
 
 	stopped := make(chan error, 1)
@@ -335,7 +336,7 @@ func TestStopTimeoutCancelsCalls(t *testing.T) {
 			t.Error("the call succeeded, want it canceled")
 		}
 	})
-	poll.Until(t, "the call", func() bool { return r.interceptor.inFlight.Load() == 1 })
+	poll.Until(t, "the call", func() bool { return r.interceptor.shared.calls.Used() == 1 })
 	short, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	defer cancel()
 	if err := r.Stop(short); err == nil {

@@ -189,9 +189,9 @@ func (c *Caller) String() string {
 // Role returns the role of the caller's key.
 func (c *Caller) Role() Role { return c.key.Role }
 
-// CheckRole returns ErrForbidden unless the caller has at least role r.
+// CheckRole returns ErrForbidden unless the caller's role includes r.
 func (c *Caller) CheckRole(r Role) error {
-	if c.key.Role < r {
+	if !c.key.Role.Includes(r) {
 		return fmt.Errorf("%w: key %s has the role %v, but %v is required", ErrForbidden, c, c.key.Role, r)
 	}
 	return nil

@@ -2,16 +2,23 @@ package auth
 
 import "fmt"
 
-// Role is the permission level of a key. Each role includes the lower ones.
+// Role is the permission level of a key. See Role.Includes.
 type Role byte
 
-// The roles, from least to most privileged.
+// The roles.
 const (
-	None  Role = iota // unauthenticated
-	Read              // read edges, counters, changes and stats
-	Write             // modify edges and counters
-	Admin             // manage the schema, keys and nodes; run operations on all data
+	None   Role = iota // unauthenticated
+	Read               // read edges, counters, changes and stats
+	Write              // modify edges and counters
+	Backup             // read all data in its storage format, and report the state of backups
+	Admin              // manage the schema, keys and nodes; run operations on all data
 )
+
+// Includes reports whether r has all permissions of other. Backup and Write both include Read, but not
+// each other.
+func (r Role) Includes(other Role) bool {
+	return r >= other && (r != Backup || other != Write)
+}
 
 func (r Role) String() string {
 	switch r {
@@ -21,20 +28,22 @@ func (r Role) String() string {
 		return "read"
 	case Write:
 		return "write"
+	case Backup:
+		return "backup"
 	case Admin:
 		return "admin"
 	}
 	return fmt.Sprintf("role %d", byte(r))
 }
 
-// ParseRole parses "read", "write" or "admin".
+// ParseRole parses "read", "write", "backup" or "admin".
 func ParseRole(name string) (Role, error) {
-	for _, r := range []Role{Read, Write, Admin} {
+	for _, r := range []Role{Read, Write, Backup, Admin} {
 		if r.String() == name {
 			return r, nil
 		}
 	}
-	return None, fmt.Errorf("invalid role %q (allowed: read, write, admin)", name)
+	return None, fmt.Errorf("invalid role %q (allowed: read, write, backup, admin)", name)
 }
 
 // MarshalText implements encoding.TextMarshaler.

@@ -60,6 +60,7 @@ const (
 	ExpiryLagging      Condition = "expiry_lagging"
 	ChangeLogFilling   Condition = "change_log_filling"
 	BackupFailing      Condition = "backup_failing"
+	LimitExhausted     Condition = "limit_exhausted"
 	NotServing         Condition = "not_serving"
 	BulkLoad           Condition = "bulk_load"
 )
@@ -69,7 +70,7 @@ func Conditions() []Condition {
 	return []Condition{
 		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead,
 		Unconfirmed, NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, ApplySlow, ClockOffset,
-		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, NotServing, BulkLoad,
+		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, LimitExhausted, NotServing, BulkLoad,
 	}
 }
 
@@ -80,7 +81,7 @@ func (c Condition) State() State {
 	case NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead:
 		return Unhealthy
 	case NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, ApplySlow, ClockOffset,
-		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, NotServing, BulkLoad:
+		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, LimitExhausted, NotServing, BulkLoad:
 		return Degraded
 	}
 	return Unknown

@@ -28,6 +28,8 @@ type Node struct {
 	Sinks   []Sink
 	// BrokenLinks lists the nodes that this node cannot dial but still reaches in another way.
 	BrokenLinks []BrokenLink
+	// ExhaustedLimits describes each shared limit that rejects requests, and who holds it.
+	ExhaustedLimits []string
 }
 
 // BrokenLink describes a node whose peer port cannot be dialed.
@@ -107,6 +109,9 @@ func (n Node) Problems() []Problem {
 	}
 	for _, l := range n.BrokenLinks {
 		add(LinkBroken, nil, false, l)
+	}
+	for _, usage := range n.ExhaustedLimits {
+		add(LimitExhausted, nil, false, "requests are rejected at a limit: "+usage)
 	}
 	for _, s := range n.Sinks {
 		if c, message := s.problem(); c != "" {

@@ -23,6 +23,7 @@ import (
 	"github.com/lianadb/liana/server"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/cluster"
+	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/diskspace"
 	"github.com/lianadb/liana/server/internal/reclaim"
 	"github.com/lianadb/liana/server/node/internal/storage"
@@ -330,7 +331,8 @@ func (n *Node) certificateExpiries() func() []auth.Expiry {
 func (n *Node) servePeers(a server.Attachment) {
 	n.member.Start(cluster.Local{
 		HasCache: n.cache != nil,
-		Warnings: n.cache.warnings, Health: a.NodeHealth, OnJobFinished: n.graph.Replicas.Activity().AddFinishedJob,
+		Warnings: n.cache.warnings, OnJobFinished: n.graph.Replicas.Activity().AddFinishedJob,
+		Health: func() health.Node { return n.server.NodeHealth(&a) },
 	})
 	n.stores.OnCorruptTable(func(table *pebblekv.CorruptTableError) {
 		n.graph.Replicas.ReportCorruption(table.Span, table)
@@ -341,7 +343,8 @@ func (n *Node) servePeers(a server.Attachment) {
 	}
 	n.background.Go(func() { n.discovery.probeSeeds(n.lifetime) })
 	n.peerPort.Serve(peer.Services{
-		NodeID: n.dir.Identity().NodeID, Local: n.peerBackend(), Meta: n.graph.Meta(), MaxReads: n.cfg.Limits.MaxCalls,
+		NodeID: n.dir.Identity().NodeID, Local: n.peerBackend(), Meta: n.graph.Meta(),
+		Reads:   n.server.ForwardedReads(),
 		Cluster: n.member.Service(), AcceptRaft: n.stores.Shards.Accept, Cache: n.cache.peerService(),
 		Activity: n.server.Activity(), Sink: n.server.Sink(), Tracer: n.server.Tracer(), Pool: n.discovery.pool,
 	})

@@ -11,7 +11,7 @@ import (
 	"github.com/lianadb/liana/graph/calltrace"
 	"github.com/lianadb/liana/graph/router"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
-	"github.com/lianadb/liana/server/internal/rpcerr"
+	"github.com/lianadb/liana/server/internal/capacity"
 )
 
 // Local serves requests from the replicas on this node.
@@ -49,11 +49,10 @@ type callsServer struct {
 	stopping <-chan struct{}
 	counts   *callCounts
 
-	// maxReads limits concurrent reads, to protect the node when many gateways lose their caches at
+	// reads, if non-nil, limits concurrent reads, to protect the node when many gateways lose their caches at
 	// once. Writes have no such limit, because it could cause a deadlock: client writes could use up
 	// the limit while they wait for cross-shard updates, which also arrive as writes.
-	maxReads    int64
-	activeReads atomic.Int64
+	reads *capacity.Share
 }
 
 // Call serves one request.
@@ -78,9 +77,11 @@ func (s *callsServer) Call(ctx context.Context, req *peerv1.Request) (res *peerv
 func (s *callsServer) serve(ctx context.Context, req *peerv1.Request) (*peerv1.Response, error) {
 	switch req.GetClass() {
 	case peerv1.Request_READ:
-		defer s.activeReads.Add(-1)
-		if s.activeReads.Add(1) > s.maxReads && s.maxReads > 0 {
-			return nil, fmt.Errorf("%w (allowed: %d reads for other nodes)", rpcerr.ErrTooManyCalls, s.maxReads)
+		if s.reads != nil {
+			if err := s.reads.Acquire(1); err != nil {
+				return nil, err
+			}
+			defer s.reads.Release(1)
 		}
 		return serveRead(ctx, s.local, req)
 	case peerv1.Request_WRITE:

@@ -21,6 +21,7 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 	"github.com/lianadb/liana/kv/shard"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/internal/capacity"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
@@ -500,14 +501,15 @@ func TestErrorsRoundTrip(t *testing.T) {
 	}
 }
 
-// MaxReads limits both batched and unary reads, but not writes.
+// Services.Reads limits both batched and unary reads, but not writes.
 func TestConcurrentReadsAreLimited(t *testing.T) {
 	e := &fakeNode{block: make(chan struct{}), arrived: make(chan struct{}, 8)}
 	p, err := Listen(net.Listen, "127.0.0.1:0", nil, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.Serve(Services{NodeID: "b", Local: e, MaxReads: 2, Cluster: noCluster{}})
+	reads := capacity.NewLimit("reads", "max_reads", 2).Share(capacity.Group("a"), capacity.Unshared)
+	p.Serve(Services{NodeID: "b", Local: e, Reads: &reads, Cluster: noCluster{}})
 	t.Cleanup(p.Stop)
 	c, ctx := clientOf(t, p, "b"), testCtx(t)
 	small := func() error { _, err := lookupOne(ctx, c); return err }
@@ -523,8 +525,8 @@ func TestConcurrentReadsAreLimited(t *testing.T) {
 		<-e.arrived
 	}
 	for _, call := range []func() error{small, large} {
-		if err := call(); !errors.Is(err, rpcerr.ErrTooManyCalls) {
-			t.Errorf("third read: got %v, want ErrTooManyCalls", err)
+		if err := call(); !errors.Is(err, capacity.ErrExhausted) {
+			t.Errorf("third read: got %v, want ErrExhausted", err)
 		}
 	}
 	close(e.block)

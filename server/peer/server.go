@@ -26,6 +26,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/proto/protocodec"
+	"github.com/lianadb/liana/server/internal/capacity"
 	"github.com/lianadb/liana/server/internal/connlimit"
 )
 
@@ -73,10 +74,10 @@ type Services struct {
 	Local  Local
 	// Meta, if non-nil, provides the schema that is sent to nodes that have an older one.
 	Meta *graph.Metadata
-	// MaxReads limits concurrent reads from all other nodes. 0 means no limit.
-	MaxReads int
-	Cluster  peerv1.ClusterServer
-	Cache    CacheAdmin // nil if the node has no cache
+	// Reads, if non-nil, limits concurrent reads from all other nodes.
+	Reads   *capacity.Share
+	Cluster peerv1.ClusterServer
+	Cache   CacheAdmin // nil if the node has no cache
 	// Activity, if non-nil, reports this node's current load.
 	Activity pb.ActivityServer
 	// Sink, if non-nil, controls the publishing of the shards that this node leads.
@@ -135,7 +136,7 @@ func (p *Server) Serve(s Services) {
 	healthpb.RegisterHealthServer(p.grpc, health.NewServer()) // for liveness probes
 	calls := &callsServer{
 		local: s.Local, meta: s.Meta, tracer: s.Tracer, log: p.log, stopping: p.running.Done(),
-		maxReads: int64(s.MaxReads), counts: &p.calls,
+		reads: s.Reads, counts: &p.calls,
 	}
 	mux := callmux.NewServer(callmux.ServerConfig{Interceptor: convertErrors, Stopping: p.running.Done()})
 	peerv1.RegisterCallsServer(p.grpc, calls)

@@ -128,6 +128,8 @@ backup:
   interval: 24h # longest time between backups
   retain: 168h # how far back the cluster stays recoverable
   maxChanges: 50000000 # change log records after which a backup is created early
+  # A Secret with an API key that has the backup role. Required if auth.adminKeySecret is set.
+  keySecret: {name: "", key: key}
   # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. To use an IAM role instead, set
   # serviceAccountName.
   credentialsSecret: ""

@@ -27,7 +27,7 @@ type ApiKey struct {
 	// The public identifier, which is also part of the secret.
 	Id   string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// One of read, write and admin. Each role includes the permissions of the previous ones.
+	// One of read, write, backup and admin. Every role includes read, and admin includes all others.
 	Role string `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`
 	// The edge types to which the key is restricted. Empty if it is unrestricted.
 	EdgeTypes []string `protobuf:"bytes,4,rep,name=edge_types,json=edgeTypes,proto3" json:"edge_types,omitempty"`
@@ -115,7 +115,7 @@ type CreateKeyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A label of 1 to 64 bytes that identifies the owner.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// One of read, write and admin. Each role includes the permissions of the previous ones.
+	// One of read, write, backup and admin. Every role includes read, and admin includes all others.
 	Role string `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
 	// At most 16 edge types. If set, the key is valid only for requests that name these types and no
 	// others.

@@ -847,13 +847,13 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\x04rows\x18\x05 \x03(\fR\x04rows\x129\n" +
 	"\tpositions\x18\x06 \x03(\v2\x1b.liana.v1.ChangeLogPositionR\tpositions2\xbe\x03\n" +
 	"\x06Backup\x12T\n" +
-	"\vBeginBackup\x12\x1c.liana.v1.BeginBackupRequest\x1a\x1d.liana.v1.BeginBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
+	"\vBeginBackup\x12\x1c.liana.v1.BeginBackupRequest\x1a\x1d.liana.v1.BeginBackupResponse\"\b\u0083\x1c\x04\b\x04\x10\x05\x12Q\n" +
 	"\n" +
-	"ReadBackup\x12\x1b.liana.v1.ReadBackupRequest\x1a\x1c.liana.v1.ReadBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12Q\n" +
+	"ReadBackup\x12\x1b.liana.v1.ReadBackupRequest\x1a\x1c.liana.v1.ReadBackupResponse\"\b\u0083\x1c\x04\b\x04\x10\x05\x12Q\n" +
 	"\n" +
-	"KeepBackup\x12\x1b.liana.v1.KeepBackupRequest\x1a\x1c.liana.v1.KeepBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12W\n" +
-	"\fRecordBackup\x12\x1d.liana.v1.RecordBackupRequest\x1a\x1e.liana.v1.RecordBackupResponse\"\b\u0083\x1c\x04\b\x03\x10\x05\x12_\n" +
-	"\x0eReadChangeLogs\x12\x1f.liana.v1.ReadChangeLogsRequest\x1a .liana.v1.ReadChangeLogsResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01B\\\n" +
+	"KeepBackup\x12\x1b.liana.v1.KeepBackupRequest\x1a\x1c.liana.v1.KeepBackupResponse\"\b\u0083\x1c\x04\b\x04\x10\x05\x12W\n" +
+	"\fRecordBackup\x12\x1d.liana.v1.RecordBackupRequest\x1a\x1e.liana.v1.RecordBackupResponse\"\b\u0083\x1c\x04\b\x04\x10\x05\x12_\n" +
+	"\x0eReadChangeLogs\x12\x1f.liana.v1.ReadChangeLogsRequest\x1a .liana.v1.ReadChangeLogsResponse\"\b\u0083\x1c\x04\b\x04\x10\x050\x01B\\\n" +
 	"\x1aio.github.lianadb.liana.v1B\vBackupProtoP\x01Z/github.com/lianadb/liana/proto/liana/v1;lianav1b\x06proto3"
 
 var (

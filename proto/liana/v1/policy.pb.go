@@ -22,7 +22,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// The role of an API key. Each role includes the permissions of the previous ones.
+// The role of an API key. Every role includes READ, and ADMIN includes all others.
 type MethodPolicy_Role int32
 
 const (
@@ -32,6 +32,8 @@ const (
 	MethodPolicy_WRITE MethodPolicy_Role = 2
 	// These calls are recorded in the audit log.
 	MethodPolicy_ADMIN MethodPolicy_Role = 3
+	// These calls read all data but cannot change it. They are recorded in the audit log.
+	MethodPolicy_BACKUP MethodPolicy_Role = 4
 )
 
 // Enum value maps for MethodPolicy_Role.
@@ -41,12 +43,14 @@ var (
 		1: "READ",
 		2: "WRITE",
 		3: "ADMIN",
+		4: "BACKUP",
 	}
 	MethodPolicy_Role_value = map[string]int32{
 		"ROLE_UNSPECIFIED": 0,
 		"READ":             1,
 		"WRITE":            2,
 		"ADMIN":            3,
+		"BACKUP":           4,
 	}
 )
 
@@ -240,16 +244,18 @@ var File_liana_v1_policy_proto protoreflect.FileDescriptor
 
 const file_liana_v1_policy_proto_rawDesc = "" +
 	"\n" +
-	"\x15liana/v1/policy.proto\x12\bliana.v1\x1a google/protobuf/descriptor.proto\"\xcf\x02\n" +
+	"\x15liana/v1/policy.proto\x12\bliana.v1\x1a google/protobuf/descriptor.proto\"\xdb\x02\n" +
 	"\fMethodPolicy\x12/\n" +
 	"\x04role\x18\x01 \x01(\x0e2\x1b.liana.v1.MethodPolicy.RoleR\x04role\x12H\n" +
 	"\rrequest_class\x18\x02 \x01(\x0e2#.liana.v1.MethodPolicy.RequestClassR\frequestClass\x12\x18\n" +
-	"\aaudited\x18\x03 \x01(\bR\aaudited\"<\n" +
+	"\aaudited\x18\x03 \x01(\bR\aaudited\"H\n" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04READ\x10\x01\x12\t\n" +
 	"\x05WRITE\x10\x02\x12\t\n" +
-	"\x05ADMIN\x10\x03\"l\n" +
+	"\x05ADMIN\x10\x03\x12\n" +
+	"\n" +
+	"\x06BACKUP\x10\x04\"l\n" +
 	"\fRequestClass\x12\x1d\n" +
 	"\x19REQUEST_CLASS_UNSPECIFIED\x10\x00\x12\t\n" +
 	"\x05QUERY\x10\x01\x12\f\n" +

@@ -18,7 +18,8 @@ import (
 // StreamConfig holds the dependencies of StreamMutations. gRPC interceptors run only once per
 // stream, so the handler itself must apply the memory limit and timeout to each batch.
 type StreamConfig struct {
-	Limiter      Limiter
+	// NewLimiter returns the limiter for the stream with the given context.
+	NewLimiter   func(context.Context) Limiter
 	BatchTimeout time.Duration
 	// Stopping is closed when the server starts to shut down.
 	Stopping <-chan struct{}
@@ -29,7 +30,7 @@ type StreamConfig struct {
 
 // Limiter protects the server from overload.
 type Limiter interface {
-	// ReserveBytes counts the size of req against the server's memory budget. The caller must pass
+	// ReserveBytes counts the size of req against the caller's memory budget. The caller must pass
 	// size to ReleaseBytes, even if err is non-nil.
 	ReserveBytes(req any) (size int64, err error)
 	ReleaseBytes(size int64)
@@ -67,6 +68,7 @@ type batchPipeline struct {
 	service *graphService
 	stream  mutationStream
 	queue   chan receivedBatch
+	limiter Limiter
 	room    *semaphore.Weighted // free space in queue; see receivedBatch.weight
 	// token is the merged consistency token of all batches so far. The server merges the tokens
 	// because the client sends batches without waiting for responses, and so cannot pass one batch's
@@ -84,6 +86,7 @@ func (s *graphService) StreamMutations(stream mutationStream) error {
 	p := &batchPipeline{
 		service: s, stream: stream,
 		queue: make(chan receivedBatch, maxQueuedBatches), room: semaphore.NewWeighted(maxQueuedMutations),
+		limiter: s.streams.NewLimiter(stream.Context()),
 	}
 	// This context ends only when the handler returns, so that the handler receives the stream's error.
 	running, stop := context.WithCancel(context.Background())
@@ -95,7 +98,7 @@ func (s *graphService) StreamMutations(stream mutationStream) error {
 		if last := batches[len(batches)-1]; err == io.EOF && last.err == io.EOF {
 			return nil
 		} else if err != nil {
-			s.streams.Limiter.PaceRejection(stream.Context(), err, nil, last.size)
+			p.limiter.PaceRejection(stream.Context(), err, nil, last.size)
 			return err
 		}
 	}
@@ -104,11 +107,10 @@ func (s *graphService) StreamMutations(stream mutationStream) error {
 // fillQueue receives batches and queues them until an error occurs. When the context running ends,
 // it discards the queued batches.
 func (p *batchPipeline) fillQueue(running context.Context) {
-	limiter := p.service.streams.Limiter
 	for {
 		b := p.receive()
 		if p.room.Acquire(running, b.weight()) != nil {
-			limiter.ReleaseBytes(b.size)
+			p.limiter.ReleaseBytes(b.size)
 			break
 		}
 		p.queue <- b
@@ -118,7 +120,7 @@ func (p *batchPipeline) fillQueue(running context.Context) {
 	}
 	<-running.Done()
 	for len(p.queue) > 0 {
-		limiter.ReleaseBytes((<-p.queue).size)
+		p.limiter.ReleaseBytes((<-p.queue).size)
 	}
 }
 
@@ -128,7 +130,7 @@ func (p *batchPipeline) receive() (b receivedBatch) {
 	if b.req, b.err = p.stream.Recv(); b.err != nil {
 		return b
 	}
-	if b.size, b.err = p.service.streams.Limiter.ReserveBytes(b.req); b.err == nil {
+	if b.size, b.err = p.limiter.ReserveBytes(b.req); b.err == nil {
 		b.token, b.err = graph.ParseToken(b.req.GetToken())
 	}
 	if b.err == nil && len(b.req.GetMutations()) == 0 {
@@ -161,7 +163,7 @@ func (p *batchPipeline) applyAll(batches []receivedBatch) error {
 	for _, b := range batches {
 		size += b.size
 	}
-	defer p.service.streams.Limiter.ReleaseBytes(size)
+	defer p.limiter.ReleaseBytes(size)
 	for len(batches) > 0 {
 		if err := batches[0].err; err != nil {
 			return err

@@ -18,6 +18,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"github.com/lianadb/liana/server/internal/capacity"
 )
 
 // Config holds the limits of one listener.
@@ -131,7 +133,8 @@ type Conn struct {
 	authenticated atomic.Bool
 
 	// The remaining fields are guarded by l.mu.
-	source   *source // nil once the connection is authenticated or closed
+	source   *source         // nil once the connection is authenticated or closed
+	share    *capacity.Share // set by Authenticate
 	closed   bool
 	writes   int // calls of Write in progress
 	reserved int
@@ -148,7 +151,7 @@ func From(conn net.Conn) *Conn {
 	return c
 }
 
-// Authenticated reports whether MarkAuthenticated has been called.
+// Authenticated reports whether Authenticate has succeeded or MarkAuthenticated has been called.
 func (c *Conn) Authenticated() bool { return c.authenticated.Load() }
 
 // MarkAuthenticated exempts the connection from eviction and stops counting its memory toward MaxReserved.
@@ -157,6 +160,23 @@ func (c *Conn) MarkAuthenticated() {
 		c.update(c.untrackLocked)
 		c.authenticated.Store(true)
 	}
+}
+
+// Authenticate is like MarkAuthenticated, but it first counts the connection toward a share, until it is
+// closed. If the share is used up, the connection stays unauthenticated.
+func (c *Conn) Authenticate(share capacity.Share) (err error) {
+	c.update(func() {
+		if err = share.Acquire(1); err == nil {
+			c.share = &share
+			c.untrackLocked()
+		}
+	})
+	if err != nil {
+		return err
+	}
+
+	c.authenticated.Store(true)
+	return nil
 }
 
 // Reserve records that the server uses n more bytes of memory for an unauthenticated connection. If
@@ -237,6 +257,9 @@ func (c *Conn) closeLocked() error {
 		c.closed = true
 		c.l.open--
 		c.untrackLocked()
+		if c.share != nil {
+			c.share.Release(1)
+		}
 	}
 	return c.Conn.Close()
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/capacity"
 	"github.com/lianadb/liana/server/internal/connlimit"
 )
 
@@ -28,18 +29,25 @@ func (c *conn) clearCaller() {
 	c.out.max = preAuthMaxOutput
 }
 
-// setCaller marks the connection as authenticated and restores the normal limits.
-func (c *conn) setCaller(caller *auth.Caller) {
-	if c.caller == nil {
-		if limited := connlimit.From(c.net); limited != nil {
-			limited.MarkAuthenticated()
+// setCaller marks the connection as authenticated and restores the normal limits. It returns a Redis error
+// if the caller has used up its share of connections.
+func (c *conn) setCaller(caller *auth.Caller) (errText string) {
+	// No operator's task needs this port, so every client counts as an application.
+	if limited := connlimit.From(c.net); limited != nil {
+		if err := limited.Authenticate(c.server.connections.Share(caller, capacity.Read)); err != nil {
+			return "ERR max number of clients reached; " + err.Error()
 		}
+	}
+	c.budget.moveTo(c.server.buffers.Share(caller, capacity.Read))
+
+	if c.caller == nil {
 		c.in.maxArgs, c.in.maxBytes = c.server.cfg.MaxArgs, c.server.cfg.MaxCommandBytes
 		c.out.max = c.server.cfg.MaxOutputBytes
 		_ = c.net.SetReadDeadline(time.Time{}) // the next read sets the idle deadline
 		c.deadlineSetAt, c.gotCommand = time.Time{}, true
 	}
 	c.caller = caller
+	return ""
 }
 
 // These errors match those of Redis.
@@ -65,8 +73,7 @@ func (c *conn) login(user, secret []byte) (errText string) {
 	case err != nil:
 		return c.server.host.FormatError(err)
 	}
-	c.setCaller(caller)
-	return ""
+	return c.setCaller(caller)
 }
 
 func (c *conn) isLocal() bool { return auth.IsLocal(c.net.RemoteAddr(), c.net.LocalAddr()) }
@@ -82,13 +89,11 @@ func (c *conn) checkAuthenticated() (errText string) {
 	caller, err := c.server.host.Authenticator.Authenticate("", c.isLocal)
 	switch {
 	case err == nil:
-		c.setCaller(caller)
+		return c.setCaller(caller)
 	case errors.Is(err, auth.ErrMissingKey):
 		return errNoAuth
-	case err != nil:
-		return c.server.host.FormatError(err)
 	}
-	return ""
+	return c.server.host.FormatError(err)
 }
 
 // authorize returns an error unless the connection may run cmd.

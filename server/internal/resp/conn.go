@@ -3,6 +3,7 @@ package resp
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"os"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/capacity"
 )
 
 // The input buffer is small by default and grows while the client sends pipelines.
@@ -33,6 +35,7 @@ type conn struct {
 	connectedAt time.Time
 	in          decoder
 	out         *outputBuffer
+	budget      *budget
 	w           replyWriter
 	batch       *batch // the batch in progress
 	// session tracks the changes that the client has seen, so that later reads include them. It is created on
@@ -55,11 +58,13 @@ type conn struct {
 }
 
 func (s *Server) newConn(n net.Conn) *conn {
+	memory := &budget{share: s.buffers.Share(capacity.Unauthenticated, capacity.Read)}
 	c := &conn{
+		budget: memory,
 		server: s, net: n, id: s.lastConnID.Add(1), connectedAt: time.Now(), bufferSize: smallBufferSize,
 		timeout: sharedTimeout{limit: s.cfg.RequestTimeout},
 		in:      newDecoder(s.cfg.MaxArgs, s.cfg.MaxCommandBytes),
-		out:     newOutputBuffer(n, &s.cfg, &s.buffers, &s.stats.bytesOut, s.host.TLS != nil),
+		out:     newOutputBuffer(n, &s.cfg, memory, &s.stats.bytesOut, s.host.TLS != nil),
 	}
 	c.name.Store(new(string))
 	c.lastSeen.Store(c.connectedAt.UnixMicro())
@@ -75,7 +80,7 @@ func (c *conn) serve() {
 	if closeErr := c.out.close(); closeErr != nil && err == nil {
 		err = closeErr
 	}
-	c.server.buffers.release(c.reserved)
+	c.budget.release(c.reserved)
 	c.server.removeConn(c, err)
 }
 
@@ -124,8 +129,8 @@ func (c *conn) reportFatal(err error) error {
 	return err
 }
 
-// errBuffersFull means that Config.MaxBufferBytes is used up. The server closes the connection
-// without executing its current command.
+// errBuffersFull means that the share of Config.MaxBufferBytes is used up. The server closes the
+// connection without executing its current command.
 var errBuffersFull = errors.New("the server's connection buffers are full; no changes were made")
 
 // errIdle closes a connection that does not send a complete command in time.
@@ -166,11 +171,13 @@ func (c *conn) fill() error {
 // the commands queued by MULTI and the part of the input buffer that exceeds smallBufferSize.
 func (c *conn) updateReservation() error {
 	want := max(0, cap(c.in.buf)-smallBufferSize) + c.tx.bytes
-	if want > c.reserved && !c.server.buffers.tryReserve(want-c.reserved) {
-		return errBuffersFull
+	if want > c.reserved {
+		if err := c.budget.reserve(want - c.reserved); err != nil {
+			return fmt.Errorf("%w; %w", errBuffersFull, err)
+		}
 	}
 	if want < c.reserved {
-		c.server.buffers.release(c.reserved - want)
+		c.budget.release(c.reserved - want)
 	}
 	c.reserved = want
 	return nil

@@ -22,6 +22,7 @@ import (
 
 	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/capacity"
 )
 
 var poll = polltest.Poller{Interval: time.Millisecond, Timeout: 30 * time.Second}
@@ -143,17 +144,18 @@ func TestBuffersOfAllConnectionsAreBounded(t *testing.T) {
 
 // A failing reservation must not cause concurrent smaller ones to fail.
 func TestBudgetConcurrentReservations(t *testing.T) {
-	b := budget{limit: 10}
+	share := capacity.NewLimit("bytes", "max_bytes", 10).Share(capacity.Unauthenticated, capacity.Read)
+	large, b := budget{share: share}, budget{share: share}
 	var greedy sync.WaitGroup
 	greedy.Go(func() {
 		for range 100_000 {
-			if b.tryReserve(11) {
+			if large.reserve(11) == nil {
 				t.Error("a reservation above the limit succeeded")
 			}
 		}
 	})
 	for range 100_000 {
-		if !b.tryReserve(10) {
+		if b.reserve(10) != nil {
 			t.Error("a reservation within the limit failed")
 			break
 		}
@@ -164,7 +166,8 @@ func TestBudgetConcurrentReservations(t *testing.T) {
 
 // Commands queued by MULTI count against the buffer budget.
 func TestOpenTransactionsAreBounded(t *testing.T) {
-	r := newTestServer(t, func(c *Config) { c.MaxBufferBytes = 2 * c.MaxCommandBytes })
+	// One key's share is 7/9 of the budget, which is the size of two commands.
+	r := newTestServer(t, func(c *Config) { c.MaxBufferBytes = 2 * c.MaxCommandBytes * 9 / 7 })
 	largeTx := encodeCommand("MULTI") + encodeCommand("ECHO", strings.Repeat("x", r.cfg.MaxCommandBytes*3/4))
 	var open []*client
 	for range 2 {

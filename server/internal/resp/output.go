@@ -7,28 +7,56 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/lianadb/liana/server/internal/capacity"
 )
 
-// budget limits the total size of all connections' buffers.
+// budget counts the buffers of one connection toward its API key's share of Config.MaxBufferBytes.
 type budget struct {
-	limit int64
-	used  atomic.Int64
+	mu    sync.Mutex
+	share capacity.Share
+	held  int64
 }
 
-// tryReserve reserves n bytes if they are available, and reports whether it did.
-func (b *budget) tryReserve(n int) bool {
-	for {
-		used := b.used.Load()
-		if used+int64(n) > b.limit {
-			return false
-		}
-		if b.used.CompareAndSwap(used, used+int64(n)) {
-			return true
-		}
+// reserve reserves n bytes, or returns capacity.ErrExhausted.
+func (b *budget) reserve(n int) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	if err := b.share.Grow(b.held, int64(n)); err != nil {
+		return err
 	}
+	b.held += int64(n)
+	return nil
 }
 
-func (b *budget) release(n int) { b.used.Add(int64(-n)) }
+// force reserves n bytes even if they exceed the share.
+func (b *budget) force(n int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	b.share.Force(int64(n))
+	b.held += int64(n)
+}
+
+func (b *budget) release(n int) { b.force(-n) }
+
+func (b *budget) hasRoom(n int) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	return b.share.HasRoom(int64(n))
+}
+
+// moveTo transfers the reserved bytes to another share.
+func (b *budget) moveTo(share capacity.Share) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	b.share.Release(b.held)
+	b.share = share
+	b.share.Force(b.held)
+}
 
 var errSlowReader = errors.New("client is not reading its replies")
 
@@ -87,7 +115,7 @@ func (o *outputBuffer) write(b []byte) error {
 	if o.err != nil {
 		return o.err
 	}
-	o.budget.used.Add(int64(len(b))) // may exceed the budget if nothing else is pending
+	o.budget.force(len(b)) // may exceed the budget if nothing else is pending
 	o.pending = append(o.pending, b...)
 	if !o.draining {
 		o.draining = true
@@ -97,7 +125,7 @@ func (o *outputBuffer) write(b []byte) error {
 }
 
 func (o *outputBuffer) hasRoom(n int) bool {
-	return len(o.pending)+n <= o.max && o.budget.used.Load()+int64(n) <= o.budget.limit
+	return len(o.pending)+n <= o.max && o.budget.hasRoom(n)
 }
 
 func (o *outputBuffer) send(b []byte, timeout time.Duration) (int, error) {

@@ -17,6 +17,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/dictionary"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/capacity"
 	"github.com/lianadb/liana/server/internal/connlimit"
 )
 
@@ -55,15 +56,15 @@ type Host struct {
 
 // Server accepts Redis protocol connections.
 type Server struct {
-	cfg        Config
-	host       Host
-	listener   net.Listener
-	startedAt  time.Time
-	commands   *commandTable
-	buffers    budget
-	batches    sync.Pool
-	lastConnID atomic.Uint64
-	stats      serverStats
+	cfg                  Config
+	host                 Host
+	listener             net.Listener
+	startedAt            time.Time
+	commands             *commandTable
+	connections, buffers *capacity.Limit
+	batches              sync.Pool
+	lastConnID           atomic.Uint64
+	stats                serverStats
 
 	ctx      context.Context // parent of all backend calls; canceled by Stop
 	cancel   context.CancelFunc
@@ -86,7 +87,9 @@ func Listen(
 	}
 	s := &Server{
 		cfg: cfg, host: host, startedAt: time.Now(), commands: newCommandTable(),
-		buffers: budget{limit: int64(cfg.MaxBufferBytes)}, conns: map[*conn]struct{}{},
+		conns:       map[*conn]struct{}{},
+		connections: capacity.NewLimit("resp_connections", "resp.max_connections", cfg.MaxConnections),
+		buffers:     capacity.NewLimit("resp_buffer_bytes", "resp.max_buffer_bytes", cfg.MaxBufferBytes),
 	}
 	limits := connlimit.ForClients(cfg.MaxConnections)
 	limits.OnReject = s.reject
@@ -99,6 +102,9 @@ func Listen(
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s, nil
 }
+
+// Limits returns the limits that the clients share.
+func (s *Server) Limits() []*capacity.Limit { return []*capacity.Limit{s.connections, s.buffers} }
 
 // Addr returns the listening address.
 func (s *Server) Addr() string { return s.listener.Addr().String() }

@@ -195,7 +195,7 @@ func newTestServer(t testing.TB, change func(*Config)) *testServer {
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if left := s.buffers.used.Load(); left != 0 || len(s.conns) != 0 {
+		if left := s.buffers.Used(); left != 0 || len(s.conns) != 0 {
 			t.Errorf("leaked %d buffer bytes and %d connections", left, len(s.conns))
 		}
 	})

@@ -22,6 +22,7 @@ import (
 	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/server/internal/capacity"
 )
 
 // expectedErrors lists how clients see each exported error of the storage packages.
@@ -244,7 +245,7 @@ func TestForwardedErrorsMatchTheSameRules(t *testing.T) {
 
 func TestOverloadHasOneReason(t *testing.T) {
 	for cause, err := range map[string]error{
-		"calls": ErrTooManyCalls, "admission": admission.ErrOverloaded, "backlog": graph.ErrBacklogged,
+		"calls": capacity.ErrExhausted, "admission": admission.ErrOverloaded, "backlog": graph.ErrBacklogged,
 		"shard_queue": shard.ErrBusy,
 	} {
 		info := status.Convert(Classify(err).Status()).Details()[0].(*errdetails.ErrorInfo)

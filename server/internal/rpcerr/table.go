@@ -14,13 +14,13 @@ import (
 	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/backend"
+	"github.com/lianadb/liana/server/internal/capacity"
 )
 
 // Errors that originate in the server and not in a backend.
 var (
 	ErrNotReady     = errors.New("the server is starting")
 	ErrStopping     = errors.New("the server is stopping")
-	ErrTooManyCalls = errors.New("too many calls in flight")
 	ErrSlowConsumer = errors.New("the client did not read the stream in time")
 	ErrTooManyScans = errors.New("too many checks or exports are running")
 	ErrSlowWatcher  = errors.New("the client did not read the watch stream in time")
@@ -125,7 +125,7 @@ var rules = []rule{
 	{kv.ErrReplicaFailed, "SHARD_FAILED", codes.Unavailable, later, hidden},
 	{shard.ErrLogLost, "LOG_LOST", codes.DataLoss, never, hidden},
 
-	{ErrTooManyCalls, "OVERLOADED/calls", codes.ResourceExhausted, soon, short},
+	{capacity.ErrExhausted, "OVERLOADED/calls", codes.ResourceExhausted, soon, short},
 	{admission.ErrOverloaded, "OVERLOADED/admission", codes.ResourceExhausted, later, hidden},
 	{graph.ErrBacklogged, "OVERLOADED/backlog", codes.ResourceExhausted, later, short},
 	{shard.ErrBusy, "OVERLOADED/shard_queue", codes.ResourceExhausted, later, hidden},

@@ -10,6 +10,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/lianadb/liana/server/internal/capacity"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
@@ -30,7 +31,7 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) error {
 	_ = rc.SetReadDeadline(time.Now().Add(g.cfg.IOTimeout)) // not every ResponseWriter supports deadlines
 	b, err := io.ReadAll(r.Body)
 	switch _, tooLarge := errors.AsType[*http.MaxBytesError](err); {
-	case errors.Is(err, rpcerr.ErrTooManyCalls):
+	case errors.Is(err, capacity.ErrExhausted):
 		return err
 	case tooLarge:
 		return fmt.Errorf("%w of %d bytes", rpcerr.ErrBodyTooLarge, g.cfg.MaxBodyBytes)
@@ -52,20 +53,24 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) error {
 // meteredBody charges the bytes of a request body to the server's memory budget as they arrive.
 type meteredBody struct {
 	io.ReadCloser
-	reserve func(n int) error
-	n       int
+	memory capacity.Share
+	n      int64
 }
 
 func (b *meteredBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	b.n += n
-	if reserveErr := b.reserve(n); reserveErr != nil {
-		return n, reserveErr
+	if n == 0 {
+		return 0, err
 	}
+	if err := b.memory.Grow(b.n, int64(n)); err != nil {
+		return 0, err
+	}
+
+	b.n += int64(n)
 	return n, err
 }
 
-func (b *meteredBody) release() { _ = b.reserve(-b.n) } // releasing cannot fail
+func (b *meteredBody) release() { b.memory.Release(b.n) }
 
 // checkContentType accepts only uncompressed JSON. Other content types are unsafe, because any web
 // page can post a form or plain text to another origin without a CORS preflight request.

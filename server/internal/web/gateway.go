@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/capacity"
 	gateway "github.com/lianadb/liana/server/internal/web/gateway"
 )
 
@@ -23,15 +23,10 @@ import (
 type Config struct {
 	// Conn executes the RPCs. Its errors must be gRPC statuses.
 	Conn grpc.ClientConnInterface
-	// Authenticate returns an error if the client is not authenticated. It is called before the
-	// request body is read.
-	Authenticate func(*http.Request) (*auth.Caller, error)
+	// Admit authenticates a request before its body is read. It returns the share of memory for that body.
+	Admit func(*http.Request) (capacity.Share, error)
 	// MaxBodyBytes limits the size of a request body.
 	MaxBodyBytes int
-	// ReserveBytes charges n body bytes to a memory budget; a negative n releases them. It returns
-	// rpcerr.ErrTooManyCalls to reject the request. It must charge the bytes even then, because the
-	// gateway always releases them.
-	ReserveBytes func(n int) error
 	// IOTimeout limits the time to read a request body, and the time for each write of a response.
 	IOTimeout time.Duration
 	// Hosts lists the accepted Host names, in addition to localhost and all IP addresses.
@@ -110,12 +105,13 @@ func (g *Gateway) Mount(mux *http.ServeMux) {
 func (g *Gateway) serveAPI(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	if _, err := g.cfg.Authenticate(r); err != nil {
+	memory, err := g.cfg.Admit(r)
+	if err != nil {
 		writeError(w, err)
 		return
 	}
 	body := &meteredBody{
-		ReadCloser: http.MaxBytesReader(w, r.Body, int64(g.cfg.MaxBodyBytes)), reserve: g.cfg.ReserveBytes,
+		ReadCloser: http.MaxBytesReader(w, r.Body, int64(g.cfg.MaxBodyBytes)), memory: memory,
 	}
 	defer body.release()
 	r.Body = body

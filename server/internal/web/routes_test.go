@@ -16,7 +16,7 @@ import (
 
 	"google.golang.org/genproto/googleapis/api/annotations"
 
-	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/capacity"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -91,9 +91,10 @@ func (c *recordingConn) NewStream(
 // route such as {type}:count must therefore come after the route that ends in {type}.
 func TestRoutesInvokeTheirRPC(t *testing.T) {
 	conn := &recordingConn{}
+	memory := capacity.NewLimit("bytes", "max_bytes", 1000).Share(capacity.Unauthenticated, capacity.Read)
 	g, err := New(Config{
-		Conn: conn, Authenticate: func(*http.Request) (*auth.Caller, error) { return nil, nil },
-		ReserveBytes: func(int) error { return nil }, MaxBodyBytes: 1000, IOTimeout: time.Second,
+		Conn: conn, Admit: func(*http.Request) (capacity.Share, error) { return memory, nil },
+		MaxBodyBytes: 1000, IOTimeout: time.Second,
 	})
 	if err != nil {
 		t.Fatal(err)

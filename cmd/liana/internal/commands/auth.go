@@ -57,6 +57,7 @@ The key is printed before the cluster activates it, so a lost response cannot lo
 out. If the command fails after printing, keep the output and follow its instructions.`,
 		Example: `  liana auth create-key ops --role admin > admin.key
   liana auth create-key feed --role read
+  liana auth create-key backups --role backup > backup.key
   liana auth create-key importer --role write --edge-type like --requests-per-second 500`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -65,7 +66,7 @@ out. If the command fails after printing, keep the output and follow its instruc
 		},
 	}
 	cmd.Flags().StringVar(&req.Role, "role", "read",
-		"role of the key: read, write (includes read) or admin (includes write)")
+		"role of the key: read, write (includes read), backup (includes read) or admin (includes all)")
 	cmd.Flags().StringSliceVar(&req.EdgeTypes, "edge-type", nil, "restrict the key to these edge types")
 	cmd.Flags().Uint32Var(&req.Rate, "requests-per-second", 0,
 		"maximum requests per second that each node accepts with this key (default: unlimited)")
@@ -83,7 +84,7 @@ works. Otherwise create another key, in a different file.
 // createKey generates a secret, prints it, and only then registers its hash with the cluster.
 func createKey(ctx context.Context, env *cli.Env, req *lianav1.CreateKeyRequest) error {
 	if _, err := auth.ParseRole(req.Role); err != nil {
-		return cli.Usagef("--role: want read, write or admin, got %q", req.Role)
+		return cli.Usagef("--role: want read, write, backup or admin, got %q", req.Role)
 	}
 	// Call ListKeys first, so that no secret is printed if the server is down or the caller is not an admin.
 	if _, err := env.Auth().ListKeys(ctx, new(lianav1.ListKeysRequest)); err != nil {

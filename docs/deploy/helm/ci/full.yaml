@@ -53,6 +53,7 @@ networkPolicy:
         matchLabels: {liana-client: "true"}
 backup:
   enabled: true
+  keySecret: {name: backup}
   location: s3://backups/liana
   endpoint: http://s3.example.com:9000
   region: us-east-1

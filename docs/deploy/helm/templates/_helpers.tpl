@@ -102,6 +102,9 @@ securityContext: {{ toJson .Values.securityContext }}
 {{- if and $v.backup.enabled (not $v.backup.location) -}}
   {{- fail "backup.location is required if backup.enabled is true; use s3://BUCKET/PREFIX" -}}
 {{- end -}}
+{{- if and $v.backup.enabled $v.auth.adminKeySecret.name (not $v.backup.keySecret.name) -}}
+  {{- fail "backup.keySecret.name is required, because the backup service needs an API key with the backup role" -}}
+{{- end -}}
 {{- if and $v.serviceMonitor.enabled $v.auth.adminKeySecret.name (not $v.serviceMonitor.keySecret.name) -}}
   {{- fail "serviceMonitor.keySecret.name is required, because /metrics needs an API key with the read role" -}}
 {{- end -}}

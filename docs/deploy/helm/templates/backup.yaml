@@ -38,8 +38,8 @@ spec:
             {{- if $v.tls.clientSecret }}
             - {name: LIANA_CA, value: /etc/liana/client-tls/ca.crt}
             {{- end }}
-            {{- if $v.auth.adminKeySecret.name }}
-            - {name: LIANA_KEY_FILE, value: /etc/liana/admin-key/key}
+            {{- if $v.backup.keySecret.name }}
+            - {name: LIANA_KEY_FILE, value: /etc/liana/backup-key/key}
             {{- end }}
             {{- with $v.backup.endpoint }}
             - {name: AWS_ENDPOINT_URL_S3, value: {{ quote . }}}
@@ -59,8 +59,8 @@ spec:
             {{- if $v.tls.clientSecret }}
             - {name: client-tls, mountPath: /etc/liana/client-tls, readOnly: true}
             {{- end }}
-            {{- if $v.auth.adminKeySecret.name }}
-            - {name: admin-key, mountPath: /etc/liana/admin-key, readOnly: true}
+            {{- if $v.backup.keySecret.name }}
+            - {name: backup-key, mountPath: /etc/liana/backup-key, readOnly: true}
             {{- end }}
             {{- include "liana.secretMounts" $v.backup.secretMounts | indent 12 }}
       volumes:
@@ -69,8 +69,8 @@ spec:
         {{- with $v.tls.clientSecret }}
         {{- include "liana.keyVolume" (list "client-tls" . "ca.crt" "ca.crt") | nindent 8 }}
         {{- end }}
-        {{- with $v.auth.adminKeySecret.name }}
-        {{- include "liana.keyVolume" (list "admin-key" . $v.auth.adminKeySecret.key "key") | nindent 8 }}
+        {{- with $v.backup.keySecret.name }}
+        {{- include "liana.keyVolume" (list "backup-key" . $v.backup.keySecret.key "key") | nindent 8 }}
         {{- end }}
         {{- include "liana.secretVolumes" $v.backup.secretMounts | indent 8 }}
 {{- end }}
