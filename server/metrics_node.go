@@ -56,6 +56,8 @@ func (e emitter) shard(st replica.Status) {
 		float64(st.Raft.SlowDiskTransfers), "shard", id)
 	e.counter("liana_shard_snapshots_applied_total", "Raft snapshots received from other replicas and applied.",
 		float64(st.Raft.SnapshotsInstalled), "shard", id)
+	e.gauge("liana_shard_raft_log_bytes", "Estimated size of the Raft log. It grows while another replica is down.",
+		float64(st.Raft.LogBytes), "shard", id)
 	e.gauge("liana_shard_term", "Raft term of the replica. It increases with every election.", float64(st.Raft.Term),
 		"shard", id)
 	e.counter("liana_shard_apply_seconds_total", "Time spent applying Raft log entries.",

@@ -171,7 +171,7 @@ func TestTruncationKeepsLastAppliedEntry(t *testing.T) {
 		tc.isolate(false, 2)
 		return false
 	})
-	tc.must(l.node.Truncate(true))
+	tc.must(l.node.truncateForSnapshots())
 	tc.isolate(false, 2)
 	tc.write("a")
 	tc.waitForConvergence()
@@ -190,7 +190,7 @@ func TestTransferToLaggingReplicaIsRejected(t *testing.T) {
 		tc.write(fmt.Sprintf("%04d%s", i, strings.Repeat("x", 1900))) // Fill several snapshot blocks.
 	}
 	for _, r := range tc.nodes[:2] {
-		tc.must(r.node.Truncate(true))
+		tc.must(r.node.truncateForSnapshots())
 	}
 	tc.blockDelay.Store(int64(time.Second))
 	tc.isolate(false, 3)
@@ -233,7 +233,7 @@ func TestSnapshotsAreThrottled(t *testing.T) {
 			tc.add(fmt.Sprintf("%01900d", i))
 		}
 		for _, r := range tc.nodes[:2] {
-			tc.must(r.node.Truncate(true))
+			tc.must(r.node.truncateForSnapshots())
 		}
 		tc.isolate(false, 3)
 		start := time.Now()
@@ -299,7 +299,7 @@ func TestSnapshotDiscardsLongerDivergentLog(t *testing.T) {
 			tc.add("b")
 		}
 		for _, r := range tc.nodes[1:3] {
-			tc.must(r.node.Truncate(true))
+			tc.must(r.node.truncateForSnapshots())
 		}
 		// A new leader does not know the followers' positions and probes from the end of its log.
 		second := tc.leader()
@@ -307,7 +307,7 @@ func TestSnapshotDiscardsLongerDivergentLog(t *testing.T) {
 			_ = second.TransferLeadership(ctx(t), "")
 		}
 		tc.add("b")
-		tc.must(tc.leader().node.Truncate(true))
+		tc.must(tc.leader().node.truncateForSnapshots())
 		time.Sleep(400 * time.Millisecond) // Let the previous leader stop retrying.
 		first := []*override.Raft{tc.nodes[0].shards[1].raft(), tc.nodes[3].shards[1].raft()}
 		st := tc.leader().Status()
@@ -402,7 +402,7 @@ func TestSnapshotWithLargeKeys(t *testing.T) {
 		_, err := l.Propose(ctx(t), fmt.Appendf(nil, "%s%08d", long, i))
 		tc.must(err)
 	}
-	tc.must(tc.nodes[0].node.Truncate(true))
+	tc.must(tc.nodes[0].node.truncateForSnapshots())
 	r := tc.nodes[1]
 	tc.open(r)
 	start := time.Now()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"regexp"
 	"time"
@@ -53,7 +54,10 @@ type NodeConfig struct {
 	// OnFault is called once for each replica that fails. It runs on a goroutine of that shard and
 	// must not close the shard or the node.
 	OnFault func(shard uint32, err error)
-	Limits  Limits
+	// SpareDisk returns how many more bytes the node may use before its disk is low. It bounds the log entries that
+	// are kept for other members, and incoming snapshots. It must be cheap. By default, the disk is unlimited.
+	SpareDisk func() int64
+	Limits    Limits
 }
 
 // Limits holds the resource limits of a node. A zero field selects the default, given in
@@ -67,17 +71,19 @@ type Limits struct {
 	MaxInflight int
 	// QueueCommands (default 32,768) and QueueBytes (default 64 MiB) limit the pending proposals of a shard.
 	QueueCommands, QueueBytes int
-	// LogBytes (default 256 MiB) is a threshold for the combined size of the node's Raft logs. When
-	// they reach it, the node flushes the state store so that the logs can be truncated.
+	// LogBytes (default 256 MiB) is the combined size up to which the node's Raft logs keep entries for members
+	// that are absent or lag. The log of a large shard keeps more; see Node.Truncate.
 	LogBytes int64
-	// KeepEntries (default 1,024) and KeepBytes (default 16 MiB) limit the applied entries that each
-	// Raft log keeps for lagging followers. The last entry is always kept.
+	// KeepEntries (default 1,024) and KeepBytes (default 16 MiB) limit the entries that each Raft log keeps
+	// although all members seem to have them. The last entry is always kept.
 	KeepEntries uint64
 	KeepBytes   int64
-	// PinBytes (default 4 GiB) limits how large a Raft log may grow while it keeps entries for a
-	// follower that is catching up from a snapshot. At this size, the log is truncated anyway, and
-	// the follower that is furthest behind needs another snapshot.
-	PinBytes int64
+	// CopyLogBytes (default 4 GiB) is the size up to which even the log of a small shard keeps entries for a
+	// member that is catching up from a snapshot. A second snapshot would be no faster than the first.
+	CopyLogBytes int64
+	// Snapshots (default 2) limits the snapshots of more than 16 MiB that the node receives at once. Those for
+	// voters do not wait for those for learners.
+	Snapshots int
 	// TransferBytes limits the combined rate of outgoing snapshots, in bytes per second. By
 	// default, the rate is unlimited.
 	TransferBytes int64
@@ -102,6 +108,9 @@ func (c *NodeConfig) setDefaults() {
 	if c.OnFault == nil {
 		c.OnFault = func(uint32, error) {}
 	}
+	if c.SpareDisk == nil {
+		c.SpareDisk = func() int64 { return math.MaxInt64 }
+	}
 	setDefault(&c.Heartbeat, 50*time.Millisecond)
 	setDefault(&c.PeerHeartbeat, time.Second)
 	l := &c.Limits
@@ -113,7 +122,8 @@ func (c *NodeConfig) setDefaults() {
 	setDefault(&l.LogBytes, 256<<20)
 	setDefault(&l.KeepEntries, 1024)
 	setDefault(&l.KeepBytes, 16<<20)
-	setDefault(&l.PinBytes, 4<<30)
+	setDefault(&l.CopyLogBytes, 4<<30)
+	setDefault(&l.Snapshots, 2)
 	setDefault(&l.StoreTimeout, 10*time.Second)
 }
 
@@ -134,8 +144,8 @@ func (c *NodeConfig) validate() error {
 	case l.EntryCommands < 1 || l.EntryCommands > MaxEntryCommands:
 		return fmt.Errorf("shard: Limits.EntryCommands is %d; it must be between 1 and %d",
 			l.EntryCommands, MaxEntryCommands)
-	case min(l.EntryBytes, l.MaxInflight, l.QueueCommands, l.QueueBytes) < 1,
-		l.LogBytes < 1, l.KeepBytes < 0, l.PinBytes < 0, l.TransferBytes < 0, l.StoreTimeout < time.Millisecond:
+	case min(l.EntryBytes, l.MaxInflight, l.QueueCommands, l.QueueBytes, l.Snapshots) < 1,
+		l.LogBytes < 1, l.KeepBytes < 0, l.CopyLogBytes < 0, l.TransferBytes < 0, l.StoreTimeout < time.Millisecond:
 		return errors.New("shard: limits must not be negative, and StoreTimeout must be at least 1ms")
 	}
 	return nil

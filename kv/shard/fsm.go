@@ -59,7 +59,7 @@ type fsm struct {
 	// installs counts finished snapshot installations, and installsStarted counts started ones.
 	installs, installsStarted atomic.Uint64
 	receiver                  snapshot.Receiver
-	pins                      snapshot.Pins
+	parts                     atomic.Pointer[kv.SpanSet] // copy of machine.Parts that can be read without mu
 	prefetches                prefetches
 	wasSplit                  atomic.Bool
 }
@@ -91,7 +91,13 @@ func newFSM(shard uint32, store kv.Store, m kv.StateMachine, f *fault, timers *d
 	s.appliedIndex.Store(p.Index)
 	s.freshness.setApplied(p.Index)
 	s.updateWasSplit()
+	s.updateParts()
 	return s, nil
+}
+
+func (s *fsm) updateParts() {
+	parts := s.machine.Parts()
+	s.parts.Store(&parts)
 }
 
 // ApplyBatch applies Raft entries, writes their effects to the store and makes them visible to
@@ -287,6 +293,7 @@ func (s *fsm) writeBatch() error {
 	s.updateWasSplit() // Do this before updating s.written, because MaySplit skips written entries.
 	s.written.Store(&at)
 	s.machine.Publish(at.Index)
+	s.updateParts()
 	s.freshness.setApplied(at.Index)
 	return nil
 }

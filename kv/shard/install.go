@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 )
 
@@ -16,15 +18,17 @@ import (
 // keeps its state on disk.
 func (s *fsm) Snapshot() (raft.FSMSnapshot, error) { return nil, raft.ErrNothingNewToSnapshot }
 
-// OpenSnapshot takes a snapshot of the stored state to send to another replica. It keeps the Raft log
-// entries after the snapshot from being truncated, because the recipient needs them to catch up.
+// OpenSnapshot takes a snapshot of the stored state to send to another replica.
 func (s *fsm) OpenSnapshot() (_ *snapshot.Outgoing, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	installs := s.installsStarted.Load()
 	out := &snapshot.Outgoing{
-		Pin: s.pins.Add(s.written.Load().Index), Parts: s.machine.Parts(),
+		Parts:    s.machine.Parts(),
 		Replaced: func() bool { return s.installsStarted.Load() != installs },
+	}
+	if out.Bytes, err = diskUsage(s.store, out.Parts); err != nil {
+		return nil, err
 	}
 	if out.View, err = s.store.NewSnapshot(); err == nil {
 		out.Applied, err = readAppliedRow(out.View.Get, s.shard)
@@ -35,6 +39,19 @@ func (s *fsm) OpenSnapshot() (_ *snapshot.Outgoing, err error) {
 	return out, nil
 }
 
+// diskUsage estimates the size of a replica's state, and so of its snapshot.
+func diskUsage(store kv.Store, parts kv.SpanSet) (int64, error) {
+	var total int64
+	for _, span := range parts.Spans() {
+		bytes, err := store.EstimateDiskUsage(span)
+		if err != nil {
+			return 0, err
+		}
+		total += int64(bytes)
+	}
+	return total, nil
+}
+
 // ReceiveSnapshot reads a snapshot from conn and keeps it for Restore to install later. The replica
 // keeps working during the transfer.
 func (s *fsm) ReceiveSnapshot(conn net.Conn, term func() uint64) error {
@@ -43,6 +60,12 @@ func (s *fsm) ReceiveSnapshot(conn net.Conn, term func() uint64) error {
 		s.Fail(fmt.Errorf("shard %v: %w", kv.ShardName(s.shard), err))
 	}
 	return err
+}
+
+// IsVoterIn implements snapshot.Target.
+func (s *fsm) IsVoterIn(configuration []byte) bool {
+	c, _ := raftlog.DecodeConfiguration(configuration) // DecodeApplied has validated it.
+	return slices.ContainsFunc(membersOf(c), func(m Member) bool { return m.Voter && m.Replica == s.replica })
 }
 
 // StartReplacement implements snapshot.Target.
@@ -131,6 +154,7 @@ func (s *fsm) reload(p snapshot.Applied) error {
 	err := s.machine.Restore()
 	if err == nil {
 		s.machine.Publish(p.Index)
+		s.updateParts()
 		s.updateWasSplit()
 		s.freshness.setApplied(p.Index)
 		err = s.onInstall(s.installedAt)

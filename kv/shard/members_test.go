@@ -106,7 +106,7 @@ func (tc *testCluster) addLearnerBySnapshot(r *testNode) *Shard {
 		_, last := l.log.Bounds()
 		return l.fsm.appliedIndex.Load() == last
 	})
-	tc.must(tc.nodes[0].node.Truncate(true)) // This keeps only the last entry.
+	tc.must(tc.nodes[0].node.truncateForSnapshots()) // This keeps only the last entry.
 	tc.isolate(false, 2)
 	poll.Until(tc.t, "the learner to install the snapshot", func() bool {
 		return r.shards[1].Status().SnapshotsInstalled == 1

@@ -25,6 +25,7 @@ type Node struct {
 	stable      *stablestore.Store
 	host        *transport.Host
 	throttle    snapshot.Throttle
+	staging     *snapshot.Staging
 	disk        *diskmon.Monitor
 	diskProblem atomic.Value // the string that DiskProblem returns
 	committer   *raftlog.Committer
@@ -76,6 +77,7 @@ func OpenNode(cfg NodeConfig) (*Node, error) {
 		Logger: cfg.Logger, Dial: cfg.Dial, Lookup: n.lookupReplica,
 		OnNodeDown: n.notifyAll((*override.Raft).NodeDown), OnNodeSilent: n.notifyAll((*override.Raft).NodeSilent),
 	})
+	n.staging = snapshot.NewStaging(cfg.Limits.Snapshots, cfg.SpareDisk)
 	n.pauses = newPauseDetector(cfg.PeerHeartbeat / 2)
 	n.flushThreshold.Store(min(cfg.Limits.LogBytes, maxReplayBytes))
 	n.wg.Go(n.truncateLoop)

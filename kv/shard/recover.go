@@ -166,7 +166,7 @@ func (n *Node) TruncateApplied(id uint32) error {
 	if err := n.cfg.State.Flush(); err != nil { // The state must be durable before its log is deleted.
 		return err
 	}
-	if _, err := r.log.Truncate(max(r.Applied.Index, 1)-1, 0, 0); err != nil {
+	if _, err := r.log.TruncateBefore(r.Applied.Index); err != nil {
 		return err
 	}
 	return n.cfg.Log.Flush()

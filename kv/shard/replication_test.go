@@ -156,7 +156,7 @@ func TestLaggingReplicaReceivesSnapshot(t *testing.T) {
 		tc.add("b")
 	}
 	for _, r := range tc.nodes[:2] {
-		tc.must(r.node.Truncate(true))
+		tc.must(r.node.truncateForSnapshots())
 	}
 	if first := tc.leader().Status().FirstLog; first < 100 {
 		t.Fatalf("setup: the log starts at %d, want at least 100", first)
@@ -184,7 +184,7 @@ func TestLaggingReplicaReceivesSnapshot(t *testing.T) {
 			tc.add("a")
 		}
 		tc.waitForConvergence()
-		tc.must(r.node.Truncate(true))
+		tc.must(r.node.truncateForSnapshots())
 	}
 }
 
@@ -306,7 +306,7 @@ func TestAcknowledgedCommandsSurvivePartitions(t *testing.T) {
 		}
 		time.Sleep(300 * time.Millisecond)
 		for _, r := range tc.nodes {
-			tc.must(r.node.Truncate(true))
+			tc.must(r.node.truncateForSnapshots())
 		}
 		tc.isolate(false, node)
 		time.Sleep(150 * time.Millisecond)

@@ -103,6 +103,7 @@ func (s *Shard) open(cfg Config) error {
 		return err
 	}
 	s.fsm.onInstall, s.fsm.replica = s.onInstall, s.replica
+	s.fsm.receiver.Staging = s.node.staging
 	if _, _, err := s.log.DiscardStale(s.fsm.installedAt.index, s.fsm.installedAt.term); err != nil {
 		return err
 	}

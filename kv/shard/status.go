@@ -45,6 +45,9 @@ type Status struct {
 	DiskProblem       string
 	SlowDiskTransfers uint64
 
+	// SnapshotProblem is not nil while the replica needs a snapshot that its disk cannot hold.
+	SnapshotProblem error
+
 	Fault error // the error that stopped the replica, or nil
 }
 
@@ -89,6 +92,7 @@ func (s *Shard) Status() Status {
 		SnapshotsInstalled: s.fsm.installs.Load(),
 		DiskProblem:        s.node.DiskProblem(),
 		SlowDiskTransfers:  s.diskTransfers.count.Load(),
+		SnapshotProblem:    s.fsm.receiver.SpaceError(),
 		Fault:              s.fault.get(),
 	}
 	_, leader := s.raft().LeaderWithID()

@@ -157,7 +157,7 @@ func newTransferBench(b testing.TB, size int) *transferBench {
 		_, err := s.Propose(ctx(b), []byte("x"))
 		p.must(err)
 	}
-	p.must(p.leader.Truncate(true))
+	p.must(p.leader.truncateForSnapshots())
 	return p
 }
 

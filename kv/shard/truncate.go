@@ -1,10 +1,14 @@
 package shard
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"time"
+
+	"github.com/lianadb/liana/kv/shard/internal/retention"
 )
 
 // minFlushInterval is the minimum time between the state store flushes that are forced when the
@@ -27,7 +31,7 @@ func (n *Node) StateFlushed() {
 }
 
 // maintenanceInterval is how often the node closes unused connections and truncates log entries
-// that snapshot recipients no longer need.
+// that other members no longer need.
 const maintenanceInterval = 30 * time.Second
 
 // checkLogSize requests a flush of the state store if the Raft logs have grown too large, so that
@@ -55,15 +59,7 @@ func (n *Node) truncateLoop() {
 		if err := n.Truncate(forced); err != nil {
 			n.cfg.Logger.Error("log truncation failed", "error", err)
 		}
-		left, bound := n.logBytes.Load(), n.cfg.Limits.LogBytes
-		switch {
-		case left <= bound && !flushed: // Without a flush, a crash would replay as much as before.
-			n.flushThreshold.Store(min(bound, n.flushThreshold.Load()))
-		case left <= bound:
-			n.flushThreshold.Store(min(bound, left+maxReplayBytes))
-		case forced: // Snapshot recipients need the remaining entries, so another flush would not help.
-			n.flushThreshold.Store(left + min(bound/2, maxReplayBytes))
-		}
+		n.updateFlushThreshold(flushed || forced)
 		if !forced {
 			continue
 		}
@@ -77,6 +73,17 @@ func (n *Node) truncateLoop() {
 	}
 }
 
+// updateFlushThreshold runs after a truncation. Other members need the entries that remain, so only growth makes
+// another flush useful.
+func (n *Node) updateFlushThreshold(flushed bool) {
+	left, bound := n.logBytes.Load(), n.cfg.Limits.LogBytes
+	threshold := left + min(max(bound-left, bound/2), maxReplayBytes)
+	if !flushed { // A crash would replay as much as before.
+		threshold = min(threshold, n.flushThreshold.Load())
+	}
+	n.flushThreshold.Store(threshold)
+}
+
 // closeUnusedConns closes the connections to replicas that have left their groups.
 func (n *Node) closeUnusedConns() {
 	for _, s := range n.runningShards() {
@@ -84,8 +91,11 @@ func (n *Node) closeUnusedConns() {
 	}
 }
 
-// Truncate deletes the Raft log entries whose effects are durable in the state store. It keeps some for
-// lagging followers, as configured in Limits. If flush is true, it flushes the state store first.
+// Truncate deletes the Raft log entries whose effects are durable in the state store, and that no other member
+// needs. If flush is true, it flushes the state store first.
+//
+// A member is given up, and so needs a snapshot, once the log exceeds both its part of Limits.LogBytes and half
+// the size of its shard. It is also given up if the logs would take more than half of NodeConfig.SpareDisk.
 func (n *Node) Truncate(flush bool) error {
 	if flush {
 		if err := n.cfg.State.Flush(); err != nil {
@@ -108,50 +118,89 @@ func (n *Node) ShrinkLogs() error {
 
 func (n *Node) truncateLogs(keepBytes int64) error {
 	shards := n.runningShards()
-	l := n.cfg.Limits
-	// Log entries kept for lagging followers may use at most half of the node's LogBytes limit,
-	// divided evenly among the shards.
-	keep := min(keepBytes, l.LogBytes/2/int64(max(1, len(shards))))
+	sizes := make(map[*Shard]int64, len(shards))
+	for _, s := range shards {
+		sizes[s] = s.log.Size()
+	}
+
+	// If the logs are too large together, the largest ones give way first. That costs the fewest snapshots.
+	slices.SortFunc(shards, func(a, b *Shard) int { return cmp.Compare(sizes[b], sizes[a]) })
+
 	var errs []error
 	for _, s := range shards {
-		errs = append(errs, s.truncate(l.KeepEntries, keep))
+		limits, err := s.logLimits(len(shards))
+		if err == nil {
+			limits.tailBytes = min(limits.tailBytes, keepBytes)
+			err = s.truncate(limits)
+		}
+		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
 }
 
-func (s *Shard) truncate(keepEntries uint64, keepBytes int64) error {
+// logLimits says how much of a log is kept.
+type logLimits struct {
+	// replayBytes is for members that are absent or lag, and copyBytes for those that catch up from a snapshot.
+	replayBytes, copyBytes int64
+	// The tail precedes the oldest entry that a member needs. It covers a member whose last entries will be
+	// overwritten, and one whose acknowledgments were lost.
+	tailEntries uint64
+	tailBytes   int64
+}
+
+// replayDivisor relates the size of a shard to the longest log that is cheaper to replay than the shard is to copy.
+// A byte of log takes more CPU than a byte of a snapshot, but snapshots are throttled and need staging space.
+const replayDivisor = 2
+
+// logLimits returns the limits of this replica's log on a node with the given number of replicas.
+func (s *Shard) logLimits(replicas int) (logLimits, error) {
+	cfg := &s.node.cfg
+	stateBytes, err := diskUsage(cfg.State, *s.fsm.parts.Load())
+	if err != nil {
+		return logLimits{}, err
+	}
+
+	otherLogs := max(s.node.logBytes.Load()-s.log.Size(), 0)
+	evenShare := cfg.Limits.LogBytes / int64(max(replicas, 1))
+	worthwhile := max(evenShare, cfg.Limits.LogBytes-otherLogs, stateBytes/replayDivisor)
+	affordable := max(cfg.SpareDisk()/2-otherLogs, 0)
+
+	return logLimits{
+		replayBytes: min(worthwhile, affordable),
+		copyBytes:   min(max(worthwhile, cfg.Limits.CopyLogBytes), affordable),
+		tailEntries: cfg.Limits.KeepEntries,
+		tailBytes:   evenShare / 2,
+	}, nil
+}
+
+func (s *Shard) truncate(limits logLimits) error {
 	if s.fault.get() != nil {
 		return nil // Keep the log of a failed replica for diagnosis.
 	}
-	p, err := readAppliedRow(s.node.cfg.State.GetDurable, s.id)
+
+	durable, err := readAppliedRow(s.node.cfg.State.GetDurable, s.id)
 	if err != nil {
 		return err
 	}
-	to := max(p.Index, 1) - 1 // Keep the last applied entry. Raft needs its term to send the next one.
-	s.advancePins(keepEntries)
-	for {
-		pinned := s.fsm.pins.Limit(to, time.Now())
-		deleted, err := s.log.Truncate(pinned, keepEntries, keepBytes)
-		if deleted > 0 {
-			s.logger.Debug("log truncated", "durable", p.Index, "pinned", pinned, "entries", deleted)
-		}
-		if err != nil || pinned == to || s.log.Size() <= s.node.cfg.Limits.PinBytes {
-			return err
-		}
-		// Give up one pin at a time, so that a slow recipient does not cost the others their snapshots.
-		if !s.fsm.pins.ExpireOldest() {
-			return nil
-		}
+
+	floor := s.raft().LogFloor(retention.Reach{
+		Replay:   s.log.TailStart(math.MaxUint64, math.MaxUint64, limits.replayBytes),
+		Snapshot: s.log.TailStart(math.MaxUint64, math.MaxUint64, limits.copyBytes),
+	})
+
+	// Keep the last durable entry too. Raft needs its term to send the next one.
+	first := min(durable.Index, s.log.TailStart(floor, limits.tailEntries, limits.tailBytes))
+	deleted, err := s.log.TruncateBefore(first)
+	if deleted > 0 {
+		s.logger.Debug("log truncated", "durable", durable.Index, "floor", floor, "entries", deleted)
 	}
+	return err
 }
 
-// CatchUpStatus describes a member to which this replica has sent a snapshot. pinsLog reports whether log
-// entries are retained for it. failed reports whether it has outgrown Limits.PinBytes or keeps needing
-// snapshots. Raft sends them regardless, so the caller should remove a member that it can do without.
-// Both results become false at the first truncation after the member has caught up.
-func (s *Shard) CatchUpStatus(replica string) (pinsLog, failed bool) {
-	return s.fsm.pins.Status(replica)
-}
+// CatchUpFailed reports whether a member to which this leader sends snapshots needs more log entries than can be
+// kept, has no room for a snapshot, or keeps needing them. Raft sends them regardless, so the caller should remove a
+// member that it can do without. The result becomes false once the member has caught up.
+func (s *Shard) CatchUpFailed(replica string) bool { return s.raft().CatchUpFailed(replica) }
 
 // These constants control how the Raft log is truncated before a new replica joins, so that the
 // replica receives a snapshot. Replaying a long log would cost much more CPU.
@@ -166,18 +215,15 @@ func (s *Shard) truncateForJoin(ctx context.Context, joining string) error {
 	if s.log.Size() < joinBytes {
 		return nil
 	}
-	_, last := s.log.Bounds()
-	keep := uint64(joinEntries)
-	for _, m := range s.Progress(ctx) {
-		if m.Replica == joining {
-			return nil
-		}
-		if m.LastIndex > 0 && m.LastIndex < last { // Ignore unreachable members.
-			keep = max(keep, last-m.LastIndex+joinEntries)
-		}
+	if slices.ContainsFunc(s.Members(), func(m Member) bool { return m.Replica == joining }) {
+		return nil
 	}
+	s.raft().RefreshProgress(ctx)
+
+	_, last := s.log.Bounds()
 	durable, err := readAppliedRow(s.node.cfg.State.GetDurable, s.id)
-	if err == nil && durable.Index+keep < last { // Skip the flush if a recent one, perhaps for another shard, suffices.
+	// Skip the flush if a recent one, perhaps for another shard, suffices.
+	if err == nil && durable.Index+joinEntries < last {
 		if err = s.Flush(func() {}); err == nil {
 			err = s.node.cfg.State.Flush()
 		}
@@ -185,25 +231,12 @@ func (s *Shard) truncateForJoin(ctx context.Context, joining string) error {
 	if err != nil {
 		return err
 	}
-	return s.truncate(keep, joinBytes)
-}
 
-// advancePins lets the Raft log be truncated further as snapshot recipients catch up. Each
-// recipient has a pin, which is the log index from which entries are retained for it. advancePins
-// queries each recipient's last log index and moves the pin forward to that index. A recipient that has
-// left the group loses its pin.
-func (s *Shard) advancePins(kept uint64) {
-	for _, replica := range s.fsm.pins.Recipients() {
-		if !slices.ContainsFunc(s.Members(), func(m Member) bool { return m.Replica == replica }) {
-			s.fsm.pins.Remove(replica)
-		}
+	limits, err := s.logLimits(len(s.node.runningShards()))
+	if err != nil {
+		return err
 	}
-	replicas := s.fsm.pins.Recipients()
-	responses := s.raft().Probe(replicas...)
-	for range replicas {
-		if resp := <-responses; resp.Err == nil {
-			_, end := s.log.Bounds()
-			s.fsm.pins.Advance(resp.Replica, resp.LastIndex, end, kept/2)
-		}
-	}
+	limits.tailEntries = joinEntries
+	limits.tailBytes = joinBytes
+	return s.truncate(limits)
 }

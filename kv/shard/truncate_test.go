@@ -9,6 +9,26 @@ import (
 // keepOneEntry makes truncation delete as much as possible.
 func keepOneEntry(c *NodeConfig) { c.Limits.KeepEntries, c.Limits.KeepBytes = 1, 1<<30 }
 
+// truncateForSnapshots is like Truncate(true), but gives up the members that are absent or lag.
+func (n *Node) truncateForSnapshots() error {
+	if err := n.cfg.State.Flush(); err != nil {
+		return err
+	}
+	n.flushes.Add(1)
+
+	for _, s := range n.runningShards() {
+		limits, err := s.logLimits(1)
+		if err != nil {
+			return err
+		}
+		limits.replayBytes = 0
+		if err := s.truncate(limits); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // Once the configuration entry is truncated, a restart must read the configuration from the state store.
 func TestRestartAfterConfigurationIsTruncated(t *testing.T) {
 	r := newMemNode(t, keepOneEntry).start(1)

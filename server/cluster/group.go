@@ -15,7 +15,7 @@ type raftMember struct {
 	failed        bool
 	empty         bool // has applied nothing yet, so it may need a large snapshot even if lag is small
 
-	pinsLog, catchUpFailed bool // see shard.Shard.CatchUpStatus
+	catchUpFailed bool // see shard.Shard.CatchUpFailed
 }
 
 // caughtUp reports whether m, a learner, can be promoted.

@@ -149,7 +149,7 @@ func (p *readReplicaPolicy) decide(
 ) (edits []catalog.Edit, warnings []string) {
 	maps.DeleteFunc(p.evicted, func(_ string, e eviction) bool { return now.Sub(e.at) >= recopyDelay })
 	p.evictSlowNodes(mp, reports, groups, now)
-	p.evictFailedCopies(mp, reports, groups, now)
+	p.evictFailedCopies(mp, groups, now)
 	loads := shardLoads(mp, reports, groups)
 	var candidates []copyCost
 	mayGrow := map[string]bool{}
@@ -247,24 +247,13 @@ func (p *readReplicaPolicy) evictSlowNodes(
 	p.behind = behind
 }
 
-// evictFailedCopies takes the read replicas from the nodes whose snapshots do not let them catch up, or
-// whose leaders have no room for the log entries that follow a snapshot. A copy has no time limit, because
-// that of a large shard takes hours.
-func (p *readReplicaPolicy) evictFailedCopies(
-	mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup, now time.Time,
-) {
+// evictFailedCopies takes the read replicas from the nodes whose snapshots do not let them catch up. A copy has
+// no time limit, because that of a large shard takes hours.
+func (p *readReplicaPolicy) evictFailedCopies(mp *catalog.Map, groups map[uint32]raftGroup, now time.Time) {
 	for _, s := range mp.Shards {
-		group := groups[s.ID]
-		leader := reports[group.leader]
-		// The leader would reject writes if it reached its reserve.
-		lacksDisk := leader.GetDiskFreeBytes() < 2*leader.GetDiskReserveBytes()
-		for _, m := range group.members {
-			switch {
-			case !m.isReadReplica(&s), m.caughtUp():
-			case m.catchUpFailed:
+		for _, m := range groups[s.ID].members {
+			if m.isReadReplica(&s) && !m.caughtUp() && m.catchUpFailed {
 				p.evicted[m.node] = eviction{now, "it could not catch up from a snapshot"}
-			case m.pinsLog && lacksDisk:
-				p.evicted[m.node] = eviction{now, "a leader lacked the disk space to keep its log during the copy"}
 			}
 		}
 	}

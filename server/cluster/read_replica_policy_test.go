@@ -146,19 +146,15 @@ func TestSlowReadReplicaIsDropped(t *testing.T) {
 func TestFailedCopyIsDroppedAndRetriedLater(t *testing.T) {
 	const all, others = "[3 4 5]", "[4 5]"
 	for name, test := range map[string]struct {
-		member  *peerv1.Member
-		reserve uint64
-		want    string
+		member *peerv1.Member
+		want   string
 	}{
-		"long copy":            {&peerv1.Member{PinsLog: true}, 1e9, all},
-		"failed copy":          {&peerv1.Member{CatchUpFailed: true}, 1e9, others},
-		"full leader":          {&peerv1.Member{PinsLog: true}, 6e11, others},
-		"full leader, no copy": {&peerv1.Member{}, 6e11, all},
+		"long copy":   {&peerv1.Member{}, all},
+		"failed copy": {&peerv1.Member{CatchUpFailed: true}, others},
 	} {
 		c := newCopySim(t)
 		test.member.Replica = kv.ReplicaID("n03", 1)
 		c.report = func(leader *peerv1.GetReplicasResponse) {
-			leader.DiskReserveBytes = test.reserve
 			replicaOf(leader, 0).Members = []*peerv1.Member{test.member}
 		}
 		if got := c.run(recopyDelay); got != test.want || c.edits > 2 {

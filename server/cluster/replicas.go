@@ -166,6 +166,8 @@ func setStatus(rep *peerv1.Replica, g *shard.Shard) {
 		setFault(rep, st.Fault)
 	case st.DiskProblem != "":
 		rep.Fault = "unhealthy disk: " + st.DiskProblem
+	case st.SnapshotProblem != nil:
+		rep.Fault = st.SnapshotProblem.Error() + "; free disk space or enlarge the disk"
 	default:
 		rep.Fault = g.ApplyProblem()
 	}
@@ -173,8 +175,7 @@ func setStatus(rep *peerv1.Replica, g *shard.Shard) {
 		return
 	}
 	for _, m := range g.Members() {
-		member := &peerv1.Member{Replica: m.Replica, Voter: m.Voter}
-		member.PinsLog, member.CatchUpFailed = g.CatchUpStatus(m.Replica)
+		member := &peerv1.Member{Replica: m.Replica, Voter: m.Voter, CatchUpFailed: g.CatchUpFailed(m.Replica)}
 		rep.Members = append(rep.Members, member)
 	}
 }

@@ -71,7 +71,7 @@ func raftGroups(reports nodeReports) map[uint32]raftGroup {
 				s.members = append(s.members, raftMember{
 					replica: m.GetReplica(), node: kv.NodeOf(m.GetReplica()), voter: m.GetVoter(),
 					lag: lag, empty: lag >= r.GetApplied(), failed: isReplicaFailed(reports, s.id, m.GetReplica()),
-					pinsLog: m.GetPinsLog(), catchUpFailed: m.GetCatchUpFailed(),
+					catchUpFailed: m.GetCatchUpFailed(),
 				})
 			}
 			out[s.id] = s

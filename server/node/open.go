@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"time"
 
@@ -155,8 +156,23 @@ func (n *Node) openStores() (err error) {
 	}
 	return n.stores.OpenShards(shard.NodeConfig{
 		Dial: n.discovery.pool.Dial, Logger: n.log, Clock: n.clock.Read, ConfirmClock: n.confirmClock,
-		Limits: shard.Limits{LogBytes: n.cfg.Storage.RaftLogBytes, TransferBytes: n.cfg.Cluster.moveRate()},
+		SpareDisk: n.spareDisk,
+		Limits: shard.Limits{
+			LogBytes:      n.cfg.Storage.RaftLogBytes,
+			TransferBytes: n.cfg.Cluster.moveRate(),
+			Snapshots:     n.cfg.Cluster.MaxConcurrentMoves,
+		},
 	})
+}
+
+// spareDisk returns the free bytes beyond disk.reserve_bytes.
+func (n *Node) spareDisk() int64 {
+	if n.disk == nil {
+		return math.MaxInt64
+	}
+
+	free, _ := n.disk.State()
+	return int64(min(free-min(free, n.disk.Reserve()), math.MaxInt64))
 }
 
 // openGraph starts the given replicas and the router.

@@ -1375,10 +1375,8 @@ type Member struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Replica string                 `protobuf:"bytes,1,opt,name=replica,proto3" json:"replica,omitempty"`
 	Voter   bool                   `protobuf:"varint,2,opt,name=voter,proto3" json:"voter,omitempty"`
-	// The leader retains log entries while the member catches up from a snapshot.
-	PinsLog bool `protobuf:"varint,3,opt,name=pins_log,json=pinsLog,proto3" json:"pins_log,omitempty"`
 	// The member needed more entries than the leader may retain, or it keeps needing snapshots.
-	CatchUpFailed bool `protobuf:"varint,4,opt,name=catch_up_failed,json=catchUpFailed,proto3" json:"catch_up_failed,omitempty"`
+	CatchUpFailed bool `protobuf:"varint,3,opt,name=catch_up_failed,json=catchUpFailed,proto3" json:"catch_up_failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1423,13 +1421,6 @@ func (x *Member) GetReplica() string {
 func (x *Member) GetVoter() bool {
 	if x != nil {
 		return x.Voter
-	}
-	return false
-}
-
-func (x *Member) GetPinsLog() bool {
-	if x != nil {
-		return x.PinsLog
 	}
 	return false
 }
@@ -1636,12 +1627,11 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x04busy\x18\x03 \x01(\x01R\x04busy\x12#\n" +
 	"\rhottest_share\x18\x04 \x01(\x01R\fhottestShare\x12\x1f\n" +
 	"\vmedian_slot\x18\x05 \x01(\rR\n" +
-	"medianSlot\"{\n" +
+	"medianSlot\"`\n" +
 	"\x06Member\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x12\x14\n" +
-	"\x05voter\x18\x02 \x01(\bR\x05voter\x12\x19\n" +
-	"\bpins_log\x18\x03 \x01(\bR\apinsLog\x12&\n" +
-	"\x0fcatch_up_failed\x18\x04 \x01(\bR\rcatchUpFailed\"\x13\n" +
+	"\x05voter\x18\x02 \x01(\bR\x05voter\x12&\n" +
+	"\x0fcatch_up_failed\x18\x03 \x01(\bR\rcatchUpFailed\"\x13\n" +
 	"\x11ResetClockRequest\",\n" +
 	"\x12ResetClockResponse\x12\x16\n" +
 	"\x06shards\x18\x01 \x03(\rR\x06shards2\x8d\x05\n" +

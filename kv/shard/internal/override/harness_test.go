@@ -363,6 +363,7 @@ func (s *fakeState) Written() snapshot.Applied         { return *s.written.Load(
 func (s *fakeState) WasSplit() bool                    { return s.split.Load() }
 func (s *fakeState) MaySplit(*raftlog.Log) bool        { return false }
 func (s *fakeState) ObserveLeader(uint64, time.Time)   {}
+func (s *fakeState) IsVoterIn([]byte) bool             { return true }
 func (s *fakeState) ValidateKey([]byte) error          { return nil }
 func (s *fakeState) Fail(err error)                    { s.fault.CompareAndSwap(nil, &err) }
 func (s *fakeState) Prefetch([]*raft.Log)              {}
@@ -377,7 +378,7 @@ func (s *fakeState) Fault() error {
 func (s *fakeState) OpenSnapshot() (*snapshot.Outgoing, error) {
 	view, err := s.store.NewSnapshot()
 	return &snapshot.Outgoing{
-		View: view, Parts: testSpans(), Applied: s.Written(), Pin: new(snapshot.Pins).Add(0),
+		View: view, Parts: testSpans(), Applied: s.Written(),
 		Replaced: func() bool { return false },
 	}, err
 }

@@ -38,6 +38,9 @@ func (t *raftTransport) sendHeartbeat(
 			t.follower(target).needsAppend.Store(true)
 			t.quiescer.wake()
 		}
+		if result.Success && result.Term == req.Term {
+			t.retention.Observe(req.Term, string(target), result.LastIndex, t.lastIndex())
+		}
 		*resp = raft.AppendEntriesResponse{Term: result.Term, LastLog: result.LastIndex, Success: result.Success}
 		return result.Err
 	case <-t.ctx.Done():
@@ -50,6 +53,7 @@ func (t *raftTransport) leaderProgress(term uint64) (p transport.LeaderProgress)
 		p.TermOpen = t.cfg.OpenTerm() == term
 		p.AppliedIndex = t.cfg.State.AppliedIndex()
 		p.CommitIndex = r.CommitIndex()
+		p.LogFloor = t.floorForFollowers(r, term)
 	}
 	return p
 }
@@ -84,6 +88,7 @@ func (r *Raft) injectHeartbeat(
 		if hb.Progress.TermOpen && !since.IsZero() {
 			r.cfg.State.ObserveLeader(hb.Progress.AppliedIndex, since)
 		}
+		r.transport.retention.Follow(hb.Progress.LogFloor)
 		result.Behind = r.CommitIndex() < hb.Progress.CommitIndex
 	}
 	return result

@@ -2,11 +2,15 @@ package override
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 
 	"github.com/hashicorp/go-hclog"
+
+	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 )
 
 // newLogger returns a logger for hashicorp/raft that writes to l. Once stopped returns true,
@@ -32,6 +36,9 @@ func (s *slogSink) Accept(_ string, libraryLevel hclog.Level, msg string, args .
 		level = slog.LevelInfo
 	case libraryLevel == hclog.Error:
 		level = errorLevel(msg)
+		if slices.ContainsFunc(args, isBusyReceiver) { // A snapshot can wait for hours, and is offered every 10 s.
+			level = slog.LevelDebug
+		}
 	}
 	if ctx := context.Background(); s.logger.Enabled(ctx, level) {
 		for i, arg := range args {
@@ -41,6 +48,11 @@ func (s *slogSink) Accept(_ string, libraryLevel hclog.Level, msg string, args .
 		}
 		s.logger.Log(ctx, level, "raft: "+msg, args...)
 	}
+}
+
+func isBusyReceiver(arg any) bool {
+	err, ok := arg.(error)
+	return ok && errors.Is(err, snapshot.ErrBusy)
 }
 
 // errorLevel returns the level for a message that hashicorp/raft logs as an error.

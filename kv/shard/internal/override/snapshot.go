@@ -43,7 +43,9 @@ func (t *raftTransport) InstallSnapshot(
 	if !ok {
 		return errNotReadable
 	}
-	out.Pin.SetRecipient(string(id))
+	end := t.retention.StartSnapshot(req.Term, string(id), out.Applied.Index)
+	defer func() { end(out.Attempted) }()
+
 	conn, err := t.dialForSnapshot(string(target))
 	if err != nil {
 		return err
@@ -73,7 +75,10 @@ func (t *raftTransport) dialForSnapshot(target string) (net.Conn, error) {
 
 // ReceiveSnapshot implements transport.Replica.
 func (r *Raft) ReceiveSnapshot(conn net.Conn) {
-	if err := r.cfg.State.ReceiveSnapshot(conn, r.CurrentTerm); err != nil {
+	switch err := r.cfg.State.ReceiveSnapshot(conn, r.CurrentTerm); {
+	case errors.Is(err, snapshot.ErrNoSpace):
+		r.cfg.Logger.Warn("cannot receive a snapshot; free disk space or enlarge the disk", "error", err)
+	case err != nil && !errors.Is(err, snapshot.ErrBusy):
 		r.cfg.Logger.Info("failed to receive a snapshot", "error", err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/shard/internal/retention"
 	"github.com/lianadb/liana/kv/shard/internal/transport"
 	"github.com/lianadb/liana/kv/wait"
 )
@@ -18,15 +19,16 @@ import (
 // raftTransport wraps hashicorp/raft's network transport to intercept messages in both directions.
 type raftTransport struct {
 	*raft.NetworkTransport
-	cfg      *Config
-	conns    *transport.Conns
-	ctx      context.Context // canceled when conns is closed
-	fence    splitFence
-	quiescer quiescer
-	commits  wait.Notifier // see commitNotifier
-	log      raft.LogStore // the log as the library sees it
-	rpcs     chan raft.RPC // consumed by the library's main goroutine
-	tasks    sync.WaitGroup
+	cfg       *Config
+	conns     *transport.Conns
+	ctx       context.Context // canceled when conns is closed
+	fence     splitFence
+	quiescer  quiescer
+	retention retention.Tracker
+	commits   wait.Notifier // see commitNotifier
+	log       raft.LogStore // the log as the library sees it
+	rpcs      chan raft.RPC // consumed by the library's main goroutine
+	tasks     sync.WaitGroup
 
 	raft              atomic.Pointer[raft.Raft] // set before any message can arrive
 	heartbeatHandler  func(raft.RPC)            // Raft's heartbeat fast path, which bypasses its main goroutine

@@ -64,13 +64,33 @@ func Open(c *Committer, shard uint32, replica uint64, total *atomic.Int64, onApp
 	if err := errors.Join(err, it.Error(), it.Close()); err != nil {
 		return nil, l.wrapError("open", err)
 	}
-	disk, err := store.EstimateDiskUsage(span)
-	if err != nil {
+	if err := l.estimateSize(); err != nil {
 		return nil, l.wrapError("size", err)
 	}
-	l.total.Add(l.size.add(l.last, int64(disk)))
-	l.size.mark(l.last)
+	l.total.Add(l.size.end)
 	return l, nil
+}
+
+// openMarks is the number of parts whose sizes Open estimates.
+const openMarks = 64
+
+// estimateSize initializes l.size without reading the entries, which can take many gigabytes. It measures several
+// parts, so that the log need not be truncated all at once.
+func (l *Log) estimateSize() error {
+	if l.last == 0 {
+		return nil
+	}
+
+	step := (l.last-l.first)/openMarks + 1
+	for next := l.first; next <= l.last; {
+		next = min(next+step, l.last+1)
+		bytes, err := l.store.EstimateDiskUsage(kv.Span{Lower: l.Key(l.first), Upper: l.Key(next)})
+		if err != nil {
+			return err
+		}
+		l.size.add(next-1, max(int64(bytes)-l.size.end, 0))
+	}
+	return nil
 }
 
 func (l *Log) wrapError(what string, err error) error {
@@ -216,25 +236,28 @@ func (l *Log) shrinkBounds(min, max uint64) {
 	}
 }
 
-// Truncate deletes entries with index <= durable and returns how many it deleted. It spares the
-// newest entries, up to keepEntries entries or keepBytes bytes, whichever limit is reached first.
-// It never deletes the last entry.
-func (l *Log) Truncate(durable, keepEntries uint64, keepBytes int64) (uint64, error) {
+// TailStart returns the first index of the longest run of entries that ends at end, and that has at most the given
+// number of entries and about the given size. The run has at least one entry. end is limited to the last index. If
+// the run could start before the log, the result may be any index before the log.
+func (l *Log) TailStart(end, entries uint64, bytes int64) uint64 {
 	l.mu.Lock()
-	first, last := l.first, l.last
-	to := l.size.boundary(keepBytes)
-	l.mu.Unlock()
-	if last == 0 {
+	defer l.mu.Unlock()
+
+	end = min(end, l.last)
+	if bytes == 0 {
+		return end
+	}
+	return min(end, max(l.size.tailStart(end, bytes), end+1-min(entries, end+1)))
+}
+
+// TruncateBefore deletes the entries before index and returns their number. It never deletes the last entry.
+func (l *Log) TruncateBefore(index uint64) (uint64, error) {
+	first, last := l.Bounds()
+	index = min(index, last)
+	if index <= first {
 		return 0, nil
 	}
-	if last > keepEntries {
-		to = max(to, last-keepEntries)
-	}
-	to = min(to, durable, last-1)
-	if to < first {
-		return 0, nil
-	}
-	return to - first + 1, l.DeleteRange(first, to)
+	return index - first, l.DeleteRange(first, index-1)
 }
 
 // Clear deletes a shard's Raft log from store, including any logs left by earlier replicas of the

@@ -129,7 +129,7 @@ func TestConcurrentTruncationIsNotCorruption(t *testing.T) {
 		}
 		read++
 	}}
-	if n, err := l.Truncate(5, 0, 0); n != 5 || err != nil || read != 1 {
+	if n, err := l.TruncateBefore(6); n != 5 || err != nil || read != 1 {
 		t.Errorf("deleted %d, %v; read %d times", n, err, read)
 	}
 }
@@ -165,7 +165,7 @@ func TestTruncate(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			l, total := openTestLog(t, kvtest.NewMem(nil))
 			fill(t, l, 1, c.entries, 100<<10)
-			deleted, err := l.Truncate(c.durable, c.keep, c.keepBytes)
+			deleted, err := l.TruncateBefore(min(c.durable+1, l.TailStart(c.entries, c.keep, c.keepBytes)))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -188,6 +188,20 @@ func TestTruncate(t *testing.T) {
 				t.Error(err)
 			}
 		})
+	}
+}
+
+// A log that has grown a little too large since a restart must lose only its oldest entries.
+func TestTailStartAfterReopen(t *testing.T) {
+	store := kvtest.NewMem(nil)
+	l, _ := openTestLog(t, store)
+	fill(t, l, 1, 200, 100<<10)
+
+	l, _ = openTestLog(t, store)
+	for end, want := range map[uint64]uint64{200: 100, 150: 50} {
+		if got := l.TailStart(end, 1000, 100*100<<10); got+8 < want || got > want+8 {
+			t.Errorf("the 100 entries up to %d start at %d", end, got)
+		}
 	}
 }
 

@@ -1,5 +1,7 @@
 package raftlog
 
+import "sort"
+
 // sizeStep is the granularity of size estimates, in bytes.
 const sizeStep = 256 << 10
 
@@ -57,19 +59,21 @@ func (s *sizeEstimate) dropAll() int64 {
 	return change
 }
 
-// boundary returns the index through which to truncate the log so that about the given number of
-// bytes remain. It returns 0 if the log is already small enough.
-func (s *sizeEstimate) boundary(keep int64) uint64 {
-	for _, m := range s.marks {
-		if s.end-m.end <= keep {
-			if s.end-s.start <= keep {
-				return 0
-			}
-			return m.index
-		}
+// tailStart returns the index from which the entries up to end take about the given number of bytes. It returns 0
+// if all entries up to end take no more.
+func (s *sizeEstimate) tailStart(end uint64, bytes int64) uint64 {
+	marks := s.marks
+	offset := s.end
+	switch next := sort.Search(len(marks), func(i int) bool { return marks[i].index > end }); {
+	case next == 0:
+		return 0
+	case next < len(marks):
+		offset = marks[next-1].end
 	}
-	if n := len(s.marks); n > 0 {
-		return s.marks[n-1].index
+	if offset-s.start <= bytes {
+		return 0
 	}
-	return 0
+
+	i := sort.Search(len(marks)-1, func(i int) bool { return offset-marks[i].end <= bytes })
+	return marks[i].index + 1
 }

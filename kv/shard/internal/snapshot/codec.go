@@ -16,7 +16,7 @@ import (
 
 const (
 	handleVersion = 1
-	headerVersion = 2
+	headerVersion = 3
 	blockBytes    = 256 << 10
 	maxBlockBytes = 64 << 20 // A single large row can exceed blockBytes.
 	// MaxHandleBytes limits the encoded size of a Handle and of a snapshot transfer's header. Both
@@ -35,6 +35,8 @@ const (
 	codeUpToDate responseCode = 2 // the receiver has this state already and needs only the Handle
 	codeReceived responseCode = 3 // the receiver has all rows and is ready for the Handle
 	codeRejected responseCode = 4
+	codeBusy     responseCode = 5 // see ErrBusy
+	codeNoSpace  responseCode = 6 // see ErrNoSpace
 )
 
 var (
@@ -54,7 +56,8 @@ var (
 // header is the first block of a transfer.
 type header struct {
 	Handle
-	term uint64 // the sender's term
+	term  uint64 // the sender's term
+	bytes int64  // estimated size on disk
 	// data is the key range of the state machine's data. The range changes when the shard splits.
 	data kv.Span
 }
@@ -68,6 +71,7 @@ type Handle struct {
 func (h header) encode() []byte {
 	b := binary.BigEndian.AppendUint64([]byte{headerVersion}, h.ID)
 	b = binary.BigEndian.AppendUint64(b, h.term)
+	b = binary.BigEndian.AppendUint64(b, uint64(h.bytes))
 	for _, key := range [][]byte{h.data.Lower, h.data.Upper} {
 		b = append(append(b, byte(len(key))), key...) // Span bounds are shorter than 256 bytes.
 	}
@@ -80,7 +84,7 @@ func decodeHeader(b []byte) (h header, err error) {
 		return h, kv.Corruptionf("snapshot header of %d bytes has an unknown version", len(b))
 	}
 	d.Rest = b[1:]
-	h.ID, h.term = d.Fixed64(), d.Fixed64()
+	h.ID, h.term, h.bytes = d.Fixed64(), d.Fixed64(), int64(d.Fixed64())
 	for _, key := range []*[]byte{&h.data.Lower, &h.data.Upper} {
 		if d.Err != nil || len(d.Rest) == 0 || len(d.Rest) <= int(d.Rest[0]) {
 			return h, kv.Corruptionf("snapshot header of %d bytes is truncated", len(b))
@@ -126,6 +130,10 @@ func readResponse(r io.Reader, wanted ...responseCode) (responseCode, error) {
 	switch {
 	case slices.Contains(wanted, c):
 		return c, nil
+	case c == codeBusy:
+		return 0, fmt.Errorf("%w: %w", ErrRejected, ErrBusy)
+	case c == codeNoSpace:
+		return 0, fmt.Errorf("%w: %w", ErrRejected, ErrNoSpace)
 	case c == codeRejected:
 		return 0, fmt.Errorf("%w: %s", ErrRejected, reason)
 	}

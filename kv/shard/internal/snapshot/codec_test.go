@@ -57,7 +57,7 @@ func encodeTransfer(t testing.TB, h header, rows ...kv.Row) []byte {
 }
 
 func TestWireFormat(t *testing.T) {
-	h := header{Handle{0x0102030405060708, testPosition()}, 9, testSpan()}
+	h := header{Handle{0x0102030405060708, testPosition()}, 9, 1000, testSpan()}
 	goldentest.CheckHex(t, "transfer",
 		encodeTransfer(t, h, kv.Row{Key: []byte("a"), Value: []byte("1")}, kv.Row{Key: []byte("b")}))
 	goldentest.CheckHex(t, "handle", h.Handle.Encode())
@@ -65,7 +65,7 @@ func TestWireFormat(t *testing.T) {
 }
 
 func TestRoundTrip(t *testing.T) {
-	h := header{Handle{7, testPosition()}, 9, testSpan()}
+	h := header{Handle{7, testPosition()}, 9, 1000, testSpan()}
 	if got, err := decodeHeader(h.encode()); err != nil || !reflect.DeepEqual(got, h) {
 		t.Errorf("%+v, %v", got, err)
 	}
@@ -83,7 +83,7 @@ func TestRoundTrip(t *testing.T) {
 }
 
 func FuzzDecodeHandle(f *testing.F) {
-	h := header{Handle{7, testPosition()}, 9, testSpan()}
+	h := header{Handle{7, testPosition()}, 9, 1000, testSpan()}
 	f.Add(h.encode())
 	f.Add(h.Handle.Encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -107,6 +107,7 @@ func FuzzDecodeHandle(f *testing.F) {
 type memTarget struct{ kv.Store }
 
 func (memTarget) AppliedIndex() uint64     { return 2 }
+func (memTarget) IsVoterIn([]byte) bool    { return true }
 func (memTarget) ValidateKey([]byte) error { return nil }
 
 func (m memTarget) StartReplacement(kv.Span) (kv.Replacement, kv.SpanSet, error) {
@@ -121,7 +122,7 @@ func FuzzReceive(f *testing.F) {
 		{Key: []byte("\x01\x00\x00\x00\x01a"), Value: make([]byte, 8)},
 		{Key: []byte("\x01\x00\x00\x00\x01b"), Value: make([]byte, 8)},
 	}
-	h := header{Handle{7, testPosition()}, 9, testSpan()}
+	h := header{Handle{7, testPosition()}, 9, 1000, testSpan()}
 	f.Add(encodeTransfer(f, h, rows...))
 	f.Add(encodeTransfer(f, h, rows[1], rows[0]))
 	f.Add(encodeTransfer(f, h, kv.Row{Key: []byte("\x00outside")}))

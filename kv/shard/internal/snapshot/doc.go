@@ -4,6 +4,8 @@
 // arrive. The sender then passes a small Handle through Raft's InstallSnapshot, which tells the
 // receiver to install the tables. They are discarded if the connection closes before that.
 //
+// A receiver rejects a snapshot for which its Staging has no place, and Raft offers a newer one later.
+//
 // # Protocol
 //
 // The sender writes a header block and waits for a response. It then writes blocks of rows in key
@@ -11,7 +13,7 @@
 // fixed-size integers are big-endian.
 //
 //	block:     n [4] | CRC-32C [4] | content [n]
-//	header:    version [1] | ID [8] | term [8] | n [1] | start key [n] | n [1] | end key [n] | applied
+//	header:    version [1] | ID [8] | term [8] | size [8] | n [1] | start key [n] | n [1] | end key [n] | applied
 //	row:       n uvarint | key [n] | n uvarint | value [n]
 //	response:  code [1] | n [1] | reason for rejection [n]
 //	handle:    version [1] | ID [8] | applied

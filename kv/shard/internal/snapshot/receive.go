@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/lianadb/liana/kv"
@@ -36,6 +37,11 @@ type Incoming struct {
 // aborts the current one, unless the current one is from a later term. The zero value is ready to
 // use.
 type Receiver struct {
+	// Staging is shared by the replicas of a node. It must not change after the first call to Receive.
+	Staging *Staging
+
+	lacksSpace atomic.Pointer[spaceError]
+
 	mu     sync.Mutex
 	newest *Incoming
 }
@@ -80,7 +86,7 @@ func (r *Receiver) discard(in *Incoming) error {
 	}
 	taken := in.taken
 	r.mu.Unlock()
-	if taken {
+	if taken || in.Rows == nil {
 		return nil
 	}
 	return in.Rows.Close()
@@ -89,6 +95,8 @@ func (r *Receiver) discard(in *Incoming) error {
 // Target is the replica that receives a snapshot.
 type Target interface {
 	AppliedIndex() uint64
+	// IsVoterIn reports whether the replica votes according to an encoded Raft configuration.
+	IsVoterIn(configuration []byte) bool
 	// StartReplacement prepares to replace the replica's state with a snapshot whose data covers the
 	// given key range. It also returns all key ranges that will be replaced.
 	StartReplacement(data kv.Span) (kv.Replacement, kv.SpanSet, error)
@@ -100,10 +108,37 @@ type Target interface {
 // closes conn. The term callback returns the receiving replica's current Raft term.
 func (r *Receiver) Receive(conn net.Conn, target Target, term func() uint64) error {
 	err := r.receive(conn, target, term)
-	if err != nil {
-		_ = respond(conn, codeRejected, err.Error()) // The sender may have disconnected.
+	if err == nil {
+		return nil
 	}
+
+	code := codeRejected
+	switch {
+	case errors.Is(err, ErrBusy):
+		code = codeBusy
+	case errors.Is(err, ErrNoSpace):
+		code = codeNoSpace
+		r.lacksSpace.Store(&spaceError{err, time.Now()})
+	}
+	_ = respond(conn, code, err.Error()) // The sender may have disconnected.
 	return err
+}
+
+type spaceError struct {
+	err error
+	at  time.Time
+}
+
+// spaceErrorLifetime is longer than the pause between two offers of a snapshot. Without another offer, the replica
+// no longer needs one, for example because a new leader has a longer log.
+const spaceErrorLifetime = time.Minute
+
+// SpaceError returns an ErrNoSpace while the replica needs a snapshot that its disk cannot hold.
+func (r *Receiver) SpaceError() error {
+	if e := r.lacksSpace.Load(); e != nil && time.Since(e.at) < spaceErrorLifetime {
+		return e.err
+	}
+	return nil
 }
 
 func (r *Receiver) receive(conn net.Conn, target Target, term func() uint64) error {
@@ -121,11 +156,16 @@ func (r *Receiver) receive(conn net.Conn, target Target, term func() uint64) err
 		return respondAndWait(conn, codeUpToDate)
 	}
 	in := &Incoming{header: h, conn: conn, validateKey: target.ValidateKey}
-	if in.Rows, in.parts, err = target.StartReplacement(h.data); err != nil {
+	if err := r.start(in); err != nil { // This comes first, because an earlier transfer may hold the last place.
 		return err
 	}
-	err = r.start(in)
+	in.Rows, err = r.Staging.stage(h.bytes, target.IsVoterIn(h.Applied.Configuration),
+		func() (rows kv.Replacement, err error) {
+			rows, in.parts, err = target.StartReplacement(h.data)
+			return rows, err
+		})
 	if err == nil {
+		r.lacksSpace.Store(nil)
 		err = in.receiveRows()
 	}
 	if err == nil {

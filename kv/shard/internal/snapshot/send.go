@@ -14,21 +14,17 @@ type Outgoing struct {
 	View    kv.Snapshot // closed as soon as the rows have been sent
 	Parts   kv.SpanSet
 	Applied Applied
-	Pin     *Pin
+	Bytes   int64 // estimated size on disk
 	// Replaced reports whether the sending replica has started to install another snapshot since View
 	// was opened. Installing one removes rows even from an open View, so the rows that were sent may
 	// be incomplete.
 	Replaced func() bool
+	// Attempted is set by Send if the receiver has asked for the rows, or has no room for them.
+	Attempted bool
 }
 
-// Close releases o.View. The log entries that follow the snapshot stay protected from truncation
-// until the recipient has caught up.
+// Close releases o.View. It is idempotent.
 func (o *Outgoing) Close() error {
-	o.Pin.release()
-	return o.closeView()
-}
-
-func (o *Outgoing) closeView() error {
 	v := o.View
 	o.View = nil
 	if v == nil {
@@ -40,28 +36,29 @@ func (o *Outgoing) closeView() error {
 // Send transfers the snapshot over conn. term is the sending leader's Raft term. The returned
 // handle is valid until conn is closed.
 func (o *Outgoing) Send(conn net.Conn, term uint64, throttle Throttle) (Handle, error) {
-	h := header{Handle{rand.Uint64(), o.Applied}, term, o.Parts.Data}
+	h := header{Handle{rand.Uint64(), o.Applied}, term, o.Bytes, o.Parts.Data}
 	w := newBlockWriter(conn, throttle.wait)
 	w.buf = append(w.buf, h.encode()...)
 	if err := w.flush(); err != nil {
 		return Handle{}, err
 	}
-	if code, err := awaitResponse(conn, codeSendRows, codeUpToDate); err != nil || code == codeUpToDate {
+	code, err := awaitResponse(conn, codeSendRows, codeUpToDate)
+	o.Attempted = code == codeSendRows || errors.Is(err, ErrNoSpace)
+	if err != nil || code == codeUpToDate {
 		return h.Handle, err
 	}
-	o.Pin.countTransfer()
 	for _, span := range o.Parts.Spans() {
 		if err := kv.ForEach(o.View, span, w.writeRow); err != nil {
 			return Handle{}, err
 		}
 	}
-	if err := errors.Join(w.finish(), o.closeView()); err != nil {
+	if err := errors.Join(w.finish(), o.Close()); err != nil {
 		return Handle{}, err
 	}
 	if o.Replaced() {
 		return Handle{}, ErrReplaced
 	}
-	_, err := awaitResponse(conn, codeReceived)
+	_, err = awaitResponse(conn, codeReceived)
 	return h.Handle, err
 }
 

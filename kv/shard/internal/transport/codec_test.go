@@ -16,7 +16,7 @@ func testStatus() Status { return Status{Term: 1, OpenTerm: 2, AppliedIndex: 3, 
 
 func testHeartbeats() []Heartbeat {
 	return []Heartbeat{
-		{Shard: 7, Term: 300, Target: "n2.1", Leader: "n1.9", Progress: LeaderProgress{true, 5, 300}},
+		{Shard: 7, Term: 300, Target: "n2.1", Leader: "n1.9", Progress: LeaderProgress{true, 5, 300, 4}},
 		{Shard: 1 << 31, Term: 1, Leader: "x"},
 	}
 }
@@ -29,8 +29,8 @@ func TestWireFormat(t *testing.T) {
 	goldentest.CheckHex(t, "handshake", handshake{ForSnapshot, "one", 7, "n1-00000000000000ff"}.encode())
 	goldentest.CheckHex(t, "status", testStatus().encode(300))
 	for want, got := range map[string][]byte{
-		"800107ac02046e322e31046e312e390105ac02808080800801000178000000": encodeHeartbeats(128, testHeartbeats()),
-		"800100ac0205010001026e6f0001000001":                             encodeResults(128, testResults()),
+		"800107ac02046e322e31046e312e390105ac020480808080080100017800000000": encodeHeartbeats(128, testHeartbeats()),
+		"800100ac0205010001026e6f0001000001":                                 encodeResults(128, testResults()),
 	} {
 		if hex.EncodeToString(got) != want {
 			t.Errorf("got %x, want %s", got, want)

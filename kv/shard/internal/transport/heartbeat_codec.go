@@ -49,6 +49,7 @@ func encodeHeartbeats(timestamp uint64, heartbeats []Heartbeat) []byte {
 		b = wire.AppendBytes(wire.AppendBytes(b, hb.Target), hb.Leader)
 		b = wire.AppendBool(b, hb.Progress.TermOpen)
 		b = binary.AppendUvarint(binary.AppendUvarint(b, hb.Progress.AppliedIndex), hb.Progress.CommitIndex)
+		b = binary.AppendUvarint(b, hb.Progress.LogFloor)
 	}
 	return b
 }
@@ -59,7 +60,7 @@ func decodeHeartbeats(b []byte) (timestamp uint64, heartbeats []Heartbeat, err e
 	for len(d.Rest) > 0 && len(heartbeats) < maxHeartbeats {
 		heartbeats = append(heartbeats, Heartbeat{
 			Shard: d.Uint32(), Term: d.Uvarint(), Target: decodeString(&d), Leader: decodeString(&d),
-			Progress: LeaderProgress{d.Bool(), d.Uvarint(), d.Uvarint()},
+			Progress: LeaderProgress{d.Bool(), d.Uvarint(), d.Uvarint(), d.Uvarint()},
 		})
 	}
 	return timestamp, heartbeats, d.Finish()
