@@ -301,6 +301,10 @@ bench-list: build
 bench-billion: build
 	bin/lianabench capacity --likes 10000000,120000000,1000000000 --memory-mib 12288 $(BENCH_FLAGS)
 
+.PHONY: bench-restart
+bench-restart: build ## Restart the nodes of a cluster with 50 million likes, and time their catch-up (BENCH_FLAGS)
+	bin/lianabench restart $(BENCH_FLAGS)
+
 .PHONY: bench-soak
 bench-soak: build ## Run three nodes with Redis, Kafka and backups for an hour while nodes are killed (BENCH_FLAGS)
 	@.ci/deps

@@ -42,6 +42,8 @@ type Load struct {
 	Rate float64
 	// Poisson makes the operations of an open loop arrive at random times instead of at equal intervals.
 	Poisson bool
+	// Timeout, if positive, is the deadline of each operation.
+	Timeout time.Duration
 	// Progress, if non-nil, is increased by the Outcome.Units of each measured operation.
 	Progress *atomic.Int64
 	// Observe, if non-nil, receives the result of each operation, which the Result then omits. Errors do not
@@ -122,7 +124,7 @@ func (r *run) runWorker(ctx context.Context, w Worker, out *Result) {
 		if !ok {
 			return
 		}
-		outcome, err := w.Run(ctx)
+		outcome, err := r.runOnce(ctx, w)
 		now := time.Now()
 		out.Issued++
 		switch {
@@ -142,6 +144,15 @@ func (r *run) runWorker(ctx context.Context, w Worker, out *Result) {
 			}
 		}
 	}
+}
+
+func (r *run) runOnce(ctx context.Context, w Worker) (Outcome, error) {
+	if r.load.Timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, r.load.Timeout)
+		defer cancel()
+	}
+	return w.Run(ctx)
 }
 
 // contextEnded reports whether ctx is done or past its deadline. A connection deadline can fire

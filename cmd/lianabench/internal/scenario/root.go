@@ -39,6 +39,7 @@ and removes their data on exit, including after an error or Ctrl-C.`,
   lianabench list
   lianabench cluster
   lianabench soak
+  lianabench restart
   lianabench overload
   lianabench rankings
   lianabench clients
@@ -49,7 +50,7 @@ and removes their data on exit, including after an error or Ctrl-C.`,
 	root.AddCommand(newRunCommand(), newSizeCommand(), newImportCommand(), newScaleCommand(), newClusterCommand(),
 		newOverloadCommand(), newTrickleCommand(), newRankingsCommand(),
 		newClientsCommand(), newListCommand(), newCapacityCommand(), newScaleOutCommand(), newGatewaysCommand(),
-		newLatencyCommand(), newOutageCommand(), newSoakCommand())
+		newLatencyCommand(), newOutageCommand(), newSoakCommand(), newRestartCommand())
 	return root
 }
 

@@ -122,23 +122,11 @@ func (r *run) setUp(ctx context.Context, data target.Data) error {
 	return nil
 }
 
-// timedWorker gives each call a deadline.
-type timedWorker struct{ measure.Worker }
-
-func (w timedWorker) Run(ctx context.Context) (measure.Outcome, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	return w.Worker.Run(ctx)
-}
-
 // applyLoad runs the workload, takes the samples and kills the nodes.
 func (r *run) applyLoad(ctx context.Context) error {
 	pool, err := harness.NewPool(ctx, recordingServer{r.deployment, r.ledger}, r.mix, callers, 1, 0)
 	if err != nil {
 		return err
-	}
-	for i, w := range pool.Workers {
-		pool.Workers[i] = timedWorker{w}
 	}
 	r.h.Progress.Logf("running for %v; %s is never killed", r.Duration, r.report.Survivor)
 	r.monitor = newMonitor(ctx, r.deployment, r.h.Progress.Logf)
@@ -146,7 +134,7 @@ func (r *run) applyLoad(ctx context.Context) error {
 	loading.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, r.Duration+2*callTimeout)
 		defer cancel()
-		load := measure.Load{Duration: r.Duration, Rate: r.Rate, Observe: r.monitor.calls.observe}
+		load := measure.Load{Duration: r.Duration, Rate: r.Rate, Timeout: callTimeout, Observe: r.monitor.calls.observe}
 		if _, err := measure.Run(ctx, load, pool.Workers); err != nil {
 			r.h.Progress.Logf("the load did not finish: %v", err) // checkCalls counts the missing calls.
 		}

@@ -14,8 +14,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
-
 	"github.com/lianadb/liana/proto/clients/go/client"
 	"github.com/lianadb/liana/server/testenv/kafkatest"
 )
@@ -153,13 +151,7 @@ func (d *Deployment) Revive(ctx context.Context, node int, timeout time.Duration
 	d.mu.Lock()
 	d.components[node].PID = n.proc.pid()
 	d.mu.Unlock()
-	return Poll(ctx, 200*time.Millisecond, timeout, func(ctx context.Context) error {
-		if err := n.proc.checkRunning(n.name); err != nil {
-			return backoff.Permanent(err)
-		}
-		_, err := n.get(ctx, "/readyz?caught_up")
-		return err
-	})
+	return d.AwaitCaughtUp(ctx, node, timeout)
 }
 
 // Stop ends all processes. It saves the ends of the logs of Redis and Kafka.

@@ -135,11 +135,12 @@ func (s *lianaServer) awaitServing(ctx context.Context) error {
 	}
 }
 
-// overview returns the cluster status as seen by the first node.
+// overview returns the cluster status as seen by the first node that has not exited.
 func (c *Cluster) overview(ctx context.Context) (*lianav1.GetClusterResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	conn, err := client.Dial(client.Config{Addrs: []string{c.nodes[0].addr}, FailFast: true})
+	first := slices.IndexFunc(c.nodes, func(n *lianaServer) bool { return n.proc == nil || !n.proc.hasExited() })
+	conn, err := client.Dial(client.Config{Addrs: []string{c.nodes[max(first, 0)].addr}, FailFast: true})
 	if err != nil {
 		return nil, err
 	}
