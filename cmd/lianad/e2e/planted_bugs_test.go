@@ -36,6 +36,24 @@ func plantedBugs() []plantedBug {
 	return []plantedBug{
 		bug("unsynced log", "kv/shard/internal/raftlog/committer.go",
 			"return b.Commit(kv.Sync)", "if $BUG { return b.Commit(kv.NoSync) }; $OLD"),
+		{
+			name:      "log is not kept for absent members",
+			procedure: "rolling restart",
+			edits: []sourceEdit{{
+				"kv/shard/truncate.go",
+				"floor := s.raft().LogFloor(",
+				"if $BUG { limits.replayBytes = 0 }; $OLD",
+			}},
+		},
+		{
+			name:      "followers keep no log for absent members",
+			procedure: "rolling restart",
+			edits: []sourceEdit{{
+				"kv/shard/internal/retention/retention.go",
+				"return max(t.floor, reach.Replay)\n}",
+				"if $BUG { return math.MaxUint64 }; $OLD",
+			}},
+		},
 		bug("no deduplication", "kv/dedupe/dedupe.go",
 			"Save(req Request, clk Clock, result []byte) {", "$OLD if $BUG { return }"),
 		bug("repeated outbox delivery", "graph/internal/state/delivery.go",

@@ -88,6 +88,7 @@ type procedure struct {
 func simulationProcedures() []procedure {
 	return []procedure{
 		// Restarts
+		rollingRestartProcedure(),
 
 		// Recoveries
 

@@ -93,6 +93,8 @@ const (
 	roundSteps = 20
 	// systemClients is the number of clients, without their rivals.
 	systemClients = 2
+	// smallRaftLog is the storage setting of some seeds.
+	smallRaftLog = "raft_log_bytes: 1048576"
 )
 
 // systemRun holds the state of one run of TestWholeSystem or TestSimulation with one random seed.
@@ -147,7 +149,7 @@ func startSystem(t *testing.T, seed int64, config systemConfig, rounds []systemR
 	t.Setenv(powerCutsEnv, "1")
 	// Small pages turn short lists into trees with short tails. A small log makes replicas recover from snapshots.
 	t.Setenv(smallPagesEnv, drawFrom(s.rng, "", "1"))
-	storage := drawFrom(s.rng, "", "raft_log_bytes: 1048576")
+	storage := drawFrom(s.rng, "", smallRaftLog)
 	// Some seeds start with read replicas, and the others get them when a node joins. A number selects other rules.
 	hasFourthNode := [...]bool{true, true, false, false, true}[uint64(seed)%5]
 	readReplicas := [...]string{"4", "auto", "auto", "auto", "auto"}[uint64(seed)%5]
