@@ -35,10 +35,14 @@
 // can therefore forward requests to it, and a leader that keeps its quorum can be reached by that quorum.
 // Safety does not depend on the path, because each protocol checks the identity of the final node.
 //
-// A failed liveness probe, a closed control connection and a slow or failed dial all start a search. The
+// A late liveness probe, a closed control connection and a slow or failed dial all start a search. The
 // path changes only if a new connection works on another path and then fails on the current one. A
 // change closes the Raft connections at once and gives the gRPC calls in flight a minute to finish. The
 // pool returns to the direct path after that has passed several tests in a row.
+//
+// The search runs while the probe is still waiting. If a link silently drops all packets, another path
+// is therefore ready when the probe fails, which is at most two seconds after the fault. The router's
+// retries last longer than that, so the calls that were in flight succeed on the new path.
 //
 // Tests, control connections, reverse connections and relayed connections start with a link request.
 // Strings have a one-byte length.

@@ -1,7 +1,9 @@
 package peer
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"math/rand/v2"
 	"net"
 	"sync"
@@ -48,7 +50,6 @@ type link struct {
 	pool       *Pool
 	node, addr string
 	route      atomic.Pointer[route]
-	suspected  chan struct{} // signaled if the current path may be broken
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -62,10 +63,13 @@ type route struct {
 	connected atomic.Bool     // whether the control connection is open
 	ctx       context.Context // canceled when the route is replaced or its link is closed
 	cancel    context.CancelFunc
+
+	suspected   chan struct{} // signaled if the path may be broken
+	directWorks chan struct{} // signaled if the path is indirect and no longer needed
 }
 
 func newLink(pool *Pool, node, addr string) (*link, error) {
-	l := &link{pool: pool, node: node, addr: addr, suspected: make(chan struct{}, 1)}
+	l := &link{pool: pool, node: node, addr: addr}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	if err := l.use(Path{}); err != nil {
 		l.cancel()
@@ -84,7 +88,7 @@ func (l *link) close() {
 
 // use replaces the current route with one that takes the given path.
 func (l *link) use(path Path) (err error) {
-	r := &route{path: path}
+	r := &route{path: path, suspected: make(chan struct{}, 1), directWorks: make(chan struct{}, 1)}
 	r.ctx, r.cancel = context.WithCancel(l.ctx)
 	dial := func(ctx context.Context, _ string) (net.Conn, error) { return l.dial(ctx, r) }
 	if r.client, err = connectClient(l.node, l.addr, dial, withTargetNode(l.node)...); err != nil {
@@ -104,29 +108,20 @@ func (l *link) use(path Path) (err error) {
 		l.tasks.Go(func() {
 			for ; r.ctx.Err() == nil; _ = wait.Sleep(r.ctx, retryInterval) {
 				l.serveControl(r)
-				l.suspect(r)
+				signal(r.suspected)
 			}
 		})
+		l.tasks.Go(func() { l.checkDirectPath(r) })
 	}
 	return nil
 }
 
-// suspect requests a test of r, if it is still the current route.
-func (l *link) suspect(r *route) {
-	if r.ctx.Err() == nil {
-		select {
-		case l.suspected <- struct{}{}:
-		default:
-		}
-	}
-}
-
 // dial opens a connection on the path of r.
 func (l *link) dial(ctx context.Context, r *route) (net.Conn, error) {
-	defer time.AfterFunc(slowDial, func() { l.suspect(r) }).Stop()
+	defer time.AfterFunc(slowDial, func() { signal(r.suspected) }).Stop()
 	conn, err := l.pool.dialPath(ctx, l.node, r.path)
 	if err != nil {
-		l.suspect(r)
+		signal(r.suspected)
 	}
 	return conn, err
 }
@@ -196,43 +191,82 @@ func (l *link) callBack() {
 	}
 }
 
-// maintain replaces a broken path, and returns to the direct path once that works again.
-func (l *link) maintain() {
-	for passed := 0; l.ctx.Err() == nil; {
-		current, interval := l.route.Load().path, retryInterval
-		if current.isDirect() {
+// checkDirectPath tests the direct path periodically for as long as r is the current route. It does not run in
+// maintain, because a test that waits for its timeout would delay a repair.
+func (l *link) checkDirectPath(r *route) {
+	for passed := 0; ; {
+		interval := retryInterval
+		if r.path.isDirect() {
 			interval = l.pool.checkInterval()
 		}
-		select {
-		case <-l.ctx.Done():
-		case <-l.suspected:
+		if wait.Sleep(r.ctx, interval) != nil {
+			return
+		}
+
+		passed++
+		if l.ping(r.ctx, Path{}) != nil {
 			passed = 0
-			l.repair(current)
-		case <-time.After(interval):
-			switch err := l.ping(l.ctx, Path{}); {
-			case err != nil && current.isDirect():
-				l.repair(current)
-			case err != nil || current.isDirect():
-				passed = 0
-			default:
-				if passed++; passed == pingsToRestore {
-					passed = 0
-					l.switchTo(Path{}, nil)
-				}
-			}
+		}
+
+		switch {
+		case r.path.isDirect() && passed == 0:
+			signal(r.suspected)
+		case !r.path.isDirect() && passed >= pingsToRestore:
+			signal(r.directWorks)
 		}
 	}
 }
 
-// repair switches to another path if one works and the current one does not. It tests the current path
+// maintain replaces a broken path, and returns to the direct path once that works again.
+func (l *link) maintain() {
+	for l.ctx.Err() == nil {
+		r := l.route.Load()
+		select {
+		case <-l.ctx.Done():
+		case <-r.client.liveness.late:
+			l.repair(r)
+		case <-r.suspected:
+			l.repair(r)
+		case <-r.directWorks:
+			l.switchTo(Path{}, nil)
+		}
+	}
+}
+
+// repair switches to another path if one works and that of r does not. It tests the path of r
 // last, so that a node that was merely paused or restarting keeps its path.
-func (l *link) repair(current Path) {
-	if other, ok := l.findPath(current); ok {
-		if err := l.ping(l.ctx, current); err != nil {
+func (l *link) repair(r *route) {
+	start := time.Now()
+	if other, ok := l.findPath(r.path); ok {
+		// If the search was slow, a machine is busy or far away, so the current path needs more time too.
+		minWait := max(slowDial, 2*time.Since(start))
+		if err := l.pingCurrent(r, minWait); err != nil {
 			l.switchTo(other, err)
 		}
 	}
 	_ = wait.Sleep(l.ctx, slowDial) // Every failed dial requests a test.
+}
+
+var errSilentPath = errors.New("no response to liveness probes or to a new connection")
+
+// pingCurrent tests the path of r. After minWait, it gives up as soon as the node counts as unresponsive on that
+// path. All calls fail from then on, so there is nothing to gain by waiting for pingTimeout.
+func (l *link) pingCurrent(r *route, minWait time.Duration) error {
+	ctx, cancel := context.WithCancelCause(l.ctx)
+	defer cancel(nil)
+	l.tasks.Go(func() {
+		_ = wait.Sleep(ctx, minWait)
+		select {
+		case <-ctx.Done():
+		case <-r.client.liveness.responsive.Load().ctx.Done():
+			cancel(errSilentPath)
+		}
+	})
+
+	if err := l.ping(ctx, r.path); err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return nil
 }
 
 // findPath tests the alternatives to the current path concurrently and returns the first that works.

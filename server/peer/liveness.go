@@ -32,8 +32,10 @@ type liveness struct {
 	// responsive holds a context that is canceled when the node stops responding. A new context
 	// replaces it when the node responds again.
 	responsive atomic.Pointer[responsivePeriod]
-	stop       context.CancelFunc
-	done       sync.WaitGroup
+	// late is signaled when a probe has waited for one probeInterval.
+	late chan struct{}
+	stop context.CancelFunc
+	done sync.WaitGroup
 }
 
 type responsivePeriod struct {
@@ -44,7 +46,7 @@ type responsivePeriod struct {
 // newLiveness takes ownership of conn and probes it until close is called.
 func newLiveness(conn *grpc.ClientConn) *liveness {
 	ctx, stop := context.WithCancel(context.Background())
-	l := &liveness{conn: conn, stop: stop}
+	l := &liveness{conn: conn, late: make(chan struct{}, 1), stop: stop}
 	l.markResponsive()
 	l.done.Go(func() { l.run(ctx) })
 	return l
@@ -87,15 +89,26 @@ func (l *liveness) probe(ctx context.Context) error {
 		_, err := healthpb.NewHealthClient(l.conn).Check(ctx, &healthpb.HealthCheckRequest{})
 		result <- err
 	}()
-	for range probeIntervals {
+	for i := range probeIntervals {
 		select {
 		case err := <-result:
 			return err
 		case <-time.After(probeInterval):
 		}
+		if i == 0 {
+			signal(l.late)
+		}
 	}
 	l.responsive.Load().end()
 	return <-result
+}
+
+// signal makes a channel with a capacity of one ready, if it is not ready already.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
 }
 
 // failFastConn is a connection whose unary calls do not wait for an unresponsive node.
