@@ -56,6 +56,9 @@ type JobRequest struct {
 	Clear  Clear // for VertexClear; with VertexGet, a Type limits the result to a clear of that type
 	// Caller names the API key that starts the job. It has no effect on what the job does.
 	Caller string
+	// ID, if set, makes every attempt return the result of the first one. Repeating an operation without it is
+	// unsafe, because a delayed attempt would also affect what was written after the call had returned.
+	ID WriteID
 }
 
 // VertexJob is the state of a vertex and the progress of the job that is changing it.
@@ -125,6 +128,10 @@ type FinishedJob struct {
 
 // ValidateJobRequest validates the argument of VertexJob.
 func (md *Metadata) ValidateJobRequest(req JobRequest) error {
+	if err := ValidateWriteID(&req.ID); err != nil {
+		return err
+	}
+
 	s, c := md.Schema(), req.Clear
 	def, isEdgeType := s.EdgeTypeByID(c.Type)
 	switch {

@@ -100,6 +100,9 @@ func TestStreamCommitsWaitingBatchesTogether(t *testing.T) {
 					<-release
 					results := slices.Repeat([]graph.MutationResult{{Outcome: graph.Changed}}, len(ms))
 					for i, m := range ms {
+						if m.ID.Sequence != m.Src+1 || uint64(m.ID.Ordinal) != m.Dst {
+							t.Errorf("mutation %d of batch %d has the ID %+v", m.Dst, m.Src, m.ID)
+						}
 						if m.Src == m.Dst {
 							results[i] = graph.MutationResult{Outcome: graph.Failed, Err: graph.ErrHidden}
 						}
@@ -113,7 +116,7 @@ func TestStreamCommitsWaitingBatchesTogether(t *testing.T) {
 			}
 			var sent int64
 			for n := range uint64(6) { // Batch 5 is empty. Once it has arrived, the others are queued.
-				req := &pb.StreamMutationsRequest{Sequence: n}
+				req := &pb.StreamMutationsRequest{Sequence: n, Writer: &pb.WriterCall{IdLow: n + 1, Sequence: n + 1}}
 				for i := range (n + 1) % 6 {
 					req.Mutations = append(req.Mutations,
 						&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: fmt.Sprint(n), DstId: fmt.Sprint(i)})

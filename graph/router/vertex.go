@@ -12,20 +12,46 @@ import (
 )
 
 // VertexJob starts a background job that deletes, hides, unhides or clears a vertex, and returns the
-// vertex's state. If req.Op is graph.VertexGet, it only reads the state.
+// vertex's state. If req.Op is graph.VertexGet, it only reads the state. It retries as Mutate does.
 func (r *Router) VertexJob(ctx context.Context, req graph.JobRequest) (job graph.VertexJob, err error) {
 	if err := r.meta.ValidateJobRequest(req); err != nil {
 		return job, err
 	}
-	kind := kindWrite
+
 	if req.Op == graph.VertexGet {
-		kind = kindLeaderRead
+		err = r.routeOne(ctx, graph.SlotOf(req.Vertex), kindLeaderRead, func(ctx context.Context, s Service) error {
+			job, err = s.VertexJob(ctx, req)
+			return err
+		})
+		return job, err
 	}
-	err = r.routeOne(ctx, graph.SlotOf(req.Vertex), kind, func(ctx context.Context, s Service) error {
-		job, err = s.VertexJob(ctx, req)
-		return err
-	})
-	return job, err
+
+	results, _, err := routeWrites(ctx, r, jobWrites{}, []graph.JobRequest{req}, true)
+	if err != nil {
+		return job, err
+	}
+	return results[0].job, results[0].err
+}
+
+// jobWrites is the writeKind of the requests that start vertex jobs. A batch has exactly one.
+type jobWrites struct{}
+
+type jobResult struct {
+	job graph.VertexJob
+	err error
+}
+
+func (jobWrites) slot(req *graph.JobRequest) graph.Slot { return graph.SlotOf(req.Vertex) }
+func (jobWrites) hasID(req *graph.JobRequest) bool      { return req.ID.IsSet() }
+func (jobWrites) failure(res *jobResult) error          { return res.err }
+func (jobWrites) failed(err error) jobResult            { return jobResult{err: err} }
+
+func (jobWrites) send(ctx context.Context, s Service, reqs []graph.JobRequest) ([]jobResult, *graph.Token, error) {
+	job, err := s.VertexJob(ctx, reqs[0])
+	if err != nil && !graph.IsOutcomeUnknown(err) && !isFinalRejection(err) {
+		return nil, nil, err
+	}
+	return []jobResult{{job: job, err: err}}, nil, nil
 }
 
 // Jobs returns the running background jobs of each shard. It omits shards that have none.

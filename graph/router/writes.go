@@ -227,6 +227,7 @@ func isFinalRejection(err error) bool {
 	final := []error{
 		graph.ErrQuotaExceeded, graph.ErrDegreeLimit, graph.ErrHidden, graph.ErrDeleting, graph.ErrOverflow,
 		graph.ErrRequestIDReused, graph.ErrConditionFailed, graph.ErrLabelLimit, graph.ErrWriteTooOld,
+		graph.ErrVertexBusy,
 	}
 	return slices.ContainsFunc(final, func(target error) bool { return errors.Is(err, target) })
 }

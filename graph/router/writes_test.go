@@ -69,6 +69,43 @@ func TestLocalWriteIsRetriedOnlyIfSafe(t *testing.T) {
 	}
 }
 
+func (l *scriptedLeader) VertexJob(context.Context, graph.JobRequest) (graph.VertexJob, error) {
+	next := l.script[0]
+	l.script = l.script[1:]
+	return graph.VertexJob{}, next.Err
+}
+
+func TestVertexJobIsRetriedOnlyIfSafe(t *testing.T) {
+	for name, tc := range map[string]struct {
+		id     graph.WriteID
+		errors []error // of each expected attempt
+		want   error
+	}{
+		"lost leadership":    {graph.WriteID{}, []error{kv.ErrNotLeader, nil}, nil},
+		"unknown without ID": {graph.WriteID{}, []error{kv.ErrOutcomeUnknown}, kv.ErrOutcomeUnknown},
+		"unknown with ID":    {graph.WriterCall(0, 1, 1, 0), []error{kv.ErrOutcomeUnknown, nil}, nil},
+		"expired call":       {graph.WriterCall(0, 1, 1, 0), []error{graph.ErrCallExpired}, graph.ErrCallExpired},
+		"temporary rejection of a retry": {
+			graph.WriterCall(0, 1, 1, 0), []error{kv.ErrOutcomeUnknown, graph.ErrTooManyJobs}, kv.ErrOutcomeUnknown,
+		},
+		"final rejection of a retry": {
+			graph.WriterCall(0, 1, 1, 0), []error{kv.ErrOutcomeUnknown, graph.ErrVertexBusy}, graph.ErrVertexBusy,
+		},
+	} {
+		l := &scriptedLeader{gateway: gateway{meta: graph.NewMetadata(0, graph.InitialOwners(1), nil, time.Now)}}
+		l.meta.ObserveSchema(graph.DefaultSchema())
+		for _, err := range tc.errors {
+			l.script = append(l.script, graph.MutationResult{Err: err})
+		}
+
+		req := graph.JobRequest{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 1, ID: 1}, ID: tc.id}
+		_, err := router.New(router.Config{Local: l}).VertexJob(t.Context(), req)
+		if !errors.Is(err, tc.want) || len(l.script) > 0 {
+			t.Errorf("%s: got %v with %d attempts left; want %v", name, err, len(l.script), tc.want)
+		}
+	}
+}
+
 // scriptedEditor leads every shard. Each call takes the next step, which has one error for each edit
 // that the call must carry, or fails as a whole.
 type scriptedEditor struct {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
@@ -12,8 +13,9 @@ import (
 )
 
 // VertexJob starts a background operation on a vertex and returns the vertex's state. If req.Op is
-// graph.VertexGet, it only reads the state. The call is idempotent. A deletion replaces any other job.
-// Other operations fail with graph.ErrDeleting or graph.ErrVertexBusy if they conflict with a running job.
+// graph.VertexGet, it only reads the state. A deletion replaces any other job. Other operations fail with
+// graph.ErrDeleting or graph.ErrVertexBusy if they conflict with a running job. A retry with the same ID
+// (see package dedupe) returns the original result.
 func (s *Store) VertexJob(ctx context.Context, req graph.JobRequest) (graph.VertexJob, error) {
 	if err := s.meta.ValidateJobRequest(req); err != nil {
 		return graph.VertexJob{}, err
@@ -32,6 +34,7 @@ func (w *Writer) startVertexJob(ctx context.Context, req graph.JobRequest) (grap
 	if err := w.admit(ctx, req.Op == graph.VertexDelete || req.Op == graph.VertexClear); err != nil {
 		return graph.VertexJob{}, err
 	}
+	req.ID.CheckAge(time.Now())
 	b := shardBatch{shard: w.meta.ShardOf(slot)}
 	b.propose(ctx, w.replicas, codec.MarkCommand(req).Encode)
 	res, err := b.wait(ctx, w.replicas)

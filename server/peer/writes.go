@@ -3,6 +3,7 @@ package peer
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/counter"
@@ -36,7 +37,7 @@ func serveWrite(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.
 			Type: graph.EdgeType(r.GetEdgeType()), Dir: graph.Direction(r.GetDirection()), Before: r.GetBefore(),
 		}
 		job, err := local.VertexJob(ctx, graph.JobRequest{
-			Op: graph.VertexOp(r.GetOp()), Vertex: v, Clear: c, Caller: r.GetCaller(),
+			Op: graph.VertexOp(r.GetOp()), Vertex: v, Clear: c, Caller: r.GetCaller(), ID: writeIDFromProto(r),
 		})
 		return &peerv1.Response{Job: vertexJobToProto(job)}, err
 	}
@@ -112,7 +113,9 @@ func (c *Client) VertexJob(ctx context.Context, req graph.JobRequest) (graph.Ver
 	body := &peerv1.ChangeVertexRequest{
 		Op: uint32(req.Op), VertexType: uint32(req.Vertex.Type), VertexId: req.Vertex.ID,
 		EdgeType: uint32(req.Clear.Type), Direction: uint32(req.Clear.Dir), Before: req.Clear.Before,
-		Caller: req.Caller,
+		Caller:    req.Caller,
+		RequestId: req.ID.Request, Ordinal: req.ID.Ordinal, Sequence: req.ID.Sequence, AgeMillis: ageMillis(&req.ID),
+		WriterHigh: binary.BigEndian.Uint64(req.ID.Writer[:]), WriterLow: binary.BigEndian.Uint64(req.ID.Writer[8:]),
 	}
 	res, err := c.call(ctx, req.Op != graph.VertexGet,
 		&peerv1.Request{Class: peerv1.Request_WRITE, Body: &peerv1.Request_ChangeVertex{ChangeVertex: body}})

@@ -1,6 +1,8 @@
 package codec
 
 import (
+	"slices"
+
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 )
@@ -116,7 +118,55 @@ func (c MarkCommand) validate() error {
 	if c.Op == graph.VertexGet || c.Op > graph.VertexClear {
 		return kv.Corruptionf("command to start a vertex job has unknown operation %d", c.Op)
 	}
+	if err := graph.ValidateWriteID(&c.ID); err != nil {
+		return kv.Corruptionf("command to start a vertex job has an invalid ID: %v", err)
+	}
 	return nil
+}
+
+// Args encodes the fields that must be identical in a retry. A retry may use another API key.
+func (c MarkCommand) Args() []byte {
+	return MarkCommand{Op: c.Op, Vertex: c.Vertex, Clear: c.Clear}.Encode()
+}
+
+// markEffect is the saved result of a MarkCommand that has an ID.
+type markEffect struct {
+	Job       graph.VertexJob
+	Rejection uint8 // index in savedMarkRejections
+}
+
+const markEffectVersion = 1
+
+// savedMarkRejections returns the values of MarkResult.Rejected that are final. Their indexes are stored.
+func savedMarkRejections() []error {
+	return []error{nil, graph.ErrDeleting, graph.ErrVertexBusy}
+}
+
+// EncodeMarkResult encodes a result for the retries of its command. It returns false if the rejection is
+// temporary, so that a retry must be able to succeed.
+func EncodeMarkResult(r MarkResult) (saved []byte, final bool) {
+	i := slices.Index(savedMarkRejections(), r.Rejected)
+	if i < 0 || r.NotOwned {
+		return nil, false
+	}
+	return encode(markEffectVersion, markEffect{Job: r.Job, Rejection: uint8(i)}), true
+}
+
+// DecodeMarkResult is the inverse of EncodeMarkResult. The vertex is not saved, so that no trace of a
+// deleted one remains.
+func DecodeMarkResult(v graph.Vertex, saved []byte) (MarkResult, error) {
+	effect, err := decodeRow[markEffect](markEffectVersion, saved)
+	if err != nil {
+		return MarkResult{}, err
+	}
+
+	rejections := savedMarkRejections()
+	if int(effect.Rejection) >= len(rejections) {
+		return MarkResult{}, kv.Corruptionf("saved result of a vertex job has unknown rejection %d", effect.Rejection)
+	}
+
+	effect.Job.Vertex = v
+	return MarkResult{Job: effect.Job, Rejected: rejections[effect.Rejection]}, nil
 }
 
 // JobStep is the command that continues a vertex's job. From is the

@@ -32,7 +32,8 @@ var layouts = indexLayouts(
 	layoutOf[LogMark]("Position Time Written"),
 	layoutOf[LogRetention]("Bounds Marks -Written Hold"),
 	layoutOf[Mark]("State Scanned Job StartTime Total Done LastRequest Cursor Clear Caller"),
-	layoutOf[MarkCommand]("Op Vertex Clear Caller"),
+	layoutOf[MarkCommand]("Op Vertex Clear Caller ID"),
+	layoutOf[markEffect]("Job Rejection"),
 	layoutOf[Meta]("Timeline Position ChangeFloor ChangeBytes EdgeTime RewoundFrom"),
 	layoutOf[Purge]("Job Since Next"),
 	layoutOf[PurgeStep]("Job From To Keys"),
@@ -63,6 +64,8 @@ var layouts = indexLayouts(
 	layoutOf[graph.UploadPart]("Shard Index Last Digest Rows"),
 	layoutOf[graph.UploadShard]("ShardDescriptor Upload Draining Backfilling"),
 	layoutOf[graph.Vertex]("Type ID"),
+	layoutOf[graph.VertexJob]("-Vertex State Clearing StartTime Total Done Caller"),
+	layoutOf[graph.WriteID]("Writer Sequence Late Request Ordinal -Start"),
 )
 
 // A layout holds the indexes of a struct's stored fields, in their stored order.

@@ -127,6 +127,14 @@ func TestFormatsMatchGolden(t *testing.T) {
 		Op: graph.VertexClear, Vertex: note, Clear: graph.Clear{Type: 1, Dir: graph.In, Before: 300},
 	}.Encode())
 	line("cmd mark", codec.MarkCommand{Op: graph.VertexHide, Vertex: note}.Encode())
+	line("cmd mark with a writer", codec.MarkCommand{
+		Op: graph.VertexHide, Vertex: note, ID: graph.WriteID{Writer: [16]byte{1, 15: 200}, Sequence: 7, Late: true},
+	}.Encode())
+	savedMark, _ := codec.EncodeMarkResult(codec.MarkResult{
+		Job:      graph.VertexJob{State: graph.VertexHiding, StartTime: 9, Total: 5, Done: 2, Caller: "k"},
+		Rejected: graph.ErrVertexBusy,
+	})
+	line("saved mark result", savedMark)
 	line("cmd step", codec.JobStep{
 		Vertex: note, Job: 77, From: codec.JobCursor{Type: 3, Dir: graph.HiddenIn, Next: 1 << 40}, Edges: 128,
 	}.Encode())

@@ -8,6 +8,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv/dedupe"
 )
 
 const (
@@ -34,16 +35,51 @@ type jobRunner struct {
 	work     *workBudget
 }
 
-// applyMark starts a job that deletes, hides, unhides or clears the edges of a vertex. It does nothing
-// if the vertex is already in the requested state, or will be when its current job finishes.
-func (jr *jobRunner) applyMark(cmd codec.MarkCommand) (res codec.MarkResult, err error) {
-	v, schema := cmd.Vertex, jr.meta.schema
-	clearing := cmd.Op == graph.VertexClear
-	def, isEdgeType := schema.EdgeTypeByID(cmd.Clear.Type)
-	clearsUnknownType := clearing && !isEdgeType
-	if !schema.HasVertexType(v.Type) || clearsUnknownType || !jr.meta.serves(graph.SlotOf(v)) {
+// applyMark starts a job, or returns the saved result if the command is a retry. The result is saved even if the
+// command changes nothing, because a delayed attempt could otherwise take effect in a later state of the vertex.
+func (jr *jobRunner) applyMark(cmd codec.MarkCommand) (codec.MarkResult, error) {
+	schema, slot := jr.meta.schema, graph.SlotOf(cmd.Vertex)
+	_, isEdgeType := schema.EdgeTypeByID(cmd.Clear.Type)
+	clearsUnknownType := cmd.Op == graph.VertexClear && !isEdgeType
+	if !schema.HasVertexType(cmd.Vertex.Type) || clearsUnknownType || !jr.meta.serves(slot) {
 		return codec.MarkResult{NotOwned: true}, nil
 	}
+	if !cmd.ID.IsSet() {
+		return jr.start(cmd)
+	}
+
+	req := dedupe.NewRequest(uint16(slot), cmd.ID, cmd.Args())
+	status, saved, err := jr.counters.requests.Find(req, jr.meta.clock)
+	if err != nil {
+		return codec.MarkResult{}, err
+	}
+	switch status {
+	case dedupe.Reused:
+		return codec.MarkResult{Rejected: graph.ErrRequestIDReused}, nil
+	case dedupe.TooOld:
+		return codec.MarkResult{Rejected: graph.ErrIDTooOld}, nil
+	case dedupe.Expired:
+		return codec.MarkResult{Rejected: graph.ErrCallExpired}, nil
+	case dedupe.Retry:
+		return codec.DecodeMarkResult(cmd.Vertex, saved)
+	}
+
+	res, err := jr.start(cmd)
+	if err != nil {
+		return res, err
+	}
+	if encoded, final := codec.EncodeMarkResult(res); final {
+		jr.counters.requests.Save(req, jr.meta.clock, encoded)
+	}
+	return res, nil
+}
+
+// start starts a job that deletes, hides, unhides or clears the edges of a vertex. It does nothing
+// if the vertex is already in the requested state, or will be when its current job finishes.
+func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err error) {
+	v := cmd.Vertex
+	clearing := cmd.Op == graph.VertexClear
+	def, _ := jr.meta.schema.EdgeTypeByID(cmd.Clear.Type)
 	if clearing && def.Symmetric {
 		cmd.Clear.Dir = graph.Out
 	}

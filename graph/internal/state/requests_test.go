@@ -258,6 +258,54 @@ func TestVertexDeletionRemovesQuotasOfDroppedMetrics(t *testing.T) {
 	}
 }
 
+func TestVertexJobsAreDeduplicated(t *testing.T) {
+	ed, note := newEditor(t), graph.Vertex{Type: 2, ID: 1}
+	command := func(op graph.VertexOp, writer, sequence uint64) codec.MarkCommand {
+		c := codec.MarkCommand{Op: op, Vertex: note, ID: graph.WriterCall(0, writer, sequence, 0)}
+		if op == graph.VertexClear {
+			c.Clear = graph.Clear{Type: 1, Dir: graph.In}
+		}
+		return c
+	}
+	apply := func(c codec.MarkCommand, want error) codec.MarkResult {
+		t.Helper()
+		res := ed.apply(c.Encode()).(codec.MarkResult)
+		if !errors.Is(res.Rejected, want) {
+			t.Errorf("%+v: got error %v, want %v", c, res.Rejected, want)
+		}
+		return res
+	}
+
+	commands := []codec.MarkCommand{
+		command(graph.VertexUnhide, 1, 1), // It changes nothing now, but would later.
+		command(graph.VertexHide, 2, 1),
+		command(graph.VertexClear, 3, 1),
+		command(graph.VertexUnhide, 4, 1),
+		command(graph.VertexHide, 5, 2),
+	}
+	var results []codec.MarkResult
+	for i, want := range []error{nil, nil, graph.ErrVertexBusy, nil, nil} {
+		results = append(results, apply(commands[i], want))
+	}
+
+	mark := ed.m.Marks()[note]
+	for i, c := range commands {
+		c.Caller = "another key"
+		if got := apply(c, results[i].Rejected); got != results[i] {
+			t.Errorf("retry of %+v: got %+v, want %+v", c, got, results[i])
+		}
+	}
+	late := command(graph.VertexDelete, 6, 1)
+	late.ID.Late = true
+	apply(late, graph.ErrCallExpired)
+	apply(command(graph.VertexDelete, 5, 1), graph.ErrCallExpired)
+	apply(command(graph.VertexDelete, 5, 2), graph.ErrRequestIDReused)
+
+	if got := ed.m.Marks()[note]; got != mark {
+		t.Errorf("retries changed the job from %+v to %+v", mark, got)
+	}
+}
+
 func withMaxViews(t *testing.T, limit int) *graph.Schema {
 	old := graph.DefaultSchema()
 	text := regexp.MustCompile(`(?m)^( *)(- )?name: views$`).ReplaceAllStringFunc(old.YAML(), func(line string) string {

@@ -98,9 +98,9 @@ type GraphClient interface {
 	GetRanking(ctx context.Context, in *GetRankingRequest, opts ...grpc.CallOption) (*GetRankingResponse, error)
 	// Deletes the edges of a vertex in both directions, and its counters.
 	//
-	// DeleteVertex, HideVertex and UnhideVertex start a background job and return immediately. They
-	// are idempotent. Use GetVertexJob or ListJobs to follow the progress. While a deletion runs, new
-	// edges of the vertex are rejected with VERTEX_DELETING. Afterward the vertex can be used again.
+	// DeleteVertex, HideVertex and UnhideVertex start a background job and return immediately. Use
+	// GetVertexJob or ListJobs to follow the progress. While a deletion runs, new edges of the vertex
+	// are rejected with VERTEX_DELETING. Afterward the vertex can be used again.
 	DeleteVertex(ctx context.Context, in *DeleteVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
 	// Hides the edges of a vertex from all lists and counts.
 	//
@@ -432,9 +432,9 @@ type GraphServer interface {
 	GetRanking(context.Context, *GetRankingRequest) (*GetRankingResponse, error)
 	// Deletes the edges of a vertex in both directions, and its counters.
 	//
-	// DeleteVertex, HideVertex and UnhideVertex start a background job and return immediately. They
-	// are idempotent. Use GetVertexJob or ListJobs to follow the progress. While a deletion runs, new
-	// edges of the vertex are rejected with VERTEX_DELETING. Afterward the vertex can be used again.
+	// DeleteVertex, HideVertex and UnhideVertex start a background job and return immediately. Use
+	// GetVertexJob or ListJobs to follow the progress. While a deletion runs, new edges of the vertex
+	// are rejected with VERTEX_DELETING. Afterward the vertex can be used again.
 	DeleteVertex(context.Context, *DeleteVertexRequest) (*VertexJob, error)
 	// Hides the edges of a vertex from all lists and counts.
 	//

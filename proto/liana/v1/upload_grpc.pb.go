@@ -34,8 +34,9 @@ const (
 //
 // Uploads is the low-level protocol behind `liana restore` and `liana import --mode bulk`. A client
 // begins an upload, stages each shard's rows in the internal storage format, and commits. Any node
-// accepts these calls, and all but BeginRestore are idempotent. A call that cannot succeed fails with
-// RESTORE_REJECTED or BULK_LOAD_REJECTED.
+// accepts these calls. All but BeginRestore and BeginLoad are safe to retry, because a delayed attempt
+// cannot affect a later upload. A call that cannot succeed fails with RESTORE_REJECTED or
+// BULK_LOAD_REJECTED.
 type UploadsClient interface {
 	// Starts a restore, which replaces all data. The cluster serves its current data until the commit.
 	// An earlier restore that is still staging is discarded.
@@ -141,8 +142,9 @@ func (c *uploadsClient) GetUpload(ctx context.Context, in *GetUploadRequest, opt
 //
 // Uploads is the low-level protocol behind `liana restore` and `liana import --mode bulk`. A client
 // begins an upload, stages each shard's rows in the internal storage format, and commits. Any node
-// accepts these calls, and all but BeginRestore are idempotent. A call that cannot succeed fails with
-// RESTORE_REJECTED or BULK_LOAD_REJECTED.
+// accepts these calls. All but BeginRestore and BeginLoad are safe to retry, because a delayed attempt
+// cannot affect a later upload. A call that cannot succeed fails with RESTORE_REJECTED or
+// BULK_LOAD_REJECTED.
 type UploadsServer interface {
 	// Starts a restore, which replaces all data. The cluster serves its current data until the commit.
 	// An earlier restore that is still staging is discarded.

@@ -180,8 +180,10 @@ func (x *VertexJob) GetCaller() string {
 }
 
 type DeleteVertexRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Vertex        *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	// Makes a retry safe. Without it, a delayed attempt can delete edges that were added after the call.
+	Writer        *WriterCall `protobuf:"bytes,2,opt,name=writer,proto3" json:"writer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -223,9 +225,18 @@ func (x *DeleteVertexRequest) GetVertex() *Vertex {
 	return nil
 }
 
+func (x *DeleteVertexRequest) GetWriter() *WriterCall {
+	if x != nil {
+		return x.Writer
+	}
+	return nil
+}
+
 type HideVertexRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Vertex        *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	// Makes a retry safe. Without it, a delayed attempt can undo a later UnhideVertex.
+	Writer        *WriterCall `protobuf:"bytes,2,opt,name=writer,proto3" json:"writer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -267,9 +278,18 @@ func (x *HideVertexRequest) GetVertex() *Vertex {
 	return nil
 }
 
+func (x *HideVertexRequest) GetWriter() *WriterCall {
+	if x != nil {
+		return x.Writer
+	}
+	return nil
+}
+
 type UnhideVertexRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Vertex        *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	// Makes a retry safe. Without it, a delayed attempt can undo a later HideVertex.
+	Writer        *WriterCall `protobuf:"bytes,2,opt,name=writer,proto3" json:"writer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -311,6 +331,13 @@ func (x *UnhideVertexRequest) GetVertex() *Vertex {
 	return nil
 }
 
+func (x *UnhideVertexRequest) GetWriter() *WriterCall {
+	if x != nil {
+		return x.Writer
+	}
+	return nil
+}
+
 type ClearEdgesRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
@@ -323,7 +350,9 @@ type ClearEdgesRequest struct {
 	// By default, the job deletes the edges whose time is not after the call, so edges that are added
 	// later with the current time remain. It also deletes the edges with a future time that are already
 	// in the list, unless the type has `conflicts.by_time`.
-	Before        int64 `protobuf:"varint,4,opt,name=before,proto3" json:"before,omitempty"`
+	Before int64 `protobuf:"varint,4,opt,name=before,proto3" json:"before,omitempty"`
+	// Makes a retry safe. Without it, a delayed attempt can delete edges that were added after the call.
+	Writer        *WriterCall `protobuf:"bytes,5,opt,name=writer,proto3" json:"writer,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -384,6 +413,13 @@ func (x *ClearEdgesRequest) GetBefore() int64 {
 		return x.Before
 	}
 	return 0
+}
+
+func (x *ClearEdgesRequest) GetWriter() *WriterCall {
+	if x != nil {
+		return x.Writer
+	}
+	return nil
 }
 
 type GetVertexJobRequest struct {
@@ -600,7 +636,7 @@ var File_liana_v1_vertex_proto protoreflect.FileDescriptor
 
 const file_liana_v1_vertex_proto_rawDesc = "" +
 	"\n" +
-	"\x15liana/v1/vertex.proto\x12\bliana.v1\x1a\x14liana/v1/admin.proto\x1a\x14liana/v1/types.proto\"\xdf\x01\n" +
+	"\x15liana/v1/vertex.proto\x12\bliana.v1\x1a\x14liana/v1/admin.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\xdf\x01\n" +
 	"\tVertexJob\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.liana.v1.VertexStateR\x05state\x12\x1d\n" +
@@ -609,18 +645,22 @@ const file_liana_v1_vertex_proto_rawDesc = "" +
 	"\x05total\x18\x04 \x01(\x04R\x05total\x12\x12\n" +
 	"\x04done\x18\x05 \x01(\x04R\x04done\x12\x1a\n" +
 	"\bclearing\x18\x06 \x01(\bR\bclearing\x12\x16\n" +
-	"\x06caller\x18\a \x01(\tR\x06caller\"?\n" +
+	"\x06caller\x18\a \x01(\tR\x06caller\"s\n" +
 	"\x13DeleteVertexRequest\x12(\n" +
-	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"=\n" +
+	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x122\n" +
+	"\x06writer\x18\x02 \x01(\v2\x14.liana.v1.WriterCallB\x04ȃ\x1c\x01R\x06writer\"q\n" +
 	"\x11HideVertexRequest\x12(\n" +
-	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"?\n" +
+	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x122\n" +
+	"\x06writer\x18\x02 \x01(\v2\x14.liana.v1.WriterCallB\x04ȃ\x1c\x01R\x06writer\"s\n" +
 	"\x13UnhideVertexRequest\x12(\n" +
-	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"\x9c\x01\n" +
+	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x122\n" +
+	"\x06writer\x18\x02 \x01(\v2\x14.liana.v1.WriterCallB\x04ȃ\x1c\x01R\x06writer\"\xd0\x01\n" +
 	"\x11ClearEdgesRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12\x16\n" +
-	"\x06before\x18\x04 \x01(\x03R\x06before\"S\n" +
+	"\x06before\x18\x04 \x01(\x03R\x06before\x122\n" +
+	"\x06writer\x18\x05 \x01(\v2\x14.liana.v1.WriterCallB\x04ȃ\x1c\x01R\x06writer\"S\n" +
 	"\x13GetVertexJobRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\"\x11\n" +
@@ -667,26 +707,31 @@ var file_liana_v1_vertex_proto_goTypes = []any{
 	(*ListJobsResponse)(nil),    // 8: liana.v1.ListJobsResponse
 	(*DropJob)(nil),             // 9: liana.v1.DropJob
 	(*Vertex)(nil),              // 10: liana.v1.Vertex
-	(Direction)(0),              // 11: liana.v1.Direction
-	(*Backfill)(nil),            // 12: liana.v1.Backfill
+	(*WriterCall)(nil),          // 11: liana.v1.WriterCall
+	(Direction)(0),              // 12: liana.v1.Direction
+	(*Backfill)(nil),            // 13: liana.v1.Backfill
 }
 var file_liana_v1_vertex_proto_depIdxs = []int32{
 	10, // 0: liana.v1.VertexJob.vertex:type_name -> liana.v1.Vertex
 	0,  // 1: liana.v1.VertexJob.state:type_name -> liana.v1.VertexState
 	10, // 2: liana.v1.DeleteVertexRequest.vertex:type_name -> liana.v1.Vertex
-	10, // 3: liana.v1.HideVertexRequest.vertex:type_name -> liana.v1.Vertex
-	10, // 4: liana.v1.UnhideVertexRequest.vertex:type_name -> liana.v1.Vertex
-	10, // 5: liana.v1.ClearEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	11, // 6: liana.v1.ClearEdgesRequest.direction:type_name -> liana.v1.Direction
-	10, // 7: liana.v1.GetVertexJobRequest.vertex:type_name -> liana.v1.Vertex
-	1,  // 8: liana.v1.ListJobsResponse.vertices:type_name -> liana.v1.VertexJob
-	12, // 9: liana.v1.ListJobsResponse.backfills:type_name -> liana.v1.Backfill
-	9,  // 10: liana.v1.ListJobsResponse.drop:type_name -> liana.v1.DropJob
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	11, // 3: liana.v1.DeleteVertexRequest.writer:type_name -> liana.v1.WriterCall
+	10, // 4: liana.v1.HideVertexRequest.vertex:type_name -> liana.v1.Vertex
+	11, // 5: liana.v1.HideVertexRequest.writer:type_name -> liana.v1.WriterCall
+	10, // 6: liana.v1.UnhideVertexRequest.vertex:type_name -> liana.v1.Vertex
+	11, // 7: liana.v1.UnhideVertexRequest.writer:type_name -> liana.v1.WriterCall
+	10, // 8: liana.v1.ClearEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	12, // 9: liana.v1.ClearEdgesRequest.direction:type_name -> liana.v1.Direction
+	11, // 10: liana.v1.ClearEdgesRequest.writer:type_name -> liana.v1.WriterCall
+	10, // 11: liana.v1.GetVertexJobRequest.vertex:type_name -> liana.v1.Vertex
+	1,  // 12: liana.v1.ListJobsResponse.vertices:type_name -> liana.v1.VertexJob
+	13, // 13: liana.v1.ListJobsResponse.backfills:type_name -> liana.v1.Backfill
+	9,  // 14: liana.v1.ListJobsResponse.drop:type_name -> liana.v1.DropJob
+	15, // [15:15] is the sub-list for method output_type
+	15, // [15:15] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_vertex_proto_init() }
@@ -695,6 +740,7 @@ func file_liana_v1_vertex_proto_init() {
 		return
 	}
 	file_liana_v1_admin_proto_init()
+	file_liana_v1_policy_proto_init()
 	file_liana_v1_types_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{

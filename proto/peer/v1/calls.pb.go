@@ -3379,7 +3379,14 @@ type ChangeVertexRequest struct {
 	Direction uint32 `protobuf:"varint,5,opt,name=direction,proto3" json:"direction,omitempty"`
 	Before    int64  `protobuf:"varint,6,opt,name=before,proto3" json:"before,omitempty"`
 	// See graph.JobRequest.
-	Caller        string `protobuf:"bytes,7,opt,name=caller,proto3" json:"caller,omitempty"`
+	Caller string `protobuf:"bytes,7,opt,name=caller,proto3" json:"caller,omitempty"`
+	// These fields are the graph.WriteID.
+	Ordinal       uint32 `protobuf:"varint,8,opt,name=ordinal,proto3" json:"ordinal,omitempty"`
+	RequestId     string `protobuf:"bytes,9,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	WriterHigh    uint64 `protobuf:"fixed64,10,opt,name=writer_high,json=writerHigh,proto3" json:"writer_high,omitempty"`
+	WriterLow     uint64 `protobuf:"fixed64,11,opt,name=writer_low,json=writerLow,proto3" json:"writer_low,omitempty"`
+	Sequence      uint64 `protobuf:"varint,12,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	AgeMillis     uint64 `protobuf:"varint,13,opt,name=age_millis,json=ageMillis,proto3" json:"age_millis,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3461,6 +3468,48 @@ func (x *ChangeVertexRequest) GetCaller() string {
 		return x.Caller
 	}
 	return ""
+}
+
+func (x *ChangeVertexRequest) GetOrdinal() uint32 {
+	if x != nil {
+		return x.Ordinal
+	}
+	return 0
+}
+
+func (x *ChangeVertexRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *ChangeVertexRequest) GetWriterHigh() uint64 {
+	if x != nil {
+		return x.WriterHigh
+	}
+	return 0
+}
+
+func (x *ChangeVertexRequest) GetWriterLow() uint64 {
+	if x != nil {
+		return x.WriterLow
+	}
+	return 0
+}
+
+func (x *ChangeVertexRequest) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *ChangeVertexRequest) GetAgeMillis() uint64 {
+	if x != nil {
+		return x.AgeMillis
+	}
+	return 0
 }
 
 type VertexJob struct {
@@ -4855,7 +4904,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\btimeline\x18\a \x01(\x06R\btimeline\"<\n" +
 	"\x0eDeliverRequest\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\rR\x02to\x12\x1a\n" +
-	"\bdelivery\x18\x02 \x01(\fR\bdelivery\"\xce\x01\n" +
+	"\bdelivery\x18\x02 \x01(\fR\bdelivery\"\x82\x03\n" +
 	"\x13ChangeVertexRequest\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x1f\n" +
 	"\vvertex_type\x18\x02 \x01(\rR\n" +
@@ -4864,7 +4913,18 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\tedge_type\x18\x04 \x01(\rR\bedgeType\x12\x1c\n" +
 	"\tdirection\x18\x05 \x01(\rR\tdirection\x12\x16\n" +
 	"\x06before\x18\x06 \x01(\x03R\x06before\x12\x16\n" +
-	"\x06caller\x18\a \x01(\tR\x06caller\"\xdc\x01\n" +
+	"\x06caller\x18\a \x01(\tR\x06caller\x12\x18\n" +
+	"\aordinal\x18\b \x01(\rR\aordinal\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\t \x01(\tR\trequestId\x12\x1f\n" +
+	"\vwriter_high\x18\n" +
+	" \x01(\x06R\n" +
+	"writerHigh\x12\x1d\n" +
+	"\n" +
+	"writer_low\x18\v \x01(\x06R\twriterLow\x12\x1a\n" +
+	"\bsequence\x18\f \x01(\x04R\bsequence\x12\x1d\n" +
+	"\n" +
+	"age_millis\x18\r \x01(\x04R\tageMillis\"\xdc\x01\n" +
 	"\tVertexJob\x12\x1f\n" +
 	"\vvertex_type\x18\x01 \x01(\rR\n" +
 	"vertexType\x12\x1b\n" +

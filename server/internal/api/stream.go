@@ -52,6 +52,7 @@ type mutationStream = grpc.BidiStreamingServer[pb.StreamMutationsRequest, pb.Str
 type receivedBatch struct {
 	req   *pb.StreamMutationsRequest
 	token *graph.Token // the request's consistency token, or nil
+	id    graph.WriteID
 	err   error
 	size  int64 // bytes reserved with the Limiter
 }
@@ -133,6 +134,9 @@ func (p *batchPipeline) receive() (b receivedBatch) {
 	if b.size, b.err = p.limiter.ReserveBytes(b.req); b.err == nil {
 		b.token, b.err = graph.ParseToken(b.req.GetToken())
 	}
+	if b.err == nil {
+		b.id, b.err = decodeWriter(b.req.GetWriter())
+	}
 	if b.err == nil && len(b.req.GetMutations()) == 0 {
 		b.err = batchSizeError("mutations", 0)
 	}
@@ -193,16 +197,18 @@ func (p *batchPipeline) applyGroup(group []receivedBatch) error {
 	default:
 	}
 	var mutations []*pb.Mutation
+	var ids batchIDs
 	for _, b := range group {
 		mutations = append(mutations, b.req.GetMutations()...)
+		ids = append(ids, callID{first: b.id, count: len(b.req.GetMutations())})
 	}
 	ctx, cancel := context.WithTimeout(p.stream.Context(), s.streams.BatchTimeout)
 	defer cancel()
 	start := time.Now()
-	result, err := s.mutateBatch(ctx, mutations, group[0].req, graph.WriteID{})
+	result, err := s.mutateBatch(ctx, mutations, group[0].req, ids)
 	if errors.Is(err, graph.ErrSchemaChanged) && !graph.IsOutcomeUnknown(err) {
 		// The rejection has updated this node's schema.
-		result, err = s.mutateBatch(ctx, mutations, group[0].req, graph.WriteID{})
+		result, err = s.mutateBatch(ctx, mutations, group[0].req, ids)
 	}
 	if err != nil && len(group) > 1 && ctx.Err() == nil && !graph.IsOutcomeUnknown(err) {
 		// Nothing was applied. Apply the batches separately to find the one that is rejected.

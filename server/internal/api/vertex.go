@@ -26,22 +26,22 @@ func WithCaller(ctx context.Context, caller string) context.Context {
 }
 
 func (s *graphService) DeleteVertex(ctx context.Context, req *pb.DeleteVertexRequest) (*pb.VertexJob, error) {
-	return s.vertexJob(ctx, graph.VertexDelete, req.GetVertex())
+	return s.vertexJob(ctx, graph.VertexDelete, req.GetVertex(), req.GetWriter())
 }
 
 func (s *graphService) HideVertex(ctx context.Context, req *pb.HideVertexRequest) (*pb.VertexJob, error) {
-	return s.vertexJob(ctx, graph.VertexHide, req.GetVertex())
+	return s.vertexJob(ctx, graph.VertexHide, req.GetVertex(), req.GetWriter())
 }
 
 func (s *graphService) UnhideVertex(ctx context.Context, req *pb.UnhideVertexRequest) (*pb.VertexJob, error) {
-	return s.vertexJob(ctx, graph.VertexUnhide, req.GetVertex())
+	return s.vertexJob(ctx, graph.VertexUnhide, req.GetVertex(), req.GetWriter())
 }
 
 func (s *graphService) GetVertexJob(ctx context.Context, req *pb.GetVertexJobRequest) (*pb.VertexJob, error) {
 	if req.GetType() == "" {
-		return s.vertexJob(ctx, graph.VertexGet, req.GetVertex())
+		return s.vertexJob(ctx, graph.VertexGet, req.GetVertex(), nil)
 	}
-	job, err := s.startJob(ctx, req.GetVertex(), func(sc schemaCodec) (graph.JobRequest, error) {
+	job, err := s.startJob(ctx, req.GetVertex(), nil, func(sc schemaCodec) (graph.JobRequest, error) {
 		def, _, err := sc.decodeDirectedType("type", req.GetType(), graph.Out)
 		if err != nil {
 			return graph.JobRequest{}, err
@@ -56,7 +56,8 @@ func (s *graphService) GetVertexJob(ctx context.Context, req *pb.GetVertexJobReq
 }
 
 func (s *graphService) ClearEdges(ctx context.Context, req *pb.ClearEdgesRequest) (*pb.VertexJob, error) {
-	return s.startJob(ctx, req.GetVertex(), func(sc schemaCodec) (job graph.JobRequest, err error) {
+	writer := req.GetWriter()
+	return s.startJob(ctx, req.GetVertex(), writer, func(sc schemaCodec) (job graph.JobRequest, err error) {
 		var k listKind
 		if k.dir, err = decodeDirection("direction", req.GetDirection()); err != nil {
 			return job, err
@@ -64,7 +65,7 @@ func (s *graphService) ClearEdges(ctx context.Context, req *pb.ClearEdgesRequest
 		if k.def, k.dir, err = sc.decodeDirectedType("type", req.GetType(), k.dir); err != nil {
 			return job, err
 		}
-		v, err := sc.creating(k.def.ConflictWindow > 0).decodeVertex("vertex", req.GetVertex())
+		v, err := sc.creating(k.def.ConflictWindow > 0 || writer != nil).decodeVertex("vertex", req.GetVertex())
 		if err == nil {
 			_, err = sc.selectList(v, k)
 		}
@@ -73,27 +74,36 @@ func (s *graphService) ClearEdges(ctx context.Context, req *pb.ClearEdgesRequest
 	})
 }
 
-func (s *graphService) vertexJob(ctx context.Context, op graph.VertexOp, v *pb.Vertex) (*pb.VertexJob, error) {
-	return s.startJob(ctx, v, func(sc schemaCodec) (graph.JobRequest, error) {
+func (s *graphService) vertexJob(
+	ctx context.Context, op graph.VertexOp, v *pb.Vertex, writer *pb.WriterCall,
+) (*pb.VertexJob, error) {
+	return s.startJob(ctx, v, writer, func(sc schemaCodec) (graph.JobRequest, error) {
 		t, _ := sc.VertexType(v.GetType())
 		remembered := op == graph.VertexDelete && slices.ContainsFunc(sc.EdgeTypes(), func(d *graph.EdgeTypeDef) bool {
 			return d.ConflictWindow > 0 && (d.From == t || d.To == t)
 		})
-		x, err := sc.creating(op == graph.VertexHide || remembered).decodeVertex("vertex", v)
+		x, err := sc.creating(op == graph.VertexHide || remembered || writer != nil).decodeVertex("vertex", v)
 		return graph.JobRequest{Op: op, Vertex: x}, err
 	})
 }
 
 // startJob runs the operation on v that decode returns, unless v has an unknown string ID. decode must
 // create the ID if the operation affects later writes. Even a vertex without data must be marked as
-// hidden, or get the tombstones that defeat late adds.
+// hidden, or get the tombstones that defeat late adds. A call with a writer must always reach the shard,
+// which would otherwise apply a delayed attempt once the vertex has data.
 func (s *graphService) startJob(
-	ctx context.Context, v *pb.Vertex, decode func(schemaCodec) (graph.JobRequest, error),
+	ctx context.Context, v *pb.Vertex, writer *pb.WriterCall, decode func(schemaCodec) (graph.JobRequest, error),
 ) (*pb.VertexJob, error) {
+	id, err := decodeWriter(writer)
+	if err != nil {
+		return nil, err
+	}
+
 	var req graph.JobRequest
 	var unknown bool
-	ctx, err := s.ids.write(ctx, func(sc schemaCodec) (err error) {
+	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
 		req, err = decode(sc)
+		req.ID = id
 		unknown = sc.StringIDs(req.Vertex.Type) && req.Vertex.IsPlaceholder()
 		return err
 	}, func(md *graph.Metadata) error { return md.ValidateJobRequest(req) })

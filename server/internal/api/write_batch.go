@@ -18,7 +18,7 @@ func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesReque
 	if err := cmp.Or(err, idErr, validateTimeUnits(req.GetMutations(), req.GetAllow1970())); err != nil {
 		return nil, err
 	}
-	b, err := s.mutateBatch(ctx, req.GetMutations(), req, id)
+	b, err := s.mutateBatch(ctx, req.GetMutations(), req, batchIDs{{first: id, count: len(req.GetMutations())}})
 	if err != nil {
 		return nil, err
 	}
@@ -64,9 +64,28 @@ type batchOptions interface {
 	GetMigration() bool
 }
 
+// batchIDs holds the IDs of the calls whose mutations form a batch, in order.
+type batchIDs []callID
+
+type callID struct {
+	first graph.WriteID
+	count int // number of mutations
+}
+
+// assign sets the ID of each mutation of the batch.
+func (ids batchIDs) assign(ms []graph.Mutation) {
+	for _, call := range ids {
+		for i := range call.count {
+			ms[i].ID = call.first
+			ms[i].ID.Ordinal = uint32(i)
+		}
+		ms = ms[call.count:]
+	}
+}
+
 // mutateBatch applies a batch. An error means that no mutation was applied.
 func (s *graphService) mutateBatch(
-	ctx context.Context, batch []*pb.Mutation, opts batchOptions, id graph.WriteID,
+	ctx context.Context, batch []*pb.Mutation, opts batchOptions, ids batchIDs,
 ) (batchResult, error) {
 	w, err := decodeWait(opts.GetWait())
 	if err != nil {
@@ -74,7 +93,7 @@ func (s *graphService) mutateBatch(
 	}
 	var ms []graph.Mutation
 	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		ms, err = decodeMutations(sc, batch, id, opts.GetAllowOld())
+		ms, err = decodeMutations(sc, batch, ids, opts.GetAllowOld())
 		if err != nil {
 			return err
 		}
@@ -126,14 +145,14 @@ func (s *graphService) applyBatchOptions(sc schemaCodec, ms []graph.Mutation, op
 	return nil
 }
 
-func decodeMutations(sc schemaCodec, batch []*pb.Mutation, id graph.WriteID, allowOld bool) ([]graph.Mutation, error) {
+func decodeMutations(sc schemaCodec, batch []*pb.Mutation, ids batchIDs, allowOld bool) ([]graph.Mutation, error) {
 	if len(batch) == 0 || len(batch) > graph.MaxBatch {
 		return nil, batchSizeError("mutations", len(batch))
 	}
 	ms := make([]graph.Mutation, len(batch))
+	ids.assign(ms)
 	for i, m := range batch {
-		id.Ordinal = uint32(i)
-		ms[i] = graph.Mutation{Time: m.GetTime(), Quota: decodeQuota(m.GetQuota()), ID: id, AllowOld: allowOld}
+		ms[i] = graph.Mutation{Time: m.GetTime(), Quota: decodeQuota(m.GetQuota()), ID: ms[i].ID, AllowOld: allowOld}
 		if err := sc.decodeMutation(&ms[i], m); err != nil {
 			return nil, prefixField(elementPath("mutations", i), err)
 		}

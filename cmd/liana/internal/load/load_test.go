@@ -5,10 +5,12 @@ import (
 	"io"
 	"net"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/proto/clients/go/client"
@@ -189,5 +191,66 @@ func TestRetryIsNotOvertakenByWriteOfSameEdge(t *testing.T) {
 	}
 	if got, want := [3]int64{<-server.applied, <-server.applied, <-server.applied}, [3]int64{2, 1, 3}; got != want {
 		t.Errorf("the rows were applied in the order %v, want %v", got, want)
+	}
+}
+
+// forgetfulServer ends the stream at the first attempt of a batch, and reports an unknown outcome for later ones.
+// It records the writer of each attempt by the source ID of its mutation.
+type forgetfulServer struct {
+	lianav1.UnimplementedGraphServer
+	mu       sync.Mutex
+	attempts map[string][]*lianav1.WriterCall
+}
+
+func (s *forgetfulServer) record(m *lianav1.Mutation, w *lianav1.WriterCall) (attempt int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.attempts[m.SrcId] = append(s.attempts[m.SrcId], w)
+	return len(s.attempts[m.SrcId])
+}
+
+func (s *forgetfulServer) StreamMutations(stream lianav1.Graph_StreamMutationsServer) error {
+	for {
+		req, err := stream.Recv()
+		if err != nil {
+			return err
+		}
+		if s.record(req.Mutations[0], req.Writer) == 1 {
+			return status.Error(codes.Unavailable, "the connection is lost")
+		}
+		_ = stream.Send(&lianav1.StreamMutationsResponse{
+			Sequence: req.Sequence, Outcomes: []lianav1.Outcome{lianav1.Outcome_OUTCOME_UNKNOWN},
+		})
+	}
+}
+
+func (s *forgetfulServer) MutateEdges(
+	_ context.Context, req *lianav1.MutateEdgesRequest,
+) (*lianav1.MutateEdgesResponse, error) {
+	s.record(req.Mutations[0], req.Writer)
+	return &lianav1.MutateEdgesResponse{Outcomes: []lianav1.Outcome{lianav1.Outcome_CHANGED}}, nil
+}
+
+func TestResentBatchSupersedesItsEarlierAttempts(t *testing.T) {
+	server := &forgetfulServer{attempts: map[string][]*lianav1.WriterCall{}}
+	source := mutationSource{{SrcId: "1", DstId: "7"}, {SrcId: "2", DstId: "7"}}
+	err := Run(t.Context(), Options{
+		Client: serve(t, server), Source: &source, InFlight: 2, OnBatch: func(*Batch, Result) error { return nil },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	server.mu.Lock()
+	defer server.mu.Unlock()
+	for src, calls := range server.attempts {
+		for i := 1; i < len(calls); i++ {
+			if calls[i].GetIdLow() != calls[0].GetIdLow() || calls[i].GetSequence() <= calls[i-1].GetSequence() {
+				t.Errorf("batch %s was sent as %v, want one writer with increasing sequence numbers", src, calls)
+			}
+		}
+	}
+	if server.attempts["1"][0].GetIdLow() == server.attempts["2"][0].GetIdLow() {
+		t.Error("two pending batches had the same writer")
 	}
 }

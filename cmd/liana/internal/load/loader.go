@@ -1,14 +1,19 @@
 // Package load writes a sequence of batches to Liana over one StreamMutations call.
 //
-// Batches complete strictly in order, so one bookmark in the source is enough to resume. Edge
-// writes are idempotent, so unacknowledged batches are resent after a failure. If a resent edge had
-// already been written, it is counted as existing instead of created. If the server rejects a
-// batch, the loader isolates the invalid rows with unary calls and continues on a new stream.
+// Batches complete strictly in order, so one bookmark in the source is enough to resume.
+// Unacknowledged batches are resent after a failure. If a resent edge had already been written, it
+// is counted as existing instead of created. If the server rejects a batch, the loader isolates the
+// invalid rows with unary calls and continues on a new stream.
+//
+// All requests for a batch are calls of the same writer. A shard that has applied one of them rejects
+// the earlier ones, so a delayed request cannot undo what was written after its batch had completed.
 package load
 
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -67,6 +72,8 @@ type loader struct {
 	unsent *Batch
 	sendAt uint64
 	order  edgeOrder
+	// writers has one element for each batch that can be pending.
+	writers []*Writer
 	// sourceDone is set once the source has ended. sourceErr is its error, or nil for io.EOF.
 	sourceDone bool
 	sourceErr  error
@@ -79,6 +86,9 @@ func Run(ctx context.Context, opts Options) error {
 	opts.StallTimeout = cmp.Or(opts.StallTimeout, defaultStallTimeout)
 	opts.RetryTimeout = cmp.Or(opts.RetryTimeout, DefaultRetryTimeout)
 	l := &loader{opts: opts, order: newEdgeOrder(), lastProgress: time.Now()}
+	for range opts.InFlight {
+		l.writers = append(l.writers, new(Writer))
+	}
 	delays := cli.NewBackOff()
 	for {
 		before := l.sequence
@@ -108,12 +118,37 @@ func Run(ctx context.Context, opts Options) error {
 	}
 }
 
+// A Writer writes one batch at a time, under one writer ID. The zero value is ready for use.
+type Writer struct {
+	id       [16]byte
+	sequence uint64
+}
+
 // Write sends the mutations of one batch with unary calls, and retries them as Run does.
-func Write(ctx context.Context, client lianav1.GraphClient, b *Batch) (Result, error) {
-	l := &loader{opts: Options{Client: client, RetryTimeout: DefaultRetryTimeout}, lastProgress: time.Now()}
+func (w *Writer) Write(ctx context.Context, client lianav1.GraphClient, b *Batch) (Result, error) {
+	l := &loader{
+		opts:         Options{Client: client, RetryTimeout: DefaultRetryTimeout},
+		writers:      []*Writer{w},
+		lastProgress: time.Now(),
+	}
 	t := &batchTally{batch: b}
 	err := l.sendUnary(ctx, t, allIndexes(len(b.Mutations)))
 	return t.Result, err
+}
+
+// nextCall returns the writer field for a new request of the batch with the given sequence number.
+func (l *loader) nextCall(batch uint64) *lianav1.WriterCall {
+	w := l.writers[batch%uint64(len(l.writers))]
+	if w.sequence == 0 {
+		_, _ = rand.Read(w.id[:]) // It never fails.
+	}
+
+	w.sequence++
+	return &lianav1.WriterCall{
+		IdHigh:   binary.BigEndian.Uint64(w.id[:]),
+		IdLow:    binary.BigEndian.Uint64(w.id[8:]),
+		Sequence: w.sequence,
+	}
 }
 
 // backOff sleeps before a retry. It returns cause if there has been no progress for RetryTimeout.
@@ -144,7 +179,8 @@ func (l *loader) runStream(loadCtx context.Context) error {
 	go s.receive()
 	defer s.close(cancel)
 	for i, b := range l.pending {
-		s.send(l.sequence+uint64(i), b, l.opts.Wait)
+		sequence := l.sequence + uint64(i)
+		s.send(sequence, b, l.opts.Wait, l.nextCall(sequence))
 	}
 	for {
 		watchdog.Pause() // Time spent reading the source must not count toward the server's timeout.
@@ -188,7 +224,7 @@ func (l *loader) fillWindow(ctx context.Context, s *mutationStream) {
 		if l.sequence < l.sendAt {
 			return
 		}
-		s.send(sequence, l.unsent, l.opts.Wait)
+		s.send(sequence, l.unsent, l.opts.Wait, l.nextCall(sequence))
 		l.pending = append(l.pending, l.unsent)
 		l.unsent = nil
 	}
@@ -246,14 +282,14 @@ func (s *mutationStream) close(cancel context.CancelFunc) {
 	}
 }
 
-func (s *mutationStream) send(sequence uint64, b *Batch, wait lianav1.Wait) {
+func (s *mutationStream) send(sequence uint64, b *Batch, wait lianav1.Wait, writer *lianav1.WriterCall) {
 	if s.broken || len(b.Mutations) == 0 {
 		return
 	}
 	// The source has checked the unit of its times, and may date rows without a time to 1970. An
 	// import loads history, so its times may also be older than the conflict window of an edge type.
 	err := s.stream.Send(&lianav1.StreamMutationsRequest{
-		Sequence: sequence, Mutations: b.Mutations, Wait: wait, Allow1970: true, AllowOld: true,
+		Sequence: sequence, Mutations: b.Mutations, Wait: wait, Allow1970: true, AllowOld: true, Writer: writer,
 	})
 	s.broken = err != nil
 }

@@ -186,6 +186,7 @@ func allIndexes(n int) []int {
 func (l *loader) sendUnary(ctx context.Context, t *batchTally, indexes []int) error {
 	for delays := cli.NewBackOff(); len(indexes) > 0; {
 		request := &lianav1.MutateEdgesRequest{Wait: l.opts.Wait, Allow1970: true, AllowOld: true}
+		request.Writer = l.nextCall(l.sequence)
 		for _, i := range indexes {
 			request.Mutations = append(request.Mutations, t.batch.Mutations[i])
 		}

@@ -49,6 +49,7 @@ type Follower struct {
 	Doubt error
 
 	v       *verifier
+	writer  load.Writer
 	source  *tableSource
 	mapping *Mapping
 	columns []int // the index in a row of each element of Names
@@ -207,7 +208,7 @@ func (f *Follower) Sync(ctx context.Context, changes []Change, final bool) (map[
 			}
 		}
 		batch.RowTexts = make([][]byte, len(batch.Mutations))
-		result, err := load.Write(ctx, f.v.target.Graph, batch)
+		result, err := f.writer.Write(ctx, f.v.target.Graph, batch)
 		f.Changed += result.Created
 		if err != nil {
 			return nil, err

@@ -37,9 +37,8 @@ type Config struct {
 	FailFast bool
 	// DisableRetries limits every call to one attempt. It also disables hedged reads.
 	DisableRetries bool
-	// DisableWriterIDs sends writes without the writer IDs with which the server detects retries. A retried
-	// edge write may then report no change even though its first attempt made one. Toggles and increments
-	// are not retried if they may already have been applied. WithRequestID still works.
+	// DisableWriterIDs sends writes without the writer IDs with which the server detects retries. A write
+	// is then not retried if it may already have been applied. WithRequestID still works.
 	DisableWriterIDs bool
 	// DisableMultiplexing sends every call as a plain unary gRPC call. By default, a client sends small
 	// edge and counter calls on one stream per node, which needs much less CPU. Set it if a proxy must see

@@ -269,24 +269,20 @@ type method struct {
 	balanced    bool
 	gated       bool // retries wait at the gate
 	readOnly    bool
-	idempotent  bool                         // the write may be repeated without an ID
+	repeatable  bool                         // the write is safe to retry without a writer
 	writerField protoreflect.FieldDescriptor // nil if the request has no such field
 	latency     *latencyAverage              // nil if the method is not hedged
 }
 
-// loadMethods returns the routing and retry policy of every liana.v1 method. A write method is
-// treated as idempotent only if it is listed here.
+// loadMethods returns the routing and retry policy of every liana.v1 method.
 func loadMethods() map[string]method {
 	balanced := []protoreflect.Name{"Graph", "Counters", "Changes"}
 	adminReads := []protoreflect.Name{
 		"ListKeys", "ReadBackup", "GetUpload", "ExportEdges", "ExportCounters", "DecodeChanges",
 	}
-	// Counters.Set and Counters.Delete are not listed, because a retry could erase concurrent increments.
-	idempotent := []protoreflect.Name{
-		"AddEdge", "DeleteEdge", "UpdateEdge", "MutateEdges", "DeleteVertex", "HideVertex", "UnhideVertex",
-		"ClearEdges",
-		"KeepBackup", "RecordBackup", "BeginLoad", "InternLoadIds", "StageUpload", "CommitUpload", "AbortUpload",
-	}
+	// It is not enough that a write is idempotent, because its first attempt can arrive after later writes. These
+	// methods name a backup or an upload whose ID is never used again, or assign IDs that never change.
+	repeatable := []protoreflect.Name{"KeepBackup", "InternLoadIds", "StageUpload", "CommitUpload", "AbortUpload"}
 	methods := map[string]method{}
 	protoregistry.GlobalFiles.RangeFilesByPackage("liana.v1", func(file protoreflect.FileDescriptor) bool {
 		for i := range file.Services().Len() {
@@ -297,7 +293,7 @@ func loadMethods() map[string]method {
 				entry := method{
 					balanced:    slices.Contains(balanced, service.Name()),
 					readOnly:    policy.GetRole() == pb.MethodPolicy_READ || slices.Contains(adminReads, m.Name()),
-					idempotent:  slices.Contains(idempotent, m.Name()),
+					repeatable:  slices.Contains(repeatable, m.Name()),
 					writerField: m.Input().Fields().ByName("writer"),
 				}
 				entry.gated = entry.balanced && service.Name() != "Changes" && !m.IsStreamingClient()

@@ -163,17 +163,17 @@ func TestBatchRetries(t *testing.T) {
 	}
 }
 
-func TestUnknownConditionalWriteWithoutIDIsNotRepeated(t *testing.T) {
+func TestUnknownEdgeWriteWithoutIDIsNotRepeated(t *testing.T) {
 	var attempts atomic.Int64
 	n := serve(t, func(_ *emptypb.Empty, s grpc.ServerStream) error {
 		return scripted("UF"[min(attempts.Add(1), 2)-1])
 	})
 	c, ctx := newClient(t, client.Config{Addrs: []string{n.addr}, DisableWriterIDs: true}), t.Context()
-	for i, conditions := range [][]client.Condition{{client.Absent("block")}, nil} {
+	for _, conditions := range [][]client.Condition{{client.Absent("block")}, nil} {
 		wantError(t, errorOf(c.AddEdge(ctx, client.Edge{}, client.If(conditions...))), client.ErrOutcomeUnknown)
-		want(t, fmt.Sprint(i+1), attempts.Swap(0))
+		want(t, "1", attempts.Swap(0))
 		wantError(t, errorOf(c.MutateEdges(ctx, []client.Mutation{{}, {If: conditions}})), client.ErrOutcomeUnknown)
-		want(t, fmt.Sprint(i+1), attempts.Swap(0))
+		want(t, "1", attempts.Swap(0))
 	}
 }
 

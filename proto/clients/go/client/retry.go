@@ -4,7 +4,6 @@ import (
 	"context"
 	"math"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -102,17 +101,16 @@ func (c *call) write(ctx context.Context, req, reply proto.Message) error {
 	if r, ok := req.(identified); ok {
 		if own := r.GetWriter(); own != nil {
 			w.writer, w.initialAge = proto.CloneOf(own), own.AgeMillis
-		} else if r.GetRequestId() == "" && !c.conn.cfg.DisableWriterIDs {
+		} else if !hasRequestID(req) && !c.conn.cfg.DisableWriterIDs {
 			w.writer = c.conn.writers.begin()
 			defer c.conn.writers.end(w.writer)
 		}
-		w.hasID = w.writer != nil || r.GetRequestId() != ""
+		w.hasID = w.writer != nil || hasRequestID(req)
 		if w.writer != nil {
 			w.req = shallowCopy(req)
 			w.req.ProtoReflect().Set(c.writerField, protoreflect.ValueOfMessage(w.writer.ProtoReflect()))
 		}
 	}
-	w.idempotent = w.idempotent && !isConditional(req)
 	switch req := w.req.(type) {
 	case *pb.MutateEdgesRequest:
 		return w.mutateEdges(ctx, shallowCopy(req), reply.(*pb.MutateEdgesResponse))
@@ -132,20 +130,14 @@ func (c *call) write(ctx context.Context, req, reply proto.Message) error {
 	}
 }
 
-// isConditional reports whether a write has conditions. Repeating it without an ID is unsafe, because
-// the conditions would be checked again, after the first attempt or the rest of its batch took effect.
-func isConditional(req proto.Message) bool {
-	if batch, ok := req.(*pb.MutateEdgesRequest); ok {
-		return slices.ContainsFunc(batch.Mutations, func(m *pb.Mutation) bool { return len(m.GetConditions()) > 0 })
-	}
-	r, ok := req.(interface{ GetConditions() []*pb.Condition })
-	return ok && len(r.GetConditions()) > 0
-}
-
 // identified is a request that the server can deduplicate.
 type identified interface {
-	GetRequestId() string
 	GetWriter() *pb.WriterCall
+}
+
+func hasRequestID(req proto.Message) bool {
+	r, ok := req.(interface{ GetRequestId() string })
+	return ok && r.GetRequestId() != ""
 }
 
 // writeCall is a call that changes data.
@@ -171,7 +163,7 @@ func (w *writeCall) canRetry(s writeState) bool {
 	if s.progress == applied {
 		return false
 	}
-	mayApplyTwice := s.progress == maybeApplied && !w.idempotent
+	mayApplyTwice := s.progress == maybeApplied && !w.repeatable
 	needsID := s.progress == inversePending || mayApplyTwice
 	if needsID && !w.hasID {
 		return false

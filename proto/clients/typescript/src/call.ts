@@ -42,8 +42,7 @@ export function suggestedDelayMs(error: LianaError): number {
   return nodeReasons.includes(error.reason) ? 0 : error.retryAfterMs;
 }
 
-/** A "job" starts a vertex job. Unlike a "write", it has no ID with which the server could detect a late attempt. */
-export type CallKind = "read" | "write" | "job" | "watch" | "internal";
+export type CallKind = "read" | "write" | "watch" | "internal";
 
 /** The state of one call across its attempts. */
 export class Call<Node = unknown> {

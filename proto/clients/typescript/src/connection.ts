@@ -117,7 +117,7 @@ export class Connection extends Pool {
 
   /**
    * Sends a write until all its items have succeeded or cannot be retried, and returns their results. If single items
-   * fail, it throws a BatchError. Every write can be repeated: it either gets an ID, or starts a vertex job.
+   * fail, it throws a BatchError. Every write can be repeated, because it has a request ID or gets a writer.
    */
   write<Request extends object, Response extends object, Result>(
     method: Method<Request, Response>,
@@ -143,8 +143,8 @@ export class Connection extends Pool {
     if (keys.length === 0) return [];
     const whole = new WriteState<Response>();
     const items = keys.map(() => new WriteState<Result>());
-    const call = this.begin("writer" in request ? "write" : "job", input, traceparent);
-    const writer = request.requestId === "" ? (request.writer = this.#takeWriter()) : undefined;
+    const call = this.begin("write", input, traceparent);
+    const writer = request.requestId ? undefined : (request.writer = this.#takeWriter());
     try {
       for (let discarded = false; ;) {
         const version = tracker?.version ?? 0;

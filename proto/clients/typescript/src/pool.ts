@@ -306,7 +306,7 @@ export class Pool {
   /** Retries the attempts that a proxy may have sent to a paused node. */
   #abandonSlowAttempts(node: Node): void {
     for (const call of this.#calls) {
-      if (call.node !== node || call.kind === "job") continue;
+      if (call.node !== node) continue;
       const doublings = Math.max(0, call.abandoned + 1 - shortAttempts);
       if (call.waitedTicks < abandonAfterTicks * 2 ** doublings) continue;
       call.abandoned++;

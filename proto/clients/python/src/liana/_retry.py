@@ -290,7 +290,8 @@ def write(transport: Transport, method: rpc.Method[Any, Any], request: Any, call
         if gate.stalled:
             yield from _admit(transport, call)
         gate.pending.add(call)
-        if method.has_writer and not request.request_id and not request.HasField("writer"):
+        has_request_id = method.has_request_id and request.request_id
+        if not has_request_id and not request.HasField("writer"):
             try:
                 writer = idle.pop()
             except IndexError:
@@ -321,7 +322,7 @@ def _follow_hint(transport: Transport, call: Call, result: Any) -> None:
 
 def _write(transport: Transport, method: rpc.Method[Any, Any], request: Any, call: Call) -> Steps[Any]:
     start, state = time.monotonic(), _WriteState()
-    writer = request.writer if method.has_writer and request.HasField("writer") else None
+    writer = request.writer if request.HasField("writer") else None
     initial_age = writer.age_millis if writer else 0
     batch = _Batch(request) if method is rpc.MutateEdges or method is rpc.IncrByBatch else None
     call.request = request

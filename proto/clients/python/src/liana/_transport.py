@@ -119,7 +119,7 @@ class Transport:
         retry = call.node is not None
         call.node = node
         deadline, trace = call.deadline, call.traceparent
-        if node.partly_down_until and method.may_abandon:
+        if node.partly_down_until:
             deadline = call.limit_attempt()
         if self.pool.gate.stalled:  # Each thread that waits in gRPC wakes up five times per second.
             return _call_with_future(node, method.path, request, deadline, trace)
@@ -234,7 +234,7 @@ class AsyncTransport(Transport):
             return failed
         call.node = node
         deadline, trace = call.deadline, call.traceparent
-        if node.partly_down_until and method.may_abandon:
+        if node.partly_down_until:
             deadline = call.limit_attempt()
         future = None
         if multiplex and self._multiplex:

@@ -20,10 +20,9 @@ class Method(Generic[Request, Response]):
         self.response = response
         self.write = write
         fields = request.DESCRIPTOR.fields_by_name
-        # The writes without a writer field start vertex jobs, which are idempotent.
-        self.has_writer = "writer" in fields
-        # An abandoned attempt may run much later, when it could undo a newer vertex job.
-        self.may_abandon = self.has_writer or not write
+        if write and "writer" not in fields:
+            raise ValueError(f"{name} has no writer field, so it cannot be retried safely")
+        self.has_request_id = "request_id" in fields
         self.has_hint = "hint" in response.DESCRIPTOR.fields_by_name
         self.has_token = ("token" if write else "consistency") in fields
 

@@ -306,7 +306,7 @@ public final class AsyncLiana {
         return new AsyncLiana(scope.withCurrentSession(), false);
     }
 
-    /** Starts a call. The retry rules require that a write has a writer field or is idempotent. */
+    /** Starts a call. The retry rules require that a write has a writer field. */
     private <Q extends Message, R extends Message, T> CompletableFuture<T> start(
             MethodDescriptor<Q, R> method, Q request, Function<R, T> convert) {
         if (blocking) {

@@ -100,7 +100,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         }
         if (rpc.writer() != null && original.hasField(rpc.writer())) {
             writer = (WriterCall) original.getField(rpc.writer());
-        } else if (rpc.writer() != null && original.getField(rpc.requestId()).equals("")) {
+        } else if (rpc.writer() != null && !rpc.hasRequestId(original)) {
             writer = cluster.takeWriter();
             pooledWriter = true;
         }
@@ -154,9 +154,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         }
         current.ticks++;
         boolean stuck = current.node.reportWait(current.ticks, abandonedAttempts);
-        // A paused node could apply a write without an ID long after its retry.
-        boolean safe = !rpc.write() || rpc.writer() != null;
-        if (!stuck || !safe) {
+        if (!stuck) {
             return;
         }
         abandonedAttempts++;

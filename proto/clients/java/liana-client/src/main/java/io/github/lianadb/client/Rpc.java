@@ -29,6 +29,10 @@ record Rpc(MethodDescriptor<Message, Message> method, byte[] path, Message respo
                 && !AdminGrpc.SERVICE_NAME.equals(method.getServiceName());
     }
 
+    boolean hasRequestId(Message request) {
+        return requestId != null && !request.getField(requestId).equals("");
+    }
+
     @SuppressWarnings("unchecked") // The signature of AsyncLiana.start ensures that a request has the method's type.
     private static Rpc describe(MethodDescriptor<? extends Message, ? extends Message> method) {
         var proto = ((ProtoMethodDescriptorSupplier) method.getSchemaDescriptor()).getMethodDescriptor();
