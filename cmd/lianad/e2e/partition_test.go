@@ -147,9 +147,15 @@ func (nc netnsCluster) awaitBalanced(t *testing.T) (catalogLeader int) {
 }
 
 func (nc netnsCluster) runPartitionCase(t *testing.T, c partitionCase, x int) {
+	probe := startCallProbe(nc.nodes)
+	stopProbe := sync.OnceValue(probe.stop)
+	defer stopProbe()
+
 	nc.setFirewall(t, c.rules...)
 	defer nc.setFirewall(t)
 	nc.awaitRecovery(t, "after the fault")
+	t.Logf("without retries, %v", stopProbe())
+
 	if c.broken != nil {
 		for i := range nc.nodes {
 			poll.Until(t, "the status names exactly the broken links",

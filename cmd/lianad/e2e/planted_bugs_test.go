@@ -70,6 +70,19 @@ func plantedBugs() []plantedBug {
 		bug("split forgets writers", "kv/dedupe/writers.go",
 			"CopyWriters(b kv.Batch, prefix []byte) error {", "$OLD if $BUG { return nil }"),
 		bug("retry of an expired writer is applied", "kv/dedupe/dedupe.go", "if id.Late", "$OLD && !$BUG"),
+		{name: "vertex jobs ignore writers", procedure: "delayed-jobs", edits: []sourceEdit{
+			{"graph/internal/state/jobs.go", "if !cmd.ID.IsSet()", "$OLD || $BUG"},
+		}},
+		{name: "forwarded job loses its writer", procedure: "delayed-jobs", edits: []sourceEdit{
+			{"server/peer/writes.go", "body := &peerv1.ChangeVertexRequest{",
+				"if $BUG { req.ID = graph.WriteID{} }; $OLD"},
+		}},
+		{name: "clear of a new string ID skips the shard", procedure: "delayed-jobs", edits: []sourceEdit{
+			{"server/internal/api/vertex.go", "> 0 || writer != nil", "$OLD && !$BUG"},
+		}},
+		{name: "slow change of path", procedure: "broken-link", edits: []sourceEdit{
+			{"server/peer/link.go", "cancel(errSilentPath)", "if !$BUG { $OLD }"},
+		}},
 		bug("window count ignores the tail", "edgelist/list.go",
 			"upto := l.head.tree.count", "if $BUG { inHead = 0 }; $OLD"),
 	}

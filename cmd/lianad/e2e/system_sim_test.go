@@ -97,6 +97,8 @@ func simulationProcedures() []procedure {
 		// Optional copies
 
 		// Retries and broken links
+		delayedJobsProcedure(),
+		brokenLinkProcedure(),
 	}
 }
 
