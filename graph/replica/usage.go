@@ -13,7 +13,9 @@ type Usage struct {
 	Descriptor graph.ShardDescriptor
 	// DiskBytes estimates the size of the shard's slots. It omits the logs and unflushed writes.
 	DiskBytes uint64
-	ApplyTime time.Duration
+	// LocalBytes is the same for the rows that belong to no slot, such as the change log.
+	LocalBytes uint64
+	ApplyTime  time.Duration
 	// Operations counts the applied write operations of each slot, starting at Descriptor.First.
 	Operations []uint64
 }
@@ -31,6 +33,10 @@ func (s *Set) Usage() map[uint32]Usage {
 			continue
 		}
 		u := Usage{Descriptor: *v.Descriptor, DiskBytes: size, ApplyTime: group.Status().ApplyTime}
+		for _, span := range codec.ShardParts(r.ID, v.Descriptor).Local {
+			size, _ := s.cfg.Store.EstimateDiskUsage(span) // A size of 0 only makes the node seem fuller.
+			u.LocalBytes += size
+		}
 		for slot := u.Descriptor.First; slot <= u.Descriptor.Last; slot++ {
 			u.Operations = append(u.Operations, s.activity.Operations(slot))
 		}

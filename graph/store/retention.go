@@ -20,7 +20,7 @@ type LogReaders struct {
 	SinkPosition graph.Position
 	// MaxBytes limits the uncompressed size of a log with unread changes. If it is 0, the readers are ignored.
 	MaxBytes uint64
-	// SpareBytes is the free disk space that every replica of the shard could use without endangering writes.
+	// SpareBytes is the free disk space that every voter of the shard could use without endangering writes.
 	SpareBytes uint64
 }
 

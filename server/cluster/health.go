@@ -49,6 +49,7 @@ func (h *healthPoller) run(ctx context.Context) {
 	// A node that has caught up is not checked again. Otherwise every election or drain would affect the
 	// probes of all nodes at once.
 	caughtUp := false
+	var space spareSpace
 	for interval := firstPollInterval; ctx.Err() == nil; interval *= 2 {
 		mp := h.nodes.Map()
 		reports, samples := h.nodes.pollWithClocks(ctx, mp)
@@ -63,7 +64,8 @@ func (h *healthPoller) run(ctx context.Context) {
 			limit /= unconfirmedSpeedup
 		}
 		interval = min(interval, limit)
-		h.lastPoll.Store(&pollResult{cluster, time.Now().Add(interval + pollGrace), spareBytes(reports)})
+		now := time.Now()
+		h.lastPoll.Store(&pollResult{cluster, now.Add(interval + pollGrace), space.update(mp, reports, now)})
 		_ = wait.Sleep(ctx, interval)
 	}
 }
@@ -97,38 +99,6 @@ func (h *healthPoller) LastPoll() *health.Cluster {
 		return p.cluster
 	}
 	return nil
-}
-
-// SpareBytes returns the disk space that each reachable replica of a shard could still use without endangering
-// writes. ok is false if no replica responded to the last poll.
-func (m *Member) SpareBytes(shard uint32) (bytes uint64, ok bool) {
-	if p := m.api.lastPoll.Load(); p != nil {
-		bytes, ok = p.spareBytes[shard]
-	}
-	return bytes, ok
-}
-
-// spareBytes divides the free space of each node beyond twice its reserve among its data replicas. It returns
-// the smallest share of each shard.
-func spareBytes(reports nodeReports) map[uint32]uint64 {
-	spare := map[uint32]uint64{}
-	for _, report := range reports { // any order: computes minimums
-		var shards []uint32
-		for _, r := range report.GetReplicas() {
-			if r.GetShard() != catalogShard {
-				shards = append(shards, r.GetShard())
-			}
-		}
-		free := report.GetDiskFreeBytes()
-		free -= min(free, 2*report.GetDiskReserveBytes())
-		for _, id := range shards {
-			share := free / uint64(len(shards))
-			if other, ok := spare[id]; !ok || share < other {
-				spare[id] = share
-			}
-		}
-	}
-	return spare
 }
 
 // healthOf is like clusterHealth, but includes the state of the backups.

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -86,16 +85,5 @@ func TestWarningsForSettingsThatDiffer(t *testing.T) {
 		if (got == "") != (test.want == "") || !strings.HasSuffix(got, test.want) {
 			t.Errorf("%s: got %q, want the suffix %q", name, got, test.want)
 		}
-	}
-}
-
-func TestSpareBytesFollowTheFullestReplica(t *testing.T) {
-	got := spareBytes(nodeReports{
-		"a":    {DiskFreeBytes: 1200, DiskReserveBytes: 100, Replicas: []*peerv1.Replica{{Shard: 0}, {Shard: 1}}},
-		"b":    {DiskFreeBytes: 300, Replicas: []*peerv1.Replica{{Shard: 1}, {Shard: catalogShard}}},
-		"full": {DiskFreeBytes: 150, DiskReserveBytes: 100, Replicas: []*peerv1.Replica{{Shard: 2}}},
-	})
-	if want := map[uint32]uint64{0: 500, 1: 300, 2: 0}; !maps.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -97,7 +97,7 @@ func loadBetween(before, after nodeUsage, cores int) nodeLoad {
 
 func shardLoadBetween(before, after replica.Usage, seconds float64) *peerv1.ShardLoad {
 	load := &peerv1.ShardLoad{
-		Version: after.Descriptor.Version, DiskBytes: after.DiskBytes, HottestShare: 1,
+		Version: after.Descriptor.Version, DiskBytes: after.DiskBytes, LocalBytes: after.LocalBytes, HottestShare: 1,
 		Busy: (after.ApplyTime - before.ApplyTime).Seconds() / seconds,
 	}
 	operations := func(i int) uint64 { return after.Operations[i] - before.Operations[i] }

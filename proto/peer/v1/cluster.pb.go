@@ -1301,7 +1301,9 @@ type ShardLoad struct {
 	// The fraction of the operations that went to the busiest slot. It is 1 if there were none.
 	HottestShare float64 `protobuf:"fixed64,4,opt,name=hottest_share,json=hottestShare,proto3" json:"hottest_share,omitempty"`
 	// The split point that divides the operations most evenly.
-	MedianSlot    uint32 `protobuf:"varint,5,opt,name=median_slot,json=medianSlot,proto3" json:"median_slot,omitempty"`
+	MedianSlot uint32 `protobuf:"varint,5,opt,name=median_slot,json=medianSlot,proto3" json:"median_slot,omitempty"`
+	// The disk space of the rows that disk_bytes omits because they belong to no slot, such as the change log.
+	LocalBytes    uint64 `protobuf:"varint,6,opt,name=local_bytes,json=localBytes,proto3" json:"local_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1367,6 +1369,13 @@ func (x *ShardLoad) GetHottestShare() float64 {
 func (x *ShardLoad) GetMedianSlot() uint32 {
 	if x != nil {
 		return x.MedianSlot
+	}
+	return 0
+}
+
+func (x *ShardLoad) GetLocalBytes() uint64 {
+	if x != nil {
+		return x.LocalBytes
 	}
 	return 0
 }
@@ -1619,7 +1628,7 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\acorrupt\x18\v \x01(\bR\acorrupt\x12\x1f\n" +
 	"\vage_seconds\x18\f \x01(\rR\n" +
 	"ageSeconds\x12\x1b\n" +
-	"\tlog_ahead\x18\r \x01(\bR\blogAhead\"\x9e\x01\n" +
+	"\tlog_ahead\x18\r \x01(\bR\blogAhead\"\xbf\x01\n" +
 	"\tShardLoad\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -1627,7 +1636,9 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x04busy\x18\x03 \x01(\x01R\x04busy\x12#\n" +
 	"\rhottest_share\x18\x04 \x01(\x01R\fhottestShare\x12\x1f\n" +
 	"\vmedian_slot\x18\x05 \x01(\rR\n" +
-	"medianSlot\"`\n" +
+	"medianSlot\x12\x1f\n" +
+	"\vlocal_bytes\x18\x06 \x01(\x04R\n" +
+	"localBytes\"`\n" +
 	"\x06Member\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x12\x14\n" +
 	"\x05voter\x18\x02 \x01(\bR\x05voter\x12&\n" +
