@@ -23,7 +23,7 @@ type Backup interface {
 	BeginRestore(
 		ctx context.Context, req *pb.BeginRestoreRequest,
 	) (*pb.BeginRestoreResponse, []graph.UploadShard, error)
-	// CheckCommitSpace returns graph.ErrRestore unless every node has the disk space to commit a restore
+	// CheckCommitSpace returns graph.ErrRestore unless every voter has the disk space to commit a restore
 	// with the given size per slot.
 	CheckCommitSpace(ctx context.Context, slotBytes []uint64) error
 }

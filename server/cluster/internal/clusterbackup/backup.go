@@ -2,7 +2,8 @@
 //
 // A backup or export briefly pauses writes on all shard leaders, pins a snapshot of each shard and
 // resumes writes. The data is then read from the nodes that hold the snapshots. A restore checks the
-// free disk space of all affected nodes before it starts and again before it commits.
+// free disk space of all affected nodes before it starts and again before it commits. It drops the
+// read replicas for which it cannot confirm enough space.
 package clusterbackup
 
 import (
@@ -32,9 +33,11 @@ type Cluster interface {
 	BackupSource(node string) (peer.BackupSource, error)
 }
 
-// Admin is the part of backend.Cluster that a restore needs.
+// Admin has the cluster operations that a restore needs.
 type Admin interface {
 	Bootstrapped() error
+	// DropReadReplicas returns once those of the nodes that respond have deleted their read replicas.
+	DropReadReplicas(ctx context.Context, nodes []string) error
 }
 
 // Coordinator implements backend.Backup.

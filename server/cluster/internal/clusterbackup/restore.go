@@ -37,7 +37,8 @@ func (c *Coordinator) BeginRestore(
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := c.checkRestoreSpace(ctx, req.GetSlotBytes(), copiesAtBegin); err != nil {
+	short, err := c.checkRestoreSpace(ctx, req.GetSlotBytes(), copiesAtBegin)
+	if err != nil {
 		return nil, nil, err
 	}
 	for start := time.Now(); ; _ = wait.Sleep(ctx, restoreRetryDelay) {
@@ -54,6 +55,11 @@ func (c *Coordinator) BeginRestore(
 		}
 		shards, err := c.shards.BeginRestore(ctx, graph.Position(req.GetPosition()), encoded)
 		if err == nil {
+			// The read replicas could return if they were dropped before the restore has begun.
+			if err := c.admin.DropReadReplicas(ctx, short); err != nil {
+				return nil, nil, err
+			}
+
 			res := &pb.BeginRestoreResponse{SchemaChanges: restored.DiffByName(current), RevokedGrants: revoked}
 			return res, shards, nil
 		}

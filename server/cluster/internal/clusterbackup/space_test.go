@@ -50,7 +50,7 @@ func TestRestoreSpaceIsCheckedOnEveryAffectedNode(t *testing.T) {
 }
 
 // A read replica applies the restore like a voter, and can fill a disk that it shares with voters.
-func TestRestoreSpaceIncludesReadReplicas(t *testing.T) {
+func TestRestoreDropsReadReplicasWithoutSpace(t *testing.T) {
 	mp := &catalog.Map{
 		Replication: 1,
 		Nodes:       []catalog.Node{{ID: "a"}, {ID: "b"}, {ID: "c"}},
@@ -59,10 +59,31 @@ func TestRestoreSpaceIncludesReadReplicas(t *testing.T) {
 			{ID: 1, First: 2048, Last: 4095, Replicas: []catalog.Replica{{Node: "b"}}},
 		},
 	}
-	sizes := slices.Repeat([]uint64{1}, graph.NumSlots)
-	for i, want := range []uint64{2048, 4096, 2048} {
-		if got, affected := restoredBytes(mp, &mp.Nodes[i], sizes); got != want || !affected {
-			t.Errorf("node %s: got %d bytes and affected %t, want %d and true", mp.Nodes[i].ID, got, affected, want)
+	sizes := slices.Repeat([]uint64{64 << 10}, graph.NumSlots) // 128 MiB per shard
+	readReplica := &peerv1.Replica{Shard: 0, Load: &peerv1.ShardLoad{DiskBytes: 50 << 20}}
+	for _, test := range []struct {
+		freeMiB  map[string]uint64
+		copies   uint64
+		short    []string
+		problems int
+	}{
+		{map[string]uint64{"a": 868, "b": 1444, "c": 868}, copiesAtBegin, nil, 0},
+		{map[string]uint64{"a": 868, "b": 1443, "c": 867}, copiesAtBegin, []string{"b", "c"}, 0},
+		{map[string]uint64{"a": 868, "b": 1444}, copiesAtBegin, []string{"c"}, 0},
+		{map[string]uint64{"a": 868, "b": 818, "c": 868}, copiesAtBegin, []string{"b"}, 0},
+		{map[string]uint64{"a": 868, "b": 817, "c": 868}, copiesAtBegin, []string{"b"}, 1},
+		{map[string]uint64{"a": 356, "b": 355, "c": 356}, copiesAtCommit, []string{"b"}, 1},
+	} {
+		reports := map[string]*peerv1.GetReplicasResponse{}
+		for node, free := range test.freeMiB {
+			reports[node] = &peerv1.GetReplicasResponse{DiskFreeBytes: free << 20, DiskReserveBytes: 100 << 20}
+		}
+		reports["b"].Replicas = []*peerv1.Replica{readReplica}
+
+		short := nodesShortOfSpace(mp, reports, sizes, test.copies)
+		problems := restoreSpaceProblems(mp, reports, sizes, test.copies)
+		if !slices.Equal(short, test.short) || len(problems) != test.problems {
+			t.Errorf("%+v: got %q and the problems %q", test, short, problems)
 		}
 	}
 }
