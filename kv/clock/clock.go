@@ -7,8 +7,9 @@
 //
 //   - Each storage node votes for the time of its wall clock, without the jumps that it has seen
 //     against its monotonic clock. A jump on all nodes at once therefore has no effect either.
-//   - The cluster time moves only as far as a majority of all storage nodes demands. With an odd
+//   - The cluster time moves only as far as a majority of the storage nodes demands. With an odd
 //     number of nodes that all respond, that is their median. Without a majority, it keeps running.
+//     The caller of [Clock.Observe] decides which of the nodes that are down still count.
 //   - A remote reading is an interval as wide as its round trip, so a slow response moves nothing.
 //
 // A node that has just started does not trust its wall clock. Its time is confirmed by a node that

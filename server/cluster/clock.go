@@ -40,14 +40,34 @@ func wrongClockNodes(reports nodeReports) map[string]bool {
 	return wrong
 }
 
-// clockVoters returns the IDs of the nodes whose wall clocks determine the cluster time.
-func clockVoters(mp *catalog.Map) (ids []string) {
+// storageNodes returns the IDs of the storage nodes that have not been removed.
+func storageNodes(mp *catalog.Map) (ids []string) {
 	for _, n := range mp.Nodes {
 		if n.Storage && n.State != catalog.Removed {
 			ids = append(ids, n.ID)
 		}
 	}
 	return ids
+}
+
+// minClockVoters is the smallest number of clocks that can outvote a wrong one.
+const minClockVoters = 3
+
+// clockVoters returns the IDs of the storage nodes of which a majority determines the cluster time. A node that
+// has no voter of any shard is omitted while it does not respond, so that dead read replicas cannot prevent a
+// majority. It stays if fewer than minClockVoters would be left.
+func clockVoters(mp *catalog.Map, samples map[string]clock.Sample) (ids []string) {
+	var absent []string
+	for _, id := range storageNodes(mp) {
+		if _, responded := samples[id]; responded || hasVoters(mp, id) {
+			ids = append(ids, id)
+		} else {
+			absent = append(absent, id)
+		}
+	}
+
+	missing := max(0, minClockVoters-len(ids))
+	return append(ids, absent[:min(missing, len(absent))]...)
 }
 
 // clockSync adjusts this node's cluster time after each poll, and logs the problems of its wall clock.
@@ -59,7 +79,7 @@ type clockSync struct {
 }
 
 func (c *clockSync) observe(mp *catalog.Map, samples map[string]clock.Sample) {
-	others := slices.DeleteFunc(clockVoters(mp), func(id string) bool { return id == c.self })
+	others := slices.DeleteFunc(clockVoters(mp, samples), func(id string) bool { return id == c.self })
 	votes := map[string]clock.Sample{}
 	for _, id := range others {
 		if sample, ok := samples[id]; ok {
@@ -92,7 +112,7 @@ func (a *admin) ResetClock(ctx context.Context, callerTime time.Time) (*pb.Reset
 	}
 	res := &pb.ResetClockResponse{}
 	for {
-		for _, node := range clockVoters(mp) {
+		for _, node := range storageNodes(mp) {
 			if reports[node] == nil {
 				continue
 			}
@@ -112,7 +132,7 @@ func (a *admin) ResetClock(ctx context.Context, callerTime time.Time) (*pb.Reset
 	}
 	slices.Sort(res.RewoundShards)
 	res.RewoundShards = slices.Compact(res.RewoundShards)
-	for _, node := range clockVoters(mp) {
+	for _, node := range storageNodes(mp) {
 		res.Time = max(res.Time, ReadingOf(reports[node]).Time)
 	}
 	return res, a.rewindBackupTimes(ctx, time.UnixMicro(res.Time).Unix())
@@ -135,7 +155,7 @@ func (a *admin) rewindBackupTimes(ctx context.Context, now int64) error {
 // checkWallClocks returns an error unless the wall clocks of the storage nodes are fit to replace the cluster
 // time. It compares them with the caller's clock too, because accepting a wrong jump would expire data.
 func checkWallClocks(mp *catalog.Map, samples map[string]clock.Sample, callerTime time.Time) error {
-	voters := clockVoters(mp)
+	voters := clockVoters(mp, samples)
 	responded := slices.DeleteFunc(slices.Clone(voters), func(node string) bool {
 		_, ok := samples[node]
 		return !ok
@@ -173,7 +193,7 @@ func checkClockIsReset(mp *catalog.Map, reports nodeReports) error {
 	if shard, ok := leaderlessShard(mp, reports); ok {
 		return fmt.Errorf("shard %d has no leader", shard)
 	}
-	for _, node := range clockVoters(mp) {
+	for _, node := range storageNodes(mp) {
 		if ReadingOf(reports[node]).IsOff() {
 			return fmt.Errorf("node %s has not adopted the new time", node)
 		}
