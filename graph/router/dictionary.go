@@ -3,6 +3,7 @@ package router
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/dictionary"
@@ -16,7 +17,12 @@ type dictionaryStore struct{ router *Router }
 
 func (d dictionaryStore) IsLocal(slot graph.Slot) bool {
 	local, shard := d.router.cfg.Local, d.router.meta.ShardOf(slot)
-	return local.IsLeader(shard) || local.CanServeStale(shard)
+	if local.IsLeader(shard) || local.CanServeStale(shard) {
+		return true
+	}
+
+	// A replica without a leader still knows the IDs that it has, and a linearizable lookup would fail.
+	return local.LeaderOf(shard) == "" && slices.Contains(d.router.allReplicas(shard), d.router.cfg.Self)
 }
 
 func (d dictionaryStore) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID) ([]uint64, error) {

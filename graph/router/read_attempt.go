@@ -112,8 +112,22 @@ func (a *readAttempt[I, R]) chooseNode(shard uint32) string {
 		return a.router.chooseReplica(shard)
 	case a.needsLeader():
 		return a.router.chooseNode(shard, a.number, kindLeaderRead)
+	case a.triesReadReplicas(shard):
+		if node := a.router.chooseReadReplica(shard, a.number == fastAttempts); node != "" {
+			return node
+		}
 	}
 	return a.router.chooseNode(shard, a.number, kindLocalRead)
+}
+
+// triesReadReplicas reports whether the attempt goes to a read replica, which may be the last copy that satisfies
+// the token. Only AtLeastAsFresh allows a replica without a leader to respond. The voters get the fast attempts
+// and every other later one, because they have the newer data.
+func (a *readAttempt[I, R]) triesReadReplicas(shard uint32) bool {
+	if a.opts.Level != graph.AtLeastAsFresh || a.number < fastAttempts || a.number%2 != 0 {
+		return false
+	}
+	return !a.router.Leads(shard) && a.router.knownLeader(shard) == ""
 }
 
 // readLocally executes req on this node. If a replica is behind the token, readLocally reads what it can,

@@ -89,11 +89,28 @@ func (r *Router) chooseHedge(shard uint32, slow string, recent bool) string {
 	return best[rand.IntN(len(best))].id
 }
 
-func (r *Router) allReplicas(shard uint32) []string {
-	if r.cfg.ReadReplicas == nil {
-		return r.cfg.Replicas(shard)
+// chooseReadReplica returns a node with a read replica of a shard, or "" if there is none. Unless it
+// prefers this node, it chooses at random, because any of them may be the only one that satisfies a token.
+func (r *Router) chooseReadReplica(shard uint32, preferLocal bool) string {
+	nodes := r.readReplicas(shard)
+	if len(nodes) == 0 {
+		return ""
 	}
-	return slices.Concat(r.cfg.Replicas(shard), r.cfg.ReadReplicas(shard))
+	if preferLocal && slices.Contains(nodes, r.cfg.Self) {
+		return r.cfg.Self
+	}
+	return nodes[rand.IntN(len(nodes))]
+}
+
+func (r *Router) readReplicas(shard uint32) []string {
+	if r.cfg.ReadReplicas == nil {
+		return nil
+	}
+	return r.cfg.ReadReplicas(shard)
+}
+
+func (r *Router) allReplicas(shard uint32) []string {
+	return slices.Concat(r.cfg.Replicas(shard), r.readReplicas(shard))
 }
 
 // These penalties rank the replicas of a shard. Each outweighs all smaller ones together.
