@@ -129,6 +129,20 @@ groups:
         annotations:
           summary: '{{ $value }} Raft groups have fewer voters than configured.'
           description: 'Run liana status for details.'
+      - alert: LianaNonVoterFailed
+        expr: 'liana_health_problems{condition="non_voter_failed"} > 0'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A read replica on {{ $labels.instance }} has failed.'
+          description: 'Run liana status for details.'
+      - alert: LianaNonVoterDiskLow
+        expr: 'liana_health_problems{condition="non_voter_disk_low"} > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Free disk space on {{ $labels.instance }} is below the reserve.'
+          description: 'Writes continue, because the node has no voters. Free some space.'
       - alert: LianaDiskSlow
         expr: 'liana_health_problems{condition="disk_slow"} > 0'
         for: 5m

@@ -126,6 +126,29 @@ tests:
               summary: 'A shard on a will soon delete changes that the archive or the sink lacks.'
               description: 'Repair the backup service or the destination of the sink. See liana_change_log_unread_ratio.'
       - {eval_time: 20m, alertname: LianaChangeLogFilling, exp_alerts: []}
+  - name: the problems of read replicas are only warnings
+    interval: 5m
+    input_series:
+      - series: 'liana_health_problems{job="liana",instance="a",condition="non_voter_failed"}'
+        values: '0 1 1 1'
+      - series: 'liana_health_problems{job="liana",instance="a",condition="non_voter_disk_low"}'
+        values: '0 1 1 1'
+    alert_rule_test:
+      - {eval_time: 15m, alertname: LianaDiskLow, exp_alerts: []}
+      - eval_time: 15m
+        alertname: LianaNonVoterFailed
+        exp_alerts:
+          - exp_labels: {job: liana, instance: a, condition: non_voter_failed, severity: warning}
+            exp_annotations:
+              summary: 'A read replica on a has failed.'
+              description: 'Run liana status for details.'
+      - eval_time: 15m
+        alertname: LianaNonVoterDiskLow
+        exp_alerts:
+          - exp_labels: {job: liana, instance: a, condition: non_voter_disk_low, severity: warning}
+            exp_annotations:
+              summary: 'Free disk space on a is below the reserve.'
+              description: 'Writes continue, because the node has no voters. Free some space.'
   - name: a lasting expiry lag causes a warning, until the shard has caught up
     interval: 5m
     input_series:

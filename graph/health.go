@@ -10,8 +10,10 @@ import (
 // ReplicaHealth describes a local replica for health checks.
 type ReplicaHealth struct {
 	Shard uint32
-	// NotServing, if non-nil, is the reason that the replica cannot serve requests. It is nil for a
-	// new replica that is still being copied, because no request depends on such a replica.
+	// NonVoter is true if the replica is known not to vote, so that no quorum depends on it.
+	NonVoter bool
+	// NotServing, if non-nil, is the reason that the replica cannot serve requests. It is nil for a new
+	// replica or a non-voter that is catching up or has no leader, because no request depends on it.
 	NotServing error
 	// Failed is true if the error in NotServing will not resolve by itself.
 	Failed bool

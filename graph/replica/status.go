@@ -40,7 +40,14 @@ type Status struct {
 	Raft              shard.Status
 }
 
-// state returns the replica's state, and an error if that state makes the node not ready.
+// IsNonVoter reports whether the replica is known not to vote.
+func (r *Replica) IsNonVoter() bool {
+	group := r.Group()
+	return group != nil && !group.IsVoter()
+}
+
+// state returns the replica's state. It also returns an error if the replica has failed, or if requests depend
+// on it and it cannot serve them.
 func (r *Replica) state() (string, error) {
 	if err := r.Views.Fault(); err != nil {
 		return stateFailed, err
@@ -62,11 +69,19 @@ func (r *Replica) state() (string, error) {
 		// requests go to the replicas that have the data.
 		return stateJoining, nil
 	case !group.HasLeader():
-		return stateNoLeader, errors.New(stateNoLeader)
+		return stateNoLeader, r.errorIfVoter(stateNoLeader)
 	case !caughtUp:
-		return stateCatchingUp, errors.New(stateCatchingUp)
+		return stateCatchingUp, r.errorIfVoter(stateCatchingUp)
 	}
 	return stateServing, nil
+}
+
+// errorIfVoter returns nil for a read replica, because the router sends its reads elsewhere until it is current.
+func (r *Replica) errorIfVoter(state string) error {
+	if r.IsNonVoter() {
+		return nil
+	}
+	return errors.New(state)
 }
 
 func (r *Replica) status() Status {
@@ -117,6 +132,7 @@ func (s *Set) ReplicaHealth() (out []graph.ReplicaHealth) {
 				Shard: id, NotServing: err, Failed: state == stateFailed, SlowDisk: slowDisk, Stuck: r.Outbox.Stuck(),
 				BulkLoad: r.describeBulkLoad(), LostLeader: r.lostLeaderRecently(state), ExpiryLag: r.ExpiryLag(),
 				SlowApply: r.applyProblem(), LogAhead: r.LogAhead(), HoldUsage: r.holdUsage(),
+				NonVoter: r.IsNonVoter(),
 			})
 		} else if err := s.failed[id].Load(); err != nil {
 			out = append(out, graph.ReplicaHealth{Shard: id, NotServing: *err, Failed: true})
@@ -203,7 +219,7 @@ func (s *Set) Fault(id uint32) error {
 	return nil
 }
 
-// CheckServing returns an error unless every replica is serving or still joining its shard.
+// CheckServing returns an error unless every voter is serving or still joining its shard.
 func (s *Set) CheckServing() error {
 	for id := range s.failed {
 		if err := s.failed[id].Load(); err != nil {
@@ -211,7 +227,7 @@ func (s *Set) CheckServing() error {
 		}
 	}
 	for _, r := range s.All() {
-		if _, err := r.state(); err != nil {
+		if _, err := r.state(); err != nil && !r.IsNonVoter() {
 			return fmt.Errorf("shard %d: %w", r.ID, err)
 		}
 	}

@@ -38,7 +38,7 @@ type reconciler struct {
 	retention       graph.Retention
 	logReaders      func(shard uint32) (LogReaders, bool) // may be nil
 
-	initialized atomic.Bool // set once all replicas have the schema and a leader
+	initialized atomic.Bool // set once all voters have the schema and a leader
 }
 
 func (c *reconciler) run(ctx context.Context) {
@@ -48,7 +48,9 @@ func (c *reconciler) run(ctx context.Context) {
 	for {
 		ready := c.replicas.StartChildren(ctx)
 		for _, r := range c.replicas.All() {
-			ready = c.syncSchema(ctx, r) && ready
+			if !c.syncSchema(ctx, r) && !r.IsNonVoter() {
+				ready = false
+			}
 			c.syncFeatureLevel(r)
 			if r.Views.IsLeader() {
 				c.syncOwners(r)

@@ -41,6 +41,11 @@ func (s *Shard) Members() []Member {
 // IsLearner reports whether this replica is a member of its group that does not vote.
 func (s *Shard) IsLearner() bool { return s.raft().IsLearner() }
 
+// IsVoter reports whether this replica votes. It is false for a learner, and for a replica that is not a member.
+func (s *Shard) IsVoter() bool {
+	return slices.ContainsFunc(s.Members(), func(m Member) bool { return m.Voter && m.Replica == s.replica })
+}
+
 // Progress is like Members, but also sets LastIndex for the replicas that respond before ctx ends.
 func (s *Shard) Progress(ctx context.Context) []Member {
 	return s.progressOf(ctx, func(Member) bool { return true })

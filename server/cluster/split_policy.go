@@ -172,7 +172,9 @@ func splitBlocker(mp *catalog.Map, reports nodeReports, plan catalog.Plan) strin
 		if p.Condition == health.ClockOffset {
 			continue // No shard depends on the wall clock of one node.
 		}
-		if mp.Node(p.Node) != nil && !hasVoters(mp, p.Node) {
+		ofNonVoter := p.Condition == health.NonVoterFailed || p.Condition == health.NonVoterDiskLow
+		ofSpareNode := mp.Node(p.Node) != nil && !hasVoters(mp, p.Node)
+		if ofNonVoter || ofSpareNode {
 			continue // A split waits for neither gateways nor read replicas.
 		}
 		lag := p.Condition == health.SinkLagging || p.Condition == health.ExpiryLagging ||

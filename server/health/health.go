@@ -17,6 +17,8 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+
+	"github.com/lianadb/liana/graph"
 )
 
 // State summarizes a set of problems. A larger value is worse.
@@ -53,6 +55,8 @@ const (
 	NodeUnreachable    Condition = "node_unreachable"
 	LinkBroken         Condition = "link_broken"
 	UnderReplicated    Condition = "under_replicated"
+	NonVoterFailed     Condition = "non_voter_failed"
+	NonVoterDiskLow    Condition = "non_voter_disk_low"
 	DiskSlow           Condition = "disk_slow"
 	ApplySlow          Condition = "apply_slow"
 	ClockOffset        Condition = "clock_offset"
@@ -70,6 +74,7 @@ func Conditions() []Condition {
 	return []Condition{
 		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead,
 		Unconfirmed, NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, ApplySlow, ClockOffset,
+		NonVoterFailed, NonVoterDiskLow,
 		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, LimitExhausted, NotServing, BulkLoad,
 	}
 }
@@ -81,6 +86,7 @@ func (c Condition) State() State {
 	case NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead:
 		return Unhealthy
 	case NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, ApplySlow, ClockOffset,
+		NonVoterFailed, NonVoterDiskLow,
 		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, LimitExhausted, NotServing, BulkLoad:
 		return Degraded
 	}
@@ -121,9 +127,11 @@ func Evaluate(self Node, cluster *Cluster) Report {
 		r.backups = cluster.Backups
 	}
 	blocks := func(p Problem) bool { return p.blocksReadiness && !(p.lostLeader && cluster.reachesMajority(*p.Shard)) }
+	// The problems of a voter decide on readiness. A non-voter reports none, and stays ready during a failover.
+	keepsReady := func(r graph.ReplicaHealth) bool { return !r.NonVoter || cluster.reachesMajority(r.Shard) }
 	if i := slices.IndexFunc(r.Problems, blocks); i >= 0 {
 		r.NotReady = errors.New(r.Problems[i].Message)
-	} else if len(self.Replicas) == 0 && cluster.Unavailable() {
+	} else if cluster.Unavailable() && !slices.ContainsFunc(self.Replicas, keepsReady) {
 		r.NotReady = errors.New("no shard has a quorum that this node can reach")
 	}
 	r.Problems = withoutSymptoms(append(r.Problems, cluster.problems()...))

@@ -79,6 +79,20 @@ func TestEvaluate(t *testing.T) {
 			n.Replicas[0].Stuck = &graph.StuckOutbox{NoLeader: true}
 		}, Unhealthy, true, "[outbox_stuck]"},
 		{"low disk", func(n *Node, _ *Cluster) { n.DiskLow = true }, Unhealthy, true, "[disk_low]"},
+		{"low disk without voters", func(n *Node, _ *Cluster) {
+			n.DiskLow, n.Replicas = true, []graph.ReplicaHealth{{NonVoter: true}}
+		}, Degraded, true, "[non_voter_disk_low]"},
+		{"failed read replica", func(n *Node, _ *Cluster) {
+			n.Replicas[0] = graph.ReplicaHealth{NonVoter: true, Failed: true, NotServing: cause}
+		}, Degraded, true, "[non_voter_failed]"},
+		{"read replica in a failover", func(n *Node, c *Cluster) {
+			n.Replicas = []graph.ReplicaHealth{{NonVoter: true}}
+			c.Groups[0].HasLeader, c.Groups[1].HasLeader = false, false
+		}, Unhealthy, true, "[no_quorum no_quorum]"},
+		{"isolated read replica", func(n *Node, c *Cluster) {
+			n.Replicas = []graph.ReplicaHealth{{NonVoter: true}}
+			c.Groups[0].Available, c.Groups[1].Available = 0, 0
+		}, Unhealthy, false, "[no_quorum no_quorum]"},
 		{"burst of expiries", func(n *Node, _ *Cluster) { n.Replicas[0].ExpiryLag = time.Minute }, Healthy, true, "[]"},
 		{"expiry lag", func(n *Node, _ *Cluster) {
 			n.Replicas[0].ExpiryLag = time.Hour

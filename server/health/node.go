@@ -17,7 +17,7 @@ type Node struct {
 	// Bootstrapping is non-nil while a new cluster rejects writes because its shards do not have
 	// enough Raft voters yet.
 	Bootstrapping error
-	// DiskLow is true while the node rejects writes for lack of space.
+	// DiskLow is true while the free disk space is below the reserve.
 	DiskLow  bool
 	DiskFree uint64 // bytes
 	Replicas []graph.ReplicaHealth
@@ -69,6 +69,9 @@ func (n Node) Problems() []Problem {
 	slowDisk, explained := "", false
 	for _, r := range n.Replicas {
 		switch {
+		case r.Failed && r.NonVoter:
+			add(NonVoterFailed, &r.Shard, false, r.NotServing)
+			continue
 		case r.Failed:
 			add(ReplicaFailed, &r.Shard, true, r.NotServing)
 		case r.NotServing != nil:
@@ -104,8 +107,8 @@ func (n Node) Problems() []Problem {
 		add(ClockOffset, nil, false, n.ClockProblem)
 	}
 	if n.DiskLow {
-		add(DiskLow, nil, false,
-			fmt.Sprintf("writes are rejected because only %d bytes are free (see disk.reserve_bytes)", n.DiskFree))
+		c, message := n.lowDiskProblem()
+		add(c, nil, false, message)
 	}
 	for _, l := range n.BrokenLinks {
 		add(LinkBroken, nil, false, l)
@@ -119,6 +122,15 @@ func (n Node) Problems() []Problem {
 		}
 	}
 	return out
+}
+
+// lowDiskProblem describes the effect of low disk space. Only a leader rejects writes, and only a voter can lead.
+func (n Node) lowDiskProblem() (c Condition, message string) {
+	message = fmt.Sprintf("only %d bytes are free (see disk.reserve_bytes)", n.DiskFree)
+	if slices.ContainsFunc(n.Replicas, func(r graph.ReplicaHealth) bool { return !r.NonVoter }) {
+		return DiskLow, message + ", so any shard that this node has to lead rejects writes"
+	}
+	return NonVoterDiskLow, message + "; writes continue, because this node has no voter of a data shard"
 }
 
 // reportDelays calls add for each kind of work that is late on a replica. None of them affects readiness.

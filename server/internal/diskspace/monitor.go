@@ -100,9 +100,8 @@ func (m *Monitor) poll() {
 	}
 	m.level.Store(int32(after))
 	if after > before {
-		m.log.Error("free disk space is below the reserve; rejecting writes", "free_bytes", free,
-			"reserve_bytes", m.reserve,
-			"deletes_rejected", after == Exhausted)
+		m.log.Error("free disk space is below the reserve; rejecting writes to shards that this node leads",
+			"free_bytes", free, "reserve_bytes", m.reserve, "deletes_rejected", after == Exhausted)
 	} else {
 		m.log.Info("free disk space has increased", "free_bytes", free, "reserve_bytes", m.reserve, "writes_rejected",
 			after != OK)
