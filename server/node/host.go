@@ -32,6 +32,7 @@ type Host struct {
 	FS           pebblekv.FS
 	Listen       server.ListenFunc
 	Dial         peer.DialFunc // connects to peers and to Redis
+	DialKafka    peer.DialFunc
 	DiskFree     func(dir string) (bytes uint64, err error)
 	Lists        edgelist.Options                           // page sizes of edge lists
 	StringIDHash func(t graph.VertexType, id string) uint64 // forces hash collisions

@@ -106,9 +106,12 @@ func (c KafkaConfig) validate() error {
 }
 
 // destination reads the credentials. It does not connect to the brokers.
-func (c KafkaConfig) destination() (*kafkasink.Destination, error) {
+func (c KafkaConfig) destination(host Host) (*kafkasink.Destination, error) {
 	d := &kafkasink.Destination{
 		Brokers: splitAddrs(c.Brokers), Topic: c.Topic, Mechanism: c.SASL.Mechanism, Username: c.SASL.Username,
+	}
+	if host.DialKafka != nil {
+		d.Dial = func(ctx context.Context, _, addr string) (net.Conn, error) { return host.DialKafka(ctx, addr) }
 	}
 	var err error
 	if d.TLS, err = c.TLS.load("sink.kafka.tls"); err != nil {
@@ -144,7 +147,7 @@ func (n *Node) openSink() (err error) {
 	s := &changeSink{}
 	var destination sink.Destination
 	if cfg.Kafka.Brokers != "" {
-		if destination, err = cfg.Kafka.destination(); err != nil {
+		if destination, err = cfg.Kafka.destination(n.cfg.Host); err != nil {
 			return err
 		}
 	} else {

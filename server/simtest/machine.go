@@ -87,6 +87,7 @@ func (m *Machine) Start() *Process {
 	}
 	cfg.DataDir, cfg.Host.FS = d.workDir, d.fs()
 	cfg.Host.Listen, cfg.Host.Dial = p.endpoint.listen, p.endpoint.dial
+	cfg.Host.DialKafka = p.endpoint.dial
 	cfg.Host.Clock = m.clock()
 	if cfg.Host.DiskFree == nil {
 		cfg.Host.DiskFree = func(string) (uint64, error) { return 1 << 40, nil }

@@ -60,6 +60,11 @@ func (n *Network) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return n.clients.dial(ctx, addr)
 }
 
+// Listen opens a port on the machine of the clients, for a server that the nodes connect to.
+func (n *Network) Listen(network, addr string) (net.Listener, error) {
+	return n.clients.listen(network, addr)
+}
+
 // SetLink replaces the faults of the traffic from one machine to another.
 func (n *Network) SetLink(from, to string, l Link) {
 	n.change(func() { n.links[[2]string{from, to}] = l })

@@ -88,7 +88,8 @@ func TestLargestRequestsReachEveryReader(t *testing.T) {
 }
 
 func startLargestRun(t *testing.T, sinkConfig string) *largestRun {
-	tc := startClusterWithReplication(t, 2, 1, "--redis", redistest.Start(t).Addr,
+	// Read replicas would keep the largest responses off the links between the storage nodes.
+	tc := startClusterWithReplication(t, 2, 1, "--read-replicas=0", "--redis", redistest.Start(t).Addr,
 		"--config", testenv.WriteFile(t, "config.yaml", sinkConfig+"\nstorage: {job_edges_per_second: 1000000}\n"),
 		"--schema", testenv.WriteFile(t, "schema.yaml", largestSchema))
 	r := &largestRun{

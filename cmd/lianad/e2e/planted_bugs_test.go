@@ -65,6 +65,21 @@ func plantedBugs() []plantedBug {
 			"case level == graph.Linearizable:", "$OLD if $BUG { return nil }"),
 		bug("write does not wait for its inverse", "graph/store/write_edges.go",
 			"if wait == graph.WaitBoth", "$OLD && !$BUG"),
+		{name: "read replica limits unread changes", procedure: laggingSinkName, edits: []sourceEdit{
+			{"server/cluster/spare_space.go", "case shard.HasVoter(node)", "$OLD || $BUG"},
+		}},
+		{name: "log ignores the archive", procedure: laggingArchiveName, edits: []sourceEdit{
+			{"graph/store/retention.go", "hasReaders := l.HasSink || l.ArchiveTime != 0", "$OLD && !$BUG"},
+		}},
+		{name: "full node keeps its read replicas", procedure: laggingArchiveName, edits: []sourceEdit{
+			{"server/cluster/read_replica_policy.go", "GetDiskFreeBytes() < c.headroom()", "$OLD && !$BUG"},
+		}},
+		{name: "node without voters claims to reject writes", procedure: laggingArchiveName, edits: []sourceEdit{
+			{"server/health/node.go", "return !r.NonVoter })", "$OLD || $BUG"},
+		}},
+		{name: "token read skips read replicas", procedure: lostVotersName, edits: []sourceEdit{
+			{"graph/router/read_attempt.go", "case a.triesReadReplicas(shard)", "$OLD && !$BUG"},
+		}},
 		bug("restart forgets writers", "kv/dedupe/writers.go",
 			"w, err := parseWriter(row)", "if $BUG { return nil }; $OLD"),
 		bug("split forgets writers", "kv/dedupe/writers.go",

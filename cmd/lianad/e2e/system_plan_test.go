@@ -15,6 +15,9 @@ import (
 type systemConfig struct {
 	cluster bool // three nodes instead of one
 	cache   bool
+	// A simulation has these only if its procedure needs them.
+	sink     bool
+	shortLog bool // change logs are short, and disks can be filled
 }
 
 func systemConfigs() []systemConfig {

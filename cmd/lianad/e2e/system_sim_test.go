@@ -95,6 +95,9 @@ func simulationProcedures() []procedure {
 		// Checks
 
 		// Optional copies
+		laggingSinkProcedure(),
+		laggingArchiveProcedure(),
+		lostVotersProcedure(),
 
 		// Retries and broken links
 		delayedJobsProcedure(),
@@ -128,7 +131,9 @@ func simulationPlan(t *testing.T, seed int64) (systemConfig, []systemRound) {
 		return !config.provides(p.needs)
 	})
 	if seed != 0 && len(procedures) > 0 {
-		rounds = append(rounds, drawFrom(rng, procedures...).rounds(faults.draw(faultsPerProcedure))...)
+		p := drawFrom(rng, procedures...)
+		config.sink, config.shortLog = p.needs.sink, p.needs.shortLog
+		rounds = append(rounds, p.rounds(faults.draw(faultsPerProcedure))...)
 	}
 	return config, rounds
 }

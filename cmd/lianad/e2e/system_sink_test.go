@@ -14,7 +14,7 @@ import (
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
-// systemSink is the destination of the cluster's sink. Exactly one of broker and redis is set.
+// systemSink is the destination of the cluster's sink. At most one of broker and redis is set.
 type systemSink struct {
 	broker *sinktest.Broker
 	redis  *redistest.Server
@@ -28,15 +28,19 @@ type sinkConsumer struct {
 }
 
 // startSink starts a destination and returns the configuration of the nodes. Each group of seeds uses
-// Kafka and Redis with one node and with three, and the next group swaps them. A simulation has no sink.
-func (s *systemRun) startSink(seed int64) (config string) {
-	if simulation != nil {
+// Kafka and Redis with one node and with three, and the next group swaps them. A simulation can use only
+// a fake Kafka broker.
+func (s *systemRun) startSink(seed int64, deployment systemConfig) (config string) {
+	switch {
+	case simulation != nil && !deployment.sink:
 		return ""
-	}
-	if (seed+seed/2+seed/4)%2 == 0 {
+	case simulation != nil:
+		s.sink.broker = sinktest.StartSimulated(s.t, simulation.Network)
+		config = s.sink.broker.Config()
+	case (seed+seed/2+seed/4)%2 == 0:
 		s.sink.redis = redistest.Start(s.t)
 		config = "sink: {redis: {addrs: '" + s.sink.redis.Addr + "'}}\n"
-	} else {
+	default:
 		s.sink.broker = sinktest.StartBroker(s.t)
 		config = s.sink.broker.Config()
 	}
@@ -58,7 +62,7 @@ func (s *systemRun) newSinkConsumer() sinkConsumer {
 // checkSink requires that an old and a new consumer both get an exact copy. It resumes shards only if
 // their status asks for that. In some rounds it first deletes a stream.
 func (s *systemRun) checkSink(rng *rand.Rand) error {
-	if simulation != nil {
+	if s.sink.first.Copy == nil {
 		return nil
 	}
 	if s.sink.redis != nil && rng.Intn(3) == 0 {

@@ -150,13 +150,18 @@ func startSystem(t *testing.T, seed int64, config systemConfig, rounds []systemR
 	// Small pages turn short lists into trees with short tails. A small log makes replicas recover from snapshots.
 	t.Setenv(smallPagesEnv, drawFrom(s.rng, "", "1"))
 	storage := drawFrom(s.rng, "", smallRaftLog)
+	if config.shortLog { // The default log would hold all changes of a run, whether or not they are unread.
+		storage = strings.TrimPrefix(fmt.Sprint(storage, ", change_log_entries: ", shortLogEntries), ", ")
+		t.Setenv(simulateDiskEnv, "1")
+	}
+	sink := s.startSink(seed, config)
 	// Some seeds start with read replicas, and the others get them when a node joins. A number selects other rules.
 	hasFourthNode := [...]bool{true, true, false, false, true}[uint64(seed)%5]
 	readReplicas := [...]string{"4", "auto", "auto", "auto", "auto"}[uint64(seed)%5]
 	// A busy machine often exceeds the default Redis timeout, and reads would then not test the cache.
 	args := []string{
 		"--config",
-		testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\nstorage: {"+storage+"}\n"+s.startSink(seed)),
+		testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\nstorage: {"+storage+"}\n"+sink),
 		"--schema", testenv.WriteFile(t, "schema.yaml", s.schema.yaml()),
 		fmt.Sprint("--spread-leaders=", seed%2 == 0),
 		"--read-replicas", readReplicas,

@@ -27,6 +27,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -65,6 +66,8 @@ type Destination struct {
 	TLS     *tls.Config
 	// Mechanism is a SASL mechanism, or empty to disable authentication.
 	Mechanism, Username, Password string
+	// Dial, if non-nil, replaces the operating system's network. Connections with TLS do not use it.
+	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 }
 
 // String implements sink.Destination.
@@ -75,6 +78,9 @@ func (d *Destination) ConnectOptions() []kgo.Opt {
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(d.Brokers...), kgo.ClientID("liana"), kgo.DialTLSConfig(d.TLS), kgo.DisableClientMetrics(),
 		kgo.MetadataMinAge(250 * time.Millisecond), kgo.FetchMaxBytes(1 << 20),
+	}
+	if d.Dial != nil && d.TLS == nil {
+		opts = append(opts, kgo.Dialer(d.Dial))
 	}
 	switch d.Mechanism {
 	case Plain:

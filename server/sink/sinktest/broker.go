@@ -31,6 +31,7 @@ type Broker struct {
 	// Fake is nil for a real cluster.
 	Fake *kfake.Cluster
 
+	network  Network // nil for that of the operating system
 	down     atomic.Bool
 	replicas int16 // of new topics, or 0 for the default of the cluster
 }
@@ -86,9 +87,25 @@ func withTopic(t testing.TB, b *Broker) *Broker {
 // StartFake starts two in-process brokers on loopback ports and stops them when the test ends.
 func StartFake(t testing.TB) *Broker {
 	t.Helper()
-	b := &Broker{Topic: "changes"}
+	return startFake(t, &Broker{Topic: "changes"}, net.Listen)
+}
+
+// Network is a simulated network. simtest.Network implements it.
+type Network interface {
+	Listen(network, addr string) (net.Listener, error)
+	Dial(ctx context.Context, addr string) (net.Conn, error)
+}
+
+// StartSimulated is like StartFake, but the brokers and their consumers use a simulated network.
+func StartSimulated(t testing.TB, network Network) *Broker {
+	t.Helper()
+	return startFake(t, &Broker{Topic: "changes", network: network}, network.Listen)
+}
+
+func startFake(t testing.TB, b *Broker, open func(network, addr string) (net.Listener, error)) *Broker {
+	t.Helper()
 	listen := func(network, addr string) (net.Listener, error) {
-		l, err := net.Listen(network, addr)
+		l, err := open(network, addr)
 		return faultyListener{l, &b.down}, err
 	}
 	var err error
@@ -135,6 +152,10 @@ func (b *Broker) Config() string {
 
 func (b *Broker) client(t testing.TB, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
+	if b.network != nil {
+		dial := func(ctx context.Context, _, addr string) (net.Conn, error) { return b.network.Dial(ctx, addr) }
+		opts = append(opts, kgo.Dialer(dial))
+	}
 	client, err := kgo.NewClient(append(opts,
 		kgo.SeedBrokers(b.Addrs...), kgo.DisableClientMetrics(), kgo.MetadataMinAge(pollWait))...)
 	if err != nil {
