@@ -94,6 +94,12 @@ groups:
         annotations:
           summary: 'A shard on {{ $labels.instance }} has a log time that is ahead of the clocks, so expiry is paused.'
           description: 'Correct the clocks, and run liana cluster reset-clock.'
+      - alert: LianaEpochConflict
+        expr: 'liana_health_problems{condition="epoch_conflict"} > 0'
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has met nodes of its cluster that were recovered separately.'
+          description: 'Both sides accept writes. Stop the nodes of one side. See docs/recovery.md.'
       - alert: LianaHealthUnknown
         expr: 'liana_health_problems{condition="unconfirmed"} > 0'
         for: 5m

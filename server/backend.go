@@ -8,6 +8,7 @@ import (
 	"github.com/lianadb/liana/graph/dictionary"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/clock"
+	"github.com/lianadb/liana/kv/epoch"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/health"
@@ -65,6 +66,8 @@ type Attachment struct {
 	ActivityPeers func() map[string]pb.ActivityClient
 	// BrokenLinks, if non-nil, returns the nodes that this node reaches only indirectly.
 	BrokenLinks func() []health.BrokenLink
+	// EpochConflict, if non-nil, returns health.Node.EpochConflict.
+	EpochConflict func() string
 	// Certificates, if non-nil, returns when the certificates expire that the server has not loaded itself.
 	Certificates func() []auth.Expiry
 	// AdmissionStats, if non-nil, returns the state of admission control for small writes and for batches.
@@ -85,4 +88,5 @@ type Node struct {
 	Version   string
 	ClusterID string
 	NodeID    string
+	Epoch     epoch.Epoch
 }

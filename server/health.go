@@ -21,6 +21,9 @@ func (s *Server) NodeHealth(a *Attachment) health.Node {
 	if a.BrokenLinks != nil {
 		n.BrokenLinks = a.BrokenLinks()
 	}
+	if a.EpochConflict != nil {
+		n.EpochConflict = a.EpochConflict()
+	}
 	if a.Sink != nil {
 		n.HasSink, n.Sinks = true, a.Sink.Health()
 	}

@@ -178,3 +178,17 @@ func DecodeDelta(b []byte) (Delta, error) {
 	}
 	return Delta{Base: p.Base, Part: part}, nil
 }
+
+// recoveryGap is the number of versions that a recovery skips. It exceeds the edits that can have been lost.
+const recoveryGap = 1 << 32
+
+// AfterRecovery returns the map with which a catalog continues from m if it may have lost later edits. It
+// skips their versions, so that a version never names two maps. A node that has any earlier version replaces
+// its whole map and its API keys. m must be initialized.
+func (m *Map) AfterRecovery() *Map {
+	next := *m
+	next.Version += recoveryGap
+	next.DeletionVersion = next.Version
+	next.KeysVersion = next.Version
+	return &next
+}

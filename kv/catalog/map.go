@@ -64,7 +64,8 @@ type Map struct {
 	// BackupProblem is the failure that the backup service last reported, if any.
 	BackupProblem string
 
-	// DeletionVersion is the map version at which a node was last deleted from Nodes, or 0.
+	// DeletionVersion is the map version at which a node was last deleted from Nodes, or at which the catalog
+	// was last recovered, or 0. No delta leads from an earlier version to this map.
 	DeletionVersion uint64
 
 	// Level is the cluster's feature level, which never decreases. A binary that supports this level

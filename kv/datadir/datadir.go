@@ -163,7 +163,7 @@ func findIdentityFile(path string) error {
 	return err
 }
 
-// create writes a new identity file atomically and durably.
+// create initializes an empty directory.
 func create(path string, opts Options) (Identity, error) {
 	id := newIdentity(cmp.Or(opts.Shards, opts.DefaultShards, 1), time.Now())
 	if opts.Join != nil {
@@ -173,21 +173,30 @@ func create(path string, opts Options) (Identity, error) {
 			return Identity{}, err
 		}
 	}
-	b, err := id.encode()
-	if err != nil {
-		return Identity{}, err
-	}
-	temp := filepath.Join(path, tempIdentityFile)
-	if err := writeSynced(temp, b); err != nil {
-		return Identity{}, err
-	}
-	if err := os.Rename(temp, filepath.Join(path, identityFile)); err != nil {
+	if err := writeIdentity(path, id); err != nil {
 		return Identity{}, err
 	}
 	if opts.Join != nil {
 		_ = os.Remove(filepath.Join(path, pendingNodeIDFile)) // harmless if it remains
 	}
-	return id, syncDir(path)
+	return id, nil
+}
+
+// writeIdentity creates or replaces the identity file atomically and durably.
+func writeIdentity(path string, id Identity) error {
+	b, err := id.encode()
+	if err != nil {
+		return err
+	}
+
+	temp := filepath.Join(path, tempIdentityFile)
+	if err := writeSynced(temp, b); err != nil {
+		return err
+	}
+	if err := os.Rename(temp, filepath.Join(path, identityFile)); err != nil {
+		return err
+	}
+	return syncDir(path)
 }
 
 // join registers a new node with an existing cluster and returns the identity to store in its data

@@ -35,6 +35,7 @@ type Identity struct {
 	Created   time.Time
 	// Joined is set if the node joined an existing cluster. Such a node never bootstraps one.
 	Joined bool
+	EpochState
 }
 
 // identityJSON is the stored form of an Identity.
@@ -47,6 +48,7 @@ type identityJSON struct {
 	Shards    int       `json:"shards"`
 	Created   time.Time `json:"created"`
 	Joined    bool      `json:"joined,omitempty"`
+	EpochState
 }
 
 // newIdentity returns a random identity for the first node of a new cluster.
@@ -82,6 +84,8 @@ func (id Identity) encode() ([]byte, error) {
 		Shards:    id.Shards,
 		Created:   id.Created,
 		Joined:    id.Joined,
+
+		EpochState: id.EpochState,
 	}, "", "  ")
 	return append(b, '\n'), err
 }
@@ -159,6 +163,6 @@ func (r identityJSON) identity() (Identity, error) {
 	}
 	return Identity{
 		ClusterID: r.ClusterID, NodeID: r.NodeID, Timeline: timeline,
-		TokenKey: r.TokenKey, Shards: r.Shards, Created: r.Created, Joined: r.Joined,
+		TokenKey: r.TokenKey, Shards: r.Shards, Created: r.Created, Joined: r.Joined, EpochState: r.EpochState,
 	}, nil
 }

@@ -40,5 +40,5 @@
 // deletes the entry if the node is unreachable for too long. A running node whose entry is missing
 // registers again, so deleting a gateway by mistake is harmless.
 //
-// After a permanent loss of quorum, PlanRecovery computes the offline recovery.
+// After a permanent loss of quorum, PlanRecovery computes the offline recovery, which starts a new epoch.
 package cluster

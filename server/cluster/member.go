@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/clock"
+	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/shard"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
@@ -38,6 +39,8 @@ type Config struct {
 	// File persists the cluster map across restarts.
 	File *catalog.File
 	Pool *peer.Pool
+	// Epoch is the node's epoch, which new nodes adopt when they join.
+	Epoch epoch.Epoch
 	// DeadAfter is how long a node may be unreachable before its replicas are rebuilt elsewhere.
 	DeadAfter time.Duration
 	// GatewayTimeout is how long a node without the storage role may be unreachable before it is
@@ -127,7 +130,7 @@ func (m *Member) Attach(shards Shards) {
 		self: cfg.Self.ID, maps: cfg.Maps, replicas: replicas, disk: cfg.Disk, warnings: warnings, clock: cfg.Clock,
 		readReplicaLimit: cfg.ReadReplicas,
 	}
-	m.service = &service{catalog: m.catalog, replicas: replicas, reporter: m.reporter}
+	m.service = &service{catalog: m.catalog, replicas: replicas, reporter: m.reporter, epoch: cfg.Epoch}
 	nodes := &nodeClients{self: cfg.Self.ID, maps: cfg.Maps, pool: cfg.Pool, replicas: replicas, reporter: m.reporter}
 	checker := clustercheck.New(nodes, shards)
 	clocks := &clockSync{self: cfg.Self.ID, clock: cfg.Clock, log: cfg.Log}

@@ -1,7 +1,11 @@
 package cluster
 
 import (
+	"bytes"
 	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -9,6 +13,8 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/datadir"
+	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/shard"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
@@ -16,15 +22,26 @@ import (
 // Survivor describes the on-disk state of a node that remains after the cluster has lost quorum.
 // The node is stopped during the recovery.
 type Survivor struct {
-	ClusterID string                `json:"cluster_id"`
-	Node      string                `json:"node"`
-	Map       []byte                `json:"map"` // the node's last known cluster map, encoded
-	Shards    []shard.StoredReplica `json:"shards"`
+	ClusterID string `json:"cluster_id"`
+	Node      string `json:"node"`
+	datadir.EpochState
+	// Map is the newest cluster map that the node knows to be committed, encoded.
+	Map []byte `json:"map"`
+	// LogMaps holds the encoded maps that the log of the node's catalog replica yields, in order, without those
+	// that are older than Map. They may not have been committed.
+	LogMaps [][]byte              `json:"log_maps"`
+	Shards  []shard.StoredReplica `json:"shards"`
 }
 
 // Recovery is a plan for restoring quorum after a permanent loss of nodes. It depends only on the
 // list of survivors, so each node computes the same plan offline.
 type Recovery struct {
+	// Epoch is the epoch that the recovery starts. Any other list of survivors yields another one.
+	Epoch epoch.Epoch
+	// Map is the newest surviving cluster map, which every survivor must save. If the catalog lost quorum, the
+	// map has a new version, and replaces whatever the catalog's own log yields.
+	Map *catalog.Map
+
 	LostNodes []string
 	Shards    []RecoveredShard
 	Owners    []graph.ShardDescriptor // slot owners according to the newest map
@@ -54,14 +71,23 @@ var (
 )
 
 // PlanRecovery returns a plan that turns the surviving nodes into a working cluster. It fails if a
-// data shard or the catalog has no surviving replica. The catalog cannot be rebuilt from a node's
-// cached copy of the cluster map, because other nodes may have seen a newer version.
+// data shard or the catalog has no surviving replica. The survivors may be in any order.
 func PlanRecovery(survivors []Survivor) (*Recovery, error) {
+	survivors = slices.SortedFunc(slices.Values(survivors), func(a, b Survivor) int { return cmp.Compare(a.Node, b.Node) })
 	mp, surviving, err := newestMap(survivors)
 	if err != nil {
 		return nil, err
 	}
-	r := &Recovery{Owners: ShardDescriptors(mp)}
+	if mp, err = recoveredMap(mp, survivors); err != nil {
+		return nil, err
+	}
+	for _, id := range surviving {
+		if n := mp.Node(id); n == nil || n.State == catalog.Removed {
+			return nil, fmt.Errorf("%w: node %s is no longer a member of the cluster", ErrUnrecoverable, id)
+		}
+	}
+
+	r := &Recovery{Epoch: nextEpoch(survivors), Map: mp, Owners: ShardDescriptors(mp)}
 	for _, n := range mp.Nodes {
 		if n.State != catalog.Removed && !slices.Contains(surviving, n.ID) {
 			r.LostNodes = append(r.LostNodes, n.ID)
@@ -74,15 +100,17 @@ func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 				"include a node or data directory that has one",
 				ErrUnrecoverable, catalog.ShardName(s.ID))
 		}
-		r.addShard(replicas, surviving)
+		r.addShard(replicas, &s, survivors)
 		if s.Splitting == nil {
 			continue
 		}
 		if child := survivingReplicas(s.Splitting.New, survivors); len(child) > 0 {
-			r.addShard(child, surviving)
+			r.addShard(child, &s, survivors)
 		}
 	}
-	if len(r.Shards) == 0 {
+	// A node that cannot start needs a new epoch even if all shards have a majority.
+	cannotStart := slices.ContainsFunc(survivors, func(s Survivor) bool { return s.EpochState.Check() != nil })
+	if len(r.Shards) == 0 && !cannotStart {
 		return nil, ErrQuorumIntact
 	}
 	for _, s := range r.Shards {
@@ -113,6 +141,10 @@ func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
 		case s.ClusterID != survivors[0].ClusterID:
 			return nil, nil, fmt.Errorf("%w: node %s belongs to cluster %s, but node %s belongs to cluster %s",
 				ErrUnrecoverable, s.Node, s.ClusterID, survivors[0].Node, survivors[0].ClusterID)
+		case s.Epoch != survivors[0].Epoch:
+			return nil, nil, fmt.Errorf("%w: node %s is in epoch %v, but node %s is in epoch %v; "+
+				"finish the earlier recovery with its original reports, or leave out the nodes of one epoch",
+				ErrUnrecoverable, s.Node, s.Epoch, survivors[0].Node, survivors[0].Epoch)
 		case slices.Contains(surviving, s.Node):
 			return nil, nil, fmt.Errorf("%w: node %s is listed twice", ErrUnrecoverable, s.Node)
 		}
@@ -124,12 +156,71 @@ func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
 	if newest == nil || newest.Version == 0 {
 		return nil, nil, fmt.Errorf("%w: no node has a cluster map", ErrUnrecoverable)
 	}
-	for _, id := range surviving {
-		if n := newest.Node(id); n == nil || n.State == catalog.Removed {
-			return nil, nil, fmt.Errorf("%w: node %s is no longer a member of the cluster", ErrUnrecoverable, id)
+	return newest, surviving, nil
+}
+
+// recoveredMap returns Recovery.Map, given the newest committed map.
+//
+// The catalog's newest log may end before that map. It may also go beyond it, with edits that were acknowledged
+// although no survivor learned that they were committed. Those count only if the log passes through the committed
+// map, because the log of a deposed leader gives the same versions to other edits.
+func recoveredMap(committed *catalog.Map, survivors []Survivor) (*catalog.Map, error) {
+	replicas := survivingReplicas(catalog.CatalogShard, survivors)
+	if len(replicas) == 0 || hasQuorum(replicas[0], &committed.Catalog, survivors) {
+		return committed, nil
+	}
+
+	keeper := slices.IndexFunc(survivors, func(s Survivor) bool { return s.Node == kv.NodeOf(replicas[0].Replica) })
+	if keeper < 0 {
+		return nil, fmt.Errorf("%w: replica %s belongs to no surviving node", ErrUnrecoverable, replicas[0].Replica)
+	}
+	logMaps, encoded := survivors[keeper].LogMaps, committed.Encode()
+	if !slices.ContainsFunc(logMaps, func(m []byte) bool { return bytes.Equal(m, encoded) }) {
+		return committed.AfterRecovery(), nil
+	}
+
+	last, err := catalog.DecodeMap(logMaps[len(logMaps)-1])
+	if err != nil {
+		return nil, fmt.Errorf("%w: cannot decode the catalog's log on node %s: %w",
+			ErrUnrecoverable, survivors[keeper].Node, err)
+	}
+	return last.AfterRecovery(), nil
+}
+
+// nextEpoch returns the epoch of a recovery from survivors, which must be sorted. Its ID covers all inputs of the
+// plan, so nodes that apply different plans never meet.
+func nextEpoch(survivors []Survivor) epoch.Epoch {
+	var last uint32
+	for _, s := range survivors {
+		last = max(last, s.Epoch.Number, s.SupersededBy.Number)
+	}
+
+	text, _ := json.Marshal(survivors) // These field types cannot fail.
+	sum := sha256.Sum256(text)
+	return epoch.Epoch{Number: last + 1, ID: binary.BigEndian.Uint64(sum[:])}
+}
+
+// hasQuorum reports whether most voters in the configuration of a replica have survived. placement is the
+// shard's entry in the cluster map, or that of its parent during a split.
+func hasQuorum(newest shard.StoredReplica, placement *catalog.Shard, survivors []Survivor) bool {
+	return shard.HasQuorum(newest.Members, survivingMembers(newest, placement, survivors))
+}
+
+// survivingMembers returns the nodes of the surviving members in the configuration of a replica. That configuration
+// may be so old that a surviving node has since deleted its member. A node also counts if the map assigns the
+// shard to it, because it may create its member when it applies a split.
+func survivingMembers(newest shard.StoredReplica, placement *catalog.Shard, survivors []Survivor) (nodes []string) {
+	for _, s := range survivors {
+		hasMember := slices.ContainsFunc(s.Shards, func(r shard.StoredReplica) bool {
+			isMember := slices.ContainsFunc(newest.Members, func(m shard.Member) bool { return m.Replica == r.Replica })
+			return r.Shard == newest.Shard && isMember
+		})
+		hasOther := slices.ContainsFunc(s.Shards, func(r shard.StoredReplica) bool { return r.Shard == newest.Shard })
+		if hasMember || (!hasOther && placement.HasVoter(s.Node)) {
+			nodes = append(nodes, s.Node)
 		}
 	}
-	return newest, surviving, nil
+	return nodes
 }
 
 // survivingReplicas returns the nonempty replicas of a shard, starting with the one whose Raft log
@@ -147,12 +238,12 @@ func survivingReplicas(id uint32, survivors []Survivor) (replicas []shard.Stored
 }
 
 // addShard adds a shard to the plan if it has lost quorum. replicas must be sorted newest first.
-func (r *Recovery) addShard(replicas []shard.StoredReplica, surviving []string) {
+func (r *Recovery) addShard(replicas []shard.StoredReplica, placement *catalog.Shard, survivors []Survivor) {
 	newest := replicas[0]
-	if shard.HasQuorum(newest.Members, surviving) {
+	if hasQuorum(newest, placement, survivors) {
 		return
 	}
-	lost := 0
+	surviving, lost := survivingMembers(newest, placement, survivors), 0
 	for _, m := range newest.Members {
 		if m.Voter && !slices.Contains(surviving, m.Node) {
 			lost++
@@ -170,10 +261,11 @@ func newerFirst(a, b shard.StoredReplica) int {
 		cmp.Compare(a.Replica, b.Replica))
 }
 
-// CatalogCommands encodes Edits for the log of the recovered catalog.
+// CatalogCommands encodes Map and Edits for the log of the recovered catalog.
 func (r *Recovery) CatalogCommands() ([][]byte, error) {
+	edits := []catalog.Edit{&catalogv1.FastForward{Map: r.Map.Proto()}}
 	var out [][]byte
-	for _, e := range r.Edits {
+	for _, e := range append(edits, r.Edits...) {
 		cmd, err := catalog.EncodeCommand(catalog.AnyVersion, e)
 		if err != nil {
 			return nil, err

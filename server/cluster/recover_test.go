@@ -157,7 +157,7 @@ func TestRecoveryUpdatesCatalog(t *testing.T) {
 	machine := newTestCatalog(t, m)
 	for i, res := range machine.apply(cmds) {
 		if res.Err != nil {
-			t.Errorf("edit %d, %+v: %v", i, r.Edits[i], res.Err)
+			t.Errorf("command %d: %v", i, res.Err)
 		}
 	}
 	after := machine.MapCache().Map()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/epoch"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
@@ -17,6 +18,7 @@ type service struct {
 	catalog  *catalogClient
 	replicas *localReplicas
 	reporter *reporter
+	epoch    epoch.Epoch
 	stopping atomic.Bool
 }
 
@@ -36,7 +38,7 @@ func (s *service) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 	}
 	// The returned cluster map may not list the joining node yet. That is harmless, because the node
 	// can start without its own entry.
-	return &peerv1.JoinResponse{Map: s.catalog.maps.Map().Encode()}, nil
+	return &peerv1.JoinResponse{Map: s.catalog.maps.Map().Encode(), Epoch: s.epoch.String()}, nil
 }
 
 // register adds the node to the cluster map and starts the removal of any node that it replaces. If

@@ -44,6 +44,7 @@ type Condition string
 // The conditions. docs/troubleshooting.md describes each one and its remedy.
 const (
 	NoQuorum           Condition = "no_quorum"
+	EpochConflict      Condition = "epoch_conflict"
 	Bootstrapping      Condition = "bootstrapping"
 	OutboxStuck        Condition = "outbox_stuck"
 	ReplicaFailed      Condition = "replica_failed"
@@ -72,6 +73,7 @@ const (
 // Conditions returns all conditions, the most severe first.
 func Conditions() []Condition {
 	return []Condition{
+		EpochConflict,
 		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead,
 		Unconfirmed, NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, ApplySlow, ClockOffset,
 		NonVoterFailed, NonVoterDiskLow,
@@ -83,6 +85,8 @@ func Conditions() []Condition {
 // condition, such as one reported by a node that runs a newer version.
 func (c Condition) State() State {
 	switch c {
+	case EpochConflict:
+		return Unhealthy
 	case NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead:
 		return Unhealthy
 	case NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, ApplySlow, ClockOffset,

@@ -30,6 +30,8 @@ type Node struct {
 	BrokenLinks []BrokenLink
 	// ExhaustedLimits describes each shared limit that rejects requests, and who holds it.
 	ExhaustedLimits []string
+	// EpochConflict, if not empty, describes a separate recovery of the cluster whose nodes are running too.
+	EpochConflict string
 }
 
 // BrokenLink describes a node whose peer port cannot be dialed.
@@ -109,6 +111,9 @@ func (n Node) Problems() []Problem {
 	if n.DiskLow {
 		c, message := n.lowDiskProblem()
 		add(c, nil, false, message)
+	}
+	if n.EpochConflict != "" {
+		add(EpochConflict, nil, false, n.EpochConflict)
 	}
 	for _, l := range n.BrokenLinks {
 		add(LinkBroken, nil, false, l)

@@ -17,7 +17,7 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 	d, id, cfg := n.discovery, n.dir.Identity(), n.cfg.Cluster
 	n.member = cluster.New(cluster.Config{
 		Self: d.self, Node: n.stores.Shards, State: n.stores.State, Disk: n.disk, Clock: n.clock,
-		Maps: d.maps, File: d.mapFile, Pool: d.pool,
+		Maps: d.maps, File: d.mapFile, Pool: d.pool, Epoch: id.Epoch,
 		DeadAfter: cfg.DeadAfter, GatewayTimeout: cfg.GatewayTimeout, MaxDead: cfg.MaxDeadNodes,
 		MaxConcurrentMoves: cfg.MaxConcurrentMoves, ScrubInterval: cfg.ScrubInterval, AutoSplit: cfg.AutoSplit,
 		SpreadLeaders: cfg.SpreadLeaders, FeatureLevelDelay: cfg.FeatureLevelDelay, ReadReplicas: cfg.ReadReplicas,
@@ -54,9 +54,19 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 	case hasCatalog:
 		err = n.member.StartCatalog(nil)
 	case !hasMap():
-		err = d.fetchMap(ctx, id.ClusterID)
+		err = n.fetchMap(ctx)
 	}
 	return replicas, err
+}
+
+// fetchMap is like discovery.fetchMap, but gives up if the seeds turn out to be in a later epoch.
+func (n *Node) fetchMap(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(n.lifetime, cancel)()
+
+	err := n.discovery.fetchMap(ctx, n.dir.Identity().ClusterID)
+	return cmp.Or(context.Cause(n.lifetime), err)
 }
 
 // firstSchema returns the schema with which a cluster is created. file may be nil.

@@ -32,11 +32,11 @@ type discovery struct {
 	seeds   []string     // cluster.join without this node's own address
 	version string
 	clock   clock.Source
-	dial    func(addr string) (*peer.Client, error)
 	log     *slog.Logger
 
 	maps       *catalog.MapCache
 	pool       *peer.Pool
+	fence      peer.Fence
 	mapFile    *catalog.File
 	joinedMap  *catalog.Map // the response to the join request, if the node is new
 	mapCorrupt bool
@@ -54,12 +54,9 @@ func newDiscovery(self catalog.Node, seeds []string, host Host, certs *auth.Cert
 		self: self, version: host.Version, clock: host.clock(), log: log, maps: catalog.NewMapCache(nil),
 		overrides: map[string]addrOverride{},
 		seeds:     slices.DeleteFunc(seeds, func(addr string) bool { return addr == self.PeerAddr }),
-		dial: func(addr string) (*peer.Client, error) {
-			return peer.DialClient(addr, host.Dial, certs.ClientConfig)
-		},
 	}
 	d.pool = peer.NewPool(peer.PoolConfig{
-		Address: d.resolve, Dial: host.Dial, TLS: certs.ClientConfig,
+		Address: d.resolve, Dial: host.Dial, TLS: certs.ClientConfig, Fence: &d.fence,
 		Self: func() string { return d.self.ID }, Relays: d.relays, Log: log,
 	})
 	return d
@@ -101,11 +98,11 @@ func (d *discovery) fetchMap(ctx context.Context, clusterID string) error {
 		return fmt.Errorf("this node has lost the map of cluster %s (its membership data) and cannot rebuild "+
 			"it locally: start it with --join and the peer address of another node", clusterID)
 	}
-	m, err := d.register(ctx, d.joinRequest(d.self.ID, clusterID), nil)
+	joined, err := d.register(ctx, d.joinRequest(d.self.ID, clusterID), nil)
 	if err != nil {
 		return fmt.Errorf("fetch the cluster map from %s: %w", strings.Join(d.seeds, ","), err)
 	}
-	return d.maps.Apply(m.Since(0))
+	return d.maps.Apply(joined.Map.Since(0))
 }
 
 // resolve returns the peer address of a node, or "" if the node is unknown.
@@ -162,7 +159,7 @@ func (d *discovery) probeSeeds(ctx context.Context) {
 func (d *discovery) probe(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	client, err := d.dial(addr)
+	client, err := d.pool.DialClient(addr)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
+	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/wait"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
@@ -42,15 +43,23 @@ func (n *Node) join(ctx context.Context, nodeID string) (datadir.Identity, error
 	if len(d.seeds) == 0 && (vote == nil || vote.check(nil) != nil) {
 		return datadir.Identity{}, configErrorf("cluster.join: must contain the address of another node")
 	}
-	m, err := d.register(ctx, d.joinRequest(nodeID, ""), vote)
+	joined, err := d.register(ctx, d.joinRequest(nodeID, ""), vote)
 	if err != nil {
 		return datadir.Identity{}, fmt.Errorf("join %s: %w", strings.Join(d.seeds, ","), err)
 	}
+	m := joined.Map
 	d.joinedMap = m
 	d.log.Info("joined", "cluster", m.ClusterID, "node", nodeID)
 	return datadir.Identity{
 		ClusterID: m.ClusterID, Timeline: m.Timeline, TokenKey: m.PageKey, Shards: len(m.Shards),
+		EpochState: datadir.EpochState{Epoch: joined.Epoch},
 	}, nil
+}
+
+// membership describes the cluster that has accepted a join request.
+type membership struct {
+	Map   *catalog.Map
+	Epoch epoch.Epoch
 }
 
 // bootstrapVote decides whether an empty node bootstraps a new cluster.
@@ -106,7 +115,7 @@ func (d *discovery) joinRequest(nodeID, clusterID string) *peerv1.JoinRequest {
 //
 // There is no timeout. If nodes exited while they wait for each other, a supervisor's restart delay
 // could keep them from ever running at the same time.
-func (d *discovery) register(ctx context.Context, req *peerv1.JoinRequest, vote *bootstrapVote) (*catalog.Map, error) {
+func (d *discovery) register(ctx context.Context, req *peerv1.JoinRequest, vote *bootstrapVote) (*membership, error) {
 	ambiguous := false
 	for nextLog, delay := time.Now(), minJoinRetryDelay; ; delay = min(delay*3/2, maxJoinRetryDelay) {
 		waiting := map[string]*peerv1.WaitingNode{}
@@ -150,14 +159,14 @@ func (d *discovery) register(ctx context.Context, req *peerv1.JoinRequest, vote 
 	}
 }
 
-// registerVia sends one join request. It returns the cluster map, or a description of the seed if
+// registerVia sends one join request. It returns the membership, or a description of the seed if
 // that node is itself waiting for a cluster.
 func (d *discovery) registerVia(
 	ctx context.Context, seed string, req *peerv1.JoinRequest,
-) (*catalog.Map, *peerv1.WaitingNode, error) {
+) (*membership, *peerv1.WaitingNode, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinAttemptTimeout)
 	defer cancel()
-	client, err := d.dial(seed)
+	client, err := d.pool.DialClient(seed)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -172,16 +181,23 @@ func (d *discovery) registerVia(
 		return nil, resp.GetWaiting(), err
 	}
 	m, err := catalog.DecodeMap(resp.GetMap())
-	if want := req.GetClusterId(); err == nil && want != "" && want != m.ClusterID {
+	if err != nil {
+		return nil, nil, err
+	}
+	if want := req.GetClusterId(); want != "" && want != m.ClusterID {
 		return nil, nil, fmt.Errorf("%w: %s is a member of cluster %s, but this node joined cluster %s",
 			catalog.ErrWrongCluster, seed, m.ClusterID, want)
 	}
-	return m, nil, err
+	e, err := epoch.Parse(resp.GetEpoch())
+	if err != nil {
+		return nil, nil, err
+	}
+	return &membership{Map: m, Epoch: e}, nil, nil
 }
 
 // rejoinWhileNotReady lets a gateway recover if none of the nodes in its cluster map can be reached
-// any more. It gets a current map from the seeds. If they now belong to a new cluster, it fails the
-// node, so that a supervisor restarts it.
+// any more. It gets a current map from the seeds. If they now belong to a new cluster or a later
+// epoch, the node fails, so that a supervisor restarts it.
 func (n *Node) rejoinWhileNotReady() {
 	d := n.discovery
 	req := d.joinRequest(d.self.ID, n.dir.Identity().ClusterID)
@@ -189,9 +205,9 @@ func (n *Node) rejoinWhileNotReady() {
 		if n.server.Readiness() == nil {
 			continue
 		}
-		m, _, err := d.registerVia(n.lifetime, d.seeds[attempt%len(d.seeds)], req)
-		if m != nil {
-			err = d.maps.Apply(m.Since(0))
+		joined, _, err := d.registerVia(n.lifetime, d.seeds[attempt%len(d.seeds)], req)
+		if joined != nil {
+			err = d.maps.Apply(joined.Map.Since(0))
 		}
 		if errors.Is(err, catalog.ErrWrongCluster) {
 			n.cancel(err)

@@ -95,6 +95,9 @@ func (n *Node) listenForPeers() error {
 			"error", err)
 	}
 	n.discovery = newDiscovery(self, splitAddrs(n.cfg.Cluster.Join), n.cfg.Host, certs, n.log)
+	if n.peerPort != nil {
+		n.peerPort.SetFence(&n.discovery.fence)
+	}
 	return nil
 }
 
@@ -132,6 +135,9 @@ func (n *Node) openDataDir(ctx context.Context) (err error) {
 	}
 	if err != nil {
 		return cmp.Or(joinErr, err)
+	}
+	if err := n.enterEpoch(); err != nil {
+		return err
 	}
 	return n.discovery.loadMap(n.dir)
 }
@@ -296,7 +302,7 @@ func (n *Node) attachment() server.Attachment {
 	id := n.dir.Identity()
 	a := server.Attachment{
 		Backend: nodeBackend{n.router, n.localBackend()},
-		Node:    server.Node{Version: n.cfg.Host.Version, ClusterID: id.ClusterID, NodeID: id.NodeID},
+		Node:    server.Node{Version: n.cfg.Host.Version, ClusterID: id.ClusterID, NodeID: id.NodeID, Epoch: id.Epoch},
 		Stores: []server.Store{
 			{Name: "state", Stats: n.stores.State.Stats}, {Name: "log", Stats: n.stores.Log.Stats},
 		},
@@ -312,6 +318,8 @@ func (n *Node) attachment() server.Attachment {
 		BrokenLinks:  n.discovery.brokenLinks,
 		Certificates: n.certificateExpiries(),
 		Config:       n.cfg,
+
+		EpochConflict: n.epochConflict,
 	}
 	if n.cache != nil {
 		a.Cache = &n.cache.admin

@@ -8,6 +8,13 @@
 // Small requests share a callmux stream, because gRPC's per-call overhead would otherwise dominate their
 // cost. reads.go, writes.go and control.go each contain both sides of one class of requests.
 //
+// # Epochs
+//
+// A member of a cluster starts each connection with a greeting, which the other node answers with its own.
+// [Fence] describes how they are compared. Strings have a one-byte length.
+//
+//	greeting:  magic | version [1] | cluster ID | epoch as text
+//
 // # Errors
 //
 // Errors cross the network as numeric codes, so errors.Is works on the calling node. A request that

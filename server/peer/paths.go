@@ -109,7 +109,7 @@ func (p *Pool) dialPath(ctx context.Context, node string, path Path) (net.Conn, 
 	if addr == "" {
 		return nil, errUnknownAddress(node)
 	}
-	return dialer{p.cfg.Dial, p.cfg.TLS}.dial(ctx, addr)
+	return p.dialAddr(ctx, addr)
 }
 
 // dialWithoutRelay opens one of the two halves of a relayed connection. Because neither half is relayed

@@ -28,6 +28,8 @@ type PoolConfig struct {
 	Address func(node string) string
 	Dial    DialFunc
 	TLS     TLSConfigFunc
+	// Fence, if non-nil, rejects the nodes of other epochs.
+	Fence *Fence
 
 	// Self returns the ID of this node. If it is nil, the pool uses only direct paths and ignores the
 	// remaining fields.

@@ -59,6 +59,7 @@ type Server struct {
 	grpc      *grpc.Server
 	grpcConns chan net.Conn
 	calls     callCounts
+	fence     *Fence // may be nil
 
 	stopTimeout time.Duration
 	running     context.Context // canceled by Stop
@@ -195,14 +196,22 @@ func (p *Server) accept() {
 	}
 }
 
-// route passes a new connection to Raft, gRPC or the pool, depending on its first byte.
-func (p *Server) route(conn net.Conn) {
+// peek waits for the next byte of a connection, without consuming it.
+func peek(conn net.Conn) (*peekedConn, error) {
 	first := make([]byte, 1)
 	_ = conn.SetReadDeadline(time.Now().Add(firstByteTimeout))
-	_, err := io.ReadFull(conn, first)
-	if err != nil || conn.SetReadDeadline(time.Time{}) != nil {
-		if !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) {
-			// Do not log TCP health checks or evicted connections.
+	if _, err := io.ReadFull(conn, first); err != nil {
+		return nil, err
+	}
+	return &peekedConn{Conn: conn, peeked: first}, conn.SetReadDeadline(time.Time{})
+}
+
+// route passes a new connection to Raft, gRPC or the pool, depending on its first byte after the greeting.
+func (p *Server) route(conn net.Conn) {
+	peeked, err := p.passFence(conn)
+	if err != nil {
+		// Do not log TCP health checks, evicted connections, or nodes that will keep trying.
+		if !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) && !errors.Is(err, graph.ErrUnreachable) {
 			p.log.Warn("rejected a peer connection", "from", conn.RemoteAddr().String(), "error", err)
 		}
 		_ = conn.Close()
@@ -211,7 +220,7 @@ func (p *Server) route(conn net.Conn) {
 	if accepted := connlimit.From(conn); accepted != nil { // A reverse connection was dialed, not accepted.
 		accepted.MarkAuthenticated() // With TLS, the read has verified the certificate.
 	}
-	peeked := &peekedConn{Conn: conn, peeked: first}
+	first := peeked.peeked
 	switch s := p.services.Load(); {
 	case p.running.Err() != nil:
 		_ = conn.Close()

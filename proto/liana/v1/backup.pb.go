@@ -63,8 +63,10 @@ type BeginBackupResponse struct {
 	Backup    uint64 `protobuf:"fixed64,1,opt,name=backup,proto3" json:"backup,omitempty"`
 	ClusterId string `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// The feature level that is required to read the rows.
-	Level         uint32         `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
-	Shards        []*BackupShard `protobuf:"bytes,4,rep,name=shards,proto3" json:"shards,omitempty"`
+	Level  uint32         `protobuf:"varint,3,opt,name=level,proto3" json:"level,omitempty"`
+	Shards []*BackupShard `protobuf:"bytes,4,rep,name=shards,proto3" json:"shards,omitempty"`
+	// The cluster's epoch, which changes with each recovery from a lost quorum.
+	Epoch         string `protobuf:"bytes,5,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -125,6 +127,13 @@ func (x *BeginBackupResponse) GetShards() []*BackupShard {
 		return x.Shards
 	}
 	return nil
+}
+
+func (x *BeginBackupResponse) GetEpoch() string {
+	if x != nil {
+		return x.Epoch
+	}
+	return ""
 }
 
 type BackupShard struct {
@@ -710,7 +719,9 @@ type ReadChangeLogsResponse struct {
 	// Change log rows in the internal storage format.
 	Rows [][]byte `protobuf:"bytes,5,rep,name=rows,proto3" json:"rows,omitempty"`
 	// The positions after these rows.
-	Positions     []*ChangeLogPosition `protobuf:"bytes,6,rep,name=positions,proto3" json:"positions,omitempty"`
+	Positions []*ChangeLogPosition `protobuf:"bytes,6,rep,name=positions,proto3" json:"positions,omitempty"`
+	// The cluster's epoch, which changes with each recovery from a lost quorum.
+	Epoch         string `protobuf:"bytes,7,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -787,18 +798,26 @@ func (x *ReadChangeLogsResponse) GetPositions() []*ChangeLogPosition {
 	return nil
 }
 
+func (x *ReadChangeLogsResponse) GetEpoch() string {
+	if x != nil {
+		return x.Epoch
+	}
+	return ""
+}
+
 var File_liana_v1_backup_proto protoreflect.FileDescriptor
 
 const file_liana_v1_backup_proto_rawDesc = "" +
 	"\n" +
 	"\x15liana/v1/backup.proto\x12\bliana.v1\x1a\x15liana/v1/policy.proto\"\x14\n" +
-	"\x12BeginBackupRequest\"\x91\x01\n" +
+	"\x12BeginBackupRequest\"\xa7\x01\n" +
 	"\x13BeginBackupResponse\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\tR\tclusterId\x12\x14\n" +
 	"\x05level\x18\x03 \x01(\rR\x05level\x12-\n" +
-	"\x06shards\x18\x04 \x03(\v2\x15.liana.v1.BackupShardR\x06shards\"\x9d\x01\n" +
+	"\x06shards\x18\x04 \x03(\v2\x15.liana.v1.BackupShardR\x06shards\x12\x14\n" +
+	"\x05epoch\x18\x05 \x01(\tR\x05epoch\"\x9d\x01\n" +
 	"\vBackupShard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1d\n" +
 	"\n" +
@@ -837,7 +856,7 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\bposition\x18\x04 \x01(\x04R\bposition\"m\n" +
 	"\x15ReadChangeLogsRequest\x129\n" +
 	"\tpositions\x18\x01 \x03(\v2\x1b.liana.v1.ChangeLogPositionR\tpositions\x12\x19\n" +
-	"\bdelay_ms\x18\x02 \x01(\rR\adelayMs\"\xc2\x01\n" +
+	"\bdelay_ms\x18\x02 \x01(\rR\adelayMs\"\xd8\x01\n" +
 	"\x16ReadChangeLogsResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
@@ -845,7 +864,8 @@ const file_liana_v1_backup_proto_rawDesc = "" +
 	"\x04time\x18\x03 \x01(\x03R\x04time\x12\x10\n" +
 	"\x03gap\x18\x04 \x01(\bR\x03gap\x12\x12\n" +
 	"\x04rows\x18\x05 \x03(\fR\x04rows\x129\n" +
-	"\tpositions\x18\x06 \x03(\v2\x1b.liana.v1.ChangeLogPositionR\tpositions2\xbe\x03\n" +
+	"\tpositions\x18\x06 \x03(\v2\x1b.liana.v1.ChangeLogPositionR\tpositions\x12\x14\n" +
+	"\x05epoch\x18\a \x01(\tR\x05epoch2\xbe\x03\n" +
 	"\x06Backup\x12T\n" +
 	"\vBeginBackup\x12\x1c.liana.v1.BeginBackupRequest\x1a\x1d.liana.v1.BeginBackupResponse\"\b\u0083\x1c\x04\b\x04\x10\x05\x12Q\n" +
 	"\n" +

@@ -155,7 +155,9 @@ type JoinResponse struct {
 	// Set if the responding node has no data and is itself waiting for a cluster.
 	Waiting *WaitingNode `protobuf:"bytes,2,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	// Set if the request has clock_only.
-	Clock         *ClockReading `protobuf:"bytes,3,opt,name=clock,proto3" json:"clock,omitempty"`
+	Clock *ClockReading `protobuf:"bytes,3,opt,name=clock,proto3" json:"clock,omitempty"`
+	// The epoch of the responding node, in the text form of package kv/epoch. Set together with map.
+	Epoch         string `protobuf:"bytes,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -209,6 +211,13 @@ func (x *JoinResponse) GetClock() *ClockReading {
 		return x.Clock
 	}
 	return nil
+}
+
+func (x *JoinResponse) GetEpoch() string {
+	if x != nil {
+		return x.Epoch
+	}
+	return ""
 }
 
 type WaitingNode struct {
@@ -1535,11 +1544,12 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	" \x01(\v2\x10.catalog.v1.NodeR\x04node\x12\x1d\n" +
 	"\n" +
 	"clock_only\x18\v \x01(\bR\tclockOnlyJ\x04\b\x02\x10\bJ\x04\b\t\x10\n" +
-	"\"}\n" +
+	"\"\x93\x01\n" +
 	"\fJoinResponse\x12\x10\n" +
 	"\x03map\x18\x01 \x01(\fR\x03map\x12.\n" +
 	"\awaiting\x18\x02 \x01(\v2\x14.peer.v1.WaitingNodeR\awaiting\x12+\n" +
-	"\x05clock\x18\x03 \x01(\v2\x15.peer.v1.ClockReadingR\x05clock\"E\n" +
+	"\x05clock\x18\x03 \x01(\v2\x15.peer.v1.ClockReadingR\x05clock\x12\x14\n" +
+	"\x05epoch\x18\x04 \x01(\tR\x05epoch\"E\n" +
 	"\vWaitingNode\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x1d\n" +
 	"\n" +

@@ -103,7 +103,17 @@ func (d *Dir) recoverReplicaLogs() error {
 				"replica on this node, but the record of its creation was lost", catalog.ShardName(sh.ID))
 		}
 	}
-	fastForward, err := catalog.EncodeCommand(catalog.AnyVersion, &catalogv1.FastForward{Map: d.lastMap.Proto()})
+	newest, logMaps, err := d.readCatalog()
+	if err != nil {
+		return err
+	}
+	if len(logMaps) > 0 { // The only voter commits all of its entries.
+		newest = logMaps[len(logMaps)-1]
+	}
+	if newest.Version > 0 {
+		newest = newest.AfterRecovery()
+	}
+	fastForward, err := catalog.EncodeCommand(catalog.AnyVersion, &catalogv1.FastForward{Map: newest.Proto()})
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,8 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
+	"github.com/lianadb/liana/kv/epoch"
+	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/server/cluster"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/peer"
@@ -35,10 +37,14 @@ func (d *Dir) WriteReport() error {
 }
 
 // RecoverQuorum repairs each shard that has lost its majority by making its most up-to-date
-// surviving replica the only member. It must run on every surviving node. reportPaths lists the
-// WriteReport output of all survivors, and may be empty if this node is the only one.
+// surviving replica the only member, and moves the node to a new epoch. It must run on every surviving
+// node. reportPaths lists the WriteReport output of all survivors, and may be empty if this node is the only one.
 func (d *Dir) RecoverQuorum(ctx context.Context, reportPaths []string, apply bool) error {
-	reports, err := d.readReports(reportPaths)
+	local, err := d.localReport()
+	if err != nil {
+		return err
+	}
+	reports, err := readReports(reportPaths, local)
 	if err != nil {
 		return err
 	}
@@ -46,8 +52,19 @@ func (d *Dir) RecoverQuorum(ctx context.Context, reportPaths []string, apply boo
 	if err != nil {
 		return err
 	}
+
+	// The node may have run since. The plan would then destroy the replicas that the cluster has rebuilt.
+	if local.Epoch == plan.Epoch && !local.Recovering {
+		fmt.Fprintf(d.out, "This node has already applied the plan, and is in epoch %v. Nothing was changed.\n",
+			plan.Epoch)
+		return nil
+	}
+	if err := checkReport(reports, local, plan.Epoch); err != nil {
+		return err
+	}
+
 	d.printPlan(plan)
-	if err := d.checkUnreachable(ctx, plan.LostNodes); err != nil {
+	if err := d.checkUnreachable(ctx, plan); err != nil {
 		return err
 	}
 	if !apply {
@@ -58,19 +75,35 @@ func (d *Dir) RecoverQuorum(ctx context.Context, reportPaths []string, apply boo
 }
 
 func (d *Dir) localReport() (cluster.Survivor, error) {
-	id := d.dir.Identity()
 	replicas, err := d.loadReplicas()
-	return cluster.Survivor{ClusterID: id.ClusterID, Node: id.NodeID, Map: d.lastMap.Encode(), Shards: replicas}, err
+	if err != nil {
+		return cluster.Survivor{}, err
+	}
+	committed, logMaps, err := d.readCatalog()
+	if err != nil {
+		return cluster.Survivor{}, err
+	}
+
+	id := d.dir.Identity()
+	report := cluster.Survivor{
+		ClusterID:  id.ClusterID,
+		Node:       id.NodeID,
+		EpochState: id.EpochState,
+		Map:        committed.Encode(),
+		Shards:     replicas,
+	}
+	for _, m := range logMaps {
+		report.LogMaps = append(report.LogMaps, m.Encode())
+	}
+	return report, nil
 }
 
-// readReports reads the report files, which must include an up-to-date report of this node.
-func (d *Dir) readReports(paths []string) ([]cluster.Survivor, error) {
-	local, err := d.localReport()
-	if err != nil || len(paths) == 0 {
-		return []cluster.Survivor{local}, err
+// readReports reads the report files. If there are none, the local node is the only survivor.
+func readReports(paths []string, local cluster.Survivor) ([]cluster.Survivor, error) {
+	if len(paths) == 0 {
+		return []cluster.Survivor{local}, nil
 	}
-	// If an earlier recovery was interrupted, this node's state is expected to differ from its saved report.
-	resuming := slices.ContainsFunc(local.Shards, isSoleMember)
+
 	reports := make([]cluster.Survivor, len(paths))
 	for i, path := range paths {
 		if err := datadir.CheckLocalPath("REPORT", path); err != nil {
@@ -83,16 +116,32 @@ func (d *Dir) readReports(paths []string) ([]cluster.Survivor, error) {
 		if err := json.Unmarshal(text, &reports[i]); err != nil {
 			return nil, fmt.Errorf("%s: %w", path, err)
 		}
-		if reports[i].Node == local.Node && !resuming && !reflect.DeepEqual(reports[i], local) {
-			return nil, fmt.Errorf("%s is out of date: stop all nodes and create the reports again", path)
-		}
-	}
-	if !slices.ContainsFunc(reports, func(r cluster.Survivor) bool { return r.Node == local.Node }) {
-		return nil,
-			fmt.Errorf("the report of this node (%s) is missing from the arguments; "+
-				"create it with `lianad recover report`", local.Node)
 	}
 	return reports, nil
+}
+
+// checkReport returns an error unless the reports include one that describes the local node. next is the epoch
+// that the reports lead to.
+func checkReport(reports []cluster.Survivor, local cluster.Survivor, next epoch.Epoch) error {
+	i := slices.IndexFunc(reports, func(r cluster.Survivor) bool { return r.Node == local.Node })
+	if i < 0 {
+		return fmt.Errorf("the report of this node (%s) is missing from the arguments; "+
+			"create it with `lianad recover report`", local.Node)
+	}
+
+	sameReplica := func(a, b shard.StoredReplica) bool { return a.Shard == b.Shard && a.Replica == b.Replica }
+	switch {
+	case reflect.DeepEqual(reports[i], local):
+		return nil
+	case local.Epoch == next: // An interrupted run of the same plan has changed the node.
+		return nil
+	case local.SupersededBy == next && slices.EqualFunc(reports[i].Shards, local.Shards, sameReplica):
+		// The node was started too early. The other survivors have applied the plan, so it cannot be replaced.
+		return nil
+	}
+	return fmt.Errorf("the report of this node (%s) is out of date: stop all nodes and create the reports again. "+
+		"If another survivor has already applied the plan, keep the reports, start both nodes, "+
+		"and repeat this command once this node has exited", local.Node)
 }
 
 func shardName(id uint32) string {
@@ -103,6 +152,11 @@ func shardName(id uint32) string {
 }
 
 func (d *Dir) printPlan(plan *cluster.Recovery) {
+	fmt.Fprintf(d.out, "new epoch: %v (it must be the same on every survivor)\n", plan.Epoch)
+	if later := d.dir.Identity().SupersededBy; !later.IsZero() && later != plan.Epoch {
+		fmt.Fprintf(d.out, "warning: the cluster was already recovered as epoch %v; "+
+			"its nodes will stop if they meet this one\n", later)
+	}
 	fmt.Fprintf(d.out, "lost nodes: %s\n", strings.Join(plan.LostNodes, ", "))
 	for _, s := range plan.Shards {
 		applied := "no changes applied"
@@ -116,18 +170,19 @@ func (d *Dir) printPlan(plan *cluster.Recovery) {
 				kv.NodeOf(r.Replica), r.LastIndex, r.Term)
 		}
 	}
-	fmt.Fprintln(d.out, "Writes that reached only the lost nodes cannot be recovered. Never start those nodes again.")
+	fmt.Fprintln(d.out, "Writes that reached only the lost nodes cannot be recovered. "+
+		"If those nodes are still running, keep clients away from them.")
 }
 
-// checkUnreachable returns an error if any of the nodes responds.
-func (d *Dir) checkUnreachable(ctx context.Context, nodeIDs []string) error {
+// checkUnreachable returns an error if any of the lost nodes responds, in whatever epoch.
+func (d *Dir) checkUnreachable(ctx context.Context, plan *cluster.Recovery) error {
 	certs, err := d.cfg.Cluster.TLS.Load(d.log)
 	if err != nil {
 		return err
 	}
-	for _, id := range nodeIDs {
-		n := d.lastMap.Node(id)
-		if n == nil || n.PeerAddr == "" {
+	for _, id := range plan.LostNodes {
+		n := plan.Map.Node(id)
+		if n.PeerAddr == "" {
 			continue
 		}
 		client, err := peer.DialClient(n.PeerAddr, d.cfg.Host.Dial, certs.ClientConfig)
@@ -152,8 +207,18 @@ func (d *Dir) applyPlan(plan *cluster.Recovery) error {
 	if err != nil {
 		return err
 	}
-	// Sorting by ID puts the catalog shard last, so that it cannot make decisions while other shards
-	// are still unrecovered.
+
+	// The epoch comes first, so that no changed replica can ever meet a lost node.
+	if err := d.dir.SaveEpochState(datadir.EpochState{Epoch: plan.Epoch, Recovering: true}); err != nil {
+		return err
+	}
+	// The node enforces the API keys of its saved map until it hears from the catalog.
+	if err := d.mapFile.Save(plan.Map); err != nil {
+		return err
+	}
+
+	// Sorting by ID puts the catalog last. If this run is interrupted and a new plan replaces this one, the catalog
+	// then gets the edits of that plan.
 	slices.SortStableFunc(plan.Shards, func(a, b cluster.RecoveredShard) int { return cmp.Compare(a.ID, b.ID) })
 	catalogRecovered := false
 	for _, s := range plan.Shards {
@@ -175,9 +240,18 @@ func (d *Dir) applyPlan(plan *cluster.Recovery) error {
 			fmt.Fprintf(d.out, "%s was already recovered\n", shardName(s.ID))
 		}
 	}
+
+	// The state store has no write-ahead log, so deleted replicas could otherwise return after a power loss.
+	if err := d.stores.State.Flush(); err != nil {
+		return err
+	}
+	if err := d.dir.SaveEpochState(datadir.EpochState{Epoch: plan.Epoch}); err != nil {
+		return err
+	}
+
 	fmt.Fprintln(d.out, "Done. Repeat this command on every surviving node. Then start those nodes, "+
 		"add new nodes and run `liana check --repair`.")
-	if !catalogRecovered {
+	if !catalogRecovered && len(plan.LostNodes) > 0 {
 		fmt.Fprintln(d.out, "The catalog kept its majority and still lists the lost nodes. Remove them with:")
 		for _, id := range plan.LostNodes {
 			fmt.Fprintf(d.out, "  liana cluster remove-node %s\n", id)

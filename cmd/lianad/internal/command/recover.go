@@ -50,10 +50,10 @@ func newRecoverApplyCommand(host node.Host) *cobra.Command {
 		Short: "Recover shards that have permanently lost their quorum",
 		Long: `Print a recovery plan and, with --yes, apply it to this node. For each shard without a
 majority, the newest surviving replica becomes the only one. Writes that reached only the
-lost nodes are gone, and those nodes must never be started again.
+lost nodes are gone. The survivors enter a new epoch, and a lost node that meets them stops.
 
-Run the command on every surviving node with the reports of all of them. A single survivor
-needs no report. It is safe to run the command again.`,
+Run the command on every surviving node with the same reports, one from each survivor. A single
+survivor needs no report. It is safe to run the command again with the same reports.`,
 		Example: `  lianad recover apply --data-dir /var/lib/liana node1.json node4.json
   lianad recover apply --data-dir /var/lib/liana --yes node1.json node4.json`,
 	}

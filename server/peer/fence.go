@@ -1,0 +1,210 @@
+package peer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/epoch"
+	"github.com/lianadb/liana/kv/wire"
+)
+
+const (
+	// greetingMagic starts a greeting. Its first byte differs from those of the other protocols on the port,
+	// and its last byte is the version of the format.
+	greetingMagic = "\xf5LianaEpoch\x01"
+	// conflictMemory is how long Fence.Conflict reports an epoch after the last contact with it.
+	conflictMemory = time.Minute
+)
+
+var errNotMember = fmt.Errorf("%w: this node has not joined a cluster yet", graph.ErrUnreachable)
+
+// A Fence keeps the nodes of different epochs apart. Both ends of a connection state their cluster and epoch
+// before any protocol starts, and close it if they are in different epochs of one cluster. The epoch of a
+// running node never changes, so this covers every Raft message and every call. It also covers a relayed
+// connection, because both of its halves are checked.
+//
+// A Fence admits the nodes of other clusters, whose epochs mean nothing here. Each protocol rejects them
+// with its own error. A client that belongs to no cluster, such as a node that wants to join, sends no greeting.
+//
+// The zero value is the Fence of such a client. A Fence is safe for concurrent use.
+type Fence struct {
+	mu           sync.Mutex
+	own          greeting
+	onSuperseded func(later epoch.Epoch)
+	conflict     epoch.Epoch
+	conflictSeen time.Time
+}
+
+// Enter sets the cluster and the epoch of this node. onSuperseded is called for each connection with a node
+// of a later epoch, possibly concurrently.
+func (f *Fence) Enter(clusterID string, e epoch.Epoch, onSuperseded func(later epoch.Epoch)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	f.own = greeting{clusterID, e}
+	f.onSuperseded = onSuperseded
+}
+
+// Conflict returns the epoch of an independent recovery that this node has recently met, or zero.
+func (f *Fence) Conflict() epoch.Epoch {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if time.Since(f.conflictSeen) > conflictMemory {
+		return epoch.Epoch{}
+	}
+	return f.conflict
+}
+
+// greeting returns the greeting of this node, and whether it has one. f may be nil.
+func (f *Fence) greeting() (greeting, bool) {
+	if f == nil {
+		return greeting{}, false
+	}
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.own, f.own.clusterID != ""
+}
+
+// greet exchanges greetings on a connection that this node has dialed. It closes conn if it fails.
+func (f *Fence) greet(ctx context.Context, conn net.Conn) error {
+	own, ok := f.greeting()
+	if !ok {
+		return nil
+	}
+
+	stop := closeOnDone(ctx, conn)
+	_, err := conn.Write(own.encode())
+	if err == nil {
+		err = f.admit(own, conn, nil)
+	}
+	if !stop() {
+		return ctx.Err()
+	}
+	if err != nil {
+		_ = conn.Close()
+	}
+	return err
+}
+
+// answer exchanges greetings on an accepted connection. It responds to any epoch, because that is how a node
+// that was left behind learns of a recovery.
+func (f *Fence) answer(conn net.Conn) error {
+	own, ok := f.greeting()
+	if !ok {
+		return errNotMember
+	}
+
+	return f.admit(own, conn, func() error {
+		_, err := conn.Write(own.encode())
+		return err
+	})
+}
+
+// admit reads the other node's greeting, calls respond unless it is nil, and compares the epochs.
+func (f *Fence) admit(own greeting, r io.Reader, respond func() error) error {
+	other, err := readGreeting(r)
+	if err == nil && respond != nil {
+		err = respond()
+	}
+	if err != nil {
+		return fmt.Errorf("exchange epochs: %w", err)
+	}
+	if other.clusterID != own.clusterID || other.epoch == own.epoch {
+		return nil
+	}
+
+	f.mu.Lock()
+	onSuperseded := f.onSuperseded
+	if other.epoch.Conflicts(own.epoch) {
+		f.conflict = other.epoch
+		f.conflictSeen = time.Now()
+	}
+	f.mu.Unlock()
+
+	if other.epoch.After(own.epoch) {
+		onSuperseded(other.epoch)
+	}
+	return &epochError{own: own.epoch, other: other.epoch}
+}
+
+// epochError rejects a connection. Nothing has been sent on it, so the error matches graph.ErrUnreachable.
+type epochError struct{ own, other epoch.Epoch }
+
+func (e *epochError) Error() string {
+	return fmt.Sprintf("the node is in epoch %v, but this node is in epoch %v", e.other, e.own)
+}
+
+func (e *epochError) Unwrap() error { return graph.ErrUnreachable }
+
+type greeting struct {
+	clusterID string
+	epoch     epoch.Epoch
+}
+
+func (g greeting) encode() []byte {
+	b := wire.AppendShortString([]byte(greetingMagic), g.clusterID)
+	return wire.AppendShortString(b, g.epoch.String())
+}
+
+func readGreeting(r io.Reader) (g greeting, err error) {
+	magic := make([]byte, len(greetingMagic))
+	if _, err := io.ReadFull(r, magic); err != nil {
+		return g, err
+	}
+	if string(magic) != greetingMagic {
+		return g, errors.New("the other end is not the peer port of a compatible version of Liana")
+	}
+
+	if g.clusterID, err = wire.ReadShortString(r); err != nil {
+		return g, err
+	}
+	text, err := wire.ReadShortString(r)
+	if err != nil {
+		return g, err
+	}
+	g.epoch, err = epoch.Parse(text)
+	return g, err
+}
+
+// SetFence makes the server answer greetings. It must be called before Serve or ServeWaiting. Without a
+// Fence, the server accepts only the connections that have no greeting.
+func (p *Server) SetFence(f *Fence) { p.fence = f }
+
+// passFence answers the greeting of an accepted connection, if it has one. It returns the connection with
+// which the client's protocol starts.
+func (p *Server) passFence(conn net.Conn) (*peekedConn, error) {
+	peeked, err := peek(conn)
+	if err != nil || peeked.peeked[0] != greetingMagic[0] {
+		return peeked, err
+	}
+
+	_ = conn.SetDeadline(time.Now().Add(firstByteTimeout))
+	if err := p.fence.answer(peeked); err != nil {
+		return nil, err
+	}
+	_ = conn.SetDeadline(time.Time{})
+	return peek(conn)
+}
+
+// dialAddr connects to a peer port, and passes the fence. All connections of a pool start here.
+func (p *Pool) dialAddr(ctx context.Context, addr string) (net.Conn, error) {
+	conn, err := dialer{p.cfg.Dial, p.cfg.TLS}.dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	if err := p.cfg.Fence.greet(ctx, conn); err != nil {
+		return nil, err
+	}
+	return conn, nil
+}
+
+// DialClient is like the function DialClient, but the client reaches only the nodes that pass the pool's Fence.
+func (p *Pool) DialClient(addr string) (*Client, error) { return connectClient(addr, addr, p.dialAddr) }
