@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/lianadb/liana/graph/consistency"
+	"github.com/lianadb/liana/kv/epoch"
 )
 
 // These types are defined in package consistency, so that clients can use them without this package.
@@ -59,6 +60,28 @@ func (s *Schema) StampToken(t *Token) {
 	if s.Revision() > 1 {
 		t.SchemaRevision = max(t.SchemaRevision, s.Revision())
 	}
+}
+
+// CheckTokenEpoch returns an error if a client's token may cover writes that a node of the given timeline and
+// epoch will never have. t may be nil. A token from an earlier epoch passes, although the recovery may have lost
+// its writes, because every session would otherwise fail.
+//
+// For a later epoch, the error matches the retryable ErrNotFresh, because the client may also know a node of the
+// recovered cluster. For the epoch of a separate recovery, it matches ErrOldTimeline.
+func CheckTokenEpoch(t *Token, timeline Timeline, current epoch.Epoch) error {
+	if t == nil || t.Epoch == current || current.After(t.Epoch) {
+		return nil
+	}
+	if t.Timeline != timeline && !consistency.TimelineAfter(t.Timeline, timeline) {
+		return nil // The token is from another cluster or predates a restore, which a read reports.
+	}
+
+	if t.Epoch.Conflicts(current) {
+		return fmt.Errorf("the token is from epoch %v, but a separate recovery has put this node in epoch %v: %w",
+			t.Epoch, current, ErrOldTimeline)
+	}
+	return fmt.Errorf("the token is from epoch %v, so the cluster was recovered without this node: %w",
+		t.Epoch, ErrNotFresh)
 }
 
 // SchemaSource is a node that can bring its schema up to date.

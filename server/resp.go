@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/lianadb/liana/graph/dictionary"
+	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/resp"
 	"github.com/lianadb/liana/server/internal/rpcerr"
@@ -19,6 +20,7 @@ func (s *Server) listenRESP(listen ListenFunc) (*resp.Server, error) {
 	p, err := resp.Listen(listen, s.cfg.RESPAddr, s.cfg.RESP, resp.Host{
 		Backend: s.respBackend, Authenticator: s.interceptor.authenticator, TLS: s.certs.ServerConfig(),
 		Dictionary: func() *dictionary.Dictionary { return s.attached.Load().Dictionary },
+		Epoch:      func() epoch.Epoch { return s.attached.Load().Node.Epoch },
 		FormatError: func(err error) string {
 			return rpcerr.Report(context.Background(), s.log, err, "method", "resp").RESP()
 		},

@@ -231,7 +231,7 @@ func (s *Server) Attach(a Attachment) {
 		Dictionary: a.Dictionary,
 		Uploader:   a.Uploader, MaxMessageBytes: s.cfg.Limits.MaxMessageBytes,
 		Node: api.Node{
-			ID: a.Node.NodeID, ClusterID: a.Node.ClusterID, Version: a.Node.Version,
+			ID: a.Node.NodeID, ClusterID: a.Node.ClusterID, Version: a.Node.Version, Epoch: a.Node.Epoch,
 			Health: func() nodehealth.Node { return s.NodeHealth(&a) },
 			Usage:  func() *pb.NodeActivity { return s.resourceUsage(&a) },
 			Diagnostics: func(ctx context.Context, cpu time.Duration) []*pb.DiagnosticFile {

@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
+	"github.com/lianadb/liana/kv/epoch"
 )
 
 // Log gives a Feeder access to the change logs of the shards that this node leads.
@@ -27,6 +28,8 @@ type Log interface {
 
 // FeederConfig configures a Feeder.
 type FeederConfig struct {
+	// Epoch is the epoch of this node. Each epoch has its own keys.
+	Epoch epoch.Epoch
 	// Tick is how often the Feeder sends new changes to Redis. It should be at most a tenth of the
 	// staleness bound. The default is 100 ms.
 	Tick time.Duration

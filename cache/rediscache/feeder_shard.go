@@ -54,7 +54,9 @@ type slotState struct {
 
 func (s *shardFeeder) slot(i int) graph.Slot { return s.First + graph.Slot(i) }
 
-func (s *shardFeeder) headerKey(i int) string { return layout.HeaderKey(s.Timeline, s.slot(i)) }
+func (s *shardFeeder) headerKey(i int) string {
+	return layout.HeaderKey(layout.InEpoch(s.Timeline, s.cfg.Epoch), s.slot(i))
+}
 
 // sync pushes the changes within the bounds b, which were read after the time start.
 func (s *shardFeeder) sync(ctx context.Context, b graph.ChangeBounds, start time.Time) error {

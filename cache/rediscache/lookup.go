@@ -72,7 +72,7 @@ func (l *lookup) fetch(ctx context.Context, indexes []int) (retry []int) {
 	for rest := indexes; len(rest) > 0; {
 		group, rest = l.cutSlot(rest)
 		first, from := &l.reqs[group[0]], len(keys.Keys())
-		keys.AddHeader(first.Min.Timeline, first.Key.Slot)
+		keys.AddHeader(layout.InEpoch(first.Min.Timeline, l.t.cfg.Epoch), first.Key.Slot)
 		guess := layout.Nonce(l.t.nonces[first.Key.Slot].Load())
 		for _, i := range group {
 			l.nonces[i] = guess
@@ -220,7 +220,7 @@ func (l *lookup) fill(ctx context.Context, indexes []int) {
 		called = append(called, i)
 		calls = append(calls, call{
 			scriptFill,
-			[]string{layout.HeaderKey(w.Min.Timeline, w.Key.Slot), l.entryKey(i)},
+			[]string{layout.HeaderKey(layout.InEpoch(w.Min.Timeline, l.t.cfg.Epoch), w.Key.Slot), l.entryKey(i)},
 			[]string{layout.EncodeNumber(uint64(l.nonces[i])), value, millis(l.t.randomTTL())},
 		})
 	}

@@ -11,10 +11,13 @@ import (
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/epoch"
 )
 
 // TierConfig configures a Tier.
 type TierConfig struct {
+	// Epoch is the epoch of this node. Each epoch has its own keys.
+	Epoch epoch.Epoch
 	// TTL is the average time to live of entries. It only reclaims memory and does not affect
 	// consistency. The default is 1 hour.
 	TTL time.Duration
@@ -169,7 +172,7 @@ const invalidateTimeout = 5 * time.Second
 func (t *Tier) InvalidateSlot(ctx context.Context, timeline graph.Timeline, slot graph.Slot) error {
 	ctx, cancel := context.WithTimeout(ctx, invalidateTimeout)
 	defer cancel()
-	key, c := layout.HeaderKey(timeline, slot), t.conn
+	key, c := layout.HeaderKey(layout.InEpoch(timeline, t.cfg.Epoch), slot), t.conn
 	if shared, ok := c.(*sharedConn); ok {
 		c = shared.conn // A shared pipeline has the short timeout of reads.
 	}

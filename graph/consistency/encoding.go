@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/wire"
 )
 
@@ -26,6 +27,7 @@ const (
 	tokenOverflow    = 1
 	tokenUndelivered = 2
 	tokenHasSchema   = 4
+	tokenHasEpoch    = 8
 )
 
 // Encode returns the token as URL-safe text of at most MaxTextBytes. If the token does not fit,
@@ -43,7 +45,11 @@ func (t *Token) Encode() string {
 			short.Floors = coarsen(short.Floors)
 		default:
 			short = Token{
-				Timeline: t.Timeline, SchemaRevision: t.SchemaRevision, Overflow: true, Undelivered: t.Undelivered,
+				Timeline:       t.Timeline,
+				Epoch:          t.Epoch,
+				SchemaRevision: t.SchemaRevision,
+				Overflow:       true,
+				Undelivered:    t.Undelivered,
 			}
 		}
 	}
@@ -80,6 +86,10 @@ func (t *Token) encode() string {
 	if t.SchemaRevision != 0 {
 		b[1] |= tokenHasSchema
 		b = binary.AppendUvarint(b, t.SchemaRevision)
+	}
+	if !t.Epoch.IsZero() {
+		b[1] |= tokenHasEpoch
+		b = t.Epoch.Append(b)
 	}
 	return EncodeText(b)
 }
@@ -186,6 +196,9 @@ func parseOne(text string) (*Token, error) {
 	}
 	if flags&tokenHasSchema != 0 {
 		t.SchemaRevision = d.Uvarint()
+	}
+	if flags&tokenHasEpoch != 0 {
+		t.Epoch = epoch.Decode(&d)
 	}
 	if d.Finish() != nil || len(t.Seen) > MaxSlots || len(t.Pending) > MaxSlots {
 		return nil, errors.New("the token's contents are malformed")

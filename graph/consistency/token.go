@@ -5,7 +5,8 @@
 //	base64url( version [1] | flags [1] | timeline [8] | n | n × (slot, position)
 //	           | n | n × (source shard, position, destination slot)
 //	           | n | n × (first slot minus that of the previous floor, position)
-//	           | schema revision, if a flag says so | CRC-32C [4] )
+//	           | schema revision, if a flag says so | epoch number and ID [8], if a flag says so
+//	           | CRC-32C [4] )
 //
 // A client may send several tokens, joined with ".". The list "." is the empty token. If
 // the list contains "~", the client has omitted some tokens, and the result has the strictest requirements.
@@ -13,6 +14,8 @@ package consistency
 
 import (
 	"slices"
+
+	"github.com/lianadb/liana/kv/epoch"
 )
 
 const (
@@ -43,6 +46,8 @@ type Timeline uint64
 // the token reflects all of those changes.
 type Token struct {
 	Timeline Timeline
+	// Epoch is that of the node that returned the token to a client. Tokens between nodes need none.
+	Epoch epoch.Epoch
 	// SchemaRevision is the oldest schema with which a read may resolve its names, or 0 for any schema.
 	SchemaRevision uint64
 	// Overflow is set if an entry was dropped because Seen or Pending was full. It is unknown which
@@ -150,6 +155,12 @@ func (t *Token) Merge(other *Token) {
 			return
 		}
 		*t = Token{Timeline: other.Timeline}
+	}
+	switch {
+	case other.Epoch.After(t.Epoch):
+		t.Epoch = other.Epoch
+	case other.Epoch.Conflicts(t.Epoch):
+		t.Epoch.ID = 0 // Neither side has all changes, so the result conflicts with both.
 	}
 	t.SchemaRevision = max(t.SchemaRevision, other.SchemaRevision)
 	t.Overflow = t.Overflow || other.Overflow

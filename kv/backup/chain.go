@@ -65,7 +65,7 @@ func (r *Repository) SegmentSizes(ctx context.Context) (map[string]int64, error)
 }
 
 // Chains returns the longest chains of the change archive by cluster ID. The chain with the latest
-// segment comes first. Chains that have forked share their first segments.
+// segment of the latest epoch comes first. Chains that have forked share their first segments.
 func (r *Repository) Chains(ctx context.Context) (map[string][]Chain, error) {
 	segments, continued := map[string]SegmentInfo{}, map[string]bool{}
 	err := r.listSegments(ctx, func(name string, _ int64, s SegmentInfo) {
@@ -88,15 +88,23 @@ func (r *Repository) Chains(ctx context.Context) (map[string][]Chain, error) {
 	}
 	for _, all := range chains { // any order: the clusters are independent
 		slices.SortFunc(all, func(a, b Chain) int {
-			return cmp.Or(cmp.Compare(b.Last().Time, a.Last().Time), cmp.Compare(a.Last().ID, b.Last().ID))
+			return cmp.Or(
+				cmp.Compare(b.Last().Epoch.Number, a.Last().Epoch.Number),
+				cmp.Compare(b.Last().Time, a.Last().Time),
+				cmp.Compare(a.Last().ID, b.Last().ID),
+			)
 		})
 	}
 	return chains, err
 }
 
-// after returns the part of c that has the changes after a backup, or nil if c starts too late. After an
-// error, the result starts with the unreadable segment.
+// after returns the part of c that has the changes after a backup, or nil if c starts too late or is of
+// another epoch. After an error, the result starts with the unreadable segment.
 func (r *Repository) after(ctx context.Context, c Chain, m *Manifest) (Chain, error) {
+	if c.Last().Epoch != m.Epoch {
+		return nil, nil
+	}
+
 	t := m.Time()
 	i := slices.IndexFunc(c, func(s SegmentInfo) bool { return s.Time >= t })
 	if i < 0 {

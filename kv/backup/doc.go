@@ -29,4 +29,11 @@
 // which segments form a chain without gaps. Segments are never replaced, so archivers need no lock:
 // if two of them continue the same segment, the chain forks, and each branch is complete. A backup
 // can be rolled forward along any chain that starts at or before its positions.
+//
+// # Epochs
+//
+// After a recovery, the nodes that were declared lost may keep running, and give the same positions
+// and times to other changes. Backups and segments therefore have an epoch. A chain continues only
+// the backups of its own epoch, and a repository that has data of a later epoch accepts no backup
+// of an earlier one.
 package backup

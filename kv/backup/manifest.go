@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/epoch"
 )
 
 // Manifest describes the content of a backup.
@@ -21,6 +22,8 @@ type Manifest struct {
 	// write that was acknowledged before then.
 	StartTime time.Time `json:"start_time"`
 	ClusterID string    `json:"cluster_id"`
+	// Epoch is the cluster's epoch. Only the segments of the same epoch can roll the backup forward.
+	Epoch epoch.Epoch `json:"epoch,omitzero"`
 	// FeatureLevel is the cluster's feature level, which versions its data formats. A binary with a
 	// lower level cannot read the backup.
 	FeatureLevel uint32  `json:"feature_level"`

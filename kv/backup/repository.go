@@ -145,8 +145,13 @@ func isManifestName(name string) bool {
 	return err == nil && NameAt(t) == name
 }
 
-// Commit completes a backup. It makes the blocks durable and then writes the manifest.
+// Commit completes a backup. It makes the blocks durable and then writes the manifest. It returns
+// ErrSuperseded for a backup of an outdated epoch.
 func (r *Repository) Commit(ctx context.Context, m *Manifest) error {
+	if err := r.CheckEpoch(ctx, m.ClusterID, m.Epoch); err != nil {
+		return err
+	}
+
 	names, err := r.Names(ctx)
 	if err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/wire"
 )
 
@@ -30,9 +31,11 @@ type LogPosition struct {
 
 // SegmentInfo is the part of a segment that its name shows:
 //
-//	changes/CLUSTER/TIME_ID_PARENT[_more]
+//	changes/CLUSTER/TIME_ID_PARENT[_more][_eEPOCH]
 type SegmentInfo struct {
 	ClusterID string `json:"cluster_id"`
+	// Epoch is the cluster's epoch. All segments of a chain have the same one. The name omits the zero epoch.
+	Epoch epoch.Epoch `json:"epoch,omitzero"`
 	// ID is the start of the content's SHA-256. Parent is the ID of the previous segment, or "" after a gap.
 	ID     string `json:"-"`
 	Parent string `json:"parent"`
@@ -56,10 +59,14 @@ func (s SegmentInfo) name() string {
 	if s.More {
 		name += "_more"
 	}
+	if !s.Epoch.IsZero() {
+		name += "_e" + s.Epoch.String()
+	}
 	return path.Join(ChangesDir, s.ClusterID, name)
 }
 
-var segmentName = regexp.MustCompile(`^` + ChangesDir + `/([\w-]+)/([^_]+)_([0-9a-f]{16})_([0-9a-f]{16})?(_more)?$`)
+var segmentName = regexp.MustCompile(
+	`^` + ChangesDir + `/([\w-]+)/([^_]+)_([0-9a-f]{16})_([0-9a-f]{16})?(_more)?(?:_e([0-9a-f-]+))?$`)
 
 // parseSegmentName reports whether name is exactly where PutSegment stores a segment.
 func parseSegmentName(name string) (s SegmentInfo, ok bool) {
@@ -69,6 +76,7 @@ func parseSegmentName(name string) (s SegmentInfo, ok bool) {
 	}
 	t, _ := time.Parse(segmentTimeLayout, match[2]) // After an error, the names differ.
 	s = SegmentInfo{ClusterID: match[1], ID: match[3], Parent: match[4], Time: t.UnixMicro(), More: match[5] != ""}
+	s.Epoch, _ = epoch.Parse(match[6]) // After an error, the names differ.
 	return s, s.name() == name
 }
 

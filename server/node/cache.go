@@ -54,7 +54,7 @@ func (n *Node) openCache() error {
 		n.startCacheReader(ctx, c.newClient(rediscache.ReaderOptions(opts)))
 	}
 	if n.cfg.Cluster.HasRole(RoleStorage) {
-		cfg := rediscache.FeederConfig{Tick: n.cfg.Cache.Staleness / feedsPerStaleness}
+		cfg := rediscache.FeederConfig{Epoch: n.dir.Identity().Epoch, Tick: n.cfg.Cache.Staleness / feedsPerStaleness}
 		log := storeSource{Reader: n.graph.Reader, Set: n.graph.Replicas}
 		c.admin.Feeder = rediscache.NewFeeder(cfg, c.newClient(rediscache.FeederOptions(opts)), log)
 		c.workers.Go(func() {
@@ -71,7 +71,7 @@ func (n *Node) startCacheReader(ctx context.Context, client redis.UniversalClien
 	cfg, a := n.cfg.Cache, &n.cache.admin
 	a.Storage = tiers.NewStorage(n.router)
 	a.Tier = rediscache.NewTier(rediscache.TierConfig{
-		TTL: cfg.TTL, Timeout: cfg.RedisTimeout,
+		Epoch: n.dir.Identity().Epoch, TTL: cfg.TTL, Timeout: cfg.RedisTimeout,
 		OnBreakerOpen: warnFunc(n.log, "cannot read from Redis; falling back to storage"),
 	}, client, cache.NewSingleFlight(a.Storage))
 	hotKeys := cache.NewTopK(trackedKeys, hotKeyThreshold)

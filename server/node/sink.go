@@ -161,6 +161,7 @@ func (n *Node) openSink() (err error) {
 	s.Sink = sink.New(sink.Config{
 		Source:    storeSource{n.graph.Reader, n.graph.Meta(), n.graph.Replicas, n.router.Dictionary()},
 		Snapshots: n.graph.Snapshots, Destination: destination, Start: sink.Start(cfg.Start),
+		Epoch:   n.dir.Identity().Epoch,
 		OnError: warnFunc(n.log, "cannot publish changes; run `liana sink status` for details"),
 	})
 	ctx, cancel := context.WithCancel(context.Background())

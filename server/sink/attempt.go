@@ -98,7 +98,7 @@ func (a *attempt) planFromHead(ctx context.Context) error {
 		return err
 	}
 	a.timeline, a.origin = head.Timeline, head.Origin
-	a.at, err = plan(ctx, a.writer, a.shard, head, a.cfg.Start, a.seen)
+	a.at, err = plan(ctx, a.checkpoints(), a.shard, head, a.cfg.Start, a.seen)
 	if a.at.Timeline != head.Timeline || a.at.Position <= head.Through {
 		return err
 	}
@@ -108,6 +108,10 @@ func (a *attempt) planFromHead(ctx context.Context) error {
 		return err
 	}
 	return checkContinues(a.at, head)
+}
+
+func (a *attempt) checkpoints() epochReader {
+	return epochReader{a.writer, Checkpoint{Timeline: a.timeline, Epoch: a.cfg.Epoch}}
 }
 
 // schema returns the node's schema. It fails if that is older than the generation, because events
@@ -187,6 +191,7 @@ func (a *attempt) events(ctx context.Context, schema *graph.Schema, changes []gr
 }
 
 func (a *attempt) publish(ctx context.Context, events []Event, next Checkpoint) error {
+	next.Epoch = a.cfg.Epoch
 	if err := a.writer.Publish(ctx, events, next); err != nil {
 		return err
 	}

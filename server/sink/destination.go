@@ -8,6 +8,8 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
+	"github.com/lianadb/liana/graph/consistency"
+	"github.com/lianadb/liana/kv/epoch"
 )
 
 // A Destination is an external system that stores events and checkpoints.
@@ -65,9 +67,11 @@ const (
 // Checkpoint records how far a shard has been published.
 type Checkpoint struct {
 	// Timeline identifies the cluster and its last restore. Positions are valid in no other timeline.
-	Timeline   graph.Timeline `json:"timeline,string"`
-	Generation Generation     `json:"generation"`
-	Start      Start          `json:"start"`
+	Timeline graph.Timeline `json:"timeline,string"`
+	// Epoch is that of the node that stored the checkpoint.
+	Epoch      epoch.Epoch `json:"epoch,omitzero"`
+	Generation Generation  `json:"generation"`
+	Start      Start       `json:"start"`
 	// Pending is true until the events that start the generation have been published.
 	Pending bool `json:"pending"`
 	// Since is the position at which the generation started.
@@ -86,9 +90,20 @@ func (c Checkpoint) cursor() *changelog.Cursor {
 	return &changelog.Cursor{Timeline: c.Timeline, After: c.Position}
 }
 
+// Supersedes reports whether c is from a later epoch of the same cluster as other. The writer of other must
+// then not replace c.
+func (c Checkpoint) Supersedes(other Checkpoint) bool {
+	return c.Epoch.After(other.Epoch) &&
+		(c.Timeline == other.Timeline || consistency.TimelineAfter(c.Timeline, other.Timeline))
+}
+
 // After reports whether c records more progress than other.
 func (c Checkpoint) After(other Checkpoint) bool {
 	switch {
+	case c.Supersedes(other):
+		return true
+	case other.Supersedes(c):
+		return false
 	case c.Generation != other.Generation:
 		return c.Generation > other.Generation
 	case c.Pending != other.Pending:

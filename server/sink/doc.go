@@ -36,6 +36,13 @@
 // until an operator resumes it. If a generation starts with a GAP or its oldest events were removed,
 // the worker continues but reports that the destination is partial.
 //
+// # Epochs
+//
+// After a recovery, the nodes that were declared lost may still reach the destination. A checkpoint
+// therefore has the epoch of its writer, and a worker never replaces one from a later epoch. The old
+// nodes can continue a generation until the recovered shard has been resumed. Consumers drop the
+// rest of that generation when they see the new one.
+//
 // # Splits
 //
 // A new shard waits until its parent's checkpoint has passed the split, and then continues the

@@ -114,6 +114,9 @@ func (a *attempt) claimGeneration(ctx context.Context, start Start, slots *graph
 	if err != nil {
 		return err
 	}
+	if err := a.checkRelatives(ctx); err != nil {
+		return err
+	}
 	last, err := a.writer.LastGeneration(ctx)
 	if err != nil {
 		return err
@@ -141,6 +144,27 @@ func (a *attempt) claimGeneration(ctx context.Context, start Start, slots *graph
 	a.request.reply(true, nil)
 	if now := head.Owners.OfShard(a.shard); now == nil || *now != *slots {
 		return ErrConflict // The new shard of a split may already have started a generation with a lower number.
+	}
+	return nil
+}
+
+// checkRelatives fails if the shard's parent or shard 0 has a checkpoint from a later epoch. The recovered cluster
+// may not have this shard, so Publish would detect no conflict. Consumers would then drop that cluster's events
+// in favor of a new generation.
+func (a *attempt) checkRelatives(ctx context.Context) error {
+	relatives := []uint32{0}
+	if a.origin != nil {
+		relatives = append(relatives, a.origin.Parent)
+	}
+
+	for _, shard := range relatives {
+		if shard == a.shard {
+			continue
+		}
+		// Another shard's invalid checkpoint must not prevent a resume.
+		if _, err := a.checkpoints().Checkpoint(ctx, shard); errors.Is(err, errSuperseded) {
+			return err
+		}
 	}
 	return nil
 }

@@ -13,10 +13,33 @@ import (
 // events of the same vertices.
 var errWaiting = errors.New("the parent shard has not published its changes up to the split")
 
+// errSuperseded means that a shard must not publish, even if an operator resumes it.
+var errSuperseded = errors.New("the cluster was recovered without this node")
+
 // checkpointReader is the part of a Writer that plan uses.
 type checkpointReader interface {
 	Checkpoint(ctx context.Context, shard uint32) (*Checkpoint, error)
 	Started(ctx context.Context, parent uint32, timeline graph.Timeline) (bool, error)
+}
+
+// epochReader fails for the checkpoints that a node must not continue because of their epoch.
+type epochReader struct {
+	checkpointReader
+	own Checkpoint // only the node's timeline and epoch
+}
+
+func (r epochReader) Checkpoint(ctx context.Context, shard uint32) (*Checkpoint, error) {
+	c, err := r.checkpointReader.Checkpoint(ctx, shard)
+	switch {
+	case c == nil || err != nil:
+		return nil, err
+	case c.Supersedes(r.own):
+		return nil, fmt.Errorf("%w: the destination belongs to epoch %v; stop this node, "+
+			"or give it another topic or stream prefix", errSuperseded, c.Epoch)
+	case c.Timeline == r.own.Timeline && c.Epoch.Conflicts(r.own.Epoch):
+		return nil, errRestored // Separate recoveries give the same positions to different changes.
+	}
+	return c, nil
 }
 
 // plan returns the checkpoint from which a shard continues. If it is pending, the shard must start

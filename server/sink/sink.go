@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/graph/watch"
+	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/server/health"
 )
 
@@ -28,6 +29,8 @@ type Config struct {
 	Source      Source
 	Snapshots   *snapshot.Manager
 	Destination Destination
+	// Epoch is the epoch of this node.
+	Epoch epoch.Epoch
 	// Start is StartSnapshot or StartNow. It applies to a shard that has no checkpoint and whose
 	// change log does not hold its whole history, and to all shards after a rename or drop.
 	Start Start

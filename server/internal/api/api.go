@@ -21,6 +21,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/dictionary"
+	"github.com/lianadb/liana/kv/epoch"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/health"
@@ -71,6 +72,7 @@ type Metrics interface {
 // Node describes the local node.
 type Node struct {
 	ID, ClusterID, Version string
+	Epoch                  epoch.Epoch
 	Health                 func() health.Node
 	// Usage returns the node's current resource usage in a new message. It leaves the Points, Methods
 	// and Callers fields unset.
@@ -142,7 +144,7 @@ func (s *Services) Attach(d Dependencies) {
 	schema := d.Local.Schema
 	now := func() time.Time { return time.UnixMicro(d.Local.NowMicros()) }
 	ids := idCodec{schema: schema, dict: d.Dictionary}
-	sessions := &sessions{ids: ids, schemas: schemaSource{d.Local, d.Data}, extender: d.Data}
+	sessions := &sessions{ids: ids, schemas: schemaSource{d.Local, d.Data}, extender: d.Data, epoch: d.Node.Epoch}
 	lookups := &lookups{backend: d.Data, sessions: sessions}
 	combiner := &combiner{edges: d.Data, counters: d.Data, owners: d.Owners}
 	s.graph = graphService{
@@ -164,6 +166,7 @@ func (s *Services) Attach(d Dependencies) {
 	s.auth = authService{schema: schema, schemas: d.Data, cluster: d.Cluster, keys: d.Keys, now: now}
 	s.backup = backupService{
 		backup: d.Backup, cluster: d.Cluster, logs: d.Data, owners: d.Owners, clusterID: d.Node.ClusterID,
+		epoch: d.Node.Epoch,
 	}
 	s.uploads = uploadService{
 		schema: schema, schemas: d.Data, ids: ids, uploader: d.Uploader, backup: d.Backup,

@@ -8,6 +8,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/changelog"
+	"github.com/lianadb/liana/kv/epoch"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/internal/backend"
 )
@@ -24,10 +25,16 @@ type backupService struct {
 	logs      changeLogReader
 	owners    func() graph.Owners
 	clusterID string
+	epoch     epoch.Epoch
 }
 
 func (s *backupService) BeginBackup(ctx context.Context, _ *pb.BeginBackupRequest) (*pb.BeginBackupResponse, error) {
-	return s.backup.BeginBackup(ctx)
+	resp, err := s.backup.BeginBackup(ctx)
+	if err != nil {
+		return nil, err
+	}
+	resp.Epoch = s.epoch.String()
+	return resp, nil
 }
 
 func (s *backupService) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest) (*pb.ReadBackupResponse, error) {
@@ -75,6 +82,7 @@ func (s *backupService) ReadChangeLogs(
 	send := func(rows [][]byte) error {
 		resp := &pb.ReadChangeLogsResponse{
 			ClusterId: s.clusterID, Level: s.cluster.FeatureLevel(), Time: round.Time, Gap: round.Gap, Rows: rows,
+			Epoch: s.epoch.String(),
 		}
 		for _, c := range round.Cursors {
 			resp.Positions = append(resp.Positions, &pb.ChangeLogPosition{

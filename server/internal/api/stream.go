@@ -132,7 +132,7 @@ func (p *batchPipeline) receive() (b receivedBatch) {
 		return b
 	}
 	if b.size, b.err = p.limiter.ReserveBytes(b.req); b.err == nil {
-		b.token, b.err = graph.ParseToken(b.req.GetToken())
+		b.token, b.err = p.service.sessions.parse(b.req.GetToken())
 	}
 	if b.err == nil {
 		b.id, b.err = decodeWriter(b.req.GetWriter())
@@ -239,7 +239,7 @@ func (p *batchPipeline) respond(group []receivedBatch, result batchResult) error
 			p.token = *b.token
 		}
 		p.token.Merge(result.token)
-		p.service.schema().StampToken(&p.token)
+		p.service.sessions.stamp(&p.token)
 		end := start + uint32(len(b.req.GetMutations()))
 		resp := &pb.StreamMutationsResponse{
 			Sequence: b.req.GetSequence(), Outcomes: result.outcomes[start:end], Token: p.token.Encode(),

@@ -5,6 +5,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/consistency"
+	"github.com/lianadb/liana/kv/epoch"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -20,6 +21,29 @@ type sessions struct {
 	ids      idCodec
 	schemas  graph.SchemaSource
 	extender tokenExtender
+	epoch    epoch.Epoch
+}
+
+// parse decodes the token of a write. It returns nil for "".
+func (ss *sessions) parse(text string) (*graph.Token, error) {
+	t, err := graph.ParseToken(text)
+	if err != nil {
+		return nil, err
+	}
+	return t, ss.checkEpoch(t)
+}
+
+func (ss *sessions) checkEpoch(t *graph.Token) error {
+	if t == nil {
+		return nil
+	}
+	return graph.CheckTokenEpoch(t, ss.schemas.Timeline(), ss.epoch)
+}
+
+// stamp makes a token for a client require this node's schema and epoch.
+func (ss *sessions) stamp(t *graph.Token) {
+	ss.ids.schema().StampToken(t)
+	t.Epoch = ss.epoch
 }
 
 // session holds the consistency options of one request. Token is nil if the client sent none.
@@ -40,6 +64,9 @@ func (ss *sessions) read(ctx context.Context, req readRequest, decode func(schem
 	if s.ReadOptions, err = decodeConsistency(req.GetConsistency()); err != nil {
 		return s, err
 	}
+	if err := ss.checkEpoch(s.Token); err != nil {
+		return s, err
+	}
 	if err := graph.RequireTokenSchema(ctx, ss.schemas, s.Token); err != nil {
 		return s, err
 	}
@@ -56,7 +83,7 @@ func (ss *sessions) read(ctx context.Context, req readRequest, decode func(schem
 // write starts a write. It need not update the schema, because a shard rejects a write whose names are outdated.
 func (ss *sessions) write(token string) (s session, err error) {
 	s.owner, s.write = ss, true
-	s.Token, err = graph.ParseToken(token)
+	s.Token, err = ss.parse(token)
 	return s, err
 }
 
@@ -65,10 +92,10 @@ func (ss *sessions) write(token string) (s session, err error) {
 func (s *session) extend(ctx context.Context, result *graph.Token) string {
 	switch {
 	case s.Token != nil:
-		revision := s.Token.SchemaRevision
+		revision, sameEpoch := s.Token.SchemaRevision, s.Token.Epoch == s.owner.epoch
 		modified := s.owner.extender.ExtendToken(ctx, s.Token, result, s.write) || consistency.IsJoined(s.text)
-		s.owner.ids.schema().StampToken(s.Token)
-		if !modified && !s.write && s.Token.SchemaRevision == revision {
+		s.owner.stamp(s.Token)
+		if !modified && !s.write && s.Token.SchemaRevision == revision && sameEpoch {
 			return s.text
 		}
 		return s.Token.Encode()
@@ -79,6 +106,6 @@ func (s *session) extend(ctx context.Context, result *graph.Token) string {
 		// client's next read to be linearizable, so return an empty token instead, as ExtendToken does.
 		result = &graph.Token{Timeline: result.Timeline}
 	}
-	s.owner.ids.schema().StampToken(result)
+	s.owner.stamp(result)
 	return result.Encode()
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/epoch"
 )
 
 // redisVersion is the Redis version that the server emulates.
@@ -98,6 +99,7 @@ func planToken(p *planner, args [][]byte) {
 		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) {
 			t := c.session.Token()
 			c.batch.schema.StampToken(t)
+			t.Epoch = c.epoch()
 			c.w.bulkString(t.Encode())
 		})
 	case 2:
@@ -112,6 +114,13 @@ func planToken(p *planner, args [][]byte) {
 	}
 }
 
+func (c *conn) epoch() epoch.Epoch {
+	if c.server.host.Epoch == nil {
+		return epoch.Epoch{}
+	}
+	return c.server.host.Epoch()
+}
+
 // joinToken merges a token into the session, and ensures that later commands use the schema that it requires.
 func (p *planner) joinToken(text string) error {
 	c := p.conn
@@ -119,10 +128,13 @@ func (p *planner) joinToken(text string) error {
 	if t == nil {
 		return err
 	}
+	backend := c.server.host.Backend()
+	if err := graph.CheckTokenEpoch(t, backend.Timeline(), c.epoch()); err != nil {
+		return err
+	}
 	if err := c.session.Join(t); err != nil || t.SchemaRevision <= p.schema.Revision() {
 		return err
 	}
-	backend := c.server.host.Backend()
 	if err := graph.RequireTokenSchema(c.timeout.get(c.server.ctx, time.Now()), backend, t); err != nil {
 		return err
 	}

@@ -273,10 +273,10 @@ func (l *checkpointLog) apply(r *kgo.Record) error {
 }
 
 // save writes c to the checkpoint topic if c is ahead of the shard's checkpoint as of the last
-// refresh. It returns sink.ErrConflict if another leader has started a newer generation.
+// refresh. It returns sink.ErrConflict if another leader has started a newer generation, or is in a later epoch.
 func (l *checkpointLog) save(ctx context.Context, shard uint32, c sink.Checkpoint) error {
 	previous, exists := l.latest[shard]
-	if previous.Generation > c.Generation {
+	if previous.Generation > c.Generation || previous.Supersedes(c) {
 		return sink.ErrConflict
 	}
 	if !c.After(previous.Checkpoint) {

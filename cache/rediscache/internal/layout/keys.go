@@ -7,6 +7,7 @@ import (
 
 	"github.com/lianadb/liana/cache"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/epoch"
 )
 
 // KeyVersion prefixes all keys. It must change whenever a key or value format changes.
@@ -55,7 +56,14 @@ func appendTag(b []byte, s graph.Slot) []byte {
 
 const tagSize = len(KeyVersion) + len("{123}")
 
-// HeaderKey returns the key of a slot's header.
+// InEpoch returns the number that stands for a timeline in the header keys of an epoch. The two sides of a
+// recovery reuse each other's positions, so they must not share headers. They then share no entries either,
+// because each header has its own nonce.
+func InEpoch(timeline graph.Timeline, e epoch.Epoch) graph.Timeline {
+	return timeline ^ graph.Timeline(e.ID)
+}
+
+// HeaderKey returns the key of a slot's header. timeline is a result of InEpoch.
 func HeaderKey(timeline graph.Timeline, s graph.Slot) string {
 	var stack [32]byte
 	return string(appendHeaderKey(stack[:0], timeline, s))

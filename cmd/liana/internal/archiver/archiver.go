@@ -3,11 +3,13 @@ package archiver
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -20,7 +22,7 @@ const (
 )
 
 // errOtherCluster ends a round that did not start at the last segment of the cluster that responded.
-var errOtherCluster = errors.New("the cluster ID has changed")
+var errOtherCluster = errors.New("the cluster ID or the epoch has changed")
 
 // An archiver copies the change logs of a cluster to the change archive. It reads one round of changes at a time
 // (see changelog.Round) and stores it as one or more segments.
@@ -30,13 +32,14 @@ type archiver struct {
 	cli.Console
 
 	last  backup.Segment // the last stored segment, without rows; only ClusterID is set if there is none
-	epoch int            // changes whenever last does not continue its previous value
+	epoch epoch.Epoch    // of the cluster; last may be of another one
+	chain int            // changes whenever last does not continue its previous value
 }
 
 // A round is the state of the archiver after it has tried to store a round.
 type round struct {
 	last  backup.Segment
-	epoch int
+	chain int
 	err   error
 }
 
@@ -69,7 +72,7 @@ func (a *archiver) archive(ctx context.Context, delay time.Duration) round {
 	if errors.Is(err, errOtherCluster) {
 		err = a.storeRound(ctx, 0)
 	}
-	return round{last: a.last, epoch: a.epoch, err: err}
+	return round{last: a.last, chain: a.chain, err: err}
 }
 
 func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
@@ -83,17 +86,22 @@ func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
 	size := 0
 	err := cli.Receive(ctx, delay+stallTimeout, a.Client.ReadChangeLogs, req,
 		func(resp *lianav1.ReadChangeLogsResponse) error {
-			if resp.ClusterId != a.last.ClusterID {
-				return a.resume(ctx, resp.ClusterId)
+			e, err := epoch.Parse(resp.Epoch)
+			if err != nil {
+				return err
+			}
+			if resp.ClusterId != a.last.ClusterID || e != a.epoch {
+				return a.resume(ctx, resp.ClusterId, e)
 			}
 			s.End = logPositions(resp.Positions)
 			s.FeatureLevel = resp.Level
 			s.Rows = append(s.Rows, resp.Rows...)
 			if s.Start == nil {
 				s.ClusterID = resp.ClusterId
+				s.Epoch = e
 				s.Time = resp.Time
 				s.Start = s.End
-				if !resp.Gap {
+				if !resp.Gap && a.last.Epoch == e {
 					s.Parent = a.last.ID
 				}
 			}
@@ -128,7 +136,7 @@ func (a *archiver) store(ctx context.Context, s *backup.Segment, more bool) erro
 		return err
 	}
 	if s.Parent == "" {
-		a.epoch++
+		a.chain++
 		if a.last.ID != "" {
 			a.Logf("warning: the archive has a gap after %s, because of a bulk load, a restore, a recovery, "+
 				"a clock reset, or changes that were trimmed before they were archived", cli.FormatTime(a.last.Time))
@@ -141,11 +149,17 @@ func (a *archiver) store(ctx context.Context, s *backup.Segment, more bool) erro
 }
 
 // resume finds the last segment of a cluster. It returns errOtherCluster if it succeeds.
-func (a *archiver) resume(ctx context.Context, cluster string) error {
+func (a *archiver) resume(ctx context.Context, cluster string, e epoch.Epoch) error {
+	if err := a.Repo.CheckEpoch(ctx, cluster, e); err != nil {
+		return err
+	}
+
 	chains, err := a.Repo.Chains(ctx)
 	last := &backup.Segment{SegmentInfo: backup.SegmentInfo{ClusterID: cluster}}
 	if all := chains[cluster]; err == nil && len(all) > 0 {
-		last, err = a.Repo.ReadSegment(ctx, all[0].Last())
+		// The chain of a separate recovery may come before the cluster's own.
+		own := slices.IndexFunc(all, func(c backup.Chain) bool { return c.Last().Epoch == e })
+		last, err = a.Repo.ReadSegment(ctx, all[max(own, 0)].Last())
 	}
 	switch {
 	case errors.Is(err, kv.ErrCorruption):
@@ -157,7 +171,8 @@ func (a *archiver) resume(ctx context.Context, cluster string) error {
 		last.Rows = nil
 		a.last = *last
 	}
-	a.epoch++
+	a.epoch = e
+	a.chain++
 	a.Logf("archiving the changes of cluster %s", cluster)
 	return errOtherCluster
 }

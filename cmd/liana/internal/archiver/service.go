@@ -179,7 +179,7 @@ func (s *Service) refreshSurvey(ctx context.Context) error {
 	if s.round.err != nil {
 		return fmt.Errorf("archiving failed: %w", s.round.err)
 	}
-	if s.survey.epoch != s.round.epoch || time.Since(s.surveyed) >= surveyInterval {
+	if s.survey.chain != s.round.chain || time.Since(s.surveyed) >= surveyInterval {
 		v, err := s.takeSurvey(ctx)
 		if err != nil {
 			return fmt.Errorf("checking the location failed: %w", err)

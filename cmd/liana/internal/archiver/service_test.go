@@ -19,6 +19,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -38,6 +39,7 @@ type world struct {
 	listErr   error
 	verifyErr error // kv.ErrCorruption lasts until a full backup
 	cluster   string
+	epoch     epoch.Epoch
 	position  uint64
 	floor     uint64
 	report    *lianav1.RecordBackupRequest
@@ -112,7 +114,7 @@ func (w *world) ReadChangeLogs(
 	stream := &roundStream{}
 	for _, position := range []uint64{start, w.position} {
 		stream.responses = append(stream.responses, &lianav1.ReadChangeLogsResponse{
-			ClusterId: w.cluster, Time: time.Now().UnixMicro(), Gap: gap,
+			ClusterId: w.cluster, Epoch: w.epoch.String(), Time: time.Now().UnixMicro(), Gap: gap,
 			Positions: []*lianav1.ChangeLogPosition{{Position: position}},
 		})
 	}
@@ -136,7 +138,12 @@ func (w *world) copy(_ context.Context, _ *backup.Repository, full bool) (*backu
 		w.verifyErr = nil
 	}
 	shard := backup.Shard{Position: w.position, Time: time.Now().UnixMicro()}
-	return &backup.Manifest{Name: backup.NameAt(time.Now()), ClusterID: w.cluster, Shards: []backup.Shard{shard}}, nil
+	return &backup.Manifest{
+		Name:      backup.NameAt(time.Now()),
+		ClusterID: w.cluster,
+		Epoch:     w.epoch,
+		Shards:    []backup.Shard{shard},
+	}, nil
 }
 
 func (w *world) verify(ctx context.Context, _ *backup.Repository, _ *backup.Manifest) (err error) {
@@ -370,5 +377,23 @@ func TestRangeStopsWhileLocationCannotBeChecked(t *testing.T) {
 		w.locked(func() { w.listErr = nil })
 		w.awaitHealthy(time.Minute)
 		w.wantBackups("a", 1)
+	})
+}
+
+// A new epoch needs a new backup even if the positions continue. The service then refuses the earlier epoch.
+func TestServiceFollowsTheLatestEpoch(t *testing.T) {
+	inWorld(t, func(w *world) {
+		recovered := epoch.Epoch{Number: 1, ID: 1}
+		w.locked(func() { w.epoch = recovered })
+		w.awaitProblem(2*time.Minute, "until a backup is complete")
+		w.awaitHealthy(5 * time.Minute)
+		w.wantBackups("a", 2)
+
+		w.locked(func() { w.epoch = epoch.Epoch{} })
+		w.awaitProblem(5*time.Minute, "recovered without")
+
+		w.locked(func() { w.epoch = recovered })
+		w.awaitHealthy(5 * time.Minute)
+		w.wantBackups("a", 2)
 	})
 }

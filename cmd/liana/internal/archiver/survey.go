@@ -14,7 +14,7 @@ import (
 
 // A survey describes what the location holds for the cluster. Tasks may read its manifests, which never change.
 type survey struct {
-	epoch   int                // of the archiver
+	chain   int                // of the archiver
 	backups []*backup.Manifest // sorted by name
 	// covered lists the backups from which an unbroken chain leads to the archiver's last segment. It is sorted
 	// by commit time, because the names depend on the clocks of clients.
@@ -52,7 +52,11 @@ func isDamage(err error) bool {
 // takeSurvey lists all backups and segments.
 func (s *Service) takeSurvey(ctx context.Context) (v survey, err error) {
 	repo, last := s.cfg.Repo, s.round.last
-	v.epoch = s.round.epoch
+	v.chain = s.round.chain
+	// No task may run for a superseded cluster. In particular, it must not prune the backups of the recovered one.
+	if err := repo.CheckEpoch(ctx, last.ClusterID, last.Epoch); err != nil {
+		return v, err
+	}
 	v.backups, err = LoadBackups(ctx, repo, last.ClusterID, nil)
 	if err != nil {
 		return v, err
@@ -65,7 +69,9 @@ func (s *Service) takeSurvey(ctx context.Context) (v survey, err error) {
 	if err != nil {
 		return v, err
 	}
-	v.covered = slices.DeleteFunc(slices.Clone(v.backups), func(m *backup.Manifest) bool { return !m.Follows(origin) })
+	v.covered = slices.DeleteFunc(slices.Clone(v.backups), func(m *backup.Manifest) bool {
+		return m.Epoch != last.Epoch || !m.Follows(origin)
+	})
 	slices.SortStableFunc(v.covered, func(a, b *backup.Manifest) int { return cmp.Compare(a.Time(), b.Time()) })
 	for _, m := range v.covered {
 		if s.isVerified(m) {

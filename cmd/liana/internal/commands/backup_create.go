@@ -15,6 +15,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/load"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -131,6 +132,9 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 		return nil, err
 	}
 	m.ClusterID, m.FeatureLevel = start.GetClusterId(), start.GetLevel()
+	if m.Epoch, err = epoch.Parse(start.GetEpoch()); err != nil {
+		return nil, err
+	}
 	keepAliveCtx, stop := context.WithCancel(ctx)
 	stopped := make(chan struct{})
 	go func() {

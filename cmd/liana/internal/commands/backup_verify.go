@@ -135,7 +135,7 @@ func verifyArchive(
 	}
 	for _, c := range chains[m.ClusterID] {
 		// A segment after a gap has no parent, and prune removes no segment that is newer than a backup.
-		if c[0].Parent != "" && c[0].Time > max(chain.End(), m.Time()) {
+		if c[0].Epoch == m.Epoch && c[0].Parent != "" && c[0].Time > max(chain.End(), m.Time()) {
 			return nil, fmt.Errorf("change archive: segment %s from before %s is missing; "+
 				"copy it to the location, or create a new backup", c[0].Parent, cli.FormatTime(c[0].Time))
 		}

@@ -166,7 +166,17 @@ func latestRestorePoint(ctx context.Context, repo *backup.Repository, m *backup.
 	p.chain = chain.Until(p.time)
 	var archived int64
 	for _, c := range chains[m.ClusterID] {
-		archived = max(archived, c.End())
+		switch e := c.Last().Epoch; {
+		case e.After(m.Epoch):
+			return p, fmt.Errorf("the cluster was recovered after backup %s, and the changes of epoch %v "+
+				"have no backup to start from; the last recoverable moment before the recovery is %s",
+				m.Name, e, cli.FormatTime(p.time))
+		case e.Conflicts(m.Epoch) && c.End() > p.time:
+			return p, fmt.Errorf("backup %s is of epoch %v, but the archive has later changes from a separate "+
+				"recovery, epoch %v", m.Name, m.Epoch, e)
+		case e == m.Epoch: // The nodes that a recovery has left behind may have gone on for longer.
+			archived = max(archived, c.End())
+		}
 	}
 	if archived > p.time {
 		return p, fmt.Errorf("the archive has a gap or lacks a file, so the last recoverable moment is %s, "+
@@ -226,7 +236,8 @@ type restorePoint struct {
 func findRestorePoint(
 	ctx context.Context, repo *backup.Repository, names []string, toTime string,
 ) (p restorePoint, err error) {
-	if p.time, err = cli.ParseEdgeTime("--to-time", toTime, time.Now()); err == nil && len(names) == 0 {
+	named := len(names) > 0
+	if p.time, err = cli.ParseEdgeTime("--to-time", toTime, time.Now()); err == nil && !named {
 		names, err = repo.Names(ctx)
 	}
 	if err != nil {
@@ -248,6 +259,9 @@ func findRestorePoint(
 			fmt.Fprintf(&ranges, "\n  %s: no archived changes follow it", name)
 		case p.time < p.Time() || p.time > p.chain.End():
 			fmt.Fprintf(&ranges, "\n  %s: %s to %s", name, cli.FormatTime(p.Time()), cli.FormatTime(p.chain.End()))
+		case !named && wasRecoveredBy(p.time, chains[p.ClusterID], p.Manifest):
+			fmt.Fprintf(&ranges, "\n  %s: at that time, it continues only with the changes of nodes that a "+
+				"recovery had left behind; name the backup to restore those", name)
 		case isInFuture(p.chain.Until(p.time).End()):
 			// The clock may have been set back since. The chain then lacks later changes with earlier times.
 			fmt.Fprintf(&ranges, "\n  %s: the archive continues at %s, which is in the future; "+
@@ -261,6 +275,13 @@ func findRestorePoint(
 	return p, fmt.Errorf("--to-time: %s is not in a recoverable range, so nothing was changed. "+
 		"If the time is recent, wait for \"liana backup run\" and try again. The range of each backup is:%s",
 		cli.FormatTime(p.time), &ranges)
+}
+
+// wasRecoveredBy reports whether the archive shows that a later epoch than that of m had begun at the given time.
+func wasRecoveredBy(micros int64, chains []backup.Chain, m *backup.Manifest) bool {
+	return slices.ContainsFunc(chains, func(c backup.Chain) bool {
+		return c[0].Epoch.After(m.Epoch) && c[0].Time <= micros
+	})
 }
 
 func isInFuture(micros int64) bool { return time.Until(time.UnixMicro(micros)) > clock.MaxCorrection }

@@ -118,7 +118,9 @@ func waitForArchive(
 		}
 		var end int64
 		for _, c := range chains[newest.ClusterID] {
-			end = max(end, c.End())
+			if !newest.Epoch.After(c.Last().Epoch) { // The nodes of an earlier epoch may still be archiving.
+				end = max(end, c.End())
+			}
 		}
 		if end >= until {
 			return chains, nil
