@@ -61,6 +61,8 @@ func plantedBugs() []plantedBug {
 		bug("read ignores its token", "graph/store/read.go",
 			"tx.tokens = append(tx.tokens, t)", "if $BUG { continue }; $OLD"),
 		{name: "edge times from the local clock", edits: localEdgeTimes()},
+		staleCatalogBug(),
+		missingFenceBug(),
 		bug("linearizable read skips ReadIndex", "graph/store/read.go",
 			"case level == graph.Linearizable:", "$OLD if $BUG { return nil }"),
 		bug("write does not wait for its inverse", "graph/store/write_edges.go",

@@ -91,6 +91,8 @@ func simulationProcedures() []procedure {
 		rollingRestartProcedure(),
 
 		// Recoveries
+		staleSurvivorsProcedure(),
+		returningNodesProcedure(),
 
 		// Checks
 
