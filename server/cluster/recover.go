@@ -73,7 +73,9 @@ var (
 // PlanRecovery returns a plan that turns the surviving nodes into a working cluster. It fails if a
 // data shard or the catalog has no surviving replica. The survivors may be in any order.
 func PlanRecovery(survivors []Survivor) (*Recovery, error) {
-	survivors = slices.SortedFunc(slices.Values(survivors), func(a, b Survivor) int { return cmp.Compare(a.Node, b.Node) })
+	survivors = slices.Clone(survivors)
+	slices.SortFunc(survivors, func(a, b Survivor) int { return cmp.Compare(a.Node, b.Node) })
+
 	mp, surviving, err := newestMap(survivors)
 	if err != nil {
 		return nil, err
@@ -215,8 +217,9 @@ func survivingMembers(newest shard.StoredReplica, placement *catalog.Shard, surv
 			isMember := slices.ContainsFunc(newest.Members, func(m shard.Member) bool { return m.Replica == r.Replica })
 			return r.Shard == newest.Shard && isMember
 		})
-		hasOther := slices.ContainsFunc(s.Shards, func(r shard.StoredReplica) bool { return r.Shard == newest.Shard })
-		if hasMember || (!hasOther && placement.HasVoter(s.Node)) {
+		hasAny := slices.ContainsFunc(s.Shards, func(r shard.StoredReplica) bool { return r.Shard == newest.Shard })
+		mayCreate := !hasAny && placement.HasVoter(s.Node)
+		if hasMember || mayCreate {
 			nodes = append(nodes, s.Node)
 		}
 	}

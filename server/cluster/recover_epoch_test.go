@@ -106,7 +106,9 @@ func TestRecoveryEpoch(t *testing.T) {
 func TestDeletedMemberDoesNotCountForTheQuorum(t *testing.T) {
 	m := testMap(t, 5)
 	survivors := survivorsOf(m, []string{"n00", "n01", "n02"}, sameLogs) // Shard 1 was on n01, n02 and n03.
-	survivors[2].Shards = slices.DeleteFunc(survivors[2].Shards, func(r shard.StoredReplica) bool { return r.Shard == 1 })
+	survivors[2].Shards = slices.DeleteFunc(survivors[2].Shards, func(r shard.StoredReplica) bool {
+		return r.Shard == 1
+	})
 	isRecovered := func() bool {
 		return slices.ContainsFunc(mustPlan(t, survivors).Shards, func(s RecoveredShard) bool { return s.ID == 1 })
 	}

@@ -179,8 +179,10 @@ func (s *systemRun) prepareRecovery(rng *rand.Rand) (voters []*clusterNode, othe
 	var last *pb.GetClusterResponse
 	isReady := func(cluster *pb.GetClusterResponse) bool {
 		last = cluster
-		lacksCopy := func(shard *pb.ClusterShard) bool { return !shard.GetCatalog() && len(shard.GetReadReplicas()) != 1 }
-		return isStable(cluster) && readReplicasCaughtUp(cluster) && !slices.ContainsFunc(cluster.GetShards(), lacksCopy)
+		lacksCopy := slices.ContainsFunc(cluster.GetShards(), func(shard *pb.ClusterShard) bool {
+			return !shard.GetCatalog() && len(shard.GetReadReplicas()) != 1
+		})
+		return isStable(cluster) && readReplicasCaughtUp(cluster) && !lacksCopy
 	}
 	if err := s.rebalance(rng); err != nil {
 		return nil, nil, err
@@ -407,7 +409,9 @@ func (s *systemRun) finishRecovery(rng *rand.Rand, lost []*clusterNode, hadGatew
 	// If the catalog kept its quorum, it still lists the lost nodes as active.
 	err := s.changeCluster(rng, func(ctx context.Context, d *daemon, cluster *pb.GetClusterResponse) (err error) {
 		for _, n := range cluster.GetNodes() {
-			isMember := slices.ContainsFunc(s.cluster.nodes, func(p *clusterNode) bool { return p.peer == n.GetPeerAddr() })
+			isMember := slices.ContainsFunc(s.cluster.nodes, func(p *clusterNode) bool {
+				return p.peer == n.GetPeerAddr()
+			})
 			if !isMember && n.GetState() == "active" && err == nil {
 				_, err = d.cluster.RemoveNode(ctx, &pb.RemoveNodeRequest{Node: n.GetId()})
 			}
