@@ -4,14 +4,17 @@ import "fmt"
 
 // Stats describes a list that Check has read.
 type Stats struct {
-	Tree      bool   // whether the list is stored as B+ trees rather than in one page
-	Count     uint64 // number of edges
-	Tail      int    // edges in the tail, which Count includes
-	Version   uint64
-	WithProps uint64 // edges that have properties
-	Pages     int    // number of pages, including the head page and the label index
-	Bytes     int    // total encoded size of the pages after applying merge operands
-	Trees     [2]TreeStats
+	Tree  bool   // whether the list is stored as B+ trees rather than in one page
+	Count uint64 // number of edges
+	Tail  int    // edges in the tail, which Count includes
+	// Duplicates is the number of edges that are both in the tail and in the trees. Duplicate is the neighbor of one.
+	Duplicates int
+	Duplicate  uint64
+	Version    uint64
+	WithProps  uint64 // edges that have properties
+	Pages      int    // number of pages, including the head page and the label index
+	Bytes      int    // total encoded size of the pages after applying merge operands
+	Trees      [2]TreeStats
 	// Maximums over all pages of the list.
 	MaxPageBytes, MaxLeafEntries, MaxBranchEntries int
 }
@@ -24,9 +27,8 @@ type TreeStats struct {
 
 // Check reads a whole list and verifies its invariants: key order, separator bounds, edge counts, property
 // totals, page sizes, and that the ID-ordered and time-ordered B+ trees contain the same edges. It also
-// verifies the label index against the edges, and that no edge is both in the tail and in the trees. A violation is
-// returned as ErrCorrupt. Check reads the label directory twice and every other page once, and keeps only page IDs
-// in memory.
+// verifies the label index against the edges. A violation is returned as ErrCorrupt. Check reads the label directory
+// twice and every other page once, and keeps only page IDs in memory.
 //
 // If pages is non-nil, Check also detects orphaned pages. pages must return the ID of every stored
 // page of the list, but may omit the head page.
@@ -164,8 +166,8 @@ func (c *checker) checkSubtree(o Order, num uint32, level uint8, lower Key, uppe
 	return c.checkChildren(o, id, level, rows, upper)
 }
 
-// checkLeafAgainstHead verifies that no edge of a by-id leaf is also in the tail, and that the head's bound on the
-// size of properties holds.
+// checkLeafAgainstHead counts the edges of a by-id leaf that are also in the tail, and verifies that the head's bound
+// on the size of properties holds.
 func (c *checker) checkLeafAgainstHead(id PageID, rows *table) error {
 	if id.Order != ByID {
 		return nil
@@ -173,7 +175,8 @@ func (c *checker) checkLeafAgainstHead(id PageID, rows *table) error {
 	head := c.list.head
 	for i, neighbor := range rows.cols[colID] {
 		if head.hasNeighbor(neighbor) {
-			return corruptf("the edge to neighbor %d is both in the tail and in page %s", neighbor, id)
+			c.stats.Duplicates++
+			c.stats.Duplicate = neighbor
 		}
 		if size := rows.propsLenAt(i); uint64(size) > head.tree.maxProps {
 			return corruptf("page %s: the properties of entry %d have %d bytes, but the head's bound is %d",

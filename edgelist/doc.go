@@ -28,13 +28,17 @@
 // # Tail
 //
 // The head of a tree also holds edges, in the same form as a packed head. They are called the tail.
-// Every edge is either in the tail, or in both trees and the label index. The tail's edges can have any
+// An edge is either in the tail, or in both trees and the label index. The tail's edges can have any
 // time, so every read merges them with the trees.
 //
 // [Scratch.AppendInsert] and [Writer.InsertNew] add to the tail without reading the trees, so their
-// caller must know that the edge is new. [Writer.Drain] moves the tail into the trees in one batch. It
-// writes to by-id leaves with merge operands, and reads such a leaf only to split it. An edge in the tail
-// is updated or deleted in place. No result of a read depends on which edges are in the tail.
+// caller should know that the edge is new. [Writer.Drain] moves the tail into the trees in one batch.
+// An edge in the tail is updated or deleted in place.
+//
+// If the caller is wrong, the edge in the tail is a duplicate. It supersedes the older copy, just as it
+// would overwrite one in the head: lookups and iterators ignore that copy, a delete removes both, and
+// a drain merges them. The edges of a list thus never depend on when it was drained. Counts and
+// Query.Skip do, because they include both copies until then.
 //
 // # Label index
 //

@@ -121,7 +121,7 @@ type Source interface {
 type Sink interface {
 	// Put stores value as the whole page.
 	Put(id PageID, p *Page, value []byte) error
-	// Merge adds operand to the page's stored value (see Fold). p is nil if Writer.Drain did not read the page.
+	// Merge adds operand to the page's stored value (see Fold).
 	Merge(id PageID, p *Page, operand []byte) error
 	// Remove deletes the page.
 	Remove(id PageID) error

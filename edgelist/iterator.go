@@ -73,6 +73,8 @@ type Iterator struct {
 	hasNext bool
 	next    row       // the next edge of the leaves
 	tail    tailRange // merged with the leaves
+	// superseded holds the neighbors that were skipped in the leaves because the tail has them too.
+	superseded []uint64
 
 	packed bool
 	heap   timeHeap // used instead of the leaves to read a single-page list ByTime
@@ -307,6 +309,10 @@ func (it *Iterator) peek() error {
 		ok, err := it.nextRow(&it.next)
 		if err != nil || !ok || it.isPastEnd(&it.next) {
 			return err
+		}
+		if it.list.hasInTail(it.next.id) {
+			it.superseded = append(it.superseded, it.next.id)
+			continue
 		}
 		it.hasNext = it.q.Order == ByTime || it.q.contains(it.next.time)
 	}

@@ -142,10 +142,15 @@ func (l *List) WithLabel(label string) (*List, error) {
 	if err != nil {
 		return nil, err
 	}
+	list.filtered = true
+
 	var r row
 	for c := l.head.first(); c.next(&r); { // The index does not cover the edges in the head.
+		k := Key{ID: r.id}
 		if labelsOf(r.props).has([]byte(label)) {
-			list.head.put(list.head.find(Key{ID: r.id}), row{id: r.id, time: r.time})
+			list.head.put(list.head.find(k), row{id: r.id, time: r.time})
+		} else if list.head.hasNeighbor(r.id) { // The edge is a duplicate, and only its older copy has the label.
+			list.head.drop(list.head.find(k), k)
 		}
 	}
 	return list, nil

@@ -13,6 +13,8 @@ type List struct {
 	head *Page // the head page; empty rather than nil if the list does not exist
 	// parent is set if the list is part of the label index of another list, or is the result of WithLabel.
 	parent *List
+	// filtered is true for the result of WithLabel. The tail of parent then supersedes the edges in the trees.
+	filtered bool
 }
 
 // Open opens the list stored in src by reading its head page. If that page does not exist, the list
@@ -42,7 +44,7 @@ func readHead(src Source) (head *Page, stored bool, err error) {
 	return head, true, nil
 }
 
-// Count returns the number of edges.
+// Count returns the number of edges. A duplicate in the tail counts twice.
 func (l *List) Count() uint64 {
 	if t := l.head.tree; t != nil {
 		return t.count + uint64(l.head.live)
@@ -101,6 +103,7 @@ func DecodeNeighbors(dst []uint64, head []byte) (_ []uint64, isTree bool, err er
 // write e, unless that merges pages. It ignores errors.
 func (l *List) LoadPaths(e Edge) {
 	if l.head.hasNeighbor(e.Neighbor) {
+		_, _ = l.findLeaf(ByID, Key{ID: e.Neighbor}) // A delete looks for a duplicate.
 		return
 	}
 	old, found, _ := l.lookup(e.Neighbor)
@@ -142,7 +145,18 @@ func (l *List) pageOf(neighbor uint64) (*Page, error) {
 
 // belongsInHead reports whether the list is packed or has the edge to neighbor in its tail.
 func (l *List) belongsInHead(neighbor uint64) bool {
-	return l.head.tree == nil || l.head.hasNeighbor(neighbor)
+	return l.head.tree == nil || l.hasInTail(neighbor)
+}
+
+// hasInTail reports whether the tail has an edge to neighbor, which supersedes any such edge in the trees.
+func (l *List) hasInTail(neighbor uint64) bool {
+	if l.head.tree == nil {
+		return false
+	}
+	if l.filtered {
+		l = l.parent
+	}
+	return l.head.live > 0 && l.head.hasNeighbor(neighbor)
 }
 
 // hasNeighbor reports whether p, which must be sorted by neighbor, contains an edge to neighbor.

@@ -183,7 +183,8 @@ func (r *modelRun) reopen() {
 
 func (r *modelRun) flush() {
 	if r.w.TailIsFull() {
-		must(r.t, r.w.Drain(r.store))
+		must(r.t, r.w.Drain())
+		must(r.t, r.w.Flush(r.store))
 		return
 	}
 	must(r.t, r.w.Flush(r.store))

@@ -111,9 +111,6 @@ func (s *memStore) Merge(id PageID, p *Page, operand []byte) error {
 	s.bytes += len(operand)
 	s.pages[id].operands = append(s.pages[id].operands, bytes.Clone(operand))
 	s.cache[id] = p
-	if p == nil {
-		delete(s.cache, id)
-	}
 	return nil
 }
 

@@ -2,9 +2,7 @@ package edgelist
 
 import (
 	"maps"
-	"math"
 	"slices"
-	"sort"
 )
 
 const (
@@ -25,7 +23,7 @@ func (l *List) TailLen() int {
 
 // InsertNew is like Insert for an edge that the list is known to lack. It reads no page unless e has more than
 // MaxTailProps bytes of properties. It returns false if it happens to find the edge. If the edge exists and
-// InsertNew does not find it, the list becomes corrupt.
+// InsertNew does not find it, e becomes a duplicate, as the package comment describes.
 func (w *Writer) InsertNew(e Edge) (bool, error) {
 	if w.err != nil || len(e.Props) > MaxTailProps {
 		return w.Insert(e)
@@ -38,7 +36,10 @@ func (w *Writer) putInTail(at location, r row) error {
 	if len(r.props) > MaxTailProps {
 		w.head.drop(at, Key{ID: r.id})
 		inserted, err := w.treeInsert(r)
-		return requireNew(r, inserted, err)
+		if err != nil || inserted {
+			return err
+		}
+		return w.mergeDuplicate(r)
 	}
 	w.head.put(at, r)
 	if len(w.head.deltas) < maxTailDeltas {
@@ -52,12 +53,19 @@ func (w *Writer) putInTail(at location, r row) error {
 	return nil
 }
 
-// requireNew checks the result of moving r from the tail to a tree.
-func requireNew(r row, inserted bool, err error) error {
-	if err == nil && !inserted {
-		return corruptf("the edge to neighbor %d is both in the tail and in a tree", r.id)
-	}
+// mergeDuplicate overwrites an edge of the trees with r, which has been removed from the tail.
+func (w *Writer) mergeDuplicate(r row) error {
+	w.duplicates = append(w.duplicates, r.id)
+	_, _, err := w.treeUpdate(r)
 	return err
+}
+
+// TakeDuplicates returns the neighbors that the writer has found both in the tail and in the trees since the last
+// call. The list no longer has those duplicates.
+func (w *Writer) TakeDuplicates() []uint64 {
+	neighbors := w.duplicates
+	w.duplicates = nil
+	return neighbors
 }
 
 // TailIsFull reports whether the tail has outgrown half a page, so that the caller should use Drain.
@@ -68,14 +76,12 @@ func (w *Writer) TailIsFull() bool {
 	return w.head.live > w.opt.SplitEntries/2 || w.head.sizeBound() > w.opt.MaxPageBytes/2
 }
 
-// Drain moves the edges of the tail into the trees and then calls Flush. It reads a by-id leaf only if the leaf may
-// have to be split. The writer thus lacks the new content of the other leaves, and must not read pages again until
-// its Source has the flushed ones.
-func (w *Writer) Drain(sink Sink) error {
-	if w.err == nil {
-		w.fail(w.drain())
+// Drain moves the edges of the tail into the trees. It merges duplicates, so all counts are exact afterward.
+func (w *Writer) Drain() error {
+	if w.err != nil {
+		return w.err
 	}
-	return w.Flush(sink)
+	return w.fail(w.drain())
 }
 
 // LoadDrainPages requests from src the pages that Drain would read. src must have the same pages as the writer's
@@ -92,22 +98,41 @@ func (w *Writer) drain() error {
 	if w.TailLen() == 0 {
 		return nil
 	}
+
 	rows := make([]row, 0, w.head.live)
-	byLabel := map[string][]row{}
 	var r row
 	for c := w.head.first(); c.next(&r); {
 		rows = append(rows, r)
+	}
+
+	tree := *w.head.tree
+	w.setHead(&Page{kind: kindTree, version: w.head.version, tree: &tree})
+	rows, duplicates, err := w.insertBatch(rows)
+	if err != nil {
+		return err
+	}
+	for _, r := range duplicates {
+		if err := w.mergeDuplicate(r); err != nil {
+			return err
+		}
+	}
+	return w.indexBatch(rows)
+}
+
+// indexBatch adds new edges, sorted by neighbor, to the label index.
+func (w *Writer) indexBatch(rows []row) error {
+	byLabel := map[string][]row{}
+	for _, r := range rows {
 		for label := range labelsOf(r.props).distinct {
 			byLabel[string(label)] = append(byLabel[string(label)], row{id: r.id, time: r.time})
 		}
 	}
-	tree := *w.head.tree
-	w.setHead(&Page{kind: kindTree, version: w.head.version, tree: &tree})
-	if err := w.insertBatch(rows); err != nil {
-		return err
-	}
+
 	for _, label := range slices.Sorted(maps.Keys(byLabel)) {
-		err := w.modifyLabel([]byte(label), func() (bool, error) { return true, w.insertBatch(byLabel[label]) })
+		err := w.modifyLabel([]byte(label), func() (bool, error) {
+			_, duplicates, err := w.insertBatch(byLabel[label])
+			return len(duplicates) == 0, err
+		})
 		if err != nil {
 			return err
 		}
@@ -115,94 +140,43 @@ func (w *Writer) drain() error {
 	return nil
 }
 
-// insertBatch adds new edges, sorted by neighbor, to both trees but not to the label index. It reorders rows.
-func (w *Writer) insertBatch(rows []row) error {
-	for ; len(rows) > 0 && !w.IsTree(); rows = rows[1:] { // The list of a label may be packed.
-		inserted, err := w.headInsert(rows[0])
-		if err := requireNew(rows[0], inserted, err); err != nil {
-			return err
-		}
-	}
+// insertBatch adds edges, sorted by neighbor, to both trees but not to the label index. It returns the edges that
+// it has added and those that the list already had. It reuses the memory of rows.
+//
+// It reads the by-id leaf of every edge. A merge operand would be cheaper, but would overwrite an existing edge
+// unnoticed, and leave the counts and the by-time tree wrong for good.
+func (w *Writer) insertBatch(rows []row) (added, duplicates []row, err error) {
+	added = rows[:0]
+	var untimed []row // edges that the by-time tree still lacks
 	for _, r := range rows {
-		w.head.tree.count++
-		w.head.tree.countProps(nil, r.props)
-	}
-	for rest := rows; len(rest) > 0; {
-		n, err := w.addToIDLeaf(rest)
-		if err != nil {
-			return err
+		insert, isTree := w.idInsert, w.IsTree()
+		if !isTree { // The list of a label may be packed.
+			insert = w.headInsert
 		}
-		rest = rest[n:]
+
+		inserted, err := insert(r)
+		if err != nil {
+			return nil, nil, err
+		}
+		if !inserted {
+			duplicates = append(duplicates, r)
+			continue
+		}
+
+		added = append(added, r)
+		if isTree {
+			w.head.tree.count++
+			w.head.tree.countProps(nil, r.props)
+			untimed = append(untimed, r)
+		}
 	}
+
 	// In ascending order, the newest edges fill the last leaf instead of splitting it in the middle.
-	slices.SortFunc(rows, func(a, b row) int { return ByTime.compare(a.key(ByTime), b.key(ByTime)) })
-	for _, r := range rows {
+	slices.SortFunc(untimed, func(a, b row) int { return ByTime.compare(a.key(ByTime), b.key(ByTime)) })
+	for _, r := range untimed {
 		if err := w.timeInsert(r); err != nil {
-			return err
+			return nil, nil, err
 		}
 	}
-	return nil
-}
-
-// addToIDLeaf adds the leading rows that belong in one by-id leaf, and returns their number.
-func (w *Writer) addToIDLeaf(rows []row) (int, error) {
-	if err := w.descendBranches(ByID, rows[0].key(ByID)); err != nil {
-		return 0, err
-	}
-	last := w.lastNeighborOfLeaf()
-	others := sort.Search(len(rows)-1, func(i int) bool { return rows[i+1].id > last })
-	rows = rows[:1+others]
-	if w.canSkipLeaf(len(rows)) {
-		return len(rows), w.addOperand(rows)
-	}
-	for _, r := range rows {
-		inserted, err := w.idInsert(r)
-		if err := requireNew(r, inserted, err); err != nil {
-			return 0, err
-		}
-	}
-	return len(rows), nil
-}
-
-// lastNeighborOfLeaf returns the highest ID that belongs in the by-id leaf at the end of w.path.
-func (w *Writer) lastNeighborOfLeaf() uint64 {
-	for depth := len(w.path) - 1; depth > 0; depth-- {
-		var sibling row
-		c := w.path[depth-1].page.after(w.path[depth].sep)
-		if c.next(&sibling) {
-			return sibling.id - 1
-		}
-	}
-	return math.MaxUint64
-}
-
-// canSkipLeaf reports whether n edges can be added to the by-id leaf at the end of w.path without loading it.
-// Its count in the parent must prove that it has room for them.
-func (w *Writer) canSkipLeaf(n int) bool {
-	leaf := w.path[len(w.path)-1]
-	modified := w.pages[w.pageID(ByID, leaf.num).pack()] != nil
-	if modified || len(w.path) == 1 || leaf.count > maxSplitEntries {
-		return false
-	}
-	edges := leaf.count + uint64(n)
-	propBytes := min(edges*w.head.tree.maxProps, w.head.tree.propBytes)
-	return !w.exceedsLimits(kindIDLeaf, int(edges), int(propBytes))
-}
-
-// addOperand adds rows to the by-id leaf at the end of w.path without loading it.
-func (w *Writer) addOperand(rows []row) error {
-	w.puts.reset(kindIDLeaf)
-	w.drops.reset(kindIDLeaf)
-	for i := range rows {
-		w.puts.append(&rows[i])
-	}
-	w.buf = appendOperand(w.buf[:0], kindIDLeaf, len(rows), 0, &w.puts, &w.drops)
-	leaf := len(w.path) - 1
-	w.track(w.pageID(ByID, w.path[leaf].num), &pageState{operand: slices.Clone(w.buf), dirty: true})
-	for depth := leaf; depth > 0; depth-- {
-		if err := w.addToCount(ByID, depth, len(rows)); err != nil {
-			return err
-		}
-	}
-	return nil
+	return added, duplicates, nil
 }

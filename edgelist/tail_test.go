@@ -1,8 +1,8 @@
 package edgelist
 
 import (
-	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -74,47 +74,127 @@ func TestTailOutlivesTheEdgesOfTheTrees(t *testing.T) {
 			delete(m, id)
 		}
 	}
-	for _, write := range []func(Sink) error{w.Flush, w.Drain} {
-		must(t, write(store))
+	for _, drain := range []bool{false, true} {
+		if drain {
+			must(t, w.Drain())
+		}
+		must(t, w.Flush(store))
 		store.check(t)
 		q := Query{Order: ByTime, Descending: true, Skip: 3}
 		compareEdges(t, "newest", collect(t, &w.List, q, math.MaxInt), m.query(q))
 	}
 }
 
-func TestDrainReadsIDLeavesOnlyToSplitThem(t *testing.T) {
+func TestLoadDrainPagesPredictsTheReads(t *testing.T) {
 	w, store, m := newTailedList(t, DefaultOptions(), 32_000, 300)
-	before := store.check(t)
 	predicted := &recordingSource{store, nil}
 	w.LoadDrainPages(predicted)
+
 	read := &recordingSource{store, nil}
 	w.base = read
-	must(t, w.Drain(store))
-	leaves := 0
+	must(t, w.Drain())
+	must(t, w.Flush(store))
+
 	for _, id := range read.ids {
 		if !slices.Contains(predicted.ids, id) {
 			t.Errorf("LoadDrainPages did not load page %s", id)
 		}
-		if store.cache[id].IsIDLeaf() {
-			leaves++
-		}
 	}
-	after := store.check(t)
-	splits := after.Trees[ByID].Leaves - before.Trees[ByID].Leaves
-	if leaves != splits || splits == 0 || after.Tail != 0 {
-		t.Errorf("Drain read %d by-id leaves, split %d and left %d edges in the tail", leaves, splits, after.Tail)
+	if tail := store.check(t).Tail; tail != 0 {
+		t.Errorf("Drain left %d edges in the tail", tail)
 	}
 	compareEdges(t, "all", collect(t, &w.List, Query{}, math.MaxInt), m.query(Query{}))
 }
 
-func TestCheckFindsEdgeInBothTailAndTree(t *testing.T) {
-	w, store, _ := newTailedList(t, tinyOptions(), 30, 0)
+func TestDuplicateIsReportedAndMerged(t *testing.T) {
+	w, store, _ := newTailedList(t, DefaultOptions(), 32_000, 0)
 	_, err := w.InsertNew(Edge{Neighbor: 7, Time: 99})
 	must(t, err)
 	must(t, w.Flush(store))
-	_, err = Check(store, store.ids)
-	if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "neighbor 7 is both in the tail") {
-		t.Errorf("Check returned %v, want an error about neighbor 7", err)
+	if stats := store.check(t); stats.Duplicates != 1 || stats.Duplicate != 7 {
+		t.Errorf("Check found %d duplicates and neighbor %d, want 1 and 7", stats.Duplicates, stats.Duplicate)
+	}
+
+	must(t, w.Drain())
+	must(t, w.Flush(store))
+	if got := w.TakeDuplicates(); !slices.Equal(got, []uint64{7}) {
+		t.Errorf("TakeDuplicates() = %v, want [7]", got)
+	}
+	if stats := store.check(t); stats.Duplicates != 0 || stats.Count != 32_000 {
+		t.Errorf("got %d duplicates and %d edges after the drain, want 0 and 32000", stats.Duplicates, stats.Count)
+	}
+}
+
+// The writer claims that every edge is new. The list must have the same edges as if it had looked them up.
+func TestDuplicatesSupersedeOlderCopies(t *testing.T) {
+	for seed := range uint64(40) {
+		rng := rand.New(rand.NewPCG(seed, 2))
+		opt, store, m := tinyOptions(), newStore(1, 100), model{}
+		opt.SplitEntries = 4 << (seed % 4)
+		w, err := new(Scratch).OpenWriter(store, &opt)
+		must(t, err)
+
+		for step := range 400 {
+			e := Edge{Neighbor: rng.Uint64N(60), Time: rng.Int64N(5)}
+			if label := []string{"", "common", "common", "rare"}[rng.IntN(4)]; label != "" {
+				e.Props = Attributes{Labels: []string{label}}.Encode()
+			}
+			shrinking := step%200 >= 120
+
+			switch op := rng.IntN(20); {
+			case op == 0:
+				must(t, w.Drain())
+				if w.Count() != uint64(len(m)) {
+					t.Fatalf("seed %d: %d edges after a drain, want %d", seed, w.Count(), len(m))
+				}
+			case op == 1:
+				e.Props = Attributes{Labels: []string{strings.Repeat("a", 40), strings.Repeat("b", 40)}}.Encode()
+				fallthrough
+			case op < 14 && !shrinking:
+				inserted, err := w.InsertNew(e)
+				must(t, err)
+				if !inserted {
+					_, _, err = w.Update(e)
+					must(t, err)
+				}
+				m[e.Neighbor] = e
+			default:
+				_, _, err = w.Delete(e.Neighbor)
+				must(t, err)
+				delete(m, e.Neighbor)
+			}
+
+			must(t, w.Flush(store))
+			store.check(t)
+			compareWithLabels(t, &w.List, m)
+		}
+	}
+}
+
+// compareWithLabels compares a list and its subsets by label with a model.
+func compareWithLabels(t *testing.T, l *List, m model) {
+	t.Helper()
+	for _, label := range []string{"", "common", "rare"} {
+		list, want := l, m
+		if label != "" {
+			var err error
+			list, err = l.WithLabel(label)
+			must(t, err)
+			want = maps.Clone(m)
+			maps.DeleteFunc(want, func(_ uint64, e Edge) bool { return !labelsOf(e.Props).has([]byte(label)) })
+		}
+
+		for _, q := range []Query{{}, {Order: ByTime, Descending: true}, {Order: ByTime, Since: 1, Until: 3}} {
+			compareEdges(t, fmt.Sprintf("%q, %+v", label, q), collect(t, list, q, math.MaxInt), want.query(q))
+			q.Skip = 5
+			collect(t, list, q, math.MaxInt) // The offset is inexact, but the read must succeed.
+		}
+		for neighbor := range uint64(60) {
+			_, wantFound := want[neighbor]
+			if _, found, err := list.Get(neighbor); err != nil || found != wantFound {
+				t.Fatalf("label %q: Get(%d) = %t, %v; want %t", label, neighbor, found, err, wantFound)
+			}
+		}
 	}
 }
 

@@ -144,7 +144,7 @@ func (w *Writer) treeUpdate(n row) (row, bool, error) {
 	if err := w.reindex(old, n); err != nil {
 		return row{}, false, err
 	}
-	return old, true, w.demote()
+	return old, true, nil
 }
 
 // countProps updates the property totals when an edge's properties change from old to new.
@@ -244,9 +244,10 @@ func (w *Writer) demote() error {
 	if it.Err() != nil {
 		return it.Err()
 	}
-	if uint64(rows.n) != count {
-		return corruptf("the by-id tree and the tail have %d edges, but the head records %d", rows.n, count)
+	if found := rows.n + len(it.superseded); uint64(found) != count {
+		return corruptf("the by-id tree and the tail have %d edges, but the head records %d", found, count)
 	}
+	w.duplicates = append(w.duplicates, it.superseded...)
 	if err := w.removeTrees(&w.List); err != nil {
 		return err
 	}

@@ -24,6 +24,7 @@ type Writer struct {
 	storedTree *treeHead // the fields of the stored head, if it is that of a tree
 	err        error     // first error; later modifications return it
 	deleted    uint64    // see DeletedBytes
+	duplicates []uint64  // see TakeDuplicates
 	*Scratch
 }
 
@@ -45,7 +46,6 @@ type pageState struct {
 	needsPut bool // the page is new or restructured, so a merge operand cannot be used
 	unstored bool // the page does not exist in the store
 	removed  bool
-	operand  []byte // edges that Drain adds to a leaf without reading it; page is then nil
 }
 
 // OpenWriter opens a list for modification. opt must be valid, or nil for the defaults.
@@ -132,7 +132,7 @@ func (w *Writer) Delete(neighbor uint64) (old Edge, ok bool, err error) {
 		at := w.head.find(k)
 		if r, ok = w.head.get(at); ok {
 			w.mutableHead().drop(at, k)
-			err = w.fail(w.demote())
+			err = w.fail(w.finishHeadDelete(neighbor))
 		}
 	}
 	if err != nil || !ok {
@@ -140,6 +140,24 @@ func (w *Writer) Delete(neighbor uint64) (old Edge, ok bool, err error) {
 	}
 	w.deleted += edgeBytes + uint64(len(r.props))
 	return Edge{Neighbor: neighbor, Time: r.time, Props: r.props}, true, nil
+}
+
+// finishHeadDelete is called after an edge has left the head. It deletes any older copy from the trees, which would
+// otherwise reappear.
+func (w *Writer) finishHeadDelete(neighbor uint64) error {
+	if !w.IsTree() {
+		return nil
+	}
+
+	_, found, err := w.treeDelete(neighbor)
+	if err != nil {
+		return err
+	}
+	if found {
+		w.duplicates = append(w.duplicates, neighbor)
+		return nil
+	}
+	return w.demote()
 }
 
 // edgeBytes is the unencoded size of an edge's neighbor and time.
@@ -159,6 +177,9 @@ func (w *Writer) Update(e Edge) (old Edge, ok bool, err error) {
 	var r row
 	if !w.belongsInHead(n.id) {
 		r, ok, err = w.treeUpdate(n)
+		if err == nil && ok {
+			err = w.demote()
+		}
 		w.fail(err)
 	} else {
 		at := w.head.find(Key{ID: e.Neighbor})
@@ -406,10 +427,6 @@ func (w *Writer) flushHead(sink Sink) error {
 }
 
 func (w *Writer) flushPage(sink Sink, id PageID, s *pageState) error {
-	if s.operand != nil {
-		delete(w.pages, id.pack())
-		return sink.Merge(id, nil, s.operand)
-	}
 	if s.removed {
 		*s = pageState{removed: true, unstored: true}
 		return sink.Remove(id)

@@ -17,6 +17,8 @@ type ReplicaHealth struct {
 	NotServing error
 	// Failed is true if the error in NotServing will not resolve by itself.
 	Failed bool
+	// KeptForQuorum is true if the replica has Failed, but still runs because its shard needs it.
+	KeptForQuorum bool
 	// LostLeader is true if NotServing is set only because the replica lost its leader a few seconds ago.
 	LostLeader bool
 	// SlowDisk describes the problem if the disk is slow or stalled, and is empty otherwise.
@@ -34,6 +36,10 @@ type ReplicaHealth struct {
 	LogAhead time.Duration
 	// HoldUsage is ChangeLogSize.HoldUsage. It is 0 on a follower.
 	HoldUsage float64
+	// Unverified is true from a recovery until the next clean check of the cluster.
+	Unverified bool
+	// Mismatches counts the changes that have contradicted a list since the last clean check.
+	Mismatches uint64
 }
 
 // StuckOutbox describes a queue of updates that are not reaching their destination shard. That

@@ -177,7 +177,7 @@ func TestCheckFindsEachKindOfFault(t *testing.T) {
 		"total of outgoing follow edges is too high by 1": func(f *faultFixture) {
 			f.deleteList(graph.ListKey{Vertex: graph.Vertex{Type: f.like.From, ID: 5}, Type: f.follow, Dir: graph.Out})
 		},
-		"both in the tail and in page": func(f *faultFixture) {
+		"the edge to ID 1 is stored twice": func(f *faultFixture) {
 			l := f.like.InverseList(1)
 			operand, err := new(edgelist.Scratch).AppendInsert(nil, 1, []edgelist.Edge{{Neighbor: 1, Time: 1}})
 			graphtest.Must(f.t, err)

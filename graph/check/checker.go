@@ -2,12 +2,14 @@ package check
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/outbox"
 	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/wait"
 )
 
@@ -54,19 +56,50 @@ func (c *Checker) Check(ctx context.Context, progress func(Progress)) (Report, e
 		shards := uint64(len(c.meta.Owners()))
 		return Report{Skipped: shards, CrossNode: shards}, nil
 	}
+	return c.check(ctx, replicas, progress)
+}
+
+// CheckShard is like Check, but reads only the replica of one shard.
+func (c *Checker) CheckShard(ctx context.Context, shard uint32) (Report, error) {
+	r, err := c.host.Replica(shard)
+	if err != nil {
+		return Report{}, err
+	}
+	return c.check(ctx, []*Replica{r}, nil)
+}
+
+func (c *Checker) check(ctx context.Context, replicas []*Replica, progress func(Progress)) (Report, error) {
 	s := newScan(progress)
 	if err := s.checkOutboxes(ctx, replicas); err != nil {
 		return s.report, err
 	}
 	defer s.views.release()
-	for _, r := range replicas {
-		if err := s.views.add(r.Acquire()); err != nil {
+	mismatches := make([]uint64, len(replicas))
+	for i, r := range replicas {
+		mismatches[i] = r.Views.Mismatches.Load()
+		v, err := r.Acquire()
+		if fault := r.Views.Fault(); fault != nil && errors.Is(err, kv.ErrReplicaFailed) {
+			// The other replicas may have the same damage, and this one must not prevent their repair.
+			s.report.Faultf("the replica has stopped: %v", fault)
+			s.report.Repairs.CorruptShards = append(s.report.Repairs.CorruptShards, r.Views.Shard())
+			continue
+		}
+		if err := s.views.add(v, err); err != nil {
 			return s.report, err
 		}
 	}
+
 	comparison := s.comparison(c)
-	err := s.run(ctx, comparison, comparison.confirmEdges)
-	return s.report, err
+	if err := s.run(ctx, comparison, comparison.confirmEdges); err != nil {
+		return s.report, err
+	}
+
+	if s.report.Faults == 0 {
+		for i, r := range replicas {
+			r.Views.CheckedMismatches.Store(mismatches[i])
+		}
+	}
+	return s.report, nil
 }
 
 // checkOutboxes reports a fault for each outbox stream that is stuck, on the shards that this node leads.

@@ -161,12 +161,16 @@ func (h *hasher) addList(ctx context.Context, l graph.ListKey) error {
 		return err
 	}
 	h.addBytes(codec.AppendHeadKey(nil, l))
-	h.addUint64(list.Count())
 	h.addUint64(list.Version())
-	return view.ForEachEdge(ctx, list, func(e *edgelist.Edge) error {
+
+	var edges uint64 // List.Count would include duplicates, which replicas merge at different times.
+	err = view.ForEachEdge(ctx, list, func(e *edgelist.Edge) error {
+		edges++
 		h.addUint64(e.Neighbor)
 		h.addUint64(uint64(e.Time))
 		h.addBytes(e.Props)
 		return nil
 	})
+	h.addUint64(edges)
+	return err
 }

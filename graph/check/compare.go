@@ -53,6 +53,11 @@ func (c *Comparison) CheckEdges(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	return c.CheckEdgeBuckets(ctx, buckets)
+}
+
+// CheckEdgeBuckets is the part of CheckEdges that follows the calls of Source.SumEdges.
+func (c *Comparison) CheckEdgeBuckets(ctx context.Context, buckets []uint32) error {
 	if len(buckets) == 0 {
 		return nil
 	}
@@ -90,24 +95,17 @@ func (e suspect) matches() bool { return e.states[forward].Hash == e.states[inve
 func (c *Comparison) suspectBuckets(
 	ctx context.Context, sum func(ctx context.Context, shard uint32, seed uint64) ([]uint64, error),
 ) ([]uint32, error) {
-	var total []uint64
+	var total Sums
 	for _, id := range c.Shards {
 		sums, err := sum(ctx, id, c.Seed)
 		if err != nil {
 			return nil, err
 		}
-		if total == nil {
-			total = make([]uint64, len(sums))
-		}
-		if len(sums) != len(total) {
-			return nil, fmt.Errorf("shard %d returned %d hash buckets, want %d: the nodes run different versions",
-				id, len(sums), len(total))
-		}
-		for i := range sums {
-			total[i] += sums[i]
+		if total, err = total.Add(sums); err != nil {
+			return nil, fmt.Errorf("shard %d: %w", id, err)
 		}
 	}
-	return nonzero(total), nil
+	return total.Suspects(), nil
 }
 
 // confirmEdges rereads each edge until it matches its inverse, is confirmed as a fault or is skipped.

@@ -96,11 +96,11 @@ func (c *Comparison) CheckDerived(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.confirmDerived(ctx, buckets)
+	return c.CheckDerivedBuckets(ctx, buckets)
 }
 
-// confirmDerived rechecks the derived counters in the given hash buckets and reports those that are wrong.
-func (c *Comparison) confirmDerived(ctx context.Context, buckets []uint32) error {
+// CheckDerivedBuckets rechecks the derived counters in the given hash buckets and reports those that are wrong.
+func (c *Comparison) CheckDerivedBuckets(ctx context.Context, buckets []uint32) error {
 	if len(buckets) == 0 {
 		return nil
 	}

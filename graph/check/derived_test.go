@@ -22,7 +22,9 @@ type derivedSource struct {
 }
 
 func (derivedSource) SumDerived(context.Context, uint32, uint64) ([]uint64, error) {
-	return []uint64{1}, nil
+	sums := make([]uint64, numBuckets)
+	sums[0] = 1
+	return sums, nil
 }
 
 func (d derivedSource) FindDerived(_ context.Context, req DerivedRequest) (*DerivedParts, error) {
@@ -81,7 +83,7 @@ func TestTooManySuspectCountersAreSkipped(t *testing.T) {
 	half := DerivedParts{Slots: graph.NumSlots / 2}
 	stub := &derivedStub{own: half, others: half}
 	c := newComparison(derivedSource{shards: map[uint32]*derivedStub{1: stub, 2: stub}})
-	graphtest.Must(t, c.confirmDerived(t.Context(), make([]uint32, maxDerivedBuckets+1)))
+	graphtest.Must(t, c.CheckDerivedBuckets(t.Context(), make([]uint32, maxDerivedBuckets+1)))
 	if c.Report.Skipped != 1 {
 		t.Errorf("got %d skipped, want 1", c.Report.Skipped)
 	}

@@ -2,6 +2,7 @@ package check
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/lianadb/liana/edgelist"
@@ -12,6 +13,9 @@ import (
 
 // maxResults limits the number of edges or counters in one FindEdges or FindDerived response.
 const maxResults = 50_000
+
+// errEnoughResults ends a scan that has found maxResults edges.
+var errEnoughResults = errors.New("enough results")
 
 // An Entry is the forward or the inverse copy of an edge.
 type Entry struct {
@@ -110,12 +114,18 @@ func (c *Checker) FindEdges(
 	wanted := bucketSet(buckets)
 	err = c.withView(shard, func(v *view.View) error {
 		return forEachEntry(ctx, v, nil, func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
-			if entry, bucket, paired := newEntry(seed, def, l, e); paired && wanted[bucket] && len(found) < maxResults {
+			if entry, bucket, paired := newEntry(seed, def, l, e); paired && wanted[bucket] {
 				found = append(found, entry)
+			}
+			if len(found) == maxResults {
+				return errEnoughResults
 			}
 			return nil
 		})
 	})
+	if errors.Is(err, errEnoughResults) {
+		return found, nil
+	}
 	return found, err
 }
 

@@ -48,6 +48,9 @@ func (r *Repairs) Add(other *Repairs) {
 	r.Totals = append(r.Totals, other.Totals...)
 }
 
+// IsEmpty reports whether Checker.Repair would have nothing to do.
+func (r *Repairs) IsEmpty() bool { return len(r.Lists)+len(r.Edges)+len(r.Derived)+len(r.Totals) == 0 }
+
 func (r *Repairs) addEdge(e graph.EdgeName) {
 	if len(r.Edges) < maxEdgeRepairs {
 		r.Edges = append(r.Edges, e)

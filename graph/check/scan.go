@@ -74,7 +74,7 @@ func (s *scan) run(ctx context.Context, c *Comparison, confirm confirmFunc) erro
 	if s.derived == nil || s.report.CrossNode > 0 {
 		return nil // Some inputs of the derived counters are unreadable or on other nodes.
 	}
-	return c.confirmDerived(ctx, nonzero(s.derived.sums))
+	return c.CheckDerivedBuckets(ctx, nonzero(s.derived.sums))
 }
 
 // verifyRows is the first pass of a check. It verifies each list and counter row, and adds the
@@ -143,10 +143,15 @@ func (s *scan) verifyList(ctx context.Context, v *view.View, row *view.StoredRow
 		return fmt.Errorf("%w: found pages without a head page", edgelist.ErrCorrupt)
 	}
 	src := &codec.UncachedSource{Key: l, Rows: v.Snapshot}
-	_, err := edgelist.Check(src, func() ([]edgelist.PageID, error) { return row.Pages, nil })
+	stats, err := edgelist.Check(src, func() ([]edgelist.PageID, error) { return row.Pages, nil })
 	if err != nil {
 		return err
 	}
+	if stats.Duplicates > 0 {
+		s.reportDuplicate(v, l, stats.Duplicate)
+	}
+	v.DropWrongCount(l, stats.Count)
+
 	list, err := edgelist.Open(src)
 	if err != nil {
 		return err
@@ -271,6 +276,17 @@ func (s *scan) reportCorruptList(v *view.View, l graph.ListKey, err error) {
 	if !slices.Contains(repairs.CorruptShards, v.Shard) {
 		repairs.CorruptShards = append(repairs.CorruptShards, v.Shard)
 	}
+}
+
+// reportDuplicate reports a list that has two copies of some edges. The repair of one merges them all.
+func (s *scan) reportDuplicate(v *view.View, l graph.ListKey, neighbor uint64) {
+	if l.Dir != graph.In { // Only inverse edges are added without proof that they are new.
+		s.reportCorruptList(v, l, fmt.Errorf("the edge to ID %d is stored twice", neighbor))
+		return
+	}
+
+	s.report.Faultf("%s: the edge to ID %d is stored twice", listName(v.Schema, l), neighbor)
+	s.report.Repairs.addEdge(graph.EdgeName{Type: l.Type, Src: neighbor, Dst: l.Vertex.ID})
 }
 
 func (s *scan) reportFault(err error) { s.report.Faultf("%v", err) }

@@ -116,6 +116,9 @@ func (s *Set) CanServeStale(id uint32) bool {
 	if r == nil || r.Group() == nil || r.Group().Fault() != nil {
 		return false
 	}
+	if r.Views.Fault() != nil && !r.Views.IsLeader() {
+		return false // The replica runs only to preserve the quorum, and may have skipped changes.
+	}
 	if r.Views.IsLeader() && r.Group().WasPaused() {
 		return false // Another node may have been elected during the pause.
 	}

@@ -111,24 +111,9 @@ func (r *Replica) unlessRestoring(v *view.View, err error) (*view.View, error) {
 	return v, err
 }
 
-// StopIfCorrupt stops the replica if err indicates corruption and the other voters form a quorum.
+// StopIfCorrupt stops the replica if err indicates corruption and the shard has a quorum without it. A replica
+// that has to keep running reports its fault, serves no reads as a follower, and is rebuilt once it can be spared.
 func (r *Replica) StopIfCorrupt(err error) (stopped bool) {
 	group := r.Group()
-	if group == nil || !shard.IsCorrupt(err) {
-		return false
-	}
-	voters, others, self := 0, 0, group.Status().Replica
-	for _, m := range group.Members() {
-		if m.Voter {
-			voters++
-			if m.Replica != self {
-				others++
-			}
-		}
-	}
-	if 2*others <= voters {
-		return false
-	}
-	group.Fail(err)
-	return true
+	return group != nil && shard.IsCorrupt(err) && group.FailUnlessNeeded(err)
 }

@@ -152,7 +152,7 @@ func (s *Set) openMachine(id uint32, join bool) (err error) {
 		OnSplit:         func(id uint32) { s.children.add(childShard{id: id, campaign: r.Views.IsLeader()}) },
 		OnCorrupt:       r.StopIfCorrupt,
 		OnMismatch: func(err error) {
-			s.cfg.Logger.Warn("inverse edge did not match its forward edge", "error", err)
+			s.cfg.Logger.Warn("inverse edge did not match its forward edge; run `liana check --repair`", "error", err)
 		},
 		OtherReplicas: s.descriptorsExcept,
 	}, s.cache)

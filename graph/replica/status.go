@@ -32,6 +32,7 @@ type Status struct {
 	OutboxPending     uint64 // unacknowledged outbox rows
 	ApplyReads        uint64 // rows that the state machine read from the store itself
 	InverseMismatches uint64 // delivered records that did not match their inverse list
+	Unverified        bool   // see graph.ReplicaHealth
 	EarlyDeliveries   uint64 // deliveries from other nodes that arrived before an earlier one
 	Fault             string // empty unless the replica has failed
 	ExpiryLag         time.Duration
@@ -105,6 +106,7 @@ func (r *Replica) status() Status {
 	}
 	st.ApplyReads = r.Views.ApplyReads.Load()
 	st.OutboxPending, st.InverseMismatches = r.Outbox.Pending(), r.Views.Mismatches.Load()
+	st.Unverified = r.unverified()
 	st.EarlyDeliveries = r.arrivals.early.Load()
 	return st
 }
@@ -133,12 +135,24 @@ func (s *Set) ReplicaHealth() (out []graph.ReplicaHealth) {
 				BulkLoad: r.describeBulkLoad(), LostLeader: r.lostLeaderRecently(state), ExpiryLag: r.ExpiryLag(),
 				SlowApply: r.applyProblem(), LogAhead: r.LogAhead(), HoldUsage: r.holdUsage(),
 				NonVoter: r.IsNonVoter(),
+				KeptForQuorum: r.keptForQuorum(), Unverified: r.unverified(), Mismatches: r.Views.UncheckedMismatches(),
 			})
 		} else if err := s.failed[id].Load(); err != nil {
 			out = append(out, graph.ReplicaHealth{Shard: id, NotServing: *err, Failed: true})
 		}
 	}
 	return out
+}
+
+// keptForQuorum returns graph.ReplicaHealth.KeptForQuorum.
+func (r *Replica) keptForQuorum() bool {
+	group := r.Group()
+	return r.Views.Fault() != nil && group != nil && group.Fault() == nil
+}
+
+func (r *Replica) unverified() bool {
+	v := r.Views.Peek()
+	return v != nil && v.Recoveries.Unverified
 }
 
 func (r *Replica) holdUsage() float64 {

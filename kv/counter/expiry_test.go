@@ -214,3 +214,19 @@ func TestInlineCleanupIsIndependentOfCachedBounds(t *testing.T) {
 		t.Fatalf("restarted:\n%s\nnot:\n%s", dumps[true], dumps[false])
 	}
 }
+
+// All replicas share a wrong derived counter, so no value may be an error.
+func TestDerivedMetricWrapsAround(t *testing.T) {
+	r := newHarness(t, testConfig())
+	derived := ref(1, 3)
+	r.incr(Edit{Ref: derived, Value: 1<<63 - 1, ExpireAt: 5}, 1)
+	for _, delta := range []int64{2, 1<<63 - 1} {
+		if _, err := r.ApplyDerived(derived, delta); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	r.restart()
+	r.wantValue(derived, 1, Counter{})
+	r.check()
+}

@@ -124,7 +124,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 			"expiry row missing", local("\x00\x00\x00\x00\x00\x00\x00\x05\x00" + string(ref(1, 0).Row)),
 			nil, "has no expiry queue entry with time 5", false,
 		},
-		{"counter row missing", ref(1, 0).Row, nil, "expires at 0, but its expiry queue entry has time 5", true},
+		{"counter row missing", ref(1, 0).Row, nil, "expires at 0, but its expiry queue entry has time 5", false},
 		{"counter row truncated", ref(1, 0).Row, []byte{1, 2, 3}, "corruption", true},
 		{"expiry row with invalid field", local(second + "\x40x"), []byte{}, "counter expiry entry 40", true},
 		{"expiry row truncated", local("\x00"), []byte{}, "too short", false},

@@ -90,18 +90,14 @@ func (s *State) GetAndMark(ref Ref, now int64, batch uint64) (c Counter, first b
 
 // ApplyDerived adds delta to a counter that is computed from edges. Such a counter has no bounds or
 // expiry, and clients cannot write it. Its value may be negative temporarily, because deltas can
-// arrive out of order. A counter that reaches 0 is deleted. Overflow is reported as corruption.
+// arrive out of order. A counter that reaches 0 is deleted. The value wraps around, so that a
+// repair can correct any wrong value with another delta.
 func (s *State) ApplyDerived(ref Ref, delta int64) (value int64, err error) {
 	row, err := s.load(ref)
 	if err != nil {
 		return 0, err
 	}
-	c := row.get(ref.Field)
-	sum, outcome := Bounds{}.add(c.Value, delta)
-	if outcome != Applied || c.ExpireAt != 0 {
-		return 0, kv.Corruptionf("derived %v has value %d and expiry %d: cannot add %d, "+
-			"because a derived counter must not overflow or have an expiry", ref, c.Value, c.ExpireAt, delta)
-	}
+	sum := row.get(ref.Field).Value + delta
 	if sum == 0 {
 		s.remove(row, ref)
 	} else {
@@ -154,8 +150,8 @@ func (s *State) expire(_ uint16, time int64, name []byte) error {
 	if err != nil {
 		return err
 	}
-	if at := row.get(field).ExpireAt; at != time {
-		return errExpiryMismatch(key, field, at, time)
+	if row.get(field).ExpireAt != time {
+		return nil // The entry matches no counter. All replicas may have it, so an error would stop the shard.
 	}
 	row.clear(field)
 	s.rows.markDirty(row)

@@ -24,6 +24,11 @@ import (
 // a restart loses nothing. The chance that a head exceeds its limit by k times the sampling interval is about e^-k.
 //
 // Replicas have different keys and caches, so they store a list in different pages. Its content is the same.
+//
+// That also holds if an inverse edge is not new, because damage has left one without its forward edge. The add then
+// replaces the old edge on every replica: at once if the head has it, and otherwise as a duplicate in the tail; see
+// package edgelist. Only the length of the list differs until a drain, so commands get it from listSet.openExact.
+// Edge totals and derived counters count the add on all replicas, and a check corrects them.
 
 const (
 	// maxUnwrittenTail is the length of a tail that forces a write to the store, because only a write drains it.
@@ -86,10 +91,10 @@ func (ls *listSet) blindAdds(key *graph.ListKey) (edges []edgelist.Edge, version
 
 // insertNew adds an edge that l should lack. If the edge is found nevertheless, data has been lost without a
 // recovery. The edge is then overwritten, as it is on a replica that adds it blindly.
-func (ls *listSet) insertNew(l *openList, e edgelist.Edge, pos graph.Position) error {
+func (ls *listSet) insertNew(l *openList, e edgelist.Edge) error {
 	inserted, err := l.w.InsertNew(e)
 	if err == nil && !inserted {
-		ls.reportMismatch(&codec.Record{Kind: codec.RecAdd, List: l.key, Neighbor: e.Neighbor, Position: pos})
+		ls.reportDuplicate(l.key, e.Neighbor)
 		_, _, err = l.w.Update(e)
 	}
 	ls.longestTail = max(ls.longestTail, l.w.TailLen())

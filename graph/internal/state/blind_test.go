@@ -220,4 +220,11 @@ func TestCorruptionThatADrainFindsIsTolerated(t *testing.T) {
 	if r.Views().Mismatches.Load() == 0 {
 		t.Error("the corruption was not reported")
 	}
+	if r.Views().Fault() == nil {
+		t.Error("the replica has skipped changes, but has no fault")
+	}
+
+	graphtest.MustApply(t, r.Machine, 1, codec.EncodeClearList(r.list))
+	graphtest.Commit(t, r.Machine)
+	graphtest.Must(t, r.Views().Fault())
 }

@@ -49,6 +49,12 @@
 // therefore do not read their lists; see blind.go and package edgefilter. Package prefetch makes the
 // remaining reads in advance. Both packages use clocks and goroutines, but neither affects a result.
 //
+// # Inconsistent data
+//
+// An error stops the replica. All replicas may share an inconsistency, so rows that are readable but
+// contradict each other must not cause one. The Machine resolves the contradiction in the same way on
+// every replica, and a check repairs what remains.
+//
 // # Positions and streams
 //
 // Every change takes the next position from a counter in the shard's state. The position becomes

@@ -218,7 +218,7 @@ func (ew *edgeWriter) writeInverse(rec *codec.Record) (matched bool, err error) 
 	switch rec.Kind {
 	case codec.RecAdd:
 		if isNewInverse(rec, ew.meta.recoveries) {
-			matched, err = true, ew.lists.insertNew(l, edgeOf(rec), rec.Position)
+			matched, err = true, ew.lists.insertNew(l, edgeOf(rec))
 		} else {
 			matched, err = l.w.Insert(edgeOf(rec))
 		}

@@ -1,13 +1,11 @@
 package state
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/kv"
 )
 
 // When an edge is hidden, both of its copies (forward and inverse) move to separate lists of hidden
@@ -149,11 +147,10 @@ func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset codec.HiddenBy)
 		return err
 	}
 	if h.By == 0 {
-		return hidden.wrap(kv.Corruptionf("the hidden edge to vertex %d lacks the flags that record whether its "+
-			"source or destination vertex is hidden", f.dst))
+		ew.lists.reportMismatch(hidden.key, "the edge to neighbor %d is hidden by neither of its vertices", f.dst)
 	}
 	bits := (h.By | set) &^ unset
-	if bits == h.By {
+	if bits == h.By && bits != 0 {
 		return nil
 	}
 	if bits == 0 {
@@ -202,8 +199,13 @@ func (ew *edgeWriter) move(
 	if _, _, err := from.w.Delete(e.Neighbor); err != nil {
 		return 0, from.wrap(err)
 	}
-	if inserted, err := to.w.Insert(e); err != nil || !inserted {
-		return 0, to.wrap(cmp.Or(err, kv.Corruptionf("the edge to %d is both visible and hidden", e.Neighbor)))
+	inserted, err := to.w.Insert(e)
+	if err == nil && !inserted { // The edge was both visible and hidden.
+		ew.lists.reportDuplicate(to.key, e.Neighbor)
+		_, _, err = to.w.Update(e)
+	}
+	if err != nil {
+		return 0, to.wrap(err)
 	}
 	pos := ew.logChange(visible, change)
 	hidden.w.SetVersion(uint64(pos))

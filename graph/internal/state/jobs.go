@@ -195,7 +195,7 @@ func (jr *jobRunner) rememberJob(v graph.Vertex, mark *codec.Mark, time int64) e
 // countEdges returns the number of edges that a job would process if it scanned its lists now.
 func (jr *jobRunner) countEdges(v graph.Vertex, mark *codec.Mark) (total uint64, _ error) {
 	for _, key := range listsToScan(jr.meta.schema, v, mark) {
-		l, err := jr.lists.open(key)
+		l, err := jr.lists.openExact(key)
 		if err != nil {
 			return 0, err
 		}

@@ -122,7 +122,7 @@ func (ls *listSet) open(key graph.ListKey) (*openList, error) {
 	l.w = w
 	adds, version := ls.blindAdds(&key)
 	for _, e := range adds {
-		if err := ls.insertNew(l, e, version); err != nil {
+		if err := ls.insertNew(l, e); err != nil {
 			return nil, l.wrap(err)
 		}
 		w.SetVersion(uint64(version))
@@ -157,9 +157,19 @@ func (ls *listSet) get(key graph.ListKey, neighbor uint64) (l *openList, e edgel
 	return l, e, found, l.wrap(err)
 }
 
+// openExact is like open, but first merges the duplicates of an inverse list, which a replica counts twice until
+// its next drain. A count may affect the state only if it comes from such a list.
+func (ls *listSet) openExact(key graph.ListKey) (*openList, error) {
+	l, err := ls.open(key)
+	if err != nil || key.Dir != graph.In {
+		return l, err
+	}
+	return l, l.wrap(l.w.Drain())
+}
+
 // count opens a list and returns its length.
 func (ls *listSet) count(key graph.ListKey) (uint64, error) {
-	l, err := ls.open(key)
+	l, err := ls.openExact(key)
 	if err != nil {
 		return 0, err
 	}
@@ -184,26 +194,30 @@ type noPages struct{}
 
 func (noPages) Page(edgelist.PageID) (*edgelist.Page, error) { return nil, nil }
 
-func (ls *listSet) reportMismatch(rec *codec.Record) {
+// reportMismatch reports that a list contradicted a change. It must not affect the state, because replicas notice a
+// duplicate at different times, or not at all.
+func (ls *listSet) reportMismatch(key graph.ListKey, format string, args ...any) {
 	ls.views.Mismatches.Add(1)
 	if ls.cfg.OnMismatch != nil {
-		ls.cfg.OnMismatch(fmt.Errorf("shard %d: list %v, neighbor %d: "+
-			"delivered edge change %d (kind %d) did not match the inverse list's contents",
-			ls.rows.shard, rec.List, rec.Neighbor, rec.Position, rec.Kind))
+		ls.cfg.OnMismatch(fmt.Errorf("shard %d: list %v: %s", ls.rows.shard, key, fmt.Sprintf(format, args...)))
 	}
+}
+
+func (ls *listSet) reportDuplicate(key graph.ListKey, neighbor uint64) {
+	ls.reportMismatch(key, "the edge to neighbor %d was added although the list already had it", neighbor)
 }
 
 // tolerate suppresses err if it reports a corrupt list of incoming edges and the shard would lose
 // quorum without this replica. The replica then keeps running, and a later repair rebuilds the list
 // from the source vertices' outgoing edges.
 func (ls *listSet) tolerate(key graph.ListKey, err error) error {
-	if err == nil || !key.IsInverse() || !ls.views.Tolerate(err) {
+	if err == nil || !key.IsInverse() || !ls.views.Tolerate(key, err) {
 		return err
 	}
 	// Discard the open lists, because the failed change may be partly applied.
 	ls.discard(key)
 	ls.discard(key.WithDir(graph.HiddenIn))
-	ls.reportMismatch(&codec.Record{Kind: codec.RecSync, List: key})
+	ls.reportMismatch(key, "a change was skipped: %v", err)
 	return nil
 }
 
@@ -236,6 +250,10 @@ func (ls *listSet) publish(version uint64) error {
 func (ls *listSet) reportActivity(l *openList) {
 	ls.cfg.Activity.ListWritten(l.key, l.w.Count(), l.w.DeletedBytes()-l.deleted)
 	l.deleted = l.w.DeletedBytes()
+
+	for _, neighbor := range l.w.TakeDuplicates() {
+		ls.reportDuplicate(l.key, neighbor)
+	}
 }
 
 // listRef refers to one pending write: either an open list or an edge that was added without
@@ -306,11 +324,12 @@ func (ls *listSet) writeList(b kv.Batch, l *openList) error {
 			return err
 		}
 	}
-	flush := l.w.Flush
 	if l.drain {
-		flush = l.w.Drain
+		if err := l.w.Drain(); err != nil {
+			return ls.tolerate(l.key, err)
+		}
 	}
-	if err := flush(&pageSink{batch: b, list: l.key, set: ls}); err != nil {
+	if err := l.w.Flush(&pageSink{batch: b, list: l.key, set: ls}); err != nil {
 		return ls.tolerate(l.key, err)
 	}
 	ls.reportActivity(l)
@@ -377,10 +396,6 @@ func (s *pageSink) Put(id edgelist.PageID, p *edgelist.Page, value []byte) error
 }
 
 func (s *pageSink) Merge(id edgelist.PageID, p *edgelist.Page, operand []byte) error {
-	if p == nil {
-		s.set.stalePages = append(s.set.stalePages, pagecache.MakeKey(&s.list, id))
-		return s.batch.Merge(codec.AppendPageKey(s.buf[:0], s.list, id), operand)
-	}
 	return s.batch.Merge(s.track(id, p), operand)
 }
 

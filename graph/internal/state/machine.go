@@ -16,7 +16,7 @@ import (
 	"github.com/lianadb/liana/kv/dedupe"
 )
 
-// Config configures a Machine. The callbacks may be nil. They must not block.
+// Config configures a Machine. The callbacks may be nil. Only OnCorrupt may block.
 type Config struct {
 	ID    uint32
 	Store kv.Store
@@ -48,9 +48,9 @@ type Config struct {
 	// OnCorrupt is called when the replica detects corruption or another storage failure. The
 	// callback returns true if it stopped the replica.
 	OnCorrupt func(error) (stopped bool)
-	// OnMismatch is called when an update cannot be applied normally to a list of incoming edges.
-	// Either the update contradicts the list, for example by adding an edge that is already there, or
-	// the list is corrupt.
+	// OnMismatch is called when a change cannot be applied normally to a list. Either the change
+	// contradicts the list, for example by adding an inverse edge that is already there, or a list of
+	// incoming edges is corrupt.
 	OnMismatch func(error)
 	// OtherReplicas returns the slot ranges of the node's replicas, except for the given shard.
 	OtherReplicas func(except uint32) []graph.ShardDescriptor

@@ -123,7 +123,8 @@ func (ew *edgeWriter) sendSync(f forwardEdge) error {
 // repairMismatch handles an update that contradicts a list of incoming edges, such as the deletion of an
 // edge that is not there. It forces the edge into the state that the update should have produced.
 func (ew *edgeWriter) repairMismatch(rec *codec.Record) error {
-	ew.lists.reportMismatch(rec)
+	ew.lists.reportMismatch(rec.List, "change %d (kind %d) of the edge to neighbor %d did not match the inverse list",
+		rec.Position, rec.Kind, rec.Neighbor)
 	want := *rec
 	want.Kind, want.Bits = codec.RecSync, codec.SyncVisible
 	switch rec.Kind {
@@ -139,6 +140,10 @@ func (ew *edgeWriter) repairMismatch(rec *codec.Record) error {
 // RecSync record. It does not adjust edge totals or counters, because those are usually correct
 // even when the list is wrong.
 func (ew *edgeWriter) syncInverse(rec *codec.Record) error {
+	if _, err := ew.lists.openExact(rec.List); err != nil { // This repairs a duplicate.
+		return err
+	}
+
 	changed, err := ew.syncList(rec.List, edgeOf(rec), rec.Bits == codec.SyncVisible)
 	if err != nil {
 		return err

@@ -72,7 +72,7 @@ func TestMismatchedInverseEdgeIsRepaired(t *testing.T) {
 			if got := fmt.Sprint(times); got != c.want {
 				t.Errorf("edge times in the inverse list = %s, want %s", got, c.want)
 			}
-			if len(mismatches) != 1 || !strings.Contains(mismatches[0], "did not match the inverse list") {
+			if len(mismatches) != 1 || !strings.Contains(mismatches[0], fmt.Sprint("edge to neighbor ", src)) {
 				t.Errorf("reported errors = %q, want one inverse list mismatch", mismatches)
 			}
 		})

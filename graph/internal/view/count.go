@@ -121,3 +121,12 @@ func headCount(it kv.Iterator) uint64 {
 	}
 	return pagecache.UnknownCount
 }
+
+// DropWrongCount evicts the cached count of a list unless it is stored, the list's length in v.Snapshot. A blind add
+// increments the cached count even if it overwrites an edge.
+func (v *View) DropWrongCount(l graph.ListKey, stored uint64) {
+	cache, head := v.publisher.cache, pagecache.MakeKey(&l, edgelist.PageID{})
+	if n, known := cache.Count(head, v.cacheVersion); known && n != stored {
+		cache.Drop(head)
+	}
+}

@@ -9,36 +9,58 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
+// fault is the first error of a replica.
+type fault struct {
+	err     error
+	decided chan struct{} // closed once stopped is set
+	stopped bool
+}
+
 // Fail records err if it is the replica's first fault. It returns err, marked as corruption if
 // applicable.
 func (p *Publisher) Fail(err error) error {
 	err = codec.MarkCorruption(err)
-	if p.fault.CompareAndSwap(nil, &err) && p.onCorrupt != nil && p.onCorrupt(err) {
-		p.stopped.Store(true)
-	}
+	p.fail(err)
 	return err
+}
+
+// fail records err unless the replica has a fault, and reports whether the recorded fault has stopped the replica.
+func (p *Publisher) fail(err error) (stopped bool) {
+	f := &fault{err: err, decided: make(chan struct{})}
+	for !p.fault.CompareAndSwap(nil, f) {
+		if first := p.fault.Load(); first != nil {
+			<-first.decided
+			return first.stopped
+		}
+	}
+
+	defer close(f.decided)
+	f.stopped = p.onCorrupt != nil && p.onCorrupt(err)
+	return f.stopped
 }
 
 // Fault returns the first error that was passed to Fail, or nil.
 func (p *Publisher) Fault() error {
-	if err := p.fault.Load(); err != nil {
-		return *err
+	if f := p.fault.Load(); f != nil {
+		return f.err
 	}
 	return nil
 }
 
-// Tolerate reports whether the replica should keep running despite a corruption error. It returns
-// true if the shard would lose quorum without this replica. Otherwise it stops the replica and
-// returns false. For errors other than corruption, it only returns false.
-func (p *Publisher) Tolerate(err error) bool {
+// Tolerate reports whether the replica should keep running although err says that list l is corrupt. It
+// returns true if the shard would lose its quorum without this replica, and otherwise stops the replica. In both
+// cases, the replica has a Fault afterward. For errors other than corruption, it only returns false.
+func (p *Publisher) Tolerate(l graph.ListKey, err error) bool {
 	if err = codec.MarkCorruption(err); p.onCorrupt == nil || !errors.Is(err, kv.ErrCorruption) {
 		return false
 	}
-	if p.onCorrupt(err) {
-		p.stopped.Store(true)
-		return false
-	}
-	return true
+	return !p.fail(fmt.Errorf("shard %d: %w", p.shard, &listFault{l, err}))
+}
+
+// UncheckedMismatches returns the number of Mismatches that no clean check has followed.
+func (p *Publisher) UncheckedMismatches() uint64 {
+	checked := p.CheckedMismatches.Load()
+	return p.Mismatches.Load() - checked
 }
 
 // listFault is a read error of a specific list.
@@ -50,11 +72,13 @@ type listFault struct {
 func (f *listFault) Error() string { return fmt.Sprintf("list %v: %v", f.list, f.err) }
 func (f *listFault) Unwrap() error { return f.err }
 
-// ClearListFault clears the error recorded by Fail if that error came from reading list l.
+// ClearListFault clears the error recorded by Fail if that error came from list l. A change can affect
+// both the visible and the hidden edges of a vertex, so their lists count as one.
 func (p *Publisher) ClearListFault(l graph.ListKey) {
-	fault, listErr := p.fault.Load(), (*listFault)(nil)
-	if fault != nil && errors.As(*fault, &listErr) && listErr.list == l {
-		p.fault.CompareAndSwap(fault, nil)
+	f, listErr := p.fault.Load(), (*listFault)(nil)
+	if f != nil && errors.As(f.err, &listErr) && listErr.list.WithDir(graph.In) == l.WithDir(graph.In) &&
+		listErr.list.IsInverse() == l.IsInverse() {
+		p.fault.CompareAndSwap(f, nil)
 	}
 }
 
@@ -68,8 +92,7 @@ func (p *Publisher) listError(err error, l graph.ListKey) error {
 	if !errors.Is(err, kv.ErrCorruption) {
 		return err
 	}
-	err = p.Fail(err)
-	if p.stopped.Load() {
+	if stopped := p.fail(err); stopped || p.onCorrupt != nil && !p.IsLeader() {
 		return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, err) // The router retries on another replica.
 	}
 	return err

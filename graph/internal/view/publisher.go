@@ -20,8 +20,10 @@ import (
 type Publisher struct {
 	// Reads counts the reads that the replica has served.
 	Reads paddedCounter
-	// Mismatches counts updates from other shards that contradicted a local list of incoming edges.
+	// Mismatches counts the changes that contradicted a local list.
 	Mismatches atomic.Uint64
+	// CheckedMismatches is the value that Mismatches had before the last clean check of the replica.
+	CheckedMismatches atomic.Uint64
 	// ApplyReads counts the rows that the state machine had to read from the store to apply entries.
 	ApplyReads atomic.Uint64
 	// Checkpoint holds the snapshot that was saved for comparing checksums between replicas.
@@ -46,9 +48,8 @@ type Publisher struct {
 	blockedFrom  atomic.Uint32 // first slot whose reads wait for a split
 	isLeader     atomic.Bool
 
-	fault   atomic.Pointer[error]
-	stopped atomic.Bool // the fault has stopped the replica
-	closed  atomic.Bool
+	fault  atomic.Pointer[fault]
+	closed atomic.Bool
 }
 
 // paddedCounter occupies its own cache line to avoid false sharing.
@@ -59,7 +60,7 @@ type paddedCounter struct {
 }
 
 // NewPublisher returns a Publisher that has not published a View yet. onCorrupt, if non-nil, is called with
-// the first error passed to Fail, and returns true if it stopped the replica. onCorrupt must not block.
+// the first error passed to Fail, and returns true if it stopped the replica. Readers of corrupt data wait for it.
 func NewPublisher(
 	shard uint32, cache *pagecache.Cache, rows *rowcache.Cache, activity *Activity, onCorrupt func(error) bool,
 ) *Publisher {

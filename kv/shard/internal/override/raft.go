@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -74,11 +75,12 @@ type Config struct {
 // transport.Replica.
 type Raft struct {
 	*raft.Raft
-	cfg       *Config
-	guard     *guard
-	transport *raftTransport
-	prober    *transport.Prober
-	closeOnce sync.Once
+	cfg         *Config
+	guard       *guard
+	transport   *raftTransport
+	prober      *transport.Prober
+	closeOnce   sync.Once
+	withdrawals atomic.Int32 // see Withdraw
 }
 
 func libraryConfig(replica string, timeout time.Duration) *raft.Config {
@@ -173,11 +175,22 @@ func (r *Raft) Conns() *transport.Conns { return r.transport.conns }
 
 // Status implements transport.Replica.
 func (r *Raft) Status() transport.Status {
+	if r.withdrawals.Load() > 0 {
+		return transport.Status{Term: r.CurrentTerm(), OpenTerm: r.cfg.OpenTerm(), AppliedIndex: r.cfg.State.AppliedIndex()}
+	}
+
 	_, last := r.cfg.Log.Bounds()
 	applied := r.cfg.State.AppliedIndex() // This is the last index if a snapshot or split left the log empty.
 	return transport.Status{
 		Term: r.CurrentTerm(), OpenTerm: r.cfg.OpenTerm(), AppliedIndex: applied, LastIndex: max(last, applied),
 	}
+}
+
+// Withdraw makes the replica report an empty log to probes until undo is called. Other replicas then do not count on
+// it for a quorum.
+func (r *Raft) Withdraw() (undo func()) {
+	r.withdrawals.Add(1)
+	return func() { r.withdrawals.Add(-1) }
 }
 
 // Probe requests the status of other replicas. See transport.Prober.Probe.

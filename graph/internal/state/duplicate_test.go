@@ -1,0 +1,165 @@
+package state_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+)
+
+// differentReplicas returns replicas of one shard that split and drain their lists at different times.
+func differentReplicas(t *testing.T) (replicas []*likeReceiver) {
+	for seed, splitEntries := range []int{8, 32, 512} {
+		replicas = append(replicas, newLikeReceiver(t, uint64(seed), splitEntries))
+	}
+	return replicas
+}
+
+func requireEqualChecksums(t *testing.T, replicas []*likeReceiver, when string) {
+	t.Helper()
+	checksums := map[check.Checksum]bool{}
+	for _, r := range replicas {
+		graphtest.Commit(t, r.Machine)
+		checksums[computeChecksum(t, r.Machine)] = true
+	}
+	if len(checksums) != 1 {
+		t.Fatalf("%s: the replicas differ: %v", when, checksums)
+	}
+}
+
+// receive applies one record from the other shard, without writing it.
+func (r *likeReceiver) receive(rec codec.Record) {
+	r.t.Helper()
+	r.sent++
+	rec.Position = r.sent
+
+	var row codec.RowWriter
+	row.Add(&rec)
+	d := codec.Delivery{SchemaVersion: 1, Rows: [][]byte{row.Buf}}
+	_, err := graphtest.ApplyCommands(r.Machine, 1, d.Encode())
+	graphtest.Must(r.t, err)
+}
+
+// The sender has lost a forward edge without a recovery, and sends its add again.
+func TestRepeatedInverseEdgeIsMerged(t *testing.T) {
+	const before, after = 600, 2000
+	replicas := differentReplicas(t)
+	for _, r := range replicas {
+		r.like(0, before)
+		r.like(7, 1)
+	}
+	requireEqualChecksums(t, replicas, "after the repeated like")
+
+	for _, r := range replicas {
+		for user := before; user < before+after; user += 50 {
+			r.like(user, 50)
+		}
+
+		r.expectCount(before + after)
+		if got := r.Views().Mismatches.Load(); got != 1 {
+			t.Errorf("got %d mismatches, want 1", got)
+		}
+	}
+	requireEqualChecksums(t, replicas, "after the drains")
+}
+
+// The records ignore what the lists contain. Derived counters and jobs store the lengths of those lists.
+func TestReplicasAgreeOnContradictoryRecords(t *testing.T) {
+	kinds := []codec.RecordKind{
+		codec.RecAdd, codec.RecAdd, codec.RecAdd, codec.RecAdd, codec.RecAdd, codec.RecAdd, codec.RecAdd,
+		codec.RecDelete, codec.RecDelete, codec.RecUpdate, codec.RecHide, codec.RecShow, codec.RecDeleteHidden,
+	}
+	for seed := range uint64(4) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		replicas := differentReplicas(t)
+		likes := replicas[0].list
+		owners := likes
+		owners.Type = replicas[0].Applied().Schema.DerivedBySum(likes.Type)[0].Over
+
+		for step := range 600 {
+			rec := codec.Record{
+				Kind:     kinds[rng.IntN(len(kinds))],
+				List:     likes,
+				Neighbor: rng.Uint64N(80),
+				Time:     1 + rng.Int64N(9),
+			}
+			if rng.IntN(8) == 0 {
+				rec.List = owners
+			}
+			if rec.Kind == codec.RecAdd && rng.IntN(3) == 0 {
+				rec.Props = edgelist.Attributes{Labels: []string{fmt.Sprint(rng.IntN(2))}}.Encode()
+			}
+
+			for _, r := range replicas {
+				r.receive(rec)
+				if step%100 == 99 {
+					clear := graph.Clear{Type: likes.Type, Dir: graph.In, Before: int64(2 + step/100)}
+					mark := codec.MarkCommand{Vertex: likes.Vertex, Op: graph.VertexClear, Clear: clear}
+					graphtest.MustApply(t, r.Machine, 1, mark.Encode())
+				}
+				if rng.IntN(3) == 0 {
+					graphtest.Commit(t, r.Machine)
+				}
+			}
+			if step%20 == 19 {
+				requireEqualChecksums(t, replicas, fmt.Sprintf("seed %d, step %d", seed, step))
+			}
+		}
+	}
+}
+
+func TestInconsistentHiddenEdgesDoNotStopTheShard(t *testing.T) {
+	src, dst := graphtest.CrossShardPair()
+	visible := graphtest.EdgeDef(1).ForwardList(src)
+	for name, c := range map[string]struct {
+		by          codec.HiddenBy
+		alsoVisible bool
+		request     codec.RecordKind
+		wantVisible uint64
+	}{
+		"hidden by neither vertex": {0, false, codec.RecRequestShow, 1},
+		"both visible and hidden":  {codec.HiddenByDestination, true, codec.RecRequestHide, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := graphtest.NewMachine(t, 0, 2)
+			defer m.Close()
+			edge := edgelist.Edge{Neighbor: dst, Time: 5}
+			hidden := codec.HiddenEdge{Edge: edge, By: c.by}.Encode()
+			graphtest.Must(t, m.ReplaceList(visible.WithDir(graph.HiddenOut), []edgelist.Edge{hidden}))
+			if c.alsoVisible {
+				graphtest.Must(t, m.ReplaceList(visible, []edgelist.Edge{edge}))
+			}
+			graphtest.Commit(t, m)
+			totals := codec.Adjustment{ID: "test", Type: 1, TotalDeltas: [4]int64{graph.Out: 1, graph.HiddenOut: 1}}
+			graphtest.MustApply(t, m, 1, totals.Encode())
+
+			var row codec.RowWriter
+			row.Add(&codec.Record{Kind: c.request, List: visible, Neighbor: dst, Position: 1})
+			d := codec.Delivery{From: 1, SchemaVersion: 1, Rows: [][]byte{row.Buf}}
+			graphtest.MustApply(t, m, 2, d.Encode())
+
+			got, err := m.CountList(visible)
+			if mismatches := m.Views().Mismatches.Load(); err != nil || got != c.wantVisible || mismatches != 1 {
+				t.Errorf("got %d visible edges, %d mismatches and error %v; want %d and 1",
+					got, mismatches, err, c.wantVisible)
+			}
+		})
+	}
+}
+
+// A blind add that overwrites an edge still increments the cached count.
+func TestWrongCachedCountIsDropped(t *testing.T) {
+	r := newLikeReceiver(t, 0, 512)
+	r.like(0, 3)
+	r.restart()
+	r.expectCount(3)
+	r.like(1, 1)
+
+	r.Views().Peek().DropWrongCount(r.list, r.stored().Count)
+	r.expectCount(3)
+}
