@@ -80,6 +80,13 @@ groups:
         annotations:
           summary: 'A shard on {{ $labels.instance }} will soon delete changes that the archive or the sink lacks.'
           description: 'Repair the backup service or the destination of the sink. See liana_change_log_unread_ratio.'
+      - alert: LianaEdgeMismatch
+        expr: 'liana_health_problems{condition="edge_mismatch"} > 0'
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A write contradicted the edges on {{ $labels.instance }}, so counts may be wrong.'
+          description: 'Run liana check --repair.'
       - alert: LianaClockOffset
         expr: 'liana_health_problems{condition="clock_offset"} > 0'
         for: 5m
@@ -227,12 +234,26 @@ groups:
           summary: 'Writes on {{ $labels.instance }} are stalled by compactions.'
           description: 'The disk is too slow for the load: add a node and rebalance.'
       - alert: LianaScrubFaults
-        expr: 'liana_scrub_faults > 0'
+        expr: 'max by (job) (liana_scrub_faults) > 0'
         for: 0m
         labels: {severity: critical}
         annotations:
           summary: 'The last scrub found {{ $value }} faults that it could not repair.'
-          description: 'The log of {{ $labels.instance }} lists the faults.'
+          description: 'Run liana check --cluster to list the faults.'
+      - alert: LianaScrubOverdue
+        expr: 'time() - max by (job) (liana_scrub_last_success_timestamp_seconds) > 3 * max by (job) (liana_scrub_interval_seconds > 0)'
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: 'No consistency check of the cluster has succeeded for three scrub intervals.'
+          description: 'liana cluster status shows what the scrub is waiting for. A clean liana check --repair also ends this alert.'
+      - alert: LianaShardsUnverified
+        expr: 'count by (job) (max by (job, shard) (liana_shard_unverified) > 0)'
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value }} shards have had no clean check since a recovery.'
+          description: 'Edges may exist in only one direction, and adds are slower. Run liana check --repair.'
       - alert: LianaBackupTooOld
         expr: 'time() - max by (job) (liana_backup_last_success_timestamp_seconds) > 25 * 3600'
         for: 1h

@@ -163,6 +163,46 @@ tests:
             exp_annotations:
               summary: 'Free disk space on a is below the reserve.'
               description: 'Writes continue, because the node has no voters. Free some space.'
+  - name: a scrub is overdue after three intervals, unless scrubs are disabled
+    interval: 5m
+    input_series:
+      - series: 'liana_scrub_last_success_timestamp_seconds{job="liana",instance="a"}'
+        values: '0x131 39600x12' # a success at 11 h
+      - series: 'liana_scrub_interval_seconds{job="liana",instance="a"}'
+        values: '3600x144'
+      - series: 'liana_scrub_last_success_timestamp_seconds{job="disabled",instance="b"}'
+        values: '0x144'
+      - series: 'liana_scrub_interval_seconds{job="disabled",instance="b"}'
+        values: '0x144'
+    alert_rule_test:
+      - {eval_time: 8h50m, alertname: LianaScrubOverdue, exp_alerts: []}
+      - eval_time: 9h10m
+        alertname: LianaScrubOverdue
+        exp_alerts:
+          - exp_labels: {job: liana, severity: warning}
+            exp_annotations:
+              summary: 'No consistency check of the cluster has succeeded for three scrub intervals.'
+              description: 'liana cluster status shows what the scrub is waiting for. A clean liana check --repair also ends this alert.'
+      - {eval_time: 11h10m, alertname: LianaScrubOverdue, exp_alerts: []}
+  - name: unverified shards cause one alert for the cluster, until a check is clean
+    interval: 5m
+    input_series:
+      - series: 'liana_shard_unverified{job="liana",instance="a",shard="0"}'
+        values: '1x30 0x5'
+      - series: 'liana_shard_unverified{job="liana",instance="b",shard="0"}'
+        values: '1x30 0x5'
+      - series: 'liana_shard_unverified{job="liana",instance="a",shard="1"}'
+        values: '1x30 0x5'
+    alert_rule_test:
+      - {eval_time: 1h50m, alertname: LianaShardsUnverified, exp_alerts: []}
+      - eval_time: 2h10m
+        alertname: LianaShardsUnverified
+        exp_alerts:
+          - exp_labels: {job: liana, severity: warning}
+            exp_annotations:
+              summary: '2 shards have had no clean check since a recovery.'
+              description: 'Edges may exist in only one direction, and adds are slower. Run liana check --repair.'
+      - {eval_time: 2h45m, alertname: LianaShardsUnverified, exp_alerts: []}
   - name: a lasting expiry lag causes a warning, until the shard has caught up
     interval: 5m
     input_series:

@@ -364,7 +364,7 @@ func (fakeCluster) AutoSplitStats() backend.AutoSplitStats {
 }
 
 func (fakeCluster) ScrubStats() backend.ScrubStats {
-	return backend.ScrubStats{EndTime: time.Unix(1, 0)}
+	return backend.ScrubStats{EndTime: 1}
 }
 
 func (fakeCluster) Overview(context.Context) (*pb.GetClusterResponse, *health.Cluster) {

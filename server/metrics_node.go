@@ -70,6 +70,8 @@ func (e emitter) shard(st replica.Status) {
 	e.counter("liana_shard_inverse_mismatches_total",
 		"Inverse edges (destination copies) corrected because they conflicted with an update from the source shard.",
 		float64(st.InverseMismatches), "shard", id)
+	e.gauge("liana_shard_unverified", "1 if the shard has had no clean and complete check since a recovery.",
+		boolToFloat(st.Unverified), "shard", id)
 	e.counter("liana_shard_early_deliveries_total",
 		"Deliveries from other shards that arrived out of order and waited for an earlier one.",
 		float64(st.EarlyDeliveries), "shard", id)
@@ -136,17 +138,16 @@ func (e emitter) autoSplits(s backend.AutoSplitStats) {
 	e.gauge("liana_auto_splits_waiting", "Automatic splits that are needed but have to wait.", float64(s.Waiting))
 }
 
-// scrub emits the metrics of background consistency checks. It emits nothing until this node has
-// completed a check.
+// scrub emits the metrics of background consistency checks.
 func (e emitter) scrub(s backend.ScrubStats) {
-	if s.EndTime.IsZero() {
-		return
-	}
+	e.gauge("liana_scrub_interval_seconds", "Time between scrubs, or 0 if they are disabled.", s.Interval.Seconds())
+	e.gauge("liana_scrub_last_success_timestamp_seconds",
+		"Unix time at which the last scrub that left no fault finished, or 0 if there is none.", float64(s.SuccessTime))
 	e.gauge("liana_scrub_ended_timestamp_seconds",
-		"Unix time at which the last scrub finished.", float64(s.EndTime.Unix()))
+		"Unix time at which the last scrub finished, or 0 if there is none.", float64(s.EndTime))
 	e.gauge("liana_scrub_duration_seconds", "Duration of the last scrub.", s.Duration.Seconds())
 	e.gauge("liana_scrub_faults", "Faults that the last scrub could not repair.", float64(s.Faults))
-	e.counter("liana_scrub_repaired_total", "Faults repaired by scrubs.", float64(s.Repaired))
+	e.counter("liana_scrub_repaired_total", "Faults repaired by the scrubs that this node has run.", float64(s.Repaired))
 }
 
 func (e emitter) cache(stat backend.CacheStat) {

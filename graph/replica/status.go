@@ -134,7 +134,7 @@ func (s *Set) ReplicaHealth() (out []graph.ReplicaHealth) {
 				Shard: id, NotServing: err, Failed: state == stateFailed, SlowDisk: slowDisk, Stuck: r.Outbox.Stuck(),
 				BulkLoad: r.describeBulkLoad(), LostLeader: r.lostLeaderRecently(state), ExpiryLag: r.ExpiryLag(),
 				SlowApply: r.applyProblem(), LogAhead: r.LogAhead(), HoldUsage: r.holdUsage(),
-				NonVoter: r.IsNonVoter(),
+				NonVoter:      r.IsNonVoter(),
 				KeptForQuorum: r.keptForQuorum(), Unverified: r.unverified(), Mismatches: r.Views.UncheckedMismatches(),
 			})
 		} else if err := s.failed[id].Load(); err != nil {

@@ -58,7 +58,7 @@ func (m *Map) Proto() *catalogv1.Map {
 	}
 	return &catalogv1.Map{
 		Version: m.Version, ClusterId: m.ClusterID, Timeline: m.Timeline, PageKey: m.PageKey,
-		SettingsVersion: m.SettingsVersion, Replication: int32(m.Replication), Schema: m.Schema,
+		SettingsVersion: m.SettingsVersion, Replication: int32(m.Replication), Schema: m.Schema, Scrub: m.Scrub,
 		Bootstrapping: m.Bootstrapping, KeysVersion: m.KeysVersion, Keys: m.Keys, LastBackup: m.LastBackup,
 		DeletionVersion: m.DeletionVersion, Level: m.Level, ArchiveTime: m.ArchiveTime,
 		ArchiveStart: m.ArchiveStart, BackupProblem: m.BackupProblem,
@@ -73,7 +73,7 @@ func mapFromProto(p *catalogv1.Map) Map {
 	}
 	m := Map{
 		Version: p.Version, ClusterID: p.ClusterId, Timeline: p.Timeline, PageKey: p.PageKey,
-		SettingsVersion: p.SettingsVersion, Replication: int(p.Replication), Schema: p.Schema,
+		SettingsVersion: p.SettingsVersion, Replication: int(p.Replication), Schema: p.Schema, Scrub: p.Scrub,
 		Bootstrapping: p.Bootstrapping, KeysVersion: p.KeysVersion, Keys: p.Keys, LastBackup: p.LastBackup,
 		DeletionVersion: p.DeletionVersion, Level: p.Level, Nodes: convert(p.Nodes, NodeFromProto),
 		ArchiveTime: p.ArchiveTime, ArchiveStart: p.ArchiveStart, BackupProblem: p.BackupProblem,

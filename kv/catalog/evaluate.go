@@ -80,6 +80,8 @@ func (w *state) editSettings(edit Edit) (change, error) {
 			return nil, rejectf("cannot raise the feature level to %d: a node supports only level %d", e.Level, lowest)
 		}
 		next.Level, same = e.Level, e.Level <= w.m.Level
+	case *catalogv1.RecordScrub:
+		next.Scrub, same = e.Scrub, bytes.Equal(e.Scrub, w.m.Scrub)
 	case *catalogv1.RecordBackup:
 		if e.Archive {
 			same = !next.recordArchive(e)

@@ -24,6 +24,8 @@ const (
 	MaxSchema = 512 << 10
 	// MaxKeys limits the encoded API keys, in bytes. It allows about 2,000 keys.
 	MaxKeys = 512 << 10
+	// MaxScrub limits Map.Scrub, in bytes. It allows for MaxNodes nodes.
+	MaxScrub = 512 << 10
 	// MaxNodeID, MaxAddress and MaxZone are lengths in bytes.
 	MaxNodeID, MaxAddress, MaxZone = 64, 255, 64
 	// MaxClusterID and MaxPageKey are lengths in bytes.
@@ -63,6 +65,9 @@ type Map struct {
 	ArchiveStart int64
 	// BackupProblem is the failure that the backup service last reported, if any.
 	BackupProblem string
+
+	// Scrub is the state of the background check. It is opaque to this package.
+	Scrub []byte
 
 	// DeletionVersion is the map version at which a node was last deleted from Nodes, or at which the catalog
 	// was last recovered, or 0. No delta leads from an earlier version to this map.

@@ -59,6 +59,8 @@ func (m *Map) validateHeader() error {
 		return fmt.Errorf("page token signing key has %d bytes, must be at most %d", len(m.PageKey), MaxPageKey)
 	case len(m.Schema) > MaxSchema:
 		return fmt.Errorf("schema has %d bytes, must be at most %d", len(m.Schema), MaxSchema)
+	case len(m.Scrub) > MaxScrub:
+		return fmt.Errorf("scrub state has %d bytes, must be at most %d", len(m.Scrub), MaxScrub)
 	case len(m.Keys) > MaxKeys:
 		return fmt.Errorf("encoded API keys have %d bytes, must be at most %d", len(m.Keys), MaxKeys)
 	case m.KeysVersion == 0 && len(m.Keys) > 0:

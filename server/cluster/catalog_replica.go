@@ -93,8 +93,8 @@ func (c *catalogReplica) destroy(replica string) error {
 // reportCorruption marks the catalog replica as failed if span overlaps its data and other replicas exist.
 func (c *catalogReplica) reportCorruption(span kv.Span, err error) {
 	s, _ := c.group()
-	if s != nil && catalog.Parts().Data.Overlaps(span) && len(s.Members()) > 1 {
-		s.Fail(err)
+	if s != nil && catalog.Parts().Data.Overlaps(span) {
+		s.FailUnlessNeeded(err)
 	}
 }
 

@@ -101,13 +101,14 @@ func (h *healthPoller) LastPoll() *health.Cluster {
 	return nil
 }
 
-// healthOf is like clusterHealth, but includes the state of the backups.
+// healthOf is like clusterHealth, but includes the state of the backups and the checks.
 func (c *nodeClients) healthOf(mp *catalog.Map, reports nodeReports) *health.Cluster {
 	cluster := clusterHealth(c.self, mp, reports)
 	if cluster != nil {
 		cluster.Backups = health.Backups{
 			Start: mp.ArchiveStart, End: mp.ArchiveTime, Problem: mp.BackupProblem, Now: c.now().Unix(),
 		}
+		cluster.Checks = checkHealth(mp, reports, c.now())
 	}
 	return cluster
 }

@@ -101,7 +101,6 @@ type adminAPI struct {
 	*keyManager
 	*healthPoller
 	*autoSplitter
-	*clustercheck.Checker
 	*clustercheck.Scrubber
 }
 
@@ -139,9 +138,14 @@ func (m *Member) Attach(shards Shards) {
 		schemaManager: &schemaManager{catalog: m.catalog, shards: shards, log: cfg.Log},
 		keyManager:    &keyManager{catalog: m.catalog, file: cfg.File, auth: cfg.Guard, log: cfg.Log},
 		healthPoller:  &healthPoller{catalog: m.catalog, nodes: nodes, clocks: clocks},
-		Checker:       checker,
-		Scrubber:      clustercheck.NewScrubber(checker, cfg.ScrubInterval, m.catalog.replica.isLeader, cfg.Log),
 	}
+	m.api.Scrubber = clustercheck.NewScrubber(checker, clustercheck.ScrubConfig{
+		Catalog:    scrubCatalog{m.catalog},
+		Interval:   cfg.ScrubInterval,
+		Now:        nodes.now,
+		Unverified: m.api.healthPoller.hasUnverifiedShards,
+		Log:        cfg.Log,
+	})
 	m.api.autoSplitter = newAutoSplitter(cfg.AutoSplit, m.api.admin, cfg.Log)
 	m.reporter.splitter = m.api.autoSplitter
 	m.backup = clusterbackup.New(nodes, m.api, shards)

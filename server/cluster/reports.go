@@ -49,6 +49,11 @@ func (r *reporter) report() (*peerv1.GetReplicasResponse, error) {
 		SpareCores: load.spareCores, AutoSplits: r.splitter.describe(), Clock: encodeReading(reading),
 		HasCache: r.local.HasCache, ReadReplicaLimit: int32(r.readReplicaLimit),
 	}
+	for _, replica := range self.Replicas {
+		if replica.Unverified {
+			report.UnverifiedShards = append(report.UnverifiedShards, replica.Shard)
+		}
+	}
 	if disk := r.disk; disk != nil {
 		free, level := disk.State()
 		report.DiskFreeBytes, report.DiskReserveBytes, report.DiskLow = free, disk.Reserve(), level != diskspace.OK

@@ -22,6 +22,7 @@ type Cluster struct {
 	// replicas of any node that it replaces have been rebuilt.
 	NotCaughtUp error
 	Backups     Backups
+	Checks      Checks
 }
 
 const noRecentPoll = "this node has no recent view of the cluster"

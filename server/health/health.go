@@ -58,6 +58,7 @@ const (
 	UnderReplicated    Condition = "under_replicated"
 	NonVoterFailed     Condition = "non_voter_failed"
 	NonVoterDiskLow    Condition = "non_voter_disk_low"
+	EdgeMismatch       Condition = "edge_mismatch"
 	DiskSlow           Condition = "disk_slow"
 	ApplySlow          Condition = "apply_slow"
 	ClockOffset        Condition = "clock_offset"
@@ -75,7 +76,7 @@ func Conditions() []Condition {
 	return []Condition{
 		EpochConflict,
 		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead,
-		Unconfirmed, NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, ApplySlow, ClockOffset,
+		Unconfirmed, NodeUnreachable, LinkBroken, UnderReplicated, EdgeMismatch, DiskSlow, ApplySlow, ClockOffset,
 		NonVoterFailed, NonVoterDiskLow,
 		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, LimitExhausted, NotServing, BulkLoad,
 	}
@@ -89,7 +90,7 @@ func (c Condition) State() State {
 		return Unhealthy
 	case NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead:
 		return Unhealthy
-	case NodeUnreachable, LinkBroken, UnderReplicated, DiskSlow, ApplySlow, ClockOffset,
+	case NodeUnreachable, LinkBroken, UnderReplicated, EdgeMismatch, DiskSlow, ApplySlow, ClockOffset,
 		NonVoterFailed, NonVoterDiskLow,
 		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, LimitExhausted, NotServing, BulkLoad:
 		return Degraded
@@ -120,6 +121,7 @@ type Report struct {
 
 	self    string
 	backups Backups
+	checks  *Checks // nil if there is no recent poll
 }
 
 // Evaluate builds a Report from the local node's state and the results of polling the cluster.
@@ -129,6 +131,7 @@ func Evaluate(self Node, cluster *Cluster) Report {
 	if cluster != nil {
 		r.NotCaughtUp = cluster.NotCaughtUp
 		r.backups = cluster.Backups
+		r.checks = &cluster.Checks
 	}
 	blocks := func(p Problem) bool { return p.blocksReadiness && !(p.lostLeader && cluster.reachesMajority(*p.Shard)) }
 	// The problems of a voter decide on readiness. A non-voter reports none, and stays ready during a failover.

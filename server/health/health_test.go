@@ -72,6 +72,13 @@ func TestEvaluate(t *testing.T) {
 			n.Replicas[0].Failed = true
 			n.Replicas[0].NotServing = cause
 		}, Unhealthy, false, "[replica_failed]"},
+		{"failed replica that the quorum needs", func(n *Node, _ *Cluster) {
+			n.Replicas[0] = graph.ReplicaHealth{Failed: true, KeptForQuorum: true, NotServing: cause}
+		}, Unhealthy, true, "[replica_failed]"},
+		{"mismatch", func(n *Node, _ *Cluster) { n.Replicas[0].Mismatches = 1 }, Degraded, true, "[edge_mismatch]"},
+		{"mismatch after a recovery", func(n *Node, _ *Cluster) {
+			n.Replicas[0] = graph.ReplicaHealth{Mismatches: 1, Unverified: true}
+		}, Healthy, true, "[]"},
 		{"rejected deliveries", func(n *Node, _ *Cluster) {
 			n.Replicas[0].Stuck = &graph.StuckOutbox{}
 		}, Unhealthy, false, "[outbox_stuck]"},

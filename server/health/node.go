@@ -75,7 +75,7 @@ func (n Node) Problems() []Problem {
 			add(NonVoterFailed, &r.Shard, false, r.NotServing)
 			continue
 		case r.Failed:
-			add(ReplicaFailed, &r.Shard, true, r.NotServing)
+			add(ReplicaFailed, &r.Shard, !r.KeptForQuorum, r.NotServing) // All nodes may have the same damage.
 		case r.NotServing != nil:
 			add(NotServing, &r.Shard, true, r.NotServing)
 			out[len(out)-1].lostLeader = r.LostLeader
@@ -86,6 +86,10 @@ func (n Node) Problems() []Problem {
 			// destination has no leader, keep this node ready. Every node has the same problem in that
 			// case, and removing them all from the load balancer would cause a total outage.
 			add(OutboxStuck, &r.Shard, !r.Stuck.NoLeader, r.Stuck)
+		}
+		if r.Mismatches > 0 && !r.Unverified { // Mismatches are expected after a recovery.
+			add(EdgeMismatch, &r.Shard, false, fmt.Sprintf("%d changes did not match the stored edges, "+
+				"so counts may be wrong; run `liana check --repair`", r.Mismatches))
 		}
 		reportDelays(r, func(c Condition, cause string) { add(c, &r.Shard, false, cause) })
 		if r.SlowDisk != "" {

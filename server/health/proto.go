@@ -13,7 +13,7 @@ const MaxProblems = 1000
 func (r Report) Proto() *pb.Health {
 	return &pb.Health{
 		State: r.State().String(), Problems: Encode(r.Problems[:min(len(r.Problems), MaxProblems)]),
-		Recoverable: r.backups.proto(),
+		Recoverable: r.backups.proto(), Check: r.checks.proto(),
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 // Checker runs consistency checks on the replicas of one node.
 type Checker interface {
 	Check(ctx context.Context, progress func(check.Progress)) (check.Report, error)
+	CheckShard(ctx context.Context, shard uint32) (check.Report, error)
 	Checksum(ctx context.Context, shard uint32, checkpoint uint64) (check.Checksum, error)
 	check.Source
 	MarkCorrupt(ctx context.Context, shard uint32, reason string) error
@@ -47,9 +48,15 @@ func withCallerPriority(ctx context.Context) context.Context {
 }
 
 func (a *checkServer) CheckReplicas(
-	ctx context.Context, _ *peerv1.CheckReplicasRequest,
+	ctx context.Context, req *peerv1.CheckReplicasRequest,
 ) (*peerv1.CheckReplicasResponse, error) {
-	r, err := a.local.Check(withCallerPriority(ctx), nil)
+	var r check.Report
+	var err error
+	if req.Shard == nil {
+		r, err = a.local.Check(withCallerPriority(ctx), nil)
+	} else {
+		r, err = a.local.CheckShard(withCallerPriority(ctx), req.GetShard())
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +136,16 @@ func (a *checkServer) MarkCorrupt(
 
 // Check implements Checker. It does not report progress.
 func (c *Client) Check(ctx context.Context, _ func(check.Progress)) (check.Report, error) {
-	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.CheckReplicas, &peerv1.CheckReplicasRequest{})
+	return c.checkReplicas(ctx, &peerv1.CheckReplicasRequest{})
+}
+
+// CheckShard implements Checker.
+func (c *Client) CheckShard(ctx context.Context, shard uint32) (check.Report, error) {
+	return c.checkReplicas(ctx, &peerv1.CheckReplicasRequest{Shard: &shard})
+}
+
+func (c *Client) checkReplicas(ctx context.Context, req *peerv1.CheckReplicasRequest) (check.Report, error) {
+	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.CheckReplicas, req)
 	return check.Report{
 		Lists: r.GetLists(), Edges: r.GetEdges(), Counters: r.GetCounters(), Skipped: r.GetSkipped(),
 		CrossNode: r.GetCrossNode(),

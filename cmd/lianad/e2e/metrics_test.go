@@ -42,10 +42,6 @@ func TestMetricsMatchDocsDashboardAndAlerts(t *testing.T) {
 	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\S+) (\S+)$`).FindAllStringSubmatch(text, -1) {
 		exported[m[1]] = m[2]
 	}
-	for _, name := range []string{"ended_timestamp_seconds", "duration_seconds", "faults"} {
-		exported["liana_scrub_"+name] = "gauge" // These appear only after the first scrub.
-	}
-	exported["liana_scrub_repaired_total"] = "counter"
 	compareWithDocument(t, exported)
 	problems, err := promlint.New(strings.NewReader(text)).Lint()
 	if err != nil {

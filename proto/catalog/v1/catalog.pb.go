@@ -41,6 +41,7 @@ type Map struct {
 	LastBackup      int64                  `protobuf:"varint,11,opt,name=last_backup,json=lastBackup,proto3" json:"last_backup,omitempty"`
 	DeletionVersion uint64                 `protobuf:"varint,12,opt,name=deletion_version,json=deletionVersion,proto3" json:"deletion_version,omitempty"`
 	Level           uint32                 `protobuf:"varint,13,opt,name=level,proto3" json:"level,omitempty"`
+	Scrub           []byte                 `protobuf:"bytes,30,opt,name=scrub,proto3" json:"scrub,omitempty"`
 	Nodes           []*Node                `protobuf:"bytes,14,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// The catalog's own group comes first, if it is included.
 	Shards        []*Shard `protobuf:"bytes,15,rep,name=shards,proto3" json:"shards,omitempty"`
@@ -170,6 +171,13 @@ func (x *Map) GetLevel() uint32 {
 		return x.Level
 	}
 	return 0
+}
+
+func (x *Map) GetScrub() []byte {
+	if x != nil {
+		return x.Scrub
+	}
+	return nil
 }
 
 func (x *Map) GetNodes() []*Node {
@@ -675,6 +683,7 @@ type Command struct {
 	//	*Command_SetReplicationFactor
 	//	*Command_RaiseFeatureLevel
 	//	*Command_RecordBackup
+	//	*Command_RecordScrub
 	//	*Command_SetReadReplicas
 	Edit          isCommand_Edit `protobuf_oneof:"edit"`
 	unknownFields protoimpl.UnknownFields
@@ -878,6 +887,15 @@ func (x *Command) GetRecordBackup() *RecordBackup {
 	return nil
 }
 
+func (x *Command) GetRecordScrub() *RecordScrub {
+	if x != nil {
+		if x, ok := x.Edit.(*Command_RecordScrub); ok {
+			return x.RecordScrub
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetSetReadReplicas() *SetReadReplicas {
 	if x != nil {
 		if x, ok := x.Edit.(*Command_SetReadReplicas); ok {
@@ -959,6 +977,10 @@ type Command_RecordBackup struct {
 	RecordBackup *RecordBackup `protobuf:"bytes,18,opt,name=record_backup,json=recordBackup,proto3,oneof"`
 }
 
+type Command_RecordScrub struct {
+	RecordScrub *RecordScrub `protobuf:"bytes,30,opt,name=record_scrub,json=recordScrub,proto3,oneof"`
+}
+
 type Command_SetReadReplicas struct {
 	SetReadReplicas *SetReadReplicas `protobuf:"bytes,19,opt,name=set_read_replicas,json=setReadReplicas,proto3,oneof"`
 }
@@ -996,6 +1018,8 @@ func (*Command_SetReplicationFactor) isCommand_Edit() {}
 func (*Command_RaiseFeatureLevel) isCommand_Edit() {}
 
 func (*Command_RecordBackup) isCommand_Edit() {}
+
+func (*Command_RecordScrub) isCommand_Edit() {}
 
 func (*Command_SetReadReplicas) isCommand_Edit() {}
 
@@ -1881,6 +1905,52 @@ func (x *RaiseLevel) GetLevel() uint32 {
 	return 0
 }
 
+// RecordScrub replaces Map.scrub.
+type RecordScrub struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// An encoded Scrub.
+	Scrub         []byte `protobuf:"bytes,1,opt,name=scrub,proto3" json:"scrub,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordScrub) Reset() {
+	*x = RecordScrub{}
+	mi := &file_catalog_v1_catalog_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordScrub) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordScrub) ProtoMessage() {}
+
+func (x *RecordScrub) ProtoReflect() protoreflect.Message {
+	mi := &file_catalog_v1_catalog_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordScrub.ProtoReflect.Descriptor instead.
+func (*RecordScrub) Descriptor() ([]byte, []int) {
+	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *RecordScrub) GetScrub() []byte {
+	if x != nil {
+		return x.Scrub
+	}
+	return nil
+}
+
 // RecordBackup sets Map.last_backup. An earlier time replaces a later one, so that a wrong clock
 // cannot hide missing backups permanently.
 type RecordBackup struct {
@@ -1897,7 +1967,7 @@ type RecordBackup struct {
 
 func (x *RecordBackup) Reset() {
 	*x = RecordBackup{}
-	mi := &file_catalog_v1_catalog_proto_msgTypes[25]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1909,7 +1979,7 @@ func (x *RecordBackup) String() string {
 func (*RecordBackup) ProtoMessage() {}
 
 func (x *RecordBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_catalog_v1_catalog_proto_msgTypes[25]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1922,7 +1992,7 @@ func (x *RecordBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackup.ProtoReflect.Descriptor instead.
 func (*RecordBackup) Descriptor() ([]byte, []int) {
-	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{25}
+	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RecordBackup) GetTime() int64 {
@@ -1958,7 +2028,7 @@ var File_catalog_v1_catalog_proto protoreflect.FileDescriptor
 const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\n" +
 	"\x18catalog/v1/catalog.proto\x12\n" +
-	"catalog.v1\"\xdb\x04\n" +
+	"catalog.v1\"\xf1\x04\n" +
 	"\x03Map\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x1d\n" +
 	"\n" +
@@ -1975,7 +2045,8 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\vlast_backup\x18\v \x01(\x03R\n" +
 	"lastBackup\x12)\n" +
 	"\x10deletion_version\x18\f \x01(\x04R\x0fdeletionVersion\x12\x14\n" +
-	"\x05level\x18\r \x01(\rR\x05level\x12&\n" +
+	"\x05level\x18\r \x01(\rR\x05level\x12\x14\n" +
+	"\x05scrub\x18\x1e \x01(\fR\x05scrub\x12&\n" +
 	"\x05nodes\x18\x0e \x03(\v2\x10.catalog.v1.NodeR\x05nodes\x12)\n" +
 	"\x06shards\x18\x0f \x03(\v2\x11.catalog.v1.ShardR\x06shards\x12!\n" +
 	"\farchive_time\x18\x10 \x01(\x03R\varchiveTime\x12#\n" +
@@ -2014,7 +2085,8 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\x03new\x18\x02 \x01(\rR\x03new\"@\n" +
 	"\x05Delta\x12\x12\n" +
 	"\x04base\x18\x01 \x01(\x04R\x04base\x12#\n" +
-	"\x04part\x18\x02 \x01(\v2\x0f.catalog.v1.MapR\x04part\"\xd9\t\n" +
+	"\x04part\x18\x02 \x01(\v2\x0f.catalog.v1.MapR\x04part\"\x97\n" +
+	"\n" +
 	"\aCommand\x12)\n" +
 	"\x10expected_version\x18\x01 \x01(\x04R\x0fexpectedVersion\x12G\n" +
 	"\x12initialize_cluster\x18\x02 \x01(\v2\x16.catalog.v1.InitializeH\x00R\x11initializeCluster\x12C\n" +
@@ -2040,7 +2112,8 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"setApiKeys\x12R\n" +
 	"\x16set_replication_factor\x18\x10 \x01(\v2\x1a.catalog.v1.SetReplicationH\x00R\x14setReplicationFactor\x12H\n" +
 	"\x13raise_feature_level\x18\x11 \x01(\v2\x16.catalog.v1.RaiseLevelH\x00R\x11raiseFeatureLevel\x12?\n" +
-	"\rrecord_backup\x18\x12 \x01(\v2\x18.catalog.v1.RecordBackupH\x00R\frecordBackup\x12I\n" +
+	"\rrecord_backup\x18\x12 \x01(\v2\x18.catalog.v1.RecordBackupH\x00R\frecordBackup\x12<\n" +
+	"\frecord_scrub\x18\x1e \x01(\v2\x17.catalog.v1.RecordScrubH\x00R\vrecordScrub\x12I\n" +
 	"\x11set_read_replicas\x18\x13 \x01(\v2\x1b.catalog.v1.SetReadReplicasH\x00R\x0fsetReadReplicasB\x06\n" +
 	"\x04edit\"/\n" +
 	"\n" +
@@ -2093,7 +2166,9 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\breplicas\x18\x01 \x01(\x03R\breplicas\"\"\n" +
 	"\n" +
 	"RaiseLevel\x12\x14\n" +
-	"\x05level\x18\x01 \x01(\rR\x05level\"{\n" +
+	"\x05level\x18\x01 \x01(\rR\x05level\"#\n" +
+	"\vRecordScrub\x12\x14\n" +
+	"\x05scrub\x18\x01 \x01(\fR\x05scrub\"{\n" +
 	"\fRecordBackup\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x18\n" +
 	"\aarchive\x18\x02 \x01(\bR\aarchive\x12#\n" +
@@ -2112,7 +2187,7 @@ func file_catalog_v1_catalog_proto_rawDescGZIP() []byte {
 	return file_catalog_v1_catalog_proto_rawDescData
 }
 
-var file_catalog_v1_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_catalog_v1_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_catalog_v1_catalog_proto_goTypes = []any{
 	(*Map)(nil),             // 0: catalog.v1.Map
 	(*Node)(nil),            // 1: catalog.v1.Node
@@ -2139,7 +2214,8 @@ var file_catalog_v1_catalog_proto_goTypes = []any{
 	(*SetKeys)(nil),         // 22: catalog.v1.SetKeys
 	(*SetReplication)(nil),  // 23: catalog.v1.SetReplication
 	(*RaiseLevel)(nil),      // 24: catalog.v1.RaiseLevel
-	(*RecordBackup)(nil),    // 25: catalog.v1.RecordBackup
+	(*RecordScrub)(nil),     // 25: catalog.v1.RecordScrub
+	(*RecordBackup)(nil),    // 26: catalog.v1.RecordBackup
 }
 var file_catalog_v1_catalog_proto_depIdxs = []int32{
 	1,  // 0: catalog.v1.Map.nodes:type_name -> catalog.v1.Node
@@ -2164,17 +2240,18 @@ var file_catalog_v1_catalog_proto_depIdxs = []int32{
 	22, // 19: catalog.v1.Command.set_api_keys:type_name -> catalog.v1.SetKeys
 	23, // 20: catalog.v1.Command.set_replication_factor:type_name -> catalog.v1.SetReplication
 	24, // 21: catalog.v1.Command.raise_feature_level:type_name -> catalog.v1.RaiseLevel
-	25, // 22: catalog.v1.Command.record_backup:type_name -> catalog.v1.RecordBackup
-	14, // 23: catalog.v1.Command.set_read_replicas:type_name -> catalog.v1.SetReadReplicas
-	0,  // 24: catalog.v1.Initialize.map:type_name -> catalog.v1.Map
-	0,  // 25: catalog.v1.FastForward.map:type_name -> catalog.v1.Map
-	1,  // 26: catalog.v1.RegisterNode.node:type_name -> catalog.v1.Node
-	3,  // 27: catalog.v1.SetReplicas.replicas:type_name -> catalog.v1.Replica
-	28, // [28:28] is the sub-list for method output_type
-	28, // [28:28] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	26, // 22: catalog.v1.Command.record_backup:type_name -> catalog.v1.RecordBackup
+	25, // 23: catalog.v1.Command.record_scrub:type_name -> catalog.v1.RecordScrub
+	14, // 24: catalog.v1.Command.set_read_replicas:type_name -> catalog.v1.SetReadReplicas
+	0,  // 25: catalog.v1.Initialize.map:type_name -> catalog.v1.Map
+	0,  // 26: catalog.v1.FastForward.map:type_name -> catalog.v1.Map
+	1,  // 27: catalog.v1.RegisterNode.node:type_name -> catalog.v1.Node
+	3,  // 28: catalog.v1.SetReplicas.replicas:type_name -> catalog.v1.Replica
+	29, // [29:29] is the sub-list for method output_type
+	29, // [29:29] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_catalog_v1_catalog_proto_init() }
@@ -2200,6 +2277,7 @@ func file_catalog_v1_catalog_proto_init() {
 		(*Command_SetReplicationFactor)(nil),
 		(*Command_RaiseFeatureLevel)(nil),
 		(*Command_RecordBackup)(nil),
+		(*Command_RecordScrub)(nil),
 		(*Command_SetReadReplicas)(nil),
 	}
 	type x struct{}
@@ -2208,7 +2286,7 @@ func file_catalog_v1_catalog_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_catalog_v1_catalog_proto_rawDesc), len(file_catalog_v1_catalog_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   26,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

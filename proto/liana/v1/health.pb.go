@@ -29,7 +29,9 @@ type Health struct {
 	// The most severe problems come first. At most 1,000 are returned.
 	Problems []*HealthProblem `protobuf:"bytes,2,rep,name=problems,proto3" json:"problems,omitempty"`
 	// Absent if the cluster has no backup service.
-	Recoverable   *RecoverableRange `protobuf:"bytes,3,opt,name=recoverable,proto3" json:"recoverable,omitempty"`
+	Recoverable *RecoverableRange `protobuf:"bytes,3,opt,name=recoverable,proto3" json:"recoverable,omitempty"`
+	// Absent if the node has no recent view of the cluster.
+	Check         *CheckStatus `protobuf:"bytes,10,opt,name=check,proto3" json:"check,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -85,6 +87,106 @@ func (x *Health) GetRecoverable() *RecoverableRange {
 	return nil
 }
 
+func (x *Health) GetCheck() *CheckStatus {
+	if x != nil {
+		return x.Check
+	}
+	return nil
+}
+
+// The state of the consistency checks of the whole cluster. The daily background check and
+// `liana check --cluster` both count. Times are in seconds since the Unix epoch.
+type CheckStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the last check that left no fault ended, or 0 if there has been none.
+	SuccessTime int64 `protobuf:"varint,1,opt,name=success_time,json=successTime,proto3" json:"success_time,omitempty"`
+	// The seconds since success_time, or 0 if there has been no such check.
+	SuccessAgeSeconds int64 `protobuf:"varint,2,opt,name=success_age_seconds,json=successAgeSeconds,proto3" json:"success_age_seconds,omitempty"`
+	// When the unfinished background check began, or 0 if there is none.
+	RunningSince int64 `protobuf:"varint,3,opt,name=running_since,json=runningSince,proto3" json:"running_since,omitempty"`
+	// The faults that the last background check could not repair.
+	Faults uint64 `protobuf:"varint,4,opt,name=faults,proto3" json:"faults,omitempty"`
+	// The items that the last check could not compare, because they kept changing.
+	Skipped uint64 `protobuf:"varint,5,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	// The number of shards that have had no clean and complete check since a recovery. Their edges
+	// may exist in only one direction, and adds are slower.
+	UnverifiedShards uint32 `protobuf:"varint,6,opt,name=unverified_shards,json=unverifiedShards,proto3" json:"unverified_shards,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *CheckStatus) Reset() {
+	*x = CheckStatus{}
+	mi := &file_liana_v1_health_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckStatus) ProtoMessage() {}
+
+func (x *CheckStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_health_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
+func (*CheckStatus) Descriptor() ([]byte, []int) {
+	return file_liana_v1_health_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *CheckStatus) GetSuccessTime() int64 {
+	if x != nil {
+		return x.SuccessTime
+	}
+	return 0
+}
+
+func (x *CheckStatus) GetSuccessAgeSeconds() int64 {
+	if x != nil {
+		return x.SuccessAgeSeconds
+	}
+	return 0
+}
+
+func (x *CheckStatus) GetRunningSince() int64 {
+	if x != nil {
+		return x.RunningSince
+	}
+	return 0
+}
+
+func (x *CheckStatus) GetFaults() uint64 {
+	if x != nil {
+		return x.Faults
+	}
+	return 0
+}
+
+func (x *CheckStatus) GetSkipped() uint64 {
+	if x != nil {
+		return x.Skipped
+	}
+	return 0
+}
+
+func (x *CheckStatus) GetUnverifiedShards() uint32 {
+	if x != nil {
+		return x.UnverifiedShards
+	}
+	return 0
+}
+
 // The latest uninterrupted range of commit times that can be restored, as last reported by the
 // backup service. The times are in seconds since the Unix epoch, or 0 if nothing can be restored.
 type RecoverableRange struct {
@@ -97,7 +199,7 @@ type RecoverableRange struct {
 
 func (x *RecoverableRange) Reset() {
 	*x = RecoverableRange{}
-	mi := &file_liana_v1_health_proto_msgTypes[1]
+	mi := &file_liana_v1_health_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -109,7 +211,7 @@ func (x *RecoverableRange) String() string {
 func (*RecoverableRange) ProtoMessage() {}
 
 func (x *RecoverableRange) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_health_proto_msgTypes[1]
+	mi := &file_liana_v1_health_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -122,7 +224,7 @@ func (x *RecoverableRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverableRange.ProtoReflect.Descriptor instead.
 func (*RecoverableRange) Descriptor() ([]byte, []int) {
-	return file_liana_v1_health_proto_rawDescGZIP(), []int{1}
+	return file_liana_v1_health_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *RecoverableRange) GetStartTime() int64 {
@@ -156,7 +258,7 @@ type HealthProblem struct {
 
 func (x *HealthProblem) Reset() {
 	*x = HealthProblem{}
-	mi := &file_liana_v1_health_proto_msgTypes[2]
+	mi := &file_liana_v1_health_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -168,7 +270,7 @@ func (x *HealthProblem) String() string {
 func (*HealthProblem) ProtoMessage() {}
 
 func (x *HealthProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_health_proto_msgTypes[2]
+	mi := &file_liana_v1_health_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -181,7 +283,7 @@ func (x *HealthProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthProblem.ProtoReflect.Descriptor instead.
 func (*HealthProblem) Descriptor() ([]byte, []int) {
-	return file_liana_v1_health_proto_rawDescGZIP(), []int{2}
+	return file_liana_v1_health_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *HealthProblem) GetCondition() string {
@@ -216,11 +318,20 @@ var File_liana_v1_health_proto protoreflect.FileDescriptor
 
 const file_liana_v1_health_proto_rawDesc = "" +
 	"\n" +
-	"\x15liana/v1/health.proto\x12\bliana.v1\"\x91\x01\n" +
+	"\x15liana/v1/health.proto\x12\bliana.v1\"\xbe\x01\n" +
 	"\x06Health\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x123\n" +
 	"\bproblems\x18\x02 \x03(\v2\x17.liana.v1.HealthProblemR\bproblems\x12<\n" +
-	"\vrecoverable\x18\x03 \x01(\v2\x1a.liana.v1.RecoverableRangeR\vrecoverable\"L\n" +
+	"\vrecoverable\x18\x03 \x01(\v2\x1a.liana.v1.RecoverableRangeR\vrecoverable\x12+\n" +
+	"\x05check\x18\n" +
+	" \x01(\v2\x15.liana.v1.CheckStatusR\x05check\"\xe4\x01\n" +
+	"\vCheckStatus\x12!\n" +
+	"\fsuccess_time\x18\x01 \x01(\x03R\vsuccessTime\x12.\n" +
+	"\x13success_age_seconds\x18\x02 \x01(\x03R\x11successAgeSeconds\x12#\n" +
+	"\rrunning_since\x18\x03 \x01(\x03R\frunningSince\x12\x16\n" +
+	"\x06faults\x18\x04 \x01(\x04R\x06faults\x12\x18\n" +
+	"\askipped\x18\x05 \x01(\x04R\askipped\x12+\n" +
+	"\x11unverified_shards\x18\x06 \x01(\rR\x10unverifiedShards\"L\n" +
 	"\x10RecoverableRange\x12\x1d\n" +
 	"\n" +
 	"start_time\x18\x01 \x01(\x03R\tstartTime\x12\x19\n" +
@@ -245,20 +356,22 @@ func file_liana_v1_health_proto_rawDescGZIP() []byte {
 	return file_liana_v1_health_proto_rawDescData
 }
 
-var file_liana_v1_health_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_liana_v1_health_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_liana_v1_health_proto_goTypes = []any{
 	(*Health)(nil),           // 0: liana.v1.Health
-	(*RecoverableRange)(nil), // 1: liana.v1.RecoverableRange
-	(*HealthProblem)(nil),    // 2: liana.v1.HealthProblem
+	(*CheckStatus)(nil),      // 1: liana.v1.CheckStatus
+	(*RecoverableRange)(nil), // 2: liana.v1.RecoverableRange
+	(*HealthProblem)(nil),    // 3: liana.v1.HealthProblem
 }
 var file_liana_v1_health_proto_depIdxs = []int32{
-	2, // 0: liana.v1.Health.problems:type_name -> liana.v1.HealthProblem
-	1, // 1: liana.v1.Health.recoverable:type_name -> liana.v1.RecoverableRange
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	3, // 0: liana.v1.Health.problems:type_name -> liana.v1.HealthProblem
+	2, // 1: liana.v1.Health.recoverable:type_name -> liana.v1.RecoverableRange
+	1, // 2: liana.v1.Health.check:type_name -> liana.v1.CheckStatus
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_health_proto_init() }
@@ -266,14 +379,14 @@ func file_liana_v1_health_proto_init() {
 	if File_liana_v1_health_proto != nil {
 		return
 	}
-	file_liana_v1_health_proto_msgTypes[2].OneofWrappers = []any{}
+	file_liana_v1_health_proto_msgTypes[3].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_health_proto_rawDesc), len(file_liana_v1_health_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

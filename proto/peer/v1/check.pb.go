@@ -22,7 +22,9 @@ const (
 )
 
 type CheckReplicasRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// If set, only the replica of this shard is checked.
+	Shard         *uint32 `protobuf:"varint,1,opt,name=shard,proto3,oneof" json:"shard,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -55,6 +57,13 @@ func (x *CheckReplicasRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use CheckReplicasRequest.ProtoReflect.Descriptor instead.
 func (*CheckReplicasRequest) Descriptor() ([]byte, []int) {
 	return file_peer_v1_check_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *CheckReplicasRequest) GetShard() uint32 {
+	if x != nil && x.Shard != nil {
+		return *x.Shard
+	}
+	return 0
 }
 
 type CheckReplicasResponse struct {
@@ -1175,8 +1184,10 @@ var File_peer_v1_check_proto protoreflect.FileDescriptor
 
 const file_peer_v1_check_proto_rawDesc = "" +
 	"\n" +
-	"\x13peer/v1/check.proto\x12\apeer.v1\x1a\x13peer/v1/calls.proto\"\x16\n" +
-	"\x14CheckReplicasRequest\"\xd1\x03\n" +
+	"\x13peer/v1/check.proto\x12\apeer.v1\x1a\x13peer/v1/calls.proto\";\n" +
+	"\x14CheckReplicasRequest\x12\x19\n" +
+	"\x05shard\x18\x01 \x01(\rH\x00R\x05shard\x88\x01\x01B\b\n" +
+	"\x06_shard\"\xd1\x03\n" +
 	"\x15CheckReplicasResponse\x12\x14\n" +
 	"\x05lists\x18\x01 \x01(\x04R\x05lists\x12\x14\n" +
 	"\x05edges\x18\x02 \x01(\x04R\x05edges\x12\x1a\n" +
@@ -1364,6 +1375,7 @@ func file_peer_v1_check_proto_init() {
 		return
 	}
 	file_peer_v1_calls_proto_init()
+	file_peer_v1_check_proto_msgTypes[0].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

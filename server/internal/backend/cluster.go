@@ -41,7 +41,7 @@ type Cluster interface {
 	// Check verifies all nodes, compares the replicas of each shard, and verifies edges that span
 	// nodes. If repair is set, it also repairs the faults.
 	Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error)
-	// ScrubStats returns the results of the background checks that this node has run.
+	// ScrubStats describes the background checks of the cluster.
 	ScrubStats() ScrubStats
 	// AutoSplitStats describes the automatic splits that this node has handled as the catalog leader.
 	AutoSplitStats() AutoSplitStats
@@ -72,11 +72,12 @@ type AutoSplitStats struct {
 
 // ScrubStats describes the most recent scrub, which is a background check of the cluster.
 type ScrubStats struct {
-	EndTime  time.Time // zero if no scrub has finished
-	Duration time.Duration
-	Edges    uint64
-	Faults   uint64 // faults that could not be repaired
-	Repaired uint64 // faults repaired by all scrubs since the process started
+	Interval time.Duration // 0 if this node runs no scrubs
+	// SuccessTime and EndTime are Unix times in seconds, or 0. A scrub succeeds if it leaves no fault.
+	SuccessTime, EndTime int64
+	Duration             time.Duration
+	Faults               uint64 // faults that could not be repaired
+	Repaired             uint64 // faults that this node's scrubs have repaired since the process started
 }
 
 var (

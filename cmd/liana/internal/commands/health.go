@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"strings"
+	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -22,9 +24,34 @@ Exit codes: 0 healthy, 3 degraded (requests succeed, but redundancy is reduced),
 // healthState returns the health state that a server sent, or "unknown" if it sent none.
 func healthState(state string) string { return cmp.Or(state, health.Unknown.String()) }
 
-// printHealth prints the health state and the recoverable range.
+// printHealth prints the health state, the recoverable range and the state of the checks.
 func printHealth(w io.Writer, h *lianav1.Health) {
-	fmt.Fprintf(w, "health\t%s\nbackups\t%s\n\n", healthState(h.GetState()), describeBackups(h))
+	fmt.Fprintf(w, "health\t%s\nbackups\t%s\n", healthState(h.GetState()), describeBackups(h))
+	fmt.Fprintf(w, "check\t%s\n\n", describeCheck(h.GetCheck()))
+}
+
+func describeCheck(c *lianav1.CheckStatus) string {
+	if c == nil {
+		return "unknown"
+	}
+
+	parts := []string{"none has succeeded yet"}
+	if c.GetSuccessTime() != 0 {
+		parts[0] = fmt.Sprintf("last succeeded %v ago", time.Duration(c.GetSuccessAgeSeconds())*time.Second)
+	}
+	if since := c.GetRunningSince(); since != 0 {
+		parts = append(parts, "running since "+cli.FormatTime(since*1e6))
+	}
+	if n := c.GetSkipped(); n > 0 {
+		parts = append(parts, fmt.Sprintf("the last one skipped %d items that kept changing", n))
+	}
+	if n := c.GetFaults(); n > 0 {
+		parts = append(parts, fmt.Sprintf(`%d faults remain (see "liana check --cluster")`, n))
+	}
+	if n := c.GetUnverifiedShards(); n > 0 {
+		parts = append(parts, fmt.Sprintf(`%d shards are unverified since a recovery (run "liana check --repair")`, n))
+	}
+	return strings.Join(parts, "; ")
 }
 
 func describeBackups(h *lianav1.Health) string {

@@ -177,10 +177,7 @@ func nodeMetrics(ctx context.Context, node target.Server, p *report.ProcessSampl
 
 	names := []string{
 		"liana_grpc_panics_total", "liana_shard_inverse_mismatches_total", "liana_cache_audit_mismatches_total",
-	}
-	const repairs = "liana_scrub_repaired_total" // exists after the node's first scrub
-	if metrics.Has(repairs) {
-		names = append(names, repairs)
+		"liana_scrub_repaired_total",
 	}
 	faults, err := metrics.Sums(names)
 	if err != nil {

@@ -7,9 +7,13 @@
 //
 // A repair alternates between checking and fixing. It fixes corrupt replicas first, then unreadable
 // lists, then edges and then counters.
+//
+// A [Checker] does all of this in one call, and needs every voter. A [Scrubber] does it in steps that
+// survive failures. Neither needs a read replica.
 package clustercheck
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,15 +62,6 @@ type Topology struct {
 	Healthy     bool // every shard has all its voters, and no replica has failed
 }
 
-func (t Topology) hasReplicaOn(node string) bool {
-	for _, members := range t.Members { // any order: one match is enough
-		if slices.Contains(members, node) {
-			return true
-		}
-	}
-	return false
-}
-
 // Shards proposes checksum and repair commands to the shard leaders.
 type Shards interface {
 	Schema() *graph.Schema
@@ -85,7 +80,7 @@ type Checker struct {
 // New returns a Checker.
 func New(cluster Cluster, shards Shards) *Checker { return &Checker{cluster: cluster, shards: shards} }
 
-// Check verifies the whole cluster. All nodes with data must be reachable. If repair is true, it repairs the
+// Check verifies the whole cluster. All nodes with voters must be reachable. If repair is true, it repairs the
 // faults that it finds and checks again. The progress callback, if non-nil, receives the progress
 // of the local node only.
 func (k *Checker) Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error) {
@@ -129,7 +124,7 @@ func (k *Checker) Check(ctx context.Context, repair bool, progress func(check.Pr
 // again if a node is unreachable, because a busy node can miss a single status poll.
 func (k *Checker) runPass(ctx context.Context, progress func(check.Progress)) (*pass, error) {
 	for restarts := 0; ; restarts++ {
-		c := &pass{topology: k.cluster.Topology, node: k.cluster.Checker, shards: k.shards, seed: rand.Uint64()}
+		c := k.newPass()
 		err := c.run(ctx, progress)
 		interrupted := graph.IsWrongReplica(err) || errors.Is(err, graph.ErrReplicaBehind) ||
 			errors.Is(err, graph.ErrUnreachable)
@@ -142,6 +137,10 @@ func (k *Checker) runPass(ctx context.Context, progress func(check.Progress)) (*
 	}
 }
 
+func (k *Checker) newPass() *pass {
+	return &pass{topology: k.cluster.Topology, node: k.cluster.Checker, shards: k.shards, seed: rand.Uint64()}
+}
+
 // pass holds the state of one check of the cluster.
 type pass struct {
 	topology       func(context.Context) Topology
@@ -150,32 +149,52 @@ type pass struct {
 	seed           uint64
 	nodes          map[uint32][]string // nodes with a replica, by shard
 	learners       map[uint32][]string // those of the nodes whose replica does not vote
+	unreachable    []string
 	leaders        map[uint32]string
 	incidents      map[uint32]uint64 // of the shards that were unverified when the pass began
 	crossNodeEdges uint64
 	node           func(node string) (peer.Checker, error)
 
-	mu      sync.Mutex
-	report  check.Report
-	corrupt []replicaLocation // replicas that are unreadable or differ from the majority
+	mu         sync.Mutex
+	report     check.Report
+	corrupt    []replicaLocation // replicas that are unreadable or differ from the majority
+	unreadable bool              // a node has reported a corrupt replica
+	disputed   bool              // the replicas of a shard differ, and no majority agrees
 }
 
-func (c *pass) run(ctx context.Context, progress func(check.Progress)) error {
+// loadTopology polls the nodes. It fails unless every shard has a leader, which reports the shard's members.
+func (c *pass) loadTopology(ctx context.Context) error {
 	t := c.topology(ctx)
-	for _, node := range t.Unreachable {
-		if t.hasReplicaOn(node) {
-			return fmt.Errorf("node %s: %w", node, graph.ErrUnreachable)
-		}
-	}
 	c.mp, c.nodes, c.learners, c.leaders = t.Map, t.Members, t.Learners, t.Leaders
+	c.unreachable = t.Unreachable
+
 	for _, s := range c.mp.Shards {
 		if c.leaders[s.ID] == "" {
 			return fmt.Errorf("shard %d has no leader: %w", s.ID, kv.ErrNotLeader)
 		}
 	}
+	return nil
+}
+
+// requireVoters returns an error if a node with a voter is unreachable.
+func (c *pass) requireVoters() error {
+	if i := slices.IndexFunc(c.unreachable, c.hasVoters); i >= 0 {
+		return fmt.Errorf("node %s: %w", c.unreachable[i], graph.ErrUnreachable)
+	}
+	return nil
+}
+
+func (c *pass) run(ctx context.Context, progress func(check.Progress)) error {
+	err := c.loadTopology(ctx)
+	if err = cmp.Or(c.requireVoters(), err); err != nil {
+		return err
+	}
 	for _, step := range []func(context.Context) error{
-		c.findIncidents,
-		func(ctx context.Context) error { return c.checkNodes(ctx, t.Unreachable, progress) },
+		func(ctx context.Context) error {
+			_ = c.findIncidents(ctx) // The remaining shards stay unverified, and the later steps report why.
+			return ctx.Err()
+		},
+		func(ctx context.Context) error { return c.checkNodes(ctx, progress) },
 		c.checkReplicas,
 		c.checkAcrossNodes,
 		c.markVerified,
@@ -187,12 +206,12 @@ func (c *pass) run(ctx context.Context, progress func(check.Progress)) error {
 	return nil
 }
 
-// checkNodes runs the local check concurrently on all nodes but those to skip.
-func (c *pass) checkNodes(ctx context.Context, skip []string, progress func(check.Progress)) error {
+// checkNodes runs the local check concurrently on all reachable nodes.
+func (c *pass) checkNodes(ctx context.Context, progress func(check.Progress)) error {
 	var wg sync.WaitGroup
 	errs := make([]error, len(c.mp.Nodes))
 	for i, n := range c.mp.Nodes {
-		if n.State == catalog.Removed || slices.Contains(skip, n.ID) {
+		if n.State == catalog.Removed || slices.Contains(c.unreachable, n.ID) {
 			continue
 		}
 		wg.Go(func() {
@@ -201,11 +220,12 @@ func (c *pass) checkNodes(ctx context.Context, skip []string, progress func(chec
 			if err == nil {
 				r, err = a.Check(ctx, progress)
 			}
-			if err != nil {
+			switch {
+			case err == nil:
+				c.mergeReport(n.ID, r)
+			case !c.hasOnlyLearners(n.ID):
 				errs[i] = fmt.Errorf("node %s: %w", n.ID, err)
-				return
 			}
-			c.mergeReport(n.ID, r)
 		})
 	}
 	wg.Wait()
@@ -218,16 +238,57 @@ func (c *pass) mergeReport(node string, r check.Report) {
 	c.report.Lists += r.Lists
 	c.report.Edges += r.Edges
 	c.report.Counters += r.Counters
-	c.report.Skipped += r.Skipped - min(r.Skipped, r.CrossNode)
-	c.crossNodeEdges += r.CrossNode
+	if !c.hasOnlyLearners(node) { // The nodes with voters have the same edges.
+		c.report.Skipped += skippedOnNode(r)
+		c.crossNodeEdges += r.CrossNode
+	}
 	for _, f := range r.Findings {
 		c.report.Faultf("node %s: %s", node, f)
 	}
+	r.Repairs.Lists = slices.DeleteFunc(r.Repairs.Lists, func(l graph.ListKey) bool {
+		return slices.Contains(c.learners[c.shardOf(l)], node) // A learner is rebuilt instead.
+	})
 	c.report.Repairs.Add(&r.Repairs)
 	for _, id := range r.Repairs.CorruptShards {
 		c.corrupt = append(c.corrupt, replicaLocation{id, node})
+		c.unreadable = true
 	}
 	c.report.Faults += r.Faults - uint64(len(r.Findings))
+}
+
+// skippedOnNode returns how many items a node has skipped although it has all their data.
+func skippedOnNode(r check.Report) uint64 { return r.Skipped - min(r.Skipped, r.CrossNode) }
+
+func (c *pass) shardOf(l graph.ListKey) uint32 {
+	return c.mp.ShardOf(uint16(graph.SlotOf(l.Vertex))).ID
+}
+
+func (c *pass) isVoter(id uint32, node string) bool {
+	return slices.Contains(c.nodes[id], node) && !slices.Contains(c.learners[id], node)
+}
+
+func (c *pass) hasVoters(node string) bool {
+	for id := range c.nodes { // any order: one match is enough
+		if c.isVoter(id, node) {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *pass) hasOnlyLearners(node string) bool {
+	for _, nodes := range c.learners { // any order: one match is enough
+		if slices.Contains(nodes, node) {
+			return !c.hasVoters(node)
+		}
+	}
+	return false
+}
+
+// reachable returns the nodes with a replica of a shard that answered the poll.
+func (c *pass) reachable(id uint32) []string {
+	isUnreachable := func(node string) bool { return slices.Contains(c.unreachable, node) }
+	return slices.DeleteFunc(slices.Clone(c.nodes[id]), isUnreachable)
 }
 
 func (c *pass) shardIDs() []uint32 { return slices.Sorted(maps.Keys(c.nodes)) }
@@ -240,23 +301,25 @@ func (c *pass) voters(id uint32) []string {
 
 func (c *pass) checkReplicas(ctx context.Context) error {
 	for _, id := range c.shardIDs() {
-		if err := c.compareReplicas(ctx, id); err != nil {
+		compared, err := c.compareReplicas(ctx, id)
+		if err != nil {
 			return fmt.Errorf("shard %d: %w", id, err)
 		}
+		c.report.Skipped += uint64(len(c.voters(id)) - len(compared))
 	}
 	return nil
 }
 
 // compareReplicas compares the checksums of a shard's replicas at the same log index. A replica
 // that differs from the majority of the voters is corrupt. Read replicas have no say, because all of them
-// may have been copied from one corrupt leader.
-func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
-	nodes := c.nodes[id]
+// may have been copied from one corrupt leader. It returns the voters that have computed a checksum.
+func (c *pass) compareReplicas(ctx context.Context, id uint32) (compared []string, _ error) {
+	nodes := c.reachable(id)
 	if len(nodes) < 2 {
-		return nil
+		return slices.DeleteFunc(nodes, func(node string) bool { return !c.isVoter(id, node) }), nil
 	}
 	if err := c.shards.Checkpoint(ctx, id, c.seed|1); err != nil {
-		return err
+		return nil, err
 	}
 	checksums := make([]check.Checksum, len(nodes))
 	errs := make([]error, len(nodes))
@@ -276,17 +339,18 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
 			hashes[hash] = true
 			if slices.Contains(voters, node) {
 				votes[hash]++
+				compared = append(compared, node)
 			}
 			hasMajority = hasMajority || 2*votes[hash] > len(voters)
 		case ctx.Err() != nil:
-			return fmt.Errorf("node %s: %w", node, errs[i])
+			return nil, fmt.Errorf("node %s: %w", node, errs[i])
 		default: // The replica is receiving a snapshot, or it has failed and its node reports that.
-			c.report.Skipped++
 		}
 	}
 	if len(hashes) < 2 {
-		return nil
+		return compared, nil
 	}
+	c.disputed = c.disputed || !hasMajority
 	for i, node := range nodes {
 		if errs[i] != nil || 2*votes[checksums[i].Hash] > len(voters) {
 			continue
@@ -298,7 +362,7 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) error {
 			c.corrupt = append(c.corrupt, replicaLocation{id, node})
 		}
 	}
-	return nil
+	return compared, nil
 }
 
 // checksum returns the checksum of a node's replica. It waits for a lagging replica to catch up.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 
@@ -218,15 +219,16 @@ func TestOnlyACompleteCleanCheckVerifiesEarlierIncidents(t *testing.T) {
 	}
 }
 
-func TestListIsClearedOnlyWithoutAHealthyCopy(t *testing.T) {
-	everywhere, onTwo := graph.ListKey{Type: 1}, graph.ListKey{Type: 2}
+// A replica can be rebuilt only from a healthy majority.
+func TestListIsClearedOnlyWithoutAHealthyMajority(t *testing.T) {
+	everywhere, onTwo, onOne := graph.ListKey{Type: 1}, graph.ListKey{Type: 2}, graph.ListKey{Type: 3}
 	c := &pass{
 		mp:    &catalog.Map{Shards: []catalog.Shard{{Last: graph.NumSlots - 1}}},
 		nodes: map[uint32][]string{0: {"a", "b", "c"}},
 	}
-	c.report.Repairs.Lists = []graph.ListKey{everywhere, onTwo, everywhere, onTwo, everywhere}
-	if got := c.listsToClear(); len(got) != 1 || got[0] != everywhere {
-		t.Errorf("listsToClear() = %v, want only %v", got, everywhere)
+	c.report.Repairs.Lists = []graph.ListKey{everywhere, onTwo, onOne, everywhere, onTwo, everywhere}
+	if got, want := c.listsToClear(), []graph.ListKey{everywhere, onTwo}; !slices.Equal(got, want) {
+		t.Errorf("listsToClear() = %v, want %v", got, want)
 	}
 }
 

@@ -15,24 +15,37 @@ func (c *pass) checkAcrossNodes(ctx context.Context) error {
 	if c.crossNodeEdges == 0 {
 		return nil
 	}
-	comparison := check.Comparison{
-		Source: c.source(), Shards: c.shardIDs(), Schema: c.shards.Schema(), Seed: c.seed, Report: &c.report,
-		ShardOf: func(slot graph.Slot) uint32 { return c.mp.ShardOf(uint16(slot)).ID },
+	if c.unreadable {
+		c.report.Skipped++ // Reading a corrupt list would fail the check, and so prevent its repair.
+		return nil
 	}
+
+	comparison := c.comparison(c.seed)
 	if err := comparison.CheckEdges(ctx); err != nil {
 		return err
 	}
 	return comparison.CheckDerived(ctx)
 }
 
+func (c *pass) comparison(seed uint64) *check.Comparison {
+	return &check.Comparison{
+		Source:  c.source(),
+		Shards:  c.shardIDs(),
+		ShardOf: func(slot graph.Slot) uint32 { return c.mp.ShardOf(uint16(slot)).ID },
+		Schema:  c.shards.Schema(),
+		Seed:    seed,
+		Report:  &c.report,
+	}
+}
+
 // shardSource is a check.Source that sends each request to a node with a replica of the shard.
 type shardSource struct {
-	nodes   map[uint32][]string
+	nodes   func(shard uint32) []string
 	leaders map[uint32]string
 	node    func(id string) (peer.Checker, error)
 }
 
-func (c *pass) source() shardSource { return shardSource{c.nodes, c.leaders, c.node} }
+func (c *pass) source() shardSource { return shardSource{c.reachable, c.leaders, c.node} }
 
 func (s shardSource) SumEdges(ctx context.Context, id uint32, seed uint64) ([]uint64, error) {
 	return callShard(s, id, func(n peer.Checker) ([]uint64, error) { return n.SumEdges(ctx, id, seed) })
@@ -60,7 +73,8 @@ func (s shardSource) FindDerived(ctx context.Context, req check.DerivedRequest) 
 
 // callShard calls the leader of a shard, and falls back to its other replicas on error.
 func callShard[T any](s shardSource, id uint32, call func(peer.Checker) (T, error)) (out T, err error) {
-	nodes := slices.Clone(s.nodes[id])
+	err = graph.ErrUnreachable
+	nodes := s.nodes(id)
 	if i := slices.Index(nodes, s.leaders[id]); i > 0 {
 		nodes[0], nodes[i] = nodes[i], nodes[0]
 	}

@@ -50,31 +50,32 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 	return true, check.WaitForDeliveries(ctx, c.source(), c.shardIDs())
 }
 
-// listsToClear returns the inverse lists that every replica has reported as corrupt. They are rebuilt in place,
-// because there is no healthy copy.
+// listsToClear returns the inverse lists that at least half of the voters have reported as corrupt. They are
+// rebuilt in place, because the other voters are too few to replace those replicas.
 func (c *pass) listsToClear() (lists []graph.ListKey) {
 	reports := map[graph.ListKey]int{}
 	for _, l := range c.report.Repairs.Lists {
 		reports[l]++
-		shard := c.mp.ShardOf(uint16(graph.SlotOf(l.Vertex))).ID
-		if reports[l] == len(c.nodes[shard]) {
+		if reports[l] == (len(c.voters(c.shardOf(l)))+1)/2 {
 			lists = append(lists, l)
 		}
 	}
 	return lists
 }
 
-// findIncidents finds the shards that wait for a clean check after a recovery. A shard that does not answer keeps
-// waiting, and the later steps report why.
+// findIncidents finds the shards that wait for a clean check after a recovery.
 func (c *pass) findIncidents(ctx context.Context) error {
 	c.incidents = map[uint32]uint64{}
 	for _, id := range c.shardIDs() {
 		obs, err := c.source().ObserveEdges(ctx, id, c.seed, nil)
-		if err == nil && obs.Incident != 0 {
+		if err != nil {
+			return err
+		}
+		if obs.Incident != 0 {
 			c.incidents[id] = obs.Incident
 		}
 	}
-	return ctx.Err()
+	return nil
 }
 
 // markVerified lets the shards in c.incidents add inverse edges without reading again. It does nothing unless the

@@ -4,98 +4,219 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"sync"
+	"sync/atomic"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/lianadb/liana/graph/check"
 	"github.com/lianadb/liana/kv/wait"
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	"github.com/lianadb/liana/server/internal/backend"
 )
 
-// Scrubber periodically checks and repairs the cluster while this node is the catalog leader. It
-// throttles its reads to limit the effect on clients.
-type Scrubber struct {
-	checker  *Checker
-	interval time.Duration
-	isLeader func() bool
-	log      *slog.Logger
-
-	mu   sync.Mutex
-	last backend.ScrubStats
-}
-
 const (
 	scrubPollInterval = 10 * time.Second
-	scrubRetryDelay   = 10 * time.Minute
-	firstScrubDelay   = 10 * time.Minute
+	// maxScrubRetryDelay limits the wait after attempts that finish no step.
+	maxScrubRetryDelay = 5 * time.Minute
+	// firstScrubDelay is how long a node runs before it begins a scrub. It resumes one at once.
+	firstScrubDelay = 10 * time.Minute
+	// unverifiedScrubInterval replaces a longer interval while a shard is unverified.
+	unverifiedScrubInterval = time.Hour
+	// recordTimeout limits how long a check waits for the catalog to record its result.
+	recordTimeout = 2 * time.Second
 )
 
-// NewScrubber returns a Scrubber. An interval of 0 disables it.
-func NewScrubber(checker *Checker, interval time.Duration, isLeader func() bool, log *slog.Logger) *Scrubber {
-	return &Scrubber{checker: checker, interval: interval, isLeader: isLeader, log: log}
+// Catalog stores the state of the scrub, so that any node can report or continue it.
+type Catalog interface {
+	IsLeader() bool
+	// LoadScrub returns catalog.Map.Scrub, and SaveScrub replaces it.
+	LoadScrub() []byte
+	SaveScrub(ctx context.Context, encoded []byte) error
+}
+
+// ScrubConfig configures a Scrubber.
+type ScrubConfig struct {
+	Catalog Catalog
+	// Interval is the time from the end of a scrub to the start of the next one. 0 disables scrubs.
+	Interval time.Duration
+	// Now returns the cluster time.
+	Now func() time.Time
+	// Unverified reports whether any shard has had no clean check since a recovery.
+	Unverified func() bool
+	Log        *slog.Logger
+}
+
+// Scrubber periodically checks and repairs the cluster while this node is the catalog leader. It
+// throttles its reads to limit the effect on clients. See scrub_steps.go for how it resumes.
+type Scrubber struct {
+	checker  *Checker
+	cfg      ScrubConfig
+	repaired atomic.Uint64
+	obstacle atomic.Pointer[error] // why the last attempt did not finish the scrub
+}
+
+// NewScrubber returns a Scrubber.
+func NewScrubber(checker *Checker, cfg ScrubConfig) *Scrubber {
+	return &Scrubber{checker: checker, cfg: cfg}
+}
+
+// DecodeScrub decodes catalog.Map.Scrub. It ignores an unreadable state, which only makes the scrub start over.
+func DecodeScrub(encoded []byte) *catalogv1.Scrub {
+	state := new(catalogv1.Scrub)
+	if err := proto.Unmarshal(encoded, state); err != nil {
+		return new(catalogv1.Scrub)
+	}
+	return state
+}
+
+func (s *Scrubber) load() *catalogv1.Scrub { return DecodeScrub(s.cfg.Catalog.LoadScrub()) }
+
+// update edits the stored state. If two nodes do so at once, one edit is lost, which at most repeats some steps.
+func (s *Scrubber) update(ctx context.Context, edit func(*catalogv1.Scrub)) error {
+	state := s.load()
+	edit(state)
+
+	encoded, err := proto.MarshalOptions{Deterministic: true}.Marshal(state)
+	if err != nil {
+		return err
+	}
+	return s.cfg.Catalog.SaveScrub(ctx, encoded)
+}
+
+// Check calls Checker.Check. A clean and complete check counts as a successful scrub.
+func (s *Scrubber) Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error) {
+	start := s.cfg.Now().Unix()
+	r, err := s.checker.Check(ctx, repair, progress)
+	if err != nil || r.Faults > 0 || r.Skipped > 0 {
+		return r, err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
+	defer cancel()
+	if err := s.update(ctx, func(state *catalogv1.Scrub) { s.setResult(state, start, 0, 0) }); err != nil {
+		s.cfg.Log.Warn("failed to record a clean check in the cluster map", "error", err)
+	}
+	return r, nil
+}
+
+func (s *Scrubber) setResult(state *catalogv1.Scrub, start int64, faults, skipped uint64) {
+	state.StartTime = start
+	state.EndTime = s.cfg.Now().Unix()
+	state.Faults = faults
+	state.Skipped = skipped
+	if faults == 0 {
+		state.SuccessTime = state.EndTime
+	}
 }
 
 // Run scrubs until ctx ends.
 func (s *Scrubber) Run(ctx context.Context) {
-	if s.interval <= 0 {
+	if s.cfg.Interval <= 0 {
 		return
 	}
-	var due time.Time // zero while this node is not the catalog leader
-	for ctx.Err() == nil {
-		_ = wait.Sleep(ctx, min(scrubPollInterval, s.interval))
-		switch {
-		case !s.isLeader():
-			due = time.Time{}
-		case due.IsZero():
-			due = time.Now().Add(min(firstScrubDelay, s.interval))
-		case time.Now().After(due):
-			due = time.Now().Add(s.scrub(ctx))
+
+	started := time.Now()
+	poll := min(scrubPollInterval, s.cfg.Interval)
+	for delay := poll; wait.Sleep(ctx, delay) == nil; {
+		state := s.load()
+		mayBegin := time.Since(started) >= min(firstScrubDelay, s.cfg.Interval) && s.isDue(state)
+		if !s.cfg.Catalog.IsLeader() || state.Progress == nil && !mayBegin {
+			s.obstacle.Store(nil)
+			delay = poll
+			continue
+		}
+
+		advanced, err := s.attempt(ctx, state.Progress)
+		s.reportObstacle(ctx, err)
+		if advanced {
+			delay = poll
+		} else {
+			delay = min(2*delay, maxScrubRetryDelay, s.cfg.Interval)
 		}
 	}
 }
 
-// scrub checks and repairs the cluster once, and returns the delay until the next scrub.
-func (s *Scrubber) scrub(ctx context.Context) time.Duration {
-	start := time.Now()
-	r, err := s.checker.Check(wait.Background(ctx), true, nil)
-	if err != nil {
-		if ctx.Err() == nil {
-			s.log.Warn("scrub (periodic consistency check) failed; will retry", "error", err, "after", scrubRetryDelay)
+func (s *Scrubber) isDue(state *catalogv1.Scrub) bool {
+	interval := s.cfg.Interval
+	if s.cfg.Unverified() {
+		interval = min(interval, unverifiedScrubInterval)
+	}
+
+	// The end is far in the future if the clock has been reset.
+	return s.cfg.Now().Sub(time.Unix(state.EndTime, 0)).Abs() >= interval
+}
+
+func (s *Scrubber) reportObstacle(ctx context.Context, err error) {
+	if err == nil || ctx.Err() != nil {
+		s.obstacle.Store(nil)
+		return
+	}
+	s.obstacle.Store(&err)
+	s.cfg.Log.Warn("scrub (periodic consistency check) is interrupted; it will resume", "error", err)
+}
+
+// attempt runs the steps that are possible now. progress is nil to begin a scrub.
+func (s *Scrubber) attempt(ctx context.Context, progress *catalogv1.ScrubProgress) (advanced bool, err error) {
+	ctx, cancel := context.WithCancel(wait.Background(ctx))
+	defer cancel()
+	go func() { // The next catalog leader continues the scrub.
+		for s.cfg.Catalog.IsLeader() && wait.Sleep(ctx, time.Second) == nil {
 		}
-		return min(scrubRetryDelay, s.interval)
-	}
-	for _, f := range r.Repaired {
-		s.log.Warn("scrub repaired a fault", "finding", f)
-	}
+		cancel()
+	}()
+
+	a := &scrubAttempt{pass: s.checker.newPass(), scrubber: s, progress: progress}
+	err = a.run(ctx)
+	return a.advanced, err
+}
+
+// finish records the end of a scrub. r holds the faults that remain.
+func (s *Scrubber) finish(ctx context.Context, progress *catalogv1.ScrubProgress, r *check.Report) error {
 	for _, f := range r.Findings {
-		s.log.Error("scrub found a fault that it could not repair", "finding", f)
+		s.cfg.Log.Error("scrub found a fault that it could not repair", "finding", f)
 	}
-	s.log.Info("scrub finished", "lists", r.Lists, "edges", r.Edges, "faults", r.Faults, "unverified", r.Skipped,
-		"repaired", r.RepairedFaults, "duration", time.Since(start).Round(time.Millisecond))
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.last = backend.ScrubStats{
-		EndTime: time.Now(), Duration: time.Since(start), Edges: r.Edges, Faults: r.Faults,
-		Repaired: s.last.Repaired + r.RepairedFaults,
+
+	err := s.update(ctx, func(state *catalogv1.Scrub) {
+		s.setResult(state, progress.StartTime, r.Faults, progress.Skipped)
+		state.Progress = nil
+	})
+	if err != nil {
+		return err
 	}
-	return s.interval
+
+	s.cfg.Log.Info("scrub finished", "faults", r.Faults, "skipped", progress.Skipped,
+		"duration", s.cfg.Now().Sub(time.Unix(progress.StartTime, 0)).Round(time.Second))
+	return nil
 }
 
-// ScrubStats returns statistics about the background consistency checks that this node has run.
+// ScrubStats implements backend.Cluster.
 func (s *Scrubber) ScrubStats() backend.ScrubStats {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.last
+	state := s.load()
+	return backend.ScrubStats{
+		Interval:    s.cfg.Interval,
+		SuccessTime: state.SuccessTime,
+		EndTime:     state.EndTime,
+		Duration:    time.Duration(state.EndTime-state.StartTime) * time.Second,
+		Faults:      state.Faults,
+		Repaired:    s.repaired.Load(),
+	}
 }
 
-// Warning describes the problems that the last background check found but did not repair. It
-// returns "" if there were none.
+// Warning describes the faults that the last scrub did not repair, or else what has held up the current one for
+// longer than the interval. It returns "" if there is neither.
 func (s *Scrubber) Warning() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.last.Faults == 0 {
+	state := s.load()
+	if state.Faults > 0 {
+		return fmt.Sprintf("the scrub that finished at %s found %d faults that it could not repair: "+
+			"run `liana check --cluster` for details", formatUnix(state.EndTime), state.Faults)
+	}
+
+	start, obstacle := state.Progress.GetStartTime(), s.obstacle.Load()
+	if start == 0 || obstacle == nil || s.cfg.Now().Sub(time.Unix(start, 0)) < s.cfg.Interval {
 		return ""
 	}
-	return fmt.Sprintf("the scrub that finished at %s found %d faults that it could not repair: "+
-		"run `liana check --cluster` for details",
-		s.last.EndTime.UTC().Format(time.RFC3339), s.last.Faults)
+	return fmt.Sprintf("the scrub that began at %s cannot finish yet: %v", formatUnix(start), *obstacle)
 }
+
+func formatUnix(seconds int64) string { return time.Unix(seconds, 0).UTC().Format(time.RFC3339) }

@@ -1,0 +1,261 @@
+package clustercheck
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/check"
+	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/kv/wait"
+	"github.com/lianadb/liana/server/peer"
+)
+
+const (
+	testShards = 4
+	// scanTime is how long a fake node takes to read one shard.
+	scanTime = time.Hour
+)
+
+// slowCluster has the voters a, b and c, and a read replica on node r. It implements Cluster, Shards and Catalog.
+type slowCluster struct {
+	mu       sync.Mutex
+	down     []string
+	scrub    []byte
+	scans    int // shards that have been read to the end
+	incident uint64
+	faults   uint64 // reported by each check of node a
+	repairs  bool   // whether Repair removes the faults
+}
+
+func (c *slowCluster) do(f func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f()
+}
+
+func (c *slowCluster) setDown(nodes ...string) { c.do(func() { c.down = nodes }) }
+
+func (c *slowCluster) Topology(context.Context) Topology {
+	t := Topology{
+		Map:      &catalog.Map{Nodes: []catalog.Node{{ID: "a"}, {ID: "b"}, {ID: "c"}, {ID: "r"}}},
+		Leaders:  map[uint32]string{},
+		Members:  map[uint32][]string{},
+		Learners: map[uint32][]string{},
+	}
+	c.do(func() { t.Unreachable = c.down })
+
+	for id := range uint32(testShards) {
+		first, last := catalog.SlotRange(int(id), testShards)
+		t.Map.Shards = append(t.Map.Shards, catalog.Shard{ID: id, First: first, Last: last})
+		t.Leaders[id] = "a"
+		t.Members[id] = []string{"a", "b", "c", "r"}
+		t.Learners[id] = []string{"r"}
+	}
+	return t
+}
+
+func (c *slowCluster) Checker(node string) (peer.Checker, error) {
+	return slowNode{cluster: c, id: node}, nil
+}
+
+func (c *slowCluster) Schema() *graph.Schema { return nil }
+
+func (c *slowCluster) Checkpoint(context.Context, uint32, uint64) error { return nil }
+
+func (c *slowCluster) Repair(context.Context, *check.Report) (applied int, _ error) {
+	c.do(func() {
+		if c.repairs {
+			c.faults, applied = 0, 1
+		}
+	})
+	return applied, nil
+}
+
+func (c *slowCluster) MarkVerified(_ context.Context, _ uint32, incident uint64) error {
+	c.do(func() {
+		if incident == c.incident {
+			c.incident = 0
+		}
+	})
+	return nil
+}
+
+func (c *slowCluster) IsLeader() bool { return true }
+
+func (c *slowCluster) LoadScrub() (encoded []byte) {
+	c.do(func() { encoded = c.scrub })
+	return encoded
+}
+
+func (c *slowCluster) SaveScrub(ctx context.Context, encoded []byte) error {
+	if ctx.Err() == nil {
+		c.do(func() { c.scrub = encoded })
+	}
+	return ctx.Err()
+}
+
+// newScrubber returns a Scrubber that knows only what the catalog has stored.
+func (c *slowCluster) newScrubber() *Scrubber {
+	return NewScrubber(New(c, c), ScrubConfig{
+		Catalog:    c,
+		Interval:   1000 * time.Hour,
+		Now:        time.Now,
+		Unverified: func() bool { return false },
+		Log:        slog.New(slog.DiscardHandler),
+	})
+}
+
+// lead runs a new catalog leader for the given time.
+func (c *slowCluster) lead(d time.Duration) *Scrubber {
+	ctx, cancel := context.WithTimeout(context.Background(), d)
+	defer cancel()
+
+	s := c.newScrubber()
+	s.Run(ctx)
+	return s
+}
+
+type slowNode struct {
+	peer.Checker
+	cluster *slowCluster
+	id      string
+}
+
+func (n slowNode) scan(ctx context.Context, shards int) (err error) {
+	for range shards {
+		if err := wait.Sleep(ctx, scanTime); err != nil {
+			return err
+		}
+		n.cluster.do(func() {
+			n.cluster.scans++
+			if slices.Contains(n.cluster.down, n.id) {
+				err = graph.ErrUnreachable
+			}
+		})
+	}
+	return err
+}
+
+func (n slowNode) report() (r check.Report) {
+	n.cluster.do(func() {
+		if n.id == "a" && n.cluster.faults > 0 {
+			r.Faults = n.cluster.faults
+			r.Repairs.Edges = []graph.EdgeName{{}}
+		}
+	})
+	return r
+}
+
+func (n slowNode) Check(ctx context.Context, _ func(check.Progress)) (check.Report, error) {
+	return n.report(), n.scan(ctx, testShards)
+}
+
+func (n slowNode) CheckShard(ctx context.Context, _ uint32) (check.Report, error) {
+	return n.report(), n.scan(ctx, 1)
+}
+
+func (n slowNode) Checksum(ctx context.Context, _ uint32, _ uint64) (check.Checksum, error) {
+	return check.Checksum{Hash: 1}, n.scan(ctx, 1)
+}
+
+// SumEdges returns sums that cancel out only if each shard is added exactly once.
+func (n slowNode) SumEdges(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
+	sums := make([]uint64, 1<<18)
+	sums[5000] = seed * uint64([testShards]int64{1, 2, 4, -7}[shard])
+	return sums, n.scan(ctx, 1)
+}
+
+func (n slowNode) SumDerived(ctx context.Context, shard uint32, seed uint64) ([]uint64, error) {
+	return n.SumEdges(ctx, shard, seed)
+}
+
+func (n slowNode) ObserveEdges(context.Context, uint32, uint64, []check.Entry) (*check.Observation, error) {
+	obs := new(check.Observation)
+	n.cluster.do(func() { obs.Incident = n.cluster.incident })
+	return obs, nil
+}
+
+// No leader lasts for two scans, and no moment has all voters.
+func TestScrubFinishesAlthoughNodesKeepFailing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &slowCluster{incident: 7}
+		for term := 0; DecodeScrub(c.LoadScrub()).SuccessTime == 0; term++ {
+			if term == 60 {
+				t.Fatalf("the scrub has not finished: %v", DecodeScrub(c.LoadScrub()))
+			}
+			c.setDown("r", []string{"a", "b", "c"}[term%3])
+			c.lead(scanTime * 3 / 2)
+		}
+
+		if c.incident != 0 {
+			t.Error("the shards are still unverified")
+		}
+	})
+}
+
+func TestScrubWaitsForAVoterWithoutRepeatingSteps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &slowCluster{down: []string{"c", "r"}}
+		if stats := c.lead(12 * scanTime).ScrubStats(); stats.EndTime != 0 {
+			t.Fatalf("the scrub has ended without a voter: %+v", stats)
+		}
+		if want := 2 * 2 * testShards; c.scans != want {
+			t.Errorf("got %d scans, want a checksum and a check of each replica that is up: %d", c.scans, want)
+		}
+
+		c.setDown("r")
+		if stats := c.lead(9 * scanTime).ScrubStats(); stats.SuccessTime == 0 {
+			t.Errorf("the scrub has not finished after the voter returned: %v", DecodeScrub(c.LoadScrub()))
+		}
+	})
+}
+
+func TestRecoveryRestartsTheScrub(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &slowCluster{}
+		c.lead(3*scanTime + scanTime/2)
+		c.incident = 7
+
+		c.lead(7 * scanTime)
+		if c.incident == 0 {
+			t.Fatal("steps from before the recovery have verified it")
+		}
+		c.lead(20 * scanTime)
+		if c.incident != 0 {
+			t.Error("the shards are still unverified")
+		}
+	})
+}
+
+func TestScrubSucceedsOnlyIfItRepairsTheFaults(t *testing.T) {
+	for _, repairs := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			c := &slowCluster{faults: 2, repairs: repairs}
+			s := c.lead(13 * scanTime)
+
+			stats := s.ScrubStats()
+			warned := strings.Contains(c.newScrubber().Warning(), "2 faults")
+			if stats.EndTime == 0 || (stats.SuccessTime != 0) != repairs || (stats.Repaired == 2) != repairs ||
+				warned == repairs {
+				t.Errorf("repairs = %t: got %+v and warning %q", repairs, stats, s.Warning())
+			}
+		})
+	}
+}
+
+func TestCleanCheckNeedsNoReadReplicaAndIsRecorded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := (&slowCluster{down: []string{"r"}}).newScrubber()
+		r, err := s.Check(t.Context(), false, nil)
+		if err != nil || r.Skipped != 0 || s.ScrubStats().SuccessTime != time.Now().Unix() {
+			t.Errorf("got %+v, error %v and %+v; want a complete check that is recorded", r, err, s.ScrubStats())
+		}
+	})
+}
