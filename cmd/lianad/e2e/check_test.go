@@ -3,12 +3,12 @@ package e2e
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -71,11 +71,17 @@ func (p *clusterNode) deleteList(v graph.Vertex, dir graph.Direction) { p.overwr
 
 // overwriteList stops the node and replaces the rows of an edge list. A nil value deletes them.
 func (p *clusterNode) overwriteList(v graph.Vertex, dir graph.Direction, with []byte) {
+	p.cluster.t.Helper()
+	p.stop()
+	if p.overwriteStoredList(v, dir, with) == 0 {
+		p.cluster.t.Fatalf("vertex %v: changed no rows", v)
+	}
+}
+
+// overwriteStoredList is like overwriteList for a node that has stopped. It returns the number of rows.
+func (p *clusterNode) overwriteStoredList(v graph.Vertex, dir graph.Direction, with []byte) int {
 	t := p.cluster.t
 	t.Helper()
-	d := p.markDown()
-	d.signal(syscall.SIGTERM)
-	d.wait()
 	dd, err := datadir.Open(p.dir, datadir.Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -105,12 +111,10 @@ func (p *clusterNode) overwriteList(v graph.Vertex, dir graph.Direction, with []
 			}
 		}
 	}
-	if err := it.Close(); err != nil || lost == 0 {
-		t.Fatalf("vertex %v: changed %d rows, want at least one: %v", v, lost, err)
-	}
-	if err := b.Commit(kv.Sync); err != nil {
+	if err := errors.Join(it.Close(), b.Commit(kv.Sync)); err != nil {
 		t.Fatal(err)
 	}
+	return lost
 }
 
 func expectFindings(t *testing.T, r *pb.CheckResponse, wantTexts ...string) {

@@ -100,6 +100,12 @@ func plantedBugs() []plantedBug {
 		{name: "slow change of path", procedure: "broken-link", edits: []sourceEdit{
 			{"server/peer/link.go", "cancel(errSilentPath)", "if !$BUG { $OLD }"},
 		}},
+		{name: "duplicate stops a drain", procedure: "orphan", edits: []sourceEdit{{
+			"edgelist/tail.go", "mergeDuplicate(r row) error {", `$OLD if $BUG { return corruptf("duplicate") }`,
+		}}},
+		{name: "scrub starts over", procedure: "scrub", edits: []sourceEdit{{
+			"server/cluster/internal/clustercheck/scrub_steps.go", "if a.progress == nil", "$OLD || $BUG",
+		}}},
 		bug("window count ignores the tail", "edgelist/list.go",
 			"upto := l.head.tree.count", "if $BUG { inHead = 0 }; $OLD"),
 	}

@@ -95,6 +95,8 @@ func simulationProcedures() []procedure {
 		returningNodesProcedure(),
 
 		// Checks
+		orphanProcedure(),
+		scrubProcedure(),
 
 		// Optional copies
 		laggingSinkProcedure(),

@@ -393,7 +393,7 @@ func (s *systemRun) checkLogs() error {
 		"inverse edge did not match", // A metric counts these too, but a restart resets it.
 	}
 	for _, p := range s.cluster.launched {
-		log := p.stderr.String()
+		log := withoutOrphanReports(p.stderr.String())
 		for _, text := range forbidden {
 			if _, rest, found := strings.Cut(log, text); found {
 				details, _, _ := strings.Cut(rest, "\n")

@@ -1,0 +1,166 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"testing"
+
+	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/health"
+)
+
+// overwriteListEverywhere gives all replicas the same damage, and restarts the nodes. A nil value deletes the list.
+func (tc *testCluster) overwriteListEverywhere(v graph.Vertex, dir graph.Direction, with []byte) {
+	tc.t.Helper()
+	for _, p := range tc.nodes {
+		p.stop()
+	}
+
+	rows := 0
+	var launched []*process
+	for _, p := range tc.nodes {
+		rows += p.overwriteStoredList(v, dir, with)
+		launched = append(launched, p.launch("--peer-addr", p.peer))
+	}
+	for i, p := range tc.nodes {
+		p.waitForStart(launched[i])
+	}
+
+	if rows == 0 {
+		tc.t.Fatalf("no node has a list of vertex %v", v)
+	}
+}
+
+// mutateLikes adds or deletes the likes of a note by n users with consecutive IDs.
+func (d *daemon) mutateLikes(ctx context.Context, op pb.MutationOp, noteID, firstUser, n uint64) error {
+	req := &pb.MutateEdgesRequest{}
+	for id := firstUser; id < firstUser+n; id++ {
+		req.Mutations = append(req.Mutations, &pb.Mutation{
+			Op:      op,
+			Type:    "like",
+			SrcId:   pb.FormatID(id),
+			DstType: "note",
+			DstId:   pb.FormatID(noteID),
+		})
+	}
+
+	resp, err := d.graph.MutateEdges(ctx, req)
+	if len(resp.GetErrors()) > 0 {
+		return fmt.Errorf("a like of note %d failed: %v", noteID, resp.GetErrors()[0])
+	}
+	return err
+}
+
+func (d *daemon) addLikes(noteID, firstUser, n uint64) {
+	d.t.Helper()
+	slowPoll.UntilSuccess(d.t, "the likes are added", func() error {
+		return d.mutateLikes(testCtx(d.t), pb.MutationOp_ADD, noteID, firstUser, n)
+	})
+}
+
+// waitForHealth waits until the first running node reports a health for which ok is true.
+func (tc *testCluster) waitForHealth(what string, ok func(*pb.Health) bool) {
+	tc.t.Helper()
+	slowPoll.UntilSuccess(tc.t, what, func() error {
+		if h := tc.tryOverview().GetHealth(); h == nil || !ok(h) {
+			return fmt.Errorf("health: %v", h)
+		}
+		return nil
+	})
+}
+
+func (tc *testCluster) waitForCondition(c health.Condition) {
+	tc.t.Helper()
+	tc.waitForHealth(fmt.Sprint("the status shows ", c), func(h *pb.Health) bool { return health.HasCondition(h, c) })
+}
+
+// repairUntilHealthy runs one repair, which must leave a clean cluster in which a note has the given likes.
+func (tc *testCluster) repairUntilHealthy(noteID, likes uint64) {
+	tc.t.Helper()
+	r, err := tc.node(0).runCheck(tc.t.Context(), &pb.CheckRequest{Repair: true})
+	if err != nil || r.GetFaults() > 0 {
+		tc.t.Fatalf("repair: %v, %v", r, err)
+	}
+
+	tc.waitForStable()
+	tc.verifyConsistent()
+	tc.waitForHealth("the cluster is healthy and checked", func(h *pb.Health) bool {
+		return h.GetState() == "healthy" && h.GetCheck().GetSuccessTime() != 0
+	})
+	if got := tc.node(0).countLikes(noteID); got != likes {
+		tc.t.Errorf("got %d likes, want %d", got, likes)
+	}
+}
+
+func TestRepeatedLikeOfAnOrphanedInverseEdge(t *testing.T) {
+	for name, laterLikes := range map[string]uint64{"merged by a drain": 900, "merged by the repair": 0} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				tc := startThreeNodes(t)
+				tc.node(0).addLike(1, 1)
+				tc.node(0).addLikes(1, 2, 900)
+				tc.verifyConsistent()
+				tc.overwriteListEverywhere(graph.Vertex{Type: 1, ID: 1}, graph.Out, nil)
+				tc.waitForStable()
+
+				tc.node(0).addLike(1, 1)
+				if laterLikes > 0 {
+					tc.node(0).addLikes(1, 1000, laterLikes)
+					tc.waitForCondition(health.EdgeMismatch)
+				} else {
+					expectFindings(t, tc.runFullCheck(), "is stored twice")
+				}
+				tc.repairUntilHealthy(1, 901+laterLikes)
+			})
+		})
+	}
+}
+
+func TestCorruptReplicaKeepsTheQuorumUntilItCanBeSpared(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		tc := startThreeNodes(t)
+		tc.node(0).addLikes(1, 1, 10)
+		tc.verifyConsistent()
+		tc.nodes[1].overwriteList(graph.Vertex{Type: 2, ID: 1}, graph.In, []byte("not a list"))
+		tc.restart(1)
+		tc.waitForStable()
+		tc.nodes[2].kill()
+
+		tc.node(0).addLikes(1, 100, 900) // Some of these read the list.
+		tc.waitForCondition(health.ReplicaFailed)
+		tc.node(0).addLike(5000, 1)
+		for i := range 2 {
+			slowPoll.UntilSuccess(t, "the count comes from the intact replica", func() error {
+				resp, err := tc.node(i).graph.CountEdges(testCtx(t), &pb.CountEdgesRequest{
+					Vertex:    note(1),
+					Type:      "like",
+					Direction: pb.Direction_IN,
+				})
+				if err != nil || resp.GetCount() != 911 {
+					return fmt.Errorf("node %d: got %v, %v; want 911", i, resp, err)
+				}
+				return nil
+			})
+		}
+
+		tc.restart(2)
+		tc.waitForStable()
+		tc.repairUntilHealthy(1, 911)
+	})
+}
+
+func TestListThatIsCorruptOnAllReplicasKeepsTheQuorum(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		tc := startThreeNodes(t)
+		tc.node(0).addLikes(1, 1, 10)
+		tc.verifyConsistent()
+		tc.overwriteListEverywhere(graph.Vertex{Type: 2, ID: 1}, graph.In, []byte("not a list"))
+		tc.waitForStable()
+
+		tc.node(0).addLikes(1, 100, 900)
+		tc.waitForCondition(health.ReplicaFailed)
+		tc.node(0).addLike(5000, 1)
+		tc.repairUntilHealthy(1, 911)
+	})
+}
