@@ -47,7 +47,8 @@ type Sums []uint64
 // Add returns the sum of s and a shard's buckets. It may modify s.
 func (s Sums) Add(buckets []uint64) (Sums, error) {
 	if len(buckets) != numBuckets {
-		return nil, fmt.Errorf("got %d hash buckets, want %d: the nodes run different versions", len(buckets), numBuckets)
+		return nil, fmt.Errorf("got %d hash buckets, want %d: the nodes run different versions",
+			len(buckets), numBuckets)
 	}
 	if len(s) == 0 {
 		s = make(Sums, numBuckets)

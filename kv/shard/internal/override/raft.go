@@ -175,14 +175,14 @@ func (r *Raft) Conns() *transport.Conns { return r.transport.conns }
 
 // Status implements transport.Replica.
 func (r *Raft) Status() transport.Status {
-	if r.withdrawals.Load() > 0 {
-		return transport.Status{Term: r.CurrentTerm(), OpenTerm: r.cfg.OpenTerm(), AppliedIndex: r.cfg.State.AppliedIndex()}
-	}
-
 	_, last := r.cfg.Log.Bounds()
 	applied := r.cfg.State.AppliedIndex() // This is the last index if a snapshot or split left the log empty.
+	last = max(last, applied)
+	if r.withdrawals.Load() > 0 {
+		last = 0
+	}
 	return transport.Status{
-		Term: r.CurrentTerm(), OpenTerm: r.cfg.OpenTerm(), AppliedIndex: applied, LastIndex: max(last, applied),
+		Term: r.CurrentTerm(), OpenTerm: r.cfg.OpenTerm(), AppliedIndex: applied, LastIndex: last,
 	}
 }
 
