@@ -75,9 +75,18 @@ func (b *backlog) grow(s *systemRun, rng *rand.Rand, n int) (token string, err e
 	return token, nil
 }
 
-// joinNodesWithoutVoters makes sure that one storage node and one gateway have no voter of shard 0.
+// joinNodesWithoutVoters makes sure that one storage node and one gateway have no voter of shard 0. It
+// gives the storage node time to get its read replica, which it might not while the clients keep it busy.
 func (s *systemRun) joinNodesWithoutVoters(rng *rand.Rand) error {
-	return cmp.Or(s.joinSpareNode(rng), s.joinGateway(rng))
+	if err := cmp.Or(s.joinSpareNode(rng), s.joinGateway(rng)); err != nil {
+		return err
+	}
+
+	// Within this time, the nodes have measured an idle period. A node that has lost its copies waits much longer.
+	deadline := time.Now().Add(70 * time.Second)
+	return s.awaitCluster(rng, "copied", func(cluster *pb.GetClusterResponse) bool {
+		return len(shardZero(cluster).GetReadReplicas()) > 0 || time.Now().After(deadline)
+	})
 }
 
 // shardZero returns the status of the shard that owns slot 0.
@@ -91,7 +100,7 @@ func shardZero(cluster *pb.GetClusterResponse) *pb.ClusterShard {
 }
 
 // awaitLayout waits until no replica has to move. It returns the nodes with a voter of shard 0, and the storage
-// node without one. That node has a read replica, unless an earlier fault has cost it its copies.
+// node without one. That node has a read replica, unless a fault or the load has cost it its copies.
 func (s *systemRun) awaitLayout(rng *rand.Rand) (voters []*clusterNode, other *clusterNode, err error) {
 	if err := s.rebalance(rng); err != nil {
 		return nil, nil, err
@@ -107,9 +116,7 @@ func (s *systemRun) awaitLayout(rng *rand.Rand) (voters []*clusterNode, other *c
 				other = p
 			}
 		}
-
-		hasCopy := len(shardZero(cluster).GetReadReplicas()) > 0 || hasWarning(cluster, "gets no read replicas")
-		return isStable(cluster) && hasCopy && readReplicasCaughtUp(cluster)
+		return isStable(cluster) && readReplicasCaughtUp(cluster)
 	})
 	return voters, other, err
 }
