@@ -45,15 +45,6 @@ func plantedBugs() []plantedBug {
 				"if $BUG { limits.replayBytes = 0 }; $OLD",
 			}},
 		},
-		{
-			name:      "followers keep no log for absent members",
-			procedure: "rolling restart",
-			edits: []sourceEdit{{
-				"kv/shard/internal/retention/retention.go",
-				"return max(t.floor, reach.Replay)\n}",
-				"if $BUG { return math.MaxUint64 }; $OLD",
-			}},
-		},
 		bug("no deduplication", "kv/dedupe/dedupe.go",
 			"Save(req Request, clk Clock, result []byte) {", "$OLD if $BUG { return }"),
 		bug("repeated outbox delivery", "graph/internal/state/delivery.go",

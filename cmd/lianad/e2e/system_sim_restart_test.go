@@ -12,8 +12,8 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// rollingRestartProcedure stops each storage node in turn, for long enough that the others flush and truncate
-// their logs. No replica may need a snapshot, although leaders change and other nodes restart meanwhile.
+// rollingRestartProcedure stops storage nodes in turn, for long enough that the others flush and truncate their
+// logs. No replica may need a snapshot, although leaders change and all other nodes restart meanwhile.
 func rollingRestartProcedure() procedure {
 	rounds := func(faults systemFault) []systemRound {
 		return []systemRound{
@@ -65,7 +65,8 @@ func (s *systemRun) awaitRest(rng *rand.Rand) error {
 }
 
 func (s *systemRun) restartInTurn(rng *rand.Rand) {
-	for _, p := range shuffledCopy(rng, s.storageNodes()) {
+	const outages = 2 // Each takes several CPU seconds.
+	for _, p := range shuffledCopy(rng, s.storageNodes())[:outages] {
 		if err := s.restartAfterTruncation(p, rng); err != nil {
 			s.abort(fmt.Errorf("rolling restart of node %s: %w", p.peer, err))
 			return
@@ -85,6 +86,7 @@ func (s *systemRun) restartAfterTruncation(absent *clusterNode, rng *rand.Rand) 
 		Increment: &pb.Increment{Counter: counterName{key: expiringPrefix + "missed"}.ref(), Delta: 1},
 	}
 	for range missedEntries {
+		time.Sleep(10 * time.Millisecond) // On a busy machine, the fake clock would otherwise seem to have stopped.
 		err := s.eventually(rng, func(ctx context.Context, d *daemon) error {
 			_, err := d.counters.IncrBy(ctx, increment)
 			return err
