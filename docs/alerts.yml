@@ -135,6 +135,13 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} rejects requests because a client has used up its share of a limit.'
           description: 'Run liana status to see the limit and the API keys that hold it.'
+      - alert: LianaReadsSlow
+        expr: 'liana_health_problems{condition="reads_slow"} > 0'
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Half of the reads of {{ $labels.instance }} take more than 0.5 s.'
+          description: 'Its caches are empty, or it lacks CPU time. Reduce the traffic or add nodes. Do not restart it.'
       - alert: LianaUnderReplicated
         expr: 'max by (job) (liana_health_problems{condition="under_replicated"}) > 0'
         for: 10m

@@ -61,6 +61,7 @@ const (
 	EdgeMismatch       Condition = "edge_mismatch"
 	DiskSlow           Condition = "disk_slow"
 	ApplySlow          Condition = "apply_slow"
+	ReadsSlow          Condition = "reads_slow"
 	ClockOffset        Condition = "clock_offset"
 	SinkLagging        Condition = "sink_lagging"
 	ExpiryLagging      Condition = "expiry_lagging"
@@ -78,7 +79,7 @@ func Conditions() []Condition {
 		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead,
 		Unconfirmed, NodeUnreachable, LinkBroken, UnderReplicated, EdgeMismatch, DiskSlow, ApplySlow, ClockOffset,
 		NonVoterFailed, NonVoterDiskLow,
-		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, LimitExhausted, NotServing, BulkLoad,
+		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, LimitExhausted, ReadsSlow, NotServing, BulkLoad,
 	}
 }
 
@@ -86,13 +87,12 @@ func Conditions() []Condition {
 // condition, such as one reported by a node that runs a newer version.
 func (c Condition) State() State {
 	switch c {
-	case EpochConflict:
-		return Unhealthy
-	case NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead:
+	case EpochConflict,
+		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead:
 		return Unhealthy
 	case NodeUnreachable, LinkBroken, UnderReplicated, EdgeMismatch, DiskSlow, ApplySlow, ClockOffset,
 		NonVoterFailed, NonVoterDiskLow,
-		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, LimitExhausted, NotServing, BulkLoad:
+		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, LimitExhausted, ReadsSlow, NotServing, BulkLoad:
 		return Degraded
 	}
 	return Unknown

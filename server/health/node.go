@@ -30,6 +30,8 @@ type Node struct {
 	BrokenLinks []BrokenLink
 	// ExhaustedLimits describes each shared limit that rejects requests, and who holds it.
 	ExhaustedLimits []string
+	// MedianReadLatency describes the recent reads of clients. It is 0 if there were few.
+	MedianReadLatency time.Duration
 	// EpochConflict, if not empty, describes a separate recovery of the cluster whose nodes are running too.
 	EpochConflict string
 }
@@ -55,6 +57,9 @@ const maxMessageBytes = 400
 
 // maxExpiryLag is long enough that a burst of expiries is not a problem.
 const maxExpiryLag = time.Minute
+
+// maxMedianReadLatency is far above the latency of reads from a disk, so only reads that queue exceed it.
+const maxMedianReadLatency = 500 * time.Millisecond
 
 // maxHoldUsage is low enough to leave the operator time to act, even while the budget shrinks.
 const maxHoldUsage = 0.5
@@ -124,6 +129,12 @@ func (n Node) Problems() []Problem {
 	}
 	for _, usage := range n.ExhaustedLimits {
 		add(LimitExhausted, nil, false, "requests are rejected at a limit: "+usage)
+	}
+	if n.MedianReadLatency > maxMedianReadLatency {
+		// The node stays ready. Only reads fill its caches, and after a bulk load all nodes have empty ones.
+		add(ReadsSlow, nil, false, fmt.Sprintf("half of the recent reads took more than %v; "+
+			"reduce the traffic until the caches have filled, or add nodes",
+			n.MedianReadLatency.Round(100*time.Millisecond)))
 	}
 	for _, s := range n.Sinks {
 		if c, message := s.problem(); c != "" {

@@ -1,14 +1,17 @@
 package e2e
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -63,6 +66,36 @@ func testQuorumLossIsReported(t *testing.T) {
 
 	tc.restart(1)
 	tc.restart(2)
+	d.awaitHealth(t, "healthy", "", true)
+}
+
+func TestSlowReadsAreReported(t *testing.T) { simulate(t, testSlowReadsAreReported) }
+
+func testSlowReadsAreReported(t *testing.T) {
+	tc := startClusterWithReplication(t, 1, 1)
+	gateway := tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway")
+	d := gateway.daemon()
+
+	var readers sync.WaitGroup
+	ctx, stop := context.WithCancel(t.Context())
+	defer readers.Wait()
+	defer stop()
+	for range 20 {
+		readers.Go(func() {
+			counter := &trackedCounter{key: "page"}
+			for wait.Sleep(ctx, 500*time.Millisecond) == nil {
+				_, _ = counter.read(ctx, d, nil) // Only the latency matters.
+			}
+		})
+	}
+
+	time.Sleep(20 * time.Second) // The node samples its latency every ten seconds.
+	d.awaitHealth(t, "healthy", "", true)
+
+	tc.proxy.set(tc.nodes[0].name, gateway.name, linkFault{delay: 600 * time.Millisecond})
+	d.awaitHealth(t, "degraded", "reads_slow", true)
+
+	tc.proxy.heal()
 	d.awaitHealth(t, "healthy", "", true)
 }
 

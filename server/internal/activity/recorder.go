@@ -108,6 +108,19 @@ func (r *Recorder) Points(n int) []*pb.ActivityPoint {
 	return slices.Clone(r.points[max(0, len(r.points)-n):])
 }
 
+// minReadRate is the number of reads per second below which a few costly queries could determine the median.
+const minReadRate = 10
+
+// MedianReadLatency returns the median latency of the reads in the last sample interval. It returns 0 if there were
+// too few of them.
+func (r *Recorder) MedianReadLatency() time.Duration {
+	points := r.Points(1)
+	if len(points) == 0 || points[0].Reads.Rate < minReadRate {
+		return 0
+	}
+	return time.Duration(points[0].Reads.P50 * float64(time.Second))
+}
+
 // Methods returns the stats of the methods that were called in the last minute.
 func (r *Recorder) Methods() []*pb.MethodActivity {
 	r.mu.Lock()
