@@ -71,11 +71,12 @@ func (s *systemRun) deleteVertices(rng *rand.Rand, vertices []*pb.Vertex) error 
 // delayedJobsProcedure holds back the first attempt of each kind of vertex job. The Go client retries the call,
 // and later writes are acknowledged. The first attempts then arrive at every node, during and after other faults.
 func delayedJobsProcedure() procedure {
-	return procedure{name: "delayed-jobs", rounds: func(faults systemFault) []systemRound {
+	rounds := func(faults systemFault) []systemRound {
 		jobs := new(delayedJobs)
 		op := adminOp{name: "delayed vertex jobs", before: jobs.start, run: jobs.arriveDuringFaults, after: jobs.check}
 		return []systemRound{{admin: op, fault: faults}}
-	}}
+	}
+	return procedure{name: "delayed-jobs", needs: systemConfig{cluster: true}, rounds: rounds}
 }
 
 // delayedJobs is the state of delayedJobsProcedure. No model uses the IDs of its vertices.
@@ -112,7 +113,55 @@ func (j *delayedJobs) holdFirstAttempt(
 	return status.Error(codes.Unavailable, "the attempt is delayed")
 }
 
-func (j *delayedJobs) start(s *systemRun, _ *rand.Rand) error {
+// startJob is a method of the Go client that starts a vertex job.
+type startJob func(*client.Client, context.Context, client.Vertex) (client.Job, error)
+
+func (j *delayedJobs) start(s *systemRun, rng *rand.Rand) error {
+	clearLikes := func(c *client.Client, ctx context.Context, v client.Vertex) (client.Job, error) {
+		return c.ClearEdges(ctx, client.List{Vertex: v, Type: "like", Incoming: true})
+	}
+	hide, unhide := (*client.Client).HideVertex, (*client.Client).UnhideVertex
+	cases := []struct {
+		what  string
+		jobs  []startJob // The first one is delayed.
+		state pb.VertexState
+	}{
+		{"clear", []startJob{clearLikes}, pb.VertexState_VERTEX_ACTIVE},
+		{"delete", []startJob{(*client.Client).DeleteVertex}, pb.VertexState_VERTEX_ACTIVE},
+		{"hide", []startJob{hide, unhide}, pb.VertexState_VERTEX_ACTIVE},
+		{"unhide", []startJob{unhide, hide}, pb.VertexState_VERTEX_HIDDEN},
+	}
+
+	j.started = time.Now()
+	id := uint64(3_000_000)
+	// The dictionary does not have the string ID of a post yet when its job starts.
+	for _, vertexType := range []string{"note", stringVertexType} {
+		for _, tc := range cases {
+			id += clientIDRange
+			v := vertexName{vertexType, id}.ref()
+			if err := j.runJobs(s, client.V(vertexType, v.GetId()), tc.jobs); err != nil {
+				return fmt.Errorf("%s %v: %w", tc.what, v, err)
+			}
+			j.outcomes = append(j.outcomes, jobOutcome{what: tc.what, vertex: v, state: tc.state})
+			if tc.state == pb.VertexState_VERTEX_HIDDEN {
+				continue
+			}
+
+			err := s.retry(rng, func(ctx context.Context, d *daemon) error {
+				_, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: &pb.Edge{Src: user(id), Type: "like", Dst: v}})
+				return err
+			})
+			if err != nil {
+				return fmt.Errorf("liking %v: %w", v, err)
+			}
+		}
+	}
+	return checkOneOf("delayed attempts", len(j.held), len(j.outcomes))
+}
+
+// runJobs runs jobs one after another, and holds back the first attempt. It uses a new client, because any later
+// call of the same writer would also make the shard reject that attempt.
+func (j *delayedJobs) runJobs(s *systemRun, v client.Vertex, jobs []startJob) error {
 	var addrs []string
 	for _, p := range s.cluster.nodes {
 		addrs = append(addrs, p.daemon().info["grpc"])
@@ -129,56 +178,16 @@ func (j *delayedJobs) start(s *systemRun, _ *rand.Rand) error {
 	}
 	defer c.Close()
 
-	type job func(context.Context, client.Vertex) (client.Job, error)
-	clearLikes := func(ctx context.Context, v client.Vertex) (client.Job, error) {
-		return c.ClearEdges(ctx, client.List{Vertex: v, Type: "like", Incoming: true})
-	}
-	run := func(start job, v client.Vertex) error {
-		if _, err := start(s.ctx, v); err != nil {
+	j.holdNext = true
+	for _, start := range jobs {
+		if _, err := start(c, s.ctx, v); err != nil {
 			return err
 		}
-		_, err := c.WaitForJob(s.ctx, v)
-		return err
-	}
-	cases := []struct {
-		what          string
-		delayed, next job
-		state         pb.VertexState
-	}{
-		{"clear", clearLikes, nil, pb.VertexState_VERTEX_ACTIVE},
-		{"delete", c.DeleteVertex, nil, pb.VertexState_VERTEX_ACTIVE},
-		{"hide", c.HideVertex, c.UnhideVertex, pb.VertexState_VERTEX_ACTIVE},
-		{"unhide", c.UnhideVertex, c.HideVertex, pb.VertexState_VERTEX_HIDDEN},
-	}
-
-	j.started = time.Now()
-	id := uint64(3_000_000)
-	// The dictionary does not have the string ID of a post yet when its job starts.
-	for _, vertexType := range []string{"note", stringVertexType} {
-		for _, tc := range cases {
-			id += clientIDRange
-			ref := vertexName{vertexType, id}.ref()
-			v := client.V(vertexType, ref.GetId())
-
-			j.holdNext = true
-			if err := run(tc.delayed, v); err != nil {
-				return fmt.Errorf("%s %v: %w", tc.what, v, err)
-			}
-			if tc.next != nil {
-				if err := run(tc.next, v); err != nil {
-					return fmt.Errorf("undoing the %s of %v: %w", tc.what, v, err)
-				}
-			}
-			if tc.state == pb.VertexState_VERTEX_ACTIVE {
-				edge := client.Edge{Src: client.V("user", pb.FormatID(id)), Type: "like", Dst: v}
-				if _, err := c.AddEdge(s.ctx, edge); err != nil {
-					return fmt.Errorf("liking %v: %w", v, err)
-				}
-			}
-			j.outcomes = append(j.outcomes, jobOutcome{what: tc.what, vertex: ref, state: tc.state})
+		if _, err := c.WaitForJob(s.ctx, v); err != nil {
+			return err
 		}
 	}
-	return checkOneOf("delayed attempts", len(j.held), len(j.outcomes))
+	return nil
 }
 
 // arrive sends the first attempts to a node. Their client has gone, so their results do not matter.

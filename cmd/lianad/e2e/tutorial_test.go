@@ -181,7 +181,7 @@ func newTutorialRun(t *testing.T, id func(int) string, ratings []movieRating) *t
 
 // load publishes all movies and stores the ratings as likes.
 func (run *tutorialRun) load(addrs []string, ratings []movieRating) {
-	conn, err := client.Dial(client.Config{Addrs: addrs, DisableWriterIDs: true})
+	conn, err := client.Dial(client.Config{Addrs: addrs})
 	if err != nil {
 		run.t.Fatal(err)
 	}
