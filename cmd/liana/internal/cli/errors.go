@@ -131,8 +131,8 @@ func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo)
 		return "a shard or node is unavailable and nothing was changed; retry, or find the cause with: " +
 			"liana cluster status"
 	case reason == "OUTCOME_UNKNOWN":
-		return "the write may or may not have been applied; it is safe to retry, " +
-			"but an increment, toggle or conditional write needs the same --request-id"
+		return "the write may or may not have been applied; if it had a --request-id, retry with the same one; " +
+			"otherwise check its effect before you repeat it"
 	case reason == "WRITE_TOO_OLD":
 		return "to load history, use --allow-old; the write may then undo a delete that is no longer remembered"
 	case reason == "INVERSE_PENDING":

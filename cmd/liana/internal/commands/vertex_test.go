@@ -71,7 +71,9 @@ func TestVertexCommands(t *testing.T) {
 		f.mu.Lock()
 		request := strings.ReplaceAll(fmt.Sprint(f.last[c.name]), "  ", " ")
 		f.mu.Unlock()
-		if request != `vertex:{type:"user" id:"42"}` {
+		args, _, hasWriter := strings.Cut(request, " writer:")
+		startsJob := c.name != "vertex job"
+		if args != `vertex:{type:"user" id:"42"}` || hasWriter != startsJob {
 			t.Errorf("%s sent request %s", c.line, request)
 		}
 	}

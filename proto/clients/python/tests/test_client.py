@@ -44,7 +44,7 @@ def test_every_application_method_is_listed() -> None:
     }
     methods = [m for m in vars(rpc).values() if isinstance(m, rpc.Method)]
     assert {(m.path, m.request.__name__, m.response.__name__) for m in methods} == declared
-    assert all(m.write for m in methods if m.has_writer)
+    assert all(m.write == ("writer" in m.request.DESCRIPTOR.fields_by_name) for m in methods)
 
 
 @pytest.mark.parametrize(
