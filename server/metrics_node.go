@@ -147,7 +147,8 @@ func (e emitter) scrub(s backend.ScrubStats) {
 		"Unix time at which the last scrub finished, or 0 if there is none.", float64(s.EndTime))
 	e.gauge("liana_scrub_duration_seconds", "Duration of the last scrub.", s.Duration.Seconds())
 	e.gauge("liana_scrub_faults", "Faults that the last scrub could not repair.", float64(s.Faults))
-	e.counter("liana_scrub_repaired_total", "Faults repaired by the scrubs that this node has run.", float64(s.Repaired))
+	e.counter("liana_scrub_repaired_total", "Faults repaired by the scrubs that this node has run.",
+		float64(s.Repaired))
 }
 
 func (e emitter) cache(stat backend.CacheStat) {

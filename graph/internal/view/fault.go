@@ -92,7 +92,8 @@ func (p *Publisher) listError(err error, l graph.ListKey) error {
 	if !errors.Is(err, kv.ErrCorruption) {
 		return err
 	}
-	if stopped := p.fail(err); stopped || p.onCorrupt != nil && !p.IsLeader() {
+	isFollower := p.onCorrupt != nil && !p.IsLeader()
+	if stopped := p.fail(err); stopped || isFollower {
 		return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, err) // The router retries on another replica.
 	}
 	return err

@@ -121,7 +121,8 @@ func (s *Scrubber) Run(ctx context.Context) {
 	for delay := poll; wait.Sleep(ctx, delay) == nil; {
 		state := s.load()
 		mayBegin := time.Since(started) >= min(firstScrubDelay, s.cfg.Interval) && s.isDue(state)
-		if !s.cfg.Catalog.IsLeader() || state.Progress == nil && !mayBegin {
+		hasWork := state.Progress != nil || mayBegin
+		if !s.cfg.Catalog.IsLeader() || !hasWork {
 			s.obstacle.Store(nil)
 			delay = poll
 			continue

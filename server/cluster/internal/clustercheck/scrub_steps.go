@@ -83,7 +83,8 @@ func (a *scrubAttempt) resume(ctx context.Context) error {
 		incidents = graph.Mix64(incidents + incident)
 	}
 
-	if a.progress == nil || incidents != 0 && incidents != a.progress.Incidents {
+	outdated := incidents != 0 && incidents != a.progress.GetIncidents()
+	if a.progress == nil || outdated {
 		a.progress = &catalogv1.ScrubProgress{StartTime: a.scrubber.cfg.Now().Unix(), Incidents: incidents}
 	}
 
