@@ -38,7 +38,7 @@ func plantedBugs() []plantedBug {
 			"return b.Commit(kv.Sync)", "if $BUG { return b.Commit(kv.NoSync) }; $OLD"),
 		{
 			name:      "log is not kept for absent members",
-			procedure: "rolling restart",
+			procedure: "rolling-restart",
 			edits: []sourceEdit{{
 				"kv/shard/truncate.go",
 				"floor := s.raft().LogFloor(",

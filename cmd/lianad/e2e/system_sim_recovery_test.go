@@ -21,8 +21,8 @@ import (
 // while it rebuilds its replicas.
 
 const (
-	staleSurvivorsName = "stale survivors"
-	returningNodesName = "returning nodes"
+	staleSurvivorsName = "stale-survivors"
+	returningNodesName = "returning-nodes"
 )
 
 func staleSurvivorsProcedure() procedure {

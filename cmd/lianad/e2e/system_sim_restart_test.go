@@ -20,11 +20,11 @@ func rollingRestartProcedure() procedure {
 			{admin: adminOp{name: "none"}, fault: faults},
 			{
 				admin: adminOp{name: "use the default log size", before: (*systemRun).useDefaultLogSize},
-				fault: systemFault{name: "rolling restart", inject: (*systemRun).restartInTurn},
+				fault: systemFault{name: "rolling-restart", inject: (*systemRun).restartInTurn},
 			},
 		}
 	}
-	return procedure{name: "rolling restart", needs: systemConfig{cluster: true}, rounds: rounds}
+	return procedure{name: "rolling-restart", needs: systemConfig{cluster: true}, rounds: rounds}
 }
 
 // useDefaultLogSize undoes the setting with which some seeds provoke snapshots, and waits until none is due.

@@ -3,6 +3,7 @@ package e2e
 import (
 	"cmp"
 	"context"
+	"flag"
 	"fmt"
 	"math/rand"
 	"os"
@@ -25,7 +26,12 @@ func TestSimulation(t *testing.T) {
 		simulateSeed(t, seedOf(t, 0))
 		return
 	}
-	const maxFailedSeeds = 10
+
+	maxFailedSeeds := 10
+	if flag.Lookup("test.failfast").Value.String() == "true" { // t.Run would skip all further seeds.
+		maxFailedSeeds = 1
+	}
+
 	faults, failed, started := 0, 0, time.Now()
 	for seed := seedOf(t, rand.Int63n(1e9)); faults < wanted && failed < maxFailedSeeds; seed++ {
 		injected, passed := simulateSeed(t, seed)
@@ -136,7 +142,9 @@ func simulationPlan(t *testing.T, seed int64) (systemConfig, []systemRound) {
 	})
 	if seed != 0 && len(procedures) > 0 {
 		p := drawFrom(rng, procedures...)
-		config.sink, config.shortLog = p.needs.sink, p.needs.shortLog
+		t.Logf("procedure %s", p.name)
+		config.sink = p.needs.sink
+		config.shortLog = p.needs.shortLog
 		rounds = append(rounds, p.rounds(faults.draw(faultsPerProcedure))...)
 	}
 	return config, rounds
