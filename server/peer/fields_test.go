@@ -388,6 +388,10 @@ func (n *mirrorNode) Check(_ context.Context, progress func(check.Progress)) (ch
 	return answer[check.Report](n, progress)
 }
 
+func (n *mirrorNode) CheckShard(_ context.Context, shard uint32) (check.Report, error) {
+	return answer[check.Report](n, shard)
+}
+
 func (n *mirrorNode) Checksum(_ context.Context, shard uint32, checkpoint uint64) (check.Checksum, error) {
 	return answer[check.Checksum](n, shard, checkpoint)
 }
