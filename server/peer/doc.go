@@ -43,9 +43,13 @@
 // Safety does not depend on the path, because each protocol checks the identity of the final node.
 //
 // A late liveness probe, a closed control connection and a slow or failed dial all start a search. The
-// path changes only if a new connection works on another path and then fails on the current one. A
-// change closes the Raft connections at once and gives the gRPC calls in flight a minute to finish. The
-// pool returns to the direct path after that has passed several tests in a row.
+// path changes only if a new connection works on another path and then fails on the current one. Any
+// dial that succeeds on the current path ends the search. The pool returns to the direct path after that
+// has passed several tests in a row.
+//
+// A change leaves the old connections open for a minute, because replacing them at once would cost a busy
+// node hundreds of TLS handshakes. The liveness probes on the old path continue during that time, and the
+// Raft connections are closed as soon as one fails. Relayed Raft connections are closed at once.
 //
 // The search runs while the probe is still waiting. If a link silently drops all packets, another path
 // is therefore ready when the probe fails, which is at most two seconds after the fault. The router's

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// pingTimeout limits one test of a path. It allows for a lost SYN packet, which TCP resends after
-	// one second.
+	// pingTimeout limits the dial and the request that test a path. It allows for a lost SYN packet, which
+	// TCP resends after one second.
 	pingTimeout = 2 * time.Second
 	// slowDial is how long a dial may take before its path is tested.
 	slowDial = 500 * time.Millisecond
@@ -31,7 +31,7 @@ const (
 	maxRelays = 3
 	// pingsToRestore is how many tests in a row a direct path must pass before it is used again.
 	pingsToRestore = 3
-	// drainTime is how long the calls on a replaced route may continue.
+	// drainTime is how long the calls and Raft connections on a replaced route may continue.
 	drainTime = time.Minute
 )
 
@@ -63,6 +63,11 @@ type route struct {
 	connected atomic.Bool     // whether the control connection is open
 	ctx       context.Context // canceled when the route is replaced or its link is closed
 	cancel    context.CancelFunc
+	raft      context.Context // canceled when the Raft connections must be closed
+	closeRaft context.CancelFunc
+	dialed    wait.Notifier // notified when a new connection shows that the path works
+	// misdirected is true if the last control connection was rejected, as it is if the path leads to another node.
+	misdirected atomic.Bool
 
 	suspected   chan struct{} // signaled if the path may be broken
 	directWorks chan struct{} // signaled if the path is indirect and no longer needed
@@ -90,9 +95,11 @@ func (l *link) close() {
 func (l *link) use(path Path) (err error) {
 	r := &route{path: path, suspected: make(chan struct{}, 1), directWorks: make(chan struct{}, 1)}
 	r.ctx, r.cancel = context.WithCancel(l.ctx)
+	r.raft, r.closeRaft = context.WithCancel(l.ctx)
 	dial := func(ctx context.Context, _ string) (net.Conn, error) { return l.dial(ctx, r) }
 	if r.client, err = connectClient(l.node, l.addr, dial, withTargetNode(l.node)...); err != nil {
 		r.cancel()
+		r.closeRaft()
 		return err
 	}
 	r.client.meta = &l.pool.meta
@@ -101,8 +108,7 @@ func (l *link) use(path Path) (err error) {
 	}
 	l.tasks.Go(func() {
 		<-r.ctx.Done()
-		_ = wait.Sleep(l.ctx, drainTime)
-		_ = r.client.Close()
+		l.drain(r)
 	})
 	if l.pool.cfg.Self != nil {
 		l.tasks.Go(func() {
@@ -116,18 +122,49 @@ func (l *link) use(path Path) (err error) {
 	return nil
 }
 
-// dial opens a connection on the path of r.
-func (l *link) dial(ctx context.Context, r *route) (net.Conn, error) {
-	defer time.AfterFunc(slowDial, func() { signal(r.suspected) }).Stop()
-	conn, err := l.pool.dialPath(ctx, l.node, r.path)
-	if err != nil {
-		signal(r.suspected)
+// drain closes the connections of a route that has been replaced. It keeps the Raft connections only while
+// the node responds on their path, because Raft would otherwise wait for its own timeouts on each of them.
+func (l *link) drain(r *route) {
+	ctx, cancel := context.WithTimeout(l.ctx, drainTime)
+	defer cancel()
+
+	// Through a relay, a fault on one of its links would also cut off nodes that no longer need it.
+	for r.path.Relay == "" && ctx.Err() == nil && r.client.liveness.confirmed.Load() {
+		_ = wait.Sleep(ctx, recoveryInterval)
 	}
-	return conn, err
+	r.closeRaft()
+
+	<-ctx.Done()
+	_ = r.client.Close()
 }
 
-// dialRaft opens a connection that is closed when its route is replaced. Raft would otherwise wait for
-// its own timeouts on each connection of a broken path.
+// dial opens a connection on the path of r. A dial that is slow or fails casts doubt on the path, unless another
+// one has succeeded meanwhile.
+func (l *link) dial(ctx context.Context, r *route) (net.Conn, error) {
+	dialed := r.dialed.Changed()
+	suspect := func() {
+		select {
+		case <-dialed:
+		default:
+			signal(r.suspected)
+		}
+	}
+	defer time.AfterFunc(slowDial, suspect).Stop()
+
+	conn, err := l.pool.dialPath(ctx, l.node, r.path)
+	if err != nil {
+		suspect()
+		return nil, err
+	}
+
+	// A dial does not check which node it has reached.
+	if !r.misdirected.Load() {
+		r.dialed.Notify()
+	}
+	return conn, nil
+}
+
+// dialRaft opens a connection that is closed when its route is drained.
 func (l *link) dialRaft(ctx context.Context) (net.Conn, error) {
 	for {
 		r := l.route.Load()
@@ -137,7 +174,7 @@ func (l *link) dialRaft(ctx context.Context) (net.Conn, error) {
 		stop()
 		cancel()
 		if err == nil {
-			return &routedConn{conn, closeOnDone(r.ctx, conn)}, nil
+			return &routedConn{conn, closeOnDone(r.raft, conn)}, nil
 		}
 		if ctx.Err() != nil || l.route.Load() == r {
 			return nil, err
@@ -161,6 +198,7 @@ func (l *link) serveControl(r *route) {
 	ctx, cancel := context.WithTimeout(r.ctx, pingTimeout)
 	conn, err := l.pool.open(ctx, l.node, r.path, opControl)
 	cancel()
+	r.misdirected.Store(errors.As(err, new(linkRejection)))
 	if err != nil {
 		return
 	}
@@ -234,13 +272,25 @@ func (l *link) maintain() {
 }
 
 // repair switches to another path if one works and that of r does not. It tests the path of r
-// last, so that a node that was merely paused or restarting keeps its path.
+// last, so that a node that was merely paused or restarting keeps its path. It gives up as soon as any
+// dial succeeds on that path, because its own test may time out only because a node is short of CPU.
 func (l *link) repair(r *route) {
+	ctx, cancel := context.WithCancel(l.ctx)
+	defer cancel()
+	dialed := r.dialed.Changed()
+	l.tasks.Go(func() {
+		select {
+		case <-dialed:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+
 	start := time.Now()
-	if other, ok := l.findPath(r.path); ok {
+	if other, ok := l.findPath(ctx, r.path); ok {
 		// If the search was slow, a machine is busy or far away, so the current path needs more time too.
 		minWait := max(slowDial, 2*time.Since(start))
-		if err := l.pingCurrent(r, minWait); err != nil {
+		if err := l.pingCurrent(ctx, r, minWait); err != nil && ctx.Err() == nil {
 			l.switchTo(other, err)
 		}
 	}
@@ -251,8 +301,8 @@ var errSilentPath = errors.New("no response to liveness probes or to a new conne
 
 // pingCurrent tests the path of r. After minWait, it gives up as soon as the node counts as unresponsive on that
 // path. All calls fail from then on, so there is nothing to gain by waiting for pingTimeout.
-func (l *link) pingCurrent(r *route, minWait time.Duration) error {
-	ctx, cancel := context.WithCancelCause(l.ctx)
+func (l *link) pingCurrent(ctx context.Context, r *route, minWait time.Duration) error {
+	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	l.tasks.Go(func() {
 		_ = wait.Sleep(ctx, minWait)
@@ -270,13 +320,13 @@ func (l *link) pingCurrent(r *route, minWait time.Duration) error {
 }
 
 // findPath tests the alternatives to the current path concurrently and returns the first that works.
-func (l *link) findPath(current Path) (Path, bool) {
+func (l *link) findPath(ctx context.Context, current Path) (Path, bool) {
 	paths := []Path{{}, {Reverse: true}}
 	relays := l.pool.cfg.Relays(l.node)
 	for _, i := range rand.Perm(len(relays))[:min(len(relays), maxRelays)] {
 		paths = append(paths, Path{Relay: relays[i]})
 	}
-	ctx, cancel := context.WithCancel(l.ctx)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	working := make(chan Path, len(paths))
 	var pings sync.WaitGroup
@@ -299,13 +349,18 @@ func (l *link) findPath(current Path) (Path, bool) {
 
 // ping tests whether a new connection on the given path reaches the node.
 func (l *link) ping(ctx context.Context, path Path) error {
-	ctx, cancel := context.WithTimeout(ctx, pingTimeout)
+	dialCtx, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
-	conn, err := l.pool.open(ctx, l.node, path, opPing)
-	if err == nil {
-		_ = conn.Close()
+	conn, err := l.pool.dialPath(dialCtx, l.node, path)
+	if err != nil {
+		return err
 	}
-	return err
+	defer conn.Close()
+
+	// The node has already answered the greeting, so a slow link gets more time for the last round trip.
+	ctx, cancel = context.WithTimeout(ctx, pingTimeout)
+	defer cancel()
+	return linkRequest{opPing, l.pool.cfg.Self(), l.node}.send(ctx, conn)
 }
 
 // switchTo changes the path. cause is the failure of the previous path, if any.

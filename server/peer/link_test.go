@@ -128,8 +128,8 @@ func TestBlockedDirectionUsesReverseConnections(t *testing.T) {
 	defer conn.Close()
 	m.blocked.Clear()
 	m.awaitPath("a", "b", Path{})
-	if _, err := io.WriteString(conn, shard.HandshakeMagic); err == nil {
-		t.Error("a Raft connection outlived its path")
+	if _, err := io.WriteString(conn, shard.HandshakeMagic); err != nil {
+		t.Errorf("the return to the direct path broke a Raft connection: %v", err)
 	}
 }
 

@@ -32,6 +32,8 @@ type liveness struct {
 	// responsive holds a context that is canceled when the node stops responding. A new context
 	// replaces it when the node responds again.
 	responsive atomic.Pointer[responsivePeriod]
+	// confirmed is true from a successful probe until one fails or gets no response in time.
+	confirmed atomic.Bool
 	// late is signaled when a probe has waited for one probeInterval.
 	late chan struct{}
 	stop context.CancelFunc
@@ -69,9 +71,12 @@ func (l *liveness) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		// Ignore connection errors, which calls detect on their own. Marking the node as unresponsive
 		// would cancel the calls in flight, which a node that is shutting down can still complete.
-		if err := l.probe(ctx); status.Code(err) != codes.Unavailable && l.unresponsive() {
+		err := l.probe(ctx)
+		if status.Code(err) != codes.Unavailable && l.unresponsive() {
 			l.markResponsive()
 		}
+		l.confirmed.Store(err == nil)
+
 		pause := probeInterval
 		if l.unresponsive() {
 			pause = recoveryInterval
@@ -99,6 +104,7 @@ func (l *liveness) probe(ctx context.Context) error {
 			signal(l.late)
 		}
 	}
+	l.confirmed.Store(false)
 	l.responsive.Load().end()
 	return <-result
 }

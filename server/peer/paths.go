@@ -3,7 +3,6 @@ package peer
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -31,6 +30,11 @@ type linkRequest struct {
 	sender, target string // node IDs
 }
 
+// linkRejection is the reason for which a node has rejected a link request.
+type linkRejection string
+
+func (r linkRejection) Error() string { return string(r) }
+
 // send sends the request and waits for the response. It closes conn if it fails.
 func (r linkRequest) send(ctx context.Context, conn net.Conn) error {
 	stop := closeOnDone(ctx, conn)
@@ -39,7 +43,7 @@ func (r linkRequest) send(ctx context.Context, conn net.Conn) error {
 	if err == nil {
 		var reason string
 		if reason, err = wire.ReadShortString(conn); reason != "" {
-			err = errors.New(reason)
+			err = linkRejection(reason)
 		}
 	}
 	if !stop() {
