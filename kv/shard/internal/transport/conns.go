@@ -23,16 +23,23 @@ type Conns struct {
 	cancel   context.CancelFunc
 	serving  sync.WaitGroup // counts incoming connections
 
-	mu       sync.Mutex
-	open     map[*trackedConn]struct{} // nil after Close
-	accepted int
+	mu          sync.Mutex
+	open        map[*trackedConn]struct{} // nil after Close
+	accepted    int
+	lastAnswers map[string]answer // by node ID
+}
+
+// answer is the response to a handshake. err is nil if the handshake was accepted.
+type answer struct {
+	target string
+	err    error
 }
 
 // NewConns returns an empty set of connections for a local replica.
 func (h *Host) NewConns(shard uint32, replica string) *Conns {
 	c := &Conns{
 		host: h, shard: shard, replica: replica, incoming: make(chan net.Conn), open: map[*trackedConn]struct{}{},
-		appends: make(chan Append, maxQueuedAppends),
+		appends: make(chan Append, maxQueuedAppends), lastAnswers: map[string]answer{},
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c
@@ -80,17 +87,46 @@ func (c *Conns) untrack(conn *trackedConn) {
 
 // Dial connects to another replica of the shard. ctx must have a deadline.
 func (c *Conns) Dial(ctx context.Context, target string, purpose Purpose) (net.Conn, error) {
-	conn, err := c.host.dialerFor(kv.NodeOf(target)).dial(ctx)
-	if err == nil {
-		conn, err = c.track(conn, target)
+	conn, err := c.dial(ctx, target, purpose)
+	if err != nil {
+		return nil, fmt.Errorf("shard %v: connect to replica %s: %w", kv.ShardName(c.shard), target, err)
 	}
-	if err == nil {
-		if err = (handshake{purpose, c.host.cfg.ClusterID, c.shard, target}).send(ctx, conn); err == nil {
-			return conn, nil
+	return conn, nil
+}
+
+func (c *Conns) dial(ctx context.Context, target string, purpose Purpose) (net.Conn, error) {
+	node := kv.NodeOf(target)
+	dialer := c.host.dialerFor(node)
+
+	c.mu.Lock()
+	last := c.lastAnswers[node]
+	c.mu.Unlock()
+	if last.target == target && last.err != nil {
+		if err := dialer.awaitRetry(ctx); err != nil {
+			return nil, fmt.Errorf("%w while waiting to retry after: %w", err, last.err)
 		}
-		_ = conn.Close()
 	}
-	return nil, fmt.Errorf("shard %v: connect to replica %s: %w", kv.ShardName(c.shard), target, err)
+
+	conn, err := dialer.dial(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if conn, err = c.track(conn, target); err != nil {
+		return nil, err
+	}
+
+	err = handshake{purpose, c.host.cfg.ClusterID, c.shard, target}.send(ctx, conn)
+	if err == nil || errors.Is(err, ErrRejected) {
+		c.mu.Lock()
+		c.lastAnswers[node] = answer{target, err}
+		c.mu.Unlock()
+		dialer.recordHandshake(err != nil)
+	}
+	if err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	return conn, nil
 }
 
 // HasOutgoing reports whether an outgoing connection is open to any replica for which match returns true.

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"sync"
@@ -20,8 +21,8 @@ const (
 	// slowDial is the time after which a dial no longer counts toward the limit. Dials whose packets were
 	// lost would otherwise block all others after the network has healed.
 	slowDial = time.Second
-	// The delay after a failed dial doubles within these bounds. The upper bound is how late a restarted
-	// node may be noticed.
+	// The delay after a failed dial or a rejected handshake doubles within these bounds. The upper bound is how
+	// late a restarted node may be noticed.
 	minDialDelay = 5 * time.Millisecond
 	maxDialDelay = 100 * time.Millisecond
 )
@@ -40,6 +41,9 @@ type dialer struct {
 	limit    int
 	delay    time.Duration // zero unless the last dial failed
 	failedAt time.Time
+
+	retryDelay time.Duration // zero unless the last handshake was rejected
+	retriedAt  time.Time     // when a rejected replica last had its turn
 }
 
 type dialWaiter struct {
@@ -92,6 +96,41 @@ func (d *dialer) dial(ctx context.Context) (net.Conn, error) {
 	}
 	d.waiters = slices.DeleteFunc(d.waiters, func(w dialWaiter) bool { return w.result == result })
 	return nil, ctx.Err()
+}
+
+func nextDialDelay(delay time.Duration) time.Duration {
+	return min(max(2*delay, minDialDelay), maxDialDelay)
+}
+
+// recordHandshake records whether the node has rejected or accepted a handshake.
+func (d *dialer) recordHandshake(rejected bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	if rejected {
+		d.retryDelay = nextDialDelay(d.retryDelay)
+	} else {
+		d.retryDelay = 0
+	}
+}
+
+// awaitRetry waits until a replica whose last handshake was rejected may dial again. The turn goes to a random
+// waiter, because the oldest one may be too close to its deadline to use it.
+func (d *dialer) awaitRetry(ctx context.Context) error {
+	for {
+		d.mu.Lock()
+		remaining := time.Until(d.retriedAt.Add(d.retryDelay))
+		if remaining <= 0 {
+			d.retriedAt = time.Now()
+			d.mu.Unlock()
+			return nil
+		}
+		d.mu.Unlock()
+
+		if err := wait.Sleep(ctx, remaining+rand.N(minDialDelay)); err != nil {
+			return err
+		}
+	}
 }
 
 // startLocked starts a dial for each waiter, up to the limit.
@@ -154,7 +193,7 @@ func (d *dialer) finish(r dialResult, newest uint64, prompt bool) (unused net.Co
 
 	if r.err != nil {
 		d.limit = 1
-		d.delay = min(max(2*d.delay, minDialDelay), maxDialDelay)
+		d.delay = nextDialDelay(d.delay)
 		d.failedAt = time.Now()
 		d.failLocked(newest, r.err)
 		return nil

@@ -24,13 +24,14 @@ func (acceptingReplica) ReceiveSnapshot(c net.Conn) { _, _ = c.Read(make([]byte,
 
 // dialRig is a node that dials itself. It counts the dials, each of which stands for a TLS handshake.
 type dialRig struct {
-	host  *Host
-	dials atomic.Int64
+	host   *Host
+	dials  atomic.Int64
+	exists func(shard uint32) bool // reports whether a shard has a replica to connect to
 }
 
 // newDialRig returns a rig whose dials first call handshake.
 func newDialRig(t *testing.T, handshake func(context.Context) error) *dialRig {
-	r := &dialRig{}
+	r := &dialRig{exists: func(uint32) bool { return true }}
 	r.host = NewHost(Config{
 		NodeID:           "n",
 		ClusterID:        "one",
@@ -44,6 +45,9 @@ func newDialRig(t *testing.T, handshake func(context.Context) error) *dialRig {
 			return connect(t, r.host), nil
 		},
 		Lookup: func(shard uint32, replica string) (Replica, error) {
+			if !r.exists(shard) {
+				return nil, errors.New("no such replica")
+			}
 			return acceptingReplica{conns: r.host.NewConns(shard, replica)}, nil
 		},
 	})
@@ -51,12 +55,17 @@ func newDialRig(t *testing.T, handshake func(context.Context) error) *dialRig {
 	return r
 }
 
-// dial connects one replica, with the timeout of a probe.
+// dial connects a new replica.
 func (r *dialRig) dial(ctx context.Context, shard int) error {
+	return dialFrom(ctx, r.host.NewConns(uint32(shard), "n-2"))
+}
+
+// dialFrom connects one replica, with the timeout of a probe.
+func dialFrom(ctx context.Context, conns *Conns) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 
-	conn, err := r.host.NewConns(uint32(shard), "n-2").Dial(ctx, "n-1", ForSnapshot)
+	conn, err := conns.Dial(ctx, "n-1", ForSnapshot)
 	if err != nil {
 		return err
 	}
@@ -201,6 +210,42 @@ func TestPipesShareOneHandshake(t *testing.T) {
 
 		if n := r.dials.Load(); n != 1 {
 			t.Errorf("got %d handshakes, want 1", n)
+		}
+	})
+}
+
+func TestRejectedReplicasBackOffTogetherAndDelayNoOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const replicas, duration = 32, 10 * time.Second
+		r := newDialRig(t, func(context.Context) error { return nil })
+		created := time.Now().Add(duration)
+		r.exists = func(shard uint32) bool { return shard >= replicas || !time.Now().Before(created) }
+
+		var all sync.WaitGroup
+		for shard := range uint32(replicas) {
+			all.Go(func() {
+				conns := r.host.NewConns(shard, "n-2")
+				for err := dialFrom(t.Context(), conns); err != nil; err = dialFrom(t.Context(), conns) {
+					if errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, ErrRejected) {
+						t.Errorf("got %v, want the reason for the wait", err)
+					}
+					time.Sleep(10 * time.Millisecond)
+				}
+			})
+		}
+
+		time.Sleep(duration / 2)
+		start := time.Now()
+		if err := r.dial(t.Context(), replicas); err != nil || time.Since(start) > 0 {
+			t.Errorf("another replica waited for %v and got error %v", time.Since(start), err)
+		}
+
+		all.Wait()
+		if delay := time.Since(created); delay > 2*maxDialDelay {
+			t.Errorf("the replicas connected %v after their targets were created", delay)
+		}
+		if n, want := r.dials.Load(), int64(4*replicas+duration/maxDialDelay); n > want {
+			t.Errorf("got %d handshakes, want at most %d", n, want)
 		}
 	})
 }

@@ -14,6 +14,9 @@
 //   - A dial continues if its caller gives up, and the connection goes to the newest waiter. In a long
 //     queue, the oldest waiter would be too close to its deadline to use it.
 //   - A failure is reported to all callers that were waiting when the dial started, and to no others.
+//   - Replicas whose handshake was rejected take turns to join the queue again, with a delay that grows
+//     until a handshake is accepted. Other replicas do not wait for them, because a rejection often
+//     concerns only a target that has not been created yet.
 //
 // The connections for heartbeats and appends bypass the queue, because all groups depend on them. A node
 // dials one of each at a time.
