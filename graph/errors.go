@@ -60,7 +60,7 @@ var (
 	ErrHidden = errors.New("the vertex is hidden; nothing was changed")
 	// ErrVertexBusy means that a job cannot start, because the vertex has a different one.
 	ErrVertexBusy = errors.New("the vertex has another job; wait for it to finish and try again")
-	// ErrTooManyJobs means that a shard already runs the maximum number of vertex jobs.
+	// ErrTooManyJobs means that a shard has no room for another vertex job of the caller.
 	ErrTooManyJobs = errors.New("too many vertices are being deleted, hidden, unhidden or cleared")
 	// ErrReplicaBehind means that a replica lags, or that it installed a snapshot during the read.
 	ErrReplicaBehind = errors.New("the replica is catching up; try again")

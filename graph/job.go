@@ -54,7 +54,7 @@ type JobRequest struct {
 	Op     VertexOp
 	Vertex Vertex
 	Clear  Clear // for VertexClear; with VertexGet, a Type limits the result to a clear of that type
-	// Caller names the API key that starts the job. It has no effect on what the job does.
+	// Caller names the API key that starts the job. The job counts toward that key's share of the shard's jobs.
 	Caller string
 	// ID, if set, makes every attempt return the result of the first one. Repeating an operation without it is
 	// unsafe, because a delayed attempt would also affect what was written after the call had returned.

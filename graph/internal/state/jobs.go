@@ -3,7 +3,9 @@ package state
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"math"
+	"slices"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -15,6 +17,9 @@ const (
 	maxStepEdges   = 512  // edges that one step of a job processes
 	maxStepRows    = 4096 // receipts and quotas of a deleted vertex that one command removes
 	maxRunningJobs = 1000 // per shard
+	// A caller must leave room for one job of others per jobShareDivisor jobs of its own. This is the rule by
+	// which a node divides its limits among API keys.
+	jobShareDivisor = 8
 )
 
 // jobRunner applies the Raft commands of background jobs that delete, hide or unhide all edges of a vertex,
@@ -97,10 +102,10 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 	if jr.meta.loadConnects(v.Type) {
 		return codec.MarkResult{Rejected: graph.ErrLoading}, nil
 	}
-	if _, running := jr.marks.running[v]; !running && len(jr.marks.running) >= maxRunningJobs {
-		res.Rejected = fmt.Errorf("shard %d already runs %d jobs: %w",
-			jr.meta.own.Shard, maxRunningJobs, graph.ErrTooManyJobs)
-		return res, nil
+	if !old.Running() {
+		if rejected := jr.checkShare(cmd.Caller); rejected != nil {
+			return codec.MarkResult{Rejected: rejected}, nil
+		}
 	}
 	now := jr.log.clock.next(jr.meta.clock.Now)
 	mark := codec.Mark{
@@ -120,6 +125,30 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 	mark.Total = mark.Done + n
 	jr.setAndLog(v, mark)
 	return codec.MarkResult{Job: mark.Describe(v)}, err
+}
+
+// checkShare returns graph.ErrTooManyJobs, with the name of the caller that has the most jobs, if caller may
+// not start another one.
+func (jr *jobRunner) checkShare(caller string) error {
+	total := len(jr.marks.running)
+	fits := func(held int) bool { return total+held/jobShareDivisor < maxRunningJobs }
+	if fits(total) {
+		return nil // There is no need to count.
+	}
+
+	held := map[string]int{}
+	for v := range jr.marks.running { // any order: the results are sums
+		held[jr.marks.byVertex[v].Caller]++
+	}
+	if fits(held[caller]) {
+		return nil
+	}
+
+	largest := slices.MaxFunc(slices.Sorted(maps.Keys(held)), func(a, b string) int {
+		return cmp.Compare(held[a], held[b])
+	})
+	return fmt.Errorf("shard %d runs %d of at most %d jobs, %d by %s: %w",
+		jr.meta.own.Shard, total, maxRunningJobs, held[largest], largest, graph.ErrTooManyJobs)
 }
 
 // setAndLog sets the mark of a vertex at the start or end of a job. The steps in between are not logged,
