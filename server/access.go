@@ -16,13 +16,15 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/admission"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
-// callerKey is the context key of the *auth.Caller that checkHeaders has authorized.
-type callerKey struct{}
+// callerKey is the context key of the *auth.Caller that checkHeaders has authorized. Admission control
+// reads the same value to find the caller's write queue.
+type callerKey = admission.CallerKey
 
 // checkHeaders authorizes a gRPC call as soon as its headers arrive, so that the server does not
 // read the body of an unauthorized request.

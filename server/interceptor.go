@@ -22,6 +22,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/api"
+	"github.com/lianadb/liana/server/internal/capacity"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
@@ -124,6 +125,10 @@ func (c *interceptor) serveCall(
 			return nil, err
 		}
 		defer calls.Release(1)
+
+		if class == capacity.Write && ctx.Value(callerKey{}) == nil { // JSON calls do not pass checkHeaders.
+			ctx = context.WithValue(ctx, callerKey{}, caller)
+		}
 
 		if size > smallRequestBytes {
 			bytes := c.shared.requestBytes.Share(caller, class)

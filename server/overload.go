@@ -53,7 +53,8 @@ func (e emitter) admission(class string, s admission.Stats) {
 	e.gauge("liana_admission_queued_items",
 		"Edge and counter updates queued by admission control.", float64(s.Queued), "class", class)
 	e.gauge("liana_admission_queue_delay_seconds",
-		"Expected time that a write waits in the admission queue.", s.QueueDelay.Seconds(), "class", class)
+		"Expected time that a write waits in the admission queue of the busiest API key.",
+		s.QueueDelay.Seconds(), "class", class)
 	e.counter("liana_admission_rejected_total", "Writes that admission control rejected with OVERLOADED.",
 		float64(s.Rejected), "class", class)
 }

@@ -14,6 +14,8 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/admission"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 )
@@ -28,6 +30,49 @@ func (r *testEnv) wantExhausted(t *testing.T, err error, limit string) {
 	}
 	if err := r.Readiness(); err != nil {
 		t.Errorf("an exhausted limit made the node unready: %v", err)
+	}
+}
+
+// The router finds the write queue of a key through the context.
+func TestWritesCarryTheirCaller(t *testing.T) {
+	r := newTestEnv(t, nil)
+	ctx := testCtx(t)
+	callers := make(chan any, 1)
+	r.fake.hook(func(f *fakeBackend) {
+		f.onMutate = func(ctx context.Context, ms []graph.Mutation) ([]graph.MutationResult, error) {
+			callers <- ctx.Value(admission.CallerKey{})
+			return make([]graph.MutationResult, len(ms)), nil
+		}
+	})
+
+	for name, write := range map[string]func() error{
+		"unary": func() error {
+			_, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 2)})
+			return err
+		},
+		"stream": func() error {
+			stream, err := r.graph.StreamMutations(ctx)
+			if err != nil {
+				return err
+			}
+			_ = stream.Send(&pb.StreamMutationsRequest{Sequence: 1, Mutations: bigBatch(1)}) // Recv returns the error.
+			_, err = stream.Recv()
+			return err
+		},
+		"JSON": func() error {
+			got := doHTTP(t, r.Server, "POST", "/v1/edges", likeJSON)
+			if len(callers) == 0 {
+				return fmt.Errorf("got %s", got.text)
+			}
+			return nil
+		},
+	} {
+		if err := write(); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		if caller, _ := (<-callers).(*auth.Caller); caller == nil {
+			t.Errorf("%s: the context has no caller", name)
+		}
 	}
 }
 

@@ -217,3 +217,61 @@ func TestSlotOfAStalledHolderIsTakenBack(t *testing.T) {
 		}
 	})
 }
+
+func TestOneCallerCannotStarveAnother(t *testing.T) {
+	for _, c := range []struct {
+		name           string
+		burst          int
+		writers, batch int // of the greedy caller
+		modestBatch    int // The other caller sends 1,000 items per second.
+	}{
+		{"small writes", 1 << 10, 2000, 16, 4},
+		{"many batches", 16 << 10, 100, 1000, 100},
+		{"a queue that keeps running empty", 16 << 10, 2, 4000, 100},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				limiter, srv := NewLimiter(c.burst), server{rate: 10_000}
+				write := func(caller string, items int, timeout time.Duration) error {
+					ctx, cancel := context.WithTimeout(context.WithValue(t.Context(), CallerKey{}, caller), timeout)
+					defer cancel()
+
+					permit, err := limiter.Acquire(ctx, items)
+					if err != nil {
+						return err
+					}
+					time.Sleep(srv.submit(items))
+					permit.Release()
+					return ctx.Err()
+				}
+
+				var wg sync.WaitGroup
+				end := time.Now().Add(10 * time.Second)
+				for range c.writers {
+					wg.Go(func() {
+						for time.Now().Before(end) {
+							if write("greedy", c.batch, time.Minute) != nil {
+								time.Sleep(time.Second)
+							}
+						}
+					})
+				}
+
+				var sent, failed atomic.Int64
+				for ; time.Now().Before(end); time.Sleep(time.Duration(c.modestBatch) * time.Millisecond) {
+					wg.Go(func() {
+						sent.Add(1)
+						if write("modest", c.modestBatch, 3*time.Second) != nil {
+							failed.Add(1)
+						}
+					})
+				}
+				wg.Wait()
+
+				if failed.Load() > 0 {
+					t.Errorf("%d of %d writes of the other caller failed", failed.Load(), sent.Load())
+				}
+			})
+		})
+	}
+}

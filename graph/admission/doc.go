@@ -14,5 +14,6 @@
 // priorities, so without the semaphore a point read would wait behind every running traversal.
 //
 // All clients and shards of a node share its limiters. One slow shard therefore lowers the limit
-// for all writes, and only the rate limits of API keys isolate clients from each other.
+// for all writes. Each API key has its own queue in a Limiter, so a key that sends too many writes
+// lengthens only its own wait.
 package admission

@@ -34,30 +34,29 @@ const (
 	minTarget = 250 * time.Millisecond
 	maxTarget = 600 * time.Millisecond
 	// maxQueueDelay is the longest acceptable queueing time. A new request is rejected if it is
-	// expected to wait longer and the queue holds at least Limiter.burst items.
+	// expected to wait longer and its caller has queued at least Limiter.burst items.
 	maxQueueDelay = 5 * time.Second
 	// defaultTimeout is the remaining time that is assumed for a request without a deadline.
 	defaultTimeout = time.Minute
 )
 
 // Limiter bounds the work in flight, counted in items such as edge mutations. The limit adapts to
-// the latency of admitted requests. Requests over the limit wait in a FIFO queue. A Limiter is
-// safe for concurrent use.
+// the latency of admitted requests. Requests over the limit wait in a queue for their caller (see
+// CallerKey), and the queues get equal shares. A Limiter is safe for concurrent use.
 type Limiter struct {
 	burst int
 
 	mu       sync.Mutex
 	limit    float64
 	inFlight int
-	queue    list.List // of *Permit
-	queued   int       // items in queue
+	queue    fairQueue
 	rejected uint64
 	latency  time.Duration // moving average, from admission to release
 	lastSlow time.Time     // when a request last finished later than its target
 }
 
 // NewLimiter returns a Limiter that does not reject arriving requests while fewer than burst
-// items are queued.
+// items of the same caller are queued.
 func NewLimiter(burst int) *Limiter { return &Limiter{burst: burst, limit: initialLimit} }
 
 // Permit is the right to execute one request. It is used by one goroutine.
@@ -70,12 +69,16 @@ type Permit struct {
 	admitted time.Time     // zero while the request is queued
 	limit    float64       // the Limiter's limit when the request was admitted
 	released bool
+
+	// These fields locate the request while it is queued.
+	queue   *callerQueue
+	element *list.Element
 }
 
 // Acquire waits until a request with the given number of items may run. The caller must release the
-// permit. Acquire returns ErrOverloaded immediately if at least burst items are queued and the expected
-// wait exceeds maxQueueDelay or a third of the time left in ctx. It also returns ErrOverloaded after
-// waiting for half of the time left. It returns the error of ctx if ctx ends first.
+// permit. Acquire returns ErrOverloaded immediately if the caller has queued at least burst items and the
+// expected wait exceeds maxQueueDelay or a third of the time left in ctx. It also returns ErrOverloaded
+// after waiting for half of the time left. It returns the error of ctx if ctx ends first.
 func (l *Limiter) Acquire(ctx context.Context, items int) (*Permit, error) {
 	now := time.Now()
 	timeout := remaining(ctx, now)
@@ -86,13 +89,13 @@ func (l *Limiter) Acquire(ctx context.Context, items int) (*Permit, error) {
 		l.mu.Unlock()
 		return p, nil
 	}
-	if err := l.shed(now, timeout); err != nil {
+	caller := ctx.Value(CallerKey{})
+	if err := l.shed(caller, now, timeout); err != nil {
 		l.mu.Unlock()
 		return nil, err
 	}
 	p.ready = make(chan struct{})
-	element := l.queue.PushBack(p)
-	l.queued += items
+	l.queue.push(caller, p)
 	l.mu.Unlock()
 
 	timer := time.NewTimer(timeout / 2)
@@ -107,8 +110,7 @@ func (l *Limiter) Acquire(ctx context.Context, items int) (*Permit, error) {
 	if !p.admitted.IsZero() {
 		return p, nil
 	}
-	l.queue.Remove(element)
-	l.queued -= items
+	l.queue.remove(p)
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -121,15 +123,16 @@ func (l *Limiter) Acquire(ctx context.Context, items int) (*Permit, error) {
 func (l *Limiter) Shed(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.queued == 0 {
+	if l.queue.items == 0 {
 		return nil
 	}
 	now := time.Now()
-	return l.shed(now, remaining(ctx, now))
+	return l.shed(ctx.Value(CallerKey{}), now, remaining(ctx, now))
 }
 
-func (l *Limiter) shed(now time.Time, timeout time.Duration) error {
-	if l.queued < l.burst || l.expectedDelay(now) <= min(timeout/3, maxQueueDelay) {
+func (l *Limiter) shed(caller any, now time.Time, timeout time.Duration) error {
+	c := l.queue.find(caller)
+	if c == nil || c.items < l.burst || l.expectedDelay(c, now) <= min(timeout/3, maxQueueDelay) {
 		return nil
 	}
 	l.rejected++
@@ -153,16 +156,12 @@ func (l *Limiter) admit(p *Permit, now time.Time) {
 	p.admitted, p.limit = now, l.limit
 }
 
-// expectedDelay estimates how long a request that joins the queue now will wait. By Little's law,
+// expectedDelay estimates how long a request that joins c now will wait. By Little's law,
 // the queue drains at a rate of inFlight/latency. That rate is too optimistic if no requests are
 // completing, so the estimate is never less than the age of the oldest queued request.
-func (l *Limiter) expectedDelay(now time.Time) time.Duration {
-	head := l.queue.Front()
-	if head == nil {
-		return 0
-	}
-	drain := time.Duration(float64(l.latency) * float64(l.queued) / float64(l.inFlight))
-	return max(drain, now.Sub(head.Value.(*Permit).arrived))
+func (l *Limiter) expectedDelay(c *callerQueue, now time.Time) time.Duration {
+	drain := time.Duration(float64(l.latency) * float64(l.queue.itemsAhead(c)) / float64(l.inFlight))
+	return max(drain, now.Sub(c.oldest().arrived))
 }
 
 // Release ends the request and admits queued ones. It does nothing if p is nil or was released.
@@ -177,9 +176,8 @@ func (p *Permit) Release() {
 	now := time.Now()
 	l.inFlight -= p.items
 	l.adapt(p, now)
-	for l.queue.Len() > 0 && l.hasRoom() {
-		next := l.queue.Remove(l.queue.Front()).(*Permit)
-		l.queued -= next.items
+	for len(l.queue.callers) > 0 && l.hasRoom() {
+		next := l.queue.pop()
 		l.admit(next, now)
 		close(next.ready)
 	}
@@ -196,7 +194,7 @@ func (l *Limiter) adapt(p *Permit, now time.Time) {
 		// delays many requests then lowers the limit once, instead of once per request.
 		l.limit = max(min(l.limit, p.limit/min(load, 4)), minLimit)
 		l.lastSlow = now
-	case l.queued > 0 && !p.admitted.Before(l.lastSlow) && now.Before(p.deadline):
+	case l.queue.items > 0 && !p.admitted.Before(l.lastSlow) && now.Before(p.deadline):
 		// The limit at most doubles per round trip, and grows less as latency nears the target.
 		l.limit = min(l.limit+float64(p.items)*(1-load), maxLimit)
 	}
@@ -205,7 +203,7 @@ func (l *Limiter) adapt(p *Permit, now time.Time) {
 // Stats is a snapshot of a Limiter.
 type Stats struct {
 	Limit, InFlight, Queued int           // measured in items, such as edge mutations
-	QueueDelay              time.Duration // expected wait of a request that arrives now
+	QueueDelay              time.Duration // expected wait of a request that arrives now in the slowest queue
 	Rejected                uint64        // requests rejected since the Limiter was created
 }
 
@@ -213,8 +211,13 @@ type Stats struct {
 func (l *Limiter) Stats() Stats {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
+	var delay time.Duration
+	for _, c := range l.queue.callers {
+		delay = max(delay, l.expectedDelay(c, time.Now()))
+	}
 	return Stats{
-		Limit: int(l.limit), InFlight: l.inFlight, Queued: l.queued,
-		QueueDelay: l.expectedDelay(time.Now()), Rejected: l.rejected,
+		Limit: int(l.limit), InFlight: l.inFlight, Queued: l.queue.items,
+		QueueDelay: delay, Rejected: l.rejected,
 	}
 }

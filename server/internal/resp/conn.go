@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/capacity"
 )
@@ -265,6 +266,7 @@ func (c *conn) processBatch(args [][]byte) error {
 
 func (c *conn) executeAndReply(ctx context.Context, backend Backend) error {
 	if len(c.batch.edits) > 0 {
+		ctx = context.WithValue(ctx, admission.CallerKey{}, c.caller)
 		c.batch.execute(ctx, backend, c.server.host.Dictionary, c.session)
 	}
 	c.w.retrySafe = c.isRetrySafe()
