@@ -79,14 +79,14 @@ func TestClearEdges(t *testing.T) {
 			t.Errorf("%v: got %v, want an error with %q", req, err, want)
 		}
 	}
-	job, err = n.ClearEdges(ctx, &pb.ClearEdgesRequest{Vertex: userOf("unknown"), Type: "like"})
+	job, err = n.withoutWriter.ClearEdges(ctx, &pb.ClearEdgesRequest{Vertex: userOf("unknown"), Type: "like"})
 	if err != nil || job.Clearing {
 		t.Errorf("clear of an unknown vertex: got %v, %v; want no job", job, err)
 	}
 
 	// Jobs on unknown string IDs defeat the older follows that arrive afterward.
-	deletion := checked(n.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: userOf("gone")}))(t)
-	await(n.ClearEdges(ctx, &pb.ClearEdgesRequest{Vertex: userOf("quiet"), Type: "follow"}))
+	deletion := checked(n.withoutWriter.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: userOf("gone")}))(t)
+	await(n.withoutWriter.ClearEdges(ctx, &pb.ClearEdgesRequest{Vertex: userOf("quiet"), Type: "follow"}))
 	await(deletion, nil)
 	for _, user := range []*pb.Vertex{userOf("gone"), userOf("quiet")} {
 		add(user, "follow", ann, hourAgo)

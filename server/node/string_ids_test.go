@@ -78,6 +78,8 @@ type stringNode struct {
 	pb.GraphClient
 	*node.Node
 	conn *client.Conn
+	// withoutWriter sends no writer IDs. A job with one adds its string ID, so that a retry finds the same vertex.
+	withoutWriter pb.GraphClient
 }
 
 func startStringNode(t *testing.T, cfg node.Config) stringNode {
@@ -86,7 +88,9 @@ func startStringNode(t *testing.T, cfg node.Config) stringNode {
 	checked(0, n.WaitReady(testContext(t)))(t)
 	conn := checked(client.Dial(client.Config{Addrs: []string{n.Info().GRPCAddr}}))(t)
 	t.Cleanup(func() { _ = conn.Close() })
-	return stringNode{pb.NewGraphClient(conn), n, conn}
+	plain := checked(client.Dial(client.Config{Addrs: []string{n.Info().GRPCAddr}, DisableWriterIDs: true}))(t)
+	t.Cleanup(func() { _ = plain.Close() })
+	return stringNode{pb.NewGraphClient(conn), n, conn, pb.NewGraphClient(plain)}
 }
 
 // likeModel maps a user to the notes that the user likes.
@@ -329,7 +333,7 @@ func (n stringNode) testProtocols(t *testing.T) {
 
 func (n stringNode) testJobs(t *testing.T) {
 	ctx := testContext(t)
-	job := checked(n.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: userOf("never")}))(t)
+	job := checked(n.withoutWriter.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: userOf("never")}))(t)
 	if job.Vertex.Id != "never" || job.State != pb.VertexState_VERTEX_ACTIVE {
 		t.Errorf("deleting an unknown vertex: got %v, want no job", job)
 	}
@@ -370,7 +374,7 @@ func (n stringNode) testInvalidRequests(t *testing.T) {
 		v := noteOf(fmt.Sprintf("n%02d", i))
 		wantError(add(userOf("7"), v, -1), "edge.time")
 		checked(n.HasEdge(ctx, &pb.HasEdgeRequest{Src: userOf("7"), Type: "like", Dst: v}))(t)
-		checked(n.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: v}))(t)
+		checked(n.withoutWriter.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: v}))(t)
 		batch.Mutations = append(batch.Mutations,
 			&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: "7", DstId: v.Id})
 	}
