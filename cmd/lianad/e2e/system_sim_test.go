@@ -141,7 +141,10 @@ func simulationPlan(t *testing.T, seed int64) (systemConfig, []systemRound) {
 		return !config.provides(p.needs)
 	})
 	if seed != 0 && len(procedures) > 0 {
-		p := drawFrom(rng, procedures...)
+		// Consecutive seeds take the procedures in turn. Each pass is shifted by one, because the seed's remainders
+		// also determine its settings.
+		n := uint64(len(procedures))
+		p := procedures[(uint64(seed)+uint64(seed)/n)%n]
 		t.Logf("procedure %s", p.name)
 		config.sink = p.needs.sink
 		config.shortLog = p.needs.shortLog
