@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/capacity"
 	"github.com/lianadb/liana/server/internal/web"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -119,11 +120,11 @@ func (s *switchableConn) Invoke(ctx context.Context, method string, req, reply a
 	return s.current.Load().Invoke(ctx, method, req, reply, opts...)
 }
 
-func requireTestKey(r *http.Request) (*auth.Caller, error) {
+func requireTestKey(r *http.Request) (capacity.Share, error) {
 	if r.Header.Get("Authorization") != "Bearer test-key" {
-		return nil, auth.ErrMissingKey
+		return capacity.Share{}, auth.ErrMissingKey
 	}
-	return nil, nil
+	return capacity.NewLimit("bytes", "max_bytes", 8<<20).Share(capacity.Unauthenticated, capacity.Read), nil
 }
 
 // Set LIANA_SCREENSHOTS to a directory to save a screenshot of every page.
@@ -132,7 +133,7 @@ func TestPagesInBrowser(t *testing.T) {
 	conn.current.Store(newFakeConn())
 	gateway, err := web.New(web.Config{
 		Conn: conn, Console: New(conn, func(err error) { t.Error(err) }).Handler(), IOTimeout: time.Minute,
-		Authenticate: requireTestKey, ReserveBytes: func(int) error { return nil }, MaxBodyBytes: 1 << 20,
+		Admit: requireTestKey, MaxBodyBytes: 1 << 20,
 	})
 	if err != nil {
 		t.Fatal(err)
