@@ -156,13 +156,16 @@ func (t *Token) Merge(other *Token) {
 		}
 		*t = Token{Timeline: other.Timeline}
 	}
+	t.DropSchemaBefore(other.Epoch)
+	if !t.Epoch.After(other.Epoch) {
+		t.SchemaRevision = max(t.SchemaRevision, other.SchemaRevision)
+	}
 	switch {
 	case other.Epoch.After(t.Epoch):
 		t.Epoch = other.Epoch
 	case other.Epoch.Conflicts(t.Epoch):
 		t.Epoch.ID = 0 // Neither side has all changes, so the result conflicts with both.
 	}
-	t.SchemaRevision = max(t.SchemaRevision, other.SchemaRevision)
 	t.Overflow = t.Overflow || other.Overflow
 	t.Undelivered = t.Undelivered || other.Undelivered
 	t.Floors = maxFloors(t.Floors, other.Floors)
@@ -176,6 +179,14 @@ func (t *Token) Merge(other *Token) {
 	}
 	for _, p := range other.Pending {
 		t.AddPending(p)
+	}
+}
+
+// DropSchemaBefore removes the schema requirement of t if t is from an earlier epoch than e. The recovery may have
+// lost that revision. If it has not, every node of the later epoch started with it.
+func (t *Token) DropSchemaBefore(e epoch.Epoch) {
+	if e.After(t.Epoch) {
+		t.SchemaRevision = 0
 	}
 }
 

@@ -30,13 +30,15 @@ func (ss *sessions) parse(text string) (*graph.Token, error) {
 	if err != nil {
 		return nil, err
 	}
-	return t, ss.checkEpoch(t)
+	return t, ss.admit(t)
 }
 
-func (ss *sessions) checkEpoch(t *graph.Token) error {
+// admit checks the epoch of a client's token, which may be nil. It removes the schema requirement of an earlier epoch.
+func (ss *sessions) admit(t *graph.Token) error {
 	if t == nil {
 		return nil
 	}
+	t.DropSchemaBefore(ss.epoch)
 	return graph.CheckTokenEpoch(t, ss.schemas.Timeline(), ss.epoch)
 }
 
@@ -64,7 +66,7 @@ func (ss *sessions) read(ctx context.Context, req readRequest, decode func(schem
 	if s.ReadOptions, err = decodeConsistency(req.GetConsistency()); err != nil {
 		return s, err
 	}
-	if err := ss.checkEpoch(s.Token); err != nil {
+	if err := ss.admit(s.Token); err != nil {
 		return s, err
 	}
 	if err := graph.RequireTokenSchema(ctx, ss.schemas, s.Token); err != nil {
