@@ -11,6 +11,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/undo"
 	"github.com/lianadb/liana/graph/archive"
 	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -86,6 +87,7 @@ func mistakeNotFound(target *undo.Target, since int64) error {
 }
 
 // loadOwnBackups returns the readable backups of the cluster at --addr, newest first. It fails if there are none.
+// It omits the backups of other epochs. Their archive may reach the present, but lacks the cluster's latest changes.
 func loadOwnBackups(ctx context.Context, env *cli.Env, repo *backup.Repository) ([]*backup.Manifest, error) {
 	status, err := env.Admin().GetStatus(ctx, new(lianav1.GetStatusRequest))
 	if err != nil {
@@ -101,8 +103,36 @@ func loadOwnBackups(ctx context.Context, env *cli.Env, repo *backup.Repository) 
 		return nil, fmt.Errorf("the location has no backup of cluster %s at %s; check LOCATION and --addr",
 			status.GetClusterId(), env.Conn.Addr)
 	}
+
+	live, err := fetchEpoch(ctx, env)
+	if err != nil {
+		return nil, err
+	}
+	own = slices.DeleteFunc(own, func(m *backup.Manifest) bool { return m.Epoch != live })
+	if len(own) == 0 {
+		return nil, fmt.Errorf("the location has no backup of epoch %v, which the cluster at %s is in, so nothing was "+
+			"changed; undo cannot reach across a recovery from a lost quorum", live, env.Conn.Addr)
+	}
+
 	slices.Reverse(own)
 	return own, nil
+}
+
+// fetchEpoch returns the epoch of the cluster at --addr. It reads only the first response, which has no changes.
+func fetchEpoch(ctx context.Context, env *cli.Env) (epoch.Epoch, error) {
+	const timeout = time.Minute
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	stream, err := env.Backup().ReadChangeLogs(ctx, new(lianav1.ReadChangeLogsRequest))
+	if err != nil {
+		return epoch.Epoch{}, err
+	}
+	resp, err := stream.Recv()
+	if err != nil {
+		return epoch.Epoch{}, err
+	}
+	return epoch.Parse(resp.GetEpoch())
 }
 
 // waitForArchive returns the chains once one of a backup's cluster reaches the given time. An archive that ends
@@ -118,7 +148,7 @@ func waitForArchive(
 		}
 		var end int64
 		for _, c := range chains[newest.ClusterID] {
-			if !newest.Epoch.After(c.Last().Epoch) { // The nodes of an earlier epoch may still be archiving.
+			if c.Last().Epoch == newest.Epoch { // The nodes of another epoch may still be archiving.
 				end = max(end, c.End())
 			}
 		}
