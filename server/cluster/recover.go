@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
@@ -31,6 +32,8 @@ type Survivor struct {
 	// that are older than Map. They may not have been committed.
 	LogMaps [][]byte              `json:"log_maps"`
 	Shards  []shard.StoredReplica `json:"shards"`
+	// Restores describes the node's replicas of data shards, by shard ID.
+	Restores map[uint32]replica.RestoreForecast `json:"restores"`
 }
 
 // Recovery is a plan for restoring quorum after a permanent loss of nodes. It depends only on the
@@ -71,7 +74,8 @@ var (
 )
 
 // PlanRecovery returns a plan that turns the surviving nodes into a working cluster. It fails if a
-// data shard or the catalog has no surviving replica. The survivors may be in any order.
+// data shard or the catalog has no surviving replica, or if a shard has missed a restore. The survivors may be in
+// any order.
 func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 	survivors = slices.Clone(survivors)
 	slices.SortFunc(survivors, func(a, b Survivor) int { return cmp.Compare(a.Node, b.Node) })
@@ -115,6 +119,9 @@ func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 	if len(r.Shards) == 0 && !cannotStart {
 		return nil, ErrQuorumIntact
 	}
+	if err := checkRestores(mp, survivors); err != nil {
+		return nil, err
+	}
 	for _, s := range r.Shards {
 		if mp.Shard(s.ID) == nil {
 			continue // A shard created by an unfinished split is not in the map yet.
@@ -126,6 +133,40 @@ func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 		r.Edits = append(r.Edits, catalog.NewSetNodeState(id, catalog.Leaving))
 	}
 	return r, nil
+}
+
+// checkRestores returns an error if the newest replica of a shard lacks a restore that the map or another shard
+// has. No node could read that shard again. Every shard must have a surviving replica.
+func checkRestores(mp *catalog.Map, survivors []Survivor) error {
+	var required uint64
+	if schema, err := graph.DecodeSchema(mp.Schema); err == nil { // Without a schema, only the shards count.
+		required = schema.Restores
+	}
+
+	forecasts := make([]replica.RestoreForecast, len(mp.Shards))
+	finishing := false
+	for i, sh := range mp.Shards {
+		node := kv.NodeOf(survivingReplicas(sh.ID, survivors)[0].Replica)
+		if j := slices.IndexFunc(survivors, func(s Survivor) bool { return s.Node == node }); j >= 0 {
+			forecasts[i] = survivors[j].Restores[sh.ID]
+		}
+		required = max(required, forecasts[i].Committed)
+		if sh.First == 0 {
+			finishing = forecasts[i].Finishing
+		}
+	}
+
+	for i, f := range forecasts {
+		if f.Staged && finishing {
+			f.Committed++
+		}
+		if f.Committed < required {
+			return fmt.Errorf("%w: the newest surviving replica of %s has missed a restore; "+
+				"include a node that has a newer replica, or restore the backup into a new cluster",
+				ErrUnrecoverable, catalog.ShardName(mp.Shards[i].ID))
+		}
+	}
+	return nil
 }
 
 // newestMap returns the newest cluster map stored on any surviving node, and the IDs of all
@@ -230,9 +271,9 @@ func survivingMembers(newest shard.StoredReplica, placement *catalog.Shard, surv
 // is most up to date.
 func survivingReplicas(id uint32, survivors []Survivor) (replicas []shard.StoredReplica) {
 	for _, s := range survivors {
-		for _, replica := range s.Shards {
-			if replica.Shard == id && replica.LastIndex > 0 {
-				replicas = append(replicas, replica)
+		for _, r := range s.Shards {
+			if r.Shard == id && r.LastIndex > 0 {
+				replicas = append(replicas, r)
 			}
 		}
 	}

@@ -95,7 +95,30 @@ func (d *Dir) localReport() (cluster.Survivor, error) {
 	for _, m := range logMaps {
 		report.LogMaps = append(report.LogMaps, m.Encode())
 	}
+	report.Restores, err = d.forecastRestores(replicas)
+	if err != nil {
+		return cluster.Survivor{}, err
+	}
 	return report, nil
+}
+
+// forecastRestores returns cluster.Survivor.Restores. It reads the logs too, because the stored state lags behind
+// them after a crash.
+func (d *Dir) forecastRestores(replicas []shard.StoredReplica) (map[uint32]replica.RestoreForecast, error) {
+	forecasts := map[uint32]replica.RestoreForecast{}
+	for _, r := range replicas {
+		if r.Shard == catalog.CatalogShard {
+			continue
+		}
+		f, err := replica.ForecastRestores(d.stores.State, r.Shard, func(visit func([]byte) error) error {
+			return d.stores.Shards.ForEachUnapplied(r.Shard, visit)
+		})
+		if err != nil {
+			return nil, err
+		}
+		forecasts[r.Shard] = f
+	}
+	return forecasts, nil
 }
 
 // readReports reads the report files. If there are none, the local node is the only survivor.
