@@ -113,19 +113,19 @@ tests:
               description: 'Correct the clocks, and run liana cluster reset-clock.'
       - {eval_time: 20m, alertname: LianaLogTimeAhead, exp_alerts: []}
   - name: separate recoveries of one cluster are critical at once
-    interval: 1m
+    interval: 5m
     input_series:
       - series: 'liana_health_problems{job="liana",instance="a",condition="epoch_conflict"}'
         values: '0 1 0'
     alert_rule_test:
-      - eval_time: 1m
+      - eval_time: 5m
         alertname: LianaEpochConflict
         exp_alerts:
           - exp_labels: {job: liana, instance: a, condition: epoch_conflict, severity: critical}
             exp_annotations:
               summary: 'a has met nodes of its cluster that were recovered separately.'
               description: 'Both sides accept writes. Stop the nodes of one side. See docs/recovery.md.'
-      - {eval_time: 2m, alertname: LianaEpochConflict, exp_alerts: []}
+      - {eval_time: 10m, alertname: LianaEpochConflict, exp_alerts: []}
   - name: unread changes that near their budget are critical
     interval: 5m
     input_series:

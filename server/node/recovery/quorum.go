@@ -186,10 +186,13 @@ func (d *Dir) printPlan(plan *cluster.Recovery) {
 		if s.Newest.Applied.Now > 0 {
 			applied = "last change at " + time.UnixMicro(s.Newest.Applied.Now).UTC().Format(time.RFC3339)
 		}
+		if n := s.Newest.LastIndex; n > s.Newest.Applied.Index { // After a crash, the log is ahead of the data.
+			applied += fmt.Sprintf(", and %d later log entries", n-s.Newest.Applied.Index)
+		}
 		fmt.Fprintf(d.out, "%s: %d voters are lost; keep only the replica on node %s (index %d, term %d, %s)\n",
 			shardName(s.ID), s.LostVoters, s.Node, s.Newest.LastIndex, s.Newest.Term, applied)
 		for _, r := range s.Others {
-			fmt.Fprintf(d.out, "  delete the older replica on node %s (index %d, term %d)\n",
+			fmt.Fprintf(d.out, "  delete the replica on node %s (index %d, term %d)\n",
 				kv.NodeOf(r.Replica), r.LastIndex, r.Term)
 		}
 	}

@@ -49,7 +49,7 @@ func describeCheck(c *lianav1.CheckStatus) string {
 		parts = append(parts, fmt.Sprintf(`%d faults remain (see "liana check --cluster")`, n))
 	}
 	if n := c.GetUnverifiedShards(); n > 0 {
-		parts = append(parts, fmt.Sprintf(`%d shards are unverified since a recovery (run "liana check --repair")`, n))
+		parts = append(parts, fmt.Sprintf(`shards unverified since a recovery: %d (run "liana check --repair")`, n))
 	}
 	return strings.Join(parts, "; ")
 }
