@@ -258,6 +258,13 @@ func writerExpiryOp() adminOp {
 			return err
 		}
 		time.Sleep(idleTime)
+
+		// The clock of an idle shard advances only with its next entry, so this retry may still find its result.
+		if err := firstCall(s.ctx, s.drawNode(rng)); err != nil && !hasReason(err, "OUTCOME_UNKNOWN") {
+			return fmt.Errorf("the first retry after %v: %w", time.Since(started), err)
+		}
+		time.Sleep(5 * time.Second) // The leader looks for expired writers once per second.
+
 		err := firstCall(s.ctx, s.drawNode(rng))
 		if !hasReason(err, "OUTCOME_UNKNOWN") {
 			return fmt.Errorf("a retry after %v: got error %v, want OUTCOME_UNKNOWN", time.Since(started), err)
