@@ -132,6 +132,8 @@ func TestHelmChartRunsACluster(t *testing.T) {
 		return len(client.Keys(t.Context(), "l2{*").Val()) > 0
 	})
 
+	gateway.createKey("admin") // The first key must have this role.
+	r.secrets["backup"] = map[string]string{"key": gateway.createKey("backup")}
 	checkBackupService(r)
 	checkServiceMonitor(r, map[string]*kubePod{"Service/liana": gateway, "Service/liana-storage": storage[0]})
 
@@ -231,7 +233,6 @@ func checkBackupService(r *helmRelease) {
 // checkServiceMonitor scrapes one pod of each Service as the ServiceMonitor specifies.
 func checkServiceMonitor(r *helmRelease, pods map[string]*kubePod) {
 	r.t.Helper()
-	pods["Service/liana"].createKey("admin")
 	r.secrets["metrics"] = map[string]string{"key": pods["Service/liana"].createKey("read")}
 	monitor := r.objects["ServiceMonitor/liana"]
 	endpoint := monitor.Spec.Endpoints[0]
@@ -295,6 +296,7 @@ func TestHelmChartRejectsInvalidValues(t *testing.T) {
 		"config.cluster.join=a":          "config.cluster.join is set by the chart",
 		"storage.config.memory=1GiB":     "use the value storage.memory",
 		"backup.location=":               "backup.location is required",
+		"backup.keySecret.name=":         "backup role",
 		"backup.retain=7d":               "retain",
 		"serviceMonitor.keySecret.name=": "read role",
 	} {
