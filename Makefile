@@ -128,7 +128,7 @@ WAITING_PKGS := $(E2E_PKG) $(CLI_PKG) ./server/node ./graph/store ./kv/shard ./s
 
 .PHONY: test
 test: ## Run the tests that need only Go (TEST_FLAGS)
-	$(RARE_GC) $(PLAIN) $(GOTEST) -short -vet=off -p 4 $(TEST_FLAGS) $(WAITING_PKGS) ./... $(PROTO)/...
+	$(RARE_GC) $(PLAIN) $(GOTEST) -short -vet=off -p 4 -timeout 30m $(TEST_FLAGS) $(WAITING_PKGS) ./... $(PROTO)/...
 
 .PHONY: test-integration
 test-integration: ## Run all tests, adding the race detector, real servers and a browser (TEST_FLAGS)
