@@ -148,7 +148,25 @@ def draw_soak(report):
     return figure
 
 
-PLOTS = {"capacity": draw_capacity, "scale-out": draw_scale_out, "soak": draw_soak}
+def draw_restart(report):
+    suffix = ": catch-up time"
+    metrics = [metric for metric in report["metrics"] if metric["name"].endswith(suffix)]
+
+    figure = Figure(figsize=(9, 2.4))
+    axes = figure.subplots()
+    axes.set_title("Seconds from the start of a node until it has caught up")
+    bars = axes.barh(
+        [metric["name"].removesuffix(suffix).capitalize() for metric in metrics],
+        [metric["value"]["median"] for metric in metrics],
+        color="0.6",
+    )
+    axes.bar_label(bars, fmt="%.1f", padding=3)
+    axes.invert_yaxis()
+    axes.grid(visible=False)
+    return figure
+
+
+PLOTS = {"capacity": draw_capacity, "restart": draw_restart, "scale-out": draw_scale_out, "soak": draw_soak}
 
 
 def render(path):
