@@ -34,11 +34,14 @@ func TestLaggingFollowerCatchesUpUnderLoad(t *testing.T) {
 	w := startWriters(tc, counters)
 	defer w.close()
 	w.await(writes)
-	tc.blockDelay.Store(int64(100 * time.Millisecond)) // Make the snapshot transfer outlast several log truncations.
+
+	// Truncations are at least minFlushInterval apart, and a fast machine finishes those writes sooner.
 	lagging := tc.nodes[2].shards[1]
-	if first := tc.leader().Status().FirstLog; first <= lagging.Status().LastLog+1 {
-		t.Fatalf("setup: the log starts at %d, so no snapshot is needed", first)
-	}
+	poll.Within(2*time.Minute).Until(t, "the leader to delete entries that the follower needs", func() bool {
+		return tc.leader().Status().FirstLog > lagging.Status().LastLog+1
+	})
+
+	tc.blockDelay.Store(int64(100 * time.Millisecond)) // Make the snapshot transfer outlast several log truncations.
 	w.await(w.done.Load() + 1) // Check that the writers are still running.
 	start, before := time.Now(), w.done.Load()
 	tc.isolate(false, 3)
