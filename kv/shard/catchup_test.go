@@ -42,6 +42,7 @@ func TestLaggingFollowerCatchesUpUnderLoad(t *testing.T) {
 	})
 
 	tc.blockDelay.Store(int64(100 * time.Millisecond)) // Make the snapshot transfer outlast several log truncations.
+
 	w.await(w.done.Load() + 1) // Check that the writers are still running.
 	start, before := time.Now(), w.done.Load()
 	tc.isolate(false, 3)

@@ -51,7 +51,7 @@ type NodeConfig struct {
 	// (Dial is set). It must be at least Heartbeat. The default of 1 s tolerates GC and scheduler
 	// pauses. A leader whose process exits is replaced without waiting for this timeout.
 	PeerHeartbeat time.Duration
-	// OnFault is called once for each replica that fails. It runs on a goroutine of that shard and
+	// OnFault is called once for each failed replica when it stops. It runs on a goroutine of that shard and
 	// must not close the shard or the node.
 	OnFault func(shard uint32, err error)
 	// SpareDisk returns how many more bytes the node may use before its disk is low. It bounds the log entries that

@@ -97,17 +97,28 @@ func (s *Shard) transferBecause(problem string, stalled bool) bool {
 	case !stalled && transfers.last > 0 && now-transfers.last < int64(slowDiskCooldown*s.storeTimeout()):
 		return false
 	}
+	if !s.transferToSuccessor() {
+		return false
+	}
+
+	transfers.last = now
+	s.logger.Warn("transferred leadership away from a slow replica", "problem", problem)
+	return true
+}
+
+// transferToSuccessor transfers leadership to the voter with the longest log, and reports whether it did.
+func (s *Shard) transferToSuccessor() bool {
 	ctx, cancel := context.WithTimeout(context.Background(), s.storeTimeout())
 	defer cancel()
+
 	target := s.pickSuccessor(ctx)
 	if target == "" || s.checkTransferTarget(ctx, target) != nil {
 		return false
 	}
+
 	if err := await(ctx, s.raft().TransferTo(target)); err != nil {
-		s.logger.Warn("failed to transfer leadership away from a slow replica", "problem", problem, "error", err)
+		s.logger.Warn("failed to transfer leadership", "to", target, "error", err)
 		return false
 	}
-	transfers.last = now
-	s.logger.Warn("transferred leadership away from a slow replica", "problem", problem)
 	return true
 }

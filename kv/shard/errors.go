@@ -76,16 +76,31 @@ func proposalError(err error) error {
 	}
 }
 
-// fault holds the first error that stopped a replica.
+// fault holds the first error that made a replica fail. A failed replica applies no entries and serves no requests.
+// Unless the fault is fatal, it can still vote and store entries.
 type fault struct {
 	once sync.Once
 	ch   chan struct{} // closed when the replica has failed
 	err  error         // set before ch is closed
+
+	fatalOnce sync.Once
+	fatal     chan struct{} // closed after ch, when Raft must stop too
 }
 
-func newFault() *fault { return &fault{ch: make(chan struct{})} }
+func newFault() *fault {
+	return &fault{
+		ch:    make(chan struct{}),
+		fatal: make(chan struct{}),
+	}
+}
 
+// set records a fatal fault.
 func (f *fault) set(err error) {
+	f.setNonFatal(err)
+	f.fatalOnce.Do(func() { close(f.fatal) })
+}
+
+func (f *fault) setNonFatal(err error) {
 	f.once.Do(func() {
 		f.err = err
 		close(f.ch)
@@ -95,6 +110,16 @@ func (f *fault) set(err error) {
 func (f *fault) get() error {
 	select {
 	case <-f.ch:
+		return f.err
+	default:
+		return nil
+	}
+}
+
+// getFatal is like get, but returns nil as long as Raft may keep running.
+func (f *fault) getFatal() error {
+	select {
+	case <-f.fatal:
 		return f.err
 	default:
 		return nil

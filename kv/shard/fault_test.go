@@ -207,6 +207,55 @@ func TestFixedVersionContinuesAfterApplyFailed(t *testing.T) {
 	})
 }
 
+// damagedMachine is a counterMachine on a replica that cannot read the counter "damaged".
+type damagedMachine struct{ *counterMachine }
+
+func (m damagedMachine) Apply(e kv.LogEntry) ([]any, error) {
+	if len(e.Commands) == 1 && string(e.Commands[0]) == "damaged" {
+		return nil, kv.Corruptionf("unreadable counter")
+	}
+	return m.counterMachine.Apply(e)
+}
+
+func TestReplicaThatCannotApplyVotesWhileItIsNeeded(t *testing.T) {
+	for name, leader := range map[string]int{"leader": 0, "follower": 1} {
+		t.Run(name, func(t *testing.T) {
+			withFakeClock(t, func(t *testing.T) {
+				tc := newCluster(t, 3, nil).bootstrap()
+				r, absent := tc.nodes[0], tc.nodes[2]
+				tc.close(r)
+				tc.open(r)
+				m := newCounterMachine(t, r.state, 1)
+				damaged, err := r.node.StartShard(Config{ID: 1, Machine: damagedMachine{m}})
+				tc.must(err)
+				r.shards[1], r.machines[1] = damaged, m
+				tc.makeLeader(tc.nodes[leader].shards[1])
+				tc.close(absent)
+
+				_, _ = tc.leader().Propose(ctx(t), []byte("damaged"))
+				poll.Until(t, "the replica to fail", func() bool { return damaged.Fault() != nil })
+				time.Sleep(time.Minute)
+				if got := tc.add("damaged"); got != 2 {
+					t.Errorf("the counter is %d, want 2", got)
+				}
+				if _, err := damaged.Propose(ctx(t), []byte("a")); !errors.Is(err, kv.ErrReplicaFailed) {
+					t.Errorf("a write to the failed replica returned %v", err)
+				}
+				if st := damaged.Status(); st.IsLeader || !IsCorrupt(st.Fault) {
+					t.Errorf("the failed replica reports IsLeader %v and the fault %v", st.IsLeader, st.Fault)
+				}
+
+				tc.open(absent)
+				tc.startJoined(absent)
+				poll.Until(t, "the failed replica to stop", func() bool { return damaged.fault.getFatal() != nil })
+				if got := tc.add("damaged"); got != 3 {
+					t.Errorf("the counter is %d, want 3", got)
+				}
+			})
+		})
+	}
+}
+
 func TestMismatchedStoresAreRejected(t *testing.T) {
 	a, b := newMemNode(t, nil).start(1), newMemNode(t, nil).start(1)
 	a.add(1, "a")

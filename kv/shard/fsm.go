@@ -112,7 +112,7 @@ func (s *fsm) ApplyBatch(logs []*raft.Log) []any {
 	defer s.applyTime.stop()
 	responses := make([]any, len(logs))
 	if err := s.applyAll(logs, responses); err != nil {
-		s.fault.set(err)
+		s.fault.setNonFatal(err) // The log is intact, so the replica can still vote.
 		s.applied, s.unwritten = *s.written.Load(), 0
 		s.appliedIndex.Store(s.applied.Index)
 		for i := range responses {
@@ -329,7 +329,7 @@ func (s *fsm) Apply(log *raft.Log) any { return s.ApplyBatch([]*raft.Log{log})[0
 
 func (s *fsm) AppliedIndex() uint64      { return s.appliedIndex.Load() }
 func (s *fsm) Written() snapshot.Applied { return *s.written.Load() }
-func (s *fsm) Fault() error              { return s.fault.get() }
+func (s *fsm) Fault() error              { return s.fault.getFatal() }
 func (s *fsm) Fail(err error)            { s.fault.set(err) }
 
 func (s *fsm) ObserveLeader(applied uint64, before time.Time) {

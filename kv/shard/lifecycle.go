@@ -75,6 +75,8 @@ func (s *Shard) supervise() {
 	}
 	if err := s.fault.get(); err != nil {
 		s.logger.Error("shard failed on this node", "error", err)
+		s.voteWhileNeeded()
+		s.fault.set(err)
 		s.raft().Disconnect()
 		s.proposer.abandon(err)
 		s.node.cfg.OnFault(s.id, err)

@@ -150,7 +150,7 @@ func (n *Node) lookupReplica(shard uint32, replica string) (transport.Replica, e
 		return nil, fmt.Errorf("no replica of shard %v is running on the dialed node", kv.ShardName(shard))
 	case s.replica != replica:
 		return nil, errors.New("the dialed node runs another replica of the shard, not the requested replica ID")
-	case s.fault.get() != nil:
+	case s.fault.getFatal() != nil:
 		return nil, errors.New("the replica has failed")
 	default:
 		return s.raft(), nil

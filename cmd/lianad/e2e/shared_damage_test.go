@@ -164,3 +164,29 @@ func TestListThatIsCorruptOnAllReplicasKeepsTheQuorum(t *testing.T) {
 		tc.repairUntilHealthy(1, 911)
 	})
 }
+
+// A replica cannot apply a like if the user's list is unreadable, but the other voter still needs its vote.
+func TestReplicaThatCannotApplyKeepsTheQuorum(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		tc := startThreeNodes(t)
+		tc.node(0).addLikes(1, 1, 10)
+		tc.verifyConsistent()
+		tc.nodes[1].overwriteList(graph.Vertex{Type: 1, ID: 1}, graph.Out, []byte("not a list"))
+		tc.restart(1)
+		tc.waitForStable()
+		tc.nodes[2].kill()
+
+		tc.node(0).addLikes(2, 1, 1)
+		tc.waitForCondition(health.ReplicaFailed)
+		for i := range 2 {
+			tc.node(i).addLikes(1, 100+uint64(i)*100, 100)
+			if got, want := tc.node(i).countLikes(1), 110+uint64(i)*100; got != want {
+				t.Errorf("node %d counts %d likes, want %d", i, got, want)
+			}
+		}
+
+		tc.restart(2)
+		tc.waitForStable()
+		tc.repairUntilHealthy(1, 210)
+	})
+}

@@ -35,7 +35,7 @@ type State interface {
 	// ObserveLeader records an applied index that the leader reported. Once this replica reaches that
 	// index, it has every write that was acknowledged before the given time.
 	ObserveLeader(applied uint64, before time.Time)
-	// Fail stops the replica with an error. Fault returns the first such error, or nil.
+	// Fail stops the replica with an error. Fault returns nil until the replica has to stop, and then the reason.
 	Fail(error)
 	Fault() error
 }
