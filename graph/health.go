@@ -30,6 +30,9 @@ type ReplicaHealth struct {
 	Stuck *StuckOutbox
 	// BulkLoad describes the bulk load in progress if the replica is the leader, and is empty otherwise.
 	BulkLoad string
+	// ExhaustedJobShare describes the running vertex jobs if an API key may not start another one. It is empty
+	// otherwise, and on a follower.
+	ExhaustedJobShare string
 	// ExpiryLag is how far the deletion of expired edges is behind schedule. It is 0 on a follower.
 	ExpiryLag time.Duration
 	// LogAhead is how far the log time is ahead of the cluster time. It is 0 on a follower, and for a small lead.

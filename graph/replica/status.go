@@ -129,19 +129,41 @@ func (s *Set) ReplicaHealth() (out []graph.ReplicaHealth) {
 	slowDisk := s.cfg.Node.DiskProblem()
 	for id := range uint32(graph.MaxShards) {
 		if r := s.Get(id); r != nil {
-			state, err := r.state()
-			out = append(out, graph.ReplicaHealth{
-				Shard: id, NotServing: err, Failed: state == stateFailed, SlowDisk: slowDisk, Stuck: r.Outbox.Stuck(),
-				BulkLoad: r.describeBulkLoad(), LostLeader: r.lostLeaderRecently(state), ExpiryLag: r.ExpiryLag(),
-				SlowApply: r.applyProblem(), LogAhead: r.LogAhead(), HoldUsage: r.holdUsage(),
-				NonVoter:      r.IsNonVoter(),
-				KeptForQuorum: r.keptForQuorum(), Unverified: r.unverified(), Mismatches: r.Views.UncheckedMismatches(),
-			})
+			out = append(out, r.health(slowDisk))
 		} else if err := s.failed[id].Load(); err != nil {
 			out = append(out, graph.ReplicaHealth{Shard: id, NotServing: *err, Failed: true})
 		}
 	}
 	return out
+}
+
+func (r *Replica) health(slowDisk string) graph.ReplicaHealth {
+	state, err := r.state()
+	return graph.ReplicaHealth{
+		Shard:             r.ID,
+		NonVoter:          r.IsNonVoter(),
+		NotServing:        err,
+		Failed:            state == stateFailed,
+		KeptForQuorum:     r.keptForQuorum(),
+		LostLeader:        r.lostLeaderRecently(state),
+		SlowDisk:          slowDisk,
+		SlowApply:         r.applyProblem(),
+		Stuck:             r.Outbox.Stuck(),
+		BulkLoad:          r.describeBulkLoad(),
+		ExhaustedJobShare: r.exhaustedJobShare(),
+		ExpiryLag:         r.ExpiryLag(),
+		LogAhead:          r.LogAhead(),
+		HoldUsage:         r.holdUsage(),
+		Unverified:        r.unverified(),
+		Mismatches:        r.Views.UncheckedMismatches(),
+	}
+}
+
+func (r *Replica) exhaustedJobShare() string {
+	if v := r.Views.Peek(); v != nil && r.Views.IsLeader() {
+		return v.ExhaustedJobShare()
+	}
+	return ""
 }
 
 // keptForQuorum returns graph.ReplicaHealth.KeptForQuorum.

@@ -76,6 +76,9 @@ func TestEvaluate(t *testing.T) {
 			n.Replicas[0] = graph.ReplicaHealth{Failed: true, KeptForQuorum: true, NotServing: cause}
 		}, Unhealthy, true, "[replica_failed]"},
 		{"mismatch", func(n *Node, _ *Cluster) { n.Replicas[0].Mismatches = 1 }, Degraded, true, "[edge_mismatch]"},
+		{"too many vertex jobs", func(n *Node, _ *Cluster) {
+			n.Replicas[0].ExhaustedJobShare = "889 by first"
+		}, Degraded, true, "[limit_exhausted]"},
 		{"mismatch after a recovery", func(n *Node, _ *Cluster) {
 			n.Replicas[0] = graph.ReplicaHealth{Mismatches: 1, Unverified: true}
 		}, Healthy, true, "[]"},

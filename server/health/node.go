@@ -96,6 +96,9 @@ func (n Node) Problems() []Problem {
 			add(EdgeMismatch, &r.Shard, false, fmt.Sprintf("%d changes did not match the stored edges, "+
 				"so counts may be wrong; run `liana check --repair`", r.Mismatches))
 		}
+		if r.ExhaustedJobShare != "" {
+			add(LimitExhausted, &r.Shard, false, "requests are rejected at a limit: "+r.ExhaustedJobShare)
+		}
 		reportDelays(r, func(c Condition, cause string) { add(c, &r.Shard, false, cause) })
 		if r.SlowDisk != "" {
 			slowDisk = r.SlowDisk

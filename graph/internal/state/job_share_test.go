@@ -16,8 +16,10 @@ func TestOneCallerCannotStartAllJobs(t *testing.T) {
 	start := func(caller string, op graph.VertexOp, id uint64) error {
 		v := graph.Vertex{Type: userType, ID: id}
 		cmd := codec.MarkCommand{Op: op, Vertex: v, Caller: caller}
-		return s.apply(s.owner(v), false, cmd.Encode())[0].(codec.MarkResult).Rejected
+		return s.apply(s.owner(v), true, cmd.Encode())[0].(codec.MarkResult).Rejected
 	}
+
+	exhausted := func() string { return s.machines[0].Views().Peek().ExhaustedJobShare() }
 
 	next := uint64(1)
 	for _, c := range []struct {
@@ -25,6 +27,9 @@ func TestOneCallerCannotStartAllJobs(t *testing.T) {
 		want   int
 	}{{"first", 889}, {"second", 99}, {"third", 11}} {
 		for i := range c.want {
+			if got := exhausted(); c.caller == "first" && got != "" {
+				t.Fatalf("after %d jobs, the share counts as exhausted: %s", i, got)
+			}
 			if err := start(c.caller, graph.VertexHide, next); err != nil {
 				t.Fatalf("job %d of %s: %v", i, c.caller, err)
 			}
@@ -34,6 +39,9 @@ func TestOneCallerCannotStartAllJobs(t *testing.T) {
 		err := start(c.caller, graph.VertexHide, next)
 		if !errors.Is(err, graph.ErrTooManyJobs) || !strings.Contains(err.Error(), "889 by first") {
 			t.Fatalf("one more job of %s: got %v, want ErrTooManyJobs with the largest holder", c.caller, err)
+		}
+		if got := exhausted(); !strings.Contains(got, "889 by first") {
+			t.Fatalf("ExhaustedJobShare returns %q, want the largest holder", got)
 		}
 	}
 

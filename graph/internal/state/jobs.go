@@ -3,23 +3,18 @@ package state
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"math"
-	"slices"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv/dedupe"
 )
 
 const (
-	maxStepEdges   = 512  // edges that one step of a job processes
-	maxStepRows    = 4096 // receipts and quotas of a deleted vertex that one command removes
-	maxRunningJobs = 1000 // per shard
-	// A caller must leave room for one job of others per jobShareDivisor jobs of its own. This is the rule by
-	// which a node divides its limits among API keys.
-	jobShareDivisor = 8
+	maxStepEdges = 512  // edges that one step of a job processes
+	maxStepRows  = 4096 // receipts and quotas of a deleted vertex that one command removes
 )
 
 // jobRunner applies the Raft commands of background jobs that delete, hide or unhide all edges of a vertex,
@@ -131,24 +126,18 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 // not start another one.
 func (jr *jobRunner) checkShare(caller string) error {
 	total := len(jr.marks.running)
-	fits := func(held int) bool { return total+held/jobShareDivisor < maxRunningJobs }
-	if fits(total) {
+	if view.JobFits(total, total) {
 		return nil // There is no need to count.
 	}
 
-	held := map[string]int{}
+	shares := view.JobShares{}
 	for v := range jr.marks.running { // any order: the results are sums
-		held[jr.marks.byVertex[v].Caller]++
+		shares[jr.marks.byVertex[v].Caller]++
 	}
-	if fits(held[caller]) {
+	if view.JobFits(total, shares[caller]) {
 		return nil
 	}
-
-	largest := slices.MaxFunc(slices.Sorted(maps.Keys(held)), func(a, b string) int {
-		return cmp.Compare(held[a], held[b])
-	})
-	return fmt.Errorf("shard %d runs %d of at most %d jobs, %d by %s: %w",
-		jr.meta.own.Shard, total, maxRunningJobs, held[largest], largest, graph.ErrTooManyJobs)
+	return fmt.Errorf("shard %d: %s: %w", jr.meta.own.Shard, shares.Describe(), graph.ErrTooManyJobs)
 }
 
 // setAndLog sets the mark of a vertex at the start or end of a job. The steps in between are not logged,
