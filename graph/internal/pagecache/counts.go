@@ -123,7 +123,8 @@ func (c *Cache) FillCount(head Key, n uint64, version Version, latest *atomic.Ui
 	for first := c.kinds.Load(); c.findKind(head.kind) == nil; first = c.kinds.Load() {
 		c.kinds.CompareAndSwap(first, &countKind{head.kind, first, new([graph.NumSlots]atomic.Pointer[countTable])})
 	}
-	affordable := c.scanDebt.Load() <= 0 || c.scanDebt.Add(-scanBytesPerMiss) <= 0
+	paidFor := c.scanDebt.Load() <= 0 || c.scanDebt.Add(-scanBytesPerMiss) <= 0
+	affordable := paidFor && c.misses.Load() <= c.maxMissesForScan
 	c.change(head, func(t *countTable) *countTable {
 		if Version(latest.Load()) != version {
 			return t
@@ -142,6 +143,13 @@ func (c *Cache) FillCount(head Key, n uint64, version Version, latest *atomic.Ui
 	})
 	return from, scan
 }
+
+// BeginMiss records that the caller starts to read a count from the store. The caller must call EndMiss after that
+// read and any scan.
+func (c *Cache) BeginMiss() { c.misses.Add(1) }
+
+// EndMiss ends a read that BeginMiss has recorded.
+func (c *Cache) EndMiss() { c.misses.Add(-1) }
 
 // ChargeScan records the stored bytes that a scan has read. A costly scan delays the next one.
 func (c *Cache) ChargeScan(bytes int) { c.scanDebt.Add(int64(bytes)) }

@@ -28,6 +28,10 @@
 // list that does not exist. If a slot's counts outgrow its share of memory, scanning stops and the
 // slot keeps only the counts that were read recently.
 //
+// A scan pays off later, but delays the reads that are waiting now. A miss therefore does not scan
+// while more than one miss per two cores is in progress. Otherwise, a node with empty caches would
+// spend the most on scans when it can least afford them.
+//
 // The same tables record which vertices have a string ID, as a count of 0 or 1. Looking up an
 // unknown string ID therefore rarely reads the store. They also hold the metrics of vertices, in an
 // encoding that package view defines. Reading a count takes no lock.
@@ -36,6 +40,7 @@ package pagecache
 import (
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"sync/atomic"
 
 	"github.com/lianadb/liana/edgelist"
@@ -54,6 +59,9 @@ type Cache struct {
 	parts      *[numPartitions]partition
 	slots      *[graph.NumSlots]slotCounts
 	kinds      atomic.Pointer[countKind]
+
+	misses           atomic.Int64 // counts that are being read from the store
+	maxMissesForScan int64
 }
 
 const (
@@ -78,8 +86,11 @@ func (k Key) slot() graph.Slot { return graph.SlotOf(k.vertex()) }
 // New returns a cache that holds about the given number of bytes.
 func New(bytes int) *Cache {
 	return &Cache{
-		limit: bytes, seed: rand.Uint64(),
-		parts: new([numPartitions]partition), slots: new([graph.NumSlots]slotCounts),
+		limit:            bytes,
+		seed:             rand.Uint64(),
+		parts:            new([numPartitions]partition),
+		slots:            new([graph.NumSlots]slotCounts),
+		maxMissesForScan: int64(max(runtime.GOMAXPROCS(0)/2, 1)),
 	}
 }
 

@@ -22,6 +22,10 @@ func (v *View) storedCount(l graph.ListKey) (uint64, error) {
 		}
 		return n, nil
 	}
+
+	p.cache.BeginMiss()
+	defer p.cache.EndMiss()
+
 	n, err := v.readCount(l, head)
 	if err != nil {
 		return 0, v.ListError(err, l)

@@ -29,6 +29,9 @@ func (v *View) Counter(c *graph.CounterRef) (counter.Counter, error) {
 // loadMetric reads a metric from its row, and caches it as a count if possible. The row must have no
 // unwritten change that v sees.
 func (v *View) loadMetric(c *graph.CounterRef) (counter.Counter, error) {
+	v.publisher.cache.BeginMiss()
+	defer v.publisher.cache.EndMiss()
+
 	var keyBuf, rowBuf [96]byte
 	ref := codec.AppendCounterRowRef(c, keyBuf[:0])
 	key := pagecache.MetricKey(c.Vertex, c.Metric)

@@ -202,8 +202,15 @@ func (v *View) StringID(x graph.Vertex) (string, error) {
 		}
 		return "", nil
 	}
+	if known {
+		return v.storedStringID(x)
+	}
+
+	v.publisher.cache.BeginMiss()
+	defer v.publisher.cache.EndMiss()
+
 	text, err := v.storedStringID(x)
-	if err == nil && text == "" && !known {
+	if err == nil && text == "" {
 		v.fillCount(key, x, 0, func(it kv.Iterator) (uint64, bool) { return 1, codec.IsStringIDKey(it.Key()) })
 	}
 	return text, err
