@@ -2,6 +2,7 @@ package edgelist
 
 import (
 	"maps"
+	"math"
 	"slices"
 )
 
@@ -84,13 +85,62 @@ func (w *Writer) Drain() error {
 	return w.fail(w.drain())
 }
 
-// LoadDrainPages requests from src the pages that Drain would read. src must have the same pages as the writer's
-// Source. LoadDrainPages ignores errors. It modifies neither w nor its Scratch, so calls may run concurrently.
-func (w *Writer) LoadDrainPages(src Source) {
-	modified := &Writer{List: w.List, base: src, pages: w.pages}
-	trial, err := new(Scratch).OpenWriter(modified, &w.opt)
-	if err == nil && w.err == nil {
-		_ = trial.drain()
+// drainPartEdges is the number of edges in one part of LoadDrainPages.
+const drainPartEdges = 128
+
+// DrainParts returns the number of parts into which LoadDrainPages divides the tail.
+func (w *Writer) DrainParts() int { return (w.TailLen() + drainPartEdges - 1) / drainPartEdges }
+
+// LoadDrainPages requests from src the pages that Drain would read for one part of the tail, unless it finds a
+// duplicate. src must have the same pages as the writer's Source. LoadDrainPages ignores errors. It modifies neither
+// w nor its Scratch, so calls may run concurrently.
+func (w *Writer) LoadDrainPages(src Source, part int) {
+	if w.err != nil {
+		return
+	}
+
+	rows := make([]row, 0, drainPartEdges)
+	var r row
+	for c := w.head.atRank(part * drainPartEdges); len(rows) < drainPartEdges && c.next(&r); {
+		rows = append(rows, r)
+	}
+
+	list := w.List
+	list.src = &Writer{List: w.List, base: src, pages: w.pages}
+	list.loadLeaves(rows)
+
+	for label, labeled := range groupByLabel(rows) { // any order: the pages are only loaded
+		entry, err := list.findLabel([]byte(label))
+		if err != nil {
+			return
+		}
+		if index, err := list.labelList(entry); err == nil {
+			index.loadLeaves(labeled)
+		}
+	}
+}
+
+// loadLeaves requests the leaves of both trees in which rows belong, and ignores errors.
+func (l *List) loadLeaves(rows []row) {
+	if !l.IsTree() {
+		return
+	}
+
+	// Most edges of a tail are new, and so belong in the last by-time leaf.
+	last, err := l.findLeaf(ByTime, Key{Time: math.MaxInt64, ID: math.MaxUint64})
+	if err != nil {
+		return
+	}
+	var oldest row
+	if c := last.first(); !c.next(&oldest) {
+		return
+	}
+
+	for _, r := range rows {
+		_, _ = l.findLeaf(ByID, r.key(ByID))
+		if ByTime.compare(r.key(ByTime), oldest.key(ByTime)) < 0 {
+			_, _ = l.findLeaf(ByTime, r.key(ByTime))
+		}
 	}
 }
 
@@ -119,15 +169,20 @@ func (w *Writer) drain() error {
 	return w.indexBatch(rows)
 }
 
-// indexBatch adds new edges, sorted by neighbor, to the label index.
-func (w *Writer) indexBatch(rows []row) error {
+// groupByLabel returns the edges that have each label, without their properties.
+func groupByLabel(rows []row) map[string][]row {
 	byLabel := map[string][]row{}
 	for _, r := range rows {
 		for label := range labelsOf(r.props).distinct {
 			byLabel[string(label)] = append(byLabel[string(label)], row{id: r.id, time: r.time})
 		}
 	}
+	return byLabel
+}
 
+// indexBatch adds new edges, sorted by neighbor, to the label index.
+func (w *Writer) indexBatch(rows []row) error {
+	byLabel := groupByLabel(rows)
 	for _, label := range slices.Sorted(maps.Keys(byLabel)) {
 		err := w.modifyLabel([]byte(label), func() (bool, error) {
 			_, duplicates, err := w.insertBatch(byLabel[label])

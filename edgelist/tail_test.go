@@ -87,8 +87,27 @@ func TestTailOutlivesTheEdgesOfTheTrees(t *testing.T) {
 
 func TestLoadDrainPagesPredictsTheReads(t *testing.T) {
 	w, store, m := newTailedList(t, DefaultOptions(), 32_000, 300)
+
+	// Both the trees and the tail get edges of a label whose index has many pages.
+	props := Attributes{Labels: []string{"common"}}.Encode()
+	for i := range uint64(5000) {
+		e := Edge{Neighbor: 100_000 + i*7919%5000, Time: int64(i * 13 % 5000), Props: props}
+		m[e.Neighbor] = e
+		insert := w.Insert
+		if i >= 4900 {
+			insert = w.InsertNew
+		}
+		_, err := insert(e)
+		must(t, err)
+	}
+	must(t, w.Flush(store))
+	w, err := new(Scratch).OpenWriter(store, &w.opt)
+	must(t, err)
+
 	predicted := &recordingSource{store, nil}
-	w.LoadDrainPages(predicted)
+	for part := range w.DrainParts() {
+		w.LoadDrainPages(predicted, part)
+	}
 
 	read := &recordingSource{store, nil}
 	w.base = read

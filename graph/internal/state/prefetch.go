@@ -50,8 +50,12 @@ func (m *Machine) prefetchDrains(lists []*openList) {
 	wait := m.prefetcher.Start(keys, func(job *prefetch.Job, key []byte) {
 		l, _, _ := codec.ParseListKey(key)
 		w := m.lists.opened[headKey(&l)].w
-		if job.Wants(prefetch.Pages) {
-			job.Add(func() { w.LoadDrainPages(job.View.BackgroundPages(job.Reader(prefetch.Pages), l)) })
+		if !job.Wants(prefetch.Pages) {
+			return
+		}
+
+		for part := range w.DrainParts() {
+			job.Add(func() { w.LoadDrainPages(job.View.BackgroundPages(job.Reader(prefetch.Pages), l), part) })
 		}
 	})
 	if wait != nil {
