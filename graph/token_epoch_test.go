@@ -39,6 +39,44 @@ func TestCheckTokenEpoch(t *testing.T) {
 	}
 }
 
+// A token that follows a lost restore would otherwise wait forever for a timeline that the cluster never reaches.
+func TestTokenOfALostRestoreRequiresNothing(t *testing.T) {
+	const timeline = 7
+	current := epoch.Epoch{Number: 1, ID: 1}
+	lost := Token{
+		Timeline:       consistency.NextTimeline(timeline),
+		SchemaRevision: 3,
+		Seen:           []SlotPosition{{Slot: 1, Position: 9}},
+	}
+	recent := Token{
+		Timeline: timeline,
+		Epoch:    current,
+		Seen:     []SlotPosition{{Slot: 2, Position: 5}},
+	}
+	notReached := lost
+	notReached.Epoch = current
+
+	for name, test := range map[string]struct {
+		token string
+		want  Token
+	}{
+		"alone":           {lost.Encode(), Token{Timeline: timeline}},
+		"joined first":    {lost.Encode() + "." + recent.Encode(), recent},
+		"joined last":     {recent.Encode() + "." + lost.Encode(), recent},
+		"a later restore": {notReached.Encode(), notReached},
+	} {
+		token, err := ParseToken(test.token)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		token.DropLost(timeline, current)
+		if token.Encode() != test.want.Encode() {
+			t.Errorf("%s: got %+v, want %+v", name, *token, test.want)
+		}
+	}
+}
+
 func TestGoldenTokenWithEpoch(t *testing.T) {
 	token := Token{Timeline: 7, SchemaRevision: 3, Epoch: epoch.Epoch{Number: 2, ID: 0xab}}
 	const want = "AgwAAAAAAAAABwAAAAMCAAAAAAAAAKsV1e83"

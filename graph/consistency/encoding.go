@@ -151,6 +151,10 @@ func Parse(text string) (*Token, error) {
 		}
 		merged = cmp.Or(merged, &Token{Timeline: t.Timeline})
 		before := merged.Timeline
+
+		// Merge prefers the later timeline, even if a recovery has lost it.
+		merged.DropLost(t.Timeline, t.Epoch)
+		t.DropLost(merged.Timeline, merged.Epoch)
 		merged.Merge(t)
 		if merged.Timeline != before {
 			timelines++

@@ -156,7 +156,7 @@ func (t *Token) Merge(other *Token) {
 		}
 		*t = Token{Timeline: other.Timeline}
 	}
-	t.DropSchemaBefore(other.Epoch)
+	t.DropLost(other.Timeline, other.Epoch)
 	if !t.Epoch.After(other.Epoch) {
 		t.SchemaRevision = max(t.SchemaRevision, other.SchemaRevision)
 	}
@@ -182,11 +182,19 @@ func (t *Token) Merge(other *Token) {
 	}
 }
 
-// DropSchemaBefore removes the schema requirement of t if t is from an earlier epoch than e. The recovery may have
-// lost that revision. If it has not, every node of the later epoch started with it.
-func (t *Token) DropSchemaBefore(e epoch.Epoch) {
-	if e.After(t.Epoch) {
-		t.SchemaRevision = 0
+// DropLost removes the requirements of a client's token that a cluster in the given timeline and epoch may never
+// meet. It changes only a token from an earlier epoch.
+//
+// The recovery may have lost the token's schema revision. If it has not, every node of the later epoch started with
+// it. If the recovery has lost a restore that the token follows, the token becomes empty.
+func (t *Token) DropLost(timeline Timeline, e epoch.Epoch) {
+	if !e.After(t.Epoch) {
+		return
+	}
+
+	t.SchemaRevision = 0
+	if t.Timeline != timeline && TimelineAfter(t.Timeline, timeline) {
+		*t = Token{Timeline: timeline, Epoch: t.Epoch}
 	}
 }
 

@@ -33,12 +33,12 @@ func (ss *sessions) parse(text string) (*graph.Token, error) {
 	return t, ss.admit(t)
 }
 
-// admit checks the epoch of a client's token, which may be nil. It removes the schema requirement of an earlier epoch.
+// admit checks the epoch of a client's token, which may be nil. It removes what a recovery may have lost.
 func (ss *sessions) admit(t *graph.Token) error {
 	if t == nil {
 		return nil
 	}
-	t.DropSchemaBefore(ss.epoch)
+	t.DropLost(ss.schemas.Timeline(), ss.epoch)
 	return graph.CheckTokenEpoch(t, ss.schemas.Timeline(), ss.epoch)
 }
 

@@ -132,7 +132,7 @@ func (p *planner) joinToken(text string) error {
 	if err := graph.CheckTokenEpoch(t, backend.Timeline(), c.epoch()); err != nil {
 		return err
 	}
-	t.DropSchemaBefore(c.epoch())
+	t.DropLost(backend.Timeline(), c.epoch())
 	if err := c.session.Join(t); err != nil || t.SchemaRevision <= p.schema.Revision() {
 		return err
 	}
