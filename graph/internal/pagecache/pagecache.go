@@ -14,8 +14,9 @@
 // # Pages
 //
 // Most lists have only a few edges, and a decoded page would be ten times their size. The cache
-// therefore stores small lists in encoded form, in memory that has no pointers. A full cache admits
-// few of the by-id leaves that only writes use, because those are rarely used twice.
+// therefore stores small lists in encoded form, in memory that has no pointers. It evicts the oldest
+// page that has not been used recently. A full cache admits few of the by-id leaves that only writes
+// use, because those are rarely used twice.
 //
 // # Counts
 //
@@ -186,7 +187,7 @@ func (c *Cache) get(k Key, version Version, markRead bool) (page *edgelist.Page,
 	var buf [maxEncoded]byte
 	n := 0
 	p, hash := c.lockPartition(k)
-	if e, ok := p.get(k, hash, markRead, c.partitionLimit()); ok && Visible(e.version, version) {
+	if e, ok := p.get(k, hash, markRead); ok && Visible(e.version, version) {
 		page = e.page
 		n = copy(buf[:], e.encoded)
 		known = true
@@ -257,8 +258,7 @@ func (c *Cache) AddEdges(head Key, n uint64, version Version) {
 func (c *Cache) evict(k Key) {
 	p, hash := c.lockPartition(k)
 	defer p.mu.Unlock()
-	p.young.remove(hash)
-	p.old.remove(hash)
+	p.queue.remove(hash)
 }
 
 // WasRead reports whether the page is cached in the version range of the given version, and a reader has
@@ -283,7 +283,7 @@ func (c *Cache) Stats() CacheStats {
 	for i := range c.parts {
 		p := &c.parts[i]
 		p.mu.Lock()
-		stats.Bytes += p.young.size + p.old.size
+		stats.Bytes += p.queue.size
 		stats.Hits += p.hits
 		stats.Misses += p.misses
 		p.mu.Unlock()

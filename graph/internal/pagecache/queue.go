@@ -1,0 +1,268 @@
+package pagecache
+
+import (
+	"encoding/binary"
+
+	"github.com/lianadb/liana/edgelist"
+)
+
+// queue holds cache entries in the order in which they are evicted. An entry that was used since it joined the
+// queue gets a second chance: it moves to the end instead. This is the CLOCK algorithm of Corbató, "A Paging
+// Experiment with the Multics System" (1968).
+//
+// The entries are records in large byte slices, which the garbage collector does not scan. The zero value is empty.
+//
+//	record := key [24] | version [8] | hash [4] | form [4] | flags [1] | encoded page
+//
+// For a page that is cached in encoded form, the field form holds its length. For a decoded page,
+// it holds decodedFlag plus an index into the slice pages.
+type queue struct {
+	// index maps the hash of a key to the address of its record. Keys with equal hashes evict each other. A record
+	// that index does not refer to is dead, and its space is freed when it reaches the front.
+	index map[uint32]address
+
+	chunks [][]byte // oldest first
+	base   address  // of chunks[0]
+	front  int      // offset of the oldest record in chunks[0]
+	spare  []byte   // an unused chunk, or nil
+
+	pages     []*edgelist.Page
+	freePages []uint32 // unused indexes of pages
+
+	size int // bytes
+}
+
+// An address is the position of a record among all that a queue has ever held, in units of unitBytes. It may wrap
+// around.
+type address uint32
+
+// These are the offsets of a record's fields.
+const (
+	versionAt    = 24
+	hashAt       = 32
+	formAt       = 36
+	flagsAt      = 40
+	recordHeader = 41
+)
+
+// These are the flags of a record.
+const (
+	wasReadFlag = 1 << iota // see entry.wasRead
+	usedFlag                // the entry gets a second chance
+)
+
+const (
+	decodedFlag = 1 << 31
+	// maxEncoded is the size in bytes up to which a list is cached in encoded form. Each hit copies
+	// and decodes such a list, which would be too slow for a large one.
+	maxEncoded = 600
+
+	unitBytes  = 16
+	chunkUnits = 512
+	chunkBytes = chunkUnits * unitBytes
+
+	indexEntryBytes = 18      // including unused map slots
+	maxQueueBytes   = 1 << 35 // half of what an address can span
+
+	// maxSecondChances limits the entries that are moved for one eviction. If all entries are in use, an eviction
+	// would otherwise move the whole queue while readers wait.
+	maxSecondChances = 32
+)
+
+// entry is a cached page. If both page and encoded are empty, the page is known not to exist.
+type entry struct {
+	key     Key
+	version Version
+	page    *edgelist.Page
+	encoded []byte
+	wasRead bool // a reader has used this page or an earlier version of it
+}
+
+// A record starts with the encoding of an entry, and may continue beyond it.
+type record []byte
+
+func (r record) key() Key {
+	return Key{
+		id:   binary.LittleEndian.Uint64(r),
+		kind: binary.LittleEndian.Uint64(r[8:]),
+		page: binary.LittleEndian.Uint64(r[16:]),
+	}
+}
+
+func (r record) hash() uint32 { return binary.LittleEndian.Uint32(r[hashAt:]) }
+func (r record) form() uint32 { return binary.LittleEndian.Uint32(r[formAt:]) }
+
+func (r record) size() int {
+	if r.form() >= decodedFlag {
+		return recordSize(0)
+	}
+	return recordSize(int(r.form()))
+}
+
+func recordSize(encodedBytes int) int {
+	return (recordHeader + encodedBytes + unitBytes - 1) / unitBytes * unitBytes
+}
+
+func (q *queue) record(addr address) record {
+	units := addr - q.base
+	return q.chunks[units/chunkUnits][units%chunkUnits*unitBytes:]
+}
+
+// get returns the entry for k, after it has set the given flags. The encoded page is valid until q is next changed.
+func (q *queue) get(k Key, hash uint32, flags byte) (entry, bool) {
+	addr, ok := q.index[hash]
+	if !ok {
+		return entry{}, false
+	}
+	r := q.record(addr)
+	if r.key() != k {
+		return entry{}, false
+	}
+
+	if r[flagsAt]&flags != flags { // Skip a needless write, which would invalidate other cores' caches.
+		r[flagsAt] |= flags
+	}
+
+	e := entry{
+		key:     k,
+		version: Version(binary.LittleEndian.Uint64(r[versionAt:])),
+		wasRead: r[flagsAt]&wasReadFlag != 0,
+	}
+	if form := r.form(); form >= decodedFlag {
+		e.page = q.pages[form-decodedFlag]
+	} else {
+		e.encoded = r[recordHeader:][:form]
+	}
+	return e, true
+}
+
+// put stores a copy of e. It replaces any entry with the same hash, and takes over that entry's second chance.
+func (q *queue) put(hash uint32, e *entry) {
+	var r record
+	var flags byte
+	size := recordSize(len(e.encoded))
+	if addr, ok := q.index[hash]; ok {
+		old := q.record(addr)
+		flags = old[flagsAt] & usedFlag
+		q.releasePage(old)
+		if old.size() == size { // A hot page would otherwise fill the queue with its dead versions.
+			r = old
+		}
+	}
+	if r == nil {
+		r = q.push(hash, size)
+	}
+
+	form := uint32(len(e.encoded))
+	if e.page != nil {
+		form = decodedFlag + q.retainPage(e.page)
+	}
+	if e.wasRead {
+		flags |= wasReadFlag
+	}
+
+	binary.LittleEndian.PutUint64(r, e.key.id)
+	binary.LittleEndian.PutUint64(r[8:], e.key.kind)
+	binary.LittleEndian.PutUint64(r[16:], e.key.page)
+	binary.LittleEndian.PutUint64(r[versionAt:], uint64(e.version))
+	binary.LittleEndian.PutUint32(r[hashAt:], hash)
+	binary.LittleEndian.PutUint32(r[formAt:], form)
+	r[flagsAt] = flags
+	copy(r[recordHeader:], e.encoded)
+}
+
+func (q *queue) remove(hash uint32) {
+	if addr, ok := q.index[hash]; ok {
+		delete(q.index, hash)
+		q.releasePage(q.record(addr))
+	}
+}
+
+// push adds a record of the given size at the end, and makes the index refer to it. The caller must fill it in.
+func (q *queue) push(hash uint32, size int) record {
+	if len(q.chunks) == 0 || len(q.chunks[len(q.chunks)-1])+size > chunkBytes {
+		chunk := q.spare
+		if chunk == nil {
+			chunk = make([]byte, 0, chunkBytes)
+		}
+		q.spare = nil
+		q.chunks = append(q.chunks, chunk)
+	}
+
+	last := len(q.chunks) - 1
+	offset := len(q.chunks[last])
+	q.chunks[last] = q.chunks[last][:offset+size]
+	q.size += size + indexEntryBytes
+
+	if q.index == nil {
+		q.index = map[uint32]address{}
+	}
+	q.index[hash] = q.base + address(last*chunkUnits+offset/unitBytes)
+	return q.chunks[last][offset:]
+}
+
+// pop removes the oldest record, which stays valid until the next pop. It does not change the index. The queue must
+// not be empty.
+func (q *queue) pop() (r record, live bool) {
+	if q.front == len(q.chunks[0]) {
+		q.spare = q.chunks[0][:0]
+		q.chunks[0] = nil
+		q.chunks = q.chunks[1:]
+		q.base += chunkUnits
+		q.front = 0
+	}
+
+	r = q.chunks[0][q.front:]
+	addr, indexed := q.index[r.hash()]
+	live = indexed && addr == q.base+address(q.front/unitBytes)
+
+	q.front += r.size()
+	q.size -= r.size() + indexEntryBytes
+	return r, live
+}
+
+// shrink evicts entries until the queue has at most limit bytes.
+func (q *queue) shrink(limit int) {
+	chances := maxSecondChances
+	for q.size > min(max(limit, 0), maxQueueBytes) {
+		r, live := q.pop()
+		switch {
+		case !live:
+		case r[flagsAt]&usedFlag != 0 && chances > 0:
+			chances--
+			r[flagsAt] &^= usedFlag
+			copy(q.push(r.hash(), r.size()), r[:r.size()])
+		default:
+			chances = maxSecondChances
+			q.remove(r.hash())
+		}
+	}
+}
+
+// retainPage adds a page to q.pages, and returns its index.
+func (q *queue) retainPage(page *edgelist.Page) uint32 {
+	q.size += page.MemSize()
+
+	n := len(q.freePages)
+	if n == 0 {
+		q.pages = append(q.pages, page)
+		return uint32(len(q.pages) - 1)
+	}
+
+	i := q.freePages[n-1]
+	q.freePages = q.freePages[:n-1]
+	q.pages[i] = page
+	return i
+}
+
+// releasePage frees the decoded page of a live record, if it has one.
+func (q *queue) releasePage(r record) {
+	if r.form() < decodedFlag {
+		return
+	}
+
+	i := r.form() - decodedFlag
+	q.size -= q.pages[i].MemSize()
+	q.pages[i] = nil
+	q.freePages = append(q.freePages, i)
+}
