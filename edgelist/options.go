@@ -28,6 +28,11 @@ func DefaultOptions() Options {
 	return Options{SplitEntries: 512, MaxPageBytes: 16 << 10, MaxDeltas: 128, MaxChildren: 256}
 }
 
+// EdgesPerPage returns about how many edges fill a leaf if each has propBytes bytes of properties.
+func (o Options) EdgesPerPage(propBytes int) int {
+	return min(o.SplitEntries, o.MaxPageBytes/(leafRowBytes+propsRowBytes+propBytes))
+}
+
 // Validate returns an error for the first invalid option.
 func (o Options) Validate() error {
 	switch {

@@ -16,6 +16,11 @@ import (
 // BenchmarkAddLikes adds b.N likes in entries of 1,000 to an empty store. It has 24 likes per user, and
 // 12 per note with a Zipf distribution. Run it with a fixed count, such as -benchtime 3000000x.
 func BenchmarkAddLikes(b *testing.B) {
+	b.Run("plain", func(b *testing.B) { benchmarkAddLikes(b, nil) })
+	b.Run("13 bytes of properties", func(b *testing.B) { benchmarkAddLikes(b, []byte("\x01k\x0a0123456789")) })
+}
+
+func benchmarkAddLikes(b *testing.B, props []byte) {
 	const entryLikes = 1000
 	store, err := pebblekv.Open(b.TempDir(), pebblekv.Options{
 		Merger: graph.Merger(), CacheBytes: 24 << 20, MemTableBytes: 16 << 20,
@@ -31,7 +36,7 @@ func BenchmarkAddLikes(b *testing.B) {
 		for i := range ms {
 			note := uint64(math.Pow(float64(b.N/12+1), rng.Float64()))
 			ms[i] = graph.Mutation{
-				Op: graph.OpAdd, Type: 1, Time: int64(n+i+1) * 20,
+				Op: graph.OpAdd, Type: 1, Time: int64(n+i+1) * 20, Props: props,
 				Src: graph.Mix64(rng.Uint64N(uint64(b.N/24+1))) >> 2, Dst: graph.Mix64(note) >> 2,
 			}
 		}

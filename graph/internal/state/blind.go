@@ -13,7 +13,8 @@ import (
 )
 
 // A blind add writes an edge as a merge operand of its list's head page, without reading the list. The edge
-// becomes part of a packed list or of the tail of a tree, and a cached count is incremented. The edge must be new:
+// becomes part of a packed list or of the tail of a tree, and a cached count is incremented. Its attributes must
+// fit in a tail, and it must be new:
 //
 //   - For a forward edge, package edgefilter proves that. In a replay, the archived record does.
 //   - For an inverse edge, the forward edge was new, and its records arrive exactly once and in order. That argument
@@ -40,14 +41,16 @@ const (
 
 // mustRead reports whether rec needs its list even if its edge is new. It is safe for concurrent use.
 func (ls *listSet) mustRead(rec *codec.Record) bool {
-	// Properties could grow the head far beyond its limit between two samples.
-	if rec.Kind != codec.RecAdd || len(rec.Props) > 0 {
+	if rec.Kind != codec.RecAdd || len(rec.Props) > edgelist.MaxTailProps {
 		return true
 	}
+
+	// On average, a head grows by a quarter of a page between two samples. An add that is sampled would also be with
+	// longer attributes, so a prefetch that does not know their final size is usually right.
 	const minInterval = 8
-	interval := uint64(max(ls.cfg.Lists.SplitEntries/4, minInterval))
+	interval := uint64(max(ls.cfg.Lists.EdgesPerPage(len(rec.Props))/4, minInterval))
 	list := graph.Mix64(codec.HashList(&rec.List) + ls.cfg.Seed)
-	return graph.Mix64(list^rec.Neighbor)%interval == 0
+	return graph.Mix64(list^rec.Neighbor) <= math.MaxUint64/interval
 }
 
 // mayNeedRead predicts whether applying rec requires its list's pages. It is safe for concurrent use.
@@ -75,7 +78,13 @@ func (ls *listSet) canAddBlind(rec *codec.Record) bool {
 // addBlind adds rec's edge to its list without reading the list, and sets the list's version to
 // pos. Call it only if canAddBlind returned true.
 func (ls *listSet) addBlind(rec *codec.Record, pos graph.Position) {
-	ls.unwritten.Add(view.BlindAdd{List: rec.List, Neighbor: rec.Neighbor, Time: rec.Time, Position: pos})
+	add := view.BlindAdd{
+		List:     rec.List,
+		Neighbor: rec.Neighbor,
+		Time:     rec.Time,
+		Position: pos,
+	}
+	ls.unwritten.Add(add, rec.Props)
 }
 
 // blindAdds returns the edges that were added to a list without reading it and are not in the store
@@ -106,7 +115,7 @@ func (ls *listSet) writeBlindAdds(b kv.Batch, refs []listRef) (err error) {
 	adds := ls.unwritten.Adds()
 	ls.edges = ls.edges[:0]
 	for _, ref := range refs {
-		ls.edges = append(ls.edges, edgelist.Edge{Neighbor: adds[ref.add].Neighbor, Time: adds[ref.add].Time})
+		ls.edges = append(ls.edges, ls.unwritten.Edge(&adds[ref.add]))
 	}
 	newest := &adds[refs[len(refs)-1].add]
 	ls.grownHeads = append(ls.grownHeads, grownHead{headKey(&newest.List), len(refs)})

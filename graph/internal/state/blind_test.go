@@ -1,6 +1,7 @@
 package state_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/lianadb/liana/edgelist"
@@ -22,6 +23,7 @@ type likeReceiver struct {
 	cache *pagecache.Cache
 	list  graph.ListKey
 	sent  graph.Position
+	props []byte // of each like
 }
 
 func newLikeReceiver(t *testing.T, seed uint64, splitEntries int) *likeReceiver {
@@ -50,7 +52,7 @@ func (r *likeReceiver) deliver(first, n int) {
 		r.sent++
 		row.Add(&codec.Record{
 			Kind: codec.RecAdd, List: r.list, Neighbor: graph.Mix64(uint64(user)), Time: int64(r.sent),
-			Position: r.sent,
+			Position: r.sent, Props: r.props,
 		})
 	}
 	d := codec.Delivery{SchemaVersion: 1, Rows: [][]byte{row.Buf}}
@@ -201,6 +203,42 @@ func TestLikesOfALongListRarelyRead(t *testing.T) {
 			t.Errorf("with a reader: %t: %d likes read %d pages with an empty cache", withReader, likes, reads)
 		}
 		r.expectCount(initial + likes)
+	}
+}
+
+func TestAddsWithSmallAttributesRarelyRead(t *testing.T) {
+	const likes = 3000
+	r := newLikeReceiver(t, 0, 512)
+	r.props = edgelist.Attributes{Labels: []string{strings.Repeat("x", edgelist.MaxTailProps-4)}}.Encode()
+	label := edgelist.ParseAttributes(r.props).Labels[0]
+
+	longestTail := 0
+	for user := 0; user < likes; user += 5 {
+		r.Views().Invalidate()
+		graphtest.Commit(t, r.Machine)
+		r.like(user, 5)
+		longestTail = max(longestTail, r.stored().Tail)
+	}
+	if reads := r.Views().ApplyReads.Load(); reads > likes/6 {
+		t.Errorf("%d likes read %d pages with an empty cache", likes, reads)
+	}
+	if limit := 2 * r.cfg.Lists.EdgesPerPage(len(r.props)); longestTail > limit {
+		t.Errorf("the longest tail had %d edges, want at most %d", longestTail, limit)
+	}
+
+	// Readers must see the attributes before the adds are written.
+	r.Views().Invalidate()
+	graphtest.Commit(t, r.Machine)
+	r.deliver(likes, 5)
+	if !r.PublishUnwritten(0) {
+		t.Fatal("the adds must be written first")
+	}
+	list, err := r.Views().Peek().List(r.list)
+	graphtest.Must(t, err)
+	labeled, err := list.WithLabel(label)
+	graphtest.Must(t, err)
+	if labeled.Count() != likes+5 {
+		t.Errorf("%d likes have the label, want %d", labeled.Count(), likes+5)
 	}
 }
 

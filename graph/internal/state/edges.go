@@ -49,6 +49,7 @@ func (ew *edgeWriter) add(f forwardEdge, e edgelist.Edge, newest bool) (graph.Ou
 	rec := codec.Record{Kind: codec.RecAdd, List: f.list(), Neighbor: f.dst, Time: e.Time, Props: e.Props}
 	rec.Newest = newest
 	if ew.lists.canAddBlind(&rec) {
+		ew.moveExpiry(f, 0, e.ExpireAt())
 		rec.Position = ew.logRecord(&rec)
 		ew.lists.addBlind(&rec, rec.Position)
 		return graph.Changed, ew.sendInverse(f, rec)

@@ -27,6 +27,7 @@ type Unwritten struct {
 	mu    sync.RWMutex
 	pages map[pagecache.Key]*pageVersion
 	adds  []BlindAdd
+	props []byte // the properties of all adds; existing bytes never change
 	// buckets is a chained hash table of adds, keyed by list. Each element is 1 + the index of the
 	// newest add in the bucket, or 0. Unlike a map, it is small enough to stay in the CPU's cache.
 	buckets   []int32
@@ -52,6 +53,8 @@ type BlindAdd struct {
 	Position graph.Position // position of the change
 	count    int32          // number of the list's adds up to and including this one
 	prev     int32          // 1 + the index of the previous BlindAdd in the same bucket, or 0
+	// The edge's properties are Unwritten.props[propsStart:propsEnd].
+	propsStart, propsEnd uint32
 }
 
 // entryBytes estimates the memory of a map entry and the fixed-size value that it refers to.
@@ -125,8 +128,8 @@ func (u *Unwritten) SetPage(l *graph.ListKey, id edgelist.PageID, page *edgelist
 	}
 }
 
-// Add makes an edge visible to views whose Position is at least a.Position.
-func (u *Unwritten) Add(a BlindAdd) {
+// Add makes an edge visible to views whose Position is at least a.Position. It copies the edge's properties.
+func (u *Unwritten) Add(a BlindAdd, props []byte) {
 	if invariants.Enabled {
 		outOfOrder := len(u.adds) > 0 && a.Position <= u.adds[len(u.adds)-1].Position
 		hasUnwrittenHead := u.pages[pagecache.MakeKey(&a.List, edgelist.PageID{})] != nil
@@ -135,11 +138,18 @@ func (u *Unwritten) Add(a BlindAdd) {
 				a.Position, a.List))
 		}
 	}
+
 	a.count = u.countAdds(&a.List, a.Position) + 1
-	u.bytes += entryBytes
+	u.bytes += entryBytes + len(props)
 	u.markChanged(&a.List)
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
+	a.propsStart = uint32(len(u.props))
+	u.props = append(u.props, props...)
+	a.propsEnd = uint32(len(u.props))
+
 	unlinked := len(u.adds)
 	if u.adds = append(u.adds, a); len(u.adds) > len(u.buckets)/2 {
 		u.buckets, u.seed, unlinked = make([]int32, 4*cap(u.adds)), rand.Uint64(), 0
@@ -158,6 +168,15 @@ func (u *Unwritten) bucket(l *graph.ListKey) *int32 {
 // Adds returns all edges that were passed to Add, oldest first. The caller must not modify them.
 func (u *Unwritten) Adds() []BlindAdd { return u.adds }
 
+// Edge returns the edge of an element of Adds. The caller must not modify its properties.
+func (u *Unwritten) Edge(a *BlindAdd) edgelist.Edge {
+	e := edgelist.Edge{Neighbor: a.Neighbor, Time: a.Time}
+	if a.propsEnd > a.propsStart {
+		e.Props = u.props[a.propsStart:a.propsEnd:a.propsEnd]
+	}
+	return e
+}
+
 // AppendAdds appends to dst the edges that were added to l with positions up to pos, oldest first.
 // It also returns the highest of those numbers.
 func (u *Unwritten) AppendAdds(
@@ -169,7 +188,7 @@ func (u *Unwritten) AppendAdds(
 	start := len(dst)
 	for i := *u.bucket(l); i != 0; i = u.adds[i-1].prev {
 		if a := &u.adds[i-1]; a.List == *l && a.Position <= pos {
-			dst = append(dst, edgelist.Edge{Neighbor: a.Neighbor, Time: a.Time})
+			dst = append(dst, u.Edge(a))
 			last = max(last, a.Position)
 		}
 	}
