@@ -21,7 +21,7 @@ type Query struct {
 	// matching range, whereas one in ByID order scans and filters the whole list.
 	Since, Until int64
 	// OmitProps allows the iterator to skip properties, which cost an extra lookup per edge in ByTime order
-	// and in the result of WithLabel.
+	// and in the result of WithLabel. List.FetchProps is cheaper for many edges.
 	OmitProps bool
 
 	includeFrom bool // From is inclusive
@@ -370,11 +370,9 @@ func (it *Iterator) move(c *cursor, r *row) bool {
 // fetchProps looks up the current edge by neighbor ID to get its properties, because neither the
 // by-time tree nor the label index stores them.
 func (it *Iterator) fetchProps() (err error) {
-	l := cmp.Or(it.list.parent, it.list)
-	fetched := it.q.Order == ByID && it.list.parent == nil
-	if fetched || it.q.OmitProps || l.propBytes() == 0 {
+	if it.q.OmitProps || !it.list.NeedsFetch(it.q.Order) {
 		return nil
 	}
-	it.edge.Props, err = l.propsOf(it.edge.Neighbor, it.edge.Time)
+	it.edge.Props, err = cmp.Or(it.list.parent, it.list).propsOf(it.edge.Neighbor, it.edge.Time)
 	return err
 }

@@ -183,9 +183,13 @@ func (l *List) Get(neighbor uint64) (Edge, bool, error) {
 func (l *List) propsOf(neighbor uint64, time int64) ([]byte, error) {
 	r, ok, err := l.lookup(neighbor)
 	if err == nil && (!ok || r.time != time) {
-		err = corruptf("edge to neighbor %d at time %d is missing from the by-id tree", neighbor, time)
+		err = errMissingByID(neighbor, time)
 	}
 	return r.props, err
+}
+
+func errMissingByID(neighbor uint64, time int64) error {
+	return corruptf("edge to neighbor %d at time %d is missing from the by-id tree", neighbor, time)
 }
 
 func (l *List) lookup(neighbor uint64) (row, bool, error) {

@@ -232,3 +232,48 @@ func BenchmarkReadWithTail(b *testing.B) {
 		}
 	}
 }
+
+func TestFetchPropsReadsEachPageOnce(t *testing.T) {
+	opt, store := tinyOptions(), newStore(1, 100)
+	opt.SplitEntries, opt.MaxChildren = 16, 16
+	w, err := new(Scratch).OpenWriter(store, &opt)
+	must(t, err)
+	rng := rand.New(rand.NewPCG(1, 1))
+	for i, id := range rng.Perm(1500) {
+		a := Attributes{Labels: []string{fmt.Sprint("label", id%2)}, Data: fmt.Append(nil, id)}
+		insert := w.Insert
+		if i >= 1490 {
+			insert = w.InsertNew
+		}
+		_, err := insert(Edge{Neighbor: uint64(id), Time: rng.Int64N(1000), Props: a.Encode()})
+		must(t, err)
+	}
+	must(t, w.Flush(store))
+
+	src := &recordingSource{store, nil}
+	whole, err := Open(src)
+	must(t, err)
+	labeled, err := whole.WithLabel("label1")
+	must(t, err)
+
+	for name, list := range map[string]*List{"whole": whole, "labeled": labeled} {
+		want := collect(t, list, Query{Order: ByTime}, math.MaxInt)
+		got := collect(t, list, Query{Order: ByTime, OmitProps: true}, math.MaxInt)
+		var edges []*Edge
+		for i := range got {
+			edges = append(edges, &got[i])
+		}
+
+		src.ids = nil
+		must(t, list.FetchProps(edges))
+		compareEdges(t, name, got, want)
+
+		seen := map[PageID]bool{}
+		for _, id := range src.ids {
+			if seen[id] {
+				t.Fatalf("%s: page %s was read twice", name, id)
+			}
+			seen[id] = true
+		}
+	}
+}

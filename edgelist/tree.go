@@ -38,7 +38,7 @@ func (w *Writer) timeInsert(r row) error {
 	}
 	if at.inBase || at.inDelta {
 		if _, ok := w.path[len(w.path)-1].page.get(at); ok {
-			return corruptf("edge to neighbor %d at time %d is missing from the by-id tree", r.id, r.time)
+			return errMissingByID(r.id, r.time)
 		}
 	}
 	return w.modifyLeaf(ByTime, at, 1, func(p *Page) { p.put(at, r) })

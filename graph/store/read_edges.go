@@ -8,7 +8,6 @@ import (
 )
 
 const (
-	edgeOverheadBytes   = 64  // estimated size of an edge in a response, without its properties
 	edgesPerCancelCheck = 512 // edges that a long read processes between checks of its context
 	usualVariants       = 4   // variants of a list that a read can track on the stack
 )
@@ -91,16 +90,15 @@ func withLabel(list *edgelist.List, label string) (*edgelist.List, error) {
 	return list.WithLabel(label)
 }
 
-// mergeError returns the iterator's error, if any, after passing it to listError with the key of
-// the merged list that failed.
-func (tx *readTxn) mergeError(it *edgelist.MergeIterator, key graph.ListKey) error {
-	if it.Err() == nil {
+// variantError passes err, which may be nil, to listError with the key of the merged list that has the given tag.
+func (tx *readTxn) variantError(err error, key graph.ListKey, tag uint16) error {
+	if err == nil {
 		return nil
 	}
-	if variant, err := tx.reader.meta.Schema().VariantList(key, graph.VertexType(it.Tag())); err == nil {
+	if variant, err := tx.reader.meta.Schema().VariantList(key, graph.VertexType(tag)); err == nil {
 		key = variant
 	}
-	return tx.listError(it.Err(), key)
+	return tx.listError(err, key)
 }
 
 func (tx *readTxn) readPage(
@@ -116,23 +114,34 @@ func (tx *readTxn) readPage(
 	if from != nil {
 		scan.From, fromType = &edgelist.Key{Time: from.Time, ID: from.ID}, from.NeighborType
 	}
-	page.Edges = make([]edgelist.Edge, 0, min(uint64(q.PageSize), total))
+	scan.OmitProps = true
+
+	b := pageBuilder{parts: parts, order: scan.Order, pageSize: q.PageSize}
+	b.page.Edges = make([]edgelist.Edge, 0, min(uint64(q.PageSize), total))
 	if len(parts) > 1 {
-		page.NeighborTypes = make([]graph.VertexType, 0, cap(page.Edges))
+		b.page.NeighborTypes = make([]graph.VertexType, 0, cap(b.page.Edges))
 	}
-	it, size := edgelist.Merge(parts, scan, uint16(fromType)), 0
+
+	it := edgelist.Merge(parts, scan, uint16(fromType))
 	for it.Next() {
-		if len(page.Edges) == q.PageSize || size > graph.MaxPageBytes {
-			return page, true, nil
+		if b.mayBeFull() {
+			if tag, err := b.fetchProps(); err != nil {
+				return page, false, tx.variantError(err, q.List, tag)
+			}
+			if more = b.isFull(); more {
+				break
+			}
 		}
-		e := it.Edge()
-		size += edgeOverheadBytes + len(e.Props)
-		page.Edges = append(page.Edges, e)
-		if len(parts) > 1 {
-			page.NeighborTypes = append(page.NeighborTypes, graph.VertexType(it.Tag()))
-		}
+		b.add(it.Edge(), it.Tag())
 	}
-	return page, false, tx.mergeError(&it, q.List)
+	if err := tx.variantError(it.Err(), q.List, it.Tag()); err != nil {
+		return page, false, err
+	}
+
+	if tag, err := b.fetchProps(); err != nil {
+		return page, false, tx.variantError(err, q.List, tag)
+	}
+	return b.page, more || b.truncated, nil
 }
 
 // ReadLists stores the result of reads[i] in runs[i]. It stops after graph.MaxRunEdges edges in
@@ -199,7 +208,7 @@ func (tx *readTxn) readRun(
 			run.NeighborTypes = append(run.NeighborTypes, graph.VertexType(it.Tag()))
 		}
 	}
-	return tx.mergeError(&it, key)
+	return tx.variantError(it.Err(), key, it.Tag())
 }
 
 // FindNeighbors sets found[i] to the subset of the neighbor IDs in neighbors that lists[i] contains.
