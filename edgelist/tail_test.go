@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 // newTailedList returns a flushed writer whose list has the given numbers of edges in its trees and in its tail.
@@ -146,6 +148,7 @@ func TestDuplicateIsReportedAndMerged(t *testing.T) {
 
 // The writer claims that every edge is new. The list must have the same edges as if it had looked them up.
 func TestDuplicatesSupersedeOlderCopies(t *testing.T) {
+	testscale.SkipRace(t, "the test has one goroutine")
 	for seed := range uint64(40) {
 		rng := rand.New(rand.NewPCG(seed, 2))
 		opt, store, m := tinyOptions(), newStore(1, 100), model{}

@@ -36,6 +36,15 @@ func likeWithProperties(t testing.TB, node *storetest.Node, n int, size func(i i
 	return edges
 }
 
+func likesQuery(order graph.Order, pageSize int) graph.ListQuery {
+	return graph.ListQuery{
+		List:     graphtest.LikesOfNote(1),
+		Order:    order,
+		Window:   graph.AllTime(),
+		PageSize: pageSize,
+	}
+}
+
 // The mean size of the properties is too high for one half of the list, and too low for the other.
 func TestPageEndsWithTheEdgeThatExceedsItsSize(t *testing.T) {
 	const likes, overhead = 5000, 64
@@ -53,7 +62,7 @@ func TestPageEndsWithTheEdgeThatExceedsItsSize(t *testing.T) {
 		graph.OldestFirst: oldestFirst,
 		graph.NewestFirst: newestFirst,
 	} {
-		q := graph.ListQuery{List: graphtest.LikesOfNote(1), Order: order, PageSize: graph.MaxPageSize}
+		q := likesQuery(order, graph.MaxPageSize)
 		for len(want) > 0 {
 			n := 0
 			for bytes := 0; n < len(want) && bytes <= graph.MaxPageBytes; n++ {
@@ -75,12 +84,12 @@ func TestPageEndsWithTheEdgeThatExceedsItsSize(t *testing.T) {
 func BenchmarkPage(b *testing.B) {
 	const likes = 200_000
 	for _, c := range []struct{ valueBytes, pageSize int }{{0, 100}, {10, 100}, {197, 10_000}} {
-		node := storetest.NewNode(b, false, func(c *store.Config) { c.PageCacheBytes = 32 << 20 })
+		node := storetest.NewNode(b, false, func(c *store.Config) { c.CacheBytes = 32 << 20 })
 		likeWithProperties(b, node, likes, func(int) int { return c.valueBytes })
 
-		for name, order := range map[string]graph.Order{"time": graph.NewestFirst, "id": graph.ByNeighbor} {
+		for name, order := range map[string]graph.Order{"time": graph.NewestFirst, "id": graph.IDAscending} {
 			b.Run(fmt.Sprintf("value=%d/edges=%d/order=%s", c.valueBytes, c.pageSize, name), func(b *testing.B) {
-				q := graph.ListQuery{List: graphtest.LikesOfNote(1), Order: order, PageSize: c.pageSize}
+				q := likesQuery(order, c.pageSize)
 				for b.Loop() {
 					q.Skip = rand.Uint64N(likes - uint64(c.pageSize))
 					_, err := node.Store.ListEdges(b.Context(), graph.ReadOptions{}, q)

@@ -8,9 +8,11 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 func TestQueueReturnsTheLastEntryOrNone(t *testing.T) {
+	testscale.SkipRace(t, "the test has one goroutine")
 	page, err := edgelist.DecodePage([]byte{3, 0}) // an empty by-id leaf
 	if err != nil {
 		t.Fatal(err)
@@ -65,6 +67,7 @@ func TestQueueReturnsTheLastEntryOrNone(t *testing.T) {
 }
 
 func TestWorkingSetMayUseMostOfTheMemory(t *testing.T) {
+	testscale.SkipRace(t, "the test has one goroutine")
 	const limit = 8 << 20
 	c, latest := New(limit), new(atomic.Uint64)
 	pages := uint64(limit / (recordSize(0) + indexEntryBytes) * 8 / 10)

@@ -8,9 +8,11 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/kv/testscale"
 )
 
 func TestOneCallerCannotStartAllJobs(t *testing.T) {
+	testscale.SkipRace(t, "the test has one goroutine")
 	s := newJobCluster(t, 1)
 	userType := graphtest.EdgeDef(graphtest.FriendType).From
 	start := func(caller string, op graph.VertexOp, id uint64) error {

@@ -22,12 +22,12 @@ import (
 // shard reports the mismatch and keeps running.
 func TestMismatchedInverseEdgeIsRepaired(t *testing.T) {
 	src, dst := graphtest.CrossShardPair()
-	props, err := graph.EncodeProps(map[string]string{"k": "v"})
+	props, err := graph.EncodeProps(map[string]string{"k": strings.Repeat("v", edgelist.MaxTailProps)})
 	graphtest.Must(t, err)
 	add, del := graph.Mutation{
 		Op: graph.OpAdd, Type: 1, Src: src, Dst: dst, Time: 5,
 	}, graph.Mutation{Op: graph.OpDelete, Type: 1, Src: src, Dst: dst}
-	// Adding an edge with properties always reads the inverse list, so the mismatch is detected.
+	// Adding an edge with large properties always reads the inverse list, so the mismatch is detected.
 	update := graph.Mutation{Op: graph.OpUpdate, Type: 1, Src: src, Dst: dst, Time: 9, Props: props}
 	in := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: dst}, Type: 1, Dir: graph.In}
 	for name, c := range map[string]struct {
