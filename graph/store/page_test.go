@@ -82,21 +82,26 @@ func TestPageEndsWithTheEdgeThatExceedsItsSize(t *testing.T) {
 
 // BenchmarkPage reads pages at random offsets of a list of 200,000 edges. The page cache holds only the smaller lists.
 func BenchmarkPage(b *testing.B) {
-	const likes = 200_000
 	for _, c := range []struct{ valueBytes, pageSize int }{{0, 100}, {10, 100}, {197, 10_000}} {
-		node := storetest.NewNode(b, false, func(c *store.Config) { c.CacheBytes = 32 << 20 })
-		likeWithProperties(b, node, likes, func(int) int { return c.valueBytes })
+		b.Run(fmt.Sprintf("value=%d/edges=%d", c.valueBytes, c.pageSize), func(b *testing.B) {
+			benchmarkPage(b, c.valueBytes, c.pageSize)
+		})
+	}
+}
 
-		for name, order := range map[string]graph.Order{"time": graph.NewestFirst, "id": graph.IDAscending} {
-			b.Run(fmt.Sprintf("value=%d/edges=%d/order=%s", c.valueBytes, c.pageSize, name), func(b *testing.B) {
-				q := likesQuery(order, c.pageSize)
-				for b.Loop() {
-					q.Skip = rand.Uint64N(likes - uint64(c.pageSize))
-					_, err := node.Store.ListEdges(b.Context(), graph.ReadOptions{}, q)
-					graphtest.Must(b, err)
-				}
-			})
-		}
-		node.Close()
+func benchmarkPage(b *testing.B, valueBytes, pageSize int) {
+	const likes = 200_000
+	node := storetest.NewNode(b, false, func(c *store.Config) { c.CacheBytes = 32 << 20 })
+	likeWithProperties(b, node, likes, func(int) int { return valueBytes })
+
+	for name, order := range map[string]graph.Order{"time": graph.NewestFirst, "id": graph.IDAscending} {
+		b.Run("order="+name, func(b *testing.B) {
+			q := likesQuery(order, pageSize)
+			for b.Loop() {
+				q.Skip = rand.Uint64N(likes - uint64(pageSize))
+				_, err := node.Store.ListEdges(b.Context(), graph.ReadOptions{}, q)
+				graphtest.Must(b, err)
+			}
+		})
 	}
 }
