@@ -2,9 +2,9 @@ package graph
 
 import "time"
 
-// NoMarksTTL is how long a node may rely on a leader's answer that no vertex of its shard is hidden
+// MarksTTL is how long a node may rely on a leader's answer that a vertex of its shard is not hidden
 // or being deleted. A job that hides or deletes a vertex does not end before that time has passed.
-const NoMarksTTL = 1250 * time.Millisecond
+const MarksTTL = 1250 * time.Millisecond
 
 // VertexState is the lifecycle state of a vertex.
 type VertexState uint8

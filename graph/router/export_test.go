@@ -32,8 +32,8 @@ func (r *Router) CountNodesForWrites(items int, slotAt func(int) graph.Slot) int
 	return len(r.groupByNode(allIndexes(items), 0, kindWrite, slotAt))
 }
 
-// SetNoMarksLease makes a shard's lease due for renewal, and lets it end after d.
-func (r *Router) SetNoMarksLease(shard uint32, d time.Duration) {
-	r.noMarks[shard].renewAt.Store(0)
-	r.noMarks[shard].end.Store(int64(time.Since(r.started) + d))
+// SetMarksLease gives a shard a lease without marks that is due for renewal, and ends after d.
+func (r *Router) SetMarksLease(shard uint32, d time.Duration) {
+	r.marks[shard].granted.Store(&grantedMarks{end: time.Since(r.started) + d})
+	r.marks[shard].renewAt.Store(0)
 }

@@ -34,7 +34,9 @@ type Service interface {
 	VertexJob(ctx context.Context, req graph.JobRequest) (graph.VertexJob, error)
 	ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error)
 	ShardMayLoseData(ctx context.Context, shard graph.ShardDescriptor, next *graph.Schema) (bool, error)
-	VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) (unmarked []uint32, err error)
+	VertexStates(
+		ctx context.Context, vs []graph.Vertex, wantMarks []uint32, states []graph.VertexState,
+	) ([]graph.ShardMarks, error)
 	// These methods access the dictionary of string IDs. Their uint64 result is the timeline, an ID
 	// that changes when a backup is restored.
 	LookupIDs(

@@ -28,9 +28,6 @@ type Local interface {
 	CanServeStale(shard uint32) bool
 	// LeaderOf returns the ID of the node that leads the shard, or "" if it is unknown.
 	LeaderOf(shard uint32) string
-	// HasVertexMarks reports whether any local replica has a vertex that is hidden, or that a
-	// background job is hiding, unhiding or deleting.
-	HasVertexMarks() bool
 	// LocalVertexState returns the state of a vertex in the local replica, which may be stale.
 	LocalVertexState(v graph.Vertex) graph.VertexState
 }
@@ -65,9 +62,9 @@ type Router struct {
 	leaders    [graph.MaxShards]atomic.Pointer[string] // last known leader node of each shard
 	hub        *watch.Hub
 	dictionary *dictionary.Dictionary
-	noMarks    [graph.MaxShards]noMarksLease
+	marks      [graph.MaxShards]marksLease
 	rankings   [graph.MaxRankings]atomic.Pointer[cachedRanking]
-	started    time.Time // base of the monotonic times in noMarks, turns and remotes
+	started    time.Time // base of the monotonic times in marks, turns and remotes
 
 	turns        [graph.MaxShards]atomic.Pointer[readTurn]
 	remotes      sync.Map // maps a node ID to its *remoteNode

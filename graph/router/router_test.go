@@ -67,7 +67,7 @@ func TestVertexStateChecksAreShared(t *testing.T) {
 		note.ID++
 	}
 	shard := r.Meta().ShardOf(graph.SlotOf(note))
-	r.SetNoMarksLease(shard, time.Hour)
+	r.SetMarksLease(shard, time.Hour)
 	s, m := r.Meta().Schema(), []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: 1, Dst: note.ID}}
 	if _, remote := router.VerticesToCheck(r, s, m); len(remote) != 1 {
 		t.Fatalf("the first writer checks %v, want %v", remote, note)
@@ -83,12 +83,84 @@ func TestVertexStateChecksAreShared(t *testing.T) {
 	if _, remote := router.VerticesToCheck(r, s, m); len(remote) > 0 {
 		t.Error("the shard is checked again at once")
 	}
-	r.SetNoMarksLease(shard, 0)
+	r.SetMarksLease(shard, 0)
 	for i := range 2 {
 		if _, remote := router.VerticesToCheck(r, s, m); len(remote) != 1 {
 			t.Errorf("writer %d relies on an expired answer", i)
 		}
 	}
+}
+
+// markedShard is the leader of a shard that has hidden vertices.
+type markedShard struct {
+	router.Service
+	hidden           map[graph.Vertex]bool
+	queries, filters int
+}
+
+func (s *markedShard) VertexStates(
+	_ context.Context, vs []graph.Vertex, wantMarks []uint32, states []graph.VertexState,
+) (marks []graph.ShardMarks, _ error) {
+	s.queries++
+	for i, v := range vs {
+		if s.hidden[v] {
+			states[i] = graph.VertexHidden
+		}
+	}
+
+	for _, shard := range wantMarks {
+		s.filters++
+		filter := graph.NewVertexFilter(len(s.hidden))
+		for v := range s.hidden {
+			filter.Add(v)
+		}
+		marks = append(marks, graph.ShardMarks{Shard: shard, Filter: filter})
+	}
+	return marks, nil
+}
+
+func TestHiddenVerticesCostOnlyTheWritesThatNameThem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := gateway{meta: graph.NewMetadata(0, graph.InitialOwners(1), nil, time.Now)}
+		g.meta.ObserveSchema(graph.DefaultSchema())
+		leader := &markedShard{hidden: map[graph.Vertex]bool{}}
+		r := router.New(router.Config{
+			Local:    g,
+			Self:     "gateway",
+			Replicas: func(uint32) []string { return []string{"leader"} },
+			Service:  func(string) (router.Service, error) { return leader, nil },
+		})
+		seesHidden := func(note uint64) bool {
+			m := []graph.Mutation{{Op: graph.OpAdd, Type: 1, Src: 1, Dst: note}}
+			states := map[graph.Vertex]graph.VertexState{}
+			_, remote := router.VerticesToCheck(r, g.meta.Schema(), m)
+			router.CheckRemoteStates(r, t.Context(), remote, states)
+			return len(states) > 0
+		}
+
+		const hidden, likes = 1000, 5000
+		for note := range uint64(hidden) {
+			leader.hidden[graph.Vertex{Type: 2, ID: note}] = true
+		}
+		for note := range uint64(likes) {
+			time.Sleep(time.Millisecond)
+			if seesHidden(hidden + note) {
+				t.Fatalf("note %d counts as hidden", hidden+note)
+			}
+		}
+		if leader.queries > likes/40 || leader.filters > 6 {
+			t.Errorf("%d likes in 5 s took %d queries and %d filters", likes, leader.queries, leader.filters)
+		}
+
+		if !seesHidden(7) {
+			t.Error("a hidden note was not checked")
+		}
+		leader.hidden[graph.Vertex{Type: 2, ID: hidden}] = true
+		time.Sleep(graph.MarksTTL)
+		if !seesHidden(hidden) {
+			t.Error("a writer relies on a filter that has expired")
+		}
+	})
 }
 
 // Writers skip the check of a shard that does not respond, but not because one writer was in a hurry.
@@ -125,7 +197,6 @@ type gateway struct {
 
 func (g gateway) Meta() *graph.Metadata   { return g.meta }
 func (gateway) Context() context.Context  { return context.Background() }
-func (gateway) HasVertexMarks() bool      { return false }
 func (gateway) IsLeader(uint32) bool      { return false }
 func (gateway) CanServeStale(uint32) bool { return false }
 func (gateway) LeaderOf(uint32) string    { return "" }

@@ -116,55 +116,74 @@ func destination(s *graph.Schema, m *graph.Mutation) graph.Vertex {
 // stateCheckTimeout keeps a write from waiting for a destination shard that has no leader.
 const stateCheckTimeout = 250 * time.Millisecond
 
-// noMarksLease lets writes skip the check for hidden or deleted vertices on a shard that has no
-// up-to-date replica on this node. It is granted when the shard's leader reports no such vertices or
-// fails to respond. The times are durations since Router.started, and the zero value has expired.
-type noMarksLease struct{ renewAt, end atomic.Int64 }
-
-// grant makes the lease valid for graph.NoMarksTTL from start.
-func (l *noMarksLease) grant(start time.Duration) {
-	l.renewAt.Store(int64(start + graph.NoMarksTTL - stateCheckTimeout))
-	l.end.Store(int64(start + graph.NoMarksTTL))
+// marksLease lets writes skip the check for hidden or deleted vertices on a shard that has no up-to-date replica on
+// this node. Only the vertices in a recent filter of the shard's marks need the check. The times are durations since
+// Router.started, and the zero value has expired.
+type marksLease struct {
+	granted atomic.Pointer[grantedMarks]
+	renewAt atomic.Int64
 }
 
-// mustCheck reports whether the caller must query the shard. Shortly before the lease ends, it
-// returns true to only one caller, so that an unresponsive shard does not delay the others.
-func (l *noMarksLease) mustCheck(now time.Duration) bool {
-	renewAt, end := l.renewAt.Load(), l.end.Load()
-	if int64(now) >= end {
+type grantedMarks struct {
+	filter graph.VertexFilter
+	end    time.Duration
+}
+
+// grant makes a filter valid for graph.MarksTTL from start.
+func (l *marksLease) grant(filter graph.VertexFilter, start time.Duration) {
+	l.granted.Store(&grantedMarks{filter: filter, end: start + graph.MarksTTL})
+	l.renewAt.Store(int64(start + graph.MarksTTL - stateCheckTimeout))
+}
+
+// endsSoon reports whether a query of the shard should also request its marks.
+func (l *marksLease) endsSoon(now time.Duration) bool {
+	granted := l.granted.Load()
+	return granted == nil || now >= granted.end-stateCheckTimeout
+}
+
+// mustCheck reports whether the caller must query the shard for the state of v. Shortly before the lease ends, it
+// also returns true to one caller with any vertex, so that an unresponsive shard does not delay the others.
+func (l *marksLease) mustCheck(v graph.Vertex, now time.Duration) bool {
+	granted := l.granted.Load()
+	if granted == nil || now >= granted.end || granted.filter.MayContain(v) {
 		return true
 	}
-	return int64(now) >= renewAt && l.renewAt.CompareAndSwap(renewAt, end)
+
+	renewAt := l.renewAt.Load()
+	return int64(now) >= renewAt && l.renewAt.CompareAndSwap(renewAt, int64(granted.end))
 }
 
 // verticesToCheck returns the destination vertices of the edges that ms adds, if their state must
 // be read from a shard leader. local holds the vertices that a local replica shows as hidden or
 // being deleted. remote holds the vertices whose shard has no up-to-date replica on this node.
 func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, remote []graph.Vertex) {
-	marked := r.cfg.Local.HasVertexMarks()
-	isRemote := func(d graph.ShardDescriptor) bool { return !r.cfg.Local.CanServeStale(d.Shard) }
-	if !marked && len(ms) > maxSmallWrite && !slices.ContainsFunc(r.meta.Owners(), isRemote) {
-		return nil, nil
-	}
-	seen, checking := map[graph.Vertex]bool{}, map[uint32]bool{}
+	now := time.Since(r.started)
+	hasReplica, seen := map[uint32]bool{}, map[graph.Vertex]bool{}
 	for i := range ms {
 		if !ms[i].Op.MayAdd() {
 			continue
 		}
 		v := destination(s, &ms[i])
+		if seen[v] {
+			continue
+		}
+
 		id := r.meta.ShardOf(graph.SlotOf(v))
-		here := r.cfg.Local.CanServeStale(id)
+		here, known := hasReplica[id]
+		if !known {
+			here = r.cfg.Local.CanServeStale(id)
+			hasReplica[id] = here
+		}
+
 		switch {
-		case here && !marked: // No local replica has a vertex that is hidden or being deleted.
-		case seen[v]:
 		case here:
 			if state := r.cfg.Local.LocalVertexState(v); state == graph.VertexDeleting || state.HidesEdges() {
 				local = append(local, v)
+				seen[v] = true
 			}
-			seen[v] = true
-		case checking[id] || r.noMarks[id].mustCheck(time.Since(r.started)):
-			checking[id], seen[v] = true, true
+		case r.marks[id].mustCheck(v, now):
 			remote = append(remote, v)
+			seen[v] = true
 		}
 	}
 	return local, remote
@@ -184,7 +203,7 @@ func (r *Router) checkRemoteStates(ctx context.Context, vs []graph.Vertex, into 
 	}
 	for i, v := range vs {
 		if !resolved[i] && ctx.Err() == nil {
-			r.noMarks[r.meta.ShardOf(graph.SlotOf(v))].grant(time.Since(r.started))
+			r.marks[r.meta.ShardOf(graph.SlotOf(v))].grant(nil, time.Since(r.started))
 		}
 	}
 }
@@ -204,24 +223,26 @@ func (r *Router) vertexStates(
 		func(ctx context.Context, s Service, indexes []int) (*graph.Token, []int, error) {
 			got := make([]graph.VertexState, len(indexes))
 			asked := time.Since(r.started) // The answer may be outdated by the time that it arrives.
-			unmarked, err := s.VertexStates(ctx, selectItems(vs, indexes), got)
+			selected := selectItems(vs, indexes)
+			marks, err := s.VertexStates(ctx, selected, r.leasesToRenew(selected, asked), got)
 			if err != nil && !graph.CanRetryRead(err) && ctx.Err() == nil {
 				return nil, nil, nil // One failing leader must not fail the unrelated mutations of a batch.
 			}
 			if err != nil {
 				return nil, nil, err
 			}
+
+			for _, m := range marks {
+				if m.Shard < graph.MaxShards {
+					r.marks[m.Shard].grant(m.Filter, asked)
+				}
+			}
+
 			var retry []int
 			for j, i := range indexes {
-				id := r.meta.ShardOf(slotAt(i))
-				switch {
-				case got[j] == graph.VertexNotLocal:
+				if got[j] == graph.VertexNotLocal {
 					retry = append(retry, i)
 					continue
-				case slices.Contains(unmarked, id):
-					r.noMarks[id].grant(asked)
-				default:
-					r.noMarks[id].end.Store(0)
 				}
 				states[i], resolved[i] = got[j], true
 			}
@@ -236,6 +257,17 @@ func (r *Router) vertexStates(
 		}
 	}
 	return resolved, err
+}
+
+// leasesToRenew returns the shards of vs whose marks this node needs.
+func (r *Router) leasesToRenew(vs []graph.Vertex, now time.Duration) (shards []uint32) {
+	for _, v := range vs {
+		id := r.meta.ShardOf(graph.SlotOf(v))
+		if r.marks[id].endsSoon(now) && !slices.Contains(shards, id) && !r.cfg.Local.CanServeStale(id) {
+			shards = append(shards, id)
+		}
+	}
+	return shards
 }
 
 // MayLoseData reports whether changing the schema to next might delete data in any shard.

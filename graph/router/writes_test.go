@@ -26,6 +26,8 @@ type scriptedLeader struct {
 func (*scriptedLeader) IsLeader(uint32) bool      { return true }
 func (*scriptedLeader) CanServeStale(uint32) bool { return true }
 
+func (*scriptedLeader) LocalVertexState(graph.Vertex) graph.VertexState { return graph.VertexActive }
+
 func (l *scriptedLeader) Mutate(
 	context.Context, []graph.Mutation, graph.Wait,
 ) ([]graph.MutationResult, *graph.Token, error) {

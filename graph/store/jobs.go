@@ -70,7 +70,7 @@ type jobWait struct {
 func newJobWorker(cfg *Config, meta *graph.Metadata, replicas *replica.Set, transport *replica.Transport) *jobWorker {
 	return &jobWorker{
 		replicas: replicas, edgesPerSecond: cfg.JobEdgesPerSecond, log: cfg.Logger, waits: map[jobID]*jobWait{},
-		hasPeers: cfg.HasPeers, markDelay: max(graph.NoMarksTTL, cfg.MaxStaleness) + markDelayMargin,
+		hasPeers: cfg.HasPeers, markDelay: max(graph.MarksTTL, cfg.MaxStaleness) + markDelayMargin,
 		drainer: drainer{meta: meta, execute: transport.Execute, now: time.Now},
 	}
 }

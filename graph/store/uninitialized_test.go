@@ -76,7 +76,6 @@ func TestReplicaWithoutSchemaDoesNotPanic(t *testing.T) {
 		}
 	}
 	s.LocalVertexState(user)
-	s.HasVertexMarks()
 	s.Replicas.Status()
 	s.Replicas.LeaderShards()
 }

@@ -84,28 +84,36 @@ func (r *Reader) getVertexJob(ctx context.Context, vertex graph.Vertex, t graph.
 	return mark.DescribeClear(vertex, def), err
 }
 
+// maxMarksBytes limits the filters in one result of VertexStates. The caller requests the others again.
+const maxMarksBytes = 4 * graph.MaxVertexFilterBytes
+
 // VertexStates sets states[i] to the state of vertices[i], or to VertexNotLocal if this node does
-// not lead its shard. Of the shards that it read, it returns those in which all vertices are active.
+// not lead its shard. It returns the marks of those shards that it has read and that are in wantMarks.
 func (r *Reader) VertexStates(
-	ctx context.Context, vertices []graph.Vertex, states []graph.VertexState,
-) (unmarked []uint32, err error) {
+	ctx context.Context, vertices []graph.Vertex, wantMarks []uint32, states []graph.VertexState,
+) (marks []graph.ShardMarks, err error) {
 	tx, err := r.newReadTxn(graph.ReadOptions{Level: graph.Linearizable}, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer tx.close()
+
+	wantMarks = slices.Clone(wantMarks)
+	marksBytes := 0
 	for i, vertex := range vertices {
 		rep := r.replicas.Get(r.meta.ShardOf(graph.SlotOf(vertex)))
 		if rep == nil || !rep.Views.IsLeader() || r.checkLevel(ctx, rep, graph.MinimizeLatency) != nil {
 			states[i] = graph.VertexNotLocal
 			continue
 		}
-		if latest := rep.Views.Peek(); latest != nil && latest.MarkCount == 0 {
-			if !slices.Contains(unmarked, rep.ID) {
-				unmarked = append(unmarked, rep.ID)
-			}
-			continue
+
+		latest, wanted := rep.Views.Peek(), slices.Index(wantMarks, rep.ID)
+		if latest != nil && wanted >= 0 && marksBytes < maxMarksBytes {
+			marks = append(marks, graph.ShardMarks{Shard: rep.ID, Filter: latest.Marked})
+			marksBytes += len(latest.Marked)
+			wantMarks = slices.Delete(wantMarks, wanted, wanted+1)
 		}
+
 		if r.LocalVertexState(vertex) == graph.VertexActive {
 			continue
 		}
@@ -121,7 +129,7 @@ func (r *Reader) VertexStates(
 		}
 		states[i] = mark.State
 	}
-	return unmarked, nil
+	return marks, nil
 }
 
 // ShardJobs returns the vertex jobs and backfills of a shard that this node leads.
@@ -179,6 +187,15 @@ func (r *Reader) localView(vertex graph.Vertex) *view.View {
 
 // LocalVertexState returns the state of a vertex in the local replica, or VertexActive if it is unknown.
 func (r *Reader) LocalVertexState(vertex graph.Vertex) graph.VertexState {
+	// Every add gets here, and acquiring a view would make all cores write to its reference count.
+	rep := r.replicas.Get(r.meta.ShardOf(graph.SlotOf(vertex)))
+	if rep == nil {
+		return graph.VertexActive
+	}
+	if latest := rep.Views.Peek(); latest == nil || !latest.Marked.MayContain(vertex) {
+		return graph.VertexActive
+	}
+
 	if v := r.localView(vertex); v != nil {
 		defer v.Release()
 		if mark, err := v.Mark(vertex); err == nil {
@@ -186,14 +203,4 @@ func (r *Reader) LocalVertexState(vertex graph.Vertex) graph.VertexState {
 		}
 	}
 	return graph.VertexActive
-}
-
-// HasVertexMarks reports whether a local replica has a vertex that is not active.
-func (r *Reader) HasVertexMarks() bool {
-	for _, rep := range r.replicas.All() {
-		if v := rep.Views.Peek(); v != nil && v.MarkCount > 0 {
-			return true
-		}
-	}
-	return false
 }

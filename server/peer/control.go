@@ -52,11 +52,14 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 		for i := range vs {
 			vs[i] = graph.Vertex{Type: graph.VertexType(types[i]), ID: ids[i]}
 		}
-		allActive, err := local.VertexStates(ctx, vs, states)
-		encoded := mapSlice(states, func(s graph.VertexState) byte { return byte(s) })
-		return &peerv1.Response{
-			VertexStates: &peerv1.GetVertexStatesResponse{States: encoded, AllActiveShards: allActive},
-		}, err
+		marks, err := local.VertexStates(ctx, vs, body.GetVertexStates.GetWantMarks(), states)
+		result := &peerv1.GetVertexStatesResponse{
+			States: mapSlice(states, func(s graph.VertexState) byte { return byte(s) }),
+			Marks: mapSlice(marks, func(m graph.ShardMarks) *peerv1.ShardMarks {
+				return &peerv1.ShardMarks{Shard: m.Shard, Filter: m.Filter}
+			}),
+		}
+		return &peerv1.Response{VertexStates: result}, err
 	case *peerv1.Request_MayLoseData:
 		next, err := graph.DecodeSchema(body.MayLoseData.GetSchema())
 		if err != nil {
@@ -129,9 +132,9 @@ func (c *Client) LastChanges(
 
 // VertexStates implements router.Service.
 func (c *Client) VertexStates(
-	ctx context.Context, vs []graph.Vertex, states []graph.VertexState,
-) (allActive []uint32, err error) {
-	req := &peerv1.GetVertexStatesRequest{}
+	ctx context.Context, vs []graph.Vertex, wantMarks []uint32, states []graph.VertexState,
+) ([]graph.ShardMarks, error) {
+	req := &peerv1.GetVertexStatesRequest{WantMarks: wantMarks}
 	for _, v := range vs {
 		req.VertexTypes, req.VertexIds = append(req.VertexTypes, uint32(v.Type)), append(req.VertexIds, v.ID)
 	}
@@ -146,7 +149,9 @@ func (c *Client) VertexStates(
 	for i, s := range result.GetStates() {
 		states[i] = graph.VertexState(s)
 	}
-	return result.GetAllActiveShards(), nil
+	return mapSlice(result.GetMarks(), func(m *peerv1.ShardMarks) graph.ShardMarks {
+		return graph.ShardMarks{Shard: m.GetShard(), Filter: m.GetFilter()}
+	}), nil
 }
 
 // ShardMayLoseData implements router.Service.

@@ -346,8 +346,10 @@ func (n *mirrorNode) ShardMayLoseData(
 	return answer[bool](n, shard, next)
 }
 
-func (n *mirrorNode) VertexStates(_ context.Context, vs []graph.Vertex, states []graph.VertexState) ([]uint32, error) {
-	return answer[[]uint32](n, vs, states)
+func (n *mirrorNode) VertexStates(
+	_ context.Context, vs []graph.Vertex, wantMarks []uint32, states []graph.VertexState,
+) ([]graph.ShardMarks, error) {
+	return answer[[]graph.ShardMarks](n, vs, wantMarks, states)
 }
 
 func (n *mirrorNode) LookupIDs(

@@ -57,7 +57,7 @@ func TestCallsDoNotWaitForAPausedNode(t *testing.T) {
 			return err
 		},
 		"vertex states": func() error {
-			_, err := c.VertexStates(ctx, make([]graph.Vertex, 2), make([]graph.VertexState, 2))
+			_, err := c.VertexStates(ctx, make([]graph.Vertex, 2), nil, make([]graph.VertexState, 2))
 			return err
 		},
 	}

@@ -177,9 +177,13 @@ func (e *fakeNode) VertexJob(ctx context.Context, req graph.JobRequest) (graph.V
 	}, e.record(ctx, []any{req.Op, req.Vertex, req.Clear})
 }
 
-func (e *fakeNode) VertexStates(ctx context.Context, vs []graph.Vertex, states []graph.VertexState) ([]uint32, error) {
+var fakeMarks = []graph.ShardMarks{{Shard: 7, Filter: graph.VertexFilter{1, 2}}, {Shard: 0}}
+
+func (e *fakeNode) VertexStates(
+	ctx context.Context, vs []graph.Vertex, wantMarks []uint32, states []graph.VertexState,
+) ([]graph.ShardMarks, error) {
 	copy(states, []graph.VertexState{graph.VertexHidden, graph.VertexActive})
-	return []uint32{7, 0}, e.record(ctx, []any{vs})
+	return fakeMarks, e.record(ctx, []any{vs, wantMarks})
 }
 
 func (e *fakeNode) ShardMayLoseData(context.Context, graph.ShardDescriptor, *graph.Schema) (bool, error) {
@@ -435,10 +439,10 @@ func TestCallsRoundTrip(t *testing.T) {
 			}}},
 		{"VertexStates", func() ([]any, error) {
 			states := make([]graph.VertexState, 2)
-			plain, err := c.VertexStates(ctx, []graph.Vertex{vertex, {Type: 2, ID: 1 << 63}}, states)
-			return []any{states, plain}, err
-		}, []any{[]graph.Vertex{vertex, {Type: 2, ID: 1 << 63}}},
-			[]any{[]graph.VertexState{graph.VertexHidden, graph.VertexActive}, []uint32{7, 0}}},
+			marks, err := c.VertexStates(ctx, []graph.Vertex{vertex, {Type: 2, ID: 1 << 63}}, []uint32{7, 0}, states)
+			return []any{states, marks}, err
+		}, []any{[]graph.Vertex{vertex, {Type: 2, ID: 1 << 63}}, []uint32{7, 0}},
+			[]any{[]graph.VertexState{graph.VertexHidden, graph.VertexActive}, fakeMarks}},
 		{"ShardJobs", func() ([]any, error) {
 			jobs, err := c.ShardJobs(ctx, 9)
 			return []any{jobs}, err

@@ -145,8 +145,11 @@ func TestClearAndOtherJobs(t *testing.T) {
 	}
 	oldLikes := graph.Clear{Type: 1, Before: 2}
 	first := s.clearEdges(user, oldLikes, true).Job
-	if v := m.Applied(); v.MarkCount != 0 || first.State != graph.VertexActive || first.Total != 1 {
-		t.Errorf("got job %+v and %d marks, want one edge to clear, an active vertex and no marks", first, v.MarkCount)
+	if first.State != graph.VertexActive || first.Total != 1 {
+		t.Errorf("got job %+v, want one edge to clear and an active vertex", first)
+	}
+	if other := (graph.Vertex{Type: user.Type, ID: user.ID + 1}); m.Applied().Marked.MayContain(other) {
+		t.Error("the job makes writers look up the state of another vertex")
 	}
 	if again := s.clearEdges(user, oldLikes, true).Job; again != first {
 		t.Errorf("repeated clear: got job %+v, want %+v", again, first)

@@ -20,10 +20,15 @@ type markSet struct {
 	byVertex map[graph.Vertex]codec.Mark
 	running  map[graph.Vertex]struct{} // indexed separately, because hidden vertices can be numerous
 	dirty    map[graph.Vertex]struct{}
+	filter   markFilter
 }
 
 func newMarkSet() *markSet {
-	return &markSet{map[graph.Vertex]codec.Mark{}, map[graph.Vertex]struct{}{}, map[graph.Vertex]struct{}{}}
+	return &markSet{
+		byVertex: map[graph.Vertex]codec.Mark{},
+		running:  map[graph.Vertex]struct{}{},
+		dirty:    map[graph.Vertex]struct{}{},
+	}
 }
 
 func (ms *markSet) state(v graph.Vertex) graph.VertexState {
@@ -41,22 +46,51 @@ func (ms *markSet) set(v graph.Vertex, mark codec.Mark) {
 		delete(ms.byVertex, v)
 		return
 	}
+
+	if _, marked := ms.byVertex[v]; !marked {
+		ms.filter.pending = append(ms.filter.pending, v)
+	}
 	ms.byVertex[v] = mark
 	if mark.Running() {
 		ms.running[v] = struct{}{}
 	}
 }
 
-// countInactive returns the number of vertices that are not active. Writers look up the states of vertices
-// only if there are any, so an active vertex with a clear job does not slow them down.
-func (ms *markSet) countInactive() int {
-	n := len(ms.byVertex)
-	for v := range ms.running { // any order: the result is a sum
-		if ms.state(v) == graph.VertexActive {
-			n--
+// markFilter is a filter of the marked vertices, which lets most writes skip the lookup of a vertex's state. It
+// differs between replicas, so it must not affect the state.
+type markFilter struct {
+	shared   graph.VertexFilter // never modified, because views refer to it
+	added    int                // vertices in shared, including those that have lost their marks
+	capacity int                // vertices that shared is sized for
+	pending  []graph.Vertex     // vertices that shared may lack
+}
+
+// shareFilter returns a filter that contains all marked vertices. The caller must not modify it.
+func (ms *markSet) shareFilter() graph.VertexFilter {
+	const minCapacity = 64
+	f, marked := &ms.filter, len(ms.byVertex)
+	f.added += len(f.pending)
+
+	// The filter is rebuilt only after the marks have doubled or halved, so each change pays for a few vertices.
+	switch {
+	case marked == 0:
+		*f = markFilter{}
+	case f.added > f.capacity || f.added > 2*marked:
+		f.added = marked
+		f.capacity = max(2*marked, minCapacity)
+		f.shared = graph.NewVertexFilter(f.capacity)
+		for v := range ms.byVertex { // any order: the result is a set
+			f.shared.Add(v)
+		}
+	case len(f.pending) > 0:
+		f.shared = slices.Clone(f.shared)
+		for _, v := range f.pending {
+			f.shared.Add(v)
 		}
 	}
-	return n
+
+	f.pending = nil
+	return f.shared
 }
 
 // runningJobs returns the running jobs in key order.

@@ -115,7 +115,7 @@ func (m *Machine) newView() *view.View {
 		Lineage: m.meta.lineage, Origin: m.meta.origin, Now: m.meta.clock.Now, Elapsed: m.meta.clock.Elapsed,
 		Timeline: m.log.timeline, Position: m.log.pos, ChangeFloor: m.log.floor, Retention: m.log.retention,
 		Totals: slices.Clone(m.lists.totals), Purge: m.purge.running,
-		MarkCount: m.marks.countInactive(), Jobs: m.marks.runningJobs(), Outbox: m.streams.shared,
+		Marked: m.marks.shareFilter(), Jobs: m.marks.runningJobs(), Outbox: m.streams.shared,
 		DerivedWork: view.DerivedWork{Backfills: m.derived.backfills, FanOuts: m.derived.fanOuts.share()},
 		EdgeTime:    m.log.clock.last,
 		Recoveries:  m.meta.recoveries,

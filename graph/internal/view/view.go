@@ -50,9 +50,9 @@ type View struct {
 	Recoveries    codec.Recoveries
 	DerivedWork
 	Purge *codec.Purge // non-nil while the shard may have rows of dropped types
-	// MarkCount is the number of vertices that are hidden or are being deleted, hidden or unhidden.
-	MarkCount int
-	Jobs      []codec.RunningJob
+	// Marked contains the vertices that are not active or have a running job.
+	Marked graph.VertexFilter
+	Jobs   []codec.RunningJob
 
 	// Outbox holds the outbox rows that are not yet in Snapshot.
 	Outbox []codec.SharedRow
@@ -238,7 +238,7 @@ func (v *View) storedStringID(x graph.Vertex) (string, error) {
 // Mark returns a vertex's state and the progress of its job. It returns the zero Mark for a visible
 // vertex without a job.
 func (v *View) Mark(x graph.Vertex) (codec.Mark, error) {
-	if v.MarkCount == 0 && len(v.Jobs) == 0 {
+	if !v.Marked.MayContain(x) {
 		return codec.Mark{}, nil
 	}
 	row, err := v.Snapshot.Get(nil, codec.MarkKey(nil, x))

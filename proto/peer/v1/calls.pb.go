@@ -3615,8 +3615,10 @@ func (x *VertexJob) GetCaller() string {
 type GetVertexStatesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Parallel arrays with one element per vertex.
-	VertexTypes   []uint32 `protobuf:"varint,1,rep,packed,name=vertex_types,json=vertexTypes,proto3" json:"vertex_types,omitempty"`
-	VertexIds     []uint64 `protobuf:"varint,2,rep,packed,name=vertex_ids,json=vertexIds,proto3" json:"vertex_ids,omitempty"`
+	VertexTypes []uint32 `protobuf:"varint,1,rep,packed,name=vertex_types,json=vertexTypes,proto3" json:"vertex_types,omitempty"`
+	VertexIds   []uint64 `protobuf:"varint,2,rep,packed,name=vertex_ids,json=vertexIds,proto3" json:"vertex_ids,omitempty"`
+	// The shards whose marks the response should include.
+	WantMarks     []uint32 `protobuf:"varint,3,rep,packed,name=want_marks,json=wantMarks,proto3" json:"want_marks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3665,14 +3667,20 @@ func (x *GetVertexStatesRequest) GetVertexIds() []uint64 {
 	return nil
 }
 
+func (x *GetVertexStatesRequest) GetWantMarks() []uint32 {
+	if x != nil {
+		return x.WantMarks
+	}
+	return nil
+}
+
 type GetVertexStatesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One byte per vertex.
-	States []byte `protobuf:"bytes,1,opt,name=states,proto3" json:"states,omitempty"`
-	// The queried shards in which no vertex is hidden or being deleted.
-	AllActiveShards []uint32 `protobuf:"varint,2,rep,packed,name=all_active_shards,json=allActiveShards,proto3" json:"all_active_shards,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	States        []byte        `protobuf:"bytes,1,opt,name=states,proto3" json:"states,omitempty"`
+	Marks         []*ShardMarks `protobuf:"bytes,2,rep,name=marks,proto3" json:"marks,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetVertexStatesResponse) Reset() {
@@ -3712,9 +3720,62 @@ func (x *GetVertexStatesResponse) GetStates() []byte {
 	return nil
 }
 
-func (x *GetVertexStatesResponse) GetAllActiveShards() []uint32 {
+func (x *GetVertexStatesResponse) GetMarks() []*ShardMarks {
 	if x != nil {
-		return x.AllActiveShards
+		return x.Marks
+	}
+	return nil
+}
+
+// See graph.ShardMarks.
+type ShardMarks struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Shard         uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
+	Filter        []byte                 `protobuf:"bytes,2,opt,name=filter,proto3" json:"filter,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShardMarks) Reset() {
+	*x = ShardMarks{}
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShardMarks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShardMarks) ProtoMessage() {}
+
+func (x *ShardMarks) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShardMarks.ProtoReflect.Descriptor instead.
+func (*ShardMarks) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *ShardMarks) GetShard() uint32 {
+	if x != nil {
+		return x.Shard
+	}
+	return 0
+}
+
+func (x *ShardMarks) GetFilter() []byte {
+	if x != nil {
+		return x.Filter
 	}
 	return nil
 }
@@ -3732,7 +3793,7 @@ type ShardRankingRequest struct {
 
 func (x *ShardRankingRequest) Reset() {
 	*x = ShardRankingRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3744,7 +3805,7 @@ func (x *ShardRankingRequest) String() string {
 func (*ShardRankingRequest) ProtoMessage() {}
 
 func (x *ShardRankingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3757,7 +3818,7 @@ func (x *ShardRankingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRankingRequest.ProtoReflect.Descriptor instead.
 func (*ShardRankingRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ShardRankingRequest) GetKey() string {
@@ -3799,7 +3860,7 @@ type ShardRankingResponse struct {
 
 func (x *ShardRankingResponse) Reset() {
 	*x = ShardRankingResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3811,7 +3872,7 @@ func (x *ShardRankingResponse) String() string {
 func (*ShardRankingResponse) ProtoMessage() {}
 
 func (x *ShardRankingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3824,7 +3885,7 @@ func (x *ShardRankingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRankingResponse.ProtoReflect.Descriptor instead.
 func (*ShardRankingResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ShardRankingResponse) GetIds() []uint64 {
@@ -3857,7 +3918,7 @@ type GetShardJobsRequest struct {
 
 func (x *GetShardJobsRequest) Reset() {
 	*x = GetShardJobsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3869,7 +3930,7 @@ func (x *GetShardJobsRequest) String() string {
 func (*GetShardJobsRequest) ProtoMessage() {}
 
 func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3882,7 +3943,7 @@ func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsRequest.ProtoReflect.Descriptor instead.
 func (*GetShardJobsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *GetShardJobsRequest) GetShard() uint32 {
@@ -3905,7 +3966,7 @@ type GetShardJobsResponse struct {
 
 func (x *GetShardJobsResponse) Reset() {
 	*x = GetShardJobsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3917,7 +3978,7 @@ func (x *GetShardJobsResponse) String() string {
 func (*GetShardJobsResponse) ProtoMessage() {}
 
 func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3930,7 +3991,7 @@ func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsResponse.ProtoReflect.Descriptor instead.
 func (*GetShardJobsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *GetShardJobsResponse) GetVertices() []*VertexJob {
@@ -3972,7 +4033,7 @@ type MayLoseDataRequest struct {
 
 func (x *MayLoseDataRequest) Reset() {
 	*x = MayLoseDataRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3984,7 +4045,7 @@ func (x *MayLoseDataRequest) String() string {
 func (*MayLoseDataRequest) ProtoMessage() {}
 
 func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3997,7 +4058,7 @@ func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MayLoseDataRequest.ProtoReflect.Descriptor instead.
 func (*MayLoseDataRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *MayLoseDataRequest) GetShard() *ShardDescriptor {
@@ -4025,7 +4086,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4037,7 +4098,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4050,7 +4111,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Backfill) GetVertexType() uint32 {
@@ -4085,7 +4146,7 @@ type LastChangesRequest struct {
 
 func (x *LastChangesRequest) Reset() {
 	*x = LastChangesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4097,7 +4158,7 @@ func (x *LastChangesRequest) String() string {
 func (*LastChangesRequest) ProtoMessage() {}
 
 func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4110,7 +4171,7 @@ func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesRequest.ProtoReflect.Descriptor instead.
 func (*LastChangesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *LastChangesRequest) GetShard() uint32 {
@@ -4141,7 +4202,7 @@ type LastChangesResponse struct {
 
 func (x *LastChangesResponse) Reset() {
 	*x = LastChangesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4153,7 +4214,7 @@ func (x *LastChangesResponse) String() string {
 func (*LastChangesResponse) ProtoMessage() {}
 
 func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4166,7 +4227,7 @@ func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesResponse.ProtoReflect.Descriptor instead.
 func (*LastChangesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *LastChangesResponse) GetTimeline() uint64 {
@@ -4206,7 +4267,7 @@ type ReadFillsRequest struct {
 
 func (x *ReadFillsRequest) Reset() {
 	*x = ReadFillsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4218,7 +4279,7 @@ func (x *ReadFillsRequest) String() string {
 func (*ReadFillsRequest) ProtoMessage() {}
 
 func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4231,7 +4292,7 @@ func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFillsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFillsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ReadFillsRequest) GetFills() []*FillRequest {
@@ -4260,7 +4321,7 @@ type FillRequest struct {
 
 func (x *FillRequest) Reset() {
 	*x = FillRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4272,7 +4333,7 @@ func (x *FillRequest) String() string {
 func (*FillRequest) ProtoMessage() {}
 
 func (x *FillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4285,7 +4346,7 @@ func (x *FillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillRequest.ProtoReflect.Descriptor instead.
 func (*FillRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *FillRequest) GetKind() uint32 {
@@ -4379,7 +4440,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4391,7 +4452,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4404,7 +4465,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Fill) GetTimeline() uint64 {
@@ -4482,7 +4543,7 @@ type Metric struct {
 
 func (x *Metric) Reset() {
 	*x = Metric{}
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4494,7 +4555,7 @@ func (x *Metric) String() string {
 func (*Metric) ProtoMessage() {}
 
 func (x *Metric) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4507,7 +4568,7 @@ func (x *Metric) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Metric.ProtoReflect.Descriptor instead.
 func (*Metric) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Metric) GetMetric() uint32 {
@@ -4549,7 +4610,7 @@ type Length struct {
 
 func (x *Length) Reset() {
 	*x = Length{}
-	mi := &file_peer_v1_calls_proto_msgTypes[56]
+	mi := &file_peer_v1_calls_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4561,7 +4622,7 @@ func (x *Length) String() string {
 func (*Length) ProtoMessage() {}
 
 func (x *Length) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[56]
+	mi := &file_peer_v1_calls_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4574,7 +4635,7 @@ func (x *Length) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Length.ProtoReflect.Descriptor instead.
 func (*Length) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Length) GetType() uint32 {
@@ -4935,14 +4996,20 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x05total\x18\x05 \x01(\x04R\x05total\x12\x12\n" +
 	"\x04done\x18\x06 \x01(\x04R\x04done\x12\x1a\n" +
 	"\bclearing\x18\a \x01(\bR\bclearing\x12\x16\n" +
-	"\x06caller\x18\b \x01(\tR\x06caller\"Z\n" +
+	"\x06caller\x18\b \x01(\tR\x06caller\"y\n" +
 	"\x16GetVertexStatesRequest\x12!\n" +
 	"\fvertex_types\x18\x01 \x03(\rR\vvertexTypes\x12\x1d\n" +
 	"\n" +
-	"vertex_ids\x18\x02 \x03(\x04R\tvertexIds\"]\n" +
+	"vertex_ids\x18\x02 \x03(\x04R\tvertexIds\x12\x1d\n" +
+	"\n" +
+	"want_marks\x18\x03 \x03(\rR\twantMarks\"\\\n" +
 	"\x17GetVertexStatesResponse\x12\x16\n" +
-	"\x06states\x18\x01 \x01(\fR\x06states\x12*\n" +
-	"\x11all_active_shards\x18\x02 \x03(\rR\x0fallActiveShards\"\x83\x01\n" +
+	"\x06states\x18\x01 \x01(\fR\x06states\x12)\n" +
+	"\x05marks\x18\x02 \x03(\v2\x13.peer.v1.ShardMarksR\x05marks\":\n" +
+	"\n" +
+	"ShardMarks\x12\x14\n" +
+	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
+	"\x06filter\x18\x02 \x01(\fR\x06filter\"\x83\x01\n" +
 	"\x13ShardRankingRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12.\n" +
 	"\x05shard\x18\x02 \x01(\v2\x18.peer.v1.ShardDescriptorR\x05shard\x12\x14\n" +
@@ -5028,7 +5095,7 @@ func file_peer_v1_calls_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_calls_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
+var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
 var file_peer_v1_calls_proto_goTypes = []any{
 	(Request_Class)(0),              // 0: peer.v1.Request.Class
 	(*Request)(nil),                 // 1: peer.v1.Request
@@ -5075,21 +5142,22 @@ var file_peer_v1_calls_proto_goTypes = []any{
 	(*VertexJob)(nil),               // 42: peer.v1.VertexJob
 	(*GetVertexStatesRequest)(nil),  // 43: peer.v1.GetVertexStatesRequest
 	(*GetVertexStatesResponse)(nil), // 44: peer.v1.GetVertexStatesResponse
-	(*ShardRankingRequest)(nil),     // 45: peer.v1.ShardRankingRequest
-	(*ShardRankingResponse)(nil),    // 46: peer.v1.ShardRankingResponse
-	(*GetShardJobsRequest)(nil),     // 47: peer.v1.GetShardJobsRequest
-	(*GetShardJobsResponse)(nil),    // 48: peer.v1.GetShardJobsResponse
-	(*MayLoseDataRequest)(nil),      // 49: peer.v1.MayLoseDataRequest
-	(*Backfill)(nil),                // 50: peer.v1.Backfill
-	(*LastChangesRequest)(nil),      // 51: peer.v1.LastChangesRequest
-	(*LastChangesResponse)(nil),     // 52: peer.v1.LastChangesResponse
-	(*ReadFillsRequest)(nil),        // 53: peer.v1.ReadFillsRequest
-	(*FillRequest)(nil),             // 54: peer.v1.FillRequest
-	(*Fill)(nil),                    // 55: peer.v1.Fill
-	(*Metric)(nil),                  // 56: peer.v1.Metric
-	(*Length)(nil),                  // 57: peer.v1.Length
-	nil,                             // 58: peer.v1.LookupRequest.KeysEntry
-	nil,                             // 59: peer.v1.LookupResponse.PropertiesEntry
+	(*ShardMarks)(nil),              // 45: peer.v1.ShardMarks
+	(*ShardRankingRequest)(nil),     // 46: peer.v1.ShardRankingRequest
+	(*ShardRankingResponse)(nil),    // 47: peer.v1.ShardRankingResponse
+	(*GetShardJobsRequest)(nil),     // 48: peer.v1.GetShardJobsRequest
+	(*GetShardJobsResponse)(nil),    // 49: peer.v1.GetShardJobsResponse
+	(*MayLoseDataRequest)(nil),      // 50: peer.v1.MayLoseDataRequest
+	(*Backfill)(nil),                // 51: peer.v1.Backfill
+	(*LastChangesRequest)(nil),      // 52: peer.v1.LastChangesRequest
+	(*LastChangesResponse)(nil),     // 53: peer.v1.LastChangesResponse
+	(*ReadFillsRequest)(nil),        // 54: peer.v1.ReadFillsRequest
+	(*FillRequest)(nil),             // 55: peer.v1.FillRequest
+	(*Fill)(nil),                    // 56: peer.v1.Fill
+	(*Metric)(nil),                  // 57: peer.v1.Metric
+	(*Length)(nil),                  // 58: peer.v1.Length
+	nil,                             // 59: peer.v1.LookupRequest.KeysEntry
+	nil,                             // 60: peer.v1.LookupResponse.PropertiesEntry
 }
 var file_peer_v1_calls_proto_depIdxs = []int32{
 	0,  // 0: peer.v1.Request.class:type_name -> peer.v1.Request.Class
@@ -5098,34 +5166,34 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	24, // 3: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
 	28, // 4: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
 	30, // 5: peer.v1.Request.find_neighbors:type_name -> peer.v1.FindNeighborsRequest
-	53, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
+	54, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
 	11, // 7: peer.v1.Request.lookup_ids:type_name -> peer.v1.StringIDsRequest
 	12, // 8: peer.v1.Request.lookup_strings:type_name -> peer.v1.LookupStringsRequest
-	45, // 9: peer.v1.Request.shard_ranking:type_name -> peer.v1.ShardRankingRequest
+	46, // 9: peer.v1.Request.shard_ranking:type_name -> peer.v1.ShardRankingRequest
 	17, // 10: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
 	40, // 11: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
 	37, // 12: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
 	41, // 13: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
 	11, // 14: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
 	32, // 15: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
-	51, // 16: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
+	52, // 16: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
 	43, // 17: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
-	47, // 18: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
-	49, // 19: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
+	48, // 18: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
+	50, // 19: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
 	3,  // 20: peer.v1.Response.error:type_name -> peer.v1.Error
 	23, // 21: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
 	25, // 22: peer.v1.Response.page:type_name -> peer.v1.EdgePage
 	29, // 23: peer.v1.Response.runs:type_name -> peer.v1.ListRun
 	31, // 24: peer.v1.Response.found:type_name -> peer.v1.FoundNeighbors
-	55, // 25: peer.v1.Response.fills:type_name -> peer.v1.Fill
+	56, // 25: peer.v1.Response.fills:type_name -> peer.v1.Fill
 	18, // 26: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
 	39, // 27: peer.v1.Response.edits:type_name -> peer.v1.EditResult
 	42, // 28: peer.v1.Response.job:type_name -> peer.v1.VertexJob
 	33, // 29: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
-	52, // 30: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
+	53, // 30: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
 	44, // 31: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
-	48, // 32: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
-	46, // 33: peer.v1.Response.shard_ranking:type_name -> peer.v1.ShardRankingResponse
+	49, // 32: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
+	47, // 33: peer.v1.Response.shard_ranking:type_name -> peer.v1.ShardRankingResponse
 	13, // 34: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
 	4,  // 35: peer.v1.Error.invalid:type_name -> peer.v1.InvalidField
 	6,  // 36: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
@@ -5138,8 +5206,8 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	15, // 43: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
 	3,  // 44: peer.v1.MutationResult.error:type_name -> peer.v1.Error
 	21, // 45: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
-	58, // 46: peer.v1.LookupRequest.keys:type_name -> peer.v1.LookupRequest.KeysEntry
-	59, // 47: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
+	59, // 46: peer.v1.LookupRequest.keys:type_name -> peer.v1.LookupRequest.KeysEntry
+	60, // 47: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
 	20, // 48: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
 	21, // 49: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
 	19, // 50: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
@@ -5155,20 +5223,21 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	7,  // 60: peer.v1.CounterEdit.quota:type_name -> peer.v1.Quota
 	36, // 61: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
 	3,  // 62: peer.v1.EditResult.error:type_name -> peer.v1.Error
-	8,  // 63: peer.v1.ShardRankingRequest.shard:type_name -> peer.v1.ShardDescriptor
-	42, // 64: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
-	50, // 65: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
-	8,  // 66: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
-	54, // 67: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
-	56, // 68: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
-	57, // 69: peer.v1.Fill.lengths:type_name -> peer.v1.Length
-	1,  // 70: peer.v1.Calls.Call:input_type -> peer.v1.Request
-	2,  // 71: peer.v1.Calls.Call:output_type -> peer.v1.Response
-	71, // [71:72] is the sub-list for method output_type
-	70, // [70:71] is the sub-list for method input_type
-	70, // [70:70] is the sub-list for extension type_name
-	70, // [70:70] is the sub-list for extension extendee
-	0,  // [0:70] is the sub-list for field type_name
+	45, // 63: peer.v1.GetVertexStatesResponse.marks:type_name -> peer.v1.ShardMarks
+	8,  // 64: peer.v1.ShardRankingRequest.shard:type_name -> peer.v1.ShardDescriptor
+	42, // 65: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
+	51, // 66: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
+	8,  // 67: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
+	55, // 68: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
+	57, // 69: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
+	58, // 70: peer.v1.Fill.lengths:type_name -> peer.v1.Length
+	1,  // 71: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 72: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	72, // [72:73] is the sub-list for method output_type
+	71, // [71:72] is the sub-list for method input_type
+	71, // [71:71] is the sub-list for extension type_name
+	71, // [71:71] is the sub-list for extension extendee
+	0,  // [0:71] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }
@@ -5204,7 +5273,7 @@ func file_peer_v1_calls_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_calls_proto_rawDesc), len(file_peer_v1_calls_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   59,
+			NumMessages:   60,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
