@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -66,6 +65,8 @@ type Router struct {
 	rankings   [graph.MaxRankings]atomic.Pointer[cachedRanking]
 	started    time.Time // base of the monotonic times in marks, turns and remotes
 
+	leadsAll, servesAll recentAnswer
+
 	turns        [graph.MaxShards]atomic.Pointer[readTurn]
 	remotes      sync.Map // maps a node ID to its *remoteNode
 	hedges       hedgeBudget
@@ -107,20 +108,42 @@ func readKind(ro graph.ReadOptions) requestKind {
 // Leads reports whether this node leads a shard.
 func (r *Router) Leads(shard uint32) bool { return r.cfg.Local.IsLeader(shard) }
 
-// leadsAllShards reports whether every request can be served locally without routing.
-func (r *Router) leadsAllShards() bool {
-	for _, c := range r.meta.Owners() {
-		if !r.cfg.Local.IsLeader(c.Shard) {
+// recentAnswer remembers for a moment that all shards have a property, so that a call need not visit each of them.
+// The answer only selects a route. The store still checks every shard that a call uses, and the call is routed again
+// if that fails.
+type recentAnswer struct {
+	until atomic.Int64 // since Router.started
+}
+
+const recentAnswerTTL = 10 * time.Millisecond
+
+// allShards reports whether has is true for all shards, or was so recently.
+func (r *Router) allShards(recent *recentAnswer, has func(shard uint32) bool) bool {
+	owners := r.meta.Owners()
+	if len(owners) == 1 { // Asking is then cheaper than reading the clock.
+		return has(owners[0].Shard)
+	}
+
+	now := time.Since(r.started)
+	if int64(now) < recent.until.Load() {
+		return true
+	}
+	for _, owner := range owners {
+		if !has(owner.Shard) {
 			return false
 		}
 	}
+	recent.until.Store(int64(now + recentAnswerTTL))
 	return true
 }
 
-// servesAllShards reports whether the first attempt of every local read goes to this node.
+// leadsAllShards reports whether every request can probably be served locally without routing.
+func (r *Router) leadsAllShards() bool { return r.allShards(&r.leadsAll, r.cfg.Local.IsLeader) }
+
+// servesAllShards reports whether the first attempt of every local read should go to this node.
 func (r *Router) servesAllShards() bool {
-	return !slices.ContainsFunc(r.meta.Owners(), func(c graph.ShardDescriptor) bool {
-		return !r.cfg.Local.IsLeader(c.Shard) && !r.cfg.Local.CanServeStale(c.Shard)
+	return r.allShards(&r.servesAll, func(shard uint32) bool {
+		return r.cfg.Local.IsLeader(shard) || r.cfg.Local.CanServeStale(shard)
 	})
 }
 
