@@ -35,6 +35,9 @@ const (
 	// A scan of short lists costs about as much as a lookup, but one of long lists reads a block for each row.
 	// Without the limit, a feed page would read thousands of blocks after a restart of a large store.
 	scanBytesPerMiss = 8 << 10
+	// scanBytesPerBusyMiss applies while other misses are in progress. It is not 0, because a node that stays
+	// saturated would then take many times as long to fill its cache.
+	scanBytesPerBusyMiss = scanBytesPerMiss / 8
 )
 
 // findKind returns the tables of a kind, or nil if no such count was ever cached.
@@ -123,8 +126,13 @@ func (c *Cache) FillCount(head Key, n uint64, version Version, latest *atomic.Ui
 	for first := c.kinds.Load(); c.findKind(head.kind) == nil; first = c.kinds.Load() {
 		c.kinds.CompareAndSwap(first, &countKind{head.kind, first, new([graph.NumSlots]atomic.Pointer[countTable])})
 	}
-	paidFor := c.scanDebt.Load() <= 0 || c.scanDebt.Add(-scanBytesPerMiss) <= 0
-	affordable := paidFor && c.misses.Load() <= c.maxMissesForScan
+
+	payment := int64(scanBytesPerMiss)
+	if c.misses.Load() > c.maxIdleMisses {
+		payment = scanBytesPerBusyMiss
+	}
+	affordable := c.scanDebt.Load() <= 0 || c.scanDebt.Add(-payment) <= 0
+
 	c.change(head, func(t *countTable) *countTable {
 		if Version(latest.Load()) != version {
 			return t

@@ -29,7 +29,7 @@
 // list that does not exist. If a slot's counts outgrow its share of memory, scanning stops and the
 // slot keeps only the counts that were read recently.
 //
-// A scan pays off later, but delays the reads that are waiting now. A miss therefore does not scan
+// A scan pays off later, but delays the reads that are waiting now. Scans are therefore much rarer
 // while more than one miss per two cores is in progress. Otherwise, a node with empty caches would
 // spend the most on scans when it can least afford them.
 //
@@ -61,8 +61,8 @@ type Cache struct {
 	slots      *[graph.NumSlots]slotCounts
 	kinds      atomic.Pointer[countKind]
 
-	misses           atomic.Int64 // counts that are being read from the store
-	maxMissesForScan int64
+	misses        atomic.Int64 // counts that are being read from the store
+	maxIdleMisses int64        // beyond this many, the node counts as busy
 }
 
 const (
@@ -87,11 +87,11 @@ func (k Key) slot() graph.Slot { return graph.SlotOf(k.vertex()) }
 // New returns a cache that holds about the given number of bytes.
 func New(bytes int) *Cache {
 	return &Cache{
-		limit:            bytes,
-		seed:             rand.Uint64(),
-		parts:            new([numPartitions]partition),
-		slots:            new([graph.NumSlots]slotCounts),
-		maxMissesForScan: int64(max(runtime.GOMAXPROCS(0)/2, 1)),
+		limit:         bytes,
+		seed:          rand.Uint64(),
+		parts:         new([numPartitions]partition),
+		slots:         new([graph.NumSlots]slotCounts),
+		maxIdleMisses: int64(max(runtime.GOMAXPROCS(0)/2, 1)),
 	}
 }
 

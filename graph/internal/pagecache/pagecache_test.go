@@ -78,6 +78,28 @@ func TestOutdatedScanIsIgnored(t *testing.T) {
 	}
 }
 
+// Scans more than doubled the cost of the reads that were already queuing on a node with empty caches.
+func TestScansAreRareWhileOtherMissesWait(t *testing.T) {
+	countScans := func(otherMisses int) (scans int) {
+		c, latest := New(1<<30), new(atomic.Uint64)
+		for range 1 + otherMisses {
+			c.BeginMiss()
+		}
+
+		for id := range uint64(1000) {
+			if _, scan := c.FillCount(Key{id: id}, 1, 0, latest); scan {
+				scans++
+				c.ChargeScan(64 << 10)
+			}
+		}
+		return scans
+	}
+
+	if idle, busy := countScans(0), countScans(runtime.GOMAXPROCS(0)); busy < idle/10 || busy > idle/5 {
+		t.Errorf("got %d scans on a busy node and %d on an idle one, want about an eighth as many", busy, idle)
+	}
+}
+
 func TestCountTableMatchesMap(t *testing.T) {
 	table, rng, model := new(countTable), rand.New(rand.NewPCG(1, 2)), map[graph.Vertex]uint64{}
 	values := []uint64{0, 1, 2043, 2044, 2045, 2048, 1 << 40, UnknownCount}

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"math"
 	"math/rand/v2"
-	"runtime"
 	"testing"
 
 	"github.com/lianadb/liana/edgelist"
@@ -173,34 +172,6 @@ func TestCountsNeedFewLookupsAndNoPages(t *testing.T) {
 	}
 	if s := f.cache.Stats(); s.Misses > 20 || s.Bytes > 14*len(f.model) {
 		t.Errorf("counting %d lists took %d lookups and %d bytes", len(f.lists), s.Misses, s.Bytes)
-	}
-}
-
-// Scans more than doubled the cost of the reads that were already queuing on a node with empty caches.
-func TestMissesDoNotScanWhileOthersWait(t *testing.T) {
-	f := newCountFixture(t, 1<<30)
-	v := f.views.Peek()
-	isCached := func(l graph.ListKey) bool {
-		_, known := f.cache.Count(pagecache.MakeKey(&l, edgelist.PageID{}), v.cacheVersion)
-		return known
-	}
-	first, second, third := f.lists[0], f.lists[3], f.lists[6] // These lists are of the same kind.
-
-	others := runtime.GOMAXPROCS(0)
-	for range others {
-		f.cache.BeginMiss()
-	}
-	f.checkCount(v, first, f.model[first])
-	if !isCached(first) || isCached(third) {
-		t.Error("a miss on a busy node must cache its own count, and no other")
-	}
-
-	for range others {
-		f.cache.EndMiss()
-	}
-	f.checkCount(v, second, f.model[second])
-	if !isCached(third) {
-		t.Error("a miss on an idle node did not scan")
 	}
 }
 
