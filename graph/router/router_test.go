@@ -96,11 +96,16 @@ type markedShard struct {
 	router.Service
 	hidden           map[graph.Vertex]bool
 	queries, filters int
+	down             bool
 }
 
 func (s *markedShard) VertexStates(
 	_ context.Context, vs []graph.Vertex, wantMarks []uint32, states []graph.VertexState,
 ) (marks []graph.ShardMarks, _ error) {
+	if s.down {
+		return nil, graph.ErrUnreachable
+	}
+
 	s.queries++
 	for i, v := range vs {
 		if s.hidden[v] {
@@ -152,9 +157,13 @@ func TestHiddenVerticesCostOnlyTheWritesThatNameThem(t *testing.T) {
 			t.Errorf("%d likes in 5 s took %d queries and %d filters", likes, leader.queries, leader.filters)
 		}
 
+		leader.down = true
+		seesHidden(7)
+		leader.down = false
 		if !seesHidden(7) {
-			t.Error("a hidden note was not checked")
+			t.Error("a hidden note was not checked after a check had timed out")
 		}
+
 		leader.hidden[graph.Vertex{Type: 2, ID: hidden}] = true
 		time.Sleep(graph.MarksTTL)
 		if !seesHidden(hidden) {

@@ -135,6 +135,16 @@ func (l *marksLease) grant(filter graph.VertexFilter, start time.Duration) {
 	l.renewAt.Store(int64(start + graph.MarksTTL - stateCheckTimeout))
 }
 
+// extend renews the lease of a shard that does not respond. It keeps the last filter, so that the vertices that are
+// known to have marks are still checked.
+func (l *marksLease) extend(now time.Duration) {
+	var filter graph.VertexFilter
+	if granted := l.granted.Load(); granted != nil {
+		filter = granted.filter
+	}
+	l.grant(filter, now)
+}
+
 // endsSoon reports whether a query of the shard should also request its marks.
 func (l *marksLease) endsSoon(now time.Duration) bool {
 	granted := l.granted.Load()
@@ -203,7 +213,7 @@ func (r *Router) checkRemoteStates(ctx context.Context, vs []graph.Vertex, into 
 	}
 	for i, v := range vs {
 		if !resolved[i] && ctx.Err() == nil {
-			r.marks[r.meta.ShardOf(graph.SlotOf(v))].grant(nil, time.Since(r.started))
+			r.marks[r.meta.ShardOf(graph.SlotOf(v))].extend(time.Since(r.started))
 		}
 	}
 }
