@@ -290,8 +290,12 @@ func (s *Set) TransferLeaderships() {
 	var wg sync.WaitGroup
 	for _, r := range s.All() {
 		if group := r.Group(); group != nil && r.Views.IsLeader() {
-			// If this fails, closing the Raft group retries the transfer.
-			wg.Go(func() { _ = group.TransferLeadership(ctx, "") })
+			wg.Go(func() {
+				// If this fails, closing the Raft group retries the transfer.
+				if err := group.TransferLeadership(ctx, ""); err != nil {
+					s.cfg.Logger.Debug("leadership was not transferred before stopping", "shard", r.ID, "error", err)
+				}
+			})
 		}
 	}
 	wg.Wait()

@@ -70,7 +70,14 @@ func (r *Raft) CanTransferTo(replica string) bool {
 // returns false until another transferDrainSends messages have been sent to that replica.
 func (r *Raft) TransferTo(replica string) raft.Future {
 	target := raft.ServerAddress(replica)
-	return transferFuture{r.LeadershipTransferToServer(raft.ServerID(replica), target), r.transport.follower(target)}
+	follower := r.transport.follower(target)
+
+	// If the target has not acknowledged the last entry yet, the transfer waits for its replication goroutine. That
+	// goroutine must not stay parked, because Raft rejects writes meanwhile and so nothing else would wake it.
+	follower.transferEnd.Store(new(time.Now().Add(r.cfg.Timeout)))
+	r.transport.quiescer.wake()
+
+	return transferFuture{r.LeadershipTransferToServer(raft.ServerID(replica), target), follower}
 }
 
 type transferFuture struct {

@@ -408,6 +408,35 @@ func TestTransferBusyWait(t *testing.T) {
 	})
 }
 
+// Another follower has committed the last entry, so the group is idle although the target has not acknowledged it.
+func TestTransferToSlowFollowerOfIdleGroup(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.startAsLeader()
+		f.must(f.write())
+		time.Sleep(testTimeout) // Replication now uses a pipeline.
+
+		var toldToCampaign atomic.Bool
+		f.b.onRequest(func(req any) any {
+			switch req := req.(type) {
+			case *raft.AppendEntriesRequest:
+				if len(req.Entries) > 0 {
+					time.Sleep(testTimeout * 3 / 4)
+				}
+			case *raft.TimeoutNowRequest:
+				toldToCampaign.Store(true)
+			}
+			return nil
+		})
+		f.must(f.write())
+		time.Sleep(testTimeout * 2 / 3)
+
+		_ = f.r.TransferTo(idB).Error() // The fake follower never campaigns.
+		if !toldToCampaign.Load() {
+			f.t.Error("the transfer timed out before the leader noticed that the follower had caught up")
+		}
+	})
+}
+
 func TestLearnerBatches(t *testing.T) {
 	const writes = 200
 	compare(t, "a learner gets few appends", false, true, func(f *fixture) bool {

@@ -25,6 +25,14 @@ type follower struct {
 	needsAppend   atomic.Bool   // whether a heartbeat failed or found the replica behind
 	sends         atomic.Uint64 // iterations of this follower's replication goroutine
 	transferAfter atomic.Uint64 // value of sends at which a leadership transfer is allowed again
+	// transferEnd is when the last leadership transfer to the follower times out, or nil.
+	transferEnd atomic.Pointer[time.Time]
+}
+
+// inTransfer reports whether a leadership transfer to the follower may be in progress.
+func (f *follower) inTransfer() bool {
+	end := f.transferEnd.Load()
+	return end != nil && time.Now().Before(*end)
 }
 
 func (f *follower) canTransfer() bool { return f.sends.Load() >= f.transferAfter.Load() }
@@ -125,7 +133,8 @@ func (p *pipeline) AppendEntries(
 	if len(req.Entries) == 0 && req.LeaderCommitIndex == p.sentCommit && !p.mustSend(req.Term) {
 		p.quiescer.parkIf(func() bool {
 			_, last := p.quiescer.logBounds()
-			return req.PrevLogEntry == p.sentCommit && last == p.sentCommit && !p.mustSend(req.Term)
+			return req.PrevLogEntry == p.sentCommit && last == p.sentCommit && !p.mustSend(req.Term) &&
+				!p.follower.inTransfer()
 		})
 		if !p.mustSend(req.Term) {
 			p.slowDownBusyWait()
