@@ -39,7 +39,8 @@ func TestQueueReturnsTheLastEntryOrNone(t *testing.T) {
 			model[hash] = e
 
 			limit := 40_000 + rng.IntN(1000)
-			if q.shrink(limit); q.size > limit {
+			q.shrink(limit)
+			if q.size > limit {
 				t.Fatalf("step %d: the queue has %d bytes, limit is %d", step, q.size, limit)
 			}
 		default:
