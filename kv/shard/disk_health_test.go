@@ -16,15 +16,21 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 )
 
-const testStoreTimeout = time.Second
+const (
+	// testStoreTimeout is for tests on the fake clock.
+	testStoreTimeout = time.Second
+	// realStoreTimeout is for tests that stall a store while it holds a lock, which would stop the fake clock.
+	// A replica fails for good if one sync of its vote exceeds the timeout, and a busy machine can take seconds.
+	realStoreTimeout = 8 * time.Second
+)
 
 // newFaultyCluster starts three nodes with shard 1, led by n1, and returns the stores of n1. Only
 // n1 has shard 2.
-func newFaultyCluster(t *testing.T) (tc *testCluster, log, state *faultyStore) {
+func newFaultyCluster(t *testing.T, timeout time.Duration) (tc *testCluster, log, state *faultyStore) {
 	log = &faultyStore{prefix: []byte{raftlog.KeyPrefix}}
 	state = &faultyStore{prefix: []byte{1, 0, 0, 0, 1}}
 	tc = newCluster(t, 3, func(c *NodeConfig) {
-		c.Limits.StoreTimeout, c.PeerHeartbeat = testStoreTimeout, 300*time.Millisecond
+		c.Limits.StoreTimeout, c.PeerHeartbeat = timeout, 300*time.Millisecond
 		if c.NodeID == "n1" {
 			log.Store, state.Store = c.Log, c.State
 			c.Log, c.State = log, state
@@ -42,10 +48,8 @@ func newFaultyCluster(t *testing.T) (tc *testCluster, log, state *faultyStore) {
 // waitForOtherLeader waits until a node other than n1 accepts writes.
 func (tc *testCluster) waitForOtherLeader() {
 	tc.t.Helper()
-	start := time.Now()
 	poll.Until(tc.t, "another leader", func() bool { return tc.leader() != tc.nodes[0].shards[1] })
 	tc.write("b")
-	tc.t.Logf("the leader changed after %v (expected within %v)", time.Since(start), 3*testStoreTimeout)
 }
 
 // startLoad proposes commands to n1 in the background, each with a short timeout.
@@ -56,64 +60,68 @@ func startLoad(tc *testCluster) (stopLoad func()) {
 		defer close(done)
 		for c.Err() == nil {
 			one, stop := context.WithTimeout(c, 200*time.Millisecond)
-			if _, err := tc.nodes[0].shards[1].Propose(one, []byte("load")); err != nil {
-				time.Sleep(time.Millisecond)
-			}
+			_, _ = tc.nodes[0].shards[1].Propose(one, []byte("load"))
 			stop()
+
+			time.Sleep(time.Millisecond) // The fake clock advances only while all goroutines wait.
 		}
 	}()
 	return func() { cancel(); <-done }
 }
 
 func TestSlowDiskTransfersLeadership(t *testing.T) {
-	tc, log, _ := newFaultyCluster(t)
-	stopLoad := startLoad(tc)
-	defer stopLoad()
-	log.set(func(l *faultyStore) { l.setDelay = testStoreTimeout / 5 }) // twice the threshold for a slow disk
-	tc.waitForOtherLeader()
-	st := tc.nodes[0].shards[1].Status()
-	if st.Fault != nil || st.SlowDiskTransfers > 1 {
-		t.Errorf("got fault %v, %d transfers, disk problem %q; want no fault and at most one transfer",
-			st.Fault, st.SlowDiskTransfers, st.DiskProblem)
-	}
-	poll.Until(t, "the node to report a slow disk", func() bool {
-		tc.write("c")
-		return strings.Contains(tc.nodes[0].node.DiskProblem(), "slow")
+	withFakeClock(t, func(t *testing.T) {
+		tc, log, _ := newFaultyCluster(t, testStoreTimeout)
+		stopLoad := startLoad(tc)
+		defer stopLoad()
+		log.set(func(l *faultyStore) { l.setDelay = testStoreTimeout / 5 }) // twice the threshold for a slow disk
+		tc.waitForOtherLeader()
+		st := tc.nodes[0].shards[1].Status()
+		if st.Fault != nil || st.SlowDiskTransfers > 1 {
+			t.Errorf("got fault %v, %d transfers, disk problem %q; want no fault and at most one transfer",
+				st.Fault, st.SlowDiskTransfers, st.DiskProblem)
+		}
+		poll.Until(t, "the node to report a slow disk", func() bool {
+			tc.write("c")
+			return strings.Contains(tc.nodes[0].node.DiskProblem(), "slow")
+		})
+		log.set(func(l *faultyStore) { l.setDelay = 0 })
+		poll.Until(t, "the disk to recover", func() bool { tc.write("c"); return tc.nodes[0].node.DiskProblem() == "" })
+		stopLoad()
+		tc.waitForConvergence()
 	})
-	log.set(func(l *faultyStore) { l.setDelay = 0 })
-	poll.Until(t, "the disk to recover", func() bool { tc.write("c"); return tc.nodes[0].node.DiskProblem() == "" })
-	stopLoad()
-	tc.waitForConvergence()
 }
 
 func TestLeadershipDoesNotFlapIfAllDisksAreSlow(t *testing.T) {
-	tc := newCluster(t, 3, func(c *NodeConfig) {
-		c.Limits.StoreTimeout, c.PeerHeartbeat = testStoreTimeout/2, 300*time.Millisecond
-		c.Log = &faultyStore{Store: c.Log, prefix: []byte{raftlog.KeyPrefix}, setDelay: testStoreTimeout / 16}
-	}).bootstrap()
-	stopLoad := startLoad(tc)
-	for until := time.Now().Add(5 * testStoreTimeout); time.Now().Before(until); {
-		tc.write("a")
-	}
-	var transfers uint64
-	poll.Until(t, "a leadership transfer", func() bool {
-		tc.write("a")
-		transfers = 0
-		for _, r := range tc.nodes {
-			transfers += r.shards[1].Status().SlowDiskTransfers
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 3, func(c *NodeConfig) {
+			c.Limits.StoreTimeout, c.PeerHeartbeat = testStoreTimeout/2, 300*time.Millisecond
+			c.Log = &faultyStore{Store: c.Log, prefix: []byte{raftlog.KeyPrefix}, setDelay: testStoreTimeout / 16}
+		}).bootstrap()
+		stopLoad := startLoad(tc)
+		for until := time.Now().Add(5 * testStoreTimeout); time.Now().Before(until); {
+			tc.write("a")
 		}
-		return transfers > 0
+		var transfers uint64
+		poll.Until(t, "a leadership transfer", func() bool {
+			tc.write("a")
+			transfers = 0
+			for _, r := range tc.nodes {
+				transfers += r.shards[1].Status().SlowDiskTransfers
+			}
+			return transfers > 0
+		})
+		stopLoad()
+		if transfers > 3 {
+			t.Errorf("got %d transfers, want 1 to 3", transfers)
+		}
+		tc.waitForConvergence()
 	})
-	stopLoad()
-	if transfers > 3 {
-		t.Errorf("got %d transfers, want 1 to 3", transfers)
-	}
-	tc.waitForConvergence()
 }
 
 // Only the state store is stuck. Heartbeats and log writes continue.
 func TestStalledStateStoreTransfersLeadership(t *testing.T) {
-	tc, _, state := newFaultyCluster(t)
+	tc, _, state := newFaultyCluster(t, realStoreTimeout)
 	stopLoad := startLoad(tc)
 	defer stopLoad()
 	release := make(chan struct{})
@@ -133,7 +141,7 @@ func TestStalledStateStoreTransfersLeadership(t *testing.T) {
 // An idle shard cannot detect a disk stall. It must transfer leadership when another local shard stalls.
 func TestDiskStallTransfersIdleShards(t *testing.T) {
 	withFakeClock(t, func(t *testing.T) {
-		tc, log, _ := newFaultyCluster(t)
+		tc, log, _ := newFaultyCluster(t, testStoreTimeout)
 		release := make(chan struct{})
 		log.set(func(l *faultyStore) { l.prefix, l.setWait = raftlog.ShardPrefix(2), release })
 		p, err := tc.nodes[0].shards[2].ProposeAsync([]byte("a"), Client)
@@ -163,21 +171,23 @@ func TestLeaderWithFailingDiskIsReplaced(t *testing.T) {
 		"state": func(_, state *faultyStore, err error) { state.set(func(s *faultyStore) { s.setErr = err }) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			tc, log, state := newFaultyCluster(t)
-			eio := errors.New("input/output error")
-			fail(log, state, eio)
-			c, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-			defer cancel()
-			if _, err := tc.nodes[0].shards[1].Propose(c, []byte("a")); !errors.Is(err, kv.ErrOutcomeUnknown) {
-				t.Errorf("%v", err)
-			}
-			tc.waitForOtherLeader()
-			if fault := tc.nodes[0].shards[1].Fault(); !errors.Is(fault, eio) {
-				t.Errorf("fault %v", fault)
-			}
-			if got := tc.nodes[0].add(2, "a"); got != 1 { // The node's other shard is unaffected.
-				t.Errorf("shard 2: %d", got)
-			}
+			withFakeClock(t, func(t *testing.T) {
+				tc, log, state := newFaultyCluster(t, testStoreTimeout)
+				eio := errors.New("input/output error")
+				fail(log, state, eio)
+				c, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+				defer cancel()
+				if _, err := tc.nodes[0].shards[1].Propose(c, []byte("a")); !errors.Is(err, kv.ErrOutcomeUnknown) {
+					t.Errorf("%v", err)
+				}
+				tc.waitForOtherLeader()
+				if fault := tc.nodes[0].shards[1].Fault(); !errors.Is(fault, eio) {
+					t.Errorf("fault %v", fault)
+				}
+				if got := tc.nodes[0].add(2, "a"); got != 1 { // The node's other shard is unaffected.
+					t.Errorf("shard 2: %d", got)
+				}
+			})
 		})
 	}
 }
@@ -204,7 +214,7 @@ func TestFullStateDiskTransfersLeadership(t *testing.T) {
 		}
 	})
 	tc := newCluster(t, 3, func(c *NodeConfig) {
-		c.Limits.StoreTimeout = testStoreTimeout
+		c.Limits.StoreTimeout = realStoreTimeout
 		c.PeerHeartbeat = 300 * time.Millisecond
 	})
 	tc.nodes[0].state = store

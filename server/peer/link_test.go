@@ -12,7 +12,10 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/kv/shard"
@@ -21,7 +24,8 @@ import (
 var poll = polltest.Poller{Interval: 20 * time.Millisecond, Timeout: time.Minute}
 
 // testMesh is a set of nodes with TLS, some of which cannot dial each other. Their Raft handlers respond
-// with the node's ID.
+// with the node's ID. The network is in memory, so that tests can use the fake clock. On the real clock,
+// a busy machine would make healthy paths time out.
 type testMesh struct {
 	t       *testing.T
 	pools   map[string]*Pool
@@ -29,21 +33,39 @@ type testMesh struct {
 	blocked sync.Map // keyed by the dialing node's ID followed by the target's ID
 }
 
-func newTestMesh(t *testing.T, nodes []string, blocked ...string) *testMesh {
+// withMesh runs test on the fake clock. Each element of blocked is a key of testMesh.blocked.
+func withMesh(t *testing.T, nodes, blocked []string, test func(*testing.T, *testMesh)) {
+	synctest.Test(t, func(t *testing.T) {
+		test(t, newTestMesh(t, nodes, blocked))
+	})
+}
+
+func meshAddr(node string) string { return node + ":7000" }
+
+func newTestMesh(t *testing.T, nodes, blocked []string) *testMesh {
 	m := &testMesh{t: t, pools: map[string]*Pool{}, servers: map[string]*Server{}}
 	for _, pair := range blocked {
 		m.blocked.Store(pair, true)
 	}
+
 	log := slog.New(slog.DiscardHandler)
 	config := mustConfig(t, newTestCA(t).files("node", CertificateName, time.Now().Add(time.Hour)))
 	addrs, ids := map[string]string{}, map[string]string{}
+	listeners := map[string]*bufconn.Listener{}
 	for _, id := range nodes {
-		server, err := Listen(net.Listen, "127.0.0.1:0", config, log)
+		addr := meshAddr(id)
+		listener := bufconn.Listen(1 << 16)
+		server, err := Listen(func(_, _ string) (net.Listener, error) { return listener, nil }, addr, config, log)
 		if err != nil {
 			t.Fatal(err)
 		}
-		m.servers[id], addrs[id], ids[server.Addr()] = server, server.Addr(), id
+
+		m.servers[id] = server
+		addrs[id] = addr
+		ids[addr] = id
+		listeners[addr] = listener
 	}
+
 	for _, id := range nodes {
 		m.pools[id] = NewPool(PoolConfig{
 			Address: func(node string) string { return addrs[node] },
@@ -51,15 +73,21 @@ func newTestMesh(t *testing.T, nodes []string, blocked ...string) *testMesh {
 				if _, blocked := m.blocked.Load(id + ids[addr]); blocked {
 					return nil, syscall.EHOSTUNREACH
 				}
-				return new(net.Dialer).DialContext(ctx, "tcp", addr)
+				return listeners[addr].DialContext(ctx)
 			},
-			TLS: func() *tls.Config { return config }, Self: func() string { return id }, Log: log,
+			TLS:  func() *tls.Config { return config },
+			Self: func() string { return id },
+			Log:  log,
 			Relays: func(target string) []string {
 				return slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return n == id || n == target })
 			},
 		})
 		m.servers[id].Serve(Services{
-			NodeID: id, Local: &fakeNode{}, Cluster: noCluster{}, Pool: m.pools[id], AcceptRaft: func(c net.Conn) {
+			NodeID:  id,
+			Local:   &fakeNode{},
+			Cluster: noCluster{},
+			Pool:    m.pools[id],
+			AcceptRaft: func(c net.Conn) {
 				defer c.Close()
 				_, _ = io.ReadFull(c, make([]byte, len(shard.HandshakeMagic)))
 				_, _ = io.WriteString(c, id)
@@ -68,6 +96,7 @@ func newTestMesh(t *testing.T, nodes []string, blocked ...string) *testMesh {
 		t.Cleanup(m.pools[id].Close)
 		t.Cleanup(m.servers[id].Stop)
 	}
+
 	for _, from := range nodes {
 		for _, to := range nodes {
 			if from != to { // In a cluster, the health poller does this.
@@ -117,60 +146,65 @@ func (m *testMesh) awaitPath(from, to string, want Path) {
 }
 
 func TestBlockedDirectionUsesReverseConnections(t *testing.T) {
-	t.Parallel()
-	m := newTestMesh(t, []string{"a", "b"}, "ab")
-	m.awaitPath("a", "b", Path{Reverse: true})
-	m.awaitPath("b", "a", Path{})
-	conn, err := m.pools["a"].Dial(testCtx(t), "b")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	m.blocked.Clear()
-	m.awaitPath("a", "b", Path{})
-	if _, err := io.WriteString(conn, shard.HandshakeMagic); err != nil {
-		t.Errorf("the return to the direct path broke a Raft connection: %v", err)
-	}
+	blocked := []string{"ab"}
+	withMesh(t, []string{"a", "b"}, blocked, func(t *testing.T, m *testMesh) {
+		m.awaitPath("a", "b", Path{Reverse: true})
+		m.awaitPath("b", "a", Path{})
+		conn, err := m.pools["a"].Dial(testCtx(t), "b")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		m.blocked.Clear()
+		m.awaitPath("a", "b", Path{})
+		if _, err := io.WriteString(conn, shard.HandshakeMagic); err != nil {
+			t.Errorf("the return to the direct path broke a Raft connection: %v", err)
+		}
+	})
 }
 
 func TestBrokenLinkIsRelayedByAnyNode(t *testing.T) {
-	t.Parallel()
-	m := newTestMesh(t, []string{"a", "b", "c", "d"}, "ab", "ba", "ad", "da")
-	m.awaitPath("a", "b", Path{Relay: "c"})
-	m.awaitPath("b", "a", Path{Relay: "c"})
-	m.blocked.Delete("ad")
-	m.servers["c"].Stop()
-	m.awaitPath("a", "b", Path{Relay: "d"})
-	m.awaitPath("b", "a", Path{Relay: "d"}) // The half from d to a is a reverse connection.
+	blocked := []string{"ab", "ba", "ad", "da"}
+	withMesh(t, []string{"a", "b", "c", "d"}, blocked, func(t *testing.T, m *testMesh) {
+		m.awaitPath("a", "b", Path{Relay: "c"})
+		m.awaitPath("b", "a", Path{Relay: "c"})
+		m.blocked.Delete("ad")
+		m.servers["c"].Stop()
+		m.awaitPath("a", "b", Path{Relay: "d"})
+		m.awaitPath("b", "a", Path{Relay: "d"}) // The half from d to a is a reverse connection.
+	})
 }
 
 func TestRelayRejectsUnknownTargetsAndSecondHops(t *testing.T) {
-	t.Parallel()
-	m := newTestMesh(t, []string{"a", "b", "c", "d"}, "ac", "ca", "ad", "da", "bd", "db") // a line from a to d
-	m.awaitPath("b", "d", Path{Relay: "c"})
-	for target, want := range map[string]string{"d": "node d", m.servers["c"].Addr(): "address unknown"} {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		conn, err := m.pools["a"].dialPath(ctx, target, Path{Relay: "b"})
-		if err == nil {
-			_ = conn.Close()
+	// The nodes form a line from a to d.
+	blocked := []string{"ac", "ca", "ad", "da", "bd", "db"}
+	withMesh(t, []string{"a", "b", "c", "d"}, blocked, func(t *testing.T, m *testMesh) {
+		m.awaitPath("b", "d", Path{Relay: "c"})
+		for target, want := range map[string]string{"d": "node d", meshAddr("c"): "address unknown"} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			conn, err := m.pools["a"].dialPath(ctx, target, Path{Relay: "b"})
+			if err == nil {
+				_ = conn.Close()
+			}
+			wrongError := err != nil && ctx.Err() == nil && !strings.Contains(err.Error(), want)
+			if err == nil || wrongError {
+				t.Errorf("relay to %s: got %v, want an error with %q", target, err, want)
+			}
+			cancel()
 		}
-		wrongError := err != nil && ctx.Err() == nil && !strings.Contains(err.Error(), want)
-		if err == nil || wrongError {
-			t.Errorf("relay to %s: got %v, want an error with %q", target, err, want)
-		}
-		cancel()
-	}
+	})
 }
 
 func TestPingRejectsAnotherNodeAtTheAddress(t *testing.T) {
-	m := newTestMesh(t, []string{"a", "b"})
-	conn, err := m.pools["a"].dialPath(testCtx(t), "b", Path{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	err = (linkRequest{opPing, "a", "c"}).send(testCtx(t), conn)
-	if err == nil || !strings.Contains(err.Error(), "belongs to node b") {
-		t.Errorf("got %v, want a rejection", err)
-	}
+	withMesh(t, []string{"a", "b"}, nil, func(t *testing.T, m *testMesh) {
+		conn, err := m.pools["a"].dialPath(testCtx(t), "b", Path{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		err = (linkRequest{opPing, "a", "c"}).send(testCtx(t), conn)
+		if err == nil || !strings.Contains(err.Error(), "belongs to node b") {
+			t.Errorf("got %v, want a rejection", err)
+		}
+	})
 }

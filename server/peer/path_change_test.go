@@ -182,3 +182,27 @@ func TestPathChangeKeepsRaftConnectionsWhileTheyWork(t *testing.T) {
 		p.check("after the old routes were drained", Path{}, 1)
 	})
 }
+
+// A path that passes its test must also carry calls, however slowly it connects.
+func TestSlowPathCarriesCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		listener := bufconn.Listen(1 << 16)
+		p := &testPair{t: t}
+		p.startNode("b", listener, func(context.Context, string) (net.Conn, error) { return nil, net.ErrClosed })
+		a := p.startNode("a", bufconn.Listen(1<<16), func(ctx context.Context, _ string) (net.Conn, error) {
+			if err := wait.Sleep(ctx, pingTimeout*9/10); err != nil {
+				return nil, err
+			}
+			return listener.DialContext(ctx)
+		})
+
+		poll.UntilSuccess(t, "a call", func() error {
+			client, err := a.Client("b")
+			if err != nil {
+				return err
+			}
+			_, err = client.Deliver(t.Context(), 1, nil)
+			return err
+		})
+	})
+}

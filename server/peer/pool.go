@@ -204,7 +204,9 @@ func clientConn(node, addr string, dial DialFunc, opts ...grpc.DialOption) (*grp
 			Backoff: backoff.Config{
 				BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second,
 			},
-			MinConnectTimeout: time.Second,
+			// A ping has this long for its dial and its request. With less, a slow path could pass its tests and
+			// still never carry a call.
+			MinConnectTimeout: 2 * pingTimeout,
 		}),
 		grpc.WithDisableServiceConfig(), grpc.WithDisableRetry(),
 	)...)
