@@ -3,7 +3,6 @@ package server
 import (
 	"cmp"
 	"context"
-	"errors"
 	"strings"
 	"time"
 
@@ -120,41 +119,6 @@ func admitRequest(caller *auth.Caller, req any) error {
 			number)
 	}
 	return caller.AdmitRequest()
-}
-
-// maxSchemaAttempts limits how often invoke handles a request while the schema keeps changing.
-const maxSchemaAttempts = 3
-
-// invoke checks the edge types of a unary call and handles it. The names in req may turn out to have
-// changed their meaning, either during the call or before it, if this node had missed a schema change.
-// In both cases the node has the new schema when the handler returns, and invoke starts over.
-func (c *interceptor) invoke(
-	ctx context.Context, method string, caller *auth.Caller, req any, handle grpc.UnaryHandler,
-) (any, error) {
-	if caller == nil {
-		return handle(ctx, req)
-	}
-	for range maxSchemaAttempts {
-		schema, callCtx := c.schema(), ctx
-		if caller.HasTypeRestriction() {
-			if err := checkEdgeTypes(caller, schema, req); err != nil {
-				return nil, err
-			}
-			callCtx = graph.WithSchemaRevision(ctx, schema.Revision())
-		}
-		resp, err := handle(callCtx, req)
-		if errors.Is(err, graph.ErrSchemaChanged) && !graph.IsOutcomeUnknown(err) {
-			continue
-		}
-		if c.schema().CheckRevision(schema.Revision()) == nil {
-			return resp, err
-		}
-		// A read can always be repeated. Any other call can be repeated only if it had no effect.
-		if !errors.Is(err, graph.ErrInvalid) && c.methods.requiredRole(method) != auth.Read {
-			return resp, err
-		}
-	}
-	return nil, graph.ErrSchemaChanged
 }
 
 // checkEdgeTypes returns an error unless the caller's key is restricted to types that cover req.

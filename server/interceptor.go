@@ -22,7 +22,6 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/internal/api"
-	"github.com/lianadb/liana/server/internal/capacity"
 	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
@@ -93,59 +92,13 @@ func (c *interceptor) unary(
 	return c.serveCall(ctx, req, info, handle)
 }
 
-// serveCall runs a plain or multiplexed unary call. ctx must already have the handler's deadline.
+// serveCall runs a unary call from start to end. ctx must already have the handler's deadline.
 func (c *interceptor) serveCall(
 	ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
-) (resp any, err error) {
-	start := time.Now()
-	var caller *auth.Caller
-	size := requestSize(req)
-	ctx, trace := c.startTrace(ctx, start)
-	defer func() {
-		if err != nil && c.methods.requiredRole(info.FullMethod) == auth.Write {
-			c.PaceRejection(ctx, err, req, size)
-		}
-		err = c.finishCall(ctx, info.FullMethod, start, c.panicToError(info.FullMethod, recover(), err))
-		if elapsed := time.Since(start); c.isSlow(elapsed) && isLianaMethod(info.FullMethod) {
-			from := peerAddr(ctx)
-			c.logSlow(info.FullMethod, caller, func() string { return from }, elapsed, trace,
-				"code", status.Code(err).String())
-		}
-		c.auditCall(ctx, info.FullMethod, caller, req, resp, start, err)
-	}()
-
-	if caller, err = c.authorize(ctx, info.FullMethod); err != nil {
-		return nil, err
-	}
-
-	if caller != nil { // Health checks are exempt from the limits.
-		class := c.methods.capacityClass(caller, info.FullMethod)
-		calls := c.shared.calls.Share(caller, class)
-		if err := calls.Acquire(1); err != nil {
-			return nil, err
-		}
-		defer calls.Release(1)
-
-		if class == capacity.Write && ctx.Value(callerKey{}) == nil { // JSON calls do not pass checkHeaders.
-			ctx = context.WithValue(ctx, callerKey{}, caller)
-		}
-
-		if size > smallRequestBytes {
-			bytes := c.shared.requestBytes.Share(caller, class)
-			if err := bytes.Acquire(size); err != nil {
-				return nil, err
-			}
-			defer bytes.Release(size)
-		}
-	}
-
-	if err := admitRequest(caller, req); err != nil {
-		return nil, err
-	}
-	if c.methods[info.FullMethod].audited {
-		return c.invoke(api.WithCaller(ctx, caller.String()), info.FullMethod, caller, req, handle)
-	}
-	return c.invoke(ctx, info.FullMethod, caller, req, handle)
+) (any, error) {
+	var call unaryCall
+	call.begin(ctx, c, info.FullMethod, req, handle)
+	return call.serve()
 }
 
 // maxResponseMargin limits the part of a client's timeout that is reserved for sending the response.

@@ -80,7 +80,7 @@ func (s *Server) exhaustedLimits() (descriptions []string) {
 // health and reflection services, whose streams belong to the API key of their connection.
 func (c *interceptor) streamShare(ctx context.Context, caller *auth.Caller, method string) capacity.Share {
 	if caller != nil {
-		return c.shared.streams.Share(caller, c.methods.capacityClass(caller, method))
+		return c.shared.streams.Share(caller, c.methods.policy(method).capacityClass(caller, method))
 	}
 	if owner := connFromContext(ctx).owner.Load(); owner != nil {
 		return c.shared.publicStreams.Share(owner, capacity.Read)
@@ -97,7 +97,7 @@ func (c *interceptor) admitConn(ctx context.Context, caller *auth.Caller, method
 	}
 
 	// A connection whose first call is a write may carry reads later.
-	class := max(c.methods.capacityClass(caller, method), capacity.Read)
+	class := max(c.methods.policy(method).capacityClass(caller, method), capacity.Read)
 	if err := conn.limited.Authenticate(c.shared.grpcConns.Share(caller, class)); err != nil {
 		return err
 	}

@@ -53,18 +53,20 @@ func loadMethodTable(files *protoregistry.Files) (methodTable, error) {
 	return table, errors.Join(errs...)
 }
 
-// requiredRole returns the minimum role for a method. Unknown methods require an admin.
-func (t methodTable) requiredRole(method string) auth.Role {
+// policy returns the policy of a method. Unknown methods require an admin.
+func (t methodTable) policy(method string) methodPolicy {
 	if policy, ok := t[method]; ok {
-		return policy.role
+		return policy
 	}
-	return auth.Admin
+	return methodPolicy{role: auth.Admin}
 }
+
+// requiredRole returns the minimum role for a method.
+func (t methodTable) requiredRole(method string) auth.Role { return t.policy(method).role }
 
 // capacityClass returns the class of a call. It depends on the method as well as on the key, because an
 // application may have an admin key, and every client is an admin in a cluster without keys.
-func (t methodTable) capacityClass(caller *auth.Caller, method string) capacity.Class {
-	policy := t[method]
+func (policy methodPolicy) capacityClass(caller *auth.Caller, method string) capacity.Class {
 	switch {
 	case policy.role == auth.Write:
 		return capacity.Write

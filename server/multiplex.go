@@ -10,6 +10,7 @@ import (
 	"github.com/lianadb/liana/proto/callmux"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/internal/api"
 	"github.com/lianadb/liana/server/internal/capacity"
 )
 
@@ -18,37 +19,119 @@ import (
 func (s *Server) newMultiplexer() *callmux.Server {
 	c := s.interceptor
 	cfg := callmux.ServerConfig{
-		Accept: c.acceptMultiplexed, Interceptor: c.serveCall, Timeout: c.handlerTimeout, Stopping: c.stopping.Done(),
-		OnFrame: c.metrics.frames.Inc,
+		Accept:      c.acceptMultiplexed,
+		Interceptor: s.serveMultiplexed,
+		Batched:     api.IsSingleWrite,
+		Timeout:     c.handlerTimeout,
+		Stopping:    c.stopping.Done(),
+		OnFrame:     c.metrics.frames.Inc,
 	}
 	if limit := s.cfg.Limits.MaxConnectionAge; limit > 0 {
 		cfg.MaxAge = func(ctx context.Context) time.Duration {
 			return maxStreamAge(time.Since(connFromContext(ctx).opened), limit)
 		}
 	}
-	if s.tracer != nil {
-		cfg.Interceptor = withTraceparent(s.tracer.WithSpans(cfg.Interceptor))
-	}
+
 	mux := callmux.NewServer(cfg)
 	s.services.Register(mux)
 	return mux
 }
 
+// serveMultiplexed intercepts a multiplexed call. It only prepares a single write, so that the writes of a frame can
+// be applied together.
+func (s *Server) serveMultiplexed(
+	ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
+) (any, error) {
+	var endSpan func(error)
+	if s.tracer != nil {
+		ctx, endSpan = s.tracer.StartCall(withTraceparent(ctx), info.FullMethod)
+	}
+
+	if !api.IsSingleWrite(info.FullMethod) {
+		call := unaryCall{endSpan: endSpan}
+		call.begin(ctx, s.interceptor, info.FullMethod, req, handle)
+		return call.serve()
+	}
+
+	w := &pendingWrite{call: unaryCall{endSpan: endSpan}}
+	w.call.begin(ctx, s.interceptor, info.FullMethod, req, handle)
+	if w.prepare(&s.services); w.err != nil {
+		return w.Finish()
+	}
+	return w, nil
+}
+
 // withTraceparent puts the trace context of a multiplexed call in its metadata, where a unary call has it.
 // This replaces any trace context of the stream, which a proxy may have added.
-func withTraceparent(next grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
-	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
-		parent := callmux.Traceparent(ctx)
-		if parent == "" {
-			return next(ctx, req, info, handle)
-		}
-		if md, ok := metadata.FromIncomingContext(ctx); ok {
-			md.Set("traceparent", parent)
-			md.Delete("tracestate")
-			ctx = metadata.NewIncomingContext(ctx, md)
-		}
-		return next(ctx, req, info, handle)
+func withTraceparent(ctx context.Context) context.Context {
+	parent := callmux.Traceparent(ctx)
+	md, ok := metadata.FromIncomingContext(ctx)
+	if parent == "" || !ok {
+		return ctx
 	}
+
+	md.Set("traceparent", parent)
+	md.Delete("tracestate")
+	return metadata.NewIncomingContext(ctx, md)
+}
+
+// pendingWrite implements callmux.Pending for a write of one edge or counter.
+type pendingWrite struct {
+	call  unaryCall
+	write api.Write
+	err   error // if non-nil, it is the result of the first attempt
+	// handled is false if the call has failed outside of its handler. Another schema would not help then.
+	handled bool
+}
+
+func (w *pendingWrite) prepare(services *api.Services) {
+	defer w.recoverPanic()
+
+	if w.err = w.call.admit(); w.err != nil {
+		return
+	}
+
+	ctx, err := w.call.beginAttempt()
+	if err != nil {
+		w.err = err
+		return
+	}
+
+	w.write, w.err = services.Prepare(ctx, w.call.req)
+	w.handled = true
+}
+
+// recoverPanic must be deferred directly. It makes a panic the result of the call.
+func (w *pendingWrite) recoverPanic() {
+	w.err = w.call.interceptor.panicToError(w.call.method, recover(), w.err)
+}
+
+func (w *pendingWrite) Context() context.Context { return w.write.Context() }
+
+func (w *pendingWrite) Joins(first callmux.Pending) bool {
+	return api.ShareBatch(w.write, first.(*pendingWrite).write)
+}
+
+func (w *pendingWrite) Run(ctx context.Context, batch []callmux.Pending) {
+	defer w.recoverPanic()
+
+	writes := make([]api.Write, len(batch))
+	for i, p := range batch {
+		writes[i] = p.(*pendingWrite).write
+	}
+	api.Apply(ctx, writes)
+}
+
+func (w *pendingWrite) Finish() (resp any, err error) {
+	defer func() { err = w.call.end(resp, err, recover()) }()
+
+	if err = w.err; err == nil {
+		resp, err = w.write.Finish()
+	}
+	if w.handled && w.call.mustRepeat(err) {
+		return w.call.invoke()
+	}
+	return resp, err
 }
 
 // streamGrace is how long a multiplexed stream may accept calls after its client was asked to reconnect.

@@ -123,14 +123,58 @@ func (t *Token) Position(slot Slot) Position {
 	return 0
 }
 
-// SatisfiedBy reports whether a replica at position pos certainly has all changes that t requires in
-// the slots from first to last. It does not consider t.Overflow.
-func (t *Token) SatisfiedBy(first, last Slot, pos Position) bool {
-	in := func(s Slot) bool { return first <= s && s <= last }
-	return t.Floor(first) <= pos &&
-		!slices.ContainsFunc(t.Floors, func(f Floor) bool { return in(f.First) && f.Position > pos }) &&
-		!slices.ContainsFunc(t.Seen, func(s SlotPosition) bool { return in(s.Slot) && s.Position > pos }) &&
-		!slices.ContainsFunc(t.Pending, func(p PendingInverse) bool { return in(p.Dst) })
+// A Requirement is what a token demands of the data in a range of slots. The zero value demands nothing.
+type Requirement struct {
+	// Position is a change that the data must reflect. The shard has that change, so a replica may wait for it.
+	Position Position
+	// Floor is like Position, but the shard may never reach it. See the type Floor.
+	Floor Position
+	// Pending is true if the data must include an inverse edge from another shard; see Token.Pending.
+	Pending bool
+	// Linearizable is true if the token has lost track of its positions; see Token.Overflow.
+	Linearizable bool
+}
+
+// Requirement returns what t demands of the slots from first to last. t may be nil. The result applies only to
+// data whose timeline t accepts.
+func (t *Token) Requirement(first, last Slot) Requirement {
+	if t == nil {
+		return Requirement{}
+	}
+
+	r := Requirement{Floor: t.Floor(first), Linearizable: t.Overflow}
+	inRange := func(s Slot) bool { return first <= s && s <= last }
+	for _, s := range t.Seen {
+		if inRange(s.Slot) {
+			r.Position = max(r.Position, s.Position)
+		}
+	}
+	for _, p := range t.Pending {
+		r.Pending = r.Pending || inRange(p.Dst)
+	}
+	for i := 0; first < last && i < len(t.Floors); i++ {
+		if f := t.Floors[i]; inRange(f.First) {
+			r.Floor = max(r.Floor, f.Position)
+		}
+	}
+	return r
+}
+
+// IsPositional reports whether a position can prove that data meets r. If not, only a replica of the shard can.
+func (r Requirement) IsPositional() bool { return !r.Pending && !r.Linearizable }
+
+// MetAt reports whether data that reflects all changes up to pos certainly meets r.
+func (r Requirement) MetAt(pos Position) bool {
+	return r.IsPositional() && max(r.Position, r.Floor) <= pos
+}
+
+// Accepts reports whether data of the given timeline can satisfy t, which may be nil. Only an empty token stays
+// valid after a restore.
+func (t *Token) Accepts(timeline Timeline) bool {
+	if t == nil || t.Timeline == timeline {
+		return true
+	}
+	return t.IsEmpty() && TimelineAfter(timeline, t.Timeline)
 }
 
 // IsEmpty reports whether t is nil or places no requirement on reads. Unlike other tokens, an empty

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/consistency"
 )
 
 // fastAttempts is the number of attempts that are merged and hedged: one on a follower and one on the
@@ -76,10 +75,7 @@ func (c *readCall[I, R]) needsLeader() bool {
 
 // awaitsInverse reports whether item i must wait for an inverse edge, which its version cannot confirm.
 func (c *readCall[I, R]) awaitsInverse(i int) bool {
-	if c.opts.Token == nil {
-		return false
-	}
-	return slices.ContainsFunc(c.opts.Token.Pending, func(p graph.PendingInverse) bool { return p.Dst == c.slots[i] })
+	return c.opts.Token.Requirement(c.slots[i], c.slots[i]).Pending
 }
 
 // isFresh reports whether the result of item i from a merged request is recent enough for this call.
@@ -87,15 +83,9 @@ func (c *readCall[I, R]) isFresh(i int, v graph.ReadVersion) bool {
 	if c.merge.required != nil && v.Applied < c.merge.required(&c.items[i]) {
 		return false
 	}
+
 	t := c.opts.Token
-	if t == nil {
-		return true
-	}
-	if t.Timeline != v.Timeline { // Only an empty token stays valid after a restore.
-		return t.IsEmpty() && consistency.TimelineAfter(v.Timeline, t.Timeline)
-	}
-	slot := c.slots[i]
-	return max(t.Position(slot), t.Floor(slot)) <= v.Applied && !c.awaitsInverse(i)
+	return t.Accepts(v.Timeline) && t.Requirement(c.slots[i], c.slots[i]).MetAt(v.Applied)
 }
 
 // observe updates the cached leaders and slot owners from the result of a request.

@@ -63,7 +63,7 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 	fewSlots := !result.Overflow && len(result.Seen) <= recentSlots
 	if write || fewSlots {
 		for _, s := range result.Seen {
-			if s.Position > max(session.Position(s.Slot), session.Floor(s.Slot)) {
+			if known := session.Requirement(s.Slot, s.Slot); s.Position > max(known.Position, known.Floor) {
 				observeRecent(session, s)
 				modified = true
 			}

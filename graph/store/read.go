@@ -10,7 +10,6 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/ranking"
 	"github.com/lianadb/liana/graph/internal/view"
@@ -135,12 +134,10 @@ func (r *Reader) newReadTxn(opts graph.ReadOptions, firstPage *graph.Token) (*re
 		if t == nil {
 			continue
 		}
-		// An empty token requires nothing, so it stays valid after a restore.
-		if t.IsEmpty() && t.Timeline != timeline && consistency.TimelineAfter(timeline, t.Timeline) {
-			continue
-		}
-		if err := r.meta.CheckTimeline(t.Timeline); err != nil {
-			return nil, err
+		if !t.Accepts(timeline) {
+			if err := r.meta.CheckTimeline(t.Timeline); err != nil {
+				return nil, err
+			}
 		}
 		tx.tokens = append(tx.tokens, t)
 		if t.Overflow {
@@ -325,7 +322,12 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 func (tx *readTxn) satisfiedBy(v *view.View) bool {
 	own := v.Descriptor
 	return !slices.ContainsFunc(tx.tokens, func(t *graph.Token) bool {
-		return own == nil || !t.SatisfiedBy(own.First, own.Last, v.Position)
+		if own == nil {
+			return true
+		}
+		required := t.Requirement(own.First, own.Last)
+		required.Linearizable = false // The level of tx has taken care of that.
+		return !required.MetAt(v.Position)
 	})
 }
 
@@ -364,7 +366,7 @@ func (tx *readTxn) reachFloor(
 	ctx context.Context, rep *replica.Replica, slot graph.Slot,
 ) (floor graph.Position, err error) {
 	for _, t := range tx.tokens {
-		floor = max(floor, t.Floor(slot))
+		floor = max(floor, t.Requirement(slot, slot).Floor)
 	}
 	if floor == 0 || tx.level == graph.Linearizable || slices.Contains(tx.confirmed, rep.ID) {
 		return 0, nil
@@ -406,7 +408,7 @@ func (tx *readTxn) releaseView(id uint32) {
 func (tx *readTxn) requiredFreshness(id uint32, slot graph.Slot) view.Freshness {
 	f := view.Freshness{Position: tx.minPos}
 	for _, t := range tx.tokens {
-		f.Position = max(f.Position, t.Position(slot))
+		f.Position = max(f.Position, t.Requirement(slot, slot).Position)
 		for _, p := range t.Pending {
 			switch {
 			case p.Dst != slot:

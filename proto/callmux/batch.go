@@ -2,12 +2,28 @@ package callmux
 
 import (
 	"context"
-	"runtime"
-	"sync"
 	"time"
 
 	"github.com/lianadb/liana/proto/lazyctx"
 )
+
+// A Pending is a call that has been prepared, and whose work can be shared with other calls. The interceptor of a
+// method for which ServerConfig.Batched is true may return one as its response.
+//
+// The server prepares the calls of a frame one after another. It then runs their batches, and finishes the calls
+// one after another. Neither step starts another goroutine unless it waits. The server notices that when the step
+// calls Done on its context, so a step must not wait in any other way.
+type Pending interface {
+	// Context returns the context with which the call was prepared. It must derive from that of the handler.
+	Context() context.Context
+	// Joins reports whether the call may share a batch with first.
+	Joins(first Pending) bool
+	// Run does the work of a batch, whose first element is the receiver. ctx has the values of that call and the
+	// earliest deadline. It is canceled when all calls have been canceled.
+	Run(ctx context.Context, batch []Pending)
+	// Finish returns the result of the call. The server calls it exactly once, after Run.
+	Finish() (response any, err error)
+}
 
 // deadlineTolerance divides a call's timeout to give the largest difference between its deadline and
 // that of another call in the same batch.
@@ -15,95 +31,75 @@ const deadlineTolerance = 64
 
 // frame is the state that the calls of one received frame share. The stream's lock guards it.
 type frame struct {
-	stream   *serverStream
 	received time.Time
-	calls    int
-	queued   int       // calls that no worker has taken yet
-	started  sync.Cond // signals that queued has reached 0
-	batches  []*batch
+	// preparing counts the calls that the batches wait for. It omits a call whose preparation has begun to wait.
+	preparing int
+	batches   []*batch // those that have not started
 }
 
-// batch is a set of calls that Join executes together.
+// batch is a set of pending calls of one frame.
 type batch struct {
-	key      any // nil once the batch is closed
-	items    any // a *[]T
-	deadline time.Time
-	ctx      lazyctx.Context
-	live     int // calls that have not been canceled
-	done     sync.WaitGroup
+	calls   []*serverCall
+	pending []Pending // of each call
+	ctx     lazyctx.Context
+	live    int // calls that have not been canceled
+	queued  bool
 }
 
-// callKey is the context key of a handler's *serverCall.
-type callKey struct{}
+// add puts a prepared call into a batch that has not started.
+func (f *frame) add(call *serverCall) {
+	b := f.findBatch(call)
+	if b == nil {
+		b = &batch{
+			calls:   make([]*serverCall, 0, f.preparing+1),
+			pending: make([]Pending, 0, f.preparing+1),
+		}
+		b.ctx.Until = call.Until
+		f.batches = append(f.batches, b)
+	}
 
-// Join lets the handlers of one frame do their work together. It adds item to a batch, and returns after
-// run has been called once with all items of that batch. run must store each result in its item. Calls share
-// a batch only if they arrived in the same frame, pass equal keys and have nearly the same deadline.
-// A call that is not multiplexed forms a batch of its own. Equal keys must imply the same T and run.
-//
-// A batch starts as soon as the handlers of its frame have started, so it never waits for a slow
-// handler. The context of run has the values of the first call and the earliest deadline. It is
-// canceled when all calls have been canceled.
-func Join[K comparable, T any](ctx context.Context, key K, item T, run func(context.Context, []T)) {
-	call, _ := ctx.Value(callKey{}).(*serverCall)
-	if call == nil {
-		run(ctx, []T{item})
-		return
+	b.calls = append(b.calls, call)
+	b.pending = append(b.pending, call.pending)
+	if call.Until.Before(b.ctx.Until) {
+		b.ctx.Until = call.Until
 	}
-	f := call.frame
-	deadline, _ := ctx.Deadline()
-	f.stream.mu.Lock()
-	if f.calls == 1 || call.canceled || call.batch != nil {
-		f.stream.mu.Unlock()
-		run(ctx, []T{item})
-		return
+	if !call.canceled {
+		b.live++
+		call.batch = b
 	}
+}
+
+// findBatch returns a batch that call may join, or nil. A canceled call joins none, so that it has no effect.
+func (f *frame) findBatch(call *serverCall) *batch {
+	if call.canceled {
+		return nil
+	}
+
 	for _, b := range f.batches {
-		if other, ok := b.key.(K); ok && other == key && b.admit(deadline, f.received) {
-			items := b.items.(*[]T)
-			*items, call.batch = append(*items, item), b
-			f.stream.mu.Unlock()
-			b.done.Wait()
-			return
+		first := b.calls[0]
+		if b.live > 0 && f.haveSimilarDeadlines(call, first) && call.pending.Joins(first.pending) {
+			return b
 		}
 	}
-	items := append(make([]T, 0, f.queued+1), item)
-	b := &batch{key: key, items: &items, deadline: deadline, live: 1}
-	b.ctx.Parent, b.ctx.Until = context.WithoutCancel(ctx), deadline
-	b.done.Add(1)
-	defer b.done.Done()
+	return nil
+}
+
+func (f *frame) haveSimilarDeadlines(a, b *serverCall) bool {
+	if a.Until.IsZero() || b.Until.IsZero() {
+		return a.Until.IsZero() == b.Until.IsZero()
+	}
+	return a.Until.Sub(b.Until).Abs() <= a.Until.Sub(f.received)/deadlineTolerance
+}
+
+// run does the work of all calls. The batch must no longer be among those of its frame.
+func (b *batch) run() {
+	first := b.pending[0]
+	if len(b.pending) == 1 {
+		first.Run(first.Context(), b.pending)
+		return
+	}
+
 	defer b.ctx.Cancel()
-	call.batch = b
-	f.collect(b)
-	run(&b.ctx, items)
-}
-
-// admit adds a call with the given deadline, unless that differs too much from the first call's.
-func (b *batch) admit(deadline, received time.Time) bool {
-	if deadline.IsZero() != b.deadline.IsZero() {
-		return false
-	}
-	if !deadline.IsZero() && deadline.Sub(b.deadline).Abs() > deadline.Sub(received)/deadlineTolerance {
-		return false
-	}
-	b.live++
-	if deadline.Before(b.ctx.Until) {
-		b.ctx.Until = deadline
-	}
-	return true
-}
-
-// collect keeps b open until the other calls of the frame have had their chance to join. It releases the
-// stream's lock.
-func (f *frame) collect(b *batch) {
-	mu := &f.stream.mu
-	f.batches = append(f.batches, b)
-	for f.queued > 0 {
-		f.started.Wait()
-	}
-	mu.Unlock()
-	runtime.Gosched() // The last call has only just started.
-	mu.Lock()
-	b.key = nil
-	mu.Unlock()
+	b.ctx.Parent = context.WithoutCancel(first.Context())
+	first.Run(&b.ctx, b.pending)
 }

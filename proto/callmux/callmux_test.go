@@ -52,9 +52,12 @@ func echo(ctx context.Context, text string) (string, error) {
 	return text, ctx.Err()
 }
 
-func run(t *testing.T, test func(*testing.T, *env)) {
+func run(t *testing.T, test func(*testing.T, *env)) { runWith(t, ServerConfig{}, test) }
+
+func runWith(t *testing.T, cfg ServerConfig, test func(*testing.T, *env)) {
 	synctest.Test(t, func(t *testing.T) {
 		e := &env{handle: echo, stopping: make(chan struct{})}
+		cfg.Stopping = e.stopping
 		e.grpc = grpc.NewServer(grpc.MaxRecvMsgSize(64<<10), grpc.WaitForHandlers(true),
 			grpc.StreamInterceptor(func(
 				srv any, ss grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler,
@@ -64,7 +67,7 @@ func run(t *testing.T, test func(*testing.T, *env)) {
 				defer e.streams.Add(-1)
 				return handle(srv, ss)
 			}))
-		mux, listener := NewServer(ServerConfig{Stopping: e.stopping}), bufconn.Listen(1<<20)
+		mux, listener := NewServer(cfg), bufconn.Listen(1<<20)
 		pb.RegisterGraphServer(mux, e)
 		pb.RegisterMultiplexerServer(e.grpc, mux)
 		go func() { _ = e.grpc.Serve(listener) }()
@@ -211,7 +214,7 @@ func TestStreamKeepsOnlyTheWorkersThatItNeeds(t *testing.T) {
 	run(t, func(t *testing.T, e *env) {
 		var stream atomic.Pointer[serverStream]
 		e.handle = func(ctx context.Context, text string) (string, error) {
-			stream.Store(ctx.Value(callKey{}).(*serverCall).frame.stream)
+			stream.Store(ctx.Value(callKey{}).(*serverCall).stream)
 			return echo(ctx, text)
 		}
 		for _, calls := range []int{50, 3, 20, 1} {

@@ -38,6 +38,8 @@ type ClientConfig struct {
 	StreamContext func() context.Context
 	// OpenTimeout returns how long the server may take to accept a new stream. 0 means 2 seconds.
 	OpenTimeout func() time.Duration
+	// Callers must be shared by the clients that the same goroutines use in turn. By default, the client has its own.
+	Callers *Callers
 }
 
 // Client multiplexes calls to one server. It is safe for concurrent use.
@@ -64,6 +66,9 @@ func NewClient(conn grpc.ClientConnInterface, cfg ClientConfig) *Client {
 	}
 	if cfg.OpenTimeout == nil {
 		cfg.OpenTimeout = func() time.Duration { return 0 }
+	}
+	if cfg.Callers == nil {
+		cfg.Callers = new(Callers)
 	}
 	c := &Client{rpc: pb.NewMultiplexerClient(conn), cfg: cfg}
 	c.callPool.New = func() any { return &clientCall{done: make(chan struct{}, 1)} }
@@ -173,7 +178,7 @@ func (c *Client) runStream() {
 		c.finishOpen(nil)
 		return
 	}
-	s := newClientStream(rpc)
+	s := newClientStream(rpc, c.cfg.Callers)
 	c.finishOpen(s)
 	c.goroutines.Go(func() {
 		s.sendLoop()

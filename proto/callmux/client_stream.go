@@ -2,7 +2,6 @@ package callmux
 
 import (
 	"context"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -38,6 +37,7 @@ type result struct {
 	kind    kind
 	payload []byte
 	err     error
+	woken   bool // whether Callers.woken counts the result
 }
 
 func (r result) decode(reply proto.Message) (sent bool, err error) {
@@ -61,21 +61,22 @@ func (r result) decode(reply proto.Message) (sent bool, err error) {
 // clientStream is the client's side of a stream. Only sendLoop calls Send. Callers queue their
 // calls instead, because a caller's context could not interrupt a blocked Send.
 type clientStream struct {
-	rpc    pb.Multiplexer_MultiplexClient
-	frames atomic.Uint64 // counts the received frames
+	rpc     pb.Multiplexer_MultiplexClient
+	callers *Callers
+	frames  atomic.Uint64 // counts the received frames
 
-	mu       sync.Mutex
-	sendable sync.Cond // wakes sendLoop
-	lastID   uint32
-	queue    []*clientCall          // calls that have not been sent yet
-	inFlight map[uint32]*clientCall // calls that have been sent, by ID
-	canceled []uint32               // IDs whose cancellation is not sent yet
-	burst    bool                   // the last frame completed several calls
-	draining atomic.Bool            // new calls are declined; may be read without mu
+	mu          sync.Mutex
+	sendable    sync.Cond // wakes sendLoop
+	lastID      uint32
+	queue       []*clientCall          // calls that have not been sent yet
+	inFlight    map[uint32]*clientCall // calls that have been sent, by ID
+	canceled    []uint32               // IDs whose cancellation is not sent yet
+	gatherUntil uint64                 // the value of Callers.resumed for which the queued calls wait
+	draining    atomic.Bool            // new calls are declined; may be read without mu
 }
 
-func newClientStream(rpc pb.Multiplexer_MultiplexClient) *clientStream {
-	s := &clientStream{rpc: rpc, inFlight: map[uint32]*clientCall{}}
+func newClientStream(rpc pb.Multiplexer_MultiplexClient, callers *Callers) *clientStream {
+	s := &clientStream{rpc: rpc, callers: callers, inFlight: map[uint32]*clientCall{}}
 	s.sendable.L = &s.mu
 	return s
 }
@@ -89,16 +90,13 @@ func (s *clientStream) drain() {
 }
 
 func (s *clientStream) roundTrip(ctx context.Context, call *clientCall, abandon <-chan struct{}) (r result) {
-	s.mu.Lock()
-	if s.draining.Load() || len(s.queue)+len(s.inFlight) >= maxStreamCalls {
-		s.mu.Unlock()
+	s.callers.active.Add(1)
+	defer s.callers.active.Add(-1)
+
+	if !s.enqueue(call) {
 		return result{kind: kindDeclined}
 	}
-	s.lastID++
-	call.id = s.lastID
-	s.queue = append(s.queue, call)
-	s.mu.Unlock()
-	s.sendable.Signal()
+
 	select {
 	case <-call.done:
 	case <-ctx.Done():
@@ -109,8 +107,55 @@ func (s *clientStream) roundTrip(ctx context.Context, call *clientCall, abandon 
 		s.abandon(call, ErrAbandoned)
 		<-call.done
 	}
+
 	r, call.result = call.result, result{}
+	if r.woken {
+		s.callers.resume()
+	}
 	return r
+}
+
+// enqueue adds a call to the next frame. It returns false if the stream declines the call.
+func (s *clientStream) enqueue(call *clientCall) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.draining.Load() || len(s.queue)+len(s.inFlight) >= maxStreamCalls {
+		return false
+	}
+
+	s.lastID++
+	call.id = s.lastID
+	s.queue = append(s.queue, call)
+	if len(s.queue) == 1 {
+		s.gatherUntil = s.callers.woken.Load()
+		if s.callers.resumed.Load() < s.gatherUntil {
+			s.callers.hold(s, s.gatherUntil)
+		}
+	}
+
+	if s.gatheredLocked() {
+		s.sendable.Signal()
+	}
+	return true
+}
+
+// gatheredLocked reports whether the queued calls should be sent. A frame with half of all calls leaves at once,
+// so that the client and the server can work at the same time.
+func (s *clientStream) gatheredLocked() bool {
+	if len(s.queue) == 0 {
+		return false
+	}
+	return s.callers.resumed.Load() >= s.gatherUntil || 2*int64(len(s.queue)) >= s.callers.active.Load()
+}
+
+func (s *clientStream) wakeSender() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.gatheredLocked() {
+		s.sendable.Signal()
+	}
 }
 
 // drainIfStuck drains the stream unless a frame arrives soon. A running server responds to a canceled call.
@@ -153,17 +198,13 @@ func (s *clientStream) sendLoop() {
 // waitForRecords blocks until there is something to send. It returns false if there never will be.
 func (s *clientStream) waitForRecords() bool {
 	s.mu.Lock()
-	for len(s.queue) == 0 && len(s.canceled) == 0 {
-		if s.draining.Load() && len(s.inFlight) == 0 {
-			s.mu.Unlock()
+	defer s.mu.Unlock()
+
+	for !s.gatheredLocked() && len(s.canceled) == 0 {
+		if s.draining.Load() && len(s.inFlight)+len(s.queue) == 0 {
 			return false
 		}
 		s.sendable.Wait()
-	}
-	burst := s.burst
-	s.mu.Unlock()
-	if burst {
-		runtime.Gosched() // Let the other runnable callers add their calls to this frame.
 	}
 	return true
 }
@@ -217,7 +258,6 @@ func (s *clientStream) dispatch(records []byte) (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.frames.Add(1)
-	before := len(s.inFlight)
 	for len(records) > 0 {
 		var r record
 		if r, records, err = cutRecord(records); err != nil {
@@ -227,7 +267,8 @@ func (s *clientStream) dispatch(records []byte) (err error) {
 		case kindResponse, kindError, kindDeclined:
 			if call := s.inFlight[r.id]; call != nil {
 				delete(s.inFlight, r.id)
-				call.complete(result{kind: r.kind, payload: r.payload})
+				s.callers.woken.Add(1)
+				call.complete(result{kind: r.kind, payload: r.payload, woken: true})
 			}
 			// Stop using the stream after a declined call. The server would probably decline the
 			// next call too, which wastes a round trip.
@@ -240,7 +281,6 @@ func (s *clientStream) dispatch(records []byte) (err error) {
 			return errMalformed
 		}
 	}
-	s.burst = before-len(s.inFlight) > 1
 	if s.draining.Load() {
 		s.sendable.Signal()
 	}

@@ -29,6 +29,8 @@ type ServerConfig struct {
 	Accept func(ctx context.Context, method string) bool
 	// Interceptor wraps each call. The unary interceptors of the gRPC server do not see these calls.
 	Interceptor grpc.UnaryServerInterceptor
+	// Batched reports whether the interceptor may return a Pending for a method.
+	Batched func(method string) bool
 	// Timeout returns the timeout of a handler, given the timeout that the client requested. For
 	// both, 0 means no timeout.
 	Timeout func(requested time.Duration) time.Duration
@@ -54,6 +56,7 @@ type method struct {
 	name    string
 	service any
 	handler grpc.MethodHandler
+	batched bool
 }
 
 // NewServer returns a server without methods.
@@ -63,7 +66,12 @@ func NewServer(cfg ServerConfig) *Server { return &Server{cfg: cfg, methods: map
 func (s *Server) RegisterService(desc *grpc.ServiceDesc, service any) {
 	for _, m := range desc.Methods {
 		name := "/" + desc.ServiceName + "/" + m.MethodName
-		s.methods[name] = &method{name, service, m.Handler}
+		s.methods[name] = &method{
+			name:    name,
+			service: service,
+			handler: m.Handler,
+			batched: s.cfg.Batched != nil && s.cfg.Batched(name),
+		}
 	}
 }
 

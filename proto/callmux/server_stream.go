@@ -6,18 +6,15 @@ import (
 	"errors"
 	"io"
 	"runtime"
-	"strings"
+	"slices"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/proto/internal/goroutines"
-	"github.com/lianadb/liana/proto/lazyctx"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/proto/protocodec"
 )
 
 const (
@@ -31,51 +28,6 @@ const (
 	maxIdleWorkers = 128
 )
 
-// serverCall is a call in progress, and the context of its handler.
-type serverCall struct {
-	lazyctx.Context
-	id          uint32
-	method      *method
-	request     []byte
-	frame       *frame
-	traceparent string
-
-	// The stream's lock guards these fields.
-	next     *serverCall // next call in the queue
-	batch    *batch      // the batch that the call has joined, if any
-	canceled bool
-}
-
-// Value implements context.Context.
-func (c *serverCall) Value(key any) any {
-	if _, ok := key.(callKey); ok {
-		return c
-	}
-	return c.Context.Value(key)
-}
-
-// Traceparent returns the W3C trace context that the client sent with a multiplexed call, or "" if there is
-// none. ctx is the context of the call's handler. The result is not validated.
-func Traceparent(ctx context.Context) string {
-	call, ok := ctx.Value(callKey{}).(*serverCall)
-	if !ok {
-		return ""
-	}
-	return call.traceparent
-}
-
-// cancelLocked cancels the call. It also cancels the call's batch if no other call needs that.
-func (c *serverCall) cancelLocked() {
-	if b := c.batch; b != nil && !c.canceled {
-		if b.live--; b.live == 0 {
-			b.key = nil // No further call may join.
-			b.ctx.Cancel()
-		}
-	}
-	c.canceled = true
-	c.Cancel()
-}
-
 // serverStream is the server's side of a stream.
 //
 // Worker goroutines take calls from a queue, so calls that do not block run one after another
@@ -83,6 +35,9 @@ func (c *serverCall) cancelLocked() {
 // run. It takes the next call if a handler blocks or another core is free. Without it the stream
 // could deadlock, because a write can wait for a cross-shard update that arrives later on the same
 // stream.
+//
+// The steps that prepare and finish a Pending are too short to be worth waking a spare worker. They
+// wake one only when they begin to wait.
 type serverStream struct {
 	server  *Server
 	rpc     pb.Multiplexer_MultiplexServer
@@ -90,21 +45,21 @@ type serverStream struct {
 	workers goroutines.Group
 	ended   chan struct{} // closed when no further frame will be sent
 
-	mu         sync.Mutex
-	calls      map[uint32]*serverCall // queued or running
-	head, tail *serverCall            // the queue
-	runnable   sync.Cond              // wakes idle workers
-	idle       int                    // workers that wait for runnable
-	unused     int                    // the minimum of idle since the last sweep
-	stopping   int                    // workers that were woken in order to exit
-	received   time.Time              // when the last call arrived
-	spare      bool                   // a worker was woken and has not checked the queue yet
-	unsent     []byte                 // encoded records
-	sendable   sync.Cond              // wakes sendLoop
-	writable   sync.Cond              // signals that unsent has room
-	draining   bool                   // new calls are declined
-	finished   bool                   // further responses are discarded
-	err        error                  // why the stream broke
+	mu       sync.Mutex
+	calls    map[uint32]*serverCall // queued or running
+	queue    callQueue
+	runnable sync.Cond // wakes idle workers
+	idle     int       // workers that wait for runnable
+	unused   int       // the minimum of idle since the last sweep
+	stopping int       // workers that were woken in order to exit
+	received time.Time // when the last call arrived
+	spare    bool      // a worker was woken and has not checked the queue yet
+	unsent   []byte    // encoded records
+	sendable sync.Cond // wakes sendLoop
+	writable sync.Cond // signals that unsent has room
+	draining bool      // new calls are declined
+	finished bool      // further responses are discarded
+	err      error     // why the stream broke
 }
 
 func newServerStream(server *Server, rpc pb.Multiplexer_MultiplexServer) *serverStream {
@@ -179,7 +134,7 @@ func (s *serverStream) dispatch(records []byte) (err error) {
 	if cap(records) > 2*maxCallFrameBytes { // If a message repeats the field, decoding reuses the earlier buffer.
 		records = bytes.Clone(records)
 	}
-	f := &frame{stream: s, received: time.Now(), started: sync.Cond{L: &s.mu}}
+	f := &frame{received: time.Now()}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.wakeSpareLocked()
@@ -207,30 +162,38 @@ func (s *serverStream) enqueueLocked(r record, traceparent []byte, f *frame) {
 		!s.server.reserve() {
 		s.wakeSpareLocked() // respondLocked may block, and queued calls must not wait for it.
 		s.respondLocked(record{kind: kindDeclined, id: r.id})
+		s.flushLocked()
 		return
 	}
-	call := &serverCall{id: r.id, method: m, request: r.payload, frame: f, traceparent: string(traceparent)}
+
+	call := &serverCall{
+		id:          r.id,
+		method:      m,
+		request:     r.payload,
+		stream:      s,
+		frame:       f,
+		traceparent: string(traceparent),
+	}
 	call.Parent = s.values
-	s.received = f.received
-	f.calls++
-	f.queued++
 	if convert := s.server.cfg.Timeout; convert != nil {
 		r.timeout = convert(r.timeout)
 	}
 	if r.timeout != 0 {
 		call.Until = f.received.Add(r.timeout)
 	}
-	if s.head == nil {
-		s.head = call
-	} else {
-		s.tail.next = call
+	if m.batched {
+		call.step = stepPrepare
+		f.preparing++
 	}
-	s.tail, s.calls[r.id] = call, call
+
+	s.received = f.received
+	s.calls[r.id] = call
+	s.queue.pushBack(call)
 }
 
 // wakeSpareLocked ensures that a worker is about to check the queue, unless the queue is empty.
 func (s *serverStream) wakeSpareLocked() {
-	if s.head == nil || s.spare {
+	if s.queue.head == nil || s.spare {
 		return
 	}
 	s.spare = true
@@ -248,20 +211,10 @@ func (s *serverStream) work() {
 	s.mu.Lock()
 	for {
 		s.spare = false
-		for s.head != nil {
-			call := s.head
-			s.head, call.next = call.next, nil
-			if call.frame.queued--; call.frame.queued == 0 {
-				call.frame.started.Broadcast()
-			}
-			s.wakeSpareLocked()
-			s.mu.Unlock()
-			response := w.run(call)
-			s.mu.Lock()
-			s.respondLocked(response)
-			delete(s.calls, call.id)
-			s.server.inFlight.Add(-1)
+		for s.queue.head != nil {
+			s.runStepLocked(w, s.queue.pop())
 		}
+
 		if s.draining || s.idle >= maxIdleWorkers {
 			break
 		}
@@ -275,14 +228,125 @@ func (s *serverStream) work() {
 	s.mu.Unlock()
 }
 
+// runStepLocked runs the next step of a call. It releases the lock meanwhile.
+func (s *serverStream) runStepLocked(w *worker, call *serverCall) {
+	if call.step == stepPrepare || call.step == stepFinish {
+		call.exclusive.Store(true)
+	} else {
+		s.wakeSpareLocked()
+		s.flushAfterFrameLocked(call.frame)
+	}
+
+	switch call.step {
+	case stepHandle, stepPrepare:
+		s.mu.Unlock()
+		result, complete := w.handle(call)
+		s.mu.Lock()
+
+		if !complete {
+			call.frame.add(call)
+		}
+		s.endExclusiveLocked(call)
+		s.queueBatchesLocked(call.frame)
+		if complete {
+			s.completeLocked(call, result)
+		}
+
+	case stepRun:
+		s.runBatchLocked(call)
+
+	case stepFinish:
+		s.mu.Unlock()
+		result := w.finish(call)
+		s.mu.Lock()
+
+		s.endExclusiveLocked(call)
+		s.completeLocked(call, result)
+	}
+
+	s.flushAfterFrameLocked(call.frame)
+}
+
+// overtake lets the other calls proceed without one whose step is about to wait.
+func (s *serverStream) overtake(call *serverCall) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.endExclusiveLocked(call)
+	s.queueBatchesLocked(call.frame)
+	s.wakeSpareLocked()
+	s.flushLocked()
+}
+
+// endExclusiveLocked records that the other calls no longer wait for the current step of call.
+func (s *serverStream) endExclusiveLocked(call *serverCall) {
+	if call.exclusive.Swap(false) && call.step == stepPrepare {
+		call.frame.preparing--
+	}
+}
+
+// queueBatchesLocked queues the batches of f, unless more calls are about to join them.
+func (s *serverStream) queueBatchesLocked(f *frame) {
+	if f.preparing > 0 {
+		return
+	}
+
+	for _, b := range f.batches {
+		if !b.queued {
+			b.queued = true
+			b.calls[0].step = stepRun
+			s.queue.pushFront(b.calls[0])
+		}
+	}
+}
+
+// runBatchLocked runs the batch that starts with first, and queues its calls to be finished.
+func (s *serverStream) runBatchLocked(first *serverCall) {
+	f := first.frame
+	i := slices.IndexFunc(f.batches, func(b *batch) bool { return b.calls[0] == first })
+	b := f.batches[i]
+	f.batches = slices.Delete(f.batches, i, i+1)
+
+	s.mu.Unlock()
+	b.run()
+	s.mu.Lock()
+
+	for _, call := range slices.Backward(b.calls) {
+		call.step = stepFinish
+		s.queue.pushFront(call)
+	}
+}
+
+func (s *serverStream) completeLocked(call *serverCall, result record) {
+	call.Cancel()
+	s.respondLocked(result)
+	delete(s.calls, call.id)
+	s.server.inFlight.Add(-1)
+}
+
 // respondLocked queues a record for sending. If the send buffer is full, it releases the lock and
 // waits.
 func (s *serverStream) respondLocked(r record) {
 	for len(s.unsent) >= maxUnsentBytes {
+		s.flushLocked()
 		s.writable.Wait()
 	}
 	if !s.finished {
 		s.unsent = r.appendTo(s.unsent)
+	}
+}
+
+// flushAfterFrameLocked is like flushLocked, but does nothing while the next step belongs to f. The responses to
+// a frame then share a frame too. They never wait for a step that has started.
+func (s *serverStream) flushAfterFrameLocked(f *frame) {
+	if next := s.queue.head; next == nil || next.frame != f {
+		s.flushLocked()
+	}
+}
+
+// flushLocked wakes sendLoop if it has something to do.
+func (s *serverStream) flushLocked() {
+	if len(s.unsent) > 0 || s.draining {
 		s.sendable.Signal()
 	}
 }
@@ -342,58 +406,4 @@ func (s *serverStream) nextFrame(empty []byte) (records []byte, last bool) {
 		records = record{kind: kindEnd}.appendTo(records)
 	}
 	return records, s.finished
-}
-
-// worker holds what one goroutine reuses from call to call.
-type worker struct {
-	cfg               *ServerConfig
-	request, response []byte
-	decode            func(any) error // decodes the field request into a message
-}
-
-func newWorker(cfg *ServerConfig) *worker {
-	w := &worker{cfg: cfg}
-	w.decode = func(req any) error {
-		err := protocodec.GRPC{Requests: true}.Decode(w.request, req.(proto.Message))
-		w.request = nil // A slow call must not keep its whole frame in memory.
-		if err != nil {
-			return status.Errorf(codes.Internal, "cannot decode the request: %v", err)
-		}
-		return nil
-	}
-	return w
-}
-
-// run calls the handler. The result is valid until the next call of run.
-func (w *worker) run(call *serverCall) record {
-	defer call.Cancel()
-	if w.cfg.Accept != nil && !w.cfg.Accept(call, call.method.name) {
-		call.frame.stream.drain(nil) // A client that has lost its access must not keep the stream.
-		return record{kind: kindDeclined, id: call.id}
-	}
-	w.request, call.request = call.request, nil
-	response, err := call.method.handler(call.method.service, call, w.decode, w.cfg.Interceptor)
-	if err != nil {
-		return errorRecord(call.id, err)
-	}
-	payload, err := protocodec.Append(w.response[:0], response.(proto.Message))
-	if err != nil {
-		return errorRecord(call.id, status.Errorf(codes.Internal, "cannot encode the response: %v", err))
-	}
-	if cap(payload) <= maxReusedBytes {
-		w.response = payload
-	}
-	return record{kind: kindResponse, id: call.id, payload: payload}
-}
-
-// errorRecord converts a handler's error in the same way as gRPC.
-func errorRecord(id uint32, err error) record {
-	st, ok := status.FromError(err)
-	if !ok {
-		st = status.FromContextError(err)
-	}
-	message := st.Proto()
-	message.Message = strings.ToValidUTF8(message.Message, "\uFFFD")
-	payload, _ := proto.Marshal(message) // The client reports a malformed status as an internal error.
-	return record{kind: kindError, id: id, payload: payload}
 }

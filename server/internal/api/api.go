@@ -146,13 +146,12 @@ func (s *Services) Attach(d Dependencies) {
 	ids := idCodec{schema: schema, dict: d.Dictionary}
 	sessions := &sessions{ids: ids, schemas: schemaSource{d.Local, d.Data}, extender: d.Data, epoch: d.Node.Epoch}
 	lookups := &lookups{backend: d.Data, sessions: sessions}
-	combiner := &combiner{edges: d.Data, counters: d.Data, owners: d.Owners}
 	s.graph = graphService{
 		schema: schema, sessions: sessions, lookups: lookups, ids: ids, backend: d.Data,
-		combiner: combiner, streams: d.Streams, metrics: d.Metrics, log: d.Log,
+		owners: d.Owners, streams: d.Streams, metrics: d.Metrics, log: d.Log,
 	}
 	s.counters = counterService{
-		sessions: sessions, lookups: lookups, ids: ids, backend: d.Data, combiner: combiner, log: d.Log,
+		sessions: sessions, lookups: lookups, ids: ids, backend: d.Data, owners: d.Owners, log: d.Log,
 	}
 	s.graph.hints = hinter{schema, d.Owners, d.Data}
 	s.counters.hints = s.graph.hints
@@ -200,6 +199,6 @@ type graphService struct {
 	log      *slog.Logger
 	sessions *sessions
 	lookups  *lookups
-	combiner *combiner
+	owners   func() graph.Owners
 	hints    hinter
 }

@@ -26,7 +26,7 @@ type counterService struct {
 	lookups  *lookups
 	ids      idCodec
 	backend  counterStore
-	combiner *combiner
+	owners   func() graph.Owners
 	log      *slog.Logger
 	hints    hinter
 }
@@ -38,73 +38,157 @@ var (
 	overwriteFields  = fieldMap{"edits[0].counter", "counter", "edits[0].expire_at", "expire_at"}
 )
 
-// writeRequest provides the fields that are common to all requests that write counters.
+// writeRequest provides the fields that are common to all requests that write edges or counters.
 type writeRequest interface {
 	GetToken() string
 	identified
 }
 
-// edit applies es after decode has filled in their counters, and returns the token for the response. An error
-// means that no edit was applied, unless its outcome is unknown.
-func (s *counterService) edit(
+// decodeEdits completes es. decode must fill in their counters. It returns the context with which to apply them.
+func (s *counterService) decodeEdits(
 	ctx context.Context, req writeRequest, es []graph.CounterEdit, fields fieldMap, decode func(schemaCodec) error,
-) ([]graph.EditResult, string, error) {
+) (context.Context, session, error) {
 	session, err := s.sessions.write(req.GetToken())
 	id, idErr := decodeWriteID(req)
 	if err := cmp.Or(err, idErr); err != nil {
-		return nil, "", err
+		return nil, session, err
 	}
+
 	for i := range es {
 		es[i].ID = id
 		es[i].ID.Ordinal = uint32(i)
 	}
 	ctx, err = s.ids.write(ctx, decode, func(md *graph.Metadata) error { return fields.rename(md.ValidateEdits(es)) })
-	if err != nil {
-		return nil, "", err
-	}
-	var results []graph.EditResult
-	if len(es) == 1 {
-		results = make([]graph.EditResult, 1)
-		results[0], err = s.combiner.edit(ctx, es[0])
-	} else {
-		results, err = s.backend.EditCounters(ctx, es)
-	}
-	if err != nil {
-		return nil, "", fields.rename(err)
-	}
-	token, err := graph.EditsToken(es, results)
-	return results, session.extend(ctx, token), err
-}
-
-// editOne applies e to the counter ref, which has the given field path in the request.
-func (s *counterService) editOne(
-	ctx context.Context, req writeRequest, e graph.CounterEdit, field string, ref *pb.CounterRef, fields fieldMap,
-) (graph.EditResult, string, error) {
-	es := []graph.CounterEdit{e}
-	results, token, err := s.edit(ctx, req, es, fields, func(sc schemaCodec) (err error) {
-		// A removal with a write ID assigns an internal ID even to an unknown string ID. A retry then
-		// refers to the same internal ID and is recognized as a duplicate.
-		creating := es[0].Kind != counter.Remove || es[0].ID.IsSet()
-		es[0].Counter, err = sc.creating(creating).decodeWritableCounter(field, ref)
-		return err
-	})
-	if err != nil {
-		return graph.EditResult{}, "", err
-	}
-	return results[0], token, fields.rename(results[0].Err)
+	return ctx, session, err
 }
 
 func (s *counterService) IncrBy(ctx context.Context, req *pb.IncrByRequest) (*pb.IncrByResponse, error) {
-	inc := req.GetIncrement()
-	res, token, err := s.editOne(ctx, req, decodeIncrement(inc), "increment.counter", inc.GetCounter(), incrementFields)
-	if errors.Is(err, graph.ErrOverflow) {
-		return nil, rpcerr.WithMetadata(err, "field", "increment.delta",
-			"limit", "a sum of -9223372036854775808 to 9223372036854775807")
+	return writeAlone[pb.IncrByResponse](s.prepare(ctx, req))
+}
+
+func (s *counterService) Set(ctx context.Context, req *pb.SetCounterRequest) (*pb.SetCounterResponse, error) {
+	return writeAlone[pb.SetCounterResponse](s.prepare(ctx, req))
+}
+
+func (s *counterService) Delete(ctx context.Context, req *pb.DeleteCounterRequest) (*pb.DeleteCounterResponse, error) {
+	return writeAlone[pb.DeleteCounterResponse](s.prepare(ctx, req))
+}
+
+// counterWrite is a Write of one counter.
+type counterWrite struct {
+	writeState
+	service *counterService
+	fields  fieldMap
+	edit    [1]graph.CounterEdit
+	result  [1]graph.EditResult
+}
+
+// prepare decodes a request that writes a single counter.
+func (s *counterService) prepare(ctx context.Context, req writeRequest) (_ Write, err error) {
+	w := &counterWrite{service: s, fields: overwriteFields}
+	e := &w.edit[0]
+	field := "counter"
+	var ref *pb.CounterRef
+
+	switch req := req.(type) {
+	case *pb.IncrByRequest:
+		*e = decodeIncrement(req.GetIncrement())
+		ref = req.GetIncrement().GetCounter()
+		field = "increment.counter"
+		w.fields = incrementFields
+
+	case *pb.SetCounterRequest:
+		*e = graph.CounterEdit{
+			Kind:             counter.Put,
+			Value:            req.GetValue(),
+			ExpireAt:         req.GetExpireAt(),
+			RejectPastExpiry: true,
+		}
+		ref = req.GetCounter()
+
+	case *pb.DeleteCounterRequest:
+		e.Kind = counter.Remove
+		ref = req.GetCounter()
+
+	default:
+		return nil, errNoSingleWrite(req)
 	}
+
+	w.ctx, w.session, err = s.decodeEdits(ctx, req, w.edit[:], w.fields, func(sc schemaCodec) (err error) {
+		// A removal with a write ID assigns an internal ID even to an unknown string ID. A retry then
+		// refers to the same internal ID and is recognized as a duplicate.
+		creating := e.Kind != counter.Remove || e.ID.IsSet()
+		e.Counter, err = sc.creating(creating).decodeWritableCounter(field, ref)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
-	return &pb.IncrByResponse{Value: res.Value, Changed: res.Changed, Token: token, Hint: s.hints.forAll()}, nil
+
+	e.Single = true
+	w.class = writeClass{
+		schemaRevision: graph.SchemaRevisionFrom(w.ctx),
+		shard:          s.owners().OfSlot(e.Counter.Slot()).Shard,
+		counter:        true,
+	}
+	return w, nil
+}
+
+func (w *counterWrite) apply(ctx context.Context, batch []Write) error {
+	edits := make([]graph.CounterEdit, len(batch))
+	for i, other := range batch {
+		edits[i] = other.(*counterWrite).edit[0]
+	}
+
+	results, err := w.service.backend.EditCounters(ctx, edits)
+	if err != nil {
+		return err
+	}
+
+	for i, other := range batch {
+		other.(*counterWrite).result[0] = results[i]
+	}
+	return nil
+}
+
+func (w *counterWrite) Finish() (any, error) {
+	e, r := &w.edit[0], &w.result[0]
+	repeatIfBlameless(w, r.Err)
+	if w.err != nil {
+		return nil, w.fields.rename(w.err)
+	}
+
+	result, err := graph.EditsToken(w.edit[:], w.result[:])
+	if err != nil {
+		return nil, err
+	}
+	if e.Kind == counter.Add && errors.Is(r.Err, graph.ErrOverflow) {
+		return nil, rpcerr.WithMetadata(r.Err, "field", "increment.delta",
+			"limit", "a sum of -9223372036854775808 to 9223372036854775807")
+	}
+	if r.Err != nil {
+		return nil, w.fields.rename(r.Err)
+	}
+
+	token := w.session.extend(w.ctx, result)
+	switch e.Kind {
+	case counter.Put:
+		if r.Outcome == counter.Capped {
+			return nil, graph.Invalidf("value", "a value between the metric's min and max",
+				"%d is out of range", e.Value)
+		}
+		return &pb.SetCounterResponse{Token: token}, nil
+
+	case counter.Remove:
+		return &pb.DeleteCounterResponse{Changed: r.Changed, Token: token}, nil
+	}
+
+	return &pb.IncrByResponse{
+		Value:   r.Value,
+		Changed: r.Changed,
+		Token:   token,
+		Hint:    w.service.hints.forAll(),
+	}, nil
 }
 
 func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchRequest) (*pb.IncrByBatchResponse, error) {
@@ -115,7 +199,7 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 	for i, p := range req.GetIncrements() {
 		es[i] = decodeIncrement(p)
 	}
-	results, token, err := s.edit(ctx, req, es, incrementsFields, func(sc schemaCodec) (err error) {
+	ctx, session, err := s.decodeEdits(ctx, req, es, incrementsFields, func(sc schemaCodec) (err error) {
 		sc = sc.creating(true)
 		for i, p := range req.GetIncrements() {
 			if es[i].Counter, err = sc.decodeWritableCounter("counter", p.GetCounter()); err != nil {
@@ -126,16 +210,26 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 		}
 		return nil
 	})
-	if err == nil && !slices.ContainsFunc(results, func(r graph.EditResult) bool {
-		return !errors.Is(r.Err, graph.ErrSchemaChanged)
-	}) {
-		err = graph.ErrSchemaChanged // No increment was applied, so the whole batch can be repeated.
-	}
 	if err != nil {
 		return nil, err
 	}
+
+	results, err := s.backend.EditCounters(ctx, es)
+	if err != nil {
+		return nil, incrementsFields.rename(err)
+	}
+	token, err := graph.EditsToken(es, results)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(results, func(r graph.EditResult) bool { return !errors.Is(r.Err, graph.ErrSchemaChanged) }) {
+		return nil, graph.ErrSchemaChanged // No increment was applied, so the whole batch can be repeated.
+	}
+
 	resp := &pb.IncrByBatchResponse{
-		Results: make([]*pb.IncrementResult, len(results)), Token: token, Hint: s.hints.forAll(),
+		Results: make([]*pb.IncrementResult, len(results)),
+		Token:   session.extend(ctx, token),
+		Hint:    s.hints.forAll(),
 	}
 	for i, r := range results {
 		resp.Results[i] = &pb.IncrementResult{Value: r.Value, Changed: r.Changed}
@@ -268,27 +362,4 @@ func encodeCounters(requested []*pb.CounterRef, values []graph.LookupResult) []*
 		out[i] = &pb.Counter{Counter: requested[i], Value: v.Value, Exists: v.Found, ExpireAt: v.Time}
 	}
 	return out
-}
-
-func (s *counterService) Set(ctx context.Context, req *pb.SetCounterRequest) (*pb.SetCounterResponse, error) {
-	e := graph.CounterEdit{
-		Kind: counter.Put, Value: req.GetValue(), ExpireAt: req.GetExpireAt(), RejectPastExpiry: true,
-	}
-	res, token, err := s.editOne(ctx, req, e, "counter", req.GetCounter(), overwriteFields)
-	if err != nil {
-		return nil, err
-	}
-	if res.Outcome == counter.Capped {
-		return nil, graph.Invalidf("value", "a value between the metric's min and max", "%d is out of range", e.Value)
-	}
-	return &pb.SetCounterResponse{Token: token}, nil
-}
-
-func (s *counterService) Delete(ctx context.Context, req *pb.DeleteCounterRequest) (*pb.DeleteCounterResponse, error) {
-	e := graph.CounterEdit{Kind: counter.Remove}
-	res, token, err := s.editOne(ctx, req, e, "counter", req.GetCounter(), overwriteFields)
-	if err != nil {
-		return nil, err
-	}
-	return &pb.DeleteCounterResponse{Changed: res.Changed, Token: token}, nil
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strconv"
 	"time"
 
@@ -34,130 +33,226 @@ var (
 )
 
 func (s *graphService) AddEdge(ctx context.Context, req *pb.AddEdgeRequest) (*pb.AddEdgeResponse, error) {
-	op := graph.OpAdd
-	if req.GetUpsert() {
-		op = graph.OpUpsert
-	}
-	r, err := s.writeEdge(ctx, op, req.GetEdge(), req.GetQuota(), req)
-	if err != nil {
-		return nil, err
-	}
-	return &pb.AddEdgeResponse{
-		Changed: r.Changed, Created: r.Created, Token: r.token, Count: r.Count, Hint: r.hint,
-		PreviousLabel: r.PreviousLabel,
-	}, nil
+	return writeAlone[pb.AddEdgeResponse](s.prepare(ctx, req))
 }
 
 func (s *graphService) UpdateEdge(ctx context.Context, req *pb.UpdateEdgeRequest) (*pb.UpdateEdgeResponse, error) {
-	r, err := s.writeEdge(ctx, graph.OpUpdate, req.GetEdge(), nil, req)
-	if err != nil {
-		return nil, err
-	}
-	return &pb.UpdateEdgeResponse{
-		Changed: r.Changed, Token: r.token, Count: r.Count, Hint: r.hint, PreviousLabel: r.PreviousLabel,
-	}, nil
+	return writeAlone[pb.UpdateEdgeResponse](s.prepare(ctx, req))
 }
 
 func (s *graphService) DeleteEdge(ctx context.Context, req *pb.DeleteEdgeRequest) (*pb.DeleteEdgeResponse, error) {
-	e := &pb.Edge{
-		Src: req.GetSrc(), Type: req.GetType(), Dst: req.GetDst(), Time: req.GetTime(), Labels: req.GetLabels(),
-	}
-	r, err := s.writeEdge(ctx, graph.OpDelete, e, nil, req)
-	if err != nil {
-		return nil, err
-	}
-	return &pb.DeleteEdgeResponse{
-		Changed: r.Changed, Token: r.token, Count: r.Count, Hint: r.hint, PreviousLabel: r.PreviousLabel,
-	}, nil
+	return writeAlone[pb.DeleteEdgeResponse](s.prepare(ctx, req))
 }
 
 func (s *graphService) ToggleEdge(ctx context.Context, req *pb.ToggleEdgeRequest) (*pb.ToggleEdgeResponse, error) {
-	r, err := s.writeEdge(ctx, graph.OpToggle, req.GetEdge(), req.GetQuota(), req)
-	if err != nil {
-		return nil, err
-	}
-	return &pb.ToggleEdgeResponse{
-		Exists: r.Created, Token: r.token, Count: r.Count, Hint: r.hint, PreviousLabel: r.PreviousLabel,
-	}, nil
+	return writeAlone[pb.ToggleEdgeResponse](s.prepare(ctx, req))
 }
 
-// edgeWriteOptions provides the fields that are common to all requests that write a single edge.
-type edgeWriteOptions interface {
-	GetToken() string
+// edgeWriteRequest provides the fields that are common to all requests that write a single edge.
+type edgeWriteRequest interface {
+	writeRequest
 	GetWait() pb.Wait
-	identified
 	GetReturnCount() bool
 	GetAllow1970() bool
 	GetConditions() []*pb.Condition
 }
 
-type edgeWriteResult struct {
-	graph.MutationResult
-	token string
-	hint  *pb.WriteHint
+// edgeWrite is a Write of one edge.
+type edgeWrite struct {
+	writeState
+	service     *graphService
+	def         *graph.EdgeTypeDef
+	mutation    graph.Mutation
+	returnCount bool
+	result      graph.MutationResult
 }
 
-func (s *graphService) writeEdge(
-	ctx context.Context, op graph.Op, e *pb.Edge, quota *pb.Quota, opts edgeWriteOptions,
-) (r edgeWriteResult, err error) {
-	fields := edgeFields
-	if op == graph.OpDelete {
-		fields = endpointFields
-	}
-	session, err := s.sessions.write(opts.GetToken())
+// prepare decodes a request that writes a single edge.
+func (s *graphService) prepare(ctx context.Context, req edgeWriteRequest) (_ Write, err error) {
+	w := &edgeWrite{service: s, returnCount: req.GetReturnCount()}
+	m := &w.mutation
+	edge, err := decodeOperation(m, req)
 	if err != nil {
-		return r, err
+		return nil, err
 	}
-	wait, err := decodeWait(opts.GetWait())
+
+	if w.session, err = s.sessions.write(req.GetToken()); err != nil {
+		return nil, err
+	}
+	wait, err := decodeWait(req.GetWait())
 	if err != nil {
-		return r, err
+		return nil, err
 	}
-	if opts.GetReturnCount() && wait == graph.WaitForward {
-		return r, graph.Invalidf("return_count", "only if wait is BOTH",
+	if w.returnCount && wait == graph.WaitForward {
+		return nil, graph.Invalidf("return_count", "only if wait is BOTH",
 			"with wait FORWARD, the write returns before the destination's count is updated")
 	}
-	m := graph.Mutation{Op: op, Time: e.GetTime(), Quota: decodeQuota(quota)}
-	if o, ok := opts.(interface{ GetAllowOld() bool }); ok { // A toggle lacks the field.
-		m.AllowOld = o.GetAllowOld()
+
+	if m.ID, err = decodeWriteID(req); err != nil {
+		return nil, err
 	}
-	if m.ID, err = decodeWriteID(opts); err != nil {
-		return r, err
+	m.Time = edge.GetTime()
+	m.Props, err = decodeAttributes(edge)
+	if err = cmp.Or(graph.ValidateTimeUnit("time", m.Time, req.GetAllow1970()), err); err != nil {
+		return nil, w.fields().rename(err)
 	}
-	m.Props, err = decodeAttributes(e)
-	if err = cmp.Or(graph.ValidateTimeUnit("time", m.Time, opts.GetAllow1970()), err); err != nil {
-		return r, fields.rename(err)
+
+	decode := func(sc schemaCodec) error { return w.decodeNames(sc, edge, req.GetConditions()) }
+	validate := func(md *graph.Metadata) error {
+		return w.fields().rename(md.NormalizeMutations(md.Schema(), []graph.Mutation{*m}))
 	}
-	var def *graph.EdgeTypeDef
-	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		def, _ = sc.EdgeType(e.GetType())
-		sc = sc.creating(def != nil && needsStableIDs(def, &m))
-		def, m.Src, m.Dst, err = sc.decodeEndpoints(e.GetType(), e.GetSrc(), e.GetDst())
-		if err != nil && op != graph.OpDelete {
-			return prefixField("edge", err)
-		}
-		if err == nil {
-			m.Conditions, err = sc.decodeConditions(def, opts.GetConditions())
-			err = cmp.Or(checkDeleteTime(def, &m), err)
-		}
-		return err
-	}, func(md *graph.Metadata) error {
-		m.Type = def.ID
-		return fields.rename(md.NormalizeMutations(md.Schema(), []graph.Mutation{m}))
-	})
-	if err != nil {
-		return r, err
+	if w.ctx, err = s.ids.write(ctx, decode, validate); err != nil {
+		return nil, err
 	}
+
 	// Storage swaps the endpoints of a symmetric edge whose source has the larger ID. It would then count the
 	// edges of the wrong vertex.
-	m.Type, m.ReturnCount = def.ID, opts.GetReturnCount() && !(def.Symmetric && m.Src > m.Dst)
-	if r.MutationResult, err = s.mutateOne(ctx, &session, def, m, wait); err != nil {
-		return r, fields.rename(err)
+	m.ReturnCount = w.returnCount && !(w.def.Symmetric && m.Src > m.Dst)
+	m.Single = true
+
+	owners := s.owners()
+	forward, dst := w.def.Locate(m.Src, m.Dst)
+	w.class = writeClass{
+		schemaRevision: graph.SchemaRevisionFrom(w.ctx),
+		shard:          owners.OfSlot(graph.SlotOf(forward.Vertex)).Shard,
+		inverseShard:   owners.OfSlot(graph.SlotOf(w.def.InverseList(dst).Vertex)).Shard,
+		wait:           wait,
 	}
-	if opts.GetReturnCount() {
-		r.Count = s.countAfterWrite(ctx, def, m.Dst, session.Token, &r.MutationResult)
+	return w, nil
+}
+
+// decodeOperation sets the fields of m that differ between the kinds of request, and returns the request's edge.
+func decodeOperation(m *graph.Mutation, req edgeWriteRequest) (*pb.Edge, error) {
+	switch req := req.(type) {
+	case *pb.AddEdgeRequest:
+		m.Op = graph.OpAdd
+		if req.GetUpsert() {
+			m.Op = graph.OpUpsert
+		}
+		m.Quota = decodeQuota(req.GetQuota())
+		m.AllowOld = req.GetAllowOld()
+		return req.GetEdge(), nil
+
+	case *pb.UpdateEdgeRequest:
+		m.Op = graph.OpUpdate
+		m.AllowOld = req.GetAllowOld()
+		return req.GetEdge(), nil
+
+	case *pb.ToggleEdgeRequest:
+		m.Op = graph.OpToggle
+		m.Quota = decodeQuota(req.GetQuota())
+		return req.GetEdge(), nil
+
+	case *pb.DeleteEdgeRequest:
+		m.Op = graph.OpDelete
+		m.AllowOld = req.GetAllowOld()
+		return &pb.Edge{
+			Src:    req.GetSrc(),
+			Type:   req.GetType(),
+			Dst:    req.GetDst(),
+			Time:   req.GetTime(),
+			Labels: req.GetLabels(),
+		}, nil
 	}
-	r.token, r.hint = session.extend(ctx, r.Token), s.hints.forEdge(def, m.Src)
-	return r, nil
+	return nil, errNoSingleWrite(req)
+}
+
+// decodeNames sets the parts of w that depend on the schema.
+func (w *edgeWrite) decodeNames(sc schemaCodec, edge *pb.Edge, conditions []*pb.Condition) (err error) {
+	m := &w.mutation
+	if sc.stringIDs != nil {
+		def, ok := sc.EdgeType(edge.GetType())
+		sc = sc.creating(ok && needsStableIDs(def, m))
+	}
+
+	w.def, m.Src, m.Dst, err = sc.decodeEndpoints(edge.GetType(), edge.GetSrc(), edge.GetDst())
+	if err != nil && m.Op != graph.OpDelete {
+		return prefixField("edge", err)
+	}
+	if err != nil {
+		return err
+	}
+
+	m.Type = w.def.ID
+	m.Conditions, err = sc.decodeConditions(w.def, conditions)
+	return cmp.Or(checkDeleteTime(w.def, m), err)
+}
+
+func (w *edgeWrite) fields() fieldMap {
+	if w.mutation.Op == graph.OpDelete {
+		return endpointFields
+	}
+	return edgeFields
+}
+
+func (w *edgeWrite) apply(ctx context.Context, batch []Write) error {
+	mutations := make([]graph.Mutation, len(batch))
+	for i, other := range batch {
+		mutations[i] = other.(*edgeWrite).mutation
+	}
+
+	results, _, err := w.service.backend.Mutate(ctx, mutations, w.class.wait)
+	if err != nil {
+		return err
+	}
+
+	for i, other := range batch {
+		other.(*edgeWrite).result = results[i]
+	}
+	return nil
+}
+
+func (w *edgeWrite) Finish() (any, error) {
+	s, m, r := w.service, &w.mutation, &w.result
+	repeatIfBlameless(w, r.Err)
+	if err := w.checkResult(); err != nil {
+		return nil, w.fields().rename(err)
+	}
+
+	var count *uint64
+	if w.returnCount {
+		count = s.countAfterWrite(w.ctx, w.def, m.Dst, w.session.Token, r)
+	}
+	token := w.session.extend(w.ctx, r.Token)
+	hint := s.hints.forEdge(w.def, m.Src)
+
+	switch m.Op {
+	case graph.OpUpdate:
+		return &pb.UpdateEdgeResponse{
+			Changed:       r.Changed,
+			Token:         token,
+			Count:         count,
+			Hint:          hint,
+			PreviousLabel: r.PreviousLabel,
+		}, nil
+
+	case graph.OpDelete:
+		return &pb.DeleteEdgeResponse{
+			Changed:       r.Changed,
+			Token:         token,
+			Count:         count,
+			Hint:          hint,
+			PreviousLabel: r.PreviousLabel,
+		}, nil
+
+	case graph.OpToggle:
+		return &pb.ToggleEdgeResponse{
+			Exists:        r.Created,
+			Token:         token,
+			Count:         count,
+			Hint:          hint,
+			PreviousLabel: r.PreviousLabel,
+		}, nil
+	}
+
+	return &pb.AddEdgeResponse{
+		Changed:       r.Changed,
+		Created:       r.Created,
+		Token:         token,
+		Count:         count,
+		Hint:          hint,
+		PreviousLabel: r.PreviousLabel,
+	}, nil
 }
 
 // needsStableIDs reports whether a mutation must assign permanent internal IDs to string IDs that
@@ -168,32 +263,33 @@ func needsStableIDs(def *graph.EdgeTypeDef, m *graph.Mutation) bool {
 	return m.Op.MayAdd() || m.ID.IsSet() || def.ConflictWindow > 0
 }
 
-// mutateOne applies a single mutation. An edge is stored in its source's list and then copied to
-// its destination's list. If the backend reports that the copy is still pending, mutateOne returns
-// an error and puts the mutation's result in the error's metadata.
-func (s *graphService) mutateOne(
-	ctx context.Context, session *session, def *graph.EdgeTypeDef, m graph.Mutation, wait graph.Wait,
-) (graph.MutationResult, error) {
-	r, err := s.combiner.mutate(ctx, def, m, wait)
-	if err != nil {
-		return r, err
+// checkResult records the outcome of the write, and returns its error. An edge is stored in its source's list and
+// then copied to its destination's list. If the copy is still pending, the error's metadata holds the result.
+func (w *edgeWrite) checkResult() error {
+	if w.err != nil {
+		return w.err
 	}
-	if m.Op == graph.OpToggle && def.Labels != graph.NoLabels { // A toggle also reports a new label as created.
+
+	m, r := &w.mutation, &w.result
+	if m.Op == graph.OpToggle && w.def.Labels != graph.NoLabels { // A toggle also reports a new label as created.
 		a, _ := graph.DecodeAttributes(m.Props) // The handler encoded them.
 		if len(a.Labels) > 0 && a.Labels[0] != r.PreviousLabel {
 			r.Created = true
 		}
 	}
-	s.metrics.CountOutcomes([]pb.Outcome{encodeOutcome(r.Outcome)})
+	w.service.metrics.CountOutcomes([]pb.Outcome{encodeOutcome(r.Outcome)})
+
 	switch r.Outcome {
 	case graph.Missing:
-		return r, graph.ErrNoEdge
+		return graph.ErrNoEdge
 	case graph.InversePending:
-		return r, rpcerr.WithMetadata(cmp.Or(r.Err, graph.ErrInversePending),
-			"changed", strconv.FormatBool(r.Changed), "created", strconv.FormatBool(r.Created), "token",
-			session.extend(ctx, r.Token), "previous_label", r.PreviousLabel)
+		return rpcerr.WithMetadata(cmp.Or(r.Err, graph.ErrInversePending),
+			"changed", strconv.FormatBool(r.Changed),
+			"created", strconv.FormatBool(r.Created),
+			"token", w.session.extend(w.ctx, r.Token),
+			"previous_label", r.PreviousLabel)
 	}
-	return r, r.Err
+	return r.Err
 }
 
 // requiresMore reports whether a read of slot that satisfies the token of a write may still be too old for the
@@ -202,8 +298,7 @@ func requiresMore(session, write *graph.Token, slot graph.Slot) bool {
 	if session == nil || write == nil || session.Timeline != write.Timeline {
 		return false
 	}
-	pending := slices.ContainsFunc(session.Pending, func(p graph.PendingInverse) bool { return p.Dst == slot })
-	return pending || session.Overflow || max(session.Position(slot), session.Floor(slot)) > write.Position(slot)
+	return !session.Requirement(slot, slot).MetAt(write.Position(slot))
 }
 
 // countAfterWrite returns the number of edges to dst after a write. The count reflects the write and everything

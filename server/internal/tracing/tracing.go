@@ -50,6 +50,7 @@ func (c Config) Validate() error {
 
 // Tracer creates and exports spans. It implements calltrace.Tracer.
 type Tracer struct {
+	calls      stats.Handler // creates the spans of calls
 	log        *slog.Logger
 	provider   *sdktrace.TracerProvider
 	tracer     trace.Tracer
@@ -86,12 +87,13 @@ func Open(cfg Config, log *slog.Logger) (*Tracer, error) {
 		sdktrace.WithResource(resource.NewSchemaless(attribute.String("service.name", "lianad"))),
 	)}
 	t.tracer = t.provider.Tracer("github.com/lianadb/liana")
+	t.calls = t.statsHandler()
 	return t, nil
 }
 
 // ServerOption returns an option that creates a span for each RPC except health checks and the
 // streams that carry multiplexed calls.
-func (t *Tracer) ServerOption() grpc.ServerOption { return grpc.StatsHandler(t.statsHandler()) }
+func (t *Tracer) ServerOption() grpc.ServerOption { return grpc.StatsHandler(t.calls) }
 
 func (t *Tracer) statsHandler() stats.Handler {
 	return otelgrpc.NewServerHandler(
@@ -103,27 +105,32 @@ func (t *Tracer) statsHandler() stats.Handler {
 	)
 }
 
-// WithSpans wraps an interceptor of multiplexed or JSON calls, which gRPC does not see. Each call gets
-// the span that ServerOption creates for a plain call.
+// StartCall gives a multiplexed or JSON call, which gRPC does not see, the span that ServerOption creates for a
+// plain call. The caller must pass the call's status to end.
+func (t *Tracer) StartCall(ctx context.Context, method string) (_ context.Context, end func(error)) {
+	start := time.Now()
+	ctx = t.calls.TagRPC(ctx, &stats.RPCTagInfo{FullMethodName: method})
+	return ctx, func(err error) {
+		t.calls.HandleRPC(ctx, &stats.End{BeginTime: start, EndTime: time.Now(), Error: err})
+	}
+}
+
+// WithSpans wraps an interceptor, so that each call gets a span from StartCall.
 func (t *Tracer) WithSpans(next grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
-	spans := t.statsHandler()
 	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
-		start := time.Now()
-		ctx = spans.TagRPC(ctx, &stats.RPCTagInfo{FullMethodName: info.FullMethod})
+		ctx, end := t.StartCall(ctx, info.FullMethod)
 		resp, err := next(ctx, req, info, handle)
-		spans.HandleRPC(ctx, &stats.End{BeginTime: start, EndTime: time.Now(), Error: err})
+		end(err)
 		return resp, err
 	}
 }
 
 // WithStreamSpans is like WithSpans, but for streams.
 func (t *Tracer) WithStreamSpans(next grpc.StreamServerInterceptor) grpc.StreamServerInterceptor {
-	spans := t.statsHandler()
 	return func(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
-		start := time.Now()
-		ctx := spans.TagRPC(ss.Context(), &stats.RPCTagInfo{FullMethodName: info.FullMethod})
+		ctx, end := t.StartCall(ss.Context(), info.FullMethod)
 		err := next(srv, tracedStream{ss, ctx}, info, handle)
-		spans.HandleRPC(ctx, &stats.End{BeginTime: start, EndTime: time.Now(), Error: err})
+		end(err)
 		return err
 	}
 }

@@ -45,6 +45,7 @@ type node struct {
 type nodeSet struct {
 	conn        grpc.ClientConnInterface
 	openTimeout func() time.Duration // see callmux.ClientConfig
+	callers     callmux.Callers
 
 	mu        sync.Mutex
 	ready     []*node
@@ -75,6 +76,7 @@ func (s *nodeSet) setReady(addrs []string) {
 		mux := callmux.NewClient(s.conn, callmux.ClientConfig{
 			StreamContext: func() context.Context { return ctx },
 			OpenTimeout:   s.openTimeout,
+			Callers:       &s.callers,
 		})
 		// A random order keeps clients from visiting the nodes in step.
 		ready = slices.Insert(ready, rand.N(len(ready)+1), &node{addr: addr, mux: mux})
