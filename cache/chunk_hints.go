@@ -50,3 +50,18 @@ func (h *chunkHints) observe(kind Kind, e *Entry, hash uint64) {
 		cell.Store(hint)
 	}
 }
+
+// hasChunks reports whether any Chunk of a list may be preferred. Most lists have none, so their queries need
+// not load a hint each. window is the key of the list's Window.
+func (h *chunkHints) hasChunks(window Key) bool { return h.preferChunk(window.hash()) }
+
+// observeEdge calls observe for a chunk, and updates the result of hasChunks for its list.
+func (h *chunkHints) observeEdge(kind Kind, e *Entry, chunk Key) {
+	hash := chunk.hash()
+	h.observe(kind, e, hash)
+
+	window := WindowKey(chunk.Slot, chunk.List())
+	if h.preferChunk(hash) && !h.hasChunks(window) {
+		h.cell(window.hash()).Store(window.hash() | 1)
+	}
+}

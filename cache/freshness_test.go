@@ -201,7 +201,7 @@ func TestTokenPositionIsLimitedToLastChange(t *testing.T) {
 	p.record(5, time.Now(), Version{1, 10}, 20)
 	p.record(5, time.Now(), Version{1, 30}, 40)
 	for seen, want := range map[graph.Position]graph.Position{0: 10, 15: 10, 20: 10, 21: 21, 35: 30, 40: 30, 41: 41} {
-		s := []slotState{{slot: 5, seen: seen}}
+		s := []slotState{{slot: 5, required: graph.Requirement{Position: seen}}}
 		p.setMinPositions(s)
 		if s[0].bypass || s[0].min.Position != want {
 			t.Errorf("token at position %d: got %+v, want position %d", seen, s[0], want)

@@ -106,12 +106,12 @@ func (p *Poller) setMinPositions(states []slotState) {
 		s := p.slot(state.slot)
 		polled := p.pollsAll || p.isActive(s, now) // Check first: minPosition marks the slot as active.
 		at, ok := s.minPosition(now, monoTime(p.bound))
-		if ok && state.floor > 0 {
-			at, ok = s.positionAtFloor(state.floor)
+		if ok && state.required.Floor > 0 {
+			at, ok = s.positionAtFloor(state.required.Floor)
 		}
 		// A token's position may be that of the whole shard when an entry was loaded. Other entries
 		// of the slot stay behind that position, although they miss no change.
-		if seen := state.seen; seen > at.Position {
+		if seen := state.required.Position; seen > at.Position {
 			if last, known := s.positionAtFloor(seen); known {
 				seen = min(seen, last.Position)
 			}

@@ -14,7 +14,7 @@ type Window struct {
 	Edges    []Edge // oldest first
 	Total    uint64 // length of the whole list
 	Floor    Edge   // lower bound of the cached edges; ignored if Complete returns true
-	HasProps bool   // some edges have properties, labels or an expiry, so pages must come from storage
+	HasProps bool   // some edges have properties, labels or an expiry, which only storage can return
 
 	density   atomic.Uint32 // result of edgesPerChunk plus 1, or 0 if not yet computed
 	lookups   atomic.Uint32
@@ -65,6 +65,7 @@ type PageQuery struct {
 	Skip         uint64
 	Limit        int
 	Since, Until int64 // only edges with Since <= time < Until
+	OmitProps    bool  // the caller needs no properties, which are not cached
 }
 
 // AllTime returns q with an unbounded time range.
@@ -147,7 +148,8 @@ func (w *Window) count(since, until int64) (n uint64, known bool) {
 // page returns the edges that q selects and whether more edges follow. known is false if the page
 // extends beyond the cached edges.
 func (w *Window) page(q *PageQuery) (edges []Edge, more, known bool) {
-	if w.HasProps || q.Limit <= 0 {
+	needsProps := w.HasProps && !q.OmitProps
+	if needsProps || q.Limit <= 0 {
 		return nil, false, false
 	}
 	from, to := w.span(q.Since, q.Until)

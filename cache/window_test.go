@@ -17,3 +17,13 @@ func TestNewestNeedsEnoughCachedEdges(t *testing.T) {
 		}
 	}
 }
+
+func TestWindowServesPagesWithoutProperties(t *testing.T) {
+	w := &Window{Edges: []Edge{{Time: 1, Neighbor: 7}}, Total: 1, HasProps: true}
+	for _, omit := range []bool{false, true} {
+		q := PageQuery{Limit: 5, OmitProps: omit}.AllTime()
+		if _, _, known := w.page(&q); known != omit {
+			t.Errorf("with OmitProps = %t, known = %t", omit, known)
+		}
+	}
+}

@@ -76,6 +76,20 @@ func ParseAttributes(props []byte) Attributes {
 	return a
 }
 
+// VisitAttributes is like ParseAttributes, but passes each label to visit instead of allocating. It returns the
+// error of CheckAttributes.
+func VisitAttributes(props []byte, visit func(label []byte)) (expireAt int64, data []byte, err error) {
+	parts, err := splitProps(props)
+	if err != nil {
+		return 0, nil, err
+	}
+
+	for label := range parts.labels.all {
+		visit(label)
+	}
+	return parts.expireAt, parts.data, nil
+}
+
 // ExpireAt returns Attributes.ExpireAt of the edge without allocating.
 func (e Edge) ExpireAt() int64 {
 	parts, _ := splitProps(e.Props)

@@ -82,15 +82,15 @@ func (b *Builder) IsTree() bool {
 	return b.head.nextPage > 1 || tooLongToInline
 }
 
-// AddByTime adds the next edge in ByTime order.
-func (b *Builder) AddByTime(k Key) error {
+// AddByTime adds the next edge in ByTime order. It copies e.Props.
+func (b *Builder) AddByTime(e Edge) error {
 	if b.order == ByID {
 		if err := b.finishTree(); err != nil {
 			return err
 		}
 		b.startTree(ByTime)
 	}
-	return b.addEdge(&row{id: k.ID, time: k.Time})
+	return b.addEdge(&row{id: e.Neighbor, time: e.Time, props: cloneProps(e.Props)})
 }
 
 // StartLabel returns a Builder for the edges that have label. The caller must use it to build one list

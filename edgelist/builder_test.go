@@ -27,18 +27,19 @@ func TestBuilderBuildsValidListsOfEveryLength(t *testing.T) {
 		for n := range 150 {
 			clear(pages)
 			var err error
-			edges, keys := make([]Edge, n), make([]Key, n)
+			edges := make([]Edge, n)
 			for i := range edges {
 				edges[i] = Edge{
 					Neighbor: uint64(3 * i), Time: rng.Int64N(40),
 					Props: bytes.Repeat([]byte{byte(i)}, MaxProps>>rng.UintN(12)),
 				}
-				keys[i], err = Key{edges[i].Time, edges[i].Neighbor}, errors.Join(err, b.Add(edges[i]))
+				err = errors.Join(err, b.Add(edges[i]))
 			}
-			slices.SortFunc(keys, ByTime.compare)
+			byTime := slices.Clone(edges)
+			slices.SortStableFunc(byTime, func(a, b Edge) int { return int(a.Time - b.Time) })
 			if b.IsTree() {
-				for _, k := range keys {
-					err = errors.Join(err, b.AddByTime(k))
+				for _, e := range byTime {
+					err = errors.Join(err, b.AddByTime(e))
 				}
 			}
 			if err = errors.Join(err, b.Finish(9)); err != nil {

@@ -1,6 +1,10 @@
 package edgelist
 
-import "fmt"
+import (
+	"bytes"
+	"fmt"
+	"hash/crc32"
+)
 
 // Stats describes a list that Check has read.
 type Stats struct {
@@ -61,6 +65,7 @@ type checker struct {
 	stats     Stats
 	propBytes uint64
 	checksums [2]uint64 // sum of edge hashes, indexed by Order
+	propsSums [2]uint64 // like checksums, but the hashes include the properties
 	labelSum  uint64    // sum of edge hash × labelFactor over all labels of all edges
 }
 
@@ -154,7 +159,8 @@ func (c *checker) checkSubtree(o Order, num uint32, level uint8, lower Key, uppe
 	}
 	if level == 0 {
 		c.countLeaf(o, rows)
-		return uint64(rows.n), c.checkLeafAgainstHead(id, rows)
+		c.countDuplicates(id, rows)
+		return uint64(rows.n), nil
 	}
 	c.stats.Trees[o].Branches++
 	if rows.n == 0 || o.compare(rows.keyAt(o, 0), lower) != 0 {
@@ -166,24 +172,18 @@ func (c *checker) checkSubtree(o Order, num uint32, level uint8, lower Key, uppe
 	return c.checkChildren(o, id, level, rows, upper)
 }
 
-// checkLeafAgainstHead counts the edges of a by-id leaf that are also in the tail, and verifies that the head's bound
-// on the size of properties holds.
-func (c *checker) checkLeafAgainstHead(id PageID, rows *table) error {
+// countDuplicates counts the edges of a by-id leaf that are also in the tail.
+func (c *checker) countDuplicates(id PageID, rows *table) {
 	if id.Order != ByID {
-		return nil
+		return
 	}
-	head := c.list.head
-	for i, neighbor := range rows.cols[colID] {
-		if head.hasNeighbor(neighbor) {
+
+	for _, neighbor := range rows.cols[colID] {
+		if c.list.head.hasNeighbor(neighbor) {
 			c.stats.Duplicates++
 			c.stats.Duplicate = neighbor
 		}
-		if size := rows.propsLenAt(i); uint64(size) > head.tree.maxProps {
-			return corruptf("page %s: the properties of entry %d have %d bytes, but the head's bound is %d",
-				id, i, size, head.tree.maxProps)
-		}
 	}
-	return nil
 }
 
 func (c *checker) checkChildren(o Order, id PageID, level uint8, rows *table, upper *Key) (uint64, error) {
@@ -212,13 +212,20 @@ func (c *checker) countLeaf(o Order, rows *table) {
 	for i := range rows.n {
 		c.checksums[o] += hashEdge(rows.cols[colID][i], rows.cols[colTime][i])
 	}
+
 	for i, b := range rows.props {
-		if len(b) > 0 {
+		if len(b) == 0 {
+			continue
+		}
+
+		hash := hashEdge(rows.cols[colID][i], rows.cols[colTime][i])
+		c.propsSums[o] += mix(hash + uint64(crc32.ChecksumIEEE(b)))
+		if o == ByID {
 			c.stats.WithProps++
 			c.propBytes += uint64(len(b))
-		}
-		for label := range labelsOf(b).distinct {
-			c.labelSum += hashEdge(rows.cols[colID][i], rows.cols[colTime][i]) * labelFactor(label)
+			for label := range labelsOf(b).distinct {
+				c.labelSum += hash * labelFactor(label)
+			}
 		}
 	}
 }
@@ -303,10 +310,11 @@ func mix(x uint64) uint64 {
 // looking up each edge of the ID-ordered tree in the other tree. One direction is enough, because
 // the trees have equal counts and no duplicates.
 func (c *checker) checkTreesMatch() error {
-	if c.checksums[ByID] == c.checksums[ByTime] {
+	if c.checksums[ByID] == c.checksums[ByTime] && c.propsSums[ByID] == c.propsSums[ByTime] {
 		return nil
 	}
-	it := c.list.Iter(Query{OmitProps: true})
+
+	it := c.list.Iter(Query{})
 	for it.Next() {
 		e := it.Edge()
 		if c.list.head.hasNeighbor(e.Neighbor) {
@@ -317,8 +325,13 @@ func (c *checker) checkTreesMatch() error {
 		if err != nil {
 			return err
 		}
-		if _, ok := leaf.get(leaf.find(k)); !ok {
-			return corruptf("edge to neighbor %d at time %d is missing from the by-time tree", e.Neighbor, e.Time)
+
+		r, ok := leaf.get(leaf.find(k))
+		if !ok {
+			return errMissingByTime(e.Neighbor, e.Time)
+		}
+		if !bytes.Equal(r.props, e.Props) {
+			return corruptf("edge to neighbor %d has other properties in the by-time tree", e.Neighbor)
 		}
 	}
 	return it.Err()

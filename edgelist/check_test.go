@@ -76,6 +76,12 @@ func TestCheckDetectsCorruption(t *testing.T) {
 		"missing from the by-time tree": func(m *pageMap, _ *Page) {
 			editPage(m, kindIDLeaf, func(r *table) { r.cols[colTime][1] = 5 })
 		},
+		"other properties in the by-time tree": func(m *pageMap, _ *Page) {
+			editPage(m, kindTimeLeaf, func(r *table) {
+				r.props = make([][]byte, r.n)
+				r.props[0] = []byte("x")
+			})
+		},
 		"is used twice": func(m *pageMap, _ *Page) {
 			editPage(m, kindIDBranch, func(r *table) { r.cols[colChild][1] = r.cols[colChild][0] })
 		},

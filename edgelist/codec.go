@@ -91,7 +91,7 @@ func (k kind) operandKind() kind {
 func (k kind) isBranch() bool { return k == kindIDBranch || k == kindTimeBranch }
 
 // hasProps reports whether entries of this kind can have properties.
-func (k kind) hasProps() bool { return k.isHead() || k == kindIDLeaf }
+func (k kind) hasProps() bool { return !k.isBranch() }
 
 // row is a decoded page entry. Leaves use id, time and props. Branches use child and count, with id
 // and time as the separator key.

@@ -10,13 +10,14 @@
 // A list that fits in one page is packed: its head page contains the edges, sorted by neighbor. In a
 // larger list, the head points to two B+ trees, one sorted by neighbor and one by (time, neighbor).
 // Branches store the edge count of each subtree, which supports counting and seeking by rank. Both
-// trees store times, so a delete finds its by-time entry directly.
+// trees store times, so a delete finds its by-time entry directly. Both also store the properties, so a
+// page of the newest edges reads adjacent leaves instead of one by-id leaf for each edge.
 //
 //	             head                tail, count, roots, heights
 //	          /        \
 //	by-id branch      by-time branch     separator, child, subtree count
 //	   /    \            /    \
-//	leaf    leaf      leaf    leaf       id, time, properties | time, id
+//	leaf    leaf      leaf    leaf       id, time, properties | time, id, properties
 //
 // A page is split when it exceeds the limits in [Options] and merged when it is less than a quarter
 // full. A tree is packed again when it fits in half a page. The thresholds are far apart so that
@@ -85,7 +86,7 @@
 // The key of a branch entry is a lower bound for its child's keys. The leftmost entry of each level
 // has the minimum key (id 0, time -2^63). A tree head is a page that holds the tail, followed by uvarints:
 //
-//	tree head := page | count | edges with props | props bytes | max props bytes | next page number |
+//	tree head := page | count | edges with props | props bytes | next page number |
 //	             by-id root | by-id height | by-time root | by-time height |
 //	             directory root | directory height      (both only if an edge has a label)
 //

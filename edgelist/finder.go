@@ -46,11 +46,9 @@ func (f *Finder) find(neighbor uint64) (row, bool, error) {
 	return r, ok, nil
 }
 
-// NeedsFetch reports whether reading the properties of l's edges in the given order costs a lookup for each.
-func (l *List) NeedsFetch(o Order) bool {
-	inLeaves := o == ByID && l.parent == nil
-	return !inLeaves && cmp.Or(l.parent, l).propBytes() > 0
-}
+// NeedsFetch reports whether the edges that l's iterators return may lack their properties. That is only so for the
+// result of WithLabel, because the label index does not store them.
+func (l *List) NeedsFetch() bool { return l.parent != nil && l.parent.propBytes() > 0 }
 
 // MeanPropBytes returns the mean size of the edges' properties. For the result of WithLabel, it returns that of the
 // whole list.
@@ -59,8 +57,8 @@ func (l *List) MeanPropBytes() int {
 	return int(whole.propBytes() / max(whole.Count(), 1))
 }
 
-// FetchProps sets the properties of edges that an iterator of l has returned with Query.OmitProps. Unlike the
-// iterator, it reads each page only once. It reorders edges. The caller must not modify the properties.
+// FetchProps sets the properties of edges that an iterator of l has returned. It reads each page only once. It
+// reorders edges. The caller must not modify the properties.
 func (l *List) FetchProps(edges []*Edge) error {
 	slices.SortFunc(edges, func(a, b *Edge) int { return cmp.Compare(a.Neighbor, b.Neighbor) })
 

@@ -42,7 +42,7 @@ func goldenBytes(t *testing.T, d *datadriven.TestData) []byte {
 	var head *treeHead
 	if k == kindTree {
 		head = &treeHead{
-			count: 700, withProps: 2, propBytes: 33, maxProps: 20, nextPage: 9,
+			count: 700, withProps: 2, propBytes: 33, nextPage: 9,
 			roots: [2]root{{num: 7, height: 1}, {num: 8, height: 2}},
 		}
 		if d.HasArg("labels") {

@@ -1,9 +1,6 @@
 package edgelist
 
-import (
-	"cmp"
-	"math"
-)
+import "math"
 
 // Query selects and orders the edges that an Iterator returns. The zero value selects all edges in
 // ascending order of neighbor.
@@ -20,9 +17,6 @@ type Query struct {
 	// by time. An Until of math.MaxInt64 means no upper bound. A query in ByTime order reads only the
 	// matching range, whereas one in ByID order scans and filters the whole list.
 	Since, Until int64
-	// OmitProps allows the iterator to skip properties, which cost an extra lookup per edge in ByTime order
-	// and in the result of WithLabel. List.FetchProps is cheaper for many edges.
-	OmitProps bool
 
 	includeFrom bool // From is inclusive
 }
@@ -93,7 +87,7 @@ func (l *List) Iter(q Query) *Iterator {
 	return it
 }
 
-// Edge returns the current edge. The caller must not modify its properties.
+// Edge returns the current edge. The caller must not modify its properties. See also List.NeedsFetch.
 func (it *Iterator) Edge() Edge { return it.edge }
 
 // Err returns the error that stopped the iteration, if any.
@@ -110,9 +104,6 @@ func (it *Iterator) Next() bool {
 	}
 	var ok bool
 	ok, it.err = it.step()
-	if ok {
-		it.err = it.fetchProps()
-	}
 	it.done = !ok || it.err != nil
 	return !it.done
 }
@@ -266,11 +257,11 @@ func (it *Iterator) root() (*Page, uint8, error) {
 	return p, root.height, err
 }
 
-// step moves to the next edge of the query. The edge lacks its properties unless the order is ByID.
+// step moves to the next edge of the query.
 func (it *Iterator) step() (bool, error) {
 	if it.packed {
 		k, ok := it.heap.pop()
-		it.edge = Edge{Neighbor: k.ID, Time: k.Time}
+		it.edge = it.list.head.edgeOf(k)
 		return ok, nil
 	}
 	if !it.peeked {
@@ -279,13 +270,8 @@ func (it *Iterator) step() (bool, error) {
 		}
 	}
 	if it.tailIsNext() {
-		k := it.tail.first()
+		it.edge = it.list.head.edgeOf(it.tail.first())
 		it.tail.skip(1)
-		it.edge = Edge{Neighbor: k.ID, Time: k.Time}
-		if head := it.list.head; it.q.Order == ByID && head.propBytes > 0 {
-			r, _ := head.get(head.find(k))
-			it.edge.Props = r.props
-		}
 		return true, nil
 	}
 	if it.hasNext {
@@ -365,14 +351,4 @@ func (it *Iterator) move(c *cursor, r *row) bool {
 		return c.prev(r)
 	}
 	return c.next(r)
-}
-
-// fetchProps looks up the current edge by neighbor ID to get its properties, because neither the
-// by-time tree nor the label index stores them.
-func (it *Iterator) fetchProps() (err error) {
-	if it.q.OmitProps || !it.list.NeedsFetch(it.q.Order) {
-		return nil
-	}
-	it.edge.Props, err = cmp.Or(it.list.parent, it.list).propsOf(it.edge.Neighbor, it.edge.Time)
-	return err
 }

@@ -62,8 +62,7 @@ func parseLabelEntry(e Edge) (labelEntry, error) {
 func (l *List) hasIndex() bool { return l.head.tree != nil && l.head.tree.labels.num != 0 }
 
 // directory returns the label directory of a tree as a list that has only a by-id tree. Its length is
-// not stored, so a query must not skip entries. A query must set OmitProps to get the entries' own
-// properties.
+// not stored, so a query must not skip entries.
 func (l *List) directory() *List {
 	t := &treeHead{count: math.MaxUint64, nextPage: l.head.tree.nextPage, roots: [2]root{ByID: l.head.tree.labels}}
 	return &List{src: l.src, head: &Page{kind: kindTree, tree: t}, parent: l}
@@ -95,7 +94,7 @@ func (l *List) findLabel(label []byte) (labelEntry, error) {
 	if !l.hasIndex() {
 		return absent, nil
 	}
-	it := l.directory().Iter(Query{From: &Key{ID: first}, includeFrom: true, OmitProps: true})
+	it := l.directory().Iter(Query{From: &Key{ID: first}, includeFrom: true})
 	for it.Next() && sameHash(it.edge.Neighbor, first) {
 		e, err := parseLabelEntry(it.edge)
 		if err != nil || string(e.label) == string(label) {
@@ -110,7 +109,7 @@ func (l *List) findLabel(label []byte) (labelEntry, error) {
 
 // forEachLabel calls fn with each directory entry and its list, in key order.
 func (l *List) forEachLabel(fn func(labelEntry, *List) error) error {
-	it := l.directory().Iter(Query{OmitProps: true})
+	it := l.directory().Iter(Query{})
 	for it.Next() {
 		e, err := parseLabelEntry(it.edge)
 		if err != nil {
@@ -128,8 +127,8 @@ func (l *List) forEachLabel(fn func(labelEntry, *List) error) error {
 }
 
 // WithLabel returns the edges of l that have the given label, in O(log n) time. The result supports all
-// reads of a List except WithLabel and TopLabels, and is valid until l is modified. Reading the
-// properties of one of its edges costs a lookup in l, which Query.OmitProps avoids.
+// reads of a List except WithLabel and TopLabels, and is valid until l is modified. Its iterators
+// return no properties; see FetchProps.
 func (l *List) WithLabel(label string) (*List, error) {
 	if l.parent != nil {
 		return nil, errFiltered
@@ -234,7 +233,7 @@ func (r *labelRanking) addList(l *List) error {
 func (r *labelRanking) mergeDirectories(budget *int) error {
 	var group []LabelCount // labels that have the hash of the previous entry
 	var previous uint64
-	it := Merge(r.directories, Query{OmitProps: true}, 0)
+	it := Merge(r.directories, Query{}, 0)
 	for it.Next() {
 		cost := 1
 		if r.partial[it.Tag()] {

@@ -173,7 +173,7 @@ func (m model) build(t testing.TB, b *Builder, version uint64) {
 	}
 	if b.IsTree() {
 		for _, e := range m.sorted(ByTime, false) {
-			must(t, b.AddByTime(Key{Time: e.Time, ID: e.Neighbor}))
+			must(t, b.AddByTime(e))
 		}
 		lists := m.byLabel()
 		for _, label := range slices.SortedFunc(maps.Keys(lists), func(a, b string) int {
@@ -225,7 +225,7 @@ func TestBuilderRejectsIncompleteLabelIndex(t *testing.T) {
 		must(t, b.Add(Edge{Neighbor: id, Props: labeled("a")}))
 	}
 	for id := range uint64(9) {
-		must(t, b.AddByTime(Key{ID: id}))
+		must(t, b.AddByTime(Edge{Neighbor: id}))
 	}
 	edges, err := b.StartLabel([]byte("a"))
 	must(t, err)
@@ -282,7 +282,7 @@ func TestLabelCostIsLogarithmic(t *testing.T) {
 	}
 	one, err := l.WithLabel("rare3")
 	must(t, err)
-	if a.Count() != n/4 || len(collect(t, one, Query{OmitProps: true}, 9)) != 1 {
+	if a.Count() != n/4 || one.Count() != 1 || !one.Iter(Query{}).Next() {
 		t.Errorf("got counts %d and %d, want %d and 1", a.Count(), one.Count(), n/4)
 	}
 	wantLoads("rare label", path, nil)

@@ -69,7 +69,7 @@ func (m *MergeIterator) distributeSkip(inputs []mergeInput, skip uint64) bool {
 		var selected *Iterator
 		for _, in := range inputs {
 			q := in.q
-			q.Skip, q.OmitProps = q.Skip+step-1, true
+			q.Skip += step - 1
 			probe := mergeInput{in.list.Iter(q), in.tag}
 			if m.advance(probe) && (selected == nil || probe.before(earliest)) {
 				earliest, selected = probe, in.Iterator

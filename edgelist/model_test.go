@@ -64,6 +64,14 @@ func collect(t testing.TB, l *List, q Query, limit int) []Edge {
 	if it.Err() != nil {
 		t.Fatalf("%+v: %v", q, it.Err())
 	}
+
+	if l.NeedsFetch() {
+		var edges []*Edge
+		for i := range out {
+			edges = append(edges, &out[i])
+		}
+		must(t, l.FetchProps(edges))
+	}
 	return out
 }
 

@@ -118,3 +118,13 @@ func (h *timeHeap) pop() (Key, bool) {
 	h.down(0)
 	return k, true
 }
+
+// edgeOf returns the edge of a head page that has the given time and neighbor.
+func (p *Page) edgeOf(k Key) Edge {
+	e := Edge{Neighbor: k.ID, Time: k.Time}
+	if p.propBytes > 0 {
+		r, _ := p.get(p.find(k))
+		e.Props = r.props
+	}
+	return e
+}

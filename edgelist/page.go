@@ -31,7 +31,6 @@ type treeHead struct {
 	count     uint64 // number of edges
 	withProps uint64 // edges that have properties
 	propBytes uint64 // total size of properties
-	maxProps  uint64 // upper bound on the size of one edge's properties
 	nextPage  uint64 // next unused page number; 2^32 if they are exhausted
 	roots     [2]root
 	labels    root // root of the label directory; zero if no edge has a label
@@ -116,7 +115,6 @@ func (t *treeHead) decode(r *reader) (err error) {
 	t.count = r.uvarint()
 	t.withProps = r.uvarint()
 	t.propBytes = r.uvarint()
-	t.maxProps = min(r.uvarint(), MaxProps)
 	t.nextPage = r.uvarint()
 	for o := range t.roots {
 		if t.roots[o], err = t.decodeRoot(r, Order(o)); err != nil {
@@ -153,7 +151,7 @@ func (t *treeHead) append(dst []byte) []byte {
 	if t == nil {
 		return dst
 	}
-	for _, v := range []uint64{t.count, t.withProps, t.propBytes, t.maxProps, t.nextPage} {
+	for _, v := range []uint64{t.count, t.withProps, t.propBytes, t.nextPage} {
 		dst = binary.AppendUvarint(dst, v)
 	}
 	dst = t.roots[ByTime].append(t.roots[ByID].append(dst))

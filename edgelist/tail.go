@@ -227,7 +227,7 @@ func (w *Writer) insertBatch(rows []row) (added, duplicates []row, err error) {
 	}
 
 	// In ascending order, the newest edges fill the last leaf instead of splitting it in the middle.
-	slices.SortFunc(untimed, func(a, b row) int { return ByTime.compare(a.key(ByTime), b.key(ByTime)) })
+	slices.SortFunc(untimed, compareByTime)
 	for _, r := range untimed {
 		if err := w.timeInsert(r); err != nil {
 			return nil, nil, err

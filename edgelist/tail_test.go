@@ -236,7 +236,7 @@ func BenchmarkReadWithTail(b *testing.B) {
 	}
 }
 
-func TestFetchPropsReadsEachPageOnce(t *testing.T) {
+func TestPageWithPropsReadsEachPageOnce(t *testing.T) {
 	opt, store := tinyOptions(), newStore(1, 100)
 	opt.SplitEntries, opt.MaxChildren = 16, 16
 	w, err := new(Scratch).OpenWriter(store, &opt)
@@ -260,16 +260,16 @@ func TestFetchPropsReadsEachPageOnce(t *testing.T) {
 	must(t, err)
 
 	for name, list := range map[string]*List{"whole": whole, "labeled": labeled} {
-		want := collect(t, list, Query{Order: ByTime}, math.MaxInt)
-		got := collect(t, list, Query{Order: ByTime, OmitProps: true}, math.MaxInt)
-		var edges []*Edge
-		for i := range got {
-			edges = append(edges, &got[i])
-		}
-
 		src.ids = nil
-		must(t, list.FetchProps(edges))
-		compareEdges(t, name, got, want)
+		edges := collect(t, list, Query{Order: ByTime}, math.MaxInt)
+		if uint64(len(edges)) != list.Count() {
+			t.Fatalf("%s: got %d edges, want %d", name, len(edges), list.Count())
+		}
+		for _, e := range edges {
+			if got := string(ParseAttributes(e.Props).Data); got != fmt.Sprint(e.Neighbor) {
+				t.Fatalf("%s: the edge to %d has the data %q", name, e.Neighbor, got)
+			}
+		}
 
 		seen := map[PageID]bool{}
 		for _, id := range src.ids {

@@ -31,7 +31,6 @@ func (w *Writer) idInsert(r row) (bool, error) {
 }
 
 func (w *Writer) timeInsert(r row) error {
-	r.props = nil
 	at, err := w.descend(ByTime, r.key(ByTime))
 	if err != nil {
 		return err
@@ -71,15 +70,27 @@ func (w *Writer) treeDelete(neighbor uint64) (row, bool, error) {
 }
 
 func (w *Writer) timeDelete(r row) error {
-	k := r.key(ByTime)
-	at, err := w.descend(ByTime, k)
+	at, err := w.locateByTime(r)
 	if err != nil {
 		return err
 	}
-	if _, ok := w.path[len(w.path)-1].page.get(at); !ok {
-		return corruptf("edge to neighbor %d at time %d is missing from the by-time tree", r.id, r.time)
+	return w.dropFromLeaf(ByTime, at, r.key(ByTime))
+}
+
+// locateByTime sets w.path to the by-time leaf of an existing edge, and returns the edge's location in it.
+func (w *Writer) locateByTime(r row) (location, error) {
+	at, err := w.descend(ByTime, r.key(ByTime))
+	if err != nil {
+		return location{}, err
 	}
-	return w.dropFromLeaf(ByTime, at, k)
+	if _, ok := w.path[len(w.path)-1].page.get(at); !ok {
+		return location{}, errMissingByTime(r.id, r.time)
+	}
+	return at, nil
+}
+
+func errMissingByTime(neighbor uint64, time int64) error {
+	return corruptf("edge to neighbor %d at time %d is missing from the by-time tree", neighbor, time)
 }
 
 // dropFromLeaf removes k from the leaf at the end of w.path. If k is also a separator, the next key
@@ -132,19 +143,31 @@ func (w *Writer) treeUpdate(n row) (row, bool, error) {
 	if err := w.modifyLeaf(ByID, at, 0, func(p *Page) { p.put(at, n) }); err != nil {
 		return row{}, false, err
 	}
-	if old.time != n.time {
-		if err := w.timeDelete(old); err != nil {
-			return row{}, false, err
-		}
-		if err := w.timeInsert(n); err != nil {
-			return row{}, false, err
-		}
+	if err := w.timeUpdate(old, n); err != nil {
+		return row{}, false, err
 	}
+
 	w.mutableHead().tree.countProps(old.props, n.props)
 	if err := w.reindex(old, n); err != nil {
 		return row{}, false, err
 	}
 	return old, true, nil
+}
+
+// timeUpdate replaces an edge in the by-time tree.
+func (w *Writer) timeUpdate(old, n row) error {
+	if old.time != n.time {
+		if err := w.timeDelete(old); err != nil {
+			return err
+		}
+		return w.timeInsert(n)
+	}
+
+	at, err := w.locateByTime(old)
+	if err != nil {
+		return err
+	}
+	return w.modifyLeaf(ByTime, at, 0, func(p *Page) { p.put(at, n) })
 }
 
 // countProps updates the property totals when an edge's properties change from old to new.
@@ -156,7 +179,6 @@ func (t *treeHead) countProps(old, new []byte) {
 	if len(new) > 0 {
 		t.withProps++
 		t.propBytes += uint64(len(new))
-		t.maxProps = max(t.maxProps, uint64(len(new)))
 	}
 }
 
@@ -175,15 +197,17 @@ func (w *Writer) promote() error {
 	if err := w.buildTree(ByID, &rows); err != nil {
 		return err
 	}
-	keys := make([]Key, rows.n)
-	for i := range keys {
-		keys[i] = rows.keyAt(ByTime, i)
+
+	byTime := make([]row, rows.n)
+	for i := range byTime {
+		byTime[i] = rows.at(i)
 	}
-	slices.SortFunc(keys, ByTime.compare)
+	slices.SortFunc(byTime, compareByTime)
 	rows.reset(kindTimeLeaf)
-	for _, k := range keys {
-		rows.appendKey(k)
+	for i := range byTime {
+		rows.append(&byTime[i])
 	}
+
 	err := w.buildTree(ByTime, &rows)
 	var r row
 	for c := head.first(); err == nil && t.withProps > 0 && c.next(&r); {
@@ -191,6 +215,8 @@ func (w *Writer) promote() error {
 	}
 	return err
 }
+
+func compareByTime(a, b row) int { return ByTime.compare(a.key(ByTime), b.key(ByTime)) }
 
 // buildTree builds the B+ tree for sort order o. rows must already be sorted in that order.
 func (w *Writer) buildTree(o Order, rows *table) error {
@@ -236,7 +262,7 @@ func (w *Writer) demote() error {
 	}
 	rows := &w.rows
 	rows.reset(kindPacked)
-	it := w.Iter(Query{OmitProps: true}) // This yields only the properties that the by-id tree itself stores.
+	it := w.Iter(Query{})
 	for it.Next() && uint64(rows.n) <= count {
 		e := it.Edge()
 		rows.append(&row{id: e.Neighbor, time: e.Time, props: e.Props})

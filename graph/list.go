@@ -78,6 +78,7 @@ type ListQuery struct {
 	Skip      uint64
 	Window    Window
 	Label     string // if not empty, selects only the edges with this label
+	OmitProps bool   // the edges of the page have no Props
 	// NeighborTypes, if not empty, restricts the result to neighbors of these vertex types. The query
 	// merges one stored list per type, and orders otherwise equal edges by vertex type. NeighborTypes may
 	// change between pages.

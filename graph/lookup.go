@@ -20,12 +20,17 @@ const (
 	LookupTopLabels                       // the number of edges and the top labels; see LookupResult.TopLabels
 )
 
-// Lookup is a read of a single value. A batch may mix all kinds of lookup, so loading the data for
+// Lookup is a read of a column of values. A batch may mix all kinds of lookup, so loading the data for
 // a page of a user's feed takes only one request per node. All point reads are lookups. Use
 // [EdgeTypeDef.Locate] to find the List and Neighbor of an edge.
+//
+// A batch has one result for each row. The results of each lookup follow those of the previous one.
 type Lookup struct {
 	List     ListKey
 	Neighbor uint64
+	// IDs has an element for each row. It replaces Neighbor for LookupExists and LookupEdge, and the ID of
+	// List.Vertex for the other kinds. If it is empty, the lookup has one row.
+	IDs []uint64
 	// Key is the string key of a counter. For LookupCount and LookupNewest, a Key that is not empty selects
 	// only the edges with that label.
 	Key    string
@@ -47,7 +52,7 @@ func (q *Lookup) Counter() CounterRef {
 	return CounterRef{Vertex: q.List.Vertex, Metric: q.Metric, Key: q.Key}
 }
 
-// Slot returns the slot that stores the value.
+// Slot returns the slot that stores the value of a lookup without IDs.
 func (q *Lookup) Slot() Slot {
 	if q.Kind != LookupCounter {
 		return SlotOf(q.List.Vertex)

@@ -10,6 +10,7 @@ import (
 // it until queryFingerprint includes that filter.
 func TestFingerprintCoversEveryQueryField(t *testing.T) {
 	mayChangeBetweenPages := map[string]bool{
+		"OmitProps": true,
 		"PageSize":  true,
 		"PageToken": true,
 		"Skip":      true,

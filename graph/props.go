@@ -110,20 +110,30 @@ func DecodeProps(b []byte) (map[string]string, error) {
 	if len(b) == 0 {
 		return nil, nil
 	}
+
 	m := map[string]string{}
-	last := ""
-	for len(b) > 0 {
-		k, rest, ok := wire.CutBytes(b)
-		if !ok {
-			return nil, kv.Corruptionf("properties are truncated")
-		}
-		v, rest, ok := wire.CutBytes(rest)
-		if !ok || string(k) <= last {
-			return nil, kv.Corruptionf("properties are truncated or out of order")
-		}
-		last = string(k)
-		m[last] = string(v)
-		b = rest
+	if err := VisitProps(b, func(name, value []byte) { m[string(name)] = string(value) }); err != nil {
+		return nil, err
 	}
 	return m, nil
+}
+
+// VisitProps is like DecodeProps, but passes each property to visit, in order of name. It does not allocate.
+func VisitProps(b []byte, visit func(name, value []byte)) error {
+	var previous []byte
+	for len(b) > 0 {
+		name, rest, ok := wire.CutBytes(b)
+		if !ok {
+			return kv.Corruptionf("properties are truncated")
+		}
+		value, rest, ok := wire.CutBytes(rest)
+		if !ok || string(name) <= string(previous) {
+			return kv.Corruptionf("properties are truncated or out of order")
+		}
+
+		visit(name, value)
+		previous = name
+		b = rest
+	}
+	return nil
 }

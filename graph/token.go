@@ -23,6 +23,8 @@ type (
 	// PendingInverse identifies an edge write that may not have reached the destination vertex's
 	// shard yet. A read whose consistency token lists the write must wait for it to arrive.
 	PendingInverse = consistency.PendingInverse
+	// Requirement is what a token demands of the data in a range of slots.
+	Requirement = consistency.Requirement
 )
 
 // ParseToken decodes a token. It returns nil for "" and an *InvalidError for malformed text.
@@ -62,14 +64,18 @@ func (s *Schema) StampToken(t *Token) {
 	}
 }
 
-// CheckTokenEpoch returns an error if a client's token may cover writes that a node of the given timeline and
+// AdmitToken returns an error if a client's token may cover writes that a node of the given timeline and
 // epoch will never have. t may be nil. A token from an earlier epoch passes, although the recovery may have lost
-// its writes, because every session would otherwise fail.
+// its writes, because every session would otherwise fail. AdmitToken then calls Token.DropLost.
 //
 // For a later epoch, the error matches the retryable ErrNotFresh, because the client may also know a node of the
 // recovered cluster. For the epoch of a separate recovery, it matches ErrOldTimeline.
-func CheckTokenEpoch(t *Token, timeline Timeline, current epoch.Epoch) error {
-	if t == nil || t.Epoch == current || current.After(t.Epoch) {
+func AdmitToken(t *Token, timeline Timeline, current epoch.Epoch) error {
+	if t == nil || t.Epoch == current {
+		return nil
+	}
+	if current.After(t.Epoch) {
+		t.DropLost(timeline, current)
 		return nil
 	}
 	if t.Timeline != timeline && !consistency.TimelineAfter(t.Timeline, timeline) {

@@ -8,7 +8,7 @@ import (
 	"github.com/lianadb/liana/kv/epoch"
 )
 
-func TestCheckTokenEpoch(t *testing.T) {
+func TestAdmitToken(t *testing.T) {
 	const timeline = 7
 	current, sibling, later := epoch.Epoch{Number: 1, ID: 1}, epoch.Epoch{Number: 1, ID: 2}, epoch.Epoch{Number: 2}
 	text := func(t Timeline, e epoch.Epoch) string {
@@ -33,7 +33,7 @@ func TestCheckTokenEpoch(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := CheckTokenEpoch(token, timeline, current); !errors.Is(got, test.want) {
+		if got := AdmitToken(token, timeline, current); !errors.Is(got, test.want) {
 			t.Errorf("%s: got %v, want %v", name, got, test.want)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 // LoadFormat identifies the layout of the rows in the parts of a bulk load. Increment it if the
 // format of edge list keys or pages changes, or if package bulk divides the rows into parts
 // differently.
-const LoadFormat = 2
+const LoadFormat = 3
 
 // MaxUploadPartBytes is the maximum size of UploadPart.Rows. It limits how long staging one part
 // delays the shard's other writes.

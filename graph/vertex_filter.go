@@ -1,13 +1,17 @@
 package graph
 
-// A VertexFilter is a Bloom filter of vertices, with two bits per vertex (Bloom, 1970). It may have any length, and
-// an empty one contains no vertex. Nodes send filters to each other, so the choice of the bits must not change.
+// A VertexFilter is a Bloom filter of vertices (Bloom, 1970). It may have any length, and an empty one contains no
+// vertex. Nodes send filters to each other, so the choice of the bits must not change.
 type VertexFilter []byte
 
-// A filter of this many bytes per vertex wrongly contains 1.4% of the other vertices.
-const vertexFilterBytesPerVertex = 2
+// With these parameters, a filter wrongly contains 6 in a million other vertices. The rate must be that low, because
+// one false positive costs a whole batch of writes a round trip.
+const (
+	vertexFilterBytesPerVertex = 4
+	vertexFilterProbes         = 8
+)
 
-// MaxVertexFilterBytes limits the size of a filter. Beyond 131,072 vertices, it becomes less selective instead.
+// MaxVertexFilterBytes limits the size of a filter. Beyond 65,536 vertices, it becomes less selective instead.
 const MaxVertexFilterBytes = 256 << 10
 
 // NewVertexFilter returns an empty filter with room for n vertices.
@@ -15,16 +19,16 @@ func NewVertexFilter(n int) VertexFilter {
 	return make(VertexFilter, min(n*vertexFilterBytesPerVertex, MaxVertexFilterBytes))
 }
 
-// bits returns the indexes of the bits of v.
-func (f VertexFilter) bits(v Vertex) [2]uint64 {
+// bit returns the index of one of the bits of a vertex, given its hash.
+func (f VertexFilter) bit(hash uint64, probe int) uint64 {
 	// The hash is mixed again, because its high bits select the shard.
-	h, size := Mix64(v.Hash()), 8*uint64(len(f))
-	return [2]uint64{(h >> 32) * size >> 32, uint64(uint32(h)) * size >> 32}
+	return Mix64(hash+uint64(probe)) >> 32 * (8 * uint64(len(f))) >> 32
 }
 
 // Add adds a vertex. f must not be empty.
 func (f VertexFilter) Add(v Vertex) {
-	for _, i := range f.bits(v) {
+	for probe := range vertexFilterProbes {
+		i := f.bit(v.Hash(), probe)
 		f[i/8] |= 1 << (i % 8)
 	}
 }
@@ -35,8 +39,9 @@ func (f VertexFilter) MayContain(v Vertex) bool {
 		return false
 	}
 
-	for _, i := range f.bits(v) {
-		if f[i/8]&(1<<(i%8)) == 0 {
+	hash := v.Hash()
+	for probe := range vertexFilterProbes {
+		if i := f.bit(hash, probe); f[i/8]&(1<<(i%8)) == 0 {
 			return false
 		}
 	}

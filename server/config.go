@@ -38,11 +38,14 @@ type Config struct {
 	// StopTimeout limits a graceful shutdown, from the signal until the process exits.
 	StopTimeout time.Duration `yaml:"stop_timeout"`
 	// SlowCallThreshold is the duration above which calls are logged. Zero disables this logging.
-	SlowCallThreshold time.Duration  `yaml:"slow_call_threshold"`
-	Tracing           tracing.Config `yaml:"tracing"`
-	Limits            Limits         `yaml:"limits"`
-	RESP              resp.Config    `yaml:"resp"`
-	Disk              DiskConfig     `yaml:"disk"`
+	SlowCallThreshold time.Duration `yaml:"slow_call_threshold"`
+	// ProfileContention makes the process record the mutex and block profiles.
+	ProfileContention bool `yaml:"profile_contention"`
+
+	Tracing tracing.Config `yaml:"tracing"`
+	Limits  Limits         `yaml:"limits"`
+	RESP    resp.Config    `yaml:"resp"`
+	Disk    DiskConfig     `yaml:"disk"`
 }
 
 // AuthConfig configures authentication.

@@ -158,7 +158,7 @@ func (f *fakeBackend) Lookup(
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for i, q := range qs {
+	for i, q := range graph.SplitRows(qs) {
 		switch q.Kind {
 		case graph.LookupCount:
 			results[i] = graph.LookupResult{Value: int64(len(f.list(q.List, w)))}

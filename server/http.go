@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/pprof"
 	"net/netip"
+	"runtime"
 	"slices"
 	"time"
 
@@ -25,6 +26,13 @@ import (
 	"github.com/lianadb/liana/server/internal/web"
 )
 
+// With Config.ProfileContention, the runtime samples one of mutexProfileFraction waits for a lock, and one blocked
+// goroutine for each blockProfileInterval of waiting.
+const (
+	mutexProfileFraction = 100
+	blockProfileInterval = 10 * time.Millisecond
+)
+
 // newHTTP returns the server for the JSON API, console, health probes, metrics and profiles.
 func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.Server {
 	// Health probes and metrics scrapers are exempt from Host header validation, because they use
@@ -36,6 +44,11 @@ func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.S
 
 	mux := http.NewServeMux()
 	gateway.Mount(mux)
+	if s.cfg.ProfileContention {
+		runtime.SetMutexProfileFraction(mutexProfileFraction)
+		runtime.SetBlockProfileRate(int(blockProfileInterval))
+	}
+
 	// Profiles require an admin because they expose process internals and are expensive.
 	for path, page := range map[string]http.HandlerFunc{ // any order: the routes are independent
 		"": pprof.Index, "cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol,

@@ -55,7 +55,8 @@ func (s *Server) serveMultiplexed(
 
 	w := &pendingWrite{call: unaryCall{endSpan: endSpan}}
 	w.call.begin(ctx, s.interceptor, info.FullMethod, req, handle)
-	if w.prepare(&s.services); w.err != nil {
+	w.prepare(&s.services)
+	if w.err != nil {
 		return w.Finish()
 	}
 	return w, nil

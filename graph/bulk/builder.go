@@ -262,7 +262,7 @@ func (w *listWriter) addByID(pages *edgelist.Builder, e edgelist.Edge) error {
 	if err := pages.Add(e); err != nil {
 		return err
 	}
-	return w.byTime.Add(extsort.Record{Key: extsort.Key{uint64(e.Time), e.Neighbor}})
+	return w.byTime.Add(extsort.Record{Key: extsort.Key{uint64(e.Time), e.Neighbor}, Data: e.Props})
 }
 
 // addByTime adds the edges that were passed to addByID again in time order, if they form a tree.
@@ -272,7 +272,7 @@ func (w *listWriter) addByTime(pages *edgelist.Builder) error {
 		return nil
 	}
 	return w.byTime.Each(func(r *extsort.Record) error {
-		return pages.AddByTime(edgelist.Key{Time: int64(r.Key[0]), ID: r.Key[1]})
+		return pages.AddByTime(edgelist.Edge{Time: int64(r.Key[0]), Neighbor: r.Key[1], Props: r.Data})
 	})
 }
 

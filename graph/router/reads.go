@@ -55,36 +55,28 @@ type Service interface {
 	ReadFills(ctx context.Context, reqs []graph.FillRequest, got []graph.Fill) error
 }
 
-// Lookup stores the result of qs[i] in results[i]. The time window w applies only to lookups that
+// Lookup stores the result of each row of qs in results. The time window w applies only to lookups that
 // count edges. Unless it has to retry or hedge, Lookup sends at most one request to each node.
 func (r *Router) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
-	kind := readKind(ro)
-	var localErr error
-	leads := r.leadsAllShards()
-	servesAsFollower := !leads && kind == kindLocalRead && r.servesAllShards()
-	if leads || servesAsFollower {
-		var token *graph.Token
-		var err error
-		inner, step := r.startSpan(ctx, r.cfg.Self)
-		if leads {
-			token, err = r.cfg.Local.Lookup(inner, ro, qs, w, results)
-		} else {
-			err = runAttempt(inner, kind, func(ctx context.Context) (err error) {
-				token, err = r.cfg.Local.Lookup(ctx, ro, qs, w, results)
-				return err
-			})
-		}
-		step.End()
-		if !canRetry(err, kind) {
-			r.refreshTimeline(ctx, err)
-			return token, err
-		}
-		localErr = err
+	var token *graph.Token
+	done, localErr := r.tryLocally(ctx, ro, func(ctx context.Context) (err error) {
+		token, err = r.cfg.Local.Lookup(ctx, ro, qs, w, results)
+		return err
+	})
+	if done {
+		return token, localErr
 	}
+
+	// The rows of a column belong to different nodes, which join their rows again.
 	call := readCall[graph.Lookup, graph.LookupResult]{
-		router: r, opts: ro, items: qs, results: results, slotOf: (*graph.Lookup).Slot, localErr: localErr,
+		router:   r,
+		opts:     ro,
+		items:    graph.SplitRows(qs),
+		results:  results,
+		slotOf:   (*graph.Lookup).Slot,
+		localErr: localErr,
 		read: func(
 			ctx context.Context, s Service, ro graph.ReadOptions, qs []graph.Lookup, results []graph.LookupResult,
 		) (*graph.Token, error) {
@@ -98,6 +90,32 @@ func (r *Router) Lookup(
 		}
 	}
 	return call.run(ctx)
+}
+
+// tryLocally calls read if this node can probably serve every shard, which saves the routing. If done is false, the
+// caller must route the read, and err is its readCall.localErr.
+func (r *Router) tryLocally(
+	ctx context.Context, ro graph.ReadOptions, read func(context.Context) error,
+) (done bool, err error) {
+	kind := readKind(ro)
+	leads := r.leadsAllShards()
+	if !leads && (kind != kindLocalRead || !r.servesAllShards()) {
+		return false, nil
+	}
+
+	inner, step := r.startSpan(ctx, r.cfg.Self)
+	if leads {
+		err = read(inner)
+	} else {
+		err = runAttempt(inner, kind, read)
+	}
+	step.End()
+
+	if canRetry(err, kind) {
+		return false, err
+	}
+	r.refreshTimeline(ctx, err)
+	return true, err
 }
 
 func sendLookups(
@@ -124,9 +142,22 @@ func (r *Router) ListEdges(
 	if err := graph.NormalizeListQuery(&q); err != nil {
 		return page, err
 	}
+
+	done, localErr := r.tryLocally(ctx, ro, func(ctx context.Context) (err error) {
+		page, err = r.cfg.Local.ListEdges(ctx, ro, q)
+		return err
+	})
+	if done {
+		return page, localErr
+	}
+
 	call := readCall[graph.ListQuery, graph.ListPage]{
-		router: r, opts: ro, items: []graph.ListQuery{q}, results: make([]graph.ListPage, 1),
-		slotOf: func(*graph.ListQuery) graph.Slot { return graph.SlotOf(l.Vertex) },
+		router:   r,
+		opts:     ro,
+		items:    []graph.ListQuery{q},
+		results:  make([]graph.ListPage, 1),
+		slotOf:   func(*graph.ListQuery) graph.Slot { return graph.SlotOf(l.Vertex) },
+		localErr: localErr,
 		read: func(
 			ctx context.Context, s Service, ro graph.ReadOptions, qs []graph.ListQuery, pages []graph.ListPage,
 		) (_ *graph.Token, err error) {

@@ -195,7 +195,7 @@ func TestBulkLoadRejectsMalformedLists(t *testing.T) {
 			graphtest.Must(t, b.Add(edgelist.Edge{Neighbor: neighbor + 1, Time: 1}))
 		}
 		for i := uint64(0); i < n && b.IsTree(); i++ {
-			graphtest.Must(t, b.AddByTime(edgelist.Key{ID: i + 1, Time: 1}))
+			graphtest.Must(t, b.AddByTime(edgelist.Edge{Neighbor: i + 1, Time: 1}))
 		}
 		graphtest.Must(t, b.Finish(1))
 		slices.SortFunc(rows, func(a, b kv.Row) int { return bytes.Compare(a.Key, b.Key) })

@@ -11,12 +11,12 @@ const edgeOverheadBytes = 64
 // pageBuilder collects the edges of a page. The page ends after pageSize edges, or with the edge that takes it
 // beyond graph.MaxPageBytes.
 //
-// Only the by-id tree has the properties. The builder fetches them for many edges at once, so that each leaf is read
+// A label index lacks the properties. The builder then fetches them for many edges at once, so that each leaf is read
 // once. Until then, it assumes that an edge has its list's mean size.
 type pageBuilder struct {
-	parts    []edgelist.Part
-	order    edgelist.Order
-	pageSize int
+	parts     []edgelist.Part
+	pageSize  int
+	omitProps bool
 
 	page      graph.ListPage // NeighborTypes is set if there are several parts
 	complete  int            // number of leading edges that have their properties
@@ -27,6 +27,9 @@ type pageBuilder struct {
 
 // add appends an edge of the part with the given tag.
 func (b *pageBuilder) add(e edgelist.Edge, tag uint16) {
+	if b.omitProps {
+		e.Props = nil
+	}
 	b.page.Edges = append(b.page.Edges, e)
 	if len(b.parts) > 1 {
 		b.page.NeighborTypes = append(b.page.NeighborTypes, graph.VertexType(tag))
@@ -34,10 +37,14 @@ func (b *pageBuilder) add(e edgelist.Edge, tag uint16) {
 
 	b.estimated += edgeOverheadBytes + len(e.Props)
 	for _, part := range b.parts {
-		if part.Tag == tag && part.List.NeedsFetch(b.order) {
+		if part.Tag == tag && b.needsFetch(part) {
 			b.estimated += part.List.MeanPropBytes()
 		}
 	}
+}
+
+func (b *pageBuilder) needsFetch(part edgelist.Part) bool {
+	return !b.omitProps && part.List.NeedsFetch()
 }
 
 // mayBeFull reports whether the caller should call fetchProps and isFull before it adds another edge. It allows for
@@ -55,7 +62,7 @@ func (b *pageBuilder) isFull() bool {
 // part that has caused the error.
 func (b *pageBuilder) fetchProps() (tag uint16, err error) {
 	for _, part := range b.parts {
-		if !part.List.NeedsFetch(b.order) {
+		if !b.needsFetch(part) {
 			continue
 		}
 		if err := part.List.FetchProps(b.incompleteEdges(part.Tag)); err != nil {

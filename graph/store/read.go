@@ -99,7 +99,8 @@ type readTxn struct {
 	releasedErr error                    // validation errors of views that were released early
 	observed    graph.Token
 	unobserved  []slotSource // slots that were read but are not in observed yet
-	rows        []checkedRow // the first rows of the last column
+	joiner      graph.RowJoiner
+	rowReader   view.RowReader
 	// untilSample is the number of reads until the next one that counts toward the activity of its slot,
 	// or 0 if all of them count. Large batches are sampled, because all cores share the counters.
 	untilSample    int
@@ -157,10 +158,17 @@ func (tx *readTxn) close() {
 	clear(tx.views)
 	clear(tx.tokens)
 	clear(tx.unobserved)
+	tx.joiner.Clear()
+
 	r := tx.reader
 	*tx = readTxn{
-		tokens: tx.tokens[:0], views: tx.views[:0], viewIndex: tx.viewIndex, rows: tx.rows[:0],
-		observed: graph.Token{Seen: tx.observed.Seen[:0]}, unobserved: tx.unobserved[:0],
+		tokens:     tx.tokens[:0],
+		views:      tx.views[:0],
+		viewIndex:  tx.viewIndex,
+		observed:   graph.Token{Seen: tx.observed.Seen[:0]},
+		unobserved: tx.unobserved[:0],
+		joiner:     tx.joiner,
+		rowReader:  tx.rowReader,
 	}
 	r.txns.Put(tx)
 }
@@ -399,7 +407,6 @@ func (tx *readTxn) releaseView(id uint32) {
 	tx.views[at-1], tx.viewIndex[tx.views[last].Shard] = tx.views[last], at
 	tx.views, tx.viewIndex[id] = slices.Delete(tx.views, last, last+1), 0
 	tx.releasedErr = errors.Join(tx.releasedErr, v.Validate())
-	tx.rows = tx.rows[:0] // The next view may have later changes, and may own fewer slots.
 	v.release()
 }
 

@@ -71,7 +71,11 @@ func (m *pageModel) checkPages(token *graph.Token) {
 	for range 4 {
 		qs := m.randomPage()
 		results := make([]graph.LookupResult, len(qs))
-		seen, err := m.Store.Lookup(m.T.Context(), graph.ReadOptions{Token: token}, qs, graph.AllTime(), results)
+		batch := qs
+		if m.rng.Intn(2) == 0 { // The store must accept both rows and columns.
+			batch = new(graph.RowJoiner).Join(qs)
+		}
+		seen, err := m.Store.Lookup(m.T.Context(), graph.ReadOptions{Token: token}, batch, graph.AllTime(), results)
 		graphtest.Must(m.T, err)
 		for i, q := range qs {
 			var want graph.LookupResult

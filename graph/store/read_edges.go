@@ -114,9 +114,8 @@ func (tx *readTxn) readPage(
 	if from != nil {
 		scan.From, fromType = &edgelist.Key{Time: from.Time, ID: from.ID}, from.NeighborType
 	}
-	scan.OmitProps = true
 
-	b := pageBuilder{parts: parts, order: scan.Order, pageSize: q.PageSize}
+	b := pageBuilder{parts: parts, pageSize: q.PageSize, omitProps: q.OmitProps}
 	b.page.Edges = make([]edgelist.Edge, 0, min(uint64(q.PageSize), total))
 	if len(parts) > 1 {
 		b.page.NeighborTypes = make([]graph.VertexType, 0, cap(b.page.Edges))
@@ -186,7 +185,7 @@ func (tx *readTxn) readRun(
 	if !ok {
 		return nil
 	}
-	scan.From, scan.OmitProps = q.From, true
+	scan.From = q.From
 	n := min(uint64(limit), total)
 	run.Neighbors, run.Times = make([]uint64, 0, n), make([]int64, 0, n)
 	if len(parts) > 1 {

@@ -25,24 +25,28 @@ func errTooManyLabels() error {
 		"the lists have too many distinct labels; request fewer vertices, or count single labels with the field label")
 }
 
-// Lookup stores the result of qs[i] in results[i]. The time window applies only to edge and label counts.
-// Lookups are cheaper if those in the same list, or those of the same count or metric, are adjacent in qs.
+// Lookup stores the result of each row of qs in results. The time window applies only to edge and label counts.
+// Lookups are cheaper if those in the same list, or those of the same vertices, are adjacent in qs.
 func (r *Reader) Lookup(
 	ctx context.Context, opts graph.ReadOptions, qs []graph.Lookup, window graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
-	if err := cmp.Or(graph.ValidateBatchSize("lookups", len(qs)), graph.ValidateWindow(window)); err != nil {
+	rows := graph.CountRows(qs)
+	if err := cmp.Or(graph.ValidateBatchSize("lookups", rows), graph.ValidateWindow(window)); err != nil {
 		return nil, err
 	}
+
 	tx, err := r.newReadTxn(opts, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer tx.close()
-	return tx.lookup(ctx, qs, window, results)
+
+	return tx.lookup(ctx, qs, window, results[:rows])
 }
 
 // LookupVersioned is like Lookup at level MinimizeLatency, without a token or a time window. It stores the
 // version of results[i] in versions[i], so that several callers with different tokens can share the read.
+// The lookups must have no IDs.
 func (r *Reader) LookupVersioned(
 	ctx context.Context, qs []graph.Lookup, results []graph.LookupResult, versions []graph.ReadVersion,
 ) error {
@@ -84,34 +88,81 @@ func (r *Reader) LookupVersioned(
 func (tx *readTxn) lookup(
 	ctx context.Context, qs []graph.Lookup, window graph.Window, results []graph.LookupResult,
 ) (_ *graph.Token, err error) {
-	schema := tx.reader.meta.Schema()
 	clear(results)
 	tx.labelBudget = maxVisitedLabels
-	if len(qs) >= view.SampleInterval {
-		tx.sampleInterval = min(len(qs), maxSampleInterval)
+	if len(results) >= view.SampleInterval {
+		tx.sampleInterval = min(len(results), maxSampleInterval)
 		tx.untilSample = 1 + rand.IntN(tx.sampleInterval)
 	}
-	for i, n, touched := 0, 0, 0; i < len(qs); i += n {
-		n = columnLen(qs[i:], window)
-		touched = max(touched, i)
-		for touched < i+n {
-			touched += tx.reader.replicas.PageCache().Touch(qs[touched:])
-		}
-		switch q := &qs[i]; {
-		case n > 0 && q.Kind == graph.LookupCount:
-			err = tx.lookupCounts(ctx, schema, qs[i:i+n], results[i:])
+
+	schema := tx.reader.meta.Schema()
+	for columns := tx.joiner.Join(qs); len(columns) > 0; {
+		n := graph.CountPackedColumns(columns, window)
+		switch {
 		case n > 0:
-			err = tx.lookupMetrics(ctx, schema, qs[i:i+n], results[i:])
-		case q.Kind == graph.LookupCounter:
-			n, err = 1, tx.lookupKeyedCounter(ctx, schema, q.Counter(), &results[i])
+			err = tx.lookupPackedCounts(ctx, schema, columns[:n], results)
+		case columns[0].ReadsEdges():
+			n, err = 1, tx.lookupEdges(ctx, schema, &columns[0], results)
 		default:
-			n, err = tx.lookupInList(ctx, schema, qs[i:], window, results[i:])
+			n, err = 1, tx.lookupVertices(ctx, schema, &columns[0], window, results)
 		}
 		if err != nil {
 			return nil, err
 		}
+
+		results = results[n*len(columns[0].IDs):]
+		columns = columns[n:]
 	}
 	return tx.finish()
+}
+
+// lookupEdges executes a column of kind LookupExists or LookupEdge.
+func (tx *readTxn) lookupEdges(
+	ctx context.Context, schema *graph.Schema, column *graph.Lookup, results []graph.LookupResult,
+) error {
+	key, err := resolveList(schema, column.List)
+	if err != nil {
+		return err
+	}
+	list, err := tx.openList(ctx, key)
+	if err != nil {
+		return err
+	}
+
+	for i, neighbor := range column.IDs {
+		result := &results[i]
+		if column.Kind == graph.LookupExists {
+			result.Found, err = list.Has(neighbor)
+		} else {
+			var e edgelist.Edge
+			e, result.Found, err = list.Get(neighbor)
+			result.Time = e.Time
+			result.Props = e.Props
+		}
+
+		if err != nil {
+			return tx.listError(err, key)
+		}
+	}
+	return nil
+}
+
+// lookupVertices executes a column in which each row needs a list or a counter of its own.
+func (tx *readTxn) lookupVertices(
+	ctx context.Context, schema *graph.Schema, column *graph.Lookup, window graph.Window, results []graph.LookupResult,
+) (err error) {
+	for i := range column.IDs {
+		if q := column.Row(i); q.Kind == graph.LookupCounter {
+			err = tx.lookupKeyedCounter(ctx, schema, q.Counter(), &results[i])
+		} else {
+			err = tx.lookupInList(ctx, schema, &q, window, &results[i])
+		}
+
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (tx *readTxn) lookupKeyedCounter(
@@ -127,51 +178,44 @@ func (tx *readTxn) lookupKeyedCounter(
 	return err
 }
 
-// lookupInList executes qs[0] and the following lookups in the same list. It returns their number.
+// lookupInList executes a lookup without IDs that reads a whole list.
 func (tx *readTxn) lookupInList(
-	ctx context.Context, schema *graph.Schema, qs []graph.Lookup, window graph.Window, results []graph.LookupResult,
-) (n int, err error) {
-	requested := qs[0].List
-	key, err := resolveList(schema, requested)
+	ctx context.Context, schema *graph.Schema, q *graph.Lookup, window graph.Window, result *graph.LookupResult,
+) error {
+	key, err := resolveList(schema, q.List)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	v, err := tx.vertexView(ctx, key.Vertex)
 	if err != nil {
-		return 0, err
+		return err
 	}
 	list, err := v.List(key)
 	if err != nil {
-		return 0, err
+		return err
 	}
-	for ; n < len(qs) && qs[n].List == requested && qs[n].Kind != graph.LookupCounter; n++ {
-		switch q, result := &qs[n], &results[n]; q.Kind {
-		case graph.LookupExists:
-			result.Found, err = list.Has(q.Neighbor)
-		case graph.LookupEdge:
-			var e edgelist.Edge
-			e, result.Found, err = list.Get(q.Neighbor)
-			result.Time, result.Props = e.Time, e.Props
-		case graph.LookupCount:
-			result.Value, err = countEdges(list, q.Key, window)
-		case graph.LookupNewest:
-			err = lookupNewest(list, q, result)
-		case graph.LookupTopLabels:
-			if err := ctx.Err(); err != nil { // The cost grows with the number of distinct labels.
-				return 0, err
-			}
-			err = tx.lookupTopLabels(v, list, q, window, result)
-			if errors.Is(err, edgelist.ErrBudget) {
-				return 0, errTooManyLabels()
-			}
-		default:
-			return 0, graph.Invalidf("kind", "a supported lookup kind", "unknown lookup kind %d", q.Kind)
+
+	switch q.Kind {
+	case graph.LookupCount:
+		result.Value, err = countEdges(list, q.Key, window)
+	case graph.LookupNewest:
+		err = lookupNewest(list, q, result)
+	case graph.LookupTopLabels:
+		if err := ctx.Err(); err != nil { // The cost grows with the number of distinct labels.
+			return err
 		}
-		if err != nil {
-			return 0, tx.listError(err, key)
+		err = tx.lookupTopLabels(v, list, q, window, result)
+		if errors.Is(err, edgelist.ErrBudget) {
+			return errTooManyLabels()
 		}
+	default:
+		return graph.Invalidf("kind", "a supported lookup kind", "unknown lookup kind %d", q.Kind)
 	}
-	return n, nil
+
+	if err != nil {
+		return tx.listError(err, key)
+	}
+	return nil
 }
 
 func countEdges(list *edgelist.List, label string, window graph.Window) (int64, error) {
@@ -191,7 +235,7 @@ func lookupNewest(list *edgelist.List, q *graph.Lookup, result *graph.LookupResu
 	if err != nil {
 		return err
 	}
-	it := list.Iter(edgelist.Query{Order: edgelist.ByTime, Descending: true, OmitProps: true})
+	it := list.Iter(edgelist.Query{Order: edgelist.ByTime, Descending: true})
 	for result.Value < int64(q.Limit) && it.Next() {
 		result.AppendNewest(it.Edge().Time, it.Edge().Neighbor)
 	}

@@ -138,9 +138,9 @@ func TestOpenErrors(t *testing.T) {
 		wantErr  error
 		wantText string
 	}{
-		{"newer format", edit(`"format": 8`, `"format": 9`), Options{}, ErrFormat, "format 9, written by a newer"},
+		{"newer format", edit(`"format": 9`, `"format": 10`), Options{}, ErrFormat, "format 10, written by a newer"},
 		{
-			"newer format with unknown fields", content(identityFile, `{"format": 9, "nodes": []}`), Options{},
+			"newer format with unknown fields", content(identityFile, `{"format": 10, "nodes": []}`), Options{},
 			ErrFormat, "format 9",
 		},
 		{"unknown key", edit(`"shards"`, `"shads"`), Options{}, kv.ErrCorruption, `unknown field "shads"`},
@@ -149,7 +149,7 @@ func TestOpenErrors(t *testing.T) {
 		{"data without identity", content("raft.db", "x"), Options{}, ErrNotDataDir, `"raft.db"`},
 		{"empty identity", content(identityFile, ""), Options{}, kv.ErrCorruption, "JSON"},
 		{
-			"truncated identity", content(identityFile, `{"format": 8, "cluster_id": "`), Options{},
+			"truncated identity", content(identityFile, `{"format": 9, "cluster_id": "`), Options{},
 			kv.ErrCorruption, "JSON",
 		},
 		{"no format", content(identityFile, `{"shards": 2}`), Options{}, kv.ErrCorruption, "no format"},
@@ -226,7 +226,7 @@ func TestOpenRejectsRegularFile(t *testing.T) {
 func TestOpenAfterInterruptedCreation(t *testing.T) {
 	path := t.TempDir()
 	writeFile(t, filepath.Join(path, lockFile), "")
-	writeFile(t, filepath.Join(path, tempIdentityFile), `{"format": 8, "clus`)
+	writeFile(t, filepath.Join(path, tempIdentityFile), `{"format": 9, "clus`)
 	mustClose(t, mustOpen(t, path, Options{}))
 	mustClose(t, mustOpen(t, path, Options{ReadOnly: true}))
 }

@@ -31,22 +31,49 @@ type readIndexRound struct {
 // ctx.
 func (s *Shard) ReadIndex(ctx context.Context) error {
 	called := s.node.pauses.now()
-	r, err := s.readIndex.join(s.checkLeadership)
-	if err == nil {
-		select {
-		case <-r.done:
-			err = r.err
-		case <-ctx.Done():
-			err = ctx.Err()
-		}
-	}
-	if err != nil {
+	if err := s.confirmLeadership(ctx); err != nil {
 		return fmt.Errorf("shard %v: read index: %w", kv.ShardName(s.id), err)
 	}
+
 	for old := s.verifiedAt.Load(); old < called && !s.verifiedAt.CompareAndSwap(old, called); {
 		old = s.verifiedAt.Load()
 	}
 	return nil
+}
+
+// confirmLeadership runs checkLeadership, or waits for a round that does.
+func (s *Shard) confirmLeadership(ctx context.Context) error {
+	// A sole voter sends no messages, so there is nothing to share.
+	if s.isSoleServingVoter() && s.readIndex.isOpen() {
+		s.readIndex.rounds.Add(1)
+		return s.checkLeadership()
+	}
+
+	round, err := s.readIndex.join(s.checkLeadership)
+	if err != nil {
+		return err
+	}
+
+	select {
+	case <-round.done:
+		return round.err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (s *Shard) isSoleServingVoter() bool {
+	if s.proposer.servingTerm.Load() == 0 {
+		return false
+	}
+	_, need := s.raft().OtherVoters()
+	return need == 0
+}
+
+func (c *readIndexer) isOpen() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.closed == nil
 }
 
 func (c *readIndexer) join(verify func() error) (*readIndexRound, error) {

@@ -88,7 +88,11 @@ func (c *sampleCall) relateValues() {
 		mutations := c.args[0].([]graph.Mutation)
 		mutations[1].Single = mutations[0].Single
 
+	case "Lookup":
+		removeIDs(c.args[1].([]graph.Lookup))
+
 	case "LookupVersioned":
+		removeIDs(c.args[0].([]graph.Lookup))
 		versions := c.args[2].([]graph.ReadVersion)
 		versions[1].Timeline = versions[0].Timeline
 
@@ -111,6 +115,13 @@ func (c *sampleCall) relateValues() {
 		sum := c.results[0].(check.Checksum)
 		sum.Shard = c.args[0].(uint32)
 		c.results[0] = sum
+	}
+}
+
+// removeIDs makes each lookup a single row, which is the form in which lookups travel.
+func removeIDs(qs []graph.Lookup) {
+	for i := range qs {
+		qs[i].IDs = nil
 	}
 }
 

@@ -15,7 +15,7 @@ const allVariantsBit = 1 << 7
 func (c *Client) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
-	req := lookupsToProto(qs)
+	req := lookupsToProto(graph.SplitRows(qs))
 	req.Window = windowToProto(w)
 	res, err := c.lookup(ctx, ro, req, results)
 	if err != nil {

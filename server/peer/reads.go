@@ -23,6 +23,7 @@ func serveRead(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.R
 			List: listKeyFromProto(r.GetList()), Order: graph.Order(r.GetOrder()), PageSize: int(r.GetPageSize()),
 			PageToken: r.GetPageToken(), Skip: r.GetSkip(), Window: windowFromProto(r.GetWindow()),
 			NeighborTypes: convertAll[graph.VertexType](r.GetNeighborTypes()), Label: r.GetLabel(),
+			OmitProps: r.GetOmitProps(),
 		})
 		edges := mapSlice(page.Edges, edgeToProto)
 		return &peerv1.Response{Token: page.Token.Encode(), Page: &peerv1.EdgePage{
@@ -70,7 +71,7 @@ func (c *Client) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 	req := &peerv1.ListEdgesRequest{
 		List: listKeyToProto(q.List), Order: uint32(q.Order), PageSize: uint32(q.PageSize),
 		PageToken: q.PageToken, Skip: q.Skip, Window: windowToProto(q.Window),
-		NeighborTypes: convertAll[uint32](q.NeighborTypes), Label: q.Label,
+		NeighborTypes: convertAll[uint32](q.NeighborTypes), Label: q.Label, OmitProps: q.OmitProps,
 	}
 	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_ListEdges{ListEdges: req}})
 	if err != nil {

@@ -52,7 +52,13 @@ func (r *Reader) cachedPage(ctx context.Context, ro graph.ReadOptions, q graph.L
 // buildPageQueries fills qs with one cache query for each list that q spans. There is one list per
 // destination type. It returns false if q is invalid.
 func buildPageQueries(s *graph.Schema, q *graph.ListQuery, from *graph.PageCursor, qs []cache.Page) bool {
-	page := cache.PageQuery{Skip: q.Skip, Limit: q.PageSize, Since: q.Window.Since, Until: q.Window.Until}
+	page := cache.PageQuery{
+		Skip:      q.Skip,
+		Limit:     q.PageSize,
+		Since:     q.Window.Since,
+		Until:     q.Window.Until,
+		OmitProps: q.OmitProps,
+	}
 	if len(qs) > 1 { // Any variant may hold all of the skipped edges.
 		page.Skip, page.Limit = 0, q.PageSize+int(min(q.Skip, math.MaxInt32-graph.MaxPageSize))
 	}

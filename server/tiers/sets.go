@@ -48,9 +48,9 @@ func (f *filteringLister) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
 	token, err := f.Lister.Lookup(ctx, ro, qs, w, results)
-	for i := range qs {
-		if qs[i].Kind == graph.LookupCount && results[i].Value > cache.WindowEdges {
-			f.long[qs[i].List] = true
+	for i, q := range graph.SplitRows(qs) {
+		if q.Kind == graph.LookupCount && results[i].Value > cache.WindowEdges {
+			f.long[q.List] = true
 		}
 	}
 	return token, err
@@ -92,21 +92,23 @@ func (f *filteringLister) candidates(
 	if n == 0 || n > maxFilteredLookups {
 		return neighbors, nil
 	}
-	qs, results := make([]graph.Lookup, 0, n), make([]graph.LookupResult, n)
+
+	qs := make([]graph.Lookup, 0, len(lists))
 	for _, l := range lists {
 		l, err := r.Meta().Schema().Resolve(l)
 		if err != nil {
 			return neighbors, nil
 		}
-		for _, neighbor := range neighbors {
-			qs = append(qs, graph.Lookup{Kind: graph.LookupExists, List: l, Neighbor: neighbor})
-		}
+		qs = append(qs, graph.Lookup{Kind: graph.LookupExists, List: l, IDs: neighbors})
 	}
+
+	results := make([]graph.LookupResult, n)
 	token := r.cache.MayContain(ctx, ro, qs, results)
+
 	var candidates []uint64
-	for i := range qs {
+	for i := range results {
 		if results[i].Found {
-			candidates = append(candidates, qs[i].Neighbor)
+			candidates = append(candidates, neighbors[i%len(neighbors)])
 		}
 	}
 	slices.Sort(candidates)

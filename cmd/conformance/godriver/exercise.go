@@ -113,7 +113,8 @@ func (x *exerciser) reads(ctx context.Context, method string) {
 		x.add(x.c.HasEdges(ctx, []client.Edge{x.edge}))
 		x.add(x.c.GetEdges(ctx, []client.Edge{x.edge}))
 	case "listEdges":
-		x.add(x.c.ListEdges(ctx, labeled, client.Page{Order: client.OldestFirst, Size: 1, Token: "page", Skip: 1}))
+		page := client.Page{Order: client.OldestFirst, Size: 1, Token: "page", Skip: 1, OmitDetails: true}
+		x.add(x.c.ListEdges(ctx, labeled, page))
 	case "edges":
 		x.add(first(x.c.Edges(ctx, labeled, client.OldestFirst)))
 	case "countEdges":

@@ -142,7 +142,7 @@ func TestIncompatibleDataDirectoryIsRejected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	other := strings.Replace(string(b), `"format": 8`, `"format": 9`, 1)
+	other := strings.Replace(string(b), `"format": 9`, `"format": 10`, 1)
 	if err := os.WriteFile(identity, []byte(other), 0o600); err != nil {
 		t.Fatal(err)
 	}

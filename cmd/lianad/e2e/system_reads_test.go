@@ -164,14 +164,23 @@ func (c *systemClient) listEdges() error {
 // unpackEdges moves the packed edges of a response, which may be nil, to resp.Edges.
 func unpackEdges(owner *pb.Vertex, resp *pb.ListEdgesResponse) *pb.ListEdgesResponse {
 	p := resp.GetPacked()
-	for i, id := range p.GetNeighborIds() {
+	ok := p.Unpack(func(i int, details pb.PackedDetails) {
 		e := &pb.Edge{
-			Src: owner, Type: p.Type, Dst: &pb.Vertex{Type: p.NeighborType, Id: pb.FormatID(id)}, Time: p.Times[i],
+			Src:        owner,
+			Type:       p.Type,
+			Dst:        &pb.Vertex{Type: p.NeighborType, Id: pb.FormatID(p.NeighborIds[i])},
+			Time:       p.Times[i],
+			Labels:     details.Labels,
+			Properties: details.Properties,
+			ExpireAt:   details.ExpireAt,
 		}
 		if p.Incoming {
 			e.Src, e.Dst = e.Dst, e.Src
 		}
 		resp.Edges = append(resp.Edges, e)
+	})
+	if !ok {
+		panic(fmt.Sprintf("the server has sent a malformed page: %v", p))
 	}
 	return resp
 }

@@ -8,14 +8,6 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// countKind holds the tables of one kind of count, such as the numbers of likes of notes. Cache.kinds
-// links the kinds that have been read, which the schema limits.
-type countKind struct {
-	kind   uint64 // see Key
-	next   *countKind
-	tables *[graph.NumSlots]atomic.Pointer[countTable]
-}
-
 // slotCounts serializes the writers of a slot's tables.
 type slotCounts struct {
 	mu   sync.Mutex
@@ -23,56 +15,28 @@ type slotCounts struct {
 	hits atomic.Uint64
 }
 
-// ScanRows is the approximate number of stored rows that one scan for FillScan should read.
-const ScanRows = 128
+const minSlotBytes = 512
 
-const (
-	minSlotBytes = 512
-	// maxRowsPerCell limits the rows that are scanned for each count that a slot has room for.
-	// Without it, scans would read a whole large slot to find a few lists of a rare kind.
-	maxRowsPerCell = 8
-	// scanBytesPerMiss limits the stored bytes that scans read, on average, for each count that was not cached.
-	// A scan of short lists costs about as much as a lookup, but one of long lists reads a block for each row.
-	// Without the limit, a feed page would read thousands of blocks after a restart of a large store.
-	scanBytesPerMiss = 8 << 10
-	// scanBytesPerBusyMiss applies while other misses are in progress. It is not 0, because a node that stays
-	// saturated would then take many times as long to fill its cache.
-	scanBytesPerBusyMiss = scanBytesPerMiss / 8
-)
-
-// findKind returns the tables of a kind, or nil if no such count was ever cached.
-func (c *Cache) findKind(kind uint64) *countKind {
-	k := c.kinds.Load()
-	for k != nil && k.kind != kind {
-		k = k.next
-	}
-	return k
-}
-
-// table returns the table for the count of a key, or nil.
-func (c *Cache) table(key Key) *countTable {
-	if k := c.findKind(key.kind); k != nil {
-		return k.tables[key.slot()].Load()
-	}
-	return nil
-}
-
-// change calls f with the lock of key's slot held. f receives the table for key, or nil, and returns the
-// table that replaces it. change then enforces the memory limits. It does nothing if key's kind is unknown.
-func (c *Cache) change(key Key, f func(*countTable) *countTable) {
-	k, slot := c.findKind(key.kind), key.slot()
-	if k == nil {
+// change calls f with the lock of key's slot held. f receives the group's table for that slot, or nil, and returns
+// the table that replaces it. change then enforces the memory limits. It does nothing if group is nil.
+func (c *Cache) change(group *rowGroup, key Key, f func(*rowTable) *rowTable) {
+	if group == nil {
 		return
 	}
-	s, growth := &c.slots[slot], 0
+
+	slot := key.slot()
+	s := &c.slots[slot]
+	growth := 0
 	s.mu.Lock()
-	old := k.tables[slot].Load()
+	old := group[slot].Load()
 	if t := f(old); t != old || s.size > c.slotLimit() {
-		k.tables[slot].Store(t)
+		group[slot].Store(t)
 		size := c.trimSlot(slot, t)
-		growth, s.size = size-s.size, size
+		growth = size - s.size
+		s.size = size
 	}
 	s.mu.Unlock()
+
 	if growth != 0 {
 		c.countBytes.Add(int64(growth))
 		p, _ := c.lockPartition(key)
@@ -81,24 +45,25 @@ func (c *Cache) change(key Key, f func(*countTable) *countTable) {
 	}
 }
 
-// trimSlot evicts counts until a slot is within its limit, and returns its size. If current is not
+// trimSlot evicts rows until a slot is within its limit, and returns its size. If current is not
 // nil, trimSlot also removes the tables of other version ranges.
-func (c *Cache) trimSlot(slot graph.Slot, current *countTable) int {
+func (c *Cache) trimSlot(slot graph.Slot, current *rowTable) int {
 	for {
-		var largest *atomic.Pointer[countTable]
+		var largest *atomic.Pointer[rowTable]
 		size := 0
-		for k := c.kinds.Load(); k != nil; k = k.next {
-			switch t := k.tables[slot].Load(); {
-			case t == nil:
+		for _, f := range c.allFields() {
+			switch t := f.table(slot); {
+			case t == nil || f.index > 0: // The first field stands for its group.
 			case current != nil && !SameRange(Version(t.version.Load()), Version(current.version.Load())):
-				k.tables[slot].Store(nil)
+				f.group[slot].Store(nil)
 			default:
 				size += t.bytes()
-				if largest == nil || t.used > largest.Load().used {
-					largest = &k.tables[slot]
+				if largest == nil || t.bytes() > largest.Load().bytes() {
+					largest = &f.group[slot]
 				}
 			}
 		}
+
 		switch {
 		case size <= c.slotLimit():
 			return size
@@ -113,72 +78,51 @@ func (c *Cache) trimSlot(slot graph.Slot, current *countTable) int {
 // isAbsent reports whether a scan has shown that a head page does not exist. A cached count of 0 is
 // not enough to show this, because a list keeps its head page when it becomes empty.
 func (c *Cache) isAbsent(head Key, version Version) bool {
-	t := c.table(head)
-	return t != nil && head.id < t.scanned.Load() && !t.contains(head.vertex()) && t.visible(version)
+	f := c.findField(head.kind)
+	t := f.table(head.slot())
+	if t == nil || f.index >= int(t.fields) {
+		return false
+	}
+
+	found := t.find(head.vertex())
+	return found.scanned && found.row.code(f.index) == codeUnset && t.visible(version)
 }
 
-// FillCount is like Fill, but caches only the length of a list. If scan is true, the caller should
-// read ahead and pass the result to FillScan. The scan starts at the vertex ID from, and covers the
-// lists that have the same slot, vertex type, edge type and direction as head.
-func (c *Cache) FillCount(head Key, n uint64, version Version, latest *atomic.Uint64) (from uint64, scan bool) {
-	// The kind must be added before latest is checked. A concurrent writer then either finds the kind or
+// FillCount is like Fill, but caches only a count. If the result is not nil, the caller should run that scan.
+func (c *Cache) FillCount(key Key, n uint64, version Version, latest *atomic.Uint64) (scan *Scan) {
+	// The field must be added before latest is checked. A concurrent writer then either finds the field or
 	// has already made the count outdated.
-	for first := c.kinds.Load(); c.findKind(head.kind) == nil; first = c.kinds.Load() {
-		c.kinds.CompareAndSwap(first, &countKind{head.kind, first, new([graph.NumSlots]atomic.Pointer[countTable])})
-	}
+	f := c.addField(key.kind)
+	affordable := c.payForScans()
 
-	payment := int64(scanBytesPerMiss)
-	if c.misses.Load() > c.maxIdleMisses {
-		payment = scanBytesPerBusyMiss
-	}
-	affordable := c.scanDebt.Load() <= 0 || c.scanDebt.Add(-payment) <= 0
-
-	c.change(head, func(t *countTable) *countTable {
+	c.change(f.group, key, func(t *rowTable) *rowTable {
 		if Version(latest.Load()) != version {
 			return t
 		}
-		if !t.visible(version) {
-			t = &countTable{seed: c.seed, scansLeft: c.slotLimit() / cellBytes * maxRowsPerCell / ScanRows}
+
+		switch {
+		case !t.visible(version):
+			t = newRowTable(c.seed, len(c.kindsOf(f.group)), 0, 0)
+			t.scansLeft = c.scanLimit()
+		case f.index >= int(t.fields):
+			t = t.widened(len(c.kindsOf(f.group)))
+			t.scansLeft = c.scanLimit()
 		}
 		t.advance(version)
-		t = t.set(head.vertex(), n)
-		from = t.scanned.Load()
-		if affordable && head.id >= from && t.scansLeft > 0 {
+		t = t.set(key.vertex(), f.index, n)
+
+		if from := t.scanned.Load(); affordable && key.id >= from && t.scansLeft > 0 {
 			t.scansLeft--
-			scan = true
+			scan = &Scan{
+				Like:  key.vertex(),
+				From:  from,
+				group: f.group,
+				kinds: c.kindsOf(f.group)[:t.fields],
+			}
 		}
 		return t
 	})
-	return from, scan
-}
-
-// BeginMiss records that the caller starts to read a count from the store. The caller must call EndMiss after that
-// read and any scan.
-func (c *Cache) BeginMiss() { c.misses.Add(1) }
-
-// EndMiss ends a read that BeginMiss has recorded.
-func (c *Cache) EndMiss() { c.misses.Add(-1) }
-
-// ChargeScan records the stored bytes that a scan has read. A costly scan delays the next one.
-func (c *Cache) ChargeScan(bytes int) { c.scanDebt.Add(int64(bytes)) }
-
-// VertexCount is the length of the list of the vertex with the given ID.
-type VertexCount struct{ ID, Count uint64 }
-
-// FillScan caches the result of a scan that FillCount requested. counts must include every stored
-// list that has a vertex ID in [from, to) and the same slot, types and direction as head.
-func (c *Cache) FillScan(head Key, from, to uint64, counts []VertexCount, version Version, latest *atomic.Uint64) {
-	c.change(head, func(t *countTable) *countTable {
-		if Version(latest.Load()) != version || !t.visible(version) || t.scanned.Load() != from {
-			return t
-		}
-		t.advance(version)
-		for _, vc := range counts {
-			t = t.set(graph.Vertex{Type: head.vertex().Type, ID: vc.ID}, vc.Count)
-		}
-		t.scanned.Store(to)
-		return t
-	})
+	return scan
 }
 
 // replaceCount updates the cached count after a head page was written.
@@ -190,48 +134,56 @@ func (c *Cache) replaceCount(head Key, page *edgelist.Page, version Version) {
 	c.SetCount(head, n, version)
 }
 
-// SetCount records a count that the state machine wrote at the given version. It skips a key that
+// SetCount records a count that the state machine wrote at the given version. It skips a vertex that
 // is neither cached nor in the scanned range, so writes to lists that nobody counts stay cheap.
-func (c *Cache) SetCount(head Key, n uint64, version Version) {
-	c.updateCount(head, version, func(t *countTable) (uint64, bool) { return n, t.covers(head) })
+func (c *Cache) SetCount(key Key, n uint64, version Version) {
+	c.updateCount(key, version, func(t *rowTable, field int) (uint64, bool) {
+		return n, t.covers(key.vertex(), field)
+	})
+}
+
+// addToCount adds to a count if it is cached.
+func (c *Cache) addToCount(key Key, n uint64, version Version) {
+	c.updateCount(key, version, func(t *rowTable, field int) (uint64, bool) {
+		old := t.count(t.find(key.vertex()), field)
+		return old + n, old != UnknownCount
+	})
 }
 
 // updateCount stores the result of count if it is ok. It discards a table of another version range instead.
-func (c *Cache) updateCount(head Key, version Version, count func(*countTable) (n uint64, ok bool)) {
-	c.change(head, func(t *countTable) *countTable {
+func (c *Cache) updateCount(key Key, version Version, count func(t *rowTable, field int) (n uint64, ok bool)) {
+	f := c.findField(key.kind)
+	c.change(f.group, key, func(t *rowTable) *rowTable {
 		if t == nil || !SameRange(Version(t.version.Load()), version) {
 			return nil
 		}
-		n, ok := count(t)
+
+		n, ok := count(t, f.index)
 		if !ok {
 			return t
 		}
+
 		t.advance(version)
-		return t.set(head.vertex(), n)
+		return t.set(key.vertex(), f.index, n)
 	})
 }
 
 // SetMetrics calls SetCount for each metric of v that has been read. count returns the new count of a metric.
 func (c *Cache) SetMetrics(v graph.Vertex, version Version, count func(graph.Metric) uint64) {
-	for k := c.kinds.Load(); k != nil; k = k.next {
-		metric := graph.Metric(k.kind >> 8)
-		if key := MetricKey(v, metric); key.kind == k.kind {
-			c.SetCount(key, count(metric), version)
+	for _, f := range c.allFields() {
+		if metric, ok := metricOf(f.kind); ok && vertexTypeOf(f.kind) == v.Type {
+			c.SetCount(MetricKey(v, metric), count(metric), version)
 		}
 	}
 }
 
 // dropCount records that a head page has changed in an unknown way.
 func (c *Cache) dropCount(head Key) {
-	c.change(head, func(t *countTable) *countTable {
-		if t == nil || !t.covers(head) {
+	f := c.findField(head.kind)
+	c.change(f.group, head, func(t *rowTable) *rowTable {
+		if t == nil || !t.covers(head.vertex(), f.index) {
 			return t
 		}
-		return t.set(head.vertex(), UnknownCount)
+		return t.set(head.vertex(), f.index, UnknownCount)
 	})
-}
-
-// covers reports whether t has a count for key, either in a cell or because the key was scanned.
-func (t *countTable) covers(key Key) bool {
-	return key.id < t.scanned.Load() || t.contains(key.vertex())
 }

@@ -18,30 +18,32 @@
 // page that has not been used recently. A full cache admits few of the by-id leaves that only writes
 // use, because those are rarely used twice.
 //
-// # Counts
+// # Packed counts
 //
-// The lengths of lists are cached separately, at about 11 bytes each. They may use up to two thirds
-// of the memory, but at most four fifths of what is not lent. Pages use the remainder.
+// The edge counts and metrics of a vertex are cached separately from its pages, in one packed row, which is
+// the counterpart of the count row (SDS) in Redis. A row with one count takes about 11 bytes, and one with up to
+// four takes about 23. Rows may use up to two thirds of the memory, but at most four fifths of what is not lent.
+// Pages use the remainder. Reading a row takes no lock, and a write changes its field in place.
 //
-// Reading a row during a scan is much cheaper than a point lookup. Each miss therefore also scans
-// the next few rows of its slot, until all counts of that slot, edge type and direction are cached.
-// Writes keep those counts current. From then on, the cache can serve every such count, even for a
-// list that does not exist. If a slot's counts outgrow its share of memory, scanning stops and the
-// slot keeps only the counts that were read recently.
+// Reading from the store during a scan is much cheaper than a point lookup. Each miss therefore also scans
+// the next few vertices of its slot, until all rows of that slot and vertex type are cached.
+// From then on, the cache can serve every count that the rows have, even for a
+// list that does not exist. If a slot's rows outgrow its share of memory, scanning stops and the
+// slot keeps only the rows that were read recently.
 //
 // A scan pays off later, but delays the reads that are waiting now. Scans are therefore much rarer
 // while more than one miss per two cores is in progress. Otherwise, a node with empty caches would
 // spend the most on scans when it can least afford them.
 //
-// The same tables record which vertices have a string ID, as a count of 0 or 1. Looking up an
-// unknown string ID therefore rarely reads the store. They also hold the metrics of vertices, in an
-// encoding that package view defines. Reading a count takes no lock.
+// A row also records whether its vertex has a string ID, as a count of 0 or 1. Looking up an unknown string ID
+// therefore rarely reads the store. Package view defines how a metric is encoded as a count.
 package pagecache
 
 import (
 	"fmt"
 	"math/rand/v2"
 	"runtime"
+	"sync"
 	"sync/atomic"
 
 	"github.com/lianadb/liana/edgelist"
@@ -59,7 +61,9 @@ type Cache struct {
 	scanDebt   atomic.Int64 // bytes that scans have read and misses have not paid for yet
 	parts      *[numPartitions]partition
 	slots      *[graph.NumSlots]slotCounts
-	kinds      atomic.Pointer[countKind]
+
+	fields   atomic.Pointer[[]field]
+	fieldsMu sync.Mutex // serializes the changes of fields
 
 	misses        atomic.Int64 // counts that are being read from the store
 	maxIdleMisses int64        // beyond this many, the node counts as busy
@@ -79,8 +83,10 @@ type Key struct {
 func (k Key) isHead() bool { return k.page == 0 }
 
 func (k Key) vertex() graph.Vertex {
-	return graph.Vertex{Type: graph.VertexType(k.kind >> 32), ID: k.id}
+	return graph.Vertex{Type: vertexTypeOf(k.kind), ID: k.id}
 }
+
+func vertexTypeOf(kind uint64) graph.VertexType { return graph.VertexType(kind >> 32) }
 
 func (k Key) slot() graph.Slot { return graph.SlotOf(k.vertex()) }
 
@@ -113,16 +119,25 @@ func MakeKey(l *graph.ListKey, id edgelist.PageID) Key {
 	}
 }
 
+// These values replace the direction in the keys of counts that are not the lengths of lists.
+const (
+	stringIDMarker = 0xff
+	metricMarker   = 0xfe
+)
+
 // StringIDKey returns the key whose count is 1 if a vertex has a string ID, and 0 otherwise.
 func StringIDKey(v graph.Vertex) Key {
-	const noDirection = 0xff // distinguishes the key from those of lists
-	return Key{id: v.ID, kind: uint64(v.Type)<<32 | noDirection}
+	return Key{id: v.ID, kind: uint64(v.Type)<<32 | stringIDMarker}
 }
 
 // MetricKey returns the key under which a metric of a vertex is cached as a count.
 func MetricKey(v graph.Vertex, m graph.Metric) Key {
-	const noDirection = 0xfe
-	return Key{id: v.ID, kind: uint64(v.Type)<<32 | uint64(m)<<8 | noDirection}
+	return Key{id: v.ID, kind: uint64(v.Type)<<32 | uint64(m)<<8 | metricMarker}
+}
+
+// metricOf returns the metric of a kind of key. It returns false if the key is not a MetricKey.
+func metricOf(kind uint64) (graph.Metric, bool) {
+	return graph.Metric(kind >> 8), kind&0xff == metricMarker
 }
 
 // Visible reports whether a reader may use a cache entry. The arguments are their versions.
@@ -249,10 +264,7 @@ func (c *Cache) Drop(k Key) {
 // list's count current. Only the shard's state machine calls it.
 func (c *Cache) AddEdges(head Key, n uint64, version Version) {
 	c.evict(head)
-	c.updateCount(head, version, func(t *countTable) (uint64, bool) {
-		old := t.get(head.vertex())
-		return old + n, old != UnknownCount
-	})
+	c.addToCount(head, n, version)
 }
 
 func (c *Cache) evict(k Key) {

@@ -1,6 +1,7 @@
 package pagecache
 
 import (
+	"math"
 	"math/rand/v2"
 	"runtime"
 	"sync"
@@ -69,10 +70,11 @@ func TestWasReadIgnoresWrites(t *testing.T) {
 func TestOutdatedScanIsIgnored(t *testing.T) {
 	c, added := New(1<<30), Key{id: 1}
 	var latest atomic.Uint64
-	from, _ := c.FillCount(added, 0, 0, &latest)
+	scan := c.FillCount(added, 0, 0, &latest)
 	latest.Add(1)
 	c.Drop(added)
-	c.FillScan(added, from, 100, []VertexCount{{ID: 1}}, 0, &latest)
+	scan.Add(added, 0)
+	c.FillScan(scan, 100, 0, &latest)
 	if n, known := c.Count(added, 1); known {
 		t.Errorf("Count returned the outdated count %d", n)
 	}
@@ -87,7 +89,7 @@ func TestScansAreRareWhileOtherMissesWait(t *testing.T) {
 		}
 
 		for id := range uint64(1000) {
-			if _, scan := c.FillCount(Key{id: id}, 1, 0, latest); scan {
+			if c.FillCount(Key{id: id}, 1, 0, latest) != nil {
 				scans++
 				c.ChargeScan(64 << 10)
 			}
@@ -100,37 +102,100 @@ func TestScansAreRareWhileOtherMissesWait(t *testing.T) {
 	}
 }
 
-func TestCountTableMatchesMap(t *testing.T) {
-	table, rng, model := new(countTable), rand.New(rand.NewPCG(1, 2)), map[graph.Vertex]uint64{}
-	values := []uint64{0, 1, 2043, 2044, 2045, 2048, 1 << 40, UnknownCount}
+func TestRowTableMatchesMap(t *testing.T) {
+	type cell struct {
+		vertex graph.Vertex
+		field  int
+	}
+	table, rng, model := newRowTable(1, 1, 0, 0), rand.New(rand.NewPCG(1, 2)), map[cell]uint64{}
+	values := []uint64{0, 1, 1020, 1021, 1024, 1<<21 - 4, 1<<21 - 3, 1 << 21, 1 << 40, UnknownCount}
 	for range 20 {
-		for range 300 {
-			v, n := graph.Vertex{ID: rng.Uint64N(500)}, values[rng.IntN(len(values))]
-			table, model[v] = table.set(v, n), n
+		for range 600 {
+			c := cell{graph.Vertex{ID: rng.Uint64N(500)}, rng.IntN(int(table.fields))}
+			model[c] = values[rng.IntN(len(values))]
+			table = table.set(c.vertex, c.field, model[c])
 		}
 		for id := range uint64(100) {
-			table.get(graph.Vertex{ID: id})
+			table.read(graph.Vertex{ID: id})
 		}
-		table = table.evicted()
-		for v, want := range model {
-			if v.ID >= 100 && !table.contains(v) {
-				delete(model, v)
-			} else if n := table.get(v); n != want {
-				t.Fatalf("get(%d) = %d; want %d", v.ID, n, want)
+		table = table.evicted().widened(min(int(table.fields)+1, maxFields))
+
+		for id := range uint64(500) {
+			x := graph.Vertex{ID: id}
+			found := table.find(x)
+			for field := range maxFields {
+				if id >= 100 && found.row == nil {
+					delete(model, cell{x, field})
+				}
+				want, isSet := model[cell{x, field}]
+				if !isSet {
+					want = UnknownCount
+				}
+				if n := table.count(found, field); n != want {
+					t.Fatalf("field %d of vertex %d is %d, want %d", field, id, n, want)
+				}
 			}
 		}
+	}
+}
+
+// The counts of a vertex may be in several groups, and some may never have been cached.
+func TestRowReaderReadsAnyCounts(t *testing.T) {
+	const metrics = 2*maxFields + 3
+	c, x := New(1<<30), graph.Vertex{Type: 1, ID: 7}
+	var r RowReader
+	r.Reset(c)
+	for _, m := range rand.Perm(metrics) {
+		r.Add(MetricKey(x, graph.Metric(m)))
+	}
+
+	for cached := range graph.Metric(metrics) {
+		c.FillCount(MetricKey(x, cached), uint64(cached)<<18, 0, new(atomic.Uint64))
+		c.FillCount(MetricKey(graph.Vertex{Type: 2, ID: 7}, cached), 1, 0, new(atomic.Uint64))
+		for i, n := range r.Read(x, graph.SlotOf(x), 0) {
+			want := UnknownCount
+			if m, _ := metricOf(r.fields[i].kind); m <= cached {
+				want = uint64(m) << 18
+			}
+			if n != want {
+				t.Fatalf("with %d cached metrics, column %d is %d, want %d", cached+1, i, n, want)
+			}
+		}
+	}
+}
+
+// A scan has not covered a count that is first read afterward.
+func TestScanDoesNotCoverLaterFields(t *testing.T) {
+	c, latest := New(1<<30), new(atomic.Uint64)
+	x := graph.Vertex{Type: 1, ID: 7}
+	other := graph.Vertex{Type: 1, ID: 8}
+	for graph.SlotOf(other) != graph.SlotOf(x) {
+		other.ID++
+	}
+
+	first := c.FillCount(MetricKey(x, 1), 5, 0, latest)
+	late := c.FillCount(MetricKey(x, 1), 5, 0, latest)
+	c.FillScan(first, math.MaxUint64, 0, latest)
+	if n, known := c.Count(MetricKey(other, 1), 0); n != 0 || !known {
+		t.Fatalf("a scanned count is %d, %t; want 0", n, known)
+	}
+
+	c.FillCount(MetricKey(x, 2), 6, 0, latest)
+	c.FillScan(late, math.MaxUint64, 0, latest)
+	if n, known := c.Count(MetricKey(other, 2), 0); known {
+		t.Errorf("a count that no scan has read is %d", n)
 	}
 }
 
 // Readers take no lock. While tables change, grow and shrink, each count must be that of the reader's version.
 func TestConcurrentCountsMatchTheirVersion(t *testing.T) {
 	var keys []Key
-	for id := uint64(0); len(keys) < 100; id++ {
+	for id := uint64(0); len(keys) < 150; id++ {
 		if k := (Key{id: id}); k.slot() == 0 {
-			keys = append(keys, k)
+			keys = append(keys, k, Key{id: id, kind: 1}, Key{id: id, kind: 2})
 		}
 	}
-	countAt := func(i int, version uint64) uint64 { return (version + uint64(i)) % 5 * 1000 }
+	countAt := func(i int, version uint64) uint64 { return (version + uint64(i)) % 5 * 1_000_000 }
 	for _, bytes := range []int{12 << 20, 1 << 30} {
 		c := New(bytes)
 		var latest, published atomic.Uint64

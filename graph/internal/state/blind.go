@@ -112,12 +112,14 @@ func (ls *listSet) insertNew(l *openList, e edgelist.Edge) error {
 
 // writeBlindAdds writes the blind adds of one list, given oldest first, as a merge operand.
 func (ls *listSet) writeBlindAdds(b kv.Batch, refs []listRef) (err error) {
-	adds := ls.unwritten.Adds()
+	var newest *view.BlindAdd
 	ls.edges = ls.edges[:0]
 	for _, ref := range refs {
-		ls.edges = append(ls.edges, ls.unwritten.Edge(&adds[ref.add]))
+		add, edge := ls.unwritten.AddAt(ref.add)
+		ls.edges = append(ls.edges, edge)
+		newest = add
 	}
-	newest := &adds[refs[len(refs)-1].add]
+
 	ls.grownHeads = append(ls.grownHeads, grownHead{headKey(&newest.List), len(refs)})
 	ls.buf = refs[0].appendKey(ls.buf[:0])
 	ls.buf, err = ls.scratch.AppendInsert(ls.buf, uint64(newest.Position), ls.edges)

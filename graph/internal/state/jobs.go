@@ -335,7 +335,6 @@ func (jr *jobRunner) readEdges(key graph.ListKey, q edgelist.Query, limit int) (
 	if err != nil {
 		return nil, err
 	}
-	q.OmitProps = true
 	it := l.w.Iter(q)
 	for len(edges) < limit && it.Next() {
 		edges = append(edges, edgelist.Key{Time: it.Edge().Time, ID: it.Edge().Neighbor})

@@ -260,7 +260,7 @@ func (ls *listSet) reportActivity(l *openList) {
 // reading its list.
 type listRef struct {
 	high, low uint64 // the two halves of the head page's storage key
-	add       int    // index in Unwritten.Adds, or -1 for an open list
+	add       int    // a number from Unwritten.Adds, or -1 for an open list
 }
 
 func makeListRef(l graph.ListKey, add int) listRef {
@@ -279,16 +279,16 @@ func (r listRef) list() graph.ListKey {
 
 // sorted returns the open lists and the blind adds in key order. An open list precedes its adds.
 func (ls *listSet) sorted() []listRef {
-	adds := ls.unwritten.Adds()
-	refs := make([]listRef, 0, len(ls.opened)+len(adds))
+	refs := make([]listRef, 0, len(ls.opened)+ls.unwritten.NumAdds())
 	for _, l := range ls.opened { // any order: sorted below
 		refs = append(refs, makeListRef(l.key, -1))
 	}
-	for i := range adds {
-		if !ls.discarded[adds[i].List] {
-			refs = append(refs, makeListRef(adds[i].List, i))
+	for number, add := range ls.unwritten.Adds() {
+		if !ls.discarded[add.List] {
+			refs = append(refs, makeListRef(add.List, number))
 		}
 	}
+
 	slices.SortFunc(refs, func(a, b listRef) int {
 		if a.high != b.high {
 			return cmp.Compare(a.high, b.high)

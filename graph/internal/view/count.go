@@ -13,45 +13,67 @@ import (
 	"github.com/lianadb/liana/kv/invariants"
 )
 
-// storedCount returns the length that a list has in v.Snapshot. It adds no page to the cache.
-func (v *View) storedCount(l graph.ListKey) (uint64, error) {
-	p, head := v.publisher, pagecache.MakeKey(&l, edgelist.PageID{})
-	if n, known := p.cache.Count(head, v.cacheVersion); known {
-		if invariants.Slow {
-			v.assertCount(l, n)
-		}
-		return n, nil
+// Count returns the length of a list. Unlike List, it never loads the list into the page cache.
+func (v *View) Count(l graph.ListKey) (uint64, error) {
+	cached, _ := v.publisher.cache.Count(pagecache.MakeKey(&l, edgelist.PageID{}), v.cacheVersion)
+	n, err := v.count(&l, cached)
+	if err != nil {
+		return 0, err
 	}
 
-	p.cache.BeginMiss()
-	defer p.cache.EndMiss()
+	v.publisher.activity.longest.observe(l, n)
+	return n, nil
+}
 
+// count returns the length of a list. cached is its length in v.Snapshot, or pagecache.UnknownCount.
+func (v *View) count(l *graph.ListKey, cached uint64) (uint64, error) {
+	if v.Schema.EdgeTypeDropped(l.Type) {
+		return 0, errTypeDropped()
+	}
+	if v.Load.Hides(l.Type) {
+		return 0, nil
+	}
+
+	unwritten, complete := v.Unwritten.count(v, l)
+	switch {
+	case complete:
+		return unwritten, nil
+	case cached == pagecache.UnknownCount:
+		stored, err := v.loadCount(*l)
+		return stored + unwritten, err
+	case invariants.Slow:
+		v.assertCount(*l, cached)
+	}
+	return cached + unwritten, nil
+}
+
+// loadCount reads the length that a list has in v.Snapshot, and caches it. It adds no page to the cache.
+func (v *View) loadCount(l graph.ListKey) (uint64, error) {
+	v.publisher.cache.BeginMiss()
+	defer v.publisher.cache.EndMiss()
+
+	head := pagecache.MakeKey(&l, edgelist.PageID{})
 	n, err := v.readCount(l, head)
 	if err != nil {
 		return 0, v.ListError(err, l)
 	}
-	v.fillCount(head, l.Vertex, n, func(it kv.Iterator) (uint64, bool) {
-		if row, _, isList := codec.ParseListKey(it.Key()); isList && row.Type == l.Type && row.Dir == l.Dir {
-			return headCount(it), true
-		}
-		return 0, false
-	})
+
+	v.publisher.activity.longest.observe(l, n)
+	v.fillCount(head, n)
 	return n, nil
 }
 
-// A rowCounter returns the count that the iterator's current row holds for its vertex. It returns
-// false if the row is of another kind.
-type rowCounter func(kv.Iterator) (n uint64, ok bool)
-
-// fillCount caches the count n for a key of vertex x, and prefetches other counts of the same kind.
-func (v *View) fillCount(key pagecache.Key, x graph.Vertex, n uint64, count rowCounter) {
+// fillCount caches a count, and prefetches the rows of other vertices.
+func (v *View) fillCount(key pagecache.Key, n uint64) {
 	p := v.publisher
-	if from, scan := p.cache.FillCount(key, n, v.cacheVersion, &p.cacheVersion); scan {
-		// The scan is only a prefetch, so its error is ignored. A read of the corrupt row itself
-		// reports the error.
-		if counts, to, err := v.scanCounts(x, from, count); err == nil {
-			p.cache.FillScan(key, from, to, counts, v.cacheVersion, &p.cacheVersion)
-		}
+	scan := p.cache.FillCount(key, n, v.cacheVersion, &p.cacheVersion)
+	if scan == nil {
+		return
+	}
+
+	// The scan is only a prefetch, so its error is ignored. A read of the corrupt row itself reports the error.
+	if to, err := v.scanCounts(scan); err == nil {
+		p.cache.FillScan(scan, to, v.cacheVersion, &p.cacheVersion)
 	}
 }
 
@@ -75,45 +97,72 @@ func (v *View) readCount(l graph.ListKey, head pagecache.Key) (uint64, error) {
 	return edgelist.DecodeCount(value)
 }
 
-// scanCounts returns the counts of the vertices that have an ID in [from, to) and the same slot and
-// type as like. The scan stops after about pagecache.ScanRows rows and returns the vertex ID at
-// which it stopped.
-func (v *View) scanCounts(
-	like graph.Vertex, from uint64, count rowCounter,
-) (counts []pagecache.VertexCount, to uint64, err error) {
-	prefix := codec.AppendVertexKey(nil, like)
+// scanCounts runs a scan. It stops after about pagecache.ScanRows rows and returns the vertex ID at which it stopped.
+func (v *View) scanCounts(scan *pagecache.Scan) (to uint64, err error) {
+	prefix := codec.AppendVertexKey(nil, scan.Like)
 	prefix = prefix[:len(prefix)-8] // Remove the vertex ID.
 	span := kv.PrefixSpan(prefix)
-	span.Lower = binary.BigEndian.AppendUint64(prefix, from)
+	span.Lower = binary.BigEndian.AppendUint64(prefix, scan.From)
 	it, err := v.Snapshot.NewIter(span)
 	if err != nil {
-		return nil, 0, err
+		return 0, err
 	}
 	defer it.Close()
-	counts = make([]pagecache.VertexCount, 0, pagecache.ScanRows)
-	previous := from
+
 	bytes := 0
 	defer func() { v.publisher.cache.ChargeScan(bytes) }()
+
+	previous := scan.From
 	for ok, rows := it.First(), 0; ok; rows++ {
 		x, isVertex := codec.VertexOfKey(it.Key())
 		if isVertex && x.ID != previous {
 			previous = x.ID
 			if rows >= pagecache.ScanRows {
-				return counts, x.ID, nil
+				return x.ID, nil
 			}
 		}
-		value, _ := it.Value() // If the row matters, count gets the same error.
+
+		value, _ := it.Value() // If the row matters, addScanned gets the same error.
 		bytes += len(value)
 		if _, page, isList := codec.ParseListKey(it.Key()); isList && len(page) > 0 {
 			ok = it.SeekGE(append(it.Key()[:codec.HeadSize:codec.HeadSize], 0xff)) // Skip the list's B-tree pages.
 			continue
 		}
-		if n, matches := count(it); matches && isVertex {
-			counts = append(counts, pagecache.VertexCount{ID: x.ID, Count: n})
+
+		if isVertex {
+			v.addScanned(scan, x, it)
 		}
 		ok = it.Next()
 	}
-	return counts, math.MaxUint64, it.Error()
+	return math.MaxUint64, it.Error()
+}
+
+// addScanned passes to scan the counts in the iterator's current row, which belongs to x.
+func (v *View) addScanned(scan *pagecache.Scan, x graph.Vertex, it kv.Iterator) {
+	if l, _, isList := codec.ParseListKey(it.Key()); isList {
+		n := headCount(it)
+		if v.Load.Hides(l.Type) { // The load may still be aborted.
+			n = pagecache.UnknownCount
+		}
+		scan.Add(pagecache.MakeKey(&l, edgelist.PageID{}), n)
+		return
+	}
+
+	if codec.IsStringIDKey(it.Key()) {
+		scan.Add(pagecache.StringIDKey(x), 1)
+		return
+	}
+
+	if _, isMetrics := codec.ParseMetricsKey(it.Key()); isMetrics {
+		row, err := it.Value()
+		for m := range scan.Metrics() {
+			n := pagecache.UnknownCount
+			if err == nil && len(row) > 0 {
+				n = encodedMetricCount(row, metricField(m))
+			}
+			scan.Add(pagecache.MetricKey(x, m), n)
+		}
+	}
 }
 
 // headCount returns the count in the head page at which the iterator is positioned.

@@ -215,7 +215,7 @@ func (f *countFixture) setMetric(x graph.Vertex, c counter.Counter) {
 
 func TestCachedMetricsMatchTheirSnapshot(t *testing.T) {
 	values := []counter.Counter{{}, {Exists: true, Value: 3, ExpireAt: 9}}
-	for _, n := range []int64{0, 1, 2043, 2044, 1 << 40, math.MaxInt64, -1, -2, math.MinInt64} {
+	for _, n := range []int64{0, 1, 1019, 1020, 1<<21 - 5, 1<<21 - 4, 1 << 40, math.MaxInt64, -1, -2, math.MinInt64} {
 		values = append(values, counter.Counter{Exists: true, Value: n})
 	}
 	for _, cacheBytes := range []int{32 << 10, 28 << 20, 1 << 30} {

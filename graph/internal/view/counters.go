@@ -17,13 +17,34 @@ import (
 // Counter reads a counter as of v.Now. It does not allocate for a cached counter of typical size.
 func (v *View) Counter(c *graph.CounterRef) (counter.Counter, error) {
 	if c.Key == "" {
-		column := NewMetricColumn(v.publisher.cache, c.Vertex.Type, c.Metric)
-		return column.Read(v, c.Vertex.ID)
+		cached, _ := v.publisher.cache.Count(pagecache.MetricKey(c.Vertex, c.Metric), v.cacheVersion)
+		return v.metric(c, cached)
 	}
+
 	var keyBuf, rowBuf [96]byte
 	ref := codec.AppendCounterRowRef(c, keyBuf[:0])
 	row, err := v.counterRow(rowBuf[:0], c, ref.Row)
 	return row.Get(ref.Field, v.Now), err
+}
+
+// metric returns a metric as of v.Now. cached is its count in v.Snapshot, or pagecache.UnknownCount.
+func (v *View) metric(c *graph.CounterRef, cached uint64) (counter.Counter, error) {
+	if !v.Overlay.IsEmpty() {
+		var buf [16]byte
+		ref := codec.AppendCounterRowRef(c, buf[:0])
+		if b, unwritten := v.Overlay.Get(ref.Row, v.OverlayVersion); unwritten {
+			row, err := parseRow(b)
+			return row.Get(ref.Field, v.Now), err
+		}
+	}
+
+	if cached == pagecache.UnknownCount {
+		return v.loadMetric(c)
+	}
+	if invariants.Slow {
+		v.assertMetric(codec.CounterRowRef(c), cached)
+	}
+	return counter.Counter{Exists: cached > 0, Value: int64(max(cached, 1) - 1)}, nil
 }
 
 // loadMetric reads a metric from its row, and caches it as a count if possible. The row must have no
@@ -34,21 +55,19 @@ func (v *View) loadMetric(c *graph.CounterRef) (counter.Counter, error) {
 
 	var keyBuf, rowBuf [96]byte
 	ref := codec.AppendCounterRowRef(c, keyBuf[:0])
-	key := pagecache.MetricKey(c.Vertex, c.Metric)
 	row, err := v.counterRow(rowBuf[:0], c, ref.Row)
-	if field, n := ref.Field, metricCount(row, ref.Field); err == nil && n != pagecache.UnknownCount {
-		v.fillCount(key, c.Vertex, n, func(it kv.Iterator) (uint64, bool) {
-			if _, ok := codec.ParseMetricsKey(it.Key()); !ok {
-				return 0, false
-			}
-			if b, err := it.Value(); err == nil && len(b) > 0 {
-				return encodedMetricCount(b, field), true
-			}
-			return pagecache.UnknownCount, true
-		})
+	if err != nil {
+		return counter.Counter{}, err
 	}
-	return row.Get(ref.Field, v.Now), err
+
+	if n := metricCount(row, ref.Field); n != pagecache.UnknownCount {
+		v.fillCount(pagecache.MetricKey(c.Vertex, c.Metric), n)
+	}
+	return row.Get(ref.Field, v.Now), nil
 }
+
+// metricField returns the field that a metric has in the stored row of its vertex.
+func metricField(m graph.Metric) uint16 { return uint16(m) - 1 }
 
 // metricCount returns the count under which package pagecache holds a metric: 0 if the metric does not
 // exist, and otherwise its value plus 1. A metric that is negative or expires is left to package rowcache.
@@ -111,8 +130,28 @@ func (v *View) counterRow(buf []byte, c *graph.CounterRef, key []byte) (counter.
 func (p *Publisher) CounterRowWritten(key, row []byte) {
 	p.rows.Replace(key, row, p.CacheVersion())
 	if x, ok := codec.ParseMetricsKey(key); ok {
-		p.cache.SetMetrics(x, p.CacheVersion(), func(m graph.Metric) uint64 {
-			return encodedMetricCount(row, uint16(m)-1)
+		p.writtenMetrics = append(p.writtenMetrics, writtenMetrics{x, bytes.Clone(row), p.CacheVersion()})
+	}
+}
+
+// writtenMetrics is a row of metrics that the packed counts do not have yet.
+type writtenMetrics struct {
+	vertex  graph.Vertex
+	row     []byte
+	version pagecache.Version
+}
+
+// cacheWrittenMetrics updates the packed counts. That hides all counts of a slot from the current view, so it is
+// done just before the next view is published, and not while the batch is being committed.
+func (p *Publisher) cacheWrittenMetrics() {
+	version := p.CacheVersion()
+	for _, w := range p.writtenMetrics {
+		if !pagecache.SameRange(w.version, version) {
+			continue
+		}
+		p.cache.SetMetrics(w.vertex, version, func(m graph.Metric) uint64 {
+			return encodedMetricCount(w.row, metricField(m))
 		})
 	}
+	p.writtenMetrics = nil
 }

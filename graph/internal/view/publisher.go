@@ -36,6 +36,9 @@ type Publisher struct {
 	onCorrupt func(error) (stopped bool)
 
 	overlays []*View // views since the last write that may be in use, oldest first
+
+	writtenMetrics []writtenMetrics // since the last Publish; only the state machine uses it
+
 	// asserted is the position after which assertChanges checks the current view.
 	asserted graph.Position
 
@@ -166,7 +169,9 @@ func (p *Publisher) Pages(r kv.Reader, l graph.ListKey) edgelist.Source {
 // Publish makes v the current view and takes ownership of snap. A nonzero checkpoint is an ID under
 // which the view is also saved in p.Checkpoint.
 func (p *Publisher) Publish(v *View, snap kv.Snapshot, checkpoint uint64) {
-	v.Snapshot, p.overlays = newSnapshot(snap, v.Position), nil
+	p.cacheWrittenMetrics()
+	v.Snapshot = newSnapshot(snap, v.Position)
+	p.overlays = nil
 	p.install(v, checkpoint)
 }
 

@@ -2,6 +2,7 @@ package view
 
 import (
 	"fmt"
+	"iter"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -20,20 +21,35 @@ import (
 // Only the state machine may call the exported methods. It is the only writer, so it reads without
 // locking. The zero value is empty.
 type Unwritten struct {
-	// changed is a bitmap, indexed by a hash of the vertex and edge type. A bit is set if such a list
-	// has changed. Most reads find their bit clear and skip the lock.
-	changed [1 << 10]atomic.Uint64
+	// changed holds the lists that have changed, and paged those that have unwritten pages. Most reads find
+	// that their list is not in changed, and skip the lock.
+	changed, paged listFilter
 
+	// stripes divides the lists, because a feed page takes a read lock for each note that has changed recently.
+	// With one lock, that caused 72% of all lock waiting on 16 threads.
+	stripes [unwrittenStripes]listChanges
+
+	stringsMu sync.RWMutex
+	stringIDs map[graph.Vertex]string
+
+	bytes        int
+	lastPosition graph.Position // of the newest add
+}
+
+const unwrittenStripes = 32
+
+// listChanges holds the unwritten pages and edges of some lists.
+type listChanges struct {
 	mu    sync.RWMutex
 	pages map[pagecache.Key]*pageVersion
 	adds  []BlindAdd
 	props []byte // the properties of all adds; existing bytes never change
 	// buckets is a chained hash table of adds, keyed by list. Each element is 1 + the index of the
 	// newest add in the bucket, or 0. Unlike a map, it is small enough to stay in the CPU's cache.
-	buckets   []int32
-	seed      uint64 // hash seed, which keeps clients from choosing IDs that share a bucket
-	stringIDs map[graph.Vertex]string
-	bytes     int
+	buckets []int32
+	seed    uint64 // hash seed, which keeps clients from choosing IDs that share a bucket
+
+	_ [16]byte // The locks of two stripes must not share a cache line.
 }
 
 // pageVersion is one version of a page, in a list ordered from newest to oldest.
@@ -53,7 +69,7 @@ type BlindAdd struct {
 	Position graph.Position // position of the change
 	count    int32          // number of the list's adds up to and including this one
 	prev     int32          // 1 + the index of the previous BlindAdd in the same bucket, or 0
-	// The edge's properties are Unwritten.props[propsStart:propsEnd].
+	// The edge's properties are listChanges.props[propsStart:propsEnd].
 	propsStart, propsEnd uint32
 }
 
@@ -62,33 +78,46 @@ const entryBytes = 128
 
 // Next returns an empty Unwritten with room for as many edges as u holds.
 func (u *Unwritten) Next() *Unwritten {
-	if u.bytes == 0 && cap(u.adds) == 0 {
+	if u.bytes == 0 && cap(u.stripes[0].adds) == 0 {
 		return u
 	}
-	return &Unwritten{adds: make([]BlindAdd, 0, len(u.adds)*9/8)}
+
+	next := new(Unwritten)
+	room := u.NumAdds() / unwrittenStripes * 5 / 4
+	for i := range next.stripes {
+		next.stripes[i].adds = make([]BlindAdd, 0, room)
+	}
+	return next
+}
+
+func (u *Unwritten) stripe(l *graph.ListKey) *listChanges {
+	return &u.stripes[graph.Mix64(l.Vertex.ID)>>32%unwrittenStripes]
 }
 
 // Bytes returns the approximate memory use of u.
 func (u *Unwritten) Bytes() int { return u.bytes }
 
-func (u *Unwritten) changedBit(l *graph.ListKey) (*atomic.Uint64, uint64) {
+// listFilter is a set of lists that may have false positives. It is a bitmap that is indexed by a hash of the
+// vertex and edge type.
+type listFilter [1 << 10]atomic.Uint64
+
+func (f *listFilter) bit(l *graph.ListKey) (*atomic.Uint64, uint64) {
 	h := graph.Mix64(l.Vertex.ID) + uint64(l.Type)
-	return &u.changed[h/64%uint64(len(u.changed))], 1 << (h % 64)
+	return &f[h/64%uint64(len(f))], 1 << (h % 64)
 }
 
-// mayHave reports whether u may hold a change to l. u may be nil.
-func (u *Unwritten) mayHave(l *graph.ListKey) bool {
-	if u == nil {
-		return false
-	}
-	word, bit := u.changedBit(l)
+func (f *listFilter) add(l *graph.ListKey) {
+	word, bit := f.bit(l)
+	word.Or(bit)
+}
+
+func (f *listFilter) mayContain(l *graph.ListKey) bool {
+	word, bit := f.bit(l)
 	return word.Load()&bit != 0
 }
 
-func (u *Unwritten) markChanged(l *graph.ListKey) {
-	word, bit := u.changedBit(l)
-	word.Or(bit)
-}
+// mayHave reports whether u may hold a change to l. u may be nil.
+func (u *Unwritten) mayHave(l *graph.ListKey) bool { return u != nil && u.changed.mayContain(l) }
 
 // SetPage makes a page visible to views whose OverlayVersion is at least version. A nil page is a
 // deletion. A head page must include all edges that were passed to Add for its list.
@@ -96,8 +125,9 @@ func (u *Unwritten) markChanged(l *graph.ListKey) {
 // oldestInUse is the lowest OverlayVersion that a reader may still use. SetPage frees the versions
 // of the page that no such reader can see.
 func (u *Unwritten) SetPage(l *graph.ListKey, id edgelist.PageID, page *edgelist.Page, version, oldestInUse uint64) {
+	s := u.stripe(l)
 	key := pagecache.MakeKey(l, id)
-	v := &pageVersion{version: version, page: page, prev: u.pages[key], bytes: entryBytes}
+	v := &pageVersion{version: version, page: page, prev: s.pages[key], bytes: entryBytes}
 	if page != nil {
 		v.bytes += page.MemSize()
 	}
@@ -109,13 +139,17 @@ func (u *Unwritten) SetPage(l *graph.ListKey, id edgelist.PageID, page *edgelist
 		}
 	}
 	u.bytes += v.bytes
-	u.markChanged(l)
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.pages == nil {
-		u.pages = map[pagecache.Key]*pageVersion{}
+	u.changed.add(l)
+	u.paged.add(l)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if s.pages == nil {
+		s.pages = map[pagecache.Key]*pageVersion{}
 	}
-	u.pages[key] = v
+	s.pages[key] = v
+
 	if v.prev != nil && v.prev.version <= oldestInUse {
 		var freed *pageVersion
 		for unused := v.prev.prev; unused != nil; unused = unused.prev {
@@ -130,49 +164,86 @@ func (u *Unwritten) SetPage(l *graph.ListKey, id edgelist.PageID, page *edgelist
 
 // Add makes an edge visible to views whose Position is at least a.Position. It copies the edge's properties.
 func (u *Unwritten) Add(a BlindAdd, props []byte) {
+	s := u.stripe(&a.List)
 	if invariants.Enabled {
-		outOfOrder := len(u.adds) > 0 && a.Position <= u.adds[len(u.adds)-1].Position
-		hasUnwrittenHead := u.pages[pagecache.MakeKey(&a.List, edgelist.PageID{})] != nil
+		outOfOrder := u.lastPosition != 0 && a.Position <= u.lastPosition
+		hasUnwrittenHead := s.pages[pagecache.MakeKey(&a.List, edgelist.PageID{})] != nil
 		if outOfOrder || hasUnwrittenHead {
 			panic(fmt.Sprintf("bug: blind add %d to list %v follows a newer add or an unwritten head page",
 				a.Position, a.List))
 		}
 	}
 
-	a.count = u.countAdds(&a.List, a.Position) + 1
+	u.lastPosition = a.Position
 	u.bytes += entryBytes + len(props)
-	u.markChanged(&a.List)
+	u.changed.add(&a.List)
+	s.add(a, props)
+}
 
-	u.mu.Lock()
-	defer u.mu.Unlock()
+func (s *listChanges) add(a BlindAdd, props []byte) {
+	a.count = s.countAdds(&a.List, a.Position) + 1
 
-	a.propsStart = uint32(len(u.props))
-	u.props = append(u.props, props...)
-	a.propsEnd = uint32(len(u.props))
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
-	unlinked := len(u.adds)
-	if u.adds = append(u.adds, a); len(u.adds) > len(u.buckets)/2 {
-		u.buckets, u.seed, unlinked = make([]int32, 4*cap(u.adds)), rand.Uint64(), 0
+	a.propsStart = uint32(len(s.props))
+	s.props = append(s.props, props...)
+	a.propsEnd = uint32(len(s.props))
+
+	unlinked := len(s.adds)
+	s.adds = append(s.adds, a)
+	if len(s.adds) > len(s.buckets)/2 {
+		s.buckets = make([]int32, 4*cap(s.adds))
+		s.seed = rand.Uint64()
+		unlinked = 0
 	}
-	for i := unlinked; i < len(u.adds); i++ {
-		newest := u.bucket(&u.adds[i].List)
-		u.adds[i].prev, *newest = *newest, int32(i+1)
+
+	for i := unlinked; i < len(s.adds); i++ {
+		newest := s.bucket(&s.adds[i].List)
+		s.adds[i].prev = *newest
+		*newest = int32(i + 1)
 	}
 }
 
-func (u *Unwritten) bucket(l *graph.ListKey) *int32 {
-	h := graph.Mix64(l.Vertex.ID + u.seed*(2*uint64(l.Type)+1))
-	return &u.buckets[h>>32*uint64(len(u.buckets))>>32]
+func (s *listChanges) bucket(l *graph.ListKey) *int32 {
+	h := graph.Mix64(l.Vertex.ID + s.seed*(2*uint64(l.Type)+1))
+	return &s.buckets[h>>32*uint64(len(s.buckets))>>32]
 }
 
-// Adds returns all edges that were passed to Add, oldest first. The caller must not modify them.
-func (u *Unwritten) Adds() []BlindAdd { return u.adds }
+// NumAdds returns the number of calls of Add.
+func (u *Unwritten) NumAdds() (n int) {
+	for i := range u.stripes {
+		n += len(u.stripes[i].adds)
+	}
+	return n
+}
 
-// Edge returns the edge of an element of Adds. The caller must not modify its properties.
-func (u *Unwritten) Edge(a *BlindAdd) edgelist.Edge {
+// Adds returns all edges that were passed to Add, each with a number for AddAt. Within a list, a newer edge has a
+// higher number. The caller must not modify the edges.
+func (u *Unwritten) Adds() iter.Seq2[int, *BlindAdd] {
+	return func(yield func(int, *BlindAdd) bool) {
+		for stripe := range u.stripes {
+			adds := u.stripes[stripe].adds
+			for i := range adds {
+				if !yield(i*unwrittenStripes+stripe, &adds[i]) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// AddAt returns an element of Adds, and its edge. The caller must not modify either.
+func (u *Unwritten) AddAt(number int) (*BlindAdd, edgelist.Edge) {
+	s := &u.stripes[number%unwrittenStripes]
+	a := &s.adds[number/unwrittenStripes]
+	return a, s.edge(a)
+}
+
+func (s *listChanges) edge(a *BlindAdd) edgelist.Edge {
 	e := edgelist.Edge{Neighbor: a.Neighbor, Time: a.Time}
 	if a.propsEnd > a.propsStart {
-		e.Props = u.props[a.propsStart:a.propsEnd:a.propsEnd]
+		e.Props = s.props[a.propsStart:a.propsEnd:a.propsEnd]
 	}
 	return e
 }
@@ -182,13 +253,15 @@ func (u *Unwritten) Edge(a *BlindAdd) edgelist.Edge {
 func (u *Unwritten) AppendAdds(
 	dst []edgelist.Edge, l *graph.ListKey, pos graph.Position,
 ) (_ []edgelist.Edge, last graph.Position) {
-	if len(u.adds) == 0 {
+	s := u.stripe(l)
+	if len(s.adds) == 0 {
 		return dst, 0
 	}
+
 	start := len(dst)
-	for i := *u.bucket(l); i != 0; i = u.adds[i-1].prev {
-		if a := &u.adds[i-1]; a.List == *l && a.Position <= pos {
-			dst = append(dst, u.Edge(a))
+	for i := *s.bucket(l); i != 0; i = s.adds[i-1].prev {
+		if a := &s.adds[i-1]; a.List == *l && a.Position <= pos {
+			dst = append(dst, s.edge(a))
 			last = max(last, a.Position)
 		}
 	}
@@ -197,12 +270,13 @@ func (u *Unwritten) AppendAdds(
 }
 
 // countAdds returns the number of edges that AppendAdds would append.
-func (u *Unwritten) countAdds(l *graph.ListKey, pos graph.Position) int32 {
-	if len(u.adds) == 0 {
+func (s *listChanges) countAdds(l *graph.ListKey, pos graph.Position) int32 {
+	if len(s.adds) == 0 {
 		return 0
 	}
-	for i := *u.bucket(l); i != 0; i = u.adds[i-1].prev {
-		if a := &u.adds[i-1]; a.List == *l && a.Position <= pos {
+
+	for i := *s.bucket(l); i != 0; i = s.adds[i-1].prev {
+		if a := &s.adds[i-1]; a.List == *l && a.Position <= pos {
 			return a.count
 		}
 	}
@@ -215,12 +289,17 @@ func (u *Unwritten) count(v *View, l *graph.ListKey) (n uint64, complete bool) {
 	if !u.mayHave(l) {
 		return 0, false
 	}
-	u.mu.RLock()
-	defer u.mu.RUnlock()
-	if head, found := u.visiblePage(v, l, edgelist.PageID{}); found {
-		return edgelist.CountFromHead(head)
+
+	s := u.stripe(l)
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+
+	if u.paged.mayContain(l) {
+		if head, found := s.visiblePage(v, l, edgelist.PageID{}); found {
+			return edgelist.CountFromHead(head)
+		}
 	}
-	return uint64(u.countAdds(l, v.Position)), false
+	return uint64(s.countAdds(l, v.Position)), false
 }
 
 // find returns the version of a page that view v sees. If u has no such version, find returns the
@@ -229,18 +308,20 @@ func (u *Unwritten) count(v *View, l *graph.ListKey) (n uint64, complete bool) {
 func (u *Unwritten) find(
 	v *View, l *graph.ListKey, id edgelist.PageID, buf []edgelist.Edge,
 ) (page *edgelist.Page, found bool, adds []edgelist.Edge, last graph.Position) {
-	u.mu.RLock()
-	defer u.mu.RUnlock()
-	page, found = u.visiblePage(v, l, id)
+	s := u.stripe(l)
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+
+	page, found = s.visiblePage(v, l, id)
 	if !found && id == (edgelist.PageID{}) {
 		adds, last = u.AppendAdds(buf, l, v.Position)
 	}
 	return page, found, adds, last
 }
 
-// visiblePage returns the version of a page that view v sees, if u has one. u.mu must be held.
-func (u *Unwritten) visiblePage(v *View, l *graph.ListKey, id edgelist.PageID) (page *edgelist.Page, found bool) {
-	for p := u.pages[pagecache.MakeKey(l, id)]; p != nil; p = p.prev {
+// visiblePage returns the version of a page that view v sees, if s has one. s.mu must be held.
+func (s *listChanges) visiblePage(v *View, l *graph.ListKey, id edgelist.PageID) (page *edgelist.Page, found bool) {
+	for p := s.pages[pagecache.MakeKey(l, id)]; p != nil; p = p.prev {
 		if p.version <= v.OverlayVersion {
 			if invariants.Enabled && p.bytes == 0 {
 				panic(fmt.Sprintf("bug: overlay %d needs a freed version of a page of list %v", v.OverlayVersion, *l))
@@ -255,8 +336,10 @@ func (u *Unwritten) visiblePage(v *View, l *graph.ListKey, id edgelist.PageID) (
 // the assignment is committed and never changes.
 func (u *Unwritten) SetStringID(x graph.Vertex, text string) {
 	u.bytes += entryBytes + len(text)
-	u.mu.Lock()
-	defer u.mu.Unlock()
+
+	u.stringsMu.Lock()
+	defer u.stringsMu.Unlock()
+
 	if u.stringIDs == nil {
 		u.stringIDs = map[graph.Vertex]string{}
 	}
@@ -271,7 +354,8 @@ func (u *Unwritten) stringID(x graph.Vertex) string {
 	if u == nil {
 		return ""
 	}
-	u.mu.RLock()
-	defer u.mu.RUnlock()
+
+	u.stringsMu.RLock()
+	defer u.stringsMu.RUnlock()
 	return u.stringIDs[x]
 }

@@ -155,23 +155,6 @@ func (v *View) BackgroundPages(r kv.Reader, l graph.ListKey) edgelist.Source {
 // CacheVersion returns the number of the last batch that v.Snapshot contains.
 func (v *View) CacheVersion() pagecache.Version { return v.cacheVersion }
 
-// Count returns the length of a list. Unlike List, it never loads the list into the page cache.
-func (v *View) Count(l graph.ListKey) (uint64, error) {
-	if v.Schema.EdgeTypeDropped(l.Type) {
-		return 0, errTypeDropped()
-	}
-	if v.Load.Hides(l.Type) {
-		return 0, nil
-	}
-	n, complete := v.Unwritten.count(v, &l)
-	if complete {
-		return n, nil
-	}
-	stored, err := v.storedCount(l)
-	v.publisher.activity.longest.observe(l, stored+n)
-	return stored + n, err
-}
-
 func errTypeDropped() error {
 	return graph.Invalidf("type", "an edge type declared in the schema", "the edge type has been dropped")
 }
@@ -211,7 +194,7 @@ func (v *View) StringID(x graph.Vertex) (string, error) {
 
 	text, err := v.storedStringID(x)
 	if err == nil && text == "" {
-		v.fillCount(key, x, 0, func(it kv.Iterator) (uint64, bool) { return 1, codec.IsStringIDKey(it.Key()) })
+		v.fillCount(key, 0)
 	}
 	return text, err
 }

@@ -2481,11 +2481,13 @@ type ListEdgesRequest struct {
 	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
 	NeighborType string `protobuf:"bytes,10,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
 	// Allows the server to return the page in `packed` instead of `edges`, which is faster. The server
-	// does so if the edges have no properties, labels or expiry, and their other vertices have one type
-	// with integer IDs.
+	// does so if the other vertices of the edges have one type with integer IDs.
 	AllowPacked bool `protobuf:"varint,11,opt,name=allow_packed,json=allowPacked,proto3" json:"allow_packed,omitempty"`
 	// Selects only the edges that have this label.
-	Label         string `protobuf:"bytes,12,opt,name=label,proto3" json:"label,omitempty"`
+	Label string `protobuf:"bytes,12,opt,name=label,proto3" json:"label,omitempty"`
+	// Leaves out the properties, labels and expiry of the edges. The page is then smaller, and the Redis
+	// cache can serve it even if the edges have any of them.
+	OmitDetails   bool `protobuf:"varint,13,opt,name=omit_details,json=omitDetails,proto3" json:"omit_details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2604,6 +2606,13 @@ func (x *ListEdgesRequest) GetLabel() string {
 	return ""
 }
 
+func (x *ListEdgesRequest) GetOmitDetails() bool {
+	if x != nil {
+		return x.OmitDetails
+	}
+	return false
+}
+
 type ListEdgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Edges []*Edge                `protobuf:"bytes,1,rep,name=edges,proto3" json:"edges,omitempty"`
@@ -2675,7 +2684,8 @@ func (x *ListEdgesResponse) GetPacked() *PackedEdges {
 	return nil
 }
 
-// Edges without properties between the requested vertex and other vertices, called neighbors.
+// Edges between the requested vertex and other vertices, called neighbors. Each list has one element per
+// edge, unless its comment says otherwise.
 type PackedEdges struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the edge type. It is never an inverse name.
@@ -2687,7 +2697,18 @@ type PackedEdges struct {
 	// The ID of each edge's neighbor.
 	NeighborIds []uint64 `protobuf:"fixed64,4,rep,packed,name=neighbor_ids,json=neighborIds,proto3" json:"neighbor_ids,omitempty"`
 	// The time of each edge in Unix microseconds.
-	Times         []int64 `protobuf:"fixed64,5,rep,packed,name=times,proto3" json:"times,omitempty"`
+	Times []int64 `protobuf:"fixed64,5,rep,packed,name=times,proto3" json:"times,omitempty"`
+	// The expiry time of each edge in Unix microseconds, or 0. The list is empty if no edge expires.
+	ExpireAt []int64 `protobuf:"fixed64,6,rep,packed,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
+	// The number of each edge's labels. The list is empty if no edge has a label.
+	LabelCounts []uint32 `protobuf:"varint,7,rep,packed,name=label_counts,json=labelCounts,proto3" json:"label_counts,omitempty"`
+	// The number of each edge's properties. The list is empty if no edge has a property.
+	PropertyCounts []uint32 `protobuf:"varint,8,rep,packed,name=property_counts,json=propertyCounts,proto3" json:"property_counts,omitempty"`
+	// A sequence of UTF-8 strings without separators. For each edge in turn, it has the labels, and then the
+	// name and the value of each property.
+	Text []byte `protobuf:"bytes,9,opt,name=text,proto3" json:"text,omitempty"`
+	// The length of each string in `text`, in bytes.
+	TextLengths   []uint32 `protobuf:"varint,10,rep,packed,name=text_lengths,json=textLengths,proto3" json:"text_lengths,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2753,6 +2774,41 @@ func (x *PackedEdges) GetNeighborIds() []uint64 {
 func (x *PackedEdges) GetTimes() []int64 {
 	if x != nil {
 		return x.Times
+	}
+	return nil
+}
+
+func (x *PackedEdges) GetExpireAt() []int64 {
+	if x != nil {
+		return x.ExpireAt
+	}
+	return nil
+}
+
+func (x *PackedEdges) GetLabelCounts() []uint32 {
+	if x != nil {
+		return x.LabelCounts
+	}
+	return nil
+}
+
+func (x *PackedEdges) GetPropertyCounts() []uint32 {
+	if x != nil {
+		return x.PropertyCounts
+	}
+	return nil
+}
+
+func (x *PackedEdges) GetText() []byte {
+	if x != nil {
+		return x.Text
+	}
+	return nil
+}
+
+func (x *PackedEdges) GetTextLengths() []uint32 {
+	if x != nil {
+		return x.TextLengths
 	}
 	return nil
 }
@@ -3710,7 +3766,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\vconsistency\x18\x04 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"G\n" +
 	"\x17CountEdgesBatchResponse\x12\x16\n" +
 	"\x06counts\x18\x01 \x03(\x04R\x06counts\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xbb\x03\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\xde\x03\n" +
 	"\x10ListEdgesRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
@@ -3725,19 +3781,26 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\rneighbor_type\x18\n" +
 	" \x01(\tR\fneighborType\x12!\n" +
 	"\fallow_packed\x18\v \x01(\bR\vallowPacked\x12\x14\n" +
-	"\x05label\x18\f \x01(\tR\x05label\"\xb6\x01\n" +
+	"\x05label\x18\f \x01(\tR\x05label\x12!\n" +
+	"\fomit_details\x18\r \x01(\bR\vomitDetails\"\xb6\x01\n" +
 	"\x11ListEdgesResponse\x12$\n" +
 	"\x05edges\x18\x01 \x03(\v2\x0e.liana.v1.EdgeR\x05edges\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x122\n" +
 	"\x06packed\x18\x04 \x01(\v2\x15.liana.v1.PackedEdgesH\x00R\x06packed\x88\x01\x01B\t\n" +
-	"\a_packed\"\x9b\x01\n" +
+	"\a_packed\"\xbb\x02\n" +
 	"\vPackedEdges\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x1a\n" +
 	"\bincoming\x18\x02 \x01(\bR\bincoming\x12#\n" +
 	"\rneighbor_type\x18\x03 \x01(\tR\fneighborType\x12!\n" +
 	"\fneighbor_ids\x18\x04 \x03(\x06R\vneighborIds\x12\x14\n" +
-	"\x05times\x18\x05 \x03(\x10R\x05times\"\xa6\x03\n" +
+	"\x05times\x18\x05 \x03(\x10R\x05times\x12\x1b\n" +
+	"\texpire_at\x18\x06 \x03(\x10R\bexpireAt\x12!\n" +
+	"\flabel_counts\x18\a \x03(\rR\vlabelCounts\x12'\n" +
+	"\x0fproperty_counts\x18\b \x03(\rR\x0epropertyCounts\x12\x12\n" +
+	"\x04text\x18\t \x01(\fR\x04text\x12!\n" +
+	"\ftext_lengths\x18\n" +
+	" \x03(\rR\vtextLengths\"\xa6\x03\n" +
 	"\x12GetVerticesRequest\x121\n" +
 	"\bvertices\x18\x01 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\x12*\n" +
 	"\x06counts\x18\x02 \x03(\v2\x12.liana.v1.ListKindR\x06counts\x12\x18\n" +

@@ -2124,6 +2124,7 @@ type ListEdgesRequest struct {
 	Window        *Window                `protobuf:"bytes,6,opt,name=window,proto3" json:"window,omitempty"`
 	NeighborTypes []uint32               `protobuf:"varint,7,rep,packed,name=neighbor_types,json=neighborTypes,proto3" json:"neighbor_types,omitempty"`
 	Label         string                 `protobuf:"bytes,8,opt,name=label,proto3" json:"label,omitempty"`
+	OmitProps     bool                   `protobuf:"varint,9,opt,name=omit_props,json=omitProps,proto3" json:"omit_props,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2212,6 +2213,13 @@ func (x *ListEdgesRequest) GetLabel() string {
 		return x.Label
 	}
 	return ""
+}
+
+func (x *ListEdgesRequest) GetOmitProps() bool {
+	if x != nil {
+		return x.OmitProps
+	}
+	return false
 }
 
 type EdgePage struct {
@@ -4857,7 +4865,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\achanged\x18\a \x03(\x04R\achanged\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x81\x02\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xa0\x02\n" +
 	"\x10ListEdgesRequest\x12!\n" +
 	"\x04list\x18\x01 \x01(\v2\r.peer.v1.ListR\x04list\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\rR\x05order\x12\x1b\n" +
@@ -4867,7 +4875,9 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04skip\x18\x05 \x01(\x04R\x04skip\x12'\n" +
 	"\x06window\x18\x06 \x01(\v2\x0f.peer.v1.WindowR\x06window\x12%\n" +
 	"\x0eneighbor_types\x18\a \x03(\rR\rneighborTypes\x12\x14\n" +
-	"\x05label\x18\b \x01(\tR\x05label\"~\n" +
+	"\x05label\x18\b \x01(\tR\x05label\x12\x1d\n" +
+	"\n" +
+	"omit_props\x18\t \x01(\bR\tomitProps\"~\n" +
 	"\bEdgePage\x12#\n" +
 	"\x05edges\x18\x01 \x03(\v2\r.peer.v1.EdgeR\x05edges\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12%\n" +

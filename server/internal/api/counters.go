@@ -222,7 +222,9 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 	if err != nil {
 		return nil, err
 	}
-	if !slices.ContainsFunc(results, func(r graph.EditResult) bool { return !errors.Is(r.Err, graph.ErrSchemaChanged) }) {
+
+	usedCurrentSchema := func(r graph.EditResult) bool { return !errors.Is(r.Err, graph.ErrSchemaChanged) }
+	if !slices.ContainsFunc(results, usedCurrentSchema) {
 		return nil, graph.ErrSchemaChanged // No increment was applied, so the whole batch can be repeated.
 	}
 

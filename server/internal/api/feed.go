@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"fmt"
+	"iter"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
@@ -23,10 +24,10 @@ func (s *graphService) GetVertices(
 	var plan feedPlan
 	resp := &pb.GetVerticesResponse{}
 	resp.Token, err = s.lookups.read(ctx, req, func(sc schemaCodec, b *lookupBatch) error {
-		plan = feedPlan{sc: sc, batch: b}
+		plan = feedPlan{feedBuffers: &b.feed, sc: sc, batch: b}
 		return plan.decode(req)
-	}, func(results []graph.LookupResult) error {
-		if err := plan.encode(resp, req, results); err != nil || !hasListTops(req) {
+	}, func([]graph.LookupResult) error {
+		if err := plan.encode(resp, req); err != nil || !hasListTops(req) {
 			return err
 		}
 		return plan.encodeListTops(ctx, s.ids, resp, req)
@@ -70,44 +71,96 @@ func checkFeedValues(n int) error {
 // a check for an edge between the viewing user and the vertex, or the top labels or newest neighbors
 // of a list.
 type feedPlan struct {
-	sc       schemaCodec
+	*feedBuffers
+	sc    schemaCodec
+	batch *lookupBatch
+
+	firstTop int // index of the first lookup of top labels or newest neighbors
+}
+
+// feedBuffers is the memory of a feedPlan that later requests reuse.
+type feedBuffers struct {
 	vertices []graph.Vertex
-	batch    *lookupBatch
+	groups   []vertexGroup
+	ids      []uint64     // the IDs of all groups
+	rows     []uint16     // the rows of all groups
+	targets  []feedTarget // for each lookup
+	values   int          // the sum of the rows of all targets
 }
 
-// feedCell locates one value in a GetVertices response. row is the index of the vertex. column is
-// an index into the field of the response that belongs to the kind of lookup.
-type feedCell struct{ row, column uint16 }
-
-// cell assigns a cell to the first lookup that has none. It returns the batch, so that the caller can add
-// that lookup.
-func (p *feedPlan) cell(row, column int) *lookupBatch {
-	p.batch.cells = append(p.batch.cells, feedCell{uint16(row), uint16(column)})
-	return p.batch
+// vertexGroup holds the requested vertices of one type, and their rows in the response.
+type vertexGroup struct {
+	vertexType graph.VertexType
+	ids        []uint64
+	rows       []uint16
 }
 
-// addColumn adds a copy of q for each vertex that has the same type as q's vertex.
-func (p *feedPlan) addColumn(column int, q graph.Lookup) {
-	qs, cells := p.batch.qs, p.batch.cells
-	for row, v := range p.vertices {
-		if v.Type == q.List.Vertex.Type {
-			qs = append(qs, q)
-			qs[len(qs)-1].List.Vertex.ID = v.ID
-			cells = append(cells, feedCell{uint16(row), uint16(column)})
+// feedTarget locates the results of one lookup in a GetVertices response.
+type feedTarget struct {
+	column int // an index into the field of the response that belongs to the kind of lookup
+	rows   []uint16
+}
+
+// groupByType sets f.groups from f.vertices.
+func (f *feedBuffers) groupByType() {
+	f.groups = f.groups[:0]
+	f.ids = slices.Grow(f.ids[:0], len(f.vertices)) // The groups point into both, so they must not move.
+	f.rows = slices.Grow(f.rows[:0], len(f.vertices))
+
+	for first := 0; len(f.ids) < len(f.vertices); first++ {
+		vertexType := f.vertices[first].Type
+		if f.group(vertexType) != nil {
+			continue
+		}
+
+		start := len(f.ids)
+		for row, v := range f.vertices {
+			if v.Type == vertexType {
+				f.ids = append(f.ids, v.ID)
+				f.rows = append(f.rows, uint16(row))
+			}
+		}
+		f.groups = append(f.groups, vertexGroup{vertexType, f.ids[start:], f.rows[start:]})
+	}
+}
+
+// group returns the requested vertices of a type, or nil if there are none.
+func (f *feedBuffers) group(t graph.VertexType) *vertexGroup {
+	for i := range f.groups {
+		if f.groups[i].vertexType == t {
+			return &f.groups[i]
 		}
 	}
-	p.batch.qs, p.batch.cells = qs, cells
+	return nil
 }
 
-// decode builds the storage lookups for req. It orders them by requested field instead of by vertex. This
-// keeps together the lookups that read the same edge list, such as the viewing user's likes, and those
-// that read the same count or metric.
+// setTarget assigns the given place in the response to the lookups that have none yet.
+func (p *feedPlan) setTarget(column int, rows []uint16) {
+	for len(p.targets) < len(p.batch.qs) {
+		p.targets = append(p.targets, feedTarget{column, rows})
+		p.values += len(rows)
+	}
+}
+
+// addColumn adds q with a row for each requested vertex of the given type.
+func (p *feedPlan) addColumn(column int, t graph.VertexType, q graph.Lookup) {
+	if g := p.group(t); g != nil {
+		q.IDs = g.ids
+		p.batch.qs = append(p.batch.qs, q)
+		p.setTarget(column, g.rows)
+	}
+}
+
+// decode builds the storage lookups for req. The metrics and counts are adjacent, so that storage reads them
+// together for each vertex.
 func (p *feedPlan) decode(req *pb.GetVerticesRequest) (err error) {
-	if p.vertices, err = p.sc.decodeVertices(p.batch.rows, req.GetVertices()); err != nil {
+	if p.vertices, err = p.sc.decodeVertices(p.vertices, req.GetVertices()); err != nil {
 		return err
 	}
-	p.batch.rows = p.vertices
-	p.batch.cells = p.batch.cells[:0]
+	p.groupByType()
+	p.targets = p.targets[:0]
+	p.values = 0
+
 	var viewer graph.Vertex
 	if req.GetViewer() != nil || len(req.GetViewerEdges()) > 0 {
 		if viewer, err = p.sc.decodeVertex("viewer", req.GetViewer()); err != nil {
@@ -134,7 +187,7 @@ func (p *feedPlan) decode(req *pb.GetVerticesRequest) (err error) {
 		}
 		// Check the limit on the number of values again. A requested edge count needs one lookup per
 		// destination vertex type, so there may be more lookups than requested values.
-		if err := checkFeedValues(len(p.batch.qs)); err != nil {
+		if err := checkFeedValues(p.values); err != nil {
 			return err
 		}
 	}
@@ -152,15 +205,24 @@ func (p *feedPlan) addViewerEdge(column int, name string, viewer graph.Vertex, k
 		return graph.Invalidf("viewer.type", p.sc.VertexTypeNames(allowed), "vertex type %q has no %q edges",
 			p.sc.VertexTypeName(viewer.Type), name)
 	}
+
 	for _, variant := range variants {
-		for row, v := range p.vertices {
-			src, dst := viewer, v
+		g := p.group(variant.NeighborType(dir))
+		if g == nil {
+			continue
+		}
+
+		if dir == graph.Out && !variant.Symmetric { // All edges are in the viewer's list.
+			p.addColumn(column, g.vertexType, graph.Lookup{Kind: kind, List: variant.ForwardList(viewer.ID)})
+			continue
+		}
+		for i, id := range g.ids {
 			if dir == graph.In {
-				src, dst = dst, src
+				p.batch.addEdge(kind, variant, id, viewer.ID)
+			} else {
+				p.batch.addEdge(kind, variant, viewer.ID, id)
 			}
-			if src.Type == variant.From && dst.Type == variant.To {
-				p.cell(row, column).addEdge(kind, variant, src.ID, dst.ID)
-			}
+			p.setTarget(column, g.rows[i:i+1])
 		}
 	}
 	return nil
@@ -174,7 +236,8 @@ func (p *feedPlan) addMetric(column int, name string) error {
 			continue
 		}
 		declared = true
-		p.addColumn(column, graph.CounterLookup(graph.CounterRef{Vertex: graph.Vertex{Type: t.ID}, Metric: def.ID}))
+		ref := graph.CounterRef{Vertex: graph.Vertex{Type: t.ID}, Metric: def.ID}
+		p.addColumn(column, t.ID, graph.CounterLookup(ref))
 	}
 	if declared {
 		return nil
@@ -215,70 +278,119 @@ func (p *feedPlan) addList(column int, req *pb.ListKind, kind graph.LookupKind, 
 	return nil
 }
 
-// addCounts adds the counts one variant after another, so that storage can read each as a column.
+// addCounts adds a column for each variant of a list.
 func (p *feedPlan) addCounts(column int, k listKind) {
 	for _, variant := range k.def.Select(0, k.dir, k.neighbor) {
 		list := variant.ForwardList(0)
 		if k.dir == graph.In {
 			list = variant.InverseList(0)
 		}
-		p.addColumn(column, graph.Lookup{Kind: graph.LookupCount, List: list, Key: k.label})
+		p.addColumn(column, list.Vertex.Type, graph.Lookup{Kind: graph.LookupCount, List: list, Key: k.label})
 	}
 }
 
 // addTops adds the lookups one vertex after another, because encodeListTops merges adjacent results.
 func (p *feedPlan) addTops(column int, k listKind, kind graph.LookupKind, limit uint8) {
-	for row, v := range p.vertices {
-		p.batch.addList(listLookup{kind, k.dir, limit, k.label}, k.def.Select(v.Type, k.dir, k.neighbor), v.ID)
-		for len(p.batch.cells) < len(p.batch.qs) {
-			p.cell(row, column)
+	for _, g := range p.groups {
+		variants := k.def.Select(g.vertexType, k.dir, k.neighbor)
+		for i, id := range g.ids {
+			p.batch.addList(listLookup{kind, k.dir, limit, k.label}, variants, id)
+			p.setTarget(column, g.rows[i:i+1])
+		}
+	}
+}
+
+// resultsByLookup returns each lookup's index and results.
+func (p *feedPlan) resultsByLookup() iter.Seq2[int, []graph.LookupResult] {
+	return func(yield func(int, []graph.LookupResult) bool) {
+		results := p.batch.results
+		for i, target := range p.targets {
+			if !yield(i, results[:len(target.rows)]) {
+				return
+			}
+			results = results[len(target.rows):]
 		}
 	}
 }
 
 // encode sets the counts, metrics and viewer edges of resp. It allocates the messages and their values in bulk.
-func (p *feedPlan) encode(
-	resp *pb.GetVerticesResponse, req *pb.GetVerticesRequest, results []graph.LookupResult,
-) error {
-	n, nc, ne := len(p.vertices), len(req.GetCounts()), len(req.GetViewerEdges())
-	columns := newMessages[pb.ValueColumn](nc + len(req.GetMetrics()))
-	values, exists := make([]int64, n*len(columns)), make([]bool, n*ne)
+func (p *feedPlan) encode(resp *pb.GetVerticesResponse, req *pb.GetVerticesRequest) error {
+	allocateColumns(resp, req, len(p.vertices))
+
+	propBytes := 0
+	for i, results := range p.resultsByLookup() {
+		target := p.targets[i]
+		switch p.batch.qs[i].Kind {
+		case graph.LookupCount:
+			addValues(resp.Counts[target.column], target.rows, results)
+		case graph.LookupCounter:
+			addValues(resp.Metrics[target.column], target.rows, results)
+		case graph.LookupExists:
+			setExists(resp.ViewerEdges[target.column], target.rows, results)
+		case graph.LookupEdge:
+			setExists(resp.ViewerEdges[target.column], target.rows, results)
+			if err := setDetails(resp.ViewerEdges[target.column], target.rows, results, &propBytes); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// allocateColumns gives resp the counts, metrics and viewer edges that req asks for, each with n zero values.
+func allocateColumns(resp *pb.GetVerticesResponse, req *pb.GetVerticesRequest, n int) {
+	counts := len(req.GetCounts())
+	columns := newMessages[pb.ValueColumn](counts + len(req.GetMetrics()))
+	values := make([]int64, n*len(columns))
 	for i, c := range columns {
 		c.Values = values[i*n:][:n:n]
 	}
-	resp.Counts, resp.Metrics, resp.ViewerEdges = columns[:nc:nc], columns[nc:], newMessages[pb.ViewerEdgeColumn](ne)
+	resp.Counts = columns[:counts:counts]
+	resp.Metrics = columns[counts:]
+
+	resp.ViewerEdges = newMessages[pb.ViewerEdgeColumn](len(req.GetViewerEdges()))
+	exists := make([]bool, n*len(resp.ViewerEdges))
 	for i, c := range resp.ViewerEdges {
 		c.Exists = exists[i*n:][:n:n]
 		if req.GetEdgeDetails() {
 			c.Details = newMessages[pb.EdgeDetails](n)
 		}
 	}
-	propBytes := 0
-	for i, cell := range p.batch.cells {
+}
+
+func addValues(c *pb.ValueColumn, rows []uint16, results []graph.LookupResult) {
+	for i, row := range rows {
+		c.Values[row] += results[i].Value
+	}
+}
+
+func setExists(c *pb.ViewerEdgeColumn, rows []uint16, results []graph.LookupResult) {
+	for i, row := range rows {
+		c.Exists[row] = results[i].Found
+	}
+}
+
+// setDetails sets the details of viewer edges, and adds the size of their properties to propBytes. It limits that
+// total, so that the response fits in a gRPC message (see maxPageOverhead). Only a request for several edges per
+// vertex can exceed the limit.
+func setDetails(c *pb.ViewerEdgeColumn, rows []uint16, results []graph.LookupResult, propBytes *int) error {
+	for i, row := range rows {
 		r := &results[i]
-		switch p.batch.qs[i].Kind {
-		case graph.LookupCount:
-			resp.Counts[cell.column].Values[cell.row] += r.Value
-		case graph.LookupCounter:
-			resp.Metrics[cell.column].Values[cell.row] = r.Value
-		case graph.LookupExists:
-			resp.ViewerEdges[cell.column].Exists[cell.row] = r.Found
-		case graph.LookupEdge:
-			// Limit the total size of edge properties, so that the response fits in a gRPC message (see
-			// maxPageOverhead). Only a request for several edges per vertex can exceed the limit.
-			if propBytes += len(r.Props); propBytes > graph.MaxPageBytes {
-				return graph.Invalidf("edge_details", fmt.Sprintf("at most %d bytes of properties", graph.MaxPageBytes),
-					"the response is too large; request fewer vertices or viewer edges")
-			}
-			a, err := graph.DecodeAttributes(r.Props)
-			if err != nil {
-				return err
-			}
-			c := resp.ViewerEdges[cell.column]
-			d := c.Details[cell.row]
-			c.Exists[cell.row], d.Time = r.Found, r.Time
-			d.Properties, d.Labels, d.ExpireAt = a.Properties, a.Labels, a.ExpireAt
+		if *propBytes += len(r.Props); *propBytes > graph.MaxPageBytes {
+			return graph.Invalidf("edge_details", fmt.Sprintf("at most %d bytes of properties", graph.MaxPageBytes),
+				"the response is too large; request fewer vertices or viewer edges")
 		}
+
+		a, err := graph.DecodeAttributes(r.Props)
+		if err != nil {
+			return err
+		}
+
+		d := c.Details[row]
+		d.Time = r.Time
+		d.Properties = a.Properties
+		d.Labels = a.Labels
+		d.ExpireAt = a.ExpireAt
 	}
 	return nil
 }

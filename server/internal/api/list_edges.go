@@ -7,6 +7,7 @@ import (
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -32,8 +33,15 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 		return nil, err
 	}
 	page, err := s.backend.ListEdges(ctx, session.ReadOptions, graph.ListQuery{
-		List: list.ListKey, NeighborTypes: list.mergedTypes(), Order: order, PageSize: size,
-		PageToken: req.GetPageToken(), Skip: req.GetSkip(), Window: window, Label: list.label,
+		List:          list.ListKey,
+		NeighborTypes: list.mergedTypes(),
+		Order:         order,
+		PageSize:      size,
+		PageToken:     req.GetPageToken(),
+		Skip:          req.GetSkip(),
+		Window:        window,
+		Label:         list.label,
+		OmitProps:     req.GetOmitDetails(),
 	})
 	if err != nil {
 		return nil, readFields.rename(err)
@@ -42,11 +50,20 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	if len(page.Edges) == 0 {
 		return resp, nil
 	}
-	if req.GetAllowPacked() {
-		if resp.Packed = session.sc.packPage(list.variants[0], list.Dir, &page); resp.Packed != nil {
-			return resp, nil
+
+	neighborType, packable := session.sc.packedType(list.variants[0], list.Dir, &page)
+	if req.GetAllowPacked() && packable {
+		resp.Packed = &pb.PackedEdges{
+			Type:         list.variants[0].Name,
+			Incoming:     list.Dir == graph.In,
+			NeighborType: session.sc.VertexTypeName(neighborType),
 		}
+		if err := packEdges(resp.Packed, page.Edges); err != nil {
+			return nil, err
+		}
+		return resp, nil
 	}
+
 	enc := s.ids.encoder(session.sc, len(page.Edges))
 	resp.Edges, err = enc.encodePage(req.GetVertex(), list.variants[0], list.Dir, page)
 	if err != nil {
@@ -55,25 +72,83 @@ func (s *graphService) ListEdges(ctx context.Context, req *pb.ListEdgesRequest) 
 	return resp, enc.flush(ctx)
 }
 
-// packPage converts a page to the packed form. It returns nil if that form cannot represent the page.
-func (sc schemaCodec) packPage(def *graph.EdgeTypeDef, dir graph.Direction, page *graph.ListPage) *pb.PackedEdges {
-	neighborType := def.NeighborType(dir)
+// packedType returns the vertex type of a page's neighbors, and whether the packed form can represent them.
+func (sc schemaCodec) packedType(
+	def *graph.EdgeTypeDef, dir graph.Direction, page *graph.ListPage,
+) (_ graph.VertexType, packable bool) {
+	first := def.NeighborType(dir)
 	if len(page.NeighborTypes) > 0 {
-		neighborType = page.NeighborTypes[0]
+		first = page.NeighborTypes[0]
 	}
-	if sc.StringIDs(neighborType) ||
-		slices.ContainsFunc(page.NeighborTypes, func(t graph.VertexType) bool { return t != neighborType }) ||
-		slices.ContainsFunc(page.Edges, func(e edgelist.Edge) bool { return len(e.Props) > 0 }) {
+
+	mixed := slices.ContainsFunc(page.NeighborTypes, func(t graph.VertexType) bool { return t != first })
+	return first, !mixed && !sc.StringIDs(first)
+}
+
+// packEdges sets the lists of p.
+func packEdges(p *pb.PackedEdges, edges []edgelist.Edge) error {
+	p.NeighborIds = make([]uint64, len(edges))
+	p.Times = make([]int64, len(edges))
+	propBytes := 0
+	for i := range edges {
+		p.NeighborIds[i] = edges[i].Neighbor
+		p.Times[i] = edges[i].Time
+		propBytes += len(edges[i].Props)
+	}
+	if propBytes == 0 {
 		return nil
 	}
-	packed := &pb.PackedEdges{
-		Type: def.Name, Incoming: dir == graph.In, NeighborType: sc.VertexTypeName(neighborType),
-		NeighborIds: make([]uint64, len(page.Edges)), Times: make([]int64, len(page.Edges)),
+
+	p.Text = make([]byte, 0, propBytes)
+	p.TextLengths = make([]uint32, 0, 2*len(edges))
+	for i := range edges {
+		if err := packAttributes(p, i, edges[i].Props); err != nil {
+			return err
+		}
 	}
-	for i := range page.Edges {
-		packed.NeighborIds[i], packed.Times[i] = page.Edges[i].Neighbor, page.Edges[i].Time
+	return nil
+}
+
+// packAttributes adds the attributes of edge i to p, which has those of the earlier edges.
+func packAttributes(p *pb.PackedEdges, i int, props []byte) error {
+	addText := func(text []byte) {
+		p.Text = append(p.Text, text...)
+		p.TextLengths = append(p.TextLengths, uint32(len(text)))
 	}
-	return packed
+
+	var labels, properties uint32
+	expireAt, data, err := edgelist.VisitAttributes(props, func(label []byte) {
+		addText(label)
+		labels++
+	})
+	if err != nil {
+		return kv.Corruptionf("%w", err)
+	}
+
+	err = graph.VisitProps(data, func(name, value []byte) {
+		addText(name)
+		addText(value)
+		properties++
+	})
+	if err != nil {
+		return err
+	}
+
+	setSparse(&p.ExpireAt, len(p.Times), i, expireAt)
+	setSparse(&p.LabelCounts, len(p.Times), i, labels)
+	setSparse(&p.PropertyCounts, len(p.Times), i, properties)
+	return nil
+}
+
+// setSparse sets element i of a list that has n elements, or none while all of them are zero.
+func setSparse[T int64 | uint32](list *[]T, n, i int, value T) {
+	if value == 0 {
+		return
+	}
+	if *list == nil {
+		*list = make([]T, n)
+	}
+	(*list)[i] = value
 }
 
 // maxPageOverhead is how many bytes a page of edges may use for everything except edge properties.

@@ -35,6 +35,7 @@ func hasListTops(req *pb.GetVerticesRequest) bool {
 
 // addListTops adds the lookups for the top labels and newest neighbors of req.
 func (p *feedPlan) addListTops(req *pb.GetVerticesRequest) error {
+	p.firstTop = len(p.batch.qs)
 	total := 0
 	for _, f := range [...]struct {
 		name  string
@@ -55,7 +56,7 @@ func (p *feedPlan) addListTops(req *pb.GetVerticesRequest) error {
 				return graph.Invalidf("vertices", fmt.Sprintf("at most %d labels and neighbors in total", maxFeedTops),
 					"the request asks for at least %d; request fewer vertices or lower the limits", total)
 			}
-			if err := checkFeedValues(len(p.batch.qs)); err != nil {
+			if err := checkFeedValues(p.values); err != nil {
 				return err
 			}
 		}
@@ -75,22 +76,30 @@ func (p *feedPlan) encodeListTops(
 	for _, c := range resp.NewestNeighbors {
 		c.Values = newMessages[pb.Neighbors](len(p.vertices))
 	}
-	b, enc := p.batch, ids.encoder(p.sc, len(p.vertices)*len(resp.NewestNeighbors))
-	for i, end := 0, 0; i < len(b.qs) && err == nil; i = end {
-		cell, kind := b.cells[i], b.qs[i].Kind
-		for end < len(b.qs) && b.cells[end] == cell && b.qs[end].Kind == kind {
+
+	// The lookups of the tops are the last ones, and have one row each.
+	n := len(p.batch.qs) - p.firstTop
+	qs := p.batch.qs[p.firstTop:]
+	targets := p.targets[p.firstTop:]
+	results := p.batch.results[len(p.batch.results)-n:]
+
+	enc := ids.encoder(p.sc, len(p.vertices)*len(resp.NewestNeighbors))
+	for i, end := 0, 0; i < n; i = end {
+		column, row, kind := targets[i].column, targets[i].rows[0], qs[i].Kind
+		for end < n && targets[end].column == column && targets[end].rows[0] == row && qs[end].Kind == kind {
 			end++
 		}
-		switch kind {
-		case graph.LookupTopLabels:
-			err = setLabelCounts(resp.TopLabels[cell.column].Values[cell.row], &b.results[i])
-		case graph.LookupNewest:
-			err = enc.setNewest(resp.NewestNeighbors[cell.column].Values[cell.row], b.qs[i:end], b.results[i:end])
+
+		if kind == graph.LookupTopLabels {
+			err = setLabelCounts(resp.TopLabels[column].Values[row], &results[i])
+		} else {
+			err = enc.setNewest(resp.NewestNeighbors[column].Values[row], qs[i:end], results[i:end])
+		}
+		if err != nil {
+			return err
 		}
 	}
-	if err != nil {
-		return err
-	}
+
 	if err := enc.flush(ctx); err != nil {
 		return err
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 type lookupReader interface {
-	// Lookup stores the result of qs[i] in results[i]. The time range w applies only to lookups that
+	// Lookup stores the result of each row of qs in results. The time range w applies only to lookups that
 	// count edges or labels.
 	Lookup(
 		ctx context.Context, opts graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
@@ -30,8 +30,7 @@ type lookupBatch struct {
 	qs      []graph.Lookup
 	window  graph.Window // applies to edge counts
 	results []graph.LookupResult
-	rows    []graph.Vertex // for GetVertices, the buffer of feedPlan.vertices
-	cells   []feedCell     // for GetVertices, cells[i] receives the result of qs[i]
+	feed    feedBuffers
 }
 
 // newBatch returns an empty batch, which the caller must release.
@@ -92,19 +91,33 @@ func (b *lookupBatch) addCounter(c graph.CounterRef) { b.qs = append(b.qs, graph
 // run sets b.results and returns a consistency token, which is nil if the batch is empty. A request may
 // need more than graph.MaxBatch lookups, because a count takes one for each destination type.
 func (b *lookupBatch) run(ctx context.Context, opts graph.ReadOptions) (token *graph.Token, err error) {
-	b.results = slices.Grow(b.results[:0], len(b.qs))[:len(b.qs)]
-	for start := 0; start < len(b.qs); start += graph.MaxBatch {
-		end := min(len(b.qs), start+graph.MaxBatch)
-		t, err := b.owner.backend.Lookup(ctx, opts, b.qs[start:end], b.window, b.results[start:end])
+	rows := graph.CountRows(b.qs)
+	b.results = slices.Grow(b.results[:0], rows)[:rows]
+
+	for qs, results := b.qs, b.results; len(qs) > 0; {
+		n, rows := firstBatch(qs)
+		t, err := b.owner.backend.Lookup(ctx, opts, qs[:n], b.window, results[:rows])
 		if err == nil && token != nil {
 			t, err = graph.MergeTokens(token.Timeline, token, t)
 		}
 		if err != nil {
 			return nil, readFields.rename(err)
 		}
+
 		token = t
+		qs = qs[n:]
+		results = results[rows:]
 	}
 	return token, nil
+}
+
+// firstBatch returns how many lookups of qs fit in a batch, and the number of their rows.
+func firstBatch(qs []graph.Lookup) (n, rows int) {
+	for n < len(qs) && (n == 0 || rows+qs[n].Rows() <= graph.MaxBatch) {
+		rows += qs[n].Rows()
+		n++
+	}
+	return n, rows
 }
 
 // read runs a request that consists only of lookups. decode adds them to the batch, and encode receives

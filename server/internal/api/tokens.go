@@ -35,11 +35,7 @@ func (ss *sessions) parse(text string) (*graph.Token, error) {
 
 // admit checks the epoch of a client's token, which may be nil. It removes what a recovery may have lost.
 func (ss *sessions) admit(t *graph.Token) error {
-	if t == nil {
-		return nil
-	}
-	t.DropLost(ss.schemas.Timeline(), ss.epoch)
-	return graph.CheckTokenEpoch(t, ss.schemas.Timeline(), ss.epoch)
+	return graph.AdmitToken(t, ss.schemas.Timeline(), ss.epoch)
 }
 
 // stamp makes a token for a client require this node's schema and epoch.

@@ -129,10 +129,9 @@ func (p *planner) joinToken(text string) error {
 		return err
 	}
 	backend := c.server.host.Backend()
-	if err := graph.CheckTokenEpoch(t, backend.Timeline(), c.epoch()); err != nil {
+	if err := graph.AdmitToken(t, backend.Timeline(), c.epoch()); err != nil {
 		return err
 	}
-	t.DropLost(backend.Timeline(), c.epoch())
 	if err := c.session.Join(t); err != nil || t.SchemaRevision <= p.schema.Revision() {
 		return err
 	}

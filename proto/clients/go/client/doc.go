@@ -5,9 +5,15 @@
 //
 // # Multiplexing
 //
-// A client sends concurrent edge and counter calls together on one stream per node. This adds no
-// delay, and each call keeps its own deadline and error. Requests above 32 KiB and calls with gRPC
-// metadata or call options use plain unary gRPC. See Config.DisableMultiplexing.
+// A client sends concurrent edge and counter calls together on one stream per node. A call waits only for
+// goroutines that have just received a response and are about to run, and never for a timer. Each call
+// keeps its own deadline and error. Requests above 32 KiB and calls with gRPC metadata or call options
+// use plain unary gRPC. See Config.DisableMultiplexing.
+//
+// # Feed pages
+//
+// [Client.GetVertices] reads any data of any vertices. If the vertices have one type and integer IDs, prepare a
+// query with [PrepareFeed] and pass it to [Client.ReadFeed], which needs less CPU time.
 //
 // # Read routing
 //

@@ -172,6 +172,8 @@ type Page struct {
 	Token string
 	// Skip is the number of edges to skip at the start of the list. It cannot be combined with Token.
 	Skip uint64
+	// OmitDetails leaves out the properties, labels and expiry of the edges, which is faster.
+	OmitDetails bool
 }
 
 // ListEdges returns one page of a list and the token for the next page. The token is empty after
@@ -179,35 +181,53 @@ type Page struct {
 func (c *Client) ListEdges(ctx context.Context, list List, page Page) (edges []Edge, next string, err error) {
 	l := list.proto()
 	req := &pb.ListEdgesRequest{
-		Vertex: l.Vertex, Type: l.Type, Direction: l.Direction, Window: l.Window, NeighborType: l.NeighborType,
-		Order: pb.Order(page.Order), PageSize: toInt32(page.Size), PageToken: page.Token, Skip: page.Skip,
-		AllowPacked: true, Label: list.Label,
+		Vertex:       l.Vertex,
+		Type:         l.Type,
+		Direction:    l.Direction,
+		Window:       l.Window,
+		NeighborType: l.NeighborType,
+		Label:        list.Label,
+		Order:        pb.Order(page.Order),
+		PageSize:     toInt32(page.Size),
+		PageToken:    page.Token,
+		Skip:         page.Skip,
+		OmitDetails:  page.OmitDetails,
+		AllowPacked:  true,
 	}
 	resp, err := read(ctx, c, c.graph.ListEdges, req, &req.Consistency)
-	packed := resp.GetPacked()
-	if packed == nil {
-		return convert(resp.GetEdges(), fromEdge), resp.GetNextPageToken(), err
+	if err != nil {
+		return nil, "", err
 	}
-	if len(packed.Times) != len(packed.NeighborIds) {
+	if resp.Packed == nil {
+		return convert(resp.Edges, fromEdge), resp.NextPageToken, nil
+	}
+
+	edges, ok := fromPacked(list.Vertex, resp.Packed)
+	if !ok {
 		return nil, "", errMalformed
 	}
-	return fromPacked(list.Vertex, packed), resp.GetNextPageToken(), err
+	return edges, resp.NextPageToken, nil
 }
 
-func fromPacked(owner Vertex, packed *pb.PackedEdges) []Edge {
-	edges := make([]Edge, len(packed.NeighborIds))
+func fromPacked(owner Vertex, packed *pb.PackedEdges) (edges []Edge, ok bool) {
+	edges = make([]Edge, len(packed.NeighborIds))
 	ids := pb.FormatIDs(packed.NeighborIds)
-	for i, id := range ids {
+	ok = packed.Unpack(func(i int, details pb.PackedDetails) {
 		e := &edges[i]
 		*e = Edge{
-			Src: owner, Type: packed.Type, Dst: Vertex{packed.NeighborType, id},
-			Time: fromMicros(packed.Times[i]),
+			Src:        owner,
+			Type:       packed.Type,
+			Dst:        Vertex{packed.NeighborType, ids[i]},
+			Time:       fromMicros(packed.Times[i]),
+			Properties: details.Properties,
+			Labels:     details.Labels,
+			ExpireAt:   fromMicros(details.ExpireAt),
 		}
 		if packed.Incoming {
 			e.Src, e.Dst = e.Dst, e.Src
 		}
-	}
-	return edges
+	})
+	return edges, ok
 }
 
 // Edges iterates over a list and fetches pages as needed. An error ends the iteration.
@@ -307,7 +327,7 @@ type ViewerEdge struct {
 }
 
 // GetVertices returns the data that q selects for up to 1,000 vertices in one call, for example to
-// render a feed.
+// render a feed. For vertices with integer IDs, [Client.ReadFeed] is faster.
 func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQuery) ([]VertexData, error) {
 	req := &pb.GetVerticesRequest{
 		Vertices: vertexBatch(vertices), Counts: convert(q.Counts, ListKind.proto), Metrics: q.Metrics,

@@ -21,7 +21,9 @@ DETAILS: Options = {"properties": {"via": "web"}, "time": TIME, "expire_at": TIM
 BATCH: Options = {"request_id": "r", "wait_for_inverse": False, "allow_1970": True}
 WRITE: Options = {**BATCH, "conditions": CONDITIONS, "return_count": True}
 FILTER: Options = {"incoming": True, "neighbor_type": "user", "window": WINDOW}
-PAGE: Options = {**FILTER, "label": "heart", "order": liana.Order.OLDEST_FIRST, "page_size": 5, "skip": 2}
+PAGE: Options = {
+    **FILTER, "label": "heart", "order": liana.Order.OLDEST_FIRST, "page_size": 5, "skip": 2, "omit_details": True,
+}
 INCREMENT: Options = {"delta": 2, "min": 1, "max": 9, "expire_at": TIME, "quota": QUOTA, "receipt": "order"}
 COUNTERS: list[Options] = [{"vertex": NOTE, "metric": "views"}, {"key": "k"}, {"key": b"\xff"}]
 FEED: Options = {

@@ -1,6 +1,7 @@
 """The results of the typed methods, and their conversion from messages. All times are in UTC."""
 
 import enum
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any, Literal
@@ -346,11 +347,31 @@ def neighbors_of(column: pb.NeighborsColumn) -> list[list[Vertex]]:
 def edge_page_of(response: pb.ListEdgesResponse, vertex: Vertex) -> EdgePage:
     edges = [edge_of(edge) for edge in response.edges]
     packed = response.packed
-    for neighbor_id, micros in zip(packed.neighbor_ids, packed.times, strict=True):
+    texts = _texts_of(packed)
+    for i, (neighbor_id, micros) in enumerate(zip(packed.neighbor_ids, packed.times, strict=True)):
         neighbor = Vertex(packed.neighbor_type, str(neighbor_id))
         src, dst = (neighbor, vertex) if packed.incoming else (vertex, neighbor)
-        edges.append(Edge(src, packed.type, dst, time_of(micros), {}, [], None))
+        labels = [texts.pop() for _ in range(_element(packed.label_counts, i))]
+        properties = {texts.pop(): texts.pop() for _ in range(_element(packed.property_counts, i))}
+        expire_at = _element(packed.expire_at, i)
+        edges.append(
+            Edge(src, packed.type, dst, time_of(micros), properties, labels, time_of(expire_at) if expire_at else None)
+        )
     return EdgePage(edges, response.next_page_token)
+
+
+def _texts_of(packed: pb.PackedEdges) -> list[str]:
+    """Returns the strings of a packed page in reverse order, so that `pop` returns the next one."""
+    text, texts, start = packed.text, [], 0
+    for length in packed.text_lengths:
+        texts.append(text[start:start + length].decode())
+        start += length
+    return texts[::-1]
+
+
+def _element(column: Sequence[int], i: int) -> int:
+    """Returns an element of a column, which is empty if all of them are zero."""
+    return column[i] if column else 0
 
 
 def mutation_results_of(response: pb.MutateEdgesResponse) -> list[MutationResult]:

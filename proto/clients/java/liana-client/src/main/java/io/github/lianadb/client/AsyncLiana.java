@@ -113,7 +113,8 @@ public final class AsyncLiana {
         ListKind kind = list.kind();
         var request = ListEdgesRequest.newBuilder().setVertex(list.vertex().toProto()).setType(kind.type())
                 .setDirection(kind.direction()).setNeighborType(kind.neighborType()).setLabel(kind.label())
-                .setWindow(list.window()).setOrder(list.order().toProto()).setPageSize(pageSize).setAllowPacked(true);
+                .setWindow(list.window()).setOrder(list.order().toProto()).setPageSize(pageSize)
+                .setOmitDetails(list.omitDetails()).setAllowPacked(true);
         if (pageToken == null || pageToken.isEmpty()) {
             request.setSkip(list.skip());
         } else {

@@ -1,9 +1,14 @@
 package io.github.lianadb.client;
 
-import com.google.protobuf.Message;
+import com.google.protobuf.ByteString;
+import com.google.protobuf.InvalidProtocolBufferException;
+import io.github.lianadb.client.LianaException.Code;
 
 /** One request of a call to one node. A hedged read has two at a time. Its state belongs to the I/O thread. */
 final class Attempt {
+    /** A larger response is parsed on another thread, because all calls of the client wait for the I/O thread. */
+    private static final int MAX_INLINE_BYTES = 32 << 10;
+
     final Call<?, ?> call;
     final Node node;
     final long start = System.nanoTime();
@@ -18,9 +23,26 @@ final class Attempt {
         node.calls++;
     }
 
-    void onResponse(Message response) {
-        if (end()) {
-            call.onResponse(this, response);
+    /** Passes on an encoded response. */
+    void onResponse(ByteString response) {
+        if (response.size() <= MAX_INLINE_BYTES) {
+            parse(response).run();
+        } else {
+            node.runOffLoop(() -> parse(response));
+        }
+    }
+
+    /** Parses a response on any thread, and returns the action that passes on the result on the I/O thread. */
+    private Runnable parse(ByteString encoded) {
+        try {
+            var response = call.rpc.responseType().getParserForType().parseFrom(encoded);
+            return () -> {
+                if (end()) {
+                    call.onResponse(this, response);
+                }
+            };
+        } catch (InvalidProtocolBufferException e) {
+            return () -> onFailure(LianaException.of(Code.INTERNAL, "cannot decode the response: " + e.getMessage()));
         }
     }
 

@@ -9,23 +9,25 @@ import java.time.Instant;
  * @param since the inclusive lower bound of the edges' times, or null
  * @param until the exclusive upper bound, or null
  * @param skip the number of edges to skip before the first page
+ * @param omitDetails whether pages leave out the properties, labels and expiry of the edges
  */
-public record EdgeList(Vertex vertex, ListKind kind, Order order, Instant since, Instant until, long skip) {
+public record EdgeList(Vertex vertex, ListKind kind, Order order, Instant since, Instant until, long skip,
+        boolean omitDetails) {
     public EdgeList withLabel(String label) {
-        return new EdgeList(vertex, kind.withLabel(label), order, since, until, skip);
+        return new EdgeList(vertex, kind.withLabel(label), order, since, until, skip, omitDetails);
     }
 
     public EdgeList withNeighborType(String neighborType) {
-        return new EdgeList(vertex, kind.withNeighborType(neighborType), order, since, until, skip);
+        return new EdgeList(vertex, kind.withNeighborType(neighborType), order, since, until, skip, omitDetails);
     }
 
     public EdgeList withOrder(Order order) {
-        return new EdgeList(vertex, kind, order, since, until, skip);
+        return new EdgeList(vertex, kind, order, since, until, skip, omitDetails);
     }
 
     /** Restricts the edges to a time range. Either bound may be null. */
     public EdgeList between(Instant since, Instant until) {
-        return new EdgeList(vertex, kind, order, since, until, skip);
+        return new EdgeList(vertex, kind, order, since, until, skip, omitDetails);
     }
 
     /** Skips edges before the first page, as for a numbered page. Counts ignore it, as they ignore the order. */
@@ -33,7 +35,12 @@ public record EdgeList(Vertex vertex, ListKind kind, Order order, Instant since,
         if (skip < 0) {
             throw LianaException.invalid("skip", "must not be negative, but is " + skip);
         }
-        return new EdgeList(vertex, kind, order, since, until, skip);
+        return new EdgeList(vertex, kind, order, since, until, skip, omitDetails);
+    }
+
+    /** Leaves the properties, labels and expiry of the edges out of pages, which is faster. Other calls ignore it. */
+    public EdgeList withoutDetails() {
+        return new EdgeList(vertex, kind, order, since, until, skip, true);
     }
 
     Window window() {

@@ -27,7 +27,7 @@ public record ListKind(String type, boolean incoming, String neighborType, Strin
 
     /** Selects the list of this kind that belongs to a vertex, newest edge first. */
     public EdgeList of(Vertex vertex) {
-        return new EdgeList(vertex, this, Order.NEWEST_FIRST, null, null, 0);
+        return new EdgeList(vertex, this, Order.NEWEST_FIRST, null, null, 0, false);
     }
 
     Direction direction() {

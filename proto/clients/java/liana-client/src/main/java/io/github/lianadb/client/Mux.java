@@ -1,7 +1,6 @@
 package io.github.lianadb.client;
 
 import com.google.protobuf.CodedOutputStream;
-import com.google.protobuf.Message;
 import com.google.protobuf.UnsafeByteOperations;
 import io.github.lianadb.client.LianaException.Code;
 import io.github.lianadb.liana.v1.CallFrame;
@@ -174,8 +173,7 @@ final class Mux extends ClientCall.Listener<CallFrame> {
             } else if (kind == ERROR) {
                 attempt.onFailure(LianaException.of(com.google.rpc.Status.parser().parseFrom(records, start, size)));
             } else {
-                Message response = attempt.call.rpc.responseType().getParserForType().parseFrom(records, start, size);
-                attempt.onResponse(response);
+                attempt.onResponse(UnsafeByteOperations.unsafeWrap(records, start, size));
             }
         } catch (IOException e) {
             attempt.onFailure(LianaException.of(Code.INTERNAL, "cannot decode the response: " + e.getMessage()));

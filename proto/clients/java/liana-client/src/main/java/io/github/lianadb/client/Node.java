@@ -1,8 +1,8 @@
 package io.github.lianadb.client;
 
+import com.google.protobuf.ByteString;
 import com.google.protobuf.Empty;
 import com.google.protobuf.Int32Value;
-import com.google.protobuf.Message;
 import io.github.lianadb.client.LianaException.Code;
 import io.github.lianadb.client.NodeHealth.State;
 import io.grpc.CallOptions;
@@ -14,10 +14,16 @@ import io.grpc.Metadata;
 import io.grpc.MethodDescriptor;
 import io.grpc.Status;
 import io.grpc.protobuf.ProtoUtils;
+import io.grpc.netty.shaded.io.netty.util.concurrent.DefaultThreadFactory;
 import java.net.InetSocketAddress;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.Executor;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.RejectedExecutionException;
+import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Supplier;
 
 /**
  * The channel to one IP address, and what is known about its health. Its state belongs to the I/O thread.
@@ -28,6 +34,12 @@ import java.util.concurrent.TimeUnit;
  * to an overload.
  */
 final class Node extends Balancer.Member {
+    /**
+     * Parses large responses. The callback executor cannot, because its threads may be waiting for those responses.
+     * The thread ends when it has been idle for a second.
+     */
+    private static final Executor PARSER = new ThreadPoolExecutor(0, 1, 1, TimeUnit.SECONDS,
+            new LinkedBlockingQueue<>(), new DefaultThreadFactory("liana-parser", true));
     /** These types have the same encoding as those of grpc.health.v1, which saves a dependency. */
     private static final MethodDescriptor<Empty, Int32Value> CHECK = MethodDescriptor
             .newBuilder(ProtoUtils.marshaller(Empty.getDefaultInstance()),
@@ -120,24 +132,19 @@ final class Node extends Balancer.Member {
 
     void sendUnary(Attempt attempt) {
         Call<?, ?> call = attempt.call;
-        var listener = new ClientCall.Listener<Message>() {
-            Message.Builder merged; // It collects the messages of Traverse.
-            Message response;
+        var listener = new ClientCall.Listener<ByteString>() {
+            ByteString response; // Traverse sends several messages, and parsing them as one merges them.
 
             @Override
-            public void onMessage(Message message) {
+            public void onMessage(ByteString message) {
                 received = true;
-                if (response == null) {
-                    response = message;
-                } else {
-                    merged = (merged == null ? response.toBuilder() : merged).mergeFrom(message);
-                }
+                response = response == null ? message : response.concat(message);
             }
 
             @Override
             public void onClose(Status status, Metadata trailers) {
                 if (status.isOk() && response != null) {
-                    attempt.onResponse(merged == null ? response : merged.build());
+                    attempt.onResponse(response);
                 } else {
                     attempt.onFailure(status.isOk() ? LianaException.of(Code.INTERNAL, "the response is missing")
                             : LianaException.of(status, trailers));
@@ -145,9 +152,21 @@ final class Node extends Balancer.Member {
             }
         };
         var options = CallOptions.DEFAULT.withDeadlineAfter(call.remainingNanos(), TimeUnit.NANOSECONDS);
-        var unary = open(call.rpc.method(), options, listener, call.request, Integer.MAX_VALUE,
+        var unary = open(call.rpc.unparsed(), options, listener, call.request, Integer.MAX_VALUE,
                 call.observation.traceparent());
         attempt.onCancel = () -> unary.cancel("the call has ended", null);
+    }
+
+    /** Runs work on the parser's thread, and then the action that it returns on the I/O thread. */
+    void runOffLoop(Supplier<Runnable> work) {
+        PARSER.execute(() -> {
+            Runnable action = work.get();
+            try {
+                cluster.loop.execute(action);
+            } catch (RejectedExecutionException e) {
+                // The client has been closed, which has ended its calls.
+            }
+        });
     }
 
     /** Starts a health check, unless one is in flight. */

@@ -3,7 +3,6 @@ package io.github.lianadb.client;
 import io.github.lianadb.liana.v1.HasEdgesRequest;
 import io.github.lianadb.liana.v1.HasEdgesResponse;
 import io.github.lianadb.liana.v1.ListEdgesResponse;
-import io.github.lianadb.liana.v1.PackedEdges;
 import io.github.lianadb.liana.v1.VertexBatch;
 import io.github.lianadb.liana.v1.Window;
 import java.time.Instant;
@@ -11,7 +10,6 @@ import java.time.temporal.ChronoUnit;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
-import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.function.Function;
@@ -158,12 +156,6 @@ final class Protos {
         if (!page.hasPacked()) {
             return map(page.getEdgesList(), Edge::fromProto);
         }
-        PackedEdges packed = page.getPacked();
-        boolean in = packed.getIncoming();
-        return list(packed.getNeighborIdsCount(), i -> {
-            var other = new Vertex(packed.getNeighborType(), Long.toUnsignedString(packed.getNeighborIds(i)));
-            return new Edge(in ? other : owner, packed.getType(), in ? owner : other, instant(packed.getTimes(i)),
-                    List.of(), Map.of(), null);
-        });
+        return new PackedPage(page.getPacked()).edges(owner);
     }
 }

@@ -1,0 +1,113 @@
+package graph
+
+import "slices"
+
+// ReadsEdges reports whether the rows of q are edges of one list. Otherwise, they are vertices.
+func (q *Lookup) ReadsEdges() bool { return q.Kind == LookupExists || q.Kind == LookupEdge }
+
+// ReadsPackedCount reports whether q reads a metric or the length of a whole list. w is the time window of its batch.
+func (q *Lookup) ReadsPackedCount(w Window) bool {
+	isLength := q.Kind == LookupCount && w.IsAll()
+	return q.Key == "" && (isLength || q.Kind == LookupCounter)
+}
+
+// Rows returns the number of results of q.
+func (q *Lookup) Rows() int { return max(len(q.IDs), 1) }
+
+// Row returns a lookup without IDs that reads row i of q.
+func (q *Lookup) Row(i int) Lookup {
+	row := *q
+	row.IDs = nil
+	if len(q.IDs) > 0 {
+		*row.rowID() = q.IDs[i]
+	}
+	return row
+}
+
+// rowID returns the field that IDs replaces.
+func (q *Lookup) rowID() *uint64 {
+	if q.ReadsEdges() {
+		return &q.Neighbor
+	}
+	return &q.List.Vertex.ID
+}
+
+// CountRows returns the number of results of a batch.
+func CountRows(qs []Lookup) (n int) {
+	for i := range qs {
+		n += qs[i].Rows()
+	}
+	return n
+}
+
+// SplitRows returns a batch that has the same results as qs, and no IDs. It may return qs itself.
+func SplitRows(qs []Lookup) []Lookup {
+	if !slices.ContainsFunc(qs, func(q Lookup) bool { return len(q.IDs) > 0 }) {
+		return qs
+	}
+
+	rows := make([]Lookup, 0, CountRows(qs))
+	for i := range qs {
+		for row := range qs[i].Rows() {
+			rows = append(rows, qs[i].Row(row))
+		}
+	}
+	return rows
+}
+
+// CountPackedColumns returns how many lookups at the start of qs read packed counts of the same vertices. A cache
+// holds all those counts of a vertex in one place. The lookups must have IDs.
+func CountPackedColumns(qs []Lookup, w Window) int {
+	first := &qs[0]
+	for i := range qs {
+		q := &qs[i]
+		if !q.ReadsPackedCount(w) || q.List.Vertex.Type != first.List.Vertex.Type || !slices.Equal(q.IDs, first.IDs) {
+			return i
+		}
+	}
+	return len(qs)
+}
+
+// A RowJoiner is the opposite of SplitRows. It reuses its memory. The zero value is ready to use.
+type RowJoiner struct {
+	columns []Lookup
+	ids     []uint64
+}
+
+// Join returns a batch that has the same results as qs, and in which every lookup has IDs. Adjacent lookups without
+// IDs become one if they differ only in their row. The result is valid until the next call of Join or Clear.
+func (j *RowJoiner) Join(qs []Lookup) []Lookup {
+	j.columns = j.columns[:0]
+	j.ids = slices.Grow(j.ids[:0], len(qs)) // The columns point into it, so it must not move.
+
+	for len(qs) > 0 {
+		column := qs[0]
+		n := 1
+		if len(column.IDs) == 0 {
+			start := len(j.ids)
+			for n = 0; n < len(qs) && qs[n].isRowOf(&column); n++ {
+				j.ids = append(j.ids, *qs[n].rowID())
+			}
+			column.IDs = j.ids[start:]
+		}
+
+		j.columns = append(j.columns, column)
+		qs = qs[n:]
+	}
+	return j.columns
+}
+
+// Clear drops the references to the last batch.
+func (j *RowJoiner) Clear() { clear(j.columns) }
+
+// isRowOf reports whether q has no IDs, and differs from column at most in its row.
+func (q *Lookup) isRowOf(column *Lookup) bool {
+	list := q.List
+	if !q.ReadsEdges() {
+		list.Vertex.ID = column.List.Vertex.ID
+	}
+
+	sameValue := q.Kind == column.Kind && q.Metric == column.Metric && q.Key == column.Key
+	sameOptions := q.Limit == column.Limit && q.AllVariants == column.AllVariants
+	return len(q.IDs) == 0 && list == column.List && sameValue && sameOptions
+}

@@ -1,0 +1,324 @@
+package pagecache
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+
+	"github.com/lianadb/liana/graph"
+)
+
+// rowTable holds the packed counts of a slot's vertices of one type. It is a hash table with linear probing.
+// A row has one field for each count, and consists of words with these parts, whose sizes are in bits:
+//
+//	first word:    tag [52] | occupied [1] | recent [1] | narrow field [10]
+//	further words: unused [1] | field i+2 [21] | field i+1 [21] | field i [21]
+//
+// The tag is the vertex's hash without the 12 bits that select the slot. No two vertices of a type
+// have the same hash, so a tag identifies its vertex exactly. The recent bit is set when the row
+// is read. A field holds a code, which is a small count or marks the count as unset, unknown or large.
+// The last field is the narrow one if it would otherwise need a word of its own.
+//
+// Readers take no lock, and writers hold the lock of the slot. A writer raises the version before it
+// stores a count, and a reader checks the version after it has loaded one. Rows never move or become
+// unused. To grow or shrink a table, a writer replaces it with a copy.
+type rowTable struct {
+	// scanned is the vertex ID up to which the slot has been scanned. For a lower ID, a field that is unset or
+	// has no row means that nothing is stored.
+	scanned atomic.Uint64
+	// version is that of the newest count. To save memory, the counts have no versions of their own.
+	version  atomic.Uint64
+	seed     uint64
+	words    []atomic.Uint64
+	fields   int32 // per row
+	width    int32 // words per row
+	capacity int32 // rows
+
+	large []largeCount // a second hash table, for the counts of the fields with codeLarge
+
+	// Only writers use these fields. scansLeft is the number of further scans that the table may request.
+	used, largeUsed, scansLeft int
+}
+
+// largeCount is unused if key is 0. Otherwise key is a result of largeKey.
+type largeCount struct{ key, count atomic.Uint64 }
+
+// UnknownCount stands for a count that must be read from the store.
+const UnknownCount uint64 = math.MaxUint64
+
+const (
+	tagShift     = 12
+	occupiedFlag = 1 << 11
+	recentFlag   = 1 << 10 // the row was read since the last eviction
+	narrowMask   = recentFlag - 1
+
+	fieldsPerWord = 3
+	fieldBits     = 21
+	fieldMask     = 1<<fieldBits - 1
+	// maxFields limits a row to 48 bytes, so that a schema with many counts does not waste memory on each vertex.
+	maxFields = 16
+
+	codeUnset   = 0
+	codeUnknown = 1
+	codeLarge   = 2
+	codeZero    = 3 // a small count n has the code codeZero + n
+
+	wordBytes       = 8
+	largeCountBytes = 16
+	tableBytes      = 112
+)
+
+// newRowTable returns an empty table with room for at least the given numbers of rows and large counts.
+func newRowTable(seed uint64, fields, rows, large int) *rowTable {
+	width := 1 + (fields+1)/fieldsPerWord
+	words := slices.Grow([]atomic.Uint64(nil), (rows*10/7+8)*width)
+	capacity := cap(words) / width // Use any extra capacity that the allocator has added.
+
+	t := &rowTable{
+		seed:     seed,
+		words:    words[:capacity*width],
+		fields:   int32(fields),
+		width:    int32(width),
+		capacity: int32(capacity),
+	}
+	if large > 0 {
+		t.large = make([]largeCount, large*7/4+4)
+	}
+	return t
+}
+
+func (t *rowTable) bytes() int {
+	return tableBytes + len(t.words)*wordBytes + len(t.large)*largeCountBytes
+}
+
+// visible reports whether t exists and a reader with the given version may use what it has loaded from t.
+func (t *rowTable) visible(version Version) bool {
+	return t != nil && Visible(Version(t.version.Load()), version)
+}
+
+// advance sets the version before a count is stored.
+func (t *rowTable) advance(version Version) {
+	AssertForward(Version(t.version.Load()), version)
+	t.version.Store(uint64(version))
+}
+
+// A row is the words of one vertex in a rowTable.
+type row []atomic.Uint64
+
+// locate returns the word that holds a field, and the position of the field in it.
+func (r row) locate(field int) (word *atomic.Uint64, shift uint, mask uint64) {
+	at := 1 + uint(field)/fieldsPerWord
+	if at == uint(len(r)) {
+		return &r[0], 0, narrowMask
+	}
+	return &r[at], uint(field) % fieldsPerWord * fieldBits, fieldMask
+}
+
+// code returns the content of a field. r may be nil.
+func (r row) code(field int) uint64 {
+	if r == nil {
+		return codeUnset
+	}
+	word, shift, mask := r.locate(field)
+	return word.Load() >> shift & mask
+}
+
+func (r row) tag() uint64 { return r[0].Load() >> tagShift }
+
+func tagOf(v graph.Vertex) uint64 { return v.Hash() << tagShift >> tagShift }
+
+// home returns the index at which the search for a key starts among n elements.
+func (t *rowTable) home(key uint64, n int) int {
+	return int(graph.Mix64(key^t.seed) >> 32 * uint64(n) >> 32)
+}
+
+// probe returns the row with the given tag, or else the unused row in which the tag belongs.
+func (t *rowTable) probe(tag uint64) (r row, found bool) {
+	width := int(t.width)
+	for at := t.home(tag, int(t.capacity)) * width; ; at += width {
+		if at == len(t.words) {
+			at = 0
+		}
+		if first := t.words[at].Load(); first == 0 || first>>tagShift == tag {
+			return t.words[at : at+width], first != 0
+		}
+	}
+}
+
+// vertexRow is the result of searching a table for a vertex.
+type vertexRow struct {
+	row     row // nil if the vertex has none
+	scanned bool
+}
+
+// find returns what t knows about a vertex.
+func (t *rowTable) find(v graph.Vertex) vertexRow {
+	scanned := v.ID < t.scanned.Load() // A scan stores its rows before it raises t.scanned.
+	r, found := t.probe(tagOf(v))
+	if !found {
+		return vertexRow{scanned: scanned}
+	}
+	return vertexRow{row: r, scanned: scanned}
+}
+
+// read is like find, but also marks the row as recently read.
+func (t *rowTable) read(v graph.Vertex) vertexRow {
+	found := t.find(v)
+	// A needless write would invalidate the caches of other cores.
+	if r := found.row; r != nil && r[0].Load()&recentFlag == 0 {
+		r[0].Or(recentFlag)
+	}
+	return found
+}
+
+// count returns a count of a vertex, or UnknownCount.
+func (t *rowTable) count(v vertexRow, field int) uint64 {
+	if field >= int(t.fields) {
+		return UnknownCount
+	}
+
+	switch code := v.row.code(field); {
+	case code >= codeZero:
+		return code - codeZero
+	case code == codeLarge:
+		return t.findLarge(largeKey(v.row.tag(), field)).count.Load()
+	case code == codeUnset && v.scanned:
+		return 0
+	}
+	return UnknownCount
+}
+
+// covers reports whether writes must keep a count of a vertex up to date in t.
+func (t *rowTable) covers(v graph.Vertex, field int) bool {
+	found := t.find(v)
+	return field < int(t.fields) && (found.scanned || found.row != nil)
+}
+
+func largeKey(tag uint64, field int) uint64 { return tag*maxFields + uint64(field) + 1 }
+
+// findLarge returns the element of t.large that has the given key, or the unused one in which it belongs.
+func (t *rowTable) findLarge(key uint64) *largeCount {
+	for i := t.home(key, len(t.large)); ; i++ {
+		if i == len(t.large) {
+			i = 0
+		}
+		if found := t.large[i].key.Load(); found == 0 || found == key {
+			return &t.large[i]
+		}
+	}
+}
+
+// isLarge reports whether a count does not fit in a field.
+func (t *rowTable) isLarge(count uint64, field int) bool {
+	if 1+field/fieldsPerWord == int(t.width) {
+		return count > narrowMask-codeZero && count != UnknownCount
+	}
+	return count > fieldMask-codeZero && count != UnknownCount
+}
+
+// set stores a count. It returns t, or a larger copy that must replace t.
+func (t *rowTable) set(v graph.Vertex, field int, count uint64) *rowTable {
+	needsRows := t.used*6 >= int(t.capacity)*5-5
+	needsLarge := t.isLarge(count, field) && t.largeUsed*4 >= len(t.large)*3-3
+	if needsRows || needsLarge {
+		t = t.copyRows(t.rows(), int(t.fields), t.isLarge(count, field))
+	}
+
+	t.store(t.insert(tagOf(v)), field, count)
+	return t
+}
+
+// insert returns the row with the given tag, which it adds if necessary. The table must have room for it.
+func (t *rowTable) insert(tag uint64) row {
+	r, found := t.probe(tag)
+	if !found {
+		t.used++
+		r[0].Store(tag<<tagShift | occupiedFlag)
+	}
+	return r
+}
+
+// store sets a field. The table must have room for the count if it is large.
+func (t *rowTable) store(r row, field int, count uint64) {
+	code := codeZero + count
+	switch {
+	case count == UnknownCount:
+		code = codeUnknown
+	case t.isLarge(count, field):
+		code = codeLarge
+		key := largeKey(r.tag(), field)
+		large := t.findLarge(key)
+		if large.key.Swap(key) == 0 {
+			t.largeUsed++
+		}
+		large.count.Store(count)
+	}
+
+	word, shift, mask := r.locate(field)
+	word.Store(word.Load()&^(mask<<shift) | code<<shift)
+}
+
+// rows returns the rows that are in use.
+func (t *rowTable) rows() []row {
+	rows := make([]row, 0, t.used)
+	for r := range slices.Chunk(t.words, int(t.width)) {
+		if r[0].Load() != 0 {
+			rows = append(rows, r)
+		}
+	}
+	return rows
+}
+
+// copyRows returns a table that has the given rows of t, and is about two thirds full. It has at least as many
+// fields as t. If needLarge is set, it has room for another large count even if the rows have none.
+func (t *rowTable) copyRows(rows []row, fields int, needLarge bool) *rowTable {
+	large := 0
+	if needLarge {
+		large++
+	}
+	for i := 0; t.largeUsed > 0 && i < len(rows); i++ {
+		for field := range int(t.fields) {
+			if rows[i].code(field) == codeLarge {
+				large++
+			}
+		}
+	}
+
+	c := newRowTable(t.seed, fields, len(rows), large)
+	c.scansLeft = t.scansLeft
+	c.scanned.Store(t.scanned.Load())
+	c.version.Store(t.version.Load())
+
+	for _, r := range rows {
+		copied := c.insert(r.tag())
+		copied[0].Or(r[0].Load() & recentFlag)
+		for field := range int(t.fields) {
+			if r.code(field) != codeUnset {
+				c.store(copied, field, t.count(vertexRow{row: r}, field))
+			}
+		}
+	}
+	return c
+}
+
+// widened returns a copy of t with more fields. No scan has covered those, so the copy counts as not scanned.
+func (t *rowTable) widened(fields int) *rowTable {
+	c := t.copyRows(t.rows(), fields, false)
+	c.scanned.Store(0)
+	return c
+}
+
+// evicted returns a copy of t without about half of the rows that were not read since the previous
+// eviction. In the copy, a missing row no longer proves that nothing is stored.
+func (t *rowTable) evicted() *rowTable {
+	kept := slices.DeleteFunc(t.rows(), func(r row) bool {
+		wasRead := r[0].And(^uint64(recentFlag))&recentFlag != 0
+		return !wasRead && rand.IntN(2) == 0
+	})
+
+	c := t.copyRows(kept, int(t.fields), false)
+	c.scanned.Store(0)
+	c.scansLeft = 0
+	return c
+}
