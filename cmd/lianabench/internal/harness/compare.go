@@ -124,51 +124,25 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 	return nil
 }
 
-// warmUp fills the caches of a system that has initial data. It then gives the system the pool size
-// with the highest throughput in a short trial, unless the configuration sets one.
+// warmUp fills the caches of a system that has initial data, and tunes its client.
 func (h *Harness) warmUp(ctx context.Context, c *Comparison, e *Entry) (err error) {
-	if err := e.System.prepare(ctx); err != nil || e.Mix == nil {
+	if err := e.System.prepare(ctx); err != nil || e.Callers == 0 {
 		return err
 	}
 	if e.Cold { // A system that waits for the disk needs more connections.
 		stop := keepCold(e.System.Dir)
 		defer func() { err = errors.Join(err, stop()) }()
 	}
+
 	trial := min(c.Load.Duration/10, time.Second)
-	if e.Mix.Graph != nil && !c.Timeline {
+	hasData := e.Mix == nil || e.Mix.Graph != nil
+	if hasData && !c.Timeline {
 		load := measure.Load{Duration: 5 * trial, Count: c.Load.Count}
 		if _, err := measure.Run(ctx, load, e.Pool.Workers); err != nil {
 			return err
 		}
 	}
-	p, ok := e.System.Server.(target.Pooler)
-	if !ok {
-		return nil
-	}
-	if h.Config.PoolSize > 0 {
-		return p.SetPoolSize(h.Config.PoolSize)
-	}
-	best, bestRate := 1, 0.0
-	for _, size := range p.PoolSizes() {
-		size = min(size, e.Callers)
-		if err := p.SetPoolSize(size); err != nil {
-			return err
-		}
-		load := measure.Load{Warmup: trial / 3, Duration: trial, Count: (c.Load.Count + 9) / 10}
-		r, err := measure.Run(ctx, load, e.Pool.Workers)
-		if err != nil {
-			return err
-		}
-		h.Progress.Logf("%s · pool of %d: %s %s/s", e.Label, size, report.Number(r.Rate()), c.Unit)
-		e.issued += r.Issued
-		if r.Rate() > bestRate {
-			best, bestRate = size, r.Rate()
-		}
-		if size == e.Callers {
-			break
-		}
-	}
-	return p.SetPoolSize(best)
+	return h.tune(ctx, c, e)
 }
 
 // equalize implements Comparison.Equalize.
@@ -222,10 +196,13 @@ func (h *Harness) recordTiers(c *Comparison) {
 			h.Record(e.Label+": "+part.Name()+" CPU per call", "µs", e.partCPU[i]...)
 		}
 		if first = cmp.Or(first, e); first != e {
-			h.Report.Metrics = append(h.Report.Metrics, report.Metric{
-				Name: "storage CPU per call, " + first.Label + " / " + e.Label, Unit: "ratio",
-				Value: measure.RatioOf(first.partCPU[0], e.partCPU[0]),
-			})
+			for i, part := range []string{"storage", "gateway"} {
+				h.Report.Metrics = append(h.Report.Metrics, report.Metric{
+					Name:  part + " CPU per call, " + first.Label + " / " + e.Label,
+					Unit:  "ratio",
+					Value: measure.RatioOf(first.partCPU[i], e.partCPU[i]),
+				})
+			}
 		}
 	}
 }

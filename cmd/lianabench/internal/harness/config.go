@@ -30,6 +30,8 @@ type Config struct {
 	PoolSize   int    // 0 tries several sizes
 	StoreDir   string // keeps prepared data directories; empty to discard them
 	ProfileDir string // receives CPU profiles; empty to take none
+	// HiddenUsers is the number of users that are hidden on each Liana system that the Harness starts.
+	HiddenUsers int
 	target.Options
 }
 
@@ -57,6 +59,7 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 		"memory limit of each Liana node, and size of the buffer pools of PostgreSQL and MySQL, in MiB")
 	f.StringVar(&c.ProfileDir, "profile-dir", "",
 		"directory for a CPU profile of each Liana system in the last round of each comparison")
+	f.IntVar(&c.HiddenUsers, "hidden-users", 1000, "number of hidden users in each Liana system")
 	f.IntVar(&c.PoolSize, "pool", 0, "connections to the other databases (0: the fastest number in a short trial)")
 }
 
@@ -79,6 +82,9 @@ func (c *Config) Validate() (workload.IDs, error) {
 	}
 	if c.PoolSize < 0 || c.PoolSize > 256 {
 		return workload.IDs{}, fmt.Errorf("--pool: %d is out of range (allowed: 0 to 256)", c.PoolSize)
+	}
+	if c.HiddenUsers < 0 {
+		return workload.IDs{}, errors.New("--hidden-users must not be negative")
 	}
 	if c.Targets != nil && len(c.Targets) == 0 {
 		return workload.IDs{}, errors.New("--targets: at least one system is required")
@@ -120,7 +126,7 @@ func (c *Config) checkTarget(name string) error {
 	}
 	allowed := []string{"cold", "empty", "unaged"}
 	if strings.HasPrefix(name, "liana") {
-		allowed = append(allowed, "baseline")
+		allowed = append(allowed, "baseline", "unhidden", "views")
 	}
 	for _, option := range parts[1:] {
 		if !slices.Contains(allowed, option) {

@@ -61,14 +61,26 @@ func (h *Harness) withEventLog(ctx context.Context, s *System, likes workload.So
 	}
 }
 
-// profileRound profiles the first storage node of e during the last round, if the configuration asks
-// for that. finish waits until the profile is written.
+// profileRound calls ProfileNode for the last round of e.
 func (h *Harness) profileRound(ctx context.Context, c *Comparison, e *Entry, round int) (finish func() error) {
-	nodes := target.StorageNodes(e.System.Server)
-	if h.Config.ProfileDir == "" || len(nodes) == 0 || round < c.Rounds-1 {
+	if round < c.Rounds-1 {
 		return func() error { return nil }
 	}
-	return h.StartProfile(ctx, c.Name+"-"+e.Label, nodes[0], c.Load)
+	return h.ProfileNode(ctx, c.Name+"-"+e.Label, e.System, c.Load)
+}
+
+// ProfileNode calls StartProfile if s is Liana and the configuration asks for profiles. It chooses the gateway if s
+// has one, and otherwise the first storage node.
+func (h *Harness) ProfileNode(ctx context.Context, name string, s *System, load measure.Load) (finish func() error) {
+	nodes := target.StorageNodes(s.Server)
+	if h.Config.ProfileDir == "" || len(nodes) == 0 {
+		return func() error { return nil }
+	}
+
+	if tiers, ok := s.Server.(*target.Tiers); ok {
+		return h.StartProfile(ctx, name, tiers.Gateway(), load)
+	}
+	return h.StartProfile(ctx, name, nodes[0], load)
 }
 
 // StartProfile profiles a Liana node during a load that is about to start, and saves the profile in

@@ -91,6 +91,15 @@ func (h *Harness) Start(ctx context.Context, name string) (*System, error) {
 	return h.startIn(ctx, name, dir)
 }
 
+// HideUsers gives a Liana system its hidden users. It must follow any bulk load, which they would prevent.
+func (h *Harness) HideUsers(ctx context.Context, s target.Server) error {
+	hider, ok := s.(target.UserHider)
+	if !ok || target.HasOption(s.Name(), "unhidden") || h.Config.Liana.Addr != "" {
+		return nil
+	}
+	return hider.HideUsers(ctx, h.Config.HiddenUsers)
+}
+
 func (h *Harness) startIn(ctx context.Context, name, dir string) (*System, error) {
 	h.Progress.Logf("starting %s", name)
 	server, err := target.Start(ctx, name, dir, h.Config.Options)

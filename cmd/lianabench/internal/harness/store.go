@@ -69,7 +69,7 @@ func (h *Harness) StartLoaded(ctx context.Context, name string, d Dataset, share
 // loadIdleTimeout limits the wait for the background work that follows a bulk load or a restart.
 const loadIdleTimeout = 10 * time.Minute
 
-// Load fills the empty system s, and waits for its background work. It returns the time until the
+// Load fills the empty system s, hides users, and waits for its background work. It returns the time until the
 // data was durable and readable.
 func (h *Harness) Load(ctx context.Context, s *System, d Dataset) (time.Duration, error) {
 	var sent atomic.Int64
@@ -91,6 +91,9 @@ func (h *Harness) Load(ctx context.Context, s *System, d Dataset) (time.Duration
 	if err == nil {
 		err = s.prepare(ctx)
 	}
+	if err == nil {
+		err = h.HideUsers(ctx, s.Server)
+	}
 	if err != nil {
 		return 0, fmt.Errorf("load %s: %w", s.Name(), err)
 	}
@@ -106,7 +109,8 @@ func (h *Harness) PrepareStore(ctx context.Context, name string, d Dataset) (str
 	if h.Config.Liana.Addr != "" || kind == "" {
 		return "", nil
 	}
-	base := fmt.Sprintf("%s-%s-shards-%d-age-%d", kind, d.Name, h.Config.Liana.Shards, d.Age)
+	base := fmt.Sprintf("%s-%s-shards-%d-age-%d-hidden-%d",
+		kind, d.Name, h.Config.Liana.Shards, d.Age, h.Config.HiddenUsers)
 	store := filepath.Join(cmp.Or(h.Config.StoreDir, h.Dir), base)
 	if _, err := os.Stat(store); !errors.Is(err, fs.ErrNotExist) {
 		return store, err

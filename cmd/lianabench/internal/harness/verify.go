@@ -57,7 +57,7 @@ func (e *Entry) Verify(ctx context.Context) error {
 		}
 		maps.DeleteFunc(balance, func(_ uint64, n int) bool { return n == 0 })
 		err := target.Poll(ctx, 100*time.Millisecond, 3*time.Second, func(ctx context.Context) error {
-			return verifyPages(ctx, e.Pool.callers[0].session, op, notes, balance)
+			return e.verifyPages(ctx, op, notes, balance)
 		})
 		if err != nil {
 			return fmt.Errorf("%s returned wrong data for user %d: %w", e.Label, op.Vertex, err)
@@ -68,9 +68,10 @@ func (e *Entry) Verify(ctx context.Context) error {
 
 // verifyPages checks the list page of the user op.Vertex, who likes the notes that are keys of
 // liked. It then checks a feed page with the listed notes and those of op.
-func verifyPages(
-	ctx context.Context, s target.Session, op workload.Op, notes map[uint64]workload.Note, liked map[uint64]int,
+func (e *Entry) verifyPages(
+	ctx context.Context, op workload.Op, notes map[uint64]workload.Note, liked map[uint64]int,
 ) error {
+	s := e.Pool.callers[0].session
 	list, err := s.OwnLikes(ctx, op.Vertex, workload.PageSize, nil)
 	if want := min(len(liked), workload.PageSize); err != nil || len(list) != want {
 		return errors.Join(err, fmt.Errorf("the list page has %d likes, want %d", len(list), want))
@@ -92,6 +93,9 @@ func verifyPages(
 	for i, id := range ids {
 		want := notes[id]
 		want.Liked = liked[id] == 1
+		if target.HasOption(e.Label, "views") { // The callers have added to the views.
+			want.Views = max(want.Views, page[i].Views)
+		}
 		if page[i] != want {
 			return fmt.Errorf("note %d is %+v, want %+v", id, page[i], want)
 		}

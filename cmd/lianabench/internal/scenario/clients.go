@@ -120,6 +120,7 @@ conformance suite. "make bench-clients" builds those and runs this command.`,
 	c.addDriverFlags(cmd, clientNames())
 	f := cmd.Flags()
 	f.StringVar(&c.baselineCheckout, "baseline-checkout", "", "another checkout with built drivers to compare with")
+	f.StringVar(&c.Baseline, "baseline", "", "directory with the lianad and liana binaries for that checkout's drivers")
 	f.BoolVar(&c.replicated, "replicated", false, "run three Liana nodes, and PostgreSQL with two standbys")
 	f.IntVar(&c.likes, "likes", 1_000_000, "number of likes to bulk load first, 24 per user")
 	f.IntVar(&c.notes, "notes", 100_000, "number of notes")
@@ -190,13 +191,17 @@ func (c *clientsConfig) runClients(ctx context.Context, h *harness.Harness, ids 
 		if !slices.Contains(c.rows, row.name) {
 			continue
 		}
-		name := c.systemOf(row)
-		if systems[name] == nil {
-			if systems[name], err = h.StartLoaded(ctx, name, datasetOf(mix), false); err != nil {
-				return err
-			}
-		}
 		for _, build := range c.builds() {
+			name := c.systemOf(row)
+			if c.Baseline != "" && row.name != jdbcRow {
+				name += build.suffix
+			}
+			if systems[name] == nil {
+				if systems[name], err = h.StartLoaded(ctx, name, datasetOf(mix), false); err != nil {
+					return err
+				}
+			}
+
 			label := row.name + build.suffix
 			command, err := build.command(row)
 			if err != nil {

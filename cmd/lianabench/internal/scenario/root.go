@@ -28,6 +28,8 @@ and removes their data on exit, including after an error or Ctrl-C.`,
 		Example: `  lianabench run --mix write --targets liana-replicated,postgres-replicated
   lianabench run --mix app --targets liana,postgres,redis-fsync --callers 32
   lianabench run --mix feed --rate 5000
+  lianabench links
+  lianabench attributes
   lianabench size
   lianabench trickle
   lianabench import
@@ -50,7 +52,8 @@ and removes their data on exit, including after an error or Ctrl-C.`,
 	root.AddCommand(newRunCommand(), newSizeCommand(), newImportCommand(), newScaleCommand(), newClusterCommand(),
 		newOverloadCommand(), newTrickleCommand(), newRankingsCommand(),
 		newClientsCommand(), newListCommand(), newCapacityCommand(), newScaleOutCommand(), newGatewaysCommand(),
-		newLatencyCommand(), newOutageCommand(), newSoakCommand(), newRestartCommand())
+		newLatencyCommand(), newOutageCommand(), newSoakCommand(), newRestartCommand(), newLinksCommand(),
+		newAttributesCommand())
 	return root
 }
 

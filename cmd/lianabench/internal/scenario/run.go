@@ -37,6 +37,7 @@ type runConfig struct {
 	warmup     time.Duration
 	count      int64
 	rate       float64
+	poisson    bool
 }
 
 func newRunCommand() *cobra.Command {
@@ -83,6 +84,8 @@ Suffixes of a target:
   +empty     it does not get the likes of --likes and --age
   +unaged    it does not get the likes of --age
   +baseline  it runs the build of Liana in --baseline
+  +unhidden  it has no hidden users
+  +views     each feed page also counts a view of its first note
 
 By default, each caller starts a call when its previous call returns (closed
 loop). With --rate, calls are scheduled at a fixed rate, and latency is measured
@@ -125,6 +128,7 @@ func (c *runConfig) addFlags(cmd *cobra.Command) {
 	f.Int64Var(&c.count, "max-calls", 0, "maximum number of calls per round (0: unlimited)")
 	f.Float64Var(&c.rate, "rate", 0,
 		"fixed total rate in calls per second (0: each caller starts a call when its last one returns)")
+	f.BoolVar(&c.poisson, "poisson", false, "with --rate, start calls at random times instead of at equal intervals")
 }
 
 func (c *runConfig) check() error {
@@ -137,6 +141,8 @@ func (c *runConfig) check() error {
 		return errors.New("--duration must be positive, and --warmup must not be negative")
 	case c.count < 0 || c.rate < 0:
 		return errors.New("--max-calls and --rate must not be negative")
+	case c.poisson && c.rate == 0:
+		return errors.New("--poisson needs --rate")
 	case c.batch < 1 || c.batch > 10_000:
 		return fmt.Errorf("--batch: %d is out of range (allowed: 1 to 10000)", c.batch)
 	case c.likes != 0 && (c.likes < 1000 || c.likes > 1_000_000_000):
@@ -228,7 +234,13 @@ func (c *runConfig) runMix(
 	c.WriteOnly = mix.Graph == nil
 	comparison := &harness.Comparison{
 		Name: mix.Name, Unit: unitOf(mix.Name), Rounds: c.rounds,
-		Load:     measure.Load{Warmup: c.warmup, Duration: c.duration, Count: c.count, Rate: c.rate},
+		Load: measure.Load{
+			Warmup:   c.warmup,
+			Duration: c.duration,
+			Count:    c.count,
+			Rate:     c.rate,
+			Poisson:  c.poisson,
+		},
 		Equalize: unitOf(mix.Name) == "likes" && c.likes == 0,
 	}
 	if index == 0 {
@@ -304,6 +316,9 @@ func (c *runConfig) start(
 	if !c.isLoaded(name) {
 		s, err := h.Start(ctx, name)
 		if err != nil {
+			return nil, err
+		}
+		if err := h.HideUsers(ctx, s.Server); err != nil {
 			return nil, err
 		}
 		return s, h.Preload(ctx, s, mix)
@@ -393,6 +408,9 @@ func (c *runConfig) description(callers, batch int) string {
 	loop := "closed loop"
 	if c.rate > 0 {
 		loop = fmt.Sprintf("open loop at %g calls/s", c.rate)
+	}
+	if c.poisson {
+		loop += " with random arrivals"
 	}
 	size := ""
 	if batch > 1 {

@@ -37,7 +37,7 @@ func runCommand(t *testing.T, args ...string) *report.Report {
 	root := NewRootCommand()
 	var out bytes.Buffer
 	root.SetOut(&out)
-	root.SetArgs(append(args, "-q", "-o", "json", "--work-dir", dir))
+	root.SetArgs(append(args, "-q", "-o", "json", "--work-dir", dir, "--hidden-users", "3"))
 	if err := root.ExecuteContext(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -44,6 +44,10 @@ type LianaOptions struct {
 	Labels bool
 	// Authors makes Load give each note an author, so that each like also changes the author's total.
 	Authors bool
+	// Links selects the schema of the "links" workload.
+	Links bool
+	// CountViews makes Session.Feed also count a view of the first note.
+	CountViews bool
 	// DisableRetries turns off client retries, so that the benchmark sees every rejection by the server.
 	DisableRetries bool
 	// Args holds extra arguments for "lianad start".

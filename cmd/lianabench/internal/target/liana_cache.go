@@ -100,6 +100,9 @@ type Tiers struct {
 	label        string
 }
 
+// Gateway returns the node that the sessions use.
+func (t *Tiers) Gateway() Server { return t.lianaServer }
+
 // gatewayMemoryMiB is the memory limit of the gateway in Tiers.
 const gatewayMemoryMiB = 1024
 

@@ -26,6 +26,9 @@ edges:
 
 // schema returns the schema that the options need, or "" for the default schema.
 func (o *LianaOptions) schema() string {
+	if o.Links {
+		return linksSchema
+	}
 	if !o.UUIDs && !o.Labels {
 		return ""
 	}

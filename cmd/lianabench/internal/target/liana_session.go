@@ -21,20 +21,29 @@ const (
 )
 
 type lianaSession struct {
-	client    *client.Client
-	cookies   *cookieJar
-	notes     []client.Vertex // reused
-	graph     lianav1.GraphClient
-	ids       idFormat
-	labeled   bool
-	mutations []*lianav1.Mutation // reused
-	source    []uint64            // reused for the source ID of HasEdges
+	client     *client.Client
+	cookies    *cookieJar
+	notes      []client.Vertex // reused
+	feed       *client.FeedQuery
+	page       client.FeedPage // reused
+	countViews bool
+	graph      lianav1.GraphClient
+	ids        idFormat
+	labeled    bool
+	mutations  []*lianav1.Mutation // reused
+	source     []uint64            // reused for the source ID of HasEdges
 }
 
 func newLianaSession(c *client.Client, cookies *cookieJar, o LianaOptions) *lianaSession {
 	return &lianaSession{
-		client: c, cookies: cookies, graph: lianav1.NewGraphClient(c.Conn()), ids: idFormat{o.UUIDs},
-		source: make([]uint64, 1), labeled: o.Labels,
+		client:     c,
+		cookies:    cookies,
+		feed:       client.PrepareFeed(noteType, feedColumns()),
+		countViews: o.CountViews,
+		graph:      lianav1.NewGraphClient(c.Conn()),
+		ids:        idFormat{o.UUIDs},
+		labeled:    o.Labels,
+		source:     make([]uint64, 1),
 	}
 }
 

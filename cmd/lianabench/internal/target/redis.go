@@ -39,6 +39,8 @@ type redisServer struct {
 	script  redisScripts
 	client  rueidis.Client
 	conns   int // size of the pool of the client
+
+	flushDelay time.Duration
 }
 
 // redisScripts holds the SHA-1 hashes of the loaded scripts.
@@ -132,7 +134,8 @@ func (r *redisServer) Settings() []string {
 	} else if r.mode.sets {
 		layout += ", and a set per user"
 	}
-	layout += fmt.Sprintf("; one script per like; rueidis with a pool of %d", r.conns)
+	layout += fmt.Sprintf("; one script per like; rueidis with a pool of %d and a flush delay of %v",
+		r.conns, r.flushDelay)
 	return []string{r.version, durability, layout}
 }
 
@@ -158,6 +161,7 @@ func (r *redisServer) SetPoolSize(n int) error {
 	client, err := rueidis.NewClient(rueidis.ClientOption{
 		InitAddress: []string{r.addr}, ForceSingleClient: true, DisableCache: true, BlockingPoolSize: n,
 		DisableAutoPipelining: n > 8, PipelineMultiplex: cmp.Or(bits.Len(uint(min(n, 8)))-1, -1),
+		MaxFlushDelay: r.flushDelay,
 	})
 	if err != nil {
 		return err
@@ -167,6 +171,12 @@ func (r *redisServer) SetPoolSize(n int) error {
 	}
 	r.client, r.conns = client, n
 	return nil
+}
+
+// SetFlushDelay implements FlushDelayer.
+func (r *redisServer) SetFlushDelay(d time.Duration) error {
+	r.flushDelay = d
+	return r.SetPoolSize(r.conns)
 }
 
 func (r *redisServer) Session(ctx context.Context) (Session, error) {

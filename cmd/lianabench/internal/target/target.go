@@ -81,6 +81,12 @@ type Pooler interface {
 	SetPoolSize(n int) error
 }
 
+// FlushDelayer is implemented by servers whose client can wait for more calls before it sends a pipeline.
+type FlushDelayer interface {
+	// SetFlushDelay replaces the connections. No session may be in a call.
+	SetFlushDelay(d time.Duration) error
+}
+
 // WindowCounter is implemented by Liana's sessions.
 type WindowCounter interface {
 	// CountWindow counts the edges of a list with since <= time < until.
@@ -135,18 +141,22 @@ func StoreKind(name string) string {
 	default:
 		return ""
 	}
-	if HasOption(name, "baseline") {
-		return kind + "+baseline"
+
+	for _, option := range []string{"baseline", "unhidden"} {
+		if HasOption(name, option) {
+			kind += "+" + option
+		}
 	}
 	return kind
 }
 
 // Start starts the named system with its data in dir, which must exist. It ignores all options in
-// the name except "+baseline", and "+prepared" for a system that only prepares a store.
+// the name except "+baseline" and "+views", and "+prepared" for a system that only prepares a store.
 func Start(ctx context.Context, name, dir string, o Options) (s Server, err error) {
 	kind, _, _ := strings.Cut(name, "+")
 	o.Liana.UUIDs, o.Liana.Unary = kind == "liana-uuid", kind == "liana-unary"
 	o.Liana.Labels, o.Liana.Authors = kind == "liana-labels", kind == "liana-authors"
+	o.Liana.CountViews = HasOption(name, "views")
 	if HasOption(name, "baseline") {
 		o.Liana.Binary = filepath.Join(o.Baseline, "lianad")
 	}

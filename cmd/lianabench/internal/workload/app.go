@@ -59,7 +59,7 @@ func (m *Mix) InitialLikes(user int) (notes []uint64) {
 }
 
 func (s *Stream) nextApp(op *Op) {
-	op.Kind, op.User, op.Limit = s.drawKind(), s.mix.readers.Draw(s.rng), PageSize
+	op.Kind, op.User, op.Limit = drawKind(s.rng, s.mix.shares), s.mix.readers.Draw(s.rng), PageSize
 	op.Vertex = s.userID(op.User)
 	switch op.Kind {
 	case Feed:

@@ -194,7 +194,7 @@ func (s *Stream) nextCount(op *Op) {
 }
 
 func (s *Stream) nextFeed(op *Op) {
-	op.Kind = s.drawKind()
+	op.Kind = drawKind(s.rng, s.mix.shares)
 	reader := s.mix.readers.Draw(s.rng)
 	switch op.Kind {
 	case Has:
@@ -222,14 +222,14 @@ func (s *Stream) nextFeed(op *Op) {
 	}
 }
 
-func (s *Stream) drawKind() Kind {
-	x := s.rng.Float64() * 100
-	for _, sh := range s.mix.shares {
+func drawKind(rng *rand.Rand, shares []share) Kind {
+	x := rng.Float64() * 100
+	for _, sh := range shares {
 		if x -= sh.percent; x < 0 {
 			return sh.kind
 		}
 	}
-	return s.mix.shares[0].kind
+	return shares[0].kind
 }
 
 // fillWrite sets the edge that op writes. The exists argument is the probability of choosing an

@@ -22,13 +22,14 @@ const (
 	OwnLikes               // reads the newest Op.Limit likes of the user Op.Vertex in that user's session
 	Like                   // adds Op.Edge in the user's session, and returns the note's count
 	Unlike                 // deletes Op.Edge in the same way
+	Update                 // occurs only in a LinkOp
 	NumKinds
 )
 
 func (k Kind) String() string {
 	return [...]string{
 		"add", "delete", "has", "count", "list newest", "list older", "feed page", "list page", "like",
-		"unlike",
+		"unlike", "update",
 	}[k]
 }
 
