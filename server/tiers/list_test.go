@@ -44,13 +44,16 @@ edges: [{name: rate, from: user, to: [note, comment], labels: one}]
 	basePage, err := router.ListEdges(t.Context(), options, base)
 	must(t, err)
 
-	for range 2 { // The first read makes the poller track the slot.
-		must(t, poller.PollOnce(t.Context(), storage))
-		_, err := reader.ListEdges(t.Context(), options, base)
-		must(t, err)
-	}
-	if _, ok := reader.cachedPage(t.Context(), options, base); !ok {
-		t.Fatal("the cache does not serve the unchanged query")
+	bare := graph.ListQuery{List: def.ForwardList(2), PageSize: 4, Window: graph.AllTime(), OmitProps: true}
+	for _, query := range []graph.ListQuery{base, bare} {
+		for range 2 { // The first read makes the poller track the slot.
+			must(t, poller.PollOnce(t.Context(), storage))
+			_, err := reader.ListEdges(t.Context(), options, query)
+			must(t, err)
+		}
+		if _, ok := reader.cachedPage(t.Context(), options, query); !ok {
+			t.Fatalf("the cache does not serve the query %+v", query)
+		}
 	}
 
 	changes := map[string]func(*graph.ListQuery){
@@ -62,6 +65,7 @@ edges: [{name: rate, from: user, to: [note, comment], labels: one}]
 		"Window":        func(q *graph.ListQuery) { q.Window = graph.Window{Since: 2e12, Until: 4e12} },
 		"Label":         func(q *graph.ListQuery) { q.Label = "up" },
 		"NeighborTypes": func(q *graph.ListQuery) { q.NeighborTypes = []graph.VertexType{3} },
+		"OmitProps":     func(q *graph.ListQuery) { *q = bare },
 	}
 	for field := range reflect.TypeFor[graph.ListQuery]().Fields() {
 		t.Run(field.Name, func(t *testing.T) {

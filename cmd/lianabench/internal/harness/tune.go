@@ -48,7 +48,10 @@ type tuner struct {
 // chooseFastest tries each value of a setting, and then applies the one with the highest throughput.
 func chooseFastest[T any](ctx context.Context, t tuner, setting string, values []T, apply func(T) error) error {
 	measured := t.comparison.Load
-	duration := min(max(measured.Duration/10, min(measured.Duration/2, 500*time.Millisecond)), time.Second)
+	duration := min(measured.Duration/10, time.Second)
+	if measured.Count == 0 { // A tenth of a short round is too short to tell two settings apart.
+		duration = max(duration, min(measured.Duration/2, 500*time.Millisecond))
+	}
 	load := measure.Load{Warmup: duration / 3, Duration: duration, Count: (measured.Count + 9) / 10}
 
 	best, bestRate := values[0], 0.0
