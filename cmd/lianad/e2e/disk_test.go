@@ -159,10 +159,11 @@ func TestTablesShrinkAfterABulkDelete(t *testing.T) {
 			d.mutateBulky(pb.MutationOp_DELETE, batch)
 		}
 	}
-	const live = 2*batches/5*bulkyBatchEdges*bulkyPropBytes + changeLog
+	// The remaining lists are still trees, so each direction stores an edge by ID and by time.
+	const live = 4*batches/5*bulkyBatchEdges*bulkyPropBytes + changeLog
 	tables := func() uint64 { return fileBytes(filepath.Join(dir, "state"), ".sst") }
 	t.Logf("after the deletes: %d bytes of tables, %d live", tables(), live)
-	poll.Until(t, "the tables shrink", func() bool { return tables() > 0 && tables() <= live*3/2 })
+	poll.Until(t, "the tables shrink", func() bool { return tables() > 0 && tables() <= live*4/3 })
 	if n := d.countLikes(bulkyNote()); n != batches/5 {
 		t.Errorf("the note has %d likes, want %d", n, batches/5)
 	}
