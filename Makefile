@@ -38,10 +38,14 @@ TOOL_PKGS      := ./cmd/lianabench/internal/scenario ./cmd/lianabench/internal/t
 BLACK_BOX_PKGS := $(E2E_PKG) $(CLI_PKG) $(TOOL_PKGS)
 UNIT_PKGS       = $(filter-out $(BLACK_BOX_PKGS),$(ALL_PKGS))
 
+# These tests run whole clusters in one process on the real clock. With the race detector, a cluster that gets a
+# small share of the CPU misses its heartbeats and cannot keep its leaders, so test-race-clusters must run alone.
+CLUSTER_PKG := ./server/node
+
 # test-race covers the other packages whose code or tests start goroutines. cmd/arch only reads the
 # sources, and test-clients runs the conformance suite.
 CONCURRENT_PKGS = $(sort $(dir $(shell grep -rlE --include='*.go' '^[[:space:]]*go |\.Go\b' $(LAYERS:%=./%))))
-RACE_PKGS       = $(filter-out $(BLACK_BOX_PKGS:%=%/) ./cmd/arch/% ./cmd/conformance/%,$(CONCURRENT_PKGS)) \
+RACE_PKGS       = $(filter-out $(BLACK_BOX_PKGS:%=%/) $(CLUSTER_PKG)/ ./cmd/arch/% ./cmd/conformance/%,$(CONCURRENT_PKGS)) \
   ./cmd/conformance/goclient $(PROTO)/callmux $(PROTO)/clients/go/client
 
 # `make dist` builds these kinds of artifacts, for these platforms (GOOS-GOARCH).
@@ -133,7 +137,12 @@ test: ## Run the tests that need only Go (TEST_FLAGS)
 .PHONY: test-integration
 test-integration: ## Run all tests, adding the race detector, real servers and a browser (TEST_FLAGS)
 	@.ci/deps
+	@$(MAKE) --no-print-directory test-race-clusters
 	@$(MAKE) --no-print-directory -k -j 3 test-race test-system test-dist
+
+.PHONY: test-race-clusters
+test-race-clusters: ## Run the tests of in-process clusters with the race detector, on an idle machine (TEST_FLAGS)
+	$(RACE) $(GOTEST) $(RACE_FLAGS) -vet=off -timeout 1h $(TEST_FLAGS) $(CLUSTER_PKG)
 
 # The tests with the directive //liana:race cover the goroutines of the liana command.
 .PHONY: test-race
