@@ -2,6 +2,7 @@ package callmux
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -16,7 +17,8 @@ import (
 )
 
 // batcher records the batches of a server. A request has the form "key prepare run finish". The last three words
-// are optional, and give the time that each step waits. Calls with the same key may share a batch.
+// are optional, and give the time that each step waits. After the prefix "!", the step ignores its context, as a read
+// from a disk does. Calls with the same key may share a batch.
 type batcher struct {
 	mu       sync.Mutex
 	started  []string // for each batch, the keys of its calls
@@ -28,13 +30,21 @@ func (b *batcher) intercept(ctx context.Context, req any, _ *grpc.UnaryServerInf
 	text := req.(*pb.HasEdgeRequest).Type
 	words := strings.Fields(text + " - - -")
 
-	_, _ = echo(ctx, words[1])
+	waitInStep(ctx, words[1])
 	return &testPending{
 		batcher: b,
 		ctx:     ctx,
 		text:    text,
 		words:   words,
 	}, nil
+}
+
+func waitInStep(ctx context.Context, word string) {
+	word, ignoresContext := strings.CutPrefix(word, "!")
+	if ignoresContext {
+		ctx = context.Background()
+	}
+	_, _ = echo(ctx, word)
 }
 
 func (b *batcher) state() (started string, ended []time.Time, finished string) {
@@ -62,7 +72,7 @@ func (p *testPending) Run(ctx context.Context, batch []Pending) {
 	p.started = append(p.started, strings.Repeat(p.words[0], len(batch)))
 	p.mu.Unlock()
 
-	_, _ = echo(ctx, p.words[2])
+	waitInStep(ctx, p.words[2])
 
 	p.mu.Lock()
 	p.ended = append(p.ended, time.Now())
@@ -70,7 +80,7 @@ func (p *testPending) Run(ctx context.Context, batch []Pending) {
 }
 
 func (p *testPending) Finish() (any, error) {
-	_, _ = echo(p.ctx, p.words[3])
+	waitInStep(p.ctx, p.words[3])
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -152,6 +162,30 @@ func TestWaitingStepDelaysNoOtherCall(t *testing.T) {
 				want(t, "finished calls", finished, "a,a,"+slow)
 			})
 		})
+	}
+}
+
+func TestStalledStepDelaysOtherCallsOnlyBriefly(t *testing.T) {
+	for _, stalled := range []string{"a !1s", "a - - !1s"} {
+		for position := range 3 {
+			t.Run(fmt.Sprint(stalled, " at ", position), func(t *testing.T) {
+				runBatcher(t, func(t *testing.T, _ *batcher, raw pb.Multiplexer_MultiplexClient) {
+					requests := slices.Insert([]string{"a", "a"}, position, stalled)
+
+					// The second frame shows that the stream notices more than one stall.
+					for _, firstID := range []uint32{1, 10} {
+						start := time.Now()
+						_ = raw.Send(frameOf(firstID, requests...))
+						for responses := 0; responses < 2; {
+							responses += countRecords(t, raw)
+						}
+						want(t, "time until the other responses", time.Since(start), maxExclusiveTime)
+
+						want(t, "remaining responses", countRecords(t, raw), 1)
+					}
+				})
+			})
+		}
 	}
 }
 

@@ -26,6 +26,8 @@ const (
 	maxSendTime = 30 * time.Second
 	// maxIdleWorkers limits the goroutines that a stream keeps so that later calls can reuse their stacks.
 	maxIdleWorkers = 128
+	// maxExclusiveTime is how long a step without a spare worker may delay other calls.
+	maxExclusiveTime = 10 * time.Millisecond
 )
 
 // serverStream is the server's side of a stream.
@@ -37,7 +39,8 @@ const (
 // stream.
 //
 // The steps that prepare and finish a Pending are too short to be worth waking a spare worker. They
-// wake one only when they begin to wait.
+// are exclusive: they wake one only when they begin to wait for their context. A timer covers a step
+// that waits for something else, such as a disk or a lock.
 type serverStream struct {
 	server  *Server
 	rpc     pb.Multiplexer_MultiplexServer
@@ -60,6 +63,8 @@ type serverStream struct {
 	draining bool      // new calls are declined
 	finished bool      // further responses are discarded
 	err      error     // why the stream broke
+
+	exclusiveTimer *time.Timer // calls overtakeAll; nil unless it is running
 }
 
 func newServerStream(server *Server, rpc pb.Multiplexer_MultiplexServer) *serverStream {
@@ -231,7 +236,7 @@ func (s *serverStream) work() {
 // runStepLocked runs the next step of a call. It releases the lock meanwhile.
 func (s *serverStream) runStepLocked(w *worker, call *serverCall) {
 	if call.step == stepPrepare || call.step == stepFinish {
-		call.exclusive.Store(true)
+		s.beginExclusiveLocked(call)
 	} else {
 		s.wakeSpareLocked()
 		s.flushAfterFrameLocked(call.frame)
@@ -267,11 +272,38 @@ func (s *serverStream) runStepLocked(w *worker, call *serverCall) {
 	s.flushAfterFrameLocked(call.frame)
 }
 
+// beginExclusiveLocked records that the other calls wait for the current step of call.
+func (s *serverStream) beginExclusiveLocked(call *serverCall) {
+	call.exclusive.Store(true)
+
+	// The timer is not stopped when the step ends, so a busy stream sets it only once per maxExclusiveTime.
+	delaysOthers := len(s.calls) > 1 || len(s.unsent) > 0
+	if delaysOthers && s.exclusiveTimer == nil {
+		s.exclusiveTimer = time.AfterFunc(maxExclusiveTime, s.overtakeAll)
+	}
+}
+
+// overtakeAll ends the exclusivity of all running steps. Some may have only just begun, which costs a wake-up.
+func (s *serverStream) overtakeAll() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.exclusiveTimer = nil
+	for _, call := range s.calls { // any order: the calls are independent
+		if call.exclusive.Load() {
+			s.overtakeLocked(call)
+		}
+	}
+}
+
 // overtake lets the other calls proceed without one whose step is about to wait.
 func (s *serverStream) overtake(call *serverCall) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.overtakeLocked(call)
+}
 
+func (s *serverStream) overtakeLocked(call *serverCall) {
 	s.endExclusiveLocked(call)
 	s.queueBatchesLocked(call.frame)
 	s.wakeSpareLocked()
