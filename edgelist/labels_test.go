@@ -139,14 +139,19 @@ func TestLabelIndexIsPublishedAndRemoved(t *testing.T) {
 		var deleted uint64
 		for i := range 2 * n {
 			e := Edge{Neighbor: scatteredID(i % n), Props: labeled("a", fmt.Sprint("b", i%n%30))}
+			propBytes := uint64(len(e.Props))
+			if w.IsTree() {
+				propBytes *= 2
+			}
+
 			switch {
 			case i < n:
 				_, err = w.Insert(e)
 			case keepEdges:
-				deleted += uint64(len(e.Props))
+				deleted += propBytes
 				_, _, err = w.Update(Edge{Neighbor: e.Neighbor})
 			default:
-				deleted += edgeBytes + uint64(len(e.Props))
+				deleted += edgeBytes + propBytes
 				_, _, err = w.Delete(e.Neighbor)
 			}
 			must(t, cmp.Or(err, w.Publish(func(id PageID, p *Page) { published[id] = p })))

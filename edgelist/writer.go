@@ -124,6 +124,7 @@ func (w *Writer) Delete(neighbor uint64) (old Edge, ok bool, err error) {
 		return old, false, w.err
 	}
 	var r row
+	copies := w.propCopies()
 	if !w.belongsInHead(neighbor) {
 		r, ok, err = w.treeDelete(neighbor)
 		w.fail(err)
@@ -138,7 +139,7 @@ func (w *Writer) Delete(neighbor uint64) (old Edge, ok bool, err error) {
 	if err != nil || !ok {
 		return Edge{}, false, err
 	}
-	w.deleted += edgeBytes + uint64(len(r.props))
+	w.deleted += edgeBytes + copies*uint64(len(r.props))
 	return Edge{Neighbor: neighbor, Time: r.time, Props: r.props}, true, nil
 }
 
@@ -163,8 +164,16 @@ func (w *Writer) finishHeadDelete(neighbor uint64) error {
 // edgeBytes is the unencoded size of an edge's neighbor and time.
 const edgeBytes = 16
 
+// propCopies returns how often the list stores the properties of an edge. It ignores the few edges in the tail.
+func (w *Writer) propCopies() uint64 {
+	if w.IsTree() {
+		return 2 // Each tree has a copy.
+	}
+	return 1
+}
+
 // DeletedBytes returns the unencoded size of the edges that the writer has deleted, plus the bytes
-// by which updates have shortened properties.
+// by which updates have shortened properties. It counts each stored copy of the properties.
 func (w *Writer) DeletedBytes() uint64 { return w.deleted }
 
 // Update replaces the time and properties of the edge to e.Neighbor and returns the previous edge. If
@@ -175,6 +184,7 @@ func (w *Writer) Update(e Edge) (old Edge, ok bool, err error) {
 	}
 	n := row{id: e.Neighbor, time: e.Time, props: cloneProps(e.Props)}
 	var r row
+	copies := w.propCopies()
 	if !w.belongsInHead(n.id) {
 		r, ok, err = w.treeUpdate(n)
 		if err == nil && ok {
@@ -190,7 +200,7 @@ func (w *Writer) Update(e Edge) (old Edge, ok bool, err error) {
 	if err != nil || !ok {
 		return Edge{}, false, err
 	}
-	w.deleted += uint64(max(0, len(r.props)-len(e.Props)))
+	w.deleted += copies * uint64(max(0, len(r.props)-len(e.Props)))
 	return Edge{Neighbor: e.Neighbor, Time: r.time, Props: r.props}, true, nil
 }
 
