@@ -33,6 +33,12 @@ const (
 	blockProfileInterval = 10 * time.Millisecond
 )
 
+// startContentionProfiles makes the whole process record the mutex and block profiles.
+func startContentionProfiles() {
+	runtime.SetMutexProfileFraction(mutexProfileFraction)
+	runtime.SetBlockProfileRate(int(blockProfileInterval))
+}
+
 // newHTTP returns the server for the JSON API, console, health probes, metrics and profiles.
 func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.Server {
 	// Health probes and metrics scrapers are exempt from Host header validation, because they use
@@ -44,10 +50,6 @@ func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.S
 
 	mux := http.NewServeMux()
 	gateway.Mount(mux)
-	if s.cfg.ProfileContention {
-		runtime.SetMutexProfileFraction(mutexProfileFraction)
-		runtime.SetBlockProfileRate(int(blockProfileInterval))
-	}
 
 	// Profiles require an admin because they expose process internals and are expensive.
 	for path, page := range map[string]http.HandlerFunc{ // any order: the routes are independent

@@ -6,9 +6,11 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
@@ -55,6 +57,24 @@ func TestHTTPOperationalEndpoints(t *testing.T) {
 }
 
 // Dashboards and alerts depend on metric names. List changes to the golden file in the changelog.
+func TestProfileContentionRecordsWaits(t *testing.T) {
+	t.Cleanup(func() {
+		runtime.SetMutexProfileFraction(0)
+		runtime.SetBlockProfileRate(0)
+	})
+	r := newTestEnv(t, func(c *Config) { c.ProfileContention = true })
+
+	if got := runtime.SetMutexProfileFraction(-1); got != mutexProfileFraction {
+		t.Errorf("the process samples one of %d waits for a lock, want one of %d", got, mutexProfileFraction)
+	}
+
+	<-time.After(10 * blockProfileInterval) // The runtime samples every wait that exceeds the interval.
+	code, profile := get(t, r.Server, "/debug/pprof/block?debug=1")
+	if code != http.StatusOK || !strings.Contains(profile, t.Name()) {
+		t.Errorf("got status %d and a block profile without the wait of this test:\n%s", code, profile)
+	}
+}
+
 func TestMetricNamesMatchGoldenFile(t *testing.T) {
 	cfg := testConfig()
 	s, err := Listen(net.Listen, cfg, slog.New(slog.DiscardHandler))

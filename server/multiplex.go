@@ -66,8 +66,12 @@ func (s *Server) serveMultiplexed(
 // This replaces any trace context of the stream, which a proxy may have added.
 func withTraceparent(ctx context.Context) context.Context {
 	parent := callmux.Traceparent(ctx)
+	if parent == "" {
+		return ctx
+	}
+
 	md, ok := metadata.FromIncomingContext(ctx)
-	if parent == "" || !ok {
+	if !ok {
 		return ctx
 	}
 

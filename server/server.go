@@ -68,6 +68,10 @@ func Listen(listen ListenFunc, cfg Config, log *slog.Logger) (*Server, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+	if cfg.ProfileContention {
+		startContentionProfiles()
+	}
+
 	certs, err := cfg.TLS.load(log)
 	if err != nil {
 		return nil, err
