@@ -41,7 +41,7 @@ final class Attempt {
                     call.onResponse(this, response);
                 }
             };
-        } catch (InvalidProtocolBufferException e) {
+        } catch (InvalidProtocolBufferException | RuntimeException e) {
             return () -> onFailure(LianaException.of(Code.INTERNAL, "cannot decode the response: " + e.getMessage()));
         }
     }

@@ -36,7 +36,8 @@ import java.util.function.Supplier;
 final class Node extends Balancer.Member {
     /**
      * Parses large responses. The callback executor cannot, because its threads may be waiting for those responses.
-     * The thread ends when it has been idle for a second.
+     * The thread ends when it has been idle for a second. The queue needs no limit of its own, because each element is
+     * a response that a caller has asked for, and would take at least as much memory once it is parsed.
      */
     private static final Executor PARSER = new ThreadPoolExecutor(0, 1, 1, TimeUnit.SECONDS,
             new LinkedBlockingQueue<>(), new DefaultThreadFactory("liana-parser", true));

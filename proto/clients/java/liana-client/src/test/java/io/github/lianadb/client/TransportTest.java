@@ -8,6 +8,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.google.protobuf.ByteString;
 import com.google.protobuf.InvalidProtocolBufferException;
+import com.google.protobuf.UnknownFieldSet;
 import io.github.lianadb.client.LianaException.Code;
 import io.github.lianadb.liana.v1.CallFrame;
 import io.github.lianadb.liana.v1.CountersGrpc;
@@ -163,6 +164,40 @@ class TransportTest {
     @Test
     void retriesACallAfterAMalformedFrame() {
         assertResentAfter(out -> out.onNext(CallFrame.newBuilder().setRecords(ByteString.copyFromUtf8("x")).build()));
+    }
+
+    /** Makes calls until one is multiplexed, and returns its result. The server responds with the given payload. */
+    private long valueAfterResponse(ByteString payload) {
+        onCall = out -> {
+            var header = ByteBuffer.allocate(14).order(ByteOrder.LITTLE_ENDIAN);
+            header.put((byte) 4).putInt(callId).putInt(10, payload.size());
+            out.onNext(CallFrame.newBuilder().setRecords(ByteString.copyFrom(header.array()).concat(payload)).build());
+        };
+
+        long value = 0;
+        while (!multiplexed.isDone()) {
+            value = client.incrBy(COUNTER, 1).value();
+        }
+        return value;
+    }
+
+    /** Returns a response that is too large to be parsed on the I/O thread. */
+    private static ByteString largeResponse(long value) {
+        var padding = UnknownFieldSet.Field.newBuilder().addLengthDelimited(ByteString.copyFrom(new byte[64 << 10]));
+        var unknown = UnknownFieldSet.newBuilder().addField(1000, padding.build());
+        return IncrByResponse.newBuilder().setValue(value).setUnknownFields(unknown.build()).build().toByteString();
+    }
+
+    @Test
+    void aLargeResponseReachesItsCaller() {
+        assertEquals(7, valueAfterResponse(largeResponse(7)));
+    }
+
+    @Test
+    void aLargeMalformedResponseFailsItsCall() {
+        ByteString truncated = largeResponse(7).substring(0, 48 << 10);
+        var e = assertThrows(LianaException.class, () -> valueAfterResponse(truncated));
+        assertTrue(e.getMessage().contains("cannot decode the response"), e.getMessage());
     }
 
     @Test
