@@ -68,11 +68,10 @@ func CheckAttributes(props []byte) error {
 // ParseAttributes is the inverse of Attributes.Encode. The Data of the result aliases props. The result is
 // empty if CheckAttributes rejects props.
 func ParseAttributes(props []byte) Attributes {
-	parts, _ := splitProps(props)
-	a := Attributes{ExpireAt: parts.expireAt, Data: parts.data}
-	for label := range parts.labels.all {
+	var a Attributes
+	a.ExpireAt, a.Data, _ = VisitAttributes(props, func(label []byte) {
 		a.Labels = append(a.Labels, string(label))
-	}
+	})
 	return a
 }
 

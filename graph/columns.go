@@ -68,14 +68,16 @@ func CountPackedColumns(qs []Lookup, w Window) int {
 	return len(qs)
 }
 
-// A RowJoiner is the opposite of SplitRows. It reuses its memory. The zero value is ready to use.
+// A RowJoiner turns lookups of single rows into columns, which reverses SplitRows. It reuses its memory from one
+// batch to the next. The zero value is ready to use.
 type RowJoiner struct {
 	columns []Lookup
 	ids     []uint64
 }
 
 // Join returns a batch that has the same results as qs, and in which every lookup has IDs. Adjacent lookups without
-// IDs become one if they differ only in their row. The result is valid until the next call of Join or Clear.
+// IDs become one column if they differ only in the field that IDs replaces. The result is valid until the next call
+// of Join or Clear.
 func (j *RowJoiner) Join(qs []Lookup) []Lookup {
 	j.columns = j.columns[:0]
 	j.ids = slices.Grow(j.ids[:0], len(qs)) // The columns point into it, so it must not move.

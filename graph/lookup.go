@@ -28,8 +28,8 @@ const (
 type Lookup struct {
 	List     ListKey
 	Neighbor uint64
-	// IDs has an element for each row. It replaces Neighbor for LookupExists and LookupEdge, and the ID of
-	// List.Vertex for the other kinds. If it is empty, the lookup has one row.
+	// IDs, if not empty, repeats the lookup once for each element. Each repetition is a row and has its own result.
+	// The element replaces Neighbor for LookupExists and LookupEdge, and the ID of List.Vertex for the other kinds.
 	IDs []uint64
 	// Key is the string key of a counter. For LookupCount and LookupNewest, a Key that is not empty selects
 	// only the edges with that label.

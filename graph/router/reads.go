@@ -105,7 +105,7 @@ func (r *Router) tryLocally(
 
 	inner, step := r.startSpan(ctx, r.cfg.Self)
 	if leads {
-		err = read(inner)
+		err = read(inner) // It needs no time limit, because a retry would choose this node again.
 	} else {
 		err = runAttempt(inner, kind, read)
 	}

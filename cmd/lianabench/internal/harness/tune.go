@@ -10,8 +10,8 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/target"
 )
 
-// tune gives the client of another database the settings with the highest throughput in short trials. It does
-// nothing else if the configuration sets the pool size.
+// tune gives the client of another database the settings with the highest throughput in short trials. If the
+// configuration sets the pool size, tune applies that size and runs no trial.
 func (h *Harness) tune(ctx context.Context, c *Comparison, e *Entry) error {
 	pooler, ok := e.System.Server.(target.Pooler)
 	if !ok {

@@ -131,7 +131,7 @@ func (c *linksConfig) start(
 	return &harness.Entry{Label: name, System: system, Callers: c.callers, Pool: pool}, elapsed, nil
 }
 
-// loadLinks adds the graph in batches. Each loader takes ranges of sources.
+// loadLinks generates the graph one range of sources at a time, and adds it in concurrent batches.
 func loadLinks(ctx context.Context, store target.LinkStore, graph *workload.LinkGraph, loaded *atomic.Int64) error {
 	const rangeSize = 2048
 	group, groupCtx := errgroup.WithContext(ctx)

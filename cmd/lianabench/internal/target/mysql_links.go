@@ -10,7 +10,8 @@ import (
 )
 
 // As in LinkBench's schema, an index covers the reads of a list, and a table holds the counts. Triggers maintain
-// the counts, so that a write is a single statement. They are created after the load, which counts only once.
+// the counts, so that a write is a single statement. They are created after the load, which then computes all
+// counts with one query.
 const (
 	mysqlLinksSchema = `
 CREATE TABLE bench.links (src bigint NOT NULL, type tinyint NOT NULL, dst bigint NOT NULL, time bigint NOT NULL,
