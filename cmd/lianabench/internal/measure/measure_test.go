@@ -111,6 +111,32 @@ func TestOpenLoopIncludesQueueingDelay(t *testing.T) {
 	})
 }
 
+func TestPoissonArrivalsKeepTheRateAndQueueUp(t *testing.T) {
+	for _, poisson := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			load := Load{
+				Duration: 10 * time.Second,
+				Rate:     1000,
+				Poisson:  poisson,
+			}
+			r, err := Run(t.Context(), load, []Worker{&fakeWorker{delay: constant(500 * time.Microsecond)}})
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			// The standard deviation of the number of random arrivals is 100.
+			if r.Calls < 9300 || r.Calls > 10_700 {
+				t.Errorf("Poisson %v: got %d calls, want about 10,000", poisson, r.Calls)
+			}
+
+			// The worker is busy half of the time, so half of the random arrivals must wait for it.
+			if p90 := Micros(r.All(), 90); (p90 > 600) != poisson {
+				t.Errorf("Poisson %v: p90 = %.0f µs, for calls that take 500 µs", poisson, p90)
+			}
+		})
+	}
+}
+
 func TestOpenLoopReportsMissedCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &fakeWorker{delay: constant(20 * time.Millisecond)}

@@ -36,6 +36,7 @@ func scaleOutLoads(nodes int) map[string]concurrency {
 	return map[string]concurrency{
 		"normal":  {callers: 32 * nodes, clients: nodes / controlNodes},
 		"heavy":   {callers: 128 * nodes, clients: nodes / controlNodes},
+		"filled":  {callers: 80 * nodes, clients: nodes / controlNodes},
 		"clients": {callers: 32 * nodes, clients: 2 * nodes},
 		"lone":    {callers: 1, clients: 1},
 	}
@@ -60,6 +61,8 @@ the control.
 Loads:
   normal   32 callers per node, and one client per three nodes
   heavy    128 callers per node
+  filled   80 callers per node, but 32 in the control; with --shards 4, this
+           gives both about as many likes per Raft entry
   clients  32 callers and two clients per node
   lone     one caller, for its latency; it has no control`,
 		Example: `  lianabench scale-out --memory-mib 256
@@ -150,8 +153,13 @@ func (c *scaleOutConfig) measureLoad(
 		groups = groups[:1]
 	}
 	var runs []*groupRun
-	for _, g := range groups {
-		r := &groupRun{group: g, load: scaleOutLoads(g.nodes)[load]}
+	for i, g := range groups {
+		name := load
+		if load == "filled" && i > 0 {
+			name = "normal" // A like takes less time in the control, so fewer callers offer the same load.
+		}
+
+		r := &groupRun{group: g, load: scaleOutLoads(g.nodes)[name]}
 		defer r.close()
 		runs = append(runs, r)
 	}
