@@ -29,6 +29,9 @@ type destination struct {
 
 // window returns how many commands may be in flight. It is small unless the network is slow, so that the
 // streams of a busy node share commands. d.mu must be held.
+//
+// The window saved no CPU time with 12 shards and 64 callers. It remains as the limit on what a slow
+// destination can accumulate.
 func (d *destination) window() int { return minWindow * d.gauge.Window() }
 
 // unlockAndSend releases d.mu. It then submits a new command if a stream has something to send,

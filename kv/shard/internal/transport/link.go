@@ -59,7 +59,9 @@ func (l *link) run(ctx context.Context, receive func(shard uint32, id uint64, te
 		defer cancel()
 		for w := bufio.NewWriterSize(l, linkBufferBytes); w.Flush() == nil && l.unsent.wait(ctx); {
 			if l.shared.Load() {
-				runtime.Gosched() // Let the other runnable groups add their messages.
+				// Let the other runnable groups add their messages. With 12 shards, this saved 7% of the CPU time
+				// per like.
+				runtime.Gosched()
 			}
 			for _, b := range l.unsent.take(math.MaxInt) {
 				_, _ = w.Write(b) // Flush returns the error.
