@@ -43,7 +43,10 @@ var nextRelease = []struct{ file, anchor, insert string }{
 			parts.stamp, parts.data = cutUvarint(rest)
 		}
 	`},
-	{"edgelist/attributes.go", "a := Attributes{", "Stamp: parts.stamp, "},
+	{"edgelist/attributes.go", "\tvar a Attributes\n", `
+		parts, _ := splitProps(props)
+		a.Stamp = parts.stamp
+	`},
 	{"graph/props.go", "properties, err := DecodeProps(a.Data)\n", `
 		if a.Stamp != 0 {
 			if properties == nil {
