@@ -2,7 +2,6 @@ package router
 
 import (
 	"context"
-	"runtime"
 	"sync"
 	"time"
 
@@ -105,7 +104,6 @@ func (m *merger[I, R]) flush() {
 // take returns the next request for a sender, or nil if the sender must exit. Only the last sender
 // continues, so that the number of requests in flight returns to one after a burst.
 func (m *merger[I, R]) take() *mergedRequest[I, R] {
-	runtime.Gosched() // Let the other runnable calls join the request.
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	req := m.next

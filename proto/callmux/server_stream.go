@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -427,11 +426,7 @@ func (s *serverStream) nextFrame(empty []byte) (records []byte, last bool) {
 	for len(s.unsent) == 0 && (!s.draining || len(s.calls) > 0) {
 		s.sendable.Wait()
 	}
-	if len(s.calls) > 0 {
-		s.mu.Unlock()
-		runtime.Gosched() // Let the runnable workers add their responses to this frame.
-		s.mu.Lock()
-	}
+
 	records, s.unsent = s.unsent, empty
 	s.writable.Broadcast()
 	if s.finished = s.draining && len(s.calls) == 0; s.finished {
