@@ -33,10 +33,16 @@ const controlNodes = 3
 
 // scaleOutLoads returns, by name, the numbers of callers and clients for a cluster of the given size.
 func scaleOutLoads(nodes int) map[string]concurrency {
+	// A like takes longer in a larger cluster, so more callers are needed to offer the same load.
+	fillingCallers := 80 * nodes
+	if nodes == controlNodes {
+		fillingCallers = 32 * nodes
+	}
+
 	return map[string]concurrency{
 		"normal":  {callers: 32 * nodes, clients: nodes / controlNodes},
 		"heavy":   {callers: 128 * nodes, clients: nodes / controlNodes},
-		"filled":  {callers: 80 * nodes, clients: nodes / controlNodes},
+		"filled":  {callers: fillingCallers, clients: nodes / controlNodes},
 		"clients": {callers: 32 * nodes, clients: 2 * nodes},
 		"lone":    {callers: 1, clients: 1},
 	}
@@ -61,8 +67,8 @@ the control.
 Loads:
   normal   32 callers per node, and one client per three nodes
   heavy    128 callers per node
-  filled   80 callers per node, but 32 in the control; with --shards 4, this
-           gives both about as many likes per Raft entry
+  filled   80 callers per node, but 32 in clusters of three, such as the control;
+           use it with --shards 4 to compare them at similar likes per Raft entry
   clients  32 callers and two clients per node
   lone     one caller, for its latency; it has no control`,
 		Example: `  lianabench scale-out --memory-mib 256
@@ -153,13 +159,8 @@ func (c *scaleOutConfig) measureLoad(
 		groups = groups[:1]
 	}
 	var runs []*groupRun
-	for i, g := range groups {
-		name := load
-		if load == "filled" && i > 0 {
-			name = "normal" // A like takes less time in the control, so fewer callers offer the same load.
-		}
-
-		r := &groupRun{group: g, load: scaleOutLoads(g.nodes)[name]}
+	for _, g := range groups {
+		r := &groupRun{group: g, load: scaleOutLoads(g.nodes)[load]}
 		defer r.close()
 		runs = append(runs, r)
 	}
