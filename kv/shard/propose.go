@@ -184,8 +184,9 @@ func (p *proposer) ensureSpareWorker(busy int) {
 // work proposes log entries until the queue is closed permanently. It leaves commands queued while
 // the node's log store is syncing, so that all commands that arrive during a sync share one entry.
 //
-// That wait and the pacing in turns.nextStart cover for each other. On three replicas with a fast disk and network,
-// pacing alone added 4% to the throughput of likes. Together with the wait and queue.gather, it added 25%.
+// That wait, queue.gather and the pacing in turns.nextStart all make entries fuller, so measure them together. On
+// three replicas with a fast disk and network, likes were 4% faster than without pacing, and 25% faster than
+// without all three.
 func (p *proposer) work(current *atomic.Pointer[inflightEntry]) {
 	for turn, busy := p.queue.nextTurn(0); turn != 0; turn, busy = p.queue.nextTurn(turn) {
 		p.ensureSpareWorker(busy)

@@ -12,7 +12,7 @@ import (
 //
 // The server prepares the calls of a frame one after another. It then runs their batches, and finishes the calls
 // one after another. Neither step starts another goroutine unless it waits. The server notices that at once if the
-// step calls Done on its context. A step that waits in another way delays the other calls by up to 10 ms.
+// step calls Done on its context. Each step that waits in another way delays the other calls by up to 10 ms.
 //
 // Batches saved 27% of a single node's CPU time per like, with 64 callers.
 type Pending interface {
