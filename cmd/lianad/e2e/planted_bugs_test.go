@@ -75,8 +75,9 @@ func plantedBugs() []plantedBug {
 		}},
 		bug("restart forgets writers", "kv/dedupe/writers.go",
 			"w, err := parseWriter(row)", "if $BUG { return nil }; $OLD"),
-		bug("split forgets writers", "kv/dedupe/writers.go",
-			"CopyWriters(b kv.Batch, prefix []byte) error {", "$OLD if $BUG { return nil }"),
+		{name: "split forgets writers", procedure: "retry-after-split", edits: []sourceEdit{
+			{"kv/dedupe/writers.go", "CopyWriters(b kv.Batch, prefix []byte) error {", "$OLD if $BUG { return nil }"},
+		}},
 		bug("retry of an expired writer is applied", "kv/dedupe/dedupe.go", "if id.Late", "$OLD && !$BUG"),
 		{name: "vertex jobs ignore writers", procedure: "delayed-jobs", edits: []sourceEdit{
 			{"graph/internal/state/jobs.go", "if !cmd.ID.IsSet()", "$OLD || $BUG"},

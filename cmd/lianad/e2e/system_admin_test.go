@@ -165,8 +165,10 @@ func (s *systemRun) changeCluster(
 	})
 }
 
-func (s *systemRun) split(rng *rand.Rand) error {
-	slot := uint32(1 + rng.Intn(4095))
+func (s *systemRun) split(rng *rand.Rand) error { return s.splitAt(rng, uint32(1+rng.Intn(4095))) }
+
+// splitAt moves a slot and the following slots of its shard to a new shard, unless a shard already starts there.
+func (s *systemRun) splitAt(rng *rand.Rand, slot uint32) error {
 	return s.changeCluster(rng, func(ctx context.Context, d *daemon, cluster *pb.GetClusterResponse) (err error) {
 		for _, shard := range cluster.GetShards() {
 			if shard.GetFirstSlot() < slot && slot <= shard.GetLastSlot() {

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/dedupe"
 	"github.com/lianadb/liana/proto/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -66,6 +67,54 @@ func (s *systemRun) deleteVertices(rng *rand.Rand, vertices []*pb.Vertex) error 
 		}
 	}
 	return nil
+}
+
+// retryAfterSplitProcedure increments a counter, and moves it to a new shard during other faults. It then retries
+// the increment. The new shard has never seen that call, but must recognize it.
+func retryAfterSplitProcedure() procedure {
+	counter := counterName{key: expiringPrefix + "split"}
+	var started time.Time
+
+	increment := func(ctx context.Context, d *daemon) error {
+		age := time.Since(started)
+		resp, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{
+			Increment: &pb.Increment{Counter: counter.ref(), Delta: 1},
+			Writer: &pb.WriterCall{
+				IdLow:     2, // writerExpiryOp uses 1.
+				Sequence:  1,
+				AgeMillis: uint32(age.Milliseconds()),
+			},
+		})
+		if hasReason(err, "OUTCOME_UNKNOWN") && age > dedupe.MaxAge { // The writer may have expired.
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		return checkOneOf(counter, resp.GetValue(), 1)
+	}
+
+	op := adminOp{
+		name: "retry after a split",
+		before: func(s *systemRun, rng *rand.Rand) error {
+			started = time.Now()
+			return s.retry(rng, increment)
+		},
+		run: func(s *systemRun, rng *rand.Rand) error {
+			return s.splitAt(rng, uint32(graph.SlotOfKey(counter.key)))
+		},
+		after: func(s *systemRun, rng *rand.Rand) error {
+			return s.retry(rng, increment)
+		},
+	}
+
+	return procedure{
+		name:  "retry-after-split",
+		needs: systemConfig{cluster: true},
+		rounds: func(faults systemFault) []systemRound {
+			return []systemRound{{admin: op, fault: faults}}
+		},
+	}
 }
 
 // delayedJobsProcedure holds back the first attempt of each kind of vertex job. The Go client retries the call,

@@ -111,6 +111,7 @@ func simulationProcedures() []procedure {
 
 		// Retries and broken links
 		delayedJobsProcedure(),
+		retryAfterSplitProcedure(),
 		brokenLinkProcedure(),
 	}
 }
