@@ -177,17 +177,23 @@ func (g grpcAPI) job(op vertexOp, v vertexName) (*pb.VertexJob, error) {
 }
 
 func readAllPages(read func(page string) (*pb.ListEdgesResponse, error)) ([]*pb.Edge, error) {
+	// Reads take no simulated time, so no timeout would end an endless listing.
+	const maxPages = 100_000
+
 	var all []*pb.Edge
-	for page := ""; ; {
+	var page string
+	for range maxPages {
 		resp, err := read(page)
 		if err != nil {
 			return nil, err
 		}
+
 		all = append(all, resp.GetEdges()...)
 		if page = resp.GetNextPageToken(); page == "" {
 			return all, nil
 		}
 	}
+	return nil, fmt.Errorf("the listing has not ended after %d pages with %d edges", maxPages, len(all))
 }
 
 // jsonAPI implements counterAPI and edgeAPI.
