@@ -67,8 +67,7 @@ the control.
 Loads:
   normal   32 callers per node, and one client per three nodes
   heavy    128 callers per node
-  filled   80 callers per node, but 32 in clusters of three, such as the control;
-           use it with --shards 4 to compare them at similar likes per Raft entry
+  filled   80 callers per node, but 32 in clusters of three, such as the control
   clients  32 callers and two clients per node
   lone     one caller, for its latency; it has no control`,
 		Example: `  lianabench scale-out --memory-mib 256
