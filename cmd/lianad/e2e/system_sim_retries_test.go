@@ -69,6 +69,26 @@ func (s *systemRun) deleteVertices(rng *rand.Rand, vertices []*pb.Vertex) error 
 	return nil
 }
 
+// incrementAsWriter adds 1 to a counter that only the given writer changes, so the result must equal the call's
+// sequence number. age is the time since the first attempt of the call.
+func incrementAsWriter(
+	ctx context.Context, d *daemon, counter counterName, writer, sequence uint64, age time.Duration,
+) error {
+	resp, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{
+		Increment: &pb.Increment{Counter: counter.ref(), Delta: 1},
+		Writer: &pb.WriterCall{
+			IdLow:     writer,
+			Sequence:  sequence,
+			AgeMillis: uint32(age.Milliseconds()),
+		},
+	})
+	if err != nil {
+		return err
+	}
+
+	return checkOneOf(counter, resp.GetValue(), int64(sequence))
+}
+
 // retryAfterSplitProcedure increments a counter, and moves it to a new shard during other faults. It then retries
 // the increment. The new shard has never seen that call, but must recognize it.
 func retryAfterSplitProcedure() procedure {
@@ -76,22 +96,13 @@ func retryAfterSplitProcedure() procedure {
 	var started time.Time
 
 	increment := func(ctx context.Context, d *daemon) error {
+		const writer = 2 // writerExpiryOp uses 1.
 		age := time.Since(started)
-		resp, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{
-			Increment: &pb.Increment{Counter: counter.ref(), Delta: 1},
-			Writer: &pb.WriterCall{
-				IdLow:     2, // writerExpiryOp uses 1.
-				Sequence:  1,
-				AgeMillis: uint32(age.Milliseconds()),
-			},
-		})
+		err := incrementAsWriter(ctx, d, counter, writer, 1, age)
 		if hasReason(err, "OUTCOME_UNKNOWN") && age > dedupe.MaxAge { // The writer may have expired.
 			return nil
 		}
-		if err != nil {
-			return err
-		}
-		return checkOneOf(counter, resp.GetValue(), 1)
+		return err
 	}
 
 	op := adminOp{

@@ -242,12 +242,7 @@ func writerExpiryOp() adminOp {
 	counter := counterName{key: expiringPrefix + "writer"}
 	var started time.Time
 	increment := func(ctx context.Context, d *daemon, sequence uint64) error {
-		age := uint32(time.Since(started).Milliseconds())
-		resp, err := d.counters.IncrBy(ctx, &pb.IncrByRequest{
-			Increment: &pb.Increment{Counter: counter.ref(), Delta: 1},
-			Writer:    &pb.WriterCall{IdLow: 1, Sequence: sequence, AgeMillis: age},
-		})
-		return cmp.Or(err, checkOneOf(counter, resp.GetValue(), int64(sequence)))
+		return incrementAsWriter(ctx, d, counter, 1, sequence, time.Since(started))
 	}
 	firstCall := func(ctx context.Context, d *daemon) error { return increment(ctx, d, 1) }
 	before := func(s *systemRun, rng *rand.Rand) error {
