@@ -83,7 +83,8 @@ func (c *sharedConn) send(p, previous *pipeline) {
 		delay.Stop()
 	}
 
-	// Let the callers that are ready to run join. This saved 13% of the CPU time for feed pages.
+	// Yield, so that runnable callers can add their calls to the pipeline before it closes. In a benchmark of
+	// feed pages, the yield saved 13% of the servers' CPU time.
 	runtime.Gosched()
 
 	c.mu.Lock()

@@ -11,8 +11,9 @@ import (
 // method for which ServerConfig.Batched is true may return one as its response.
 //
 // The server prepares the calls of a frame one after another. It then runs their batches, and finishes the calls
-// one after another. Neither step starts another goroutine unless it waits. The server notices that at once if the
-// step calls Done on its context. Each step that waits in another way delays the other calls by up to 10 ms.
+// one after another. If a call blocks while it is being prepared or finished, the other calls continue on another
+// goroutine. That happens at once if the call invokes Done on its context. A call that blocks in another way, such
+// as on a disk read, delays the others by up to 10 ms each time.
 //
 // Batches saved 27% of a single node's CPU time per like, with 64 callers.
 type Pending interface {
