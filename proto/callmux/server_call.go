@@ -139,7 +139,17 @@ func (w *worker) handle(call *serverCall) (result record, complete bool) {
 		return record{kind: kindDeclined, id: call.id}, true
 	}
 
-	w.request, call.request = call.request, nil
+	request := call.request
+	call.request = nil
+	if serve := call.method.wire; serve != nil {
+		payload, err := serve(call, request, w.response[:0], w.cfg.Interceptor)
+		if err != nil {
+			return errorRecord(call.id, err), true
+		}
+		return w.responseRecord(call.id, payload), true
+	}
+
+	w.request = request
 	response, err := call.method.handler(call.method.service, call, w.decode, w.cfg.Interceptor)
 	if call.method.batched && err == nil {
 		if pending, ok := response.(Pending); ok {
@@ -165,6 +175,11 @@ func (w *worker) encode(id uint32, response any, err error) record {
 	if err != nil {
 		return errorRecord(id, status.Errorf(codes.Internal, "cannot encode the response: %v", err))
 	}
+	return w.responseRecord(id, payload)
+}
+
+// responseRecord returns the record of a response, and keeps its buffer for the next one.
+func (w *worker) responseRecord(id uint32, payload []byte) record {
 	if cap(payload) <= maxReusedBytes {
 		w.response = payload
 	}

@@ -113,12 +113,19 @@ func (r *RowReader) Prefetch(vertexType graph.VertexType, ids []uint64) {
 		}
 	}
 
-	words := make([]*atomic.Uint64, 0, 2*PrefetchRows)
+	words := make([]*atomic.Uint64, 0, 4*PrefetchRows)
 	for i, t := range tables[:len(ids)] {
-		if t != nil {
-			const lineWords = 8 // A search often continues into the next cache line.
-			home := t.home(tags[i], int(t.capacity)) * int(t.width)
-			words = append(words, &t.words[home], &t.words[min(home+lineWords, len(t.words)-1)])
+		if t == nil {
+			continue
+		}
+
+		const lineWords = 8 // A search often continues into the next cache line.
+		home := t.home(tags[i], int(t.capacity)) * int(t.width)
+		words = append(words, &t.words[home], &t.words[min(home+lineWords, len(t.words)-1)])
+
+		// The vertices that are read most have large counts. Their table rarely exceeds two cache lines.
+		if n := len(t.large); n > 0 {
+			words = append(words, &t.large[0].key, &t.large[n-1].count)
 		}
 	}
 	for _, word := range words {

@@ -33,10 +33,18 @@ func hasListTops(req *pb.GetVerticesRequest) bool {
 	return len(req.GetTopLabels())+len(req.GetNewestNeighbors()) > 0
 }
 
-// addListTops adds the lookups for the top labels and newest neighbors of req.
-func (p *feedPlan) addListTops(req *pb.GetVerticesRequest) error {
-	p.firstTop = len(p.batch.qs)
-	total := 0
+// A feedTop is a resolved element of the field top_labels or newest_neighbors.
+type feedTop struct {
+	field  string
+	column int // the index in the field
+	list   feedList
+	kind   graph.LookupKind
+	limit  uint8
+}
+
+// resolveTops returns the top labels and newest neighbors that req asks for.
+func (sc schemaCodec) resolveTops(req *pb.GetVerticesRequest) ([]feedTop, error) {
+	var tops []feedTop
 	for _, f := range [...]struct {
 		name  string
 		tops  []*pb.ListTop
@@ -47,18 +55,42 @@ func (p *feedPlan) addListTops(req *pb.GetVerticesRequest) error {
 		{"newest_neighbors", req.GetNewestNeighbors(), graph.LookupNewest, maxNewestNeighbors},
 	} {
 		for i, top := range f.tops {
-			err := cmp.Or(checkTopLimit("limit", top.GetLimit(), f.limit),
-				prefixField("list", p.addList(i, top.GetList(), f.kind, uint8(top.GetLimit()))))
+			list, err := sc.resolveList(top.GetList())
+			if err == nil && f.kind == graph.LookupTopLabels {
+				err = checkTopLabels("type", list.def, list.label)
+			}
+			err = cmp.Or(checkTopLimit("limit", top.GetLimit(), f.limit), prefixField("list", err))
 			if err != nil {
-				return prefixField(elementPath(f.name, i), err)
+				return nil, prefixField(elementPath(f.name, i), err)
 			}
-			if total += len(p.vertices) * int(top.GetLimit()); total > maxFeedTops {
-				return graph.Invalidf("vertices", fmt.Sprintf("at most %d labels and neighbors in total", maxFeedTops),
-					"the request asks for at least %d; request fewer vertices or lower the limits", total)
-			}
-			if err := checkFeedValues(p.values); err != nil {
-				return err
-			}
+
+			tops = append(tops, feedTop{
+				field:  f.name,
+				column: i,
+				list:   list,
+				kind:   f.kind,
+				limit:  uint8(top.GetLimit()),
+			})
+		}
+	}
+	return tops, nil
+}
+
+// addListTops adds the lookups for the top labels and newest neighbors of q.
+func (p *feedPlan) addListTops(q *feedQuery) error {
+	p.firstTop = len(p.batch.qs)
+	total := 0
+	for _, top := range q.tops {
+		if err := p.addList(top.column, top.list, top.kind, top.limit); err != nil {
+			return prefixField(elementPath(top.field, top.column), prefixField("list", err))
+		}
+
+		if total += len(p.vertices) * int(top.limit); total > maxFeedTops {
+			return graph.Invalidf("vertices", fmt.Sprintf("at most %d labels and neighbors in total", maxFeedTops),
+				"the request asks for at least %d; request fewer vertices or lower the limits", total)
+		}
+		if err := checkFeedValues(p.values); err != nil {
+			return err
 		}
 	}
 	return nil

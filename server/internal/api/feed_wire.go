@@ -1,0 +1,278 @@
+package api
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"slices"
+	"unicode/utf8"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/proto/protocodec"
+)
+
+// ServeFeed is the callmux.WireHandler of GetVertices. It has the same results as the generated handler, but it
+// reuses the feedQuery of an earlier call that asked for the same columns.
+func (s *Services) ServeFeed(
+	ctx context.Context, request, buf []byte, intercept grpc.UnaryServerInterceptor,
+) ([]byte, error) {
+	call := s.newFeedCall()
+	defer s.releaseFeedCall(call)
+
+	if err := call.decode(request); err != nil {
+		return nil, status.Errorf(codes.Internal, "cannot decode the request: %v", err)
+	}
+
+	resp, err := intercept(ctx, call.query.req, feedInfo, call.handle)
+	if err != nil {
+		return nil, err
+	}
+
+	buf, err = protocodec.Append(buf, resp.(*pb.GetVerticesResponse))
+	if err != nil {
+		return nil, status.Errorf(codes.Internal, "cannot encode the response: %v", err)
+	}
+	return buf, nil
+}
+
+var feedInfo = &grpc.UnaryServerInfo{FullMethod: pb.Graph_GetVertices_FullMethodName}
+
+const (
+	// maxFeedQueries is the number of queries that a feedCall keeps. An application has about one for each kind
+	// of screen.
+	maxFeedQueries = 8
+	// maxShapeBytes limits the shape of a query that is kept. It allows about 50 columns.
+	maxShapeBytes = 1 << 10
+)
+
+// A feedCall holds the memory of one multiplexed GetVertices call, and the queries of its previous uses.
+type feedCall struct {
+	handle grpc.UnaryHandler // serves query
+
+	parts  feedParts
+	query  *feedQuery
+	recent []shapedQuery // oldest first
+}
+
+type shapedQuery struct {
+	shape string
+	query *feedQuery
+}
+
+// newFeedCall returns a call that the caller must release.
+func (s *Services) newFeedCall() *feedCall {
+	if c, ok := s.feedCalls.Get().(*feedCall); ok {
+		return c
+	}
+
+	c := new(feedCall)
+	c.handle = func(ctx context.Context, _ any) (any, error) { return s.graph.readFeed(ctx, c.query) }
+	return c
+}
+
+func (s *Services) releaseFeedCall(c *feedCall) {
+	if c.query != nil {
+		c.query.releaseResponse()
+		c.query = nil
+	}
+	s.feedCalls.Put(c)
+}
+
+// decode sets c.query to a query whose request equals the encoded one.
+func (c *feedCall) decode(request []byte) (err error) {
+	if err := c.parts.split(request); err != nil {
+		return err
+	}
+	if c.query, err = c.queryOf(c.parts.shape); err != nil {
+		return err
+	}
+
+	c.parts.fill(c.query.req)
+	return nil
+}
+
+// queryOf returns the query for a shape. It decodes the shape unless it has done so recently.
+func (c *feedCall) queryOf(shape []byte) (*feedQuery, error) {
+	for _, r := range c.recent {
+		if r.shape == string(shape) {
+			return r.query, nil
+		}
+	}
+
+	q := &feedQuery{req: new(pb.GetVerticesRequest)}
+	if err := (protocodec.GRPC{Requests: true}).Decode(shape, q.req); err != nil {
+		return nil, err
+	}
+	if len(shape) > maxShapeBytes {
+		return q, nil
+	}
+
+	if len(c.recent) == maxFeedQueries {
+		c.recent = slices.Delete(c.recent, 0, 1)
+	}
+	c.recent = append(c.recent, shapedQuery{shape: string(shape), query: q})
+	return q, nil
+}
+
+// feedParts is an encoded GetVerticesRequest, divided into the fields that change from call to call and the rest.
+type feedParts struct {
+	shape []byte // an encoded GetVerticesRequest without the following fields
+
+	ids       []string
+	packedIDs []uint64
+	viewerID  string
+	token     string
+}
+
+// These are field numbers of GetVerticesRequest, and of the messages in it.
+const (
+	fieldVertices    = 1
+	fieldViewer      = 4
+	fieldConsistency = 7
+
+	fieldVerticesIDs       = 2
+	fieldVerticesPackedIDs = 3
+	fieldViewerID          = 2
+	fieldConsistencyToken  = 2
+)
+
+// split sets p from an encoded request, which it does not retain. It leaves unknown fields in the shape, so that
+// they are reported as usual.
+func (p *feedParts) split(request []byte) error {
+	*p = feedParts{
+		shape:     p.shape[:0],
+		ids:       p.ids[:0],
+		packedIDs: p.packedIDs[:0],
+	}
+
+	for len(request) > 0 {
+		var f wireField
+		if err := f.consume(&request); err != nil {
+			return err
+		}
+
+		hasVariables := f.number == fieldVertices || f.number == fieldViewer || f.number == fieldConsistency
+		if !hasVariables || f.wireType != protowire.BytesType {
+			p.shape = append(p.shape, f.encoded...)
+			continue
+		}
+		if err := p.splitMessage(f.number, f.value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// splitMessage splits a message in the given field of the request. A decoder merges all occurrences of such a
+// field. The shape can therefore have an empty occurrence, followed by one for each nested field that it keeps.
+func (p *feedParts) splitMessage(parent protowire.Number, message []byte) error {
+	p.keep(parent, nil)
+
+	for len(message) > 0 {
+		var f wireField
+		if err := f.consume(&message); err != nil {
+			return err
+		}
+		if err := p.addNested(parent, &f); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addNested stores a field of the message in the field parent.
+func (p *feedParts) addNested(parent protowire.Number, f *wireField) (err error) {
+	isBytes := f.wireType == protowire.BytesType
+	isPackable := isBytes || f.wireType == protowire.Fixed64Type
+
+	switch {
+	case parent == fieldVertices && f.number == fieldVerticesPackedIDs && isPackable:
+		p.packedIDs, err = f.appendFixed64s(p.packedIDs)
+	case parent == fieldVertices && f.number == fieldVerticesIDs && isBytes:
+		var id string
+		id, err = f.text()
+		p.ids = append(p.ids, id)
+	case parent == fieldViewer && f.number == fieldViewerID && isBytes:
+		p.viewerID, err = f.text()
+	case parent == fieldConsistency && f.number == fieldConsistencyToken && isBytes:
+		p.token, err = f.text()
+	default:
+		p.keep(parent, f.encoded)
+	}
+	return err
+}
+
+func (p *feedParts) keep(parent protowire.Number, nested []byte) {
+	p.shape = protowire.AppendTag(p.shape, parent, protowire.BytesType)
+	p.shape = protowire.AppendBytes(p.shape, nested)
+}
+
+// fill sets the fields of req that the shape lacks. req must have been decoded from p.shape.
+func (p *feedParts) fill(req *pb.GetVerticesRequest) {
+	if v := req.Vertices; v != nil {
+		v.Ids = p.ids
+		v.PackedIds = p.packedIDs
+	}
+	if req.Viewer != nil {
+		req.Viewer.Id = p.viewerID
+	}
+	if req.Consistency != nil {
+		req.Consistency.Token = p.token
+	}
+}
+
+// A wireField is one field of an encoded message.
+type wireField struct {
+	number   protowire.Number
+	wireType protowire.Type
+	encoded  []byte // the whole field
+	value    []byte // the field without its tag and length
+}
+
+// consume sets f to the first field of *b, and removes that field from *b.
+func (f *wireField) consume(b *[]byte) error {
+	var tagBytes, valueBytes int
+	f.number, f.wireType, tagBytes = protowire.ConsumeTag(*b)
+	if tagBytes < 0 {
+		return protowire.ParseError(tagBytes)
+	}
+
+	rest := (*b)[tagBytes:]
+	if f.wireType == protowire.BytesType {
+		f.value, valueBytes = protowire.ConsumeBytes(rest)
+	} else {
+		valueBytes = protowire.ConsumeFieldValue(f.number, f.wireType, rest)
+		f.value = rest[:max(valueBytes, 0)]
+	}
+	if valueBytes < 0 {
+		return protowire.ParseError(valueBytes)
+	}
+
+	f.encoded = (*b)[:tagBytes+valueBytes]
+	*b = rest[valueBytes:]
+	return nil
+}
+
+func (f *wireField) text() (string, error) {
+	if !utf8.Valid(f.value) {
+		return "", errors.New("a string field contains invalid UTF-8")
+	}
+	return string(f.value), nil
+}
+
+func (f *wireField) appendFixed64s(dst []uint64) ([]uint64, error) {
+	const size = 8
+	if len(f.value)%size != 0 {
+		return dst, errors.New("a packed field ends within a number")
+	}
+
+	for b := f.value; len(b) > 0; b = b[size:] {
+		dst = append(dst, binary.LittleEndian.Uint64(b))
+	}
+	return dst, nil
+}
