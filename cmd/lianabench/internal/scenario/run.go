@@ -212,6 +212,13 @@ func (c *runConfig) setDefaultSizes() {
 // run starts and preloads the systems, and compares them under the selected workload.
 func (c *runConfig) run(ctx context.Context, h *harness.Harness, ids workload.IDs) error {
 	c.setDefaultSizes()
+
+	// A node starts its daily consistency check after ten minutes. The check would slow down the rounds of all
+	// systems, and its whole cost would be charged to the calls of a few seconds.
+	if err := h.ConfigureLiana("cluster: {scrub_interval: 0s}"); err != nil {
+		return err
+	}
+
 	return h.RunSteps(ctx, []harness.Step{{Name: strings.Join(c.mixes, ", "), Run: func(ctx context.Context) error {
 		systems := make([]*harness.System, len(c.Targets))
 		for i := range c.mixes {
@@ -281,19 +288,10 @@ func (c *runConfig) isLoaded(name string) bool {
 	return c.likes > 0 && !target.HasOption(name, "empty")
 }
 
-// startAll starts the targets with their initial data. It prepares all stores first. Otherwise, the first
-// node could run long enough to begin its background consistency check during the rounds.
+// startAll starts the targets with their initial data.
 func (c *runConfig) startAll(
 	ctx context.Context, h *harness.Harness, mix *workload.Mix, systems []*harness.System,
 ) (err error) {
-	for _, name := range c.Targets {
-		if !c.isLoaded(name) {
-			continue
-		}
-		if _, err := h.PrepareStore(ctx, name, c.dataset(name, mix)); err != nil {
-			return err
-		}
-	}
 	for i, name := range c.Targets {
 		if systems[i], err = c.start(ctx, h, name, mix); err != nil {
 			return err

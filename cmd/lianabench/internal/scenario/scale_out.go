@@ -20,6 +20,8 @@ type scaleOutConfig struct {
 	nodes []int
 	mixes []string
 	loads []string
+
+	controlCallers int // per node; 0 means that the load decides
 }
 
 // scaleOutSettings shorten the start of a cluster, and keep the daily consistency check out of the rounds.
@@ -33,16 +35,9 @@ const controlNodes = 3
 
 // scaleOutLoads returns, by name, the numbers of callers and clients for a cluster of the given size.
 func scaleOutLoads(nodes int) map[string]concurrency {
-	// A like takes longer in a larger cluster, so more callers are needed to offer the same load.
-	fillingCallers := 80 * nodes
-	if nodes == controlNodes {
-		fillingCallers = 32 * nodes
-	}
-
 	return map[string]concurrency{
 		"normal":  {callers: 32 * nodes, clients: nodes / controlNodes},
 		"heavy":   {callers: 128 * nodes, clients: nodes / controlNodes},
-		"filled":  {callers: fillingCallers, clients: nodes / controlNodes},
 		"clients": {callers: 32 * nodes, clients: 2 * nodes},
 		"lone":    {callers: 1, clients: 1},
 	}
@@ -67,9 +62,11 @@ the control.
 Loads:
   normal   32 callers per node, and one client per three nodes
   heavy    128 callers per node
-  filled   80 callers per node, but 32 in clusters of three, such as the control
   clients  32 callers and two clients per node
-  lone     one caller, for its latency; it has no control`,
+  lone     one caller, for its latency; it has no control
+
+A like takes longer in a larger cluster, so equal callers put fewer likes in each
+of its Raft entries. Lower --control-callers until the entries per call are equal.`,
 		Example: `  lianabench scale-out --memory-mib 256
   lianabench scale-out --nodes 12 --shards 4 --read-replicas 0 --mix app --loads normal`,
 	}
@@ -78,6 +75,7 @@ Loads:
 	f.IntSliceVar(&c.nodes, "nodes", []int{3, 6, 12}, "cluster sizes, which must be multiples of 3")
 	f.StringSliceVar(&c.mixes, "mix", []string{"app", "write"}, "workload mixes: app, write or app,write")
 	f.StringSliceVar(&c.loads, "loads", []string{"normal", "heavy", "clients", "lone"}, "loads to apply")
+	f.IntVar(&c.controlCallers, "control-callers", 0, "callers per node of the control (0: as many as in the cluster)")
 	f.BoolVar(&c.Liana.Cached, "cache", false, "give each cluster a Redis cache")
 	c.addRoundFlags(cmd)
 	return cmd
@@ -103,6 +101,8 @@ func (c *scaleOutConfig) check() error {
 	switch {
 	case len(c.nodes) == 0 || len(c.mixes) == 0 || len(c.loads) == 0:
 		return errors.New("--nodes, --mix and --loads must not be empty")
+	case c.controlCallers < 0:
+		return fmt.Errorf("--control-callers: %d is not allowed (allowed: 0 or more)", c.controlCallers)
 	case slices.Contains(c.mixes[1:], "app"):
 		return errors.New("--mix: app checks the initial data, so put it first")
 	}
@@ -158,8 +158,11 @@ func (c *scaleOutConfig) measureLoad(
 		groups = groups[:1]
 	}
 	var runs []*groupRun
-	for _, g := range groups {
+	for i, g := range groups {
 		r := &groupRun{group: g, load: scaleOutLoads(g.nodes)[load]}
+		if isControl := i > 0; isControl && c.controlCallers > 0 {
+			r.load.callers = c.controlCallers * g.nodes
+		}
 		defer r.close()
 		runs = append(runs, r)
 	}
