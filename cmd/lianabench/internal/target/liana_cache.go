@@ -118,7 +118,8 @@ func startTiers(ctx context.Context, name, dir string, cached bool, o LianaOptio
 		if err != nil {
 			return nil, err
 		}
-		t.Parts, o.Args = []Server{redis}, []string{"--redis", redis.addr}
+		t.Parts = []Server{redis}
+		o.Args = append([]string{"--redis", redis.addr}, o.Args...)
 	}
 	storage, err := startLiana(ctx, &lianaServer{name: "storage", dir: dir, opts: o})
 	if err != nil {
