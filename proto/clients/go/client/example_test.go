@@ -60,6 +60,39 @@ func ExampleNew() {
 	defer c.Close()
 }
 
+func ExampleClient_ReadFeed() {
+	c, err := client.New(client.Config{Addrs: []string{os.Getenv("LIANA_ADDR")}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	// Prepare the query once, and share it between all requests.
+	query := client.PrepareFeed("note", client.FeedColumns{
+		Counts:      []client.ListKind{client.In("like")},
+		ViewerEdges: []string{"like"},
+	})
+
+	ctx := context.Background()
+	session := c.Session("")
+	user := client.V("user", "43")
+	if _, err := session.AddEdge(ctx, client.E(user, "like", client.V("note", "101"))); err != nil {
+		log.Fatal(err)
+	}
+
+	var page client.FeedPage
+	notes := []uint64{101, 102}
+	if err := session.ReadFeed(ctx, query, user, notes, &page); err != nil {
+		log.Fatal(err)
+	}
+	for i, id := range notes {
+		fmt.Println(id, "likes:", page.Counts[0][i], "liked:", page.ViewerEdges[0][i])
+	}
+	// Output:
+	// 101 likes: 1 liked: true
+	// 102 likes: 0 liked: false
+}
+
 func ExampleClient_HTTPSession() {
 	c, err := client.New(client.Config{Addrs: []string{os.Getenv("LIANA_ADDR")}})
 	if err != nil {
