@@ -27,6 +27,11 @@ func nestedField(number protowire.Number, message ...byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(nil, number, protowire.BytesType), message)
 }
 
+// tag returns the tag of a field whose number is below 16.
+func tag(number protowire.Number, wireType protowire.Type) byte {
+	return byte(protowire.EncodeTag(number, wireType))
+}
+
 // feedRequestSamples returns encoded requests. Some are malformed, and some are valid but unusual.
 func feedRequestSamples(t testing.TB) [][]byte {
 	page := func(ids []uint64, viewer, token string) []byte {
@@ -52,13 +57,17 @@ func feedRequestSamples(t testing.TB) [][]byte {
 			EdgeDetails:     true,
 			NewestNeighbors: []*pb.ListTop{{List: &pb.ListKind{Type: "like"}, Limit: 3}},
 		}),
-		slices.Concat(usual, page([]uint64{9}, "44", "")),                                // merged messages
-		slices.Concat(usual, nestedField(fieldVertices, 3<<3|1, 5, 0, 0, 0, 0, 0, 0, 0)), // an ID that is not packed
-		slices.Concat(usual, nestedField(fieldVertices, 3<<3|0, 5)),                      // a wrong wire type
-		slices.Concat(usual, nestedField(fieldViewer, 15<<3|0, 1)),                       // an unknown nested field
-		slices.Concat(usual, nestedField(15)),                                            // an unknown field
-		nestedField(fieldVertices, 3<<3|2, 3, 1, 2, 3),                                   // part of an ID
-		nestedField(fieldViewer, 2<<3|2, 1, 0xff),                                        // invalid UTF-8
+		// Two messages are merged.
+		slices.Concat(usual, page([]uint64{9}, "44", "")),
+		// An ID is not packed, or has a wrong wire type.
+		slices.Concat(usual, nestedField(fieldVertices, tag(3, protowire.Fixed64Type), 5, 0, 0, 0, 0, 0, 0, 0)),
+		slices.Concat(usual, nestedField(fieldVertices, tag(3, protowire.VarintType), 5)),
+		// A field is unknown.
+		slices.Concat(usual, nestedField(fieldViewer, tag(15, protowire.VarintType), 1)),
+		slices.Concat(usual, nestedField(15)),
+		// The request has part of an ID, has invalid UTF-8 or is truncated.
+		nestedField(fieldVertices, tag(3, protowire.BytesType), 3, 1, 2, 3),
+		nestedField(fieldViewer, tag(2, protowire.BytesType), 1, 0xff),
 		usual[:len(usual)-1],
 	}
 }
