@@ -47,7 +47,8 @@ func (c multiplexedConn) Invoke(ctx context.Context, method string, req, reply a
 	return err
 }
 
-// Multiplexed calls that ask for the same columns share their resolved names and their memory.
+// The server reuses the decoded request and the response of an earlier multiplexed call that asked for the same
+// columns. This test checks that no ID, value or outdated name carries over from one call to the next.
 func TestGetVerticesReusesQueries(t *testing.T) {
 	n := startFeedNode(t, func(*node.Config) {})
 	conn := dialMultiplexed(t, n)

@@ -16,6 +16,10 @@ import (
 	"github.com/lianadb/liana/proto/protocodec"
 )
 
+// An application sends the same few GetVertices requests again and again, and changes only their vertex IDs,
+// viewer ID and consistency token. The encoded request without those fields is called its shape. The server
+// decodes each shape once, and then only copies the changing fields into the decoded request.
+
 // ServeFeed is the callmux.WireHandler of GetVertices. It has the same results as the generated handler, but it
 // reuses the feedQuery of an earlier call that asked for the same columns.
 func (s *Services) ServeFeed(
@@ -50,7 +54,8 @@ const (
 	maxShapeBytes = 1 << 10
 )
 
-// A feedCall holds the memory of one multiplexed GetVertices call, and the queries of its previous uses.
+// A feedCall is the state of one multiplexed GetVertices call. It is pooled, and it keeps the queries of the
+// calls that used it most recently, so that a call with the same shape need not decode and resolve it again.
 type feedCall struct {
 	handle grpc.UnaryHandler // serves query
 
@@ -129,12 +134,14 @@ type feedParts struct {
 	token     string
 }
 
-// These are field numbers of GetVerticesRequest, and of the messages in it.
+// Protobuf field numbers. FuzzFeedCallDecode compares their use with the generated decoder.
 const (
+	// Fields of GetVerticesRequest.
 	fieldVertices    = 1
 	fieldViewer      = 4
 	fieldConsistency = 7
 
+	// Fields of the nested messages VertexBatch, Vertex and Consistency.
 	fieldVerticesIDs       = 2
 	fieldVerticesPackedIDs = 3
 	fieldViewerID          = 2
@@ -168,8 +175,11 @@ func (p *feedParts) split(request []byte) error {
 	return nil
 }
 
-// splitMessage splits a message in the given field of the request. A decoder merges all occurrences of such a
-// field. The shape can therefore have an empty occurrence, followed by one for each nested field that it keeps.
+// splitMessage splits the nested message that the request has in field number parent.
+//
+// Protobuf decoders merge all occurrences of a message field. splitMessage therefore wraps each field that stays
+// in the shape in its own copy of parent, and need not compute the length of the whole message. It first writes an
+// empty copy, so that the decoded message is not nil even if none of its fields stay.
 func (p *feedParts) splitMessage(parent protowire.Number, message []byte) error {
 	p.keep(parent, nil)
 
@@ -185,7 +195,8 @@ func (p *feedParts) splitMessage(parent protowire.Number, message []byte) error 
 	return nil
 }
 
-// addNested stores a field of the message in the field parent.
+// addNested handles one field of a nested message. It decodes an ID or a token into p, and appends any other
+// field to the shape. parent is the number of the request field that holds the message.
 func (p *feedParts) addNested(parent protowire.Number, f *wireField) (err error) {
 	isBytes := f.wireType == protowire.BytesType
 	isPackable := isBytes || f.wireType == protowire.Fixed64Type
@@ -207,6 +218,7 @@ func (p *feedParts) addNested(parent protowire.Number, f *wireField) (err error)
 	return err
 }
 
+// keep appends field number parent to the shape, with the given encoded content.
 func (p *feedParts) keep(parent protowire.Number, nested []byte) {
 	p.shape = protowire.AppendTag(p.shape, parent, protowire.BytesType)
 	p.shape = protowire.AppendBytes(p.shape, nested)
