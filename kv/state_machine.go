@@ -16,8 +16,9 @@ type StateMachine interface {
 	// WriteBatch adds everything applied since the previous call to b. The shard adds the applied
 	// index to the same batch and commits it.
 	WriteBatch(b Batch) error
-	// Publish makes the last batch visible to readers after it has been committed. applied is the
-	// index of the last entry in the batch.
+	// Publish makes the last batch visible to readers after it has been committed, or after its commit
+	// has started if the machine is a shard.BackgroundWriter. applied is the index of the last entry in
+	// the batch.
 	Publish(applied uint64)
 	// Parts returns the key spans that hold exactly the machine's rows. A snapshot consists of
 	// these rows.

@@ -166,6 +166,8 @@ func (s *Set) openMachine(id uint32, join bool) (err error) {
 	return nil
 }
 
+var _ shard.BackgroundWriter = (*state.Machine)(nil)
+
 func (s *Set) startGroup(r *Replica) error {
 	group, err := s.cfg.Node.StartShard(shard.Config{ID: r.ID, Machine: r.Machine, Join: r.joined})
 	if err == nil {

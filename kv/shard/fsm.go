@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/diskmon"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
+	"github.com/lianadb/liana/kv/writebehind"
 )
 
 // writePolicy decides when applied entries are written to the state store.
@@ -23,14 +24,27 @@ type writePolicy struct {
 }
 
 // maxDeferredEntries limits the Raft entries that are applied in memory but whose effects are not yet in
-// the state store. A restart must replay those entries, and MaySplit must scan them for split commands.
+// a batch. A restart must replay those entries and those of a batch that is being committed, and MaySplit
+// must scan them for split commands.
 const maxDeferredEntries = 1024
+
+// BackgroundWriter is an optional kv.StateMachine interface. It lets the shard apply more entries while
+// another goroutine commits the last batch. The shard then calls Publish as soon as the commit has started.
+type BackgroundWriter interface {
+	// Store returns the wrapper of the state store through which the machine and its readers read. The
+	// result must always be the same.
+	Store() *writebehind.Store
+	// CanWriteInBackground reports whether the entries since the last write may be acknowledged before
+	// they are in the state store.
+	CanWriteInBackground() bool
+}
 
 // fsm adapts a kv.StateMachine to raft.BatchingFSM. It stores configuration entries itself,
 // because Raft does not call raft.ConfigurationStore on a batching FSM.
 type fsm struct {
 	shard   uint32
-	store   kv.Store
+	store   kv.Store           // lacks a batch that is being committed in the background
+	writes  *writebehind.Store // wraps store
 	machine kv.StateMachine
 	policy  writePolicy
 	fault   *fault
@@ -86,6 +100,10 @@ func newFSM(shard uint32, store kv.Store, m kv.StateMachine, f *fault, timers *d
 		shard: shard, store: store, machine: m, fault: f, timers: timers,
 		policy:  writePolicy{minEntries: 1, maxDeferred: maxDeferredEntries},
 		applied: p, installedAt: installed,
+		writes: writebehind.New(store, nil),
+	}
+	if w, ok := m.(BackgroundWriter); ok {
+		s.writes = w.Store()
 	}
 	s.written.Store(&p)
 	s.appliedIndex.Store(p.Index)
@@ -153,10 +171,13 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 	if s.unwritten < s.policy.minEntries {
 		return nil
 	}
-	if !configChanged && s.publishUnwritten() {
+	if configChanged {
+		return s.writeBatch(s.commit)
+	}
+	if s.publishUnwritten() {
 		return nil
 	}
-	return s.writeBatch()
+	return s.writeBatch(s.chooseCommit())
 }
 
 // publishUnwritten tries to make the applied entries visible to readers without writing them to the
@@ -176,6 +197,10 @@ func (s *fsm) publishUnwritten() bool {
 func (s *fsm) flush(do func()) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
+	// Wait even if the replica has failed, because the caller may delete its rows next. A commit that
+	// fails sets the fault.
+	_ = s.writes.Wait()
 	if err := s.fault.get(); err != nil {
 		return fmt.Errorf("%w: %w", kv.ErrReplicaFailed, err)
 	}
@@ -186,7 +211,8 @@ func (s *fsm) flush(do func()) error {
 	return nil
 }
 
-// flushLocked writes all applied entries to the store. The caller must hold s.mu.
+// flushLocked writes all applied entries to the store. The caller must hold s.mu, and must have waited
+// for s.writes.
 func (s *fsm) flushLocked() (err error) {
 	if s.unwritten == 0 {
 		return nil
@@ -197,7 +223,7 @@ func (s *fsm) flushLocked() (err error) {
 		}
 	}()
 	defer s.recoverPanic(&err)
-	return s.writeBatch()
+	return s.writeBatch(s.commit)
 }
 
 // recoverPanic turns a panic in the machine into an error, so that other shards keep running.
@@ -263,8 +289,8 @@ func advanceClocks(p *snapshot.Applied, term uint64, e logEntry) {
 
 // writeBatch writes the state machine's changes and the index of the last applied Raft entry in
 // one unsynced batch. It then makes the changes visible to readers.
-func (s *fsm) writeBatch() error {
-	b := s.store.NewBatch()
+func (s *fsm) writeBatch(commit commitFunc) error {
+	b := s.writes.Begin()
 	defer b.Close()
 	if err := s.machine.WriteBatch(b); err != nil {
 		return fmt.Errorf("shard %v: write state at entry %d: %w", kv.ShardName(s.shard), s.applied.Index, err)
@@ -285,23 +311,74 @@ func (s *fsm) writeBatch() error {
 			return err
 		}
 	}
-	if err := s.commit(b); err != nil {
-		return fmt.Errorf("shard %v: commit state at entry %d: %w", kv.ShardName(s.shard), s.applied.Index, err)
+
+	if err := commit(b, s.applied); err != nil {
+		return s.commitError(s.applied, err)
 	}
 	s.unwritten, s.installedAt, s.children = 0, installedRow{}, nil
-	at := s.applied
-	s.updateWasSplit() // Do this before updating s.written, because MaySplit skips written entries.
-	s.written.Store(&at)
-	s.machine.Publish(at.Index)
+
+	s.machine.Publish(s.applied.Index)
 	s.updateParts()
-	s.freshness.setApplied(at.Index)
+	s.freshness.setApplied(s.applied.Index)
 	return nil
 }
 
-func (s *fsm) commit(b kv.Batch) error {
+// A commitFunc commits a batch that holds the state up to the given entry, and then updates fsm.written.
+type commitFunc func(b *writebehind.Batch, at snapshot.Applied) error
+
+// chooseCommit returns startCommit unless the next batch must be in the store before its entries are
+// acknowledged.
+func (s *fsm) chooseCommit() commitFunc {
+	w, ok := s.machine.(BackgroundWriter)
+	if !ok || !w.CanWriteInBackground() || s.installedAt != (installedRow{}) || len(s.children) > 0 {
+		return s.commit
+	}
+	return s.startCommit
+}
+
+// commit is a commitFunc that returns when the batch is in the store.
+func (s *fsm) commit(b *writebehind.Batch, at snapshot.Applied) error {
+	// The previous commit uses the same timer.
+	if err := s.writes.Wait(); err != nil {
+		return err
+	}
+
 	s.timers.Commit.Start()
 	defer s.timers.Commit.Stop()
-	return b.Commit(kv.NoSync)
+
+	if err := b.Commit(kv.NoSync); err != nil {
+		return err
+	}
+
+	s.updateWasSplit() // Do this before updating s.written, because MaySplit skips written entries.
+	s.written.Store(&at)
+	return nil
+}
+
+// startCommit is a commitFunc that commits in the background. If that fails, the replica stops.
+func (s *fsm) startCommit(b *writebehind.Batch, at snapshot.Applied) error {
+	if err := s.writes.Wait(); err != nil {
+		return err
+	}
+
+	s.timers.Commit.Start()
+	err := b.Start(func(err error) {
+		s.timers.Commit.Stop()
+		if err != nil {
+			s.fault.setNonFatal(s.commitError(at, err)) // The log is intact, so the replica can still vote.
+			return
+		}
+		s.written.Store(&at)
+	})
+	if err != nil {
+		s.timers.Commit.Stop()
+		return err
+	}
+	return nil
+}
+
+func (s *fsm) commitError(at snapshot.Applied, err error) error {
+	return fmt.Errorf("shard %v: commit state at entry %d: %w", kv.ShardName(s.shard), at.Index, err)
 }
 
 // setLeader notifies the state machine if this replica has gained or lost leadership.

@@ -217,7 +217,7 @@ func TestStateDependsOnlyOnLog(t *testing.T) {
 				next++
 			}
 		}
-		if err := s.writeBatch(); err != nil {
+		if err := s.writeBatch(s.commit); err != nil {
 			t.Fatal(err)
 		}
 		got, err := store.Get(nil, stateRowKey(stateApplied, 1))

@@ -103,6 +103,9 @@ func (s *fsm) Restore(r io.ReadCloser) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
+	// A batch that is still being committed must not follow the snapshot. A commit that fails sets the fault.
+	_ = s.writes.Wait()
 	if err := s.fault.get(); err != nil {
 		return err
 	}

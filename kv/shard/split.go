@@ -36,7 +36,7 @@ func (s *fsm) handleEffects() error {
 	if !d.Write && !d.Split {
 		return nil
 	}
-	return s.writeBatch()
+	return s.writeBatch(s.chooseCommit())
 }
 
 // maxSplitScan limits the number of entries that MaySplit reads.

@@ -110,19 +110,13 @@ func (ls *listSet) insertNew(l *openList, e edgelist.Edge) error {
 	return err
 }
 
-// writeBlindAdds writes the blind adds of one list, given oldest first, as a merge operand.
-func (ls *listSet) writeBlindAdds(b kv.Batch, refs []listRef) (err error) {
-	var newest *view.BlindAdd
-	ls.edges = ls.edges[:0]
-	for _, ref := range refs {
-		add, edge := ls.unwritten.AddAt(ref.add)
-		ls.edges = append(ls.edges, edge)
-		newest = add
-	}
+// writeBlindAdds writes the blind adds of a list as one merge operand. The list must not be open.
+func (ls *listSet) writeBlindAdds(b kv.Batch, key *graph.ListKey) (err error) {
+	edges, version := ls.blindAdds(key)
+	ls.grownHeads = append(ls.grownHeads, grownHead{headKey(key), len(edges)})
 
-	ls.grownHeads = append(ls.grownHeads, grownHead{headKey(&newest.List), len(refs)})
-	ls.buf = refs[0].appendKey(ls.buf[:0])
-	ls.buf, err = ls.scratch.AppendInsert(ls.buf, uint64(newest.Position), ls.edges)
+	ls.buf = codec.AppendHeadKey(ls.buf[:0], *key)
+	ls.buf, err = ls.scratch.AppendInsert(ls.buf, uint64(version), edges)
 	if err != nil {
 		return err
 	}

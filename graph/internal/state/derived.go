@@ -305,8 +305,7 @@ func (dc *derivedCounters) ownedVertices(d *graph.Derived, from, to codec.Vertex
 			owned = append(owned, scanner.Vertex)
 		}
 	}
-	for _, ref := range dc.lists.sorted() {
-		l := ref.list()
+	for _, l := range dc.lists.unwrittenLists() {
 		if p := codec.PrefixOf(l.Vertex); l == inList(l.Vertex, d.Over) && p.Compare(from) > 0 && p.Compare(to) <= 0 {
 			owned = append(owned, l.Vertex)
 		}

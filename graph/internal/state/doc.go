@@ -38,6 +38,10 @@
 // different times, so the result of a command must not depend on which changes are already in the
 // store.
 //
+// The Machine encodes such a batch and then continues with the next entry, while another goroutine sorts
+// and commits the batch. The Machine and its views read through package writebehind, so for them the
+// batch is in the store at once.
+//
 // # Bounded work
 //
 // The cost of a command depends on the stored data, so the Machine counts the work of each entry and postpones

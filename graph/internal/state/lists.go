@@ -2,8 +2,8 @@ package state
 
 import (
 	"cmp"
-	"encoding/binary"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/lianadb/liana/edgelist"
@@ -256,65 +256,51 @@ func (ls *listSet) reportActivity(l *openList) {
 	}
 }
 
-// listRef refers to one pending write: either an open list or an edge that was added without
-// reading its list.
-type listRef struct {
-	high, low uint64 // the two halves of the head page's storage key
-	add       int    // a number from Unwritten.Adds, or -1 for an open list
-}
-
-func makeListRef(l graph.ListKey, add int) listRef {
-	key := codec.AppendHeadKey(make([]byte, 0, codec.HeadSize), l)
-	return listRef{binary.BigEndian.Uint64(key), binary.BigEndian.Uint64(key[8:]), add}
-}
-
-func (r listRef) appendKey(dst []byte) []byte {
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, r.high), r.low)
-}
-
-func (r listRef) list() graph.ListKey {
-	l, _, _ := codec.ParseListKey(r.appendKey(make([]byte, 0, codec.HeadSize)))
-	return l
-}
-
-// sorted returns the open lists and the blind adds in key order. An open list precedes its adds.
-func (ls *listSet) sorted() []listRef {
-	refs := make([]listRef, 0, len(ls.opened)+ls.unwritten.NumAdds())
-	for _, l := range ls.opened { // any order: sorted below
-		refs = append(refs, makeListRef(l.key, -1))
-	}
-	for number, add := range ls.unwritten.Adds() {
-		if !ls.discarded[add.List] {
-			refs = append(refs, makeListRef(add.List, number))
+// sortedOpen returns the open lists, ordered by vertex ID. The lists of one vertex are in key order.
+func (ls *listSet) sortedOpen() []*openList {
+	return slices.SortedFunc(maps.Values(ls.opened), func(a, b *openList) int {
+		if byID := cmp.Compare(a.key.Vertex.ID, b.key.Vertex.ID); byID != 0 {
+			return byID
 		}
-	}
-
-	slices.SortFunc(refs, func(a, b listRef) int {
-		if a.high != b.high {
-			return cmp.Compare(a.high, b.high)
-		}
-		return cmp.Or(cmp.Compare(a.low, b.low), a.add-b.add)
+		return codec.CompareLists(&a.key, &b.key)
 	})
-	return refs
 }
 
-// write writes the lists in key order, which makes the store's inserts much cheaper.
-func (ls *listSet) write(b kv.Batch) (err error) {
-	for refs := ls.sorted(); len(refs) > 0; {
-		key, n := refs[0].list(), 1
-		for n < len(refs) && refs[n].high == refs[0].high && refs[n].low == refs[0].low {
-			n++
-		}
-		if refs[0].add >= 0 {
-			err = ls.writeBlindAdds(b, refs[:n])
-		} else if l := ls.opened[headKey(&key)]; l != nil { // A failed drain discards the list of hidden edges too.
-			err = ls.writeList(b, l)
-		}
-		if err != nil {
-			return fmt.Errorf("list %v: %w", key, err)
-		}
-		refs = refs[n:]
+// unwrittenLists returns the lists that the next write to the store may change. It may repeat a list.
+func (ls *listSet) unwrittenLists() []graph.ListKey {
+	var keys []graph.ListKey
+	for _, l := range ls.sortedOpen() {
+		keys = append(keys, l.key)
 	}
+
+	for key := range ls.unwritten.ListsWithAdds() {
+		if !ls.discarded[*key] {
+			keys = append(keys, *key)
+		}
+	}
+	return keys
+}
+
+// write writes the open lists, the blind adds to other lists, and the totals.
+func (ls *listSet) write(b kv.Batch) error {
+	for _, l := range ls.sortedOpen() {
+		if ls.opened[headKey(&l.key)] == nil {
+			continue // A failed drain discards the list of hidden edges too.
+		}
+		if err := ls.writeList(b, l); err != nil {
+			return l.wrap(err)
+		}
+	}
+
+	for key := range ls.unwritten.ListsWithAdds() {
+		if ls.opened[headKey(key)] != nil || ls.discarded[*key] {
+			continue
+		}
+		if err := ls.writeBlindAdds(b, key); err != nil {
+			return fmt.Errorf("list %v: %w", *key, err)
+		}
+	}
+
 	return b.Set(ls.rows.key(codec.LocalTotals), ls.totals.Encode())
 }
 

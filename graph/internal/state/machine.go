@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/dedupe"
+	"github.com/lianadb/liana/kv/writebehind"
 )
 
 // Config configures a Machine. The callbacks may be nil. Only OnCorrupt may block.
@@ -59,7 +60,8 @@ type Config struct {
 // Machine is the state machine of one shard. It implements kv.StateMachine. Only Views, Parts,
 // ValidateKey, IsSplitCommand, Prefetch and Close may be called concurrently with other methods.
 type Machine struct {
-	cfg    Config
+	cfg    Config // cfg.Store is store
+	store  *writebehind.Store
 	cache  *pagecache.Cache
 	views  *view.Publisher
 	outbox OutboxListener
@@ -122,7 +124,17 @@ func Open(cfg Config, cache *pagecache.Cache) (*Machine, error) {
 	if cfg.MaxFeatureLevel == 0 {
 		cfg.MaxFeatureLevel = graph.CurrentFeatureLevel
 	}
-	m := &Machine{cfg: cfg, cache: cache, outbox: noOutbox{}, work: workBudget{limit: entryWork, owners: stepOwners}}
+
+	store := writebehind.New(cfg.Store, graph.Merger())
+	cfg.Store = store
+
+	m := &Machine{
+		cfg:    cfg,
+		store:  store,
+		cache:  cache,
+		outbox: noOutbox{},
+		work:   workBudget{limit: entryWork, owners: stepOwners},
+	}
 	m.views = view.NewPublisher(cfg.ID, cache, cfg.RowCache, cfg.Activity, cfg.OnCorrupt)
 	m.prefetcher = prefetch.New(m.views)
 	if err := m.load(dedupe.Clock{}); err != nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv/counter"
+	"github.com/lianadb/liana/kv/writebehind"
 )
 
 // Most Raft entries are not written to the store immediately. Readers get their changes from memory,
@@ -57,6 +58,13 @@ func (m *Machine) PublishUnwritten(uint64) bool {
 	m.views.Notify()
 	return true
 }
+
+// Store implements shard.BackgroundWriter.
+func (m *Machine) Store() *writebehind.Store { return m.store }
+
+// CanWriteInBackground implements shard.BackgroundWriter. Code that bypasses the views already expects the
+// effects of deferrable commands to be missing from the store.
+func (m *Machine) CanWriteInBackground() bool { return m.batch.deferrable }
 
 // Publish implements kv.StateMachine.
 func (m *Machine) Publish(uint64) {

@@ -16,6 +16,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/pagecache"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/graph/internal/view"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
 	"github.com/lianadb/liana/kv/polltest"
 	"github.com/lianadb/liana/kv/testscale"
@@ -64,6 +65,29 @@ func (em edgeModel) check(t *testing.T, v *view.View) {
 	}
 }
 
+// slowCommits delays each commit, so that entries are applied while a batch is pending.
+type slowCommits struct{ kv.Store }
+
+func (s slowCommits) NewBatch() kv.Batch { return slowBatch{s.Store.NewBatch()} }
+
+type slowBatch struct{ kv.Batch }
+
+func (b slowBatch) Commit(sync kv.Durability) error {
+	time.Sleep(5 * time.Millisecond)
+	return b.Batch.Commit(sync)
+}
+
+// startCommit writes the applied changes in the background, as a shard does.
+func startCommit(t *testing.T, m *state.Machine) {
+	t.Helper()
+	b := m.Store().Begin()
+	defer b.Close()
+
+	graphtest.Must(t, m.WriteBatch(b))
+	graphtest.Must(t, b.Start(func(error) {}))
+	m.Publish(0)
+}
+
 // A replica that defers its writes, loses its cache and crashes must return the same results and log
 // the same changes as one that writes every entry. Each view must keep the state that it was published with.
 func TestDeferredWritesMatchModel(t *testing.T) {
@@ -75,7 +99,7 @@ func TestDeferredWritesMatchModel(t *testing.T) {
 	graphtest.OpenInitialized(t, store, 0, 1).Close()
 	open := func() *state.Machine {
 		lists := edgelist.Options{SplitEntries: 6, MaxChildren: 4, MaxDeltas: 4, MaxPageBytes: 16 << 10}
-		m, err := state.Open(state.Config{Store: store, Lists: lists}, pagecache.New(1<<20))
+		m, err := state.Open(state.Config{Store: slowCommits{store}, Lists: lists}, pagecache.New(1<<20))
 		graphtest.Must(t, err)
 		return m
 	}
@@ -121,6 +145,7 @@ func TestDeferredWritesMatchModel(t *testing.T) {
 		case step%1900 == 0:
 			startReaders()
 			readers.Wait()
+			graphtest.Must(t, m.Store().Wait())
 			m.Close()
 			m = open()
 			for _, cmd := range unwritten {
@@ -128,8 +153,11 @@ func TestDeferredWritesMatchModel(t *testing.T) {
 				graphtest.Must(t, err)
 			}
 			fallthrough
-		case rng.Intn(60) == 0:
+		case rng.Intn(120) == 0:
 			graphtest.Commit(t, m)
+			unwritten = nil
+		case rng.Intn(120) == 0:
+			startCommit(t, m)
 			unwritten = nil
 		case !m.PublishUnwritten(0):
 			graphtest.Commit(t, m)

@@ -83,7 +83,7 @@ func (u *Unwritten) Next() *Unwritten {
 	}
 
 	next := new(Unwritten)
-	room := u.NumAdds() / unwrittenStripes * 5 / 4
+	room := u.numAdds() / unwrittenStripes * 5 / 4
 	for i := range next.stripes {
 		next.stripes[i].adds = make([]BlindAdd, 0, room)
 	}
@@ -210,34 +210,26 @@ func (s *listChanges) bucket(l *graph.ListKey) *int32 {
 	return &s.buckets[h>>32*uint64(len(s.buckets))>>32]
 }
 
-// NumAdds returns the number of calls of Add.
-func (u *Unwritten) NumAdds() (n int) {
+// numAdds returns the number of calls of Add.
+func (u *Unwritten) numAdds() (n int) {
 	for i := range u.stripes {
 		n += len(u.stripes[i].adds)
 	}
 	return n
 }
 
-// Adds returns all edges that were passed to Add, each with a number for AddAt. Within a list, a newer edge has a
-// higher number. The caller must not modify the edges.
-func (u *Unwritten) Adds() iter.Seq2[int, *BlindAdd] {
-	return func(yield func(int, *BlindAdd) bool) {
+// ListsWithAdds returns each list that was passed to Add once. The caller must not modify the keys.
+func (u *Unwritten) ListsWithAdds() iter.Seq[*graph.ListKey] {
+	return func(yield func(*graph.ListKey) bool) {
 		for stripe := range u.stripes {
 			adds := u.stripes[stripe].adds
 			for i := range adds {
-				if !yield(i*unwrittenStripes+stripe, &adds[i]) {
+				if adds[i].count == 1 && !yield(&adds[i].List) {
 					return
 				}
 			}
 		}
 	}
-}
-
-// AddAt returns an element of Adds, and its edge. The caller must not modify either.
-func (u *Unwritten) AddAt(number int) (*BlindAdd, edgelist.Edge) {
-	s := &u.stripes[number%unwrittenStripes]
-	a := &s.adds[number/unwrittenStripes]
-	return a, s.edge(a)
 }
 
 func (s *listChanges) edge(a *BlindAdd) edgelist.Edge {

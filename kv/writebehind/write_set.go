@@ -1,0 +1,272 @@
+package writebehind
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"hash/maphash"
+	"slices"
+	"sync"
+
+	"github.com/lianadb/liana/kv"
+)
+
+type writeKind uint8
+
+const (
+	kindSet writeKind = iota
+	kindMerge
+	kindDelete
+)
+
+// A writeSet holds the writes of one batch. After the last write and buildIndex, it is safe for
+// concurrent use.
+type writeSet struct {
+	data   []byte // the keys and values of the points
+	points []pointWrite
+	ranges []rangeDeletion
+
+	// buckets is a chained hash table of the points, so that get need not wait for the sort. Each element
+	// is 1 + the index of the newest point in the bucket, or 0.
+	buckets []int32
+	seed    maphash.Seed
+
+	sortOnce sync.Once
+	order    []pointRef // see sorted
+}
+
+// A pointWrite is a write of one key. It has no pointers, so the garbage collector does not scan it.
+type pointWrite struct {
+	// The key is data[start:keyEnd], and the value is data[keyEnd:end].
+	start, keyEnd, end uint32
+
+	prev int32 // 1 + the index of the previous point in the same bucket, or 0
+	kind writeKind
+}
+
+// A rangeDeletion deletes the stored keys in a span, and the points in that span that precede it.
+type rangeDeletion struct {
+	span  kv.Span
+	after int // number of points that precede it
+}
+
+// A pointRef is the index of a point. It repeats the start of the key, which decides most comparisons
+// without a cache miss.
+type pointRef struct {
+	high, low uint64
+	index     int32
+	deleted   bool // a later range deletion covers the point
+}
+
+func (w *writeSet) addPoint(kind writeKind, key, value []byte) {
+	start := len(w.data)
+	w.data = append(w.data, key...)
+	w.data = append(w.data, value...)
+
+	w.points = append(w.points, pointWrite{
+		start:  uint32(start),
+		keyEnd: uint32(start + len(key)),
+		end:    uint32(len(w.data)),
+		kind:   kind,
+	})
+}
+
+func (w *writeSet) addRange(span kv.Span) {
+	w.ranges = append(w.ranges, rangeDeletion{
+		span:  kv.Span{Lower: bytes.Clone(span.Lower), Upper: bytes.Clone(span.Upper)},
+		after: len(w.points),
+	})
+}
+
+func (w *writeSet) key(index int32) []byte {
+	p := &w.points[index]
+	return w.data[p.start:p.keyEnd:p.keyEnd]
+}
+
+func (w *writeSet) value(index int32) []byte {
+	p := &w.points[index]
+	return w.data[p.keyEnd:p.end:p.end]
+}
+
+// buildIndex prepares w for get.
+func (w *writeSet) buildIndex() {
+	w.seed = maphash.MakeSeed()
+	w.buckets = make([]int32, len(w.points)+1)
+
+	for i := range int32(len(w.points)) {
+		newest := w.bucket(w.key(i))
+		w.points[i].prev = *newest
+		*newest = i + 1
+	}
+}
+
+func (w *writeSet) bucket(key []byte) *int32 {
+	hash := maphash.Bytes(w.seed, key)
+	return &w.buckets[hash>>32*uint64(len(w.buckets))>>32]
+}
+
+// get is like kv.Reader.Get on a store that has the contents of stored followed by the writes of w.
+func (w *writeSet) get(stored kv.Reader, merger *kv.Merger, dst, key []byte) ([]byte, error) {
+	base, replaced, operands := w.find(key)
+	switch {
+	case len(operands) > 0:
+	case !replaced:
+		return stored.Get(dst, key)
+	case base == nil:
+		return dst, kv.ErrNotFound
+	default:
+		return append(dst, base...), nil
+	}
+
+	if !replaced {
+		// An empty value must not be nil, which Fold takes for a missing one.
+		value, err := stored.Get([]byte{}, key)
+		if err == nil {
+			base = value
+		} else if !errors.Is(err, kv.ErrNotFound) {
+			return dst, err
+		}
+	}
+
+	value, err := merger.Fold(key, base, operands)
+	if err != nil {
+		return dst, err
+	}
+	return append(dst, value...), nil
+}
+
+// find returns the writes to key that take effect. If replaced is true, base takes the place of the
+// stored value, and is nil after a deletion. The operands follow, oldest first.
+func (w *writeSet) find(key []byte) (base []byte, replaced bool, operands [][]byte) {
+	deletedPoints := 0
+	for _, r := range w.ranges {
+		if bytes.Compare(r.span.Lower, key) <= 0 && endsAfter(r.span, key) {
+			deletedPoints = r.after
+			replaced = true
+		}
+	}
+
+	for next := *w.bucket(key); int(next) > deletedPoints; next = w.points[next-1].prev {
+		i := next - 1
+		if !bytes.Equal(w.key(i), key) {
+			continue
+		}
+
+		kind := w.points[i].kind
+		if kind == kindMerge {
+			operands = append(operands, w.value(i))
+			continue
+		}
+
+		if kind == kindSet {
+			base = w.value(i)
+		}
+		replaced = true
+		break
+	}
+
+	slices.Reverse(operands)
+	return base, replaced, operands
+}
+
+func endsAfter(span kv.Span, key []byte) bool {
+	return span.Upper == nil || bytes.Compare(key, span.Upper) < 0
+}
+
+// sorted returns the points in key order. The points of one key are ordered from oldest to newest.
+func (w *writeSet) sorted() []pointRef {
+	w.sortOnce.Do(w.sort)
+	return w.order
+}
+
+func (w *writeSet) sort() {
+	w.order = make([]pointRef, len(w.points))
+	for i := range int32(len(w.points)) {
+		var prefix [16]byte
+		copy(prefix[:], w.key(i))
+		w.order[i] = pointRef{
+			high:  binary.BigEndian.Uint64(prefix[:8]),
+			low:   binary.BigEndian.Uint64(prefix[8:]),
+			index: i,
+		}
+	}
+
+	slices.SortFunc(w.order, func(a, b pointRef) int {
+		switch {
+		case a.high != b.high:
+			return cmp.Compare(a.high, b.high)
+		case a.low != b.low:
+			return cmp.Compare(a.low, b.low)
+		}
+		return cmp.Or(bytes.Compare(w.key(a.index), w.key(b.index)), cmp.Compare(a.index, b.index))
+	})
+
+	for _, r := range w.ranges {
+		covered := w.inSpan(w.order, r.span)
+		for i := range covered {
+			if int(covered[i].index) < r.after {
+				covered[i].deleted = true
+			}
+		}
+	}
+}
+
+// inSpan returns the part of a sorted slice whose keys are in span.
+func (w *writeSet) inSpan(refs []pointRef, span kv.Span) []pointRef {
+	compare := func(ref pointRef, key []byte) int { return bytes.Compare(w.key(ref.index), key) }
+
+	first, _ := slices.BinarySearchFunc(refs, span.Lower, compare)
+	refs = refs[first:]
+	if span.Upper == nil {
+		return refs
+	}
+
+	end, _ := slices.BinarySearchFunc(refs, span.Upper, compare)
+	return refs[:end]
+}
+
+// changes reports whether w may change a key in span.
+func (w *writeSet) changes(span kv.Span) bool {
+	for _, r := range w.ranges {
+		if r.span.Overlaps(span) {
+			return true
+		}
+	}
+	return len(w.inSpan(w.sorted(), span)) > 0
+}
+
+// commit writes w to the engine in one batch. The range deletions come first, so the points that they
+// would delete are left out.
+func (w *writeSet) commit(engine kv.Store, sync kv.Durability) error {
+	b := engine.NewBatch()
+	defer b.Close()
+
+	for _, r := range w.ranges {
+		if err := b.DeleteRange(r.span); err != nil {
+			return err
+		}
+	}
+
+	for _, ref := range w.sorted() {
+		if ref.deleted {
+			continue
+		}
+		if err := w.copyPoint(b, ref.index); err != nil {
+			return err
+		}
+	}
+
+	return b.Commit(sync)
+}
+
+func (w *writeSet) copyPoint(b kv.Batch, index int32) error {
+	switch w.points[index].kind {
+	case kindSet:
+		return b.Set(w.key(index), w.value(index))
+	case kindMerge:
+		return b.Merge(w.key(index), w.value(index))
+	default:
+		return b.Delete(w.key(index))
+	}
+}
