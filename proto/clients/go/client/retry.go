@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"math/rand/v2"
+	"reflect"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -221,12 +222,16 @@ func (s *writeState) result() *Error {
 	return s.last
 }
 
-// shallowCopy returns a message that shares the field values of m.
+// shallowCopy returns a message that shares the field values of m. It copies the exported fields of the
+// generated struct, because copying through protoreflect took a tenth of the client's CPU time per write.
 func shallowCopy[M proto.Message](m M) M {
-	out := m.ProtoReflect().New()
-	m.ProtoReflect().Range(func(field protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-		out.Set(field, v)
-		return true
-	})
+	in := reflect.ValueOf(m).Elem()
+	out := reflect.New(in.Type())
+
+	for i := range in.NumField() {
+		if field := out.Elem().Field(i); field.CanSet() {
+			field.Set(in.Field(i))
+		}
+	}
 	return out.Interface().(M)
 }
