@@ -88,7 +88,7 @@ func (b *Batch) Count() int {
 
 // Commit implements kv.Batch. It first waits for the pending batch.
 func (b *Batch) Commit(sync kv.Durability) error {
-	return b.inTurn(func() error { return b.writes.commit(b.store.Store, sync) })
+	return b.finish(func() error { return b.writes.commit(b.store.Store, sync) })
 }
 
 // Start waits for the pending batch, and then commits b with kv.NoSync on another goroutine. Readers
@@ -98,7 +98,7 @@ func (b *Batch) Commit(sync kv.Durability) error {
 // after done has, so done must not use the Store.
 func (b *Batch) Start(done func(error)) error {
 	s := b.store
-	return b.inTurn(func() error {
+	return b.finish(func() error {
 		p, err := newPendingBatch(s.Store, s.merger, b.writes)
 		if err != nil {
 			return err
@@ -118,20 +118,14 @@ func (b *Batch) Start(done func(error)) error {
 	})
 }
 
-// inTurn calls commit when all earlier batches are in the engine.
-func (b *Batch) inTurn(commit func() error) error {
+// finish marks b as committed, and calls commit when all earlier batches are in the engine.
+func (b *Batch) finish(commit func() error) error {
 	if err := b.checkOpen(); err != nil {
 		return err
 	}
+
 	b.committed = true
-
-	b.store.commitMu.Lock()
-	defer b.store.commitMu.Unlock()
-
-	if err := b.store.Wait(); err != nil {
-		return err
-	}
-	return commit()
+	return b.store.afterPending(commit)
 }
 
 // Close implements kv.Batch.

@@ -16,8 +16,8 @@
 //   - If a pending batch fails, all later writes and all reads that need the engine return its error.
 //     Readers have already seen the batch, so the Store cannot return to the state before it.
 //
-// Other writers may share the engine. A snapshot that was taken while a batch was pending may show
-// their later writes, so it is a fixed state only of the keys that are written through this Store.
+// Other writers may share the engine, but not the keys. While a batch is pending, reads may miss their
+// writes, and a snapshot from that time may later show them.
 package writebehind
 
 import (
@@ -34,9 +34,8 @@ type Store struct {
 	kv.Store // the engine
 	merger   *kv.Merger
 
-	// commitMu is held while a commit starts, and during all of a commit that is not in the background.
-	commitMu sync.Mutex
-	pending  atomic.Pointer[pendingBatch] // nil unless a batch is pending or has failed
+	writeMu sync.Mutex                   // see afterPending
+	pending atomic.Pointer[pendingBatch] // nil unless a batch is pending or has failed
 
 	// A new batch reserves as much memory as the last pending batch used.
 	lastBytes  atomic.Int64
@@ -93,20 +92,39 @@ func (s *Store) Begin() *Batch {
 	}
 }
 
+// afterPending calls write when all earlier batches are in the engine, and keeps later ones out until it
+// returns. Every write must use it, because readers of a pending batch do not see the engine change.
+func (s *Store) afterPending(write func() error) error {
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
+
+	if err := s.Wait(); err != nil {
+		return err
+	}
+	return write()
+}
+
 // Replace implements kv.Store.
 func (s *Store) Replace(spans kv.SpanSet) (kv.Replacement, error) {
-	if err := s.Wait(); err != nil {
+	r, err := s.Store.Replace(spans)
+	if err != nil {
 		return nil, err
 	}
-	return s.Store.Replace(spans)
+	return replacement{r, s}, nil
+}
+
+type replacement struct {
+	kv.Replacement
+	store *Store
+}
+
+func (r replacement) Commit(rows []kv.Row) error {
+	return r.store.afterPending(func() error { return r.Replacement.Commit(rows) })
 }
 
 // Ingest implements kv.Store.
 func (s *Store) Ingest(rows []kv.Row) error {
-	if err := s.Wait(); err != nil {
-		return err
-	}
-	return s.Store.Ingest(rows)
+	return s.afterPending(func() error { return s.Store.Ingest(rows) })
 }
 
 // Flush implements kv.Store.
