@@ -328,7 +328,8 @@ func (b *batch) evaluate(q *query, e *Entry) (known bool) {
 	case e.Row != nil:
 		return b.evaluateRow(q, e.Row)
 	case e.Chunk != nil:
-		result.Found, known = e.Chunk.has(q.id), true
+		result.Found = e.Chunk.has(q.id)
+		known = true
 	case column.Kind == lookupPage:
 		p := &b.pages[q.result]
 		p.Edges, p.More, known = e.Window.page(&p.Query)

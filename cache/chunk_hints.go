@@ -39,7 +39,8 @@ func (h *chunkHints) observe(kind Kind, e *Entry, hash uint64) {
 		}
 	}
 	cell := h.cell(hash)
-	old, hint := cell.Load(), hash|1
+	old := cell.Load()
+	hint := hash | 1
 	switch {
 	case kind == KindChunk && e.IsZero():
 		hint = hash &^ 1

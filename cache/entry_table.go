@@ -43,7 +43,8 @@ func newEntryTable(maxBytes uint64) *entryTable {
 	cells := uint64(1) << bits.Len64(min(maxBytes/typicalEntryBytes, 1<<20)|tableWays)
 	return &entryTable{
 		maxBytes: int64(min(maxBytes, 1<<62)),
-		cells:    make([]atomic.Pointer[tableItem], cells), tags: make([]atomic.Uint32, cells),
+		cells:    make([]atomic.Pointer[tableItem], cells),
+		tags:     make([]atomic.Uint32, cells),
 	}
 }
 
@@ -86,10 +87,12 @@ func (c *entryTable) put(k Key, e Entry, now time.Time) {
 		}
 		return 3
 	}
-	best, old := 0, bucket[0].Load()
+	best := 0
+	old := bucket[0].Load()
 	for i := range bucket {
 		if item := bucket[i].Load(); rank(item) < rank(old) {
-			best, old = i, item
+			best = i
+			old = item
 		}
 	}
 	if invariants.Slow && old != nil && old.key == k && old.entry.At == e.At {

@@ -42,7 +42,11 @@ const memoryTTL = 10 * time.Second
 // shard leader. If the leader is down, the timeout leaves time to query a follower instead.
 func NewMemoryTier(next Source, top *TopK, admitAfter, maxBytes uint64, loadTimeout time.Duration) *MemoryTier {
 	m := &MemoryTier{
-		flights: NewSingleFlight(next), top: top, now: time.Now, reads: new(readCounter), admitAfter: admitAfter,
+		flights:     NewSingleFlight(next),
+		top:         top,
+		now:         time.Now,
+		reads:       new(readCounter),
+		admitAfter:  admitAfter,
 		loadTimeout: loadTimeout,
 	}
 	if maxBytes > 0 {

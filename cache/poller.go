@@ -72,14 +72,16 @@ func (p *Poller) record(slot graph.Slot, sentAt time.Time, at Version, head grap
 		return // This is a late response from before a restore.
 	}
 	if i > 0 && s.history[i-1].at.Timeline != at.Timeline {
-		s.n, i = copy(s.history[:], s.history[i:s.n]), 0
+		s.n = copy(s.history[:], s.history[i:s.n])
+		i = 0
 	}
 	if s.n == maxPollHistory {
 		if i == 0 {
 			return
 		}
 		copy(s.history[:], s.history[1:])
-		s.n, i = s.n-1, i-1
+		s.n = s.n - 1
+		i = i - 1
 	}
 	copy(s.history[i+1:s.n+1], s.history[i:s.n])
 	s.history[i] = poll{sent, at, head}
@@ -117,7 +119,8 @@ func (p *Poller) setMinPositions(states []slotState) {
 			}
 			at.Position = max(at.Position, seen)
 		}
-		state.min, state.bypass = at, !ok
+		state.min = at
+		state.bypass = !ok
 		if !ok && !polled {
 			p.newSlots = append(p.newSlots, state.slot)
 		}
@@ -167,7 +170,8 @@ func (s *slotPolls) positionAtFloor(floor graph.Position) (Version, bool) {
 func (p *Poller) maxStaleness(slot graph.Slot, at Version) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s, now := p.slot(slot), p.now()
+	s := p.slot(slot)
+	now := p.now()
 	for i := s.n - 1; i >= 0; i-- {
 		if at.Covers(s.history[i].at) {
 			return min(time.Duration(now-s.history[i].sent), p.bound)

@@ -19,7 +19,10 @@ type RebuildLimits struct {
 // DefaultRebuildLimits allows 3 loads per 10 s, with a backoff of 0.5 s to 30 s.
 func DefaultRebuildLimits() RebuildLimits {
 	return RebuildLimits{
-		Loads: 3, Window: 10 * time.Second, MinBackoff: 500 * time.Millisecond, MaxBackoff: 30 * time.Second,
+		Loads:      3,
+		Window:     10 * time.Second,
+		MinBackoff: 500 * time.Millisecond,
+		MaxBackoff: 30 * time.Second,
 	}
 }
 
@@ -93,8 +96,9 @@ func (r *RebuildLimiter) get(k Key, now time.Time) *rebuildState {
 			r.prune(now)
 		}
 		b = &rebuildState{backoff: backoff.ExponentialBackOff{
-			InitialInterval: min(r.limits.MinBackoff, r.limits.MaxBackoff), MaxInterval: r.limits.MaxBackoff,
-			Multiplier: 2,
+			InitialInterval: min(r.limits.MinBackoff, r.limits.MaxBackoff),
+			MaxInterval:     r.limits.MaxBackoff,
+			Multiplier:      2,
 		}}
 		r.byKey[k] = b
 	}

@@ -51,7 +51,8 @@ const maxJoinAttempts = 3
 
 // Load implements Source.
 func (f *SingleFlight) Load(ctx context.Context, reqs []Request, got []Entry) error {
-	remaining, all := make([]int, len(reqs)), make([]bool, len(reqs))
+	remaining := make([]int, len(reqs))
+	all := make([]bool, len(reqs))
 	for i := range remaining {
 		remaining[i], all[i] = i, true
 	}
@@ -149,7 +150,8 @@ func (f *SingleFlight) loadOwned(ctx context.Context, reqs []Request, got []Entr
 	}
 	for j, i := range own {
 		if flights[j] != nil {
-			flights[j].entry, flights[j].failed = got[i], false
+			flights[j].entry = got[i]
+			flights[j].failed = false
 		}
 	}
 	return nil
@@ -160,7 +162,8 @@ func loadSubset(ctx context.Context, s Source, reqs []Request, got []Entry, inde
 	if len(indexes) == len(reqs) {
 		return s.Load(ctx, reqs, got)
 	}
-	subset, found := make([]Request, len(indexes)), make([]Entry, len(indexes))
+	subset := make([]Request, len(indexes))
+	found := make([]Entry, len(indexes))
 	for j, i := range indexes {
 		subset[j] = reqs[i]
 	}

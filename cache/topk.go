@@ -44,9 +44,12 @@ const (
 func NewTopK(size int, threshold uint64) *TopK {
 	buckets := 1 << bits.Len(uint(max(size-1, 1)/topWays))
 	return &TopK{
-		threshold: threshold, weight: max(1, threshold/minHotSamples), now: time.Now,
-		recent: topk.New[Key](buckets, topWays), hotSet: topk.New[Key](hotSetScale*buckets, topWays),
-		halfLife: hotSetHalfLife * hotSetScale * buckets,
+		threshold: threshold,
+		weight:    max(1, threshold/minHotSamples),
+		now:       time.Now,
+		recent:    topk.New[Key](buckets, topWays),
+		hotSet:    topk.New[Key](hotSetScale*buckets, topWays),
+		halfLife:  hotSetHalfLife * hotSetScale * buckets,
 	}
 }
 

@@ -53,14 +53,16 @@ func NewBuilder(opt Options, emit func(id PageID, value []byte) error) *Builder 
 }
 
 func (b *Builder) startTree(o Order) {
-	b.order, b.added = o, 0
+	b.order = o
+	b.added = 0
 	b.startLevel(0)
 }
 
 func (b *Builder) startLevel(height uint8) {
 	l := &b.levels[height]
 	l.rows.reset(nodeKind(b.order, height))
-	l.propBytes, l.hasPages = 0, false
+	l.propBytes = 0
+	l.hasPages = false
 }
 
 // Add adds the next edge in ByID order. It copies e.Props.
@@ -105,11 +107,13 @@ func (b *Builder) StartLabel(label []byte) (*Builder, error) {
 		b.index = &indexBuilder{directory: NewBuilder(b.opt, emit), edges: NewBuilder(b.opt, emit)}
 		b.index.directory.parent, b.index.edges.parent = b, b
 	}
-	x, hash := b.index, LabelHash(label)
+	x := b.index
+	hash := LabelHash(label)
 	if slices.Compare(hash[:], x.hash[:]) <= 0 {
 		return nil, fmt.Errorf("edgelist: label %q is a duplicate or is not in hash order", label)
 	}
-	x.label, x.hash = append(x.label[:0], label...), hash
+	x.label = append(x.label[:0], label...)
+	x.hash = hash
 	return x.edges, nil
 }
 
@@ -123,7 +127,8 @@ func (b *Builder) emitIndexPage(id PageID, value []byte) error {
 		return err
 	}
 	b.unindexed -= count
-	e, directory := labelEntry{firstKey(b.index.label), count, b.index.label, value}, b.index.directory
+	e := labelEntry{firstKey(b.index.label), count, b.index.label, value}
+	directory := b.index.directory
 	if directory.added > 0 && sameHash(directory.last.ID, e.key) {
 		e.key = directory.last.ID + 1
 	}
@@ -165,7 +170,8 @@ func (b *Builder) addPage(height uint8, n int) error {
 	page := l.rows.slice(0, n)
 	separator := page.keyAt(b.order, 0)
 	if !l.hasPages {
-		separator, l.hasPages = minKey(), true
+		separator = minKey()
+		l.hasPages = true
 		b.startLevel(height + 1)
 	}
 	num, err := b.emitPage(&page)
@@ -235,7 +241,9 @@ func (b *Builder) Finish(version uint64) error {
 		rows.kind = kindPacked
 		b.buf = appendPage(b.buf[:0], 0, version, rows)
 	}
-	b.head, b.unindexed, b.index = treeHead{nextPage: 1}, 0, nil
+	b.head = treeHead{nextPage: 1}
+	b.unindexed = 0
+	b.index = nil
 	b.startTree(ByID)
 	return b.emit(PageID{}, b.buf)
 }

@@ -247,7 +247,8 @@ func (c *checker) checkIndex() (err error) {
 
 // checkLabels verifies the label directory and the list of each label. It returns their checksum.
 func (c *checker) checkLabels() (sum uint64, err error) {
-	index, top := checker{list: c.list.directory(), used: c.used, stats: c.stats}, c.list.head.tree.labels
+	index := checker{list: c.list.directory(), used: c.used, stats: c.stats}
+	top := c.list.head.tree.labels
 	if _, err := index.checkSubtree(ByID, top.num, top.height, minKey(), nil); err != nil {
 		return 0, err
 	}
@@ -260,7 +261,8 @@ func (c *checker) checkLabels() (sum uint64, err error) {
 		if !sameHash(firstKey(e.label), e.key) || group[string(e.label)] {
 			return corruptf("label %q is repeated or has the wrong key %#x in the label directory", e.label, e.key)
 		}
-		previous, group[string(e.label)] = e.key, true
+		previous = e.key
+		group[string(e.label)] = true
 		index = checker{list: list, used: c.used, stats: index.stats}
 		index.stats.WithProps = 0
 		if list.IsTree() {
@@ -281,7 +283,8 @@ func (c *checker) checkLabels() (sum uint64, err error) {
 		sum += index.checksums[ByID] * labelFactor(e.label)
 		return nil
 	})
-	index.stats.WithProps, index.stats.Trees = c.stats.WithProps, c.stats.Trees
+	index.stats.WithProps = c.stats.WithProps
+	index.stats.Trees = c.stats.Trees
 	c.stats = index.stats
 	return sum, err
 }

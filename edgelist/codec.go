@@ -209,7 +209,8 @@ func (b *block) propsLen() int {
 // searchID returns the index of the first row whose ID is at least id, or b.n if there is none.
 // The rows must be sorted by ID.
 func (b *block) searchID(id uint64) int {
-	col, buf := &b.cols[colID], b.buf
+	col := &b.cols[colID]
+	buf := b.buf
 	width := int(col.width)
 	mask := uint64(1)<<(8*width) - 1
 	lo := 0
@@ -307,7 +308,8 @@ func (r *reader) readBlock(cols, keys columns, props bool) (b block, err error) 
 	for i := range len(cols) {
 		c := cols[i]
 		header := r.byte()
-		minlen, width := int(header>>4), header&15
+		minlen := int(header >> 4)
+		width := header & 15
 		maxWidth := 8
 		if c == colChild {
 			maxWidth = 4

@@ -96,7 +96,9 @@ func (p *Page) put(at location, r row) {
 	p.propBytes += len(r.props)
 	d := p.deltaFor(at, r.key(p.kind.order()))
 	d.bits = d.bits&^flagDrop | flagUnflushed
-	d.time, d.count, d.ref = r.time, r.count, r.child
+	d.time = r.time
+	d.count = r.count
+	d.ref = r.child
 	if len(r.props) > 0 {
 		p.props = append(p.props, r.props)
 		d.ref = uint32(len(p.props))
@@ -118,7 +120,8 @@ func (p *Page) drop(at location, k Key) {
 	}
 	d := p.deltaFor(at, k)
 	d.bits |= flagDrop | flagUnflushed
-	d.count, d.ref = 0, 0
+	d.count = 0
+	d.ref = 0
 }
 
 // deltaFor returns the delta at a location, creating it if necessary.
@@ -147,7 +150,8 @@ func (p *Page) countUnflushed() int {
 // that are not in the page's encoded rows. Such a deletion only cancels an insert in an earlier
 // merge operand, so it is not needed once it has been written.
 func (p *Page) markFlushed() {
-	hasNoOp, inUse := false, 0
+	hasNoOp := false
+	inUse := 0
 	for i := range p.deltas {
 		d := &p.deltas[i]
 		if d.ref > 0 {

@@ -28,7 +28,8 @@ func (p *Page) matchesEncoding() bool {
 	if len(p.deltas) > 0 || len(p.buf) == 0 {
 		return false
 	}
-	r, weight := reader{buf: p.buf, off: 1}, 0
+	r := reader{buf: p.buf, off: 1}
+	weight := 0
 	if p.buf[0]&flagWeight != 0 {
 		weight = clampWeight(r.uvarint())
 	}

@@ -78,7 +78,9 @@ func (l *List) FetchProps(edges []*Edge) error {
 
 // descend loads the leaf whose key range contains neighbor.
 func (f *Finder) descend(neighbor uint64) error {
-	f.leaf, f.lower, f.hasUpper = nil, 0, false
+	f.leaf = nil
+	f.lower = 0
+	f.hasUpper = false
 	root := f.list.head.tree.roots[ByID]
 
 	num := root.num
@@ -96,7 +98,8 @@ func (f *Finder) descend(neighbor uint64) error {
 		num = r.child
 		f.lower = max(f.lower, r.id)
 		if after.next(&r) && (!f.hasUpper || r.id < f.upper) {
-			f.upper, f.hasUpper = r.id, true
+			f.upper = r.id
+			f.hasUpper = true
 		}
 	}
 
@@ -120,7 +123,8 @@ func (f *Finder) loadBranch(num uint32, level uint8) (*Page, error) {
 		if err != nil {
 			return nil, err
 		}
-		kept.page, kept.num = page, num
+		kept.page = page
+		kept.num = num
 	}
 	return kept.page, nil
 }

@@ -190,7 +190,8 @@ func (it *Iterator) seekOffset(rank, offset uint64) error {
 		exists = offset < rank
 	}
 	if !exists {
-		it.peeked, it.hasNext = true, false
+		it.peeked = true
+		it.hasNext = false
 		return nil
 	}
 	it.path = it.path[:0]
@@ -290,7 +291,8 @@ func (it *Iterator) tailIsNext() bool {
 
 // peek reads the query's next edge in the leaves.
 func (it *Iterator) peek() error {
-	it.peeked, it.hasNext = true, false
+	it.peeked = true
+	it.hasNext = false
 	for !it.hasNext {
 		ok, err := it.nextRow(&it.next)
 		if err != nil || !ok || it.isPastEnd(&it.next) {

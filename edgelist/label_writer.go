@@ -68,19 +68,24 @@ func (w *Writer) modifyLabel(label []byte, modify func() (bool, error)) error {
 // within calls fn while w writes l, which is the label directory or the list of a label. The head of
 // w must be mutable, because it allocates the page numbers.
 func (w *Writer) within(l *List, fn func() error) error {
-	outer, state, deleted := w.List, w.headState, w.deleted
+	outer := w.List
+	state := w.headState
+	deleted := w.deleted
 	w.parent = &outer
 	w.setHead(l.head)
 	err := fn()
 	l.head = w.head
-	w.List, w.headState, w.deleted = outer, state, deleted
+	w.List = outer
+	w.headState = state
+	w.deleted = deleted
 	return err
 }
 
 // writeLabelEntry stores e in the directory that w writes, or deletes e if it has no edges. An empty
 // directory has no pages.
 func (w *Writer) writeLabelEntry(e labelEntry) error {
-	top, r := &w.head.tree.roots[ByID], e.row()
+	top := &w.head.tree.roots[ByID]
+	r := e.row()
 	if top.num == 0 {
 		w.rows.reset(kindIDLeaf)
 		w.rows.append(&r)

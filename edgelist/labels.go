@@ -21,7 +21,8 @@ var errFiltered = errors.New("edgelist: the list is already filtered by a label"
 
 // LabelHash returns the first 192 bits of the SHA-256 hash of label, most significant word first.
 func LabelHash(label []byte) [3]uint64 {
-	sum, order := sha256.Sum256(label), binary.BigEndian
+	sum := sha256.Sum256(label)
+	order := binary.BigEndian
 	return [3]uint64{order.Uint64(sum[:]), order.Uint64(sum[8:]), order.Uint64(sum[16:])}
 }
 
@@ -255,7 +256,8 @@ func (r *labelRanking) mergeDirectories(budget *int) error {
 		}
 		if !sameHash(previous, e.key) {
 			r.add(group...)
-			group, previous = group[:0], e.key
+			group = group[:0]
+			previous = e.key
 		}
 		if i := slices.IndexFunc(group, func(c LabelCount) bool { return c.Label == string(e.label) }); i >= 0 {
 			group[i].Count += e.count

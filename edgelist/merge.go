@@ -72,7 +72,8 @@ func (m *MergeIterator) distributeSkip(inputs []mergeInput, skip uint64) bool {
 			q.Skip += step - 1
 			probe := mergeInput{in.list.Iter(q), in.tag}
 			if m.advance(probe) && (selected == nil || probe.before(earliest)) {
-				earliest, selected = probe, in.Iterator
+				earliest = probe
+				selected = in.Iterator
 			}
 		}
 		if selected == nil || m.err != nil {
@@ -95,7 +96,8 @@ func (a mergeInput) before(b mergeInput) bool {
 func (m *MergeIterator) advance(in mergeInput) bool {
 	ok := in.Next()
 	if in.err != nil {
-		m.current, m.err = in, in.err
+		m.current = in
+		m.err = in.err
 	}
 	return ok
 }
@@ -109,7 +111,8 @@ func (m *MergeIterator) Next() bool {
 		if m.err != nil || len(m.waiting) == 0 {
 			return false
 		}
-		m.current, m.waiting = m.waiting[0], m.waiting[1:]
+		m.current = m.waiting[0]
+		m.waiting = m.waiting[1:]
 	}
 	for i, in := range m.waiting {
 		if in.before(m.current) {

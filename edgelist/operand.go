@@ -108,7 +108,8 @@ func (e *edits) decode(operands [][]byte) error {
 			return corruptf("operand %d has kind %d, but earlier operands have kind %d", i, op.kind, e.kind)
 		}
 		e.ops = append(e.ops, op)
-		e.kind, e.version = op.kind, op.version
+		e.kind = op.kind
+		e.version = op.version
 		e.weight = min(e.weight+op.weight, 1<<30)
 		e.add(int32(i), &op.drops, true)
 		e.add(int32(i), &op.puts, false)
@@ -160,7 +161,8 @@ func (s *Scratch) Combine(operands [][]byte) ([]byte, error) {
 	if err := all.decode(operands); err != nil {
 		return nil, err
 	}
-	puts, drops := &s.puts, &s.drops
+	puts := &s.puts
+	drops := &s.drops
 	puts.reset(all.kind)
 	drops.reset(all.kind)
 	for i := range all.list {

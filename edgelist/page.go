@@ -135,7 +135,8 @@ func (t *treeHead) decode(r *reader) (err error) {
 }
 
 func (t *treeHead) decodeRoot(r *reader, o Order) (root, error) {
-	num, height := r.uvarint(), r.uvarint()
+	num := r.uvarint()
+	height := r.uvarint()
 	if num == 0 || num >= t.nextPage || height > maxHeight {
 		return root{}, corruptf("invalid root page %d at height %d in the %s tree", num, height, o)
 	}

@@ -56,7 +56,9 @@ func (w *Writer) descendBranches(o Order, k Key) error {
 				o, level, k.ID, k.Time)
 		}
 		w.path = append(w.path, pathStep{
-			num: r.child, sep: r.key(o), count: r.count,
+			num:   r.child,
+			sep:   r.key(o),
+			count: r.count,
 			first: parent.first && c.baseIdx == 0 && c.deltaIdx == 0,
 			last:  parent.last && last,
 		})
@@ -141,7 +143,8 @@ func (w *Writer) rebalanceRoot(o Order, bias splitBias) error {
 		c := p.first()
 		c.next(&child)
 		w.remove(w.pageID(o, r.num))
-		r.num, r.height = child.child, r.height-1
+		r.num = child.child
+		r.height = r.height - 1
 		var err error
 		if p, err = w.loadNode(o, r.num, r.height); err != nil {
 			return err
@@ -265,7 +268,8 @@ func (w *Writer) partition(rows *table, bias splitBias) []table {
 		return []table{left, right}
 	}
 	var parts []table
-	from, propBytes := 0, 0
+	from := 0
+	propBytes := 0
 	if rows.kind.isBranch() {
 		// Distribute the children evenly, so that the last branch page is not left with fewer than the
 		// required two.
@@ -281,7 +285,8 @@ func (w *Writer) partition(rows *table, bias splitBias) []table {
 		propBytes += size
 		if w.exceedsLimits(rows.kind, i+1-from, propBytes) {
 			parts = append(parts, rows.slice(from, i))
-			from, propBytes = i, size
+			from = i
+			propBytes = size
 		}
 	}
 	return append(parts, rows.slice(from, rows.n))
@@ -309,7 +314,8 @@ func (w *Writer) splitIndex(rows *table, bias splitBias) int {
 	if rows.kind.isBranch() {
 		minRows = 2
 	}
-	at, sum := 0, 0
+	at := 0
+	sum := 0
 	for at < rows.n && sum < goal {
 		sum += weigh(at)
 		at++

@@ -13,7 +13,8 @@ type table struct {
 
 // reset empties t and sets its kind.
 func (t *table) reset(k kind) {
-	t.kind, t.n = k, 0
+	t.kind = k
+	t.n = 0
 	for c := range t.cols {
 		t.cols[c] = t.cols[c][:0]
 	}

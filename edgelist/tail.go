@@ -204,7 +204,8 @@ func (w *Writer) insertBatch(rows []row) (added, duplicates []row, err error) {
 	added = rows[:0]
 	var untimed []row // edges that the by-time tree still lacks
 	for _, r := range rows {
-		insert, isTree := w.idInsert, w.IsTree()
+		insert := w.idInsert
+		isTree := w.IsTree()
 		if !isTree { // The list of a label may be packed.
 			insert = w.headInsert
 		}

@@ -121,7 +121,8 @@ func (w *Writer) dropFromLeaf(o Order, at location, k Key) error {
 				o, w.path[depth-1].num, w.path[depth].num)
 		}
 		parent.drop(at, k)
-		r.id, r.time = sep.ID, sep.Time
+		r.id = sep.ID
+		r.time = sep.Time
 		parent.put(parent.find(sep), r)
 	}
 	return nil

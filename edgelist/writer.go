@@ -257,7 +257,8 @@ func (w *Writer) maxEdges(k kind) int {
 // mutableHead marks the head dirty and returns a modifiable version of it.
 func (w *Writer) mutableHead() *Page {
 	if !w.headState.mutable {
-		w.headState.page, w.headState.mutable = w.headState.page.clone(), true
+		w.headState.page = w.headState.page.clone()
+		w.headState.mutable = true
 		w.head = w.headState.page
 	}
 	w.headState.dirty = true
@@ -278,7 +279,8 @@ func (w *Writer) mutablePage(id PageID, p *Page) *Page {
 		w.track(id, s)
 	}
 	if !s.mutable {
-		s.page, s.mutable = s.page.clone(), true
+		s.page = s.page.clone()
+		s.mutable = true
 		w.changed = append(w.changed, id)
 	}
 	s.dirty = true
@@ -303,7 +305,11 @@ func (w *Writer) rewrite(id PageID, rows *table) (*Page, error) {
 		s = new(pageState)
 		w.track(id, s)
 	}
-	s.page, s.mutable, s.dirty, s.needsPut, s.removed = p, true, true, true, false
+	s.page = p
+	s.mutable = true
+	s.dirty = true
+	s.needsPut = true
+	s.removed = false
 	w.changed = append(w.changed, id)
 	return p, nil
 }
@@ -444,7 +450,8 @@ func (w *Writer) flushPage(sink Sink, id PageID, s *pageState) error {
 	if !s.needsPut && s.page.countUnflushed() == 0 {
 		s.page = s.private()
 		s.page.markFlushed()
-		s.mutable, s.dirty = false, false
+		s.mutable = false
+		s.dirty = false
 		return nil
 	}
 	return w.flushChanged(sink, id, s)
@@ -452,7 +459,9 @@ func (w *Writer) flushPage(sink Sink, id PageID, s *pageState) error {
 
 // flushChanged writes a modified page, either as a merge operand or in full.
 func (w *Writer) flushChanged(sink Sink, id PageID, s *pageState) error {
-	before, p, needsPut := *s, s.page, s.needsPut
+	before := *s
+	p := s.page
+	needsPut := s.needsPut
 	*s = pageState{page: p}
 	if !needsPut && p.sizeBound() > smallPage && p.weight+p.countUnflushed() < w.opt.MaxDeltas {
 		weight := w.collectChanges(p)

@@ -120,7 +120,8 @@ func (md *Metadata) ValidateEdits(es []CounterEdit) error {
 	if err := md.CheckClock(); err != nil {
 		return err
 	}
-	s, now := md.Schema(), md.NowMicros()
+	s := md.Schema()
+	now := md.NowMicros()
 	return validateWrites("edits", len(es), func(i int) *WriteID { return &es[i].ID },
 		func(i int, field func(string) string) error { return s.validateEdit(field, &es[i], now) })
 }

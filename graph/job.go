@@ -132,7 +132,8 @@ func (md *Metadata) ValidateJobRequest(req JobRequest) error {
 		return err
 	}
 
-	s, c := md.Schema(), req.Clear
+	s := md.Schema()
+	c := req.Clear
 	def, isEdgeType := s.EdgeTypeByID(c.Type)
 	switch {
 	case !s.HasVertexType(req.Vertex.Type):

@@ -98,13 +98,17 @@ func validateConflicts(field func(string) string, def *EdgeTypeDef, m *Mutation)
 	case def.ConflictWindow == 0:
 		return nil
 	case m.Op == OpToggle:
-		name, what = "type", "a toggle"
+		name = "type"
+		what = "a toggle"
 	case m.Quota != nil:
-		name, what = "quota", "a quota"
+		name = "quota"
+		what = "a quota"
 	case len(m.Conditions) > 0:
-		name, what = "conditions", "a condition"
+		name = "conditions"
+		what = "a condition"
 	case m.Op == OpDelete && len(m.Props) > 0:
-		name, what = "labels", "a delete with a label"
+		name = "labels"
+		what = "a delete with a label"
 	default:
 		return nil
 	}

@@ -78,7 +78,8 @@ func VerifyPageToken(key []byte, text string, version byte, headerSize int) ([]b
 	if err != nil || len(b) < headerSize+macSize || b[0] != version {
 		return nil, InvalidPageToken("the page token is malformed or truncated")
 	}
-	body, mac := b[:len(b)-macSize], b[len(b)-macSize:]
+	body := b[:len(b)-macSize]
+	mac := b[len(b)-macSize:]
 	if !hmac.Equal(mac, pageTokenMAC(key, body)) {
 		return nil, InvalidPageToken("the page token was modified, truncated or issued by another cluster")
 	}

@@ -63,7 +63,8 @@ func (s *Schema) Diff(old *Schema) (lines []string) {
 	oldNames := old.names()
 	recomputed := map[typeKey]bool{}
 	for _, d := range s.declarations() {
-		oldName, settings := oldNames[d.typeKey], s.settings(d, s)
+		oldName := oldNames[d.typeKey]
+		settings := s.settings(d, s)
 		if oldName == "" {
 			if m, ok := old.Metric(d.Vertex, d.Name); ok && s.MetricDropped(d.Vertex, m.ID) {
 				recomputed[metricKey(d.Vertex, m.ID)] = true

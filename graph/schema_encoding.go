@@ -130,8 +130,13 @@ func DecodeSchema(b []byte) (*Schema, error) {
 
 func (s *Schema) doc() schemaDoc {
 	doc := schemaDoc{
-		Version: s.Version, Restores: s.Restores, NamesSince: s.namesSince, Cluster: s.cluster, Retired: s.retired,
-		Cutovers: s.cutovers, CutoversSince: s.cutoversSince,
+		Version:       s.Version,
+		Restores:      s.Restores,
+		NamesSince:    s.namesSince,
+		Cluster:       s.cluster,
+		Retired:       s.retired,
+		Cutovers:      s.cutovers,
+		CutoversSince: s.cutoversSince,
 	}
 	for _, v := range s.vertices {
 		vd := vertexDoc{Name: v.Name, ID: uint32(v.ID), IDs: v.idKind()}
@@ -145,7 +150,10 @@ func (s *Schema) doc() schemaDoc {
 			continue
 		}
 		ed := edgeDoc{
-			Name: e.Name, From: s.VertexTypeName(e.From), Inverse: e.Inverse, Symmetric: e.Symmetric,
+			Name:         e.Name,
+			From:         s.VertexTypeName(e.From),
+			Inverse:      e.Inverse,
+			Symmetric:    e.Symmetric,
 			MaxOutDegree: e.MaxOutDegree,
 		}
 		ed.setOptions(&e.EdgeOptions)

@@ -79,7 +79,8 @@ func (s *Schema) retiredBy(next *Schema) (retired []retiredName) {
 // setRetired records the renamed and dropped declarations. It must be called before other
 // goroutines can access s.
 func (s *Schema) setRetired(retired []retiredName) {
-	s.retired, s.dropped = retired, map[typeKey]bool{}
+	s.retired = retired
+	s.dropped = map[typeKey]bool{}
 	for _, e := range s.edges {
 		e.droppedVariants = nil
 	}
@@ -147,7 +148,8 @@ func (s *Schema) DroppedOnlyEdgesSince(version uint64) bool {
 func (s *Schema) currentEdgeName(name string, version uint64) string {
 	for _, r := range s.retired {
 		if r.Kind == kindEdge && r.Version > version && r.Name == name {
-			name, version = r.Became, r.Version
+			name = r.Became
+			version = r.Version
 		}
 	}
 	return name

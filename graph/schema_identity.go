@@ -64,7 +64,8 @@ func (s *Schema) EdgeNameByIdentity(identity uint64) string { return s.edgeNameB
 // ForCluster returns s, a schema file, as the first schema of a new cluster.
 func (s *Schema) ForCluster(id string) *Schema {
 	doc := s.doc()
-	doc.Version, doc.Cluster = 1, id
+	doc.Version = 1
+	doc.Cluster = id
 	for i := range doc.Edges {
 		doc.Edges[i].Origin = doc.newOrigin(doc.Edges[i].ID[0])
 	}
@@ -85,10 +86,12 @@ func (doc *schemaDoc) newOrigin(id uint32) uint64 {
 func (s *Schema) assignIdentities(doc *schemaDoc) {
 	for i := range doc.Edges {
 		e := &doc.Edges[i]
-		e.Origin, e.Identity = doc.newOrigin(e.ID[0]), 0
+		e.Origin = doc.newOrigin(e.ID[0])
+		e.Identity = 0
 		for _, id := range e.ID {
 			if old := s.edgeByID[EdgeType(id)]; old != nil {
-				e.Origin, e.Identity = old.origin, old.identity
+				e.Origin = old.origin
+				e.Identity = old.identity
 			}
 		}
 	}

@@ -32,8 +32,13 @@ type idSpace struct {
 
 func (s *Schema) newIDSpace(ns namespace, limit uint32) *idSpace {
 	sp := &idSpace{
-		limit: limit, initial: s.Version == 0, byName: map[string]uint32{}, byID: map[uint32]string{},
-		former: map[uint32][]string{}, taken: map[uint32]bool{}, matched: map[string]bool{},
+		limit:   limit,
+		initial: s.Version == 0,
+		byName:  map[string]uint32{},
+		byID:    map[uint32]string{},
+		former:  map[uint32][]string{},
+		taken:   map[uint32]bool{},
+		matched: map[string]bool{},
 	}
 	for _, r := range s.retired {
 		if r.namespace == ns {
@@ -119,9 +124,13 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 		return nil, err
 	}
 	doc := schemaDoc{
-		Version: source.Version, Retired: s.retired, Vertices: slices.Clone(source.Vertices),
-		Edges: slices.Clone(source.Edges), Rankings: source.Rankings,
-		Cutovers: s.cutovers, CutoversSince: s.cutoversSince,
+		Version:       source.Version,
+		Retired:       s.retired,
+		Vertices:      slices.Clone(source.Vertices),
+		Edges:         slices.Clone(source.Edges),
+		Rankings:      source.Rankings,
+		Cutovers:      s.cutovers,
+		CutoversSince: s.cutoversSince,
 	}
 	vertexIDs, recreated, err := s.assignVertexIDs(doc.Vertices)
 	if err != nil {
@@ -164,7 +173,8 @@ func (s *Schema) assignVertexIDs(
 	for _, v := range docs {
 		sp.taken[v.ID] = true
 	}
-	ids, recreated = map[string]VertexType{}, map[VertexType]bool{}
+	ids = map[string]VertexType{}
+	recreated = map[VertexType]bool{}
 	for i, v := range docs {
 		path := fmt.Sprintf("vertices[%s]", v.Name)
 		if docs[i].ID, err = sp.assign(path, v.Name, v.RenamedFrom, v.ID); err != nil {

@@ -101,7 +101,8 @@ func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) error
 			continue
 		}
 		if m, ok := s.Metric(v.ID, doc.Metric); ok {
-			d.Vertex, d.Metric = v.ID, m.ID
+			d.Vertex = v.ID
+			d.Metric = m.ID
 			owners = append(owners, v.ID)
 		}
 	}

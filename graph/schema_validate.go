@@ -23,12 +23,19 @@ var ErrSchema = errors.New("schema")
 
 func newSchema(doc schemaDoc) (*Schema, error) {
 	s := &Schema{
-		Version: max(doc.Version, 1), Restores: doc.Restores, namesSince: doc.NamesSince, cluster: doc.Cluster,
-		source:        doc,
-		edgeByInverse: map[string]*EdgeTypeDef{}, edgeNameByIdentity: map[uint64]string{},
-		vertexByName: map[string]*VertexTypeDef{}, vertexByID: map[VertexType]*VertexTypeDef{},
-		edgeByName: map[string]*EdgeTypeDef{}, edgeByID: map[EdgeType]*EdgeTypeDef{},
-		derivedBySum: map[EdgeType][]*Derived{}, derivedByOver: map[EdgeType][]*Derived{},
+		Version:            max(doc.Version, 1),
+		Restores:           doc.Restores,
+		namesSince:         doc.NamesSince,
+		cluster:            doc.Cluster,
+		source:             doc,
+		edgeByInverse:      map[string]*EdgeTypeDef{},
+		edgeNameByIdentity: map[uint64]string{},
+		vertexByName:       map[string]*VertexTypeDef{},
+		vertexByID:         map[VertexType]*VertexTypeDef{},
+		edgeByName:         map[string]*EdgeTypeDef{},
+		edgeByID:           map[EdgeType]*EdgeTypeDef{},
+		derivedBySum:       map[EdgeType][]*Derived{},
+		derivedByOver:      map[EdgeType][]*Derived{},
 	}
 	if err := doc.validateSize(); err != nil {
 		return nil, err
@@ -175,7 +182,8 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 		if err := validateNameAndID(path, e.Name, e.ID[i]); err != nil {
 			return err
 		}
-		id, to := EdgeType(e.ID[i]), s.vertexByName[name]
+		id := EdgeType(e.ID[i])
+		to := s.vertexByName[name]
 		switch {
 		case to == nil:
 			return schemaErrorf("%s.to: unknown vertex type %q; declare it under vertices", path, name)
@@ -189,8 +197,17 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 				path, id)
 		}
 		variants[i] = &EdgeTypeDef{
-			ID: id, Name: e.Name, From: from.ID, To: to.ID, Inverse: e.Inverse, Symmetric: e.Symmetric,
-			MaxOutDegree: e.MaxOutDegree, EdgeOptions: options, origin: origin, identity: identity, variants: variants,
+			ID:           id,
+			Name:         e.Name,
+			From:         from.ID,
+			To:           to.ID,
+			Inverse:      e.Inverse,
+			Symmetric:    e.Symmetric,
+			MaxOutDegree: e.MaxOutDegree,
+			EdgeOptions:  options,
+			origin:       origin,
+			identity:     identity,
+			variants:     variants,
 		}
 		s.edgeByID[id] = variants[i]
 	}
@@ -213,7 +230,8 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 		return nil
 	}
 	path := fmt.Sprintf("vertices[%s].metrics[%s].derived", v.Name, m.Name)
-	sum, over := s.edgeByName[m.Derived.Sum], s.edgeByName[m.Derived.Over]
+	sum := s.edgeByName[m.Derived.Sum]
+	over := s.edgeByName[m.Derived.Over]
 	switch {
 	case sum == nil || over == nil:
 		return fmt.Errorf(`%w: %s: "sum" and "over" must name edge types that are declared under edges`,

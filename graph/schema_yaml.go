@@ -141,7 +141,8 @@ func (c shapeChecker) checkMapping(n *yaml.Node, t reflect.Type, path string) er
 		return shapeError(n, path, "must be a mapping (allowed keys: "+allowed+")")
 	}
 	for pair := range slices.Chunk(n.Content, 2) {
-		key, want := pair[0], t
+		key := pair[0]
+		want := t
 		if i := slices.Index(keys, key.Value); i >= 0 {
 			want = types[i]
 		} else if key.ShortTag() != "!!merge" {

@@ -106,7 +106,8 @@ func (s *Session) Join(t *Token) error {
 	}
 	s.ObserveRead(t)
 	rest := *t
-	rest.Timeline, rest.Seen = 0, nil
+	rest.Timeline = 0
+	rest.Seen = nil
 	s.rest.Merge(&rest)
 	return nil
 }

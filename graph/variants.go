@@ -71,9 +71,11 @@ func (s *Schema) SelectVariants(
 	if variants := def.Select(owner, dir, neighbor); len(variants) > 0 {
 		return variants, nil
 	}
-	adjective, opposite := "outgoing", In
+	adjective := "outgoing"
+	opposite := In
 	if dir == In {
-		adjective, opposite = "incoming", Out
+		adjective = "incoming"
+		opposite = Out
 	}
 	if all := def.Select(owner, dir, 0); len(all) > 0 {
 		return nil, Invalidf("neighbor_type", s.VertexTypeNames(NeighborTypes(all, dir)),

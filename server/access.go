@@ -28,7 +28,9 @@ type callerKey = admission.CallerKey
 // checkHeaders authorizes a gRPC call as soon as its headers arrive, so that the server does not
 // read the body of an unauthorized request.
 func (c *interceptor) checkHeaders(ctx context.Context, info *tap.Info) (context.Context, error) {
-	start, conn, method := time.Now(), connFromContext(ctx), info.FullMethodName
+	start := time.Now()
+	conn := connFromContext(ctx)
+	method := info.FullMethodName
 	caller, err := c.authorizeHeaders(ctx, method, info.Header)
 	if !isLianaMethod(method) {
 		err = conn.admitCall(method)

@@ -44,8 +44,12 @@ func (s *Server) recordActivity() {
 
 func (s *Server) resourceUsage(a *Attachment) *pb.NodeActivity {
 	node := &pb.NodeActivity{
-		Node: a.Node.NodeID, Version: a.Node.Version, Started: s.started.Unix(), Time: time.Now().Unix(),
-		Ready: s.Readiness() == nil, MemoryBytes: memoryBytes(),
+		Node:        a.Node.NodeID,
+		Version:     a.Node.Version,
+		Started:     s.started.Unix(),
+		Time:        time.Now().Unix(),
+		Ready:       s.Readiness() == nil,
+		MemoryBytes: memoryBytes(),
 	}
 	if a.Sink != nil {
 		node.HasSink, node.SinkLagSeconds = true, sinkLag(a.Sink.Health())

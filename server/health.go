@@ -12,7 +12,8 @@ func (s *Server) NodeHealth(a *Attachment) health.Node {
 	n.Bootstrapping = a.Cluster.Bootstrapped()
 	if a.Disk != nil {
 		free, level := a.Disk.State()
-		n.DiskLow, n.DiskFree = level != diskspace.OK, free
+		n.DiskLow = level != diskspace.OK
+		n.DiskFree = free
 	}
 	n.ExhaustedLimits = s.exhaustedLimits()
 	n.MedianReadLatency = s.recorder.MedianReadLatency()

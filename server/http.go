@@ -53,8 +53,11 @@ func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.S
 
 	// Profiles require an admin because they expose process internals and are expensive.
 	for path, page := range map[string]http.HandlerFunc{ // any order: the routes are independent
-		"": pprof.Index, "cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol,
-		"trace": pprof.Trace,
+		"":        pprof.Index,
+		"cmdline": pprof.Cmdline,
+		"profile": pprof.Profile,
+		"symbol":  pprof.Symbol,
+		"trace":   pprof.Trace,
 	} {
 		mux.Handle("/debug/pprof/"+path, gateway.CheckOrigin(s.requireRole(auth.Admin, page)))
 	}
@@ -65,7 +68,8 @@ func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.S
 			withMaxAge(s.cfg.Limits.MaxConnectionAge, s.limitUnauthenticated(gateway.Handler(root)))),
 		ConnContext: withConn,
 		HTTP2: &http.HTTP2Config{
-			MaxReadFrameSize: http2FrameSize, MaxReceiveBufferPerStream: http2BodyBuffer,
+			MaxReadFrameSize:          http2FrameSize,
+			MaxReceiveBufferPerStream: http2BodyBuffer,
 		},
 		ReadHeaderTimeout: 5 * time.Second,
 		IdleTimeout:       2 * time.Minute,
@@ -125,7 +129,8 @@ func requestName(r *http.Request) string {
 // admin endpoints are written to the audit log.
 func (s *Server) requireRole(role auth.Role, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		start, code := time.Now(), codes.OK
+		start := time.Now()
+		code := codes.OK
 		caller, err := s.authenticateAndLog(r)
 		if caller != nil && role == auth.Admin {
 			defer func() {
@@ -161,10 +166,13 @@ func (s *Server) newGateway() (*web.Gateway, error) {
 	}
 	pages := console.New(s.inproc, func(err error) { s.log.Error("console request failed", "error", err) })
 	return web.New(web.Config{
-		Console: s.requireRole(auth.Read, pages.Handler()), // Browsers prompt for the key.
-		Conn:    s.inproc, Admit: s.admitAPIRequest,
-		MaxBodyBytes: s.cfg.Limits.MaxMessageBytes, IOTimeout: s.cfg.Limits.RequestTimeout,
-		Hosts: append(s.cfg.HTTP.hosts(), host), Origins: s.cfg.HTTP.origins(),
+		Console:      s.requireRole(auth.Read, pages.Handler()), // Browsers prompt for the key.
+		Conn:         s.inproc,
+		Admit:        s.admitAPIRequest,
+		MaxBodyBytes: s.cfg.Limits.MaxMessageBytes,
+		IOTimeout:    s.cfg.Limits.RequestTimeout,
+		Hosts:        append(s.cfg.HTTP.hosts(), host),
+		Origins:      s.cfg.HTTP.origins(),
 	})
 }
 
@@ -207,8 +215,14 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	if a := s.attached.Load(); a != nil {
 		for _, st := range a.Backend.Status() {
 			body.Shards = append(body.Shards, readyzShard{
-				ID: st.ID, State: st.State, Leader: st.Leader, Applied: st.Applied, Position: st.Position,
-				OutboxPending: st.OutboxPending, Fault: rpcerr.FirstLine(st.Fault), DiskSlow: st.Raft.DiskProblem,
+				ID:            st.ID,
+				State:         st.State,
+				Leader:        st.Leader,
+				Applied:       st.Applied,
+				Position:      st.Position,
+				OutboxPending: st.OutboxPending,
+				Fault:         rpcerr.FirstLine(st.Fault),
+				DiskSlow:      st.Raft.DiskProblem,
 			})
 		}
 	}

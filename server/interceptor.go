@@ -71,8 +71,16 @@ func newInterceptor(cfg Config, log *slog.Logger, m *callMetrics) (*interceptor,
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	return &interceptor{
-		limits: cfg.Limits, slowThreshold: cfg.SlowCallThreshold, log: log, metrics: m, stopping: ctx, stop: cancel,
-		authenticator: authenticator, methods: methods, audit: audit, shared: newSharedLimits(cfg.Limits),
+		limits:        cfg.Limits,
+		slowThreshold: cfg.SlowCallThreshold,
+		log:           log,
+		metrics:       m,
+		stopping:      ctx,
+		stop:          cancel,
+		authenticator: authenticator,
+		methods:       methods,
+		audit:         audit,
+		shared:        newSharedLimits(cfg.Limits),
 	}, nil
 }
 
@@ -126,8 +134,9 @@ func (c *interceptor) stream(
 	// Messages of client-streaming calls are left out of the audit log, because the goroutine that
 	// receives them may still be running after the handler returns.
 	in := &authorizedStream{
-		ServerStream: ss, interceptor: c,
-		audited: !info.IsClientStream && c.methods.auditMessage(info.FullMethod) != "",
+		ServerStream: ss,
+		interceptor:  c,
+		audited:      !info.IsClientStream && c.methods.auditMessage(info.FullMethod) != "",
 	}
 	defer func() {
 		cancel(nil)

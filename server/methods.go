@@ -26,7 +26,9 @@ type methodPolicy struct {
 // loadMethodTable reads the policies of all liana.v1 methods. It fails if one is incomplete.
 func loadMethodTable(files *protoregistry.Files) (methodTable, error) {
 	roles := map[pb.MethodPolicy_Role]auth.Role{
-		pb.MethodPolicy_READ: auth.Read, pb.MethodPolicy_WRITE: auth.Write, pb.MethodPolicy_ADMIN: auth.Admin,
+		pb.MethodPolicy_READ:   auth.Read,
+		pb.MethodPolicy_WRITE:  auth.Write,
+		pb.MethodPolicy_ADMIN:  auth.Admin,
 		pb.MethodPolicy_BACKUP: auth.Backup,
 	}
 	table := methodTable{}

@@ -42,30 +42,37 @@ const otherMethods = "other"
 func newCallMetrics(reg prometheus.Registerer) *callMetrics {
 	m := &callMetrics{
 		total: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "liana_grpc_calls_total", Help: "Completed gRPC and JSON calls.",
+			Name: "liana_grpc_calls_total",
+			Help: "Completed gRPC and JSON calls.",
 		}, []string{"method", "code"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "liana_grpc_call_seconds", Help: "Latency of gRPC and JSON calls. For a stream, its lifetime.",
+			Name:    "liana_grpc_call_seconds",
+			Help:    "Latency of gRPC and JSON calls. For a stream, its lifetime.",
 			Buckets: activity.LatencyBounds(), // 50 µs to 6.6 s
 		}, []string{"method"}),
 		panics: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "liana_grpc_panics_total", Help: "Calls whose handler panicked.",
+			Name: "liana_grpc_panics_total",
+			Help: "Calls whose handler panicked.",
 		}),
 		frames: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "liana_grpc_frames_total", Help: "Messages of multiplexed calls received from clients.",
+			Name: "liana_grpc_frames_total",
+			Help: "Messages of multiplexed calls received from clients.",
 		}),
 		respSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "liana_resp_batch_seconds", Help: "Latency of Redis command batches.",
+			Name:    "liana_resp_batch_seconds",
+			Help:    "Latency of Redis command batches.",
 			Buckets: activity.LatencyBounds(),
 		}),
 		batchSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "liana_grpc_stream_batch_seconds", Help: "Latency of the batches in StreamMutations.",
+			Name:    "liana_grpc_stream_batch_seconds",
+			Help:    "Latency of the batches in StreamMutations.",
 			Buckets: activity.LatencyBounds(),
 		}),
 		methods: map[string]*methodMetrics{},
 	}
 	outcomes := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "liana_mutations_total", Help: "Edge mutations by outcome.",
+		Name: "liana_mutations_total",
+		Help: "Edge mutations by outcome.",
 	}, []string{"outcome"})
 	for n, name := range pb.Outcome_name {
 		if n != 0 {

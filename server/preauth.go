@@ -159,8 +159,11 @@ func (r preAuthCredentials) ServerHandshake(conn net.Conn) (net.Conn, credential
 		return nil, nil, err
 	}
 	c := &preAuthConn{
-		Conn: secured, limited: connlimit.From(conn), in: frameScanner{skip: clientPrefaceLen},
-		open: map[uint32]preAuthCall{}, opened: time.Now(),
+		Conn:    secured,
+		limited: connlimit.From(conn),
+		in:      frameScanner{skip: clientPrefaceLen},
+		open:    map[uint32]preAuthCall{},
+		opened:  time.Now(),
 	}
 	return c, connInfo{info, c}, nil
 }

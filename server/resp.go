@@ -18,17 +18,21 @@ import (
 // listenRESP binds the Redis-protocol port.
 func (s *Server) listenRESP(listen ListenFunc) (*resp.Server, error) {
 	p, err := resp.Listen(listen, s.cfg.RESPAddr, s.cfg.RESP, resp.Host{
-		Backend: s.respBackend, Authenticator: s.interceptor.authenticator, TLS: s.certs.ServerConfig(),
-		Dictionary: func() *dictionary.Dictionary { return s.attached.Load().Dictionary },
-		Epoch:      func() epoch.Epoch { return s.attached.Load().Node.Epoch },
+		Backend:       s.respBackend,
+		Authenticator: s.interceptor.authenticator,
+		TLS:           s.certs.ServerConfig(),
+		Dictionary:    func() *dictionary.Dictionary { return s.attached.Load().Dictionary },
+		Epoch:         func() epoch.Epoch { return s.attached.Load().Node.Epoch },
 		FormatError: func(err error) string {
 			return rpcerr.Report(context.Background(), s.log, err, "method", "resp").RESP()
 		},
 		OnAuthFailure: func(from net.Addr) {
 			s.interceptor.logAuthFailure("AUTH", from.String(), auth.ErrInvalidKey.Error())
 		},
-		TraceBatch: s.interceptor.traceRESPBatch, Audit: s.interceptor.auditRESPCommand,
-		Version: s.version, Log: s.log,
+		TraceBatch: s.interceptor.traceRESPBatch,
+		Audit:      s.interceptor.auditRESPCommand,
+		Version:    s.version,
+		Log:        s.log,
 	})
 	if err != nil {
 		return nil, bindError("resp_addr", err)

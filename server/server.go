@@ -100,9 +100,17 @@ func bind(
 		return nil, errors.Join(err, grpcListener.Close())
 	}
 	s := &Server{
-		cfg: cfg, log: log, certs: certs, interceptor: c, health: health.NewServer(), registry: reg,
-		grpcListener: grpcListener, httpListener: httpListener,
-		ready: make(chan struct{}), failed: make(chan error, 3), started: time.Now(),
+		cfg:          cfg,
+		log:          log,
+		certs:        certs,
+		interceptor:  c,
+		health:       health.NewServer(),
+		registry:     reg,
+		grpcListener: grpcListener,
+		httpListener: httpListener,
+		ready:        make(chan struct{}),
+		failed:       make(chan error, 3),
+		started:      time.Now(),
 	}
 	s.interceptor.services = &s.services
 	s.tracer, err = tracing.Open(cfg.Tracing, log)
@@ -132,7 +140,8 @@ func bind(
 }
 
 func (s *Server) newInproc() *inproc.Conn {
-	unary, stream := s.interceptor.unary, s.interceptor.stream
+	unary := s.interceptor.unary
+	stream := s.interceptor.stream
 	if s.tracer != nil {
 		unary = s.tracer.WithSpans(unary)
 		stream = s.tracer.WithStreamSpans(stream)
@@ -174,12 +183,15 @@ func (s *Server) newGRPC() *grpc.Server {
 		grpc.UnaryInterceptor(s.interceptor.unary),
 		grpc.StreamInterceptor(s.interceptor.stream),
 		grpc.KeepaliveParams(keepalive.ServerParameters{
-			MaxConnectionIdle: maxIdle, Time: time.Minute, Timeout: 20 * time.Second,
+			MaxConnectionIdle: maxIdle,
+			Time:              time.Minute,
+			Timeout:           20 * time.Second,
 			// The grace period is unlimited, because ending it would fail long streams such as exports.
 			MaxConnectionAge: l.MaxConnectionAge,
 		}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
-			MinTime: 10 * time.Second, PermitWithoutStream: true,
+			MinTime:             10 * time.Second,
+			PermitWithoutStream: true,
 		}),
 	}
 	if s.tracer != nil {
@@ -231,13 +243,21 @@ func (s *Server) serveHTTP() error {
 func (s *Server) Attach(a Attachment) {
 	c := s.interceptor
 	s.services.Attach(api.Dependencies{
-		Data: a.Backend, Local: a.Backend, Cluster: a.Cluster, Backup: a.Backup, Cache: a.Cache,
-		Dictionary: a.Dictionary,
-		Uploader:   a.Uploader, MaxMessageBytes: s.cfg.Limits.MaxMessageBytes,
+		Data:            a.Backend,
+		Local:           a.Backend,
+		Cluster:         a.Cluster,
+		Backup:          a.Backup,
+		Cache:           a.Cache,
+		Dictionary:      a.Dictionary,
+		Uploader:        a.Uploader,
+		MaxMessageBytes: s.cfg.Limits.MaxMessageBytes,
 		Node: api.Node{
-			ID: a.Node.NodeID, ClusterID: a.Node.ClusterID, Version: a.Node.Version, Epoch: a.Node.Epoch,
-			Health: func() nodehealth.Node { return s.NodeHealth(&a) },
-			Usage:  func() *pb.NodeActivity { return s.resourceUsage(&a) },
+			ID:        a.Node.NodeID,
+			ClusterID: a.Node.ClusterID,
+			Version:   a.Node.Version,
+			Epoch:     a.Node.Epoch,
+			Health:    func() nodehealth.Node { return s.NodeHealth(&a) },
+			Usage:     func() *pb.NodeActivity { return s.resourceUsage(&a) },
 			Diagnostics: func(ctx context.Context, cpu time.Duration) []*pb.DiagnosticFile {
 				return s.diagnostics(ctx, &a, cpu)
 			},
@@ -248,9 +268,14 @@ func (s *Server) Attach(a Attachment) {
 			Stopping:     c.stopping.Done(),
 			Go:           c.streamIO.Go,
 		},
-		Recorder: s.recorder, ActivityPeers: a.ActivityPeers,
-		Sink: a.Sink, SinkPeers: a.SinkPeers, Owners: a.Backend.Owners,
-		Keys: c.authenticator.Keys, Metrics: c.metrics, Log: s.log,
+		Recorder:      s.recorder,
+		ActivityPeers: a.ActivityPeers,
+		Sink:          a.Sink,
+		SinkPeers:     a.SinkPeers,
+		Owners:        a.Backend.Owners,
+		Keys:          c.authenticator.Keys,
+		Metrics:       c.metrics,
+		Log:           s.log,
 	})
 	c.schema = a.Backend.Schema
 	c.serving.Store(true)
@@ -312,7 +337,8 @@ const (
 func (s *Server) watchReadiness() {
 	tick := time.NewTicker(readyInterval)
 	defer tick.Stop()
-	serving, first := false, true
+	serving := false
+	first := true
 	for {
 		select {
 		case <-s.interceptor.stopping.Done():

@@ -55,7 +55,11 @@ func (r *release) image(p platform) (v1.Image, error) {
 	created := v1.Time{Time: r.time}
 	image := mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON)
 	image, err = mutate.ConfigFile(image, &v1.ConfigFile{
-		OS: p.os, Architecture: p.arch, Created: created, RootFS: v1.RootFS{Type: "layers"}, Config: r.imageConfig(),
+		OS:           p.os,
+		Architecture: p.arch,
+		Created:      created,
+		RootFS:       v1.RootFS{Type: "layers"},
+		Config:       r.imageConfig(),
 	})
 	if err != nil {
 		return nil, err

@@ -189,7 +189,8 @@ func (r *release) runAll(dir string, env []string, commands ...[]string) error {
 func output(dir string, env []string, command ...string) (string, error) {
 	var stderr bytes.Buffer
 	cmd := exec.Command(command[0], command[1:]...)
-	cmd.Dir, cmd.Stderr = dir, &stderr
+	cmd.Dir = dir
+	cmd.Stderr = &stderr
 	cmd.Env = append(cmd.Environ(), env...)
 	out, err := cmd.Output()
 	if errors.Is(err, exec.ErrNotFound) {

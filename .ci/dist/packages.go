@@ -21,8 +21,10 @@ const makeBOM = "org.cyclonedx:cyclonedx-maven-plugin:2.9.1:makeBom"
 
 // packageChart writes the Helm chart. Its default image tag is the version of the release.
 func (r *release) packageChart() error {
-	dir, unpacked := filepath.Join(r.src, chartDir), filepath.Join(r.work, "chart")
-	v, name := string(r.version), fmt.Sprintf("liana-%s.tgz", r.version)
+	dir := filepath.Join(r.src, chartDir)
+	unpacked := filepath.Join(r.work, "chart")
+	v := string(r.version)
+	name := fmt.Sprintf("liana-%s.tgz", r.version)
 	err := errors.Join(
 		replaceOnce(filepath.Join(dir, "values.yaml"), `(?m)^  tag: ""`, fmt.Sprintf("  tag: %q", v)),
 		os.RemoveAll(filepath.Join(dir, "ci")), r.copyLicense(dir), os.Mkdir(unpacked, 0o755))
@@ -90,8 +92,10 @@ var buildRequirements = regexp.MustCompile(`(?m)^requires = (\[.*\])$`)
 
 // packagePython writes a wheel and a source distribution.
 func (r *release) packagePython() error {
-	dir, venv := filepath.Join(r.src, "proto/clients/python"), filepath.Join(r.work, "venv")
-	project, python := filepath.Join(dir, "pyproject.toml"), filepath.Join(venv, "bin/python")
+	dir := filepath.Join(r.src, "proto/clients/python")
+	venv := filepath.Join(r.work, "venv")
+	project := filepath.Join(dir, "pyproject.toml")
+	python := filepath.Join(venv, "bin/python")
 	err := errors.Join(r.copyLicense(dir),
 		replaceOnce(project, `(?m)^version = .*$`, fmt.Sprintf("version = %q", r.version.python())))
 	if err != nil {

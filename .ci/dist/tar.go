@@ -63,7 +63,12 @@ func (r *release) writeTar(file string, entries []entry) (err error) {
 	archive := tar.NewWriter(w)
 	for _, e := range entries {
 		header := &tar.Header{
-			Name: e.name, Mode: e.mode, Uid: e.owner, Gid: e.owner, Size: int64(len(e.data)), ModTime: r.time,
+			Name:    e.name,
+			Mode:    e.mode,
+			Uid:     e.owner,
+			Gid:     e.owner,
+			Size:    int64(len(e.data)),
+			ModTime: r.time,
 		}
 		if err := archive.WriteHeader(header); err != nil {
 			return err

@@ -89,7 +89,8 @@ func kubernetes(text []byte) error {
 			return fmt.Errorf("object %d: %w", i+1, err)
 		}
 		kinds := map[string]any{
-			"v1 ConfigMap": &corev1.ConfigMap{}, "v1 Service": &corev1.Service{},
+			"v1 ConfigMap":                            &corev1.ConfigMap{},
+			"v1 Service":                              &corev1.Service{},
 			"apps/v1 StatefulSet":                     &appsv1.StatefulSet{},
 			"policy/v1 PodDisruptionBudget":           &policyv1.PodDisruptionBudget{},
 			"networking.k8s.io/v1 NetworkPolicy":      &networkingv1.NetworkPolicy{},

@@ -110,7 +110,8 @@ func report(events io.Reader, log *json.Encoder) error {
 		if output[e.Package] == nil {
 			output[e.Package] = map[string][]string{}
 		}
-		running, done := output[e.Package], e.Action == "pass" || e.Action == "fail" || e.Action == "skip"
+		running := output[e.Package]
+		done := e.Action == "pass" || e.Action == "fail" || e.Action == "skip"
 		switch {
 		case e.Test == "" && e.Action == "fail": // A panic or timeout leaves tests without a result.
 			for _, test := range slices.Sorted(maps.Keys(running)) {
@@ -192,7 +193,8 @@ func check(logPath string, allowedPaths []string) error {
 		}
 		allowed = append(allowed, patterns...)
 	}
-	ran, skipped := map[string]bool{}, map[string]string{}
+	ran := map[string]bool{}
+	skipped := map[string]string{}
 	err := readLog(logPath, func(e event) {
 		if e.Action == "skip" {
 			skipped[e.name()] = e.Output

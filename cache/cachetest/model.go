@@ -76,10 +76,15 @@ type version struct {
 // NewModel returns an empty Model with one shard.
 func NewModel(slots int) *Model {
 	m := &Model{
-		Slots: slots, timeline: 1, WindowEdges: cache.WindowEdges, MinChunkEdges: 2,
-		lists: map[graph.ListKey]map[uint64]edgeValue{}, metrics: map[graph.Vertex]map[graph.Metric]cache.Field{},
-		last: map[graph.Slot]graph.Position{}, history: map[graph.ListKey][]version{},
-		values: map[metricKey][]version{},
+		Slots:         slots,
+		timeline:      1,
+		WindowEdges:   cache.WindowEdges,
+		MinChunkEdges: 2,
+		lists:         map[graph.ListKey]map[uint64]edgeValue{},
+		metrics:       map[graph.Vertex]map[graph.Metric]cache.Field{},
+		last:          map[graph.Slot]graph.Position{},
+		history:       map[graph.ListKey][]version{},
+		values:        map[metricKey][]version{},
 	}
 	m.shards = []*shard{{ShardDescriptor: graph.ShardDescriptor{Shard: 1, Last: graph.Slot(slots - 1)}}}
 	return m
@@ -256,7 +261,8 @@ func (m *Model) entry(k *cache.Key) cache.Entry {
 	case cache.KindWindow:
 		e.Window = m.window(k.List())
 	case cache.KindChunk:
-		c, n := &cache.Chunk{Bits: make([]byte, cache.ChunkBytes)}, 0
+		c := &cache.Chunk{Bits: make([]byte, cache.ChunkBytes)}
+		n := 0
 		for neighbor := range m.lists[k.List()] {
 			if neighbor/cache.ChunkNeighbors == k.Chunk {
 				c.Set(neighbor)
@@ -362,7 +368,10 @@ func (m *Model) ChangeBounds(id uint32) (graph.ChangeBounds, error) {
 		return graph.ChangeBounds{}, err
 	}
 	return graph.ChangeBounds{
-		Timeline: m.timeline, Descriptor: new(sh.ShardDescriptor), Floor: sh.floor, Last: sh.counter,
+		Timeline:   m.timeline,
+		Descriptor: new(sh.ShardDescriptor),
+		Floor:      sh.floor,
+		Last:       sh.counter,
 	}, nil
 }
 
@@ -376,7 +385,9 @@ func (m *Model) ReadChanges(_ context.Context, req graph.ChangesRequest) (*chang
 		return nil, err
 	}
 	b := &changelog.Batch{Shard: req.Shard, After: req.After}
-	b.Timeline, b.Owners, b.Floor = m.timeline, graph.Owners{sh.ShardDescriptor}, sh.floor
+	b.Timeline = m.timeline
+	b.Owners = graph.Owners{sh.ShardDescriptor}
+	b.Floor = sh.floor
 	from := sort.Search(len(sh.log), func(i int) bool { return sh.log[i].Position > req.After })
 	b.Changes, b.Through = changelog.Cut(sh.log[from:], batchChanges, sh.counter)
 	b.Changes = slices.Clone(b.Changes)
@@ -389,7 +400,10 @@ func (m *Model) StaleLeader() *Model {
 	b := m.Backup().m
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	b.Slots, b.WindowEdges, b.MinChunkEdges, b.timeline = m.Slots, m.WindowEdges, m.MinChunkEdges, m.timeline
+	b.Slots = m.Slots
+	b.WindowEdges = m.WindowEdges
+	b.MinChunkEdges = m.MinChunkEdges
+	b.timeline = m.timeline
 	return b
 }
 
@@ -418,7 +432,8 @@ func (m *Model) Split(at graph.Slot) {
 	child.Shard = uint32(len(m.shards) + 1)
 	child.First, parent.Last = at, at-1
 	if m.Bugs.SplitResetsPosition {
-		child.counter, child.floor = 0, 0
+		child.counter = 0
+		child.floor = 0
 	}
 	m.shards = append(m.shards, child)
 	if m.Bugs.SplitResetsPosition {
@@ -439,7 +454,8 @@ func (m *Model) Backup() Backup {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	b := &Model{
-		last: maps.Clone(m.last), lists: map[graph.ListKey]map[uint64]edgeValue{},
+		last:    maps.Clone(m.last),
+		lists:   map[graph.ListKey]map[uint64]edgeValue{},
 		metrics: map[graph.Vertex]map[graph.Metric]cache.Field{},
 	}
 	for l, s := range m.lists {
@@ -464,7 +480,10 @@ func (m *Model) Restore(b Backup, r *rand.Rand) {
 	if !m.Bugs.RestoreKeepsTimeline {
 		m.timeline = graph.Timeline(r.Uint64() | 1)
 	}
-	m.lists, m.metrics, m.last, m.shards = b.m.lists, b.m.metrics, b.m.last, b.m.shards
+	m.lists = b.m.lists
+	m.metrics = b.m.metrics
+	m.last = b.m.last
+	m.shards = b.m.shards
 	now := time.Now()
 	for l := range m.history {
 		at := cache.Version{Timeline: m.timeline, Position: m.last[m.SlotOf(l.Vertex)]}

@@ -20,7 +20,8 @@ func evaluate(q *Query, edges []cache.Edge, value cache.Field) Result {
 		a.Found = slices.ContainsFunc(edges, func(e cache.Edge) bool { return e.Neighbor == q.Neighbor })
 	case GetEdge:
 		if i := slices.IndexFunc(edges, func(e cache.Edge) bool { return e.Neighbor == q.Neighbor }); i >= 0 {
-			a.Found, a.Value = true, edges[i].Time
+			a.Found = true
+			a.Value = edges[i].Time
 		}
 	case CountEdges:
 		for _, e := range edges {
@@ -48,7 +49,8 @@ func evaluate(q *Query, edges []cache.Edge, value cache.Field) Result {
 		}
 	case ReadMetric:
 		if value > cache.Absent {
-			a.Found, a.Value = true, int64(value)
+			a.Found = true
+			a.Value = int64(value)
 		}
 	}
 	return a
@@ -75,7 +77,8 @@ func (m *Model) Check(inv *Invocation, a *Result, t *graph.Token) error {
 	defer m.mu.Unlock()
 	q := &inv.Query
 	states := m.states(q)
-	existed, valid := false, false
+	existed := false
+	valid := false
 	number := numberOf(t, q.Slot)
 	for i := range states {
 		want := evaluate(q, states[i].edges, states[i].value)

@@ -75,7 +75,8 @@ func (r *Reader) Read(ctx context.Context, opt Options, qs []Query, results []Re
 		var batch []int
 		for j := i; j < len(qs); j++ {
 			if !done[j] && (qs[i].Kind == ListPage) == (qs[j].Kind == ListPage) && qs[i].window() == qs[j].window() {
-				batch, done[j] = append(batch, j), true
+				batch = append(batch, j)
+				done[j] = true
 			}
 		}
 		read := r.lookup
@@ -104,7 +105,8 @@ func (q *Query) window() graph.Window {
 func (r *Reader) lookup(
 	ctx context.Context, opt Options, batch []int, qs []Query, results []Result,
 ) (*graph.Token, error) {
-	lookups, found := make([]graph.Lookup, len(batch)), make([]graph.LookupResult, len(batch))
+	lookups := make([]graph.Lookup, len(batch))
+	found := make([]graph.LookupResult, len(batch))
 	for j, i := range batch {
 		q := &qs[i]
 		lookups[j] = graph.Lookup{Kind: graph.LookupKind(q.Kind), List: q.List, Neighbor: q.Neighbor, Metric: q.Metric}
@@ -127,7 +129,9 @@ func (r *Reader) lookup(
 func (r *Reader) readPages(
 	ctx context.Context, opt Options, batch []int, qs []Query, results []Result,
 ) (*graph.Token, error) {
-	pages, queries, found := make([]cache.Page, len(batch)), make([]Query, len(batch)), make([]Result, len(batch))
+	pages := make([]cache.Page, len(batch))
+	queries := make([]Query, len(batch))
+	found := make([]Result, len(batch))
 	for j, i := range batch {
 		pages[j], queries[j] = cache.Page{List: qs[i].List, Query: qs[i].Page}, qs[i]
 	}
@@ -152,12 +156,16 @@ func (lookupStorage) Timeline() graph.Timeline { return 0 }
 func (s lookupStorage) Lookup(
 	ctx context.Context, ro graph.ReadOptions, lookups []graph.Lookup, w graph.Window, found []graph.LookupResult,
 ) (*graph.Token, error) {
-	qs, results := make([]Query, len(lookups)), make([]Result, len(lookups))
+	qs := make([]Query, len(lookups))
+	results := make([]Result, len(lookups))
 	for i, q := range lookups {
 		qs[i] = Query{
-			Kind: QueryKind(q.Kind), Slot: s.SlotOf(q.List.Vertex), List: q.List, Neighbor: q.Neighbor,
-			Metric: q.Metric,
-			Page:   cache.PageQuery{Since: w.Since, Until: w.Until},
+			Kind:     QueryKind(q.Kind),
+			Slot:     s.SlotOf(q.List.Vertex),
+			List:     q.List,
+			Neighbor: q.Neighbor,
+			Metric:   q.Metric,
+			Page:     cache.PageQuery{Since: w.Since, Until: w.Until},
 		}
 	}
 	t, err := s.Read(ctx, Options{Token: *ro.Token}, qs, results)

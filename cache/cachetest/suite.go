@@ -146,9 +146,11 @@ func Update(l graph.ListKey, neighbor uint64, time int64) graph.Change {
 // Set returns a change that sets a metric, or deletes it if f is cache.Absent.
 func Set(v graph.Vertex, metric graph.Metric, f cache.Field) graph.Change {
 	return graph.Change{
-		Kind: graph.CounterChanged, List: graph.ListKey{Vertex: v},
+		Kind:    graph.CounterChanged,
+		List:    graph.ListKey{Vertex: v},
 		Counter: graph.CounterRef{Vertex: v, Metric: metric},
-		Value:   int64(f), Deleted: f == cache.Absent,
+		Value:   int64(f),
+		Deleted: f == cache.Absent,
 	}
 }
 
@@ -333,7 +335,9 @@ func testPages(t *testing.T, w *harness) {
 		for _, until := range []int64{0, 4, 14, math.MaxInt64} {
 			for _, skip := range []uint64{0, 1, 13, 70} {
 				q := page(l, 9)
-				q.Page.Since, q.Page.Until, q.Page.Skip = since, until, skip
+				q.Page.Since = since
+				q.Page.Until = until
+				q.Page.Skip = skip
 				c := q
 				c.Kind = CountEdges
 				w.read(q, c)
@@ -360,7 +364,8 @@ func testRandom(t *testing.T, w *harness) {
 		w.t.Logf("seed %d", seed)
 		for range 300 {
 			l := graph.ListKey{
-				Vertex: graph.Vertex{Type: 1, ID: 10*seed + r.Uint64N(4)}, Type: graph.EdgeType(r.IntN(2)),
+				Vertex: graph.Vertex{Type: 1, ID: 10*seed + r.Uint64N(4)},
+				Type:   graph.EdgeType(r.IntN(2)),
 			}
 			if r.IntN(4) == 0 {
 				l.Dir = graph.In

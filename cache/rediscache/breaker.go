@@ -67,7 +67,8 @@ func (b *breakers) do(ctx context.Context, c conn, calls []call, classify func(e
 			return replies
 		}
 	}
-	byServer, byCall := map[string]*roundTrip{}, make([]*roundTrip, len(calls))
+	byServer := map[string]*roundTrip{}
+	byCall := make([]*roundTrip, len(calls))
 	for i := range calls {
 		server := c.serverFor(calls[i].keys[0])
 		if byServer[server] == nil {
@@ -98,7 +99,8 @@ func (b *breakers) admit(trips map[string]*roundTrip) {
 	for server, trip := range trips { // any order: servers are independent
 		if br, ok := b.servers[server]; ok {
 			done, err := br.Allow()
-			trip.done, trip.rejected = done, err != nil
+			trip.done = done
+			trip.rejected = err != nil
 		}
 	}
 }

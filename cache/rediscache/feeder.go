@@ -62,7 +62,8 @@ func (c *FeederConfig) setDefaults() {
 		c.Rand = rand.Uint64
 	}
 	if c.MaxWindowEdges == 0 {
-		c.MaxWindowEdges, c.MinWindowEdges = cache.WindowEdges, cache.WindowEdges/2
+		c.MaxWindowEdges = cache.WindowEdges
+		c.MinWindowEdges = cache.WindowEdges / 2
 	}
 }
 
@@ -103,7 +104,9 @@ func NewFeeder(cfg FeederConfig, client redis.UniversalClient, log Log) *Feeder 
 func newFeeder(cfg FeederConfig, c conn, log Log) *Feeder {
 	cfg.setDefaults()
 	return &Feeder{
-		cfg: cfg, log: log, shards: map[uint32]*shardFeeder{},
+		cfg:            cfg,
+		log:            log,
+		shards:         map[uint32]*shardFeeder{},
 		client:         feederClient{c, cfg.Timeout, newBreakers(feederCooldown, func(error) {})},
 		reloadTopology: func(context.Context) {},
 	}
@@ -157,9 +160,14 @@ func (f *Feeder) Sync(ctx context.Context) error {
 		first, last := b.Descriptor.First, b.Descriptor.Last
 		if s == nil || s.Timeline != b.Timeline || s.First != first || s.Last != last {
 			s = &shardFeeder{
-				Cursor: changelog.Cursor{Timeline: b.Timeline, First: first, Last: last}, shard: sh.Shard,
-				cfg: &f.cfg, log: f.log, client: &f.client, stats: &f.stats,
-				slots: make([]slotState, last-first+1), syncedAt: start,
+				Cursor:   changelog.Cursor{Timeline: b.Timeline, First: first, Last: last},
+				shard:    sh.Shard,
+				cfg:      &f.cfg,
+				log:      f.log,
+				client:   &f.client,
+				stats:    &f.stats,
+				slots:    make([]slotState, last-first+1),
+				syncedAt: start,
 			}
 			f.shards[sh.Shard] = s
 		}

@@ -238,7 +238,8 @@ func (s *shardFeeder) buildPushes(i int, cs []graph.Change, through graph.Positi
 		} else {
 			calls = append(calls, s.pushCall(i, header, to, part))
 		}
-		header, cs = next, cs[len(part):]
+		header = next
+		cs = cs[len(part):]
 	}
 	return calls
 }

@@ -38,7 +38,8 @@ type lookup struct {
 // cache.MaxWindows, because a very large reply would time out and open the circuit breaker for all
 // callers.
 func (l *lookup) fetchAll(ctx context.Context) {
-	indexes, windows := make([]int, 0, len(l.reqs)), 0
+	indexes := make([]int, 0, len(l.reqs))
+	windows := 0
 	for i := range l.reqs {
 		if l.reqs[i].Key.Kind == cache.KindWindow {
 			if windows++; windows > cache.MaxWindows {
@@ -55,7 +56,8 @@ func (l *lookup) fetchAll(ctx context.Context) {
 
 // cutSlot splits off the leading requests that share a slot header.
 func (l *lookup) cutSlot(indexes []int) (group, rest []int) {
-	first, n := &l.reqs[indexes[0]], 1
+	first := &l.reqs[indexes[0]]
+	n := 1
 	for n < len(indexes) && l.reqs[indexes[n]].Key.Slot == first.Key.Slot &&
 		l.reqs[indexes[n]].Min.Timeline == first.Min.Timeline {
 		n++
@@ -68,10 +70,12 @@ func (l *lookup) cutSlot(indexes []int) (group, rest []int) {
 func (l *lookup) fetch(ctx context.Context, indexes []int) (retry []int) {
 	var calls []call
 	var group []int
-	keys, crossSlot := layout.NewKeyBuilder(2*len(indexes)), l.t.conn.allowsCrossSlot()
+	keys := layout.NewKeyBuilder(2 * len(indexes))
+	crossSlot := l.t.conn.allowsCrossSlot()
 	for rest := indexes; len(rest) > 0; {
 		group, rest = l.cutSlot(rest)
-		first, from := &l.reqs[group[0]], len(keys.Keys())
+		first := &l.reqs[group[0]]
+		from := len(keys.Keys())
 		keys.AddHeader(layout.InEpoch(first.Min.Timeline, l.t.cfg.Epoch), first.Key.Slot)
 		guess := layout.Nonce(l.t.nonces[first.Key.Slot].Load())
 		for _, i := range group {
@@ -210,7 +214,8 @@ func (l *lookup) fill(ctx context.Context, indexes []int) {
 			l.markNotStored(i)
 			continue
 		}
-		w, value := &l.reqs[i], layout.EncodeEntry(&l.got[i])
+		w := &l.reqs[i]
+		value := layout.EncodeEntry(&l.got[i])
 		if !l.t.admission.shouldStore(w.Key.Kind, len(value), l.t.cfg.Rand) {
 			l.t.admission.recordMiss(l.entryKey(i))
 			l.t.stats.Throttled.Add(1)

@@ -43,7 +43,8 @@ func (t *replyBuffer) ReadFrom(r io.Reader) (int64, error) {
 		*t = append(*t, all...)
 		return int64(len(all)), err
 	}
-	from, size := len(*t), int(value.N)
+	from := len(*t)
+	size := int(value.N)
 	if cap(*t)-from < size {
 		// Double the capacity. Growing by 25%, as append does, would copy large replies many times.
 		*t = slices.Grow(*t, max(size, from))

@@ -11,7 +11,9 @@ func ReaderOptions(o redis.UniversalOptions) redis.UniversalOptions {
 	o.Protocol = 2 // With RESP3, the client checks for push messages on every call.
 	// Reading from Redis replicas would be safe, but entries from a lagging replica would be rejected
 	// as stale.
-	o.ReadOnly, o.RouteByLatency, o.RouteRandomly = false, false, false
+	o.ReadOnly = false
+	o.RouteByLatency = false
+	o.RouteRandomly = false
 	return o
 }
 

@@ -69,12 +69,14 @@ const (
 
 func appendWindowOp(b []byte, c *graph.Change) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Position))
-	kind, old := byte(opAdd), cache.Edge{}
+	kind := byte(opAdd)
+	old := cache.Edge{}
 	switch c.Kind {
 	case graph.EdgeDeleted:
 		kind = opDelete
 	case graph.EdgeUpdated:
-		kind, old = opUpdate, cache.Edge{Time: c.OldTime, Neighbor: c.Edge.Neighbor}
+		kind = opUpdate
+		old = cache.Edge{Time: c.OldTime, Neighbor: c.Edge.Neighbor}
 	}
 	b = append(b, kind, byte(min(len(c.Edge.Props), 1)))
 	return layout.AppendEdge(layout.AppendEdge(b, cache.Edge{Time: c.Edge.Time, Neighbor: c.Edge.Neighbor}), old)
@@ -82,7 +84,9 @@ func appendWindowOp(b []byte, c *graph.Change) []byte {
 
 func appendRowOp(b []byte, c *graph.Change) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Position))
-	mode, field, value := byte(rowSet), cache.MetricField(c.Counter.Metric), cache.FieldOf(c.Value)
+	mode := byte(rowSet)
+	field := cache.MetricField(c.Counter.Metric)
+	value := cache.FieldOf(c.Value)
 	switch {
 	case c.Kind == graph.EdgeAdded:
 		mode, field = rowInc, cache.CountField(c.List)

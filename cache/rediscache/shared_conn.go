@@ -68,7 +68,8 @@ func (c *sharedConn) join(calls []call) (p *pipeline, from int) {
 		go c.send(p, previous)
 	}
 	from = len(p.calls)
-	p.calls, p.keys = append(p.calls, calls...), p.keys+keys
+	p.calls = append(p.calls, calls...)
+	p.keys = p.keys + keys
 	return p, from
 }
 

@@ -86,8 +86,12 @@ func NewTier(cfg TierConfig, client redis.UniversalClient, next cache.Source) *T
 func newTier(cfg TierConfig, c conn, next cache.Source) *Tier {
 	cfg.setDefaults()
 	return &Tier{
-		cfg: cfg, conn: c, next: next, rebuilds: cache.NewRebuildLimiter(cfg.Rebuilds), admission: newAdmission(),
-		breakers: newBreakers(readerCooldown, cfg.OnBreakerOpen),
+		cfg:       cfg,
+		conn:      c,
+		next:      next,
+		rebuilds:  cache.NewRebuildLimiter(cfg.Rebuilds),
+		admission: newAdmission(),
+		breakers:  newBreakers(readerCooldown, cfg.OnBreakerOpen),
 	}
 }
 
@@ -115,8 +119,12 @@ func (k storedOnlySource) Load(ctx context.Context, reqs []cache.Request, got []
 
 func (t *Tier) load(ctx context.Context, reqs []cache.Request, got []cache.Entry, storedOnly bool) error {
 	l := lookup{
-		t: t, reqs: reqs, got: got, storedOnly: storedOnly,
-		outcomes: make([]outcome, len(reqs)), nonces: make([]layout.Nonce, len(reqs)),
+		t:          t,
+		reqs:       reqs,
+		got:        got,
+		storedOnly: storedOnly,
+		outcomes:   make([]outcome, len(reqs)),
+		nonces:     make([]layout.Nonce, len(reqs)),
 	}
 	l.fetchAll(ctx)
 	t.count(l.outcomes)
@@ -172,7 +180,8 @@ const invalidateTimeout = 5 * time.Second
 func (t *Tier) InvalidateSlot(ctx context.Context, timeline graph.Timeline, slot graph.Slot) error {
 	ctx, cancel := context.WithTimeout(ctx, invalidateTimeout)
 	defer cancel()
-	key, c := layout.HeaderKey(layout.InEpoch(timeline, t.cfg.Epoch), slot), t.conn
+	key := layout.HeaderKey(layout.InEpoch(timeline, t.cfg.Epoch), slot)
+	c := t.conn
 	if shared, ok := c.(*sharedConn); ok {
 		c = shared.conn // A shared pipeline has the short timeout of reads.
 	}

@@ -29,7 +29,8 @@ type scanner struct {
 // scan consumes b and returns the offset at which the last complete reply ends, or 0.
 func (s *scanner) scan(b []byte) (complete int, err error) {
 	for at := 0; at < len(b); {
-		n, ended := len(b)-at, false
+		n := len(b) - at
+		ended := false
 		if s.payload > 0 {
 			n = int(min(int64(n), s.payload))
 			s.payload -= int64(n)

@@ -153,7 +153,8 @@ func (l *Limiter) hasRoom() bool { return float64(l.inFlight) < l.limit }
 
 func (l *Limiter) admit(p *Permit, now time.Time) {
 	l.inFlight += p.items
-	p.admitted, p.limit = now, l.limit
+	p.admitted = now
+	p.limit = l.limit
 }
 
 // expectedDelay estimates how long a request that joins c now will wait. By Little's law,
@@ -217,7 +218,10 @@ func (l *Limiter) Stats() Stats {
 		delay = max(delay, l.expectedDelay(c, time.Now()))
 	}
 	return Stats{
-		Limit: int(l.limit), InFlight: l.inFlight, Queued: l.queue.items,
-		QueueDelay: delay, Rejected: l.rejected,
+		Limit:      int(l.limit),
+		InFlight:   l.inFlight,
+		Queued:     l.queue.items,
+		QueueDelay: delay,
+		Rejected:   l.rejected,
 	}
 }

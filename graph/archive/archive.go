@@ -85,7 +85,8 @@ func (a *Archive) Schema() (schema []byte, last graph.Position, err error) {
 			return nil, 0, kv.Corruptionf("%w", err)
 		}
 		if s == nil || decoded.Version > s.Version {
-			s, schema = decoded, encoded
+			s = decoded
+			schema = encoded
 		}
 		row, err := codec.ReadLocal(a.store, id, codec.LocalMeta)
 		if err != nil {

@@ -26,7 +26,10 @@ func (a *Archive) Replay(
 	ctx context.Context, until int64, omit Omission, rows func(add func(row []byte) error) error,
 ) error {
 	r := &replayer{
-		network: newNetwork(), until: until, omit: omit, pending: map[uint32][]codec.Record{},
+		network:  newNetwork(),
+		until:    until,
+		omit:     omit,
+		pending:  map[uint32][]codec.Record{},
 		unhidden: map[uint32][]graph.Vertex{},
 	}
 	defer r.close()

@@ -139,15 +139,24 @@ func (b *Builder) Build(
 	shards []graph.ShardDescriptor, now int64, emit func(p graph.UploadPart, done float64) error,
 ) (uint64, error) {
 	var read uint64
-	parts := &partWriter{shards: shards, limit: b.cfg.PartBytes, emit: func(p graph.UploadPart) error {
-		p.Digest = b.digest
-		return emit(p, float64(read)/float64(max(1, 2*b.added)))
-	}}
+	parts := &partWriter{
+		shards: shards,
+		limit:  b.cfg.PartBytes,
+		emit: func(p graph.UploadPart) error {
+			p.Digest = b.digest
+			return emit(p, float64(read)/float64(max(1, 2*b.added)))
+		},
+	}
 	w := &listWriter{
-		cfg: &b.cfg, now: now, timeBase: now - b.untimed, parts: parts,
-		pages: edgelist.NewBuilder(b.cfg.Lists, parts.addPage), byTime: extsort.New(b.cfg.TempDir, b.cfg.RunBytes),
-		byLabel: extsort.New(b.cfg.TempDir, b.cfg.RunBytes),
-		def:     b.def, expiries: extsort.New(b.cfg.TempDir, b.cfg.RunBytes),
+		cfg:      &b.cfg,
+		now:      now,
+		timeBase: now - b.untimed,
+		parts:    parts,
+		pages:    edgelist.NewBuilder(b.cfg.Lists, parts.addPage),
+		byTime:   extsort.New(b.cfg.TempDir, b.cfg.RunBytes),
+		byLabel:  extsort.New(b.cfg.TempDir, b.cfg.RunBytes),
+		def:      b.def,
+		expiries: extsort.New(b.cfg.TempDir, b.cfg.RunBytes),
 	}
 	defer w.byTime.Reset()
 	defer w.byLabel.Reset()

@@ -55,7 +55,8 @@ func (w *partWriter) addPage(id edgelist.PageID, value []byte) error {
 	for len(w.rows) >= w.limit {
 		n := w.listStart
 		if n == 0 {
-			n, w.spans = len(w.rows), true
+			n = len(w.rows)
+			w.spans = true
 		}
 		if err := w.emitPart(w.rows[:n], false); err != nil {
 			return err
@@ -79,7 +80,8 @@ func (w *partWriter) addPage(id edgelist.PageID, value []byte) error {
 // addExpiry adds the key of an expiry queue entry, after the last list of its slot.
 func (w *partWriter) addExpiry(key []byte) (err error) {
 	if len(w.rows) >= w.limit {
-		err, w.rows = w.emitPart(w.rows, false), w.rows[:0]
+		err = w.emitPart(w.rows, false)
+		w.rows = w.rows[:0]
 	}
 	w.rows = wire.AppendBytes(wire.AppendBytes(w.rows, key), "")
 	return err

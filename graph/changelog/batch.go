@@ -83,7 +83,8 @@ func EdgeRows(rows [][]byte, after int64, emit func(rows [][]byte) error) error 
 				if err := emit(batch); err != nil {
 					return err
 				}
-				batch, size = nil, 0
+				batch = nil
+				size = 0
 			}
 		}
 		if err := in.Err(); err != nil {

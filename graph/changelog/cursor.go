@@ -93,12 +93,14 @@ func (c Cursor) Divide(owners graph.Owners) (parts []Cursor) {
 func (c *Cursor) Locate(
 	owner uint32, originOf func(shard uint32) (*graph.SplitOrigin, error),
 ) (shard uint32, end graph.Position, err error) {
-	shard, end = owner, NoEnd
+	shard = owner
+	end = NoEnd
 	for {
 		origin, err := originOf(shard)
 		if err != nil || origin == nil || c.After >= origin.Base {
 			return shard, end, err
 		}
-		shard, end = origin.Parent, origin.Base
+		shard = origin.Parent
+		end = origin.Base
 	}
 }

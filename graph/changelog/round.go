@@ -107,7 +107,8 @@ func (r *Round) readHeads(ctx context.Context, tick bool) error {
 	for _, c := range r.Cursors {
 		cursors = append(cursors, c.Divide(owners)...)
 	}
-	r.owners, r.Cursors = owners, cursors
+	r.owners = owners
+	r.Cursors = cursors
 	return nil
 }
 
@@ -138,7 +139,8 @@ func (r *Round) skipGap(c *Cursor) error {
 		if floor <= c.After {
 			return nil
 		}
-		c.After, r.Gap = min(floor, end), true
+		c.After = min(floor, end)
+		r.Gap = true
 	}
 }
 

@@ -164,7 +164,8 @@ func caughtUp(prev, cur map[uint32]*Observation, from, to uint32) bool {
 // observe reads the forward and inverse copies of each edge into edges[i].states. It sends one
 // request per shard and returns the responses by shard ID.
 func (c *Comparison) observe(ctx context.Context, edges []suspect) (map[uint32]*Observation, error) {
-	requests, targets := map[uint32][]Entry{}, map[uint32][]*EntryState{}
+	requests := map[uint32][]Entry{}
+	targets := map[uint32][]*EntryState{}
 	for i := range edges {
 		for side, at := range edges[i].at {
 			id := c.shardAt(at)

@@ -207,7 +207,8 @@ func (r *DerivedParts) read(ctx context.Context, v *view.View, req DerivedReques
 	if v.Descriptor != nil {
 		r.Slots = int(v.Descriptor.Last-v.Descriptor.First) + 1
 	}
-	wanted, sums := bucketSet(req.Buckets), derivedSums{}
+	wanted := bucketSet(req.Buckets)
+	sums := derivedSums{}
 	add := func(p DerivedPart) {
 		if !r.Retry && wanted[p.hash(req.Seed)%numBuckets] && v.Descriptor.Owns(graph.SlotOf(p.Owner)) != req.Outgoing {
 			sums.add(p)
@@ -295,7 +296,9 @@ func forEachContribution(
 	}
 	return forEachInList(ctx, v, owners, func(e *edgelist.Edge) error {
 		fn(DerivedPart{
-			Owner: graph.Vertex{Type: d.Vertex, ID: e.Neighbor}, Metric: d.Metric, Sum: count - fanOut.Owed(e.Neighbor),
+			Owner:  graph.Vertex{Type: d.Vertex, ID: e.Neighbor},
+			Metric: d.Metric,
+			Sum:    count - fanOut.Owed(e.Neighbor),
 		})
 		return nil
 	})

@@ -174,7 +174,8 @@ func (c *Checker) ObserveEdges(ctx context.Context, shard uint32, seed uint64, e
 		obs.Incident = v.Recoveries.Incident
 	}
 	for i, at := range locations {
-		entry, slot := &obs.Entries[i], graph.SlotOf(at.list.Vertex)
+		entry := &obs.Entries[i]
+		slot := graph.SlotOf(at.list.Vertex)
 		entry.Moved = entry.Moved || v.Schema == nil || v.Schema.EdgeTypeDropped(at.list.Type) || !v.Serves(slot)
 		if entry.Moved {
 			continue
@@ -195,7 +196,8 @@ func (s *EntryState) read(v *view.View, seed uint64, name graph.EdgeName, at loc
 	}
 	e, ok, err := list.Get(at.neighbor)
 	if ok {
-		s.Hash, s.Time = hashContent(hashName(seed, name), &e, name.Hidden), e.Time
+		s.Hash = hashContent(hashName(seed, name), &e, name.Hidden)
+		s.Time = e.Time
 	}
 	return err
 }

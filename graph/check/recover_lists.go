@@ -228,7 +228,8 @@ func (b *listRebuilder) belongsIn(l graph.ListKey, e *recoveredEdge) (bool, erro
 // process of being unhidden. The cause is then the source if the source's unhide job has not reached the
 // edge yet. Otherwise the cause is the destination, whose request to unhide the edge is still in flight.
 func (b *listRebuilder) hiddenBits(def *graph.EdgeTypeDef, l graph.ListKey, dst uint64) (bits codec.HiddenBy) {
-	source, dest := b.markOf(l.Vertex), b.markOf(def.InverseList(dst).Vertex)
+	source := b.markOf(l.Vertex)
+	dest := b.markOf(def.InverseList(dst).Vertex)
 	if source.State.HidesEdges() {
 		bits |= codec.HiddenBySource
 	}

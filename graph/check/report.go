@@ -95,7 +95,8 @@ func describeTotals(s *graph.Schema, t graph.EdgeType, deltas [4]int64) string {
 		}
 		how := "low"
 		if delta < 0 {
-			how, delta = "high", -delta
+			how = "high"
+			delta = -delta
 		}
 		parts = append(parts, fmt.Sprintf("the stored total of %s %s edges%s is too %s by %d",
 			directionName(graph.Direction(dir)), edgeTypeName(s, t), variantSuffix(s, t), how, delta))

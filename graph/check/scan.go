@@ -42,14 +42,20 @@ type scan struct {
 func newScan(progress func(Progress)) *scan {
 	seed := rand.Uint64()
 	return &scan{
-		edges: newBuckets(seed), derived: newBuckets(seed), corrupt: map[graph.ListKey]bool{}, progress: progress,
+		edges:    newBuckets(seed),
+		derived:  newBuckets(seed),
+		corrupt:  map[graph.ListKey]bool{},
+		progress: progress,
 	}
 }
 
 // comparison returns a Comparison of the shards in s.views.
 func (s *scan) comparison(src Source) *Comparison {
 	c := &Comparison{
-		Source: src, Schema: s.views.schema, Seed: s.edges.seed, Report: &s.report,
+		Source:  src,
+		Schema:  s.views.schema,
+		Seed:    s.edges.seed,
+		Report:  &s.report,
 		ShardOf: func(slot graph.Slot) uint32 { return s.views.bySlot[slot].Shard },
 	}
 	for _, v := range s.views.all {
@@ -217,7 +223,8 @@ func (s *scan) findMismatches(ctx context.Context, confirm confirmFunc) error {
 			return err
 		}
 		if batch = append(batch, *edge); len(batch) == suspectBatchSize {
-			err, batch = confirm(ctx, batch), batch[:0]
+			err = confirm(ctx, batch)
+			batch = batch[:0]
 		}
 		return err
 	}
@@ -239,7 +246,8 @@ func (s *scan) compareEntry(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist
 	if err != nil {
 		return nil, err
 	}
-	own, other := entry.side(), 1-entry.side()
+	own := entry.side()
+	other := 1 - entry.side()
 	if at[own].list != l {
 		s.report.Faultf("%s: the entry for ID %d does not belong in this list", listName(s.views.schema, l), e.Neighbor)
 		return nil, nil

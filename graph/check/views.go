@@ -116,7 +116,8 @@ func forEachOutboxRecord(v *view.View, to uint32, after graph.Position, fn func(
 // streamPositions returns the positions of the last outbox records sent to and received from
 // each other shard.
 func streamPositions(streams map[uint32]*codec.Stream) (sent, received map[uint32]graph.Position) {
-	sent, received = map[uint32]graph.Position{}, map[uint32]graph.Position{}
+	sent = map[uint32]graph.Position{}
+	received = map[uint32]graph.Position{}
 	for remote, s := range streams { // any order: fills maps
 		sent[remote], received[remote] = s.Last, s.Cursor
 	}

@@ -136,7 +136,8 @@ func Parse(text string) (*Token, error) {
 		return nil, fmt.Errorf("the joined tokens are too long: %d bytes, limit is %d", len(text), MaxJoinedBytes)
 	}
 	var merged *Token
-	omitted, timelines := false, 1
+	omitted := false
+	timelines := 1
 	for part := range strings.SplitSeq(text, separator) {
 		if part == "" {
 			continue
@@ -167,7 +168,8 @@ func Parse(text string) (*Token, error) {
 		if merged == nil { // Without a token, the timeline is unknown.
 			return nil, fmt.Errorf("%q must be joined with at least one token", omittedTokens)
 		}
-		merged.Overflow, merged.Undelivered = true, true
+		merged.Overflow = true
+		merged.Undelivered = true
 	}
 	return cmp.Or(merged, new(Token)), nil
 }
@@ -180,7 +182,9 @@ func parseOne(text string) (*Token, error) {
 	d := wire.Decoder{Rest: body}
 	flags := d.Byte()
 	t := &Token{
-		Timeline: Timeline(d.Fixed64()), Overflow: flags&tokenOverflow != 0, Undelivered: flags&tokenUndelivered != 0,
+		Timeline:    Timeline(d.Fixed64()),
+		Overflow:    flags&tokenOverflow != 0,
+		Undelivered: flags&tokenUndelivered != 0,
 	}
 	for n := d.Count(); n > 0 && d.Err == nil; n-- {
 		t.Seen = append(slices.Grow(t.Seen, min(n, MaxSlots)), SlotPosition{DecodeSlot(&d), Position(d.Uvarint())})

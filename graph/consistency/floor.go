@@ -56,7 +56,8 @@ func maxFloors(a, b []Floor) []Floor {
 			b = b[1:]
 		}
 		if len(a) > 0 && a[0].First == slot {
-			posA, a = a[0].Position, a[1:]
+			posA = a[0].Position
+			a = a[1:]
 		}
 		if pos := max(posA, posB); pos != previous {
 			out = append(out, Floor{slot, pos})

@@ -30,7 +30,8 @@ func (d *Dictionary) NewBatch() *Batch { return &Batch{dict: d, timeline: d.meta
 // create, Resolve also adds an unknown string to the dictionary.
 func (b *Batch) Add(t graph.VertexType, text string, create bool) uint64 {
 	id := b.dict.StringID(t, text)
-	v, cached := graph.Vertex{}, false
+	v := graph.Vertex{}
+	cached := false
 	if !create {
 		v, cached = b.cached(id)
 	}
@@ -94,7 +95,8 @@ func (b *Batch) Resolve(ctx context.Context, opts graph.ReadOptions) (changed bo
 // load returns the internal ID of each miss. It tries the cheapest source first. A read takes
 // at most one round of calls to other nodes.
 func (b *Batch) load(ctx context.Context, opts graph.ReadOptions) ([]uint64, error) {
-	ids, internal := make([]graph.StringID, len(b.misses)), make([]uint64, len(b.misses))
+	ids := make([]graph.StringID, len(b.misses))
+	internal := make([]uint64, len(b.misses))
 	for i, m := range b.misses {
 		ids[i], internal[i] = m.id, b.internal[m.index]
 	}

@@ -141,7 +141,8 @@ func fetch[K comparable, V any](keys []K, results []V, wanted func(i int) bool, 
 			continue
 		}
 		if indexOf == nil {
-			distinct, indexOf = make([]K, 0, len(keys)-i), make(map[K]int, len(keys)-i)
+			distinct = make([]K, 0, len(keys)-i)
+			indexOf = make(map[K]int, len(keys)-i)
 		}
 		if _, seen := indexOf[key]; !seen {
 			indexOf[key] = len(distinct)

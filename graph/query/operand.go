@@ -44,7 +44,8 @@ type operand struct {
 func (o *operand) read(order graph.Order, from *listEntry, limit int) graph.ListRead {
 	r := graph.ListRead{List: o.list, NeighborTypes: o.types, Order: order, Window: o.window, Limit: limit}
 	if from != nil {
-		r.From, r.FromType = &edgelist.Key{Time: from.time, ID: from.neighbor.ID}, from.neighbor.Type
+		r.From = &edgelist.Key{Time: from.time, ID: from.neighbor.ID}
+		r.FromType = from.neighbor.Type
 	}
 	return r
 }

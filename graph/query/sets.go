@@ -81,11 +81,16 @@ func Combine(
 		return SetPage{}, err
 	}
 	c := pageBuilder{
-		operandReader: operandReader{schema: schema, lister: lister, ro: ro}, meta: meta, q: q, a: a, b: b,
-		budget: q.MaxEdges,
+		operandReader: operandReader{schema: schema, lister: lister, ro: ro},
+		meta:          meta,
+		q:             q,
+		a:             a,
+		b:             b,
+		budget:        q.MaxEdges,
 	}
 	if from != nil {
-		c.firstToken, c.page.ByB = from.Token, from.ByB
+		c.firstToken = from.Token
+		c.page.ByB = from.ByB
 		c.from = &listEntry{neighbor: graph.Vertex{Type: from.Type, ID: from.ID}, time: from.Time}
 		// Later pages must be at least as fresh as the first.
 		if c.ro.Token, err = graph.MergeTokens(meta.Timeline(), ro.Token, from.Token); err != nil {
@@ -133,7 +138,11 @@ func (c *pageBuilder) finish(more bool) (SetPage, error) {
 	if more {
 		first := cmp.Or(c.firstToken, c.page.Token)
 		next := setCursor{
-			ByB: c.page.ByB, Time: c.from.time, ID: c.from.neighbor.ID, Type: c.from.neighbor.Type, Token: first,
+			ByB:   c.page.ByB,
+			Time:  c.from.time,
+			ID:    c.from.neighbor.ID,
+			Type:  c.from.neighbor.Type,
+			Token: first,
 		}
 		c.page.Next = next.Encode(meta.PageKey(), &c.q)
 	}
@@ -162,7 +171,8 @@ const (
 // probe scans one list and checks whether each of its vertices is also in the other list. It stops when the
 // page is full or MaxEdges edges have been read, and reports whether the scanned list has more edges.
 func (c *pageBuilder) probe(ctx context.Context) (more bool, err error) {
-	drive, other := c.a, c.b
+	drive := c.a
+	other := c.b
 	if c.page.ByB {
 		drive, other = other, drive
 	}
@@ -201,7 +211,12 @@ func (c *pageBuilder) probe(ctx context.Context) (more bool, err error) {
 func newMember(e listEntry, ofB bool, otherTime int64, both bool) SetMember {
 	if ofB {
 		return SetMember{
-			Type: e.neighbor.Type, ID: e.neighbor.ID, InA: both, TimeA: otherTime, InB: true, TimeB: e.time,
+			Type:  e.neighbor.Type,
+			ID:    e.neighbor.ID,
+			InA:   both,
+			TimeA: otherTime,
+			InB:   true,
+			TimeB: e.time,
 		}
 	}
 	return SetMember{Type: e.neighbor.Type, ID: e.neighbor.ID, InA: true, TimeA: e.time, InB: both, TimeB: otherTime}
@@ -226,7 +241,8 @@ func (c *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 	}
 	a, b := c.a.appendEdges(nil, &runs[0]), c.b.appendEdges(nil, &runs[1])
 	for i, j := 0, 0; ; {
-		endA, endB := i == len(a), j == len(b)
+		endA := i == len(a)
+		endB := j == len(b)
 		// Stop if a list has more edges but its fetched edges are used up. Its next ID is unknown, so
 		// the merge cannot continue in order.
 		mustFetchA := endA && runs[0].More

@@ -64,7 +64,10 @@ func parseSetCursor(key []byte, q *SetQuery) (*setCursor, error) {
 	}
 	first, err := graph.ParseToken(string(body[setCursorHeaderSize:]))
 	return &setCursor{
-		ByB: body[9] == 1, Time: int64(binary.BigEndian.Uint64(body[10:])), ID: binary.BigEndian.Uint64(body[18:]),
-		Type: graph.VertexType(binary.BigEndian.Uint16(body[26:])), Token: first,
+		ByB:   body[9] == 1,
+		Time:  int64(binary.BigEndian.Uint64(body[10:])),
+		ID:    binary.BigEndian.Uint64(body[18:]),
+		Type:  graph.VertexType(binary.BigEndian.Uint16(body[26:])),
+		Token: first,
 	}, err
 }

@@ -46,8 +46,12 @@ func IntersectMany(
 		return nil, nil, err
 	}
 	m := multiIntersection{
-		operandReader: operandReader{schema: schema, lister: lister, ro: ro}, q: q, a: a, lists: lists,
-		results: make([]ManyResult, len(lists)), budget: max(1, q.MaxEdges/len(lists)),
+		operandReader: operandReader{schema: schema, lister: lister, ro: ro},
+		q:             q,
+		a:             a,
+		lists:         lists,
+		results:       make([]ManyResult, len(lists)),
+		budget:        max(1, q.MaxEdges/len(lists)),
 	}
 	short, long, err := m.partition(ctx)
 	if err == nil && len(short) > 0 {
@@ -171,7 +175,8 @@ func (m *multiIntersection) driveByA(ctx context.Context, indexes []int) error {
 		for i, j := range indexes {
 			m.addMatches(&m.results[j], edges, false, found[i])
 		}
-		from, budget = lastEdge(edges), budget-len(edges)
+		from = lastEdge(edges)
+		budget = budget - len(edges)
 		if !more || budget == 0 || from == nil || m.full(indexes) {
 			for _, j := range indexes {
 				m.results[j].More = m.results[j].More || more

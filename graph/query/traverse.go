@@ -95,8 +95,14 @@ func Traverse(
 		return TraverseResult{}, err
 	}
 	w := traversal{
-		lister: lister, timeline: meta.Timeline(), ro: ro, q: q, emit: emit, schema: schema,
-		seen: map[graph.Vertex]struct{}{q.Start: {}}, frontier: []graph.Vertex{q.Start},
+		lister:   lister,
+		timeline: meta.Timeline(),
+		ro:       ro,
+		q:        q,
+		emit:     emit,
+		schema:   schema,
+		seen:     map[graph.Vertex]struct{}{q.Start: {}},
+		frontier: []graph.Vertex{q.Start},
 	}
 	for depth := 1; depth <= q.Depth && len(w.frontier) > 0 && !w.stopped; depth++ {
 		if err := w.hop(ctx, depth); err != nil {
@@ -148,7 +154,8 @@ func (w *traversal) openCursors(step *Step) []listCursor {
 		}
 		list := graph.ListKey{Vertex: v, Type: variants[0].ID, Dir: step.Dir}
 		queue = append(queue, listCursor{
-			operand: operand{list: list, window: step.Window, types: types}, remaining: step.Limit,
+			operand:   operand{list: list, window: step.Window, types: types},
+			remaining: step.Limit,
 		})
 	}
 	return queue
@@ -226,7 +233,8 @@ func (w *traversal) processRound(
 ) ([]listCursor, error) {
 	var batch []Reached
 	for i := range requested {
-		s, run := requested[i], &runs[i]
+		s := requested[i]
+		run := &runs[i]
 		if !run.Done {
 			queue = append(queue, s)
 			continue

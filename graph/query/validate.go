@@ -68,7 +68,8 @@ func stepError(i, steps int, err error) error {
 	if !errors.As(err, &invalid) {
 		return err
 	}
-	e, step := *invalid, fmt.Sprintf("steps[%d].", min(i, steps-1))
+	e := *invalid
+	step := fmt.Sprintf("steps[%d].", min(i, steps-1))
 	switch {
 	case e.Field == "vertex.type" && i == 0:
 		e.Field = "start.type"

@@ -72,8 +72,11 @@ type Set struct {
 func NewSet(cfg Config) *Set {
 	rowBytes := cfg.CacheBytes / 8
 	s := &Set{
-		cfg: cfg, cache: pagecache.New(cfg.CacheBytes - rowBytes), rows: rowcache.New(rowBytes),
-		memory: state.NewMemory(cfg.WriteBufferBytes), children: childQueue{added: make(chan struct{}, 1)},
+		cfg:      cfg,
+		cache:    pagecache.New(cfg.CacheBytes - rowBytes),
+		rows:     rowcache.New(rowBytes),
+		memory:   state.NewMemory(cfg.WriteBufferBytes),
+		children: childQueue{added: make(chan struct{}, 1)},
 	}
 	s.all.Store(new([]*Replica))
 	return s
@@ -144,8 +147,14 @@ func (s *Set) put(id uint32, r *Replica) {
 func (s *Set) openMachine(id uint32, join bool) (err error) {
 	r := &Replica{ID: id, joined: join}
 	r.Machine, err = state.Open(state.Config{
-		ID: id, Store: s.cfg.Store, Lists: s.cfg.Lists, CounterRows: s.counterRows, RowCache: s.rows,
-		Memory: s.memory, Activity: &s.activity, Seed: rand.Uint64(),
+		ID:              id,
+		Store:           s.cfg.Store,
+		Lists:           s.cfg.Lists,
+		CounterRows:     s.counterRows,
+		RowCache:        s.rows,
+		Memory:          s.memory,
+		Activity:        &s.activity,
+		Seed:            rand.Uint64(),
 		OnOwnersChanged: s.cfg.Meta.ObserveOwners,
 		OnTimeline:      s.cfg.Meta.ObserveTimeline,
 		OnSchema:        s.cfg.Meta.ObserveSchema,

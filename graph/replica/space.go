@@ -39,7 +39,8 @@ func (s Space) ChangeLogBytes() (bytes uint64) {
 // that this node leads. It returns the number of proposals and does not wait for them.
 func (s Space) TrimChangeLogs(fraction float64) (shards int) {
 	for _, r := range s.replicas.All() {
-		group, v := r.Group(), r.Views.Peek()
+		group := r.Group()
+		v := r.Views.Peek()
 		if group == nil || v == nil || !r.Views.IsLeader() {
 			continue
 		}

@@ -93,14 +93,16 @@ func (r *Replica) status() Status {
 	}
 	if group := r.Group(); group != nil {
 		st.Raft = group.Status()
-		st.Leader, st.Applied = st.Raft.IsLeader, st.Raft.Applied
+		st.Leader = st.Raft.IsLeader
+		st.Applied = st.Raft.Applied
 	}
 	if v, err := r.Views.Acquire(); err == nil {
 		st.Position = v.Position
 		st.Log = v.ChangeLogSize()
 		st.Backfills = v.BackfillProgress()
 		if v.Descriptor != nil {
-			st.FirstSlot, st.LastSlot = uint16(v.Descriptor.First), uint16(v.Descriptor.Last)
+			st.FirstSlot = uint16(v.Descriptor.First)
+			st.LastSlot = uint16(v.Descriptor.Last)
 		}
 		v.Release()
 	}

@@ -24,7 +24,8 @@ type Usage struct {
 func (s *Set) Usage() map[uint32]Usage {
 	out := map[uint32]Usage{}
 	for _, r := range s.All() {
-		v, group := r.Views.Peek(), r.Group()
+		v := r.Views.Peek()
+		group := r.Group()
 		if v == nil || v.Descriptor == nil || group == nil {
 			continue
 		}

@@ -62,7 +62,8 @@ func (r *Router) routeItems(
 		// Release the admission permit after the first attempt. Otherwise, retries that wait for a
 		// leader would block writes to healthy shards.
 		permit.Release()
-		remaining, err = nil, nil
+		remaining = nil
+		err = nil
 		for i := range batches {
 			s := &batches[i]
 			for _, id := range s.shards {

@@ -16,7 +16,8 @@ func (r *Router) Dictionary() *dictionary.Dictionary { return r.dictionary }
 type dictionaryStore struct{ router *Router }
 
 func (d dictionaryStore) IsLocal(slot graph.Slot) bool {
-	local, shard := d.router.cfg.Local, d.router.meta.ShardOf(slot)
+	local := d.router.cfg.Local
+	shard := d.router.meta.ShardOf(slot)
 	if local.IsLeader(shard) || local.CanServeStale(shard) {
 		return true
 	}
@@ -65,8 +66,11 @@ func readDictionary[I, R any](
 	read func(Service, context.Context, graph.ReadLevel, []I, []R) (graph.Timeline, error),
 ) ([]R, error) {
 	call := readCall[I, R]{
-		router: r, opts: graph.ReadOptions{Level: level}, items: items, results: make([]R, len(items)),
-		slotOf: func(item *I) graph.Slot { return slotOf(*item) },
+		router:  r,
+		opts:    graph.ReadOptions{Level: level},
+		items:   items,
+		results: make([]R, len(items)),
+		slotOf:  func(item *I) graph.Slot { return slotOf(*item) },
 		read: func(ctx context.Context, s Service, ro graph.ReadOptions, items []I, results []R) (*graph.Token, error) {
 			timeline, err := read(s, ctx, ro.Level, items, results)
 			if err != nil {

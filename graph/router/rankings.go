@@ -47,7 +47,8 @@ func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit
 	since := def.Since(r.meta.NowMicros())
 	for retries := newRetrier(r.cfg.Timeout); ; {
 		owners := r.meta.Owners()
-		parts, errs := make([]graph.Ranking, len(owners)), make([]error, len(owners))
+		parts := make([]graph.Ranking, len(owners))
+		errs := make([]error, len(owners))
 		var wg sync.WaitGroup
 		for i, shard := range owners {
 			q := graph.RankingQuery{Key: def.Key, Shard: shard, Since: since, Limit: limit}
@@ -84,7 +85,8 @@ func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit
 func (r *Router) shardRanking(
 	ctx context.Context, def *graph.RankingDef, q graph.RankingQuery,
 ) (part graph.Ranking, _ error) {
-	id, first := q.Shard.Shard, rand.IntN(graph.MaxShards)
+	id := q.Shard.Shard
+	first := rand.IntN(graph.MaxShards)
 	var notReady error
 	for retries := newRetrier(r.cfg.Timeout); ; {
 		node := r.chooseNode(id, retries.attempt, kindLocalRead)

@@ -12,7 +12,10 @@ type readCounters struct{ merged, hedged, hedgesWon, hedgesDenied, behind atomic
 func (r *Router) ReadStats() graph.ReadStats {
 	c := &r.readCounters
 	return graph.ReadStats{
-		Merged: c.merged.Load(), Hedged: c.hedged.Load(), HedgesWon: c.hedgesWon.Load(),
-		HedgesDenied: c.hedgesDenied.Load(), Behind: c.behind.Load(),
+		Merged:       c.merged.Load(),
+		Hedged:       c.hedged.Load(),
+		HedgesWon:    c.hedgesWon.Load(),
+		HedgesDenied: c.hedgesDenied.Load(),
+		Behind:       c.behind.Load(),
 	}
 }

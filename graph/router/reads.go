@@ -86,7 +86,8 @@ func (r *Router) Lookup(
 	if w.IsAll() && !call.needsLeader() {
 		call.merge = &mergeRules[graph.Lookup, graph.LookupResult]{
 			merger: func(n *remoteNode) *merger[graph.Lookup, graph.LookupResult] { return &n.lookups },
-			send:   sendLookups, bytes: lookupBytes,
+			send:   sendLookups,
+			bytes:  lookupBytes,
 		}
 	}
 	return call.run(ctx)
@@ -177,8 +178,11 @@ func (r *Router) ReadLists(
 		return nil, err
 	}
 	call := readCall[graph.ListRead, graph.ListRun]{
-		router: r, opts: ro, items: reads, results: runs,
-		slotOf: func(q *graph.ListRead) graph.Slot { return graph.SlotOf(q.List.Vertex) },
+		router:  r,
+		opts:    ro,
+		items:   reads,
+		results: runs,
+		slotOf:  func(q *graph.ListRead) graph.Slot { return graph.SlotOf(q.List.Vertex) },
 		read: func(
 			ctx context.Context, s Service, ro graph.ReadOptions, reads []graph.ListRead, runs []graph.ListRun,
 		) (*graph.Token, error) {
@@ -197,8 +201,11 @@ func (r *Router) FindNeighbors(
 		return nil, err
 	}
 	call := readCall[graph.ListKey, graph.FoundNeighbors]{
-		router: r, opts: ro, items: lists, results: found,
-		slotOf: func(l *graph.ListKey) graph.Slot { return graph.SlotOf(l.Vertex) },
+		router:  r,
+		opts:    ro,
+		items:   lists,
+		results: found,
+		slotOf:  func(l *graph.ListKey) graph.Slot { return graph.SlotOf(l.Vertex) },
 		read: func(
 			ctx context.Context, s Service, ro graph.ReadOptions, lists []graph.ListKey, found []graph.FoundNeighbors,
 		) (*graph.Token, error) {
@@ -215,16 +222,19 @@ func (r *Router) ReadFills(ctx context.Context, reqs []graph.FillRequest, fills 
 		return err
 	}
 	call := readCall[graph.FillRequest, graph.Fill]{
-		router: r, items: reqs, results: fills,
-		slotOf: func(q *graph.FillRequest) graph.Slot { return graph.SlotOf(q.List.Vertex) },
+		router:  r,
+		items:   reqs,
+		results: fills,
+		slotOf:  func(q *graph.FillRequest) graph.Slot { return graph.SlotOf(q.List.Vertex) },
 		read: func(
 			ctx context.Context, s Service, _ graph.ReadOptions, reqs []graph.FillRequest, fills []graph.Fill,
 		) (*graph.Token, error) {
 			return nil, s.ReadFills(ctx, reqs, fills)
 		},
 		merge: &mergeRules[graph.FillRequest, graph.Fill]{
-			merger: func(n *remoteNode) *merger[graph.FillRequest, graph.Fill] { return &n.fills },
-			send:   sendFills, bytes: fillBytes,
+			merger:   func(n *remoteNode) *merger[graph.FillRequest, graph.Fill] { return &n.fills },
+			send:     sendFills,
+			bytes:    fillBytes,
 			required: func(q *graph.FillRequest) graph.Position { return q.MinPosition },
 		},
 	}

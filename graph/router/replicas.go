@@ -141,7 +141,8 @@ func (r *Router) bestReplicas(shard uint32, candidates []string, except string) 
 			penalty += penaltyAvoided
 		}
 		if penalty < lowest {
-			lowest, best = penalty, best[:0]
+			lowest = penalty
+			best = best[:0]
 		}
 		if penalty == lowest {
 			best = append(best, node)

@@ -29,10 +29,15 @@ type retrier struct {
 }
 
 func newRetrier(timeout time.Duration) retrier {
-	return retrier{deadline: time.Now().Add(timeout), delay: backoff.ExponentialBackOff{
-		InitialInterval: 2 * time.Millisecond, MaxInterval: 80 * time.Millisecond, Multiplier: 2,
-		RandomizationFactor: 0.25,
-	}}
+	return retrier{
+		deadline: time.Now().Add(timeout),
+		delay: backoff.ExponentialBackOff{
+			InitialInterval:     2 * time.Millisecond,
+			MaxInterval:         80 * time.Millisecond,
+			Multiplier:          2,
+			RandomizationFactor: 0.25,
+		},
+	}
 }
 
 // next sleeps before a retry and reports whether the retry should be made. The first retry does not sleep,

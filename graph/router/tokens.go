@@ -74,7 +74,8 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 	}
 	if old := len(session.Seen) - recentSlots; old > 0 {
 		r.raiseFloors(session, session.Seen[:old])
-		session.Seen, modified = session.Seen[old:], true
+		session.Seen = session.Seen[old:]
+		modified = true
 	}
 	return modified
 }

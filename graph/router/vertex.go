@@ -168,7 +168,8 @@ func (l *marksLease) mustCheck(v graph.Vertex, now time.Duration) bool {
 // being deleted. remote holds the vertices whose shard has no up-to-date replica on this node.
 func (r *Router) verticesToCheck(s *graph.Schema, ms []graph.Mutation) (local, remote []graph.Vertex) {
 	now := time.Since(r.started)
-	hasReplica, seen := map[uint32]bool{}, map[graph.Vertex]bool{}
+	hasReplica := map[uint32]bool{}
+	seen := map[graph.Vertex]bool{}
 	for i := range ms {
 		if !ms[i].Op.MayAdd() {
 			continue

@@ -59,7 +59,8 @@ const (
 func (m *Manager) ReadExport(_ context.Context, id ID, q ExportQuery, from ExportCursor) (ExportPage, error) {
 	x := exporter{q: q}
 	err := m.withSnapshot(id, func(p *pinnedSnapshot) error {
-		x.snapshot, x.rows = p, &iterReader{Iterator: p.iters[0]}
+		x.snapshot = p
+		x.rows = &iterReader{Iterator: p.iters[0]}
 		return x.run(from)
 	})
 	if err != nil {
@@ -172,7 +173,11 @@ func (x *exporter) readList(l graph.ListKey, first uint64) error {
 			continue // Export a symmetric edge only from the endpoint with the smaller ID.
 		}
 		x.out.Edges = append(x.out.Edges, ExportedEdge{
-			Type: l.Type, Src: l.Vertex.ID, Dst: e.Neighbor, Time: e.Time, Props: bytes.Clone(e.Props),
+			Type:  l.Type,
+			Src:   l.Vertex.ID,
+			Dst:   e.Neighbor,
+			Time:  e.Time,
+			Props: bytes.Clone(e.Props),
 		})
 		x.size += 32 + len(e.Props)
 		if x.full() {

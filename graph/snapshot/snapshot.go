@@ -204,10 +204,15 @@ func pinView(v *view.View) (*pinnedSnapshot, Info, error) {
 	}
 	streams, err := codec.ReadStreams(v.Snapshot, v.Shard)
 	info := Info{
-		Owners: v.Owners, Position: v.Position, Time: v.Now,
-		Schema: v.Schema.Version, Timeline: v.Timeline, Backfilling: len(v.Backfills) > 0,
-		Queued: map[uint32]graph.Position{}, Trimmed: map[uint32]graph.Position{},
-		Received: map[uint32]graph.Position{},
+		Owners:      v.Owners,
+		Position:    v.Position,
+		Time:        v.Now,
+		Schema:      v.Schema.Version,
+		Timeline:    v.Timeline,
+		Backfilling: len(v.Backfills) > 0,
+		Queued:      map[uint32]graph.Position{},
+		Trimmed:     map[uint32]graph.Position{},
+		Received:    map[uint32]graph.Position{},
 	}
 	for id, s := range streams {
 		info.Queued[id] = s.Last
@@ -310,7 +315,9 @@ func CheckCut(snapshots map[uint32]Info) error {
 					"shards %d and %d disagree about the last restore or the schema (schema versions %d and %d)",
 					id, desc.Shard, info.Schema, other.Schema)
 			}
-			queued, trimmed, received := info.Queued[desc.Shard], info.Trimmed[desc.Shard], other.Received[id]
+			queued := info.Queued[desc.Shard]
+			trimmed := info.Trimmed[desc.Shard]
+			received := other.Received[id]
 			if desc.Shard != id && (received > queued || trimmed > received) {
 				return fmt.Errorf("stream from shard %d to shard %d is inconsistent: the receiver is at record %d, "+
 					"outside the sender's outbox range of %d to %d",

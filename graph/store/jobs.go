@@ -69,9 +69,13 @@ type jobWait struct {
 
 func newJobWorker(cfg *Config, meta *graph.Metadata, replicas *replica.Set, transport *replica.Transport) *jobWorker {
 	return &jobWorker{
-		replicas: replicas, edgesPerSecond: cfg.JobEdgesPerSecond, log: cfg.Logger, waits: map[jobID]*jobWait{},
-		hasPeers: cfg.HasPeers, markDelay: max(graph.MarksTTL, cfg.MaxStaleness) + markDelayMargin,
-		drainer: drainer{meta: meta, execute: transport.Execute, now: time.Now},
+		replicas:       replicas,
+		edgesPerSecond: cfg.JobEdgesPerSecond,
+		log:            cfg.Logger,
+		waits:          map[jobID]*jobWait{},
+		hasPeers:       cfg.HasPeers,
+		markDelay:      max(graph.MarksTTL, cfg.MaxStaleness) + markDelayMargin,
+		drainer:        drainer{meta: meta, execute: transport.Execute, now: time.Now},
 	}
 }
 
@@ -79,7 +83,9 @@ func (w *jobWorker) run(ctx context.Context) {
 	for ; ; w.pass++ {
 		// Drain first. The views of this pass then show the effects of all rounds that have finished.
 		w.drainer.advance(ctx)
-		start, edges, pending := time.Now(), 0, false
+		start := time.Now()
+		edges := 0
+		pending := false
 		for _, r := range w.replicas.All() {
 			r.Views.Checkpoint.Expire()
 			n, more := w.step(ctx, r)
@@ -266,7 +272,8 @@ func (w *jobWorker) canEnd(job *codec.RunningJob, wait *jobWait) bool {
 	}
 	if wait.round == 0 || wait.lastRequest != job.LastRequest {
 		w.drainer.announce(wait.edgeTime)
-		wait.round, wait.lastRequest = w.drainer.request(rounds), job.LastRequest
+		wait.round = w.drainer.request(rounds)
+		wait.lastRequest = job.LastRequest
 	}
 	return w.drainer.finished >= wait.round
 }

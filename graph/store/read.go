@@ -302,7 +302,8 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 	if err != nil {
 		return nil, r.referToLeader(id, err)
 	}
-	v, required := tx.heldView(id), tx.requiredFreshness(id, slot)
+	v := tx.heldView(id)
+	required := tx.requiredFreshness(id, slot)
 	required.Position = max(required.Position, floor)
 	if v == nil {
 		if err := r.checkLevel(ctx, rep, tx.level); err != nil {
@@ -403,9 +404,11 @@ func (tx *readTxn) releaseView(id uint32) {
 		return
 	}
 	tx.loadPositions()
-	v, last := tx.views[at-1], len(tx.views)-1
+	v := tx.views[at-1]
+	last := len(tx.views) - 1
 	tx.views[at-1], tx.viewIndex[tx.views[last].Shard] = tx.views[last], at
-	tx.views, tx.viewIndex[id] = slices.Delete(tx.views, last, last+1), 0
+	tx.views = slices.Delete(tx.views, last, last+1)
+	tx.viewIndex[id] = 0
 	tx.releasedErr = errors.Join(tx.releasedErr, v.Validate())
 	v.release()
 }

@@ -22,7 +22,10 @@ func (r *Reader) ChangeBounds(id uint32) (graph.ChangeBounds, error) {
 	}
 	defer v.Release()
 	return graph.ChangeBounds{
-		Timeline: v.Timeline, Descriptor: v.Descriptor, Floor: v.ChangeFloor, Last: v.Position,
+		Timeline:   v.Timeline,
+		Descriptor: v.Descriptor,
+		Floor:      v.ChangeFloor,
+		Last:       v.Position,
 	}, nil
 }
 
@@ -52,7 +55,11 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 	}
 	defer v.Release()
 	out := graph.ChangeRows{
-		Timeline: v.Timeline, Owners: v.Owners, Origin: v.Origin, Floor: v.ChangeFloor, Through: req.After,
+		Timeline: v.Timeline,
+		Owners:   v.Owners,
+		Origin:   v.Origin,
+		Floor:    v.ChangeFloor,
+		Through:  req.After,
 	}
 	if v.ChangeFloor > 0 {
 		out.FloorTime = math.MaxInt64 // The time is unknown until the leader has proposed retention limits.
@@ -62,7 +69,8 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 	}
 	switch {
 	case req.After == graph.ChangesNow:
-		out.Through, out.Time = v.Position, v.Now
+		out.Through = v.Position
+		out.Time = v.Now
 		return out, nil
 	case req.After < v.ChangeFloor || req.After >= v.Position:
 		return out, nil

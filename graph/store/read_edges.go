@@ -112,7 +112,8 @@ func (tx *readTxn) readPage(
 	scan.Skip = q.Skip
 	var fromType graph.VertexType
 	if from != nil {
-		scan.From, fromType = &edgelist.Key{Time: from.Time, ID: from.ID}, from.NeighborType
+		scan.From = &edgelist.Key{Time: from.Time, ID: from.ID}
+		fromType = from.NeighborType
 	}
 
 	b := pageBuilder{parts: parts, pageSize: q.PageSize, omitProps: q.OmitProps}
@@ -156,7 +157,8 @@ func (r *Reader) ReadLists(
 		return nil, err
 	}
 	defer tx.close()
-	schema, budget := r.meta.Schema(), graph.MaxRunEdges
+	schema := r.meta.Schema()
+	budget := graph.MaxRunEdges
 	for i := 0; i < len(reads) && budget > 0; i++ {
 		if err := ctx.Err(); err != nil {
 			return nil, err
@@ -187,7 +189,8 @@ func (tx *readTxn) readRun(
 	}
 	scan.From = q.From
 	n := min(uint64(limit), total)
-	run.Neighbors, run.Times = make([]uint64, 0, n), make([]int64, 0, n)
+	run.Neighbors = make([]uint64, 0, n)
+	run.Times = make([]int64, 0, n)
 	if len(parts) > 1 {
 		run.NeighborTypes = make([]graph.VertexType, 0, n)
 	}

@@ -43,7 +43,9 @@ type reconciler struct {
 
 func (c *reconciler) run(ctx context.Context) {
 	delay := backoff.ExponentialBackOff{
-		InitialInterval: minReconcileInterval, MaxInterval: maxReconcileInterval, Multiplier: 2,
+		InitialInterval: minReconcileInterval,
+		MaxInterval:     maxReconcileInterval,
+		Multiplier:      2,
 	}
 	for {
 		ready := c.replicas.StartChildren(ctx)
@@ -138,7 +140,8 @@ func (c *reconciler) runWriteBack(ctx context.Context) {
 	var seen [graph.MaxShards]uint64
 	for wait.Sleep(ctx, idleInterval) == nil {
 		for _, r := range c.replicas.All() {
-			v, group := r.Views.Peek(), r.Group()
+			v := r.Views.Peek()
+			group := r.Group()
 			if v == nil || v.Overlay == nil || group == nil || ctx.Err() != nil {
 				continue
 			}
@@ -158,7 +161,8 @@ func sweepExpired(ctx context.Context, r *replica.Replica, deadline time.Time) (
 	defer cancel()
 	behind = r.ExpiryLag() > 0
 	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; {
-		start, cmd := time.Now(), []byte{codec.CmdExpire}
+		start := time.Now()
+		cmd := []byte{codec.CmdExpire}
 		backlogged := slices.ContainsFunc(r.Outbox.Streams(), func(s *outbox.Stream) bool {
 			bytes, _ := s.Backlog(start)
 			return bytes > maxJobBacklogBytes
@@ -180,9 +184,11 @@ func sweepExpired(ctx context.Context, r *replica.Replica, deadline time.Time) (
 		case res.Edges:
 			behind, pause = true, time.Since(start)
 		case res.More:
-			behind, pause = backlogged, 0
+			behind = backlogged
+			pause = 0
 		case backlogged:
-			behind, pause = true, expiryRetryInterval
+			behind = true
+			pause = expiryRetryInterval
 		default:
 			return false
 		}

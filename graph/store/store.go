@@ -151,29 +151,52 @@ func assemble(cfg *Config) *Store {
 	meta := graph.NewMetadata(cfg.Timeline, cfg.Owners, cfg.PageKey, cfg.Now)
 	meta.SetClockCheck(cfg.CheckClock)
 	replicas := replica.NewSet(replica.Config{
-		Node: cfg.Node, Store: cfg.Store, Meta: meta, Lists: cfg.Lists, CacheBytes: cfg.CacheBytes,
-		WriteBufferBytes: cfg.WriteBufferBytes, MaxStaleness: cfg.MaxStaleness, Logger: cfg.Logger,
+		Node:             cfg.Node,
+		Store:            cfg.Store,
+		Meta:             meta,
+		Lists:            cfg.Lists,
+		CacheBytes:       cfg.CacheBytes,
+		WriteBufferBytes: cfg.WriteBufferBytes,
+		MaxStaleness:     cfg.MaxStaleness,
+		Logger:           cfg.Logger,
 	})
 	barrier := new(replica.Barrier)
 	transport := replica.NewTransport(replicas, barrier, cfg.Remote, cfg.Admit)
 	s := &Store{meta: meta, Replicas: replicas, Transport: transport, Snapshots: snapshot.NewManager(replicas, barrier)}
 	s.Reader = &Reader{
-		meta: meta, replicas: replicas, transport: transport,
-		tokenWaitTimeout: cfg.TokenWaitTimeout, maxStaleness: cfg.MaxStaleness,
-		rankings: ranking.NewService(replicas, meta, cfg.Store, cfg.Logger),
+		meta:             meta,
+		replicas:         replicas,
+		transport:        transport,
+		tokenWaitTimeout: cfg.TokenWaitTimeout,
+		maxStaleness:     cfg.MaxStaleness,
+		rankings:         ranking.NewService(replicas, meta, cfg.Store, cfg.Logger),
 	}
 	s.Writer = &Writer{
-		meta: meta, replicas: replicas, barrier: barrier, reader: s.Reader, checkDisk: cfg.Admit,
-		maxBacklogBytes: cfg.MaxBacklogBytes, maxBacklogAge: cfg.MaxBacklogAge,
+		meta:            meta,
+		replicas:        replicas,
+		barrier:         barrier,
+		reader:          s.Reader,
+		checkDisk:       cfg.Admit,
+		maxBacklogBytes: cfg.MaxBacklogBytes,
+		maxBacklogAge:   cfg.MaxBacklogAge,
 	}
 	s.Uploader = &Uploader{
-		meta: meta, replicas: replicas, transport: transport, maxStaleness: cfg.MaxStaleness, log: cfg.Logger,
+		meta:         meta,
+		replicas:     replicas,
+		transport:    transport,
+		maxStaleness: cfg.MaxStaleness,
+		log:          cfg.Logger,
 	}
 	s.Checker = check.New(checkHost{replicas, transport}, meta)
 	s.reconciler = &reconciler{
-		meta: meta, replicas: replicas, nodeID: cfg.Node.ID(), log: cfg.Logger,
-		initialTimeline: cfg.Timeline, initialShards: cfg.Shards, retention: cfg.Retention,
-		logReaders: cfg.LogReaders,
+		meta:            meta,
+		replicas:        replicas,
+		nodeID:          cfg.Node.ID(),
+		log:             cfg.Logger,
+		initialTimeline: cfg.Timeline,
+		initialShards:   cfg.Shards,
+		retention:       cfg.Retention,
+		logReaders:      cfg.LogReaders,
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s

@@ -67,13 +67,15 @@ func (u *Uploader) begin(
 	cmd.FeatureLevel = u.meta.FeatureLevel()
 	// Check all shards before changing any. Otherwise a mistaken attempt to load an edge type that is
 	// in use would interrupt the application.
-	cmd.Op, cmd.Kind = codec.UploadOpCheck, kind
+	cmd.Op = codec.UploadOpCheck
+	cmd.Kind = kind
 	shards, err := u.broadcast(ctx, cmd)
 	if err != nil {
 		return nil, err
 	}
 	first := &shards[0]
-	cmd.Op, cmd.ID = codec.UploadOpBegin, first.ID
+	cmd.Op = codec.UploadOpBegin
+	cmd.ID = first.ID
 	if !first.Active || first.Source != cmd.Source || !slices.Equal(first.Types, cmd.Types) {
 		for _, s := range shards {
 			cmd.ID = max(cmd.ID, s.ID+1)
@@ -173,7 +175,8 @@ func hasAllParts(s *graph.UploadShard, id graph.UploadID) bool {
 // outcome to that shard. Another caller may have done so before, so only the updated status in first
 // tells the decision.
 func (u *Uploader) decide(ctx context.Context, first *graph.UploadShard) error {
-	id, outcome := first.UploadID, codec.UploadOpCommit
+	id := first.UploadID
+	outcome := codec.UploadOpCommit
 	shards, err := u.broadcast(ctx, uploadCommand(codec.UploadOpPrepare, id))
 	if err != nil {
 		return err
@@ -250,7 +253,8 @@ func (u *Uploader) resume(ctx context.Context, r *replica.Replica, own *graph.Sh
 // finish applies the first shard's decision to all shards and then releases them. It releases the
 // first shard last, because that shard's leader retries a failed finish only until then.
 func (u *Uploader) finish(ctx context.Context, id graph.UploadID, committed bool) error {
-	commit, abort := uploadCommand(codec.UploadOpCommit, id), uploadCommand(codec.UploadOpAbort, id)
+	commit := uploadCommand(codec.UploadOpCommit, id)
+	abort := uploadCommand(codec.UploadOpAbort, id)
 	outcome := abort
 	if committed {
 		outcome = commit

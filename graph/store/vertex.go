@@ -107,7 +107,8 @@ func (r *Reader) VertexStates(
 			continue
 		}
 
-		latest, wanted := rep.Views.Peek(), slices.Index(wantMarks, rep.ID)
+		latest := rep.Views.Peek()
+		wanted := slices.Index(wantMarks, rep.ID)
 		if latest != nil && wanted >= 0 && marksBytes < maxMarksBytes {
 			marks = append(marks, graph.ShardMarks{Shard: rep.ID, Filter: latest.Marked})
 			marksBytes += len(latest.Marked)

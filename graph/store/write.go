@@ -42,7 +42,8 @@ func (w *Writer) proposeByShard(
 		id := owners.OfSlot(slotOf(i)).Shard
 		at, ok := byShard[id]
 		if !ok {
-			at, byShard[id] = len(batches), len(batches)
+			at = len(batches)
+			byShard[id] = len(batches)
 			batches = append(batches, shardBatch{shard: id, indexes: make([]int, 0, min(n-i, 64))})
 		}
 		batches[at].indexes = append(batches[at].indexes, i)

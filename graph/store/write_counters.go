@@ -39,7 +39,8 @@ func (w *Writer) EditCounters(ctx context.Context, edits []graph.CounterEdit) ([
 	for _, b := range batches {
 		res, err := b.wait(ctx, w.replicas)
 		for j, i := range b.indexes {
-			r, slot := &results[i], edits[i].Counter.Slot()
+			r := &results[i]
+			slot := edits[i].Counter.Slot()
 			if err != nil {
 				r.Err = err
 				continue

@@ -113,7 +113,8 @@ func (w *Writer) newPendingWrite(schema *graph.Schema, mutations []graph.Mutatio
 		return p
 	}
 	p.mutations = slices.Clone(mutations)
-	p.results, p.inverses = make([]graph.MutationResult, len(mutations)), make([]inverseEdge, len(mutations))
+	p.results = make([]graph.MutationResult, len(mutations))
+	p.inverses = make([]inverseEdge, len(mutations))
 	shards := min(len(w.meta.Owners()), len(mutations))
 	p.batches = make([]shardBatch, 0, shards)
 	byShard := make(map[uint32]int, shards) // index in p.batches
@@ -212,10 +213,13 @@ func (p *pendingWrite) recordResult(b *shardBatch, effects []codec.MutationEffec
 			continue
 		}
 		p.results[i] = graph.MutationResult{
-			Outcome: effect.Outcome, Changed: effect.Outcome == graph.Changed, Created: effect.Created,
+			Outcome:       effect.Outcome,
+			Changed:       effect.Outcome == graph.Changed,
+			Created:       effect.Created,
 			PreviousLabel: effect.PreviousLabel,
 		}
-		p.inverses[i].to, p.inverses[i].pos = effect.Inverse.Shard, effect.Inverse.Position
+		p.inverses[i].to = effect.Inverse.Shard
+		p.inverses[i].pos = effect.Inverse.Position
 	}
 }
 
@@ -279,7 +283,8 @@ func conditionError(schema *graph.Schema, m *graph.Mutation, i int64) error {
 	c := m.Conditions[i]
 	written, _ := schema.EdgeTypeByID(m.Type)
 	def, _ := schema.EdgeTypeByID(c.Type)
-	article, direction := "an", " from the source to the destination"
+	article := "an"
+	direction := " from the source to the destination"
 	if c.Absent {
 		article = "no"
 	}
@@ -300,7 +305,8 @@ func (p *pendingWrite) token(start, end int) *graph.Token {
 	t := graph.Token{Timeline: p.writer.meta.Timeline(), Seen: make([]graph.SlotPosition, 0, 2)}
 	t.Undelivered = p.hasUndelivered(start, end)
 	for i := start; i < end && !t.Overflow; i++ {
-		outcome, e := p.results[i].Outcome, p.inverses[i]
+		outcome := p.results[i].Outcome
+		e := p.inverses[i]
 		if outcome == graph.Failed || outcome == graph.Unknown {
 			continue
 		}
@@ -338,7 +344,9 @@ func (p *pendingWrite) hasUndelivered(start, end int) bool {
 // another node leads the destination's shard and no delivery has
 // returned the count. The caller of Mutate must then read the count itself.
 func (p *pendingWrite) count(ctx context.Context, i int) *uint64 {
-	m, r, e := &p.mutations[i], &p.results[i], &p.inverses[i]
+	m := &p.mutations[i]
+	r := &p.results[i]
+	e := &p.inverses[i]
 	if !m.ReturnCount || r.Err != nil || len(r.Token.Pending) > 0 {
 		return nil
 	}
@@ -351,7 +359,8 @@ func (p *pendingWrite) count(ctx context.Context, i int) *uint64 {
 		return nil
 	}
 	def, _ := p.schema.EdgeTypeByID(m.Type)
-	qs, results := []graph.Lookup{{Kind: graph.LookupCount, List: def.InverseList(m.Dst)}}, [1]graph.LookupResult{}
+	qs := []graph.Lookup{{Kind: graph.LookupCount, List: def.InverseList(m.Dst)}}
+	results := [1]graph.LookupResult{}
 	opts := graph.ReadOptions{Level: graph.AtLeastAsFresh, Token: r.Token}
 	if _, err := p.writer.reader.Lookup(ctx, opts, qs, graph.AllTime(), results[:]); err != nil {
 		return nil

@@ -24,7 +24,8 @@ type inverseEdge struct {
 // requestCounts makes the deliveries to other nodes return the counts that the mutations ask for.
 func (p *pendingWrite) requestCounts() {
 	for i := range p.mutations {
-		m, e := &p.mutations[i], &p.inverses[i]
+		m := &p.mutations[i]
+		e := &p.inverses[i]
 		if !m.ReturnCount || p.writer.replicas.IsLeader(e.to) {
 			continue
 		}
@@ -79,7 +80,8 @@ func (p *pendingWrite) awaitInverses(ctx context.Context) {
 			continue
 		}
 		if err := p.awaitInverse(ctx, i); err != nil {
-			p.results[i].Outcome, p.results[i].Err = graph.InversePending, err
+			p.results[i].Outcome = graph.InversePending
+			p.results[i].Err = err
 		}
 	}
 }
@@ -100,7 +102,8 @@ func (p *pendingWrite) awaitInverse(ctx context.Context, i int) error {
 				return err
 			}
 			routes := r.Views.Routes()
-			e.to, routesVersion = routes.OfSlot(dst).Shard, routes.Version
+			e.to = routes.OfSlot(dst).Shard
+			routesVersion = routes.Version
 			continue
 		}
 		if routesVersion == 0 || !r.Views.IsLeader() {

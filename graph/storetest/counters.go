@@ -34,7 +34,11 @@ func SetCounter(
 	ctx context.Context, to CounterEditor, c graph.CounterRef, value, expireAt int64,
 ) (*graph.Token, error) {
 	return editOne(ctx, to, graph.CounterEdit{
-		Counter: c, Kind: counter.Put, Value: value, ExpireAt: expireAt, RejectPastExpiry: true,
+		Counter:          c,
+		Kind:             counter.Put,
+		Value:            value,
+		ExpireAt:         expireAt,
+		RejectPastExpiry: true,
 	})
 }
 

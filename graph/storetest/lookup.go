@@ -24,7 +24,8 @@ func HasEdges(
 	if !ok {
 		return nil, fmt.Errorf("unknown edge type %d", t)
 	}
-	qs, results := make([]graph.Lookup, len(dsts)), make([]graph.LookupResult, len(dsts))
+	qs := make([]graph.Lookup, len(dsts))
+	results := make([]graph.LookupResult, len(dsts))
 	for i, dst := range dsts {
 		qs[i] = EdgeLookup(graph.LookupExists, def, srcs[min(i, len(srcs)-1)], dst)
 	}
@@ -39,7 +40,8 @@ func HasEdges(
 func CountEdges(
 	ctx context.Context, r Reader, ro graph.ReadOptions, lists []graph.ListKey, w graph.Window, counts []uint64,
 ) (*graph.Token, error) {
-	qs, results := make([]graph.Lookup, len(lists)), make([]graph.LookupResult, len(lists))
+	qs := make([]graph.Lookup, len(lists))
+	results := make([]graph.LookupResult, len(lists))
 	for i, l := range lists {
 		qs[i] = graph.Lookup{Kind: graph.LookupCount, List: l}
 	}
@@ -54,7 +56,8 @@ func CountEdges(
 func GetCounters(
 	ctx context.Context, r Reader, ro graph.ReadOptions, refs []graph.CounterRef,
 ) ([]graph.CounterValue, *graph.Token, error) {
-	qs, results := make([]graph.Lookup, len(refs)), make([]graph.LookupResult, len(refs))
+	qs := make([]graph.Lookup, len(refs))
+	results := make([]graph.LookupResult, len(refs))
 	for i, ref := range refs {
 		qs[i] = graph.CounterLookup(ref)
 	}
@@ -65,7 +68,10 @@ func GetCounters(
 	values := make([]graph.CounterValue, len(refs))
 	for i, result := range results {
 		values[i] = graph.CounterValue{
-			Counter: refs[i], Value: result.Value, Exists: result.Found, ExpireAt: result.Time,
+			Counter:  refs[i],
+			Value:    result.Value,
+			Exists:   result.Found,
+			ExpireAt: result.Time,
 		}
 	}
 	return values, token, nil

@@ -60,8 +60,10 @@ type Node struct {
 func NewNode(t testing.TB, inMemory bool, configure func(*store.Config)) *Node {
 	t.Helper()
 	n := &Node{
-		T: t, Dir: t.TempDir(), InMemory: inMemory,
-		Config: store.Config{Timeline: Timeline, PageKey: graphtest.PageKey},
+		T:        t,
+		Dir:      t.TempDir(),
+		InMemory: inMemory,
+		Config:   store.Config{Timeline: Timeline, PageKey: graphtest.PageKey},
 	}
 	if configure != nil {
 		configure(&n.Config)
@@ -84,14 +86,18 @@ func (n *Node) TryOpen() error {
 	n.OpenStores()
 	var err error
 	n.Raft, err = shard.OpenNode(shard.NodeConfig{
-		State: n.State, Log: n.Log, StablePath: filepath.Join(n.Dir, "raft.db"), Heartbeat: 20 * time.Millisecond,
-		Clock:  n.clock(),
-		Limits: n.Limits,
+		State:      n.State,
+		Log:        n.Log,
+		StablePath: filepath.Join(n.Dir, "raft.db"),
+		Heartbeat:  20 * time.Millisecond,
+		Clock:      n.clock(),
+		Limits:     n.Limits,
 	})
 	graphtest.Must(n.T, err)
 	n.flushed.Store(n.Raft)
 	cfg := n.Config
-	cfg.Node, cfg.Store = n.Raft, n.State
+	cfg.Node = n.Raft
+	cfg.Store = n.State
 	if n.Store, err = store.Open(cfg); err != nil {
 		n.Store = nil
 		n.closeStores()
@@ -119,8 +125,11 @@ func (n *Node) OpenStores() {
 		}
 	} else {
 		n.State, err = pebblekv.Open(filepath.Join(n.storeDir(), "state"), pebblekv.Options{
-			FS: n.files(), Profile: pebblekv.State, Merger: graph.Merger(),
-			CacheBytes: int64(n.memTableBytes()), MemTableBytes: n.memTableBytes(),
+			FS:            n.files(),
+			Profile:       pebblekv.State,
+			Merger:        graph.Merger(),
+			CacheBytes:    int64(n.memTableBytes()),
+			MemTableBytes: n.memTableBytes(),
 			OnFlush: func() {
 				if raft := n.flushed.Load(); raft != nil {
 					raft.StateFlushed()
@@ -197,7 +206,9 @@ func (n *Node) Reopen() {
 func (n *Node) Router() *router.Router {
 	self := n.Raft.ID()
 	return router.New(router.Config{
-		Local: n.Store, Self: self, Timeout: time.Minute,
+		Local:    n.Store,
+		Self:     self,
+		Timeout:  time.Minute,
 		Replicas: func(uint32) []string { return []string{self} },
 		Service: func(node string) (router.Service, error) {
 			return nil, fmt.Errorf("node %s: %w", node, graph.ErrUnreachable)
@@ -342,7 +353,8 @@ func (n *Node) List(q graph.ListQuery) []edgelist.Edge {
 		if calls > 1_000_000 {
 			n.T.Fatal("pagination does not end")
 		}
-		q.PageToken, q.Skip = p.Next, 0
+		q.PageToken = p.Next
+		q.Skip = 0
 	}
 }
 

@@ -42,7 +42,9 @@ func NewPair(t testing.TB, configure ...func(node int, c *store.Config)) *Pair {
 		pair.open[i].Store(pair.Nodes[i].Store)
 		other := pair.Nodes[1-i]
 		pair.Configs[i] = router.Config{
-			Local: pair.Nodes[i].Store, Self: pair.Nodes[i].Raft.ID(), Timeout: time.Minute,
+			Local:    pair.Nodes[i].Store,
+			Self:     pair.Nodes[i].Raft.ID(),
+			Timeout:  time.Minute,
 			Replicas: func(id uint32) []string { return []string{pair.Nodes[id%2].Raft.ID()} },
 			Service: func(node string) (router.Service, error) {
 				if node != other.Raft.ID() {

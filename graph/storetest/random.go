@@ -31,10 +31,13 @@ func NewRandomGraph(t *testing.T, mutations int, seed int64) *RandomGraph {
 	small.MaxDeltas = 4
 	g := &RandomGraph{
 		Pair:  NewPair(t, func(_ int, c *store.Config) { c.Lists = small }),
-		Model: graphtest.Model{}, Rand: rand.New(rand.NewSource(seed)),
+		Model: graphtest.Model{},
+		Rand:  rand.New(rand.NewSource(seed)),
 	}
 	for i, cfg := range g.Configs {
-		connect, mu, rng := cfg.Service, new(sync.Mutex), rand.New(rand.NewSource(int64(i)))
+		connect := cfg.Service
+		mu := new(sync.Mutex)
+		rng := rand.New(rand.NewSource(int64(i)))
 		cfg.Service = func(node string) (router.Service, error) {
 			s, err := connect(node)
 			return partialReader{s, mu, rng}, err

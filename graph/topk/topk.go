@@ -45,7 +45,8 @@ func (t *Table[V]) find(hash uint64) (index int, found bool) {
 func (t *Table[V]) Add(hash, n uint64) (value *V, isNew bool) {
 	i, found := t.find(hash)
 	if !found {
-		t.counters[i].hash, t.items[i].overestimate = hash, t.counters[i].count
+		t.counters[i].hash = hash
+		t.items[i].overestimate = t.counters[i].count
 	}
 	t.counters[i].count += n
 	return &t.items[i].value, !found

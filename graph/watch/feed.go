@@ -81,7 +81,8 @@ func (f *feed) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		req := graph.ChangesRequest{Shard: f.shard, After: graph.ChangesNow}
 		if f.started {
-			req.After, req.Wait = f.head, feedPollTimeout
+			req.After = f.head
+			req.Wait = feedPollTimeout
 		}
 		b, err := f.hub.readBatch(ctx, req)
 		f.update(b, err)
@@ -104,7 +105,8 @@ func (f *feed) update(b *changeBatch, err error) {
 	switch {
 	case err != nil:
 	case !f.started:
-		f.started, f.head = true, b.Through
+		f.started = true
+		f.head = b.Through
 	case b.Floor > f.head: // Unread changes were trimmed; subscribers get a TrimmedError.
 		f.head = max(b.Floor, b.Through)
 		f.batches = nil

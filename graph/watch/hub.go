@@ -34,7 +34,12 @@ type Annotator interface {
 // background readers.
 func NewHub(ctx context.Context, meta *graph.Metadata, read changelog.Source, ids Annotator) *Hub {
 	return &Hub{
-		ctx: ctx, meta: meta, read: read, ids: ids, feeds: map[uint32]*feed{}, origins: map[uint32]*graph.SplitOrigin{},
+		ctx:     ctx,
+		meta:    meta,
+		read:    read,
+		ids:     ids,
+		feeds:   map[uint32]*feed{},
+		origins: map[uint32]*graph.SplitOrigin{},
 	}
 }
 

@@ -43,15 +43,19 @@ func parseResumeToken(text string) (t resumeToken, err error) {
 		return nil, invalid(err.Error())
 	}
 	d := wire.Decoder{Rest: body}
-	timeline, next := d.Fixed64(), uint64(0)
+	timeline := d.Fixed64()
+	next := uint64(0)
 	for len(d.Rest) > 0 && d.Err == nil {
-		n, pos := d.Uvarint(), d.Uvarint()
+		n := d.Uvarint()
+		pos := d.Uvarint()
 		if n == 0 || n > graph.NumSlots-next || pos >= 1<<63 {
 			return nil, invalid("the token's slot ranges are malformed")
 		}
 		t = append(t, changelog.Cursor{
-			Timeline: graph.Timeline(timeline), First: graph.Slot(next), Last: graph.Slot(next + n - 1),
-			After: graph.Position(pos),
+			Timeline: graph.Timeline(timeline),
+			First:    graph.Slot(next),
+			Last:     graph.Slot(next + n - 1),
+			After:    graph.Position(pos),
 		})
 		next += n
 	}

@@ -83,7 +83,12 @@ func (h *Hub) Watch(ctx context.Context, q Query, emit func(Batch) error) error 
 		return err
 	}
 	w := &watch{
-		hub: h, query: &q, emit: emit, cursors: cursors, updates: make(chan rangeUpdate), failed: make(chan error, 1),
+		hub:     h,
+		query:   &q,
+		emit:    emit,
+		cursors: cursors,
+		updates: make(chan rangeUpdate),
+		failed:  make(chan error, 1),
 	}
 	if q.UntilCaughtUp {
 		if w.end, err = h.startCursors(ctx, &Query{Start: StartNow}); err != nil {
@@ -199,9 +204,11 @@ func (w *watch) run(ctx context.Context) error {
 // reachedEnd reports whether every slot has been read up to its end position. Splits can divide the
 // two sets of ranges differently, but the positions of a slot are comparable across splits.
 func (w *watch) reachedEnd() bool {
-	ranges, end := w.cursors, w.end
+	ranges := w.cursors
+	end := w.end
 	for len(ranges) > 0 && len(end) > 0 {
-		r, e := ranges[0], end[0]
+		r := ranges[0]
+		e := end[0]
 		if r.After < e.After {
 			return false
 		}

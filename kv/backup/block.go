@@ -69,7 +69,8 @@ func (c *blockCodec) decode(file []byte) ([]byte, error) {
 	if len(file) < blockHeaderSize+crcSize || string(file[:len(blockMagic)]) != blockMagic {
 		return nil, kv.Corruptionf("file of %d bytes is not a backup block", len(file))
 	}
-	body, sum := file[:len(file)-crcSize], binary.BigEndian.Uint32(file[len(file)-crcSize:])
+	body := file[:len(file)-crcSize]
+	sum := binary.BigEndian.Uint32(file[len(file)-crcSize:])
 	if crc32.Checksum(body, castagnoli) != sum {
 		return nil, kv.Corruptionf("block checksum mismatch")
 	}

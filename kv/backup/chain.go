@@ -67,7 +67,8 @@ func (r *Repository) SegmentSizes(ctx context.Context) (map[string]int64, error)
 // Chains returns the longest chains of the change archive by cluster ID. The chain with the latest
 // segment of the latest epoch comes first. Chains that have forked share their first segments.
 func (r *Repository) Chains(ctx context.Context) (map[string][]Chain, error) {
-	segments, continued := map[string]SegmentInfo{}, map[string]bool{}
+	segments := map[string]SegmentInfo{}
+	continued := map[string]bool{}
 	err := r.listSegments(ctx, func(name string, _ int64, s SegmentInfo) {
 		if name == s.name() {
 			segments[s.ID], continued[s.Parent] = s, true
@@ -183,7 +184,8 @@ func (r *Repository) pruneSegments(
 	removals.SetLimit(concurrency)
 	err = r.listSegments(ctx, func(name string, size int64, s SegmentInfo) {
 		if s.Time < keepFrom[s.ClusterID] {
-			p.Segments, p.Bytes = p.Segments+1, p.Bytes+size
+			p.Segments = p.Segments + 1
+			p.Bytes = p.Bytes + size
 			removals.Go(func() error { return r.storage.Remove(ctx, name) })
 		}
 	})

@@ -45,7 +45,8 @@ func (w *ShardWriter) Add(ctx context.Context, b Block, content []byte) error {
 	}
 	w.entries = append(w.entries, b)
 	if len(content) > 0 {
-		ctx, entry := w.uploadCtx, &w.entries[len(w.entries)-1]
+		ctx := w.uploadCtx
+		entry := &w.entries[len(w.entries)-1]
 		w.uploads.Go(func() error { return w.put(ctx, entry, content) })
 	}
 	if len(w.entries) == cap(w.entries) || w.uploadCtx.Err() != nil {
@@ -87,9 +88,12 @@ func (w *ShardWriter) Flush(ctx context.Context) error {
 		return err
 	}
 	s := w.shard
-	s.Index, s.StoredBytes = append(s.Index, index), s.StoredBytes+index.StoredBytes
+	s.Index = append(s.Index, index)
+	s.StoredBytes = s.StoredBytes + index.StoredBytes
 	for _, b := range entries {
-		s.Rows, s.Bytes, s.StoredBytes = s.Rows+uint64(b.Rows), s.Bytes+uint64(b.Bytes), s.StoredBytes+b.StoredBytes
+		s.Rows = s.Rows + uint64(b.Rows)
+		s.Bytes = s.Bytes + uint64(b.Bytes)
+		s.StoredBytes = s.StoredBytes + b.StoredBytes
 	}
 	return nil
 }
@@ -174,7 +178,8 @@ func (c *Cursor) BlockAfter(ctx context.Context, key []byte) (_ *Block, err erro
 		case order == 0:
 			return &c.entries[0], nil
 		default:
-			c.after, c.entries = c.entries[0].LastKey, c.entries[1:]
+			c.after = c.entries[0].LastKey
+			c.entries = c.entries[1:]
 		}
 	}
 }

@@ -156,7 +156,9 @@ func (m *Manifest) compare(positions []LogPosition) (behind, ahead bool) {
 // times in the backup is counted each time.
 func (m *Manifest) Size() (rows, size uint64, stored int64) {
 	for _, s := range m.Shards {
-		rows, size, stored = rows+s.Rows, size+s.Bytes, stored+s.StoredBytes
+		rows = rows + s.Rows
+		size = size + s.Bytes
+		stored = stored + s.StoredBytes
 	}
 	return rows, size, stored
 }

@@ -92,7 +92,8 @@ func (s *Segment) encode() ([]byte, error) {
 }
 
 func decodeSegment(content []byte) (*Segment, error) {
-	d, s := wire.Decoder{Rest: content}, &Segment{}
+	d := wire.Decoder{Rest: content}
+	s := &Segment{}
 	if f := d.Byte(); f != segmentFormat {
 		return nil, formatError(f, segmentFormat)
 	}

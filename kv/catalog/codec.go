@@ -57,12 +57,25 @@ func (m *Map) Proto() *catalogv1.Map {
 		shards = append([]Shard{m.Catalog}, shards...)
 	}
 	return &catalogv1.Map{
-		Version: m.Version, ClusterId: m.ClusterID, Timeline: m.Timeline, PageKey: m.PageKey,
-		SettingsVersion: m.SettingsVersion, Replication: int32(m.Replication), Schema: m.Schema, Scrub: m.Scrub,
-		Bootstrapping: m.Bootstrapping, KeysVersion: m.KeysVersion, Keys: m.Keys, LastBackup: m.LastBackup,
-		DeletionVersion: m.DeletionVersion, Level: m.Level, ArchiveTime: m.ArchiveTime,
-		ArchiveStart: m.ArchiveStart, BackupProblem: m.BackupProblem,
-		Nodes: convert(m.Nodes, Node.Proto), Shards: convert(shards, Shard.proto),
+		Version:         m.Version,
+		ClusterId:       m.ClusterID,
+		Timeline:        m.Timeline,
+		PageKey:         m.PageKey,
+		SettingsVersion: m.SettingsVersion,
+		Replication:     int32(m.Replication),
+		Schema:          m.Schema,
+		Scrub:           m.Scrub,
+		Bootstrapping:   m.Bootstrapping,
+		KeysVersion:     m.KeysVersion,
+		Keys:            m.Keys,
+		LastBackup:      m.LastBackup,
+		DeletionVersion: m.DeletionVersion,
+		Level:           m.Level,
+		ArchiveTime:     m.ArchiveTime,
+		ArchiveStart:    m.ArchiveStart,
+		BackupProblem:   m.BackupProblem,
+		Nodes:           convert(m.Nodes, Node.Proto),
+		Shards:          convert(shards, Shard.proto),
 	}
 }
 
@@ -72,15 +85,29 @@ func mapFromProto(p *catalogv1.Map) Map {
 		return Map{}
 	}
 	m := Map{
-		Version: p.Version, ClusterID: p.ClusterId, Timeline: p.Timeline, PageKey: p.PageKey,
-		SettingsVersion: p.SettingsVersion, Replication: int(p.Replication), Schema: p.Schema, Scrub: p.Scrub,
-		Bootstrapping: p.Bootstrapping, KeysVersion: p.KeysVersion, Keys: p.Keys, LastBackup: p.LastBackup,
-		DeletionVersion: p.DeletionVersion, Level: p.Level, Nodes: convert(p.Nodes, NodeFromProto),
-		ArchiveTime: p.ArchiveTime, ArchiveStart: p.ArchiveStart, BackupProblem: p.BackupProblem,
+		Version:         p.Version,
+		ClusterID:       p.ClusterId,
+		Timeline:        p.Timeline,
+		PageKey:         p.PageKey,
+		SettingsVersion: p.SettingsVersion,
+		Replication:     int(p.Replication),
+		Schema:          p.Schema,
+		Scrub:           p.Scrub,
+		Bootstrapping:   p.Bootstrapping,
+		KeysVersion:     p.KeysVersion,
+		Keys:            p.Keys,
+		LastBackup:      p.LastBackup,
+		DeletionVersion: p.DeletionVersion,
+		Level:           p.Level,
+		Nodes:           convert(p.Nodes, NodeFromProto),
+		ArchiveTime:     p.ArchiveTime,
+		ArchiveStart:    p.ArchiveStart,
+		BackupProblem:   p.BackupProblem,
 	}
 	shards := p.Shards
 	if len(shards) > 0 && shards[0].Id == CatalogShard {
-		m.Catalog, shards = shardFromProto(shards[0]), shards[1:]
+		m.Catalog = shardFromProto(shards[0])
+		shards = shards[1:]
 	}
 	m.Shards = convert(shards, shardFromProto)
 	return m
@@ -89,8 +116,15 @@ func mapFromProto(p *catalogv1.Map) Map {
 // Proto returns the message for n.
 func (n Node) Proto() *catalogv1.Node {
 	return &catalogv1.Node{
-		Id: n.ID, PeerAddr: n.PeerAddr, GrpcAddr: n.GRPCAddr, Gateway: n.Gateway,
-		Storage: n.Storage, State: uint32(n.State), Zone: n.Zone, Level: n.Level, Changed: n.Changed,
+		Id:       n.ID,
+		PeerAddr: n.PeerAddr,
+		GrpcAddr: n.GRPCAddr,
+		Gateway:  n.Gateway,
+		Storage:  n.Storage,
+		State:    uint32(n.State),
+		Zone:     n.Zone,
+		Level:    n.Level,
+		Changed:  n.Changed,
 	}
 }
 
@@ -100,15 +134,27 @@ func NodeFromProto(p *catalogv1.Node) Node {
 		return Node{}
 	}
 	return Node{
-		ID: p.Id, PeerAddr: p.PeerAddr, GRPCAddr: p.GrpcAddr, Gateway: p.Gateway,
-		Storage: p.Storage, State: NodeState(p.State), Zone: p.Zone, Level: p.Level, Changed: p.Changed,
+		ID:       p.Id,
+		PeerAddr: p.PeerAddr,
+		GRPCAddr: p.GrpcAddr,
+		Gateway:  p.Gateway,
+		Storage:  p.Storage,
+		State:    NodeState(p.State),
+		Zone:     p.Zone,
+		Level:    p.Level,
+		Changed:  p.Changed,
 	}
 }
 
 func (s Shard) proto() *catalogv1.Shard {
 	p := &catalogv1.Shard{
-		Id: s.ID, First: uint32(s.First), Last: uint32(s.Last), Replicas: convert(s.Replicas, Replica.proto),
-		Version: s.Version, Changed: s.Changed, ReadReplicas: s.ReadReplicas,
+		Id:           s.ID,
+		First:        uint32(s.First),
+		Last:         uint32(s.Last),
+		Replicas:     convert(s.Replicas, Replica.proto),
+		Version:      s.Version,
+		Changed:      s.Changed,
+		ReadReplicas: s.ReadReplicas,
 	}
 	if v := s.Moving; v != nil {
 		p.Moving = &catalogv1.Move{From: v.From, To: v.To, Id: v.ID, Next: v.Next}
@@ -121,8 +167,12 @@ func (s Shard) proto() *catalogv1.Shard {
 
 func shardFromProto(p *catalogv1.Shard) Shard {
 	s := Shard{
-		ID: p.Id, First: slotFromProto(p.First), Last: slotFromProto(p.Last),
-		Replicas: convert(p.Replicas, replicaFromProto), Version: p.Version, Changed: p.Changed,
+		ID:           p.Id,
+		First:        slotFromProto(p.First),
+		Last:         slotFromProto(p.Last),
+		Replicas:     convert(p.Replicas, replicaFromProto),
+		Version:      p.Version,
+		Changed:      p.Changed,
 		ReadReplicas: p.ReadReplicas,
 	}
 	if v := p.Moving; v != nil {

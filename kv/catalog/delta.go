@@ -44,12 +44,14 @@ func (m *Map) Since(base uint64) Delta {
 		d.Part.Schema = nil
 	}
 	if m.KeysVersion <= base {
-		d.Part.KeysVersion, d.Part.Keys = 0, nil
+		d.Part.KeysVersion = 0
+		d.Part.Keys = nil
 	}
 	if m.Catalog.Changed <= base {
 		d.Part.Catalog = Shard{}
 	}
-	d.Part.Nodes, d.Part.Shards = nil, nil
+	d.Part.Nodes = nil
+	d.Part.Shards = nil
 	for _, n := range m.Nodes {
 		if n.Changed > base {
 			d.Part.Nodes = append(d.Part.Nodes, n)
@@ -85,7 +87,8 @@ func (m *Map) Advance(d Delta) (*Map, error) {
 			next.Schema = m.Schema
 		}
 		if next.KeysVersion <= d.Base {
-			next.KeysVersion, next.Keys = m.KeysVersion, m.Keys
+			next.KeysVersion = m.KeysVersion
+			next.Keys = m.Keys
 		}
 		if next.Catalog.Changed == 0 {
 			next.Catalog = m.Catalog

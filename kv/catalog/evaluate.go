@@ -65,13 +65,15 @@ func (w *state) replaceMap(m Map) (change, error) {
 
 // editSettings evaluates the edits that change neither a node nor a shard.
 func (w *state) editSettings(edit Edit) (change, error) {
-	next, same := w.m, false
+	next := w.m
+	same := false
 	next.Version++
 	switch e := edit.(type) {
 	case *catalogv1.SetSchema:
 		next.Schema, next.SettingsVersion, same = e.Text, next.Version, bytes.Equal(e.Text, w.m.Schema)
 	case *catalogv1.SetReplication:
-		next.Replication, next.SettingsVersion = int(e.Replicas), next.Version
+		next.Replication = int(e.Replicas)
+		next.SettingsVersion = next.Version
 		same = next.Replication == w.m.Replication
 	case *catalogv1.SetKeys:
 		next.Keys, next.KeysVersion, same = e.Text, next.Version, bytes.Equal(e.Text, w.m.Keys)
@@ -121,7 +123,8 @@ func (w *state) nodeChange(n Node) (change, error) {
 }
 
 func (w *state) registerNode(n Node) (change, error) {
-	n.State, n.Changed = Active, w.m.Version
+	n.State = Active
+	n.Changed = w.m.Version
 	if err := n.validate(w.m.Version); err != nil {
 		return nil, rejectf("%w", err)
 	}
@@ -328,7 +331,9 @@ func (w *state) split(s Shard, v Split, finish bool) (change, error) {
 	return func() {
 		s.Version, s.Splitting, s.Changed = s.Version+1, nil, w.m.Version
 		child := s
-		child.ID, child.First, s.Last = v.New, v.At, v.At-1
+		child.ID = v.New
+		child.First = v.At
+		s.Last = v.At - 1
 		child.Replicas = convert(s.Replicas, func(r Replica) Replica { return Replica{Node: r.Node} })
 		w.m.Shards = mergeShards(w.m.Shards, []Shard{s, child})
 	}, nil
@@ -362,6 +367,8 @@ func (m *Map) recordArchive(e *catalogv1.RecordBackup) (changed bool) {
 		end = m.ArchiveTime
 	}
 	changed = m.ArchiveTime != end || m.ArchiveStart != e.ArchiveStart || m.BackupProblem != e.Problem
-	m.ArchiveTime, m.ArchiveStart, m.BackupProblem = end, e.ArchiveStart, e.Problem
+	m.ArchiveTime = end
+	m.ArchiveStart = e.ArchiveStart
+	m.BackupProblem = e.Problem
 	return changed
 }

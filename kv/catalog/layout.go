@@ -257,7 +257,8 @@ func (l *layout) isLeader(p *placement, i int) bool {
 
 // setBands sets each eligible node's target range of replica counts, based on its zone's share of replicas.
 func (l *layout) setBands() {
-	total, shards := 0, 0
+	total := 0
+	shards := 0
 	for i := range l.shards {
 		if p := &l.shards[i]; !p.isCatalog {
 			total += l.targetReplicas(len(p.nodes))
@@ -286,7 +287,9 @@ func (l *layout) shares(total, shards int) []share {
 			capacity := shards * min(l.maxPerZone, z.nodes)
 			if shares[i].nodes == 0 && total*z.nodes > capacity*eligible {
 				shares[i] = share{capacity, z.nodes}
-				total, eligible, full = total-capacity, eligible-z.nodes, true
+				total = total - capacity
+				eligible = eligible - z.nodes
+				full = true
 			}
 		}
 	}
@@ -312,7 +315,9 @@ func band(total, n int) (lo, hi int) {
 // zone that already has maxPerZone replicas of the shard.
 func (l *layout) pickTarget(k, skip int, strict bool) int {
 	p := &l.shards[k]
-	best, bestRank, bestMix := -1, [3]int{}, uint64(0)
+	best := -1
+	bestRank := [3]int{}
+	bestMix := uint64(0)
 	for i := range l.nodes {
 		c := &l.nodes[i]
 		if !c.available || slices.Contains(p.nodes, i) {
@@ -331,7 +336,9 @@ func (l *layout) pickTarget(k, skip int, strict bool) int {
 		}
 		mixed := mix(uint64(p.shard.ID)<<32 | uint64(i))
 		if best < 0 || cmp.Or(slices.Compare(rank[:], bestRank[:]), cmp.Compare(mixed, bestMix)) < 0 {
-			best, bestRank, bestMix = i, rank, mixed
+			best = i
+			bestRank = rank
+			bestMix = mixed
 		}
 	}
 	return best

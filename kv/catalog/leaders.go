@@ -84,7 +84,8 @@ func newLeaderBalancer(m *Map, status ClusterStatus) *leaderBalancer {
 
 // needsLowDisk reports whether the quorum of a shard depends on a node that is low on disk space.
 func needsLowDisk(s *Shard, status ClusterStatus) bool {
-	low, others := 0, 0
+	low := 0
+	others := 0
 	for _, r := range s.Replicas {
 		switch {
 		case !status.isReachable(r.Node):
@@ -207,7 +208,8 @@ func (b *leaderBalancer) search(
 ) (map[int]transfer, int) {
 	path := map[int]transfer{i: {prev: -1, shard: -1}}
 	for queue := []int{i}; len(queue) > 0; queue = queue[1:] {
-		at, found := queue[0], -1
+		at := queue[0]
+		found := -1
 		next(at, func(node, shard int) {
 			if _, visited := path[node]; visited || found >= 0 {
 				return
@@ -253,12 +255,17 @@ type LeaderPolicy struct {
 func (p *LeaderPolicy) ShareLeader(
 	m *Map, leaders map[uint32]string, cpu map[string]CPU, now time.Time,
 ) map[uint32]bool {
-	needsRelief, needsOthers := map[string]bool{}, map[string]bool{}
+	needsRelief := map[string]bool{}
+	needsOthers := map[string]bool{}
 	for _, s := range m.Shards {
-		used, leastIdle, mostIdle := 0.0, math.Inf(1), 0.0
+		used := 0.0
+		leastIdle := math.Inf(1)
+		mostIdle := 0.0
 		for _, r := range s.Replicas {
 			if c, ok := cpu[r.Node]; ok {
-				used, leastIdle, mostIdle = used+c.Used, min(leastIdle, c.Idle), max(mostIdle, c.Idle)
+				used = used + c.Used
+				leastIdle = min(leastIdle, c.Idle)
+				mostIdle = max(mostIdle, c.Idle)
 			}
 		}
 		leader := leaders[s.ID]
@@ -269,11 +276,14 @@ func (p *LeaderPolicy) ShareLeader(
 			needsOthers[r.Node] = needsOthers[r.Node] || leastIdle < used
 		}
 	}
-	spread, since := map[string]bool{}, map[string]time.Time{}
+	spread := map[string]bool{}
+	since := map[string]time.Time{}
 	for _, n := range m.Nodes {
-		change, delay := needsRelief[n.ID], spreadAfter
+		change := needsRelief[n.ID]
+		delay := spreadAfter
 		if spread[n.ID] = p.spread[n.ID]; spread[n.ID] {
-			change, delay = !needsOthers[n.ID], gatherAfter
+			change = !needsOthers[n.ID]
+			delay = gatherAfter
 		}
 		if start := cmp.Or(p.since[n.ID], now); change && now.Sub(start) >= delay {
 			spread[n.ID] = !spread[n.ID]
@@ -281,7 +291,8 @@ func (p *LeaderPolicy) ShareLeader(
 			since[n.ID] = start
 		}
 	}
-	p.spread, p.since = spread, since
+	p.spread = spread
+	p.since = since
 	shared := map[uint32]bool{}
 	for _, s := range m.Shards {
 		shared[s.ID] = !slices.ContainsFunc(s.Replicas, func(r Replica) bool { return spread[r.Node] })

@@ -112,7 +112,8 @@ func (m *Machine) Restore() error {
 	if err != nil {
 		return err
 	}
-	m.state, m.failure = &state{m: *loaded, written: loaded.Version}, nil
+	m.state = &state{m: *loaded, written: loaded.Version}
+	m.failure = nil
 	m.unpublished = loaded.Version > m.maps.Map().Version
 	return nil
 }
@@ -133,7 +134,11 @@ func rowsOf(d Delta) map[string]*catalogv1.Map {
 	for i, s := range p.Shards {
 		rows[string(binary.BigEndian.AppendUint32([]byte(rowShard), s.Id))] = &catalogv1.Map{Shards: p.Shards[i : i+1]}
 	}
-	p.Schema, p.KeysVersion, p.Keys, p.Nodes, p.Shards = nil, 0, nil, nil, nil
+	p.Schema = nil
+	p.KeysVersion = 0
+	p.Keys = nil
+	p.Nodes = nil
+	p.Shards = nil
 	return rows
 }
 

@@ -205,7 +205,8 @@ func (m *Map) NextShardID() uint32 {
 // InitialMap returns a sorted and validated copy of m with version 1. It ignores all fields of
 // m.Catalog except Replicas.
 func InitialMap(m Map) (*Map, error) {
-	m.Version, m.SettingsVersion = 1, 1
+	m.Version = 1
+	m.SettingsVersion = 1
 	m.KeysVersion = min(m.KeysVersion, 1)
 	m.Level = m.LowestLevel()
 	m.Catalog = Shard{ID: CatalogShard, First: 1, Replicas: m.Catalog.Replicas, Changed: 1}

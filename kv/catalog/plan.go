@@ -78,13 +78,17 @@ func (l *layout) repair() {
 // grow adds the missing replicas of shard k.
 func (l *layout) grow(k int) {
 	p := &l.shards[k]
-	single, first := len(p.nodes) == 1, len(l.plan.Steps)
+	single := len(p.nodes) == 1
+	first := len(l.plan.Steps)
 	for len(p.nodes) < l.targetReplicas(len(p.nodes)) {
 		if n := len(p.nodes); n%2 == 1 && n+1 < l.targetReplicas(n) && l.countTargets(p) < 2 {
-			l.plan.Stuck = append(l.plan.Stuck, StuckShard{Shard: p.shard.ID, Message: fmt.Sprintf(
-				"%s stays at %d of %d replicas until two more nodes are available, "+
-					"because adding one would not improve fault tolerance",
-				ShardName(p.shard.ID), n, l.targetReplicas(n))})
+			l.plan.Stuck = append(l.plan.Stuck, StuckShard{
+				Shard: p.shard.ID,
+				Message: fmt.Sprintf(
+					"%s stays at %d of %d replicas until two more nodes are available, "+
+						"because adding one would not improve fault tolerance",
+					ShardName(p.shard.ID), n, l.targetReplicas(n)),
+			})
 			return
 		}
 		to := l.pickTarget(k, -1, false)
@@ -141,9 +145,12 @@ func (l *layout) moveOff(k, from int, reason Reason) bool {
 
 func (l *layout) reportNoTarget(k int) {
 	s := l.shards[k].shard
-	l.plan.Stuck = append(l.plan.Stuck, StuckShard{Shard: s.ID, Message: fmt.Sprintf(
-		"%s: no node can take a replica: each of the %d active storage nodes already has one or is unreachable. "+
-			"Add a storage node, or lower the replication factor", ShardName(s.ID), l.eligibleNodes)})
+	l.plan.Stuck = append(l.plan.Stuck, StuckShard{
+		Shard: s.ID,
+		Message: fmt.Sprintf(
+			"%s: no node can take a replica: each of the %d active storage nodes already has one or is unreachable. "+
+				"Add a storage node, or lower the replication factor", ShardName(s.ID), l.eligibleNodes),
+	})
 }
 
 // ShardName returns "shard N" or "the catalog", for use in messages.
@@ -171,7 +178,8 @@ func (l *layout) pickSurplus(k int) int {
 		return r
 	}
 	return slices.MaxFunc(p.nodes, func(a, b int) int {
-		ra, rb := rank(a), rank(b)
+		ra := rank(a)
+		rb := rank(b)
 		return slices.Compare(ra[:], rb[:])
 	})
 }

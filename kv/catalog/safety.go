@@ -24,7 +24,8 @@ func StartableSteps(m *Map, plan Plan, status ClusterStatus, limits Limits) []St
 	for i := range m.Shards {
 		shards[m.Shards[i].ID] = &m.Shards[i]
 	}
-	total, load := 0, make(map[string]int)
+	total := 0
+	load := make(map[string]int)
 	take := func(s *Shard, to, next string) {
 		total++
 		for _, node := range participants(s, to, next, status) {
@@ -79,7 +80,8 @@ func participants(s *Shard, to, next string, status ClusterStatus) []string {
 
 // keepsQuorum reports whether a shard has quorum before, during and after a move.
 func keepsQuorum(s *Shard, step Step, status ClusterStatus) bool {
-	n, live := len(s.Replicas), reachableReplicas(s, status)
+	n := len(s.Replicas)
+	live := reachableReplicas(s, status)
 	if live < quorum(n) {
 		return false
 	}
@@ -172,7 +174,8 @@ func votersOn(m *Map, node string) []*Shard {
 
 // checkCapacity returns an error if removing the given node would leave too few storage nodes.
 func checkCapacity(m *Map, node string, status ClusterStatus, action string) error {
-	eligible, restart := 0, ""
+	eligible := 0
+	restart := ""
 	for _, n := range m.Nodes {
 		if n.ID != node && n.Storage && n.State == Active && !status.Dead[n.ID] {
 			eligible++
@@ -233,7 +236,8 @@ func lostQuorumMessage(s *Shard, status ClusterStatus) string {
 		}
 	}
 	slices.Sort(unreachable)
-	n, live := len(s.Replicas), reachableReplicas(s, status)
+	n := len(s.Replicas)
+	live := reachableReplicas(s, status)
 	which := "it"
 	if len(unreachable) > 1 {
 		which = fmt.Sprintf("%d of them", quorum(n)-live)

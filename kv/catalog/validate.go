@@ -112,7 +112,8 @@ func validNodeID(id string) bool {
 
 // validateShards checks that every slot belongs to exactly one shard.
 func (m *Map) validateShards() error {
-	next, seen := 0, make(map[uint32]bool, len(m.Shards))
+	next := 0
+	seen := make(map[uint32]bool, len(m.Shards))
 	for i := range m.Shards {
 		s := &m.Shards[i]
 		switch {

@@ -152,7 +152,10 @@ func (c *Clock) readLocked() Reading {
 		c.lastSteady = monotonic
 	}
 	return Reading{
-		Time: elapsed + c.offset.Load(), Wall: wall.UnixMicro(), Vote: elapsed + c.vote, Confirmed: confirmed,
+		Time:      elapsed + c.offset.Load(),
+		Wall:      wall.UnixMicro(),
+		Vote:      elapsed + c.vote,
+		Confirmed: confirmed,
 	}
 }
 
@@ -274,7 +277,8 @@ func (c *Clock) confirmIfAgreed(votes []interval, voters int) {
 	}
 	slices.SortFunc(votes, interval.compare)
 	for i := 0; i+need <= len(votes); i++ {
-		earliest, latest := votes[i], votes[i+need-1]
+		earliest := votes[i]
+		latest := votes[i+need-1]
 		if difference(latest.low, earliest.high) <= tolerance {
 			c.offset.Store(followMajority(earliest.clamp(c.vote), votes, voters))
 			c.confirmed.Store(true)

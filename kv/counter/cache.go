@@ -179,12 +179,16 @@ func (c *rowCache) writeBatch(b kv.Batch) error {
 func (c *rowCache) batchCommitted(view kv.Reader) {
 	c.view = view
 	for _, r := range c.dirty {
-		r.dirty, r.unpublished, r.overlay = false, false, nil
+		r.dirty = false
+		r.unpublished = false
+		r.overlay = nil
 	}
 	clear(c.dirty)
 	clear(c.unpublished)
-	c.dirty, c.unpublished = c.dirty[:0], c.unpublished[:0]
-	c.overlay, c.arena = nil, nil
+	c.dirty = c.dirty[:0]
+	c.unpublished = c.unpublished[:0]
+	c.overlay = nil
+	c.arena = nil
 	if len(c.young) >= c.limit {
 		c.young, c.old = make(map[string]*cachedRow, c.limit), c.young
 	}

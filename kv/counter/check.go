@@ -42,7 +42,8 @@ func CheckRow(cfg Config, view kv.Reader, slot uint16, key, value []byte, report
 	}
 	for field := 0; field < row.n && err == nil; field++ {
 		if at := row.expireAt(field); at != 0 {
-			name, what := append([]byte{byte(field)}, key...), fmt.Sprintf("counter row %x field %d", key, field)
+			name := append([]byte{byte(field)}, key...)
+			what := fmt.Sprintf("counter row %x field %d", key, field)
 			err = cfg.Expiry.RequireEntry(view, slot, at, name, what, report)
 		}
 	}

@@ -37,10 +37,12 @@ type Bounds struct {
 // BoundsOf returns the bounds with the given limits, each of which may be nil.
 func BoundsOf(lowest, highest *int64) (b Bounds) {
 	if lowest != nil {
-		b.Min, b.HasMin = *lowest, true
+		b.Min = *lowest
+		b.HasMin = true
 	}
 	if highest != nil {
-		b.Max, b.HasMax = *highest, true
+		b.Max = *highest
+		b.HasMax = true
 	}
 	return b
 }
@@ -53,10 +55,12 @@ func (b Bounds) Contains(v int64) bool {
 // Intersect returns the bounds that satisfy both b and c.
 func (b Bounds) Intersect(c Bounds) Bounds {
 	if c.HasMin && (!b.HasMin || c.Min > b.Min) {
-		b.Min, b.HasMin = c.Min, true
+		b.Min = c.Min
+		b.HasMin = true
 	}
 	if c.HasMax && (!b.HasMax || c.Max < b.Max) {
-		b.Max, b.HasMax = c.Max, true
+		b.Max = c.Max
+		b.HasMax = true
 	}
 	return b
 }

@@ -84,7 +84,8 @@ func (i Condition) holds(c Counter, expireAt int64) bool {
 // Evaluate returns the result that e has at the given time if the counter is old, and the counter
 // after the edit. It changes nothing.
 func (e *Edit) Evaluate(old Counter, now int64) (EditResult, Counter) {
-	next, outcome := old, Applied
+	next := old
+	outcome := Applied
 	bounds := e.Bounds.Intersect(e.Limits.including(old.Value))
 	switch {
 	case e.ExpireAt != 0 && e.ExpireAt <= now && (e.Kind == Add || e.RejectPastExpiry):
@@ -97,7 +98,8 @@ func (e *Edit) Evaluate(old Counter, now int64) (EditResult, Counter) {
 	case e.Kind == Put && !bounds.Contains(e.Value):
 		outcome = Capped
 	case e.Kind == Put:
-		next.Value, next.Exists = e.Value, true
+		next.Value = e.Value
+		next.Exists = true
 		if !e.KeepExpiry {
 			next.ExpireAt = e.ExpireAt
 		}

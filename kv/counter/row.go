@@ -30,7 +30,8 @@ func ParseRow(b []byte) (Row, error) {
 		return Row{}, kv.Corruptionf("counter row is too short (%d bytes)", len(b))
 	}
 	body := b[:len(b)-rowTrailer]
-	n, version := int(b[len(b)-2]), b[len(b)-1]
+	n := int(b[len(b)-2])
+	version := b[len(b)-1]
 	knownVersion := version == rowPlain || version == rowExpiring
 	if n < 1 || n > MaxFields || !knownVersion {
 		return Row{}, kv.Corruptionf("counter row has invalid field count %d or version %d", n, version)
@@ -119,7 +120,8 @@ type record struct {
 
 // fill decodes row into r, which must be empty.
 func (r *record) fill(row Row) {
-	r.values, r.present = widen(r.values, row.n), row.present
+	r.values = widen(r.values, row.n)
+	r.present = row.present
 	for i := range r.values {
 		r.values[i] = row.word(i)
 	}

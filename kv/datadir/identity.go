@@ -162,7 +162,13 @@ func (r identityJSON) identity() (Identity, error) {
 		return Identity{}, kv.Corruptionf("identity file: field created is missing")
 	}
 	return Identity{
-		ClusterID: r.ClusterID, NodeID: r.NodeID, Timeline: timeline,
-		TokenKey: r.TokenKey, Shards: r.Shards, Created: r.Created, Joined: r.Joined, EpochState: r.EpochState,
+		ClusterID:  r.ClusterID,
+		NodeID:     r.NodeID,
+		Timeline:   timeline,
+		TokenKey:   r.TokenKey,
+		Shards:     r.Shards,
+		Created:    r.Created,
+		Joined:     r.Joined,
+		EpochState: r.EpochState,
 	}, nil
 }

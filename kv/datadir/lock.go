@@ -21,9 +21,11 @@ type Lock struct {
 // Acquire takes a shared or exclusive lock on the file at path, creating the file if necessary. It
 // returns kv.ErrLocked without waiting if the lock is unavailable.
 func Acquire(path string, shared bool) (*Lock, error) {
-	flags, how := os.O_RDWR|os.O_CREATE, syscall.LOCK_EX
+	flags := os.O_RDWR | os.O_CREATE
+	how := syscall.LOCK_EX
 	if shared {
-		flags, how = os.O_RDONLY|os.O_CREATE, syscall.LOCK_SH
+		flags = os.O_RDONLY | os.O_CREATE
+		how = syscall.LOCK_SH
 	}
 	f, err := os.OpenFile(path, flags, 0o600)
 	if err != nil {

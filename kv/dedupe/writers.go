@@ -94,7 +94,8 @@ type writerSet struct {
 }
 
 func (s *writerSet) load(view kv.Reader, prefix []byte) error {
-	s.byID, s.oldest = map[WriterID]*writer{}, expiry.Never
+	s.byID = map[WriterID]*writer{}
+	s.oldest = expiry.Never
 	return kv.ForEach(view, kv.PrefixSpan(prefix), func(key, row []byte) error {
 		w, err := parseWriter(row)
 		if err != nil || len(key) != len(prefix)+len(WriterID{}) {
@@ -156,9 +157,11 @@ func (s *writerSet) save(req *Request, clk Clock, result []byte, limit int) bool
 	w.saved = clk.Elapsed
 	if w.sequence != req.id.Sequence {
 		w.sequence = req.id.Sequence
-		w.items, w.results = w.items[:0], w.results[:0]
+		w.items = w.items[:0]
+		w.results = w.results[:0]
 		if cap(w.items) > reusedItems {
-			w.items, w.results = nil, nil
+			w.items = nil
+			w.results = nil
 		}
 	}
 	fits := s.bytes+w.size()+bytesPerItem+len(result) <= limit

@@ -68,7 +68,9 @@ func Open(keys Keys, view kv.Reader, expired EntryFunc) (*Queue, error) {
 // New is like Open for valid keys under which view has no entries. It reads nothing.
 func New(keys Keys, view kv.Reader, expired EntryFunc) *Queue {
 	return &Queue{
-		keys: keys, view: view, expired: expired,
+		keys:    keys,
+		view:    view,
+		expired: expired,
 		pending: btree.NewG(treeDegree, func(a, b write) bool { return bytes.Compare(a.key, b.key) < 0 }),
 		bounds:  slices.Repeat([]int64{Never}, int(keys.EndSlot-keys.FirstSlot)),
 	}
@@ -77,7 +79,8 @@ func New(keys Keys, view kv.Reader, expired EntryFunc) *Queue {
 // loadBounds sets q.bounds to the time of each slot's oldest entry. It uses one iterator for all
 // slots, because creating an iterator costs much more than a seek.
 func (q *Queue) loadBounds() (err error) {
-	first, end := q.keys.FirstSlot, q.keys.EndSlot
+	first := q.keys.FirstSlot
+	end := q.keys.EndSlot
 	it, err := q.view.NewIter(kv.Span{Lower: q.keys.Prefix(nil, first), Upper: q.keys.appendEnd(nil, end-1)})
 	if err != nil {
 		return err
@@ -156,7 +159,8 @@ func (q *Queue) SweepSlot(slot uint16, until int64, limit int) (removed int, err
 // Next returns a time before which no entry is due. The result may be Never.
 func (q *Queue) Next() int64 {
 	if !q.lowestKnown {
-		q.lowest, q.lowestKnown = slices.Index(q.bounds, slices.Min(q.bounds)), true
+		q.lowest = slices.Index(q.bounds, slices.Min(q.bounds))
+		q.lowestKnown = true
 	}
 	return q.bounds[q.lowest]
 }

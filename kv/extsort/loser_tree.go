@@ -39,7 +39,8 @@ func (t *loserTree) build(node int) int {
 	if node >= len(t.keys) {
 		return node - len(t.keys)
 	}
-	winner, loser := t.build(2*node), t.build(2*node+1)
+	winner := t.build(2 * node)
+	loser := t.build(2*node + 1)
 	if less(&t.keys[loser], &t.keys[winner]) == 1 {
 		winner, loser = loser, winner
 	}
@@ -50,7 +51,8 @@ func (t *loserTree) build(node int) int {
 // replay returns the new winner after the key of the last one has changed. It swaps with a mask
 // instead of a branch, because the processor cannot predict these comparisons.
 func (t *loserTree) replay(winner int) int {
-	keys, losers := t.keys, t.losers
+	keys := t.keys
+	losers := t.losers
 	for node := (len(keys) + winner) / 2; node > 0; node /= 2 {
 		other := losers[node]
 		swap := (winner ^ other) & -less(&keys[other], &keys[winner])

@@ -19,7 +19,8 @@ func radixSort(entries, scratch []entry) {
 		return
 	}
 	width := min(maxDigitBits, length, bits.Len(uint(len(entries))))
-	shift, mask := uint(length-width), uint8(1<<width-1)
+	shift := uint(length - width)
+	mask := uint8(1<<width - 1)
 	var offsets [1 << maxDigitBits]uint32
 	for i := range entries {
 		offsets[uint8(entries[i].key[word]>>shift)&mask]++
@@ -62,7 +63,8 @@ func firstDifference(entries []entry) (word, length int) {
 
 func insertionSort(entries []entry) {
 	for i := 1; i < len(entries); i++ {
-		e, j := entries[i], i
+		e := entries[i]
+		j := i
 		for ; j > 0 && e.key.less(&entries[j-1].key); j-- {
 			entries[j] = entries[j-1]
 		}

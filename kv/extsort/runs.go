@@ -41,7 +41,8 @@ type run struct {
 func (rf *runFile) close() {
 	if rf.f != nil {
 		_ = rf.f.Close() // The content is no longer needed.
-		rf.f, rf.runs = nil, nil
+		rf.f = nil
+		rf.runs = nil
 	}
 }
 
@@ -75,7 +76,8 @@ func appendRecord(b []byte, r *Record, previous *Key) []byte {
 	for i := range r.Key {
 		if word := r.Key[i]; word != previous[i] {
 			b[0] |= 1 << i
-			b, previous[i] = binary.LittleEndian.AppendUint64(b, word), word
+			b = binary.LittleEndian.AppendUint64(b, word)
+			previous[i] = word
 		}
 	}
 	if r.Value != 0 {
@@ -106,7 +108,8 @@ type runReader struct {
 
 func (r *runReader) fill() error {
 	kept := copy(r.buf, r.buf[r.pos:r.end])
-	r.pos, r.end = 0, int(min(int64(len(r.buf)), int64(kept)+r.run.end-r.offset))
+	r.pos = 0
+	r.end = int(min(int64(len(r.buf)), int64(kept)+r.run.end-r.offset))
 	n, err := r.f.ReadAt(r.buf[kept:r.end], r.offset)
 	if err != nil {
 		return fmt.Errorf("reading a temporary sort file: %w", err)
@@ -133,22 +136,26 @@ func (r *runReader) next() error {
 	if r.done = r.pos >= r.end; r.done {
 		return nil
 	}
-	flags, b := r.buf[r.pos], r.buf[r.pos+1:]
+	flags := r.buf[r.pos]
+	b := r.buf[r.pos+1:]
 	for i := range r.record.Key {
 		if flags&(1<<i) != 0 {
 			r.record.Key[i], b = binary.LittleEndian.Uint64(b), b[8:]
 		}
 	}
-	r.record.Value, r.record.Data = 0, nil
+	r.record.Value = 0
+	r.record.Data = nil
 	if flags&flagValue != 0 {
-		r.record.Value, b = binary.LittleEndian.Uint64(b), b[8:]
+		r.record.Value = binary.LittleEndian.Uint64(b)
+		b = b[8:]
 	}
 	if flags&flagData != 0 {
 		n := binary.LittleEndian.Uint16(b)
 		if n > MaxData {
 			return errCorrupt
 		}
-		r.record.Data, b = b[2:2+n], b[2+n:]
+		r.record.Data = b[2 : 2+n]
+		b = b[2+n:]
 	}
 	r.pos = len(r.buf) - len(b)
 	return nil
@@ -157,7 +164,8 @@ func (r *runReader) next() error {
 // merge calls fn with the records of all runs in order. The runs share bufferBytes for reading.
 func (rf *runFile) merge(bufferBytes int, drain bool, fn func(*Record) error) error {
 	n := len(rf.runs)
-	readers, tree := make([]runReader, n), newLoserTree(n)
+	readers := make([]runReader, n)
+	tree := newLoserTree(n)
 	size := min(max(bufferBytes/n, 3*maxRecordBytes), maxIOBytes)
 	var offset int64
 	for i, run := range rf.runs {

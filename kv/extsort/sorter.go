@@ -117,7 +117,8 @@ func (s *Sorter) spill() error {
 
 func (s *Sorter) wait() (err error) {
 	if s.spilled != nil {
-		err, s.spilled = <-s.spilled, nil
+		err = <-s.spilled
+		s.spilled = nil
 	}
 	return err
 }
@@ -148,7 +149,9 @@ func (s *Sorter) each(fn func(*Record) error, drain bool) error {
 	if err := errors.Join(s.spill(), s.wait()); err != nil {
 		return err
 	}
-	s.filling, s.spilling, s.scratch = buffer{}, buffer{}, nil
+	s.filling = buffer{}
+	s.spilling = buffer{}
+	s.scratch = nil
 	return s.file.merge(s.runBytes, drain, fn)
 }
 

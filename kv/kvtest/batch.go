@@ -109,8 +109,12 @@ func batchMisuse(t *testing.T, s kv.Store) {
 	wantErr(t, "delete after commit", b.Delete(a), kv.ErrCommitted)
 	must(t, b.Close())
 	for what, err := range map[string]error{
-		"set": b.Set(a, a), "merge": b.Merge(a, []byte("o")), "delete": b.Delete(a),
-		"delete range": b.DeleteRange(kv.Span{}), "commit": b.Commit(kv.NoSync), "close": b.Close(),
+		"set":          b.Set(a, a),
+		"merge":        b.Merge(a, []byte("o")),
+		"delete":       b.Delete(a),
+		"delete range": b.DeleteRange(kv.Span{}),
+		"commit":       b.Commit(kv.NoSync),
+		"close":        b.Close(),
 	} {
 		wantErr(t, what+" after close", err, kv.ErrClosed)
 	}

@@ -74,7 +74,8 @@ func readBatchNumber(r kv.Reader, keys int, last uint64) (uint64, error) {
 		return 0, err
 	}
 	defer it.Close()
-	count, number := 0, uint64(0)
+	count := 0
+	number := uint64(0)
 	for ok := it.First(); ok; ok = it.Next() {
 		v, err := it.Value()
 		if err != nil {
@@ -85,7 +86,8 @@ func readBatchNumber(r kv.Reader, keys int, last uint64) (uint64, error) {
 			return 0, fmt.Errorf("scan saw values from batches %d and %d, "+
 				"want values from only one (batches must commit atomically)", number, n)
 		}
-		count, number = count+1, n
+		count = count + 1
+		number = n
 	}
 	if count != keys || number < last {
 		return 0, fmt.Errorf("scan during concurrent writes: got %d keys written by batch %d, "+

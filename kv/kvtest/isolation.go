@@ -104,9 +104,17 @@ func closedStore(t *testing.T, s kv.Store) {
 	_, snapGet := snap.Get(nil, []byte("a"))
 	_, snapIter := snap.NewIter(kv.Span{})
 	for what, err := range map[string]error{
-		"get": get, "get durable": durable, "iterator": iter, "snapshot": snapshot, "usage": usage,
-		"get of a snapshot": snapGet, "iterator of a snapshot": snapIter,
-		"commit": b.Commit(kv.NoSync), "flush": s.Flush(), "compact": s.Compact(kv.Span{}), "close": s.Close(),
+		"get":                    get,
+		"get durable":            durable,
+		"iterator":               iter,
+		"snapshot":               snapshot,
+		"usage":                  usage,
+		"get of a snapshot":      snapGet,
+		"iterator of a snapshot": snapIter,
+		"commit":                 b.Commit(kv.NoSync),
+		"flush":                  s.Flush(),
+		"compact":                s.Compact(kv.Span{}),
+		"close":                  s.Close(),
 	} {
 		wantErr(t, what+" after close", err, kv.ErrClosed)
 	}

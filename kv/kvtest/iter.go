@@ -140,7 +140,9 @@ func iterUnpositioned(t *testing.T, s kv.Store) {
 
 func iterOwnsBounds(t *testing.T, s kv.Store) {
 	set(t, s, "a", "1", "b", "2", "c", "3")
-	lower, upper, seek := []byte("a"), []byte("c"), []byte("b")
+	lower := []byte("a")
+	upper := []byte("c")
+	seek := []byte("b")
 	it, err := s.NewIter(kv.Span{Lower: lower, Upper: upper})
 	must(t, err)
 	lower[0], upper[0] = 'z', 'z'

@@ -121,9 +121,11 @@ func pairs(t *testing.T, r kv.Reader, span kv.Span, reverse bool) string {
 	it, err := r.NewIter(span)
 	must(t, err)
 	var out bytes.Buffer
-	first, step := it.First, it.Next
+	first := it.First
+	step := it.Next
 	if reverse {
-		first, step = it.Last, it.Prev
+		first = it.Last
+		step = it.Prev
 	}
 	for ok := first(); ok; ok = step() {
 		v, err := it.Value()

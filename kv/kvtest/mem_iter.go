@@ -89,7 +89,8 @@ func (it *memIter) ready() bool {
 // ascend moves to the first row with key > from, or >= from if orEqual is set.
 func (it *memIter) ascend(from []byte, orEqual bool) bool {
 	if bytes.Compare(from, it.span.Lower) < 0 {
-		from, orEqual = it.span.Lower, true
+		from = it.span.Lower
+		orEqual = true
 	}
 	it.tree.AscendGreaterOrEqual(memRow{key: from}, func(row memRow) bool {
 		if !orEqual && bytes.Equal(row.key, from) {
@@ -172,7 +173,8 @@ func (it *memIter) Close() error {
 	if it.closed {
 		return kv.ErrClosed
 	}
-	it.closed, it.valid = true, false
+	it.closed = true
+	it.valid = false
 	it.m.mu.Lock()
 	defer it.m.mu.Unlock()
 	it.m.iters--

@@ -17,9 +17,11 @@ import (
 // testRandom applies random operations to the store and to a Go map, and compares the results. Each
 // subtest's name contains its seed. Set LIANA_LONG=1 to run more seeds and operations.
 func testRandom(t *testing.T, open New) {
-	rounds, steps := testscale.LowerForRace(2, 1), 1000
+	rounds := testscale.LowerForRace(2, 1)
+	steps := 1000
 	if testscale.Long() {
-		rounds, steps = 100, 10_000
+		rounds = 100
+		steps = 10_000
 	}
 	start := uint64(time.Now().UnixNano())
 	for i := range uint64(rounds) {
@@ -141,7 +143,8 @@ func (r *randomRun) batch() {
 }
 
 func (r *randomRun) write(b kv.Batch, model map[string]string) {
-	key, text := r.key(), fmt.Sprint(r.rng.IntN(1000), ",")
+	key := r.key()
+	text := fmt.Sprint(r.rng.IntN(1000), ",")
 	switch n := r.rng.IntN(20); {
 	case n < 7:
 		must(r.T, b.Set([]byte(key), []byte("v"+text)))

@@ -67,7 +67,8 @@ func row(key string) kv.Row { return kv.Row{Key: []byte(key), Value: []byte("w")
 // testReplaceSpans covers edge cases of spans and keys. A rejected replacement must leave the store
 // unchanged.
 func testReplaceSpans(t *testing.T, open New) {
-	data, local := span("c", "f"), span("l", "n")
+	data := span("c", "f")
+	local := span("l", "n")
 	both := kv.SpanSet{Data: data, Local: []kv.Span{local}}
 	tests := map[string]func(*testing.T, kv.Store){}
 	for name, c := range map[string]struct {

@@ -60,10 +60,12 @@ func (s *Store) flushIfLarge() {
 	threshold := max(min(total/deletedDivisor, s.options.MemTableSize), minDeletedBytes)
 
 	d.mu.Lock()
-	d.count, d.bytes = d.count+len(spans), d.bytes+deleted
+	d.count = d.count + len(spans)
+	d.bytes = d.bytes + deleted
 	large := d.count >= maxRangeDeletions || d.bytes >= threshold
 	if large {
-		d.count, d.bytes = 0, 0
+		d.count = 0
+		d.bytes = 0
 	}
 	d.mu.Unlock()
 	if large {

@@ -179,7 +179,9 @@ const abortGrace = 2 * time.Second
 // forever for a goroutine that has hit a disk error. In that case supervise returns the disk error
 // and abandons the call. release runs when the call has ended, unless it succeeded in time.
 func (e *events) supervise(call func() error, release func()) error {
-	aborted, result, released := make(chan error, 1), make(chan error, 1), make(chan struct{})
+	aborted := make(chan error, 1)
+	result := make(chan error, 1)
+	released := make(chan struct{})
 	e.aborted.Store(&aborted)
 	go func() {
 		defer close(result) // Fatalf may end this goroutine.

@@ -161,7 +161,8 @@ func (o Options) stateProfile(p *pebble.Options) {
 func (o Options) logProfile(p *pebble.Options) {
 	// Most entries are deleted soon, so a late compaction has little to rewrite. Appends rarely add a
 	// sublevel, so the number of files must also trigger a compaction.
-	p.L0CompactionThreshold, p.L0CompactionFileThreshold = 12, 12
+	p.L0CompactionThreshold = 12
+	p.L0CompactionFileThreshold = 12
 	p.LBaseMaxBytes = 64 << 20
 	p.TargetFileSizes[0] = 8 << 20
 	for i := range p.Levels {

@@ -51,8 +51,12 @@ func (s *Store) Replace(spans kv.SpanSet) (kv.Replacement, error) {
 		return nil, fmt.Errorf("pebblekv: replacement: %w", err)
 	}
 	return &replacement{
-		s: s, spans: spans, validator: kv.NewReplacementValidator(spans), dir: dir, span: -1,
-		hasTable: make([]bool, 1+len(spans.Local)),
+		s:         s,
+		spans:     spans,
+		validator: kv.NewReplacementValidator(spans),
+		dir:       dir,
+		span:      -1,
+		hasTable:  make([]bool, 1+len(spans.Local)),
 	}, nil
 }
 
@@ -94,7 +98,9 @@ func (r *replacement) startTable(span int) error {
 	if err != nil {
 		return r.wrapError(err)
 	}
-	r.files, r.table, r.span = append(r.files, path), table, span
+	r.files = append(r.files, path)
+	r.table = table
+	r.span = span
 	if span <= 0 {
 		return nil
 	}
@@ -109,8 +115,10 @@ func (r *replacement) finishTable() error {
 	if r.table == nil {
 		return err
 	}
-	table, closed := r.table, make(chan error, 1)
-	r.table, r.closing = nil, closed
+	table := r.table
+	closed := make(chan error, 1)
+	r.table = nil
+	r.closing = closed
 	go func() { closed <- table.Close() }()
 	return err
 }

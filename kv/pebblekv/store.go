@@ -120,7 +120,8 @@ func openDB(dir string, p *pebble.Options) (db *pebble.DB, err error) {
 			if _, bug := r.(runtime.Error); !ok || bug {
 				panic(r)
 			}
-			db, err = nil, fault
+			db = nil
+			err = fault
 		}
 	}()
 	return pebble.Open(dir, p)

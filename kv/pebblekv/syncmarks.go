@@ -170,7 +170,9 @@ func (fs *markingFS) record(kind recordFileKind, mark syncMark) {
 
 func (fs *markingFS) sync() {
 	fs.mu.Lock()
-	file, dirty, err := fs.file, fs.dirty, fs.err
+	file := fs.file
+	dirty := fs.dirty
+	err := fs.err
 	fs.dirty = false
 	fs.mu.Unlock()
 	if !dirty {

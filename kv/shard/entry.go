@@ -68,8 +68,11 @@ func decodeEntry(b []byte) (logEntry, error) {
 	e := logEntry{kind: entryKind(b[1])}
 	d := wire.Decoder{Rest: b[2:]}
 	e.term = d.Uvarint()
-	wall, inTerm, count := d.Uvarint(), d.Uvarint(), d.Uvarint()
-	e.wall, e.inTerm = int64(wall), int64(inTerm)
+	wall := d.Uvarint()
+	inTerm := d.Uvarint()
+	count := d.Uvarint()
+	e.wall = int64(wall)
+	e.inTerm = int64(inTerm)
 	switch {
 	case d.Err != nil || max(wall, inTerm) > maxMicroseconds:
 		return logEntry{}, kv.Corruptionf("log entry of %d bytes has an invalid header", len(b))

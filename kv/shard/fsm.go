@@ -97,10 +97,15 @@ func newFSM(shard uint32, store kv.Store, m kv.StateMachine, f *fault, timers *d
 		return nil, err
 	}
 	s := &fsm{
-		shard: shard, store: store, machine: m, fault: f, timers: timers,
-		policy:  writePolicy{minEntries: 1, maxDeferred: maxDeferredEntries},
-		applied: p, installedAt: installed,
-		writes: writebehind.New(store, nil),
+		shard:       shard,
+		store:       store,
+		machine:     m,
+		fault:       f,
+		timers:      timers,
+		policy:      writePolicy{minEntries: 1, maxDeferred: maxDeferredEntries},
+		applied:     p,
+		installedAt: installed,
+		writes:      writebehind.New(store, nil),
 	}
 	if w, ok := m.(BackgroundWriter); ok {
 		s.writes = w.Store()
@@ -131,7 +136,8 @@ func (s *fsm) ApplyBatch(logs []*raft.Log) []any {
 	responses := make([]any, len(logs))
 	if err := s.applyAll(logs, responses); err != nil {
 		s.fault.setNonFatal(err) // The log is intact, so the replica can still vote.
-		s.applied, s.unwritten = *s.written.Load(), 0
+		s.applied = *s.written.Load()
+		s.unwritten = 0
 		s.appliedIndex.Store(s.applied.Index)
 		for i := range responses {
 			responses[i] = applyResult{err: fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, err)}
@@ -243,7 +249,8 @@ func (s *fsm) applyLog(log *raft.Log) (applyResult, error) {
 			return applyResult{}, err
 		}
 		// Clone the data, which Raft may share with other goroutines.
-		next.Configuration, next.ConfigurationIndex = bytes.Clone(log.Data), log.Index
+		next.Configuration = bytes.Clone(log.Data)
+		next.ConfigurationIndex = log.Index
 	case raft.LogCommand:
 		e, err := decodeEntry(log.Data)
 		if err != nil {
@@ -315,7 +322,9 @@ func (s *fsm) writeBatch(commit commitFunc) error {
 	if err := commit(b, s.applied); err != nil {
 		return s.commitError(s.applied, err)
 	}
-	s.unwritten, s.installedAt, s.children = 0, installedRow{}, nil
+	s.unwritten = 0
+	s.installedAt = installedRow{}
+	s.children = nil
 
 	s.machine.Publish(s.applied.Index)
 	s.updateParts()

@@ -149,7 +149,8 @@ func (s *fsm) install(h snapshot.Handle) error {
 // reload resets the in-memory state after a snapshot has been installed in the store. Any error
 // stops the replica, because the in-memory state then no longer matches the store.
 func (s *fsm) reload(p snapshot.Applied) error {
-	s.applied, s.unwritten = p, 0
+	s.applied = p
+	s.unwritten = 0
 	s.installedAt = installedRow{p.Index, p.Term}
 	s.written.Store(&p)
 	s.appliedIndex.Store(p.Index)

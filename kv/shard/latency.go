@@ -69,7 +69,8 @@ func (w *stopwatch) start() {
 func (w *stopwatch) stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.total, w.started = w.total+time.Since(w.started), time.Time{}
+	w.total = w.total + time.Since(w.started)
+	w.started = time.Time{}
 }
 
 // elapsed includes the current interval. Otherwise a long interval would look like idle time until it ends.

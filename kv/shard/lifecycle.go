@@ -16,10 +16,19 @@ import (
 // start starts Raft and the replica's goroutines.
 func (s *Shard) start(row replicaRow) error {
 	s.proposer = &proposer{
-		shard: s.id, limits: s.node.cfg.Limits, raft: s.raft, fsm: s.fsm, log: s.log,
-		queue: s.queue, clock: s.node.cfg.Clock, confirmClock: s.confirmClock,
-		notify: make(chan bool, 16), opened: make(chan openTermResult), stop: make(chan struct{}),
-		lock: make(chan struct{}, 1), inflight: make([]atomic.Pointer[inflightEntry], s.node.cfg.Limits.MaxInflight),
+		shard:        s.id,
+		limits:       s.node.cfg.Limits,
+		raft:         s.raft,
+		fsm:          s.fsm,
+		log:          s.log,
+		queue:        s.queue,
+		clock:        s.node.cfg.Clock,
+		confirmClock: s.confirmClock,
+		notify:       make(chan bool, 16),
+		opened:       make(chan openTermResult),
+		stop:         make(chan struct{}),
+		lock:         make(chan struct{}, 1),
+		inflight:     make([]atomic.Pointer[inflightEntry], s.node.cfg.Limits.MaxInflight),
 	}
 	if err := s.startRaft(row); err != nil {
 		return err
@@ -31,10 +40,21 @@ func (s *Shard) start(row replicaRow) error {
 func (s *Shard) startRaft(row replicaRow) error {
 	n := s.node
 	cfg := override.Config{
-		Shard: s.id, Replica: s.replica, Timeout: n.cfg.raftTimeout(), Logger: s.logger,
-		State: s.fsm, Log: s.log, Stable: n.stable, Timers: s.fsm.timers, Host: n.host, Throttle: n.throttle,
-		Notify: s.proposer.notify, OpenTerm: s.proposer.openTerm.Load, OnStored: s.queue.onStored,
-		Window: s.queue.window, Interval: s.queue.interval,
+		Shard:    s.id,
+		Replica:  s.replica,
+		Timeout:  n.cfg.raftTimeout(),
+		Logger:   s.logger,
+		State:    s.fsm,
+		Log:      s.log,
+		Stable:   n.stable,
+		Timers:   s.fsm.timers,
+		Host:     n.host,
+		Throttle: n.throttle,
+		Notify:   s.proposer.notify,
+		OpenTerm: s.proposer.openTerm.Load,
+		OnStored: s.queue.onStored,
+		Window:   s.queue.window,
+		Interval: s.queue.interval,
 	}
 	members, _ := raftlog.DecodeConfiguration(s.fsm.Written().Configuration) // DecodeApplied has validated it.
 	soleMember := len(members.Servers) == 1 && string(members.Servers[0].ID) == s.replica

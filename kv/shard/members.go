@@ -64,7 +64,8 @@ func (s *Shard) progressOf(ctx context.Context, match func(Member) bool) []Membe
 			m.LastIndex = s.raft().Status().LastIndex
 			continue
 		}
-		others, byID[m.Replica] = append(others, m.Replica), m
+		others = append(others, m.Replica)
+		byID[m.Replica] = m
 	}
 	responses := s.raft().Probe(others...)
 	for range others {
@@ -122,7 +123,8 @@ func (s *Shard) Promote(ctx context.Context, replica string) error {
 // RemoveReplica removes a replica from the group. It is idempotent. It returns ErrNoQuorum unless a
 // majority of the remaining voters is reachable.
 func (s *Shard) RemoveReplica(ctx context.Context, replica string) error {
-	voters, reachable := 0, 0
+	voters := 0
+	reachable := 0
 	for _, m := range s.progressOf(ctx, isVoter) {
 		if m.Replica == replica {
 			continue
@@ -231,7 +233,8 @@ func (s *Shard) pickSuccessor(ctx context.Context) (replica string) {
 	last := uint64(0)
 	for _, m := range s.progressOf(ctx, isVoter) {
 		if m.Replica != s.replica && m.LastIndex > last {
-			replica, last = m.Replica, m.LastIndex
+			replica = m.Replica
+			last = m.LastIndex
 		}
 	}
 	return replica
@@ -249,7 +252,9 @@ func membersOf(c raft.Configuration) []Member {
 	var out []Member
 	for _, srv := range c.Servers {
 		out = append(out, Member{
-			Replica: string(srv.ID), Node: kv.NodeOf(string(srv.ID)), Voter: srv.Suffrage == raft.Voter,
+			Replica: string(srv.ID),
+			Node:    kv.NodeOf(string(srv.ID)),
+			Voter:   srv.Suffrage == raft.Voter,
 		})
 	}
 	return out
@@ -257,7 +262,8 @@ func membersOf(c raft.Configuration) []Member {
 
 // HasQuorum reports whether a majority of the voters in members are located on the given nodes.
 func HasQuorum(members []Member, nodes []string) bool {
-	voters, present := 0, 0
+	voters := 0
+	present := 0
 	for _, m := range members {
 		if !m.Voter {
 			continue

@@ -68,14 +68,25 @@ func OpenNode(cfg NodeConfig) (*Node, error) {
 		return nil, errors.Join(err, stable.Close())
 	}
 	n := &Node{
-		cfg: cfg, identity: own, stable: stable, committer: raftlog.NewCommitter(cfg.Log),
-		disk: diskmon.New(cfg.Limits.StoreTimeout), throttle: snapshot.NewThrottle(cfg.Limits.TransferBytes),
-		wake: make(chan struct{}, 1), stop: make(chan struct{}), shards: make(map[uint32]*Shard),
+		cfg:       cfg,
+		identity:  own,
+		stable:    stable,
+		committer: raftlog.NewCommitter(cfg.Log),
+		disk:      diskmon.New(cfg.Limits.StoreTimeout),
+		throttle:  snapshot.NewThrottle(cfg.Limits.TransferBytes),
+		wake:      make(chan struct{}, 1),
+		stop:      make(chan struct{}),
+		shards:    make(map[uint32]*Shard),
 	}
 	n.host = transport.NewHost(transport.Config{
-		NodeID: own.nodeID, ClusterID: cfg.ClusterID, HeartbeatTimeout: cfg.raftTimeout(),
-		Logger: cfg.Logger, Dial: cfg.Dial, Lookup: n.lookupReplica,
-		OnNodeDown: n.notifyAll((*override.Raft).NodeDown), OnNodeSilent: n.notifyAll((*override.Raft).NodeSilent),
+		NodeID:           own.nodeID,
+		ClusterID:        cfg.ClusterID,
+		HeartbeatTimeout: cfg.raftTimeout(),
+		Logger:           cfg.Logger,
+		Dial:             cfg.Dial,
+		Lookup:           n.lookupReplica,
+		OnNodeDown:       n.notifyAll((*override.Raft).NodeDown),
+		OnNodeSilent:     n.notifyAll((*override.Raft).NodeSilent),
 	})
 	n.staging = snapshot.NewStaging(cfg.Limits.Snapshots, cfg.SpareDisk)
 	n.pauses = newPauseDetector(cfg.PeerHeartbeat / 2)

@@ -114,7 +114,8 @@ func (p *proposer) becomeLeader() {
 		p.stepDown() // The queue must be closed while there is no term clock.
 	}
 	p.leadership++
-	p.isLeader, p.termClock = true, nil
+	p.isLeader = true
+	p.termClock = nil
 	if !p.confirmClock() {
 		p.retry.Reset(openTermRetryDelay)
 		return
@@ -137,7 +138,8 @@ func (p *proposer) proposeOpenTerm() {
 	// Leave logEntry's term field unset. The new leader does not know its term for certain yet, and
 	// the FSM does not need the field for a term's first entry.
 	data := logEntry{kind: kindOpenTerm, wall: wall}.encode()
-	leadership, future := p.leadership, p.apply(data)
+	leadership := p.leadership
+	future := p.apply(data)
 	p.awaiting.Go(func() {
 		r, err := p.await(future)
 		result := openTermResult{leadership: leadership, term: r.term, now: r.now, err: err}
@@ -167,7 +169,8 @@ func (p *proposer) handleOpenTerm(result openTermResult) {
 
 func (p *proposer) stepDown() {
 	p.leadership++
-	p.isLeader, p.termClock = false, nil
+	p.isLeader = false
+	p.termClock = nil
 	p.openTerm.Store(0)
 	p.servingTerm.Store(0)
 	p.queue.close(kv.ErrNotLeader)

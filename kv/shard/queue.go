@@ -97,7 +97,8 @@ func (p *Proposal) complete(result any, err error) {
 		p.deferred.Done(result, err)
 		return
 	}
-	p.result, p.err = result, err
+	p.result = result
+	p.err = err
 	close(p.done)
 }
 
@@ -162,7 +163,8 @@ func (q *queue) take(dst []*Proposal, count, bytes int) []*Proposal {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	dst = slices.Grow(dst, min(q.queued, count))
-	n, now := 0, time.Now()
+	n := 0
+	now := time.Now()
 	for _, p := range q.items {
 		if err := p.expired(now); err != nil {
 			q.withdrawLocked(p, err)
@@ -253,7 +255,9 @@ func (q *queue) close(reason error) {
 			deferred = append(deferred, p)
 		}
 	}
-	q.items, q.queued, q.queuedBytes = nil, 0, 0
+	q.items = nil
+	q.queued = 0
+	q.queuedBytes = 0
 	q.mu.Unlock()
 	q.turns.ready.Broadcast()
 	for _, p := range deferred { // Deferred.Done may use the queue, so it must run without q.mu.

@@ -72,7 +72,10 @@ func readOffline(state kv.Reader, logs *raftlog.Committer, id uint32) (*offlineR
 	}
 	log, err := raftlog.Open(logs, id, row.number, nil, nil)
 	stored := StoredReplica{
-		Shard: id, Term: at.Term, LastIndex: at.Index, Applied: Applied{at.Index, at.Term, at.Now, at.Elapsed},
+		Shard:     id,
+		Term:      at.Term,
+		LastIndex: at.Index,
+		Applied:   Applied{at.Index, at.Term, at.Now, at.Elapsed},
 	}
 	return &offlineReplica{stored, log, row, at}, err
 }
@@ -104,7 +107,8 @@ func (n *Node) openOffline(id uint32) (*offlineReplica, error) {
 func (r *offlineReplica) readLog() error {
 	newest := r.applied.Configuration
 	err := r.forEachEntry(func(entry *raft.Log) error {
-		r.Term, r.LastIndex = entry.Term, entry.Index
+		r.Term = entry.Term
+		r.LastIndex = entry.Index
 		if entry.Type == raft.LogConfiguration {
 			newest = entry.Data
 		}
@@ -188,8 +192,10 @@ func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
 	}
 	self := raft.Server{ID: raft.ServerID(r.Replica), Address: raft.ServerAddress(r.Replica)}
 	logs := []*raft.Log{{
-		Index: r.LastIndex + 1, Term: r.Term, Type: raft.LogConfiguration,
-		Data: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{self}}),
+		Index: r.LastIndex + 1,
+		Term:  r.Term,
+		Type:  raft.LogConfiguration,
+		Data:  raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{self}}),
 	}}
 	if len(commands) > 0 {
 		// This entry must not advance the shard's clocks, which are driven by log entries. It therefore

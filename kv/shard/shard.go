@@ -68,10 +68,14 @@ func (n *Node) StartShard(cfg Config) (*Shard, error) {
 		return nil, fmt.Errorf("shard %v: start: %w", kv.ShardName(cfg.ID), err)
 	}
 	s := &Shard{
-		id: cfg.ID, node: n, fault: newFault(),
+		id:        cfg.ID,
+		node:      n,
+		fault:     newFault(),
 		queue:     newQueue(cfg.ID, n.cfg.Limits.QueueCommands, n.cfg.Limits.QueueBytes),
-		restartAt: make(chan uint64, 1), closing: make(chan struct{}),
-		done: make(chan struct{}), exited: make(chan struct{}),
+		restartAt: make(chan uint64, 1),
+		closing:   make(chan struct{}),
+		done:      make(chan struct{}),
+		exited:    make(chan struct{}),
 	}
 	if err := s.open(cfg); err != nil {
 		if s.log != nil {
@@ -102,7 +106,8 @@ func (s *Shard) open(cfg Config) error {
 	if err != nil {
 		return err
 	}
-	s.fsm.onInstall, s.fsm.replica = s.onInstall, s.replica
+	s.fsm.onInstall = s.onInstall
+	s.fsm.replica = s.replica
 	s.fsm.receiver.Staging = s.node.staging
 	if _, _, err := s.log.DiscardStale(s.fsm.installedAt.index, s.fsm.installedAt.term); err != nil {
 		return err

@@ -76,7 +76,8 @@ func (s *Shard) CaughtUp() bool {
 // Status returns the current status of the replica.
 func (s *Shard) Status() Status {
 	st := Status{
-		Shard: s.id, Replica: s.replica,
+		Shard:              s.id,
+		Replica:            s.replica,
 		IsLeader:           s.proposer.openTerm.Load() != 0,
 		CaughtUp:           s.CaughtUp(),
 		Term:               s.raft().CurrentTerm(),
@@ -99,11 +100,15 @@ func (s *Shard) Status() Status {
 	st.Leader = string(leader)
 	_, st.Age = s.Leader()
 	written := s.fsm.written.Load()
-	st.Durable, st.Written, st.Now = s.durableIndex(), written.Index, written.Now
+	st.Durable = s.durableIndex()
+	st.Written = written.Index
+	st.Now = written.Now
 	st.Applied = s.fsm.appliedIndex.Load()
 	st.FirstLog, st.LastLog = s.log.Bounds()
 	s.queue.mu.Lock()
-	st.Queued, st.Pending, st.Rejected = s.queue.queued, s.queue.pending, s.queue.rejected
+	st.Queued = s.queue.queued
+	st.Pending = s.queue.pending
+	st.Rejected = s.queue.rejected
 	s.queue.mu.Unlock()
 	return st
 }

@@ -76,7 +76,8 @@ func (n *Node) truncateLoop() {
 // updateFlushThreshold runs after a truncation. Other members need the entries that remain, so only growth makes
 // another flush useful.
 func (n *Node) updateFlushThreshold(flushed bool) {
-	left, bound := n.logBytes.Load(), n.cfg.Limits.LogBytes
+	left := n.logBytes.Load()
+	bound := n.cfg.Limits.LogBytes
 	threshold := left + min(max(bound-left, bound/2), maxReplayBytes)
 	if !flushed { // A crash would replay as much as before.
 		threshold = min(threshold, n.flushThreshold.Load())

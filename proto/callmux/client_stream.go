@@ -108,7 +108,8 @@ func (s *clientStream) roundTrip(ctx context.Context, call *clientCall, abandon 
 		<-call.done
 	}
 
-	r, call.result = call.result, result{}
+	r = call.result
+	call.result = result{}
 	if r.woken {
 		s.callers.resume()
 	}
@@ -217,7 +218,8 @@ func (s *clientStream) dequeue(b []byte) []byte {
 		b = record{kind: kindCancel, id: id}.appendTo(b)
 	}
 	s.canceled = s.canceled[:0]
-	now, n := time.Now(), 0
+	now := time.Now()
+	n := 0
 	for ; n < len(s.queue) && len(b) < fullFrameBytes; n++ {
 		call := s.queue[n]
 		r := record{kind: kindCall, id: call.id, method: call.method, payload: call.request}
@@ -232,7 +234,8 @@ func (s *clientStream) dequeue(b []byte) []byte {
 		if len(call.traceparent) > 0 {
 			b = record{kind: kindTrace, id: call.id, payload: call.traceparent}.appendTo(b)
 		}
-		b, s.inFlight[call.id] = r.appendTo(b), call
+		b = r.appendTo(b)
+		s.inFlight[call.id] = call
 	}
 	s.queue = slices.Delete(s.queue, 0, n)
 	return b
@@ -295,7 +298,9 @@ func (s *clientStream) endLocked(r result) {
 	for _, call := range s.queue {
 		call.complete(result{kind: kindDeclined})
 	}
-	s.inFlight, s.queue, s.canceled = nil, nil, nil
+	s.inFlight = nil
+	s.queue = nil
+	s.canceled = nil
 	s.draining.Store(true)
 	s.sendable.Signal()
 }

@@ -77,9 +77,11 @@ func cutRecord(b []byte) (r record, rest []byte, err error) {
 		return r, nil, errMalformed
 	}
 	return record{
-		kind: kind(b[0]), id: binary.LittleEndian.Uint32(b[1:]),
+		kind:    kind(b[0]),
+		id:      binary.LittleEndian.Uint32(b[1:]),
 		timeout: time.Duration(binary.LittleEndian.Uint32(b[5:])) * time.Microsecond,
-		method:  b[headerBytes:start], payload: b[start:end:end],
+		method:  b[headerBytes:start],
+		payload: b[start:end:end],
 	}, b[end:], nil
 }
 

@@ -107,7 +107,8 @@ func (q *callQueue) pushFront(call *serverCall) {
 
 func (q *callQueue) pop() *serverCall {
 	call := q.head
-	q.head, call.next = call.next, nil
+	q.head = call.next
+	call.next = nil
 	return call
 }
 

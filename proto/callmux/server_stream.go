@@ -70,8 +70,12 @@ func newServerStream(server *Server, rpc pb.Multiplexer_MultiplexServer) *server
 	// The Value method of a WithoutCancel context allocates unless it is reached through another context.
 	type unused struct{}
 	s := &serverStream{
-		server: server, rpc: rpc, values: context.WithValue(context.WithoutCancel(rpc.Context()), unused{}, nil),
-		ended: make(chan struct{}), calls: map[uint32]*serverCall{}, received: time.Now(),
+		server:   server,
+		rpc:      rpc,
+		values:   context.WithValue(context.WithoutCancel(rpc.Context()), unused{}, nil),
+		ended:    make(chan struct{}),
+		calls:    map[uint32]*serverCall{},
+		received: time.Now(),
 	}
 	s.runnable.L, s.sendable.L, s.writable.L = &s.mu, &s.mu, &s.mu
 	return s
@@ -88,7 +92,9 @@ func (s *serverStream) drain(err error) {
 			call.cancelLocked()
 		}
 	}
-	s.draining, s.idle, s.unused = true, 0, 0
+	s.draining = true
+	s.idle = 0
+	s.unused = 0
 	s.runnable.Broadcast()
 	s.sendable.Signal()
 }
@@ -413,7 +419,8 @@ func (s *serverStream) abort() {
 	s.drain(status.Errorf(codes.ResourceExhausted, "the client did not read its responses for %v", maxSendTime))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.finished, s.unsent = true, nil
+	s.finished = true
+	s.unsent = nil
 	s.writable.Broadcast()
 	close(s.ended)
 }
@@ -427,7 +434,8 @@ func (s *serverStream) nextFrame(empty []byte) (records []byte, last bool) {
 		s.sendable.Wait()
 	}
 
-	records, s.unsent = s.unsent, empty
+	records = s.unsent
+	s.unsent = empty
 	s.writable.Broadcast()
 	if s.finished = s.draining && len(s.calls) == 0; s.finished {
 		records = record{kind: kindEnd}.appendTo(records)

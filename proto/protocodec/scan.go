@@ -41,7 +41,8 @@ type layout struct {
 
 // layouts returns the layouts of all messages with generated code.
 var layouts = sync.OnceValue(func() map[reflect.Type]*layout {
-	byType, byName := map[reflect.Type]*layout{}, map[protoreflect.FullName]*layout{}
+	byType := map[reflect.Type]*layout{}
+	byName := map[protoreflect.FullName]*layout{}
 	for t := range protoregistry.GlobalTypes.RangeMessages {
 		if m, ok := t.Zero().Interface().(generated); ok {
 			byType[reflect.TypeOf(m)] = newLayout(t.Descriptor(), byName)
@@ -102,7 +103,8 @@ func isRegular(m proto.Message, b []byte) bool {
 
 func (l *layout) matches(b []byte, depth int) bool {
 	for len(b) > 0 {
-		tag, n := uint64(b[0]), 1
+		tag := uint64(b[0])
+		n := 1
 		if tag >= 0x80 {
 			tag, n = protowire.ConsumeVarint(b)
 		}

@@ -210,7 +210,9 @@ func (c *Certificates) current() certBundle {
 		c.lastErr = err.Error()
 		return c.loaded
 	}
-	c.loaded, c.versions, c.lastErr = next, versions, ""
+	c.loaded = next
+	c.versions = versions
+	c.lastErr = ""
 	c.log.Info("reloaded TLS certificates", "file", c.files.Cert, "expires", next.cert.Leaf.NotAfter)
 	return c.loaded
 }
@@ -237,8 +239,12 @@ func (c *Certificates) ClientConfig() *tls.Config {
 func (c *Certificates) config(protocols []string) *tls.Config {
 	bundle := c.current()
 	conf := &tls.Config{
-		MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{bundle.cert}, NextProtos: protocols,
-		RootCAs: bundle.ca, ClientCAs: bundle.ca, ServerName: c.name,
+		MinVersion:   tls.VersionTLS12,
+		Certificates: []tls.Certificate{bundle.cert},
+		NextProtos:   protocols,
+		RootCAs:      bundle.ca,
+		ClientCAs:    bundle.ca,
+		ServerName:   c.name,
 		// A resumed session would skip verifying the client's certificate.
 		SessionTicketsDisabled: true,
 	}

@@ -55,8 +55,11 @@ func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.C
 	reports := a.nodes.Poll(ctx, mp)
 	groups := raftGroups(reports)
 	out := &pb.GetClusterResponse{
-		ClusterId: mp.ClusterID, MapVersion: mp.Version, Replication: uint32(mp.Replication), Level: mp.Level,
-		Warnings: settingWarnings(mp, reports),
+		ClusterId:   mp.ClusterID,
+		MapVersion:  mp.Version,
+		Replication: uint32(mp.Replication),
+		Level:       mp.Level,
+		Warnings:    settingWarnings(mp, reports),
 	}
 	for _, rep := range reports { // any order: sorted below
 		out.Warnings = append(out.Warnings, rep.GetWarnings()...)
@@ -75,7 +78,11 @@ func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.C
 
 func describeNode(mp *catalog.Map, n catalog.Node, rep *peerv1.GetReplicasResponse) *pb.ClusterNode {
 	out := &pb.ClusterNode{
-		Id: n.ID, PeerAddr: n.PeerAddr, GrpcAddr: n.GRPCAddr, Zone: n.Zone, State: n.State.String(),
+		Id:        n.ID,
+		PeerAddr:  n.PeerAddr,
+		GrpcAddr:  n.GRPCAddr,
+		Zone:      n.Zone,
+		State:     n.State.String(),
 		Reachable: rep != nil,
 		Level:     n.Level,
 	}
@@ -106,21 +113,31 @@ func describeNode(mp *catalog.Map, n catalog.Node, rep *peerv1.GetReplicasRespon
 
 func describeShard(s catalog.Shard, group raftGroup, reports nodeReports) *pb.ClusterShard {
 	out := &pb.ClusterShard{
-		Id: s.ID, FirstSlot: uint32(s.First), LastSlot: uint32(s.Last), Catalog: s.ID == catalogShard,
-		Leader: group.leader,
+		Id:        s.ID,
+		FirstSlot: uint32(s.First),
+		LastSlot:  uint32(s.Last),
+		Catalog:   s.ID == catalogShard,
+		Leader:    group.leader,
 	}
 	if out.Catalog {
-		out.FirstSlot, out.LastSlot = 0, 0
+		out.FirstSlot = 0
+		out.LastSlot = 0
 	}
 	if s.Moving != nil {
-		out.MovingFrom, out.MovingTo = s.Moving.From, s.Moving.To
+		out.MovingFrom = s.Moving.From
+		out.MovingTo = s.Moving.To
 	}
 	if s.Splitting != nil {
-		out.SplittingInto, out.SplittingAt = s.Splitting.New, uint32(s.Splitting.At)
+		out.SplittingInto = s.Splitting.New
+		out.SplittingAt = uint32(s.Splitting.At)
 	}
 	describe := func(m raftMember) *pb.ClusterReplica {
 		return &pb.ClusterReplica{
-			Node: m.node, Replica: m.replica, Voter: m.voter, Lag: m.lag, Fault: faultOf(reports[m.node], s.ID),
+			Node:       m.node,
+			Replica:    m.replica,
+			Voter:      m.voter,
+			Lag:        m.lag,
+			Fault:      faultOf(reports[m.node], s.ID),
 			CatchingUp: !m.voter && !m.caughtUp(),
 		}
 	}
@@ -168,8 +185,10 @@ func (a *admin) clusterStatus(ctx context.Context) (*catalog.Map, catalog.Cluste
 	reports := a.nodes.Poll(ctx, mp)
 	groups := raftGroups(reports)
 	status := catalog.ClusterStatus{
-		Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: leadersOf(groups),
-		Promotable: promotableReplicas(groups),
+		Unreachable: map[string]bool{},
+		Dead:        map[string]bool{},
+		Leaders:     leadersOf(groups),
+		Promotable:  promotableReplicas(groups),
 	}
 	for _, n := range mp.Nodes {
 		status.Unreachable[n.ID] = reports[n.ID] == nil
@@ -220,7 +239,8 @@ func (a *admin) Rebalance(ctx context.Context, dryRun bool, progress func(*pb.Re
 	wasMoving := map[uint32]bool{}
 	for {
 		mp, status := a.clusterStatus(ctx)
-		plan, moving := catalog.MakePlan(mp, status), movingShards(mp)
+		plan := catalog.MakePlan(mp, status)
+		moving := movingShards(mp)
 		for id := range wasMoving {
 			if !moving[id] {
 				done++
@@ -229,8 +249,10 @@ func (a *admin) Rebalance(ctx context.Context, dryRun bool, progress func(*pb.Re
 		wasMoving = moving
 		remaining := len(plan.Steps) + len(moving)
 		res := &pb.RebalanceResponse{
-			MovesDone: done, MovesLeft: uint32(remaining), Moves: describeMoves(mp, plan, dryRun),
-			Done: dryRun || remaining == 0,
+			MovesDone: done,
+			MovesLeft: uint32(remaining),
+			Moves:     describeMoves(mp, plan, dryRun),
+			Done:      dryRun || remaining == 0,
 		}
 		if err := progress(res); err != nil || res.Done {
 			return err

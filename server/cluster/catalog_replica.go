@@ -42,7 +42,9 @@ func (c *catalogReplica) start(join bool) error {
 	}
 	switch {
 	case err == nil:
-		c.machine, c.raft, c.failure = m, s, nil
+		c.machine = m
+		c.raft = s
+		c.failure = nil
 	case shard.IsCorrupt(err):
 		c.failure = err
 		if !join {
@@ -63,7 +65,9 @@ func (c *catalogReplica) stopLocked() error {
 		return nil
 	}
 	err := c.raft.Close()
-	c.machine, c.raft, c.failure = nil, nil, err
+	c.machine = nil
+	c.raft = nil
+	c.failure = err
 	return err
 }
 

@@ -69,7 +69,8 @@ func (d *Deliverer) Deliver(ctx context.Context, to uint32, delivery []byte) ([]
 			tryNext(moved.Leader)
 			leaderChanged = moved.Leader != timedOut
 		} else if time.Since(start) > timeout/2 { // Count this as a timeout: the remote deadline can expire first.
-			timedOut, leaderChanged = node, false
+			timedOut = node
+			leaderChanged = false
 		}
 	}
 	return nil, lastErr

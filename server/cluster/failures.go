@@ -84,11 +84,15 @@ func failedReplicas(reports nodeReports, groups map[uint32]raftGroup) (out []fai
 				continue
 			}
 			s := failedReplica{
-				replicaLocation: replicaLocation{r.GetShard(), node}, replica: r.GetReplica(),
-				learner: groups[r.GetShard()].isLearner(r.GetReplica()),
-				corrupt: r.GetCorrupt(), age: time.Duration(r.GetAgeSeconds()) * time.Second, cause: r.GetFault(),
+				replicaLocation: replicaLocation{r.GetShard(), node},
+				replica:         r.GetReplica(),
+				learner:         groups[r.GetShard()].isLearner(r.GetReplica()),
+				corrupt:         r.GetCorrupt(),
+				age:             time.Duration(r.GetAgeSeconds()) * time.Second,
+				cause:           r.GetFault(),
 			}
-			out, voterFailed = append(out, s), voterFailed || !s.learner
+			out = append(out, s)
+			voterFailed = voterFailed || !s.learner
 		}
 		if voterFailed {
 			nodes++

@@ -84,7 +84,8 @@ func nextChange(s raftGroup, want []string, alive func(node string) bool) change
 // prefers a node that already has a learner. If a group grows from one voter to three or more, no
 // learner is promoted until two have caught up, because a group of two voters tolerates no failure.
 func (s raftGroup) addMissing(want []string, alive func(string) bool) (change, bool) {
-	missing, waiting := "", false
+	missing := ""
+	waiting := false
 	needsPair := s.voters() == 1 && len(want) >= 3
 	partner := "" // a learner that has caught up and waits for a second one
 	for _, node := range want {
@@ -94,7 +95,8 @@ func (s raftGroup) addMissing(want []string, alive func(string) bool) (change, b
 		case !alive(node):
 			waiting = true // Wait until the node returns or is replaced.
 		case ok && m.caughtUp() && needsPair && partner == "":
-			partner, waiting = m.replica, true
+			partner = m.replica
+			waiting = true
 		case ok && m.caughtUp():
 			return change{kind: changePromote, shard: s.id, node: node, replica: m.replica, second: partner}, true
 		case ok:
@@ -170,7 +172,8 @@ func (s raftGroup) removalRank(m raftMember, alive func(string) bool) int {
 func (s raftGroup) memberOn(node string) (found raftMember, ok bool) {
 	for _, m := range s.members {
 		if m.node == node && (!ok || m.voter) {
-			found, ok = m, true
+			found = m
+			ok = true
 		}
 	}
 	return found, ok
@@ -189,7 +192,8 @@ func (s raftGroup) isSuperseded(m raftMember) bool {
 
 // hasQuorumWithout reports whether a majority of voters would be available after removing replica.
 func (s raftGroup) hasQuorumWithout(replica string, alive func(string) bool) bool {
-	voters, available := 0, 0
+	voters := 0
+	available := 0
 	for _, m := range s.members {
 		if !m.voter || m.replica == replica {
 			continue

@@ -106,7 +106,10 @@ func (c *nodeClients) healthOf(mp *catalog.Map, reports nodeReports) *health.Clu
 	cluster := clusterHealth(c.self, mp, reports)
 	if cluster != nil {
 		cluster.Backups = health.Backups{
-			Start: mp.ArchiveStart, End: mp.ArchiveTime, Problem: mp.BackupProblem, Now: c.now().Unix(),
+			Start:   mp.ArchiveStart,
+			End:     mp.ArchiveTime,
+			Problem: mp.BackupProblem,
+			Now:     c.now().Unix(),
 		}
 		cluster.Checks = checkHealth(mp, reports, c.now())
 	}

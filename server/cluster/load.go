@@ -71,14 +71,16 @@ func readUsage(shards Shards, operationCost time.Duration) nodeUsage {
 	}
 	process, processErr := self.Stat()
 	if machine, err := fs.Stat(); err == nil && processErr == nil {
-		u.processCPU, u.machineIdle = process.CPUTime(), machine.CPUTotal.Idle+machine.CPUTotal.Iowait
+		u.processCPU = process.CPUTime()
+		u.machineIdle = machine.CPUTotal.Idle + machine.CPUTotal.Iowait
 	}
 	return u
 }
 
 // loadBetween returns the load between two readings of a process that may use the given number of cores.
 func loadBetween(before, after nodeUsage, cores int) nodeLoad {
-	load, seconds := nodeLoad{shards: map[uint32]*peerv1.ShardLoad{}}, after.time.Sub(before.time).Seconds()
+	load := nodeLoad{shards: map[uint32]*peerv1.ShardLoad{}}
+	seconds := after.time.Sub(before.time).Seconds()
 	if before.machineIdle > 0 {
 		// The machine's idle time accounts for other processes. Each apply thread counts as a whole core
 		// even while it waits, so a disk that stalls all of them cannot cause one split after another.
@@ -97,8 +99,11 @@ func loadBetween(before, after nodeUsage, cores int) nodeLoad {
 
 func shardLoadBetween(before, after replica.Usage, seconds float64) *peerv1.ShardLoad {
 	load := &peerv1.ShardLoad{
-		Version: after.Descriptor.Version, DiskBytes: after.DiskBytes, LocalBytes: after.LocalBytes, HottestShare: 1,
-		Busy: (after.ApplyTime - before.ApplyTime).Seconds() / seconds,
+		Version:      after.Descriptor.Version,
+		DiskBytes:    after.DiskBytes,
+		LocalBytes:   after.LocalBytes,
+		HottestShare: 1,
+		Busy:         (after.ApplyTime - before.ApplyTime).Seconds() / seconds,
 	}
 	operations := func(i int) uint64 { return after.Operations[i] - before.Operations[i] }
 	var total, hottest, below uint64
@@ -112,7 +117,8 @@ func shardLoadBetween(before, after replica.Usage, seconds float64) *peerv1.Shar
 	for i := 1; i < len(after.Operations); i++ {
 		below += operations(i - 1)
 		if busier := max(below, total-below); busier < smallest {
-			smallest, load.MedianSlot = busier, uint32(after.Descriptor.First)+uint32(i)
+			smallest = busier
+			load.MedianSlot = uint32(after.Descriptor.First) + uint32(i)
 		}
 	}
 	return load

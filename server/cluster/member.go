@@ -120,13 +120,22 @@ func (m *Member) NewDeliverer() *Deliverer {
 
 // Attach creates the components that need the node's shards.
 func (m *Member) Attach(shards Shards) {
-	cfg, warnings := m.cfg, &warningList{log: m.cfg.Log}
+	cfg := m.cfg
+	warnings := &warningList{log: m.cfg.Log}
 	replicas := &localReplicas{
-		node: cfg.Node, shards: shards, catalog: m.catalog.replica, createdAt: map[string]time.Time{},
+		node:      cfg.Node,
+		shards:    shards,
+		catalog:   m.catalog.replica,
+		createdAt: map[string]time.Time{},
 	}
 	m.shards = shards
 	m.reporter = &reporter{
-		self: cfg.Self.ID, maps: cfg.Maps, replicas: replicas, disk: cfg.Disk, warnings: warnings, clock: cfg.Clock,
+		self:             cfg.Self.ID,
+		maps:             cfg.Maps,
+		replicas:         replicas,
+		disk:             cfg.Disk,
+		warnings:         warnings,
+		clock:            cfg.Clock,
 		readReplicaLimit: cfg.ReadReplicas,
 	}
 	m.service = &service{catalog: m.catalog, replicas: replicas, reporter: m.reporter, epoch: cfg.Epoch}
@@ -150,11 +159,20 @@ func (m *Member) Attach(shards Shards) {
 	m.reporter.splitter = m.api.autoSplitter
 	m.backup = clusterbackup.New(nodes, m.api, shards)
 	m.reconciler = &reconciler{
-		catalog: m.catalog, nodes: nodes, warnings: warnings, scrubWarning: m.api.Scrubber.Warning, log: cfg.Log,
-		deadAfter: cfg.DeadAfter, gatewayTimeout: cfg.GatewayTimeout, maxDead: cfg.MaxDead, initialMap: m.initialMap,
-		tasks: newTaskRunner(cfg.MaxConcurrentMoves, cfg.Log), splitter: m.api.autoSplitter,
-		spreadLeaders: cfg.SpreadLeaders, levelDelay: cfg.FeatureLevelDelay,
-		readReplicas: readReplicaPolicy{limit: cfg.ReadReplicas, spareCores: cfg.AutoSplit.SpareCores},
+		catalog:        m.catalog,
+		nodes:          nodes,
+		warnings:       warnings,
+		scrubWarning:   m.api.Scrubber.Warning,
+		log:            cfg.Log,
+		deadAfter:      cfg.DeadAfter,
+		gatewayTimeout: cfg.GatewayTimeout,
+		maxDead:        cfg.MaxDead,
+		initialMap:     m.initialMap,
+		tasks:          newTaskRunner(cfg.MaxConcurrentMoves, cfg.Log),
+		splitter:       m.api.autoSplitter,
+		spreadLeaders:  cfg.SpreadLeaders,
+		levelDelay:     cfg.FeatureLevelDelay,
+		readReplicas:   readReplicaPolicy{limit: cfg.ReadReplicas, spareCores: cfg.AutoSplit.SpareCores},
 	}
 }
 
@@ -206,7 +224,8 @@ type Local struct {
 func (m *Member) Start(local Local) {
 	cfg := m.cfg
 	ctx, cancel := context.WithCancel(context.Background())
-	m.reporter.local, m.cancel = local, cancel
+	m.reporter.local = local
+	m.cancel = cancel
 	m.reconciler.onFinished = local.OnJobFinished
 	m.api.applyKeys(cfg.Maps.Map()) // Keys must be enforced before the first request is served.
 	m.wg.Go(func() { m.catalog.follow(ctx) })

@@ -32,7 +32,8 @@ func isRegistered(mp *catalog.Map, s catalog.Node) bool {
 	if n == nil {
 		return false
 	}
-	s.State, s.Changed = n.State, n.Changed
+	s.State = n.State
+	s.Changed = n.Changed
 	return *n == s
 }
 

@@ -138,9 +138,13 @@ func (c *nodeClients) Topology(ctx context.Context) clustercheck.Topology {
 	groups := raftGroups(reports)
 	failed, _ := failedReplicas(reports, groups)
 	t := clustercheck.Topology{
-		Map: mp, Unreachable: unreachableNodes(mp, reports), Leaders: leadersOf(groups), Members: map[uint32][]string{},
-		OutboxStuck: outboxStuck(reports), Healthy: len(failed) == 0 && fullyReplicated(mp, groups),
-		Learners: map[uint32][]string{},
+		Map:         mp,
+		Unreachable: unreachableNodes(mp, reports),
+		Leaders:     leadersOf(groups),
+		Members:     map[uint32][]string{},
+		OutboxStuck: outboxStuck(reports),
+		Healthy:     len(failed) == 0 && fullyReplicated(mp, groups),
+		Learners:    map[uint32][]string{},
 	}
 	for _, s := range mp.Shards {
 		for _, m := range groups[s.ID].members {

@@ -17,8 +17,11 @@ func moveLimits() catalog.Limits { return catalog.Limits{PerNode: 2, Total: 16} 
 // allows, it marks them as unreachable but not dead, so that their replicas are not rebuilt elsewhere.
 func (l *reconciler) clusterStatus(mp *catalog.Map, groups map[uint32]raftGroup, now time.Time) catalog.ClusterStatus {
 	status := catalog.ClusterStatus{
-		Unreachable: map[string]bool{}, Dead: map[string]bool{}, Leaders: leadersOf(groups),
-		Blocked: l.tasks.blockedShards(now), Promotable: promotableReplicas(groups),
+		Unreachable: map[string]bool{},
+		Dead:        map[string]bool{},
+		Leaders:     leadersOf(groups),
+		Blocked:     l.tasks.blockedShards(now),
+		Promotable:  promotableReplicas(groups),
 	}
 	for i := range mp.Nodes {
 		n := &mp.Nodes[i]

@@ -88,8 +88,10 @@ func (l *reconciler) checkLeadership() bool {
 	if leading && !l.wasLeader {
 		l.leaderSince = time.Now()
 		l.upgradedSince = time.Time{}
-		l.lastSeen, l.missingSince = map[string]time.Time{}, map[string]time.Time{}
-		l.listedSince, l.failures = map[string]time.Time{}, failureTracker{}
+		l.lastSeen = map[string]time.Time{}
+		l.missingSince = map[string]time.Time{}
+		l.listedSince = map[string]time.Time{}
+		l.failures = failureTracker{}
 		l.leaderPolicy = catalog.LeaderPolicy{}
 		l.readReplicas.reset()
 		l.tasks.resetFailures()
@@ -276,12 +278,14 @@ func (l *reconciler) destroyStaleReplicas(
 ) {
 	for node, rep := range reports {
 		for _, r := range rep.GetReplicas() {
-			s, group := mp.Shard(r.GetShard()), groups[r.GetShard()]
+			s := mp.Shard(r.GetShard())
+			group := groups[r.GetShard()]
 			if s == nil || group.leader == "" || r.GetReplica() == "" || mayJoin(s, node, r) ||
 				slices.ContainsFunc(group.members, func(m raftMember) bool { return m.replica == r.GetReplica() }) {
 				continue
 			}
-			id, replica := s.ID, r.GetReplica()
+			id := s.ID
+			replica := r.GetReplica()
 			l.tasks.start(ctx, task{shard: id, description: "destroy stale replica " + replica},
 				func(ctx context.Context) error {
 					return l.nodes.destroy(ctx, node, id, replica)
@@ -321,7 +325,8 @@ func (l *reconciler) balanceLeaders(
 	status catalog.ClusterStatus,
 ) {
 	for id, node := range catalog.PreferredLeaders(mp, status) {
-		s, group := mp.Shard(id), groups[id]
+		s := mp.Shard(id)
+		group := groups[id]
 		m, ok := group.memberOn(node)
 		if id == catalogShard || s.Moving != nil || !ok || !m.canLead() || group.leader == node ||
 			faultOf(reports[node], id) != "" {

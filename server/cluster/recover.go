@@ -217,7 +217,8 @@ func recoveredMap(committed *catalog.Map, survivors []Survivor) (*catalog.Map, e
 	if keeper < 0 {
 		return nil, fmt.Errorf("%w: replica %s belongs to no surviving node", ErrUnrecoverable, replicas[0].Replica)
 	}
-	logMaps, encoded := survivors[keeper].LogMaps, committed.Encode()
+	logMaps := survivors[keeper].LogMaps
+	encoded := committed.Encode()
 	if !slices.ContainsFunc(logMaps, func(m []byte) bool { return bytes.Equal(m, encoded) }) {
 		return committed.AfterRecovery(), nil
 	}
@@ -287,14 +288,19 @@ func (r *Recovery) addShard(replicas []shard.StoredReplica, placement *catalog.S
 	if hasQuorum(newest, placement, survivors) {
 		return
 	}
-	surviving, lost := survivingMembers(newest, placement, survivors), 0
+	surviving := survivingMembers(newest, placement, survivors)
+	lost := 0
 	for _, m := range newest.Members {
 		if m.Voter && !slices.Contains(surviving, m.Node) {
 			lost++
 		}
 	}
 	r.Shards = append(r.Shards, RecoveredShard{
-		ID: newest.Shard, Newest: newest, Node: kv.NodeOf(newest.Replica), Others: replicas[1:], LostVoters: lost,
+		ID:         newest.Shard,
+		Newest:     newest,
+		Node:       kv.NodeOf(newest.Replica),
+		Others:     replicas[1:],
+		LostVoters: lost,
 	})
 }
 

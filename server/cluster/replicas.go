@@ -158,7 +158,10 @@ func setFault(rep *peerv1.Replica, err error) {
 
 func setStatus(rep *peerv1.Replica, g *shard.Shard) {
 	st := g.Status()
-	rep.Replica, rep.Leader, rep.Applied, rep.Term = st.Replica, st.IsLeader, st.Applied, st.Term
+	rep.Replica = st.Replica
+	rep.Leader = st.IsLeader
+	rep.Applied = st.Applied
+	rep.Term = st.Term
 	rep.LeaderNode, _ = g.Leader()
 	rep.LogAhead = g.LogAhead() > 0
 	switch {

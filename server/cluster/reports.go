@@ -36,18 +36,28 @@ func (r *reporter) report() (*peerv1.GetReplicasResponse, error) {
 	if err != nil {
 		return nil, err
 	}
-	self, load, shards := r.local.Health(), r.meter.load(), r.replicas.shards
+	self := r.local.Health()
+	load := r.meter.load()
+	shards := r.replicas.shards
 	for _, replica := range replicas {
 		replica.Load = load.shards[replica.GetShard()]
 	}
 	report := &peerv1.GetReplicasResponse{
-		NodeId: r.self, Replicas: replicas, MapVersion: r.maps.Map().Version,
-		Warnings: append(r.local.Warnings(), r.warnings.get()...),
-		Problems: health.Encode(self.Problems()), HasSink: self.HasSink,
-		Upload: shards.UploadInProgress(), HasPinnedSnapshots: shards.HasPinnedSnapshots(),
-		UsedCores: load.cpu.Used, IdleCores: load.cpu.Idle,
-		SpareCores: load.spareCores, AutoSplits: r.splitter.describe(), Clock: encodeReading(reading),
-		HasCache: r.local.HasCache, ReadReplicaLimit: int32(r.readReplicaLimit),
+		NodeId:             r.self,
+		Replicas:           replicas,
+		MapVersion:         r.maps.Map().Version,
+		Warnings:           append(r.local.Warnings(), r.warnings.get()...),
+		Problems:           health.Encode(self.Problems()),
+		HasSink:            self.HasSink,
+		Upload:             shards.UploadInProgress(),
+		HasPinnedSnapshots: shards.HasPinnedSnapshots(),
+		UsedCores:          load.cpu.Used,
+		IdleCores:          load.cpu.Idle,
+		SpareCores:         load.spareCores,
+		AutoSplits:         r.splitter.describe(),
+		Clock:              encodeReading(reading),
+		HasCache:           r.local.HasCache,
+		ReadReplicaLimit:   int32(r.readReplicaLimit),
 	}
 	for _, replica := range self.Replicas {
 		if replica.Unverified {
@@ -74,8 +84,12 @@ func raftGroups(reports nodeReports) map[uint32]raftGroup {
 			for _, m := range r.GetMembers() {
 				lag := lagOf(reports, r, m.GetReplica())
 				s.members = append(s.members, raftMember{
-					replica: m.GetReplica(), node: kv.NodeOf(m.GetReplica()), voter: m.GetVoter(),
-					lag: lag, empty: lag >= r.GetApplied(), failed: isReplicaFailed(reports, s.id, m.GetReplica()),
+					replica:       m.GetReplica(),
+					node:          kv.NodeOf(m.GetReplica()),
+					voter:         m.GetVoter(),
+					lag:           lag,
+					empty:         lag >= r.GetApplied(),
+					failed:        isReplicaFailed(reports, s.id, m.GetReplica()),
 					catchUpFailed: m.GetCatchUpFailed(),
 				})
 			}

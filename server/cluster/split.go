@@ -97,11 +97,13 @@ func (a *admin) findSplitPoint(ctx context.Context, id uint32) (uint16, error) {
 
 // advanceSplit starts the next step of a split.
 func (l *reconciler) advanceSplit(ctx context.Context, s *catalog.Shard, groups map[uint32]raftGroup) {
-	v, parent := *s.Splitting, groups[s.ID]
+	v := *s.Splitting
+	parent := groups[s.ID]
 	if parent.leader == "" {
 		return
 	}
-	id, childHasLeader := s.ID, groups[v.New].leader != ""
+	id := s.ID
+	childHasLeader := groups[v.New].leader != ""
 	l.tasks.start(ctx, task{shard: id, description: fmt.Sprintf("split off shard %d at slot %d", v.New, v.At)},
 		func(ctx context.Context) error {
 			if childHasLeader {
@@ -124,7 +126,10 @@ func ShardDescriptors(mp *catalog.Map) []graph.ShardDescriptor {
 	out := make([]graph.ShardDescriptor, 0, len(mp.Shards))
 	for _, s := range mp.Shards {
 		out = append(out, graph.ShardDescriptor{
-			First: graph.Slot(s.First), Last: graph.Slot(s.Last), Shard: s.ID, Version: s.Version,
+			First:   graph.Slot(s.First),
+			Last:    graph.Slot(s.Last),
+			Shard:   s.ID,
+			Version: s.Version,
 		})
 	}
 	return out

@@ -32,7 +32,9 @@ type autoSplitter struct {
 
 func newAutoSplitter(cfg AutoSplitConfig, admin *admin, log *slog.Logger) *autoSplitter {
 	return &autoSplitter{
-		admin: admin, log: log, policy: splitPolicy{cfg: cfg},
+		admin:   admin,
+		log:     log,
+		policy:  splitPolicy{cfg: cfg},
 		started: map[string]uint64{triggerSize: 0, triggerLoad: 0},
 	}
 }

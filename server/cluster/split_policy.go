@@ -64,7 +64,8 @@ func (p *splitPolicy) decide(
 		return nil
 	}
 	if len(mp.Shards) != p.shards || slices.ContainsFunc(mp.Shards, isSplitting) {
-		p.shards, p.lastSplit = len(mp.Shards), now
+		p.shards = len(mp.Shards)
+		p.lastSplit = now
 	}
 	wanted := p.shardSplits(mp, reports, status)
 	blocker := ""
@@ -116,9 +117,10 @@ func (p *splitPolicy) shardSplits(
 		}
 		if load.GetBusy() >= limit {
 			w := wantedSplit{
-				condition: splitCondition{triggerLoad, s.ID, s.Version}, shard: s.ID,
-				at:     uint16(load.GetMedianSlot()),
-				reason: fmt.Sprintf("its apply thread is busy %.0f%% of the time", 100*load.GetBusy()),
+				condition: splitCondition{triggerLoad, s.ID, s.Version},
+				shard:     s.ID,
+				at:        uint16(load.GetMedianSlot()),
+				reason:    fmt.Sprintf("its apply thread is busy %.0f%% of the time", 100*load.GetBusy()),
 			}
 			lacksCores := func(r catalog.Replica) bool { // Every replica applies every write.
 				return reports[r.Node].GetSpareCores() < float64(p.cfg.SpareCores)
@@ -139,8 +141,9 @@ func (p *splitPolicy) shardSplits(
 		}
 		if size := load.GetDiskBytes(); size > p.cfg.ShardBytes {
 			wanted = append(wanted, wantedSplit{
-				condition: splitCondition{triggerSize, s.ID, s.Version}, shard: s.ID,
-				reason: fmt.Sprintf("its %d bytes exceed the limit of %d", size, p.cfg.ShardBytes),
+				condition: splitCondition{triggerSize, s.ID, s.Version},
+				shard:     s.ID,
+				reason:    fmt.Sprintf("its %d bytes exceed the limit of %d", size, p.cfg.ShardBytes),
 			})
 		}
 	}

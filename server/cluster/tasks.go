@@ -50,8 +50,11 @@ const (
 
 func newTaskRunner(limit int, log *slog.Logger) *taskRunner {
 	return &taskRunner{
-		limit: max(1, limit), log: log, finished: make(chan struct{}, 1), busy: map[uint32]bool{},
-		failed: map[task]failure{},
+		limit:    max(1, limit),
+		log:      log,
+		finished: make(chan struct{}, 1),
+		busy:     map[uint32]bool{},
+		failed:   map[task]failure{},
 	}
 }
 
@@ -98,10 +101,14 @@ func (w *taskRunner) release(t task, err error, now time.Time) {
 		})
 	} else {
 		f := w.failed[t]
-		f.count, f.retryAt, f.err = f.count+1, now, err
+		f.count = f.count + 1
+		f.retryAt = now
+		f.err = err
 		if f.backoff == nil {
 			f.backoff = &backoff.ExponentialBackOff{
-				InitialInterval: minTaskBackoff, Multiplier: 2, MaxInterval: maxTaskBackoff,
+				InitialInterval: minTaskBackoff,
+				Multiplier:      2,
+				MaxInterval:     maxTaskBackoff,
 			}
 		} else {
 			f.retryAt = now.Add(f.backoff.NextBackOff())

@@ -55,7 +55,9 @@ func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStat
 // rebuildOutlook says what happens to the replicas of an unreachable node. rebuilt is the predicate
 // for those that can be rebuilt, which takes a quorum and a spare node.
 func rebuildOutlook(mp *catalog.Map, status catalog.ClusterStatus, node, rebuilt string) string {
-	total, noQuorum, noSpare := 0, 0, 0
+	total := 0
+	noQuorum := 0
+	noSpare := 0
 	for _, s := range append(slices.Clone(mp.Shards), mp.Catalog) {
 		if s.ReplicaIndex(node) < 0 {
 			continue

@@ -69,13 +69,16 @@ func (c *Cluster) problems() []Problem {
 		}
 	}
 	for _, g := range c.Groups {
-		condition, leader, voters := NoQuorum, "", g.Voters
+		condition := NoQuorum
+		leader := ""
+		voters := g.Voters
 		switch {
 		case !g.HasLeader:
 			leader = "no leader, "
 		case !g.hasQuorum():
 		case g.Available < c.Replication:
-			condition, voters = UnderReplicated, c.Replication
+			condition = UnderReplicated
+			voters = c.Replication
 		default:
 			continue
 		}

@@ -69,11 +69,15 @@ func (n Node) Problems() []Problem {
 	var out []Problem
 	add := func(c Condition, shard *uint32, blocksReadiness bool, cause any) {
 		out = append(out, Problem{
-			Condition: c, Node: n.ID, Shard: shard, Message: formatMessage(shard, cause),
+			Condition:       c,
+			Node:            n.ID,
+			Shard:           shard,
+			Message:         formatMessage(shard, cause),
 			blocksReadiness: blocksReadiness,
 		})
 	}
-	slowDisk, explained := "", false
+	slowDisk := ""
+	explained := false
 	for _, r := range n.Replicas {
 		switch {
 		case r.Failed && r.NonVoter:

@@ -12,8 +12,10 @@ const MaxProblems = 1000
 // Proto converts the report to the protobuf message that the API returns.
 func (r Report) Proto() *pb.Health {
 	return &pb.Health{
-		State: r.State().String(), Problems: Encode(r.Problems[:min(len(r.Problems), MaxProblems)]),
-		Recoverable: r.backups.proto(), Check: r.checks.proto(),
+		State:       r.State().String(),
+		Problems:    Encode(r.Problems[:min(len(r.Problems), MaxProblems)]),
+		Recoverable: r.backups.proto(),
+		Check:       r.checks.proto(),
 	}
 }
 
@@ -22,7 +24,10 @@ func Encode(problems []Problem) []*pb.HealthProblem {
 	var out []*pb.HealthProblem
 	for _, p := range problems {
 		out = append(out, &pb.HealthProblem{
-			Condition: string(p.Condition), Node: p.Node, Shard: p.Shard, Message: p.Message,
+			Condition: string(p.Condition),
+			Node:      p.Node,
+			Shard:     p.Shard,
+			Message:   p.Message,
 		})
 	}
 	return out
@@ -33,7 +38,10 @@ func Decode(problems []*pb.HealthProblem) []Problem {
 	var out []Problem
 	for _, p := range problems {
 		out = append(out, Problem{
-			Condition: Condition(p.GetCondition()), Node: p.GetNode(), Shard: p.Shard, Message: p.GetMessage(),
+			Condition: Condition(p.GetCondition()),
+			Node:      p.GetNode(),
+			Shard:     p.Shard,
+			Message:   p.GetMessage(),
 		})
 	}
 	return out

@@ -72,7 +72,10 @@ func nodeConfig(t testing.TB) node.Config {
 	const anyPort = "127.0.0.1:0"
 	cfg := node.DefaultConfig()
 	cfg.DataDir = t.TempDir()
-	cfg.GRPCAddr, cfg.HTTPAddr, cfg.RESPAddr, cfg.PeerAddr = anyPort, anyPort, anyPort, anyPort
+	cfg.GRPCAddr = anyPort
+	cfg.HTTPAddr = anyPort
+	cfg.RESPAddr = anyPort
+	cfg.PeerAddr = anyPort
 	cfg.Shards = 2            // With two shards, inverse edges are delivered asynchronously, as in a large cluster.
 	cfg.Disk.ReserveBytes = 0 // Temporary file systems are often smaller than the default reserve.
 	cfg.LogLevel = "error"

@@ -14,15 +14,33 @@ import (
 // openCatalog starts the local catalog replica, if any, and bootstraps the cluster if it is new. It
 // returns the IDs of the data shards to start on this node.
 func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32, error) {
-	d, id, cfg := n.discovery, n.dir.Identity(), n.cfg.Cluster
+	d := n.discovery
+	id := n.dir.Identity()
+	cfg := n.cfg.Cluster
 	n.member = cluster.New(cluster.Config{
-		Self: d.self, Node: n.stores.Shards, State: n.stores.State, Disk: n.disk, Clock: n.clock,
-		Maps: d.maps, File: d.mapFile, Pool: d.pool, Epoch: id.Epoch,
-		DeadAfter: cfg.DeadAfter, GatewayTimeout: cfg.GatewayTimeout, MaxDead: cfg.MaxDeadNodes,
-		MaxConcurrentMoves: cfg.MaxConcurrentMoves, ScrubInterval: cfg.ScrubInterval, AutoSplit: cfg.AutoSplit,
-		SpreadLeaders: cfg.SpreadLeaders, FeatureLevelDelay: cfg.FeatureLevelDelay, ReadReplicas: cfg.ReadReplicas,
-		OperationCost: n.cfg.Host.OperationCost,
-		Guard:         n.server.Authenticator(), Schema: schema, OnExpelled: n.cancel, Log: n.log,
+		Self:               d.self,
+		Node:               n.stores.Shards,
+		State:              n.stores.State,
+		Disk:               n.disk,
+		Clock:              n.clock,
+		Maps:               d.maps,
+		File:               d.mapFile,
+		Pool:               d.pool,
+		Epoch:              id.Epoch,
+		DeadAfter:          cfg.DeadAfter,
+		GatewayTimeout:     cfg.GatewayTimeout,
+		MaxDead:            cfg.MaxDeadNodes,
+		MaxConcurrentMoves: cfg.MaxConcurrentMoves,
+		ScrubInterval:      cfg.ScrubInterval,
+		AutoSplit:          cfg.AutoSplit,
+		SpreadLeaders:      cfg.SpreadLeaders,
+		FeatureLevelDelay:  cfg.FeatureLevelDelay,
+		ReadReplicas:       cfg.ReadReplicas,
+		OperationCost:      n.cfg.Host.OperationCost,
+		Guard:              n.server.Authenticator(),
+		Schema:             schema,
+		OnExpelled:         n.cancel,
+		Log:                n.log,
 	})
 	stored, err := n.stores.Shards.Replicas()
 	if err != nil {
@@ -79,9 +97,14 @@ func initialMap(id datadir.Identity, self catalog.Node, replication int, schema 
 	self.State = catalog.Active
 	local := []catalog.Replica{{Node: self.ID}}
 	m := catalog.Map{
-		ClusterID: id.ClusterID, Timeline: id.Timeline, PageKey: id.TokenKey, Schema: schema.Encode(),
-		Replication: max(1, replication), Bootstrapping: replication > 1,
-		Nodes: []catalog.Node{self}, Catalog: catalog.Shard{Replicas: local},
+		ClusterID:     id.ClusterID,
+		Timeline:      id.Timeline,
+		PageKey:       id.TokenKey,
+		Schema:        schema.Encode(),
+		Replication:   max(1, replication),
+		Bootstrapping: replication > 1,
+		Nodes:         []catalog.Node{self},
+		Catalog:       catalog.Shard{Replicas: local},
 	}
 	for i := range id.Shards {
 		s := catalog.Shard{ID: uint32(i), Replicas: local}

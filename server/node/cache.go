@@ -45,10 +45,15 @@ func (n *Node) openCache() error {
 		return err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	c := &cacheStack{cancel: cancel, admin: tiers.Admin{
-		Graph: n.graph, Dictionary: n.router.Dictionary(), Self: n.dir.Identity().NodeID,
-		Peers: peerClients(n.discovery, func(c *peer.Client) peer.CacheAdmin { return c }),
-	}}
+	c := &cacheStack{
+		cancel: cancel,
+		admin: tiers.Admin{
+			Graph:      n.graph,
+			Dictionary: n.router.Dictionary(),
+			Self:       n.dir.Identity().NodeID,
+			Peers:      peerClients(n.discovery, func(c *peer.Client) peer.CacheAdmin { return c }),
+		},
+	}
 	n.cache = c
 	if n.cfg.Cluster.HasRole(RoleGateway) {
 		n.startCacheReader(ctx, c.newClient(rediscache.ReaderOptions(opts)))
@@ -68,10 +73,13 @@ func (n *Node) openCache() error {
 // startCacheReader builds the cached read path: storage, Redis in front of it, and the in-process
 // cache in front of Redis.
 func (n *Node) startCacheReader(ctx context.Context, client redis.UniversalClient) {
-	cfg, a := n.cfg.Cache, &n.cache.admin
+	cfg := n.cfg.Cache
+	a := &n.cache.admin
 	a.Storage = tiers.NewStorage(n.router)
 	a.Tier = rediscache.NewTier(rediscache.TierConfig{
-		Epoch: n.dir.Identity().Epoch, TTL: cfg.TTL, Timeout: cfg.RedisTimeout,
+		Epoch:         n.dir.Identity().Epoch,
+		TTL:           cfg.TTL,
+		Timeout:       cfg.RedisTimeout,
 		OnBreakerOpen: warnFunc(n.log, "cannot read from Redis; falling back to storage"),
 	}, client, cache.NewSingleFlight(a.Storage))
 	hotKeys := cache.NewTopK(trackedKeys, hotKeyThreshold)

@@ -178,8 +178,13 @@ func DefaultConfig() Config {
 			MaxConcurrentMoves: 2,
 			ScrubInterval:      24 * time.Hour,
 			AutoSplit: cluster.AutoSplitConfig{
-				Enabled: true, ShardBytes: 250e9, BusyPercent: 80, SpareCores: 2,
-				Delay: 10 * time.Minute, Interval: time.Minute, MaxShards: graph.MaxShards,
+				Enabled:     true,
+				ShardBytes:  250e9,
+				BusyPercent: 80,
+				SpareCores:  2,
+				Delay:       10 * time.Minute,
+				Interval:    time.Minute,
+				MaxShards:   graph.MaxShards,
 			},
 		},
 		Storage: StorageConfig{
@@ -191,7 +196,10 @@ func DefaultConfig() Config {
 			JobEdgesPerSecond:    5_000,
 		},
 		Cache: CacheConfig{
-			Staleness: time.Second, MemoryPercent: 6, TTL: time.Hour, RedisTimeout: 25 * time.Millisecond,
+			Staleness:     time.Second,
+			MemoryPercent: 6,
+			TTL:           time.Hour,
+			RedisTimeout:  25 * time.Millisecond,
 		},
 		Sink: SinkConfig{Start: "snapshot", Kafka: KafkaConfig{Topic: defaultKafkaTopic}, Stream: "liana:changes"},
 	}

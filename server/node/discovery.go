@@ -51,13 +51,22 @@ type addrOverride struct{ actual, stale string }
 
 func newDiscovery(self catalog.Node, seeds []string, host Host, certs *auth.Certificates, log *slog.Logger) *discovery {
 	d := &discovery{
-		self: self, version: host.Version, clock: host.clock(), log: log, maps: catalog.NewMapCache(nil),
+		self:      self,
+		version:   host.Version,
+		clock:     host.clock(),
+		log:       log,
+		maps:      catalog.NewMapCache(nil),
 		overrides: map[string]addrOverride{},
 		seeds:     slices.DeleteFunc(seeds, func(addr string) bool { return addr == self.PeerAddr }),
 	}
 	d.pool = peer.NewPool(peer.PoolConfig{
-		Address: d.resolve, Dial: host.Dial, TLS: certs.ClientConfig, Fence: &d.fence,
-		Self: func() string { return d.self.ID }, Relays: d.relays, Log: log,
+		Address: d.resolve,
+		Dial:    host.Dial,
+		TLS:     certs.ClientConfig,
+		Fence:   &d.fence,
+		Self:    func() string { return d.self.ID },
+		Relays:  d.relays,
+		Log:     log,
 	})
 	return d
 }
@@ -69,7 +78,9 @@ func (d *discovery) loadMap(dir *datadir.Dir) error {
 	m, err := d.mapFile.Load()
 	if errors.Is(err, kv.ErrCorruption) {
 		d.log.Warn("the saved cluster map is corrupt and will be fetched again", "error", err)
-		d.mapCorrupt, m, err = true, &catalog.Map{}, nil
+		d.mapCorrupt = true
+		m = &catalog.Map{}
+		err = nil
 	}
 	if err == nil && d.joinedMap != nil {
 		m, err = d.joinedMap, d.mapFile.Save(d.joinedMap)

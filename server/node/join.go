@@ -28,7 +28,8 @@ const (
 // join adds a new node to the cluster and returns the identity for its data directory. It returns
 // datadir.ErrNoCluster if this node must bootstrap the cluster instead.
 func (n *Node) join(ctx context.Context, nodeID string) (datadir.Identity, error) {
-	d, cfg := n.discovery, n.cfg.Cluster
+	d := n.discovery
+	cfg := n.cfg.Cluster
 	var vote *bootstrapVote
 	if cfg.mayBootstrap() {
 		self := &peerv1.WaitingNode{NodeId: nodeID, JoinAddrs: splitAddrs(cfg.Join)}
@@ -51,7 +52,10 @@ func (n *Node) join(ctx context.Context, nodeID string) (datadir.Identity, error
 	d.joinedMap = m
 	d.log.Info("joined", "cluster", m.ClusterID, "node", nodeID)
 	return datadir.Identity{
-		ClusterID: m.ClusterID, Timeline: m.Timeline, TokenKey: m.PageKey, Shards: len(m.Shards),
+		ClusterID:  m.ClusterID,
+		Timeline:   m.Timeline,
+		TokenKey:   m.PageKey,
+		Shards:     len(m.Shards),
 		EpochState: datadir.EpochState{Epoch: joined.Epoch},
 	}, nil
 }
@@ -77,7 +81,8 @@ type bootstrapVote struct {
 // waiting. waiting holds the responses of the empty nodes by address. It may include this node,
 // which can be listed under an address other than selfAddr.
 func (v *bootstrapVote) check(waiting map[string]*peerv1.WaitingNode) error {
-	addrs, nodes := v.self.GetJoinAddrs(), map[string]bool{}
+	addrs := v.self.GetJoinAddrs()
+	nodes := map[string]bool{}
 	for i, addr := range addrs {
 		node := waiting[addr]
 		if addr == v.selfAddr {

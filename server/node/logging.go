@@ -101,7 +101,8 @@ func (l *logLimiter) allow(message string, now time.Time) (suppressed int, ok bo
 		b.suppressed++
 		return 0, false
 	}
-	suppressed, b.suppressed = b.suppressed, 0
+	suppressed = b.suppressed
+	b.suppressed = 0
 	return suppressed, true
 }
 

@@ -105,8 +105,12 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 // Info returns the node's addresses and data directory.
 func (n *Node) Info() Info {
 	return Info{
-		GRPCAddr: n.server.GRPCAddr(), HTTPAddr: n.server.HTTPAddr(), RESPAddr: n.server.RESPAddr(),
-		PeerAddr: n.discovery.self.PeerAddr, DataDir: n.dir.Path(), InitialShards: n.dir.Identity().Shards,
+		GRPCAddr:      n.server.GRPCAddr(),
+		HTTPAddr:      n.server.HTTPAddr(),
+		RESPAddr:      n.server.RESPAddr(),
+		PeerAddr:      n.discovery.self.PeerAddr,
+		DataDir:       n.dir.Path(),
+		InitialShards: n.dir.Identity().Shards,
 	}
 }
 
@@ -139,7 +143,8 @@ func (n *Node) waitFor(ctx context.Context, event <-chan struct{}) error {
 
 // monitor logs why the node is not ready yet, and fails the node if a listener breaks.
 func (n *Node) monitor() {
-	ready, firstMap := n.server.Ready(), n.discovery.maps.NewerThan(0)
+	ready := n.server.Ready()
+	firstMap := n.discovery.maps.NewerThan(0)
 	ticker := time.NewTicker(10 * time.Second)
 	defer ticker.Stop()
 	for {

@@ -61,8 +61,12 @@ func (n *Node) open(ctx context.Context, schema *graph.Schema) error {
 	n.servePeers(attachment)
 	if n.disk != nil {
 		n.reclaimer = reclaim.Start(reclaim.Config{
-			State: n.stores.State, RaftLog: n.stores.Log, Replicas: n.graph.Replicas.Space(),
-			TruncateRaftLogs: n.stores.Shards.ShrinkLogs, Shortfall: n.disk.Shortfall, Logger: n.log,
+			State:            n.stores.State,
+			RaftLog:          n.stores.Log,
+			Replicas:         n.graph.Replicas.Space(),
+			TruncateRaftLogs: n.stores.Shards.ShrinkLogs,
+			Shortfall:        n.disk.Shortfall,
+			Logger:           n.log,
 		})
 	}
 	n.server.Attach(attachment)
@@ -81,9 +85,11 @@ func (n *Node) listenForPeers() error {
 	}
 	n.peerCerts = certs
 	self := catalog.Node{
-		GRPCAddr: n.server.GRPCAddr(), Zone: n.cfg.Cluster.Zone,
-		Level:   graph.CurrentFeatureLevel,
-		Gateway: n.cfg.Cluster.HasRole(RoleGateway), Storage: n.cfg.Cluster.HasRole(RoleStorage),
+		GRPCAddr: n.server.GRPCAddr(),
+		Zone:     n.cfg.Cluster.Zone,
+		Level:    graph.CurrentFeatureLevel,
+		Gateway:  n.cfg.Cluster.HasRole(RoleGateway),
+		Storage:  n.cfg.Cluster.HasRole(RoleStorage),
 	}
 	switch n.peerPort, err = peer.Listen(n.cfg.Host.listen, n.cfg.PeerAddr, certs.ServerConfig(), n.log); {
 	case err == nil:
@@ -143,7 +149,9 @@ func (n *Node) openDataDir(ctx context.Context) (err error) {
 }
 
 func (n *Node) openStores() (err error) {
-	host, path, reserve := n.cfg.Host, n.dir.Path(), n.cfg.Disk.ReserveBytes
+	host := n.cfg.Host
+	path := n.dir.Path()
+	reserve := n.cfg.Disk.ReserveBytes
 	switch {
 	case n.dir.IsInMemory():
 	case host.DiskFree == nil:
@@ -155,14 +163,21 @@ func (n *Node) openStores() (err error) {
 		return err
 	}
 	n.stores, err = storage.Open(n.dir, storage.Options{
-		Memory: n.memory, MaxOpenTables: n.files.tables, FS: host.FS, Logger: n.log, OnFatal: host.OnFatal,
+		Memory:        n.memory,
+		MaxOpenTables: n.files.tables,
+		FS:            host.FS,
+		Logger:        n.log,
+		OnFatal:       host.OnFatal,
 	})
 	if err != nil {
 		return err
 	}
 	return n.stores.OpenShards(shard.NodeConfig{
-		Dial: n.discovery.pool.Dial, Logger: n.log, Clock: n.clock.Read, ConfirmClock: n.confirmClock,
-		SpareDisk: n.spareDisk,
+		Dial:         n.discovery.pool.Dial,
+		Logger:       n.log,
+		Clock:        n.clock.Read,
+		ConfirmClock: n.confirmClock,
+		SpareDisk:    n.spareDisk,
 		Limits: shard.Limits{
 			LogBytes:      n.cfg.Storage.RaftLogBytes,
 			TransferBytes: n.cfg.Cluster.moveRate(),
@@ -183,7 +198,9 @@ func (n *Node) spareDisk() int64 {
 
 // openGraph starts the given replicas and the router.
 func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
-	id, cfg, clusterMap := n.dir.Identity(), n.cfg.Storage, n.discovery.maps.Map()
+	id := n.dir.Identity()
+	cfg := n.cfg.Storage
+	clusterMap := n.discovery.maps.Map()
 	initialSchema := firstSchema(id, schema)
 	if clusterMap.Version > 0 {
 		if initialSchema, err = graph.DecodeSchema(clusterMap.Schema); err != nil {
@@ -191,25 +208,39 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 		}
 	}
 	n.graph, err = store.Open(store.Config{
-		Node: n.stores.Shards, Store: n.stores.State, Shards: id.Shards, Schema: initialSchema,
-		Timeline: graph.Timeline(id.Timeline), PageKey: id.TokenKey,
-		Owners: cluster.ShardDescriptors(clusterMap), Replicas: replicas,
-		Remote:     n.cfg.Host.remote(n.member.NewDeliverer()),
-		CacheBytes: int(n.memory.PageCache), WriteBufferBytes: int(n.memory.WriteBuffer),
-		Lists: n.cfg.Host.Lists, JobEdgesPerSecond: cfg.JobEdgesPerSecond,
-		Retention:  graph.Retention{Entries: cfg.ChangeLogEntries, Bytes: cfg.ChangeLogBytes, Age: cfg.ChangeLogAge},
-		LogReaders: n.logReaders,
-		Admit:      n.admitWrite, Logger: n.log, Now: n.clock.Now, CheckClock: n.clock.Check,
-		HasPeers: func() bool { return len(n.discovery.maps.Map().Nodes) != 1 },
+		Node:              n.stores.Shards,
+		Store:             n.stores.State,
+		Shards:            id.Shards,
+		Schema:            initialSchema,
+		Timeline:          graph.Timeline(id.Timeline),
+		PageKey:           id.TokenKey,
+		Owners:            cluster.ShardDescriptors(clusterMap),
+		Replicas:          replicas,
+		Remote:            n.cfg.Host.remote(n.member.NewDeliverer()),
+		CacheBytes:        int(n.memory.PageCache),
+		WriteBufferBytes:  int(n.memory.WriteBuffer),
+		Lists:             n.cfg.Host.Lists,
+		JobEdgesPerSecond: cfg.JobEdgesPerSecond,
+		Retention:         graph.Retention{Entries: cfg.ChangeLogEntries, Bytes: cfg.ChangeLogBytes, Age: cfg.ChangeLogAge},
+		LogReaders:        n.logReaders,
+		Admit:             n.admitWrite,
+		Logger:            n.log,
+		Now:               n.clock.Now,
+		CheckClock:        n.clock.Check,
+		HasPeers:          func() bool { return len(n.discovery.maps.Map().Nodes) != 1 },
 	})
 	if err != nil {
 		return err
 	}
 	n.router = router.New(router.Config{
-		Local: n.graph, Self: id.NodeID, Replicas: n.member.ReplicasOf, Service: n.discovery.pool.Service,
-		ReadReplicas: n.readReplicasOf, Zone: n.zoneOf,
-		Writable:   n.member.Bootstrapped,
-		Dictionary: dictionary.Config{CacheBytes: n.memory.Dictionary, Hash: n.cfg.Host.StringIDHash},
+		Local:        n.graph,
+		Self:         id.NodeID,
+		Replicas:     n.member.ReplicasOf,
+		Service:      n.discovery.pool.Service,
+		ReadReplicas: n.readReplicasOf,
+		Zone:         n.zoneOf,
+		Writable:     n.member.Bootstrapped,
+		Dictionary:   dictionary.Config{CacheBytes: n.memory.Dictionary, Hash: n.cfg.Host.StringIDHash},
 	})
 	n.discovery.pool.SetMetadata(n.graph.Meta())
 	return nil
@@ -314,10 +345,11 @@ func (n *Node) attachment() server.Attachment {
 		Backup:         n.member.Backup(),
 		Uploader:       n.graph.Uploader,
 		Dictionary:     n.router.Dictionary(),
-		AdmissionStats: n.router.AdmissionStats, ReadStats: n.router.ReadStats,
-		BrokenLinks:  n.discovery.brokenLinks,
-		Certificates: n.certificateExpiries(),
-		Config:       n.cfg,
+		AdmissionStats: n.router.AdmissionStats,
+		ReadStats:      n.router.ReadStats,
+		BrokenLinks:    n.discovery.brokenLinks,
+		Certificates:   n.certificateExpiries(),
+		Config:         n.cfg,
 
 		EpochConflict: n.epochConflict,
 	}
@@ -354,9 +386,10 @@ func (n *Node) certificateExpiries() func() []auth.Expiry {
 // servePeers starts the background work of the cluster member and accepts requests from other nodes.
 func (n *Node) servePeers(a server.Attachment) {
 	n.member.Start(cluster.Local{
-		HasCache: n.cache != nil,
-		Warnings: n.cache.warnings, OnJobFinished: n.graph.Replicas.Activity().AddFinishedJob,
-		Health: func() health.Node { return n.server.NodeHealth(&a) },
+		HasCache:      n.cache != nil,
+		Warnings:      n.cache.warnings,
+		OnJobFinished: n.graph.Replicas.Activity().AddFinishedJob,
+		Health:        func() health.Node { return n.server.NodeHealth(&a) },
 	})
 	n.stores.OnCorruptTable(func(table *pebblekv.CorruptTableError) {
 		n.graph.Replicas.ReportCorruption(table.Span, table)
@@ -367,9 +400,16 @@ func (n *Node) servePeers(a server.Attachment) {
 	}
 	n.background.Go(func() { n.discovery.probeSeeds(n.lifetime) })
 	n.peerPort.Serve(peer.Services{
-		NodeID: n.dir.Identity().NodeID, Local: n.peerBackend(), Meta: n.graph.Meta(),
-		Reads:   n.server.ForwardedReads(),
-		Cluster: n.member.Service(), AcceptRaft: n.stores.Shards.Accept, Cache: n.cache.peerService(),
-		Activity: n.server.Activity(), Sink: n.server.Sink(), Tracer: n.server.Tracer(), Pool: n.discovery.pool,
+		NodeID:     n.dir.Identity().NodeID,
+		Local:      n.peerBackend(),
+		Meta:       n.graph.Meta(),
+		Reads:      n.server.ForwardedReads(),
+		Cluster:    n.member.Service(),
+		AcceptRaft: n.stores.Shards.Accept,
+		Cache:      n.cache.peerService(),
+		Activity:   n.server.Activity(),
+		Sink:       n.server.Sink(),
+		Tracer:     n.server.Tracer(),
+		Pool:       n.discovery.pool,
 	})
 }

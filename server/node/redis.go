@@ -65,12 +65,21 @@ func (c RedisConfig) clientOptions(key string, host Host) (redis.UniversalOption
 		dial = func(ctx context.Context, _, addr string) (net.Conn, error) { return host.Dial(ctx, addr) }
 	}
 	return redis.UniversalOptions{
-		Addrs: splitAddrs(c.Addrs), MasterName: c.SentinelMaster, IsClusterMode: c.Cluster, DB: c.Database,
-		Username: c.Username, Password: password, SentinelUsername: c.SentinelUsername,
+		Addrs:            splitAddrs(c.Addrs),
+		MasterName:       c.SentinelMaster,
+		IsClusterMode:    c.Cluster,
+		DB:               c.Database,
+		Username:         c.Username,
+		Password:         password,
+		SentinelUsername: c.SentinelUsername,
 		SentinelPassword: sentinelPassword,
-		ClientName:       "liana", TLSConfig: tlsConfig, Dialer: redislimit.Dialer(dial, maxRedisReplyBytes),
-		DialTimeout: time.Second, ReadTimeout: time.Second, WriteTimeout: time.Second,
-		DialerRetries: 1, // Callers retry, and can then pick the successor of a failed server.
+		ClientName:       "liana",
+		TLSConfig:        tlsConfig,
+		Dialer:           redislimit.Dialer(dial, maxRedisReplyBytes),
+		DialTimeout:      time.Second,
+		ReadTimeout:      time.Second,
+		WriteTimeout:     time.Second,
+		DialerRetries:    1, // Callers retry, and can then pick the successor of a failed server.
 	}, nil
 }
 

@@ -108,7 +108,10 @@ func (c KafkaConfig) validate() error {
 // destination reads the credentials. It does not connect to the brokers.
 func (c KafkaConfig) destination(host Host) (*kafkasink.Destination, error) {
 	d := &kafkasink.Destination{
-		Brokers: splitAddrs(c.Brokers), Topic: c.Topic, Mechanism: c.SASL.Mechanism, Username: c.SASL.Username,
+		Brokers:   splitAddrs(c.Brokers),
+		Topic:     c.Topic,
+		Mechanism: c.SASL.Mechanism,
+		Username:  c.SASL.Username,
 	}
 	if host.DialKafka != nil {
 		d.Dial = func(ctx context.Context, _, addr string) (net.Conn, error) { return host.DialKafka(ctx, addr) }
@@ -159,10 +162,12 @@ func (n *Node) openSink() (err error) {
 		destination = redissink.Destination{Client: s.redis, Prefix: cfg.Stream, MaxLen: cfg.MaxLen}
 	}
 	s.Sink = sink.New(sink.Config{
-		Source:    storeSource{n.graph.Reader, n.graph.Meta(), n.graph.Replicas, n.router.Dictionary()},
-		Snapshots: n.graph.Snapshots, Destination: destination, Start: sink.Start(cfg.Start),
-		Epoch:   n.dir.Identity().Epoch,
-		OnError: warnFunc(n.log, "cannot publish changes; run `liana sink status` for details"),
+		Source:      storeSource{n.graph.Reader, n.graph.Meta(), n.graph.Replicas, n.router.Dictionary()},
+		Snapshots:   n.graph.Snapshots,
+		Destination: destination,
+		Start:       sink.Start(cfg.Start),
+		Epoch:       n.dir.Identity().Epoch,
+		OnError:     warnFunc(n.log, "cannot publish changes; run `liana sink status` for details"),
 	})
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel

@@ -158,12 +158,18 @@ func (c ClientTLSConfig) validate(key string) error {
 // values and could leak a password.
 func (c Config) validateLocations() error {
 	paths := map[string]string{
-		"data_dir": c.DataDir, "schema": c.Schema, "audit_file": c.AuditFile,
-		"auth.admin_key_file": c.Auth.AdminKeyFile,
-		"tls.cert":            c.TLS.Cert, "tls.key": c.TLS.Key, "tls.client_ca": c.TLS.ClientCA,
-		"cluster.tls.cert": c.Cluster.TLS.Cert, "cluster.tls.key": c.Cluster.TLS.Key,
-		"cluster.tls.ca":      c.Cluster.TLS.CA,
-		"sink.kafka.tls.cert": c.Sink.Kafka.TLS.Cert, "sink.kafka.tls.key": c.Sink.Kafka.TLS.Key,
+		"data_dir":                      c.DataDir,
+		"schema":                        c.Schema,
+		"audit_file":                    c.AuditFile,
+		"auth.admin_key_file":           c.Auth.AdminKeyFile,
+		"tls.cert":                      c.TLS.Cert,
+		"tls.key":                       c.TLS.Key,
+		"tls.client_ca":                 c.TLS.ClientCA,
+		"cluster.tls.cert":              c.Cluster.TLS.Cert,
+		"cluster.tls.key":               c.Cluster.TLS.Key,
+		"cluster.tls.ca":                c.Cluster.TLS.CA,
+		"sink.kafka.tls.cert":           c.Sink.Kafka.TLS.Cert,
+		"sink.kafka.tls.key":            c.Sink.Kafka.TLS.Key,
 		"sink.kafka.tls.ca":             c.Sink.Kafka.TLS.CA,
 		"sink.kafka.sasl.password_file": c.Sink.Kafka.SASL.PasswordFile,
 	}
@@ -172,9 +178,14 @@ func (c Config) validateLocations() error {
 		paths[prefix+"tls.cert"], paths[prefix+"tls.key"], paths[prefix+"tls.ca"] = r.TLS.Cert, r.TLS.Key, r.TLS.CA
 	}
 	addresses := map[string]string{
-		"grpc_addr": c.GRPCAddr, "http_addr": c.HTTPAddr, "resp_addr": c.RESPAddr, "peer_addr": c.PeerAddr,
-		"cluster.join": c.Cluster.Join, "tracing.endpoint": c.Tracing.Endpoint,
-		"http.hosts": c.HTTP.Hosts, "http.cors_origins": c.HTTP.CORSOrigins,
+		"grpc_addr":         c.GRPCAddr,
+		"http_addr":         c.HTTPAddr,
+		"resp_addr":         c.RESPAddr,
+		"peer_addr":         c.PeerAddr,
+		"cluster.join":      c.Cluster.Join,
+		"tracing.endpoint":  c.Tracing.Endpoint,
+		"http.hosts":        c.HTTP.Hosts,
+		"http.cors_origins": c.HTTP.CORSOrigins,
 	}
 	var errs []error
 	for _, key := range slices.Sorted(maps.Keys(paths)) {

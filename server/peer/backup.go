@@ -44,10 +44,15 @@ func (k *backupServer) PinSnapshot(
 		return nil, err
 	}
 	return &peerv1.PinSnapshotResponse{
-		Owners: mapSlice(f.Owners, descriptorToProto), Position: uint64(f.Position), Time: f.Time,
-		Sent: convertValues[uint64](f.Queued), Trimmed: convertValues[uint64](f.Trimmed),
-		Received: convertValues[uint64](f.Received), SchemaVersion: f.Schema, Timeline: uint64(f.Timeline),
-		Backfilling: f.Backfilling,
+		Owners:        mapSlice(f.Owners, descriptorToProto),
+		Position:      uint64(f.Position),
+		Time:          f.Time,
+		Sent:          convertValues[uint64](f.Queued),
+		Trimmed:       convertValues[uint64](f.Trimmed),
+		Received:      convertValues[uint64](f.Received),
+		SchemaVersion: f.Schema,
+		Timeline:      uint64(f.Timeline),
+		Backfilling:   f.Backfilling,
 	}, nil
 }
 
@@ -65,7 +70,11 @@ func (k *backupServer) ReadSnapshot(
 	b, err := k.local.ReadSnapshot(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()},
 		req.GetAfter(), known)
 	return &peerv1.ReadSnapshotResponse{
-		Rows: uint32(b.Rows), Bytes: uint32(b.Bytes), Last: b.Last, Digest: b.Digest[:], Content: b.Content,
+		Rows:    uint32(b.Rows),
+		Bytes:   uint32(b.Bytes),
+		Last:    b.Last,
+		Digest:  b.Digest[:],
+		Content: b.Content,
 	}, err
 }
 
@@ -85,7 +94,9 @@ func (k *backupServer) ReadExport(
 		Counters: mapSlice(x.Counters, func(c graph.CounterValue) *peerv1.ExportedCounter {
 			return &peerv1.ExportedCounter{Counter: counterRefToProto(c.Counter), Value: counterValueToProto(c)}
 		}),
-		Row: x.Next.Row, Neighbor: x.Next.Neighbor, Done: x.Done,
+		Row:      x.Next.Row,
+		Neighbor: x.Next.Neighbor,
+		Done:     x.Done,
 	}, nil
 }
 
@@ -101,11 +112,15 @@ func (c *Client) PinSnapshot(ctx context.Context, name snapshot.ID) (snapshot.In
 	r, err := callUnary(ctx, c, false, c.backup.PinSnapshot,
 		&peerv1.PinSnapshotRequest{Backup: name.Backup, Shard: name.Shard})
 	return snapshot.Info{
-		Owners: mapSlice(r.GetOwners(), descriptorFromProto), Position: graph.Position(r.GetPosition()),
-		Time:   r.GetTime(),
-		Queued: convertValues[graph.Position](r.GetSent()), Trimmed: convertValues[graph.Position](r.GetTrimmed()),
-		Received: convertValues[graph.Position](r.GetReceived()),
-		Schema:   r.GetSchemaVersion(), Timeline: graph.Timeline(r.GetTimeline()), Backfilling: r.GetBackfilling(),
+		Owners:      mapSlice(r.GetOwners(), descriptorFromProto),
+		Position:    graph.Position(r.GetPosition()),
+		Time:        r.GetTime(),
+		Queued:      convertValues[graph.Position](r.GetSent()),
+		Trimmed:     convertValues[graph.Position](r.GetTrimmed()),
+		Received:    convertValues[graph.Position](r.GetReceived()),
+		Schema:      r.GetSchemaVersion(),
+		Timeline:    graph.Timeline(r.GetTimeline()),
+		Backfilling: r.GetBackfilling(),
 	}, err
 }
 
@@ -132,23 +147,33 @@ func (c *Client) ReadExport(
 	ctx context.Context, name snapshot.ID, q snapshot.ExportQuery, from snapshot.ExportCursor,
 ) (snapshot.ExportPage, error) {
 	r, err := callUnary(ctx, c, false, c.backup.ReadExport, &peerv1.ReadExportRequest{
-		Backup: name.Backup, Shard: name.Shard, Counters: q.Counters, EdgeType: uint32(q.Edges), Row: from.Row,
+		Backup:   name.Backup,
+		Shard:    name.Shard,
+		Counters: q.Counters,
+		EdgeType: uint32(q.Edges),
+		Row:      from.Row,
 		Neighbor: from.Neighbor,
 	})
 	return snapshot.ExportPage{
 		Edges: mapSlice(r.GetEdges(), func(e *peerv1.ExportedEdge) snapshot.ExportedEdge {
 			return snapshot.ExportedEdge{
-				Type: graph.EdgeType(e.GetType()), Src: e.GetSrc(), Dst: e.GetDst(), Time: e.GetTime(),
+				Type:  graph.EdgeType(e.GetType()),
+				Src:   e.GetSrc(),
+				Dst:   e.GetDst(),
+				Time:  e.GetTime(),
 				Props: e.GetProperties(),
 			}
 		}),
 		Counters: mapSlice(r.GetCounters(), func(e *peerv1.ExportedCounter) graph.CounterValue {
 			v := e.GetValue()
 			return graph.CounterValue{
-				Counter: counterRefFromProto(e.GetCounter()), Value: v.GetValue(), Exists: v.GetExists(),
+				Counter:  counterRefFromProto(e.GetCounter()),
+				Value:    v.GetValue(),
+				Exists:   v.GetExists(),
 				ExpireAt: v.GetExpireAt(),
 			}
 		}),
-		Next: snapshot.ExportCursor{Row: r.GetRow(), Neighbor: r.GetNeighbor()}, Done: r.GetDone(),
+		Next: snapshot.ExportCursor{Row: r.GetRow(), Neighbor: r.GetNeighbor()},
+		Done: r.GetDone(),
 	}, err
 }

@@ -61,14 +61,20 @@ func (a *checkServer) CheckReplicas(
 		return nil, err
 	}
 	return &peerv1.CheckReplicasResponse{
-		Lists: r.Lists, Edges: r.Edges, Counters: r.Counters, Skipped: r.Skipped, CrossNode: r.CrossNode,
-		Faults: r.Faults, Findings: r.Findings,
+		Lists:     r.Lists,
+		Edges:     r.Edges,
+		Counters:  r.Counters,
+		Skipped:   r.Skipped,
+		CrossNode: r.CrossNode,
+		Faults:    r.Faults,
+		Findings:  r.Findings,
 		RepairEdges: mapSlice(r.Repairs.Edges, func(n graph.EdgeName) *peerv1.EdgeEntry {
 			return entryToProto(check.Entry{EdgeName: n})
 		}),
 		RepairDerived: mapSlice(r.Repairs.Derived, derivedFaultToProto),
-		RepairTotals:  mapSlice(r.Repairs.Totals, totalsFaultToProto), CorruptShards: r.Repairs.CorruptShards,
-		CorruptLists: mapSlice(r.Repairs.Lists, listKeyToProto),
+		RepairTotals:  mapSlice(r.Repairs.Totals, totalsFaultToProto),
+		CorruptShards: r.Repairs.CorruptShards,
+		CorruptLists:  mapSlice(r.Repairs.Lists, listKeyToProto),
 	}, nil
 }
 
@@ -97,11 +103,16 @@ func (a *checkServer) ObserveEdges(
 		return nil, err
 	}
 	return &peerv1.ObserveEdgesResponse{
-		Sent: convertValues[uint64](seen.Sent), Received: convertValues[uint64](seen.Received),
+		Sent:     convertValues[uint64](seen.Sent),
+		Received: convertValues[uint64](seen.Received),
 		Incident: seen.Incident,
 		Entries: mapSlice(seen.Entries, func(e check.EntryState) *peerv1.EntryState {
 			return &peerv1.EntryState{
-				Hash: e.Hash, Time: e.Time, Before: uint64(e.Before), After: uint64(e.After), Moved: e.Moved,
+				Hash:   e.Hash,
+				Time:   e.Time,
+				Before: uint64(e.Before),
+				After:  uint64(e.After),
+				Moved:  e.Moved,
 			}
 		}),
 	}, nil
@@ -116,15 +127,20 @@ func (a *checkServer) FindDerived(
 	ctx context.Context, req *peerv1.FindDerivedRequest,
 ) (*peerv1.FindDerivedResponse, error) {
 	found, err := a.local.FindDerived(withCallerPriority(ctx), check.DerivedRequest{
-		Shard: req.GetShard(), Seed: req.GetSeed(), Buckets: req.GetBuckets(), Outgoing: req.GetOutgoing(),
+		Shard:    req.GetShard(),
+		Seed:     req.GetSeed(),
+		Buckets:  req.GetBuckets(),
+		Outgoing: req.GetOutgoing(),
 		Received: convertValues[graph.Position](req.GetReceived()),
 	})
 	if err != nil {
 		return nil, err
 	}
 	return &peerv1.FindDerivedResponse{
-		Parts: mapSlice(found.Parts, derivedPartToProto), Received: convertValues[uint64](found.Received),
-		Retry: found.Retry, Slots: uint32(found.Slots),
+		Parts:    mapSlice(found.Parts, derivedPartToProto),
+		Received: convertValues[uint64](found.Received),
+		Retry:    found.Retry,
+		Slots:    uint32(found.Slots),
 	}, nil
 }
 
@@ -147,15 +163,20 @@ func (c *Client) CheckShard(ctx context.Context, shard uint32) (check.Report, er
 func (c *Client) checkReplicas(ctx context.Context, req *peerv1.CheckReplicasRequest) (check.Report, error) {
 	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.CheckReplicas, req)
 	return check.Report{
-		Lists: r.GetLists(), Edges: r.GetEdges(), Counters: r.GetCounters(), Skipped: r.GetSkipped(),
+		Lists:     r.GetLists(),
+		Edges:     r.GetEdges(),
+		Counters:  r.GetCounters(),
+		Skipped:   r.GetSkipped(),
 		CrossNode: r.GetCrossNode(),
-		Faults:    r.GetFaults(), Findings: r.GetFindings(),
+		Faults:    r.GetFaults(),
+		Findings:  r.GetFindings(),
 		Repairs: check.Repairs{
 			Lists: mapSlice(r.GetCorruptLists(), listKeyFromProto),
 			Edges: mapSlice(r.GetRepairEdges(),
 				func(e *peerv1.EdgeEntry) graph.EdgeName { return entryFromProto(e).EdgeName }),
-			Derived: mapSlice(r.GetRepairDerived(), derivedFaultFromProto),
-			Totals:  mapSlice(r.GetRepairTotals(), totalsFaultFromProto), CorruptShards: r.GetCorruptShards(),
+			Derived:       mapSlice(r.GetRepairDerived(), derivedFaultFromProto),
+			Totals:        mapSlice(r.GetRepairTotals(), totalsFaultFromProto),
+			CorruptShards: r.GetCorruptShards(),
 		},
 	}, err
 }
@@ -190,12 +211,16 @@ func (c *Client) ObserveEdges(
 		return nil, err
 	}
 	return &check.Observation{
-		Sent: convertValues[graph.Position](r.GetSent()), Received: convertValues[graph.Position](r.GetReceived()),
+		Sent:     convertValues[graph.Position](r.GetSent()),
+		Received: convertValues[graph.Position](r.GetReceived()),
 		Incident: r.GetIncident(),
 		Entries: mapSlice(r.GetEntries(), func(e *peerv1.EntryState) check.EntryState {
 			return check.EntryState{
-				Hash: e.GetHash(), Time: e.GetTime(), Before: graph.Position(e.GetBefore()),
-				After: graph.Position(e.GetAfter()), Moved: e.GetMoved(),
+				Hash:   e.GetHash(),
+				Time:   e.GetTime(),
+				Before: graph.Position(e.GetBefore()),
+				After:  graph.Position(e.GetAfter()),
+				Moved:  e.GetMoved(),
 			}
 		}),
 	}, c.checkLen(len(r.GetEntries()), len(entries))
@@ -210,15 +235,20 @@ func (c *Client) SumDerived(ctx context.Context, shard uint32, seed uint64) ([]u
 // FindDerived implements Checker.
 func (c *Client) FindDerived(ctx context.Context, req check.DerivedRequest) (*check.DerivedParts, error) {
 	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.FindDerived, &peerv1.FindDerivedRequest{
-		Shard: req.Shard, Seed: req.Seed, Buckets: req.Buckets, Outgoing: req.Outgoing,
+		Shard:    req.Shard,
+		Seed:     req.Seed,
+		Buckets:  req.Buckets,
+		Outgoing: req.Outgoing,
 		Received: convertValues[uint64](req.Received),
 	})
 	if err != nil {
 		return nil, err
 	}
 	return &check.DerivedParts{
-		Parts: mapSlice(r.GetParts(), derivedPartFromProto), Received: convertValues[graph.Position](r.GetReceived()),
-		Retry: r.GetRetry(), Slots: int(r.GetSlots()),
+		Parts:    mapSlice(r.GetParts(), derivedPartFromProto),
+		Received: convertValues[graph.Position](r.GetReceived()),
+		Retry:    r.GetRetry(),
+		Slots:    int(r.GetSlots()),
 	}, nil
 }
 

@@ -8,29 +8,44 @@ import (
 
 func entryToProto(e check.Entry) *peerv1.EdgeEntry {
 	return &peerv1.EdgeEntry{
-		Type: uint32(e.Type), Src: e.Src, Dst: e.Dst, Forward: e.Forward, Hash: e.Hash, Hidden: e.Hidden,
+		Type:    uint32(e.Type),
+		Src:     e.Src,
+		Dst:     e.Dst,
+		Forward: e.Forward,
+		Hash:    e.Hash,
+		Hidden:  e.Hidden,
 	}
 }
 
 func entryFromProto(e *peerv1.EdgeEntry) check.Entry {
 	return check.Entry{
 		EdgeName: graph.EdgeName{
-			Type: graph.EdgeType(e.GetType()), Src: e.GetSrc(), Dst: e.GetDst(), Hidden: e.GetHidden(),
+			Type:   graph.EdgeType(e.GetType()),
+			Src:    e.GetSrc(),
+			Dst:    e.GetDst(),
+			Hidden: e.GetHidden(),
 		},
-		Forward: e.GetForward(), Hash: e.GetHash(),
+		Forward: e.GetForward(),
+		Hash:    e.GetHash(),
 	}
 }
 
 func derivedPartToProto(p check.DerivedPart) *peerv1.DerivedPart {
 	return &peerv1.DerivedPart{
-		VertexType: uint32(p.Owner.Type), VertexId: p.Owner.ID, Metric: uint32(p.Metric), Sum: p.Sum, Value: p.Value,
+		VertexType: uint32(p.Owner.Type),
+		VertexId:   p.Owner.ID,
+		Metric:     uint32(p.Metric),
+		Sum:        p.Sum,
+		Value:      p.Value,
 	}
 }
 
 func derivedPartFromProto(p *peerv1.DerivedPart) check.DerivedPart {
 	return check.DerivedPart{
 		Owner:  graph.Vertex{Type: graph.VertexType(p.GetVertexType()), ID: p.GetVertexId()},
-		Metric: graph.Metric(p.GetMetric()), Sum: p.GetSum(), Value: p.GetValue(),
+		Metric: graph.Metric(p.GetMetric()),
+		Sum:    p.GetSum(),
+		Value:  p.GetValue(),
 	}
 }
 

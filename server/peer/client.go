@@ -43,12 +43,19 @@ func newClient(node string, conn *grpc.ClientConn, live *liveness) *Client {
 		StreamContext: func() context.Context { return live.responsive.Load().ctx },
 	})
 	return &Client{
-		node: node, conn: conn, mux: mux, liveness: live,
-		calls: peerv1.NewCallsClient(direct), cluster: peerv1.NewClusterClient(direct),
-		cache: peerv1.NewCacheClient(direct), Activity: pb.NewActivityClient(direct), Sink: pb.NewSinkClient(direct),
+		node:     node,
+		conn:     conn,
+		mux:      mux,
+		liveness: live,
+		calls:    peerv1.NewCallsClient(direct),
+		cluster:  peerv1.NewClusterClient(direct),
+		cache:    peerv1.NewCacheClient(direct),
+		Activity: pb.NewActivityClient(direct),
+		Sink:     pb.NewSinkClient(direct),
 		// Consistency checks and backups are expensive to repeat, so their RPCs are not canceled when
 		// the node fails a liveness probe.
-		check: peerv1.NewCheckClient(conn), backup: peerv1.NewBackupClient(conn),
+		check:  peerv1.NewCheckClient(conn),
+		backup: peerv1.NewBackupClient(conn),
 	}
 }
 

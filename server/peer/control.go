@@ -19,12 +19,19 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 		r := body.ChangeRows
 		wait := durationFromMicros(r.GetWait(), maxChangeWait)
 		rows, err := local.ChangeRows(ctx, graph.ChangesRequest{
-			Shard: r.GetShard(), After: graph.Position(r.GetAfter()), Wait: wait, Tick: r.GetTick(),
+			Shard: r.GetShard(),
+			After: graph.Position(r.GetAfter()),
+			Wait:  wait,
+			Tick:  r.GetTick(),
 		})
 		out := &peerv1.ChangeRowsResponse{
-			Timeline: uint64(rows.Timeline), Owners: mapSlice(rows.Owners, descriptorToProto),
-			Floor: uint64(rows.Floor), FloorTime: rows.FloorTime, Through: uint64(rows.Through), Rows: rows.Rows,
-			Time: rows.Time,
+			Timeline:  uint64(rows.Timeline),
+			Owners:    mapSlice(rows.Owners, descriptorToProto),
+			Floor:     uint64(rows.Floor),
+			FloorTime: rows.FloorTime,
+			Through:   uint64(rows.Through),
+			Rows:      rows.Rows,
+			Time:      rows.Time,
 		}
 		if rows.Origin != nil {
 			out.Origin = &peerv1.SplitOrigin{Parent: rows.Origin.Parent, Base: uint64(rows.Origin.Base)}
@@ -39,16 +46,20 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 		}
 		head, err := local.LastChanges(ctx, ro, r.GetShard(), mapSlice(r.GetSlots(), slotFromProto), positions)
 		return &peerv1.Response{LastChanges: &peerv1.LastChangesResponse{
-			Timeline: uint64(head.Timeline), Head: uint64(head.Position), SchemaRevision: head.SchemaRevision,
-			Positions: convertAll[uint64](positions),
+			Timeline:       uint64(head.Timeline),
+			Head:           uint64(head.Position),
+			SchemaRevision: head.SchemaRevision,
+			Positions:      convertAll[uint64](positions),
 		}}, err
 	case *peerv1.Request_GetVertexStates:
-		types, ids := body.GetVertexStates.GetVertexTypes(), body.GetVertexStates.GetVertexIds()
+		types := body.GetVertexStates.GetVertexTypes()
+		ids := body.GetVertexStates.GetVertexIds()
 		if len(types) != len(ids) {
 			return nil, fmt.Errorf("malformed request: %d vertex types for %d IDs, want one type per ID",
 				len(types), len(ids))
 		}
-		vs, states := make([]graph.Vertex, len(ids)), make([]graph.VertexState, len(ids))
+		vs := make([]graph.Vertex, len(ids))
+		states := make([]graph.VertexState, len(ids))
 		for i := range vs {
 			vs[i] = graph.Vertex{Type: graph.VertexType(types[i]), ID: ids[i]}
 		}
@@ -70,8 +81,9 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 	case *peerv1.Request_GetShardJobs:
 		jobs, err := local.ShardJobs(ctx, body.GetShardJobs.GetShard())
 		return &peerv1.Response{ShardJobs: &peerv1.GetShardJobsResponse{
-			Vertices: mapSlice(jobs.Vertices, vertexJobToProto), PurgedVersion: jobs.Purge.Version,
-			PurgeDone: jobs.Purge.Done,
+			Vertices:      mapSlice(jobs.Vertices, vertexJobToProto),
+			PurgedVersion: jobs.Purge.Version,
+			PurgeDone:     jobs.Purge.Done,
 			Backfills: mapSlice(jobs.Backfills, func(b graph.Backfill) *peerv1.Backfill {
 				return &peerv1.Backfill{VertexType: uint32(b.Vertex), Metric: uint32(b.Metric), Done: b.Done}
 			}),
@@ -88,7 +100,10 @@ func (c *Client) control(ctx context.Context, req *peerv1.Request) (*peerv1.Resp
 // ChangeRows implements router.Service.
 func (c *Client) ChangeRows(ctx context.Context, q graph.ChangesRequest) (graph.ChangeRows, error) {
 	req := &peerv1.ChangeRowsRequest{
-		Shard: q.Shard, After: uint64(q.After), Wait: uint64(q.Wait.Microseconds()), Tick: q.Tick,
+		Shard: q.Shard,
+		After: uint64(q.After),
+		Wait:  uint64(q.Wait.Microseconds()),
+		Tick:  q.Tick,
 	}
 	res, err := c.control(ctx, &peerv1.Request{Body: &peerv1.Request_ChangeRows{ChangeRows: req}})
 	if err != nil {
@@ -96,9 +111,13 @@ func (c *Client) ChangeRows(ctx context.Context, q graph.ChangesRequest) (graph.
 	}
 	rows := res.GetChangeRows()
 	out := graph.ChangeRows{
-		Timeline: graph.Timeline(rows.GetTimeline()), Owners: mapSlice(rows.GetOwners(), descriptorFromProto),
-		Floor: graph.Position(rows.GetFloor()), Through: graph.Position(rows.GetThrough()), Rows: rows.GetRows(),
-		FloorTime: rows.GetFloorTime(), Time: rows.GetTime(),
+		Timeline:  graph.Timeline(rows.GetTimeline()),
+		Owners:    mapSlice(rows.GetOwners(), descriptorFromProto),
+		Floor:     graph.Position(rows.GetFloor()),
+		Through:   graph.Position(rows.GetThrough()),
+		Rows:      rows.GetRows(),
+		FloorTime: rows.GetFloorTime(),
+		Time:      rows.GetTime(),
 	}
 	if b := rows.GetOrigin(); b != nil {
 		out.Origin = &graph.SplitOrigin{Parent: b.GetParent(), Base: graph.Position(b.GetBase())}
@@ -111,12 +130,14 @@ func (c *Client) LastChanges(
 	ctx context.Context, ro graph.ReadOptions, shard uint32, slots []graph.Slot, at []graph.Position,
 ) (graph.ShardHead, error) {
 	req := &peerv1.LastChangesRequest{
-		Shard: shard, Slots: mapSlice(slots, func(s graph.Slot) uint32 { return uint32(s) }),
+		Shard: shard,
+		Slots: mapSlice(slots, func(s graph.Slot) uint32 { return uint32(s) }),
 	}
 	res, err := c.callUnbatched(ctx, false,
 		&peerv1.Request{
-			Class: peerv1.Request_CONTROL, Options: readOptionsToProto(ro),
-			Body: &peerv1.Request_LastChanges{LastChanges: req},
+			Class:   peerv1.Request_CONTROL,
+			Options: readOptionsToProto(ro),
+			Body:    &peerv1.Request_LastChanges{LastChanges: req},
 		})
 	if err != nil {
 		return graph.ShardHead{}, err
@@ -124,7 +145,8 @@ func (c *Client) LastChanges(
 	last := res.GetLastChanges()
 	copy(at, convertAll[graph.Position](last.GetPositions()))
 	head := graph.ShardHead{
-		Timeline: graph.Timeline(last.GetTimeline()), Position: graph.Position(last.GetHead()),
+		Timeline:       graph.Timeline(last.GetTimeline()),
+		Position:       graph.Position(last.GetHead()),
 		SchemaRevision: last.GetSchemaRevision(),
 	}
 	return head, c.checkLen(len(last.GetPositions()), len(slots))
@@ -170,11 +192,14 @@ func (c *Client) ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, 
 	}
 	jobs := res.GetShardJobs()
 	return graph.ShardJobs{
-		Shard: shard, Vertices: mapSlice(jobs.GetVertices(), vertexJobFromProto),
-		Purge: graph.PurgeProgress{Version: jobs.GetPurgedVersion(), Done: jobs.GetPurgeDone()},
+		Shard:    shard,
+		Vertices: mapSlice(jobs.GetVertices(), vertexJobFromProto),
+		Purge:    graph.PurgeProgress{Version: jobs.GetPurgedVersion(), Done: jobs.GetPurgeDone()},
 		Backfills: mapSlice(jobs.GetBackfills(), func(b *peerv1.Backfill) graph.Backfill {
 			return graph.Backfill{
-				Vertex: graph.VertexType(b.GetVertexType()), Metric: graph.Metric(b.GetMetric()), Done: b.GetDone(),
+				Vertex: graph.VertexType(b.GetVertexType()),
+				Metric: graph.Metric(b.GetMetric()),
+				Done:   b.GetDone(),
 			}
 		}),
 	}, nil

@@ -57,10 +57,18 @@ func ageMillis(id *graph.WriteID) uint64 { return uint64(id.Age(time.Now()).Mill
 
 func mutationFromProto(m *peerv1.Mutation) graph.Mutation {
 	return graph.Mutation{
-		Op: graph.Op(m.GetOp()), Type: graph.EdgeType(m.GetType()), Src: m.GetSrc(), Dst: m.GetDst(),
-		Time: m.GetTime(), Props: m.GetProperties(), Quota: quotaFromProto(m.GetQuota()),
-		ID: writeIDFromProto(m), DstState: graph.VertexState(m.GetDstState()), ReturnCount: m.GetReturnCount(),
-		UnchangedFrom: graph.Position(m.GetUnchangedFrom()), AllowOld: m.GetAllowOld(),
+		Op:            graph.Op(m.GetOp()),
+		Type:          graph.EdgeType(m.GetType()),
+		Src:           m.GetSrc(),
+		Dst:           m.GetDst(),
+		Time:          m.GetTime(),
+		Props:         m.GetProperties(),
+		Quota:         quotaFromProto(m.GetQuota()),
+		ID:            writeIDFromProto(m),
+		DstState:      graph.VertexState(m.GetDstState()),
+		ReturnCount:   m.GetReturnCount(),
+		UnchangedFrom: graph.Position(m.GetUnchangedFrom()),
+		AllowOld:      m.GetAllowOld(),
 		Conditions: mapSlice(m.GetConditions(), func(c *peerv1.Condition) graph.Condition {
 			return graph.Condition{Type: graph.EdgeType(c.GetType()), Reverse: c.GetReverse(), Absent: c.GetAbsent()}
 		}),
@@ -69,11 +77,23 @@ func mutationFromProto(m *peerv1.Mutation) graph.Mutation {
 
 func mutationToProto(m graph.Mutation) *peerv1.Mutation {
 	return &peerv1.Mutation{
-		Op: uint32(m.Op), Type: uint32(m.Type), Src: m.Src, Dst: m.Dst, Time: m.Time, Properties: m.Props,
-		Quota: quotaToProto(m.Quota), DstState: uint32(m.DstState), ReturnCount: m.ReturnCount,
-		RequestId: m.ID.Request, Ordinal: m.ID.Ordinal, Sequence: m.ID.Sequence, AgeMillis: ageMillis(&m.ID),
-		WriterHigh: binary.BigEndian.Uint64(m.ID.Writer[:]), WriterLow: binary.BigEndian.Uint64(m.ID.Writer[8:]),
-		UnchangedFrom: uint64(m.UnchangedFrom), AllowOld: m.AllowOld,
+		Op:            uint32(m.Op),
+		Type:          uint32(m.Type),
+		Src:           m.Src,
+		Dst:           m.Dst,
+		Time:          m.Time,
+		Properties:    m.Props,
+		Quota:         quotaToProto(m.Quota),
+		DstState:      uint32(m.DstState),
+		ReturnCount:   m.ReturnCount,
+		RequestId:     m.ID.Request,
+		Ordinal:       m.ID.Ordinal,
+		Sequence:      m.ID.Sequence,
+		AgeMillis:     ageMillis(&m.ID),
+		WriterHigh:    binary.BigEndian.Uint64(m.ID.Writer[:]),
+		WriterLow:     binary.BigEndian.Uint64(m.ID.Writer[8:]),
+		UnchangedFrom: uint64(m.UnchangedFrom),
+		AllowOld:      m.AllowOld,
 		Conditions: mapSlice(m.Conditions, func(c graph.Condition) *peerv1.Condition {
 			return &peerv1.Condition{Type: uint32(c.Type), Reverse: c.Reverse, Absent: c.Absent}
 		}),
@@ -82,8 +102,13 @@ func mutationToProto(m graph.Mutation) *peerv1.Mutation {
 
 func mutationResultToProto(r graph.MutationResult) *peerv1.MutationResult {
 	return &peerv1.MutationResult{
-		Outcome: uint32(r.Outcome), Changed: r.Changed, Created: r.Created, Error: encodeError(r.Err),
-		Token: r.Token.Encode(), Count: r.Count, PreviousLabel: r.PreviousLabel,
+		Outcome:       uint32(r.Outcome),
+		Changed:       r.Changed,
+		Created:       r.Created,
+		Error:         encodeError(r.Err),
+		Token:         r.Token.Encode(),
+		Count:         r.Count,
+		PreviousLabel: r.PreviousLabel,
 	}
 }
 
@@ -92,7 +117,10 @@ func quotaFromProto(q *peerv1.Quota) *graph.Quota {
 		return nil
 	}
 	return &graph.Quota{
-		Name: q.Name, Limit: q.Limit, PeriodSeconds: q.PeriodSeconds, UTCOffsetSeconds: q.UtcOffsetSeconds,
+		Name:             q.Name,
+		Limit:            q.Limit,
+		PeriodSeconds:    q.PeriodSeconds,
+		UTCOffsetSeconds: q.UtcOffsetSeconds,
 	}
 }
 
@@ -101,7 +129,10 @@ func quotaToProto(q *graph.Quota) *peerv1.Quota {
 		return nil
 	}
 	return &peerv1.Quota{
-		Name: q.Name, Limit: q.Limit, PeriodSeconds: q.PeriodSeconds, UtcOffsetSeconds: q.UTCOffsetSeconds,
+		Name:             q.Name,
+		Limit:            q.Limit,
+		PeriodSeconds:    q.PeriodSeconds,
+		UtcOffsetSeconds: q.UTCOffsetSeconds,
 	}
 }
 
@@ -116,13 +147,17 @@ func edgeToProto(e edgelist.Edge) *peerv1.Edge {
 func listKeyFromProto(l *peerv1.List) graph.ListKey {
 	return graph.ListKey{
 		Vertex: graph.Vertex{Type: graph.VertexType(l.GetVertexType()), ID: l.GetVertexId()},
-		Type:   graph.EdgeType(l.GetType()), Dir: graph.Direction(l.GetDirection()),
+		Type:   graph.EdgeType(l.GetType()),
+		Dir:    graph.Direction(l.GetDirection()),
 	}
 }
 
 func listKeyToProto(l graph.ListKey) *peerv1.List {
 	return &peerv1.List{
-		VertexType: uint32(l.Vertex.Type), VertexId: l.Vertex.ID, Type: uint32(l.Type), Direction: uint32(l.Dir),
+		VertexType: uint32(l.Vertex.Type),
+		VertexId:   l.Vertex.ID,
+		Type:       uint32(l.Type),
+		Direction:  uint32(l.Dir),
 	}
 }
 
@@ -137,13 +172,17 @@ func windowToProto(w graph.Window) *peerv1.Window {
 func counterRefFromProto(c *peerv1.Counter) graph.CounterRef {
 	return graph.CounterRef{
 		Vertex: graph.Vertex{Type: graph.VertexType(c.GetVertexType()), ID: c.GetVertexId()},
-		Metric: graph.Metric(c.GetMetric()), Key: string(c.GetKey()),
+		Metric: graph.Metric(c.GetMetric()),
+		Key:    string(c.GetKey()),
 	}
 }
 
 func counterRefToProto(c graph.CounterRef) *peerv1.Counter {
 	return &peerv1.Counter{
-		VertexType: uint32(c.Vertex.Type), VertexId: c.Vertex.ID, Metric: uint32(c.Metric), Key: []byte(c.Key),
+		VertexType: uint32(c.Vertex.Type),
+		VertexId:   c.Vertex.ID,
+		Metric:     uint32(c.Metric),
+		Key:        []byte(c.Key),
 	}
 }
 
@@ -157,21 +196,37 @@ func counterValueToProto(v graph.CounterValue) *peerv1.CounterValue {
 
 func counterEditFromProto(e *peerv1.CounterEdit) graph.CounterEdit {
 	return graph.CounterEdit{
-		Counter: counterRefFromProto(e.GetCounter()), Kind: counter.EditKind(e.GetKind()),
-		If:    counter.Condition(e.GetConditions()),
-		Value: e.GetValue(), ExpireAt: e.GetExpireAt(), KeepExpiry: e.GetKeep(),
-		RejectPastExpiry: e.GetRejectPastExpiry(), Receipt: e.GetReceipt(),
-		Bounds: counter.BoundsOf(e.Min, e.Max), Quota: quotaFromProto(e.GetQuota()), ID: writeIDFromProto(e),
+		Counter:          counterRefFromProto(e.GetCounter()),
+		Kind:             counter.EditKind(e.GetKind()),
+		If:               counter.Condition(e.GetConditions()),
+		Value:            e.GetValue(),
+		ExpireAt:         e.GetExpireAt(),
+		KeepExpiry:       e.GetKeep(),
+		RejectPastExpiry: e.GetRejectPastExpiry(),
+		Receipt:          e.GetReceipt(),
+		Bounds:           counter.BoundsOf(e.Min, e.Max),
+		Quota:            quotaFromProto(e.GetQuota()),
+		ID:               writeIDFromProto(e),
 	}
 }
 
 func counterEditToProto(e graph.CounterEdit) *peerv1.CounterEdit {
 	out := &peerv1.CounterEdit{
-		Counter: counterRefToProto(e.Counter), Kind: uint32(e.Kind), Conditions: uint32(e.If),
-		Value: e.Value, ExpireAt: e.ExpireAt, Keep: e.KeepExpiry, RejectPastExpiry: e.RejectPastExpiry,
-		Quota: quotaToProto(e.Quota), Receipt: e.Receipt,
-		RequestId: e.ID.Request, Ordinal: e.ID.Ordinal, Sequence: e.ID.Sequence, AgeMillis: ageMillis(&e.ID),
-		WriterHigh: binary.BigEndian.Uint64(e.ID.Writer[:]), WriterLow: binary.BigEndian.Uint64(e.ID.Writer[8:]),
+		Counter:          counterRefToProto(e.Counter),
+		Kind:             uint32(e.Kind),
+		Conditions:       uint32(e.If),
+		Value:            e.Value,
+		ExpireAt:         e.ExpireAt,
+		Keep:             e.KeepExpiry,
+		RejectPastExpiry: e.RejectPastExpiry,
+		Quota:            quotaToProto(e.Quota),
+		Receipt:          e.Receipt,
+		RequestId:        e.ID.Request,
+		Ordinal:          e.ID.Ordinal,
+		Sequence:         e.ID.Sequence,
+		AgeMillis:        ageMillis(&e.ID),
+		WriterHigh:       binary.BigEndian.Uint64(e.ID.Writer[:]),
+		WriterLow:        binary.BigEndian.Uint64(e.ID.Writer[8:]),
 	}
 	if e.Bounds.HasMin {
 		out.Min = proto.Int64(e.Bounds.Min)
@@ -184,9 +239,13 @@ func counterEditToProto(e graph.CounterEdit) *peerv1.CounterEdit {
 
 func editResultToProto(r graph.EditResult) *peerv1.EditResult {
 	return &peerv1.EditResult{
-		Before: &peerv1.CounterValue{Value: r.Before.Value, Exists: r.Before.Exists, ExpireAt: r.Before.ExpireAt},
-		Value:  r.Value, Outcome: uint32(r.Outcome), Changed: r.Changed, Position: uint64(r.Position),
-		Timeline: uint64(r.Timeline), Error: encodeError(r.Err),
+		Before:   &peerv1.CounterValue{Value: r.Before.Value, Exists: r.Before.Exists, ExpireAt: r.Before.ExpireAt},
+		Value:    r.Value,
+		Outcome:  uint32(r.Outcome),
+		Changed:  r.Changed,
+		Position: uint64(r.Position),
+		Timeline: uint64(r.Timeline),
+		Error:    encodeError(r.Err),
 	}
 }
 
@@ -209,8 +268,10 @@ func convertValues[To, From ~uint64](positions map[uint32]From) map[uint32]To {
 
 func listReadFromProto(r *peerv1.ListRead) graph.ListRead {
 	out := graph.ListRead{
-		List: listKeyFromProto(r.GetList()), Order: graph.Order(r.GetOrder()), Window: graph.AllTime(),
-		Limit: int(r.GetLimit()),
+		List:   listKeyFromProto(r.GetList()),
+		Order:  graph.Order(r.GetOrder()),
+		Window: graph.AllTime(),
+		Limit:  int(r.GetLimit()),
 	}
 	out.NeighborTypes = convertAll[graph.VertexType](r.GetNeighborTypes())
 	out.FromType = graph.VertexType(r.GetFromType())
@@ -225,7 +286,8 @@ func listReadFromProto(r *peerv1.ListRead) graph.ListRead {
 
 func listReadToProto(r graph.ListRead) *peerv1.ListRead {
 	out := &peerv1.ListRead{List: listKeyToProto(r.List), Order: uint32(r.Order), Limit: uint32(r.Limit)}
-	out.NeighborTypes, out.FromType = convertAll[uint32](r.NeighborTypes), uint32(r.FromType)
+	out.NeighborTypes = convertAll[uint32](r.NeighborTypes)
+	out.FromType = uint32(r.FromType)
 	if !r.Window.IsAll() {
 		out.Window = windowToProto(r.Window)
 	}
@@ -237,8 +299,11 @@ func listReadToProto(r graph.ListRead) *peerv1.ListRead {
 
 func listRunToProto(r graph.ListRun) *peerv1.ListRun {
 	return &peerv1.ListRun{
-		Neighbors: r.Neighbors, Times: deltaEncode(r.Times), NeighborTypes: convertAll[uint32](r.NeighborTypes),
-		More: r.More, Done: r.Done,
+		Neighbors:     r.Neighbors,
+		Times:         deltaEncode(r.Times),
+		NeighborTypes: convertAll[uint32](r.NeighborTypes),
+		More:          r.More,
+		Done:          r.Done,
 	}
 }
 
@@ -263,16 +328,26 @@ func deltaDecode[N int64 | uint32](in []N) []N {
 
 func vertexJobToProto(j graph.VertexJob) *peerv1.VertexJob {
 	return &peerv1.VertexJob{
-		VertexType: uint32(j.Vertex.Type), VertexId: j.Vertex.ID, State: uint32(j.State),
-		StartTime: j.StartTime, Total: j.Total, Done: j.Done, Clearing: j.Clearing, Caller: j.Caller,
+		VertexType: uint32(j.Vertex.Type),
+		VertexId:   j.Vertex.ID,
+		State:      uint32(j.State),
+		StartTime:  j.StartTime,
+		Total:      j.Total,
+		Done:       j.Done,
+		Clearing:   j.Clearing,
+		Caller:     j.Caller,
 	}
 }
 
 func vertexJobFromProto(j *peerv1.VertexJob) graph.VertexJob {
 	return graph.VertexJob{
-		Vertex: graph.Vertex{Type: graph.VertexType(j.GetVertexType()), ID: j.GetVertexId()},
-		State:  graph.VertexState(j.GetState()), StartTime: j.GetStartTime(), Total: j.GetTotal(), Done: j.GetDone(),
-		Clearing: j.GetClearing(), Caller: j.GetCaller(),
+		Vertex:    graph.Vertex{Type: graph.VertexType(j.GetVertexType()), ID: j.GetVertexId()},
+		State:     graph.VertexState(j.GetState()),
+		StartTime: j.GetStartTime(),
+		Total:     j.GetTotal(),
+		Done:      j.GetDone(),
+		Clearing:  j.GetClearing(),
+		Caller:    j.GetCaller(),
 	}
 }
 
@@ -282,8 +357,10 @@ func descriptorToProto(c graph.ShardDescriptor) *peerv1.ShardDescriptor {
 
 func descriptorFromProto(c *peerv1.ShardDescriptor) graph.ShardDescriptor {
 	return graph.ShardDescriptor{
-		First: slotFromProto(c.GetFirst()), Last: slotFromProto(c.GetLast()),
-		Shard: c.GetShard(), Version: c.GetVersion(),
+		First:   slotFromProto(c.GetFirst()),
+		Last:    slotFromProto(c.GetLast()),
+		Shard:   c.GetShard(),
+		Version: c.GetVersion(),
 	}
 }
 
@@ -292,29 +369,48 @@ func slotFromProto(s uint32) graph.Slot { return graph.Slot(min(s, graph.NumSlot
 
 func fillRequestFromProto(w *peerv1.FillRequest) graph.FillRequest {
 	return graph.FillRequest{
-		Kind: graph.FillKind(w.GetKind()), List: graph.ListKey{
+		Kind: graph.FillKind(w.GetKind()),
+		List: graph.ListKey{
 			Vertex: graph.Vertex{Type: graph.VertexType(w.GetVertexType()), ID: w.GetVertexId()},
-			Type:   graph.EdgeType(w.GetType()), Dir: graph.Direction(w.GetDirection()),
+			Type:   graph.EdgeType(w.GetType()),
+			Dir:    graph.Direction(w.GetDirection()),
 		},
-		MinPosition: graph.Position(w.GetMin()), First: w.GetFirst(), Span: w.GetSpan(),
-		MinNeighbors: w.GetMinNeighbors(), Edges: int(w.GetEdges()),
+		MinPosition:  graph.Position(w.GetMin()),
+		First:        w.GetFirst(),
+		Span:         w.GetSpan(),
+		MinNeighbors: w.GetMinNeighbors(),
+		Edges:        int(w.GetEdges()),
 	}
 }
 
 func fillRequestToProto(w graph.FillRequest) *peerv1.FillRequest {
 	return &peerv1.FillRequest{
-		Kind: uint32(w.Kind), VertexType: uint32(w.List.Vertex.Type), VertexId: w.List.Vertex.ID,
-		Type: uint32(w.List.Type), Direction: uint32(w.List.Dir),
-		Min: uint64(w.MinPosition), First: w.First, Span: w.Span, MinNeighbors: w.MinNeighbors, Edges: uint32(w.Edges),
+		Kind:         uint32(w.Kind),
+		VertexType:   uint32(w.List.Vertex.Type),
+		VertexId:     w.List.Vertex.ID,
+		Type:         uint32(w.List.Type),
+		Direction:    uint32(w.List.Dir),
+		Min:          uint64(w.MinPosition),
+		First:        w.First,
+		Span:         w.Span,
+		MinNeighbors: w.MinNeighbors,
+		Edges:        uint32(w.Edges),
 	}
 }
 
 func fillToProto(e graph.Fill) *peerv1.Fill {
 	out := &peerv1.Fill{
-		Timeline: uint64(e.Timeline), Position: uint64(e.Position), Total: e.Total, Properties: e.Props, Bits: e.Bits,
+		Timeline:   uint64(e.Timeline),
+		Position:   uint64(e.Position),
+		Total:      e.Total,
+		Properties: e.Props,
+		Bits:       e.Bits,
 		Metrics: mapSlice(e.Metrics, func(m graph.CounterValue) *peerv1.Metric {
 			return &peerv1.Metric{
-				Metric: uint32(m.Counter.Metric), Value: m.Value, Exists: m.Exists, ExpireAt: m.ExpireAt,
+				Metric:   uint32(m.Counter.Metric),
+				Value:    m.Value,
+				Exists:   m.Exists,
+				ExpireAt: m.ExpireAt,
 			}
 		}),
 		Lengths: mapSlice(e.Counts, func(l graph.ListCount) *peerv1.Length {
@@ -333,17 +429,25 @@ func fillToProto(e graph.Fill) *peerv1.Fill {
 // of one cache entry.
 func (c *Client) fillFromProto(w *graph.FillRequest, e *peerv1.Fill) (graph.Fill, error) {
 	out := graph.Fill{
-		Timeline: graph.Timeline(e.GetTimeline()), Position: graph.Position(e.GetPosition()), Total: e.GetTotal(),
-		Props: e.GetProperties(), Bits: e.GetBits(),
+		Timeline: graph.Timeline(e.GetTimeline()),
+		Position: graph.Position(e.GetPosition()),
+		Total:    e.GetTotal(),
+		Props:    e.GetProperties(),
+		Bits:     e.GetBits(),
 		Metrics: mapSlice(e.GetMetrics(), func(m *peerv1.Metric) graph.CounterValue {
 			ref := graph.CounterRef{Vertex: w.List.Vertex, Metric: graph.Metric(m.GetMetric())}
 			return graph.CounterValue{
-				Counter: ref, Value: m.GetValue(), Exists: m.GetExists(), ExpireAt: m.GetExpireAt(),
+				Counter:  ref,
+				Value:    m.GetValue(),
+				Exists:   m.GetExists(),
+				ExpireAt: m.GetExpireAt(),
 			}
 		}),
 		Counts: mapSlice(e.GetLengths(), func(l *peerv1.Length) graph.ListCount {
 			list := graph.ListKey{
-				Vertex: w.List.Vertex, Type: graph.EdgeType(l.GetType()), Dir: graph.Direction(l.GetDirection()),
+				Vertex: w.List.Vertex,
+				Type:   graph.EdgeType(l.GetType()),
+				Dir:    graph.Direction(l.GetDirection()),
 			}
 			return graph.ListCount{List: list, Count: l.GetCount()}
 		}),

@@ -41,7 +41,8 @@ func (c *Client) LookupVersioned(
 	for i := range qs {
 		versions[i] = graph.ReadVersion{
 			Timeline: graph.Timeline(r.Timeline),
-			Applied:  graph.Position(r.Applied[i]), Changed: graph.Position(r.Changed[i]),
+			Applied:  graph.Position(r.Applied[i]),
+			Changed:  graph.Position(r.Changed[i]),
 		}
 	}
 	return nil
@@ -50,7 +51,9 @@ func (c *Client) LookupVersioned(
 func lookupsToProto(qs []graph.Lookup) *peerv1.LookupRequest {
 	n := len(qs)
 	req := &peerv1.LookupRequest{
-		Selectors: make([]uint64, n), VertexIds: make([]uint64, n), Neighbors: make([]uint64, n),
+		Selectors: make([]uint64, n),
+		VertexIds: make([]uint64, n),
+		Neighbors: make([]uint64, n),
 	}
 	for i := range qs {
 		q := &qs[i]
@@ -85,7 +88,10 @@ func (c *Client) lookup(
 	}
 	for i := range n {
 		results[i] = graph.LookupResult{
-			Found: r.Found[i], Value: r.Values[i], Time: r.Times[i], Props: r.Properties[uint32(i)],
+			Found: r.Found[i],
+			Value: r.Values[i],
+			Time:  r.Times[i],
+			Props: r.Properties[uint32(i)],
 		}
 	}
 	return res, nil
@@ -98,13 +104,18 @@ func serveLookup(
 	if len(req.GetVertexIds()) != n || len(req.GetNeighbors()) != n {
 		return nil, graph.Invalidf("selectors", "as many as vertex_ids and peers", "the list has %d elements", n)
 	}
-	qs, results := make([]graph.Lookup, n), make([]graph.LookupResult, n)
+	qs := make([]graph.Lookup, n)
+	results := make([]graph.LookupResult, n)
 	for i, s := range req.GetSelectors() {
 		vertex := graph.Vertex{Type: graph.VertexType(s >> 16), ID: req.VertexIds[i]}
 		qs[i] = graph.Lookup{
-			Kind: graph.LookupKind(s &^ allVariantsBit), Neighbor: req.Neighbors[i], Metric: graph.Metric(s >> 48),
-			Key: string(req.Keys[uint32(i)]), Limit: uint8(s>>8) >> 1, AllVariants: s&allVariantsBit != 0,
-			List: graph.ListKey{Vertex: vertex, Type: graph.EdgeType(s >> 32), Dir: graph.Direction(s >> 8 & 1)},
+			Kind:        graph.LookupKind(s &^ allVariantsBit),
+			Neighbor:    req.Neighbors[i],
+			Metric:      graph.Metric(s >> 48),
+			Key:         string(req.Keys[uint32(i)]),
+			Limit:       uint8(s>>8) >> 1,
+			AllVariants: s&allVariantsBit != 0,
+			List:        graph.ListKey{Vertex: vertex, Type: graph.EdgeType(s >> 32), Dir: graph.Direction(s >> 8 & 1)},
 		}
 	}
 	if req.GetVersioned() {
@@ -125,7 +136,8 @@ func serveVersionedLookup(
 		return nil, err
 	}
 	res := lookupResultsToProto(results)
-	res.Applied, res.Changed = make([]uint64, len(qs)), make([]uint64, len(qs))
+	res.Applied = make([]uint64, len(qs))
+	res.Changed = make([]uint64, len(qs))
 	for i, v := range versions {
 		res.Timeline = uint64(v.Timeline) // One read has only one timeline.
 		res.Applied[i], res.Changed[i] = uint64(v.Applied), uint64(v.Changed)
@@ -136,7 +148,10 @@ func serveVersionedLookup(
 func lookupResultsToProto(results []graph.LookupResult) *peerv1.LookupResponse {
 	n := len(results)
 	res := &peerv1.LookupResponse{
-		Found: make([]bool, n), Values: make([]int64, n), Times: make([]int64, n), Properties: map[uint32][]byte{},
+		Found:      make([]bool, n),
+		Values:     make([]int64, n),
+		Times:      make([]int64, n),
+		Properties: map[uint32][]byte{},
 	}
 	for i, r := range results {
 		res.Found[i], res.Values[i], res.Times[i] = r.Found, r.Value, r.Time

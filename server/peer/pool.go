@@ -198,11 +198,16 @@ func clientConn(node, addr string, dial DialFunc, opts ...grpc.DialOption) (*grp
 		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(protocodec.GRPC{})),
 		grpc.WithInitialWindowSize(streamWindow), grpc.WithInitialConnWindowSize(connWindow),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{
-			Time: 2 * time.Second, Timeout: 2 * time.Second, PermitWithoutStream: true,
+			Time:                2 * time.Second,
+			Timeout:             2 * time.Second,
+			PermitWithoutStream: true,
 		}),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff: backoff.Config{
-				BaseDelay: 50 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: time.Second,
+				BaseDelay:  50 * time.Millisecond,
+				Multiplier: 1.6,
+				Jitter:     0.2,
+				MaxDelay:   time.Second,
 			},
 			// A ping has this long for its dial and its request. With less, a slow path could pass its tests and
 			// still never carry a call.

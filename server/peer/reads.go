@@ -20,15 +20,25 @@ func serveRead(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.R
 	case *peerv1.Request_ListEdges:
 		r := body.ListEdges
 		page, err := local.ListEdges(ctx, ro, graph.ListQuery{
-			List: listKeyFromProto(r.GetList()), Order: graph.Order(r.GetOrder()), PageSize: int(r.GetPageSize()),
-			PageToken: r.GetPageToken(), Skip: r.GetSkip(), Window: windowFromProto(r.GetWindow()),
-			NeighborTypes: convertAll[graph.VertexType](r.GetNeighborTypes()), Label: r.GetLabel(),
-			OmitProps: r.GetOmitProps(),
+			List:          listKeyFromProto(r.GetList()),
+			Order:         graph.Order(r.GetOrder()),
+			PageSize:      int(r.GetPageSize()),
+			PageToken:     r.GetPageToken(),
+			Skip:          r.GetSkip(),
+			Window:        windowFromProto(r.GetWindow()),
+			NeighborTypes: convertAll[graph.VertexType](r.GetNeighborTypes()),
+			Label:         r.GetLabel(),
+			OmitProps:     r.GetOmitProps(),
 		})
 		edges := mapSlice(page.Edges, edgeToProto)
-		return &peerv1.Response{Token: page.Token.Encode(), Page: &peerv1.EdgePage{
-			Edges: edges, NextPageToken: page.Next, NeighborTypes: convertAll[uint32](page.NeighborTypes),
-		}}, err
+		return &peerv1.Response{
+			Token: page.Token.Encode(),
+			Page: &peerv1.EdgePage{
+				Edges:         edges,
+				NextPageToken: page.Next,
+				NeighborTypes: convertAll[uint32](page.NeighborTypes),
+			},
+		}, err
 	case *peerv1.Request_ReadLists:
 		runs := make([]graph.ListRun, len(body.ReadLists.GetReads()))
 		token, err := local.ReadLists(ctx, ro, mapSlice(body.ReadLists.GetReads(), listReadFromProto), runs)
@@ -69,16 +79,23 @@ func (c *Client) token(text string) (*graph.Token, error) {
 // ListEdges implements router.Service.
 func (c *Client) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, error) {
 	req := &peerv1.ListEdgesRequest{
-		List: listKeyToProto(q.List), Order: uint32(q.Order), PageSize: uint32(q.PageSize),
-		PageToken: q.PageToken, Skip: q.Skip, Window: windowToProto(q.Window),
-		NeighborTypes: convertAll[uint32](q.NeighborTypes), Label: q.Label, OmitProps: q.OmitProps,
+		List:          listKeyToProto(q.List),
+		Order:         uint32(q.Order),
+		PageSize:      uint32(q.PageSize),
+		PageToken:     q.PageToken,
+		Skip:          q.Skip,
+		Window:        windowToProto(q.Window),
+		NeighborTypes: convertAll[uint32](q.NeighborTypes),
+		Label:         q.Label,
+		OmitProps:     q.OmitProps,
 	}
 	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_ListEdges{ListEdges: req}})
 	if err != nil {
 		return graph.ListPage{}, err
 	}
 	page := graph.ListPage{
-		Edges: mapSlice(res.GetPage().GetEdges(), edgeFromProto), Next: res.GetPage().GetNextPageToken(),
+		Edges:         mapSlice(res.GetPage().GetEdges(), edgeFromProto),
+		Next:          res.GetPage().GetNextPageToken(),
 		NeighborTypes: convertAll[graph.VertexType](res.GetPage().GetNeighborTypes()),
 	}
 	if page.Token, err = c.token(res.GetToken()); err == nil && len(q.NeighborTypes) > 1 {
@@ -104,7 +121,10 @@ func (c *Client) ReadLists(
 			return nil, err
 		}
 		runs[i] = graph.ListRun{
-			Neighbors: r.GetNeighbors(), Times: deltaDecode(r.GetTimes()), More: r.GetMore(), Done: r.GetDone(),
+			Neighbors: r.GetNeighbors(),
+			Times:     deltaDecode(r.GetTimes()),
+			More:      r.GetMore(),
+			Done:      r.GetDone(),
 		}
 		if len(reads[i].NeighborTypes) > 1 {
 			if err := c.checkLen(len(r.GetNeighborTypes()), len(r.GetNeighbors())); err != nil {
@@ -121,7 +141,8 @@ func (c *Client) FindNeighbors(
 	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64, found []graph.FoundNeighbors,
 ) (*graph.Token, error) {
 	req := &peerv1.FindNeighborsRequest{
-		Lists: mapSlice(lists, listKeyToProto), Neighbors: neighbors,
+		Lists:     mapSlice(lists, listKeyToProto),
+		Neighbors: neighbors,
 	}
 	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_FindNeighbors{FindNeighbors: req}})
 	if err != nil {
@@ -149,7 +170,8 @@ func (c *Client) FindNeighbors(
 // stream only if the response will be small.
 func (c *Client) ReadFills(ctx context.Context, requests []graph.FillRequest, fills []graph.Fill) error {
 	req := &peerv1.ReadFillsRequest{Fills: mapSlice(requests, fillRequestToProto)}
-	call, edges := c.call, 0
+	call := c.call
+	edges := 0
 	for i := range requests {
 		edges += 1 + requests[i].Edges + int(requests[i].Span/128) // An edge takes as much space as 128 bits.
 	}
@@ -174,7 +196,9 @@ func (c *Client) ReadFills(ctx context.Context, requests []graph.FillRequest, fi
 
 func serveShardRanking(ctx context.Context, local Local, req *peerv1.ShardRankingRequest) (*peerv1.Response, error) {
 	part, err := local.ShardRanking(ctx, graph.RankingQuery{
-		Key: req.GetKey(), Shard: descriptorFromProto(req.GetShard()), Since: req.GetSince(),
+		Key:   req.GetKey(),
+		Shard: descriptorFromProto(req.GetShard()),
+		Since: req.GetSince(),
 		Limit: int(req.GetLimit()),
 	})
 	res := &peerv1.ShardRankingResponse{Since: part.Since}
@@ -187,13 +211,17 @@ func serveShardRanking(ctx context.Context, local Local, req *peerv1.ShardRankin
 // ShardRanking implements router.Service.
 func (c *Client) ShardRanking(ctx context.Context, q graph.RankingQuery) (graph.Ranking, error) {
 	req := &peerv1.ShardRankingRequest{
-		Key: q.Key, Shard: descriptorToProto(q.Shard), Since: q.Since, Limit: uint32(q.Limit),
+		Key:   q.Key,
+		Shard: descriptorToProto(q.Shard),
+		Since: q.Since,
+		Limit: uint32(q.Limit),
 	}
 	res, err := c.read(ctx, graph.ReadOptions{}, &peerv1.Request{Body: &peerv1.Request_ShardRanking{ShardRanking: req}})
 	if err != nil {
 		return graph.Ranking{}, err
 	}
-	ids, counts := res.GetShardRanking().GetIds(), res.GetShardRanking().GetCounts()
+	ids := res.GetShardRanking().GetIds()
+	counts := res.GetShardRanking().GetCounts()
 	part := graph.Ranking{Since: res.GetShardRanking().GetSince()}
 	for i := range min(len(ids), len(counts)) {
 		part.Entries = append(part.Entries, graph.RankedVertex{ID: ids[i], Count: counts[i]})

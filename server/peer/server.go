@@ -136,8 +136,13 @@ func (p *Server) Serve(s Services) {
 	)...)
 	healthpb.RegisterHealthServer(p.grpc, health.NewServer()) // for liveness probes
 	calls := &callsServer{
-		local: s.Local, meta: s.Meta, tracer: s.Tracer, log: p.log, stopping: p.running.Done(),
-		reads: s.Reads, counts: &p.calls,
+		local:    s.Local,
+		meta:     s.Meta,
+		tracer:   s.Tracer,
+		log:      p.log,
+		stopping: p.running.Done(),
+		reads:    s.Reads,
+		counts:   &p.calls,
 	}
 	mux := callmux.NewServer(callmux.ServerConfig{Interceptor: convertErrors, Stopping: p.running.Done()})
 	peerv1.RegisterCallsServer(p.grpc, calls)

@@ -34,10 +34,16 @@ func serveWrite(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.
 		r := body.ChangeVertex
 		v := graph.Vertex{Type: graph.VertexType(r.GetVertexType()), ID: r.GetVertexId()}
 		c := graph.Clear{
-			Type: graph.EdgeType(r.GetEdgeType()), Dir: graph.Direction(r.GetDirection()), Before: r.GetBefore(),
+			Type:   graph.EdgeType(r.GetEdgeType()),
+			Dir:    graph.Direction(r.GetDirection()),
+			Before: r.GetBefore(),
 		}
 		job, err := local.VertexJob(ctx, graph.JobRequest{
-			Op: graph.VertexOp(r.GetOp()), Vertex: v, Clear: c, Caller: r.GetCaller(), ID: writeIDFromProto(r),
+			Op:     graph.VertexOp(r.GetOp()),
+			Vertex: v,
+			Clear:  c,
+			Caller: r.GetCaller(),
+			ID:     writeIDFromProto(r),
 		})
 		return &peerv1.Response{Job: vertexJobToProto(job)}, err
 	}
@@ -68,8 +74,12 @@ func (c *Client) Mutate(
 	results := make([]graph.MutationResult, len(ms))
 	for i, r := range res.GetMutations() {
 		results[i] = graph.MutationResult{
-			Outcome: graph.Outcome(r.GetOutcome()), Changed: r.GetChanged(), Created: r.GetCreated(),
-			Err: decodeError(c.node, r.GetError()), Count: r.Count, PreviousLabel: r.GetPreviousLabel(),
+			Outcome:       graph.Outcome(r.GetOutcome()),
+			Changed:       r.GetChanged(),
+			Created:       r.GetCreated(),
+			Err:           decodeError(c.node, r.GetError()),
+			Count:         r.Count,
+			PreviousLabel: r.GetPreviousLabel(),
 		}
 		if results[i].Token, err = c.token(r.GetToken()); err != nil {
 			return nil, nil, err
@@ -91,11 +101,14 @@ func (c *Client) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 	return mapSlice(res.GetEdits(), func(r *peerv1.EditResult) graph.EditResult {
 		return graph.EditResult{
 			EditResult: counter.EditResult{
-				Before: counterValueFromProto(r.GetBefore()), Value: r.GetValue(),
-				Outcome: counter.Outcome(r.GetOutcome()), Changed: r.GetChanged(),
+				Before:  counterValueFromProto(r.GetBefore()),
+				Value:   r.GetValue(),
+				Outcome: counter.Outcome(r.GetOutcome()),
+				Changed: r.GetChanged(),
 			},
-			Position: graph.Position(r.GetPosition()), Timeline: graph.Timeline(r.GetTimeline()),
-			Err: decodeError(c.node, r.GetError()),
+			Position: graph.Position(r.GetPosition()),
+			Timeline: graph.Timeline(r.GetTimeline()),
+			Err:      decodeError(c.node, r.GetError()),
 		}
 	}), nil
 }
@@ -111,11 +124,19 @@ func (c *Client) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byt
 // VertexJob implements router.Service.
 func (c *Client) VertexJob(ctx context.Context, req graph.JobRequest) (graph.VertexJob, error) {
 	body := &peerv1.ChangeVertexRequest{
-		Op: uint32(req.Op), VertexType: uint32(req.Vertex.Type), VertexId: req.Vertex.ID,
-		EdgeType: uint32(req.Clear.Type), Direction: uint32(req.Clear.Dir), Before: req.Clear.Before,
-		Caller:    req.Caller,
-		RequestId: req.ID.Request, Ordinal: req.ID.Ordinal, Sequence: req.ID.Sequence, AgeMillis: ageMillis(&req.ID),
-		WriterHigh: binary.BigEndian.Uint64(req.ID.Writer[:]), WriterLow: binary.BigEndian.Uint64(req.ID.Writer[8:]),
+		Op:         uint32(req.Op),
+		VertexType: uint32(req.Vertex.Type),
+		VertexId:   req.Vertex.ID,
+		EdgeType:   uint32(req.Clear.Type),
+		Direction:  uint32(req.Clear.Dir),
+		Before:     req.Clear.Before,
+		Caller:     req.Caller,
+		RequestId:  req.ID.Request,
+		Ordinal:    req.ID.Ordinal,
+		Sequence:   req.ID.Sequence,
+		AgeMillis:  ageMillis(&req.ID),
+		WriterHigh: binary.BigEndian.Uint64(req.ID.Writer[:]),
+		WriterLow:  binary.BigEndian.Uint64(req.ID.Writer[8:]),
 	}
 	res, err := c.call(ctx, req.Op != graph.VertexGet,
 		&peerv1.Request{Class: peerv1.Request_WRITE, Body: &peerv1.Request_ChangeVertex{ChangeVertex: body}})

@@ -138,7 +138,8 @@ func (c *conn) send(data []byte) {
 }
 
 func (c *conn) fail(err error) {
-	c.err, c.inbox = err, nil
+	c.err = err
+	c.inbox = nil
 	delete(c.network.conns, c)
 	c.alarm.Stop()
 	c.readable.Broadcast()

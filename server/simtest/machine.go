@@ -75,18 +75,24 @@ type Process struct {
 
 // Start starts a process without waiting for it. The previous process must have exited.
 func (m *Machine) Start() *Process {
-	c, cfg := m.cluster, m.Config
+	c := m.cluster
+	cfg := m.Config
 	d, err := loadDisk(cfg.DataDir, c.dir)
 	if err != nil {
 		c.t.Fatalf("load the disk of node %s: %v", m.Name, err)
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	p := &Process{
-		machine: m, endpoint: c.Network.attach(m.Name), disk: d, stop: stop,
-		started: make(chan struct{}), exited: make(chan struct{}),
+		machine:  m,
+		endpoint: c.Network.attach(m.Name),
+		disk:     d,
+		stop:     stop,
+		started:  make(chan struct{}),
+		exited:   make(chan struct{}),
 	}
 	cfg.DataDir, cfg.Host.FS = d.workDir, d.fs()
-	cfg.Host.Listen, cfg.Host.Dial = p.endpoint.listen, p.endpoint.dial
+	cfg.Host.Listen = p.endpoint.listen
+	cfg.Host.Dial = p.endpoint.dial
 	cfg.Host.DialKafka = p.endpoint.dial
 	cfg.Host.Clock = m.clock()
 	if cfg.Host.DiskFree == nil {

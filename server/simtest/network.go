@@ -48,8 +48,10 @@ type Network struct {
 
 func newNetwork() *Network {
 	n := &Network{
-		links: map[[2]string]Link{}, poweredOff: map[string]bool{},
-		listeners: map[string]*listener{}, conns: map[*conn]bool{},
+		links:      map[[2]string]Link{},
+		poweredOff: map[string]bool{},
+		listeners:  map[string]*listener{},
+		conns:      map[*conn]bool{},
 	}
 	n.clients = n.attach(Clients)
 	return n
@@ -188,7 +190,8 @@ func (e *endpoint) connect(addr string) (net.Conn, error) {
 	if e.closed || l == nil {
 		return nil, socketError("dial", syscall.ECONNREFUSED)
 	}
-	out, back := n.link(e, l.owner), n.link(l.owner, e)
+	out := n.link(e, l.owner)
+	back := n.link(l.owner, e)
 	if out.Blocked || out.DialBlocked || out.PortBlocked || back.Blocked {
 		return nil, nil
 	}
@@ -239,7 +242,8 @@ func (l *listener) Close() error {
 	for _, c := range l.backlog {
 		c.close()
 	}
-	l.closed, l.backlog = true, nil
+	l.closed = true
+	l.backlog = nil
 	l.changed.Broadcast()
 	return nil
 }

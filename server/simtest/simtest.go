@@ -71,11 +71,13 @@ func emptyPools() {
 // watchClock ends the test binary if the fake clock stops, because no timeout of the test can fire then.
 func watchClock(ticks *atomic.Int64) (stop func()) {
 	const limit = 60 // seconds
-	last, unchanged := ticks.Load(), 0
+	last := ticks.Load()
+	unchanged := 0
 	return every(time.Second, func() {
 		unchanged++
 		if now := ticks.Load(); now != last {
-			last, unchanged = now, 0
+			last = now
+			unchanged = 0
 		}
 		if unchanged == limit {
 			_ = pprof.Lookup("goroutine").WriteTo(os.Stderr, 2)

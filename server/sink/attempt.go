@@ -71,12 +71,14 @@ func (a *attempt) run(ctx context.Context) (err error) {
 func (a *attempt) loadCheckpoint(ctx context.Context) error {
 	for {
 		err := a.planFromHead(ctx)
-		stopped, waiting := errors.Is(err, errTrimmed) || errors.Is(err, errRestored), errors.Is(err, errWaiting)
+		stopped := errors.Is(err, errTrimmed) || errors.Is(err, errRestored)
+		waiting := errors.Is(err, errWaiting)
 		if err != nil && !stopped && !waiting {
 			return err
 		}
 		if r := a.request; r != nil && (stopped || r.force) {
-			a.at.Start, a.at.Pending = r.start, true
+			a.at.Start = r.start
+			a.at.Pending = true
 			return nil
 		}
 		a.request.reply(false, nil)
@@ -97,7 +99,8 @@ func (a *attempt) planFromHead(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	a.timeline, a.origin = head.Timeline, head.Origin
+	a.timeline = head.Timeline
+	a.origin = head.Origin
 	a.at, err = plan(ctx, a.checkpoints(), a.shard, head, a.cfg.Start, a.seen)
 	if a.at.Timeline != head.Timeline || a.at.Position <= head.Through {
 		return err
@@ -155,7 +158,8 @@ func (a *attempt) publishChanges(ctx context.Context, last graph.Position) error
 			return err
 		}
 		next := a.at
-		next.Position, changes = end, changes[len(part):]
+		next.Position = end
+		changes = changes[len(part):]
 		if err := a.publish(ctx, events, next); err != nil {
 			return err
 		}
@@ -195,7 +199,8 @@ func (a *attempt) publish(ctx context.Context, events []Event, next Checkpoint) 
 	if err := a.writer.Publish(ctx, events, next); err != nil {
 		return err
 	}
-	a.at, a.seen = next, next.Generation
+	a.at = next
+	a.seen = next.Generation
 	a.saved.Store(uint64(a.writer.Saved()))
 	a.written.Add(float64(len(events)))
 	if a.origin != nil && !a.marked { // The first call has no events, so the mark precedes all of them.

@@ -98,13 +98,16 @@ type sequencer struct {
 // next returns an event that follows the previous one.
 func (s *sequencer) next(kind Kind, position graph.Position, slot graph.Slot) Event {
 	if position != s.position {
-		s.position, s.index = position, 0
+		s.position = position
+		s.index = 0
 	}
 	s.index++
 	return Event{
 		// The slot makes the ID unique, because all shards use the same positions.
-		ID:   fmt.Sprintf("%016x-%016x-%010x-%03x", s.generation, position, s.index, uint16(slot)),
-		Kind: kind, Timeline: strconv.FormatUint(uint64(s.timeline), 16), Slot: slot,
+		ID:       fmt.Sprintf("%016x-%016x-%010x-%03x", s.generation, position, s.index, uint16(slot)),
+		Kind:     kind,
+		Timeline: strconv.FormatUint(uint64(s.timeline), 16),
+		Slot:     slot,
 	}
 }
 
@@ -134,12 +137,14 @@ func (e *Event) describe(s *graph.Schema, c *graph.Change) (err error) {
 	if err := s.Covers(c); err != nil {
 		return err
 	}
-	e.CommitTime, e.Repair = c.CommitTime, c.Repair
+	e.CommitTime = c.CommitTime
+	e.Repair = c.Repair
 	switch c.Kind {
 	case graph.SlotsMoved:
 		e.Shard = new(c.Child)
 	case graph.CounterChanged:
-		e.Counter, e.ExpireAt = counterOf(s, c), c.ExpireAt
+		e.Counter = counterOf(s, c)
+		e.ExpireAt = c.ExpireAt
 	default:
 		e.Edge, err = edgeOf(s, c)
 		e.ExpireAt = c.Edge.ExpireAt()
@@ -152,10 +157,16 @@ func edgeOf(s *graph.Schema, c *graph.Change) (*Edge, error) {
 	a, err := graph.DecodeAttributes(c.Edge.Props)
 	old, oldErr := graph.DecodeAttributes(c.OldProps)
 	e := &Edge{
-		Src: vertexName(s, c.List.Vertex, c.StringID), Type: def.Name,
-		Dst: vertexName(s, graph.Vertex{Type: def.To, ID: c.Edge.Neighbor}, c.NeighborStringID), Time: c.Edge.Time,
-		Properties: a.Properties, Labels: a.Labels,
-		OldProperties: old.Properties, OldLabels: old.Labels, Expired: c.Expired, ByJob: c.ByJob,
+		Src:           vertexName(s, c.List.Vertex, c.StringID),
+		Type:          def.Name,
+		Dst:           vertexName(s, graph.Vertex{Type: def.To, ID: c.Edge.Neighbor}, c.NeighborStringID),
+		Time:          c.Edge.Time,
+		Properties:    a.Properties,
+		Labels:        a.Labels,
+		OldProperties: old.Properties,
+		OldLabels:     old.Labels,
+		Expired:       c.Expired,
+		ByJob:         c.ByJob,
 	}
 	if c.Kind == graph.EdgeUpdated {
 		e.OldTime = new(c.OldTime)
@@ -168,7 +179,8 @@ func counterOf(s *graph.Schema, c *graph.Change) *Counter {
 	switch key := c.Counter.Key; {
 	case key == "":
 		def, _ := s.MetricByID(c.Counter.Vertex.Type, c.Counter.Metric)
-		out.Vertex, out.Metric = vertexName(s, c.Counter.Vertex, c.StringID), def.Name
+		out.Vertex = vertexName(s, c.Counter.Vertex, c.StringID)
+		out.Metric = def.Name
 	case utf8.ValidString(key):
 		out.Key = key
 	default:

@@ -122,9 +122,15 @@ func (a *attempt) claimGeneration(ctx context.Context, start Start, slots *graph
 		return err
 	}
 	a.generation = max(last+1, a.seen+1, Generation(a.cfg.Source.NowMicros()))
-	a.position, a.index, a.snapshotBatches = 0, 0, 0
+	a.position = 0
+	a.index = 0
+	a.snapshotBatches = 0
 	pending := Checkpoint{
-		Timeline: a.timeline, Generation: a.generation, Start: start, Pending: true, Schema: schema.Revision(),
+		Timeline:   a.timeline,
+		Generation: a.generation,
+		Start:      start,
+		Pending:    true,
+		Schema:     schema.Revision(),
 	}
 	if err := a.publish(ctx, nil, pending); err != nil {
 		return err
@@ -172,7 +178,9 @@ func (a *attempt) checkRelatives(ctx context.Context) error {
 // finishStart publishes the last events that start a generation at the given position.
 func (a *attempt) finishStart(ctx context.Context, events []Event, position graph.Position) error {
 	next := a.at
-	next.Pending, next.Since, next.Position = false, position, position
+	next.Pending = false
+	next.Since = position
+	next.Position = position
 	if err := a.publish(ctx, events, next); err != nil {
 		return err
 	}

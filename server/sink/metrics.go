@@ -14,10 +14,12 @@ type metrics struct {
 func newMetrics() metrics {
 	return metrics{
 		entries: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "liana_sink_entries_total", Help: "Events of the shard that this node has published.",
+			Name: "liana_sink_entries_total",
+			Help: "Events of the shard that this node has published.",
 		}, []string{"shard"}),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "liana_sink_errors_total", Help: "Failed attempts to read or publish the shard's changes.",
+			Name: "liana_sink_errors_total",
+			Help: "Failed attempts to read or publish the shard's changes.",
 		}, []string{"shard"}),
 		lag: prometheus.NewDesc("liana_sink_lag_seconds",
 			"Time since the destination was last known to be up to date. About one second for an idle shard.",

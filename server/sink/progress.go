@@ -28,7 +28,8 @@ type progress struct {
 func (p *progress) setState(state health.SinkState, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.state, p.err = state, err
+	p.state = state
+	p.err = err
 	if state == health.SinkWaiting {
 		p.advancedAt = time.Now()
 	}
@@ -74,11 +75,16 @@ func (p *progress) report(shard uint32) health.Sink {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	h := health.Sink{
-		Shard: shard, State: p.state, Position: uint64(p.position), Err: p.err,
-		Stalled: time.Since(p.advancedAt), Lag: time.Since(p.caughtUpAt),
+		Shard:    shard,
+		State:    p.state,
+		Position: uint64(p.position),
+		Err:      p.err,
+		Stalled:  time.Since(p.advancedAt),
+		Lag:      time.Since(p.caughtUpAt),
 	}
 	if h.State == health.SinkPublishing && p.missing != nil {
-		h.State, h.Err = health.SinkPartial, p.missing
+		h.State = health.SinkPartial
+		h.Err = p.missing
 	}
 	return h
 }

@@ -68,8 +68,11 @@ func pageChanges(schema *graph.Schema, info *snapshot.Info, page *snapshot.Expor
 	changes := make([]graph.Change, 0, len(page.Edges)+len(page.Counters))
 	for _, e := range page.Edges {
 		c := graph.Change{
-			Position: info.Position, CommitTime: info.Time, Kind: graph.EdgeAdded,
-			List: graph.ListKey{Type: e.Type}, Edge: edgelist.Edge{Neighbor: e.Dst, Time: e.Time, Props: e.Props},
+			Position:   info.Position,
+			CommitTime: info.Time,
+			Kind:       graph.EdgeAdded,
+			List:       graph.ListKey{Type: e.Type},
+			Edge:       edgelist.Edge{Neighbor: e.Dst, Time: e.Time, Props: e.Props},
 		}
 		if schema.ChangeDropped(&c) {
 			continue
@@ -84,8 +87,14 @@ func pageChanges(schema *graph.Schema, info *snapshot.Info, page *snapshot.Expor
 	}
 	for _, c := range page.Counters {
 		changes = append(changes, graph.Change{
-			Position: info.Position, CommitTime: info.Time, Kind: graph.CounterChanged, Slot: c.Counter.Slot(),
-			Counter: c.Counter, Value: c.Value, Delta: c.Value, ExpireAt: c.ExpireAt,
+			Position:   info.Position,
+			CommitTime: info.Time,
+			Kind:       graph.CounterChanged,
+			Slot:       c.Counter.Slot(),
+			Counter:    c.Counter,
+			Value:      c.Value,
+			Delta:      c.Value,
+			ExpireAt:   c.ExpireAt,
 		})
 	}
 	return changes, nil

@@ -76,8 +76,12 @@ func (r *resumeRequest) reply(resumed bool, err error) {
 
 func (s *Sink) newWorker(shard uint32, cancel context.CancelFunc) *worker {
 	w := &worker{
-		cfg: &s.cfg, shard: shard, cancel: cancel, interrupt: func() {},
-		written: s.entries.WithLabelValues(shardLabel(shard)), failed: s.failures.WithLabelValues(shardLabel(shard)),
+		cfg:       &s.cfg,
+		shard:     shard,
+		cancel:    cancel,
+		interrupt: func() {},
+		written:   s.entries.WithLabelValues(shardLabel(shard)),
+		failed:    s.failures.WithLabelValues(shardLabel(shard)),
 	}
 	// Measure stalls and lag from the worker's start.
 	w.progress.state, w.progress.advancedAt, w.progress.caughtUpAt = health.SinkStarting, time.Now(), time.Now()
@@ -111,7 +115,8 @@ func (w *worker) run(ctx context.Context) {
 		attemptCtx, cancel := context.WithCancel(ctx)
 		w.mu.Lock()
 		a := attempt{worker: w, request: w.queued}
-		w.queued, w.interrupt = nil, cancel
+		w.queued = nil
+		w.interrupt = cancel
 		w.mu.Unlock()
 		err := a.run(attemptCtx)
 		if attemptCtx.Err() != nil {

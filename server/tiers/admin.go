@@ -83,8 +83,13 @@ func hotKeysToProto(keys []cache.HotKey) *peerv1.HotKeysResponse {
 	out := &peerv1.HotKeysResponse{}
 	for _, h := range keys {
 		out.Keys = append(out.Keys, &peerv1.HotKey{
-			Kind: uint32(h.Key.Kind), VertexType: uint32(h.Key.Vertex.Type), VertexId: h.Key.Vertex.ID,
-			Type: uint32(h.Key.Type), In: h.Key.Dir == graph.In, Chunk: h.Key.Chunk, Accesses: h.Count,
+			Kind:       uint32(h.Key.Kind),
+			VertexType: uint32(h.Key.Vertex.Type),
+			VertexId:   h.Key.Vertex.ID,
+			Type:       uint32(h.Key.Type),
+			In:         h.Key.Dir == graph.In,
+			Chunk:      h.Key.Chunk,
+			Accesses:   h.Count,
 		})
 	}
 	return out
@@ -97,8 +102,12 @@ func keyFromProto(k *peerv1.HotKey) cache.Key {
 		dir = graph.In
 	}
 	return cache.Key{
-		Slot: graph.SlotOf(v), Kind: cache.Kind(k.GetKind()), Vertex: v,
-		Type: graph.EdgeType(k.GetType()), Dir: dir, Chunk: k.GetChunk(),
+		Slot:   graph.SlotOf(v),
+		Kind:   cache.Kind(k.GetKind()),
+		Vertex: v,
+		Type:   graph.EdgeType(k.GetType()),
+		Dir:    dir,
+		Chunk:  k.GetChunk(),
 	}
 }
 
@@ -160,7 +169,8 @@ func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 		if h.Key.Kind == cache.KindRow {
 			k.Kind = "row"
 		} else {
-			k.Kind, k.Direction = "window", pb.Direction_OUT
+			k.Kind = "window"
+			k.Direction = pb.Direction_OUT
 			if h.Key.Dir == graph.In {
 				k.Direction = pb.Direction_IN
 			}
@@ -232,7 +242,10 @@ func (a *Admin) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
 			n := &pb.NodeCacheStats{Node: node}
 			for _, f := range r.GetStats() {
 				n.Stats = append(n.Stats, &pb.CacheStat{
-					Tier: f.GetTier(), Name: f.GetName(), Reason: f.GetReason(), Value: f.GetValue(),
+					Tier:   f.GetTier(),
+					Name:   f.GetName(),
+					Reason: f.GetReason(),
+					Value:  f.GetValue(),
 				})
 			}
 			out.Nodes = append(out.Nodes, n)

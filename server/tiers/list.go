@@ -93,11 +93,13 @@ func mergePages(q *graph.ListQuery, results []cache.Page) (page graph.ListPage, 
 	}
 	total := 0
 	for i := range results {
-		total, more = total+len(results[i].Edges), more || results[i].More
+		total = total + len(results[i].Edges)
+		more = more || results[i].More
 	}
 	skip := int(min(q.Skip, uint64(total)))
 	size := min(q.PageSize, total-skip)
-	page.Edges, page.NeighborTypes = make([]edgelist.Edge, 0, size), make([]graph.VertexType, 0, size)
+	page.Edges = make([]edgelist.Edge, 0, size)
+	page.NeighborTypes = make([]graph.VertexType, 0, size)
 	isNewer := func(i, j int) bool {
 		byEdge := results[i].Edges[0].Compare(results[j].Edges[0])
 		return cmp.Or(byEdge, cmp.Compare(q.NeighborTypes[i], q.NeighborTypes[j])) > 0

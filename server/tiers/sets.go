@@ -88,7 +88,8 @@ func (f *filteringLister) FindNeighbors(
 func (f *filteringLister) candidates(
 	ctx context.Context, ro graph.ReadOptions, lists []graph.ListKey, neighbors []uint64,
 ) ([]uint64, *graph.Token) {
-	r, n := f.reader, len(lists)*len(neighbors)
+	r := f.reader
+	n := len(lists) * len(neighbors)
 	if n == 0 || n > maxFilteredLookups {
 		return neighbors, nil
 	}

@@ -42,8 +42,11 @@ func (f *statList) add(tier, name, help string, v float64) {
 
 func (f *statList) miss(tier, reason string, v *atomic.Uint64) {
 	*f = append(*f, backend.CacheStat{
-		Tier: tier, Name: "misses_total", Reason: reason, Value: float64(v.Load()),
-		Help: "Cache misses by tier and reason.",
+		Tier:   tier,
+		Name:   "misses_total",
+		Reason: reason,
+		Value:  float64(v.Load()),
+		Help:   "Cache misses by tier and reason.",
 	})
 }
 

@@ -30,7 +30,8 @@ func (s *Storage) Poll(ctx context.Context, slots []graph.Slot, emit cache.PollF
 // rest as misses.
 func (s *Storage) Load(ctx context.Context, reqs []cache.Request, got []cache.Entry) error {
 	reqs = reqs[:min(len(reqs), graph.MaxFills)]
-	req, found := make([]graph.FillRequest, len(reqs)), make([]graph.Fill, len(reqs))
+	req := make([]graph.FillRequest, len(reqs))
+	found := make([]graph.Fill, len(reqs))
 	for i := range reqs {
 		req[i] = fillRequest(&reqs[i])
 	}
@@ -51,10 +52,13 @@ func fillRequest(w *cache.Request) graph.FillRequest {
 	case cache.KindRow:
 		req.Kind = graph.FillCounts
 	case cache.KindWindow:
-		req.Kind, req.Edges = graph.FillNewest, cache.WindowEdges
+		req.Kind = graph.FillNewest
+		req.Edges = cache.WindowEdges
 	case cache.KindChunk:
-		req.Kind, req.First, req.Span, req.MinNeighbors = graph.FillNeighbors, w.Key.Chunk*cache.ChunkNeighbors,
-			cache.ChunkNeighbors, cache.MinChunkEdges
+		req.Kind = graph.FillNeighbors
+		req.First = w.Key.Chunk * cache.ChunkNeighbors
+		req.Span = cache.ChunkNeighbors
+		req.MinNeighbors = cache.MinChunkEdges
 	}
 	return req
 }

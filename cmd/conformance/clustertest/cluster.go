@@ -61,7 +61,8 @@ type Cluster struct {
 func Start(t testing.TB, opts Options) *Cluster {
 	t.Helper()
 	testenv.Integration(t)
-	c, host := &Cluster{}, "127.0.0.1"
+	c := &Cluster{}
+	host := "127.0.0.1"
 	if opts.Secure {
 		opts.Config += "\n" + c.secure(t)
 		host = "localhost"
@@ -75,7 +76,8 @@ func Start(t testing.TB, opts Options) *Cluster {
 		common = append(common, "--schema", testenv.WriteFile(t, "schema.yaml", opts.Schema))
 	}
 	for _, peer := range peers {
-		grpcAddr, httpAddr := freeport.Addr(), freeport.Addr()
+		grpcAddr := freeport.Addr()
+		httpAddr := freeport.Addr()
 		addrFlags := []string{"--grpc-addr", grpcAddr, "--http-addr", httpAddr, "--peer-addr", peer}
 		n := &Node{
 			Addr:     strings.Replace(grpcAddr, "127.0.0.1", host, 1),
@@ -109,7 +111,8 @@ func (c *Cluster) Addrs() []string {
 // key of cfg.
 func (c *Cluster) Connect(t testing.TB, cfg client.Config) *client.Client {
 	t.Helper()
-	cfg.TLS, cfg.APIKey = c.tls, c.AdminKey
+	cfg.TLS = c.tls
+	cfg.APIKey = c.AdminKey
 	cl, err := client.New(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -128,7 +131,8 @@ func (c *Cluster) WaitStable(t testing.TB) {
 func (c *Cluster) BusiestLeader(t testing.TB) *Node {
 	t.Helper()
 	status := c.stableStatus(t)
-	peers, led := map[string]string{}, map[string]int{}
+	peers := map[string]string{}
+	led := map[string]int{}
 	for _, n := range status.GetNodes() {
 		peers[n.GetId()] = n.GetPeerAddr()
 	}

@@ -73,7 +73,8 @@ func (n *Node) Metric(name string, labels ...string) (float64, error) {
 	if resp.StatusCode != http.StatusOK {
 		return 0, fmt.Errorf("GET %s: %s", req.URL, resp.Status)
 	}
-	sum, lines := 0.0, bufio.NewScanner(resp.Body)
+	sum := 0.0
+	lines := bufio.NewScanner(resp.Body)
 	for lines.Scan() {
 		line := lines.Text()
 		if !strings.HasPrefix(line, name+"{") && !strings.HasPrefix(line, name+" ") {

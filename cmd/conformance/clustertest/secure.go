@@ -21,8 +21,10 @@ func (c *Cluster) secure(t testing.TB) string {
 	t.Helper()
 	ca, caKey, caFile := newCA(t)
 	_, key, certFile := issue(t, &x509.Certificate{
-		Subject: pkix.Name{CommonName: "node"}, DNSNames: []string{"localhost"},
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+		Subject:     pkix.Name{CommonName: "node"},
+		DNSNames:    []string{"localhost"},
+		KeyUsage:    x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}, ca, caKey)
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
@@ -45,8 +47,10 @@ func UnrelatedCA(t testing.TB) string {
 func newCA(t testing.TB) (cert *x509.Certificate, key *ecdsa.PrivateKey, file string) {
 	t.Helper()
 	return issue(t, &x509.Certificate{
-		Subject: pkix.Name{CommonName: "authority"}, IsCA: true, BasicConstraintsValid: true,
-		KeyUsage: x509.KeyUsageCertSign,
+		Subject:               pkix.Name{CommonName: "authority"},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageCertSign,
 	}, nil, nil)
 }
 
@@ -60,7 +64,8 @@ func issue(
 		t.Fatal(err)
 	}
 	if ca == nil {
-		ca, caKey = template, key
+		ca = template
+		caKey = key
 	}
 	template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(24*time.Hour)
 	der, err := x509.CreateCertificate(rand.Reader, template, ca, &key.PublicKey, caKey)

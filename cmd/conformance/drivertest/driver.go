@@ -79,7 +79,8 @@ func Start(t testing.TB, name string, env ...string) *Driver {
 	}
 	defer stderr.Close()
 	cmd := command(t, name)
-	cmd.Env, cmd.Stderr = append(os.Environ(), env...), stderr
+	cmd.Env = append(os.Environ(), env...)
+	cmd.Stderr = stderr
 	d := &Driver{Name: name, done: make(chan struct{}), handlers: map[int64]func(Response){}}
 	if d.stdin, err = cmd.StdinPipe(); err != nil {
 		t.Fatal(err)

@@ -26,7 +26,8 @@ func bench(req protocol.Request, read pageReader) (protocol.Response, error) {
 		return protocol.Response{}, errors.New("callers, millis, users, notes and page must be positive")
 	}
 	var calls, total atomic.Int64 // The total keeps the compiler from omitting the reads of the values.
-	start, duration := time.Now(), time.Duration(req.Millis)*time.Millisecond
+	start := time.Now()
+	duration := time.Duration(req.Millis) * time.Millisecond
 	callers, ctx := errgroup.WithContext(context.Background())
 	for range req.Callers {
 		callers.Go(func() error {
@@ -82,9 +83,11 @@ func benchStubs(req protocol.Request) (protocol.Response, error) {
 			notes[i] = uint64(1 + rand.IntN(req.Notes))
 		}
 		resp, err := graph.GetVertices(ctx, &pb.GetVerticesRequest{
-			Vertices: &pb.VertexBatch{Types: []string{"note"}, PackedIds: notes},
-			Counts:   []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}}, Metrics: []string{"views"},
-			Viewer: &pb.Vertex{Type: "user", Id: randomID(req.Users)}, ViewerEdges: []string{"like"},
+			Vertices:    &pb.VertexBatch{Types: []string{"note"}, PackedIds: notes},
+			Counts:      []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}},
+			Metrics:     []string{"views"},
+			Viewer:      &pb.Vertex{Type: "user", Id: randomID(req.Users)},
+			ViewerEdges: []string{"like"},
 		})
 		if err != nil {
 			return 0, err

@@ -72,7 +72,9 @@ func writeOptions(req protocol.Request) []client.WriteOption {
 	}
 	if q := req.Quota; q != nil {
 		opts = append(opts, client.WithQuota(client.Quota{
-			Name: q.Name, Limit: q.Limit, Period: time.Duration(q.PeriodSeconds) * time.Second,
+			Name:   q.Name,
+			Limit:  q.Limit,
+			Period: time.Duration(q.PeriodSeconds) * time.Second,
 		}))
 	}
 	return opts
@@ -121,7 +123,9 @@ func neighborIDs(ctx context.Context, c *client.Client, list client.List, pageSi
 
 func feedQuery(viewer client.Vertex, edgeType, metric string) client.VertexQuery {
 	return client.VertexQuery{
-		Counts: []client.ListKind{client.In(edgeType)}, Metrics: []string{metric}, Viewer: viewer,
+		Counts:      []client.ListKind{client.In(edgeType)},
+		Metrics:     []string{metric},
+		Viewer:      viewer,
 		ViewerEdges: []string{edgeType},
 	}
 }
@@ -182,7 +186,9 @@ func watch(ctx context.Context, c *client.Client, req protocol.Request, respond 
 		}
 		for _, change := range batch.Changes {
 			respond(protocol.Response{Change: &protocol.Change{
-				Kind: change.Kind.String(), Src: change.Edge.Src.String(), Dst: change.Edge.Dst.String(),
+				Kind: change.Kind.String(),
+				Src:  change.Edge.Src.String(),
+				Dst:  change.Edge.Dst.String(),
 			}})
 		}
 	}

@@ -36,11 +36,22 @@ func newSamples() samples {
 		time:   t,
 		vertex: v,
 		edge: client.Edge{
-			Src: v, Type: "follow", Dst: v, Time: t, ExpireAt: t,
-			Properties: map[string]string{"k": "v"}, Labels: []string{"close"},
+			Src:        v,
+			Type:       "follow",
+			Dst:        v,
+			Time:       t,
+			ExpireAt:   t,
+			Properties: map[string]string{"k": "v"},
+			Labels:     []string{"close"},
 		},
 		list: client.List{
-			Vertex: v, Type: "follow", Incoming: true, NeighborType: "user", Since: t, Until: t, Allow1970: true,
+			Vertex:       v,
+			Type:         "follow",
+			Incoming:     true,
+			NeighborType: "user",
+			Since:        t,
+			Until:        t,
+			Allow1970:    true,
 		},
 		quota:     client.Quota{Name: "daily", Limit: 1, Period: time.Hour, UTCOffset: time.Minute},
 		condition: client.Condition{Type: "block", Reverse: true, Absent: true},
@@ -126,9 +137,13 @@ func (x *exerciser) reads(ctx context.Context, method string) {
 	case "getVertices":
 		kind := client.ListKind{Type: "follow", Incoming: true, NeighborType: "user", Label: "close"}
 		x.add(x.c.GetVertices(ctx, []client.Vertex{x.vertex}, client.VertexQuery{
-			Counts: []client.ListKind{kind}, Metrics: []string{"views"},
-			Viewer: x.vertex, ViewerEdges: []string{"follow"}, EdgeDetails: true,
-			TopLabels: []client.ListTop{kind.Top(1)}, NewestNeighbors: []client.ListTop{kind.Top(1)},
+			Counts:          []client.ListKind{kind},
+			Metrics:         []string{"views"},
+			Viewer:          x.vertex,
+			ViewerEdges:     []string{"follow"},
+			EdgeDetails:     true,
+			TopLabels:       []client.ListTop{kind.Top(1)},
+			NewestNeighbors: []client.ListTop{kind.Top(1)},
 		}))
 	case "getRanking":
 		x.add(x.c.GetRanking(ctx, "top", 1))
@@ -140,8 +155,12 @@ func (x *exerciser) queries(ctx context.Context, method string) {
 	switch method {
 	case "traverse":
 		step := client.Step{
-			Edges: client.ListKind{Type: "follow", Incoming: true, NeighborType: "user"},
-			Order: client.OldestFirst, Since: x.time, Until: x.time, Allow1970: true, Limit: 1,
+			Edges:     client.ListKind{Type: "follow", Incoming: true, NeighborType: "user"},
+			Order:     client.OldestFirst,
+			Since:     x.time,
+			Until:     x.time,
+			Allow1970: true,
+			Limit:     1,
 		}
 		t := client.Traversal{Start: x.vertex, Steps: []client.Step{step}, Depth: 1, Limit: 1, MaxEdges: 1}
 		x.add(x.c.Traverse(ctx, t))
@@ -156,8 +175,14 @@ func (x *exerciser) queries(ctx context.Context, method string) {
 	case "watch":
 		x.add(first(x.c.Watch(ctx, client.WatchQuery{ResumeToken: "resume"})))
 		x.add(first(x.c.Watch(ctx, client.WatchQuery{
-			FromOldest: true, CompleteAfter: x.time, Heartbeat: time.Second, UntilCaughtUp: true, Vertex: x.vertex,
-			Kinds: []client.ChangeKind{client.EdgeAdded}, EdgeTypes: []string{"follow"}, VertexTypes: []string{"user"},
+			FromOldest:    true,
+			CompleteAfter: x.time,
+			Heartbeat:     time.Second,
+			UntilCaughtUp: true,
+			Vertex:        x.vertex,
+			Kinds:         []client.ChangeKind{client.EdgeAdded},
+			EdgeTypes:     []string{"follow"},
+			VertexTypes:   []string{"user"},
 		})))
 	}
 }
@@ -188,8 +213,13 @@ func (x *exerciser) counters(ctx context.Context, method string, counter client.
 			client.WithQuota(x.quota), client.WithReceipt("receipt")))
 	case "incrByBatch":
 		increment := client.Increment{
-			Counter: counter, Delta: 1, Min: new(int64(1)), Max: new(int64(2)),
-			ExpireAt: x.time, Quota: x.quota, Receipt: "receipt",
+			Counter:  counter,
+			Delta:    1,
+			Min:      new(int64(1)),
+			Max:      new(int64(2)),
+			ExpireAt: x.time,
+			Quota:    x.quota,
+			Receipt:  "receipt",
 		}
 		x.add(x.c.IncrByBatch(ctx, []client.Increment{increment}, id))
 	case "getCounter":

@@ -166,7 +166,8 @@ func (d *driver) connect(req protocol.Request) error {
 func describe(err error) *protocol.Error {
 	out := &protocol.Error{Kind: "other", Message: err.Error()}
 	if e, ok := errors.AsType[*client.Error](err); ok {
-		out.Reason, out.Metadata = e.Reason, e.Metadata
+		out.Reason = e.Reason
+		out.Metadata = e.Metadata
 	}
 	for _, k := range []struct {
 		err  error

@@ -61,8 +61,12 @@ func feed(r *http.Request, s *client.Session, me client.Vertex) (any, error) {
 	page := make([]object, len(data))
 	for i, d := range data {
 		page[i] = object{
-			"id": d.Vertex.ID, "likes": d.Counts[0], "favorites": d.Counts[1], "views": d.Metrics[0],
-			"liked": d.ViewerEdges[0].Exists, "favorited": d.ViewerEdges[1].Exists,
+			"id":        d.Vertex.ID,
+			"likes":     d.Counts[0],
+			"favorites": d.Counts[1],
+			"views":     d.Metrics[0],
+			"liked":     d.ViewerEdges[0].Exists,
+			"favorited": d.ViewerEdges[1].Exists,
 		}
 	}
 	return page, err

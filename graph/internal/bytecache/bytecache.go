@@ -137,7 +137,8 @@ func (g *segment) get(hash uint64, key []byte) []byte {
 	if c == nil || c.offset == 0 {
 		return nil
 	}
-	header, rest := g.records[c.offset-headerBytes:], g.records[c.offset:]
+	header := g.records[c.offset-headerBytes:]
+	rest := g.records[c.offset:]
 	if !bytes.Equal(rest[:binary.LittleEndian.Uint16(header)], key) {
 		return nil
 	}

@@ -30,9 +30,12 @@ func changeOf(r *Record) (graph.Change, error) {
 	switch r.Kind {
 	case RecAdd, RecDelete, RecUpdate:
 		c.Kind = [...]graph.ChangeKind{
-			RecAdd: graph.EdgeAdded, RecDelete: graph.EdgeDeleted, RecUpdate: graph.EdgeUpdated,
+			RecAdd:    graph.EdgeAdded,
+			RecDelete: graph.EdgeDeleted,
+			RecUpdate: graph.EdgeUpdated,
 		}[r.Kind]
-		c.Edge, c.OldTime = edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time, Props: r.Props}, r.OldTime
+		c.Edge = edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time, Props: r.Props}
+		c.OldTime = r.OldTime
 		c.OldProps = r.OldProps
 		c.Expired = r.Expired
 		c.ByJob = r.ByJob
@@ -50,9 +53,11 @@ func changeOf(r *Record) (graph.Change, error) {
 			c.OldProps = r.Props
 		}
 	case RecRepaired:
-		c.Kind, c.Edge = graph.ListRepaired, edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time}
+		c.Kind = graph.ListRepaired
+		c.Edge = edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time}
 	case RecCounter:
-		c.Kind, c.Counter = graph.CounterChanged, graph.CounterRef{Vertex: r.List.Vertex, Metric: r.Metric, Key: r.Key}
+		c.Kind = graph.CounterChanged
+		c.Counter = graph.CounterRef{Vertex: r.List.Vertex, Metric: r.Metric, Key: r.Key}
 		c.Slot = c.Counter.Slot()
 		c.Value = r.Value
 		c.Delta = r.Delta

@@ -83,7 +83,8 @@ func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
 	prev := new(graph.WriteID)
 	for _, i := range indexes {
 		e := &es[i]
-		b, prev = appendWriteID(b, &e.ID, prev), &e.ID
+		b = appendWriteID(b, &e.ID, prev)
+		prev = &e.ID
 		flags := flagIf(e.Bounds.HasMin, editHasMin) | flagIf(e.Bounds.HasMax, editHasMax) |
 			flagIf(e.ExpireAt != 0, editHasExpiry) | flagIf(e.Quota != nil, editHasQuota) |
 			flagIf(e.If != 0, editHasCondition) | flagIf(e.KeepExpiry, editKeepExpiry) |
@@ -122,8 +123,10 @@ func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 	e.Bounds.Min = optional(editHasMin)
 	e.Bounds.Max = optional(editHasMax)
 	e.ExpireAt = optional(editHasExpiry)
-	e.Bounds.HasMin, e.Bounds.HasMax = flags&editHasMin != 0, flags&editHasMax != 0
-	e.KeepExpiry, e.RejectPastExpiry = flags&editKeepExpiry != 0, flags&editRejectPastExpiry != 0
+	e.Bounds.HasMin = flags&editHasMin != 0
+	e.Bounds.HasMax = flags&editHasMax != 0
+	e.KeepExpiry = flags&editKeepExpiry != 0
+	e.RejectPastExpiry = flags&editRejectPastExpiry != 0
 	if flags&editHasQuota != 0 {
 		e.Quota = decodeQuota(d)
 	}

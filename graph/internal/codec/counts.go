@@ -46,7 +46,8 @@ func (r *DeliverResult) AddCount(pos graph.Position, length uint64) {
 func (r *DeliverResult) Counts() iter.Seq2[graph.Position, uint64] {
 	return func(yield func(graph.Position, uint64) bool) {
 		for d := (wire.Decoder{Rest: r.Detail}); len(d.Rest) > 0; {
-			pos, length := graph.Position(d.Uvarint()), d.Uvarint()
+			pos := graph.Position(d.Uvarint())
+			length := d.Uvarint()
 			if d.Err != nil || !yield(pos, length) {
 				return
 			}

@@ -46,8 +46,13 @@ func DecodeMark(row []byte) (Mark, error) {
 // Describe returns the job status that clients see.
 func (m *Mark) Describe(v graph.Vertex) graph.VertexJob {
 	return graph.VertexJob{
-		Vertex: v, State: m.State, Clearing: m.Clearing(), StartTime: m.StartTime, Total: m.Total, Done: m.Done,
-		Caller: m.Caller,
+		Vertex:    v,
+		State:     m.State,
+		Clearing:  m.Clearing(),
+		StartTime: m.StartTime,
+		Total:     m.Total,
+		Done:      m.Done,
+		Caller:    m.Caller,
 	}
 }
 
@@ -56,7 +61,12 @@ func (m *Mark) Describe(v graph.Vertex) graph.VertexJob {
 func (m *Mark) DescribeClear(v graph.Vertex, def *graph.EdgeTypeDef) graph.VertexJob {
 	if m.Clearing() && def.HasVariant(m.Clear.Type) {
 		return graph.VertexJob{
-			Vertex: v, Clearing: true, StartTime: m.StartTime, Total: m.Total, Done: m.Done, Caller: m.Caller,
+			Vertex:    v,
+			Clearing:  true,
+			StartTime: m.StartTime,
+			Total:     m.Total,
+			Done:      m.Done,
+			Caller:    m.Caller,
 		}
 	}
 	return graph.VertexJob{Vertex: v, Clearing: m.State == graph.VertexDeleting}

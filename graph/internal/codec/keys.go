@@ -141,7 +141,8 @@ func ParseMarkKey(k []byte) (graph.Vertex, bool) {
 		return graph.Vertex{}, false
 	}
 	return graph.Vertex{
-		Type: graph.VertexType(binary.BigEndian.Uint16(k[4:])), ID: binary.BigEndian.Uint64(k[6:]),
+		Type: graph.VertexType(binary.BigEndian.Uint16(k[4:])),
+		ID:   binary.BigEndian.Uint64(k[6:]),
 	}, true
 }
 
@@ -235,6 +236,7 @@ func VertexOfKey(key []byte) (graph.Vertex, bool) {
 		return ParseMarkKey(key)
 	}
 	return graph.Vertex{
-		Type: graph.VertexType(binary.BigEndian.Uint16(key[2:])), ID: binary.BigEndian.Uint64(key[4:]),
+		Type: graph.VertexType(binary.BigEndian.Uint16(key[2:])),
+		ID:   binary.BigEndian.Uint64(key[4:]),
 	}, true
 }

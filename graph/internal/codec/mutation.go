@@ -31,7 +31,8 @@ func EncodeMutate(ms []graph.Mutation, indexes []int) []byte {
 	b := binary.AppendUvarint(append(make([]byte, 0, 32+48*len(indexes)), CmdMutate), uint64(len(indexes)))
 	prev := new(graph.WriteID)
 	for _, i := range indexes {
-		b, prev = appendMutation(appendWriteID(b, &ms[i].ID, prev), &ms[i]), &ms[i].ID
+		b = appendMutation(appendWriteID(b, &ms[i].ID, prev), &ms[i])
+		prev = &ms[i].ID
 	}
 	return b
 }

@@ -32,7 +32,10 @@ func appendQuota(b []byte, q *graph.Quota) []byte {
 
 func decodeQuota(d *wire.Decoder) *graph.Quota {
 	q := &graph.Quota{
-		Name: string(d.Bytes()), Limit: d.Varint(), PeriodSeconds: d.Varint(), UTCOffsetSeconds: d.Varint(),
+		Name:             string(d.Bytes()),
+		Limit:            d.Varint(),
+		PeriodSeconds:    d.Varint(),
+		UTCOffsetSeconds: d.Varint(),
 	}
 	if len(q.Name) > graph.MaxQuotaName || q.Limit < 1 || q.PeriodSeconds < 1 ||
 		q.PeriodSeconds > graph.MaxQuotaPeriodSeconds {

@@ -25,7 +25,8 @@ func ReceiptPrefix(v graph.Vertex) []byte {
 //
 // A receipt outlives a free-form counter, whose key may hold personal data, so it stores only a hash.
 func ReceiptRef(c *graph.CounterRef, receipt string) counter.Ref {
-	slot, row := uint16(c.Slot()), append(ReceiptPrefix(c.Vertex), byte(c.Metric))
+	slot := uint16(c.Slot())
+	row := append(ReceiptPrefix(c.Vertex), byte(c.Metric))
 	if c.Key != "" {
 		hash := sha256.Sum256([]byte(c.Key))
 		row = append(append(SlotReceiptPrefix(slot), 0xff), hash[:16]...)

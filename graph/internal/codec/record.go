@@ -326,7 +326,8 @@ func (r *RowReader) Next() bool {
 	if r.in.Err != nil || len(r.in.Rest) == 0 {
 		return false
 	}
-	in, rec := &r.in, &r.Rec
+	in := &r.in
+	rec := &r.Rec
 	head := in.Uvarint()
 	kind := head >> headKindShift
 	body := RecordKind(kind).body()
@@ -359,7 +360,8 @@ func (r *RowReader) Next() bool {
 }
 
 func (r *RowReader) readEdge(flags uint64) {
-	in, rec := &r.in, &r.Rec
+	in := &r.in
+	rec := &r.Rec
 	rec.Expired = flags&flagExpired != 0
 	rec.ByJob = flags&flagByJob != 0
 	rec.Newest = flags&flagNewest != 0
@@ -382,7 +384,8 @@ func (r *RowReader) readEdge(flags uint64) {
 }
 
 func (r *RowReader) readValue(flags uint64) {
-	in, rec := &r.in, &r.Rec
+	in := &r.in
+	rec := &r.Rec
 	rec.Deleted = flags&flagDeleted != 0
 	rec.Metric = graph.Metric(in.Uint16())
 	if flags&flagKey != 0 {

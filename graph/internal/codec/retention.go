@@ -62,7 +62,8 @@ func markInterval(b *graph.Retention) int64 {
 
 // exceedsBounds reports whether the changes up to m fall outside the retention limits and must be deleted.
 func (r *LogRetention) exceedsBounds(m LogMark, pos graph.Position, now int64) bool {
-	b, size := &r.Bounds, r.Written-m.Written
+	b := &r.Bounds
+	size := r.Written - m.Written
 	switch {
 	case b.Age > 0 && now-m.Time >= b.Age.Microseconds():
 		return true
@@ -133,7 +134,8 @@ func (r *LogRetention) Advance(pos graph.Position, now int64) (changed bool) {
 		changed = true
 	}
 	for len(r.Marks) > 1 && r.exceedsBounds(r.Marks[1], pos, now) {
-		r.Marks, changed = r.Marks[1:], true
+		r.Marks = r.Marks[1:]
+		changed = true
 	}
 	return changed
 }
@@ -165,7 +167,8 @@ func (r *LogRetention) Reduced(fraction float64) (SetRetention, bool) {
 	if len(r.Marks) < 2 {
 		return SetRetention{}, false
 	}
-	size, afterNextMark := r.Written-r.Marks[0].Written, r.Written-r.Marks[1].Written
+	size := r.Written - r.Marks[0].Written
+	afterNextMark := r.Written - r.Marks[1].Written
 	target := min(max(uint64(float64(size)*(1-fraction)), minChangeLogBytes), afterNextMark)
 	c := SetRetention{Bounds: r.Bounds, Hold: r.Hold}
 	c.Bounds.Bytes = target

@@ -71,7 +71,8 @@ func (w *VertexScanner) Next() bool {
 func (w *VertexScanner) findVertex(ok bool) bool {
 	for ok {
 		k := w.Iter.Key()
-		slot, t := binary.BigEndian.Uint16(k), graph.VertexType(binary.BigEndian.Uint16(k[2:]))
+		slot := binary.BigEndian.Uint16(k)
+		t := graph.VertexType(binary.BigEndian.Uint16(k[2:]))
 		if t < w.Type.To {
 			ok = w.Iter.SeekGE(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(w.buf[:0], slot),
 				uint16(w.Type.To)))

@@ -72,7 +72,8 @@ func CounterConfig(own *graph.ShardDescriptor) counter.Config {
 // DedupeConfig returns the key layout, slot range and memory limit of a shard's request IDs and writers.
 func DedupeConfig(own *graph.ShardDescriptor) dedupe.Config {
 	return dedupe.Config{
-		Expiry: expiryKeys(own, slotRequestExpiry), RecordPrefix: slotRowPrefix(slotRequest),
+		Expiry:       expiryKeys(own, slotRequestExpiry),
+		RecordPrefix: slotRowPrefix(slotRequest),
 		WriterPrefix: AppendLocalKey(nil, own.Shard, LocalWriters),
 		// The shards divide one budget, so that a node with many shards needs little more memory.
 		WriterBytes: max(16<<20/graph.NumSlots*(int(own.Last-own.First)+1), 1<<20),

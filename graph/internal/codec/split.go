@@ -23,7 +23,10 @@ func DecodeOwners(b []byte) (graph.Owners, error) {
 	var o graph.Owners
 	for len(d.Rest) > 0 {
 		c := graph.ShardDescriptor{
-			First: consistency.DecodeSlot(&d), Last: graph.NumSlots - 1, Shard: d.Uint32(), Version: d.Uint32(),
+			First:   consistency.DecodeSlot(&d),
+			Last:    graph.NumSlots - 1,
+			Shard:   d.Uint32(),
+			Version: d.Uint32(),
 		}
 		n := len(o)
 		outOfOrder := d.Err == nil && n > 0 && o[n-1].First >= c.First

@@ -71,8 +71,11 @@ func DecodeStreams(dst map[uint32]*Stream, row []byte) error {
 	d := rowDecoder("stream", streamVersion, row)
 	for len(d.Rest) > 0 {
 		s := &Stream{
-			Remote: d.Uint32(), Trimmed: graph.Position(d.Uvarint()), Spilled: graph.Position(d.Uvarint()),
-			Last: graph.Position(d.Uvarint()), Reach: graph.Position(d.Uvarint()),
+			Remote:  d.Uint32(),
+			Trimmed: graph.Position(d.Uvarint()),
+			Spilled: graph.Position(d.Uvarint()),
+			Last:    graph.Position(d.Uvarint()),
+			Reach:   graph.Position(d.Uvarint()),
 		}
 		s.Predecessor = Predecessor{d.Uint32(), graph.Position(d.Uvarint())}
 		if cursor := d.Uvarint(); cursor > 0 {
@@ -132,7 +135,8 @@ func ForEachDelivery(b []byte, fn func(*Delivery) error) error {
 		Delivery
 		rows [1][]byte
 	}
-	d, v := wire.Decoder{Rest: b}, &buf.Delivery
+	d := wire.Decoder{Rest: b}
+	v := &buf.Delivery
 	for v.Rows = buf.rows[:0]; ; v.Rows = v.Rows[:0] {
 		v.FeatureLevel = d.Uint32()
 		v.SchemaVersion = d.Uvarint()

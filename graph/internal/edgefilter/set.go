@@ -254,7 +254,8 @@ func (fs *Set) start(s *slot, edges int) (words int) {
 	if words == 0 || !fs.cache.Borrow(8*words) {
 		fs.release(&s.active)
 		if words == 0 || !fs.cache.Borrow(8*words) {
-			s.busy, s.reads = false, 0
+			s.busy = false
+			s.reads = 0
 			return 0
 		}
 	}
@@ -267,7 +268,8 @@ func (fs *Set) scanAll() {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
 	for ; len(fs.scans) > 0; fs.scans = fs.scans[1:] {
-		s, maxWords := fs.scans[0], fs.maxWords
+		s := fs.scans[0]
+		maxWords := fs.maxWords
 		fs.mu.Unlock()
 		fs.pool.throttle(s.isUrgent(), func() { fs.complete(s, maxWords) })
 		fs.mu.Lock()
@@ -302,5 +304,6 @@ func (fs *Set) complete(s *slot, maxWords int) {
 	if len(f.words) >= maxWords {
 		f.full = max(f.full, f.edges*3/2)
 	}
-	s.active, s.next = s.next, nil
+	s.active = s.next
+	s.next = nil
 }

@@ -24,7 +24,9 @@ func NewMachine(t testing.TB, id, n uint32) *state.Machine {
 func OpenInitialized(t testing.TB, store kv.Store, id, n uint32) *state.Machine {
 	t.Helper()
 	m, err := state.Open(state.Config{
-		ID: id, Store: store, Lists: edgelist.DefaultOptions(),
+		ID:    id,
+		Store: store,
+		Lists: edgelist.DefaultOptions(),
 	}, pagecache.New(1<<20))
 	Must(t, err)
 	if m.Views().Peek().Schema == nil {

@@ -96,8 +96,10 @@ func SameEdges(a, b []edgelist.Edge) bool {
 // destination IDs are in [0, 12), so mutations often affect the same edge.
 func RandomMutation(rng *rand.Rand, types []graph.EdgeType) graph.Mutation {
 	mu := graph.Mutation{
-		Op: graph.Op(1 + rng.Intn(3)), Type: types[rng.Intn(len(types))],
-		Src: uint64(rng.Intn(30)), Dst: uint64(rng.Intn(12)),
+		Op:   graph.Op(1 + rng.Intn(3)),
+		Type: types[rng.Intn(len(types))],
+		Src:  uint64(rng.Intn(30)),
+		Dst:  uint64(rng.Intn(12)),
 	}
 	if rng.Intn(3) == 0 {
 		mu.Op = graph.OpAdd

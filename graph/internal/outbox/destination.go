@@ -72,8 +72,10 @@ func (c *deliverCommand) Build(ordered bool) []byte {
 	d := c.dest
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	c.built, d.unbuilt = true, false
-	limit, size := min(len(d.ready), maxDeliveries), 0
+	c.built = true
+	d.unbuilt = false
+	limit := min(len(d.ready), maxDeliveries)
+	size := 0
 	for _, s := range d.ready[:limit] {
 		size += deliveryOverhead + s.queue.unsentBytes
 	}
@@ -112,7 +114,8 @@ func (c *deliverCommand) Build(ordered bool) []byte {
 
 // Done implements Command.
 func (c *deliverCommand) Done(results []codec.DeliverResult, err error) {
-	d, now := c.dest, time.Now()
+	d := c.dest
+	now := time.Now()
 	if err == nil && len(results) != len(c.deliveries) {
 		err = fmt.Errorf("shard %d returned %d results for %d deliveries", d.shard, len(results), len(c.deliveries))
 	}

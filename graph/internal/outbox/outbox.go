@@ -132,10 +132,17 @@ func (o *Outbox) ensureStream(st *codec.Stream) *Stream {
 		return s
 	}
 	s := &Stream{
-		dest: o.sender.destination(st.Remote), views: o.views, epoch: o.epoch, pred: st.Predecessor,
-		trimmed: st.Trimmed, acked: st.Trimmed, stopped: !o.running,
+		dest:    o.sender.destination(st.Remote),
+		views:   o.views,
+		epoch:   o.epoch,
+		pred:    st.Predecessor,
+		trimmed: st.Trimmed,
+		acked:   st.Trimmed,
+		stopped: !o.running,
 		// Set these fields before the stream is published, because a write can wait on it at once.
-		reroutedUpTo: st.Last, routesVersion: o.routes().Version, lastSlot: o.lastSlotOf(st.Remote),
+		reroutedUpTo:  st.Last,
+		routesVersion: o.routes().Version,
+		lastSlot:      o.lastSlotOf(st.Remote),
 	}
 	s.extend(st.Last, time.Now())
 	if o.running {
@@ -252,7 +259,8 @@ func (o *Outbox) maintain() {
 	// move to separate rows; see codec.Trim.
 	t.UpTo = min(max(t.UpTo, o.lastEnd), end)
 	changed := o.running && (t.UpTo != o.lastTrim.UpTo || !slices.Equal(t.Acked, o.lastTrim.Acked))
-	o.lastTrim, o.lastEnd = t, end
+	o.lastTrim = t
+	o.lastEnd = end
 	o.mu.Unlock()
 	if changed && o.sender.transport.ProposeLocal(o.views.Shard(), t.Encode()) != nil {
 		o.mu.Lock()

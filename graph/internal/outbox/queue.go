@@ -45,7 +45,8 @@ func (q *rowQueue) removeUpTo(pos graph.Position) {
 		q.bytes -= len(q.rows[n].records)
 		q.rows[n].removed.notify()
 	}
-	q.rows, q.sent = slices.Delete(q.rows, 0, n), q.sent-n
+	q.rows = slices.Delete(q.rows, 0, n)
+	q.sent = q.sent - n
 	if len(q.rows) == 0 && cap(q.rows) > maxIdleRows {
 		q.rows = nil
 	}

@@ -12,7 +12,8 @@ import (
 // is detected when the positions received from that shard jump by RecoveryGap.
 func (s *Stream) probeIfRecovered() {
 	if recoveries := uint64(s.views.Received(s.To()) / codec.RecoveryGap); s.sent > 0 && recoveries > s.probed {
-		s.probed, s.probe = recoveries, true
+		s.probed = recoveries
+		s.probe = true
 		s.advance()
 	}
 }
@@ -20,12 +21,14 @@ func (s *Stream) probeIfRecovered() {
 // handleLostRecords handles a receiver that lost acknowledged records while recovering from quorum
 // loss. It makes the receiver skip the records that this shard has deleted, and resends the others.
 func (s *Stream) handleLostRecords(cursor graph.Position) {
-	s.acked, s.backlog.stale = max(cursor, s.trimmed), true
+	s.acked = max(cursor, s.trimmed)
+	s.backlog.stale = true
 	if cursor >= s.trimmed {
 		s.fail(fmt.Errorf("shard %d lost acknowledged records; resending them", s.To()))
 		return
 	}
-	skip, sender := skipCommand{From: s.views.Shard(), Epoch: s.epoch, Cursor: cursor, To: s.trimmed}, s.dest.sender
+	skip := skipCommand{From: s.views.Shard(), Epoch: s.epoch, Cursor: cursor, To: s.trimmed}
+	sender := s.dest.sender
 	s.remedy = func() { sender.transport.Send(sender.ctx, s.To(), skip) }
 	s.fail(fmt.Errorf(
 		"shard %d lost records %d to %d, which are already trimmed from the sender's outbox and cannot be resent",

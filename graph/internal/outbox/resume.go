@@ -17,10 +17,15 @@ func (s *Stream) resume() {
 		s.dest.mu.Unlock()
 		return
 	}
-	attempt, remedy := s.attempt, s.remedy
+	attempt := s.attempt
+	remedy := s.remedy
 	read := storeRead{
-		to: s.To(), after: s.loaded, upTo: s.last, reach: s.reach, recount: s.backlog.stale,
-		since: s.backlog.oldest(time.Now()),
+		to:      s.To(),
+		after:   s.loaded,
+		upTo:    s.last,
+		reach:   s.reach,
+		recount: s.backlog.stale,
+		since:   s.backlog.oldest(time.Now()),
 	}
 	s.remedy = nil
 	s.dest.mu.Unlock()
@@ -49,7 +54,8 @@ func (s *Stream) resume() {
 		}
 	}
 	if len(read.queue.rows) == 0 && s.loaded < read.upTo {
-		s.loaded, s.probe = read.upTo, true
+		s.loaded = read.upTo
+		s.probe = true
 	}
 	s.paused = false
 	s.advance()

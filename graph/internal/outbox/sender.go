@@ -62,8 +62,11 @@ type Sender struct {
 // NewSender starts a Sender. The caller must close it.
 func NewSender(t Transport) *Sender {
 	s := &Sender{
-		transport: t, wake: make(chan struct{}, 1),
-		destinations: map[uint32]*destination{}, running: map[*Outbox]struct{}{}, resumeAt: map[*Stream]time.Time{},
+		transport:    t,
+		wake:         make(chan struct{}, 1),
+		destinations: map[uint32]*destination{},
+		running:      map[*Outbox]struct{}{},
+		resumeAt:     map[*Stream]time.Time{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.done.Go(s.run)

@@ -85,7 +85,8 @@ func (s *Stream) push(last graph.Position, records []byte, now time.Time) {
 // reload makes the stream read its rows and its backlog from the store.
 func (s *Stream) reload(st *codec.Stream) {
 	s.extend(st.Last, time.Now())
-	s.reach, s.backlog.stale = st.Reach, true
+	s.reach = st.Reach
+	s.backlog.stale = true
 	s.rewind()
 	s.pauseUntil(time.Time{})
 }
@@ -137,8 +138,12 @@ func (s *Stream) advance() {
 // MaxDeliveryBytes.
 func (s *Stream) appendDelivery(cmd []byte, schemaVersion uint64, featureLevel uint32) []byte {
 	d := codec.Delivery{
-		From: s.views.Shard(), Epoch: s.epoch, After: s.sent, SchemaVersion: schemaVersion, Rows: s.dest.rows[:0],
-		FeatureLevel: featureLevel,
+		From:          s.views.Shard(),
+		Epoch:         s.epoch,
+		After:         s.sent,
+		SchemaVersion: schemaVersion,
+		Rows:          s.dest.rows[:0],
+		FeatureLevel:  featureLevel,
 	}
 	for size := len(cmd); s.queue.hasUnsent() && size < MaxDeliveryBytes; {
 		r := s.queue.takeUnsent()
@@ -155,7 +160,8 @@ func (s *Stream) appendDelivery(cmd []byte, schemaVersion uint64, featureLevel u
 	}
 	cmd = d.AppendTo(cmd)
 	clear(d.Rows)
-	s.dest.rows, s.probe = d.Rows, false
+	s.dest.rows = d.Rows
+	s.probe = false
 	return cmd
 }
 
@@ -213,7 +219,8 @@ func (s *Stream) ack(cursor graph.Position, now time.Time) {
 func (s *Stream) fail(err error) {
 	s.progress.failed(err)
 	s.unavailable = errors.Is(err, kv.ErrReplicaFailed) || s.progress.leaderless() >= graph.LeaderTimeout
-	s.probed, s.backoff = 0, min(max(2*s.backoff, minBackoff), maxBackoff)
+	s.probed = 0
+	s.backoff = min(max(2*s.backoff, minBackoff), maxBackoff)
 	s.rewind()
 	// Round the retry time to a multiple of the backoff, so that all streams to one shard retry at
 	// the same time.

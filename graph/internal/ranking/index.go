@@ -102,7 +102,8 @@ func (x *index) evict(src source, s *slot) error {
 			s.credit -= rowsPerCount
 		}
 		if e.Compare(s.rest) < 0 {
-			s.rest, s.inflated = e.RankedVertex, !e.exact
+			s.rest = e.RankedVertex
+			s.inflated = !e.exact
 		}
 	}
 	if s.entries = s.entries[:keep]; cap(s.entries) > 4*keep {
@@ -168,7 +169,8 @@ func (x *index) sort(src source) error {
 		if err != nil {
 			return err
 		}
-		e.Count, e.exact = n, true
+		e.Count = n
+		e.exact = true
 		heap.Fix(&queue, 0)
 	}
 	for i, n := range ranked {
@@ -199,7 +201,8 @@ func (x *index) rank(ctx context.Context, src source, deadline time.Time) (_ []g
 		if err := x.sort(src); err != nil {
 			return nil, 0, err
 		}
-		before, certain := scans, x.top
+		before := scans
+		certain := x.top
 		left = 0
 		for i := range x.slots {
 			switch s := &x.slots[i]; {
@@ -211,9 +214,11 @@ func (x *index) rank(ctx context.Context, src source, deadline time.Time) (_ []g
 				scans++
 			case s.known:
 				n, _ := slices.BinarySearchFunc(certain, s.rest, graph.RankedVertex.Compare)
-				certain, left = certain[:n], left+1
+				certain = certain[:n]
+				left = left + 1
 			default:
-				certain, left = nil, left+1
+				certain = nil
+				left = left + 1
 			}
 		}
 		if scans == before {

@@ -52,7 +52,11 @@ type Service struct {
 // NewService returns a Service that keeps its checkpoints in store. It does nothing until Run is called.
 func NewService(replicas *replica.Set, meta *graph.Metadata, store kv.Store, log *slog.Logger) *Service {
 	return &Service{
-		replicas: replicas, meta: meta, store: store, log: log, wake: make(chan struct{}, 1),
+		replicas: replicas,
+		meta:     meta,
+		store:    store,
+		log:      log,
+		wake:     make(chan struct{}, 1),
 		trackers: map[trackerID]*tracker{},
 	}
 }
@@ -90,7 +94,8 @@ func (s *Service) Read(q graph.RankingQuery) (graph.Ranking, error) {
 func (s *Service) Run(ctx context.Context) {
 	s.report(ctx, "failed to read the checkpoints of rankings", s.load())
 	for saved := time.Now(); ctx.Err() == nil; {
-		start, scanning := time.Now(), false
+		start := time.Now()
+		scanning := false
 		for _, r := range s.replicas.All() {
 			scanning = s.updateReplica(ctx, r, start.Add(scanBudget)) || scanning
 		}
@@ -217,9 +222,12 @@ func (s *Service) save() (err error) {
 			s.mu.Lock()
 			delete(s.trackers, id)
 			s.mu.Unlock()
-			err, changed = cmp.Or(err, b.Delete(key)), true
+			err = cmp.Or(err, b.Delete(key))
+			changed = true
 		} else if row := t.checkpoint(); row != nil && !bytes.Equal(row, t.saved) {
-			err, changed, t.saved = cmp.Or(err, b.Set(key, row)), true, row
+			err = cmp.Or(err, b.Set(key, row))
+			changed = true
+			t.saved = row
 		}
 	}
 	if err != nil || !changed {

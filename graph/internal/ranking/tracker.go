@@ -44,7 +44,8 @@ type splitFunc func(child uint32, t *tracker)
 func (t *tracker) advance(
 	ctx context.Context, v *view.View, def *graph.RankingDef, now int64, onSplit splitFunc,
 ) (source, error) {
-	own, latest := v.Descriptor, def.Since(now+maxClockSkew.Microseconds())
+	own := v.Descriptor
+	latest := def.Since(now + maxClockSkew.Microseconds())
 	size := int(own.Last-own.First) + 1
 	if t.first != own.First || len(t.slots) < size || t.Position > v.Position || t.Since > latest {
 		t.index = index{first: own.First, slots: make([]slot, size)}
@@ -56,7 +57,8 @@ func (t *tracker) advance(
 	if since != t.Since || mayHaveExpired {
 		t.countsMayHaveFallen()
 	}
-	t.Since, t.now = since, v.Now
+	t.Since = since
+	t.now = v.Now
 	src := viewSource{v, def, since}
 	if t.Position < v.ChangeFloor { // The log was trimmed, or a bulk load or a recovery has left a gap.
 		for i := range size {
@@ -90,8 +92,10 @@ func (t *tracker) apply(src viewSource, c *graph.Change, onSplit splitFunc) erro
 	case c.Kind == graph.SlotsMoved:
 		if n := int(c.Slot) - int(t.first); n < len(t.slots) {
 			child := &tracker{index: index{first: c.Slot, slots: slices.Clone(t.slots[n:])}}
-			child.RankingPosition, child.Position = t.RankingPosition, c.Position
-			t.slots, t.sorted = slices.Clone(t.slots[:n]), false
+			child.RankingPosition = t.RankingPosition
+			child.Position = c.Position
+			t.slots = slices.Clone(t.slots[:n])
+			t.sorted = false
 			onSplit(c.Child, child)
 		}
 		return nil
@@ -123,7 +127,8 @@ func (t *tracker) checkpoint() []byte {
 	}
 	c := codec.RankingCheckpoint{RankingPosition: t.RankingPosition, First: t.first}
 	for _, s := range t.slots {
-		saved, rest := codec.RankingSlot{Known: s.known}, s.rest
+		saved := codec.RankingSlot{Known: s.known}
+		rest := s.rest
 		for _, e := range s.entries {
 			if e.Count > 0 && e.Compare(t.cutoff) <= 0 {
 				saved.Entries = append(saved.Entries, e.RankedVertex)
@@ -145,7 +150,8 @@ func (t *tracker) checkpoint() []byte {
 func restoreTracker(row []byte) *tracker {
 	t := &tracker{saved: slices.Clone(row)}
 	if c, err := codec.DecodeRankingCheckpoint(row); err == nil {
-		t.RankingPosition, t.first = c.RankingPosition, c.First
+		t.RankingPosition = c.RankingPosition
+		t.first = c.First
 		for _, saved := range c.Slots {
 			s := slot{known: saved.Known, rest: saved.Rest, inflated: saved.Rest.Count > 0, ranked: len(saved.Entries)}
 			for _, v := range saved.Entries {

@@ -54,7 +54,8 @@ func (bl *bulkLoader) finishEntry() {
 // cancel ends the load without deleting its rows, because a restore is deleting all data.
 func (bl *bulkLoader) cancel() {
 	if bl.Active {
-		bl.Active, bl.clearing = false, nil
+		bl.Active = false
+		bl.clearing = nil
 		bl.setPhase(graph.UploadAborted)
 	}
 }
@@ -214,7 +215,8 @@ func (bl *bulkLoader) write(b kv.Batch) (err error) {
 	for _, span := range bl.clearing {
 		err = cmp.Or(err, bl.deleteLists(b, span))
 	}
-	bl.dirty, bl.clearing = false, nil
+	bl.dirty = false
+	bl.clearing = nil
 	return cmp.Or(err, b.Set(bl.rows.key(codec.LocalLoad), bl.Encode()))
 }
 

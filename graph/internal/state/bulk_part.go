@@ -86,7 +86,8 @@ func inspectList(rows []kv.Row, first, last bool) (count uint64, err error) {
 	if len(rows) == 1 && (!isTree || spansParts) {
 		return count, nil
 	}
-	pages, ids := partPages{{}: rows[0].Value}, make([]edgelist.PageID, len(rows)-1)
+	pages := partPages{{}: rows[0].Value}
+	ids := make([]edgelist.PageID, len(rows)-1)
 	for i, r := range rows[1:] {
 		ids[i] = treePageID(r.Key)
 		pages[ids[i]] = r.Value
@@ -98,7 +99,8 @@ func inspectList(rows []kv.Row, first, last bool) (count uint64, err error) {
 // treePageID returns the ID in the key of a page other than the head.
 func treePageID(key []byte) edgelist.PageID {
 	return edgelist.PageID{
-		Order: edgelist.Order(key[codec.HeadSize]), Num: binary.BigEndian.Uint32(key[codec.HeadSize+1:]),
+		Order: edgelist.Order(key[codec.HeadSize]),
+		Num:   binary.BigEndian.Uint32(key[codec.HeadSize+1:]),
 	}
 }
 

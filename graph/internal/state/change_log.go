@@ -58,10 +58,15 @@ func (l *changeLog) write(b kv.Batch) error {
 			return err
 		}
 	}
-	l.unwritten, l.unwrittenBytes = nil, 0
+	l.unwritten = nil
+	l.unwrittenBytes = 0
 	meta := codec.Meta{
-		Timeline: l.timeline, Position: l.pos, ChangeFloor: l.floor, ChangeBytes: l.retention.Written,
-		EdgeTime: l.clock.last, RewoundFrom: l.clock.rewoundFrom,
+		Timeline:    l.timeline,
+		Position:    l.pos,
+		ChangeFloor: l.floor,
+		ChangeBytes: l.retention.Written,
+		EdgeTime:    l.clock.last,
+		RewoundFrom: l.clock.rewoundFrom,
 	}
 	rows := []kv.Row{l.rows.row(codec.LocalMeta, meta.Encode())}
 	if l.retentionDirty {
@@ -123,7 +128,8 @@ func (l *changeLog) next(slot graph.Slot, key graph.HotKey) graph.Position {
 
 // reportFinished adds a job to the node's statistics. It does not change the shard's state.
 func (l *changeLog) reportFinished(job graph.FinishedJob, now int64) {
-	job.Shard, job.EndTime = l.rows.shard, now
+	job.Shard = l.rows.shard
+	job.EndTime = now
 	l.activity.AddFinishedJob(job)
 }
 
@@ -173,7 +179,8 @@ func (l *changeLog) startEntry(now int64) { l.records.CommitTime = now }
 func (l *changeLog) finishEntry(now int64) {
 	l.finishRow()
 	if l.retention.Marks != nil && l.retention.Advance(l.pos, now) {
-		l.floor, l.retentionDirty = l.retention.Marks[0].Position, true
+		l.floor = l.retention.Marks[0].Position
+		l.retentionDirty = true
 	}
 }
 
@@ -204,7 +211,8 @@ func (l *changeLog) setRetention(c codec.SetRetention, now int64) {
 
 // restartAt discards all logged changes and continues numbering changes after pos.
 func (l *changeLog) restartAt(pos graph.Position, now int64) {
-	l.pos, l.floor = pos, pos
+	l.pos = pos
+	l.floor = pos
 	if l.retention.Marks != nil {
 		l.retention.Marks = []codec.LogMark{{Position: pos, Time: now, Written: l.retention.Written}}
 		l.retentionDirty = true

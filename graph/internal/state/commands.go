@@ -136,13 +136,16 @@ var commands = [256]command{
 
 // decoded describes a command whose body is a T in the field encoding of package codec.
 func decoded[T any](flags commandFlags, apply func(*Machine, T) (any, error)) command {
-	c := command{flags: flags, apply: func(m *Machine, body []byte) (any, error) {
-		v, err := codec.Decode[T](body)
-		if err != nil {
-			return nil, err
-		}
-		return apply(m, v)
-	}}
+	c := command{
+		flags: flags,
+		apply: func(m *Machine, body []byte) (any, error) {
+			v, err := codec.Decode[T](body)
+			if err != nil {
+				return nil, err
+			}
+			return apply(m, v)
+		},
+	}
 	if flags&fromPeers != 0 {
 		c.remote = checkWith(codec.Decode[T])
 	}
@@ -172,7 +175,8 @@ func (m *Machine) applyCommand(cmd []byte) (any, error) {
 	if len(cmd) == 0 {
 		return nil, kv.Corruptionf("empty command")
 	}
-	kind, initialized := cmd[0], m.meta.schema != nil
+	kind := cmd[0]
+	initialized := m.meta.schema != nil
 	if kind == codec.CmdGuard && initialized {
 		revision, guarded, err := codec.DecodeGuard(cmd[1:])
 		if err != nil || m.meta.schema.CheckRevision(revision) != nil {

@@ -27,9 +27,11 @@ func (ew *edgeWriter) connects(def *graph.EdgeTypeDef, f forwardEdge, reverse bo
 	if def.Symmetric {
 		inverse = f.src > f.dst
 	}
-	visible, hidden := def.ForwardList(f.src), graph.HiddenOut
+	visible := def.ForwardList(f.src)
+	hidden := graph.HiddenOut
 	if inverse {
-		visible, hidden = def.InverseList(f.src), graph.HiddenIn
+		visible = def.InverseList(f.src)
+		hidden = graph.HiddenIn
 	}
 	_, e, found, err := ew.lists.get(visible, f.dst)
 	if err == nil && !found && ew.lists.mayHave(def.ID, hidden) {

@@ -124,7 +124,8 @@ func (ew *edgeWriter) rememberDelete(def *graph.EdgeTypeDef, l graph.ListKey, ne
 	if neighbor == codec.AllNeighbors {
 		period += listTombstoneMargin
 	}
-	ref, now := codec.TombstoneRef(l, neighbor), ew.meta.clock.Now
+	ref := codec.TombstoneRef(l, neighbor)
+	now := ew.meta.clock.Now
 	if ew.isFromWrongClock(at) {
 		at = now
 	}

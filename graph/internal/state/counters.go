@@ -47,7 +47,8 @@ type changedCounter struct {
 // open opens the counters of the shard's slots. There must be no unwritten changes.
 func (cs *counterSet) open() (err error) {
 	cfg := codec.CounterConfig(cs.meta.own)
-	cfg.CacheRows, cfg.OnWrite = cs.cacheRows, cs.views.CounterRowWritten
+	cfg.CacheRows = cs.cacheRows
+	cfg.OnWrite = cs.views.CounterRowWritten
 	if cs.state, err = counter.Open(cfg, cs.store); err != nil {
 		return fmt.Errorf("open counters: %w", err)
 	}
@@ -136,7 +137,8 @@ func (cs *counterSet) removeVertex(v graph.Vertex, limit int) (finished bool, er
 // one item of the work budget.
 func (cs *counterSet) applyEdits(body []byte) ([]graph.EditResult, error) {
 	d := wire.Decoder{Rest: body}
-	n, id := d.Count(), graph.WriteID{}
+	n := d.Count()
+	id := graph.WriteID{}
 	results := make([]graph.EditResult, n)
 	cs.work.charge(n * seekWork)
 	for i := range results {
@@ -219,8 +221,15 @@ func editResult(e *graph.CounterEdit, effect codec.EditEffect) graph.EditResult 
 func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect codec.EditEffect, err error) {
 	now := cs.meta.clock.Now
 	edit := counter.Edit{
-		Ref: cs.ref(&e.Counter), Kind: e.Kind, If: e.If, Value: e.Value, Bounds: e.Bounds, Limits: bounds,
-		ExpireAt: e.ExpireAt, KeepExpiry: e.KeepExpiry, RejectPastExpiry: e.RejectPastExpiry,
+		Ref:              cs.ref(&e.Counter),
+		Kind:             e.Kind,
+		If:               e.If,
+		Value:            e.Value,
+		Bounds:           e.Bounds,
+		Limits:           bounds,
+		ExpireAt:         e.ExpireAt,
+		KeepExpiry:       e.KeepExpiry,
+		RejectPastExpiry: e.RejectPastExpiry,
 	}
 	cs.log.activity.AddOperation(graph.Slot(edit.Ref.Slot))
 	var receipt counter.Ref
@@ -300,8 +309,13 @@ func (cs *counterSet) finishEntry() error {
 		}
 		if first { // The first element for a counter holds its value before the entry.
 			cs.log.append(graph.Slot(ref.Slot), codec.Record{
-				Kind: codec.RecCounter, List: graph.ListKey{Vertex: c.Vertex}, Metric: c.Metric, Key: c.Key,
-				Value: current.Value, Delta: current.Value - c.before, Deleted: !current.Exists,
+				Kind:     codec.RecCounter,
+				List:     graph.ListKey{Vertex: c.Vertex},
+				Metric:   c.Metric,
+				Key:      c.Key,
+				Value:    current.Value,
+				Delta:    current.Value - c.before,
+				Deleted:  !current.Exists,
 				ExpireAt: current.ExpireAt,
 			})
 		}

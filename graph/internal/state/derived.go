@@ -163,8 +163,11 @@ func (dc *derivedCounters) finishEntry() error {
 		}
 		if shard, local := dc.meta.shardOf(c.Vertex); !local {
 			dc.streams.send(shard, &codec.Record{
-				Kind: codec.RecDerived, Position: dc.log.reserve(), List: graph.ListKey{Vertex: c.Vertex},
-				Metric: c.Metric, Value: delta,
+				Kind:     codec.RecDerived,
+				Position: dc.log.reserve(),
+				List:     graph.ListKey{Vertex: c.Vertex},
+				Metric:   c.Metric,
+				Value:    delta,
 			})
 		} else if err := dc.counters.addDerived(c, delta); err != nil {
 			return err
@@ -176,7 +179,8 @@ func (dc *derivedCounters) finishEntry() error {
 }
 
 func (dc *derivedCounters) setBackfills(b codec.BackfillCursors) {
-	dc.backfills, dc.backfillsDirty = b, true
+	dc.backfills = b
+	dc.backfillsDirty = true
 }
 
 // startBackfills starts a backfill for each derived counter that is not in the old schema. A

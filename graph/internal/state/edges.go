@@ -101,7 +101,11 @@ func (ew *edgeWriter) delete(f forwardEdge, d deletion) (graph.Outcome, error) {
 		return 0, l.wrap(err)
 	case found:
 		err = ew.logAndSend(f, l, codec.Record{
-			Kind: codec.RecDelete, Time: old.Time, Props: onlyLabels(old.Props), Expired: d.expired, ByJob: d.byJob,
+			Kind:    codec.RecDelete,
+			Time:    old.Time,
+			Props:   onlyLabels(old.Props),
+			Expired: d.expired,
+			ByJob:   d.byJob,
 		})
 	default:
 		old, found, err = ew.deleteHidden(f)

@@ -101,7 +101,8 @@ func (ew *edgeWriter) expire(f forwardEdge) error {
 // after all lists have been replaced. A hidden edge is rebuilt without its properties, so it takes its
 // expiry time from its entry.
 func (m *Machine) ReconcileExpiry(key graph.ListKey) error {
-	slot, keys := uint16(graph.SlotOf(key.Vertex)), codec.EdgeExpiryKeys(m.meta.own, key.Type)
+	slot := uint16(graph.SlotOf(key.Vertex))
+	keys := codec.EdgeExpiryKeys(m.meta.own, key.Type)
 	return keys.CheckEntries(m.cfg.Store, slot, func(error) {}, func(_ uint16, time int64, name []byte) error {
 		x, ok := codec.ParseEdgeExpiry(time, name)
 		if !ok || x.List != key.WithDir(graph.Out) {

@@ -89,7 +89,12 @@ func (ew *edgeWriter) logHidden(f forwardEdge, stored edgelist.Edge) {
 	ew.work.charge(1 + len(stored.Props)/bytesPerUnit)
 	h := codec.DecodeHiddenEdge(stored)
 	ew.log.appendForArchive(codec.Record{
-		Kind: codec.RecHide, List: f.list(), Neighbor: f.dst, Time: h.Edge.Time, Bits: byte(h.By), Props: h.Edge.Props,
+		Kind:     codec.RecHide,
+		List:     f.list(),
+		Neighbor: f.dst,
+		Time:     h.Edge.Time,
+		Bits:     byte(h.By),
+		Props:    h.Edge.Props,
 	})
 }
 
@@ -187,14 +192,19 @@ func (ew *edgeWriter) move(
 	if err != nil {
 		return 0, err
 	}
-	from, to, hiddenChange := visible, hidden, codec.RecAdd
+	from := visible
+	to := hidden
+	hiddenChange := codec.RecAdd
 	change := codec.Record{Kind: codec.RecDelete, Neighbor: e.Neighbor, Time: e.Time}
 	if kind == codec.RecHide && hiddenDir == graph.HiddenOut {
 		change.Props = onlyLabels(codec.DecodeHiddenEdge(e).Edge.Props)
 		change.ByJob = true
 	} else if kind == codec.RecShow {
-		from, to, hiddenChange = hidden, visible, codec.RecDelete
-		change.Kind, change.Props = codec.RecAdd, e.Props
+		from = hidden
+		to = visible
+		hiddenChange = codec.RecDelete
+		change.Kind = codec.RecAdd
+		change.Props = e.Props
 	}
 	if _, _, err := from.w.Delete(e.Neighbor); err != nil {
 		return 0, from.wrap(err)

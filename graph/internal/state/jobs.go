@@ -38,7 +38,8 @@ type jobRunner struct {
 // applyMark starts a job, or returns the saved result if the command is a retry. The result is saved even if the
 // command changes nothing, because a delayed attempt could otherwise take effect in a later state of the vertex.
 func (jr *jobRunner) applyMark(cmd codec.MarkCommand) (codec.MarkResult, error) {
-	schema, slot := jr.meta.schema, graph.SlotOf(cmd.Vertex)
+	schema := jr.meta.schema
+	slot := graph.SlotOf(cmd.Vertex)
 	_, isEdgeType := schema.EdgeTypeByID(cmd.Clear.Type)
 	clearsUnknownType := cmd.Op == graph.VertexClear && !isEdgeType
 	if !schema.HasVertexType(cmd.Vertex.Type) || clearsUnknownType || !jr.meta.serves(slot) {
@@ -104,7 +105,11 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 	}
 	now := jr.log.clock.next(jr.meta.clock.Now)
 	mark := codec.Mark{
-		State: next, Job: uint64(jr.log.reserve()), StartTime: now, LastRequest: old.LastRequest, Caller: cmd.Caller,
+		State:       next,
+		Job:         uint64(jr.log.reserve()),
+		StartTime:   now,
+		LastRequest: old.LastRequest,
+		Caller:      cmd.Caller,
 	}
 	switch {
 	case clearing:
@@ -158,7 +163,8 @@ func (jr *jobRunner) startClear(v graph.Vertex, c graph.Clear, old, mark *codec.
 	before := cmp.Or(c.Before, mark.StartTime+1)
 	mark.Clear.Before = max(before, old.Clear.Before)
 	if old.Clearing() {
-		mark.StartTime, mark.Done = old.StartTime, old.Done
+		mark.StartTime = old.StartTime
+		mark.Done = old.Done
 	}
 	if err := jr.rememberJob(v, mark, before-1); err != nil {
 		return err
@@ -253,7 +259,8 @@ func listsToScan(schema *graph.Schema, v graph.Vertex, mark *codec.Mark) (lists 
 				lists = append(lists, graph.ListKey{Vertex: v, Type: def.ID, Dir: dir})
 			}
 		}
-		isSrc, isDst := def.From == v.Type, def.To == v.Type
+		isSrc := def.From == v.Type
+		isDst := def.To == v.Type
 		if mark.Clearing() {
 			if !def.HasVariant(mark.Clear.Type) {
 				continue
@@ -276,7 +283,8 @@ func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 	if !ok || mark.Job != step.Job || mark.Cursor != step.From || mark.Scanned || !mark.Running() {
 		return nil
 	}
-	limit, start := int(min(step.Edges, maxStepEdges)), jr.log.pos
+	limit := int(min(step.Edges, maxStepEdges))
+	start := jr.log.pos
 	done := 0
 	mark.Scanned = true
 	for _, l := range listsToScan(jr.meta.schema, step.Vertex, &mark) {
@@ -299,7 +307,8 @@ func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 			if err := jr.processEdge(l, e.ID, jobRequest(&mark)); err != nil {
 				return fmt.Errorf("list %v, neighbor %d: %w", l, e.ID, err)
 			}
-			mark.Cursor.Next, mark.Cursor.Time = e.ID+1, e.Time
+			mark.Cursor.Next = e.ID + 1
+			mark.Cursor.Time = e.Time
 			mark.Done++
 		}
 		if done == limit || !mark.Scanned {
@@ -321,7 +330,8 @@ func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 // so that it does not visit the edges that remain.
 func jobQuery(mark *codec.Mark) (q edgelist.Query) {
 	if mark.Clearing() {
-		q.Order, q.Until = edgelist.ByTime, mark.Clear.Before
+		q.Order = edgelist.ByTime
+		q.Until = mark.Clear.Before
 	}
 	if mark.Cursor.Next > 0 {
 		q.From = &edgelist.Key{Time: mark.Cursor.Time, ID: mark.Cursor.Next - 1}
@@ -391,14 +401,17 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) error {
 	finished := graph.FinishedJob{Vertex: cmd.Vertex, StartTime: mark.StartTime, Edges: mark.Done, Caller: mark.Caller}
 	switch mark.State {
 	case graph.VertexHiding:
-		finished.Kind, mark.State = graph.JobHideVertex, graph.VertexHidden
+		finished.Kind = graph.JobHideVertex
+		mark.State = graph.VertexHidden
 	case graph.VertexDeleting:
 		if removed, err := jr.counters.removeVertex(cmd.Vertex, maxStepRows); !removed || err != nil {
 			return err
 		}
-		finished.Kind, mark = graph.JobDeleteVertex, codec.Mark{}
+		finished.Kind = graph.JobDeleteVertex
+		mark = codec.Mark{}
 	default:
-		finished.Kind, mark = graph.JobUnhideVertex, codec.Mark{}
+		finished.Kind = graph.JobUnhideVertex
+		mark = codec.Mark{}
 	}
 	jr.setAndLog(cmd.Vertex, mark)
 	jr.log.reportFinished(finished, jr.meta.clock.Now)
@@ -414,7 +427,11 @@ func (jr *jobRunner) endClear(v graph.Vertex, mark codec.Mark) error {
 	}
 	if mark.Scanned = n == 0; mark.Scanned {
 		finished := graph.FinishedJob{
-			Kind: graph.JobClearEdges, Vertex: v, StartTime: mark.StartTime, Edges: mark.Done, Caller: mark.Caller,
+			Kind:      graph.JobClearEdges,
+			Vertex:    v,
+			StartTime: mark.StartTime,
+			Edges:     mark.Done,
+			Caller:    mark.Caller,
 		}
 		jr.log.reportFinished(finished, jr.meta.clock.Now)
 		mark.Clear = graph.Clear{}

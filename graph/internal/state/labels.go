@@ -66,7 +66,8 @@ func (w *write) mergeLabels() graph.Outcome {
 		}
 		if len(props) > len(w.old.Props) {
 			w.op = graph.OpUpsert
-			w.edge.Time, w.edge.Props = w.old.Time, props
+			w.edge.Time = w.old.Time
+			w.edge.Props = props
 		}
 		return 0
 	default:

@@ -86,9 +86,15 @@ func (l *openList) wrap(err error) error {
 
 func newListSet(rows shardRows, cfg *Config, cache *pagecache.Cache, views *view.Publisher, pages kv.Reader) *listSet {
 	return &listSet{
-		rows: rows, cfg: cfg, cache: cache, views: views, pages: pages,
-		filter: edgefilter.New(&cfg.Memory.filters, rows.store, cache),
-		opened: map[pagecache.Key]*openList{}, unwritten: new(view.Unwritten), discarded: map[graph.ListKey]bool{},
+		rows:      rows,
+		cfg:       cfg,
+		cache:     cache,
+		views:     views,
+		pages:     pages,
+		filter:    edgefilter.New(&cfg.Memory.filters, rows.store, cache),
+		opened:    map[pagecache.Key]*openList{},
+		unwritten: new(view.Unwritten),
+		discarded: map[graph.ListKey]bool{},
 	}
 }
 
@@ -355,7 +361,8 @@ func (ls *listSet) finishBatch() {
 	clear(ls.discarded)
 	ls.longestTail = 0
 	reset(&ls.touched)
-	ls.unwritten, ls.headBytes = ls.unwritten.Next(), 0
+	ls.unwritten = ls.unwritten.Next()
+	ls.headBytes = 0
 	var edges uint64
 	for _, total := range ls.totals {
 		edges += total.Edges[graph.Out]

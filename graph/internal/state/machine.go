@@ -161,24 +161,54 @@ func (m *Machine) load(clock dedupe.Clock) error {
 	m.marks = newMarkSet()
 	m.ids = &dictionary{work: &m.work, store: ids, meta: m.meta, log: m.log, lists: m.lists}
 	m.counters = &counterSet{
-		store: m.prefetcher.Reader(prefetch.Counters, rows.store), requestRows: ids, cacheRows: m.cfg.CounterRows,
-		views: m.views, meta: m.meta, log: m.log, work: &m.work,
+		store:       m.prefetcher.Reader(prefetch.Counters, rows.store),
+		requestRows: ids,
+		cacheRows:   m.cfg.CounterRows,
+		views:       m.views,
+		meta:        m.meta,
+		log:         m.log,
+		work:        &m.work,
 	}
 	m.derived = &derivedCounters{
-		rows: rows, meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, counters: m.counters,
-		work: &m.work, deltas: map[graph.CounterRef]int64{}, unsent: map[summand]int64{},
+		rows:     rows,
+		meta:     m.meta,
+		log:      m.log,
+		streams:  m.streams,
+		lists:    m.lists,
+		counters: m.counters,
+		work:     &m.work,
+		deltas:   map[graph.CounterRef]int64{},
+		unsent:   map[summand]int64{},
 	}
 	m.edges = &edgeWriter{
-		meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, counters: m.counters,
-		derived: m.derived, work: &m.work, replaying: m.cfg.Replay,
+		meta:      m.meta,
+		log:       m.log,
+		streams:   m.streams,
+		lists:     m.lists,
+		marks:     m.marks,
+		counters:  m.counters,
+		derived:   m.derived,
+		work:      &m.work,
+		replaying: m.cfg.Replay,
 	}
 	m.jobs = &jobRunner{
-		meta: m.meta, log: m.log, streams: m.streams, lists: m.lists, marks: m.marks, counters: m.counters,
-		edges: m.edges, work: &m.work,
+		meta:     m.meta,
+		log:      m.log,
+		streams:  m.streams,
+		lists:    m.lists,
+		marks:    m.marks,
+		counters: m.counters,
+		edges:    m.edges,
+		work:     &m.work,
 	}
 	m.purge = &purger{rows: rows, meta: m.meta, log: m.log, lists: m.lists, marks: m.marks, counters: m.counters}
 	m.bulk = &bulkLoader{
-		upload: upload{rows: rows}, meta: m.meta, log: m.log, lists: m.lists, marks: m.marks, derived: m.derived,
+		upload:   upload{rows: rows},
+		meta:     m.meta,
+		log:      m.log,
+		lists:    m.lists,
+		marks:    m.marks,
+		derived:  m.derived,
 		counters: m.counters,
 	}
 	if err := m.loadLevel(); err != nil {
@@ -234,7 +264,8 @@ func (m *Machine) SetLeader(leader bool) {
 
 // Apply implements kv.StateMachine.
 func (m *Machine) Apply(e kv.LogEntry) ([]any, error) {
-	m.meta.clock, m.entry = dedupe.Clock{Now: e.Now, Elapsed: e.Elapsed}, entryState{}
+	m.meta.clock = dedupe.Clock{Now: e.Now, Elapsed: e.Elapsed}
+	m.entry = entryState{}
 	if e.RewoundFrom != 0 {
 		m.rewindClock(e.RewoundFrom)
 	}

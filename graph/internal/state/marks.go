@@ -68,7 +68,8 @@ type markFilter struct {
 // shareFilter returns a filter that contains all marked vertices. The caller must not modify it.
 func (ms *markSet) shareFilter() graph.VertexFilter {
 	const minCapacity = 64
-	f, marked := &ms.filter, len(ms.byVertex)
+	f := &ms.filter
+	marked := len(ms.byVertex)
 	f.added += len(f.pending)
 
 	// The filter is rebuilt only after the marks have doubled or halved, so each change pays for a few vertices.

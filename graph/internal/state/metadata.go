@@ -121,7 +121,8 @@ func (md *metadata) applyVerified(incident uint64) {
 
 func (md *metadata) setOwners(o graph.Owners) {
 	md.owners, md.own = o, o.OfShard(md.rows.shard)
-	md.dirty, md.ownersPublished = true, false
+	md.dirty = true
+	md.ownersPublished = false
 }
 
 // publishOwners makes the slot-to-shard assignment visible to readers if it has changed, and
@@ -149,7 +150,13 @@ func (md *metadata) split(child shardRows, at graph.Slot, pos graph.Position, to
 	lineage := *md.lineage
 	lineage.Base = totals
 	return &metadata{
-		rows: child, schema: md.schema, owners: md.owners, lineage: &lineage, recoveries: md.recoveries,
-		origin: &graph.SplitOrigin{Parent: own.Shard, Base: pos}, featureLevel: md.featureLevel, dirty: true,
+		rows:         child,
+		schema:       md.schema,
+		owners:       md.owners,
+		lineage:      &lineage,
+		recoveries:   md.recoveries,
+		origin:       &graph.SplitOrigin{Parent: own.Shard, Base: pos},
+		featureLevel: md.featureLevel,
+		dirty:        true,
 	}
 }

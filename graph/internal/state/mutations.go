@@ -23,7 +23,8 @@ var errPostponed = errors.New("the mutation is postponed to a later log entry")
 // for each of those. The proposer must submit the others again.
 func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 	d := wire.Decoder{Rest: body}
-	n, id := d.Count(), graph.WriteID{}
+	n := d.Count()
+	id := graph.WriteID{}
 	res := make([]codec.MutationEffect, n)
 	defer ew.recent.reset()
 	for i := range n {
@@ -77,7 +78,8 @@ func (ew *edgeWriter) mutateOnce(f forwardEdge, mu *graph.Mutation) (codec.Mutat
 	if !mu.ID.IsSet() {
 		return ew.mutate(f, mu)
 	}
-	requests, buf := ew.counters.requests, &ew.counters.dedupeBuf
+	requests := ew.counters.requests
+	buf := &ew.counters.dedupeBuf
 	*buf = codec.AppendMutationArgs((*buf)[:0], *mu)
 	req := dedupe.NewRequest(uint16(graph.SlotOf(f.list().Vertex)), mu.ID, *buf)
 	switch status, saved, err := requests.Find(req, ew.meta.clock); {
@@ -127,7 +129,8 @@ func (ew *edgeWriter) find(w *write) (err error) {
 		if err != nil {
 			return err
 		}
-		w.old, w.hidden = h.Edge, found
+		w.old = h.Edge
+		w.hidden = found
 	}
 	// The rules encode the stored attributes again, which would drop unknown ones.
 	if err := edgelist.CheckAttributes(w.old.Props); err != nil {

@@ -74,7 +74,8 @@ func (p planner) command(cmd []byte) {
 	if len(cmd) == 0 {
 		return
 	}
-	d, id := wire.Decoder{Rest: cmd[1:]}, graph.WriteID{}
+	d := wire.Decoder{Rest: cmd[1:]}
+	id := graph.WriteID{}
 	switch cmd[0] {
 	case codec.CmdGuard:
 		if _, guarded, err := codec.DecodeGuard(d.Rest); err == nil {
@@ -128,8 +129,11 @@ func (p planner) mutation(mu *graph.Mutation, id *graph.WriteID) {
 		return
 	}
 	rec := codec.Record{
-		Kind: codec.RecAdd, List: def.ForwardList(mu.Src), Neighbor: mu.Dst, Props: mu.Props,
-		Time: cmp.Or(mu.Time, math.MaxInt64), // The time that Apply assigns is usually the newest.
+		Kind:     codec.RecAdd,
+		List:     def.ForwardList(mu.Src),
+		Neighbor: mu.Dst,
+		Props:    mu.Props,
+		Time:     cmp.Or(mu.Time, math.MaxInt64), // The time that Apply assigns is usually the newest.
 	}
 	p.request(graph.SlotOf(rec.List.Vertex), id)
 	if mu.Quota != nil {
@@ -145,7 +149,8 @@ func (p planner) mutation(mu *graph.Mutation, id *graph.WriteID) {
 	if p.View.Totals.Has(def.ID, graph.HiddenOut) {
 		p.edge(rec.List.WithDir(graph.HiddenOut), rec.Neighbor, rec.Time, nil)
 	}
-	rec.List, rec.Neighbor = def.InverseList(mu.Dst), mu.Src
+	rec.List = def.InverseList(mu.Dst)
+	rec.Neighbor = mu.Src
 	// Whether an upsert or a toggle adds the edge depends on the outgoing list, which has not been read yet.
 	// They are therefore planned like deletes, which always read the inverse list.
 	if mu.Op != graph.OpAdd {

@@ -49,8 +49,10 @@ func (m *Machine) PublishUnwritten(uint64) bool {
 	}
 	m.overlayVersion++
 	v := m.newView()
-	v.Overlay, v.OverlayVersion = m.counters.state.PublishOverlay(m.overlayVersion), m.overlayVersion
-	v.Unwritten, v.UnwrittenLog = m.lists.unwritten, m.log.unwritten
+	v.Overlay = m.counters.state.PublishOverlay(m.overlayVersion)
+	v.OverlayVersion = m.overlayVersion
+	v.Unwritten = m.lists.unwritten
+	v.UnwrittenLog = m.log.unwritten
 	m.log.publishPositions(m.views)
 	m.views.PublishOverlay(v)
 	m.streams.publishCursors(m.views)
@@ -118,18 +120,34 @@ func (m *Machine) RenewView() error {
 
 func (m *Machine) newView() *view.View {
 	v := &view.View{
-		Restoring: m.restore.closed(), Restore: m.restore.shared(), Load: m.meta.bulk,
-		RestoreIdleAt: m.restore.idleAt(), FeatureLevel: m.meta.featureLevel,
-		Schema: m.meta.schema, Owners: m.meta.owners, Descriptor: m.meta.own,
-		Lineage: m.meta.lineage, Origin: m.meta.origin, Now: m.meta.clock.Now, Elapsed: m.meta.clock.Elapsed,
-		Timeline: m.log.timeline, Position: m.log.pos, ChangeFloor: m.log.floor, Retention: m.log.retention,
-		Totals: slices.Clone(m.lists.totals), Purge: m.purge.running,
-		Marked: m.marks.shareFilter(), Jobs: m.marks.runningJobs(), Outbox: m.streams.shared,
-		DerivedWork: view.DerivedWork{Backfills: m.derived.backfills, FanOuts: m.derived.fanOuts.share()},
-		EdgeTime:    m.log.clock.last,
-		Recoveries:  m.meta.recoveries,
+		Restoring:     m.restore.closed(),
+		Restore:       m.restore.shared(),
+		Load:          m.meta.bulk,
+		RestoreIdleAt: m.restore.idleAt(),
+		FeatureLevel:  m.meta.featureLevel,
+		Schema:        m.meta.schema,
+		Owners:        m.meta.owners,
+		Descriptor:    m.meta.own,
+		Lineage:       m.meta.lineage,
+		Origin:        m.meta.origin,
+		Now:           m.meta.clock.Now,
+		Elapsed:       m.meta.clock.Elapsed,
+		Timeline:      m.log.timeline,
+		Position:      m.log.pos,
+		ChangeFloor:   m.log.floor,
+		Retention:     m.log.retention,
+		Totals:        slices.Clone(m.lists.totals),
+		Purge:         m.purge.running,
+		Marked:        m.marks.shareFilter(),
+		Jobs:          m.marks.runningJobs(),
+		Outbox:        m.streams.shared,
+		DerivedWork:   view.DerivedWork{Backfills: m.derived.backfills, FanOuts: m.derived.fanOuts.share()},
+		EdgeTime:      m.log.clock.last,
+		Recoveries:    m.meta.recoveries,
 		Expiries: view.Expiries{
-			NextExpiry: counter.Never, NextEdgeExpiry: counter.Never, NextRequestIDExpiry: counter.Never,
+			NextExpiry:          counter.Never,
+			NextEdgeExpiry:      counter.Never,
+			NextRequestIDExpiry: counter.Never,
 		},
 	}
 	if counters := m.counters.state; counters != nil {

@@ -100,7 +100,8 @@ func (p *purger) purgeRow(v graph.Vertex, key []byte) error {
 				continue
 			}
 			remove := counter.Edit{
-				Ref: codec.CounterRowRef(&graph.CounterRef{Vertex: v, Metric: m}), Kind: counter.Remove,
+				Ref:  codec.CounterRowRef(&graph.CounterRef{Vertex: v, Metric: m}),
+				Kind: counter.Remove,
 			}
 			if _, err := p.counters.state.Edit(remove, p.meta.clock.Now); err != nil {
 				return err
@@ -133,7 +134,8 @@ func (p *purger) write(b kv.Batch) (err error) {
 			err = cmp.Or(err, b.Delete(key))
 		}
 	}
-	p.deletes, p.dirty = nil, false
+	p.deletes = nil
+	p.dirty = false
 	if p.running == nil {
 		return cmp.Or(err, b.Delete(p.rows.key(codec.LocalPurge)))
 	}

@@ -21,14 +21,18 @@ func edgeQuotaOwner(v graph.Vertex) counter.Ref {
 // exceed the limit, it adds nothing and returns the time at which the quota resets, in Unix microseconds.
 func (cs *counterSet) consumeQuota(owner counter.Ref, q *graph.Quota, cost int64) (resetAt int64, err error) {
 	const microsPerSecond = 1_000_000
-	now, period := cs.meta.clock.Now, q.PeriodSeconds*microsPerSecond
+	now := cs.meta.clock.Now
+	period := q.PeriodSeconds * microsPerSecond
 	local := now + q.UTCOffsetSeconds*microsPerSecond
 	periodEnd := now + period - (local%period+period)%period
 	key := codec.QuotaKey(owner, q)
 	cs.work.charge(seekWork)
 	edit := counter.Edit{
-		Ref: counter.Ref{Slot: owner.Slot, Row: key}, Kind: counter.Add, Value: cost,
-		Bounds: counter.Bounds{Max: q.Limit, HasMax: true}, ExpireAt: periodEnd,
+		Ref:      counter.Ref{Slot: owner.Slot, Row: key},
+		Kind:     counter.Add,
+		Value:    cost,
+		Bounds:   counter.Bounds{Max: q.Limit, HasMax: true},
+		ExpireAt: periodEnd,
 	}
 	res, err := cs.state.Edit(edit, now)
 	if err == nil && res.Before.ExpireAt > now+period+clock.MaxOffset.Microseconds() {

@@ -126,7 +126,8 @@ func (ew *edgeWriter) repairMismatch(rec *codec.Record) error {
 	ew.lists.reportMismatch(rec.List, "change %d (kind %d) of the edge to neighbor %d did not match the inverse list",
 		rec.Position, rec.Kind, rec.Neighbor)
 	want := *rec
-	want.Kind, want.Bits = codec.RecSync, codec.SyncVisible
+	want.Kind = codec.RecSync
+	want.Bits = codec.SyncVisible
 	switch rec.Kind {
 	case codec.RecDelete, codec.RecDeleteHidden:
 		want.Bits = codec.SyncAbsent

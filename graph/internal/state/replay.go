@@ -21,7 +21,8 @@ import (
 // label indexes, derived counters and expiry queues follow as they do for ordinary writes. Replay ignores
 // the records of types that are not in the shard's schema.
 func (m *Machine) Replay(now int64, records []codec.Record) (err error) {
-	m.meta.clock.Now, m.entry = now, entryState{}
+	m.meta.clock.Now = now
+	m.entry = entryState{}
 	m.log.startEntry(now)
 	for i := range records {
 		switch rec := &records[i]; rec.Kind {
@@ -85,8 +86,10 @@ func (ew *edgeWriter) deleteIfHidden(f forwardEdge) error {
 
 func (m *Machine) replayCounter(rec *codec.Record) error {
 	e := graph.CounterEdit{
-		Counter: graph.CounterRef{Vertex: rec.List.Vertex, Metric: rec.Metric, Key: rec.Key}, Kind: counter.Put,
-		Value: rec.Value, ExpireAt: rec.ExpireAt,
+		Counter:  graph.CounterRef{Vertex: rec.List.Vertex, Metric: rec.Metric, Key: rec.Key},
+		Kind:     counter.Put,
+		Value:    rec.Value,
+		ExpireAt: rec.ExpireAt,
 	}
 	if rec.Deleted {
 		e.Kind = counter.Remove
@@ -114,7 +117,9 @@ func (m *Machine) replayState(rec *codec.Record) error {
 		c, err := codec.Decode[codec.CounterState](rec.Props)
 		if err == nil {
 			_, err = m.counters.state.Edit(counter.Edit{
-				Ref: counter.Ref{Slot: uint16(rec.Slot()), Row: key}, Kind: counter.Put, Value: c.Value,
+				Ref:      counter.Ref{Slot: uint16(rec.Slot()), Row: key},
+				Kind:     counter.Put,
+				Value:    c.Value,
 				ExpireAt: c.ExpireAt,
 			}, m.meta.clock.Now)
 		}

@@ -43,7 +43,8 @@ func (m restorer) begin(cmd *codec.UploadCommand) (rejected string) {
 }
 
 func (m restorer) stage(content []byte) (rejected string, _ error) {
-	prefix, rows := m.restore.rows.key(codec.LocalStaged), m.restore.unwritten
+	prefix := m.restore.rows.key(codec.LocalStaged)
+	rows := m.restore.unwritten
 	err := backup.EachRow(content, func(key, value []byte) (err error) {
 		if !m.accepts(key, value) || len(prefix)+len(key) > kv.MaxKeySize {
 			return fmt.Errorf("the row with key %x is not valid backup data for this shard", key)
@@ -146,7 +147,8 @@ func (m *Machine) adoptRow(row *kv.Row) error {
 			return err
 		}
 		if mark.Running() { // A job ID is a position in the job's shard, so assign a new one.
-			mark.Job, mark.LastRequest = uint64(m.log.reserve()), 0
+			mark.Job = uint64(m.log.reserve())
+			mark.LastRequest = 0
 			row.Value = mark.Encode()
 		}
 	} else if l, page, isList := codec.ParseListKey(key); isList && len(page) == 0 {

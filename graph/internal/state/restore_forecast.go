@@ -32,7 +32,8 @@ func ForecastRestores(
 		Staged:    r.Active && (r.Phase == graph.UploadStaged || r.Phase == graph.UploadPrepared),
 		Finishing: r.closed(),
 	}
-	committedID, abortedID := r.LastCommitted, uint64(0)
+	committedID := r.LastCommitted
+	abortedID := uint64(0)
 	switch r.Phase {
 	case graph.UploadCommitting:
 		f.Committed++
@@ -53,7 +54,8 @@ func ForecastRestores(
 			f.Finishing = true
 		case cmd.Op == codec.UploadOpAbort:
 			abortedID = cmd.ID
-			f.Staged, f.Finishing = false, false
+			f.Staged = false
+			f.Finishing = false
 		case cmd.Op == codec.UploadOpCommit:
 			committedID = cmd.ID
 			f = RestoreForecast{Committed: f.Committed + 1, Finishing: true}

@@ -50,7 +50,8 @@ func (r *restoreState) idleAt() int64 {
 // touch records that the client performing the restore is still active.
 func (r *restoreState) touch(now int64) {
 	if r.staging() && now-r.Restore.LastActive >= restoreActivityInterval.Microseconds() {
-		r.Restore.LastActive, r.dirty = now, true
+		r.Restore.LastActive = now
+		r.dirty = true
 	}
 }
 

@@ -63,10 +63,13 @@ func (m *Machine) split(s codec.Split) {
 	child := &childShard{rows: rows}
 	child.components = append(child.components,
 		log, m.meta.split(rows, s.At, log.pos, totals), &listSet{
-			rows: rows, totals: totals, unwritten: new(view.Unwritten),
+			rows:      rows,
+			totals:    totals,
+			unwritten: new(view.Unwritten),
 		},
 		m.restore.split(rows), m.streams.split(rows), m.derived.split(rows), m.purge.split(rows))
-	m.batch.child, m.batch.lostSlots = child, true
+	m.batch.child = child
+	m.batch.lostSlots = true
 	m.entry.effects = kv.Effects{Write: true, Split: true, Child: s.Child}
 }
 
@@ -166,7 +169,8 @@ func (m *Machine) adoptOwners(owners graph.Owners) error {
 func childrenByParent(before, after graph.Owners) map[uint32][]uint32 {
 	children := map[uint32][]uint32{}
 	for s := range graph.Slot(graph.NumSlots) {
-		parent, child := before.OfSlot(s).Shard, after.OfSlot(s).Shard
+		parent := before.OfSlot(s).Shard
+		child := after.OfSlot(s).Shard
 		if parent != child && !slices.Contains(children[parent], child) {
 			children[parent] = append(children[parent], child)
 		}
@@ -182,7 +186,8 @@ func (m *Machine) PartsToReplace(in kv.SpanSet) (kv.SpanSet, error) {
 	if len(in.Data.Lower) != 2 || len(in.Data.Upper) != 2 {
 		return in, nil // The snapshot has no slots.
 	}
-	first, end := graph.Slot(binary.BigEndian.Uint16(in.Data.Lower)), graph.Slot(binary.BigEndian.Uint16(in.Data.Upper))
+	first := graph.Slot(binary.BigEndian.Uint16(in.Data.Lower))
+	end := graph.Slot(binary.BigEndian.Uint16(in.Data.Upper))
 	lo, hi := first, end
 	if own := m.meta.own; own != nil {
 		lo, hi = min(lo, own.First), max(hi, own.Last+1)

@@ -112,7 +112,8 @@ func (ss *streamSet) markDirty(s *stream) {
 }
 
 func (ss *streamSet) setCursor(s *stream, pos graph.Position) {
-	s.Cursor, s.HasCursor = pos, true
+	s.Cursor = pos
+	s.HasCursor = true
 	ss.markDirty(s)
 	if !s.received {
 		s.received = true
@@ -386,7 +387,8 @@ func (ss *streamSet) reroute(parent uint32, children []uint32, owners graph.Owne
 	ss.extendTo(parent, from.Last)
 	for _, id := range children {
 		s := ss.extendTo(id, from.Last)
-		s.Predecessor, s.Spilled = from.Predecessor, from.Spilled
+		s.Predecessor = from.Predecessor
+		s.Spilled = from.Spilled
 	}
 	var spilled []codec.OutboxRow
 	for _, r := range ss.spilled {

@@ -37,10 +37,16 @@ func (u *upload) setPhase(p graph.UploadPhase) { u.Phase, u.dirty = p, true }
 // reset replaces the last upload with the active upload that cmd describes.
 func (u *upload) reset(cmd *codec.UploadCommand, phase graph.UploadPhase, now int64) {
 	u.Upload = graph.Upload{
-		UploadID: cmd.UploadID, Phase: phase, Active: true, Types: cmd.Types, Source: cmd.Source, Time: now,
+		UploadID:      cmd.UploadID,
+		Phase:         phase,
+		Active:        true,
+		Types:         cmd.Types,
+		Source:        cmd.Source,
+		Time:          now,
 		LastCommitted: u.LastCommitted,
 	}
-	u.ingester, u.dirty = ingester{}, true
+	u.ingester = ingester{}
+	u.dirty = true
 }
 
 // shared returns a copy of the upload for views, or nil if it is not active.
@@ -106,7 +112,8 @@ func (u *upload) step(cmd *codec.UploadCommand, target uploadTarget) (rejected s
 	case op == codec.UploadOpAbort && u.Phase < graph.UploadAborted && u.Phase != graph.UploadCommitting:
 		target.abortStep()
 	case op == codec.UploadOpRelease && u.Phase >= graph.UploadAborted:
-		u.Active, u.dirty = false, true
+		u.Active = false
+		u.dirty = true
 		if u.Parts > 0 {
 			err = u.rows.store.Flush() // After the flush, the Raft log entries with the parts can be truncated.
 		}

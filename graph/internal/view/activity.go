@@ -70,7 +70,8 @@ func (a *Activity) AddFinishedJob(job graph.FinishedJob) {
 func (a *Activity) TakeFinishedJobs() (jobs []graph.FinishedJob) {
 	a.jobsMu.Lock()
 	defer a.jobsMu.Unlock()
-	jobs, a.jobs = a.jobs, nil
+	jobs = a.jobs
+	a.jobs = nil
 	return jobs
 }
 

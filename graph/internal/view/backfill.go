@@ -26,7 +26,8 @@ func (v *View) NextBackfill(maxSums, maxScanned int) (s codec.BackfillStep, ok b
 	}
 	defer it.Close()
 	w := codec.VertexScanner{Iter: it, Type: def}
-	sums, scanned := 0, 0
+	sums := 0
+	scanned := 0
 	for ok := w.SeekAfter(from); ok; ok = w.Next() {
 		if w.HasInEdges {
 			sums++
@@ -50,7 +51,9 @@ func (v *View) BackfillProgress() []graph.Backfill {
 	for _, f := range v.Backfills {
 		done := max(0, float64(f.UpTo.Slot())-float64(v.Descriptor.First))
 		b := graph.Backfill{
-			Vertex: f.Vertex, Metric: f.Metric, Done: done / (float64(v.Descriptor.Last-v.Descriptor.First) + 1),
+			Vertex: f.Vertex,
+			Metric: f.Metric,
+			Done:   done / (float64(v.Descriptor.Last-v.Descriptor.First) + 1),
 		}
 		// A metric is backfilled separately for each destination vertex type. Report the progress of
 		// the slowest.

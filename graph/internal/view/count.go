@@ -178,7 +178,8 @@ func headCount(it kv.Iterator) uint64 {
 // DropWrongCount evicts the cached count of a list unless it is stored, the list's length in v.Snapshot. A blind add
 // increments the cached count even if it overwrites an edge.
 func (v *View) DropWrongCount(l graph.ListKey, stored uint64) {
-	cache, head := v.publisher.cache, pagecache.MakeKey(&l, edgelist.PageID{})
+	cache := v.publisher.cache
+	head := pagecache.MakeKey(&l, edgelist.PageID{})
 	if n, known := cache.Count(head, v.cacheVersion); known && n != stored {
 		cache.Drop(head)
 	}

@@ -75,7 +75,8 @@ func (f *listFault) Unwrap() error { return f.err }
 // ClearListFault clears the error recorded by Fail if that error came from list l. A change can affect
 // both the visible and the hidden edges of a vertex, so their lists count as one.
 func (p *Publisher) ClearListFault(l graph.ListKey) {
-	f, listErr := p.fault.Load(), (*listFault)(nil)
+	f := p.fault.Load()
+	listErr := (*listFault)(nil)
 	if f != nil && errors.As(f.err, &listErr) && listErr.list.WithDir(graph.In) == l.WithDir(graph.In) &&
 		listErr.list.IsInverse() == l.IsInverse() {
 		p.fault.CompareAndSwap(f, nil)

@@ -162,7 +162,12 @@ func (p *Publisher) Invalidate() { p.cacheVersion.Store(uint64(p.cache.NewRange(
 // Pages returns a source that reads the latest pages of a list from r through the page cache.
 func (p *Publisher) Pages(r kv.Reader, l graph.ListKey) edgelist.Source {
 	return &pageSource{
-		key: l, cache: p.cache, read: r, cacheVersion: p.CacheVersion(), latest: &p.cacheVersion, forWrite: true,
+		key:          l,
+		cache:        p.cache,
+		read:         r,
+		cacheVersion: p.CacheVersion(),
+		latest:       &p.cacheVersion,
+		forWrite:     true,
 	}
 }
 

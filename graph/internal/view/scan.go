@@ -77,7 +77,8 @@ func (r *StoredRow) ConsumeList(it kv.Iterator) bool {
 			r.Head = true
 		} else {
 			r.Pages = append(r.Pages, edgelist.PageID{
-				Order: edgelist.Order(page[0]), Num: binary.BigEndian.Uint32(page[1:]),
+				Order: edgelist.Order(page[0]),
+				Num:   binary.BigEndian.Uint32(page[1:]),
 			})
 		}
 		if !it.Next() {

@@ -123,7 +123,12 @@ func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
 	}
 	p := v.publisher
 	list, err := edgelist.Open(&pageSource{
-		view: v, key: l, cache: p.cache, read: v.Snapshot, cacheVersion: v.cacheVersion, latest: &p.cacheVersion,
+		view:         v,
+		key:          l,
+		cache:        p.cache,
+		read:         v.Snapshot,
+		cacheVersion: v.cacheVersion,
+		latest:       &p.cacheVersion,
 	})
 	if err != nil {
 		return nil, v.ListError(err, l)
@@ -147,8 +152,13 @@ func (v *View) PrefetchList(r kv.Reader, l graph.ListKey) *edgelist.List {
 func (v *View) BackgroundPages(r kv.Reader, l graph.ListKey) edgelist.Source {
 	p := v.publisher
 	return &pageSource{
-		view: v, key: l, cache: p.cache, read: r, cacheVersion: v.cacheVersion, latest: &p.cacheVersion,
-		forWrite: true,
+		view:         v,
+		key:          l,
+		cache:        p.cache,
+		read:         r,
+		cacheVersion: v.cacheVersion,
+		latest:       &p.cacheVersion,
+		forWrite:     true,
 	}
 }
 
@@ -300,7 +310,8 @@ func (s *pageSource) Page(id edgelist.PageID) (*edgelist.Page, error) {
 
 func (s *pageSource) storedPage(id edgelist.PageID) (*edgelist.Page, error) {
 	k := pagecache.MakeKey(&s.key, id)
-	get, fill := (*pagecache.Cache).Get, (*pagecache.Cache).Fill
+	get := (*pagecache.Cache).Get
+	fill := (*pagecache.Cache).Fill
 	if s.forWrite {
 		get, fill = (*pagecache.Cache).GetForWrite, (*pagecache.Cache).FillForWrite
 	}

@@ -37,7 +37,8 @@ func (b *VertexBatch) At(i int) *Vertex {
 
 // Answers reports whether r has exactly the columns and rows that req asks for.
 func (r *GetVerticesResponse) Answers(req *GetVerticesRequest) bool {
-	n, details := req.Vertices.Len(), 0
+	n := req.Vertices.Len()
+	details := 0
 	if req.EdgeDetails {
 		details = n
 	}

@@ -55,13 +55,16 @@ func (c *CallStats) quantile(q float64) float64 {
 	if total == 0 {
 		return 0
 	}
-	rank, seen, lower := q*float64(total), 0.0, 0.0
+	rank := q * float64(total)
+	seen := 0.0
+	lower := 0.0
 	for i, n := range c.Latencies[:buckets] {
 		upper := firstBound * float64(uint64(1)<<i)
 		if n > 0 && seen+float64(n) >= rank {
 			return lower + (upper-lower)*(rank-seen)/float64(n)
 		}
-		seen, lower = seen+float64(n), upper
+		seen = seen + float64(n)
+		lower = upper
 	}
 	return lower
 }

@@ -68,7 +68,8 @@ func (h heatMap) update(report *pb.GetHeatMapResponse) {
 	for i := range min(len(report.GetReads()), len(report.GetWrites())) {
 		if reads, writes := report.Reads[i], report.Writes[i]; reads > 0 || writes > 0 {
 			c := &h.row(report.GetFirst() + int64(i/Ranges)).ranges[i%Ranges]
-			c.reads, c.writes = max(c.reads, reads), max(c.writes, writes)
+			c.reads = max(c.reads, reads)
+			c.writes = max(c.writes, writes)
 		}
 	}
 	byMinute := map[int64][]*pb.HotVertex{}
@@ -127,7 +128,8 @@ func (r *Recorder) RecordSlots(now time.Time, forEachSlot func(yield func(slot i
 	var totals [Ranges]load[uint64]
 	forEachSlot(func(slot int, reads, writes uint64) {
 		t := &totals[slot/SlotsPerRange]
-		t.reads, t.writes = t.reads+reads, t.writes+writes
+		t.reads = t.reads + reads
+		t.writes = t.writes + writes
 	})
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -137,7 +139,9 @@ func (r *Recorder) RecordSlots(now time.Time, forEachSlot func(yield func(slot i
 	}
 	row := r.heat.row(now.Unix() / 60)
 	for i := range totals {
-		t, b, c := &totals[i], &r.slotTotals[i], &row.ranges[i]
+		t := &totals[i]
+		b := &r.slotTotals[i]
+		c := &row.ranges[i]
 		c.reads = saturatingAdd(c.reads, Saturate(t.reads-b.reads))
 		c.writes = saturatingAdd(c.writes, Saturate(t.writes-b.writes))
 	}
@@ -163,8 +167,11 @@ func (r *Recorder) RecordHotVertices(now time.Time, hot []*pb.HotVertex) {
 // ending with the current minute.
 func (r *Recorder) HeatMap(now time.Time, minutes int) *pb.GetHeatMapResponse {
 	out := &pb.GetHeatMapResponse{
-		First: now.Unix()/60 - int64(minutes) + 1, Minutes: uint32(minutes), SlotsPerRange: SlotsPerRange,
-		Reads: make([]uint32, minutes*Ranges), Writes: make([]uint32, minutes*Ranges),
+		First:         now.Unix()/60 - int64(minutes) + 1,
+		Minutes:       uint32(minutes),
+		SlotsPerRange: SlotsPerRange,
+		Reads:         make([]uint32, minutes*Ranges),
+		Writes:        make([]uint32, minutes*Ranges),
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

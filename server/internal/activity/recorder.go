@@ -85,9 +85,11 @@ func (r *Recorder) Record(s Sample) {
 	}
 	resp := s.RESP.sub(&last.RESP)
 	r.points = append(r.points, &pb.ActivityPoint{
-		Time: s.At.Unix(), Reads: toProto(&reads, elapsed), Writes: toProto(&writes, elapsed),
-		Resp: toProto(&resp, elapsed),
-		Cpu:  (s.CPU - last.CPU).Seconds() / elapsed.Seconds(),
+		Time:   s.At.Unix(),
+		Reads:  toProto(&reads, elapsed),
+		Writes: toProto(&writes, elapsed),
+		Resp:   toProto(&resp, elapsed),
+		Cpu:    (s.CPU - last.CPU).Seconds() / elapsed.Seconds(),
 	})
 	r.points = slices.Delete(r.points, 0, max(0, len(r.points)-maxPoints))
 	r.samples = append(r.samples, s)
@@ -96,8 +98,10 @@ func (r *Recorder) Record(s Sample) {
 
 func toProto(c *CallStats, elapsed time.Duration) *pb.CallActivity {
 	return &pb.CallActivity{
-		Rate: perSecond(c.Count, elapsed), Failures: perSecond(c.Failed, elapsed), P50: c.quantile(0.5),
-		P99: c.quantile(0.99),
+		Rate:     perSecond(c.Count, elapsed),
+		Failures: perSecond(c.Failed, elapsed),
+		P50:      c.quantile(0.5),
+		P99:      c.quantile(0.99),
 	}
 }
 
@@ -130,7 +134,8 @@ func (r *Recorder) Methods() []*pb.MethodActivity {
 	for i := range last.Methods {
 		if delta := last.Methods[i].Calls.sub(&first.Methods[i].Calls); delta.Count > 0 {
 			out = append(out, &pb.MethodActivity{
-				Method: last.Methods[i].Name, Calls: toProto(&delta, last.At.Sub(first.At)),
+				Method: last.Methods[i].Name,
+				Calls:  toProto(&delta, last.At.Sub(first.At)),
 			})
 		}
 	}
@@ -145,7 +150,8 @@ func (r *Recorder) Callers() []*pb.CallerActivity {
 	elapsed := last.At.Sub(first.At)
 	var out []*pb.CallerActivity
 	for _, name := range slices.Sorted(maps.Keys(last.Callers)) {
-		before, now := first.Callers[name], last.Callers[name]
+		before := first.Callers[name]
+		now := last.Callers[name]
 		if now.Requests < before.Requests || now.RateLimited < before.RateLimited {
 			before = Usage{} // The totals have restarted.
 		}

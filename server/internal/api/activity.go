@@ -88,7 +88,8 @@ func (s *activityService) ListFinishedJobs(
 		return nil, err
 	}
 	return &pb.ListFinishedJobsResponse{
-		Jobs: s.local.mergeJobs(reported), UnreachableNodes: unreachable,
+		Jobs:             s.local.mergeJobs(reported),
+		UnreachableNodes: unreachable,
 	}, nil
 }
 

@@ -47,8 +47,10 @@ func (s *Services) RecordHotVertices(ctx context.Context, now time.Time) {
 	var hot []*pb.HotVertex
 	for _, l := range loads[:min(len(loads), activity.HotPerMinute)] {
 		v := &pb.HotVertex{
-			Key: strings.ToValidUTF8(l.Key, "\uFFFD"), Slot: uint32(l.Slot),
-			Reads: activity.Saturate(l.Reads), Writes: activity.Saturate(l.Writes),
+			Key:    strings.ToValidUTF8(l.Key, "\uFFFD"),
+			Slot:   uint32(l.Slot),
+			Reads:  activity.Saturate(l.Reads),
+			Writes: activity.Saturate(l.Writes),
 		}
 		if l.Key == "" {
 			v.Vertex = enc.vertex(l.Vertex)
@@ -71,9 +73,14 @@ func (s *localActivity) ListFinishedJobs(
 	enc := a.ids.encoder(a.ids.codec(), 0)
 	for _, j := range a.local.TakeFinishedJobs() {
 		job := &pb.FinishedJob{
-			Id:   fmt.Sprintf("%s/%d/%d/%d/%s", j.Kind, j.Vertex.Type, j.Vertex.ID, j.StartTime, j.Description),
-			Kind: string(j.Kind), Description: j.Description, Shards: []uint32{j.Shard},
-			StartTime: j.StartTime, EndTime: j.EndTime, Edges: j.Edges, Caller: j.Caller,
+			Id:          fmt.Sprintf("%s/%d/%d/%d/%s", j.Kind, j.Vertex.Type, j.Vertex.ID, j.StartTime, j.Description),
+			Kind:        string(j.Kind),
+			Description: j.Description,
+			Shards:      []uint32{j.Shard},
+			StartTime:   j.StartTime,
+			EndTime:     j.EndTime,
+			Edges:       j.Edges,
+			Caller:      j.Caller,
 		}
 		if j.Description == "" {
 			if !enc.HasVertexType(j.Vertex.Type) {
@@ -90,7 +97,8 @@ func (s *localActivity) ListFinishedJobs(
 
 // CopyPeerActivity copies what the other nodes have recorded since the previous call.
 func (s *Services) CopyPeerActivity(ctx context.Context) {
-	local, now := &s.localActivity, time.Now()
+	local := &s.localActivity
+	now := time.Now()
 	a, err := local.attached()
 	if err != nil {
 		return
@@ -104,7 +112,8 @@ func (s *Services) CopyPeerActivity(ctx context.Context) {
 		client  pb.ActivityClient
 		minutes int
 	}
-	requests, copied := map[string]request{}, map[string]time.Time{}
+	requests := map[string]request{}
+	copied := map[string]time.Time{}
 	for id, client := range a.otherNodes() { // any order: fills maps
 		copied[id] = local.copied[id]
 		// The two additional minutes cover the partial minutes at both ends of the period.

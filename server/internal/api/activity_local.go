@@ -112,16 +112,19 @@ func (s *localActivity) ListLongest(ctx context.Context, req *pb.ListLongestRequ
 	if err != nil {
 		return nil, err
 	}
-	out, enc := &pb.ListLongestResponse{}, a.ids.encoder(a.ids.codec(), n)
+	out := &pb.ListLongestResponse{}
+	enc := a.ids.encoder(a.ids.codec(), n)
 	for _, l := range a.local.LongestLists(n) {
 		def, ok := enc.EdgeTypeByID(l.List.Type)
 		if !ok {
 			continue // This node has not received the new schema yet.
 		}
 		out.Lists = append(out.Lists, &pb.LongList{
-			Vertex: enc.vertex(l.List.Vertex),
-			Type:   def.Name, Direction: encodeDirection(l.List.Dir), NeighborType: enc.VariantLabel(l.List),
-			Count: l.Count,
+			Vertex:       enc.vertex(l.List.Vertex),
+			Type:         def.Name,
+			Direction:    encodeDirection(l.List.Dir),
+			NeighborType: enc.VariantLabel(l.List),
+			Count:        l.Count,
 		})
 	}
 	return out, enc.flush(ctx)

@@ -48,15 +48,24 @@ func (s *adminService) GetStatus(ctx context.Context, _ *pb.GetStatusRequest) (*
 	_, polled := s.cluster.Overview(ctx)
 	report := health.Evaluate(s.node.Health(), polled)
 	resp := &pb.GetStatusResponse{
-		Version: s.node.Version, ClusterId: s.node.ClusterID, NodeId: s.node.ID, Health: report.Proto(),
+		Version:   s.node.Version,
+		ClusterId: s.node.ClusterID,
+		NodeId:    s.node.ID,
+		Health:    report.Proto(),
 	}
 	schema := s.schema()
 	for _, st := range s.backend.Status() {
 		resp.Shards = append(resp.Shards, &pb.ShardStatus{
-			Id: st.ID, FirstSlot: uint32(st.FirstSlot), LastSlot: uint32(st.LastSlot), Leader: st.Leader,
-			Applied: st.Applied, Position: uint64(st.Position), OutboxPending: st.OutboxPending,
-			Fault:     rpcerr.FirstLine(st.Fault),
-			Backfills: encodeBackfills(schema, st.Backfills), Health: report.ShardState(st.ID).String(),
+			Id:            st.ID,
+			FirstSlot:     uint32(st.FirstSlot),
+			LastSlot:      uint32(st.LastSlot),
+			Leader:        st.Leader,
+			Applied:       st.Applied,
+			Position:      uint64(st.Position),
+			OutboxPending: st.OutboxPending,
+			Fault:         rpcerr.FirstLine(st.Fault),
+			Backfills:     encodeBackfills(schema, st.Backfills),
+			Health:        report.ShardState(st.ID).String(),
 		})
 	}
 	return resp, nil
@@ -114,10 +123,16 @@ func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingSe
 		return texts
 	})
 	return stream.Send(&pb.CheckResponse{
-		Lists: report.Lists, Edges: report.Edges, ListsTotal: report.Lists,
-		Counters: report.Counters, Skipped: report.Skipped,
-		Findings: encodeFindings(report.Findings), Faults: report.Faults, Done: true,
-		Repaired: encodeFindings(report.Repaired), RepairedFaults: report.RepairedFaults,
+		Lists:          report.Lists,
+		Edges:          report.Edges,
+		ListsTotal:     report.Lists,
+		Counters:       report.Counters,
+		Skipped:        report.Skipped,
+		Findings:       encodeFindings(report.Findings),
+		Faults:         report.Faults,
+		Done:           true,
+		Repaired:       encodeFindings(report.Repaired),
+		RepairedFaults: report.RepairedFaults,
 	})
 }
 

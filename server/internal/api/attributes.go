@@ -18,6 +18,8 @@ func decodeAttributes(m interface {
 // setAttributes sets the properties, labels and expiry of e from their stored form.
 func setAttributes(e *pb.Edge, props []byte) error {
 	a, err := graph.DecodeAttributes(props)
-	e.Properties, e.Labels, e.ExpireAt = a.Properties, a.Labels, a.ExpireAt
+	e.Properties = a.Properties
+	e.Labels = a.Labels
+	e.ExpireAt = a.ExpireAt
 	return err
 }

@@ -32,7 +32,11 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 		return nil, err
 	}
 	key, secret := auth.GenerateKey(auth.Key{
-		Name: req.GetName(), Role: role, Grants: grants, Rate: req.GetRate(), Created: s.now().Unix(),
+		Name:    req.GetName(),
+		Role:    role,
+		Grants:  grants,
+		Rate:    req.GetRate(),
+		Created: s.now().Unix(),
 	})
 	if req.GetId() != "" || len(req.GetSecretSha256()) > 0 {
 		key.ID, key.Hash, secret = req.GetId(), req.GetSecretSha256(), ""
@@ -85,8 +89,12 @@ func (s *authService) decodeGrants(ctx context.Context, edgeTypes []string) (gra
 
 func (sc schemaCodec) encodeKey(k auth.Key) *pb.ApiKey {
 	return &pb.ApiKey{
-		Id: k.ID, Name: k.Name, Role: k.Role.String(), EdgeTypes: k.EdgeTypes(sc.EdgeNameByIdentity), Rate: k.Rate,
-		Created: time.Unix(k.Created, 0).UnixMicro(),
+		Id:        k.ID,
+		Name:      k.Name,
+		Role:      k.Role.String(),
+		EdgeTypes: k.EdgeTypes(sc.EdgeNameByIdentity),
+		Rate:      k.Rate,
+		Created:   time.Unix(k.Created, 0).UnixMicro(),
 	}
 }
 

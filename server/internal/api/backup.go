@@ -48,7 +48,9 @@ func (s *backupService) KeepBackup(ctx context.Context, req *pb.KeepBackupReques
 func (s *backupService) RecordBackup(
 	ctx context.Context, req *pb.RecordBackupRequest,
 ) (*pb.RecordBackupResponse, error) {
-	start, end, problem := req.GetArchiveStart(), req.GetArchiveTime(), req.GetProblem()
+	start := req.GetArchiveStart()
+	end := req.GetArchiveTime()
+	problem := req.GetProblem()
 	isReport := start != 0 || end != 0 || problem != ""
 	switch {
 	case isReport && req.GetRetire():
@@ -71,8 +73,10 @@ func (s *backupService) ReadChangeLogs(
 	var cursors []changelog.Cursor
 	for _, p := range req.GetPositions() {
 		cursors = append(cursors, changelog.Cursor{ // NewRound rejects graph.NumSlots.
-			First: graph.Slot(min(p.FirstSlot, graph.NumSlots)), Last: graph.Slot(min(p.LastSlot, graph.NumSlots)),
-			Timeline: graph.Timeline(p.Timeline), After: graph.Position(p.Position),
+			First:    graph.Slot(min(p.FirstSlot, graph.NumSlots)),
+			Last:     graph.Slot(min(p.LastSlot, graph.NumSlots)),
+			Timeline: graph.Timeline(p.Timeline),
+			After:    graph.Position(p.Position),
 		})
 	}
 	round, err := changelog.NewRound(s.logs.ChangeRows, s.owners(), cursors)
@@ -81,13 +85,19 @@ func (s *backupService) ReadChangeLogs(
 	}
 	send := func(rows [][]byte) error {
 		resp := &pb.ReadChangeLogsResponse{
-			ClusterId: s.clusterID, Level: s.cluster.FeatureLevel(), Time: round.Time, Gap: round.Gap, Rows: rows,
-			Epoch: s.epoch.String(),
+			ClusterId: s.clusterID,
+			Level:     s.cluster.FeatureLevel(),
+			Time:      round.Time,
+			Gap:       round.Gap,
+			Rows:      rows,
+			Epoch:     s.epoch.String(),
 		}
 		for _, c := range round.Cursors {
 			resp.Positions = append(resp.Positions, &pb.ChangeLogPosition{
-				FirstSlot: uint32(c.First), LastSlot: uint32(c.Last), Timeline: uint64(c.Timeline),
-				Position: uint64(c.After),
+				FirstSlot: uint32(c.First),
+				LastSlot:  uint32(c.Last),
+				Timeline:  uint64(c.Timeline),
+				Position:  uint64(c.After),
 			})
 		}
 		return stream.Send(resp)

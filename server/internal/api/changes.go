@@ -72,7 +72,8 @@ func (s *changeService) watch(
 	q.Rows = rows
 	q.Convert = func(c *graph.Change) (any, error) { return s.schema.codec().marshalChange(c) }
 	ctx := stream.Context()
-	token, started := q.Token, false
+	token := q.Token
+	started := false
 	err = s.backend.Watch(ctx, q, func(w watch.Batch) error {
 		current := s.schema.codec()
 		if !started && current.CheckRevision(sc.Revision()) != nil {
@@ -228,7 +229,8 @@ func (sc schemaCodec) marshalChange(c *graph.Change) (any, error) {
 // fields, which are marshaled verbatim. This avoids encoding each change again for every watcher.
 func sendChanges(stream grpc.ServerStreamingServer[pb.WatchResponse], w watch.Batch) error {
 	for {
-		size, n := 0, 0
+		size := 0
+		n := 0
 		for ; n < len(w.Converted) && n < watchMessageChanges && size <= watchMessageBytes; n++ {
 			size += len(w.Converted[n].(encodedChange))
 		}
@@ -254,11 +256,17 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 		return nil, err
 	}
 	out := &pb.Change{
-		Kind: pb.ChangeKind(c.Kind), Slot: uint32(c.Slot), Position: uint64(c.Position), CommitTime: c.CommitTime,
+		Kind:       pb.ChangeKind(c.Kind),
+		Slot:       uint32(c.Slot),
+		Position:   uint64(c.Position),
+		CommitTime: c.CommitTime,
 	}
 	if c.Kind == graph.CounterChanged {
-		out.Counter, out.Value, out.Delta = sc.encodeCounter(c.Counter, c.StringID), c.Value, c.Delta
-		out.Deleted, out.ExpireAt = c.Deleted, c.ExpireAt
+		out.Counter = sc.encodeCounter(c.Counter, c.StringID)
+		out.Value = c.Value
+		out.Delta = c.Delta
+		out.Deleted = c.Deleted
+		out.ExpireAt = c.ExpireAt
 		return out, nil
 	}
 	old, err := graph.DecodeAttributes(c.OldProps)
@@ -266,12 +274,16 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 		return nil, err
 	}
 	def, _ := sc.EdgeTypeByID(c.List.Type)
-	out.OldTime, out.OldProperties, out.OldLabels = c.OldTime, old.Properties, old.Labels
-	out.Expired, out.ByJob = c.Expired, c.ByJob
+	out.OldTime = c.OldTime
+	out.OldProperties = old.Properties
+	out.OldLabels = old.Labels
+	out.Expired = c.Expired
+	out.ByJob = c.ByJob
 	out.Edge = &pb.Edge{
-		Type: def.Name, Time: c.Edge.Time,
-		Src: sc.encodeChangedVertex(c.List.Vertex, c.StringID),
-		Dst: sc.encodeChangedVertex(graph.Vertex{Type: def.To, ID: c.Edge.Neighbor}, c.NeighborStringID),
+		Type: def.Name,
+		Time: c.Edge.Time,
+		Src:  sc.encodeChangedVertex(c.List.Vertex, c.StringID),
+		Dst:  sc.encodeChangedVertex(graph.Vertex{Type: def.To, ID: c.Edge.Neighbor}, c.NeighborStringID),
 	}
 	return out, setAttributes(out.Edge, c.Edge.Props)
 }

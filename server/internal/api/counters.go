@@ -152,7 +152,8 @@ func (w *counterWrite) apply(ctx context.Context, batch []Write) error {
 }
 
 func (w *counterWrite) Finish() (any, error) {
-	e, r := &w.edit[0], &w.result[0]
+	e := &w.edit[0]
+	r := &w.result[0]
 	repeatIfBlameless(w, r.Err)
 	if w.err != nil {
 		return nil, w.fields.rename(w.err)
@@ -237,8 +238,10 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 		resp.Results[i] = &pb.IncrementResult{Value: r.Value, Changed: r.Changed}
 		if r.Err != nil {
 			v := rpcerr.Report(ctx, s.log, r.Err)
-			resp.Results[i].Limit, resp.Results[i].ResetAt = v.Limit, v.ResetAt
-			resp.Results[i].ErrorReason, resp.Results[i].ErrorMessage = v.Reason, v.Message
+			resp.Results[i].Limit = v.Limit
+			resp.Results[i].ResetAt = v.ResetAt
+			resp.Results[i].ErrorReason = v.Reason
+			resp.Results[i].ErrorMessage = v.Message
 			resp.Results[i].Retryable = v.Retryable()
 		}
 	}
@@ -251,8 +254,12 @@ func decodeIncrement(p *pb.Increment) graph.CounterEdit {
 		p = &pb.Increment{}
 	}
 	return graph.CounterEdit{
-		Kind: counter.Add, Value: p.Delta, Bounds: counter.BoundsOf(p.Min, p.Max), ExpireAt: p.ExpireAt,
-		Quota: decodeQuota(p.Quota), Receipt: p.Receipt,
+		Kind:     counter.Add,
+		Value:    p.Delta,
+		Bounds:   counter.BoundsOf(p.Min, p.Max),
+		ExpireAt: p.ExpireAt,
+		Quota:    decodeQuota(p.Quota),
+		Receipt:  p.Receipt,
 	}
 }
 

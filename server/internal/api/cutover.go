@@ -94,7 +94,10 @@ func encodeCutovers(schema *graph.Schema) (all []*pb.Cutover) {
 	for _, def := range schema.EdgeTypes() {
 		if c, ok := schema.Cutover(def.ID); ok {
 			all = append(all, &pb.Cutover{
-				Type: def.Name, DstType: schema.VertexTypeName(def.To), Time: c.Time, Complete: c.Complete,
+				Type:     def.Name,
+				DstType:  schema.VertexTypeName(def.To),
+				Time:     c.Time,
+				Complete: c.Complete,
 			})
 		}
 	}

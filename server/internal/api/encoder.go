@@ -60,6 +60,7 @@ func (enc *encoder) flush(ctx context.Context) error {
 	for i, text := range texts {
 		*enc.targets[i] = text
 	}
-	enc.pending, enc.targets = nil, nil
+	enc.pending = nil
+	enc.targets = nil
 	return err
 }

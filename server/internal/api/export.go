@@ -118,8 +118,10 @@ func (enc *encoder) encodeExportedEdge(e snapshot.ExportedEdge) (*pb.Edge, error
 		return nil, kv.Corruptionf("edge type %d is not in the schema", e.Type)
 	}
 	out := &pb.Edge{
-		Src: enc.vertex(graph.Vertex{Type: def.From, ID: e.Src}), Type: def.Name,
-		Dst: enc.vertex(graph.Vertex{Type: def.To, ID: e.Dst}), Time: e.Time,
+		Src:  enc.vertex(graph.Vertex{Type: def.From, ID: e.Src}),
+		Type: def.Name,
+		Dst:  enc.vertex(graph.Vertex{Type: def.To, ID: e.Dst}),
+		Time: e.Time,
 	}
 	return out, setAttributes(out, e.Props)
 }

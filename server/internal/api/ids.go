@@ -97,7 +97,8 @@ func (sc schemaCodec) decodeStringID(field string, t graph.VertexType, text stri
 	case ids == nil || exhausted:
 		return 0, errors.New("bug: a string ID was decoded outside idCodec.read and idCodec.write")
 	case ids.resolved:
-		id, ids.remaining = ids.remaining[0], ids.remaining[1:]
+		id = ids.remaining[0]
+		ids.remaining = ids.remaining[1:]
 		return id, nil
 	default:
 		return ids.Add(t, text, sc.create), nil

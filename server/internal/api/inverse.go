@@ -30,7 +30,9 @@ type edgeRequest interface {
 func (sc schemaCodec) addEdgeLookup(
 	b *lookupBatch, kind graph.LookupKind, req edgeRequest,
 ) (*graph.EdgeTypeDef, error) {
-	name, from, to := req.GetType(), req.GetSrc(), req.GetDst()
+	name := req.GetType()
+	from := req.GetSrc()
+	to := req.GetDst()
 	var fields fieldMap
 	if forward, ok := sc.EdgeTypeByInverse(name); ok {
 		name, from, to, fields = forward.Name, to, from, fieldMap{"src", "dst", "dst", "src"}
@@ -50,7 +52,10 @@ func (sc schemaCodec) decodeHasEdgesType(req *pb.HasEdgesRequest) (*graph.EdgeTy
 	if err != nil {
 		return nil, 0, err
 	}
-	fromField, from, toField, to := "src_type", req.GetSrcType(), "dst_type", req.GetDstType()
+	fromField := "src_type"
+	from := req.GetSrcType()
+	toField := "dst_type"
+	to := req.GetDstType()
 	if dir == graph.In {
 		fromField, from, toField, to = toField, to, fromField, from
 	}

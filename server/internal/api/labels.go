@@ -24,9 +24,11 @@ func checkTopLabels(field string, def *graph.EdgeTypeDef, label string) error {
 // setLabelCounts converts the result of a graph.LookupTopLabels.
 func setLabelCounts(out *pb.LabelCounts, r *graph.LookupResult) error {
 	top, other, err := r.TopLabels()
-	out.Top, out.Other = newMessages[pb.LabelCount](len(top)), other
+	out.Top = newMessages[pb.LabelCount](len(top))
+	out.Other = other
 	for i, c := range top {
-		out.Top[i].Label, out.Top[i].Count = c.Label, c.Count
+		out.Top[i].Label = c.Label
+		out.Top[i].Count = c.Count
 	}
 	return err
 }

@@ -172,7 +172,8 @@ func pageSize(requested int32, overhead int) (int, error) {
 
 // edgeOverhead returns the maximum encoded size of an edge without properties.
 func (sc schemaCodec) edgeOverhead(variants ...*graph.EdgeTypeDef) int {
-	def, dst := variants[0], 0
+	def := variants[0]
+	dst := 0
 	for _, v := range variants {
 		dst = max(dst, sc.maxVertexBytes(v.To))
 	}

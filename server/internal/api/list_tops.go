@@ -117,7 +117,9 @@ func (p *feedPlan) encodeListTops(
 
 	enc := ids.encoder(p.sc, len(p.vertices)*len(resp.NewestNeighbors))
 	for i, end := 0, 0; i < n; i = end {
-		column, row, kind := targets[i].column, targets[i].rows[0], qs[i].Kind
+		column := targets[i].column
+		row := targets[i].rows[0]
+		kind := qs[i].Kind
 		for end < n && targets[end].column == column && targets[end].rows[0] == row && qs[end].Kind == kind {
 			end++
 		}

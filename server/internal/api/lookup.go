@@ -73,7 +73,8 @@ type listLookup struct {
 func (b *lookupBatch) addList(l listLookup, variants []*graph.EdgeTypeDef, id uint64) {
 	for _, def := range variants {
 		q := b.next(l.kind)
-		q.Key, q.Limit = l.label, l.limit
+		q.Key = l.label
+		q.Limit = l.limit
 		if l.dir == graph.In {
 			q.List = def.InverseList(id)
 		} else {

@@ -38,7 +38,9 @@ func (s *graphService) GetRanking(ctx context.Context, req *pb.GetRankingRequest
 	}
 	n := len(ranking.Entries)
 	resp := &pb.GetRankingResponse{Since: ranking.Since, Entries: make([]*pb.RankedVertex, n)}
-	enc, entries, vertices := s.ids.encoder(sc, n), make([]pb.RankedVertex, n), make([]pb.Vertex, n)
+	enc := s.ids.encoder(sc, n)
+	entries := make([]pb.RankedVertex, n)
+	vertices := make([]pb.Vertex, n)
 	for i, v := range ranking.Entries {
 		entries[i].Vertex = enc.setVertex(&vertices[i], graph.Vertex{Type: def.Vertex, ID: v.ID})
 		entries[i].Count, resp.Entries[i] = v.Count, &entries[i]

@@ -102,7 +102,8 @@ func (s *graphService) GetEdge(ctx context.Context, req *pb.GetEdgeRequest) (_ *
 		if req.GetType() != def.Name { // The request used the inverse name.
 			edge.Src, edge.Dst = edge.Dst, edge.Src
 		}
-		edge.Type, edge.Time = def.Name, results[0].Time
+		edge.Type = def.Name
+		edge.Time = results[0].Time
 		return setAttributes(edge, results[0].Props)
 	})
 	return &pb.GetEdgeResponse{Edge: edge, Token: token}, err

@@ -29,7 +29,10 @@ type schemaSource struct {
 func (s *adminService) GetSchema(context.Context, *pb.GetSchemaRequest) (*pb.GetSchemaResponse, error) {
 	schema := s.schema()
 	return &pb.GetSchemaResponse{
-		Yaml: schema.YAML(), Version: schema.Version, Time: s.now().UnixMicro(), Cutovers: encodeCutovers(schema),
+		Yaml:     schema.YAML(),
+		Version:  schema.Version,
+		Time:     s.now().UnixMicro(),
+		Cutovers: encodeCutovers(schema),
 	}, nil
 }
 
@@ -63,7 +66,9 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 				graph.ErrSchema, current.Version)
 		}
 		resp = &pb.PutSchemaResponse{
-			Version: next.Version, Changed: next != current, Changes: abbreviate(next.Diff(current), maxListedChanges),
+			Version: next.Version,
+			Changed: next != current,
+			Changes: abbreviate(next.Diff(current), maxListedChanges),
 		}
 		if req.GetDryRun() || !req.GetConfirm() {
 			resp.ConfirmationReason = s.confirmationReason(ctx, current, next)

@@ -20,7 +20,9 @@ func (s *graphService) CombineLists(
 	ctx context.Context, req *pb.CombineListsRequest,
 ) (_ *pb.CombineListsResponse, err error) {
 	q := query.SetQuery{
-		PageSize: int(req.GetPageSize()), PageToken: req.GetPageToken(), MaxEdges: int(req.GetMaxEdges()),
+		PageSize:  int(req.GetPageSize()),
+		PageToken: req.GetPageToken(),
+		MaxEdges:  int(req.GetMaxEdges()),
 	}
 	if q.Op, err = decodeSetOp(req.GetOp()); err != nil {
 		return nil, err
@@ -41,7 +43,9 @@ func (s *graphService) CombineLists(
 	}
 	enc := s.ids.encoder(session.sc, len(page.Members))
 	resp := &pb.CombineListsResponse{
-		Members: enc.encodeMembers(page.Members), NextPageToken: page.Next, Token: session.extend(ctx, page.Token),
+		Members:       enc.encodeMembers(page.Members),
+		NextPageToken: page.Next,
+		Token:         session.extend(ctx, page.Token),
 	}
 	if page.ByB {
 		resp.OrderedBy = pb.SetSide_B
@@ -95,7 +99,8 @@ func (sc schemaCodec) fittingMembers(ms []query.SetMember, size int) int {
 
 func (enc *encoder) encodeMembers(ms []query.SetMember) []*pb.SetMember {
 	out := make([]*pb.SetMember, len(ms))
-	messages, times := make([]pb.SetMember, len(ms)), make([]int64, 0, 2*len(ms))
+	messages := make([]pb.SetMember, len(ms))
+	times := make([]int64, 0, 2*len(ms))
 	for i, x := range ms {
 		m := &messages[i]
 		m.Type = enc.VertexTypeName(x.Type)

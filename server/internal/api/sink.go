@@ -128,22 +128,28 @@ type sinkDeps struct {
 }
 
 func (l *localSink) GetSinkStatus(context.Context, *pb.GetSinkStatusRequest) (*pb.GetSinkStatusResponse, error) {
-	s, out := l.deps.Load(), &pb.GetSinkStatusResponse{}
+	s := l.deps.Load()
+	out := &pb.GetSinkStatusResponse{}
 	if s == nil {
 		return out, nil
 	}
 	out.Destination = s.Destination()
 	for _, h := range s.Health() {
 		out.Shards = append(out.Shards, &pb.SinkShardStatus{
-			Shard: h.Shard, Node: s.node, State: string(h.State), LagSeconds: h.Lag.Seconds(), Position: h.Position,
-			Message: errorText(h.Err),
+			Shard:      h.Shard,
+			Node:       s.node,
+			State:      string(h.State),
+			LagSeconds: h.Lag.Seconds(),
+			Position:   h.Position,
+			Message:    errorText(h.Err),
 		})
 	}
 	return out, nil
 }
 
 func (l *localSink) ResumeSink(ctx context.Context, req *pb.ResumeSinkRequest) (*pb.ResumeSinkResponse, error) {
-	s, out := l.deps.Load(), &pb.ResumeSinkResponse{}
+	s := l.deps.Load()
+	out := &pb.ResumeSinkResponse{}
 	if s == nil {
 		return out, nil
 	}

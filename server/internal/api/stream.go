@@ -85,8 +85,10 @@ type batchPipeline struct {
 // acknowledged sequence number.
 func (s *graphService) StreamMutations(stream mutationStream) error {
 	p := &batchPipeline{
-		service: s, stream: stream,
-		queue: make(chan receivedBatch, maxQueuedBatches), room: semaphore.NewWeighted(maxQueuedMutations),
+		service: s,
+		stream:  stream,
+		queue:   make(chan receivedBatch, maxQueuedBatches),
+		room:    semaphore.NewWeighted(maxQueuedMutations),
 		limiter: s.streams.NewLimiter(stream.Context()),
 	}
 	// This context ends only when the handler returns, so that the handler receives the stream's error.
@@ -242,7 +244,9 @@ func (p *batchPipeline) respond(group []receivedBatch, result batchResult) error
 		p.service.sessions.stamp(&p.token)
 		end := start + uint32(len(b.req.GetMutations()))
 		resp := &pb.StreamMutationsResponse{
-			Sequence: b.req.GetSequence(), Outcomes: result.outcomes[start:end], Token: p.token.Encode(),
+			Sequence:       b.req.GetSequence(),
+			Outcomes:       result.outcomes[start:end],
+			Token:          p.token.Encode(),
 			PreviousLabels: result.previousLabels(int(start), int(end)),
 		}
 		for ; len(result.errors) > 0 && result.errors[0].Index < end; result.errors = result.errors[1:] {

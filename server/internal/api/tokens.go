@@ -80,7 +80,8 @@ func (ss *sessions) read(ctx context.Context, req readRequest, decode func(schem
 
 // write starts a write. It need not update the schema, because a shard rejects a write whose names are outdated.
 func (ss *sessions) write(token string) (s session, err error) {
-	s.owner, s.write = ss, true
+	s.owner = ss
+	s.write = true
 	s.Token, err = ss.parse(token)
 	return s, err
 }
@@ -90,7 +91,8 @@ func (ss *sessions) write(token string) (s session, err error) {
 func (s *session) extend(ctx context.Context, result *graph.Token) string {
 	switch {
 	case s.Token != nil:
-		revision, sameEpoch := s.Token.SchemaRevision, s.Token.Epoch == s.owner.epoch
+		revision := s.Token.SchemaRevision
+		sameEpoch := s.Token.Epoch == s.owner.epoch
 		modified := s.owner.extender.ExtendToken(ctx, s.Token, result, s.write) || consistency.IsJoined(s.text)
 		s.owner.stamp(s.Token)
 		if !modified && !s.write && s.Token.SchemaRevision == revision && sameEpoch {

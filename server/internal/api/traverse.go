@@ -69,11 +69,15 @@ func (sc schemaCodec) decodeTraversal(req *pb.TraverseRequest) (query.TraverseQu
 
 func (enc *encoder) encodeReached(rs []query.Reached) []*pb.ReachedVertex {
 	out := make([]*pb.ReachedVertex, len(rs))
-	messages, ends := make([]pb.ReachedVertex, len(rs)), make([]pb.Vertex, 2*len(rs))
+	messages := make([]pb.ReachedVertex, len(rs))
+	ends := make([]pb.Vertex, 2*len(rs))
 	for i, r := range rs {
-		x, from := enc.setVertex(&ends[2*i], r.Vertex), enc.setVertex(&ends[2*i+1], r.From)
+		x := enc.setVertex(&ends[2*i], r.Vertex)
+		from := enc.setVertex(&ends[2*i+1], r.From)
 		m := &messages[i]
-		m.Vertex, m.Depth, m.From = x, uint32(r.Depth), from
+		m.Vertex = x
+		m.Depth = uint32(r.Depth)
+		m.From = from
 		out[i] = m
 	}
 	return out
@@ -81,18 +85,24 @@ func (enc *encoder) encodeReached(rs []query.Reached) []*pb.ReachedVertex {
 
 func encodeTraverseEnd(e query.TraverseResult, token string) *pb.TraverseEnd {
 	out := &pb.TraverseEnd{
-		Limit: int32(e.Query.Limit), MaxEdges: int32(e.Query.MaxEdges), EdgesRead: uint64(e.Edges), Token: token,
+		Limit:     int32(e.Query.Limit),
+		MaxEdges:  int32(e.Query.MaxEdges),
+		EdgesRead: uint64(e.Edges),
+		Token:     token,
 	}
 	for _, st := range e.Query.Steps {
 		out.StepLimits = append(out.StepLimits, int32(st.Limit))
 	}
 	by := map[query.LimitKind]pb.TraverseTruncation_Limit{
-		query.StepLimit: pb.TraverseTruncation_STEP_LIMIT, query.VertexLimit: pb.TraverseTruncation_VERTICES,
-		query.EdgeLimit: pb.TraverseTruncation_MAX_EDGES,
+		query.StepLimit:   pb.TraverseTruncation_STEP_LIMIT,
+		query.VertexLimit: pb.TraverseTruncation_VERTICES,
+		query.EdgeLimit:   pb.TraverseTruncation_MAX_EDGES,
 	}
 	for _, c := range e.Truncations {
 		out.Truncations = append(out.Truncations, &pb.TraverseTruncation{
-			Limit: by[c.By], Depth: uint32(c.Depth), Vertices: uint32(c.Vertices),
+			Limit:    by[c.By],
+			Depth:    uint32(c.Depth),
+			Vertices: uint32(c.Vertices),
 		})
 	}
 	return out

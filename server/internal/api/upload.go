@@ -74,8 +74,11 @@ func (s *uploadService) BeginLoad(ctx context.Context, req *pb.BeginLoadRequest)
 		return nil, err
 	}
 	return &pb.BeginLoadResponse{
-		Upload: &pb.UploadId{Kind: pb.UploadKind_UPLOAD_BULK_LOAD, Id: shards[0].ID}, Shards: s.encodeShards(shards),
-		Schema: sc.Encode(), StartTime: shards[0].Time, Now: s.now().UnixMicro(),
+		Upload:    &pb.UploadId{Kind: pb.UploadKind_UPLOAD_BULK_LOAD, Id: shards[0].ID},
+		Shards:    s.encodeShards(shards),
+		Schema:    sc.Encode(),
+		StartTime: shards[0].Time,
+		Now:       s.now().UnixMicro(),
 		PartBytes: s.partBytes(),
 	}, nil
 }
@@ -103,7 +106,11 @@ func (s *uploadService) StageUpload(ctx context.Context, req *pb.StageUploadRequ
 		return nil, err
 	}
 	return &pb.StageUploadResponse{}, s.uploader.Stage(ctx, id, graph.UploadPart{
-		Shard: req.GetShard(), Index: req.GetPart(), Last: req.GetLast(), Digest: req.GetDigest(), Rows: req.GetRows(),
+		Shard:  req.GetShard(),
+		Index:  req.GetPart(),
+		Last:   req.GetLast(),
+		Digest: req.GetDigest(),
+		Rows:   req.GetRows(),
 	})
 }
 
@@ -169,8 +176,15 @@ func (s *uploadService) encodeShards(shards []graph.UploadShard) []*pb.UploadSha
 	out := make([]*pb.UploadShard, len(shards))
 	for i, sh := range shards {
 		out[i] = &pb.UploadShard{
-			Id: sh.Shard, FirstSlot: uint32(sh.First), LastSlot: uint32(sh.Last), Upload: sh.ID, Active: sh.Active,
-			Phase: sh.Phase.String(), Parts: sh.Parts, Digest: sh.Digest, Backfilling: sh.Backfilling,
+			Id:          sh.Shard,
+			FirstSlot:   uint32(sh.First),
+			LastSlot:    uint32(sh.Last),
+			Upload:      sh.ID,
+			Active:      sh.Active,
+			Phase:       sh.Phase.String(),
+			Parts:       sh.Parts,
+			Digest:      sh.Digest,
+			Backfilling: sh.Backfilling,
 		}
 		for _, t := range sh.Types {
 			if def, ok := s.schema().EdgeTypeByID(t); ok {

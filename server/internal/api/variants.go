@@ -92,8 +92,10 @@ func (sc schemaCodec) selectList(v graph.Vertex, k listKind) (edgeList, error) {
 		return edgeList{}, err
 	}
 	l := edgeList{
-		ListKey: graph.ListKey{Vertex: v, Type: variants[0].ID, Dir: k.dir}, neighbor: k.neighbor, variants: variants,
-		label: k.label,
+		ListKey:  graph.ListKey{Vertex: v, Type: variants[0].ID, Dir: k.dir},
+		neighbor: k.neighbor,
+		variants: variants,
+		label:    k.label,
 	}
 	for _, def := range variants[1:] {
 		l.Type = min(l.Type, def.ID)

@@ -162,8 +162,13 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 
 func encodeVertexJob(v *pb.Vertex, j graph.VertexJob) *pb.VertexJob {
 	return &pb.VertexJob{
-		Vertex: v, State: encodeVertexState(j.State), StartTime: j.StartTime, Total: j.Total, Done: j.Done,
-		Clearing: j.Clearing, Caller: j.Caller,
+		Vertex:    v,
+		State:     encodeVertexState(j.State),
+		StartTime: j.StartTime,
+		Total:     j.Total,
+		Done:      j.Done,
+		Clearing:  j.Clearing,
+		Caller:    j.Caller,
 	}
 }
 

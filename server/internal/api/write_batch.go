@@ -23,7 +23,10 @@ func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesReque
 		return nil, err
 	}
 	return &pb.MutateEdgesResponse{
-		Outcomes: b.outcomes, Errors: b.errors, Token: session.extend(ctx, b.token), Hint: s.hints.forAll(),
+		Outcomes:       b.outcomes,
+		Errors:         b.errors,
+		Token:          session.extend(ctx, b.token),
+		Hint:           s.hints.forAll(),
 		PreviousLabels: b.previousLabels(0, len(b.outcomes)),
 	}, nil
 }
@@ -124,8 +127,12 @@ func (s *graphService) mutateBatch(
 		}
 		v := rpcerr.Report(ctx, s.log, r.Err)
 		a.errors = append(a.errors, &pb.MutationError{
-			Index: uint32(i), Reason: v.Reason, Message: v.Message, Retryable: v.Retryable(), Limit: v.Limit,
-			ResetAt: v.ResetAt,
+			Index:     uint32(i),
+			Reason:    v.Reason,
+			Message:   v.Message,
+			Retryable: v.Retryable(),
+			Limit:     v.Limit,
+			ResetAt:   v.ResetAt,
 		})
 	}
 	s.metrics.CountOutcomes(a.outcomes)

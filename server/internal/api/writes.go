@@ -203,7 +203,9 @@ func (w *edgeWrite) apply(ctx context.Context, batch []Write) error {
 }
 
 func (w *edgeWrite) Finish() (any, error) {
-	s, m, r := w.service, &w.mutation, &w.result
+	s := w.service
+	m := &w.mutation
+	r := &w.result
 	repeatIfBlameless(w, r.Err)
 	if err := w.checkResult(); err != nil {
 		return nil, w.fields().rename(err)
@@ -270,7 +272,8 @@ func (w *edgeWrite) checkResult() error {
 		return w.err
 	}
 
-	m, r := &w.mutation, &w.result
+	m := &w.mutation
+	r := &w.result
 	if m.Op == graph.OpToggle && w.def.Labels != graph.NoLabels { // A toggle also reports a new label as created.
 		a, _ := graph.DecodeAttributes(m.Props) // The handler encoded them.
 		if len(a.Labels) > 0 && a.Labels[0] != r.PreviousLabel {
@@ -338,7 +341,10 @@ func decodeQuota(q *pb.Quota) *graph.Quota {
 		return nil
 	}
 	return &graph.Quota{
-		Name: q.Name, Limit: q.Limit, PeriodSeconds: q.PeriodSeconds, UTCOffsetSeconds: int64(q.UtcOffsetSeconds),
+		Name:             q.Name,
+		Limit:            q.Limit,
+		PeriodSeconds:    q.PeriodSeconds,
+		UTCOffsetSeconds: int64(q.UtcOffsetSeconds),
 	}
 }
 
@@ -357,7 +363,8 @@ func (sc schemaCodec) decodeConditions(def *graph.EdgeTypeDef, in []*pb.Conditio
 		return nil, graph.Invalidf("conditions", fmt.Sprintf("at most %d", graph.MaxConditions), "got %d", len(in))
 	}
 	for i, c := range in {
-		field, dir := elementPath("conditions", i)+".type", graph.Out
+		field := elementPath("conditions", i) + ".type"
+		dir := graph.Out
 		if c.GetReverse() {
 			dir = graph.In
 		}

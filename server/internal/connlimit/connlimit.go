@@ -274,5 +274,6 @@ func (c *Conn) untrackLocked() {
 	i := slices.Index(c.l.pending, c)
 	c.l.pending = slices.Delete(c.l.pending, i, i+1)
 	c.reserveLocked(-c.reserved)
-	c.source, c.released = nil, 0
+	c.source = nil
+	c.released = 0
 }

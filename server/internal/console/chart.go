@@ -87,7 +87,9 @@ func buildCharts(nodes []nodeRow, names nodeNames) []chart {
 		c := chart{Title: title, Times: times}
 		for _, n := range nodes {
 			s := series{
-				Name: names.Of(n.GetId()), Color: n.Color, Values: make([]*float64, len(times)),
+				Name:   names.Of(n.GetId()),
+				Color:  n.Color,
+				Values: make([]*float64, len(times)),
 				Silent: n.Activity == nil,
 			}
 			for _, p := range n.History.GetPoints() {
@@ -99,7 +101,9 @@ func buildCharts(nodes []nodeRow, names nodeNames) []chart {
 		}
 		return c
 	}
-	reads, writes, redis := (*pb.ActivityPoint).GetReads, (*pb.ActivityPoint).GetWrites, (*pb.ActivityPoint).GetResp
+	reads := (*pb.ActivityPoint).GetReads
+	writes := (*pb.ActivityPoint).GetWrites
+	redis := (*pb.ActivityPoint).GetResp
 	charts := []chart{
 		build("Reads per second", rateOf(reads)),
 		build("Writes per second", rateOf(writes)),

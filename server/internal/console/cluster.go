@@ -72,8 +72,10 @@ func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error)
 	report := health.Report{Problems: health.Decode(cluster.GetHealth().GetProblems())}
 	names := nameNodes(cluster)
 	p := clusterPage{
-		Cluster: cluster, Names: names, Problems: groupProblems(report, names),
-		Methods: mergeMethods(activity.GetNodes()),
+		Cluster:  cluster,
+		Names:    names,
+		Problems: groupProblems(report, names),
+		Methods:  mergeMethods(activity.GetNodes()),
 	}
 	nodes := nodeRows(cluster, activity)
 	p.Charts = buildCharts(nodes, names)

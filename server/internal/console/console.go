@@ -43,8 +43,12 @@ type page struct {
 // New returns a Console that reads its data through conn. It calls logError if a template fails.
 func New(conn grpc.ClientConnInterface, logError func(error)) *Console {
 	return &Console{
-		admin: pb.NewAdminClient(conn), activity: pb.NewActivityClient(conn), cache: pb.NewCacheClient(conn),
-		cluster: pb.NewClusterClient(conn), counters: pb.NewCountersClient(conn), graph: pb.NewGraphClient(conn),
+		admin:    pb.NewAdminClient(conn),
+		activity: pb.NewActivityClient(conn),
+		cache:    pb.NewCacheClient(conn),
+		cluster:  pb.NewClusterClient(conn),
+		counters: pb.NewCountersClient(conn),
+		graph:    pb.NewGraphClient(conn),
 		logError: logError,
 	}
 }
@@ -121,7 +125,8 @@ func (c *Console) serve(p page, pages []page) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), loadTimeout)
 		defer cancel()
-		v, code := layoutData{page: p, Pages: pages, Now: time.Now()}, http.StatusOK
+		v := layoutData{page: p, Pages: pages, Now: time.Now()}
+		code := http.StatusOK
 		var err error
 		if v.Data, err = p.load(ctx, r); err != nil {
 			v.Error, code = status.Convert(err).Message(), httpCode(status.Code(err))

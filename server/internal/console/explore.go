@@ -245,8 +245,12 @@ func (c *Console) loadList(ctx context.Context, v *pb.Vertex, l *listRow, q url.
 		return exploreLink(v, "list", q.Get("list"), "order", order, "label", label, "page", page)
 	}
 	req := &pb.ListEdgesRequest{
-		Vertex: v, Type: l.Type, Direction: l.Direction, PageSize: edgesPerPage, PageToken: q.Get("page"),
-		Label: out.Label,
+		Vertex:    v,
+		Type:      l.Type,
+		Direction: l.Direction,
+		PageSize:  edgesPerPage,
+		PageToken: q.Get("page"),
+		Label:     out.Label,
 	}
 	for _, o := range orders {
 		selected := q.Get("order") == o.name

@@ -17,9 +17,18 @@ import (
 // templateFuncs returns the formatting functions that templates use.
 func templateFuncs() template.FuncMap {
 	return template.FuncMap{
-		"count": formatCount, "rate": formatRate, "seconds": formatSeconds, "size": formatBytes,
-		"short": abbreviateID, "time": formatTime, "percent": formatPercent, "vertex": formatVertex,
-		"direction": formatDirection, "method": formatMethod, "state": formatState, "operation": describeOperation,
+		"count":     formatCount,
+		"rate":      formatRate,
+		"seconds":   formatSeconds,
+		"size":      formatBytes,
+		"short":     abbreviateID,
+		"time":      formatTime,
+		"percent":   formatPercent,
+		"vertex":    formatVertex,
+		"direction": formatDirection,
+		"method":    formatMethod,
+		"state":     formatState,
+		"operation": describeOperation,
 	}
 }
 

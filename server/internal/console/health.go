@@ -130,7 +130,8 @@ const highSinkLag = 10
 // sinkTile shows the largest sink lag of any shard. Only a shard's leader reports its lag.
 func sinkTile(cluster *pb.GetClusterResponse, nodes []nodeRow) tile {
 	const label = "Sink lag"
-	lags, configured := map[uint32]float64{}, false
+	lags := map[uint32]float64{}
+	configured := false
 	for _, n := range nodes {
 		configured = configured || n.History.GetHasSink()
 		for shard, lag := range n.Activity.GetSinkLagSeconds() { // any order: computes maximums
@@ -146,14 +147,16 @@ func sinkTile(cluster *pb.GetClusterResponse, nodes []nodeRow) tile {
 		return tile{Label: label, Value: "no sink", Note: "none is configured"}
 	}
 	var worst uint32
-	highest, missing := -1.0, 0
+	highest := -1.0
+	missing := 0
 	for _, s := range cluster.GetShards() {
 		switch lag, ok := lags[s.GetId()]; {
 		case s.GetCatalog():
 		case !ok || s.GetLeader() == "":
 			missing++
 		case lag > highest:
-			worst, highest = s.GetId(), lag
+			worst = s.GetId()
+			highest = lag
 		}
 	}
 	switch {

@@ -86,8 +86,13 @@ func (c *Console) loadHeat(ctx context.Context, r *http.Request) (any, error) {
 	}
 	p.Unreachable = nameNodes(cluster).ofAll(heat.GetUnreachableNodes())
 	p.Map = heatMap{
-		First: heat.GetFirst(), Minutes: int(heat.GetMinutes()), SlotsPerRange: int(heat.GetSlotsPerRange()),
-		Reads: heat.GetReads(), Writes: heat.GetWrites(), Shards: []slotOwner{}, Hot: []hotCell{},
+		First:         heat.GetFirst(),
+		Minutes:       int(heat.GetMinutes()),
+		SlotsPerRange: int(heat.GetSlotsPerRange()),
+		Reads:         heat.GetReads(),
+		Writes:        heat.GetWrites(),
+		Shards:        []slotOwner{},
+		Hot:           []hotCell{},
 	}
 	for _, s := range cluster.GetShards() {
 		if !s.GetCatalog() {
@@ -157,7 +162,8 @@ func (m *heatMap) hottest() []hotRange {
 	}
 	for i := range m.Reads {
 		r := &ranges[i%len(ranges)]
-		r.Reads, r.Writes = max(r.Reads, m.Reads[i]), max(r.Writes, m.Writes[i])
+		r.Reads = max(r.Reads, m.Reads[i])
+		r.Writes = max(r.Writes, m.Writes[i])
 	}
 	ranges = slices.DeleteFunc(ranges, func(r hotRange) bool { return sum(r.Reads, r.Writes) == 0 })
 	slices.SortStableFunc(ranges, func(a, b hotRange) int {

@@ -105,7 +105,8 @@ func (c *Console) loadJobs(ctx context.Context, _ *http.Request) (any, error) {
 
 func dataJobs(jobs *pb.ListJobsResponse) (out []runningJob) {
 	kinds := map[pb.VertexState]graph.JobKind{
-		pb.VertexState_VERTEX_DELETING: graph.JobDeleteVertex, pb.VertexState_VERTEX_HIDING: graph.JobHideVertex,
+		pb.VertexState_VERTEX_DELETING: graph.JobDeleteVertex,
+		pb.VertexState_VERTEX_HIDING:   graph.JobHideVertex,
 		pb.VertexState_VERTEX_UNHIDING: graph.JobUnhideVertex,
 	}
 	for _, j := range jobs.GetVertices() {
@@ -114,15 +115,22 @@ func dataJobs(jobs *pb.ListJobsResponse) (out []runningJob) {
 			kind = graph.JobClearEdges
 		}
 		out = append(out, runningJob{
-			Kind: kind, Target: vertexTarget(j.GetVertex()), Done: float64(j.GetDone()),
+			Kind:      kind,
+			Target:    vertexTarget(j.GetVertex()),
+			Done:      float64(j.GetDone()),
 			Max:       float64(j.GetTotal()),
 			Progress:  formatCount(j.GetDone()) + " of " + formatCount(j.GetTotal()) + " edges",
-			StartTime: j.GetStartTime(), Caller: j.GetCaller(),
+			StartTime: j.GetStartTime(),
+			Caller:    j.GetCaller(),
 		})
 	}
 	add := func(kind graph.JobKind, name string, done float64) {
 		out = append(out, runningJob{
-			Kind: kind, Target: target{Name: name}, Done: done, Max: 1, Progress: formatPercent(done, 1),
+			Kind:     kind,
+			Target:   target{Name: name},
+			Done:     done,
+			Max:      1,
+			Progress: formatPercent(done, 1),
 		})
 	}
 	for _, b := range jobs.GetBackfills() {

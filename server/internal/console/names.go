@@ -14,7 +14,8 @@ type nodeNames map[string]string
 // nameNodes names each node by its gRPC address, or by its peer address if the former is a wildcard.
 // If a node shares that address with a current member, its name also has its ID. cluster may be nil.
 func nameNodes(cluster *pb.GetClusterResponse) nodeNames {
-	names, members := nodeNames{}, map[string]int{}
+	names := nodeNames{}
+	members := map[string]int{}
 	for _, n := range cluster.GetNodes() {
 		addr := n.GetGrpcAddr()
 		if host, _, _ := net.SplitHostPort(addr); host == "" || net.ParseIP(host).IsUnspecified() {
@@ -55,7 +56,8 @@ func (names nodeNames) In(message string) string {
 	for id := range names {
 		pairs = append(pairs, id, names.Of(id), abbreviateID(id), names.Of(id))
 	}
-	replacer, parts := strings.NewReplacer(pairs...), strings.Split(message, "`")
+	replacer := strings.NewReplacer(pairs...)
+	parts := strings.Split(message, "`")
 	for i := 0; i < len(parts); i += 2 {
 		parts[i] = replacer.Replace(parts[i])
 	}

@@ -43,9 +43,12 @@ type streamMethod struct {
 // New returns a Conn that runs calls through the interceptors. After Close, calls fail with errClosed.
 func New(unary grpc.UnaryServerInterceptor, stream grpc.StreamServerInterceptor, errClosed error) *Conn {
 	return &Conn{
-		running: semaphore.NewWeighted(math.MaxInt64),
-		unary:   unary, stream: stream, errClosed: errClosed,
-		unaryMethods: map[string]unaryMethod{}, streamMethods: map[string]streamMethod{},
+		running:       semaphore.NewWeighted(math.MaxInt64),
+		unary:         unary,
+		stream:        stream,
+		errClosed:     errClosed,
+		unaryMethods:  map[string]unaryMethod{},
+		streamMethods: map[string]streamMethod{},
 	}
 }
 
@@ -57,7 +60,9 @@ func (c *Conn) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	for _, s := range desc.Streams {
 		name := "/" + desc.ServiceName + "/" + s.StreamName
 		c.streamMethods[name] = streamMethod{impl, s.Handler, &grpc.StreamServerInfo{
-			FullMethod: name, IsClientStream: s.ClientStreams, IsServerStream: s.ServerStreams,
+			FullMethod:     name,
+			IsClientStream: s.ClientStreams,
+			IsServerStream: s.ServerStreams,
 		}}
 	}
 }
@@ -86,7 +91,8 @@ func (c *Conn) Invoke(ctx context.Context, method string, args, reply any, _ ...
 // modify a message after sending it. Watch sends already encoded data as protobuf unknown fields.
 // shallowCopy decodes those, so the receiver sees the same message as a remote client would.
 func shallowCopy(to, from any) error {
-	dst, src := to.(proto.Message).ProtoReflect(), from.(proto.Message).ProtoReflect()
+	dst := to.(proto.Message).ProtoReflect()
+	src := from.(proto.Message).ProtoReflect()
 	src.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		dst.Set(f, v)
 		return true
@@ -106,8 +112,13 @@ func (c *Conn) NewStream(
 		return nil, status.Errorf(codes.Unimplemented, "%s is not a server-streaming method", method)
 	}
 	return &clientSide{
-		conn: c, streamMethod: s, ctx: ctx, responses: make(chan any), consumed: make(chan struct{}, 1),
-		started: make(chan struct{}), done: make(chan struct{}),
+		conn:         c,
+		streamMethod: s,
+		ctx:          ctx,
+		responses:    make(chan any),
+		consumed:     make(chan struct{}, 1),
+		started:      make(chan struct{}),
+		done:         make(chan struct{}),
 	}, nil
 }
 

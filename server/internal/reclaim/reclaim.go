@@ -158,13 +158,15 @@ func (r *Reclaimer) round(ctx context.Context) error {
 // countGarbage adds the bytes deleted since its previous call to r.garbage. It reports whether the
 // rate of deletes has dropped enough to start a compaction.
 func (r *Reclaimer) countGarbage(low bool) (quiet bool) {
-	deleted, changeLog := r.cfg.Replicas.DeletedBytes(), r.cfg.Replicas.ChangeLogBytes()
+	deleted := r.cfg.Replicas.DeletedBytes()
+	changeLog := r.cfg.Replicas.ChangeLogBytes()
 	added := deleted - r.deleted
 	r.garbage += added
 	if low && changeLog < r.changeLog {
 		r.trimmed += r.changeLog - changeLog
 	}
-	r.deleted, r.changeLog = deleted, changeLog
+	r.deleted = deleted
+	r.changeLog = changeLog
 	return added <= r.garbage/quietDivisor
 }
 
@@ -192,7 +194,10 @@ func (r *Reclaimer) compact(ctx context.Context, start time.Time, size uint64, l
 		r.retryAt = time.Now().Add(max(retryDelay, time.Since(start)))
 		return err
 	}
-	r.garbage, r.trimmed, r.pinned, r.compacted = 0, 0, pinned, start
+	r.garbage = 0
+	r.trimmed = 0
+	r.pinned = pinned
+	r.compacted = start
 	if low {
 		r.lowDiskAt = time.Now().Add(lowDiskPeriod)
 	}

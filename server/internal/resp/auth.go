@@ -41,10 +41,12 @@ func (c *conn) setCaller(caller *auth.Caller) (errText string) {
 	c.budget.moveTo(c.server.buffers.Share(caller, capacity.Read))
 
 	if c.caller == nil {
-		c.in.maxArgs, c.in.maxBytes = c.server.cfg.MaxArgs, c.server.cfg.MaxCommandBytes
+		c.in.maxArgs = c.server.cfg.MaxArgs
+		c.in.maxBytes = c.server.cfg.MaxCommandBytes
 		c.out.max = c.server.cfg.MaxOutputBytes
 		_ = c.net.SetReadDeadline(time.Time{}) // the next read sets the idle deadline
-		c.deadlineSetAt, c.gotCommand = time.Time{}, true
+		c.deadlineSetAt = time.Time{}
+		c.gotCommand = true
 	}
 	c.caller = caller
 	return ""
@@ -115,7 +117,8 @@ func (c *conn) authorize(cmd *command) (errText string) {
 }
 
 func planAuth(p *planner, args [][]byte) {
-	user, secret := []byte("default"), args[len(args)-1]
+	user := []byte("default")
+	secret := args[len(args)-1]
 	switch {
 	case len(args) > 3:
 		p.fail(errSyntax)
@@ -177,7 +180,8 @@ func parseHello(args [][]byte) (h helloArgs, errText string) {
 	for i := 2; i < len(args); {
 		switch {
 		case equalFold(args[i], "AUTH") && i+2 < len(args):
-			h.user, h.secret = args[i+1], args[i+2]
+			h.user = args[i+1]
+			h.secret = args[i+2]
 			i += 3
 		case equalFold(args[i], "SETNAME") && i+1 < len(args):
 			name := string(args[i+1])

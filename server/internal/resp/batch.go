@@ -75,7 +75,9 @@ func (b *batch) reset() {
 	clear(b.replies)
 	clear(b.edits)
 	clear(b.results)
-	b.schema, b.stringEdits, b.stringID = nil, nil, ""
+	b.schema = nil
+	b.stringEdits = nil
+	b.stringID = ""
 	b.replies = b.replies[:0]
 	b.edits = b.edits[:0]
 	b.startsKey = b.startsKey[:0]
@@ -102,7 +104,9 @@ func (b *batch) appendEdit(e graph.CounterEdit, startsKey bool) {
 
 // truncate keeps only the given numbers of replies and edits.
 func (b *batch) truncate(replies, edits int) {
-	b.replies, b.edits, b.startsKey = b.replies[:replies], b.edits[:edits], b.startsKey[:edits]
+	b.replies = b.replies[:replies]
+	b.edits = b.edits[:edits]
+	b.startsKey = b.startsKey[:edits]
 	for n := len(b.stringEdits); n > 0 && b.stringEdits[n-1].index >= edits; n-- {
 		b.stringEdits = b.stringEdits[:n-1]
 	}
@@ -189,7 +193,8 @@ func (b *batch) readChunk(ctx context.Context, backend Backend, s *graph.Session
 	for i := from; i < to; i++ {
 		b.lookups = append(b.lookups, graph.CounterLookup(b.edits[i].Counter))
 	}
-	ro, values := graph.ReadOptions{Token: s.TokenFor(backend.Owners(), b.lookups)}, make([]graph.LookupResult, to-from)
+	ro := graph.ReadOptions{Token: s.TokenFor(backend.Owners(), b.lookups)}
+	values := make([]graph.LookupResult, to-from)
 	token, err := backend.Lookup(ctx, ro, b.lookups, graph.AllTime(), values)
 	if changed := backend.Schema().CheckRevision(b.schema.Revision()); changed != nil {
 		err = changed // The values may belong to other metrics.
@@ -201,7 +206,8 @@ func (b *batch) readChunk(ctx context.Context, backend Backend, s *graph.Session
 		}
 		v := &values[i-from]
 		b.results[i] = graph.EditResult{EditResult: counter.EditResult{
-			Before: counter.Counter{Value: v.Value, Exists: v.Found, ExpireAt: v.Time}, Value: v.Value,
+			Before:  counter.Counter{Value: v.Value, Exists: v.Found, ExpireAt: v.Time},
+			Value:   v.Value,
 			Outcome: counter.Applied,
 		}}
 	}

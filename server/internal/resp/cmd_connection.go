@@ -162,7 +162,14 @@ func checkClientName(name string) (errText string) {
 func planClient(p *planner, args [][]byte) {
 	sub := lower(truncate(args[1], maxEcho))
 	arity, known := map[string]int{
-		"id": 2, "getname": 2, "setname": 3, "setinfo": 4, "info": 2, "list": -2, "no-evict": 3, "no-touch": 3,
+		"id":       2,
+		"getname":  2,
+		"setname":  3,
+		"setinfo":  4,
+		"info":     2,
+		"list":     -2,
+		"no-evict": 3,
+		"no-touch": 3,
 	}[sub]
 	if !known {
 		p.fail("ERR unknown subcommand '" + string(truncate(args[1], maxEcho)) + "'. Try CLIENT HELP.")

@@ -172,7 +172,8 @@ func planHMGet(p *planner, args [][]byte) {
 		}
 	}
 	s := p.addReply(replyFields)
-	s.args, s.n = slices.Clone(args[2:]), int64(v.Type)
+	s.args = slices.Clone(args[2:])
+	s.n = int64(v.Type)
 }
 
 func replyNulls(n int) replyFunc {

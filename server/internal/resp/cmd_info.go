@@ -90,7 +90,8 @@ func planCommand(p *planner, args [][]byte) {
 		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) { c.writeCommands(c.server.commands.all) })
 		return
 	}
-	sub, names := lower(truncate(args[1], maxEcho)), args[2:]
+	sub := lower(truncate(args[1], maxEcho))
+	names := args[2:]
 	switch sub {
 	case "count":
 		if len(names) > 0 {

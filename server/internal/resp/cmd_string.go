@@ -110,7 +110,9 @@ func (p *planner) put(name, value []byte, e graph.CounterEdit) bool {
 		p.fail(errText)
 		return false
 	}
-	e.Counter, e.Kind, e.Value = ref, counter.Put, v
+	e.Counter = ref
+	e.Kind = counter.Put
+	e.Value = v
 	p.batch.addEdit(e)
 	return true
 }
@@ -165,7 +167,8 @@ func planSet(p *planner, args [][]byte) {
 		case equalFold(a, "KEEPTTL") && unit == "":
 			e.KeepExpiry = true
 		case isCompatibleUnit(a, unit) && !e.KeepExpiry && i+1 < len(args):
-			unit, amount = lower(a), args[i+1]
+			unit = lower(a)
+			amount = args[i+1]
 			i++
 		default:
 			p.fail(errSyntax)
@@ -206,9 +209,11 @@ func planGetEX(p *planner, args [][]byte) {
 		a := args[i]
 		switch {
 		case equalFold(a, "PERSIST") && unit == "":
-			e.Kind, e.If = counter.Expire, counter.IfExpiring
+			e.Kind = counter.Expire
+			e.If = counter.IfExpiring
 		case isCompatibleUnit(a, unit) && e.If == 0 && i+1 < len(args):
-			unit, amount = lower(a), args[i+1]
+			unit = lower(a)
+			amount = args[i+1]
 			i++
 		default:
 			p.fail(errSyntax)

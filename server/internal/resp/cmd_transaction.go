@@ -85,7 +85,8 @@ func planExec(p *planner, _ [][]byte) {
 		p.fail(errExecAbort)
 		return
 	}
-	replies, from := len(p.batch.replies), len(p.batch.edits)
+	replies := len(p.batch.replies)
+	from := len(p.batch.edits)
 	p.addReply(func(c *conn, s *pendingReply, _ []graph.EditResult) {
 		c.w.arrayHeader(int(s.n))
 	}).n = int64(len(tx.queue))
@@ -95,7 +96,8 @@ func planExec(p *planner, _ [][]byte) {
 	colocated := p.isSingleSlot(from) || p.isSingleVertexKey(from)
 	if !colocated || len(p.batch.edits)-from > maxEdits {
 		p.batch.truncate(replies, from)
-		p.from, p.cmd = from, p.conn.server.commands.byName["exec"]
+		p.from = from
+		p.cmd = p.conn.server.commands.byName["exec"]
 		p.fail(errCrossSlot)
 		return
 	}
@@ -120,7 +122,9 @@ func (p *planner) isSingleVertexKey(from int) bool {
 	var first graph.Vertex
 	var storesNumber, storesHash bool
 	for i, e := range p.batch.edits[from:] {
-		v, ok, isNumber := e.Counter.Vertex, true, e.Counter.Key != ""
+		v := e.Counter.Vertex
+		ok := true
+		isNumber := e.Counter.Key != ""
 		if isNumber {
 			v, _, ok = p.parseVertex([]byte(e.Counter.Key))
 		}
@@ -131,7 +135,8 @@ func (p *planner) isSingleVertexKey(from int) bool {
 			return false
 		}
 		if e.Kind == counter.Add || e.Kind == counter.Put {
-			storesNumber, storesHash = storesNumber || isNumber, storesHash || !isNumber
+			storesNumber = storesNumber || isNumber
+			storesHash = storesHash || !isNumber
 		}
 	}
 	return !storesNumber || !storesHash

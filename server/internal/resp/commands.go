@@ -118,7 +118,8 @@ func newCommandTable() *commandTable {
 	c := &commandTable{byName: map[string]*command{}, unknown: &command{commandSpec: commandSpec{name: "unknown"}}}
 	for _, r := range commandSpecs() {
 		cmd := &command{commandSpec: r}
-		cmd.noAuth, cmd.role = slices.Contains(cmd.flagList(), "no_auth"), auth.Read
+		cmd.noAuth = slices.Contains(cmd.flagList(), "no_auth")
+		cmd.role = auth.Read
 		switch {
 		case slices.Contains(cmd.flagList(), "write"):
 			cmd.role = auth.Write

@@ -32,11 +32,14 @@ type Config struct {
 // Defaults returns the default configuration.
 func Defaults() Config {
 	return Config{
-		MaxConnections: 10_000, IdleTimeout: 10 * time.Minute,
-		MaxArgs: 1 << 16, MaxCommandBytes: 1 << 20,
-		MaxOutputBytes: 16 << 20, WriteTimeout: 10 * time.Second,
-		MaxBufferBytes: 128 << 20,
-		RequestTimeout: 2500 * time.Millisecond, // go-redis times out and retries after 3 seconds
+		MaxConnections:  10_000,
+		IdleTimeout:     10 * time.Minute,
+		MaxArgs:         1 << 16,
+		MaxCommandBytes: 1 << 20,
+		MaxOutputBytes:  16 << 20,
+		WriteTimeout:    10 * time.Second,
+		MaxBufferBytes:  128 << 20,
+		RequestTimeout:  2500 * time.Millisecond, // go-redis times out and retries after 3 seconds
 	}
 }
 

@@ -61,11 +61,15 @@ type conn struct {
 func (s *Server) newConn(n net.Conn) *conn {
 	memory := &budget{share: s.buffers.Share(capacity.Unauthenticated, capacity.Read)}
 	c := &conn{
-		budget: memory,
-		server: s, net: n, id: s.lastConnID.Add(1), connectedAt: time.Now(), bufferSize: smallBufferSize,
-		timeout: sharedTimeout{limit: s.cfg.RequestTimeout},
-		in:      newDecoder(s.cfg.MaxArgs, s.cfg.MaxCommandBytes),
-		out:     newOutputBuffer(n, &s.cfg, memory, &s.stats.bytesOut, s.host.TLS != nil),
+		budget:      memory,
+		server:      s,
+		net:         n,
+		id:          s.lastConnID.Add(1),
+		connectedAt: time.Now(),
+		bufferSize:  smallBufferSize,
+		timeout:     sharedTimeout{limit: s.cfg.RequestTimeout},
+		in:          newDecoder(s.cfg.MaxArgs, s.cfg.MaxCommandBytes),
+		out:         newOutputBuffer(n, &s.cfg, memory, &s.stats.bytesOut, s.host.TLS != nil),
 	}
 	c.name.Store(new(string))
 	c.lastSeen.Store(c.connectedAt.UnixMicro())
@@ -198,7 +202,8 @@ func (c *conn) updateReadDeadline() {
 	// Setting a deadline costs about as much as a small read, so skip it if the deadline was set
 	// within the last eighth of the idle timeout.
 	if now := time.Now(); now.Sub(c.deadlineSetAt) > idle/8 {
-		c.deadlineSetAt, c.gotCommand = now, false
+		c.deadlineSetAt = now
+		c.gotCommand = false
 		_ = c.net.SetReadDeadline(now.Add(idle)) // the next read reports any error
 	}
 }

@@ -108,7 +108,9 @@ func (d *decoder) readArrayHeader() (ok bool, err error) {
 	if !valid || n > int64(d.maxArgs) {
 		return false, protocolError("invalid multibulk length")
 	}
-	d.spans, d.argBytes, d.bulkLen = d.spans[:0], 0, -1
+	d.spans = d.spans[:0]
+	d.argBytes = 0
+	d.bulkLen = -1
 	if d.argsLeft = int(max(n, 0)); d.argsLeft == 0 {
 		d.start = d.pos
 	}
@@ -153,7 +155,8 @@ func (d *decoder) readBulkHeader() (ok bool, err error) {
 	if !valid || n < 0 || n > int64(d.maxBytes-d.argBytes) {
 		return false, protocolError("invalid bulk length")
 	}
-	d.bulkLen, d.argBytes = int(n), d.argBytes+int(n)
+	d.bulkLen = int(n)
+	d.argBytes = d.argBytes + int(n)
 	return true, nil
 }
 

@@ -89,7 +89,12 @@ type outputBuffer struct {
 
 func newOutputBuffer(c net.Conn, cfg *Config, b *budget, written *atomic.Uint64, isTLS bool) *outputBuffer {
 	o := &outputBuffer{
-		net: c, timeout: cfg.WriteTimeout, max: cfg.MaxOutputBytes, budget: b, written: written, isTLS: isTLS,
+		net:     c,
+		timeout: cfg.WriteTimeout,
+		max:     cfg.MaxOutputBytes,
+		budget:  b,
+		written: written,
+		isTLS:   isTLS,
 	}
 	o.changed = sync.NewCond(&o.mu)
 	return o
@@ -151,7 +156,8 @@ func (o *outputBuffer) drain() {
 		o.changed.Broadcast()
 	}
 	o.budget.release(len(o.pending))
-	o.pending, o.draining = nil, false
+	o.pending = nil
+	o.draining = false
 }
 
 func (o *outputBuffer) sendAll(b []byte) error {

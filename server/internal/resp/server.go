@@ -89,7 +89,10 @@ func Listen(
 		return nil, err
 	}
 	s := &Server{
-		cfg: cfg, host: host, startedAt: time.Now(), commands: newCommandTable(),
+		cfg:         cfg,
+		host:        host,
+		startedAt:   time.Now(),
+		commands:    newCommandTable(),
 		conns:       map[*conn]struct{}{},
 		connections: capacity.NewLimit("resp_connections", "resp.max_connections", cfg.MaxConnections),
 		buffers:     capacity.NewLimit("resp_buffer_bytes", "resp.max_buffer_bytes", cfg.MaxBufferBytes),

@@ -40,9 +40,13 @@ type CommandStats struct {
 // Stats returns a snapshot of the server's counters.
 func (s *Server) Stats() Stats {
 	st := Stats{
-		BufferBytes: s.buffers.Used(), Accepted: s.stats.accepted.Load(), Rejected: s.stats.rejected.Load(),
-		Panics: s.stats.panics.Load(), BytesIn: s.stats.bytesIn.Load(), BytesOut: s.stats.bytesOut.Load(),
-		Batches: s.stats.batches.Load(),
+		BufferBytes: s.buffers.Used(),
+		Accepted:    s.stats.accepted.Load(),
+		Rejected:    s.stats.rejected.Load(),
+		Panics:      s.stats.panics.Load(),
+		BytesIn:     s.stats.bytesIn.Load(),
+		BytesOut:    s.stats.bytesOut.Load(),
+		Batches:     s.stats.batches.Load(),
 	}
 	s.mu.Lock()
 	st.Connections = len(s.conns)

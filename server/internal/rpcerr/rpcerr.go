@@ -132,10 +132,16 @@ func (e Error) Retryable() bool { return e.retryAfter > 0 }
 // respPrefixes lists the reasons whose Redis error prefix is not the default, TRYAGAIN or ERR. Redis clients
 // automatically retry errors that start with TRYAGAIN or LOADING, so those must imply that nothing was changed.
 var respPrefixes = map[string]string{
-	"OUTCOME_UNKNOWN": resp.UnknownOutcome, "CONNECTION_LOST": resp.UnknownOutcome,
-	"DEADLINE_EXCEEDED": "TIMEOUT", "CANCELED": "TIMEOUT", "DISK_FULL": "MISCONF", "NOT_READY": "LOADING",
-	"API_KEY_MISSING": "NOAUTH", "API_KEYS_NOT_CONFIGURED": "NOAUTH", "API_KEY_INVALID": "WRONGPASS",
-	"FORBIDDEN": "NOPERM",
+	"OUTCOME_UNKNOWN":         resp.UnknownOutcome,
+	"CONNECTION_LOST":         resp.UnknownOutcome,
+	"DEADLINE_EXCEEDED":       "TIMEOUT",
+	"CANCELED":                "TIMEOUT",
+	"DISK_FULL":               "MISCONF",
+	"NOT_READY":               "LOADING",
+	"API_KEY_MISSING":         "NOAUTH",
+	"API_KEYS_NOT_CONFIGURED": "NOAUTH",
+	"API_KEY_INVALID":         "WRONGPASS",
+	"FORBIDDEN":               "NOPERM",
 }
 
 // RESP formats the error for the Redis protocol.

@@ -81,11 +81,14 @@ func Open(cfg Config, log *slog.Logger) (*Tracer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("tracing: %w", err)
 	}
-	t := &Tracer{log: log, provider: sdktrace.NewTracerProvider(
-		sdktrace.WithBatcher(exporter),
-		sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.TraceIDRatioBased(cfg.SampleRatio))),
-		sdktrace.WithResource(resource.NewSchemaless(attribute.String("service.name", "lianad"))),
-	)}
+	t := &Tracer{
+		log: log,
+		provider: sdktrace.NewTracerProvider(
+			sdktrace.WithBatcher(exporter),
+			sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.TraceIDRatioBased(cfg.SampleRatio))),
+			sdktrace.WithResource(resource.NewSchemaless(attribute.String("service.name", "lianad"))),
+		),
+	}
 	t.tracer = t.provider.Tracer("github.com/lianadb/liana")
 	t.calls = t.statsHandler()
 	return t, nil

@@ -132,7 +132,8 @@ func handleRoutingError(
 func writeStatus(w http.ResponseWriter, code int, st *status.Status) {
 	b, err := newMarshaler().Marshal(st.Proto())
 	if err != nil { // a detail has an unregistered message type
-		b, code = []byte(`{"code":13,"message":"internal error"}`+"\n"), http.StatusInternalServerError
+		b = []byte(`{"code":13,"message":"internal error"}` + "\n")
+		code = http.StatusInternalServerError
 	}
 	h := w.Header()
 	h.Del("Trailer")

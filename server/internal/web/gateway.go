@@ -111,7 +111,8 @@ func (g *Gateway) serveAPI(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	body := &meteredBody{
-		ReadCloser: http.MaxBytesReader(w, r.Body, int64(g.cfg.MaxBodyBytes)), memory: memory,
+		ReadCloser: http.MaxBytesReader(w, r.Body, int64(g.cfg.MaxBodyBytes)),
+		memory:     memory,
 	}
 	defer body.release()
 	r.Body = body

@@ -81,7 +81,10 @@ func (e example) addTo(op jsonObject) {
 	}
 	if e.Timeout != "" {
 		op["parameters"] = append(parameters, jsonObject{
-			"name": "Grpc-Timeout", "in": "header", "type": "string", "x-example": e.Timeout,
+			"name":        "Grpc-Timeout",
+			"in":          "header",
+			"type":        "string",
+			"x-example":   e.Timeout,
 			"description": "The deadline of the request, such as 2S for 2 seconds or 500m for 500 milliseconds.",
 		})
 	}

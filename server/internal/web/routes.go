@@ -135,7 +135,8 @@ func (rt route) checkBody(r *http.Request, params map[string]string) error {
 	}
 	r.Body = io.NopCloser(&read)
 	for _, name := range rt.pathFields {
-		value, set := protoreflect.ValueOfMessage(body), false
+		value := protoreflect.ValueOfMessage(body)
+		set := false
 		for part := range strings.SplitSeq(name, ".") {
 			m := value.Message()
 			field := m.Descriptor().Fields().ByName(protoreflect.Name(part))
@@ -153,7 +154,8 @@ func (rt route) acceptsParam(name string) bool {
 	if rt.hasBody {
 		return false
 	}
-	msg, protoNames := rt.input, []string{}
+	msg := rt.input
+	protoNames := []string{}
 	for part := range strings.SplitSeq(name, ".") {
 		if msg == nil {
 			return false

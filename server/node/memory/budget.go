@@ -66,7 +66,9 @@ func NewBudget(s Settings) Budget {
 	// The page cache gets the largest share. It holds only lists that were requested, whereas a
 	// block in Pebble's cache also holds many neighboring lists. It lends part of its share to the
 	// edge filters when they need it.
-	b.State.BlockCache, b.PageCache, b.Dictionary = rest*21/100, rest*72/100, rest*7/100
+	b.State.BlockCache = rest * 21 / 100
+	b.PageCache = rest * 72 / 100
+	b.Dictionary = rest * 7 / 100
 
 	b.GoLimit = usable
 	if pebblekv.OffHeap {

@@ -10,7 +10,8 @@ import (
 // TuneGC applies GoLimit and MinHeapGrowth to the whole process, overriding GOMEMLIMIT and GOGC.
 // The returned function restores the previous settings.
 func (b Budget) TuneGC() (restore func()) {
-	limit, percent := debug.SetMemoryLimit(b.GoLimit), debug.SetGCPercent(100)
+	limit := debug.SetMemoryLimit(b.GoLimit)
+	percent := debug.SetGCPercent(100)
 	t := &gcTuner{minGrowth: uint64(b.MinHeapGrowth)}
 	t.adjust()
 	return func() {

@@ -28,7 +28,8 @@ func (s Size) String() string {
 	}
 	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
 	for len(units) > 1 && s%1024 == 0 {
-		s, units = s/1024, units[1:]
+		s = s / 1024
+		units = units[1:]
 	}
 	return strconv.FormatInt(int64(s), 10) + units[0]
 }

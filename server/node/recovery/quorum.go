@@ -250,7 +250,8 @@ func (d *Dir) applyPlan(plan *cluster.Recovery) error {
 	for _, s := range plan.Shards {
 		commands := [][]byte{replica.RecoverCommand(), replica.RecoverOwners(plan.Owners)}
 		if s.ID == catalog.CatalogShard {
-			commands, catalogRecovered = catalogCommands, true
+			commands = catalogCommands
+			catalogRecovered = true
 		}
 		if s.Node != d.dir.Identity().NodeID {
 			if err := d.deleteReplica(s.ID); err != nil {

@@ -71,7 +71,10 @@ func (d *Dir) Close() (err error) {
 
 func (d *Dir) openStores() (err error) {
 	d.stores, err = storage.Open(d.dir, storage.Options{
-		Memory: d.cfg.MemoryBudget(), FS: d.cfg.Host.FS, Logger: d.log, OnFatal: d.cfg.Host.OnFatal,
+		Memory:  d.cfg.MemoryBudget(),
+		FS:      d.cfg.Host.FS,
+		Logger:  d.log,
+		OnFatal: d.cfg.Host.OnFatal,
 	})
 	return err
 }

@@ -71,7 +71,9 @@ func ensureCheckpointTopic(ctx context.Context, client *kgo.Client, events topic
 	name := events.name + CheckpointSuffix
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Topics = []kmsg.CreateTopicsRequestTopic{{
-		Topic: name, NumPartitions: 1, ReplicationFactor: int16(events.replicas),
+		Topic:             name,
+		NumPartitions:     1,
+		ReplicationFactor: int16(events.replicas),
 		// Every new Writer reads the whole topic, and Kafka never compacts the active segment.
 		Configs: []kmsg.CreateTopicsRequestTopicConfig{
 			{Name: "cleanup.policy", Value: new("compact")}, {Name: "segment.bytes", Value: new("1048576")},
@@ -127,8 +129,12 @@ func openCheckpointLog(ctx context.Context, client *kgo.Client, topic string) (*
 	}
 	client.AddConsumePartitions(map[string]map[int32]kgo.Offset{checkpoints.name: {0: kgo.NewOffset().AtStart()}})
 	return &checkpointLog{
-		client: client, events: events, checkpoints: checkpoints, policyTopics: []string{topic, checkpoints.name},
-		keyPrefix: fmt.Sprintf("%x/%d/", events.id, events.partitions), latest: map[uint32]checkpoint{},
+		client:       client,
+		events:       events,
+		checkpoints:  checkpoints,
+		policyTopics: []string{topic, checkpoints.name},
+		keyPrefix:    fmt.Sprintf("%x/%d/", events.id, events.partitions),
+		latest:       map[uint32]checkpoint{},
 	}, nil
 }
 
@@ -156,7 +162,9 @@ func (l *checkpointLog) checkPolicies(ctx context.Context) error {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	for _, name := range l.policyTopics {
 		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
-			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name, ConfigNames: []string{setting},
+			ResourceType: kmsg.ConfigResourceTypeTopic,
+			ResourceName: name,
+			ConfigNames:  []string{setting},
 		})
 	}
 	if len(req.Resources) == 0 {
@@ -225,7 +233,8 @@ func (l *checkpointLog) offsets(ctx context.Context, topic topicInfo, timestamp 
 	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: topic.name}}
 	for p := range int32(topic.partitions) {
 		partition := kmsg.NewListOffsetsRequestTopicPartition()
-		partition.Partition, partition.Timestamp = p, timestamp
+		partition.Partition = p
+		partition.Timestamp = timestamp
 		req.Topics[0].Partitions = append(req.Topics[0].Partitions, partition)
 	}
 	resp, err := req.RequestWith(ctx, l.client)
@@ -282,7 +291,8 @@ func (l *checkpointLog) save(ctx context.Context, shard uint32, c sink.Checkpoin
 	if !c.After(previous.Checkpoint) {
 		return nil
 	}
-	offsets, err := previous.offsets, error(nil)
+	offsets := previous.offsets
+	err := error(nil)
 	if previous.Generation != c.Generation { // The first checkpoint of a generation precedes its events.
 		if offsets, err = l.offsets(ctx, l.events, endOffset); err != nil {
 			return err
@@ -291,7 +301,9 @@ func (l *checkpointLog) save(ctx context.Context, shard uint32, c sink.Checkpoin
 	header, _ := json.Marshal(offsets) // Encoding integers cannot fail.
 	record := func(generation sink.Generation, value []byte) *kgo.Record {
 		return &kgo.Record{
-			Topic: l.checkpoints.name, Key: fmt.Appendf(nil, "%s%d/%d", l.keyPrefix, shard, generation), Value: value,
+			Topic:   l.checkpoints.name,
+			Key:     fmt.Appendf(nil, "%s%d/%d", l.keyPrefix, shard, generation),
+			Value:   value,
 			Headers: []kgo.RecordHeader{{Key: offsetsHeader, Value: header}},
 		}
 	}

@@ -109,7 +109,10 @@ func (d *Destination) Open(ctx context.Context, shard uint32) (sink.Writer, erro
 		return nil, err
 	}
 	return &writer{
-		client: client, shard: shard, log: log, partitioner: kgo.StickyKeyPartitioner(nil).ForTopic(d.Topic),
+		client:      client,
+		shard:       shard,
+		log:         log,
+		partitioner: kgo.StickyKeyPartitioner(nil).ForTopic(d.Topic),
 	}, nil
 }
 
@@ -186,7 +189,8 @@ func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Che
 		if err := produce(ctx, w.client, records[:n]); err != nil {
 			return err
 		}
-		w.produced, records = true, records[n:]
+		w.produced = true
+		records = records[n:]
 	}
 	if next.Generation == w.saved.Generation && next.Pending == w.saved.Pending &&
 		time.Since(w.checkedAt) < checkpointInterval {

@@ -110,7 +110,8 @@ type streamState struct {
 }
 
 func (w *writer) read(ctx context.Context, shard uint32) (s streamState, err error) {
-	keys, ids := w.keys(shard), []*entryID{&s.last, &s.first, &s.deleted}
+	keys := w.keys(shard)
+	ids := []*entryID{&s.last, &s.first, &s.deleted}
 	values, err := w.Client.Eval(ctx, readScript, keys).StringSlice()
 	if err == nil && len(values) != 1+len(ids) {
 		err = fmt.Errorf("got %d values, want %d", len(values), 1+len(ids))
@@ -131,7 +132,8 @@ func (w *writer) Checkpoint(ctx context.Context, shard uint32) (*sink.Checkpoint
 		return nil, err
 	}
 	if shard == w.shard {
-		w.last, w.stored = s.last, s.stored
+		w.last = s.last
+		w.stored = s.stored
 	}
 	switch expectedLast, text, _ := strings.Cut(s.stored, " "); {
 	case expectedLast == s.last.String():
@@ -171,7 +173,8 @@ func (w *writer) Started(ctx context.Context, parent uint32, timeline graph.Time
 
 func (w *writer) LastGeneration(ctx context.Context) (sink.Generation, error) {
 	// Shard IDs can have gaps, and SCAN would have to visit all keys of all servers.
-	pipe, values := w.Client.Pipeline(), make([]*redis.StringCmd, graph.MaxShards)
+	pipe := w.Client.Pipeline()
+	values := make([]*redis.StringCmd, graph.MaxShards)
 	for shard := range values {
 		values[shard] = pipe.Get(ctx, w.keys(uint32(shard))[1])
 	}
@@ -223,7 +226,8 @@ func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Che
 	if !done {
 		return sink.ErrConflict
 	}
-	w.last, w.stored = last, stored
+	w.last = last
+	w.stored = stored
 	w.saved = next.Position
 	return nil
 }

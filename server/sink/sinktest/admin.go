@@ -98,7 +98,8 @@ func (b *Broker) DeleteTopic(t testing.TB, name string) {
 			return nil
 		}
 		req := kmsg.NewPtrDeleteTopicsRequest()
-		req.TopicNames, req.Topics = []string{name}, []kmsg.DeleteTopicsRequestTopic{{TopicID: id}}
+		req.TopicNames = []string{name}
+		req.Topics = []kmsg.DeleteTopicsRequestTopic{{TopicID: id}}
 		_, err = req.RequestWith(ctx, client)
 		return cmp.Or(err, errors.New("the topic still exists"))
 	})
@@ -119,16 +120,21 @@ func (b *Broker) TopicID(t testing.TB) (id [16]byte) {
 // until the broker reports the new value.
 func (b *Broker) SetConfig(t testing.TB, topic, name, value string) {
 	t.Helper()
-	kind, resource := kmsg.ConfigResourceTypeTopic, topic
+	kind := kmsg.ConfigResourceTypeTopic
+	resource := topic
 	if topic == "" {
-		kind, resource = kmsg.ConfigResourceTypeBroker, "1"
+		kind = kmsg.ConfigResourceTypeBroker
+		resource = "1"
 	}
 	alter := kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-		ResourceType: kind, ResourceName: resource,
-		Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}},
+		ResourceType: kind,
+		ResourceName: resource,
+		Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}},
 	}}}
 	read := kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
-		ResourceType: kind, ResourceName: resource, ConfigNames: []string{name},
+		ResourceType: kind,
+		ResourceName: resource,
+		ConfigNames:  []string{name},
 	}}}
 	b.retry(t, "set "+name, func(ctx context.Context, client *kgo.Client) error {
 		altered, alterErr := alter.RequestWith(ctx, client)
@@ -155,14 +161,21 @@ func (b *Broker) Grant(t testing.TB, topic string, operations ...kmsg.ACLOperati
 	t.Helper()
 	for _, operation := range operations {
 		acl := kmsg.CreateACLsRequestCreation{
-			ResourceType: kmsg.ACLResourceTypeTopic, ResourceName: topic, Operation: operation,
-			ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral, PermissionType: kmsg.ACLPermissionTypeAllow,
-			Principal: "User:" + kafkatest.User, Host: "*",
+			ResourceType:        kmsg.ACLResourceTypeTopic,
+			ResourceName:        topic,
+			Operation:           operation,
+			ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
+			PermissionType:      kmsg.ACLPermissionTypeAllow,
+			Principal:           "User:" + kafkatest.User,
+			Host:                "*",
 		}
 		create := kmsg.CreateACLsRequest{Creations: []kmsg.CreateACLsRequestCreation{acl}}
 		read := kmsg.DescribeACLsRequest{
-			ResourceType: acl.ResourceType, ResourceName: &topic, Operation: operation,
-			ResourcePatternType: acl.ResourcePatternType, PermissionType: acl.PermissionType,
+			ResourceType:        acl.ResourceType,
+			ResourceName:        &topic,
+			Operation:           operation,
+			ResourcePatternType: acl.ResourcePatternType,
+			PermissionType:      acl.PermissionType,
 		}
 		b.retry(t, "create an ACL", func(ctx context.Context, client *kgo.Client) error {
 			_, createErr := create.RequestWith(ctx, client)

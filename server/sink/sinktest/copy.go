@@ -86,9 +86,14 @@ type source struct{ partition, slot int }
 // NewCopy returns an empty Copy.
 func NewCopy() *Copy {
 	return &Copy{
-		Data: NewData(), Kinds: map[string]int{},
-		lastID: map[source]string{}, edgeSource: map[EdgeKey]source{}, counterSource: map[string]source{},
-		expireAt: map[string]int64{}, faults: map[source]error{}, missed: map[string]bool{},
+		Data:          NewData(),
+		Kinds:         map[string]int{},
+		lastID:        map[source]string{},
+		edgeSource:    map[EdgeKey]source{},
+		counterSource: map[string]source{},
+		expireAt:      map[string]int64{},
+		faults:        map[source]error{},
+		missed:        map[string]bool{},
 	}
 }
 
@@ -144,7 +149,8 @@ func (c *Copy) Apply(partition int, value []byte) error {
 	if err := json.Unmarshal(value, &e); err != nil {
 		return fmt.Errorf("%s: %w", value, err)
 	}
-	from, consistent := source{partition, e.Slot}, true
+	from := source{partition, e.Slot}
+	consistent := true
 	switch {
 	case e.Kind == "RESET" || e.Kind == "GAP":
 		c.startGeneration(partition, &e)

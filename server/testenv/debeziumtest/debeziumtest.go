@@ -158,7 +158,10 @@ func start(t testing.TB, name, dir string, args []string, ready func() bool) {
 	}
 	defer log.Close()
 	cmd := exec.Command("sh", append([]string{"-c", testenv.Watchdog, dir}, args...)...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = dir, log, log, &syscall.SysProcAttr{Setpgid: true}
+	cmd.Dir = dir
+	cmd.Stdout = log
+	cmd.Stderr = log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	lifeline, err := cmd.StdinPipe()
 	if err == nil {
 		err = cmd.Start()

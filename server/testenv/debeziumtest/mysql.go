@@ -59,7 +59,11 @@ func StartMySQL(t testing.TB) *MySQL {
 		t.Fatalf("initialize MySQL: %v", err)
 	}
 	s := &MySQL{Source: Source{
-		Scheme: "mysql", Addr: freeport.Addr(), Database: "shop", User: "debezium", Password: Password,
+		Scheme:   "mysql",
+		Addr:     freeport.Addr(),
+		Database: "shop",
+		User:     "debezium",
+		Password: Password,
 	}}
 	s.DB = s.open(t)
 	setup := testenv.WriteFile(t, "init.sql", fmt.Sprintf(`CREATE DATABASE shop;
@@ -79,8 +83,12 @@ GRANT SELECT, RELOAD, SHOW DATABASES, REPLICATION SLAVE, REPLICATION CLIENT ON *
 func (s *MySQL) open(t testing.TB) *sql.DB {
 	t.Helper()
 	config := mysql.NewConfig()
-	config.User, config.Net, config.Addr, config.DBName = "root", "tcp", s.Source.Addr, "shop"
-	config.Logger, config.InterpolateParams = new(mysql.NopLogger), true
+	config.User = "root"
+	config.Net = "tcp"
+	config.Addr = s.Source.Addr
+	config.DBName = "shop"
+	config.Logger = new(mysql.NopLogger)
+	config.InterpolateParams = true
 	connector, err := mysql.NewConnector(config)
 	if err != nil {
 		t.Fatal(err)

@@ -43,13 +43,20 @@ func issue(name string, ca *identity) (*identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	id := &identity{key: key, cert: &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(0, 1, 0),
-	}}
+	id := &identity{
+		key: key,
+		cert: &x509.Certificate{
+			Subject:     pkix.Name{CommonName: name},
+			IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+			NotBefore:   time.Now().Add(-time.Hour),
+			NotAfter:    time.Now().AddDate(0, 1, 0),
+		},
+	}
 	if ca == nil {
 		ca = id
-		ca.cert.IsCA, ca.cert.BasicConstraintsValid, ca.cert.KeyUsage = true, true, x509.KeyUsageCertSign
+		ca.cert.IsCA = true
+		ca.cert.BasicConstraintsValid = true
+		ca.cert.KeyUsage = x509.KeyUsageCertSign
 	}
 	certDER, certErr := x509.CreateCertificate(rand.Reader, id.cert, ca.cert, &key.PublicKey, ca.key)
 	keyDER, keyErr := x509.MarshalPKCS8PrivateKey(key)

@@ -69,7 +69,8 @@ func StartCluster(t testing.TB, n int) []*Broker {
 	for i := range controllers {
 		controllers[i] = freeport.Addr()
 	}
-	brokers, errs := make([]*Broker, n), make([]error, n)
+	brokers := make([]*Broker, n)
+	errs := make([]error, n)
 	var starting sync.WaitGroup
 	for i := range brokers { // No broker is ready before most controllers run.
 		starting.Go(func() { brokers[i], errs[i] = start(i+1, controllers) })
@@ -181,9 +182,13 @@ func start(id int, controllers []string) (*Broker, error) {
 		return nil, err
 	}
 	b := &Broker{
-		Addr: freeport.Addr(), SecureAddr: freeport.Addr(), CAFile: filepath.Join(dir, "ca.pem"),
-		CertFile: filepath.Join(dir, "client.pem"), KeyFile: filepath.Join(dir, "client.key"),
-		dir: dir, home: home,
+		Addr:       freeport.Addr(),
+		SecureAddr: freeport.Addr(),
+		CAFile:     filepath.Join(dir, "ca.pem"),
+		CertFile:   filepath.Join(dir, "client.pem"),
+		KeyFile:    filepath.Join(dir, "client.key"),
+		dir:        dir,
+		home:       home,
 	}
 	err = errors.Join(
 		os.CopyFS(filepath.Join(dir, "data"), os.DirFS(filepath.Join(home, "data"))),
@@ -220,8 +225,13 @@ func writeConfig(dir, plaintext, secure string, id int, controllers []string) er
 		voters = append(voters, fmt.Sprintf("%d@%s", i+1, addr))
 	}
 	values := map[string]string{
-		"plaintext": plaintext, "secure": secure, "user": User, "password": Password,
-		"id": fmt.Sprint(id), "controller": controllers[id-1], "voters": strings.Join(voters, ","),
+		"plaintext":  plaintext,
+		"secure":     secure,
+		"user":       User,
+		"password":   Password,
+		"id":         fmt.Sprint(id),
+		"controller": controllers[id-1],
+		"voters":     strings.Join(voters, ","),
 	}
 	text := os.Expand(serverProperties, func(name string) string { return values[name] })
 	return os.WriteFile(filepath.Join(dir, "server.properties"), []byte(text), 0o600)
@@ -236,7 +246,10 @@ func (b *Broker) run() error {
 	defer log.Close()
 	args := testenv.JavaCommand(b.home, "kafka.Kafka", "server.properties")
 	cmd := exec.Command("sh", append([]string{"-c", testenv.Watchdog, b.dir}, args...)...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = b.dir, log, log, &syscall.SysProcAttr{Setpgid: true}
+	cmd.Dir = b.dir
+	cmd.Stdout = log
+	cmd.Stderr = log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if b.lifeline, err = cmd.StdinPipe(); err != nil {
 		return err
 	}

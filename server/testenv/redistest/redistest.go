@@ -97,7 +97,10 @@ func (s *Server) Start(t testing.TB) {
 // NewClient returns a client that does not retry commands. The caller must close it.
 func (s *Server) NewClient() *redis.Client {
 	return redis.NewClient(&redis.Options{
-		Addr: s.Addr, Password: s.opts.Password, TLSConfig: s.opts.TLS, MaxRetries: -1,
+		Addr:       s.Addr,
+		Password:   s.opts.Password,
+		TLSConfig:  s.opts.TLS,
+		MaxRetries: -1,
 	})
 }
 

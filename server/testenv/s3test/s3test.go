@@ -51,7 +51,9 @@ func Isolate(t *testing.T) {
 // calls Isolate and then sets the server's endpoint and credentials in the environment.
 func Start(t *testing.T) *minio.Client {
 	t.Helper()
-	program, addr, dir := testenv.Program(t, "minio"), freeport.Addr(), t.TempDir()
+	program := testenv.Program(t, "minio")
+	addr := freeport.Addr()
+	dir := t.TempDir()
 	Isolate(t)
 	t.Setenv("AWS_ENDPOINT_URL", "http://"+addr)
 	t.Setenv("AWS_ACCESS_KEY_ID", AccessKey)
@@ -67,7 +69,9 @@ func Start(t *testing.T) *minio.Client {
 	transport := &http.Transport{}
 	t.Cleanup(transport.CloseIdleConnections)
 	client, err := minio.New(addr, &minio.Options{
-		Creds: credentials.NewStaticV4(AccessKey, SecretKey, ""), Transport: transport, MaxRetries: 1,
+		Creds:      credentials.NewStaticV4(AccessKey, SecretKey, ""),
+		Transport:  transport,
+		MaxRetries: 1,
 	})
 	if err != nil {
 		t.Fatal(err)

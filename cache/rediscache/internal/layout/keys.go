@@ -188,7 +188,8 @@ func ParseEntryKey(text string) (g Nonce, k cache.Key, ok bool) {
 	case LetterChunk:
 		k.Kind = cache.KindChunk
 	}
-	vertex, list := text[prefixSize+1:], ""
+	vertex := text[prefixSize+1:]
+	list := ""
 	if i := strings.IndexAny(vertex, "<>"); i >= 0 {
 		if vertex[i] == '<' {
 			k.Dir = graph.In

@@ -152,7 +152,8 @@ func decodeWindow(b []byte) (*cache.Window, error) {
 	if len(b) < WindowHeader || len(b) > maxWindowSize {
 		return nil, corruptf("cached edge list has invalid length %d", len(b))
 	}
-	flags, size := b[NumberSize], len(b)
+	flags := b[NumberSize]
+	size := len(b)
 	partial := flags&flagPartial != 0
 	truncated := partial && size < WindowHeader+partialHeaderSize
 	if flags > flagProps|flagPartial || truncated {

@@ -79,7 +79,10 @@ func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
 	req := &lianav1.ReadChangeLogsRequest{DelayMs: uint32(delay.Milliseconds())}
 	for _, p := range a.last.End {
 		req.Positions = append(req.Positions, &lianav1.ChangeLogPosition{
-			FirstSlot: uint32(p.FirstSlot), LastSlot: uint32(p.LastSlot), Timeline: p.Timeline, Position: p.Position,
+			FirstSlot: uint32(p.FirstSlot),
+			LastSlot:  uint32(p.LastSlot),
+			Timeline:  p.Timeline,
+			Position:  p.Position,
 		})
 	}
 	var s backup.Segment
@@ -123,7 +126,10 @@ func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
 func logPositions(positions []*lianav1.ChangeLogPosition) (out []backup.LogPosition) {
 	for _, p := range positions {
 		out = append(out, backup.LogPosition{
-			FirstSlot: uint16(p.FirstSlot), LastSlot: uint16(p.LastSlot), Timeline: p.Timeline, Position: p.Position,
+			FirstSlot: uint16(p.FirstSlot),
+			LastSlot:  uint16(p.LastSlot),
+			Timeline:  p.Timeline,
+			Position:  p.Position,
 		})
 	}
 	return out
@@ -144,7 +150,8 @@ func (a *archiver) store(ctx context.Context, s *backup.Segment, more bool) erro
 	}
 	s.Rows = nil
 	a.last = *s
-	s.Parent, s.Start = s.ID, s.End
+	s.Parent = s.ID
+	s.Start = s.End
 	return nil
 }
 

@@ -93,7 +93,8 @@ func (s *Service) Run(ctx context.Context) error {
 	defer workers.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	rounds, results := make(chan round, 1), make(chan result, 1)
+	rounds := make(chan round, 1)
+	results := make(chan result, 1)
 	workers.Go(func() { s.newArchiver().run(ctx, s.cfg.ArchiveInterval, rounds) })
 	busy := false
 	for {

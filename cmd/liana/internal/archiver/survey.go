@@ -51,7 +51,8 @@ func isDamage(err error) bool {
 
 // takeSurvey lists all backups and segments.
 func (s *Service) takeSurvey(ctx context.Context) (v survey, err error) {
-	repo, last := s.cfg.Repo, s.round.last
+	repo := s.cfg.Repo
+	last := s.round.last
 	v.chain = s.round.chain
 	// No task may run for a superseded cluster. In particular, it must not prune the backups of the recovered one.
 	if err := repo.CheckEpoch(ctx, last.ClusterID, last.Epoch); err != nil {

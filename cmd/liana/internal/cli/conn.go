@@ -64,7 +64,9 @@ func (c *Conn) connect() error {
 
 func (c *Conn) dial() (*client.Conn, error) {
 	cfg := client.Config{
-		FailFast: true, AllowInsecureAPIKey: c.TLS.Insecure, OnRetry: c.OnRetry,
+		FailFast:            true,
+		AllowInsecureAPIKey: c.TLS.Insecure,
+		OnRetry:             c.OnRetry,
 	}
 	for addr := range strings.SplitSeq(c.Addr, ",") {
 		addr = strings.TrimSpace(addr)

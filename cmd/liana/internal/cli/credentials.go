@@ -43,8 +43,9 @@ type TLSOptions struct {
 // Config returns the TLS configuration, or nil if TLS is disabled. flag and env are the prefixes of the
 // flags and of the environment variables that provide their defaults, such as "--" and "LIANA_".
 func (o *TLSOptions) Config(flag, env string) (*tls.Config, error) {
-	ca, cert, certKey := cmp.Or(o.CAFile, os.Getenv(env+"CA")), cmp.Or(o.CertFile, os.Getenv(env+"CERT")),
-		cmp.Or(o.KeyFile, os.Getenv(env+"CERT_KEY"))
+	ca := cmp.Or(o.CAFile, os.Getenv(env+"CA"))
+	cert := cmp.Or(o.CertFile, os.Getenv(env+"CERT"))
+	certKey := cmp.Or(o.KeyFile, os.Getenv(env+"CERT_KEY"))
 	if o.KeyFile != "" && cert == "" {
 		return nil, Usagef("%[1]scert-key requires %[1]scert", flag)
 	}

@@ -31,8 +31,15 @@ type Progress struct {
 // NewProgress returns a Progress that counts the given unit, such as "rows".
 func (c Console) NewProgress(unit string) *Progress {
 	now := time.Now()
-	return &Progress{w: c.Stderr, terminal: IsTerminal(c.Stderr), silent: c.HideProgress, unit: unit,
-		now: time.Now, start: now, lastShown: now}
+	return &Progress{
+		w:         c.Stderr,
+		terminal:  IsTerminal(c.Stderr),
+		silent:    c.HideProgress,
+		unit:      unit,
+		now:       time.Now,
+		start:     now,
+		lastShown: now,
+	}
 }
 
 // Update records and displays the progress so far. units is the total number of units completed.

@@ -52,7 +52,10 @@ func (f *QuotaFlag) Set(text string) error {
 	}
 	f.text = text
 	f.Quota = &lianav1.Quota{
-		Name: parts[1], Limit: limit, PeriodSeconds: periods * (unit / 1e6), UtcOffsetSeconds: int32(offset),
+		Name:             parts[1],
+		Limit:            limit,
+		PeriodSeconds:    periods * (unit / 1e6),
+		UtcOffsetSeconds: int32(offset),
 	}
 	return nil
 }

@@ -57,7 +57,8 @@ type Watchdog struct {
 func NewWatchdog(ctx context.Context, limit time.Duration) (context.Context, *Watchdog, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	w := &Watchdog{
-		timeout: limit, timer: time.AfterFunc(limit, func() { cancel(fmt.Errorf("%w for %s", ErrStalled, limit)) }),
+		timeout: limit,
+		timer:   time.AfterFunc(limit, func() { cancel(fmt.Errorf("%w for %s", ErrStalled, limit)) }),
 	}
 	return ctx, w, func() { w.timer.Stop(); cancel(context.Canceled) }
 }

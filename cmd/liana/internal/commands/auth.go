@@ -20,17 +20,21 @@ import (
 
 func newAuthCommand(env *cli.Env) *cobra.Command {
 	list := &cobra.Command{
-		Use: "list", Short: "List the API keys, without their secrets",
-		Example: "  liana auth list", Args: cobra.NoArgs,
+		Use:     "list",
+		Short:   "List the API keys, without their secrets",
+		Example: "  liana auth list",
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return printCall(cmd.Context(), env, env.Auth().ListKeys, new(lianav1.ListKeysRequest), printKeys)
 		},
 	}
 	revoke := &cobra.Command{
-		Use: "revoke ID", Short: "Revoke an API key",
+		Use:   "revoke ID",
+		Short: "Revoke an API key",
 		Long: `Revoke an API key on all nodes, including on connections that are already open.
 ID is a key ID from "liana auth list", or the key itself.`,
-		Example: "  liana auth revoke k7f3zq2m", Args: cobra.ExactArgs(1),
+		Example: "  liana auth revoke k7f3zq2m",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id := cmp.Or(auth.KeyID(args[0]), args[0])
 			resp, err := env.Auth().RevokeKey(cmd.Context(), &lianav1.RevokeKeyRequest{Id: id})
@@ -91,11 +95,19 @@ func createKey(ctx context.Context, env *cli.Env, req *lianav1.CreateKeyRequest)
 		return err
 	}
 	key, secret := auth.GenerateKey(auth.Key{})
-	req.Id, req.SecretSha256 = key.ID, key.Hash
-	out := &lianav1.CreateKeyResponse{Secret: secret, Key: &lianav1.ApiKey{
-		Id: key.ID, Name: req.Name, Role: req.Role, EdgeTypes: req.EdgeTypes, Rate: req.Rate,
-		Created: time.Now().UnixMicro(),
-	}}
+	req.Id = key.ID
+	req.SecretSha256 = key.Hash
+	out := &lianav1.CreateKeyResponse{
+		Secret: secret,
+		Key: &lianav1.ApiKey{
+			Id:        key.ID,
+			Name:      req.Name,
+			Role:      req.Role,
+			EdgeTypes: req.EdgeTypes,
+			Rate:      req.Rate,
+			Created:   time.Now().UnixMicro(),
+		},
+	}
 	if err := env.Out.Message(out, func(w io.Writer) { fmt.Fprintln(w, secret) }); err != nil {
 		return fmt.Errorf("no key was created, because it could not be printed: %w", err)
 	}
@@ -115,7 +127,8 @@ func createKey(ctx context.Context, env *cli.Env, req *lianav1.CreateKeyRequest)
 func printKeys(w io.Writer, resp *lianav1.ListKeysResponse) {
 	fmt.Fprintln(w, "ID\tNAME\tROLE\tEDGE TYPES\tRATE\tCREATED")
 	for _, k := range resp.GetKeys() {
-		types, rate := "all", "unlimited"
+		types := "all"
+		rate := "unlimited"
 		if len(k.GetEdgeTypes()) > 0 {
 			types = strings.Join(k.GetEdgeTypes(), ",")
 		}

@@ -78,7 +78,10 @@ func copyCluster(
 	ctx context.Context, env *cli.Env, repo *backup.Repository, rateMiB int, full bool,
 ) (m *backup.Manifest, bytesWritten int64, err error) {
 	s := backupWriter{
-		client: env.Backup(), repo: repo, throttle: load.NewThrottle(rateMiB << 20), bar: env.NewProgress("MiB"),
+		client:   env.Backup(),
+		repo:     repo,
+		throttle: load.NewThrottle(rateMiB << 20),
+		bar:      env.NewProgress("MiB"),
 	}
 	defer s.bar.Clear()
 	if !full {
@@ -153,8 +156,11 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 	}()
 	for _, sh := range start.GetShards() {
 		shard := backup.Shard{
-			ID: sh.GetId(), FirstSlot: uint16(sh.GetFirstSlot()), LastSlot: uint16(sh.GetLastSlot()),
-			Position: sh.GetPosition(), Time: sh.GetTime(),
+			ID:        sh.GetId(),
+			FirstSlot: uint16(sh.GetFirstSlot()),
+			LastSlot:  uint16(sh.GetLastSlot()),
+			Position:  sh.GetPosition(),
+			Time:      sh.GetTime(),
 		}
 		w := s.repo.NewShardWriter(&shard)
 		if err := cmp.Or(s.copyShard(ctx, w, start.GetBackup(), sh), w.Flush(ctx)); err != nil {
@@ -194,7 +200,9 @@ func (s *backupWriter) copyShard(
 		content := resp.GetContent()
 		if len(content) > 0 {
 			b = &backup.Block{
-				Digest: backup.DigestOf(content), Rows: int(resp.GetRows()), Bytes: len(content),
+				Digest:  backup.DigestOf(content),
+				Rows:    int(resp.GetRows()),
+				Bytes:   len(content),
 				LastKey: resp.GetLast(),
 			}
 			if string(b.Digest[:]) != string(resp.GetChecksum()) {

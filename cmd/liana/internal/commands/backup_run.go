@@ -90,8 +90,11 @@ func (o *backupRunOptions) run(cmd *cobra.Command, env *cli.Env, location string
 	env.UseBulkMode()
 	env.HideProgress = true
 	service := archiver.New(archiver.Config{
-		Policy: o.Policy, Console: env.Console, Client: env.Backup(), Repo: repo,
-		Lock: func() (*backup.Repository, error) { return openRepository(cmd, env, location, backup.Create) },
+		Policy:  o.Policy,
+		Console: env.Console,
+		Client:  env.Backup(),
+		Repo:    repo,
+		Lock:    func() (*backup.Repository, error) { return openRepository(cmd, env, location, backup.Create) },
 		Copy: func(ctx context.Context, repo *backup.Repository, full bool) (*backup.Manifest, error) {
 			m, _, err := copyCluster(ctx, env, repo, o.rateMiB, full)
 			return m, err

@@ -63,8 +63,11 @@ func unpackBackup(
 	defer r.bar.Clear()
 	for _, s := range m.Shards {
 		shard := archive.Shard{
-			ID: s.ID, First: graph.Slot(s.FirstSlot), Last: graph.Slot(s.LastSlot),
-			Position: graph.Position(s.Position), Time: s.Time,
+			ID:       s.ID,
+			First:    graph.Slot(s.FirstSlot),
+			Last:     graph.Slot(s.LastSlot),
+			Position: graph.Position(s.Position),
+			Time:     s.Time,
 		}
 		err := a.Load(shard, func(add func(key, value []byte) error) error {
 			return r.read(ctx, repo, &s, add)

@@ -110,7 +110,8 @@ func checkLevel(what string, level uint32) error {
 func readChain(
 	ctx context.Context, env *cli.Env, repo *backup.Repository, chain backup.Chain, visit func(*backup.Segment) error,
 ) error {
-	bar, done := env.NewProgress("segments"), uint64(0)
+	bar := env.NewProgress("segments")
+	done := uint64(0)
 	defer bar.Clear()
 	return repo.ReadSegments(ctx, chain, func(s *backup.Segment) error {
 		if err := checkLevel("the change archive", s.FeatureLevel); err != nil {
@@ -160,9 +161,11 @@ func (r *blockReader) read(
 	ctx context.Context, repo *backup.Repository, s *backup.Shard, add func(key, value []byte) error,
 ) error {
 	return repo.ReadEach(ctx, s, func(b *backup.Block, content []byte) error {
-		rows, last := 0, []byte(nil)
+		rows := 0
+		last := []byte(nil)
 		err := backup.EachRow(content, func(key, value []byte) error {
-			rows, last = rows+1, key
+			rows = rows + 1
+			last = key
 			return add(key, value)
 		})
 		if err == nil && (rows != b.Rows || string(last) != string(b.LastKey)) {

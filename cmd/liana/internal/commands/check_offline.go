@@ -31,7 +31,9 @@ func checkDirectoryOffline(
 			errors.New("a log recovery was interrupted; run `lianad recover log` on this directory to finish it"))
 	}
 	state, err := pebblekv.Open(d.StatePath(), pebblekv.Options{
-		Profile: pebblekv.State, Merger: graph.Merger(), ReadOnly: true,
+		Profile:  pebblekv.State,
+		Merger:   graph.Merger(),
+		ReadOnly: true,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("reading the state store: %w", err)
@@ -65,8 +67,14 @@ func checkDirectoryOffline(
 				report.Lists, report.Edges, unapplied)
 	}
 	return &lianav1.CheckResponse{
-		Lists: report.Lists, Edges: report.Edges, ListsTotal: report.Lists, Counters: report.Counters,
-		Skipped: report.Skipped, Faults: report.Faults, Findings: report.Findings, Done: true,
+		Lists:      report.Lists,
+		Edges:      report.Edges,
+		ListsTotal: report.Lists,
+		Counters:   report.Counters,
+		Skipped:    report.Skipped,
+		Faults:     report.Faults,
+		Findings:   report.Findings,
+		Done:       true,
 	}, nil
 }
 

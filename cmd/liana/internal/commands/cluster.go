@@ -299,7 +299,8 @@ again to keep waiting.`,
 			if err != nil {
 				return err
 			}
-			updates, reported := uint64(0), ""
+			updates := uint64(0)
+			reported := ""
 			return awaitDone(env, stream, "status updates", func(resp *lianav1.SplitShardResponse) (uint64, float64) {
 				if cause := resp.GetWaitingFor(); cause != "" && cause != reported {
 					reported = cause

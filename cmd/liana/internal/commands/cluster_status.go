@@ -54,9 +54,11 @@ func printCluster(w io.Writer, resp *lianav1.GetClusterResponse) {
 	}
 	fmt.Fprintln(w, "\nSHARD\tSLOTS\tLEADER\tREPLICAS")
 	for _, s := range resp.GetShards() {
-		name, slots := fmt.Sprint(s.GetId()), fmt.Sprintf("%d-%d", s.GetFirstSlot(), s.GetLastSlot())
+		name := fmt.Sprint(s.GetId())
+		slots := fmt.Sprintf("%d-%d", s.GetFirstSlot(), s.GetLastSlot())
 		if s.GetCatalog() {
-			name, slots = "catalog", "-"
+			name = "catalog"
+			slots = "-"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n",
 			name, slots, shortNodeID(s.GetLeader(), "NONE"), strings.Join(describeReplicas(s), ", "))

@@ -171,7 +171,8 @@ func newCounterGetCommand(env *cli.Env) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				request.Counter, request.Metrics = &lianav1.CounterRef{Vertex: vertex}, args[1:]
+				request.Counter = &lianav1.CounterRef{Vertex: vertex}
+				request.Metrics = args[1:]
 			}
 			return printCall(cmd.Context(), env, env.Counters().Get, request, printCounters)
 		},

@@ -55,7 +55,10 @@ generates the same likes.`,
 			env.UseBulkMode()
 			source := &demoSource{likes: generateLikes(flags.seed, flags.likes), batch: flags.BatchSize}
 			opts := load.Options{
-				Client: env.Graph(), Source: source, Wait: wait, InFlight: flags.InFlight,
+				Client:       env.Graph(),
+				Source:       source,
+				Wait:         wait,
+				InFlight:     flags.InFlight,
 				StallTimeout: env.StallTimeout,
 			}
 			return runDemo(cmd.Context(), env, opts, source.likes)
@@ -97,7 +100,8 @@ func runDemo(ctx context.Context, env *cli.Env, opts load.Options, likes []demoL
 // pickDemoVertices finds the user with the most likes given, the note with the most
 // received, and one liker of that note.
 func pickDemoVertices(likes []demoLike) *demoResult {
-	users, notes := make(map[uint64]int), make(map[uint64]int)
+	users := make(map[uint64]int)
+	notes := make(map[uint64]int)
 	var user, note, liker uint64
 	for _, like := range likes {
 		users[like.user]++
@@ -114,8 +118,12 @@ func pickDemoVertices(likes []demoLike) *demoResult {
 			liker = like.user
 		}
 	}
-	return &demoResult{Likes: len(likes), BusiestUser: fmt.Sprintf("user:%d", user),
-		BusiestNote: fmt.Sprintf("note:%d", note), Liker: fmt.Sprintf("user:%d", liker)}
+	return &demoResult{
+		Likes:       len(likes),
+		BusiestUser: fmt.Sprintf("user:%d", user),
+		BusiestNote: fmt.Sprintf("note:%d", note),
+		Liker:       fmt.Sprintf("user:%d", liker),
+	}
 }
 
 func printDemoSuggestions(env *cli.Env, w io.Writer, r *demoResult) {

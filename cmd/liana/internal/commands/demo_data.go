@@ -33,7 +33,8 @@ type demoLike struct {
 // the full set, every user and note has at least one like. The other likes follow a Zipf distribution.
 func generateLikes(seed uint64, limit int) []demoLike {
 	rng := rand.New(rand.NewPCG(seed, demoLikes))
-	users, notes := newZipf(demoUsers, demoUserZipf, rng), newZipf(demoNotes, demoNoteZipf, rng)
+	users := newZipf(demoUsers, demoUserZipf, rng)
+	notes := newZipf(demoNotes, demoNoteZipf, rng)
 	likes := make([]demoLike, 0, demoLikes)
 	taken := make(map[[2]uint64]bool, demoLikes)
 	add := func(user, note uint64) {
@@ -109,8 +110,13 @@ func (s *demoSource) Next(context.Context) (*load.Batch, error) {
 	b := &load.Batch{Rows: uint64(n)}
 	for _, like := range s.likes[s.sent : s.sent+n] {
 		b.Mutations = append(b.Mutations, &lianav1.Mutation{
-			Op: lianav1.MutationOp_ADD, Type: "like", DstType: "note",
-			SrcId: lianav1.FormatID(like.user), DstId: lianav1.FormatID(like.note), Time: like.time})
+			Op:      lianav1.MutationOp_ADD,
+			Type:    "like",
+			DstType: "note",
+			SrcId:   lianav1.FormatID(like.user),
+			DstId:   lianav1.FormatID(like.note),
+			Time:    like.time,
+		})
 	}
 	s.sent += n
 	b.Fraction = float64(s.sent) / float64(len(s.likes))

@@ -77,8 +77,12 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 				return err
 			}
 			request := &lianav1.CountEdgesRequest{
-				Vertex: vertex, Type: args[1], Direction: direction(in), NeighborType: neighborType,
-				Label: label, Consistency: flags.consistency,
+				Vertex:       vertex,
+				Type:         args[1],
+				Direction:    direction(in),
+				NeighborType: neighborType,
+				Label:        label,
+				Consistency:  flags.consistency,
 			}
 			if cmd.Flags().Changed("limit") && !byLabel {
 				return cli.Usagef("--limit requires --by-label")

@@ -46,7 +46,11 @@ func newEdgeHasCommand(env *cli.Env) *cobra.Command {
 func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
 	if len(m.dsts) == 1 {
 		resp, err := env.Graph().HasEdge(ctx, &lianav1.HasEdgeRequest{
-			Src: m.src, Type: m.edgeType, Dst: m.dsts[0], Consistency: m.consistency})
+			Src:         m.src,
+			Type:        m.edgeType,
+			Dst:         m.dsts[0],
+			Consistency: m.consistency,
+		})
 		if err != nil {
 			return err
 		}
@@ -74,7 +78,11 @@ func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
 // consistency token from the previous call, so that the final out.Token covers the reads of all types.
 func (m *hasQuery) readType(ctx context.Context, env *cli.Env, dstType string, out *lianav1.HasEdgesResponse) error {
 	request := &lianav1.HasEdgesRequest{
-		Type: m.edgeType, SrcType: m.src.Type, SrcIds: []string{m.src.Id}, DstType: dstType, Consistency: m.consistency,
+		Type:        m.edgeType,
+		SrcType:     m.src.Type,
+		SrcIds:      []string{m.src.Id},
+		DstType:     dstType,
+		Consistency: m.consistency,
 	}
 	if out.Token != "" {
 		request.Consistency = &lianav1.Consistency{Level: m.consistency.GetLevel(), Token: out.Token}

@@ -63,8 +63,15 @@ func (f *listFlags) request(args []string) (*lianav1.ListEdgesRequest, error) {
 		return nil, cli.Usagef("--descending requires --by-id; to reverse the time order, use --oldest")
 	}
 	request := &lianav1.ListEdgesRequest{
-		Vertex: vertex, Type: args[1], Direction: direction(f.in), Order: f.order(),
-		Skip: f.skip, PageToken: f.pageToken, NeighborType: f.neighborType, Label: f.label, Consistency: f.consistency,
+		Vertex:       vertex,
+		Type:         args[1],
+		Direction:    direction(f.in),
+		Order:        f.order(),
+		Skip:         f.skip,
+		PageToken:    f.pageToken,
+		NeighborType: f.neighborType,
+		Label:        f.label,
+		Consistency:  f.consistency,
 	}
 	request.Window, err = f.window.Window(time.Now())
 	return request, err
@@ -133,7 +140,8 @@ func listEdges(ctx context.Context, env *cli.Env, request *lianav1.ListEdgesRequ
 			}
 			return pages.end(next, resp.GetToken())
 		}
-		request.PageToken, request.Skip = next, 0
+		request.PageToken = next
+		request.Skip = 0
 	}
 }
 

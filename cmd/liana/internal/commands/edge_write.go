@@ -31,7 +31,8 @@ type edgeWrite struct {
 
 // register adds the common flags to cmd, and makes it parse its arguments before it runs.
 func (w *edgeWrite) register(cmd *cobra.Command) {
-	cmd.Args, cmd.PreRunE = cobra.ExactArgs(3), w.parse
+	cmd.Args = cobra.ExactArgs(3)
+	cmd.PreRunE = w.parse
 	w.ackFlag.register(cmd)
 	w.writeFlags.register(cmd)
 	cmd.Flags().BoolVar(&w.count, "return-count", false,
@@ -115,14 +116,16 @@ func (w *edgeWrite) print(env *cli.Env, resp edgeWriteResponse, header, row stri
 	if label := resp.GetPreviousLabel(); label != "" {
 		header, row = header+"\tPREVIOUS", row+"\t"+formatLabels(label)
 	} else if len(w.labels) > 0 {
-		header, row = header+"\tPREVIOUS", row+"\t-"
+		header = header + "\tPREVIOUS"
+		row = row + "\t-"
 	}
 	if w.count {
 		text := "unavailable"
 		if count != nil {
 			text = strconv.FormatUint(*count, 10)
 		}
-		header, row = header+"\tCOUNT", row+"\t"+text
+		header = header + "\tCOUNT"
+		row = row + "\t" + text
 	}
 	return env.Out.Message(resp, func(out io.Writer) {
 		fmt.Fprintf(out, "%s\tTOKEN\n%s\t%s\n", header, row, resp.GetToken())
@@ -146,9 +149,16 @@ declares "conflicts". If the type declares "labels: many", an existing edge gain
   liana edge add user:42 follow user:43 --if-absent block:in`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := env.Graph().AddEdge(cmd.Context(), &lianav1.AddEdgeRequest{
-				Edge: w.edge, Wait: w.wait, Token: w.token, RequestId: w.requestID, ReturnCount: w.count,
-				Quota: w.quota.Quota, Upsert: upsert, Allow1970: w.allow1970, Conditions: w.conditions,
-				AllowOld: w.allowOld,
+				Edge:        w.edge,
+				Wait:        w.wait,
+				Token:       w.token,
+				RequestId:   w.requestID,
+				ReturnCount: w.count,
+				Quota:       w.quota.Quota,
+				Upsert:      upsert,
+				Allow1970:   w.allow1970,
+				Conditions:  w.conditions,
+				AllowOld:    w.allowOld,
 			})
 			if err != nil {
 				return err
@@ -177,8 +187,14 @@ labels are removed.`,
 		Example: `  liana edge update user:42 like note:7 --time now --prop device=tablet`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := env.Graph().UpdateEdge(cmd.Context(), &lianav1.UpdateEdgeRequest{
-				Edge: w.edge, Wait: w.wait, Token: w.token, RequestId: w.requestID, ReturnCount: w.count,
-				Allow1970: w.allow1970, Conditions: w.conditions, AllowOld: w.allowOld,
+				Edge:        w.edge,
+				Wait:        w.wait,
+				Token:       w.token,
+				RequestId:   w.requestID,
+				ReturnCount: w.count,
+				Allow1970:   w.allow1970,
+				Conditions:  w.conditions,
+				AllowOld:    w.allowOld,
 			})
 			if err != nil {
 				return err
@@ -203,9 +219,18 @@ other label remains. --time requires a type that declares conflicts.by_time.`,
   liana edge delete user:42 follow user:43 --time -5m`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := env.Graph().DeleteEdge(cmd.Context(), &lianav1.DeleteEdgeRequest{
-				Src: w.edge.Src, Type: w.edge.Type, Dst: w.edge.Dst, Labels: w.labels, Time: w.edge.Time,
-				Allow1970: w.allow1970, Conditions: w.conditions, AllowOld: w.allowOld,
-				Wait: w.wait, Token: w.token, RequestId: w.requestID, ReturnCount: w.count,
+				Src:         w.edge.Src,
+				Type:        w.edge.Type,
+				Dst:         w.edge.Dst,
+				Labels:      w.labels,
+				Time:        w.edge.Time,
+				Allow1970:   w.allow1970,
+				Conditions:  w.conditions,
+				AllowOld:    w.allowOld,
+				Wait:        w.wait,
+				Token:       w.token,
+				RequestId:   w.requestID,
+				ReturnCount: w.count,
 			})
 			if err != nil {
 				return err
@@ -232,8 +257,14 @@ whether the edge has the label afterward.`,
   liana edge toggle user:42 reaction note:7 --label heart`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			resp, err := env.Graph().ToggleEdge(cmd.Context(), &lianav1.ToggleEdgeRequest{
-				Edge: w.edge, Wait: w.wait, Token: w.token, RequestId: w.requestID, ReturnCount: w.count,
-				Quota: w.quota.Quota, Allow1970: w.allow1970, Conditions: w.conditions,
+				Edge:        w.edge,
+				Wait:        w.wait,
+				Token:       w.token,
+				RequestId:   w.requestID,
+				ReturnCount: w.count,
+				Quota:       w.quota.Quota,
+				Allow1970:   w.allow1970,
+				Conditions:  w.conditions,
 			})
 			if err != nil {
 				return err

@@ -56,7 +56,8 @@ func parseFilter(cmd *cobra.Command, env *cli.Env) (f export.Filter, err error) 
 		if f.Vertex, err = cli.ParseVertex("--vertex", vertex.Value.String()); err != nil {
 			return f, err
 		}
-		flag, vertexType = vertex, f.Vertex.Type
+		flag = vertex
+		vertexType = f.Vertex.Type
 	}
 	if !flag.Changed {
 		return f, nil
@@ -89,7 +90,9 @@ func newExportCommand(env *cli.Env) *cobra.Command {
 }
 
 func newExportEdgesCommand(env *cli.Env) *cobra.Command {
-	flags, edgeType, allColumns := new(exportFlags), "", false
+	flags := new(exportFlags)
+	edgeType := ""
+	allColumns := false
 	cmd := &cobra.Command{
 		Use:   "edges",
 		Short: "Export edges as CSV, JSON Lines or Parquet",
@@ -193,7 +196,11 @@ They can lag behind their edges by up to a second.
 
 func exportReader(env *cli.Env, filter export.Filter) export.Reader {
 	return export.Reader{
-		Admin: env.Admin(), Graph: env.Graph(), Filter: filter, StallTimeout: env.StallTimeout, Console: env.Console,
+		Admin:        env.Admin(),
+		Graph:        env.Graph(),
+		Filter:       filter,
+		StallTimeout: env.StallTimeout,
+		Console:      env.Console,
 	}
 }
 

@@ -14,7 +14,8 @@ import (
 // rejectRepeatedFlags returns an error if args give a single-valued flag two different values, because pflag
 // would silently keep the last. The error omits the values, which may contain passwords.
 func rejectRepeatedFlags(cmd *cobra.Command, args []string) (err error) {
-	flags, seen := pflag.NewFlagSet("", pflag.ContinueOnError), map[string]string{}
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	seen := map[string]string{}
 	flags.AddFlagSet(cmd.Flags())
 	// Cobra has already reported any syntax error, except during shell completion, which must ignore it.
 	_ = flags.ParseAll(args, func(f *pflag.Flag, value string) error {

@@ -132,8 +132,14 @@ func previewImport(ctx context.Context, env *cli.Env, source migrate.Source, opt
 
 func migrationTarget(env *cli.Env) migrate.Target {
 	env.UseBulkMode()
-	return migrate.Target{Graph: env.Graph(), Counters: env.Counters(), Admin: env.Admin(), Addr: env.Conn.Addr,
-		Uploads: env.Uploads(), StallTimeout: env.StallTimeout}
+	return migrate.Target{
+		Graph:        env.Graph(),
+		Counters:     env.Counters(),
+		Admin:        env.Admin(),
+		Addr:         env.Conn.Addr,
+		Uploads:      env.Uploads(),
+		StallTimeout: env.StallTimeout,
+	}
 }
 
 func newImportCommand(env *cli.Env) *cobra.Command {

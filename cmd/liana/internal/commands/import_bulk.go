@@ -89,7 +89,8 @@ accepts writes again. Online imports are not affected.`,
 				if err := (upload.Upload{Client: env.Uploads(), ID: id}).Abort(cmd.Context()); err != nil {
 					return err
 				}
-				s.Active, s.Phase = false, "aborted"
+				s.Active = false
+				s.Phase = "aborted"
 			}
 			return env.Out.Value(s, s.print)
 		},

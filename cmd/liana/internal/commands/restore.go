@@ -114,8 +114,10 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 	}
 	env.Logf("a backup has no API keys; on a new cluster, create them again and start the backup service")
 	info := restoreInfo{
-		backupInfo: newBackupInfo(point.Manifest), Time: cli.FormatTime(point.time),
-		SchemaChanges: plan.GetSchemaChanges(), RevokedGrants: plan.GetRevokedGrants(),
+		backupInfo:    newBackupInfo(point.Manifest),
+		Time:          cli.FormatTime(point.time),
+		SchemaChanges: plan.GetSchemaChanges(),
+		RevokedGrants: plan.GetRevokedGrants(),
 	}
 	info.Lists = a.report.Lists
 	info.Edges = a.report.Edges
@@ -128,7 +130,8 @@ func (f *restoreFlags) choosePoint(
 	cmd *cobra.Command, env *cli.Env, repo *backup.Repository, m *backup.Manifest, args []string,
 ) (restorePoint, error) {
 	ctx := cmd.Context()
-	named, hasTime := len(args) > 1, cmd.Flags().Changed("to-time")
+	named := len(args) > 1
+	hasTime := cmd.Flags().Changed("to-time")
 	if !named {
 		if err := checkSingleCluster(ctx, repo, args[0]); err != nil {
 			return restorePoint{}, err
@@ -340,7 +343,10 @@ func runRestore(
 	}
 	started, err := env.Uploads().BeginRestore(ctx,
 		&lianav1.BeginRestoreRequest{
-			Schema: schema, Position: uint64(position), Level: a.level, SlotBytes: sizes,
+			Schema:    schema,
+			Position:  uint64(position),
+			Level:     a.level,
+			SlotBytes: sizes,
 		})
 	if err != nil {
 		return nil, err
@@ -381,7 +387,8 @@ func stageBackup(
 	partBytes := min(stageBytes, int(started.GetPartBytes()))
 	bar := env.NewProgress("MiB")
 	defer bar.Clear()
-	sent, lastKeepAlive := 0, time.Now()
+	sent := 0
+	lastKeepAlive := time.Now()
 	for _, sh := range started.GetShards() {
 		var b backup.Builder
 		var index uint64
@@ -394,7 +401,8 @@ func stageBackup(
 			}
 			sent += len(b.Content)
 			bar.Update(uint64(sent>>20), float64(sh.GetFirstSlot())/graph.NumSlots)
-			index, b = index+1, backup.Builder{}
+			index = index + 1
+			b = backup.Builder{}
 			return err
 		}
 		err := a.Rows(graph.Slot(sh.GetFirstSlot()), graph.Slot(sh.GetLastSlot()), func(key, value []byte) error {

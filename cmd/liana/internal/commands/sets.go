@@ -124,7 +124,13 @@ func (f *setFlags) combine(ctx context.Context, env *cli.Env, op lianav1.SetOp, 
 		return err
 	}
 	page, err := env.Graph().CombineLists(ctx, &lianav1.CombineListsRequest{
-		Op: op, A: a, B: b, PageSize: f.limit, PageToken: f.pageToken, MaxEdges: f.maxEdges, Consistency: f.consistency,
+		Op:          op,
+		A:           a,
+		B:           b,
+		PageSize:    f.limit,
+		PageToken:   f.pageToken,
+		MaxEdges:    f.maxEdges,
+		Consistency: f.consistency,
 	})
 	if err != nil {
 		return err
@@ -161,8 +167,14 @@ func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []st
 		return err
 	}
 	resp, err := env.Graph().IntersectMany(ctx, &lianav1.IntersectManyRequest{
-		A: a, Vertices: lianav1.NewVertexBatch(vertices...), Type: b.Type, Direction: b.Direction, Window: b.Window,
-		Limit: flags.limit, MaxEdges: flags.maxEdges, Consistency: flags.consistency,
+		A:           a,
+		Vertices:    lianav1.NewVertexBatch(vertices...),
+		Type:        b.Type,
+		Direction:   b.Direction,
+		Window:      b.Window,
+		Limit:       flags.limit,
+		MaxEdges:    flags.maxEdges,
+		Consistency: flags.consistency,
 	})
 	if err := cmp.Or(err, checkResults(len(resp.GetResults()), len(vertices))); err != nil {
 		return err

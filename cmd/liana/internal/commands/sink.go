@@ -67,7 +67,8 @@ func printSinkStatus(w io.Writer, resp *lianav1.GetSinkStatusResponse) {
 	fmt.Fprintln(w, "SHARD\tNODE\tSTATE\tLAG\tPOSITION\tDETAILS")
 	stopped := false
 	for _, s := range resp.GetShards() {
-		lag, position := "-", "-"
+		lag := "-"
+		position := "-"
 		if s.GetNode() != "" {
 			lag = time.Duration(s.GetLagSeconds() * float64(time.Second)).Round(100 * time.Millisecond).String()
 			position = fmt.Sprint(s.GetPosition())

@@ -23,7 +23,8 @@ import (
 )
 
 func newTopCommand(env *cli.Env) *cobra.Command {
-	once, interval := false, 5*time.Second
+	once := false
+	interval := 5 * time.Second
 	cmd := &cobra.Command{
 		Use:   "top",
 		Short: "Show live request rates, latency, hot vertices and jobs",
@@ -124,7 +125,8 @@ func (t topSnapshot) print(w io.Writer) {
 		if points := n.GetPoints(); len(points) > 0 {
 			last = points[len(points)-1]
 		}
-		r, wr := last.GetReads(), last.GetWrites()
+		r := last.GetReads()
+		wr := last.GetWrites()
 		fmt.Fprintf(w, "%s\t%.0f\t%s\t%.0f\t%s\t%.0f\t%.1f\t%.2f\t%.1f GB\t%.1f GB\n",
 			shortNodeID(n.GetNode(), "?"), r.GetRate(), formatLatency(r.GetP99()),
 			wr.GetRate(), formatLatency(wr.GetP99()), last.GetResp().GetRate(), r.GetFailures()+wr.GetFailures(),

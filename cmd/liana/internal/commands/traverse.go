@@ -65,7 +65,11 @@ func (f *traverseFlags) request(args []string) (*lianav1.TraverseRequest, error)
 		return nil, err
 	}
 	r := &lianav1.TraverseRequest{
-		Start: start, Depth: f.depth, Limit: f.limit, MaxEdges: f.maxEdges, Consistency: f.consistency,
+		Start:       start,
+		Depth:       f.depth,
+		Limit:       f.limit,
+		MaxEdges:    f.maxEdges,
+		Consistency: f.consistency,
 	}
 	window, err := f.window.Window(time.Now())
 	if err != nil {
@@ -94,10 +98,12 @@ func (f *traverseFlags) request(args []string) (*lianav1.TraverseRequest, error)
 // parseStep parses TYPE[:in|:out][:LIMIT].
 func parseStep(text string) (*lianav1.Step, error) {
 	edgeType, dir, rest := cutDirection(text)
-	step, valid := &lianav1.Step{Type: edgeType, Direction: cmp.Or(dir, lianav1.Direction_OUT)}, len(rest) == 0
+	step := &lianav1.Step{Type: edgeType, Direction: cmp.Or(dir, lianav1.Direction_OUT)}
+	valid := len(rest) == 0
 	if len(rest) == 1 {
 		limit, err := strconv.ParseInt(rest[0], 10, 32)
-		step.Limit, valid = int32(limit), err == nil && limit > 0
+		step.Limit = int32(limit)
+		valid = err == nil && limit > 0
 	}
 	if edgeType == "" || !valid {
 		return nil, cli.Usagef("STEP: want TYPE[:in|:out][:LIMIT], such as like:in:50, got %q", text)

@@ -29,20 +29,26 @@ const undoJobHelp = `To undo an earlier job, set --through to its FINISHED colum
 func newUndoCommand(env *cli.Env) *cobra.Command {
 	return newGroup("undo", "Recover a deleted vertex, a cleared list or a dropped type from the backups",
 		configureUndo(env, undo.DeletedVertex, &cobra.Command{
-			Use: "vertex LOCATION VERTEX", Short: "Undo the last deletion of a vertex",
-			Example: "  liana undo vertex s3://backups/liana note:7", Args: cobra.ExactArgs(2),
+			Use:     "vertex LOCATION VERTEX",
+			Short:   "Undo the last deletion of a vertex",
+			Example: "  liana undo vertex s3://backups/liana note:7",
+			Args:    cobra.ExactArgs(2),
 		}),
 		configureUndo(env, undo.ClearedList, &cobra.Command{
-			Use: "clear LOCATION VERTEX TYPE", Short: "Undo the last clear of an edge list",
-			Example: "  liana undo clear s3://backups/liana note:7 like --in", Args: cobra.ExactArgs(3),
+			Use:     "clear LOCATION VERTEX TYPE",
+			Short:   "Undo the last clear of an edge list",
+			Example: "  liana undo clear s3://backups/liana note:7 like --in",
+			Args:    cobra.ExactArgs(3),
 		}),
 		configureUndo(env, undo.DroppedType, &cobra.Command{
-			Use: "drop LOCATION NAME", Short: "Undo all drops of the schema change that dropped a type or metric",
+			Use:     "drop LOCATION NAME",
+			Short:   "Undo all drops of the schema change that dropped a type or metric",
 			Example: "  liana undo drop s3://backups/liana favorite\n  liana undo drop s3://backups/liana note.views",
 			Args:    cobra.ExactArgs(2),
 		}),
 		configureUndo(env, undo.DeletedEdges, &cobra.Command{
-			Use: "deletes LOCATION TYPE", Short: "Undo all deletes of single edges in a period, including users' own",
+			Use:     "deletes LOCATION TYPE",
+			Short:   "Undo all deletes of single edges in a period, including users' own",
 			Example: "  liana undo deletes backups like --after 2026-12-17T09:30:00Z --through 2026-12-17T09:31:00Z",
 			Args:    cobra.ExactArgs(2),
 		}))

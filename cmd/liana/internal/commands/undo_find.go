@@ -42,7 +42,8 @@ func findMistake(
 	if err != nil {
 		return nil, p, err
 	}
-	cache, since := eventCache{}, target.Until
+	cache := eventCache{}
+	since := target.Until
 	for _, p.Manifest = range backups {
 		chain, err := repo.ChainAfter(ctx, chains, p.Manifest)
 		if err != nil {

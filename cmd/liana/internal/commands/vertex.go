@@ -23,12 +23,15 @@ const jobPollInterval = 200 * time.Millisecond
 
 func newVertexCommand(env *cli.Env) *cobra.Command {
 	startJob := func(name, short, long string, call vertexCall) *cobra.Command {
-		wait, finalState := false, "active"
+		wait := false
+		finalState := "active"
 		if name == "delete" {
 			finalState = "deleted"
 		}
 		cmd := &cobra.Command{
-			Use: name + " VERTEX", Short: short, Long: long,
+			Use:     name + " VERTEX",
+			Short:   short,
+			Long:    long,
 			Example: fmt.Sprintf("  liana vertex %s user:42\n  liana vertex %s user:42 --wait", name, name),
 			Args:    cobra.ExactArgs(1),
 			RunE: func(cmd *cobra.Command, args []string) error {
@@ -39,8 +42,10 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 		return cmd
 	}
 	status := &cobra.Command{
-		Use: "status VERTEX", Short: "Show the state of a vertex and the progress of its background job",
-		Example: "  liana vertex status user:42", Args: cobra.ExactArgs(1),
+		Use:     "status VERTEX",
+		Short:   "Show the state of a vertex and the progress of its background job",
+		Example: "  liana vertex status user:42",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return runVertexCall(cmd.Context(), env, args[0], "", false, "active", getVertexJob)
 		},
@@ -90,10 +95,12 @@ See docs/erasure.md.`
 func newVertexJobsCommand(env *cli.Env) *cobra.Command {
 	var finished bool
 	cmd := &cobra.Command{
-		Use: "jobs", Short: "List running or finished background jobs",
+		Use:   "jobs",
+		Short: "List running or finished background jobs",
 		Long: "List running background jobs: vertices that are being deleted, hidden or unhidden, lists that\n" +
 			"are being cleared, and derived counters that are being backfilled.",
-		Example: "  liana vertex jobs\n  liana vertex jobs --finished", Args: cobra.NoArgs,
+		Example: "  liana vertex jobs\n  liana vertex jobs --finished",
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if finished {
 				return printCall(cmd.Context(), env, env.Activity().ListFinishedJobs,
@@ -134,7 +141,8 @@ func runVertexCall(
 		return err
 	}
 	job, err := startJob(ctx, env.Graph(), v)
-	total, totalText := job.GetTotal(), "-"
+	total := job.GetTotal()
+	totalText := "-"
 	for err == nil && await && isJobRunning(job) {
 		if err := wait.Sleep(ctx, jobPollInterval); err != nil {
 			return err
@@ -146,7 +154,8 @@ func runVertexCall(
 	}
 	idle := !job.GetClearing() && (clearedType != "" || job.GetState() == lianav1.VertexState_VERTEX_ACTIVE)
 	if await && idle { // The server has forgotten the job.
-		job.Total, job.Done = total, total
+		job.Total = total
+		job.Done = total
 		totalText = fmt.Sprint(total)
 	}
 	return env.Out.Message(job, func(w io.Writer) {

@@ -88,7 +88,10 @@ func (f *vertexGetFlags) request(args []string) (req *lianav1.GetVerticesRequest
 		return nil, err
 	}
 	req = &lianav1.GetVerticesRequest{
-		Vertices: lianav1.NewVertexBatch(vertices...), Metrics: f.metrics, ViewerEdges: f.has, EdgeDetails: f.details,
+		Vertices:    lianav1.NewVertexBatch(vertices...),
+		Metrics:     f.metrics,
+		ViewerEdges: f.has,
+		EdgeDetails: f.details,
 		Consistency: f.consistency,
 	}
 	var errCounts, errLabels, errNewest error

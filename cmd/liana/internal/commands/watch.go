@@ -86,13 +86,18 @@ data and start again.`,
 }
 
 var kindNames = map[string]lianav1.ChangeKind{
-	"added": lianav1.ChangeKind_EDGE_ADDED, "deleted": lianav1.ChangeKind_EDGE_DELETED,
-	"updated": lianav1.ChangeKind_EDGE_UPDATED, "counter": lianav1.ChangeKind_COUNTER_CHANGED,
+	"added":   lianav1.ChangeKind_EDGE_ADDED,
+	"deleted": lianav1.ChangeKind_EDGE_DELETED,
+	"updated": lianav1.ChangeKind_EDGE_UPDATED,
+	"counter": lianav1.ChangeKind_COUNTER_CHANGED,
 }
 
 func (f *watchFlags) request() (*lianav1.WatchRequest, error) {
 	r := &lianav1.WatchRequest{
-		ResumeToken: f.token, EdgeTypes: f.edgeTypes, VertexTypes: f.vertexTypes, HeartbeatMs: 1000,
+		ResumeToken: f.token,
+		EdgeTypes:   f.edgeTypes,
+		VertexTypes: f.vertexTypes,
+		HeartbeatMs: 1000,
 	}
 	switch f.start {
 	case "now":

@@ -29,14 +29,19 @@ func newDelimitedReader(
 ) *delimitedReader {
 	checkText := in.encoding != ""
 	if s.Verbatim {
-		d.nulls, d.unknownEscapes = nil, false
+		d.nulls = nil
+		d.unknownEscapes = false
 	} else if !utf8.Valid(in.head) {
 		checkText = true
 	}
 	return &delimitedReader{
-		records: newRecordReader(data, d, at), selection: s, skipHeader: s.Header && at.Line == 0, names: names,
-		encoding: in.encoding, checkText: checkText,
-		fields: make([][]byte, len(s.Columns)),
+		records:    newRecordReader(data, d, at),
+		selection:  s,
+		skipHeader: s.Header && at.Line == 0,
+		names:      names,
+		encoding:   in.encoding,
+		checkText:  checkText,
+		fields:     make([][]byte, len(s.Columns)),
 	}
 }
 

@@ -70,7 +70,8 @@ func detectDialect(head []byte, opts Options) (d dialect, err error) {
 		lines[i] = strings.TrimRight(text, "\r")
 	}
 	if declared, ok := strings.CutPrefix(lines[0], "sep="); ok && len(declared) == 1 { // Excel's convention
-		d.delimiter, d.preamble = cmp.Or(d.delimiter, declared), 1
+		d.delimiter = cmp.Or(d.delimiter, declared)
+		d.preamble = 1
 	}
 	comments := d.skipComments(lines, opts.Comment)
 	lines = lines[d.preamble:]

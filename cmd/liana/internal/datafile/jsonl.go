@@ -54,8 +54,12 @@ type jsonReader struct {
 
 func newJSONReader(lines *lineReader, s Selection, names []string, encoding string) *jsonReader {
 	return &jsonReader{
-		lines: lines, selection: s, names: names, encoding: encoding, object: jsonObject{},
-		fields: make([][]byte, len(s.Columns)),
+		lines:     lines,
+		selection: s,
+		names:     names,
+		encoding:  encoding,
+		object:    jsonObject{},
+		fields:    make([][]byte, len(s.Columns)),
 	}
 }
 

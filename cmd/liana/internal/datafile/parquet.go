@@ -46,9 +46,16 @@ func (f *parquetFile) names() (names []string) {
 
 // read returns a reader for the given columns that starts after the first skip rows.
 func (f *parquetFile) read(columns []Column, skip uint64) (Reader, error) {
-	r := &parquetReader{name: f.name, number: skip, total: uint64(f.file.NumRows()),
-		buffer: make([]parquet.Row, parquetBatchRows), fields: make([][]byte, len(columns)), text: []byte{}}
-	schema, names := f.file.Schema(), f.names()
+	r := &parquetReader{
+		name:   f.name,
+		number: skip,
+		total:  uint64(f.file.NumRows()),
+		buffer: make([]parquet.Row, parquetBatchRows),
+		fields: make([][]byte, len(columns)),
+		text:   []byte{},
+	}
+	schema := f.file.Schema()
+	names := f.names()
 	r.values = make([]parquet.Value, len(names))
 	for _, column := range columns {
 		index := slices.Index(names, column.Name)
@@ -123,7 +130,8 @@ func (r *parquetReader) Next(out *Record) error {
 	for _, value := range r.pending[0] {
 		r.values[value.Column()] = value
 	}
-	r.pending, r.text = r.pending[1:], r.text[:0]
+	r.pending = r.pending[1:]
+	r.text = r.text[:0]
 	for i, index := range r.indexes {
 		if i > 0 {
 			r.text = append(r.text, ',')
@@ -222,7 +230,8 @@ func timestampFormatter(t *format.TimestampType) valueFormatter {
 	if t.Unit.Value == nil {
 		return nil
 	}
-	layout, unit := time.RFC3339Nano, int64(t.Unit.Value.Duration())
+	layout := time.RFC3339Nano
+	unit := int64(t.Unit.Value.Duration())
 	if !t.IsAdjustedToUTC {
 		layout = "2006-01-02T15:04:05.999999999"
 	}

@@ -125,7 +125,8 @@ func (r *recordReader) split(text []byte) [][]byte {
 func (r *recordReader) readQuoted(first line, out *Record) error {
 	first = first.clone()
 	out.Text = first.text
-	r.fields, r.scratch = r.fields[:0], r.scratch[:0]
+	r.fields = r.fields[:0]
+	r.scratch = r.scratch[:0]
 	open, err := r.scan(first.text, false)
 	var more []line
 	for ending := first.ending; open && err == nil; {
@@ -179,7 +180,8 @@ func (r *recordReader) scan(text []byte, open bool) (bool, error) {
 			continue
 		}
 		if !open {
-			r.start, text = len(r.scratch), text[1:]
+			r.start = len(r.scratch)
+			text = text[1:]
 		}
 		rest, closed := r.unquote(text)
 		if !closed {
@@ -193,7 +195,8 @@ func (r *recordReader) scan(text []byte, open bool) (bool, error) {
 		if !found {
 			return false, nil
 		}
-		text, open = rest, false
+		text = rest
+		open = false
 	}
 }
 
@@ -272,7 +275,8 @@ func (r *recordReader) readEscaped(first line, out *Record) error {
 	if len(text) > MaxRecordBytes {
 		return Rejectf("the record is longer than %d bytes", MaxRecordBytes)
 	}
-	r.fields, r.scratch = r.fields[:0], r.scratch[:0]
+	r.fields = r.fields[:0]
+	r.scratch = r.scratch[:0]
 	for more := true; more; {
 		var err error
 		if text, more, err = r.unescape(text); err != nil {
@@ -287,7 +291,9 @@ func (r *recordReader) readEscaped(first line, out *Record) error {
 // whether there was one.
 func (r *recordReader) unescape(text []byte) (rest []byte, found bool, err error) {
 	const letters, controls = "0bfnrtvZ", "\x00\b\f\n\r\t\v\x1a"
-	start, end, terminator := len(r.scratch), 0, r.separator
+	start := len(r.scratch)
+	end := 0
+	terminator := r.separator
 	quoted := r.quoting == quoteEnclosed && hasPrefix(text, `"`)
 	if quoted {
 		end, terminator = 1, []byte(`"`)
@@ -307,12 +313,14 @@ func (r *recordReader) unescape(text []byte) (rest []byte, found bool, err error
 		}
 		r.scratch = append(r.scratch, c)
 	}
-	field, raw := r.scratch[start:len(r.scratch):len(r.scratch)], text[:end]
+	field := r.scratch[start:len(r.scratch):len(r.scratch)]
+	raw := text[:end]
 	if r.isNull(raw) {
 		field = nil
 	}
 	r.fields = append(r.fields, field)
-	rest, closed := text[end:], true
+	rest = text[end:]
+	closed := true
 	if quoted {
 		rest, closed = bytes.CutPrefix(rest, terminator)
 	}

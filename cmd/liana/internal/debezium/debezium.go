@@ -132,16 +132,20 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 	var next time.Time // of the next report
 	// At the start, most errors mean that a flag is wrong. However, Kafka has no coordinator for a moment
 	// when its first group appears.
-	retry := cli.RetryPolicy{Timeout: retryTimeout, Retryable: func(err error) bool {
-		if errors.Is(err, graph.ErrCutOver) {
-			return false
-		}
-		_, outdated := errors.AsType[migrate.OutdatedError](err)
-		if started := !next.IsZero(); started && !outdated {
-			return true
-		}
-		return kerr.IsRetriable(err) && !errors.Is(err, kerr.UnknownTopicOrPartition)
-	}, OnFirstRetry: func(err error) { env.Logf("%v; retrying for up to %s", err, retryTimeout) }}
+	retry := cli.RetryPolicy{
+		Timeout: retryTimeout,
+		Retryable: func(err error) bool {
+			if errors.Is(err, graph.ErrCutOver) {
+				return false
+			}
+			_, outdated := errors.AsType[migrate.OutdatedError](err)
+			if started := !next.IsZero(); started && !outdated {
+				return true
+			}
+			return kerr.IsRetriable(err) && !errors.Is(err, kerr.UnknownTopicOrPartition)
+		},
+		OnFirstRetry: func(err error) { env.Logf("%v; retrying for up to %s", err, retryTimeout) },
+	}
 	for err == nil {
 		if time.Now().Before(next) {
 			err = c.step(ctx)
@@ -319,7 +323,8 @@ func (c *consumer) report(ctx context.Context, first bool) error {
 	if err := c.table.CheckNotCutOver(ctx); err != nil {
 		return err
 	}
-	admin, topic := kadm.NewClient(c.client), c.Kafka.Topic
+	admin := kadm.NewClient(c.client)
+	topic := c.Kafka.Topic
 	starts, err := admin.ListStartOffsets(ctx, topic)
 	if err = cmp.Or(err, starts.Error()); err != nil {
 		return fmt.Errorf("reading %s: %w", &c.Kafka, err)
@@ -332,7 +337,8 @@ func (c *consumer) report(ctx context.Context, first bool) error {
 	if first && len(committed[topic]) == 0 && c.table.Doubt != nil {
 		return c.table.Doubt
 	}
-	s, checkpoints := &c.status, map[string]bool{c.table.Checkpoint: true}
+	s := &c.status
+	checkpoints := map[string]bool{c.table.Checkpoint: true}
 	s.Changed = c.table.Changed
 	s.Lag = 0
 	s.LagSeconds = 0

@@ -66,8 +66,11 @@ func listRequests(schema *graph.Schema, v *lianav1.Vertex, edgeType string) (req
 		}
 		add := func(direction lianav1.Direction, neighborType string) {
 			requests = append(requests, &lianav1.ListEdgesRequest{
-				Vertex: v, Type: def.Name, Direction: direction, NeighborType: neighborType,
-				PageSize: graph.MaxPageSize,
+				Vertex:       v,
+				Type:         def.Name,
+				Direction:    direction,
+				NeighborType: neighborType,
+				PageSize:     graph.MaxPageSize,
 				// In time order, a concurrent update could move an edge past the page token.
 				Order:       lianav1.Order_ID_ASCENDING,
 				Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},

@@ -51,8 +51,12 @@ var edgeLayout = layout[*lianav1.Edge, ParquetEdge]{
 	},
 	columns: func(e *lianav1.Edge) ParquetEdge {
 		return ParquetEdge{
-			SrcType: e.GetSrc().GetType(), SrcID: e.GetSrc().GetId(), Type: e.GetType(),
-			DstType: e.GetDst().GetType(), DstID: e.GetDst().GetId(), Time: e.GetTime(),
+			SrcType:    e.GetSrc().GetType(),
+			SrcID:      e.GetSrc().GetId(),
+			Type:       e.GetType(),
+			DstType:    e.GetDst().GetType(),
+			DstID:      e.GetDst().GetId(),
+			Time:       e.GetTime(),
 			Properties: cli.FormatProperties(e.GetProperties()),
 		}
 	},
@@ -129,8 +133,13 @@ var counterLayout = layout[*lianav1.ExportedCounter, ParquetCounter]{
 	},
 	columns: func(c *lianav1.ExportedCounter) ParquetCounter {
 		return ParquetCounter{
-			VertexType: c.GetVertex().GetType(), VertexID: c.GetVertex().GetId(), Metric: c.GetMetric(),
-			Key: c.GetKey(), BinaryKey: c.GetBinaryKey(), Value: c.GetValue(), ExpireAt: expiryColumn(c.GetExpireAt()),
+			VertexType: c.GetVertex().GetType(),
+			VertexID:   c.GetVertex().GetId(),
+			Metric:     c.GetMetric(),
+			Key:        c.GetKey(),
+			BinaryKey:  c.GetBinaryKey(),
+			Value:      c.GetValue(),
+			ExpireAt:   expiryColumn(c.GetExpireAt()),
 		}
 	},
 }
@@ -168,27 +177,30 @@ func NewEdgeWriter(format string, w io.Writer, allColumns bool) Writer[*lianav1.
 		}
 		return err
 	}
-	return Writer[*lianav1.Edge]{Write: func(e *lianav1.Edge) error {
-		switch needsAll := len(e.GetLabels()) > 0 || e.GetExpireAt() != 0; {
-		case out.Write == nil:
-			held = append(held, e)
-			allColumns = needsAll
-			if needsAll || len(held) == lookaheadEdges {
-				return start()
+	return Writer[*lianav1.Edge]{
+		Write: func(e *lianav1.Edge) error {
+			switch needsAll := len(e.GetLabels()) > 0 || e.GetExpireAt() != 0; {
+			case out.Write == nil:
+				held = append(held, e)
+				allColumns = needsAll
+				if needsAll || len(held) == lookaheadEdges {
+					return start()
+				}
+				return nil
+			case needsAll && !allColumns:
+				return ErrNeedsAllColumns
 			}
-			return nil
-		case needsAll && !allColumns:
-			return ErrNeedsAllColumns
-		}
-		return out.Write(e)
-	}, Flush: func() error {
-		if out.Write == nil {
-			if err := start(); err != nil {
-				return err
+			return out.Write(e)
+		},
+		Flush: func() error {
+			if out.Write == nil {
+				if err := start(); err != nil {
+					return err
+				}
 			}
-		}
-		return out.Flush()
-	}}
+			return out.Flush()
+		},
+	}
 }
 
 // WriteJSONLine writes m as cli.MarshalJSON does, but omits the labels and expiry of an edge or a change if
@@ -220,10 +232,13 @@ func newRowWriter[Row proto.Message, Columns any](format string, w io.Writer, l 
 	if format == "parquet" {
 		file := parquet.NewGenericWriter[Columns](w, parquet.Compression(new(snappy.Codec)),
 			parquet.MaxRowsPerRowGroup(rowGroupSize))
-		return Writer[Row]{Flush: file.Close, Write: func(r Row) error {
-			_, err := file.Write([]Columns{l.columns(r)})
-			return err
-		}}
+		return Writer[Row]{
+			Flush: file.Close,
+			Write: func(r Row) error {
+				_, err := file.Write([]Columns{l.columns(r)})
+				return err
+			},
+		}
 	}
 	buffered := bufio.NewWriterSize(w, 1<<16)
 	if format == "jsonl" {
@@ -231,8 +246,11 @@ func newRowWriter[Row proto.Message, Columns any](format string, w io.Writer, l 
 	}
 	table := csv.NewWriter(buffered)
 	_ = table.Write(l.header) // Flush reports any error.
-	return Writer[Row]{Write: func(r Row) error { return table.Write(l.record(r)) }, Flush: func() error {
-		table.Flush()
-		return errors.Join(table.Error(), buffered.Flush())
-	}}
+	return Writer[Row]{
+		Write: func(r Row) error { return table.Write(l.record(r)) },
+		Flush: func() error {
+			table.Flush()
+			return errors.Join(table.Error(), buffered.Flush())
+		},
+	}
 }

@@ -128,7 +128,9 @@ func canIncrement(current *lianav1.Counter, row *CounterRow) bool {
 
 func (c *CounterSync) set(ctx context.Context, t *batchTally, row *CounterRow) error {
 	_, err := c.Client.Set(ctx, &lianav1.SetCounterRequest{
-		Counter: row.Ref, Value: row.Value, ExpireAt: row.ExpireAt,
+		Counter:  row.Ref,
+		Value:    row.Value,
+		ExpireAt: row.ExpireAt,
 	})
 	switch {
 	case err == nil:

@@ -289,7 +289,12 @@ func (s *mutationStream) send(sequence uint64, b *Batch, wait lianav1.Wait, writ
 	// The source has checked the unit of its times, and may date rows without a time to 1970. An
 	// import loads history, so its times may also be older than the conflict window of an edge type.
 	err := s.stream.Send(&lianav1.StreamMutationsRequest{
-		Sequence: sequence, Mutations: b.Mutations, Wait: wait, Allow1970: true, AllowOld: true, Writer: writer,
+		Sequence:  sequence,
+		Mutations: b.Mutations,
+		Wait:      wait,
+		Allow1970: true,
+		AllowOld:  true,
+		Writer:    writer,
 	})
 	s.broken = err != nil
 }

@@ -54,7 +54,8 @@ type batchTally struct {
 func (t *batchTally) reject(i int, reason string) {
 	r := RejectedRow{Reason: mutationIndex.ReplaceAllString(reason, "")}
 	if i < len(t.batch.RowNumbers) {
-		r.Number, r.Text = t.batch.RowNumbers[i], t.batch.RowTexts[i]
+		r.Number = t.batch.RowNumbers[i]
+		r.Text = t.batch.RowTexts[i]
 	}
 	t.Rejected = append(t.Rejected, r)
 }

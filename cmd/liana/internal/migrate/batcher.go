@@ -83,8 +83,9 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 		return nil, err
 	}
 	b := &load.Batch{
-		Mutations: make([]*lianav1.Mutation, 0, s.batchRows), RowNumbers: make([]uint64, 0, s.batchRows),
-		RowTexts: make([][]byte, 0, s.batchRows),
+		Mutations:  make([]*lianav1.Mutation, 0, s.batchRows),
+		RowNumbers: make([]uint64, 0, s.batchRows),
+		RowTexts:   make([][]byte, 0, s.batchRows),
 	}
 	buffer := make([]lianav1.Mutation, s.batchRows)
 	var size int
@@ -167,7 +168,8 @@ func (s *batcher) keepText(text []byte) (kept []byte) {
 		s.texts = make([]byte, 16<<10)
 	}
 	n := copy(s.texts[:maxRowTextBytes], text)
-	kept, s.texts = s.texts[:n:n], s.texts[n:]
+	kept = s.texts[:n:n]
+	s.texts = s.texts[n:]
 	return kept
 }
 

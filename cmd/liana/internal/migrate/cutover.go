@@ -36,7 +36,12 @@ func (o *CutoverOptions) Validate() error {
 
 func fullComparison(duplicates string, tolerance time.Duration) VerifyOptions {
 	return VerifyOptions{
-		Full: true, Duplicates: duplicates, Tolerance: tolerance, Samples: 1, MaxListed: 20, MaxRepairs: MaxSuspects,
+		Full:       true,
+		Duplicates: duplicates,
+		Tolerance:  tolerance,
+		Samples:    1,
+		MaxListed:  20,
+		MaxRepairs: MaxSuspects,
 	}
 }
 
@@ -61,7 +66,11 @@ func Cutover(
 		return nil, err
 	}
 	a := &cutoverAttempt{
-		CutoverOptions: opts, v: v, id: rand.Uint64() | 1, types: destinationTypes(source), token: start.GetToken(),
+		CutoverOptions: opts,
+		v:              v,
+		id:             rand.Uint64() | 1,
+		types:          destinationTypes(source),
+		token:          start.GetToken(),
 	}
 	if err := a.step(ctx, lianav1.CutoverStep_CUTOVER_BEGIN); err != nil {
 		a.abort(ctx)

@@ -232,7 +232,8 @@ func storedEdges(
 		def, _ := schema.EdgeType(m.Type)
 		workers.Go(func() error {
 			resp, err := target.Graph.GetEdge(ctx, &lianav1.GetEdgeRequest{
-				Src: &lianav1.Vertex{Type: schema.VertexTypeName(def.From), Id: m.SrcId}, Type: m.Type,
+				Src:         &lianav1.Vertex{Type: schema.VertexTypeName(def.From), Id: m.SrcId},
+				Type:        m.Type,
 				Dst:         &lianav1.Vertex{Type: m.DstType, Id: m.DstId},
 				Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
 			})

@@ -173,12 +173,17 @@ func (f *dataFile) holdsDates(name string) bool {
 // baseInfo returns the part of sourceInfo that does not depend on the kind of records.
 func (f *dataFile) baseInfo(settings any) sourceInfo {
 	info := sourceInfo{
-		identity: f.Identity(), settings: settings, noun: "file", rowNoun: f.rowNoun(), mustImportRows: true,
-		filtered: len(f.where) > 0,
-		format:   f.Describe() + "; columns " + strings.Join(f.columns.spec, ","),
+		identity:       f.Identity(),
+		settings:       settings,
+		noun:           "file",
+		rowNoun:        f.rowNoun(),
+		mustImportRows: true,
+		filtered:       len(f.where) > 0,
+		format:         f.Describe() + "; columns " + strings.Join(f.columns.spec, ","),
 	}
 	if f.Seekable() {
-		info.path, info.progressFile = f.name, f.name+".liana-progress"
+		info.path = f.name
+		info.progressFile = f.name + ".liana-progress"
 	}
 	return info
 }

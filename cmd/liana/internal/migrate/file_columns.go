@@ -56,14 +56,25 @@ func edgeKind(from, to string) recordKind {
 		},
 		exportExtras: strings.Split(export.AttributeColumns, ","),
 		aliases: map[string][]string{
-			"label": {"label"}, "labels": {"labels"}, "expire_at": {"expireat", "expiresat"},
-			"src": src, "dst": dst, "type": {"type", "edgetype"}, "properties": {"properties"},
-			"src_type": {"srctype"}, "dst_type": {"dsttype", "targettype"},
-			"time":   {"time", "timestamp", "ts", "date", "datetime", "created", "createdat", "creationdate"},
-			"time_s": {"times"}, "time_ms": {"timems"}, "time_us": {"timeus"}, "time_ns": {"timens"},
+			"label":      {"label"},
+			"labels":     {"labels"},
+			"expire_at":  {"expireat", "expiresat"},
+			"src":        src,
+			"dst":        dst,
+			"type":       {"type", "edgetype"},
+			"properties": {"properties"},
+			"src_type":   {"srctype"},
+			"dst_type":   {"dsttype", "targettype"},
+			"time":       {"time", "timestamp", "ts", "date", "datetime", "created", "createdat", "creationdate"},
+			"time_s":     {"times"},
+			"time_ms":    {"timems"},
+			"time_us":    {"timeus"},
+			"time_ns":    {"timens"},
 		},
-		required: []string{"src", "dst"}, withoutHeader: "src,dst", example: "src=NAME,dst=NAME",
-		optional: ",time=NAME",
+		required:      []string{"src", "dst"},
+		withoutHeader: "src,dst",
+		example:       "src=NAME,dst=NAME",
+		optional:      ",time=NAME",
 	}
 }
 
@@ -87,10 +98,18 @@ func counterKind(vertexType, metric string) recordKind {
 			datafile.Parquet:   "vertex_type,vertex_id,metric,key,binary_key,value,expire_at",
 		},
 		aliases: map[string][]string{
-			"vertex": {"vertex"}, "vertex_type": {"vertextype"}, "vertex_id": {"vertexid"}, "metric": {"metric"},
-			"key": {"key"}, "binary_key": {"binarykey"}, "value": {"value", "count"}, "expire_at": {"expireat"},
+			"vertex":      {"vertex"},
+			"vertex_type": {"vertextype"},
+			"vertex_id":   {"vertexid"},
+			"metric":      {"metric"},
+			"key":         {"key"},
+			"binary_key":  {"binarykey"},
+			"value":       {"value", "count"},
+			"expire_at":   {"expireat"},
 		},
-		required: []string{"value"}, withoutHeader: "key,value", example: example,
+		required:      []string{"value"},
+		withoutHeader: "key,value",
+		example:       example,
 	}
 }
 
@@ -239,7 +258,8 @@ func (c *fileColumns) add(role, name string, index int) {
 
 // byPosition assigns one role to each field. It rejects a header that has src and dst the other way around.
 func (c *fileColumns) byPosition(file *datafile.File, kind recordKind, roles []string) error {
-	c.spec, c.selection.Width = roles, len(roles)
+	c.spec = roles
+	c.selection.Width = len(roles)
 	for i, role := range roles {
 		if role == "-" {
 			continue

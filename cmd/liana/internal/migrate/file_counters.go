@@ -203,7 +203,8 @@ func namedCounter(key string) (*lianav1.CounterRef, error) {
 // parseKey returns the counter's key, or "" if it has none. binary_key is in base64, except in
 // Parquet.
 func (r *counterRows) parseKey() (string, error) {
-	key, binary := r.field("key"), r.field("binary_key")
+	key := r.field("key")
+	binary := r.field("binary_key")
 	switch {
 	case !utf8.ValidString(key) && !r.source.columns.isExport: // A CSV export has no binary_key column.
 		return "", rejectf("key: not valid UTF-8; check --encoding, or use a binary_key column")
@@ -226,7 +227,8 @@ func (r *counterRows) parseRef() (*lianav1.CounterRef, error) {
 	if err != nil {
 		return nil, err
 	}
-	vertexType, id := cmp.Or(r.field("vertex_type"), r.source.opts.VertexType), r.field("vertex_id")
+	vertexType := cmp.Or(r.field("vertex_type"), r.source.opts.VertexType)
+	id := r.field("vertex_id")
 	if vertex := r.field("vertex"); vertex != "" {
 		var found bool
 		if vertexType, id, found = strings.Cut(vertex, ":"); !found {
@@ -239,7 +241,8 @@ func (r *counterRows) parseRef() (*lianav1.CounterRef, error) {
 	case key != "":
 		return namedCounter(key)
 	}
-	schema, metric := r.source.schema, cmp.Or(r.field("metric"), r.source.opts.Metric)
+	schema := r.source.schema
+	metric := cmp.Or(r.field("metric"), r.source.opts.Metric)
 	t, ok := schema.VertexType(vertexType)
 	if !ok {
 		return nil, rejectf("vertex: the schema has no vertex type %q", vertexType)

@@ -153,7 +153,8 @@ func (s *edgeFile) info() sourceInfo {
 	if s.mapping != nil {
 		info.mappings = []*Mapping{s.mapping}
 	} else {
-		info.bind, info.byType = s.bind, true
+		info.bind = s.bind
+		info.byType = true
 	}
 	return info
 }

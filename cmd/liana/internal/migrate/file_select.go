@@ -114,7 +114,8 @@ func findDuplicates(
 		if r.excluded {
 			out.excluded++
 		} else if r.fields != nil {
-			out.matching, flag = out.matching+1, 1
+			out.matching = out.matching + 1
+			flag = 1
 		}
 		name, value, ok := identify(r, &m)
 		if err != nil || !ok {
@@ -134,7 +135,8 @@ func findDuplicates(
 	return out, sorter.Each(func(r *extsort.Record) error {
 		next := occurrence{r.Value >> 1, int64(binary.LittleEndian.Uint64(r.Data)), r.Value&1 == 1}
 		if r.Key != key {
-			key, kept = r.Key, next
+			key = r.Key
+			kept = next
 		} else {
 			visit(&kept, next)
 		}
@@ -256,7 +258,8 @@ func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) 
 		return nil,
 			cli.Usagef("--duplicates: standard input can be read only once; import a file, or use --duplicates last")
 	}
-	s.opts.Duplicates, s.choice.sums = duplicates, make(map[uint64]int64)
+	s.opts.Duplicates = duplicates
+	s.choice.sums = make(map[uint64]int64)
 	var doubt string
 	doubts, err = s.scan(ctx, s.newRows(s.sampleRecords(true)), false, func(kept *occurrence, next occurrence) {
 		sum := kept.value + next.value
@@ -277,7 +280,8 @@ func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) 
 				s.rowNoun(), next.number)
 			return
 		case duplicates == "sum":
-			kept.value, s.choice.sums[kept.number] = sum, sum
+			kept.value = sum
+			s.choice.sums[kept.number] = sum
 		}
 		s.choice.drop(next.number)
 	})

@@ -170,7 +170,8 @@ func (f *Follower) identify(key RowKey) (id edgeID, ok bool) {
 // a comparison, so a write that raced with that of another process cannot be the one that remains. The
 // caller must repeat the call after ErrVertexBusy.
 func (f *Follower) Sync(ctx context.Context, changes []Change, final bool) (map[RowKey]string, error) {
-	edges, problems := make(map[edgeID]RowKey), make(map[RowKey]string)
+	edges := make(map[edgeID]RowKey)
+	problems := make(map[RowKey]string)
 	deletable := make(map[edgeID]bool)
 	for _, change := range changes {
 		if id, ok := f.identify(change.Key); ok {

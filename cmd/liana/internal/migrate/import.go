@@ -198,8 +198,13 @@ func Import(
 		return nil, err
 	}
 	info := source.info()
-	r := &importer{target: target, source: info, console: console, stopAtBadRow: opts.Policy == "stop",
-		bar: console.NewProgress("rows")}
+	r := &importer{
+		target:       target,
+		source:       info,
+		console:      console,
+		stopAtBadRow: opts.Policy == "stop",
+		bar:          console.NewProgress("rows"),
+	}
 	if info.progressFile != "" {
 		r.progress.name = cmp.Or(opts.ProgressFile, info.progressFile)
 	}
@@ -258,7 +263,10 @@ func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptio
 		rows = typeFilter{rows, edgeType, r.checkpoint.Pass == 0}
 	}
 	batches := &batcher{
-		rows: rows, stopAtBadRow: r.stopAtBadRow, batchRows: batchRows, throttle: load.NewThrottle(opts.Rate),
+		rows:         rows,
+		stopAtBadRow: r.stopAtBadRow,
+		batchRows:    batchRows,
+		throttle:     load.NewThrottle(opts.Rate),
 	}
 	session, err := r.beginBulk(ctx, opts)
 	if err != nil {
@@ -272,8 +280,10 @@ func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptio
 		Client: r.target.Graph,
 		Source: batches,
 		Counters: &load.CounterSync{
-			Client: r.target.Counters, ReadSource: r.source.readCounters, Static: r.source.staticCounters,
-			Receipt: opts.Add,
+			Client:     r.target.Counters,
+			ReadSource: r.source.readCounters,
+			Static:     r.source.staticCounters,
+			Receipt:    opts.Add,
 		},
 		Wait:         opts.Wait,
 		InFlight:     opts.InFlight,

@@ -56,8 +56,13 @@ func (r *importer) beginBulk(ctx context.Context, opts ImportOptions) (*upload.S
 	source := fnv.New64a()
 	fmt.Fprintf(source, "%q %q", r.checkpoint.Source, r.checkpoint.Mapping)
 	session, err := upload.BeginLoad(ctx, upload.Options{
-		Client: r.target.Uploads, Type: edgeType, Source: source.Sum64(),
-		KeepLast: opts.Duplicates == "last", TempDir: opts.TempDir, Logf: r.logf, OnLabelLimit: r.rejectLabels,
+		Client:       r.target.Uploads,
+		Type:         edgeType,
+		Source:       source.Sum64(),
+		KeepLast:     opts.Duplicates == "last",
+		TempDir:      opts.TempDir,
+		Logf:         r.logf,
+		OnLabelLimit: r.rejectLabels,
 	})
 	switch code := status.Code(err); {
 	case auto && (code == codes.FailedPrecondition || code == codes.PermissionDenied || code == codes.Unimplemented):
@@ -82,8 +87,10 @@ func (r *importer) beginBulk(ctx context.Context, opts ImportOptions) (*upload.S
 func (r *importer) loadBulk(ctx context.Context, session *upload.Session, batches load.BatchSource) error {
 	defer session.Close()
 	// No row is imported before the commit, so no checkpoint may be saved until then.
-	before, progress := r.checkpoint, r.progress
-	r.checkpoint.Warnings, r.progress = maps.Clone(before.Warnings), progressFile{}
+	before := r.checkpoint
+	progress := r.progress
+	r.checkpoint.Warnings = maps.Clone(before.Warnings)
+	r.progress = progressFile{}
 	defer func() { r.progress = progress }()
 
 	readErr := r.readBulk(ctx, session, batches)
@@ -156,7 +163,8 @@ func (r *importer) commitBulk(ctx context.Context, session *upload.Session, rows
 		// The checkpoint omits a batch that contains a bad row, so it may count fewer rows than
 		// there are duplicates.
 		duplicates := min(rows-edges-(r.counts.Rejected-rejected), c.Created)
-		c.Created, c.Existing = c.Created-duplicates, c.Existing+duplicates
+		c.Created = c.Created - duplicates
+		c.Existing = c.Existing + duplicates
 	}
 	if err := r.checkNotRestored(ctx); err != nil { // A restore can remap the string IDs that the rows use.
 		return err

@@ -25,7 +25,8 @@ func (r *importer) loadSource(ctx context.Context, source Source, opts ImportOpt
 			return err
 		}
 		r.checkpoint.Pass++
-		r.checkpoint.Bookmark, r.checkpoint.LastRow = nil, 0
+		r.checkpoint.Bookmark = nil
+		r.checkpoint.LastRow = 0
 		if err := r.save(); err != nil {
 			return err
 		}

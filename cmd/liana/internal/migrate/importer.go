@@ -163,7 +163,8 @@ func (r *importer) recordBatch(b *load.Batch, s load.Result) error {
 	if r.stopped {
 		return nil
 	}
-	r.checkpoint.Bookmark, r.checkpoint.Counts = b.Bookmark, r.counts
+	r.checkpoint.Bookmark = b.Bookmark
+	r.checkpoint.Counts = r.counts
 	r.checkpoint.LastRow = b.LastRow
 	for text, times := range b.Warnings { // any order: addition is commutative
 		if r.checkpoint.Warnings == nil {

@@ -230,7 +230,8 @@ func (m *Mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
 	if len(fields) != len(m.columns) {
 		return rejectf("the row has %s, want %d", cli.Plural(len(fields), "field"), len(m.columns))
 	}
-	mutation.Op, mutation.Type = lianav1.MutationOp_ADD, m.Type
+	mutation.Op = lianav1.MutationOp_ADD
+	mutation.Type = m.Type
 	err := m.vertices.apply(mutation, fields)
 	// Another edge type usually has other vertex types too, so its error takes precedence.
 	if m.typeIndex >= 0 && string(fields[m.typeIndex]) != m.Type {

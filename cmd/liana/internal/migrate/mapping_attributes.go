@@ -21,7 +21,8 @@ func (m *Mapping) compileAttributes(roles []string) error {
 	count := func(prefix string) int {
 		return len(slices.DeleteFunc(slices.Clone(roles), func(r string) bool { return !strings.HasPrefix(r, prefix) }))
 	}
-	labels, expiries := count("label"), count("expire_at")
+	labels := count("label")
+	expiries := count("expire_at")
 	if m.Label != "" {
 		labels++
 	}

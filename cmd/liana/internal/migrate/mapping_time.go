@@ -90,7 +90,8 @@ func (p *timeParser) parse(field []byte) (int64, error) {
 }
 
 func (p *timeParser) parseDate(text string, layoutIndex int) (time.Time, bool) {
-	layout, zone := dateLayouts[layoutIndex], p.zone
+	layout := dateLayouts[layoutIndex]
+	zone := p.zone
 	// Java's ZonedDateTime appends the zone name to the offset. Without an offset, it must not be ignored.
 	if strings.HasSuffix(text, "]") && strings.Contains(layout, "07") {
 		text, _, _ = strings.Cut(text, "[")

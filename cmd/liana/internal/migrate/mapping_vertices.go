@@ -58,8 +58,12 @@ type vertexColumns struct {
 
 // newVertexColumns parses --from and --to. roles must contain "src" and "dst".
 func newVertexColumns(from, to string, roles []string) (vertexColumns, error) {
-	c := vertexColumns{from: endpoint{name: from},
-		src: slices.Index(roles, "src"), dst: slices.Index(roles, "dst"), dstType: slices.Index(roles, "dst_type")}
+	c := vertexColumns{
+		from:    endpoint{name: from},
+		src:     slices.Index(roles, "src"),
+		dst:     slices.Index(roles, "dst"),
+		dstType: slices.Index(roles, "dst_type"),
+	}
 	c.prefixed = c.dstType < 0 && slices.Contains(roles, "type")
 	c.hasSrcType = slices.Contains(roles, "src_type")
 	for entry := range strings.SplitSeq(to, ",") {
@@ -85,9 +89,11 @@ func newVertexColumns(from, to string, roles []string) (vertexColumns, error) {
 
 // destination returns the destination type of a row.
 func (c *vertexColumns) destination(fields [][]byte) (endpoint, error) {
-	role, label := "dst", c.to[0].label
+	role := "dst"
+	label := c.to[0].label
 	if c.dstType >= 0 {
-		role, label = "dst_type", string(fields[c.dstType])
+		role = "dst_type"
+		label = string(fields[c.dstType])
 	} else if c.prefixed {
 		if name, _, found := strings.Cut(string(fields[c.dst]), ":"); found {
 			label = name
@@ -194,7 +200,10 @@ func (m *Mapping) useSchema(schema *graph.Schema, def *graph.EdgeTypeDef) {
 // omit the type of the source vertex, so the server could not detect a wrong type during the import.
 func CheckEdgeType(ctx context.Context, client lianav1.GraphClient, from, edgeType, to string) error {
 	_, err := client.HasEdge(ctx, &lianav1.HasEdgeRequest{
-		Src: &lianav1.Vertex{Type: from, Id: "1"}, Type: edgeType, Dst: &lianav1.Vertex{Type: to, Id: "1"}})
+		Src:  &lianav1.Vertex{Type: from, Id: "1"},
+		Type: edgeType,
+		Dst:  &lianav1.Vertex{Type: to, Id: "1"},
+	})
 	if err != nil && load.IsRejected(err) {
 		return cli.Annotate(err, fmt.Sprintf("--edge-type %s --from %s --to %s", edgeType, from, to))
 	}

@@ -139,7 +139,8 @@ func (p *PreviewRow) setCounter(ctx context.Context, info sourceInfo, c *load.Co
 	if c.Err != nil {
 		return rejectf("%v", c.Err)
 	}
-	p.Counter, p.Value = cli.FormatCounter(c.Ref), &c.Value
+	p.Counter = cli.FormatCounter(c.Ref)
+	p.Value = &c.Value
 	if c.ExpireAt != 0 {
 		p.Time = cli.FormatTime(c.ExpireAt)
 	}

@@ -91,7 +91,8 @@ func (o *RedisOptions) Compile(now time.Time) error {
 	o.defaultTime, err = cli.ParseEdgeTime("--default-time", o.DefaultTime, now)
 	for _, key := range o.keys {
 		if key.edges != nil {
-			key.edges.allow1970, key.edges.defaultTime = o.Allow1970, o.defaultTime
+			key.edges.allow1970 = o.Allow1970
+			key.edges.defaultTime = o.defaultTime
 			key.edges.allowDamaged = o.AllowDamaged
 		}
 	}
@@ -133,15 +134,21 @@ func (s *redisSource) Close() error { return s.client.Close() }
 func (s *redisSource) info() sourceInfo {
 	opts := s.opts
 	info := sourceInfo{
-		identity: s.address, noun: "Redis address", rowNoun: "member", progressFile: "redis.liana-progress",
+		identity:     s.address,
+		noun:         "Redis address",
+		rowNoun:      "member",
+		progressFile: "redis.liana-progress",
 		settings: []any{
 			opts.Sets, opts.SortedSets, opts.Hashes, opts.Bitmaps, opts.Counters, opts.ScoreUnit, opts.DefaultTime,
 			opts.Expiring, opts.ChunkSize,
 		},
-		defaultTime: opts.defaultTime, readCounters: s.readCounters, bind: opts.bind, countersExpire: true,
-		duplicates:  []string{"first", "last"},
-		unitAdvice:  scoreUnitAdvice,
-		hasCounters: opts.HasCounters(),
+		defaultTime:    opts.defaultTime,
+		readCounters:   s.readCounters,
+		bind:           opts.bind,
+		countersExpire: true,
+		duplicates:     []string{"first", "last"},
+		unitAdvice:     scoreUnitAdvice,
+		hasCounters:    opts.HasCounters(),
 	}
 	for i, key := range opts.keys {
 		info.parts = append(info.parts, s.part(i, ""))
@@ -168,9 +175,12 @@ func (s *redisSource) info() sourceInfo {
 // part returns the keys of one pattern. If field is not empty, it returns only that field of each hash.
 func (s *redisSource) part(index int, field string) sourcePart {
 	key := s.opts.keys[index]
-	part := sourcePart{name: key.flag, rows: func(context.Context, int) rowReader {
-		return &redisRows{opts: s.opts, reader: s.client.ReadPattern(s.patterns(), index), field: field}
-	}}
+	part := sourcePart{
+		name: key.flag,
+		rows: func(context.Context, int) rowReader {
+			return &redisRows{opts: s.opts, reader: s.client.ReadPattern(s.patterns(), index), field: field}
+		},
+	}
 	if field != "" {
 		part.name = fmt.Sprintf("the field %q of %s", field, key.flag)
 	}
@@ -240,8 +250,12 @@ func (r *redisRows) next(ctx context.Context) (row, error) {
 			continue
 		}
 		r.members++
-		out := row{number: r.members, after: redisBookmark{r.members, item.After},
-			text: []byte(item.Key + " " + item.Member), vanished: item.Vanished}
+		out := row{
+			number:   r.members,
+			after:    redisBookmark{r.members, item.After},
+			text:     []byte(item.Key + " " + item.Member),
+			vanished: item.Vanished,
+		}
 		switch {
 		case item.Err != nil:
 			return out, rejectf("%s: %v", item.Key, item.Err)
@@ -277,7 +291,8 @@ func (r *redisRows) fillEdge(out *row, key *keyMapping, item *rediskeys.Item) {
 	if item.ExpireAt != 0 {
 		out.warning = "the key has a TTL, but its edges do not inherit it (use --expiring skip to omit such keys)"
 	}
-	out.mapping, out.fields = key.edges, [][]byte{src, dst, timestamp}
+	out.mapping = key.edges
+	out.fields = [][]byte{src, dst, timestamp}
 }
 
 // counter returns the counter that an item maps to. Its value is read later, by readCounters.
@@ -306,7 +321,8 @@ func (k *keyMapping) counter(item *rediskeys.Item) (*load.CounterRow, error) {
 
 // readCounters updates rows with their current values in Redis.
 func (s *redisSource) readCounters(ctx context.Context, rows []*load.CounterRow) error {
-	keys, fields := make([]string, len(rows)), make([]string, len(rows))
+	keys := make([]string, len(rows))
+	fields := make([]string, len(rows))
 	for i, row := range rows {
 		keys[i], fields[i] = row.Key, row.Field
 	}

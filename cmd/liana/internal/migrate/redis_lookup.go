@@ -21,7 +21,8 @@ func (k *keyMapping) holds(t comparedType) bool {
 
 // key returns the Redis key and member that represent an edge.
 func (k *keyMapping) key(e edgeID) (key, member string) {
-	id, other := e.src, e.dst
+	id := e.src
+	other := e.dst
 	if k.inbound {
 		id, other = other, id
 	}

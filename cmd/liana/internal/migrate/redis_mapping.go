@@ -56,14 +56,19 @@ func parseEdgeKeys(flag string, kind rediskeys.Kind, text string, now time.Time)
 	}
 	out := &keyMapping{Pattern: rediskeys.Pattern{Kind: kind, Prefix: pattern[:at[0]], Suffix: pattern[at[1]:]},
 		edges: &Mapping{
-			From: parts[0], Type: parts[1], To: parts[2], Columns: "src,dst,time", unitAdvice: scoreUnitAdvice,
-			Label: strings.Join(parts[3:], ""),
+			From:       parts[0],
+			Type:       parts[1],
+			To:         parts[2],
+			Columns:    "src,dst,time",
+			unitAdvice: scoreUnitAdvice,
+			Label:      strings.Join(parts[3:], ""),
 		}}
 	switch id := pattern[at[2]:at[3]]; {
 	case id == "src", id == parts[0] && parts[0] != parts[2]:
 		out.vertex = parts[0]
 	case id == "dst", id == parts[2] && parts[0] != parts[2]:
-		out.vertex, out.inbound = parts[2], true
+		out.vertex = parts[2]
+		out.inbound = true
 	default:
 		return nil, cli.Usagef("%s: {%s} in %q does not identify the source or the destination; use {src} or {dst}",
 			flag, id, text)
@@ -82,7 +87,8 @@ func parseCounterKeys(flag string, kind rediskeys.Kind, text string) (*keyMappin
 		return nil, cli.Usagef("%s: %s, got %q", flag, counterPatternUsage, text)
 	}
 	out := &keyMapping{
-		Pattern: rediskeys.Pattern{Kind: kind, Prefix: pattern[:at[0]], Suffix: pattern[at[1]:]}, vertex: vertex,
+		Pattern: rediskeys.Pattern{Kind: kind, Prefix: pattern[:at[0]], Suffix: pattern[at[1]:]},
+		vertex:  vertex,
 	}
 	for entry := range strings.SplitSeq(metrics, ",") {
 		metric, field, renamed := strings.Cut(entry, "=")

@@ -81,7 +81,8 @@ func (o *TableOptions) Compile(now time.Time) error {
 			return err
 		}
 	}
-	o.Mapping.allow1970, o.Mapping.defaultTime = o.Allow1970, o.defaultTime
+	o.Mapping.allow1970 = o.Allow1970
+	o.Mapping.defaultTime = o.defaultTime
 	o.Mapping.allowDamaged = o.AllowDamaged
 	return o.Mapping.compile(now)
 }
@@ -123,7 +124,10 @@ func OpenTable(
 		databases = append(databases, database)
 	}
 	set, err := sqltable.OpenSet(ctx, databases, sqltable.Selection{
-		Table: opts.Table, Columns: opts.sqlColumns, Where: opts.Where, KeyColumns: opts.KeyColumns,
+		Table:      opts.Table,
+		Columns:    opts.sqlColumns,
+		Where:      opts.Where,
+		KeyColumns: opts.KeyColumns,
 	})
 	if err != nil {
 		return nil, err
@@ -175,18 +179,27 @@ func (s *tableSource) info() sourceInfo {
 	opts := s.opts
 	fileName := strings.NewReplacer("*", "_", "?", "_", "[", "_", "]", "_").Replace(opts.Table)
 	return sourceInfo{
-		identity: fmt.Sprint(s.Tables), noun: "table", rowNoun: "row",
+		identity:     fmt.Sprint(s.Tables),
+		noun:         "table",
+		rowNoun:      "row",
 		progressFile: fileName + ".liana-progress",
 		settings:     []any{&opts.Mapping, opts.Columns, opts.TimeZone, opts.DefaultTime, opts.Where, opts.KeyColumns},
-		defaultTime:  opts.defaultTime, mappings: []*Mapping{&opts.Mapping}, duplicates: []string{"first", "last"},
-		parts: []sourcePart{s.part()}, doubts: s.doubts, unitAdvice: columnUnitAdvice,
+		defaultTime:  opts.defaultTime,
+		mappings:     []*Mapping{&opts.Mapping},
+		duplicates:   []string{"first", "last"},
+		parts:        []sourcePart{s.part()},
+		doubts:       s.doubts,
+		unitAdvice:   columnUnitAdvice,
 	}
 }
 
 func (s *tableSource) part() sourcePart {
-	part := sourcePart{name: "--table " + s.opts.Table, rows: func(_ context.Context, pageRows int) rowReader {
-		return &tableRows{table: s.Set, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn()}
-	}}
+	part := sourcePart{
+		name: "--table " + s.opts.Table,
+		rows: func(_ context.Context, pageRows int) rowReader {
+			return &tableRows{table: s.Set, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn()}
+		},
+	}
 	if s.opts.Where != "" {
 		part.name += fmt.Sprintf(" --where %q", s.opts.Where)
 	}
@@ -232,10 +245,11 @@ func (s *tableSource) doubts(ctx context.Context, _ []*lianav1.Mutation) []strin
 	if len(names) == 0 {
 		return nil
 	}
-	rows, remedy := "rows", "select them with --where CONDITION, or use --where true for all rows"
+	rows := "rows"
+	remedy := "select them with --where CONDITION, or use --where true for all rows"
 	if where != "" {
-		rows, remedy = "selected rows",
-			`add a condition on each such column to --where, or end it with "AND true" to accept these rows`
+		rows = "selected rows"
+		remedy = `add a condition on each such column to --where, or end it with "AND true" to accept these rows`
 	}
 	return []string{
 		fmt.Sprintf("the %s differ in %s, so some may not be edges of this type; %s", rows, quoteAll(names), remedy),
@@ -282,7 +296,8 @@ func (r *tableRows) next(ctx context.Context) (row, error) {
 		if err != nil {
 			return row{}, err
 		}
-		r.page, r.lastPage = page, len(page) < r.pageRows
+		r.page = page
+		r.lastPage = len(page) < r.pageRows
 		if len(page) == 0 {
 			return row{}, io.EOF
 		}

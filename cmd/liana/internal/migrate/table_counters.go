@@ -149,7 +149,8 @@ func (r *metricRows) next(ctx context.Context) (out row, err error) {
 		}
 		r.left = r.source.opts.metrics
 	}
-	m, text := r.left[0], string(r.current.fields[0])
+	m := r.left[0]
+	text := string(r.current.fields[0])
 	out = row{number: r.current.number, text: r.current.text, after: r.current.after}
 	r.left = r.left[1:]
 	if len(r.left) > 0 { // A resumed import must read the remaining metrics.

@@ -49,7 +49,8 @@ func (s *tableSource) lookup(ctx context.Context, _ comparedType, edges []edgeID
 // in direction d.
 func (s *tableSource) listRows(t comparedType, d lianav1.Direction, id string) (int, sqltable.Filter) {
 	columns := &s.opts.Mapping.vertices
-	owner, neighbor := columns.src, columns.dst
+	owner := columns.src
+	neighbor := columns.dst
 	if d == lianav1.Direction_IN {
 		owner, neighbor = neighbor, owner
 	}

@@ -218,7 +218,8 @@ func (v *verifier) readStored(ctx context.Context, join edgeJoin) error {
 func (v *verifier) findSuspects(ctx context.Context, join edgeJoin) error {
 	var missing []edgeID
 	if err := join.each(v.merge, func(p edgePair) (err error) {
-		source, stored := p.sides[sourceSide], p.sides[storedSide]
+		source := p.sides[sourceSide]
+		stored := p.sides[storedSide]
 		if source != nil {
 			v.report.SourceEdges++
 		}
@@ -276,7 +277,8 @@ func (v *verifier) resolveQueued(ctx context.Context) error {
 	if err := v.limitRepair(); err != nil {
 		return err
 	}
-	total, done := v.found, 0
+	total := v.found
+	done := 0
 	bar := v.console.NewProgress("differences")
 	defer bar.Clear()
 	// Deletions come first, because they make room in lists that have reached max_out_degree.
@@ -407,7 +409,8 @@ func (v *verifier) addDifference(d Difference) {
 func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, error) {
 	// These rows may already have been counted as rejected, so undo any change to that count on return.
 	defer func(n uint64) { v.report.Rejected = n }(v.report.Rejected)
-	source, stored := make(map[edgeID][]sourceEdge), make(map[edgeID]*lianav1.Edge)
+	source := make(map[edgeID][]sourceEdge)
+	stored := make(map[edgeID]*lianav1.Edge)
 	for typeIndex, m := range v.types {
 		ofType := slices.DeleteFunc(slices.Clone(ids), func(id edgeID) bool { return id.typeIndex != typeIndex })
 		if len(ofType) == 0 {
@@ -453,8 +456,10 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 // getEdges reads edges of type m from Liana into stored. It omits those that do not exist or are overdue.
 func (v *verifier) getEdges(ctx context.Context, m comparedType, ids []edgeID, stored map[edgeID]*lianav1.Edge) error {
 	req := &lianav1.HasEdgesRequest{
-		Type: m.name, DstType: m.to.name, IncludeDetails: true,
-		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
+		Type:           m.name,
+		DstType:        m.to.name,
+		IncludeDetails: true,
+		Consistency:    &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
 	}
 	for _, id := range ids {
 		req.SrcIds = append(req.SrcIds, id.src)
@@ -466,7 +471,8 @@ func (v *verifier) getEdges(ctx context.Context, m comparedType, ids []edgeID, s
 		if !exists {
 			continue
 		}
-		e, id := details[0], ids[i]
+		e := details[0]
+		id := ids[i]
 		e.Src = &lianav1.Vertex{Type: m.from.name, Id: id.src}
 		e.Dst = &lianav1.Vertex{Type: m.to.name, Id: id.dst}
 		details = details[1:]

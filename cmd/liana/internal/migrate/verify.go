@@ -117,7 +117,11 @@ func newVerifier(
 ) (*verifier, error) {
 	info := source.info()
 	v := &verifier{
-		source: source, target: target, opts: opts, console: console, defaultTime: info.defaultTime,
+		source:        source,
+		target:        target,
+		opts:          opts,
+		console:       console,
+		defaultTime:   info.defaultTime,
 		counters:      &load.CounterSync{Client: target.Counters, ReadSource: info.readCounters},
 		inactive:      &inactiveVertices{client: target.Graph},
 		seenInSource:  make(map[edgeID]bool),
@@ -140,8 +144,12 @@ func (v *verifier) addTypes(mappings []*Mapping) {
 		for _, to := range m.vertices.to {
 			if v.typeIndex(m.Type, to.name) < 0 {
 				v.types = append(v.types, comparedType{
-					name: m.Type, from: m.vertices.from, to: to, def: m.def,
-					properties: m.hasProperties, expiry: m.hasExpiry,
+					name:       m.Type,
+					from:       m.vertices.from,
+					to:         to,
+					def:        m.def,
+					properties: m.hasProperties,
+					expiry:     m.hasExpiry,
 				})
 			}
 			t := &v.types[v.typeIndex(m.Type, to.name)] // Only some of a type's Redis patterns may have a label.

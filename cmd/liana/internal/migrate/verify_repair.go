@@ -80,7 +80,8 @@ func (v *verifier) limitRepair() error {
 		v.console.Logf("nothing was repaired because %d edges differ, and --max-repairs is %d; a repair would "+
 			"delete up to %d of them\ncheck that the source is the right one and that these edges have no other "+
 			"source, then raise --max-repairs above %[1]d", v.found, v.opts.MaxRepairs, extra)
-		v.opts.Repair, v.report.Plan = false, nil
+		v.opts.Repair = false
+		v.report.Plan = nil
 	}
 	if !v.opts.Repair || v.found <= MaxSuspects {
 		return nil
@@ -91,7 +92,8 @@ func (v *verifier) limitRepair() error {
 // recount replaces the tallies of differences with the result of rechecking all of them.
 func (v *verifier) recount(mismatches []mismatch) {
 	for i := range v.tallies {
-		v.tallies[i].extra, v.tallies[i].extraExamples = 0, nil
+		v.tallies[i].extra = 0
+		v.tallies[i].extraExamples = nil
 	}
 	for _, d := range mismatches {
 		tally := &v.tallies[d.id.typeIndex]

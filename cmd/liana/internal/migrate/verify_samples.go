@@ -122,8 +122,11 @@ func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) 
 	}
 	resp, err := v.target.Graph.CountEdges(ctx,
 		&lianav1.CountEdgesRequest{
-			Vertex: vertex, Type: m.name, Direction: l.direction, NeighborType: m.neighbor(l.direction).name,
-			Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
+			Vertex:       vertex,
+			Type:         m.name,
+			Direction:    l.direction,
+			NeighborType: m.neighbor(l.direction).name,
+			Consistency:  &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
 		})
 	if err != nil || resp.GetCount() == want {
 		return nil, err
@@ -196,8 +199,11 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 	}
 	count := len(edges)
 	for part := range slices.Chunk(edges, lookupBatch) {
-		request := &lianav1.HasEdgesRequest{Type: v.types[l.typeIndex].name, DstType: v.types[l.typeIndex].to.name,
-			Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE}}
+		request := &lianav1.HasEdgesRequest{
+			Type:        v.types[l.typeIndex].name,
+			DstType:     v.types[l.typeIndex].to.name,
+			Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
+		}
 		for _, e := range part {
 			request.SrcIds = append(request.SrcIds, e.src)
 			request.DstIds = append(request.DstIds, e.dst)

@@ -90,7 +90,9 @@ func (j edgeJoin) each(merge func(kept, next *edgeRecord) *edgeRecord, fn func(e
 		if r.Key != key {
 			key, err = r.Key, flush()
 		}
-		side, text, srcEnd := r.Data[0], string(r.Data[5:]), binary.LittleEndian.Uint16(r.Data[1:])
+		side := r.Data[0]
+		text := string(r.Data[5:])
+		srcEnd := binary.LittleEndian.Uint16(r.Data[1:])
 		dstEnd := srcEnd + binary.LittleEndian.Uint16(r.Data[3:])
 		id := edgeID{int(key[0]), text[:srcEnd], text[srcEnd:dstEnd]}
 		i := slices.IndexFunc(group, func(p edgePair) bool { return p.edgeID == id })
@@ -98,7 +100,8 @@ func (j edgeJoin) each(merge func(kept, next *edgeRecord) *edgeRecord, fn func(e
 			i = len(group)
 			group = append(group, edgePair{edgeID: id})
 		}
-		p, next := &group[i], &edgeRecord{id, int64(r.Value), text[dstEnd:]}
+		p := &group[i]
+		next := &edgeRecord{id, int64(r.Value), text[dstEnd:]}
 		if side == sourceSide && p.sides[side] != nil {
 			next = merge(p.sides[side], next)
 		}

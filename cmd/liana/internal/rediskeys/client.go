@@ -62,8 +62,13 @@ func Open(ctx context.Context, address *url.URL, password string, logf func(stri
 	if !strings.Contains(info, "cluster_enabled:1") {
 		return &Client{client: single, logf: logf}, nil
 	}
-	cluster := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{options.Addr}, Username: options.Username,
-		Password: options.Password, TLSConfig: options.TLSConfig, Dialer: options.Dialer})
+	cluster := redis.NewClusterClient(&redis.ClusterOptions{
+		Addrs:     []string{options.Addr},
+		Username:  options.Username,
+		Password:  options.Password,
+		TLSConfig: options.TLSConfig,
+		Dialer:    options.Dialer,
+	})
 	return &Client{client: cluster, cluster: cluster, logf: logf}, single.Close()
 }
 
@@ -87,9 +92,13 @@ func (c *Client) RequirePrimary(ctx context.Context) error {
 
 // withRetry runs the callback, and retries it while a Redis server is unavailable or failing over.
 func (c *Client) withRetry(ctx context.Context, do func() error) error {
-	policy := cli.RetryPolicy{Retryable: isTransient, Timeout: retryTimeout, OnFirstRetry: func(err error) {
-		c.logf("Redis is unavailable (%v); retrying for up to %s", err, retryTimeout)
-	}}
+	policy := cli.RetryPolicy{
+		Retryable: isTransient,
+		Timeout:   retryTimeout,
+		OnFirstRetry: func(err error) {
+			c.logf("Redis is unavailable (%v); retrying for up to %s", err, retryTimeout)
+		},
+	}
 	return policy.Do(ctx, do)
 }
 

@@ -156,7 +156,8 @@ func (c *Client) Sample(ctx context.Context, patterns []Pattern, n int) (Items, 
 	for _, v := range values {
 		all := v.allMembers()
 		rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
-		v.members, v.bitmap = slices.Clone(all[:min(len(all), maxPerKey)]), ""
+		v.members = slices.Clone(all[:min(len(all), maxPerKey)])
+		v.bitmap = ""
 		r.emit(v, nil, nil)
 		out = append(out, r.items...)
 	}

@@ -77,7 +77,8 @@ func (c *Client) Read(patterns []Pattern, from *Bookmark) *Reader {
 		r.only = &patterns[0]
 	}
 	if from != nil {
-		r.bookmark, r.started = *from, from.RunID != "" || len(from.Done) > 0
+		r.bookmark = *from
+		r.started = from.RunID != "" || len(from.Done) > 0
 	}
 	return r
 }
@@ -106,10 +107,12 @@ func (r *Reader) fill(ctx context.Context) error {
 		v := r.page[n-1]
 		before, after := r.pageStart, r.pageStart
 		if v.chunkStart != 0 {
-			before.Key, before.MemberCursor = v.key, v.chunkStart
+			before.Key = v.key
+			before.MemberCursor = v.chunkStart
 		}
 		if v.cursor != 0 {
-			after.Key, after.MemberCursor = v.key, v.cursor
+			after.Key = v.key
+			after.MemberCursor = v.cursor
 		} else {
 			r.page = r.page[:n-1]
 			if len(r.page) == 0 {
@@ -129,7 +132,13 @@ func (r *Reader) fill(ctx context.Context) error {
 // so every item but the last gets the start of the chunk as its resume bookmark.
 func (r *Reader) emit(v *keyScan, before, after *Bookmark) {
 	item := Item{
-		Key: v.key, Pattern: v.pattern, ID: v.id, ExpireAt: v.expireAt, Vanished: v.vanished, Err: v.err, After: after,
+		Key:      v.key,
+		Pattern:  v.pattern,
+		ID:       v.id,
+		ExpireAt: v.expireAt,
+		Vanished: v.vanished,
+		Err:      v.err,
+		After:    after,
 	}
 	if v.vanished || v.err != nil {
 		r.items = []Item{item}
@@ -182,7 +191,8 @@ func (r *Reader) readPage(ctx context.Context) error {
 			return nil
 		}
 	}
-	r.pageStart, r.nextPage = r.bookmark, r.bookmark
+	r.pageStart = r.bookmark
+	r.nextPage = r.bookmark
 	r.lastPage = cursor == 0
 	if !r.lastPage {
 		r.nextPage.Cursor = cursor

@@ -113,11 +113,14 @@ func (v *keyScan) queueRead(ctx context.Context, pipe redis.Pipeliner, kind Kind
 // parseReply stores the members from one reply in v. If the first reply is empty and also ends the
 // scan, the key is marked as vanished, because Redis never stores an empty collection or bitmap.
 func (v *keyScan) parseReply(reply redis.Cmder) {
-	v.members, v.bitmap = nil, ""
-	v.chunkStart, v.cursor = v.cursor, 0
+	v.members = nil
+	v.bitmap = ""
+	v.chunkStart = v.cursor
+	v.cursor = 0
 	first := v.chunkStart == 0
 	if v.err = reply.Err(); errors.Is(v.err, redis.Nil) {
-		v.vanished, v.err = true, nil
+		v.vanished = true
+		v.err = nil
 		return
 	}
 	if v.err != nil {
@@ -135,7 +138,8 @@ func (v *keyScan) parseReply(reply redis.Cmder) {
 			return
 		}
 		offset, _ := a.Args()[2].(int64)
-		v.bitmap, v.firstBit = strings.TrimRight(a.Val(), "\x00"), uint64(offset)*8
+		v.bitmap = strings.TrimRight(a.Val(), "\x00")
+		v.firstBit = uint64(offset) * 8
 		if len(a.Val()) == bytesPerRead {
 			v.cursor = uint64(offset) + bytesPerRead
 		}
@@ -182,7 +186,8 @@ type CounterValue struct {
 
 // ReadCounters reads keys in one round trip. If fields[i] is not empty, it reads that hash field.
 func (c *Client) ReadCounters(ctx context.Context, keys, fields []string) ([]CounterValue, error) {
-	ttls, gets := make([]*redis.DurationCmd, len(keys)), make([]*redis.StringCmd, len(keys))
+	ttls := make([]*redis.DurationCmd, len(keys))
+	gets := make([]*redis.StringCmd, len(keys))
 	err := c.pipeline(ctx, c.client, func(pipe redis.Pipeliner) {
 		for i, key := range keys {
 			ttls[i] = pipe.PTTL(ctx, key)
@@ -198,7 +203,8 @@ func (c *Client) ReadCounters(ctx context.Context, keys, fields []string) ([]Cou
 	for i := range out {
 		out[i].Value, out[i].Err = gets[i].Result()
 		if errors.Is(out[i].Err, redis.Nil) {
-			out[i].Vanished, out[i].Err = true, nil
+			out[i].Vanished = true
+			out[i].Err = nil
 		}
 		if ttl := ttls[i].Val(); ttl > 0 {
 			out[i].ExpireAt = now.Add(ttl).UnixMicro()

@@ -93,8 +93,10 @@ func (p credentialProvider) retrieve(ctx context.Context) (credentials.Value, er
 			"(set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, set AWS_PROFILE, or attach a role): %w", err)
 	}
 	return credentials.Value{
-		AccessKeyID: v.AccessKeyID, SecretAccessKey: v.SecretAccessKey, SessionToken: v.SessionToken,
-		SignerType: credentials.SignatureV4,
+		AccessKeyID:     v.AccessKeyID,
+		SecretAccessKey: v.SecretAccessKey,
+		SessionToken:    v.SessionToken,
+		SignerType:      credentials.SignatureV4,
 	}, nil
 }
 

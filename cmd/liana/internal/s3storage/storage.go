@@ -89,7 +89,8 @@ func connect(ctx context.Context, location Location, timeout time.Duration) (*st
 // checkContents verifies that the prefix holds a repository. In the modes backup.Create and
 // backup.Append, it may be empty.
 func (s *storage) checkContents(ctx context.Context, mode backup.Mode) error {
-	found, unrelated := false, false
+	found := false
+	unrelated := false
 	err := s.listObjects(ctx, "", false, func(name string, _ minio.ObjectInfo) error {
 		found = found || name == backup.BlocksDir+"/" || name == backup.ChangesDir+"/"
 		// The empty name is the marker that web consoles create for a folder.

@@ -128,9 +128,13 @@ func (d *Database) Close() error { return d.db.Close() }
 func (d *Database) query(
 	ctx context.Context, reset func(), each func([][]byte) error, statement string, args ...any,
 ) error {
-	policy := cli.RetryPolicy{Retryable: d.isTransient, Timeout: retryTimeout, OnFirstRetry: func(err error) {
-		d.logf("the database is unavailable (%v); retrying for up to %s", err, retryTimeout)
-	}}
+	policy := cli.RetryPolicy{
+		Retryable: d.isTransient,
+		Timeout:   retryTimeout,
+		OnFirstRetry: func(err error) {
+			d.logf("the database is unavailable (%v); retrying for up to %s", err, retryTimeout)
+		},
+	}
 	return policy.Do(ctx, func() error {
 		reset()
 		return d.queryOnce(ctx, each, statement, args...)

@@ -73,7 +73,8 @@ nextFilter:
 		var terms []string
 		extended := args
 		for _, column := range slices.Sorted(maps.Keys(filter)) {
-			name, sqlType := t.names[column], t.types[column]
+			name := t.names[column]
+			sqlType := t.types[column]
 			arg, err := t.db.lookupArgument(sqlType, filter[column])
 			if errors.Is(err, errInexactType) {
 				return "", nil, fmt.Errorf("table %s: rows cannot be looked up by column %s: "+

@@ -14,7 +14,8 @@ func (t *Table) chooseKey(ctx context.Context, names []string) (err error) {
 	if len(names) == 0 {
 		return t.findKey(ctx)
 	}
-	t.keyNames, t.uncheckedKey = names, true
+	t.keyNames = names
+	t.uncheckedKey = true
 	if t.key, t.keyTypes, err = t.describeColumns(ctx, names); err != nil {
 		return fmt.Errorf("--key-columns: %w", err)
 	}

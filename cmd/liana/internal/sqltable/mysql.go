@@ -19,8 +19,10 @@ type mysqlDialect struct{}
 
 func openMySQL(address *url.URL, password, timeZone string) (*sql.DB, error) {
 	config := mysql.NewConfig()
-	config.User, config.Passwd = address.User.Username(), password
-	config.Net, config.Addr = "tcp", address.Host
+	config.User = address.User.Username()
+	config.Passwd = password
+	config.Net = "tcp"
+	config.Addr = address.Host
 	if address.Port() == "" {
 		config.Addr = net.JoinHostPort(address.Hostname(), "3306")
 	}
@@ -33,7 +35,8 @@ func openMySQL(address *url.URL, password, timeZone string) (*sql.DB, error) {
 		case "tls":
 			config.TLSConfig = values[0]
 		case "socket":
-			config.Net, config.Addr = "unix", values[0]
+			config.Net = "unix"
+			config.Addr = values[0]
 		default:
 			return nil, fmt.Errorf("unknown URL parameter %q (allowed: tls, socket)", name)
 		}

@@ -142,16 +142,19 @@ func (d *Database) isMySQLReplica(ctx context.Context) (bool, error) {
 		replica = string(values[0]) != "0"
 		d.identity = serverIdentity{id: string(values[1])}
 		if len(values) > 2 {
-			d.identity.uuid, d.identity.executed = string(values[2]), string(values[3])
+			d.identity.uuid = string(values[2])
+			d.identity.executed = string(values[3])
 		}
 		return nil
 	}, variables)
 	if err != nil {
 		return false, err
 	}
-	statement, privilege := "SHOW REPLICA STATUS", "REPLICATION CLIENT"
+	statement := "SHOW REPLICA STATUS"
+	privilege := "REPLICATION CLIENT"
 	if d.identity.uuid == "" {
-		statement, privilege = "SHOW ALL SLAVES STATUS", "SLAVE MONITOR"
+		statement = "SHOW ALL SLAVES STATUS"
+		privilege = "SLAVE MONITOR"
 	}
 	eachChannel := func([][]byte) error {
 		replica = true

@@ -68,7 +68,8 @@ type Table struct {
 func (d *Database) openTable(ctx context.Context, s Selection) (*Table, error) {
 	t := &Table{db: d, name: s.Table, condition: s.Where}
 	if schema, rest, found := strings.Cut(s.Table, "."); found {
-		t.schema, t.name = schema, rest
+		t.schema = schema
+		t.name = rest
 	}
 	err := t.findColumns(ctx, s.Columns)
 	if err == nil {
@@ -89,7 +90,8 @@ func (d *Database) openTable(ctx context.Context, s Selection) (*Table, error) {
 // locate records the database and the schema to which the server resolves the table's name.
 func (t *Table) locate(ctx context.Context) error {
 	each := func(values [][]byte) error {
-		t.database, t.schema = string(values[0]), string(values[1])
+		t.database = string(values[0])
+		t.schema = string(values[1])
 		return nil
 	}
 	schema := sql.NullString{String: t.schema, Valid: t.schema != ""}
@@ -181,7 +183,8 @@ func (t *Table) findColumns(ctx context.Context, columns []Column) (err error) {
 // the end of the table. Page fails instead of skipping rows if Selection.KeyColumns turn out to be
 // NULL or not unique.
 func (t *Table) Page(ctx context.Context, after Key, limit int) ([]Row, error) {
-	condition, args := "", []any(nil)
+	condition := ""
+	args := []any(nil)
 	if after != nil {
 		key, err := t.arguments(after)
 		if err == nil && t.uncheckedKey {

@@ -45,7 +45,10 @@ type edgeHistory struct {
 func (h *history) load(ctx context.Context, edgeTypes []string) (err error) {
 	h.edges = make(map[string]edgeHistory)
 	h.watch = &lianav1.WatchRequest{
-		Start: lianav1.WatchStart_OLDEST, UntilCaughtUp: true, Vertex: h.mistake.Vertex, EdgeTypes: edgeTypes,
+		Start:         lianav1.WatchStart_OLDEST,
+		UntilCaughtUp: true,
+		Vertex:        h.mistake.Vertex,
+		EdgeTypes:     edgeTypes,
 		Kinds: []lianav1.ChangeKind{
 			lianav1.ChangeKind_EDGE_ADDED, lianav1.ChangeKind_EDGE_DELETED, lianav1.ChangeKind_EDGE_UPDATED,
 		},

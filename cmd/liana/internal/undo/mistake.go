@@ -130,7 +130,8 @@ func (t *Target) Find(events []archive.Event) *Mistake {
 	switch t.Kind {
 	case DeletedEdges:
 		m.Start, m.End = t.After+1, t.Until
-		m.after, m.until = t.After, t.Until
+		m.after = t.After
+		m.until = t.Until
 	case DroppedType:
 		m.findDrop(events)
 	default:

@@ -196,13 +196,22 @@ func (p *pass) flush(ctx context.Context) error {
 // write adds the edges, except for those whose history is outdated. It counts the edges that it does not return.
 func (p *pass) write(ctx context.Context, edges []*lianav1.Edge) (added, outdated []*lianav1.Edge, err error) {
 	request := &lianav1.MutateEdgesRequest{
-		Allow1970: true, AllowOld: true, UnchangedSince: p.history.watch.GetResumeToken(),
+		Allow1970:      true,
+		AllowOld:       true,
+		UnchangedSince: p.history.watch.GetResumeToken(),
 	}
 	for _, e := range edges {
 		request.Mutations = append(request.Mutations, &lianav1.Mutation{
-			Op: lianav1.MutationOp_ADD, Type: e.Type,
-			SrcType: e.Src.GetType(), SrcId: e.Src.GetId(), DstType: e.Dst.GetType(), DstId: e.Dst.GetId(),
-			Time: e.Time, Properties: e.Properties, Labels: e.Labels, ExpireAt: e.ExpireAt,
+			Op:         lianav1.MutationOp_ADD,
+			Type:       e.Type,
+			SrcType:    e.Src.GetType(),
+			SrcId:      e.Src.GetId(),
+			DstType:    e.Dst.GetType(),
+			DstId:      e.Dst.GetId(),
+			Time:       e.Time,
+			Properties: e.Properties,
+			Labels:     e.Labels,
+			ExpireAt:   e.ExpireAt,
 		})
 	}
 	resp, err := p.Graph.MutateEdges(ctx, request)

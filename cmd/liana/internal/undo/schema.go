@@ -56,7 +56,8 @@ func (s *source) schemaWithDropped() (string, error) {
 		return "", err
 	}
 	for _, v := range s.old.VertexTypes() {
-		name, declared := s.vertexTypeName(v.ID), old.Vertices.find(v.Name)
+		name := s.vertexTypeName(v.ID)
+		declared := old.Vertices.find(v.Name)
 		if s.mistake.schema.VertexTypeDropped(v.ID) {
 			live.Vertices.add(name, declared)
 		}

@@ -58,8 +58,13 @@ func (s *source) edge(e archive.Edge) (*lianav1.Edge, error) {
 		return nil, err
 	}
 	return &lianav1.Edge{
-		Src: src, Type: s.edgeTypeName(e.Type), Dst: dst, Time: e.Time,
-		Properties: attributes.Properties, Labels: attributes.Labels, ExpireAt: attributes.ExpireAt,
+		Src:        src,
+		Type:       s.edgeTypeName(e.Type),
+		Dst:        dst,
+		Time:       e.Time,
+		Properties: attributes.Properties,
+		Labels:     attributes.Labels,
+		ExpireAt:   attributes.ExpireAt,
 	}, nil
 }
 

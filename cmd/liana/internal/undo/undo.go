@@ -184,7 +184,8 @@ func (p *pass) recoverCutovers(ctx context.Context) error {
 		return err
 	}
 	for _, def := range p.edgeTypes() {
-		name, dstType := p.edgeTypeName(def), p.vertexTypeName(def.To)
+		name := p.edgeTypeName(def)
+		dstType := p.vertexTypeName(def.To)
 		old, _ := p.old.Cutover(def.ID)
 		isCutOver := slices.ContainsFunc(live.Cutovers, func(c *lianav1.Cutover) bool {
 			return c.Complete && c.Type == name && c.DstType == dstType

@@ -104,7 +104,8 @@ func (c *converter) resolve(ctx context.Context, batch []*lianav1.Mutation) erro
 		if at < 0 {
 			return fmt.Errorf("edge type %q no longer accepts destination type %q", in.GetType(), in.GetDstType())
 		}
-		to, m := c.to[at], &c.mutations[i]
+		to := c.to[at]
+		m := &c.mutations[i]
 		*m, c.defs = graph.Mutation{Op: graph.OpAdd, Type: to.def.ID, Time: in.GetTime()}, append(c.defs, to.def)
 		if err := cmp.Or(c.from.add(in.GetSrcId(), &m.Src), to.add(in.GetDstId(), &m.Dst)); err != nil {
 			return err
@@ -144,6 +145,7 @@ func (e *endpoint) intern(ctx context.Context, client lianav1.UploadsClient) err
 	for i, id := range res.GetIntegers() {
 		*e.targets[i] = id
 	}
-	e.pending, e.targets = nil, e.targets[:0]
+	e.pending = nil
+	e.targets = e.targets[:0]
 	return nil
 }

@@ -52,7 +52,9 @@ func BeginLoad(ctx context.Context, opts Options) (s *Session, err error) {
 		return nil, errors.Join(err, s.Abort(ctx))
 	}
 	s.builder = bulk.NewBuilder(bulk.Config{
-		PartBytes: int(s.load.GetPartBytes()), KeepLast: opts.KeepLast, TempDir: opts.TempDir,
+		PartBytes:    int(s.load.GetPartBytes()),
+		KeepLast:     opts.KeepLast,
+		TempDir:      opts.TempDir,
 		OnLabelLimit: s.rejectLabels,
 	})
 	return s, nil
@@ -98,7 +100,9 @@ func (s *Session) Upload(ctx context.Context, progress func(done float64)) (edge
 	received := map[uint32]uint64{}
 	for _, sh := range s.load.GetShards() {
 		shards = append(shards, graph.ShardDescriptor{
-			Shard: sh.GetId(), First: graph.Slot(sh.GetFirstSlot()), Last: graph.Slot(sh.GetLastSlot()),
+			Shard: sh.GetId(),
+			First: graph.Slot(sh.GetFirstSlot()),
+			Last:  graph.Slot(sh.GetLastSlot()),
 		})
 		received[sh.GetId()] = sh.GetParts()
 	}

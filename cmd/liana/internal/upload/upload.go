@@ -27,7 +27,12 @@ type Upload struct {
 // Stage sends a shard its next part.
 func (u Upload) Stage(ctx context.Context, p graph.UploadPart) error {
 	_, err := u.Client.StageUpload(ctx, &lianav1.StageUploadRequest{
-		Upload: u.ID, Shard: p.Shard, Part: p.Index, Last: p.Last, Digest: p.Digest, Rows: p.Rows,
+		Upload: u.ID,
+		Shard:  p.Shard,
+		Part:   p.Index,
+		Last:   p.Last,
+		Digest: p.Digest,
+		Rows:   p.Rows,
 	})
 	return err
 }

@@ -168,7 +168,8 @@ func (c *Pool) positiveShare() float64 {
 	if c == nil {
 		return 0
 	}
-	positive, total := int64(0), int64(0)
+	positive := int64(0)
+	total := int64(0)
 	for _, caller := range c.callers {
 		positive += caller.positive
 		total += caller.total

@@ -153,7 +153,8 @@ func (h *Harness) equalize(ctx context.Context, c *Comparison, round int) error 
 			continue
 		}
 		var op workload.Op
-		n, stream := int(most-e.issued)*max(e.BatchSize, 1), e.Mix.Stream(0, 1, equalizeSalt+uint64(round))
+		n := int(most-e.issued) * max(e.BatchSize, 1)
+		stream := e.Mix.Stream(0, 1, equalizeSalt+uint64(round))
 		_, elapsed, err := h.Fill(ctx, e.System, n, workload.Repeat(n, func(int) workload.Edge {
 			stream.Next(&op)
 			return op.Edge
@@ -273,8 +274,12 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	h.Progress.Logf("%s: %s %s/s, p99 %s, server %s µs per call", label, report.Number(r.Rate()), c.Unit,
 		report.Micros(measure.Micros(r.All(), 99)), report.Number(server))
 	if c.Timeline {
-		e.timeline = append(e.timeline, report.Interval{End: e.total.Elapsed.Seconds(), Rate: r.Rate(),
-			P99: measure.Micros(r.All(), 99), Resident: measure.UsageOf(e.System.PIDs()...).Resident})
+		e.timeline = append(e.timeline, report.Interval{
+			End:      e.total.Elapsed.Seconds(),
+			Rate:     r.Rate(),
+			P99:      measure.Micros(r.All(), 99),
+			Resident: measure.UsageOf(e.System.PIDs()...).Resident,
+		})
 	}
 	return nil
 }
@@ -303,17 +308,26 @@ func (c *Comparison) result() report.Comparison {
 	for _, pair := range c.pairs() {
 		a, b := pair[0], pair[1]
 		out.Ratios = append(out.Ratios, report.Ratio{
-			Name: a.Label + " / " + b.Label, Rate: measure.RatioOf(a.rates, b.rates),
+			Name:      a.Label + " / " + b.Label,
+			Rate:      measure.RatioOf(a.rates, b.rates),
 			ServerCPU: measure.RatioOf(a.serverCPU, b.serverCPU),
 		})
 	}
 	for _, e := range c.Entries {
 		cell := report.Cell{
-			Label: e.Label, Target: e.System.Name(), PerRound: e.rates, Rate: measure.SpreadOf(e.rates),
-			CallRate:  measure.SpreadOf(e.callRates).Median,
-			ServerCPU: measure.SpreadOf(e.serverCPU), ClientCPU: measure.SpreadOf(e.clientCPU),
-			PositiveShare: e.Pool.positiveShare(), PeakResident: e.System.PeakMemory(),
-			Calls: e.total.Calls, Errors: e.total.Errors, Missed: e.total.Missed, Timeline: e.timeline,
+			Label:         e.Label,
+			Target:        e.System.Name(),
+			PerRound:      e.rates,
+			Rate:          measure.SpreadOf(e.rates),
+			CallRate:      measure.SpreadOf(e.callRates).Median,
+			ServerCPU:     measure.SpreadOf(e.serverCPU),
+			ClientCPU:     measure.SpreadOf(e.clientCPU),
+			PositiveShare: e.Pool.positiveShare(),
+			PeakResident:  e.System.PeakMemory(),
+			Calls:         e.total.Calls,
+			Errors:        e.total.Errors,
+			Missed:        e.total.Missed,
+			Timeline:      e.timeline,
 		}
 		cell.Events.Add(e.events, 1/float64(max(e.total.Issued, 1)))
 		if e.total.FirstError != nil {
@@ -322,8 +336,12 @@ func (c *Comparison) result() report.Comparison {
 		for kind, h := range e.total.Kinds {
 			if len(e.total.Kinds) > 1 {
 				cell.Kinds = append(cell.Kinds,
-					report.KindLatency{Kind: workload.Kind(kind).String(), Calls: h.TotalCount(),
-						P50: measure.Micros(h, 50), P99: measure.Micros(h, 99)})
+					report.KindLatency{
+						Kind:  workload.Kind(kind).String(),
+						Calls: h.TotalCount(),
+						P50:   measure.Micros(h, 50),
+						P99:   measure.Micros(h, 99),
+					})
 			}
 		}
 		sort.Slice(cell.Kinds, func(i, j int) bool { return cell.Kinds[i].Calls > cell.Kinds[j].Calls })

@@ -50,7 +50,8 @@ func (p *Progress) Track(label string, done *atomic.Int64, total int64) (stop fu
 	if !p.isTerminal {
 		interval = 15 * time.Second
 	}
-	quit, stopped := make(chan struct{}), make(chan struct{})
+	quit := make(chan struct{})
+	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
 		tick := time.NewTicker(interval)

@@ -74,7 +74,8 @@ const loadIdleTimeout = 10 * time.Minute
 func (h *Harness) Load(ctx context.Context, s *System, d Dataset) (time.Duration, error) {
 	var sent atomic.Int64
 	defer h.Progress.Track("loading "+s.Name(), &sent, int64(d.Size))()
-	likes, start := d.Likes, time.Now()
+	likes := d.Likes
+	start := time.Now()
 	d.Likes = func(emit func(workload.Edge) error) error {
 		var n int64
 		defer func() { sent.Store(n) }()
@@ -173,7 +174,8 @@ func (h *Harness) AwaitFilters(ctx context.Context, s *System, m *workload.Mix, 
 	if len(target.StorageNodes(s.Server)) == 0 {
 		return nil
 	}
-	likes, quiet := min(50_000, m.Users), 0
+	likes := min(50_000, m.Users)
+	quiet := 0
 	for burst := range uint64(maxBursts) {
 		_, _, err := h.Fill(ctx, s, likes, func(emit func(workload.Edge) error) error {
 			return m.Writes(likes, filterSalt+burst)(func(e workload.Edge) error {

@@ -54,7 +54,8 @@ func chooseFastest[T any](ctx context.Context, t tuner, setting string, values [
 	}
 	load := measure.Load{Warmup: duration / 3, Duration: duration, Count: (measured.Count + 9) / 10}
 
-	best, bestRate := values[0], 0.0
+	best := values[0]
+	bestRate := 0.0
 	for _, value := range values {
 		if err := apply(value); err != nil {
 			return err

@@ -26,11 +26,13 @@ const verifiedPages = 200
 // writes of the "app" workload. It retries briefly, because concurrent calls of one user can lose a
 // session token.
 func (e *Entry) Verify(ctx context.Context) error {
-	notes, deltas := e.Mix.InitialNotes(), map[workload.Edge]int{}
+	notes := e.Mix.InitialNotes()
+	deltas := map[workload.Edge]int{}
 	var ops []workload.Op
 	for _, c := range e.Pool.callers {
 		for _, w := range c.changes {
-			delta, note := -1, notes[w.Dst]
+			delta := -1
+			note := notes[w.Dst]
 			if w.liked {
 				delta = 1
 			}

@@ -81,8 +81,14 @@ func fileSystem(dir string) string {
 	if err := syscall.Statfs(dir, &st); err != nil {
 		return "unknown"
 	}
-	names := map[int64]string{0xef53: "ext4", 0x58465342: "xfs", 0x9123683e: "btrfs", 0x01021994: "tmpfs",
-		0x794c7630: "overlay", 0x2fc12fc1: "zfs"}
+	names := map[int64]string{
+		0xef53:     "ext4",
+		0x58465342: "xfs",
+		0x9123683e: "btrfs",
+		0x01021994: "tmpfs",
+		0x794c7630: "overlay",
+		0x2fc12fc1: "zfs",
+	}
 	if name, ok := names[int64(st.Type)]; ok {
 		return name
 	}

@@ -43,7 +43,8 @@ func UsageOf(pids ...int) Usage {
 		if status, err := proc.NewStatus(); err == nil {
 			u.Resident += status.RssAnon
 			// The processes of a server map the same files and shared memory, so count those pages once.
-			file, shared = max(file, status.RssFile), max(shared, status.RssShmem)
+			file = max(file, status.RssFile)
+			shared = max(shared, status.RssShmem)
 		}
 		if disk, err := proc.IO(); err == nil {
 			u.DiskRead += disk.ReadBytes

@@ -92,9 +92,12 @@ func (c *capacityConfig) run(ctx context.Context, h *harness.Harness, ids worklo
 	var steps []harness.Step
 	for _, n := range c.likes {
 		r := &scaleRun{h: h, likes: n, name: report.Number(float64(n)) + " likes", ids: ids}
-		steps = append(steps, harness.Step{Name: r.name, Run: func(ctx context.Context) error {
-			return c.runWatchingDisk(ctx, r)
-		}})
+		steps = append(steps, harness.Step{
+			Name: r.name,
+			Run: func(ctx context.Context) error {
+				return c.runWatchingDisk(ctx, r)
+			},
+		})
 	}
 	return h.RunSteps(ctx, steps)
 }
@@ -151,14 +154,18 @@ func (c *capacityConfig) measure(ctx context.Context, r *scaleRun) error {
 	}
 	// Writes come last, so that the restart has to recover them.
 	for _, e := range []*harness.Entry{{Mix: mix.FeedPages(), Callers: 32}, {Mix: mix, Callers: 64}} {
-		e.Label, e.System = s.Name(), s
+		e.Label = s.Name()
+		e.System = s
 		if e.Pool, err = harness.NewPool(ctx, recordingServer{s, written}, e.Mix, e.Callers, 0, 0); err != nil {
 			return err
 		}
 		err = r.h.Compare(ctx, &harness.Comparison{
-			Name: e.Mix.Name + " on " + r.name, Description: fmt.Sprintf("%d callers, closed loop", e.Callers),
-			Unit: "operations", Rounds: c.rounds, Entries: []*harness.Entry{e},
-			Load: measure.Load{Warmup: c.duration / 10, Duration: c.duration},
+			Name:        e.Mix.Name + " on " + r.name,
+			Description: fmt.Sprintf("%d callers, closed loop", e.Callers),
+			Unit:        "operations",
+			Rounds:      c.rounds,
+			Entries:     []*harness.Entry{e},
+			Load:        measure.Load{Warmup: c.duration / 10, Duration: c.duration},
 		})
 		if err != nil {
 			return err
@@ -179,7 +186,8 @@ func (c *capacityConfig) measure(ctx context.Context, r *scaleRun) error {
 // logarithmic scale of popularity. counts holds the likes of each note by rank.
 func sampleCounts(mix *workload.Mix, counts []uint32) map[target.List]int {
 	const draws = 2000
-	users, notes := mix.IDs.Space(mix.Users), mix.IDs.Space(mix.Notes)
+	users := mix.IDs.Space(mix.Users)
+	notes := mix.IDs.Space(mix.Notes)
 	loaded := map[target.List]int{}
 	for i := range draws {
 		note := int(math.Pow(float64(mix.Notes), float64(i)/draws)) - 1

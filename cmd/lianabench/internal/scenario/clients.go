@@ -56,7 +56,8 @@ type driverFlags struct {
 // driversIn returns the locations at which "make bench-drivers" builds the drivers of a checkout.
 func driversIn(checkout string) driverFlags {
 	return driverFlags{
-		clientsDir: filepath.Join(checkout, "proto", "clients"), goDriver: filepath.Join(checkout, "bin", "godriver"),
+		clientsDir: filepath.Join(checkout, "proto", "clients"),
+		goDriver:   filepath.Join(checkout, "bin", "godriver"),
 	}
 }
 
@@ -130,7 +131,8 @@ conformance suite. "make bench-clients" builds those and runs this command.`,
 	f.DurationVar(&c.warmup, "warmup", 2500*time.Millisecond, "unmeasured load of each client before the first round")
 	f.DurationVar(&c.jvmWarmup, "jvm-warmup", 20*time.Second, "the same for each Java client, including jdbc")
 	ids := f.Lookup("ids")
-	c.IDs, ids.Hidden = "dense", true
+	c.IDs = "dense"
+	ids.Hidden = true
 	return cmd
 }
 
@@ -183,8 +185,12 @@ func (c *clientsConfig) runClients(ctx context.Context, h *harness.Harness, ids 
 		return err
 	}
 	comparison := &harness.Comparison{
-		Name: "feed pages", Description: c.description(c.callers, c.batch), Unit: "pages", Rounds: c.rounds,
-		Load: measure.Load{Duration: c.duration}, Pairs: clientPairs(),
+		Name:        "feed pages",
+		Description: c.description(c.callers, c.batch),
+		Unit:        "pages",
+		Rounds:      c.rounds,
+		Load:        measure.Load{Duration: c.duration},
+		Pairs:       clientPairs(),
 	}
 	systems := map[string]*harness.System{}
 	for _, row := range clientRows {
@@ -208,7 +214,10 @@ func (c *clientsConfig) runClients(ctx context.Context, h *harness.Harness, ids 
 				return err
 			}
 			d, err := target.StartDriver(ctx, systems[name].Server, command, target.FeedLoad{
-				Callers: c.callers, Users: c.users, Notes: c.notes, Stubs: strings.HasSuffix(row.name, "-stubs"),
+				Callers: c.callers,
+				Users:   c.users,
+				Notes:   c.notes,
+				Stubs:   strings.HasSuffix(row.name, "-stubs"),
 			})
 			if err != nil {
 				return fmt.Errorf("%s: %w", label, err)
@@ -280,7 +289,8 @@ func (c *clientsConfig) prepareDriver(
 
 // choosePoolSize gives the JDBC driver the fastest number of connections, unless --pool sets one.
 func (c *clientsConfig) choosePoolSize(ctx context.Context, h *harness.Harness, d *target.Driver) error {
-	best, bestRate := c.PoolSize, 0.0
+	best := c.PoolSize
+	bestRate := 0.0
 	for size := 2; c.PoolSize == 0 && size <= max(2, min(c.callers, 64)); size *= 2 {
 		if err := d.Connect(ctx, size); err != nil {
 			return err
@@ -313,10 +323,12 @@ const verifiedFeedPages = 50
 func verifyFeed(
 	ctx context.Context, feed func(context.Context, uint64, []uint64) ([]workload.Note, error), mix *workload.Mix,
 ) error {
-	notes, rng := mix.InitialNotes(), rand.New(rand.NewPCG(mix.Seed, 0))
+	notes := mix.InitialNotes()
+	rng := rand.New(rand.NewPCG(mix.Seed, 0))
 	for range verifiedFeedPages {
 		user := rng.IntN(mix.Users)
-		viewer, liked := mix.IDs.Space(mix.Users).ID(user), mix.InitialLikes(user)
+		viewer := mix.IDs.Space(mix.Users).ID(user)
+		liked := mix.InitialLikes(user)
 		ids := slices.Clone(liked[:workload.PageSize/2])
 		for len(ids) < workload.PageSize {
 			ids = append(ids, 1+rng.Uint64N(uint64(mix.Notes)))

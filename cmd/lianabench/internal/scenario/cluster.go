@@ -35,7 +35,9 @@ type clusterScenario struct {
 func newClusterCommand() *cobra.Command {
 	var c harness.Config
 	run := &clusterScenario{plan: clusterPlan{
-		failovers: 5, idleShards: 64, idleTime: 20 * time.Second,
+		failovers:  5,
+		idleShards: 64,
+		idleTime:   20 * time.Second,
 	}}
 	cmd := &cobra.Command{
 		Use:   "cluster",
@@ -136,7 +138,9 @@ func (r *clusterScenario) writeToAllShards(
 			session, err := c.SessionAt(ctx, gateway)
 			if err == nil {
 				_, err = session.AddEdge(ctx, workload.Edge{
-					Src: uint64(i + 1), Dst: note<<16 | uint64(i), Time: 1_700_000_000_000_000 + int64(note),
+					Src:  uint64(i + 1),
+					Dst:  note<<16 | uint64(i),
+					Time: 1_700_000_000_000_000 + int64(note),
 				})
 			}
 			errs[i] = err

@@ -105,7 +105,8 @@ func (c *importConfig) run(ctx context.Context, h *harness.Harness, ids workload
 		h.Record(name+": time to import "+report.Number(float64(c.likes))+" likes", "seconds", seconds[i]...)
 		if i > 0 {
 			h.Report.Metrics = append(h.Report.Metrics, report.Metric{
-				Name: "import rate, " + c.Targets[0] + " / " + name, Unit: "ratio",
+				Name:  "import rate, " + c.Targets[0] + " / " + name,
+				Unit:  "ratio",
 				Value: measure.RatioOf(seconds[i], seconds[0]),
 			})
 		}

@@ -81,15 +81,24 @@ func (c *latencyConfig) run(ctx context.Context, h *harness.Harness, ids workloa
 		return &clusterGroup{clusters: 1, nodes: latencyNodes, options: o, mix: mix}
 	}
 	return h.RunSteps(ctx, []harness.Step{
-		{Name: "stalls with the default layout", Run: func(ctx context.Context) error {
-			return c.measureStalls(ctx, h, "default layout", group(c.Liana))
-		}},
-		{Name: "stalls with two shards", Run: func(ctx context.Context) error {
-			return c.measureStalls(ctx, h, "two shards", group(sharded))
-		}},
-		{Name: "slow network", Run: func(ctx context.Context) error {
-			return c.measureRoundTrips(ctx, h, group(sharded))
-		}},
+		{
+			Name: "stalls with the default layout",
+			Run: func(ctx context.Context) error {
+				return c.measureStalls(ctx, h, "default layout", group(c.Liana))
+			},
+		},
+		{
+			Name: "stalls with two shards",
+			Run: func(ctx context.Context) error {
+				return c.measureStalls(ctx, h, "two shards", group(sharded))
+			},
+		},
+		{
+			Name: "slow network",
+			Run: func(ctx context.Context) error {
+				return c.measureRoundTrips(ctx, h, group(sharded))
+			},
+		},
 	})
 }
 

@@ -83,7 +83,8 @@ func (c *listConfig) run(ctx context.Context, h *harness.Harness, ids workload.I
 	c.star = workload.NewStar(0, ids)
 	data := harness.Dataset{
 		Data: target.Data{Likes: workload.Repeat(c.edges, c.star.Edge)},
-		Name: fmt.Sprintf("list-%d-%s", c.edges, ids), Size: c.edges,
+		Name: fmt.Sprintf("list-%d-%s", c.edges, ids),
+		Size: c.edges,
 	}
 	var systems []*harness.System
 	for _, name := range c.Targets {
@@ -120,7 +121,10 @@ func (c *listConfig) addSingly(ctx context.Context, s *harness.System) error {
 
 func (c *listConfig) compare(ctx context.Context, h *harness.Harness, systems []*harness.System, read string) error {
 	comparison := &harness.Comparison{
-		Name: read, Unit: "reads", Rounds: c.rounds, Load: measure.Load{Warmup: c.duration / 10, Duration: c.duration},
+		Name:        read,
+		Unit:        "reads",
+		Rounds:      c.rounds,
+		Load:        measure.Load{Warmup: c.duration / 10, Duration: c.duration},
 		Description: fmt.Sprintf("%d callers, %d likes loaded and %d added", c.callers, c.edges, c.adds),
 	}
 	for _, s := range systems {

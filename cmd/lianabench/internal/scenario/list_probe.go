@@ -83,7 +83,8 @@ func (p *prober) run() (costs []report.OpCost, err error) {
 
 // measure times one operation, alternating between series of calls on the large and the small list.
 func (p *prober) measure(op *probeOp) (report.OpCost, error) {
-	large, small := measure.NewHistogram(), measure.NewHistogram()
+	large := measure.NewHistogram()
+	small := measure.NewHistogram()
 	var used measure.Usage
 	for block := range probeBlocks {
 		if block == 0 { // Warm up both lists.
@@ -111,11 +112,18 @@ func (p *prober) measure(op *probeOp) (report.OpCost, error) {
 	if op.isWrite {
 		calls *= 2
 	}
-	cost := report.OpCost{Op: op.name, Write: op.isWrite, Calls: large.TotalCount(),
-		P50: measure.Micros(large, 50), P99: measure.Micros(large, 99), SmallP50: measure.Micros(small, 50),
+	cost := report.OpCost{
+		Op:        op.name,
+		Write:     op.isWrite,
+		Calls:     large.TotalCount(),
+		P50:       measure.Micros(large, 50),
+		P99:       measure.Micros(large, 99),
+		SmallP50:  measure.Micros(small, 50),
 		SmallP99:  measure.Micros(small, 99),
-		ServerCPU: float64(used.CPU.Nanoseconds()) / 1000 / calls, Written: float64(used.DiskWritten) / calls,
-		Read: float64(used.DiskRead) / calls}
+		ServerCPU: float64(used.CPU.Nanoseconds()) / 1000 / calls,
+		Written:   float64(used.DiskWritten) / calls,
+		Read:      float64(used.DiskRead) / calls,
+	}
 	cost.Ratio = cost.P50 / cost.SmallP50
 	return cost, nil
 }

@@ -104,7 +104,8 @@ func (p *overloadPhase) seed(ctx context.Context) error {
 func (p *overloadPhase) measure(parent context.Context) (report.OverloadPhase, error) {
 	start := time.Now().Add(p.plan.warmup)
 	end := start.Add(p.plan.duration)
-	calls, reads := newCallRecorder(start, end), newCallRecorder(start, end)
+	calls := newCallRecorder(start, end)
+	reads := newCallRecorder(start, end)
 	// Cancel with a timer, because a context deadline would shorten the deadlines of the last calls.
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
@@ -123,7 +124,8 @@ func (p *overloadPhase) measure(parent context.Context) (report.OverloadPhase, e
 	result := report.OverloadPhase{Name: p.name, Unit: unitTraversals, Calls: calls.summary(), Reads: reads.summary()}
 	result.Goodput = float64(result.Calls.Succeeded) / p.plan.duration.Seconds()
 	if p.writers > 0 {
-		result.Unit, result.Goodput = unitLikes, result.Goodput*float64(p.plan.batch)
+		result.Unit = unitLikes
+		result.Goodput = result.Goodput * float64(p.plan.batch)
 	}
 	return result, err
 }
@@ -139,7 +141,8 @@ func (p *overloadPhase) write(ctx context.Context, rng *rand.Rand, rec *callReco
 	for ctx.Err() == nil {
 		for i := range batch {
 			batch[i] = workload.Edge{
-				Src: p.ids.ID(rng.IntN(overloadVertices)), Dst: p.ids.ID(rng.IntN(overloadVertices)),
+				Src: p.ids.ID(rng.IntN(overloadVertices)),
+				Dst: p.ids.ID(rng.IntN(overloadVertices)),
 			}
 		}
 		p.callWithRetries(ctx, rec, p.plan.deadline, func(ctx context.Context) error {
@@ -204,7 +207,8 @@ func (p *overloadPhase) readPoint(ctx context.Context, i int) error {
 	if err != nil {
 		return err
 	}
-	id, exists := p.ids.ID(i%p.plan.users), []bool{false}
+	id := p.ids.ID(i % p.plan.users)
+	exists := []bool{false}
 	if err := session.HasEdges(ctx, id, []uint64{id}, exists); err != nil {
 		return fmt.Errorf("point read: %w", err)
 	}

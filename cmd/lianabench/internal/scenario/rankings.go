@@ -52,8 +52,11 @@ func (c *runConfig) runRankings(ctx context.Context, h *harness.Harness, ids wor
 		return err
 	}
 	writes := &harness.Comparison{
-		Name: "write", Description: c.description(c.callers, c.batch), Unit: "likes", Rounds: c.rounds,
-		Load: measure.Load{Warmup: c.duration / 10, Duration: c.duration},
+		Name:        "write",
+		Description: c.description(c.callers, c.batch),
+		Unit:        "likes",
+		Rounds:      c.rounds,
+		Load:        measure.Load{Warmup: c.duration / 10, Duration: c.duration},
 	}
 	for _, name := range []string{"liana+rankings", "liana"} {
 		e := &harness.Entry{Label: name, Mix: mix, Callers: c.callers, BatchSize: c.batch}
@@ -68,13 +71,15 @@ func (c *runConfig) runRankings(ctx context.Context, h *harness.Harness, ids wor
 		return err
 	}
 	top := func(name string) fixedCall {
-		graph, req := pb.NewGraphClient(target.LianaConn(ranked.Server)), &pb.GetRankingRequest{Name: name, Limit: 100}
+		graph := pb.NewGraphClient(target.LianaConn(ranked.Server))
+		req := &pb.GetRankingRequest{Name: name, Limit: 100}
 		return func(ctx context.Context) error {
 			_, err := graph.GetRanking(ctx, req)
 			return err
 		}
 	}
-	admin, start := pb.NewAdminClient(target.LianaConn(ranked.Server)), time.Now()
+	admin := pb.NewAdminClient(target.LianaConn(ranked.Server))
+	start := time.Now()
 	schema, err := admin.GetSchema(ctx, &pb.GetSchemaRequest{})
 	if err == nil {
 		_, err = admin.PutSchema(ctx, &pb.PutSchemaRequest{Yaml: schema.GetYaml() + rankingsYAML})
@@ -97,8 +102,11 @@ func (c *runConfig) runRankings(ctx context.Context, h *harness.Harness, ids wor
 	var page []target.Neighbor
 	popular := target.List{Vertex: ids.Space(c.notes).ID(0), In: true}
 	return h.Compare(ctx, &harness.Comparison{
-		Name: "read", Description: "1 caller", Unit: "calls", Rounds: c.rounds,
-		Load: measure.Load{Duration: c.duration / 5},
+		Name:        "read",
+		Description: "1 caller",
+		Unit:        "calls",
+		Rounds:      c.rounds,
+		Load:        measure.Load{Duration: c.duration / 5},
 		Entries: []*harness.Entry{entry("page of 100 edges", func(ctx context.Context) (err error) {
 			page, err = session.ListNewest(ctx, popular, 0, 100, page[:0])
 			return err

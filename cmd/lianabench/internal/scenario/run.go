@@ -219,15 +219,18 @@ func (c *runConfig) run(ctx context.Context, h *harness.Harness, ids workload.ID
 		return err
 	}
 
-	return h.RunSteps(ctx, []harness.Step{{Name: strings.Join(c.mixes, ", "), Run: func(ctx context.Context) error {
-		systems := make([]*harness.System, len(c.Targets))
-		for i := range c.mixes {
-			if err := c.runMix(ctx, h, ids, i, systems); err != nil {
-				return err
+	return h.RunSteps(ctx, []harness.Step{{
+		Name: strings.Join(c.mixes, ", "),
+		Run: func(ctx context.Context) error {
+			systems := make([]*harness.System, len(c.Targets))
+			for i := range c.mixes {
+				if err := c.runMix(ctx, h, ids, i, systems); err != nil {
+					return err
+				}
 			}
-		}
-		return nil
-	}}})
+			return nil
+		},
+	}})
 }
 
 // runMix runs the mix with the given index. The first mix starts the systems.
@@ -240,7 +243,9 @@ func (c *runConfig) runMix(
 	}
 	c.WriteOnly = mix.Graph == nil
 	comparison := &harness.Comparison{
-		Name: mix.Name, Unit: unitOf(mix.Name), Rounds: c.rounds,
+		Name:   mix.Name,
+		Unit:   unitOf(mix.Name),
+		Rounds: c.rounds,
 		Load: measure.Load{
 			Warmup:   c.warmup,
 			Duration: c.duration,
@@ -258,9 +263,13 @@ func (c *runConfig) runMix(
 	firstToWrite := index == slices.IndexFunc(c.mixes, func(name string) bool { return name != "app" })
 	for i, name := range c.Targets {
 		e := &harness.Entry{
-			Label: name, System: systems[i], Mix: mix, BatchSize: c.batch, Cold: target.HasOption(name, "cold"),
-			Callers: cmp.Or(c.mixCallers[mix.Name], c.callers),
-			Salt:    uint64(index * len(c.Targets)),
+			Label:     name,
+			System:    systems[i],
+			Mix:       mix,
+			BatchSize: c.batch,
+			Cold:      target.HasOption(name, "cold"),
+			Callers:   cmp.Or(c.mixCallers[mix.Name], c.callers),
+			Salt:      uint64(index * len(c.Targets)),
 		}
 		if mix.Name == "batch" {
 			e.BatchSize = 1000
@@ -351,7 +360,8 @@ func datasetOf(m *workload.Mix) harness.Dataset {
 	}
 	return harness.Dataset{
 		Data: target.Data{Likes: likes, Totals: m.Totals(), Authors: m.Authors()},
-		Size: m.Users * workload.LikesPerUser, Mix: m,
+		Size: m.Users * workload.LikesPerUser,
+		Mix:  m,
 		Name: fmt.Sprintf("%s-users-%d-notes-%d-%s-seed-%d", name, m.Users, m.Notes, m.IDs, m.Seed),
 	}
 }

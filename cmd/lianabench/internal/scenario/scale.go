@@ -95,9 +95,13 @@ type scaleRun struct {
 func (r *scaleRun) run(ctx context.Context) error {
 	r.h.Progress.Logf("generating %s", r.name)
 	data := workload.NewScaledFeed(r.c.Seed, r.likes, int(float64(r.likes)*r.c.celebrityShare), r.ids)
-	mix, celebrity := data.Mix, &probedList{star: data.Celebrity, edges: data.CelebrityLikes}
+	mix := data.Mix
+	celebrity := &probedList{star: data.Celebrity, edges: data.CelebrityLikes}
 	feed := &harness.Comparison{
-		Name: "feed on " + r.name, Unit: unitOf(mix.Name), Rounds: r.c.rounds, Timeline: true,
+		Name:        "feed on " + r.name,
+		Unit:        unitOf(mix.Name),
+		Rounds:      r.c.rounds,
+		Timeline:    true,
 		Description: fmt.Sprintf("%d callers, closed loop, no warm-up, %v in total", r.c.callers, r.c.duration),
 		Load:        measure.Load{Duration: r.c.duration / time.Duration(r.c.rounds)},
 	}

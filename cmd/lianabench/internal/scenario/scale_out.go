@@ -115,9 +115,12 @@ func (c *scaleOutConfig) run(ctx context.Context, h *harness.Harness, ids worklo
 	}
 	var steps []harness.Step
 	for _, n := range c.nodes {
-		steps = append(steps, harness.Step{Name: fmt.Sprintf("%d nodes", n), Run: func(ctx context.Context) error {
-			return c.measureSize(ctx, h, ids, n)
-		}})
+		steps = append(steps, harness.Step{
+			Name: fmt.Sprintf("%d nodes", n),
+			Run: func(ctx context.Context) error {
+				return c.measureSize(ctx, h, ids, n)
+			},
+		})
 	}
 	return h.RunSteps(ctx, steps)
 }

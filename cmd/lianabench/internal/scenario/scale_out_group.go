@@ -295,7 +295,8 @@ func (r *groupRun) prepare(ctx context.Context, d time.Duration) (err error) {
 		r.pools = append(r.pools, pool)
 		r.workers = append(r.workers, pool.Workers...)
 	}
-	start, writes := time.Now(), g.writeCalls()
+	start := time.Now()
+	writes := g.writeCalls()
 	r.idle, err = g.idleCores(ctx, d)
 	r.idleWriteRate = (g.writeCalls() - writes) / time.Since(start).Seconds()
 	return err
@@ -399,10 +400,17 @@ func (r *groupRun) row(load string) report.ScaleOutRow {
 	}
 	latency := r.total.All()
 	return report.ScaleOutRow{
-		Mix: r.group.mix.Name, Load: load, Clusters: r.group.clusters, Nodes: r.group.nodes,
-		TotalCPU: measure.SpreadOf(r.totalCPU), BusiestCPU: measure.SpreadOf(r.busiestCPU),
-		Rate: float64(r.total.Calls) / r.total.Elapsed.Seconds(),
-		P50:  measure.Micros(latency, 50), P99: measure.Micros(latency, 99), Events: perCall, NodeCPU: byNode,
+		Mix:        r.group.mix.Name,
+		Load:       load,
+		Clusters:   r.group.clusters,
+		Nodes:      r.group.nodes,
+		TotalCPU:   measure.SpreadOf(r.totalCPU),
+		BusiestCPU: measure.SpreadOf(r.busiestCPU),
+		Rate:       float64(r.total.Calls) / r.total.Elapsed.Seconds(),
+		P50:        measure.Micros(latency, 50),
+		P99:        measure.Micros(latency, 99),
+		Events:     perCall,
+		NodeCPU:    byNode,
 		HitPercent: hitPercent(r.events),
 	}
 }

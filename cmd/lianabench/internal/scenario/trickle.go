@@ -91,7 +91,8 @@ func (c *trickleConfig) run(ctx context.Context, h *harness.Harness, ids workloa
 		time.Sleep(100 * time.Millisecond)
 		slow, err = target.StoreMetrics(ctx, s.Server)
 	}
-	fast, likes := slow, float64(max(live.Load()-1, 1))
+	fast := slow
+	likes := float64(max(live.Load()-1, 1))
 	// A compaction that only finishes the work of the slow period does not complete a cycle.
 	complete := func() bool {
 		return fast["state"]["compacted_bytes_total"] > slow["state"]["compacted_bytes_total"] &&

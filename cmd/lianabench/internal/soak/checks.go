@@ -61,7 +61,10 @@ func (r *run) runCheck(ctx context.Context, c check) report.Check {
 		detail = err.Error()
 	}
 	return report.Check{
-		Name: c.name, Passed: err == nil, Detail: r.publishable(detail), Seconds: time.Since(start).Seconds(),
+		Name:    c.name,
+		Passed:  err == nil,
+		Detail:  r.publishable(detail),
+		Seconds: time.Since(start).Seconds(),
 	}
 }
 

@@ -42,9 +42,11 @@ func (c *callStats) take() (s report.SoakSample, succeeded int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s = report.SoakSample{
-		Errors: c.errors, FirstError: c.firstError,
-		P50: measure.Micros(c.latencies, 50), P99: measure.Micros(c.latencies, 99),
-		Max: measure.Micros(c.latencies, 100),
+		Errors:     c.errors,
+		FirstError: c.firstError,
+		P50:        measure.Micros(c.latencies, 50),
+		P99:        measure.Micros(c.latencies, 99),
+		Max:        measure.Micros(c.latencies, 100),
 	}
 	succeeded = c.latencies.TotalCount() - c.errors
 	c.latencies.Reset()
@@ -135,8 +137,10 @@ func (m *monitor) sampleProcesses(ctx context.Context, elapsed time.Duration) (s
 		}
 		totals := m.counters[c.PID]
 		p := report.ProcessSample{
-			Name: c.Name, Resident: usage.Resident, OpenFiles: files,
-			Cores: (usage.CPU - totals.cpu).Seconds() / elapsed.Seconds(),
+			Name:      c.Name,
+			Resident:  usage.Resident,
+			OpenFiles: files,
+			Cores:     (usage.CPU - totals.cpu).Seconds() / elapsed.Seconds(),
 		}
 		totals.cpu = usage.CPU
 		if c.Dir != "" {
@@ -171,7 +175,8 @@ func nodeMetrics(ctx context.Context, node target.Server, p *report.ProcessSampl
 	}
 	p.Heap = uint64(v[0])
 	p.Goroutines = int(v[1])
-	hits, misses := v[2], v[3]
+	hits := v[2]
+	misses := v[3]
 	c.hits = hits
 	c.lookups = hits + misses
 

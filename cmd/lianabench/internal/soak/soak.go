@@ -198,7 +198,9 @@ func (r *run) killNodes(ctx context.Context, due <-chan struct{}) (kills []repor
 		}
 		victim = nextVictim(victim, leader, r.survivor)
 		kill := report.Kill{
-			At: time.Since(r.monitor.start).Seconds(), Node: d.Components()[victim].Name, Leader: victim == leader,
+			At:     time.Since(r.monitor.start).Seconds(),
+			Node:   d.Components()[victim].Name,
+			Leader: victim == leader,
 		}
 		r.h.Progress.Logf("killing %s (leader: %t)", kill.Node, kill.Leader)
 		recovery, err := r.killAndRevive(ctx, victim)

@@ -75,7 +75,8 @@ func (s *lianaServer) Load(ctx context.Context, d Data) error {
 }
 
 func (s *lianaServer) loadEdges(ctx context.Context, edgeType string, edges workload.Source) error {
-	ids, columns := idFormat{s.opts.UUIDs}, "src,dst,time_us"
+	ids := idFormat{s.opts.UUIDs}
+	columns := "src,dst,time_us"
 	labeled := s.opts.Labels && edgeType == likeType
 	if labeled {
 		columns += ",label"
@@ -108,7 +109,9 @@ func (s *lianaServer) importEdges(ctx context.Context, edgeType, columns string,
 		"--addr", s.addr, "--edge-type", edgeType, "--from", userType, "--to", noteType, "--columns", columns,
 		"--mode", "bulk", "--timeout", "10m")
 	out := &tailBuffer{}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = csv, out, out
+	cmd.Stdin = csv
+	cmd.Stdout = out
+	cmd.Stderr = out
 	cmd.Dir, cmd.Env = s.dir, append(cmd.Environ(), "TMPDIR="+s.dir)
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("liana import failed: %w: %s", err, out)
@@ -179,12 +182,14 @@ func (r *redisServer) Load(ctx context.Context, d Data) error {
 	if r.mode.bitmap {
 		return errors.New("a bulk load of bitmaps is not supported; use --mix has or --mix count")
 	}
-	lists, totals := map[List][]Neighbor{}, map[uint64]workload.NoteTotals{}
+	lists := map[List][]Neighbor{}
+	totals := map[uint64]workload.NoteTotals{}
 	for _, t := range d.Totals {
 		lists[List{t.ID, true}], totals[t.ID] = nil, t
 	}
 	err := d.Likes(func(e workload.Edge) error {
-		out, in := List{e.Src, false}, List{e.Dst, true}
+		out := List{e.Src, false}
+		in := List{e.Dst, true}
 		lists[out], lists[in] = append(lists[out], Neighbor{e.Dst, e.Time}), append(lists[in], Neighbor{e.Src, e.Time})
 		return ctx.Err()
 	})

@@ -97,8 +97,13 @@ func (d *Driver) Connect(ctx context.Context, poolSize int) error {
 // Run applies the driver's load for the given time. Any failed call is an error.
 func (d *Driver) Run(ctx context.Context, duration time.Duration) (*measure.Result, error) {
 	r, err := d.call(ctx, "bench", duration, map[string]any{
-		"addrs": d.addrs, "stubs": d.load.Stubs, "callers": d.load.Callers, "millis": duration.Milliseconds(),
-		"users": d.load.Users, "notes": d.load.Notes, "page": workload.PageSize,
+		"addrs":   d.addrs,
+		"stubs":   d.load.Stubs,
+		"callers": d.load.Callers,
+		"millis":  duration.Milliseconds(),
+		"users":   d.load.Users,
+		"notes":   d.load.Notes,
+		"page":    workload.PageSize,
 	})
 	if err != nil {
 		return nil, err
@@ -116,7 +121,9 @@ func (d *Driver) RunAtRate(
 	ctx context.Context, rate int, duration, timeout time.Duration,
 ) (succeeded, failed int64, err error) {
 	r, err := d.call(ctx, "load", duration+timeout, map[string]any{
-		"rate": rate, "millis": duration.Milliseconds(), "timeout_ms": timeout.Milliseconds(),
+		"rate":       rate,
+		"millis":     duration.Milliseconds(),
+		"timeout_ms": timeout.Milliseconds(),
 	})
 	return r.Calls, r.Failures, err
 }
@@ -128,8 +135,12 @@ func (d *Driver) Feed(ctx context.Context, viewer uint64, notes []uint64) ([]wor
 		ids = append(ids, strconv.FormatUint(id, 10))
 	}
 	r, err := d.call(ctx, "feed", 0, map[string]any{
-		"viewer": fmt.Sprintf("%s:%d", userType, viewer), "vertex_type": noteType, "ids": ids, "type": likeType,
-		"metric": viewsMetric, "timeout_ms": driverTimeout.Milliseconds(),
+		"viewer":      fmt.Sprintf("%s:%d", userType, viewer),
+		"vertex_type": noteType,
+		"ids":         ids,
+		"type":        likeType,
+		"metric":      viewsMetric,
+		"timeout_ms":  driverTimeout.Milliseconds(),
 	})
 	if err != nil {
 		return nil, err

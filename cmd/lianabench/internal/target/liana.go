@@ -134,7 +134,10 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 	s.proc = proc
 	select {
 	case match := <-line.found:
-		s.addr, s.http, s.peer, s.shards = match[1], match[2], match[3], match[4]
+		s.addr = match[1]
+		s.http = match[2]
+		s.peer = match[3]
+		s.shards = match[4]
 		return s.connect()
 	case <-proc.exited:
 		return fmt.Errorf("lianad exited: %s", proc.out)
@@ -150,12 +153,14 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 // addressFlags returns the flags that choose the node's ports.
 func (s *lianaServer) addressFlags() []string {
 	const anyPort = "127.0.0.1:0"
-	grpc, http := anyPort, anyPort
+	grpc := anyPort
+	http := anyPort
 	if s.opts.StablePorts {
 		if s.addr == "" {
 			s.addr, s.http = freeport.Addr(), freeport.Addr()
 		}
-		grpc, http = s.addr, s.http
+		grpc = s.addr
+		http = s.http
 	}
 	peer := cmp.Or(s.peer, anyPort) // Other nodes expect the same address after a restart.
 	return []string{"--grpc-addr", grpc, "--http-addr", http, "--resp-addr", anyPort, "--peer-addr", peer}
@@ -175,7 +180,9 @@ func (s *lianaServer) SetClients(clients int) error {
 	s.disconnect()
 	for range clients {
 		conn, err := client.New(client.Config{
-			Addrs: strings.Split(s.addr, ","), FailFast: true, DisableRetries: s.opts.DisableRetries,
+			Addrs:               strings.Split(s.addr, ","),
+			FailFast:            true,
+			DisableRetries:      s.opts.DisableRetries,
 			DisableMultiplexing: s.opts.Unary,
 		})
 		if err != nil {

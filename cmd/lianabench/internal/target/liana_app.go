@@ -83,7 +83,10 @@ func (s *lianaSession) readFeedByStrings(
 	})
 	for i, d := range data {
 		page[i] = workload.Note{
-			Likes: d.Counts[0], Favorites: d.Counts[1], Views: d.Metrics[0], Liked: d.ViewerEdges[0].Exists,
+			Likes:     d.Counts[0],
+			Favorites: d.Counts[1],
+			Views:     d.Metrics[0],
+			Liked:     d.ViewerEdges[0].Exists,
 		}
 	}
 	return err

@@ -125,7 +125,8 @@ func startTiers(ctx context.Context, name, dir string, cached bool, o LianaOptio
 	if err != nil {
 		return nil, err
 	}
-	t.Parts, o.MemoryMiB = slices.Insert(t.Parts, 0, storage), gatewayMemoryMiB
+	t.Parts = slices.Insert(t.Parts, 0, storage)
+	o.MemoryMiB = gatewayMemoryMiB
 	gateway, err := startGateway(ctx, "gateway", filepath.Join(dir, "gateway"), storage, o)
 	if err != nil {
 		return nil, err

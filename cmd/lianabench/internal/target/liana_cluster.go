@@ -69,7 +69,11 @@ func StartCluster(ctx context.Context, name, dir string, nodes int, o LianaOptio
 	for i, peer := range peers {
 		n := strconv.Itoa(i + 1)
 		c.nodes = append(c.nodes, &lianaServer{
-			name: name + "-" + n, dir: filepath.Join(dir, n), opts: o, peer: peer, launcher: launchers[i],
+			name:     name + "-" + n,
+			dir:      filepath.Join(dir, n),
+			opts:     o,
+			peer:     peer,
+			launcher: launchers[i],
 		})
 	}
 	err := c.Restart(ctx)
@@ -96,7 +100,8 @@ func (c *Cluster) Prepare(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		held, led := map[string]int{}, map[string]int{}
+		held := map[string]int{}
+		led := map[string]int{}
 		for _, s := range o.GetShards() {
 			if !s.GetCatalog() {
 				led[s.GetLeader()]++
@@ -199,7 +204,8 @@ func (c *Cluster) isStable(o *lianav1.GetClusterResponse) bool {
 
 // NodeWithMostLeaders returns the index of the node that leads the most shards.
 func (c *Cluster) NodeWithMostLeaders(ctx context.Context) (int, error) {
-	best, leaders := 0, -1
+	best := 0
+	leaders := -1
 	o, err := c.overview(ctx)
 	if err != nil {
 		return 0, err

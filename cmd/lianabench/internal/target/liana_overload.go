@@ -38,7 +38,9 @@ func (c *Cluster) Traverse(ctx context.Context, user uint64) error {
 	out := &lianav1.Step{Type: likeType, NeighborType: noteType}
 	in := &lianav1.Step{Type: likeType, Direction: lianav1.Direction_IN}
 	stream, err := lianav1.NewGraphClient(conn.Conn()).Traverse(ctx, &lianav1.TraverseRequest{
-		Start: idFormat{}.user(user), Steps: []*lianav1.Step{out, in, out, in}, Limit: 100_000,
+		Start: idFormat{}.user(user),
+		Steps: []*lianav1.Step{out, in, out, in},
+		Limit: 100_000,
 	}, grpc.ForceCodecV2(discardingCodec{}))
 	for err == nil {
 		_, err = stream.Recv()

@@ -24,8 +24,12 @@ func (r StoreReader) HasLikes(ctx context.Context, edges []workload.Edge) ([]boo
 // Likers returns all users in a note's list.
 func (r StoreReader) Likers(ctx context.Context, note uint64) ([]uint64, error) {
 	req := &lianav1.ListEdgesRequest{
-		Vertex: idFormat{}.note(note), Type: likeType, Direction: lianav1.Direction_IN,
-		PageSize: 10_000, AllowPacked: true, Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
+		Vertex:      idFormat{}.note(note),
+		Type:        likeType,
+		Direction:   lianav1.Direction_IN,
+		PageSize:    10_000,
+		AllowPacked: true,
+		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
 	}
 	var users []uint64
 	for {
@@ -51,7 +55,8 @@ func (r StoreReader) Likers(ctx context.Context, note uint64) ([]uint64, error) 
 // Notes returns the likes, favorites and views of each note.
 func (r StoreReader) Notes(ctx context.Context, ids []uint64) ([]workload.Note, error) {
 	data, err := r.Client.Linearizable().GetVertices(ctx, vertices(noteType, ids), client.VertexQuery{
-		Counts: []client.ListKind{client.In(likeType), client.In(favoriteType)}, Metrics: []string{viewsMetric},
+		Counts:  []client.ListKind{client.In(likeType), client.In(favoriteType)},
+		Metrics: []string{viewsMetric},
 	})
 	notes := make([]workload.Note, len(data))
 	for i, d := range data {

@@ -77,7 +77,8 @@ func (c *Cluster) HasOnlyReadReplicas(ctx context.Context, node int) (bool, erro
 		return false, err
 	}
 
-	id, found := nodeID(o, c.nodes[node]), false
+	id := nodeID(o, c.nodes[node])
+	found := false
 	isOnNode := func(r *lianav1.ClusterReplica) bool { return r.GetNode() == id }
 	for _, s := range o.GetShards() {
 		if slices.ContainsFunc(s.GetReplicas(), isOnNode) {

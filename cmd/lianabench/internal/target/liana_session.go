@@ -52,7 +52,11 @@ func (s *lianaSession) Close() error { return nil }
 
 func (s *lianaSession) edge(e workload.Edge) *lianav1.Edge {
 	return &lianav1.Edge{
-		Src: s.ids.user(e.Src), Type: likeType, Dst: s.ids.note(e.Dst), Time: e.Time, Labels: s.labels(e),
+		Src:    s.ids.user(e.Src),
+		Type:   likeType,
+		Dst:    s.ids.note(e.Dst),
+		Time:   e.Time,
+		Labels: s.labels(e),
 	}
 }
 
@@ -96,7 +100,8 @@ func countChanged(outcomes []lianav1.Outcome, errs []*lianav1.MutationError, wan
 	if len(outcomes) != want {
 		return 0, fmt.Errorf("liana: the server returned %d outcomes for %d mutations", len(outcomes), want)
 	}
-	changed, failed := 0, 0
+	changed := 0
+	failed := 0
 	for _, o := range outcomes {
 		switch o {
 		case lianav1.Outcome_CHANGED:
@@ -136,7 +141,9 @@ func (s *lianaSession) CountEdges(ctx context.Context, in bool, ids []uint64, co
 	texts, packed := s.ids.batch(ids)
 	r, err := s.graph.CountEdgesBatch(ctx, &lianav1.CountEdgesBatchRequest{
 		Vertices: &lianav1.VertexBatch{
-			Types: []string{s.vertexOf(List{In: in}).GetType()}, Ids: texts, PackedIds: packed,
+			Types:     []string{s.vertexOf(List{In: in}).GetType()},
+			Ids:       texts,
+			PackedIds: packed,
 		},
 		Lists: []*lianav1.ListKind{{Type: likeType, Direction: direction(in), NeighborType: neighborType(in)}},
 	})
@@ -175,9 +182,14 @@ func direction(in bool) lianav1.Direction {
 
 func (s *lianaSession) ListNewest(ctx context.Context, l List, skip, limit int, page []Neighbor) ([]Neighbor, error) {
 	r, err := s.graph.ListEdges(ctx, &lianav1.ListEdgesRequest{
-		Vertex: s.vertexOf(l), Type: likeType, Direction: direction(l.In), NeighborType: neighborType(l.In),
-		Order:    lianav1.Order_NEWEST_FIRST,
-		PageSize: int32(limit), Skip: uint64(skip), AllowPacked: true,
+		Vertex:       s.vertexOf(l),
+		Type:         likeType,
+		Direction:    direction(l.In),
+		NeighborType: neighborType(l.In),
+		Order:        lianav1.Order_NEWEST_FIRST,
+		PageSize:     int32(limit),
+		Skip:         uint64(skip),
+		AllowPacked:  true,
 	})
 	if err != nil {
 		return page, err
@@ -201,8 +213,11 @@ func (s *lianaSession) ListNewest(ctx context.Context, l List, skip, limit int, 
 
 func (s *lianaSession) CountWindow(ctx context.Context, l List, since, until int64) (uint64, error) {
 	r, err := s.graph.CountEdges(ctx, &lianav1.CountEdgesRequest{
-		Vertex: s.vertexOf(l), Type: likeType, Direction: direction(l.In), NeighborType: neighborType(l.In),
-		Window: &lianav1.Window{Since: &since, Until: &until},
+		Vertex:       s.vertexOf(l),
+		Type:         likeType,
+		Direction:    direction(l.In),
+		NeighborType: neighborType(l.In),
+		Window:       &lianav1.Window{Since: &since, Until: &until},
 	})
 	return r.GetCount(), err
 }

@@ -136,8 +136,12 @@ func (m *mysqlServer) Restart(ctx context.Context) (err error) {
 	port := strconv.Itoa(freeport.Port())
 	m.statements.Clear()
 	config := mysql.NewConfig()
-	config.User, config.Net, config.Addr = "root", "tcp", "127.0.0.1:"+port
-	config.MultiStatements, config.InterpolateParams, config.CheckConnLiveness = true, true, false
+	config.User = "root"
+	config.Net = "tcp"
+	config.Addr = "127.0.0.1:" + port
+	config.MultiStatements = true
+	config.InterpolateParams = true
+	config.CheckConnLiveness = false
 	config.Logger = new(mysql.NopLogger)
 	connector, err := mysql.NewConnector(config)
 	if err != nil {

@@ -63,7 +63,8 @@ func (s mysqlSession) query(ctx context.Context, text string, args []any, column
 		return err
 	}
 	defer func() { _ = rows.Close() }()
-	row, pointers := make([]int64, columns), make([]any, columns)
+	row := make([]int64, columns)
+	pointers := make([]any, columns)
 	for i := range row {
 		pointers[i] = &row[i]
 	}
@@ -170,7 +171,9 @@ func (s mysqlSession) Feed(ctx context.Context, viewer uint64, notes []uint64, p
 		if row[1] < 0 {
 			n.Liked = true
 		} else {
-			n.Likes, n.Favorites, n.Views = row[1], row[2], row[3]
+			n.Likes = row[1]
+			n.Favorites = row[2]
+			n.Views = row[3]
 		}
 	})
 }

@@ -63,7 +63,8 @@ func (s *postgresSession) exec(ctx context.Context, statement string, args ...an
 func edgeTime(e workload.Edge) time.Time { return time.UnixMicro(timeOrNow(e.Time)) }
 
 func (s *postgresSession) AddEdges(ctx context.Context, edges []workload.Edge) (int, error) {
-	users, notes := make([]int64, len(edges)), make([]int64, len(edges))
+	users := make([]int64, len(edges))
+	notes := make([]int64, len(edges))
 	times := make([]time.Time, len(edges))
 	for i, e := range edges {
 		users[i], notes[i], times[i] = int64(e.Src), int64(e.Dst), edgeTime(e)
@@ -169,7 +170,9 @@ func (s *postgresSession) Feed(ctx context.Context, viewer uint64, notes []uint6
 		if likes < 0 {
 			n.Liked = true
 		} else {
-			n.Likes, n.Favorites, n.Views = likes, favorites, views
+			n.Likes = likes
+			n.Favorites = favorites
+			n.Views = views
 		}
 		return nil
 	})
@@ -177,7 +180,8 @@ func (s *postgresSession) Feed(ctx context.Context, viewer uint64, notes []uint6
 }
 
 func (s *postgresSession) SetLike(ctx context.Context, e workload.Edge, liked bool) (changed bool, n int64, err error) {
-	sql, args := sqlDeleteLike+", counted AS ("+sqlDecrement+sqlNewCount, []any{int64(e.Src), int64(e.Dst)}
+	sql := sqlDeleteLike + ", counted AS (" + sqlDecrement + sqlNewCount
+	args := []any{int64(e.Src), int64(e.Dst)}
 	if liked {
 		sql, args = sqlInsertLike+", counted AS ("+sqlIncrement+sqlNewCount, append(args, edgeTime(e))
 	}

@@ -159,9 +159,13 @@ func (r *redisServer) PoolSizes() []int { return []int{1, 2, 4, 64} }
 // into pipelines, much like Liana's Go client. With more, each call has a connection to itself.
 func (r *redisServer) SetPoolSize(n int) error {
 	client, err := rueidis.NewClient(rueidis.ClientOption{
-		InitAddress: []string{r.addr}, ForceSingleClient: true, DisableCache: true, BlockingPoolSize: n,
-		DisableAutoPipelining: n > 8, PipelineMultiplex: cmp.Or(bits.Len(uint(min(n, 8)))-1, -1),
-		MaxFlushDelay: r.flushDelay,
+		InitAddress:           []string{r.addr},
+		ForceSingleClient:     true,
+		DisableCache:          true,
+		BlockingPoolSize:      n,
+		DisableAutoPipelining: n > 8,
+		PipelineMultiplex:     cmp.Or(bits.Len(uint(min(n, 8)))-1, -1),
+		MaxFlushDelay:         r.flushDelay,
 	})
 	if err != nil {
 		return err
@@ -169,7 +173,8 @@ func (r *redisServer) SetPoolSize(n int) error {
 	if r.client != nil {
 		r.client.Close()
 	}
-	r.client, r.conns = client, n
+	r.client = client
+	r.conns = n
 	return nil
 }
 

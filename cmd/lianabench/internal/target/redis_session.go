@@ -30,7 +30,8 @@ func (m redisMode) scripts() (add, del string) {
 		add = `if redis.call('SETBIT',KEYS[3],ARGV[1],1)==0 then `
 		del = `if redis.call('SETBIT',KEYS[3],ARGV[1],0)==1 then `
 	} else if m.sets {
-		add, del = add+`redis.call('SADD',KEYS[4],ARGV[2]) `, del+`redis.call('SREM',KEYS[4],ARGV[2]) `
+		add = add + `redis.call('SADD',KEYS[4],ARGV[2]) `
+		del = del + `redis.call('SREM',KEYS[4],ARGV[2]) `
 	}
 	start, end := `local d='0' `, ` end return 2*`+count+`+(d=='0' and 0 or 1)`
 	return start + add + `d='1'` + end, start + del + `d='-1'` + end
@@ -53,8 +54,10 @@ func timeOrNow(t int64) int64 {
 }
 
 func (s redisSession) scriptCall(script string, e workload.Edge) rueidis.Completed {
-	likes, count := redisKey("u:", e.Src), redisKey("c:", e.Dst)
-	user, note := likes[len("u:"):], count[len("c:"):]
+	likes := redisKey("u:", e.Src)
+	count := redisKey("c:", e.Dst)
+	user := likes[len("u:"):]
+	note := count[len("c:"):]
 	keys := []string{count, likes, "n:" + note, "s:" + user}
 	if !s.mode.sets {
 		keys = keys[:3]

@@ -86,7 +86,8 @@ func (c *respConn) readLine() (byte, []byte, error) {
 	if len(l) < 3 {
 		return 0, nil, errors.New("redis: reply line is too short to be valid RESP")
 	}
-	kind, rest := l[0], l[1:len(l)-2]
+	kind := l[0]
+	rest := l[1 : len(l)-2]
 	if kind == '-' {
 		return 0, nil, respError(rest)
 	}

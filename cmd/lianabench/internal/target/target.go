@@ -154,8 +154,10 @@ func StoreKind(name string) string {
 // the name except "+baseline" and "+views", and "+prepared" for a system that only prepares a store.
 func Start(ctx context.Context, name, dir string, o Options) (s Server, err error) {
 	kind, _, _ := strings.Cut(name, "+")
-	o.Liana.UUIDs, o.Liana.Unary = kind == "liana-uuid", kind == "liana-unary"
-	o.Liana.Labels, o.Liana.Authors = kind == "liana-labels", kind == "liana-authors"
+	o.Liana.UUIDs = kind == "liana-uuid"
+	o.Liana.Unary = kind == "liana-unary"
+	o.Liana.Labels = kind == "liana-labels"
+	o.Liana.Authors = kind == "liana-authors"
 	o.Liana.CountViews = HasOption(name, "views")
 	if HasOption(name, "baseline") {
 		o.Liana.Binary = filepath.Join(o.Baseline, "lianad")
@@ -172,16 +174,24 @@ func Start(ctx context.Context, name, dir string, o Options) (s Server, err erro
 		s, err = startTiers(ctx, name, dir, kind == "liana-cached", o.Liana)
 	case "redis-fsync", "redis", "redis-bitmap":
 		s, err = startRedis(ctx, name, dir, redisMode{
-			fsync: kind == "redis-fsync", bitmap: kind == "redis-bitmap", sets: !o.WriteOnly,
+			fsync:  kind == "redis-fsync",
+			bitmap: kind == "redis-bitmap",
+			sets:   !o.WriteOnly,
 		})
 	case "postgres", "postgres-replicated":
 		s, err = startPostgres(ctx, &postgresServer{
-			name: name, dir: dir, replicated: kind != "postgres", cacheMiB: cmp.Or(o.Liana.MemoryMiB, 512),
-			loadOnly: HasOption(name, "prepared"),
+			name:       name,
+			dir:        dir,
+			replicated: kind != "postgres",
+			cacheMiB:   cmp.Or(o.Liana.MemoryMiB, 512),
+			loadOnly:   HasOption(name, "prepared"),
 		})
 	case "mysql", "mysql-direct":
 		s, err = startMySQL(ctx, &mysqlServer{
-			name: name, dir: dir, direct: kind != "mysql", cacheMiB: cmp.Or(o.Liana.MemoryMiB, 512),
+			name:     name,
+			dir:      dir,
+			direct:   kind != "mysql",
+			cacheMiB: cmp.Or(o.Liana.MemoryMiB, 512),
 		})
 	default:
 		return nil, fmt.Errorf("unknown system %q (allowed: %v)", name, Names())

@@ -53,10 +53,13 @@ func (s Source) WriteLines(w io.Writer, format func([]byte, Edge) []byte) error 
 func DistinctLikes(seed uint64, n int, ids IDs) Source {
 	return func(emit func(Edge) error) error {
 		rng := rand.New(rand.NewPCG(seed, 0x696d706f))
-		space, popular, clock := ids.Space(n/5), NewZipf(n/5, storePopularity), NewClock(n)
+		space := ids.Space(n / 5)
+		popular := NewZipf(n/5, storePopularity)
+		clock := NewClock(n)
 		seen := make(map[[2]uint32]bool, n)
 		for len(seen) < n {
-			user, note := rng.IntN(n/5), popular.Draw(rng)
+			user := rng.IntN(n / 5)
+			note := popular.Draw(rng)
 			pair := [2]uint32{uint32(user), uint32(note)}
 			if seen[pair] {
 				continue
@@ -86,7 +89,8 @@ func NewScaledFeed(seed uint64, likes, celebrityLikes int, ids IDs) *ScaledFeed 
 	ordinary := likes - celebrityLikes
 	b := newGraphBuilder(seed, max(ordinary/5, 1_000_000))
 	b.skipFirstNote = celebrityLikes > 0
-	g, degree := b.graph, LinearCDF(linkBenchOutDegree())
+	g := b.graph
+	degree := LinearCDF(linkBenchOutDegree())
 	for g.Edges() < ordinary {
 		b.addUser(min(degree.Draw(b.rng), ordinary-g.Edges()))
 	}

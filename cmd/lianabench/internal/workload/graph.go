@@ -44,8 +44,10 @@ type graphBuilder struct {
 
 func newGraphBuilder(seed uint64, notes int) *graphBuilder {
 	return &graphBuilder{
-		graph: &Graph{notes: notes, offsets: []uint32{0}}, rng: rand.New(rand.NewPCG(seed, 0x67726170)),
-		popular: NewZipf(notes, storePopularity), lastLiker: make([]uint32, notes),
+		graph:     &Graph{notes: notes, offsets: []uint32{0}},
+		rng:       rand.New(rand.NewPCG(seed, 0x67726170)),
+		popular:   NewZipf(notes, storePopularity),
+		lastLiker: make([]uint32, notes),
 	}
 }
 
@@ -79,7 +81,8 @@ func (g *Graph) Likes(user int) []uint32 {
 
 // Load calls add for every edge, in user order.
 func (g *Graph) Load(ids IDs, add func(Edge) error) error {
-	users, notes := ids.Space(g.Users()), ids.Space(g.notes)
+	users := ids.Space(g.Users())
+	notes := ids.Space(g.notes)
 	clock := NewClock(g.Edges())
 	for u := range g.Users() {
 		src := users.ID(u)
@@ -96,10 +99,12 @@ func (g *Graph) Load(ids IDs, add func(Edge) error) error {
 // only one user in memory. It adds each note's likes to counts, which is indexed by rank.
 func (m *Mix) StreamLikes(counts []uint32) Source {
 	return func(emit func(Edge) error) error {
-		b, clock := newGraphBuilder(m.Seed, m.Notes), NewClock(m.Users*LikesPerUser)
+		b := newGraphBuilder(m.Seed, m.Notes)
+		clock := NewClock(m.Users * LikesPerUser)
 		g := b.graph
 		for user := range m.Users {
-			g.likes, g.offsets = g.likes[:0], g.offsets[:1]
+			g.likes = g.likes[:0]
+			g.offsets = g.offsets[:1]
 			b.addUser(LikesPerUser)
 			src := m.userIDs.ID(user)
 			for _, note := range g.likes {

@@ -15,10 +15,12 @@ type Likes struct {
 // NewLikes returns a stream with enough users and notes for about n likes. shape is the exponent of
 // the Zipf distribution of note popularity.
 func NewLikes(seed uint64, n int, shape float64, ids IDs) *Likes {
-	users, notes := max(n/6, 1), max(n/10, 2)
+	users := max(n/6, 1)
+	notes := max(n/10, 2)
 	return &Likes{
-		rng:   rand.New(rand.NewPCG(seed, 0x6c696b65)),
-		users: ids.Space(users), notes: ids.Space(notes),
+		rng:     rand.New(rand.NewPCG(seed, 0x6c696b65)),
+		users:   ids.Space(users),
+		notes:   ids.Space(notes),
 		popular: NewZipf(notes, shape),
 		clock:   NewClock(n),
 	}

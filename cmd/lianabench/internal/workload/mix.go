@@ -89,9 +89,16 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 
 func newMix(name string, seed uint64, users, notes int, ids IDs) *Mix {
 	return &Mix{
-		Name: name, Users: users, Notes: notes, IDs: ids, Seed: seed, userIDs: ids.Space(users),
-		noteIDs: ids.Space(notes), popular: NewZipf(notes, notePopularity),
-		readers: NewZipf(users, linkReadShape), writers: NewZipf(users, linkWriteShape),
+		Name:    name,
+		Users:   users,
+		Notes:   notes,
+		IDs:     ids,
+		Seed:    seed,
+		userIDs: ids.Space(users),
+		noteIDs: ids.Space(notes),
+		popular: NewZipf(notes, notePopularity),
+		readers: NewZipf(users, linkReadShape),
+		writers: NewZipf(users, linkWriteShape),
 	}
 }
 
@@ -134,7 +141,8 @@ func (s *Stream) nextWrite(op *Op) {
 
 func (s *Stream) nextChurn(op *Op) {
 	if s.count%6 == 5 && len(s.liked) > 0 {
-		op.Kind, op.Edge = Unlike, s.liked[0]
+		op.Kind = Unlike
+		op.Edge = s.liked[0]
 		s.liked = s.liked[1:]
 		return
 	}
@@ -148,7 +156,9 @@ func (s *Stream) nextLikers(op *Op) {
 		s.nextWrite(op)
 		return
 	}
-	op.Kind, op.In, op.Limit = ListNewest, true, PageSize
+	op.Kind = ListNewest
+	op.In = true
+	op.Limit = PageSize
 	op.Vertex = s.noteID(s.popularNote())
 }
 
@@ -187,7 +197,8 @@ func (s *Stream) nextHas(op *Op) {
 }
 
 func (s *Stream) nextCount(op *Op) {
-	op.Kind, op.In = Count, true
+	op.Kind = Count
+	op.In = true
 	for range hasBatch {
 		op.IDs = append(op.IDs, s.noteID(s.popularNote()))
 	}

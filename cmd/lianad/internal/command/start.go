@@ -101,7 +101,8 @@ func supervise(timeout time.Duration, signals <-chan os.Signal, log *slog.Logger
 		cancel()
 	case <-ctx.Done():
 	}
-	start, deadline := time.Now(), time.After(timeout)
+	start := time.Now()
+	deadline := time.After(timeout)
 	for {
 		select {
 		case err := <-done:

@@ -78,7 +78,8 @@ func (m *Monitor) recordSync(start int64) {
 // Check describes the disk's problem, or returns "" if the disk is healthy. stalled is true if a
 // store call is hanging, and false if calls are merely slow.
 func (m *Monitor) Check(replicas ...*Timers) (problem string, stalled bool) {
-	now, longest := m.Now(), time.Duration(0)
+	now := m.Now()
+	longest := time.Duration(0)
 	for _, r := range replicas {
 		for _, t := range []*Timer{&r.Log, &r.Stable, &r.Commit} {
 			if start := t.start.Load(); start > 0 && time.Duration(now-start) >= max(longest, t.limit) {
@@ -122,7 +123,8 @@ func (r *Timers) ApplyProblem() string {
 
 // NewTimers returns the timers for a replica of shard.
 func (m *Monitor) NewTimers(shard uint32) *Timers {
-	limit, suffix := m.timeout/stallDivisor, " of shard "+kv.ShardName(shard).String()
+	limit := m.timeout / stallDivisor
+	suffix := " of shard " + kv.ShardName(shard).String()
 	return &Timers{
 		Log:    Timer{monitor: m, limit: limit, name: "storing log entries" + suffix, samplesSyncs: true},
 		Stable: Timer{monitor: m, limit: limit, name: "storing a term or vote" + suffix},

@@ -42,8 +42,11 @@ func openPipeline(conns *transport.Conns, target raft.ServerAddress, window func
 	defer cancel()
 	pipe, err := conns.OpenPipe(ctx, string(target))
 	return &sharedPipeline{
-		Pipe: pipe, window: window, answered: make(chan struct{}, 1),
-		responses: make(chan raft.AppendFuture, maxUnreadResponses), timer: time.NewTimer(transport.Timeout),
+		Pipe:      pipe,
+		window:    window,
+		answered:  make(chan struct{}, 1),
+		responses: make(chan raft.AppendFuture, maxUnreadResponses),
+		timer:     time.NewTimer(transport.Timeout),
 	}, err
 }
 
@@ -71,9 +74,11 @@ func (p *sharedPipeline) AppendEntries(
 	f := &appendFuture{start: time.Now(), req: req, resp: resp}
 	return nil, p.Send(encodeAppend(req), func(response []byte, err error) {
 		d := wire.Decoder{Rest: response}
-		term, success := d.Uvarint(), d.Uvarint() == 1
+		term := d.Uvarint()
+		success := d.Uvarint() == 1
 		if f.err = cmp.Or(err, d.Err); f.err == nil {
-			resp.Term, resp.Success = term, success
+			resp.Term = term
+			resp.Success = success
 		}
 		p.responses <- f
 		p.inflight.Add(-1)
@@ -136,13 +141,19 @@ func encodeAppend(req *raft.AppendEntriesRequest) []byte {
 func decodeAppend(b []byte) (*raft.AppendEntriesRequest, error) {
 	d := wire.Decoder{Rest: b}
 	req := &raft.AppendEntriesRequest{
-		RPCHeader: rpcHeader(string(d.Bytes())), Term: d.Uvarint(),
-		PrevLogEntry: d.Uvarint(), PrevLogTerm: d.Uvarint(), LeaderCommitIndex: d.Uvarint(),
+		RPCHeader:         rpcHeader(string(d.Bytes())),
+		Term:              d.Uvarint(),
+		PrevLogEntry:      d.Uvarint(),
+		PrevLogTerm:       d.Uvarint(),
+		LeaderCommitIndex: d.Uvarint(),
 	}
 	for len(d.Rest) > 0 && d.Err == nil {
 		req.Entries = append(req.Entries, &raft.Log{
-			Index: d.Uvarint(), Term: d.Uvarint(), Type: raft.LogType(d.Uvarint()),
-			Extensions: d.Bytes(), Data: d.Bytes(),
+			Index:      d.Uvarint(),
+			Term:       d.Uvarint(),
+			Type:       raft.LogType(d.Uvarint()),
+			Extensions: d.Bytes(),
+			Data:       d.Bytes(),
 		})
 	}
 	return req, d.Err

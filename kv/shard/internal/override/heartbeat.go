@@ -82,7 +82,9 @@ func (r *Raft) injectHeartbeat(
 	rpc := r.transport.inject(handler, &raft.AppendEntriesRequest{RPCHeader: rpcHeader(hb.Leader), Term: hb.Term})
 	result := transport.HeartbeatResult{Err: rpc.Error}
 	if resp, ok := rpc.Response.(*raft.AppendEntriesResponse); ok {
-		result.Term, result.LastIndex, result.Success = resp.Term, resp.LastLog, resp.Success
+		result.Term = resp.Term
+		result.LastIndex = resp.LastLog
+		result.Success = resp.Success
 	}
 	if result.Success && result.Term == hb.Term {
 		if hb.Progress.TermOpen && !since.IsZero() {

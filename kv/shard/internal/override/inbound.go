@@ -57,7 +57,8 @@ func (t *raftTransport) skipCompacted(req *raft.AppendEntriesRequest) {
 	}
 	if compacted := first - 1; compacted > 0 && req.PrevLogEntry <= compacted {
 		req.Entries = req.Entries[min(compacted-req.PrevLogEntry, uint64(len(req.Entries))):]
-		req.PrevLogEntry, req.PrevLogTerm = 0, 0
+		req.PrevLogEntry = 0
+		req.PrevLogTerm = 0
 	}
 }
 

@@ -97,7 +97,8 @@ func (f transferFuture) Error() error {
 // the Raft state instead of waiting on the transfer's future. That future never completes if
 // hashicorp/raft is shut down while stuck in a store call.
 func (r *Raft) TransferBeforeClose(replica string) bool {
-	failures, deadline := r.transport.failedTimeoutNows.Load(), time.Now().Add(2*r.cfg.Timeout)
+	failures := r.transport.failedTimeoutNows.Load()
+	deadline := time.Now().Add(2 * r.cfg.Timeout)
 	for r.TransferTo(replica); r.State() == raft.Leader; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) || r.cfg.State.Fault() != nil ||
 			r.transport.failedTimeoutNows.Load() != failures {
@@ -114,7 +115,8 @@ func (r *Raft) TransferBeforeClose(replica string) bool {
 func (t *raftTransport) TimeoutNow(
 	id raft.ServerID, target raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse,
 ) (err error) {
-	done, result := make(chan error, 1), new(raft.TimeoutNowResponse)
+	done := make(chan error, 1)
+	result := new(raft.TimeoutNowResponse)
 	go func() { done <- t.NetworkTransport.TimeoutNow(id, target, req, result) }()
 	select {
 	case err = <-done:

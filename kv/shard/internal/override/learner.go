@@ -77,7 +77,8 @@ func (b *learnerBatcher) sendBatches(
 		}
 		b.awaitCommit(previous.Index + 1)
 		batch := *req
-		batch.PrevLogEntry, batch.PrevLogTerm = previous.Index, previous.Term
+		batch.PrevLogEntry = previous.Index
+		batch.PrevLogTerm = previous.Term
 		if err := b.fill(&batch, last); err != nil {
 			return err
 		}

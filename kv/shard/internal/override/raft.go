@@ -86,14 +86,17 @@ type Raft struct {
 func libraryConfig(replica string, timeout time.Duration) *raft.Config {
 	conf := raft.DefaultConfig()
 	conf.LocalID = raft.ServerID(replica)
-	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = timeout, timeout, timeout
+	conf.HeartbeatTimeout = timeout
+	conf.ElectionTimeout = timeout
+	conf.LeaderLeaseTimeout = timeout
 	// When there are no new entries, the leader sends its commit index to followers after a delay of
 	// between CommitTimeout and 2*CommitTimeout.
 	conf.CommitTimeout = min(25*time.Millisecond, timeout/2)
 	conf.ShutdownOnRemove = false
 	// Disable hashicorp/raft's automatic snapshots and log truncation. Snapshots are read directly
 	// from the state store, and package shard truncates the log itself.
-	conf.SnapshotThreshold, conf.TrailingLogs = math.MaxUint64, math.MaxUint64
+	conf.SnapshotThreshold = math.MaxUint64
+	conf.TrailingLogs = math.MaxUint64
 	conf.SnapshotInterval = 24 * time.Hour
 	conf.NoSnapshotRestoreOnStart = true
 	return conf
@@ -105,10 +108,16 @@ func Start(cfg Config) (_ *Raft, err error) {
 	conf := libraryConfig(cfg.Replica, cfg.Timeout)
 	conf.NotifyCh, conf.Logger = cfg.Notify, newLogger(cfg.Logger, g.isReleased)
 	t := newTransport(&cfg, conf.Logger)
-	log := guardedLog{Log: cfg.Log, guard: g, timer: &cfg.Timers.Log, fence: t.fence, onStored: func(commands int) {
-		cfg.OnStored(commands)
-		t.quiescer.wake()
-	}}
+	log := guardedLog{
+		Log:   cfg.Log,
+		guard: g,
+		timer: &cfg.Timers.Log,
+		fence: t.fence,
+		onStored: func(commands int) {
+			cfg.OnStored(commands)
+			t.quiescer.wake()
+		},
+	}
 	t.log = log
 	stable := guardedStable{store: cfg.Stable, replica: cfg.Replica, guard: g, timer: &cfg.Timers.Stable}
 	snapshots := &snapshotStore{state: cfg.State, canSend: func() bool { return t.fence.allowsSnapshot(t.raft.Load()) }}
@@ -182,7 +191,10 @@ func (r *Raft) Status() transport.Status {
 		last = 0
 	}
 	return transport.Status{
-		Term: r.CurrentTerm(), OpenTerm: r.cfg.OpenTerm(), AppliedIndex: applied, LastIndex: last,
+		Term:         r.CurrentTerm(),
+		OpenTerm:     r.cfg.OpenTerm(),
+		AppliedIndex: applied,
+		LastIndex:    last,
 	}
 }
 

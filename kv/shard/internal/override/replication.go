@@ -102,8 +102,10 @@ func (t *raftTransport) AppendEntriesPipeline(
 		return nil, err
 	}
 	return &pipeline{
-		AppendPipeline: inner, follower: t.follower(target), quiescer: &t.quiescer,
-		batcher: learnerBatcher{transport: t, target: id},
+		AppendPipeline: inner,
+		follower:       t.follower(target),
+		quiescer:       &t.quiescer,
+		batcher:        learnerBatcher{transport: t, target: id},
 	}, nil
 }
 

@@ -113,8 +113,12 @@ func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 func stateMeta(p snapshot.Applied) (*raft.SnapshotMeta, error) {
 	members, err := raftlog.DecodeConfiguration(p.Configuration)
 	return &raft.SnapshotMeta{
-		Version: raft.SnapshotVersionMax, ID: stateSnapshotID, Index: p.Index, Term: p.Term,
-		Configuration: members, ConfigurationIndex: p.ConfigurationIndex,
+		Version:            raft.SnapshotVersionMax,
+		ID:                 stateSnapshotID,
+		Index:              p.Index,
+		Term:               p.Term,
+		Configuration:      members,
+		ConfigurationIndex: p.ConfigurationIndex,
 	}, err
 }
 
@@ -123,7 +127,11 @@ func (s *snapshotStore) Create(
 	version raft.SnapshotVersion, index, term uint64, members raft.Configuration, membersIndex uint64, _ raft.Transport,
 ) (raft.SnapshotSink, error) {
 	sink := &handleSink{meta: raft.SnapshotMeta{
-		Version: version, ID: receivedSnapshotID, Index: index, Term: term, Configuration: members,
+		Version:            version,
+		ID:                 receivedSnapshotID,
+		Index:              index,
+		Term:               term,
+		Configuration:      members,
 		ConfigurationIndex: membersIndex,
 	}}
 	s.received.Store(sink)

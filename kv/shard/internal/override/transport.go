@@ -52,11 +52,18 @@ func newTransport(cfg *Config, logger hclog.Logger) *raftTransport {
 	conns := cfg.Host.NewConns(cfg.Shard, cfg.Replica)
 	t := &raftTransport{
 		NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-			Stream: streamLayer{conns}, MaxPool: 3, Timeout: transport.Timeout, Logger: logger,
+			Stream:  streamLayer{conns},
+			MaxPool: 3,
+			Timeout: transport.Timeout,
+			Logger:  logger,
 		}),
-		cfg: cfg, conns: conns, ctx: conns.Context(), fence: splitFence{cfg.State, cfg.Log, cfg.OpenTerm},
-		quiescer: quiescer{stop: conns.Context().Done(), logBounds: cfg.Log.Bounds},
-		rpcs:     make(chan raft.RPC), followers: make(map[raft.ServerAddress]*follower),
+		cfg:       cfg,
+		conns:     conns,
+		ctx:       conns.Context(),
+		fence:     splitFence{cfg.State, cfg.Log, cfg.OpenTerm},
+		quiescer:  quiescer{stop: conns.Context().Done(), logBounds: cfg.Log.Bounds},
+		rpcs:      make(chan raft.RPC),
+		followers: make(map[raft.ServerAddress]*follower),
 	}
 	t.TimeoutScale = snapshotTimeoutScale
 	t.spawn(func() { serveAppends(conns, func(req any) raft.RPCResponse { return t.inject(t.deliver, req) }) })

@@ -143,7 +143,8 @@ func (c *Committer) startIfReady() {
 		}
 		return
 	}
-	n, size := 1, len(c.waiting[0].data)
+	n := 1
+	size := len(c.waiting[0].data)
 	for ; n < len(c.waiting) && size+len(c.waiting[n].data) <= maxBatchBytes; n++ {
 		size += len(c.waiting[n].data)
 	}
@@ -159,7 +160,9 @@ func (c *Committer) endSync() {
 	if c.synced != nil {
 		close(c.synced)
 	}
-	c.syncing, c.synced, c.deadline = false, nil, time.Time{}
+	c.syncing = false
+	c.synced = nil
+	c.deadline = time.Time{}
 	c.timer.Stop()
 	c.startIfReady()
 }

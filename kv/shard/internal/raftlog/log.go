@@ -43,12 +43,19 @@ var _ raft.LogStore = (*Log)(nil)
 // shared counter, keeps the counter up to date, and calls onAppend after each append.
 func Open(c *Committer, shard uint32, replica uint64, total *atomic.Int64, onAppend func()) (*Log, error) {
 	if total == nil {
-		total, onAppend = new(atomic.Int64), func() {}
+		total = new(atomic.Int64)
+		onAppend = func() {}
 	}
-	store, prefix := c.store, binary.BigEndian.AppendUint64(ShardPrefix(shard), replica)
+	store := c.store
+	prefix := binary.BigEndian.AppendUint64(ShardPrefix(shard), replica)
 	l := &Log{
-		shard: shard, store: store, committer: c, pending: newPendingWrite(), prefix: prefix, total: total,
-		onAppend: onAppend,
+		shard:     shard,
+		store:     store,
+		committer: c,
+		pending:   newPendingWrite(),
+		prefix:    prefix,
+		total:     total,
+		onAppend:  onAppend,
 	}
 	span := kv.PrefixSpan(l.prefix)
 	it, err := store.NewIter(span)

@@ -154,7 +154,9 @@ type blockWriter struct {
 
 func newBlockWriter(conn net.Conn, beforeWrite func(bytes int)) *blockWriter {
 	return &blockWriter{
-		conn: conn, buf: make([]byte, blockPrefixBytes, blockPrefixBytes+blockBytes+4096), beforeWrite: beforeWrite,
+		conn:        conn,
+		buf:         make([]byte, blockPrefixBytes, blockPrefixBytes+blockBytes+4096),
+		beforeWrite: beforeWrite,
 	}
 }
 

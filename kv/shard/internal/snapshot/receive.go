@@ -74,7 +74,8 @@ func (r *Receiver) Take(id uint64) *Incoming {
 	if in == nil || !in.ready || in.ID != id {
 		return nil
 	}
-	r.newest, in.taken = nil, true
+	r.newest = nil
+	in.taken = true
 	return in
 }
 
@@ -212,7 +213,8 @@ func (in *Incoming) receiveRows() error {
 	if err := respond(in.conn, codeSendRows, ""); err != nil {
 		return err
 	}
-	full, empty := make(chan []byte, readAheadBlocks), make(chan []byte, readAheadBlocks)
+	full := make(chan []byte, readAheadBlocks)
+	empty := make(chan []byte, readAheadBlocks)
 	for range readAheadBlocks {
 		empty <- nil
 	}

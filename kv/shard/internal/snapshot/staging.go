@@ -60,9 +60,11 @@ func (s *Staging) reserve(bytes int64, isVoter bool) (release func(), err error)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	count, ahead := &s.learners, s.voters+s.learners
+	count := &s.learners
+	ahead := s.voters + s.learners
 	if isVoter {
-		count, ahead = &s.voters, s.voters
+		count = &s.voters
+		ahead = s.voters
 	}
 
 	// What the other snapshots have written so far counts twice. At worst, this one waits until they have ended.

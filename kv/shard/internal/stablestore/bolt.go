@@ -61,7 +61,8 @@ func readBolt(path string) (record []byte, err error) {
 		}
 	}()
 	bolt, err := raftboltdb.New(raftboltdb.Options{
-		Path: path, BoltOptions: &bbolt.Options{Timeout: time.Second, ReadOnly: true},
+		Path:        path,
+		BoltOptions: &bbolt.Options{Timeout: time.Second, ReadOnly: true},
 	})
 	if errors.Is(err, bbolterrors.ErrTimeout) {
 		return nil, kv.ErrLocked

@@ -123,7 +123,8 @@ func (s *Store) Set(key, value []byte) error {
 		return nil
 	}
 	s.mu.Lock()
-	content, version := encodeRecord(s.values), s.version
+	content := encodeRecord(s.values)
+	version = s.version
 	s.mu.Unlock()
 	if err := s.bolt.Set([]byte(recordKey), content); err != nil {
 		return err

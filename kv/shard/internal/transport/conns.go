@@ -38,8 +38,13 @@ type answer struct {
 // NewConns returns an empty set of connections for a local replica.
 func (h *Host) NewConns(shard uint32, replica string) *Conns {
 	c := &Conns{
-		host: h, shard: shard, replica: replica, incoming: make(chan net.Conn), open: map[*trackedConn]struct{}{},
-		appends: make(chan Append, maxQueuedAppends), lastAnswers: map[string]answer{},
+		host:        h,
+		shard:       shard,
+		replica:     replica,
+		incoming:    make(chan net.Conn),
+		open:        map[*trackedConn]struct{}{},
+		appends:     make(chan Append, maxQueuedAppends),
+		lastAnswers: map[string]answer{},
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	return c

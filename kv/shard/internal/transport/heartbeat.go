@@ -166,7 +166,8 @@ func (s *heartbeatSender) roundTrip(
 func (s *heartbeatSender) closeConn() {
 	if s.conn != nil {
 		_ = s.conn.Close()
-		s.conn, s.timestamp = nil, 0
+		s.conn = nil
+		s.timestamp = 0
 	}
 }
 

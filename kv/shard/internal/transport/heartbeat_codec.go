@@ -59,7 +59,10 @@ func decodeHeartbeats(b []byte) (timestamp uint64, heartbeats []Heartbeat, err e
 	timestamp = d.Uvarint()
 	for len(d.Rest) > 0 && len(heartbeats) < maxHeartbeats {
 		heartbeats = append(heartbeats, Heartbeat{
-			Shard: d.Uint32(), Term: d.Uvarint(), Target: decodeString(&d), Leader: decodeString(&d),
+			Shard:    d.Uint32(),
+			Term:     d.Uvarint(),
+			Target:   decodeString(&d),
+			Leader:   decodeString(&d),
 			Progress: LeaderProgress{d.Bool(), d.Uvarint(), d.Uvarint(), d.Uvarint()},
 		})
 	}
@@ -83,7 +86,8 @@ func encodeResults(timestamp uint64, results []HeartbeatResult) []byte {
 
 func decodeResults(b []byte, n int) (timestamp uint64, results []HeartbeatResult, err error) {
 	d := wire.Decoder{Rest: b}
-	timestamp, results = d.Uvarint(), make([]HeartbeatResult, n)
+	timestamp = d.Uvarint()
+	results = make([]HeartbeatResult, n)
 	for i := range results {
 		if failed := d.Bool(); failed {
 			results[i].Err = errors.New(decodeString(&d))

@@ -77,8 +77,12 @@ type Host struct {
 // NewHost returns a Host, which the caller must close.
 func NewHost(cfg Config) *Host {
 	h := &Host{
-		cfg: cfg, start: time.Now(), senders: make(map[string]*heartbeatSender), dialers: make(map[string]*dialer),
-		handshakes: semaphore.NewWeighted(maxHandshakes), nodeConns: semaphore.NewWeighted(maxAccepted),
+		cfg:        cfg,
+		start:      time.Now(),
+		senders:    make(map[string]*heartbeatSender),
+		dialers:    make(map[string]*dialer),
+		handshakes: semaphore.NewWeighted(maxHandshakes),
+		nodeConns:  semaphore.NewWeighted(maxAccepted),
 	}
 	h.ctx, h.cancel = context.WithCancel(context.Background())
 	return h

@@ -74,7 +74,9 @@ func (l *link) run(ctx context.Context, receive func(shard uint32, id uint64, te
 			return err
 		}
 		d := wire.Decoder{Rest: b}
-		id, shard, text := d.Uvarint(), d.Uint32(), string(d.Bytes())
+		id := d.Uvarint()
+		shard := d.Uint32()
+		text := string(d.Bytes())
 		if d.Err != nil {
 			return d.Err
 		}

@@ -78,7 +78,8 @@ type probeConfig struct {
 // NewProber returns a Prober whose requests time out after two heartbeat timeouts.
 func NewProber(c *Conns) *Prober {
 	return &Prober{
-		cfg: probeConfig{c.Dial, 2 * c.host.cfg.HeartbeatTimeout}, clients: map[string]*probeClient{},
+		cfg:     probeConfig{c.Dial, 2 * c.host.cfg.HeartbeatTimeout},
+		clients: map[string]*probeClient{},
 	}
 }
 
@@ -146,7 +147,8 @@ func (c *probeClient) run(ctx context.Context) {
 	defer c.closeConn()
 	for running := true; running; {
 		running = c.waiters.wait(ctx)
-		waiters, status := c.waiters.take(math.MaxInt), Status{Err: kv.ErrStopped}
+		waiters := c.waiters.take(math.MaxInt)
+		status := Status{Err: kv.ErrStopped}
 		if running && len(waiters) > 0 {
 			status = c.probe(ctx)
 		}

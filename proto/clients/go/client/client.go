@@ -96,7 +96,8 @@ func (c *Client) HTTPSession(w http.ResponseWriter, r *http.Request) *Session {
 		token = cookie.Value
 	}
 	s := c.Session(token)
-	s.header, s.secure = w.Header(), r.TLS != nil
+	s.header = w.Header()
+	s.secure = r.TLS != nil
 	return s
 }
 
@@ -109,7 +110,12 @@ func (s *Session) saveCookie() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	cookie := http.Cookie{
-		Name: CookieName, Value: s.Token(), Path: "/", HttpOnly: true, Secure: s.secure, SameSite: http.SameSiteLaxMode,
+		Name:     CookieName,
+		Value:    s.Token(),
+		Path:     "/",
+		HttpOnly: true,
+		Secure:   s.secure,
+		SameSite: http.SameSiteLaxMode,
 	}
 	others := slices.DeleteFunc(s.header["Set-Cookie"], func(line string) bool {
 		return strings.HasPrefix(line, CookieName+"=")

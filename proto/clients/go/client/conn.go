@@ -191,7 +191,8 @@ func (c *call) pickAndInvoke(ctx context.Context, leader string, req, reply any)
 	if !c.balanced {
 		return c.invokeUnary(ctx, req, reply)
 	}
-	nodes, now := &c.conn.ready.nodes, time.Now()
+	nodes := &c.conn.ready.nodes
+	now := time.Now()
 	if !c.readOnly {
 		c.node = nodes.pickWrite(leader, c.node, now)
 		return c.invoke(ctx, c.node, req, reply)

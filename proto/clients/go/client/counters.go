@@ -46,8 +46,13 @@ type Increment struct {
 
 func (in Increment) proto() *pb.Increment {
 	return &pb.Increment{
-		Counter: in.Counter.proto(), Delta: in.Delta, Min: in.Min, Max: in.Max, ExpireAt: toMicros(in.ExpireAt),
-		Quota: in.Quota.proto(), Receipt: in.Receipt,
+		Counter:  in.Counter.proto(),
+		Delta:    in.Delta,
+		Min:      in.Min,
+		Max:      in.Max,
+		ExpireAt: toMicros(in.ExpireAt),
+		Quota:    in.Quota.proto(),
+		Receipt:  in.Receipt,
 	}
 }
 
@@ -66,8 +71,13 @@ func (c *Client) IncrBy(ctx context.Context, counter Counter, delta int64, opts 
 		return IncrResult{}, err
 	}
 	increment := Increment{
-		Counter: counter, Delta: delta, Min: o.min, Max: o.max,
-		ExpireAt: o.expireAt, Quota: o.quota, Receipt: o.receipt,
+		Counter:  counter,
+		Delta:    delta,
+		Min:      o.min,
+		Max:      o.max,
+		ExpireAt: o.expireAt,
+		Quota:    o.quota,
+		Receipt:  o.receipt,
 	}
 	req := &pb.IncrByRequest{Increment: increment.proto(), RequestId: o.requestID}
 	resp, err := write(ctx, c, c.counters.IncrBy, req, &req.Token)
@@ -155,7 +165,10 @@ func (c *Client) SetCounter(
 		return err
 	}
 	req := &pb.SetCounterRequest{
-		Counter: counter.proto(), Value: value, ExpireAt: toMicros(expireAt), RequestId: o.requestID,
+		Counter:   counter.proto(),
+		Value:     value,
+		ExpireAt:  toMicros(expireAt),
+		RequestId: o.requestID,
 	}
 	_, err = write(ctx, c, c.counters.Set, req, &req.Token)
 	return err

@@ -220,7 +220,9 @@ func unknownOutcome(last *Error) *Error {
 		return last
 	}
 	return &Error{
-		Code: codes.Unknown, Reason: reasonUnknown, cause: last.cause,
+		Code:    codes.Unknown,
+		Reason:  reasonUnknown,
+		cause:   last.cause,
 		Message: ErrOutcomeUnknown.Error() + "; last error: " + last.Message,
 	}
 }

@@ -80,7 +80,10 @@ func (c *Client) ClearEdges(ctx context.Context, list List) (Job, error) {
 			ErrInvalid)
 	}
 	job, err := c.graph.ClearEdges(ctx, &pb.ClearEdgesRequest{
-		Vertex: list.Vertex.proto(), Type: list.Type, Direction: direction(list.Incoming), Before: toMicros(list.Until),
+		Vertex:    list.Vertex.proto(),
+		Type:      list.Type,
+		Direction: direction(list.Incoming),
+		Before:    toMicros(list.Until),
 	})
 	return fromJob(job), err
 }

@@ -75,7 +75,8 @@ func (ch *channel) checkSockets() (someSilent, allSilent bool) {
 	responding := ch.witness.answered.Swap(false)
 	for _, s := range sockets {
 		if s.received.Swap(false) || idle {
-			s.silentTicks, responding = 0, true
+			s.silentTicks = 0
+			responding = true
 		}
 	}
 	if unused && len(sockets) == 1 && sockets[0].silentTicks == 0 {

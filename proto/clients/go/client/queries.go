@@ -82,8 +82,12 @@ func (c *Client) CombineLists(
 		return MemberPage{}, errLabelFilter
 	}
 	req := &pb.CombineListsRequest{
-		Op: q.op, A: q.a.proto(), B: q.b.proto(), PageToken: pageToken,
-		PageSize: toInt32(limits.Members), MaxEdges: toInt32(limits.MaxEdges),
+		Op:        q.op,
+		A:         q.a.proto(),
+		B:         q.b.proto(),
+		PageToken: pageToken,
+		PageSize:  toInt32(limits.Members),
+		MaxEdges:  toInt32(limits.MaxEdges),
 	}
 	resp, err := read(ctx, c, c.graph.CombineLists, req, &req.Consistency)
 	return MemberPage{fromMembers(resp.GetMembers()), Side(resp.GetOrderedBy()), resp.GetNextPageToken()}, err
@@ -119,9 +123,13 @@ func (c *Client) IntersectMany(
 		return nil, nil
 	}
 	req := &pb.IntersectManyRequest{
-		A: a.proto(), Vertices: vertexBatch(vertices), Type: b.Type, Direction: direction(b.Incoming),
-		Window: window(b.Since, b.Until, b.Allow1970),
-		Limit:  toInt32(limits.Members), MaxEdges: toInt32(limits.MaxEdges),
+		A:         a.proto(),
+		Vertices:  vertexBatch(vertices),
+		Type:      b.Type,
+		Direction: direction(b.Incoming),
+		Window:    window(b.Since, b.Until, b.Allow1970),
+		Limit:     toInt32(limits.Members),
+		MaxEdges:  toInt32(limits.MaxEdges),
 	}
 	resp, err := read(ctx, c, c.graph.IntersectMany, req, &req.Consistency)
 	return convert(resp.GetResults(), func(r *pb.IntersectManyResult) Intersection {
@@ -154,8 +162,12 @@ type Step struct {
 
 func (s Step) proto() *pb.Step {
 	return &pb.Step{
-		Type: s.Edges.Type, Direction: direction(s.Edges.Incoming), NeighborType: s.Edges.NeighborType,
-		Order: pb.Order(s.Order), Window: window(s.Since, s.Until, s.Allow1970), Limit: toInt32(s.Limit),
+		Type:         s.Edges.Type,
+		Direction:    direction(s.Edges.Incoming),
+		NeighborType: s.Edges.NeighborType,
+		Order:        pb.Order(s.Order),
+		Window:       window(s.Since, s.Until, s.Allow1970),
+		Limit:        toInt32(s.Limit),
 	}
 }
 
@@ -203,8 +215,11 @@ func (c *Client) Traverse(ctx context.Context, t Traversal) (TraversalResult, er
 		return TraversalResult{}, errLabelFilter
 	}
 	req := &pb.TraverseRequest{
-		Start: t.Start.proto(), Steps: convert(t.Steps, Step.proto),
-		Depth: toInt32(t.Depth), Limit: toInt32(t.Limit), MaxEdges: toInt32(t.MaxEdges),
+		Start:    t.Start.proto(),
+		Steps:    convert(t.Steps, Step.proto),
+		Depth:    toInt32(t.Depth),
+		Limit:    toInt32(t.Limit),
+		MaxEdges: toInt32(t.MaxEdges),
 	}
 	call := c.conn.newCall(pb.Graph_Traverse_FullMethodName, nil)
 	var vertices []Reached
@@ -226,9 +241,12 @@ func (c *Client) Traverse(ctx context.Context, t Traversal) (TraversalResult, er
 		return Truncation{TraversalLimit(t.Limit), int(t.Depth), int(t.Vertices)}
 	})
 	return TraversalResult{
-		Vertices: vertices, Truncations: truncations, EdgesRead: int64(end.EdgesRead),
-		Limit: int(end.Limit), MaxEdges: int(end.MaxEdges),
-		StepLimits: convert(end.StepLimits, func(n int32) int { return int(n) }),
+		Vertices:    vertices,
+		Truncations: truncations,
+		EdgesRead:   int64(end.EdgesRead),
+		Limit:       int(end.Limit),
+		MaxEdges:    int(end.MaxEdges),
+		StepLimits:  convert(end.StepLimits, func(n int32) int { return int(n) }),
 	}, nil
 }
 

@@ -52,7 +52,9 @@ func (c *Client) GetEdges(ctx context.Context, edges []Edge) ([]*Edge, error) {
 			return nil, errMalformed
 		}
 		stored := fromEdge(details[0])
-		stored.Src, stored.Type, stored.Dst = e.Src, e.Type, e.Dst
+		stored.Src = e.Src
+		stored.Type = e.Type
+		stored.Dst = e.Dst
 		found[i] = &stored
 		details = details[1:]
 	}
@@ -64,7 +66,10 @@ func (c *Client) hasEdges(ctx context.Context, edges []Edge, details bool) (*pb.
 		return &pb.HasEdgesResponse{}, nil
 	}
 	req := &pb.HasEdgesRequest{
-		Type: edges[0].Type, SrcType: edges[0].Src.Type, DstType: edges[0].Dst.Type, IncludeDetails: details,
+		Type:           edges[0].Type,
+		SrcType:        edges[0].Src.Type,
+		DstType:        edges[0].Dst.Type,
+		IncludeDetails: details,
 	}
 	for i, e := range edges {
 		if e.Type != req.Type || e.Dst.Type != req.DstType || e.Src.Type != edges[0].Src.Type {
@@ -89,8 +94,13 @@ func (c *Client) CountEdges(ctx context.Context, list List) (int64, error) {
 func (c *Client) count(ctx context.Context, list List, topLabels int) (*pb.CountEdgesResponse, error) {
 	l := list.proto()
 	req := &pb.CountEdgesRequest{
-		Vertex: l.Vertex, Type: l.Type, Direction: l.Direction, Window: l.Window, NeighborType: l.NeighborType,
-		Label: list.Label, TopLabels: uint32(toInt32(topLabels)),
+		Vertex:       l.Vertex,
+		Type:         l.Type,
+		Direction:    l.Direction,
+		Window:       l.Window,
+		NeighborType: l.NeighborType,
+		Label:        list.Label,
+		TopLabels:    uint32(toInt32(topLabels)),
 	}
 	return read(ctx, c, c.graph.CountEdges, req, &req.Consistency)
 }
@@ -131,8 +141,9 @@ func (c *Client) CountEdgesBatch(ctx context.Context, list List, vertices []Vert
 		return nil, nil
 	}
 	req := &pb.CountEdgesBatchRequest{
-		Vertices: vertexBatch(vertices), Window: window(list.Since, list.Until, list.Allow1970),
-		Lists: []*pb.ListKind{ListKind{list.Type, list.Incoming, list.NeighborType, list.Label}.proto()},
+		Vertices: vertexBatch(vertices),
+		Window:   window(list.Since, list.Until, list.Allow1970),
+		Lists:    []*pb.ListKind{ListKind{list.Type, list.Incoming, list.NeighborType, list.Label}.proto()},
 	}
 	resp, err := read(ctx, c, c.graph.CountEdgesBatch, req, &req.Consistency)
 	return convert(resp.GetCounts(), func(n uint64) int64 { return int64(n) }), err
@@ -330,9 +341,14 @@ type ViewerEdge struct {
 // render a feed. For vertices with integer IDs, [Client.ReadFeed] is faster.
 func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQuery) ([]VertexData, error) {
 	req := &pb.GetVerticesRequest{
-		Vertices: vertexBatch(vertices), Counts: convert(q.Counts, ListKind.proto), Metrics: q.Metrics,
-		Viewer: q.Viewer.proto(), ViewerEdges: q.ViewerEdges, EdgeDetails: q.EdgeDetails,
-		TopLabels: convert(q.TopLabels, ListTop.proto), NewestNeighbors: convert(q.NewestNeighbors, ListTop.proto),
+		Vertices:        vertexBatch(vertices),
+		Counts:          convert(q.Counts, ListKind.proto),
+		Metrics:         q.Metrics,
+		Viewer:          q.Viewer.proto(),
+		ViewerEdges:     q.ViewerEdges,
+		EdgeDetails:     q.EdgeDetails,
+		TopLabels:       convert(q.TopLabels, ListTop.proto),
+		NewestNeighbors: convert(q.NewestNeighbors, ListTop.proto),
 	}
 	if req.Viewer == nil {
 		req.ViewerEdges = nil
@@ -346,12 +362,19 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 		return nil, errMalformed
 	}
 	// All rows share two arrays, so a page without labels or neighbors takes three allocations.
-	nc, nv, ne := len(q.Counts), len(q.Counts)+len(q.Metrics), len(q.ViewerEdges)
+	nc := len(q.Counts)
+	nv := len(q.Counts) + len(q.Metrics)
+	ne := len(q.ViewerEdges)
 	data := make([]VertexData, len(vertices))
-	values, edges := make([]int64, len(data)*nv), make([]ViewerEdge, len(data)*ne)
+	values := make([]int64, len(data)*nv)
+	edges := make([]ViewerEdge, len(data)*ne)
 	for i := range data {
-		d, row := &data[i], values[i*nv:][:nv:nv]
-		d.Vertex, d.Counts, d.Metrics, d.ViewerEdges = vertices[i], row[:nc:nc], row[nc:], edges[i*ne:][:ne:ne]
+		d := &data[i]
+		row := values[i*nv:][:nv:nv]
+		d.Vertex = vertices[i]
+		d.Counts = row[:nc:nc]
+		d.Metrics = row[nc:]
+		d.ViewerEdges = edges[i*ne:][:ne:ne]
 		for j, column := range resp.Counts {
 			d.Counts[j] = column.Values[i]
 		}
@@ -362,7 +385,8 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 			e := &d.ViewerEdges[j]
 			e.Exists = column.Exists[i]
 			if q.EdgeDetails {
-				e.Time, e.Properties = fromMicros(column.Details[i].Time), column.Details[i].Properties
+				e.Time = fromMicros(column.Details[i].Time)
+				e.Properties = column.Details[i].Properties
 				e.Labels, e.ExpireAt = column.Details[i].Labels, fromMicros(column.Details[i].ExpireAt)
 			}
 		}

@@ -101,7 +101,8 @@ func (c *call) write(ctx context.Context, req, reply proto.Message) error {
 	w := writeCall{call: c, req: req}
 	if r, ok := req.(identified); ok {
 		if own := r.GetWriter(); own != nil {
-			w.writer, w.initialAge = proto.CloneOf(own), own.AgeMillis
+			w.writer = proto.CloneOf(own)
+			w.initialAge = own.AgeMillis
 		} else if !hasRequestID(req) && !c.conn.cfg.DisableWriterIDs {
 			w.writer = c.conn.writers.begin()
 			defer c.conn.writers.end(w.writer)
@@ -203,7 +204,8 @@ func (w *writeCall) record(s *writeState, err *Error, sent bool) {
 	case err == nil:
 		s.progress = applied
 	case err.Reason == reasonPending:
-		s.progress, s.pending = max(s.progress, inversePending), err
+		s.progress = max(s.progress, inversePending)
+		s.pending = err
 	case w.hasID && s.progress == maybeApplied && err.storedWithID():
 		s.progress = notApplied
 	case sent && err.ambiguous():

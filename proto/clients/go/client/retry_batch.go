@@ -86,7 +86,8 @@ func (w *writeCall) itemsToRetry(states []writeState, key func(int) orderKey) (r
 
 func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest, reply *pb.MutateEdgesResponse) error {
 	all := req.Mutations
-	states, outcomes := make([]writeState, len(all)), make([]pb.Outcome, len(all))
+	states := make([]writeState, len(all))
+	outcomes := make([]pb.Outcome, len(all))
 	previousLabels := map[uint32]string{}
 	// Mutations of one source vertex must stay in order. They do not include the vertex's type, so
 	// group them by ID alone, which at worst orders unrelated mutations too.
@@ -113,7 +114,10 @@ func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest,
 	if err != nil {
 		return err
 	}
-	reply.Outcomes, reply.Errors, reply.Token, reply.PreviousLabels = outcomes, nil, req.Token, previousLabels
+	reply.Outcomes = outcomes
+	reply.Errors = nil
+	reply.Token = req.Token
+	reply.PreviousLabels = previousLabels
 	for i, s := range states {
 		switch s.progress {
 		case applied:
@@ -127,8 +131,12 @@ func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest,
 		}
 		e := s.result()
 		reply.Errors = append(reply.Errors, &pb.MutationError{
-			Index: uint32(i), Reason: e.itemReason(), Message: e.Message, Retryable: e.temporary(),
-			Limit: e.intMetadata("limit"), ResetAt: e.intMetadata("reset_at"),
+			Index:     uint32(i),
+			Reason:    e.itemReason(),
+			Message:   e.Message,
+			Retryable: e.temporary(),
+			Limit:     e.intMetadata("limit"),
+			ResetAt:   e.intMetadata("reset_at"),
 		})
 	}
 	return nil
@@ -159,7 +167,8 @@ func mutationErrors(resp *pb.MutateEdgesResponse) []*Error {
 
 func (w *writeCall) incrByBatch(ctx context.Context, req *pb.IncrByBatchRequest, reply *pb.IncrByBatchResponse) error {
 	all := req.Increments
-	states, results := make([]writeState, len(all)), make([]*pb.IncrementResult, len(all))
+	states := make([]writeState, len(all))
+	results := make([]*pb.IncrementResult, len(all))
 	key := func(i int) orderKey {
 		c := all[i].GetCounter()
 		name := c.GetMetric() + c.GetKey() + string(c.GetBinaryKey())
@@ -184,10 +193,12 @@ func (w *writeCall) incrByBatch(ctx context.Context, req *pb.IncrByBatchRequest,
 	if err != nil {
 		return err
 	}
-	reply.Results, reply.Token = results, req.Token
+	reply.Results = results
+	reply.Token = req.Token
 	for i, s := range states {
 		if s.progress != applied {
-			e, r := s.result(), results[i]
+			e := s.result()
+			r := results[i]
 			r.ErrorReason, r.ErrorMessage, r.Retryable = e.itemReason(), e.Message, e.temporary()
 		}
 	}

@@ -182,7 +182,8 @@ func (s *stream) advance(m any) {
 		return
 	}
 	if resp.ResumeToken != "" && resp.ResumeToken != req.ResumeToken {
-		req.ResumeToken, req.Start = resp.ResumeToken, pb.WatchStart_WATCH_START_UNSPECIFIED
+		req.ResumeToken = resp.ResumeToken
+		req.Start = pb.WatchStart_WATCH_START_UNSPECIFIED
 		req.CompleteAfter = 0
 		s.call.retries = 0
 	}

@@ -68,8 +68,13 @@ func (e Edge) WithLabels(labels ...string) Edge {
 
 func (e Edge) proto() *pb.Edge {
 	return &pb.Edge{
-		Src: e.Src.proto(), Type: e.Type, Dst: e.Dst.proto(), Time: toMicros(e.Time), Properties: e.Properties,
-		Labels: e.Labels, ExpireAt: toMicros(e.ExpireAt),
+		Src:        e.Src.proto(),
+		Type:       e.Type,
+		Dst:        e.Dst.proto(),
+		Time:       toMicros(e.Time),
+		Properties: e.Properties,
+		Labels:     e.Labels,
+		ExpireAt:   toMicros(e.ExpireAt),
 	}
 }
 
@@ -124,8 +129,11 @@ func (l List) WithLabel(label string) List {
 
 func (l List) proto() *pb.EdgeList {
 	return &pb.EdgeList{
-		Vertex: l.Vertex.proto(), Type: l.Type, Direction: direction(l.Incoming), NeighborType: l.NeighborType,
-		Window: window(l.Since, l.Until, l.Allow1970),
+		Vertex:       l.Vertex.proto(),
+		Type:         l.Type,
+		Direction:    direction(l.Incoming),
+		NeighborType: l.NeighborType,
+		Window:       window(l.Since, l.Until, l.Allow1970),
 	}
 }
 
@@ -156,7 +164,9 @@ func (q Quota) proto() *pb.Quota {
 		return nil
 	}
 	return &pb.Quota{
-		Name: q.Name, Limit: q.Limit, PeriodSeconds: int64(q.Period / time.Second),
+		Name:             q.Name,
+		Limit:            q.Limit,
+		PeriodSeconds:    int64(q.Period / time.Second),
 		UtcOffsetSeconds: int32(q.UTCOffset / time.Second),
 	}
 }

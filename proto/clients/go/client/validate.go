@@ -53,7 +53,9 @@ func oversizedError(field string, size, limit int) *Error {
 
 func invalidField(field, limit, message string) *Error {
 	return &Error{
-		Code: codes.InvalidArgument, Reason: "INVALID_FIELD", Message: field + ": " + message,
+		Code:     codes.InvalidArgument,
+		Reason:   "INVALID_FIELD",
+		Message:  field + ": " + message,
 		Metadata: map[string]string{"field": field, "limit": limit},
 	}
 }

@@ -76,12 +76,21 @@ type Change struct {
 
 func fromChange(c *pb.Change) Change {
 	return Change{
-		Kind: ChangeKind(c.Kind), CommitTime: fromMicros(c.CommitTime),
-		Edge: fromEdge(c.Edge), OldTime: fromMicros(c.OldTime), OldProperties: c.OldProperties,
-		OldLabels: c.OldLabels, Expired: c.Expired, ByJob: c.ByJob,
-		Counter: fromCounter(c.Counter),
-		Value:   c.Value, Delta: c.Delta, Deleted: c.Deleted, ExpireAt: fromMicros(c.ExpireAt),
-		Slot: c.Slot, Position: c.Position,
+		Kind:          ChangeKind(c.Kind),
+		CommitTime:    fromMicros(c.CommitTime),
+		Edge:          fromEdge(c.Edge),
+		OldTime:       fromMicros(c.OldTime),
+		OldProperties: c.OldProperties,
+		OldLabels:     c.OldLabels,
+		Expired:       c.Expired,
+		ByJob:         c.ByJob,
+		Counter:       fromCounter(c.Counter),
+		Value:         c.Value,
+		Delta:         c.Delta,
+		Deleted:       c.Deleted,
+		ExpireAt:      fromMicros(c.ExpireAt),
+		Slot:          c.Slot,
+		Position:      c.Position,
 	}
 }
 
@@ -100,9 +109,13 @@ type ChangeBatch struct {
 // an error holds the latest resume token.
 func (c *Client) Watch(ctx context.Context, q WatchQuery) iter.Seq2[ChangeBatch, error] {
 	req := &pb.WatchRequest{
-		ResumeToken: q.ResumeToken, EdgeTypes: q.EdgeTypes, VertexTypes: q.VertexTypes, Vertex: q.Vertex.proto(),
+		ResumeToken:   q.ResumeToken,
+		EdgeTypes:     q.EdgeTypes,
+		VertexTypes:   q.VertexTypes,
+		Vertex:        q.Vertex.proto(),
 		Kinds:         convert(q.Kinds, func(k ChangeKind) pb.ChangeKind { return pb.ChangeKind(k) }),
-		UntilCaughtUp: q.UntilCaughtUp, HeartbeatMs: toInt32(int(q.Heartbeat.Milliseconds())),
+		UntilCaughtUp: q.UntilCaughtUp,
+		HeartbeatMs:   toInt32(int(q.Heartbeat.Milliseconds())),
 	}
 	if q.ResumeToken == "" {
 		req.CompleteAfter = toMicros(q.CompleteAfter)

@@ -171,7 +171,8 @@ func edgeResult(changed, created bool, count *uint64, previousLabel string) (Edg
 func edgeError(err error) (EdgeResult, error) {
 	r := EdgeResult{Count: -1}
 	if e, ok := asError(err); ok {
-		r.Changed, r.Created = e.Metadata["changed"] == "true", e.Metadata["created"] == "true"
+		r.Changed = e.Metadata["changed"] == "true"
+		r.Created = e.Metadata["created"] == "true"
 		r.PreviousLabel = e.Metadata["previous_label"]
 	}
 	return r, err
@@ -185,8 +186,15 @@ func (c *Client) AddEdge(ctx context.Context, e Edge, opts ...WriteOption) (Edge
 		return edgeError(err)
 	}
 	req := &pb.AddEdgeRequest{
-		Edge: e.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count, Quota: o.quota.proto(),
-		Upsert: o.upsert, Allow1970: o.allow1970, Conditions: o.conditions, AllowOld: o.allowOld,
+		Edge:        e.proto(),
+		Wait:        o.wait,
+		RequestId:   o.requestID,
+		ReturnCount: o.count,
+		Quota:       o.quota.proto(),
+		Upsert:      o.upsert,
+		Allow1970:   o.allow1970,
+		Conditions:  o.conditions,
+		AllowOld:    o.allowOld,
 	}
 	resp, err := write(ctx, c, c.graph.AddEdge, req, &req.Token)
 	if err != nil {
@@ -203,8 +211,13 @@ func (c *Client) ToggleEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 		return edgeError(err)
 	}
 	req := &pb.ToggleEdgeRequest{
-		Edge: e.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count, Quota: o.quota.proto(),
-		Allow1970: o.allow1970, Conditions: o.conditions,
+		Edge:        e.proto(),
+		Wait:        o.wait,
+		RequestId:   o.requestID,
+		ReturnCount: o.count,
+		Quota:       o.quota.proto(),
+		Allow1970:   o.allow1970,
+		Conditions:  o.conditions,
 	}
 	resp, err := write(ctx, c, c.graph.ToggleEdge, req, &req.Token)
 	if err != nil {
@@ -221,8 +234,13 @@ func (c *Client) UpdateEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 		return edgeError(err)
 	}
 	req := &pb.UpdateEdgeRequest{
-		Edge: e.proto(), Wait: o.wait, RequestId: o.requestID, ReturnCount: o.count, Allow1970: o.allow1970,
-		Conditions: o.conditions, AllowOld: o.allowOld,
+		Edge:        e.proto(),
+		Wait:        o.wait,
+		RequestId:   o.requestID,
+		ReturnCount: o.count,
+		Allow1970:   o.allow1970,
+		Conditions:  o.conditions,
+		AllowOld:    o.allowOld,
 	}
 	resp, err := write(ctx, c, c.graph.UpdateEdge, req, &req.Token)
 	if err != nil {
@@ -240,9 +258,17 @@ func (c *Client) DeleteEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 		return edgeError(err)
 	}
 	req := &pb.DeleteEdgeRequest{
-		Src: e.Src.proto(), Type: e.Type, Dst: e.Dst.proto(), Wait: o.wait, RequestId: o.requestID,
-		ReturnCount: o.count, Labels: e.Labels, Time: toMicros(o.deleteAt), Allow1970: o.allow1970,
-		Conditions: o.conditions, AllowOld: o.allowOld,
+		Src:         e.Src.proto(),
+		Type:        e.Type,
+		Dst:         e.Dst.proto(),
+		Wait:        o.wait,
+		RequestId:   o.requestID,
+		ReturnCount: o.count,
+		Labels:      e.Labels,
+		Time:        toMicros(o.deleteAt),
+		Allow1970:   o.allow1970,
+		Conditions:  o.conditions,
+		AllowOld:    o.allowOld,
 	}
 	resp, err := write(ctx, c, c.graph.DeleteEdge, req, &req.Token)
 	if err != nil {
@@ -282,9 +308,16 @@ type MutationResult struct {
 func (m Mutation) proto() *pb.Mutation {
 	e := m.Edge
 	out := &pb.Mutation{
-		Op: pb.MutationOp(m.Op), Type: e.Type, SrcType: e.Src.Type, SrcId: e.Src.ID, DstType: e.Dst.Type,
-		DstId: e.Dst.ID, Quota: m.Quota.proto(), Labels: e.Labels, Conditions: convert(m.If, Condition.proto),
-		Time: toMicros(m.DeleteAt),
+		Op:         pb.MutationOp(m.Op),
+		Type:       e.Type,
+		SrcType:    e.Src.Type,
+		SrcId:      e.Src.ID,
+		DstType:    e.Dst.Type,
+		DstId:      e.Dst.ID,
+		Quota:      m.Quota.proto(),
+		Labels:     e.Labels,
+		Conditions: convert(m.If, Condition.proto),
+		Time:       toMicros(m.DeleteAt),
 	}
 	if m.Op != Delete {
 		out.Time, out.Properties, out.ExpireAt = toMicros(e.Time), e.Properties, toMicros(e.ExpireAt)
@@ -332,8 +365,11 @@ func (c *Client) MutateEdges(ctx context.Context, mutations []Mutation, opts ...
 		return nil, err
 	}
 	req := &pb.MutateEdgesRequest{
-		Mutations: convert(mutations, Mutation.proto), Wait: o.wait, RequestId: o.requestID, Allow1970: o.allow1970,
-		AllowOld: o.allowOld,
+		Mutations: convert(mutations, Mutation.proto),
+		Wait:      o.wait,
+		RequestId: o.requestID,
+		Allow1970: o.allow1970,
+		AllowOld:  o.allowOld,
 	}
 	resp, err := write(ctx, c, c.graph.MutateEdges, req, &req.Token)
 	if err != nil {

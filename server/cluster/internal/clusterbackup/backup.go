@@ -232,6 +232,10 @@ func (c *Coordinator) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest)
 		return nil, err
 	}
 	return &pb.ReadBackupResponse{
-		Rows: uint32(b.Rows), Bytes: uint32(b.Bytes), Last: b.Last, Checksum: b.Digest[:], Content: b.Content,
+		Rows:     uint32(b.Rows),
+		Bytes:    uint32(b.Bytes),
+		Last:     b.Last,
+		Checksum: b.Digest[:],
+		Content:  b.Content,
 	}, nil
 }

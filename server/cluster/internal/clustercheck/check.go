@@ -165,7 +165,10 @@ type pass struct {
 // loadTopology polls the nodes. It fails unless every shard has a leader, which reports the shard's members.
 func (c *pass) loadTopology(ctx context.Context) error {
 	t := c.topology(ctx)
-	c.mp, c.nodes, c.learners, c.leaders = t.Map, t.Members, t.Learners, t.Leaders
+	c.mp = t.Map
+	c.nodes = t.Members
+	c.learners = t.Learners
+	c.leaders = t.Leaders
 	c.unreachable = t.Unreachable
 
 	for _, s := range c.mp.Shards {

@@ -107,7 +107,8 @@ func (c *pass) replicasToRebuild() (out []replicaLocation) {
 		corrupt[p] = true
 	}
 	for _, p := range c.corrupt {
-		bad, voters := 0, c.voters(p.shard)
+		bad := 0
+		voters := c.voters(p.shard)
 		for _, node := range voters {
 			if corrupt[replicaLocation{p.shard, node}] {
 				bad++

@@ -213,7 +213,8 @@ func (s *Scrubber) Warning() string {
 			"run `liana check --cluster` for details", formatUnix(state.EndTime), state.Faults)
 	}
 
-	start, obstacle := state.Progress.GetStartTime(), s.obstacle.Load()
+	start := state.Progress.GetStartTime()
+	obstacle := s.obstacle.Load()
 	if start == 0 || obstacle == nil || s.cfg.Now().Sub(time.Unix(start, 0)) < s.cfg.Interval {
 		return ""
 	}

@@ -323,7 +323,8 @@ func (a *scrubAttempt) repairFaults(ctx context.Context) error {
 	p := a.progress
 	p.FutileRepairs++
 	if p.MinFaults == 0 || a.report.Faults < p.MinFaults {
-		p.MinFaults, p.FutileRepairs = a.report.Faults, 0
+		p.MinFaults = a.report.Faults
+		p.FutileRepairs = 0
 	}
 	if p.FutileRepairs >= maxPasses {
 		return a.finish(ctx)

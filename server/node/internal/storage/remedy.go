@@ -27,7 +27,8 @@ func WithRemedy(err error, dir *datadir.Dir, last *catalog.Map) error {
 		return err
 	}
 	const unusable = "the data of this node cannot be used any more: "
-	id, remedy := dir.Identity().NodeID, unusable+RestoreRemedy
+	id := dir.Identity().NodeID
+	remedy := unusable + RestoreRemedy
 	if peers := rebuildSources(last, id); len(peers) > 0 {
 		remedy = fmt.Sprintf(unusable+
 			"to rebuild it from the other nodes, move %s away, start the node again with `--join %s` "+

@@ -41,14 +41,20 @@ type Stores struct {
 // Open opens the state store and the log store.
 func Open(dir *datadir.Dir, opts Options) (s *Stores, err error) {
 	s = &Stores{dir: dir}
-	statePath, logPath := dir.StatePath(), dir.LogPath()
+	statePath := dir.StatePath()
+	logPath := dir.LogPath()
 	if dir.IsInMemory() {
 		statePath, logPath, opts.FS = "state", "log", pebblekv.MemFS()
 	}
 	s.State, err = pebblekv.Open(statePath, pebblekv.Options{
-		Profile: pebblekv.State, Merger: graph.Merger(), MaxOpenFiles: opts.MaxOpenTables,
-		CacheBytes: opts.Memory.State.BlockCache, MemTableBytes: uint64(opts.Memory.State.Memtable),
-		FS: opts.FS, Logger: opts.Logger.With("store", "state"), OnFault: s.faultHandler("state", opts),
+		Profile:       pebblekv.State,
+		Merger:        graph.Merger(),
+		MaxOpenFiles:  opts.MaxOpenTables,
+		CacheBytes:    opts.Memory.State.BlockCache,
+		MemTableBytes: uint64(opts.Memory.State.Memtable),
+		FS:            opts.FS,
+		Logger:        opts.Logger.With("store", "state"),
+		OnFault:       s.faultHandler("state", opts),
 		OnFlush: func() {
 			if f := s.onFlush.Load(); f != nil {
 				(*f)()
@@ -59,8 +65,12 @@ func Open(dir *datadir.Dir, opts Options) (s *Stores, err error) {
 		return nil, fmt.Errorf("state store: %w", err)
 	}
 	s.Log, err = pebblekv.Open(logPath, pebblekv.Options{
-		Profile: pebblekv.Log, CacheBytes: opts.Memory.Log.BlockCache, MemTableBytes: uint64(opts.Memory.Log.Memtable),
-		FS: opts.FS, Logger: opts.Logger.With("store", "log"), OnFault: s.faultHandler("log", opts),
+		Profile:       pebblekv.Log,
+		CacheBytes:    opts.Memory.Log.BlockCache,
+		MemTableBytes: uint64(opts.Memory.Log.Memtable),
+		FS:            opts.FS,
+		Logger:        opts.Logger.With("store", "log"),
+		OnFault:       s.faultHandler("log", opts),
 	})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("log store: %w", err), s.State.Close())
