@@ -97,6 +97,7 @@ func (a *Auditor) Run(ctx context.Context, onMismatch func(Key, error)) {
 			a.stats.StalenessSum.Add(uint64(s.staleness))
 			a.audit(ctx, &s, onMismatch)
 		}
+
 		interval := auditInterval
 		if a.matchesInARow >= trustedMatches {
 			interval = trustedAuditInterval

@@ -38,6 +38,7 @@ func (h *chunkHints) observe(kind Kind, e *Entry, hash uint64) {
 			return
 		}
 	}
+
 	cell := h.cell(hash)
 	old := cell.Load()
 	hint := hash | 1
@@ -47,6 +48,7 @@ func (h *chunkHints) observe(kind Kind, e *Entry, hash uint64) {
 	case kind == KindWindow && old == hash&^1 && h.retries.Add(1)%chunkRetryInterval != 0:
 		return
 	}
+
 	if old != hint {
 		cell.Store(hint)
 	}

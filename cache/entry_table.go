@@ -76,6 +76,7 @@ func (c *entryTable) get(k *Key) *tableItem {
 func (c *entryTable) put(k Key, e Entry, now time.Time) {
 	first, tag := c.bucket(&k)
 	bucket := c.cells[first : first+tableWays]
+
 	rank := func(item *tableItem) int {
 		switch {
 		case item == nil:
@@ -87,6 +88,7 @@ func (c *entryTable) put(k Key, e Entry, now time.Time) {
 		}
 		return 3
 	}
+
 	best := 0
 	old := bucket[0].Load()
 	for i := range bucket {
@@ -95,11 +97,13 @@ func (c *entryTable) put(k Key, e Entry, now time.Time) {
 			old = item
 		}
 	}
+
 	if invariants.Slow && old != nil && old.key == k && old.entry.At == e.At {
 		if err := old.entry.Verify(&e); err != nil {
 			panic(fmt.Sprintf("bug: two entries for the %v have position %v but differ: %v", k, e.At, err))
 		}
 	}
+
 	c.swap(&bucket[best], old, newTableItem(k, e, now))
 	c.tags[first+best].Store(tag)
 	c.evict()

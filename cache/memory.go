@@ -82,12 +82,15 @@ func (m *MemoryTier) Load(ctx context.Context, reqs []Request, got []Entry) erro
 		defer cancel()
 		return m.flights.next.Load(ctx, reqs, got)
 	}
+
 	remaining := m.lookup(reqs, got)
 	if len(remaining) == 0 {
 		return nil
 	}
+
 	ctx, cancel := m.withLoadTimeout(ctx)
 	defer cancel()
+
 	invalidations := m.invalidations.Load()
 	if hot := m.top.areHot(reqs, remaining); !slices.Contains(hot, true) {
 		if err := loadSubset(ctx, m.flights.next, reqs, got, remaining); err != nil {
@@ -96,6 +99,7 @@ func (m *MemoryTier) Load(ctx context.Context, reqs []Request, got []Entry) erro
 	} else if err := m.flights.load(ctx, reqs, got, remaining, hot); err != nil {
 		return err
 	}
+
 	for _, i := range remaining {
 		if m.invalidations.Load() != invalidations { // Do not cache entries that may predate an Invalidate call.
 			break
@@ -107,6 +111,7 @@ func (m *MemoryTier) Load(ctx context.Context, reqs []Request, got []Entry) erro
 			m.table.put(reqs[i].Key, cached, m.now())
 		}
 	}
+
 	return nil
 }
 
@@ -139,11 +144,13 @@ func (m *MemoryTier) lookup(reqs []Request, got []Entry) (remaining []int) {
 			}
 			stale++
 		}
+
 		if remaining == nil {
 			remaining = make([]int, 0, len(reqs)-i)
 		}
 		remaining = append(remaining, i)
 	}
+
 	m.stats.Hits.Add(uint64(len(reqs) - len(remaining)))
 	if len(remaining) > 0 {
 		m.stats.Absent.Add(uint64(len(remaining)) - stale)

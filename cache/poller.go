@@ -61,13 +61,16 @@ func NewPoller(bound time.Duration) *Poller {
 // record inserts a poll response into the slot's history. Responses may arrive out of order.
 func (p *Poller) record(slot graph.Slot, sentAt time.Time, at Version, head graph.Position) {
 	sent := p.toMono(sentAt)
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	s := p.slot(slot)
 	i := s.n
 	for i > 0 && s.history[i-1].sent > sent {
 		i--
 	}
+
 	if i < s.n && s.history[i].at.Timeline != at.Timeline {
 		return // This is a late response from before a restore.
 	}
@@ -75,6 +78,7 @@ func (p *Poller) record(slot graph.Slot, sentAt time.Time, at Version, head grap
 		s.n = copy(s.history[:], s.history[i:s.n])
 		i = 0
 	}
+
 	if s.n == maxPollHistory {
 		if i == 0 {
 			return
@@ -83,6 +87,7 @@ func (p *Poller) record(slot graph.Slot, sentAt time.Time, at Version, head grap
 		s.n = s.n - 1
 		i = i - 1
 	}
+
 	copy(s.history[i+1:s.n+1], s.history[i:s.n])
 	s.history[i] = poll{sent, at, head}
 	s.n++
@@ -102,15 +107,18 @@ func (p *Poller) slot(slot graph.Slot) *slotPolls {
 func (p *Poller) setMinPositions(states []slotState) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	now := p.now()
 	for i := range states {
 		state := &states[i]
 		s := p.slot(state.slot)
 		polled := p.pollsAll || p.isActive(s, now) // Check first: minPosition marks the slot as active.
+
 		at, ok := s.minPosition(now, monoTime(p.bound))
 		if ok && state.required.Floor > 0 {
 			at, ok = s.positionAtFloor(state.required.Floor)
 		}
+
 		// A token's position may be that of the whole shard when an entry was loaded. Other entries
 		// of the slot stay behind that position, although they miss no change.
 		if seen := state.required.Position; seen > at.Position {
@@ -119,12 +127,14 @@ func (p *Poller) setMinPositions(states []slotState) {
 			}
 			at.Position = max(at.Position, seen)
 		}
+
 		state.min = at
 		state.bypass = !ok
 		if !ok && !polled {
 			p.newSlots = append(p.newSlots, state.slot)
 		}
 	}
+
 	if len(p.newSlots) > 0 {
 		select {
 		case p.wake <- struct{}{}:
@@ -203,6 +213,7 @@ func (p *Poller) isActive(s *slotPolls, now monoTime) bool {
 func (p *Poller) slotsToPoll() []graph.Slot {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.newSlots = nil
 	var slots []graph.Slot
 	now := p.now()
@@ -213,6 +224,7 @@ func (p *Poller) slotsToPoll() []graph.Slot {
 			}
 		}
 	}
+
 	p.pollsAll = len(slots) > busySlots
 	if p.pollsAll {
 		slots = slots[:0]
@@ -220,6 +232,7 @@ func (p *Poller) slotsToPoll() []graph.Slot {
 			slots = append(slots, slot)
 		}
 	}
+
 	return slots
 }
 
@@ -255,6 +268,7 @@ func (p *Poller) Run(ctx context.Context, leaders Leaders, onError func(error)) 
 	defer rounds.Wait()
 	tick := time.NewTicker(p.bound / pollsPerBound)
 	defer tick.Stop()
+
 	startPoll := func(slots []graph.Slot) {
 		rounds.Go(func() {
 			if err := p.pollSlots(ctx, leaders, slots); err != nil && ctx.Err() == nil {
@@ -262,6 +276,7 @@ func (p *Poller) Run(ctx context.Context, leaders Leaders, onError func(error)) 
 			}
 		})
 	}
+
 	startPoll(p.slotsToPoll())
 	for {
 		_ = wait.Sleep(ctx, p.bound/maxPollsPerBound)

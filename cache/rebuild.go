@@ -60,6 +60,7 @@ func NewRebuildLimiter(l RebuildLimits) *RebuildLimiter {
 func (r *RebuildLimiter) Allow(k Key) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	now := r.now()
 	b := r.get(k, now)
 	if now.Before(b.blockedUntil) {
@@ -68,14 +69,17 @@ func (r *RebuildLimiter) Allow(k Key) bool {
 	if now.Sub(b.blockedUntil) > r.limits.MaxBackoff {
 		b.backoff.Reset()
 	}
+
 	if len(b.times) < r.limits.Loads {
 		b.times = append(b.times, now)
 		return true
 	}
+
 	if now.Sub(b.times[0]) < r.limits.Window {
 		b.blockedUntil = now.Add(b.backoff.NextBackOff())
 		return false
 	}
+
 	copy(b.times, b.times[1:])
 	b.times[len(b.times)-1] = now
 	return true

@@ -69,6 +69,7 @@ func (f *SingleFlight) load(ctx context.Context, reqs []Request, got []Entry, re
 		}
 		shared = nil // Every request that is left to retry may share a load.
 	}
+
 	return loadSubset(ctx, f.next, reqs, got, remaining)
 }
 
@@ -85,6 +86,7 @@ func (f *SingleFlight) loadOrJoin(
 			own, flights = append(own, i), append(flights, nil)
 			continue
 		}
+
 		fl, isOwner := f.join(&reqs[i])
 		if isOwner {
 			own, flights = append(own, i), append(flights, fl)
@@ -92,11 +94,13 @@ func (f *SingleFlight) loadOrJoin(
 			joined, others = append(joined, i), append(others, fl)
 		}
 	}
+
 	if len(own) > 0 {
 		if err := f.loadOwned(ctx, reqs, got, own, flights); err != nil {
 			return nil, err
 		}
 	}
+
 	for j, i := range joined {
 		fl := others[j]
 		select {
@@ -104,6 +108,7 @@ func (f *SingleFlight) loadOrJoin(
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
+
 		stale := !fl.entry.IsZero() && !fl.entry.At.Covers(reqs[i].Min)
 		if fl.failed || stale {
 			retry = append(retry, i)
@@ -111,6 +116,7 @@ func (f *SingleFlight) loadOrJoin(
 			got[i] = fl.entry
 		}
 	}
+
 	return retry, nil
 }
 
@@ -136,6 +142,7 @@ func (f *SingleFlight) loadOwned(ctx context.Context, reqs []Request, got []Entr
 			if flights[j] == nil {
 				continue
 			}
+
 			p := f.stripe(reqs[i].Key)
 			p.mu.Lock()
 			if p.inFlight[reqs[i].Key] == flights[j] {
@@ -145,15 +152,18 @@ func (f *SingleFlight) loadOwned(ctx context.Context, reqs []Request, got []Entr
 			close(flights[j].done)
 		}
 	}()
+
 	if err := loadSubset(ctx, f.next, reqs, got, own); err != nil {
 		return err
 	}
+
 	for j, i := range own {
 		if flights[j] != nil {
 			flights[j].entry = got[i]
 			flights[j].failed = false
 		}
 	}
+
 	return nil
 }
 

@@ -65,14 +65,17 @@ func (t *TopK) touch(reqs []Request) {
 	if first >= uint64(len(reqs)) {
 		return
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	t.decay()
 	for i := first; i < uint64(len(reqs)); i += t.weight {
 		addReads(t.recent, &reqs[i].Key, t.weight)
 		addReads(t.hotSet, &reqs[i].Key, t.weight)
 		t.samples++
 	}
+
 	if t.samples >= t.halfLife {
 		t.samples = 0
 		t.hotSet.Halve(1)

@@ -37,22 +37,26 @@ func Warm(ctx context.Context, leaders Leaders, tier Source, keys []Key) (warm i
 			slots = append(slots, s)
 		}
 	}
+
 	at, err := Positions(ctx, leaders, slots)
 	if err != nil {
 		return 0, err
 	}
+
 	var reqs []Request
 	for _, k := range keys {
 		if p, ok := at[k.Slot]; ok {
 			reqs = append(reqs, Request{Key: k, Min: p})
 		}
 	}
+
 	for len(reqs) > 0 {
 		n := min(warmBatch, len(reqs))
 		got := make([]Entry, n)
 		if err := tier.Load(ctx, reqs[:n], got); err != nil {
 			return warm, err
 		}
+
 		for i := range got {
 			if !got[i].IsZero() {
 				warm++
@@ -60,5 +64,6 @@ func Warm(ctx context.Context, leaders Leaders, tier Source, keys []Key) (warm i
 		}
 		reqs = reqs[n:]
 	}
+
 	return warm, nil
 }

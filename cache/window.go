@@ -152,26 +152,31 @@ func (w *Window) page(q *PageQuery) (edges []Edge, more, known bool) {
 	if needsProps || q.Limit <= 0 {
 		return nil, false, false
 	}
+
 	from, to := w.span(q.Since, q.Until)
 	if q.From != nil {
 		i, _ := slices.BinarySearchFunc(w.Edges, *q.From, Edge.Compare)
 		to = max(from, min(to, i))
 	}
+
 	remaining := uint64(to - from)
 	if q.Skip >= remaining {
 		return nil, false, w.covers(q.Since)
 	}
 	to -= int(q.Skip)
+
 	n := min(q.Limit, to-from)
 	for i := to - 1; i >= to-n; i-- {
 		edges = append(edges, w.Edges[i])
 	}
+
 	if n < to-from {
 		return edges, true, true
 	}
 	if w.covers(q.Since) {
 		return edges, false, true
 	}
+
 	// The page ends at the oldest cached edge. The list has older edges, but they are certain to
 	// match the query only if it has no lower time bound.
 	return edges, true, n == q.Limit && q.Since == math.MinInt64

@@ -138,6 +138,7 @@ func splitProps(props []byte) (propsParts, error) {
 	if len(props) == 0 || props[0] != 0 {
 		return propsParts{data: props}, nil
 	}
+
 	flags, rest := cutUvarint(props[1:])
 	if flags == 0 {
 		return propsParts{}, errMalformedAttributes
@@ -145,6 +146,7 @@ func splitProps(props []byte) (propsParts, error) {
 	if unknown := flags &^ (attributeFlagsEnd - 1); unknown != 0 {
 		return propsParts{}, fmt.Errorf("an edge has unknown attribute flags %#x", unknown)
 	}
+
 	var parts propsParts
 	if flags&attributeExpiry != 0 {
 		var expireAt uint64

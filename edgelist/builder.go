@@ -256,6 +256,7 @@ func InspectPage(id PageID, value []byte) (count uint64, isTree bool, err error)
 	if err := p.decode(value); err != nil {
 		return 0, false, err
 	}
+
 	count, isHead := CountFromHead(&p)
 	order := p.kind.order()
 	inLabelIndex := !isHead && id.Order == labelIndex
@@ -266,11 +267,13 @@ func InspectPage(id PageID, value []byte) (count uint64, isTree bool, err error)
 	case len(value) > maxPageBytes:
 		return 0, false, corruptf("page %s: size %d exceeds the limit of %d bytes", id, len(value), maxPageBytes)
 	}
+
 	for i := 1; i < p.n; i++ {
 		if order.compare(p.block.keyAt(order, i-1), p.block.keyAt(order, i)) >= 0 {
 			return 0, false, corruptf("page %s: entries %d and %d are out of order", id, i-1, i)
 		}
 	}
+
 	if !isHead {
 		return 0, false, nil
 	}

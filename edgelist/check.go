@@ -41,11 +41,13 @@ func Check(src Source, pages func() ([]PageID, error)) (Stats, error) {
 	if err != nil {
 		return Stats{}, err
 	}
+
 	c := checker{list: l, used: make(map[PageID]bool)}
 	c.stats.Count, c.stats.Version = l.Count(), l.Version()
 	if err := c.checkPage(PageID{}, l.head); err != nil {
 		return c.stats, err
 	}
+
 	if l.IsTree() {
 		if err := c.checkTrees(); err != nil {
 			return c.stats, err
@@ -53,6 +55,7 @@ func Check(src Source, pages func() ([]PageID, error)) (Stats, error) {
 		err = c.checkIndex()
 	}
 	c.countHead()
+
 	if err == nil && pages != nil {
 		err = c.checkOrphans(pages)
 	}
@@ -75,15 +78,18 @@ func (c *checker) checkPage(id PageID, p *Page) error {
 		return corruptf("page %s is used twice in the list's B+ trees", id)
 	}
 	c.used[id] = true
+
 	c.stats.Pages++
 	rows := decodeRows(p)
 	size := len(appendPage(nil, 0, p.version, rows))
 	c.stats.Bytes += size + len(p.tree.append(nil))
 	c.stats.MaxPageBytes = max(c.stats.MaxPageBytes, size)
+
 	propBytes := rows.propsLen()
 	if i, ok := rows.sorted(); !ok {
 		return corruptf("page %s: entries %d and %d are out of order", id, i-1, i)
 	}
+
 	largest := &c.stats.MaxLeafEntries
 	if p.kind.isBranch() {
 		largest = &c.stats.MaxBranchEntries
@@ -91,6 +97,7 @@ func (c *checker) checkPage(id PageID, p *Page) error {
 		largest = &c.stats.Tail
 	}
 	*largest = max(*largest, rows.n)
+
 	switch {
 	case rows.n != p.live || propBytes != p.propBytes:
 		return corruptf("page %s: has %d entries and %d property bytes, expected %d and %d",
@@ -115,6 +122,7 @@ func (c *checker) countHead() {
 func (c *checker) checkTrees() error {
 	t := c.list.head.tree
 	c.stats.Tree = true
+
 	for o := range t.roots {
 		root := t.roots[o]
 		c.stats.Trees[o].Height = int(root.height)
@@ -126,6 +134,7 @@ func (c *checker) checkTrees() error {
 			return corruptf("%s tree has %d edges, but the head records %d", Order(o), n, t.count)
 		}
 	}
+
 	if c.stats.WithProps != t.withProps || c.propBytes != t.propBytes {
 		return corruptf("found %d edges with %d bytes of properties, but the head's totals are %d edges and %d bytes",
 			c.stats.WithProps, c.propBytes, t.withProps, t.propBytes)
@@ -140,6 +149,7 @@ func (c *checker) checkSubtree(o Order, num uint32, level uint8, lower Key, uppe
 	if err != nil {
 		return 0, err
 	}
+
 	id := c.list.pageID(o, num)
 	if uint64(num) >= c.list.head.tree.nextPage {
 		return 0, corruptf("page %s was never allocated (next page number is %d)", id, c.list.head.tree.nextPage)
@@ -147,6 +157,7 @@ func (c *checker) checkSubtree(o Order, num uint32, level uint8, lower Key, uppe
 	if err := c.checkPage(id, p); err != nil {
 		return 0, err
 	}
+
 	rows := decodeRows(p)
 	for i := range rows.n {
 		k := rows.keyAt(o, i)
@@ -157,11 +168,13 @@ func (c *checker) checkSubtree(o Order, num uint32, level uint8, lower Key, uppe
 				id, i, k.ID, k.Time)
 		}
 	}
+
 	if level == 0 {
 		c.countLeaf(o, rows)
 		c.countDuplicates(id, rows)
 		return uint64(rows.n), nil
 	}
+
 	c.stats.Trees[o].Branches++
 	if rows.n == 0 || o.compare(rows.keyAt(o, 0), lower) != 0 {
 		return 0, corruptf("page %s: first separator key does not match the parent's key for this page", id)
@@ -194,6 +207,7 @@ func (c *checker) checkChildren(o Order, id PageID, level uint8, rows *table, up
 			k := rows.keyAt(o, i+1)
 			bound = &k
 		}
+
 		r := rows.at(i)
 		n, err := c.checkSubtree(o, r.child, level-1, r.key(o), bound)
 		if err != nil {
@@ -252,6 +266,7 @@ func (c *checker) checkLabels() (sum uint64, err error) {
 	if _, err := index.checkSubtree(ByID, top.num, top.height, minKey(), nil); err != nil {
 		return 0, err
 	}
+
 	var previous uint64
 	group := map[string]bool{} // labels that have the hash of the previous entry
 	err = c.list.forEachLabel(func(e labelEntry, list *List) (err error) {
@@ -263,6 +278,7 @@ func (c *checker) checkLabels() (sum uint64, err error) {
 		}
 		previous = e.key
 		group[string(e.label)] = true
+
 		index = checker{list: list, used: c.used, stats: index.stats}
 		index.stats.WithProps = 0
 		if list.IsTree() {
@@ -280,9 +296,11 @@ func (c *checker) checkLabels() (sum uint64, err error) {
 		if err != nil {
 			return fmt.Errorf("label %q: %w", e.label, err)
 		}
+
 		sum += index.checksums[ByID] * labelFactor(e.label)
 		return nil
 	})
+
 	index.stats.WithProps = c.stats.WithProps
 	index.stats.Trees = c.stats.Trees
 	c.stats = index.stats

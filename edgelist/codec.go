@@ -233,6 +233,7 @@ func (b *block) lowerBound(o Order, k Key) int {
 	if o == ByID {
 		return b.searchID(k.ID)
 	}
+
 	lo, hi := 0, b.n
 	for lo < hi {
 		mid := int(uint(lo+hi) >> 1)
@@ -241,6 +242,7 @@ func (b *block) lowerBound(o Order, k Key) int {
 		if t == k.Time {
 			less = b.at(colID, mid) < k.ID
 		}
+
 		if less {
 			lo = mid + 1
 		} else {
@@ -292,6 +294,7 @@ func (r *reader) readBlock(cols, keys columns, props bool) (b block, err error) 
 	if r.failed {
 		return b, corruptf("truncated entry count")
 	}
+
 	b.buf = r.buf
 	if n == 0 {
 		if props {
@@ -299,12 +302,14 @@ func (r *reader) readBlock(cols, keys columns, props bool) (b block, err error) 
 		}
 		return b, nil
 	}
+
 	// Rows have distinct keys, so each row takes at least one byte to encode. A larger row count
 	// indicates corruption.
 	if n > uint64(len(r.buf)) {
 		return b, corruptf("%d entries cannot fit in %d bytes", n, len(r.buf))
 	}
 	b.n = int(n)
+
 	for i := range len(cols) {
 		c := cols[i]
 		header := r.byte()
@@ -317,16 +322,19 @@ func (r *reader) readBlock(cols, keys columns, props bool) (b block, err error) 
 		if minlen > maxWidth || int(width) > maxWidth {
 			return b, corruptf("invalid column header %#x", header)
 		}
+
 		b.cols[c] = column{min: readUint(r.take(minlen)), width: width}
 		if c == colTime {
 			b.cols[c].min = unzigzag(b.cols[c].min)
 		}
 	}
+
 	for i := range len(cols) {
 		c := cols[i]
 		b.cols[c].off = uint32(r.off)
 		r.take(b.n * int(b.cols[c].width))
 	}
+
 	keyWidth := 0
 	for i := range len(keys) {
 		keyWidth += int(b.cols[keys[i]].width)
@@ -335,6 +343,7 @@ func (r *reader) readBlock(cols, keys columns, props bool) (b block, err error) 
 	if r.failed || keysRepeat {
 		return b, corruptf("page's column data is too short for %d entries", n)
 	}
+
 	if props {
 		err = r.readProps(&b)
 	}
@@ -346,11 +355,13 @@ func (r *reader) readProps(b *block) error {
 	if width < 1 || width > 4 {
 		return corruptf("invalid property offset width %d", width)
 	}
+
 	b.propEnds = column{off: uint32(r.off), width: width}
 	r.take(b.n * int(width))
 	if r.failed {
 		return corruptf("truncated property offsets")
 	}
+
 	b.propsOff = uint32(r.off)
 	last := uint64(0)
 	for i := range b.n {
@@ -360,6 +371,7 @@ func (r *reader) readProps(b *block) error {
 		}
 		last = end
 	}
+
 	if last == 0 || last > uint64(len(r.buf)-r.off) {
 		return corruptf("invalid property data length %d (%d bytes remain)", last, len(r.buf)-r.off)
 	}

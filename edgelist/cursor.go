@@ -43,12 +43,14 @@ func (p *Page) atRank(r int) cursor {
 		if r < pos+shift {
 			return cursor{p: p, baseIdx: r - shift, deltaIdx: i}
 		}
+
 		if d.has(flagDrop) {
 			if d.has(flagInBase) {
 				shift--
 			}
 			continue
 		}
+
 		if r == pos+shift {
 			return cursor{p: p, baseIdx: pos, deltaIdx: i}
 		}
@@ -73,12 +75,14 @@ func (c *cursor) next(r *row) bool {
 				c.baseIdx++
 			}
 		}
+
 		c.deltaIdx++
 		if !d.has(flagDrop) {
 			*r = c.p.deltaRow(d)
 			return true
 		}
 	}
+
 	if c.baseIdx >= c.p.n {
 		return false
 	}
@@ -101,12 +105,14 @@ func (c *cursor) prev(r *row) bool {
 				c.baseIdx--
 			}
 		}
+
 		c.deltaIdx--
 		if !d.has(flagDrop) {
 			*r = c.p.deltaRow(d)
 			return true
 		}
 	}
+
 	if c.baseIdx == 0 {
 		return false
 	}

@@ -162,6 +162,7 @@ func (p *Page) markFlushed() {
 			hasNoOp = hasNoOp || d.isNoOp()
 		}
 	}
+
 	if hasNoOp {
 		p.deltas = slices.DeleteFunc(p.deltas, func(d delta) bool { return d.isNoOp() })
 	}

@@ -41,6 +41,7 @@ func (q *Query) bounds() (lo, hi gap) {
 			hi = gap{key: Key{Time: q.Until}}
 		}
 	}
+
 	if q.From == nil {
 		return lo, hi
 	}
@@ -118,14 +119,17 @@ func (it *Iterator) start() error {
 		it.done = true
 		return nil
 	}
+
 	head := it.list.head
 	if it.list.TailLen() > 0 {
 		it.tail = head.selectTail(&it.q)
 	}
+
 	from := it.lo
 	if it.q.Descending {
 		from = it.hi
 	}
+
 	// The counts of subtrees include the edges that a time filter excludes from a ByID query.
 	filtered := it.q.Order == ByID && it.q.windowed()
 	skip := it.q.Skip
@@ -138,6 +142,7 @@ func (it *Iterator) start() error {
 	default:
 		skip, err = it.skipByRank(from)
 	}
+
 	for more := true; more && err == nil && skip > 0; skip-- {
 		more, err = it.step()
 	}
@@ -155,6 +160,7 @@ func (it *Iterator) skipByRank(from gap) (remaining uint64, err error) {
 	if err := it.seekOffset(rank, skip); err != nil {
 		return 0, err
 	}
+
 	// Only the tail's edges before this point can be among the skipped ones.
 	inTail := uint64(len(it.tail.keys))
 	if it.hasNext {
@@ -166,6 +172,7 @@ func (it *Iterator) skipByRank(from gap) (remaining uint64, err error) {
 	case inTail >= skip:
 		return skip, it.seekOffset(rank, 0)
 	}
+
 	// The leaves thus have at least skip - inTail of the skipped edges. Skip everything up to the last of those.
 	if err := it.seekOffset(rank, skip-inTail-1); err != nil {
 		return 0, err
@@ -174,6 +181,7 @@ func (it *Iterator) skipByRank(from gap) (remaining uint64, err error) {
 		it.done = true
 		return 0, nil
 	}
+
 	it.peeked = false
 	passed := it.tail.countBefore(it.next.key(ByTime))
 	it.tail.skip(passed)
@@ -214,12 +222,14 @@ func (it *Iterator) seek(g gap) error {
 		if !it.q.Descending {
 			c.next(&r)
 		}
+
 		it.path = append(it.path, c)
 		p, err = it.list.loadNode(it.q.Order, r.child, level-1)
 	}
 	if err != nil {
 		return err
 	}
+
 	it.leaf = p.at(g)
 	return nil
 }
@@ -238,12 +248,14 @@ func (it *Iterator) seekRank(rank uint64) error {
 		if it.q.Descending {
 			c.prev(&r)
 		}
+
 		it.path = append(it.path, c)
 		p, err = it.list.loadNode(it.q.Order, r.child, level-1)
 	}
 	if err != nil {
 		return err
 	}
+
 	it.leaf = p.atRank(int(min(rank, math.MaxInt32)))
 	return nil
 }
@@ -265,16 +277,19 @@ func (it *Iterator) step() (bool, error) {
 		it.edge = it.list.head.edgeOf(k)
 		return ok, nil
 	}
+
 	if !it.peeked {
 		if err := it.peek(); err != nil {
 			return false, err
 		}
 	}
+
 	if it.tailIsNext() {
 		it.edge = it.list.head.edgeOf(it.tail.first())
 		it.tail.skip(1)
 		return true, nil
 	}
+
 	if it.hasNext {
 		it.edge = Edge{Neighbor: it.next.id, Time: it.next.time, Props: it.next.props}
 		it.peeked = false
@@ -298,6 +313,7 @@ func (it *Iterator) peek() error {
 		if err != nil || !ok || it.isPastEnd(&it.next) {
 			return err
 		}
+
 		if it.list.hasInTail(it.next.id) {
 			it.superseded = append(it.superseded, it.next.id)
 			continue
@@ -325,11 +341,13 @@ func (it *Iterator) nextRow(r *row) (bool, error) {
 		if level == 0 {
 			return false, nil
 		}
+
 		for ; level <= len(it.path); level++ {
 			p, err := it.list.loadNode(it.q.Order, r.child, uint8(len(it.path)-level))
 			if err != nil {
 				return false, err
 			}
+
 			c := p.first()
 			if it.q.Descending {
 				c = p.last()
@@ -338,6 +356,7 @@ func (it *Iterator) nextRow(r *row) (bool, error) {
 				it.leaf = c
 				break
 			}
+
 			if !it.move(&c, r) {
 				return false, corruptf("%s tree: branch page has no children", it.q.Order)
 			}

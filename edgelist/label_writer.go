@@ -9,6 +9,7 @@ func (w *Writer) reindex(old, new row) error {
 		if keep && old.time == new.time {
 			continue
 		}
+
 		err := w.modifyLabel(label, func() (ok bool, err error) {
 			if keep {
 				_, ok, err = w.Update(Edge{Neighbor: new.id, Time: new.time})
@@ -21,6 +22,7 @@ func (w *Writer) reindex(old, new row) error {
 			return err
 		}
 	}
+
 	for label := range after.distinct {
 		if before.has(label) {
 			continue
@@ -45,6 +47,7 @@ func (w *Writer) modifyLabel(label []byte, modify func() (bool, error)) error {
 	if err != nil {
 		return err
 	}
+
 	err = w.within(list, func() error {
 		ok, err := modify()
 		if err == nil && !ok {
@@ -55,10 +58,12 @@ func (w *Writer) modifyLabel(label []byte, modify func() (bool, error)) error {
 	if err != nil {
 		return err
 	}
+
 	if list.head.tree != nil {
 		list.head.tree.nextPage = t.nextPage
 	}
 	e.count, e.head = list.Count(), list.head.canonical()
+
 	directory := w.directory()
 	err = w.within(directory, func() error { return w.writeLabelEntry(e) })
 	t.labels = directory.head.tree.roots[ByID]
@@ -91,10 +96,12 @@ func (w *Writer) writeLabelEntry(e labelEntry) error {
 		w.rows.append(&r)
 		return w.buildTree(ByID, &w.rows)
 	}
+
 	at, err := w.descend(ByID, r.key(ByID))
 	if err != nil {
 		return err
 	}
+
 	leaf := w.path[len(w.path)-1].page
 	switch _, exists := leaf.get(at); {
 	case e.count > 0 && exists:
@@ -104,6 +111,7 @@ func (w *Writer) writeLabelEntry(e labelEntry) error {
 	case top.height > 0 || leaf.live > 1:
 		return w.dropFromLeaf(ByID, at, r.key(ByID))
 	}
+
 	w.remove(w.pageID(ByID, top.num))
 	*top = root{}
 	return nil

@@ -95,6 +95,7 @@ func (l *List) findLabel(label []byte) (labelEntry, error) {
 	if !l.hasIndex() {
 		return absent, nil
 	}
+
 	it := l.directory().Iter(Query{From: &Key{ID: first}, includeFrom: true})
 	for it.Next() && sameHash(it.edge.Neighbor, first) {
 		e, err := parseLabelEntry(it.edge)
@@ -209,6 +210,7 @@ func (r *labelRanking) addList(l *List) error {
 	if l.parent != nil {
 		return errFiltered
 	}
+
 	var e row
 	for c := l.head.first(); c.next(&e); {
 		beforeEnd := e.time < r.until || r.until == math.MaxInt64
@@ -218,6 +220,7 @@ func (r *labelRanking) addList(l *List) error {
 			}
 		}
 	}
+
 	if !l.hasIndex() {
 		return nil
 	}
@@ -234,6 +237,7 @@ func (r *labelRanking) addList(l *List) error {
 func (r *labelRanking) mergeDirectories(budget *int) error {
 	var group []LabelCount // labels that have the hash of the previous entry
 	var previous uint64
+
 	it := Merge(r.directories, Query{}, 0)
 	for it.Next() {
 		cost := 1
@@ -244,6 +248,7 @@ func (r *labelRanking) mergeDirectories(budget *int) error {
 		if *budget < 0 {
 			return ErrBudget
 		}
+
 		e, err := parseLabelEntry(it.Edge())
 		if err == nil && r.partial[it.Tag()] {
 			var list *List
@@ -254,11 +259,13 @@ func (r *labelRanking) mergeDirectories(budget *int) error {
 		if err != nil {
 			return err
 		}
+
 		if !sameHash(previous, e.key) {
 			r.add(group...)
 			group = group[:0]
 			previous = e.key
 		}
+
 		if i := slices.IndexFunc(group, func(c LabelCount) bool { return c.Label == string(e.label) }); i >= 0 {
 			group[i].Count += e.count
 		} else if e.count > 0 {
@@ -267,6 +274,7 @@ func (r *labelRanking) mergeDirectories(budget *int) error {
 			delete(r.packed, label)
 		}
 	}
+
 	r.add(group...)
 	return it.Err()
 }

@@ -93,6 +93,7 @@ func DecodeNeighbors(dst []uint64, head []byte) (_ []uint64, isTree bool, err er
 	if p.kind != kindPacked {
 		return dst, false, corruptf("head page has invalid kind %d", p.kind)
 	}
+
 	for i := range p.n {
 		dst = append(dst, p.block.at(colID, i))
 	}
@@ -208,10 +209,12 @@ func (l *List) CountWindow(since, until int64) (uint64, error) {
 	if since >= until && until != math.MaxInt64 {
 		return 0, nil
 	}
+
 	inHead := l.head.countWindow(since, until)
 	if l.head.tree == nil {
 		return inHead, nil
 	}
+
 	below, err := l.rank(ByTime, gap{key: Key{Time: since}})
 	if err != nil {
 		return 0, err
@@ -222,6 +225,7 @@ func (l *List) CountWindow(since, until int64) (uint64, error) {
 			return 0, err
 		}
 	}
+
 	if upto < below {
 		return 0,
 			corruptf("inconsistent counts: the list has only %d edges before time %d, "+
@@ -235,11 +239,13 @@ func (l *List) CountNeighbors(first, last uint64) (uint64, error) {
 	if first > last {
 		return 0, nil
 	}
+
 	from, to := l.head.before(Key{ID: first}), l.head.after(Key{ID: last})
 	inHead := uint64(max(to.rank()-from.rank(), 0))
 	if l.head.tree == nil {
 		return inHead, nil
 	}
+
 	below, err := l.rank(ByID, gap{key: Key{ID: first}})
 	if err != nil {
 		return 0, err
@@ -248,6 +254,7 @@ func (l *List) CountNeighbors(first, last uint64) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	if upto < below {
 		return 0,
 			corruptf("inconsistent counts: the list has only %d edges with neighbor ID <= %d, "+

@@ -36,12 +36,14 @@ func Merge(parts []Part, q Query, fromTag uint16) MergeIterator {
 		q.includeFrom = p.Tag != fromTag && (p.Tag < fromTag) == q.Descending
 		m.current = mergeInput{p.List.Iter(q), p.Tag}
 	}
+
 	if len(m.waiting) == 0 {
 		return m
 	}
 	if q.Skip > 0 && !m.distributeSkip(append(m.waiting, m.current), q.Skip) {
 		return MergeIterator{current: mergeInput{tag: m.current.tag}, err: m.err}
 	}
+
 	inputs := m.waiting
 	m.waiting = inputs[:0]
 	for _, in := range inputs {
@@ -63,6 +65,7 @@ func (m *MergeIterator) distributeSkip(inputs []mergeInput, skip uint64) bool {
 	for _, in := range inputs {
 		in.q.Skip = 0
 	}
+
 	for skip > 0 {
 		step := (skip-1)/uint64(len(inputs)) + 1
 		var earliest mergeInput
@@ -79,6 +82,7 @@ func (m *MergeIterator) distributeSkip(inputs []mergeInput, skip uint64) bool {
 		if selected == nil || m.err != nil {
 			return false
 		}
+
 		selected.q.Skip += step
 		skip -= step
 	}

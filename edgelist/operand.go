@@ -26,6 +26,7 @@ func appendOperand(dst []byte, k kind, weight int, version uint64, puts, drops *
 	if hasWeight {
 		first |= flagWeight
 	}
+
 	dst = append(dst, first)
 	if hasWeight {
 		dst = binary.AppendUvarint(dst, uint64(weight))
@@ -33,6 +34,7 @@ func appendOperand(dst []byte, k kind, weight int, version uint64, puts, drops *
 	if k == kindPacked {
 		dst = binary.AppendUvarint(dst, version)
 	}
+
 	dst = puts.appendTo(dst, k.columns())
 	if propBytes > 0 {
 		dst = puts.appendPropsTo(dst)
@@ -44,6 +46,7 @@ func decodeOperand(b []byte) (op operand, err error) {
 	if !IsOperand(b) || len(b) > maxEncodedBytes {
 		return op, corruptf("value of %d bytes is not a merge operand", len(b))
 	}
+
 	op.kind = kind(b[0] & kindMask)
 	props := b[0]&flagProps != 0
 	known := op.kind.columns() != "" && op.kind == op.kind.operandKind()
@@ -51,6 +54,7 @@ func decodeOperand(b []byte) (op operand, err error) {
 	if !known || misplacedProps {
 		return op, corruptf("invalid operand header %#x", b[0])
 	}
+
 	r := reader{buf: b, off: 1}
 	if b[0]&flagWeight != 0 {
 		op.weight = clampWeight(r.uvarint())
@@ -61,6 +65,7 @@ func decodeOperand(b []byte) (op operand, err error) {
 	if r.failed {
 		return op, corruptf("truncated operand header")
 	}
+
 	keys := op.kind.keyColumns()
 	if op.puts, err = r.readBlock(op.kind.columns(), keys, props); err != nil {
 		return op, err
@@ -71,6 +76,7 @@ func decodeOperand(b []byte) (op operand, err error) {
 	if r.failed || r.off != len(b) {
 		return op, corruptf("operand of kind %d has %d bytes, expected %d", op.kind, len(b), r.off)
 	}
+
 	if b[0]&flagWeight == 0 {
 		op.weight = max(1, op.puts.n+op.drops.n)
 	}
@@ -133,6 +139,7 @@ func (e *edits) sort() error {
 		}
 		return int(a.op - b.op)
 	})
+
 	keep := e.list[:0]
 	for i, c := range e.list {
 		if i+1 < len(e.list) && o.compare(c.key, e.list[i+1].key) == 0 {
@@ -157,10 +164,12 @@ func (s *Scratch) Combine(operands [][]byte) ([]byte, error) {
 	if len(operands) == 0 {
 		return nil, corruptf("no merge operands to combine")
 	}
+
 	all := &s.edits
 	if err := all.decode(operands); err != nil {
 		return nil, err
 	}
+
 	puts := &s.puts
 	drops := &s.drops
 	puts.reset(all.kind)
@@ -173,6 +182,7 @@ func (s *Scratch) Combine(operands [][]byte) ([]byte, error) {
 			puts.append(&r)
 		}
 	}
+
 	s.buf = appendOperand(s.buf[:0], all.kind, all.weight, all.version, puts, drops)
 	return bytes.Clone(s.buf), nil
 }
@@ -193,6 +203,7 @@ func (s *Scratch) Fold(base []byte, operands [][]byte) ([]byte, error) {
 		}
 		return bytes.Clone(base), nil
 	}
+
 	all := &s.edits
 	if err := all.decode(operands); err != nil {
 		return nil, err
@@ -203,12 +214,14 @@ func (s *Scratch) Fold(base []byte, operands [][]byte) ([]byte, error) {
 	if all.kind != p.kind.operandKind() {
 		return nil, corruptf("cannot apply an operand of kind %d to a page of kind %d", all.kind, p.kind)
 	}
+
 	t := &s.rows
 	t.reset(p.kind)
 	all.apply(&p.block, t)
 	if i, ok := t.sorted(); !ok {
 		return nil, corruptf("entries %d and %d are out of order", i-1, i)
 	}
+
 	weight := min(p.weight+all.weight, 1<<30)
 	s.buf = appendPage(s.buf[:0], weight, all.version, t)
 	s.buf = p.tree.append(s.buf)

@@ -61,6 +61,7 @@ func (p *Page) timeKeys() []Key {
 			i++
 		}
 	}
+
 	for ; i < p.n; i++ {
 		keys = append(keys, p.keyAt(ByTime, i))
 	}

@@ -67,6 +67,7 @@ func (p *Page) decode(b []byte) error {
 	if len(b) == 0 || len(b) > maxEncodedBytes {
 		return corruptf("invalid page size %d", len(b))
 	}
+
 	p.kind = kind(b[0] & kindMask)
 	switch {
 	case b[0]&flagOperand != 0:
@@ -76,6 +77,7 @@ func (p *Page) decode(b []byte) error {
 	case b[0]&flagProps != 0 && !p.kind.hasProps():
 		return corruptf("page kind %#x cannot have properties", b[0])
 	}
+
 	r := reader{buf: b, off: 1}
 	if err := p.decodeBody(&r, b[0]); err != nil {
 		return err
@@ -96,10 +98,12 @@ func (p *Page) decodeBody(r *reader, first byte) (err error) {
 	if r.failed {
 		return corruptf("truncated page header")
 	}
+
 	if p.block, err = r.readBlock(p.kind.columns(), p.kind.keyColumns(), first&flagProps != 0); err != nil {
 		return err
 	}
 	p.live, p.propBytes = p.block.n, p.block.propsLen()
+
 	if p.kind == kindTree {
 		p.tree = new(treeHead)
 		p.sorted = new(atomic.Pointer[sortedTail])
@@ -116,6 +120,7 @@ func (t *treeHead) decode(r *reader) (err error) {
 	t.withProps = r.uvarint()
 	t.propBytes = r.uvarint()
 	t.nextPage = r.uvarint()
+
 	for o := range t.roots {
 		if t.roots[o], err = t.decodeRoot(r, Order(o)); err != nil {
 			return err
@@ -126,6 +131,7 @@ func (t *treeHead) decode(r *reader) (err error) {
 			return err
 		}
 	}
+
 	if t.nextPage > 1<<32 || t.withProps > t.count {
 		return corruptf(
 			"head page has an invalid next page number (%d) or edge count (%d with properties, %d in total)",
@@ -172,6 +178,7 @@ func appendPage(dst []byte, weight int, version uint64, t *table) []byte {
 	if weight > 0 {
 		first |= flagWeight
 	}
+
 	dst = append(dst, first)
 	if weight > 0 {
 		dst = binary.AppendUvarint(dst, uint64(weight))
@@ -179,6 +186,7 @@ func appendPage(dst []byte, weight int, version uint64, t *table) []byte {
 	if t.kind.isHead() {
 		dst = binary.AppendUvarint(dst, version)
 	}
+
 	dst = t.appendTo(dst, t.kind.columns())
 	if propBytes > 0 {
 		dst = t.appendPropsTo(dst)

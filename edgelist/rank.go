@@ -62,6 +62,7 @@ func (l *List) rank(o Order, g gap) (uint64, error) {
 		c := l.head.at(g)
 		return uint64(c.rank()), nil
 	}
+
 	root := l.head.tree.roots[o]
 	p, err := l.loadNode(o, root.num, root.height)
 	var before uint64
@@ -72,12 +73,14 @@ func (l *List) rank(o Order, g gap) (uint64, error) {
 			return 0, corruptf("%s tree: branch page at height %d has no child for id %d, time %d",
 				o, level, g.key.ID, g.key.Time)
 		}
+
 		before += c.edgesBefore()
 		p, err = l.loadNode(o, r.child, level-1)
 	}
 	if err != nil {
 		return 0, err
 	}
+
 	c := p.at(g)
 	return before + uint64(c.rank()), nil
 }
@@ -97,6 +100,7 @@ func (p *Page) childAtRank(rank uint64) (cursor, uint64) {
 		if stop < upto || c.deltaIdx == len(p.deltas) {
 			return c, rank
 		}
+
 		d := &p.deltas[c.deltaIdx]
 		if !d.has(flagDrop) {
 			if d.count >= rank {

@@ -48,6 +48,7 @@ func (w *Writer) descendBranches(o Order, k Key) error {
 			return err
 		}
 		parent.page = p
+
 		var r row
 		c := p.after(k)
 		last := c.baseIdx == p.n && c.deltaIdx == len(p.deltas)
@@ -55,6 +56,7 @@ func (w *Writer) descendBranches(o Order, k Key) error {
 			return corruptf("%s tree: branch page at height %d has no child for id %d, time %d",
 				o, level, k.ID, k.Time)
 		}
+
 		w.path = append(w.path, pathStep{
 			num:   r.child,
 			sep:   r.key(o),
@@ -78,9 +80,11 @@ func (w *Writer) modifyLeaf(o Order, at location, added int, modify func(p *Page
 	case s.first && at.baseIdx == 0 && at.deltaIdx == 0:
 		bias = splitNearStart
 	}
+
 	propBytes := leaf.propBytes
 	modify(leaf)
 	shrunk := added < 0 || leaf.propBytes < propBytes
+
 	for i := depth; i > 0; i-- {
 		if err := w.rebalance(o, i, added, bias, shrunk); err != nil {
 			return err
@@ -138,13 +142,16 @@ func (w *Writer) rebalanceRoot(o Order, bias splitBias) error {
 		}
 		return w.buildBranches(o, top)
 	}
+
 	for p := s.page; r.height > 0 && p.live == 1; {
 		var child row
 		c := p.first()
 		c.next(&child)
+
 		w.remove(w.pageID(o, r.num))
 		r.num = child.child
 		r.height = r.height - 1
+
 		var err error
 		if p, err = w.loadNode(o, r.num, r.height); err != nil {
 			return err
@@ -166,6 +173,7 @@ func (w *Writer) isUnderfull(p *Page) bool {
 func (w *Writer) mergeWithSibling(o Order, depth int, level uint8) error {
 	s := &w.path[depth]
 	parent := w.mutablePathPage(o, depth-1)
+
 	var left, right row
 	c := parent.after(s.sep)
 	if !c.prev(&right) {
@@ -178,6 +186,7 @@ func (w *Writer) mergeWithSibling(o Order, depth int, level uint8) error {
 			return corruptf("%s tree: branch page %d has only one child", o, w.path[depth-1].num)
 		}
 	}
+
 	lp, err := w.loadNode(o, left.child, level)
 	if err != nil {
 		return err
@@ -186,6 +195,7 @@ func (w *Writer) mergeWithSibling(o Order, depth int, level uint8) error {
 	if err != nil {
 		return err
 	}
+
 	rp.appendRows(w.loadRows(lp))
 	sep := right.key(o)
 	parent.drop(parent.find(sep), sep)
@@ -219,6 +229,7 @@ func (w *Writer) writePages(o Order, sep Key, nums []uint32, parts []table) ([]r
 		if err != nil {
 			return nil, err
 		}
+
 		if i > 0 {
 			sep = part.keyAt(o, 0)
 		}
@@ -227,6 +238,7 @@ func (w *Writer) writePages(o Order, sep Key, nums []uint32, parts []table) ([]r
 		}
 		children = append(children, row{id: sep.ID, time: sep.Time, child: num, count: part.edgeCount()})
 	}
+
 	for _, num := range nums[min(len(parts), len(nums)):] {
 		w.remove(w.pageID(o, num))
 	}
@@ -262,11 +274,13 @@ func (w *Writer) partition(rows *table, bias splitBias) []table {
 	if w.fits(rows) {
 		return []table{*rows}
 	}
+
 	i := w.splitIndex(rows, bias)
 	left, right := rows.slice(0, i), rows.slice(i, rows.n)
 	if w.fits(&left) && w.fits(&right) {
 		return []table{left, right}
 	}
+
 	var parts []table
 	from := 0
 	propBytes := 0
@@ -280,6 +294,7 @@ func (w *Writer) partition(rows *table, bias splitBias) []table {
 		}
 		return append(parts, rows.slice(from, rows.n))
 	}
+
 	for i := range rows.n {
 		size := rows.propsLenAt(i)
 		propBytes += size
@@ -303,6 +318,7 @@ func (w *Writer) splitIndex(rows *table, bias splitBias) int {
 	for i := range rows.n {
 		total += weigh(i)
 	}
+
 	goal := total / 2
 	switch bias {
 	case splitNearEnd:
@@ -310,10 +326,12 @@ func (w *Writer) splitIndex(rows *table, bias splitBias) int {
 	case splitNearStart:
 		goal = total / 10
 	}
+
 	minRows := 1
 	if rows.kind.isBranch() {
 		minRows = 2
 	}
+
 	at := 0
 	sum := 0
 	for at < rows.n && sum < goal {

@@ -26,6 +26,7 @@ func (l *List) Shape() (Shape, error) {
 	if t == nil {
 		return s, nil
 	}
+
 	s.Tree = true
 	for o, root := range t.roots {
 		s.Trees[o].Height = int(root.height)
@@ -33,6 +34,7 @@ func (l *List) Shape() (Shape, error) {
 			return s, err
 		}
 	}
+
 	if !l.hasIndex() {
 		return s, nil
 	}
@@ -41,6 +43,7 @@ func (l *List) Shape() (Shape, error) {
 		return s, err
 	}
 	s.LabelPages = directory.Leaves + directory.Branches
+
 	err := l.forEachLabel(func(_ labelEntry, list *List) error {
 		shape, err := list.Shape()
 		s.LabelPages += shape.Pages() - 1 // The head is in the directory.
@@ -54,6 +57,7 @@ func (l *List) countPages(o Order, at root, s *TreeStats) error {
 		s.Leaves++
 		return nil
 	}
+
 	p, err := l.loadNode(o, at.num, at.height)
 	if err != nil {
 		return err
@@ -63,6 +67,7 @@ func (l *List) countPages(o Order, at root, s *TreeStats) error {
 		s.Leaves += p.live
 		return nil
 	}
+
 	var r row
 	for c := p.first(); c.next(&r); {
 		if err := l.countPages(o, root{num: r.child, height: at.height - 1}, s); err != nil {

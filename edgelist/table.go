@@ -54,11 +54,13 @@ func (t *table) appendBlock(b *block, i, j int) {
 	if i >= j {
 		return
 	}
+
 	cols := t.kind.columns()
 	for x := range len(cols) {
 		c := cols[x]
 		t.cols[c] = b.appendColumn(t.cols[c], &b.cols[c], i, j)
 	}
+
 	if b.propEnds.width == 0 {
 		t.n += j - i
 		for len(t.props) > 0 && len(t.props) < t.n {
@@ -66,6 +68,7 @@ func (t *table) appendBlock(b *block, i, j int) {
 		}
 		return
 	}
+
 	for ; i < j; i++ {
 		t.n++
 		t.appendProps(b.propsAt(i))
@@ -104,6 +107,7 @@ func (t *table) at(i int) row {
 			r.count = v
 		}
 	}
+
 	if len(t.props) > 0 {
 		r.props = t.props[i]
 	}
@@ -178,6 +182,7 @@ func (t *table) appendTo(dst []byte, cols columns) []byte {
 	if t.n == 0 {
 		return dst
 	}
+
 	var mins [numCols]uint64
 	var widths [numCols]uint8
 	size := 8 // padding, because appendValues always writes eight bytes
@@ -186,12 +191,14 @@ func (t *table) appendTo(dst []byte, cols columns) []byte {
 		lo, hi := minMax(t.cols[c], c == colTime)
 		mins[c], widths[c] = lo, byteLen(hi-lo)
 		size += t.n * int(widths[c])
+
 		if c == colTime {
 			lo = zigzag(lo)
 		}
 		dst = append(dst, byteLen(lo)<<4|widths[c])
 		dst = appendUint(dst, lo, byteLen(lo))
 	}
+
 	dst = grow(dst, size)
 	for j := range len(cols) {
 		c := cols[j]

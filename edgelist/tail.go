@@ -42,10 +42,12 @@ func (w *Writer) putInTail(at location, r row) error {
 		}
 		return w.mergeDuplicate(r)
 	}
+
 	w.head.put(at, r)
 	if len(w.head.deltas) < maxTailDeltas {
 		return nil
 	}
+
 	head, err := w.compact(w.head)
 	if err != nil {
 		return err

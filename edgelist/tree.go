@@ -10,9 +10,11 @@ func (w *Writer) treeInsert(r row) (bool, error) {
 	if inserted, err := w.idInsert(r); err != nil || !inserted {
 		return false, err
 	}
+
 	if err := w.timeInsert(r); err != nil {
 		return false, err
 	}
+
 	t := w.mutableHead().tree
 	t.count++
 	t.countProps(nil, r.props)
@@ -54,18 +56,21 @@ func (w *Writer) treeDelete(neighbor uint64) (row, bool, error) {
 	if !ok {
 		return row{}, false, nil
 	}
+
 	if err := w.dropFromLeaf(ByID, at, k); err != nil {
 		return row{}, false, err
 	}
 	if err := w.timeDelete(old); err != nil {
 		return row{}, false, err
 	}
+
 	t := w.mutableHead().tree
 	t.count--
 	t.countProps(old.props, nil)
 	if err := w.reindex(old, row{}); err != nil {
 		return row{}, false, err
 	}
+
 	return old, true, w.demote()
 }
 
@@ -99,10 +104,12 @@ func (w *Writer) dropFromLeaf(o Order, at location, k Key) error {
 	isSeparator := func(depth int) bool {
 		return depth > 0 && o.compare(w.path[depth].sep, k) == 0 && o.compare(k, minKey()) != 0
 	}
+
 	wasSeparator := isSeparator(len(w.path) - 1)
 	if err := w.modifyLeaf(o, at, -1, func(p *Page) { p.drop(at, k) }); err != nil || !wasSeparator {
 		return err
 	}
+
 	if _, err := w.descend(o, k); err != nil { // Rebalancing may have changed the path.
 		return err
 	}
@@ -112,6 +119,7 @@ func (w *Writer) dropFromLeaf(o Order, at location, k Key) error {
 		return corruptf("%s tree: leaf page %d is empty", o, w.path[leaf].num)
 	}
 	sep := next.key(o)
+
 	for depth := leaf; isSeparator(depth); depth-- {
 		parent := w.mutablePathPage(o, depth-1)
 		at := parent.find(k)
@@ -120,6 +128,7 @@ func (w *Writer) dropFromLeaf(o Order, at location, k Key) error {
 			return corruptf("%s tree: branch page %d has no entry for its child page %d",
 				o, w.path[depth-1].num, w.path[depth].num)
 		}
+
 		parent.drop(at, k)
 		r.id = sep.ID
 		r.time = sep.Time
@@ -261,6 +270,7 @@ func (w *Writer) demote() error {
 	if size > uint64(w.opt.MaxPageBytes/2) {
 		return nil
 	}
+
 	rows := &w.rows
 	rows.reset(kindPacked)
 	it := w.Iter(Query{})
@@ -274,10 +284,12 @@ func (w *Writer) demote() error {
 	if found := rows.n + len(it.superseded); uint64(found) != count {
 		return corruptf("the by-id tree and the tail have %d edges, but the head records %d", found, count)
 	}
+
 	w.duplicates = append(w.duplicates, it.superseded...)
 	if err := w.removeTrees(&w.List); err != nil {
 		return err
 	}
+
 	head, err := w.encode(w.head.version, rows, nil)
 	if err != nil {
 		return err
@@ -299,6 +311,7 @@ func (w *Writer) removeSubtree(l *List, o Order, at root) error {
 			}
 		}
 	}
+
 	id := l.pageID(o, at.num)
 	if s := w.pages[id.pack()]; s != nil && s.removed {
 		return corruptf("page %s is used twice in the list's B+ trees", id)

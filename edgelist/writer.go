@@ -123,6 +123,7 @@ func (w *Writer) Delete(neighbor uint64) (old Edge, ok bool, err error) {
 	if w.err != nil {
 		return old, false, w.err
 	}
+
 	var r row
 	copies := w.propCopies()
 	if !w.belongsInHead(neighbor) {
@@ -139,6 +140,7 @@ func (w *Writer) Delete(neighbor uint64) (old Edge, ok bool, err error) {
 	if err != nil || !ok {
 		return Edge{}, false, err
 	}
+
 	w.deleted += edgeBytes + copies*uint64(len(r.props))
 	return Edge{Neighbor: neighbor, Time: r.time, Props: r.props}, true, nil
 }
@@ -182,6 +184,7 @@ func (w *Writer) Update(e Edge) (old Edge, ok bool, err error) {
 	if err := w.checkEdge(e); err != nil {
 		return old, false, err
 	}
+
 	n := row{id: e.Neighbor, time: e.Time, props: cloneProps(e.Props)}
 	var r row
 	copies := w.propCopies()
@@ -200,6 +203,7 @@ func (w *Writer) Update(e Edge) (old Edge, ok bool, err error) {
 	if err != nil || !ok {
 		return Edge{}, false, err
 	}
+
 	w.deleted += copies * uint64(max(0, len(r.props)-len(e.Props)))
 	return Edge{Neighbor: e.Neighbor, Time: r.time, Props: r.props}, true, nil
 }
@@ -346,6 +350,7 @@ func (w *Writer) Publish(fn func(PageID, *Page)) error {
 	if w.err != nil {
 		return w.err
 	}
+
 	if s := &w.headState; s.mutable && s.dirty {
 		if s.page.tree == nil && s.page.live == 0 {
 			s.page.version = 0 // Readers must see what Flush will leave.
@@ -356,6 +361,7 @@ func (w *Writer) Publish(fn func(PageID, *Page)) error {
 		w.head = s.page
 		fn(PageID{}, s.page)
 	}
+
 	for _, id := range w.changed {
 		if s := w.pages[id.pack()]; s.removed {
 			fn(id, nil)
@@ -399,11 +405,13 @@ func (w *Writer) Flush(sink Sink) error {
 	if w.err != nil {
 		return w.err
 	}
+
 	if w.headState.dirty {
 		if err := w.flushHead(sink); err != nil {
 			return w.fail(fmt.Errorf("edgelist: head page: %w", err))
 		}
 	}
+
 	w.changed = w.changed[:0]
 	var dirty []uint64
 	for v, s := range w.pages {
@@ -412,6 +420,7 @@ func (w *Writer) Flush(sink Sink) error {
 		}
 	}
 	slices.Sort(dirty)
+
 	for _, v := range dirty {
 		if err := w.flushPage(sink, unpack(v), w.pages[v]); err != nil {
 			return w.fail(fmt.Errorf("edgelist: page %s: %w", unpack(v), err))
@@ -435,6 +444,7 @@ func (w *Writer) flushHead(sink Sink) error {
 		w.headStored = false
 		return sink.Remove(PageID{})
 	}
+
 	w.headStored = true
 	err := w.flushChanged(sink, PageID{}, s)
 	w.head = s.page
@@ -463,6 +473,7 @@ func (w *Writer) flushChanged(sink Sink, id PageID, s *pageState) error {
 	p := s.page
 	needsPut := s.needsPut
 	*s = pageState{page: p}
+
 	if !needsPut && p.sizeBound() > smallPage && p.weight+p.countUnflushed() < w.opt.MaxDeltas {
 		weight := w.collectChanges(p)
 		w.buf = appendOperand(w.buf[:0], p.kind.operandKind(), weight, p.version, &w.puts, &w.drops)
@@ -474,9 +485,11 @@ func (w *Writer) flushChanged(sink Sink, id PageID, s *pageState) error {
 			return sink.Merge(id, p, bytes.Clone(w.buf))
 		}
 	}
+
 	if needsPut && len(p.deltas) == 0 && p.buf != nil && !p.kind.isHead() {
 		return sink.Put(id, p, p.buf)
 	}
+
 	n, err := w.compact(p)
 	if err != nil {
 		return err

@@ -101,6 +101,7 @@ func (s *Schema) ValidateCounter(field string, c *CounterRef, write bool) error 
 		}
 		return nil
 	}
+
 	if err := ValidateID(field+".vertex.id", c.Vertex.ID); err != nil {
 		return err
 	}
@@ -130,6 +131,7 @@ func (s *Schema) validateEdit(field func(string) string, e *CounterEdit, now int
 	if err := s.ValidateCounter(field("counter"), &e.Counter, e.Kind != counter.Read); err != nil {
 		return err
 	}
+
 	switch b := e.Bounds; {
 	case e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0:
 		return Invalidf(field("kind"), "the edit kinds and condition flags defined in package kv/counter",
@@ -146,6 +148,7 @@ func (s *Schema) validateEdit(field func(string) string, e *CounterEdit, now int
 			return err
 		}
 	}
+
 	if e.ExpireAt < 0 || e.Kind == counter.Add || e.RejectPastExpiry {
 		return validateExpiry(field("expire_at"), e.ExpireAt, now, e.ID.IsSet())
 	}

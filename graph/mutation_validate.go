@@ -31,6 +31,7 @@ func (s *Schema) normalizeMutation(field func(string) string, m *Mutation, now i
 	if err := ValidateID(field("dst_id"), m.Dst); err != nil {
 		return err
 	}
+
 	if def.Symmetric {
 		if m.Src == m.Dst {
 			return Invalidf(field("dst_id"), "an ID other than src_id",
@@ -44,10 +45,12 @@ func (s *Schema) normalizeMutation(field func(string) string, m *Mutation, now i
 			}
 		}
 	}
+
 	// Another node may have encoded the attributes. In the log, unknown ones would stop every replica.
 	if err := edgelist.CheckAttributes(m.Props); err != nil {
 		return Invalidf(field("properties"), "attributes that this version supports", "%v", err)
 	}
+
 	switch m.Op {
 	case OpAdd, OpUpdate, OpUpsert, OpToggle:
 	case OpDelete:
@@ -58,6 +61,7 @@ func (s *Schema) normalizeMutation(field func(string) string, m *Mutation, now i
 	default:
 		return Invalidf(field("op"), "ADD, DELETE, UPDATE or UPSERT", "unknown operation %d", m.Op)
 	}
+
 	return cmp.Or(validateTime(field("time"), m.Time, now), validateAttributes(field, def, m),
 		validateConflicts(field, def, m), s.validateConditions(field, def, m), validateEdgeQuota(field, def, m))
 }
@@ -112,6 +116,7 @@ func validateConflicts(field func(string) string, def *EdgeTypeDef, m *Mutation)
 	default:
 		return nil
 	}
+
 	return Invalidf(field(name), "plain adds and deletes",
 		"edge type %q resolves conflicts by time, but the result of %s depends on the order of arrival", def.Name, what)
 }

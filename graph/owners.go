@@ -67,6 +67,7 @@ func (o Owners) Merge(descriptors []ShardDescriptor) Owners {
 	if !o.OlderThan(descriptors) {
 		return o
 	}
+
 	var all [NumSlots]*ShardDescriptor
 	put := func(d *ShardDescriptor) {
 		for s := d.First; s <= d.Last; s++ {
@@ -75,12 +76,14 @@ func (o Owners) Merge(descriptors []ShardDescriptor) Owners {
 			}
 		}
 	}
+
 	for i := range o {
 		put(&o[i])
 	}
 	for i := range descriptors {
 		put(&descriptors[i])
 	}
+
 	var out Owners
 	for s, d := range all {
 		if n := len(out); n > 0 && out[n-1].Shard == d.Shard && out[n-1].Version == d.Version {
@@ -89,6 +92,7 @@ func (o Owners) Merge(descriptors []ShardDescriptor) Owners {
 		}
 		out = append(out, ShardDescriptor{First: Slot(s), Last: Slot(s), Shard: d.Shard, Version: d.Version})
 	}
+
 	return out
 }
 

@@ -91,6 +91,7 @@ func ParsePageCursor(key []byte, q *ListQuery) (*PageCursor, error) {
 	if q.PageToken == "" {
 		return nil, nil
 	}
+
 	body, err := VerifyPageToken(key, q.PageToken, cursorVersion, cursorHeaderSize)
 	if err != nil {
 		return nil, err
@@ -99,6 +100,7 @@ func ParsePageCursor(key []byte, q *ListQuery) (*PageCursor, error) {
 		return nil, InvalidPageToken("the page token was issued for a different vertex, edge type, neighbor type, " +
 			"direction, label, order or window")
 	}
+
 	first, err := ParseToken(string(body[cursorHeaderSize:]))
 	return &PageCursor{
 		Time:         int64(binary.BigEndian.Uint64(body[9:])),

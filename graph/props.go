@@ -28,6 +28,7 @@ func (a Attributes) Encode() ([]byte, error) {
 	if len(a.Labels) == 0 && a.ExpireAt == 0 {
 		return data, nil
 	}
+
 	labels := slices.Compact(slices.Sorted(slices.Values(a.Labels)))
 	if len(labels) > MaxLabels {
 		return nil, Invalidf("labels", fmt.Sprintf("at most %d", MaxLabels), "got %d labels", len(labels))
@@ -37,9 +38,11 @@ func (a Attributes) Encode() ([]byte, error) {
 			return nil, err
 		}
 	}
+
 	if err := validateUnit("expire_at", a.ExpireAt, false, ""); err != nil {
 		return nil, err
 	}
+
 	return edgelist.Attributes{ExpireAt: a.ExpireAt, Labels: labels, Data: data}.Encode(), nil
 }
 
@@ -77,6 +80,7 @@ func EncodeProps(m map[string]string) ([]byte, error) {
 	if len(m) == 0 {
 		return nil, nil
 	}
+
 	names := make([]string, 0, len(m))
 	size := 0
 	for k, v := range m {
@@ -89,6 +93,7 @@ func EncodeProps(m map[string]string) ([]byte, error) {
 	if size > MaxProps {
 		return nil, propsSizeError(size)
 	}
+
 	sort.Strings(names)
 	b := make([]byte, 0, size)
 	for _, k := range names {
@@ -98,6 +103,7 @@ func EncodeProps(m map[string]string) ([]byte, error) {
 	if len(b) > MaxProps {
 		return nil, propsSizeError(len(b))
 	}
+
 	return b, nil
 }
 

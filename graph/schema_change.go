@@ -20,12 +20,15 @@ func (s *Schema) Successor(file *Schema) (*Schema, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	next.Version = s.Version
 	if bytes.Equal(next.Encode(), s.Encode()) {
 		return s, nil
 	}
+
 	next.Version++
 	next.setRetired(slices.Concat(s.retired, s.retiredBy(next)))
+
 	inverseChanged := func(e *EdgeTypeDef) bool {
 		now := next.edgeByID[e.ID]
 		return e.Inverse != "" && now != nil && now.Inverse != e.Inverse
@@ -35,12 +38,14 @@ func (s *Schema) Successor(file *Schema) (*Schema, error) {
 		slices.ContainsFunc(s.rankings, rankingChanged) {
 		next.namesSince = next.Version
 	}
+
 	if saved := file.source.Version; saved != 0 && saved != s.Version && next.RenamesOrDrops(s) {
 		return nil, schemaErrorf("version: the file is based on version %d, but the cluster has version %d, "+
 			"and the file would rename or drop %s; "+
 			"start again from `liana schema get`, or update the version in the file",
 			saved, s.Version, next.describe(next.retired[len(s.retired)].declaration))
 	}
+
 	return next, nil
 }
 
@@ -74,6 +79,7 @@ func (s *Schema) Diff(old *Schema) (lines []string) {
 			}
 			continue
 		}
+
 		if oldName != d.Name {
 			before := d
 			before.Name = oldName
@@ -81,11 +87,13 @@ func (s *Schema) Diff(old *Schema) (lines []string) {
 		}
 		lines = appendChanges(lines, s.describe(d), old.settings(d, s), settings)
 	}
+
 	for _, r := range s.retired[len(old.retired):] {
 		if r.Dropped && !recomputed[r.typeKey] {
 			lines = append(lines, "- drop "+s.describe(r.declaration))
 		}
 	}
+
 	return append(lines, s.diffRankings(old)...)
 }
 
@@ -157,6 +165,7 @@ func (s *Schema) settings(d declaration, latest *Schema) []setting {
 			{"ttl", formatDuration(e.TTL)}, {"conflicts.by_time", formatDuration(e.ConflictWindow)},
 			{"destination", cmp.Or(settingIf(position > 0, "", position+1).value, "default")},
 		}
+
 	case kindMetric:
 		m, _ := s.MetricByID(d.Vertex, Metric(d.ID))
 		return []setting{
@@ -164,6 +173,7 @@ func (s *Schema) settings(d declaration, latest *Schema) []setting {
 			settingIf(m.Derived, "derived", true),
 		}
 	}
+
 	return []setting{{"ids", s.vertexByID[VertexType(d.ID)].idKind()}}
 }
 

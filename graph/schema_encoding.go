@@ -138,6 +138,7 @@ func (s *Schema) doc() schemaDoc {
 		Cutovers:      s.cutovers,
 		CutoversSince: s.cutoversSince,
 	}
+
 	for _, v := range s.vertices {
 		vd := vertexDoc{Name: v.Name, ID: uint32(v.ID), IDs: v.idKind()}
 		for _, m := range v.Metrics {
@@ -145,10 +146,12 @@ func (s *Schema) doc() schemaDoc {
 		}
 		doc.Vertices = append(doc.Vertices, vd)
 	}
+
 	for _, e := range s.edges {
 		if e != e.variants[0] {
 			continue
 		}
+
 		ed := edgeDoc{
 			Name:         e.Name,
 			From:         s.VertexTypeName(e.From),
@@ -157,6 +160,7 @@ func (s *Schema) doc() schemaDoc {
 			MaxOutDegree: e.MaxOutDegree,
 		}
 		ed.setOptions(&e.EdgeOptions)
+
 		for _, v := range e.variants {
 			ed.ID = append(ed.ID, uint32(v.ID))
 			ed.To = append(ed.To, s.VertexTypeName(v.To))
@@ -169,9 +173,11 @@ func (s *Schema) doc() schemaDoc {
 		}
 		doc.Edges = append(doc.Edges, ed)
 	}
+
 	for _, d := range s.rankings {
 		doc.Rankings = append(doc.Rankings, d.doc)
 	}
+
 	return doc
 }
 

@@ -70,6 +70,7 @@ func (sp *idSpace) match(path, name, renamedFrom string, id uint32) (string, err
 	case current == "":
 		return "", nil
 	}
+
 	if dropped := sp.byID[id] == "" && sp.former[id] != nil; id != 0 && !dropped && sp.byID[id] != current {
 		return "", schemaErrorf("%s.id: cannot change from %d to %d; omit id to keep the current ID",
 			path, sp.byName[current], id)
@@ -78,6 +79,7 @@ func (sp *idSpace) match(path, name, renamedFrom string, id uint32) (string, err
 		return "", schemaErrorf("%s: two declarations refer to the existing type or metric %q; to reuse its name, "+
 			"rename it in a separate change first", path, current)
 	}
+
 	sp.matched[current] = true
 	return current, nil
 }
@@ -114,6 +116,7 @@ func (sp *idSpace) assign(path, name, renamedFrom string, id uint32) (uint32, er
 	if err != nil || current != "" {
 		return sp.byName[current], err
 	}
+
 	return sp.allocate(path, id)
 }
 
@@ -123,6 +126,7 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 	if err := source.validateSize(); err != nil {
 		return nil, err
 	}
+
 	doc := schemaDoc{
 		Version:       source.Version,
 		Retired:       s.retired,
@@ -132,6 +136,7 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 		Cutovers:      s.cutovers,
 		CutoversSince: s.cutoversSince,
 	}
+
 	vertexIDs, recreated, err := s.assignVertexIDs(doc.Vertices)
 	if err != nil {
 		return nil, err
@@ -145,6 +150,7 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 			return nil, err
 		}
 	}
+
 	if s.Version > 0 {
 		doc.Version = s.Version + 1
 		doc.Restores = s.Restores
@@ -152,6 +158,7 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 		doc.Cluster = s.cluster
 		s.assignIdentities(&doc)
 	}
+
 	next, err := newSchema(doc)
 	if err != nil {
 		return nil, err
@@ -173,6 +180,7 @@ func (s *Schema) assignVertexIDs(
 	for _, v := range docs {
 		sp.taken[v.ID] = true
 	}
+
 	ids = map[string]VertexType{}
 	recreated = map[VertexType]bool{}
 	for i, v := range docs {
@@ -181,6 +189,7 @@ func (s *Schema) assignVertexIDs(
 			return nil, nil, err
 		}
 		ids[v.Name] = VertexType(docs[i].ID)
+
 		if old := s.vertexByID[ids[v.Name]]; old != nil && old.StringIDs != (v.IDs == "string") {
 			if docs[i].ID, err = sp.allocate(path, 0); err != nil {
 				return nil, nil, err
@@ -188,6 +197,7 @@ func (s *Schema) assignVertexIDs(
 			recreated[old.ID] = true
 		}
 	}
+
 	return ids, recreated, nil
 }
 
@@ -207,6 +217,7 @@ func (s *Schema) assignEdgeIDs(
 			sp.taken[id] = true
 		}
 	}
+
 	kept = map[EdgeType]string{}
 	continued := make([]*EdgeTypeDef, len(docs))
 	for i, e := range docs {
@@ -218,11 +229,13 @@ func (s *Schema) assignEdgeIDs(
 			continued[i] = new(EdgeTypeDef)
 			continue
 		}
+
 		continued[i] = s.edgeByName[current]
 		if err := s.checkEdgeChange(continued[i], e, vertexIDs); err != nil {
 			return nil, err
 		}
 	}
+
 	// An edge type has one ID per destination type. Assign every edge type its first ID, then its
 	// second, and so on, so that appending a destination type does not renumber other edge types.
 	for n := range maxDestinations {
@@ -237,6 +250,7 @@ func (s *Schema) assignEdgeIDs(
 			}
 		}
 	}
+
 	return kept, nil
 }
 
@@ -265,16 +279,19 @@ func (s *Schema) assignMetricIDs(v *vertexDoc, keptEdges map[EdgeType]string) (e
 	for _, m := range s.Metrics(t) {
 		sp.addCurrent(m.Name, uint32(m.ID))
 	}
+
 	v.Metrics = slices.Clone(v.Metrics)
 	for _, m := range v.Metrics {
 		sp.taken[m.ID] = true
 	}
+
 	for i := range v.Metrics {
 		m := &v.Metrics[i]
 		path := fmt.Sprintf("vertices[%s].metrics[%s]", v.Name, m.Name)
 		if m.ID, err = sp.assign(path, m.Name, m.RenamedFrom, m.ID); err != nil {
 			return err
 		}
+
 		old, ok := s.MetricByID(t, Metric(m.ID))
 		if !ok {
 			continue
@@ -283,6 +300,7 @@ func (s *Schema) assignMetricIDs(v *vertexDoc, keptEdges map[EdgeType]string) (e
 			return schemaErrorf("%s: cannot add or remove \"derived\" on an existing metric; add a new metric instead",
 				path)
 		}
+
 		recompute := false
 		for _, d := range s.derived {
 			if d.Vertex != t || d.Metric != old.ID {
@@ -296,6 +314,7 @@ func (s *Schema) assignMetricIDs(v *vertexDoc, keptEdges map[EdgeType]string) (e
 					path)
 			}
 		}
+
 		// The metric is derived from an edge type that is being dropped, so its stored values are
 		// obsolete. Giving the metric a new ID causes them to be discarded and recomputed.
 		if recompute {
@@ -304,5 +323,6 @@ func (s *Schema) assignMetricIDs(v *vertexDoc, keptEdges map[EdgeType]string) (e
 			}
 		}
 	}
+
 	return nil
 }

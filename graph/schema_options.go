@@ -32,11 +32,13 @@ func (e *edgeDoc) options(path string) (o EdgeOptions, err error) {
 		return o, schemaErrorf("%s.conflicts: cannot be combined with `labels: many` or max_out_degree, "+
 			"because their results depend on the order of the writes", path)
 	}
+
 	for _, label := range o.AllowedLabels {
 		if err := ValidateLabel(path+".allowed_labels", label); err != nil {
 			return o, schemaErrorf("%v", err)
 		}
 	}
+
 	if e.TTL != "" {
 		o.TTL, err = parseDuration(path+".ttl", e.TTL, time.Second)
 	}

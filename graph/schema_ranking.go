@@ -39,6 +39,7 @@ func (s *Schema) addRanking(doc rankingDoc) (err error) {
 	_, duplicate := s.Ranking(doc.Name)
 	var known bool
 	d.Vertex, known = s.VertexType(doc.Vertex)
+
 	switch {
 	case d.Index == MaxRankings:
 		return schemaErrorf("rankings: too many rankings (allowed: at most %d)", MaxRankings)
@@ -56,12 +57,14 @@ func (s *Schema) addRanking(doc rankingDoc) (err error) {
 	if err := cmp.Or(validateName(path+".name", doc.Name), err); err != nil {
 		return err
 	}
+
 	d.doc = doc
 	d.doc.Vertex, d.doc.Window = s.VertexTypeName(d.Vertex), formatDuration(d.Window)
 	d.Key = fmt.Sprint(s.Restores, d.Vertex, d.Metric, uint8(d.Dir), int64(d.Window))
 	for _, e := range d.Edges {
 		d.Key += fmt.Sprint(" ", e.ID)
 	}
+
 	s.rankings = append(s.rankings, d)
 	return nil
 }
@@ -73,6 +76,7 @@ func (d *RankingDef) resolveEdges(s *Schema, path string, doc rankingDoc) (err e
 			"edge type, add `inverse: NAME` to that type; if you renamed or dropped it, update or remove the "+
 			"ranking too", path, doc.Count)
 	}
+
 	d.Dir, d.Vertex = Out, cmp.Or(d.Vertex, def.From)
 	if doc.Count != def.Name && !def.Symmetric {
 		d.Dir = In
@@ -80,6 +84,7 @@ func (d *RankingDef) resolveEdges(s *Schema, path string, doc rankingDoc) (err e
 			d.Vertex = def.To
 		}
 	}
+
 	if d.Edges = def.Select(d.Vertex, d.Dir, 0); len(d.Edges) == 0 {
 		if def.Inverse == "" && len(def.Select(d.Vertex, In, 0)) > 0 {
 			return schemaErrorf("%s.vertex: vertex type %q is a destination of %q; to rank it, add `inverse: NAME` "+
@@ -88,6 +93,7 @@ func (d *RankingDef) resolveEdges(s *Schema, path string, doc rankingDoc) (err e
 		return schemaErrorf("%s.vertex: vertex type %q has no %q edges; the name of an edge type ranks its "+
 			"sources, and its inverse name ranks its destinations", path, doc.Vertex, doc.Count)
 	}
+
 	if doc.Window != "" {
 		d.Window, err = parseDuration(path+".window", doc.Window, time.Minute)
 	}
@@ -106,6 +112,7 @@ func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) error
 			owners = append(owners, v.ID)
 		}
 	}
+
 	switch {
 	case doc.Window != "":
 		return schemaErrorf("%s.window: a metric has no times, so it cannot have a window; count edges instead", path)

@@ -37,9 +37,11 @@ func newSchema(doc schemaDoc) (*Schema, error) {
 		derivedBySum:       map[EdgeType][]*Derived{},
 		derivedByOver:      map[EdgeType][]*Derived{},
 	}
+
 	if err := doc.validateSize(); err != nil {
 		return nil, err
 	}
+
 	for _, v := range doc.Vertices {
 		if err := s.addVertexType(v); err != nil {
 			return nil, err
@@ -57,11 +59,13 @@ func newSchema(doc schemaDoc) (*Schema, error) {
 			}
 		}
 	}
+
 	for _, r := range doc.Rankings {
 		if err := s.addRanking(r); err != nil {
 			return nil, err
 		}
 	}
+
 	s.setRetired(doc.Retired)
 	s.setCutovers(&doc)
 	sort.Slice(s.vertices, func(i, j int) bool { return s.vertices[i].ID < s.vertices[j].ID })
@@ -73,6 +77,7 @@ func (doc *schemaDoc) validateSize() error {
 	if len(doc.Vertices) == 0 || len(doc.Edges) == 0 {
 		return schemaErrorf("declare at least one type under vertices and one under edges")
 	}
+
 	variants := 0
 	for _, e := range doc.Edges {
 		if len(e.To) == 0 || len(e.To) > maxDestinations {
@@ -85,6 +90,7 @@ func (doc *schemaDoc) validateSize() error {
 		return schemaErrorf("too many types (allowed: at most %d vertex types and as many edge types; "+
 			"an edge type counts once for each of its destination types)", maxTypes)
 	}
+
 	for _, v := range doc.Vertices {
 		if len(v.Metrics) > maxMetrics {
 			return schemaErrorf("vertices[%s].metrics: has %d metrics (allowed: at most %d)",
@@ -110,6 +116,7 @@ func (s *Schema) addVertexType(v vertexDoc) error {
 	if v.IDs != "" && v.IDs != "integer" && v.IDs != "string" {
 		return fmt.Errorf("%w: %s.ids: unknown value %q (allowed: integer, string)", ErrSchema, path, v.IDs)
 	}
+
 	d := &VertexTypeDef{ID: VertexType(v.ID), Name: v.Name, StringIDs: v.IDs == "string"}
 	for _, m := range v.Metrics {
 		md, err := newMetric(path, d, m)
@@ -119,6 +126,7 @@ func (s *Schema) addVertexType(v vertexDoc) error {
 		d.Metrics = append(d.Metrics, md)
 	}
 	sort.Slice(d.Metrics, func(i, j int) bool { return d.Metrics[i].ID < d.Metrics[j].ID })
+
 	s.vertices = append(s.vertices, d)
 	s.vertexByName[d.Name], s.vertexByID[d.ID] = d, d
 	return nil
@@ -138,6 +146,7 @@ func newMetric(path string, d *VertexTypeDef, m metricDoc) (*MetricDef, error) {
 				"type; both must be unique", ErrSchema, path, m.ID)
 		}
 	}
+
 	md := &MetricDef{ID: Metric(m.ID), Name: m.Name, Min: math.MinInt64, Max: math.MaxInt64, Derived: m.Derived != nil}
 	if m.Min != nil {
 		md.Min = *m.Min
@@ -145,6 +154,7 @@ func newMetric(path string, d *VertexTypeDef, m metricDoc) (*MetricDef, error) {
 	if m.Max != nil {
 		md.Max = *m.Max
 	}
+
 	if md.Derived && (m.Min != nil || m.Max != nil) {
 		return nil, fmt.Errorf("%w: %s: a derived metric cannot have min or max", ErrSchema, path)
 	}
@@ -171,10 +181,12 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 		return schemaErrorf(
 			"%s.max_out_degree: a symmetric edge type cannot have a limit, because its edges have no direction", path)
 	}
+
 	options, err := e.options(path)
 	if err != nil {
 		return err
 	}
+
 	origin := cmp.Or(e.Origin, uint64(e.ID[0]))
 	identity := cmp.Or(e.Identity, origin)
 	variants := make([]*EdgeTypeDef, len(e.To))
@@ -182,6 +194,7 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 		if err := validateNameAndID(path, e.Name, e.ID[i]); err != nil {
 			return err
 		}
+
 		id := EdgeType(e.ID[i])
 		to := s.vertexByName[name]
 		switch {
@@ -196,6 +209,7 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 			return schemaErrorf("%s: the name or id %d is already in use by another edge type; both must be unique",
 				path, id)
 		}
+
 		variants[i] = &EdgeTypeDef{
 			ID:           id,
 			Name:         e.Name,
@@ -211,9 +225,11 @@ func (s *Schema) addEdgeType(e edgeDoc) error {
 		}
 		s.edgeByID[id] = variants[i]
 	}
+
 	s.edges = append(s.edges, variants...)
 	s.edgeByName[e.Name] = variants[0]
 	s.edgeNameByIdentity[identity] = e.Name
+
 	isOwnInverse := e.Symmetric && e.Inverse == e.Name
 	if e.Inverse == "" || isOwnInverse {
 		return nil
@@ -229,6 +245,7 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 	if m.Derived == nil {
 		return nil
 	}
+
 	path := fmt.Sprintf("vertices[%s].metrics[%s].derived", v.Name, m.Name)
 	sum := s.edgeByName[m.Derived.Sum]
 	over := s.edgeByName[m.Derived.Over]
@@ -241,6 +258,7 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 	case sum == over:
 		return fmt.Errorf(`%w: %s: "sum" and "over" must be different edge types`, ErrSchema, path)
 	}
+
 	before := len(s.derived)
 	for _, owned := range over.variants {
 		if counted, ok := sum.Variant(owned.To); ok {
@@ -250,6 +268,7 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 			s.derivedByOver[d.Over] = append(s.derivedByOver[d.Over], d)
 		}
 	}
+
 	if over.From != VertexType(v.ID) || len(s.derived) == before {
 		return schemaErrorf(
 			`%s: the "over" edge type must have "from: %s" and share a destination type with the "sum" edge type`,

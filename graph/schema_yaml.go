@@ -52,11 +52,13 @@ func decodeYAML(text []byte) (doc schemaDoc, err error) {
 	} else if err != nil {
 		return doc, schemaErrorf("%v", err)
 	}
+
 	// Reject a second YAML document. If it were ignored, the types that it declares would be dropped
 	// from the schema.
 	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
 		return doc, schemaErrorf("the file must contain exactly one YAML document")
 	}
+
 	if err := (shapeChecker{}).check(root.Content[0], reflect.TypeOf(doc), ""); err != nil {
 		return doc, err
 	}
@@ -86,6 +88,7 @@ func (c shapeChecker) check(n *yaml.Node, t reflect.Type, path string) error {
 		return nil
 	}
 	c[typedNode{n, t}] = true
+
 	switch t.Kind() {
 	case reflect.Pointer:
 		return c.check(n, t.Elem(), path)
@@ -94,6 +97,7 @@ func (c shapeChecker) check(n *yaml.Node, t reflect.Type, path string) error {
 	case reflect.Slice:
 		return c.checkList(n, t.Elem(), path)
 	}
+
 	v := reflect.New(t).Elem()
 	ok := n.Kind == yaml.ScalarNode && n.ShortTag() != "!!float" && n.Decode(v.Addr().Interface()) == nil
 	switch {
@@ -136,10 +140,12 @@ func (c shapeChecker) checkMapping(n *yaml.Node, t reflect.Type, path string) er
 			types = append(types, f.Type)
 		}
 	}
+
 	allowed := strings.Join(keys, ", ")
 	if n.Kind != yaml.MappingNode {
 		return shapeError(n, path, "must be a mapping (allowed keys: "+allowed+")")
 	}
+
 	for pair := range slices.Chunk(n.Content, 2) {
 		key := pair[0]
 		want := t
@@ -152,5 +158,6 @@ func (c shapeChecker) checkMapping(n *yaml.Node, t reflect.Type, path string) er
 			return err
 		}
 	}
+
 	return nil
 }

@@ -134,6 +134,7 @@ func (s *Session) TokenFor(owners Owners, qs []Lookup) *Token {
 	if s.dense == nil && len(s.sparse) == 0 && s.rest.IsEmpty() {
 		return nil
 	}
+
 	t := Token{Timeline: s.timeline, Overflow: s.rest.Overflow}
 	if len(qs) > MaxTokenSlots && len(owners) > 0 {
 		t.Floors = s.floors(owners, qs)
@@ -145,6 +146,7 @@ func (s *Session) TokenFor(owners Owners, qs []Lookup) *Token {
 			}
 		}
 	}
+
 	t.Merge(&Token{Timeline: s.timeline, Floors: s.rest.Floors})
 	if t.IsEmpty() {
 		return nil

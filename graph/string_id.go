@@ -53,6 +53,7 @@ func (s StringID) Probe(assigned func(Vertex) (string, error)) (v Vertex, found 
 			return v, text != "", err
 		}
 	}
+
 	return s.Placeholder(), false, nil
 }
 

@@ -110,6 +110,7 @@ func (s *Schema) Resolve(l ListKey) (ListKey, error) {
 	if l.Dir > In {
 		return l, Invalidf("direction", "OUT or IN", "unknown direction %d", l.Dir)
 	}
+
 	want := def.From
 	if l.Dir == In {
 		want = def.To
@@ -119,6 +120,7 @@ func (s *Schema) Resolve(l ListKey) (ListKey, error) {
 			"%s edges in direction %s cannot be read from a vertex of type %s",
 			def.Name, l.Dir, s.VertexTypeName(l.Vertex.Type))
 	}
+
 	if def.Symmetric {
 		l.Dir = Out
 	}

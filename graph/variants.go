@@ -71,16 +71,19 @@ func (s *Schema) SelectVariants(
 	if variants := def.Select(owner, dir, neighbor); len(variants) > 0 {
 		return variants, nil
 	}
+
 	adjective := "outgoing"
 	opposite := In
 	if dir == In {
 		adjective = "incoming"
 		opposite = Out
 	}
+
 	if all := def.Select(owner, dir, 0); len(all) > 0 {
 		return nil, Invalidf("neighbor_type", s.VertexTypeNames(NeighborTypes(all, dir)),
 			"%s %q edges do not lead to vertex type %q", adjective, def.Name, s.VertexTypeName(neighbor))
 	}
+
 	hint := ""
 	if len(def.Select(owner, opposite, 0)) > 0 {
 		// The hint names neither IN nor OUT, because their meanings are swapped if the request used the

@@ -31,6 +31,7 @@ func (c *interceptor) checkHeaders(ctx context.Context, info *tap.Info) (context
 	start := time.Now()
 	conn := connFromContext(ctx)
 	method := info.FullMethodName
+
 	caller, err := c.authorizeHeaders(ctx, method, info.Header)
 	if !isLianaMethod(method) {
 		err = conn.admitCall(method)
@@ -38,6 +39,7 @@ func (c *interceptor) checkHeaders(ctx context.Context, info *tap.Info) (context
 	if err == nil {
 		return context.WithValue(ctx, callerKey{}, caller), nil
 	}
+
 	if !c.earlyRejections.allow(ctx) {
 		// Rejecting a call here makes gRPC keep it in memory until its deadline, and the limit on such
 		// calls (maxEarlyRejections) has been reached. Let the call proceed so that the interceptor
@@ -47,6 +49,7 @@ func (c *interceptor) checkHeaders(ctx context.Context, info *tap.Info) (context
 		}
 		return ctx, nil
 	}
+
 	err = c.finishCall(ctx, method, start, err)
 	if isLianaMethod(method) {
 		c.auditCall(ctx, method, caller, nil, nil, start, err)
@@ -68,6 +71,7 @@ func (c *interceptor) authorizeHeaders(ctx context.Context, method string, heade
 	if !isLianaMethod(method) {
 		return nil, nil
 	}
+
 	var authorization string
 	if v := header["authorization"]; len(v) > 0 {
 		authorization = v[0]
@@ -79,6 +83,7 @@ func (c *interceptor) authorizeHeaders(ctx context.Context, method string, heade
 	if err != nil {
 		return nil, err
 	}
+
 	if err := c.admitConn(ctx, caller, method); err != nil {
 		return caller, err
 	}
@@ -129,6 +134,7 @@ func checkEdgeTypes(caller *auth.Caller, schema *graph.Schema, req any) error {
 		// Metrics are forbidden even if the request also reads allowed edges.
 		return caller.CheckEdgeTypes(nil, schema.EdgeNameByIdentity)
 	}
+
 	var types []string
 	if m, ok := req.(interface{ ProtoReflect() protoreflect.Message }); ok {
 		types = appendEdgeTypes(m.ProtoReflect(), nil)
@@ -138,11 +144,13 @@ func checkEdgeTypes(caller *auth.Caller, schema *graph.Schema, req any) error {
 			types = append(types, def.Edges[0].Name)
 		}
 	}
+
 	for i, name := range types {
 		if def, ok := schema.EdgeTypeByInverse(name); ok {
 			types[i] = def.Name
 		}
 	}
+
 	return caller.CheckEdgeTypes(types, schema.EdgeNameByIdentity)
 }
 
@@ -201,12 +209,15 @@ func (s *authorizedStream) RecvMsg(m any) error {
 	if err := s.ServerStream.RecvMsg(m); err != nil {
 		return err
 	}
+
 	if s.audited && s.firstRequest == nil {
 		s.firstRequest = m
 	}
+
 	if err := admitRequest(s.caller, m); err != nil || s.schema == nil {
 		return err
 	}
+
 	current := s.interceptor.schema()
 	return cmp.Or(current.CheckRevision(s.schema.Revision()), checkEdgeTypes(s.caller, current, m))
 }

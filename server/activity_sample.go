@@ -51,6 +51,7 @@ func (s *Server) resourceUsage(a *Attachment) *pb.NodeActivity {
 		Ready:       s.Readiness() == nil,
 		MemoryBytes: memoryBytes(),
 	}
+
 	if a.Sink != nil {
 		node.HasSink, node.SinkLagSeconds = true, sinkLag(a.Sink.Health())
 	}
@@ -84,6 +85,7 @@ func (c *interceptor) sample(now time.Time) activity.Sample {
 	for caller, usage := range c.authenticator.Usage() { // any order: fills a map
 		out.Callers[caller] = activity.Usage(usage)
 	}
+
 	for _, name := range m.names {
 		mm := m.methods[name]
 		method := activity.Method{Name: strings.TrimPrefix(name, "/"), Calls: readCallStats(mm.seconds)}
@@ -97,11 +99,13 @@ func (c *interceptor) sample(now time.Time) activity.Sample {
 		default:
 			method.Kind = activity.Other
 		}
+
 		for _, code := range serverErrorCodes {
 			method.Calls.Failed += uint64(readMetric(mm.byCode[code]).GetCounter().GetValue())
 		}
 		out.Methods = append(out.Methods, method)
 	}
+
 	out.RESP = readCallStats(m.respSeconds)
 	return out
 }

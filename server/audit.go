@@ -116,6 +116,7 @@ func summarizeRequest(schema *graph.Schema, req any) string {
 	if !ok {
 		return ""
 	}
+
 	var parts []string
 	r := m.ProtoReflect()
 	for i := range r.Descriptor().Fields().Len() {
@@ -141,6 +142,7 @@ func summarizeRequest(schema *graph.Schema, req any) string {
 			parts = append(parts, fmt.Sprintf("%s=%v", f.Name(), r.Get(f)))
 		}
 	}
+
 	return strings.Join(parts, " ")
 }
 

@@ -218,6 +218,7 @@ func (c Config) validateAddrs() error {
 		}
 		taken[a.addr] = a.field
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -260,11 +261,13 @@ func (c Config) validateRanges() error {
 			"limits.max_call_bytes: %d is less than limits.max_message_bytes (allowed: %d or more)",
 			l.MaxCallBytes, l.MaxMessageBytes)
 	}
+
 	var ageErr error
 	if l.MaxConnectionAge != 0 && l.MaxConnectionAge < minConnectionAge {
 		ageErr = fmt.Errorf("limits.max_connection_age: %v is out of range (allowed: %v or more, or 0 for no limit)",
 			l.MaxConnectionAge, minConnectionAge)
 	}
+
 	return errors.Join(
 		checkRange("stop_timeout", c.StopTimeout, 100*time.Millisecond, maxStopTimeout),
 		checkMin("slow_call_threshold", c.SlowCallThreshold, 0),

@@ -15,6 +15,7 @@ func (s *Server) NodeHealth(a *Attachment) health.Node {
 		n.DiskLow = level != diskspace.OK
 		n.DiskFree = free
 	}
+
 	n.ExhaustedLimits = s.exhaustedLimits()
 	n.MedianReadLatency = s.recorder.MedianReadLatency()
 	if a.Clock != nil {

@@ -138,6 +138,7 @@ func (s *Server) requireRole(role auth.Role, next http.Handler) http.Handler {
 					func() string { return rpcerr.Truncate(r.URL.RawQuery, maxLoggedString) }, start, code)
 			}()
 		}
+
 		if err == nil {
 			err = caller.CheckRole(role)
 		}
@@ -151,6 +152,7 @@ func (s *Server) requireRole(role auth.Role, next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
+
 		v := rpcerr.Classify(err)
 		if code = v.Code; code == codes.Unauthenticated {
 			w.Header().Set("WWW-Authenticate", `Basic realm="Enter a Liana API key as the password"`)
@@ -203,6 +205,7 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Query().Has("caught_up") {
 		report.NotReady = cmp.Or(report.NotReady, report.NotCaughtUp)
 	}
+
 	body := readyzResponse{Ready: true, Health: report.State().String(), Shards: []readyzShard{}}
 	for _, p := range report.Problems {
 		if !slices.Contains(body.Conditions, p.Condition) {
@@ -212,6 +215,7 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	if err := report.NotReady; err != nil {
 		body.Ready, body.Reason = false, rpcerr.FirstLine(err.Error())
 	}
+
 	if a := s.attached.Load(); a != nil {
 		for _, st := range a.Backend.Status() {
 			body.Shards = append(body.Shards, readyzShard{
@@ -226,6 +230,7 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 			})
 		}
 	}
+
 	w.Header().Set("Content-Type", "application/json")
 	if !body.Ready {
 		w.WriteHeader(http.StatusServiceUnavailable)

@@ -69,6 +69,7 @@ func newInterceptor(cfg Config, log *slog.Logger, m *callMetrics) (*interceptor,
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	return &interceptor{
 		limits:        cfg.Limits,
@@ -183,6 +184,7 @@ func (s *serverStream) Context() context.Context { return s.ctx }
 func (s *serverStream) SendMsg(m any) error {
 	done := make(chan error, 1)
 	s.interceptor.streamIO.Go(func() { done <- s.ServerStream.SendMsg(m) })
+
 	timeout := time.NewTimer(s.interceptor.limits.RequestTimeout)
 	defer timeout.Stop()
 	ended := s.ctx.Done()

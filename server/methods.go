@@ -31,6 +31,7 @@ func loadMethodTable(files *protoregistry.Files) (methodTable, error) {
 		pb.MethodPolicy_ADMIN:  auth.Admin,
 		pb.MethodPolicy_BACKUP: auth.Backup,
 	}
+
 	table := methodTable{}
 	var errs []error
 	files.RangeFilesByPackage("liana.v1", func(file protoreflect.FileDescriptor) bool {
@@ -52,6 +53,7 @@ func loadMethodTable(files *protoregistry.Files) (methodTable, error) {
 		}
 		return true
 	})
+
 	return table, errors.Join(errs...)
 }
 

@@ -70,6 +70,7 @@ func newCallMetrics(reg prometheus.Registerer) *callMetrics {
 		}),
 		methods: map[string]*methodMetrics{},
 	}
+
 	outcomes := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "liana_mutations_total",
 		Help: "Edge mutations by outcome.",
@@ -79,6 +80,7 @@ func newCallMetrics(reg prometheus.Registerer) *callMetrics {
 			m.outcomes[n] = outcomes.WithLabelValues(strings.ToLower(name))
 		}
 	}
+
 	reg.MustRegister(m.total, m.seconds, m.panics, m.frames, m.respSeconds, m.batchSeconds, outcomes)
 	m.addMethod(otherMethods)
 	return m
@@ -143,6 +145,7 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	s := n.server
 	emit := emitter{ch: ch}
 	emit.health(s.recentHealth())
+
 	emit.gauge("liana_grpc_calls_in_flight", "Unary calls in flight.", float64(s.interceptor.shared.calls.Used()))
 	emit.gauge("liana_grpc_request_bytes_in_flight", "Encoded size of the large requests in flight.",
 		float64(s.interceptor.shared.requestBytes.Used()))
@@ -151,18 +154,22 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, l := range s.allLimits() {
 		emit.limit(l.Usage())
 	}
+
 	emit.resp(s.resp.Stats())
 	emit.callers(s.interceptor.authenticator.Usage())
+
 	a := s.attached.Load()
 	if a == nil {
 		return
 	}
+
 	emit.gauge("liana_build_info", "Always 1. The label holds the version of the binary.", 1, "version", a.Node.Version)
 	expiries := s.certs.Expiries()
 	if a.Certificates != nil {
 		expiries = append(expiries, a.Certificates()...)
 	}
 	emit.certificates(expiries)
+
 	if a.Clock != nil && a.Clock.Check() == nil {
 		emit.gauge("liana_clock_offset_seconds", "How far the node's wall clock is ahead of the cluster time.",
 			a.Clock.Reading().Offset().Round(time.Millisecond).Seconds())
@@ -173,9 +180,11 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		emit.gauge("liana_disk_writes_rejected",
 			"1 if writes are rejected for lack of disk space, 2 if deletes are also rejected.", float64(level))
 	}
+
 	for _, st := range a.Backend.Status() {
 		emit.shard(st)
 	}
+
 	emit.gauge("liana_backup_last_success_timestamp_seconds",
 		"Unix time at which the last backup of the cluster was completed, or 0 if there is none.",
 		float64(a.Cluster.LastBackup()))
@@ -184,6 +193,7 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		"Unix time at which the recoverable range starts, or 0 if no range is confirmed.", float64(start))
 	emit.gauge("liana_backup_archive_timestamp_seconds",
 		"Unix time at which the last confirmed recoverable range ends, or 0 without backups.", float64(end))
+
 	emit.scrub(a.Cluster.ScrubStats())
 	emit.autoSplits(a.Cluster.AutoSplitStats())
 	if a.ReadStats != nil {
@@ -197,6 +207,7 @@ func (n nodeCollector) Collect(ch chan<- prometheus.Metric) {
 		emit.admission("small", small)
 		emit.admission("batch", batch)
 	}
+
 	if a.Cache != nil {
 		for _, f := range a.Cache.LocalStats() {
 			emit.cache(f)

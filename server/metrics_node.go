@@ -54,6 +54,7 @@ func (e emitter) shard(st replica.Status) {
 		boolToFloat(st.Raft.DiskProblem != ""), "shard", id)
 	e.counter("liana_shard_slow_disk_leader_transfers_total", "Leadership transfers caused by a slow disk.",
 		float64(st.Raft.SlowDiskTransfers), "shard", id)
+
 	e.counter("liana_shard_snapshots_applied_total", "Raft snapshots received from other replicas and applied.",
 		float64(st.Raft.SnapshotsInstalled), "shard", id)
 	e.gauge("liana_shard_raft_log_bytes", "Estimated size of the Raft log. It grows while another replica is down.",
@@ -62,6 +63,7 @@ func (e emitter) shard(st replica.Status) {
 		"shard", id)
 	e.counter("liana_shard_apply_seconds_total", "Time spent applying Raft log entries.",
 		st.Raft.ApplyTime.Seconds(), "shard", id)
+
 	e.gauge("liana_shard_applied_index", "Index of the last applied Raft log entry.", float64(st.Applied), "shard", id)
 	e.gauge("liana_shard_position", "Position of the latest change to a list or counter.", float64(st.Position),
 		"shard", id)
@@ -77,6 +79,7 @@ func (e emitter) shard(st replica.Status) {
 		float64(st.EarlyDeliveries), "shard", id)
 	e.gauge("liana_shard_staleness_seconds", "Upper bound on the staleness of the replica. It is 0 on the leader.",
 		st.Raft.Age.Seconds(), "shard", id)
+
 	e.counter("liana_shard_reads_total", "Lists and counters read from the replica.", float64(st.Reads), "shard", id)
 	e.counter("liana_shard_commands_total", "Write commands that the replica proposed as leader.",
 		float64(st.Raft.Commands), "shard", id)
@@ -85,6 +88,7 @@ func (e emitter) shard(st replica.Status) {
 	e.counter("liana_shard_appends_received_total", "Raft messages with entries or a commit index from the leader.",
 		float64(st.Raft.AppendsReceived), "shard", id)
 	e.commitLatency(id, st.Raft.Latency)
+
 	e.gauge("liana_change_log_entries", "Changes retained in the shard's change log.", float64(st.Log.Entries),
 		"shard", id)
 	e.gauge("liana_change_log_bytes", "Uncompressed size of the shard's change log.", float64(st.Log.Bytes),
@@ -96,6 +100,7 @@ func (e emitter) shard(st replica.Status) {
 			"Lower bound on the Unix time of the oldest retained change.",
 			float64(st.Log.Since.UnixMilli())/1000, "shard", id)
 	}
+
 	e.gauge("liana_shard_outbox_pending", "Changes waiting for delivery to other shards.", float64(st.OutboxPending),
 		"shard", id)
 	e.gauge("liana_shard_expiry_lag_seconds", "How far the leader is behind in deleting expired edges.",
@@ -166,6 +171,7 @@ func (e emitter) cache(stat backend.CacheStat) {
 func (e emitter) store(name string, s kv.Stats) {
 	gauge := func(metric, help string, v float64) { e.gauge("liana_store_"+metric, help, v, "store", name) }
 	counter := func(metric, help string, v float64) { e.counter("liana_store_"+metric, help, v, "store", name) }
+
 	gauge("disk_bytes", "Size of the live SSTables and write-ahead logs.", float64(s.DiskBytes))
 	gauge("memtable_bytes", "Memory used by memtables.", float64(s.MemTableBytes))
 	gauge("block_cache_bytes", "Memory used by the block cache.", float64(s.BlockCacheBytes))

@@ -46,12 +46,14 @@ func (s *Server) limitUnauthenticated(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
+
 		cost := httpRequestCost
 		if r.ProtoMajor == 2 && r.ContentLength != 0 {
 			cost += http2BodyBuffer
 		}
 		conn.Reserve(cost)
 		defer conn.Release(cost)
+
 		next.ServeHTTP(w, r)
 		if r.ProtoMajor == 2 {
 			// Flush before the memory reservation is released, because a response that is blocked by flow

@@ -97,6 +97,7 @@ func (e emitter) resp(stats resp.Stats) {
 	e.counter("liana_resp_bytes_read_total", "Bytes received from Redis clients.", float64(stats.BytesIn))
 	e.counter("liana_resp_bytes_written_total", "Bytes sent to Redis clients.", float64(stats.BytesOut))
 	e.counter("liana_resp_batches_total", "Redis command batches executed.", float64(stats.Batches))
+
 	for _, d := range stats.Disconnects {
 		e.counter("liana_resp_connections_terminated_total",
 			"Connections closed by the server.", float64(d.N), "reason", d.Reason)

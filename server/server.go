@@ -99,6 +99,7 @@ func bind(
 	if err != nil {
 		return nil, errors.Join(err, grpcListener.Close())
 	}
+
 	s := &Server{
 		cfg:          cfg,
 		log:          log,
@@ -113,10 +114,12 @@ func bind(
 		started:      time.Now(),
 	}
 	s.interceptor.services = &s.services
+
 	s.tracer, err = tracing.Open(cfg.Tracing, log)
 	if err != nil {
 		return nil, errors.Join(err, grpcListener.Close(), httpListener.Close())
 	}
+
 	s.inproc = s.newInproc()
 	gateway, err := s.newGateway()
 	if err == nil {
@@ -128,6 +131,7 @@ func bind(
 		}
 		return nil, errors.Join(err, grpcListener.Close(), httpListener.Close())
 	}
+
 	if s.tracer != nil {
 		s.interceptor.tracer = s.tracer
 	}
@@ -135,6 +139,7 @@ func bind(
 	s.grpc = s.newGRPC()
 	s.recorder = activity.New(s.interceptor.sample(time.Now()))
 	s.http = s.newHTTP(reg, gateway)
+
 	s.serve()
 	return s, nil
 }
@@ -169,6 +174,7 @@ func (s *Server) newGRPC() *grpc.Server {
 	if s.certs != nil {
 		creds = credentials.NewTLS(s.certs.ServerConfig("h2"))
 	}
+
 	options := []grpc.ServerOption{
 		grpc.Creds(preAuthCredentials{creds}),
 		grpc.ForceServerCodecV2(protocodec.GRPC{Requests: true}),
@@ -197,16 +203,19 @@ func (s *Server) newGRPC() *grpc.Server {
 	if s.tracer != nil {
 		options = append(options, s.tracer.ServerOption())
 	}
+
 	g := grpc.NewServer(options...)
 	s.services.Register(g)
 	pb.RegisterMultiplexerServer(g, s.newMultiplexer())
 	healthpb.RegisterHealthServer(g, s.health)
 	reflection.Register(g)
+
 	for name, info := range g.GetServiceInfo() {
 		for _, m := range info.Methods {
 			s.interceptor.metrics.addMethod("/" + name + "/" + m.Name)
 		}
 	}
+
 	s.setHealth(false)
 	return g
 }
@@ -277,6 +286,7 @@ func (s *Server) Attach(a Attachment) {
 		Metrics:       c.metrics,
 		Log:           s.log,
 	})
+
 	c.schema = a.Backend.Schema
 	c.serving.Store(true)
 	s.attached.Store(&a)
@@ -337,6 +347,7 @@ const (
 func (s *Server) watchReadiness() {
 	tick := time.NewTicker(readyInterval)
 	defer tick.Stop()
+
 	serving := false
 	first := true
 	for {
@@ -345,10 +356,12 @@ func (s *Server) watchReadiness() {
 			return
 		case <-tick.C:
 		}
+
 		err := s.Readiness()
 		if (err == nil) == serving {
 			continue
 		}
+
 		serving = err == nil
 		s.setHealth(serving)
 		switch {
@@ -383,6 +396,7 @@ func (s *Server) setHealth(serving bool) {
 func (s *Server) Stop(ctx context.Context) error {
 	s.health.Shutdown()
 	s.interceptor.stop()
+
 	graceful := make(chan struct{})
 	go func() {
 		var servers sync.WaitGroup
@@ -391,8 +405,10 @@ func (s *Server) Stop(ctx context.Context) error {
 		servers.Wait()
 		close(graceful)
 	}()
+
 	respErr := make(chan error, 1)
 	go func() { respErr <- s.resp.Stop(ctx) }()
+
 	var err error
 	select {
 	case <-graceful:
@@ -405,10 +421,12 @@ func (s *Server) Stop(ctx context.Context) error {
 		<-graceful
 	}
 	err = errors.Join(err, <-respErr)
+
 	s.stopHTTP(ctx)
 	if s.tracer != nil {
 		s.tracer.Close()
 	}
+
 	s.interceptor.streamIO.Wait()
 	s.background.Wait()
 	s.interceptor.audit.close()

@@ -44,6 +44,7 @@ func (r *release) image(p platform) (v1.Image, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	layerFile := filepath.Join(r.work, p.String(), "layer.tar.gz")
 	if err := r.writeTar(layerFile, files); err != nil {
 		return nil, err
@@ -52,6 +53,7 @@ func (r *release) image(p platform) (v1.Image, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	created := v1.Time{Time: r.time}
 	image := mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON)
 	image, err = mutate.ConfigFile(image, &v1.ConfigFile{
@@ -64,6 +66,7 @@ func (r *release) image(p platform) (v1.Image, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return mutate.Append(image, mutate.Addendum{Layer: layer, History: v1.History{Created: created}})
 }
 
@@ -96,10 +99,12 @@ func (r *release) imageFiles(p platform) ([]entry, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var files []entry
 	for _, dir := range []string{"bin/", "etc/", "etc/ssl/", "etc/ssl/certs/", "home/", "licenses/"} {
 		files = append(files, entry{name: dir, mode: 0o755})
 	}
+
 	return slices.Concat(files, programs, licenses, []entry{
 		{name: "data/", mode: 0o755, owner: userID},
 		{name: "home/liana/", mode: 0o755, owner: userID},
@@ -129,12 +134,14 @@ func (r *release) saveImage(p platform, image v1.Image) error {
 	if err != nil {
 		return err
 	}
+
 	manifest, err := image.Manifest()
 	if err != nil {
 		return err
 	}
 	blob := func(d v1.Descriptor) string { return path.Join("blobs", d.Digest.Algorithm, d.Digest.Hex) }
 	docker := tarball.Descriptor{Config: blob(manifest.Config), Layers: []string{blob(manifest.Layers[0])}}
+
 	for _, tag := range []string{string(r.version), "latest"} {
 		docker.RepoTags = append(docker.RepoTags, "liana:"+tag)
 		names := layout.WithAnnotations(map[string]string{
@@ -146,10 +153,12 @@ func (r *release) saveImage(p platform, image v1.Image) error {
 			return err
 		}
 	}
+
 	dockerJSON, err := json.Marshal(tarball.Manifest{docker})
 	if err != nil {
 		return err
 	}
+
 	entries, err := readTree(string(dir), "")
 	if err != nil {
 		return err

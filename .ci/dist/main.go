@@ -59,22 +59,26 @@ func run(repo, out, tag string, platforms, artifacts []string) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if r.work, err = os.MkdirTemp("", "liana-dist-"); err != nil {
 		return err
 	}
 	defer os.RemoveAll(r.work)
+
 	if err := r.checkOut(repo); err != nil {
 		return err
 	}
 	if r.version, err = r.chooseVersion(repo, tag); err != nil {
 		return err
 	}
+
 	if r.out, err = filepath.Abs(out); err != nil {
 		return err
 	}
 	if err := os.Mkdir(r.out, 0o755); err != nil {
 		return err
 	}
+
 	fmt.Printf("dist: building version %s from commit %.12s\n", r.version, r.commit)
 	if err := runSteps(steps); err != nil {
 		return errors.Join(err, os.RemoveAll(r.out)) // An incomplete release must not be published.
@@ -93,16 +97,19 @@ func (r *release) steps(artifacts []string) (map[string]func() error, error) {
 		"python":   r.packagePython,
 		"npm":      r.packageNPM,
 	}
+
 	steps := map[string]func() error{}
 	for _, name := range artifacts {
 		steps[name] = all[name]
 	}
+
 	if len(steps) == 0 || slices.ContainsFunc(artifacts, func(name string) bool { return all[name] == nil }) {
 		return nil, fmt.Errorf("ARTIFACTS is %q; choose from %v", artifacts, slices.Sorted(maps.Keys(all)))
 	}
 	if steps["images"] != nil && !slices.ContainsFunc(r.platforms, platform.hasImage) {
 		return nil, errors.New("images need a Linux platform; add one to PLATFORMS or remove images from ARTIFACTS")
 	}
+
 	return steps, nil
 }
 
@@ -140,6 +147,7 @@ func (r *release) checkOut(repo string) error {
 	if changes != "" {
 		return fmt.Errorf("a release is built from a commit; commit or stash these changes:\n%s", changes)
 	}
+
 	head, err := output(repo, nil, "git", "log", "-1", "--no-show-signature", "--format=%H %ct")
 	if err != nil {
 		return err
@@ -148,6 +156,7 @@ func (r *release) checkOut(repo string) error {
 	if _, err := fmt.Sscan(head, &r.commit, &seconds); err != nil {
 		return fmt.Errorf("git log printed %q: %w", head, err)
 	}
+
 	r.time, r.src = time.Unix(seconds, 0).UTC(), filepath.Join(r.work, "src")
 	archive := filepath.Join(r.work, "src.tar")
 	return r.runAll(repo, nil,

@@ -25,12 +25,14 @@ func (r *release) packageChart() error {
 	unpacked := filepath.Join(r.work, "chart")
 	v := string(r.version)
 	name := fmt.Sprintf("liana-%s.tgz", r.version)
+
 	err := errors.Join(
 		replaceOnce(filepath.Join(dir, "values.yaml"), `(?m)^  tag: ""`, fmt.Sprintf("  tag: %q", v)),
 		os.RemoveAll(filepath.Join(dir, "ci")), r.copyLicense(dir), os.Mkdir(unpacked, 0o755))
 	if err != nil {
 		return err
 	}
+
 	// Helm records the current time in a package, so its files are archived again.
 	err = r.runAll(r.work, nil,
 		[]string{"helm", "package", dir, "--version", v, "--app-version", v},
@@ -38,6 +40,7 @@ func (r *release) packageChart() error {
 	if err != nil {
 		return err
 	}
+
 	entries, err := readTree(unpacked, "")
 	if err != nil {
 		return err
@@ -50,6 +53,7 @@ func (r *release) packageChart() error {
 func (r *release) packageJava() error {
 	dir := filepath.Join(r.src, "proto/clients/java")
 	modules := []string{"liana-client", "liana-junit", "liana-spring-boot-starter"}
+
 	poms, err := filepath.Glob(filepath.Join(dir, "*", "pom.xml"))
 	nested, nestedErr := filepath.Glob(filepath.Join(dir, "*", "*", "pom.xml"))
 	poms = append(poms, nested...)
@@ -57,12 +61,14 @@ func (r *release) packageJava() error {
 	for _, pom := range append(poms, filepath.Join(dir, "pom.xml")) {
 		err = errors.Join(err, replaceOnce(pom, `<version>[0-9.]+-SNAPSHOT<`, fmt.Sprintf("<version>%s<", r.version)))
 	}
+
 	for _, module := range modules {
 		err = errors.Join(err, r.copyLicense(filepath.Join(dir, module, "src/main/resources/META-INF")))
 	}
 	if err != nil {
 		return err
 	}
+
 	err = r.runAll(dir, []string{"MAVEN_OPTS=-XX:TieredStopAtLevel=1 -XX:+UseSerialGC " + os.Getenv("MAVEN_OPTS")},
 		[]string{
 			"mvn", "-q", "-B", makeBOM, "package", "-pl", strings.Join(modules, ","), "-Dmaven.test.skip",
@@ -72,6 +78,7 @@ func (r *release) packageJava() error {
 	if err != nil {
 		return err
 	}
+
 	err = copyFile(filepath.Join(dir, "pom.xml"), filepath.Join(r.out, fmt.Sprintf("liana-parent-%s.pom", r.version)))
 	for _, module := range modules {
 		name := fmt.Sprintf("%s-%s", module, r.version)
@@ -81,10 +88,12 @@ func (r *release) packageJava() error {
 			bom := filepath.Join(dir, module, "target", "bom.json")
 			err = errors.Join(err, copyFile(bom, filepath.Join(r.out, name+".cdx.json")))
 		}
+
 		err = errors.Join(err,
 			copyFile(filepath.Join(dir, module, pom), filepath.Join(r.out, name+".pom")),
 			copyFile(filepath.Join(dir, module, "target", name+".jar"), filepath.Join(r.out, name+".jar")))
 	}
+
 	return err
 }
 
@@ -96,11 +105,13 @@ func (r *release) packagePython() error {
 	venv := filepath.Join(r.work, "venv")
 	project := filepath.Join(dir, "pyproject.toml")
 	python := filepath.Join(venv, "bin/python")
+
 	err := errors.Join(r.copyLicense(dir),
 		replaceOnce(project, `(?m)^version = .*$`, fmt.Sprintf("version = %q", r.version.python())))
 	if err != nil {
 		return err
 	}
+
 	text, err := os.ReadFile(project)
 	if err != nil {
 		return err
@@ -109,6 +120,7 @@ func (r *release) packagePython() error {
 	if m := buildRequirements.FindSubmatch(text); m == nil || json.Unmarshal(m[1], &requires) != nil {
 		return errors.New("pyproject.toml must list build-system.requires on one line, in double quotes")
 	}
+
 	return r.runAll(dir, nil,
 		[]string{"python3", "-m", "venv", venv},
 		append([]string{python, "-m", "pip", "install", "--disable-pip-version-check", "--no-compile", hatchling},

@@ -66,6 +66,7 @@ func (r *release) compile() error {
 		if err := r.writeSBOM(p); err != nil {
 			return err
 		}
+
 		notices, err := r.thirdPartyNotices(p)
 		if err != nil {
 			return err
@@ -77,6 +78,7 @@ func (r *release) compile() error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -99,8 +101,10 @@ func (r *release) thirdPartyNotices(p platform) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	modules := append(strings.Split(list, "\n"), "uPlot\t"+filepath.Join(r.src, uPlotDir))
 	slices.Sort(modules)
+
 	notices := []byte(noticesHeader)
 	for _, line := range slices.Compact(modules) {
 		module, dir, _ := strings.Cut(line, "\t")
@@ -108,10 +112,12 @@ func (r *release) thirdPartyNotices(p platform) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		files = slices.DeleteFunc(files, func(f os.DirEntry) bool { return !licenseFile.MatchString(f.Name()) })
 		if len(files) == 0 {
 			return nil, fmt.Errorf("%s has no file that matches %s; check its license", module, licenseFile)
 		}
+
 		for _, f := range files {
 			text, err := os.ReadFile(filepath.Join(dir, f.Name()))
 			if err != nil {
@@ -120,6 +126,7 @@ func (r *release) thirdPartyNotices(p platform) ([]byte, error) {
 			notices = fmt.Appendf(notices, "\n======== %s: %s\n\n%s", module, f.Name(), text)
 		}
 	}
+
 	return notices, nil
 }
 
@@ -131,6 +138,7 @@ func (r *release) writeArchives() error {
 			return err
 		}
 	}
+
 	for _, p := range r.platforms {
 		entries := []entry{{name: r.name(p) + "/", mode: 0o755}}
 		for _, dir := range []string{r.binDir(p), r.licenseDir(p), docs} {
@@ -140,9 +148,11 @@ func (r *release) writeArchives() error {
 			}
 			entries = append(entries, files...)
 		}
+
 		if err := r.writeTar(filepath.Join(r.out, r.name(p)+".tar.gz"), entries); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

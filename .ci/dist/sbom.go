@@ -54,6 +54,7 @@ func (r *release) linkedModules(p platform) ([]cyclonedx.Component, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		versions["stdlib"] = strings.TrimPrefix(info.GoVersion, "go")
 		for _, module := range info.Deps {
 			switch {
@@ -66,6 +67,7 @@ func (r *release) linkedModules(p platform) ([]cyclonedx.Component, error) {
 			}
 		}
 	}
+
 	var components []cyclonedx.Component
 	for _, name := range slices.Sorted(maps.Keys(versions)) {
 		components = append(components, library("golang", name, versions[name]))

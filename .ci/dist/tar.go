@@ -27,10 +27,12 @@ func readTree(dir, prefix string) (entries []entry, err error) {
 		if err != nil || name == "." {
 			return err
 		}
+
 		info, err := d.Info()
 		if err != nil {
 			return err
 		}
+
 		e := entry{name: path.Join(prefix, name), mode: 0o644}
 		if info.Mode()&0o100 != 0 {
 			e.mode = 0o755
@@ -40,6 +42,7 @@ func readTree(dir, prefix string) (entries []entry, err error) {
 		} else {
 			e.data, err = fs.ReadFile(tree, name)
 		}
+
 		entries = append(entries, e)
 		return err
 	})
@@ -54,12 +57,14 @@ func (r *release) writeTar(file string, entries []entry) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+
 	var w io.Writer = f
 	if strings.HasSuffix(file, "gz") {
 		compressor := gzip.NewWriter(f)
 		defer func() { err = errors.Join(err, compressor.Close()) }()
 		w = compressor
 	}
+
 	archive := tar.NewWriter(w)
 	for _, e := range entries {
 		header := &tar.Header{
@@ -77,6 +82,7 @@ func (r *release) writeTar(file string, entries []entry) (err error) {
 			return err
 		}
 	}
+
 	return archive.Close()
 }
 

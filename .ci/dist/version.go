@@ -39,6 +39,7 @@ func (r *release) chooseVersion(repo, requested string) (version, error) {
 	if requested != "" {
 		return parseVersion(requested)
 	}
+
 	list, err := output(repo, nil, "git", "tag", "--list", "--points-at", r.commit, "v*")
 	if err != nil {
 		return "", err
@@ -48,6 +49,7 @@ func (r *release) chooseVersion(repo, requested string) (version, error) {
 	} else if len(tags) == 1 {
 		return parseVersion(tags[0])
 	}
+
 	chart, err := os.ReadFile(filepath.Join(r.src, chartDir, "Chart.yaml"))
 	if err != nil {
 		return "", err
@@ -56,5 +58,6 @@ func (r *release) chooseVersion(repo, requested string) (version, error) {
 	if next == nil {
 		return "", fmt.Errorf("%s/Chart.yaml has no version", chartDir)
 	}
+
 	return parseVersion(fmt.Sprintf("v%s-dev.%s", next[1], r.time.Format("20060102150405")))
 }

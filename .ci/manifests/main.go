@@ -51,11 +51,13 @@ func chart(dir string) error {
 	if err != nil || len(files) == 0 {
 		return errors.Join(err, fmt.Errorf("%s/ci has no values files", dir))
 	}
+
 	for _, file := range files {
 		err = errors.Join(err, checked(file, func(string, []byte) error {
 			if _, err := helm("lint", "--strict", dir, "--values", file); err != nil {
 				return err
 			}
+
 			objects, err := helm("template", "liana", dir, "--values", file)
 			if err != nil {
 				return err
@@ -63,6 +65,7 @@ func chart(dir string) error {
 			return kubernetes(objects)
 		}))
 	}
+
 	return err
 }
 
@@ -88,6 +91,7 @@ func kubernetes(text []byte) error {
 		if err := yaml.Unmarshal(part, &head); err != nil {
 			return fmt.Errorf("object %d: %w", i+1, err)
 		}
+
 		kinds := map[string]any{
 			"v1 ConfigMap":                            &corev1.ConfigMap{},
 			"v1 Service":                              &corev1.Service{},
@@ -97,15 +101,18 @@ func kubernetes(text []byte) error {
 			"apps/v1 Deployment":                      &appsv1.Deployment{},
 			"monitoring.coreos.com/v1 ServiceMonitor": &monitoringv1.ServiceMonitor{},
 		}
+
 		name := head.APIVersion + " " + head.Kind
 		object := kinds[name]
 		if object == nil {
 			return fmt.Errorf("object %d: unsupported kind %q", i+1, name)
 		}
+
 		if err := yaml.UnmarshalStrict(part, object); err != nil {
 			return fmt.Errorf("object %d, %s: %w", i+1, name, err)
 		}
 	}
+
 	return nil
 }
 

@@ -107,20 +107,25 @@ func report(events io.Reader, log *json.Encoder) error {
 		if err := decoder.Decode(&e); err != nil {
 			return err
 		}
+
 		if output[e.Package] == nil {
 			output[e.Package] = map[string][]string{}
 		}
 		running := output[e.Package]
+
 		done := e.Action == "pass" || e.Action == "fail" || e.Action == "skip"
 		switch {
 		case e.Test == "" && e.Action == "fail": // A panic or timeout leaves tests without a result.
 			for _, test := range slices.Sorted(maps.Keys(running)) {
 				fmt.Print(strings.Join(running[test], ""))
 			}
+
 		case e.Test == "" && e.Output != "PASS\n":
 			fmt.Print(e.Output)
+
 		case e.Test != "" && e.Action == "output" && !strings.HasPrefix(e.Output, "=== "):
 			running[e.Test] = append(running[e.Test], e.Output)
+
 		case e.Test != "" && done:
 			if e.Action == "fail" {
 				lines := running[e.Test]
@@ -129,12 +134,14 @@ func report(events io.Reader, log *json.Encoder) error {
 			} else if e.Action == "skip" {
 				e.Output = strings.Join(running[e.Test], "")
 			}
+
 			delete(running, e.Test)
 			if err := log.Encode(e); err != nil {
 				return err
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -193,6 +200,7 @@ func check(logPath string, allowedPaths []string) error {
 		}
 		allowed = append(allowed, patterns...)
 	}
+
 	ran := map[string]bool{}
 	skipped := map[string]string{}
 	err := readLog(logPath, func(e event) {
@@ -205,6 +213,7 @@ func check(logPath string, allowedPaths []string) error {
 	if err != nil {
 		return err
 	}
+
 	unexpected := 0
 	for _, name := range slices.Sorted(maps.Keys(skipped)) {
 		switch {
@@ -216,6 +225,7 @@ func check(logPath string, allowedPaths []string) error {
 			unexpected++
 		}
 	}
+
 	if unexpected > 0 {
 		return fmt.Errorf("%d tests never ran; make them run, or list them with a reason in %s",
 			unexpected, allowedPaths[0])
@@ -223,6 +233,7 @@ func check(logPath string, allowedPaths []string) error {
 	if len(ran) == 0 {
 		return fmt.Errorf("%s has no test results", logPath)
 	}
+
 	fmt.Println(len(ran), "tests and subtests ran")
 	return nil
 }

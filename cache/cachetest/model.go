@@ -107,6 +107,7 @@ func (m *Model) owner(s graph.Slot) *shard {
 func (m *Model) Apply(cs ...graph.Change) []graph.Change {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	var applied []graph.Change
 	entry := map[uint32]graph.Position{}
 	for _, c := range cs {
@@ -114,16 +115,19 @@ func (m *Model) Apply(cs ...graph.Change) []graph.Change {
 		if !m.mutate(&c) {
 			continue
 		}
+
 		sh := m.owner(c.Slot)
 		if !m.SharedPositions || entry[sh.Shard] == 0 {
 			sh.counter++
 			entry[sh.Shard] = sh.counter
 		}
 		c.Position = sh.counter
+
 		sh.log = append(sh.log, c)
 		m.record(&c)
 		applied = append(applied, c)
 	}
+
 	return applied
 }
 
@@ -132,29 +136,35 @@ func (m *Model) mutate(c *graph.Change) bool {
 	if c.Counter.Key != "" {
 		return true
 	}
+
 	if c.Kind == graph.CounterChanged {
 		row := m.metrics[c.List.Vertex]
 		if row == nil {
 			row = map[graph.Metric]cache.Field{}
 			m.metrics[c.List.Vertex] = row
 		}
+
 		if c.Deleted {
 			_, existed := row[c.Counter.Metric]
 			delete(row, c.Counter.Metric)
 			return existed
 		}
+
 		row[c.Counter.Metric] = fieldOf(c)
 		return true
 	}
+
 	l := m.lists[c.List]
 	if l == nil {
 		l = map[uint64]edgeValue{}
 		m.lists[c.List] = l
 	}
+
 	old, existed := l[c.Edge.Neighbor]
 	if existed != (c.Kind != graph.EdgeAdded) {
 		return false
 	}
+
 	switch c.Kind {
 	case graph.EdgeDeleted:
 		c.Edge.Time = old.time
@@ -182,11 +192,14 @@ func (m *Model) record(c *graph.Change) {
 	if c.Counter.Key != "" {
 		return
 	}
+
 	if !m.RecordHistory {
 		return
 	}
+
 	at := cache.Version{Timeline: m.timeline, Position: c.Position}
 	now := time.Now()
+
 	if c.Kind == graph.CounterChanged {
 		k := metricKey{c.List.Vertex, c.Counter.Metric}
 		v := cache.Absent
@@ -196,6 +209,7 @@ func (m *Model) record(c *graph.Change) {
 		m.values[k] = append(m.values[k], version{at: at, since: now, value: v})
 		return
 	}
+
 	m.history[c.List] = append(m.history[c.List], version{at: at, since: now, edges: m.edges(c.List)})
 }
 
@@ -255,11 +269,14 @@ func (m *Model) Entry(k *cache.Key) cache.Entry {
 
 func (m *Model) entry(k *cache.Key) cache.Entry {
 	e := cache.Entry{At: cache.Version{Timeline: m.timeline, Position: m.owner(k.Slot).counter}}
+
 	switch k.Kind {
 	case cache.KindRow:
 		e.Row = m.row(k.Vertex)
+
 	case cache.KindWindow:
 		e.Window = m.window(k.List())
+
 	case cache.KindChunk:
 		c := &cache.Chunk{Bits: make([]byte, cache.ChunkBytes)}
 		n := 0
@@ -273,6 +290,7 @@ func (m *Model) entry(k *cache.Key) cache.Entry {
 			e.Chunk = c
 		}
 	}
+
 	return e
 }
 
@@ -424,10 +442,12 @@ func (m *Model) Trim(keep uint64) {
 func (m *Model) Split(at graph.Slot) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	parent := m.owner(at)
 	if at <= parent.First {
 		return
 	}
+
 	child := &shard{ShardDescriptor: parent.ShardDescriptor, counter: parent.counter, floor: parent.counter}
 	child.Shard = uint32(len(m.shards) + 1)
 	child.First, parent.Last = at, at-1
@@ -435,10 +455,12 @@ func (m *Model) Split(at graph.Slot) {
 		child.counter = 0
 		child.floor = 0
 	}
+
 	m.shards = append(m.shards, child)
 	if m.Bugs.SplitResetsPosition {
 		return
 	}
+
 	child.counter++ // The split counts as a change to each moved slot.
 	child.floor = child.counter
 	for s := child.First; s <= child.Last; s++ {
@@ -453,22 +475,26 @@ type Backup struct{ m *Model }
 func (m *Model) Backup() Backup {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	b := &Model{
 		last:    maps.Clone(m.last),
 		lists:   map[graph.ListKey]map[uint64]edgeValue{},
 		metrics: map[graph.Vertex]map[graph.Metric]cache.Field{},
 	}
+
 	for l, s := range m.lists {
 		b.lists[l] = maps.Clone(s)
 	}
 	for v, r := range m.metrics {
 		b.metrics[v] = maps.Clone(r)
 	}
+
 	for _, sh := range m.shards {
 		c := *sh
 		c.log = slices.Clone(sh.log)
 		b.shards = append(b.shards, &c)
 	}
+
 	return Backup{b}
 }
 
@@ -477,18 +503,22 @@ func (m *Model) Backup() Backup {
 func (m *Model) Restore(b Backup, r *rand.Rand) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if !m.Bugs.RestoreKeepsTimeline {
 		m.timeline = graph.Timeline(r.Uint64() | 1)
 	}
+
 	m.lists = b.m.lists
 	m.metrics = b.m.metrics
 	m.last = b.m.last
 	m.shards = b.m.shards
+
 	now := time.Now()
 	for l := range m.history {
 		at := cache.Version{Timeline: m.timeline, Position: m.last[m.SlotOf(l.Vertex)]}
 		m.history[l] = append(m.history[l], version{at: at, since: now, edges: m.edges(l)})
 	}
+
 	for k := range m.values {
 		v := cache.Absent
 		if f, ok := m.metrics[k.vertex][k.metric]; ok {

@@ -15,20 +15,24 @@ func evaluate(q *Query, edges []cache.Edge, value cache.Field) Result {
 	in := func(e cache.Edge) bool {
 		return e.Time >= q.Page.Since && (e.Time < q.Page.Until || q.Page.Until == 1<<63-1)
 	}
+
 	switch q.Kind {
 	case HasEdge:
 		a.Found = slices.ContainsFunc(edges, func(e cache.Edge) bool { return e.Neighbor == q.Neighbor })
+
 	case GetEdge:
 		if i := slices.IndexFunc(edges, func(e cache.Edge) bool { return e.Neighbor == q.Neighbor }); i >= 0 {
 			a.Found = true
 			a.Value = edges[i].Time
 		}
+
 	case CountEdges:
 		for _, e := range edges {
 			if in(e) {
 				a.Count++
 			}
 		}
+
 	case ListPage:
 		skip := q.Page.Skip
 		for i := len(edges) - 1; i >= 0; i-- {
@@ -41,18 +45,21 @@ func evaluate(q *Query, edges []cache.Edge, value cache.Field) Result {
 				skip--
 				continue
 			}
+
 			if len(a.Edges) == q.Page.Limit {
 				a.More = true
 				break
 			}
 			a.Edges = append(a.Edges, e)
 		}
+
 	case ReadMetric:
 		if value > cache.Absent {
 			a.Found = true
 			a.Value = int64(value)
 		}
 	}
+
 	return a
 }
 
@@ -75,8 +82,10 @@ type Invocation struct {
 func (m *Model) Check(inv *Invocation, a *Result, t *graph.Token) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	q := &inv.Query
 	states := m.states(q)
+
 	existed := false
 	valid := false
 	number := numberOf(t, q.Slot)
@@ -85,12 +94,14 @@ func (m *Model) Check(inv *Invocation, a *Result, t *graph.Token) error {
 		if !equalResults(a, &want) {
 			continue
 		}
+
 		existed = true
 		if m.withinBound(inv, states, i) && covers(states, i, inv.Token.Timeline, numberOf(&inv.Token, q.Slot)) &&
 			covers(states, i, t.Timeline, number) {
 			valid = true
 		}
 	}
+
 	switch {
 	case !existed:
 		return fmt.Errorf("%v: result %+v matches no state in the history", describe(q), *a)

@@ -67,11 +67,13 @@ func NewReader(storage Storage, source cache.Source, poller *cache.Poller) *Read
 func (r *Reader) Read(ctx context.Context, opt Options, qs []Query, results []Result) (graph.Token, error) {
 	out := opt.Token
 	out.Seen, out.Pending = slices.Clone(out.Seen), slices.Clone(out.Pending)
+
 	done := make([]bool, len(qs))
 	for i := range qs {
 		if done[i] {
 			continue
 		}
+
 		var batch []int
 		for j := i; j < len(qs); j++ {
 			if !done[j] && (qs[i].Kind == ListPage) == (qs[j].Kind == ListPage) && qs[i].window() == qs[j].window() {
@@ -79,6 +81,7 @@ func (r *Reader) Read(ctx context.Context, opt Options, qs []Query, results []Re
 				done[j] = true
 			}
 		}
+
 		read := r.lookup
 		if qs[i].Kind == ListPage {
 			read = r.readPages
@@ -87,11 +90,13 @@ func (r *Reader) Read(ctx context.Context, opt Options, qs []Query, results []Re
 		if err != nil {
 			return graph.Token{}, err
 		}
+
 		for _, s := range t.Seen {
 			Observe(&out, s.Slot, cache.Version{Timeline: t.Timeline, Position: s.Position})
 		}
 		out.Overflow = out.Overflow || t.Overflow
 	}
+
 	return out, nil
 }
 
@@ -111,6 +116,7 @@ func (r *Reader) lookup(
 		q := &qs[i]
 		lookups[j] = graph.Lookup{Kind: graph.LookupKind(q.Kind), List: q.List, Neighbor: q.Neighbor, Metric: q.Metric}
 	}
+
 	t, err := r.Lookup(ctx, graph.ReadOptions{Token: &opt.Token}, lookups, qs[batch[0]].window(), found)
 	for j, i := range batch {
 		f := found[j]
@@ -135,12 +141,14 @@ func (r *Reader) readPages(
 	for j, i := range batch {
 		pages[j], queries[j] = cache.Page{List: qs[i].List, Query: qs[i].Page}, qs[i]
 	}
+
 	if t, ok := r.ReadPages(ctx, graph.ReadOptions{Token: &opt.Token}, pages); ok {
 		for j, i := range batch {
 			results[i] = Result{Edges: pages[j].Edges, More: pages[j].More}
 		}
 		return t, nil
 	}
+
 	t, err := r.storage.Read(ctx, opt, queries, found)
 	for j, i := range batch {
 		results[i] = found[j]
@@ -168,6 +176,7 @@ func (s lookupStorage) Lookup(
 			Page:     cache.PageQuery{Since: w.Since, Until: w.Until},
 		}
 	}
+
 	t, err := s.Read(ctx, Options{Token: *ro.Token}, qs, results)
 	for i, r := range results {
 		if qs[i].Kind == GetEdge {

@@ -45,6 +45,7 @@ func Run(t *testing.T, build func(t *testing.T, m *Model) Stack) {
 			m := NewModel(8)
 			w := &harness{t: t, m: m, s: build(t, m), poller: cache.NewPoller(stalenessBound)}
 			w.reader = NewReader(m, w.s.Source, w.poller)
+
 			for s := range m.Slots { // Read every slot once, because the poller ignores unread slots.
 				w.read(has(Like(uint64(s)), 1))
 			}
@@ -91,13 +92,16 @@ func (w *harness) sync() {
 // three times to exercise missing, newly filled and already cached entries.
 func (w *harness) read(qs ...Query) {
 	w.t.Helper()
+
 	for i := range qs {
 		qs[i].Slot = w.m.SlotOf(qs[i].List.Vertex)
 	}
+
 	want := make([]Result, len(qs))
 	for i := range qs {
 		want[i] = evaluate(&qs[i], w.m.edgesOf(qs[i].List), w.m.valueOf(&qs[i]))
 	}
+
 	for round := range 3 {
 		results := make([]Result, len(qs))
 		if _, err := w.reader.Read(context.Background(), Options{Token: w.token}, qs, results); err != nil {
@@ -201,11 +205,13 @@ func testWindowBoundary(t *testing.T, w *harness) {
 	w.m.Apply(cs...)
 	w.seeAll(cs)
 	w.read(count(l))
+
 	for i := int64(999); i <= 1503; i++ {
 		w.write(Add(l, uint64(i), 10*i))
 		if i > 1003 && i%97 != 0 {
 			continue
 		}
+
 		for range 2 {
 			w.read(has(l, 1), has(l, 2), has(l, uint64(i)), has(l, uint64(i)+1), count(l), page(l, 20),
 				page(l, 998), page(l, 999), page(l, 1000), page(l, 1001))
@@ -241,6 +247,7 @@ func testBackDated(t *testing.T, w *harness) {
 	}
 	w.read(page(l, 30), count(l))
 	w.sync()
+
 	for i, c := range []graph.Change{
 		Add(l, 5000, 0), Add(l, 5001, 1003), Add(l, 1<<63, 1003), Add(l, 5002, -5), Add(l, 5003, 1000), Remove(l, 5000),
 		Update(l, 5002, 1004),
@@ -275,10 +282,12 @@ func testMetrics(t *testing.T, w *harness) {
 	set := func(metric graph.Metric, f cache.Field) graph.Change {
 		return Set(v, metric, f)
 	}
+
 	all := []Query{
 		value(v, 0), value(v, 1), value(v, 2), value(v, 3), count(graph.ListKey{Vertex: v, Type: 2, Dir: graph.In}),
 	}
 	w.read(all...)
+
 	for i, c := range []graph.Change{
 		set(1, 5), set(2, -7), set(1, 6), set(0, 1<<62), set(3, cache.FieldOf(math.MaxInt64)),
 		set(2, cache.FieldOf(math.MinInt64+2)),
@@ -316,6 +325,7 @@ func testPages(t *testing.T, w *harness) {
 		w.write(Add(l, uint64(i*7919%61)+1, i/4))
 	}
 	w.sync()
+
 	for _, limit := range []int{1, 7, 60, 100} {
 		q := page(l, limit)
 		for {
@@ -324,6 +334,7 @@ func testPages(t *testing.T, w *harness) {
 			if _, err := w.reader.Read(context.Background(), Options{Token: w.token}, []Query{q}, results); err != nil {
 				t.Fatal(err)
 			}
+
 			if !results[0].More {
 				break
 			}
@@ -331,6 +342,7 @@ func testPages(t *testing.T, w *harness) {
 			q.Page.From = &last
 		}
 	}
+
 	for _, since := range []int64{math.MinInt64, 0, 3, 14, 15} {
 		for _, until := range []int64{0, 4, 14, math.MaxInt64} {
 			for _, skip := range []uint64{0, 1, 13, 70} {
@@ -338,6 +350,7 @@ func testPages(t *testing.T, w *harness) {
 				q.Page.Since = since
 				q.Page.Until = until
 				q.Page.Skip = skip
+
 				c := q
 				c.Kind = CountEdges
 				w.read(q, c)
@@ -362,6 +375,7 @@ func testRandom(t *testing.T, w *harness) {
 	for seed := range uint64(6) {
 		r := rand.New(rand.NewPCG(seed, 4))
 		w.t.Logf("seed %d", seed)
+
 		for range 300 {
 			l := graph.ListKey{
 				Vertex: graph.Vertex{Type: 1, ID: 10*seed + r.Uint64N(4)},
@@ -370,6 +384,7 @@ func testRandom(t *testing.T, w *harness) {
 			if r.IntN(4) == 0 {
 				l.Dir = graph.In
 			}
+
 			neighbor := r.Uint64N(12)
 			switch r.IntN(8) {
 			case 0, 1, 2:
@@ -383,6 +398,7 @@ func testRandom(t *testing.T, w *harness) {
 			case 6:
 				w.sync()
 			}
+
 			q := page(l, r.IntN(14)+1)
 			q.Page.Skip = r.Uint64N(3)
 			old := count(l)

@@ -67,6 +67,7 @@ func (b *breakers) do(ctx context.Context, c conn, calls []call, classify func(e
 			return replies
 		}
 	}
+
 	byServer := map[string]*roundTrip{}
 	byCall := make([]*roundTrip, len(calls))
 	for i := range calls {
@@ -76,20 +77,24 @@ func (b *breakers) do(ctx context.Context, c conn, calls []call, classify func(e
 		}
 		byCall[i] = byServer[server]
 	}
+
 	if replies == nil {
 		b.admit(byServer)
 		replies = sendAdmitted(ctx, c, calls, byCall)
 	}
+
 	for i, trip := range byCall {
 		if trip.err == nil && replies[i].err != nil {
 			trip.err = classify(replies[i].err)
 		}
 	}
+
 	for server, trip := range byServer { // any order: servers are independent
 		if !trip.rejected && b.record(server, trip) {
 			b.onOpen(trip.err)
 		}
 	}
+
 	return replies
 }
 
@@ -129,10 +134,12 @@ func (b *breakers) record(server string, trip *roundTrip) (opened bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	defer b.expireLocked()
+
 	if trip.err == nil {
 		delete(b.servers, server)
 		return false
 	}
+
 	br, ok := b.servers[server]
 	if !ok {
 		br.TwoStepCircuitBreaker = gobreaker.NewTwoStepCircuitBreaker[struct{}](gobreaker.Settings{
@@ -143,6 +150,7 @@ func (b *breakers) record(server string, trip *roundTrip) (opened bool) {
 	}
 	br.lastFailure = time.Now()
 	b.servers[server] = br
+
 	wasOpen := br.State() == gobreaker.StateOpen
 	if trip.done != nil {
 		trip.done(trip.err)

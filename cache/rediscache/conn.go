@@ -55,6 +55,7 @@ func (c *redisConn) do(ctx context.Context, calls []call) []reply {
 		all[i] = i
 	}
 	c.pipeline(ctx, calls, replies, all, false)
+
 	// Retry with the script source if a server has lost its script cache. Retrying cannot reorder
 	// cache updates, because the update script does nothing unless all earlier changes to the slot
 	// have been applied.
@@ -67,6 +68,7 @@ func (c *redisConn) do(ctx context.Context, calls []call) []reply {
 	if len(unknown) > 0 {
 		c.pipeline(ctx, calls, replies, unknown, true)
 	}
+
 	return replies
 }
 
@@ -81,6 +83,7 @@ func (c *redisConn) pipeline(ctx context.Context, calls []call, replies []reply,
 			sent[j].script = c.queueScript(ctx, pipe, &calls[i], sendSource)
 		}
 	}
+
 	cmds, err := pipe.Exec(ctx)
 	if err != nil && !slices.ContainsFunc(cmds, func(cmd redis.Cmder) bool { return cmd.Err() != nil }) {
 		// If the handshake fails, for example because of a wrong password, go-redis sets neither a
@@ -89,6 +92,7 @@ func (c *redisConn) pipeline(ctx context.Context, calls []call, replies []reply,
 			cmd.SetErr(err)
 		}
 	}
+
 	for j, i := range indexes {
 		replies[i] = sent[j].reply(len(calls[i].keys))
 	}
@@ -161,6 +165,7 @@ func (s *pendingCall) values() ([][]byte, error) {
 		}
 		return parseMGetReply(s.buf)
 	}
+
 	found, err := s.get.Result()
 	values := make([][]byte, len(found))
 	for i, v := range found {

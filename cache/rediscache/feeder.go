@@ -155,6 +155,7 @@ func (f *Feeder) Sync(ctx context.Context) error {
 			continue // The replica is being restored or removed.
 		}
 		leading[sh.Shard] = true
+
 		s := f.shards[sh.Shard]
 		// Start over after a split or a restore. The slot headers in Redis hold the progress.
 		first, last := b.Descriptor.First, b.Descriptor.Last
@@ -171,15 +172,18 @@ func (f *Feeder) Sync(ctx context.Context) error {
 			}
 			f.shards[sh.Shard] = s
 		}
+
 		if err := s.sync(ctx, b, start); err != nil {
 			errs = append(errs, fmt.Errorf("apply changes of shard %d to the Redis cache: %w", sh.Shard, err))
 		}
 	}
+
 	for id := range f.shards { // any order: only deletes
 		if !leading[id] {
 			delete(f.shards, id)
 		}
 	}
+
 	f.syncedAt.Store(f.oldestSyncTime())
 	if len(errs) > 0 {
 		f.reloadTopology(ctx)

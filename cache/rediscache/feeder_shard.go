@@ -95,6 +95,7 @@ func (s *shardFeeder) refreshHeaders(ctx context.Context, b graph.ChangeBounds) 
 			keys, indexes = append(keys, s.headerKey(i)), append(indexes, i)
 		}
 	}
+
 	var firstErr error
 	var repairs []call
 	var repairSlots []int
@@ -104,17 +105,20 @@ func (s *shardFeeder) refreshHeaders(ctx context.Context, b graph.ChangeBounds) 
 			firstErr = s.recordFailure(i, r.err, firstErr)
 			continue
 		}
+
 		c, needsRepair := s.checkHeader(i, r.values[0], b)
 		if needsRepair {
 			repairs, repairSlots = append(repairs, c), append(repairSlots, i)
 		}
 	}
+
 	for j, r := range s.client.do(ctx, repairs) {
 		i := repairSlots[j]
 		if r.err != nil {
 			firstErr = s.recordFailure(i, r.err, firstErr)
 			continue
 		}
+
 		header, err := layout.DecodeHeader(r.values[0])
 		// If another feeder wrote the header first, the next sync reads it from Redis again.
 		if err == nil && header.Encode() == expectedHeader(&repairs[j]) {
@@ -123,6 +127,7 @@ func (s *shardFeeder) refreshHeaders(ctx context.Context, b graph.ChangeBounds) 
 			s.setHeader(i, header)
 		}
 	}
+
 	return firstErr
 }
 
@@ -175,11 +180,13 @@ func (s *shardFeeder) pushLog(ctx context.Context, last graph.Position) error {
 			s.After = min(s.After, s.slots[i].readThrough)
 		}
 	}
+
 	for s.After < last {
 		b, err := s.log.ReadChanges(ctx, graph.ChangesRequest{Shard: s.shard, After: s.After})
 		if err != nil {
 			return err
 		}
+
 		from, to, err := s.Advance(b, changelog.NoEnd)
 		if err != nil {
 			return err
@@ -187,10 +194,12 @@ func (s *shardFeeder) pushLog(ctx context.Context, last graph.Position) error {
 		if s.After == b.After {
 			return fmt.Errorf("reading the change log stopped at position %d, before its end at %d", s.After, last)
 		}
+
 		if err := s.push(ctx, b.Changes[from:to]); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -207,6 +216,7 @@ func (s *shardFeeder) push(ctx context.Context, changes []graph.Change) error {
 			sl.pending = append(sl.pending, c)
 		}
 	}
+
 	var calls []call
 	var indexes []int
 	for i := range s.slots {
@@ -214,6 +224,7 @@ func (s *shardFeeder) push(ctx context.Context, changes []graph.Change) error {
 		if !sl.known {
 			continue
 		}
+
 		sl.readThrough = max(sl.readThrough, s.After)
 		s.stats.Changes.Add(uint64(len(sl.pending)))
 		for _, c := range s.buildPushes(i, sl.pending, s.After) {
@@ -221,6 +232,7 @@ func (s *shardFeeder) push(ctx context.Context, changes []graph.Change) error {
 		}
 		sl.pending = nil
 	}
+
 	return s.handleReplies(indexes, calls, s.client.do(ctx, calls))
 }
 
@@ -276,16 +288,19 @@ func (s *shardFeeder) handleReplies(indexes []int, calls []call, replies []reply
 			firstErr = s.recordFailure(i, r.err, firstErr)
 			continue
 		}
+
 		header, err := layout.DecodeHeader(r.values[0])
 		if err != nil || header.Encode() != expectedHeader(&calls[j]) {
 			sl.known = false
 			continue
 		}
+
 		s.countSuccess(&calls[j])
 		sl.header = header
 		sl.checkedAt = time.Now()
 		sl.advancedAt = sl.checkedAt
 	}
+
 	return firstErr
 }
 
@@ -322,14 +337,17 @@ func (s *shardFeeder) advanceIdleSlots(ctx context.Context, to graph.Position) e
 		if sl.lastUncached > sl.header.Applied {
 			interval = min(interval, uncachedAdvanceInterval)
 		}
+
 		if !sl.known || sl.header.Applied >= to || sl.readThrough < to {
 			continue
 		}
 		if !sl.advancedAt.IsZero() && now.Sub(sl.advancedAt) < interval {
 			continue
 		}
+
 		calls = append(calls, s.pushCall(i, sl.header, to, nil))
 		indexes = append(indexes, i)
 	}
+
 	return s.handleReplies(indexes, calls, s.client.do(ctx, calls))
 }

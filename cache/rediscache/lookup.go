@@ -72,11 +72,13 @@ func (l *lookup) fetch(ctx context.Context, indexes []int) (retry []int) {
 	var group []int
 	keys := layout.NewKeyBuilder(2 * len(indexes))
 	crossSlot := l.t.conn.allowsCrossSlot()
+
 	for rest := indexes; len(rest) > 0; {
 		group, rest = l.cutSlot(rest)
 		first := &l.reqs[group[0]]
 		from := len(keys.Keys())
 		keys.AddHeader(layout.InEpoch(first.Min.Timeline, l.t.cfg.Epoch), first.Key.Slot)
+
 		guess := layout.Nonce(l.t.nonces[first.Key.Slot].Load())
 		for _, i := range group {
 			l.nonces[i] = guess
@@ -84,6 +86,7 @@ func (l *lookup) fetch(ctx context.Context, indexes []int) (retry []int) {
 		}
 		calls = appendMGet(calls, keys.Keys()[from:], crossSlot)
 	}
+
 	for j, r := range l.t.do(ctx, calls) {
 		for at := 0; at < len(calls[j].keys); at += 1 + len(group) {
 			group, indexes = l.cutSlot(indexes)
@@ -95,6 +98,7 @@ func (l *lookup) fetch(ctx context.Context, indexes []int) (retry []int) {
 			}
 		}
 	}
+
 	return retry
 }
 
@@ -154,10 +158,12 @@ func (l *lookup) loadMissing(ctx context.Context) error {
 	if len(reqs) == 0 {
 		return nil
 	}
+
 	found := make([]cache.Entry, len(reqs))
 	if err := l.t.next.Load(ctx, reqs, found); err != nil {
 		return err
 	}
+
 	for j, i := range indexes {
 		if found[j].IsZero() { // Storage does not consider this entry worth caching.
 			l.t.rebuilds.Postpone(reqs[j].Key)
@@ -166,6 +172,7 @@ func (l *lookup) loadMissing(ctx context.Context) error {
 		l.got[i] = found[j]
 		l.got[i].FromStorage = true
 	}
+
 	l.fill(ctx, indexes)
 	return nil
 }
@@ -214,6 +221,7 @@ func (l *lookup) fill(ctx context.Context, indexes []int) {
 			l.markNotStored(i)
 			continue
 		}
+
 		w := &l.reqs[i]
 		value := layout.EncodeEntry(&l.got[i])
 		if !l.t.admission.shouldStore(w.Key.Kind, len(value), l.t.cfg.Rand) {
@@ -222,6 +230,7 @@ func (l *lookup) fill(ctx context.Context, indexes []int) {
 			l.markNotStored(i)
 			continue
 		}
+
 		called = append(called, i)
 		calls = append(calls, call{
 			scriptFill,
@@ -229,16 +238,19 @@ func (l *lookup) fill(ctx context.Context, indexes []int) {
 			[]string{layout.EncodeNumber(uint64(l.nonces[i])), value, millis(l.t.randomTTL())},
 		})
 	}
+
 	for j, r := range l.t.do(ctx, calls) {
 		switch {
 		case r.err != nil:
 			l.markNotStored(called[j])
+
 		case string(r.values[0]) == "1":
 			// Only now is the miss certain. If the entry had been stored by a concurrent caller,
 			// recordMiss would mistake the miss for an eviction.
 			l.t.admission.recordMiss(calls[j].keys[1])
 			l.t.admission.recordStore(calls[j].keys[1])
 			l.t.stats.Fills.Add(1)
+
 		default:
 			l.t.stats.FillsRejected.Add(1)
 		}

@@ -69,10 +69,12 @@ func parseMGetReply(text []byte) ([][]byte, error) {
 	if ok && kind == '-' {
 		return nil, serverError(rest)
 	}
+
 	n, err := strconv.Atoi(string(rest))
 	if !ok || kind != '*' || err != nil || n < 0 || n > len(text)/3 { // Each value takes at least 3 bytes.
 		return nil, errMalformedReply
 	}
+
 	values := make([][]byte, n)
 	for i := range values {
 		kind, rest, text, ok = cutLine(text)
@@ -80,16 +82,19 @@ func parseMGetReply(text []byte) ([][]byte, error) {
 		if !ok || !stringOrNull {
 			return nil, fmt.Errorf("%w: cannot parse the value at index %d", errMalformedReply, i)
 		}
+
 		nullInRESP2 := len(rest) == 2 && rest[0] == '-'
 		if kind == '_' || nullInRESP2 {
 			continue
 		}
+
 		size, err := strconv.Atoi(string(rest))
 		if err != nil || size < 0 || size > len(text)-2 {
 			return nil, fmt.Errorf("%w: cannot parse the value at index %d", errMalformedReply, i)
 		}
 		values[i], text = text[:size:size], text[size+2:]
 	}
+
 	return values, nil
 }
 

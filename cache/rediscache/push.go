@@ -34,6 +34,7 @@ func groupOpsByEntry(cs []graph.Change) []entryOps {
 		}
 		return &out[i]
 	}
+
 	for i := range cs {
 		c := &cs[i]
 		row := cache.RowKey(c.Slot, c.List.Vertex)
@@ -41,17 +42,20 @@ func groupOpsByEntry(cs []graph.Change) []entryOps {
 		case graph.CounterChanged:
 			e := entry(row)
 			e.ops = appendRowOp(e.ops, c)
+
 		case graph.EdgeAdded, graph.EdgeDeleted:
 			e := entry(row)
 			e.ops = appendRowOp(e.ops, c)
 			e = entry(cache.ChunkKey(c.Slot, c.List, c.Edge.Neighbor))
 			e.ops = appendChunkOp(e.ops, c)
 			fallthrough
+
 		case graph.EdgeUpdated:
 			e := entry(cache.WindowKey(c.Slot, c.List))
 			e.ops = appendWindowOp(e.ops, c)
 		}
 	}
+
 	return out
 }
 

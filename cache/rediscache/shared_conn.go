@@ -56,8 +56,10 @@ func (c *sharedConn) join(calls []call) (p *pipeline, from int) {
 	for i := range calls {
 		keys += len(calls[i].keys)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if p = c.last; p == nil || p.closed || p.keys+keys > maxSharedKeys {
 		previous := p
 		if previous != nil {
@@ -67,6 +69,7 @@ func (c *sharedConn) join(calls []call) (p *pipeline, from int) {
 		c.last = p
 		go c.send(p, previous)
 	}
+
 	from = len(p.calls)
 	p.calls = append(p.calls, calls...)
 	p.keys = p.keys + keys

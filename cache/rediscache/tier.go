@@ -180,20 +180,24 @@ const invalidateTimeout = 5 * time.Second
 func (t *Tier) InvalidateSlot(ctx context.Context, timeline graph.Timeline, slot graph.Slot) error {
 	ctx, cancel := context.WithTimeout(ctx, invalidateTimeout)
 	defer cancel()
+
 	key := layout.HeaderKey(layout.InEpoch(timeline, t.cfg.Epoch), slot)
 	c := t.conn
 	if shared, ok := c.(*sharedConn); ok {
 		c = shared.conn // A shared pipeline has the short timeout of reads.
 	}
+
 	for {
 		r := c.do(ctx, []call{{keys: []string{key}}})[0]
 		if r.err != nil || r.values[0] == nil {
 			return r.err
 		}
+
 		header, err := layout.DecodeHeader(r.values[0])
 		if err != nil {
 			return err
 		}
+
 		next := layout.SlotHeader{Nonce: layout.NewNonce(t.cfg.Rand), Applied: header.Applied}.Encode()
 		if r = c.do(ctx, []call{{scriptReset, []string{key}, []string{header.Encode(), next}}})[0]; r.err != nil {
 			return r.err
@@ -201,6 +205,7 @@ func (t *Tier) InvalidateSlot(ctx context.Context, timeline graph.Timeline, slot
 		if string(r.values[0]) == next {
 			return nil
 		}
+
 		if err := ctx.Err(); err != nil {
 			return err // The header kept changing concurrently until ctx ended.
 		}

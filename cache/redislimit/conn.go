@@ -69,10 +69,12 @@ func (c *conn) Read(b []byte) (int, error) {
 		if c.err != nil {
 			return 0, c.err
 		}
+
 		n, err := c.Conn.Read(b)
 		if n == 0 {
 			return 0, err // If n > 0, err is ignored because the next Read returns it again.
 		}
+
 		if c.wrote.Swap(false) && c.size == 0 {
 			c.scanner.used = 0
 		}
@@ -81,6 +83,7 @@ func (c *conn) Read(b []byte) (int, error) {
 			c.held, c.err = nil, fmt.Errorf("%w from %v: %w", ErrBadReply, c.RemoteAddr(), err)
 			return 0, c.err
 		}
+
 		if complete > 0 && c.size == 0 {
 			c.hold(b[complete:n])
 			return complete, nil
@@ -90,6 +93,7 @@ func (c *conn) Read(b []byte) (int, error) {
 		}
 		c.hold(b[:n])
 	}
+
 	n, _ := c.held.Read(b[:min(len(b), c.ready)]) // The only error is io.EOF.
 	c.size -= n
 	c.ready -= n

@@ -69,6 +69,7 @@ func (s *scanner) beginValue(line []byte) (ended bool, err error) {
 	default:
 		return false, fmt.Errorf("reply has unknown type %q; check that the server is Redis", line[0])
 	}
+
 	digits, whole := bytes.CutSuffix(line[1:], []byte("\r\n"))
 	n, err := strconv.ParseInt(string(digits), 10, 64)
 	minLength := int64(0)
@@ -81,6 +82,7 @@ func (s *scanner) beginValue(line []byte) (ended bool, err error) {
 	if n == -1 {
 		return true, nil
 	}
+
 	n = min(n, s.limit) // Prevent overflow below. The clamped length is still rejected as too large.
 	switch line[0] {
 	case '$', '!', '=':
@@ -91,9 +93,11 @@ func (s *scanner) beginValue(line []byte) (ended bool, err error) {
 	case '|':
 		n = 2*n + 1 // A RESP3 attribute has n key-value pairs and then the actual value.
 	}
+
 	if n == 0 {
 		return true, nil
 	}
+
 	if len(s.missing) == maxDepth {
 		return false, fmt.Errorf("reply is nested deeper than %d levels", maxDepth)
 	}

@@ -45,11 +45,13 @@ func (a *Archive) Load(s Shard, rows func(add func(key, value []byte) error) err
 	if s.ID >= graph.MaxShards || s.First > s.Last || s.Last >= graph.NumSlots || a.shards[s.ID] != nil {
 		return kv.Corruptionf("backup: shard %d with slots %d to %d is invalid or appears twice", s.ID, s.First, s.Last)
 	}
+
 	r, err := a.store.Replace(codec.ShardParts(s.ID, &graph.ShardDescriptor{First: s.First, Last: s.Last, Shard: s.ID}))
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
+
 	err = rows(func(key, value []byte) error {
 		if !codec.IsKnownKey(key) {
 			return kv.Corruptionf("key %x has an unknown row type", key)
@@ -62,6 +64,7 @@ func (a *Archive) Load(s Shard, rows func(add func(key, value []byte) error) err
 	if err != nil {
 		return fmt.Errorf("shard %d: %w", s.ID, err)
 	}
+
 	a.shards[s.ID] = &s
 	return nil
 }
@@ -88,6 +91,7 @@ func (a *Archive) Schema() (schema []byte, last graph.Position, err error) {
 			s = decoded
 			schema = encoded
 		}
+
 		row, err := codec.ReadLocal(a.store, id, codec.LocalMeta)
 		if err != nil {
 			return nil, 0, err

@@ -104,6 +104,7 @@ func (n *network) waitUntilDrained(ctx context.Context) error {
 			}
 			drained = drained && r.outbox.AckedUpTo(math.MaxUint64)
 		}
+
 		switch {
 		case drained && n.started.Load() == started:
 			return nil
@@ -113,6 +114,7 @@ func (n *network) waitUntilDrained(ctx context.Context) error {
 			return kv.Corruptionf("backup: the shards are inconsistent: "+
 				"delivery of pending cross-shard updates made no progress for %v", stallTimeout)
 		}
+
 		if err := wait.Sleep(ctx, time.Millisecond); err != nil {
 			return err
 		}

@@ -24,6 +24,7 @@ func Events(rows [][]byte) ([]Event, error) {
 			if in.Rec.Kind != codec.RecState {
 				continue
 			}
+
 			e, ok, err := eventOf(&in.Rec)
 			if err != nil {
 				return nil, err

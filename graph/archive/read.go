@@ -68,6 +68,7 @@ func (a *Archive) readList(def *graph.EdgeTypeDef, l graph.ListKey, fn func(Edge
 	if err != nil {
 		return err
 	}
+
 	it := list.Iter(edgelist.Query{Order: edgelist.ByID})
 	for it.Next() {
 		stored := it.Edge()
@@ -81,6 +82,7 @@ func (a *Archive) readList(def *graph.EdgeTypeDef, l graph.ListKey, fn func(Edge
 				return err
 			}
 		}
+
 		if err := fn(e); err != nil {
 			return err
 		}

@@ -33,23 +33,27 @@ func (a *Archive) Replay(
 		unhidden: map[uint32][]graph.Vertex{},
 	}
 	defer r.close()
+
 	for _, s := range a.shards { // any order: the slots are distinct
 		for slot := s.First; slot <= s.Last; slot++ {
 			r.shards[slot] = s
 		}
 	}
+
 	if err := r.start(ctx, a, until); err != nil {
 		return err
 	}
 	for _, replica := range r.replicas { // any order: all shards of a backup have the same schema
 		r.schema = replica.machine.Views().Peek().Schema
 	}
+
 	if err := rows(func(row []byte) error { return r.addRow(ctx, row) }); err != nil {
 		return err
 	}
 	if err := r.finish(ctx); err != nil {
 		return err
 	}
+
 	// A flush combines the merge operands of each list, which every later scan would otherwise have to repeat.
 	return a.store.Flush()
 }
@@ -107,6 +111,7 @@ func (r *replayer) selects(rec *codec.Record, late bool) bool {
 	if rec.Kind != codec.RecState {
 		return !late
 	}
+
 	key := []byte(rec.Key)
 	v, _ := codec.VertexOfKey(key)
 	if late && codec.IsStringIDKey(key) {
@@ -115,6 +120,7 @@ func (r *replayer) selects(rec *codec.Record, late bool) bool {
 		}
 		return true
 	}
+
 	// For the same reason, edges can be hidden before their job starts, or unhidden after it has ended.
 	if _, isMark := codec.ParseMarkKey(key); isMark {
 		mark, _ := codec.DecodeMark(rec.Props) // The end of a job can leave no mark.
@@ -185,6 +191,7 @@ func (r *replayer) finish(ctx context.Context) error {
 			return err
 		}
 	}
+
 	for more := true; more; {
 		more = false
 		err := r.flush(ctx)

@@ -93,6 +93,7 @@ func (b *Builder) Add(def *graph.EdgeTypeDef, m *graph.Mutation, origin ...byte)
 	if len(m.Props) > 0 {
 		b.hash(uint64(crc32.ChecksumIEEE(m.Props)))
 	}
+
 	time := m.Time
 	// An edge without a time gets one in Build. Until then, store its arrival order as a negative
 	// number, which cannot be confused with a valid time.
@@ -100,12 +101,14 @@ func (b *Builder) Add(def *graph.EdgeTypeDef, m *graph.Mutation, origin ...byte)
 		b.untimed++
 		time = -b.untimed
 	}
+
 	r := extsort.Record{Key: sortKey(def.ForwardList(m.Src), m.Dst), Value: uint64(time), Data: m.Props}
 	inverse := extsort.Record{Key: sortKey(def.InverseList(m.Dst), m.Src), Value: r.Value, Data: m.Props}
 	if def.Labels == graph.ManyLabels { // Only one copy has the origin, so that it is reported once.
 		r.Data = append(wire.AppendBytes(nil, origin), m.Props...)
 		inverse.Data = append([]byte{0}, m.Props...)
 	}
+
 	if err := b.sorter.Add(r); err != nil {
 		return err
 	}
@@ -147,6 +150,7 @@ func (b *Builder) Build(
 			return emit(p, float64(read)/float64(max(1, 2*b.added)))
 		},
 	}
+
 	w := &listWriter{
 		cfg:      &b.cfg,
 		now:      now,
@@ -161,6 +165,7 @@ func (b *Builder) Build(
 	defer w.byTime.Reset()
 	defer w.byLabel.Reset()
 	defer w.expiries.Reset()
+
 	err := b.sorter.Drain(func(r *extsort.Record) error {
 		read++
 		return w.add(r)
@@ -250,6 +255,7 @@ func (w *listWriter) writeEdge() error {
 	if len(w.edge.Props) == 0 { // The edge has no expiry and no labels.
 		return w.addByID(w.pages, w.edge)
 	}
+
 	// The sort is stable, and entries with the same type and time arrive in key order.
 	if x, ok := codec.ExpiryOf(w.def, w.parts.list, w.edge); ok {
 		r := extsort.Record{Key: extsort.Key{uint64(x.List.Type), uint64(x.Time)}, Data: x.Key()}
@@ -257,6 +263,7 @@ func (w *listWriter) writeEdge() error {
 			return err
 		}
 	}
+
 	for _, label := range edgelist.ParseAttributes(w.edge.Props).Labels {
 		w.buf = append(binary.BigEndian.AppendUint64(w.buf[:0], uint64(w.edge.Time)), label...)
 		r := extsort.Record{Key: edgelist.LabelHash(w.buf[8:]), Value: w.edge.Neighbor, Data: w.buf}
@@ -264,6 +271,7 @@ func (w *listWriter) writeEdge() error {
 			return err
 		}
 	}
+
 	return w.addByID(w.pages, w.edge)
 }
 
@@ -298,6 +306,7 @@ func (w *listWriter) addLabels() error {
 		}
 		return pages.Finish(0)
 	}
+
 	err := w.byLabel.Each(func(r *extsort.Record) (err error) {
 		if pages == nil || r.Key != hash {
 			if err := finishLabel(); err != nil {
@@ -328,10 +337,12 @@ func (w *listWriter) finishList(next graph.Slot) error {
 	if err != nil {
 		return err
 	}
+
 	w.byLabel.Reset()
 	if err := w.pages.Finish(listVersion); err != nil {
 		return err
 	}
+
 	if next == graph.SlotOf(w.parts.list.Vertex) {
 		return nil
 	}

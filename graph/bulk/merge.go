@@ -29,5 +29,6 @@ func Merge(o *graph.EdgeOptions, kept, next edgelist.Edge, keepLast bool, now in
 			return kept, graph.Changed
 		}
 	}
+
 	return kept, graph.Unchanged
 }

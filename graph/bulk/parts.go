@@ -64,6 +64,7 @@ func (w *partWriter) addPage(id edgelist.PageID, value []byte) error {
 		w.rows = append(w.rows[:0], w.rows[n:]...)
 		w.listStart = 0
 	}
+
 	w.key = codec.AppendPageKey(w.key[:0], w.list, id)
 	w.row = wire.AppendBytes(wire.AppendBytes(w.row[:0], w.key), value)
 	switch {

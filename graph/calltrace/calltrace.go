@@ -75,11 +75,13 @@ func Start(ctx context.Context, name string) (context.Context, Step) {
 	if t == nil {
 		return ctx, Step{}
 	}
+
 	s := Step{trace: t, index: -1}
 	if t.tracer != nil {
 		ctx, s.end = t.tracer.Start(ctx, name)
 	}
 	from := time.Since(t.start)
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.steps) == maxSteps {

@@ -36,6 +36,7 @@ func Read(ctx context.Context, source Source, req graph.ChangesRequest, lists Li
 	if err != nil {
 		return nil, err
 	}
+
 	b := &Batch{ChangeRows: rows, Shard: req.Shard, After: req.After}
 	if lists == AllLists { // Most positions have one change, but the log can have large gaps.
 		b.Changes = make([]graph.Change, 0, min(b.Through-b.After, graph.Position(b.Size())))
@@ -75,10 +76,12 @@ func EdgeRows(rows [][]byte, after int64, emit func(rows [][]byte) error) error 
 			if in.Rec.Kind > codec.RecUpdate {
 				continue
 			}
+
 			out := codec.RowWriter{ChangeLog: true, CommitTime: in.CommitTime}
 			out.Add(&in.Rec)
 			batch = append(batch, out.Buf)
 			size += len(out.Buf)
+
 			if size >= graph.MaxChangeBytes {
 				if err := emit(batch); err != nil {
 					return err
@@ -91,6 +94,7 @@ func EdgeRows(rows [][]byte, after int64, emit func(rows [][]byte) error) error 
 			return err
 		}
 	}
+
 	if size == 0 {
 		return nil
 	}

@@ -100,6 +100,7 @@ func (c *Cursor) Locate(
 		if err != nil || origin == nil || c.After >= origin.Base {
 			return shard, end, err
 		}
+
 		shard = origin.Parent
 		end = origin.Base
 	}

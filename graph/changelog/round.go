@@ -71,6 +71,7 @@ func (r *Round) Begin(ctx context.Context, delay time.Duration) error {
 			return err
 		}
 	}
+
 	if err := r.readHeads(ctx, true); err != nil {
 		return err
 	}
@@ -78,6 +79,7 @@ func (r *Round) Begin(ctx context.Context, delay time.Duration) error {
 	for _, head := range r.heads { // any order: computes a minimum
 		r.Time = min(r.Time, head.Time-1) // A later change can have the same commit time.
 	}
+
 	err := r.readHeads(ctx, false)
 	for i := 0; i < len(r.Cursors) && err == nil; i++ {
 		err = r.skipGap(&r.Cursors[i])
@@ -99,10 +101,12 @@ func (r *Round) readHeads(ctx context.Context, tick bool) error {
 		if own == nil || own.First != slot {
 			return fmt.Errorf("shard %d does not start at slot %d: %w", shard, slot, graph.ErrNotFresh)
 		}
+
 		r.heads[shard], r.owners = head, r.owners.Merge(head.Owners)
 		owners = append(owners, *own)
 		slot = own.Last + 1
 	}
+
 	var cursors []Cursor
 	for _, c := range r.Cursors {
 		cursors = append(cursors, c.Divide(owners)...)
@@ -156,6 +160,7 @@ func (r *Round) Read(ctx context.Context, emit func(rows [][]byte) error) error 
 			if c.After >= r.head(c).Through {
 				continue
 			}
+
 			rows, err := r.readBatch(ctx, c)
 			if err != nil {
 				return err
@@ -174,6 +179,7 @@ func (r *Round) readBatch(ctx context.Context, c *Cursor) (rows [][]byte, err er
 	if err != nil {
 		return nil, err
 	}
+
 	b := Batch{Shard: shard, After: c.After}
 	b.ChangeRows, err = r.source(ctx, graph.ChangesRequest{Shard: shard, After: c.After, Wait: pollInterval})
 	if err != nil {
@@ -182,6 +188,7 @@ func (r *Round) readBatch(ctx context.Context, c *Cursor) (rows [][]byte, err er
 	if _, _, err := c.Advance(&b, end); err != nil {
 		return nil, err
 	}
+
 	for _, row := range b.Rows {
 		in := codec.ReadRow(row)
 		out := codec.RowWriter{ChangeLog: true, CommitTime: in.CommitTime}
@@ -197,6 +204,7 @@ func (r *Round) readBatch(ctx context.Context, c *Cursor) (rows [][]byte, err er
 		if err := in.Err(); err != nil {
 			return nil, err
 		}
+
 		if !out.Empty() {
 			rows = append(rows, out.Buf)
 		}

@@ -42,6 +42,7 @@ func (c *Checker) Checksum(ctx context.Context, id uint32, checkpoint uint64) (C
 	if err != nil {
 		return Checksum{}, err
 	}
+
 	timeout := time.NewTimer(catchUpTimeout)
 	defer timeout.Stop()
 	for {
@@ -51,6 +52,7 @@ func (c *Checker) Checksum(ctx context.Context, id uint32, checkpoint uint64) (C
 			sum, err := ComputeChecksum(ctx, v)
 			return sum, errors.Join(err, v.Validate())
 		}
+
 		select {
 		case <-changed:
 		case <-timeout.C:
@@ -92,10 +94,12 @@ func (h *hasher) addSpan(ctx context.Context, span kv.Span) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, it.Close()) }()
+
 	for ok := it.First(); ok; {
 		if err := wait.Yield(ctx); err != nil {
 			return err
 		}
+
 		key := it.Key()
 		switch {
 		case codec.IsListKey(key):
@@ -125,6 +129,7 @@ func (h *hasher) addSpan(ctx context.Context, span kv.Span) (err error) {
 			h.addBytes(key)
 			h.addBytes(value)
 		}
+
 		ok = it.Next()
 	}
 	return it.Error()

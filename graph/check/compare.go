@@ -61,6 +61,7 @@ func (c *Comparison) CheckEdgeBuckets(ctx context.Context, buckets []uint32) err
 	if len(buckets) == 0 {
 		return nil
 	}
+
 	var edges []suspect
 	index := map[graph.EdgeName]int{}
 	for _, id := range c.Shards {
@@ -71,6 +72,7 @@ func (c *Comparison) CheckEdgeBuckets(ctx context.Context, buckets []uint32) err
 		if len(entries) == maxResults {
 			c.Report.Skipped++ // The response may be truncated.
 		}
+
 		for _, e := range entries {
 			if c.Schema.EdgeTypeDropped(e.Type) {
 				continue // The shard has not applied the drop yet.
@@ -86,6 +88,7 @@ func (c *Comparison) CheckEdgeBuckets(ctx context.Context, buckets []uint32) err
 			edges[index[e.EdgeName]].states[e.side()].Hash = e.Hash
 		}
 	}
+
 	return c.confirmEdges(ctx, slices.DeleteFunc(edges, suspect.matches))
 }
 
@@ -114,12 +117,14 @@ func (c *Comparison) confirmEdges(ctx context.Context, edges []suspect) error {
 	if err != nil {
 		return err
 	}
+
 	for range maxRechecks {
 		before := slices.Clone(edges)
 		cur, err := c.observe(ctx, edges)
 		if err != nil {
 			return err
 		}
+
 		undecided := edges[:0]
 		for i, e := range edges {
 			src, dst := c.shardAt(e.at[forward]), c.shardAt(e.at[inverse])
@@ -135,6 +140,7 @@ func (c *Comparison) confirmEdges(ctx context.Context, edges []suspect) error {
 		}
 		edges = undecided
 		prev = cur
+
 		if len(edges) == 0 {
 			return nil
 		}
@@ -142,6 +148,7 @@ func (c *Comparison) confirmEdges(ctx context.Context, edges []suspect) error {
 			return err
 		}
 	}
+
 	c.Report.Skipped += uint64(len(edges))
 	return nil
 }
@@ -173,6 +180,7 @@ func (c *Comparison) observe(ctx context.Context, edges []suspect) (map[uint32]*
 			targets[id] = append(targets[id], &edges[i].states[side])
 		}
 	}
+
 	responses := map[uint32]*Observation{}
 	for id, entries := range requests { // any order: each request fills in different entries
 		obs, err := c.Source.ObserveEdges(ctx, id, c.Seed, entries)
@@ -199,6 +207,7 @@ func (c *Comparison) reportEdge(e suspect) {
 	case fwd.Time != inv.Time:
 		problem = fmt.Sprintf("the forward edge has time %d, but the inverse edge has time %d", fwd.Time, inv.Time)
 	}
+
 	kind := edgeTypeName(c.Schema, e.name.Type)
 	if e.name.Hidden {
 		kind = "hidden " + kind
@@ -221,6 +230,7 @@ func WaitForDeliveries(ctx context.Context, src Source, shards []uint32) error {
 		}
 		sent[id] = obs.Sent
 	}
+
 	for _, to := range shards {
 		for {
 			obs, err := src.ObserveEdges(ctx, to, 0, nil)

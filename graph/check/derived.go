@@ -104,16 +104,19 @@ func (c *Comparison) CheckDerivedBuckets(ctx context.Context, buckets []uint32) 
 	if len(buckets) == 0 {
 		return nil
 	}
+
 	wrong, conclusive, err := c.findWrongDerived(ctx, buckets[:min(len(buckets), maxDerivedBuckets)])
 	if err != nil {
 		return err
 	}
+
 	// If some buckets were not examined, increment Skipped to show that the check is incomplete. Do
 	// not do so if wrong counters were found, because Repair fixes counters only if Skipped is zero.
 	incomplete := len(wrong) == 0 && len(buckets) > maxDerivedBuckets
 	if !conclusive || incomplete {
 		c.Report.Skipped++
 	}
+
 	for _, p := range wrong.sorted() {
 		c.Report.Faultf("%s %s: the derived counter is %d, but its edges add up to %d",
 			c.Schema.DescribeVertex(p.Owner), metricName(c.Schema, p.Owner.Type, p.Metric), p.Value, p.Sum)
@@ -145,6 +148,7 @@ func (c *Comparison) findWrongDerived(
 		case time.Since(start) > slowDerivedAttempt:
 			return nil, false, nil
 		}
+
 		if err := wait.Sleep(ctx, pollInterval); err != nil {
 			return nil, false, err
 		}
@@ -166,20 +170,24 @@ func (c *Comparison) diffDerived(ctx context.Context, buckets []uint32) (diff de
 					req.Received[to] = cursors[to][id]
 				}
 			}
+
 			resp, err := c.Source.FindDerived(ctx, req)
 			if err != nil || resp.Retry {
 				return nil, false, err
 			}
+
 			if !outgoing {
 				cursors[id] = resp.Received
 			}
 			slots += resp.Slots
 			diff.add(resp.Parts...)
 		}
+
 		if slots != graph.NumSlots {
 			return nil, false, nil // A shard was split, and its child is not in c.Shards.
 		}
 	}
+
 	maps.DeleteFunc(diff, func(_ derivedKey, p DerivedPart) bool {
 		return p.Value == p.Sum || c.Schema.MetricDropped(p.Owner.Type, p.Metric)
 	})
@@ -207,6 +215,7 @@ func (r *DerivedParts) read(ctx context.Context, v *view.View, req DerivedReques
 	if v.Descriptor != nil {
 		r.Slots = int(v.Descriptor.Last-v.Descriptor.First) + 1
 	}
+
 	wanted := bucketSet(req.Buckets)
 	sums := derivedSums{}
 	add := func(p DerivedPart) {
@@ -215,6 +224,7 @@ func (r *DerivedParts) read(ctx context.Context, v *view.View, req DerivedReques
 			r.Retry = len(sums) > maxResults
 		}
 	}
+
 	// Subtract the counter updates in the outbox that their destination shards had not yet applied.
 	for to, cursor := range req.Received { // any order: addition commutes
 		s := streams[to]
@@ -232,12 +242,14 @@ func (r *DerivedParts) read(ctx context.Context, v *view.View, req DerivedReques
 			return err
 		}
 	}
+
 	if err := forEachPart(ctx, v, add); err != nil {
 		return err
 	}
 	if r.Retry {
 		return nil
 	}
+
 	r.Parts = sums.sorted()
 	return nil
 }
@@ -266,6 +278,7 @@ func forEachPartInRow(ctx context.Context, v *view.View, row *view.StoredRow, fn
 				fn(DerivedPart{Owner: row.Owner, Metric: d.ID, Value: n})
 			}
 		}
+
 	case row.Kind == codec.FamilyList && row.List.Dir == graph.In:
 		for _, d := range v.Schema.DerivedByOver(row.List.Type) {
 			if err := forEachContribution(ctx, v, row.List, d, fn); err != nil {
@@ -290,6 +303,7 @@ func forEachContribution(
 		}
 		count = int64(counted.Count())
 	}
+
 	fanOut, running := v.FanOuts.Get(codec.FanOutKey{Counter: codec.DerivedNameOf(d), Vertex: owners.Vertex})
 	if count == 0 && !running {
 		return nil

@@ -123,6 +123,7 @@ func (c *Checker) FindEdges(
 			return nil
 		})
 	})
+
 	if errors.Is(err, errEnoughResults) {
 		return found, nil
 	}
@@ -135,10 +136,12 @@ func (c *Checker) ObserveEdges(ctx context.Context, shard uint32, seed uint64, e
 	if err != nil {
 		return nil, err
 	}
+
 	schema := c.meta.Schema()
 	if v := r.Views.Peek(); v != nil {
 		schema = newerSchema(schema, v.Schema)
 	}
+
 	obs := &Observation{Entries: make([]EntryState, len(entries))}
 	locations := make([]location, len(entries))
 	var latest graph.Position
@@ -154,6 +157,7 @@ func (c *Checker) ObserveEdges(ctx context.Context, shard uint32, seed uint64, e
 		obs.Entries[i].Before = r.Views.LastChange(graph.SlotOf(locations[i].list.Vertex))
 		latest = max(latest, obs.Entries[i].Before)
 	}
+
 	// LastChange can report a change that readers cannot see yet, so wait for a view that includes
 	// that change.
 	v, err := r.Views.AcquireAt(ctx, catchUpTimeout, view.Freshness{Position: latest})
@@ -161,10 +165,12 @@ func (c *Checker) ObserveEdges(ctx context.Context, shard uint32, seed uint64, e
 		return nil, err
 	}
 	v.Release()
+
 	if v, err = r.Acquire(); err != nil { // The following reads need all changes to be in the store.
 		return nil, err
 	}
 	defer v.Release()
+
 	streams, err := codec.ReadStreams(v.Snapshot, shard)
 	if err != nil {
 		return nil, fmt.Errorf("shard %d: %w", shard, err)
@@ -173,6 +179,7 @@ func (c *Checker) ObserveEdges(ctx context.Context, shard uint32, seed uint64, e
 	if v.Recoveries.Unverified {
 		obs.Incident = v.Recoveries.Incident
 	}
+
 	for i, at := range locations {
 		entry := &obs.Entries[i]
 		slot := graph.SlotOf(at.list.Vertex)
@@ -180,6 +187,7 @@ func (c *Checker) ObserveEdges(ctx context.Context, shard uint32, seed uint64, e
 		if entry.Moved {
 			continue
 		}
+
 		if err := entry.read(v, seed, entries[i].EdgeName, at); err != nil {
 			return nil, err
 		}

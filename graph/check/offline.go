@@ -37,6 +37,7 @@ func offline(ctx context.Context, store kv.Store, progress func(Progress), compa
 	if err := host.open(store, &s.views); err != nil {
 		return Report{}, err
 	}
+
 	pending := map[location]bool{}
 	err := host.forEachUndelivered(func(rec *codec.Record) {
 		pending[location{rec.List, rec.Neighbor}] = true
@@ -47,6 +48,7 @@ func offline(ctx context.Context, store kv.Store, progress func(Progress), compa
 	if err != nil {
 		return Report{}, err
 	}
+
 	// The metadata can be nil, because this Checker is used only to read derived counters.
 	c := s.comparison(New(host, nil))
 	confirm := func(_ context.Context, edges []suspect) error {
@@ -59,11 +61,13 @@ func offline(ctx context.Context, store kv.Store, progress func(Progress), compa
 		}
 		return nil
 	}
+
 	if compare {
 		err = s.run(ctx, c, confirm)
 	} else {
 		err = s.verifyRows(ctx)
 	}
+
 	s.report.ResolveStringIDs(s.views.schema, func(vertices []graph.Vertex) []string {
 		texts := make([]string, len(vertices))
 		for i, v := range vertices {
@@ -84,12 +88,14 @@ func (h offlineHost) open(store kv.Store, views *viewSet) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, it.Close()) }()
+
 	cache := pagecache.New(64 << 20)
 	for ok := it.First(); ok; {
 		id := binary.BigEndian.Uint32(it.Key()[2:])
 		if id >= graph.MaxShards {
 			return kv.Corruptionf("the store contains shard %d, but shard IDs must be below %d", id, graph.MaxShards)
 		}
+
 		m, err := state.Open(state.Config{ID: id, Store: store, Lists: edgelist.DefaultOptions()}, cache)
 		if err != nil {
 			return err
@@ -98,6 +104,7 @@ func (h offlineHost) open(store kv.Store, views *viewSet) (err error) {
 		if err := views.add(m.Views().Acquire()); err != nil {
 			return err
 		}
+
 		ok = it.SeekGE(codec.AppendLocalKey(nil, id+1, 0))
 	}
 	return it.Error()

@@ -65,9 +65,11 @@ func FindLostLists(
 		return nil, 0, errors.New("cannot rebuild lists because some shards and their inverse edges are on other " +
 			"nodes; restore a backup instead")
 	}
+
 	if err := s.verifyRows(ctx); err != nil {
 		return nil, 0, err
 	}
+
 	b := listRebuilder{views: &s.views, corrupt: s.corrupt, edges: map[graph.ListKey]map[uint64]recoveredEdge{}}
 	for l := range s.corrupt { // any order: only counts lists and fills a map
 		if l.IsInverse() {
@@ -79,6 +81,7 @@ func FindLostLists(
 	if len(b.edges) == 0 {
 		return nil, lostInverse, nil
 	}
+
 	if err := errors.Join(b.readInverseEdges(ctx), b.applyUndelivered(host, logs)); err != nil {
 		return nil, 0, err
 	}
@@ -113,6 +116,7 @@ func (b *listRebuilder) readInverseEdges(ctx context.Context) error {
 		}
 		return nil
 	}
+
 	for _, v := range b.views.all {
 		if err := forEachEntry(ctx, v, b.corrupt, visit); err != nil {
 			return err
@@ -130,6 +134,7 @@ func (b *listRebuilder) applyUndelivered(host offlineHost, logs StoppedLogs) err
 		r.Props = bytes.Clone(r.Props)
 		records = append(records, r)
 	}
+
 	err := host.forEachUndelivered(collect)
 	for _, v := range b.views.all {
 		err = errors.Join(err, logs.ForEachUnapplied(v.Shard, func(cmd []byte) error {
@@ -139,6 +144,7 @@ func (b *listRebuilder) applyUndelivered(host offlineHost, logs StoppedLogs) err
 			return host[v.Shard].ForEachUnappliedRecord(cmd, collect)
 		}))
 	}
+
 	// Sort the records into write order. Their positions increase even across a shard split.
 	slices.SortStableFunc(records, func(a, b codec.Record) int { return cmp.Compare(a.Position, b.Position) })
 	for i := range records {
@@ -156,6 +162,7 @@ func (b *listRebuilder) applyRecord(rec *codec.Record) {
 	if !ok {
 		return
 	}
+
 	dst := rec.List.Vertex.ID
 	switch {
 	case rec.Kind == codec.RecDelete, rec.Kind == codec.RecDeleteHidden,
@@ -176,12 +183,14 @@ func (b *listRebuilder) lostLists() ([]LostList, error) {
 			if !b.corrupt[l] {
 				continue
 			}
+
 			v := b.views.of(l.Vertex)
 			def, _ := v.Schema.EdgeTypeByID(l.Type)
 			lost := LostList{Shard: v.Shard, Name: v.Schema.DescribeVertex(l.Vertex) + " " + def.Name, Key: l}
 			if l.Dir == graph.HiddenOut {
 				lost.Name += " (hidden)"
 			}
+
 			for _, dst := range slices.Sorted(maps.Keys(edges)) {
 				e := edges[dst]
 				belongs, err := b.belongsIn(l, &e)
@@ -199,6 +208,7 @@ func (b *listRebuilder) lostLists() ([]LostList, error) {
 			out = append(out, lost)
 		}
 	}
+
 	slices.SortFunc(out, func(a, b LostList) int { return codec.CompareLists(&a.Key, &b.Key) })
 	return out, nil
 }
@@ -279,12 +289,14 @@ func RecoverLists(store kv.Store, logs StoppedLogs, lost []LostList) (err error)
 	for _, l := range lost {
 		byShard[l.Shard] = append(byShard[l.Shard], l)
 	}
+
 	b := store.NewBatch()
 	defer func() { err = errors.Join(err, b.Close()) }()
 	for id, lists := range byShard { // any order: the shards are independent
 		if err := logs.TruncateApplied(id); err != nil {
 			return err
 		}
+
 		m, err := state.Open(state.Config{ID: id, Store: store, Lists: edgelist.DefaultOptions()}, pagecache.New(1<<20))
 		if err != nil {
 			return err
@@ -295,6 +307,7 @@ func RecoverLists(store kv.Store, logs StoppedLogs, lost []LostList) (err error)
 			return fmt.Errorf("shard %d: %w", id, err)
 		}
 	}
+
 	return b.Commit(kv.Sync)
 }
 
@@ -303,11 +316,13 @@ func recoverShardLists(m *state.Machine, store kv.Store, b kv.Batch, lists []Los
 	if err != nil {
 		return err
 	}
+
 	cmd := []byte{codec.CmdRecover, codec.RecoverLogIntact}
 	entry := kv.LogEntry{Index: at.Index, Term: at.Term, Now: at.Now, Elapsed: at.Elapsed, Commands: [][]byte{cmd}}
 	if _, err := m.Apply(entry); err != nil {
 		return err
 	}
+
 	for i := range lists {
 		if err := m.ReplaceList(lists[i].Key, lists[i].Edges); err != nil {
 			return err

@@ -75,6 +75,7 @@ func (c *Checker) Repair(ctx context.Context, report *Report) (applied int, err 
 		}
 		applied += n
 	}
+
 	switch {
 	case len(repairs.Lists) > 0:
 		// Clear the corrupt lists. The next check reports their edges as missing, and the next repair
@@ -82,12 +83,14 @@ func (c *Checker) Repair(ctx context.Context, report *Report) (applied int, err 
 		for _, l := range repairs.Lists {
 			execute(c.shardOf(l.Vertex), codec.EncodeClearList(l), 1)
 		}
+
 	case len(repairs.Edges) > 0:
 		for id, edges := range c.groupBySource(repairs.Edges) { // any order: the shards are independent
 			for batch := range slices.Chunk(edges, repairBatchSize) {
 				execute(id, codec.EncodeRepairInverse(batch), len(batch))
 			}
 		}
+
 	case report.Skipped > report.CrossNode:
 	// An edge that the check skipped may still need repair, which would change the edge counts. Do
 	// not correct counters and totals yet.

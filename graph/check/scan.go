@@ -91,6 +91,7 @@ func (s *scan) verifyRows(ctx context.Context) error {
 		if v.Schema == nil {
 			continue // The shard is not initialized.
 		}
+
 		var counted codec.Totals
 		err := v.Scan(ctx, func(row *view.StoredRow) error { return s.verifyRow(ctx, v, row, &counted) })
 		if err != nil {
@@ -104,6 +105,7 @@ func (s *scan) verifyRows(ctx context.Context) error {
 		}
 		totals.addShard(v, counted)
 	}
+
 	totals.finish()
 	return nil
 }
@@ -112,6 +114,7 @@ func (s *scan) verifyRow(ctx context.Context, v *view.View, row *view.StoredRow,
 	if err := s.verifyStringID(v, row); err != nil {
 		return err
 	}
+
 	slot := binary.BigEndian.Uint16(row.Key)
 	switch row.Kind {
 	case codec.FamilyList:
@@ -129,6 +132,7 @@ func (s *scan) verifyRow(ctx context.Context, v *view.View, row *view.StoredRow,
 	if err != nil {
 		return err
 	}
+
 	if s.derived == nil {
 		return nil
 	}
@@ -195,6 +199,7 @@ func (s *scan) verifyCounterSlots(v *view.View) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, it.Close()) }()
+
 	for slot := uint16(v.Descriptor.First); slot <= uint16(v.Descriptor.Last); slot++ {
 		prefix := codec.AppendSlotRowPrefix(nil, slot)
 		if !it.SeekGE(prefix) {
@@ -228,6 +233,7 @@ func (s *scan) findMismatches(ctx context.Context, confirm confirmFunc) error {
 		}
 		return err
 	}
+
 	for _, v := range s.views.all {
 		if err := forEachEntry(ctx, v, s.corrupt, visit); err != nil {
 			return err
@@ -242,6 +248,7 @@ func (s *scan) compareEntry(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist
 	if !paired || s.edges.sums[bucket] == 0 || s.views.schema.EdgeTypeDropped(l.Type) {
 		return nil, nil
 	}
+
 	at, err := locate(s.views.schema, entry.EdgeName)
 	if err != nil {
 		return nil, err
@@ -252,10 +259,12 @@ func (s *scan) compareEntry(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist
 		s.report.Faultf("%s: the entry for ID %d does not belong in this list", listName(s.views.schema, l), e.Neighbor)
 		return nil, nil
 	}
+
 	v := s.views.of(at[other].list.Vertex)
 	if v == nil || s.corrupt[at[other].list] {
 		return nil, nil
 	}
+
 	edge := suspect{name: entry.EdgeName, at: at}
 	edge.states[own] = EntryState{Hash: entry.Hash, Time: e.Time}
 	if err := edge.states[other].read(v, s.edges.seed, edge.name, at[other]); err != nil {
@@ -264,6 +273,7 @@ func (s *scan) compareEntry(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist
 	if edge.matches() {
 		return nil, nil
 	}
+
 	// If both copies exist, the scan visits the edge twice. Report the mismatch only for the forward copy.
 	if own == inverse && edge.states[forward].Hash != 0 {
 		return nil, nil
@@ -329,6 +339,7 @@ func (s *scan) verifyEdgeExpiry(v *view.View, slot uint16, key []byte) error {
 		s.report.Faultf("slot %d: invalid edge expiry entry %x", slot, key)
 		return nil
 	}
+
 	def, known := v.Schema.EdgeTypeByID(x.List.Type)
 	for _, l := range [...]graph.ListKey{x.List, x.List.WithDir(graph.HiddenOut)} {
 		if !known || s.corrupt[l] {
@@ -346,6 +357,7 @@ func (s *scan) verifyEdgeExpiry(v *view.View, slot uint16, key []byte) error {
 			return nil
 		}
 	}
+
 	s.report.Faultf("%s: the expiry queue has an entry for ID %d at %d, but no such edge expires then",
 		listName(v.Schema, x.List), x.Neighbor, x.Time)
 	return nil

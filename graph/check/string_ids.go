@@ -22,10 +22,12 @@ func (s *scan) verifyStringID(v *view.View, row *view.StoredRow) error {
 	case codec.FamilyCounter:
 		owner = row.Owner
 	}
+
 	if owner == s.lastOwner || !v.Schema.StringIDs(owner.Type) {
 		return nil
 	}
 	s.lastOwner = owner
+
 	switch text, err := codec.ReadStringID(v.Snapshot, owner); {
 	case err != nil:
 		return err
@@ -60,6 +62,7 @@ func (r *Report) ResolveStringIDs(schema *graph.Schema, lookup func([]graph.Vert
 	if len(vertices) == 0 {
 		return
 	}
+
 	resolved := map[string]string{}
 	for i, text := range lookup(vertices) {
 		if text != "" {
@@ -67,6 +70,7 @@ func (r *Report) ResolveStringIDs(schema *graph.Schema, lookup func([]graph.Vert
 				strconv.Quote(text)
 		}
 	}
+
 	for _, findings := range [][]string{r.Findings, r.Repaired} {
 		for i := range findings {
 			findings[i] = internalID.ReplaceAllStringFunc(findings[i],

@@ -46,6 +46,7 @@ func (c *totalsCheck) addShard(v *view.View, counted codec.Totals) {
 	deltas := totalDeltas{}
 	deltas.add(counted, 1)
 	deltas.add(v.Totals, -1)
+
 	if v.Lineage != nil {
 		f := c.family(v.Lineage)
 		f.slots += int(v.Descriptor.Last-v.Descriptor.First) + 1
@@ -56,6 +57,7 @@ func (c *totalsCheck) addShard(v *view.View, counted codec.Totals) {
 		f.recovered = f.recovered || v.Recoveries.Incident != 0
 		return
 	}
+
 	repairs := &c.report.Repairs
 	for _, t := range slices.Sorted(maps.Keys(deltas)) {
 		c.report.Faultf("shard %d: %s", v.Shard, describeTotals(c.schema, t, deltas[t]))
@@ -86,6 +88,7 @@ func (c *totalsCheck) finish() {
 		if f.slots != int(f.lineage.Last-f.lineage.First)+1 {
 			continue
 		}
+
 		for _, t := range slices.Sorted(maps.Keys(f.deltas)) {
 			if c.schema.EdgeTypeDropped(t) {
 				continue // Lineage.Base still counts its edges.
@@ -95,6 +98,7 @@ func (c *totalsCheck) finish() {
 			if f.recovered {
 				c.report.StaleTotals++
 			}
+
 			repairs := &c.report.Repairs
 			if !slices.ContainsFunc(repairs.CorruptShards, func(id uint32) bool { return f.members[id] != nil }) {
 				repairs.Totals = append(repairs.Totals, f.corrections(t)...)
@@ -113,6 +117,7 @@ func (f *splitFamily) corrections(t graph.EdgeType) (faults []TotalsFault) {
 			rest[dir] -= max(missing, 0)
 		}
 	}
+
 	for _, shard := range slices.Sorted(maps.Keys(f.members)) {
 		fault := TotalsFault{Shard: shard, Type: t}
 		for dir, missing := range f.members[shard][t] {

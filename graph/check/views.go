@@ -25,12 +25,14 @@ func (s *viewSet) add(v *view.View, err error) error {
 		return err
 	}
 	s.all = append(s.all, v)
+
 	if v.Restoring {
 		return fmt.Errorf("shard %d is being restored: %w", v.Shard, kv.ErrNotLeader)
 	}
 	if v.Load.InProgress() {
 		return fmt.Errorf("shard %d: %w", v.Shard, graph.ErrLoading)
 	}
+
 	s.schema = newerSchema(s.schema, v.Schema)
 	if v.Descriptor == nil {
 		return nil

@@ -65,17 +65,20 @@ func (t *Token) encode() string {
 		b[1] |= tokenUndelivered
 	}
 	b = binary.BigEndian.AppendUint64(b, uint64(t.Timeline))
+
 	b = binary.AppendUvarint(b, uint64(len(t.Seen)))
 	for _, s := range t.Seen {
 		b = binary.AppendUvarint(b, uint64(s.Slot))
 		b = binary.AppendUvarint(b, uint64(s.Position))
 	}
+
 	b = binary.AppendUvarint(b, uint64(len(t.Pending)))
 	for _, p := range t.Pending {
 		b = binary.AppendUvarint(b, uint64(p.Src))
 		b = binary.AppendUvarint(b, uint64(p.Position))
 		b = binary.AppendUvarint(b, uint64(p.Dst))
 	}
+
 	b = binary.AppendUvarint(b, uint64(len(t.Floors)))
 	var previous Slot
 	for _, f := range t.Floors {
@@ -83,6 +86,7 @@ func (t *Token) encode() string {
 		b = binary.AppendUvarint(b, uint64(f.Position))
 		previous = f.First
 	}
+
 	if t.SchemaRevision != 0 {
 		b[1] |= tokenHasSchema
 		b = binary.AppendUvarint(b, t.SchemaRevision)
@@ -91,6 +95,7 @@ func (t *Token) encode() string {
 		b[1] |= tokenHasEpoch
 		b = t.Epoch.Append(b)
 	}
+
 	return EncodeText(b)
 }
 
@@ -179,6 +184,7 @@ func parseOne(text string) (*Token, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	d := wire.Decoder{Rest: body}
 	flags := d.Byte()
 	t := &Token{
@@ -186,12 +192,14 @@ func parseOne(text string) (*Token, error) {
 		Overflow:    flags&tokenOverflow != 0,
 		Undelivered: flags&tokenUndelivered != 0,
 	}
+
 	for n := d.Count(); n > 0 && d.Err == nil; n-- {
 		t.Seen = append(slices.Grow(t.Seen, min(n, MaxSlots)), SlotPosition{DecodeSlot(&d), Position(d.Uvarint())})
 	}
 	for n := d.Count(); n > 0 && d.Err == nil; n-- {
 		t.Pending = append(t.Pending, PendingInverse{d.Uint32(), Position(d.Uvarint()), DecodeSlot(&d)})
 	}
+
 	var first Slot
 	for n := d.Count(); n > 0 && d.Err == nil; n-- {
 		step := DecodeSlot(&d)
@@ -202,12 +210,14 @@ func parseOne(text string) (*Token, error) {
 		}
 		t.Floors = append(t.Floors, Floor{first, Position(d.Uvarint())})
 	}
+
 	if flags&tokenHasSchema != 0 {
 		t.SchemaRevision = d.Uvarint()
 	}
 	if flags&tokenHasEpoch != 0 {
 		t.Epoch = epoch.Decode(&d)
 	}
+
 	if d.Finish() != nil || len(t.Seen) > MaxSlots || len(t.Pending) > MaxSlots {
 		return nil, errors.New("the token's contents are malformed")
 	}

@@ -43,6 +43,7 @@ func maxFloors(a, b []Floor) []Floor {
 	if len(b) == 0 || slices.Equal(a, b) {
 		return a
 	}
+
 	out := make([]Floor, 0, len(a)+len(b))
 	var posA, posB, previous Position
 	for len(a)+len(b) > 0 {
@@ -59,6 +60,7 @@ func maxFloors(a, b []Floor) []Floor {
 			posA = a[0].Position
 			a = a[1:]
 		}
+
 		if pos := max(posA, posB); pos != previous {
 			out = append(out, Floor{slot, pos})
 			previous = pos
@@ -73,12 +75,14 @@ func coarsen(floors []Floor) []Floor {
 	gap := func(i int) uint64 {
 		return uint64(max(floors[i].Position, floors[i-1].Position) - min(floors[i].Position, floors[i-1].Position))
 	}
+
 	joins := make([]int, len(floors)-1)
 	for i := range joins {
 		joins[i] = i + 1
 	}
 	slices.SortStableFunc(joins, func(i, j int) int { return cmp.Compare(gap(i), gap(j)) })
 	joins = joins[:len(joins)/8+1]
+
 	var out []Floor
 	for i, f := range floors {
 		if slices.Contains(joins, i) {

@@ -200,6 +200,7 @@ func (t *Token) Merge(other *Token) {
 		}
 		*t = Token{Timeline: other.Timeline}
 	}
+
 	t.DropLost(other.Timeline, other.Epoch)
 	if !t.Epoch.After(other.Epoch) {
 		t.SchemaRevision = max(t.SchemaRevision, other.SchemaRevision)
@@ -210,9 +211,11 @@ func (t *Token) Merge(other *Token) {
 	case other.Epoch.Conflicts(t.Epoch):
 		t.Epoch.ID = 0 // Neither side has all changes, so the result conflicts with both.
 	}
+
 	t.Overflow = t.Overflow || other.Overflow
 	t.Undelivered = t.Undelivered || other.Undelivered
 	t.Floors = maxFloors(t.Floors, other.Floors)
+
 	if len(t.Seen)+len(other.Seen) > MaxSlots {
 		t.Seen = slices.DeleteFunc(t.Seen, t.belowFloor)
 	}
@@ -221,6 +224,7 @@ func (t *Token) Merge(other *Token) {
 			t.Observe(s.Slot, s.Position)
 		}
 	}
+
 	for _, p := range other.Pending {
 		t.AddPending(p)
 	}

@@ -65,6 +65,7 @@ func (b *Batch) Resolve(ctx context.Context, opts graph.ReadOptions) (changed bo
 	if len(b.misses) == 0 {
 		return false, nil
 	}
+
 	d := b.dict
 	internal, err := b.load(ctx, opts)
 	if current := d.meta.Timeline(); err == nil && current != b.timeline && len(b.misses) == len(b.internal) {
@@ -79,6 +80,7 @@ func (b *Batch) Resolve(ctx context.Context, opts graph.ReadOptions) (changed bo
 	if err != nil {
 		return false, err
 	}
+
 	for i, m := range b.misses {
 		switch v := (graph.Vertex{Type: m.id.Type, ID: internal[i]}); {
 		case !v.IsPlaceholder():
@@ -100,17 +102,20 @@ func (b *Batch) load(ctx context.Context, opts graph.ReadOptions) ([]uint64, err
 	for i, m := range b.misses {
 		ids[i], internal[i] = m.id, b.internal[m.index]
 	}
+
 	store := b.dict.store
 	unknown := func(i int) bool { return graph.Vertex{Type: ids[i].Type, ID: internal[i]}.IsPlaceholder() }
 	lookup := func(level graph.ReadLevel, wanted func(int) bool) error {
 		return fetch(ids, internal, wanted,
 			func(part []graph.StringID) ([]uint64, error) { return store.LookupIDs(ctx, level, part) })
 	}
+
 	confirm := opts.Level == graph.Linearizable || opts.Token != nil
 	tryStale := func(i int) bool { return !confirm || b.misses[i].create || store.IsLocal(ids[i].Slot()) }
 	if err := lookup(min(opts.Level, graph.AtLeastAsFresh), tryStale); err != nil {
 		return nil, err
 	}
+
 	err := fetch(ids, internal, func(i int) bool { return b.misses[i].create && unknown(i) },
 		func(part []graph.StringID) ([]uint64, error) { return store.InternIDs(ctx, part) })
 	if err == nil && confirm {

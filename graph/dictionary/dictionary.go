@@ -74,6 +74,7 @@ func (d *Dictionary) Strings(ctx context.Context, timeline graph.Timeline, verti
 	for i, v := range vertices {
 		texts[i] = d.texts.get(timeline, v, "")
 	}
+
 	for _, level := range [...]graph.ReadLevel{graph.AtLeastAsFresh, graph.Linearizable} {
 		missing := func(i int) bool { return texts[i] == "" && !vertices[i].IsPlaceholder() }
 		err := fetch(vertices, texts, missing, func(part []graph.Vertex) ([]string, error) {
@@ -106,6 +107,7 @@ func (d *Dictionary) AnnotateChanges(ctx context.Context, timeline graph.Timelin
 			targets = append(targets, target)
 		}
 	}
+
 	for i := range changes {
 		c := &changes[i]
 		if schema.ChangeDropped(c) {
@@ -121,6 +123,7 @@ func (d *Dictionary) AnnotateChanges(ctx context.Context, timeline graph.Timelin
 			add(&c.NeighborStringID, graph.Vertex{Type: def.To, ID: c.Edge.Neighbor})
 		}
 	}
+
 	texts, err := d.Strings(ctx, timeline, vertices)
 	for i, text := range texts {
 		*targets[i] = text
@@ -149,6 +152,7 @@ func fetch[K comparable, V any](keys []K, results []V, wanted func(i int) bool, 
 			distinct = append(distinct, key)
 		}
 	}
+
 	var values []V
 	for part := range slices.Chunk(distinct, maxCallIDs) {
 		loaded, err := load(part)
@@ -157,6 +161,7 @@ func fetch[K comparable, V any](keys []K, results []V, wanted func(i int) bool, 
 		}
 		values = append(values, loaded...)
 	}
+
 	for i, key := range keys {
 		if at, ok := indexOf[key]; ok {
 			results[i] = values[at]

@@ -91,6 +91,7 @@ func (r *operandReader) count(ctx context.Context, operands ...operand) ([]uint6
 			owners = append(owners, i)
 		}
 	}
+
 	sums := make([]uint64, len(operands))
 	for chunk := range slices.Chunk(lookups, graph.MaxBatch) {
 		counts := make([]graph.LookupResult, len(chunk))
@@ -98,12 +99,14 @@ func (r *operandReader) count(ctx context.Context, operands ...operand) ([]uint6
 		if err != nil {
 			return nil, err
 		}
+
 		for i, n := range counts {
 			sums[owners[i]] += uint64(n.Value)
 		}
 		r.tokens = append(r.tokens, token)
 		owners = owners[len(chunk):]
 	}
+
 	return sums, nil
 }
 
@@ -137,6 +140,7 @@ func (r *operandReader) find(
 		if len(lists) == 0 {
 			continue
 		}
+
 		for ids := range slices.Chunk(sortedIDs(edges, t), min(graph.MaxRunEdges, graph.MaxSearches/len(lists))) {
 			found := make([]graph.FoundNeighbors, len(lists))
 			token, err := r.lister.FindNeighbors(ctx, r.ro, lists, ids, found)
@@ -144,6 +148,7 @@ func (r *operandReader) find(
 				return nil, err
 			}
 			r.tokens = append(r.tokens, token)
+
 			for j, i := range owners {
 				if times[i] == nil {
 					times[i] = make(map[graph.Vertex]int64, len(found[j].Indexes))
@@ -156,6 +161,7 @@ func (r *operandReader) find(
 			}
 		}
 	}
+
 	return times, nil
 }
 

@@ -80,6 +80,7 @@ func Combine(
 	if err != nil {
 		return SetPage{}, err
 	}
+
 	c := pageBuilder{
 		operandReader: operandReader{schema: schema, lister: lister, ro: ro},
 		meta:          meta,
@@ -88,6 +89,7 @@ func Combine(
 		b:             b,
 		budget:        q.MaxEdges,
 	}
+
 	if from != nil {
 		c.firstToken = from.Token
 		c.page.ByB = from.ByB
@@ -102,6 +104,7 @@ func Combine(
 			return SetPage{}, err
 		}
 	}
+
 	more := false
 	if q.Op == Union {
 		more, err = c.merge(ctx)
@@ -111,6 +114,7 @@ func Combine(
 	if err != nil {
 		return SetPage{}, err
 	}
+
 	return c.finish(more)
 }
 
@@ -176,16 +180,19 @@ func (c *pageBuilder) probe(ctx context.Context) (more bool, err error) {
 	if c.page.ByB {
 		drive, other = other, drive
 	}
+
 	for n := firstProbeEdges; ; n = laterProbeEdges {
 		edges, more, err := c.scan(ctx, &drive, c.from, min(n, c.budget))
 		if err != nil {
 			return false, err
 		}
 		c.budget -= len(edges)
+
 		found, err := c.find(ctx, edges, drive.types, other)
 		if err != nil {
 			return false, err
 		}
+
 		for i, e := range edges {
 			t, ok := found[0][e.neighbor]
 			if ok == (c.q.Op == Difference) {
@@ -197,6 +204,7 @@ func (c *pageBuilder) probe(ctx context.Context) (more bool, err error) {
 			c.page.Members = append(c.page.Members, newMember(e, c.page.ByB, t, ok))
 			c.from = &edges[i]
 		}
+
 		if len(edges) > 0 {
 			c.from = &edges[len(edges)-1]
 		}
@@ -229,6 +237,7 @@ func (c *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 	half := min(n, c.budget/2)
 	reads := [...]graph.ListRead{c.a.read(graph.IDAscending, c.from, half), c.b.read(graph.IDAscending, c.from, half)}
 	var runs [2]graph.ListRun
+
 	for first := 0; first < len(runs); {
 		token, err := c.lister.ReadLists(ctx, c.ro, reads[first:], runs[first:])
 		if err != nil {
@@ -239,6 +248,7 @@ func (c *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 			first++
 		}
 	}
+
 	a, b := c.a.appendEdges(nil, &runs[0]), c.b.appendEdges(nil, &runs[1])
 	for i, j := 0, 0; ; {
 		endA := i == len(a)
@@ -250,6 +260,7 @@ func (c *pageBuilder) merge(ctx context.Context) (more bool, err error) {
 		if mustFetchA || mustFetchB {
 			return true, nil
 		}
+
 		aIsSmaller := !endA && !endB && compareNeighbors(a[i].neighbor, b[j].neighbor) < 0
 		switch {
 		case endA && endB:

@@ -55,6 +55,7 @@ func parseSetCursor(key []byte, q *SetQuery) (*setCursor, error) {
 	if q.PageToken == "" {
 		return nil, nil
 	}
+
 	body, err := graph.VerifyPageToken(key, q.PageToken, setCursorVersion, setCursorHeaderSize)
 	if err != nil {
 		return nil, err
@@ -62,6 +63,7 @@ func parseSetCursor(key []byte, q *SetQuery) (*setCursor, error) {
 	if binary.BigEndian.Uint64(body[1:]) != q.fingerprint() {
 		return nil, graph.InvalidPageToken("the page token was issued for a different operation, list or window")
 	}
+
 	first, err := graph.ParseToken(string(body[setCursorHeaderSize:]))
 	return &setCursor{
 		ByB:   body[9] == 1,

@@ -45,6 +45,7 @@ func IntersectMany(
 	if err != nil {
 		return nil, nil, err
 	}
+
 	m := multiIntersection{
 		operandReader: operandReader{schema: schema, lister: lister, ro: ro},
 		q:             q,
@@ -53,6 +54,7 @@ func IntersectMany(
 		results:       make([]ManyResult, len(lists)),
 		budget:        max(1, q.MaxEdges/len(lists)),
 	}
+
 	short, long, err := m.partition(ctx)
 	if err == nil && len(short) > 0 {
 		err = m.driveByLists(ctx, short)
@@ -63,6 +65,7 @@ func IntersectMany(
 	if err != nil {
 		return nil, nil, err
 	}
+
 	token, err := graph.MergeTokens(meta.Timeline(), m.tokens...)
 	return m.results, token, err
 }
@@ -88,6 +91,7 @@ func (m *multiIntersection) partition(ctx context.Context) (short, long []int, e
 	if err != nil {
 		return nil, nil, err
 	}
+
 	for i, n := range counts {
 		switch {
 		case n == 0 || a[0] == 0:
@@ -97,6 +101,7 @@ func (m *multiIntersection) partition(ctx context.Context) (short, long []int, e
 			long = append(long, i)
 		}
 	}
+
 	return short, long, nil
 }
 
@@ -128,12 +133,14 @@ func (m *multiIntersection) readShort(ctx context.Context, todo []int) ([][]list
 			reads[k] = m.lists[i].read(graph.NewestFirst, lastEdge(edges[i]),
 				min(graph.MaxRunEdges, m.budget-len(edges[i])))
 		}
+
 		got := make([]graph.ListRun, len(todo))
 		token, err := m.lister.ReadLists(ctx, m.ro, reads, got)
 		if err != nil {
 			return nil, err
 		}
 		m.tokens = append(m.tokens, token)
+
 		requested := todo
 		todo = nil
 		for k, i := range requested {
@@ -145,6 +152,7 @@ func (m *multiIntersection) readShort(ctx context.Context, todo []int) ([][]list
 			}
 		}
 	}
+
 	return edges, nil
 }
 
@@ -162,12 +170,14 @@ func (m *multiIntersection) driveByA(ctx context.Context, indexes []int) error {
 	for i, j := range indexes {
 		lists[i] = m.lists[j]
 	}
+
 	var from *listEntry
 	for budget := m.budget; ; {
 		edges, more, err := m.scan(ctx, &m.a, from, min(budget, laterProbeEdges, graph.MaxSearches/len(lists)))
 		if err != nil {
 			return err
 		}
+
 		found, err := m.find(ctx, edges, m.a.types, lists...)
 		if err != nil {
 			return err
@@ -175,6 +185,7 @@ func (m *multiIntersection) driveByA(ctx context.Context, indexes []int) error {
 		for i, j := range indexes {
 			m.addMatches(&m.results[j], edges, false, found[i])
 		}
+
 		from = lastEdge(edges)
 		budget = budget - len(edges)
 		if !more || budget == 0 || from == nil || m.full(indexes) {

@@ -94,6 +94,7 @@ func Traverse(
 	if err := normalizeTraverseQuery(schema, &q); err != nil {
 		return TraverseResult{}, err
 	}
+
 	w := traversal{
 		lister:   lister,
 		timeline: meta.Timeline(),
@@ -104,11 +105,13 @@ func Traverse(
 		seen:     map[graph.Vertex]struct{}{q.Start: {}},
 		frontier: []graph.Vertex{q.Start},
 	}
+
 	for depth := 1; depth <= q.Depth && len(w.frontier) > 0 && !w.stopped; depth++ {
 		if err := w.hop(ctx, depth); err != nil {
 			return TraverseResult{}, err
 		}
 	}
+
 	token, err := graph.MergeTokens(meta.Timeline(), w.tokens...)
 	return TraverseResult{Query: q, Truncations: w.truncations, Edges: w.edges, Token: token}, err
 }
@@ -149,6 +152,7 @@ func (w *traversal) openCursors(step *Step) []listCursor {
 		if len(variants) == 0 {
 			continue
 		}
+
 		if types == nil {
 			types = graph.NeighborTypes(variants, step.Dir)
 		}
@@ -158,6 +162,7 @@ func (w *traversal) openCursors(step *Step) []listCursor {
 			remaining: step.Limit,
 		})
 	}
+
 	return queue
 }
 
@@ -172,28 +177,33 @@ func (w *traversal) hop(ctx context.Context, depth int) error {
 			w.stop(VertexLimit, depth, len(queue))
 			break
 		}
+
 		n, reads := w.planRound(step.Order, queue)
 		if n == 0 {
 			w.stop(EdgeLimit, depth, len(queue))
 			break
 		}
+
 		runs := make([]graph.ListRun, n)
 		token, err := w.lister.ReadLists(ctx, w.ro, reads, runs)
 		if err != nil {
 			return err
 		}
+
 		if w.tokens = append(w.tokens, token); len(w.tokens) > graph.MaxTokenSlots {
 			if token, err = graph.MergeTokens(w.timeline, w.tokens...); err != nil {
 				return err
 			}
 			w.tokens = append(w.tokens[:0], token)
 		}
+
 		requested := queue[:n]
 		queue = queue[n:]
 		if queue, err = w.processRound(ctx, depth, requested, runs, queue); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -239,6 +249,7 @@ func (w *traversal) processRound(
 			queue = append(queue, s)
 			continue
 		}
+
 		w.edges += len(run.Neighbors)
 		for j := range run.Neighbors {
 			x := entryAt(run, s.types, j).neighbor
@@ -249,11 +260,13 @@ func (w *traversal) processRound(
 				w.stop(VertexLimit, depth, len(requested)-i+len(queue))
 				return nil, w.emitAll(ctx, batch)
 			}
+
 			w.seen[x] = struct{}{}
 			w.frontier = append(w.frontier, x)
 			w.reached++
 			batch = append(batch, Reached{Vertex: x, Depth: depth, From: s.list.Vertex})
 		}
+
 		if !run.More {
 			continue
 		}
@@ -262,12 +275,14 @@ func (w *traversal) processRound(
 			w.recordTruncation(StepLimit, depth, 1)
 			continue
 		}
+
 		if n := len(run.Neighbors); n > 0 {
 			last := entryAt(run, s.types, n-1)
 			s.from = &last
 		}
 		queue = append(queue, s)
 	}
+
 	return queue, w.emitAll(ctx, batch)
 }
 

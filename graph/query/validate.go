@@ -12,6 +12,7 @@ func normalizeTraverseQuery(s *graph.Schema, q *TraverseQuery) error {
 	if len(q.Steps) == 0 || len(q.Steps) > MaxDepth {
 		return graph.Invalidf("steps", fmt.Sprintf("1 to %d", MaxDepth), "got %d steps", len(q.Steps))
 	}
+
 	if err := normalizeLimit("depth", &q.Depth, len(q.Steps), MaxDepth); err != nil {
 		return err
 	}
@@ -19,6 +20,7 @@ func normalizeTraverseQuery(s *graph.Schema, q *TraverseQuery) error {
 		return graph.Invalidf("depth", "at least the number of steps",
 			"depth %d is less than the %d steps in the query", q.Depth, len(q.Steps))
 	}
+
 	if err := normalizeLimit("limit", &q.Limit, DefaultReached, MaxReached); err != nil {
 		return err
 	}
@@ -28,6 +30,7 @@ func normalizeTraverseQuery(s *graph.Schema, q *TraverseQuery) error {
 	if err := graph.ValidateID("start.id", q.Start.ID); err != nil {
 		return err
 	}
+
 	at := []graph.VertexType{q.Start.Type}
 	for i := range q.Depth {
 		st := &q.Steps[min(i, len(q.Steps)-1)]
@@ -42,6 +45,7 @@ func normalizeTraverseQuery(s *graph.Schema, q *TraverseQuery) error {
 			return stepError(i, len(q.Steps), err)
 		}
 	}
+
 	return nil
 }
 
@@ -86,12 +90,14 @@ func normalizeSetQuery(s *graph.Schema, q *SetQuery) (a, b operand, err error) {
 	if q.Op < Intersect || q.Op > Union {
 		return a, b, graph.Invalidf("op", "intersect, difference or union", "unknown set operation %d", q.Op)
 	}
+
 	if a, err = normalizeSide(s, &q.A); err != nil {
 		return a, b, prefixField("a", err)
 	}
 	if b, err = normalizeSide(s, &q.B); err != nil {
 		return a, b, prefixField("b", err)
 	}
+
 	shared, err := requireSharedTypes(s, a, b)
 	if err != nil {
 		return a, b, err
@@ -99,10 +105,12 @@ func normalizeSetQuery(s *graph.Schema, q *SetQuery) (a, b operand, err error) {
 	if q.Op == Intersect {
 		a.types, b.types = shared, shared
 	}
+
 	if q.Op == Union && !(q.A.Window.IsAll() && q.B.Window.IsAll()) {
 		return a, b, graph.Invalidf("a.window", "no time window on either list",
 			"a union does not support time windows")
 	}
+
 	if err := normalizeLimit("page_size", &q.PageSize, graph.DefaultPageSize, graph.MaxPageSize); err != nil {
 		return a, b, err
 	}
@@ -139,9 +147,11 @@ func normalizeManyQuery(s *graph.Schema, q *ManyQuery) (a operand, lists []opera
 	if len(q.Lists) == 0 || len(q.Lists) > MaxManyLists {
 		return a, nil, graph.Invalidf("vertices", fmt.Sprintf("1 to %d", MaxManyLists), "got %d vertices", len(q.Lists))
 	}
+
 	if a, err = normalizeSide(s, &q.A); err != nil {
 		return a, nil, prefixField("a", err)
 	}
+
 	lists = make([]operand, len(q.Lists))
 	for i, l := range q.Lists {
 		if lists[i], err = normalizeSide(s, &SetSide{List: l, Window: q.Window}); err != nil {
@@ -152,6 +162,7 @@ func normalizeManyQuery(s *graph.Schema, q *ManyQuery) (a operand, lists []opera
 		}
 	}
 	a.types = a.sharedTypes(lists...)
+
 	if err := normalizeLimit("limit", &q.Limit, DefaultManyMembers, MaxManyMembers); err != nil {
 		return a, nil, err
 	}

@@ -27,6 +27,7 @@ type Barrier struct {
 func (b *Barrier) Hold(backupID uint64, d time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	now := time.Now()
 	maps.DeleteFunc(b.deadlines, func(id uint64, deadline time.Time) bool {
 		return id == backupID || deadline.Before(now)
@@ -37,6 +38,7 @@ func (b *Barrier) Hold(backupID uint64, d time.Duration) {
 		}
 		b.deadlines[backupID] = now.Add(min(d, MaxPause))
 	}
+
 	var latest *time.Time
 	for _, deadline := range b.deadlines { // any order: finds the maximum
 		if latest == nil || deadline.After(*latest) {

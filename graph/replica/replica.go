@@ -90,6 +90,7 @@ func (r *Replica) AcquireFlushed() (v *view.View, err error) {
 		return v, err
 	}
 	v.Release()
+
 	group, err := r.runningGroup()
 	if err != nil {
 		return nil, err

@@ -168,6 +168,7 @@ func (s *Set) openMachine(id uint32, join bool) (err error) {
 	if err != nil {
 		return err
 	}
+
 	r.Views = r.Machine.Views()
 	r.Outbox = outbox.New(r.Views, s.sender)
 	r.Machine.SetOutboxListener(r.Outbox)
@@ -205,12 +206,14 @@ func (s *Set) abandon(id uint32, err error) (corrupt bool) {
 func (s *Set) StartReplica(id uint32, join bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if err := validateID(id); err != nil {
 		return err
 	}
 	if s.Get(id) != nil {
 		return nil
 	}
+
 	err := s.openMachine(id, join)
 	if err == nil {
 		err = s.startGroup(s.Get(id))
@@ -219,6 +222,7 @@ func (s *Set) StartReplica(id uint32, join bool) error {
 		s.abandon(id, err)
 		return err
 	}
+
 	s.failed[id].Store(nil)
 	return nil
 }
@@ -228,12 +232,15 @@ func (s *Set) StartReplica(id uint32, join bool) error {
 func (s *Set) DestroyReplica(id uint32, replicaID string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if id >= graph.MaxShards {
 		return nil
 	}
+
 	if stored, err := s.cfg.Node.ReplicaOf(id); err != nil || stored != replicaID {
 		return err
 	}
+
 	fault := s.Fault(id)
 	if r := s.Get(id); r != nil {
 		err := r.closeGroup()
@@ -241,12 +248,14 @@ func (s *Set) DestroyReplica(id uint32, replicaID string) error {
 			failure := errors.Join(err, fault)
 			s.failed[id].Store(&failure)
 		}
+
 		s.put(id, nil)
 		r.Machine.Close()
 		if err != nil {
 			return fmt.Errorf("shard %d: stop replica %s: %w", id, replicaID, err)
 		}
 	}
+
 	if err := s.cfg.Node.DestroyReplica(id, s.spansToDelete(id), shard.IsCorrupt(fault)); err != nil {
 		return err
 	}
@@ -266,6 +275,7 @@ func (s *Set) spansToDelete(id uint32) kv.SpanSet {
 	if own == nil {
 		return codec.ShardParts(id, nil)
 	}
+
 	desc := *own
 	for _, other := range s.descriptorsExcept(id) {
 		switch {
@@ -276,6 +286,7 @@ func (s *Set) spansToDelete(id uint32) kv.SpanSet {
 			desc.First = other.Last + 1
 		}
 	}
+
 	if desc.First > desc.Last {
 		return codec.ShardParts(id, nil)
 	}

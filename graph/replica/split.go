@@ -36,6 +36,7 @@ func (s *Set) Split(ctx context.Context, id, child uint32, at graph.Slot) error 
 	if at >= graph.NumSlots { // The state machine would treat the command as corrupt.
 		return fmt.Errorf("shard %d: %w: slot %d must be less than %d", id, graph.ErrSplitRejected, at, graph.NumSlots)
 	}
+
 	// Block local reads of the slots that are moving, because those reads could be stale. Before this
 	// node applies the split, the followers may already have applied it, elected a leader for the new
 	// shard and acknowledged writes.
@@ -49,6 +50,7 @@ func (s *Set) Split(ctx context.Context, id, child uint32, at graph.Slot) error 
 		<-p.Done()
 		r.Views.BlockReadsFrom(view.NoSlot)
 	})
+
 	res, err := p.Wait(ctx)
 	if err != nil {
 		return s.WithLeaderHint(id, err)
@@ -66,10 +68,12 @@ func (s *Set) SplitPoint(id uint32) (graph.Slot, error) {
 		return 0, err
 	}
 	defer v.Release()
+
 	desc := v.Descriptor
 	if desc == nil || desc.First == desc.Last {
 		return 0, fmt.Errorf("shard %d: %w: the shard owns fewer than two slots", id, graph.ErrSplitRejected)
 	}
+
 	sizeThrough := func(last graph.Slot) (uint64, error) {
 		return s.cfg.Store.EstimateDiskUsage(codec.DataSpan(&graph.ShardDescriptor{First: desc.First, Last: last}))
 	}
@@ -80,6 +84,7 @@ func (s *Set) SplitPoint(id uint32) (graph.Slot, error) {
 	if total < minEstimateBytes {
 		return desc.First + (desc.Last-desc.First+1)/2, nil
 	}
+
 	// Find the first slot that has at least half of the data before it.
 	lo, hi := desc.First+1, desc.Last
 	for lo < hi {
@@ -94,6 +99,7 @@ func (s *Set) SplitPoint(id uint32) (graph.Slot, error) {
 			hi = mid
 		}
 	}
+
 	return lo, nil
 }
 
@@ -146,6 +152,7 @@ func (s *Set) StartChildren(ctx context.Context) bool {
 			done = false
 			continue
 		}
+
 		// Start an election now instead of waiting for the election timeout, because requests to the
 		// new shard block until it has a leader.
 		if group, err := s.Group(child.id); err == nil && child.campaign {
@@ -155,7 +162,9 @@ func (s *Set) StartChildren(ctx context.Context) bool {
 				group.Campaign(ctx)
 			})
 		}
+
 		s.children.remove(child)
 	}
+
 	return done
 }

@@ -53,6 +53,7 @@ func (r *Replica) state() (string, error) {
 	if err := r.Views.Fault(); err != nil {
 		return stateFailed, err
 	}
+
 	group := r.Group()
 	if group == nil && r.joined {
 		return stateJoining, nil
@@ -63,6 +64,7 @@ func (r *Replica) state() (string, error) {
 	if err := group.Fault(); err != nil {
 		return stateFailed, err
 	}
+
 	switch caughtUp := group.CaughtUp(); {
 	case !caughtUp && r.joined:
 		// A joining replica does not make the node unready. Draining one node adds replicas to all
@@ -91,11 +93,13 @@ func (r *Replica) status() Status {
 	if st.State, err = r.state(); st.State == stateFailed {
 		st.Fault = err.Error()
 	}
+
 	if group := r.Group(); group != nil {
 		st.Raft = group.Status()
 		st.Leader = st.Raft.IsLeader
 		st.Applied = st.Raft.Applied
 	}
+
 	if v, err := r.Views.Acquire(); err == nil {
 		st.Position = v.Position
 		st.Log = v.ChangeLogSize()
@@ -106,6 +110,7 @@ func (r *Replica) status() Status {
 		}
 		v.Release()
 	}
+
 	st.ApplyReads = r.Views.ApplyReads.Load()
 	st.OutboxPending, st.InverseMismatches = r.Outbox.Pending(), r.Views.Mismatches.Load()
 	st.Unverified = r.unverified()

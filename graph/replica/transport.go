@@ -76,11 +76,13 @@ func (t *Transport) Send(ctx context.Context, to uint32, c outbox.Command) {
 		})
 		return
 	}
+
 	deferred := &deferredCommand{command: c, barrier: t.barrier}
 	group, err := t.replicas.InitializedGroup(to)
 	if err == nil {
 		err = group.ProposeDeferred(deferred, outbox.MaxDeliveryBytes)
 	}
+
 	switch {
 	case err == nil:
 	case t.remote == nil || !graph.IsWrongReplica(err):
@@ -159,6 +161,7 @@ func (t *Transport) Deliver(ctx context.Context, to uint32, message []byte) ([]b
 		// Use %v instead of %w, so that a malformed command is not mistaken for corruption of this node's data.
 		return nil, fmt.Errorf("rejected an invalid delivery to shard %d: %v", to, err)
 	}
+
 	p, err := t.proposeInOrder(ctx, to, cmd)
 	if err != nil {
 		return nil, t.replicas.WithLeaderHint(to, err)
@@ -167,6 +170,7 @@ func (t *Transport) Deliver(ctx context.Context, to uint32, message []byte) ([]b
 	if err != nil {
 		return nil, t.replicas.WithLeaderHint(to, err)
 	}
+
 	results := codec.DeliverResults(res)
 	if r := t.replicas.Get(to); r != nil && cmd[0] == codec.CmdDeliver {
 		addCounts(r.Views, cmd, counts, results)
@@ -204,11 +208,13 @@ func addCounts(views *view.Publisher, cmd []byte, requests []codec.StreamPositio
 	if len(requests) == 0 {
 		return
 	}
+
 	v, err := views.Acquire()
 	if err != nil {
 		return
 	}
 	defer v.Release()
+
 	_ = codec.ForEachDelivery(cmd[1:], func(d *codec.Delivery) error { // The command has been validated.
 		res := &results[0]
 		results = results[1:]
@@ -218,12 +224,14 @@ func addCounts(views *view.Publisher, cmd []byte, requests []codec.StreamPositio
 				if !requested || !v.Serves(graph.SlotOf(r.Rec.List.Vertex)) {
 					continue
 				}
+
 				length, err := v.Count(r.Rec.List)
 				if err == nil && v.Validate() == nil {
 					res.AddCount(r.Rec.Position, length)
 				}
 			}
 		}
+
 		return nil
 	})
 }
@@ -294,24 +302,29 @@ func (t *Transport) OutboxEnds(ctx context.Context, id uint32, slot graph.Slot) 
 			covered[s] = true
 		}
 	}
+
 	for _, desc := range t.meta.Owners() {
 		if desc.Shard == id {
 			cover(&desc)
 			continue
 		}
+
 		res, err := t.Execute(ctx, desc.Shard, codec.EncodeStreamEnd(slot))
 		if err != nil {
 			return nil, false
 		}
+
 		t.meta.ObserveOwners(res.Owners)
 		current := res.Owners.OfShard(desc.Shard)
 		if current == nil || res.Owners.OfSlot(slot).Shard != id {
 			return nil, false
 		}
+
 		cover(current)
 		if res.Cursor > 0 {
 			ends = append(ends, codec.StreamPosition{Shard: desc.Shard, Position: res.Cursor})
 		}
 	}
+
 	return ends, !slices.Contains(covered[:], false)
 }

@@ -29,10 +29,12 @@ func (s *Set) Usage() map[uint32]Usage {
 		if v == nil || v.Descriptor == nil || group == nil {
 			continue
 		}
+
 		size, err := s.cfg.Store.EstimateDiskUsage(codec.DataSpan(v.Descriptor))
 		if err != nil {
 			continue
 		}
+
 		u := Usage{Descriptor: *v.Descriptor, DiskBytes: size, ApplyTime: group.Status().ApplyTime}
 		for _, span := range codec.ShardParts(r.ID, v.Descriptor).Local {
 			size, _ := s.cfg.Store.EstimateDiskUsage(span) // A size of 0 only makes the node seem fuller.
@@ -41,8 +43,10 @@ func (s *Set) Usage() map[uint32]Usage {
 		for slot := u.Descriptor.First; slot <= u.Descriptor.Last; slot++ {
 			u.Operations = append(u.Operations, s.activity.Operations(slot))
 		}
+
 		out[r.ID] = u
 	}
+
 	return out
 }
 

@@ -62,6 +62,7 @@ func (r *Router) routeItems(
 		// Release the admission permit after the first attempt. Otherwise, retries that wait for a
 		// leader would block writes to healthy shards.
 		permit.Release()
+
 		remaining = nil
 		err = nil
 		for i := range batches {
@@ -84,11 +85,13 @@ func (r *Router) routeItems(
 				}
 			}
 		}
+
 		if len(remaining) == 0 || !retries.next(ctx) {
 			break
 		}
 		slices.Sort(remaining) // Mutations of one source must keep their order.
 	}
+
 	token, mergeErr := r.mergeTokens(kind, tokens)
 	if mergeErr != nil {
 		return nil, nil, mergeErr
@@ -121,6 +124,7 @@ func (r *Router) groupBy(items []int, slotAt func(i int) graph.Slot, choose func
 	var batches []nodeBatch
 	batchOf := map[uint32]int{} // maps a shard ID to its index in batches plus one
 	expected := min(len(items), 1+2*len(items)/max(1, len(owners)))
+
 	for _, i := range items {
 		id := owners.OfSlot(slotAt(i)).Shard
 		if batchOf[id] == 0 {
@@ -133,9 +137,11 @@ func (r *Router) groupBy(items []int, slotAt func(i int) graph.Slot, choose func
 			batches[at].shards = append(batches[at].shards, id)
 			batchOf[id] = at + 1
 		}
+
 		s := &batches[batchOf[id]-1]
 		s.indexes = append(s.indexes, i)
 	}
+
 	return batches
 }
 
@@ -149,6 +155,7 @@ func (r *Router) sendAll(ctx context.Context, batches []nodeBatch, kind requestK
 				s.err = err
 				return
 			}
+
 			inner, step := r.startSpan(ctx, s.node)
 			defer step.End()
 			s.err = runAttempt(inner, kind, func(ctx context.Context) (err error) {
@@ -156,12 +163,14 @@ func (r *Router) sendAll(ctx context.Context, batches []nodeBatch, kind requestK
 				return err
 			})
 		}
+
 		if i == len(batches)-1 {
 			do()
 		} else {
 			wg.Go(do)
 		}
 	}
+
 	wg.Wait()
 }
 

@@ -24,10 +24,12 @@ func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows
 	if req.After == graph.ChangesNow {
 		kind = kindLeaderRead
 	}
+
 	retries := newRetrier(r.cfg.Timeout)
 	if req.Wait > 0 {
 		retries.deadline = retries.deadline.Add(watchGrace)
 	}
+
 	for {
 		node := r.chooseNode(req.Shard, retries.attempt, kind)
 		var s Service
@@ -37,6 +39,7 @@ func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows
 				return err
 			})
 		}
+
 		if err != nil || kind == kindLeaderRead {
 			r.observeResponse(req.Shard, node, err)
 		}
@@ -69,6 +72,7 @@ func (r *Router) lastChanges(ctx context.Context, ro graph.ReadOptions, slots []
 		byShard[id] = append(byShard[id], slots[:n]...)
 		slots = slots[n:]
 	}
+
 	var mu sync.Mutex
 	var errs []error
 	var wg sync.WaitGroup
@@ -98,12 +102,14 @@ func (r *Router) lastChangesOf(
 		if err != nil || ro.Level == graph.Linearizable { // Otherwise a follower may have responded.
 			r.observeResponse(id, node, err)
 		}
+
 		if err == nil {
 			for i, s := range slots {
 				emit(s, head, positions[i])
 			}
 			return nil
 		}
+
 		if !canRetry(err, kindLeaderRead) || !retries.next(ctx) {
 			return err
 		}
@@ -158,6 +164,7 @@ func (r *Router) AwaitSchema(ctx context.Context, revision uint64) error {
 		for _, desc := range owners {
 			slots = append(slots, desc.First, desc.Last) // The last slot reveals a split.
 		}
+
 		var behind atomic.Bool
 		err := r.LastChanges(ctx, slots, func(_ graph.Slot, head graph.ShardHead, _ graph.Position) {
 			if head.SchemaRevision < revision {
@@ -167,6 +174,7 @@ func (r *Router) AwaitSchema(ctx context.Context, revision uint64) error {
 		if err != nil {
 			return err
 		}
+
 		if !behind.Load() && slices.Equal(owners, r.meta.Owners()) {
 			return nil
 		}

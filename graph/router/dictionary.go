@@ -51,11 +51,13 @@ func (d dictionaryStore) InternIDs(ctx context.Context, ids []graph.StringID) ([
 			if err != nil {
 				return nil, nil, err
 			}
+
 			for j, i := range indexes {
 				internal[i] = part[j]
 			}
 			return nil, nil, d.router.adoptTimeline(timeline)
 		})
+
 	return internal, err
 }
 
@@ -79,6 +81,7 @@ func readDictionary[I, R any](
 			return nil, r.adoptTimeline(timeline)
 		},
 	}
+
 	_, err := call.run(ctx)
 	return call.results, err
 }

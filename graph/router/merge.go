@@ -121,6 +121,7 @@ func (m *merger[I, R]) run(req *mergedRequest[I, R]) {
 		req.versions = make([]graph.ReadVersion, len(req.items))
 		start := time.Now()
 		m.router.readCounters.merged.Add(uint64(len(req.parts) - 1))
+
 		// The request uses no caller's context, so that one expired call does not fail the others.
 		err := runAttempt(m.router.cfg.Local.Context(), kindLocalRead, func(ctx context.Context) error {
 			s, err := m.router.service(m.node)
@@ -129,6 +130,7 @@ func (m *merger[I, R]) run(req *mergedRequest[I, R]) {
 			}
 			return m.send(ctx, s, req.items, req.results, req.versions)
 		})
+
 		if err == nil {
 			m.mu.Lock()
 			m.roundTrip.add(start, time.Since(start))

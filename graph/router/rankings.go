@@ -44,6 +44,7 @@ func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit
 	if err := r.meta.CheckClock(); err != nil {
 		return graph.Ranking{}, err
 	}
+
 	since := def.Since(r.meta.NowMicros())
 	for retries := newRetrier(r.cfg.Timeout); ; {
 		owners := r.meta.Owners()
@@ -55,6 +56,7 @@ func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit
 			wg.Go(func() { parts[i], errs[i] = r.shardRanking(ctx, def, q) })
 		}
 		wg.Wait()
+
 		if !r.meta.Schema().HasRanking(def) {
 			return graph.Ranking{}, graph.ErrSchemaChanged
 		}
@@ -62,6 +64,7 @@ func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit
 		if err != nil && slices.Equal(owners, r.meta.Owners()) {
 			return graph.Ranking{}, err
 		}
+
 		var entries []graph.RankedVertex
 		for _, part := range parts {
 			since = max(since, part.Since)
@@ -70,6 +73,7 @@ func (r *Router) mergeRankings(ctx context.Context, def *graph.RankingDef, limit
 				err = fmt.Errorf("the window is advancing: %w", graph.ErrRankingNotReady)
 			}
 		}
+
 		if err == nil {
 			slices.SortFunc(entries, graph.RankedVertex.Compare)
 			return graph.Ranking{Entries: slices.Clone(entries[:min(limit, len(entries))]), Since: since}, nil
@@ -88,6 +92,7 @@ func (r *Router) shardRanking(
 	id := q.Shard.Shard
 	first := rand.IntN(graph.MaxShards)
 	var notReady error
+
 	for retries := newRetrier(r.cfg.Timeout); ; {
 		node := r.chooseNode(id, retries.attempt, kindLocalRead)
 		if notReady != nil {
@@ -95,6 +100,7 @@ func (r *Router) shardRanking(
 				node = nodes[(first+retries.attempt)%len(nodes)]
 			}
 		}
+
 		s, err := r.service(node)
 		if err == nil {
 			err = runAttempt(ctx, kindLocalRead, func(ctx context.Context) (err error) {
@@ -102,6 +108,7 @@ func (r *Router) shardRanking(
 				return err
 			})
 		}
+
 		switch {
 		case errors.Is(err, graph.ErrRankingNotReady):
 			notReady = err
@@ -110,6 +117,7 @@ func (r *Router) shardRanking(
 		default:
 			r.observeResponse(id, node, err)
 		}
+
 		if !slices.Contains(r.meta.Owners(), q.Shard) || !r.meta.Schema().HasRanking(def) || !retries.next(ctx) {
 			return part, cmp.Or(notReady, err)
 		}

@@ -57,8 +57,10 @@ type readAttempt[I, R any] struct {
 // run reads the given items. It returns an error only if the whole call must fail.
 func (a *readAttempt[I, R]) run(ctx context.Context, indexes []int) error {
 	defer a.close()
+
 	a.settled = make([]bool, len(a.items))
 	a.unsettled = len(indexes)
+
 	var local *readRequest[R]
 	maxRequests := 0
 	for _, batch := range a.router.groupBy(indexes, a.slotAt, a.chooseNode) {
@@ -70,18 +72,21 @@ func (a *readAttempt[I, R]) run(ctx context.Context, indexes []int) error {
 		a.requests = append(a.requests, req)
 		maxRequests += 1 + len(batch.shards) // The hedge for each shard may go to a different node.
 	}
+
 	if maxRequests > 0 {
 		a.done = make(chan *readRequest[R], maxRequests)
 	}
 	for _, req := range a.requests {
 		a.send(ctx, req)
 	}
+
 	if local != nil {
 		a.readLocally(ctx, local)
 		if err := a.settle(local); err != nil {
 			return err
 		}
 	}
+
 	if a.unsettled == 0 {
 		return nil
 	}
@@ -135,15 +140,18 @@ func (a *readAttempt[I, R]) triesReadReplicas(shard uint32) bool {
 func (a *readAttempt[I, R]) readLocally(ctx context.Context, req *readRequest[R]) {
 	ctx, step := a.router.startSpan(ctx, req.node)
 	defer step.End()
+
 	items := selectItems(a.items, req.indexes)
 	if a.number == 0 && a.localErr != nil {
 		req.err = a.localErr
 	} else {
 		a.execute(ctx, req, a.opts, items)
 	}
+
 	if !errors.Is(req.err, graph.ErrNotFresh) || a.merge == nil || !a.triesFollowers() {
 		return
 	}
+
 	a.observe(req)
 	req.merged = true
 	req.results = make([]R, len(items))
@@ -226,11 +234,13 @@ func (a *readAttempt[I, R]) await(ctx context.Context) error {
 		defer timer.Stop()
 		slow = timer.C
 	}
+
 	for a.unsettled > 0 {
 		hedgeNow := slow
 		if len(a.done) > 0 { // Do not hedge a request whose response is already here.
 			hedgeNow = nil
 		}
+
 		select {
 		case req := <-a.done:
 			if err := a.receive(ctx, req); err != nil {
@@ -244,6 +254,7 @@ func (a *readAttempt[I, R]) await(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
+
 	return nil
 }
 
@@ -253,6 +264,7 @@ func (a *readAttempt[I, R]) hedge(ctx context.Context, slow *readRequest[R]) {
 	if !slow.inFlight {
 		return
 	}
+
 	r := a.router
 	choose := func(shard uint32) string { return r.chooseHedge(shard, slow.node, !a.triesFollowers()) }
 	for _, batch := range r.groupBy(slow.indexes, a.slotAt, choose) {
@@ -263,6 +275,7 @@ func (a *readAttempt[I, R]) hedge(ctx context.Context, slow *readRequest[R]) {
 			r.readCounters.hedgesDenied.Add(1)
 			continue
 		}
+
 		r.readCounters.hedged.Add(1)
 		req := &readRequest[R]{nodeBatch: batch, hedgeOf: slow}
 		a.requests = append(a.requests, req)
@@ -275,6 +288,7 @@ func (a *readAttempt[I, R]) receive(ctx context.Context, req *readRequest[R]) er
 	r := a.router
 	req.inFlight = false
 	req.step.End()
+
 	behind := errors.Is(req.err, graph.ErrNotFresh)
 	switch {
 	case req.err == nil:
@@ -285,9 +299,11 @@ func (a *readAttempt[I, R]) receive(ctx context.Context, req *readRequest[R]) er
 	case graph.CanRetryRead(req.err) && !behind && !a.needsLeader():
 		r.avoid(req.remote)
 	}
+
 	if !slices.ContainsFunc(req.indexes, func(i int) bool { return !a.settled[i] }) {
 		return nil
 	}
+
 	if req.hedgeOf != nil {
 		if !a.hedgeWins(req) {
 			return nil
@@ -298,6 +314,7 @@ func (a *readAttempt[I, R]) receive(ctx context.Context, req *readRequest[R]) er
 		a.sendAlone(ctx, req)
 		return nil
 	}
+
 	return a.settle(req)
 }
 
@@ -336,11 +353,13 @@ func (a *readAttempt[I, R]) settle(req *readRequest[R]) error {
 	if req.err != nil && !graph.CanRetryRead(req.err) {
 		return req.err
 	}
+
 	a.observe(req)
 	token := req.token
 	if req.merged {
 		token = &graph.Token{Seen: make([]graph.SlotPosition, 0, min(len(req.indexes), graph.MaxTokenSlots))}
 	}
+
 	var failure error
 	for j, i := range req.indexes {
 		if a.settled[i] {
@@ -348,6 +367,7 @@ func (a *readAttempt[I, R]) settle(req *readRequest[R]) error {
 		}
 		a.settled[i] = true
 		a.unsettled--
+
 		err := req.err
 		if err == nil && req.merged && !a.isFresh(i, req.versions[j]) {
 			err = errBehindToken
@@ -357,12 +377,14 @@ func (a *readAttempt[I, R]) settle(req *readRequest[R]) error {
 			a.retry = append(a.retry, i)
 			continue
 		}
+
 		a.results[i] = req.results[j]
 		if req.merged && req.versions[j].Timeline != 0 {
 			token.Timeline = req.versions[j].Timeline
 			token.Observe(a.slots[i], req.versions[j].Changed)
 		}
 	}
+
 	if req.err == nil {
 		a.tokens = append(a.tokens, token)
 	}

@@ -47,6 +47,7 @@ func (c *readCall[I, R]) run(ctx context.Context) (*graph.Token, error) {
 	for i := range c.items {
 		c.slots[i] = c.slotOf(&c.items[i])
 	}
+
 	remaining := allIndexes(len(c.items))
 	for retries := newRetrier(r.cfg.Timeout); len(remaining) > 0; {
 		a := readAttempt[I, R]{readCall: c, number: retries.attempt}
@@ -54,12 +55,14 @@ func (c *readCall[I, R]) run(ctx context.Context) (*graph.Token, error) {
 			r.refreshTimeline(ctx, err)
 			return nil, err
 		}
+
 		remaining = a.retry
 		if len(remaining) > 0 && !retries.next(ctx) {
 			return nil, a.retryErr
 		}
 		slices.Sort(remaining)
 	}
+
 	return r.mergeTokens(readKind(c.opts), c.tokens)
 }
 

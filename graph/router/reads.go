@@ -177,6 +177,7 @@ func (r *Router) ReadLists(
 	if err := graph.ValidateListReads(reads); err != nil {
 		return nil, err
 	}
+
 	call := readCall[graph.ListRead, graph.ListRun]{
 		router:  r,
 		opts:    ro,
@@ -200,6 +201,7 @@ func (r *Router) FindNeighbors(
 	if err := graph.ValidateSearch(lists, neighbors); err != nil {
 		return nil, err
 	}
+
 	call := readCall[graph.ListKey, graph.FoundNeighbors]{
 		router:  r,
 		opts:    ro,
@@ -221,6 +223,7 @@ func (r *Router) ReadFills(ctx context.Context, reqs []graph.FillRequest, fills 
 	if err := graph.ValidateFills(reqs); err != nil {
 		return err
 	}
+
 	call := readCall[graph.FillRequest, graph.Fill]{
 		router:  r,
 		items:   reqs,

@@ -57,19 +57,23 @@ func (r *Router) chooseReplica(shard uint32) string {
 	if r.cfg.Local.IsLeader(shard) || r.cfg.Local.CanServeStale(shard) {
 		return r.cfg.Self
 	}
+
 	now := time.Since(r.started)
 	turn := r.turns[shard].Load()
 	if turn != nil && now < turn.end && !turn.node.avoided(now) {
 		return turn.node.id
 	}
+
 	number := rand.IntN(1 << 16) // Routers must not all start with the same replica.
 	if turn != nil {
 		number = turn.number + 1
 	}
+
 	best := r.bestReplicas(shard, r.allReplicas(shard), "")
 	if len(best) == 0 {
 		return r.chooseNode(shard, 0, kindLocalRead)
 	}
+
 	node := best[number%len(best)]
 	r.turns[shard].Store(&readTurn{node: node, number: number, end: now + turnDuration})
 	return node.id
@@ -129,6 +133,7 @@ func (r *Router) bestReplicas(shard uint32, candidates []string, except string) 
 		if id == r.cfg.Self || id == except {
 			continue
 		}
+
 		node := r.remoteNode(id)
 		penalty := 0
 		if id == leader {
@@ -140,6 +145,7 @@ func (r *Router) bestReplicas(shard uint32, candidates []string, except string) 
 		if node.avoided(now) {
 			penalty += penaltyAvoided
 		}
+
 		if penalty < lowest {
 			lowest = penalty
 			best = best[:0]
@@ -148,5 +154,6 @@ func (r *Router) bestReplicas(shard uint32, candidates []string, except string) 
 			best = append(best, node)
 		}
 	}
+
 	return best
 }

@@ -219,6 +219,7 @@ func (r *Router) routeOne(
 		return err
 	}
 	defer permit.Release()
+
 	retries := newRetrier(r.cfg.Timeout)
 	for {
 		id := r.meta.ShardOf(slot)
@@ -230,11 +231,13 @@ func (r *Router) routeOne(
 			step.End()
 		}
 		permit.Release() // Do not hold an admission permit while retries wait for a leader.
+
 		if !canRetry(err, kind) {
 			r.observeResponse(id, node, err)
 			r.refreshTimeline(ctx, err)
 			return err
 		}
+
 		r.observeResponse(id, node, err)
 		if !retries.next(ctx) {
 			return err

@@ -45,7 +45,9 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 		}
 		modified = true
 	}
+
 	modified = modified || write || session.Overflow || session.Undelivered || len(session.Pending) > 0
+
 	// If the client chose not to wait for a write's inverse edges, compacting the token must not wait
 	// for them either.
 	async := write && result.Undelivered
@@ -53,6 +55,7 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 	if async && !result.Overflow && sessionFull {
 		r.resolve(ctx, session, write)
 	}
+
 	if write {
 		rest := *result
 		rest.Seen = nil
@@ -60,6 +63,7 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 	} else if !result.Overflow {
 		resolveFromRead(session, result)
 	}
+
 	fewSlots := !result.Overflow && len(result.Seen) <= recentSlots
 	if write || fewSlots {
 		for _, s := range result.Seen {
@@ -69,14 +73,17 @@ func (r *Router) ExtendToken(ctx context.Context, session, result *graph.Token, 
 			}
 		}
 	}
+
 	if !async {
 		r.resolve(ctx, session, write)
 	}
+
 	if old := len(session.Seen) - recentSlots; old > 0 {
 		r.raiseFloors(session, session.Seen[:old])
 		session.Seen = session.Seen[old:]
 		modified = true
 	}
+
 	return modified
 }
 

@@ -65,6 +65,7 @@ func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 		if err != nil {
 			return nil, err
 		}
+
 		jobs.SlotFraction = c.Fraction()
 		schema := r.meta.Schema()
 		jobs.Vertices = slices.DeleteFunc(jobs.Vertices, func(j graph.VertexJob) bool {
@@ -74,6 +75,7 @@ func (r *Router) Jobs(ctx context.Context) (all []graph.ShardJobs, err error) {
 			all = append(all, jobs)
 		}
 	}
+
 	return all, nil
 }
 
@@ -90,6 +92,7 @@ func (r *Router) withDestinationStates(
 	if len(local)+len(remote) == 0 {
 		return ms, nil
 	}
+
 	states := map[graph.Vertex]graph.VertexState{}
 	resolved, err := r.vertexStates(ctx, local, states)
 	if err != nil {
@@ -100,7 +103,9 @@ func (r *Router) withDestinationStates(
 			states[v] = r.cfg.Local.LocalVertexState(v)
 		}
 	}
+
 	r.checkRemoteStates(ctx, remote, states)
+
 	ms = slices.Clone(ms)
 	for i := range ms {
 		ms[i].DstState = states[destination(s, &ms[i])]
@@ -292,5 +297,6 @@ func (r *Router) MayLoseData(ctx context.Context, next *graph.Schema) (mayLose b
 			return true, err
 		}
 	}
+
 	return false, nil
 }

@@ -119,6 +119,7 @@ func routeWrites[I, R any, W writeKind[I, R]](
 		return nil, nil, err
 	}
 	defer permit.Release()
+
 	// Avoid the cost of routing if this node leads the shards and no write must be retried.
 	leadsOnlyItem := len(items) == 1 && r.cfg.Local.IsLeader(r.meta.ShardOf(w.slot(&items[0])))
 	leadsBatch := len(items) > 1 && r.leadsAllShards()
@@ -130,6 +131,7 @@ func routeWrites[I, R any, W writeKind[I, R]](
 			r.refreshTimeline(ctx, err)
 			return nil, nil, err
 		}
+
 		done := err == nil
 		for i := range results {
 			done = done && !needsRetry(w.failure(&results[i]), w.hasID(&items[i]))
@@ -139,6 +141,7 @@ func routeWrites[I, R any, W writeKind[I, R]](
 		}
 		permit.Release() // Retries that wait for a leader must not block writes to healthy shards.
 	}
+
 	b := &writeBatch[I, R]{kind: w, items: items, results: make([]R, len(items))}
 	return b.route(ctx, r, permit, results, token)
 }
@@ -169,6 +172,7 @@ func (b *writeBatch[I, R]) route(
 		pending = b.record(pending, first)
 		tokens = append(tokens, firstToken)
 	}
+
 	slotAt := func(i int) graph.Slot { return b.kind.slot(&b.items[i]) }
 	token, remaining, err := r.routeItems(ctx, permit, pending, tokens, kindWrite, slotAt, b.send)
 	switch {
@@ -182,6 +186,7 @@ func (b *writeBatch[I, R]) route(
 	default:
 		return nil, nil, fmt.Errorf("%w: part of the batch failed: %v", kv.ErrOutcomeUnknown, err)
 	}
+
 	return b.results, token, nil
 }
 

@@ -112,10 +112,12 @@ func (x *exporter) run(from ExportCursor) error {
 	if ok && from.Neighbor == 0 && bytes.Equal(x.rows.Key(), from.Row) {
 		ok = x.rows.Next()
 	}
+
 	for n := 0; ok; n++ {
 		if x.full() || n == maxPageRows {
 			return nil
 		}
+
 		x.out.Next = ExportCursor{Row: bytes.Clone(x.rows.Key())}
 		l, page, isList := codec.ParseListKey(x.out.Next.Row)
 		var err error
@@ -131,6 +133,7 @@ func (x *exporter) run(from ExportCursor) error {
 		if x.out.Next.Neighbor != 0 { // The next page resumes within this list.
 			return nil
 		}
+
 		from.Neighbor = 0
 		isTreePage := isList && len(page) > 0
 		if x.rows.moved || isTreePage {
@@ -140,6 +143,7 @@ func (x *exporter) run(from ExportCursor) error {
 			ok = x.rows.Next()
 		}
 	}
+
 	x.out.Done = true
 	return x.rows.Error()
 }
@@ -150,6 +154,7 @@ func (x *exporter) readList(l graph.ListKey, first uint64) error {
 	if !ok {
 		return kv.Corruptionf("list %v has an unknown edge type", l)
 	}
+
 	value, err := x.rows.Value()
 	if err != nil {
 		return fmt.Errorf("list %v: %w", l, err)
@@ -162,16 +167,19 @@ func (x *exporter) readList(l graph.ListKey, first uint64) error {
 	if err != nil {
 		return fmt.Errorf("list %v: %w", l, err)
 	}
+
 	query := edgelist.Query{Order: edgelist.ByID}
 	if first > 0 {
 		query.From = &edgelist.Key{ID: first - 1}
 	}
+
 	it := list.Iter(query)
 	for it.Next() {
 		e := it.Edge()
 		if def.Symmetric && e.Neighbor < l.Vertex.ID {
 			continue // Export a symmetric edge only from the endpoint with the smaller ID.
 		}
+
 		x.out.Edges = append(x.out.Edges, ExportedEdge{
 			Type:  l.Type,
 			Src:   l.Vertex.ID,
@@ -185,6 +193,7 @@ func (x *exporter) readList(l graph.ListKey, first uint64) error {
 			return nil
 		}
 	}
+
 	if err := it.Err(); err != nil {
 		return fmt.Errorf("list %v: %w", l, err)
 	}
@@ -202,17 +211,20 @@ func (x *exporter) readCounters(key []byte) error {
 	if err != nil {
 		return fmt.Errorf("read the counter row with key %x: %w", key, err)
 	}
+
 	ref := graph.CounterRef{}
 	if kind := binary.BigEndian.Uint16(key[2:]); kind == codec.TypeFreeKey {
 		ref.Key = string(key[4:])
 	} else {
 		ref.Vertex = graph.Vertex{Type: graph.VertexType(kind), ID: binary.BigEndian.Uint64(key[4:])}
 	}
+
 	for field := range uint16(row.Fields()) {
 		c := row.Get(field, x.snapshot.logTime)
 		if !c.Exists || x.snapshot.schema.MetricDropped(ref.Vertex.Type, graph.Metric(field+1)) {
 			continue
 		}
+
 		if ref.Key == "" {
 			ref.Metric = graph.Metric(field + 1)
 		}
@@ -220,5 +232,6 @@ func (x *exporter) readCounters(key []byte) error {
 			graph.CounterValue{Counter: ref, Value: c.Value, Exists: true, ExpireAt: c.ExpireAt})
 		x.size += 64 + len(ref.Key)
 	}
+
 	return nil
 }

@@ -158,11 +158,13 @@ func (m *Manager) pin(ctx context.Context, id ID, clusterWide bool) (Info, error
 	if err := r.ReadIndex(ctx); err != nil {
 		return Info{}, m.replicas.WithLeaderHint(id.Shard, err)
 	}
+
 	v, err := r.AcquireFlushed()
 	if err != nil {
 		return Info{}, fmt.Errorf("shard %d: %w", id.Shard, err)
 	}
 	defer v.Release()
+
 	switch {
 	case v.Schema == nil || v.Descriptor == nil || v.Restoring:
 		return Info{}, fmt.Errorf("shard %d is starting or being restored: %w", id.Shard, kv.ErrNotLeader)
@@ -172,6 +174,7 @@ func (m *Manager) pin(ctx context.Context, id ID, clusterWide bool) (Info, error
 	case clusterWide && !m.barrier.HeldBy(id.Backup):
 		return Info{}, fmt.Errorf("shard %d: %w", id.Shard, ErrWritesNotPaused)
 	}
+
 	p, info, err := pinView(v)
 	if err == nil {
 		// Confirm leadership again, to rule out that a Raft snapshot replaced the state while it was
@@ -182,6 +185,7 @@ func (m *Manager) pin(ctx context.Context, id ID, clusterWide bool) (Info, error
 		p.close()
 		return Info{}, m.replicas.WithLeaderHint(id.Shard, err)
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if old := m.pinned[id]; old != nil {
@@ -202,6 +206,7 @@ func pinView(v *view.View) (*pinnedSnapshot, Info, error) {
 		}
 		p.iters = append(p.iters, it)
 	}
+
 	streams, err := codec.ReadStreams(v.Snapshot, v.Shard)
 	info := Info{
 		Owners:      v.Owners,
@@ -214,6 +219,7 @@ func pinView(v *view.View) (*pinnedSnapshot, Info, error) {
 		Trimmed:     map[uint32]graph.Position{},
 		Received:    map[uint32]graph.Position{},
 	}
+
 	for id, s := range streams {
 		info.Queued[id] = s.Last
 		info.Trimmed[id] = s.Trimmed
@@ -247,6 +253,7 @@ func (m *Manager) withSnapshot(id ID, read func(*pinnedSnapshot) error) error {
 		p.expires = time.Now().Add(idleTimeout)
 	}
 	m.mu.Unlock()
+
 	err := graph.ErrSnapshotExpired
 	if p != nil {
 		p.mu.Lock()
@@ -255,6 +262,7 @@ func (m *Manager) withSnapshot(id ID, read func(*pinnedSnapshot) error) error {
 			err = read(p)
 		}
 	}
+
 	if err != nil {
 		return fmt.Errorf("shard %d: %w", id.Shard, err)
 	}
@@ -286,12 +294,14 @@ func (p *pinnedSnapshot) readBlock(b *backup.Builder, after []byte) error {
 			if b.EndsBefore(it.Key()) {
 				return nil
 			}
+
 			value, err := it.Value()
 			if err != nil {
 				return err
 			}
 			b.Add(it.Key(), value)
 		}
+
 		if err := it.Error(); err != nil {
 			return err
 		}
@@ -299,6 +309,7 @@ func (p *pinnedSnapshot) readBlock(b *backup.Builder, after []byte) error {
 			return nil
 		}
 	}
+
 	return nil
 }
 
@@ -315,6 +326,7 @@ func CheckCut(snapshots map[uint32]Info) error {
 					"shards %d and %d disagree about the last restore or the schema (schema versions %d and %d)",
 					id, desc.Shard, info.Schema, other.Schema)
 			}
+
 			queued := info.Queued[desc.Shard]
 			trimmed := info.Trimmed[desc.Shard]
 			received := other.Received[id]
@@ -325,5 +337,6 @@ func CheckCut(snapshots map[uint32]Info) error {
 			}
 		}
 	}
+
 	return nil
 }

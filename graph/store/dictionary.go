@@ -47,11 +47,13 @@ func readDictionary[T any](
 	if err := graph.ValidateBatchSize("ids", len(items)); err != nil {
 		return 0, err
 	}
+
 	tx, err := r.newReadTxn(graph.ReadOptions{Level: level}, nil)
 	if err != nil {
 		return 0, err
 	}
 	defer tx.close()
+
 	for i, item := range items {
 		v, err := tx.slotView(ctx, slotOf(item), graph.HotKey{})
 		if err == nil {
@@ -61,6 +63,7 @@ func readDictionary[T any](
 			return 0, err
 		}
 	}
+
 	_, err = tx.finish()
 	return tx.observed.Timeline, err
 }
@@ -79,17 +82,21 @@ func (w *Writer) InternIDs(
 			return 0, err
 		}
 	}
+
 	if err := w.admit(ctx, false); err != nil {
 		return 0, err
 	}
+
 	timeline = w.meta.Timeline()
 	batches := w.proposeByShard(ctx, len(ids), func(i int) graph.Slot { return ids[i].Slot() },
 		func(indexes []int) []byte { return codec.EncodeIntern(ids, indexes) })
+
 	for _, b := range batches {
 		res, err := b.wait(ctx, w.replicas)
 		if err != nil {
 			return 0, err
 		}
+
 		assigned := res.(codec.InternResult).IDs
 		for j, i := range b.indexes {
 			if j == len(assigned) {
@@ -98,5 +105,6 @@ func (w *Writer) InternIDs(
 			internal[i] = assigned[j]
 		}
 	}
+
 	return timeline, nil
 }

@@ -83,6 +83,7 @@ func (w *jobWorker) run(ctx context.Context) {
 	for ; ; w.pass++ {
 		// Drain first. The views of this pass then show the effects of all rounds that have finished.
 		w.drainer.advance(ctx)
+
 		start := time.Now()
 		edges := 0
 		pending := false
@@ -92,7 +93,10 @@ func (w *jobWorker) run(ctx context.Context) {
 			edges += n
 			pending = pending || more
 		}
+
+		// Forget the jobs that this pass did not see.
 		maps.DeleteFunc(w.waits, func(_ jobID, wait *jobWait) bool { return wait.pass != w.pass })
+
 		delay := jobIdleInterval
 		switch {
 		case edges > 0:
@@ -102,6 +106,7 @@ func (w *jobWorker) run(ctx context.Context) {
 		case pending:
 			delay = jobBlockedInterval
 		}
+
 		if wait.Sleep(ctx, delay) != nil {
 			return
 		}
@@ -115,15 +120,18 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 	if r.Group() == nil || !r.Views.IsLeader() {
 		return 0, false
 	}
+
 	v, err := r.Views.Acquire()
 	if err != nil {
 		return 0, false // The replica is closed.
 	}
 	defer v.Release()
+
 	edges = w.purge(ctx, r, v) + w.discardLoad(ctx, r, v)
 	if len(v.Backfills)+len(v.FanOuts)+len(v.Jobs) == 0 {
 		return edges, false
 	}
+
 	for _, job := range v.Jobs {
 		id := jobID{r.ID, job.Job}
 		if w.waits[id] == nil {
@@ -131,18 +139,22 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 		}
 		w.waits[id].pass = w.pass
 	}
+
 	if w.isBacklogged(r) {
 		return edges, true
 	}
+
 	if n := len(v.FanOuts); n > 0 && applyStep(ctx, r, codec.EncodeFanOutStep(v.FanOuts[w.pass%n].Key)) {
 		edges += fanOutStepEdges
 	}
+
 	backfill, ok, err := v.NextBackfill(backfillSumsPerStep, backfillScansPerStep)
 	if err != nil {
 		w.log.Error("failed to backfill a derived counter", "shard", r.ID, "error", err)
 	} else if ok && applyStep(ctx, r, backfill.Encode()) {
 		edges += backfillSumsPerStep
 	}
+
 	if len(v.Jobs) == 0 {
 		return edges, ok
 	}
@@ -154,6 +166,7 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 			edges += n
 		}
 	}
+
 	return edges, true
 }
 
@@ -230,6 +243,7 @@ func (w *jobWorker) endJobs(
 		if len(proposals) == maxJobEndsPerPass || !w.canEnd(job, w.waits[jobID{r.ID, job.Job}]) {
 			continue
 		}
+
 		if len(proposals) == 0 {
 			// First propose removing acknowledged records from the outbox. That is how the state machine
 			// learns that other shards have applied the job's updates.
@@ -239,12 +253,14 @@ func (w *jobWorker) endJobs(
 			proposals = append(proposals, p)
 		}
 	}
+
 	// Wait, so that the next pass does not propose the same commands again.
 	ctx, cancel := context.WithTimeout(ctx, jobStepTimeout)
 	defer cancel()
 	for _, p := range proposals {
 		_, _ = p.Wait(ctx)
 	}
+
 	return scanning
 }
 

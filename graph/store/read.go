@@ -128,9 +128,11 @@ func (r *Reader) newReadTxn(opts graph.ReadOptions, firstPage *graph.Token) (*re
 	if !ok {
 		tx = &readTxn{viewIndex: new([graph.MaxShards]uint16)}
 	}
+
 	tx.reader = r
 	tx.level = opts.Level
 	tx.observed.Timeline = timeline
+
 	for _, t := range [...]*graph.Token{opts.Token, firstPage} {
 		if t == nil {
 			continue
@@ -140,12 +142,14 @@ func (r *Reader) newReadTxn(opts graph.ReadOptions, firstPage *graph.Token) (*re
 				return nil, err
 			}
 		}
+
 		tx.tokens = append(tx.tokens, t)
 		if t.Overflow {
 			tx.level = graph.Linearizable
 			tx.awaitAllInverses = tx.awaitAllInverses || t.Undelivered
 		}
 	}
+
 	return tx, nil
 }
 
@@ -249,6 +253,7 @@ func (tx *readTxn) admit(ctx context.Context, slot graph.Slot) (uint16, error) {
 		if err != nil {
 			return 0, err
 		}
+
 		if v.Serves(slot) {
 			if v.Timeline != tx.observed.Timeline {
 				return 0, fmt.Errorf("shard %d: a restore is being applied on this node: %w", id, graph.ErrNotFresh)
@@ -256,6 +261,7 @@ func (tx *readTxn) admit(ctx context.Context, slot graph.Slot) (uint16, error) {
 			tx.observe(v.Publisher(), slot)
 			return tx.viewIndex[id] - 1, nil
 		}
+
 		// The shard may know of a split that this node's metadata lacks. Update the metadata and look
 		// up the slot's owner again.
 		r.meta.ObserveOwners(v.Owners)
@@ -286,6 +292,7 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 		v.Publisher().Readable(slot) {
 		return v, nil
 	}
+
 	r := tx.reader
 	rep, err := r.replicas.Lookup(id)
 	if err != nil {
@@ -295,6 +302,7 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 	if group != nil && group.Fault() != nil {
 		return nil, fmt.Errorf("shard %d: %w: %w", id, kv.ErrReplicaFailed, group.Fault())
 	}
+
 	if err := rep.Views.WaitReadable(ctx, slot); err != nil {
 		return nil, err
 	}
@@ -302,6 +310,7 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 	if err != nil {
 		return nil, r.referToLeader(id, err)
 	}
+
 	v := tx.heldView(id)
 	required := tx.requiredFreshness(id, slot)
 	required.Position = max(required.Position, floor)
@@ -315,6 +324,7 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 			}
 		}
 	}
+
 	// A view that tx acquired earlier for another slot may be too old for this slot. If so, replace it.
 	if v == nil || v.Position < required.Position || len(required.Incoming) > 0 {
 		tx.releaseView(id)
@@ -324,6 +334,7 @@ func (tx *readTxn) shardView(ctx context.Context, id uint32, slot graph.Slot) (*
 		tx.views = append(tx.views, heldView{View: v, fresh: tx.satisfiedBy(v)})
 		tx.viewIndex[id] = uint16(len(tx.views))
 	}
+
 	return v, nil
 }
 
@@ -476,11 +487,13 @@ func (r *Reader) forEachList(
 		return nil, err
 	}
 	defer tx.close()
+
 	schema := r.meta.Schema()
 	for i, key := range keys {
 		if key, err = resolveList(schema, key); err != nil {
 			return nil, err
 		}
+
 		list, err := tx.openList(ctx, key)
 		if err != nil {
 			return nil, err
@@ -489,5 +502,6 @@ func (r *Reader) forEachList(
 			return nil, tx.listError(err, key)
 		}
 	}
+
 	return tx.finish()
 }

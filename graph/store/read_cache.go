@@ -49,12 +49,14 @@ func (r *Reader) LastChanges(
 		return head, err
 	}
 	defer tx.close()
+
 	var v *view.View
 	for i, slot := range slots {
 		if slot >= graph.NumSlots {
 			return head, graph.Invalidf("slots", fmt.Sprintf("0 to %d", graph.NumSlots-1),
 				"slot %d is out of range", slot)
 		}
+
 		// A poll has thousands of slots. Without a token, one view is recent enough for all of them.
 		if v == nil || opts.Token != nil || !v.Publisher().Readable(slot) {
 			if v, err = tx.shardView(ctx, id, slot); err != nil {
@@ -64,11 +66,13 @@ func (r *Reader) LastChanges(
 		if !v.Serves(slot) {
 			return head, r.errNotServed(v, slot)
 		}
+
 		if i == 0 {
 			head = graph.ShardHead{Timeline: v.Timeline, Position: v.Position, SchemaRevision: v.Schema.Revision()}
 		}
 		positions[i] = v.Publisher().LastChange(slot)
 	}
+
 	_, err = tx.finish()
 	return head, err
 }

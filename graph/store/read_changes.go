@@ -41,6 +41,7 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 	if err != nil {
 		return graph.ChangeRows{}, err
 	}
+
 	if req.After == graph.ChangesNow {
 		if err = rep.ReadIndex(ctx); err == nil && req.Tick {
 			err = rep.Tick(ctx)
@@ -49,11 +50,13 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 			return graph.ChangeRows{}, r.replicas.WithLeaderHint(req.Shard, err)
 		}
 	}
+
 	v, err := r.waitForChanges(ctx, rep, req)
 	if err != nil {
 		return graph.ChangeRows{}, err
 	}
 	defer v.Release()
+
 	out := graph.ChangeRows{
 		Timeline: v.Timeline,
 		Owners:   v.Owners,
@@ -67,6 +70,7 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 			out.FloorTime = marks[0].Time
 		}
 	}
+
 	switch {
 	case req.After == graph.ChangesNow:
 		out.Through = v.Position
@@ -75,6 +79,7 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 	case req.After < v.ChangeFloor || req.After >= v.Position:
 		return out, nil
 	}
+
 	if out.Rows, out.Through, err = v.ChangeRows(ctx, req.After); errors.Is(err, kv.ErrCorruption) {
 		err = v.Publisher().Fail(err)
 	}
@@ -88,11 +93,13 @@ func (r *Reader) waitForChanges(
 ) (*view.View, error) {
 	timeout := time.NewTimer(req.Wait)
 	defer timeout.Stop()
+
 	for {
 		changed := rep.Views.Changed()
 		if !r.replicas.IsLeader(req.Shard) && !r.replicas.CanServeStale(req.Shard) {
 			return nil, r.errTooStale(req.Shard)
 		}
+
 		v, err := rep.Views.Acquire()
 		if err != nil {
 			return nil, fmt.Errorf("shard %d: %w", req.Shard, err)
@@ -100,6 +107,7 @@ func (r *Reader) waitForChanges(
 		if v.Position > req.After || v.ChangeFloor > req.After || req.After == graph.ChangesNow || req.Wait == 0 {
 			return v, nil
 		}
+
 		select {
 		case <-changed:
 			v.Release()

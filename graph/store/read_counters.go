@@ -16,10 +16,12 @@ func (tx *readTxn) readCounter(ctx context.Context, ref *graph.CounterRef) (coun
 		if err != nil {
 			return counter.Counter{}, err
 		}
+
 		value, err := v.Counter(ref)
 		if err != nil || !tx.hasExpired(value) || attempt == 2 {
 			return value, err
 		}
+
 		group, err := tx.reader.replicas.Group(v.Shard)
 		if err != nil {
 			return counter.Counter{}, err

@@ -18,6 +18,7 @@ func (r *Reader) ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.
 	if err != nil {
 		return graph.ListPage{}, err
 	}
+
 	var firstPage *graph.Token
 	if from != nil {
 		firstPage = from.Token
@@ -27,10 +28,12 @@ func (r *Reader) ListEdges(ctx context.Context, opts graph.ReadOptions, q graph.
 		return graph.ListPage{}, err
 	}
 	defer tx.close()
+
 	page, more, err := tx.readPage(ctx, &q, from)
 	if err != nil {
 		return graph.ListPage{}, err
 	}
+
 	if page.Token, err = tx.finish(); err != nil {
 		return graph.ListPage{}, err
 	}
@@ -62,6 +65,7 @@ func (tx *readTxn) openVariants(
 	if err != nil {
 		return nil, 0, err
 	}
+
 	for i := range max(1, len(neighborTypes)) {
 		var part edgelist.Part
 		if len(neighborTypes) > 0 {
@@ -70,15 +74,18 @@ func (tx *readTxn) openVariants(
 				return nil, 0, errSchemaDiffers
 			}
 		}
+
 		if part.List, err = v.List(key); err != nil {
 			return nil, 0, err
 		}
 		if part.List, err = withLabel(part.List, label); err != nil {
 			return nil, 0, v.ListError(err, key)
 		}
+
 		parts = append(parts, part)
 		total += part.List.Count()
 	}
+
 	return parts, total, nil
 }
 
@@ -106,9 +113,11 @@ func (tx *readTxn) readPage(
 ) (page graph.ListPage, more bool, err error) {
 	parts, total, err := tx.openVariants(ctx, make([]edgelist.Part, 0, usualVariants), q.List, q.NeighborTypes, q.Label)
 	scan, ok := scanQuery(q.Order, q.Window)
+
 	if err != nil || !ok {
 		return page, false, err
 	}
+
 	scan.Skip = q.Skip
 	var fromType graph.VertexType
 	if from != nil {
@@ -152,17 +161,20 @@ func (r *Reader) ReadLists(
 	if err := graph.ValidateListReads(reads); err != nil {
 		return nil, err
 	}
+
 	tx, err := r.newReadTxn(opts, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer tx.close()
+
 	schema := r.meta.Schema()
 	budget := graph.MaxRunEdges
 	for i := 0; i < len(reads) && budget > 0; i++ {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
+
 		key, err := resolveList(schema, reads[i].List)
 		if err != nil {
 			return nil, err
@@ -172,6 +184,7 @@ func (r *Reader) ReadLists(
 		}
 		budget -= len(runs[i].Neighbors)
 	}
+
 	return tx.finish()
 }
 
@@ -182,18 +195,21 @@ func (tx *readTxn) readRun(
 	if err != nil {
 		return err
 	}
+
 	*run = graph.ListRun{Done: true}
 	scan, ok := scanQuery(q.Order, q.Window)
 	if !ok {
 		return nil
 	}
 	scan.From = q.From
+
 	n := min(uint64(limit), total)
 	run.Neighbors = make([]uint64, 0, n)
 	run.Times = make([]int64, 0, n)
 	if len(parts) > 1 {
 		run.NeighborTypes = make([]graph.VertexType, 0, n)
 	}
+
 	it := edgelist.Merge(parts, scan, uint16(q.FromType))
 	for it.Next() {
 		if len(run.Neighbors) == limit {
@@ -203,6 +219,7 @@ func (tx *readTxn) readRun(
 		if (len(run.Neighbors)+1)%edgesPerCancelCheck == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
+
 		e := it.Edge()
 		run.Neighbors = append(run.Neighbors, e.Neighbor)
 		run.Times = append(run.Times, e.Time)
@@ -210,6 +227,7 @@ func (tx *readTxn) readRun(
 			run.NeighborTypes = append(run.NeighborTypes, graph.VertexType(it.Tag()))
 		}
 	}
+
 	return tx.variantError(it.Err(), key, it.Tag())
 }
 
@@ -231,11 +249,13 @@ func findNeighbors(ctx context.Context, found *graph.FoundNeighbors, list *edgel
 	if list.Count() == 0 {
 		return ctx.Err()
 	}
+
 	finder := list.Finder()
 	for i, neighbor := range neighbors {
 		if i%edgesPerCancelCheck == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
+
 		t, ok, err := finder.Time(neighbor)
 		if err != nil {
 			return err
@@ -245,5 +265,6 @@ func findNeighbors(ctx context.Context, found *graph.FoundNeighbors, list *edgel
 			found.Times = append(found.Times, t)
 		}
 	}
+
 	return nil
 }

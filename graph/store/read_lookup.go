@@ -53,12 +53,14 @@ func (r *Reader) LookupVersioned(
 	if err := graph.ValidateBatchSize("lookups", len(qs)); err != nil {
 		return err
 	}
+
 	tx, err := r.newReadTxn(graph.ReadOptions{}, nil)
 	if err != nil {
 		return err
 	}
 	defer tx.close()
 	tx.observed.Overflow = true // The versions replace the token.
+
 	// A lookup may replace a view with a newer one. The lower bounds are therefore taken before the
 	// lookups, and the upper bounds after them.
 	for i := range qs {
@@ -68,9 +70,11 @@ func (r *Reader) LookupVersioned(
 		}
 		versions[i] = graph.ReadVersion{Timeline: tx.observed.Timeline, Applied: tx.views[at].Position}
 	}
+
 	if _, err := tx.lookup(ctx, qs, graph.AllTime(), results); err != nil {
 		return err
 	}
+
 	for i := range qs {
 		slot := qs[i].Slot()
 		at, err := tx.admit(ctx, slot)
@@ -79,6 +83,7 @@ func (r *Reader) LookupVersioned(
 		}
 		versions[i].Changed = tx.views[at].Publisher().LastChange(slot)
 	}
+
 	_, err = tx.finish()
 	return err
 }
@@ -257,6 +262,7 @@ func (tx *readTxn) lookupTopLabels(
 			if variant == def {
 				continue
 			}
+
 			list, err := v.List(variant.ForwardList(q.List.Vertex.ID))
 			if err != nil {
 				return err
@@ -264,6 +270,7 @@ func (tx *readTxn) lookupTopLabels(
 			lists = append(lists, list)
 		}
 	}
+
 	for _, list := range lists {
 		count, err := countEdges(list, "", window)
 		if err != nil {
@@ -271,6 +278,7 @@ func (tx *readTxn) lookupTopLabels(
 		}
 		result.Value += count
 	}
+
 	top, other, err := edgelist.TopLabels(lists, int(q.Limit), window.Since, window.Until, &tx.labelBudget)
 	result.SetTopLabels(top, other)
 	return err

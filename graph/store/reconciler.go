@@ -47,6 +47,7 @@ func (c *reconciler) run(ctx context.Context) {
 		MaxInterval:     maxReconcileInterval,
 		Multiplier:      2,
 	}
+
 	for {
 		ready := c.replicas.StartChildren(ctx)
 		for _, r := range c.replicas.All() {
@@ -59,9 +60,11 @@ func (c *reconciler) run(ctx context.Context) {
 				c.syncRetention(r)
 			}
 		}
+
 		if ready && !c.initialized.Swap(true) {
 			c.log.Info("shards are serving", "shards", len(c.replicas.All()), "schema_version", c.meta.Schema().Version)
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -114,15 +117,18 @@ func (c *reconciler) runExpiry(ctx context.Context) {
 	for next := time.Now().Add(expiryInterval); wait.Sleep(ctx, time.Until(next)) == nil; {
 		next = time.Now().Add(expiryInterval)
 		now := c.meta.NowMicros()
+
 		var sweeps sync.WaitGroup
 		for _, r := range c.replicas.All() {
 			v, err := r.Views.Acquire()
 			if err != nil {
 				continue
 			}
+
 			due := v.NextExpiry <= max(now, v.Now) || v.NextRequestIDExpiry <= v.Elapsed ||
 				v.Retention.NextTrimTime(v.Position) <= now
 			v.Release()
+
 			// If the log is far ahead, either it or the cluster time is wrong. Deleting can wait for the operator.
 			if due && r.LogAhead() == 0 {
 				sweeps.Go(func() { r.RecordSweep(sweepExpired(ctx, r, next), expiryInterval, now) })
@@ -159,6 +165,7 @@ func (c *reconciler) runWriteBack(ctx context.Context) {
 func sweepExpired(ctx context.Context, r *replica.Replica, deadline time.Time) (behind bool) {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
+
 	behind = r.ExpiryLag() > 0
 	for pause := time.Duration(0); wait.Sleep(ctx, pause) == nil; {
 		start := time.Now()
@@ -170,15 +177,18 @@ func sweepExpired(ctx context.Context, r *replica.Replica, deadline time.Time) (
 		if backlogged {
 			cmd = append(cmd, codec.ExpireSkipEdges)
 		}
+
 		proposal, err := r.Propose(cmd)
 		if err != nil {
 			return behind && r.Views.IsLeader()
 		}
+
 		select { // Proposal.Wait could withdraw the command, and a slow shard would then never expire rows.
 		case <-proposal.Done():
 		case <-ctx.Done():
 			return behind
 		}
+
 		result, _ := proposal.Result() // After an error, the next round tries again.
 		switch res, _ := result.(codec.ExpireResult); {
 		case res.Edges:
@@ -193,5 +203,6 @@ func sweepExpired(ctx context.Context, r *replica.Replica, deadline time.Time) (
 			return false
 		}
 	}
+
 	return behind
 }

@@ -60,9 +60,11 @@ func (c *reconciler) syncRetention(r *replica.Replica) {
 		return
 	}
 	defer v.Release()
+
 	if v.Schema == nil {
 		return
 	}
+
 	log := &v.Retention
 	want := codec.SetRetention{Bounds: c.retention, Hold: log.Hold}
 	if log.Marks != nil && c.logReaders != nil {
@@ -70,6 +72,7 @@ func (c *reconciler) syncRetention(r *replica.Replica) {
 			want.Hold = readers.hold(log)
 		}
 	}
+
 	if log.Marks == nil || log.Bounds != want.Bounds || log.Hold != want.Hold {
 		_, _ = r.Propose(want.Encode())
 	}

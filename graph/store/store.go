@@ -83,6 +83,7 @@ func (c Config) withDefaults() (Config, error) {
 	if len(c.PageKey) < 16 || c.Node == nil || c.Store == nil {
 		return c, errors.New("store: Node, Store and a PageKey of at least 16 bytes are required")
 	}
+
 	c.Schema = cmp.Or(c.Schema, graph.DefaultSchema())
 	c.CacheBytes = cmp.Or(c.CacheBytes, 128<<20)
 	c.Lists = cmp.Or(c.Lists, edgelist.DefaultOptions())
@@ -93,6 +94,7 @@ func (c Config) withDefaults() (Config, error) {
 	c.MaxStaleness = cmp.Or(c.MaxStaleness, time.Second)
 	c.JobEdgesPerSecond = cmp.Or(c.JobEdgesPerSecond, 5_000)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
+
 	if len(c.Owners) == 0 {
 		c.Owners = graph.InitialOwners(c.Shards)
 	}
@@ -110,6 +112,7 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Now == nil {
 		c.Now = time.Now
 	}
+
 	return c, c.Lists.Validate()
 }
 
@@ -160,9 +163,11 @@ func assemble(cfg *Config) *Store {
 		MaxStaleness:     cfg.MaxStaleness,
 		Logger:           cfg.Logger,
 	})
+
 	barrier := new(replica.Barrier)
 	transport := replica.NewTransport(replicas, barrier, cfg.Remote, cfg.Admit)
 	s := &Store{meta: meta, Replicas: replicas, Transport: transport, Snapshots: snapshot.NewManager(replicas, barrier)}
+
 	s.Reader = &Reader{
 		meta:             meta,
 		replicas:         replicas,
@@ -171,6 +176,7 @@ func assemble(cfg *Config) *Store {
 		maxStaleness:     cfg.MaxStaleness,
 		rankings:         ranking.NewService(replicas, meta, cfg.Store, cfg.Logger),
 	}
+
 	s.Writer = &Writer{
 		meta:            meta,
 		replicas:        replicas,
@@ -180,6 +186,7 @@ func assemble(cfg *Config) *Store {
 		maxBacklogBytes: cfg.MaxBacklogBytes,
 		maxBacklogAge:   cfg.MaxBacklogAge,
 	}
+
 	s.Uploader = &Uploader{
 		meta:         meta,
 		replicas:     replicas,
@@ -187,6 +194,7 @@ func assemble(cfg *Config) *Store {
 		maxStaleness: cfg.MaxStaleness,
 		log:          cfg.Logger,
 	}
+
 	s.Checker = check.New(checkHost{replicas, transport}, meta)
 	s.reconciler = &reconciler{
 		meta:            meta,
@@ -198,6 +206,7 @@ func assemble(cfg *Config) *Store {
 		retention:       cfg.Retention,
 		logReaders:      cfg.LogReaders,
 	}
+
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
@@ -206,6 +215,7 @@ func (s *Store) start(cfg *Config) error {
 	if err := s.Replicas.Load(cfg.Replicas, s.Transport); err != nil {
 		return err
 	}
+
 	for _, r := range s.Replicas.All() {
 		v := r.Views.Peek()
 		if v.Schema == nil {
@@ -216,12 +226,15 @@ func (s *Store) start(cfg *Config) error {
 				"the data directory mixes files from different clusters", r.ID)
 		}
 	}
+
 	if s.meta.Schema() == nil {
 		s.meta.ObserveSchema(cfg.Schema)
 	}
+
 	if err := s.Replicas.Start(); err != nil {
 		return err
 	}
+
 	jobs := newJobWorker(cfg, s.meta, s.Replicas, s.Transport)
 	for _, run := range []func(context.Context){
 		s.reconciler.run, s.reconciler.runExpiry, s.reconciler.runWriteBack, jobs.run, s.Snapshots.Run, s.Uploader.run,
@@ -229,6 +242,7 @@ func (s *Store) start(cfg *Config) error {
 	} {
 		s.wg.Go(func() { run(s.ctx) })
 	}
+
 	return nil
 }
 

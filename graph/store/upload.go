@@ -65,6 +65,7 @@ func (u *Uploader) begin(
 	ctx context.Context, kind graph.UploadKind, cmd codec.UploadCommand,
 ) ([]graph.UploadShard, error) {
 	cmd.FeatureLevel = u.meta.FeatureLevel()
+
 	// Check all shards before changing any. Otherwise a mistaken attempt to load an edge type that is
 	// in use would interrupt the application.
 	cmd.Op = codec.UploadOpCheck
@@ -73,6 +74,7 @@ func (u *Uploader) begin(
 	if err != nil {
 		return nil, err
 	}
+
 	first := &shards[0]
 	cmd.Op = codec.UploadOpBegin
 	cmd.ID = first.ID
@@ -81,14 +83,17 @@ func (u *Uploader) begin(
 			cmd.ID = max(cmd.ID, s.ID+1)
 		}
 	}
+
 	// If two uploads begin at once with the same ID, the first shard accepts only one.
 	if err := u.step(ctx, first, cmd); err != nil {
 		return nil, err
 	}
+
 	shards, err = u.start(ctx, cmd)
 	if err == nil {
 		return shards, nil
 	}
+
 	// Only a bulk load that was interrupted can be resumed. If the abort fails, a load remains visible
 	// in the status, and a restore expires.
 	if kind == graph.UploadRestore || errors.Is(err, graph.ErrLoadRejected) {
@@ -112,6 +117,7 @@ func (u *Uploader) start(ctx context.Context, begin codec.UploadCommand) ([]grap
 			return nil, err
 		}
 	}
+
 	shards, err := u.broadcast(ctx, uploadCommand(codec.UploadOpStart, begin.UploadID))
 	ending := func(s graph.UploadShard) bool { return s.ID != begin.ID || s.Phase > graph.UploadStaged }
 	if err == nil && slices.ContainsFunc(shards, ending) {
@@ -140,11 +146,13 @@ func (u *Uploader) Commit(ctx context.Context, id graph.UploadID, digest uint64)
 	if err != nil {
 		return err
 	}
+
 	first := &shards[0]
 	hasOtherInput := func(s *graph.UploadShard) bool { return s.ID == id.ID && s.Digest != digest }
 	if first.LastCommitted == id.ID && !hasOtherInput(first) {
 		return nil
 	}
+
 	for _, s := range shards {
 		if !hasAllParts(&s, id) || hasOtherInput(&s) {
 			return id.Kind.Rejectf("shard %d does not have all parts (upload %d is %v)", s.Shard, s.ID, s.Phase)
@@ -153,12 +161,14 @@ func (u *Uploader) Commit(ctx context.Context, id graph.UploadID, digest uint64)
 	if first.Phase == graph.UploadStaged && slices.ContainsFunc(first.Types, u.meta.Schema().EdgeTypeDropped) {
 		return id.Kind.Rejectf("the edge type has been dropped")
 	}
+
 	if err := u.step(ctx, first, uploadCommand(codec.UploadOpPrepare, id)); err != nil {
 		return err
 	}
 	if first.UploadID == id && first.Phase == graph.UploadPrepared {
 		err = u.decide(ctx, first)
 	}
+
 	if err == nil && first.LastCommitted != id.ID {
 		err = id.Kind.Rejectf("it was aborted, for example by a shard split, a schema change or a restore")
 	}
@@ -193,16 +203,19 @@ func (u *Uploader) decide(ctx context.Context, first *graph.UploadShard) error {
 func (u *Uploader) Abort(ctx context.Context, id graph.UploadID) error {
 	shards, err := u.Status(ctx, id.Kind)
 	knows := func(s graph.UploadShard) bool { return s.ID == id.ID || s.LastCommitted == id.ID }
+
 	if err != nil {
 		return err
 	}
 	if !slices.ContainsFunc(shards, knows) {
 		return nil
 	}
+
 	first := &shards[0]
 	if err := u.step(ctx, first, uploadCommand(codec.UploadOpAbort, id)); err != nil {
 		return err
 	}
+
 	committed := first.LastCommitted == id.ID
 	if committed {
 		err = id.Kind.Rejectf("it is already committed")
@@ -259,10 +272,12 @@ func (u *Uploader) finish(ctx context.Context, id graph.UploadID, committed bool
 	if committed {
 		outcome = commit
 	}
+
 	shards, err := u.broadcast(ctx, outcome)
 	if err != nil {
 		return err
 	}
+
 	err = forEachShard(shards, func(s *graph.UploadShard) (err error) {
 		// A shard disagrees only if log entries were lost. It then aborts its part of a bulk load, which
 		// a consistency check can repair. Nothing can repair a partial restore.
@@ -270,6 +285,7 @@ func (u *Uploader) finish(ctx context.Context, id graph.UploadID, committed bool
 			return fmt.Errorf("shard %d cannot follow the outcome of the restore after a recovery from quorum loss; "+
 				"start a new cluster and run `liana restore` again", s.Shard)
 		}
+
 		for err == nil && s.ID == id.ID && s.Active && s.Phase < graph.UploadAborted {
 			if s.Phase == graph.UploadCommitting {
 				err = u.step(ctx, s, commit)
@@ -282,12 +298,14 @@ func (u *Uploader) finish(ctx context.Context, id graph.UploadID, committed bool
 		}
 		return err
 	})
+
 	if err == nil && committed && id.Kind == graph.UploadRestore {
 		err = wait.Sleep(ctx, 2*u.maxStaleness) // No follower can serve stale reads of the old data after this.
 	}
 	if err != nil {
 		return err
 	}
+
 	release := func(s *graph.UploadShard) error { return u.step(ctx, s, uploadCommand(codec.UploadOpRelease, id)) }
 	if err := forEachShard(shards[1:], release); err != nil {
 		return err
@@ -307,6 +325,7 @@ func (u *Uploader) broadcast(ctx context.Context, cmd codec.UploadCommand) ([]gr
 		for i := range owners {
 			shards[i].ShardDescriptor = owners[i]
 		}
+
 		err := forEachShard(shards, func(s *graph.UploadShard) error { return u.step(ctx, s, cmd) })
 		if err != nil || slices.Equal(u.meta.Owners(), owners) {
 			return shards, err
@@ -318,6 +337,7 @@ func (u *Uploader) broadcast(ctx context.Context, cmd codec.UploadCommand) ([]gr
 func (u *Uploader) step(ctx context.Context, s *graph.UploadShard, cmd codec.UploadCommand) error {
 	ctx, cancel := context.WithTimeout(ctx, uploadStepTimeout)
 	defer cancel()
+
 	encoded := cmd.Encode()
 	res, err := u.transport.Execute(ctx, s.Shard, encoded)
 	for cause := err; err != nil; res, err = u.transport.Execute(ctx, s.Shard, encoded) {
@@ -329,10 +349,12 @@ func (u *Uploader) step(ctx context.Context, s *graph.UploadShard, cmd codec.Upl
 			return fmt.Errorf("shard %d: %w", s.Shard, cause)
 		}
 	}
+
 	u.meta.ObserveOwners(res.Owners)
 	if res.Rejected != "" {
 		return cmd.Kind.Rejectf("%s (shard %d)", res.Rejected, s.Shard)
 	}
+
 	status, err := codec.Decode[graph.UploadShard](res.Detail)
 	status.ShardDescriptor = s.ShardDescriptor
 	*s = status

@@ -34,6 +34,7 @@ func (w *Writer) startVertexJob(ctx context.Context, req graph.JobRequest) (grap
 	if err := w.admit(ctx, req.Op == graph.VertexDelete || req.Op == graph.VertexClear); err != nil {
 		return graph.VertexJob{}, err
 	}
+
 	req.ID.CheckAge(time.Now())
 	b := shardBatch{shard: w.meta.ShardOf(slot)}
 	b.propose(ctx, w.replicas, codec.MarkCommand(req).Encode)
@@ -41,6 +42,7 @@ func (w *Writer) startVertexJob(ctx context.Context, req graph.JobRequest) (grap
 	if err != nil {
 		return graph.VertexJob{}, err
 	}
+
 	result := res.(codec.MarkResult)
 	if result.NotOwned {
 		return graph.VertexJob{}, w.errNotOwned(b.shard, slot)
@@ -69,14 +71,17 @@ func (r *Reader) getVertexJob(ctx context.Context, vertex graph.Vertex, t graph.
 		return graph.VertexJob{}, err
 	}
 	defer tx.close()
+
 	v, err := tx.vertexView(ctx, vertex)
 	if err != nil {
 		return graph.VertexJob{}, err
 	}
+
 	mark, err := v.Mark(vertex)
 	if t == 0 {
 		return mark.Describe(vertex), err
 	}
+
 	def, ok := r.meta.Schema().EdgeTypeByID(t)
 	if !ok {
 		return graph.VertexJob{}, graph.ErrSchemaChanged

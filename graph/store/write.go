@@ -48,10 +48,12 @@ func (w *Writer) proposeByShard(
 		}
 		batches[at].indexes = append(batches[at].indexes, i)
 	}
+
 	for i := range batches {
 		b := &batches[i]
 		b.propose(ctx, w.replicas, func() []byte { return encode(b.indexes) })
 	}
+
 	return batches
 }
 

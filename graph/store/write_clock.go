@@ -13,6 +13,7 @@ func (w *Writer) checkEdgeExpiries(schema *graph.Schema, mutations []graph.Mutat
 		if m.Op == graph.OpDelete {
 			continue
 		}
+
 		def, _ := schema.EdgeTypeByID(m.Type)
 		expireAt := edgelist.Edge{Props: m.Props}.ExpireAt()
 		if expireAt == 0 && m.Time != 0 && def.TTL != 0 {
@@ -21,10 +22,12 @@ func (w *Writer) checkEdgeExpiries(schema *graph.Schema, mutations []graph.Mutat
 		if expireAt == 0 {
 			continue
 		}
+
 		if err := w.checkExpiry(graph.SlotOf(def.ForwardList(m.Src).Vertex), expireAt); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 

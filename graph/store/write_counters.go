@@ -21,20 +21,24 @@ func (w *Writer) EditCounters(ctx context.Context, edits []graph.CounterEdit) ([
 	if err := w.checkCounterExpiries(edits); err != nil {
 		return nil, err
 	}
+
 	needsSpace := slices.ContainsFunc(edits, func(e graph.CounterEdit) bool {
 		return e.Kind != counter.Read && e.Kind != counter.Remove
 	})
 	if err := w.admit(ctx, !needsSpace); err != nil {
 		return nil, err
 	}
+
 	now := time.Now()
 	for i := range edits {
 		edits[i].ID.CheckAge(now)
 	}
 	batches := w.proposeByShard(ctx, len(edits), func(i int) graph.Slot { return edits[i].Counter.Slot() },
 		func(indexes []int) []byte { return codec.EncodeEdits(edits, indexes) })
+
 	ctx, span := calltrace.Start(ctx, "log")
 	defer span.End()
+
 	results := make([]graph.EditResult, len(edits))
 	for _, b := range batches {
 		res, err := b.wait(ctx, w.replicas)
@@ -45,6 +49,7 @@ func (w *Writer) EditCounters(ctx context.Context, edits []graph.CounterEdit) ([
 				r.Err = err
 				continue
 			}
+
 			*r = res.([]graph.EditResult)[j]
 			if r.Outcome == 0 && r.Err == nil {
 				r.Err = w.errNotOwned(b.shard, slot)
@@ -53,5 +58,6 @@ func (w *Writer) EditCounters(ctx context.Context, edits []graph.CounterEdit) ([
 			}
 		}
 	}
+
 	return results, nil
 }

@@ -42,6 +42,7 @@ func (w *Writer) Mutate(
 	if err := w.checkEdgeExpiries(schema, mutations); err != nil {
 		return nil, nil, err
 	}
+
 	p := w.newPendingWrite(schema, mutations, wait)
 	onlyDeletes := !slices.ContainsFunc(mutations, func(m graph.Mutation) bool { return m.Op != graph.OpDelete })
 	if err := w.admit(ctx, onlyDeletes); err != nil {
@@ -50,24 +51,30 @@ func (w *Writer) Mutate(
 	if err := w.checkBacklogs(p.inverses, wait); err != nil {
 		return nil, nil, err
 	}
+
 	now := time.Now()
 	for i := range p.mutations {
 		p.mutations[i].ID.CheckAge(now)
 	}
+
 	p.requestCounts()
 	defer p.closeCountRequests()
 	p.propose(ctx)
+
 	spanCtx, span := calltrace.Start(ctx, "log")
 	p.collectResults(spanCtx)
 	span.End()
+
 	if wait == graph.WaitBoth {
 		spanCtx, span = calltrace.Start(ctx, "inverses")
 		p.awaitInverses(spanCtx)
 		span.End()
 	}
+
 	if !mutations[0].Single {
 		return p.results, p.token(0, len(mutations)), nil
 	}
+
 	for i := range p.results {
 		if r := &p.results[i]; r.Outcome != graph.Failed && r.Outcome != graph.Unknown {
 			r.Token = p.token(i, i+1)
@@ -112,9 +119,11 @@ func (w *Writer) newPendingWrite(schema *graph.Schema, mutations []graph.Mutatio
 		s.batch[0] = shardBatch{shard: p.route(0), indexes: s.index[:]}
 		return p
 	}
+
 	p.mutations = slices.Clone(mutations)
 	p.results = make([]graph.MutationResult, len(mutations))
 	p.inverses = make([]inverseEdge, len(mutations))
+
 	shards := min(len(w.meta.Owners()), len(mutations))
 	p.batches = make([]shardBatch, 0, shards)
 	byShard := make(map[uint32]int, shards) // index in p.batches
@@ -129,6 +138,7 @@ func (w *Writer) newPendingWrite(schema *graph.Schema, mutations []graph.Mutatio
 		}
 		p.batches[at].indexes = append(p.batches[at].indexes, i)
 	}
+
 	return p
 }
 
@@ -192,6 +202,7 @@ func (p *pendingWrite) advance(ctx context.Context, b *shardBatch) {
 		b.indexes = nil
 		return
 	}
+
 	effects := res.([]codec.MutationEffect)
 	p.recordResult(b, effects)
 	b.indexes = b.indexes[len(effects):]
@@ -212,6 +223,7 @@ func (p *pendingWrite) recordResult(b *shardBatch, effects []codec.MutationEffec
 			p.results[i] = graph.MutationResult{Outcome: graph.Failed, Err: err}
 			continue
 		}
+
 		p.results[i] = graph.MutationResult{
 			Outcome:       effect.Outcome,
 			Changed:       effect.Outcome == graph.Changed,
@@ -280,9 +292,11 @@ func conditionError(schema *graph.Schema, m *graph.Mutation, i int64) error {
 	if i >= int64(len(m.Conditions)) { // The shard may have returned the result of an earlier write with m's ID.
 		return graph.ErrConditionFailed
 	}
+
 	c := m.Conditions[i]
 	written, _ := schema.EdgeTypeByID(m.Type)
 	def, _ := schema.EdgeTypeByID(c.Type)
+
 	article := "an"
 	direction := " from the source to the destination"
 	if c.Absent {
@@ -293,6 +307,7 @@ func conditionError(schema *graph.Schema, m *graph.Mutation, i int64) error {
 	} else if c.Reverse {
 		direction = " from the destination to the source"
 	}
+
 	return fmt.Errorf("conditions[%d] requires %s edge of type %q%s: %w",
 		i, article, def.Name, direction, graph.ErrConditionFailed)
 }
@@ -304,12 +319,14 @@ func (p *pendingWrite) token(start, end int) *graph.Token {
 	replicas := p.writer.replicas
 	t := graph.Token{Timeline: p.writer.meta.Timeline(), Seen: make([]graph.SlotPosition, 0, 2)}
 	t.Undelivered = p.hasUndelivered(start, end)
+
 	for i := start; i < end && !t.Overflow; i++ {
 		outcome := p.results[i].Outcome
 		e := p.inverses[i]
 		if outcome == graph.Failed || outcome == graph.Unknown {
 			continue
 		}
+
 		src, dst := p.slots(i)
 		t.Observe(src, replicas.LastChange(e.from, src))
 		delivered := p.wait == graph.WaitBoth && outcome != graph.InversePending
@@ -326,6 +343,7 @@ func (p *pendingWrite) token(start, end int) *graph.Token {
 			t.Overflow = true
 		}
 	}
+
 	return &t
 }
 
@@ -350,14 +368,17 @@ func (p *pendingWrite) count(ctx context.Context, i int) *uint64 {
 	if !m.ReturnCount || r.Err != nil || len(r.Token.Pending) > 0 {
 		return nil
 	}
+
 	if e.count != nil && e.appliedAt > 0 {
 		if length, ok := e.count.Count(e.pos); ok {
 			return new(length)
 		}
 	}
+
 	if !p.writer.replicas.IsLeader(e.to) {
 		return nil
 	}
+
 	def, _ := p.schema.EdgeTypeByID(m.Type)
 	qs := []graph.Lookup{{Kind: graph.LookupCount, List: def.InverseList(m.Dst)}}
 	results := [1]graph.LookupResult{}

@@ -57,10 +57,12 @@ func (w *Writer) checkBacklogs(inverses []inverseEdge, wait graph.Wait) error {
 		if r == nil {
 			continue
 		}
+
 		stream := r.Outbox.Stream(e.to)
 		if stream == nil {
 			continue
 		}
+
 		bytes, age := stream.Backlog(now)
 		tooOld := wait == graph.WaitBoth && age > w.maxBacklogAge
 		if bytes > w.maxBacklogBytes || tooOld {
@@ -68,6 +70,7 @@ func (w *Writer) checkBacklogs(inverses []inverseEdge, wait graph.Wait) error {
 				e.from, e.to, bytes, age, graph.ErrBacklogged)
 		}
 	}
+
 	return nil
 }
 
@@ -92,6 +95,7 @@ func (p *pendingWrite) awaitInverse(ctx context.Context, i int) error {
 	e := &p.inverses[i]
 	_, dst := p.slots(i)
 	routesVersion := uint64(0) // version of the routing table that chose e.to after a split
+
 	for r := p.writer.replicas.Get(e.from); r != nil; {
 		if stream := r.Outbox.Stream(e.to); stream != nil {
 			err := stream.WaitAcked(ctx, e.pos, routesVersion)
@@ -101,11 +105,13 @@ func (p *pendingWrite) awaitInverse(ctx context.Context, i int) error {
 			if !errors.Is(err, outbox.ErrRerouted) {
 				return err
 			}
+
 			routes := r.Views.Routes()
 			e.to = routes.OfSlot(dst).Shard
 			routesVersion = routes.Version
 			continue
 		}
+
 		if routesVersion == 0 || !r.Views.IsLeader() {
 			break
 		}
@@ -114,5 +120,6 @@ func (p *pendingWrite) awaitInverse(ctx context.Context, i int) error {
 			return fmt.Errorf("%w: %w", graph.ErrInversePending, err)
 		}
 	}
+
 	return fmt.Errorf("this node no longer leads shard %d: %w", e.from, graph.ErrInversePending)
 }

@@ -61,10 +61,12 @@ func GetCounters(
 	for i, ref := range refs {
 		qs[i] = graph.CounterLookup(ref)
 	}
+
 	token, err := r.Lookup(ctx, ro, qs, graph.AllTime(), results)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	values := make([]graph.CounterValue, len(refs))
 	for i, result := range results {
 		values[i] = graph.CounterValue{

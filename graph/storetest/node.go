@@ -84,6 +84,7 @@ func (n *Node) Open() {
 func (n *Node) TryOpen() error {
 	n.T.Helper()
 	n.OpenStores()
+
 	var err error
 	n.Raft, err = shard.OpenNode(shard.NodeConfig{
 		State:      n.State,
@@ -95,6 +96,7 @@ func (n *Node) TryOpen() error {
 	})
 	graphtest.Must(n.T, err)
 	n.flushed.Store(n.Raft)
+
 	cfg := n.Config
 	cfg.Node = n.Raft
 	cfg.Store = n.State
@@ -137,6 +139,7 @@ func (n *Node) OpenStores() {
 			},
 		})
 		graphtest.Must(n.T, err)
+
 		n.Log, err = pebblekv.Open(filepath.Join(n.storeDir(), "log"),
 			pebblekv.Options{FS: n.files(), Profile: pebblekv.Log})
 		graphtest.Must(n.T, err)
@@ -248,18 +251,21 @@ func (n *Node) SplitRandomShard(rng *rand.Rand, child uint32) {
 	n.T.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+
 	for {
 		o := n.Store.Meta().Owners()
 		c := o[rng.Intn(len(o))]
 		if c.First == c.Last {
 			continue
 		}
+
 		at := c.First + 1 + graph.Slot(rng.Intn(int(c.Last-c.First)))
 		err := n.Store.Replicas.Split(ctx, c.Shard, child, at)
 		if errors.Is(err, kv.ErrNotLeader) { // A new child shard has no leader yet.
 			time.Sleep(2 * time.Millisecond)
 			continue
 		}
+
 		graphtest.Must(n.T, err)
 		n.children = append(n.children, child)
 		return
@@ -280,6 +286,7 @@ func (n *Node) Mutate(ms ...graph.Mutation) []graph.MutationResult {
 	n.T.Helper()
 	res, _, err := n.Store.Mutate(context.Background(), ms, graph.WaitBoth)
 	graphtest.Must(n.T, err)
+
 	var rejected []int
 	var again []graph.Mutation
 	for i, r := range res {
@@ -290,6 +297,7 @@ func (n *Node) Mutate(ms ...graph.Mutation) []graph.MutationResult {
 			graphtest.Must(n.T, r.Err)
 		}
 	}
+
 	// On a busy machine, a shard can reject the end of a large batch. A client would send it again.
 	if len(again) > 0 {
 		time.Sleep(10 * time.Millisecond)
@@ -297,6 +305,7 @@ func (n *Node) Mutate(ms ...graph.Mutation) []graph.MutationResult {
 			res[rejected[i]] = r
 		}
 	}
+
 	return res
 }
 

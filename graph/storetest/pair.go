@@ -38,6 +38,7 @@ func NewPair(t testing.TB, configure ...func(node int, c *store.Config)) *Pair {
 			}
 		})
 	}
+
 	for i := range pair.Routers {
 		pair.open[i].Store(pair.Nodes[i].Store)
 		other := pair.Nodes[1-i]
@@ -55,6 +56,7 @@ func NewPair(t testing.TB, configure ...func(node int, c *store.Config)) *Pair {
 		}
 		pair.Routers[i] = router.New(pair.Configs[i])
 	}
+
 	return pair
 }
 

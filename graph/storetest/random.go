@@ -25,6 +25,7 @@ type RandomGraph struct {
 // NewRandomGraph returns a cluster to which the given number of random mutations were applied.
 func NewRandomGraph(t *testing.T, mutations int, seed int64) *RandomGraph {
 	t.Helper()
+
 	small := edgelist.DefaultOptions()
 	small.SplitEntries = 8
 	small.MaxChildren = 5
@@ -34,6 +35,7 @@ func NewRandomGraph(t *testing.T, mutations int, seed int64) *RandomGraph {
 		Model: graphtest.Model{},
 		Rand:  rand.New(rand.NewSource(seed)),
 	}
+
 	for i, cfg := range g.Configs {
 		connect := cfg.Service
 		mu := new(sync.Mutex)
@@ -44,6 +46,7 @@ func NewRandomGraph(t *testing.T, mutations int, seed int64) *RandomGraph {
 		}
 		g.Routers[i] = router.New(cfg)
 	}
+
 	g.Like, g.Follow = g.Nodes[0].EdgeType("like"), g.Nodes[0].EdgeType("follow")
 	for mutations > 0 {
 		ms := make([]graph.Mutation, min(mutations, 500))
@@ -57,9 +60,11 @@ func NewRandomGraph(t *testing.T, mutations int, seed int64) *RandomGraph {
 			ms[i] = m
 		}
 		mutations -= len(ms)
+
 		_, _, err := g.Routers[0].Mutate(context.Background(), ms, graph.WaitBoth)
 		graphtest.Must(t, err)
 	}
+
 	return g
 }
 

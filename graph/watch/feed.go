@@ -98,10 +98,12 @@ func (f *feed) run(ctx context.Context) {
 func (f *feed) update(b *changeBatch, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.err = err
 	if err == nil {
 		f.dropTrimmed(b.Floor)
 	}
+
 	switch {
 	case err != nil:
 	case !f.started:
@@ -121,6 +123,7 @@ func (f *feed) update(b *changeBatch, err error) {
 	default:
 		return // There is nothing new to wake subscribers for.
 	}
+
 	f.changed.Notify()
 }
 
@@ -158,6 +161,7 @@ func (f *feed) next(ctx context.Context, after graph.Position) (*changeBatch, er
 			}
 			continue
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():

@@ -37,6 +37,7 @@ func (f *Filter) Matches(s *graph.Schema, c *graph.Change) bool {
 	if c.Kind == graph.CounterChanged {
 		return f.matchesCounter(c)
 	}
+
 	def, ok := s.EdgeTypeByID(c.List.Type)
 	symmetricInverse := ok && def.Symmetric && c.List.Vertex.ID > c.Edge.Neighbor
 	if c.List.Dir == graph.In || symmetricInverse {
@@ -46,6 +47,7 @@ func (f *Filter) Matches(s *graph.Schema, c *graph.Change) bool {
 		!(ok && slices.ContainsFunc(f.EdgeTypes, def.HasVariant)) {
 		return false
 	}
+
 	other := graph.Vertex{Type: c.List.Vertex.Type, ID: c.Edge.Neighbor}
 	if ok {
 		other.Type = def.To
@@ -54,6 +56,7 @@ func (f *Filter) Matches(s *graph.Schema, c *graph.Change) bool {
 		!slices.Contains(f.VertexTypes, other.Type) {
 		return false
 	}
+
 	return f.Vertex == nil || f.isVertex(c.List.Vertex, c.StringID) || f.isVertex(other, c.NeighborStringID)
 }
 

@@ -128,6 +128,7 @@ func (h *Hub) startCursors(ctx context.Context, q *Query) (resumeToken, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if t != nil {
 		if err := h.meta.CheckTimeline(t[0].Timeline); err != nil {
 			return nil, err
@@ -140,9 +141,11 @@ func (h *Hub) startCursors(ctx context.Context, q *Query) (resumeToken, error) {
 		}
 		return t, nil
 	}
+
 	if q.Start > StartOldest {
 		return nil, graph.Invalidf("start", "NOW, OLDEST", "unknown start mode %d", q.Start)
 	}
+
 	for start := time.Now(); ; {
 		ranges, err := h.logCursors(ctx, q)
 		if !errors.Is(err, errShardsChanged) || time.Since(start) > 10*time.Second {
@@ -168,6 +171,7 @@ func (h *Hub) logCursors(ctx context.Context, q *Query) (cursors resumeToken, er
 		if now := head.Owners.OfShard(owner.Shard); now == nil || *now != owner || head.Timeline != timeline {
 			return nil, errShardsChanged
 		}
+
 		c := changelog.Cursor{Timeline: timeline, First: owner.First, Last: owner.Last, After: head.Through}
 		if q.Start == StartOldest {
 			if head, err = h.oldestLog(ctx, head); err != nil {
@@ -179,8 +183,10 @@ func (h *Hub) logCursors(ctx context.Context, q *Query) (cursors resumeToken, er
 					time.UnixMicro(head.FloorTime).UTC().Format(time.RFC3339Nano), graph.ErrTrimmed)
 			}
 		}
+
 		cursors = append(cursors, c)
 	}
+
 	return cursors, nil
 }
 

@@ -15,6 +15,7 @@ func (w *watch) readRange(ctx context.Context, at changelog.Cursor) error {
 	meta := w.hub.meta
 	var f *feed
 	defer func() { w.hub.unsubscribe(f) }()
+
 	originOf := func(shard uint32) (*graph.SplitOrigin, error) { return w.hub.splitOrigin(ctx, shard) }
 	for {
 		owners := meta.Owners()
@@ -24,10 +25,12 @@ func (w *watch) readRange(ctx context.Context, at changelog.Cursor) error {
 			if err != nil {
 				return err
 			}
+
 			if f == nil || f.shard != shard {
 				w.hub.unsubscribe(f)
 				f = w.hub.subscribe(shard)
 			}
+
 			update.Batch, err = w.readNext(ctx, f, &update.cursors[0], end)
 			if errors.Is(err, changelog.ErrSplit) && !slices.Equal(owners, meta.Owners()) {
 				continue // The read has told this node about the new owners.
@@ -36,6 +39,7 @@ func (w *watch) readRange(ctx context.Context, at changelog.Cursor) error {
 				return err
 			}
 		}
+
 		at = update.cursors[0]
 		select {
 		case w.updates <- update:
@@ -57,10 +61,12 @@ func (w *watch) readNext(
 	if b.Timeline != w.hub.meta.Timeline() { // The batch was buffered before a restore.
 		return out, changelog.ErrRestored
 	}
+
 	from, to, err := at.Advance(b.Batch, end)
 	if err != nil {
 		return out, err
 	}
+
 	var converted []any
 	if w.query.Convert != nil {
 		if converted, err = b.convert(w.query.Convert); err != nil {
@@ -68,6 +74,7 @@ func (w *watch) readNext(
 		}
 		out.Converted = make([]any, 0, to-from)
 	}
+
 	schema := w.hub.meta.Schema() // The schema can grow during a watch.
 	for i := from; i < to; i++ {
 		switch c := &b.Changes[i]; {
@@ -78,5 +85,6 @@ func (w *watch) readNext(
 			out.Changes = append(out.Changes, *c)
 		}
 	}
+
 	return out, nil
 }

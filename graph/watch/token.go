@@ -35,6 +35,7 @@ func parseResumeToken(text string) (t resumeToken, err error) {
 	if text == "" {
 		return nil, nil
 	}
+
 	invalid := func(reason string) error {
 		return graph.Invalidf("resume_token", "an unmodified token from an earlier watch", "%s", reason)
 	}
@@ -42,6 +43,7 @@ func parseResumeToken(text string) (t resumeToken, err error) {
 	if err != nil {
 		return nil, invalid(err.Error())
 	}
+
 	d := wire.Decoder{Rest: body}
 	timeline := d.Fixed64()
 	next := uint64(0)
@@ -59,6 +61,7 @@ func parseResumeToken(text string) (t resumeToken, err error) {
 		})
 		next += n
 	}
+
 	if d.Err != nil || next != graph.NumSlots {
 		return nil, invalid("the token's slot ranges are malformed")
 	}
@@ -75,15 +78,18 @@ func RequireUnchanged(ms []graph.Mutation, token string, schema *graph.Schema, t
 	if cursors[0].Timeline != timeline {
 		return changelog.ErrRestored
 	}
+
 	for i, m := range ms {
 		def, _ := schema.EdgeTypeByID(m.Type)
 		src := m.Src
 		if def.Symmetric {
 			src = min(m.Src, m.Dst)
 		}
+
 		slot := graph.SlotOf(def.ForwardList(src).Vertex)
 		at := sort.Search(len(cursors), func(j int) bool { return cursors[j].Last >= slot })
 		ms[i].UnchangedFrom = cursors[at].After + 1
 	}
+
 	return nil
 }

@@ -72,16 +72,19 @@ func (h *Hub) Watch(ctx context.Context, q Query, emit func(Batch) error) error 
 	if q.Rows != nil {
 		return h.decode(ctx, &q, emit)
 	}
+
 	if q.Heartbeat == 0 {
 		q.Heartbeat = DefaultHeartbeat
 	}
 	if q.Heartbeat < 100*time.Millisecond || q.Heartbeat > time.Minute {
 		return graph.Invalidf("heartbeat", "100 ms to 1 min", "got %v", q.Heartbeat)
 	}
+
 	cursors, err := h.startCursors(ctx, &q)
 	if err != nil {
 		return err
 	}
+
 	w := &watch{
 		hub:     h,
 		query:   &q,
@@ -98,6 +101,7 @@ func (h *Hub) Watch(ctx context.Context, q Query, emit func(Batch) error) error 
 			return changelog.ErrRestored
 		}
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer w.readers.Wait()
 	defer cancel()
@@ -112,9 +116,11 @@ func (h *Hub) decode(ctx context.Context, q *Query, emit func(Batch) error) erro
 	if err != nil {
 		return graph.Invalidf("rows", "unmodified rows of the change archive", "%v", err)
 	}
+
 	if err := h.ids.AnnotateChanges(ctx, h.meta.Timeline(), b.Changes); err != nil {
 		return err
 	}
+
 	var out Batch
 	for i := range b.Changes {
 		if c := &b.Changes[i]; q.Filter.Matches(h.meta.Schema(), c) {
@@ -125,6 +131,7 @@ func (h *Hub) decode(ctx context.Context, q *Query, emit func(Batch) error) erro
 			out.Converted = append(out.Converted, converted)
 		}
 	}
+
 	return emit(out)
 }
 
@@ -173,8 +180,10 @@ func (w *watch) run(ctx context.Context) error {
 	if err := w.emit(Batch{Token: w.cursors.Encode()}); err != nil {
 		return err
 	}
+
 	heartbeat := time.NewTimer(w.query.Heartbeat)
 	defer heartbeat.Stop()
+
 	lastEmit := time.Now()
 	for !w.reachedEnd() {
 		var next Batch
@@ -191,6 +200,7 @@ func (w *watch) run(ctx context.Context) error {
 			w.coalesce(ctx, &next, time.Until(lastEmit.Add(emitInterval)))
 		case <-heartbeat.C:
 		}
+
 		next.Token = w.cursors.Encode()
 		if err := w.emit(next); err != nil {
 			return err
@@ -198,6 +208,7 @@ func (w *watch) run(ctx context.Context) error {
 		lastEmit = time.Now()
 		heartbeat.Reset(w.query.Heartbeat)
 	}
+
 	return nil
 }
 

@@ -69,6 +69,7 @@ func (c *blockCodec) decode(file []byte) ([]byte, error) {
 	if len(file) < blockHeaderSize+crcSize || string(file[:len(blockMagic)]) != blockMagic {
 		return nil, kv.Corruptionf("file of %d bytes is not a backup block", len(file))
 	}
+
 	body := file[:len(file)-crcSize]
 	sum := binary.BigEndian.Uint32(file[len(file)-crcSize:])
 	if crc32.Checksum(body, castagnoli) != sum {
@@ -77,10 +78,12 @@ func (c *blockCodec) decode(file []byte) ([]byte, error) {
 	if f := file[len(blockMagic)]; f != blockFormat {
 		return nil, formatError(f, blockFormat)
 	}
+
 	n := binary.BigEndian.Uint32(file[blockHeaderSize-4:])
 	if n > maxContent {
 		return nil, kv.Corruptionf("block content is too large (%d bytes)", n)
 	}
+
 	content, err := c.decoder.DecodeAll(body[blockHeaderSize:], make([]byte, 0, min(int(n), 64*len(file))))
 	if err != nil {
 		return nil, kv.Corruptionf("%w", err)
@@ -88,5 +91,6 @@ func (c *blockCodec) decode(file []byte) ([]byte, error) {
 	if len(content) != int(n) {
 		return nil, kv.Corruptionf("decompressed block size is %d bytes, expected %d", len(content), n)
 	}
+
 	return content, nil
 }

@@ -74,11 +74,13 @@ func (r *Repository) Chains(ctx context.Context) (map[string][]Chain, error) {
 			segments[s.ID], continued[s.Parent] = s, true
 		}
 	})
+
 	chains := map[string][]Chain{}
 	for id, s := range segments { // any order: sorted below
 		if continued[id] {
 			continue
 		}
+
 		chain := Chain{s}
 		// The limit on the length stops a cycle, which only renamed files can form.
 		for p, ok := segments[s.Parent]; ok && len(chain) < len(segments); p, ok = segments[p.Parent] {
@@ -87,6 +89,7 @@ func (r *Repository) Chains(ctx context.Context) (map[string][]Chain, error) {
 		slices.Reverse(chain)
 		chains[s.ClusterID] = append(chains[s.ClusterID], chain)
 	}
+
 	for _, all := range chains { // any order: the clusters are independent
 		slices.SortFunc(all, func(a, b Chain) int {
 			return cmp.Or(
@@ -96,6 +99,7 @@ func (r *Repository) Chains(ctx context.Context) (map[string][]Chain, error) {
 			)
 		})
 	}
+
 	return chains, err
 }
 
@@ -111,11 +115,13 @@ func (r *Repository) after(ctx context.Context, c Chain, m *Manifest) (Chain, er
 	if i < 0 {
 		i = len(c) - 1
 	}
+
 	for ; i >= 0; i-- { // An earlier segment can have later changes of a shard whose clock is ahead.
 		if s, err := r.ReadSegment(ctx, c[i]); err != nil || m.Follows(s.Start) {
 			return c[i:], err
 		}
 	}
+
 	return nil, nil
 }
 
@@ -158,18 +164,21 @@ func (r *Repository) pruneSegments(
 	if err != nil {
 		return err
 	}
+
 	keepFrom := map[string]int64{}     // commit times by cluster ID
 	for cluster, all := range chains { // any order: the clusters are independent
 		keepFrom[cluster] = all[0].Last().Time
 		if slices.Contains(removeClusters, cluster) {
 			keepFrom[cluster] = math.MaxInt64
 		}
+
 		for _, m := range retained[cluster] {
 			keepFrom[cluster] = min(keepFrom[cluster], m.Time())
 			for i, c := range all {
 				if i > 0 && c.End() < m.Time() { // No archiver will extend this chain.
 					continue
 				}
+
 				rest, err := r.after(ctx, c, m)
 				if err != nil && !errors.Is(err, kv.ErrCorruption) { // Nothing before a corrupt segment is of use.
 					return err
@@ -180,6 +189,7 @@ func (r *Repository) pruneSegments(
 			}
 		}
 	}
+
 	var removals errgroup.Group
 	removals.SetLimit(concurrency)
 	err = r.listSegments(ctx, func(name string, size int64, s SegmentInfo) {

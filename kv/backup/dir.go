@@ -39,15 +39,18 @@ func OpenDir(dir string, mode Mode) (*Repository, error) {
 	if _, err := os.Stat(filepath.Join(dir, BlocksDir)); err != nil {
 		return nil, fmt.Errorf("%s is not a backup directory: %w", dir, err)
 	}
+
 	d := &dirStorage{path: dir, dirty: map[string]bool{}}
 	if mode == Append || mode == ReadOnly {
 		return NewRepository(d, dir)
 	}
+
 	lock, err := datadir.Acquire(filepath.Join(dir, LockName), false)
 	if err != nil {
 		return nil, fmt.Errorf("cannot lock %s; another backup or prune may be running: %w", dir, err)
 	}
 	d.lock = lock
+
 	if err := d.removePartialFiles(); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
@@ -116,15 +119,18 @@ func (d *dirStorage) Read(_ context.Context, name string, maxBytes int64) ([]byt
 	if info.Size() > maxBytes {
 		return nil, kv.Corruptionf("%s is larger than %d bytes", file, maxBytes)
 	}
+
 	f, err := os.Open(file)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
+
 	content := make([]byte, info.Size())
 	if _, err := io.ReadFull(f, content); err != nil {
 		return nil, kv.Corruptionf("%s is unreadable: %w", file, err)
 	}
+
 	d.markDirty(name) // The file's writer may have crashed before it synced the directories.
 	return content, nil
 }
@@ -135,10 +141,12 @@ func (d *dirStorage) Write(_ context.Context, name string, content []byte) error
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
+
 	f, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".*"+partSuffix)
 	if err != nil {
 		return err
 	}
+
 	_, err = f.Write(content)
 	if err == nil {
 		err = f.Sync()
@@ -149,6 +157,7 @@ func (d *dirStorage) Write(_ context.Context, name string, content []byte) error
 	if err != nil {
 		return errors.Join(err, os.Remove(f.Name()))
 	}
+
 	d.markDirty(name)
 	return nil
 }
@@ -166,11 +175,13 @@ func (d *dirStorage) List(
 		return err
 	}
 	defer f.Close()
+
 	for ctx.Err() == nil {
 		entries, err := f.Readdir(1024) // Reading all entries at once would take unbounded memory.
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
+
 		for _, e := range entries {
 			if err != nil {
 				break
@@ -186,6 +197,7 @@ func (d *dirStorage) List(
 			return err
 		}
 	}
+
 	return ctx.Err()
 }
 

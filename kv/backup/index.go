@@ -69,6 +69,7 @@ func (w *ShardWriter) Flush(ctx context.Context) error {
 	if w.uploads == nil {
 		return nil
 	}
+
 	err := w.uploads.Wait()
 	w.uploads = nil
 	entries := w.entries
@@ -79,6 +80,7 @@ func (w *ShardWriter) Flush(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	content, err := json.Marshal(entries)
 	if err != nil {
 		return err
@@ -87,6 +89,7 @@ func (w *ShardWriter) Flush(ctx context.Context) error {
 	if err := w.put(ctx, &index, content); err != nil {
 		return err
 	}
+
 	s := w.shard
 	s.Index = append(s.Index, index)
 	s.StoredBytes = s.StoredBytes + index.StoredBytes
@@ -95,6 +98,7 @@ func (w *ShardWriter) Flush(ctx context.Context) error {
 		s.Bytes = s.Bytes + uint64(b.Bytes)
 		s.StoredBytes = s.StoredBytes + b.StoredBytes
 	}
+
 	return nil
 }
 
@@ -133,6 +137,7 @@ func (r *Repository) readBatch(ctx context.Context, batch []Block, visit func(b 
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	contents := make([][]byte, len(batch))
 	reads, ctx := errgroup.WithContext(ctx)
 	for i := range batch {
@@ -144,6 +149,7 @@ func (r *Repository) readBatch(ctx context.Context, batch []Block, visit func(b 
 	if err := reads.Wait(); err != nil {
 		return err
 	}
+
 	for i := range batch {
 		if err := visit(&batch[i], contents[i]); err != nil {
 			return err

@@ -94,12 +94,14 @@ func (v *inventory) each(visit func(blockState) error) error {
 			binary.BigEndian.PutUint64(digest[8*i:], word)
 		}
 		copy(digest[24:], record.Data)
+
 		if [24]byte(digest[:]) != [24]byte(b.digest[:]) && b != (blockState{}) {
 			if err := visit(b); err != nil {
 				return err
 			}
 			b = blockState{}
 		}
+
 		kind := record.Data[8]
 		b.digest, b.has[kind], b.size[kind] = digest, true, int64(record.Value)
 		return nil
@@ -107,6 +109,7 @@ func (v *inventory) each(visit func(blockState) error) error {
 	if err != nil || b == (blockState{}) {
 		return err
 	}
+
 	return visit(b)
 }
 

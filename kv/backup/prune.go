@@ -55,6 +55,7 @@ func (r *Repository) prune(
 			"if its %s directory holds only interrupted backups, delete that directory to free the space",
 			r.location, BlocksDir)
 	}
+
 	v := r.newInventory()
 	defer v.close()
 	plan, err := r.planPrune(ctx, names, max(1, keep), only, removeClusters)
@@ -64,6 +65,7 @@ func (r *Repository) prune(
 	if err != nil {
 		return p, fmt.Errorf("nothing was removed: %w", err)
 	}
+
 	p.OtherClusters = plan.clusters[1:]
 	for _, name := range plan.remove {
 		if err := r.storage.Remove(ctx, name); err != nil {
@@ -71,13 +73,16 @@ func (r *Repository) prune(
 		}
 		p.Backups = append(p.Backups, name)
 	}
+
 	// Sync the manifest deletions first, so that a crash cannot bring back a manifest whose blocks are gone.
 	if err := r.storage.Sync(); err != nil {
 		return p, err
 	}
+
 	if err := r.pruneSegments(ctx, plan.manifests, removeClusters, &p); err != nil {
 		return p, fmt.Errorf("pruning the change archive: %w", err)
 	}
+
 	removals, ctx := errgroup.WithContext(ctx)
 	removals.SetLimit(concurrency)
 	err = v.each(func(b blockState) error {
@@ -118,6 +123,7 @@ func (r *Repository) planPrune(
 		case err != nil:
 			return plan, err
 		}
+
 		id := m.ClusterID
 		backups[id] = append(backups[id], name)
 		limited := only == "" || only == id
@@ -132,9 +138,11 @@ func (r *Repository) planPrune(
 		default:
 			plan.retain[name] = kindReference
 		}
+
 		if _, ok := plan.retain[name]; !ok {
 			continue
 		}
+
 		for i := range m.Shards {
 			m.Shards[i].Index = nil
 		}
@@ -143,6 +151,7 @@ func (r *Repository) planPrune(
 			plan.clusters = append(plan.clusters, id)
 		}
 	}
+
 	for _, id := range removeClusters {
 		if backups[id] == nil {
 			return plan, fmt.Errorf("%s contains no backup of cluster %q", r.location, id)
@@ -151,6 +160,7 @@ func (r *Repository) planPrune(
 	if len(plan.retain) == 0 {
 		return plan, fmt.Errorf("no backup would remain in %s; back up another cluster to it first", r.location)
 	}
+
 	slices.Reverse(plan.remove)
 	return plan, nil
 }

@@ -121,6 +121,7 @@ func (r *Repository) Read(ctx context.Context, b *Block) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("backup: %w", err)
 	}
+
 	var content []byte
 	if int64(len(file)) != b.StoredBytes {
 		err = kv.Corruptionf("file size is %d bytes, expected %d", len(file), b.StoredBytes)
@@ -133,6 +134,7 @@ func (r *Repository) Read(ctx context.Context, b *Block) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("backup: block %s/%s: %w", r.location, name, err)
 	}
+
 	return content, nil
 }
 
@@ -168,6 +170,7 @@ func (r *Repository) MarkUnverified(ctx context.Context, name string) error {
 	if err != nil || !m.Verified {
 		return err
 	}
+
 	m.Verified = false
 	return r.writeManifest(ctx, m)
 }

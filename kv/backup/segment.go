@@ -151,6 +151,7 @@ func (r *Repository) ReadSegments(ctx context.Context, chain Chain, visit func(*
 				return err
 			})
 		}
+
 		err := reads.Wait()
 		for i := 0; i < len(batch) && err == nil; i++ {
 			if err = ctx.Err(); err == nil {

@@ -115,6 +115,7 @@ func (l *layout) fixWorstFirst(need func(*nodeLoad) int, move func(i int) bool) 
 				worst = i
 			}
 		}
+
 		switch {
 		case worst < 0:
 			return moved
@@ -143,6 +144,7 @@ func (l *layout) tryNodes(rank func(*nodeLoad) int, fits func(*nodeLoad) bool, t
 	if first < 0 || try(first) {
 		return first >= 0
 	}
+
 	var rest []int
 	for i := range l.nodes {
 		if c := &l.nodes[i]; i != first && c.available && fits(c) {

@@ -56,6 +56,7 @@ func (m *Map) Proto() *catalogv1.Map {
 	if m.Catalog.Changed > 0 {
 		shards = append([]Shard{m.Catalog}, shards...)
 	}
+
 	return &catalogv1.Map{
 		Version:         m.Version,
 		ClusterId:       m.ClusterID,
@@ -84,6 +85,7 @@ func mapFromProto(p *catalogv1.Map) Map {
 	if p == nil {
 		return Map{}
 	}
+
 	m := Map{
 		Version:         p.Version,
 		ClusterID:       p.ClusterId,
@@ -104,6 +106,7 @@ func mapFromProto(p *catalogv1.Map) Map {
 		ArchiveStart:    p.ArchiveStart,
 		BackupProblem:   p.BackupProblem,
 	}
+
 	shards := p.Shards
 	if len(shards) > 0 && shards[0].Id == CatalogShard {
 		m.Catalog = shardFromProto(shards[0])

@@ -40,6 +40,7 @@ func (m *Map) Since(base uint64) Delta {
 	if base == 0 {
 		return d
 	}
+
 	if m.SettingsVersion <= base {
 		d.Part.Schema = nil
 	}
@@ -50,6 +51,7 @@ func (m *Map) Since(base uint64) Delta {
 	if m.Catalog.Changed <= base {
 		d.Part.Catalog = Shard{}
 	}
+
 	d.Part.Nodes = nil
 	d.Part.Shards = nil
 	for _, n := range m.Nodes {
@@ -62,6 +64,7 @@ func (m *Map) Since(base uint64) Delta {
 			d.Part.Shards = append(d.Part.Shards, s)
 		}
 	}
+
 	return d
 }
 
@@ -81,6 +84,7 @@ func (m *Map) Advance(d Delta) (*Map, error) {
 		return nil, fmt.Errorf("%w: the map has version %d, but the delta starts after version %d",
 			ErrGap, m.Version, d.Base)
 	}
+
 	next := d.Part
 	if d.Base > 0 {
 		if next.SettingsVersion <= d.Base {
@@ -93,9 +97,11 @@ func (m *Map) Advance(d Delta) (*Map, error) {
 		if next.Catalog.Changed == 0 {
 			next.Catalog = m.Catalog
 		}
+
 		next.Nodes = mergeNodes(m.Nodes, d.Part.Nodes)
 		next.Shards = mergeShards(m.Shards, d.Part.Shards)
 	}
+
 	if err := next.Validate(); err != nil {
 		return nil, fmt.Errorf("catalog: delta from version %d to %d produces an invalid cluster map: %w",
 			d.Base, d.Part.Version, err)

@@ -32,9 +32,11 @@ func (w *state) evaluate(edit Edit) (change, error) {
 		}
 		return w.replaceMap(mapFromProto(e.Map))
 	}
+
 	if w.m.Version == 0 {
 		return nil, ErrUninitialized
 	}
+
 	switch e := edit.(type) {
 	case *catalogv1.RegisterNode:
 		return w.registerNode(NodeFromProto(e.Node))
@@ -45,6 +47,7 @@ func (w *state) evaluate(edit Edit) (change, error) {
 	case shardEdit:
 		return w.editShard(e)
 	}
+
 	return w.editSettings(edit)
 }
 
@@ -68,6 +71,7 @@ func (w *state) editSettings(edit Edit) (change, error) {
 	next := w.m
 	same := false
 	next.Version++
+
 	switch e := edit.(type) {
 	case *catalogv1.SetSchema:
 		next.Schema, next.SettingsVersion, same = e.Text, next.Version, bytes.Equal(e.Text, w.m.Schema)
@@ -96,6 +100,7 @@ func (w *state) editSettings(edit Edit) (change, error) {
 	default:
 		panic(fmt.Sprintf("bug: no evaluation for %T", edit))
 	}
+
 	if same {
 		return nil, nil
 	}
@@ -128,10 +133,12 @@ func (w *state) registerNode(n Node) (change, error) {
 	if err := n.validate(w.m.Version); err != nil {
 		return nil, rejectf("%w", err)
 	}
+
 	if n.Level < w.m.Level {
 		return nil, rejectf("node %s has feature level %d, but the cluster requires level %d: "+
 			"upgrade the node", n.ID, n.Level, w.m.Level)
 	}
+
 	old := w.m.Node(n.ID)
 	if old == nil {
 		if len(w.m.Nodes) >= MaxNodes {
@@ -140,6 +147,7 @@ func (w *state) registerNode(n Node) (change, error) {
 		}
 		return w.nodeChange(n)
 	}
+
 	switch {
 	case old.State == Removed:
 		return nil, fmt.Errorf("%w: node ID %s cannot be reused: start the node with an empty data directory "+
@@ -148,6 +156,7 @@ func (w *state) registerNode(n Node) (change, error) {
 		return nil, rejectf("node %s holds replicas of %d shards and cannot drop the storage role: "+
 			"drain it first with `liana cluster drain %s`", n.ID, len(shardsOn(&w.m, n.ID)), n.ID)
 	}
+
 	n.State = old.State
 	return w.nodeChange(n)
 }
@@ -187,8 +196,10 @@ func (w *state) editShard(edit shardEdit) (change, error) {
 	if old == nil {
 		return nil, fmt.Errorf("shard %d is %w", edit.GetShard(), ErrNotFound)
 	}
+
 	s := *old
 	s.Replicas = slices.Clone(s.Replicas)
+
 	switch e := edit.(type) {
 	case *catalogv1.SetReplicas:
 		if s.Moving != nil {
@@ -249,6 +260,7 @@ func (w *state) setReplicaID(s Shard, c *catalogv1.SetReplicaID) (change, error)
 		}
 		return nil
 	}
+
 	var err error
 	switch i := s.ReplicaIndex(c.Node); {
 	case i >= 0:
@@ -263,6 +275,7 @@ func (w *state) setReplicaID(s Shard, c *catalogv1.SetReplicaID) (change, error)
 	if err != nil {
 		return nil, err
 	}
+
 	return w.shardChange(s)
 }
 
@@ -295,6 +308,7 @@ func (w *state) finishMove(s Shard) (change, error) {
 		return nil, rejectf("the replica of %s on node %s has no ID yet, so the move cannot finish",
 			ShardName(s.ID), v.To)
 	}
+
 	arrived := Replica{Node: v.To, ID: v.ID}
 	i := s.ReplicaIndex(v.From)
 	switch {
@@ -305,6 +319,7 @@ func (w *state) finishMove(s Shard) (change, error) {
 	default:
 		s.Replicas[i] = arrived
 	}
+
 	s.Moving = nil
 	if v.Next != "" {
 		s.Moving = &Move{To: v.Next}
@@ -317,6 +332,7 @@ func (w *state) split(s Shard, v Split, finish bool) (change, error) {
 	if child := w.m.Shard(v.New); child != nil && child.First == v.At && int(s.Last) == int(v.At)-1 {
 		return nil, nil // The split has already finished.
 	}
+
 	if s.Splitting != nil && *s.Splitting != v {
 		return nil, rejectf("%s is already being split at slot %d into shard %d",
 			ShardName(s.ID), s.Splitting.At, s.Splitting.New)
@@ -324,10 +340,12 @@ func (w *state) split(s Shard, v Split, finish bool) (change, error) {
 	if err := w.checkSplit(&s, v); err != nil {
 		return nil, err
 	}
+
 	if !finish {
 		s.Splitting = &v
 		return w.shardChange(s)
 	}
+
 	return func() {
 		s.Version, s.Splitting, s.Changed = s.Version+1, nil, w.m.Version
 		child := s

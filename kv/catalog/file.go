@@ -42,6 +42,7 @@ func NewFile(path string) *File { return &File{path: path} }
 func (f *File) Load() (*Map, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	b, err := readBounded(f.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return &Map{}, nil
@@ -49,6 +50,7 @@ func (f *File) Load() (*Map, error) {
 	if err != nil {
 		return nil, fmt.Errorf("catalog: map file: %w", err)
 	}
+
 	if len(b) < fileHeaderSize || string(b[:len(fileMagic)]) != fileMagic {
 		return nil, corruptf("%s is not a cluster map file", f.path)
 	}
@@ -59,11 +61,13 @@ func (f *File) Load() (*Map, error) {
 	if binary.BigEndian.Uint32(b[fileHeaderSize-4:]) != checksum(body) {
 		return nil, corruptf("%s: checksum mismatch", f.path)
 	}
+
 	m, err := DecodeMap(body)
 	if err != nil {
 		// The checksum is right, so this is no corruption, and the node must not replace the file.
 		return nil, fmt.Errorf("%s was written by a newer version of Liana; upgrade the node: %v", f.path, err)
 	}
+
 	f.version = m.Version
 	return m, nil
 }

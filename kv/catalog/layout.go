@@ -155,20 +155,24 @@ func (l *layout) addShard(s *Shard, index map[string]int) {
 	for _, r := range s.Replicas {
 		p.nodes = append(p.nodes, index[r.Node])
 	}
+
 	p.allReachable = p.live == len(s.Replicas)
 	if len(s.Replicas) > 0 && p.live < quorum(len(s.Replicas)) {
 		p.busy = true
 		l.plan.Stuck = append(l.plan.Stuck, StuckShard{Shard: s.ID, Message: lostQuorumMessage(s, l.status)})
 	}
+
 	reason, blocked := l.status.Blocked[s.ID]
 	if blocked {
 		p.busy = true
 		l.plan.Stuck = append(l.plan.Stuck, StuckShard{Shard: s.ID, Message: ShardName(s.ID) + ": " + reason})
 	}
+
 	if s.Moving != nil {
 		p.busy = true
 		l.addMove(&p, index, blocked)
 	}
+
 	l.shards = append(l.shards, p)
 	for _, i := range p.nodes {
 		l.addReplica(i, len(l.shards)-1)
@@ -293,6 +297,7 @@ func (l *layout) shares(total, shards int) []share {
 			}
 		}
 	}
+
 	for i := range shares {
 		if shares[i].nodes == 0 {
 			shares[i] = share{total, eligible}
@@ -327,6 +332,7 @@ func (l *layout) pickTarget(k, skip int, strict bool) int {
 		if strict && !legal {
 			continue
 		}
+
 		rank := [3]int{0, 0, len(c.shards) - c.lo} // Lower is better.
 		if !legal {
 			rank[0] = 1
@@ -334,6 +340,7 @@ func (l *layout) pickTarget(k, skip int, strict bool) int {
 		if !slices.Contains(l.status.Promotable[p.shard.ID], c.node.ID) {
 			rank[1] = 1
 		}
+
 		mixed := mix(uint64(p.shard.ID)<<32 | uint64(i))
 		if best < 0 || cmp.Or(slices.Compare(rank[:], bestRank[:]), cmp.Compare(mixed, bestMix)) < 0 {
 			best = i
@@ -341,6 +348,7 @@ func (l *layout) pickTarget(k, skip int, strict bool) int {
 			bestMix = mixed
 		}
 	}
+
 	return best
 }
 

@@ -63,12 +63,14 @@ func newLeaderBalancer(m *Map, status ClusterStatus) *leaderBalancer {
 			b.nodes = append(b.nodes, candidate{id: n.ID})
 		}
 	}
+
 	for i := range m.Shards {
 		b.add(&m.Shards[i], index, status)
 	}
 	for _, t := range b.shards {
 		b.nodes[t.leader].leaderCount++
 	}
+
 	eligible := 0
 	for _, n := range b.nodes {
 		avoided := status.LowDisk[n.id] || status.WrongClock[n.id]
@@ -79,6 +81,7 @@ func newLeaderBalancer(m *Map, status ClusterStatus) *leaderBalancer {
 	if eligible > 0 {
 		b.lo, b.hi = band(len(b.shards), eligible)
 	}
+
 	return b
 }
 
@@ -111,10 +114,12 @@ func (b *leaderBalancer) add(s *Shard, index map[string]int, status ClusterStatu
 	if len(candidates) == 0 {
 		return
 	}
+
 	hasWrongClock := func(i int) bool { return status.WrongClock[b.nodes[i].id] }
 	if others := slices.DeleteFunc(slices.Clone(candidates), hasWrongClock); len(others) > 0 {
 		candidates = others
 	}
+
 	k := len(b.shards)
 	if status.ShareLeader[s.ID] {
 		key := fmt.Sprint(slices.Sorted(slices.Values(candidates)))
@@ -123,12 +128,14 @@ func (b *leaderBalancer) add(s *Shard, index map[string]int, status ClusterStatu
 		}
 		k = b.shared[key]
 	}
+
 	if k == len(b.shards) {
 		b.shards = append(b.shards, leadership{candidates: candidates, leader: candidates[0], led: map[int]int{}})
 		for _, i := range candidates {
 			b.nodes[i].shards = append(b.nodes[i].shards, k)
 		}
 	}
+
 	// Start from the node that leads most of the set. Each transfer to it then confirms the choice.
 	t := &b.shards[k]
 	t.ids = append(t.ids, s.ID)
@@ -167,10 +174,12 @@ func (b *leaderBalancer) shed(i int) bool {
 			}
 		}
 	}
+
 	path, end := b.search(i, next, func(n int) bool { return b.nodes[n].leaderCount < b.hi })
 	if end < 0 {
 		return false
 	}
+
 	for n := end; n != i; n = path[n].prev {
 		b.shards[path[n].shard].leader = n
 	}
@@ -220,6 +229,7 @@ func (b *leaderBalancer) search(
 				found = node
 			}
 		})
+
 		if found >= 0 {
 			return path, found
 		}
@@ -268,6 +278,7 @@ func (p *LeaderPolicy) ShareLeader(
 				mostIdle = max(mostIdle, c.Idle)
 			}
 		}
+
 		leader := leaders[s.ID]
 		if c := cpu[leader]; c.Idle < saturatedIdle*(c.Used+c.Idle) {
 			needsRelief[leader] = needsRelief[leader] || mostIdle-c.Idle > relievingIdle*(c.Used+c.Idle)
@@ -276,6 +287,7 @@ func (p *LeaderPolicy) ShareLeader(
 			needsOthers[r.Node] = needsOthers[r.Node] || leastIdle < used
 		}
 	}
+
 	spread := map[string]bool{}
 	since := map[string]time.Time{}
 	for _, n := range m.Nodes {
@@ -285,6 +297,7 @@ func (p *LeaderPolicy) ShareLeader(
 			change = !needsOthers[n.ID]
 			delay = gatherAfter
 		}
+
 		if start := cmp.Or(p.since[n.ID], now); change && now.Sub(start) >= delay {
 			spread[n.ID] = !spread[n.ID]
 		} else if change {
@@ -293,6 +306,7 @@ func (p *LeaderPolicy) ShareLeader(
 	}
 	p.spread = spread
 	p.since = since
+
 	shared := map[uint32]bool{}
 	for _, s := range m.Shards {
 		shared[s.ID] = !slices.ContainsFunc(s.Replicas, func(r Replica) bool { return spread[r.Node] })

@@ -128,12 +128,15 @@ func rowsOf(d Delta) map[string]*catalogv1.Map {
 	if p.KeysVersion > d.Base {
 		rows[rowKeys] = &catalogv1.Map{KeysVersion: p.KeysVersion, Keys: p.Keys}
 	}
+
 	for i, n := range p.Nodes {
 		rows[rowNode+n.Id] = &catalogv1.Map{Nodes: p.Nodes[i : i+1]}
 	}
 	for i, s := range p.Shards {
 		rows[string(binary.BigEndian.AppendUint32([]byte(rowShard), s.Id))] = &catalogv1.Map{Shards: p.Shards[i : i+1]}
 	}
+
+	// The header row keeps only the fields that have no row of their own.
 	p.Schema = nil
 	p.KeysVersion = 0
 	p.Keys = nil
@@ -147,12 +150,14 @@ func (w *state) writeChanges(b kv.Batch) error {
 	if w.written == w.m.Version {
 		return nil
 	}
+
 	d := w.m.Since(w.written)
 	if d.Base == 0 { // The store may have rows of nodes that the map lacks.
 		if err := b.DeleteRange(Parts().Data); err != nil {
 			return err
 		}
 	}
+
 	rows := rowsOf(d)
 	for _, key := range slices.Sorted(maps.Keys(rows)) {
 		value, err := marshal(rows[key])
@@ -163,6 +168,7 @@ func (w *state) writeChanges(b kv.Batch) error {
 			return err
 		}
 	}
+
 	w.written = w.m.Version
 	return nil
 }
@@ -173,14 +179,17 @@ func load(r kv.Reader) (*Map, error) {
 	if err != nil || len(rows) == 0 {
 		return &Map{}, err
 	}
+
 	merged := &catalogv1.Map{}
 	for _, key := range slices.Sorted(maps.Keys(rows)) {
 		proto.Merge(merged, rows[key])
 	}
+
 	// The catalog's own group has no slots and must come first.
 	slices.SortFunc(merged.Shards, func(a, b *catalogv1.Shard) int {
 		return cmp.Or(cmp.Compare(a.Last, b.Last), cmp.Compare(b.Id, a.Id))
 	})
+
 	m := mapFromProto(merged)
 	if err := m.Validate(); err != nil {
 		return nil, corrupt(err)

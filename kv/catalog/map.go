@@ -210,6 +210,7 @@ func InitialMap(m Map) (*Map, error) {
 	m.KeysVersion = min(m.KeysVersion, 1)
 	m.Level = m.LowestLevel()
 	m.Catalog = Shard{ID: CatalogShard, First: 1, Replicas: m.Catalog.Replicas, Changed: 1}
+
 	m.Nodes, m.Shards = slices.Clone(m.Nodes), slices.Clone(m.Shards)
 	for i := range m.Nodes {
 		m.Nodes[i].Changed = 1
@@ -217,8 +218,10 @@ func InitialMap(m Map) (*Map, error) {
 	for i := range m.Shards {
 		m.Shards[i].Changed = 1
 	}
+
 	slices.SortFunc(m.Nodes, func(a, b Node) int { return strings.Compare(a.ID, b.ID) })
 	m.Shards = mergeShards(nil, m.Shards)
+
 	if err := m.Validate(); err != nil {
 		return nil, fmt.Errorf("catalog: invalid initial cluster map: %w", err)
 	}

@@ -91,11 +91,13 @@ func (l *layout) grow(k int) {
 			})
 			return
 		}
+
 		to := l.pickTarget(k, -1, false)
 		if to < 0 {
 			l.reportNoTarget(k)
 			return
 		}
+
 		l.addStep(k, -1, to, ReasonUnderReplicated)
 		if single && len(p.nodes) == 3 {
 			l.plan.Steps[first].Next = l.nodes[to].node.ID

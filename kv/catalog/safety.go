@@ -24,6 +24,8 @@ func StartableSteps(m *Map, plan Plan, status ClusterStatus, limits Limits) []St
 	for i := range m.Shards {
 		shards[m.Shards[i].ID] = &m.Shards[i]
 	}
+
+	// Moves that are already in progress count toward the limits.
 	total := 0
 	load := make(map[string]int)
 	take := func(s *Shard, to, next string) {
@@ -37,6 +39,7 @@ func StartableSteps(m *Map, plan Plan, status ClusterStatus, limits Limits) []St
 			take(s, s.Moving.To, s.Moving.Next)
 		}
 	}
+
 	var startable []Step
 	considered := make(map[uint32]bool)
 	for _, step := range plan.Steps {
@@ -44,12 +47,14 @@ func StartableSteps(m *Map, plan Plan, status ClusterStatus, limits Limits) []St
 		if s == nil || s.Moving != nil || considered[s.ID] || !keepsQuorum(s, step, status) {
 			continue
 		}
+
 		full := limits.Total > 0 && total >= limits.Total
 		for _, node := range participants(s, step.To, step.Next, status) {
 			if limits.PerNode > 0 && load[node] >= limits.PerNode {
 				full = true
 			}
 		}
+
 		// Mark the shard as considered even if this step cannot start yet, so that the shard's later
 		// steps do not start before this one.
 		considered[s.ID] = true
@@ -58,6 +63,7 @@ func StartableSteps(m *Map, plan Plan, status ClusterStatus, limits Limits) []St
 			startable = append(startable, step)
 		}
 	}
+
 	return startable
 }
 
@@ -85,6 +91,7 @@ func keepsQuorum(s *Shard, step Step, status ClusterStatus) bool {
 	if live < quorum(n) {
 		return false
 	}
+
 	if step.To != "" {
 		if !status.isReachable(step.To) {
 			return false
@@ -97,6 +104,7 @@ func keepsQuorum(s *Shard, step Step, status ClusterStatus) bool {
 			live--
 		}
 	}
+
 	return n > 0 && live >= quorum(n)
 }
 
@@ -137,6 +145,7 @@ func CheckRemoval(m *Map, node string, status ClusterStatus) error {
 	case n.State == Removed:
 		return fmt.Errorf("%w: %s is no longer a member", ErrRemoved, node)
 	}
+
 	shards := shardsOn(m, node)
 	if len(shards) == 0 {
 		return nil
@@ -147,6 +156,7 @@ func CheckRemoval(m *Map, node string, status ClusterStatus) error {
 			"`liana cluster status` shows no replicas on it, then run `liana cluster remove-node %s`", ErrRejected,
 			node, shardNames(shards), node, node)
 	}
+
 	if err := checkQuorums(m, node, status, true); err != nil {
 		return err
 	}
@@ -184,10 +194,12 @@ func checkCapacity(m *Map, node string, status ClusterStatus, action string) err
 			restart += fmt.Sprintf("Node %s is unreachable, so restart it if you can. ", n.ID)
 		}
 	}
+
 	replicas := 0
 	for _, s := range votersOn(m, node) {
 		replicas = max(replicas, min(len(s.Replicas), m.Replication))
 	}
+
 	if eligible >= replicas {
 		return nil
 	}
@@ -210,9 +222,11 @@ func checkQuorums(m *Map, node string, status ClusterStatus, removing bool) erro
 			lost = append(lost, s)
 		}
 	}
+
 	if len(lost) == 0 {
 		return nil
 	}
+
 	action := "drained"
 	if removing {
 		action = "removed"
@@ -236,12 +250,14 @@ func lostQuorumMessage(s *Shard, status ClusterStatus) string {
 		}
 	}
 	slices.Sort(unreachable)
+
 	n := len(s.Replicas)
 	live := reachableReplicas(s, status)
 	which := "it"
 	if len(unreachable) > 1 {
 		which = fmt.Sprintf("%d of them", quorum(n)-live)
 	}
+
 	return fmt.Sprintf("%s has lost quorum: %d of its %d replicas are reachable, and it needs %d to elect a leader. "+
 		"Unreachable nodes: %s. Bring %s back with the original data directory (the address may change), "+
 		"and the shard "+

@@ -68,6 +68,7 @@ func (w *state) targetVersion(edit Edit) uint64 {
 	case *catalogv1.DeleteGateway:
 		node = w.m.Node(e.Id)
 	}
+
 	if node == nil {
 		return 0
 	}

@@ -21,9 +21,11 @@ func (m *Map) Validate() error {
 		}
 		return nil
 	}
+
 	if err := m.validateHeader(); err != nil {
 		return err
 	}
+
 	for i := range m.Nodes {
 		if err := m.Nodes[i].validate(m.Version); err != nil {
 			return err
@@ -32,6 +34,7 @@ func (m *Map) Validate() error {
 			return fmt.Errorf("nodes %q and %q are not in ascending order", m.Nodes[i-1].ID, m.Nodes[i].ID)
 		}
 	}
+
 	if m.Catalog.ID != CatalogShard || m.Catalog.First != 1 || m.Catalog.Last != 0 {
 		return fmt.Errorf("the catalog's group has an invalid ID or slot range: ID %d, slots %d to %d",
 			m.Catalog.ID, m.Catalog.First, m.Catalog.Last)
@@ -39,6 +42,7 @@ func (m *Map) Validate() error {
 	if err := m.validatePlacement(&m.Catalog); err != nil {
 		return err
 	}
+
 	return m.validateShards()
 }
 
@@ -131,14 +135,17 @@ func (m *Map) validateShards() error {
 				"slot ranges must have no gaps or overlaps",
 				ShardName(s.ID), s.First, next-1)
 		}
+
 		if v := s.Splitting; v != nil && (v.At <= s.First || v.At > s.Last || v.New >= kv.NumSlots || s.Moving != nil) {
 			return fmt.Errorf("%s has an invalid split at slot %d into shard %d", ShardName(s.ID), v.At, v.New)
 		}
 		if err := m.validatePlacement(s); err != nil {
 			return err
 		}
+
 		seen[s.ID], next = true, int(s.Last)+1
 	}
+
 	if next != kv.NumSlots {
 		return fmt.Errorf("slots %d and above are not assigned to any shard", next)
 	}
@@ -225,6 +232,7 @@ func (m *Map) validateMove(s *Shard) error {
 			return err
 		}
 	}
+
 	switch {
 	case v.From == "" && v.To == "":
 		return fmt.Errorf("%s has a replica move without a source or target node", ShardName(s.ID))
@@ -243,5 +251,6 @@ func (m *Map) validateMove(s *Shard) error {
 	case s.ReplicaIndex(v.To) >= 0:
 		return fmt.Errorf("%s cannot move to node %s, because it already has a replica there", ShardName(s.ID), v.To)
 	}
+
 	return m.validateReplicaNode(s.ID, v.To, v.ID)
 }

@@ -182,10 +182,12 @@ func (c *Clock) AcceptJump() {
 func (c *Clock) Observe(samples map[string]Sample, others int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.readLocked()
 	if !c.confirmed.Load() {
 		c.adopt(samples)
 	}
+
 	c.votes = map[string]interval{}
 	voters := others
 	if c.self != "" {
@@ -197,6 +199,7 @@ func (c *Clock) Observe(samples map[string]Sample, others int) {
 		c.lastContact = max(c.lastContact, s.Received)
 		c.votes[node] = s.offsetsOf(s.Vote)
 	}
+
 	votes := slices.Collect(maps.Values(c.votes))
 	if !c.confirmed.Load() {
 		c.confirmIfAgreed(votes, voters)
@@ -218,6 +221,7 @@ func (c *Clock) adopt(samples map[string]Sample) {
 	if len(times) == 0 {
 		return
 	}
+
 	offset := followMajority(c.offset.Load(), times, len(times))
 	if jumped {
 		// This node may have seen the same jump before it stopped. A rolling restart must not accept it.
@@ -271,10 +275,12 @@ func (c *Clock) confirmIfAgreed(votes []interval, voters int) {
 	if len(votes) < need {
 		return
 	}
+
 	tolerance := MaxOffset
 	if len(votes) == voters {
 		tolerance = MaxCorrection // No further vote can settle a difference.
 	}
+
 	slices.SortFunc(votes, interval.compare)
 	for i := 0; i+need <= len(votes); i++ {
 		earliest := votes[i]
@@ -285,6 +291,7 @@ func (c *Clock) confirmIfAgreed(votes []interval, voters int) {
 			return
 		}
 	}
+
 	c.disputed = true
 }
 

@@ -122,14 +122,17 @@ func (c *rowCache) hasRows(prefixes [][]byte) (bool, error) {
 			return true, nil
 		}
 	}
+
 	if len(prefixes) == 0 {
 		return false, nil
 	}
+
 	it, err := c.view.NewIter(kv.Span{Lower: prefixes[0], Upper: kv.PrefixSpan(prefixes[len(prefixes)-1]).Upper})
 	if err != nil {
 		return false, err
 	}
 	defer it.Close()
+
 	ok := it.First()
 	for _, prefix := range prefixes {
 		if ok && bytes.Compare(it.Key(), prefix) < 0 {
@@ -141,6 +144,7 @@ func (c *rowCache) hasRows(prefixes [][]byte) (bool, error) {
 			}
 		}
 	}
+
 	return false, it.Error()
 }
 

@@ -17,6 +17,7 @@ func CheckSlot(cfg Config, view kv.Reader, slot uint16, report func(error)) erro
 			report(err)
 			return nil
 		}
+
 		var row Row
 		if value, err := view.Get(nil, key); err == nil {
 			if row, err = ParseRow(value); err != nil {
@@ -25,6 +26,7 @@ func CheckSlot(cfg Config, view kv.Reader, slot uint16, report func(error)) erro
 		} else if !errors.Is(err, kv.ErrNotFound) {
 			return err
 		}
+
 		if at := row.expireAt(int(field)); at != time {
 			report(errExpiryMismatch(key, field, at, time))
 		}

@@ -106,9 +106,11 @@ func (e *Edit) Evaluate(old Counter, now int64) (EditResult, Counter) {
 	case e.Kind == Expire:
 		next.ExpireAt = e.ExpireAt
 	}
+
 	if outcome != Applied || e.Kind == Read {
 		return EditResult{Before: old, Value: old.Value, Outcome: outcome}, old
 	}
+
 	expired := next.ExpireAt != 0 && next.ExpireAt <= now
 	if e.Kind == Remove || expired {
 		next = Counter{}

@@ -98,8 +98,10 @@ func (c *rowCache) publishOverlay(version uint64) {
 	if c.overlay == nil {
 		c.overlay = &Overlay{rows: map[string]*overlayRow{}}
 	}
+
 	c.overlay.mu.Lock()
 	defer c.overlay.mu.Unlock()
+
 	for _, r := range c.unpublished {
 		r.unpublished = false
 		if r.overlay == nil {
@@ -107,6 +109,7 @@ func (c *rowCache) publishOverlay(version uint64) {
 			c.overlay.rows[r.key] = r.overlay
 			c.overlay.markChanged(r.key)
 		}
+
 		v := &rowVersion{version: version, prev: r.overlay.latest}
 		if r.present != 0 {
 			if cap(c.arena)-len(c.arena) < 64 { // enough for most rows; append handles larger ones
@@ -118,6 +121,7 @@ func (c *rowCache) publishOverlay(version uint64) {
 		}
 		r.overlay.latest = v
 	}
+
 	clear(c.unpublished)
 	c.unpublished = c.unpublished[:0]
 }

@@ -29,6 +29,7 @@ func ParseRow(b []byte) (Row, error) {
 	if len(b) < rowTrailer {
 		return Row{}, kv.Corruptionf("counter row is too short (%d bytes)", len(b))
 	}
+
 	body := b[:len(b)-rowTrailer]
 	n := int(b[len(b)-2])
 	version := b[len(b)-1]
@@ -36,12 +37,14 @@ func ParseRow(b []byte) (Row, error) {
 	if n < 1 || n > MaxFields || !knownVersion {
 		return Row{}, kv.Corruptionf("counter row has invalid field count %d or version %d", n, version)
 	}
+
 	r := Row{raw: b, n: n}
 	width := (n + 7) / 8
 	maps := width * int(version)
 	if len(body) < 8*n+maps {
 		return Row{}, kv.Corruptionf("counter row with %d fields is too short (%d bytes)", n, len(b))
 	}
+
 	r.present = bitmap(body[len(body)-maps:][:width])
 	if version == rowExpiring {
 		r.expiring = bitmap(body[len(body)-width:])
@@ -50,6 +53,7 @@ func ParseRow(b []byte) (Row, error) {
 		return Row{}, kv.Corruptionf("counter row with %d fields and expiry bitmap %b has invalid length %d",
 			n, r.expiring, len(b))
 	}
+
 	return r, r.validate(version)
 }
 
@@ -64,6 +68,7 @@ func (r Row) validate(version byte) error {
 	case (version == rowExpiring) != (r.expiring != 0):
 		return kv.Corruptionf("counter row version %d does not match expiry bitmap %b", version, r.expiring)
 	}
+
 	for i := range r.n {
 		if r.present&(1<<i) == 0 && r.word(i) != 0 {
 			return kv.Corruptionf("counter row: absent field %d has nonzero value %d", i, r.word(i))
@@ -74,6 +79,7 @@ func (r Row) validate(version byte) error {
 			return kv.Corruptionf("counter row has invalid expiry time %d", r.word(r.n+i))
 		}
 	}
+
 	return nil
 }
 

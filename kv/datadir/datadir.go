@@ -94,6 +94,7 @@ func open(path string, opts Options) (*Dir, error) {
 	if opts.Shards < 0 || opts.Shards > MaxShards {
 		return nil, fmt.Errorf("number of shards is %d, must be 1 to %d", opts.Shards, MaxShards)
 	}
+
 	// Validate before locking, because Acquire creates and writes the lock file.
 	_, err := readIdentity(path, opts.Shards)
 	if errors.Is(err, ErrNotExist) && !opts.ReadOnly {
@@ -102,10 +103,12 @@ func open(path string, opts Options) (*Dir, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	lock, err := Acquire(filepath.Join(path, lockFile), opts.ReadOnly)
 	if err != nil {
 		return nil, err
 	}
+
 	// Another process may have initialized the directory in the meantime.
 	id, err := readIdentity(path, opts.Shards)
 	if errors.Is(err, ErrNotExist) && !opts.ReadOnly {
@@ -114,6 +117,7 @@ func open(path string, opts Options) (*Dir, error) {
 	if err != nil {
 		return nil, errors.Join(err, lock.Release())
 	}
+
 	return &Dir{path: path, id: id, lock: lock}, nil
 }
 

@@ -112,6 +112,7 @@ func decodeIdentity(b []byte) (Identity, error) {
 		return Identity{}, fmt.Errorf("%w %d, written by %s version of Liana (this version requires format %d)",
 			ErrFormat, *version.Format, age, Format)
 	}
+
 	var r identityJSON
 	dec := json.NewDecoder(bytes.NewReader(b))
 	dec.DisallowUnknownFields()
@@ -121,6 +122,7 @@ func decodeIdentity(b []byte) (Identity, error) {
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
 		return Identity{}, kv.Corruptionf("identity file has trailing data")
 	}
+
 	return r.identity()
 }
 
@@ -161,6 +163,7 @@ func (r identityJSON) identity() (Identity, error) {
 	case r.Created.IsZero():
 		return Identity{}, kv.Corruptionf("identity file: field created is missing")
 	}
+
 	return Identity{
 		ClusterID:  r.ClusterID,
 		NodeID:     r.NodeID,

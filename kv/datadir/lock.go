@@ -27,10 +27,12 @@ func Acquire(path string, shared bool) (*Lock, error) {
 		flags = os.O_RDONLY | os.O_CREATE
 		how = syscall.LOCK_SH
 	}
+
 	f, err := os.OpenFile(path, flags, 0o600)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := syscall.Flock(int(f.Fd()), how|syscall.LOCK_NB); err != nil {
 		defer f.Close()
 		if errors.Is(err, syscall.EWOULDBLOCK) {
@@ -38,6 +40,7 @@ func Acquire(path string, shared bool) (*Lock, error) {
 		}
 		return nil, fmt.Errorf("lock %s: %w", path, err)
 	}
+
 	l := &Lock{file: f}
 	if !shared {
 		// Ignore write errors. The process ID is only informational, and a full disk must not prevent startup.

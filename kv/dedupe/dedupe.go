@@ -216,14 +216,17 @@ func (t *Table) Find(req Request, clk Clock) (_ Status, result []byte, err error
 		return 0, nil, fmt.Errorf("request %q: the ID exceeds %d bytes, or the shard does not own slot %d",
 			req.id.Request, MaxID, req.slot)
 	}
+
 	if req.id.Request == "" {
 		if status, result := t.writers.find(&req, clk); status != 0 {
 			return status, result, nil
 		}
 	}
+
 	if err := t.queue.CleanUp(req.slot, clk.Elapsed-Window, cleanUpLimit); err != nil {
 		return 0, nil, err
 	}
+
 	name := t.setKey(req)
 	switch rec, found, err := t.read(t.key); {
 	case err != nil:
@@ -237,6 +240,7 @@ func (t *Table) Find(req Request, clk Clock) (_ Status, result []byte, err error
 	default:
 		return Retry, rec.result, nil
 	}
+
 	// An old request could be a retry whose record has expired, and would then be applied twice.
 	if at, ok := uuidV7Time(req.id.Request); ok && clk.mayHaveForgotten(at) {
 		return TooOld, nil, nil
@@ -346,6 +350,7 @@ func CheckSlot(cfg Config, view kv.Reader, slot uint16, report func(error)) erro
 	if err != nil {
 		return err
 	}
+
 	prefix := cfg.RecordPrefix(nil, slot)
 	return kv.ForEach(view, kv.PrefixSpan(prefix), func(key, value []byte) error {
 		name := key[len(prefix):]

@@ -96,11 +96,13 @@ type writerSet struct {
 func (s *writerSet) load(view kv.Reader, prefix []byte) error {
 	s.byID = map[WriterID]*writer{}
 	s.oldest = expiry.Never
+
 	return kv.ForEach(view, kv.PrefixSpan(prefix), func(key, row []byte) error {
 		w, err := parseWriter(row)
 		if err != nil || len(key) != len(prefix)+len(WriterID{}) {
 			return cmp.Or(err, kv.Corruptionf("the key of a stored writer has %d bytes", len(key)))
 		}
+
 		if id := WriterID(key[len(prefix):]); id == (WriterID{}) {
 			s.overflow = *w
 		} else {
@@ -152,6 +154,7 @@ func (s *writerSet) save(req *Request, clk Clock, result []byte, limit int) bool
 		w = &writer{saved: clk.Elapsed, recordsUntil: s.overflow.recordsUntil}
 		s.insert(req.id.Writer, w)
 	}
+
 	s.markDirty(req.id.Writer, w)
 	s.bytes -= w.size()
 	w.saved = clk.Elapsed
@@ -164,6 +167,7 @@ func (s *writerSet) save(req *Request, clk Clock, result []byte, limit int) bool
 			w.results = nil
 		}
 	}
+
 	fits := s.bytes+w.size()+bytesPerItem+len(result) <= limit
 	if fits {
 		w.add(req.id.Ordinal, uint32(req.hash), result)

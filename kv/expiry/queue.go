@@ -86,12 +86,14 @@ func (q *Queue) loadBounds() (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, it.Close()) }()
+
 	for slot := first; slot < end; slot++ {
 		q.lower = q.keys.appendKey(q.lower[:0], slot, 0)
 		// One seek passes any number of empty slots.
 		if behind := slot == first || bytes.Compare(it.Key(), q.lower) < 0; behind && !it.SeekGE(q.lower) {
 			break
 		}
+
 		switch key := it.Key(); {
 		case !bytes.HasPrefix(key, q.lower[:len(q.lower)-8]): // this slot's queue is empty
 		case len(key) < len(q.lower):
@@ -100,6 +102,7 @@ func (q *Queue) loadBounds() (err error) {
 			*q.bound(slot) = q.scannedTime(key)
 		}
 	}
+
 	return it.Error()
 }
 
@@ -176,11 +179,13 @@ func (q *Queue) pop(slot uint16, trigger, until int64, limit int) (int, error) {
 	if *b > trigger || *b == Never {
 		return 0, nil
 	}
+
 	q.lowestKnown = false
 	keys, err := q.scan(slot, limit+1, until)
 	if err != nil {
 		return 0, fmt.Errorf("scan the expiry queue of slot %d: %w", slot, err)
 	}
+
 	for i, key := range keys {
 		// The first entry that stays is now the slot's oldest, so its time becomes the bound.
 		*b = q.scannedTime(key)
@@ -188,11 +193,13 @@ func (q *Queue) pop(slot uint16, trigger, until int64, limit int) (int, error) {
 		if *b > until || i == limit || tooEarly {
 			return i, nil
 		}
+
 		q.pending.ReplaceOrInsert(write{key, true})
 		if err := q.expired(slot, *b, key[len(q.lower):]); err != nil {
 			return i, err
 		}
 	}
+
 	*b = Never
 	return len(keys), nil
 }
@@ -223,6 +230,7 @@ func (q *Queue) scanView(n int, until int64) (found [][]byte, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, it.Close()) }()
+
 	for ok := it.First(); ok; ok = it.Next() {
 		if q.pending.Has(write{key: it.Key()}) {
 			continue
@@ -230,11 +238,13 @@ func (q *Queue) scanView(n int, until int64) (found [][]byte, err error) {
 		if len(it.Key()) < len(q.lower) {
 			return nil, errShortKey(it.Key())
 		}
+
 		due := q.scannedTime(it.Key()) <= until
 		if found = append(found, bytes.Clone(it.Key())); len(found) == n || !due {
 			break
 		}
 	}
+
 	return found, it.Error()
 }
 

@@ -14,28 +14,35 @@ func radixSort(entries, scratch []entry) {
 		insertionSort(entries)
 		return
 	}
+
 	word, length := firstDifference(entries)
 	if length == 0 {
 		return
 	}
+
 	width := min(maxDigitBits, length, bits.Len(uint(len(entries))))
 	shift := uint(length - width)
 	mask := uint8(1<<width - 1)
+
 	var offsets [1 << maxDigitBits]uint32
 	for i := range entries {
 		offsets[uint8(entries[i].key[word]>>shift)&mask]++
 	}
+
+	// Convert the count of each digit to the offset at which its bucket starts.
 	var start uint32
 	for digit, n := range offsets[:1<<width] {
 		offsets[digit] = start
 		start += n
 	}
+
 	for i := range entries {
 		next := &offsets[uint8(entries[i].key[word]>>shift)&mask]
 		scratch[*next] = entries[i]
 		*next++
 	}
 	copy(entries, scratch)
+
 	start = 0
 	for _, end := range offsets[:1<<width] {
 		if end-start > 1 {

@@ -55,6 +55,7 @@ func (rf *runFile) appendRun(b *buffer) (err error) {
 			return fmt.Errorf("creating a temporary sort file: %w", err)
 		}
 	}
+
 	sum := crc32.NewIEEE()
 	w := bufio.NewWriterSize(io.MultiWriter(rf.f, sum), maxIOBytes)
 	var previous Key
@@ -65,6 +66,7 @@ func (rf *runFile) appendRun(b *buffer) (err error) {
 	if err := w.Flush(); err != nil {
 		return fmt.Errorf("writing a temporary sort file: %w", err)
 	}
+
 	end, err := rf.f.Seek(0, io.SeekCurrent)
 	rf.runs = append(rf.runs, run{end, sum.Sum32()})
 	return err
@@ -114,12 +116,14 @@ func (r *runReader) fill() error {
 	if err != nil {
 		return fmt.Errorf("reading a temporary sort file: %w", err)
 	}
+
 	r.offset += int64(n)
 	if r.drain && r.offset-r.freed >= holeBytes {
 		end := r.offset &^ (4096 - 1) // Only whole blocks can be freed.
 		punchHole(r.f, r.freed, end-r.freed)
 		r.freed = end
 	}
+
 	r.checksum = crc32.Update(r.checksum, crc32.IEEETable, r.buf[kept:r.end])
 	if r.offset == r.run.end && r.checksum != r.run.checksum {
 		return errCorrupt
@@ -136,6 +140,7 @@ func (r *runReader) next() error {
 	if r.done = r.pos >= r.end; r.done {
 		return nil
 	}
+
 	flags := r.buf[r.pos]
 	b := r.buf[r.pos+1:]
 	for i := range r.record.Key {
@@ -143,6 +148,7 @@ func (r *runReader) next() error {
 			r.record.Key[i], b = binary.LittleEndian.Uint64(b), b[8:]
 		}
 	}
+
 	r.record.Value = 0
 	r.record.Data = nil
 	if flags&flagValue != 0 {
@@ -157,6 +163,7 @@ func (r *runReader) next() error {
 		r.record.Data = b[2 : 2+n]
 		b = b[2+n:]
 	}
+
 	r.pos = len(r.buf) - len(b)
 	return nil
 }
@@ -167,6 +174,7 @@ func (rf *runFile) merge(bufferBytes int, drain bool, fn func(*Record) error) er
 	readers := make([]runReader, n)
 	tree := newLoserTree(n)
 	size := min(max(bufferBytes/n, 3*maxRecordBytes), maxIOBytes)
+
 	var offset int64
 	for i, run := range rf.runs {
 		r := &readers[i]
@@ -177,6 +185,7 @@ func (rf *runFile) merge(bufferBytes int, drain bool, fn func(*Record) error) er
 		tree.set(i, r)
 		offset = run.end
 	}
+
 	for i := tree.build(1); !readers[i].done; i = tree.replay(i) {
 		r := &readers[i]
 		if err := fn(&r.record); err != nil {
@@ -187,5 +196,6 @@ func (rf *runFile) merge(bufferBytes int, drain bool, fn func(*Record) error) er
 		}
 		tree.set(i, r)
 	}
+
 	return nil
 }

@@ -35,6 +35,7 @@ func testBatch(t *testing.T, open New) {
 		},
 		"LenCountAndEmptyCommit": func(t *testing.T, s kv.Store) {
 			write(t, s, func(kv.Batch) {})
+
 			b := s.NewBatch()
 			before := b.Len()
 			must(t, b.Set(a, make([]byte, 1000)))
@@ -85,6 +86,7 @@ func laterWritesWin(t *testing.T, s kv.Store) {
 				n++
 			}
 		})
+
 		if got := get(t, s, "a"); got != c.want {
 			t.Errorf("Get(a) after a batch of %d operations = %q, want %q", n, got, c.want)
 		}
@@ -97,16 +99,19 @@ func batchMisuse(t *testing.T, s kv.Store) {
 	b := s.NewBatch()
 	a := []byte("a")
 	must(t, b.Set(a, a))
+
 	wantErr(t, "set of a long key", b.Set(make([]byte, kv.MaxKeySize+1), nil), kv.ErrTooLarge)
 	wantErr(t, "merge of a value", b.Merge(a, []byte("value")), kv.ErrNotOperand)
 	wantErr(t, "merge of an empty operand", b.Merge(a, nil), kv.ErrNotOperand)
 	if b.Count() != 1 {
 		t.Errorf("Batch.Count() = %d, want 1 (rejected writes must not be counted)", b.Count())
 	}
+
 	must(t, b.Commit(kv.NoSync))
 	wantErr(t, "second commit", b.Commit(kv.NoSync), kv.ErrCommitted)
 	wantErr(t, "set after commit", b.Set(a, a), kv.ErrCommitted)
 	wantErr(t, "delete after commit", b.Delete(a), kv.ErrCommitted)
+
 	must(t, b.Close())
 	for what, err := range map[string]error{
 		"set":          b.Set(a, a),
@@ -118,6 +123,7 @@ func batchMisuse(t *testing.T, s kv.Store) {
 	} {
 		wantErr(t, what+" after close", err, kv.ErrClosed)
 	}
+
 	if v, err := s.Get(nil, a); err != nil || !bytes.Equal(v, a) {
 		t.Errorf("Get(a) after rejected writes to an already committed batch: got (%q, %v), want (%q, nil)", v, err, a)
 	}

@@ -32,6 +32,7 @@ func atomicBatches(t *testing.T, s kv.Store) {
 		})
 	}
 	put(0)
+
 	var done atomic.Bool
 	var wg sync.WaitGroup
 	read := func(reader func() (kv.Reader, func() error, error)) {
@@ -48,6 +49,7 @@ func atomicBatches(t *testing.T, s kv.Store) {
 			}
 		}
 	}
+
 	wg.Add(2)
 	go read(func() (kv.Reader, func() error, error) { return s, func() error { return nil }, nil })
 	go read(func() (kv.Reader, func() error, error) {
@@ -57,12 +59,14 @@ func atomicBatches(t *testing.T, s kv.Store) {
 		}
 		return snap, snap.Close, nil
 	})
+
 	for n := range uint64(rounds) {
 		put(n)
 		if n%100 == 99 {
 			must(t, s.Flush())
 		}
 	}
+
 	done.Store(true)
 	wg.Wait()
 }
@@ -74,6 +78,7 @@ func readBatchNumber(r kv.Reader, keys int, last uint64) (uint64, error) {
 		return 0, err
 	}
 	defer it.Close()
+
 	count := 0
 	number := uint64(0)
 	for ok := it.First(); ok; ok = it.Next() {
@@ -81,6 +86,7 @@ func readBatchNumber(r kv.Reader, keys int, last uint64) (uint64, error) {
 		if err != nil {
 			return 0, err
 		}
+
 		n := binary.BigEndian.Uint64(v)
 		if count > 0 && n != number {
 			return 0, fmt.Errorf("scan saw values from batches %d and %d, "+
@@ -89,6 +95,7 @@ func readBatchNumber(r kv.Reader, keys int, last uint64) (uint64, error) {
 		count = count + 1
 		number = n
 	}
+
 	if count != keys || number < last {
 		return 0, fmt.Errorf("scan during concurrent writes: got %d keys written by batch %d, "+
 			"want %d keys written by batch %d or later", count, number, keys, last)
@@ -118,10 +125,12 @@ func manyWriters(t *testing.T, s kv.Store) {
 		}()
 	}
 	wg.Wait()
+
 	if got := len(get(t, s, "log")) - 1; got != writers*each {
 		t.Errorf("Get after concurrent merges returned a value with %d appended bytes, want %d (one per Merge call)",
 			got, writers*each)
 	}
+
 	it, err := s.NewIter(kv.PrefixSpan([]byte("k")))
 	must(t, err)
 	n := 0

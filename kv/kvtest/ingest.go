@@ -14,9 +14,11 @@ func testIngest(t *testing.T, open New) {
 			snap, err := s.NewSnapshot()
 			must(t, err)
 			defer snap.Close()
+
 			must(t, s.Ingest(nil))
 			must(t, s.Ingest([]kv.Row{row("a"), row("c")}))
 			set(t, s, "c", "new")
+
 			wantGet(t, s, "a", "ingested")
 			wantGet(t, s, "b", "old")
 			wantGet(t, s, "c", "new")

@@ -15,11 +15,13 @@ func testIsolation(t *testing.T, open New) {
 			set(t, s, "a", "v1", "b", "v1")
 			snap, err := s.NewSnapshot()
 			must(t, err)
+
 			write(t, s, func(b kv.Batch) {
 				must(t, b.Merge([]byte("a"), []byte("o2")))
 				must(t, b.Delete([]byte("b")))
 				must(t, b.Set([]byte("c"), []byte("v2")))
 			})
+
 			for range 2 {
 				wantPairs(t, snap, kv.Span{}, "a=v1 b=v1")
 				wantGet(t, snap, "a", "v1")
@@ -28,6 +30,7 @@ func testIsolation(t *testing.T, open New) {
 				must(t, s.Flush())
 				must(t, s.Compact(kv.Span{}))
 			}
+
 			it, err := snap.NewIter(kv.Span{})
 			must(t, err)
 			must(t, snap.Close())
@@ -43,12 +46,14 @@ func testIsolation(t *testing.T, open New) {
 			if !it.First() {
 				t.Fatal("First() on a non-empty store = false, want true")
 			}
+
 			write(t, s, func(b kv.Batch) {
 				must(t, b.DeleteRange(kv.Span{}))
 				must(t, b.Set([]byte("bb"), []byte("2")))
 			})
 			must(t, s.Flush())
 			must(t, s.Compact(kv.Span{}))
+
 			got := string(it.Key())
 			for it.Next() {
 				got += string(it.Key())
@@ -57,6 +62,7 @@ func testIsolation(t *testing.T, open New) {
 				t.Errorf("iterator opened before the writes returned keys %q, want %q", got, "abc")
 			}
 			must(t, it.Close())
+
 			wantPairs(t, s, kv.Span{}, "bb=2")
 		},
 	})
@@ -71,11 +77,13 @@ func testClose(t *testing.T, open New) {
 			must(t, err)
 			it.First()
 			must(t, it.Close())
+
 			if it.First() || it.Next() || it.SeekGE(nil) || it.Key() != nil {
 				t.Error("a closed iterator returned a key")
 			}
 			wantErr(t, "iterator", it.Error(), kv.ErrClosed)
 			wantErr(t, "second close", it.Close(), kv.ErrClosed)
+
 			snap, err := s.NewSnapshot()
 			must(t, err)
 			must(t, snap.Close())
@@ -96,6 +104,7 @@ func closedStore(t *testing.T, s kv.Store) {
 	b := s.NewBatch()
 	must(t, b.Set([]byte("b"), nil))
 	must(t, s.Close())
+
 	_, get := s.Get(nil, []byte("a"))
 	_, durable := s.GetDurable(nil, []byte("a"))
 	_, iter := s.NewIter(kv.Span{})
@@ -103,6 +112,7 @@ func closedStore(t *testing.T, s kv.Store) {
 	_, usage := s.EstimateDiskUsage(kv.Span{})
 	_, snapGet := snap.Get(nil, []byte("a"))
 	_, snapIter := snap.NewIter(kv.Span{})
+
 	for what, err := range map[string]error{
 		"get":                    get,
 		"get durable":            durable,
@@ -118,6 +128,7 @@ func closedStore(t *testing.T, s kv.Store) {
 	} {
 		wantErr(t, what+" after close", err, kv.ErrClosed)
 	}
+
 	must(t, b.Close())
 	if err := snap.Close(); err != nil {
 		wantErr(t, "close of a snapshot", err, kv.ErrClosed)
@@ -125,6 +136,7 @@ func closedStore(t *testing.T, s kv.Store) {
 	if st := s.Stats(); st != (kv.Stats{}) {
 		t.Errorf("Stats after Close = %+v, want all zeros", st)
 	}
+
 	b = s.NewBatch()
 	wantErr(t, "commit of a batch made after close", b.Commit(kv.NoSync), kv.ErrClosed)
 	must(t, b.Close())
@@ -136,6 +148,7 @@ func closeEndsIterators(t *testing.T, s kv.Store) {
 	for i := range 50 {
 		set(t, s, fmt.Sprintf("key %d", i), "v")
 	}
+
 	var wg sync.WaitGroup
 	started := make(chan struct{}, 4)
 	stop := func(what string, err error) bool {
@@ -144,6 +157,7 @@ func closeEndsIterators(t *testing.T, s kv.Store) {
 		}
 		return err != nil
 	}
+
 	for _, loop := range []func() error{
 		func() error { return scanOnce(s) },
 		func() error { _, err := s.Get(nil, []byte("key 1")); return err },
@@ -174,6 +188,7 @@ func closeEndsIterators(t *testing.T, s kv.Store) {
 			}
 		}()
 	}
+
 	for range 4 {
 		<-started
 	}

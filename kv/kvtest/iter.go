@@ -21,6 +21,7 @@ func testIter(t *testing.T, open New) {
 // iterScript runs sequences of iterator moves over the span [b, f).
 func iterScript(t *testing.T, s kv.Store) {
 	set(t, s, "a", "1", "b", "2", "c", "3", "e", "4", "f", "5", "g", "6")
+
 	for _, script := range []struct{ steps, want string }{
 		{"first next next next", "b c e ."},
 		{"last prev prev prev", "e c b ."},
@@ -44,6 +45,7 @@ func iterScript(t *testing.T, s kv.Store) {
 	} {
 		it, err := s.NewIter(kv.Span{Lower: []byte("b"), Upper: []byte("f")})
 		must(t, err)
+
 		var got []string
 		for _, step := range strings.Fields(script.steps) {
 			got = append(got, iterStep(t, it, step))
@@ -51,6 +53,7 @@ func iterScript(t *testing.T, s kv.Store) {
 		if g := strings.Join(got, " "); g != script.want {
 			t.Errorf("results of the iterator calls %q: got %q, want %q", script.steps, g, script.want)
 		}
+
 		must(t, it.Error())
 		must(t, it.Close())
 	}
@@ -78,10 +81,12 @@ func iterStep(t *testing.T, it kv.Iterator, step string) string {
 	default:
 		t.Fatalf("unknown iterator call %q in the test script", step)
 	}
+
 	if ok != (it.Key() != nil) {
 		t.Errorf("iterator call %q: got %v with key %q, want true with a non-nil key or false with a nil key",
 			step, ok, it.Key())
 	}
+
 	if !ok {
 		return "."
 	}
@@ -106,6 +111,7 @@ func iterSpans(t *testing.T, s kv.Store) {
 		{kv.PrefixSpan(key("")), "\x00=0 a=1 b=2 \xff=3 \xff\xff=4"},
 	} {
 		wantPairs(t, s, c.span, c.want)
+
 		reverse := strings.Fields(pairs(t, s, c.span, true))
 		for i, j := 0, len(reverse)-1; i < j; i, j = i+1, j-1 {
 			reverse[i], reverse[j] = reverse[j], reverse[i]
@@ -113,6 +119,7 @@ func iterSpans(t *testing.T, s kv.Store) {
 		if got := strings.Join(reverse, " "); got != c.want {
 			t.Errorf("reverse scan of span %q = %q, want %q", c.span, got, c.want)
 		}
+
 		it, err := s.NewIter(c.span)
 		must(t, err)
 		if c.want == "" && (it.First() || it.Last() || it.SeekGE(nil) || it.SeekGE(key("a")) || it.SeekLT(key("z"))) {
@@ -140,20 +147,24 @@ func iterUnpositioned(t *testing.T, s kv.Store) {
 
 func iterOwnsBounds(t *testing.T, s kv.Store) {
 	set(t, s, "a", "1", "b", "2", "c", "3")
+
 	lower := []byte("a")
 	upper := []byte("c")
 	seek := []byte("b")
 	it, err := s.NewIter(kv.Span{Lower: lower, Upper: upper})
 	must(t, err)
+
 	lower[0], upper[0] = 'z', 'z'
 	if !it.SeekGE(seek) {
 		t.Fatal("SeekGE(b) after the caller modified the slices passed to NewIter: got false, " +
 			"want true (NewIter must copy its bounds)")
 	}
+
 	seek[0] = 'z'
 	if string(it.Key()) != "b" {
 		t.Errorf("Key() after the caller modified the slice passed to SeekGE: got %q, want %q", it.Key(), "b")
 	}
+
 	if it.Next() {
 		t.Errorf("Next() at the last key within the iterator's bounds: got true (key %q), want false", it.Key())
 	}
@@ -172,9 +183,11 @@ func iterManyKeys(t *testing.T, s kv.Store) {
 			must(t, s.Flush())
 		}
 	}
+
 	it, err := s.NewIter(kv.Span{})
 	must(t, err)
 	defer func() { must(t, it.Close()) }()
+
 	i := 0
 	for ok := it.First(); ok; ok = it.Next() {
 		if string(it.Key()) != key(i) {
@@ -182,6 +195,7 @@ func iterManyKeys(t *testing.T, s kv.Store) {
 		}
 		i++
 	}
+
 	for ok := it.Last(); ok; ok = it.Prev() {
 		i--
 		if string(it.Key()) != key(i) {

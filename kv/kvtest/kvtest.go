@@ -120,6 +120,7 @@ func pairs(t *testing.T, r kv.Reader, span kv.Span, reverse bool) string {
 	t.Helper()
 	it, err := r.NewIter(span)
 	must(t, err)
+
 	var out bytes.Buffer
 	first := it.First
 	step := it.Next
@@ -132,6 +133,7 @@ func pairs(t *testing.T, r kv.Reader, span kv.Span, reverse bool) string {
 		must(t, err)
 		fmt.Fprintf(&out, "%s=%s ", it.Key(), v)
 	}
+
 	must(t, it.Error())
 	must(t, it.Close())
 	return string(bytes.TrimSpace(out.Bytes()))
@@ -158,6 +160,7 @@ func Merger() *kv.Merger {
 		}
 		return out, nil
 	}
+
 	return &kv.Merger{
 		Name:      "kvtest.append",
 		IsOperand: isOperand,

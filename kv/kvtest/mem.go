@@ -169,6 +169,7 @@ func (m *Mem) Compact(span kv.Span) error {
 	if m.closed {
 		return kv.ErrClosed
 	}
+
 	var folded []memRow
 	ascendSpan(m.live, span, func(row memRow) bool {
 		// If applying a row's merge operands fails, leave the row unchanged so that a later read
@@ -178,6 +179,7 @@ func (m *Mem) Compact(span kv.Span) error {
 		}
 		return true
 	})
+
 	for _, row := range folded {
 		m.live.ReplaceOrInsert(row)
 	}

@@ -84,12 +84,14 @@ func (b *memBatch) Commit(sync kv.Durability) error {
 	case b.committed:
 		return kv.ErrCommitted
 	}
+
 	m := b.m
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.closed {
 		return kv.ErrClosed
 	}
+
 	b.committed = true
 	for _, op := range b.ops {
 		m.apply(op)
@@ -98,6 +100,7 @@ func (b *memBatch) Commit(sync kv.Durability) error {
 	if sync {
 		m.synced = m.live.Clone()
 	}
+
 	return nil
 }
 

@@ -19,6 +19,7 @@ func testMerge(t *testing.T, open New) {
 		t.Helper()
 		write(t, s, func(b kv.Batch) { must(t, b.Delete([]byte(key))) })
 	}
+
 	// Flushes and compactions between the writes must not affect the results.
 	for name, pause := range map[string]func(*testing.T, kv.Store){
 		"InMemory":  func(*testing.T, kv.Store) {},
@@ -29,19 +30,23 @@ func testMerge(t *testing.T, open New) {
 			name: func(t *testing.T, s kv.Store) {
 				set(t, s, "base", "vB", "deleted", "vB", "replaced", "vB")
 				pause(t, s)
+
 				merge(t, s, "base", "o1", "o2")
 				merge(t, s, "none", "o1")
 				merge(t, s, "deleted", "o1")
 				merge(t, s, "replaced", "o1")
 				pause(t, s)
+
 				merge(t, s, "none", "o2")
 				del(t, s, "deleted")
 				set(t, s, "replaced", "vC")
 				pause(t, s)
+
 				merge(t, s, "base", "o3")
 				merge(t, s, "none", "o3")
 				merge(t, s, "deleted", "o2")
 				merge(t, s, "replaced", "o2")
+
 				const want = "base=vB123 deleted=v2 none=v123 replaced=vC2"
 				wantPairs(t, s, kv.Span{}, want)
 				pause(t, s)
@@ -50,6 +55,7 @@ func testMerge(t *testing.T, open New) {
 					k, v, _ := strings.Cut(kv, "=")
 					wantGet(t, s, k, v)
 				}
+
 				write(t, s, func(b kv.Batch) {
 					must(t, b.DeleteRange(kv.Span{Lower: []byte("c"), Upper: []byte("o")}))
 				})
@@ -59,11 +65,13 @@ func testMerge(t *testing.T, open New) {
 			},
 		})
 	}
+
 	runCases(t, open, map[string]func(*testing.T, kv.Store){
 		"LongChains":      mergeLongChains,
 		"OldSnapshots":    mergeUnderSnapshots,
 		"CorruptOperands": mergeCorruptOperand,
 	})
+
 	t.Run("WithoutAMerger", func(t *testing.T) {
 		s := open(t, nil)
 		b := s.NewBatch()
@@ -91,8 +99,10 @@ func mergeLongChains(t *testing.T, s kv.Store) {
 			must(t, s.Compact(kv.Span{}))
 		}
 	}
+
 	wantGet(t, s, "based", want.String())
 	wantGet(t, s, "bare", want.String())
+
 	must(t, s.Flush())
 	must(t, s.Compact(kv.Span{}))
 	wantGet(t, s, "based", want.String())
@@ -109,14 +119,17 @@ func mergeUnderSnapshots(t *testing.T, s kv.Store) {
 				must(t, b.Delete([]byte("a")))
 			}
 		})
+
 		snap, err := s.NewSnapshot()
 		must(t, err)
 		snaps, want = append(snaps, snap), append(want, get(t, snap, "a"))
 	}
+
 	if got := strings.Join(want, " "); got != "v0 v01 v012 <absent> v4 v45" {
 		t.Fatalf("values read from successive snapshots before Flush: got %q, want %q",
 			got, "v0 v01 v012 <absent> v4 v45")
 	}
+
 	for range 2 {
 		must(t, s.Flush())
 		must(t, s.Compact(kv.Span{}))
@@ -125,6 +138,7 @@ func mergeUnderSnapshots(t *testing.T, s kv.Store) {
 		}
 		wantGet(t, s, "a", "v45")
 	}
+
 	for i, snap := range snaps {
 		must(t, snap.Close())
 		if i%2 == 0 {

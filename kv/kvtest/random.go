@@ -91,11 +91,14 @@ func (r *randomRun) step() {
 	switch n := r.rng.IntN(100); {
 	case n < 45:
 		r.batch()
+
 	case n < 65:
 		key := r.key()
 		r.check("get", key, r.s, r.model)
+
 	case n < 82:
 		r.walk(r.s, r.model)
+
 	case n < 86:
 		snap, err := r.s.NewSnapshot()
 		must(r.T, err)
@@ -103,15 +106,18 @@ func (r *randomRun) step() {
 		if len(r.views) > 4 {
 			r.dropView()
 		}
+
 	case n < 94 && len(r.views) > 0:
 		v := r.views[r.rng.IntN(len(r.views))]
 		r.check("snapshot get", r.key(), v.snap, v.model)
 		r.walk(v.snap, v.model)
+
 	case n < 98:
 		must(r.T, r.s.Flush())
 		key := r.key()
 		v, err := r.s.GetDurable(nil, []byte(key))
 		r.wantValue("get durable", key, valueOrAbsent(r.T, key, v, err), r.model)
+
 	default:
 		span := r.span()
 		must(r.T, r.s.Compact(span))
@@ -145,19 +151,23 @@ func (r *randomRun) batch() {
 func (r *randomRun) write(b kv.Batch, model map[string]string) {
 	key := r.key()
 	text := fmt.Sprint(r.rng.IntN(1000), ",")
+
 	switch n := r.rng.IntN(20); {
 	case n < 7:
 		must(r.T, b.Set([]byte(key), []byte("v"+text)))
 		model[key] = "v" + text
+
 	case n < 15:
 		must(r.T, b.Merge([]byte(key), []byte("o"+text)))
 		if _, ok := model[key]; !ok {
 			model[key] = "v"
 		}
 		model[key] += text
+
 	case n < 19:
 		must(r.T, b.Delete([]byte(key)))
 		delete(model, key)
+
 	default:
 		span := r.span()
 		must(r.T, b.DeleteRange(span))
@@ -196,8 +206,10 @@ func (r *randomRun) walk(s kv.Reader, model map[string]string) {
 	span := r.span()
 	keys := slices.Sorted(maps.Keys(model))
 	keys = slices.DeleteFunc(keys, func(k string) bool { return !inSpan(span, k) })
+
 	it, err := s.NewIter(span)
 	must(r.T, err)
+
 	at := -1 // expected index in keys; out of range if the iterator is unpositioned
 	for range 8 {
 		var ok bool
@@ -216,6 +228,7 @@ func (r *randomRun) walk(s kv.Reader, model map[string]string) {
 			at = -1
 		}
 	}
+
 	must(r.T, errors.Join(it.Error(), it.Close()))
 }
 

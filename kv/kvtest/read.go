@@ -41,6 +41,7 @@ func testRead(t *testing.T, open New) {
 			wantErr(t, "delete", b.Delete(nil), kv.ErrEmptyKey)
 			must(t, b.Commit(kv.NoSync))
 			must(t, b.Close())
+
 			wantGet(t, s, "", absent)
 			if _, err := s.GetDurable(nil, nil); !errors.Is(err, kv.ErrNotFound) {
 				t.Errorf("GetDurable of the empty key: got error %v, want ErrNotFound", err)
@@ -53,6 +54,7 @@ func testRead(t *testing.T, open New) {
 			if got := get(t, s, key); len(got) != 1<<20 {
 				t.Errorf("Get of a maximum-length key returned a value of %d bytes, want 1 MiB", len(got))
 			}
+
 			write(t, s, func(b kv.Batch) { must(t, b.DeleteRange(kv.Span{})) })
 			wantGet(t, s, key, absent)
 		},
@@ -75,6 +77,7 @@ func testBinaryKeys(t *testing.T, s kv.Store) {
 	for i := len(keys) - 1; i >= 0; i-- {
 		set(t, s, keys[i], fmt.Sprint(i))
 	}
+
 	it, err := s.NewIter(kv.Span{})
 	must(t, err)
 	n := 0
@@ -88,6 +91,7 @@ func testBinaryKeys(t *testing.T, s kv.Store) {
 		t.Errorf("scan returned %d keys, want %d", n, len(keys))
 	}
 	must(t, it.Close())
+
 	for i, key := range keys {
 		wantGet(t, s, key, fmt.Sprint(i))
 	}
@@ -105,6 +109,7 @@ func testStats(t *testing.T, s kv.Store) {
 	must(t, s.Flush())
 	must(t, s.Compact(kv.Span{}))
 	must(t, s.Compact(kv.Span{Lower: []byte("b"), Upper: []byte("a")}))
+
 	n, err := s.EstimateDiskUsage(kv.Span{})
 	must(t, err)
 	if n == 0 {
@@ -113,6 +118,7 @@ func testStats(t *testing.T, s kv.Store) {
 	if n, err = s.EstimateDiskUsage(kv.Span{Lower: []byte("b"), Upper: []byte("a")}); n != 0 || err != nil {
 		t.Errorf("EstimateDiskUsage of an empty span = %d, %v; want 0", n, err)
 	}
+
 	snap, err := s.NewSnapshot()
 	must(t, err)
 	it, err := s.NewIter(kv.Span{})
@@ -120,6 +126,7 @@ func testStats(t *testing.T, s kv.Store) {
 	if st := s.Stats(); st.OpenSnapshots != 1 || st.OpenIterators != 1 || st.Flushes == 0 || st.BytesIn < 100_000 {
 		t.Errorf("Stats = %+v, want 1 open snapshot, 1 open iterator, Flushes > 0 and BytesIn >= 100000", st)
 	}
+
 	must(t, it.Close())
 	must(t, snap.Close())
 	if st := s.Stats(); st.OpenSnapshots != 0 || st.OpenIterators != 0 {
@@ -133,6 +140,7 @@ func testDurable(t *testing.T, open New) {
 		v, err := s.GetDurable(nil, []byte(key))
 		return valueOrAbsent(t, key, v, err)
 	}
+
 	runCases(t, open, map[string]func(*testing.T, kv.Store){
 		"VisibleAfterFlush": func(t *testing.T, s kv.Store) {
 			set(t, s, "a", "1")
@@ -141,10 +149,12 @@ func testDurable(t *testing.T, open New) {
 			if got := durable(t, s, "a"); got != "1" && got != "2" {
 				t.Errorf("GetDurable(a) before Flush = %q, want 1 or 2", got)
 			}
+
 			must(t, s.Flush())
 			if got := durable(t, s, "a"); got != "2" {
 				t.Errorf("GetDurable(a) after Flush = %q, want 2", got)
 			}
+
 			dst, err := s.GetDurable([]byte("dst"), []byte("a"))
 			must(t, err)
 			if !bytes.Equal(dst, []byte("dst2")) {
@@ -157,11 +167,13 @@ func testDurable(t *testing.T, open New) {
 		"IncludesMergesAndDeletes": func(t *testing.T, s kv.Store) {
 			set(t, s, "a", "v1", "b", "v1")
 			must(t, s.Flush())
+
 			write(t, s, func(b kv.Batch) {
 				must(t, b.Merge([]byte("a"), []byte("o2")))
 				must(t, b.Delete([]byte("b")))
 			})
 			must(t, s.Flush())
+
 			if a, b := durable(t, s, "a"), durable(t, s, "b"); a != "v12" || b != absent {
 				t.Errorf("GetDurable after flush: got a = %q and b = %q, want a = %q and b = %q", a, b, "v12", absent)
 			}

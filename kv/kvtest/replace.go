@@ -18,6 +18,7 @@ const initialContent = "a=v c=v d=v f=v l=v m=v z=v"
 
 func testReplace(t *testing.T, open New) {
 	t.Run("Spans", func(t *testing.T) { testReplaceSpans(t, open) })
+
 	runCases(t, open, map[string]func(*testing.T, kv.Store){
 		"DiscardsOldOperands":        replaceMerges,
 		"InvisibleBeforeCommit":      replaceInvisibleBeforeCommit,
@@ -34,6 +35,7 @@ func testReplace(t *testing.T, open New) {
 		},
 		"ConcurrentWriters": replaceWithConcurrentWriters,
 	})
+
 	seed := uint64(time.Now().UnixNano())
 	t.Run(fmt.Sprintf("Random/seed=%d", seed), func(t *testing.T) { replaceRandom(t, open, seed) })
 }
@@ -70,6 +72,7 @@ func testReplaceSpans(t *testing.T, open New) {
 	data := span("c", "f")
 	local := span("l", "n")
 	both := kv.SpanSet{Data: data, Local: []kv.Span{local}}
+
 	tests := map[string]func(*testing.T, kv.Store){}
 	for name, c := range map[string]struct {
 		parts kv.SpanSet
@@ -117,6 +120,7 @@ func testReplaceSpans(t *testing.T, open New) {
 	} {
 		tests[name] = func(t *testing.T, s kv.Store) {
 			set(t, s, strings.Fields(strings.ReplaceAll(initialContent, "=", " "))...)
+
 			var pairs []string
 			for _, key := range c.set {
 				pairs = append(pairs, string(key), "w")
@@ -124,6 +128,7 @@ func testReplaceSpans(t *testing.T, open New) {
 			if err := replace(t, s, c.parts, c.rows, pairs...); !errors.Is(err, c.err) {
 				t.Errorf("Replace: got error %v, want %v", err, c.err)
 			}
+
 			want := c.want
 			if c.err != nil {
 				want = initialContent
@@ -135,12 +140,14 @@ func testReplaceSpans(t *testing.T, open New) {
 			}
 		}
 	}
+
 	tests["EmptyKey"] = func(t *testing.T, s kv.Store) {
 		wantErr(t, "set", replace(t, s, kv.SpanSet{}, nil, "", "w"), kv.ErrEmptyKey)
 	}
 	tests["LongKey"] = func(t *testing.T, s kv.Store) {
 		wantErr(t, "set", replace(t, s, kv.SpanSet{}, nil, strings.Repeat("x", kv.MaxKeySize+1), "w"), kv.ErrTooLarge)
 	}
+
 	runCases(t, open, tests)
 }
 
@@ -150,23 +157,27 @@ func replaceMerges(t *testing.T, s kv.Store) {
 		must(t, b.Merge([]byte("d"), []byte("o1")))
 	})
 	must(t, s.Flush())
+
 	write(t, s, func(b kv.Batch) {
 		must(t, b.Merge([]byte("c"), []byte("o2")))
 		must(t, b.Merge([]byte("l"), []byte("o2")))
 		must(t, b.DeleteRange(span("e", "z")))
 		must(t, b.Merge([]byte("m"), []byte("o2")))
 	})
+
 	must(t,
 		replace(t, s, kv.SpanSet{Data: span("c", "f"), Local: []kv.Span{span("l", "n")}}, nil, "c", "v7", "m", "v8"))
 	write(t, s, func(b kv.Batch) {
 		must(t, b.Merge([]byte("c"), []byte("o9")))
 		must(t, b.Merge([]byte("d"), []byte("o9")))
 	})
+
 	for range 2 {
 		wantPairs(t, s, kv.Span{}, "c=v79 d=v9 m=v8")
 		must(t, s.Flush())
 		must(t, s.Compact(kv.Span{}))
 	}
+
 	v, err := s.GetDurable(nil, []byte("m"))
 	must(t, err)
 	if string(v) != "v8" {
@@ -193,15 +204,18 @@ func replaceUnderIterators(t *testing.T, s kv.Store) {
 	set(t, s, "a", "1", "c", "1", "l", "1")
 	must(t, s.Flush())
 	set(t, s, "d", "1", "m", "1", "z", "1")
+
 	it, err := s.NewIter(kv.Span{})
 	must(t, err)
 	snap, err := s.NewSnapshot()
 	must(t, err)
 	snapIter, err := snap.NewIter(kv.Span{})
 	must(t, err)
+
 	must(t, replace(t, s, kv.SpanSet{Data: span("c", "f"), Local: []kv.Span{span("l", "n")}}, nil, "e", "2"))
 	must(t, s.Flush())
 	must(t, s.Compact(kv.Span{}))
+
 	for what, it := range map[string]kv.Iterator{"iterator": it, "iterator of a snapshot": snapIter} {
 		var got string
 		for ok := it.First(); ok; ok = it.Next() {
@@ -214,6 +228,7 @@ func replaceUnderIterators(t *testing.T, s kv.Store) {
 		}
 		must(t, it.Close())
 	}
+
 	must(t, snap.Close())
 	wantPairs(t, s, kv.Span{}, "a=1 e=2 z=1")
 }
@@ -244,6 +259,7 @@ func replaceWithConcurrentWriters(t *testing.T, s kv.Store) {
 		}
 		done <- err
 	}()
+
 	for i := range replacements {
 		text := fmt.Sprint(i)
 		must(t,
@@ -252,6 +268,7 @@ func replaceWithConcurrentWriters(t *testing.T, s kv.Store) {
 		wantGet(t, s, "d", text)
 	}
 	must(t, <-done)
+
 	last := fmt.Sprint(replacements - 1)
 	wantPairs(t, s, span("c", "i"), fmt.Sprintf("c%s=%s d=%s h%s=%s", last, last, last, last, last))
 	for i := range writes {
@@ -265,6 +282,7 @@ func replaceWithConcurrentWriters(t *testing.T, s kv.Store) {
 func replaceRandom(t *testing.T, open New, seed uint64) {
 	r := &randomRun{T: t, rng: rand.New(rand.NewPCG(seed, 2)), s: open(t, Merger()), model: map[string]string{}}
 	defer func() { must(t, r.s.Close()) }()
+
 	for range 400 {
 		switch r.rng.IntN(8) {
 		case 0:
@@ -278,6 +296,7 @@ func replaceRandom(t *testing.T, open New, seed uint64) {
 		default:
 			r.batch()
 		}
+
 		r.compare(r.s, r.model)
 		if t.Failed() {
 			t.Fatalf("the store differs from the reference model after random Replace calls (seed %d)", seed)
@@ -299,10 +318,12 @@ func (r *randomRun) replace() {
 	}
 	r.rng.Shuffle(len(spans), func(i, j int) { spans[i], spans[j] = spans[j], spans[i] })
 	parts := kv.SpanSet{Data: spans[0], Local: spans[1 : 1+r.rng.IntN(3)]}
+
 	content := map[string]string{}
 	for range r.rng.IntN(12) {
 		content[r.key()] = fmt.Sprint("v", r.rng.IntN(1000))
 	}
+
 	model := maps.Clone(r.model)
 	var pairs []string
 	var rows []kv.Row
@@ -320,6 +341,7 @@ func (r *randomRun) replace() {
 		rows = append(rows, kv.Row{Key: []byte(k), Value: []byte(v)})
 		model[k] = v
 	}
+
 	must(r.T, replace(r.T, r.s, parts, rows, pairs...))
 	r.model = model
 }

@@ -96,10 +96,12 @@ func (b *batch) Commit(sync kv.Durability) error {
 	case b.committed:
 		return kv.ErrCommitted
 	}
+
 	if err := b.s.gate.enter(); err != nil {
 		return err
 	}
 	defer b.s.gate.leave()
+
 	b.committed = true
 	opts := pebble.NoSync
 	hasWAL := !b.s.options.DisableWAL
@@ -109,6 +111,7 @@ func (b *batch) Commit(sync kv.Durability) error {
 	if sync == kv.Sync {
 		b.s.syncs.Add(1)
 	}
+
 	b.s.bytesIn.Add(uint64(b.b.Len()))
 	if err := b.b.Commit(opts); err != nil {
 		return fmt.Errorf("pebblekv: commit to %s: %w", b.s.dir, markCorruption(err))
@@ -116,6 +119,7 @@ func (b *batch) Commit(sync kv.Durability) error {
 	if b.deleted != nil {
 		b.s.rangesDeleted(b.deleted)
 	}
+
 	if sync == kv.NoSync || hasWAL {
 		return nil
 	}

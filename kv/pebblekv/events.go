@@ -187,6 +187,7 @@ func (e *events) supervise(call func() error, release func()) error {
 		defer close(result) // Fatalf may end this goroutine.
 		result <- call()
 	}()
+
 	var err error
 	select {
 	case err = <-aborted:
@@ -199,6 +200,7 @@ func (e *events) supervise(call func() error, release func()) error {
 		e.aborted.Store(nil)
 		return nil
 	}
+
 	go func() {
 		defer close(released)
 		<-result
@@ -208,6 +210,7 @@ func (e *events) supervise(call func() error, release func()) error {
 	case <-released:
 	case <-time.After(abortGrace):
 	}
+
 	return err
 }
 

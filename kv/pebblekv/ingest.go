@@ -19,9 +19,11 @@ func (s *Store) Ingest(rows []kv.Row) error {
 		return err
 	}
 	defer s.gate.leave()
+
 	if err := kv.CheckAscending(rows); err != nil || len(rows) == 0 {
 		return err
 	}
+
 	path := s.fs.PathJoin(s.replacementDir(), fmt.Sprintf("%d.sst", s.replacements.Add(1)))
 	err := s.writeTable(path, rows)
 	if err == nil {
@@ -31,6 +33,7 @@ func (s *Store) Ingest(rows []kv.Row) error {
 		_ = s.fs.Remove(path) // If this fails, the next Open removes the file.
 		return fmt.Errorf("pebblekv: ingest %d rows into %s: %w", len(rows), s.dir, markCorruption(err))
 	}
+
 	return nil
 }
 

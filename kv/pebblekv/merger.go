@@ -116,12 +116,14 @@ func (f *mergeAdapter) fold(key []byte, entries [][]byte, complete bool) ([]byte
 			return nil, err
 		}
 	}
+
 	// Find the newest entry that is a full value, not a merge operand. It supersedes all older
 	// entries. Such a value can come from a Set or from a compaction that merged earlier operands.
 	first := len(entries)
 	for first > 0 && f.IsOperand(entries[first-1]) {
 		first--
 	}
+
 	operands := entries[first:]
 	switch {
 	case len(operands) == 0:
@@ -133,6 +135,7 @@ func (f *mergeAdapter) fold(key []byte, entries [][]byte, complete bool) ([]byte
 	case len(operands) == 1:
 		return operands[0], nil
 	}
+
 	combined, err := f.Combine(key, operands)
 	if err == nil && !f.IsOperand(combined) {
 		err = kv.Corruptionf("merger %s: Combine merged %d operands, but IsOperand rejects the result",

@@ -88,6 +88,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Profile > Log {
 		return o, fmt.Errorf("pebblekv: unknown profile %d", o.Profile)
 	}
+
 	if o.CacheBytes == 0 {
 		o.CacheBytes = 64 << 20
 		if o.Profile == Log {
@@ -97,6 +98,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.MemTableBytes == 0 {
 		o.MemTableBytes = 32 << 20
 	}
+
 	if o.MemTableBytes < minMemTable || o.MemTableBytes > maxMemTable {
 		return o, fmt.Errorf("pebblekv: MemTableBytes is %d, must be %d to %d",
 			o.MemTableBytes, minMemTable, maxMemTable)
@@ -109,6 +111,7 @@ func (o Options) withDefaults() (Options, error) {
 			return o, err
 		}
 	}
+
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -127,8 +130,10 @@ func (o Options) pebble() *pebble.Options {
 		L0StopWritesThreshold:       24,
 		MaxOpenFiles:                cmp.Or(o.MaxOpenFiles, 2048),
 	}
+
 	// Pebble runs concurrent compactions only to clear a backlog. They may use half of the cores.
 	p.CompactionConcurrencyRange = func() (int, int) { return 1, max(1, runtime.GOMAXPROCS(0)/2) }
+
 	if o.Profile == Log {
 		o.logProfile(p)
 	} else {

@@ -49,16 +49,20 @@ func (s *Store) reclaimStep(ctx context.Context, lower []byte) (upper []byte, er
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+
 	levels, err := s.db.SSTables()
 	if err != nil {
 		return nil, err
 	}
+
 	budget := uint64(math.MaxUint64) // in-memory file systems do not report their free space
 	if usage, err := s.fs.GetDiskUsage(s.dir); err == nil {
 		budget = usage.AvailBytes / 2
 	}
+
 	tombstones := s.db.NewBatch()
 	defer tombstones.Close()
+
 	upper = s.lastKey
 	var size uint64
 	var end []byte
@@ -71,6 +75,7 @@ func (s *Store) reclaimStep(ctx context.Context, lower []byte) (upper []byte, er
 			break
 		}
 		end = t.Largest.UserKey
+
 		// Force Pebble to rewrite this bottom-level table, which may hold old versions of keys that
 		// were kept for a snapshot. Pebble rewrites such a table only if a higher level overlaps it, so
 		// write a tombstone in its range. The tombstone's key is too long to match any real key. If
@@ -83,6 +88,7 @@ func (s *Store) reclaimStep(ctx context.Context, lower []byte) (upper []byte, er
 			}
 		}
 	}
+
 	if err := s.checkCompactionSpace(ctx, levels, lower, upper, budget); err != nil {
 		return upper, err
 	}
@@ -106,6 +112,7 @@ func (s *Store) checkCompactionSpace(
 			if bytes.Compare(last, from) < 0 || bytes.Compare(first, to) > 0 {
 				continue
 			}
+
 			input += t.Size
 			if bytes.Compare(first, lower) < 0 {
 				lower = first
@@ -115,14 +122,17 @@ func (s *Store) checkCompactionSpace(
 			}
 		}
 	}
+
 	if input <= budget {
 		return nil
 	}
+
 	// The input exceeds the budget, but compaction writes only live keys and values, so measure those.
 	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: lower, UpperBound: successor(upper)})
 	if err != nil {
 		return err
 	}
+
 	var live uint64
 	for ok := it.First(); ok && live <= budget && ctx.Err() == nil; ok = it.Next() {
 		value := it.LazyValue()
@@ -131,6 +141,7 @@ func (s *Store) checkCompactionSpace(
 	if err := errors.Join(it.Close(), ctx.Err()); err != nil || live <= budget {
 		return err
 	}
+
 	return errNoSpace
 }
 

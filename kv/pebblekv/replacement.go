@@ -139,9 +139,11 @@ func (r *replacement) Commit(rows []kv.Row) error {
 		return r.doneErr
 	}
 	r.doneErr = kv.ErrCommitted
+
 	if err := r.validator.CheckRows(rows); err != nil {
 		return err
 	}
+
 	for i, local := range r.spans.Local {
 		lower, upper := r.s.bounds(local)
 		if r.hasTable[i+1] || bytes.Equal(lower, upper) {
@@ -154,10 +156,12 @@ func (r *replacement) Commit(rows []kv.Row) error {
 	if err := errors.Join(r.addRows(rows), r.finishTable(), r.wait()); err != nil {
 		return err
 	}
+
 	if err := r.s.gate.enter(); err != nil {
 		return err
 	}
 	defer r.s.gate.leave()
+
 	var excise pebble.KeyRange // stays zero if the data span is empty
 	if lower, upper := r.s.bounds(r.spans.Data); !bytes.Equal(lower, upper) {
 		excise = pebble.KeyRange{Start: lower, End: upper}
@@ -165,11 +169,13 @@ func (r *replacement) Commit(rows []kv.Row) error {
 			return err
 		}
 	}
+
 	// An ingested table is durable immediately. Flush first, so that a crash cannot keep the table
 	// but lose earlier batches.
 	if err := r.s.flush(); err != nil {
 		return err
 	}
+
 	_, err := r.s.db.IngestAndExcise(context.Background(), r.files, nil, nil, excise)
 	return r.wrapError(err)
 }
@@ -195,6 +201,7 @@ func (s *Store) probeBound(key []byte, seek func(*pebble.Iterator, []byte) bool)
 	if err != nil || !slices.ContainsFunc(levels, func(l []pebble.SSTableInfo) bool { return len(l) > 0 }) {
 		return err
 	}
+
 	it, err := s.db.NewIter(nil)
 	if err != nil {
 		return err

@@ -12,6 +12,7 @@ func (s *Store) Stats() kv.Stats {
 		return kv.Stats{}
 	}
 	defer s.gate.leave()
+
 	m := s.db.Metrics()
 	total := m.Total()
 	st := kv.Stats{
@@ -38,12 +39,14 @@ func (s *Store) Stats() kv.Stats {
 	if !s.options.DisableWAL { // Without a WAL, Pebble reports the flushed bytes here.
 		st.WALBytesWritten = m.WAL.BytesWritten
 	}
+
 	s.snapMu.Lock()
 	defer s.snapMu.Unlock()
 	st.OpenSnapshots = len(s.snaps)
 	for n := range s.snaps {
 		st.OldestSnapshotSecs = max(st.OldestSnapshotSecs, int64(time.Since(n.created).Seconds()))
 	}
+
 	return st
 }
 

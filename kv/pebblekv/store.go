@@ -58,6 +58,7 @@ func Open(dir string, opts Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s := &Store{
 		dir:       dir,
 		log:       opts.Logger.With("store", dir),
@@ -72,6 +73,7 @@ func Open(dir string, opts Options) (*Store, error) {
 	})
 	s.events = newEvents(s.log, s.gate, opts)
 	s.fs, s.fsCloser = newFS(opts.FS, opts.Profile == Log && opts.FS == nil, s.events)
+
 	p := opts.pebble()
 	marks, err := verify(s.fs, dir, opts.ReadOnly, s.log)
 	s.marks = newMarkingFS(s.fs, dir, marks, s.log)
@@ -80,6 +82,7 @@ func Open(dir string, opts Options) (*Store, error) {
 	p.Logger = s.events
 	p.EventListener = s.events.listener()
 	s.options = p
+
 	if err == nil {
 		err = s.events.supervise(func() (err error) {
 			if s.db, err = openDB(dir, p); err != nil || opts.ReadOnly {
@@ -100,6 +103,7 @@ func Open(dir string, opts Options) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("pebblekv: open %s: %w", dir, openError(err))
 	}
+
 	s.events.opened.Store(true)
 	s.events.running.Store(true)
 	return s, nil
@@ -141,6 +145,7 @@ func (s *Store) get(r pebble.Reader, dst, key []byte) ([]byte, error) {
 	if len(key) == 0 {
 		return dst, kv.ErrNotFound
 	}
+
 	b, closer, err := r.Get(key)
 	if err != nil {
 		if errors.Is(err, pebble.ErrNotFound) {
@@ -148,6 +153,7 @@ func (s *Store) get(r pebble.Reader, dst, key []byte) ([]byte, error) {
 		}
 		return dst, s.readError(key, err)
 	}
+
 	v, err := s.merger.resolve(key, b)
 	if err == nil {
 		dst = append(dst, v...)
@@ -159,6 +165,7 @@ func (s *Store) get(r pebble.Reader, dst, key []byte) ([]byte, error) {
 	if err != nil {
 		return dst, s.readError(key, err)
 	}
+
 	return dst, nil
 }
 
@@ -311,6 +318,7 @@ func (s *Store) Close() error {
 	if s.closed {
 		return kv.ErrClosed
 	}
+
 	s.gate.close(kv.ErrClosed)
 	if fault := s.gate.err(); errors.Is(fault, ErrFatal) {
 		// Closing Pebble after a fatal error could hang, and the process is about to exit.
@@ -323,6 +331,7 @@ func (s *Store) Close() error {
 		return fmt.Errorf("pebblekv: close %s: %w", s.dir, err)
 	}
 	s.closed = true
+
 	s.snapMu.Lock()
 	snaps := s.snaps
 	s.snaps = nil
@@ -330,6 +339,7 @@ func (s *Store) Close() error {
 	for n := range snaps {
 		n.release()
 	}
+
 	s.events.running.Store(false)
 	err := s.events.supervise(func() error { return errors.Join(s.flushBeforeClose(), s.db.Close()) },
 		func() { _ = s.release() })
@@ -339,6 +349,7 @@ func (s *Store) Close() error {
 	if err != nil {
 		return fmt.Errorf("pebblekv: close %s: %w", s.dir, markCorruption(err))
 	}
+
 	return nil
 }
 

@@ -149,6 +149,7 @@ func (fs *markingFS) track(name string, f vfs.File, err error) (vfs.File, error)
 	if err != nil || !ok {
 		return f, err
 	}
+
 	return &markedFile{File: f, fs: fs, kind: kind, written: syncMark{FileNumber: number}}, nil
 }
 

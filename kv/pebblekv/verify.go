@@ -66,15 +66,18 @@ func verify(fs vfs.FS, dir string, readOnly bool, log *slog.Logger) (syncMarks, 
 	if _, err := fs.Stat(dir); errors.Is(err, os.ErrNotExist) {
 		return syncMarks{}, nil
 	}
+
 	lock, err := pebble.LockDirectory(dir, fs)
 	if err != nil {
 		return syncMarks{}, err
 	}
 	defer lock.Close()
+
 	desc, err := pebble.Peek(dir, fs)
 	if err != nil {
 		return syncMarks{}, err
 	}
+
 	marks, err := readSyncMarks(fs, dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, errInvalidSyncMarks) {
 		return marks, err
@@ -83,6 +86,7 @@ func verify(fs vfs.FS, dir string, readOnly bool, log *slog.Logger) (syncMarks, 
 		log.Warn("the record of synced file lengths is missing or invalid; "+
 			"corruption of the latest writes cannot be distinguished from a torn write", "err", err)
 	}
+
 	if _, current, _ := parseRecordFile(fs.PathBase(desc.ManifestFilename)); current != marks[manifestFile].FileNumber {
 		marks[manifestFile] = syncMark{} // a crash interrupted the switch to a new MANIFEST
 	}
@@ -96,9 +100,11 @@ func verify(fs vfs.FS, dir string, readOnly bool, log *slog.Logger) (syncMarks, 
 			return marks, err
 		}
 	}
+
 	if err := verifyNewestWAL(fs, dir, marks[walFile], log); err != nil || readOnly {
 		return marks, err
 	}
+
 	marks[walFile] = syncMark{} // Pebble may delete this WAL before it creates the next one
 	return marks, writeSyncMarks(fs, dir, marks)
 }
@@ -110,6 +116,7 @@ func verifyNewestWAL(fs vfs.FS, dir string, mark syncMark, log *slog.Logger) err
 	if err != nil {
 		return err
 	}
+
 	for _, name := range names {
 		if kind, number, ok := parseRecordFile(name); ok && kind == walFile && number > mark.FileNumber {
 			mark = syncMark{FileNumber: number}
@@ -118,6 +125,7 @@ func verifyNewestWAL(fs vfs.FS, dir string, mark syncMark, log *slog.Logger) err
 	if mark.FileNumber == 0 {
 		return nil
 	}
+
 	path := fs.PathJoin(dir, fmt.Sprintf("%06d.log", mark.FileNumber))
 	valid, intact, err := verifyRecords(fs, path, mark, log)
 	damaged := err == nil && !intact

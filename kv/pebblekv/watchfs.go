@@ -49,11 +49,13 @@ func (fs *watchFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 			return nil, err
 		}
 	}
+
 	f, err := fs.FS.Create(name, c)
 	f, err = fs.watch(isWAL(name), f, err)
 	if err != nil || !isWAL(name) || !fs.zeroFill {
 		return f, err
 	}
+
 	return &zeroFilledFile{File: f}, nil
 }
 
@@ -64,11 +66,13 @@ func (fs *watchFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs
 		}
 		return fs.Create(name, c)
 	}
+
 	f, err := fs.FS.ReuseForWrite(old, name, c)
 	f, err = fs.watch(isWAL(name), f, err)
 	if err != nil || !isWAL(name) || !fs.zeroFill {
 		return f, err
 	}
+
 	info, err := f.Stat()
 	if err != nil {
 		return nil, errors.Join(fs.check(err), f.Close())

@@ -111,8 +111,10 @@ func (c *NodeConfig) setDefaults() {
 	if c.SpareDisk == nil {
 		c.SpareDisk = func() int64 { return math.MaxInt64 }
 	}
+
 	setDefault(&c.Heartbeat, 50*time.Millisecond)
 	setDefault(&c.PeerHeartbeat, time.Second)
+
 	l := &c.Limits
 	setDefault(&l.EntryCommands, MaxEntryCommands)
 	setDefault(&l.EntryBytes, 1<<20)

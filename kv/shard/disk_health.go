@@ -29,17 +29,20 @@ type diskTransfers struct {
 func (n *Node) watchDisk() {
 	ticker := time.NewTicker(n.disk.CheckInterval())
 	defer ticker.Stop()
+
 	for {
 		select {
 		case <-ticker.C:
 		case <-n.stop:
 			return
 		}
+
 		shards := n.runningShards()
 		timers := make([]*diskmon.Timers, len(shards))
 		for i, s := range shards {
 			timers[i] = s.fsm.timers
 		}
+
 		problem, stalled := n.disk.Check(timers...)
 		switch previous, _ := n.diskProblem.Swap(problem).(string); {
 		case problem != "" && previous == "":
@@ -47,6 +50,7 @@ func (n *Node) watchDisk() {
 		case problem == "" && previous != "":
 			n.cfg.Logger.Info("disk has recovered", "problem", previous)
 		}
+
 		for _, s := range shards {
 			slowApply := s.checkApply()
 			switch {

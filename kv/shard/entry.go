@@ -65,6 +65,7 @@ func decodeEntry(b []byte) (logEntry, error) {
 	if len(b) < 2 || b[0] != entryVersion {
 		return logEntry{}, kv.Corruptionf("log entry of %d bytes has an unknown version", len(b))
 	}
+
 	e := logEntry{kind: entryKind(b[1])}
 	d := wire.Decoder{Rest: b[2:]}
 	e.term = d.Uvarint()
@@ -73,6 +74,7 @@ func decodeEntry(b []byte) (logEntry, error) {
 	count := d.Uvarint()
 	e.wall = int64(wall)
 	e.inTerm = int64(inTerm)
+
 	switch {
 	case d.Err != nil || max(wall, inTerm) > maxMicroseconds:
 		return logEntry{}, kv.Corruptionf("log entry of %d bytes has an invalid header", len(b))
@@ -82,6 +84,7 @@ func decodeEntry(b []byte) (logEntry, error) {
 		e.kind < kindCommands || e.kind > kindRewind:
 		return logEntry{}, kv.Corruptionf("log entry of kind %d cannot have %d commands", e.kind, count)
 	}
+
 	if count > 0 {
 		e.commands = make([][]byte, 0, count)
 	}
@@ -95,5 +98,6 @@ func decodeEntry(b []byte) (logEntry, error) {
 	if d.Finish() != nil {
 		return logEntry{}, kv.Corruptionf("log entry of %d bytes has invalid command lengths", len(b))
 	}
+
 	return e, nil
 }

@@ -96,6 +96,7 @@ func newFSM(shard uint32, store kv.Store, m kv.StateMachine, f *fault, timers *d
 	if err != nil {
 		return nil, err
 	}
+
 	s := &fsm{
 		shard:       shard,
 		store:       store,
@@ -110,6 +111,7 @@ func newFSM(shard uint32, store kv.Store, m kv.StateMachine, f *fault, timers *d
 	if w, ok := m.(BackgroundWriter); ok {
 		s.writes = w.Store()
 	}
+
 	s.written.Store(&p)
 	s.appliedIndex.Store(p.Index)
 	s.freshness.setApplied(p.Index)
@@ -151,6 +153,7 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 		return err
 	}
 	defer s.recoverPanic(&err)
+
 	// Write Raft configuration changes to the state store immediately, because a restarting replica
 	// reads its configuration from there.
 	configChanged := false
@@ -158,6 +161,7 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 		if log.Index <= s.applied.Index {
 			continue
 		}
+
 		configChanged = configChanged || log.Type == raft.LogConfiguration
 		s.timers.Apply.Start() // A long batch that makes progress must not count as stalled.
 		s.awaitPrefetch(logs[i:])
@@ -165,6 +169,7 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 		if err != nil {
 			return fmt.Errorf("shard %v: entry %d: %w", kv.ShardName(s.shard), log.Index, err)
 		}
+
 		s.unwritten++
 		s.entries.Add(1)
 		if log.Type != raft.LogCommand {
@@ -174,6 +179,7 @@ func (s *fsm) applyAll(logs []*raft.Log, responses []any) (err error) {
 			return err
 		}
 	}
+
 	if s.unwritten < s.policy.minEntries {
 		return nil
 	}
@@ -242,6 +248,7 @@ func (s *fsm) recoverPanic(err *error) {
 func (s *fsm) applyLog(log *raft.Log) (applyResult, error) {
 	next := s.applied
 	next.Index, next.Term = log.Index, log.Term
+
 	var results []any
 	switch log.Type {
 	case raft.LogConfiguration:
@@ -251,11 +258,13 @@ func (s *fsm) applyLog(log *raft.Log) (applyResult, error) {
 		// Clone the data, which Raft may share with other goroutines.
 		next.Configuration = bytes.Clone(log.Data)
 		next.ConfigurationIndex = log.Index
+
 	case raft.LogCommand:
 		e, err := decodeEntry(log.Data)
 		if err != nil {
 			return applyResult{}, err
 		}
+
 		advanceClocks(&next, log.Term, e)
 		entry := kv.LogEntry{Index: log.Index, Term: log.Term, Now: next.Now, Elapsed: next.Elapsed}
 		entry.Commands = e.commands
@@ -263,6 +272,7 @@ func (s *fsm) applyLog(log *raft.Log) (applyResult, error) {
 			entry.RewoundFrom = s.applied.Now
 		}
 		s.logTime.Store(next.Now)
+
 		results, err = s.machine.Apply(entry)
 		if err != nil {
 			return applyResult{}, err
@@ -271,9 +281,11 @@ func (s *fsm) applyLog(log *raft.Log) (applyResult, error) {
 			return applyResult{}, fmt.Errorf("bug in the state machine: it returned %d results for %d commands",
 				len(results), len(e.commands))
 		}
+
 	default:
 		return applyResult{}, kv.Corruptionf("unexpected entry type %v", log.Type)
 	}
+
 	s.applied = next
 	s.appliedIndex.Store(next.Index)
 	return applyResult{results: results, term: log.Term, now: next.Now}, nil

@@ -32,6 +32,7 @@ func loadIdentity(state, log kv.Store, stable *stablestore.Store, wanted string)
 	if err != nil {
 		return identity{}, fmt.Errorf("stable store: node identity: %w", err)
 	}
+
 	own, err := decodeIdentity(b)
 	if err != nil {
 		return identity{}, fmt.Errorf("stable store: %w", err)
@@ -40,6 +41,7 @@ func loadIdentity(state, log kv.Store, stable *stablestore.Store, wanted string)
 		return identity{}, fmt.Errorf("%w: the data belongs to node %q, but this node is configured as %q; "+
 			"correct the node ID or use another data directory", ErrForeignStore, own.nodeID, wanted)
 	}
+
 	if err := checkIdentity("state", state, stateIdentityKey(), own); err != nil {
 		return identity{}, err
 	}
@@ -56,6 +58,7 @@ func checkIdentity(name string, store kv.Store, key []byte, own identity) error 
 	case err != nil:
 		return fmt.Errorf("%s store: node identity: %w", name, err)
 	}
+
 	got, err := decodeIdentity(b)
 	if err != nil {
 		return fmt.Errorf("%s store: %w", name, err)
@@ -65,6 +68,7 @@ func checkIdentity(name string, store kv.Store, key []byte, own identity) error 
 			"restore the matching stores, or delete the data directory and rejoin the cluster",
 			ErrForeignStore, name, got.nodeID, got.incarnation, own.nodeID, own.incarnation)
 	}
+
 	return nil
 }
 
@@ -84,10 +88,12 @@ func createIdentity(state, log kv.Store, stable *stablestore.Store, nodeID strin
 				ErrForeignStore, s.name)
 		}
 	}
+
 	own := identity{nodeID: nodeID, incarnation: [8]byte(randomBytes())}
 	if own.nodeID == "" {
 		own.nodeID = hex.EncodeToString(randomBytes())
 	}
+
 	if err := setSync(state, stateIdentityKey(), own.encode()); err != nil {
 		return identity{}, fmt.Errorf("state store: node identity: %w", err)
 	}
@@ -97,6 +103,7 @@ func createIdentity(state, log kv.Store, stable *stablestore.Store, nodeID strin
 	if err := stable.Set([]byte(stableIdentityKey), own.encode()); err != nil {
 		return identity{}, fmt.Errorf("stable store: node identity: %w", err)
 	}
+
 	return own, nil
 }
 

@@ -129,6 +129,7 @@ func (s *fsm) install(h snapshot.Handle) error {
 		return snapshot.ErrNotReceived
 	}
 	defer in.Rows.Close()
+
 	parts, err := s.partsToReplace(in.DataSpan())
 	if err != nil {
 		return err
@@ -136,10 +137,12 @@ func (s *fsm) install(h snapshot.Handle) error {
 	if !in.Matches(h, parts) {
 		return snapshot.ErrNotReceived // A split may have changed the spans during the transfer.
 	}
+
 	s.installsStarted.Add(1)
 	if v, ok := s.machine.(kv.ReplaceObserver); ok {
 		v.BeforeReplace()
 	}
+
 	return in.Rows.Commit([]kv.Row{
 		{Key: stateRowKey(stateApplied, s.shard), Value: h.Applied.Encode()},
 		{Key: stateRowKey(stateInstalled, s.shard), Value: installedRow{h.Applied.Index, h.Applied.Term}.encode()},
@@ -155,6 +158,7 @@ func (s *fsm) reload(p snapshot.Applied) error {
 	s.written.Store(&p)
 	s.appliedIndex.Store(p.Index)
 	s.installs.Add(1)
+
 	err := s.machine.Restore()
 	if err == nil {
 		s.machine.Publish(p.Index)

@@ -30,6 +30,7 @@ func (s *Shard) start(row replicaRow) error {
 		lock:         make(chan struct{}, 1),
 		inflight:     make([]atomic.Pointer[inflightEntry], s.node.cfg.Limits.MaxInflight),
 	}
+
 	if err := s.startRaft(row); err != nil {
 		return err
 	}
@@ -56,6 +57,7 @@ func (s *Shard) startRaft(row replicaRow) error {
 		Window:   s.queue.window,
 		Interval: s.queue.interval,
 	}
+
 	members, _ := raftlog.DecodeConfiguration(s.fsm.Written().Configuration) // DecodeApplied has validated it.
 	soleMember := len(members.Servers) == 1 && string(members.Servers[0].ID) == s.replica
 	if row.origin == replicaBootstrapping {
@@ -64,11 +66,13 @@ func (s *Shard) startRaft(row replicaRow) error {
 			return writeReplica(n.cfg.State, s.id, replicaRow{replicaBootstrapped, row.number})
 		}
 	}
+
 	r, err := override.Start(cfg)
 	if err != nil {
 		return fmt.Errorf("shard %v: start: %w", kv.ShardName(s.id), err)
 	}
 	s.instance.Store(r)
+
 	if soleMember && n.cfg.Dial != nil { // Without Dial, the election timeout is short enough to wait for.
 		r.ForceElection()
 	}

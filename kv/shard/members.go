@@ -67,6 +67,7 @@ func (s *Shard) progressOf(ctx context.Context, match func(Member) bool) []Membe
 		others = append(others, m.Replica)
 		byID[m.Replica] = m
 	}
+
 	responses := s.raft().Probe(others...)
 	for range others {
 		select {
@@ -103,6 +104,7 @@ func (s *Shard) Promote(ctx context.Context, replica string) error {
 	if members := s.progressOf(ctx, func(m Member) bool { return m.Replica == replica }); len(members) > 0 {
 		m = &members[0]
 	}
+
 	_, last := s.log.Bounds()
 	switch {
 	case m == nil:
@@ -115,6 +117,7 @@ func (s *Shard) Promote(ctx context.Context, replica string) error {
 		return fmt.Errorf("shard %v: promote %s: %w: its log ends at index %d, and the leader's at %d",
 			kv.ShardName(s.id), replica, ErrLagging, m.LastIndex, last)
 	}
+
 	return s.reconfigure(ctx, "promote", replica, func(t time.Duration) raft.Future {
 		return s.raft().Promote(replica, t)
 	})
@@ -134,10 +137,12 @@ func (s *Shard) RemoveReplica(ctx context.Context, replica string) error {
 			reachable++
 		}
 	}
+
 	if reachable <= voters/2 {
 		return fmt.Errorf("shard %v: remove %s: %w: %d of %d voters responded",
 			kv.ShardName(s.id), replica, ErrNoQuorum, reachable, voters)
 	}
+
 	// Append a barrier entry first. An earlier promotion of a learner may still be uncommitted
 	// because hashicorp/raft ignored the new voter's acknowledgment. Replicating another entry lets
 	// the promotion commit. See override.Raft.Promote.
@@ -145,6 +150,7 @@ func (s *Shard) RemoveReplica(ctx context.Context, replica string) error {
 	if err != nil {
 		return err
 	}
+
 	return s.reconfigure(ctx, "remove", replica, func(t time.Duration) raft.Future {
 		return s.raft().RemoveServer(raft.ServerID(replica), 0, t)
 	})

@@ -56,6 +56,7 @@ func OpenNode(cfg NodeConfig) (*Node, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
+
 	stable := stablestore.InMemory()
 	if !cfg.InMemory {
 		var err error
@@ -63,10 +64,12 @@ func OpenNode(cfg NodeConfig) (*Node, error) {
 			return nil, fmt.Errorf("stable store: %w", err)
 		}
 	}
+
 	own, err := loadIdentity(cfg.State, cfg.Log, stable, cfg.NodeID)
 	if err != nil {
 		return nil, errors.Join(err, stable.Close())
 	}
+
 	n := &Node{
 		cfg:       cfg,
 		identity:  own,
@@ -78,6 +81,7 @@ func OpenNode(cfg NodeConfig) (*Node, error) {
 		stop:      make(chan struct{}),
 		shards:    make(map[uint32]*Shard),
 	}
+
 	n.host = transport.NewHost(transport.Config{
 		NodeID:           own.nodeID,
 		ClusterID:        cfg.ClusterID,
@@ -91,6 +95,7 @@ func OpenNode(cfg NodeConfig) (*Node, error) {
 	n.staging = snapshot.NewStaging(cfg.Limits.Snapshots, cfg.SpareDisk)
 	n.pauses = newPauseDetector(cfg.PeerHeartbeat / 2)
 	n.flushThreshold.Store(min(cfg.Limits.LogBytes, maxReplayBytes))
+
 	n.wg.Go(n.truncateLoop)
 	n.wg.Go(n.watchDisk)
 	n.wg.Go(func() { n.pauses.run(n.stop) })

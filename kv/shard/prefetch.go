@@ -29,13 +29,16 @@ func (s *fsm) Prefetch(logs []*raft.Log) {
 	if !ok {
 		return
 	}
+
 	s.prefetches.mu.Lock()
 	defer s.prefetches.mu.Unlock()
+
 	applied := s.appliedIndex.Load()
 	for _, log := range logs {
 		if log.Index > applied+prefetchWindow {
 			return
 		}
+
 		p := &s.prefetches.started[log.Index%prefetchWindow]
 		if log.Type != raft.LogCommand || log.Index <= applied || p.index == log.Index {
 			continue

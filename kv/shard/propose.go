@@ -79,6 +79,7 @@ func (p *proposer) run() {
 	p.retry = time.NewTimer(time.Hour)
 	p.retry.Stop()
 	defer p.retry.Stop()
+
 	p.ensureSpareWorker(0)
 	for {
 		select {
@@ -133,11 +134,13 @@ func (p *proposer) proposeOpenTerm() {
 	if p.closing.Load() {
 		return
 	}
+
 	p.termClock = newLeaderClock(p.clock)
 	wall, _ := p.termClock.timestamp()
 	// Leave logEntry's term field unset. The new leader does not know its term for certain yet, and
 	// the FSM does not need the field for a term's first entry.
 	data := logEntry{kind: kindOpenTerm, wall: wall}.encode()
+
 	leadership := p.leadership
 	future := p.apply(data)
 	p.awaiting.Go(func() {
@@ -199,7 +202,9 @@ func (p *proposer) work(current *atomic.Pointer[inflightEntry]) {
 			case <-p.stop:
 			}
 		}
+
 		p.queue.gather(p.limits.EntryCommands)
+
 		var (
 			future raft.ApplyFuture
 			result applyResult
@@ -211,11 +216,13 @@ func (p *proposer) work(current *atomic.Pointer[inflightEntry]) {
 			result, err = p.await(future)
 			p.latency.add(time.Since(start))
 		}
+
 		if future == nil || err != nil {
 			p.log.CancelReservation()
 		} else {
 			p.queue.onApplied(start, p.entryCost())
 		}
+
 		if f := current.Swap(nil); f != nil {
 			p.complete(f, result.results, proposalError(err))
 		}
@@ -243,25 +250,30 @@ func (p *proposer) send(current *atomic.Pointer[inflightEntry]) raft.ApplyFuture
 		if c.deferred != nil {
 			cmd = c.deferred.Build()
 		}
+
 		if cmd != nil {
 			e.kind, e.commands = kindCommands, append(e.commands, cmd)
 			continue
 		}
+
 		if f.omitted == nil {
 			f.omitted = make([]bool, len(f.proposals))
 		}
 		f.omitted[i], tick = true, tick || c.deferred == nil
 	}
 	current.Store(f)
+
 	// This is also the case if the node is not an active leader, because the queue is then empty.
 	if len(e.commands) == 0 && !tick {
 		return nil
 	}
+
 	if p.rewind.Swap(false) {
 		e.kind = kindRewind
 		p.termClock.rewind()
 	}
 	e.wall, e.inTerm = p.termClock.timestamp()
+
 	p.entriesProposed.Add(1)
 	p.commandsProposed.Add(uint64(len(e.commands)))
 	return p.apply(e.encode())

@@ -133,8 +133,10 @@ func (q *queue) push(ctx context.Context, cmd []byte, class Class) (*Proposal, e
 
 func (q *queue) add(p *Proposal) (*Proposal, error) {
 	p.queue, p.queued = q, time.Now()
+
 	q.mu.Lock()
 	defer q.unlockAndSignal()
+
 	err := q.closed
 	if err == nil && p.class == Client && q.pending > 0 &&
 		(q.pending >= q.maxCommands || q.pendingBytes+len(p.cmd) > q.maxBytes || q.congested(p.queued)) {
@@ -144,6 +146,7 @@ func (q *queue) add(p *Proposal) (*Proposal, error) {
 	if err != nil {
 		return nil, fmt.Errorf("shard %v: %w", kv.ShardName(q.shard), err)
 	}
+
 	q.items = append(q.items, p)
 	q.queued++
 	q.queuedBytes += len(p.cmd)
@@ -162,6 +165,7 @@ func (q *queue) congested(now time.Time) bool {
 func (q *queue) take(dst []*Proposal, count, bytes int) []*Proposal {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	dst = slices.Grow(dst, min(q.queued, count))
 	n := 0
 	now := time.Now()
@@ -169,6 +173,7 @@ func (q *queue) take(dst []*Proposal, count, bytes int) []*Proposal {
 		if err := p.expired(now); err != nil {
 			q.withdrawLocked(p, err)
 		}
+
 		if !p.taken { // Skip withdrawn proposals.
 			if len(dst) > 0 && (len(dst) >= count || bytes < p.maxBytes) {
 				break
@@ -179,9 +184,11 @@ func (q *queue) take(dst []*Proposal, count, bytes int) []*Proposal {
 			q.queuedBytes -= len(p.cmd)
 			dst = append(dst, p)
 		}
+
 		q.items[n] = nil
 		n++
 	}
+
 	if n == len(q.items) {
 		q.items = q.items[:0] // Reuse the array.
 	} else {
@@ -240,12 +247,14 @@ func (q *queue) close(reason error) {
 	if q.closed == nil || q.closed == kv.ErrNotLeader {
 		q.closed = reason
 	}
+
 	err := fmt.Errorf("shard %v: %w", kv.ShardName(q.shard), q.closed)
 	var deferred []*Proposal
 	for _, p := range q.items {
 		if p.taken {
 			continue
 		}
+
 		p.taken = true
 		q.pending--
 		q.pendingBytes -= len(p.cmd)
@@ -255,10 +264,12 @@ func (q *queue) close(reason error) {
 			deferred = append(deferred, p)
 		}
 	}
+
 	q.items = nil
 	q.queued = 0
 	q.queuedBytes = 0
 	q.mu.Unlock()
+
 	q.turns.ready.Broadcast()
 	for _, p := range deferred { // Deferred.Done may use the queue, so it must run without q.mu.
 		p.complete(nil, err)

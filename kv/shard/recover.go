@@ -85,10 +85,12 @@ func (n *Node) openOffline(id uint32) (*offlineReplica, error) {
 	if err := n.checkNotRunning(id); err != nil {
 		return nil, fmt.Errorf("shard %v: %w", kv.ShardName(id), err)
 	}
+
 	r, err := readOffline(n.cfg.State, n.committer, id)
 	if err != nil {
 		return nil, err
 	}
+
 	installed, err := readInstalled(n.cfg.State, id)
 	if err != nil {
 		return nil, err
@@ -99,6 +101,7 @@ func (n *Node) openOffline(id uint32) (*offlineReplica, error) {
 	if err := checkLog(id, r.log, r.row.origin, r.applied, installed); err != nil {
 		return nil, err
 	}
+
 	r.Replica = kv.ReplicaID(n.ID(), r.row.number)
 	return r, r.readLog()
 }
@@ -184,12 +187,14 @@ func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	if len(r.Members) == 1 && r.Members[0].Replica == r.Replica {
 		return false, nil
 	}
 	if r.LastIndex == 0 {
 		return false, fmt.Errorf("shard %v: replica %s has no data to recover from", kv.ShardName(id), r.Replica)
 	}
+
 	self := raft.Server{ID: raft.ServerID(r.Replica), Address: raft.ServerAddress(r.Replica)}
 	logs := []*raft.Log{{
 		Index: r.LastIndex + 1,
@@ -197,12 +202,14 @@ func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
 		Type:  raft.LogConfiguration,
 		Data:  raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{self}}),
 	}}
+
 	if len(commands) > 0 {
 		// This entry must not advance the shard's clocks, which are driven by log entries. It therefore
 		// reuses the last applied timestamp and leaves logEntry's term field at 0.
 		e := logEntry{kind: kindCommands, wall: r.Applied.Now, commands: commands}
 		logs = append(logs, &raft.Log{Index: r.LastIndex + 2, Term: r.Term, Type: raft.LogCommand, Data: e.encode()})
 	}
+
 	// Do not delete the record of the last installed snapshot here. If StoreLogs fails, the log may
 	// remain empty, and without that record checkLog would report the log as lost.
 	return true, r.log.StoreLogs(logs)
@@ -222,6 +229,7 @@ func (n *Node) RecoverLog(id uint32, commands [][]byte) error {
 	if err != nil {
 		return err
 	}
+
 	if !slices.ContainsFunc(r.Members, func(m Member) bool { return m.Voter && m.Replica == r.Replica }) {
 		return nil
 	}
@@ -229,13 +237,16 @@ func (n *Node) RecoverLog(id uint32, commands [][]byte) error {
 		return fmt.Errorf("shard %v has other voters: rebuild this replica from them instead of recovering it locally",
 			kv.ShardName(id))
 	}
+
 	if err := override.RaiseTerm(n.stable, r.Replica, r.Term); err != nil {
 		return err
 	}
+
 	if len(r.Members) > 1 {
 		_, err := n.Recover(id, commands)
 		return err
 	}
+
 	e := logEntry{kind: kindCommands, wall: r.Applied.Now, commands: commands}
 	return r.log.StoreLog(&raft.Log{Index: r.LastIndex + 1, Term: r.Term, Type: raft.LogCommand, Data: e.encode()})
 }

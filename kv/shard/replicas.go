@@ -106,10 +106,12 @@ func (n *Node) ReplicaOf(shard uint32) (string, error) {
 func (n *Node) DestroyReplica(shard uint32, parts kv.SpanSet, corrupt bool) error {
 	n.replicaMu.Lock()
 	defer n.replicaMu.Unlock()
+
 	if err := n.checkNotRunning(shard); err != nil {
 		return fmt.Errorf("shard %v: destroy: %w", kv.ShardName(shard), err)
 	}
 	replica, _ := n.ReplicaOf(shard) // If the row is corrupt, the term and vote are left behind.
+
 	// Delete the state first, including the row that records the replica's existence. Without that
 	// row, any Raft log or vote that a crash leaves behind is ignored.
 	parts.Local = slices.Clone(parts.Local)
@@ -117,6 +119,7 @@ func (n *Node) DestroyReplica(shard uint32, parts kv.SpanSet, corrupt bool) erro
 		key := stateRowKey(row, shard)
 		parts.Local = append(parts.Local, kv.Span{Lower: key, Upper: append(bytes.Clone(key), 0)})
 	}
+
 	remove := deleteParts
 	if corrupt {
 		remove = exciseParts
@@ -124,6 +127,7 @@ func (n *Node) DestroyReplica(shard uint32, parts kv.SpanSet, corrupt bool) erro
 	if err := remove(n.cfg.State, parts); err != nil {
 		return fmt.Errorf("shard %v: destroy: %w", kv.ShardName(shard), err)
 	}
+
 	n.stable.DropReplica(replica)
 	return raftlog.Clear(n.cfg.Log, shard)
 }

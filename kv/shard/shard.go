@@ -64,9 +64,11 @@ type Shard struct {
 func (n *Node) StartShard(cfg Config) (*Shard, error) {
 	n.replicaMu.Lock()
 	defer n.replicaMu.Unlock()
+
 	if err := n.checkNotRunning(cfg.ID); err != nil {
 		return nil, fmt.Errorf("shard %v: start: %w", kv.ShardName(cfg.ID), err)
 	}
+
 	s := &Shard{
 		id:        cfg.ID,
 		node:      n,
@@ -77,12 +79,14 @@ func (n *Node) StartShard(cfg Config) (*Shard, error) {
 		done:      make(chan struct{}),
 		exited:    make(chan struct{}),
 	}
+
 	if err := s.open(cfg); err != nil {
 		if s.log != nil {
 			n.logBytes.Add(-s.log.Size())
 		}
 		return nil, err
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.shards[cfg.ID] = s
@@ -97,6 +101,7 @@ func (s *Shard) open(cfg Config) error {
 	if err != nil {
 		return err
 	}
+
 	s.replica = kv.ReplicaID(s.node.identity.nodeID, row.number)
 	s.logger = s.node.cfg.Logger.With("shard", kv.ShardName(s.id))
 	if s.fsm, err = newFSM(s.id, s.node.cfg.State, cfg.Machine, s.fault, s.node.disk.NewTimers(s.id)); err != nil {
@@ -106,15 +111,18 @@ func (s *Shard) open(cfg Config) error {
 	if err != nil {
 		return err
 	}
+
 	s.fsm.onInstall = s.onInstall
 	s.fsm.replica = s.replica
 	s.fsm.receiver.Staging = s.node.staging
+
 	if _, _, err := s.log.DiscardStale(s.fsm.installedAt.index, s.fsm.installedAt.term); err != nil {
 		return err
 	}
 	if err := checkLog(s.id, s.log, row.origin, s.fsm.applied, s.fsm.installedAt); err != nil {
 		return err
 	}
+
 	if s.fsm.installedAt != (installedRow{}) {
 		// Rewrite the replica row only to force the state store to disk. A shard split may have created
 		// this replica with an unsynced write, which must be durable before the replica acknowledges
@@ -124,6 +132,7 @@ func (s *Shard) open(cfg Config) error {
 			return err
 		}
 	}
+
 	return s.start(row)
 }
 
@@ -142,6 +151,7 @@ func checkLog(id uint32, log *raftlog.Log, origin replicaOrigin, at snapshot.App
 	case at.Index < first:
 		return nil
 	}
+
 	var entry raft.Log
 	if err := log.GetLog(at.Index, &entry); err != nil {
 		return err
@@ -150,6 +160,7 @@ func checkLog(id uint32, log *raftlog.Log, origin replicaOrigin, at snapshot.App
 		return fmt.Errorf("shard %v: %w: entry %d has term %d, but the applied entry had term %d",
 			kv.ShardName(id), ErrLogLost, at.Index, entry.Term, at.Term)
 	}
+
 	return nil
 }
 
@@ -210,6 +221,7 @@ func (s *Shard) Flush(do func()) error {
 			}
 		})
 	}()
+
 	timer := time.NewTimer(s.storeTimeout())
 	defer timer.Stop()
 	select {
@@ -217,6 +229,7 @@ func (s *Shard) Flush(do func()) error {
 		return err
 	case <-timer.C:
 	}
+
 	if decided.Swap(true) {
 		return <-done
 	}

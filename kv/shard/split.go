@@ -49,11 +49,13 @@ func (s *fsm) MaySplit(log *raftlog.Log) bool {
 	if !ok {
 		return false
 	}
+
 	written := s.written.Load().Index
 	_, last := log.Bounds()
 	if last > written+maxSplitScan {
 		return true
 	}
+
 	for index := written + 1; index <= last; index++ {
 		var l raft.Log
 		if err := log.GetLog(index, &l); err != nil {
@@ -62,11 +64,13 @@ func (s *fsm) MaySplit(log *raftlog.Log) bool {
 		if l.Type != raft.LogCommand {
 			continue
 		}
+
 		e, err := decodeEntry(l.Data)
 		if err != nil || slices.ContainsFunc(e.commands, sp.IsSplitCommand) {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -87,6 +91,7 @@ func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
 	if err != nil {
 		return fmt.Errorf("shard %v: %w", kv.ShardName(s.shard), err)
 	}
+
 	row := replicaRow{replicaJoined, childNumber(number, c.child)}.encode()
 	switch have, err := s.store.Get(nil, stateRowKey(stateReplica, c.child)); {
 	case err != nil && !errors.Is(err, kv.ErrNotFound):
@@ -97,11 +102,13 @@ func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
 		// before this node got to apply the split. Keep that replica. It will receive its data in a snapshot.
 		return nil
 	}
+
 	at := c.at
 	if at.Configuration, err = childConfiguration(at.Configuration, c.child); err != nil {
 		return fmt.Errorf("shard %v: split: create the replica of child shard %d: %w",
 			kv.ShardName(s.shard), c.child, err)
 	}
+
 	for _, r := range []kv.Row{
 		{Key: stateRowKey(stateReplica, c.child), Value: row},
 		{Key: stateRowKey(stateApplied, c.child), Value: at.Encode()},
@@ -112,6 +119,7 @@ func (s *fsm) writeChild(b kv.Batch, c pendingChild) error {
 				kv.ShardName(s.shard), c.child, err)
 		}
 	}
+
 	return nil
 }
 

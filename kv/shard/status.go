@@ -96,20 +96,24 @@ func (s *Shard) Status() Status {
 		SnapshotProblem:    s.fsm.receiver.SpaceError(),
 		Fault:              s.fault.get(),
 	}
+
 	_, leader := s.raft().LeaderWithID()
 	st.Leader = string(leader)
 	_, st.Age = s.Leader()
+
 	written := s.fsm.written.Load()
 	st.Durable = s.durableIndex()
 	st.Written = written.Index
 	st.Now = written.Now
 	st.Applied = s.fsm.appliedIndex.Load()
 	st.FirstLog, st.LastLog = s.log.Bounds()
+
 	s.queue.mu.Lock()
 	st.Queued = s.queue.queued
 	st.Pending = s.queue.pending
 	st.Rejected = s.queue.rejected
 	s.queue.mu.Unlock()
+
 	return st
 }
 

@@ -45,6 +45,7 @@ func (n *Node) checkLogSize() {
 func (n *Node) truncateLoop() {
 	ticker := time.NewTicker(maintenanceInterval)
 	defer ticker.Stop()
+
 	for {
 		flushed := false
 		select {
@@ -55,11 +56,13 @@ func (n *Node) truncateLoop() {
 		case <-n.stop:
 			return
 		}
+
 		forced := n.flushNeeded.Load()
 		if err := n.Truncate(forced); err != nil {
 			n.cfg.Logger.Error("log truncation failed", "error", err)
 		}
 		n.updateFlushThreshold(flushed || forced)
+
 		if !forced {
 			continue
 		}

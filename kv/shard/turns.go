@@ -128,22 +128,26 @@ func (q *queue) unlockAndSignal() {
 func (q *queue) nextTurn(finished uint64) (turn uint64, inflight int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	t := &q.turns
 	if finished != 0 {
 		t.inflight--
 		// End the worker's previous turn if onStored has not, because its entry never reached the log.
 		t.active = t.active && finished != t.last
 	}
+
 	for t.signaled = false; !q.pollEntry(); t.signaled = false {
 		if q.closed != nil && q.closed != kv.ErrNotLeader {
 			return 0, 0
 		}
 		t.ready.Wait()
 	}
+
 	if !t.timerAt.IsZero() {
 		t.timer.Stop()
 		t.timerAt = time.Time{}
 	}
+
 	t.active = true
 	t.lastStart = time.Now()
 	t.inflight++

@@ -127,15 +127,18 @@ func (c *Client) TryInvokeWith(
 	if size > MaxRequestBytes || ctx.Err() != nil {
 		return false, nil
 	}
+
 	call := c.callPool.Get().(*clientCall)
 	defer c.callPool.Put(call)
 	if call.request, err = protocodec.AppendSized(call.request[:0], req, size); err != nil {
 		return false, status.Errorf(codes.Internal, "cannot encode the request: %v", err)
 	}
+
 	stream := c.currentStream()
 	if stream == nil {
 		return false, nil
 	}
+
 	call.method = append(call.method[:0], method...)
 	call.traceparent = append(call.traceparent[:0], opts.Traceparent...)
 	call.deadline, _ = ctx.Deadline()
@@ -171,6 +174,7 @@ func (c *Client) runStream() {
 	ctx, cancel := context.WithCancel(c.cfg.StreamContext())
 	defer cancel()
 	defer context.AfterFunc(c.closed, cancel)()
+
 	timeout := time.AfterFunc(cmp.Or(c.cfg.OpenTimeout(), openTimeout), cancel)
 	rpc, err := c.rpc.Multiplex(ctx, grpc.MaxCallRecvMsgSize(maxFrameBytes))
 	ready := err == nil && receiveReady(rpc)
@@ -178,8 +182,10 @@ func (c *Client) runStream() {
 		c.finishOpen(nil)
 		return
 	}
+
 	s := newClientStream(rpc, c.cfg.Callers)
 	c.finishOpen(s)
+
 	c.goroutines.Go(func() {
 		s.sendLoop()
 		// A server that is paused behind a proxy would never end the stream.

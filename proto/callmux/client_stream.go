@@ -214,15 +214,18 @@ func (s *clientStream) waitForRecords() bool {
 func (s *clientStream) dequeue(b []byte) []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	for _, id := range s.canceled {
 		b = record{kind: kindCancel, id: id}.appendTo(b)
 	}
 	s.canceled = s.canceled[:0]
+
 	now := time.Now()
 	n := 0
 	for ; n < len(s.queue) && len(b) < fullFrameBytes; n++ {
 		call := s.queue[n]
 		r := record{kind: kindCall, id: call.id, method: call.method, payload: call.request}
+
 		// If the timeout is too long to encode, omit it. The client still cancels the call at its
 		// deadline.
 		if !call.deadline.IsZero() && call.deadline.Sub(now) <= maxTimeout {
@@ -231,12 +234,14 @@ func (s *clientStream) dequeue(b []byte) []byte {
 				continue
 			}
 		}
+
 		if len(call.traceparent) > 0 {
 			b = record{kind: kindTrace, id: call.id, payload: call.traceparent}.appendTo(b)
 		}
 		b = r.appendTo(b)
 		s.inFlight[call.id] = call
 	}
+
 	s.queue = slices.Delete(s.queue, 0, n)
 	return b
 }
@@ -260,12 +265,14 @@ func (s *clientStream) receiveLoop() {
 func (s *clientStream) dispatch(records []byte) (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.frames.Add(1)
 	for len(records) > 0 {
 		var r record
 		if r, records, err = cutRecord(records); err != nil {
 			return err
 		}
+
 		switch r.kind {
 		case kindResponse, kindError, kindDeclined:
 			if call := s.inFlight[r.id]; call != nil {
@@ -284,6 +291,7 @@ func (s *clientStream) dispatch(records []byte) (err error) {
 			return errMalformed
 		}
 	}
+
 	if s.draining.Load() {
 		s.sendable.Signal()
 	}

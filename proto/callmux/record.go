@@ -91,6 +91,7 @@ func cutTracedRecord(b []byte) (r record, traceparent, rest []byte, err error) {
 	if err != nil || first.kind != kindTrace {
 		return first, nil, rest, err
 	}
+
 	r, rest, err = cutRecord(rest)
 	if err != nil || r.kind != kindCall || r.id != first.id || len(first.payload) > MaxTraceparentBytes {
 		return record{}, nil, nil, errMalformedTrace

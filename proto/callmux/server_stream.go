@@ -137,6 +137,7 @@ func (s *serverStream) dispatch(records []byte) (err error) {
 	if onFrame := s.server.cfg.OnFrame; onFrame != nil {
 		onFrame()
 	}
+
 	if len(records) > maxCallFrameBytes {
 		return status.Errorf(codes.InvalidArgument, "records: got %d bytes (allowed: %d)",
 			len(records), maxCallFrameBytes)
@@ -144,16 +145,19 @@ func (s *serverStream) dispatch(records []byte) (err error) {
 	if cap(records) > 2*maxCallFrameBytes { // If a message repeats the field, decoding reuses the earlier buffer.
 		records = bytes.Clone(records)
 	}
+
 	f := &frame{received: time.Now()}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	defer s.wakeSpareLocked()
+
 	for len(records) > 0 {
 		var r record
 		var traceparent []byte
 		if r, traceparent, records, err = cutTracedRecord(records); err != nil {
 			return err
 		}
+
 		switch call := s.calls[r.id]; {
 		case r.kind == kindCall && call == nil:
 			s.enqueueLocked(r, traceparent, f)
@@ -394,6 +398,7 @@ func (s *serverStream) flushLocked() {
 func (s *serverStream) sendLoop() {
 	timeout := time.AfterFunc(maxSendTime, s.abort)
 	timeout.Stop()
+
 	var frame pb.CallFrame
 	failed := false
 	for last := false; !last; {
@@ -401,6 +406,7 @@ func (s *serverStream) sendLoop() {
 		if failed {
 			continue
 		}
+
 		timeout.Reset(maxSendTime)
 		err := s.rpc.Send(&frame)
 		if !timeout.Stop() {
@@ -411,6 +417,7 @@ func (s *serverStream) sendLoop() {
 			s.drain(err)
 		}
 	}
+
 	close(s.ended)
 }
 

@@ -63,9 +63,11 @@ func (c GRPC) Decode(b []byte, m proto.Message) error {
 			return nil
 		}
 	}
+
 	if err := proto.Unmarshal(b, m); err != nil || !c.Requests {
 		return err
 	}
+
 	return protorange.Range(m.ProtoReflect(), func(path protopath.Values) error {
 		if last := path.Index(-1); last.Step.Kind() == protopath.UnknownAccessStep {
 			m.ProtoReflect().SetUnknown(last.Value.Bytes())
@@ -91,11 +93,13 @@ func (GRPC) Marshal(v any) (mem.BufferSlice, error) {
 	if !ok {
 		return nil, fmt.Errorf("cannot encode %T: not a protocol buffer", v)
 	}
+
 	size := Size(m)
 	if mem.IsBelowBufferPoolingThreshold(size) {
 		b, err := AppendSized(nil, m, size)
 		return mem.BufferSlice{mem.SliceBuffer(b)}, err
 	}
+
 	pool := mem.DefaultBufferPool()
 	buf := pool.Get(size)
 	b, err := AppendSized((*buf)[:0], m, size)

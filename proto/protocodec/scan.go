@@ -55,8 +55,10 @@ func newLayout(d protoreflect.MessageDescriptor, known map[protoreflect.FullName
 	if l := known[d.FullName()]; l != nil {
 		return l
 	}
+
 	l := new(layout)
 	known[d.FullName()] = l
+
 	for i := range d.Fields().Len() {
 		f := d.Fields().Get(i)
 		if f.Number() > maxFieldNumber {
@@ -66,6 +68,7 @@ func newLayout(d protoreflect.MessageDescriptor, known map[protoreflect.FullName
 			l.nested = append(l.nested, make([]*layout, missing)...)
 			l.contents = append(l.contents, make([]content, missing<<3)...)
 		}
+
 		wireType, single, packed := encodingOf(f.Kind())
 		l.contents[protowire.EncodeTag(f.Number(), wireType)] = single
 		if f.IsPacked() {
@@ -112,6 +115,7 @@ func (l *layout) matches(b []byte, depth int) bool {
 			return false
 		}
 		b = b[n:]
+
 		switch c := l.contents[tag]; c {
 		case unexpected:
 			return false
@@ -137,6 +141,7 @@ func (l *layout) matches(b []byte, depth int) bool {
 				return false
 			}
 		}
+
 		if n < 0 || n > len(b) {
 			return false
 		}

@@ -71,15 +71,18 @@ func (a *Authenticator) SetAdminSecret(secret string) {
 func (a *Authenticator) UpdateKeys(version uint64, encoded []byte) error {
 	a.updateMu.Lock()
 	defer a.updateMu.Unlock()
+
 	old := a.keyring.Load()
 	if version <= old.version {
 		return nil
 	}
+
 	keys, err := Parse(encoded)
 	next := &keyring{version: version, keys: keys, callers: make(map[string]*Caller, len(keys))}
 	if err != nil {
 		next.keys = nil
 	}
+
 	for _, k := range next.keys {
 		c := old.callers[k.ID]
 		if c == nil || !reflect.DeepEqual(c.key, k) {
@@ -87,12 +90,14 @@ func (a *Authenticator) UpdateKeys(version uint64, encoded []byte) error {
 		}
 		next.callers[k.ID] = c
 	}
+
 	if len(keys) == 0 && err == nil && a.nodeAdmin == nil {
 		next.anonymous = old.anonymous
 		if next.anonymous == nil {
 			next.anonymous = newCaller(Key{Role: Admin})
 		}
 	}
+
 	a.keyring.Store(next)
 	for id, c := range old.callers { // any order: callers are independent
 		c.revoked.Store(next.callers[id] != c)
@@ -100,6 +105,7 @@ func (a *Authenticator) UpdateKeys(version uint64, encoded []byte) error {
 	if old.anonymous != nil {
 		old.anonymous.revoked.Store(next.anonymous == nil)
 	}
+
 	return err
 }
 

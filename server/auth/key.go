@@ -149,6 +149,7 @@ func (k *Key) validate() error {
 	case len(k.Hash) != sha256.Size:
 		return fmt.Errorf("SHA-256 hash of the secret has %d bytes, want 32", len(k.Hash))
 	}
+
 	for _, g := range k.Grants {
 		if g.Name == "" || len(g.Name) > maxTypeLen {
 			return fmt.Errorf("invalid edge type %.80q (allowed: names of 1 to %d bytes)", g.Name, maxTypeLen)

@@ -188,14 +188,17 @@ func (c *Certificates) fileVersions() (versions [3]string, err error) {
 func (c *Certificates) current() certBundle {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if time.Since(c.lastCheck) < reloadInterval {
 		return c.loaded
 	}
 	c.lastCheck = time.Now()
+
 	versions, err := c.fileVersions()
 	if err == nil && versions == c.versions {
 		return c.loaded
 	}
+
 	next := c.loaded
 	if err == nil {
 		next, err = c.read()
@@ -203,6 +206,7 @@ func (c *Certificates) current() certBundle {
 	if err == nil && c.checkDates(c.loaded) == nil {
 		err = c.checkDates(next)
 	}
+
 	if err != nil {
 		if c.lastErr != err.Error() {
 			c.log.Warn("failed to reload TLS certificates, keeping the previous ones", "error", err)
@@ -210,6 +214,7 @@ func (c *Certificates) current() certBundle {
 		c.lastErr = err.Error()
 		return c.loaded
 	}
+
 	c.loaded = next
 	c.versions = versions
 	c.lastErr = ""

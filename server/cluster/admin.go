@@ -54,6 +54,7 @@ func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.C
 	mp := a.nodes.Map()
 	reports := a.nodes.Poll(ctx, mp)
 	groups := raftGroups(reports)
+
 	out := &pb.GetClusterResponse{
 		ClusterId:   mp.ClusterID,
 		MapVersion:  mp.Version,
@@ -61,18 +62,21 @@ func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.C
 		Level:       mp.Level,
 		Warnings:    settingWarnings(mp, reports),
 	}
+
 	for _, rep := range reports { // any order: sorted below
 		out.Warnings = append(out.Warnings, rep.GetWarnings()...)
 		out.AutoSplits = append(out.AutoSplits, rep.GetAutoSplits()...)
 	}
 	slices.Sort(out.AutoSplits)
 	slices.Sort(out.Warnings)
+
 	for _, n := range mp.Nodes {
 		out.Nodes = append(out.Nodes, describeNode(mp, n, reports[n.ID]))
 	}
 	for _, s := range append(slices.Clone(mp.Shards), mp.Catalog) {
 		out.Shards = append(out.Shards, describeShard(s, groups[s.ID], reports))
 	}
+
 	return out, a.nodes.healthOf(mp, reports)
 }
 
@@ -86,15 +90,18 @@ func describeNode(mp *catalog.Map, n catalog.Node, rep *peerv1.GetReplicasRespon
 		Reachable: rep != nil,
 		Level:     n.Level,
 	}
+
 	if reading := ReadingOf(rep); reading.Confirmed {
 		out.ClockOffsetMs = new(reading.Offset().Round(time.Millisecond).Milliseconds())
 	}
+
 	if n.Gateway {
 		out.Roles = append(out.Roles, "gateway")
 	}
 	if n.Storage {
 		out.Roles = append(out.Roles, "storage")
 	}
+
 	for _, r := range rep.GetReplicas() {
 		if r.GetShard() == catalogShard {
 			continue
@@ -103,11 +110,13 @@ func describeNode(mp *catalog.Map, n catalog.Node, rep *peerv1.GetReplicasRespon
 			out.ReadReplicas++
 			continue
 		}
+
 		out.Replicas++
 		if r.GetLeader() {
 			out.Leaders++
 		}
 	}
+
 	return out
 }
 
@@ -119,6 +128,7 @@ func describeShard(s catalog.Shard, group raftGroup, reports nodeReports) *pb.Cl
 		Catalog:   s.ID == catalogShard,
 		Leader:    group.leader,
 	}
+
 	if out.Catalog {
 		out.FirstSlot = 0
 		out.LastSlot = 0
@@ -131,6 +141,7 @@ func describeShard(s catalog.Shard, group raftGroup, reports nodeReports) *pb.Cl
 		out.SplittingInto = s.Splitting.New
 		out.SplittingAt = uint32(s.Splitting.At)
 	}
+
 	describe := func(m raftMember) *pb.ClusterReplica {
 		return &pb.ClusterReplica{
 			Node:       m.node,
@@ -141,9 +152,11 @@ func describeShard(s catalog.Shard, group raftGroup, reports nodeReports) *pb.Cl
 			CatchingUp: !m.voter && !m.caughtUp(),
 		}
 	}
+
 	for _, m := range group.withoutReadReplicas(&s).members {
 		out.Replicas = append(out.Replicas, describe(m))
 	}
+
 	for _, node := range s.ReadReplicas {
 		m, isMember := group.memberOn(node)
 		if !isMember {
@@ -153,11 +166,13 @@ func describeShard(s catalog.Shard, group raftGroup, reports nodeReports) *pb.Cl
 			out.ReadReplicas = append(out.ReadReplicas, describe(m))
 		}
 	}
+
 	if group.leader == "" {
 		for _, node := range desiredNodes(&s) {
 			out.Replicas = append(out.Replicas, &pb.ClusterReplica{Node: node, Fault: faultOf(reports[node], s.ID)})
 		}
 	}
+
 	slices.SortFunc(out.Replicas, func(a, b *pb.ClusterReplica) int { return cmp.Compare(a.Node, b.Node) })
 	return out
 }
@@ -241,12 +256,14 @@ func (a *admin) Rebalance(ctx context.Context, dryRun bool, progress func(*pb.Re
 		mp, status := a.clusterStatus(ctx)
 		plan := catalog.MakePlan(mp, status)
 		moving := movingShards(mp)
+
 		for id := range wasMoving {
 			if !moving[id] {
 				done++
 			}
 		}
 		wasMoving = moving
+
 		remaining := len(plan.Steps) + len(moving)
 		res := &pb.RebalanceResponse{
 			MovesDone: done,
@@ -257,6 +274,7 @@ func (a *admin) Rebalance(ctx context.Context, dryRun bool, progress func(*pb.Re
 		if err := progress(res); err != nil || res.Done {
 			return err
 		}
+
 		_ = wait.Sleep(ctx, rebalancePollInterval)
 		if ctx.Err() != nil {
 			return ctx.Err()

@@ -123,6 +123,7 @@ func (c *catalogClient) waitForInitialMap(ctx context.Context) error {
 func (c *catalogClient) edit(ctx context.Context, expected uint64, e catalog.Edit) error {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
+
 	if err := c.waitForInitialMap(ctx); err != nil {
 		return err
 	}
@@ -131,10 +132,12 @@ func (c *catalogClient) edit(ctx context.Context, expected uint64, e catalog.Edi
 			"%w: the operation requires feature level %d, but the cluster is at level %d: upgrade all nodes first",
 			catalog.ErrRejected, need, have)
 	}
+
 	cmd, err := catalog.EncodeCommand(expected, e)
 	if err != nil {
 		return err
 	}
+
 	res, err := c.propose(ctx, cmd)
 	if err != nil {
 		return fmt.Errorf("catalog: %w", err)
@@ -142,6 +145,7 @@ func (c *catalogClient) edit(ctx context.Context, expected uint64, e catalog.Edi
 	if res.Err != nil { // Every rejection matches ErrRejected. %.0w wraps it without printing it.
 		return fmt.Errorf("%w%.0w", res.Err, catalog.ErrRejected)
 	}
+
 	_, _ = c.waitFor(ctx, func(mp *catalog.Map) bool { return mp.Version >= res.Version })
 	return nil
 }
@@ -175,6 +179,7 @@ func (c *catalogClient) retryIfStale(ctx context.Context, do func() error) error
 // propose sends cmd to the catalog leader. It tries one node after another for up to graph.LeaderTimeout.
 func (c *catalogClient) propose(ctx context.Context, cmd []byte) (catalog.Result, error) {
 	res, err := c.replica.propose(ctx, cmd)
+
 	start := time.Now()
 	for attempt := 0; isSafeToRetry(err) && ctx.Err() == nil && time.Since(start) < graph.LeaderTimeout; attempt++ {
 		node := c.candidateNode(attempt)
@@ -182,6 +187,7 @@ func (c *catalogClient) propose(ctx context.Context, cmd []byte) (catalog.Result
 		if errors.As(err, &moved) && moved.Leader != "" {
 			node = moved.Leader
 		}
+
 		if node == "" || node == c.self || attempt%4 == 3 {
 			res, err = c.replica.propose(ctx, cmd)
 		} else {
@@ -225,6 +231,7 @@ func (c *catalogClient) checkBootstrapped() error {
 	if !mp.Bootstrapping {
 		return nil
 	}
+
 	nodes := 0
 	for _, n := range mp.Nodes {
 		if n.Storage && n.State == catalog.Active {

@@ -32,14 +32,17 @@ type catalogReplica struct {
 func (c *catalogReplica) start(join bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.raft != nil {
 		return nil
 	}
+
 	m, err := catalog.NewMachine(c.store)
 	var s *shard.Shard
 	if err == nil {
 		s, err = c.node.StartShard(shard.Config{ID: catalogShard, Machine: m, Join: join})
 	}
+
 	switch {
 	case err == nil:
 		c.machine = m
@@ -75,18 +78,22 @@ func (c *catalogReplica) stopLocked() error {
 func (c *catalogReplica) destroy(replica string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	have, err := c.node.ReplicaOf(catalogShard)
 	if err != nil || have != replica {
 		return err
 	}
+
 	fault := c.failure
 	if c.raft != nil {
 		fault = c.raft.Fault()
 	}
+
 	if err := c.stopLocked(); err != nil {
 		c.failure = errors.Join(err, fault)
 		return fmt.Errorf("catalog: stop replica %s: %w", replica, err)
 	}
+
 	if err := c.node.DestroyReplica(catalogShard, catalog.Parts(), shard.IsCorrupt(fault)); err != nil {
 		return err
 	}

@@ -110,6 +110,7 @@ func (a *admin) ResetClock(ctx context.Context, callerTime time.Time) (*pb.Reset
 	if shard, ok := leaderlessShard(mp, reports); ok {
 		return nil, rejectOperation(fmt.Errorf("shard %d has no leader; restore its quorum first", shard))
 	}
+
 	res := &pb.ResetClockResponse{}
 	for {
 		for _, node := range storageNodes(mp) {
@@ -120,16 +121,19 @@ func (a *admin) ResetClock(ctx context.Context, callerTime time.Time) (*pb.Reset
 			rewound, _ := a.nodes.resetClock(ctx, node)
 			res.RewoundShards = append(res.RewoundShards, rewound.GetShards()...)
 		}
+
 		mp = a.nodes.Map()
 		reports = a.nodes.Poll(ctx, mp)
 		pending := checkClockIsReset(mp, reports)
 		if pending == nil {
 			break
 		}
+
 		if err := wait.Sleep(ctx, resetClockInterval); err != nil {
 			return nil, fmt.Errorf("%v; run the command again: %w", pending, err)
 		}
 	}
+
 	slices.Sort(res.RewoundShards)
 	res.RewoundShards = slices.Compact(res.RewoundShards)
 	for _, node := range storageNodes(mp) {
@@ -163,11 +167,13 @@ func checkWallClocks(mp *catalog.Map, samples map[string]clock.Sample, callerTim
 	if 2*len(responded) <= len(voters) {
 		return fmt.Errorf("only %d of %d storage nodes responded; start a majority first", len(responded), len(voters))
 	}
+
 	for _, node := range responded {
 		if offset := time.UnixMicro(samples[node].Wall).Sub(callerTime); offset.Abs() > clock.MaxCorrection {
 			return fmt.Errorf("the clock of node %s is %s yours, and the limit is %v; correct the wrong clock first",
 				node, clock.Describe(offset), clock.MaxCorrection)
 		}
+
 		for _, other := range responded {
 			if lead := samples[node].WallLead(samples[other]); lead > clock.MaxOffset {
 				return fmt.Errorf("the clock of node %s is %s that of node %s, and the limit is %v; "+
@@ -229,16 +235,19 @@ func (r *localReplicas) resetClock(ctx context.Context, c *clock.Clock) (*peerv1
 	if c.Reading().IsOff() {
 		return res, nil
 	}
+
 	ids, err := r.node.Replicas()
 	if err != nil {
 		return nil, err
 	}
+
 	var errs []error
 	for _, id := range ids {
 		group, err := r.group(id)
 		if err != nil || group.LogAhead() == 0 {
 			continue
 		}
+
 		err = group.RewindClock(ctx)
 		errs = append(errs, err)
 		if err == nil && id != catalogShard {

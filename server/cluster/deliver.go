@@ -43,6 +43,7 @@ func (d *Deliverer) Deliver(ctx context.Context, to uint32, delivery []byte) ([]
 	if leader, known := d.leaders.Load(to); known {
 		tryNext(leader.(string))
 	}
+
 	timedOut, leaderChanged := "", false // the node that timed out; whether another node is now the leader
 	for range 2 * len(nodes) {
 		node := nodes[0]
@@ -50,10 +51,12 @@ func (d *Deliverer) Deliver(ctx context.Context, to uint32, delivery []byte) ([]
 		if node == d.self {
 			continue
 		}
+
 		timeout := deliveryTimeout
 		if node == timedOut && !leaderChanged {
 			timeout = slowDeliveryTimeout
 		}
+
 		start := time.Now()
 		response, err := d.deliverAt(ctx, node, to, delivery, timeout)
 		if err == nil {
@@ -63,6 +66,7 @@ func (d *Deliverer) Deliver(ctx context.Context, to uint32, delivery []byte) ([]
 		if ctx.Err() != nil {
 			return nil, err
 		}
+
 		lastErr = err
 		var moved *graph.MovedError
 		if errors.As(err, &moved) {

@@ -34,6 +34,7 @@ func (m *failureTracker) update(
 		}
 	}
 	m.since = since
+
 	if nodes+dead > limit && nodes > 0 {
 		warnings = append(warnings,
 			fmt.Sprintf("replicas have failed on %d nodes and %d nodes are dead, "+
@@ -42,6 +43,7 @@ func (m *failureTracker) update(
 				nodes, dead, limit))
 		limit = -1
 	}
+
 	due = map[string]bool{}
 	for _, s := range failed {
 		remaining := m.remainingDelay(s, delay, now)
@@ -49,6 +51,7 @@ func (m *failureTracker) update(
 		due[s.replica] = remaining <= 0 && replaceable
 		warnings = append(warnings, s.warning(remaining, replaceable))
 	}
+
 	slices.Sort(warnings)
 	return due, warnings
 }
@@ -83,6 +86,7 @@ func failedReplicas(reports nodeReports, groups map[uint32]raftGroup) (out []fai
 			if !r.GetFailed() || r.GetReplica() == "" {
 				continue
 			}
+
 			s := failedReplica{
 				replicaLocation: replicaLocation{r.GetShard(), node},
 				replica:         r.GetReplica(),
@@ -94,6 +98,7 @@ func failedReplicas(reports nodeReports, groups map[uint32]raftGroup) (out []fai
 			out = append(out, s)
 			voterFailed = voterFailed || !s.learner
 		}
+
 		if voterFailed {
 			nodes++
 		}

@@ -35,6 +35,7 @@ func syncFeatureLevel(
 					"will retry", "feature_level", level, "error", err)
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-maps.NewerThan(mp.Version):

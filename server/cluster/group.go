@@ -105,6 +105,7 @@ func (s raftGroup) addMissing(want []string, alive func(string) bool) (change, b
 			missing = node
 		}
 	}
+
 	if missing != "" {
 		return change{kind: changeAddLearner, shard: s.id, node: missing}, true
 	}
@@ -133,10 +134,12 @@ func (s raftGroup) removeSurplus(want []string, alive func(string) bool) change 
 	if len(surplus) == 0 {
 		return change{kind: changeNone, shard: s.id}
 	}
+
 	slices.SortStableFunc(surplus, func(a, b raftMember) int {
 		return cmp.Compare(s.removalRank(a, alive), s.removalRank(b, alive))
 	})
 	m := surplus[0]
+
 	if m.node == s.leader {
 		fallback := change{kind: changeBlocked, shard: s.id, node: m.node, replica: m.replica}
 		for _, to := range s.members {
@@ -150,6 +153,7 @@ func (s raftGroup) removeSurplus(want []string, alive func(string) bool) change 
 		}
 		return fallback
 	}
+
 	if m.voter && !s.hasQuorumWithout(m.replica, alive) {
 		return change{kind: changeBlocked, shard: s.id, node: m.node, replica: m.replica}
 	}

@@ -46,6 +46,7 @@ type healthPoller struct {
 // run keeps LastPoll current until ctx ends.
 func (h *healthPoller) run(ctx context.Context) {
 	_ = h.catalog.waitForInitialMap(ctx) // It fails only if ctx ends.
+
 	// A node that has caught up is not checked again. Otherwise every election or drain would affect the
 	// probes of all nodes at once.
 	caughtUp := false
@@ -54,16 +55,19 @@ func (h *healthPoller) run(ctx context.Context) {
 		mp := h.nodes.Map()
 		reports, samples := h.nodes.pollWithClocks(ctx, mp)
 		h.clocks.observe(mp, samples)
+
 		cluster := h.nodes.healthOf(mp, reports)
 		if cluster != nil && !caughtUp {
 			cluster.NotCaughtUp = checkCaughtUp(h.nodes.self, mp, reports)
 			caughtUp = cluster.NotCaughtUp == nil
 		}
+
 		limit := max(minPollInterval, time.Duration(len(mp.Nodes))*pollIntervalPerNode)
 		if h.clocks.clock.Check() != nil {
 			limit /= unconfirmedSpeedup
 		}
 		interval = min(interval, limit)
+
 		now := time.Now()
 		h.lastPoll.Store(&pollResult{cluster, now.Add(interval + pollGrace), space.update(mp, reports, now)})
 		_ = wait.Sleep(ctx, interval)
@@ -122,6 +126,7 @@ func clusterHealth(self string, mp *catalog.Map, reports nodeReports) *health.Cl
 	if mp.Version == 0 {
 		return nil
 	}
+
 	c := &health.Cluster{Replication: mp.Replication, Unreachable: unreachableNodes(mp, reports)}
 	running := map[replicaLocation]string{} // IDs of the replicas that have not failed
 	for _, n := range mp.Nodes {
@@ -129,17 +134,20 @@ func clusterHealth(self string, mp *catalog.Map, reports nodeReports) *health.Cl
 		if n.ID != self {
 			c.Reported = append(c.Reported, health.Decode(report.GetProblems())...)
 		}
+
 		if report.GetHasSink() {
 			c.HasSink = true
 		} else if report != nil && n.Storage && n.State != catalog.Removed {
 			c.WithoutSink = append(c.WithoutSink, n.ID)
 		}
+
 		for _, r := range report.GetReplicas() {
 			if !r.GetFailed() {
 				running[replicaLocation{r.GetShard(), n.ID}] = r.GetReplica()
 			}
 		}
 	}
+
 	groups := raftGroups(reports)
 	for _, s := range append(slices.Clone(mp.Shards), mp.Catalog) {
 		c.Groups = append(c.Groups, groupHealth(s, groups[s.ID], running))
@@ -154,12 +162,14 @@ func groupHealth(s catalog.Shard, group raftGroup, running map[replicaLocation]s
 	if s.ID != catalogShard {
 		g.Shard = &s.ID
 	}
+
 	count := func(available bool) {
 		g.Voters++
 		if available {
 			g.Available++
 		}
 	}
+
 	for _, m := range group.members {
 		if m.voter {
 			count(running[replicaLocation{s.ID, m.node}] == m.replica)

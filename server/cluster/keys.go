@@ -30,6 +30,7 @@ func (k *keyManager) EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth
 		if keys, err = edit(keys); err != nil {
 			return err
 		}
+
 		text, err := auth.Encode(keys)
 		if err != nil {
 			return err
@@ -37,6 +38,7 @@ func (k *keyManager) EditKeys(ctx context.Context, edit func([]auth.Key) ([]auth
 		if err := k.catalog.editForOperator(ctx, mp.Version, &catalogv1.SetKeys{Text: text}); err != nil {
 			return err
 		}
+
 		// Apply the keys now, so that the caller can use a new key on this node immediately.
 		next, err := k.catalog.waitFor(ctx, func(next *catalog.Map) bool { return next.KeysVersion > mp.KeysVersion })
 		if err == nil {

@@ -61,6 +61,7 @@ func readUsage(shards Shards, operationCost time.Duration) nodeUsage {
 		}
 		u.shards[id] = usage
 	}
+
 	fs, err := procfs.NewDefaultFS()
 	if err != nil {
 		return u
@@ -69,6 +70,7 @@ func readUsage(shards Shards, operationCost time.Duration) nodeUsage {
 	if err != nil {
 		return u
 	}
+
 	process, processErr := self.Stat()
 	if machine, err := fs.Stat(); err == nil && processErr == nil {
 		u.processCPU = process.CPUTime()
@@ -105,6 +107,7 @@ func shardLoadBetween(before, after replica.Usage, seconds float64) *peerv1.Shar
 		HottestShare: 1,
 		Busy:         (after.ApplyTime - before.ApplyTime).Seconds() / seconds,
 	}
+
 	operations := func(i int) uint64 { return after.Operations[i] - before.Operations[i] }
 	var total, hottest, below uint64
 	for i := range after.Operations {
@@ -113,6 +116,7 @@ func shardLoadBetween(before, after replica.Usage, seconds float64) *peerv1.Shar
 	if total > 0 {
 		load.HottestShare = float64(hottest) / float64(total)
 	}
+
 	smallest := total + 1 // the operations of the busier part at the best split point so far
 	for i := 1; i < len(after.Operations); i++ {
 		below += operations(i - 1)

@@ -128,6 +128,7 @@ func (m *Member) Attach(shards Shards) {
 		catalog:   m.catalog.replica,
 		createdAt: map[string]time.Time{},
 	}
+
 	m.shards = shards
 	m.reporter = &reporter{
 		self:             cfg.Self.ID,
@@ -139,9 +140,11 @@ func (m *Member) Attach(shards Shards) {
 		readReplicaLimit: cfg.ReadReplicas,
 	}
 	m.service = &service{catalog: m.catalog, replicas: replicas, reporter: m.reporter, epoch: cfg.Epoch}
+
 	nodes := &nodeClients{self: cfg.Self.ID, maps: cfg.Maps, pool: cfg.Pool, replicas: replicas, reporter: m.reporter}
 	checker := clustercheck.New(nodes, shards)
 	clocks := &clockSync{self: cfg.Self.ID, clock: cfg.Clock, log: cfg.Log}
+
 	m.api = adminAPI{
 		admin:         &admin{catalog: m.catalog, nodes: nodes},
 		schemaManager: &schemaManager{catalog: m.catalog, shards: shards, log: cfg.Log},
@@ -155,9 +158,11 @@ func (m *Member) Attach(shards Shards) {
 		Unverified: m.api.healthPoller.hasUnverifiedShards,
 		Log:        cfg.Log,
 	})
+
 	m.api.autoSplitter = newAutoSplitter(cfg.AutoSplit, m.api.admin, cfg.Log)
 	m.reporter.splitter = m.api.autoSplitter
 	m.backup = clusterbackup.New(nodes, m.api, shards)
+
 	m.reconciler = &reconciler{
 		catalog:        m.catalog,
 		nodes:          nodes,
@@ -227,6 +232,7 @@ func (m *Member) Start(local Local) {
 	m.reporter.local = local
 	m.cancel = cancel
 	m.reconciler.onFinished = local.OnJobFinished
+
 	m.api.applyKeys(cfg.Maps.Map()) // Keys must be enforced before the first request is served.
 	m.wg.Go(func() { m.catalog.follow(ctx) })
 	m.wg.Go(func() {
@@ -234,17 +240,21 @@ func (m *Member) Start(local Local) {
 			cfg.Log.Error("failed to save the cluster map", "error", err)
 		})
 	})
+
 	m.wg.Go(func() { m.catalog.subscribe(ctx, m.updateSlotOwners) })
 	m.wg.Go(func() { m.catalog.subscribe(ctx, m.api.applyKeys) })
 	m.wg.Go(func() { m.catalog.subscribe(ctx, func(*catalog.Map) { cfg.Pool.Prune() }) })
 	m.startRegistering(ctx)
 	m.wg.Go(func() { watchForExpulsion(ctx, m.catalog, cfg.Self, cfg.OnExpelled) })
+
 	m.wg.Go(func() { m.api.schemaManager.run(ctx) })
 	m.wg.Go(func() { syncFeatureLevel(ctx, m.catalog.maps, m.shards, m.catalog.edit, cfg.Log) })
 	if cfg.Schema != nil {
 		m.wg.Go(func() { m.api.reportDifferences(ctx, cfg.Schema) })
 	}
+
 	m.wg.Go(func() { m.reconciler.run(ctx) })
+
 	// The delay of an automatic split spans several measurements, so one burst cannot cause a split.
 	loadPeriod := min(cfg.AutoSplit.Delay/4, maxLoadPeriod)
 	m.wg.Go(func() { m.reporter.meter.run(ctx, m.shards, loadPeriod, cfg.OperationCost) })

@@ -38,6 +38,7 @@ func (c *nodeClients) now() time.Time { return c.reporter.clock.Now() }
 func (c *nodeClients) pollWithClocks(ctx context.Context, mp *catalog.Map) (nodeReports, map[string]clock.Sample) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
+
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	out := nodeReports{}
@@ -46,6 +47,7 @@ func (c *nodeClients) pollWithClocks(ctx context.Context, mp *catalog.Map) (node
 		if n.State == catalog.Removed {
 			continue
 		}
+
 		wg.Go(func() {
 			_, sent := c.reporter.clock.Read()
 			res, err := c.report(ctx, n.ID)
@@ -53,12 +55,14 @@ func (c *nodeClients) pollWithClocks(ctx context.Context, mp *catalog.Map) (node
 				return
 			}
 			_, received := c.reporter.clock.Read()
+
 			mu.Lock()
 			out[n.ID] = res
 			samples[n.ID] = clock.Sample{Reading: ReadingOf(res), Sent: sent, Received: received}
 			mu.Unlock()
 		})
 	}
+
 	wg.Wait()
 	return out, samples
 }
@@ -137,6 +141,7 @@ func (c *nodeClients) Topology(ctx context.Context) clustercheck.Topology {
 	reports := c.Poll(ctx, mp)
 	groups := raftGroups(reports)
 	failed, _ := failedReplicas(reports, groups)
+
 	t := clustercheck.Topology{
 		Map:         mp,
 		Unreachable: unreachableNodes(mp, reports),
@@ -146,6 +151,7 @@ func (c *nodeClients) Topology(ctx context.Context) clustercheck.Topology {
 		Healthy:     len(failed) == 0 && fullyReplicated(mp, groups),
 		Learners:    map[uint32][]string{},
 	}
+
 	for _, s := range mp.Shards {
 		for _, m := range groups[s.ID].members {
 			t.Members[s.ID] = append(t.Members[s.ID], m.node)

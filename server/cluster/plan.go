@@ -23,12 +23,14 @@ func (l *reconciler) clusterStatus(mp *catalog.Map, groups map[uint32]raftGroup,
 		Blocked:     l.tasks.blockedShards(now),
 		Promotable:  promotableReplicas(groups),
 	}
+
 	for i := range mp.Nodes {
 		n := &mp.Nodes[i]
 		downtime := l.unreachableFor(n.ID, now)
 		status.Unreachable[n.ID] = downtime > livenessTimeout
 		status.Dead[n.ID] = downtime > l.deadAfter
 	}
+
 	if lost := nodesToReplace(mp, status); len(lost) > maxDead(mp, l.maxDead) {
 		for _, id := range lost {
 			delete(status.Dead, id)

@@ -150,6 +150,7 @@ func (p *readReplicaPolicy) decide(
 	maps.DeleteFunc(p.evicted, func(_ string, e eviction) bool { return now.Sub(e.at) >= recopyDelay })
 	p.evictSlowNodes(mp, reports, groups, now)
 	p.evictFailedCopies(mp, groups, now)
+
 	loads := shardLoads(mp, reports, groups)
 	var candidates []copyCost
 	mayGrow := map[string]bool{}
@@ -158,10 +159,12 @@ func (p *readReplicaPolicy) decide(
 		if !n.Storage || n.State != catalog.Active || status.Dead[n.ID] {
 			continue
 		}
+
 		c := newCopyCost(mp, n, reports, loads)
 		p.evictIfShort(c, now)
 		_, evicted := p.evicted[n.ID]
 		keeps := c.readReplicas > 0 && !evicted
+
 		if c.missing > 0 && c.measured && c.report != nil {
 			obstacle := p.obstacle(c)
 			mayGrow[n.ID] = obstacle == ""
@@ -170,10 +173,12 @@ func (p *readReplicaPolicy) decide(
 				warnings = append(warnings, fmt.Sprintf("node %s gets no read replicas: %s", n.ID, obstacle))
 			}
 		}
+
 		if keeps || mayGrow[n.ID] {
 			candidates = append(candidates, c)
 		}
 	}
+
 	if p.limit != AutoReadReplicas && len(candidates) >= int(p.limit) {
 		candidates = pickCopies(candidates, int(p.limit))
 		warnings = nil
@@ -181,6 +186,7 @@ func (p *readReplicaPolicy) decide(
 	if !isSettled(mp, reports, status) {
 		clear(mayGrow)
 	}
+
 	return readReplicaEdits(mp, candidates, mayGrow), warnings
 }
 
@@ -232,11 +238,13 @@ func (p *readReplicaPolicy) evictSlowNodes(
 			if !m.isReadReplica(&s) || reports[m.node] == nil || m.empty || m.lag <= maxPromotionLag {
 				continue
 			}
+
 			old, known := p.behind[m.replica]
 			if known && now.Sub(old.at) < overloadDelay {
 				behind[m.replica] = old
 				continue
 			}
+
 			sample := lagSample{at: now, applied: group.applied - m.lag, lag: m.lag}
 			if known && sample.applied > old.applied && sample.lag > old.lag {
 				p.evicted[m.node] = eviction{now, "it could not keep up with the writes"}
@@ -244,6 +252,7 @@ func (p *readReplicaPolicy) evictSlowNodes(
 			behind[m.replica] = sample
 		}
 	}
+
 	p.behind = behind
 }
 

@@ -29,6 +29,7 @@ func readReplicaAdditions(s *catalog.Shard, group raftGroup, reports nodeReports
 	if s.Moving != nil || s.Splitting != nil {
 		return nil
 	}
+
 	copying := 0
 	for _, node := range s.ReadReplicas {
 		m, isMember := group.memberOn(node)
@@ -40,6 +41,7 @@ func readReplicaAdditions(s *catalog.Shard, group raftGroup, reports nodeReports
 			changes = append(changes, change{kind: changeAddReadReplica, shard: s.ID, node: node})
 		}
 	}
+
 	if copying >= maxConcurrentCopies {
 		return nil
 	}

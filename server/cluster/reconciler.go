@@ -85,6 +85,7 @@ func (l *reconciler) checkLeadership() bool {
 		l.warnings.set(nil)
 		l.splitter.reset()
 	}
+
 	if leading && !l.wasLeader {
 		l.leaderSince = time.Now()
 		l.upgradedSince = time.Time{}
@@ -96,6 +97,7 @@ func (l *reconciler) checkLeadership() bool {
 		l.readReplicas.reset()
 		l.tasks.resetFailures()
 	}
+
 	l.wasLeader = leading
 	return leading
 }
@@ -108,31 +110,37 @@ func (l *reconciler) runRound(ctx context.Context) {
 		l.initializeCluster(ctx)
 		return
 	}
+
 	reports := l.nodes.Poll(ctx, mp)
 	now := time.Now()
 	l.observeNodes(mp, reports, now)
 	alive := func(node string) bool { return now.Sub(l.lastSeen[node]) < livenessTimeout }
 	groups := raftGroups(reports)
+
 	status := l.clusterStatus(mp, groups, now)
 	status.LowDisk = lowDiskNodes(reports)
 	status.WrongClock = wrongClockNodes(reports)
 	if !l.spreadLeaders {
 		status.ShareLeader = l.leaderPolicy.ShareLeader(mp, status.Leaders, cpuOf(reports), now)
 	}
+
 	due, failed := l.failures.update(reports, groups, len(nodesToReplace(mp, status)), maxDead(mp, l.maxDead),
 		l.deadAfter, now)
 	copyEdits, notCopied := l.readReplicas.decide(mp, reports, groups, status, now)
+
 	warnings := slices.Concat(l.clusterWarnings(mp, status, now), failed, notCopied)
 	if r := l.scrubWarning(); r != "" {
 		warnings = append(warnings, r)
 	}
 	l.warnings.set(warnings)
+
 	if now.Sub(l.leaderSince) > livenessTimeout { // Every live node has had time to report.
 		l.proposeEdits(ctx, mp, slices.Concat(correctiveEdits(mp, groups, status), plannedEdits(mp, status),
 			copyEdits, l.gatewayEdits(mp, now), l.levelEdits(mp, now)))
 		l.balanceLeaders(ctx, mp, reports, groups, status)
 		l.resignIfClockIsWrong(ctx, mp, groups[catalogShard], status)
 	}
+
 	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {
 		group, ok := groups[s.ID]
 		if !ok {
@@ -141,12 +149,14 @@ func (l *reconciler) runRound(ctx context.Context) {
 		if s.Splitting != nil {
 			l.advanceSplit(ctx, &s, groups)
 		}
+
 		c := nextChange(group.withoutReadReplicas(&s), desiredNodes(&s), alive)
 		if m, ok := l.findLostMember(group, reports, due, now); ok && group.hasQuorumWithout(m.replica, alive) {
 			c = change{kind: changeRemove, shard: s.ID, node: m.node, replica: m.replica}
 		} else if c.kind == changeAddLearner && hasFailedReplica(reports[c.node], s.ID) {
 			c.kind = changeWait // The failed replica must be destroyed first.
 		}
+
 		l.schedule(ctx, mp, &s, group, c)
 		if c.kind == changeNone {
 			for _, addition := range readReplicaAdditions(&s, group, reports) {
@@ -154,6 +164,7 @@ func (l *reconciler) runRound(ctx context.Context) {
 			}
 		}
 	}
+
 	l.destroyStaleReplicas(ctx, mp, reports, groups)
 	l.splitter.runRound(ctx, mp, reports, status, now)
 }
@@ -173,10 +184,12 @@ func (l *reconciler) findLostMember(
 		if due[m.replica] {
 			return m, true
 		}
+
 		if rep := reports[m.node]; rep == nil || hasReplica(rep, s.id, m.replica) {
 			delete(l.missingSince, m.replica)
 			continue
 		}
+
 		since, ok := l.missingSince[m.replica]
 		if !ok {
 			l.missingSince[m.replica] = now
@@ -218,6 +231,7 @@ func (l *reconciler) schedule(ctx context.Context, mp *catalog.Map, s *catalog.S
 		l.log.Warn("cannot remove a replica without losing quorum", shardAttr(c.shard), "replica", c.replica)
 		return
 	}
+
 	l.tasks.start(ctx, task{c.shard, c.String(), c.kind == changeAddLearner}, func(ctx context.Context) error {
 		err := l.execute(ctx, mp.Version, c, group.leader)
 		if _, moved := c.edit.(*catalogv1.FinishMove); moved && err == nil && s.ID != catalogShard {
@@ -248,6 +262,7 @@ func describeFinishedMove(s *catalog.Shard) string {
 // correct and only the cluster map is updated.
 func (l *reconciler) execute(ctx context.Context, version uint64, c change, leader string) error {
 	l.log.Info("changing shard membership", shardAttr(c.shard), "change", c.String())
+
 	switch c.kind {
 	case changeNone:
 		return l.catalog.edit(ctx, version, c.edit)
@@ -284,6 +299,7 @@ func (l *reconciler) destroyStaleReplicas(
 				slices.ContainsFunc(group.members, func(m raftMember) bool { return m.replica == r.GetReplica() }) {
 				continue
 			}
+
 			id := s.ID
 			replica := r.GetReplica()
 			l.tasks.start(ctx, task{shard: id, description: "destroy stale replica " + replica},

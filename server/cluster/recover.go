@@ -180,6 +180,7 @@ func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
 			return nil, nil, fmt.Errorf("%w: cannot decode the cluster map stored on node %s: %w",
 				ErrUnrecoverable, s.Node, err)
 		}
+
 		switch {
 		case s.ClusterID != survivors[0].ClusterID:
 			return nil, nil, fmt.Errorf("%w: node %s belongs to cluster %s, but node %s belongs to cluster %s",
@@ -191,11 +192,13 @@ func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
 		case slices.Contains(surviving, s.Node):
 			return nil, nil, fmt.Errorf("%w: node %s is listed twice", ErrUnrecoverable, s.Node)
 		}
+
 		surviving = append(surviving, s.Node)
 		if newest == nil || m.Version > newest.Version {
 			newest = m
 		}
 	}
+
 	if newest == nil || newest.Version == 0 {
 		return nil, nil, fmt.Errorf("%w: no node has a cluster map", ErrUnrecoverable)
 	}
@@ -288,6 +291,7 @@ func (r *Recovery) addShard(replicas []shard.StoredReplica, placement *catalog.S
 	if hasQuorum(newest, placement, survivors) {
 		return
 	}
+
 	surviving := survivingMembers(newest, placement, survivors)
 	lost := 0
 	for _, m := range newest.Members {
@@ -295,6 +299,7 @@ func (r *Recovery) addShard(replicas []shard.StoredReplica, placement *catalog.S
 			lost++
 		}
 	}
+
 	r.Shards = append(r.Shards, RecoveredShard{
 		ID:         newest.Shard,
 		Newest:     newest,

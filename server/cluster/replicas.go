@@ -109,6 +109,7 @@ func (r *localReplicas) changeMembers(ctx context.Context, req *peerv1.ChangeMem
 	if err != nil {
 		return err
 	}
+
 	switch req.GetChange() {
 	case peerv1.ChangeMembersRequest_CHANGE_ADD_LEARNER:
 		if req.GetShard() != catalogShard {
@@ -134,6 +135,7 @@ func (r *localReplicas) report() ([]*peerv1.Replica, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var out []*peerv1.Replica
 	for _, id := range ids {
 		rep := &peerv1.Replica{Shard: id}
@@ -145,6 +147,7 @@ func (r *localReplicas) report() ([]*peerv1.Replica, error) {
 		} else {
 			setStatus(rep, g)
 		}
+
 		rep.AgeSeconds = r.ageSeconds(rep.Replica)
 		out = append(out, rep)
 	}
@@ -164,6 +167,7 @@ func setStatus(rep *peerv1.Replica, g *shard.Shard) {
 	rep.Term = st.Term
 	rep.LeaderNode, _ = g.Leader()
 	rep.LogAhead = g.LogAhead() > 0
+
 	switch {
 	case st.Fault != nil:
 		setFault(rep, st.Fault)
@@ -174,6 +178,7 @@ func setStatus(rep *peerv1.Replica, g *shard.Shard) {
 	default:
 		rep.Fault = g.ApplyProblem()
 	}
+
 	if !st.IsLeader {
 		return
 	}

@@ -36,12 +36,14 @@ func (r *reporter) report() (*peerv1.GetReplicasResponse, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	self := r.local.Health()
 	load := r.meter.load()
 	shards := r.replicas.shards
 	for _, replica := range replicas {
 		replica.Load = load.shards[replica.GetShard()]
 	}
+
 	report := &peerv1.GetReplicasResponse{
 		NodeId:             r.self,
 		Replicas:           replicas,
@@ -59,6 +61,7 @@ func (r *reporter) report() (*peerv1.GetReplicasResponse, error) {
 		HasCache:           r.local.HasCache,
 		ReadReplicaLimit:   int32(r.readReplicaLimit),
 	}
+
 	for _, replica := range self.Replicas {
 		if replica.Unverified {
 			report.UnverifiedShards = append(report.UnverifiedShards, replica.Shard)
@@ -80,6 +83,7 @@ func raftGroups(reports nodeReports) map[uint32]raftGroup {
 			if old := out[r.GetShard()]; !r.GetLeader() || r.GetTerm() < old.term {
 				continue
 			}
+
 			s := raftGroup{id: r.GetShard(), leader: node, term: r.GetTerm(), applied: r.GetApplied()}
 			for _, m := range r.GetMembers() {
 				lag := lagOf(reports, r, m.GetReplica())

@@ -33,6 +33,7 @@ func (m *schemaManager) EditSchema(ctx context.Context, edit func(*graph.Schema)
 	if err := m.catalog.waitForInitialMap(ctx); err != nil {
 		return err
 	}
+
 	return m.catalog.retryIfStale(ctx, func() error {
 		mp := m.catalog.maps.Map()
 		current, err := schemaOf(mp)
@@ -42,16 +43,19 @@ func (m *schemaManager) EditSchema(ctx context.Context, edit func(*graph.Schema)
 		if local := m.shards.Schema(); local.Revision() > current.Revision() {
 			current = local
 		}
+
 		next, err := edit(current)
 		if err != nil || next == current {
 			return err
 		}
+
 		text := next.Encode()
 		if len(text) > catalog.MaxSchema {
 			return fmt.Errorf("%w: the schema takes %d bytes, "+
 				"including its history of renamed and dropped types (allowed: at most %d)",
 				graph.ErrSchema, len(text), catalog.MaxSchema)
 		}
+
 		if err := m.catalog.edit(ctx, mp.Version, &catalogv1.SetSchema{Text: text}); err != nil {
 			return err
 		}
@@ -87,6 +91,7 @@ func (m *schemaManager) run(ctx context.Context) {
 				m.shards.ObserveSchema(inMap)
 			}
 		}
+
 		delay := schemaPollInterval
 		if local := m.shards.Schema(); inMap != nil && local.Revision() > inMap.Revision() {
 			err := m.catalog.edit(ctx, mp.Version, &catalogv1.SetSchema{Text: local.Encode()})
@@ -97,6 +102,7 @@ func (m *schemaManager) run(ctx context.Context) {
 				delay = schemaRetryDelay
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-m.catalog.maps.NewerThan(mp.Version):

@@ -49,6 +49,7 @@ func (s *service) register(ctx context.Context, req *peerv1.JoinRequest) error {
 	if err != nil || req.GetClusterId() != "" {
 		return err
 	}
+
 	return s.catalog.retryIfStale(ctx, func() error {
 		mp := s.catalog.maps.Map()
 		for _, id := range replacedNodes(mp, node) {
@@ -78,6 +79,7 @@ func (s *service) WatchMap(req *peerv1.WatchMapRequest, stream peerv1.Cluster_Wa
 		case <-stream.Context().Done():
 			return stream.Context().Err()
 		}
+
 		m := s.catalog.maps.Map()
 		if err := stream.Send(&peerv1.WatchMapResponse{Map: m.Since(have).Encode()}); err != nil {
 			return err

@@ -37,11 +37,13 @@ func (a *admin) SplitShard(
 	if err != nil {
 		return err
 	}
+
 	for waitingFor, n := "", 1; ; n++ {
 		mp := a.nodes.Map()
 		if n%uploadCheckPolls == 0 {
 			waitingFor = uploadInProgress(mp, a.nodes.Poll(ctx, mp))
 		}
+
 		res := &pb.SplitShardResponse{NewShard: v.New, At: uint32(v.At), Done: mp.Shard(v.New) != nil}
 		res.Phase = fmt.Sprintf("shard %d: moving slots %d and above to shard %d", id, v.At, v.New)
 		if res.Done {
@@ -49,9 +51,11 @@ func (a *admin) SplitShard(
 		} else {
 			res.WaitingFor = waitingFor
 		}
+
 		if err := progress(res); err != nil || res.Done {
 			return err
 		}
+
 		_ = wait.Sleep(ctx, splitPollInterval)
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -65,18 +69,21 @@ func (a *admin) startSplit(ctx context.Context, mp *catalog.Map, id uint32, at u
 	if s == nil || id == catalogShard {
 		return catalog.Split{}, rejectOperation(fmt.Errorf("%w: shard %d", catalog.ErrNotFound, id))
 	}
+
 	if s.Splitting != nil && (at == 0 || at == s.Splitting.At) {
 		return *s.Splitting, nil
 	}
 	if child := mp.ShardOf(at); at > 0 && child != nil && child.First == at && s.Last == at-1 {
 		return catalog.Split{At: at, New: child.ID}, nil // The split has already finished.
 	}
+
 	if at == 0 {
 		var err error
 		if at, err = a.findSplitPoint(ctx, id); err != nil {
 			return catalog.Split{}, err
 		}
 	}
+
 	v := catalog.Split{At: at, New: mp.NextShardID()}
 	return v, a.catalog.editForOperator(ctx, mp.Version, &catalogv1.StartSplit{Shard: id, At: uint32(v.At), New: v.New})
 }
@@ -102,6 +109,7 @@ func (l *reconciler) advanceSplit(ctx context.Context, s *catalog.Shard, groups 
 	if parent.leader == "" {
 		return
 	}
+
 	id := s.ID
 	childHasLeader := groups[v.New].leader != ""
 	l.tasks.start(ctx, task{shard: id, description: fmt.Sprintf("split off shard %d at slot %d", v.New, v.At)},
@@ -115,6 +123,7 @@ func (l *reconciler) advanceSplit(ctx context.Context, s *catalog.Shard, groups 
 				}
 				return err
 			}
+
 			_, err := l.nodes.split(ctx, parent.leader, id, v.New, v.At)
 			return err
 		})

@@ -63,15 +63,18 @@ func (p *splitPolicy) decide(
 	if !p.cfg.Enabled {
 		return nil
 	}
+
 	if len(mp.Shards) != p.shards || slices.ContainsFunc(mp.Shards, isSplitting) {
 		p.shards = len(mp.Shards)
 		p.lastSplit = now
 	}
+
 	wanted := p.shardSplits(mp, reports, status)
 	blocker := ""
 	if len(wanted) > 0 {
 		blocker = splitBlocker(mp, reports, catalog.MakePlan(mp, status))
 	}
+
 	since := map[splitCondition]time.Time{}
 	for i := range wanted {
 		w := &wanted[i]
@@ -82,6 +85,7 @@ func (p *splitPolicy) decide(
 		if w.obstacle == "" {
 			since[w.condition] = start
 		}
+
 		switch {
 		case len(mp.Shards) >= p.cfg.MaxShards:
 			w.waitingFor = fmt.Sprintf("a higher cluster.auto_split.max_shards (%d)", p.cfg.MaxShards)
@@ -98,6 +102,7 @@ func (p *splitPolicy) decide(
 			p.lastSplit = now
 		}
 	}
+
 	p.since = since
 	return wanted
 }
@@ -115,6 +120,7 @@ func (p *splitPolicy) shardSplits(
 		if load == nil || load.GetVersion() != s.Version || s.First == s.Last || s.Splitting != nil {
 			continue
 		}
+
 		if load.GetBusy() >= limit {
 			w := wantedSplit{
 				condition: splitCondition{triggerLoad, s.ID, s.Version},
@@ -122,6 +128,7 @@ func (p *splitPolicy) shardSplits(
 				at:        uint16(load.GetMedianSlot()),
 				reason:    fmt.Sprintf("its apply thread is busy %.0f%% of the time", 100*load.GetBusy()),
 			}
+
 			lacksCores := func(r catalog.Replica) bool { // Every replica applies every write.
 				return reports[r.Node].GetSpareCores() < float64(p.cfg.SpareCores)
 			}
@@ -139,6 +146,7 @@ func (p *splitPolicy) shardSplits(
 			}
 			wanted = append(wanted, w)
 		}
+
 		if size := load.GetDiskBytes(); size > p.cfg.ShardBytes {
 			wanted = append(wanted, wantedSplit{
 				condition: splitCondition{triggerSize, s.ID, s.Version},
@@ -171,6 +179,7 @@ func splitBlocker(mp *catalog.Map, reports nodeReports, plan catalog.Plan) strin
 	if slices.ContainsFunc(mp.Nodes, func(n catalog.Node) bool { return reports[n.ID].GetHasPinnedSnapshots() }) {
 		return "a backup, an export or a sink's snapshot"
 	}
+
 	for _, p := range health.Evaluate(health.Node{}, clusterHealth("", mp, reports)).Problems {
 		if p.Condition == health.ClockOffset {
 			continue // No shard depends on the wall clock of one node.
@@ -180,12 +189,14 @@ func splitBlocker(mp *catalog.Map, reports nodeReports, plan catalog.Plan) strin
 		if ofNonVoter || ofSpareNode {
 			continue // A split waits for neither gateways nor read replicas.
 		}
+
 		lag := p.Condition == health.SinkLagging || p.Condition == health.ExpiryLagging ||
 			p.Condition == health.ChangeLogFilling
 		if p.Condition != health.DiskLow && !lag { // A split can relieve a full disk or a lag.
 			return fmt.Sprintf("a healthy cluster (%s)", p.Condition)
 		}
 	}
+
 	switch {
 	case slices.ContainsFunc(mp.Shards, isSplitting):
 		return "another split"

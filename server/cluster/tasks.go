@@ -92,6 +92,7 @@ func (w *taskRunner) acquire(t task, now time.Time) bool {
 func (w *taskRunner) release(t task, err error, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	delete(w.busy, t.shard)
 	if err == nil {
 		// A successful task clears the failures recorded for its shard, with one exception: a failure
@@ -115,6 +116,7 @@ func (w *taskRunner) release(t task, err error, now time.Time) {
 		}
 		w.failed[t] = f
 	}
+
 	select {
 	case w.finished <- struct{}{}:
 	default:

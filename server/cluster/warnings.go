@@ -16,12 +16,14 @@ import (
 func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStatus, now time.Time) []string {
 	var out []string
 	var notReplaced []string // dead nodes that are not replaced because there are too many
+
 	const inProgress = "are being rebuilt on other nodes"
 	planned := fmt.Sprintf("will be rebuilt on other nodes after %v", l.deadAfter)
 	limit := maxDead(mp, l.maxDead)
 	if len(nodesToReplace(mp, catalog.ClusterStatus{Dead: status.Unreachable})) > limit {
 		planned += fmt.Sprintf(", but only if at most cluster.max_dead_nodes (%d) are still down", limit)
 	}
+
 	for i := range mp.Nodes {
 		n := &mp.Nodes[i]
 		downtime := l.unreachableFor(n.ID, now).Round(time.Second)
@@ -40,12 +42,14 @@ func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStat
 				n.ID, downtime, rebuildOutlook(mp, status, n.ID, planned)))
 		}
 	}
+
 	if len(notReplaced) > 0 {
 		out = append(out,
 			fmt.Sprintf("%d nodes are unreachable, which exceeds cluster.max_dead_nodes (%d), "+
 				"so none will be replaced; restart them, or remove lost nodes with `liana cluster remove-node`: %s",
 				len(notReplaced), maxDead(mp, l.maxDead), abbreviate(notReplaced)))
 	}
+
 	for _, s := range catalog.MakePlan(mp, status).Stuck {
 		out = append(out, s.Message)
 	}
@@ -63,6 +67,7 @@ func rebuildOutlook(mp *catalog.Map, status catalog.ClusterStatus, node, rebuilt
 			continue
 		}
 		total++
+
 		isSpare := func(n catalog.Node) bool {
 			return n.Storage && n.State == catalog.Active && !status.Unreachable[n.ID] && s.ReplicaIndex(n.ID) < 0
 		}
@@ -75,6 +80,7 @@ func rebuildOutlook(mp *catalog.Map, status catalog.ClusterStatus, node, rebuilt
 			noSpare++
 		}
 	}
+
 	var parts []string
 	add := func(n int, predicate string) {
 		if n == total {
@@ -83,6 +89,7 @@ func rebuildOutlook(mp *catalog.Map, status catalog.ClusterStatus, node, rebuilt
 			parts = append(parts, fmt.Sprintf("%d of its %d replicas %s", n, total, predicate))
 		}
 	}
+
 	if total == 0 {
 		return "a replica cannot be moved to it"
 	}
@@ -138,16 +145,19 @@ func settingWarnings(mp *catalog.Map, reports nodeReports) (warnings []string) {
 		if report == nil || !n.Storage {
 			continue
 		}
+
 		if !report.GetHasCache() {
 			withoutCache = append(withoutCache, n.ID)
 		}
 		limit := ReadReplicas(report.GetReadReplicaLimit())
 		byLimit[limit] = append(byLimit[limit], n.ID)
 	}
+
 	if hasCache && len(withoutCache) > 0 {
 		warnings = append(warnings, "Redis cannot cache the shards that these storage nodes lead; "+
 			"restart them with --redis: "+abbreviate(withoutCache))
 	}
+
 	if len(byLimit) > 1 {
 		var values []string
 		for _, limit := range slices.Sorted(maps.Keys(byLimit)) {

@@ -57,10 +57,12 @@ func (c *Cluster) problems() []Problem {
 	if c == nil {
 		return []Problem{{Condition: Unconfirmed, Message: noRecentPoll}}
 	}
+
 	out := slices.Concat(c.Reported, c.Backups.problems())
 	for _, id := range c.Unreachable {
 		out = append(out, Problem{Condition: NodeUnreachable, Node: id, Message: "the node does not respond"})
 	}
+
 	if c.HasSink {
 		for _, id := range c.WithoutSink {
 			const message = "unlike other nodes, this node has no sink configured, " +
@@ -68,6 +70,7 @@ func (c *Cluster) problems() []Problem {
 			out = append(out, Problem{Condition: SinkStopped, Node: id, Message: message})
 		}
 	}
+
 	for _, g := range c.Groups {
 		condition := NoQuorum
 		leader := ""
@@ -82,6 +85,7 @@ func (c *Cluster) problems() []Problem {
 		default:
 			continue
 		}
+
 		name := "catalog"
 		if g.Shard != nil {
 			name = fmt.Sprintf("shard %d", *g.Shard)

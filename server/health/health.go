@@ -133,6 +133,7 @@ func Evaluate(self Node, cluster *Cluster) Report {
 		r.backups = cluster.Backups
 		r.checks = &cluster.Checks
 	}
+
 	blocks := func(p Problem) bool { return p.blocksReadiness && !(p.lostLeader && cluster.reachesMajority(*p.Shard)) }
 	// The problems of a voter decide on readiness. A non-voter reports none, and stays ready during a failover.
 	keepsReady := func(r graph.ReplicaHealth) bool { return !r.NonVoter || cluster.reachesMajority(r.Shard) }
@@ -141,6 +142,7 @@ func Evaluate(self Node, cluster *Cluster) Report {
 	} else if cluster.Unavailable() && !slices.ContainsFunc(self.Replicas, keepsReady) {
 		r.NotReady = errors.New("no shard has a quorum that this node can reach")
 	}
+
 	r.Problems = withoutSymptoms(append(r.Problems, cluster.problems()...))
 	order := Conditions()
 	slices.SortStableFunc(r.Problems, func(a, b Problem) int {

@@ -76,6 +76,7 @@ func (n Node) Problems() []Problem {
 			blocksReadiness: blocksReadiness,
 		})
 	}
+
 	slowDisk := ""
 	explained := false
 	for _, r := range n.Replicas {
@@ -90,6 +91,7 @@ func (n Node) Problems() []Problem {
 			out[len(out)-1].lostLeader = r.LostLeader
 		}
 		explained = explained || r.NotServing != nil
+
 		if r.Stuck != nil {
 			// This replica cannot deliver its queued changes to another shard. If the cause is that the
 			// destination has no leader, keep this node ready. Every node has the same problem in that
@@ -108,6 +110,7 @@ func (n Node) Problems() []Problem {
 			slowDisk = r.SlowDisk
 		}
 	}
+
 	if n.NotServing != nil && !explained {
 		add(NotServing, nil, true, n.NotServing)
 	}
@@ -118,6 +121,7 @@ func (n Node) Problems() []Problem {
 		add(BulkLoad, nil, false,
 			n.Replicas[i].BulkLoad+"; if the import was interrupted, run it again or run `liana import abort`")
 	}
+
 	if slowDisk != "" {
 		add(DiskSlow, nil, false, slowDisk)
 	}
@@ -128,6 +132,7 @@ func (n Node) Problems() []Problem {
 		c, message := n.lowDiskProblem()
 		add(c, nil, false, message)
 	}
+
 	if n.EpochConflict != "" {
 		add(EpochConflict, nil, false, n.EpochConflict)
 	}
@@ -137,12 +142,14 @@ func (n Node) Problems() []Problem {
 	for _, usage := range n.ExhaustedLimits {
 		add(LimitExhausted, nil, false, "requests are rejected at a limit: "+usage)
 	}
+
 	if n.MedianReadLatency > maxMedianReadLatency {
 		// The node stays ready. Only reads fill its caches, and after a bulk load all nodes have empty ones.
 		add(ReadsSlow, nil, false, fmt.Sprintf("half of the recent reads took more than %v; "+
 			"reduce the traffic until the caches have filled, or add nodes",
 			n.MedianReadLatency.Round(100*time.Millisecond)))
 	}
+
 	for _, s := range n.Sinks {
 		if c, message := s.problem(); c != "" {
 			add(c, &s.Shard, false, message)

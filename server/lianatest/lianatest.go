@@ -46,25 +46,30 @@ func Start(t testing.TB, opts ...Option) *Server {
 			t.Fatalf("lianatest: %v", err)
 		}
 	}
+
 	var o options
 	for _, opt := range opts {
 		opt(&o)
 	}
+
 	cfg := nodeConfig(t)
 	if o.schema != "" {
 		cfg.Schema = filepath.Join(t.TempDir(), "schema.yaml")
 		check(os.WriteFile(cfg.Schema, []byte(o.schema), 0o600))
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), startTimeout)
 	defer cancel()
 	n, err := node.Start(ctx, cfg)
 	check(err)
 	t.Cleanup(func() { check(n.Close()) })
 	check(n.WaitReady(ctx))
+
 	info := n.Info()
 	c, err := client.New(client.Config{Addrs: []string{info.GRPCAddr}})
 	check(err)
 	t.Cleanup(func() { _ = c.Close() }) // The test may have closed it already.
+
 	return &Server{Client: c, Addr: info.GRPCAddr, HTTPAddr: info.HTTPAddr, RESPAddr: info.RESPAddr}
 }
 

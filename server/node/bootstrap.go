@@ -42,6 +42,7 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 		OnExpelled:         n.cancel,
 		Log:                n.log,
 	})
+
 	stored, err := n.stores.Shards.Replicas()
 	if err != nil {
 		return nil, err
@@ -50,6 +51,7 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 	replicas := slices.DeleteFunc(append([]uint32{}, stored...),
 		func(s uint32) bool { return s == catalog.CatalogShard })
 	hasMap := func() bool { return d.maps.Map().Version > 0 }
+
 	// Bootstrap only if the cluster does not exist yet. It exists if this node has a cluster map,
 	// even a corrupt one. It also exists if the node has data shards but no catalog replica, because
 	// bootstrapping creates the catalog first.
@@ -59,21 +61,26 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 		if err != nil {
 			return nil, err
 		}
+
 		if err := n.member.StartCatalog(first); err != nil || hasMap() {
 			// If the catalog already held a cluster map, do not create shards. Any that this node lacks
 			// have moved to other nodes.
 			return replicas, err
 		}
+
 		for shardID := range uint32(id.Shards) {
 			if !slices.Contains(stored, shardID) {
 				replicas = append(replicas, shardID)
 			}
 		}
+
 	case hasCatalog:
 		err = n.member.StartCatalog(nil)
+
 	case !hasMap():
 		err = n.fetchMap(ctx)
 	}
+
 	return replicas, err
 }
 
@@ -106,10 +113,12 @@ func initialMap(id datadir.Identity, self catalog.Node, replication int, schema 
 		Nodes:         []catalog.Node{self},
 		Catalog:       catalog.Shard{Replicas: local},
 	}
+
 	for i := range id.Shards {
 		s := catalog.Shard{ID: uint32(i), Replicas: local}
 		s.First, s.Last = catalog.SlotRange(i, id.Shards)
 		m.Shards = append(m.Shards, s)
 	}
+
 	return catalog.InitialMap(m)
 }

@@ -40,10 +40,12 @@ func (n *Node) openCache() error {
 	if n.cfg.Redis.Addrs == "" {
 		return nil
 	}
+
 	opts, err := n.cfg.Redis.clientOptions("redis", n.cfg.Host)
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	c := &cacheStack{
 		cancel: cancel,
@@ -55,9 +57,11 @@ func (n *Node) openCache() error {
 		},
 	}
 	n.cache = c
+
 	if n.cfg.Cluster.HasRole(RoleGateway) {
 		n.startCacheReader(ctx, c.newClient(rediscache.ReaderOptions(opts)))
 	}
+
 	if n.cfg.Cluster.HasRole(RoleStorage) {
 		cfg := rediscache.FeederConfig{Epoch: n.dir.Identity().Epoch, Tick: n.cfg.Cache.Staleness / feedsPerStaleness}
 		log := storeSource{Reader: n.graph.Reader, Set: n.graph.Replicas}
@@ -67,6 +71,7 @@ func (n *Node) openCache() error {
 				warnFunc(n.log, "cannot push changes to Redis; affected reads fall back to storage"))
 		})
 	}
+
 	return nil
 }
 
@@ -82,6 +87,7 @@ func (n *Node) startCacheReader(ctx context.Context, client redis.UniversalClien
 		Timeout:       cfg.RedisTimeout,
 		OnBreakerOpen: warnFunc(n.log, "cannot read from Redis; falling back to storage"),
 	}, client, cache.NewSingleFlight(a.Storage))
+
 	hotKeys := cache.NewTopK(trackedKeys, hotKeyThreshold)
 	if !n.dir.IsInMemory() {
 		hotSet := &tiers.HotSetFile{Path: n.dir.HotSetPath(), Keys: hotKeys}
@@ -90,12 +96,14 @@ func (n *Node) startCacheReader(ctx context.Context, client redis.UniversalClien
 		}
 		n.cache.workers.Go(func() { hotSet.Run(ctx, warnFunc(n.log, "cannot save the hot cache keys")) })
 	}
+
 	a.Memory = cache.NewMemoryTier(tiers.Traced("redis", a.Tier), hotKeys, promoteAfter, uint64(n.memory.ReadCache),
 		cacheLoadTimeout)
 	poller := cache.NewPoller(cfg.Staleness)
 	a.Auditor = cache.NewAuditor(tiers.Traced("memory", a.Memory), a.Storage, poller)
 	a.Reader = cache.NewReader(a.Storage, a.Auditor, poller)
 	n.cache.reader = tiers.NewReader(n.router, a.Reader)
+
 	n.cache.workers.Go(func() {
 		poller.Run(ctx, a.Storage, warnFunc(n.log, "cannot poll shard leaders; reads of their shards bypass the cache"))
 	})

@@ -37,12 +37,14 @@ func (d *discovery) checkClock(ctx context.Context, seed *peer.Client) (*peerv1.
 	if waiting := resp.GetWaiting(); waiting != nil {
 		return waiting, nil
 	}
+
 	_, received := d.clock()
 	reading := cluster.ReadingOf(resp)
 	offset := clock.Compare(d.clock, clock.Sample{Reading: reading, Sent: sent, Received: received})
 	if offset.Abs() <= clock.MaxOffset {
 		return nil, nil
 	}
+
 	if !reading.Confirmed {
 		return nil, fmt.Errorf("%w: the node has not confirmed the cluster time yet", graph.ErrUnreachable)
 	}

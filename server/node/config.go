@@ -247,9 +247,11 @@ func (c *Config) DecodeYAML(text []byte) error {
 	case err != nil:
 		return err
 	}
+
 	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
 		return errors.New("the file contains more than one document")
 	}
+
 	// The decoder silently drops the fraction of a number that it stores in an integer.
 	var given, stored any
 	encoded, err := yaml.Marshal(c)

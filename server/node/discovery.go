@@ -59,6 +59,7 @@ func newDiscovery(self catalog.Node, seeds []string, host Host, certs *auth.Cert
 		overrides: map[string]addrOverride{},
 		seeds:     slices.DeleteFunc(seeds, func(addr string) bool { return addr == self.PeerAddr }),
 	}
+
 	d.pool = peer.NewPool(peer.PoolConfig{
 		Address: d.resolve,
 		Dial:    host.Dial,
@@ -75,6 +76,7 @@ func newDiscovery(self catalog.Node, seeds []string, host Host, certs *auth.Cert
 // makes it the current map.
 func (d *discovery) loadMap(dir *datadir.Dir) error {
 	d.self.ID, d.mapFile = dir.Identity().NodeID, catalog.NewFile(dir.MapPath())
+
 	m, err := d.mapFile.Load()
 	if errors.Is(err, kv.ErrCorruption) {
 		d.log.Warn("the saved cluster map is corrupt and will be fetched again", "error", err)
@@ -88,6 +90,7 @@ func (d *discovery) loadMap(dir *datadir.Dir) error {
 	if err != nil {
 		return err
 	}
+
 	if len(m.Nodes) > 1 && d.self.PeerAddr == "" {
 		return errors.New("peer_addr: a cluster member cannot run without its peer port; " +
 			"free the port or choose another address")
@@ -99,6 +102,7 @@ func (d *discovery) loadMap(dir *datadir.Dir) error {
 		d.log.Warn("this node is the only member of its own cluster and will not join another; " +
 			"only a node with an empty data directory can join the nodes in cluster.join")
 	}
+
 	d.maps.Apply(m.Since(0))
 	return nil
 }

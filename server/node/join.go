@@ -30,6 +30,7 @@ const (
 func (n *Node) join(ctx context.Context, nodeID string) (datadir.Identity, error) {
 	d := n.discovery
 	cfg := n.cfg.Cluster
+
 	var vote *bootstrapVote
 	if cfg.mayBootstrap() {
 		self := &peerv1.WaitingNode{NodeId: nodeID, JoinAddrs: splitAddrs(cfg.Join)}
@@ -41,13 +42,16 @@ func (n *Node) join(ctx context.Context, nodeID string) (datadir.Identity, error
 	} else if n.cfg.Shards != 0 {
 		return datadir.Identity{}, configErrorf("shards: cannot be set on a node that joins an existing cluster")
 	}
+
 	if len(d.seeds) == 0 && (vote == nil || vote.check(nil) != nil) {
 		return datadir.Identity{}, configErrorf("cluster.join: must contain the address of another node")
 	}
+
 	joined, err := d.register(ctx, d.joinRequest(nodeID, ""), vote)
 	if err != nil {
 		return datadir.Identity{}, fmt.Errorf("join %s: %w", strings.Join(d.seeds, ","), err)
 	}
+
 	m := joined.Map
 	d.joinedMap = m
 	d.log.Info("joined", "cluster", m.ClusterID, "node", nodeID)
@@ -88,6 +92,7 @@ func (v *bootstrapVote) check(waiting map[string]*peerv1.WaitingNode) error {
 		if addr == v.selfAddr {
 			node = v.self
 		}
+
 		switch {
 		case node == nil:
 			return fmt.Errorf("cannot create a cluster, because %s has not confirmed that it is empty", addr)
@@ -98,8 +103,10 @@ func (v *bootstrapVote) check(waiting map[string]*peerv1.WaitingNode) error {
 		case i == 0 && node.GetNodeId() != v.self.GetNodeId():
 			return fmt.Errorf("only the first node in cluster.join, %s, may create the cluster", addr)
 		}
+
 		nodes[node.GetNodeId()] = true
 	}
+
 	if len(nodes) < v.replication {
 		return fmt.Errorf("cannot create a cluster with %d replicas, because cluster.join lists only %d nodes",
 			v.replication, len(nodes))
@@ -128,6 +135,7 @@ func (d *discovery) register(ctx context.Context, req *peerv1.JoinRequest, vote 
 		for _, seed := range d.seeds {
 			m, node, err := d.registerVia(ctx, seed, req)
 			is := func(target error) bool { return errors.Is(err, target) }
+
 			switch {
 			case node != nil:
 				waiting[seed] = node
@@ -144,8 +152,10 @@ func (d *discovery) register(ctx context.Context, req *peerv1.JoinRequest, vote 
 			default:
 				return nil, fmt.Errorf("%w: %w", datadir.ErrJoinRejected, err)
 			}
+
 			reasons = append(reasons, err.Error())
 		}
+
 		if vote != nil {
 			err := vote.check(waiting)
 			if err == nil {
@@ -154,10 +164,12 @@ func (d *discovery) register(ctx context.Context, req *peerv1.JoinRequest, vote 
 			}
 			reasons = append(reasons, err.Error())
 		}
+
 		if !time.Now().Before(nextLog) {
 			d.log.Warn("waiting to join a cluster", "reason", strings.Join(reasons, "; "))
 			nextLog = time.Now().Add(joinLogInterval)
 		}
+
 		if wait.Sleep(ctx, delay) != nil {
 			return nil, ctx.Err()
 		}
@@ -171,20 +183,24 @@ func (d *discovery) registerVia(
 ) (*membership, *peerv1.WaitingNode, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinAttemptTimeout)
 	defer cancel()
+
 	client, err := d.pool.DialClient(seed)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer client.Close()
+
 	if req.GetClusterId() == "" {
 		if waiting, err := d.checkClock(ctx, client); waiting != nil || err != nil {
 			return nil, waiting, err
 		}
 	}
+
 	resp, err := client.Join(ctx, req)
 	if err != nil || resp.GetWaiting() != nil {
 		return nil, resp.GetWaiting(), err
 	}
+
 	m, err := catalog.DecodeMap(resp.GetMap())
 	if err != nil {
 		return nil, nil, err
@@ -193,6 +209,7 @@ func (d *discovery) registerVia(
 		return nil, nil, fmt.Errorf("%w: %s is a member of cluster %s, but this node joined cluster %s",
 			catalog.ErrWrongCluster, seed, m.ClusterID, want)
 	}
+
 	e, err := epoch.Parse(resp.GetEpoch())
 	if err != nil {
 		return nil, nil, err

@@ -81,23 +81,28 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n := &Node{cfg: cfg, memory: cfg.MemoryBudget(), log: cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler))}
 	if n.files, err = readFileBudget(); err != nil {
 		return nil, err
 	}
 	n.files.fitConnectionLimits(&n.cfg.Config, n.log)
+
 	if n.server, err = server.Listen(cfg.Host.listen, n.cfg.Config, n.log); err != nil {
 		return nil, err
 	}
+
 	n.lifetime, n.cancel = context.WithCancelCause(context.Background())
 	// Give in-flight requests four fifths of StopTimeout, and leave the rest for closing the stores.
 	n.closeOnce = sync.OnceValue(func() error { return n.shutdown(cfg.StopTimeout * 4 / 5) })
+
 	if err := n.open(ctx, schema); err != nil {
 		if closeErr := n.shutdown(time.Second); !errors.Is(closeErr, ErrRequestsAborted) {
 			err = errors.Join(err, closeErr)
 		}
 		return nil, storage.ExplainFullDisk(err, cfg.DataDir)
 	}
+
 	n.background.Go(n.monitor)
 	return n, nil
 }
@@ -147,6 +152,7 @@ func (n *Node) monitor() {
 	firstMap := n.discovery.maps.NewerThan(0)
 	ticker := time.NewTicker(10 * time.Second)
 	defer ticker.Stop()
+
 	for {
 		select {
 		case <-firstMap:
@@ -175,6 +181,7 @@ func (n *Node) Close() error { return n.closeOnce() }
 func (n *Node) shutdown(drainTimeout time.Duration) error {
 	n.cancel(ErrClosed)
 	n.background.Wait()
+
 	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
 	var leaving sync.WaitGroup
@@ -183,6 +190,7 @@ func (n *Node) shutdown(drainTimeout time.Duration) error {
 	}
 	drainErr := n.server.Stop(ctx)
 	leaving.Wait()
+
 	if err := n.closeComponents(); err != nil || drainErr == nil {
 		return err
 	}
@@ -201,6 +209,7 @@ func (n *Node) closeComponents() error {
 	if n.member != nil {
 		n.member.Stop()
 	}
+
 	if n.graph != nil {
 		// Transfer leaderships before the peer port stops. A stopping peer server rejects new
 		// requests, so any shard that this node still led would be unavailable.
@@ -212,12 +221,14 @@ func (n *Node) closeComponents() error {
 	if n.discovery != nil {
 		n.discovery.pool.Close()
 	}
+
 	if n.reclaimer != nil {
 		n.reclaimer.Close()
 	}
 	if n.graph != nil {
 		n.graph.Close()
 	}
+
 	if n.stores != nil {
 		errs = append(errs, n.stores.Close())
 	}
@@ -227,5 +238,6 @@ func (n *Node) closeComponents() error {
 	if n.dir != nil {
 		errs = append(errs, n.dir.Close())
 	}
+
 	return errors.Join(errs...)
 }

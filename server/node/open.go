@@ -38,6 +38,7 @@ func (n *Node) open(ctx context.Context, schema *graph.Schema) error {
 	}
 	n.log.Info("starting", "version", n.cfg.Host.Version, "data_dir", n.cfg.DataDir,
 		"grpc", n.server.GRPCAddr(), "http", n.server.HTTPAddr(), "peer", cmp.Or(n.discovery.self.PeerAddr, "off"))
+
 	if err := n.openDataDir(ctx); err != nil {
 		return err
 	}
@@ -45,6 +46,7 @@ func (n *Node) open(ctx context.Context, schema *graph.Schema) error {
 	if err := n.openStores(); err != nil {
 		return storage.WithRemedy(err, n.dir, n.discovery.maps.Map())
 	}
+
 	replicas, err := n.openCatalog(ctx, schema)
 	if err != nil {
 		return storage.WithRemedy(err, n.dir, n.discovery.maps.Map())
@@ -52,13 +54,16 @@ func (n *Node) open(ctx context.Context, schema *graph.Schema) error {
 	if err := n.openGraph(schema, replicas); err != nil {
 		return err
 	}
+
 	if err := errors.Join(n.openCache(), n.openSink()); err != nil {
 		return err
 	}
+
 	n.member.Attach(n.clusterShards())
 	n.attached.Store(true)
 	attachment := n.attachment()
 	n.servePeers(attachment)
+
 	if n.disk != nil {
 		n.reclaimer = reclaim.Start(reclaim.Config{
 			State:            n.stores.State,
@@ -69,6 +74,7 @@ func (n *Node) open(ctx context.Context, schema *graph.Schema) error {
 			Logger:           n.log,
 		})
 	}
+
 	n.server.Attach(attachment)
 	if !n.discovery.self.Storage {
 		n.background.Go(n.rejoinWhileNotReady)
@@ -84,6 +90,7 @@ func (n *Node) listenForPeers() error {
 		return err
 	}
 	n.peerCerts = certs
+
 	self := catalog.Node{
 		GRPCAddr: n.server.GRPCAddr(),
 		Zone:     n.cfg.Cluster.Zone,
@@ -100,6 +107,7 @@ func (n *Node) listenForPeers() error {
 		n.log.Warn("cannot listen for peers, so no node can join this one; choose another address with --peer-addr",
 			"error", err)
 	}
+
 	n.discovery = newDiscovery(self, splitAddrs(n.cfg.Cluster.Join), n.cfg.Host, certs, n.log)
 	if n.peerPort != nil {
 		n.peerPort.SetFence(&n.discovery.fence)
@@ -121,6 +129,7 @@ func advertisedAddr(configured, bound string) string {
 func (n *Node) openDataDir(ctx context.Context) (err error) {
 	var joinErr error // kept unwrapped; datadir would report it as a directory error
 	opts := datadir.Options{Shards: n.cfg.Shards}
+
 	if n.cfg.Cluster.Join != "" {
 		opts.Join = func(nodeID string) (datadir.Identity, error) {
 			id, err := n.join(ctx, nodeID)
@@ -134,6 +143,7 @@ func (n *Node) openDataDir(ctx context.Context) (err error) {
 			opts.Shards, opts.DefaultShards = 0, opts.Shards
 		}
 	}
+
 	if n.cfg.DataDir == "" {
 		n.dir, err = datadir.InMemory(opts.Join)
 	} else {
@@ -142,6 +152,7 @@ func (n *Node) openDataDir(ctx context.Context) (err error) {
 	if err != nil {
 		return cmp.Or(joinErr, err)
 	}
+
 	if err := n.enterEpoch(); err != nil {
 		return err
 	}
@@ -159,6 +170,7 @@ func (n *Node) openStores() (err error) {
 	default:
 		n.disk = diskspace.NewMonitorFunc(func() (uint64, error) { return host.DiskFree(path) }, reserve, n.log)
 	}
+
 	if err := storage.CheckRecoveryFinished(n.dir); err != nil {
 		return err
 	}
@@ -172,6 +184,7 @@ func (n *Node) openStores() (err error) {
 	if err != nil {
 		return err
 	}
+
 	return n.stores.OpenShards(shard.NodeConfig{
 		Dial:         n.discovery.pool.Dial,
 		Logger:       n.log,
@@ -207,6 +220,7 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 			return err
 		}
 	}
+
 	n.graph, err = store.Open(store.Config{
 		Node:              n.stores.Shards,
 		Store:             n.stores.State,
@@ -232,6 +246,7 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 	if err != nil {
 		return err
 	}
+
 	n.router = router.New(router.Config{
 		Local:        n.graph,
 		Self:         id.NodeID,
@@ -395,9 +410,11 @@ func (n *Node) servePeers(a server.Attachment) {
 		n.graph.Replicas.ReportCorruption(table.Span, table)
 		n.member.ReportCorruption(table.Span, table)
 	})
+
 	if n.peerPort == nil {
 		return
 	}
+
 	n.background.Go(func() { n.discovery.probeSeeds(n.lifetime) })
 	n.peerPort.Serve(peer.Services{
 		NodeID:     n.dir.Identity().NodeID,

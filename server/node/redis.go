@@ -60,10 +60,12 @@ func (c RedisConfig) clientOptions(key string, host Host) (redis.UniversalOption
 	if err := errors.Join(passwordErr, sentinelErr, tlsErr); err != nil {
 		return redis.UniversalOptions{}, ConfigError{err}
 	}
+
 	dial := redis.NewDialer(&redis.Options{DialTimeout: time.Second, TLSConfig: tlsConfig})
 	if host.Dial != nil {
 		dial = func(ctx context.Context, _, addr string) (net.Conn, error) { return host.Dial(ctx, addr) }
 	}
+
 	return redis.UniversalOptions{
 		Addrs:            splitAddrs(c.Addrs),
 		MasterName:       c.SentinelMaster,

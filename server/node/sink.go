@@ -83,12 +83,14 @@ func (c KafkaConfig) validate() error {
 		return errors.New("sink.kafka.brokers: want host:port; set the user with sink.kafka.sasl.username " +
 			"and the password with sink.kafka.sasl.password_file or " + kafkaPasswordEnv)
 	}
+
 	var errs []error
 	for _, addr := range brokers {
 		_, _, err := net.SplitHostPort(addr)
 		errs = append(errs, errorIf(err != nil || strings.Contains(addr, "/"),
 			"sink.kafka.brokers: %q is not host:port, such as 127.0.0.1:9092", addr))
 	}
+
 	if c.SASL != (KafkaSASLConfig{}) {
 		mechanisms := []string{kafkasink.Plain, kafkasink.ScramSHA256, kafkasink.ScramSHA512}
 		errs = append(errs,
@@ -97,6 +99,7 @@ func (c KafkaConfig) validate() error {
 			errorIf(c.SASL.Username == "",
 				"sink.kafka.sasl.username: required when other sink.kafka.sasl keys are set"))
 	}
+
 	return errors.Join(append(errs,
 		errorIf(!kafkaTopicName.MatchString(c.Topic) || len(c.Topic) > maxKafkaTopicLen,
 			"sink.kafka.topic: %q (allowed: 1 to %d letters, digits, periods, underscores and hyphens)",
@@ -116,13 +119,16 @@ func (c KafkaConfig) destination(host Host) (*kafkasink.Destination, error) {
 	if host.DialKafka != nil {
 		d.Dial = func(ctx context.Context, _, addr string) (net.Conn, error) { return host.DialKafka(ctx, addr) }
 	}
+
 	var err error
 	if d.TLS, err = c.TLS.load("sink.kafka.tls"); err != nil {
 		return nil, ConfigError{err}
 	}
+
 	if d.Mechanism == "" {
 		return d, nil
 	}
+
 	const key = "sink.kafka.sasl.password_file"
 	if d.Password, err = readPassword(key, c.SASL.PasswordFile, kafkaPasswordEnv); err == nil && d.Password == "" {
 		err = fmt.Errorf("%s: required unless %s is set", key, kafkaPasswordEnv)
@@ -147,6 +153,7 @@ func (n *Node) openSink() (err error) {
 	if !configured || !n.cfg.Cluster.HasRole(RoleStorage) {
 		return nil
 	}
+
 	s := &changeSink{}
 	var destination sink.Destination
 	if cfg.Kafka.Brokers != "" {
@@ -161,6 +168,7 @@ func (n *Node) openSink() (err error) {
 		s.redis = newRedisClient(opts)
 		destination = redissink.Destination{Client: s.redis, Prefix: cfg.Stream, MaxLen: cfg.MaxLen}
 	}
+
 	s.Sink = sink.New(sink.Config{
 		Source:      storeSource{n.graph.Reader, n.graph.Meta(), n.graph.Replicas, n.router.Dictionary()},
 		Snapshots:   n.graph.Snapshots,
@@ -169,6 +177,7 @@ func (n *Node) openSink() (err error) {
 		Epoch:       n.dir.Identity().Epoch,
 		OnError:     warnFunc(n.log, "cannot publish changes; run `liana sink status` for details"),
 	})
+
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	s.worker.Go(func() { s.Run(ctx) })

@@ -23,6 +23,7 @@ func (c Config) Validate() error {
 	if err := c.validateLocations(); err != nil {
 		return ConfigError{err}
 	}
+
 	err := errors.Join(
 		errorIf(c.DataDir == "" && c.Cluster.HasRole(RoleStorage), "data_dir: must not be empty on a storage node"),
 		checkOptionalRange("shards", c.Shards, 1, graph.MaxShards),
@@ -122,18 +123,21 @@ func (c RedisConfig) validate(key string) error {
 	if c.Addrs == "" {
 		return errorIf(c != (RedisConfig{}), "%[1]s.addrs: required when other %[1]s keys are set", key)
 	}
+
 	// Check for credentials before splitting the address list, because a password can contain commas
 	// and spaces.
 	if strings.ContainsAny(c.Addrs, "@=") {
 		return fmt.Errorf("%[1]s.addrs: want host:port; set the user with %[1]s.username "+
 			"and the password with %[1]s.password_file or %[2]s", key, redisPasswordEnv)
 	}
+
 	var errs []error
 	addrs := splitAddrs(c.Addrs)
 	for _, addr := range addrs {
 		_, _, err := net.SplitHostPort(addr)
 		errs = append(errs, errorIf(err != nil, "%s.addrs: %q is not host:port, such as 127.0.0.1:6379", key, addr))
 	}
+
 	impliesCluster := c.SentinelMaster == "" && len(addrs) > 1
 	isCluster := c.Cluster || impliesCluster
 	databaseInCluster := isCluster && c.Database != 0
@@ -177,6 +181,7 @@ func (c Config) validateLocations() error {
 		paths[prefix+"password_file"], paths[prefix+"sentinel_password_file"] = r.PasswordFile, r.SentinelPasswordFile
 		paths[prefix+"tls.cert"], paths[prefix+"tls.key"], paths[prefix+"tls.ca"] = r.TLS.Cert, r.TLS.Key, r.TLS.CA
 	}
+
 	addresses := map[string]string{
 		"grpc_addr":         c.GRPCAddr,
 		"http_addr":         c.HTTPAddr,
@@ -187,6 +192,7 @@ func (c Config) validateLocations() error {
 		"http.hosts":        c.HTTP.Hosts,
 		"http.cors_origins": c.HTTP.CORSOrigins,
 	}
+
 	var errs []error
 	for _, key := range slices.Sorted(maps.Keys(paths)) {
 		errs = append(errs, datadir.CheckLocalPath(key, paths[key]))

@@ -87,6 +87,7 @@ func (k *backupServer) ReadExport(
 	if err != nil {
 		return nil, err
 	}
+
 	return &peerv1.ReadExportResponse{
 		Edges: mapSlice(x.Edges, func(e snapshot.ExportedEdge) *peerv1.ExportedEdge {
 			return &peerv1.ExportedEdge{Type: uint32(e.Type), Src: e.Src, Dst: e.Dst, Time: e.Time, Properties: e.Props}
@@ -154,6 +155,7 @@ func (c *Client) ReadExport(
 		Row:      from.Row,
 		Neighbor: from.Neighbor,
 	})
+
 	return snapshot.ExportPage{
 		Edges: mapSlice(r.GetEdges(), func(e *peerv1.ExportedEdge) snapshot.ExportedEdge {
 			return snapshot.ExportedEdge{

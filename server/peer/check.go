@@ -60,6 +60,7 @@ func (a *checkServer) CheckReplicas(
 	if err != nil {
 		return nil, err
 	}
+
 	return &peerv1.CheckReplicasResponse{
 		Lists:     r.Lists,
 		Edges:     r.Edges,
@@ -102,6 +103,7 @@ func (a *checkServer) ObserveEdges(
 	if err != nil {
 		return nil, err
 	}
+
 	return &peerv1.ObserveEdgesResponse{
 		Sent:     convertValues[uint64](seen.Sent),
 		Received: convertValues[uint64](seen.Received),
@@ -136,6 +138,7 @@ func (a *checkServer) FindDerived(
 	if err != nil {
 		return nil, err
 	}
+
 	return &peerv1.FindDerivedResponse{
 		Parts:    mapSlice(found.Parts, derivedPartToProto),
 		Received: convertValues[uint64](found.Received),
@@ -162,6 +165,7 @@ func (c *Client) CheckShard(ctx context.Context, shard uint32) (check.Report, er
 
 func (c *Client) checkReplicas(ctx context.Context, req *peerv1.CheckReplicasRequest) (check.Report, error) {
 	r, err := callUnary(c.sendPriority(ctx), c, false, c.check.CheckReplicas, req)
+
 	return check.Report{
 		Lists:     r.GetLists(),
 		Edges:     r.GetEdges(),
@@ -210,6 +214,7 @@ func (c *Client) ObserveEdges(
 	if err != nil {
 		return nil, err
 	}
+
 	return &check.Observation{
 		Sent:     convertValues[graph.Position](r.GetSent()),
 		Received: convertValues[graph.Position](r.GetReceived()),

@@ -42,6 +42,7 @@ func newClient(node string, conn *grpc.ClientConn, live *liveness) *Client {
 	mux := callmux.NewClient(conn, callmux.ClientConfig{
 		StreamContext: func() context.Context { return live.responsive.Load().ctx },
 	})
+
 	return &Client{
 		node:     node,
 		conn:     conn,
@@ -72,6 +73,7 @@ func (c *Client) call(ctx context.Context, write bool, req *peerv1.Request) (*pe
 				return res, fromStatus(c.node, err, write, sent)
 			}
 		}
+
 		return callUnary(ctx, c, write, c.calls.Call, req)
 	})
 }

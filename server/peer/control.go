@@ -24,6 +24,7 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 			Wait:  wait,
 			Tick:  r.GetTick(),
 		})
+
 		out := &peerv1.ChangeRowsResponse{
 			Timeline:  uint64(rows.Timeline),
 			Owners:    mapSlice(rows.Owners, descriptorToProto),
@@ -37,6 +38,7 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 			out.Origin = &peerv1.SplitOrigin{Parent: rows.Origin.Parent, Base: uint64(rows.Origin.Base)}
 		}
 		return &peerv1.Response{ChangeRows: out}, err
+
 	case *peerv1.Request_LastChanges:
 		r := body.LastChanges
 		positions := make([]graph.Position, len(r.GetSlots()))
@@ -44,6 +46,7 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 		if err != nil {
 			return nil, err
 		}
+
 		head, err := local.LastChanges(ctx, ro, r.GetShard(), mapSlice(r.GetSlots(), slotFromProto), positions)
 		return &peerv1.Response{LastChanges: &peerv1.LastChangesResponse{
 			Timeline:       uint64(head.Timeline),
@@ -51,6 +54,7 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 			SchemaRevision: head.SchemaRevision,
 			Positions:      convertAll[uint64](positions),
 		}}, err
+
 	case *peerv1.Request_GetVertexStates:
 		types := body.GetVertexStates.GetVertexTypes()
 		ids := body.GetVertexStates.GetVertexIds()
@@ -58,11 +62,13 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 			return nil, fmt.Errorf("malformed request: %d vertex types for %d IDs, want one type per ID",
 				len(types), len(ids))
 		}
+
 		vs := make([]graph.Vertex, len(ids))
 		states := make([]graph.VertexState, len(ids))
 		for i := range vs {
 			vs[i] = graph.Vertex{Type: graph.VertexType(types[i]), ID: ids[i]}
 		}
+
 		marks, err := local.VertexStates(ctx, vs, body.GetVertexStates.GetWantMarks(), states)
 		result := &peerv1.GetVertexStatesResponse{
 			States: mapSlice(states, func(s graph.VertexState) byte { return byte(s) }),
@@ -71,6 +77,7 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 			}),
 		}
 		return &peerv1.Response{VertexStates: result}, err
+
 	case *peerv1.Request_MayLoseData:
 		next, err := graph.DecodeSchema(body.MayLoseData.GetSchema())
 		if err != nil {
@@ -78,6 +85,7 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 		}
 		mayLose, err := local.ShardMayLoseData(ctx, descriptorFromProto(body.MayLoseData.GetShard()), next)
 		return &peerv1.Response{LosesNoData: !mayLose}, err
+
 	case *peerv1.Request_GetShardJobs:
 		jobs, err := local.ShardJobs(ctx, body.GetShardJobs.GetShard())
 		return &peerv1.Response{ShardJobs: &peerv1.GetShardJobsResponse{
@@ -89,6 +97,7 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 			}),
 		}}, err
 	}
+
 	return nil, errUnsupportedRequest
 }
 
@@ -109,6 +118,7 @@ func (c *Client) ChangeRows(ctx context.Context, q graph.ChangesRequest) (graph.
 	if err != nil {
 		return graph.ChangeRows{}, err
 	}
+
 	rows := res.GetChangeRows()
 	out := graph.ChangeRows{
 		Timeline:  graph.Timeline(rows.GetTimeline()),
@@ -142,6 +152,7 @@ func (c *Client) LastChanges(
 	if err != nil {
 		return graph.ShardHead{}, err
 	}
+
 	last := res.GetLastChanges()
 	copy(at, convertAll[graph.Position](last.GetPositions()))
 	head := graph.ShardHead{
@@ -160,6 +171,7 @@ func (c *Client) VertexStates(
 	for _, v := range vs {
 		req.VertexTypes, req.VertexIds = append(req.VertexTypes, uint32(v.Type)), append(req.VertexIds, v.ID)
 	}
+
 	res, err := c.control(ctx, &peerv1.Request{Body: &peerv1.Request_GetVertexStates{GetVertexStates: req}})
 	if err != nil {
 		return nil, err
@@ -168,6 +180,7 @@ func (c *Client) VertexStates(
 	if err := c.checkLen(len(result.GetStates()), len(vs)); err != nil {
 		return nil, err
 	}
+
 	for i, s := range result.GetStates() {
 		states[i] = graph.VertexState(s)
 	}
@@ -190,6 +203,7 @@ func (c *Client) ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, 
 	if err != nil {
 		return graph.ShardJobs{Shard: shard}, err
 	}
+
 	jobs := res.GetShardJobs()
 	return graph.ShardJobs{
 		Shard:    shard,

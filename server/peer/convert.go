@@ -228,6 +228,7 @@ func counterEditToProto(e graph.CounterEdit) *peerv1.CounterEdit {
 		WriterHigh:       binary.BigEndian.Uint64(e.ID.Writer[:]),
 		WriterLow:        binary.BigEndian.Uint64(e.ID.Writer[8:]),
 	}
+
 	if e.Bounds.HasMin {
 		out.Min = proto.Int64(e.Bounds.Min)
 	}
@@ -417,6 +418,7 @@ func fillToProto(e graph.Fill) *peerv1.Fill {
 			return &peerv1.Length{Type: uint32(l.List.Type), Direction: uint32(l.List.Dir), Count: l.Count}
 		}),
 	}
+
 	prev := int64(0)
 	for _, edge := range e.Edges {
 		out.Neighbors, out.Times = append(out.Neighbors, edge.Neighbor), append(out.Times, edge.Time-prev)
@@ -452,6 +454,7 @@ func (c *Client) fillFromProto(w *graph.FillRequest, e *peerv1.Fill) (graph.Fill
 			return graph.ListCount{List: list, Count: l.GetCount()}
 		}),
 	}
+
 	hasBitmap := w.Kind == graph.FillNeighbors && e.GetTimeline() != 0
 	wrongBitmapSize := hasBitmap && uint64(len(e.GetBits()))*8 != w.Span
 	if len(e.GetTimes()) != len(e.GetNeighbors()) || wrongBitmapSize {
@@ -462,6 +465,7 @@ func (c *Client) fillFromProto(w *graph.FillRequest, e *peerv1.Fill) (graph.Fill
 				len(e.GetNeighbors()), len(e.GetTimes()), len(e.GetBits())), graph.ErrConnectionLost,
 		}
 	}
+
 	prev := int64(0)
 	for i, neighbor := range e.GetNeighbors() {
 		prev += e.GetTimes()[i]

@@ -53,6 +53,7 @@ func decodeError(node string, e *peerv1.Error) error {
 	if d := e.Exceeded; d != nil {
 		return &graph.LimitError{Name: d.Name, Limit: d.Limit, ResetAt: d.ResetAt}
 	}
+
 	cause := rpcerr.Decode(e.Reasons)
 	if d := e.Moved; d != nil {
 		moved := &graph.MovedError{Shard: d.Shard, Leader: d.Leader, Owners: mapSlice(d.Owners, descriptorFromProto)}
@@ -82,15 +83,18 @@ func fromStatus(node string, err error, write, sent bool) error {
 	if err == nil {
 		return nil
 	}
+
 	st := status.Convert(err)
 	for _, d := range st.Details() {
 		if e, ok := d.(*peerv1.Error); ok {
 			return decodeError(node, e)
 		}
 	}
+
 	if !sent {
 		return &remoteError{node, st.Message(), graph.ErrUnreachable}
 	}
+
 	var cause error
 	switch st.Code() {
 	case codes.DeadlineExceeded:
@@ -100,6 +104,7 @@ func fromStatus(node string, err error, write, sent bool) error {
 	case codes.Unavailable:
 		cause = graph.ErrConnectionLost
 	}
+
 	if write {
 		// Do not wrap the gRPC status error. The API server would otherwise return this internal status
 		// to its own client.

@@ -50,6 +50,7 @@ func serverInterceptors(node string, log *slog.Logger) []grpc.ServerOption {
 		}
 		return nil
 	}
+
 	return []grpc.ServerOption{
 		grpc.UnaryInterceptor(func(
 			ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler,

@@ -96,6 +96,7 @@ func (l *link) use(path Path) (err error) {
 	r := &route{path: path, suspected: make(chan struct{}, 1), directWorks: make(chan struct{}, 1)}
 	r.ctx, r.cancel = context.WithCancel(l.ctx)
 	r.raft, r.closeRaft = context.WithCancel(l.ctx)
+
 	dial := func(ctx context.Context, _ string) (net.Conn, error) { return l.dial(ctx, r) }
 	if r.client, err = connectClient(l.node, l.addr, dial, withTargetNode(l.node)...); err != nil {
 		r.cancel()
@@ -103,13 +104,16 @@ func (l *link) use(path Path) (err error) {
 		return err
 	}
 	r.client.meta = &l.pool.meta
+
 	if old := l.route.Swap(r); old != nil {
 		old.cancel()
 	}
+
 	l.tasks.Go(func() {
 		<-r.ctx.Done()
 		l.drain(r)
 	})
+
 	if l.pool.cfg.Self != nil {
 		l.tasks.Go(func() {
 			for ; r.ctx.Err() == nil; _ = wait.Sleep(r.ctx, retryInterval) {
@@ -119,6 +123,7 @@ func (l *link) use(path Path) (err error) {
 		})
 		l.tasks.Go(func() { l.checkDirectPath(r) })
 	}
+
 	return nil
 }
 
@@ -205,8 +210,10 @@ func (l *link) serveControl(r *route) {
 	defer conn.Close()
 	defer closeOnDone(r.ctx, conn)()
 	defer closeOnDone(r.client.liveness.responsive.Load().ctx, conn)()
+
 	r.connected.Store(true)
 	defer r.connected.Store(false)
+
 	for request := make([]byte, 1); ; {
 		if _, err := conn.Read(request); err != nil {
 			return
@@ -326,8 +333,10 @@ func (l *link) findPath(ctx context.Context, current Path) (Path, bool) {
 	for _, i := range rand.Perm(len(relays))[:min(len(relays), maxRelays)] {
 		paths = append(paths, Path{Relay: relays[i]})
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	working := make(chan Path, len(paths))
 	var pings sync.WaitGroup
 	for _, path := range paths {
@@ -343,6 +352,7 @@ func (l *link) findPath(ctx context.Context, current Path) (Path, bool) {
 	}
 	pings.Wait()
 	close(working)
+
 	path, ok := <-working
 	return path, ok
 }

@@ -94,6 +94,7 @@ func (l *liveness) probe(ctx context.Context) error {
 		_, err := healthpb.NewHealthClient(l.conn).Check(ctx, &healthpb.HealthCheckRequest{})
 		result <- err
 	}()
+
 	for i := range probeIntervals {
 		select {
 		case err := <-result:
@@ -104,6 +105,7 @@ func (l *liveness) probe(ctx context.Context) error {
 			signal(l.late)
 		}
 	}
+
 	l.confirmed.Store(false)
 	l.responsive.Load().end()
 	return <-result

@@ -34,10 +34,12 @@ func (c *Client) LookupVersioned(
 	if err != nil {
 		return err
 	}
+
 	r := res.GetLookup()
 	if err := cmp.Or(c.checkLen(len(r.GetApplied()), len(qs)), c.checkLen(len(r.GetChanged()), len(qs))); err != nil {
 		return err
 	}
+
 	for i := range qs {
 		versions[i] = graph.ReadVersion{
 			Timeline: graph.Timeline(r.Timeline),
@@ -55,6 +57,7 @@ func lookupsToProto(qs []graph.Lookup) *peerv1.LookupRequest {
 		VertexIds: make([]uint64, n),
 		Neighbors: make([]uint64, n),
 	}
+
 	for i := range qs {
 		q := &qs[i]
 		req.Selectors[i] = uint64(q.Kind) | uint64(q.List.Dir)<<8 | uint64(q.Limit)<<9 |
@@ -62,6 +65,7 @@ func lookupsToProto(qs []graph.Lookup) *peerv1.LookupRequest {
 		if q.AllVariants {
 			req.Selectors[i] |= allVariantsBit
 		}
+
 		req.VertexIds[i], req.Neighbors[i] = q.List.Vertex.ID, q.Neighbor
 		if q.Key != "" {
 			if req.Keys == nil {
@@ -70,6 +74,7 @@ func lookupsToProto(qs []graph.Lookup) *peerv1.LookupRequest {
 			req.Keys[uint32(i)] = []byte(q.Key)
 		}
 	}
+
 	return req
 }
 
@@ -81,11 +86,13 @@ func (c *Client) lookup(
 	if err != nil {
 		return nil, err
 	}
+
 	r := res.GetLookup()
 	err = cmp.Or(c.checkLen(len(r.GetFound()), n), c.checkLen(len(r.GetValues()), n), c.checkLen(len(r.GetTimes()), n))
 	if err != nil {
 		return nil, err
 	}
+
 	for i := range n {
 		results[i] = graph.LookupResult{
 			Found: r.Found[i],
@@ -104,6 +111,7 @@ func serveLookup(
 	if len(req.GetVertexIds()) != n || len(req.GetNeighbors()) != n {
 		return nil, graph.Invalidf("selectors", "as many as vertex_ids and peers", "the list has %d elements", n)
 	}
+
 	qs := make([]graph.Lookup, n)
 	results := make([]graph.LookupResult, n)
 	for i, s := range req.GetSelectors() {
@@ -118,9 +126,11 @@ func serveLookup(
 			List:        graph.ListKey{Vertex: vertex, Type: graph.EdgeType(s >> 32), Dir: graph.Direction(s >> 8 & 1)},
 		}
 	}
+
 	if req.GetVersioned() {
 		return serveVersionedLookup(ctx, local, qs, results)
 	}
+
 	token, err := local.Lookup(ctx, ro, qs, windowFromProto(req.GetWindow()), results)
 	if err != nil {
 		return nil, err

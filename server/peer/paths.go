@@ -109,6 +109,7 @@ func (p *Pool) dialPath(ctx context.Context, node string, path Path) (net.Conn, 
 		}
 		return conn, nil
 	}
+
 	addr := p.cfg.Address(node)
 	if addr == "" {
 		return nil, errUnknownAddress(node)
@@ -211,10 +212,12 @@ func (p *Pool) relay(ctx context.Context, conn net.Conn, target string) {
 		return
 	}
 	defer closeOnDone(ctx, onward)()
+
 	pipe := func(dst, src net.Conn) {
 		_, _ = io.Copy(dst, src)
 		_, _ = dst.Close(), src.Close()
 	}
+
 	respond(conn, nil) // If this fails, so do the copies.
 	done := make(chan struct{})
 	go func() {

@@ -64,6 +64,7 @@ func (p *Pool) link(node string) (*link, error) {
 	if addr == "" {
 		return nil, errUnknownAddress(node)
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.links == nil {
@@ -72,6 +73,7 @@ func (p *Pool) link(node string) (*link, error) {
 	if l := p.links[node]; l != nil && l.addr == addr {
 		return l, nil
 	}
+
 	p.removeLocked(node)
 	l, err := newLink(p, node, addr)
 	if err == nil {

@@ -14,9 +14,11 @@ func serveRead(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.R
 	if err != nil {
 		return nil, err
 	}
+
 	switch body := req.GetBody().(type) {
 	case *peerv1.Request_Lookup:
 		return serveLookup(ctx, local, ro, body.Lookup)
+
 	case *peerv1.Request_ListEdges:
 		r := body.ListEdges
 		page, err := local.ListEdges(ctx, ro, graph.ListQuery{
@@ -39,26 +41,33 @@ func serveRead(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.R
 				NeighborTypes: convertAll[uint32](page.NeighborTypes),
 			},
 		}, err
+
 	case *peerv1.Request_ReadLists:
 		runs := make([]graph.ListRun, len(body.ReadLists.GetReads()))
 		token, err := local.ReadLists(ctx, ro, mapSlice(body.ReadLists.GetReads(), listReadFromProto), runs)
 		return &peerv1.Response{Token: token.Encode(), Runs: mapSlice(runs, listRunToProto)}, err
+
 	case *peerv1.Request_FindNeighbors:
 		r := body.FindNeighbors
 		found := make([]graph.FoundNeighbors, len(r.GetLists()))
 		token, err := local.FindNeighbors(ctx, ro, mapSlice(r.GetLists(), listKeyFromProto), r.GetNeighbors(), found)
 		return &peerv1.Response{Token: token.Encode(), Found: mapSlice(found, foundNeighborsToProto)}, err
+
 	case *peerv1.Request_LookupIds:
 		return serveLookupIDs(ctx, local, ro.Level, body.LookupIds)
+
 	case *peerv1.Request_LookupStrings:
 		return serveLookupStrings(ctx, local, ro.Level, body.LookupStrings)
+
 	case *peerv1.Request_ShardRanking:
 		return serveShardRanking(ctx, local, body.ShardRanking)
+
 	case *peerv1.Request_ReadFills:
 		fills := make([]graph.Fill, len(body.ReadFills.GetFills()))
 		err := local.ReadFills(ctx, mapSlice(body.ReadFills.GetFills(), fillRequestFromProto), fills)
 		return &peerv1.Response{Fills: mapSlice(fills, fillToProto)}, err
 	}
+
 	return nil, errUnsupportedRequest
 }
 
@@ -93,6 +102,7 @@ func (c *Client) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 	if err != nil {
 		return graph.ListPage{}, err
 	}
+
 	page := graph.ListPage{
 		Edges:         mapSlice(res.GetPage().GetEdges(), edgeFromProto),
 		Next:          res.GetPage().GetNextPageToken(),
@@ -116,6 +126,7 @@ func (c *Client) ReadLists(
 	if err := c.checkLen(len(res.GetRuns()), len(reads)); err != nil {
 		return nil, err
 	}
+
 	for i, r := range res.GetRuns() {
 		if err := c.checkLen(len(r.GetTimes()), len(r.GetNeighbors())); err != nil {
 			return nil, err
@@ -133,6 +144,7 @@ func (c *Client) ReadLists(
 			runs[i].NeighborTypes = convertAll[graph.VertexType](r.GetNeighborTypes())
 		}
 	}
+
 	return c.token(res.GetToken())
 }
 
@@ -151,6 +163,7 @@ func (c *Client) FindNeighbors(
 	if err := c.checkLen(len(res.GetFound()), len(lists)); err != nil {
 		return nil, err
 	}
+
 	for i, f := range res.GetFound() {
 		at := deltaDecode(f.GetAt())
 		if err := c.checkLen(len(f.GetTimes()), len(at)); err != nil {
@@ -161,8 +174,10 @@ func (c *Client) FindNeighbors(
 				return nil, c.checkLen(int(k)+1, len(neighbors))
 			}
 		}
+
 		found[i] = graph.FoundNeighbors{Indexes: at, Times: deltaDecode(f.GetTimes())}
 	}
+
 	return c.token(res.GetToken())
 }
 
@@ -170,6 +185,7 @@ func (c *Client) FindNeighbors(
 // stream only if the response will be small.
 func (c *Client) ReadFills(ctx context.Context, requests []graph.FillRequest, fills []graph.Fill) error {
 	req := &peerv1.ReadFillsRequest{Fills: mapSlice(requests, fillRequestToProto)}
+
 	call := c.call
 	edges := 0
 	for i := range requests {
@@ -178,6 +194,7 @@ func (c *Client) ReadFills(ctx context.Context, requests []graph.FillRequest, fi
 	if edges > graph.MaxPageSize {
 		call = c.callUnbatched
 	}
+
 	res, err := call(ctx, false,
 		&peerv1.Request{Class: peerv1.Request_READ, Body: &peerv1.Request_ReadFills{ReadFills: req}})
 	if err != nil {
@@ -186,6 +203,7 @@ func (c *Client) ReadFills(ctx context.Context, requests []graph.FillRequest, fi
 	if err := c.checkLen(len(res.GetFills()), len(requests)); err != nil {
 		return err
 	}
+
 	for i, e := range res.GetFills() {
 		if fills[i], err = c.fillFromProto(&requests[i], e); err != nil {
 			return err

@@ -24,14 +24,17 @@ func (c *Client) exchangeSchema(
 	if c.meta != nil {
 		meta = c.meta.Load()
 	}
+
 	req.SchemaRevision = graph.SchemaRevisionFrom(ctx)
 	if meta != nil {
 		req.SchemaRevision = cmp.Or(req.SchemaRevision, meta.Schema().Revision())
 	}
+
 	res, err := send()
 	if err != nil || len(res.GetSchema()) == 0 {
 		return res, err
 	}
+
 	schema, err := graph.DecodeSchema(res.GetSchema())
 	if err != nil {
 		return nil, &remoteError{c.node, "malformed response: " + err.Error(), graph.ErrConnectionLost}

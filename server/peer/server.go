@@ -127,6 +127,7 @@ func (p *Server) Serve(s Services) {
 	if s.Pool != nil {
 		s.Pool.server.Store(p)
 	}
+
 	p.grpc = grpc.NewServer(append(serverInterceptors(s.NodeID, p.log),
 		grpc.ForceServerCodecV2(protocodec.GRPC{}),
 		grpc.MaxRecvMsgSize(maxMessageBytes), grpc.MaxSendMsgSize(maxMessageBytes),
@@ -135,6 +136,7 @@ func (p *Server) Serve(s Services) {
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 	)...)
 	healthpb.RegisterHealthServer(p.grpc, health.NewServer()) // for liveness probes
+
 	calls := &callsServer{
 		local:    s.Local,
 		meta:     s.Meta,
@@ -148,6 +150,7 @@ func (p *Server) Serve(s Services) {
 	peerv1.RegisterCallsServer(p.grpc, calls)
 	peerv1.RegisterCallsServer(mux, calls)
 	pb.RegisterMultiplexerServer(p.grpc, mux)
+
 	peerv1.RegisterCheckServer(p.grpc, &checkServer{local: s.Local})
 	peerv1.RegisterBackupServer(p.grpc, &backupServer{local: s.Local})
 	peerv1.RegisterCacheServer(p.grpc, &cacheServer{admin: s.Cache})
@@ -158,6 +161,7 @@ func (p *Server) Serve(s Services) {
 	if s.Sink != nil {
 		pb.RegisterSinkServer(p.grpc, s.Sink)
 	}
+
 	p.serveGRPC(p.grpc)
 }
 
@@ -222,9 +226,11 @@ func (p *Server) route(conn net.Conn) {
 		_ = conn.Close()
 		return
 	}
+
 	if accepted := connlimit.From(conn); accepted != nil { // A reverse connection was dialed, not accepted.
 		accepted.MarkAuthenticated() // With TLS, the read has verified the certificate.
 	}
+
 	first := peeked.peeked
 	switch s := p.services.Load(); {
 	case p.running.Err() != nil:
@@ -341,10 +347,12 @@ func (d dialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil || d.tls == nil {
 		return conn, err
 	}
+
 	config := d.tls()
 	if config == nil {
 		return conn, nil
 	}
+
 	secure := tls.Client(conn, config)
 	if err := secure.HandshakeContext(ctx); err != nil {
 		return nil, errors.Join(err, conn.Close())

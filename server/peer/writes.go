@@ -21,15 +21,19 @@ func serveWrite(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.
 		}
 		results, token, err := local.Mutate(ctx, ms, graph.Wait(r.GetWait()))
 		return &peerv1.Response{Token: token.Encode(), Mutations: mapSlice(results, mutationResultToProto)}, err
+
 	case *peerv1.Request_EditCounters:
 		es := mapSlice(body.EditCounters.GetEdits(), counterEditFromProto)
 		results, err := local.EditCounters(ctx, es)
 		return &peerv1.Response{Edits: mapSlice(results, editResultToProto)}, err
+
 	case *peerv1.Request_InternIds:
 		return serveInternIDs(ctx, local, body.InternIds)
+
 	case *peerv1.Request_Deliver:
 		ack, err := local.Deliver(ctx, body.Deliver.GetTo(), body.Deliver.GetDelivery())
 		return &peerv1.Response{Ack: ack}, err
+
 	case *peerv1.Request_ChangeVertex:
 		r := body.ChangeVertex
 		v := graph.Vertex{Type: graph.VertexType(r.GetVertexType()), ID: r.GetVertexId()}
@@ -47,6 +51,7 @@ func serveWrite(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.
 		})
 		return &peerv1.Response{Job: vertexJobToProto(job)}, err
 	}
+
 	return nil, errUnsupportedRequest
 }
 
@@ -63,14 +68,17 @@ func (c *Client) Mutate(
 	if len(ms) > 0 {
 		req.Single = ms[0].Single
 	}
+
 	res, err := c.write(ctx, &peerv1.Request{Body: &peerv1.Request_Mutate{Mutate: req}})
 	if err != nil {
 		return nil, nil, err
 	}
+
 	token, err := c.token(res.GetToken())
 	if err := cmp.Or(err, c.checkLen(len(res.GetMutations()), len(ms))); err != nil {
 		return nil, nil, err
 	}
+
 	results := make([]graph.MutationResult, len(ms))
 	for i, r := range res.GetMutations() {
 		results[i] = graph.MutationResult{
@@ -85,6 +93,7 @@ func (c *Client) Mutate(
 			return nil, nil, err
 		}
 	}
+
 	return results, token, nil
 }
 
@@ -98,6 +107,7 @@ func (c *Client) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 	if err := c.checkLen(len(res.GetEdits()), len(es)); err != nil {
 		return nil, err
 	}
+
 	return mapSlice(res.GetEdits(), func(r *peerv1.EditResult) graph.EditResult {
 		return graph.EditResult{
 			EditResult: counter.EditResult{
@@ -138,6 +148,7 @@ func (c *Client) VertexJob(ctx context.Context, req graph.JobRequest) (graph.Ver
 		WriterHigh: binary.BigEndian.Uint64(req.ID.Writer[:]),
 		WriterLow:  binary.BigEndian.Uint64(req.ID.Writer[8:]),
 	}
+
 	res, err := c.call(ctx, req.Op != graph.VertexGet,
 		&peerv1.Request{Class: peerv1.Request_WRITE, Body: &peerv1.Request_ChangeVertex{ChangeVertex: body}})
 	return vertexJobFromProto(res.GetJob()), err

@@ -25,6 +25,7 @@ func loadDisk(dataDir, tempDir string) (*disk, error) {
 	if dataDir == "" {
 		return &disk{stores: pebbletest.NewCrashFS()}, nil
 	}
+
 	workDir, err := os.MkdirTemp(tempDir, "process-")
 	if err != nil {
 		return nil, err
@@ -33,6 +34,7 @@ func loadDisk(dataDir, tempDir string) (*disk, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	files, err := readFiles(dataDir)
 	if err != nil {
 		return nil, err
@@ -42,6 +44,7 @@ func loadDisk(dataDir, tempDir string) (*disk, error) {
 			return nil, err
 		}
 	}
+
 	synced := stores.PowerLoss(0, 100)
 	return &disk{dataDir: dataDir, workDir: workDir, stores: synced}, writeFiles(workDir, files)
 }
@@ -85,11 +88,13 @@ func readFiles(dir string) (map[string]string, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	files := map[string]string{}
 	for _, e := range entries {
 		if e.IsDir() {
 			continue
 		}
+
 		b, err := os.ReadFile(filepath.Join(dir, e.Name()))
 		if errors.Is(err, fs.ErrNotExist) { // The file has just been renamed.
 			return readFiles(dir)
@@ -99,6 +104,7 @@ func readFiles(dir string) (map[string]string, error) {
 		}
 		files[e.Name()] = string(b)
 	}
+
 	return files, nil
 }
 

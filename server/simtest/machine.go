@@ -81,6 +81,7 @@ func (m *Machine) Start() *Process {
 	if err != nil {
 		c.t.Fatalf("load the disk of node %s: %v", m.Name, err)
 	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	p := &Process{
 		machine:  m,
@@ -90,6 +91,7 @@ func (m *Machine) Start() *Process {
 		started:  make(chan struct{}),
 		exited:   make(chan struct{}),
 	}
+
 	cfg.DataDir, cfg.Host.FS = d.workDir, d.fs()
 	cfg.Host.Listen = p.endpoint.listen
 	cfg.Host.Dial = p.endpoint.dial
@@ -101,6 +103,7 @@ func (m *Machine) Start() *Process {
 	if m.Log != nil {
 		cfg.Host.Logger = node.NewLogger(cfg, processLog{m.Log, p.exited})
 	}
+
 	m.process.Store(p)
 	c.running.Go(func() {
 		p.exit(p.run(ctx, cfg), false, 100)

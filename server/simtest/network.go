@@ -153,10 +153,12 @@ func (e *endpoint) listen(_, addr string) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	l := &listener{owner: e, addr: net.TCPAddrFromAddrPort(parsed), changed: sync.NewCond(&n.mu)}
 	if parsed.Port() == 0 {
 		l.addr = n.freeAddr()
 	}
+
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if e.closed {
@@ -165,6 +167,7 @@ func (e *endpoint) listen(_, addr string) (net.Listener, error) {
 	if old := n.listeners[l.addr.String()]; old != nil && old.isOpen() {
 		return nil, socketError("listen", syscall.EADDRINUSE)
 	}
+
 	n.listeners[l.addr.String()] = l
 	return l, nil
 }
@@ -175,6 +178,7 @@ func (e *endpoint) dial(ctx context.Context, addr string) (net.Conn, error) {
 		if err := wait.Sleep(ctx, pause); err != nil {
 			return nil, socketError("dial", err)
 		}
+
 		if c, err := e.connect(addr); c != nil || err != nil {
 			return c, err
 		}
@@ -186,10 +190,12 @@ func (e *endpoint) connect(addr string) (net.Conn, error) {
 	n := e.network
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	l := n.listeners[addr]
 	if e.closed || l == nil {
 		return nil, socketError("dial", syscall.ECONNREFUSED)
 	}
+
 	out := n.link(e, l.owner)
 	back := n.link(l.owner, e)
 	if out.Blocked || out.DialBlocked || out.PortBlocked || back.Blocked {
@@ -198,10 +204,12 @@ func (e *endpoint) connect(addr string) (net.Conn, error) {
 	if !l.isOpen() {
 		return nil, socketError("dial", syscall.ECONNREFUSED)
 	}
+
 	dialed := newConn(e, &net.TCPAddr{IP: l.addr.IP, Port: 1024 + rand.N(30000)})
 	accepted := newConn(l.owner, l.addr)
 	dialed.peer, accepted.peer = accepted, dialed
 	accepted.accepted = true
+
 	l.backlog = append(l.backlog, accepted)
 	l.changed.Signal()
 	return dialed, nil

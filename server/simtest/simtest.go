@@ -47,10 +47,13 @@ func Run(t *testing.T, test func(*testing.T, *Cluster)) {
 		// run timers at once (https://go.dev/issue/78156). It finds races with one thread too.
 		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	}
+
 	emptyPools()
 	defer emptyPools()
+
 	var ticks atomic.Int64
 	defer watchClock(&ticks)()
+
 	now := time.Now().Round(0)
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(now))
@@ -144,9 +147,11 @@ func (c *Cluster) Start(nodes int, configure func(i int, cfg *node.Config)) []*M
 		if configure != nil {
 			configure(i, &m.Config)
 		}
+
 		m.Start()
 		machines = append(machines, m)
 	}
+
 	for _, m := range machines {
 		if err := m.Process().WaitReady(); err != nil {
 			c.t.Fatalf("node %s is not ready: %v", m.Name, err)

@@ -46,9 +46,11 @@ func (a *attempt) run(ctx context.Context) (err error) {
 		return err
 	}
 	defer a.writer.Close()
+
 	if err := a.loadCheckpoint(ctx); err != nil {
 		return err
 	}
+
 	if a.at.Pending {
 		err = a.startGeneration(ctx, a.at.Start)
 	} else {
@@ -56,6 +58,7 @@ func (a *attempt) run(ctx context.Context) (err error) {
 		a.generation = a.at.Generation
 		err = a.publish(ctx, nil, a.at)
 	}
+
 	for err == nil {
 		var start Start
 		if start, err = a.check(ctx); start != "" {
@@ -76,16 +79,19 @@ func (a *attempt) loadCheckpoint(ctx context.Context) error {
 		if err != nil && !stopped && !waiting {
 			return err
 		}
+
 		if r := a.request; r != nil && (stopped || r.force) {
 			a.at.Start = r.start
 			a.at.Pending = true
 			return nil
 		}
+
 		a.request.reply(false, nil)
 		a.request = nil
 		if !waiting {
 			return err
 		}
+
 		a.progress.setState(health.SinkWaiting, err)
 		if wait.Sleep(ctx, pollInterval) != nil {
 			return ctx.Err()
@@ -136,6 +142,7 @@ func (a *attempt) publishChanges(ctx context.Context, last graph.Position) error
 	if err != nil {
 		return err
 	}
+
 	cursor := a.at.cursor()
 	from, to, err := cursor.Advance(b, min(last, b.Through))
 	if err != nil {
@@ -144,6 +151,7 @@ func (a *attempt) publishChanges(ctx context.Context, last graph.Position) error
 	if b.Through == a.at.Position {
 		readAt = time.Now()
 	}
+
 	schema, err := a.schema()
 	if err != nil {
 		return err
@@ -151,12 +159,14 @@ func (a *attempt) publishChanges(ctx context.Context, last graph.Position) error
 	changes := slices.DeleteFunc(b.Changes[from:to], func(c graph.Change) bool {
 		return c.Kind != graph.SlotsMoved && !new(watch.Filter).Matches(schema, &c)
 	})
+
 	for more := true; more; more = len(changes) > 0 {
 		part, end := changelog.Cut(changes, maxBatch, cursor.After)
 		events, err := a.events(ctx, schema, part)
 		if err != nil {
 			return err
 		}
+
 		next := a.at
 		next.Position = end
 		changes = changes[len(part):]
@@ -164,6 +174,7 @@ func (a *attempt) publishChanges(ctx context.Context, last graph.Position) error
 			return err
 		}
 	}
+
 	if b.More() || b.Through > last {
 		a.progress.published(a.at.Position, time.Time{})
 	} else {

@@ -156,6 +156,7 @@ func edgeOf(s *graph.Schema, c *graph.Change) (*Edge, error) {
 	def, _ := s.EdgeTypeByID(c.List.Type)
 	a, err := graph.DecodeAttributes(c.Edge.Props)
 	old, oldErr := graph.DecodeAttributes(c.OldProps)
+
 	e := &Edge{
 		Src:           vertexName(s, c.List.Vertex, c.StringID),
 		Type:          def.Name,

@@ -33,6 +33,7 @@ func (a *attempt) check(ctx context.Context) (Start, error) {
 		return "", nil
 	}
 	a.checkedAt = time.Now()
+
 	if a.origin != nil && a.at.Since < a.origin.Base {
 		// The generation began in the parent's events, which are only known to exist while the parent
 		// continues it. A parent that publishes a GAP reports the missing data itself.
@@ -44,6 +45,7 @@ func (a *attempt) check(ctx context.Context) (Start, error) {
 			return StartSnapshot, nil
 		}
 	}
+
 	trimmed, err := a.writer.Trimmed(ctx, a.generation)
 	if err == nil {
 		a.reportMissing(trimmed)
@@ -71,6 +73,7 @@ func (a *attempt) startGeneration(ctx context.Context, start Start) error {
 	if start == StartOldest && !hasWholeHistory(a.shard, head) { // The shard was split or trimmed in the meantime.
 		start = a.cfg.Start
 	}
+
 	id := snapshot.ID{Backup: rand.Uint64(), Shard: a.shard}
 	from := snapshot.Info{Timeline: head.Timeline, Owners: head.Owners}
 	switch start {
@@ -85,16 +88,19 @@ func (a *attempt) startGeneration(ctx context.Context, start Start) error {
 	if from.Timeline != a.timeline {
 		return errRestored
 	}
+
 	for !a.at.Pending && a.at.Position < from.Position {
 		err := errors.Join(a.publishChanges(ctx, from.Position), a.cfg.Snapshots.KeepSnapshots(ctx, id.Backup, true))
 		if err != nil {
 			return err
 		}
 	}
+
 	slots := graph.Owners(from.Owners).OfShard(a.shard)
 	if err := a.claimGeneration(ctx, start, slots); err != nil {
 		return err
 	}
+
 	switch start {
 	case StartNow:
 		return a.finishStart(ctx, a.control(Gap, from.Position, slots), from.Position)
@@ -110,6 +116,7 @@ func (a *attempt) claimGeneration(ctx context.Context, start Start, slots *graph
 	if slots == nil {
 		return fmt.Errorf("the shard owns no slots yet: %w", graph.ErrNotFresh)
 	}
+
 	schema, err := a.schema()
 	if err != nil {
 		return err
@@ -117,6 +124,7 @@ func (a *attempt) claimGeneration(ctx context.Context, start Start, slots *graph
 	if err := a.checkRelatives(ctx); err != nil {
 		return err
 	}
+
 	last, err := a.writer.LastGeneration(ctx)
 	if err != nil {
 		return err
@@ -125,6 +133,7 @@ func (a *attempt) claimGeneration(ctx context.Context, start Start, slots *graph
 	a.position = 0
 	a.index = 0
 	a.snapshotBatches = 0
+
 	pending := Checkpoint{
 		Timeline:   a.timeline,
 		Generation: a.generation,
@@ -135,6 +144,7 @@ func (a *attempt) claimGeneration(ctx context.Context, start Start, slots *graph
 	if err := a.publish(ctx, nil, pending); err != nil {
 		return err
 	}
+
 	head, err := a.head(ctx)
 	if err != nil {
 		return err
@@ -142,12 +152,14 @@ func (a *attempt) claimGeneration(ctx context.Context, start Start, slots *graph
 	if head.Timeline != a.timeline {
 		return errRestored
 	}
+
 	if start == StartSnapshot {
 		a.progress.setState(health.SinkSnapshot, nil)
 	} else {
 		a.progress.setState(health.SinkStarting, nil)
 	}
 	a.request.reply(true, nil)
+
 	if now := head.Owners.OfShard(a.shard); now == nil || *now != *slots {
 		return ErrConflict // The new shard of a split may already have started a generation with a lower number.
 	}

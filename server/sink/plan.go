@@ -64,6 +64,7 @@ func plan(
 	case own != nil:
 		return Checkpoint{}, errRestored
 	}
+
 	// This shard has no usable checkpoint, but another cluster may have used the destination. Every
 	// cluster has shard 0, so its checkpoint reveals that case.
 	first, err := r.Checkpoint(ctx, 0)
@@ -75,6 +76,7 @@ func plan(
 	case hasWholeHistory(shard, head):
 		start = StartOldest
 	}
+
 	return Checkpoint{Start: start, Pending: true}, nil
 }
 
@@ -111,6 +113,7 @@ func planChild(ctx context.Context, r checkpointReader, own *Checkpoint, head *c
 	if err != nil {
 		return Checkpoint{}, err
 	}
+
 	base := head.Origin.Base
 	// A pending checkpoint has no positions yet.
 	started := parent != nil && parent.Timeline == head.Timeline && !parent.Pending
@@ -124,6 +127,7 @@ func planChild(ctx context.Context, r checkpointReader, own *Checkpoint, head *c
 	case parent.Since >= base:
 		return Checkpoint{Start: parent.Start, Pending: true}, nil
 	}
+
 	inherited := *parent
 	inherited.Position = base
 	return inherited, checkContinues(inherited, head)

@@ -76,17 +76,20 @@ func (s *Sink) Run(ctx context.Context) {
 func (s *Sink) reconcile(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	leading := map[uint32]bool{}
 	for _, c := range s.cfg.Source.LeaderShards() {
 		leading[c.Shard] = true
 		if s.workers[c.Shard] != nil {
 			continue
 		}
+
 		ctx, cancel := context.WithCancel(ctx)
 		w := s.newWorker(c.Shard, cancel)
 		s.workers[c.Shard] = w
 		s.wg.Go(func() { w.run(ctx) })
 	}
+
 	for id, w := range s.workers { // any order: workers are independent
 		if !leading[id] {
 			w.cancel()

@@ -37,6 +37,7 @@ func (a *attempt) publishPage(
 	if err != nil {
 		return err
 	}
+
 	for batch := range slices.Chunk(changes, maxBatch) {
 		events, err := a.events(ctx, schema, batch)
 		if err != nil {
@@ -45,15 +46,18 @@ func (a *attempt) publishPage(
 		for i := range events {
 			events[i].Snapshot = true
 		}
+
 		if err := a.publish(ctx, events, a.at); err != nil {
 			return err
 		}
+
 		// A slow destination must not let the snapshot expire within a page.
 		if err := a.cfg.Snapshots.KeepSnapshots(ctx, id.Backup, true); err != nil {
 			return err
 		}
 		a.countSnapshotBatch()
 	}
+
 	a.countSnapshotBatch() // Skipping inverse edges is progress too.
 	return ctx.Err()
 }
@@ -80,11 +84,13 @@ func pageChanges(schema *graph.Schema, info *snapshot.Info, page *snapshot.Expor
 		if err := schema.Covers(&c); err != nil {
 			return nil, err
 		}
+
 		def, _ := schema.EdgeTypeByID(e.Type)
 		c.List = def.ForwardList(e.Src)
 		c.Slot = graph.SlotOf(c.List.Vertex)
 		changes = append(changes, c)
 	}
+
 	for _, c := range page.Counters {
 		changes = append(changes, graph.Change{
 			Position:   info.Position,
@@ -97,5 +103,6 @@ func pageChanges(schema *graph.Schema, info *snapshot.Info, page *snapshot.Expor
 			ExpireAt:   c.ExpireAt,
 		})
 	}
+
 	return changes, nil
 }

@@ -137,11 +137,13 @@ func (w *worker) waitAfter(ctx context.Context, err error, timeline graph.Timeli
 		_ = wait.Sleep(ctx, conflictRetryDelay)
 		return
 	}
+
 	w.cfg.OnError(fmt.Errorf("shard %d: %w", w.shard, err))
 	switch {
 	case errors.Is(err, errRestored):
 		w.progress.setState(health.SinkRestored, err)
 		<-ctx.Done()
+
 	case errors.Is(err, errTrimmed):
 		w.progress.setState(health.SinkTrimmed, err)
 		// A restore empties the change log before it changes the timeline. Check for the new timeline,
@@ -151,6 +153,7 @@ func (w *worker) waitAfter(ctx context.Context, err error, timeline graph.Timeli
 				return
 			}
 		}
+
 	default:
 		w.failed.Inc()
 		w.progress.setState(health.SinkRetrying, err)

@@ -19,10 +19,12 @@ func Cached(name string, fill func(dir string) error) (string, error) {
 	if err := os.MkdirAll(cache, 0o755); err != nil {
 		return "", err
 	}
+
 	home := filepath.Join(cache, name)
 	if _, err := os.Stat(home); err == nil {
 		return home, nil
 	}
+
 	// The lock keeps the tests of several packages from downloading the same files at once.
 	lock, err := os.Open(cache)
 	if err != nil {
@@ -32,9 +34,12 @@ func Cached(name string, fill func(dir string) error) (string, error) {
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return "", fmt.Errorf("lock %s: %w", cache, err)
 	}
+
+	// Another process may have filled the directory while this one waited for the lock.
 	if _, err := os.Stat(home); err == nil {
 		return home, nil
 	}
+
 	dir := home + ".partial"
 	if err := os.RemoveAll(dir); err != nil {
 		return "", err
@@ -42,6 +47,7 @@ func Cached(name string, fill func(dir string) error) (string, error) {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return "", err
 	}
+
 	if err := fill(dir); err != nil {
 		return "", err
 	}

@@ -93,11 +93,13 @@ func ReadStatus(t testing.TB, lines <-chan string, exited <-chan struct{}) *Stat
 	case <-time.After(statusTimeout):
 		t.Fatalf("lianad printed no status line within %v", statusTimeout)
 	}
+
 	rest, ready := strings.CutPrefix(line, "liana ready ")
 	rest, waiting := strings.CutPrefix(rest, "liana waiting ")
 	if !ready && !waiting {
 		t.Fatalf("lianad printed %q, want a status line", line)
 	}
+
 	status := &Status{Ready: ready, Fields: map[string]string{}}
 	for field := range strings.FieldsSeq(rest) {
 		name, value, _ := strings.Cut(field, "=")

@@ -56,6 +56,7 @@ func (p *Process) Start(t testing.TB, cmd *exec.Cmd) {
 	if p.Running() {
 		t.Fatalf("%v is still running: kill it before starting it again", p.Cmd)
 	}
+
 	if cmd.Stdout == nil {
 		cmd.Stdout = &p.Log
 	}
@@ -66,6 +67,7 @@ func (p *Process) Start(t testing.TB, cmd *exec.Cmd) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	p.Cmd = cmd
 	p.exited = make(chan struct{})
 	go func() {

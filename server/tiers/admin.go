@@ -146,6 +146,7 @@ func (a *Admin) hottest(ctx context.Context, req *peerv1.HotKeysRequest) (top []
 func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, error) {
 	top, unreachable := a.hottest(ctx, &peerv1.HotKeysRequest{Limit: uint32(n)})
 	out := &pb.ListHotKeysResponse{UnreachableNodes: unreachable}
+
 	s := a.Graph.Meta().Schema()
 	var named []graph.Vertex
 	for _, h := range top {
@@ -157,6 +158,7 @@ func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 	if err != nil {
 		return nil, err
 	}
+
 	for _, h := range top {
 		id := pb.FormatID(h.Key.Vertex.ID)
 		if s.StringIDs(h.Key.Vertex.Type) {
@@ -164,6 +166,7 @@ func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 				continue // The reads were for an ID that has never been written.
 			}
 		}
+
 		stringPeers := false
 		k := &pb.HotKey{Vertex: &pb.Vertex{Type: s.VertexTypeName(h.Key.Vertex.Type), Id: id}, Reads: h.Count}
 		if h.Key.Kind == cache.KindRow {
@@ -179,14 +182,17 @@ func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 				stringPeers = s.StringIDs(def.OppositeList(h.Key.List(), 0).Vertex.Type)
 			}
 		}
+
 		if h.Key.Kind == cache.KindChunk {
 			k.Kind = "chunk"
 			if !stringPeers {
 				k.FirstId = h.Key.Chunk * cache.ChunkNeighbors
 			}
 		}
+
 		out.Keys = append(out.Keys, k)
 	}
+
 	return out, nil
 }
 
@@ -203,11 +209,13 @@ func (a *Admin) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) 
 		return nil, fmt.Errorf("%w: this node is not a gateway; send the request to a node with the gateway role",
 			backend.ErrCacheDisabled)
 	}
+
 	top, unreachable := a.hottest(ctx, &peerv1.HotKeysRequest{Limit: uint32(n), HotSet: true})
 	keys := make([]cache.Key, len(top))
 	for i := range top {
 		keys[i] = top[i].Key
 	}
+
 	// Redis accepts entries only for slots that have a header key. After Redis has lost its data,
 	// wait until the shard leaders have recreated the headers.
 	uninitialized := &a.Tier.Stats().Uninitialized
@@ -217,6 +225,7 @@ func (a *Admin) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) 
 		if err != nil || uninitialized.Load() == before || attempt == warmAttempts {
 			return &pb.WarmCacheResponse{Hot: uint32(len(keys)), Warm: uint32(warm), UnreachableNodes: unreachable}, err
 		}
+
 		if err := wait.Sleep(ctx, warmRetryDelay); err != nil {
 			return nil, err
 		}
@@ -250,6 +259,7 @@ func (a *Admin) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
 			}
 			out.Nodes = append(out.Nodes, n)
 		})
+
 	slices.SortFunc(out.Nodes, func(a, b *pb.NodeCacheStats) int { return cmp.Compare(a.GetNode(), b.GetNode()) })
 	return out, nil
 }

@@ -63,12 +63,14 @@ func (f *HotSetFile) save() error {
 	if err != nil || bytes.Equal(b, f.saved) {
 		return err
 	}
+
 	if err := os.WriteFile(f.Path+".tmp", b, 0o600); err != nil {
 		return err
 	}
 	if err := os.Rename(f.Path+".tmp", f.Path); err != nil {
 		return err
 	}
+
 	f.saved = b
 	return nil
 }

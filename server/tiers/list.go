@@ -26,6 +26,7 @@ func (r *Reader) cachedPage(ctx context.Context, ro graph.ReadOptions, q graph.L
 	if err != nil || q.Order != graph.NewestFirst || q.Label != "" || q.Window.Since == q.Window.Until {
 		return graph.ListPage{}, false
 	}
+
 	var first *graph.Token
 	if from != nil {
 		first = from.Token
@@ -33,6 +34,7 @@ func (r *Reader) cachedPage(ctx context.Context, ro graph.ReadOptions, q graph.L
 			return graph.ListPage{}, false
 		}
 	}
+
 	pages := make([]cache.Page, max(1, len(q.NeighborTypes)))
 	if !buildPageQueries(meta.Schema(), &q, from, pages) {
 		return graph.ListPage{}, false
@@ -41,6 +43,7 @@ func (r *Reader) cachedPage(ctx context.Context, ro graph.ReadOptions, q graph.L
 	if !ok {
 		return graph.ListPage{}, false
 	}
+
 	page, more := mergePages(&q, pages)
 	page.Token = token
 	if more {
@@ -65,6 +68,7 @@ func buildPageQueries(s *graph.Schema, q *graph.ListQuery, from *graph.PageCurso
 	if from != nil {
 		page.From = &cache.Edge{Time: from.Time, Neighbor: from.ID}
 	}
+
 	for i := range qs {
 		qs[i] = cache.Page{List: q.List, Query: page}
 	}
@@ -77,6 +81,7 @@ func buildPageQueries(s *graph.Schema, q *graph.ListQuery, from *graph.PageCurso
 			qs[i].Query.From = &cache.Edge{Time: from.Time, Neighbor: from.ID + 1}
 		}
 	}
+
 	return true
 }
 
@@ -91,15 +96,18 @@ func mergePages(q *graph.ListQuery, results []cache.Page) (page graph.ListPage, 
 		}
 		return page, results[0].More
 	}
+
 	total := 0
 	for i := range results {
 		total = total + len(results[i].Edges)
 		more = more || results[i].More
 	}
+
 	skip := int(min(q.Skip, uint64(total)))
 	size := min(q.PageSize, total-skip)
 	page.Edges = make([]edgelist.Edge, 0, size)
 	page.NeighborTypes = make([]graph.VertexType, 0, size)
+
 	isNewer := func(i, j int) bool {
 		byEdge := results[i].Edges[0].Compare(results[j].Edges[0])
 		return cmp.Or(byEdge, cmp.Compare(q.NeighborTypes[i], q.NeighborTypes[j])) > 0
@@ -114,6 +122,7 @@ func mergePages(q *graph.ListQuery, results []cache.Page) (page graph.ListPage, 
 				newest = i
 			}
 		}
+
 		e := results[newest].Edges[0]
 		results[newest].Edges = results[newest].Edges[1:]
 		if n >= skip {
@@ -121,5 +130,6 @@ func mergePages(q *graph.ListQuery, results []cache.Page) (page graph.ListPage, 
 			page.NeighborTypes = append(page.NeighborTypes, q.NeighborTypes[newest])
 		}
 	}
+
 	return page, more || skip+size < total
 }

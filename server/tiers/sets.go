@@ -68,10 +68,12 @@ func (f *filteringLister) FindNeighbors(
 			short.add(l, &found[i])
 		}
 	}
+
 	candidates, cacheToken := f.candidates(ctx, ro, long.lists, neighbors)
 	if len(candidates) == len(neighbors) {
 		return f.Lister.FindNeighbors(ctx, ro, lists, neighbors, found)
 	}
+
 	longToken, err := long.run(ctx, f.Lister, ro, candidates, neighbors)
 	if err != nil {
 		return nil, err
@@ -80,6 +82,7 @@ func (f *filteringLister) FindNeighbors(
 	if err != nil {
 		return nil, err
 	}
+
 	return graph.MergeTokens(f.reader.Meta().Timeline(), cacheToken, longToken, shortToken)
 }
 
@@ -133,11 +136,13 @@ func (s *search) run(
 	if len(s.lists) == 0 || len(candidates) == 0 {
 		return nil, nil
 	}
+
 	found := make([]graph.FoundNeighbors, len(s.lists))
 	token, err := storage.FindNeighbors(ctx, ro, s.lists, candidates, found)
 	if err != nil {
 		return nil, err
 	}
+
 	for i, f := range found {
 		for j, at := range f.Indexes {
 			index, _ := slices.BinarySearch(neighbors, candidates[at])

@@ -12,6 +12,7 @@ func (admin *Admin) LocalStats() []backend.CacheStat {
 	if admin.Reader != nil {
 		f.addGatewayStats(admin)
 	}
+
 	if admin.Feeder != nil {
 		s := admin.Feeder.Stats()
 		f.counter("feeder", "changes_total", "Changes sent to Redis, including retries.", &s.Changes)
@@ -26,6 +27,7 @@ func (admin *Admin) LocalStats() []backend.CacheStat {
 			"Time since Redis was last known to have all changes of the shards that this node leads.",
 			admin.Feeder.Lag().Seconds())
 	}
+
 	return f
 }
 
@@ -66,11 +68,13 @@ func (f *statList) addGatewayStats(admin *Admin) {
 	f.miss("reader", "absent", &r.Loads)
 	f.miss("reader", "freshness_unknown", &r.FreshnessUnknown)
 	f.miss("reader", "not_covered", &r.NotCovered)
+
 	h := admin.Memory.Stats()
 	f.counter("memory", "hits_total", hitsHelp, &h.Hits)
 	f.miss("memory", "absent", &h.Absent)
 	f.miss("memory", "stale", &h.Stale)
 	f.add("memory", "bytes", "Approximate size of the in-memory cache.", float64(admin.Memory.Bytes()))
+
 	t := admin.Tier.Stats()
 	f.counter("redis", "hits_total", hitsHelp, &t.Hits)
 	f.miss("redis", "absent", &t.Absent)
@@ -84,6 +88,7 @@ func (f *statList) addGatewayStats(admin *Admin) {
 	f.counter("redis", "throttled_total",
 		"Redis lookups and entry writes skipped because of rate or size limits, or a full Redis.", &t.Throttled)
 	f.add("redis", "breakers_open", breakersHelp, float64(admin.Tier.OpenBreakers()))
+
 	a := admin.Auditor.Stats()
 	f.counter("audit", "audit_matches_total", "Sampled cache entries that matched storage.", &a.Matches)
 	f.counter("audit", "audit_mismatches_total", "Sampled cache entries that did not match storage.", &a.Mismatches)

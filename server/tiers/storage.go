@@ -92,6 +92,7 @@ func rowOf(x *graph.Fill) *cache.Row {
 		}
 		fields[i] = f
 	}
+
 	for _, m := range x.Metrics {
 		f := cache.Absent
 		switch {
@@ -102,9 +103,11 @@ func rowOf(x *graph.Fill) *cache.Row {
 		}
 		set(cache.MetricField(m.Counter.Metric), f)
 	}
+
 	for _, c := range x.Counts {
 		set(cache.CountField(c.List), cache.FieldOf(int64(c.Count)))
 	}
+
 	return cache.NewRow(fields...)
 }
 

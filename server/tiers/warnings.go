@@ -16,6 +16,7 @@ func (a *Admin) Warnings() (out []string) {
 				a.Self, formatServers(n)))
 		}
 	}
+
 	if a.Feeder == nil {
 		return out
 	}

@@ -47,6 +47,7 @@ func (w *walker) scan(ctx context.Context, visit func(context.Context, string) e
 		if err != nil {
 			return err
 		}
+
 		for _, key := range keys {
 			err := visit(ctx, key)
 			if owner, moved := redis.IsMovedError(err); moved {
@@ -56,6 +57,7 @@ func (w *walker) scan(ctx context.Context, visit func(context.Context, string) e
 				return fmt.Errorf("%s: %w", key, err)
 			}
 		}
+
 		if cursor = next; cursor == 0 {
 			return nil
 		}
@@ -94,23 +96,28 @@ func (w *walker) visitEntry(ctx context.Context, key string) error {
 	if !ok || !current {
 		return nil
 	}
+
 	values, err := w.server.MGet(ctx, layout.HeaderKey(timeline, k.Slot), key).Result()
 	if err != nil {
 		return err
 	}
+
 	rawHeader, _ := values[0].(string)
 	value, exists := values[1].(string)
 	if rawHeader == "" || !exists {
 		return nil
 	}
+
 	header, err := layout.DecodeHeader([]byte(rawHeader))
 	if err != nil || header.Nonce != g {
 		return err
 	}
+
 	e, err := layout.DecodeEntry(k.Kind, []byte(value))
 	if err != nil {
 		return err
 	}
+
 	e.At = cache.Version{Timeline: timeline, Position: max(e.At.Position, header.Applied)}
 	w.emit(k, e)
 	return nil

@@ -61,12 +61,14 @@ type Cluster struct {
 func Start(t testing.TB, opts Options) *Cluster {
 	t.Helper()
 	testenv.Integration(t)
+
 	c := &Cluster{}
 	host := "127.0.0.1"
 	if opts.Secure {
 		opts.Config += "\n" + c.secure(t)
 		host = "localhost"
 	}
+
 	peers := []string{freeport.Addr(), freeport.Addr(), freeport.Addr()}
 	common := []string{"--replication", "3", "--join", strings.Join(peers, ",")}
 	if opts.Config != "" {
@@ -75,6 +77,7 @@ func Start(t testing.TB, opts Options) *Cluster {
 	if opts.Schema != "" {
 		common = append(common, "--schema", testenv.WriteFile(t, "schema.yaml", opts.Schema))
 	}
+
 	for _, peer := range peers {
 		grpcAddr := freeport.Addr()
 		httpAddr := freeport.Addr()
@@ -87,12 +90,15 @@ func Start(t testing.TB, opts Options) *Cluster {
 			flags:    slices.Concat(addrFlags, common, opts.Args),
 			process:  testenv.NewLianad(t, program(t, "lianad"), t.TempDir()),
 		}
+
 		n.process.Start(t, n.flags...)
 		c.Nodes = append(c.Nodes, n)
 	}
+
 	for _, n := range c.Nodes {
 		n.process.WaitReady(t)
 	}
+
 	c.Client = c.Connect(t, client.Config{Addrs: c.Addrs()})
 	c.WaitStable(t)
 	return c

@@ -58,6 +58,7 @@ func (n *Node) Metric(name string, labels ...string) (float64, error) {
 	if transport.TLSClientConfig != nil {
 		scheme = "https://"
 	}
+
 	req, err := http.NewRequest(http.MethodGet, scheme+n.HTTPAddr+"/metrics", nil)
 	if err != nil {
 		return 0, err
@@ -65,6 +66,7 @@ func (n *Node) Metric(name string, labels ...string) (float64, error) {
 	if key := n.cluster.AdminKey; key != "" {
 		req.Header.Set("Authorization", "Bearer "+key)
 	}
+
 	resp, err := (&http.Client{Transport: transport, Timeout: waitLimit}).Do(req)
 	if err != nil {
 		return 0, err
@@ -73,6 +75,7 @@ func (n *Node) Metric(name string, labels ...string) (float64, error) {
 	if resp.StatusCode != http.StatusOK {
 		return 0, fmt.Errorf("GET %s: %s", req.URL, resp.Status)
 	}
+
 	sum := 0.0
 	lines := bufio.NewScanner(resp.Body)
 	for lines.Scan() {
@@ -83,11 +86,13 @@ func (n *Node) Metric(name string, labels ...string) (float64, error) {
 		if slices.ContainsFunc(labels, func(label string) bool { return !strings.Contains(line, label) }) {
 			continue
 		}
+
 		value, err := strconv.ParseFloat(line[strings.LastIndexByte(line, ' ')+1:], 64)
 		if err != nil {
 			return 0, err
 		}
 		sum += value
 	}
+
 	return sum, lines.Err()
 }

@@ -59,14 +59,17 @@ func issue(
 	t testing.TB, template, ca *x509.Certificate, caKey *ecdsa.PrivateKey,
 ) (cert *x509.Certificate, key *ecdsa.PrivateKey, file string) {
 	t.Helper()
+
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if ca == nil {
 		ca = template
 		caKey = key
 	}
+
 	template.NotBefore, template.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(24*time.Hour)
 	der, err := x509.CreateCertificate(rand.Reader, template, ca, &key.PublicKey, caKey)
 	if err != nil {
@@ -75,6 +78,7 @@ func issue(
 	if cert, err = x509.ParseCertificate(der); err != nil {
 		t.Fatal(err)
 	}
+
 	return cert, key, writePEM(t, "CERTIFICATE", der)
 }
 

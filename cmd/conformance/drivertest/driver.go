@@ -73,14 +73,17 @@ type Driver struct {
 // driver must exit at the end of its input.
 func Start(t testing.TB, name string, env ...string) *Driver {
 	t.Helper()
+
 	stderr, err := os.Create(filepath.Join(t.TempDir(), "stderr"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer stderr.Close()
+
 	cmd := command(t, name)
 	cmd.Env = append(os.Environ(), env...)
 	cmd.Stderr = stderr
+
 	d := &Driver{Name: name, done: make(chan struct{}), handlers: map[int64]func(Response){}}
 	if d.stdin, err = cmd.StdinPipe(); err != nil {
 		t.Fatal(err)
@@ -89,14 +92,17 @@ func Start(t testing.TB, name string, env ...string) *Driver {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := cmd.Start(); err != nil {
 		t.Fatalf("cannot start the driver %s: %v", name, err)
 	}
 	d.PID = cmd.Process.Pid
+
 	go func() {
 		defer close(d.done)
 		d.err = d.dispatch(stdout)
 	}()
+
 	t.Cleanup(func() {
 		_ = d.stdin.Close()
 		defer time.AfterFunc(grace, func() { _ = cmd.Process.Kill() }).Stop()
@@ -105,10 +111,12 @@ func Start(t testing.TB, name string, env ...string) *Driver {
 		if err := cmd.Wait(); err != nil {
 			t.Errorf("the driver %s did not exit successfully at the end of its input: %v", name, err)
 		}
+
 		if log, _ := os.ReadFile(stderr.Name()); t.Failed() && len(log) > 0 {
 			t.Logf("standard error of the driver %s ends with:\n%s", name, log[max(0, len(log)-4000):])
 		}
 	})
+
 	return d
 }
 
@@ -187,6 +195,7 @@ func (d *Driver) Call(req Request) (Response, error) {
 		return Response{}, err
 	}
 	defer stop()
+
 	limit := time.Duration(req.TimeoutMillis+int64(req.Millis))*time.Millisecond + grace
 	select {
 	case resp := <-responses:

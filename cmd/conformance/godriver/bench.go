@@ -25,10 +25,12 @@ func bench(req protocol.Request, read pageReader) (protocol.Response, error) {
 	if min(req.Callers, req.Millis, req.Users, req.Notes, req.Page) < 1 {
 		return protocol.Response{}, errors.New("callers, millis, users, notes and page must be positive")
 	}
+
 	var calls, total atomic.Int64 // The total keeps the compiler from omitting the reads of the values.
 	start := time.Now()
 	duration := time.Duration(req.Millis) * time.Millisecond
 	callers, ctx := errgroup.WithContext(context.Background())
+
 	for range req.Callers {
 		callers.Go(func() error {
 			for more := true; more; more = time.Since(start) < duration {
@@ -38,12 +40,14 @@ func bench(req protocol.Request, read pageReader) (protocol.Response, error) {
 				if err != nil {
 					return err
 				}
+
 				calls.Add(1)
 				total.Add(sum)
 			}
 			return nil
 		})
 	}
+
 	err := callers.Wait()
 	return protocol.Response{Calls: calls.Load(), Millis: time.Since(start).Seconds() * 1000}, err
 }
@@ -71,17 +75,20 @@ func benchStubs(req protocol.Request) (protocol.Response, error) {
 	if len(req.Addrs) == 0 {
 		return protocol.Response{}, errors.New("addrs must not be empty")
 	}
+
 	conn, err := grpc.NewClient(req.Addrs[0], grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		return protocol.Response{}, err
 	}
 	defer conn.Close()
+
 	graph := pb.NewGraphClient(conn)
 	return bench(req, func(ctx context.Context) (sum int64, err error) {
 		notes := make([]uint64, req.Page)
 		for i := range notes {
 			notes[i] = uint64(1 + rand.IntN(req.Notes))
 		}
+
 		resp, err := graph.GetVertices(ctx, &pb.GetVerticesRequest{
 			Vertices:    &pb.VertexBatch{Types: []string{"note"}, PackedIds: notes},
 			Counts:      []*pb.ListKind{{Type: "like", Direction: pb.Direction_IN}},
@@ -92,6 +99,7 @@ func benchStubs(req protocol.Request) (protocol.Response, error) {
 		if err != nil {
 			return 0, err
 		}
+
 		for i := range notes {
 			sum += resp.Counts[0].Values[i] + resp.Metrics[0].Values[i]
 			if resp.ViewerEdges[0].Exists[i] {

@@ -24,6 +24,7 @@ func call(ctx context.Context, c *client.Client, req protocol.Request) (protocol
 	edge := client.E(vertex(req.Src), req.Type, vertex(req.Dst)).WithLabels(req.Labels...)
 	list := client.List{Vertex: vertex(req.Vertex), Type: req.Type, Incoming: req.In}
 	counter := vertex(req.Vertex).Metric(req.Metric)
+
 	switch req.Op {
 	case "add":
 		r, err := c.AddEdge(ctx, edge, writeOptions(req)...)
@@ -62,6 +63,7 @@ func call(ctx context.Context, c *client.Client, req protocol.Request) (protocol
 		value, err := c.GetCounter(ctx, counter)
 		return protocol.Response{Value: decimal(value)}, err
 	}
+
 	return protocol.Response{}, fmt.Errorf("unknown operation %q", req.Op)
 }
 
@@ -97,6 +99,7 @@ func neighborIDs(ctx context.Context, c *client.Client, list client.List, pageSi
 		}
 		ids = append(ids, e.Dst.ID)
 	}
+
 	if pageSize == 0 {
 		for e, err := range c.Edges(ctx, list, client.NewestFirst) {
 			if err != nil {
@@ -106,11 +109,13 @@ func neighborIDs(ctx context.Context, c *client.Client, list client.List, pageSi
 		}
 		return ids, nil
 	}
+
 	for page := (client.Page{Size: pageSize}); ; {
 		edges, next, err := c.ListEdges(ctx, list, page)
 		for _, e := range edges {
 			add(e)
 		}
+
 		if err != nil {
 			return ids, err
 		}
@@ -154,11 +159,13 @@ func mutate(ctx context.Context, c *client.Client, items []protocol.Mutation) ([
 		edge := client.E(vertex(m.Src), m.Type, vertex(m.Dst))
 		mutations = append(mutations, client.Mutation{Op: ops[m.Op], Edge: edge})
 	}
+
 	results, err := c.MutateEdges(ctx, mutations)
 	failed, partial := errors.AsType[*client.BatchError](err)
 	if err != nil && !partial {
 		return nil, err
 	}
+
 	var out []string
 	for i, r := range results {
 		switch {
@@ -180,10 +187,12 @@ func watch(ctx context.Context, c *client.Client, req protocol.Request, respond 
 		if err != nil {
 			return err
 		}
+
 		if !started {
 			started = true
 			respond(protocol.Response{Started: true})
 		}
+
 		for _, change := range batch.Changes {
 			respond(protocol.Response{Change: &protocol.Change{
 				Kind: change.Kind.String(),
@@ -192,5 +201,6 @@ func watch(ctx context.Context, c *client.Client, req protocol.Request, respond 
 			}})
 		}
 	}
+
 	return errors.New("the watch ended without an error")
 }

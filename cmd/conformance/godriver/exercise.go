@@ -98,6 +98,7 @@ func (x *exerciser) writes(ctx context.Context, method string) {
 	single := func(more ...client.WriteOption) []client.WriteOption {
 		return append(batch(more...), client.ReturnCount(), client.If(x.condition))
 	}
+
 	switch method {
 	case "addEdge":
 		x.add(x.c.AddEdge(ctx, x.edge, single(client.WithQuota(x.quota), client.AllowOld(), client.WithUpsert())...))
@@ -115,6 +116,7 @@ func (x *exerciser) writes(ctx context.Context, method string) {
 
 func (x *exerciser) reads(ctx context.Context, method string) {
 	labeled := x.list.WithLabel("close")
+
 	switch method {
 	case "getEdge":
 		x.add(x.c.GetEdge(ctx, x.edge))
@@ -152,6 +154,7 @@ func (x *exerciser) reads(ctx context.Context, method string) {
 
 func (x *exerciser) queries(ctx context.Context, method string) {
 	limits := client.SetLimits{Members: 1, MaxEdges: 1}
+
 	switch method {
 	case "traverse":
 		step := client.Step{
@@ -164,14 +167,18 @@ func (x *exerciser) queries(ctx context.Context, method string) {
 		}
 		t := client.Traversal{Start: x.vertex, Steps: []client.Step{step}, Depth: 1, Limit: 1, MaxEdges: 1}
 		x.add(x.c.Traverse(ctx, t))
+
 	case "combineLists":
 		x.add(x.c.CombineLists(ctx, client.Intersect(x.list, x.list), "page", limits))
+
 	case "members":
 		x.add(first(x.c.Members(ctx, client.Difference(x.list, x.list))))
+
 	case "intersectMany":
 		other := x.list
 		other.NeighborType = ""
 		x.add(x.c.IntersectMany(ctx, x.list, other, []client.Vertex{x.vertex}, limits))
+
 	case "watch":
 		x.add(first(x.c.Watch(ctx, client.WatchQuery{ResumeToken: "resume"})))
 		x.add(first(x.c.Watch(ctx, client.WatchQuery{

@@ -19,6 +19,7 @@ func load(c *client.Client, req protocol.Request) protocol.Response {
 	for i := range req.Rate * int(req.Millis) / 1000 {
 		due := time.Duration(i) * time.Second / time.Duration(req.Rate)
 		time.Sleep(due - time.Since(start))
+
 		calls.Go(func() {
 			ctx, cancel := context.WithTimeout(context.Background(), timeout(req))
 			defer cancel()
@@ -29,6 +30,7 @@ func load(c *client.Client, req protocol.Request) protocol.Response {
 			}
 		})
 	}
+
 	calls.Wait()
 	return protocol.Response{Calls: successes.Load(), Failures: failures.Load()}
 }

@@ -70,10 +70,12 @@ func (d *driver) handle(req protocol.Request) (resp protocol.Response, err error
 	case req.Op == "bench" && req.Stubs:
 		return benchStubs(req)
 	}
+
 	named, session, err := d.lookUp(req)
 	if err != nil {
 		return resp, err
 	}
+
 	c := named.Client
 	if session != nil {
 		c = session.Client
@@ -81,6 +83,7 @@ func (d *driver) handle(req protocol.Request) (resp protocol.Response, err error
 	if req.Linearizable {
 		c = c.Linearizable()
 	}
+
 	switch req.Op {
 	case "close":
 		named.cancel()
@@ -101,6 +104,7 @@ func (d *driver) handle(req protocol.Request) (resp protocol.Response, err error
 	case "methods":
 		return protocol.Response{IDs: methodNames()}, nil
 	}
+
 	ctx, cancel := context.WithTimeout(named.open, timeout(req))
 	defer cancel()
 	return call(ctx, c, req)
@@ -115,16 +119,19 @@ func timeout(req protocol.Request) time.Duration {
 func (d *driver) lookUp(req protocol.Request) (*namedClient, *client.Session, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	c := d.clients[req.Client]
 	if c == nil {
 		return nil, nil, fmt.Errorf("unknown client %q", req.Client)
 	}
+
 	switch req.Op {
 	case "close":
 		delete(d.clients, req.Client)
 	case "session":
 		c.sessions[req.Session] = c.Session(req.Token)
 	}
+
 	if req.Session == "" {
 		return c, nil, nil
 	}
@@ -142,6 +149,7 @@ func (d *driver) connect(req protocol.Request) error {
 			return req.Traceparent, func(error) { named.observed.Add(1) }
 		}
 	}
+
 	if req.CAFile != "" {
 		pem, err := os.ReadFile(req.CAFile)
 		if err != nil {
@@ -151,12 +159,14 @@ func (d *driver) connect(req protocol.Request) error {
 			return fmt.Errorf("%s has no certificate", req.CAFile)
 		}
 	}
+
 	c, err := client.New(cfg)
 	if err != nil {
 		return err
 	}
 	named.Client = c
 	named.open, named.cancel = context.WithCancel(context.Background())
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.clients[req.Client] = named
@@ -169,6 +179,7 @@ func describe(err error) *protocol.Error {
 		out.Reason = e.Reason
 		out.Metadata = e.Metadata
 	}
+
 	for _, k := range []struct {
 		err  error
 		kind string
@@ -183,5 +194,6 @@ func describe(err error) *protocol.Error {
 			break
 		}
 	}
+
 	return out
 }

@@ -52,12 +52,14 @@ func feed(r *http.Request, s *client.Session, me client.Vertex) (any, error) {
 	for _, id := range r.URL.Query()["note"] {
 		notes = append(notes, client.V("note", id))
 	}
+
 	data, err := s.GetVertices(r.Context(), notes, client.VertexQuery{
 		Counts:      []client.ListKind{client.In("like"), client.In("favorite")},
 		Metrics:     []string{"views"},
 		Viewer:      me,
 		ViewerEdges: []string{"like", "favorite"},
 	})
+
 	page := make([]object, len(data))
 	for i, d := range data {
 		page[i] = object{

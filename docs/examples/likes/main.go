@@ -54,6 +54,7 @@ func handle(c *client.Client, h handler) http.HandlerFunc {
 			http.Error(w, "the X-User header is missing", http.StatusUnauthorized)
 			return
 		}
+
 		switch result, err := h(r, c.HTTPSession(w, r), client.V("user", user)); {
 		case err == nil, errors.Is(err, client.ErrInversePending): // The write is durable.
 			w.Header().Set("Content-Type", "application/json")

@@ -44,11 +44,13 @@ func main() {
 	if t.shard >= t.shards {
 		log.Fatal("-shard must be less than -shards")
 	}
+
 	db, err := sql.Open("mysql", os.Getenv("MYSQL_DSN"))
 	if err != nil {
 		log.Fatalf("MYSQL_DSN: %v", err)
 	}
 	t.db = db
+
 	log.Fatal(run(context.Background(), opts, &t))
 }
 
@@ -59,23 +61,28 @@ func run(ctx context.Context, opts options, t *table) error {
 		return err
 	}
 	defer liana.Close()
+
 	offsets, err := t.open(ctx)
 	if err != nil {
 		return err
 	}
+
 	kafka, err := consume(ctx, opts, offsets)
 	if err != nil {
 		return err
 	}
 	defer kafka.Close()
+
 	for hasCopied := len(offsets) > 0; ; hasCopied = true {
 		fetches := kafka.PollRecords(ctx, batchEvents)
 		if err := fetches.Err(); err != nil {
 			return fmt.Errorf("reading %s: %w", opts.topic, err)
 		}
+
 		if err := checkCutover(ctx, lianav1.NewAdminClient(liana), hasCopied); err != nil {
 			return err
 		}
+
 		byPartition := map[int32][]*kgo.Record{}
 		for r := range fetches.RecordsAll() {
 			byPartition[r.Partition] = append(byPartition[r.Partition], r)

@@ -47,11 +47,13 @@ func (t *table) open(ctx context.Context) (map[int32]int64, error) {
 			return nil, err
 		}
 	}
+
 	rows, err := t.db.QueryContext(ctx, t.expand("SELECT part, next_offset FROM liana_offsets_{table}"))
 	if err != nil {
 		return nil, err
 	}
 	defer rows.Close()
+
 	offsets := map[int32]int64{}
 	for rows.Next() {
 		var partition int32
@@ -97,6 +99,7 @@ func (t *table) apply(ctx context.Context, records []*kgo.Record) error {
 		return err
 	}
 	defer tx.Rollback()
+
 	last := records[len(records)-1]
 	b := &batch{table: t, tx: tx, partition: last.Partition, pending: map[like]event{}}
 	// This write comes first, because its lock makes a second process wait.
@@ -104,6 +107,7 @@ func (t *table) apply(ctx context.Context, records []*kgo.Record) error {
 	if err != nil {
 		return err
 	}
+
 	if err := b.readSlots(); err != nil {
 		return err
 	}
@@ -115,6 +119,7 @@ func (t *table) apply(ctx context.Context, records []*kgo.Record) error {
 	if err := b.flush(); err != nil {
 		return err
 	}
+
 	if b.missed {
 		log.Printf("warning: partition %d lacks earlier events; run `liana sink resume --all`", b.partition)
 	}
@@ -144,6 +149,7 @@ func (b *batch) add(value []byte) error {
 	if err := json.Unmarshal(value, &e); err != nil {
 		return err
 	}
+
 	switch e.Kind {
 	case "EDGE_ADDED", "EDGE_UPDATED", "EDGE_DELETED":
 		return b.addEdge(e)
@@ -214,11 +220,13 @@ func (b *batch) flush() error {
 		origins = append(origins, []any{key.user, key.note, b.partition, e.Slot, e.ID})
 	}
 	clear(b.pending)
+
 	for slot, state := range &b.slots {
 		if state.changed {
 			slots = append(slots, []any{b.partition, slot, state.lastID, state.resetID})
 		}
 	}
+
 	for _, w := range []struct {
 		statement string
 		rows      [][]any

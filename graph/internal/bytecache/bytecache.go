@@ -75,6 +75,7 @@ func (s *Stripe) Peek(hash uint64, key []byte) []byte {
 // not fit into a segment.
 func (s *Stripe) Put(hash uint64, key []byte, parts ...[]byte) {
 	s.Delete(hash)
+
 	n := 0
 	for _, part := range parts {
 		n += len(part)
@@ -83,9 +84,11 @@ func (s *Stripe) Put(hash uint64, key []byte, parts ...[]byte) {
 	if size > s.segmentBytes {
 		return
 	}
+
 	if s.young.size()+size > s.segmentBytes {
 		s.young, s.old = segment{}, s.young
 	}
+
 	b := binary.LittleEndian.AppendUint16(s.young.records, uint16(len(key)))
 	b = binary.LittleEndian.AppendUint16(b, uint16(n))
 	s.young.insert(hash, uint32(len(b)))

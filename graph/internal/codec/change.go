@@ -42,6 +42,7 @@ func changeOf(r *Record) (graph.Change, error) {
 		if r.Kind == RecDelete {
 			c.Edge.Props, c.OldProps = nil, r.Props
 		}
+
 	case RecSync:
 		c.Kind = graph.EdgeDeleted
 		c.Repair = true
@@ -52,9 +53,11 @@ func changeOf(r *Record) (graph.Change, error) {
 			c.OldTime = r.Time
 			c.OldProps = r.Props
 		}
+
 	case RecRepaired:
 		c.Kind = graph.ListRepaired
 		c.Edge = edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time}
+
 	case RecCounter:
 		c.Kind = graph.CounterChanged
 		c.Counter = graph.CounterRef{Vertex: r.List.Vertex, Metric: r.Metric, Key: r.Key}
@@ -63,10 +66,12 @@ func changeOf(r *Record) (graph.Change, error) {
 		c.Delta = r.Delta
 		c.Deleted = r.Deleted
 		c.ExpireAt = r.ExpireAt
+
 	case RecSplit:
 		c.Kind = graph.SlotsMoved
 		c.Child = uint32(r.Value >> 16)
 		c.Slot = graph.Slot(r.Value & 0xffff)
+
 	default:
 		return c, kv.Corruptionf("change %d has unexpected record kind %d", r.Position, r.Kind)
 	}

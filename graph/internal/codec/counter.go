@@ -85,12 +85,14 @@ func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
 		e := &es[i]
 		b = appendWriteID(b, &e.ID, prev)
 		prev = &e.ID
+
 		flags := flagIf(e.Bounds.HasMin, editHasMin) | flagIf(e.Bounds.HasMax, editHasMax) |
 			flagIf(e.ExpireAt != 0, editHasExpiry) | flagIf(e.Quota != nil, editHasQuota) |
 			flagIf(e.If != 0, editHasCondition) | flagIf(e.KeepExpiry, editKeepExpiry) |
 			flagIf(e.RejectPastExpiry, editRejectPastExpiry) | flagIf(e.Receipt != "", editHasReceipt)
 		b = binary.AppendUvarint(append(appendCounter(b, &e.Counter), byte(e.Kind)), flags)
 		b = binary.AppendVarint(b, e.Value)
+
 		for bit, v := range [...]int64{e.Bounds.Min, e.Bounds.Max, e.ExpireAt} { // in the order of their flags
 			if flags&(1<<bit) != 0 {
 				b = binary.AppendVarint(b, v)
@@ -119,6 +121,7 @@ func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 		}
 		return d.Varint()
 	}
+
 	e.Value = d.Varint()
 	e.Bounds.Min = optional(editHasMin)
 	e.Bounds.Max = optional(editHasMax)
@@ -127,6 +130,7 @@ func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 	e.Bounds.HasMax = flags&editHasMax != 0
 	e.KeepExpiry = flags&editKeepExpiry != 0
 	e.RejectPastExpiry = flags&editRejectPastExpiry != 0
+
 	if flags&editHasQuota != 0 {
 		e.Quota = decodeQuota(d)
 	}
@@ -136,6 +140,7 @@ func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 	if flags&editHasReceipt != 0 {
 		e.Receipt = string(d.Bytes())
 	}
+
 	if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 {
 		d.Failf("counter edit has unknown kind %d or condition %#x", e.Kind, byte(e.If))
 	}

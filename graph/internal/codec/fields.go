@@ -42,31 +42,39 @@ func appendValue(b []byte, v reflect.Value) []byte {
 	switch v.Kind() {
 	case reflect.Bool:
 		return wire.AppendBool(b, v.Bool())
+
 	case reflect.Int64:
 		return binary.AppendUvarint(b, uint64(v.Int()))
+
 	case reflect.String:
 		return wire.AppendBytes(b, v.String())
+
 	case reflect.Pointer:
 		return appendValue(b, v.Elem())
+
 	case reflect.Struct:
 		fields := trimEmpty(v, storedFields(v.Type()))
 		b = binary.AppendUvarint(b, uint64(len(fields)))
 		for _, i := range fields {
 			b = appendValue(b, v.Field(i))
 		}
+
 	case reflect.Slice:
 		if v.Type() == reflect.TypeFor[[]byte]() {
 			return wire.AppendBytes(b, v.Bytes())
 		}
 		b = binary.AppendUvarint(b, uint64(v.Len()))
 		fallthrough
+
 	case reflect.Array:
 		for i := range v.Len() {
 			b = appendValue(b, v.Index(i))
 		}
+
 	default:
 		return binary.AppendUvarint(b, v.Uint())
 	}
+
 	return b
 }
 
@@ -113,30 +121,38 @@ func readValue(d *wire.Decoder, v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Bool:
 		v.SetBool(d.Bool())
+
 	case reflect.Int64:
 		v.SetInt(int64(d.Uvarint()))
+
 	case reflect.String:
 		v.SetString(string(d.Bytes()))
+
 	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
 		readValue(d, v.Elem())
+
 	case reflect.Struct:
 		readStruct(d, v)
+
 	case reflect.Slice:
 		if v.Type() == reflect.TypeFor[[]byte]() {
 			v.SetBytes(d.Bytes())
 			return
 		}
+
 		// The slice grows with the input that is actually there, so a false count allocates little.
 		for i, n := 0, d.Count(); i < n && d.Err == nil; i++ {
 			v.Grow(1)
 			v.SetLen(i + 1)
 			readValue(d, v.Index(i))
 		}
+
 	case reflect.Array:
 		for i := range v.Len() {
 			readValue(d, v.Index(i))
 		}
+
 	default:
 		n := d.Uvarint()
 		invalidSlot := v.Type() == reflect.TypeFor[graph.Slot]() && n >= graph.NumSlots

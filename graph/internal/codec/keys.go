@@ -199,6 +199,7 @@ func IsKnownKey(k []byte) bool {
 	if len(k) < 4 {
 		return false
 	}
+
 	kind := binary.BigEndian.Uint16(k[2:])
 	switch first := binary.BigEndian.Uint16(k); {
 	case first == LocalPrefix:

@@ -82,6 +82,7 @@ func layoutOf[T any](names string) layout {
 	for i := range l.typ.NumField() {
 		declared = append(declared, l.typ.Field(i).Name)
 	}
+
 	for entry := range strings.FieldsSeq(names) {
 		name, omitted := strings.CutPrefix(entry, "-")
 		listed = append(listed, name)
@@ -89,11 +90,13 @@ func layoutOf[T any](names string) layout {
 			l.fields = append(l.fields, slices.Index(declared, name))
 		}
 	}
+
 	slices.Sort(declared)
 	slices.Sort(listed)
 	if !slices.Equal(declared, listed) {
 		panic(fmt.Sprintf("bug: %v has the fields %v, but its entry in layouts lists %v", l.typ, declared, listed))
 	}
+
 	return l
 }
 

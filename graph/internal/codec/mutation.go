@@ -51,6 +51,7 @@ func appendMutation(b []byte, m *graph.Mutation) []byte {
 	b = append(b, byte(m.Op))
 	b = appendUvarints(b, flags, uint64(m.Type), m.Src, m.Dst)
 	b = binary.AppendVarint(b, m.Time)
+
 	if flags&mutationHasProps != 0 {
 		b = wire.AppendBytes(b, m.Props)
 	}
@@ -69,6 +70,7 @@ func appendMutation(b []byte, m *graph.Mutation) []byte {
 	if flags&mutationHasUnchangedFrom != 0 {
 		b = appendUvarints(b, uint64(m.UnchangedFrom))
 	}
+
 	return b
 }
 
@@ -85,10 +87,12 @@ func DecodeMutation(d *wire.Decoder) graph.Mutation {
 	if m.Op < graph.OpAdd || m.Op > graph.OpToggle {
 		d.Failf("edge mutation has unknown operation %d", m.Op)
 	}
+
 	flags := decodeFlags(d, "edge mutation", mutationFlagsEnd-1)
 	m.AllowOld = flags&mutationAllowOld != 0
 	m.Type, m.Src, m.Dst = graph.EdgeType(d.Uint16()), d.Uvarint(), d.Uvarint()
 	m.Time = d.Varint()
+
 	if flags&mutationHasProps != 0 {
 		m.Props = decodeProps(d)
 	}
@@ -107,6 +111,7 @@ func DecodeMutation(d *wire.Decoder) graph.Mutation {
 	if flags&mutationHasUnchangedFrom != 0 {
 		m.UnchangedFrom = graph.Position(d.Uvarint())
 	}
+
 	return m
 }
 

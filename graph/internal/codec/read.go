@@ -32,6 +32,7 @@ func ReadOwners(r kv.Reader, shard uint32) (graph.Owners, error) {
 	if row == nil || err != nil {
 		return nil, err
 	}
+
 	return DecodeOwners(row)
 }
 

@@ -230,6 +230,7 @@ func (w *RowWriter) Add(r *Record) {
 	if w.Empty() {
 		w.appendHeader(r.Position)
 	}
+
 	body := r.Kind.body()
 	flags := r.flags() & bodyFlags[body]
 	head := uint64(r.Kind)<<headKindShift | flagIf(flags != 0, headHasFlags) | flagIf(r.List.Dir == graph.In, headIn)
@@ -237,10 +238,12 @@ func (w *RowWriter) Add(r *Record) {
 	if flags != 0 {
 		b = binary.AppendUvarint(b, flags)
 	}
+
 	b = binary.AppendUvarint(b, uint64(r.Position-w.Position))
 	b = binary.AppendUvarint(b, uint64(r.List.Vertex.Type))
 	b = binary.AppendUvarint(b, r.List.Vertex.ID)
 	w.Position = r.Position
+
 	switch body {
 	case edgeBody:
 		b = w.appendEdge(b, r, flags)
@@ -326,6 +329,7 @@ func (r *RowReader) Next() bool {
 	if r.in.Err != nil || len(r.in.Rest) == 0 {
 		return false
 	}
+
 	in := &r.in
 	rec := &r.Rec
 	head := in.Uvarint()
@@ -335,15 +339,18 @@ func (r *RowReader) Next() bool {
 		in.Failf("change log or outbox row has unknown record kind %d", kind)
 		return false
 	}
+
 	var flags uint64
 	if head&headHasFlags != 0 {
 		flags = decodeFlags(in, "change log or outbox record", bodyFlags[body])
 	}
+
 	*rec = Record{Kind: RecordKind(kind), Position: rec.Position + graph.Position(in.Uvarint())}
 	rec.List.Vertex = decodeVertex(in)
 	if head&headIn != 0 {
 		rec.List.Dir = graph.In
 	}
+
 	switch body {
 	case edgeBody:
 		r.readEdge(flags)
@@ -356,19 +363,23 @@ func (r *RowReader) Next() bool {
 			in.Failf("change log record has a key of %d bytes", len(rec.Key))
 		}
 	}
+
 	return in.Err == nil
 }
 
 func (r *RowReader) readEdge(flags uint64) {
 	in := &r.in
 	rec := &r.Rec
+
 	rec.Expired = flags&flagExpired != 0
 	rec.ByJob = flags&flagByJob != 0
 	rec.Newest = flags&flagNewest != 0
+
 	rec.List.Type = graph.EdgeType(in.Uint16())
 	rec.Neighbor = in.Uvarint()
 	rec.Time = r.time + in.Varint()
 	r.time = rec.Time
+
 	if rec.Kind == RecUpdate {
 		rec.OldTime = rec.Time + in.Varint()
 		if r.changeLog {

@@ -73,6 +73,7 @@ func (w *VertexScanner) findVertex(ok bool) bool {
 		k := w.Iter.Key()
 		slot := binary.BigEndian.Uint16(k)
 		t := graph.VertexType(binary.BigEndian.Uint16(k[2:]))
+
 		if t < w.Type.To {
 			ok = w.Iter.SeekGE(binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(w.buf[:0], slot),
 				uint16(w.Type.To)))
@@ -82,6 +83,7 @@ func (w *VertexScanner) findVertex(ok bool) bool {
 			ok = w.Iter.SeekGE(binary.BigEndian.AppendUint16(w.buf[:0], slot+1))
 			continue
 		}
+
 		w.Vertex = graph.Vertex{Type: t, ID: binary.BigEndian.Uint64(k[4:])}
 		head := AppendHeadKey(w.buf[:0], graph.ListKey{Vertex: w.Vertex, Type: w.Type.ID, Dir: graph.In})
 		w.buf = head
@@ -92,8 +94,10 @@ func (w *VertexScanner) findVertex(ok bool) bool {
 				k = w.Iter.Key()
 			}
 		}
+
 		w.HasInEdges = bytes.HasPrefix(k, head)
 		return true
 	}
+
 	return false
 }

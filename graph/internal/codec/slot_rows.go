@@ -45,18 +45,21 @@ func visitSlotRows(r kv.Reader, own *graph.ShardDescriptor, kind byte, visit fun
 		return err
 	}
 	defer it.Close()
+
 	var prefix []byte
 	for slot, ok := own.First, it.First(); ok && slot <= own.Last; slot++ {
 		prefix = append(AppendSlotRowPrefix(prefix[:0], uint16(slot)), kind)
 		if bytes.Compare(it.Key(), prefix) < 0 { // Empty slots need no seek.
 			ok = it.SeekGE(prefix)
 		}
+
 		for ok && bytes.HasPrefix(it.Key(), prefix) {
 			if ok, err = visit(it); err != nil {
 				return err
 			}
 		}
 	}
+
 	return it.Error()
 }
 

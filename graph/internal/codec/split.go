@@ -28,6 +28,7 @@ func DecodeOwners(b []byte) (graph.Owners, error) {
 			Shard:   d.Uint32(),
 			Version: d.Uint32(),
 		}
+
 		n := len(o)
 		outOfOrder := d.Err == nil && n > 0 && o[n-1].First >= c.First
 		if outOfOrder || c.Shard >= graph.MaxShards {
@@ -37,12 +38,14 @@ func DecodeOwners(b []byte) (graph.Owners, error) {
 		}
 		o = append(o, c)
 	}
+
 	if d.Err == nil && (len(o) == 0 || o[0].First != 0) {
 		d.Failf("slot ownership table does not cover all slots")
 	}
 	if d.Err != nil {
 		return nil, d.Err
 	}
+
 	return o, nil
 }
 

@@ -81,11 +81,13 @@ func DecodeStreams(dst map[uint32]*Stream, row []byte) error {
 		if cursor := d.Uvarint(); cursor > 0 {
 			s.HasCursor, s.Cursor = true, graph.Position(cursor-1)
 		}
+
 		if s.Last > 0 && s.Remote >= graph.MaxShards {
 			d.Failf("stream row has the invalid destination shard %d", s.Remote)
 		}
 		dst[s.Remote] = s
 	}
+
 	return d.Err
 }
 
@@ -135,6 +137,7 @@ func ForEachDelivery(b []byte, fn func(*Delivery) error) error {
 		Delivery
 		rows [1][]byte
 	}
+
 	d := wire.Decoder{Rest: b}
 	v := &buf.Delivery
 	for v.Rows = buf.rows[:0]; ; v.Rows = v.Rows[:0] {
@@ -151,6 +154,7 @@ func ForEachDelivery(b []byte, fn func(*Delivery) error) error {
 		if d.Err != nil {
 			return d.Err
 		}
+
 		if err := fn(v); err != nil {
 			return err
 		}

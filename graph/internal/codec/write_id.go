@@ -53,6 +53,7 @@ func DecodeWriteID(d *wire.Decoder, id *graph.WriteID) {
 	default:
 		d.Failf("write ID has unknown kind %d", kind)
 	}
+
 	id.Ordinal = tag / idKinds
 	if !id.IsSet() {
 		d.Failf("write ID is empty")

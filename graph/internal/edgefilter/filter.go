@@ -85,6 +85,7 @@ func (s *slot) scan(store kv.Reader, f *filter, t graph.VertexType) error {
 	if err != nil {
 		return err
 	}
+
 	var neighbors []uint64
 	for ok := it.First(); ok; {
 		l, page, isList := codec.ParseListKey(it.Key())
@@ -92,12 +93,14 @@ func (s *slot) scan(store kv.Reader, f *filter, t graph.VertexType) error {
 			ok = it.SeekGE(codec.ListSpan(l).Upper)
 			continue
 		}
+
 		if isList && l.Dir == graph.Out {
 			head, err := it.Value()
 			isTree := false
 			if err == nil {
 				neighbors, isTree, err = edgelist.DecodeNeighbors(neighbors[:0], head)
 			}
+
 			s.mu.Lock()
 			canceled := s.next != f
 			f.add(&l, isTree, neighbors...)
@@ -106,7 +109,9 @@ func (s *slot) scan(store kv.Reader, f *filter, t graph.VertexType) error {
 				return errors.Join(err, it.Close())
 			}
 		}
+
 		ok = it.Next()
 	}
+
 	return errors.Join(it.Error(), it.Close())
 }

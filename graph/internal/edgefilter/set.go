@@ -174,8 +174,10 @@ func (fs *Set) AddIfAbsent(l *graph.ListKey, neighbor uint64) bool {
 		s = &slot{number: number}
 		fs.slots[number].Store(s)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	due := false
 	if f := s.active; f.covers(l) {
 		due = f.edges > f.full || len(f.words) > fs.maxWords
@@ -186,13 +188,16 @@ func (fs *Set) AddIfAbsent(l *graph.ListKey, neighbor uint64) bool {
 		s.reads++
 		due = s.reads >= scanAfterReads
 	}
+
 	if due && !s.busy {
 		s.busy = true
 		fs.due = append(fs.due, s)
 	}
+
 	if !s.active.lacks(l, neighbor) {
 		return false
 	}
+
 	s.active.add(l, false, neighbor)
 	s.next.add(l, false, neighbor)
 	return true
@@ -221,17 +226,21 @@ func (fs *Set) ListWritten(l *graph.ListKey, list *edgelist.List) {
 func (fs *Set) Build(edges uint64) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
+
 	if fs.owned == 0 {
 		return
 	}
+
 	limit := fs.cache.Lendable() / 8
 	fs.maxWords = limit / int(fs.pool.slots.Load())
+
 	// Limit the unfinished filters, because they take memory in addition to those that they replace.
 	for ; len(fs.due) > 0 && fs.scanWords <= limit/4; fs.due = fs.due[1:] {
 		s := fs.due[0]
 		if fs.slots[s.number].Load() != s {
 			continue // The slot was discarded.
 		}
+
 		if words := fs.start(s, int(min(edges/uint64(fs.owned), math.MaxInt32))); words > 0 {
 			fs.scans = append(fs.scans, s)
 			fs.scanWords += words
@@ -286,12 +295,15 @@ func (fs *Set) complete(s *slot, maxWords int) {
 	if f == nil {
 		return // The slot was discarded.
 	}
+
 	var err error
 	for _, t := range f.types {
 		err = cmp.Or(err, s.scan(fs.store, f, t))
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	fs.release(&s.active)
 	s.busy = false
 	s.reads = 0
@@ -299,11 +311,13 @@ func (fs *Set) complete(s *slot, maxWords int) {
 		fs.release(&s.next)
 		s.reads = -retryAfterReads
 	}
+
 	f.full = len(f.words) * fullEdgesPerWord
 	// A filter that cannot grow is rebuilt less often, only to drop the edges that were deleted.
 	if len(f.words) >= maxWords {
 		f.full = max(f.full, f.edges*3/2)
 	}
+
 	s.active = s.next
 	s.next = nil
 }

@@ -86,15 +86,18 @@ func CrossShardPair() (user, note uint64) {
 // ForwardLists returns the keys and edges of all forward lists in store.
 func ForwardLists(t *testing.T, store kv.Store) (keys []graph.ListKey, edges map[graph.ListKey][]edgelist.Edge) {
 	t.Helper()
+
 	edges = map[graph.ListKey][]edgelist.Edge{}
 	it, err := store.NewIter(kv.Span{})
 	Must(t, err)
 	defer it.Close()
+
 	for ok := it.First(); ok; ok = it.Next() {
 		l, page, ok := codec.ParseListKey(it.Key())
 		if !ok || len(page) > 0 || l.IsInverse() {
 			continue
 		}
+
 		list, err := edgelist.Open(&codec.UncachedSource{Key: l, Rows: store})
 		Must(t, err)
 		keys = append(keys, l)
@@ -103,6 +106,7 @@ func ForwardLists(t *testing.T, store kv.Store) (keys []graph.ListKey, edges map
 			return nil
 		}))
 	}
+
 	return keys, edges
 }
 

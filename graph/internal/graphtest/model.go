@@ -76,12 +76,14 @@ func (m Model) List(l graph.ListKey) []edgelist.Edge {
 			out = append(out, edgelist.Edge{Neighbor: k.Src, Time: e.Time, Props: e.Props})
 		}
 	}
+
 	slices.SortFunc(out, func(a, b edgelist.Edge) int {
 		if a.Time != b.Time {
 			return int(min(max(a.Time-b.Time, -1), 1))
 		}
 		return cmp.Compare(a.Neighbor, b.Neighbor)
 	})
+
 	return out
 }
 

@@ -66,6 +66,7 @@ func (d *sentDelivery) requestCounts(requests []codec.StreamPosition, rows []que
 	if len(s.counts) == 0 {
 		return requests
 	}
+
 	d.counted = map[graph.Position]*listCount{}
 	seen := map[*listCount]bool{}
 	for _, row := range rows {
@@ -74,11 +75,13 @@ func (d *sentDelivery) requestCounts(requests []codec.StreamPosition, rows []que
 			if c == nil || seen[c] {
 				continue
 			}
+
 			seen[c] = true
 			d.counted[r.Rec.Position] = c
 			requests = append(requests, codec.StreamPosition{Shard: s.views.Shard(), Position: r.Rec.Position})
 		}
 	}
+
 	return requests
 }
 

@@ -72,8 +72,10 @@ func (c *deliverCommand) Build(ordered bool) []byte {
 	d := c.dest
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	c.built = true
 	d.unbuilt = false
+
 	limit := min(len(d.ready), maxDeliveries)
 	size := 0
 	for _, s := range d.ready[:limit] {
@@ -81,6 +83,7 @@ func (c *deliverCommand) Build(ordered bool) []byte {
 	}
 	cmd := append(make([]byte, 0, min(size, MaxDeliveryBytes)), codec.CmdDeliver)
 	c.deliveries = make([]sentDelivery, 0, limit)
+
 	var counts []codec.StreamPosition
 	n := 0
 	for ; n < limit && len(cmd) < MaxDeliveryBytes; n++ {
@@ -94,6 +97,7 @@ func (c *deliverCommand) Build(ordered bool) []byte {
 			s.deliveries++
 			c.deliveries = append(c.deliveries,
 				sentDelivery{stream: s, attempt: s.attempt, number: s.deliveries, acked: s.acked})
+
 			sent := &c.deliveries[len(c.deliveries)-1] // The slice never outgrows its capacity.
 			s.inflight = append(s.inflight, sent)
 			if !ordered {
@@ -102,10 +106,12 @@ func (c *deliverCommand) Build(ordered bool) []byte {
 			}
 		}
 	}
+
 	d.ready = slices.Delete(d.ready, 0, n)
 	if len(c.deliveries) == 0 {
 		return nil
 	}
+
 	if !ordered {
 		c.sentAt = time.Now()
 	}
@@ -119,17 +125,20 @@ func (c *deliverCommand) Done(results []codec.DeliverResult, err error) {
 	if err == nil && len(results) != len(c.deliveries) {
 		err = fmt.Errorf("shard %d returned %d results for %d deliveries", d.shard, len(results), len(c.deliveries))
 	}
+
 	var owners graph.Owners // nil unless the receiver has been split
 	if err == nil && len(results) > 0 {
 		owners = results[0].Owners
 	}
 	receiver := owners.OfShard(d.shard)
+
 	d.mu.Lock()
 	d.inflight--
 	d.unbuilt = d.unbuilt && c.built
 	if err == nil && !c.sentAt.IsZero() {
 		d.gauge.Observe(c.sentAt, now)
 	}
+
 	for i := range c.deliveries {
 		sent := &c.deliveries[i]
 		switch s := sent.stream; {
@@ -144,10 +153,12 @@ func (c *deliverCommand) Done(results []codec.DeliverResult, err error) {
 			s.handleAccepted(sent, &results[i], now)
 		}
 	}
+
 	if err == nil {
 		d.unlockAndSend()
 		return
 	}
+
 	// The error affects the whole destination shard, so the streams that were waiting to send also
 	// back off.
 	for _, s := range d.ready {

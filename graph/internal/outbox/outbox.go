@@ -76,6 +76,7 @@ func (o *Outbox) Append(shared []byte) {
 	if !running {
 		return
 	}
+
 	now := time.Now()
 	// The state machine has just encoded the row, so it cannot be malformed.
 	_ = codec.ForEachOutboxRow(shared, func(r codec.OutboxRow) {
@@ -85,6 +86,7 @@ func (o *Outbox) Append(shared []byte) {
 			s = o.ensureStream(&codec.Stream{Remote: r.To})
 			o.mu.Unlock()
 		}
+
 		s.dest.mu.Lock()
 		s.push(r.Last, r.Records, now)
 		s.dest.unlockAndSend()
@@ -131,6 +133,7 @@ func (o *Outbox) ensureStream(st *codec.Stream) *Stream {
 	if s := o.Stream(st.Remote); s != nil {
 		return s
 	}
+
 	s := &Stream{
 		dest:    o.sender.destination(st.Remote),
 		views:   o.views,
@@ -145,6 +148,7 @@ func (o *Outbox) ensureStream(st *codec.Stream) *Stream {
 		lastSlot:      o.lastSlotOf(st.Remote),
 	}
 	s.extend(st.Last, time.Now())
+
 	if o.running {
 		old := *o.streams.Load()
 		streams := make([]*Stream, max(len(old), int(st.Remote)+1))
@@ -152,6 +156,7 @@ func (o *Outbox) ensureStream(st *codec.Stream) *Stream {
 		streams[st.Remote] = s
 		o.streams.Store(&streams)
 	}
+
 	return s
 }
 
@@ -253,6 +258,7 @@ func (o *Outbox) maintain() {
 		s.probeIfRecovered()
 		s.dest.unlockAndSend()
 	}
+
 	o.mu.Lock()
 	t, end := o.trim()
 	// Also delete the shared rows that are older than one interval. Their unacknowledged records
@@ -262,6 +268,7 @@ func (o *Outbox) maintain() {
 	o.lastTrim = t
 	o.lastEnd = end
 	o.mu.Unlock()
+
 	if changed && o.sender.transport.ProposeLocal(o.views.Shard(), t.Encode()) != nil {
 		o.mu.Lock()
 		o.lastTrim = codec.Trim{} // Try again at the next call.

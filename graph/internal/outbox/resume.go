@@ -77,22 +77,27 @@ func (r *storeRead) run(views *view.Publisher) error {
 	if r.after >= r.upTo {
 		return nil
 	}
+
 	v, err := views.Acquire()
 	if err != nil {
 		return err
 	}
 	defer v.Release()
+
 	if r.upTo > max(v.Position, r.reach) {
 		return fmt.Errorf("shard %d has not published outbox position %d", v.Shard, r.upTo)
 	}
+
 	return v.ScanOutbox(r.to, r.after, func(row []byte, last graph.Position) (more bool, err error) {
 		if last > r.upTo {
 			return false, nil
 		}
+
 		r.backlog.add(last, len(row), r.since)
 		if r.queue.bytes >= MaxDeliveryBytes {
 			return r.recount, nil
 		}
+
 		r.queue.push(last, bytes.Clone(row))
 		return true, nil
 	})

@@ -82,12 +82,14 @@ func (s *Sender) Close() {
 func (s *Sender) run() {
 	ticker := time.NewTicker(trimInterval)
 	defer ticker.Stop()
+
 	for {
 		due, delay := s.takeDue(time.Now())
 		next := time.After(delay)
 		for _, stream := range due {
 			stream.resume()
 		}
+
 		select {
 		case <-s.ctx.Done():
 			return

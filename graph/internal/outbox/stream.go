@@ -145,12 +145,14 @@ func (s *Stream) appendDelivery(cmd []byte, schemaVersion uint64, featureLevel u
 		Rows:          s.dest.rows[:0],
 		FeatureLevel:  featureLevel,
 	}
+
 	for size := len(cmd); s.queue.hasUnsent() && size < MaxDeliveryBytes; {
 		r := s.queue.takeUnsent()
 		d.Rows = append(d.Rows, r.records)
 		s.sent = r.last
 		size += len(r.records)
 	}
+
 	if len(d.Rows) == 0 { // An empty delivery advances or queries the receiver's position.
 		s.sent = max(s.sent, min(s.reach, s.loaded))
 		d.UpTo = s.sent
@@ -158,6 +160,7 @@ func (s *Stream) appendDelivery(cmd []byte, schemaVersion uint64, featureLevel u
 	if s.acked < s.pred.Base {
 		d.Predecessor = s.pred
 	}
+
 	cmd = d.AppendTo(cmd)
 	clear(d.Rows)
 	s.dest.rows = d.Rows

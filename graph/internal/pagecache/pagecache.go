@@ -201,6 +201,7 @@ func (c *Cache) get(k Key, version Version, markRead bool) (page *edgelist.Page,
 	// Allocating can block on the garbage collector, so the page is decoded after unlocking.
 	var buf [maxEncoded]byte
 	n := 0
+
 	p, hash := c.lockPartition(k)
 	if e, ok := p.get(k, hash, markRead); ok && Visible(e.version, version) {
 		page = e.page
@@ -215,6 +216,7 @@ func (c *Cache) get(k Key, version Version, markRead bool) (page *edgelist.Page,
 		p.misses++
 	}
 	p.mu.Unlock()
+
 	if n == 0 {
 		return page, known
 	}

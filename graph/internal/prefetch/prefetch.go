@@ -122,6 +122,7 @@ func (p *Prefetcher) Start(commands [][]byte, plan func(job *Job, command []byte
 	for _, c := range commands {
 		cost += int64(len(c)) * int64(costPerByte)
 	}
+
 	var wanted [numKinds]bool
 	for kind := range wanted {
 		credit := p.credit[kind].Load()
@@ -133,25 +134,30 @@ func (p *Prefetcher) Start(commands [][]byte, plan func(job *Job, command []byte
 	if wanted == [numKinds]bool{} {
 		return nil
 	}
+
 	job := &Job{p: p, wanted: wanted, rows: map[string]row{}}
 	finished := make(chan struct{})
 	go func() {
 		defer close(finished)
+
 		var err error
 		if job.View, err = p.views.Acquire(); err != nil {
 			return
 		}
 		defer job.View.Release()
+
 		for kind := range numKinds {
 			job.readers[kind] = jobReader{job.View.Snapshot, job, kind}
 		}
 		for _, c := range commands {
 			plan(job, c)
 		}
+
 		job.done.Add(len(job.tasks))
 		job.work(1)
 		job.done.Wait()
 	}()
+
 	return func() {
 		<-finished
 		if job.View != nil {
@@ -193,6 +199,7 @@ func (r *jobReader) Get(dst, key []byte) ([]byte, error) {
 	job.mu.Lock()
 	found, ok := job.rows[string(key)]
 	job.mu.Unlock()
+
 	if !ok {
 		start := time.Now()
 		found.value, found.err = r.Reader.Get(nil, key)
@@ -205,6 +212,7 @@ func (r *jobReader) Get(dst, key []byte) ([]byte, error) {
 		}
 		job.keep(key, found)
 	}
+
 	if dst == nil {
 		return found.value, found.err // Tasks do not modify values.
 	}

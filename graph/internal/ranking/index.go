@@ -65,6 +65,7 @@ func (x *index) changed(src source, at graph.Slot, id uint64, newBound func(int6
 	if at < x.first || int(at-x.first) >= len(x.slots) || !x.slots[at-x.first].known {
 		return nil
 	}
+
 	s := &x.slots[at-x.first]
 	for i := range s.entries {
 		if e := &s.entries[i]; e.ID == id {
@@ -74,12 +75,14 @@ func (x *index) changed(src source, at graph.Slot, id uint64, newBound func(int6
 			return nil
 		}
 	}
+
 	v := graph.RankedVertex{ID: id, Count: newBound(s.rest.Count)}
 	outranksRest := v.Count > 0 && v.Compare(s.rest) < 0
 	if v.Count > s.rest.Count || outranksRest {
 		s.entries = append(s.entries, entry{RankedVertex: v})
 		x.sorted = false
 	}
+
 	return x.evict(src, s)
 }
 
@@ -89,6 +92,7 @@ func (x *index) evict(src source, s *slot) error {
 	if len(s.entries) < 2*keep {
 		return nil
 	}
+
 	slices.SortFunc(s.entries, func(a, b entry) int { return a.Compare(b.RankedVertex) })
 	for _, e := range s.entries[keep:] {
 		// Each eviction of a mere bound can raise s.rest by one. Stop that well before it forces a scan.
@@ -101,11 +105,13 @@ func (x *index) evict(src source, s *slot) error {
 			e.exact = true
 			s.credit -= rowsPerCount
 		}
+
 		if e.Compare(s.rest) < 0 {
 			s.rest = e.RankedVertex
 			s.inflated = !e.exact
 		}
 	}
+
 	if s.entries = s.entries[:keep]; cap(s.entries) > 4*keep {
 		s.entries = slices.Clone(s.entries)
 	}
@@ -143,6 +149,7 @@ func (x *index) sort(src source) error {
 	if x.sorted {
 		return nil
 	}
+
 	var queue entryHeap
 	for i := range x.slots {
 		s := &x.slots[i]
@@ -155,6 +162,7 @@ func (x *index) sort(src source) error {
 		}
 	}
 	heap.Init(&queue)
+
 	var top []graph.RankedVertex
 	ranked := make([]int, len(x.slots))
 	for len(top) < graph.MaxRankingSize && len(queue) > 0 && queue[0].Count > 0 {
@@ -165,6 +173,7 @@ func (x *index) sort(src source) error {
 			heap.Pop(&queue)
 			continue
 		}
+
 		n, err := src.count(e.ID, true)
 		if err != nil {
 			return err
@@ -173,9 +182,11 @@ func (x *index) sort(src source) error {
 		e.exact = true
 		heap.Fix(&queue, 0)
 	}
+
 	for i, n := range ranked {
 		x.slots[i].ranked = n
 	}
+
 	x.top = top
 	x.sorted = true
 	x.cutoff = graph.RankedVertex{}
@@ -201,6 +212,7 @@ func (x *index) rank(ctx context.Context, src source, deadline time.Time) (_ []g
 		if err := x.sort(src); err != nil {
 			return nil, 0, err
 		}
+
 		before := scans
 		certain := x.top
 		left = 0
@@ -221,6 +233,7 @@ func (x *index) rank(ctx context.Context, src source, deadline time.Time) (_ []g
 				left = left + 1
 			}
 		}
+
 		if scans == before {
 			return certain, left, nil
 		}

@@ -71,6 +71,7 @@ func (s *Service) Read(q graph.RankingQuery) (graph.Ranking, error) {
 	if t != nil {
 		res = t.result.Load()
 	}
+
 	progress := ""
 	switch {
 	case res == nil || res.slots.First != q.Shard.First || res.slots.Last != q.Shard.Last:
@@ -83,6 +84,7 @@ func (s *Service) Read(q graph.RankingQuery) (graph.Ranking, error) {
 	default:
 		return graph.Ranking{Entries: res.Entries[:min(q.Limit, len(res.Entries))], Since: res.Since}, nil
 	}
+
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -93,16 +95,19 @@ func (s *Service) Read(q graph.RankingQuery) (graph.Ranking, error) {
 // Run updates the rankings until ctx ends. It uses at most half a core.
 func (s *Service) Run(ctx context.Context) {
 	s.report(ctx, "failed to read the checkpoints of rankings", s.load())
+
 	for saved := time.Now(); ctx.Err() == nil; {
 		start := time.Now()
 		scanning := false
 		for _, r := range s.replicas.All() {
 			scanning = s.updateReplica(ctx, r, start.Add(scanBudget)) || scanning
 		}
+
 		if time.Since(saved) >= checkpointInterval {
 			saved = time.Now()
 			s.report(ctx, "failed to save the checkpoints of rankings", s.save())
 		}
+
 		worked := time.Since(start)
 		if wait.Sleep(ctx, min(worked, maxPause)) == nil && !scanning {
 			select {
@@ -112,6 +117,7 @@ func (s *Service) Run(ctx context.Context) {
 			}
 		}
 	}
+
 	s.report(context.Background(), "failed to save the checkpoints of rankings", s.save())
 }
 
@@ -137,14 +143,17 @@ func (s *Service) updateReplica(ctx context.Context, r *replica.Replica, deadlin
 	if peeked == nil || peeked.Schema == nil || len(peeked.Schema.Rankings()) == 0 {
 		return false
 	}
+
 	for _, def := range peeked.Schema.Rankings() {
 		if t := s.trackers[trackerID{r.ID, def.Key}]; t != nil {
 			t.lastSeen = time.Now()
 		}
 	}
+
 	if !s.replicas.CanServeStale(r.ID) || s.meta.CheckClock() != nil {
 		return false
 	}
+
 	now := time.Now()
 	_, age := r.Group().Leader()
 	v, err := r.AcquireForScan()
@@ -152,23 +161,27 @@ func (s *Service) updateReplica(ctx context.Context, r *replica.Replica, deadlin
 		return false // The replica has stopped or is being restored.
 	}
 	defer v.Release()
+
 	for _, def := range v.Schema.Rankings() {
 		t := s.trackers[trackerID{r.ID, def.Key}]
 		if t == nil {
 			t = s.put(trackerID{r.ID, def.Key}, new(tracker))
 		}
+
 		res, err := s.update(ctx, t, v, def, deadline)
 		if replaced := v.Validate(); replaced != nil {
 			t.index = index{} // The index may hold counts of incomplete data.
 			err = replaced
 		}
 		s.report(ctx, fmt.Sprintf("failed to compute ranking %s in shard %d", def.Name, r.ID), err)
+
 		if err == nil {
 			res.asOf = now.Add(-age)
 			scanning = scanning || res.unranked > 0
 			t.result.Store(res)
 		}
 	}
+
 	return scanning
 }
 
@@ -184,10 +197,12 @@ func (s *Service) update(
 	if err != nil {
 		return nil, err
 	}
+
 	// Every index gets a share of the budget, so that a new ranking cannot starve the others.
 	if share := time.Now().Add(scanBudget / time.Duration(len(s.trackers))); share.After(deadline) {
 		deadline = share
 	}
+
 	res := &result{Ranking: graph.Ranking{Since: t.Since}, slots: *v.Descriptor}
 	res.Entries, res.unranked, err = t.rank(ctx, src, deadline)
 	return res, err
@@ -215,6 +230,7 @@ func (s *Service) load() error {
 func (s *Service) save() (err error) {
 	b := s.store.NewBatch()
 	defer b.Close()
+
 	changed := false
 	for id, t := range s.trackers { // any order: the keys are distinct
 		key := codec.RankingCheckpointKey(id.shard, id.key)
@@ -230,8 +246,10 @@ func (s *Service) save() (err error) {
 			t.saved = row
 		}
 	}
+
 	if err != nil || !changed {
 		return err
 	}
+
 	return b.Commit(kv.NoSync)
 }

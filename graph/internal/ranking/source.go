@@ -26,18 +26,21 @@ func (s viewSource) count(id uint64, hot bool) (total int64, err error) {
 		c, err := s.view.Counter(&graph.CounterRef{Vertex: vertex, Metric: s.def.Metric})
 		return c.Value, err
 	}
+
 	for _, e := range s.def.Edges {
 		l := graph.ListKey{Vertex: vertex, Type: e.ID, Dir: s.def.Dir}
 		var pages edgelist.Source = &codec.UncachedSource{Key: l, Rows: s.view.Snapshot}
 		if hot {
 			pages = s.view.BackgroundPages(s.view.Snapshot, l)
 		}
+
 		n, err := s.countList(l, pages)
 		if err != nil {
 			return 0, err
 		}
 		total += n
 	}
+
 	return total, nil
 }
 
@@ -62,6 +65,7 @@ func (s viewSource) scan(ctx context.Context, slot graph.Slot, emit func(graph.R
 		return 0, err
 	}
 	defer it.Close()
+
 	var current graph.RankedVertex
 	for ok := it.First(); ok; rows++ {
 		if v, _ := codec.VertexOfKey(it.Key()); v.ID != current.ID {
@@ -70,16 +74,19 @@ func (s viewSource) scan(ctx context.Context, slot graph.Slot, emit func(graph.R
 			}
 			current = graph.RankedVertex{ID: v.ID}
 		}
+
 		if l, page, isList := codec.ParseListKey(it.Key()); isList && len(page) > 0 {
 			ok = it.SeekGE(codec.ListSpan(l).Upper)
 			continue
 		}
+
 		n, err := s.countRow(it)
 		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return 0, err
 		}
 		current.Count, ok = current.Count+n, it.Next()
 	}
+
 	if current.Count > 0 {
 		emit(current)
 	}
@@ -94,14 +101,17 @@ func (s viewSource) countRow(it kv.Iterator) (int64, error) {
 	if !isRankedList && !hasRankedMetric {
 		return 0, nil
 	}
+
 	value, err := it.Value()
 	if err != nil {
 		return 0, err
 	}
+
 	if !isList {
 		row, err := counter.ParseRow(value)
 		return row.Get(uint16(s.def.Metric)-1, s.view.Now).Value, err
 	}
+
 	head, err := edgelist.DecodePage(value)
 	if err != nil {
 		return 0, s.view.ListError(err, l)

@@ -51,6 +51,7 @@ func (t *tracker) advance(
 		t.index = index{first: own.First, slots: make([]slot, size)}
 		t.RankingPosition = codec.RankingPosition{Position: v.Position}
 	}
+
 	since := max(t.Since, def.Since(now), min(t.wantedSince.Swap(0), latest))
 	// The change log does not record that a metric has expired.
 	mayHaveExpired := def.Metric != 0 && v.Now != t.now
@@ -59,6 +60,7 @@ func (t *tracker) advance(
 	}
 	t.Since = since
 	t.now = v.Now
+
 	src := viewSource{v, def, since}
 	if t.Position < v.ChangeFloor { // The log was trimmed, or a bulk load or a recovery has left a gap.
 		for i := range size {
@@ -70,6 +72,7 @@ func (t *tracker) advance(
 		t.slots = t.slots[:size]
 		t.sorted = false
 	}
+
 	for t.Position < v.Position {
 		rows, through, err := v.ChangeRows(ctx, t.Position)
 		for _, row := range rows {
@@ -83,6 +86,7 @@ func (t *tracker) advance(
 		}
 		t.Position = through
 	}
+
 	return src, nil
 }
 
@@ -113,6 +117,7 @@ func (t *tracker) apply(src viewSource, c *graph.Change, onSplit splitFunc) erro
 	default:
 		newBound = func(n int64) int64 { return n + 1 }
 	}
+
 	if !src.view.Descriptor.Owns(c.Slot) { // A later split has moved the slot.
 		return t.changed(nil, c.Slot, c.List.Vertex.ID, newBound)
 	}
@@ -125,6 +130,7 @@ func (t *tracker) checkpoint() []byte {
 	if !t.sorted {
 		return nil
 	}
+
 	c := codec.RankingCheckpoint{RankingPosition: t.RankingPosition, First: t.first}
 	for _, s := range t.slots {
 		saved := codec.RankingSlot{Known: s.known}
@@ -136,12 +142,14 @@ func (t *tracker) checkpoint() []byte {
 				rest = e.RankedVertex
 			}
 		}
+
 		saved.Rest.Count = rest.Count
 		if rest.Count == t.cutoff.Count && rest.ID >= t.cutoff.ID {
 			saved.Rest = t.cutoff
 		}
 		c.Slots = append(c.Slots, saved)
 	}
+
 	return c.Encode()
 }
 

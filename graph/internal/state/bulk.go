@@ -77,16 +77,19 @@ func (bl *bulkLoader) check(cmd *codec.UploadCommand) (rejected string, err erro
 	if rejected = bl.checkTypes(cmd.Types); rejected != "" {
 		return rejected, nil
 	}
+
 	for _, t := range cmd.Types {
 		def, _ := bl.meta.schema.EdgeTypeByID(t)
 		var prefixes [][]byte
 		for slot := bl.meta.own.First; def.ConflictWindow > 0 && slot <= bl.meta.own.Last; slot++ {
 			prefixes = append(prefixes, codec.TombstonePrefix(uint16(slot), t))
 		}
+
 		if found, err := bl.counters.state.HasRows(prefixes); found || err != nil {
 			return fmt.Sprintf("edge type %q remembers deletes, which a bulk load could undo", def.Name), err
 		}
 	}
+
 	return "", nil
 }
 
@@ -108,6 +111,7 @@ func (bl *bulkLoader) checkTypes(types []graph.EdgeType) string {
 			}
 			return fmt.Sprintf("edge type %q is not empty", def.Name)
 		}
+
 		for v := range bl.marks.byVertex { // any order: one match is enough
 			if v.Type == def.From || v.Type == def.To {
 				return fmt.Sprintf(
@@ -115,6 +119,7 @@ func (bl *bulkLoader) checkTypes(types []graph.EdgeType) string {
 			}
 		}
 	}
+
 	return ""
 }
 
@@ -227,12 +232,14 @@ func (bl *bulkLoader) deleteLists(b kv.Batch, span kv.Span) error {
 	if err != nil {
 		return err
 	}
+
 	for ok := it.First(); ok && err == nil; {
 		l, page, isList := codec.ParseListKey(it.Key())
 		loaded := isList && slices.Contains(bl.Types, l.Type)
 		if x, isExpiry := codec.ParseEdgeExpiryKey(it.Key()); isExpiry {
 			loaded = slices.Contains(bl.Types, x.List.Type)
 		}
+
 		if !isList || len(page) == 0 {
 			if loaded {
 				err = b.Delete(it.Key())
@@ -240,10 +247,12 @@ func (bl *bulkLoader) deleteLists(b kv.Batch, span kv.Span) error {
 			ok = it.Next()
 			continue
 		}
+
 		if loaded {
 			err = b.DeleteRange(codec.ListSpan(l))
 		}
 		ok = it.SeekGE(codec.ListSpan(l).Upper)
 	}
+
 	return errors.Join(err, it.Error(), it.Close())
 }

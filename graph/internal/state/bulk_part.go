@@ -29,32 +29,38 @@ func (bl *bulkLoader) decodePart(content []byte) (rows []kv.Row, totals codec.To
 			page = nil
 			ok = x.Time > 0 && len(value) == 0 && bytes.Equal(key, x.Key())
 		}
+
 		if !ok || !bl.accepts(l, graph.Slot(binary.BigEndian.Uint16(key))) {
 			return fmt.Errorf("key %x does not belong to this shard and edge type", key)
 		}
 		if len(page) > 0 && treePageID(key).Num == 0 {
 			return fmt.Errorf("key %x has page number 0", key)
 		}
+
 		rows = append(rows, kv.Row{Key: key, Value: value})
 		return nil
 	})
 	if err := cmp.Or(err, kv.CheckAscending(rows)); err != nil {
 		return nil, nil, err
 	}
+
 	for start, end := 0, 0; start < len(rows); start = end {
 		for end < len(rows) && bytes.HasPrefix(rows[end].Key, rows[start].Key[:codec.HeadSize]) {
 			end++
 		}
+
 		l, _, isList := codec.ParseListKey(rows[start].Key)
 		if !isList {
 			continue // The rows are entries of the expiry queue.
 		}
+
 		count, err := inspectList(rows[start:end], start == 0, end == len(rows))
 		if err != nil {
 			return nil, nil, fmt.Errorf("list %v: %w", l, err)
 		}
 		totals.Of(l.Type).Edges[l.Dir] += count
 	}
+
 	return rows, totals, nil
 }
 
@@ -78,6 +84,7 @@ func inspectList(rows []kv.Row, first, last bool) (count uint64, err error) {
 		}
 		return 0, err
 	}
+
 	count, isTree, err := edgelist.InspectPage(edgelist.PageID{}, rows[0].Value)
 	if err != nil {
 		return 0, err
@@ -86,6 +93,7 @@ func inspectList(rows []kv.Row, first, last bool) (count uint64, err error) {
 	if len(rows) == 1 && (!isTree || spansParts) {
 		return count, nil
 	}
+
 	pages := partPages{{}: rows[0].Value}
 	ids := make([]edgelist.PageID, len(rows)-1)
 	for i, r := range rows[1:] {

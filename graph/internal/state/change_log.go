@@ -40,11 +40,13 @@ func (l *changeLog) load() (found bool, err error) {
 	if err := loadRow(l.rows, codec.LocalMeta, &meta, codec.DecodeMeta); err != nil || meta == nil {
 		return false, err
 	}
+
 	l.timeline = meta.Timeline
 	l.pos = meta.Position
 	l.floor = meta.ChangeFloor
 	l.storedFloor = meta.ChangeFloor
 	l.clock = edgeClock{last: meta.EdgeTime, rewoundFrom: meta.RewoundFrom}
+
 	err = loadRow(l.rows, codec.LocalRetention, &l.retention, codec.DecodeLogRetention)
 	l.retention.Written = meta.ChangeBytes
 	return true, err
@@ -60,6 +62,7 @@ func (l *changeLog) write(b kv.Batch) error {
 	}
 	l.unwritten = nil
 	l.unwrittenBytes = 0
+
 	meta := codec.Meta{
 		Timeline:    l.timeline,
 		Position:    l.pos,
@@ -76,9 +79,11 @@ func (l *changeLog) write(b kv.Batch) error {
 	if err := setRows(b, rows); err != nil {
 		return err
 	}
+
 	if l.floor == l.storedFloor {
 		return nil
 	}
+
 	// The span excludes earlier trims, because the cost of overlapping range deletions is quadratic.
 	trimmed := kv.Span{Lower: l.key(l.storedFloor + 1), Upper: l.key(l.floor + 1)}
 	l.storedFloor = l.floor
@@ -93,10 +98,12 @@ func (l *changeLog) forEachRow(from graph.Position, fn func(row []byte) error) e
 	if from > l.pos {
 		return nil
 	}
+
 	stored := kv.Span{Lower: l.key(from), Upper: l.key(l.pos + 1)}
 	if err := kv.ForEach(l.rows.store, stored, func(_, row []byte) error { return fn(row) }); err != nil {
 		return err
 	}
+
 	for _, row := range l.unwritten {
 		if row.Last < from {
 			continue
@@ -105,6 +112,7 @@ func (l *changeLog) forEachRow(from graph.Position, fn func(row []byte) error) e
 			return err
 		}
 	}
+
 	if l.records.Position < from {
 		return nil
 	}

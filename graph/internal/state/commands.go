@@ -175,6 +175,7 @@ func (m *Machine) applyCommand(cmd []byte) (any, error) {
 	if len(cmd) == 0 {
 		return nil, kv.Corruptionf("empty command")
 	}
+
 	kind := cmd[0]
 	initialized := m.meta.schema != nil
 	if kind == codec.CmdGuard && initialized {
@@ -184,6 +185,7 @@ func (m *Machine) applyCommand(cmd []byte) (any, error) {
 		}
 		return m.applyCommand(guarded)
 	}
+
 	c := commands[kind]
 	m.batch.deferrable = m.batch.deferrable && c.flags&deferrable != 0
 	switch {
@@ -194,6 +196,7 @@ func (m *Machine) applyCommand(cmd []byte) (any, error) {
 	case c.apply == nil:
 		return nil, codec.ErrUnknownCommand(kind)
 	}
+
 	m.work.account = backgroundAccount
 	if c.flags&fromClients != 0 {
 		m.work.account = clientAccount
@@ -201,6 +204,7 @@ func (m *Machine) applyCommand(cmd []byte) (any, error) {
 			return codec.Postponed{}, nil
 		}
 	}
+
 	result, err := c.apply(m, cmd[1:])
 	if err != nil {
 		return nil, err

@@ -13,10 +13,12 @@ func (ew *edgeWriter) checkConditions(f forwardEdge, conditions []graph.Conditio
 		if !ok {
 			return effectOf(graph.Failed, nil)
 		}
+
 		if exists, err := ew.connects(def, f, c.Reverse); exists == c.Absent || err != nil {
 			return codec.MutationEffect{Outcome: graph.RejectedCondition, Detail: int64(i)}, err
 		}
 	}
+
 	return codec.MutationEffect{}, nil
 }
 

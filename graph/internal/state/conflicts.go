@@ -41,6 +41,7 @@ func (ew *edgeWriter) resolveConflict(w *write, allowOld bool) (graph.Outcome, e
 	case exists && graph.CompareAdds(w.edge, w.old) <= 0:
 		return graph.Unchanged, nil
 	}
+
 	deleted, err := ew.lastDelete(w.forwardEdge)
 	if err != nil {
 		return 0, err
@@ -48,6 +49,7 @@ func (ew *edgeWriter) resolveConflict(w *write, allowOld bool) (graph.Outcome, e
 	if deleted >= w.edge.Time {
 		return graph.Unchanged, nil
 	}
+
 	w.op = graph.OpUpsert
 	return 0, nil
 }
@@ -124,11 +126,13 @@ func (ew *edgeWriter) rememberDelete(def *graph.EdgeTypeDef, l graph.ListKey, ne
 	if neighbor == codec.AllNeighbors {
 		period += listTombstoneMargin
 	}
+
 	ref := codec.TombstoneRef(l, neighbor)
 	now := ew.meta.clock.Now
 	if ew.isFromWrongClock(at) {
 		at = now
 	}
+
 	old, err := ew.tombstone(l, neighbor)
 	if err == nil && old < at {
 		expireAt := max(at, now) + period.Microseconds() + 1

@@ -115,12 +115,14 @@ func (cs *counterSet) removeVertex(v graph.Vertex, limit int) (finished bool, er
 		}
 		prefixes = append(prefixes, codec.QuotaPrefix(codec.CounterRowRef(&c)))
 	}
+
 	// Dropping a metric leaves its quota usage until the period ends.
 	for m := graph.Metric(1); m <= counter.MaxFields; m++ {
 		if cs.meta.schema.MetricDropped(v.Type, m) {
 			prefixes = append(prefixes, codec.QuotaPrefix(codec.CounterRowRef(&graph.CounterRef{Vertex: v, Metric: m})))
 		}
 	}
+
 	for _, prefix := range append(prefixes, codec.ReceiptPrefix(v)) {
 		n, err := cs.state.DeleteRows(uint16(graph.SlotOf(v)), prefix, limit)
 		if err != nil {
@@ -129,6 +131,7 @@ func (cs *counterSet) removeVertex(v graph.Vertex, limit int) (finished bool, er
 		cs.work.charge(scanWork + n*seekWork)
 		limit -= n
 	}
+
 	return limit > 0, nil
 }
 
@@ -141,6 +144,7 @@ func (cs *counterSet) applyEdits(body []byte) ([]graph.EditResult, error) {
 	id := graph.WriteID{}
 	results := make([]graph.EditResult, n)
 	cs.work.charge(n * seekWork)
+
 	for i := range results {
 		codec.DecodeWriteID(&d, &id)
 		rest := d.Rest
@@ -149,6 +153,7 @@ func (cs *counterSet) applyEdits(body []byte) ([]graph.EditResult, error) {
 		if d.Err != nil {
 			break
 		}
+
 		bounds, allowed := cs.schemaBounds(&e)
 		if !allowed || !cs.meta.serves(e.Counter.Slot()) {
 			continue
@@ -158,6 +163,7 @@ func (cs *counterSet) applyEdits(body []byte) ([]graph.EditResult, error) {
 			return nil, fmt.Errorf("edit %d: %w", i, err)
 		}
 	}
+
 	return results, d.Finish()
 }
 
@@ -180,6 +186,7 @@ func (cs *counterSet) editOnce(e *graph.CounterEdit, bounds counter.Bounds, args
 		effect, err := cs.edit(e, bounds)
 		return editResult(e, effect), err
 	}
+
 	req := dedupe.NewRequest(uint16(e.Counter.Slot()), e.ID, args)
 	var effect codec.EditEffect
 	status, saved, err := cs.requests.Find(req, cs.meta.clock)
@@ -199,6 +206,7 @@ func (cs *counterSet) editOnce(e *graph.CounterEdit, bounds counter.Bounds, args
 			cs.requests.Save(req, cs.meta.clock, cs.dedupeBuf)
 		}
 	}
+
 	return editResult(e, effect), err
 }
 
@@ -231,6 +239,7 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 		KeepExpiry:       e.KeepExpiry,
 		RejectPastExpiry: e.RejectPastExpiry,
 	}
+
 	cs.log.activity.AddOperation(graph.Slot(edit.Ref.Slot))
 	var receipt counter.Ref
 	if e.Receipt != "" {
@@ -240,6 +249,7 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 			return effect, err
 		}
 	}
+
 	if e.Quota != nil { // The quota is the last check, so that a rejected edit does not consume it.
 		old, err := cs.state.Get(edit.Ref, now)
 		if res, _ := edit.Evaluate(old, now); res.Changed && err == nil {
@@ -249,6 +259,7 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 			return effect, err
 		}
 	}
+
 	effect.EditResult, err = cs.state.Edit(edit, now)
 	if effect.Changed {
 		cs.markChanged(e.Counter, effect.Before.Value)
@@ -307,6 +318,7 @@ func (cs *counterSet) finishEntry() error {
 		if err != nil {
 			return fmt.Errorf("counter %v metric %d: %w", c.Vertex, c.Metric, err)
 		}
+
 		if first { // The first element for a counter holds its value before the entry.
 			cs.log.append(graph.Slot(ref.Slot), codec.Record{
 				Kind:     codec.RecCounter,
@@ -320,6 +332,7 @@ func (cs *counterSet) finishEntry() error {
 			})
 		}
 	}
+
 	reset(&cs.changed)
 	return nil
 }

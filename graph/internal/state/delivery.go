@@ -30,10 +30,12 @@ func (m *Machine) applyDelivery(d *codec.Delivery) (codec.DeliverResult, error) 
 	if err := m.raiseLevel(d.FeatureLevel); err != nil {
 		return codec.DeliverResult{}, err
 	}
+
 	s := m.streams.get(d.From)
 	if res, err := m.validateDelivery(d, s); err != nil || res.Rejected != "" {
 		return res, err
 	}
+
 	applied := 0
 	for _, row := range d.Rows {
 		for r := codec.ReadRow(row); r.Next(); {
@@ -43,6 +45,7 @@ func (m *Machine) applyDelivery(d *codec.Delivery) (codec.DeliverResult, error) 
 			if !m.work.allows(applied) {
 				return codec.DeliverResult{Cursor: s.Cursor, Rejected: "the log entry has reached its work limit"}, nil
 			}
+
 			applied++
 			m.work.charge(1)
 			m.noticeRecovery(max(s.Cursor, d.Predecessor.Base), r.Rec.Position)
@@ -52,6 +55,7 @@ func (m *Machine) applyDelivery(d *codec.Delivery) (codec.DeliverResult, error) 
 			m.streams.setCursor(s, r.Rec.Position)
 		}
 	}
+
 	if !s.HasCursor || d.UpTo > s.Cursor {
 		m.noticeRecovery(max(s.Cursor, d.Predecessor.Base), d.UpTo)
 		m.streams.setCursor(s, d.UpTo)
@@ -72,6 +76,7 @@ func (m *Machine) validateDelivery(d *codec.Delivery, s *stream) (codec.DeliverR
 	case d.SchemaVersion > m.meta.schema.Version:
 		res.Rejected = "the receiver does not have the sender's schema yet"
 	}
+
 	for i := 0; i < len(d.Rows) && res.Rejected == ""; i++ {
 		r := codec.ReadRow(d.Rows[i])
 		for r.Next() {
@@ -84,6 +89,7 @@ func (m *Machine) validateDelivery(d *codec.Delivery, s *stream) (codec.DeliverR
 			return res, err
 		}
 	}
+
 	return res, nil
 }
 

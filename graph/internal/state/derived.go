@@ -84,6 +84,7 @@ func (dc *derivedCounters) edgeChanged(l graph.ListKey, neighbor uint64, delta i
 	if l.Dir != graph.In || delta == 0 {
 		return nil
 	}
+
 	for _, d := range dc.meta.schema.DerivedBySum(l.Type) {
 		if !dc.lists.mayHave(d.Over, graph.In) || !dc.backfills.Includes(d, l.Vertex) {
 			continue
@@ -92,13 +93,16 @@ func (dc *derivedCounters) edgeChanged(l graph.ListKey, neighbor uint64, delta i
 			return err
 		}
 	}
+
 	for _, d := range dc.meta.schema.DerivedByOver(l.Type) {
 		if err := dc.ownerChanged(summand{d, l.Vertex}, neighbor, delta); err != nil {
 			return err
 		}
+
 		if !dc.lists.mayHave(d.Sum, graph.In) || !dc.backfills.Includes(d, l.Vertex) {
 			continue
 		}
+
 		dc.work.charge(seekWork)
 		n, err := dc.lists.count(inList(l.Vertex, d.Sum))
 		if err := dc.lists.tolerate(inList(l.Vertex, d.Sum), err); err != nil {
@@ -108,6 +112,7 @@ func (dc *derivedCounters) edgeChanged(l graph.ListKey, neighbor uint64, delta i
 			dc.add(d, neighbor, delta*int64(n))
 		}
 	}
+
 	return nil
 }
 
@@ -161,6 +166,7 @@ func (dc *derivedCounters) finishEntry() error {
 		if delta == 0 {
 			continue
 		}
+
 		if shard, local := dc.meta.shardOf(c.Vertex); !local {
 			dc.streams.send(shard, &codec.Record{
 				Kind:     codec.RecDerived,
@@ -173,6 +179,7 @@ func (dc *derivedCounters) finishEntry() error {
 			return err
 		}
 	}
+
 	dc.order = dc.order[:0]
 	clear(dc.deltas)
 	return nil
@@ -232,10 +239,12 @@ func (dc *derivedCounters) applyBackfill(step codec.BackfillStep) error {
 	if i < 0 || dc.meta.own == nil || dc.backfills[i].UpTo != step.From || !dc.work.allows(0) {
 		return nil
 	}
+
 	end := codec.AfterSlot(dc.meta.own.Last)
 	if step.To.Compare(end) > 0 {
 		step.To = end // The shard was split after the step was proposed.
 	}
+
 	advances := step.To.Compare(step.From) > 0
 	if advances {
 		reached, err := dc.sendSums(step)
@@ -244,6 +253,7 @@ func (dc *derivedCounters) applyBackfill(step codec.BackfillStep) error {
 		}
 		step.To = reached
 	}
+
 	next := slices.Clone(dc.backfills)
 	next[i].UpTo = step.To
 	if step.To == end || !advances {
@@ -276,6 +286,7 @@ func (dc *derivedCounters) sendSums(step codec.BackfillStep) (reached codec.Vert
 	if err != nil {
 		return reached, err
 	}
+
 	for _, v := range vertices {
 		n, err := dc.lists.count(inList(v, d.Sum))
 		if n > 0 {
@@ -284,11 +295,13 @@ func (dc *derivedCounters) sendSums(step codec.BackfillStep) (reached codec.Vert
 		if err != nil {
 			return reached, err
 		}
+
 		// Only vertices that have owners count as items, because replicas differ in which others they visit.
 		if !dc.work.allows(len(dc.unsentOrder)) {
 			return codec.PrefixOf(v), nil
 		}
 	}
+
 	return step.To, nil
 }
 
@@ -301,6 +314,7 @@ func (dc *derivedCounters) ownedVertices(d *graph.Derived, from, to codec.Vertex
 		return nil, err
 	}
 	defer it.Close()
+
 	var owned []graph.Vertex
 	over, _ := dc.meta.schema.EdgeTypeByID(d.Over)
 	scanner := codec.VertexScanner{Iter: it, Type: over}
@@ -309,11 +323,13 @@ func (dc *derivedCounters) ownedVertices(d *graph.Derived, from, to codec.Vertex
 			owned = append(owned, scanner.Vertex)
 		}
 	}
+
 	for _, l := range dc.lists.unwrittenLists() {
 		if p := codec.PrefixOf(l.Vertex); l == inList(l.Vertex, d.Over) && p.Compare(from) > 0 && p.Compare(to) <= 0 {
 			owned = append(owned, l.Vertex)
 		}
 	}
+
 	slices.SortFunc(owned, compareVertices)
 	return slices.Compact(owned), it.Error()
 }

@@ -21,21 +21,25 @@ func (d *dictionary) applyIntern(body []byte) (res codec.InternResult, err error
 	if err != nil {
 		return res, err
 	}
+
 	d.work.charge(len(ids) * seekWork)
 	for _, id := range ids {
 		if !d.meta.serves(id.Slot()) || !d.meta.schema.StringIDs(id.Type) {
 			break
 		}
+
 		v, found, err := id.Probe(d.stringID)
 		if err != nil {
 			return res, err
 		}
+
 		if !found && !v.IsPlaceholder() {
 			d.lists.unwritten.SetStringID(v, id.Text)
 			d.log.appendState(codec.StringIDKey(v), []byte(id.Text))
 		}
 		res.IDs = append(res.IDs, v.ID)
 	}
+
 	return res, nil
 }
 

@@ -75,6 +75,7 @@ func (ew *edgeWriter) changeOnBehalfOf(bit codec.HiddenBy, request *codec.Record
 	case codec.RecRequestShow:
 		return ew.setHiddenBits(f, 0, bit)
 	}
+
 	if request.Bits != codec.DeleteAnyTime {
 		w := write{forwardEdge: f}
 		if err := ew.find(&w); err != nil {
@@ -87,6 +88,7 @@ func (ew *edgeWriter) changeOnBehalfOf(bit codec.HiddenBy, request *codec.Record
 			return nil // The request is for another version of the edge.
 		}
 	}
+
 	_, err := ew.delete(f, deletion{time: request.Time, byJob: true})
 	return err
 }

@@ -54,13 +54,16 @@ func (ew *edgeWriter) add(f forwardEdge, e edgelist.Edge, newest bool) (graph.Ou
 		ew.lists.addBlind(&rec, rec.Position)
 		return graph.Changed, ew.sendInverse(f, rec)
 	}
+
 	l, err := ew.lists.open(rec.List)
 	if err != nil {
 		return 0, err
 	}
+
 	if inserted, err := l.w.Insert(e); err != nil || !inserted {
 		return graph.Unchanged, l.wrap(err)
 	}
+
 	ew.moveExpiry(f, 0, e.ExpireAt())
 	return graph.Changed, ew.logAndSend(f, l, rec)
 }
@@ -73,9 +76,11 @@ func (ew *edgeWriter) update(f forwardEdge, e edgelist.Edge) (graph.Outcome, err
 	if old.Time == e.Time && bytes.Equal(old.Props, e.Props) {
 		return graph.Unchanged, nil
 	}
+
 	if _, _, err := l.w.Update(e); err != nil {
 		return 0, l.wrap(err)
 	}
+
 	ew.moveExpiry(f, old.ExpireAt(), e.ExpireAt())
 	rec := codec.Record{Kind: codec.RecUpdate, Time: e.Time, OldTime: old.Time, Props: e.Props, OldProps: old.Props}
 	return graph.Changed, ew.logAndSend(f, l, rec)
@@ -95,6 +100,7 @@ func (ew *edgeWriter) delete(f forwardEdge, d deletion) (graph.Outcome, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	old, found, err := l.w.Delete(f.dst)
 	switch {
 	case err != nil:
@@ -110,10 +116,12 @@ func (ew *edgeWriter) delete(f forwardEdge, d deletion) (graph.Outcome, error) {
 	default:
 		old, found, err = ew.deleteHidden(f)
 	}
+
 	if err == nil {
 		ew.moveExpiry(f, old.ExpireAt(), 0)
 		err = ew.rememberDelete(f.def, f.list(), f.dst, max(d.time, old.Time))
 	}
+
 	if !found {
 		return graph.Unchanged, err
 	}
@@ -169,6 +177,7 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 	switch {
 	case rec.Kind == codec.RecSync:
 		return ew.lists.tolerate(rec.List, ew.syncInverse(rec))
+
 	case rec.Kind >= codec.RecHide:
 		if err := ew.lists.tolerate(rec.List, ew.moveInverse(rec)); err != nil {
 			return err
@@ -177,8 +186,10 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 			return nil
 		}
 		return ew.enforceMark(rec)
+
 	case !ew.meta.recoveries.Unverified && ew.lists.canAddBlind(rec):
 		ew.lists.addBlind(rec, ew.logRecord(rec))
+
 	default:
 		matched, err := ew.writeInverse(rec)
 		if err == nil && !matched {
@@ -199,10 +210,12 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 			ew.logRecord(rec)
 		}
 	}
+
 	err := ew.derived.edgeChanged(rec.List, rec.Neighbor, visibleDelta(rec.Kind))
 	if err != nil {
 		return err
 	}
+
 	if rec.Kind != codec.RecAdd {
 		return nil
 	}
@@ -219,6 +232,7 @@ func (ew *edgeWriter) writeInverse(rec *codec.Record) (matched bool, err error) 
 	if err != nil {
 		return false, err
 	}
+
 	var old edgelist.Edge
 	switch rec.Kind {
 	case codec.RecAdd:
@@ -232,6 +246,7 @@ func (ew *edgeWriter) writeInverse(rec *codec.Record) (matched bool, err error) 
 	case codec.RecDelete:
 		old, matched, err = l.w.Delete(rec.Neighbor)
 	}
+
 	if err == nil && matched {
 		ew.work.chargeAttributes(old.Props)
 		ew.logChange(l, *rec)

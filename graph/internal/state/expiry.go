@@ -60,6 +60,7 @@ func (m *Machine) applyExpire(body []byte) (codec.ExpireResult, error) {
 // remaining entries back and returns false.
 func (ew *edgeWriter) expireDue() (finished bool, err error) {
 	defer reset(&ew.counters.dueEdges)
+
 	finished = true
 	for i, x := range ew.counters.dueEdges {
 		if !ew.work.allows(i) {
@@ -67,6 +68,7 @@ func (ew *edgeWriter) expireDue() (finished bool, err error) {
 			finished = false
 			continue
 		}
+
 		ew.work.charge(seekWork)
 		f, ok := ew.resolve(x.List.Type, x.List.Vertex.ID, x.Neighbor)
 		if !ok {
@@ -76,6 +78,7 @@ func (ew *edgeWriter) expireDue() (finished bool, err error) {
 			return false, err
 		}
 	}
+
 	return finished, nil
 }
 
@@ -108,6 +111,7 @@ func (m *Machine) ReconcileExpiry(key graph.ListKey) error {
 		if !ok || x.List != key.WithDir(graph.Out) {
 			return nil
 		}
+
 		f, _ := m.edges.resolve(key.Type, key.Vertex.ID, x.Neighbor)
 		w := write{forwardEdge: f}
 		err := m.edges.find(&w)

@@ -116,10 +116,12 @@ func (dc *derivedCounters) visitOwners(s summand, f codec.FanOut) error {
 	if err != nil {
 		return err
 	}
+
 	q := edgelist.Query{Order: edgelist.ByID}
 	if f.Cursor > 0 {
 		q.From = &edgelist.Key{ID: f.Cursor - 1}
 	}
+
 	it := owners.w.Iter(q)
 	for visited := 0; it.Next(); visited++ {
 		if visited == dc.work.owners {
@@ -129,6 +131,7 @@ func (dc *derivedCounters) visitOwners(s summand, f codec.FanOut) error {
 		}
 		dc.add(s.def, it.Edge().Neighbor, f.Current)
 	}
+
 	if f.Next != 0 {
 		dc.fanOuts.put(codec.FanOut{Key: f.Key, Current: f.Next})
 	}

@@ -29,18 +29,22 @@ func (ew *edgeWriter) checkHidden(f forwardEdge, op graph.Op, dst graph.VertexSt
 	if slices.Contains(states, graph.VertexDeleting) {
 		return graph.RejectedDeleting, nil
 	}
+
 	if _, _, found, err := ew.getHidden(f); found || err != nil {
 		if op == graph.OpAdd && !dst.HidesEdges() {
 			return graph.Unchanged, err
 		}
 		return graph.RejectedHidden, err
 	}
+
 	if !slices.ContainsFunc(states, graph.VertexState.HidesEdges) {
 		return 0, nil
 	}
+
 	if _, _, found, err := ew.lists.get(f.list(), f.dst); found || err != nil {
 		return graph.Unchanged, err // The job that hides the vertex has not reached this edge yet.
 	}
+
 	return graph.RejectedHidden, nil
 }
 
@@ -50,10 +54,12 @@ func (ew *edgeWriter) deleteHidden(f forwardEdge) (old edgelist.Edge, found bool
 	if err != nil || !found {
 		return old, false, err
 	}
+
 	old = h.Edge
 	if _, _, err := hidden.w.Delete(f.dst); err != nil {
 		return old, false, hidden.wrap(err)
 	}
+
 	rec := codec.Record{Kind: codec.RecDeleteHidden, Time: old.Time}
 	rec.Position = ew.countHiddenChange(hidden, codec.RecDelete)
 	ew.log.appendForArchive(codec.Record{Kind: rec.Kind, List: f.list(), Neighbor: f.dst, Time: old.Time})
@@ -120,6 +126,7 @@ func (ew *edgeWriter) setHiddenBits(f forwardEdge, set, unset codec.HiddenBy) er
 		set |= codec.HiddenBySource
 		unset &^= codec.HiddenBySource
 	}
+
 	_, e, visible, err := ew.lists.get(f.list(), f.dst)
 	if err != nil {
 		return err
@@ -127,6 +134,7 @@ func (ew *edgeWriter) setHiddenBits(f forwardEdge, set, unset codec.HiddenBy) er
 	if !visible {
 		return ew.updateHiddenBits(f, set, unset)
 	}
+
 	bits := set &^ unset
 	if bits == 0 {
 		return nil
@@ -151,13 +159,16 @@ func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset codec.HiddenBy)
 	if err != nil || !found {
 		return err
 	}
+
 	if h.By == 0 {
 		ew.lists.reportMismatch(hidden.key, "the edge to neighbor %d is hidden by neither of its vertices", f.dst)
 	}
+
 	bits := (h.By | set) &^ unset
 	if bits == h.By && bits != 0 {
 		return nil
 	}
+
 	if bits == 0 {
 		rec := codec.Record{Kind: codec.RecShow, Neighbor: f.dst, Time: h.Edge.Time, Props: slices.Clone(h.Edge.Props)}
 		if rec.Position, err = ew.move(f.list(), graph.HiddenOut, rec.Kind, edgeOf(&rec)); err != nil {
@@ -165,11 +176,13 @@ func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset codec.HiddenBy)
 		}
 		return ew.sendInverse(f, rec)
 	}
+
 	h.By = bits
 	pos, err := ew.updateHidden(f, hidden, h)
 	if err != nil {
 		return err
 	}
+
 	if _, local := ew.meta.shardOf(f.inverseList().Vertex); local || set&codec.HiddenByDestination == 0 {
 		return nil
 	}
@@ -192,6 +205,7 @@ func (ew *edgeWriter) move(
 	if err != nil {
 		return 0, err
 	}
+
 	from := visible
 	to := hidden
 	hiddenChange := codec.RecAdd
@@ -206,6 +220,7 @@ func (ew *edgeWriter) move(
 		change.Kind = codec.RecAdd
 		change.Props = e.Props
 	}
+
 	if _, _, err := from.w.Delete(e.Neighbor); err != nil {
 		return 0, from.wrap(err)
 	}
@@ -217,6 +232,7 @@ func (ew *edgeWriter) move(
 	if err != nil {
 		return 0, to.wrap(err)
 	}
+
 	pos := ew.logChange(visible, change)
 	hidden.w.SetVersion(uint64(pos))
 	ew.lists.totals.Add(hidden.key, hiddenChange)
@@ -230,13 +246,16 @@ func (ew *edgeWriter) moveInverse(rec *codec.Record) error {
 		return err
 	}
 	ew.work.chargeAttributes(old.Props)
+
 	hidden, _, isHidden, err := ew.lists.get(rec.List.WithDir(graph.HiddenIn), rec.Neighbor)
 	if err != nil {
 		return err
 	}
+
 	if wantVisible := rec.Kind == codec.RecHide; isVisible != wantVisible || isHidden == wantVisible {
 		return ew.repairMismatch(rec)
 	}
+
 	if rec.Kind == codec.RecDeleteHidden {
 		if _, _, err := hidden.w.Delete(rec.Neighbor); err != nil {
 			return hidden.wrap(err)
@@ -244,6 +263,7 @@ func (ew *edgeWriter) moveInverse(rec *codec.Record) error {
 		ew.countHiddenChange(hidden, codec.RecDelete)
 		return nil
 	}
+
 	if _, err := ew.move(rec.List, graph.HiddenIn, rec.Kind, edgeOf(rec)); err != nil {
 		return err
 	}

@@ -84,6 +84,7 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 	if clearing && def.Symmetric {
 		cmd.Clear.Dir = graph.Out
 	}
+
 	old := jr.marks.byVertex[v]
 	next, rejected := nextVertexState(old.State, cmd.Op)
 	switch {
@@ -95,6 +96,7 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 	case cmd.Clear.Before != 0 && cmd.Clear.Before <= old.Clear.Before:
 		return codec.MarkResult{Job: old.Describe(v)}, nil
 	}
+
 	if jr.meta.loadConnects(v.Type) {
 		return codec.MarkResult{Rejected: graph.ErrLoading}, nil
 	}
@@ -103,6 +105,7 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 			return codec.MarkResult{Rejected: rejected}, nil
 		}
 	}
+
 	now := jr.log.clock.next(jr.meta.clock.Now)
 	mark := codec.Mark{
 		State:       next,
@@ -111,6 +114,7 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 		LastRequest: old.LastRequest,
 		Caller:      cmd.Caller,
 	}
+
 	switch {
 	case clearing:
 		err = jr.startClear(v, cmd.Clear, &old, &mark)
@@ -121,6 +125,7 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 	if err != nil {
 		return res, err
 	}
+
 	n, err := jr.countEdges(v, &mark)
 	mark.Total = mark.Done + n
 	jr.setAndLog(v, mark)
@@ -186,6 +191,7 @@ func (jr *jobRunner) clearFutureEdges(v graph.Vertex, mark *codec.Mark) error {
 		if err != nil {
 			return err
 		}
+
 		for _, e := range edges {
 			if remaining == 0 {
 				mark.Clear.Before = e.Time + 1
@@ -199,6 +205,7 @@ func (jr *jobRunner) clearFutureEdges(v graph.Vertex, mark *codec.Mark) error {
 			mark.LastRequest = jr.log.pos
 		}
 	}
+
 	return nil
 }
 
@@ -259,6 +266,7 @@ func listsToScan(schema *graph.Schema, v graph.Vertex, mark *codec.Mark) (lists 
 				lists = append(lists, graph.ListKey{Vertex: v, Type: def.ID, Dir: dir})
 			}
 		}
+
 		isSrc := def.From == v.Type
 		isDst := def.To == v.Type
 		if mark.Clearing() {
@@ -268,6 +276,7 @@ func listsToScan(schema *graph.Schema, v graph.Vertex, mark *codec.Mark) (lists 
 			isSrc = isSrc && mark.Clear.Dir == graph.Out
 			isDst = isDst && (mark.Clear.Dir == graph.In || def.Symmetric)
 		}
+
 		add(graph.HiddenOut, isSrc)
 		add(graph.HiddenIn, isDst)
 		if mark.State != graph.VertexUnhiding {
@@ -275,6 +284,7 @@ func listsToScan(schema *graph.Schema, v graph.Vertex, mark *codec.Mark) (lists 
 			add(graph.In, isDst && !def.Symmetric)
 		}
 	}
+
 	return lists
 }
 
@@ -283,6 +293,7 @@ func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 	if !ok || mark.Job != step.Job || mark.Cursor != step.From || mark.Scanned || !mark.Running() {
 		return nil
 	}
+
 	limit := int(min(step.Edges, maxStepEdges))
 	start := jr.log.pos
 	done := 0
@@ -291,6 +302,7 @@ func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 		if !mark.Cursor.HasNotPassed(l) {
 			continue
 		}
+
 		if mark.Cursor.Type != l.Type || mark.Cursor.Dir != l.Dir {
 			mark.Cursor = codec.JobCursor{Type: l.Type, Dir: l.Dir}
 		}
@@ -298,6 +310,7 @@ func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 		if err != nil {
 			return err
 		}
+
 		for _, e := range edges {
 			if !jr.work.allows(done) {
 				mark.Scanned = false
@@ -311,11 +324,13 @@ func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 			mark.Cursor.Time = e.Time
 			mark.Done++
 		}
+
 		if done == limit || !mark.Scanned {
 			mark.Scanned = false
 			break
 		}
 	}
+
 	if jr.log.pos > start {
 		mark.LastRequest = jr.log.pos
 	}
@@ -389,6 +404,7 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) error {
 	if mark.Clearing() {
 		return jr.endClear(cmd.Vertex, mark)
 	}
+
 	for _, l := range listsToScan(jr.meta.schema, cmd.Vertex, &mark) {
 		if mark.State != graph.VertexDeleting && l.Dir > graph.In {
 			continue
@@ -398,6 +414,7 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) error {
 			return err
 		}
 	}
+
 	finished := graph.FinishedJob{Vertex: cmd.Vertex, StartTime: mark.StartTime, Edges: mark.Done, Caller: mark.Caller}
 	switch mark.State {
 	case graph.VertexHiding:
@@ -413,6 +430,7 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) error {
 		finished.Kind = graph.JobUnhideVertex
 		mark = codec.Mark{}
 	}
+
 	jr.setAndLog(cmd.Vertex, mark)
 	jr.log.reportFinished(finished, jr.meta.clock.Now)
 	return nil
@@ -425,6 +443,7 @@ func (jr *jobRunner) endClear(v graph.Vertex, mark codec.Mark) error {
 	if err != nil {
 		return err
 	}
+
 	if mark.Scanned = n == 0; mark.Scanned {
 		finished := graph.FinishedJob{
 			Kind:      graph.JobClearEdges,
@@ -437,6 +456,7 @@ func (jr *jobRunner) endClear(v graph.Vertex, mark codec.Mark) error {
 		mark.Clear = graph.Clear{}
 		mark.Caller = "" // If the vertex is hidden, this caller must not appear to have hidden it.
 	}
+
 	jr.setAndLog(v, mark)
 	return nil
 }

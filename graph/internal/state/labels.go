@@ -43,6 +43,7 @@ func (w *write) mergeLabels() graph.Outcome {
 	if len(given) == 0 || !w.exists() {
 		return 0
 	}
+
 	a := edgelist.ParseAttributes(w.old.Props)
 	before := len(a.Labels)
 	switch {
@@ -56,9 +57,11 @@ func (w *write) mergeLabels() graph.Outcome {
 			return 0
 		}
 		w.op = graph.OpUpdate
+
 	case w.op == graph.OpToggle && (w.def.Labels == graph.OneLabel || w.hidden):
 		w.op = graph.OpUpsert
 		return 0
+
 	case w.op == graph.OpToggle, w.op == graph.OpAdd && w.def.Labels == graph.ManyLabels:
 		props, ok := graph.UniteLabels(w.old.Props, w.edge.Props)
 		if !ok {
@@ -70,9 +73,11 @@ func (w *write) mergeLabels() graph.Outcome {
 			w.edge.Props = props
 		}
 		return 0
+
 	default:
 		return 0
 	}
+
 	w.edge.Time, w.edge.Props = w.old.Time, a.Encode()
 	return 0
 }

@@ -18,12 +18,14 @@ func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *graph.Quota) (codec.Mu
 			return codec.MutationEffect{Outcome: graph.RejectedDegree, Detail: int64(limit)}, err
 		}
 	}
+
 	if quota != nil {
 		owner := edgeQuotaOwner(f.list().Vertex)
 		if resetAt, err := ew.counters.consumeQuota(owner, quota, 1); resetAt != 0 || err != nil {
 			return codec.MutationEffect{Outcome: graph.RejectedQuota, Detail: resetAt}, err
 		}
 	}
+
 	return codec.MutationEffect{}, nil
 }
 
@@ -60,6 +62,7 @@ func (ew *edgeWriter) makeRoom(f forwardEdge, limit uint64) (bool, error) {
 		if degree < limit {
 			return true, nil
 		}
+
 		if !ew.work.allows(sweeps) {
 			return false, errPostponed
 		}
@@ -67,6 +70,7 @@ func (ew *edgeWriter) makeRoom(f forwardEdge, limit uint64) (bool, error) {
 		if err != nil || due == 0 {
 			return false, err
 		}
+
 		if _, err := ew.expireDue(); err != nil {
 			return false, err
 		}

@@ -120,12 +120,14 @@ func (ls *listSet) open(key graph.ListKey) (*openList, error) {
 		ls.touch(l)
 		return l, nil
 	}
+
 	l = &openList{key: key}
 	w, err := ls.scratch.OpenWriter(ls.views.Pages(ls.pages, key), &ls.cfg.Lists)
 	if err != nil {
 		return nil, l.wrap(err)
 	}
 	l.w = w
+
 	adds, version := ls.blindAdds(&key)
 	for _, e := range adds {
 		if err := ls.insertNew(l, e); err != nil {
@@ -133,6 +135,7 @@ func (ls *listSet) open(key graph.ListKey) (*openList, error) {
 		}
 		w.SetVersion(uint64(version))
 	}
+
 	l.headBytes = w.HeadMemSize()
 	ls.headBytes += l.headBytes
 	ls.opened[headKey(&key)] = l
@@ -170,6 +173,7 @@ func (ls *listSet) openExact(key graph.ListKey) (*openList, error) {
 	if err != nil || key.Dir != graph.In {
 		return l, err
 	}
+
 	return l, l.wrap(l.w.Drain())
 }
 

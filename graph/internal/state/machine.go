@@ -152,11 +152,13 @@ func (m *Machine) load(clock dedupe.Clock) error {
 	m.meta = &metadata{rows: rows, restore: m.restore, clock: clock}
 	m.log = newChangeLog(rows, m.cfg.Activity)
 	m.streams = &streamSet{rows: rows}
+
 	if m.lists != nil {
 		m.lists.filter.Close()
 	}
 	m.lists = newListSet(rows, &m.cfg, m.cache, m.views, m.prefetcher.Reader(prefetch.Pages, rows.store))
 	defer m.loadedLists.Store(m.lists)
+
 	ids := m.prefetcher.Reader(prefetch.IDs, rows.store)
 	m.marks = newMarkSet()
 	m.ids = &dictionary{work: &m.work, store: ids, meta: m.meta, log: m.log, lists: m.lists}
@@ -169,6 +171,7 @@ func (m *Machine) load(clock dedupe.Clock) error {
 		log:         m.log,
 		work:        &m.work,
 	}
+
 	m.derived = &derivedCounters{
 		rows:     rows,
 		meta:     m.meta,
@@ -180,6 +183,7 @@ func (m *Machine) load(clock dedupe.Clock) error {
 		deltas:   map[graph.CounterRef]int64{},
 		unsent:   map[summand]int64{},
 	}
+
 	m.edges = &edgeWriter{
 		meta:      m.meta,
 		log:       m.log,
@@ -191,6 +195,7 @@ func (m *Machine) load(clock dedupe.Clock) error {
 		work:      &m.work,
 		replaying: m.cfg.Replay,
 	}
+
 	m.jobs = &jobRunner{
 		meta:     m.meta,
 		log:      m.log,
@@ -201,6 +206,7 @@ func (m *Machine) load(clock dedupe.Clock) error {
 		edges:    m.edges,
 		work:     &m.work,
 	}
+
 	m.purge = &purger{rows: rows, meta: m.meta, log: m.log, lists: m.lists, marks: m.marks, counters: m.counters}
 	m.bulk = &bulkLoader{
 		upload:   upload{rows: rows},
@@ -211,12 +217,15 @@ func (m *Machine) load(clock dedupe.Clock) error {
 		derived:  m.derived,
 		counters: m.counters,
 	}
+
 	if err := m.loadLevel(); err != nil {
 		return err
 	}
+
 	if found, err := m.log.load(); err != nil || !found {
 		return err
 	}
+
 	if err := errors.Join(m.restore.load(), m.meta.load(), m.streams.load(), m.lists.load(), m.derived.load(),
 		m.purge.load(), m.bulk.load()); err != nil {
 		return err
@@ -272,6 +281,7 @@ func (m *Machine) Apply(e kv.LogEntry) ([]any, error) {
 	m.meta.clock.RewoundFrom = m.log.clock.rewoundFrom
 	m.log.startEntry(e.Now)
 	m.work.startEntry()
+
 	results := make([]any, len(e.Commands))
 	for i, cmd := range e.Commands {
 		var err error
@@ -279,6 +289,7 @@ func (m *Machine) Apply(e kv.LogEntry) ([]any, error) {
 			return nil, m.views.Fail(fmt.Errorf("shard %d: entry %d, command %d: %w", m.cfg.ID, e.Index, i, err))
 		}
 	}
+
 	if err := m.finishEntry(); err != nil {
 		return nil, m.views.Fail(fmt.Errorf("shard %d: entry %d: %w", m.cfg.ID, e.Index, err))
 	}
@@ -291,6 +302,7 @@ func (m *Machine) applyInit(body []byte) error {
 	if err != nil {
 		return err
 	}
+
 	if old := m.meta.schema; old != nil {
 		if schema.Revision() <= old.Revision() {
 			return nil
@@ -302,11 +314,13 @@ func (m *Machine) applyInit(body []byte) error {
 		m.restore.schemaChanged(schema)
 		return nil
 	}
+
 	owners := graph.InitialOwners(shards)
 	own := owners.OfShard(m.cfg.ID)
 	if own == nil {
 		return kv.Corruptionf("shard %d is not one of the %d initial shards", m.cfg.ID, shards)
 	}
+
 	// Replaying the Raft log from the start gives this shard its original slot range. If the shard
 	// has since been split, that could overwrite a child shard's data on this node, so reject any
 	// overlap. Such a replica normally starts from a snapshot instead.
@@ -317,6 +331,7 @@ func (m *Machine) applyInit(body []byte) error {
 				other.First, other.Last, other.Shard)
 		}
 	}
+
 	m.log.timeline = timeline
 	m.meta.setSchema(schema)
 	m.meta.setOwners(owners)
@@ -333,14 +348,17 @@ func (m *Machine) finishEntry() error {
 	if err := m.counters.finishEntry(); err != nil {
 		return err
 	}
+
 	m.log.finishEntry(m.meta.clock.Now)
 	m.streams.finishRow()
 	m.bulk.finishEntry()
 	m.prefetcher.FinishEntry()
+
 	// Write the batch now if this entry requested a checksum or advanced a restore. Both the checksum
 	// and the next restore step read from the store, so they would miss buffered changes.
 	m.entry.effects.Write = m.batch.checkpoint != 0 || m.restore.dirty
 	m.entry.effects.Write = m.entry.effects.Write || m.streams.needsWrite() || m.bulk.dirty || m.bufferFull()
+
 	if m.entry.owners != nil {
 		if err := m.adoptOwners(m.entry.owners); err != nil {
 			return err

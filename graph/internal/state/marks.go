@@ -125,17 +125,20 @@ func (ms *markSet) load(r kv.Reader, own *graph.ShardDescriptor) error {
 		return err
 	}
 	defer it.Close()
+
 	var prefix []byte
 	for slot, ok := own.First, it.First(); ok && slot <= own.Last; slot++ {
 		prefix = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(prefix[:0], uint16(slot)), codec.TypeMark)
 		if bytes.Compare(it.Key(), prefix) < 0 { // Empty slots need no seek.
 			ok = it.SeekGE(prefix)
 		}
+
 		for ; ok; ok = it.Next() {
 			v, isMark := codec.ParseMarkKey(it.Key())
 			if !isMark || graph.SlotOf(v) != slot {
 				break
 			}
+
 			row, err := it.Value()
 			if err != nil {
 				return err
@@ -147,6 +150,7 @@ func (ms *markSet) load(r kv.Reader, own *graph.ShardDescriptor) error {
 			ms.set(v, mark)
 		}
 	}
+
 	clear(ms.dirty)
 	return it.Error()
 }

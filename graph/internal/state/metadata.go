@@ -54,6 +54,7 @@ func (md *metadata) write(b kv.Batch) error {
 		return nil
 	}
 	md.dirty = false
+
 	var rows []kv.Row
 	if md.schema != nil {
 		rows = append(rows,
@@ -74,6 +75,7 @@ func (md *metadata) write(b kv.Batch) error {
 	} else if err := b.Delete(md.rows.key(codec.LocalLineage)); err != nil {
 		return err
 	}
+
 	return setRows(b, rows)
 }
 
@@ -143,10 +145,12 @@ func (md *metadata) split(child shardRows, at graph.Slot, pos graph.Position, to
 	if md.lineage == nil {
 		md.lineage = &codec.Lineage{Root: own.Shard, First: own.First, Last: own.Last}
 	}
+
 	md.setOwners(md.owners.Merge([]graph.ShardDescriptor{
 		{First: own.First, Last: at - 1, Shard: own.Shard, Version: own.Version + 1},
 		{First: at, Last: own.Last, Shard: child.shard, Version: own.Version + 1},
 	}))
+
 	lineage := *md.lineage
 	lineage.Base = totals
 	return &metadata{

@@ -27,21 +27,25 @@ func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 	id := graph.WriteID{}
 	res := make([]codec.MutationEffect, n)
 	defer ew.recent.reset()
+
 	for i := range n {
 		if !ew.work.allows(i) {
 			return res[:i], nil
 		}
+
 		codec.DecodeWriteID(&d, &id)
 		mu := codec.DecodeMutation(&d)
 		mu.ID = id
 		if d.Err != nil {
 			break
 		}
+
 		f, ok := ew.resolve(mu.Type, mu.Src, mu.Dst)
 		if !ok {
 			res[i].Outcome = graph.Failed
 			continue
 		}
+
 		ew.work.charge(1 + len(mu.Conditions))
 		var err error
 		res[i], err = ew.mutateOnce(f, &mu)
@@ -51,9 +55,11 @@ func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if res[i].Outcome == graph.Changed {
 			ew.recent.add(f.list(), f.dst, ew.log.pos)
 		}
+
 		// Even if the mutation changed nothing, the caller must wait for pending updates to reach the
 		// destination vertex's shard. The mutation may be a retry, and the first attempt's update may
 		// not have been delivered yet.
@@ -63,6 +69,7 @@ func (ew *edgeWriter) applyMutate(body []byte) ([]codec.MutationEffect, error) {
 			res[i].Inverse.Position = ew.streams.get(shard).Last
 		}
 	}
+
 	return res, d.Finish()
 }
 
@@ -75,13 +82,16 @@ func (ew *edgeWriter) mutateOnce(f forwardEdge, mu *graph.Mutation) (codec.Mutat
 		slices.ContainsFunc(mu.Conditions, func(c graph.Condition) bool { return ew.meta.bulk.Fences(c.Type) }) {
 		return effectOf(graph.RejectedLoading, nil)
 	}
+
 	if !mu.ID.IsSet() {
 		return ew.mutate(f, mu)
 	}
+
 	requests := ew.counters.requests
 	buf := &ew.counters.dedupeBuf
 	*buf = codec.AppendMutationArgs((*buf)[:0], *mu)
 	req := dedupe.NewRequest(uint16(graph.SlotOf(f.list().Vertex)), mu.ID, *buf)
+
 	switch status, saved, err := requests.Find(req, ew.meta.clock); {
 	case err != nil:
 		return codec.MutationEffect{}, err
@@ -94,6 +104,7 @@ func (ew *edgeWriter) mutateOnce(f forwardEdge, mu *graph.Mutation) (codec.Mutat
 	case status == dedupe.Retry:
 		return codec.DecodeMutationEffect(saved)
 	}
+
 	effect, err := ew.mutate(f, mu)
 	if err != nil {
 		return effect, err
@@ -144,16 +155,19 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 	if dst := graph.SlotOf(f.inverseList().Vertex); ew.meta.serves(dst) { // Otherwise its delivery counts.
 		ew.log.activity.AddOperation(dst)
 	}
+
 	if ew.mayBeOverdue(f) {
 		if err := ew.expire(f); err != nil {
 			return effect, err
 		}
 	}
+
 	if mu.UnchangedFrom != 0 {
 		if unchanged, err := ew.isUnchanged(f, mu.UnchangedFrom); !unchanged || err != nil {
 			return codec.MutationEffect{Outcome: graph.RejectedCondition, Detail: int64(len(mu.Conditions))}, err
 		}
 	}
+
 	w := write{forwardEdge: f, op: mu.Op}
 	w.edge = edgelist.Edge{Neighbor: f.dst, Time: mu.Time, Props: mu.Props}
 	if needsStoredEdge(f.def, mu) {
@@ -161,6 +175,7 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 			return effect, err
 		}
 	}
+
 	if mu.Time == 0 {
 		if err := ew.assignTime(&w); err != nil {
 			return effect, err
@@ -170,16 +185,20 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 		return effectOf(graph.RejectedPastExpiry, nil)
 	}
 	w.edge.Props = f.def.WithDefaultExpiry(w.edge.Time, mu.Props)
+
 	if effect, err = ew.checkConditions(f, mu.Conditions); effect.Outcome != 0 || err != nil {
 		return effect, err
 	}
+
 	if i := w.indexUnknownLabel(); i >= 0 {
 		return codec.MutationEffect{Outcome: graph.RejectedNewLabel, Detail: int64(i)}, nil
 	}
+
 	var previous string
 	if f.def.Labels != graph.NoLabels {
 		previous = w.previousLabel()
 	}
+
 	if f.def.ConflictWindow > 0 {
 		effect.Outcome, err = ew.resolveConflict(&w, mu.AllowOld)
 	} else if f.def.Labels != graph.NoLabels {
@@ -188,6 +207,7 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 	if effect.Outcome == 0 && err == nil {
 		effect, err = ew.applyWrite(&w, mu)
 	}
+
 	effect.PreviousLabel = previous
 	return effect, err
 }
@@ -213,14 +233,17 @@ func (ew *edgeWriter) applyWrite(w *write, mu *graph.Mutation) (codec.MutationEf
 	case w.op == graph.OpUpdate, w.op == graph.OpUpsert && w.visible:
 		return effectOf(ew.update(f, w.edge))
 	}
+
 	if outcome, err := ew.checkHidden(f, w.op, mu.DstState); outcome != 0 || err != nil {
 		return effectOf(outcome, err)
 	}
+
 	if isLimited(f.def, mu) && !w.visible {
 		if rejection, err := ew.enforceLimits(f, mu.Quota); rejection.Outcome != 0 || err != nil {
 			return rejection, err
 		}
 	}
+
 	newest := mu.Time == 0 && f.def.ConflictWindow > 0
 	outcome, err := ew.add(f, w.edge, newest)
 	return codec.MutationEffect{Outcome: outcome, Created: outcome == graph.Changed}, err

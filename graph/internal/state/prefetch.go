@@ -74,6 +74,7 @@ func (p planner) command(cmd []byte) {
 	if len(cmd) == 0 {
 		return
 	}
+
 	d := wire.Decoder{Rest: cmd[1:]}
 	id := graph.WriteID{}
 	switch cmd[0] {
@@ -81,12 +82,14 @@ func (p planner) command(cmd []byte) {
 		if _, guarded, err := codec.DecodeGuard(d.Rest); err == nil {
 			p.command(guarded)
 		}
+
 	case codec.CmdMutate:
 		for n := d.Count(); n > 0 && d.Err == nil; n-- {
 			codec.DecodeWriteID(&d, &id)
 			mu := codec.DecodeMutation(&d)
 			p.mutation(&mu, &id)
 		}
+
 	case codec.CmdEdit:
 		for n := d.Count(); n > 0 && d.Err == nil; n-- {
 			codec.DecodeWriteID(&d, &id)
@@ -100,6 +103,7 @@ func (p planner) command(cmd []byte) {
 				p.row(prefetch.Counters, codec.ReceiptRef(&e.Counter, e.Receipt).Row)
 			}
 		}
+
 	case codec.CmdDeliver:
 		_ = codec.ForEachDelivery(d.Rest, func(delivery *codec.Delivery) error {
 			for _, row := range delivery.Rows {
@@ -109,6 +113,7 @@ func (p planner) command(cmd []byte) {
 			}
 			return nil
 		})
+
 	case codec.CmdIntern:
 		ids, _ := codec.DecodeIntern(d.Rest)
 		for _, id := range ids {
@@ -128,6 +133,7 @@ func (p planner) mutation(mu *graph.Mutation, id *graph.WriteID) {
 	if !ok {
 		return
 	}
+
 	rec := codec.Record{
 		Kind:     codec.RecAdd,
 		List:     def.ForwardList(mu.Src),
@@ -135,6 +141,7 @@ func (p planner) mutation(mu *graph.Mutation, id *graph.WriteID) {
 		Props:    mu.Props,
 		Time:     cmp.Or(mu.Time, math.MaxInt64), // The time that Apply assigns is usually the newest.
 	}
+
 	p.request(graph.SlotOf(rec.List.Vertex), id)
 	if mu.Quota != nil {
 		p.quota(edgeQuotaOwner(rec.List.Vertex), mu.Quota)
@@ -143,12 +150,14 @@ func (p planner) mutation(mu *graph.Mutation, id *graph.WriteID) {
 		p.row(prefetch.Counters, codec.TombstoneRef(rec.List, mu.Dst).Row)
 		p.row(prefetch.Counters, codec.TombstoneRef(rec.List, codec.AllNeighbors).Row)
 	}
+
 	if needsStoredEdge(def, mu) || mu.Op != graph.OpAdd || p.lists.mayNeedRead(&rec) {
 		p.edge(rec.List, rec.Neighbor, rec.Time, rec.Props)
 	}
 	if p.View.Totals.Has(def.ID, graph.HiddenOut) {
 		p.edge(rec.List.WithDir(graph.HiddenOut), rec.Neighbor, rec.Time, nil)
 	}
+
 	rec.List = def.InverseList(mu.Dst)
 	rec.Neighbor = mu.Src
 	// Whether an upsert or a toggle adds the edge depends on the outgoing list, which has not been read yet.
@@ -166,6 +175,7 @@ func (p planner) inverse(rec *codec.Record) {
 		p.counter(graph.CounterRef{Vertex: v, Metric: rec.Metric})
 		return
 	}
+
 	if isNewInverse(rec, p.View.Recoveries) && len(rec.Props) <= edgelist.MaxTailProps {
 		if p.lists.mayNeedRead(rec) {
 			p.head(rec.List)
@@ -173,6 +183,7 @@ func (p planner) inverse(rec *codec.Record) {
 	} else if p.View.Recoveries.Unverified || p.lists.mayNeedRead(rec) {
 		p.edge(rec.List, rec.Neighbor, rec.Time, rec.Props)
 	}
+
 	for _, d := range p.View.Schema.DerivedByOver(rec.List.Type) {
 		if p.View.Totals.Has(d.Sum, graph.In) {
 			p.head(inList(v, d.Sum))

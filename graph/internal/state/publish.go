@@ -77,6 +77,7 @@ func (m *Machine) Publish(uint64) {
 		m.bulk.staleCache = false
 		m.views.Invalidate()
 	}
+
 	err := m.finishSplit()
 	if err == nil && m.bulk.released {
 		m.bulk.released, err = false, m.counters.open()
@@ -91,6 +92,7 @@ func (m *Machine) Publish(uint64) {
 		// Readers continue to see the previous snapshot, and health checks report the error.
 		_ = m.views.Fail(fmt.Errorf("shard %d: making applied writes visible to readers: %w", m.cfg.ID, err))
 	}
+
 	m.lists.finishBatch()
 	m.streams.notify(m.outbox, m.views.Routes())
 	m.batch = batchState{startPos: m.log.pos, startTime: m.meta.clock.Now, deferrable: err == nil}
@@ -150,9 +152,11 @@ func (m *Machine) newView() *view.View {
 			NextRequestIDExpiry: counter.Never,
 		},
 	}
+
 	if counters := m.counters.state; counters != nil {
 		v.NextEdgeExpiry, v.NextRequestIDExpiry = m.counters.edgeQueues.next(), m.counters.requests.NextExpiry()
 		v.NextExpiry = min(counters.NextExpiry(), v.NextEdgeExpiry)
 	}
+
 	return v
 }

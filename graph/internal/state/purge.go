@@ -63,6 +63,7 @@ func (p *purger) applyStep(step codec.PurgeStep) error {
 	if p.running == nil || p.running.Job != step.Job || !bytes.Equal(p.running.Next, step.From) {
 		return nil
 	}
+
 	for _, key := range step.Keys {
 		// Skip keys that this shard no longer owns. It may have been split after the command was proposed.
 		if v, ok := codec.VertexOfKey(key); ok && p.meta.serves(graph.SlotOf(v)) {
@@ -78,6 +79,7 @@ func (p *purger) applyStep(step codec.PurgeStep) error {
 			}
 		}
 	}
+
 	if bytes.Compare(step.To, codec.DataSpan(p.meta.own).Upper) >= 0 {
 		for _, dropped := range p.meta.schema.DroppedSince(p.running.Since) {
 			p.log.reportFinished(graph.FinishedJob{Kind: graph.JobPurge, Description: dropped}, p.meta.clock.Now)
@@ -93,6 +95,7 @@ func (p *purger) purgeRow(v graph.Vertex, key []byte) error {
 	schema := p.meta.schema
 	l, _, isList := codec.ParseListKey(key)
 	_, isMark := codec.ParseMarkKey(key)
+
 	switch {
 	case codec.IsCounterKey(key):
 		for m := graph.Metric(1); m <= counter.MaxFields; m++ {
@@ -116,6 +119,7 @@ func (p *purger) purgeRow(v graph.Vertex, key []byte) error {
 	default:
 		p.deletes = append(p.deletes, bytes.Clone(key))
 	}
+
 	return nil
 }
 
@@ -125,6 +129,7 @@ func (p *purger) write(b kv.Batch) (err error) {
 	if !p.dirty {
 		return nil
 	}
+
 	// Remove duplicates. A key can be queued for deletion twice if the purge restarted during this batch.
 	slices.SortFunc(p.deletes, bytes.Compare)
 	for _, key := range slices.CompactFunc(p.deletes, bytes.Equal) {
@@ -136,6 +141,7 @@ func (p *purger) write(b kv.Batch) (err error) {
 	}
 	p.deletes = nil
 	p.dirty = false
+
 	if p.running == nil {
 		return cmp.Or(err, b.Delete(p.rows.key(codec.LocalPurge)))
 	}

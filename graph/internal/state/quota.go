@@ -25,6 +25,7 @@ func (cs *counterSet) consumeQuota(owner counter.Ref, q *graph.Quota, cost int64
 	period := q.PeriodSeconds * microsPerSecond
 	local := now + q.UTCOffsetSeconds*microsPerSecond
 	periodEnd := now + period - (local%period+period)%period
+
 	key := codec.QuotaKey(owner, q)
 	cs.work.charge(seekWork)
 	edit := counter.Edit{
@@ -34,6 +35,7 @@ func (cs *counterSet) consumeQuota(owner counter.Ref, q *graph.Quota, cost int64
 		Bounds:   counter.Bounds{Max: q.Limit, HasMax: true},
 		ExpireAt: periodEnd,
 	}
+
 	res, err := cs.state.Edit(edit, now)
 	if err == nil && res.Before.ExpireAt > now+period+clock.MaxOffset.Microseconds() {
 		// The usage comes from a clock that was ahead, and would block its owner until that time.
@@ -42,10 +44,12 @@ func (cs *counterSet) consumeQuota(owner counter.Ref, q *graph.Quota, cost int64
 		}
 		res, err = cs.state.Edit(edit, now)
 	}
+
 	resetAt = cmp.Or(res.Before.ExpireAt, periodEnd)
 	if !res.Changed {
 		return resetAt, err
 	}
+
 	cs.log.appendState(key, codec.EncodeCounterState(codec.CounterState{Value: res.Value, ExpireAt: resetAt}))
 	return 0, err
 }

@@ -35,16 +35,20 @@ func (m *Machine) applyAdjust(a codec.Adjustment) error {
 	if m.restore.closed() || m.meta.schema.EdgeTypeDropped(a.Type) || m.meta.bulk.Fences(a.Type) {
 		return nil
 	}
+
 	if c := a.Counter; c != (graph.CounterRef{}) {
 		def, ok := m.meta.schema.MetricByID(c.Vertex.Type, c.Metric)
 		if !ok || !def.Derived || !m.meta.serves(c.Slot()) {
 			return nil
 		}
+
 		if first, err := m.counters.firstUse(c.Slot(), a.ID); err != nil || !first {
 			return err
 		}
+
 		return m.counters.addDerived(c, a.Delta)
 	}
+
 	total := m.lists.totals.Of(a.Type)
 	edges := total.Edges
 	for dir, delta := range a.TotalDeltas {
@@ -53,6 +57,7 @@ func (m *Machine) applyAdjust(a codec.Adjustment) error {
 		}
 		edges[dir] += uint64(delta)
 	}
+
 	first, err := m.counters.firstUse(m.meta.own.First, a.ID)
 	if first {
 		total.Edges = edges
@@ -102,6 +107,7 @@ func (ew *edgeWriter) sendSync(f forwardEdge) error {
 	if err != nil {
 		return err
 	}
+
 	rec := codec.Record{Kind: codec.RecSync, List: f.list(), Neighbor: f.dst, Bits: codec.SyncAbsent}
 	if found {
 		rec.Bits = codec.SyncVisible
@@ -116,6 +122,7 @@ func (ew *edgeWriter) sendSync(f forwardEdge) error {
 			rec.Time = h.Edge.Time
 		}
 	}
+
 	rec.Position = ew.log.append(graph.SlotOf(rec.List.Vertex), rec)
 	return ew.sendInverse(f, rec)
 }

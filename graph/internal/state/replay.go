@@ -24,6 +24,7 @@ func (m *Machine) Replay(now int64, records []codec.Record) (err error) {
 	m.meta.clock.Now = now
 	m.entry = entryState{}
 	m.log.startEntry(now)
+
 	for i := range records {
 		switch rec := &records[i]; rec.Kind {
 		case codec.RecState:
@@ -37,6 +38,7 @@ func (m *Machine) Replay(now int64, records []codec.Record) (err error) {
 			return fmt.Errorf("replaying change %d of slot %d: %w", records[i].Position, records[i].Slot(), err)
 		}
 	}
+
 	if err := m.derived.finishCommand(); err != nil {
 		return err
 	}
@@ -55,6 +57,7 @@ func (ew *edgeWriter) replay(rec *codec.Record) error {
 	if f.def.Symmetric && f.src > f.dst {
 		return nil // The record is for the inverse of a symmetric edge.
 	}
+
 	var err error
 	if rec.Kind == codec.RecAdd && !ew.meta.recoveries.Unverified {
 		err = ew.deleteIfHidden(f) // The edge was not visible, so the add need not read its list.
@@ -67,6 +70,7 @@ func (ew *edgeWriter) replay(rec *codec.Record) error {
 	if rec.Kind == codec.RecDelete || rec.Kind == codec.RecDeleteHidden {
 		return nil
 	}
+
 	if _, err := ew.add(f, edgeOf(rec), rec.Newest); err != nil {
 		return err
 	}
@@ -111,6 +115,7 @@ func (m *Machine) replayState(rec *codec.Record) error {
 			return nil
 		}
 	}
+
 	v, ok := codec.VertexOfKey(key)
 	switch {
 	case !ok:
@@ -130,6 +135,7 @@ func (m *Machine) replayState(rec *codec.Record) error {
 	default:
 		return m.jobs.replayMark(v, rec.Props)
 	}
+
 	return nil
 }
 
@@ -162,6 +168,7 @@ func (m *Machine) RestartJobs(unhidden []graph.Vertex) error {
 		if err = cmp.Or(hiddenErr, err); err == nil && m.bufferFull() {
 			err = m.Commit()
 		}
+
 		switch {
 		case err != nil:
 			return err
@@ -173,10 +180,12 @@ func (m *Machine) RestartJobs(unhidden []graph.Vertex) error {
 		default:
 			continue
 		}
+
 		mark.Scanned = false
 		mark.Cursor = codec.JobCursor{}
 		mark.Done = 0
 		m.marks.set(v, mark)
 	}
+
 	return m.Commit()
 }

@@ -49,18 +49,21 @@ func (m restorer) stage(content []byte) (rejected string, _ error) {
 		if !m.accepts(key, value) || len(prefix)+len(key) > kv.MaxKeySize {
 			return fmt.Errorf("the row with key %x is not valid backup data for this shard", key)
 		}
+
 		// A row that adoptRow cannot decode would stop every replica at the commit.
 		if _, ok := codec.ParseMarkKey(key); ok {
 			_, err = codec.DecodeMark(value)
 		} else if _, page, ok := codec.ParseListKey(key); ok && len(page) == 0 {
 			_, err = edgelist.DecodeCount(value)
 		}
+
 		rows = append(rows, kv.Row{Key: slices.Concat(prefix, key), Value: bytes.Clone(value)})
 		return err
 	})
 	if err != nil {
 		return err.Error(), nil
 	}
+
 	m.restore.unwritten = rows
 	return "", nil
 }
@@ -85,12 +88,14 @@ func (m restorer) commitStep() error {
 		m.deleteOldData()
 	}
 	r.setPhase(graph.UploadCommitting)
+
 	prefix := r.rows.key(codec.LocalStaged)
 	it, err := m.cfg.Store.NewIter(kv.PrefixSpan(prefix))
 	if err != nil {
 		return err
 	}
 	defer it.Close()
+
 	var rows []kv.Row
 	more := it.SeekGE(append(slices.Concat(prefix, r.Restore.LastKey), 0))
 	for size := 0; more && size < maxSwitchBytes; more = it.Next() {
@@ -98,6 +103,7 @@ func (m restorer) commitStep() error {
 		if err != nil {
 			return err
 		}
+
 		row := kv.Row{Key: bytes.Clone(it.Key()[len(prefix):]), Value: bytes.Clone(value)}
 		r.Restore.LastKey = row.Key
 		if err := m.adoptRow(&row); err != nil {
@@ -109,9 +115,11 @@ func (m restorer) commitStep() error {
 	if err := it.Error(); err != nil {
 		return err
 	}
+
 	if err := r.install(rows); err != nil {
 		return err
 	}
+
 	if more {
 		return nil
 	}
@@ -158,6 +166,7 @@ func (m *Machine) adoptRow(row *kv.Row) error {
 		}
 		m.lists.totals.Of(l.Type).Edges[l.Dir] += count
 	}
+
 	return nil
 }
 
@@ -166,15 +175,18 @@ func (m *Machine) startNewTimeline() error {
 	if err != nil {
 		return kv.Corruptionf("decoding the backup's schema: %w", err)
 	}
+
 	m.meta.setSchema(backupSchema)
 	m.derived.startBackfills(backupSchema)
 	m.purge.start(0)                                     // The backup may contain rows of any dropped type.
 	if m.restore.Restore.Position >= codec.RecoveryGap { // Only the client has checked the backup.
 		m.meta.markUnverified(m.log.pos)
 	}
+
 	m.restore.finishSwitch()
 	m.log.timeline = consistency.NextTimeline(m.log.timeline)
 	m.log.restartAt(m.log.pos, m.meta.clock.Now)
+
 	// Discard the streams to and from other shards. A delayed command from before the restore may
 	// have created one while the backup's rows were being installed.
 	m.streams.discard()

@@ -37,6 +37,7 @@ func loadRow[T any](r shardRows, family byte, dst *T, decode func([]byte) (T, er
 	if value == nil || err != nil {
 		return err
 	}
+
 	if *dst, err = decode(value); err != nil && !errors.Is(err, kv.ErrCorruption) {
 		return kv.Corruptionf("%w", err)
 	}

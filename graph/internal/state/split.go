@@ -51,6 +51,7 @@ func (m *Machine) applySplit(s codec.Split) (res codec.SplitResult) {
 		}
 		m.entry.split = &s
 	}
+
 	return res
 }
 
@@ -125,16 +126,19 @@ func (m *Machine) adoptOwners(owners graph.Owners) error {
 	if !m.meta.owners.OlderThan(owners) {
 		return nil
 	}
+
 	next := m.meta.owners.Merge(owners)
 	own := next.OfShard(m.cfg.ID)
 	if own == nil || m.meta.own == nil {
 		return nil
 	}
+
 	// Ignore an update that changes this shard's own slots, because only a split entry in its Raft log may do
 	// that. Allow it during recovery from quorum loss, because the split entry may have been lost.
 	if *own != *m.meta.own && !m.entry.recovered {
 		return nil
 	}
+
 	children := childrenByParent(m.meta.owners, next)
 	delete(children, m.cfg.ID)
 	parents := slices.Sorted(maps.Keys(children))
@@ -145,11 +149,13 @@ func (m *Machine) adoptOwners(owners graph.Owners) error {
 			return nil
 		}
 	}
+
 	for _, parent := range parents {
 		if err := m.streams.reroute(parent, children[parent], next); err != nil {
 			return fmt.Errorf("outbox to shard %d: %w", parent, err)
 		}
 	}
+
 	if *own != *m.meta.own {
 		// Consistency checks normally verify edge counts jointly for all shards split from the same
 		// ancestor. The recovery lost a split, so the combined counts are wrong. Clear the split
@@ -157,6 +163,7 @@ func (m *Machine) adoptOwners(owners graph.Owners) error {
 		m.meta.setLineage(nil)
 		m.batch.lostSlots = true
 	}
+
 	m.meta.setOwners(next)
 	if m.entry.recovered {
 		m.extendAllStreams()
@@ -186,12 +193,14 @@ func (m *Machine) PartsToReplace(in kv.SpanSet) (kv.SpanSet, error) {
 	if len(in.Data.Lower) != 2 || len(in.Data.Upper) != 2 {
 		return in, nil // The snapshot has no slots.
 	}
+
 	first := graph.Slot(binary.BigEndian.Uint16(in.Data.Lower))
 	end := graph.Slot(binary.BigEndian.Uint16(in.Data.Upper))
 	lo, hi := first, end
 	if own := m.meta.own; own != nil {
 		lo, hi = min(lo, own.First), max(hi, own.Last+1)
 	}
+
 	for _, other := range m.otherReplicas() {
 		switch {
 		case other.First >= end:
@@ -204,6 +213,7 @@ func (m *Machine) PartsToReplace(in kv.SpanSet) (kv.SpanSet, error) {
 					m.cfg.ID, first, end-1, other.First, other.Last, other.Shard)
 		}
 	}
+
 	in.Data = codec.DataSpan(&graph.ShardDescriptor{First: lo, Last: hi - 1})
 	return in, nil
 }

@@ -183,6 +183,7 @@ func (ss *streamSet) hasSharedUpTo(pos graph.Position) (found bool, err error) {
 		return false, err
 	}
 	defer it.Close()
+
 	var oldest []byte
 	if it.First() {
 		oldest, err = it.Value()
@@ -192,6 +193,7 @@ func (ss *streamSet) hasSharedUpTo(pos graph.Position) (found bool, err error) {
 	if err = cmp.Or(err, it.Error()); err != nil {
 		return false, err
 	}
+
 	err = codec.ForEachOutboxRow(oldest, func(r codec.OutboxRow) {
 		records := codec.ReadRow(r.Records)
 		if !found && records.Next() {
@@ -230,10 +232,12 @@ func (ss *streamSet) deleteShared(upTo graph.Position) error {
 			ss.markDirty(s)
 		}
 	}
+
 	floor := ss.sharedFloor
 	if upTo <= floor {
 		return nil
 	}
+
 	// A trim usually covers a few rows. Deleting those by range would soon force the store to flush.
 	const maxPointDeletes = 64
 	var keys [][]byte
@@ -244,11 +248,13 @@ func (ss *streamSet) deleteShared(upTo graph.Position) error {
 		}
 		return codec.ForEachOutboxRow(row, spill)
 	})
+
 	if len(keys) <= maxPointDeletes {
 		ss.trimmed = append(ss.trimmed, keys...)
 	} else {
 		ss.deletes = append(ss.deletes, ss.span(codec.SharedOutbox, floor, ss.sharedFloor))
 	}
+
 	for ; err == nil && len(ss.shared) > 0 && ss.shared[0].Last <= upTo; ss.shared = ss.shared[1:] {
 		err = codec.ForEachOutboxRow(ss.shared[0].Value, spill)
 	}
@@ -288,6 +294,7 @@ func (ss *streamSet) write(b kv.Batch) error {
 		err = cmp.Or(err, b.Delete(key))
 	}
 	reset(&ss.trimmed)
+
 	var key []byte
 	for _, r := range ss.shared {
 		key = codec.OutboxKey(key[:0], ss.rows.shard, codec.SharedOutbox, r.Last)
@@ -299,6 +306,7 @@ func (ss *streamSet) write(b kv.Batch) error {
 		}
 	}
 	err = cmp.Or(err, ss.writeRows(b, ss.moved), ss.writeRows(b, ss.spilled))
+
 	ss.dirty = ss.dirty[:0]
 	ss.shared = nil
 	ss.spilled = nil
@@ -381,15 +389,18 @@ func (ss *streamSet) reroute(parent uint32, children []uint32, owners graph.Owne
 	if from.Last == 0 {
 		return nil
 	}
+
 	if err := ss.deleteShared(math.MaxUint64); err != nil { // Afterward, every row has a single destination.
 		return err
 	}
+
 	ss.extendTo(parent, from.Last)
 	for _, id := range children {
 		s := ss.extendTo(id, from.Last)
 		s.Predecessor = from.Predecessor
 		s.Spilled = from.Spilled
 	}
+
 	var spilled []codec.OutboxRow
 	for _, r := range ss.spilled {
 		if r.To != parent {
@@ -403,6 +414,7 @@ func (ss *streamSet) reroute(parent uint32, children []uint32, owners graph.Owne
 		spilled = append(spilled, parts...)
 	}
 	ss.spilled = spilled
+
 	return ss.scan(ss.span(parent, from.Trimmed, math.MaxUint64), func(last graph.Position, row []byte) error {
 		parts, err := partitionRow(row, owners)
 		if err != nil {
@@ -411,6 +423,7 @@ func (ss *streamSet) reroute(parent uint32, children []uint32, owners graph.Owne
 		if len(parts) == 1 && parts[0].To == parent {
 			return nil // No record of the row has moved.
 		}
+
 		ss.moved = append(append(ss.moved, codec.OutboxRow{To: parent, Last: last}), parts...)
 		return nil
 	})

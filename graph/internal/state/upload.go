@@ -64,6 +64,7 @@ func (m *Machine) applyUpload(cmd codec.UploadCommand) (_ any, err error) {
 			return nil, err
 		}
 	}
+
 	var res codec.DeliverResult
 	u := &m.bulk.upload
 	switch {
@@ -80,6 +81,7 @@ func (m *Machine) applyUpload(cmd codec.UploadCommand) (_ any, err error) {
 	default:
 		res.Rejected, err = u.step(&cmd, m.bulk)
 	}
+
 	res.Owners, res.Detail = m.meta.owners, codec.EncodeUploadStatus(graph.UploadShard{
 		Upload:      u.Upload,
 		Draining:    u.Phase == graph.UploadDraining && !m.streams.trimmedUpTo(u.Load.FencePosition),
@@ -118,6 +120,7 @@ func (u *upload) step(cmd *codec.UploadCommand, target uploadTarget) (rejected s
 			err = u.rows.store.Flush() // After the flush, the Raft log entries with the parts can be truncated.
 		}
 	}
+
 	return "", err
 }
 
@@ -128,9 +131,11 @@ func (u *upload) beginOnce(cmd *codec.UploadCommand, target uploadTarget) (rejec
 	case cmd.ID <= u.ID:
 		return "it has already ended, or another one began at the same time", nil
 	}
+
 	if rejected, err = target.check(cmd); rejected != "" || err != nil {
 		return rejected, err
 	}
+
 	return target.begin(cmd), nil
 }
 
@@ -145,9 +150,11 @@ func (u *upload) stageOnce(id uint64, part *graph.UploadPart, target uploadTarge
 	case u.Phase != graph.UploadStaging || part.Index > u.Parts:
 		return fmt.Sprintf("part %d is out of order: the shard has received %d parts", part.Index, u.Parts), nil
 	}
+
 	if rejected, err = target.stage(part.Rows); rejected != "" {
 		return fmt.Sprintf("part %d: %s", part.Index, rejected), nil
 	}
+
 	u.Parts++
 	u.Digest = part.Digest
 	u.dirty = true

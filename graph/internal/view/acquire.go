@@ -44,15 +44,18 @@ func (p *Publisher) AcquireAt(ctx context.Context, maxWait time.Duration, f Fres
 		return nil, fmt.Errorf("shard %d: the replica has not reached change log position %d: %w",
 			p.shard, f.Position, graph.ErrNotFresh)
 	}
+
 	ctx, step := calltrace.Start(ctx, "wait for position")
 	defer step.End()
 	timeout := time.NewTimer(maxWait)
 	defer timeout.Stop()
+
 	for {
 		changed := p.changed.Changed()
 		if v, err := p.acquireIfFresh(f); v != nil || err != nil {
 			return v, err
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():

@@ -13,18 +13,21 @@ func (v *View) NextBackfill(maxSums, maxScanned int) (s codec.BackfillStep, ok b
 	if len(v.Backfills) == 0 || v.Descriptor == nil {
 		return s, false, nil
 	}
+
 	f := v.Backfills[0]
 	s = codec.BackfillStep{DerivedName: f.DerivedName, From: f.UpTo, To: codec.AfterSlot(v.Descriptor.Last)}
 	def, known := v.Schema.EdgeTypeByID(codec.FindDerivedCounter(v.Schema, f.DerivedName).Over)
 	if !known {
 		return s, false, nil
 	}
+
 	from := f.UpTo.ClampTo(v.Descriptor)
 	it, err := v.Snapshot.NewIter(kv.Span{Lower: from[:], Upper: codec.UpperBound(s.To)})
 	if err != nil {
 		return s, false, err
 	}
 	defer it.Close()
+
 	w := codec.VertexScanner{Iter: it, Type: def}
 	sums := 0
 	scanned := 0
@@ -38,6 +41,7 @@ func (v *View) NextBackfill(maxSums, maxScanned int) (s codec.BackfillStep, ok b
 			break
 		}
 	}
+
 	return s, true, it.Error()
 }
 
@@ -47,6 +51,7 @@ func (v *View) BackfillProgress() []graph.Backfill {
 	if v.Descriptor == nil {
 		return nil
 	}
+
 	var out []graph.Backfill
 	for _, f := range v.Backfills {
 		done := max(0, float64(f.UpTo.Slot())-float64(v.Descriptor.First))
@@ -55,6 +60,7 @@ func (v *View) BackfillProgress() []graph.Backfill {
 			Metric: f.Metric,
 			Done:   done / (float64(v.Descriptor.Last-v.Descriptor.First) + 1),
 		}
+
 		// A metric is backfilled separately for each destination vertex type. Report the progress of
 		// the slowest.
 		if n := len(out) - 1; n >= 0 && out[n].Vertex == b.Vertex && out[n].Metric == b.Metric {
@@ -63,5 +69,6 @@ func (v *View) BackfillProgress() []graph.Backfill {
 			out = append(out, b)
 		}
 	}
+
 	return out
 }

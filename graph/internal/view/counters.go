@@ -103,6 +103,7 @@ func (v *View) counterRow(buf []byte, c *graph.CounterRef, key []byte) (counter.
 	if b, found := v.Overlay.Get(key, v.OverlayVersion); found {
 		return parseRow(b)
 	}
+
 	p := v.publisher
 	if b, known := p.rows.Get(buf, key, v.cacheVersion); known {
 		if invariants.Slow {
@@ -110,6 +111,7 @@ func (v *View) counterRow(buf []byte, c *graph.CounterRef, key []byte) (counter.
 		}
 		return parseRow(b)
 	}
+
 	var row counter.Row
 	stored, err := v.Snapshot.Get(nil, bytes.Clone(key)) // Passing a copy keeps key from escaping to the heap.
 	switch {
@@ -121,6 +123,7 @@ func (v *View) counterRow(buf []byte, c *graph.CounterRef, key []byte) (counter.
 			return counter.Row{}, p.counterError(err, c)
 		}
 	}
+
 	p.rows.Fill(key, stored, v.cacheVersion, &p.cacheVersion)
 	return row, nil
 }

@@ -16,10 +16,12 @@ func (v *View) Fill(req *graph.FillRequest, fill *graph.Fill) (err error) {
 		}
 		return err
 	}
+
 	list, err := v.List(req.List)
 	if err != nil {
 		return err
 	}
+
 	switch req.Kind {
 	case graph.FillNewest:
 		err = fillNewest(fill, list, req.Edges)
@@ -87,6 +89,7 @@ func fillNeighbors(fill *graph.Fill, l *edgelist.List, req *graph.FillRequest) e
 		*fill = graph.Fill{}
 		return nil
 	}
+
 	last := req.First + req.Span - 1
 	n, err := l.CountNeighbors(req.First, last)
 	if err != nil {
@@ -96,11 +99,13 @@ func fillNeighbors(fill *graph.Fill, l *edgelist.List, req *graph.FillRequest) e
 		*fill = graph.Fill{}
 		return nil
 	}
+
 	fill.Bits = make([]byte, req.Span/8)
 	q := edgelist.Query{Order: edgelist.ByID}
 	if req.First > 0 {
 		q.From = &edgelist.Key{ID: req.First - 1}
 	}
+
 	it := l.Iter(q)
 	for it.Next() && it.Edge().Neighbor <= last {
 		i := it.Edge().Neighbor - req.First

@@ -33,10 +33,12 @@ func (p *Publisher) assertNext(v *View) {
 		return
 	}
 	defer old.Release()
+
 	v.assertFollows(old)
 	if invariants.Slow {
 		old.assertChanges(p.asserted)
 	}
+
 	switch {
 	case !pagecache.SameRange(old.cacheVersion, v.cacheVersion):
 		p.asserted = v.Position
@@ -52,10 +54,12 @@ func (v *View) assertFollows(old *View) {
 	if !pagecache.SameRange(old.cacheVersion, v.cacheVersion) {
 		return
 	}
+
 	if v.cacheVersion < old.cacheVersion || v.Position < old.Position || v.ChangeFloor < old.ChangeFloor {
 		v.failf("cache version %d and floor %d follow cache version %d, floor %d and position %d",
 			v.cacheVersion, v.ChangeFloor, old.cacheVersion, old.ChangeFloor, old.Position)
 	}
+
 	if v.Snapshot != old.Snapshot {
 		return
 	}
@@ -66,6 +70,7 @@ func (v *View) assertFollows(old *View) {
 			len(old.UnwrittenLog))
 		return
 	}
+
 	previous := old.Position
 	for _, row := range v.UnwrittenLog[len(old.UnwrittenLog):] {
 		if row.Last <= previous || row.Last > v.Position {
@@ -130,20 +135,24 @@ func (v *View) assertChanges(after graph.Position) {
 		neighbor uint64
 		counter  graph.CounterRef
 	}
+
 	changes, err := v.Changes(max(after, v.ChangeFloor))
 	if err != nil || v.publisher.Fault() != nil || v.publisher.Mismatches.Load() > 0 {
 		return // The log does not describe a list that was corrupt.
 	}
+
 	superseded := map[subject]bool{}
 	for _, c := range slices.Backward(changes) {
 		if c.Kind == graph.ListRepaired {
 			return
 		}
+
 		s := subject{c.List, c.Edge.Neighbor, c.Counter}
 		if c.Kind == graph.SlotsMoved || superseded[s] || !v.Serves(c.Slot) {
 			continue
 		}
 		superseded[s] = true
+
 		if last := v.publisher.LastChange(c.Slot); c.Position > v.Position || c.Position > last {
 			v.failf("the log has change %d, and the last change of its slot is %d", c.Position, last)
 		}
@@ -159,11 +168,13 @@ func (v *View) assertCounterChange(c *graph.Change) {
 	if c.Counter.Key == "" && v.Schema.MetricDropped(c.Counter.Vertex.Type, c.Counter.Metric) {
 		return
 	}
+
 	ref := codec.CounterRowRef(&c.Counter)
 	encoded, ok := v.Overlay.Get(ref.Row, v.OverlayVersion)
 	if !ok {
 		encoded, ok = v.storedRow(ref.Row)
 	}
+
 	var got, want counter.Counter
 	if row, err := counter.ParseRow(encoded); err == nil {
 		got = row.Get(ref.Field, v.Now)
@@ -172,6 +183,7 @@ func (v *View) assertCounterChange(c *graph.Change) {
 	if !c.Deleted && !expired {
 		want = counter.Counter{Value: c.Value, Exists: true, ExpireAt: c.ExpireAt}
 	}
+
 	if ok && got != want {
 		v.failf("%v is %+v, but its last change, %d, made it %+v", ref, got, c.Position, want)
 	}
@@ -181,6 +193,7 @@ func (v *View) assertEdgeChange(c *graph.Change) {
 	if v.Schema.EdgeTypeDropped(c.List.Type) || v.Load.Fences(c.List.Type) {
 		return
 	}
+
 	list, err := edgelist.Open(&pageSource{view: v, key: c.List, read: v.Snapshot})
 	if err != nil {
 		return
@@ -189,10 +202,12 @@ func (v *View) assertEdgeChange(c *graph.Change) {
 	if err != nil {
 		return
 	}
+
 	matches := found && e.Time == c.Edge.Time && bytes.Equal(e.Props, c.Edge.Props)
 	if c.Kind == graph.EdgeDeleted {
 		matches = !found
 	}
+
 	// An empty list has no version, and a repair record does not change the list.
 	tooOld := list.Count() > 0 && !c.Repair && graph.Position(list.Version()) < c.Position
 	tooNew := graph.Position(list.Version()) > v.Position

@@ -20,16 +20,19 @@ func (v *View) scanRows(lower, upper []byte, fn func(row []byte, last graph.Posi
 		return false, err
 	}
 	defer it.Close()
+
 	for ok := it.First(); ok; ok = it.Next() {
 		row, err := it.Value()
 		if err != nil {
 			return false, err
 		}
+
 		k := it.Key()
 		if more, err := fn(row, graph.Position(binary.BigEndian.Uint64(k[len(k)-8:]))); !more || err != nil {
 			return false, err
 		}
 	}
+
 	return it.Error() == nil, it.Error()
 }
 
@@ -51,18 +54,21 @@ func (v *View) ChangeRows(
 		after = last
 		return size < graph.MaxChangeBytes, ctx.Err()
 	}
+
 	if after < v.Snapshot.position {
 		lower, upper := codec.ChangeKey(nil, v.Shard, after+1), codec.ChangeKey(nil, v.Shard, v.Position+1)
 		if complete, err := v.scanRows(lower, upper, add); !complete {
 			return rows, after, err
 		}
 	}
+
 	log := v.UnwrittenLog
 	for _, row := range log[sort.Search(len(log), func(i int) bool { return log[i].Last > after }):] {
 		if more, err := add(row.Value, row.Last); !more || err != nil {
 			return rows, after, err
 		}
 	}
+
 	return rows, v.Position, nil
 }
 

@@ -15,6 +15,7 @@ func (v *View) ScanOutbox(
 		return v.scanRows(codec.OutboxKey(nil, v.Shard, prefix, after+1),
 			codec.OutboxKey(nil, v.Shard, prefix+1, 0), fn)
 	}
+
 	visitShared := func(shared []byte, _ graph.Position) (bool, error) {
 		var part codec.OutboxRow
 		err := codec.ForEachOutboxRow(shared, func(r codec.OutboxRow) {
@@ -25,8 +26,10 @@ func (v *View) ScanOutbox(
 		if err != nil || part.Last <= after {
 			return true, err
 		}
+
 		return fn(part.Records, part.Last)
 	}
+
 	more, err := scan(to, fn) // A destination's separate rows are older than all shared rows.
 	if more {
 		more, err = scan(codec.SharedOutbox, visitShared)

@@ -209,14 +209,17 @@ func (p *Publisher) install(v *View, checkpoint uint64) {
 	if invariants.Enabled {
 		p.assertNext(v)
 	}
+
 	v.refs.Store(1)
 	if checkpoint != 0 {
 		v.refs.Add(1)
 		p.Checkpoint.pin(checkpoint, v)
 	}
+
 	if old := p.view.Swap(v); old != nil {
 		old.Release()
 	}
+
 	// Close may have run while the state machine was waiting on storage, in which case it missed the
 	// new view. Release that view here.
 	if p.closed.Load() {

@@ -29,6 +29,7 @@ func (v *View) NextDiscard(maxScanned int) (codec.UploadCommand, error) {
 		return step, err
 	}
 	defer it.Close()
+
 	ok := it.SeekGE(v.Load.NextDiscard)
 	for ; ok && maxScanned > 0; maxScanned-- {
 		if l, page, isList := codec.ParseListKey(it.Key()); isList && len(page) > 0 {
@@ -37,6 +38,7 @@ func (v *View) NextDiscard(maxScanned int) (codec.UploadCommand, error) {
 			ok = it.Next()
 		}
 	}
+
 	if ok {
 		step.Until = bytes.Clone(it.Key())
 	}
@@ -85,15 +87,18 @@ func (v *View) findDropped(d drops, from []byte, maxKeys, maxScanned int) (keys 
 		return nil, nil, err
 	}
 	defer it.Close()
+
 	for ok := it.SeekGE(from); ok; maxScanned-- {
 		key := it.Key()
 		if len(keys) == maxKeys || maxScanned == 0 {
 			return keys, bytes.Clone(key), nil
 		}
+
 		if l, page, isList := codec.ParseListKey(key); isList && len(page) > 0 {
 			ok = it.SeekGE(codec.ListSpan(l).Upper)
 			continue
 		}
+
 		_, isExpiry := codec.ParseEdgeExpiryKey(key)
 		_, isReceipt := codec.ParseReceiptKey(key)
 		if !isExpiry && !isReceipt && binary.BigEndian.Uint16(key[2:]) >= codec.TypeDedupe {
@@ -106,6 +111,7 @@ func (v *View) findDropped(d drops, from []byte, maxKeys, maxScanned int) (keys 
 			ok = it.SeekGE(next)
 			continue
 		}
+
 		dropped, err := d.row(it)
 		if err != nil {
 			return nil, nil, err
@@ -115,6 +121,7 @@ func (v *View) findDropped(d drops, from []byte, maxKeys, maxScanned int) (keys 
 		}
 		ok = it.Next()
 	}
+
 	return keys, span.Upper, it.Error()
 }
 
@@ -141,10 +148,12 @@ func (d drops) row(it kv.Iterator) (bool, error) {
 	if c, isReceipt := codec.ParseReceiptKey(it.Key()); isReceipt {
 		return d.metric(c.Vertex.Type, c.Metric), nil
 	}
+
 	owner, ok := codec.VertexOfKey(it.Key())
 	if !ok || !codec.IsCounterKey(it.Key()) {
 		return d.after.VertexTypeDropped(owner.Type) && !d.before.VertexTypeDropped(owner.Type), nil
 	}
+
 	value, err := it.Value()
 	if err != nil {
 		return false, err
@@ -153,6 +162,7 @@ func (d drops) row(it kv.Iterator) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	for field := range uint16(row.Fields()) {
 		if row.Get(field, 0).Exists && d.metric(owner.Type, graph.Metric(field+1)) {
 			return true, nil

@@ -30,10 +30,12 @@ func (v *View) Scan(ctx context.Context, fn func(*StoredRow) error) error {
 		return err
 	}
 	defer it.Close()
+
 	for ok := it.First(); ok; {
 		if err := wait.Yield(ctx); err != nil {
 			return err
 		}
+
 		row := StoredRow{Key: append([]byte(nil), it.Key()...)}
 		switch {
 		case codec.IsListKey(row.Key):
@@ -42,6 +44,7 @@ func (v *View) Scan(ctx context.Context, fn func(*StoredRow) error) error {
 			if v.Schema.EdgeTypeDropped(row.List.Type) {
 				continue
 			}
+
 		case codec.IsCounterKey(row.Key):
 			row.Kind = codec.FamilyCounter
 			row.Owner = graph.Vertex{Type: graph.VertexType(binary.BigEndian.Uint16(row.Key[2:])), ID: 0}
@@ -54,13 +57,16 @@ func (v *View) Scan(ctx context.Context, fn func(*StoredRow) error) error {
 			}
 			row.Value = append([]byte(nil), value...)
 			ok = it.Next()
+
 		default:
 			ok = it.Next()
 		}
+
 		if err := fn(&row); err != nil {
 			return err
 		}
 	}
+
 	return it.Error()
 }
 
@@ -73,6 +79,7 @@ func (r *StoredRow) ConsumeList(it kv.Iterator) bool {
 		if !ok || l != r.List {
 			return true
 		}
+
 		if len(page) == 0 {
 			r.Head = true
 		} else {
@@ -81,6 +88,7 @@ func (r *StoredRow) ConsumeList(it kv.Iterator) bool {
 				Num:   binary.BigEndian.Uint32(page[1:]),
 			})
 		}
+
 		if !it.Next() {
 			return false
 		}

@@ -121,6 +121,7 @@ func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
 	if v.Load.Hides(l.Type) {
 		return edgelist.Empty(), nil
 	}
+
 	p := v.publisher
 	list, err := edgelist.Open(&pageSource{
 		view:         v,
@@ -133,6 +134,7 @@ func (v *View) List(l graph.ListKey) (*edgelist.List, error) {
 	if err != nil {
 		return nil, v.ListError(err, l)
 	}
+
 	p.activity.longest.observe(l, list.Count())
 	return list, nil
 }
@@ -297,14 +299,17 @@ func (s *pageSource) Page(id edgelist.PageID) (*edgelist.Page, error) {
 	if v == nil || !v.Unwritten.mayHave(&s.key) {
 		return s.storedPage(id)
 	}
+
 	page, found, adds, last := v.Unwritten.find(v, &s.key, id, make([]edgelist.Edge, 0, 4))
 	if found {
 		return page, nil
 	}
+
 	page, err := s.storedPage(id)
 	if err != nil || len(adds) == 0 {
 		return page, err
 	}
+
 	return edgelist.WithInserts(page, uint64(last), adds)
 }
 
@@ -315,15 +320,18 @@ func (s *pageSource) storedPage(id edgelist.PageID) (*edgelist.Page, error) {
 	if s.forWrite {
 		get, fill = (*pagecache.Cache).GetForWrite, (*pagecache.Cache).FillForWrite
 	}
+
 	if invariants.Slow && s.cache == nil {
 		return codec.ReadPage(s.read, codec.AppendPageKey(nil, s.key, id))
 	}
+
 	if page, known := get(s.cache, k, s.cacheVersion); known {
 		if invariants.Slow {
 			s.assertPage(id, page)
 		}
 		return page, nil
 	}
+
 	page, err := codec.ReadPage(s.read, codec.AppendPageKey(s.buf[:0], s.key, id))
 	if err != nil {
 		return nil, err

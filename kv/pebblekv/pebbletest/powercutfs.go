@@ -64,11 +64,13 @@ func copyTree(from vfs.FS, source string, to vfs.FS, target string) error {
 		}
 		return err
 	}
+
 	in, err := from.Open(source)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
+
 	out, err := to.Create(target, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err

@@ -88,15 +88,18 @@ class GenerateStubs(BuildHookInterface):
         output = source / "liana" / "v1"
         if (root / "PKG-INFO").exists():
             return  # A source distribution already contains the generated code.
+
         files = sorted(include.glob("liana/v1/*.proto"))
         if not files:
             raise RuntimeError(f"{include}/liana/v1 has no .proto files; build from a complete clone of Liana")
+
         shutil.rmtree(output, ignore_errors=True)
         with tempfile.TemporaryDirectory() as directory:
             encoded = Path(directory) / "descriptors"
             options = [f"-I{include}", f"--pyi_out={source}", f"--descriptor_set_out={encoded}"]
             subprocess.run([sys.executable, "-m", "grpc_tools.protoc", *options, *files], check=True)
             descriptors = FileDescriptorSet.FromString(encoded.read_bytes())
+
         for file in descriptors.file:
             name = Path(file.name).stem
             remove_http_annotations(file, output / f"{name}_pb2.pyi")

@@ -55,6 +55,7 @@ func (c *CallStats) quantile(q float64) float64 {
 	if total == 0 {
 		return 0
 	}
+
 	rank := q * float64(total)
 	seen := 0.0
 	lower := 0.0

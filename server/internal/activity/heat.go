@@ -90,6 +90,7 @@ func mergeHot(a, b []*pb.HotVertex, reads, writes func(x, y uint32) uint32) []*p
 		slot                uint32
 		vertexType, id, key string
 	}
+
 	var all []*pb.HotVertex
 	index := map[identity]int{}
 	for _, v := range slices.Concat(a, b) {
@@ -103,10 +104,12 @@ func mergeHot(a, b []*pb.HotVertex, reads, writes func(x, y uint32) uint32) []*p
 		sum.Reads, sum.Writes = reads(sum.GetReads(), v.GetReads()), writes(sum.GetWrites(), v.GetWrites())
 		all[i] = sum
 	}
+
 	total := func(v *pb.HotVertex) uint64 { return uint64(v.GetReads()) + uint64(v.GetWrites()) }
 	slices.SortStableFunc(all, func(x, y *pb.HotVertex) int {
 		return cmp.Or(cmp.Compare(x.GetMinute(), y.GetMinute()), cmp.Compare(total(y), total(x)))
 	})
+
 	var out []*pb.HotVertex
 	for i, v := range all {
 		if i < HotPerMinute || all[i-HotPerMinute].GetMinute() != v.GetMinute() {
@@ -131,12 +134,15 @@ func (r *Recorder) RecordSlots(now time.Time, forEachSlot func(yield func(slot i
 		t.reads = t.reads + reads
 		t.writes = t.writes + writes
 	})
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.heat.expire(now)
 	if totals == r.slotTotals {
 		return
 	}
+
 	row := r.heat.row(now.Unix() / 60)
 	for i := range totals {
 		t := &totals[i]

@@ -32,12 +32,14 @@ type FinishedJobs struct {
 func (f *FinishedJobs) Merge(now time.Time, jobs []*pb.FinishedJob) []*pb.FinishedJob {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if f.byID == nil {
 		f.byID = map[string]*pb.FinishedJob{}
 	}
 	for _, job := range jobs {
 		f.byID[job.GetId()] = mergeJob(f.byID[job.GetId()], job)
 	}
+
 	var out []*pb.FinishedJob
 	kept := map[string]int{}
 	for _, job := range slices.SortedFunc(maps.Values(f.byID), newestFirst) {

@@ -68,11 +68,13 @@ func New(initial Sample) *Recorder { return &Recorder{samples: []Sample{initial}
 func (r *Recorder) Record(s Sample) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	last := &r.samples[len(r.samples)-1]
 	elapsed := s.At.Sub(last.At)
 	if elapsed <= 0 {
 		return // the clock moved backward
 	}
+
 	var reads, writes CallStats
 	for i := range s.Methods {
 		delta := s.Methods[i].Calls.sub(&last.Methods[i].Calls)
@@ -83,6 +85,7 @@ func (r *Recorder) Record(s Sample) {
 			writes.Add(&delta)
 		}
 	}
+
 	resp := s.RESP.sub(&last.RESP)
 	r.points = append(r.points, &pb.ActivityPoint{
 		Time:   s.At.Unix(),
@@ -92,6 +95,7 @@ func (r *Recorder) Record(s Sample) {
 		Cpu:    (s.CPU - last.CPU).Seconds() / elapsed.Seconds(),
 	})
 	r.points = slices.Delete(r.points, 0, max(0, len(r.points)-maxPoints))
+
 	r.samples = append(r.samples, s)
 	r.samples = slices.Delete(r.samples, 0, max(0, len(r.samples)-samplesPerMinute-1))
 }
@@ -146,6 +150,7 @@ func (r *Recorder) Methods() []*pb.MethodActivity {
 func (r *Recorder) Callers() []*pb.CallerActivity {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	first, last := &r.samples[0], &r.samples[len(r.samples)-1]
 	elapsed := last.At.Sub(first.At)
 	var out []*pb.CallerActivity
@@ -158,6 +163,7 @@ func (r *Recorder) Callers() []*pb.CallerActivity {
 		if now.Requests == before.Requests {
 			continue
 		}
+
 		out = append(out, &pb.CallerActivity{
 			Caller:      name,
 			Rate:        perSecond(now.Requests-before.Requests, elapsed),

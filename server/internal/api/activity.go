@@ -55,6 +55,7 @@ func (s *activityService) GetActivity(
 		return nil, err
 	}
 	out.UnreachableNodes = unreachable
+
 	reports := s.local.peers.Activity(since)
 	for _, node := range slices.Sorted(maps.Keys(reports)) {
 		if responded[node] {
@@ -63,6 +64,7 @@ func (s *activityService) GetActivity(
 			out.LastKnown = append(out.LastKnown, reports[node])
 		}
 	}
+
 	slices.SortFunc(out.Nodes, func(a, b *pb.NodeActivity) int { return cmp.Compare(a.GetNode(), b.GetNode()) })
 	return out, nil
 }
@@ -103,12 +105,14 @@ func (s *activityService) ListLongest(
 		neighborType string
 		direction    pb.Direction
 	}
+
 	var lists []*pb.LongList
 	own, unreachable, err := gather(ctx, s, req, (*localActivity).ListLongest, pb.ActivityClient.ListLongest,
 		func(_ string, r *pb.ListLongestResponse) { lists = append(lists, r.GetLists()...) })
 	if err != nil {
 		return nil, err
 	}
+
 	longest := map[key]*pb.LongList{} // Several replicas report the same list.
 	for _, l := range append(lists, own.GetLists()...) {
 		k := key{l.GetVertex().GetType(), l.GetVertex().GetId(), l.GetType(), l.GetNeighborType(), l.GetDirection()}
@@ -116,6 +120,7 @@ func (s *activityService) ListLongest(
 			longest[k] = l
 		}
 	}
+
 	out := &pb.ListLongestResponse{UnreachableNodes: unreachable}
 	out.Lists = slices.SortedFunc(maps.Values(longest), func(a, b *pb.LongList) int {
 		return cmp.Or(cmp.Compare(b.GetCount(), a.GetCount()),

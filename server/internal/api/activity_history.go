@@ -33,6 +33,7 @@ func (s *Services) RecordHotVertices(ctx context.Context, now time.Time) {
 	if err != nil {
 		return
 	}
+
 	enc := a.ids.encoder(a.ids.codec(), activity.HotPerMinute)
 	loads := slices.DeleteFunc(a.local.TakeHotKeys(), func(l graph.HotKeyLoad) bool {
 		if l.Key != "" {
@@ -44,6 +45,7 @@ func (s *Services) RecordHotVertices(ctx context.Context, now time.Time) {
 		return enc.StringIDs(l.Vertex.Type) && l.Vertex.IsPlaceholder()
 	})
 	slices.SortFunc(loads, func(a, b graph.HotKeyLoad) int { return cmp.Compare(b.Reads+b.Writes, a.Reads+a.Writes) })
+
 	var hot []*pb.HotVertex
 	for _, l := range loads[:min(len(loads), activity.HotPerMinute)] {
 		v := &pb.HotVertex{
@@ -57,6 +59,7 @@ func (s *Services) RecordHotVertices(ctx context.Context, now time.Time) {
 		}
 		hot = append(hot, v)
 	}
+
 	enc.flushBestEffort(ctx)
 	a.recorder.RecordHotVertices(now, hot)
 }
@@ -69,6 +72,7 @@ func (s *localActivity) ListFinishedJobs(
 	if err != nil {
 		return nil, err
 	}
+
 	var jobs []*pb.FinishedJob
 	enc := a.ids.encoder(a.ids.codec(), 0)
 	for _, j := range a.local.TakeFinishedJobs() {
@@ -90,6 +94,7 @@ func (s *localActivity) ListFinishedJobs(
 		}
 		jobs = append(jobs, job)
 	}
+
 	// The jobs are taken only once, so a client that disconnects must not interrupt the lookup.
 	enc.flushBestEffort(context.WithoutCancel(ctx))
 	return &pb.ListFinishedJobsResponse{Jobs: s.mergeJobs(jobs)}, nil
@@ -103,10 +108,13 @@ func (s *Services) CopyPeerActivity(ctx context.Context) {
 	if err != nil {
 		return
 	}
+
 	local.copyMu.Lock()
 	defer local.copyMu.Unlock()
+
 	local.peers.Expire(now)
 	_, _ = local.ListFinishedJobs(ctx, nil) // This collects the local jobs. It fails only before Attach.
+
 	type request struct {
 		node    string
 		client  pb.ActivityClient
@@ -119,6 +127,7 @@ func (s *Services) CopyPeerActivity(ctx context.Context) {
 		// The two additional minutes cover the partial minutes at both ends of the period.
 		requests[id] = request{id, client, min(int(now.Sub(copied[id])/time.Minute)+2, activity.MaxMinutes)}
 	}
+
 	backend.FanOut(ctx, requests, func(ctx context.Context, r request) (struct{}, error) {
 		return struct{}{}, local.copyFrom(ctx, r.node, r.client, r.minutes)
 	}, func(node string, _ struct{}) { copied[node] = now })

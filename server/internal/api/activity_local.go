@@ -112,6 +112,7 @@ func (s *localActivity) ListLongest(ctx context.Context, req *pb.ListLongestRequ
 	if err != nil {
 		return nil, err
 	}
+
 	out := &pb.ListLongestResponse{}
 	enc := a.ids.encoder(a.ids.codec(), n)
 	for _, l := range a.local.LongestLists(n) {
@@ -144,6 +145,7 @@ func (s *localActivity) GetListShape(
 	if err != nil {
 		return nil, err
 	}
+
 	var l edgeList
 	_, err = a.ids.read(ctx, graph.ReadOptions{}, func(sc schemaCodec) (err error) {
 		l, err = decodeList(sc, req)
@@ -152,6 +154,7 @@ func (s *localActivity) GetListShape(
 	if err != nil {
 		return nil, err
 	}
+
 	out := new(pb.GetListShapeResponse)
 	for _, def := range l.variants {
 		shape, err := a.local.ListShape(ctx, graph.ListKey{Vertex: l.Vertex, Type: def.ID, Dir: l.Dir})
@@ -160,6 +163,7 @@ func (s *localActivity) GetListShape(
 		}
 		addShape(out, shape)
 	}
+
 	out.Pages = max(out.Pages, 1) // An empty list counts as its head page.
 	return out, nil
 }

@@ -53,6 +53,7 @@ func (s *adminService) GetStatus(ctx context.Context, _ *pb.GetStatusRequest) (*
 		NodeId:    s.node.ID,
 		Health:    report.Proto(),
 	}
+
 	schema := s.schema()
 	for _, st := range s.backend.Status() {
 		resp.Shards = append(resp.Shards, &pb.ShardStatus{
@@ -101,11 +102,13 @@ func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingSe
 			return s.cluster.Check(ctx, req.GetRepair(), progress)
 		}
 	}
+
 	end, err := s.startScan()
 	if err != nil {
 		return err
 	}
 	defer end()
+
 	ctx, cancel := context.WithCancelCause(stream.Context())
 	defer cancel(nil)
 	report, err := runCheck(ctx, func(p check.Progress) {
@@ -116,12 +119,14 @@ func (s *adminService) Check(req *pb.CheckRequest, stream grpc.ServerStreamingSe
 	if err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
+
 	report.ResolveStringIDs(s.schema(), func(vertices []graph.Vertex) []string {
 		// Ignore the error. If a string ID cannot be looked up, for example because a shard is
 		// unavailable, the report shows the internal numeric ID and is still useful.
 		texts, _ := s.ids.dict.Strings(ctx, s.ids.dict.Meta().Timeline(), vertices)
 		return texts
 	})
+
 	return stream.Send(&pb.CheckResponse{
 		Lists:          report.Lists,
 		Edges:          report.Edges,

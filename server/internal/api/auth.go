@@ -31,6 +31,7 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 	if err != nil {
 		return nil, err
 	}
+
 	key, secret := auth.GenerateKey(auth.Key{
 		Name:    req.GetName(),
 		Role:    role,
@@ -48,6 +49,7 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 			return nil, graph.Invalidf("secret_sha256", "32 bytes", "the hash has %d bytes", len(key.Hash))
 		}
 	}
+
 	err = s.cluster.EditKeys(ctx, func(keys []auth.Key) ([]auth.Key, error) {
 		if slices.ContainsFunc(keys, func(k auth.Key) bool { return k.ID == key.ID }) {
 			return nil, graph.Invalidf("id", "an unused ID", "key %s already exists", key.ID)
@@ -56,6 +58,7 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 			return nil, graph.Invalidf("role", "admin for the first key",
 				"a first key with role %v would lock you out, because only an admin can create more keys", role)
 		}
+
 		keys = append(slices.Clone(keys), key)
 		if _, err := auth.Encode(keys); err != nil {
 			return nil, graph.Invalidf("name", "see the message", "%v", err)
@@ -65,6 +68,7 @@ func (s *authService) CreateKey(ctx context.Context, req *pb.CreateKeyRequest) (
 	if err != nil {
 		return nil, err
 	}
+
 	return &pb.CreateKeyResponse{Key: s.schema.codec().encodeKey(key), Secret: secret}, nil
 }
 

@@ -70,6 +70,7 @@ func (s *backupService) ReadChangeLogs(
 	if delay > maxChangeLogDelay {
 		return graph.Invalidf("delay_ms", "at most 60000", "is %d", req.GetDelayMs())
 	}
+
 	var cursors []changelog.Cursor
 	for _, p := range req.GetPositions() {
 		cursors = append(cursors, changelog.Cursor{ // NewRound rejects graph.NumSlots.
@@ -83,6 +84,7 @@ func (s *backupService) ReadChangeLogs(
 	if err != nil {
 		return err
 	}
+
 	send := func(rows [][]byte) error {
 		resp := &pb.ReadChangeLogsResponse{
 			ClusterId: s.clusterID,
@@ -102,6 +104,7 @@ func (s *backupService) ReadChangeLogs(
 		}
 		return stream.Send(resp)
 	}
+
 	if err := round.Begin(stream.Context(), delay); err != nil {
 		return err
 	}

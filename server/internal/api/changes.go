@@ -71,6 +71,7 @@ func (s *changeService) watch(
 	}
 	q.Rows = rows
 	q.Convert = func(c *graph.Change) (any, error) { return s.schema.codec().marshalChange(c) }
+
 	ctx := stream.Context()
 	token := q.Token
 	started := false
@@ -80,18 +81,21 @@ func (s *changeService) watch(
 			return errRestartWatch
 		}
 		started = true
+
 		if current.Restores != sc.Restores {
 			return fmt.Errorf("a backup was restored during the watch: %w", graph.ErrOldTimeline)
 		}
 		if err := sc.checkFilterNames(req, current); err != nil {
 			return err
 		}
+
 		if err := sendChanges(stream, w); err != nil {
 			return err
 		}
 		token = w.Token
 		return nil
 	})
+
 	// If the watch was canceled for a specific reason, report that reason instead of context.Canceled.
 	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
 		err = cause
@@ -109,17 +113,20 @@ func (sc schemaCodec) checkFilterNames(req *pb.WatchRequest, current schemaCodec
 	if current.Version == sc.Version {
 		return nil
 	}
+
 	changed := func(field, name string) error {
 		return graph.Invalidf(field, "a type in the current schema",
 			"type %q was renamed or dropped during the watch; update the filter and continue from the resume token",
 			name)
 	}
+
 	for i, name := range req.GetEdgeTypes() {
 		before, _, _ := sc.decodeDirectedType("", name, graph.Out)
 		if now, _, err := current.decodeDirectedType("", name, graph.Out); err != nil || !now.HasVariant(before.ID) {
 			return changed(elementPath("edge_types", i), name)
 		}
 	}
+
 	vertexTypeChanged := func(name string) bool {
 		before, _ := sc.VertexType(name)
 		now, _ := current.VertexType(name)
@@ -173,6 +180,7 @@ func (sc schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f watch.Filter, 
 		}
 		f.Kinds = append(f.Kinds, graph.ChangeKind(k))
 	}
+
 	for i, name := range req.GetEdgeTypes() {
 		def, _, err := sc.decodeDirectedType(elementPath("edge_types", i), name, graph.Out)
 		if err != nil {
@@ -182,6 +190,7 @@ func (sc schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f watch.Filter, 
 			f.EdgeTypes = append(f.EdgeTypes, variant.ID)
 		}
 	}
+
 	for i, name := range req.GetVertexTypes() {
 		t, err := sc.decodeVertexType(elementPath("vertex_types", i), name)
 		if err != nil {
@@ -189,6 +198,7 @@ func (sc schemaCodec) decodeChangeFilter(req *pb.WatchRequest) (f watch.Filter, 
 		}
 		f.VertexTypes = append(f.VertexTypes, t)
 	}
+
 	if req.GetVertex() != nil {
 		v, err := sc.decodeVertex("vertex", req.GetVertex())
 		if err != nil {
@@ -234,11 +244,13 @@ func sendChanges(stream grpc.ServerStreamingServer[pb.WatchResponse], w watch.Ba
 		for ; n < len(w.Converted) && n < watchMessageChanges && size <= watchMessageBytes; n++ {
 			size += len(w.Converted[n].(encodedChange))
 		}
+
 		changes := make([]byte, 0, size)
 		for _, f := range w.Converted[:n] {
 			changes = append(changes, f.(encodedChange)...)
 		}
 		w.Converted = w.Converted[n:]
+
 		m := new(pb.WatchResponse)
 		m.ProtoReflect().SetUnknown(changes)
 		if len(w.Converted) == 0 {
@@ -255,12 +267,14 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 	if err := sc.Covers(c); err != nil {
 		return nil, err
 	}
+
 	out := &pb.Change{
 		Kind:       pb.ChangeKind(c.Kind),
 		Slot:       uint32(c.Slot),
 		Position:   uint64(c.Position),
 		CommitTime: c.CommitTime,
 	}
+
 	if c.Kind == graph.CounterChanged {
 		out.Counter = sc.encodeCounter(c.Counter, c.StringID)
 		out.Value = c.Value
@@ -269,10 +283,12 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 		out.ExpireAt = c.ExpireAt
 		return out, nil
 	}
+
 	old, err := graph.DecodeAttributes(c.OldProps)
 	if err != nil {
 		return nil, err
 	}
+
 	def, _ := sc.EdgeTypeByID(c.List.Type)
 	out.OldTime = c.OldTime
 	out.OldProperties = old.Properties

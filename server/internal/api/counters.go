@@ -284,6 +284,7 @@ func decodeGet(sc schemaCodec, b *lookupBatch, req *pb.GetCounterRequest) ([]*pb
 	if len(wanted) > graph.MaxBatch {
 		return nil, batchSizeError("metrics", len(wanted))
 	}
+
 	if counterKey(ref) != "" || ref.GetVertex() == nil {
 		if len(wanted) > 0 {
 			return nil, graph.Invalidf("metrics", "only with counter.vertex",
@@ -291,10 +292,12 @@ func decodeGet(sc schemaCodec, b *lookupBatch, req *pb.GetCounterRequest) ([]*pb
 		}
 		return []*pb.CounterRef{ref}, sc.addCounterLookup(b, ref)
 	}
+
 	v, err := sc.decodeVertex("counter.vertex", ref.GetVertex())
 	if err != nil {
 		return nil, err
 	}
+
 	if ref.GetMetric() != "" {
 		if _, err := sc.decodeMetric("counter.metric", v.Type, ref.GetMetric()); err != nil {
 			return nil, err
@@ -306,6 +309,7 @@ func decodeGet(sc schemaCodec, b *lookupBatch, req *pb.GetCounterRequest) ([]*pb
 			wanted = append(wanted, m.Name)
 		}
 	}
+
 	requested := make([]*pb.CounterRef, len(wanted))
 	for i, name := range wanted {
 		m, err := sc.decodeMetric(elementPath("metrics", i), v.Type, name)
@@ -341,6 +345,7 @@ func (s *counterService) BatchGet(
 	if len(requested) == 0 || len(requested) > graph.MaxBatch {
 		return nil, batchSizeError("counters", len(requested))
 	}
+
 	resp := &pb.BatchGetCountersResponse{}
 	resp.Token, err = s.lookups.read(ctx, req, func(sc schemaCodec, b *lookupBatch) error {
 		for i, ref := range requested {

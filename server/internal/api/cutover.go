@@ -12,10 +12,12 @@ func (s *adminService) SetCutover(ctx context.Context, req *pb.SetCutoverRequest
 	if req.GetAttempt() == 0 && req.GetStep() != pb.CutoverStep_CUTOVER_REVERT {
 		return nil, graph.Invalidf("attempt", "a random number other than 0", "is missing")
 	}
+
 	// Another node may have handled the previous step.
 	if err := s.schemas.SyncSchema(ctx); err != nil {
 		return nil, err
 	}
+
 	var applied *graph.Schema
 	err := s.cluster.EditSchema(ctx, func(current *graph.Schema) (_ *graph.Schema, err error) {
 		applied, err = schemaCodec{Schema: current}.afterCutoverStep(req, s.now().UnixMicro())
@@ -24,6 +26,7 @@ func (s *adminService) SetCutover(ctx context.Context, req *pb.SetCutoverRequest
 	if err != nil {
 		return nil, err
 	}
+
 	if err := s.schemas.AwaitSchema(ctx, applied.Revision()); err != nil {
 		return nil, err
 	}
@@ -39,6 +42,7 @@ func (sc schemaCodec) afterCutoverStep(req *pb.SetCutoverRequest, now int64) (*g
 	if err != nil {
 		return nil, err
 	}
+
 	changes := map[graph.EdgeType]graph.Cutover{}
 	for _, def := range variants {
 		c, _ := sc.Cutover(def.ID)
@@ -69,6 +73,7 @@ func (sc schemaCodec) afterCutoverStep(req *pb.SetCutoverRequest, now int64) (*g
 		}
 		changes[def.ID] = c
 	}
+
 	return sc.WithCutovers(changes), nil
 }
 

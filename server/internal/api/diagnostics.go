@@ -19,19 +19,23 @@ func (s *activityService) GetDiagnostics(
 	if err != nil {
 		return nil, err
 	}
+
 	deadline, hasDeadline := ctx.Deadline()
 	if hasDeadline && req.GetCpuSeconds() > 0 && cpuProfileLength(req) >= time.Until(deadline) {
 		return nil, graph.Invalidf("cpu_seconds", "less than the call's timeout and limits.request_timeout",
 			"a profile of %d seconds would not finish in time", req.GetCpuSeconds())
 	}
+
 	if req.GetNode() == "" || req.GetNode() == a.node.ID {
 		return s.local.GetDiagnostics(ctx, req)
 	}
+
 	const allowed = "the full ID of a running node"
 	peer, ok := a.otherNodes()[req.GetNode()]
 	if !ok {
 		return nil, graph.Invalidf("node", allowed, "the cluster has no node %.64q", req.GetNode())
 	}
+
 	resp, err := peer.GetDiagnostics(ctx, req)
 	if err != nil {
 		// Passing on UNAVAILABLE would make the client avoid this node, which is working.

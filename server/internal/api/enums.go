@@ -66,6 +66,7 @@ func decodeConsistency(c *pb.Consistency) (graph.ReadOptions, error) {
 	if err != nil {
 		return opts, prefixField("consistency", err)
 	}
+
 	switch c.GetLevel() {
 	case pb.ReadLevel_READ_LEVEL_UNSPECIFIED:
 		if token != nil {

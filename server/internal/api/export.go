@@ -61,6 +61,7 @@ func (s *adminService) export(
 		return err
 	}
 	defer end()
+
 	started := false
 	return s.backup.Export(stream.Context(), q, func(part snapshot.ExportPage, done float64) error {
 		if !started { // The snapshot may be newer than this node's schema.
@@ -68,6 +69,7 @@ func (s *adminService) export(
 				return err
 			}
 		}
+
 		sc := s.ids.codec()
 		if sc.Restores != first.Restores {
 			return graph.ErrSchemaChanged
@@ -76,11 +78,13 @@ func (s *adminService) export(
 			return graph.ErrSchemaChanged
 		}
 		started = true
+
 		part.Edges = slices.DeleteFunc(part.Edges,
 			func(e snapshot.ExportedEdge) bool { return sc.EdgeTypeDropped(e.Type) })
 		part.Counters = slices.DeleteFunc(part.Counters, func(c graph.CounterValue) bool {
 			return sc.MetricDropped(c.Counter.Vertex.Type, c.Counter.Metric)
 		})
+
 		// A restore could change which string ID each internal vertex ID stands for. To avoid mixing
 		// the old and new mappings, every page uses the first string ID resolver.
 		sc.stringIDs = cmp.Or(first.stringIDs, sc.stringIDs)
@@ -101,6 +105,7 @@ func sendInChunks[Row, Wire any](
 				return err
 			}
 		}
+
 		if err := enc.flush(ctx); err != nil {
 			return err
 		}

@@ -31,6 +31,7 @@ func (c idCodec) read(
 	if err := decode(sc); err != nil || sc.stringIDs == nil {
 		return sc, err
 	}
+
 	return sc, sc.resolve(ctx, opts, decode)
 }
 
@@ -46,9 +47,11 @@ func (c idCodec) write(
 	} else if err := sc.CheckRevision(authorized); err != nil {
 		return ctx, err // The caller's key was checked against other names.
 	}
+
 	if err := decode(sc); err != nil || sc.stringIDs == nil || len(sc.stringIDs.IDs()) == 0 {
 		return ctx, err
 	}
+
 	if validate != nil {
 		if err := validate(c.dict.Meta()); err != nil {
 			return ctx, err
@@ -117,10 +120,12 @@ func (sc schemaCodec) decodeID(field string, t graph.VertexType, text string) (u
 	if sc.StringIDs(t) {
 		return sc.decodeStringID(field, t, text)
 	}
+
 	id, err := strconv.ParseUint(text, 10, 64)
 	if err == nil {
 		return id, graph.ValidateID(field, id)
 	}
+
 	limit := "0 to " + pb.FormatID(graph.MaxID)
 	if text == "" {
 		return 0, graph.Invalidf(field, limit, "is missing")
@@ -162,6 +167,7 @@ func (sc schemaCodec) decodeIDs(field string, t graph.VertexType, texts []string
 		}
 		return packed, nil
 	}
+
 	ids := make([]uint64, len(texts))
 	for i, text := range texts {
 		var err error
@@ -194,6 +200,7 @@ func (sc schemaCodec) decodeVertices(buf []graph.Vertex, b *pb.VertexBatch) (ver
 		return nil, graph.Invalidf("vertices.types", "one type, or one for each element of ids",
 			"the list has %d types", len(types))
 	}
+
 	for i := range vertices {
 		if vertices[i], err = sc.decodeVertex("v", b.At(i)); err != nil {
 			fields := fieldMap{"v.type", elementPath("vertices.types", i), "v.id", elementPath("vertices.ids", i)}

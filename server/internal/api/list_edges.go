@@ -202,6 +202,7 @@ func (enc *encoder) encodePage(
 			neighborType = page.NeighborTypes[i]
 		}
 		enc.setVertex(&neighbors[i], graph.Vertex{Type: neighborType, ID: e.Neighbor})
+
 		m := &messages[i]
 		m.Src, m.Dst = owner, &neighbors[i]
 		if dir == graph.In {

@@ -150,6 +150,7 @@ func (enc *encoder) setNewest(out *pb.Neighbors, qs []graph.Lookup, results []gr
 		edgelist.Key
 		vertexType graph.VertexType
 	}
+
 	merged := make([]neighbor, 0, maxNewestNeighbors)
 	for i := range qs {
 		keys, err := results[i].Newest()
@@ -161,9 +162,11 @@ func (enc *encoder) setNewest(out *pb.Neighbors, qs []graph.Lookup, results []gr
 			merged = append(merged, neighbor{key, def.NeighborType(qs[i].List.Dir)})
 		}
 	}
+
 	slices.SortFunc(merged, func(a, b neighbor) int {
 		return cmp.Or(cmp.Compare(b.Time, a.Time), cmp.Compare(b.ID, a.ID), cmp.Compare(b.vertexType, a.vertexType))
 	})
+
 	out.Vertices = newMessages[pb.Vertex](min(len(merged), int(qs[0].Limit)))
 	for i, v := range out.Vertices {
 		enc.setVertex(v, graph.Vertex{Type: merged[i].vertexType, ID: merged[i].ID})

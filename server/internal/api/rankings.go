@@ -18,6 +18,7 @@ func (s *graphService) GetRanking(ctx context.Context, req *pb.GetRankingRequest
 	if err != nil {
 		return nil, err
 	}
+
 	if _, ok := s.schema().Ranking(req.GetName()); !ok { // This node may not have the latest schema yet.
 		if err := s.sessions.schemas.SyncSchema(ctx); err != nil {
 			return nil, err
@@ -32,10 +33,12 @@ func (s *graphService) GetRanking(ctx context.Context, req *pb.GetRankingRequest
 		}
 		return nil, unknownNameError("name", req.GetName(), "ranking", known)
 	}
+
 	ranking, err := s.backend.Ranking(ctx, def, limit)
 	if err != nil {
 		return nil, err
 	}
+
 	n := len(ranking.Entries)
 	resp := &pb.GetRankingResponse{Since: ranking.Since, Entries: make([]*pb.RankedVertex, n)}
 	enc := s.ids.encoder(sc, n)

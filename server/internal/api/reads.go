@@ -39,6 +39,7 @@ func (s *graphService) HasEdges(ctx context.Context, req *pb.HasEdgesRequest) (_
 			if !results[i].Found || !req.GetIncludeDetails() {
 				continue
 			}
+
 			edge := &pb.Edge{Time: results[i].Time}
 			if err := setAttributes(edge, results[i].Props); err != nil {
 				return err
@@ -55,11 +56,13 @@ func (sc schemaCodec) decodeHasEdges(b *lookupBatch, req *pb.HasEdgesRequest) er
 	if err != nil {
 		return err
 	}
+
 	srcType, dstType := listTypes(def, dir)
 	n := max(len(req.GetDstIds()), len(req.GetPackedDstIds()))
 	if n == 0 || n > graph.MaxBatch {
 		return batchSizeError("dst_ids", n)
 	}
+
 	kind := graph.LookupExists
 	if req.GetIncludeDetails() {
 		kind = graph.LookupEdge
@@ -71,6 +74,7 @@ func (sc schemaCodec) decodeHasEdges(b *lookupBatch, req *pb.HasEdgesRequest) er
 	if k := max(len(req.GetSrcIds()), len(req.GetPackedSrcIds())); k != 1 && k != n {
 		return graph.Invalidf("src_ids", "one ID, or as many as dst_ids", "the list has %d IDs", k)
 	}
+
 	srcs, err := sc.decodeIDs("src_ids", srcType, req.GetSrcIds(), req.GetPackedSrcIds())
 	if err != nil {
 		return err
@@ -118,6 +122,7 @@ func (s *graphService) CountEdges(
 		if err != nil {
 			return err
 		}
+
 		if n := req.GetTopLabels(); n == 0 {
 			list.addCounts(b)
 		} else { // This lookup also returns the count, so both come from one snapshot.
@@ -129,6 +134,7 @@ func (s *graphService) CountEdges(
 			l := listLookup{kind: graph.LookupTopLabels, dir: list.Dir, limit: uint8(n)}
 			b.addList(l, list.variants, list.Vertex.ID)
 		}
+
 		b.window, err = decodeWindow(req.GetWindow())
 		return err
 	}, func(results []graph.LookupResult) error {
@@ -195,6 +201,7 @@ func decodeLists(sc schemaCodec, batch *pb.VertexBatch, kinds []*pb.ListKind, ad
 	if err != nil {
 		return err
 	}
+
 	lists := make([]edgeList, len(kinds))
 	for i, v := range vertices {
 		for j := range lists {

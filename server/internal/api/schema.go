@@ -45,6 +45,7 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 	if err != nil {
 		return nil, err
 	}
+
 	var resp *pb.PutSchemaResponse
 	var firstVersion uint64
 	var applied *graph.Schema
@@ -52,6 +53,7 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 		if resp == nil {
 			firstVersion = current.Version
 		}
+
 		next, err := current.Successor(file)
 		switch want := req.GetIfVersion(); {
 		case err != nil:
@@ -65,6 +67,7 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 				"%w: another change created version %d during this call; review the change again with a dry run",
 				graph.ErrSchema, current.Version)
 		}
+
 		resp = &pb.PutSchemaResponse{
 			Version: next.Version,
 			Changed: next != current,
@@ -73,6 +76,7 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 		if req.GetDryRun() || !req.GetConfirm() {
 			resp.ConfirmationReason = s.confirmationReason(ctx, current, next)
 		}
+
 		if req.GetDryRun() {
 			resp.Version = current.Version
 			return current, nil
@@ -81,9 +85,11 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 			return nil, fmt.Errorf("%w: %s; set confirm (--yes) to apply it",
 				graph.ErrUnconfirmed, resp.ConfirmationReason)
 		}
+
 		applied = next
 		return next, nil
 	})
+
 	if err == nil && !req.GetDryRun() {
 		resp.Pending, err = s.awaitSchema(ctx, applied)
 	}

@@ -68,12 +68,14 @@ func (sc schemaCodec) decodeEndpoints(
 	if def, err = sc.decodeEdgeType("type", name); err != nil {
 		return nil, 0, 0, err
 	}
+
 	if t, ok := sc.VertexType(src.GetType()); !ok || t != def.From {
 		return nil, 0, 0, endpointTypeError("src.type", "source", def, src.GetType(), sc.VertexTypeName(def.From))
 	}
 	if s, err = sc.decodeVertexID("src", def.From, src); err != nil {
 		return nil, 0, 0, err
 	}
+
 	to, _ := sc.VertexType(dst.GetType())
 	variant, ok := def.Variant(to)
 	if !ok {
@@ -102,6 +104,7 @@ func (sc schemaCodec) decodeCounter(field string, ref *pb.CounterRef) (graph.Cou
 		}
 		return graph.CounterRef{Key: key}, nil
 	}
+
 	if ref.GetVertex() == nil {
 		return graph.CounterRef{}, graph.Invalidf(field, "vertex and metric, or key",
 			"a counter needs a vertex or a key")
@@ -121,6 +124,7 @@ func (sc schemaCodec) decodeWritableCounter(field string, ref *pb.CounterRef) (g
 	if err != nil || r.Key != "" {
 		return r, err
 	}
+
 	if def, ok := sc.MetricByID(r.Vertex.Type, r.Metric); ok && def.Derived {
 		field += ".metric"
 		return r, rpcerr.WithMetadata(fmt.Errorf("%s: %s: %w", field, def.Name, graph.ErrDerived), "field", field)

@@ -27,6 +27,7 @@ func (s *graphService) CombineLists(
 	if q.Op, err = decodeSetOp(req.GetOp()); err != nil {
 		return nil, err
 	}
+
 	session, err := s.sessions.read(ctx, req, func(sc schemaCodec) (err error) {
 		if q.A, err = sc.decodeSetSide("a", req.GetA()); err != nil {
 			return err
@@ -37,10 +38,12 @@ func (s *graphService) CombineLists(
 	if err != nil {
 		return nil, err
 	}
+
 	page, err := s.backend.Combine(ctx, session.ReadOptions, q)
 	if err != nil {
 		return nil, readFields.rename(err)
 	}
+
 	enc := s.ids.encoder(session.sc, len(page.Members))
 	resp := &pb.CombineListsResponse{
 		Members:       enc.encodeMembers(page.Members),
@@ -105,6 +108,7 @@ func (enc *encoder) encodeMembers(ms []query.SetMember) []*pb.SetMember {
 		m := &messages[i]
 		m.Type = enc.VertexTypeName(x.Type)
 		enc.setID(&m.Id, graph.Vertex{Type: x.Type, ID: x.ID})
+
 		if x.InA {
 			times = append(times, x.TimeA)
 			m.ATime = &times[len(times)-1]
@@ -129,10 +133,12 @@ func (s *graphService) IntersectMany(
 	if err != nil {
 		return nil, err
 	}
+
 	results, token, err := s.backend.IntersectMany(ctx, session.ReadOptions, q)
 	if err != nil {
 		return nil, fieldMap{"token", "consistency.token", "b", "vertices"}.rename(err)
 	}
+
 	resp := &pb.IntersectManyResponse{Token: session.extend(ctx, token)}
 	enc := s.ids.encoder(session.sc, len(results))
 	for _, r := range results {

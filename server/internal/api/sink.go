@@ -48,6 +48,7 @@ func gatherShards[R interface{ GetShard() uint32 }](
 	if s.peers != nil {
 		maps.Copy(nodes, s.peers())
 	}
+
 	type response struct {
 		destination string
 		results     []R
@@ -65,14 +66,17 @@ func gatherShards[R interface{ GetShard() uint32 }](
 				}
 			}
 		})
+
 	if destination == "" && len(unreachable) == 0 {
 		return "", nil, backend.ErrSinkDisabled
 	}
+
 	for _, owner := range s.owners() {
 		if _, ok := byShard[owner.Shard]; !ok {
 			byShard[owner.Shard] = missing(owner.Shard)
 		}
 	}
+
 	for _, shard := range slices.Sorted(maps.Keys(byShard)) {
 		results = append(results, byShard[shard])
 	}

@@ -91,10 +91,12 @@ func (s *graphService) StreamMutations(stream mutationStream) error {
 		room:    semaphore.NewWeighted(maxQueuedMutations),
 		limiter: s.streams.NewLimiter(stream.Context()),
 	}
+
 	// This context ends only when the handler returns, so that the handler receives the stream's error.
 	running, stop := context.WithCancel(context.Background())
 	defer stop()
 	s.streams.Go(func() { p.fillQueue(running) })
+
 	for {
 		batches := p.takeQueued() // This does not delay shutdown, because shutdown interrupts Recv.
 		err := p.applyAll(batches)
@@ -133,6 +135,7 @@ func (p *batchPipeline) receive() (b receivedBatch) {
 	if b.req, b.err = p.stream.Recv(); b.err != nil {
 		return b
 	}
+
 	if b.size, b.err = p.limiter.ReserveBytes(b.req); b.err == nil {
 		b.token, b.err = p.service.sessions.parse(b.req.GetToken())
 	}
@@ -145,6 +148,7 @@ func (p *batchPipeline) receive() (b receivedBatch) {
 	if b.err == nil {
 		b.err = validateTimeUnits(b.req.GetMutations(), b.req.GetAllow1970())
 	}
+
 	if b.err != nil {
 		b.err = withSequence(b.req, b.err)
 	}
@@ -170,10 +174,12 @@ func (p *batchPipeline) applyAll(batches []receivedBatch) error {
 		size += b.size
 	}
 	defer p.limiter.ReleaseBytes(size)
+
 	for len(batches) > 0 {
 		if err := batches[0].err; err != nil {
 			return err
 		}
+
 		n := 1
 		for n < len(batches) && batches[n].err == nil && sameOptions(batches[n].req, batches[0].req) {
 			n++
@@ -198,12 +204,14 @@ func (p *batchPipeline) applyGroup(group []receivedBatch) error {
 		return rpcerr.ErrStopping
 	default:
 	}
+
 	var mutations []*pb.Mutation
 	var ids batchIDs
 	for _, b := range group {
 		mutations = append(mutations, b.req.GetMutations()...)
 		ids = append(ids, callID{first: b.id, count: len(b.req.GetMutations())})
 	}
+
 	ctx, cancel := context.WithTimeout(p.stream.Context(), s.streams.BatchTimeout)
 	defer cancel()
 	start := time.Now()
@@ -212,6 +220,7 @@ func (p *batchPipeline) applyGroup(group []receivedBatch) error {
 		// The rejection has updated this node's schema.
 		result, err = s.mutateBatch(ctx, mutations, group[0].req, ids)
 	}
+
 	if err != nil && len(group) > 1 && ctx.Err() == nil && !graph.IsOutcomeUnknown(err) {
 		// Nothing was applied. Apply the batches separately to find the one that is rejected.
 		for i := range group {
@@ -221,6 +230,7 @@ func (p *batchPipeline) applyGroup(group []receivedBatch) error {
 		}
 		return nil
 	}
+
 	for range group {
 		s.metrics.ObserveStreamBatch(time.Since(start))
 	}
@@ -242,6 +252,7 @@ func (p *batchPipeline) respond(group []receivedBatch, result batchResult) error
 		}
 		p.token.Merge(result.token)
 		p.service.sessions.stamp(&p.token)
+
 		end := start + uint32(len(b.req.GetMutations()))
 		resp := &pb.StreamMutationsResponse{
 			Sequence:       b.req.GetSequence(),
@@ -253,6 +264,7 @@ func (p *batchPipeline) respond(group []receivedBatch, result batchResult) error
 			result.errors[0].Index -= start
 			resp.Errors = append(resp.Errors, result.errors[0])
 		}
+
 		if err := p.stream.Send(resp); err != nil {
 			return err
 		}

@@ -62,12 +62,14 @@ func (ss *sessions) read(ctx context.Context, req readRequest, decode func(schem
 	if s.ReadOptions, err = decodeConsistency(req.GetConsistency()); err != nil {
 		return s, err
 	}
+
 	if err := ss.admit(s.Token); err != nil {
 		return s, err
 	}
 	if err := graph.RequireTokenSchema(ctx, ss.schemas, s.Token); err != nil {
 		return s, err
 	}
+
 	// After the first page, string IDs are looked up linearizably. Otherwise a lagging replica might fail
 	// to find an ID that was found for the first page.
 	opts := s.ReadOptions
@@ -106,6 +108,7 @@ func (s *session) extend(ctx context.Context, result *graph.Token) string {
 		// client's next read to be linearizable, so return an empty token instead, as ExtendToken does.
 		result = &graph.Token{Timeline: result.Timeline}
 	}
+
 	s.owner.stamp(result)
 	return result.Encode()
 }

@@ -27,6 +27,7 @@ func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStrea
 	if err != nil {
 		return err
 	}
+
 	end, err := s.backend.Traverse(ctx, session.ReadOptions, q, func(rs []query.Reached) error {
 		enc := s.ids.encoder(session.sc, 2*len(rs))
 		resp := &pb.TraverseResponse{Vertices: enc.encodeReached(rs)}
@@ -38,6 +39,7 @@ func (s *graphService) Traverse(req *pb.TraverseRequest, stream grpc.ServerStrea
 	if err != nil {
 		return readFields.rename(err)
 	}
+
 	return stream.Send(&pb.TraverseResponse{End: encodeTraverseEnd(end, session.extend(ctx, end.Token))})
 }
 
@@ -47,6 +49,7 @@ func (sc schemaCodec) decodeTraversal(req *pb.TraverseRequest) (query.TraverseQu
 	if q.Start, err = sc.decodeVertex("start", req.GetStart()); err != nil {
 		return q, err
 	}
+
 	if k := len(req.GetSteps()); k > query.MaxDepth {
 		return q, graph.Invalidf("steps", "1 to 16", "the traversal has %d steps", k)
 	}
@@ -55,6 +58,7 @@ func (sc schemaCodec) decodeTraversal(req *pb.TraverseRequest) (query.TraverseQu
 		if err != nil {
 			return q, prefixField(elementPath("steps", i), err)
 		}
+
 		step := query.Step{Type: kind.def.ID, Dir: kind.dir, NeighborType: kind.neighbor, Limit: int(st.GetLimit())}
 		if step.Window, err = decodeWindow(st.GetWindow()); err != nil {
 			return q, prefixField(elementPath("steps", i), err)
@@ -93,6 +97,7 @@ func encodeTraverseEnd(e query.TraverseResult, token string) *pb.TraverseEnd {
 	for _, st := range e.Query.Steps {
 		out.StepLimits = append(out.StepLimits, int32(st.Limit))
 	}
+
 	by := map[query.LimitKind]pb.TraverseTruncation_Limit{
 		query.StepLimit:   pb.TraverseTruncation_STEP_LIMIT,
 		query.VertexLimit: pb.TraverseTruncation_VERTICES,

@@ -61,14 +61,17 @@ func (s *uploadService) BeginLoad(ctx context.Context, req *pb.BeginLoadRequest)
 			"%w: the client writes format %d, but the server requires format %d; use a client of the same version",
 			graph.ErrLoadRejected, req.GetFormat(), graph.LoadFormat)
 	}
+
 	if err := s.schemas.SyncSchema(ctx); err != nil {
 		return nil, err
 	}
+
 	sc := s.schema.codec()
 	def, err := sc.decodeEdgeType("type", req.GetType())
 	if err != nil {
 		return nil, err
 	}
+
 	shards, err := s.uploader.BeginLoad(ctx, def, req.GetSource())
 	if err != nil {
 		return nil, err
@@ -121,6 +124,7 @@ func (s *uploadService) CommitUpload(
 	if err != nil {
 		return nil, err
 	}
+
 	if len(req.GetSlotBytes()) > 0 {
 		if id.Kind != graph.UploadRestore {
 			return nil, graph.Invalidf("slot_bytes", "empty for a bulk load", "got %d values", len(req.GetSlotBytes()))
@@ -134,6 +138,7 @@ func (s *uploadService) CommitUpload(
 			return nil, noSpace
 		}
 	}
+
 	return &pb.CommitUploadResponse{}, s.uploader.Commit(ctx, id, req.GetDigest())
 }
 
@@ -186,6 +191,7 @@ func (s *uploadService) encodeShards(shards []graph.UploadShard) []*pb.UploadSha
 			Digest:      sh.Digest,
 			Backfilling: sh.Backfilling,
 		}
+
 		for _, t := range sh.Types {
 			if def, ok := s.schema().EdgeTypeByID(t); ok {
 				out[i].Type = def.Name

@@ -134,6 +134,7 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 	if err != nil {
 		return nil, err
 	}
+
 	resp := &pb.ListJobsResponse{Drop: enc.encodeDropJob(all)}
 	remaining := map[graph.Backfill]float64{} // fraction of all slots that each backfill has left
 	for _, shard := range all {
@@ -144,6 +145,7 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 			remaining[graph.Backfill{Vertex: b.Vertex, Metric: b.Metric}] += (1 - b.Done) * shard.SlotFraction
 		}
 	}
+
 	order := slices.SortedFunc(maps.Keys(remaining), func(a, b graph.Backfill) int {
 		return int(a.Vertex)<<16 + int(a.Metric) - int(b.Vertex)<<16 - int(b.Metric)
 	})
@@ -151,12 +153,15 @@ func (s *graphService) ListJobs(ctx context.Context, _ *pb.ListJobsRequest) (*pb
 		b.Done = 1 - remaining[graph.Backfill{Vertex: b.Vertex, Metric: b.Metric}]
 		resp.Backfills = append(resp.Backfills, encodeBackfills(enc.Schema, []graph.Backfill{b})...)
 	}
+
 	if err := enc.flush(ctx); err != nil {
 		return nil, err
 	}
+
 	for len(resp.Vertices) > 0 && proto.Size(resp) > maxJobListBytes {
 		resp.Vertices = resp.Vertices[:len(resp.Vertices)*9/10]
 	}
+
 	return resp, nil
 }
 

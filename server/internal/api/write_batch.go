@@ -94,6 +94,7 @@ func (s *graphService) mutateBatch(
 	if err != nil {
 		return batchResult{}, err
 	}
+
 	var ms []graph.Mutation
 	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
 		ms, err = decodeMutations(sc, batch, ids, opts.GetAllowOld())
@@ -107,6 +108,7 @@ func (s *graphService) mutateBatch(
 	if err != nil {
 		return batchResult{}, err
 	}
+
 	if opts.GetMigration() {
 		ctx = graph.WithSchemaRevision(ctx, graph.MigrationRevision(graph.SchemaRevisionFrom(ctx)))
 	}
@@ -119,12 +121,14 @@ func (s *graphService) mutateBatch(
 	if err != nil {
 		return batchResult{}, err
 	}
+
 	a := batchResult{outcomes: make([]pb.Outcome, len(results)), token: token, results: results}
 	for i, r := range results {
 		a.outcomes[i] = encodeOutcome(r.Outcome)
 		if r.Err == nil {
 			continue
 		}
+
 		v := rpcerr.Report(ctx, s.log, r.Err)
 		a.errors = append(a.errors, &pb.MutationError{
 			Index:     uint32(i),
@@ -135,6 +139,7 @@ func (s *graphService) mutateBatch(
 			ResetAt:   v.ResetAt,
 		})
 	}
+
 	s.metrics.CountOutcomes(a.outcomes)
 	return a, nil
 }
@@ -172,6 +177,7 @@ func (sc schemaCodec) decodeMutation(out *graph.Mutation, m *pb.Mutation) (err e
 	if out.Op, err = decodeOp("op", m.GetOp()); err != nil {
 		return err
 	}
+
 	def, err := sc.decodeEdgeType("type", m.GetType())
 	if t := m.GetSrcType(); err == nil && t != "" && t != sc.VertexTypeName(def.From) {
 		err = endpointTypeError("src_type", "source", def, t, sc.VertexTypeName(def.From))
@@ -179,6 +185,7 @@ func (sc schemaCodec) decodeMutation(out *graph.Mutation, m *pb.Mutation) (err e
 	if err == nil {
 		def, err = sc.decodeVariant("dst_type", def, m.GetDstType())
 	}
+
 	switch isDelete := out.Op == graph.OpDelete; {
 	case err != nil:
 		return err
@@ -188,6 +195,7 @@ func (sc schemaCodec) decodeMutation(out *graph.Mutation, m *pb.Mutation) (err e
 	case isDelete && m.GetExpireAt() != 0:
 		return graph.Invalidf("expire_at", "0 with DELETE", "use UPDATE to make an edge expire")
 	}
+
 	var propsErr, srcErr, dstErr error
 	out.Type, sc = def.ID, sc.creating(needsStableIDs(def, out))
 	out.Props, propsErr = decodeAttributes(m)

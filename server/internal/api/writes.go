@@ -319,12 +319,14 @@ func (s *graphService) countAfterWrite(
 	} else if write.Count != nil {
 		return write.Count
 	}
+
 	timeout := graph.LeaderTimeout
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(deadline)/2)
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	b := s.lookups.newBatch()
 	defer b.release()
 	b.addList(listLookup{kind: graph.LookupCount, dir: graph.In}, []*graph.EdgeTypeDef{def}, dst)
@@ -333,6 +335,7 @@ func (s *graphService) countAfterWrite(
 		rpcerr.Report(ctx, s.log, err) // This logs bugs and corruption.
 		return nil
 	}
+
 	return new(sumCounts(b.results))
 }
 
@@ -362,6 +365,7 @@ func (sc schemaCodec) decodeConditions(def *graph.EdgeTypeDef, in []*pb.Conditio
 	if len(in) > graph.MaxConditions {
 		return nil, graph.Invalidf("conditions", fmt.Sprintf("at most %d", graph.MaxConditions), "got %d", len(in))
 	}
+
 	for i, c := range in {
 		field := elementPath("conditions", i) + ".type"
 		dir := graph.Out
@@ -372,13 +376,16 @@ func (sc schemaCodec) decodeConditions(def *graph.EdgeTypeDef, in []*pb.Conditio
 		if err != nil {
 			return nil, err
 		}
+
 		variants := other.Select(def.From, dir, def.To)
 		if len(variants) == 0 {
 			return nil, graph.Invalidf(field, "an edge type between the vertex types of the write",
 				"%q does not connect %s and %s in that direction; check the field reverse",
 				c.GetType(), sc.VertexTypeName(def.From), sc.VertexTypeName(def.To))
 		}
+
 		out = append(out, graph.Condition{Type: variants[0].ID, Reverse: dir == graph.In, Absent: c.GetAbsent()})
 	}
+
 	return out, nil
 }

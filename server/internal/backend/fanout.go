@@ -25,11 +25,13 @@ func FanOutWithin[N, R any](
 ) (unreachable []string) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for id, n := range nodes { // any order: callers sort the responses
 		wg.Go(func() {
 			r, err := call(ctx, n)
+
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -40,6 +42,7 @@ func FanOutWithin[N, R any](
 		})
 	}
 	wg.Wait()
+
 	slices.Sort(unreachable)
 	return unreachable
 }

@@ -58,15 +58,18 @@ func (c *Console) loadCaches(ctx context.Context, _ *http.Request) (any, error) 
 	stats, statsErr := waitStats()
 	hot, hotErr := waitHot()
 	cluster, _ := waitCluster() // Without it, the page names nodes by ID.
+
 	p := cachesPage{HotUnknown: hotErr != nil, LongestUnknown: longestErr != nil}
 	p.Unreachable = slices.Compact(slices.Sorted(slices.Values(slices.Concat(longest.GetUnreachableNodes(),
 		stats.GetUnreachableNodes()))))
 	p.Unreachable = nameNodes(cluster).ofAll(p.Unreachable)
+
 	for _, l := range longest.GetLists() {
 		p.Longest = append(p.Longest, longListRow{
 			l, exploreLink(l.GetVertex(), "list", l.GetType()+":"+formatDirection(l.GetDirection())),
 		})
 	}
+
 	if status.Code(statsErr) == codes.FailedPrecondition {
 		p.Disabled = status.Convert(statsErr).Message()
 		return p, longestErr
@@ -74,9 +77,11 @@ func (c *Console) loadCaches(ctx context.Context, _ *http.Request) (any, error) 
 	if statsErr == nil {
 		p.addStats(stats.GetNodes())
 	}
+
 	for _, k := range hot.GetKeys() {
 		p.Hot = append(p.Hot, hotKeyRow{k, exploreLink(k.GetVertex())})
 	}
+
 	return p, cmp.Or(statsErr, hotErr, longestErr)
 }
 
@@ -87,12 +92,14 @@ func (p *cachesPage) addStats(nodes []*pb.NodeCacheStats) {
 		{Name: "memory", Description: "hot entries in gateway memory"},
 		{Name: "redis", Description: "entries in Redis"},
 	}
+
 	var ages, samples float64
 	for _, n := range nodes {
 		for _, stat := range n.GetStats() {
 			if i := slices.IndexFunc(p.Tiers, func(t tier) bool { return t.Name == stat.GetTier() }); i >= 0 {
 				p.Tiers[i].add(stat)
 			}
+
 			switch stat.GetTier() + " " + stat.GetName() {
 			case "audit audit_staleness_seconds_total":
 				ages += stat.GetValue()
@@ -110,9 +117,11 @@ func (p *cachesPage) addStats(nodes []*pb.NodeCacheStats) {
 			}
 		}
 	}
+
 	if samples > 0 {
 		p.Staleness = ages / samples
 	}
+
 	for i := range p.Tiers {
 		slices.SortFunc(p.Tiers[i].MissReasons, func(a, b missReason) int { return cmp.Compare(b.N, a.N) })
 	}
@@ -137,6 +146,7 @@ func (t *tier) add(stat *pb.CacheStat) {
 	default:
 		return
 	}
+
 	t.Misses += stat.GetValue()
 	i := slices.IndexFunc(t.MissReasons, func(r missReason) bool { return r.Name == cause })
 	if i < 0 {

@@ -83,6 +83,7 @@ func buildCharts(nodes []nodeRow, names nodeNames) []chart {
 	if len(times) == 0 {
 		return nil
 	}
+
 	build := func(title string, value metric) chart {
 		c := chart{Title: title, Times: times}
 		for _, n := range nodes {
@@ -101,6 +102,7 @@ func buildCharts(nodes []nodeRow, names nodeNames) []chart {
 		}
 		return c
 	}
+
 	reads := (*pb.ActivityPoint).GetReads
 	writes := (*pb.ActivityPoint).GetWrites
 	redis := (*pb.ActivityPoint).GetResp
@@ -114,6 +116,7 @@ func buildCharts(nodes []nodeRow, names nodeNames) []chart {
 		build("Write latency, p99 (ms)", p99Of(writes)),
 		build("CPU (cores)", func(p *pb.ActivityPoint) (float64, bool) { return p.GetCpu(), true }),
 	}
+
 	usesRedis := slices.ContainsFunc(nodes, func(n nodeRow) bool {
 		return slices.ContainsFunc(n.History.GetPoints(),
 			func(p *pb.ActivityPoint) bool { return p.GetResp().GetRate() > 0 })
@@ -122,5 +125,6 @@ func buildCharts(nodes []nodeRow, names nodeNames) []chart {
 		charts = append(charts, build("Redis batches per second", rateOf(redis)),
 			build("Redis latency, p99 (ms)", p99Of(redis)))
 	}
+
 	return charts
 }

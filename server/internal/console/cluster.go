@@ -69,6 +69,7 @@ func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error)
 	if err != nil {
 		return nil, err
 	}
+
 	report := health.Report{Problems: health.Decode(cluster.GetHealth().GetProblems())}
 	names := nameNodes(cluster)
 	p := clusterPage{
@@ -77,12 +78,15 @@ func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error)
 		Problems: groupProblems(report, names),
 		Methods:  mergeMethods(activity.GetNodes()),
 	}
+
 	nodes := nodeRows(cluster, activity)
 	p.Charts = buildCharts(nodes, names)
 	p.Nodes = slices.DeleteFunc(nodes, func(n nodeRow) bool { return n.GetState() == "removed" })
+
 	for _, s := range cluster.GetShards() {
 		p.addShard(s, shardState(report, s))
 	}
+
 	p.Health = slices.Concat([]tile{nodesTile(p.Nodes)}, shardTiles(cluster, report),
 		[]tile{sinkTile(cluster, p.Nodes), backupTile(cluster, time.Now()), recoveryTile(cluster.GetHealth())})
 	p.Load = loadTiles(p.Nodes)
@@ -97,6 +101,7 @@ func nodeRows(cluster *pb.GetClusterResponse, activity *pb.GetActivityResponse) 
 		}
 		return nil
 	}
+
 	var colors palette
 	for _, n := range cluster.GetNodes() {
 		row := nodeRow{ClusterNode: n, Activity: find(activity.GetNodes(), n.GetId())}
@@ -104,11 +109,13 @@ func nodeRows(cluster *pb.GetClusterResponse, activity *pb.GetActivityResponse) 
 		if points := row.Activity.GetPoints(); len(points) > 0 {
 			row.Last = points[len(points)-1]
 		}
+
 		if n.GetState() != "removed" || len(row.History.GetPoints()) > 0 {
 			row.Color = colors.assign(n.GetId())
 			rows = append(rows, row)
 		}
 	}
+
 	return rows
 }
 
@@ -131,27 +138,32 @@ func loadTiles(nodes []nodeRow) []tile {
 		if n.Last == nil {
 			continue
 		}
+
 		sampled++
 		addCalls(&reads, n.Last.GetReads())
 		addCalls(&writes, n.Last.GetWrites())
 		addCalls(&redis, n.Last.GetResp())
+
 		used += n.Activity.GetDiskUsedBytes()
 		if free := n.Activity.GetDiskFreeBytes(); free > 0 && (minFree == 0 || free < minFree) {
 			minFree = free
 		}
 	}
+
 	rate := func(label string, c *pb.CallActivity) tile {
 		if c.GetP99() == 0 {
 			return tile{Label: label, Value: formatRate(c.GetRate()), Note: "no requests"}
 		}
 		return tile{Label: label, Value: formatRate(c.GetRate()), Note: "p99 " + formatSeconds(c.GetP99())}
 	}
+
 	failures := reads.GetFailures() + writes.GetFailures()
 	tiles := []tile{
 		rate("Reads/s", &reads), rate("Writes/s", &writes), rate("Redis batches/s", &redis),
 		{"Failed requests/s", formatRate(failures), "server errors and overload", toneIf(failures > 0, "bad")},
 		{Label: "Disk used", Value: formatBytes(used), Note: "min. free " + formatBytes(minFree)},
 	}
+
 	for i := range tiles {
 		if sampled == 0 {
 			tiles[i] = tile{Label: tiles[i].Label, Value: unknown, Note: "no node has reported a sample"}
@@ -159,6 +171,7 @@ func loadTiles(nodes []nodeRow) []tile {
 			tiles[i].Label += fmt.Sprintf(" (%d of %d nodes)", sampled, len(nodes))
 		}
 	}
+
 	return tiles
 }
 
@@ -188,6 +201,7 @@ func describeReplica(s *pb.ClusterShard, r *pb.ClusterReplica, reachable bool) r
 	case s.GetLeader() == r.GetNode():
 		return replicaCell{Role: "leader", Tone: "lead"}
 	}
+
 	cell := replicaCell{Role: "follower"}
 	if slices.Contains(s.GetReadReplicas(), r) {
 		cell.Role = "read replica"

@@ -79,8 +79,10 @@ func (c *Console) Handler() http.Handler {
 		}
 		mux.Handle(pattern, c.serve(p, pages))
 	}
+
 	static, _ := fs.Sub(files, "static") // fails only for an invalid name
 	mux.Handle("GET /console/static/", http.StripPrefix("/console/static/", http.FileServerFS(static)))
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("Content-Security-Policy", contentSecurityPolicy)
@@ -125,6 +127,7 @@ func (c *Console) serve(p page, pages []page) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), loadTimeout)
 		defer cancel()
+
 		v := layoutData{page: p, Pages: pages, Now: time.Now()}
 		code := http.StatusOK
 		var err error
@@ -134,12 +137,14 @@ func (c *Console) serve(p page, pages []page) http.Handler {
 		if code == http.StatusServiceUnavailable {
 			v.Error = "The cluster could not provide the data for this page. Cause: " + v.Error
 		}
+
 		var body bytes.Buffer
 		if err := p.template.Execute(&body, v); err != nil {
 			c.logError(err)
 			http.Error(w, "failed to render the page; see the server log", http.StatusInternalServerError)
 			return
 		}
+
 		w.Header().Set("Content-Type", "text/html; charset=utf-8")
 		w.Header().Set("Cache-Control", "no-store")
 		w.WriteHeader(code)

@@ -97,16 +97,19 @@ const (
 func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error) {
 	q := r.URL.Query()
 	p := explorePage{Query: strings.TrimSpace(q.Get("vertex"))}
+
 	resp, err := c.admin.GetSchema(ctx, &pb.GetSchemaRequest{})
 	if err != nil {
 		return p, err
 	}
 	p.now = time.UnixMicro(resp.GetTime())
+
 	schema, err := graph.ParseSchema([]byte(resp.GetYaml()))
 	if err != nil {
 		return p, err
 	}
 	p.Example = schema.VertexTypes()[0].Name + ":42"
+
 	ranking := q.Get("ranking")
 	for _, def := range schema.Rankings() {
 		link := "/console/explore?" + url.Values{"ranking": {def.Name}}.Encode()
@@ -115,13 +118,16 @@ func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error)
 	if ranking != "" {
 		p.Ranking, err = c.loadRanking(ctx, ranking)
 	}
+
 	if p.Query == "" || err != nil {
 		return p, err
 	}
+
 	if p.Vertex, err = parseVertex(p.Query); err != nil {
 		return p, err
 	}
 	p.addLists(schema, q)
+
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() (err error) {
 		p.Job, err = c.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: p.Vertex})
@@ -140,6 +146,7 @@ func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error)
 		})
 	}
 	g.Go(func() error { return c.countLists(ctx, &p) })
+
 	if err := g.Wait(); err != nil {
 		p.Vertex = nil // do not render partial results
 		return p, err
@@ -202,10 +209,12 @@ func (c *Console) countLists(ctx context.Context, p *explorePage) error {
 	if len(p.Lists) == 0 {
 		return nil
 	}
+
 	req := &pb.CountEdgesBatchRequest{Vertices: pb.NewVertexBatch(p.Vertex)}
 	for _, l := range p.Lists {
 		req.Lists = append(req.Lists, &pb.ListKind{Type: l.Type, Direction: l.Direction})
 	}
+
 	add := func() error {
 		got, err := c.graph.CountEdgesBatch(ctx, req)
 		if err != nil {
@@ -216,9 +225,11 @@ func (c *Console) countLists(ctx context.Context, p *explorePage) error {
 		}
 		return nil
 	}
+
 	if err := add(); err != nil {
 		return err
 	}
+
 	for _, w := range windows {
 		p.Windows = append(p.Windows, w.name)
 		from := p.now.Add(-w.length).UnixMicro()
@@ -227,6 +238,7 @@ func (c *Console) countLists(ctx context.Context, p *explorePage) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -244,6 +256,7 @@ func (c *Console) loadList(ctx context.Context, v *pb.Vertex, l *listRow, q url.
 	link := func(order, label, page string) string {
 		return exploreLink(v, "list", q.Get("list"), "order", order, "label", label, "page", page)
 	}
+
 	req := &pb.ListEdgesRequest{
 		Vertex:    v,
 		Type:      l.Type,
@@ -252,6 +265,7 @@ func (c *Console) loadList(ctx context.Context, v *pb.Vertex, l *listRow, q url.
 		PageToken: q.Get("page"),
 		Label:     out.Label,
 	}
+
 	for _, o := range orders {
 		selected := q.Get("order") == o.name
 		if selected {
@@ -259,24 +273,28 @@ func (c *Console) loadList(ctx context.Context, v *pb.Vertex, l *listRow, q url.
 		}
 		out.Orders = append(out.Orders, option{o.text, link(o.name, out.Label, ""), selected})
 	}
+
 	if l.hasLabels {
 		got, err := c.graph.CountEdges(ctx,
 			&pb.CountEdgesRequest{Vertex: v, Type: l.Type, Direction: l.Direction, TopLabels: labelsPerList})
 		if err != nil {
 			return nil, err
 		}
+
 		for _, top := range append([]*pb.LabelCount{{Count: got.GetCount()}}, got.GetLabels().GetTop()...) {
 			text := cmp.Or(top.Label, "all edges") + " (" + formatCount(top.Count) + ")"
 			out.Labels = append(out.Labels, option{text, link(q.Get("order"), top.Label, ""), top.Label == out.Label})
 		}
 		out.OtherLabels = got.GetLabels().GetOther()
 	}
+
 	var err error
 	out.Shape, err = c.activity.GetListShape(ctx,
 		&pb.GetListShapeRequest{Vertex: v, Type: l.Type, Direction: l.Direction})
 	if err != nil {
 		return nil, err
 	}
+
 	page, err := c.graph.ListEdges(ctx, req)
 	if err != nil {
 		return nil, err
@@ -289,11 +307,13 @@ func (c *Console) loadList(ctx context.Context, v *pb.Vertex, l *listRow, q url.
 		out.Edges = append(out.Edges, edgeRow{e, neighbor, exploreLink(neighbor)})
 		out.HasExpiry = out.HasExpiry || e.GetExpireAt() != 0
 	}
+
 	if req.GetPageToken() != "" {
 		out.First = link(q.Get("order"), out.Label, "")
 	}
 	if next := page.GetNextPageToken(); next != "" {
 		out.Next = link(q.Get("order"), out.Label, next)
 	}
+
 	return out, nil
 }

@@ -91,16 +91,19 @@ func shardTiles(cluster *pb.GetClusterResponse, report health.Report) []tile {
 		const reason = "the health report is incomplete"
 		return []tile{unknownTile(noQuorumLabel, reason), unknownTile(underLabel, reason)}
 	}
+
 	var total, noQuorum, under int
 	for _, s := range cluster.GetShards() {
 		if s.GetCatalog() {
 			continue
 		}
+
 		total++
 		lost := hasProblem(report, s, health.NoQuorum)
 		if lost {
 			noQuorum++
 		}
+
 		faulty := slices.ContainsFunc(s.GetReplicas(), func(r *pb.ClusterReplica) bool { return r.GetFault() != "" })
 		// The report lists only the more severe condition for a shard that has both.
 		unlisted := lost && faulty
@@ -108,6 +111,7 @@ func shardTiles(cluster *pb.GetClusterResponse, report health.Report) []tile {
 			under++
 		}
 	}
+
 	return []tile{
 		{noQuorumLabel, formatCount(noQuorum), fmt.Sprintf("of %d", total), toneIf(noQuorum > 0, "bad")},
 		{
@@ -138,6 +142,7 @@ func sinkTile(cluster *pb.GetClusterResponse, nodes []nodeRow) tile {
 			lags[shard] = max(lags[shard], lag)
 		}
 	}
+
 	if !configured {
 		if slices.ContainsFunc(nodes, func(n nodeRow) bool {
 			return n.History == nil && slices.Contains(n.GetRoles(), "storage")
@@ -146,6 +151,7 @@ func sinkTile(cluster *pb.GetClusterResponse, nodes []nodeRow) tile {
 		}
 		return tile{Label: label, Value: "no sink", Note: "none is configured"}
 	}
+
 	var worst uint32
 	highest := -1.0
 	missing := 0
@@ -159,6 +165,7 @@ func sinkTile(cluster *pb.GetClusterResponse, nodes []nodeRow) tile {
 			highest = lag
 		}
 	}
+
 	switch {
 	case highest < 0:
 		return unknownTile(label, "no shard reports its lag")

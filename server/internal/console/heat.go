@@ -78,12 +78,14 @@ func (c *Console) loadHeat(ctx context.Context, r *http.Request) (any, error) {
 		minutes = heatPeriods[0].minutes
 	}
 	p.Periods = p.periodOptions(minutes)
+
 	waitCluster := start(ctx, c.cluster.GetCluster, &pb.GetClusterRequest{})
 	heat, err := c.activity.GetHeatMap(ctx, &pb.GetHeatMapRequest{Minutes: uint32(minutes)})
 	cluster, clusterErr := waitCluster()
 	if err != nil {
 		return nil, err
 	}
+
 	p.Unreachable = nameNodes(cluster).ofAll(heat.GetUnreachableNodes())
 	p.Map = heatMap{
 		First:         heat.GetFirst(),
@@ -99,6 +101,7 @@ func (c *Console) loadHeat(ctx context.Context, r *http.Request) (any, error) {
 			p.Map.Shards = append(p.Map.Shards, slotOwner{s.GetId(), s.GetFirstSlot(), s.GetLastSlot()})
 		}
 	}
+
 	p.Top = p.Map.hottest()
 	p.addHotVertices(heat.GetHotVertices())
 	return p, clusterErr
@@ -110,6 +113,7 @@ func (p *heatPage) addHotVertices(all []*pb.HotVertex) {
 		target target
 		slot   uint32
 	}
+
 	index := map[identity]int{}
 	for _, v := range all {
 		t := target{Name: "counter " + v.GetKey()}
@@ -117,15 +121,18 @@ func (p *heatPage) addHotVertices(all []*pb.HotVertex) {
 			t = vertexTarget(v.GetVertex())
 		}
 		p.Map.Hot = append(p.Map.Hot, hotCell{t.Name, v.GetMinute(), v.GetSlot(), v.GetReads(), v.GetWrites()})
+
 		id := identity{t, v.GetSlot()}
 		if _, ok := index[id]; !ok {
 			index[id] = len(p.Vertices)
 			p.Vertices = append(p.Vertices, hotVertex{Target: t, Slot: v.GetSlot(), Shard: p.Map.shardOf(v.GetSlot())})
 		}
+
 		row := &p.Vertices[index[id]]
 		row.Reads, row.Writes = max(row.Reads, v.GetReads()), max(row.Writes, v.GetWrites())
 		row.LastHot = time.Unix(60*v.GetMinute(), 0).UTC().Format("15:04")
 	}
+
 	slices.SortStableFunc(p.Vertices, func(a, b hotVertex) int {
 		return cmp.Compare(sum(b.Reads, b.Writes), sum(a.Reads, a.Writes))
 	})
@@ -156,6 +163,7 @@ func (m *heatMap) hottest() []hotRange {
 	if m.Minutes == 0 || m.SlotsPerRange == 0 {
 		return nil
 	}
+
 	ranges := make([]hotRange, len(m.Reads)/m.Minutes)
 	for i := range ranges {
 		ranges[i].First, ranges[i].Last = i*m.SlotsPerRange, (i+1)*m.SlotsPerRange-1
@@ -165,11 +173,13 @@ func (m *heatMap) hottest() []hotRange {
 		r.Reads = max(r.Reads, m.Reads[i])
 		r.Writes = max(r.Writes, m.Writes[i])
 	}
+
 	ranges = slices.DeleteFunc(ranges, func(r hotRange) bool { return sum(r.Reads, r.Writes) == 0 })
 	slices.SortStableFunc(ranges, func(a, b hotRange) int {
 		return cmp.Compare(sum(b.Reads, b.Writes), sum(a.Reads, a.Writes))
 	})
 	ranges = ranges[:min(len(ranges), topRows)]
+
 	for i := range ranges {
 		ranges[i].Shard = m.shardOf(uint32(ranges[i].First))
 	}

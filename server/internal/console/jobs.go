@@ -82,6 +82,7 @@ func (c *Console) loadJobs(ctx context.Context, _ *http.Request) (any, error) {
 	if finishedErr != nil && runningErr != nil && clusterErr != nil {
 		return nil, clusterErr
 	}
+
 	names := nameNodes(cluster)
 	p := jobsPage{
 		Running:       append(dataJobs(running), shardJobs(cluster, names)...),
@@ -89,6 +90,7 @@ func (c *Console) loadJobs(ctx context.Context, _ *http.Request) (any, error) {
 		FinishedError: status.Convert(finishedErr).Message(),
 		Unreachable:   names.ofAll(finished.GetUnreachableNodes()),
 	}
+
 	for _, j := range finished.GetJobs() {
 		row := finishedJob{j, target{Name: names.In(j.GetDescription())}}
 		if j.GetVertex() != nil {
@@ -100,6 +102,7 @@ func (c *Console) loadJobs(ctx context.Context, _ *http.Request) (any, error) {
 		}
 		p.Finished = append(p.Finished, row)
 	}
+
 	return p, nil
 }
 
@@ -109,6 +112,7 @@ func dataJobs(jobs *pb.ListJobsResponse) (out []runningJob) {
 		pb.VertexState_VERTEX_HIDING:   graph.JobHideVertex,
 		pb.VertexState_VERTEX_UNHIDING: graph.JobUnhideVertex,
 	}
+
 	for _, j := range jobs.GetVertices() {
 		kind := kinds[j.GetState()]
 		if j.GetClearing() {
@@ -124,6 +128,7 @@ func dataJobs(jobs *pb.ListJobsResponse) (out []runningJob) {
 			Caller:    j.GetCaller(),
 		})
 	}
+
 	add := func(kind graph.JobKind, name string, done float64) {
 		out = append(out, runningJob{
 			Kind:     kind,
@@ -139,6 +144,7 @@ func dataJobs(jobs *pb.ListJobsResponse) (out []runningJob) {
 	for _, dropped := range jobs.GetDrop().GetDropped() {
 		add(graph.JobPurge, dropped, jobs.GetDrop().GetDone())
 	}
+
 	return out
 }
 
@@ -149,6 +155,7 @@ func shardJobs(cluster *pb.GetClusterResponse, names nodeNames) (out []runningJo
 		if s.GetCatalog() {
 			name = "catalog"
 		}
+
 		job := runningJob{Kind: graph.JobMoveReplica, Target: target{Name: name + ": " + describeOperation(s, names)}}
 		if s.GetSplittingInto() != 0 {
 			job.Kind = graph.JobSplitShard
@@ -158,6 +165,7 @@ func shardJobs(cluster *pb.GetClusterResponse, names nodeNames) (out []runningJo
 				job.Progress = formatCount(r.GetLag()) + " log entries behind"
 			}
 		}
+
 		if describeOperation(s, names) != "" {
 			out = append(out, job)
 		}

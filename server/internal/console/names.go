@@ -26,6 +26,7 @@ func nameNodes(cluster *pb.GetClusterResponse) nodeNames {
 			members[addr]++
 		}
 	}
+
 	for _, n := range cluster.GetNodes() {
 		addr := names[n.GetId()]
 		others := members[addr]
@@ -36,6 +37,7 @@ func nameNodes(cluster *pb.GetClusterResponse) nodeNames {
 			names[n.GetId()] += " (" + abbreviateID(n.GetId()) + ")"
 		}
 	}
+
 	return names
 }
 

@@ -89,16 +89,19 @@ func (m *Monitor) poll() {
 		return
 	}
 	m.lastFree.Store(free)
+
 	before := Level(m.level.Load())
 	after := nextLevel(free, m.reserve, before)
 	if after == before {
 		return
 	}
+
 	if before == OK {
 		now := time.Now()
 		m.lowSince.Store(&now)
 	}
 	m.level.Store(int32(after))
+
 	if after > before {
 		m.log.Error("free disk space is below the reserve; rejecting writes to shards that this node leads",
 			"free_bytes", free, "reserve_bytes", m.reserve, "deletes_rejected", after == Exhausted)

@@ -194,6 +194,7 @@ func (r *Reclaimer) compact(ctx context.Context, start time.Time, size uint64, l
 		r.retryAt = time.Now().Add(max(retryDelay, time.Since(start)))
 		return err
 	}
+
 	r.garbage = 0
 	r.trimmed = 0
 	r.pinned = pinned
@@ -201,6 +202,7 @@ func (r *Reclaimer) compact(ctx context.Context, start time.Time, size uint64, l
 	if low {
 		r.lowDiskAt = time.Now().Add(lowDiskPeriod)
 	}
+
 	after, err := r.cfg.State.EstimateDiskUsage(kv.Span{})
 	if err == nil {
 		r.cfg.Logger.Info("disk: compacted the state store", "bytes_before", size, "bytes_after", after,

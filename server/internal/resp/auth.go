@@ -149,6 +149,7 @@ func planHello(p *planner, args [][]byte) {
 		p.fail(errText)
 		return
 	}
+
 	p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) {
 		if h.version != 0 {
 			c.w.resp3 = h.version == 3
@@ -177,12 +178,14 @@ func parseHello(args [][]byte) (h helloArgs, errText string) {
 			return h, "NOPROTO unsupported protocol version"
 		}
 	}
+
 	for i := 2; i < len(args); {
 		switch {
 		case equalFold(args[i], "AUTH") && i+2 < len(args):
 			h.user = args[i+1]
 			h.secret = args[i+2]
 			i += 3
+
 		case equalFold(args[i], "SETNAME") && i+1 < len(args):
 			name := string(args[i+1])
 			if errText := checkClientName(name); errText != "" {
@@ -190,9 +193,11 @@ func parseHello(args [][]byte) (h helloArgs, errText string) {
 			}
 			h.name = &name
 			i += 2
+
 		default:
 			return h, "ERR Syntax error in HELLO option '" + string(truncate(args[i], maxEcho)) + "'"
 		}
 	}
+
 	return h, ""
 }

@@ -134,6 +134,7 @@ func (b *batch) execute(ctx context.Context, backend Backend, dict func() *dicti
 		b.results = make([]graph.EditResult, n)
 	}
 	b.results = b.results[:n]
+
 	if len(b.stringEdits) > 0 {
 		if err := b.resolveStringIDs(ctx, dict(), s, backend.Owners()); err != nil {
 			for i := range b.results {
@@ -142,6 +143,7 @@ func (b *batch) execute(ctx context.Context, backend Backend, dict func() *dicti
 			return
 		}
 	}
+
 	first, last := 0, n
 	for first < n && b.isPlainRead(first) {
 		first++
@@ -149,6 +151,7 @@ func (b *batch) execute(ctx context.Context, backend Backend, dict func() *dicti
 	for last > first && b.isPlainRead(last-1) {
 		last--
 	}
+
 	b.read(ctx, backend, s, 0, first)
 	for from := first; from < last; {
 		to := b.chunkEnd(from, last)
@@ -193,12 +196,14 @@ func (b *batch) readChunk(ctx context.Context, backend Backend, s *graph.Session
 	for i := from; i < to; i++ {
 		b.lookups = append(b.lookups, graph.CounterLookup(b.edits[i].Counter))
 	}
+
 	ro := graph.ReadOptions{Token: s.TokenFor(backend.Owners(), b.lookups)}
 	values := make([]graph.LookupResult, to-from)
 	token, err := backend.Lookup(ctx, ro, b.lookups, graph.AllTime(), values)
 	if changed := backend.Schema().CheckRevision(b.schema.Revision()); changed != nil {
 		err = changed // The values may belong to other metrics.
 	}
+
 	for i := from; i < to; i++ {
 		if err != nil {
 			b.results[i] = graph.EditResult{Err: err}
@@ -211,6 +216,7 @@ func (b *batch) readChunk(ctx context.Context, backend Backend, s *graph.Session
 			Outcome: counter.Applied,
 		}}
 	}
+
 	if err == nil {
 		s.ObserveRead(token)
 	}

@@ -102,6 +102,7 @@ func planToken(p *planner, args [][]byte) {
 			t.Epoch = c.epoch()
 			c.w.bulkString(t.Encode())
 		})
+
 	case 2:
 		// Merge the token before the batch is executed, so that it applies to later reads in the batch.
 		if err := p.joinToken(string(args[1])); err != nil {
@@ -109,6 +110,7 @@ func planToken(p *planner, args [][]byte) {
 			return
 		}
 		p.addReply(replyOK)
+
 	default:
 		p.fail(arityError("liana.token"))
 	}
@@ -128,19 +130,23 @@ func (p *planner) joinToken(text string) error {
 	if t == nil {
 		return err
 	}
+
 	backend := c.server.host.Backend()
 	if err := graph.AdmitToken(t, backend.Timeline(), c.epoch()); err != nil {
 		return err
 	}
+
 	if err := c.session.Join(t); err != nil || t.SchemaRevision <= p.schema.Revision() {
 		return err
 	}
+
 	if err := graph.RequireTokenSchema(c.timeout.get(c.server.ctx, time.Now()), backend, t); err != nil {
 		return err
 	}
 	if len(p.batch.edits) > 0 {
 		return graph.ErrSchemaChanged // A batch has one schema, and earlier commands have used the old one.
 	}
+
 	p.schema = backend.Schema()
 	p.batch.schema = p.schema
 	return nil
@@ -179,6 +185,7 @@ func planClient(p *planner, args [][]byte) {
 		p.fail(arityError("client|" + sub))
 		return
 	}
+
 	switch sub {
 	case "id":
 		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) { c.w.int(int64(c.id)) })

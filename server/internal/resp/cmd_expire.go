@@ -118,6 +118,7 @@ func expireConditions(words [][]byte) (cond counter.Condition, errText string) {
 			return 0, "ERR Unsupported option " + string(truncate(w, maxEcho))
 		}
 	}
+
 	if cond&counter.IfPersistent != 0 && cond != counter.IfPersistent {
 		return 0, "ERR NX and XX, GT or LT options at the same time are not compatible"
 	}

@@ -73,15 +73,18 @@ func planHSet(p *planner, args [][]byte) {
 		p.fail(arityError(p.cmd.name))
 		return
 	}
+
 	v, done := p.writableHashKey(args[1])
 	if done {
 		return
 	}
+
 	for i := 2; i < len(args); i += 2 {
 		if !p.putMetric(v, args[i], args[i+1], 0) {
 			return
 		}
 	}
+
 	if p.cmd.name == "hmset" {
 		p.addReply(replyOK)
 		return

@@ -29,11 +29,13 @@ func (s *Server) info(wanted []string) string {
 	for _, w := range wanted {
 		all = all || w == "all" || w == "default" || w == "everything"
 	}
+
 	var b strings.Builder
 	for _, sec := range s.infoSections() {
 		if !all && !slices.Contains(wanted, strings.ToLower(sec.name)) {
 			continue
 		}
+
 		if b.Len() > 0 {
 			b.WriteString("\r\n")
 		}
@@ -42,6 +44,7 @@ func (s *Server) info(wanted []string) string {
 			b.WriteString(l + "\r\n")
 		}
 	}
+
 	return b.String()
 }
 
@@ -55,6 +58,7 @@ func (s *Server) infoSections() []infoSection {
 			stats = append(stats, fmt.Sprintf("cmdstat_%s:calls=%d,failed_calls=%d", c.Name, c.Calls, c.Errors))
 		}
 	}
+
 	uptime := int(time.Since(s.startedAt).Seconds())
 	return []infoSection{
 		{"Server", []string{
@@ -90,6 +94,7 @@ func planCommand(p *planner, args [][]byte) {
 		p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) { c.writeCommands(c.server.commands.all) })
 		return
 	}
+
 	sub := lower(truncate(args[1], maxEcho))
 	names := args[2:]
 	switch sub {
@@ -144,17 +149,21 @@ func (c *conn) writeCommand(cmd *command) {
 		}
 		return
 	}
+
 	c.w.arrayHeader(10)
 	c.w.bulkString(cmd.name)
 	c.w.int(int64(cmd.arity))
+
 	flags := cmd.flagList()
 	c.w.setHeader(len(flags))
 	for _, f := range flags {
 		c.w.simple(f)
 	}
+
 	c.w.int(int64(cmd.firstKey))
 	c.w.int(int64(cmd.lastKey))
 	c.w.int(int64(cmd.keyStep))
+
 	c.w.setHeader(0)   // ACL categories
 	c.w.arrayHeader(0) // tips
 	c.w.arrayHeader(0) // key specifications
@@ -171,6 +180,7 @@ func replyCommandDocs(c *conn, s *pendingReply, _ []graph.EditResult) {
 			}
 		}
 	}
+
 	c.w.mapHeader(len(cmds))
 	for _, cmd := range cmds {
 		c.w.bulkString(cmd.name)

@@ -175,6 +175,7 @@ func planSet(p *planner, args [][]byte) {
 			return
 		}
 	}
+
 	if unit != "" {
 		var errText string
 		if e.ExpireAt, errText = p.parseExpiry(unit, amount); errText != "" {
@@ -182,9 +183,11 @@ func planSet(p *planner, args [][]byte) {
 			return
 		}
 	}
+
 	if !p.put(args[1], args[2], e) {
 		return
 	}
+
 	if get {
 		p.addReply(replyOldValue)
 		return
@@ -220,17 +223,20 @@ func planGetEX(p *planner, args [][]byte) {
 			return
 		}
 	}
+
 	expiryErr := "" // Redis reports an invalid expiry only if the key exists
 	if unit != "" {
 		if e.ExpireAt, expiryErr = p.parseExpiry(unit, amount); expiryErr == "" {
 			e.Kind = counter.Expire
 		}
 	}
+
 	var errText string
 	if e.Counter, errText = p.stringKey(args[1]); errText != "" {
 		p.fail(errText)
 		return
 	}
+
 	p.batch.addEdit(e)
 	p.addReply(replyGetEX).text = expiryErr
 }

@@ -80,11 +80,13 @@ func planExec(p *planner, _ [][]byte) {
 		p.fail("ERR EXEC without MULTI")
 		return
 	}
+
 	p.conn.tx = transaction{}
 	if tx.aborted {
 		p.fail(errExecAbort)
 		return
 	}
+
 	replies := len(p.batch.replies)
 	from := len(p.batch.edits)
 	p.addReply(func(c *conn, s *pendingReply, _ []graph.EditResult) {
@@ -93,6 +95,7 @@ func planExec(p *planner, _ [][]byte) {
 	for _, args := range tx.queue {
 		p.planQueued(args)
 	}
+
 	colocated := p.isSingleSlot(from) || p.isSingleVertexKey(from)
 	if !colocated || len(p.batch.edits)-from > maxEdits {
 		p.batch.truncate(replies, from)
@@ -101,6 +104,7 @@ func planExec(p *planner, _ [][]byte) {
 		p.fail(errCrossSlot)
 		return
 	}
+
 	p.batch.transactions = append(p.batch.transactions, span{from, len(p.batch.edits)})
 }
 
@@ -128,16 +132,19 @@ func (p *planner) isSingleVertexKey(from int) bool {
 		if isNumber {
 			v, _, ok = p.parseVertex([]byte(e.Counter.Key))
 		}
+
 		if i == 0 {
 			first = v
 		}
 		if !ok || v != first {
 			return false
 		}
+
 		if e.Kind == counter.Add || e.Kind == counter.Put {
 			storesNumber = storesNumber || isNumber
 			storesHash = storesHash || !isNumber
 		}
 	}
+
 	return !storesNumber || !storesHash
 }

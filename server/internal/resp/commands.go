@@ -119,6 +119,7 @@ func newCommandTable() *commandTable {
 	for _, r := range commandSpecs() {
 		cmd := &command{commandSpec: r}
 		cmd.noAuth = slices.Contains(cmd.flagList(), "no_auth")
+
 		cmd.role = auth.Read
 		switch {
 		case slices.Contains(cmd.flagList(), "write"):
@@ -126,13 +127,16 @@ func newCommandTable() *commandTable {
 		case slices.Contains(cmd.flagList(), "admin"):
 			cmd.role = auth.Admin
 		}
+
 		switch r.name {
 		case "multi", "exec", "discard", "watch", "quit", "reset":
 			cmd.immediate = true
 		}
+
 		c.byName[r.name] = cmd
 		c.all = append(c.all, cmd)
 	}
+
 	return c
 }
 

@@ -56,9 +56,11 @@ func (c Config) Validate() error {
 			errs = append(errs, fmt.Errorf("resp.%s: %d is out of range (allowed: %d or more)", field, got, want))
 		}
 	}
+
 	checkMin("max_connections", c.MaxConnections, 1)
 	checkMin("max_command_bytes", c.MaxCommandBytes, minCommandBytes)
 	checkMin("max_buffer_bytes", c.MaxBufferBytes, 2*c.MaxCommandBytes)
+
 	for _, d := range []struct {
 		field string
 		got   time.Duration
@@ -71,5 +73,6 @@ func (c Config) Validate() error {
 			errs = append(errs, fmt.Errorf("resp.%s: %v is out of range (allowed: %v or more)", d.field, d.got, d.min))
 		}
 	}
+
 	return errors.Join(errs...)
 }

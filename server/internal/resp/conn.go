@@ -101,6 +101,7 @@ func (c *conn) run() (err error) {
 			err = errPanic
 		}
 	}()
+
 	for !c.quit {
 		args, ok, err := c.in.next()
 		switch {
@@ -114,6 +115,7 @@ func (c *conn) run() (err error) {
 			return c.reportFatal(err)
 		}
 	}
+
 	return nil
 }
 
@@ -148,19 +150,23 @@ func (c *conn) fill() error {
 	if err := c.updateReservation(); err != nil {
 		return err
 	}
+
 	c.updateReadDeadline()
 	if c.server.stopping.Load() {
 		return errStopping
 	}
+
 	n, err := c.net.Read(space)
 	c.in.commitRead(n)
 	c.server.stats.bytesIn.Add(uint64(n))
+
 	switch {
 	case n == len(space) && c.caller != nil:
 		c.bufferSize = largeBufferSize
 	case n < smallBufferSize/4:
 		c.bufferSize = smallBufferSize
 	}
+
 	switch {
 	case n > 0:
 		return nil
@@ -238,6 +244,7 @@ func (c *conn) processBatch(args [][]byte) error {
 	start := time.Now()
 	c.lastSeen.Store(start.UnixMicro())
 	c.gotCommand = true
+
 	backend := c.server.host.Backend()
 	if backend == nil {
 		c.w.error("LOADING Liana is loading the dataset in memory")
@@ -246,10 +253,12 @@ func (c *conn) processBatch(args [][]byte) error {
 		c.quit = c.in.start < len(c.in.buf)
 		return c.flush()
 	}
+
 	c.batch = c.server.getBatch(backend.Schema())
 	if c.session == nil || !c.session.ValidFor(backend.Timeline()) { // restoring a backup invalidates the session
 		c.session = graph.NewSession(backend.Timeline())
 	}
+
 	decodeErr := c.planBatch(args, backend.NowMicros())
 	ctx, end := c.server.host.TraceBatch(c.timeout.get(c.server.ctx, start), start, c.batch.replies[0].cmd.name,
 		c.caller, c.net.RemoteAddr())
@@ -259,10 +268,12 @@ func (c *conn) processBatch(args [][]byte) error {
 	if err != nil {
 		return err
 	}
+
 	c.commands.Add(uint64(commands))
 	c.server.stats.batches.Add(1)
 	c.server.putBatch(c.batch)
 	c.batch = nil
+
 	if err := c.flush(); err != nil {
 		return err
 	}

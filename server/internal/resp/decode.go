@@ -64,6 +64,7 @@ func (d *decoder) readCommand() (args [][]byte, ok bool, err error) {
 			if d.pos == len(d.buf) {
 				return nil, false, nil
 			}
+
 			if d.buf[d.start] != '*' {
 				args, ok, err = d.readInline()
 			} else {
@@ -72,6 +73,7 @@ func (d *decoder) readCommand() (args [][]byte, ok bool, err error) {
 			if err != nil || !ok {
 				return nil, false, err
 			}
+
 			if len(args) > 0 {
 				return args, true, nil
 			}
@@ -79,6 +81,7 @@ func (d *decoder) readCommand() (args [][]byte, ok bool, err error) {
 				continue
 			}
 		}
+
 		return d.readBulkStrings()
 	}
 }
@@ -125,6 +128,7 @@ func (d *decoder) readBulkStrings() (args [][]byte, ok bool, err error) {
 				return nil, false, err
 			}
 		}
+
 		if len(d.buf)-d.pos < d.bulkLen+2 {
 			return nil, false, nil
 		}
@@ -132,6 +136,7 @@ func (d *decoder) readBulkStrings() (args [][]byte, ok bool, err error) {
 		d.pos += d.bulkLen + 2
 		d.bulkLen = -1
 	}
+
 	d.start = d.pos
 	d.args = d.args[:0]
 	for _, s := range d.spans {
@@ -177,12 +182,14 @@ func (d *decoder) readInline() (args [][]byte, ok bool, err error) {
 		}
 		return nil, false, nil
 	}
+
 	line := bytes.TrimSuffix(d.buf[d.start:d.pos+i], []byte("\r"))
 	d.pos += i + 1
 	d.start = d.pos
 	if len(line) > d.maxLineLen() {
 		return nil, false, protocolError("too big inline request")
 	}
+
 	d.args, ok = splitWords(d.args[:0], line)
 	if !ok {
 		return nil, false, protocolError("unbalanced quotes in request")
@@ -190,6 +197,7 @@ func (d *decoder) readInline() (args [][]byte, ok bool, err error) {
 	if len(d.args) > d.maxArgs {
 		return nil, false, protocolError("too many arguments")
 	}
+
 	return d.args, true, nil
 }
 
@@ -289,6 +297,7 @@ func parseWord(line []byte) (word []byte, n int, ok bool) {
 			word = append(word, c)
 		}
 	}
+
 	return word, len(line), quote == 0
 }
 
@@ -313,6 +322,7 @@ func parseInt64(b []byte) (int64, bool) {
 	if len(b) == 0 || len(b) > 20 {
 		return 0, false
 	}
+
 	digits := b
 	neg := b[0] == '-'
 	if neg {
@@ -324,6 +334,7 @@ func parseInt64(b []byte) (int64, bool) {
 	if digits[0] == '0' && len(b) > 1 { // Redis rejects leading zeros and "-0".
 		return 0, false
 	}
+
 	u, ok := parseUint(digits)
 	switch {
 	case !ok:

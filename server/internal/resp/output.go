@@ -104,6 +104,7 @@ func newOutputBuffer(c net.Conn, cfg *Config, b *budget, written *atomic.Uint64,
 func (o *outputBuffer) write(b []byte) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	if !o.draining && o.err == nil && !o.isTLS {
 		n, err := o.send(b, directWriteTimeout)
 		switch {
@@ -114,12 +115,14 @@ func (o *outputBuffer) write(b []byte) error {
 		}
 		b = b[n:]
 	}
+
 	for o.err == nil && len(o.pending) > 0 && !o.hasRoom(len(b)) {
 		o.changed.Wait()
 	}
 	if o.err != nil {
 		return o.err
 	}
+
 	o.budget.force(len(b)) // may exceed the budget if nothing else is pending
 	o.pending = append(o.pending, b...)
 	if !o.draining {

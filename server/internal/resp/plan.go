@@ -59,6 +59,7 @@ func (p *planner) plan(args [][]byte) {
 		p.fail(arityError(p.cmd.name))
 		return
 	}
+
 	if errText := p.conn.authorize(p.cmd); errText != "" {
 		p.fail(errText)
 		if name := p.cmd.name; name == "exec" || name == "discard" {
@@ -67,10 +68,12 @@ func (p *planner) plan(args [][]byte) {
 		p.audit(args)
 		return
 	}
+
 	if p.conn.tx.open && !p.cmd.immediate {
 		p.enqueue(args)
 		return
 	}
+
 	p.cmd.plan(p, args)
 	p.audit(args)
 }

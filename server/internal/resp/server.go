@@ -88,6 +88,7 @@ func Listen(
 	if err != nil {
 		return nil, err
 	}
+
 	s := &Server{
 		cfg:         cfg,
 		host:        host,
@@ -97,12 +98,14 @@ func Listen(
 		connections: capacity.NewLimit("resp_connections", "resp.max_connections", cfg.MaxConnections),
 		buffers:     capacity.NewLimit("resp_buffer_bytes", "resp.max_buffer_bytes", cfg.MaxBufferBytes),
 	}
+
 	limits := connlimit.ForClients(cfg.MaxConnections)
 	limits.OnReject = s.reject
 	s.listener = connlimit.NewListener(l, limits)
 	if host.TLS != nil {
 		s.listener = tls.NewListener(s.listener, host.TLS)
 	}
+
 	s.stats.disconnects = map[string]uint64{}
 	s.batches.New = func() any { return new(batch) }
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -128,6 +131,7 @@ func (s *Server) Serve() error {
 		return nil
 	}
 	defer s.wg.Done()
+
 	retry := backoff.ExponentialBackOff{InitialInterval: time.Millisecond, Multiplier: 2, MaxInterval: time.Second}
 	for {
 		n, err := s.listener.Accept()
@@ -141,6 +145,7 @@ func (s *Server) Serve() error {
 		case errors.Is(err, net.ErrClosed):
 			return fmt.Errorf("resp: %w", err)
 		}
+
 		// Other errors, such as too many open files, are temporary.
 		s.host.Log.Warn("cannot accept a connection", "port", "resp", "error", err)
 		time.Sleep(retry.NextBackOff())
@@ -212,6 +217,7 @@ func (s *Server) Stop(ctx context.Context) error {
 	s.stopping.Store(true)
 	_ = s.listener.Close()
 	s.forEachConn(func(c *conn) { _ = c.net.SetReadDeadline(time.Now()) })
+
 	done := make(chan struct{})
 	go func() {
 		s.wg.Wait()
@@ -223,11 +229,13 @@ func (s *Server) Stop(ctx context.Context) error {
 		return nil
 	case <-ctx.Done():
 	}
+
 	s.cancel()
 	select {
 	case <-done:
 	case <-time.After(cancelGracePeriod):
 	}
+
 	left := 0
 	s.forEachConn(func(c *conn) {
 		left++

@@ -48,12 +48,14 @@ func (s *Server) Stats() Stats {
 		BytesOut:    s.stats.bytesOut.Load(),
 		Batches:     s.stats.batches.Load(),
 	}
+
 	s.mu.Lock()
 	st.Connections = len(s.conns)
 	for _, reason := range disconnectReasons() {
 		st.Disconnects = append(st.Disconnects, DisconnectCount{reason, s.stats.disconnects[reason]})
 	}
 	s.mu.Unlock()
+
 	for _, c := range append(slices.Clone(s.commands.all), s.commands.unknown) {
 		st.Commands = append(st.Commands, CommandStats{c.name, c.calls.Load(), c.errors.Load()})
 	}

@@ -30,10 +30,12 @@ func (b *batch) resolveStringIDs(
 			opts.Level = graph.Linearizable
 		}
 	}
+
 	opts.Token = s.TokenFor(owners, b.lookups)
 	if _, err := ids.Resolve(ctx, opts); err != nil {
 		return err
 	}
+
 	for i, id := range ids.IDs() {
 		b.edits[b.stringEdits[i].index].Counter.Vertex.ID = id
 	}

@@ -58,12 +58,14 @@ func Classify(err error) Error {
 	if i := slices.IndexFunc(rules, func(r rule) bool { return errors.Is(err, r.target) }); i >= 0 {
 		r = rules[i]
 	}
+
 	reason, cause, _ := strings.Cut(r.id, "/")
 	e := Error{Code: r.code, Reason: reason, Message: r.target.Error(), retryAfter: r.retryAfter}
 	meta := map[string]string{"retryable": strconv.FormatBool(e.Retryable())}
 	if cause != "" {
 		meta["cause"] = cause
 	}
+
 	text := err
 	if invalid, ok := errors.AsType[*graph.InvalidError](err); ok {
 		text, meta["field"], meta["limit"] = invalid, invalid.Field, invalid.Limit
@@ -79,12 +81,14 @@ func Classify(err error) Error {
 	if extra, ok := errors.AsType[*metadataError](err); ok {
 		maps.Copy(meta, extra.meta)
 	}
+
 	switch {
 	case r.textLen != hidden:
 		e.Message = Truncate(text.Error(), r.textLen)
 	case r.target == kv.ErrNotLeader:
 		e.Message = noLeaderText
 	}
+
 	e.metadata = meta
 	return e
 }

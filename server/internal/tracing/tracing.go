@@ -71,8 +71,10 @@ func Open(cfg Config, log *slog.Logger) (*Tracer, error) {
 	if cfg.Endpoint == "" {
 		return nil, nil
 	}
+
 	// OpenTelemetry supports only a process-wide error handler.
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { log.Warn("failed to export traces", "error", err) }))
+
 	opts := []otlptracegrpc.Option{otlptracegrpc.WithEndpoint(cfg.Endpoint), otlptracegrpc.WithTimeout(exportTimeout)}
 	if !cfg.TLS {
 		opts = append(opts, otlptracegrpc.WithInsecure())
@@ -81,6 +83,7 @@ func Open(cfg Config, log *slog.Logger) (*Tracer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("tracing: %w", err)
 	}
+
 	t := &Tracer{
 		log: log,
 		provider: sdktrace.NewTracerProvider(

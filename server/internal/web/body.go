@@ -27,6 +27,7 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) error {
 		r.Body = http.NoBody
 		return nil
 	}
+
 	rc := http.NewResponseController(w)
 	_ = rc.SetReadDeadline(time.Now().Add(g.cfg.IOTimeout)) // not every ResponseWriter supports deadlines
 	b, err := io.ReadAll(r.Body)
@@ -41,11 +42,13 @@ func (g *Gateway) readBody(w http.ResponseWriter, r *http.Request) error {
 		return fmt.Errorf("%w: it could not be read completely", rpcerr.ErrBody)
 	}
 	_ = rc.SetReadDeadline(time.Time{}) // Clear the deadline: net/http keeps reading to detect a disconnect.
+
 	// Tolerate "{}" even if the method takes no body, because some HTTP libraries send it with every request.
 	if content := bytes.TrimSpace(b); !hasBody && len(content) > 0 && string(content) != "{}" {
 		return fmt.Errorf("%w: a %s request takes no body; put its fields in the query string",
 			rpcerr.ErrBody, r.Method)
 	}
+
 	r.Body = io.NopCloser(bytes.NewReader(b))
 	return nil
 }

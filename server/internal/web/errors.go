@@ -67,6 +67,7 @@ var fieldInError = regexp.MustCompile(`(?:field "|list "|parameter: |\bfield )([
 func invalidRequest(method, message string) *status.Status {
 	message = strings.ReplaceAll(message, "\u00a0", " ") // protojson randomly uses non-breaking spaces
 	message = strings.TrimPrefix(message, "proto: ")
+
 	field := ""
 	if m := fieldInError.FindStringSubmatch(message); m != nil {
 		field = m[1]
@@ -75,12 +76,14 @@ func invalidRequest(method, message string) *status.Status {
 	if strings.Contains(message, "enum field") || strings.Contains(message, "is not a valid value") {
 		limit = enumValues(method, field)
 	}
+
 	if strings.HasSuffix(message, "unexpected token [") {
 		message += "; the field at this column does not take an array"
 	}
 	if limit != "" {
 		message += " (allowed: " + limit + ")"
 	}
+
 	e := rpcerr.Classify(&graph.InvalidError{Field: field, Limit: limit})
 	e.Message = strings.ToValidUTF8(message, "?") // The message already names the field.
 	return status.Convert(e.Status())
@@ -95,6 +98,7 @@ func enumValues(method, field string) string {
 	if !ok {
 		return ""
 	}
+
 	name := field[strings.LastIndexByte(field, '.')+1:]
 	messages := []protoreflect.MessageDescriptor{rpc.Input()}
 	for next := 0; next < len(messages); next++ {
@@ -103,10 +107,12 @@ func enumValues(method, field string) string {
 			if f.Message() != nil && !slices.Contains(messages, f.Message()) {
 				messages = append(messages, f.Message())
 			}
+
 			named := name == string(f.Name()) || name == f.JSONName()
 			if f.Enum() == nil || !named {
 				continue
 			}
+
 			var names []string
 			for j := 1; j < f.Enum().Values().Len(); j++ { // The first value is UNSPECIFIED.
 				names = append(names, string(f.Enum().Values().Get(j).Name()))
@@ -114,6 +120,7 @@ func enumValues(method, field string) string {
 			return strings.Join(names, ", ")
 		}
 	}
+
 	return ""
 }
 

@@ -58,6 +58,7 @@ func New(cfg Config) (*Gateway, error) {
 		runtime.WithOutgoingTrailerMatcher(dropHeader),
 		runtime.WithMiddlewares(newRoutes(serviceFiles()).validate),
 	)
+
 	ctx := context.Background() // the gateway does not own the connection, so there is nothing to cancel
 	return g, errors.Join(
 		gateway.RegisterGraphHandlerClient(ctx, g.mux, pb.NewGraphClient(cfg.Conn)),
@@ -105,11 +106,13 @@ func (g *Gateway) Mount(mux *http.ServeMux) {
 func (g *Gateway) serveAPI(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
+
 	memory, err := g.cfg.Admit(r)
 	if err != nil {
 		writeError(w, err)
 		return
 	}
+
 	body := &meteredBody{
 		ReadCloser: http.MaxBytesReader(w, r.Body, int64(g.cfg.MaxBodyBytes)),
 		memory:     memory,
@@ -120,11 +123,13 @@ func (g *Gateway) serveAPI(w http.ResponseWriter, r *http.Request) {
 		writeError(w, err)
 		return
 	}
+
 	if r.URL.RawPath != "" && strings.HasPrefix(r.URL.Path, "/v1/counters/") {
 		// Decode %2F here. The mux does so for a single path segment such as a vertex ID, but not for a
 		// counter key, which may span several.
 		r.URL.RawPath = strings.NewReplacer("%2F", "/", "%2f", "/").Replace(r.URL.RawPath)
 	}
+
 	g.mux.ServeHTTP(w, r.WithContext(withPeer(r)))
 }
 

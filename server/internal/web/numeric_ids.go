@@ -42,6 +42,7 @@ func quoteNumericIDs(body []byte) []byte {
 			for i+1 < len(body) && strings.IndexByte("0123456789+-.eE", body[i+1]) >= 0 {
 				i++
 			}
+
 			// Leave a number with a fraction or exponent unquoted, so that it is rejected. The client has
 			// probably rounded the ID.
 			number := body[start : i+1]
@@ -52,6 +53,7 @@ func quoteNumericIDs(body []byte) []byte {
 			}
 		}
 	}
+
 	if out == nil {
 		return body
 	}

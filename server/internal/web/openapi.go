@@ -43,6 +43,7 @@ func buildOpenAPI() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	services := map[any]bool{}
 	for _, operations := range parsed.Paths { // any order: the operations are independent
 		for _, op := range operations {
@@ -56,6 +57,7 @@ func buildOpenAPI() ([]byte, error) {
 			services[service] = true
 		}
 	}
+
 	doc := jsonObject{}
 	for name, value := range raw { // any order: fills a map
 		doc[name] = value // A raw value keeps the fields of each message in their declared order.
@@ -79,6 +81,7 @@ func (e example) addTo(op jsonObject) {
 			p["x-example"] = value
 		}
 	}
+
 	if e.Timeout != "" {
 		op["parameters"] = append(parameters, jsonObject{
 			"name":        "Grpc-Timeout",
@@ -88,6 +91,7 @@ func (e example) addTo(op jsonObject) {
 			"description": "The deadline of the request, such as 2S for 2 seconds or 500m for 500 milliseconds.",
 		})
 	}
+
 	if e.Note != "" {
 		description, _ := op["description"].(string)
 		op["description"] = strings.TrimSpace(description + "\n\n" + e.Note)

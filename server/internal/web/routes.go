@@ -98,12 +98,14 @@ func (rs routes) validate(next runtime.HandlerFunc) runtime.HandlerFunc {
 			next(w, r, params)
 			return
 		}
+
 		for name, value := range params { // any order: any invalid value rejects the request
 			if !utf8.ValidString(value) {
 				writeStatus(w, http.StatusBadRequest, invalidRequest("", `field "`+name+`" is not UTF-8`))
 				return
 			}
 		}
+
 		if err := r.ParseForm(); err != nil {
 			writeStatus(w, http.StatusBadRequest, invalidRequest("", err.Error()))
 			return
@@ -114,10 +116,12 @@ func (rs routes) validate(next runtime.HandlerFunc) runtime.HandlerFunc {
 				return
 			}
 		}
+
 		if err := rt.checkBody(r, params); err != nil {
 			writeStatus(w, http.StatusBadRequest, invalidRequest("", err.Error()))
 			return
 		}
+
 		next(w, r, params)
 	}
 }
@@ -128,12 +132,14 @@ func (rt route) checkBody(r *http.Request, params map[string]string) error {
 	if !rt.hasBody || len(rt.pathFields) == 0 {
 		return nil
 	}
+
 	var read bytes.Buffer
 	body := dynamicpb.NewMessage(rt.input)
 	if err := newMarshaler().NewDecoder(io.TeeReader(r.Body, &read)).Decode(body); err != nil {
 		return err
 	}
 	r.Body = io.NopCloser(&read)
+
 	for _, name := range rt.pathFields {
 		value := protoreflect.ValueOfMessage(body)
 		set := false
@@ -146,6 +152,7 @@ func (rt route) checkBody(r *http.Request, params map[string]string) error {
 			return fmt.Errorf("field %q differs between the path and the body; omit it from the body", name)
 		}
 	}
+
 	return nil
 }
 
@@ -154,12 +161,14 @@ func (rt route) acceptsParam(name string) bool {
 	if rt.hasBody {
 		return false
 	}
+
 	msg := rt.input
 	protoNames := []string{}
 	for part := range strings.SplitSeq(name, ".") {
 		if msg == nil {
 			return false
 		}
+
 		f := msg.Fields().ByName(protoreflect.Name(part))
 		if f == nil {
 			f = msg.Fields().ByJSONName(part)
@@ -167,7 +176,9 @@ func (rt route) acceptsParam(name string) bool {
 		if f == nil {
 			return false
 		}
+
 		msg, protoNames = f.Message(), append(protoNames, string(f.Name()))
 	}
+
 	return msg == nil && !slices.Contains(rt.pathFields, strings.Join(protoNames, "."))
 }

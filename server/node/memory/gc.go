@@ -39,6 +39,7 @@ func (t *gcTuner) adjust() {
 	if t.stopped {
 		return
 	}
+
 	// The runtime applies the percentage to the sum of these sizes.
 	samples := []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"},
@@ -48,8 +49,10 @@ func (t *gcTuner) adjust() {
 	for _, s := range samples {
 		live += s.Value.Uint64()
 	}
+
 	const runtimeMinHeap = 4 << 20
 	debug.SetGCPercent(int(max(100, 100*t.minGrowth/max(live, runtimeMinHeap))))
+
 	// The new object is unreachable, so the next collection runs its cleanup.
 	runtime.AddCleanup(new(*byte), (*gcTuner).adjust, t)
 }

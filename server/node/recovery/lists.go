@@ -25,6 +25,7 @@ func (d *Dir) RecoverLists(ctx context.Context, apply bool) error {
 				"if those nodes are permanently lost, run `lianad recover apply` first", r.Shard)
 		}
 	}
+
 	lost, lostInverse, err := check.FindLostLists(ctx, d.stores.State, d.stores.Shards)
 	if err != nil {
 		return err
@@ -33,6 +34,7 @@ func (d *Dir) RecoverLists(ctx context.Context, apply bool) error {
 		fmt.Fprintln(d.out, "All lists of outgoing edges are readable.")
 		return nil
 	}
+
 	for _, l := range lost {
 		fmt.Fprintf(d.out, "%s: unreadable; %d edges can be recovered from their inverse edges\n", l.Name, len(l.Edges))
 	}
@@ -40,16 +42,19 @@ func (d *Dir) RecoverLists(ctx context.Context, apply bool) error {
 		fmt.Fprintf(d.out, "%d lists of incoming edges are also unreadable. "+
 			"An edge is lost if both of its copies are unreadable.\n", lostInverse)
 	}
+
 	if !apply {
 		fmt.Fprintln(d.out, "Nothing was changed. Pass --yes to rebuild the lists from these edges; "+
 			"all other edges in those lists will be lost.")
 		return nil
 	}
+
 	path, err := d.saveRows(lost)
 	if err != nil {
 		return fmt.Errorf("save the corrupt rows: %w", err)
 	}
 	fmt.Fprintf(d.out, "Saved the corrupt rows to %s\n", path)
+
 	if err := check.RecoverLists(d.stores.State, d.stores.Shards, lost); err != nil {
 		return err
 	}

@@ -40,6 +40,7 @@ func (d *Dir) RecoverLog(apply bool) error {
 		fmt.Fprintf(d.out, "%v\n  repair: %s\n", check.err, check.action)
 		problems = append(problems, check.err)
 	}
+
 	switch {
 	case len(problems) == 0:
 		fmt.Fprintln(d.out, "The newest write-ahead logs and raft.db are intact. Nothing was changed.")
@@ -48,6 +49,7 @@ func (d *Dir) RecoverLog(apply bool) error {
 		fmt.Fprintln(d.out, "Nothing was changed. Copy the data directory, then run this command again with --yes.")
 		return nil
 	}
+
 	if err := d.repairLog(problems); err != nil {
 		return fmt.Errorf("%w; if running this command again does not help, %s", err, storage.RestoreRemedy)
 	}
@@ -62,9 +64,11 @@ func (d *Dir) repairLog(problems []error) error {
 		return err
 	}
 	defer dir.Close()
+
 	if err := errors.Join(os.WriteFile(d.dir.RecoveryMarkerPath(), nil, 0o600), dir.Sync()); err != nil {
 		return err
 	}
+
 	for _, problem := range problems {
 		if wal, ok := errors.AsType[*pebblekv.CorruptWALError](problem); ok {
 			if err := pebblekv.TruncateWAL(wal); err != nil {
@@ -72,6 +76,7 @@ func (d *Dir) repairLog(problems []error) error {
 			}
 		}
 	}
+
 	if err := d.openStores(); err != nil {
 		return err
 	}
@@ -80,12 +85,14 @@ func (d *Dir) repairLog(problems []error) error {
 			return err
 		}
 	}
+
 	if err := d.stores.OpenShards(shard.NodeConfig{}); err != nil {
 		return err
 	}
 	if err := d.recoverReplicaLogs(); err != nil {
 		return err
 	}
+
 	return errors.Join(os.Remove(d.dir.RecoveryMarkerPath()), dir.Sync())
 }
 
@@ -103,6 +110,7 @@ func (d *Dir) recoverReplicaLogs() error {
 				"replica on this node, but the record of its creation was lost", catalog.ShardName(sh.ID))
 		}
 	}
+
 	newest, logMaps, err := d.readCatalog()
 	if err != nil {
 		return err
@@ -113,10 +121,12 @@ func (d *Dir) recoverReplicaLogs() error {
 	if newest.Version > 0 {
 		newest = newest.AfterRecovery()
 	}
+
 	fastForward, err := catalog.EncodeCommand(catalog.AnyVersion, &catalogv1.FastForward{Map: newest.Proto()})
 	if err != nil {
 		return err
 	}
+
 	for _, id := range stored {
 		commands := [][]byte{replica.RecoverCommand()}
 		switch {

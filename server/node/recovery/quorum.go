@@ -181,6 +181,7 @@ func (d *Dir) printPlan(plan *cluster.Recovery) {
 			"its nodes will stop if they meet this one\n", later)
 	}
 	fmt.Fprintf(d.out, "lost nodes: %s\n", strings.Join(plan.LostNodes, ", "))
+
 	for _, s := range plan.Shards {
 		applied := "no changes applied"
 		if s.Newest.Applied.Now > 0 {
@@ -189,6 +190,7 @@ func (d *Dir) printPlan(plan *cluster.Recovery) {
 		if n := s.Newest.LastIndex; n > s.Newest.Applied.Index { // After a crash, the log is ahead of the data.
 			applied += fmt.Sprintf(", and %d later log entries", n-s.Newest.Applied.Index)
 		}
+
 		fmt.Fprintf(d.out, "%s: %d voters are lost; keep only the replica on node %s (index %d, term %d, %s)\n",
 			shardName(s.ID), s.LostVoters, s.Node, s.Newest.LastIndex, s.Newest.Term, applied)
 		for _, r := range s.Others {
@@ -196,6 +198,7 @@ func (d *Dir) printPlan(plan *cluster.Recovery) {
 				kv.NodeOf(r.Replica), r.LastIndex, r.Term)
 		}
 	}
+
 	fmt.Fprintln(d.out, "Writes that reached only the lost nodes cannot be recovered. "+
 		"If those nodes are still running, keep clients away from them.")
 }
@@ -206,11 +209,13 @@ func (d *Dir) checkUnreachable(ctx context.Context, plan *cluster.Recovery) erro
 	if err != nil {
 		return err
 	}
+
 	for _, id := range plan.LostNodes {
 		n := plan.Map.Node(id)
 		if n.PeerAddr == "" {
 			continue
 		}
+
 		client, err := peer.DialClient(n.PeerAddr, d.cfg.Host.Dial, certs.ClientConfig)
 		if err != nil {
 			return err
@@ -219,11 +224,13 @@ func (d *Dir) checkUnreachable(ctx context.Context, plan *cluster.Recovery) erro
 		resp, err := client.GetReplicas(probeCtx)
 		cancel()
 		_ = client.Close()
+
 		if err == nil && resp.GetNodeId() == id {
 			return fmt.Errorf("node %s responds at %s, so it is not lost; stop it and include its report",
 				id, n.PeerAddr)
 		}
 	}
+
 	return ctx.Err()
 }
 
@@ -292,6 +299,7 @@ func (d *Dir) deleteReplica(id uint32) error {
 	if stored, err := d.stores.Shards.Replicas(); err != nil || !slices.Contains(stored, id) {
 		return err
 	}
+
 	if id == catalog.CatalogShard {
 		m, err := catalog.NewMachine(d.stores.State)
 		if err != nil {
@@ -299,6 +307,7 @@ func (d *Dir) deleteReplica(id uint32) error {
 		}
 		return d.stores.Shards.DestroyReplica(id, m.Parts(), true)
 	}
+
 	parts, err := replica.StoredSpans(d.stores.State, id)
 	if err != nil {
 		return err

@@ -43,6 +43,7 @@ func Open(cfg node.Config, out io.Writer) (*Dir, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	mapFile := catalog.NewFile(dir.MapPath())
 	lastMap, err := mapFile.Load()
 	if err == nil { // A recovery must not modify data that a newer version has written.
@@ -51,6 +52,7 @@ func Open(cfg node.Config, out io.Writer) (*Dir, error) {
 	if err != nil {
 		return nil, errors.Join(err, dir.Close())
 	}
+
 	return &Dir{
 		cfg:     cfg,
 		log:     cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler)),

@@ -79,11 +79,13 @@ func ensureCheckpointTopic(ctx context.Context, client *kgo.Client, events topic
 			{Name: "cleanup.policy", Value: new("compact")}, {Name: "segment.bytes", Value: new("1048576")},
 		},
 	}}
+
 	for delay := time.Duration(0); ; delay = 100 * time.Millisecond {
 		topic, err := describeTopic(ctx, client, name)
 		if !errors.Is(err, kerr.UnknownTopicOrPartition) {
 			return topic, err
 		}
+
 		resp, err := req.RequestWith(ctx, client)
 		if err == nil && len(resp.Topics) == 1 {
 			err = kerr.ErrorForCode(resp.Topics[0].ErrorCode)
@@ -91,6 +93,7 @@ func ensureCheckpointTopic(ctx context.Context, client *kgo.Client, events topic
 		if err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
 			return topic, fmt.Errorf("create Kafka topic %s with cleanup.policy=compact: %w", name, err)
 		}
+
 		time.Sleep(delay) // Other brokers learn about a new topic with a delay.
 	}
 }
@@ -123,10 +126,12 @@ func openCheckpointLog(ctx context.Context, client *kgo.Client, topic string) (*
 	if err != nil {
 		return nil, err
 	}
+
 	checkpoints, err := ensureCheckpointTopic(ctx, client, events)
 	if err != nil {
 		return nil, err
 	}
+
 	client.AddConsumePartitions(map[string]map[int32]kgo.Offset{checkpoints.name: {0: kgo.NewOffset().AtStart()}})
 	return &checkpointLog{
 		client:       client,
@@ -170,15 +175,18 @@ func (l *checkpointLog) checkPolicies(ctx context.Context) error {
 	if len(req.Resources) == 0 {
 		return nil
 	}
+
 	resp, err := req.RequestWith(ctx, l.client)
 	if err != nil {
 		return nil
 	}
+
 	for _, r := range resp.Resources {
 		name := r.ResourceName
 		if r.ErrorCode == kerr.TopicAuthorizationFailed.Code { // The broker logs each denial, so do not ask again.
 			l.policyTopics = slices.DeleteFunc(l.policyTopics, func(topic string) bool { return topic == name })
 		}
+
 		for _, c := range r.Configs {
 			switch {
 			case c.Name != setting || c.Value == nil:
@@ -191,6 +199,7 @@ func (l *checkpointLog) checkPolicies(ctx context.Context) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -237,10 +246,12 @@ func (l *checkpointLog) offsets(ctx context.Context, topic topicInfo, timestamp 
 		partition.Timestamp = timestamp
 		req.Topics[0].Partitions = append(req.Topics[0].Partitions, partition)
 	}
+
 	resp, err := req.RequestWith(ctx, l.client)
 	if err == nil && (len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != topic.partitions) {
 		err = errors.New("the response has the wrong number of partitions")
 	}
+
 	offsets := make([]int64, topic.partitions)
 	for i := 0; err == nil && i < len(offsets); i++ {
 		p := resp.Topics[0].Partitions[i]
@@ -252,6 +263,7 @@ func (l *checkpointLog) offsets(ctx context.Context, topic topicInfo, timestamp 
 	if err != nil {
 		return nil, fmt.Errorf("list the offsets of Kafka topic %s: %w", topic.name, err)
 	}
+
 	return offsets, nil
 }
 
@@ -259,6 +271,7 @@ func (l *checkpointLog) apply(r *kgo.Record) error {
 	if generation, err := strconv.ParseUint(path.Base(string(r.Key)), 10, 64); err == nil {
 		l.lastGeneration = max(l.lastGeneration, sink.Generation(generation))
 	}
+
 	key, ok := strings.CutPrefix(string(r.Key), l.keyPrefix)
 	if !ok || r.Value == nil {
 		return nil
@@ -268,6 +281,7 @@ func (l *checkpointLog) apply(r *kgo.Record) error {
 	if err != nil {
 		return err
 	}
+
 	var c checkpoint
 	c.Checkpoint, err = sink.DecodeCheckpoint(r.Value)
 	for _, h := range r.Headers {
@@ -275,6 +289,7 @@ func (l *checkpointLog) apply(r *kgo.Record) error {
 			err = json.Unmarshal(h.Value, &c.offsets)
 		}
 	}
+
 	if err == nil && c.After(l.latest[uint32(shard)].Checkpoint) {
 		l.latest[uint32(shard)] = c
 	}
@@ -291,6 +306,7 @@ func (l *checkpointLog) save(ctx context.Context, shard uint32, c sink.Checkpoin
 	if !c.After(previous.Checkpoint) {
 		return nil
 	}
+
 	offsets := previous.offsets
 	err := error(nil)
 	if previous.Generation != c.Generation { // The first checkpoint of a generation precedes its events.
@@ -298,6 +314,7 @@ func (l *checkpointLog) save(ctx context.Context, shard uint32, c sink.Checkpoin
 			return err
 		}
 	}
+
 	header, _ := json.Marshal(offsets) // Encoding integers cannot fail.
 	record := func(generation sink.Generation, value []byte) *kgo.Record {
 		return &kgo.Record{
@@ -307,10 +324,12 @@ func (l *checkpointLog) save(ctx context.Context, shard uint32, c sink.Checkpoin
 			Headers: []kgo.RecordHeader{{Key: offsetsHeader, Value: header}},
 		}
 	}
+
 	if err := produce(ctx, l.client, []*kgo.Record{record(c.Generation, c.Encode())}); err != nil {
 		return err
 	}
 	l.latest[shard] = checkpoint{c, offsets}
+
 	if !exists || previous.Generation == c.Generation {
 		return nil
 	}

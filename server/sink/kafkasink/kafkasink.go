@@ -101,6 +101,7 @@ func (d *Destination) Open(ctx context.Context, shard uint32) (sink.Writer, erro
 	if err != nil {
 		return nil, fmt.Errorf("configure the Kafka client: %w", err)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	log, err := openCheckpointLog(ctx, client, d.Topic)
@@ -108,6 +109,7 @@ func (d *Destination) Open(ctx context.Context, shard uint32) (sink.Writer, erro
 		client.Close()
 		return nil, err
 	}
+
 	return &writer{
 		client:      client,
 		shard:       shard,
@@ -175,10 +177,12 @@ func (w *writer) Trimmed(ctx context.Context, generation sink.Generation) (bool,
 func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Checkpoint) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
+
 	records, err := w.records(events)
 	if err != nil {
 		return err
 	}
+
 	for len(records) > 0 {
 		// Until the client has the topic's metadata, it assigns records to batches in the background. It
 		// could then send a record after an earlier one has failed. Send the first record alone.
@@ -192,14 +196,17 @@ func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Che
 		w.produced = true
 		records = records[n:]
 	}
+
 	if next.Generation == w.saved.Generation && next.Pending == w.saved.Pending &&
 		time.Since(w.checkedAt) < checkpointInterval {
 		return nil
 	}
+
 	w.checkedAt = time.Now()
 	if err := w.log.refresh(ctx); err != nil {
 		return err
 	}
+
 	w.saved = next
 	return w.log.save(ctx, w.shard, next)
 }
@@ -212,20 +219,24 @@ func (w *writer) records(events []sink.Event) ([]*kgo.Record, error) {
 		if e.Kind == sink.SlotsMoved { // The moved keys stay in the same partitions.
 			continue
 		}
+
 		value, err := json.Marshal(e)
 		if err != nil {
 			return nil, err
 		}
+
 		if key := e.OrderingKey(); key != "" {
 			r := &kgo.Record{Topic: topic.name, Key: []byte(key), Value: value}
 			r.Partition = int32(w.partitioner.Partition(r, topic.partitions))
 			records = append(records, r)
 			continue
 		}
+
 		for p := range int32(topic.partitions) {
 			records = append(records, &kgo.Record{Topic: topic.name, Partition: p, Value: value})
 		}
 	}
+
 	return records, nil
 }
 
@@ -253,10 +264,12 @@ func produce(ctx context.Context, client *kgo.Client, records []*kgo.Record) err
 	for _, r := range records {
 		client.Produce(ctx, r, onResult)
 	}
+
 	err := client.Flush(ctx)
 	for i := 0; err == nil && i < len(records); i++ {
 		err = <-results
 	}
+
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("the Kafka brokers did not acknowledge the records for topic %s within %v",

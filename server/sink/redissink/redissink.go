@@ -131,10 +131,12 @@ func (w *writer) Checkpoint(ctx context.Context, shard uint32) (*sink.Checkpoint
 	if err != nil {
 		return nil, err
 	}
+
 	if shard == w.shard {
 		w.last = s.last
 		w.stored = s.stored
 	}
+
 	switch expectedLast, text, _ := strings.Cut(s.stored, " "); {
 	case expectedLast == s.last.String():
 		c, err := sink.DecodeCheckpoint([]byte(text))
@@ -179,6 +181,7 @@ func (w *writer) LastGeneration(ctx context.Context) (sink.Generation, error) {
 		values[shard] = pipe.Get(ctx, w.keys(uint32(shard))[1])
 	}
 	_, err := pipe.Exec(ctx)
+
 	last := w.last.generation
 	for _, value := range values {
 		if errors.Is(err, redis.Nil) || err == nil {
@@ -189,6 +192,7 @@ func (w *writer) LastGeneration(ctx context.Context) (sink.Generation, error) {
 			last = max(last, c.Generation)
 		}
 	}
+
 	if err != nil && !errors.Is(err, redis.Nil) {
 		return 0, fmt.Errorf("read the Redis keys %s:checkpoint:*: %w", w.Prefix, err)
 	}
@@ -216,8 +220,10 @@ func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Che
 		fields := entryFields(&events[i])
 		args = append(append(args, last.String(), len(fields)), fields...)
 	}
+
 	stored := last.String() + " " + string(next.Encode())
 	args[2] = stored
+
 	keys := w.keys(w.shard)
 	done, err := w.script.Run(ctx, w.Client, keys, args...).Bool()
 	if err != nil {
@@ -226,6 +232,7 @@ func (w *writer) Publish(ctx context.Context, events []sink.Event, next sink.Che
 	if !done {
 		return sink.ErrConflict
 	}
+
 	w.last = last
 	w.stored = stored
 	w.saved = next.Position
@@ -290,6 +297,7 @@ func entryFields(e *sink.Event) fieldList {
 	f.addIf(e.CommitTime != 0, "commit_time", e.CommitTime)
 	f.addIf(e.Snapshot, "snapshot", 1)
 	f.addIf(e.Repair, "repair", 1)
+
 	if e.Edge != nil {
 		f = append(f, "src", e.Src, "type", e.Type, "dst", e.Dst, "time", e.Time)
 		f.addJSONIf(len(e.Properties) > 0, "properties", e.Properties)
@@ -302,6 +310,7 @@ func entryFields(e *sink.Event) fieldList {
 		f.addIf(e.Expired, "expired", 1)
 		f.addIf(e.ByJob, "by_job", 1)
 	}
+
 	if e.Counter != nil {
 		if e.Vertex != "" {
 			f = append(f, "vertex", e.Vertex, "metric", e.Metric)
@@ -311,6 +320,7 @@ func entryFields(e *sink.Event) fieldList {
 		f = append(f, "value", e.Value, "delta", e.Delta)
 		f.addIf(e.Deleted, "deleted", 1)
 	}
+
 	f.addIf(e.ExpireAt != 0, "expire_at", e.ExpireAt)
 	return f
 }

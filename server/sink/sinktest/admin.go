@@ -126,6 +126,7 @@ func (b *Broker) SetConfig(t testing.TB, topic, name, value string) {
 		kind = kmsg.ConfigResourceTypeBroker
 		resource = "1"
 	}
+
 	alter := kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
 		ResourceType: kind,
 		ResourceName: resource,
@@ -136,6 +137,7 @@ func (b *Broker) SetConfig(t testing.TB, topic, name, value string) {
 		ResourceName: resource,
 		ConfigNames:  []string{name},
 	}}}
+
 	b.retry(t, "set "+name, func(ctx context.Context, client *kgo.Client) error {
 		altered, alterErr := alter.RequestWith(ctx, client)
 		resp, err := read.RequestWith(ctx, client)
@@ -177,6 +179,7 @@ func (b *Broker) Grant(t testing.TB, topic string, operations ...kmsg.ACLOperati
 			ResourcePatternType: acl.ResourcePatternType,
 			PermissionType:      acl.PermissionType,
 		}
+
 		b.retry(t, "create an ACL", func(ctx context.Context, client *kgo.Client) error {
 			_, createErr := create.RequestWith(ctx, client)
 			resp, err := read.RequestWith(ctx, client)
@@ -213,9 +216,11 @@ func (b *Broker) CompactCheckpoints(t testing.TB) {
 		b.Fake.Compact()
 		return
 	}
+
 	topic := b.Topic + checkpointSuffix
 	b.SetConfig(t, topic, "segment.ms", "1")
 	b.SetConfig(t, topic, "min.cleanable.dirty.ratio", "0.0")
+
 	// Each filler starts a new segment. The first filler disappears when compaction has passed it.
 	first := int64(-1)
 	b.retry(t, "compact the checkpoints", func(ctx context.Context, client *kgo.Client) error {
@@ -226,6 +231,7 @@ func (b *Broker) CompactCheckpoints(t testing.TB) {
 		if first < 0 {
 			first = filler.Offset
 		}
+
 		reader := b.client(t, kgo.ConsumePartitions(
 			map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().At(first)}}))
 		defer reader.Close()
@@ -242,10 +248,12 @@ func (b *Broker) ForgetProducers(t testing.TB) {
 	t.Helper()
 	b.SetConfig(t, "", "producer.id.expiration.ms", "1")
 	defer b.SetConfig(t, "", "producer.id.expiration.ms", "86400000")
+
 	req := kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{{Topic: b.Topic}}}
 	for p := range int32(Partitions) {
 		req.Topics[0].Partitions = append(req.Topics[0].Partitions, p)
 	}
+
 	b.retry(t, "expire the producers", func(ctx context.Context, client *kgo.Client) error {
 		resp, err := req.RequestWith(ctx, client)
 		for i := 0; err == nil && i < Partitions; i++ {

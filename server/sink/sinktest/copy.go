@@ -149,6 +149,7 @@ func (c *Copy) Apply(partition int, value []byte) error {
 	if err := json.Unmarshal(value, &e); err != nil {
 		return fmt.Errorf("%s: %w", value, err)
 	}
+
 	from := source{partition, e.Slot}
 	consistent := true
 	switch {
@@ -171,6 +172,7 @@ func (c *Copy) Apply(partition int, value []byte) error {
 			consistent = c.applyEdge(from, &e) || e.Repair
 		}
 	}
+
 	c.Kinds[e.Kind]++
 	if !consistent && c.Kinds["GAP"] == 0 && c.faults[from] == nil {
 		c.faults[from] = fmt.Errorf("%s: the event does not follow from the earlier ones", value)
@@ -194,6 +196,7 @@ func (c *Copy) applyEdge(from source, e *event) (consistent bool) {
 	key := EdgeKey{e.Src, e.Type, e.Dst}
 	old, existed := c.Edges[key]
 	c.Edges[key], c.edgeSource[key] = Edge{e.Time, e.Properties, e.Labels, e.ExpireAt}, from
+
 	matches := existed && slices.Equal(old.Labels, e.OldLabels)
 	switch e.Kind {
 	case "EDGE_ADDED":
@@ -201,6 +204,7 @@ func (c *Copy) applyEdge(from source, e *event) (consistent bool) {
 	case "EDGE_UPDATED":
 		return matches && old.Time == e.OldTime && maps.Equal(old.Properties, e.OldProperties)
 	}
+
 	delete(c.Edges, key)
 	if e.Expired {
 		c.Expired++

@@ -48,6 +48,7 @@ func (c *StreamConsumer) read(ctx context.Context, shard int) error {
 	if err != nil {
 		return err
 	}
+
 	for _, e := range entries {
 		generation, text, _ := strings.Cut(e.ID, "-")
 		number, _ := strconv.Atoi(text)
@@ -56,14 +57,17 @@ func (c *StreamConsumer) read(ctx context.Context, shard int) error {
 				return err
 			}
 		}
+
 		if number > 1 && c.last[shard] != fmt.Sprint(generation, "-", number-1) {
 			c.missed[generationOf(fmt.Sprint(e.Values["id"]))] = true
 		}
+
 		if err := c.Apply(0, entryJSON(e)); err != nil {
 			return err
 		}
 		c.last[shard] = e.ID
 	}
+
 	return nil
 }
 
@@ -86,6 +90,7 @@ func entryJSON(e redis.XMessage) []byte {
 			}
 		}
 	}
+
 	text, _ := json.Marshal(fields) // Apply rejects the empty result of a failure.
 	return text
 }

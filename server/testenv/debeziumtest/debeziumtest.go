@@ -76,17 +76,20 @@ func CaptureShards(t testing.TB, broker string, sources []Source, tables string,
 	if err != nil {
 		t.Fatalf("install Debezium: %v", err)
 	}
+
 	topic = "changes-" + rand.Text()
 	client, err := kgo.NewClient(kgo.SeedBrokers(broker), kgo.DisableClientMetrics())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer client.Close()
+
 	admin := kadm.NewClient(client)
 	if _, err := admin.CreateTopic(t.Context(), Partitions, 1, nil, topic); err != nil {
 		t.Fatal(err)
 	}
 	client.AddConsumeTopics(topic)
+
 	for _, source := range sources {
 		name := "db" + strings.ToLower(rand.Text()[:10])
 		settings := writeSettings(t, name, source, tables, topic, properties)
@@ -98,6 +101,7 @@ func CaptureShards(t testing.TB, broker string, sources []Source, tables string,
 			})
 		})
 	}
+
 	return topic
 }
 
@@ -107,6 +111,7 @@ func writeSettings(t testing.TB, name string, source Source, tables, topic strin
 	if source.Scheme == "postgres" {
 		connector = "postgresql.PostgresConnector"
 	}
+
 	host, port, _ := net.SplitHostPort(source.Addr)
 	return testenv.WriteFile(t, "connector.properties", strings.Join(append([]string{
 		"name=" + name, "topic.prefix=" + name, "connector.class=io.debezium.connector." + connector,
@@ -157,6 +162,7 @@ func start(t testing.TB, name, dir string, args []string, ready func() bool) {
 		t.Fatal(err)
 	}
 	defer log.Close()
+
 	cmd := exec.Command("sh", append([]string{"-c", testenv.Watchdog, dir}, args...)...)
 	cmd.Dir = dir
 	cmd.Stdout = log
@@ -169,11 +175,13 @@ func start(t testing.TB, name, dir string, args []string, ready func() bool) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	exited := make(chan struct{})
 	go func() {
 		_, _ = cmd.Process.Wait()
 		close(exited)
 	}()
+
 	t.Cleanup(func() {
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // The group includes the watchdog.
 		<-exited
@@ -182,6 +190,7 @@ func start(t testing.TB, name, dir string, args []string, ready func() bool) {
 			t.Logf("%s's log ends with:\n%s", name, testenv.LogTail(log.Name()))
 		}
 	})
+
 	for timeout := time.After(startTimeout); !ready(); {
 		select {
 		case <-exited:

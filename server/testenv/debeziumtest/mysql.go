@@ -36,6 +36,7 @@ func StartMySQL(t testing.TB) *MySQL {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	command := []string{
 		binary, "--no-defaults", "--innodb-redo-log-capacity=32M", "--innodb-buffer-pool-size=128M",
 		"--innodb-doublewrite=off", "--performance-schema=off", "--innodb-use-native-aio=off",
@@ -43,10 +44,12 @@ func StartMySQL(t testing.TB) *MySQL {
 	if os.Getuid() == 0 {
 		command = append(command, "--user=root")
 	}
+
 	version, err := exec.Command(binary, "--version").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// Initializing a data directory takes much longer than copying it.
 	home, err := testenv.Cached(fmt.Sprintf("mysql-%.8x", sha256.Sum256(version)), func(dir string) error {
 		return testenv.Run(dir, append(slices.Clone(command), "--initialize-insecure", "--datadir="+dir+"/data")...)
@@ -58,6 +61,7 @@ func StartMySQL(t testing.TB) *MySQL {
 	if err != nil {
 		t.Fatalf("initialize MySQL: %v", err)
 	}
+
 	s := &MySQL{Source: Source{
 		Scheme:   "mysql",
 		Addr:     freeport.Addr(),
@@ -66,12 +70,14 @@ func StartMySQL(t testing.TB) *MySQL {
 		Password: Password,
 	}}
 	s.DB = s.open(t)
+
 	setup := testenv.WriteFile(t, "init.sql", fmt.Sprintf(`CREATE DATABASE shop;
 CREATE USER app IDENTIFIED BY %[1]q, debezium IDENTIFIED BY %[1]q;
 GRANT SELECT ON shop.* TO app;
 GRANT REPLICATION CLIENT ON *.* TO app;
 GRANT SELECT, RELOAD, SHOW DATABASES, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO debezium;
 `, Password))
+
 	host, port, _ := net.SplitHostPort(s.Source.Addr)
 	start(t, "MySQL", dir, append(command, "--datadir="+dir+"/data", "--socket="+dir+"/socket", "--tmpdir="+dir,
 		"--bind-address="+host, "--port="+port, "--mysqlx=off", "--init-file="+setup, "--default-time-zone=+00:00",

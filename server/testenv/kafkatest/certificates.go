@@ -43,6 +43,7 @@ func issue(name string, ca *identity) (*identity, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	id := &identity{
 		key: key,
 		cert: &x509.Certificate{
@@ -58,6 +59,7 @@ func issue(name string, ca *identity) (*identity, error) {
 		ca.cert.BasicConstraintsValid = true
 		ca.cert.KeyUsage = x509.KeyUsageCertSign
 	}
+
 	certDER, certErr := x509.CreateCertificate(rand.Reader, id.cert, ca.cert, &key.PublicKey, ca.key)
 	keyDER, keyErr := x509.MarshalPKCS8PrivateKey(key)
 	id.certPEM = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certDER})

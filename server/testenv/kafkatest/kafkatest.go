@@ -65,10 +65,12 @@ func Start(t testing.TB) *Broker {
 func StartCluster(t testing.TB, n int) []*Broker {
 	t.Helper()
 	requirePrograms(t)
+
 	controllers := make([]string, n)
 	for i := range controllers {
 		controllers[i] = freeport.Addr()
 	}
+
 	brokers := make([]*Broker, n)
 	errs := make([]error, n)
 	var starting sync.WaitGroup
@@ -76,6 +78,7 @@ func StartCluster(t testing.TB, n int) []*Broker {
 		starting.Go(func() { brokers[i], errs[i] = start(i+1, controllers) })
 	}
 	starting.Wait()
+
 	for _, b := range brokers {
 		if b != nil {
 			t.Cleanup(func() { b.remove(t) })
@@ -177,6 +180,7 @@ func start(id int, controllers []string) (*Broker, error) {
 	if err != nil {
 		return nil, fmt.Errorf("install Kafka: %w", err)
 	}
+
 	dir, err := os.MkdirTemp("", "kafkatest")
 	if err != nil {
 		return nil, err
@@ -190,6 +194,7 @@ func start(id int, controllers []string) (*Broker, error) {
 		dir:        dir,
 		home:       home,
 	}
+
 	err = errors.Join(
 		os.CopyFS(filepath.Join(dir, "data"), os.DirFS(filepath.Join(home, "data"))),
 		setNodeID(dir, id), writeConfig(dir, b.Addr, b.SecureAddr, id, controllers), writeCertificates(dir))
@@ -244,6 +249,7 @@ func (b *Broker) run() error {
 		return err
 	}
 	defer log.Close()
+
 	args := testenv.JavaCommand(b.home, "kafka.Kafka", "server.properties")
 	cmd := exec.Command("sh", append([]string{"-c", testenv.Watchdog, b.dir}, args...)...)
 	cmd.Dir = b.dir
@@ -253,10 +259,12 @@ func (b *Broker) run() error {
 	if b.lifeline, err = cmd.StdinPipe(); err != nil {
 		return err
 	}
+
 	if err := cmd.Start(); err != nil {
 		return err
 	}
 	b.process = cmd.Process
+
 	if err := b.waitUntilReady(); err != nil {
 		b.Kill()
 		return fmt.Errorf("start Kafka: %w\n%s", err, b.LogTail())

@@ -61,6 +61,7 @@ func StartWith(t testing.TB, opts Options) *Server {
 	testenv.Program(t, "redis-server")
 	port := strconv.Itoa(freeport.Port())
 	s := &Server{Addr: net.JoinHostPort("127.0.0.1", port), Port: port, opts: opts}
+
 	if len(opts.Config) > 0 {
 		s.args = append(s.args, testenv.WriteFile(t, "redis.conf", strings.Join(opts.Config, "\n")+"\n"))
 	}
@@ -75,6 +76,7 @@ func StartWith(t testing.TB, opts Options) *Server {
 		s.args = append(s.args, "--cluster-enabled", "yes", "--cluster-port", s.busPort)
 	}
 	s.args = append(s.args, opts.Args...)
+
 	s.Process = testenv.NewProcess(t)
 	s.Start(t)
 	return s

@@ -84,16 +84,19 @@ func appendEntryKey(b []byte, g Nonce, k *cache.Key) []byte {
 	for shift := NonceBits - digitBits; shift >= 0; shift -= digitBits {
 		b = append(b, digits[g>>shift&(1<<digitBits-1)])
 	}
+
 	b = appendNumber(append(b, LetterOf(k.Kind)), uint64(k.Vertex.Type))
 	b = appendNumber(append(b, '.'), k.Vertex.ID)
 	if k.Kind == cache.KindRow {
 		return b
 	}
+
 	dir := byte('>')
 	if k.Dir == graph.In {
 		dir = '<'
 	}
 	b = appendNumber(append(b, dir), uint64(k.Type))
+
 	if k.Kind == cache.KindChunk {
 		b = appendNumber(append(b, '.'), k.Chunk)
 	}
@@ -179,6 +182,7 @@ func ParseEntryKey(text string) (g Nonce, k cache.Key, ok bool) {
 	if len(text) <= prefixSize {
 		return 0, k, false
 	}
+
 	k.Slot, g = SlotOfKey(text), Nonce(parseNumber(text[tagSize:prefixSize]))
 	switch text[prefixSize] {
 	case LetterRow:
@@ -188,6 +192,7 @@ func ParseEntryKey(text string) (g Nonce, k cache.Key, ok bool) {
 	case LetterChunk:
 		k.Kind = cache.KindChunk
 	}
+
 	vertex := text[prefixSize+1:]
 	list := ""
 	if i := strings.IndexAny(vertex, "<>"); i >= 0 {
@@ -196,9 +201,11 @@ func ParseEntryKey(text string) (g Nonce, k cache.Key, ok bool) {
 		}
 		vertex, list = vertex[:i], vertex[i+1:]
 	}
+
 	kind, id, _ := strings.Cut(vertex, ".")
 	edge, chunk, _ := strings.Cut(list, ".")
 	k.Vertex = graph.Vertex{Type: graph.VertexType(parseNumber(kind)), ID: parseNumber(id)}
 	k.Type, k.Chunk = graph.EdgeType(parseNumber(edge)), parseNumber(chunk)
+
 	return g, k, k.Kind != 0 && EntryKey(g, &k) == text
 }

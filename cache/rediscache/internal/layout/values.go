@@ -72,9 +72,11 @@ func DecodeEdge(b []byte) cache.Edge {
 func EncodeEntry(e *cache.Entry) string {
 	b := make([]byte, 0, WindowHeader+cache.ChunkBytes)
 	b = binary.BigEndian.AppendUint64(b, uint64(e.At.Position))
+
 	switch {
 	case e.Row != nil:
 		b = append(b, e.Row.Bytes...)
+
 	case e.Window != nil:
 		b = append(b, 0)
 		if e.Window.HasProps {
@@ -88,9 +90,11 @@ func EncodeEntry(e *cache.Entry) string {
 		for _, edge := range e.Window.Edges {
 			b = AppendEdge(b, edge)
 		}
+
 	default:
 		b = append(b, e.Chunk.Bits...)
 	}
+
 	return string(b)
 }
 
@@ -122,10 +126,12 @@ func (s *EntryDecoder) Decode(k cache.Kind, b []byte, n int) (e cache.Entry, err
 	if len(b) < NumberSize {
 		return e, corruptf("entry has invalid length %d", len(b))
 	}
+
 	e.At.Position = graph.Position(binary.BigEndian.Uint64(b))
 	if e.At.Position > cache.MaxPosition {
 		return e, corruptf("entry's change log position %d is out of range", e.At.Position)
 	}
+
 	switch k {
 	case cache.KindRow:
 		row := allocFrom(&s.rows, n)
@@ -134,17 +140,21 @@ func (s *EntryDecoder) Decode(k cache.Kind, b []byte, n int) (e cache.Entry, err
 			return e, corruptf("cached vertex counters %x are malformed", row.Bytes)
 		}
 		e.Row = row
+
 	case cache.KindWindow:
 		e.Window, err = decodeWindow(b)
+
 	case cache.KindChunk:
 		if len(b) != NumberSize+cache.ChunkBytes {
 			return e, corruptf("cached membership bitmap has invalid length %d", len(b))
 		}
 		e.Chunk = allocFrom(&s.chunks, n)
 		e.Chunk.Bits = b[NumberSize:]
+
 	default:
 		err = corruptf("unknown entry kind %d", k)
 	}
+
 	return e, err
 }
 
@@ -152,6 +162,7 @@ func decodeWindow(b []byte) (*cache.Window, error) {
 	if len(b) < WindowHeader || len(b) > maxWindowSize {
 		return nil, corruptf("cached edge list has invalid length %d", len(b))
 	}
+
 	flags := b[NumberSize]
 	size := len(b)
 	partial := flags&flagPartial != 0
@@ -159,12 +170,14 @@ func decodeWindow(b []byte) (*cache.Window, error) {
 	if flags > flagProps|flagPartial || truncated {
 		return nil, corruptf("cached edge list has invalid length %d or flags %#x", size, flags)
 	}
+
 	w := &cache.Window{HasProps: flags&flagProps != 0}
 	b = b[WindowHeader:]
 	if partial {
 		w.Total, w.Floor = binary.BigEndian.Uint64(b), DecodeEdge(b[NumberSize:])
 		b = b[partialHeaderSize:]
 	}
+
 	if len(b)%EdgeSize != 0 {
 		return nil, corruptf("cached edge list has invalid length %d or flags %#x", size, flags)
 	}
@@ -175,16 +188,19 @@ func decodeWindow(b []byte) (*cache.Window, error) {
 			return nil, corruptf("edge %d of a cached edge list is out of order", i)
 		}
 	}
+
 	n := uint64(len(w.Edges))
 	if !partial {
 		w.Total = n
 		return w, nil
 	}
+
 	if n >= w.Total || w.Total > cache.MaxPosition {
 		return nil, corruptf("partially cached list with %d cached edges has invalid total edge count %d", n, w.Total)
 	}
 	if n > 0 && w.Edges[0].Compare(w.Floor) < 0 {
 		return nil, corruptf("partially cached list has an edge older than the start of its cached range")
 	}
+
 	return w, nil
 }

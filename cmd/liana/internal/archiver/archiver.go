@@ -50,16 +50,19 @@ func (a *archiver) run(ctx context.Context, interval time.Duration, rounds chan 
 	for delay := time.Duration(0); ctx.Err() == nil; {
 		start := time.Now()
 		r := a.archive(ctx, delay)
+
 		select {
 		case <-rounds:
 		default:
 		}
 		rounds <- r
+
 		if r.err != nil {
 			delay = 0
 			_ = wait.Sleep(ctx, retries.NextBackOff())
 			continue
 		}
+
 		retries.Reset()
 		// After a long round, the next one starts at once.
 		delay = max(0, min(interval, 2*interval-time.Since(start)))
@@ -85,6 +88,7 @@ func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
 			Position:  p.Position,
 		})
 	}
+
 	var s backup.Segment
 	size := 0
 	err := cli.Receive(ctx, delay+stallTimeout, a.Client.ReadChangeLogs, req,
@@ -96,6 +100,7 @@ func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
 			if resp.ClusterId != a.last.ClusterID || e != a.epoch {
 				return a.resume(ctx, resp.ClusterId, e)
 			}
+
 			s.End = logPositions(resp.Positions)
 			s.FeatureLevel = resp.Level
 			s.Rows = append(s.Rows, resp.Rows...)
@@ -108,18 +113,21 @@ func (a *archiver) storeRound(ctx context.Context, delay time.Duration) error {
 					s.Parent = a.last.ID
 				}
 			}
+
 			for _, row := range resp.Rows {
 				size += len(row)
 			}
 			if size < segmentBytes {
 				return nil
 			}
+
 			size = 0
 			return a.store(ctx, &s, true)
 		})
 	if err != nil {
 		return err
 	}
+
 	return a.store(ctx, &s, false)
 }
 

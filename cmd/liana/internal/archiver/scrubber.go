@@ -41,16 +41,19 @@ func (s *scrubber) checkSegments(ctx context.Context, repo *backup.Repository, m
 	if err != nil {
 		return err
 	}
+
 	sizes, err := repo.SegmentSizes(ctx)
 	if err != nil {
 		return err
 	}
+
 	var unread backup.Chain
 	for _, info := range chain {
 		if size, ok := s.verified[info.ID]; !ok || size != sizes[info.ID] {
 			unread = append(unread, info)
 		}
 	}
+
 	return repo.ReadSegments(ctx, unread, func(segment *backup.Segment) error {
 		s.verified[segment.ID] = sizes[segment.ID]
 		return nil

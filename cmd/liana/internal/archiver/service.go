@@ -93,9 +93,11 @@ func (s *Service) Run(ctx context.Context) error {
 	defer workers.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	rounds := make(chan round, 1)
 	results := make(chan result, 1)
 	workers.Go(func() { s.newArchiver().run(ctx, s.cfg.ArchiveInterval, rounds) })
+
 	busy := false
 	for {
 		select {
@@ -105,6 +107,7 @@ func (s *Service) Run(ctx context.Context) error {
 			s.finish(r)
 			busy = false
 		}
+
 		err := s.update(ctx)
 		switch {
 		case ctx.Err() != nil:
@@ -115,6 +118,7 @@ func (s *Service) Run(ctx context.Context) error {
 			s.warn(err.Error())
 			continue
 		}
+
 		s.warn(s.problem())
 		if t := s.nextTask(); t != nil && !busy {
 			busy = true
@@ -127,15 +131,18 @@ func (s *Service) Run(ctx context.Context) error {
 func (s *Service) RunOnce(ctx context.Context) (start, end time.Time, err error) {
 	a := s.newArchiver()
 	s.round = a.archive(ctx, 0)
+
 	done := map[string]bool{}
 	for {
 		if err := s.update(ctx); err != nil {
 			return start, end, err
 		}
+
 		tasks := slices.DeleteFunc(s.dueTasks(), func(t task) bool { return done[t.name] })
 		if len(tasks) == 0 {
 			break
 		}
+
 		t := tasks[0]
 		_, isRetry := s.failures[t.name]
 		r := t.do(ctx)
@@ -145,6 +152,7 @@ func (s *Service) RunOnce(ctx context.Context) (start, end time.Time, err error)
 			s.round = a.archive(ctx, 0)
 		}
 	}
+
 	if problem := s.problem(); problem != "" {
 		return start, end, errors.New(problem)
 	}

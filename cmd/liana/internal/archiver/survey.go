@@ -54,14 +54,17 @@ func (s *Service) takeSurvey(ctx context.Context) (v survey, err error) {
 	repo := s.cfg.Repo
 	last := s.round.last
 	v.chain = s.round.chain
+
 	// No task may run for a superseded cluster. In particular, it must not prune the backups of the recovered one.
 	if err := repo.CheckEpoch(ctx, last.ClusterID, last.Epoch); err != nil {
 		return v, err
 	}
+
 	v.backups, err = LoadBackups(ctx, repo, last.ClusterID, nil)
 	if err != nil {
 		return v, err
 	}
+
 	chains, err := repo.Chains(ctx)
 	if err != nil {
 		return v, err
@@ -70,10 +73,12 @@ func (s *Service) takeSurvey(ctx context.Context) (v survey, err error) {
 	if err != nil {
 		return v, err
 	}
+
 	v.covered = slices.DeleteFunc(slices.Clone(v.backups), func(m *backup.Manifest) bool {
 		return m.Epoch != last.Epoch || !m.Follows(origin)
 	})
 	slices.SortStableFunc(v.covered, func(a, b *backup.Manifest) int { return cmp.Compare(a.Time(), b.Time()) })
+
 	for _, m := range v.covered {
 		if s.isVerified(m) {
 			v.base = m
@@ -83,16 +88,19 @@ func (s *Service) takeSurvey(ctx context.Context) (v survey, err error) {
 	if v.base != nil {
 		return v, nil
 	}
+
 	// The range ends before a gap. Times after the last segment are from before a clock reset.
 	for _, m := range slices.Backward(v.backups) {
 		if !s.isVerified(m) || m.Time() > last.Time {
 			continue
 		}
+
 		chain, _ := repo.ChainAfter(ctx, chains, m) // An unreadable chain adds nothing to the range.
 		v.start = m.Time()
 		v.end = max(m.Time(), min(chain.End(), last.Time))
 		break
 	}
+
 	return v, nil
 }
 
@@ -105,6 +113,7 @@ func LoadBackups(
 	if err != nil {
 		return nil, err
 	}
+
 	var backups []*backup.Manifest
 	for _, name := range names {
 		m, err := repo.Load(ctx, name)
@@ -119,6 +128,7 @@ func LoadBackups(
 			backups = append(backups, m)
 		}
 	}
+
 	return backups, nil
 }
 

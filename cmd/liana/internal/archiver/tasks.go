@@ -90,6 +90,7 @@ func (s *Service) dueTasks() []task {
 	case newest != v.base:
 		return []task{s.verify(newest)}
 	}
+
 	var due []task
 	if time.Since(s.scrubbed) >= surveyInterval {
 		due = append(due, s.scrub(v))
@@ -97,6 +98,7 @@ func (s *Service) dueTasks() []task {
 	if oldest := s.oldestRetained(); oldest != v.backups[0] {
 		due = append(due, s.prune(oldest))
 	}
+
 	changes := changesSince(v.base, s.round.last.End)
 	switch {
 	case s.round.last.Time-v.base.Time() >= s.cfg.BackupInterval.Microseconds():
@@ -104,6 +106,7 @@ func (s *Service) dueTasks() []task {
 	case changes >= s.cfg.MaxChanges:
 		due = append(due, s.backup(fmt.Sprintf("a restore would have to replay %d records", changes)))
 	}
+
 	return due
 }
 
@@ -156,16 +159,19 @@ func (c *Config) createBackup(ctx context.Context, repo *backup.Repository, full
 	if err != nil {
 		return err
 	}
+
 	if err := c.Verify(ctx, repo, m); err != nil {
 		// The blocks of repeated attempts must not fill the location. If this fails, the next prune removes them.
 		_, _ = repo.PruneCluster(ctx, m.ClusterID, math.MaxInt)
 		return fmt.Errorf("verification (for faults in the data, run `liana check --repair`): %w", err)
 	}
+
 	m.Verified = true
 	if err := repo.Commit(ctx, m); err != nil {
 		return err
 	}
 	c.Logf("backup %s is complete and verified", m.Name)
+
 	if _, err := c.Client.RecordBackup(ctx, &lianav1.RecordBackupRequest{}); err != nil {
 		c.Logf("warning: the cluster's last backup time was not updated: %v", err)
 	}

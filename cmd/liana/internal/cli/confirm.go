@@ -32,15 +32,18 @@ func (env *Env) Confirm(ctx context.Context, action string) error {
 	if !env.Asks() {
 		return nil
 	}
+
 	question := fmt.Sprintf("Do you want to %s? [y/N] ", auth.Redact(action))
 	if err := prompt(env.Stdin.(*os.File), question); err != nil {
 		return Usagef("cannot ask for confirmation: %v; add --yes to %s", err, action)
 	}
+
 	answers := make(chan string, 1)
 	go func() { // A read from a terminal cannot be canceled. After Ctrl-C, it ends with the process.
 		line, _ := bufio.NewReader(env.Stdin).ReadString('\n')
 		answers <- strings.ToLower(strings.TrimSpace(line))
 	}()
+
 	select {
 	case answer := <-answers:
 		if answer == "y" || answer == "yes" {

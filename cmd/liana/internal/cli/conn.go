@@ -76,6 +76,7 @@ func (c *Conn) dial() (*client.Conn, error) {
 		}
 		cfg.Addrs = append(cfg.Addrs, addr)
 	}
+
 	var err error
 	if cfg.APIKey, err = c.loadKey(); err != nil {
 		return nil, err
@@ -83,6 +84,7 @@ func (c *Conn) dial() (*client.Conn, error) {
 	if cfg.TLS, err = c.TLS.Config("--", "LIANA_"); err != nil {
 		return nil, err
 	}
+
 	conn, err := client.Dial(cfg)
 	if errors.Is(err, client.ErrInsecureAPIKey) {
 		return nil, Usagef("--addr: refusing to send the API key to remote host %s without TLS; add --ca FILE, "+

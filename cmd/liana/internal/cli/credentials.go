@@ -22,10 +22,12 @@ func (c *Conn) loadKey() (string, error) {
 	if path == "" {
 		return "", nil
 	}
+
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return "", Usagef("reading the API key: %v", err)
 	}
+
 	key := strings.TrimSpace(string(text))
 	if key == "" || strings.ContainsAny(key, " \t\r\n") {
 		return "", Usagef("API key file %s must contain exactly one key", path)
@@ -46,12 +48,14 @@ func (o *TLSOptions) Config(flag, env string) (*tls.Config, error) {
 	ca := cmp.Or(o.CAFile, os.Getenv(env+"CA"))
 	cert := cmp.Or(o.CertFile, os.Getenv(env+"CERT"))
 	certKey := cmp.Or(o.KeyFile, os.Getenv(env+"CERT_KEY"))
+
 	if o.KeyFile != "" && cert == "" {
 		return nil, Usagef("%[1]scert-key requires %[1]scert", flag)
 	}
 	if !o.Enabled && ca == "" && cert == "" {
 		return nil, nil
 	}
+
 	conf := &tls.Config{MinVersion: tls.VersionTLS12}
 	if ca != "" {
 		roots, err := auth.LoadCertPool(ca)
@@ -60,6 +64,7 @@ func (o *TLSOptions) Config(flag, env string) (*tls.Config, error) {
 		}
 		conf.RootCAs = roots
 	}
+
 	if cert != "" {
 		pair, err := tls.LoadX509KeyPair(cert, certKey)
 		if err != nil {
@@ -67,5 +72,6 @@ func (o *TLSOptions) Config(flag, env string) (*tls.Config, error) {
 		}
 		conf.Certificates = []tls.Certificate{pair}
 	}
+
 	return conf, nil
 }

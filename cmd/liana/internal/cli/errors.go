@@ -77,11 +77,13 @@ func (env *Env) PrintError(err error) {
 		env.Logf("error: %v", err)
 		return
 	}
+
 	message := st.Message()
 	if cause, ok := errors.AsType[*client.Error](err); ok {
 		message = strings.Replace(message, cause.Error(), cause.Message, 1) // The reason has its own line.
 	}
 	env.Logf("error: %s", statusPrefix.ReplaceAllString(message, ""))
+
 	info := ErrorInfo(err)
 	if info == nil {
 		env.Logf("  code: %s", st.Code())
@@ -93,6 +95,7 @@ func (env *Env) PrintError(err error) {
 			}
 		}
 	}
+
 	if hint := env.Conn.hint(st.Code(), st.Message(), info); hint != "" {
 		env.Logf("hint: %s", hint)
 	}

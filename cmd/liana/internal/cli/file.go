@@ -21,15 +21,18 @@ func WriteFileAtomic(name string, fill func(w io.Writer) error) (err error) {
 			_ = os.Remove(f.Name())
 		}
 	}()
+
 	if err := fill(f); err != nil {
 		return err
 	}
 	if err := errors.Join(f.Chmod(0o644), f.Sync(), f.Close()); err != nil {
 		return fmt.Errorf("writing %s: %w", name, err)
 	}
+
 	if err := os.Rename(f.Name(), name); err != nil {
 		return fmt.Errorf("writing %s: %w", name, err)
 	}
+
 	// The new name survives a power loss only after the directory is synced.
 	dir, err := os.Open(filepath.Dir(name))
 	if err == nil {

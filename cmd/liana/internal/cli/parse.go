@@ -53,17 +53,20 @@ func parseTime(name, text string, now time.Time) (int64, error) {
 	if text == "now" {
 		return now.UnixMicro(), nil
 	}
+
 	for _, layout := range []string{time.RFC3339Nano, time.DateOnly, "2006-01", "2006"} {
 		if t, err := time.Parse(layout, text); err == nil {
 			return t.UnixMicro(), nil
 		}
 	}
+
 	digits := strings.TrimRight(text, "abcdefghijklmnopqrstuvwxyz")
 	unit := text[len(digits):]
 	n, err := strconv.ParseInt(digits, 10, 64)
 	if err != nil {
 		return 0, Usagef("%s: want %s, got %q", name, timeFormats, text)
 	}
+
 	signed := digits[0] == '-' || digits[0] == '+'
 	scale, known := UnitMicros(unit, signed)
 	if !known {
@@ -73,10 +76,12 @@ func parseTime(name, text string, now time.Time) (int64, error) {
 		return 0, Usagef("%[1]s: %[2]d microseconds since 1970 is %[3]s, which is probably a mistake; "+
 			"add the unit that you mean: %[2]ds, %[2]dms or %[2]dus", name, n, FormatTime(n))
 	}
+
 	micros := n * scale
 	if micros/scale != n {
 		return 0, Usagef("%s: %q is out of range", name, text)
 	}
+
 	if signed && unit != "" {
 		micros += now.UnixMicro()
 	}

@@ -31,17 +31,20 @@ func (f *QuotaFlag) Set(text string) error {
 	if f.Quota != nil {
 		return errors.New("a write can have only one quota")
 	}
+
 	parts := quotaSyntax.FindStringSubmatch(text)
 	if parts == nil || !utf8.ValidString(text) {
 		return errors.New(
 			"want NAME=LIMIT/PERIOD, such as likes=100/1d or likes=100/1d+08:00; the units are s, m, h, d and w")
 	}
+
 	limit, err := ParseInt("LIMIT", parts[2])
 	if err != nil {
 		return err
 	}
 	periods, _ := strconv.ParseInt(parts[3], 10, 64) // The syntax guarantees a valid number and unit.
 	unit, _ := UnitMicros(parts[4], true)
+
 	offset := 0
 	if parts[5] != "" {
 		zone, err := time.Parse("-07:00", parts[5])
@@ -50,6 +53,7 @@ func (f *QuotaFlag) Set(text string) error {
 		}
 		_, offset = zone.Zone()
 	}
+
 	f.text = text
 	f.Quota = &lianav1.Quota{
 		Name:             parts[1],

@@ -20,12 +20,14 @@ func Receive[Req proto.Message, Resp any](ctx context.Context, stallTimeout time
 	if err := CheckUTF8(req); err != nil {
 		return err
 	}
+
 	ctx, watchdog, cancel := NewWatchdog(ctx, stallTimeout)
 	defer cancel()
 	stream, err := method(ctx, req)
 	if err != nil {
 		return err
 	}
+
 	for {
 		resp, err := stream.Recv()
 		switch {
@@ -36,6 +38,7 @@ func Receive[Req proto.Message, Resp any](ctx context.Context, stallTimeout time
 		case err != nil:
 			return err
 		}
+
 		watchdog.Pause()
 		if err := handle(resp); err != nil {
 			return err

@@ -28,6 +28,7 @@ func newAuthCommand(env *cli.Env) *cobra.Command {
 			return printCall(cmd.Context(), env, env.Auth().ListKeys, new(lianav1.ListKeysRequest), printKeys)
 		},
 	}
+
 	revoke := &cobra.Command{
 		Use:   "revoke ID",
 		Short: "Revoke an API key",
@@ -44,6 +45,7 @@ ID is a key ID from "liana auth list", or the key itself.`,
 			return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintf(w, "key %s revoked\n", id) })
 		},
 	}
+
 	return newGroup("auth", "Create, list and revoke API keys", newCreateKeyCommand(env), list, revoke)
 }
 
@@ -90,13 +92,16 @@ func createKey(ctx context.Context, env *cli.Env, req *lianav1.CreateKeyRequest)
 	if _, err := auth.ParseRole(req.Role); err != nil {
 		return cli.Usagef("--role: want read, write, backup or admin, got %q", req.Role)
 	}
+
 	// Call ListKeys first, so that no secret is printed if the server is down or the caller is not an admin.
 	if _, err := env.Auth().ListKeys(ctx, new(lianav1.ListKeysRequest)); err != nil {
 		return err
 	}
+
 	key, secret := auth.GenerateKey(auth.Key{})
 	req.Id = key.ID
 	req.SecretSha256 = key.Hash
+
 	out := &lianav1.CreateKeyResponse{
 		Secret: secret,
 		Key: &lianav1.ApiKey{
@@ -111,6 +116,7 @@ func createKey(ctx context.Context, env *cli.Env, req *lianav1.CreateKeyRequest)
 	if err := env.Out.Message(out, func(w io.Writer) { fmt.Fprintln(w, secret) }); err != nil {
 		return fmt.Errorf("no key was created, because it could not be printed: %w", err)
 	}
+
 	_, err := env.Auth().CreateKey(ctx, req)
 	switch status.Code(err) {
 	case codes.OK:

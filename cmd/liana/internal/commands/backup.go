@@ -93,6 +93,7 @@ func newBackupListCommand(env *cli.Env) *cobra.Command {
 				return err
 			}
 			defer repo.Close()
+
 			names, err := repo.Names(cmd.Context())
 			if err != nil {
 				return err
@@ -101,6 +102,7 @@ func newBackupListCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			infos := make([]backupInfo, 0, len(names))
 			for _, name := range names {
 				m, err := repo.Load(cmd.Context(), name)
@@ -111,14 +113,17 @@ func newBackupListCommand(env *cli.Env) *cobra.Command {
 					infos = append(infos, backupInfo{Name: name, Error: err.Error()})
 					continue
 				}
+
 				chain, err := repo.ChainAfter(cmd.Context(), chains, m)
 				if err != nil {
 					env.Logf("warning: the recoverable range of backup %s is unknown: %v", name, err)
 				}
+
 				info := newBackupInfo(m)
 				info.setRange(m, chain)
 				infos = append(infos, info)
 			}
+
 			return env.Out.Value(infos, func(w io.Writer) {
 				fmt.Fprintln(w, "BACKUP\tCLUSTER\tSHARDS\tROWS\tSIZE\tVERIFIED\tRECOVERABLE")
 				for _, i := range infos {

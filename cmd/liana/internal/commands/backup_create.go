@@ -114,6 +114,7 @@ func previousShards(ctx context.Context, repo *backup.Repository) ([]backup.Shar
 	if err != nil || len(names) == 0 {
 		return nil, err
 	}
+
 	m, err := repo.Load(ctx, names[len(names)-1])
 	if err == nil {
 		err = repo.CheckStored(ctx, m)
@@ -130,6 +131,7 @@ const keepAliveInterval = 15 * time.Second
 func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 	now := time.Now()
 	m := &backup.Manifest{Name: backup.NameAt(now), StartTime: now.UTC()}
+
 	start, err := s.client.BeginBackup(ctx, &lianav1.BeginBackupRequest{})
 	if err != nil {
 		return nil, err
@@ -138,6 +140,7 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 	if m.Epoch, err = epoch.Parse(start.GetEpoch()); err != nil {
 		return nil, err
 	}
+
 	keepAliveCtx, stop := context.WithCancel(ctx)
 	stopped := make(chan struct{})
 	go func() {
@@ -148,12 +151,14 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 			_ = wait.Sleep(keepAliveCtx, keepAliveInterval)
 		}
 	}()
+
 	defer func() {
 		stop()
 		<-stopped
 		_, _ = s.client.KeepBackup(context.WithoutCancel(ctx),
 			&lianav1.KeepBackupRequest{Backup: start.GetBackup(), Done: true})
 	}()
+
 	for _, sh := range start.GetShards() {
 		shard := backup.Shard{
 			ID:        sh.GetId(),
@@ -166,10 +171,12 @@ func (s *backupWriter) run(ctx context.Context) (*backup.Manifest, error) {
 		if err := cmp.Or(s.copyShard(ctx, w, start.GetBackup(), sh), w.Flush(ctx)); err != nil {
 			return nil, fmt.Errorf("shard %d: %w", sh.GetId(), err)
 		}
+
 		m.Shards = append(m.Shards, shard)
 		s.bytesWritten += w.WrittenBytes()
 		s.slotsDone += int(sh.GetLastSlot()-sh.GetFirstSlot()) + 1
 	}
+
 	return m, nil
 }
 
@@ -183,12 +190,14 @@ func (s *backupWriter) copyShard(
 		previous = s.previous[i]
 	}
 	known := s.repo.NewCursor(&previous)
+
 	var after []byte
 	for {
 		b, err := known.BlockAfter(ctx, after)
 		if err != nil {
 			return err
 		}
+
 		req := &lianav1.ReadBackupRequest{Backup: backupID, Shard: sh.GetId(), Node: sh.GetNode(), After: after}
 		if b != nil {
 			req.KnownChecksum = b.Digest[:]
@@ -197,6 +206,7 @@ func (s *backupWriter) copyShard(
 		if err != nil || resp.GetRows() == 0 {
 			return err
 		}
+
 		content := resp.GetContent()
 		if len(content) > 0 {
 			b = &backup.Block{
@@ -212,9 +222,11 @@ func (s *backupWriter) copyShard(
 			return errors.New("the server skipped a data block that should already be in the backup location, " +
 				"but the location has no matching block")
 		}
+
 		if err := w.Add(ctx, *b, content); err != nil {
 			return err
 		}
+
 		after = b.LastKey
 		s.updateProgress(sh, int(resp.GetBytes()), after)
 		if err := s.throttle.Wait(ctx, int(resp.GetBytes())); err != nil {

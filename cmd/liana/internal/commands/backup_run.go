@@ -82,11 +82,13 @@ func (o *backupRunOptions) run(cmd *cobra.Command, env *cli.Env, location string
 	if err := o.validate(); err != nil {
 		return err
 	}
+
 	repo, err := openRepository(cmd, env, location, backup.Append)
 	if err != nil {
 		return err
 	}
 	defer repo.Close()
+
 	env.UseBulkMode()
 	env.HideProgress = true
 	service := archiver.New(archiver.Config{
@@ -110,9 +112,11 @@ func (o *backupRunOptions) run(cmd *cobra.Command, env *cli.Env, location string
 			return unpacked.close()
 		},
 	})
+
 	if !o.once {
 		return service.Run(cmd.Context())
 	}
+
 	start, end, err := service.RunOnce(cmd.Context())
 	if err != nil {
 		return err

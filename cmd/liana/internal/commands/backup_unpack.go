@@ -59,6 +59,7 @@ func unpackBackup(
 			err = errors.Join(err, a.close())
 		}
 	}()
+
 	r := newBlockReader(env, m.Manifest)
 	defer r.bar.Clear()
 	for _, s := range m.Shards {
@@ -76,6 +77,7 @@ func unpackBackup(
 			return a, err
 		}
 	}
+
 	if err = a.DrainOutboxes(ctx); err == nil && m.chain != nil {
 		r.bar.Clear()
 		err = a.replay(ctx, env, repo, m)
@@ -83,10 +85,12 @@ func unpackBackup(
 	if err != nil {
 		return a, err
 	}
+
 	// The level in a manifest comes from one node's cluster map, which can lag behind the shards.
 	if a.level, err = a.FeatureLevel(); err != nil {
 		return a, err
 	}
+
 	r.bar.Clear()
 	env.Logf("checking the data of backup %s", m.Name)
 	// Tolerate faults that are lost string IDs. They cannot be repaired, so rejecting them would make

@@ -78,6 +78,7 @@ func openBackup(cmd *cobra.Command, env *cli.Env, args []string) (*backup.Reposi
 	if err != nil {
 		return nil, nil, err
 	}
+
 	name := ""
 	if len(args) > 1 {
 		name = args[1]
@@ -88,6 +89,7 @@ func openBackup(cmd *cobra.Command, env *cli.Env, args []string) (*backup.Reposi
 	} else {
 		name = names[len(names)-1]
 	}
+
 	m, err := repo.Load(cmd.Context(), name)
 	if err == nil {
 		err = checkLevel("backup "+name, m.FeatureLevel)

@@ -98,12 +98,14 @@ Gateways remember these entries across idle periods and their own restarts.`,
 					"check that Redis is reachable and has free memory, and that all storage nodes have --redis",
 					resp.GetHot())
 			}
+
 			return env.Out.Message(resp, func(w io.Writer) {
 				fmt.Fprintf(w, "%d of the %d hottest entries are in Redis\n", resp.GetWarm(), resp.GetHot())
 				printUnreachable(w, resp.GetUnreachableNodes())
 			})
 		},
 	}
+
 	cmd.Flags().Uint32Var(&limit, "limit", 1000, "number of most frequently read cache entries to include, up to 4096")
 	return cmd
 }
@@ -140,6 +142,7 @@ func printCacheStats(w io.Writer, resp *lianav1.GetCacheStatsResponse) {
 			values[k][i] = strconv.FormatFloat(f.GetValue(), 'f', -1, 64)
 		}
 	}
+
 	fmt.Fprintln(w, head)
 	for _, k := range order {
 		name := strings.TrimSuffix(k.name, "_total")
@@ -148,6 +151,7 @@ func printCacheStats(w io.Writer, resp *lianav1.GetCacheStatsResponse) {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\n", k.tier, name, strings.Join(values[k], "\t"))
 	}
+
 	printUnreachable(w, resp.GetUnreachableNodes())
 }
 
@@ -165,10 +169,12 @@ same hash slot (1/4096 of the cache).`,
 			if err != nil {
 				return err
 			}
+
 			resp, err := env.Cache().DropCached(cmd.Context(), &lianav1.DropCachedRequest{Vertex: v})
 			if err != nil {
 				return err
 			}
+
 			return env.Out.Message(resp, func(w io.Writer) {
 				fmt.Fprintln(w, "invalidated")
 				printUnreachable(w, resp.GetUnreachableNodes())

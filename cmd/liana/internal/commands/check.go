@@ -56,6 +56,7 @@ func newCheckCommand(env *cli.Env, checkOffline offlineChecker) *cobra.Command {
 	if checkOffline == nil {
 		checkOffline = checkDirectoryOffline
 	}
+
 	var dir string
 	var cluster, repair bool
 	cmd := &cobra.Command{
@@ -78,10 +79,12 @@ func newCheckCommand(env *cli.Env, checkOffline offlineChecker) *cobra.Command {
 			case offline && dir == "":
 				return cli.Usagef("--data-dir: must not be empty")
 			}
+
 			bar := env.NewProgress("lists")
 			report := func(r *lianav1.CheckResponse) {
 				bar.Update(r.GetLists(), cli.Fraction(r.GetLists(), r.GetListsTotal()))
 			}
+
 			var last *lianav1.CheckResponse
 			var err error
 			if offline {
@@ -94,9 +97,11 @@ func newCheckCommand(env *cli.Env, checkOffline offlineChecker) *cobra.Command {
 			if err != nil {
 				return &cli.ExitError{Code: exitNotChecked, Err: err}
 			}
+
 			return printCheck(env, last)
 		},
 	}
+
 	cmd.Flags().BoolVar(&cluster, "cluster", false, "check all nodes of the cluster")
 	cmd.Flags().BoolVar(&repair, "repair", false, "repair the inconsistencies that the check finds; implies --cluster")
 	cmd.Flags().StringVar(&dir, "data-dir", "", "check this data directory of a stopped node instead of a server")
@@ -129,6 +134,7 @@ func printCheck(env *cli.Env, last *lianav1.CheckResponse) error {
 		if omitted := last.GetFaults() - min(last.GetFaults(), uint64(len(last.GetFindings()))); omitted > 0 {
 			fmt.Fprintf(w, "... and %d more\n", omitted)
 		}
+
 		outcome := "clean"
 		if found := last.GetFaults() + last.GetRepairedFaults(); found > 0 {
 			outcome = cli.Plural(found, "fault")
@@ -138,6 +144,7 @@ func printCheck(env *cli.Env, last *lianav1.CheckResponse) error {
 		if n := last.GetRepairedFaults(); n > 0 {
 			outcome += fmt.Sprintf(", %d repaired, %d left", n, last.GetFaults())
 		}
+
 		if n := last.GetSkipped(); n > 0 {
 			fmt.Fprintf(w, "%s not verified: the data has queued updates, changed during the check, "+
 				"or is at least partly on another node\n", cli.Plural(n, "item"))
@@ -148,6 +155,7 @@ func printCheck(env *cli.Env, last *lianav1.CheckResponse) error {
 	if err != nil {
 		return &cli.ExitError{Code: exitNotChecked, Err: err}
 	}
+
 	if last.GetFaults() > 0 {
 		return &cli.ExitError{Code: exitFaults}
 	}

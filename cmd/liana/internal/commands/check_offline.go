@@ -26,10 +26,12 @@ func checkDirectoryOffline(
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, d.Close()) }()
+
 	if _, err := os.Stat(d.RecoveryMarkerPath()); !errors.Is(err, fs.ErrNotExist) {
 		return nil, cmp.Or(err,
 			errors.New("a log recovery was interrupted; run `lianad recover log` on this directory to finish it"))
 	}
+
 	state, err := pebblekv.Open(d.StatePath(), pebblekv.Options{
 		Profile:  pebblekv.State,
 		Merger:   graph.Merger(),
@@ -39,6 +41,7 @@ func checkDirectoryOffline(
 		return nil, fmt.Errorf("reading the state store: %w", err)
 	}
 	defer func() { err = errors.Join(err, state.Close()) }()
+
 	if err := checkStateNotLost(d, state); err != nil {
 		return nil, err
 	}
@@ -48,6 +51,7 @@ func checkDirectoryOffline(
 	} else if err != nil {
 		return nil, err
 	}
+
 	run := check.Offline
 	if unapplied > 0 {
 		run = check.OfflineRows
@@ -58,6 +62,7 @@ func checkDirectoryOffline(
 	if err != nil {
 		return nil, err
 	}
+
 	if unapplied > 0 && report.Faults == 0 {
 		return nil,
 			fmt.Errorf("the check is incomplete: the state store (%d lists, %d edges) has no faults, "+
@@ -66,6 +71,7 @@ func checkDirectoryOffline(
 				"then run `liana check`",
 				report.Lists, report.Edges, unapplied)
 	}
+
 	return &lianav1.CheckResponse{
 		Lists:      report.Lists,
 		Edges:      report.Edges,

@@ -37,11 +37,13 @@ func newResetClockCommand(env *cli.Env) *cobra.Command {
 			if err := env.Confirm(cmd.Context(), action); err != nil {
 				return err
 			}
+
 			req := &lianav1.ResetClockRequest{CallerTime: time.Now().UnixMicro()}
 			resp, err := env.Cluster().ResetClock(cmd.Context(), req)
 			if err != nil {
 				return err
 			}
+
 			return env.Out.Message(resp, func(w io.Writer) {
 				fmt.Fprintf(w, "the cluster time is %s\n", cli.FormatTime(resp.GetTime()))
 				if shards := resp.GetRewoundShards(); len(shards) > 0 {
@@ -50,6 +52,7 @@ func newResetClockCommand(env *cli.Env) *cobra.Command {
 			})
 		},
 	}
+
 	addYesFlag(cmd, env)
 	return cmd
 }

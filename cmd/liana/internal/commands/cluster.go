@@ -40,6 +40,7 @@ and the cluster then moves replicas to it.`,
 			if err != nil {
 				return err
 			}
+
 			var peers []string
 			for _, n := range resp.GetNodes() {
 				if n.GetPeerAddr() != "" && n.GetState() == "active" && slices.Contains(n.GetRoles(), "storage") {
@@ -49,6 +50,7 @@ and the cluster then moves replicas to it.`,
 			if len(peers) == 0 {
 				return errors.New("no active storage node has a peer address; restart the nodes with --peer-addr")
 			}
+
 			return env.Out.Message(resp, func(w io.Writer) {
 				fmt.Fprintf(w, "lianad start --data-dir NEW_DIRECTORY --join %s --grpc-addr ADDRESS "+
 					"--http-addr ADDRESS --resp-addr ADDRESS --peer-addr ADDRESS\n", strings.Join(peers, ","))
@@ -78,9 +80,11 @@ func newNodeCommand(env *cli.Env, use, short, long string,
 			if err != nil {
 				return err
 			}
+
 			if err := change(cmd.Context(), env.Cluster(), node); err != nil {
 				return err
 			}
+
 			if wait != nil {
 				return wait(cmd.Context(), env, node, before)
 			}
@@ -140,6 +144,7 @@ func awaitRemoved(ctx context.Context, env *cli.Env, node string, before *lianav
 		}
 		return env.Out.Message(before, func(w io.Writer) { fmt.Fprintln(w, message) })
 	}
+
 	return pollNode(ctx, env, node, "replicas rebuilt", message, func(resp *lianav1.GetClusterResponse) (bool, error) {
 		state := ""
 		for _, n := range resp.GetNodes() {
@@ -161,6 +166,7 @@ func pollNode(ctx context.Context, env *cli.Env, node, unit, message string,
 ) error {
 	bar := env.NewProgress(unit)
 	defer bar.Clear()
+
 	var total uint64
 	for {
 		resp, err := env.Cluster().GetCluster(ctx, new(lianav1.GetClusterRequest))
@@ -173,9 +179,11 @@ func pollNode(ctx context.Context, env *cli.Env, node, unit, message string,
 			bar.Clear()
 			return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintln(w, message) })
 		}
+
 		remaining := uint64(replicasOn(resp, node))
 		total = max(total, remaining)
 		bar.Update(total-remaining, cli.Fraction(total-remaining, total))
+
 		if err := wait.Sleep(ctx, nodePollInterval); err != nil {
 			return err
 		}
@@ -227,11 +235,13 @@ func newClusterReplicationCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return cli.Usagef("N: want 1, 3, 5 or 7, got %q", args[0])
 			}
+
 			req := &lianav1.SetReplicationRequest{Replicas: uint32(replicas)}
 			resp, err := env.Cluster().SetReplication(cmd.Context(), req)
 			if err != nil {
 				return err
 			}
+
 			return env.Out.Message(resp, func(w io.Writer) {
 				fmt.Fprintln(w, "replication updated; follow the progress with: liana cluster rebalance")
 			})
@@ -254,6 +264,7 @@ rebalances automatically, so interrupting this command does not stop it.`,
 			if err != nil {
 				return err
 			}
+
 			err = awaitDone(env, stream, "moves completed", func(resp *lianav1.RebalanceResponse) (uint64, float64) {
 				done := uint64(resp.GetMovesDone())
 				return done, cli.Fraction(done, done+uint64(resp.GetMovesLeft()))
@@ -264,6 +275,7 @@ rebalances automatically, so interrupting this command does not stop it.`,
 			return err
 		},
 	}
+
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the planned moves without waiting")
 	return cmd
 }
@@ -294,11 +306,13 @@ again to keep waiting.`,
 			if err != nil {
 				return cli.Usagef("SHARD: want a number that liana cluster status lists as a shard ID, got %q", args[0])
 			}
+
 			stream, err := env.Cluster().SplitShard(cmd.Context(),
 				&lianav1.SplitShardRequest{Shard: uint32(id), At: at})
 			if err != nil {
 				return err
 			}
+
 			updates := uint64(0)
 			reported := ""
 			return awaitDone(env, stream, "status updates", func(resp *lianav1.SplitShardResponse) (uint64, float64) {
@@ -311,6 +325,7 @@ again to keep waiting.`,
 			}, func(w io.Writer, resp *lianav1.SplitShardResponse) { fmt.Fprintln(w, resp.GetPhase()) })
 		},
 	}
+
 	cmd.Flags().Uint32Var(&at, "at", 0, "first hash slot of the new shard, 1 to 4095 (default: split the data in half)")
 	return cmd
 }

@@ -29,6 +29,7 @@ func newClusterStatusCommand(env *cli.Env) *cobra.Command {
 			if err := env.Out.Message(resp, func(w io.Writer) { printCluster(w, resp) }); err != nil {
 				return err
 			}
+
 			// The nodes cannot notice that all of their clocks are wrong.
 			if err := cli.CheckClock(cmd.Context(), env.Admin()); errors.Is(err, cli.ErrWrongClock) {
 				env.Logf("warning: %v", err)
@@ -42,6 +43,7 @@ func printCluster(w io.Writer, resp *lianav1.GetClusterResponse) {
 	fmt.Fprintf(w, "cluster\t%s\nreplication\t%d\nmap\tversion %d, feature level %d\n",
 		resp.GetClusterId(), resp.GetReplication(), resp.GetMapVersion(), resp.GetLevel())
 	printHealth(w, resp.GetHealth())
+
 	fmt.Fprintln(w, "NODE\tPEER\tGRPC\tROLES\tZONE\tSTATE\tREPLICAS\tLEADERS\tCLOCK")
 	for _, n := range resp.GetNodes() {
 		state := n.GetState()
@@ -52,6 +54,7 @@ func printCluster(w io.Writer, resp *lianav1.GetClusterResponse) {
 			strings.Join(n.GetRoles(), "+"), cmp.Or(n.GetZone(), "-"), state, formatReplicaCount(resp, n),
 			n.GetLeaders(), formatClockOffset(n))
 	}
+
 	fmt.Fprintln(w, "\nSHARD\tSLOTS\tLEADER\tREPLICAS")
 	for _, s := range resp.GetShards() {
 		name := fmt.Sprint(s.GetId())
@@ -63,10 +66,12 @@ func printCluster(w io.Writer, resp *lianav1.GetClusterResponse) {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n",
 			name, slots, shortNodeID(s.GetLeader(), "NONE"), strings.Join(describeReplicas(s), ", "))
 	}
+
 	printReadReplicas(w, resp)
 	if splits := resp.GetAutoSplits(); len(splits) > 0 {
 		fmt.Fprintf(w, "\nAUTOMATIC SPLITS\n%s\n", strings.Join(splits, "\n"))
 	}
+
 	printProblems(w, resp.GetHealth())
 	if len(resp.GetWarnings()) > 0 {
 		fmt.Fprintln(w)

@@ -77,6 +77,7 @@ func (f *incrFlags) request(cmd *cobra.Command, args []string) (*lianav1.IncrByR
 	if err != nil {
 		return nil, err
 	}
+
 	increment := &lianav1.Increment{Counter: counter, Delta: 1, Quota: f.quota.Quota}
 	if len(rest) > 1 {
 		return nil, cli.Usagef("DELTA: want one number, got %q", rest)
@@ -86,6 +87,7 @@ func (f *incrFlags) request(cmd *cobra.Command, args []string) (*lianav1.IncrByR
 			return nil, err
 		}
 	}
+
 	if cmd.Flags().Changed("min") {
 		increment.Min = &f.min
 	}
@@ -95,6 +97,7 @@ func (f *incrFlags) request(cmd *cobra.Command, args []string) (*lianav1.IncrByR
 	if increment.ExpireAt, err = parseExpiry(f.expireAt); err != nil {
 		return nil, err
 	}
+
 	return &lianav1.IncrByRequest{Increment: increment, RequestId: f.requestID, Token: f.token}, nil
 }
 
@@ -174,9 +177,11 @@ func newCounterGetCommand(env *cli.Env) *cobra.Command {
 				request.Counter = &lianav1.CounterRef{Vertex: vertex}
 				request.Metrics = args[1:]
 			}
+
 			return printCall(cmd.Context(), env, env.Counters().Get, request, printCounters)
 		},
 	}
+
 	flags.keyFlag.register(cmd)
 	flags.readFlags.register(cmd)
 	return cmd
@@ -212,6 +217,7 @@ func newCounterSetCommand(env *cli.Env) *cobra.Command {
 			if len(rest) != 1 {
 				return cli.Usagef("VALUE: want one number, got %q", rest)
 			}
+
 			request := &lianav1.SetCounterRequest{Counter: counter, Token: flags.token, RequestId: flags.requestID}
 			if request.Value, err = cli.ParseInt("VALUE", rest[0]); err != nil {
 				return err
@@ -219,6 +225,7 @@ func newCounterSetCommand(env *cli.Env) *cobra.Command {
 			if request.ExpireAt, err = parseExpiry(expireAt); err != nil {
 				return err
 			}
+
 			resp, err := env.Counters().Set(cmd.Context(), request)
 			if err != nil {
 				return err
@@ -226,6 +233,7 @@ func newCounterSetCommand(env *cli.Env) *cobra.Command {
 			return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintf(w, "TOKEN\n%s\n", resp.GetToken()) })
 		},
 	}
+
 	flags.register(cmd)
 	cmd.Flags().StringVar(&expireAt, "expire-at", "", "expiration time, such as +1d (default: never)")
 	return cmd
@@ -247,16 +255,19 @@ func newCounterDeleteCommand(env *cli.Env) *cobra.Command {
 			if len(rest) > 0 {
 				return cli.Usagef("unexpected arguments %q; want either VERTEX METRIC or --key KEY", rest)
 			}
+
 			resp, err := env.Counters().Delete(cmd.Context(),
 				&lianav1.DeleteCounterRequest{Counter: counter, Token: flags.token, RequestId: flags.requestID})
 			if err != nil {
 				return err
 			}
+
 			return env.Out.Message(resp, func(w io.Writer) {
 				fmt.Fprintf(w, "CHANGED\tTOKEN\n%s\t%s\n", yesNo(resp.GetChanged()), resp.GetToken())
 			})
 		},
 	}
+
 	flags.register(cmd)
 	return cmd
 }

@@ -42,8 +42,10 @@ func newCutoverTableCommand(env *cli.Env, scheme string) *cobra.Command {
     --columns src=user_id,dst=note_id,time=created_at --edge-type like --from user --to note`, scheme),
 		Args: cobra.MinimumNArgs(1),
 	}
+
 	addTableFlags(flags, cmd)
 	addAssumePrimaryFlag(flags, cmd)
+
 	configureCutover(env, cmd, func(ctx context.Context, urls []string) (migrate.LiveSource, error) {
 		if err := flags.Compile(time.Now()); err != nil {
 			return nil, err
@@ -64,6 +66,7 @@ func newCutoverRedisCommand(env *cli.Env) *cobra.Command {
 		Example: `  liana cutover redis redis://cache.example:6379/0 --set 'likes:{user}=user:like:note'`,
 		Args:    cobra.ExactArgs(1),
 	}
+
 	addRedisFlags(flags, cmd)
 	configureCutover(env, cmd, func(ctx context.Context, urls []string) (migrate.LiveSource, error) {
 		if err := flags.Compile(time.Now()); err != nil {
@@ -91,21 +94,25 @@ func configureCutover(
 		"which row to compare if the source repeats an edge: first or last")
 	flags.StringVar(&opts.Policy, "policy", "stop",
 		"what to do with an invalid row: stop (cancel the cutover) or skip (accept that Liana lacks it)")
+
 	cmd.Long = cutoverHelp
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := opts.Validate(); err != nil {
 			return err
 		}
+
 		start := time.Now()
 		source, err := open(cmd.Context(), args)
 		if err != nil {
 			return err
 		}
 		defer source.Close()
+
 		report, err := migrate.Cutover(cmd.Context(), source, migrationTarget(env), opts, env.Console)
 		if report == nil {
 			return err
 		}
+
 		return cmp.Or(err, env.Out.Value(report, func(w io.Writer) {
 			printVerifyReport(w, *report)
 			if err == nil {
@@ -127,6 +134,7 @@ func newCutoverStatusCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			list := []cli.ProtoJSON[*lianav1.Cutover]{}
 			for _, c := range resp.GetCutovers() {
 				list = append(list, cli.ProtoJSON[*lianav1.Cutover]{Msg: c})

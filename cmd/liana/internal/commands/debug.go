@@ -54,11 +54,13 @@ func runDebugBundle(ctx context.Context, env *cli.Env, path string, cpuSeconds u
 	if err := b.collect(ctx, env, cpuSeconds); err != nil {
 		return err
 	}
+
 	slices.Sort(b.missing)
 	missing := strings.Join(b.missing, "\n")
 	if missing != "" {
 		b.files["errors.txt"] = []byte(missing + "\n")
 	}
+
 	var err error
 	if path == "-" {
 		err = b.writeZip(env.Stdout)
@@ -68,6 +70,7 @@ func runDebugBundle(ctx context.Context, env *cli.Env, path string, cpuSeconds u
 	if err != nil {
 		return err
 	}
+
 	if missing != "" {
 		return fmt.Errorf("the bundle was written, but it lacks these parts:\n%s", missing)
 	}
@@ -90,6 +93,7 @@ const maxBundleCalls = 32
 func (b *bundle) collect(ctx context.Context, env *cli.Env, cpuSeconds uint32) error {
 	cluster, clusterErr := env.Cluster().GetCluster(ctx, &lianav1.GetClusterRequest{})
 	b.addMessage("cluster.json", cluster, clusterErr)
+
 	var calls errgroup.Group
 	calls.SetLimit(maxBundleCalls)
 	calls.Go(func() error {
@@ -99,6 +103,7 @@ func (b *bundle) collect(ctx context.Context, env *cli.Env, cpuSeconds uint32) e
 		b.addMessage("activity.json", activity, err)
 		return nil
 	})
+
 	if clusterErr != nil {
 		calls.Go(func() error { return b.addNode(ctx, env, "nodes/responding", "", cpuSeconds) })
 	}
@@ -107,6 +112,7 @@ func (b *bundle) collect(ctx context.Context, env *cli.Env, cpuSeconds uint32) e
 			calls.Go(func() error { return b.addNode(ctx, env, "nodes/"+n.GetId(), n.GetId(), cpuSeconds) })
 		}
 	}
+
 	if err := calls.Wait(); err != nil {
 		return err
 	}

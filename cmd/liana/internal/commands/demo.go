@@ -52,6 +52,7 @@ generates the same likes.`,
 			if err != nil {
 				return err
 			}
+
 			env.UseBulkMode()
 			source := &demoSource{likes: generateLikes(flags.seed, flags.likes), batch: flags.BatchSize}
 			opts := load.Options{
@@ -64,6 +65,7 @@ generates the same likes.`,
 			return runDemo(cmd.Context(), env, opts, source.likes)
 		},
 	}
+
 	addBatchFlags(&flags.BatchOptions, cmd)
 	flags.ackFlag.register(cmd)
 	cmd.Flags().Uint64Var(&flags.seed, "seed", 1, "random seed")
@@ -76,6 +78,7 @@ func runDemo(ctx context.Context, env *cli.Env, opts load.Options, likes []demoL
 	if err := migrate.CheckEdgeType(ctx, opts.Client, "user", "like", "note"); err != nil {
 		return err
 	}
+
 	result := pickDemoVertices(likes)
 	bar := env.NewProgress("likes")
 	opts.OnBatch = func(b *load.Batch, s load.Result) error {
@@ -87,12 +90,14 @@ func runDemo(ctx context.Context, env *cli.Env, opts load.Options, likes []demoL
 		bar.Update(result.Created+result.Existing, b.Fraction)
 		return nil
 	}
+
 	start := time.Now()
 	err := load.Run(ctx, opts)
 	bar.Clear()
 	if err != nil {
 		return err
 	}
+
 	result.Seconds = time.Since(start).Seconds()
 	return env.Out.Value(result, func(w io.Writer) { printDemoSuggestions(env, w, result) })
 }
@@ -113,11 +118,13 @@ func pickDemoVertices(likes []demoLike) *demoResult {
 			note = like.note
 		}
 	}
+
 	for _, like := range likes {
 		if like.note == note {
 			liker = like.user
 		}
 	}
+
 	return &demoResult{
 		Likes:       len(likes),
 		BusiestUser: fmt.Sprintf("user:%d", user),
@@ -131,6 +138,7 @@ func printDemoSuggestions(env *cli.Env, w io.Writer, r *demoResult) {
 	if env.Conn.Addr != cli.DefaultAddr {
 		addr = " --addr " + env.Conn.Addr
 	}
+
 	fmt.Fprintf(w, "Loaded %d likes in %.1f s (created %d, existing %d). Try:\n\n",
 		r.Likes, r.Seconds, r.Created, r.Existing)
 	for _, command := range []string{

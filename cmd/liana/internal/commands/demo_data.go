@@ -35,6 +35,7 @@ func generateLikes(seed uint64, limit int) []demoLike {
 	rng := rand.New(rand.NewPCG(seed, demoLikes))
 	users := newZipf(demoUsers, demoUserZipf, rng)
 	notes := newZipf(demoNotes, demoNoteZipf, rng)
+
 	likes := make([]demoLike, 0, demoLikes)
 	taken := make(map[[2]uint64]bool, demoLikes)
 	add := func(user, note uint64) {
@@ -43,6 +44,7 @@ func generateLikes(seed uint64, limit int) []demoLike {
 			likes = append(likes, demoLike{user: user, note: note})
 		}
 	}
+
 	for user := uint64(1); user <= demoUsers; user++ {
 		if user <= demoNotes {
 			add(user, uint64(notes.id[user-1]))
@@ -53,6 +55,7 @@ func generateLikes(seed uint64, limit int) []demoLike {
 	for len(likes) < demoLikes {
 		add(users.draw(rng), notes.draw(rng))
 	}
+
 	rng.Shuffle(len(likes), func(i, j int) { likes[i], likes[j] = likes[j], likes[i] })
 	for i, t := range demoTimes(rng) {
 		likes[i].time = t
@@ -107,6 +110,7 @@ func (s *demoSource) Next(context.Context) (*load.Batch, error) {
 	if n == 0 {
 		return nil, io.EOF
 	}
+
 	b := &load.Batch{Rows: uint64(n)}
 	for _, like := range s.likes[s.sent : s.sent+n] {
 		b.Mutations = append(b.Mutations, &lianav1.Mutation{
@@ -118,6 +122,7 @@ func (s *demoSource) Next(context.Context) (*load.Batch, error) {
 			Time:    like.time,
 		})
 	}
+
 	s.sent += n
 	b.Fraction = float64(s.sent) / float64(len(s.likes))
 	return b, nil

@@ -44,6 +44,7 @@ func newEdgeGetCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			resp, err := env.Graph().GetEdge(cmd.Context(),
 				&lianav1.GetEdgeRequest{Src: src, Type: args[1], Dst: dst, Consistency: flags.consistency})
 			if err != nil {
@@ -52,6 +53,7 @@ func newEdgeGetCommand(env *cli.Env) *cobra.Command {
 			return env.Out.Message(resp, func(w io.Writer) { new(edgeTable).print(w, resp.GetEdge()) })
 		},
 	}
+
 	flags.register(cmd)
 	return cmd
 }
@@ -76,6 +78,7 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			request := &lianav1.CountEdgesRequest{
 				Vertex:       vertex,
 				Type:         args[1],
@@ -84,6 +87,7 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 				Label:        label,
 				Consistency:  flags.consistency,
 			}
+
 			if cmd.Flags().Changed("limit") && !byLabel {
 				return cli.Usagef("--limit requires --by-label")
 			}
@@ -96,10 +100,12 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 			if request.Window, err = window.Window(time.Now()); err != nil {
 				return err
 			}
+
 			resp, err := env.Graph().CountEdges(cmd.Context(), request)
 			if err != nil {
 				return err
 			}
+
 			return env.Out.Message(resp, func(w io.Writer) {
 				if byLabel {
 					fmt.Fprintln(w, "LABEL\tCOUNT")
@@ -112,6 +118,7 @@ func newEdgeCountCommand(env *cli.Env) *cobra.Command {
 			})
 		},
 	}
+
 	flags.register(cmd)
 	addDirectionFlag(cmd, &in)
 	addNeighborTypeFlag(cmd, &neighborType)

@@ -38,6 +38,7 @@ func newEdgeHasCommand(env *cli.Env) *cobra.Command {
 			return printHasEdges(cmd.Context(), env, &hasQuery{src, args[1], dsts, flags.consistency})
 		},
 	}
+
 	flags.register(cmd)
 	return cmd
 }
@@ -56,6 +57,7 @@ func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
 		}
 		return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintln(w, yesNo(resp.GetExists())) })
 	}
+
 	many := &lianav1.HasEdgesResponse{Exists: make([]bool, len(m.dsts))}
 	var types []string
 	for _, dst := range m.dsts {
@@ -66,6 +68,7 @@ func printHasEdges(ctx context.Context, env *cli.Env, m *hasQuery) error {
 			}
 		}
 	}
+
 	return env.Out.Message(many, func(w io.Writer) {
 		fmt.Fprintln(w, "DST\tEXISTS")
 		for i, exists := range many.GetExists() {
@@ -87,6 +90,7 @@ func (m *hasQuery) readType(ctx context.Context, env *cli.Env, dstType string, o
 	if out.Token != "" {
 		request.Consistency = &lianav1.Consistency{Level: m.consistency.GetLevel(), Token: out.Token}
 	}
+
 	var indexes []int
 	for i, dst := range m.dsts {
 		if dst.Type == dstType {
@@ -94,10 +98,12 @@ func (m *hasQuery) readType(ctx context.Context, env *cli.Env, dstType string, o
 			request.DstIds = append(request.DstIds, dst.Id)
 		}
 	}
+
 	resp, err := env.Graph().HasEdges(ctx, request)
 	if err := cmp.Or(err, checkResults(len(resp.GetExists()), len(indexes))); err != nil {
 		return err
 	}
+
 	for j, i := range indexes {
 		out.Exists[i] = resp.GetExists()[j]
 	}

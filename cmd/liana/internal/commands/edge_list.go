@@ -35,6 +35,7 @@ func (f *listFlags) register(cmd *cobra.Command) {
 	addNeighborTypeFlag(cmd, &f.neighborType)
 	addLabelFilterFlag(cmd, &f.label)
 	addWindowFlags(cmd, &f.window)
+
 	cmd.Flags().BoolVar(&f.oldest, "oldest", false, "oldest first (default: newest first)")
 	cmd.Flags().BoolVar(&f.byID, "by-id", false,
 		"sort by the ID of the vertex at the other end of each edge instead of by time")
@@ -43,6 +44,7 @@ func (f *listFlags) register(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&f.all, "all", false, "list all edges")
 	cmd.Flags().Uint64Var(&f.skip, "skip", 0, "number of edges to skip")
 	cmd.Flags().StringVar(&f.pageToken, "page-token", "", "continue from the next_page_token of an earlier page")
+
 	cmd.MarkFlagsMutuallyExclusive("limit", "all")
 	cmd.MarkFlagsMutuallyExclusive("skip", "page-token")
 	cmd.MarkFlagsMutuallyExclusive("oldest", "by-id")
@@ -62,6 +64,7 @@ func (f *listFlags) request(args []string) (*lianav1.ListEdgesRequest, error) {
 	if f.descending && !f.byID {
 		return nil, cli.Usagef("--descending requires --by-id; to reverse the time order, use --oldest")
 	}
+
 	request := &lianav1.ListEdgesRequest{
 		Vertex:       vertex,
 		Type:         args[1],
@@ -106,6 +109,7 @@ func newEdgeListCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			limit := flags.limit
 			if flags.all {
 				limit = -1
@@ -113,6 +117,7 @@ func newEdgeListCommand(env *cli.Env) *cobra.Command {
 			return listEdges(cmd.Context(), env, request, limit)
 		},
 	}
+
 	flags.register(cmd)
 	return cmd
 }
@@ -126,6 +131,7 @@ func listEdges(ctx context.Context, env *cli.Env, request *lianav1.ListEdgesRequ
 		if left := limit - int64(pages.printed); limit >= 0 && left < maxPageSize {
 			request.PageSize = int32(left)
 		}
+
 		resp, err := env.Graph().ListEdges(ctx, request)
 		if err != nil {
 			return err
@@ -133,6 +139,7 @@ func listEdges(ctx context.Context, env *cli.Env, request *lianav1.ListEdgesRequ
 		if err := pages.page(resp.GetEdges()); err != nil {
 			return err
 		}
+
 		next := resp.GetNextPageToken()
 		if next == "" || int64(pages.printed) == limit {
 			if next != "" && !env.Out.JSON {
@@ -140,6 +147,7 @@ func listEdges(ctx context.Context, env *cli.Env, request *lianav1.ListEdgesRequ
 			}
 			return pages.end(next, resp.GetToken())
 		}
+
 		request.PageToken = next
 		request.Skip = 0
 	}
@@ -160,6 +168,7 @@ func (p *edgePagePrinter) page(edges []*lianav1.Edge) error {
 			p.printed += len(edges)
 		})
 	}
+
 	var text bytes.Buffer
 	for _, e := range edges {
 		if p.printed == 0 {
@@ -174,6 +183,7 @@ func (p *edgePagePrinter) page(edges []*lianav1.Edge) error {
 		text.Write(edge)
 		p.printed++
 	}
+
 	if _, err := p.W.Write(text.Bytes()); err != nil {
 		return fmt.Errorf("writing output: %w", err)
 	}

@@ -33,6 +33,7 @@ type edgeWrite struct {
 func (w *edgeWrite) register(cmd *cobra.Command) {
 	cmd.Args = cobra.ExactArgs(3)
 	cmd.PreRunE = w.parse
+
 	w.ackFlag.register(cmd)
 	w.writeFlags.register(cmd)
 	cmd.Flags().BoolVar(&w.count, "return-count", false,
@@ -41,11 +42,13 @@ func (w *edgeWrite) register(cmd *cobra.Command) {
 	addAllow1970Flag(&w.allow1970, cmd)
 	cmd.Flags().StringArrayVar(&w.labels, "label", nil,
 		`label of the edge; a comma is part of the label, so repeat the flag to give several ("labels: many" only)`)
+
 	const reversed = "; an inverse name or TYPE:in checks from DST to SRC; may be repeated"
 	cmd.Flags().Func("if-exists", "fail unless an edge of this `type` leads from SRC to DST"+reversed,
 		func(text string) error { return w.addCondition(text, false) })
 	cmd.Flags().Func("if-absent", "fail if an edge of this `type` leads from SRC to DST"+reversed,
 		func(text string) error { return w.addCondition(text, true) })
+
 	if cmd.Name() != "toggle" { // A type with conflicts.by_time rejects toggles.
 		cmd.Flags().BoolVar(&w.allowOld, "allow-old", false,
 			"accept a --time that is older than the type's conflicts.by_time period; use it only to load history")
@@ -79,10 +82,12 @@ func (w *edgeWrite) parse(_ *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+
 	w.edge = &lianav1.Edge{Src: src, Type: args[1], Dst: dst, Labels: w.labels}
 	if w.edge.ExpireAt, err = parseExpiry(w.expireAt); err != nil {
 		return err
 	}
+
 	// The server resolves "now", so that a retry with the same request ID has the same arguments.
 	if w.time != "" && w.time != "now" {
 		if w.edge.Time, err = cli.ParseEdgeTime("--time", w.time, time.Now()); err != nil {
@@ -92,9 +97,11 @@ func (w *edgeWrite) parse(_ *cobra.Command, args []string) error {
 	if err := cli.Reject1970("--time", w.edge.Time, w.allow1970); err != nil {
 		return err
 	}
+
 	if w.edge.Properties, err = cli.ParseProperties(w.properties); err != nil {
 		return err
 	}
+
 	if w.wait, err = w.ackFlag.wait(); err != nil {
 		return err
 	}
@@ -163,12 +170,14 @@ declares "conflicts". If the type declares "labels: many", an existing edge gain
 			if err != nil {
 				return err
 			}
+
 			if upsert {
 				return w.print(env, resp, "CHANGED\tCREATED", yesNo(resp.Changed)+"\t"+yesNo(resp.Created), resp.Count)
 			}
 			return w.print(env, resp, "CHANGED", yesNo(resp.Changed), resp.Count)
 		},
 	}
+
 	w.register(cmd)
 	w.registerContent(cmd)
 	w.registerQuota(cmd)
@@ -202,6 +211,7 @@ labels are removed.`,
 			return w.print(env, resp, "CHANGED", yesNo(resp.Changed), resp.Count)
 		},
 	}
+
 	w.register(cmd)
 	w.registerContent(cmd)
 	return cmd
@@ -238,6 +248,7 @@ other label remains. --time requires a type that declares conflicts.by_time.`,
 			return w.print(env, resp, "CHANGED", yesNo(resp.Changed), resp.Count)
 		},
 	}
+
 	w.register(cmd)
 	return cmd
 }

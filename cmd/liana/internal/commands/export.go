@@ -62,6 +62,7 @@ func parseFilter(cmd *cobra.Command, env *cli.Env) (f export.Filter, err error) 
 	if !flag.Changed {
 		return f, nil
 	}
+
 	schema, err := cli.FetchSchema(cmd.Context(), env.Admin())
 	if err != nil {
 		return f, err
@@ -70,6 +71,7 @@ func parseFilter(cmd *cobra.Command, env *cli.Env) (f export.Filter, err error) 
 	if !ok {
 		return f, cli.Usagef("--%s: the schema has no vertex type %q; see `liana schema get`", flag.Name, vertexType)
 	}
+
 	f.VertexTypes = []string{vertexType}
 	if f.Vertex != nil {
 		if f.Vertex.Id, err = cli.CanonicalID(f.Vertex.Id, schema.StringIDs(t)); err != nil {
@@ -209,6 +211,7 @@ func runExport(env *cli.Env, flags *exportFlags, unit string, write func(w io.Wr
 	if err := flags.resolveFormat(); err != nil {
 		return err
 	}
+
 	if flags.file == "" {
 		n, err := write(env.Stdout)
 		if err == nil && !env.Out.JSON {
@@ -216,6 +219,7 @@ func runExport(env *cli.Env, flags *exportFlags, unit string, write func(w io.Wr
 		}
 		return err
 	}
+
 	var n uint64
 	err := cli.WriteFileAtomic(flags.file, func(w io.Writer) (err error) {
 		n, err = write(w)
@@ -224,6 +228,7 @@ func runExport(env *cli.Env, flags *exportFlags, unit string, write func(w io.Wr
 	if err != nil {
 		return err
 	}
+
 	return env.Out.Value(map[string]any{unit + "s": n, "file": flags.file}, func(w io.Writer) {
 		fmt.Fprintf(w, "%s exported to %s\n", cli.Plural(n, unit), flags.file)
 	})

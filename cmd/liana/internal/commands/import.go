@@ -27,6 +27,7 @@ func configureImport(
 	ack.register(cmd)
 	addYesFlag(cmd, env)
 	addBatchFlags(&f.BatchOptions, cmd)
+
 	flags := cmd.Flags()
 	flags.StringVar(&f.Policy, "policy", "stop",
 		"what to do with an invalid row: stop (end the import) or skip (report the row and continue)")
@@ -48,6 +49,7 @@ func configureImport(
 	}
 	dryRun := flags.Bool("dry-run", false, "show how the first 10 rows are interpreted, and import nothing")
 	flags.BoolVar(&f.NoResume, "no-resume", false, "ignore the progress file and start from the beginning")
+
 	if cmd.Args == nil {
 		cmd.Args = cobra.ExactArgs(1)
 	}
@@ -62,11 +64,13 @@ func configureImport(
 		if args[0] == "-" && f.ProgressFile != "" {
 			return cli.Usagef("--progress-file: an import from standard input cannot be resumed; import a file instead")
 		}
+
 		src, err := open(cmd.Context(), args)
 		if err != nil {
 			return err
 		}
 		defer src.Close()
+
 		if *dryRun {
 			return previewImport(cmd.Context(), env, src, f)
 		}
@@ -114,6 +118,7 @@ func previewImport(ctx context.Context, env *cli.Env, source migrate.Source, opt
 	if err != nil {
 		return err
 	}
+
 	err = env.Out.Value(preview, func(w io.Writer) {
 		if preview.Format != "" {
 			fmt.Fprintf(w, "format: %s\n", cli.Escape(preview.Format))
@@ -123,6 +128,7 @@ func previewImport(ctx context.Context, env *cli.Env, source migrate.Source, opt
 		}
 		fmt.Fprintln(w, "dry run: nothing was imported")
 	})
+
 	if err == nil && slices.ContainsFunc(preview.Rows,
 		func(row migrate.PreviewRow) bool { return row.Rejected != "" }) {
 		return &cli.ExitError{Code: exitPartial}

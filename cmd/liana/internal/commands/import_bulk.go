@@ -80,11 +80,13 @@ accepts writes again. Online imports are not affected.`,
 			if err != nil {
 				return err
 			}
+
 			if s.Active {
 				action := fmt.Sprintf("abort the bulk load and delete the %s edges that it has uploaded", s.Type)
 				if err := env.Confirm(cmd.Context(), action); err != nil {
 					return err
 				}
+
 				id := &lianav1.UploadId{Kind: lianav1.UploadKind_UPLOAD_BULK_LOAD, Id: s.id}
 				if err := (upload.Upload{Client: env.Uploads(), ID: id}).Abort(cmd.Context()); err != nil {
 					return err
@@ -92,9 +94,11 @@ accepts writes again. Online imports are not affected.`,
 				s.Active = false
 				s.Phase = "aborted"
 			}
+
 			return env.Out.Value(s, s.print)
 		},
 	}
+
 	addYesFlag(cmd, env)
 	return cmd
 }

@@ -27,6 +27,7 @@ type debeziumFlags struct {
 func (f *debeziumFlags) register(cmd *cobra.Command) {
 	addTableFlags(&f.table, cmd)
 	addAssumePrimaryFlag(&f.table, cmd)
+
 	flags := cmd.Flags()
 	flags.StringSliceVar(&f.Kafka.Brokers, "brokers", nil, "Kafka brokers, as host:port,host:port")
 	flags.StringVar(&f.Kafka.Topic, "topic", "", "topic with the table's change events, such as db1.shop.likes")
@@ -41,6 +42,7 @@ func (f *debeziumFlags) register(cmd *cobra.Command) {
 	flags.BoolVar(&f.UntilCaughtUp, "until-caught-up", false,
 		"apply all events in the topic, compare all edges with the table, and exit with code 0 if none differ")
 	flags.StringVar(&f.MetricsAddr, "metrics-addr", "", "serve Prometheus metrics at /metrics on this host:port")
+
 	flags.BoolVar(&f.tls.Enabled, "kafka-tls", false, "use TLS for Kafka, with the system's CA certificates")
 	flags.StringVar(&f.tls.CAFile, "kafka-ca", "", "use TLS for Kafka, with the CA in this PEM file")
 	flags.StringVar(&f.tls.CertFile, "kafka-cert", "", "PEM file with a client certificate for Kafka")
@@ -58,6 +60,7 @@ func (f *debeziumFlags) compile() (err error) {
 	if k.Password, err = f.sasl.Password("LIANA_KAFKA_PASSWORD"); err != nil {
 		return err
 	}
+
 	mechanisms := []string{kafkasink.Plain, kafkasink.ScramSHA256, kafkasink.ScramSHA512}
 	switch {
 	case len(k.Brokers) == 0 || k.Topic == "":
@@ -76,6 +79,7 @@ func (f *debeziumFlags) compile() (err error) {
 	case f.duplicates != "first" && f.duplicates != "last":
 		return cli.Usagef("--duplicates: want first or last, got %q", f.duplicates)
 	}
+
 	f.Group = cmp.Or(f.Group, "liana."+k.Topic+"."+f.table.Mapping.Type)
 	k.TLS, err = f.tls.Config("--kafka-", "LIANA_KAFKA_")
 	return cmp.Or(err, f.table.Compile(time.Now()))

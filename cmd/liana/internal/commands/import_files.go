@@ -36,6 +36,7 @@ func addFileFlags(f *migrate.FileOptions, cmd *cobra.Command, roles string) (fin
 			"COLUMN is a number starting at 1")
 	flags.BoolVar(&f.Gzip, "gzip", false, "require gzip input (default: detect gzip, bzip2 and zstd)")
 	addAllowDamagedFlag(&f.AllowDamaged, cmd)
+
 	return func() {
 		if flags.Changed("header") {
 			f.Header = header
@@ -99,12 +100,14 @@ func newImportEdgesCommand(env *cli.Env) *cobra.Command {
   liana import edges events.jsonl --edge-type like --from user --to note \
     --columns src=actor.id,dst=post.id,time_ms=at,prop:device=client --policy skip --rejects bad.csv`,
 	}
+
 	addMappingFlags(&opts.Mapping, cmd)
 	finish := addFileFlags(&opts.FileOptions, cmd, migrate.FileColumnRoles)
 	cmd.Flags().StringVar(&opts.DefaultTime, "default-time", "",
 		"time for rows that have none (default: reject a NULL time, "+
 			"and use the current time if there is no time column)")
 	addAllow1970Flag(&opts.Allow1970, cmd)
+
 	configureImport(env, cmd, "FILE", func(_ context.Context, args []string) (migrate.Source, error) {
 		name := args[0]
 		finish()

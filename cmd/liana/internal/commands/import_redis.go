@@ -12,6 +12,7 @@ import (
 
 func addRedisFlags(f *migrate.RedisOptions, cmd *cobra.Command) {
 	addPasswordFlag(&f.Credentials, cmd)
+
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.Sets, "set", nil,
 		"Redis sets to read as edges, given as PATTERN=FROM:TYPE:TO[:LABEL], such as 'likes:{user}=user:like:note'")
@@ -27,6 +28,7 @@ func addRedisFlags(f *migrate.RedisOptions, cmd *cobra.Command) {
 	flags.StringArrayVar(&f.Counters, "counter", nil,
 		"Redis strings to read as counters of a vertex ('views:{note}=note:views') or as counters named by their "+
 			"key ('quota:*')")
+
 	flags.StringVar(&f.ScoreUnit, "score", "s",
 		"unit of the timestamps in Redis sorted set scores and hash values: s, ms, us, or none (not timestamps)")
 	flags.StringVar(&f.DefaultTime, "default-time", "1970-01-02",

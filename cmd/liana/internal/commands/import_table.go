@@ -14,6 +14,7 @@ import (
 func addTableFlags(f *migrate.TableOptions, cmd *cobra.Command) {
 	addPasswordFlag(&f.Credentials, cmd)
 	addMappingFlags(&f.Mapping, cmd)
+
 	flags := cmd.Flags()
 	flags.StringVar(&f.Table, "table", "",
 		"table or view, such as likes or shop.likes, or a pattern for its shards, such as 'part_*.likes_[0-9]*'")
@@ -24,6 +25,7 @@ func addTableFlags(f *migrate.TableOptions, cmd *cobra.Command) {
 			"the primary key or another unique key)")
 	flags.StringSliceVar(&f.Columns, "columns", nil,
 		"comma-separated ROLE=COLUMN pairs, such as src=user_id,dst=note_id; the roles are "+migrate.TableColumnRoles)
+
 	flags.StringVar(&f.TimeZone, "time-zone", "",
 		"time zone to assume for date columns that do not store one, such as +05:30 (default: the database server's)")
 	flags.StringVar(&f.DefaultTime, "default-time", "1970-01-02",

@@ -27,6 +27,7 @@ func newRankingListCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			names := []string{}
 			for _, def := range schema.Rankings() {
 				names = append(names, def.Name)
@@ -53,10 +54,12 @@ by ID. The result is exact, but up to 10 seconds old.`,
 			if limit == 0 {
 				return cli.Usagef("--limit: want 1 to 1000, got 0")
 			}
+
 			req := &lianav1.GetRankingRequest{Name: args[0], Limit: limit}
 			return printCall(cmd.Context(), env, env.Graph().GetRanking, req, printRanking)
 		},
 	}
+
 	cmd.Flags().Uint32Var(&limit, "limit", 100, "maximum number of vertices to list, up to 1000")
 	return cmd
 }

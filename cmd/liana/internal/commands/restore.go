@@ -70,6 +70,7 @@ func newRestoreCommand(env *cli.Env) *cobra.Command {
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd, env, args) },
 	}
+
 	addTempDirFlag(cmd, &f.tempDir)
 	cmd.Flags().StringVar(&f.toTime, "to-time", "",
 		"restore the state as of this `TIME`, such as 2026-12-17T09:30:00Z, -15m or latest")
@@ -86,6 +87,7 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 	if err := env.RequireConfirmation(cmd.Context(), action); err != nil {
 		return err
 	}
+
 	env.UseBulkMode()
 	ctx := cmd.Context()
 	repo, m, err := openBackup(cmd, env, args)
@@ -93,6 +95,7 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 		return err
 	}
 	defer repo.Close()
+
 	point, err := f.choosePoint(cmd, env, repo, m, args)
 	if err != nil {
 		return err
@@ -102,16 +105,19 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 			return err
 		}
 	}
+
 	env.Logf("restoring the state of %s", cli.FormatTime(point.time))
 	a, err := unpackBackup(ctx, env, repo, point, f.tempDir)
 	if err != nil {
 		return fmt.Errorf("backup %s cannot be restored, nothing was changed: %w", point.Name, err)
 	}
+
 	env.Logf("uploading the data to the cluster")
 	plan, err := runRestore(ctx, env, a, f.skipSpaceCheck)
 	if err := errors.Join(err, a.close()); err != nil {
 		return err
 	}
+
 	env.Logf("a backup has no API keys; on a new cluster, create them again and start the backup service")
 	info := restoreInfo{
 		backupInfo:    newBackupInfo(point.Manifest),
@@ -132,11 +138,13 @@ func (f *restoreFlags) choosePoint(
 	ctx := cmd.Context()
 	named := len(args) > 1
 	hasTime := cmd.Flags().Changed("to-time")
+
 	if !named {
 		if err := checkSingleCluster(ctx, repo, args[0]); err != nil {
 			return restorePoint{}, err
 		}
 	}
+
 	switch {
 	case hasTime && f.toTime != latestTime:
 		return findRestorePoint(ctx, repo, args[1:], f.toTime)
@@ -144,6 +152,7 @@ func (f *restoreFlags) choosePoint(
 		env.Logf("archived changes are not applied to a named backup unless you add --to-time latest")
 		return restorePoint{Manifest: m, time: m.Time()}, nil
 	}
+
 	p, err := latestRestorePoint(ctx, repo, m)
 	if err != nil {
 		return p, fmt.Errorf("nothing was changed: %w; choose an earlier moment with --to-time, "+
@@ -165,8 +174,10 @@ func latestRestorePoint(ctx context.Context, repo *backup.Repository, m *backup.
 	if isInFuture(chain.End()) { // See findRestorePoint.
 		return restorePoint{}, fmt.Errorf("the archive ends at %s, which is in the future", cli.FormatTime(chain.End()))
 	}
+
 	p := restorePoint{Manifest: m, time: max(m.Time(), chain.End())}
 	p.chain = chain.Until(p.time)
+
 	var archived int64
 	for _, c := range chains[m.ClusterID] {
 		switch e := c.Last().Epoch; {
@@ -186,6 +197,7 @@ func latestRestorePoint(ctx context.Context, repo *backup.Repository, m *backup.
 			"although changes go on until %s (see \"liana backup verify\")",
 			cli.FormatTime(p.time), cli.FormatTime(archived))
 	}
+
 	return p, nil
 }
 
@@ -195,6 +207,7 @@ func checkRestoreTarget(ctx context.Context, env *cli.Env, clusterID string) err
 	if err != nil || target.GetClusterId() == clusterID {
 		return err
 	}
+
 	refusal := cli.Usagef("cluster %s at %s has data, but the backup is of cluster %s, so nothing was changed; "+
 		"check --addr, or add --overwrite-other-cluster to replace that data",
 		target.GetClusterId(), env.Conn.Addr, clusterID)
@@ -246,10 +259,12 @@ func findRestorePoint(
 	if err != nil {
 		return p, err
 	}
+
 	chains, err := repo.Chains(ctx)
 	if err != nil {
 		return p, err
 	}
+
 	var ranges strings.Builder
 	for _, name := range slices.Backward(names) {
 		if p.Manifest, err = repo.Load(ctx, name); err == nil {
@@ -275,6 +290,7 @@ func findRestorePoint(
 			return p, checkLevel("backup "+name, p.FeatureLevel)
 		}
 	}
+
 	return p, fmt.Errorf("--to-time: %s is not in a recoverable range, so nothing was changed. "+
 		"If the time is recent, wait for \"liana backup run\" and try again. The range of each backup is:%s",
 		cli.FormatTime(p.time), &ranges)
@@ -296,6 +312,7 @@ func checkSingleCluster(ctx context.Context, repo *backup.Repository, location s
 	if err != nil {
 		return err
 	}
+
 	var newest []string
 	seen := map[string]bool{}
 	for _, name := range slices.Backward(names) {
@@ -310,6 +327,7 @@ func checkSingleCluster(ctx context.Context, repo *backup.Repository, location s
 			newest = append(newest, fmt.Sprintf("%s (cluster %s, %d rows)", name, m.ClusterID, rows))
 		}
 	}
+
 	if len(newest) > 1 {
 		return fmt.Errorf("%s has backups of %d clusters, so nothing was changed; "+
 			"add the name of a backup and --to-time latest after the location. "+
@@ -335,12 +353,14 @@ func runRestore(
 	if err != nil {
 		return nil, err
 	}
+
 	var sizes []uint64
 	if !skipSpaceCheck {
 		if sizes, err = a.SlotBytes(ctx); err != nil {
 			return nil, err
 		}
 	}
+
 	started, err := env.Uploads().BeginRestore(ctx,
 		&lianav1.BeginRestoreRequest{
 			Schema:    schema,
@@ -360,10 +380,12 @@ func completeRestore(
 	u := upload.Upload{Client: env.Uploads(), ID: started.GetUpload()}
 	// A failure to discard the upload is harmless, because the next restore replaces it.
 	discard := func() { _ = u.Abort(context.WithoutCancel(ctx)) }
+
 	if err := stageBackup(ctx, env, u, a, started); err != nil {
 		discard()
 		return fmt.Errorf("uploading the backup failed, and nothing was changed: %w", err)
 	}
+
 	_, err := u.Client.CommitUpload(ctx, &lianav1.CommitUploadRequest{Upload: u.ID, SlotBytes: sizes})
 	if status.Code(err) == codes.FailedPrecondition {
 		discard()
@@ -372,6 +394,7 @@ func completeRestore(
 		return fmt.Errorf("the restore may or may not have been committed; check the cluster's data in a minute: %w",
 			err)
 	}
+
 	for u.WaitWhile(ctx, u.ActiveIn) != nil {
 		if wait.Sleep(ctx, restoreRetryDelay) != nil {
 			return errors.New("stopped waiting; the cluster will complete the restore on its own")
@@ -387,6 +410,7 @@ func stageBackup(
 	partBytes := min(stageBytes, int(started.GetPartBytes()))
 	bar := env.NewProgress("MiB")
 	defer bar.Clear()
+
 	sent := 0
 	lastKeepAlive := time.Now()
 	for _, sh := range started.GetShards() {
@@ -399,12 +423,14 @@ func stageBackup(
 				// A failed keepalive is harmless.
 				_, _ = u.Client.GetUpload(ctx, &lianav1.GetUploadRequest{Kind: u.ID.GetKind()})
 			}
+
 			sent += len(b.Content)
 			bar.Update(uint64(sent>>20), float64(sh.GetFirstSlot())/graph.NumSlots)
 			index = index + 1
 			b = backup.Builder{}
 			return err
 		}
+
 		err := a.Rows(graph.Slot(sh.GetFirstSlot()), graph.Slot(sh.GetLastSlot()), func(key, value []byte) error {
 			b.Add(key, value)
 			if len(b.Content) < partBytes {
@@ -419,5 +445,6 @@ func stageBackup(
 			return fmt.Errorf("shard %d: %w", sh.GetId(), err)
 		}
 	}
+
 	return nil
 }

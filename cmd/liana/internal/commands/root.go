@@ -48,17 +48,20 @@ type Config struct {
 func Run(ctx context.Context, args []string, cfg Config) int {
 	env := &cli.Env{Stdin: cfg.Stdin, Stdout: cfg.Stdout, Console: cli.Console{Stderr: cfg.Stderr}}
 	defer env.Conn.Close()
+
 	// Any error before the command starts is a usage error.
 	started := false
 	root := newRootCommand(env, cfg, func(cmd *cobra.Command) error {
 		started = true
 		return rejectRepeatedFlags(cmd, args)
 	})
+
 	args = escapeNegativeArgs(root, args)
 	root.SetArgs(args)
 	root.SetIn(cfg.Stdin)
 	root.SetOut(cfg.Stdout)
 	root.SetErr(cfg.Stderr)
+
 	cmd, err := root.ExecuteContextC(ctx)
 	if err != nil && !started {
 		err = cli.Usagef("%v", err)
@@ -138,6 +141,7 @@ func addCommands(root *cobra.Command, env *cli.Env, cfg Config) {
 			root.AddCommand(cmd)
 		}
 	}
+
 	add("Set up", newDemoCommand(env), newSchemaCommand(env), newAuthCommand(env))
 	add("Read and write data", newEdgeCommand(env), newVertexCommand(env), newCounterCommand(env),
 		newRankingCommand(env), newWatchCommand(env))
@@ -217,6 +221,7 @@ func escapeNegativeArgs(root *cobra.Command, args []string) []string {
 	if err != nil || cmd.Annotations[takesNegatives] == "" {
 		return args
 	}
+
 	var kept, moved, tail []string
 	for i, arg := range args {
 		if arg == "--" {
@@ -229,6 +234,7 @@ func escapeNegativeArgs(root *cobra.Command, args []string) []string {
 			kept = append(kept, arg)
 		}
 	}
+
 	if len(moved)+len(tail) == 0 {
 		return kept
 	}
@@ -253,6 +259,7 @@ func exitCode(env *cli.Env, cmd *cobra.Command, err error) int {
 	if err == nil {
 		return 0
 	}
+
 	var exit *cli.ExitError
 	var usage *cli.UsageError
 	switch {
@@ -261,10 +268,12 @@ func exitCode(env *cli.Env, cmd *cobra.Command, err error) int {
 			env.PrintError(exit.Err)
 		}
 		return exit.Code
+
 	case errors.As(err, &usage):
 		env.Logf("error: %v", err)
 		env.Logf("run '%s --help' for usage", cmd.CommandPath())
 		return exitUsage
+
 	default:
 		env.PrintError(err)
 		return exitFailed

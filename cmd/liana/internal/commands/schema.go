@@ -87,6 +87,7 @@ func confirmSchemaChange(ctx context.Context, env *cli.Env, req *lianav1.PutSche
 	if plan.GetConfirmationReason() == "" {
 		return nil
 	}
+
 	for _, line := range plan.GetChanges() {
 		env.Logf("%s", line)
 	}
@@ -95,6 +96,7 @@ func confirmSchemaChange(ctx context.Context, env *cli.Env, req *lianav1.PutSche
 	if err := env.Confirm(ctx, action); err != nil {
 		return err
 	}
+
 	req.Confirm = true
 	req.IfVersion = plan.GetVersion() // The answer does not cover a type that someone has added since.
 	return nil
@@ -107,6 +109,7 @@ func printSchemaChange(w io.Writer, resp *lianav1.PutSchemaResponse, dryRun bool
 	if reason := resp.GetConfirmationReason(); reason != "" {
 		fmt.Fprintln(w, "this change needs --yes: "+reason)
 	}
+
 	switch {
 	case resp.GetPending():
 		fmt.Fprintf(w, "schema version %d is stored, but not every shard has confirmed it; "+

@@ -123,6 +123,7 @@ func (f *setFlags) combine(ctx context.Context, env *cli.Env, op lianav1.SetOp, 
 	if err != nil {
 		return err
 	}
+
 	page, err := env.Graph().CombineLists(ctx, &lianav1.CombineListsRequest{
 		Op:          op,
 		A:           a,
@@ -135,6 +136,7 @@ func (f *setFlags) combine(ctx context.Context, env *cli.Env, op lianav1.SetOp, 
 	if err != nil {
 		return err
 	}
+
 	err = env.Out.Message(page, func(w io.Writer) {
 		fmt.Fprintln(w, "VERTEX\tTIME A\tTIME B")
 		for _, m := range page.GetMembers() {
@@ -166,6 +168,7 @@ func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []st
 	if err := cmp.Or(errLists, err); err != nil {
 		return err
 	}
+
 	resp, err := env.Graph().IntersectMany(ctx, &lianav1.IntersectManyRequest{
 		A:           a,
 		Vertices:    lianav1.NewVertexBatch(vertices...),
@@ -179,6 +182,7 @@ func intersectMany(ctx context.Context, env *cli.Env, flags *setFlags, args []st
 	if err := cmp.Or(err, checkResults(len(resp.GetResults()), len(vertices))); err != nil {
 		return err
 	}
+
 	return env.Out.Message(resp, func(w io.Writer) {
 		fmt.Fprintln(w, "LIST\tVERTEX\tTIME A\tTIME B")
 		for i, r := range resp.GetResults() {

@@ -39,6 +39,7 @@ the output is not a terminal.`,
 			if interval < time.Second {
 				return cli.Usagef("--refresh-interval: want 1s or more, got %s", interval)
 			}
+
 			screen, live := env.Stdout.(*os.File)
 			if once || env.Out.JSON || !live || !cli.IsTerminal(screen) {
 				snapshot, err := fetchTop(cmd.Context(), env)
@@ -50,6 +51,7 @@ the output is not a terminal.`,
 			return refreshTop(cmd.Context(), env, screen, interval)
 		},
 	}
+
 	cmd.Flags().BoolVar(&once, "once", false, "print once and exit")
 	cmd.Flags().DurationVar(&interval, "refresh-interval", interval, "time between updates of the screen")
 	return cmd
@@ -99,21 +101,25 @@ func fetchTop(ctx context.Context, env *cli.Env) (snapshot topSnapshot, err erro
 	if err != nil {
 		return snapshot, err
 	}
+
 	// The current minute alone may have only just begun.
 	heat, err := env.Activity().GetHeatMap(ctx, &lianav1.GetHeatMapRequest{Minutes: 2})
 	if err != nil {
 		return snapshot, err
 	}
 	snapshot.HotVertices = hottestVertices(heat)
+
 	snapshot.Hot.Msg, err = env.Cache().ListHotKeys(ctx, &lianav1.ListHotKeysRequest{Limit: topRows})
 	snapshot.noCache = status.Code(err) == codes.FailedPrecondition
 	if err != nil && !snapshot.noCache {
 		return snapshot, err
 	}
+
 	snapshot.Longest.Msg, err = env.Activity().ListLongest(ctx, &lianav1.ListLongestRequest{Limit: topRows})
 	if err != nil {
 		return snapshot, err
 	}
+
 	snapshot.Jobs.Msg, err = env.Graph().ListJobs(ctx, &lianav1.ListJobsRequest{})
 	return snapshot, err
 }
@@ -134,22 +140,27 @@ func (t topSnapshot) print(w io.Writer) {
 			float64(n.GetMemoryBytes())/1e9, float64(n.GetDiskFreeBytes())/1e9)
 	}
 	printUnreachable(w, t.Activity.Msg.GetUnreachableNodes())
+
 	t.printMethods(w)
 	t.printCallers(w)
+
 	startTable(w, "HOT VERTEX\tREADS\tWRITES", len(t.HotVertices), "no vertex was hot in the last two minutes")
 	for _, v := range t.HotVertices {
 		fmt.Fprintf(w, "%s\t%d\t%d\n", v.Name, v.Reads, v.Writes)
 	}
+
 	if !t.noCache {
 		fmt.Fprintln(w)
 		printHotKeys(w, t.Hot.Msg)
 	}
+
 	startTable(w, "LENGTH\tVERTEX\tEDGES", len(t.Longest.Msg.GetLists()),
 		"no long edge list was read or written since the nodes started")
 	for _, l := range t.Longest.Msg.GetLists() {
 		fmt.Fprintf(w, "%d\t%s\t%s\n", l.GetCount(), cli.FormatVertex(l.GetVertex()),
 			formatStoredList(l.GetType(), l.GetDirection(), l.GetNeighborType()))
 	}
+
 	jobs := t.Jobs.Msg
 	if len(jobs.GetVertices()) > 0 || len(jobs.GetBackfills()) > 0 || jobs.GetDrop() != nil {
 		fmt.Fprintln(w)
@@ -191,6 +202,7 @@ func (t topSnapshot) printMethods(w io.Writer) {
 			sum.P99 = max(sum.GetP99(), m.GetCalls().GetP99())
 		}
 	}
+
 	startTable(w, "METHOD\tCALLS/S\tFAILED/S\tMEDIAN\tP99", len(all),
 		"no calls were recorded in the last minute; new calls appear within 10 seconds")
 	for _, name := range busiest(all) {
@@ -218,6 +230,7 @@ func (t topSnapshot) printCallers(w io.Writer) {
 	if len(all) == 0 {
 		return
 	}
+
 	fmt.Fprintln(w, "\nAPI KEY\tREQUESTS/S\tRATE LIMITED/S")
 	for _, name := range busiest(all) {
 		fmt.Fprintf(w, "%s\t%.1f\t%.1f\n", cli.Escape(name), all[name].Rate, all[name].RateLimited)

@@ -71,6 +71,7 @@ func (f *traverseFlags) request(args []string) (*lianav1.TraverseRequest, error)
 		MaxEdges:    f.maxEdges,
 		Consistency: f.consistency,
 	}
+
 	window, err := f.window.Window(time.Now())
 	if err != nil {
 		return nil, err
@@ -78,11 +79,13 @@ func (f *traverseFlags) request(args []string) (*lianav1.TraverseRequest, error)
 	if n := len(f.neighborTypes); n != 0 && n != len(args[1:]) {
 		return nil, cli.Usagef("--neighbor-type: want one element per step (%d), got %d", len(args[1:]), n)
 	}
+
 	for i, text := range args[1:] {
 		step, err := parseStep(text)
 		if err != nil {
 			return nil, err
 		}
+
 		step.Window = window
 		if len(f.neighborTypes) > 0 {
 			step.NeighborType = f.neighborTypes[i]
@@ -92,6 +95,7 @@ func (f *traverseFlags) request(args []string) (*lianav1.TraverseRequest, error)
 		}
 		r.Steps = append(r.Steps, step)
 	}
+
 	return r, nil
 }
 
@@ -123,9 +127,11 @@ func runTraverse(ctx context.Context, env *cli.Env, request *lianav1.TraverseReq
 	if err != nil {
 		return err
 	}
+
 	if err := env.Out.Message(result, func(w io.Writer) { printReached(w, result.GetVertices()) }); err != nil {
 		return err
 	}
+
 	if env.Out.JSON {
 		return nil
 	}

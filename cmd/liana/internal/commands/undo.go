@@ -66,6 +66,7 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 	if kind == undo.DeletedVertex || kind == undo.ClearedList {
 		cmd.Long += "\n\n" + undoJobHelp
 	}
+
 	flags := cmd.Flags()
 	if kind == undo.DeletedEdges {
 		flags.StringVar(&f.after, "after", "", "the last `TIME` before the first delete (required)")
@@ -77,6 +78,7 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 	if kind == undo.ClearedList {
 		flags.BoolVar(&f.in, "in", false, "the incoming edges were cleared")
 	}
+
 	addYesFlag(cmd, env)
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show the preview and change nothing")
 	cmd.MarkFlagsMutuallyExclusive("yes", "dry-run")
@@ -84,16 +86,19 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 		"also recover data of other vertices that have been deleted or cleared since")
 	flags.IntVar(&f.Examples, "limit", 5, "how many skipped edges to name for each reason")
 	addTempDirFlag(cmd, &f.tempDir)
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		target, err := f.parseTarget(kind, args[1:])
 		if err != nil {
 			return err
 		}
+
 		repo, err := openRepository(cmd, env, args[0], backup.ReadOnly)
 		if err != nil {
 			return err
 		}
 		defer repo.Close()
+
 		env.UseBulkMode()
 		f.Admin = env.Admin()
 		f.Graph = env.Graph()
@@ -107,6 +112,7 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 
 func (f *undoFlags) parseTarget(kind undo.Kind, args []string) (t *undo.Target, err error) {
 	t = &undo.Target{Kind: kind, Dir: graph.Out}
+
 	now := time.Now()
 	if t.Until, err = cli.ParseEdgeTime("--through", f.through, now); err != nil {
 		return nil, err
@@ -114,12 +120,14 @@ func (f *undoFlags) parseTarget(kind undo.Kind, args []string) (t *undo.Target, 
 	if t.Until > now.UnixMicro() {
 		return nil, cli.Usagef("--through: %s is in the future", cli.FormatTime(t.Until))
 	}
+
 	if f.in {
 		t.Dir = graph.In
 	}
 	if kind != undo.DeletedVertex {
 		t.Type = args[len(args)-1]
 	}
+
 	switch kind {
 	case undo.DeletedVertex, undo.ClearedList:
 		t.Vertex, err = cli.ParseVertex("VERTEX", args[0])
@@ -140,6 +148,7 @@ func (f *undoFlags) run(ctx context.Context, env *cli.Env, repo *backup.Reposito
 	if m.Earlier != 0 {
 		env.Logf("there is also an earlier %s; select it with --through %s", target, cli.FormatTime(m.Earlier))
 	}
+
 	data, err := unpackBackup(ctx, env, repo, point, f.tempDir)
 	if err != nil {
 		return fmt.Errorf("backup %s cannot be read, so nothing was changed: %w", point.Name, err)
@@ -149,6 +158,7 @@ func (f *undoFlags) run(ctx context.Context, env *cli.Env, repo *backup.Reposito
 			env.Logf("warning: cannot remove the temporary files: %v", err)
 		}
 	}()
+
 	f.Archive = func(visit func([][]byte) error) (int64, error) {
 		return readArchiveAfter(ctx, env, repo, point.Manifest, visit)
 	}
@@ -156,6 +166,7 @@ func (f *undoFlags) run(ctx context.Context, env *cli.Env, repo *backup.Reposito
 	if err != nil {
 		return err
 	}
+
 	info := undoInfo{Mistake: target.String(), Start: cli.FormatTime(m.Start), End: cli.FormatTime(m.End)}
 	if !env.Yes {
 		if err := f.preview(ctx, env, u, info); err != nil {
@@ -168,9 +179,11 @@ func (f *undoFlags) run(ctx context.Context, env *cli.Env, repo *backup.Reposito
 			return err
 		}
 	}
+
 	if info.Summary, err = u.Apply(ctx); err != nil {
 		return fmt.Errorf("the undo is incomplete, and it is safe to repeat it: %w", err)
 	}
+
 	err = env.Out.Value(info, info.print)
 	if err == nil && info.Rejected > 0 {
 		return &cli.ExitError{Code: exitPartial}
@@ -201,17 +214,20 @@ func (u undoInfo) print(w io.Writer) {
 	for _, line := range u.SchemaChanges {
 		fmt.Fprintf(w, "schema\t%s\n", line)
 	}
+
 	label := "recovered"
 	if u.Preview {
 		label = "to recover"
 	}
 	fmt.Fprintf(w, "%s\t%s and %s\n", label, cli.Plural(u.Edges, "edge"), cli.Plural(u.Counters, "counter"))
+
 	for _, reason := range slices.Sorted(maps.Keys(u.Skipped)) {
 		fmt.Fprintf(w, "skipped\t%d %s\n", u.Skipped[reason].Count, reason)
 		for _, example := range u.Skipped[reason].Examples {
 			fmt.Fprintf(w, "\t  %s\n", example)
 		}
 	}
+
 	if u.Rejected > 0 {
 		fmt.Fprintf(w, "rejected\t%d\n", u.Rejected)
 	}

@@ -34,6 +34,7 @@ func findMistake(
 	if err := cli.CheckClock(ctx, env.Admin()); err != nil {
 		return nil, p, err
 	}
+
 	backups, err := loadOwnBackups(ctx, env, repo)
 	if err != nil {
 		return nil, p, err
@@ -42,6 +43,7 @@ func findMistake(
 	if err != nil {
 		return nil, p, err
 	}
+
 	cache := eventCache{}
 	since := target.Until
 	for _, p.Manifest = range backups {
@@ -52,6 +54,7 @@ func findMistake(
 		if p.Time() > target.Until || chain.End() < target.Until {
 			continue
 		}
+
 		events, err := cache.read(ctx, env, repo, chain)
 		if err != nil {
 			return nil, p, err
@@ -60,6 +63,7 @@ func findMistake(
 		if m == nil || m.Start <= p.Time() {
 			continue
 		}
+
 		p.time, p.omit = m.Replay()
 		p.chain = chain.Until(p.time)
 		if !m.Finished() || p.chain == nil {
@@ -68,6 +72,7 @@ func findMistake(
 		}
 		return m, p, checkLevel("backup "+p.Name, p.FeatureLevel)
 	}
+
 	return nil, p, mistakeNotFound(target, since)
 }
 
@@ -147,6 +152,7 @@ func waitForArchive(
 		if err != nil {
 			return nil, err
 		}
+
 		var end int64
 		for _, c := range chains[newest.ClusterID] {
 			if c.Last().Epoch == newest.Epoch { // The nodes of another epoch may still be archiving.
@@ -156,11 +162,13 @@ func waitForArchive(
 		if end >= until {
 			return chains, nil
 		}
+
 		end = max(end, newest.Time())
 		if time.Since(time.UnixMicro(end)) > maxUndoArchiveLag {
 			return nil, fmt.Errorf("the location has no changes after %s; start the backup service, "+
 				"or set --through to that time if the mistake was earlier", cli.FormatTime(end))
 		}
+
 		if delay == firstDelay {
 			env.Logf("waiting for the backup service to archive the changes up to %s", cli.FormatTime(until))
 		}

@@ -16,6 +16,7 @@ func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command, env *cli.Env) 
 	addYesFlag(cmd, env)
 	flags := cmd.Flags()
 	flags.BoolVar(&f.Full, "full", false, "compare every edge in the source and in Liana instead of a sample")
+
 	flags.BoolVar(&f.Repair, "repair", false, "change Liana's edges to match the source")
 	flags.BoolVar(&f.DryRun, "dry-run", false, "with --repair, show what would change without changing it")
 	flags.BoolVar(&f.TrustSource, "trust-source", false,
@@ -24,6 +25,7 @@ func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command, env *cli.Env) 
 		"with --full --repair, repair nothing if more than this many edges differ")
 	flags.StringVar(&f.SaveDir, "save-dir", "",
 		"with --repair, directory for copies of deleted and overwritten edges (default: current directory)")
+
 	flags.IntVar(&f.Samples, "samples", 1000, "number of random edges to compare; ignored with --full")
 	flags.DurationVar(&f.Tolerance, "tolerance", time.Second,
 		"maximum allowed difference between an edge's time in the source and in Liana")
@@ -100,6 +102,7 @@ func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
 			if !flags.Full && flags.HasCounters() {
 				return cli.Usagef("counters are not sampled: add --full to compare them")
 			}
+
 			table, err := migrate.OpenTable(cmd.Context(), scheme, args, &flags.TableOptions, env.Logf)
 			if err != nil {
 				return &cli.ExitError{Code: exitNotChecked, Err: err}
@@ -108,6 +111,7 @@ func newVerifyTableCommand(env *cli.Env, scheme string) *cobra.Command {
 			return runVerify(cmd.Context(), env, table, flags.VerifyOptions)
 		},
 	}
+
 	addVerifyFlags(&flags.VerifyOptions, cmd, env)
 	addCounterTableFlags(&flags.TableOptions, cmd)
 	addAssumePrimaryFlag(&flags.TableOptions, cmd)
@@ -143,6 +147,7 @@ func newVerifyRedisCommand(env *cli.Env) *cobra.Command {
 			if !flags.Full && flags.HasCounters() {
 				env.Logf("warning: counters are not sampled: add --full to compare them")
 			}
+
 			keys, err := migrate.OpenRedis(cmd.Context(), args[0], &flags.RedisOptions, env.Logf)
 			if err != nil {
 				return &cli.ExitError{Code: exitNotChecked, Err: err}
@@ -151,6 +156,7 @@ func newVerifyRedisCommand(env *cli.Env) *cobra.Command {
 			return runVerify(cmd.Context(), env, keys, flags.VerifyOptions)
 		},
 	}
+
 	addVerifyFlags(&flags.VerifyOptions, cmd, env)
 	addRedisFlags(&flags.RedisOptions, cmd)
 	return cmd
@@ -165,10 +171,12 @@ func runVerify(ctx context.Context, env *cli.Env, source migrate.LiveSource, opt
 			return &cli.ExitError{Code: exitNotChecked, Err: err}
 		}
 	}
+
 	report, err := migrate.Verify(ctx, source, migrationTarget(env), opts, env.Console)
 	if err != nil {
 		return &cli.ExitError{Code: exitNotChecked, Err: err}
 	}
+
 	if err := env.Out.Value(report, func(w io.Writer) { printVerifyReport(w, report) }); err != nil {
 		return err
 	}
@@ -185,6 +193,7 @@ func printVerifyReport(w io.Writer, v migrate.Report) {
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", d.Kind, d.Item, d.Source, d.Liana)
 		}
 	}
+
 	scope := cli.Plural(v.SourceEdges, "sampled source edge")
 	if v.Full {
 		scope = cli.Plural(v.SourceEdges, "source edge") + " with " + cli.Plural(v.LianaEdges, "Liana edge")
@@ -196,6 +205,7 @@ func printVerifyReport(w io.Writer, v migrate.Report) {
 	if v.Counters > 0 {
 		fmt.Fprintf(w, ", %s", cli.Plural(v.Counters, "counter"))
 	}
+
 	fmt.Fprint(w, ": ")
 	if found := v.DifferenceCount + v.Repaired; found == 0 {
 		fmt.Fprint(w, "no differences")
@@ -212,6 +222,7 @@ func printVerifyReport(w io.Writer, v migrate.Report) {
 		fmt.Fprintf(w, "; %s", cli.Plural(v.Rejected, "invalid source row"))
 	}
 	fmt.Fprintln(w)
+
 	if v.Lost > 0 {
 		fmt.Fprintf(w, "not repaired: %s that Liana wrote or deleted at the same or a later time than the source\n",
 			cli.Plural(v.Lost, "edge"))

@@ -28,6 +28,7 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 		if name == "delete" {
 			finalState = "deleted"
 		}
+
 		cmd := &cobra.Command{
 			Use:     name + " VERTEX",
 			Short:   short,
@@ -41,6 +42,7 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 		cmd.Flags().BoolVar(&wait, "wait", false, jobWaitHelp)
 		return cmd
 	}
+
 	status := &cobra.Command{
 		Use:     "status VERTEX",
 		Short:   "Show the state of a vertex and the progress of its background job",
@@ -50,6 +52,7 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 			return runVertexCall(cmd.Context(), env, args[0], "", false, "active", getVertexJob)
 		},
 	}
+
 	deleteCmd := startJob("delete", "Delete all edges and counters of a vertex", vertexDeleteHelp,
 		func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
 			action := fmt.Sprintf("delete all edges and counters of %s in the cluster at %s",
@@ -60,6 +63,7 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 			return g.DeleteVertex(ctx, &lianav1.DeleteVertexRequest{Vertex: v})
 		})
 	addYesFlag(deleteCmd, env)
+
 	return newGroup("vertex", "Read, delete, hide and unhide vertices",
 		newVertexGetCommand(env), deleteCmd,
 		startJob("hide", "Hide a vertex's edges from all lists and counts",
@@ -109,6 +113,7 @@ func newVertexJobsCommand(env *cli.Env) *cobra.Command {
 			return printCall(cmd.Context(), env, env.Graph().ListJobs, new(lianav1.ListJobsRequest), printJobs)
 		},
 	}
+
 	cmd.Flags().BoolVar(&finished, "finished", false,
 		"list the vertex jobs that finished in the last 24 hours instead, newest first and up to 100 of each kind")
 	return cmd
@@ -140,6 +145,7 @@ func runVertexCall(
 	if err != nil {
 		return err
 	}
+
 	job, err := startJob(ctx, env.Graph(), v)
 	total := job.GetTotal()
 	totalText := "-"
@@ -152,12 +158,14 @@ func runVertexCall(
 	if err != nil {
 		return err
 	}
+
 	idle := !job.GetClearing() && (clearedType != "" || job.GetState() == lianav1.VertexState_VERTEX_ACTIVE)
 	if await && idle { // The server has forgotten the job.
 		job.Total = total
 		job.Done = total
 		totalText = fmt.Sprint(total)
 	}
+
 	return env.Out.Message(job, func(w io.Writer) {
 		fmt.Fprintln(w, jobsHeader+callerHeader(job))
 		if idle {

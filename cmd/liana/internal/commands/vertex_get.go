@@ -45,6 +45,7 @@ func newVertexGetCommand(env *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			resp, err := env.Graph().GetVertices(cmd.Context(), req)
 			if err != nil {
 				return err
@@ -53,9 +54,11 @@ func newVertexGetCommand(env *cli.Env) *cobra.Command {
 				return errors.New("the server's response lacks some of the requested values; check that the server " +
 					"has the same version as this program")
 			}
+
 			return env.Out.Message(resp, func(w io.Writer) { f.print(w, req.GetVertices(), resp) })
 		},
 	}
+
 	f.register(cmd)
 	cmd.Flags().StringSliceVar(&f.counts, "count", nil,
 		"edge `list` to count, such as like:in; the format is TYPE[:in|out[:NEIGHBOR_TYPE]][=LABEL] (repeatable)")
@@ -83,6 +86,7 @@ func (f *vertexGetFlags) request(args []string) (req *lianav1.GetVerticesRequest
 	case f.details && len(f.has) == 0:
 		return nil, cli.Usagef("--details requires --has")
 	}
+
 	vertices, err := parseVertices("VERTEX", args)
 	if err != nil {
 		return nil, err
@@ -94,6 +98,7 @@ func (f *vertexGetFlags) request(args []string) (req *lianav1.GetVerticesRequest
 		EdgeDetails: f.details,
 		Consistency: f.consistency,
 	}
+
 	var errCounts, errLabels, errNewest error
 	req.Counts, errCounts = parseListKinds("--count", f.counts)
 	req.TopLabels, errLabels = f.parseListTops("--top-labels", f.topLabels)
@@ -137,6 +142,7 @@ func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, resp 
 	for _, list := range f.newest {
 		header = append(header, "newest "+list)
 	}
+
 	details := make([]detailColumns, len(f.has))
 	for j, name := range f.has {
 		header = append(header, "has "+name)
@@ -148,6 +154,7 @@ func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, resp 
 		}
 	}
 	fmt.Fprintln(w, strings.ToUpper(strings.Join(header, "\t")))
+
 	values := slices.Concat(resp.Counts, resp.Metrics)
 	for i := range vertices.Len() {
 		fmt.Fprint(w, cli.FormatVertex(vertices.At(i)))
@@ -164,6 +171,7 @@ func (f *vertexGetFlags) print(w io.Writer, vertices *lianav1.VertexBatch, resp 
 			}
 			fmt.Fprintf(w, "\t%s", cmp.Or(strings.Join(names, ","), "-"))
 		}
+
 		for j, c := range resp.ViewerEdges {
 			fmt.Fprintf(w, "\t%s", yesNo(c.Exists[i]))
 			switch {

@@ -99,6 +99,7 @@ func (f *watchFlags) request() (*lianav1.WatchRequest, error) {
 		VertexTypes: f.vertexTypes,
 		HeartbeatMs: 1000,
 	}
+
 	switch f.start {
 	case "now":
 	case "oldest":
@@ -108,6 +109,7 @@ func (f *watchFlags) request() (*lianav1.WatchRequest, error) {
 	default:
 		return nil, cli.Usagef("--start: want now, oldest or snapshot, got %q", f.start)
 	}
+
 	for _, name := range f.kinds {
 		kind, ok := kindNames[name]
 		if !ok {
@@ -115,12 +117,14 @@ func (f *watchFlags) request() (*lianav1.WatchRequest, error) {
 		}
 		r.Kinds = append(r.Kinds, kind)
 	}
+
 	if f.vertex != "" {
 		var err error
 		if r.Vertex, err = cli.ParseVertex("--vertex", f.vertex); err != nil {
 			return nil, err
 		}
 	}
+
 	if f.progressFile == "" {
 		return r, nil
 	}
@@ -144,9 +148,11 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 	if err := cli.CheckUTF8(request); err != nil {
 		return err
 	}
+
 	if !env.Out.JSON {
 		fmt.Fprintln(env.Stdout, "CHANGE\tITEM\tTIME OR VALUE\tSLOT\tPOSITION")
 	}
+
 	lastReason := ""
 	env.Conn.OnRetry = func(err error) {
 		if reason := status.Convert(err).Message(); reason != lastReason {
@@ -154,16 +160,19 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 			env.Logf("watch: %s; retrying", reason)
 		}
 	}
+
 	if flags.snapshot {
 		if err := takeSnapshot(ctx, env, flags, request); err != nil {
 			return err
 		}
 	}
+
 	request.UntilCaughtUp = flags.untilCaughtUp
 	stream, err := env.Changes().Watch(ctx, request)
 	if err != nil {
 		return err
 	}
+
 	for {
 		m, err := stream.Recv()
 		if flags.untilCaughtUp && errors.Is(err, io.EOF) {
@@ -172,11 +181,13 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 		if err != nil {
 			return err
 		}
+
 		for _, change := range m.GetChanges() {
 			if err := printChange(env, change); err != nil {
 				return err
 			}
 		}
+
 		if m.GetResumeToken() == "" {
 			continue
 		}
@@ -200,10 +211,12 @@ func takeSnapshot(ctx context.Context, env *cli.Env, flags *watchFlags, request 
 		return err
 	}
 	cancel()
+
 	request.ResumeToken = m.GetResumeToken()
 	if err := flags.save(request.ResumeToken, snapshotPending); err != nil {
 		return err
 	}
+
 	if err := printSnapshot(ctx, env, request); err != nil {
 		return err
 	}
@@ -242,9 +255,11 @@ func printSnapshot(ctx context.Context, env *cli.Env, request *lianav1.WatchRequ
 			return cli.Usagef("--vertex: %v", err)
 		}
 	}
+
 	filter := export.Filter{Vertex: request.Vertex, VertexTypes: request.VertexTypes}
 	reader := exportReader(env, export.Filter{}) // With a vertex, the reader would not take a snapshot.
 	reader.Console.HideProgress = true
+
 	kinds := request.EdgeTypes
 	if len(kinds) == 0 {
 		kinds = []string{""}

@@ -34,6 +34,7 @@ func newDelimitedReader(
 	} else if !utf8.Valid(in.head) {
 		checkText = true
 	}
+
 	return &delimitedReader{
 		records:    newRecordReader(data, d, at),
 		selection:  s,
@@ -52,9 +53,11 @@ func (r *delimitedReader) Next(out *Record) error {
 			return err
 		}
 	}
+
 	if err := r.records.next(out); err != nil {
 		return err
 	}
+
 	if len(out.Fields) != r.selection.Width {
 		return Rejectf("the row has %s, want %d (see --columns and --delimiter)",
 			cli.Plural(len(out.Fields), "field"), r.selection.Width)
@@ -63,6 +66,7 @@ func (r *delimitedReader) Next(out *Record) error {
 		func(field []byte, name string) bool { return string(bytes.TrimSpace(field)) == name }) {
 		return Rejectf("the row repeats the header; if several files were concatenated, use --policy skip")
 	}
+
 	for i := range r.selection.Columns {
 		index := r.selection.Columns[i].Index
 		field := out.Fields[index]

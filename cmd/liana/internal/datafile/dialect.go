@@ -65,29 +65,35 @@ var quotedText = regexp.MustCompile(`"[^"]*"`)
 func detectDialect(head []byte, opts Options) (d dialect, err error) {
 	d = dialect{terminator: detectTerminator(head), delimiter: opts.Delimiter, nulls: opts.Nulls}
 	d.crlf = 2*bytes.Count(head, []byte("\r\n")) > bytes.Count(head, []byte("\n"))
+
 	lines := strings.Split(string(head), string(rune(d.terminator)))
 	for i, text := range lines {
 		lines[i] = strings.TrimRight(text, "\r")
 	}
+
 	if declared, ok := strings.CutPrefix(lines[0], "sep="); ok && len(declared) == 1 { // Excel's convention
 		d.delimiter = cmp.Or(d.delimiter, declared)
 		d.preamble = 1
 	}
+
 	comments := d.skipComments(lines, opts.Comment)
 	lines = lines[d.preamble:]
 	if len(lines) == 0 && opts.Comment == "" {
 		lines = comments // They may all be rows.
 	}
+
 	if d.delimiter == "" {
 		if d.delimiter, err = detectDelimiter(lines[:min(len(lines), dialectLines)]); err != nil {
 			return d, err
 		}
 	}
+
 	i := slices.IndexFunc(comments, func(text string) bool { return opts.Comment == "" && d.mayBeRow(text, lines[0]) })
 	if i >= 0 {
 		return d, cli.Usagef("the line %.60q may be a comment or a row; use --comment '%c' or --comment none",
 			comments[i], comments[i][0])
 	}
+
 	d.quoting = cmp.Or(opts.Quoting, quoteCSV)
 	if opts.Quoting == "" && d.delimiter != whitespace && utf8.RuneCountInString(d.delimiter) > 1 {
 		d.quoting = quoteNone
@@ -95,6 +101,7 @@ func detectDialect(head []byte, opts Options) (d dialect, err error) {
 	if d.hasEscapes() && d.delimiter == whitespace {
 		return d, cli.Usagef(`--quoting: %s requires a fixed --delimiter, such as '\t'`, d.quoting)
 	}
+
 	d.unknownEscapes = opts.Quoting == "" && d.quoting == quoteCSV && d.delimiter != whitespace
 	return d, nil
 }
@@ -120,6 +127,7 @@ func (d *dialect) skipComments(lines []string, option string) (comments []string
 	if option != "none" {
 		d.comment = option
 	}
+
 	for _, text := range lines[d.preamble:] {
 		switch {
 		case strings.TrimSpace(text) == "":
@@ -158,6 +166,7 @@ func detectDelimiter(lines []string) (string, error) {
 	candidates := []string{"\t", ",", ";", "|", "::"}
 	inFirst := slices.DeleteFunc(slices.Clone(candidates),
 		func(c string) bool { return !strings.Contains(lines[0], c) })
+
 	if len(inFirst) > 0 {
 		candidates = inFirst
 	}
@@ -168,6 +177,7 @@ func detectDelimiter(lines []string) (string, error) {
 			return 2*len(without) > len(lines)
 		})
 	}
+
 	switch {
 	case spacedNumbers.MatchString(lines[0]), len(candidates) == 0 && strings.Contains(lines[0], " "):
 		return whitespace, nil

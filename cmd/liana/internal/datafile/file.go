@@ -143,18 +143,22 @@ func (f *File) detect(opts Options) (err error) {
 		}
 		return err
 	}
+
 	head := bytes.TrimPrefix(f.in.head, []byte(byteOrderMark))
 	if err := checkTextFormat(f.in.name, head); err != nil {
 		return err
 	}
+
 	if jsonLinesStart.Match(head) {
 		f.Format, f.Names = JSONLines, jsonNames(f.in.sample('\n'))
 		return nil
 	}
+
 	f.Format, f.Empty = Delimited, len(bytes.TrimSpace(head)) == 0
 	if f.dialect, err = detectDialect(head, opts); err != nil {
 		return err
 	}
+
 	d := f.dialect
 	d.nulls = nil
 	var first Record
@@ -163,6 +167,7 @@ func (f *File) detect(opts Options) (err error) {
 		return fmt.Errorf("no rows were read from %s, because each line is a comment or has no values; "+
 			"if the comments are data, use --comment none", f.in.name)
 	}
+
 	for _, field := range first.Fields {
 		f.Names = append(f.Names, strings.TrimSpace(string(field)))
 	}

@@ -73,10 +73,12 @@ func openInput(name string, stdin io.Reader, opts Options) (*input, error) {
 		}
 		return in, nil
 	}
+
 	file, err := os.Open(name)
 	if err != nil {
 		return nil, err
 	}
+
 	in := &input{name: name, opts: opts, file: file}
 	if err = in.fingerprint(); err == nil {
 		err = in.start(file)
@@ -95,14 +97,17 @@ func (in *input) fingerprint() error {
 	if info.IsDir() {
 		return fmt.Errorf("%s is a directory", in.name)
 	}
+
 	in.seekable = info.Mode().IsRegular()
 	if !in.seekable {
 		return nil
 	}
+
 	hash := sha256.New()
 	if _, err := io.Copy(hash, io.NewSectionReader(in.file, 0, headBytes)); err != nil {
 		return fmt.Errorf("reading %s: %w", in.name, err)
 	}
+
 	in.size = info.Size()
 	in.identity = fmt.Sprintf("size=%d mtime=%d prefix_sha256=%x", in.size, info.ModTime().UnixNano(), hash.Sum(nil))
 	return nil
@@ -121,6 +126,7 @@ func peek(r io.Reader) (*bufio.Reader, []byte, error) {
 func (in *input) start(r io.Reader) error {
 	in.raw = &stream{r: r, name: in.name}
 	data, head, readErr := peek(in.raw)
+
 	decompressed, err := in.decompress(data, head)
 	if err != nil {
 		return fmt.Errorf("reading %s: %w", in.name, err)
@@ -131,10 +137,12 @@ func (in *input) start(r io.Reader) error {
 	if decompressed != nil {
 		data, head, readErr = peek(&stream{r: decompressed, name: in.name, compression: in.compression})
 	}
+
 	in.isParquet = hasParquetMagic(head)
 	if in.isParquet {
 		return nil
 	}
+
 	if in.encoding, err = detectEncoding(in.name, head, in.opts.Encoding); err != nil {
 		return err
 	}
@@ -145,6 +153,7 @@ func (in *input) start(r io.Reader) error {
 		}
 		data, head, readErr = peek(encoding.NewDecoder().Reader(data))
 	}
+
 	in.data = data
 	in.head = bytes.Clone(head)
 	in.complete = errors.Is(readErr, io.EOF)
@@ -186,12 +195,15 @@ func (in *input) seek(offset int64) error {
 	if !in.seekable {
 		return fmt.Errorf("%s can be read only once", in.name)
 	}
+
 	if in.compression == "" && in.encoding == "" {
 		in.raw = &stream{r: in.file, name: in.name, n: offset}
 		in.data = in.raw
 		_, err := in.file.Seek(offset, io.SeekStart)
 		return err
 	}
+
+	// An offset in decoded text has no known position in the file, so reading starts over.
 	if _, err := in.file.Seek(0, io.SeekStart); err != nil {
 		return err
 	}

@@ -19,17 +19,20 @@ func CheckJSONText(text []byte) error {
 	if !utf8.Valid(text) {
 		return errors.New("not valid UTF-8; export the original data as UTF-8")
 	}
+
 	for {
 		start := bytes.IndexByte(text, '\\')
 		if start < 0 {
 			return nil
 		}
 		text = text[start:]
+
 		first := unicodeEscape(text)
 		if !utf16.IsSurrogate(first) {
 			text = text[min(2, len(text)):] // The escaped character may be a backslash.
 			continue
 		}
+
 		second := unicodeEscape(text[unicodeEscapeBytes:])
 		if utf16.DecodeRune(first, second) == utf8.RuneError {
 			return fmt.Errorf("%s is an unpaired UTF-16 surrogate, so another tool has cut a character in half; "+

@@ -69,6 +69,7 @@ func (r *jsonReader) Next(out *Record) error {
 		if err != nil {
 			return err
 		}
+
 		*out = Record{Number: next.number, After: next.after, Text: bytes.TrimSpace(next.text)}
 		switch {
 		case next.tooLong:
@@ -92,6 +93,7 @@ func (r *jsonReader) parse(out *Record) error {
 	if err := r.checkNewKeys(); err != nil {
 		return err
 	}
+
 	for i, column := range r.selection.Columns {
 		value := r.lookup(column.Name)
 		switch {
@@ -115,6 +117,7 @@ func (r *jsonReader) parse(out *Record) error {
 		}
 		r.fields[i] = value
 	}
+
 	out.Fields = r.fields
 	return nil
 }

@@ -44,11 +44,13 @@ func (l *lineReader) next() (line, error) {
 		l.pushedBack = l.pushedBack[:n-1]
 		return last, nil
 	}
+
 	text, tooLong, err := l.read()
 	if err != nil && !(errors.Is(err, io.EOF) && len(text) > 0) {
 		return line{}, err
 	}
 	l.bookmark.Line++
+
 	end := len(text)
 	for end > 0 && (text[end-1] == l.terminator || text[end-1] == '\r') {
 		end--

@@ -54,6 +54,7 @@ func (f *parquetFile) read(columns []Column, skip uint64) (Reader, error) {
 		fields: make([][]byte, len(columns)),
 		text:   []byte{},
 	}
+
 	schema := f.file.Schema()
 	names := f.names()
 	r.values = make([]parquet.Value, len(names))
@@ -62,19 +63,23 @@ func (f *parquetFile) read(columns []Column, skip uint64) (Reader, error) {
 		if index < 0 {
 			return nil, fmt.Errorf("%s has no column %q", f.name, column.Name)
 		}
+
 		leaf, _ := schema.Lookup(schema.Columns()[index]...)
 		if leaf.MaxRepetitionLevel > 0 {
 			return nil, fmt.Errorf("column %q is part of a list or map, which is not supported; flatten it first",
 				column.Name)
 		}
+
 		formatter := formatterFor(leaf.Node.Type())
 		if formatter == nil {
 			return nil, fmt.Errorf("column %q has the Parquet type %s, which is not supported; convert it to a string",
 				column.Name, leaf.Node.Type())
 		}
+
 		r.indexes = append(r.indexes, index)
 		r.formatters = append(r.formatters, formatter)
 	}
+
 	f.closeReader()
 	f.reader, r.rows = r, parquet.NewGenericReader[any](f.file)
 	if skip > 0 && skip < r.total {
@@ -117,6 +122,7 @@ func (r *parquetReader) Next(out *Record) error {
 	if r.number >= r.total {
 		return io.EOF
 	}
+
 	if len(r.pending) == 0 {
 		n, err := r.rows.ReadRows(r.buffer)
 		if err != nil && !errors.Is(err, io.EOF) {
@@ -127,10 +133,12 @@ func (r *parquetReader) Next(out *Record) error {
 		}
 		r.pending = r.buffer[:n]
 	}
+
 	for _, value := range r.pending[0] {
 		r.values[value.Column()] = value
 	}
 	r.pending = r.pending[1:]
+
 	r.text = r.text[:0]
 	for i, index := range r.indexes {
 		if i > 0 {
@@ -143,6 +151,7 @@ func (r *parquetReader) Next(out *Record) error {
 			r.fields[i] = r.text[start:]
 		}
 	}
+
 	r.number++
 	*out = Record{Number: r.number, Fields: r.fields, Text: r.text, After: Bookmark{Line: r.number}}
 	return nil
@@ -158,6 +167,7 @@ func formatterFor(t parquet.Type) valueFormatter {
 	if annotation := t.LogicalType(); annotation != nil {
 		logical = annotation.Value
 	}
+
 	switch logical := logical.(type) {
 	case nil, *format.StringType, *format.EnumType, *format.JsonType, *format.NullType:
 		return appendPhysical

@@ -43,10 +43,12 @@ func (r *recordReader) next(out *Record) error {
 		if err != nil {
 			return err
 		}
+
 		first.text = bytes.TrimPrefix(first.text, []byte(byteOrderMark)) // Concatenated files have several.
 		if r.separator == nil {
 			first.text = bytes.TrimLeft(first.text, blanks)
 		}
+
 		*out = Record{Number: first.number, After: first.after, Text: first.text}
 		switch {
 		case first.tooLong:
@@ -60,6 +62,7 @@ func (r *recordReader) next(out *Record) error {
 		case r.quoting == quoteCSV && bytes.IndexByte(first.text, '"') >= 0:
 			return r.readQuoted(first, out)
 		}
+
 		out.Fields = r.split(first.text)
 		return nil
 	}
@@ -127,6 +130,7 @@ func (r *recordReader) readQuoted(first line, out *Record) error {
 	out.Text = first.text
 	r.fields = r.fields[:0]
 	r.scratch = r.scratch[:0]
+
 	open, err := r.scan(first.text, false)
 	var more []line
 	for ending := first.ending; open && err == nil; {
@@ -138,6 +142,7 @@ func (r *recordReader) readQuoted(first line, out *Record) error {
 		if readErr != nil {
 			return readErr
 		}
+
 		next = next.clone()
 		more = append(more, next)
 		r.scratch = append(r.scratch, ending...)
@@ -146,12 +151,14 @@ func (r *recordReader) readQuoted(first line, out *Record) error {
 			err = Rejectf("a quoted field is not closed within %d bytes", MaxRecordBytes)
 			break
 		}
+
 		open, err = r.scan(next.text, true)
 	}
 	if err != nil {
 		r.lines.unread(more)
 		return err
 	}
+
 	if len(more) > 0 {
 		out.After = more[len(more)-1].after
 	}
@@ -169,6 +176,7 @@ func (r *recordReader) scan(text []byte, open bool) (bool, error) {
 				return false, Rejectf("field %d: a quote inside a field that is not quoted (see --quoting)",
 					len(r.fields)+1)
 			}
+
 			if r.isNull(field) {
 				field = nil
 			}
@@ -179,6 +187,7 @@ func (r *recordReader) scan(text []byte, open bool) (bool, error) {
 			text = rest
 			continue
 		}
+
 		if !open {
 			r.start = len(r.scratch)
 			text = text[1:]
@@ -187,6 +196,7 @@ func (r *recordReader) scan(text []byte, open bool) (bool, error) {
 		if !closed {
 			return true, nil
 		}
+
 		extra, rest, found := r.cut(rest)
 		if len(extra) > 0 {
 			return false, Rejectf("field %d: text after the closing quote; want a delimiter or the end of the line",
@@ -255,6 +265,7 @@ func (r *recordReader) readEscaped(first line, out *Record) error {
 		out.Fields = r.split(text)
 		return nil
 	}
+
 	text = bytes.Clone(text)
 	out.Text = text
 	for last := text; endsWithEscape(last); {
@@ -264,6 +275,7 @@ func (r *recordReader) readEscaped(first line, out *Record) error {
 		} else if err != nil {
 			return err
 		}
+
 		out.After, last = next.after, r.escapedText(next)
 		if len(text) <= MaxRecordBytes {
 			text = append(append(text, '\n'), last...)
@@ -272,9 +284,11 @@ func (r *recordReader) readEscaped(first line, out *Record) error {
 			return Rejectf("the record is longer than %d bytes", MaxRecordBytes)
 		}
 	}
+
 	if len(text) > MaxRecordBytes {
 		return Rejectf("the record is longer than %d bytes", MaxRecordBytes)
 	}
+
 	r.fields = r.fields[:0]
 	r.scratch = r.scratch[:0]
 	for more := true; more; {
@@ -294,10 +308,12 @@ func (r *recordReader) unescape(text []byte) (rest []byte, found bool, err error
 	start := len(r.scratch)
 	end := 0
 	terminator := r.separator
+
 	quoted := r.quoting == quoteEnclosed && hasPrefix(text, `"`)
 	if quoted {
 		end, terminator = 1, []byte(`"`)
 	}
+
 	for ; end < len(text) && !bytes.HasPrefix(text[end:], terminator); end++ {
 		c := text[end]
 		if c == '"' && r.quoting == quoteEnclosed {
@@ -313,12 +329,14 @@ func (r *recordReader) unescape(text []byte) (rest []byte, found bool, err error
 		}
 		r.scratch = append(r.scratch, c)
 	}
+
 	field := r.scratch[start:len(r.scratch):len(r.scratch)]
 	raw := text[:end]
 	if r.isNull(raw) {
 		field = nil
 	}
 	r.fields = append(r.fields, field)
+
 	rest = text[end:]
 	closed := true
 	if quoted {

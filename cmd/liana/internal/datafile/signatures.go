@@ -107,6 +107,7 @@ func detectEncoding(file string, head []byte, label string) (string, error) {
 			return "", unsupported(file, f.name, f.remedy)
 		}
 	}
+
 	switch {
 	case hasPrefix(head, byteOrderMark):
 		return "", nil

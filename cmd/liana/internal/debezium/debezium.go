@@ -113,6 +113,7 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 		}
 		defer c.rejects.Close()
 	}
+
 	if c.MetricsAddr != "" {
 		server, err := c.metrics.serve(c.MetricsAddr)
 		if err != nil {
@@ -120,6 +121,7 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 		}
 		defer server.Close()
 	}
+
 	c.client, err = kgo.NewClient(append(c.Kafka.ConnectOptions(), kgo.ConsumerGroup(c.Group),
 		kgo.ConsumeTopics(c.Kafka.Topic), kgo.ConsumeResetOffset(kgo.NoResetOffset().AtStart()),
 		kgo.DisableAutoCommit(), kgo.KeepControlRecords(), kgo.SessionTimeout(sessionTimeout),
@@ -129,6 +131,7 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 	}
 	defer c.client.Close()
 	defer c.commit()
+
 	var next time.Time // of the next report
 	// At the start, most errors mean that a flag is wrong. However, Kafka has no coordinator for a moment
 	// when its first group appears.
@@ -146,6 +149,7 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 		},
 		OnFirstRetry: func(err error) { env.Logf("%v; retrying for up to %s", err, retryTimeout) },
 	}
+
 	for err == nil {
 		if time.Now().Before(next) {
 			err = c.step(ctx)
@@ -158,6 +162,7 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 			break
 		}
 	}
+
 	if ctx.Err() != nil && !c.UntilCaughtUp {
 		err = nil
 	}
@@ -176,6 +181,7 @@ func (c *consumer) step(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if full {
 		return wait.Sleep(ctx, pollTimeout)
 	}
@@ -219,11 +225,13 @@ func (c *consumer) poll(ctx context.Context) error {
 			return fmt.Errorf("reading %s: %w", &c.Kafka, e.Err)
 		}
 	}
+
 	if fetches.NumRecords() > 0 {
 		if err := c.table.Refresh(ctx); err != nil {
 			return err
 		}
 	}
+
 	var recent []migrate.Change
 	for r := range fetches.RecordsAll() {
 		if e := c.enqueue(r); time.Until(e.due) > 0 || !c.retryAt.IsZero() {
@@ -239,6 +247,7 @@ func (c *consumer) enqueue(r *kgo.Record) event {
 	if due := time.Now().Add(c.RecheckAfter - max(0, time.Since(r.Timestamp))); due.After(c.lastDue) {
 		c.lastDue = due
 	}
+
 	e := event{
 		record: &kgo.Record{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, LeaderEpoch: r.LeaderEpoch},
 		due:    c.lastDue,
@@ -249,6 +258,7 @@ func (c *consumer) enqueue(r *kgo.Record) event {
 			e.reason, e.text = err.Error(), fmt.Sprintf("%.8000s", r.Value)
 		}
 	}
+
 	c.queue = append(c.queue, e)
 	c.read[r.Partition] = r.Offset + 1
 	c.lastRead = r.Timestamp
@@ -262,10 +272,12 @@ func (c *consumer) finish(ctx context.Context, events []event) error {
 	for _, e := range events {
 		keys = append(keys, e.keys...)
 	}
+
 	problems, err := c.table.Sync(ctx, keys, true)
 	if err != nil {
 		return err
 	}
+
 	for _, e := range events {
 		for _, change := range e.keys {
 			key := change.Key
@@ -273,6 +285,7 @@ func (c *consumer) finish(ctx context.Context, events []event) error {
 				e.reason, e.text = problems[key], fmt.Sprintf("%q", key[:len(c.table.Names)])
 			}
 		}
+
 		if e.reason != "" {
 			if err := c.reject(e); err != nil {
 				return err
@@ -323,12 +336,14 @@ func (c *consumer) report(ctx context.Context, first bool) error {
 	if err := c.table.CheckNotCutOver(ctx); err != nil {
 		return err
 	}
+
 	admin := kadm.NewClient(c.client)
 	topic := c.Kafka.Topic
 	starts, err := admin.ListStartOffsets(ctx, topic)
 	if err = cmp.Or(err, starts.Error()); err != nil {
 		return fmt.Errorf("reading %s: %w", &c.Kafka, err)
 	}
+
 	ends, endsErr := admin.ListEndOffsets(ctx, topic)
 	committed, err := admin.FetchOffsets(ctx, c.Group)
 	if err = cmp.Or(endsErr, ends.Error(), committed.Error(), err); err != nil {
@@ -337,11 +352,13 @@ func (c *consumer) report(ctx context.Context, first bool) error {
 	if first && len(committed[topic]) == 0 && c.table.Doubt != nil {
 		return c.table.Doubt
 	}
+
 	s := &c.status
 	checkpoints := map[string]bool{c.table.Checkpoint: true}
 	s.Changed = c.table.Changed
 	s.Lag = 0
 	s.LagSeconds = 0
+
 	for p, end := range ends[topic] {
 		at, resumed := committed.Lookup(topic, p)
 		if !resumed {
@@ -355,16 +372,19 @@ func (c *consumer) report(ctx context.Context, first bool) error {
 		checkpoints[cmp.Or(at.Metadata, c.table.Checkpoint)] = true
 		s.Lag += max(end.Offset-max(at.At, c.read[p]), 0)
 	}
+
 	for checkpoint := range checkpoints {
 		if err := c.table.CheckCheckpoint(ctx, checkpoint); err != nil {
 			return err
 		}
 	}
+
 	if s.Lag > 0 && s.Events > 0 {
 		s.LagSeconds = time.Since(c.lastRead).Round(time.Millisecond).Seconds()
 	}
 	s.LastEvent = c.lastRead
 	c.metrics.set(*s)
+
 	return c.env.Out.Value(s, func(w io.Writer) {
 		fmt.Fprintf(w, "events %d, changed %d, rejected %d, lag %d (%.1fs)\n",
 			s.Events, s.Changed, s.Rejected, s.Lag, s.LagSeconds)

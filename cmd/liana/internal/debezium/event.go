@@ -37,6 +37,7 @@ func decodeEvent(
 		return nil, errors.New("the record is not a Debezium change event in JSON; " +
 			"use JsonConverter, and do not flatten the events with ExtractNewRecordState")
 	}
+
 	types, err := typesOf(e.Source)
 	if err != nil {
 		return nil, err
@@ -44,6 +45,7 @@ func decodeEvent(
 	if e.Op == "t" {
 		return nil, errors.New(`the table was truncated; delete its edges with "liana verify" and --full --repair`)
 	}
+
 nextImage:
 	for side, image := range []map[string]json.RawMessage{e.Before, e.After} {
 		var key migrate.RowKey
@@ -57,6 +59,7 @@ nextImage:
 		}
 		keys = append(keys, migrate.Change{Key: key, Present: side == 1})
 	}
+
 	if len(keys) == 2 && keys[0].Key == keys[1].Key {
 		return keys[1:], nil
 	}
@@ -91,18 +94,22 @@ func decodeValue(value json.RawMessage, sqlType string) (text string, err error)
 		return "", fmt.Errorf("want an integer or a string, got %.80s; decimal.handling.mode must not be double, "+
 			"which rounds IDs", value)
 	}
+
 	if err := datafile.CheckJSONText(value); err != nil {
 		return "", err
 	}
+
 	// A decimal is either digits or its two's complement in Base64, which starts with a letter if it is positive.
 	isDecimal := decimalType.MatchString(sqlType) && !literal.MatchString(text)
 	if !isDecimal && !binaryType.MatchString(sqlType) {
 		return text, nil
 	}
+
 	data, err := base64.StdEncoding.DecodeString(text)
 	if !isDecimal {
 		return string(data), err
 	}
+
 	n := new(big.Int).SetBytes(data)
 	if n.BitLen() == 8*len(data) {
 		n.Sub(n, new(big.Int).Lsh(big.NewInt(1), uint(n.BitLen())))

@@ -28,11 +28,13 @@ func (r Reader) vertexEdges(
 	if err := r.checkActive(ctx, v); err != nil {
 		return 0, err
 	}
+
 	requests := listRequests(schema, v, edgeType)
 	if len(requests) == 0 && edgeType != "" {
 		return 0, cli.Usagef("--edge-type: vertex type %q has no edge type %q; see `liana schema get`",
 			v.GetType(), edgeType)
 	}
+
 	sink := rowSink[*lianav1.Edge]{fn: fn, bar: r.Console.NewProgress("edges")}
 	defer sink.bar.Clear()
 	for _, request := range requests {
@@ -49,6 +51,7 @@ func (r Reader) checkActive(ctx context.Context, v *lianav1.Vertex) error {
 	if err != nil || job.GetState() == lianav1.VertexState_VERTEX_ACTIVE {
 		return err
 	}
+
 	name := cli.FormatVertex(v)
 	if job.GetState() == lianav1.VertexState_VERTEX_DELETING {
 		return fmt.Errorf("cannot export the edges of %s because it is being deleted", name)
@@ -64,6 +67,7 @@ func listRequests(schema *graph.Schema, v *lianav1.Vertex, edgeType string) (req
 		if edgeType != "" && edgeType != def.Name && edgeType != def.Inverse {
 			continue
 		}
+
 		add := func(direction lianav1.Direction, neighborType string) {
 			requests = append(requests, &lianav1.ListEdgesRequest{
 				Vertex:       v,
@@ -76,6 +80,7 @@ func listRequests(schema *graph.Schema, v *lianav1.Vertex, edgeType string) (req
 				Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
 			})
 		}
+
 		from, to := schema.VertexTypeName(def.From), schema.VertexTypeName(def.To)
 		if from == v.GetType() {
 			add(lianav1.Direction_OUT, to)
@@ -94,6 +99,7 @@ func (r Reader) readList(ctx context.Context, request *lianav1.ListEdgesRequest,
 		if err != nil {
 			return err
 		}
+
 		edges := page.GetEdges()
 		if request.GetDirection() == lianav1.Direction_IN {
 			// The outgoing list also has an edge from the vertex to itself.
@@ -104,6 +110,7 @@ func (r Reader) readList(ctx context.Context, request *lianav1.ListEdgesRequest,
 		if err := sink.add(edges, -1); err != nil {
 			return err
 		}
+
 		request.PageToken = page.GetNextPageToken()
 		if request.PageToken == "" {
 			return nil

@@ -164,6 +164,7 @@ func NewEdgeWriter(format string, w io.Writer, allColumns bool) Writer[*lianav1.
 	if allColumns || format == "jsonl" {
 		return newRowWriter(format, w, fullEdgeLayout)
 	}
+
 	var out Writer[*lianav1.Edge]
 	var held []*lianav1.Edge
 	start := func() (err error) {
@@ -177,6 +178,7 @@ func NewEdgeWriter(format string, w io.Writer, allColumns bool) Writer[*lianav1.
 		}
 		return err
 	}
+
 	return Writer[*lianav1.Edge]{
 		Write: func(e *lianav1.Edge) error {
 			switch needsAll := len(e.GetLabels()) > 0 || e.GetExpireAt() != 0; {
@@ -240,10 +242,12 @@ func newRowWriter[Row proto.Message, Columns any](format string, w io.Writer, l 
 			},
 		}
 	}
+
 	buffered := bufio.NewWriterSize(w, 1<<16)
 	if format == "jsonl" {
 		return Writer[Row]{Flush: buffered.Flush, Write: func(r Row) error { return WriteJSONLine(buffered, r) }}
 	}
+
 	table := csv.NewWriter(buffered)
 	_ = table.Write(l.header) // Flush reports any error.
 	return Writer[Row]{

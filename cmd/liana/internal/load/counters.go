@@ -56,11 +56,13 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 	if len(remaining) > 0 && c.Receipt != "" {
 		return c.add(ctx, t)
 	}
+
 	for attempt := 1; len(remaining) > 0; attempt++ {
 		before, stored, err := c.ReadBoth(ctx, remaining)
 		if err != nil {
 			return err
 		}
+
 		var unstable, change []*CounterRow
 		var increments []*lianav1.Increment
 		changing := make(map[string]bool)
@@ -87,6 +89,7 @@ func (c *CounterSync) apply(ctx context.Context, t *batchTally) error {
 					&lianav1.Increment{Counter: row.Ref, Delta: row.Value - current.GetValue(), ExpireAt: row.ExpireAt})
 			}
 		}
+
 		if err := c.increment(ctx, t, change, increments); err != nil {
 			return err
 		}
@@ -154,9 +157,11 @@ func (c *CounterSync) ReadBoth(
 	request := &lianav1.BatchGetCountersRequest{
 		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
 	}
+
 	if err := c.ReadSource(ctx, rows); err != nil {
 		return nil, nil, err
 	}
+
 	for _, row := range rows {
 		before = append(before, row.Value)
 		request.Counters = append(request.Counters, row.Ref)
@@ -165,6 +170,7 @@ func (c *CounterSync) ReadBoth(
 	if err != nil {
 		return nil, nil, err
 	}
+
 	if len(resp.GetCounters()) != len(rows) {
 		return nil, nil, fmt.Errorf("the server returned %d results for %d counters",
 			len(resp.GetCounters()), len(rows))
@@ -179,6 +185,7 @@ func (c *CounterSync) increment(
 	if len(increments) == 0 {
 		return nil
 	}
+
 	resp, err := c.Client.IncrByBatch(ctx, &lianav1.IncrByBatchRequest{Increments: increments})
 	if err != nil {
 		return err
@@ -186,6 +193,7 @@ func (c *CounterSync) increment(
 	if i := slices.IndexFunc(resp.GetResults(), failedTemporarily); i >= 0 {
 		return status.Errorf(codes.Aborted, "writing counters: %s", resp.GetResults()[i].GetErrorMessage())
 	}
+
 	for i, result := range resp.GetResults() {
 		switch {
 		case result.GetErrorReason() == "CONDITION_FAILED": // The counter already has the receipt.

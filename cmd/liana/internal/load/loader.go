@@ -85,10 +85,12 @@ type loader struct {
 func Run(ctx context.Context, opts Options) error {
 	opts.StallTimeout = cmp.Or(opts.StallTimeout, defaultStallTimeout)
 	opts.RetryTimeout = cmp.Or(opts.RetryTimeout, DefaultRetryTimeout)
+
 	l := &loader{opts: opts, order: newEdgeOrder(), lastProgress: time.Now()}
 	for range opts.InFlight {
 		l.writers = append(l.writers, new(Writer))
 	}
+
 	delays := cli.NewBackOff()
 	for {
 		before := l.sequence
@@ -96,6 +98,7 @@ func Run(ctx context.Context, opts Options) error {
 		if l.sequence > before {
 			delays.Reset()
 		}
+
 		var fatal *fatalError
 		switch {
 		case err == nil:
@@ -109,6 +112,7 @@ func Run(ctx context.Context, opts Options) error {
 		case isRetryable(err):
 			err = l.backOff(ctx, delays.NextBackOff(), err)
 		}
+
 		if errors.As(err, &fatal) {
 			return fatal.error
 		}
@@ -176,12 +180,16 @@ func (l *loader) runStream(loadCtx context.Context) error {
 		cancel()
 		return err
 	}
+
 	go s.receive()
 	defer s.close(cancel)
+
+	// Batches that an earlier stream did not complete are sent again first.
 	for i, b := range l.pending {
 		sequence := l.sequence + uint64(i)
 		s.send(sequence, b, l.opts.Wait, l.nextCall(sequence))
 	}
+
 	for {
 		watchdog.Pause() // Time spent reading the source must not count toward the server's timeout.
 		l.fillWindow(loadCtx, s)
@@ -190,6 +198,7 @@ func (l *loader) runStream(loadCtx context.Context) error {
 			s.finish()
 			return nil
 		}
+
 		oldest := l.pending[0]
 		var resp *lianav1.StreamMutationsResponse
 		if len(oldest.Mutations) > 0 {
@@ -197,6 +206,7 @@ func (l *loader) runStream(loadCtx context.Context) error {
 				return err
 			}
 		}
+
 		watchdog.Pause()
 		if err := l.handleResponse(ctx, oldest, resp.GetOutcomes(), resp.GetErrors()); err != nil {
 			return err
@@ -221,6 +231,7 @@ func (l *loader) fillWindow(ctx context.Context, s *mutationStream) {
 			}
 			l.unsent, l.sendAt = b, l.order.add(sequence, b)
 		}
+
 		if l.sequence < l.sendAt {
 			return
 		}

@@ -69,10 +69,12 @@ func (t *batchTally) record(
 			fmt.Errorf("the server returned %d outcomes for %d mutations", len(outcomes), len(indexes)),
 		}
 	}
+
 	byIndex := make(map[int]*lianav1.MutationError, len(failures))
 	for _, failure := range failures {
 		byIndex[int(failure.GetIndex())] = failure
 	}
+
 	var resend []int
 	for i, outcome := range outcomes {
 		failure := byIndex[i]
@@ -134,6 +136,7 @@ func (l *loader) overwriteExisting(ctx context.Context, t *batchTally) error {
 	if l.opts.Overwrite == nil || len(t.existingIndexes) == 0 {
 		return nil
 	}
+
 	var existing []*lianav1.Mutation
 	for _, i := range t.existingIndexes {
 		existing = append(existing, t.batch.Mutations[i])
@@ -142,6 +145,7 @@ func (l *loader) overwriteExisting(ctx context.Context, t *batchTally) error {
 	if err != nil {
 		return err
 	}
+
 	var indexes []int
 	updated := make(map[uint64]bool)
 	for i, m := range existing {
@@ -156,6 +160,7 @@ func (l *loader) overwriteExisting(ctx context.Context, t *batchTally) error {
 		}
 		updated[edge] = true
 	}
+
 	updates := &batchTally{batch: t.batch}
 	err = l.sendUnary(ctx, updates, indexes)
 	t.Existing -= uint64(len(updates.Rejected))
@@ -191,6 +196,7 @@ func (l *loader) sendUnary(ctx context.Context, t *batchTally, indexes []int) er
 		for _, i := range indexes {
 			request.Mutations = append(request.Mutations, t.batch.Mutations[i])
 		}
+
 		resp, err := l.opts.Client.MutateEdges(ctx, request)
 		switch {
 		case err == nil:
@@ -212,6 +218,7 @@ func (l *loader) sendUnary(ctx context.Context, t *batchTally, indexes []int) er
 		case !isRetryable(err) || ctx.Err() != nil:
 			return &fatalError{err}
 		}
+
 		if err := l.backOff(ctx, delays.NextBackOff(), err); err != nil {
 			return &fatalError{err}
 		}

@@ -82,6 +82,7 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 	if err := s.throttle.Wait(ctx, s.lastRows); err != nil {
 		return nil, err
 	}
+
 	b := &load.Batch{
 		Mutations:  make([]*lianav1.Mutation, 0, s.batchRows),
 		RowNumbers: make([]uint64, 0, s.batchRows),
@@ -96,12 +97,14 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 			s.err = err
 			break
 		}
+
 		mutation := &buffer[len(b.Mutations)]
 		if err == nil && row.counter == nil && !row.vanished {
 			if err = row.mapping.apply(mutation, row.fields); err != nil {
 				mutation.Reset()
 			}
 		}
+
 		switch {
 		case err == nil && row.vanished:
 			b.Vanished = append(b.Vanished,
@@ -121,6 +124,7 @@ func (s *batcher) Next(ctx context.Context) (*load.Batch, error) {
 		case !s.reject(b, row, err):
 			return s.finish(b)
 		}
+
 		b.Rows++
 		b.LastRow = row.number
 		s.bookmark = row.after

@@ -38,12 +38,14 @@ func (c *Credentials) parseURL(scheme, text string) (u *url.URL, password string
 		// Do not echo the URL, which may contain a password.
 		return nil, "", cli.Usagef("URL: want %s://user@host:port/database", scheme)
 	}
+
 	_, hasPassword := u.User.Password()
 	if hasPassword || passwordParameter.MatchString(text) || u.Query().Has("password") || u.Query().Has("sslpassword") {
 		return nil, "", cli.Usagef("URL: must not contain a password, because other users can read command lines; "+
 			"use %s or --password-file",
 			PasswordEnv)
 	}
+
 	// If a password contains "/", "?" or "#", url.Parse mistakes parts of it for the port, the
 	// database or a parameter. Reject such a URL, because driver errors would print those parts.
 	_, rest, _ := strings.Cut(text, "//")
@@ -51,6 +53,7 @@ func (c *Credentials) parseURL(scheme, text string) (u *url.URL, password string
 		return nil, "", cli.Usagef("URL: appears to contain a password; use %s or --password-file, "+
 			"and write any other @ after the host as %%40", PasswordEnv)
 	}
+
 	password, err = c.Password(PasswordEnv)
 	return u, password, err
 }

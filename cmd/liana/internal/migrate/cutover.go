@@ -61,10 +61,12 @@ func Cutover(
 	if err != nil {
 		return nil, err
 	}
+
 	start, err := target.Counters.Get(ctx, tokenRequest(""))
 	if err != nil {
 		return nil, err
 	}
+
 	a := &cutoverAttempt{
 		CutoverOptions: opts,
 		v:              v,
@@ -72,10 +74,12 @@ func Cutover(
 		types:          destinationTypes(source),
 		token:          start.GetToken(),
 	}
+
 	if err := a.step(ctx, lianav1.CutoverStep_CUTOVER_BEGIN); err != nil {
 		a.abort(ctx)
 		return nil, err
 	}
+
 	console.Logf("followers, imports and repairs are now refused; comparing all edges")
 	report, err := a.prove(ctx)
 	if err != nil {
@@ -84,6 +88,7 @@ func Cutover(
 		}
 		return report, err
 	}
+
 	if err := a.step(ctx, lianav1.CutoverStep_CUTOVER_COMPLETE); err != nil {
 		return report, cli.Annotate(err, "the cutover may be incomplete (see `liana cutover status`)")
 	}
@@ -123,13 +128,16 @@ func (a *cutoverAttempt) prove(ctx context.Context) (*Report, error) {
 	if err := wait.Sleep(ctx, a.Settle); err != nil {
 		return nil, err
 	}
+
 	if err := a.v.compareAll(ctx); err != nil {
 		return nil, err
 	}
+
 	// The source may have failed over or gained a table during the comparison.
 	if err := a.v.source.requirePrimary(ctx); err != nil {
 		return nil, err
 	}
+
 	report := &a.v.report
 	restored, err := a.v.target.restoredSince(ctx, a.token)
 	switch {

@@ -73,6 +73,7 @@ func readSample(ctx context.Context, part sourcePart, pageRows int) (s sample, e
 		if err != nil && !isRowError(err) {
 			return s, err
 		}
+
 		s.rows++
 		s.firstError = cmp.Or(s.firstError, err)
 		if err != nil || r.vanished {
@@ -82,6 +83,7 @@ func readSample(ctx context.Context, part sourcePart, pageRows int) (s sample, e
 			s.valid++
 			continue
 		}
+
 		m := new(lianav1.Mutation)
 		err = r.mapping.apply(m, r.fields)
 		if early, ok := errors.AsType[*earlyTimeError](err); ok {
@@ -93,6 +95,7 @@ func readSample(ctx context.Context, part sourcePart, pageRows int) (s sample, e
 			s.firstError = cmp.Or(s.firstError, err)
 			continue
 		}
+
 		if m.Time == r.mapping.defaultTime {
 			m.Time = 0
 		} else if m.Time != 0 {
@@ -126,6 +129,7 @@ func (s sample) doubt(part sourcePart) string {
 	case s.rows == 0:
 		return part.name + " matches nothing; check it for a typo, and check the address of the source"
 	}
+
 	doubt := fmt.Sprintf("%s matches %s, but none is valid; check the columns and types",
 		part.name, cli.Plural(s.rows, "row"))
 	if s.firstError != nil {
@@ -152,6 +156,7 @@ func prepare(
 	for _, m := range info.mappings {
 		m.duplicates = duplicates
 	}
+
 	var doubts []string
 	for _, part := range info.parts {
 		s, err := readSample(ctx, part, min(pageRows, samplePageRows))
@@ -163,6 +168,7 @@ func prepare(
 		}
 		out.edges = append(out.edges, s.edges...)
 	}
+
 	if info.doubts != nil {
 		doubts = append(info.doubts(ctx, out.edges), doubts...)
 	}
@@ -192,10 +198,12 @@ func (in inspection) checkOverwrite(ctx context.Context, source Source, target T
 			edges = append(edges, m)
 		}
 	}
+
 	stored, err := storedEdges(ctx, target, in.schema, edges)
 	if err != nil {
 		return err
 	}
+
 	var differing int
 	for i, m := range edges {
 		if stored[i] != nil && contradicts(m, stored[i]) {
@@ -228,6 +236,7 @@ func storedEdges(
 	stored := make([]*lianav1.Edge, len(ms))
 	workers, ctx := errgroup.WithContext(ctx)
 	workers.SetLimit(lookupConcurrency)
+
 	for i, m := range ms {
 		def, _ := schema.EdgeType(m.Type)
 		workers.Go(func() error {

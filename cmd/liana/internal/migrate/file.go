@@ -51,6 +51,7 @@ func openDataFile(
 	if err != nil {
 		return nil, err
 	}
+
 	f := &dataFile{File: file, name: name, zone: zone, where: opts.Where, logf: logf}
 	if f.columns, err = resolveColumns(file, kind, opts.Columns, opts.Header); err == nil {
 		err = f.columns.addConditions(file, opts.Where)
@@ -73,6 +74,7 @@ func (f *dataFile) withFirstRows(err error) error {
 	for i, name := range f.Names {
 		selection.Columns = append(selection.Columns, datafile.Column{Name: name, Index: i, Nested: true})
 	}
+
 	sample, sampleErr := f.Sample(selection)
 	var rows string
 	var record datafile.Record
@@ -83,6 +85,7 @@ func (f *dataFile) withFirstRows(err error) error {
 		}
 		rows += fmt.Sprintf("\n  %s %d: %s", f.rowNoun(), record.Number, quoteAll(values))
 	}
+
 	if rows == "" {
 		return err
 	}
@@ -128,6 +131,7 @@ func (f *dataFile) columnDoubts(needsLabel bool) []string {
 				quoteAll(f.Names)),
 		}
 	}
+
 	ignored := slices.DeleteFunc(slices.Clone(c.ignored), func(name string) bool {
 		return slices.ContainsFunc(c.selection.Columns,
 			func(column datafile.Column) bool { return column.Name == name })
@@ -135,6 +139,7 @@ func (f *dataFile) columnDoubts(needsLabel bool) []string {
 	if len(ignored) == 0 {
 		return nil
 	}
+
 	spec := cli.Escape(strings.Join(c.spec, ","))
 	doubt := fmt.Sprintf("the import would ignore %s; use --where COLUMN=VALUE if such a column decides "+
 		"which rows count, or confirm with --columns %s", quoteAll(ignored), spec)
@@ -146,6 +151,7 @@ func (f *dataFile) columnDoubts(needsLabel bool) []string {
 			doubt += ", and add --where COLUMN=VALUE if another column decides which rows count"
 		}
 	}
+
 	if i := slices.IndexFunc(ignored, func(name string) bool { return !f.holdsDates(name) }); i >= 0 && needsLabel {
 		doubt += fmt.Sprintf("; the edge type has labels, so append ,label=%s to --columns if that column holds them",
 			cli.Escape(ignored[i]))

@@ -35,6 +35,7 @@ func edgeKind(from, to string) recordKind {
 	dst := []string{
 		"dst", "dstid", "destination", "target", "targetid", "to", "toid", "tonodeid", "followee", "followeeid",
 	}
+
 	// A vertex type identifies a column only if it occurs at one end of the edges.
 	var toNames []string
 	for entry := range strings.SplitSeq(to, ",") {
@@ -48,6 +49,7 @@ func edgeKind(from, to string) recordKind {
 			dst = append(dst, toNames[0], toNames[0]+"id")
 		}
 	}
+
 	return recordKind{
 		exports: map[datafile.Format]string{
 			datafile.Delimited: export.EdgeColumns,
@@ -91,6 +93,7 @@ func counterKind(vertexType, metric string) recordKind {
 	if vertexType == "" && metric == "" {
 		example += " for the counters of vertices, or with --columns key=NAME,value=NAME for free-form counters"
 	}
+
 	return recordKind{
 		exports: map[datafile.Format]string{
 			datafile.Delimited: export.CounterColumns,
@@ -222,10 +225,12 @@ func resolveColumns(file *datafile.File, kind recordKind, spec string, header *b
 	if len(file.Names) > 2 {
 		kind.example += kind.optional
 	}
+
 	var entries []string
 	if spec != "" {
 		entries = strings.Split(spec, ",")
 	}
+
 	if header != nil {
 		c.selection.Header = *header
 	} else {
@@ -233,6 +238,7 @@ func resolveColumns(file *datafile.File, kind recordKind, spec string, header *b
 		c.mayBeHeader = !c.selection.Header && len(file.Names) > 1 &&
 			!slices.ContainsFunc(file.Names, func(value string) bool { return !columnName.MatchString(value) })
 	}
+
 	switch hasNames := c.selection.Header || file.Format != datafile.Delimited; {
 	case named && !hasNames:
 		return nil, cli.Usagef("--columns: ROLE=NAME requires a header, but --header is false")
@@ -243,6 +249,7 @@ func resolveColumns(file *datafile.File, kind recordKind, spec string, header *b
 	case named:
 		return c, c.byName(file, kind, entries)
 	}
+
 	if header == nil && c.selection.Header {
 		c.notices = append(c.notices, fmt.Sprintf("skipping the header %q (use --header=false if it is data)",
 			file.Names))
@@ -265,6 +272,7 @@ func (c *fileColumns) byPosition(file *datafile.File, kind recordKind, roles []s
 			continue
 		}
 		c.add(role, "", i)
+
 		if !c.selection.Header || i >= len(file.Names) {
 			continue
 		}
@@ -274,6 +282,7 @@ func (c *fileColumns) byPosition(file *datafile.File, kind recordKind, roles []s
 				"omit --columns, or select the columns by name, as in %s", i+1, role, name, kind.example)
 		}
 	}
+
 	if c.selection.Header && slices.ContainsFunc(file.Names, isNumber) {
 		c.notices = append(c.notices, fmt.Sprintf("warning: the header %q looks like data, but --header skips it",
 			file.Names))
@@ -338,12 +347,14 @@ func (c *fileColumns) infer(file *datafile.File, kind recordKind) error {
 			c.spec = append(c.spec, role+"="+name)
 		}
 	}
+
 	for _, role := range kind.required {
 		if !slices.Contains(c.roles, role) {
 			return cli.Usagef("cannot tell which of the columns %s is %s; choose with --columns %s",
 				quoteAll(file.Names), role, kind.example)
 		}
 	}
+
 	c.notices = append(c.notices, "reading the columns "+cli.Escape(strings.Join(c.spec, ",")))
 	c.selection.CheckNewKey = checkNewKey
 	return nil

@@ -65,6 +65,7 @@ func (o *CounterFileOptions) validate(kind recordKind, roles []string) error {
 			return cli.Usagef("--columns: %q is given twice", role)
 		}
 	}
+
 	has := func(role string) bool { return slices.Contains(roles, role) }
 	hasVertex := has("vertex") || has("vertex_id")
 	hasTwoVertices := has("vertex") && has("vertex_id")
@@ -72,6 +73,7 @@ func (o *CounterFileOptions) validate(kind recordKind, roles []string) error {
 	hasTwoTypes := has("vertex_type") && o.VertexType != ""
 	hasMetric := has("metric") || o.Metric != ""
 	hasTwoMetrics := has("metric") && o.Metric != ""
+
 	switch {
 	case !hasVertex && (o.VertexType != "" || o.Metric != ""):
 		return cli.Usagef("cannot tell which column holds the vertex IDs; choose with --columns %s "+
@@ -105,6 +107,7 @@ func (s *counterFile) info() sourceInfo {
 	if !s.Seekable() { // Only the first of several rows of a counter would be added.
 		info.addConflict = "standard input cannot be checked for duplicate counters; save it to a file first"
 	}
+
 	info.hasCounters = true
 	info.readCounters = func(_ context.Context, rows []*load.CounterRow) error {
 		now := time.Now().UnixMicro()
@@ -170,6 +173,7 @@ func (r *counterRows) parse() (*load.CounterRow, error) {
 			return nil, err
 		}
 	}
+
 	out := &load.CounterRow{Ref: ref, Key: string(truncateRow(r.record.Text))}
 	if out.Value, err = parseCounterValue(r.field("value")); err != nil {
 		return nil, rejectf("value: %v", err)
@@ -177,6 +181,7 @@ func (r *counterRows) parse() (*load.CounterRow, error) {
 	if sum, ok := r.source.choice.sums[r.record.Number]; ok {
 		out.Value = sum
 	}
+
 	if expiry := []byte(r.field("expire_at")); !isMissingTime(expiry) {
 		if out.ExpireAt, err = r.expiry.parse(expiry); err != nil {
 			return nil, rejectf("expire_at: %v", err)
@@ -227,6 +232,7 @@ func (r *counterRows) parseRef() (*lianav1.CounterRef, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	vertexType := cmp.Or(r.field("vertex_type"), r.source.opts.VertexType)
 	id := r.field("vertex_id")
 	if vertex := r.field("vertex"); vertex != "" {
@@ -235,18 +241,21 @@ func (r *counterRows) parseRef() (*lianav1.CounterRef, error) {
 			return nil, rejectf("vertex: want type:id, such as note:7, got %q", vertex)
 		}
 	}
+
 	switch {
 	case (key == "") == (id == ""):
 		return nil, rejectf("want either a key or a vertex")
 	case key != "":
 		return namedCounter(key)
 	}
+
 	schema := r.source.schema
 	metric := cmp.Or(r.field("metric"), r.source.opts.Metric)
 	t, ok := schema.VertexType(vertexType)
 	if !ok {
 		return nil, rejectf("vertex: the schema has no vertex type %q", vertexType)
 	}
+
 	def, ok := schema.Metric(t, metric)
 	if !ok {
 		return nil, rejectf("metric: vertex type %s has no metric %q", vertexType, metric)
@@ -254,6 +263,7 @@ func (r *counterRows) parseRef() (*lianav1.CounterRef, error) {
 	if def.Derived {
 		return nil, errDerived
 	}
+
 	id, err = parseSourceID(id, schema.StringIDs(t))
 	if err != nil {
 		return nil, rejectf("vertex: %v", err)

@@ -71,9 +71,11 @@ func (s *edgeFile) compile(now time.Time) (err error) {
 			roles = append(slices.Clone(roles), "time")
 		}
 	}
+
 	s.roles = strings.Join(roles, ",")
 	s.typeIndex = slices.Index(roles, "type")
 	s.timeIndex = slices.IndexFunc(roles, isTimeRole)
+
 	m := &s.opts.Mapping
 	if s.typeIndex >= 0 && m.Type == "" && m.From == "" && m.To == "" {
 		_, err = s.newMapping("type", "from", "to", now) // This only validates the columns.
@@ -144,12 +146,14 @@ func (s *edgeFile) info() sourceInfo {
 	if !s.columns.isExport || s.opts.Columns != "" {
 		info.unitAdvice = columnUnitAdvice
 	}
+
 	part := sourcePart{rows: func(context.Context, int) rowReader { return s.newRows(s.sampleRecords(false)) }}
 	if s.columns.hasTime() {
 		part.timeRole = s.columns.roles[s.timeIndex]
 		part.useRole = func(role string) string { return "--columns " + s.columns.withRole(part.timeRole, role) }
 	}
 	info.parts = []sourcePart{part}
+
 	if s.mapping != nil {
 		info.mappings = []*Mapping{s.mapping}
 	} else {
@@ -185,6 +189,7 @@ func (r *edgeRows) next(context.Context) (out row, err error) {
 	if err := r.read(&out); err != nil {
 		return out, err
 	}
+
 	s := r.source
 	out.mapping = s.mapping
 	if out.mapping == nil {
@@ -193,6 +198,7 @@ func (r *edgeRows) next(context.Context) (out row, err error) {
 			return out, rejectf("type: the schema has no edge type %q", out.fields[s.typeIndex])
 		}
 	}
+
 	if s.timeIndex == len(out.fields) { // The file has no time column, but --default-time is set.
 		out.fields = append(out.fields, r.defaultTime)
 	} else if s.timeIndex >= 0 && isMissingTime(out.fields[s.timeIndex]) {

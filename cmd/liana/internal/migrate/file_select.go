@@ -33,6 +33,7 @@ func (c *fileColumns) addConditions(file *datafile.File, where []string) error {
 		if !found || name == "" {
 			return cli.Usagef("--where: want COLUMN=VALUE or COLUMN!=VALUE, got %q", text)
 		}
+
 		index, err := findColumn(file.Names, name)
 		if file.Format == datafile.Delimited && !c.selection.Header {
 			n, _ := strconv.Atoi(name)
@@ -47,6 +48,7 @@ func (c *fileColumns) addConditions(file *datafile.File, where []string) error {
 		} else {
 			name = file.Names[index]
 		}
+
 		c.selection.Columns = append(c.selection.Columns, datafile.Column{Name: name, Index: index})
 		c.conditions = append(c.conditions, condition{[]byte(value), negate})
 	}
@@ -96,6 +98,7 @@ func findDuplicates(
 ) (out scanResult, err error) {
 	sorter := extsort.New("", 16<<20)
 	defer sorter.Reset()
+
 	seeds := [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}
 	var m lianav1.Mutation
 	var data []byte
@@ -110,6 +113,7 @@ func findDuplicates(
 		if err != nil && !isRowError(err) {
 			return out, err
 		}
+
 		var flag uint64
 		if r.excluded {
 			out.excluded++
@@ -117,6 +121,7 @@ func findDuplicates(
 			out.matching = out.matching + 1
 			flag = 1
 		}
+
 		name, value, ok := identify(r, &m)
 		if err != nil || !ok {
 			if r.excluded && m.DstId != "" {
@@ -124,12 +129,14 @@ func findDuplicates(
 			}
 			continue
 		}
+
 		key := extsort.Key{maphash.Comparable(seeds[0], name), maphash.Comparable(seeds[1], name)}
 		data = binary.LittleEndian.AppendUint64(data[:0], uint64(value))
 		if err := sorter.Add(extsort.Record{Key: key, Value: r.number<<1 | flag, Data: data}); err != nil {
 			return out, err
 		}
 	}
+
 	var key extsort.Key
 	var kept occurrence
 	return out, sorter.Each(func(r *extsort.Record) error {
@@ -199,6 +206,7 @@ func (f *dataFile) scan(
 	case result.excluded > 0:
 		f.logf("skipping %s that --where excludes", cli.Plural(result.excluded, "row"))
 	}
+
 	if len(f.choice.sums) > 0 {
 		f.logf("adding %s to earlier rows of the same counters", cli.Plural(f.choice.count, "row"))
 	} else if f.choice.count > 0 {
@@ -213,6 +221,7 @@ func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (do
 	for _, m := range s.byType { // any order: the mappings are independent
 		m.duplicates = duplicates
 	}
+
 	newest := duplicates == "newest"
 	checksExcludedRows := duplicates == "" && len(s.where) > 0
 	readsTwice := newest || checksExcludedRows
@@ -225,6 +234,7 @@ func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (do
 	case !newest && len(s.where) == 0:
 		return nil, nil
 	}
+
 	s.opts.Newest = newest
 	var conflict string
 	doubts, err = s.scan(ctx, s.newRows(s.sampleRecords(true)), newest, func(kept *occurrence, next occurrence) {
@@ -243,6 +253,7 @@ func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (do
 				kept.number, next.number)
 		}
 	})
+
 	if conflict != "" {
 		doubts = append(doubts, conflict)
 	}
@@ -258,6 +269,7 @@ func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) 
 		return nil,
 			cli.Usagef("--duplicates: standard input can be read only once; import a file, or use --duplicates last")
 	}
+
 	s.opts.Duplicates = duplicates
 	s.choice.sums = make(map[uint64]int64)
 	var doubt string
@@ -285,6 +297,7 @@ func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) 
 		}
 		s.choice.drop(next.number)
 	})
+
 	if doubt != "" {
 		doubts = append(doubts, doubt)
 	}

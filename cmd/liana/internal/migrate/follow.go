@@ -66,15 +66,18 @@ func NewFollower(
 	if err != nil {
 		return nil, err
 	}
+
 	table, ok := source.(*tableSource)
 	if !ok {
 		return nil, cli.Usagef("--columns: only a table of edges can be followed")
 	}
+
 	opts := table.opts
 	f := &Follower{source: table, mapping: &opts.Mapping, unconfirmed: make(map[edgeID]bool)}
 	if err := f.Refresh(ctx); err != nil {
 		return nil, err
 	}
+
 	for _, i := range []int{f.mapping.vertices.src, f.mapping.vertices.dst, f.mapping.vertices.dstType} {
 		if i < 0 {
 			continue
@@ -88,12 +91,14 @@ func NewFollower(
 		f.columns = append(f.columns, i)
 		f.Names = append(f.Names, name)
 	}
+
 	resp, err := target.Counters.Get(ctx, tokenRequest(""))
 	if err != nil {
 		return nil, err
 	}
 	settings, _ := json.Marshal([]any{source.info().settings, duplicates}) // They are all strings.
 	f.Checkpoint = fmt.Sprintf("%.8x %s", sha256.Sum256(settings), resp.GetToken())
+
 	first, err := table.Page(ctx, sqltable.Position{}, 1)
 	if err != nil {
 		return nil, err
@@ -102,6 +107,7 @@ func NewFollower(
 		f.Doubt = doubtError(ctx, source, sample{}.doubt(table.part()))
 		table.mayBeEmpty = true
 	}
+
 	console.HideProgress = true
 	f.v, err = newVerifier(ctx, source, target, VerifyOptions{Duplicates: duplicates}, console)
 	return f, err
@@ -182,15 +188,18 @@ func (f *Follower) Sync(ctx context.Context, changes []Change, final bool) (map[
 	if err := f.markExcluded(ctx, changes, deletable); err != nil {
 		return nil, err
 	}
+
 	clear(f.v.seenInSource)
 	clear(f.v.hasInvalidRow)
 	f.v.deleteHidden = final
+
 	repeats := make(map[Difference]int)
 	for pending := slices.Collect(maps.Keys(edges)); len(pending) > 0; f.v.deleteHidden = false {
 		mismatches, err := f.compare(ctx, pending, deletable)
 		if err != nil {
 			return nil, err
 		}
+
 		batch := new(load.Batch)
 		for i, d := range mismatches {
 			if d.Kind == "missing" && repeats[d.Difference] == 1 {
@@ -208,6 +217,7 @@ func (f *Follower) Sync(ctx context.Context, changes []Change, final bool) (map[
 					"at least as new (conflicts.by_time), the edge is hidden, or another row with its IDs is invalid"
 			}
 		}
+
 		batch.RowTexts = make([][]byte, len(batch.Mutations))
 		result, err := f.writer.Write(ctx, f.v.target.Graph, batch)
 		f.Changed += result.Created
@@ -220,9 +230,11 @@ func (f *Follower) Sync(ctx context.Context, changes []Change, final bool) (map[
 		if result.Deleting {
 			return nil, ErrVertexBusy
 		}
+
 		for _, row := range result.Rejected {
 			problems[edges[mismatches[row.Number].id]] = row.Reason
 		}
+
 		pending = nil
 		for _, d := range mismatches {
 			mayHaveChanged := d.isVisible() || result.Created > 0
@@ -231,6 +243,7 @@ func (f *Follower) Sync(ctx context.Context, changes []Change, final bool) (map[
 			}
 		}
 	}
+
 	for id := range edges {
 		delete(f.unconfirmed, id)
 	}
@@ -245,6 +258,7 @@ func (f *Follower) markExcluded(ctx context.Context, changes []Change, deletable
 			filters = append(filters, f.filter(change.Key))
 		}
 	}
+
 	for part := range slices.Chunk(filters, lookupBatch) {
 		rows, err := f.source.FindExcluded(ctx, part)
 		if err != nil {
@@ -294,11 +308,13 @@ func (f *Follower) compare(ctx context.Context, ids []edgeID, deletable map[edge
 	for _, id := range ids {
 		f.v.seenInSource[id] = false // An invalid row then protects its edge.
 	}
+
 	for part := range slices.Chunk(ids, lookupBatch) {
 		mismatches, err := f.v.compareEdges(ctx, part)
 		if err != nil {
 			return nil, err
 		}
+
 		for _, d := range mismatches {
 			switch {
 			case d.hasRow:
@@ -311,6 +327,7 @@ func (f *Follower) compare(ctx context.Context, ids []edgeID, deletable map[edge
 			all = append(all, d)
 		}
 	}
+
 	if deletes { // The rows may have moved to a new table since the events were read.
 		return all, f.Refresh(ctx)
 	}
@@ -327,11 +344,13 @@ func (f *Follower) findInvalidRows(ctx context.Context, changes []Change, proble
 			filters = append(filters, f.filter(key))
 		}
 	}
+
 	for part := range slices.Chunk(filters, lookupBatch) {
 		found, err := f.source.Find(ctx, part)
 		if err != nil {
 			return err
 		}
+
 		rows := f.source.readerFor(found)
 		for range found {
 			r, _ := rows.next(ctx) // The rows are in memory.

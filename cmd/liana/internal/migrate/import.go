@@ -49,12 +49,14 @@ func (o *ImportOptions) Validate() error {
 			"--duplicates: want first, last, newest (for a file of edges) or sum (for a file of counters), got %q",
 			o.Duplicates)
 	}
+
 	if o.Mode != "auto" && o.Mode != "bulk" && o.Mode != "online" {
 		return cli.Usagef("--mode: want auto, bulk or online, got %q", o.Mode)
 	}
 	if o.Mode == "bulk" && o.Rate > 0 {
 		return cli.Usagef("--rows-per-second: a bulk load has no rate limit; use --mode online")
 	}
+
 	if len(o.Add) > graph.MaxReceipt || !utf8.ValidString(o.Add) {
 		return cli.Usagef("--add: want a name of 1 to %d bytes of UTF-8, got %q", graph.MaxReceipt, o.Add)
 	}
@@ -74,10 +76,12 @@ func (o *ImportOptions) Overwrites(ctx context.Context, source Source, target Ta
 	if setsCounters || replacesEdges {
 		return true, nil
 	}
+
 	schema, err := cli.FetchSchema(ctx, target.Admin)
 	if err != nil {
 		return false, err
 	}
+
 	// If a type resolves conflicts by time, a newer row replaces the stored edge regardless of the options.
 	for _, def := range schema.EdgeTypes() {
 		isMapped := slices.ContainsFunc(info.mappings, func(m *Mapping) bool { return m.Type == def.Name })
@@ -197,6 +201,7 @@ func Import(
 	if err != nil {
 		return nil, err
 	}
+
 	info := source.info()
 	r := &importer{
 		target:       target,
@@ -208,6 +213,7 @@ func Import(
 	if info.progressFile != "" {
 		r.progress.name = cmp.Or(opts.ProgressFile, info.progressFile)
 	}
+
 	node, err := target.Admin.GetStatus(ctx, new(lianav1.GetStatusRequest))
 	if err != nil {
 		return nil, err
@@ -215,11 +221,13 @@ func Import(
 	if err := checkOutputPaths(info.path, opts.RejectsFile, r.progress); err != nil {
 		return nil, err
 	}
+
 	first, err := prepareImport(ctx, source, target, opts)
 	if err != nil {
 		return nil, err
 	}
 	r.schema = first.schema
+
 	if r.checkpoint, err = newCheckpoint(ctx, target, info, node.GetClusterId()); err != nil {
 		return nil, err
 	}
@@ -229,14 +237,17 @@ func Import(
 			return nil, err
 		}
 	}
+
 	if opts.Duplicates == "" && r.counts.Read == 0 {
 		if err := first.checkOverwrite(ctx, source, target); err != nil {
 			return nil, err
 		}
 	}
+
 	if err := r.openRejects(opts.RejectsFile); err != nil {
 		return nil, err
 	}
+
 	err = r.finish(r.loadSource(ctx, source, opts))
 	if err == nil && info.mustImportRows && r.counts.Read > 0 && r.counts.Rejected == r.counts.Read {
 		err = errors.New(
@@ -255,6 +266,7 @@ func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptio
 		// size so that each sleep lasts about 100 ms.
 		batchRows = min(batchRows, max(1, opts.Rate/10))
 	}
+
 	rows, err := source.rows(ctx, r.checkpoint.Bookmark, batchRows)
 	if err != nil {
 		return err
@@ -268,6 +280,7 @@ func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptio
 		batchRows:    batchRows,
 		throttle:     load.NewThrottle(opts.Rate),
 	}
+
 	session, err := r.beginBulk(ctx, opts)
 	if err != nil {
 		return err
@@ -275,6 +288,7 @@ func (r *importer) loadRows(ctx context.Context, source Source, opts ImportOptio
 	if session != nil {
 		return r.loadBulk(ctx, session, batches)
 	}
+
 	var firstRetry sync.Once
 	err = load.Run(ctx, load.Options{
 		Client: r.target.Graph,

@@ -53,6 +53,7 @@ func (r *importer) beginBulk(ctx context.Context, opts ImportOptions) (*upload.S
 		}
 		edgeType = r.source.mappings[0].Type
 	}
+
 	source := fnv.New64a()
 	fmt.Fprintf(source, "%q %q", r.checkpoint.Source, r.checkpoint.Mapping)
 	session, err := upload.BeginLoad(ctx, upload.Options{
@@ -78,6 +79,7 @@ func (r *importer) beginBulk(ctx context.Context, opts ImportOptions) (*upload.S
 	case session.HasParts():
 		r.logf("resuming an interrupted bulk load; the input must be sorted again")
 	}
+
 	r.logf("loading in bulk; edge type %q rejects writes until the load ends", edgeType)
 	return session, nil
 }
@@ -121,6 +123,7 @@ func (r *importer) readBulk(ctx context.Context, session *upload.Session, batche
 		if err != nil {
 			return err
 		}
+
 		rejected, err := session.Add(ctx, b)
 		if err != nil {
 			return err
@@ -152,6 +155,7 @@ func (r *importer) commitBulk(ctx context.Context, session *upload.Session, rows
 	if rows == 0 {
 		return session.Abort(ctx) // A commit would make the watchers resynchronize for nothing.
 	}
+
 	r.bar.Clear()
 	r.bar = r.console.NewProgress("rows uploaded")
 	rejected := r.counts.Rejected
@@ -159,6 +163,7 @@ func (r *importer) commitBulk(ctx context.Context, session *upload.Session, rows
 	if err != nil {
 		return err
 	}
+
 	for _, c := range []*Counts{&r.counts, &r.checkpoint.Counts} {
 		// The checkpoint omits a batch that contains a bad row, so it may count fewer rows than
 		// there are duplicates.
@@ -166,6 +171,7 @@ func (r *importer) commitBulk(ctx context.Context, session *upload.Session, rows
 		c.Created = c.Created - duplicates
 		c.Existing = c.Existing + duplicates
 	}
+
 	if err := r.checkNotRestored(ctx); err != nil { // A restore can remap the string IDs that the rows use.
 		return err
 	}

@@ -20,16 +20,19 @@ func (r *importer) loadSource(ctx context.Context, source Source, opts ImportOpt
 	if r.checkpoint.Types == nil {
 		return r.loadRows(ctx, source, opts)
 	}
+
 	for r.checkpoint.Pass < len(r.checkpoint.Types) {
 		if err := r.loadRows(ctx, source, opts); err != nil {
 			return err
 		}
+
 		r.checkpoint.Pass++
 		r.checkpoint.Bookmark = nil
 		r.checkpoint.LastRow = 0
 		if err := r.save(); err != nil {
 			return err
 		}
+
 		r.bar.Clear()
 		r.bar = r.console.NewProgress("rows")
 	}
@@ -46,10 +49,12 @@ func (r *importer) findTypes(ctx context.Context, source Source) (types []string
 		return nil,
 			cli.Usagef("--mode: the interrupted import of this file used ordinary writes; resume it with --mode online")
 	}
+
 	rows, err := source.rows(ctx, nil, 0)
 	if err != nil {
 		return nil, err
 	}
+
 	bar := r.console.NewProgress("rows scanned")
 	defer bar.Clear()
 	for n := uint64(1); ; n++ {
@@ -60,6 +65,7 @@ func (r *importer) findTypes(ctx context.Context, source Source) (types []string
 		if err != nil && !isRowError(err) {
 			return nil, err
 		}
+
 		if row.mapping != nil && !slices.Contains(types, row.mapping.Type) {
 			types = append(types, row.mapping.Type)
 		}

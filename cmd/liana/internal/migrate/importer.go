@@ -44,10 +44,12 @@ func (r *importer) resume(ctx context.Context) error {
 	if r.progress.name == "" {
 		return nil
 	}
+
 	earlier, err := loadCheckpoint(r.progress.name)
 	if earlier == nil && err == nil {
 		return nil
 	}
+
 	reason := ""
 	if err != nil {
 		reason = err.Error()
@@ -64,9 +66,11 @@ func (r *importer) resume(ctx context.Context) error {
 		r.logf("ignoring %s: %s; starting from the beginning", r.progress.name, reason)
 		return nil
 	}
+
 	r.checkpoint = *earlier
 	r.counts = earlier.Counts
 	r.bar.Resumed = earlier.Counts.Read
+
 	if edgeType := r.checkpoint.currentType(); edgeType != "" {
 		r.logf("resuming with edge type %q (%s already read)", edgeType, cli.Plural(r.counts.Read, "row"))
 		return nil
@@ -107,23 +111,27 @@ func (r *importer) openRejects(name string) error {
 	if name == "" {
 		return nil
 	}
+
 	f, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR, 0o644)
 	if err != nil {
 		return err
 	}
 	r.rejectsFile, r.rejects = f, csv.NewWriter(f)
+
 	size := r.checkpoint.RejectsSize
 	if info, err := f.Stat(); err != nil || info.Size() < size {
 		return errors.Join(fmt.Errorf(
 			"%s does not match the rejects file of the interrupted import; use --no-resume to start over", name),
 			err, f.Close())
 	}
+
 	if err := f.Truncate(size); err != nil {
 		return err
 	}
 	if _, err := f.Seek(size, io.SeekStart); err != nil {
 		return err
 	}
+
 	if size == 0 {
 		return r.rejects.Write([]string{r.source.rowNoun, "reason", "row"})
 	}
@@ -138,11 +146,13 @@ func (r *importer) recordBatch(b *load.Batch, s load.Result) error {
 	r.counts.Created += s.Created
 	r.counts.Existing += s.Existing
 	r.inversePending += s.InversePending
+
 	for _, m := range b.Mutations {
 		if m.Time != 0 && m.Time != r.source.defaultTime && (r.earliest == 0 || m.Time < r.earliest) {
 			r.earliest = m.Time
 		}
 	}
+
 	rejects := slices.Concat(b.Rejected, s.Rejected)
 	slices.SortFunc(rejects, func(a, b load.RejectedRow) int { return cmp.Compare(a.Number, b.Number) })
 	for _, reject := range rejects {
@@ -155,6 +165,7 @@ func (r *importer) recordBatch(b *load.Batch, s load.Result) error {
 			return err
 		}
 	}
+
 	r.bar.Update(r.counts.Read, b.Fraction)
 	if len(rejects) > 0 && r.stopAtBadRow {
 		r.stopped = true
@@ -163,6 +174,7 @@ func (r *importer) recordBatch(b *load.Batch, s load.Result) error {
 	if r.stopped {
 		return nil
 	}
+
 	r.checkpoint.Bookmark = b.Bookmark
 	r.checkpoint.Counts = r.counts
 	r.checkpoint.LastRow = b.LastRow
@@ -172,6 +184,7 @@ func (r *importer) recordBatch(b *load.Batch, s load.Result) error {
 		}
 		r.checkpoint.Warnings[text] += times
 	}
+
 	if r.progress.due() {
 		return r.save()
 	}
@@ -218,6 +231,7 @@ func (r *importer) save() error {
 // finish closes the import's files, prints warnings, and returns the error to show to the user.
 func (r *importer) finish(err error) error {
 	r.bar.Clear()
+
 	imported := "all earlier rows were imported"
 	if edgeType := r.checkpoint.currentType(); edgeType != "" {
 		imported = fmt.Sprintf("all earlier rows of edge type %q were imported", edgeType)
@@ -225,6 +239,7 @@ func (r *importer) finish(err error) error {
 	if r.stopped { // The server rejected the row, but applied the other rows that it had received.
 		imported += ", and so were any valid later rows in the batches already sent"
 	}
+
 	var bad *badRowError
 	if errors.As(err, &bad) && !r.stopped {
 		// The invalid row was never added to a batch, so it must be counted here.
@@ -234,6 +249,7 @@ func (r *importer) finish(err error) error {
 			err = errors.Join(err, reportErr)
 		}
 	}
+
 	closeErr := r.closeFiles(err == nil)
 	r.printWarnings()
 	switch {

@@ -63,9 +63,11 @@ func (m *Mapping) compile(now time.Time) error {
 				flag[0])
 		}
 	}
+
 	m.maxTime = now.Add(maxFutureTime).UnixMicro()
 	names := strings.Split(m.Columns, ",")
 	m.typeIndex = slices.Index(names, "type")
+
 	var times int
 	for i, name := range names {
 		if strings.HasPrefix(name, "time") {
@@ -74,6 +76,7 @@ func (m *Mapping) compile(now time.Time) error {
 		if name != "-" && slices.Contains(names[:i], name) {
 			return cli.Usagef("--columns: %q is given twice", name)
 		}
+
 		column := m.parserFor(name)
 		if strings.HasPrefix(name, "time") {
 			column = rejectNull(name, column)
@@ -84,10 +87,12 @@ func (m *Mapping) compile(now time.Time) error {
 		}
 		m.columns = append(m.columns, column)
 	}
+
 	if times > 1 || !slices.Contains(names, "src") || !slices.Contains(names, "dst") {
 		return cli.Usagef("--columns: want src and dst once each, and at most one time column; got %q", m.Columns)
 	}
 	m.hasTime = times > 0
+
 	err := m.compileAttributes(names)
 	if err != nil {
 		return err
@@ -110,6 +115,7 @@ func (m *Mapping) parserFor(name string) columnParser {
 	case "labels":
 		return labelsColumn
 	}
+
 	if suffix, ok := strings.CutPrefix(name, "expire_at"); ok && isTimeRole("time"+suffix) {
 		return m.expiryColumn(name, timeUnits["time"+suffix])
 	}
@@ -230,6 +236,7 @@ func (m *Mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
 	if len(fields) != len(m.columns) {
 		return rejectf("the row has %s, want %d", cli.Plural(len(fields), "field"), len(m.columns))
 	}
+
 	mutation.Op = lianav1.MutationOp_ADD
 	mutation.Type = m.Type
 	err := m.vertices.apply(mutation, fields)
@@ -241,11 +248,13 @@ func (m *Mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
 	if err != nil {
 		return err
 	}
+
 	for i, column := range m.columns {
 		if err := column(mutation, fields[i]); err != nil {
 			return err
 		}
 	}
+
 	var size int
 	for name, value := range mutation.Properties {
 		size += len(name) + len(value)
@@ -253,6 +262,7 @@ func (m *Mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
 	if size > maxPropertyBytes {
 		return rejectf("the properties are %d bytes long; the limit is %d", size, maxPropertyBytes)
 	}
+
 	if !m.allowDamaged {
 		if err := m.rejectDamagedEdge(mutation); err != nil {
 			return err

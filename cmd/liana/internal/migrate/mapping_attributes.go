@@ -84,6 +84,7 @@ func (m *Mapping) applyOptions(mutation *lianav1.Mutation) error {
 	if m.Label != "" {
 		mutation.Labels = []string{m.Label}
 	}
+
 	if m.def.ConflictWindow > 0 && !m.hasTime {
 		// The time of the import would defeat every earlier write and delete of the application.
 		mutation.Time = m.defaultTime
@@ -92,6 +93,7 @@ func (m *Mapping) applyOptions(mutation *lianav1.Mutation) error {
 				"add a time to --columns, or use --default-time", m.Type)
 		}
 	}
+
 	if m.def.Labels == graph.ManyLabels && m.duplicates == "last" {
 		if m.labelRows {
 			return rejectf("--duplicates last would replace all labels of an edge with the label of one row; " +
@@ -99,6 +101,7 @@ func (m *Mapping) applyOptions(mutation *lianav1.Mutation) error {
 		}
 		mutation.Op = lianav1.MutationOp_UPSERT // An add would keep the stored labels.
 	}
+
 	if len(mutation.Labels) == 0 && mutation.ExpireAt == 0 {
 		return nil
 	}

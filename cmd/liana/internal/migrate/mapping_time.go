@@ -70,16 +70,19 @@ func (p *timeParser) parse(field []byte) (int64, error) {
 	case errors.Is(err, errTimeRange):
 		return 0, fmt.Errorf("%s %w", field, err)
 	}
+
 	text := string(field)
 	if t, ok := p.parseDate(text, p.layout); ok {
 		return t.UnixMicro(), nil
 	}
+
 	if scientificNumber.MatchString(text) {
 		return 0, fmt.Errorf("%q %s", text, floatDamage)
 	}
 	if p.zone == nil {
 		return 0, fmt.Errorf("%q is neither RFC 3339 nor a number of %s since 1970", text, p.unit.name)
 	}
+
 	for i := range dateLayouts {
 		if t, ok := p.parseDate(text, i); ok {
 			p.layout = i
@@ -99,10 +102,12 @@ func (p *timeParser) parseDate(text string, layoutIndex int) (time.Time, bool) {
 	if zone == nil {
 		zone = time.UTC
 	}
+
 	t, err := time.ParseInLocation(layout, text, zone)
 	if err != nil || layoutIndex == 0 {
 		return t, err == nil
 	}
+
 	// Package time gives an unknown abbreviation, such as PST, the offset 0.
 	onlyAbbreviation := strings.Contains(layout, "MST") && !strings.Contains(layout, "-0700")
 	name, _ := t.Zone()
@@ -135,21 +140,25 @@ func parseEpoch(field []byte, unit timeUnit) (int64, error) {
 		overflow = overflow || whole >= math.MaxInt64/10
 		whole = whole*10 + int64(digits[end]-'0')
 	}
+
 	badSeparator := end < len(digits) && digits[end] != '.'
 	if end == 0 || badSeparator {
 		return 0, strconv.ErrSyntax
 	}
+
 	for i, weight := end+1, unit.nanos/10; i < len(digits); i, weight = i+1, weight/10 {
 		if digits[i]-'0' > 9 {
 			return 0, strconv.ErrSyntax
 		}
 		fractionNanos += int64(digits[i]-'0') * weight
 	}
+
 	micros := whole / 1000
 	if scale := unit.nanos / 1000; scale > 0 {
 		overflow = overflow || whole >= math.MaxInt64/scale
 		micros = whole*scale + fractionNanos/1000
 	}
+
 	switch {
 	case overflow:
 		return 0, errTimeRange

@@ -66,6 +66,7 @@ func newVertexColumns(from, to string, roles []string) (vertexColumns, error) {
 	}
 	c.prefixed = c.dstType < 0 && slices.Contains(roles, "type")
 	c.hasSrcType = slices.Contains(roles, "src_type")
+
 	for entry := range strings.SplitSeq(to, ",") {
 		name, label, labeled := strings.Cut(entry, "=")
 		e := endpoint{name: name, label: cmp.Or(label, name)}
@@ -80,6 +81,7 @@ func newVertexColumns(from, to string, roles []string) (vertexColumns, error) {
 		}
 		c.to = append(c.to, e)
 	}
+
 	if len(c.to) > 1 && c.dstType < 0 && !c.prefixed {
 		return c, cli.Usagef("--to: several destination types require a dst_type column in --columns, " +
 			"unless the file comes from liana export")
@@ -101,6 +103,7 @@ func (c *vertexColumns) destination(fields [][]byte) (endpoint, error) {
 			return endpoint{}, rejectf("dst: want type:id, got %q", name)
 		}
 	}
+
 	for _, e := range c.to {
 		if e.label == label {
 			return e, nil
@@ -159,12 +162,14 @@ func bindSchema(ctx context.Context, target Target, info sourceInfo) (*graph.Sch
 			return nil, err
 		}
 	}
+
 	mayExpire := func(m *Mapping) bool { return m.hasExpiry || m.def.TTL > 0 }
 	if info.countersExpire || slices.ContainsFunc(info.mappings, mayExpire) {
 		if err := cli.CheckClock(ctx, target.Admin); err != nil {
 			return nil, err
 		}
 	}
+
 	if info.bind != nil {
 		info.bind(schema)
 	}

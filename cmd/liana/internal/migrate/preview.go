@@ -62,6 +62,7 @@ func (p PreviewRow) String() string {
 	default:
 		parts = []string{fmt.Sprintf("%s = %d", p.Counter, *p.Value)}
 	}
+
 	if p.Counter != "" && p.Time != "" {
 		parts = append(parts, "expires "+p.Time)
 	}
@@ -87,12 +88,14 @@ func readPreview(ctx context.Context, source Source, add bool) (*PreviewResult, 
 	if err != nil {
 		return nil, err
 	}
+
 	result := &PreviewResult{Format: info.format, RowNoun: info.rowNoun, Rows: []PreviewRow{}}
 	for len(result.Rows) < previewRows {
 		next, err := rows.next(ctx)
 		if errors.Is(err, io.EOF) {
 			break
 		}
+
 		out := PreviewRow{Number: next.number, Warning: next.warning}
 		switch {
 		case err != nil:
@@ -104,6 +107,7 @@ func readPreview(ctx context.Context, source Source, add bool) (*PreviewResult, 
 		default:
 			err = out.setEdge(next)
 		}
+
 		if isRowError(err) {
 			out.Rejected = err.Error()
 		} else if err != nil {

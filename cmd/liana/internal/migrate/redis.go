@@ -64,6 +64,7 @@ func (o *RedisOptions) Compile(now time.Time) error {
 			if err != nil {
 				return err
 			}
+
 			key.flag = fmt.Sprintf("%s %q", group.flag, text)
 			if err := key.useChunks(o.ChunkSize); err != nil {
 				return err
@@ -71,6 +72,7 @@ func (o *RedisOptions) Compile(now time.Time) error {
 			o.keys = append(o.keys, key)
 		}
 	}
+
 	if len(o.keys) == 0 {
 		return cli.Usagef("select the keys to read with at least one of --set, --zset, --hash, --bitmap and --counter")
 	}
@@ -80,6 +82,7 @@ func (o *RedisOptions) Compile(now time.Time) error {
 	if o.Expiring != "keep" && o.Expiring != "skip" {
 		return cli.Usagef("--expiring: want keep or skip, got %q", o.Expiring)
 	}
+
 	if o.ScoreUnit != "none" {
 		unit, known := cli.UnitMicros(o.ScoreUnit, false)
 		if !known || o.ScoreUnit == "" {
@@ -87,6 +90,7 @@ func (o *RedisOptions) Compile(now time.Time) error {
 		}
 		o.scoreMicros = float64(unit)
 	}
+
 	var err error
 	o.defaultTime, err = cli.ParseEdgeTime("--default-time", o.DefaultTime, now)
 	for _, key := range o.keys {
@@ -150,11 +154,13 @@ func (s *redisSource) info() sourceInfo {
 		unitAdvice:     scoreUnitAdvice,
 		hasCounters:    opts.HasCounters(),
 	}
+
 	for i, key := range opts.keys {
 		info.parts = append(info.parts, s.part(i, ""))
 		if key.edges != nil {
 			info.mappings = append(info.mappings, key.edges)
 		}
+
 		for _, m := range key.metrics {
 			if m.field != m.metric { // The schema cannot reveal a typo in the name of this field.
 				info.parts = append(info.parts, s.part(i, m.field))
@@ -166,6 +172,7 @@ func (s *redisSource) info() sourceInfo {
 			info.metrics = append(info.metrics, m)
 		}
 	}
+
 	if !opts.HasCounters() {
 		info.addConflict = "applies only to counters, but the flags select none"
 	}
@@ -241,6 +248,7 @@ func (r *redisRows) next(ctx context.Context) (row, error) {
 		if err != nil {
 			return row{}, err
 		}
+
 		key := r.opts.keys[item.Pattern]
 		isCounterField := key.edges == nil && key.Kind == rediskeys.Hash && !item.Vanished && item.Err == nil
 		if isCounterField && !r.selectsField(key, item.Member) {
@@ -249,6 +257,7 @@ func (r *redisRows) next(ctx context.Context) (row, error) {
 		if key.edges != nil && item.ExpireAt != 0 && r.opts.Expiring == "skip" {
 			continue
 		}
+
 		r.members++
 		out := row{
 			number:   r.members,
@@ -256,6 +265,7 @@ func (r *redisRows) next(ctx context.Context) (row, error) {
 			text:     []byte(item.Key + " " + item.Member),
 			vanished: item.Vanished,
 		}
+
 		switch {
 		case item.Err != nil:
 			return out, rejectf("%s: %v", item.Key, item.Err)
@@ -268,6 +278,7 @@ func (r *redisRows) next(ctx context.Context) (row, error) {
 			}
 			return out, err
 		}
+
 		r.fillEdge(&out, key, item)
 		return out, nil
 	}
@@ -279,6 +290,7 @@ func (r *redisRows) fillEdge(out *row, key *keyMapping, item *rediskeys.Item) {
 	if key.inbound {
 		src, dst = dst, src
 	}
+
 	timestamp := []byte(item.Value)
 	if score, err := strconv.ParseFloat(item.Value, 64); err == nil && !math.IsNaN(score) {
 		const limit = 9e18 // This fits in an int64, and is rejected as a time in the future.
@@ -288,9 +300,11 @@ func (r *redisRows) fillEdge(out *row, key *keyMapping, item *rediskeys.Item) {
 		timestamp = strconv.AppendInt(nil, r.opts.defaultTime, 10)
 		out.warning = "the source has no timestamp; using " + cli.FormatTime(r.opts.defaultTime)
 	}
+
 	if item.ExpireAt != 0 {
 		out.warning = "the key has a TTL, but its edges do not inherit it (use --expiring skip to omit such keys)"
 	}
+
 	out.mapping = key.edges
 	out.fields = [][]byte{src, dst, timestamp}
 }
@@ -301,6 +315,7 @@ func (k *keyMapping) counter(item *rediskeys.Item) (*load.CounterRow, error) {
 	if k.Kind == rediskeys.Hash {
 		out.Field = item.Member
 	}
+
 	if k.vertex == "" {
 		var err error
 		if out.Ref, err = namedCounter(item.Key); err != nil {
@@ -308,6 +323,7 @@ func (k *keyMapping) counter(item *rediskeys.Item) (*load.CounterRow, error) {
 		}
 		return out, nil
 	}
+
 	id, err := parseSourceID(item.ID, k.AnyText)
 	if err != nil {
 		return nil, rejectf("%s: %v", item.Key, err)
@@ -326,10 +342,12 @@ func (s *redisSource) readCounters(ctx context.Context, rows []*load.CounterRow)
 	for i, row := range rows {
 		keys[i], fields[i] = row.Key, row.Field
 	}
+
 	readings, err := s.client.ReadCounters(ctx, keys, fields)
 	if err != nil {
 		return err
 	}
+
 	for i, row := range rows {
 		row.Vanished = readings[i].Vanished
 		row.ExpireAt = readings[i].ExpireAt

@@ -47,6 +47,7 @@ func parseEdgeKeys(flag string, kind rediskeys.Kind, text string, now time.Time)
 		// The chunk number may precede the ID, so hide its placeholder.
 		at = placeholder.FindStringSubmatchIndex(before + strings.Repeat(" ", len(rediskeys.Chunk)) + after)
 	}
+
 	if _, metrics, _ := strings.Cut(role, ":"); kind == rediskeys.Hash &&
 		(len(parts) == 2 || strings.Contains(metrics, "=")) { // The name of a field may contain a colon.
 		return parseCounterKeys(flag, kind, text)
@@ -54,6 +55,7 @@ func parseEdgeKeys(flag string, kind rediskeys.Kind, text string, now time.Time)
 	if at == nil || len(parts) < 3 || strings.ContainsAny(role, ",=") {
 		return nil, cli.Usagef("%s: %s, got %q", flag, edgePatternUsage, text)
 	}
+
 	out := &keyMapping{Pattern: rediskeys.Pattern{Kind: kind, Prefix: pattern[:at[0]], Suffix: pattern[at[1]:]},
 		edges: &Mapping{
 			From:       parts[0],
@@ -63,6 +65,7 @@ func parseEdgeKeys(flag string, kind rediskeys.Kind, text string, now time.Time)
 			unitAdvice: scoreUnitAdvice,
 			Label:      strings.Join(parts[3:], ""),
 		}}
+
 	switch id := pattern[at[2]:at[3]]; {
 	case id == "src", id == parts[0] && parts[0] != parts[2]:
 		out.vertex = parts[0]
@@ -81,15 +84,18 @@ func parseCounterKeys(flag string, kind rediskeys.Kind, text string) (*keyMappin
 	if prefix, freeForm := strings.CutSuffix(pattern, "*"); freeForm && !found && prefix != "" {
 		return &keyMapping{Pattern: rediskeys.Pattern{Kind: kind, Prefix: prefix, AnyText: true}}, nil
 	}
+
 	vertex, metrics, named := strings.Cut(role, ":")
 	at := placeholder.FindStringIndex(pattern)
 	if at == nil || !named || vertex == "" || metrics == "" {
 		return nil, cli.Usagef("%s: %s, got %q", flag, counterPatternUsage, text)
 	}
+
 	out := &keyMapping{
 		Pattern: rediskeys.Pattern{Kind: kind, Prefix: pattern[:at[0]], Suffix: pattern[at[1]:]},
 		vertex:  vertex,
 	}
+
 	for entry := range strings.SplitSeq(metrics, ",") {
 		metric, field, renamed := strings.Cut(entry, "=")
 		m := metricMapping{flag, vertex, metric, cmp.Or(field, metric)}

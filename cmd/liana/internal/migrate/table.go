@@ -59,6 +59,7 @@ func (o *TableOptions) Compile(now time.Time) error {
 		return cli.Usagef("--table and --columns are required, for example: " +
 			"--table likes --columns src=user_id,dst=note_id,time=created_at")
 	}
+
 	var roles []string
 	for _, pair := range o.Columns {
 		role, name, found := strings.Cut(pair, "=")
@@ -68,12 +69,14 @@ func (o *TableOptions) Compile(now time.Time) error {
 		roles = append(roles, role)
 		o.sqlColumns = append(o.sqlColumns, sqltable.Column{Name: name, IsTime: role == "time" || role == "expire_at"})
 	}
+
 	if o.VertexType != "" || slices.Contains(roles, "vertex_id") {
 		return o.compileCounters(roles)
 	}
 	if slices.Contains(roles, "-") || slices.Contains(roles, "type") {
 		return cli.Usagef("--columns: in ROLE=COLUMN, valid roles are %s", TableColumnRoles)
 	}
+
 	o.Mapping.Columns = strings.Join(roles, ",")
 	if o.DefaultTime != "reject" {
 		var err error
@@ -81,6 +84,7 @@ func (o *TableOptions) Compile(now time.Time) error {
 			return err
 		}
 	}
+
 	o.Mapping.allow1970 = o.Allow1970
 	o.Mapping.defaultTime = o.defaultTime
 	o.Mapping.allowDamaged = o.AllowDamaged
@@ -107,6 +111,7 @@ func OpenTable(
 			_ = closeDatabases(databases) // Nothing was written.
 		}
 	}()
+
 	// The order of the tables decides between duplicates, so it must not depend on that of the arguments.
 	addresses = slices.Sorted(slices.Values(addresses))
 	for i, address := range addresses {
@@ -117,12 +122,14 @@ func OpenTable(
 		if slices.Contains(addresses[i+1:], address) {
 			return nil, cli.Usagef("URL: %s%s is given twice; give the URL of each shard once", u.Host, u.Path)
 		}
+
 		database, err := sqltable.Open(ctx, u, password, opts.TimeZone, logf)
 		if err != nil {
 			return nil, err
 		}
 		databases = append(databases, database)
 	}
+
 	set, err := sqltable.OpenSet(ctx, databases, sqltable.Selection{
 		Table:      opts.Table,
 		Columns:    opts.sqlColumns,
@@ -132,12 +139,14 @@ func OpenTable(
 	if err != nil {
 		return nil, err
 	}
+
 	s := &tableSource{Set: set, opts: opts}
 	for _, database := range databases {
 		if err := s.logSelection(ctx, database, logf); err != nil {
 			return nil, err
 		}
 	}
+
 	if opts.HasCounters() {
 		return &counterTable{tableSource: s}, nil
 	}
@@ -151,9 +160,11 @@ func (s *tableSource) logSelection(ctx context.Context, d *sqltable.Database, lo
 		names = append(names, t.Name())
 		zoneless = append(zoneless, t.Zoneless...)
 	}
+
 	if len(s.Databases) > 1 || sqltable.IsPattern(s.opts.Table) {
 		logf("reading %s of %s: %s", cli.Plural(len(names), "table"), d.Address, strings.Join(names, ", "))
 	}
+
 	if len(zoneless) == 0 {
 		return nil
 	}
@@ -200,12 +211,14 @@ func (s *tableSource) part() sourcePart {
 			return &tableRows{table: s.Set, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn()}
 		},
 	}
+
 	if s.opts.Where != "" {
 		part.name += fmt.Sprintf(" --where %q", s.opts.Where)
 	}
 	if s.mayBeEmpty {
 		part.name = ""
 	}
+
 	roles := strings.Split(s.opts.Mapping.Columns, ",")
 	if i := slices.IndexFunc(roles, isTimeRole); i >= 0 {
 		part.timeRole = roles[i]
@@ -239,12 +252,14 @@ func (s *tableSource) doubts(ctx context.Context, _ []*lianav1.Mutation) []strin
 	if confirmedCondition.MatchString(where) {
 		return nil
 	}
+
 	names := s.VaryingColumns(ctx, func(name string) bool {
 		return selectorColumn.MatchString(name) && !mentions(where, name)
 	})
 	if len(names) == 0 {
 		return nil
 	}
+
 	rows := "rows"
 	remedy := "select them with --where CONDITION, or use --where true for all rows"
 	if where != "" {
@@ -292,6 +307,7 @@ func (r *tableRows) next(ctx context.Context) (row, error) {
 		if r.lastPage {
 			return row{}, io.EOF
 		}
+
 		page, err := r.table.Page(ctx, r.bookmark.Position, r.pageRows)
 		if err != nil {
 			return row{}, err
@@ -302,10 +318,12 @@ func (r *tableRows) next(ctx context.Context) (row, error) {
 			return row{}, io.EOF
 		}
 	}
+
 	read := r.page[0]
 	r.page = r.page[1:]
 	r.bookmark = tableBookmark{r.bookmark.Rows + 1, read.Position}
 	out := row{number: r.bookmark.Rows, fields: read.Values, mapping: &r.opts.Mapping, after: r.bookmark}
+
 	if i := r.timeColumn; i >= 0 && r.opts.defaultTime != 0 && isInvalidTime(read.Values[i]) {
 		read.Values[i] = strconv.AppendInt(nil, r.opts.defaultTime, 10)
 		out.warning = fmt.Sprintf("%s is NULL, zero or invalid; using %s",

@@ -69,6 +69,7 @@ func (o *TableOptions) compileCounters(roles []string) error {
 			o.metrics = append(o.metrics, metricMapping{"--columns", o.VertexType, metric, o.sqlColumns[i].Name})
 		}
 	}
+
 	if m := &o.Mapping; m.Type+m.From+m.To+m.Label != "" {
 		return cli.Usagef("--edge-type, --from, --to and --label apply only to edges; import the counters separately")
 	}
@@ -79,6 +80,7 @@ func (o *TableOptions) compileCounters(roles []string) error {
 		return cli.Usagef("--columns: for counters, want vertex_id and each metric once, as in "+
 			"--vertex-type note --columns vertex_id=id,metric:views=view_count; got %q", strings.Join(o.Columns, ","))
 	}
+
 	o.sqlColumns = append(ids, values...)
 	return nil
 }
@@ -149,6 +151,7 @@ func (r *metricRows) next(ctx context.Context) (out row, err error) {
 		}
 		r.left = r.source.opts.metrics
 	}
+
 	m := r.left[0]
 	text := string(r.current.fields[0])
 	out = row{number: r.current.number, text: r.current.text, after: r.current.after}
@@ -156,6 +159,7 @@ func (r *metricRows) next(ctx context.Context) (out row, err error) {
 	if len(r.left) > 0 { // A resumed import must read the remaining metrics.
 		out.after = r.before
 	}
+
 	id, err := parseSourceID(text, r.source.stringIDs)
 	if err != nil {
 		return out, rejectf("vertex_id: %v", err)
@@ -166,6 +170,7 @@ func (r *metricRows) next(ctx context.Context) (out row, err error) {
 			return out, err
 		}
 	}
+
 	out.counter = &load.CounterRow{Ref: ref, Key: text, Field: m.field}
 	return out, nil
 }
@@ -182,10 +187,12 @@ func (s *counterTable) readCounters(ctx context.Context, rows []*load.CounterRow
 		if err != nil {
 			return err
 		}
+
 		byID := make(map[string][][]byte)
 		for _, row := range found {
 			byID[string(row.Values[0])] = row.Values[1:]
 		}
+
 		for _, row := range part {
 			values := byID[row.Key]
 			row.Value = 0

@@ -113,6 +113,7 @@ func (v *verifier) readSource(
 ) error {
 	bar := v.console.NewProgress("rows")
 	defer bar.Clear()
+
 	var counters []*load.CounterRow
 	for n := uint64(1); ; n++ {
 		row, err := rows.next(ctx)
@@ -136,6 +137,7 @@ func (v *verifier) readSource(
 			}
 			continue
 		}
+
 		m := new(lianav1.Mutation)
 		err = row.mapping.apply(m, row.fields)
 		props, propsErr := load.EncodeAttributes(m)
@@ -145,6 +147,7 @@ func (v *verifier) readSource(
 			v.protectInvalidRow(row, m)
 			continue
 		}
+
 		if m.Time != 0 {
 			props = row.mapping.def.WithDefaultExpiry(m.Time, props)
 		}
@@ -164,6 +167,7 @@ func (v *verifier) compareAll(ctx context.Context) error {
 		v.queued[side] = edgeJoin{extsort.New("", queueRunBytes)}
 		defer v.queued[side].Reset()
 	}
+
 	rows, err := v.source.rows(ctx, nil, 1000)
 	if err != nil {
 		return err
@@ -175,9 +179,11 @@ func (v *verifier) compareAll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if err := v.readStored(ctx, join); err != nil {
 		return err
 	}
+
 	if err := v.findSuspects(ctx, join); err != nil {
 		return err
 	}
@@ -194,6 +200,7 @@ func (v *verifier) readStored(ctx context.Context, join edgeJoin) error {
 		if exported[t.name] {
 			continue
 		}
+
 		exported[t.name] = true
 		_, err := reader.Edges(ctx, t.name, func(e *lianav1.Edge) error {
 			switch i := v.typeIndex(t.name, e.GetDst().GetType()); {
@@ -223,6 +230,7 @@ func (v *verifier) findSuspects(ctx context.Context, join edgeJoin) error {
 		if source != nil {
 			v.report.SourceEdges++
 		}
+
 		if stored == nil {
 			if v.hasExpired(source) {
 				return nil
@@ -233,12 +241,14 @@ func (v *verifier) findSuspects(ctx context.Context, join edgeJoin) error {
 			}
 			return err
 		}
+
 		v.report.LianaEdges++
 		v.tallies[p.typeIndex].stored++
 		if source == nil {
 			v.tallies[p.typeIndex].addExtra(p.edgeID)
 			return v.addSuspect(p.edgeID, storedSide)
 		}
+
 		if v.differenceKind(*source, *stored) != "" {
 			return v.addSuspect(p.edgeID, sourceSide)
 		}
@@ -277,10 +287,12 @@ func (v *verifier) resolveQueued(ctx context.Context) error {
 	if err := v.limitRepair(); err != nil {
 		return err
 	}
+
 	total := v.found
 	done := 0
 	bar := v.console.NewProgress("differences")
 	defer bar.Clear()
+
 	// Deletions come first, because they make room in lists that have reached max_out_degree.
 	for _, side := range []int{storedSide, sourceSide} {
 		if err := v.queued[side].each(nil, func(p edgePair) error {
@@ -289,11 +301,13 @@ func (v *verifier) resolveQueued(ctx context.Context) error {
 				v.report.DifferenceCount++
 				return nil
 			}
+
 			v.suspects = append(v.suspects, p.edgeID)
 			v.seenInSource[p.edgeID] = side == sourceSide
 			if len(v.suspects) < MaxSuspects && done < total {
 				return nil
 			}
+
 			bar.Clear()
 			defer bar.Update(uint64(done), float64(done)/float64(total))
 			return v.resolveSuspects(ctx)
@@ -327,10 +341,12 @@ func (v *verifier) resolveSuspects(ctx context.Context) error {
 		v.recount(mismatches)
 		err = v.checkRepair()
 	}
+
 	if repair && v.opts.DryRun {
 		v.report.Plan.add(mismatches)
 		repair = false
 	}
+
 	isRepairable := func(d mismatch) bool { return d.repair != nil }
 	for attempt := 0; repair && err == nil && slices.ContainsFunc(mismatches, isRepairable) &&
 		attempt < maxRechecks; attempt++ {
@@ -342,6 +358,7 @@ func (v *verifier) resolveSuspects(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for _, d := range mismatches {
 		if v.lost[d.id] {
 			v.report.Lost++
@@ -349,6 +366,7 @@ func (v *verifier) resolveSuspects(ctx context.Context) error {
 		}
 		v.addDifference(d.Difference)
 	}
+
 	v.suspects = nil
 	clear(v.seenInSource)
 	clear(v.hasInvalidRow)
@@ -369,12 +387,14 @@ func (v *verifier) recheck(ctx context.Context) (mismatches []mismatch, matched 
 			matched += uint64(len(part) - len(differing))
 			mismatches = append(mismatches, differing...)
 		}
+
 		if attempt == maxRechecks {
 			all := len(mismatches)
 			endpoints := func(d mismatch) []vertexID { return v.endpoints(d.id) }
 			mismatches, err = withoutInactive(ctx, v.inactive, mismatches, endpoints)
 			v.report.Skipped += uint64(all - len(mismatches))
 		}
+
 		v.suspects = nil
 		for _, d := range mismatches {
 			v.suspects = append(v.suspects, d.id)
@@ -409,6 +429,7 @@ func (v *verifier) addDifference(d Difference) {
 func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, error) {
 	// These rows may already have been counted as rejected, so undo any change to that count on return.
 	defer func(n uint64) { v.report.Rejected = n }(v.report.Rejected)
+
 	source := make(map[edgeID][]sourceEdge)
 	stored := make(map[edgeID]*lianav1.Edge)
 	for typeIndex, m := range v.types {
@@ -416,9 +437,11 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 		if len(ofType) == 0 {
 			continue
 		}
+
 		if err := v.getEdges(ctx, m, ofType, stored); err != nil {
 			return nil, err
 		}
+
 		if m.def.Symmetric {
 			for _, id := range slices.Clone(ofType) {
 				ofType = append(ofType, edgeID{id.typeIndex, id.dst, id.src})
@@ -438,6 +461,7 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 			return nil, err
 		}
 	}
+
 	var out []mismatch
 	for _, id := range ids {
 		row := v.mergeRows(source[id], stored[id])
@@ -445,6 +469,7 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 			out = append(out, mismatch{*d, id, stored[id], v.repairMutation(id, row, stored[id]), len(source[id]) > 0})
 			continue
 		}
+
 		absentFromSource := row == nil && !v.seenInSource[id]
 		if v.deleteHidden && absentFromSource && v.types[id.typeIndex].def.ConflictWindow == 0 {
 			out = append(out, mismatch{id: id, repair: v.repairMutation(id, nil, nil)})
@@ -465,12 +490,14 @@ func (v *verifier) getEdges(ctx context.Context, m comparedType, ids []edgeID, s
 		req.SrcIds = append(req.SrcIds, id.src)
 		req.DstIds = append(req.DstIds, id.dst)
 	}
+
 	resp, err := v.target.Graph.HasEdges(ctx, req)
 	details := resp.GetDetails()
 	for i, exists := range resp.GetExists() {
 		if !exists {
 			continue
 		}
+
 		e := details[0]
 		id := ids[i]
 		e.Src = &lianav1.Vertex{Type: m.from.name, Id: id.src}

@@ -97,6 +97,7 @@ func Verify(
 			return Report{}, err
 		}
 	}
+
 	v, err := newVerifier(ctx, source, target, opts, console)
 	if err != nil {
 		return Report{}, err
@@ -104,6 +105,7 @@ func Verify(
 	if opts.DryRun {
 		v.report.Plan = new(RepairPlan)
 	}
+
 	compare := v.compareSamples
 	if opts.Full {
 		compare = v.compareAll
@@ -129,6 +131,7 @@ func newVerifier(
 		lost:          make(map[edgeID]bool),
 		report:        Report{Full: opts.Full, Differences: []Difference{}},
 	}
+
 	if _, err := prepare(ctx, source, target, opts.Duplicates, samplePageRows); err != nil {
 		return nil, err
 	}
@@ -152,6 +155,7 @@ func (v *verifier) addTypes(mappings []*Mapping) {
 					expiry:     m.hasExpiry,
 				})
 			}
+
 			t := &v.types[v.typeIndex(m.Type, to.name)] // Only some of a type's Redis patterns may have a label.
 			t.labels = t.labels || m.hasLabels
 			if m.labelRows && m.def.Labels == graph.ManyLabels {

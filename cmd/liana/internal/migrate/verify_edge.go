@@ -110,6 +110,7 @@ func (v *verifier) describeDifference(id edgeID, source *edgeRecord, stored *lia
 			return nil
 		}
 	}
+
 	if source != nil {
 		d.Source = formatValue(d.Kind, source, v.hasTime(source))
 	} else if v.seenInSource[id] {
@@ -156,6 +157,7 @@ func (v *verifier) repairMutation(id edgeID, source *edgeRecord, stored *lianav1
 	case stored != nil && t.united && v.hasInvalidRow[id]: // The update would remove the label of that row.
 		return nil
 	}
+
 	a, _ := graph.DecodeAttributes([]byte(source.props)) // readSource has encoded them.
 	m.Time = source.time
 	m.Properties = a.Properties
@@ -164,6 +166,7 @@ func (v *verifier) repairMutation(id edgeID, source *edgeRecord, stored *lianav1
 	if stored == nil {
 		return m
 	}
+
 	m.Op = lianav1.MutationOp_UPDATE
 	if !v.hasTime(source) || t.united {
 		m.Time = stored.GetTime()

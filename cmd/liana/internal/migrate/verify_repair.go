@@ -121,6 +121,7 @@ func (v *verifier) checkRepair() error {
 		default:
 			continue
 		}
+
 		for _, id := range v.tallies[i].examples {
 			doubt += "\n  in the source:  " + v.formatEdge(id)
 		}
@@ -129,6 +130,7 @@ func (v *verifier) checkRepair() error {
 		}
 		doubts = append(doubts, doubt)
 	}
+
 	text := strings.Join(doubts, "\nand because ") +
 		"\ncheck that no shard is missing, and check the key patterns, or --columns and --where; " +
 		"if the source is read correctly, add --trust-source"
@@ -149,6 +151,7 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 	if err := v.source.requirePrimary(ctx); err != nil {
 		return err
 	}
+
 	var deletes, writes []mismatch
 	replaced := make([][]*lianav1.Edge, len(v.types))
 	for _, d := range mismatches {
@@ -164,10 +167,12 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 			replaced[d.id.typeIndex] = append(replaced[d.id.typeIndex], d.stored)
 		}
 	}
+
 	for typeIndex, edges := range replaced {
 		if len(edges) == 0 {
 			continue
 		}
+
 		m := v.types[typeIndex]
 		name, err := saveEdges(v.opts.SaveDir, m.name, edges)
 		if err != nil {
@@ -175,6 +180,7 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 				"another --save-dir): %w", err)
 		}
 		v.report.Saved = append(v.report.Saved, name)
+
 		if m.def.ConflictWindow > 0 { // The saved edges would lose against the repair.
 			v.console.Logf("saved %s to %s; to undo the repair, write them again with newer times",
 				cli.Plural(len(edges), "edge"), name)
@@ -184,6 +190,7 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 			"  liana import edges '%s' --addr %s --duplicates last",
 			cli.Plural(len(edges), "edge"), strings.ReplaceAll(name, "'", `'\''`), v.target.Addr)
 	}
+
 	// Deletions come first, because they make room in lists that have reached max_out_degree.
 	for part := range slices.Chunk(append(deletes, writes...), 1000) {
 		request := &lianav1.MutateEdgesRequest{Allow1970: true, AllowOld: true}
@@ -194,6 +201,7 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 		if err != nil {
 			return err
 		}
+
 		for i, outcome := range resp.GetOutcomes()[:min(len(part), len(resp.GetOutcomes()))] {
 			id := part[i].id
 			v.lost[id] = outcome == lianav1.Outcome_UNCHANGED && v.types[id.typeIndex].def.ConflictWindow > 0

@@ -27,6 +27,7 @@ func (v *verifier) compareSamples(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	sampled := make(map[edgeID]bool)
 	err = v.readSource(ctx, rows, func(f edgeRecord, _ *lianav1.Mutation) error {
 		if !sampled[f.edgeID] {
@@ -44,6 +45,7 @@ func (v *verifier) compareSamples(ctx context.Context) error {
 		return errors.New(
 			"nothing was compared, because the random sample has no valid edge; raise --samples or use --full")
 	}
+
 	v.report.SourceEdges = uint64(len(sampled))
 	ids := v.suspects
 	if err := v.resolveSuspects(ctx); err != nil {
@@ -83,11 +85,13 @@ func (v *verifier) compareCounts(ctx context.Context, ids []edgeID) error {
 			}
 		}
 	}
+
 	lists, err := withoutInactive(ctx, v.inactive, lists,
 		func(l countedList) []vertexID { return []vertexID{v.owner(l)} })
 	if err != nil {
 		return err
 	}
+
 	return compareRepeatedly(ctx, lists, func(lists []countedList, attempt int) (left []countedList, _ error) {
 		for _, l := range lists {
 			d, err := v.compareCount(ctx, l, attempt == 1)
@@ -109,6 +113,7 @@ func (v *verifier) compareCounts(ctx context.Context, ids []edgeID) error {
 func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) (*Difference, error) {
 	m := v.types[l.typeIndex]
 	vertex := &lianav1.Vertex{Type: v.owner(l).vertexType, Id: l.id}
+
 	var want uint64
 	for _, d := range m.directions(l.direction) {
 		n, known, err := v.source.count(ctx, m, d, l.id)
@@ -120,6 +125,7 @@ func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) 
 	if first {
 		v.report.Counts++
 	}
+
 	resp, err := v.target.Graph.CountEdges(ctx,
 		&lianav1.CountEdgesRequest{
 			Vertex:       vertex,
@@ -131,6 +137,7 @@ func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) 
 	if err != nil || resp.GetCount() == want {
 		return nil, err
 	}
+
 	// The source's count is only an upper bound: it includes hidden edges and may count symmetric edges twice.
 	if want <= MaxNeighbors {
 		if want, err = v.visibleCount(ctx, l); err != nil || resp.GetCount() == want {
@@ -141,6 +148,7 @@ func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) 
 		v.report.SkippedCounts++
 		return nil, nil
 	}
+
 	return &Difference{
 		"count",
 		fmt.Sprintf("%s %s %s (%s)", cli.FormatVertex(vertex), m.name, l.direction, m.neighbor(l.direction).name),
@@ -174,6 +182,7 @@ func (v *verifier) sourceList(ctx context.Context, l countedList) ([]edgeID, err
 		if err != nil {
 			return nil, err
 		}
+
 		for _, text := range neighbors {
 			neighbor, err := m.neighbor(d).parseID(text, false)
 			switch {
@@ -185,6 +194,7 @@ func (v *verifier) sourceList(ctx context.Context, l countedList) ([]edgeID, err
 			}
 		}
 	}
+
 	slices.SortFunc(edges, edgeID.compare)
 	return slices.Compact(edges), nil
 }
@@ -197,6 +207,7 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 	if err != nil {
 		return 0, err
 	}
+
 	count := len(edges)
 	for part := range slices.Chunk(edges, lookupBatch) {
 		request := &lianav1.HasEdgesRequest{
@@ -208,6 +219,7 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 			request.SrcIds = append(request.SrcIds, e.src)
 			request.DstIds = append(request.DstIds, e.dst)
 		}
+
 		response, err := v.target.Graph.HasEdges(ctx, request)
 		if err != nil {
 			return 0, err
@@ -215,6 +227,7 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 		if len(response.GetExists()) != len(part) {
 			return 0, fmt.Errorf("the server returned %d results for %d edges", len(response.GetExists()), len(part))
 		}
+
 		var absent []edgeID
 		for i, exists := range response.GetExists() {
 			if !exists {
@@ -225,6 +238,7 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 		if err != nil {
 			return 0, err
 		}
+
 		unexplained := len(missing)
 		if t := &v.types[l.typeIndex]; t.expiry || t.def.TTL > 0 { // The rows may have expired.
 			differing, err := v.compareEdges(ctx, missing)
@@ -233,6 +247,7 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 			}
 			unexplained = len(differing)
 		}
+
 		count -= len(absent) - unexplained
 		if unexplained > 0 {
 			break
@@ -249,6 +264,7 @@ func (v *verifier) compareCounters(ctx context.Context, rows []*load.CounterRow)
 		if err != nil {
 			return nil, err
 		}
+
 		for i, row := range rows {
 			if row.Err != nil {
 				v.report.Counters--

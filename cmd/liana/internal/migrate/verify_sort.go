@@ -86,20 +86,24 @@ func (j edgeJoin) each(merge func(kept, next *edgeRecord) *edgeRecord, fn func(e
 		group = group[:0]
 		return err
 	}
+
 	if err := j.Each(func(r *extsort.Record) (err error) {
 		if r.Key != key {
 			key, err = r.Key, flush()
 		}
+
 		side := r.Data[0]
 		text := string(r.Data[5:])
 		srcEnd := binary.LittleEndian.Uint16(r.Data[1:])
 		dstEnd := srcEnd + binary.LittleEndian.Uint16(r.Data[3:])
 		id := edgeID{int(key[0]), text[:srcEnd], text[srcEnd:dstEnd]}
+
 		i := slices.IndexFunc(group, func(p edgePair) bool { return p.edgeID == id })
 		if i < 0 {
 			i = len(group)
 			group = append(group, edgePair{edgeID: id})
 		}
+
 		p := &group[i]
 		next := &edgeRecord{id, int64(r.Value), text[dstEnd:]}
 		if side == sourceSide && p.sides[side] != nil {

@@ -43,6 +43,7 @@ func withoutInactive[T any](
 	if s.known == nil || len(s.known) > maxInactive {
 		s.known = make(map[vertexID]bool)
 	}
+
 	states := make(map[vertexID]*lianav1.VertexState)
 	workers, ctx := errgroup.WithContext(ctx)
 	workers.SetLimit(lookupConcurrency)
@@ -52,6 +53,7 @@ func withoutInactive[T any](
 			if states[v] != nil || s.cached(vertices) {
 				continue
 			}
+
 			state := new(lianav1.VertexState)
 			states[v] = state
 			workers.Go(func() error {
@@ -65,6 +67,7 @@ func withoutInactive[T any](
 	if err := workers.Wait(); err != nil {
 		return nil, err
 	}
+
 	for v, state := range states {
 		if *state != lianav1.VertexState_VERTEX_ACTIVE {
 			s.known[v] = true

@@ -54,6 +54,7 @@ func Open(ctx context.Context, address *url.URL, password string, logf func(stri
 	}
 	options.DialTimeout = cmp.Or(options.DialTimeout, dialTimeout)
 	options.Dialer = redislimit.Dialer(redis.NewDialer(options), maxReplyBytes)
+
 	single := redis.NewClient(options)
 	info, err := single.Info(ctx, "cluster").Result()
 	if err != nil {
@@ -62,6 +63,7 @@ func Open(ctx context.Context, address *url.URL, password string, logf func(stri
 	if !strings.Contains(info, "cluster_enabled:1") {
 		return &Client{client: single, logf: logf}, nil
 	}
+
 	cluster := redis.NewClusterClient(&redis.ClusterOptions{
 		Addrs:     []string{options.Addr},
 		Username:  options.Username,

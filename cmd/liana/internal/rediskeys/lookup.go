@@ -48,12 +48,14 @@ func (c *Client) Lookup(ctx context.Context, patterns []Pattern, queries []Item)
 	if err != nil {
 		return nil, err
 	}
+
 	var out Items
 	for i, q := range queries {
 		err := replies[i].Err()
 		if err != nil && !errors.Is(err, redis.Nil) { // Only redis.Nil means that the member is absent.
 			return nil, fmt.Errorf("looking up %s in %s: %w", q.Member, q.Key, err)
 		}
+
 		exists := err == nil
 		switch a := replies[i].(type) {
 		case *redis.BoolCmd:
@@ -66,6 +68,7 @@ func (c *Client) Lookup(ctx context.Context, patterns []Pattern, queries []Item)
 		case *redis.StringCmd:
 			q.Value = a.Val()
 		}
+
 		if exists {
 			q.ID, _ = patterns[q.Pattern].id(q.Key)
 			out = append(out, q)
@@ -97,6 +100,7 @@ func (c *Client) Size(ctx context.Context, kind Kind, key string) (uint64, error
 			n = pipe.HLen(ctx, key)
 		}
 	})
+
 	if err == nil {
 		err = n.Err()
 	}
@@ -131,6 +135,7 @@ func (c *Client) Sample(ctx context.Context, patterns []Pattern, n int) (Items, 
 	if err != nil {
 		return nil, err
 	}
+
 	r := c.Read(patterns, nil)
 	var values []*keyScan
 	for _, node := range nodes {
@@ -143,6 +148,7 @@ func (c *Client) Sample(ctx context.Context, patterns []Pattern, n int) (Items, 
 		if err != nil {
 			return nil, err
 		}
+
 		for _, key := range keys {
 			if v := r.match(key.Val()); v != nil && patterns[v.pattern].Kind != Counter {
 				values = append(values, v)
@@ -152,6 +158,7 @@ func (c *Client) Sample(ctx context.Context, patterns []Pattern, n int) (Items, 
 	if err := c.readChunks(ctx, patterns, values); err != nil {
 		return nil, err
 	}
+
 	var out Items
 	for _, v := range values {
 		all := v.allMembers()
@@ -161,6 +168,7 @@ func (c *Client) Sample(ctx context.Context, patterns []Pattern, n int) (Items, 
 		r.emit(v, nil, nil)
 		out = append(out, r.items...)
 	}
+
 	rand.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
 	return out[:min(len(out), n)], nil
 }

@@ -119,6 +119,7 @@ func (r *Reader) fill(ctx context.Context) error {
 				after = r.nextPage
 			}
 		}
+
 		r.emit(v, &before, &after)
 		if v.cursor == 0 {
 			return nil
@@ -144,6 +145,7 @@ func (r *Reader) emit(v *keyScan, before, after *Bookmark) {
 		r.items = []Item{item}
 		return
 	}
+
 	members := v.allMembers()
 	r.items = make([]Item, 0, len(members))
 	for _, m := range members {
@@ -170,12 +172,14 @@ func (r *Reader) readPage(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if len(r.nodes) == 0 {
 		return r.finishRound(ctx)
 	}
 	if r.lastPage {
 		return r.finishNode(ctx)
 	}
+
 	keys, run, cursor, err := r.scan(ctx, r.nodes[0])
 	if err != nil {
 		return r.handleNodeError(ctx, err)
@@ -184,6 +188,7 @@ func (r *Reader) readPage(ctx context.Context) error {
 		r.nodes = r.nodes[1:]
 		return nil
 	}
+
 	if r.bookmark.RunID != run {
 		stale := r.bookmark.Cursor != 0 // The cursor came from a previous Redis process, so discard this page.
 		r.restartNode(run)
@@ -191,6 +196,7 @@ func (r *Reader) readPage(ctx context.Context) error {
 			return nil
 		}
 	}
+
 	r.pageStart = r.bookmark
 	r.nextPage = r.bookmark
 	r.lastPage = cursor == 0
@@ -199,6 +205,7 @@ func (r *Reader) readPage(ctx context.Context) error {
 		r.nextPage.Key = ""
 		r.nextPage.MemberCursor = 0
 	}
+
 	r.page = r.page[:0]
 	for _, key := range keys {
 		if v := r.match(key); v != nil {
@@ -206,6 +213,7 @@ func (r *Reader) readPage(ctx context.Context) error {
 		}
 	}
 	r.bookmark = r.nextPage
+
 	if len(r.page) == 0 {
 		return nil
 	}
@@ -235,10 +243,12 @@ func (r *Reader) finishNode(ctx context.Context) error {
 	if err != nil {
 		return r.handleNodeError(ctx, err)
 	}
+
 	if run := runID(info); run != r.bookmark.RunID {
 		r.restartNode(run)
 		return nil
 	}
+
 	r.bookmark.Done = append(slices.Clone(r.bookmark.Done), r.bookmark.RunID)
 	r.bookmark.RunID = ""
 	r.bookmark.Cursor = 0
@@ -264,6 +274,7 @@ func (r *Reader) match(key string) *keyScan {
 	if r.bookmark.Only != nil && !r.bookmark.Only.has(slotOf(key)) {
 		return nil
 	}
+
 	// A string ID can contain any text, so "likes:{id}" also matches the keys of "likes:video:{id}".
 	// The most specific pattern is the one that leaves the shortest ID.
 	var best *keyScan
@@ -278,6 +289,7 @@ func (r *Reader) match(key string) *keyScan {
 	if r.only != nil && r.only != &r.patterns[best.pattern] {
 		return nil
 	}
+
 	if key == r.bookmark.Key {
 		best.cursor = r.bookmark.MemberCursor
 	}

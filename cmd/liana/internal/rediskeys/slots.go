@@ -53,6 +53,7 @@ func (c *Client) slots(ctx context.Context) (slotMap, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var owners [slotCount]string
 	var migrating []int
 	for _, node := range nodes {
@@ -63,6 +64,7 @@ func (c *Client) slots(ctx context.Context) (slotMap, error) {
 		}
 		migrating = append(migrating, parseOwnSlots(text, &owners)...)
 	}
+
 	for _, slot := range migrating {
 		owners[slot] += migratingMark
 	}
@@ -81,12 +83,14 @@ func parseOwnSlots(clusterNodes string, owners *[slotCount]string) (migrating []
 		if len(f) < 8 || !strings.Contains(f[2], "myself") {
 			continue
 		}
+
 		for _, word := range f[8:] {
 			first, last := 0, 0
 			if _, err := fmt.Sscanf(word, "[%d-", &first); err == nil && first >= 0 && first < slotCount {
 				migrating = append(migrating, first)
 				continue
 			}
+
 			if n, _ := fmt.Sscanf(word, "%d-%d", &first, &last); n == 1 {
 				last = first
 			}

@@ -54,6 +54,7 @@ func (c *Client) readChunks(ctx context.Context, patterns []Pattern, values []*k
 	if err != nil {
 		return err
 	}
+
 	now := time.Now()
 	for i, v := range values {
 		v.expireAt = 0
@@ -74,11 +75,13 @@ func (v *keyScan) addChunkOffset(p *Pattern) error {
 	if p.ChunkSize == 0 || v.bitmap == "" {
 		return nil
 	}
+
 	last := v.firstBit + uint64(8*len(v.bitmap)-1-bits.TrailingZeros8(v.bitmap[len(v.bitmap)-1]))
 	if last >= p.ChunkSize {
 		return fmt.Errorf("--chunk-size: key %q has bit %d set, so its chunks are larger than %d bits; "+
 			"use the size by which the application divides the IDs", v.key, last, p.ChunkSize)
 	}
+
 	number := p.chunk(v.key)
 	if len(number) > 1 && number[0] == '0' { // A lookup would miss the key, so verify would overlook its edges.
 		return fmt.Errorf("the chunk number of key %q has leading zeros; rename such keys in a copy of the database",
@@ -118,6 +121,7 @@ func (v *keyScan) parseReply(reply redis.Cmder) {
 	v.chunkStart = v.cursor
 	v.cursor = 0
 	first := v.chunkStart == 0
+
 	if v.err = reply.Err(); errors.Is(v.err, redis.Nil) {
 		v.vanished = true
 		v.err = nil
@@ -126,17 +130,20 @@ func (v *keyScan) parseReply(reply redis.Cmder) {
 	if v.err != nil {
 		return
 	}
+
 	switch a := reply.(type) {
 	case *redis.ScanCmd:
 		var names []string
 		names, v.cursor = a.Val()
 		v.members = parseMembers(names, a.Args()[0] != "sscan")
 		v.vanished = first && len(names) == 0 && v.cursor == 0
+
 	case *redis.StringCmd:
 		if a.Args()[0] == "get" {
 			v.members = []member{{value: a.Val()}}
 			return
 		}
+
 		offset, _ := a.Args()[2].(int64)
 		v.bitmap = strings.TrimRight(a.Val(), "\x00")
 		v.firstBit = uint64(offset) * 8
@@ -198,6 +205,7 @@ func (c *Client) ReadCounters(ctx context.Context, keys, fields []string) ([]Cou
 			}
 		}
 	})
+
 	out := make([]CounterValue, len(keys))
 	now := time.Now()
 	for i := range out {

@@ -32,12 +32,14 @@ func ParseLocation(text, endpoint string) (Location, error) {
 		return Location{}, errors.New("an S3 URL must not contain @, ? or #; " +
 			"set credentials with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and the server with --s3-endpoint")
 	}
+
 	rest, ok := strings.CutPrefix(text, "s3://")
 	bucket, prefix, _ := strings.Cut(rest, "/")
 	if !ok || s3utils.CheckValidBucketName(bucket) != nil || strings.Contains(bucket, ":") {
 		return Location{}, errors.New("invalid S3 URL: want s3://BUCKET/PREFIX with a bucket name of 3 to 63 " +
 			"letters, digits, dots and hyphens")
 	}
+
 	if prefix != "" {
 		prefix = strings.TrimSuffix(prefix, "/")
 		if prefix == "." || !fs.ValidPath(prefix) {
@@ -46,6 +48,7 @@ func ParseLocation(text, endpoint string) (Location, error) {
 		}
 		prefix += "/"
 	}
+
 	location := Location{bucket: bucket, prefix: prefix}
 	var err error
 	if endpoint != "" {

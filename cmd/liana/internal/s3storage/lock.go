@@ -53,6 +53,7 @@ func acquireLock(ctx context.Context, s *storage, lease time.Duration) (*lock, e
 	if err := l.excludeOthers(ctx); err != nil {
 		return nil, errors.Join(err, l.release())
 	}
+
 	l.renewer.Go(func() {
 		for {
 			select {
@@ -82,6 +83,8 @@ func (l *lock) excludeOthers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	// The new lock supplies the current time, so the ages depend only on the clock of the server.
 	location := l.storage.location
 	now, ok := modified[l.name]
 	if !ok {
@@ -89,6 +92,7 @@ func (l *lock) excludeOthers(ctx context.Context) error {
 			"cannot lock %s: the server did not list a new object; backups require read-after-write consistency",
 			location)
 	}
+
 	delete(modified, l.name)
 	for name, renewed := range modified {
 		if age := max(0, now.Sub(renewed)); age < l.lease {

@@ -69,11 +69,13 @@ func connect(ctx context.Context, location Location, timeout time.Duration) (*st
 	if err != nil {
 		return nil, err
 	}
+
 	provider := credentialProvider{source: config.Credentials, timeout: s.timeout}
 	if _, err := provider.retrieve(ctx); err != nil {
 		return nil, err
 	}
 	s.creds = credentials.New(provider)
+
 	secure := s.location.endpoint.Scheme == "https"
 	if s.transport, err = minio.DefaultTransport(secure); err != nil {
 		return nil, err
@@ -81,6 +83,7 @@ func connect(ctx context.Context, location Location, timeout time.Duration) (*st
 	if roots := config.rootCAs(); secure && roots != nil {
 		s.transport.TLSClientConfig.RootCAs = roots
 	}
+
 	s.client, err = minio.New(s.location.endpoint.Host,
 		&minio.Options{Creds: s.creds, Secure: secure, Transport: s.transport, Region: config.region()})
 	return s, err
@@ -99,6 +102,7 @@ func (s *storage) checkContents(ctx context.Context, mode backup.Mode) error {
 		}
 		return nil
 	})
+
 	switch {
 	case err != nil || found:
 		return err
@@ -132,6 +136,7 @@ func (s *storage) checkLock() error {
 func (s *storage) Read(ctx context.Context, name string, maxBytes int64) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
+
 	for attempt := 1; ; attempt++ {
 		body, info, _, err := minio.Core{Client: s.client}.GetObject(ctx, s.location.bucket, s.location.prefix+name,
 			minio.GetObjectOptions{})
@@ -142,6 +147,7 @@ func (s *storage) Read(ctx context.Context, name string, maxBytes int64) ([]byte
 			body.Close()
 			return nil, kv.Corruptionf("%s%s has %d bytes, expected at most %d", s.location, name, info.Size, maxBytes)
 		}
+
 		content := make([]byte, info.Size)
 		_, err = io.ReadFull(body, content)
 		body.Close()
@@ -207,17 +213,20 @@ func (s *storage) listObjects(
 	defer cancel(nil)
 	timer := time.AfterFunc(s.timeout, func() { cancel(context.DeadlineExceeded) })
 	defer timer.Stop()
+
 	options := minio.ListObjectsOptions{Prefix: s.location.prefix + prefix, Recursive: recursive}
 	for info := range s.client.ListObjectsIter(ctx, s.location.bucket, options) {
 		if info.Err != nil {
 			return s.wrapError(ctx, "list", prefix, info.Err)
 		}
+
 		timer.Stop()
 		if err := visit(strings.TrimPrefix(info.Key, s.location.prefix), info); err != nil {
 			return err
 		}
 		timer.Reset(s.timeout)
 	}
+
 	// The iterator can end without an error if ctx is canceled.
 	return s.wrapError(ctx, "list", prefix, ctx.Err())
 }

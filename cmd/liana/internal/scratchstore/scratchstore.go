@@ -35,6 +35,7 @@ type Store struct {
 // forReplay is set. A replay writes random keys, so small memtables would multiply the work of compactions.
 func Create(parent string, forReplay bool) (*Store, error) {
 	removeAbandoned(parent)
+
 	dir, err := os.MkdirTemp(parent, dirPattern)
 	if err != nil {
 		return nil, err
@@ -43,6 +44,7 @@ func Create(parent string, forReplay bool) (*Store, error) {
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
+
 	opts := pebblekv.Options{Merger: graph.Merger(), CacheBytes: 16 << 20, MemTableBytes: 8 << 20}
 	if forReplay {
 		opts.MemTableBytes = 64 << 20

@@ -100,6 +100,7 @@ func Open(
 		return nil, err
 	}
 	d.db.SetMaxOpenConns(2)
+
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	if err := d.db.PingContext(ctx); err != nil {
@@ -144,11 +145,13 @@ func (d *Database) query(
 func (d *Database) queryOnce(ctx context.Context, each func([][]byte) error, statement string, args ...any) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
+
 	rows, err := d.db.QueryContext(ctx, statement, args...)
 	if err != nil {
 		return err
 	}
 	defer rows.Close()
+
 	columns, err := rows.ColumnTypes()
 	if err != nil {
 		return err
@@ -159,10 +162,12 @@ func (d *Database) queryOnce(ctx context.Context, each func([][]byte) error, sta
 		scanned[i].isFloat32 = column.DatabaseTypeName() == "FLOAT4"
 		dest[i] = &scanned[i]
 	}
+
 	for rows.Next() {
 		if err := rows.Scan(dest...); err != nil {
 			return err
 		}
+
 		values := make([][]byte, len(columns))
 		for i := range values {
 			values[i] = scanned[i].text

@@ -39,6 +39,7 @@ func (t *Table) Count(ctx context.Context, column int, filter Filter) (uint64, e
 	if err != nil || where == "" {
 		return 0, err
 	}
+
 	text, err := t.db.queryValue(ctx, fmt.Sprintf("SELECT COUNT(DISTINCT %s)%s",
 		t.db.bytewise(t.names[column], t.types[column]), t.from(where)), args...)
 	if err != nil {
@@ -53,6 +54,7 @@ func (t *Table) Distinct(ctx context.Context, column int, filter Filter, limit i
 	if err != nil || where == "" {
 		return nil, err
 	}
+
 	var values []string
 	each := func(row [][]byte) error { values = append(values, string(row[0])); return nil }
 	statement := fmt.Sprintf("SELECT DISTINCT %s%s AND %s IS NOT NULL LIMIT %d",
@@ -84,12 +86,14 @@ nextFilter:
 			if err != nil {
 				continue nextFilter // The column cannot hold this value.
 			}
+
 			// Compare the column twice: the plain comparison can use an index, and the bytewise one is exact.
 			for _, operand := range slices.Compact([]string{name, t.db.bytewise(name, sqlType)}) {
 				extended = append(extended, arg)
 				terms = append(terms, operand+" = "+t.db.placeholder(len(extended)))
 			}
 		}
+
 		alternatives = append(alternatives, "("+strings.Join(terms, " AND ")+")")
 		args = extended
 	}
@@ -121,6 +125,7 @@ func (t *Table) randomStart(ctx context.Context) (any, error) {
 	case !strings.Contains(sqlType, "int") && sqlType != "numeric":
 		return nil, nil
 	}
+
 	var bounds [2]float64
 	for i, order := range []string{"", " DESC"} {
 		text, err := t.db.queryValue(ctx, "SELECT "+t.key[0]+t.from("")+" ORDER BY "+t.key[0]+order+" LIMIT 1")
@@ -131,6 +136,7 @@ func (t *Table) randomStart(ctx context.Context) (any, error) {
 			return nil, nil // The table is empty.
 		}
 	}
+
 	return t.db.argument(t.keyTypes[0],
 		strconv.AppendFloat(nil, math.Floor(bounds[0]+rand.Float64()*(bounds[1]-bounds[0])), 'f', 0, 64))
 }

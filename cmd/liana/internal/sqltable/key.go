@@ -36,6 +36,7 @@ func (t *Table) findKey(ctx context.Context) error {
 	keys := make(map[string][]part)
 	var order []string
 	unusable := make(map[string]bool)
+
 	reset := func() { clear(keys); clear(unusable); order = nil }
 	each := func(v [][]byte) error {
 		index := string(v[0])
@@ -43,6 +44,7 @@ func (t *Table) findKey(ctx context.Context) error {
 			order = append(order, index)
 		}
 		keys[index] = append(keys[index], part{string(v[1]), string(v[2])})
+
 		_, err := t.db.argument(string(v[2]), []byte("1"))
 		nullable := string(v[3]) == "1" || string(v[3]) == "true"
 		if nullable || len(v[1]) == 0 || errors.Is(err, errInexactType) {
@@ -53,6 +55,7 @@ func (t *Table) findKey(ctx context.Context) error {
 	if err := t.db.query(ctx, reset, each, t.db.uniqueKeysQuery(), t.schema, t.name); err != nil {
 		return err
 	}
+
 	for _, index := range order {
 		if unusable[index] {
 			continue
@@ -106,6 +109,7 @@ func (t *Table) checkPageBoundary(ctx context.Context, key []any) error {
 		}
 		alternatives = append(alternatives, strings.Join(terms, " AND "))
 	}
+
 	rows, err := t.read(ctx, strings.Join(alternatives, " OR "), " LIMIT 2", args)
 	if err == nil {
 		err = t.checkKeys(rows)

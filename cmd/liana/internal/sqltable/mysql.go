@@ -30,6 +30,7 @@ func openMySQL(address *url.URL, password, timeZone string) (*sql.DB, error) {
 	config.Timeout = 10 * time.Second
 	config.Logger = &mysql.NopLogger{} // Failures are also returned as errors.
 	config.TLSConfig = "preferred"
+
 	for name, values := range address.Query() {
 		switch name {
 		case "tls":
@@ -41,12 +42,14 @@ func openMySQL(address *url.URL, password, timeZone string) (*sql.DB, error) {
 			return nil, fmt.Errorf("unknown URL parameter %q (allowed: tls, socket)", name)
 		}
 	}
+
 	if config.DBName == "" {
 		return nil, errors.New("the URL must include a database: mysql://user@host:3306/DATABASE")
 	}
 	if timeZone != "" {
 		config.Params = map[string]string{"time_zone": "'" + strings.ReplaceAll(timeZone, "'", "''") + "'"}
 	}
+
 	connector, err := mysql.NewConnector(config)
 	if err != nil {
 		return nil, err

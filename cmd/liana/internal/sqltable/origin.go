@@ -42,6 +42,7 @@ func containsGTID(set, gtid string) bool {
 	if err != nil {
 		return false
 	}
+
 	for member := range strings.SplitSeq(set, ",") {
 		uuid, intervals, _ := strings.Cut(strings.TrimSpace(member), ":")
 		prefix := uuid + ":"
@@ -74,6 +75,7 @@ func (s *Set) TableOf(o Origin) (*Table, error) {
 		}
 		otherServer = true
 	}
+
 	if otherServer {
 		return nil, fmt.Errorf("the event is for table %s.%s on another server (server_id %d, GTID %q); "+
 			"give the URL of the primary of every shard", schema, o.Table, o.ServerID, o.GTID)
@@ -150,12 +152,14 @@ func (d *Database) isMySQLReplica(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	statement := "SHOW REPLICA STATUS"
 	privilege := "REPLICATION CLIENT"
 	if d.identity.uuid == "" {
 		statement = "SHOW ALL SLAVES STATUS"
 		privilege = "SLAVE MONITOR"
 	}
+
 	eachChannel := func([][]byte) error {
 		replica = true
 		return nil

@@ -42,6 +42,7 @@ func OpenSet(ctx context.Context, databases []*Database, selection Selection) (*
 		if len(names) == 0 {
 			return nil, fmt.Errorf("%s: --table %q matches no table that the account may read", d.Address, s.pattern)
 		}
+
 		for _, name := range names {
 			selection.Table = name
 			t, err := d.openTable(ctx, selection)
@@ -61,11 +62,13 @@ func (d *Database) matchTables(ctx context.Context, pattern string) ([]string, e
 	if !IsPattern(pattern) {
 		return []string{pattern}, nil
 	}
+
 	statement := "SELECT table_schema, table_name FROM information_schema.tables"
 	if !strings.Contains(pattern, ".") {
 		statement += " WHERE table_schema = " + d.currentSchema()
 		pattern = "*." + pattern
 	}
+
 	var names []string
 	each := func(values [][]byte) error {
 		name := string(values[0]) + "." + string(values[1])
@@ -78,6 +81,7 @@ func (d *Database) matchTables(ctx context.Context, pattern string) ([]string, e
 	if err := d.query(ctx, func() { names = nil }, each, statement); err != nil {
 		return nil, fmt.Errorf("listing the tables for --table: %w", err)
 	}
+
 	slices.Sort(names)
 	return names, nil
 }
@@ -141,6 +145,7 @@ func (s *Set) Find(ctx context.Context, filters []Filter) ([]Row, error) {
 	if err != nil || len(s.Tables) == 1 {
 		return rows, err
 	}
+
 	unmatched := slices.DeleteFunc(slices.Clone(filters), func(f Filter) bool {
 		return slices.ContainsFunc(rows, f.matches)
 	})

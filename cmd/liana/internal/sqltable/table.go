@@ -71,6 +71,7 @@ func (d *Database) openTable(ctx context.Context, s Selection) (*Table, error) {
 		t.schema = schema
 		t.name = rest
 	}
+
 	err := t.findColumns(ctx, s.Columns)
 	if err == nil {
 		err = t.locate(ctx)
@@ -165,6 +166,7 @@ func (t *Table) findColumns(ctx context.Context, columns []Column) (err error) {
 	if t.names, t.types, err = t.describeColumns(ctx, names); err != nil {
 		return err
 	}
+
 	for i, column := range columns {
 		expression := t.names[i]
 		if column.IsTime {
@@ -256,12 +258,14 @@ func (t *Table) VaryingColumns(ctx context.Context, match func(name string) bool
 	}
 	names, _ := rows.Columns()
 	_ = rows.Close()
+
 	for _, name := range names {
 		quoted := t.db.quote(name)
 		if !match(name) ||
 			slices.ContainsFunc(t.names, func(read string) bool { return strings.EqualFold(read, quoted) }) {
 			continue
 		}
+
 		first := "SELECT " + quoted + t.from("") + " LIMIT 10000"
 		n, err := t.db.queryValue(ctx, "SELECT COUNT(*) FROM (SELECT DISTINCT * FROM ("+first+") a) b")
 		if err == nil && n != "0" && n != "1" {

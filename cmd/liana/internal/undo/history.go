@@ -53,6 +53,7 @@ func (h *history) load(ctx context.Context, edgeTypes []string) (err error) {
 			lianav1.ChangeKind_EDGE_ADDED, lianav1.ChangeKind_EDGE_DELETED, lianav1.ChangeKind_EDGE_UPDATED,
 		},
 	}
+
 	h.watch.CompleteAfter, err = h.Archive(func(rows [][]byte) error {
 		return changelog.EdgeRows(rows, h.mistake.after, func(rows [][]byte) error {
 			return cli.Receive(ctx, watchStallTimeout, h.Changes.DecodeChanges,
@@ -62,6 +63,7 @@ func (h *history) load(ctx context.Context, edgeTypes []string) (err error) {
 	if err != nil {
 		return fmt.Errorf("nothing was recovered: %w", err)
 	}
+
 	err = h.catchUp(ctx)
 	if cli.ErrorInfo(err).GetReason() == "CHANGES_TRIMMED" {
 		return cli.Annotate(err, "nothing was recovered, because it is unknown what users have changed since the "+
@@ -86,6 +88,7 @@ func (h *history) apply(c *lianav1.Change) error {
 		return nil
 	}
 	h.positions[c.Slot] = c.Position
+
 	key := h.edgeKey(c.Edge)
 	e := h.edges[key]
 	deleted := c.Kind == lianav1.ChangeKind_EDGE_DELETED
@@ -97,6 +100,7 @@ func (h *history) apply(c *lianav1.Change) error {
 		e.version = c.Edge
 	}
 	h.edges[key] = e
+
 	if len(h.edges) > maxChangedEdges {
 		return fmt.Errorf("more than %d of the affected edges have changed, which is too many for an undo; "+
 			"use `liana restore --to-time` instead", maxChangedEdges)

@@ -73,6 +73,7 @@ func (t *Target) Resolve(live *graph.Schema) error {
 			t.Dir = graph.Out
 		}
 	}
+
 	if t.Vertex == nil {
 		return nil
 	}
@@ -80,17 +81,20 @@ func (t *Target) Resolve(live *graph.Schema) error {
 	if !ok {
 		return cli.Usagef("the schema has no vertex type %q; see `liana schema get`", t.Vertex.Type)
 	}
+
 	id, err := cli.CanonicalID(t.Vertex.Id, live.StringIDs(vertexType))
 	if err != nil {
 		return cli.Usagef("VERTEX: %v", err)
 	}
 	t.Vertex.Id = id
+
 	if live.StringIDs(vertexType) {
 		// A string has its first candidate unless two 64-bit hashes collide. Prepare verifies that.
 		stringID := dictionary.New(dictionary.Config{}, nil, nil).StringID(vertexType, id)
 		t.vertex, _, err = stringID.Probe(func(graph.Vertex) (string, error) { return "", nil })
 		return err
 	}
+
 	t.vertex.Type = vertexType
 	t.vertex.ID, err = cli.ParseDecimal(id)
 	return err
@@ -140,6 +144,7 @@ func (t *Target) Find(events []archive.Event) *Mistake {
 	if m.Start == 0 {
 		return nil
 	}
+
 	for _, j := range jobs {
 		deletes := j.Job.State == graph.VertexDeleting || j.Job.Clearing
 		if deletes && j.end > m.after && !t.matches(j) {
@@ -162,6 +167,7 @@ func jobsOf(events []archive.Event) (jobs []job) {
 		if e.Schema != nil {
 			continue
 		}
+
 		if i, ok := running[e.Job.Vertex]; ok {
 			if e.Running && e.Job.StartTime == jobs[i].Job.StartTime { // A clear continues.
 				jobs[i].Event = e
@@ -170,6 +176,7 @@ func jobsOf(events []archive.Event) (jobs []job) {
 			jobs[i].end = e.Time
 			delete(running, e.Job.Vertex)
 		}
+
 		if e.Running {
 			running[e.Job.Vertex] = len(jobs)
 			jobs = append(jobs, job{Event: e, start: min(e.Time, e.Job.StartTime), end: unfinished})

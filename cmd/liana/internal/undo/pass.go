@@ -63,11 +63,13 @@ func (p *pass) recoverEdges(ctx context.Context) error {
 	if err := p.history.catchUp(ctx); err != nil {
 		return err
 	}
+
 	err := p.edges(ctx, func(stored archive.Edge) error {
 		e, err := p.edge(stored)
 		if err != nil {
 			return err
 		}
+
 		_, declared := p.live.EdgeTypeByID(stored.Type.ID)
 		switch {
 		case !declared && p.mistake.Kind != DroppedType:
@@ -82,6 +84,7 @@ func (p *pass) recoverEdges(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for _, key := range slices.Collect(maps.Keys(p.history.edges)) {
 		if past := p.history.edges[key]; past.hit && past.version != nil && !p.seen[key] {
 			if err := p.add(ctx, past.version, false); err != nil {
@@ -99,11 +102,13 @@ func (p *pass) add(ctx context.Context, e *lianav1.Edge, hidden bool) error {
 	if past.hit {
 		p.seen[key] = true
 	}
+
 	e = cmp.Or(past.version, e)
 	if reason := p.reasonToSkip(e, past, changed); reason != "" {
 		p.skip(reason, formatEdge(e))
 		return nil
 	}
+
 	if def, ok := p.live.EdgeType(e.Type); ok {
 		if i := def.IndexUnknownLabel(e.Labels, nil); i >= 0 { // The server would reject the whole batch.
 			p.reject(formatEdge(e), def.UnknownLabelError("labels", e.Labels[i]).Error())
@@ -118,6 +123,7 @@ func (p *pass) add(ctx context.Context, e *lianav1.Edge, hidden bool) error {
 	if hidden {
 		p.result.Unhidden++
 	}
+
 	p.batch = append(p.batch, e)
 	if len(p.batch) < batchSize {
 		return nil
@@ -160,19 +166,23 @@ func (p *pass) flush(ctx context.Context) error {
 	batch := p.batch
 	p.batch = nil
 	p.bar.Update(p.result.Edges, -1)
+
 	if p.preview {
 		p.result.Edges += uint64(len(batch))
 		return ctx.Err()
 	}
+
 	for attempt := 0; len(batch) > 0; attempt++ {
 		if attempt == maxAttempts {
 			return errors.New("the undo cannot keep up with the cluster's changes; repeat it when the load is lower")
 		}
+
 		added, outdated, err := p.write(ctx, batch)
 		if err != nil {
 			return err
 		}
 		p.result.Edges += uint64(len(added))
+
 		if err := p.history.catchUp(ctx); err != nil {
 			return err
 		}
@@ -180,6 +190,7 @@ func (p *pass) flush(ctx context.Context) error {
 			// Otherwise the history of a dropped type would grow with its edges.
 			delete(p.history.edges, p.history.edgeKey(e))
 		}
+
 		batch = nil
 		for _, e := range outdated {
 			past, changed := p.history.edges[p.history.edgeKey(e)]
@@ -214,6 +225,7 @@ func (p *pass) write(ctx context.Context, edges []*lianav1.Edge) (added, outdate
 			ExpireAt:   e.ExpireAt,
 		})
 	}
+
 	resp, err := p.Graph.MutateEdges(ctx, request)
 	for _, failure := range resp.GetErrors() {
 		switch {
@@ -223,6 +235,7 @@ func (p *pass) write(ctx context.Context, edges []*lianav1.Edge) (added, outdate
 			p.reject(formatEdge(edges[failure.Index]), failure.Message)
 		}
 	}
+
 	for i, outcome := range resp.GetOutcomes() {
 		switch outcome {
 		case lianav1.Outcome_CHANGED, lianav1.Outcome_INVERSE_PENDING:
@@ -247,6 +260,7 @@ func (p *pass) recoverCounters(ctx context.Context) error {
 		default:
 			batch = append(batch, inc)
 		}
+
 		if len(batch) < batchSize {
 			return nil
 		}
@@ -265,6 +279,7 @@ func (p *pass) increment(ctx context.Context, batch []*lianav1.Increment) error 
 		p.result.Counters += uint64(len(batch))
 		return nil
 	}
+
 	resp, err := p.Counters.IncrByBatch(ctx, &lianav1.IncrByBatchRequest{Increments: batch})
 	for i, result := range resp.GetResults() {
 		name := cli.FormatCounter(batch[i].Counter)

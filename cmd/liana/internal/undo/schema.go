@@ -55,6 +55,7 @@ func (s *source) schemaWithDropped() (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	for _, v := range s.old.VertexTypes() {
 		name := s.vertexTypeName(v.ID)
 		declared := old.Vertices.find(v.Name)
@@ -67,16 +68,19 @@ func (s *source) schemaWithDropped() (string, error) {
 			}
 		}
 	}
+
 	for _, def := range s.edgeTypes() {
 		d := live.Edges.add(s.edgeTypeName(def), old.Edges.find(def.Name))
 		d.Options["from"] = s.vertexTypeName(def.From)
 		d.Options["to"] = s.destinations(def)
 	}
+
 	for _, r := range old.Rankings {
 		if dropped.Rankings.find(r.Name) == nil {
 			live.Rankings.add(r.Name, r)
 		}
 	}
+
 	text, err := yaml.Marshal(live)
 	return string(text), err
 }

@@ -49,6 +49,7 @@ func (s *source) edge(e archive.Edge) (*lianav1.Edge, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	src, err := s.vertex(graph.Vertex{Type: e.Type.From, ID: e.Src})
 	if err != nil {
 		return nil, err
@@ -57,6 +58,7 @@ func (s *source) edge(e archive.Edge) (*lianav1.Edge, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return &lianav1.Edge{
 		Src:        src,
 		Type:       s.edgeTypeName(e.Type),
@@ -98,6 +100,7 @@ func (s *source) edges(ctx context.Context, fn func(archive.Edge) error) error {
 	if m.Vertex == nil {
 		return s.data.Edges(ctx, s.edgeTypes(), fn)
 	}
+
 	for _, def := range s.edgeTypes() {
 		if err := s.data.VertexEdges(m.vertex, def, m.Dir, fn); err != nil {
 			return err
@@ -105,6 +108,7 @@ func (s *source) edges(ctx context.Context, fn func(archive.Edge) error) error {
 		if m.Kind == ClearedList {
 			continue
 		}
+
 		err := s.data.VertexEdges(m.vertex, def, graph.In, func(e archive.Edge) error {
 			if def.From == def.To && e.Src == e.Dst { // The outgoing list has it too.
 				return nil
@@ -137,6 +141,7 @@ func (s *source) counters(ctx context.Context, fn func(*lianav1.Increment) error
 	if m.Kind == DroppedType {
 		receipt = fmt.Sprint("undo-schema-", m.schema.Revision())
 	}
+
 	visit := func(c graph.CounterValue) error {
 		def, ok := s.lostMetric(c.Counter.Vertex.Type, c.Counter.Metric)
 		if !ok || def.Derived {
@@ -149,6 +154,7 @@ func (s *source) counters(ctx context.Context, fn func(*lianav1.Increment) error
 		ref := &lianav1.CounterRef{Vertex: v, Metric: def.Name}
 		return fn(&lianav1.Increment{Counter: ref, Delta: c.Value, ExpireAt: c.ExpireAt, Receipt: receipt})
 	}
+
 	switch m.Kind {
 	case DeletedVertex:
 		return s.data.VertexMetrics(m.vertex, time.Now().UnixMicro(), visit)

@@ -88,9 +88,11 @@ func Prepare(ctx context.Context, m *Mistake, data *archive.Archive, opts Option
 	if u.old, err = graph.DecodeSchema(encoded); err != nil {
 		return nil, err
 	}
+
 	if err := u.loadHistory(ctx); err != nil {
 		return nil, err
 	}
+
 	for _, j := range m.otherJobs {
 		v, err := u.vertex(j.Job.Vertex)
 		if err != nil {
@@ -111,6 +113,7 @@ func (u *Undo) loadHistory(ctx context.Context) (err error) {
 		return err
 	}
 	u.history = &history{Options: &u.Options, mistake: u.mistake, schema: u.live}
+
 	var types []string
 	switch u.mistake.Kind {
 	case ClearedList, DeletedEdges:
@@ -156,6 +159,7 @@ func (p *pass) recoverSchema(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	req := &lianav1.PutSchemaRequest{Yaml: text, DryRun: p.preview, IfVersion: p.live.Version}
 	resp, err := p.Admin.PutSchema(ctx, req)
 	if err != nil {
@@ -168,6 +172,7 @@ func (p *pass) recoverSchema(ctx context.Context) error {
 	if p.preview {
 		return nil
 	}
+
 	if err := p.recoverCutovers(ctx); err != nil {
 		return fmt.Errorf("the types are declared again, but do not refuse their old database yet: %w", err)
 	}
@@ -183,6 +188,7 @@ func (p *pass) recoverCutovers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	for _, def := range p.edgeTypes() {
 		name := p.edgeTypeName(def)
 		dstType := p.vertexTypeName(def.To)
@@ -193,6 +199,7 @@ func (p *pass) recoverCutovers(ctx context.Context) error {
 		if !old.Complete || isCutOver {
 			continue
 		}
+
 		steps := []lianav1.CutoverStep{lianav1.CutoverStep_CUTOVER_BEGIN, lianav1.CutoverStep_CUTOVER_COMPLETE}
 		for _, step := range steps {
 			req := &lianav1.SetCutoverRequest{Type: name, DstTypes: []string{dstType}, Step: step, Attempt: old.Attempt}

@@ -22,6 +22,7 @@ func (s *Session) Add(ctx context.Context, b *load.Batch) (rejected []load.Rejec
 	if err := c.resolve(ctx, b.Mutations); err != nil {
 		return nil, err
 	}
+
 	for i, in := range b.Mutations {
 		m := &c.mutations[i]
 		if m.Props, err = load.EncodeAttributes(in); err == nil {
@@ -32,6 +33,7 @@ func (s *Session) Add(ctx context.Context, b *load.Batch) (rejected []load.Rejec
 			rejected = append(rejected, load.RejectedRow{Number: b.RowNumbers[i], Reason: reason, Text: b.RowTexts[i]})
 			continue
 		}
+
 		var origin []byte
 		if c.defs[i].Labels == graph.ManyLabels {
 			origin = append(binary.AppendUvarint(nil, b.RowNumbers[i]), b.RowTexts[i]...)
@@ -99,11 +101,13 @@ func (c *converter) resolve(ctx context.Context, batch []*lianav1.Mutation) erro
 	c.now = time.Now().Add(c.skew)
 	c.mutations = slices.Grow(c.mutations[:0], len(batch))[:len(batch)]
 	c.defs = c.defs[:0]
+
 	for i, in := range batch {
 		at := slices.IndexFunc(c.to, func(e *endpoint) bool { return e.name == in.GetDstType() })
 		if at < 0 {
 			return fmt.Errorf("edge type %q no longer accepts destination type %q", in.GetType(), in.GetDstType())
 		}
+
 		to := c.to[at]
 		m := &c.mutations[i]
 		*m, c.defs = graph.Mutation{Op: graph.OpAdd, Type: to.def.ID, Time: in.GetTime()}, append(c.defs, to.def)
@@ -111,6 +115,7 @@ func (c *converter) resolve(ctx context.Context, batch []*lianav1.Mutation) erro
 			return err
 		}
 	}
+
 	for _, to := range c.to {
 		if err := to.intern(ctx, c.client); err != nil {
 			return err

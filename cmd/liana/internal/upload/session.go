@@ -96,6 +96,7 @@ func (s *Session) Upload(ctx context.Context, progress func(done float64)) (edge
 			return 0, err
 		}
 	}
+
 	var shards []graph.ShardDescriptor
 	received := map[uint32]uint64{}
 	for _, sh := range s.load.GetShards() {
@@ -106,6 +107,7 @@ func (s *Session) Upload(ctx context.Context, progress func(done float64)) (edge
 		})
 		received[sh.GetId()] = sh.GetParts()
 	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	parts := make(chan graph.UploadPart, queuedParts)
@@ -119,6 +121,7 @@ func (s *Session) Upload(ctx context.Context, progress func(done float64)) (edge
 			}
 		}
 	})
+
 	edges, err = s.builder.Build(shards, s.load.GetStartTime(), func(p graph.UploadPart, done float64) error {
 		if p.Index >= received[p.Shard] {
 			parts <- p
@@ -129,6 +132,7 @@ func (s *Session) Upload(ctx context.Context, progress func(done float64)) (edge
 	if err != nil {
 		cancel(err)
 	}
+
 	close(parts)
 	sender.Wait()
 	return edges, context.Cause(ctx)

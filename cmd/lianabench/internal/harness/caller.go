@@ -58,8 +58,10 @@ func (c *caller) execute(ctx context.Context) error {
 	switch op.Kind {
 	case workload.Add:
 		return c.recordWrite(c.session.AddEdge(ctx, op.Edge))
+
 	case workload.Delete:
 		return c.recordWrite(c.session.DeleteEdge(ctx, op.Edge))
+
 	case workload.Has:
 		c.exists = resize(c.exists, len(op.IDs))
 		if err := c.session.HasEdges(ctx, op.Vertex, op.IDs, c.exists); err != nil {
@@ -73,16 +75,20 @@ func (c *caller) execute(ctx context.Context) error {
 		}
 		c.recordResults(found, len(op.IDs))
 		return nil
+
 	case workload.Count:
 		c.counts = resize(c.counts, len(op.IDs))
 		return c.session.CountEdges(ctx, op.In, op.IDs, c.counts)
+
 	case workload.Feed:
 		c.notes = resize(c.notes, len(op.IDs))
 		return c.session.Feed(ctx, op.Vertex, op.IDs, c.notes)
+
 	case workload.OwnLikes:
 		var err error
 		c.page, err = c.session.OwnLikes(ctx, op.Vertex, op.Limit, c.page[:0])
 		return err
+
 	case workload.Like, workload.Unlike:
 		changed, count, err := c.session.SetLike(ctx, op.Edge, op.Kind == workload.Like)
 		if changed {
@@ -92,6 +98,7 @@ func (c *caller) execute(ctx context.Context) error {
 			err = errors.New("the write did not return the note's count")
 		}
 		return c.recordWrite(changed, err)
+
 	default:
 		var err error
 		c.page, err = c.session.ListNewest(ctx, target.List{Vertex: op.Vertex, In: op.In}, op.Skip,

@@ -86,6 +86,7 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 			}
 		}
 	}()
+
 	for _, e := range c.Entries {
 		var err error
 		if e.Pool != nil || e.Driver != nil {
@@ -95,11 +96,13 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 			return err
 		}
 	}
+
 	for _, e := range c.Entries {
 		if err := h.warmUp(ctx, c, e); err != nil {
 			return fmt.Errorf("%s, %s: %w", c.Name, e.Label, err)
 		}
 	}
+
 	for round := range c.Rounds {
 		if err := h.equalize(ctx, c, round); err != nil {
 			return err
@@ -110,10 +113,12 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 			}
 		}
 	}
+
 	result := c.result()
 	h.Report.Loads = append(h.Report.Loads, result)
 	h.addWarnings(&result)
 	h.recordTiers(c)
+
 	for _, e := range c.Entries {
 		if e.Mix != nil && e.Mix.Name == "app" {
 			if err := e.Verify(ctx); err != nil {
@@ -129,6 +134,7 @@ func (h *Harness) warmUp(ctx context.Context, c *Comparison, e *Entry) (err erro
 	if err := e.System.prepare(ctx); err != nil || e.Callers == 0 {
 		return err
 	}
+
 	if e.Cold { // A system that waits for the disk needs more connections.
 		stop := keepCold(e.System.Dir)
 		defer func() { err = errors.Join(err, stop()) }()
@@ -152,6 +158,7 @@ func (h *Harness) equalize(ctx context.Context, c *Comparison, round int) error 
 		if !c.Equalize || e.issued == most {
 			continue
 		}
+
 		var op workload.Op
 		n := int(most-e.issued) * max(e.BatchSize, 1)
 		stream := e.Mix.Stream(0, 1, equalizeSalt+uint64(round))
@@ -162,6 +169,7 @@ func (h *Harness) equalize(ctx context.Context, c *Comparison, round int) error 
 		if err != nil {
 			return err
 		}
+
 		h.Progress.Logf("%s · caught up by %s likes in %.1f s", e.Label, report.Number(float64(n)), elapsed.Seconds())
 		e.issued = most
 		measure.WaitIdle(e.System.PIDs(), IdleTimeout)
@@ -196,6 +204,7 @@ func (h *Harness) recordTiers(c *Comparison) {
 		for i, part := range tiers.Parts {
 			h.Record(e.Label+": "+part.Name()+" CPU per call", "µs", e.partCPU[i]...)
 		}
+
 		if first = cmp.Or(first, e); first != e {
 			for i, part := range []string{"storage", "gateway"} {
 				h.Report.Metrics = append(h.Report.Metrics, report.Metric{
@@ -232,12 +241,14 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	if err != nil {
 		return err
 	}
+
 	var live atomic.Int64
 	load := c.Load
 	load.Progress = &live
 	if c.Equalize && load.Count > 0 && round == 0 {
 		load.Count = max(load.Count-e.issued, 1)
 	}
+
 	label := fmt.Sprintf("%s · %s · round %d/%d", c.Name, e.Label, round+1, c.Rounds)
 	stopEvicting := func() error { return nil }
 	if e.Cold {
@@ -251,9 +262,11 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 	if err := errors.Join(err, stopEvicting(), finishProfile()); err != nil {
 		return err
 	}
+
 	if (!c.Timeline || len(c.Entries) > 1) && !measure.WaitIdle(e.System.PIDs(), IdleTimeout) {
 		h.Notef("%s: the system was still busy after %v, and may have slowed the next one.", label, IdleTimeout)
 	}
+
 	perCall := func(d time.Duration) float64 { return d.Seconds() * 1e6 / float64(max(r.Issued, 1)) }
 	server := 0.0
 	e.partCPU = resize(e.partCPU, len(before))
@@ -261,16 +274,19 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 		e.partCPU[i] = append(e.partCPU[i], perCall(after-before[i]))
 		server += perCall(after - before[i])
 	}
+
 	e.serverCPU, e.clientCPU = append(e.serverCPU, server), append(e.clientCPU, perCall(client))
 	e.rates, e.callRates = append(e.rates, r.Rate()), append(e.callRates, float64(r.Calls)/r.Elapsed.Seconds())
 	e.issued += r.Issued
 	e.total.Merge(r)
+
 	eventsAfter, err := e.System.events(ctx)
 	if err != nil {
 		return err
 	}
 	e.events.Add(eventsAfter, 1)
 	e.events.Add(eventsBefore, -1)
+
 	h.Progress.Logf("%s: %s %s/s, p99 %s, server %s µs per call", label, report.Number(r.Rate()), c.Unit,
 		report.Micros(measure.Micros(r.All(), 99)), report.Number(server))
 	if c.Timeline {
@@ -313,6 +329,7 @@ func (c *Comparison) result() report.Comparison {
 			ServerCPU: measure.RatioOf(a.serverCPU, b.serverCPU),
 		})
 	}
+
 	for _, e := range c.Entries {
 		cell := report.Cell{
 			Label:         e.Label,
@@ -333,6 +350,7 @@ func (c *Comparison) result() report.Comparison {
 		if e.total.FirstError != nil {
 			cell.FirstError = e.total.FirstError.Error()
 		}
+
 		for kind, h := range e.total.Kinds {
 			if len(e.total.Kinds) > 1 {
 				cell.Kinds = append(cell.Kinds,
@@ -345,6 +363,7 @@ func (c *Comparison) result() report.Comparison {
 			}
 		}
 		sort.Slice(cell.Kinds, func(i, j int) bool { return cell.Kinds[i].Calls > cell.Kinds[j].Calls })
+
 		cell.Latency = measure.Quantiles(e.total.All())
 		out.Cells = append(out.Cells, cell)
 	}

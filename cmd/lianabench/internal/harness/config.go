@@ -44,12 +44,14 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 			"systems to measure: "+strings.Join(target.Names(), ", "))
 		f.StringVar(&c.Baseline, "baseline", "", "directory with the lianad and liana binaries of +baseline targets")
 	}
+
 	f.StringVar(&c.IDs, "ids", "scattered",
 		"distribution of vertex IDs: scattered (spread over a 62-bit range) or dense (1 to n)")
 	f.Uint64Var(&c.Seed, "seed", 1, "random seed of the workload")
 	f.StringVar(&c.WorkDir, "work-dir", os.TempDir(), "directory for server data, on the disk that you want to measure")
 	f.StringVarP(&c.Output, "output-format", "o", "table", "output format: table or json")
 	f.BoolVarP(&c.Quiet, "quiet", "q", false, "do not print progress to standard error")
+
 	f.StringVar(&c.Liana.Binary, "lianad", defaultLianad(), "path of the lianad binary to start")
 	f.StringVar(&c.Liana.Addr, "liana-addr", "",
 		"measure the running server at this gRPC address instead of starting one")
@@ -57,6 +59,7 @@ func (c *Config) AddFlags(cmd *cobra.Command, targets []string) {
 	f.IntVar(&c.Liana.Shards, "shards", 0, "number of shards (0: the lianad default)")
 	f.IntVar(&c.Liana.MemoryMiB, "memory-mib", cmp.Or(c.Liana.MemoryMiB, defaultMemoryMiB),
 		"memory limit of each Liana node, and size of the buffer pools of PostgreSQL and MySQL, in MiB")
+
 	f.StringVar(&c.ProfileDir, "profile-dir", "",
 		"directory for a CPU profile of each Liana system in the last round of each comparison")
 	f.IntVar(&c.HiddenUsers, "hidden-users", 1000, "number of hidden users in each Liana system")
@@ -86,6 +89,7 @@ func (c *Config) Validate() (workload.IDs, error) {
 	if c.HiddenUsers < 0 {
 		return workload.IDs{}, errors.New("--hidden-users must not be negative")
 	}
+
 	if c.Targets != nil && len(c.Targets) == 0 {
 		return workload.IDs{}, errors.New("--targets: at least one system is required")
 	}
@@ -97,12 +101,14 @@ func (c *Config) Validate() (workload.IDs, error) {
 	if strings.Contains(c.Liana.Addr, "@") {
 		return workload.IDs{}, errors.New("--liana-addr: want host:port without a user name or password")
 	}
+
 	err := errors.Join(datadir.CheckLocalPath("--work-dir", c.WorkDir),
 		datadir.CheckLocalPath("--baseline", c.Baseline), datadir.CheckLocalPath("--profile-dir", c.ProfileDir),
 		datadir.CheckLocalPath("--store-dir", c.StoreDir), datadir.CheckLocalPath("--lianad", c.Liana.Binary))
 	if err != nil {
 		return workload.IDs{}, err
 	}
+
 	binary, err := filepath.Abs(c.Liana.Binary)
 	if err != nil {
 		return workload.IDs{}, fmt.Errorf("--lianad: %w", err)

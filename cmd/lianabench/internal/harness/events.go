@@ -41,12 +41,14 @@ func (h *Harness) withEventLog(ctx context.Context, s *System, likes workload.So
 		if err != nil {
 			return err
 		}
+
 		n := 0
 		return likes(func(e workload.Edge) error {
 			n++
 			if n%period != 0 {
 				return emit(e)
 			}
+
 			current, err := s.events(ctx)
 			if err != nil {
 				return err
@@ -102,6 +104,7 @@ func (h *Harness) StartProfile(
 		}
 		return os.WriteFile(filepath.Join(h.Config.ProfileDir, file), profile, 0o644)
 	}
+
 	done := make(chan error)
 	go func() { done <- save() }()
 	return func() error { return <-done }

@@ -26,6 +26,7 @@ func (h *Harness) Fill(ctx context.Context, s *System, total int, likes workload
 	defer cancel()
 	var live, created atomic.Int64
 	defer h.Progress.Track("filling "+s.Name(), &live, int64(total))()
+
 	batches := make(chan []workload.Edge, fillWorkers)
 	errs := make([]error, fillWorkers)
 	start := time.Now()
@@ -37,6 +38,7 @@ func (h *Harness) Fill(ctx context.Context, s *System, total int, likes workload
 			}
 		})
 	}
+
 	sendErr := sendBatches(ctx, batches, likes)
 	wg.Wait()
 	if err := errors.Join(errs...); err != nil {
@@ -58,6 +60,7 @@ func sendBatches(ctx context.Context, batches chan<- []workload.Edge, likes work
 			return ctx.Err()
 		}
 	}
+
 	err := likes(func(e workload.Edge) error {
 		if batch = append(batch, e); len(batch) == fillBatchSize {
 			return send()

@@ -52,10 +52,12 @@ func newHarness(cfg *Config, title string) (*Harness, error) {
 		return nil, fmt.Errorf("create the work directory: %w", err)
 	}
 	h := &Harness{Config: cfg, Dir: dir, Progress: newProgress(cfg.Quiet), systems: map[string]*report.System{}}
+
 	// PostgreSQL may run under another account, which needs access to its data directory.
 	if err := os.Chmod(dir, 0o755); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
+
 	machine, err := measure.Inspect(dir)
 	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
@@ -237,6 +239,7 @@ func Run(cfg *Config, title string, out io.Writer, scenario func(*Harness) error
 	if err != nil {
 		return err
 	}
+
 	err = scenario(h)
 	if closeErr := h.close(); closeErr != nil {
 		err = errors.Join(err, fmt.Errorf("clean up: %w", closeErr))
@@ -244,6 +247,7 @@ func Run(cfg *Config, title string, out io.Writer, scenario func(*Harness) error
 	if err != nil {
 		return err
 	}
+
 	if err := h.writeReport(out); err != nil {
 		return err
 	}

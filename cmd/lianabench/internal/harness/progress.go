@@ -50,6 +50,7 @@ func (p *Progress) Track(label string, done *atomic.Int64, total int64) (stop fu
 	if !p.isTerminal {
 		interval = 15 * time.Second
 	}
+
 	quit := make(chan struct{})
 	stopped := make(chan struct{})
 	go func() {
@@ -66,6 +67,7 @@ func (p *Progress) Track(label string, done *atomic.Int64, total int64) (stop fu
 			}
 		}
 	}()
+
 	return func() {
 		close(quit)
 		<-stopped

@@ -40,6 +40,7 @@ func (h *Harness) StartLoaded(ctx context.Context, name string, d Dataset, share
 	if err != nil {
 		return nil, err
 	}
+
 	if store == "" {
 		s, err := h.Start(ctx, name)
 		if err != nil {
@@ -50,6 +51,7 @@ func (h *Harness) StartLoaded(ctx context.Context, name string, d Dataset, share
 		}
 		return s, h.age(ctx, s, d)
 	}
+
 	dir, err := h.NewDir(name)
 	if err != nil {
 		return nil, err
@@ -58,6 +60,7 @@ func (h *Harness) StartLoaded(ctx context.Context, name string, d Dataset, share
 	if err := clone(store, filepath.Join(dir, "data"), share); err != nil {
 		return nil, fmt.Errorf("clone the prepared store (--store-dir and --work-dir need one file system): %w", err)
 	}
+
 	s, err := h.startIn(ctx, name, dir)
 	if err != nil {
 		return nil, fmt.Errorf("%w; if another version of the server wrote %s, delete it", err, store)
@@ -74,6 +77,7 @@ const loadIdleTimeout = 10 * time.Minute
 func (h *Harness) Load(ctx context.Context, s *System, d Dataset) (time.Duration, error) {
 	var sent atomic.Int64
 	defer h.Progress.Track("loading "+s.Name(), &sent, int64(d.Size))()
+
 	likes := d.Likes
 	start := time.Now()
 	d.Likes = func(emit func(workload.Edge) error) error {
@@ -87,6 +91,7 @@ func (h *Harness) Load(ctx context.Context, s *System, d Dataset) (time.Duration
 			return emit(e)
 		})
 	}
+
 	err := s.Server.(target.Loader).Load(ctx, d.Data)
 	elapsed := time.Since(start)
 	if err == nil {
@@ -98,6 +103,7 @@ func (h *Harness) Load(ctx context.Context, s *System, d Dataset) (time.Duration
 	if err != nil {
 		return 0, fmt.Errorf("load %s: %w", s.Name(), err)
 	}
+
 	measure.WaitIdle(s.PIDs(), loadIdleTimeout)
 	h.Progress.Logf("loaded %s in %.1f s", s.Name(), time.Since(start).Seconds())
 	return elapsed, nil
@@ -110,6 +116,7 @@ func (h *Harness) PrepareStore(ctx context.Context, name string, d Dataset) (str
 	if h.Config.Liana.Addr != "" || kind == "" {
 		return "", nil
 	}
+
 	base := fmt.Sprintf("%s-%s-shards-%d-age-%d-hidden-%d",
 		kind, d.Name, h.Config.Liana.Shards, d.Age, h.Config.HiddenUsers)
 	store := filepath.Join(cmp.Or(h.Config.StoreDir, h.Dir), base)
@@ -119,6 +126,7 @@ func (h *Harness) PrepareStore(ctx context.Context, name string, d Dataset) (str
 	if err := os.MkdirAll(filepath.Dir(store), 0o755); err != nil {
 		return "", err
 	}
+
 	// The loading node gets the default memory, because the limit that is measured would only slow it.
 	defer func(mib int) { h.Config.Liana.MemoryMiB = mib }(h.Config.Liana.MemoryMiB)
 	h.Config.Liana.MemoryMiB = max(h.Config.Liana.MemoryMiB, defaultMemoryMiB)
@@ -126,6 +134,7 @@ func (h *Harness) PrepareStore(ctx context.Context, name string, d Dataset) (str
 	if err != nil {
 		return "", err
 	}
+
 	if err := s.Stop(); err != nil {
 		return "", err
 	}
@@ -174,6 +183,7 @@ func (h *Harness) AwaitFilters(ctx context.Context, s *System, m *workload.Mix, 
 	if len(target.StorageNodes(s.Server)) == 0 {
 		return nil
 	}
+
 	likes := min(50_000, m.Users)
 	quiet := 0
 	for burst := range uint64(maxBursts) {
@@ -188,10 +198,12 @@ func (h *Harness) AwaitFilters(ctx context.Context, s *System, m *workload.Mix, 
 		if err != nil {
 			return err
 		}
+
 		start := time.Now()
 		measure.WaitIdle(s.PIDs(), loadIdleTimeout)
 		busy := time.Since(start)
 		h.Progress.Logf("%s · edge filters: busy for %.1f s after burst %d", s.Name(), busy.Seconds(), burst+1)
+
 		quiet++
 		if busy > time.Second {
 			quiet = 0
@@ -217,6 +229,7 @@ func clone(from, to string, link bool) error {
 		case link && filepath.Ext(path) == ".sst":
 			return os.Link(path, dst)
 		}
+
 		in, err := os.Open(path)
 		if err != nil {
 			return err
@@ -236,6 +249,7 @@ func copyOwner(original fs.DirEntry, path string) error {
 	if err != nil || os.Geteuid() != 0 {
 		return err
 	}
+
 	stat := info.Sys().(*syscall.Stat_t)
 	return os.Chown(path, int(stat.Uid), int(stat.Gid))
 }

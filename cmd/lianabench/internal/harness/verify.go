@@ -43,10 +43,12 @@ func (e *Entry) Verify(ctx context.Context) error {
 			}
 		}
 	}
+
 	for stream := e.Mix.Stream(0, 1, verifySalt); len(ops) < 2*verifiedPages; {
 		ops = append(ops, workload.Op{})
 		stream.Next(&ops[len(ops)-1])
 	}
+
 	for _, op := range ops {
 		balance := map[uint64]int{}
 		for _, id := range e.Mix.InitialLikes(op.User) {
@@ -58,6 +60,7 @@ func (e *Entry) Verify(ctx context.Context) error {
 			}
 		}
 		maps.DeleteFunc(balance, func(_ uint64, n int) bool { return n == 0 })
+
 		err := target.Poll(ctx, 100*time.Millisecond, 3*time.Second, func(ctx context.Context) error {
 			return e.verifyPages(ctx, op, notes, balance)
 		})
@@ -78,6 +81,7 @@ func (e *Entry) verifyPages(
 	if want := min(len(liked), workload.PageSize); err != nil || len(list) != want {
 		return errors.Join(err, fmt.Errorf("the list page has %d likes, want %d", len(list), want))
 	}
+
 	ids := slices.Clone(op.IDs)
 	for i, like := range list {
 		outOfOrder := i > 0 && like.Time > list[i-1].Time
@@ -86,12 +90,14 @@ func (e *Entry) verifyPages(
 		}
 		ids = append(ids, like.ID)
 	}
+
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
 	page := make([]workload.Note, len(ids))
 	if err := s.Feed(ctx, op.Vertex, ids, page); err != nil {
 		return err
 	}
+
 	for i, id := range ids {
 		want := notes[id]
 		want.Liked = liked[id] == 1

@@ -65,12 +65,14 @@ var ErrTooManyErrors = errors.New("too many failed operations")
 func Run(parent context.Context, l Load, workers []Worker) (*Result, error) {
 	ctx, cancel := context.WithTimeout(parent, l.Warmup+2*l.Duration+drainTimeout)
 	defer cancel()
+
 	r := &run{load: l, cancel: cancel, start: time.Now().Add(l.Warmup)}
 	r.end = r.start.Add(l.Duration)
 	if l.Rate > 0 {
 		r.schedule = &schedule{next: r.start.Add(-l.Warmup), gap: time.Duration(float64(time.Second) / l.Rate)}
 		r.schedule.poisson = l.Poisson
 	}
+
 	parts := make([]*Result, len(workers))
 	var wg sync.WaitGroup
 	for i, w := range workers {
@@ -78,6 +80,7 @@ func Run(parent context.Context, l Load, workers []Worker) (*Result, error) {
 		wg.Go(func() { r.runWorker(ctx, w, parts[i]) })
 	}
 	wg.Wait()
+
 	total := newResult()
 	for _, p := range parts {
 		total.Merge(p)
@@ -86,6 +89,7 @@ func Run(parent context.Context, l Load, workers []Worker) (*Result, error) {
 	if r.schedule != nil {
 		total.Missed = r.schedule.missed(r.end)
 	}
+
 	if total.Errors > 0 && (total.Errors >= errorLimit || total.Calls == 0) {
 		return total, fmt.Errorf("%w: %d; first error: %w", ErrTooManyErrors, total.Errors, total.FirstError)
 	}
@@ -124,6 +128,7 @@ func (r *run) runWorker(ctx context.Context, w Worker, out *Result) {
 		if !ok {
 			return
 		}
+
 		outcome, err := r.runOnce(ctx, w)
 		now := time.Now()
 		out.Issued++
@@ -207,6 +212,7 @@ func (s *schedule) take(ctx context.Context, end time.Time, grace time.Duration)
 	if time.Now().After(end.Add(grace)) {
 		return time.Time{}, false
 	}
+
 	s.mu.Lock()
 	due := s.next
 	if !due.Before(end) {
@@ -219,6 +225,7 @@ func (s *schedule) take(ctx context.Context, end time.Time, grace time.Duration)
 	}
 	s.next = due.Add(gap)
 	s.mu.Unlock()
+
 	wait := time.Until(due)
 	if wait <= 0 {
 		return due, true

@@ -42,6 +42,7 @@ func Inspect(dir string) (Machine, error) {
 	if release, err := proc.SysctlStrings("kernel.osrelease"); err == nil {
 		m.Kernel = strings.Join(release, " ")
 	}
+
 	h := NewHistogram()
 	f, err := os.CreateTemp(dir, "fsync-")
 	if err != nil {
@@ -51,6 +52,7 @@ func Inspect(dir string) (Machine, error) {
 		_ = f.Close()
 		_ = os.Remove(f.Name())
 	}()
+
 	block := make([]byte, 4096)
 	for range fsyncProbes {
 		start := time.Now()
@@ -62,6 +64,7 @@ func Inspect(dir string) (Machine, error) {
 		}
 		RecordLatency(h, time.Since(start))
 	}
+
 	m.FsyncP50us, m.FsyncP99us = Micros(h, 50), Micros(h, 99)
 	return m, nil
 }

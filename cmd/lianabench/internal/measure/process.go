@@ -39,6 +39,7 @@ func UsageOf(pids ...int) Usage {
 		if err != nil {
 			continue
 		}
+
 		u.CPU += cpuTime(proc)
 		if status, err := proc.NewStatus(); err == nil {
 			u.Resident += status.RssAnon
@@ -52,6 +53,7 @@ func UsageOf(pids ...int) Usage {
 			u.WriteCalls += disk.SyscW
 		}
 	}
+
 	u.Resident += file + shared
 	return u
 }

@@ -65,6 +65,7 @@ func (r *Result) Merge(o *Result) {
 	if r.Kinds == nil {
 		r.Kinds = map[int]*hdrhistogram.Histogram{}
 	}
+
 	r.Elapsed += o.Elapsed
 	r.Missed += o.Missed
 	r.Calls += o.Calls
@@ -74,6 +75,7 @@ func (r *Result) Merge(o *Result) {
 	if r.FirstError == nil {
 		r.FirstError = o.FirstError
 	}
+
 	for kind, h := range o.Kinds {
 		if r.Kinds[kind] == nil {
 			r.Kinds[kind] = NewHistogram()

@@ -15,6 +15,7 @@ func Number(v float64) string {
 	case a < 100:
 		return fmt.Sprintf("%.1f", v)
 	}
+
 	digits := fmt.Sprintf("%.0f", math.Abs(v))
 	out := ""
 	for len(digits) > 3 {

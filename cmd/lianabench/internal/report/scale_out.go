@@ -37,6 +37,7 @@ func (t *tableWriter) writeScaleOut(rows []ScaleOutRow) {
 	if len(rows) == 0 {
 		return
 	}
+
 	const keys = "mix\tload\tnodes\t"
 	names := slices.Sorted(maps.Keys(rows[0].Events))
 	var costs, events, byNode, hits []string
@@ -45,6 +46,7 @@ func (t *tableWriter) writeScaleOut(rows []ScaleOutRow) {
 		if r.Clusters > 1 {
 			nodes = fmt.Sprintf("%d × %d", r.Clusters, r.Nodes)
 		}
+
 		efficiency := ""
 		if r.Efficiency != nil {
 			efficiency = formatSpread(*r.Efficiency)
@@ -53,16 +55,19 @@ func (t *tableWriter) writeScaleOut(rows []ScaleOutRow) {
 			r.Mix, r.Load, nodes, efficiency, formatSpread(r.BusiestCPU), formatSpread(r.TotalCPU),
 			Number(r.Rate), Micros(r.P50), Micros(r.P99),
 		}, "\t"))
+
 		cells := []string{r.Mix, r.Load, nodes}
 		for _, name := range names {
 			cells = append(cells, fmt.Sprintf("%.3f", r.Events[name]))
 		}
 		events = append(events, strings.Join(cells, "\t"))
+
 		byNode = append(byNode, fmt.Sprintf("%s\t%s\t%s\t%.1f", r.Mix, r.Load, nodes, r.NodeCPU))
 		if r.HitPercent != nil {
 			hits = append(hits, fmt.Sprintf("%s\t%s\t%s\t%.1f%%", r.Mix, r.Load, nodes, *r.HitPercent))
 		}
 	}
+
 	t.writeTable("Capacity", keys+"efficiency\tbusiest µs/call\ttotal µs/call\tcalls/s\tp50\tp99", costs)
 	t.writeTable("CPU by node", keys+"µs/call", byNode)
 	t.writeTable("Events per call", keys+strings.Join(names, "\t"), events)

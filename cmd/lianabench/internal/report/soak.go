@@ -126,7 +126,9 @@ func (t *tableWriter) writeSoak(s *Soak) {
 	if s == nil {
 		return
 	}
+
 	t.writeLine("%s likes; %s calls/s; %s", Number(float64(s.Likes)), Number(s.Rate), strings.Join(s.Settings, "; "))
+
 	var calls, processes, kills, trends, checks []string
 	for _, m := range s.Samples {
 		calls = append(calls, fmt.Sprintf("%.0f s\t%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s",
@@ -138,16 +140,20 @@ func (t *tableWriter) writeSoak(s *Soak) {
 				p.OpenFiles, Bytes(p.Disk), p.Cores))
 		}
 	}
+
 	for _, k := range s.Kills {
 		kills = append(kills, fmt.Sprintf("%.0f s\t%s\t%t\t%s", k.At, k.Node, k.Leader, Micros(k.Recovery*1e6)))
 	}
+
 	for _, r := range s.Trends {
 		trends = append(trends, fmt.Sprintf("%s\t%s\t%s\t%s\t%s",
 			r.Name, formatKnown(r.Middle, 1), formatKnown(r.Last, 1), formatKnown(r.Limit, 1), r.Verdict))
 	}
+
 	for _, c := range s.Checks {
 		checks = append(checks, fmt.Sprintf("%s\t%s\t%s", c.Name, c.Outcome(), c.Detail))
 	}
+
 	t.writeTable("Processes", "at\tprocess\tmemory\theap\tgoroutines\topen files\tdisk\tcores", processes)
 	t.writeTable("Calls",
 		"until\tcalls/s\terrors\tp50\tp99\tmax\tsink lag (s)\tarchive lag (s)\tcache hit rate\thealth", calls)

@@ -83,11 +83,13 @@ func (t *tableWriter) writeComparison(c *Comparison) {
 	}
 	t.writeTable(fmt.Sprintf("%s: %s", c.Name, c.Description),
 		"system\t"+c.Unit+"/s\tcalls/s\tserver µs/call\tclient µs/call\tp50\tp99\tp99.9\tmemory\t", rows)
+
 	rows = nil
 	for _, r := range c.Ratios {
 		rows = append(rows, fmt.Sprintf("  %s\t%s\t%s", r.Name, formatSpread(r.Rate), formatSpread(r.ServerCPU)))
 	}
 	t.writeTable("  ratios within each round", "  systems\tthroughput\tserver CPU per call", rows)
+
 	rows = nil
 	for i := range c.Cells {
 		if e := c.Cells[i].Events; e != (Events{}) {
@@ -99,6 +101,7 @@ func (t *tableWriter) writeComparison(c *Comparison) {
 	}
 	t.writeTable("  events per call",
 		"  system\tPebble blocks\tfrom files\tbytes flushed\tcompacted\tread from disk\twritten to disk", rows)
+
 	rows = nil
 	for i := range c.Cells {
 		for _, k := range c.Cells[i].Kinds {
@@ -107,6 +110,7 @@ func (t *tableWriter) writeComparison(c *Comparison) {
 		}
 	}
 	t.writeTable("  by operation", "  system\toperation\tcalls\tp50\tp99", rows)
+
 	rows = nil
 	for i := range c.Cells {
 		for _, p := range c.Cells[i].Timeline {

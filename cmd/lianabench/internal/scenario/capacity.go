@@ -128,17 +128,20 @@ func (c *capacityConfig) measure(ctx context.Context, r *scaleRun) error {
 	if err != nil {
 		return err
 	}
+
 	counts := make([]uint32, mix.Notes)
 	s, err := r.load(ctx, "liana", mix.StreamLikes(counts))
 	if err != nil {
 		return err
 	}
 	r.record(s, "peak memory during the load", "MiB", float64(s.PeakMemory()>>20))
+
 	loaded := sampleCounts(mix, counts)
 	written := &sample{lists: map[target.List]map[uint64]expectedEdge{}}
 	for list := range loaded {
 		written.lists[list] = map[uint64]expectedEdge{}
 	}
+
 	// A batch does not say which of its likes are new. The likes that make the node build its filters
 	// therefore avoid the sample.
 	err = r.h.AwaitFilters(ctx, s, mix, func(e workload.Edge) bool {
@@ -148,10 +151,12 @@ func (c *capacityConfig) measure(ctx context.Context, r *scaleRun) error {
 	if err != nil {
 		return err
 	}
+
 	sweep := runConfig{cacheFill: 5 * time.Minute, fillCalls: uint(mix.Notes / workload.PageSize)}
 	if err := sweep.fillCaches(ctx, r.h, &harness.Entry{Label: r.name, System: s, Mix: mix, Callers: 32}); err != nil {
 		return err
 	}
+
 	// Writes come last, so that the restart has to recover them.
 	for _, e := range []*harness.Entry{{Mix: mix.FeedPages(), Callers: 32}, {Mix: mix, Callers: 64}} {
 		e.Label = s.Name()
@@ -159,6 +164,7 @@ func (c *capacityConfig) measure(ctx context.Context, r *scaleRun) error {
 		if e.Pool, err = harness.NewPool(ctx, recordingServer{s, written}, e.Mix, e.Callers, 0, 0); err != nil {
 			return err
 		}
+
 		err = r.h.Compare(ctx, &harness.Comparison{
 			Name:        e.Mix.Name + " on " + r.name,
 			Description: fmt.Sprintf("%d callers, closed loop", e.Callers),
@@ -172,9 +178,11 @@ func (c *capacityConfig) measure(ctx context.Context, r *scaleRun) error {
 		}
 	}
 	r.record(s, "peak memory", "MiB", float64(s.PeakMemory()>>20))
+
 	if err := r.measureRestart(ctx, s, written, mix); err != nil {
 		return err
 	}
+
 	if err := verifyCounts(ctx, s, loaded, written); err != nil {
 		return err
 	}
@@ -204,10 +212,12 @@ func verifyCounts(ctx context.Context, s target.Server, loaded map[target.List]i
 		return err
 	}
 	defer func() { _ = session.Close() }()
+
 	for list, want := range loaded {
 		for _, e := range written.lists[list] {
 			want += e.balance
 		}
+
 		var got [1]uint64
 		if err := session.CountEdges(ctx, list.In, []uint64{list.Vertex}, got[:]); err != nil {
 			return err

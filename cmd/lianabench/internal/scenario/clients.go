@@ -117,8 +117,10 @@ conformance suite. "make bench-clients" builds those and runs this command.`,
 		Example: `  lianabench clients --replicated
   lianabench clients --clients go,java-async,jdbc --duration 10s`,
 	}
+
 	bind(cmd, &c.Config, nil, c.checkClients, c.runClients)
 	c.addDriverFlags(cmd, clientNames())
+
 	f := cmd.Flags()
 	f.StringVar(&c.baselineCheckout, "baseline-checkout", "", "another checkout with built drivers to compare with")
 	f.StringVar(&c.Baseline, "baseline", "", "directory with the lianad and liana binaries for that checkout's drivers")
@@ -130,6 +132,7 @@ conformance suite. "make bench-clients" builds those and runs this command.`,
 	f.DurationVar(&c.duration, "duration", 2500*time.Millisecond, "duration of each round")
 	f.DurationVar(&c.warmup, "warmup", 2500*time.Millisecond, "unmeasured load of each client before the first round")
 	f.DurationVar(&c.jvmWarmup, "jvm-warmup", 20*time.Second, "the same for each Java client, including jdbc")
+
 	ids := f.Lookup("ids")
 	c.IDs = "dense"
 	ids.Hidden = true
@@ -270,6 +273,7 @@ func (c *clientsConfig) prepareDriver(
 	if err := verifyFeed(ctx, d.Feed, mix); err != nil {
 		return err
 	}
+
 	warmup := c.warmup
 	if row.language == "java" {
 		warmup = c.jvmWarmup
@@ -281,6 +285,7 @@ func (c *clientsConfig) prepareDriver(
 		}
 		h.Progress.Logf("%s · warm-up: %s pages/s", row.name, report.Number(r.Rate()))
 	}
+
 	if row.name != jdbcRow {
 		return nil
 	}
@@ -295,19 +300,23 @@ func (c *clientsConfig) choosePoolSize(ctx context.Context, h *harness.Harness, 
 		if err := d.Connect(ctx, size); err != nil {
 			return err
 		}
+
 		// New connections are slow until they have prepared the query and mapped PostgreSQL's buffers.
 		if _, err := d.Run(ctx, c.duration/5); err != nil {
 			return err
 		}
+
 		r, err := d.Run(ctx, c.duration/2)
 		if err != nil {
 			return err
 		}
+
 		h.Progress.Logf("%s · pool of %d: %s pages/s", jdbcRow, size, report.Number(r.Rate()))
 		if r.Rate() > bestRate {
 			best, bestRate = size, r.Rate()
 		}
 	}
+
 	if err := d.Connect(ctx, best); err != nil {
 		return err
 	}
@@ -325,6 +334,7 @@ func verifyFeed(
 ) error {
 	notes := mix.InitialNotes()
 	rng := rand.New(rand.NewPCG(mix.Seed, 0))
+
 	for range verifiedFeedPages {
 		user := rng.IntN(mix.Users)
 		viewer := mix.IDs.Space(mix.Users).ID(user)
@@ -333,10 +343,12 @@ func verifyFeed(
 		for len(ids) < workload.PageSize {
 			ids = append(ids, 1+rng.Uint64N(uint64(mix.Notes)))
 		}
+
 		page, err := feed(ctx, viewer, ids)
 		if err != nil {
 			return err
 		}
+
 		for i, id := range ids {
 			want := notes[id]
 			want.Favorites = 0

@@ -39,6 +39,7 @@ func newClusterCommand() *cobra.Command {
 		idleShards: 64,
 		idleTime:   20 * time.Second,
 	}}
+
 	cmd := &cobra.Command{
 		Use:   "cluster",
 		Short: "Measure failover time and idle CPU",
@@ -48,6 +49,7 @@ and the CPU usage of 64 idle shards. Use --only to select steps.`,
   lianabench cluster --only failover
   lianabench cluster --failovers 3 -o json`,
 	}
+
 	bind(cmd, &c, nil, run.check, run.run)
 	f := cmd.Flags()
 	f.StringSliceVar(&run.only, "only", nil, "steps to run: "+strings.Join(clusterStepNames(), ", ")+" (default all)")
@@ -89,6 +91,7 @@ func (r *clusterScenario) measureFailover(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var seconds []float64
 	for i := range r.plan.failovers {
 		elapsed, err := r.timeFailover(ctx, c, uint64(i+1))
@@ -97,10 +100,12 @@ func (r *clusterScenario) measureFailover(ctx context.Context) error {
 		}
 		r.h.Progress.Logf("failover %d: all shards accepted writes after %.2f s", i+1, elapsed.Seconds())
 		seconds = append(seconds, elapsed.Seconds())
+
 		if err := c.WaitStable(ctx, time.Minute); err != nil {
 			return err
 		}
 	}
+
 	r.h.Record("failover time after kill -9", "s", seconds...)
 	return nil
 }
@@ -130,6 +135,7 @@ func (r *clusterScenario) writeToAllShards(
 ) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
+
 	start := time.Now()
 	errs := make([]error, failoverWriters)
 	var wg sync.WaitGroup
@@ -147,6 +153,7 @@ func (r *clusterScenario) writeToAllShards(
 		})
 	}
 	wg.Wait()
+
 	return time.Since(start), errors.Join(errs...)
 }
 
@@ -157,15 +164,18 @@ func (r *clusterScenario) measureIdleCPU(ctx context.Context) error {
 		return err
 	}
 	measure.WaitIdle(s.PIDs(), 10*time.Second)
+
 	pids := s.PIDs()
 	before := make([]time.Duration, len(pids))
 	for i, pid := range pids {
 		before[i] = measure.UsageOf(pid).CPU
 	}
+
 	r.h.Progress.Logf("measuring %d idle shards for %v", r.plan.idleShards, r.plan.idleTime)
 	if err := wait.Sleep(ctx, r.plan.idleTime); err != nil {
 		return err
 	}
+
 	var shares []float64
 	for i, pid := range pids {
 		shares = append(shares, 100*(measure.UsageOf(pid).CPU-before[i]).Seconds()/r.plan.idleTime.Seconds())

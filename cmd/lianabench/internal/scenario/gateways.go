@@ -59,10 +59,12 @@ func (c *gatewaysConfig) run(ctx context.Context, h *harness.Harness, ids worklo
 	if err := h.ConfigureLiana(scaleOutSettings); err != nil {
 		return err
 	}
+
 	mix, err := c.newMix("app", 1, ids)
 	if err != nil {
 		return err
 	}
+
 	options := c.Liana
 	options.Cached = true
 	options.Shards = cmp.Or(options.Shards, 4)
@@ -71,6 +73,7 @@ func (c *gatewaysConfig) run(ctx context.Context, h *harness.Harness, ids worklo
 	if err := storage.start(ctx, h); err != nil {
 		return err
 	}
+
 	var runs []*groupRun
 	for i, n := range c.gateways {
 		view, err := storage.cluster(0).WithGateways(ctx, n)
@@ -78,6 +81,7 @@ func (c *gatewaysConfig) run(ctx context.Context, h *harness.Harness, ids worklo
 			return err
 		}
 		defer func() { _ = view.SetClients(0) }()
+
 		g := storage
 		g.gateways = n
 		g.systems = []*harness.System{{Server: view}}
@@ -86,9 +90,11 @@ func (c *gatewaysConfig) run(ctx context.Context, h *harness.Harness, ids worklo
 		defer r.close()
 		runs = append(runs, r)
 	}
+
 	if err := c.alternate(ctx, h, runs); err != nil {
 		return err
 	}
+
 	for _, r := range runs {
 		name := fmt.Sprintf("%d gateways", r.group.gateways)
 		h.Report.ScaleOut = append(h.Report.ScaleOut, r.row(name))
@@ -98,9 +104,11 @@ func (c *gatewaysConfig) run(ctx context.Context, h *harness.Harness, ids worklo
 			Value: measure.RatioOf(runs[0].busiestCPU, r.busiestCPU),
 		})
 	}
+
 	if err := c.measureFlush(ctx, h, runs[len(runs)-1]); err != nil {
 		return err
 	}
+
 	var pools []*harness.Pool
 	for _, r := range runs {
 		pools = append(pools, r.pools...)

@@ -80,27 +80,32 @@ func (c *importConfig) run(ctx context.Context, h *harness.Harness, ids workload
 		return err
 	}
 	defer func() { _ = file.Close() }()
+
 	likes := workload.DistinctLikes(c.Seed, c.likes, ids)
 	expected, err := newSample(likes, ids, c.likes/5, c.likes/5)
 	if err := errors.Join(err, likes.WriteCSV(file), file.Sync()); err != nil {
 		return err
 	}
+
 	seconds := make([][]float64, len(c.Targets))
 	for range c.rounds {
 		for i, name := range c.Targets {
 			if _, err := file.Seek(0, io.SeekStart); err != nil {
 				return err
 			}
+
 			s, elapsed, err := startLoaded(ctx, h, name, file)
 			if err != nil {
 				return err
 			}
+
 			if err := errors.Join(expected.verify(ctx, s, nil), h.Stop(s)); err != nil {
 				return err
 			}
 			seconds[i] = append(seconds[i], elapsed.Seconds())
 		}
 	}
+
 	for i, name := range c.Targets {
 		h.Record(name+": time to import "+report.Number(float64(c.likes))+" likes", "seconds", seconds[i]...)
 		if i > 0 {

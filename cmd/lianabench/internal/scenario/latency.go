@@ -70,16 +70,19 @@ func (c *latencyConfig) run(ctx context.Context, h *harness.Harness, ids workloa
 	if err := h.ConfigureLiana(scaleOutSettings); err != nil {
 		return err
 	}
+
 	mix, err := workload.NewMix("app", c.Seed, latencyUsers, latencyNotes, ids)
 	if err != nil {
 		return err
 	}
+
 	sharded := c.Liana
 	sharded.Shards = 2
 	sharded.ReadReplicas = "0"
 	group := func(o target.LianaOptions) *clusterGroup {
 		return &clusterGroup{clusters: 1, nodes: latencyNodes, options: o, mix: mix}
 	}
+
 	return h.RunSteps(ctx, []harness.Step{
 		{
 			Name: "stalls with the default layout",
@@ -120,12 +123,14 @@ func (c *latencyConfig) measureStalls(ctx context.Context, h *harness.Harness, l
 	if err := g.start(ctx, h); err != nil {
 		return err
 	}
+
 	cluster := g.cluster(0)
 	pool, err := harness.NewPool(ctx, cluster, g.mix.FeedPages(), latencyCallers, 0, 1)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = pool.Close() }()
+
 	for _, stalled := range []string{"no node", "a follower", "a leader"} {
 		h.Progress.Logf("%s: %s stalls", layout, stalled)
 		stop := func() error { return nil }
@@ -136,10 +141,12 @@ func (c *latencyConfig) measureStalls(ctx context.Context, h *harness.Harness, l
 			}
 			stop = stallRepeatedly(ctx, cluster, node)
 		}
+
 		result, err := c.apply(ctx, 100, pool.Workers)
 		if err := errors.Join(err, stop()); err != nil {
 			return err
 		}
+
 		name := fmt.Sprintf("%s, %s stalls: ", layout, stalled)
 		h.Record(name+"pages over "+slowPage.String(), "%", measure.PercentOver(result.All(), slowPage))
 		h.Record(name+"p99", "ms", measure.Micros(result.All(), 99)/1000)
@@ -171,14 +178,17 @@ func (c *latencyConfig) measureRoundTrips(ctx context.Context, h *harness.Harnes
 	if err := g.start(ctx, h); err != nil {
 		return err
 	}
+
 	crosses, err := g.cluster(0).CrossesShards(ctx)
 	if err != nil {
 		return err
 	}
+
 	likes, err := workload.NewMix("write", c.Seed, latencyUsers, latencyNotes, g.mix.IDs)
 	if err != nil {
 		return err
 	}
+
 	var workers []measure.Worker
 	for i := range latencyCallers {
 		session, err := g.cluster(0).Session(ctx)
@@ -186,11 +196,14 @@ func (c *latencyConfig) measureRoundTrips(ctx context.Context, h *harness.Harnes
 			return err
 		}
 		defer func() { _ = session.Close() }()
+
 		stream := likes.Stream(i, latencyCallers, 1)
 		workers = append(workers, &countedLiker{session: session, stream: stream, crosses: crosses})
 	}
+
 	network.SetRoundTrip(c.roundTrip)
 	h.Progress.Logf("adding likes with a round-trip time of %v", c.roundTrip)
+
 	warmUp := measure.Load{Duration: warmUpRoundTrips * c.roundTrip, Rate: likeRate, Poisson: true}
 	warm, err := measure.Run(ctx, warmUp, workers)
 	if err != nil {
@@ -199,15 +212,18 @@ func (c *latencyConfig) measureRoundTrips(ctx context.Context, h *harness.Harnes
 	if warm.Errors > 0 {
 		return fmt.Errorf("%d calls failed during the warm-up; first error: %w", warm.Errors, warm.FirstError)
 	}
+
 	result, err := c.apply(ctx, likeRate, workers)
 	if err != nil {
 		return err
 	}
+
 	for kind, name := range []string{likeWithinShard: "within a shard", likeAcrossShards: "across shards"} {
 		latency := result.Kinds[kind]
 		if latency == nil {
 			return fmt.Errorf("there was no new like %s; raise --duration", name)
 		}
+
 		for _, percent := range []float64{50, 90} {
 			trips := measure.Micros(latency, percent) / float64(c.roundTrip.Microseconds())
 			h.Record(fmt.Sprintf("counted like %s: p%g", name, percent), "round trips", trips)

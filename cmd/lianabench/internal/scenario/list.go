@@ -37,6 +37,7 @@ Measure first pages, pages with skip, and counts in a time window. The ranks and
 counts in all results are checked.`,
 		Example: "  lianabench list --targets liana,liana+baseline --baseline ../old/bin",
 	}
+
 	bind(cmd, &c.Config, []string{"liana"}, c.check, c.run)
 	f := cmd.Flags()
 	f.IntVar(&c.edges, "edges", 10_000_000, "number of likes to bulk load")
@@ -86,6 +87,7 @@ func (c *listConfig) run(ctx context.Context, h *harness.Harness, ids workload.I
 		Name: fmt.Sprintf("list-%d-%s", c.edges, ids),
 		Size: c.edges,
 	}
+
 	var systems []*harness.System
 	for _, name := range c.Targets {
 		s, err := h.StartLoaded(ctx, name, data, true)
@@ -97,6 +99,7 @@ func (c *listConfig) run(ctx context.Context, h *harness.Harness, ids workload.I
 		}
 		systems = append(systems, s)
 	}
+
 	for _, read := range []string{readFirstPage, readSkip, readWindow} {
 		if err := c.compare(ctx, h, systems, read); err != nil {
 			return err
@@ -127,6 +130,7 @@ func (c *listConfig) compare(ctx context.Context, h *harness.Harness, systems []
 		Load:        measure.Load{Warmup: c.duration / 10, Duration: c.duration},
 		Description: fmt.Sprintf("%d callers, %d likes loaded and %d added", c.callers, c.edges, c.adds),
 	}
+
 	for _, s := range systems {
 		pool := &harness.Pool{}
 		for i := range c.callers {

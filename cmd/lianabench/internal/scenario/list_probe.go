@@ -86,6 +86,7 @@ func (p *prober) measure(op *probeOp) (report.OpCost, error) {
 	large := measure.NewHistogram()
 	small := measure.NewHistogram()
 	var used measure.Usage
+
 	for block := range probeBlocks {
 		if block == 0 { // Warm up both lists.
 			for range 20 {
@@ -96,9 +97,11 @@ func (p *prober) measure(op *probeOp) (report.OpCost, error) {
 				}
 			}
 		}
+
 		if err := p.runBlock(op, p.small, small); err != nil {
 			return report.OpCost{}, err
 		}
+
 		before := measure.UsageOf(p.pids...)
 		if err := p.runBlock(op, p.large, large); err != nil {
 			return report.OpCost{}, err
@@ -108,10 +111,12 @@ func (p *prober) measure(op *probeOp) (report.OpCost, error) {
 		used.DiskWritten += after.DiskWritten - before.DiskWritten
 		used.DiskRead += after.DiskRead - before.DiskRead
 	}
+
 	calls := float64(large.TotalCount())
 	if op.isWrite {
 		calls *= 2
 	}
+
 	cost := report.OpCost{
 		Op:        op.name,
 		Write:     op.isWrite,

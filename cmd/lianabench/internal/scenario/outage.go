@@ -56,8 +56,10 @@ own process. "make bench-outage" builds their drivers and runs this command.`,
 		Example: `  lianabench outage
   lianabench outage --clients typescript --fault paused --timeout 30s`,
 	}
+
 	bind(cmd, &c.Config, nil, c.check, c.run)
 	c.addDriverFlags(cmd, outageClients)
+
 	f := cmd.Flags()
 	f.StringVar(&c.fault, "fault", "killed", "killed or paused (all nodes), or no-quorum (two nodes are killed)")
 	f.IntVar(&c.rate, "rate", 300, "calls per second of each client")
@@ -84,12 +86,14 @@ func (c *outageConfig) run(ctx context.Context, h *harness.Harness, _ workload.I
 	if err != nil {
 		return err
 	}
+
 	var drivers []*target.Driver
 	for _, name := range c.rows {
 		command, err := c.command(clientRows[slices.Index(clientNames(), name)])
 		if err != nil {
 			return err
 		}
+
 		d, err := target.StartDriver(ctx, cluster, command, target.FeedLoad{})
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
@@ -97,15 +101,18 @@ func (c *outageConfig) run(ctx context.Context, h *harness.Harness, _ workload.I
 		defer d.Close()
 		drivers = append(drivers, d)
 	}
+
 	h.Progress.Logf("warm-up for %v", c.warmup)
 	if _, err := c.runPhase(ctx, drivers, c.warmup); err != nil {
 		return err
 	}
+
 	h.Progress.Logf("normal operation for %v", c.duration)
 	normal, err := c.runPhase(ctx, drivers, c.duration)
 	if err != nil {
 		return err
 	}
+
 	h.Progress.Logf("outage (%s) for %v", c.fault, c.duration)
 	if err := outageFaults[c.fault](cluster); err != nil {
 		return err
@@ -114,6 +121,7 @@ func (c *outageConfig) run(ctx context.Context, h *harness.Harness, _ workload.I
 	if err != nil {
 		return err
 	}
+
 	for i, name := range c.rows {
 		if normal[i].failed > 0 {
 			return fmt.Errorf("%s: %d calls failed before the outage; use fewer --clients or a lower --rate",
@@ -121,6 +129,7 @@ func (c *outageConfig) run(ctx context.Context, h *harness.Harness, _ workload.I
 		}
 		c.record(h, name, normal[i], outage[i])
 	}
+
 	h.Notef("Each client started %d calls/s with a deadline of %v. The fault was %q.", c.rate, c.timeout, c.fault)
 	return nil
 }
@@ -132,6 +141,7 @@ func (c *outageConfig) runPhase(
 	phases := make([]outagePhase, len(drivers))
 	errs := make([]error, len(drivers))
 	var wg sync.WaitGroup
+
 	for i, d := range drivers {
 		phase := &phases[i]
 		wg.Go(func() {
@@ -143,6 +153,7 @@ func (c *outageConfig) runPhase(
 			}
 			phase.cpu = measure.UsageOf(d.PID()).CPU - before
 		})
+
 		wg.Go(func() {
 			ticks := time.Tick(duration / memorySamples)
 			for n := range phase.resident {
@@ -155,6 +166,7 @@ func (c *outageConfig) runPhase(
 			}
 		})
 	}
+
 	wg.Wait()
 	return phases, errors.Join(errs...)
 }

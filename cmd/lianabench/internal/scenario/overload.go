@@ -50,6 +50,7 @@ about four minutes.`,
   lianabench overload --writers 8,1500 --retry immediate --traversers 0
   lianabench overload --duration 1m -o json`,
 	}
+
 	bind(cmd, &plan.Config, nil, plan.check, plan.run)
 	f := cmd.Flags()
 	f.IntSliceVar(&plan.writers, "writers", []int{8, 400, 1500},

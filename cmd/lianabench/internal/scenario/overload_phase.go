@@ -53,26 +53,32 @@ func (p *overloadPhase) run(ctx context.Context) (err error) {
 	if p.cluster, err = p.h.StartCluster(ctx, p.h.Config.Liana.Shards); err != nil {
 		return err
 	}
+
 	if err := p.seed(ctx); err != nil {
 		return fmt.Errorf("store the initial likes: %w", err)
 	}
+
 	if p.readers, err = p.cluster.Connect(); err != nil {
 		return err
 	}
 	defer func() { _ = p.readers.Stop() }()
+
 	before, beforeErr := p.cluster.Terms(ctx)
 	result, err := p.measure(ctx)
 	if err != nil {
 		return err
 	}
+
 	if after, err := p.cluster.Terms(ctx); err != nil || beforeErr != nil {
 		p.h.Notef("%s: could not count the Raft leader changes: %v", p.name, cmp.Or(beforeErr, err))
 	} else {
 		result.LeaderChanges = new(after - before)
 	}
+
 	if first := strings.TrimSpace(result.Calls.FirstError + " " + result.Reads.FirstError); first != "" {
 		p.h.Notef("%s: first failure: %s", p.name, first)
 	}
+
 	p.h.Progress.Logf("%s: %s %s/s", p.name, report.Number(result.Goodput), result.Unit)
 	p.h.Report.Overload = append(p.h.Report.Overload, result)
 	return nil
@@ -85,6 +91,7 @@ func (p *overloadPhase) seed(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	rng := rand.New(rand.NewPCG(p.h.Config.Seed, 0))
 	var edges []workload.Edge
 	for user := range p.plan.users {
@@ -93,6 +100,7 @@ func (p *overloadPhase) seed(ctx context.Context) error {
 			edges = append(edges, workload.Edge{Src: p.ids.ID(user), Dst: p.ids.ID(rng.IntN(p.plan.users))})
 		}
 	}
+
 	for batch := range slices.Chunk(edges, 5000) {
 		if _, err := session.AddEdges(ctx, batch); err != nil {
 			return err
@@ -106,10 +114,12 @@ func (p *overloadPhase) measure(parent context.Context) (report.OverloadPhase, e
 	end := start.Add(p.plan.duration)
 	calls := newCallRecorder(start, end)
 	reads := newCallRecorder(start, end)
+
 	// Cancel with a timer, because a context deadline would shorten the deadlines of the last calls.
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
 	defer time.AfterFunc(time.Until(end), cancel).Stop()
+
 	var group errgroup.Group
 	for i := range p.writers + p.traversers {
 		rng := rand.New(rand.NewPCG(p.h.Config.Seed, uint64(i+1)))
@@ -119,8 +129,10 @@ func (p *overloadPhase) measure(parent context.Context) (report.OverloadPhase, e
 			group.Go(func() error { p.traverse(ctx, rng, calls); return nil })
 		}
 	}
+
 	p.readPoints(ctx, reads)
 	err := errors.Join(group.Wait(), parent.Err())
+
 	result := report.OverloadPhase{Name: p.name, Unit: unitTraversals, Calls: calls.summary(), Reads: reads.summary()}
 	result.Goodput = float64(result.Calls.Succeeded) / p.plan.duration.Seconds()
 	if p.writers > 0 {
@@ -137,6 +149,7 @@ func (p *overloadPhase) write(ctx context.Context, rng *rand.Rand, rec *callReco
 	if err != nil {
 		return err
 	}
+
 	batch := make([]workload.Edge, p.plan.batch)
 	for ctx.Err() == nil {
 		for i := range batch {
@@ -145,6 +158,7 @@ func (p *overloadPhase) write(ctx context.Context, rng *rand.Rand, rec *callReco
 				Dst: p.ids.ID(rng.IntN(overloadVertices)),
 			}
 		}
+
 		p.callWithRetries(ctx, rec, p.plan.deadline, func(ctx context.Context) error {
 			_, err := session.AddEdges(ctx, batch)
 			return err
@@ -238,9 +252,11 @@ func (r *callRecorder) do(
 ) (retryDelay time.Duration, rejected bool) {
 	ctx, cancel := context.WithDeadline(ctx, due.Add(timeout))
 	defer cancel()
+
 	err := call(ctx)
 	now := time.Now()
 	retryDelay, rejected = target.RetryDelay(err)
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {

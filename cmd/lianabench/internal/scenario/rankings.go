@@ -51,6 +51,7 @@ func (c *runConfig) runRankings(ctx context.Context, h *harness.Harness, ids wor
 	if err != nil {
 		return err
 	}
+
 	writes := &harness.Comparison{
 		Name:        "write",
 		Description: c.description(c.callers, c.batch),
@@ -65,11 +66,13 @@ func (c *runConfig) runRankings(ctx context.Context, h *harness.Harness, ids wor
 		}
 		writes.Entries = append(writes.Entries, e)
 	}
+
 	ranked := writes.Entries[0].System
 	session, err := ranked.Session(ctx)
 	if err != nil {
 		return err
 	}
+
 	top := func(name string) fixedCall {
 		graph := pb.NewGraphClient(target.LianaConn(ranked.Server))
 		req := &pb.GetRankingRequest{Name: name, Limit: 100}
@@ -78,6 +81,7 @@ func (c *runConfig) runRankings(ctx context.Context, h *harness.Harness, ids wor
 			return err
 		}
 	}
+
 	admin := pb.NewAdminClient(target.LianaConn(ranked.Server))
 	start := time.Now()
 	schema, err := admin.GetSchema(ctx, &pb.GetSchemaRequest{})
@@ -93,9 +97,11 @@ func (c *runConfig) runRankings(ctx context.Context, h *harness.Harness, ids wor
 		return fmt.Errorf("add the rankings: %w", err)
 	}
 	h.Record("computing both rankings", "s", time.Since(start).Seconds())
+
 	if err := h.Compare(ctx, writes); err != nil {
 		return err
 	}
+
 	entry := func(label string, call fixedCall) *harness.Entry {
 		return &harness.Entry{Label: label, System: ranked, Pool: &harness.Pool{Workers: []measure.Worker{call}}}
 	}

@@ -64,6 +64,7 @@ func bind(cmd *cobra.Command, c *harness.Config, targets []string,
 ) {
 	c.AddFlags(cmd, targets)
 	cmd.Args = cobra.NoArgs
+
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		ids, err := c.Validate()
 		if err == nil && c.Liana.Addr != "" && cmd.Name() != "run" {
@@ -75,6 +76,7 @@ func bind(cmd *cobra.Command, c *harness.Config, targets []string,
 		if err != nil {
 			return err
 		}
+
 		return harness.Run(c, "Liana benchmark: "+cmd.Name(), cmd.OutOrStdout(), func(h *harness.Harness) error {
 			return run(cmd.Context(), h, ids)
 		})

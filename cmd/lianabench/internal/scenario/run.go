@@ -158,6 +158,7 @@ func (c *runConfig) check() error {
 	case slices.Contains(c.mixes[1:], "app"):
 		return errors.New("--mix: app checks the initial data, so put it first")
 	}
+
 	for _, mix := range c.mixes {
 		if err := c.checkMix(mix); err != nil {
 			return err
@@ -171,6 +172,7 @@ func (c *runConfig) checkMix(mix string) error {
 	loads := c.likes != 0 || mix == "app"
 	sessions := mix == "app" || mix == "churn"
 	targets := strings.Join(c.Targets, ",")
+
 	switch {
 	case c.batch > 1 && mix != "write" && mix != "hot":
 		return fmt.Errorf("--batch: not supported by mix %q (supported: write, hot)", mix)
@@ -241,6 +243,7 @@ func (c *runConfig) runMix(
 	if err != nil {
 		return err
 	}
+
 	c.WriteOnly = mix.Graph == nil
 	comparison := &harness.Comparison{
 		Name:   mix.Name,
@@ -255,11 +258,13 @@ func (c *runConfig) runMix(
 		},
 		Equalize: unitOf(mix.Name) == "likes" && c.likes == 0,
 	}
+
 	if index == 0 {
 		if err := c.startAll(ctx, h, mix, systems); err != nil {
 			return err
 		}
 	}
+
 	firstToWrite := index == slices.IndexFunc(c.mixes, func(name string) bool { return name != "app" })
 	for i, name := range c.Targets {
 		e := &harness.Entry{
@@ -277,6 +282,7 @@ func (c *runConfig) runMix(
 		if c.Liana.Addr != "" {
 			e.Salt += uint64(i) // The targets can share a server, so each needs different operations.
 		}
+
 		if firstToWrite && c.isLoaded(name) {
 			err = h.AwaitFilters(ctx, e.System, mix, nil)
 		}
@@ -287,8 +293,10 @@ func (c *runConfig) runMix(
 		if err != nil {
 			return err
 		}
+
 		comparison.Entries = append(comparison.Entries, e)
 	}
+
 	comparison.Description = c.description(comparison.Entries[0].Callers, comparison.Entries[0].BatchSize)
 	return compareWithHitRates(ctx, h, comparison)
 }
@@ -330,11 +338,13 @@ func (c *runConfig) start(
 		}
 		return s, h.Preload(ctx, s, mix)
 	}
+
 	// A warm system needs files of its own if a cold one would drop the shared ones from the file cache.
 	cold := target.HasOption(name, "cold")
 	evicted := slices.ContainsFunc(c.Targets, func(other string) bool {
 		return target.HasOption(other, "cold") && target.StoreKind(other) == target.StoreKind(name)
 	})
+
 	s, err := h.StartLoaded(ctx, name, c.dataset(name, mix), cold || !evicted)
 	if err != nil || cold {
 		return s, err
@@ -373,28 +383,34 @@ func (c *runConfig) fillCaches(ctx context.Context, h *harness.Harness, e *harne
 	if cluster, ok := e.System.Server.(*target.Cluster); ok {
 		servers = target.StorageNodes(cluster)
 	}
+
 	sweep, calls := e.Mix.Sweep()
 	if c.fillCalls > 0 {
 		calls = min(calls, int(c.fillCalls))
 	}
+
 	var live atomic.Int64
 	defer h.Progress.Track("filling the caches of "+e.Label, &live, int64(calls*len(servers)))()
 	load := measure.Load{Duration: c.cacheFill, Count: int64(calls), Progress: &live}
+
 	var shares []float64
 	for _, s := range servers {
 		pool, err := harness.NewPool(ctx, s, sweep, e.Callers, 0, 0)
 		if err != nil {
 			return err
 		}
+
 		r, err := measure.Run(ctx, load, pool.Workers)
 		if err := errors.Join(err, pool.Close()); err != nil {
 			return err
 		}
+
 		if r.Calls < int64(calls) {
 			h.Notef("%s got only %d of the %d calls that fill its cache; raise --cache-fill.", s.Name(), r.Calls, calls)
 		}
 		shares = append(shares, min(100, 100*float64(r.Calls)/float64(e.Mix.Users)))
 	}
+
 	h.Record(e.System.Name()+": users read to fill the cache", "%", shares...)
 	return nil
 }
@@ -420,6 +436,7 @@ func (c *runConfig) description(callers, batch int) string {
 	if c.poisson {
 		loop += " with random arrivals"
 	}
+
 	size := ""
 	if batch > 1 {
 		size = fmt.Sprintf(", %d likes per call", batch)
@@ -433,6 +450,7 @@ func (c *runConfig) description(callers, batch int) string {
 	if c.count > 0 {
 		size += fmt.Sprintf(", at most %d calls per round", c.count)
 	}
+
 	return fmt.Sprintf("%d callers, %s%s, %s IDs, %v per round", callers, loop, size, c.IDs, c.duration)
 }
 
@@ -443,17 +461,21 @@ func compareWithHitRates(ctx context.Context, h *harness.Harness, c *harness.Com
 	if i < 0 {
 		return h.Compare(ctx, c)
 	}
+
 	before, err := cacheStats(ctx, c.Entries[i].System)
 	if err != nil {
 		return err
 	}
+
 	if err := h.Compare(ctx, c); err != nil {
 		return err
 	}
+
 	after, err := cacheStats(ctx, c.Entries[i].System)
 	if err != nil {
 		return err
 	}
+
 	delta := func(name string) float64 { return after[name] - before[name] }
 	h.Record(c.Entries[i].Label+": Redis hit rate", "%",
 		100*delta("redis hits_total")/max(delta("redis hits_total")+delta("redis misses_total"), 1))

@@ -90,6 +90,7 @@ func verifyList(
 	for _, e := range edges {
 		total += e.balance
 	}
+
 	var count [1]uint64
 	if err := session.CountEdges(ctx, list.In, []uint64{list.Vertex}, count[:]); err != nil {
 		return err
@@ -97,6 +98,7 @@ func verifyList(
 	if err := checkCount(count[0], total); err != nil {
 		return err
 	}
+
 	for _, skip := range []int{0, max(total-samplePageSize, 0)} {
 		page, err := session.ListNewest(ctx, list, skip, samplePageSize, nil)
 		if err != nil {
@@ -105,6 +107,7 @@ func verifyList(
 		if want := min(total, samplePageSize); len(page) != want {
 			return fmt.Errorf("the page at offset %d has %d edges, want %d", skip, len(page), want)
 		}
+
 		seen := map[uint64]bool{}
 		for i, got := range page {
 			want := edges[got.ID]
@@ -113,6 +116,7 @@ func verifyList(
 				e := older.star.Edge(fromEnd)
 				ok = got == target.Neighbor{ID: e.Src, Time: e.Time}
 			}
+
 			outOfOrder := i > 0 && got.Time > page[i-1].Time
 			if !ok || seen[got.ID] || outOfOrder {
 				return fmt.Errorf("edge %+v at offset %d is unexpected, repeated or out of order", got, skip+i)

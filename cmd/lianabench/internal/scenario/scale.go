@@ -97,6 +97,7 @@ func (r *scaleRun) run(ctx context.Context) error {
 	data := workload.NewScaledFeed(r.c.Seed, r.likes, int(float64(r.likes)*r.c.celebrityShare), r.ids)
 	mix := data.Mix
 	celebrity := &probedList{star: data.Celebrity, edges: data.CelebrityLikes}
+
 	feed := &harness.Comparison{
 		Name:        "feed on " + r.name,
 		Unit:        unitOf(mix.Name),
@@ -105,42 +106,51 @@ func (r *scaleRun) run(ctx context.Context) error {
 		Description: fmt.Sprintf("%d callers, closed loop, no warm-up, %v in total", r.c.callers, r.c.duration),
 		Load:        measure.Load{Duration: r.c.duration / time.Duration(r.c.rounds)},
 	}
+
 	var samples []*sample
 	for _, name := range r.c.Targets {
 		s, err := r.load(ctx, name, data.Likes)
 		if err != nil {
 			return err
 		}
+
 		if name == "liana" && celebrity.edges > 0 {
 			if err := r.probeCelebrity(ctx, s, celebrity, mix); err != nil {
 				return err
 			}
 		}
+
 		expected, err := newSample(func(emit func(workload.Edge) error) error { return mix.Graph.Load(r.ids, emit) },
 			r.ids, mix.Users, mix.Notes)
 		if err != nil {
 			return err
 		}
+
 		pool, err := harness.NewPool(ctx, recordingServer{s, expected}, mix, r.c.callers, 0, 0)
 		if err != nil {
 			return err
 		}
+
 		samples = append(samples, expected)
 		feed.Entries = append(feed.Entries,
 			&harness.Entry{Label: name, System: s, Mix: mix, Callers: r.c.callers, Pool: pool})
 	}
+
 	if err := r.h.Compare(ctx, feed); err != nil {
 		return err
 	}
+
 	for i, e := range feed.Entries {
 		if err := r.recordDisk(e.System, "after the feed workload"); err != nil {
 			return err
 		}
+
 		if e.Label == "liana" {
 			if err := r.measureRestart(ctx, e.System, samples[i], mix); err != nil {
 				return err
 			}
 		}
+
 		if err := samples[i].verify(ctx, e.System, celebrity); err != nil {
 			return err
 		}
@@ -159,20 +169,24 @@ func (r *scaleRun) measureRestart(ctx context.Context, s *harness.System, expect
 	if err != nil {
 		return err
 	}
+
 	var last workload.Edge // a new like of the most popular note
 	for user, changed := mix.Users+1, false; err == nil && !changed; user++ {
 		last = workload.Edge{Src: mix.IDs.Space(mix.Users).ID(user), Dst: mix.IDs.Space(mix.Notes).ID(0)}
 		changed, err = session.AddEdge(ctx, last)
 	}
+
 	r.h.RecordPeakMemory(s)
 	if err := errors.Join(err, session.Close(), s.Crash()); err != nil {
 		return err
 	}
+
 	start := time.Now()
 	if err := s.Restart(ctx); err != nil {
 		return err
 	}
 	s.StartSampling()
+
 	err = target.WaitReady(ctx, s, restartTimeout, func(ctx context.Context, c target.Session) error {
 		var found [1]bool
 		if err := c.HasEdges(ctx, last.Src, []uint64{last.Dst}, found[:]); err != nil || found[0] {

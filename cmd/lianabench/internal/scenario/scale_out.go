@@ -87,17 +87,20 @@ func (c *scaleOutConfig) check() error {
 			return fmt.Errorf("--nodes: %d is not allowed (allowed: multiples of 3 up to 48)", n)
 		}
 	}
+
 	known := slices.Sorted(maps.Keys(scaleOutLoads(controlNodes)))
 	for _, name := range c.loads {
 		if !slices.Contains(known, name) {
 			return fmt.Errorf("--loads: unknown load %q (allowed: %v)", name, known)
 		}
 	}
+
 	for _, mix := range c.mixes {
 		if mix != "app" && mix != "write" {
 			return fmt.Errorf("--mix: unknown mix %q (allowed: app, write)", mix)
 		}
 	}
+
 	switch {
 	case len(c.nodes) == 0 || len(c.mixes) == 0 || len(c.loads) == 0:
 		return errors.New("--nodes, --mix and --loads must not be empty")
@@ -133,6 +136,7 @@ func (c *scaleOutConfig) measureSize(ctx context.Context, h *harness.Harness, id
 		control.options.Shards = 0
 		groups = append(groups, control)
 	}
+
 	for i, name := range c.mixes {
 		for _, g := range groups {
 			var err error
@@ -144,6 +148,7 @@ func (c *scaleOutConfig) measureSize(ctx context.Context, h *harness.Harness, id
 				return err
 			}
 		}
+
 		for _, load := range c.loads {
 			if err := c.measureLoad(ctx, h, groups, load); err != nil {
 				return fmt.Errorf("%s with the %s load: %w", name, load, err)
@@ -160,6 +165,7 @@ func (c *scaleOutConfig) measureLoad(
 	if load == "lone" {
 		groups = groups[:1]
 	}
+
 	var runs []*groupRun
 	for i, g := range groups {
 		r := &groupRun{group: g, load: scaleOutLoads(g.nodes)[load]}
@@ -169,13 +175,16 @@ func (c *scaleOutConfig) measureLoad(
 		defer r.close()
 		runs = append(runs, r)
 	}
+
 	if err := c.alternate(ctx, h, runs); err != nil {
 		return err
 	}
+
 	for i, r := range runs {
 		if err := r.verify(ctx); err != nil {
 			return err
 		}
+
 		row := r.row(load)
 		if i == 0 && len(runs) > 1 {
 			row.Efficiency = new(measure.RatioOf(runs[1].busiestCPU, r.busiestCPU))

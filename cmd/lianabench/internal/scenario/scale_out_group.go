@@ -62,16 +62,19 @@ func (c *roundsConfig) alternate(ctx context.Context, h *harness.Harness, runs [
 			return err
 		}
 	}
+
 	for _, r := range runs {
 		if err := r.prepare(ctx, c.duration/2); err != nil {
 			return err
 		}
 	}
+
 	for _, r := range runs {
 		if _, err := r.apply(ctx, c.duration); err != nil {
 			return err
 		}
 	}
+
 	for round := range c.rounds {
 		for _, r := range runs {
 			if err := r.runRound(ctx, c.duration); err != nil {
@@ -81,6 +84,7 @@ func (c *roundsConfig) alternate(ctx context.Context, h *harness.Harness, runs [
 				r.group.mix.Name, r.group, len(r.workers), round+1, c.rounds, report.Number(r.busiestCPU[round]))
 		}
 	}
+
 	for _, r := range runs {
 		if err := c.profile(ctx, h, r); err != nil {
 			return err
@@ -132,19 +136,23 @@ func (g *clusterGroup) start(ctx context.Context, h *harness.Harness) error {
 		if err != nil {
 			return err
 		}
+
 		h.Progress.Logf("starting %s", name)
 		cluster, err := target.StartCluster(ctx, name, dir, g.nodes, g.options)
 		if err != nil {
 			return err
 		}
+
 		s := h.Register(cluster, dir)
 		g.systems = append(g.systems, s)
 		if _, err := h.Load(ctx, s, datasetOf(g.mix)); err != nil {
 			return err
 		}
+
 		if g.mix.Name != "app" {
 			continue
 		}
+
 		sweep := runConfig{cacheFill: 5 * time.Minute}
 		e := &harness.Entry{Label: name, System: s, Mix: g.mix, Callers: 64}
 		if g.options.Cached {
@@ -219,6 +227,7 @@ func (g *clusterGroup) addEvents(ctx context.Context, totals map[string]float64,
 	if g.gateways == 0 { // Otherwise the storage nodes have no clients.
 		names["liana_grpc_frames_total"] = "client frames"
 	}
+
 	metrics := slices.Sorted(maps.Keys(names))
 	for _, s := range g.systems {
 		for _, node := range target.StorageNodes(s.Server) {
@@ -231,10 +240,12 @@ func (g *clusterGroup) addEvents(ctx context.Context, totals map[string]float64,
 			}
 		}
 	}
+
 	for i := range g.systems {
 		if !g.options.Cached {
 			break
 		}
+
 		stats, err := g.cluster(i).CacheStats(ctx)
 		if err != nil {
 			return err
@@ -243,6 +254,7 @@ func (g *clusterGroup) addEvents(ctx context.Context, totals map[string]float64,
 		if err != nil {
 			return err
 		}
+
 		totals["Redis round trips"] += sign * trips
 		totals["cached lookups"] += sign * stats["reader hits_total"]
 		totals["memory hits"] += sign * stats["memory hits_total"]
@@ -280,6 +292,7 @@ type roundResults struct {
 func (r *groupRun) prepare(ctx context.Context, d time.Duration) (err error) {
 	g := r.group
 	g.loads++
+
 	for _, s := range g.systems {
 		cluster := s.Server.(*target.Cluster)
 		if err := cluster.Prepare(ctx); err != nil {
@@ -288,6 +301,7 @@ func (r *groupRun) prepare(ctx context.Context, d time.Duration) (err error) {
 		if err := cluster.SetClients(r.load.clients); err != nil {
 			return err
 		}
+
 		pool, err := harness.NewPool(ctx, s, g.mix, r.load.callers, 0, g.loads)
 		if err != nil {
 			return err
@@ -295,6 +309,7 @@ func (r *groupRun) prepare(ctx context.Context, d time.Duration) (err error) {
 		r.pools = append(r.pools, pool)
 		r.workers = append(r.workers, pool.Workers...)
 	}
+
 	start := time.Now()
 	writes := g.writeCalls()
 	r.idle, err = g.idleCores(ctx, d)
@@ -313,6 +328,7 @@ func (r *groupRun) apply(ctx context.Context, d time.Duration) (*measure.Result,
 	if r.onStart != nil {
 		r.onStart()
 	}
+
 	result, err := measure.Run(ctx, measure.Load{Duration: d}, r.workers)
 	if err != nil {
 		return nil, err
@@ -320,11 +336,13 @@ func (r *groupRun) apply(ctx context.Context, d time.Duration) (*measure.Result,
 	if result.Errors > 0 {
 		return nil, fmt.Errorf("%d calls to %v failed; first error: %w", result.Errors, r.group, result.FirstError)
 	}
+
 	if r.group.options.Cached {
 		// The nodes may not be idle until their polls stop. Waiting for that would charge a short round with
 		// cachePollTime of polls, and the next round would start with a cold cache.
 		return result, wait.Sleep(ctx, cacheFeedTime)
 	}
+
 	if !measure.WaitIdle(r.group.pids(), harness.IdleTimeout) {
 		return nil, fmt.Errorf("%v was still busy %v after its load", r.group, harness.IdleTimeout)
 	}
@@ -336,9 +354,11 @@ func (r *groupRun) runRound(ctx context.Context, d time.Duration) error {
 	if r.events == nil {
 		r.events = map[string]float64{}
 	}
+
 	if err := g.addEvents(ctx, r.events, -1); err != nil {
 		return err
 	}
+
 	var result *measure.Result
 	writes := g.writeCalls()
 	used, seconds, err := g.cpuDuring(func() (err error) {
@@ -348,10 +368,12 @@ func (r *groupRun) runRound(ctx context.Context, d time.Duration) error {
 	if err != nil {
 		return err
 	}
+
 	r.events["write syscalls"] += g.writeCalls() - writes - r.idleWriteRate*seconds
 	for i := range used {
 		used[i] = (used[i] - r.idle[i]*seconds) * 1e6 / float64(max(result.Issued, 1))
 	}
+
 	total, busiest := sumAndBusiest(used, g.nodes+g.gateways)
 	r.totalCPU = append(r.totalCPU, total)
 	r.busiestCPU = append(r.busiestCPU, busiest)
@@ -392,12 +414,14 @@ func (r *groupRun) row(load string) report.ScaleOutRow {
 	for name, n := range r.events { // any order: the names are distinct
 		perCall[name] = n / float64(max(r.total.Issued, 1))
 	}
+
 	byNode := make([]float64, len(r.idle))
 	for _, round := range r.nodeCPU {
 		for i, used := range round {
 			byNode[i] += used / float64(len(r.nodeCPU))
 		}
 	}
+
 	latency := r.total.All()
 	return report.ScaleOutRow{
 		Mix:        r.group.mix.Name,

@@ -48,6 +48,7 @@ func (c *sizeConfig) run(ctx context.Context, h *harness.Harness, ids workload.I
 	if err != nil {
 		return err
 	}
+
 	likes := workload.NewLikes(c.Seed, c.likes, c.shape, ids)
 	source := workload.Repeat(c.likes, func(int) workload.Edge { return likes.Next() })
 	stored, elapsed, err := h.Fill(ctx, s, c.likes, source)
@@ -55,11 +56,13 @@ func (c *sizeConfig) run(ctx context.Context, h *harness.Harness, ids workload.I
 		return err
 	}
 	h.Record("load rate", "likes per second", float64(c.likes)/elapsed.Seconds())
+
 	measure.WaitIdle(s.PIDs(), time.Minute) // Include the compactions that the load caused.
 	written, parts, err := s.Server.(target.DiskMeter).StopAndMeasureDisk()
 	if err != nil {
 		return err
 	}
+
 	record := func(name string, bytes uint64) { h.Record(name, "bytes per like", float64(bytes)/float64(stored)) }
 	total := uint64(0)
 	for _, p := range parts {

@@ -76,6 +76,7 @@ func (c *soakConfig) check() error {
 	case c.Downtime < 0 || c.Downtime >= c.KillEvery/2:
 		return fmt.Errorf("--downtime must be at least 0 and less than half of --kill-every (%v)", c.KillEvery/2)
 	}
+
 	if err := datadir.CheckLocalPath("--log-dir", c.logDir); err != nil {
 		return err
 	}

@@ -36,6 +36,7 @@ until a compaction has finished, and charges each byte of the slow likes with th
 write amplification of that period. The result is the sum of both parts.`,
 		Example: `  lianabench trickle --duration 10m`,
 	}
+
 	bind(cmd, &c.Config, nil, c.check, c.run)
 	f := cmd.Flags()
 	f.IntVar(&c.likes, "likes", 3_000_000, "number of likes to bulk load first")
@@ -61,17 +62,21 @@ func (c *trickleConfig) run(ctx context.Context, h *harness.Harness, ids workloa
 	if err != nil {
 		return err
 	}
+
 	s, err := h.StartLoaded(ctx, "liana", datasetOf(mix), false)
 	if err != nil {
 		return err
 	}
+
 	pool, err := harness.NewPool(ctx, s, mix, 256, 0, 0)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = pool.Close() }()
+
 	var live atomic.Int64
 	defer h.Progress.Track("adding likes", &live, 0)()
+
 	write := func(load measure.Load) (storeMetrics, error) {
 		load.Progress = &live
 		if _, err := measure.Run(ctx, load, pool.Workers); err != nil {
@@ -80,10 +85,12 @@ func (c *trickleConfig) run(ctx context.Context, h *harness.Harness, ids workloa
 		measure.WaitIdle(s.PIDs(), harness.IdleTimeout)
 		return target.StoreMetrics(ctx, s.Server)
 	}
+
 	start, err := write(measure.Load{Duration: time.Minute, Count: 1})
 	if err != nil {
 		return err
 	}
+
 	slow, err := write(c.slow)
 	// A shard buffers its changes before it writes them to the store, so a short run may have written none yet.
 	for end := time.Now().Add(harness.IdleTimeout); err == nil && time.Now().Before(end) &&
@@ -91,6 +98,7 @@ func (c *trickleConfig) run(ctx context.Context, h *harness.Harness, ids workloa
 		time.Sleep(100 * time.Millisecond)
 		slow, err = target.StoreMetrics(ctx, s.Server)
 	}
+
 	fast := slow
 	likes := float64(max(live.Load()-1, 1))
 	// A compaction that only finishes the work of the slow period does not complete a cycle.
@@ -104,6 +112,7 @@ func (c *trickleConfig) run(ctx context.Context, h *harness.Harness, ids workloa
 	if err != nil {
 		return err
 	}
+
 	if !complete() {
 		h.Notef("No compaction finished at full speed, so the result is too low. Raise --cycle.")
 	}

@@ -27,6 +27,7 @@ type check struct {
 // runChecks runs all checks, even if some fail.
 func (r *run) runChecks(ctx context.Context) error {
 	r.report.Trends = judgeTrends(r.report, r.Duration)
+
 	checks := []check{{"calls", r.checkCalls}}
 	if r.Duration >= minTrendDuration {
 		checks = append(checks, check{"trends", r.checkTrends})
@@ -36,6 +37,7 @@ func (r *run) runChecks(ctx context.Context) error {
 	checks = append(checks,
 		check{"health", r.checkHealth}, check{"writes", r.checkWrites}, check{"sink", r.checkSink},
 		check{"backup", r.checkBackup}, check{"liana check", r.checkCluster})
+
 	var failed []string
 	for _, c := range checks {
 		result := r.runCheck(ctx, c)
@@ -46,6 +48,7 @@ func (r *run) runChecks(ctx context.Context) error {
 			failed = append(failed, c.name)
 		}
 	}
+
 	if len(failed) > 0 {
 		return fmt.Errorf("these checks did not pass: %s", strings.Join(failed, ", "))
 	}

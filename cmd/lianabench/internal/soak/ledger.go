@@ -34,11 +34,13 @@ func (h *history) explains(initial, final bool) bool {
 		pending[found]--
 		return pending[found] >= 0
 	}
+
 	for _, w := range h.writes {
 		if w.uncertain {
 			pending[w.liked]++
 			continue
 		}
+
 		found := w.liked
 		if w.changed {
 			found = !w.liked
@@ -63,6 +65,7 @@ func (h *history) matchesEvents(events []bool) bool {
 			changes = append(changes, w.liked)
 		}
 	}
+
 	for _, liked := range events {
 		switch {
 		case len(changes) > 0 && changes[0] == liked:

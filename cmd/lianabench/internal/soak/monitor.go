@@ -135,6 +135,7 @@ func (m *monitor) sampleProcesses(ctx context.Context, elapsed time.Duration) (s
 		if err != nil || usage.Resident == 0 {
 			continue // The process is down.
 		}
+
 		totals := m.counters[c.PID]
 		p := report.ProcessSample{
 			Name:      c.Name,
@@ -143,6 +144,7 @@ func (m *monitor) sampleProcesses(ctx context.Context, elapsed time.Duration) (s
 			Cores:     (usage.CPU - totals.cpu).Seconds() / elapsed.Seconds(),
 		}
 		totals.cpu = usage.CPU
+
 		if c.Dir != "" {
 			if p.Disk, err = target.DirBytes(c.Dir); err != nil {
 				m.logf("%v", err)
@@ -153,6 +155,7 @@ func (m *monitor) sampleProcesses(ctx context.Context, elapsed time.Duration) (s
 				m.logf("cannot read the metrics of %s: %v", c.Name, err)
 			}
 		}
+
 		m.counters[c.PID] = totals
 		samples = append(samples, p)
 	}

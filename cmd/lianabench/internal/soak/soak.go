@@ -100,10 +100,12 @@ func (r *run) setUp(ctx context.Context, data target.Data) error {
 	if err := d.Load(ctx, data); err != nil {
 		return fmt.Errorf("load the likes: %w", err)
 	}
+
 	r.h.Progress.Logf("resuming the sink")
 	if err := d.ResumeSink(ctx); err != nil {
 		return fmt.Errorf("resume the sink: %w", err)
 	}
+
 	r.h.Progress.Logf("waiting for the first backup and its verification")
 	if err := d.StartBackups(); err != nil {
 		return err
@@ -111,10 +113,12 @@ func (r *run) setUp(ctx context.Context, data target.Data) error {
 	if err := r.awaitHealthy(ctx, scanTimeout); err != nil {
 		return fmt.Errorf("wait for the first backup: %w", err)
 	}
+
 	leader, err := r.findLeader(ctx)
 	if err != nil {
 		return err
 	}
+
 	r.survivor = (leader + 1) % nodes
 	r.report.Survivor = d.Components()[r.survivor].Name
 	r.report.Settings = d.Settings()
@@ -128,8 +132,10 @@ func (r *run) applyLoad(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	r.h.Progress.Logf("running for %v; %s is never killed", r.Duration, r.report.Survivor)
 	r.monitor = newMonitor(ctx, r.deployment, r.h.Progress.Logf)
+
 	var loading, killing sync.WaitGroup
 	loading.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, r.Duration+2*callTimeout)
@@ -139,6 +145,7 @@ func (r *run) applyLoad(ctx context.Context) error {
 			r.h.Progress.Logf("the load did not finish: %v", err) // checkCalls counts the missing calls.
 		}
 	})
+
 	var kills []report.Kill
 	due := make(chan struct{}, r.samples())
 	killing.Go(func() {
@@ -146,6 +153,7 @@ func (r *run) applyLoad(ctx context.Context) error {
 			r.h.Progress.Logf("FAILED, and continuing without kills: %v", r.killErr)
 		}
 	})
+
 	for n := 1; n <= r.samples(); n++ {
 		end := r.monitor.start.Add(time.Duration(n) * r.Interval)
 		if wait.Sleep(ctx, time.Until(end)) != nil {
@@ -154,12 +162,14 @@ func (r *run) applyLoad(ctx context.Context) error {
 		if n == r.samples() {
 			loading.Wait()
 		}
+
 		r.takeSample(ctx)
 		if r.killsAfter(n) {
 			r.saveProfiles(ctx, n)
 			due <- struct{}{}
 		}
 	}
+
 	close(due)
 	loading.Wait()
 	killing.Wait()
@@ -192,16 +202,19 @@ func (r *run) killNodes(ctx context.Context, due <-chan struct{}) (kills []repor
 		if err := d.CheckRunning(); err != nil {
 			return kills, err
 		}
+
 		leader, err := r.findLeader(ctx)
 		if err != nil {
 			return kills, err
 		}
+
 		victim = nextVictim(victim, leader, r.survivor)
 		kill := report.Kill{
 			At:     time.Since(r.monitor.start).Seconds(),
 			Node:   d.Components()[victim].Name,
 			Leader: victim == leader,
 		}
+
 		r.h.Progress.Logf("killing %s (leader: %t)", kill.Node, kill.Leader)
 		recovery, err := r.killAndRevive(ctx, victim)
 		kill.Recovery = recovery.Seconds()

@@ -63,6 +63,7 @@ func judgeTrends(s *report.Soak, duration time.Duration) []report.Trend {
 		p99 = append(p99, sample.P99/1000)
 	}
 	trends := []report.Trend{latencyRule.judge("p99 (ms)", p99, duration)}
+
 	for _, name := range []string{s.Survivor, target.BackupService} {
 		var memory, files, goroutines []float64
 		for _, sample := range s.Samples {
@@ -71,6 +72,7 @@ func judgeTrends(s *report.Soak, duration time.Duration) []report.Trend {
 			files = append(files, float64(p.OpenFiles))
 			goroutines = append(goroutines, float64(p.Goroutines))
 		}
+
 		trends = append(trends,
 			memoryRule.judge(name+" memory (MiB)", memory, duration),
 			countRule.judge(name+" open files", files, duration))

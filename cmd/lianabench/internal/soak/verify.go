@@ -92,11 +92,13 @@ func (v *verifier) checkForwardEdges(ctx context.Context, l *ledger, initial map
 	for user, notes := range initial {
 		v.given[user] = int64(len(notes))
 	}
+
 	for edges := range slices.Chunk(slices.Collect(maps.Keys(l.edges)), readBatch) {
 		exists, err := v.store.HasLikes(ctx, edges)
 		if err != nil {
 			return fmt.Errorf("read forward edges: %w", err)
 		}
+
 		for i, e := range edges {
 			existed := slices.Contains(initial[e.Src], e.Dst)
 			if h := l.edges[e]; !h.explains(existed, exists[i]) {
@@ -132,15 +134,18 @@ func (v *verifier) expect(e workload.Edge, existed, exists bool) {
 func (v *verifier) checkInverseEdges(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(listReaders)
+
 	for note, written := range v.likers {
 		group.Go(func() error {
 			users, err := v.store.Likers(ctx, note)
 			if err != nil {
 				return fmt.Errorf("list the likers of note %d: %w", note, err)
 			}
+
 			if want := v.notes[note].Likes; int64(len(users)) != want {
 				v.addf("note %d lists %d likers, want %d", note, len(users), want)
 			}
+
 			slices.Sort(users)
 			for user, want := range written {
 				if _, exists := slices.BinarySearch(users, user); exists != want {
@@ -202,6 +207,7 @@ func (c *consumer) consume(partition int32, value []byte) error {
 	if err := json.Unmarshal(value, &event); err != nil {
 		return fmt.Errorf("decode the event %s: %w", value, err)
 	}
+
 	if event.Kind != "EDGE_ADDED" && event.Kind != "EDGE_DELETED" {
 		// The setup causes other events, such as the GAP of the bulk load. The workload causes none.
 		if c.started[partition] {
@@ -209,13 +215,16 @@ func (c *consumer) consume(partition int32, value []byte) error {
 		}
 		return nil
 	}
+
 	c.started[partition] = true
+
 	key := partitionSlot{partition, event.Slot}
 	if event.ID <= c.lastIDs[key] {
 		c.duplicates++
 		return nil
 	}
 	c.lastIDs[key] = event.ID
+
 	var e workload.Edge
 	if _, err := fmt.Sscanf(event.Src+" "+event.Dst, "user:%d note:%d", &e.Src, &e.Dst); err != nil {
 		return fmt.Errorf("decode the vertices of the event %s: %w", value, err)

@@ -54,6 +54,7 @@ func (s *lianaServer) Load(ctx context.Context, d Data) error {
 	if err != nil || len(d.Totals) == 0 {
 		return err
 	}
+
 	var favorites []workload.Edge
 	var views []client.Increment
 	clock := workload.NewClock(5 * len(d.Totals))
@@ -64,11 +65,13 @@ func (s *lianaServer) Load(ctx context.Context, d Data) error {
 		counter := client.V(noteType, idFormat{s.opts.UUIDs}.format(t.ID)).Metric(viewsMetric)
 		views = append(views, client.Increment{Counter: counter, Delta: t.Views})
 	}
+
 	for batch := range slices.Chunk(views, 1000) {
 		if _, err := s.conns[0].IncrByBatch(ctx, batch); err != nil {
 			return err
 		}
 	}
+
 	return s.loadEdges(ctx, favoriteType, workload.Repeat(len(favorites), func(i int) workload.Edge {
 		return favorites[i]
 	}))
@@ -81,6 +84,7 @@ func (s *lianaServer) loadEdges(ctx context.Context, edgeType string, edges work
 	if labeled {
 		columns += ",label"
 	}
+
 	var src uint64
 	srcText := ids.append(nil, src)
 	format := func(line []byte, e workload.Edge) []byte {
@@ -95,6 +99,7 @@ func (s *lianaServer) loadEdges(ctx context.Context, edgeType string, edges work
 		}
 		return line
 	}
+
 	return pipe(ctx, func(w io.Writer) error { return edges.WriteLines(w, format) },
 		func(ctx context.Context, csv io.Reader) error { return s.importEdges(ctx, edgeType, columns, csv) })
 }
@@ -182,11 +187,13 @@ func (r *redisServer) Load(ctx context.Context, d Data) error {
 	if r.mode.bitmap {
 		return errors.New("a bulk load of bitmaps is not supported; use --mix has or --mix count")
 	}
+
 	lists := map[List][]Neighbor{}
 	totals := map[uint64]workload.NoteTotals{}
 	for _, t := range d.Totals {
 		lists[List{t.ID, true}], totals[t.ID] = nil, t
 	}
+
 	err := d.Likes(func(e workload.Edge) error {
 		out := List{e.Src, false}
 		in := List{e.Dst, true}
@@ -196,11 +203,13 @@ func (r *redisServer) Load(ctx context.Context, d Data) error {
 	if err != nil {
 		return err
 	}
+
 	c, err := dialRESP(ctx, r.addr)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = c.Close() }()
+
 	pending := 0
 	for list, edges := range lists {
 		pending += r.appendList(c, list, edges, totals[list.Vertex])
@@ -208,6 +217,7 @@ func (r *redisServer) Load(ctx context.Context, d Data) error {
 		if len(c.out) < 1<<20 && len(lists) > 0 {
 			continue
 		}
+
 		for err = c.send(ctx); err == nil && pending > 0; pending-- {
 			_, _, err = c.readLine()
 		}
@@ -226,6 +236,7 @@ func (r *redisServer) appendList(c *respConn, list List, edges []Neighbor, t wor
 		c.appendString(key)
 		commands++
 	}
+
 	if len(edges) > 0 {
 		start("ZADD", sortedSetKey(list), 2*len(edges))
 		for _, e := range slices.Backward(edges) { // A small sorted set finds the place of its oldest member first.
@@ -233,6 +244,7 @@ func (r *redisServer) appendList(c *respConn, list List, edges []Neighbor, t wor
 			c.appendUint(e.ID)
 		}
 	}
+
 	if list.In {
 		packed, _ := binary.Append(nil, binary.BigEndian, []int64{int64(len(edges)), t.Favorites, t.Views})
 		start("SET", redisKey("c:", list.Vertex), 1)

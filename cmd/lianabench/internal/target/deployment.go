@@ -46,32 +46,38 @@ func StartDeployment(ctx context.Context, dir string, o LianaOptions) (_ *Deploy
 	if err != nil {
 		return nil, err
 	}
+
 	d := &Deployment{kafka: kafka}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, d.Stop())
 		}
 	}()
+
 	if err := d.createTopic(ctx); err != nil {
 		return nil, fmt.Errorf("create the Kafka topic: %w", err)
 	}
+
 	config := filepath.Join(dir, "liana.yaml")
 	text := fmt.Sprintf("sink: {kafka: {brokers: %q, topic: %q}}\n", kafka.Addr, sinkTopic)
 	if err := os.WriteFile(config, []byte(text), 0o644); err != nil {
 		return nil, err
 	}
+
 	o.Args = []string{"--config", config}
 	o.Cached = true
 	o.StablePorts = true
 	if d.Cluster, err = StartCluster(ctx, "node", dir, replicas, o); err != nil {
 		return nil, err
 	}
+
 	// These are the settings that docs/cache.md recommends.
 	limit := d.redis.client.B().Arbitrary("CONFIG", "SET").Args("maxmemory", strconv.Itoa(o.MemoryMiB<<20),
 		"maxmemory-policy", "volatile-lfu", "lfu-log-factor", "1", "maxmemory-samples", "10")
 	if err := d.redis.client.Do(ctx, limit.Build()).Error(); err != nil {
 		return nil, fmt.Errorf("limit the memory of Redis: %w", err)
 	}
+
 	for _, n := range d.nodes {
 		// A restart writes the fields of n, so concurrent readers get a copy.
 		node := &lianaServer{name: n.name, http: n.http}

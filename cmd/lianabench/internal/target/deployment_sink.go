@@ -77,6 +77,7 @@ func (d *Deployment) ReadSink(ctx context.Context, visit func(partition int32, v
 		return err
 	}
 	defer kafka.Close()
+
 	offsets, err := kadm.NewClient(kafka).ListEndOffsets(ctx, sinkTopic)
 	if err != nil {
 		return err
@@ -84,17 +85,20 @@ func (d *Deployment) ReadSink(ctx context.Context, visit func(partition int32, v
 	if err := offsets.Error(); err != nil {
 		return err
 	}
+
 	ends := map[int32]int64{} // of the partitions that have unread records
 	offsets.Each(func(o kadm.ListedOffset) {
 		if o.Offset > 0 {
 			ends[o.Partition] = o.Offset
 		}
 	})
+
 	for len(ends) > 0 {
 		fetches := kafka.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {
 			return err
 		}
+
 		for _, r := range fetches.Records() {
 			if err := visit(r.Partition, r.Value); err != nil {
 				return err

@@ -58,10 +58,12 @@ func StartDriver(ctx context.Context, s Server, command []string, load FeedLoad)
 	if err := errors.Join(errIn, errOut); err != nil {
 		return nil, err
 	}
+
 	proc, err := startCommand(cmd, nil, nil)
 	if err != nil {
 		return nil, err
 	}
+
 	d := &Driver{server: s, load: load, proc: proc, requests: requests, responses: json.NewDecoder(responses)}
 	switch s := s.(type) {
 	case *lianaServer:
@@ -71,6 +73,7 @@ func StartDriver(ctx context.Context, s Server, command []string, load FeedLoad)
 	case *postgresServer:
 		d.addrs = []string{fmt.Sprintf("jdbc:postgresql://127.0.0.1:%d/postgres?user=bench&sslmode=disable", s.port)}
 	}
+
 	if err := d.Connect(ctx, 8); err != nil {
 		d.Close()
 		return nil, err
@@ -134,6 +137,7 @@ func (d *Driver) Feed(ctx context.Context, viewer uint64, notes []uint64) ([]wor
 	for _, id := range notes {
 		ids = append(ids, strconv.FormatUint(id, 10))
 	}
+
 	r, err := d.call(ctx, "feed", 0, map[string]any{
 		"viewer":      fmt.Sprintf("%s:%d", userType, viewer),
 		"vertex_type": noteType,
@@ -148,6 +152,7 @@ func (d *Driver) Feed(ctx context.Context, viewer uint64, notes []uint64) ([]wor
 	if n := len(notes); len(r.Counts) != n || len(r.Metrics) != n || len(r.Exists) != n {
 		return nil, fmt.Errorf("the driver returned %+v for %d notes", r, n)
 	}
+
 	page := make([]workload.Note, len(notes))
 	for i := range page {
 		likes, errLikes := r.Counts[i].Int64()
@@ -165,9 +170,11 @@ func (d *Driver) call(
 	ctx, cancel := context.WithTimeout(ctx, duration+driverTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, d.proc.kill)()
+
 	d.lastID++
 	request := map[string]any{"id": d.lastID, "op": op, "client": d.client}
 	maps.Copy(request, fields)
+
 	if err = json.NewEncoder(d.requests).Encode(request); err == nil {
 		err = d.responses.Decode(&r)
 	}

@@ -102,6 +102,7 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 	if s.opts.Addr != "" {
 		return errors.New("cannot restart an external server given by --liana-addr")
 	}
+
 	args := append([]string{"start", "--data-dir", s.dataDir()}, s.addressFlags()...)
 	if s.opts.Shards != 0 {
 		args = append(args, "--shards", strconv.Itoa(s.opts.Shards))
@@ -120,6 +121,7 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 		args = append(args, "--memory", fmt.Sprintf("%dMiB", s.opts.MemoryMiB))
 	}
 	args = append(args, s.opts.Args...)
+
 	line := newLineMatcher(regexp.MustCompile(`\bgrpc=([0-9.:\[\]a-f]+).*\bhttp=(\S+).*\bpeer=(\S+).*\bshards=(\d+)`))
 	command := slices.Concat(s.launcher, []string{s.opts.Binary}, args)
 	cmd := exec.Command(command[0], command[1:]...)
@@ -132,6 +134,7 @@ func (s *lianaServer) Restart(ctx context.Context) error {
 		return err
 	}
 	s.proc = proc
+
 	select {
 	case match := <-line.found:
 		s.addr = match[1]

@@ -113,6 +113,7 @@ func startTiers(ctx context.Context, name, dir string, cached bool, o LianaOptio
 			err = errors.Join(err, t.Stop())
 		}
 	}()
+
 	if cached {
 		redis, err := startRedis(ctx, "Redis", dir, redisMode{})
 		if err != nil {
@@ -121,16 +122,19 @@ func startTiers(ctx context.Context, name, dir string, cached bool, o LianaOptio
 		t.Parts = []Server{redis}
 		o.Args = append([]string{"--redis", redis.addr}, o.Args...)
 	}
+
 	storage, err := startLiana(ctx, &lianaServer{name: "storage", dir: dir, opts: o})
 	if err != nil {
 		return nil, err
 	}
 	t.Parts = slices.Insert(t.Parts, 0, storage)
+
 	o.MemoryMiB = gatewayMemoryMiB
 	gateway, err := startGateway(ctx, "gateway", filepath.Join(dir, "gateway"), storage, o)
 	if err != nil {
 		return nil, err
 	}
+
 	t.Parts, t.lianaServer, t.label = slices.Insert(t.Parts, 1, gateway), gateway.(*lianaServer), name
 	return t, nil
 }

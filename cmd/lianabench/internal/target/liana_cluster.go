@@ -41,6 +41,7 @@ const replicas = 3
 // waits until the replicas and leaders have settled.
 func StartCluster(ctx context.Context, name, dir string, nodes int, o LianaOptions) (*Cluster, error) {
 	c := &Cluster{lianaServer: &lianaServer{name: name, dir: dir, opts: o}}
+
 	var peers []string
 	launchers := make([][]string, nodes)
 	for i := range nodes {
@@ -55,6 +56,7 @@ func StartCluster(ctx context.Context, name, dir string, nodes int, o LianaOptio
 		}
 		peers = append(peers, peer)
 	}
+
 	if o.Cached {
 		redis, err := startRedis(ctx, "Redis", dir, redisMode{})
 		if err != nil {
@@ -64,6 +66,7 @@ func StartCluster(ctx context.Context, name, dir string, nodes int, o LianaOptio
 		o.Args = append([]string{"--redis", redis.addr}, o.Args...)
 		c.opts = o
 	}
+
 	o.Addr = ""
 	o.Args = append([]string{"--replication", strconv.Itoa(replicas), "--join", strings.Join(peers, ",")}, o.Args...)
 	for i, peer := range peers {
@@ -76,6 +79,7 @@ func StartCluster(ctx context.Context, name, dir string, nodes int, o LianaOptio
 			launcher: launchers[i],
 		})
 	}
+
 	err := c.Restart(ctx)
 	if err == nil {
 		err = c.forEachNode(func(n *lianaServer) error { return n.awaitServing(ctx) })
@@ -100,6 +104,7 @@ func (c *Cluster) Prepare(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		held := map[string]int{}
 		led := map[string]int{}
 		for _, s := range o.GetShards() {
@@ -110,12 +115,14 @@ func (c *Cluster) Prepare(ctx context.Context) error {
 				}
 			}
 		}
+
 		layout := "replicas (leaders) per node:"
 		for _, n := range o.GetNodes() {
 			if slices.Contains(n.GetRoles(), "storage") {
 				layout += fmt.Sprintf(" %d (%d)", held[n.GetId()], led[n.GetId()])
 			}
 		}
+
 		if layout != c.layout || !c.isStable(o) || len(held) < len(c.nodes) {
 			c.layout, changed = layout, time.Now()
 		}
@@ -131,11 +138,13 @@ func (c *Cluster) Prepare(ctx context.Context) error {
 func (s *lianaServer) awaitServing(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
+
 	for {
 		res, err := healthpb.NewHealthClient(s.conns[0].Conn()).Check(ctx, &healthpb.HealthCheckRequest{})
 		if err != nil || res.GetStatus() == healthpb.HealthCheckResponse_SERVING {
 			return err
 		}
+
 		time.Sleep(50 * time.Millisecond)
 	}
 }
@@ -184,6 +193,7 @@ func (c *Cluster) isStable(o *lianav1.GetClusterResponse) bool {
 		if s.GetLeader() == "" || s.GetMovingFrom()+s.GetMovingTo() != "" {
 			return false
 		}
+
 		for _, r := range s.GetReplicas() {
 			if !r.GetVoter() || r.GetFault() != "" {
 				return false
@@ -192,6 +202,7 @@ func (c *Cluster) isStable(o *lianav1.GetClusterResponse) bool {
 		if slices.ContainsFunc(s.GetReadReplicas(), (*lianav1.ClusterReplica).GetCatchingUp) {
 			return false
 		}
+
 		if !s.GetCatalog() {
 			shards++
 			if len(s.GetReplicas()) != replicas {
@@ -266,6 +277,7 @@ func (c *Cluster) CrossesShards(ctx context.Context) (func(workload.Edge) bool, 
 	if err != nil {
 		return nil, err
 	}
+
 	var shardOf [graph.NumSlots]uint32
 	for _, s := range o.GetShards() {
 		if s.GetCatalog() {
@@ -275,6 +287,7 @@ func (c *Cluster) CrossesShards(ctx context.Context) (func(workload.Edge) bool, 
 			shardOf[slot] = s.GetId()
 		}
 	}
+
 	user, _ := graph.DefaultSchema().VertexType(userType)
 	note, _ := graph.DefaultSchema().VertexType(noteType)
 	return func(e workload.Edge) bool {

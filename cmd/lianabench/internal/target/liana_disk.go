@@ -75,20 +75,24 @@ func stateParts(path string, shards int) (parts []DiskPart, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	tables := uint64(0)
 	defer func() {
 		err = errors.Join(err, store.Close())
 		if err != nil {
 			return
 		}
+
 		var files uint64
 		files, err = DirBytes(path)
 		// Recycled WAL files and metadata do not grow with the data.
 		parts = append(parts, DiskPart{Name: "other Pebble files", Bytes: files - min(tables, files), Excluded: true})
 	}()
+
 	if err := errors.Join(store.Flush(), store.Compact(kv.Span{})); err != nil {
 		return nil, err
 	}
+
 	local := binary.BigEndian.AppendUint16(nil, localRows)
 	changes := uint64(0)
 	for shard := range shards {
@@ -99,11 +103,13 @@ func stateParts(path string, shards int) (parts []DiskPart, err error) {
 		}
 		changes += n
 	}
+
 	data, errData := store.EstimateDiskUsage(kv.Span{Upper: local})
 	rest, errRest := store.EstimateDiskUsage(kv.Span{Lower: local})
 	if err := errors.Join(errData, errRest); err != nil {
 		return nil, err
 	}
+
 	tables = data + rest
 	return []DiskPart{
 		{Name: "lists and counters", Bytes: data},

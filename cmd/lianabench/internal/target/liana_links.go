@@ -108,6 +108,7 @@ func (s lianaLinks) ListLinks(ctx context.Context, list workload.Link, page []wo
 		if err != nil || token == "" {
 			return page, err
 		}
+
 		next = client.Page{Size: next.Size - len(edges), Token: token}
 	}
 	return page, nil

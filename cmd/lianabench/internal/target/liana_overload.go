@@ -60,6 +60,7 @@ func (c *Cluster) Terms(ctx context.Context) (int, error) {
 		if err != nil {
 			return 0, fmt.Errorf("read the metrics of %s: %w", n.name, err)
 		}
+
 		for line := range strings.Lines(text) {
 			var shard, term int
 			if _, err := fmt.Sscanf(line, `liana_shard_term{shard="%d"} %d`, &shard, &term); err == nil {
@@ -70,6 +71,7 @@ func (c *Cluster) Terms(ctx context.Context) (int, error) {
 	if len(terms) == 0 {
 		return 0, errors.New("no node exports the Raft term metric liana_shard_term")
 	}
+
 	sum := 0
 	for _, term := range terms { // any order: a sum
 		sum += term

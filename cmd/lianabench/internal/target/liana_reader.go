@@ -31,12 +31,14 @@ func (r StoreReader) Likers(ctx context.Context, note uint64) ([]uint64, error) 
 		AllowPacked: true,
 		Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
 	}
+
 	var users []uint64
 	for {
 		page, err := lianav1.NewGraphClient(r.Client.Conn()).ListEdges(ctx, req)
 		if err != nil {
 			return nil, err
 		}
+
 		users = append(users, page.GetPacked().GetNeighborIds()...)
 		for _, e := range page.GetEdges() {
 			user, err := idFormat{}.parse(e.GetSrc().GetId())
@@ -45,6 +47,7 @@ func (r StoreReader) Likers(ctx context.Context, note uint64) ([]uint64, error) 
 			}
 			users = append(users, user)
 		}
+
 		req.PageToken = page.GetNextPageToken()
 		if req.PageToken == "" {
 			return users, nil

@@ -100,6 +100,7 @@ func countChanged(outcomes []lianav1.Outcome, errs []*lianav1.MutationError, wan
 	if len(outcomes) != want {
 		return 0, fmt.Errorf("liana: the server returned %d outcomes for %d mutations", len(outcomes), want)
 	}
+
 	changed := 0
 	failed := 0
 	for _, o := range outcomes {
@@ -114,6 +115,7 @@ func countChanged(outcomes []lianav1.Outcome, errs []*lianav1.MutationError, wan
 	if failed == 0 {
 		return changed, nil
 	}
+
 	reason := "no reason given"
 	if len(errs) > 0 {
 		reason = errs[0].GetReason() + ": " + errs[0].GetMessage()
@@ -194,14 +196,17 @@ func (s *lianaSession) ListNewest(ctx context.Context, l List, skip, limit int, 
 	if err != nil {
 		return page, err
 	}
+
 	for i, id := range r.GetPacked().GetNeighborIds() {
 		page = append(page, Neighbor{ID: id, Time: r.GetPacked().GetTimes()[i]})
 	}
+
 	for _, e := range r.GetEdges() {
 		neighbor := e.GetDst()
 		if l.In {
 			neighbor = e.GetSrc()
 		}
+
 		id, err := s.ids.parse(neighbor.GetId())
 		if err != nil {
 			return page, err

@@ -89,6 +89,7 @@ func startMySQL(ctx context.Context, m *mysqlServer) (Server, error) {
 	if err := m.findBinary(ctx); err != nil {
 		return nil, err
 	}
+
 	_, err := os.Stat(filepath.Join(m.dir, "data"))
 	fresh := errors.Is(err, os.ErrNotExist)
 	if fresh {
@@ -98,6 +99,7 @@ func startMySQL(ctx context.Context, m *mysqlServer) (Server, error) {
 			return nil, fmt.Errorf("initialize MySQL: %w: %s", err, out)
 		}
 	}
+
 	err = m.Restart(ctx)
 	if err == nil && fresh {
 		_, err = m.db.ExecContext(ctx, mysqlSchema)
@@ -135,6 +137,7 @@ func (m *mysqlServer) args(more ...string) []string {
 func (m *mysqlServer) Restart(ctx context.Context) (err error) {
 	port := strconv.Itoa(freeport.Port())
 	m.statements.Clear()
+
 	config := mysql.NewConfig()
 	config.User = "root"
 	config.Net = "tcp"
@@ -147,11 +150,13 @@ func (m *mysqlServer) Restart(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	args := m.args("--bind-address=127.0.0.1", "--port="+port, "--socket=", "--mysqlx=off", "--max-connections=300",
 		"--local-infile=on", "--secure-file-priv=NULL", "--innodb-buffer-pool-load-at-startup=off")
 	if m.proc, err = startProcess(m.binary, args, nil, nil); err != nil {
 		return err
 	}
+
 	m.db = sql.OpenDB(connector)
 	err = Poll(ctx, 50*time.Millisecond, startTimeout, func(ctx context.Context) error {
 		if m.proc.hasExited() {
@@ -216,16 +221,19 @@ func (m *mysqlServer) Load(ctx context.Context, d Data) error {
 	if err != nil {
 		return err
 	}
+
 	slices.SortFunc(likes, func(a, b workload.Edge) int {
 		if a.Src != b.Src {
 			return cmp.Compare(a.Src, b.Src)
 		}
 		return cmp.Compare(a.Dst, b.Dst)
 	})
+
 	_, err = m.db.ExecContext(ctx, "ALTER INSTANCE DISABLE INNODB REDO_LOG; DROP TABLE bench.likes;"+mysqlLikes)
 	if err != nil {
 		return err
 	}
+
 	var firstErr error
 	var wg sync.WaitGroup
 	wg.Go(func() { firstErr = m.loadLikes(ctx, likes[:len(likes)/2]) })
@@ -234,6 +242,7 @@ func (m *mysqlServer) Load(ctx context.Context, d Data) error {
 	if err := errors.Join(firstErr, err); err != nil {
 		return err
 	}
+
 	var text []byte
 	for _, id := range slices.Sorted(maps.Keys(counts)) {
 		note := counts[id]
@@ -242,6 +251,7 @@ func (m *mysqlServer) Load(ctx context.Context, d Data) error {
 	if err := m.loadRows(ctx, "note_counts", text, len(counts)); err != nil {
 		return err
 	}
+
 	_, err = m.db.ExecContext(ctx, "SET innodb_ddl_buffer_size = 1073741824;"+mysqlIndexesAndTriggers+
 		"ALTER INSTANCE ENABLE INNODB REDO_LOG; ANALYZE TABLE bench.likes, bench.note_counts")
 	return err

@@ -58,16 +58,19 @@ func (s mysqlSession) query(ctx context.Context, text string, args []any, column
 	if err != nil {
 		return err
 	}
+
 	rows, err := stmt.Query(args...)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = rows.Close() }()
+
 	row := make([]int64, columns)
 	pointers := make([]any, columns)
 	for i := range row {
 		pointers[i] = &row[i]
 	}
+
 	for rows.Next() {
 		if err := rows.Scan(pointers...); err != nil {
 			return err

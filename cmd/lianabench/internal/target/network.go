@@ -85,6 +85,7 @@ func (n *SlowNetwork) relay(dst, src net.Conn) {
 		data []byte
 		due  time.Time
 	}
+
 	packets := make(chan packet, 1024)
 	defer close(packets)
 	go func() {
@@ -94,6 +95,7 @@ func (n *SlowNetwork) relay(dst, src net.Conn) {
 		}
 		_ = dst.Close()
 	}()
+
 	buf := make([]byte, 32<<10)
 	for {
 		size, err := src.Read(buf)

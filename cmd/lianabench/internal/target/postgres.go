@@ -71,11 +71,14 @@ func startPostgres(ctx context.Context, p *postgresServer) (Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("get the postgres version: %w", err)
 	}
+
 	account, err := unprivilegedAccount("postgres", "nobody")
 	if err != nil {
 		return nil, err
 	}
+
 	p.bin, p.account, p.version = bin, account, strings.TrimSpace(string(version))
+
 	setup := "SELECT 1"
 	if _, err := os.Stat(p.dataDir()); errors.Is(err, os.ErrNotExist) {
 		setup = postgresTables + postgresLists
@@ -84,6 +87,7 @@ func startPostgres(ctx context.Context, p *postgresServer) (Server, error) {
 			return nil, err
 		}
 	}
+
 	if err := p.Restart(ctx); err != nil {
 		return nil, err
 	}
@@ -126,10 +130,12 @@ func (p *postgresServer) initDataDir(ctx context.Context, dir, program string, a
 			return err
 		}
 	}
+
 	proc, err := startProcess(filepath.Join(p.bin, program), append(args, "-D", dir, "-U", "bench"), p.account, nil)
 	if err != nil {
 		return err
 	}
+
 	select {
 	case <-proc.exited:
 	case <-ctx.Done():
@@ -167,11 +173,13 @@ func (p *postgresServer) Prepare(ctx context.Context) error {
 	if _, err := p.pool.Exec(ctx, "VACUUM ANALYZE likes, note_counts"); err != nil || !p.replicated {
 		return err
 	}
+
 	if len(p.standbys) == 0 {
 		if err := p.startStandbys(ctx); err != nil {
 			return err
 		}
 	}
+
 	return Poll(ctx, 50*time.Millisecond, 5*time.Minute, func(ctx context.Context) error {
 		n := 0
 		err := p.pool.QueryRow(ctx, `SELECT count(*) FROM pg_stat_replication
@@ -193,12 +201,14 @@ func (p *postgresServer) startStandbys(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		standby, err := p.start(dir, freeport.Port())
 		if err != nil {
 			return err
 		}
 		p.standbys = append(p.standbys, standby)
 	}
+
 	_, err := p.pool.Exec(ctx, "ALTER SYSTEM SET "+postgresQuorum)
 	if err == nil {
 		_, err = p.pool.Exec(ctx, "SELECT pg_reload_conf()")

@@ -108,6 +108,7 @@ func (s *postgresSession) HasEdges(ctx context.Context, src uint64, dsts []uint6
 
 func (s *postgresSession) CountEdges(ctx context.Context, in bool, ids []uint64, counts []uint64) error {
 	clear(counts)
+
 	statement := sqlCountOut
 	if in {
 		statement = sqlCountIn
@@ -118,6 +119,7 @@ func (s *postgresSession) CountEdges(ctx context.Context, in bool, ids []uint64,
 		return err
 	}
 	defer rows.Close()
+
 	for rows.Next() {
 		var id, n int64
 		if err := rows.Scan(&id, &n); err != nil {
@@ -142,6 +144,7 @@ func (s *postgresSession) ListNewest(
 		return page, err
 	}
 	defer rows.Close()
+
 	for rows.Next() {
 		var id int64
 		var at time.Time
@@ -159,10 +162,12 @@ func (s *postgresSession) OwnLikes(ctx context.Context, user uint64, limit int, 
 
 func (s *postgresSession) Feed(ctx context.Context, viewer uint64, notes []uint64, page []workload.Note) error {
 	clear(page)
+
 	ids := make([]int64, len(notes))
 	for i, id := range notes {
 		ids[i] = int64(id)
 	}
+
 	var id, likes, favorites, views int64
 	rows, _ := s.server.pool.Query(ctx, sqlFeed, int64(viewer), ids) // ForEachRow returns the error.
 	_, err := pgx.ForEachRow(rows, []any{&id, &likes, &favorites, &views}, func() error {

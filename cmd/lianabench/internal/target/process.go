@@ -34,6 +34,7 @@ func startCommand(cmd *exec.Cmd, account *syscall.Credential, stdout io.Writer) 
 	p := &process{cmd: cmd, exited: make(chan struct{}), out: &tailBuffer{}}
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL, Credential: account}
 	p.cmd.Dir = "/"
+
 	if p.cmd.Stderr == nil {
 		p.cmd.Stderr = p.out
 	} else {
@@ -45,6 +46,7 @@ func startCommand(cmd *exec.Cmd, account *syscall.Credential, stdout io.Writer) 
 	if stdout != nil {
 		p.cmd.Stdout = io.MultiWriter(p.out, stdout)
 	}
+
 	if err := p.cmd.Start(); err != nil {
 		return nil, fmt.Errorf("run %s: %w", cmd.Path, err)
 	}

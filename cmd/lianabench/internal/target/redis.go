@@ -170,6 +170,7 @@ func (r *redisServer) SetPoolSize(n int) error {
 	if err != nil {
 		return err
 	}
+
 	if r.client != nil {
 		r.client.Close()
 	}

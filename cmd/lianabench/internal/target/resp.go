@@ -100,6 +100,7 @@ func (c *respConn) readInt() (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	switch kind {
 	case ':':
 		return parseInt(rest)
@@ -108,6 +109,7 @@ func (c *respConn) readInt() (int64, error) {
 		if err != nil || n < 0 {
 			return 0, err
 		}
+
 		body, err := c.in.Peek(int(n) + 2)
 		if err != nil {
 			return 0, err
@@ -149,10 +151,12 @@ func (c *respConn) readString() (string, error) {
 	if kind != '$' {
 		return string(rest), nil
 	}
+
 	n, err := parseInt(rest)
 	if err != nil || n < 0 {
 		return "", err
 	}
+
 	body := make([]byte, n+2)
 	if _, err := io.ReadFull(c.in, body); err != nil {
 		return "", err

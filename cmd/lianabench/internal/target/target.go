@@ -162,6 +162,7 @@ func Start(ctx context.Context, name, dir string, o Options) (s Server, err erro
 	if HasOption(name, "baseline") {
 		o.Liana.Binary = filepath.Join(o.Baseline, "lianad")
 	}
+
 	switch kind {
 	case "liana", "liana-unary", "liana-uuid", "liana-labels", "liana-authors":
 		s, err = startLiana(ctx, &lianaServer{name: name, dir: dir, opts: o.Liana})

@@ -56,6 +56,7 @@ func DistinctLikes(seed uint64, n int, ids IDs) Source {
 		space := ids.Space(n / 5)
 		popular := NewZipf(n/5, storePopularity)
 		clock := NewClock(n)
+
 		seen := make(map[[2]uint32]bool, n)
 		for len(seen) < n {
 			user := rng.IntN(n / 5)
@@ -65,6 +66,7 @@ func DistinctLikes(seed uint64, n int, ids IDs) Source {
 				continue
 			}
 			seen[pair] = true
+
 			if err := emit(Edge{Src: space.ID(user), Dst: space.ID(note), Time: clock.Next()}); err != nil {
 				return err
 			}

@@ -102,10 +102,12 @@ func (m *Mix) StreamLikes(counts []uint32) Source {
 		b := newGraphBuilder(m.Seed, m.Notes)
 		clock := NewClock(m.Users * LikesPerUser)
 		g := b.graph
+
 		for user := range m.Users {
 			g.likes = g.likes[:0]
 			g.offsets = g.offsets[:1]
 			b.addUser(LikesPerUser)
+
 			src := m.userIDs.ID(user)
 			for _, note := range g.likes {
 				counts[note]++

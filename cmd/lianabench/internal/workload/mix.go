@@ -60,6 +60,7 @@ func NewMix(name string, seed uint64, users, notes int, ids IDs) (*Mix, error) {
 		return nil, fmt.Errorf("workload mix %s: got %d users and %d notes; want at least 1 user and 100 notes, "+
 			"and fewer than 2^31 of each", name, users, notes)
 	}
+
 	m := newMix(name, seed, users, notes, ids)
 	switch name {
 	case "app":
@@ -207,6 +208,7 @@ func (s *Stream) nextCount(op *Op) {
 func (s *Stream) nextFeed(op *Op) {
 	op.Kind = drawKind(s.rng, s.mix.shares)
 	reader := s.mix.readers.Draw(s.rng)
+
 	switch op.Kind {
 	case Has:
 		s.fillHas(op, reader, s.mix.batch.Draw(s.rng), s.popularNote)

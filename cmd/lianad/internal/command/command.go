@@ -35,11 +35,13 @@ func Run(host node.Host, args []string, stdout, stderr io.Writer) int {
 		Args:          noArguments,
 		RunE:          showHelp,
 	}
+
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return node.ConfigError{Err: err} })
 	root.AddCommand(newStartCommand(host), newConfigCommand(), newRecoverCommand(host), newVersionCommand(host.Version))
 	root.SetArgs(args)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
+
 	err := root.Execute()
 	switch {
 	case err == nil:
@@ -47,6 +49,7 @@ func Run(host node.Host, args []string, stdout, stderr io.Writer) int {
 	case errors.Is(err, errForcedStop):
 		return exitForced
 	}
+
 	fmt.Fprintf(stderr, "lianad: %s\n", auth.Redact(err.Error()))
 	if errors.As(err, new(node.ConfigError)) {
 		return exitUsage

@@ -46,6 +46,7 @@ func withConfig(cmd *cobra.Command, action func(node.Config) error) *cobra.Comma
 // bindFlags defines flags that set the fields of c. The current values become the defaults.
 func bindFlags(set *pflag.FlagSet, c *node.Config) {
 	stringFlag := func(field *string, name, usage string) { set.StringVar(field, name, *field, usage) }
+
 	stringFlag(&c.DataDir, "data-dir",
 		"data directory; created if it does not exist; with --roles gateway, no directory is used by default")
 	stringFlag(&c.Schema, "schema",
@@ -63,6 +64,7 @@ func bindFlags(set *pflag.FlagSet, c *node.Config) {
 		"host:port of the Redis cache, or comma-separated Redis Cluster nodes (default: no cache)")
 	stringFlag(&c.LogFormat, "log-format", "log format: text or json")
 	stringFlag(&c.LogLevel, "log-level", "minimum log level: debug, info, warn or error")
+
 	set.TextVar(&c.Memory, "memory", c.Memory,
 		"total memory `size` of the process, such as 8GiB (at least 256MiB); "+
 			"auto is half of the machine's or container's memory")
@@ -87,6 +89,7 @@ func loadConfig(path string, parsed *pflag.FlagSet) (cfg node.Config, err error)
 		if err := datadir.CheckLocalPath("--config", path); err != nil {
 			return cfg, err
 		}
+
 		text, err := os.ReadFile(path)
 		if err != nil {
 			return cfg, fmt.Errorf("config: %w", err)
@@ -95,6 +98,7 @@ func loadConfig(path string, parsed *pflag.FlagSet) (cfg node.Config, err error)
 			return cfg, fmt.Errorf("config: %s: %w", path, err)
 		}
 	}
+
 	overrides := pflag.NewFlagSet("", pflag.ContinueOnError)
 	bindFlags(overrides, &cfg)
 	parsed.Visit(func(f *pflag.Flag) {
@@ -102,6 +106,7 @@ func loadConfig(path string, parsed *pflag.FlagSet) (cfg node.Config, err error)
 			err = errors.Join(err, overrides.Set(f.Name, f.Value.String()))
 		}
 	})
+
 	if !cfg.Cluster.HasRole(node.RoleStorage) && fileOnly.DataDir == "" && !parsed.Changed("data-dir") {
 		cfg.DataDir = "" // A gateway does not need one.
 	}

@@ -90,17 +90,20 @@ func supervise(timeout time.Duration, signals <-chan os.Signal, log *slog.Logger
 ) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
+
 	done := make(chan error, 1)
 	go func() {
 		defer cancel()
 		done <- task(ctx, cancel)
 	}()
+
 	select {
 	case s := <-signals:
 		log.Info("stopping", "signal", s.String())
 		cancel()
 	case <-ctx.Done():
 	}
+
 	start := time.Now()
 	deadline := time.After(timeout)
 	for {
@@ -110,11 +113,13 @@ func supervise(timeout time.Duration, signals <-chan os.Signal, log *slog.Logger
 				log.Info("stopped")
 			}
 			return err
+
 		case s := <-signals:
 			if time.Since(start) >= duplicateSignalWindow {
 				log.Warn("exiting immediately", "signal", s.String())
 				return errForcedStop
 			}
+
 		case <-deadline:
 			log.Error("exiting because the shutdown timed out", "stop_timeout", timeout)
 			return errForcedStop
@@ -130,10 +135,12 @@ func runNode(ctx context.Context, stopping func(), cfg node.Config, stdout io.Wr
 		}
 		return err
 	}
+
 	n, err := node.Start(ctx, cfg)
 	if err != nil {
 		return unlessCanceled(err)
 	}
+
 	// Errors from WaitJoined and WaitReady can be ignored, because n.Wait returns them below.
 	if bootstrapping, _ := n.WaitJoined(ctx); bootstrapping {
 		printStatus(stdout, "waiting", n.Info()) // The other nodes need this one's address.
@@ -142,6 +149,7 @@ func runNode(ctx context.Context, stopping func(), cfg node.Config, stdout io.Wr
 		printStatus(stdout, "ready", n.Info())
 		printHints(stdout, n.Info(), cfg.TLS.Cert != "")
 	}
+
 	failure := unlessCanceled(n.Wait(ctx))
 	stopping()
 	if err = n.Close(); failure == nil && errors.Is(err, node.ErrRequestsAborted) {
@@ -171,10 +179,12 @@ func printHints(w io.Writer, info node.Info, useTLS bool) {
 	if stat, err := f.Stat(); err != nil || stat.Mode()&os.ModeCharDevice == 0 {
 		return
 	}
+
 	if useTLS {
 		fmt.Fprintf(w, "\n  Console: https://%s/console/\n", info.HTTPAddr)
 		return
 	}
+
 	addrFlag := ""
 	if info.GRPCAddr != node.DefaultConfig().GRPCAddr {
 		addrFlag = " --addr " + info.GRPCAddr

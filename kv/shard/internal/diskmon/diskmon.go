@@ -91,6 +91,7 @@ func (m *Monitor) Check(replicas ...*Timers) (problem string, stalled bool) {
 	if problem != "" {
 		return problem, true
 	}
+
 	if now-m.lastSync.Load() > int64(expiryFactor*m.timeout) {
 		m.slowSince.Store(0)
 	}
@@ -99,6 +100,7 @@ func (m *Monitor) Check(replicas ...*Timers) (problem string, stalled bool) {
 			time.Duration(m.syncDuration.Load()).Round(time.Millisecond),
 			time.Duration(now-since).Round(time.Second)), false
 	}
+
 	return "", false
 }
 

@@ -67,10 +67,12 @@ func (p *sharedPipeline) AppendEntries(
 			return nil, raft.ErrPipelineShutdown
 		}
 	}
+
 	inflight := int(p.inflight.Add(1))
 	if len(p.responses)+inflight > maxUnreadResponses { // The callback below must never block.
 		return nil, raft.ErrPipelineShutdown
 	}
+
 	f := &appendFuture{start: time.Now(), req: req, resp: resp}
 	return nil, p.Send(encodeAppend(req), func(response []byte, err error) {
 		d := wire.Decoder{Rest: response}
@@ -80,6 +82,7 @@ func (p *sharedPipeline) AppendEntries(
 			resp.Term = term
 			resp.Success = success
 		}
+
 		p.responses <- f
 		p.inflight.Add(-1)
 		select {
@@ -147,6 +150,7 @@ func decodeAppend(b []byte) (*raft.AppendEntriesRequest, error) {
 		PrevLogTerm:       d.Uvarint(),
 		LeaderCommitIndex: d.Uvarint(),
 	}
+
 	for len(d.Rest) > 0 && d.Err == nil {
 		req.Entries = append(req.Entries, &raft.Log{
 			Index:      d.Uvarint(),
@@ -156,5 +160,6 @@ func decodeAppend(b []byte) (*raft.AppendEntriesRequest, error) {
 			Data:       d.Bytes(),
 		})
 	}
+
 	return req, d.Err
 }

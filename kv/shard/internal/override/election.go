@@ -61,6 +61,7 @@ func (r *Raft) ForceElection() {
 func (t *raftTransport) preVote(term uint64, others []string, need int) bool {
 	req := &raft.RequestPreVoteRequest{RPCHeader: rpcHeader(t.cfg.Replica), Term: term}
 	req.LastLogIndex, req.LastLogTerm = t.lastEntry()
+
 	granted := make(chan bool, len(others))
 	for _, voter := range others {
 		started := t.spawn(func() {
@@ -72,6 +73,7 @@ func (t *raftTransport) preVote(term uint64, others []string, need int) bool {
 			return false
 		}
 	}
+
 	for left := len(others); need > 0 && left > 0; left-- {
 		if <-granted {
 			need--

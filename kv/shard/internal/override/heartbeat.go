@@ -25,6 +25,7 @@ func (t *raftTransport) sendHeartbeat(
 	if t.ctx.Err() != nil {
 		return kv.ErrStopped
 	}
+
 	hb := transport.Heartbeat{Shard: t.cfg.Shard, Term: req.Term, Target: string(target), Leader: t.cfg.Replica}
 	select {
 	case result := <-t.cfg.Host.SendHeartbeat(hb, t.leaderProgress):
@@ -32,6 +33,7 @@ func (t *raftTransport) sendHeartbeat(
 			t.quiescer.peerTerm.Store(result.Term)
 			t.quiescer.wake()
 		}
+
 		// Force an AppendEntries request to this follower. The request gives a restarted follower the
 		// commit index and reveals a broken replication pipeline.
 		if result.Behind || result.Err != nil {
@@ -41,8 +43,10 @@ func (t *raftTransport) sendHeartbeat(
 		if result.Success && result.Term == req.Term {
 			t.retention.Observe(req.Term, string(target), result.LastIndex, t.lastIndex())
 		}
+
 		*resp = raft.AppendEntriesResponse{Term: result.Term, LastLog: result.LastIndex, Success: result.Success}
 		return result.Err
+
 	case <-t.ctx.Done():
 		return kv.ErrStopped
 	}

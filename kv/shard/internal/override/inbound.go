@@ -28,6 +28,7 @@ func (t *raftTransport) deliver(rpc raft.RPC) {
 	case *raft.InstallSnapshotRequest:
 		rpc.Reader = stallReader{rpc.Reader, t.conns.AbortIncoming}
 	}
+
 	select {
 	case t.rpcs <- rpc:
 	case <-t.ctx.Done():

@@ -19,6 +19,7 @@ import (
 func (r *Raft) CheckLeadership(term uint64) error {
 	others, need := r.OtherVoters()
 	responses := r.Probe(others...)
+
 	lastErr := errors.New("too few voters")
 	for left := len(others); need > 0; left-- {
 		if left < need {
@@ -33,6 +34,7 @@ func (r *Raft) CheckLeadership(term uint64) error {
 			need--
 		}
 	}
+
 	if r.CurrentTerm() != term { // This replica counts toward the majority, so check its term too.
 		return kv.ErrNotLeader
 	}

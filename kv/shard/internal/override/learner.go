@@ -76,22 +76,26 @@ func (b *learnerBatcher) sendBatches(
 			return err
 		}
 		b.awaitCommit(previous.Index + 1)
+
 		batch := *req
 		batch.PrevLogEntry = previous.Index
 		batch.PrevLogTerm = previous.Term
 		if err := b.fill(&batch, last); err != nil {
 			return err
 		}
+
 		b.lastSend = time.Now()
 		if err := send(&batch); err != nil {
 			return err
 		}
+
 		req.Entries = batch.Entries
 		previous = batch.Entries[len(batch.Entries)-1]
 		if previous.Index < batch.LeaderCommitIndex { // The batch was full, so a pause would limit the throughput.
 			b.lastSend = time.Time{}
 		}
 	}
+
 	return nil
 }
 
@@ -121,6 +125,7 @@ func (b *learnerBatcher) fill(batch *raft.AppendEntriesRequest, last uint64) err
 	if batch.LeaderCommitIndex > batch.PrevLogEntry {
 		last = batch.LeaderCommitIndex
 	}
+
 	size := 0
 	for index := batch.PrevLogEntry + 1; index <= last && size < maxAppendBytes; index++ {
 		entry := new(raft.Log)
@@ -131,6 +136,7 @@ func (b *learnerBatcher) fill(batch *raft.AppendEntriesRequest, last uint64) err
 		size += len(entry.Data) + len(entry.Extensions)
 	}
 	limitAppendSize(batch)
+
 	if r.State() != raft.Leader || r.CurrentTerm() != batch.Term {
 		return raft.ErrLeadershipLost // Another leader may have overwritten the entries while they were read.
 	}

@@ -40,6 +40,7 @@ func (s *slogSink) Accept(_ string, libraryLevel hclog.Level, msg string, args .
 			level = slog.LevelDebug
 		}
 	}
+
 	if ctx := context.Background(); s.logger.Enabled(ctx, level) {
 		for i, arg := range args {
 			if f, ok := arg.(hclog.Format); ok && len(f) > 0 {

@@ -61,8 +61,10 @@ func (t *raftTransport) AppendEntries(
 	if req.PrevLogEntry == 0 && len(req.Entries) > 0 && !t.fence.allowsReplay(req.Term) {
 		return errFenced
 	}
+
 	limitAppendSize(req)
 	t.follower(target).sends.Add(1)
+
 	delays := backoff.ExponentialBackOff{InitialInterval: minRetryDelay, Multiplier: 2, MaxInterval: maxRetryDelay}
 	for {
 		*resp = raft.AppendEntriesResponse{}
@@ -132,6 +134,7 @@ func (p *pipeline) AppendEntries(
 ) (raft.AppendFuture, error) {
 	limitAppendSize(req)
 	p.follower.sends.Add(1)
+
 	if len(req.Entries) == 0 && req.LeaderCommitIndex == p.sentCommit && !p.mustSend(req.Term) {
 		p.quiescer.parkIf(func() bool {
 			_, last := p.quiescer.logBounds()
@@ -143,6 +146,7 @@ func (p *pipeline) AppendEntries(
 			return nil, nil
 		}
 	}
+
 	p.rapidSkips = 0
 	if len(req.Entries) == 0 || p.batcher.pause() == 0 {
 		return p.send(req, resp)

@@ -147,9 +147,11 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 		}
 		return nil, nil, snapshot.ErrNotReceived
 	}
+
 	if !s.canSend() {
 		return nil, nil, errFenced
 	}
+
 	out, err := s.state.OpenSnapshot()
 	if err != nil {
 		return nil, nil, err

@@ -66,6 +66,7 @@ func newTransport(cfg *Config, logger hclog.Logger) *raftTransport {
 		followers: make(map[raft.ServerAddress]*follower),
 	}
 	t.TimeoutScale = snapshotTimeoutScale
+
 	t.spawn(func() { serveAppends(conns, func(req any) raft.RPCResponse { return t.inject(t.deliver, req) }) })
 	t.spawn(func() {
 		for {
@@ -77,6 +78,7 @@ func newTransport(cfg *Config, logger hclog.Logger) *raftTransport {
 			}
 		}
 	})
+
 	return t
 }
 

@@ -32,12 +32,14 @@ func decodeEntry(b []byte, index uint64, log *raft.Log) error {
 	if len(b) < 2 || b[0] != rowVersion {
 		return kv.Corruptionf("stored entry of %d bytes has an unknown version", len(b))
 	}
+
 	d := wire.Decoder{Rest: b[2:]}
 	*log = raft.Log{Index: index, Type: raft.LogType(b[1]), Term: d.Uvarint()}
 	if ext := d.Bytes(); len(ext) > 0 {
 		log.Extensions = ext
 	}
 	log.Data = d.Rest
+
 	switch {
 	case d.Err != nil || log.Term == 0:
 		return kv.Corruptionf("stored entry of %d bytes has an invalid header", len(b))

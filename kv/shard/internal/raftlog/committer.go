@@ -112,16 +112,19 @@ func (c *Committer) write(w *pendingWrite) error {
 	c.waiting = append(c.waiting, w)
 	c.endReservation(w)
 	c.mu.Unlock()
+
 	turn := <-w.wake
 	if turn.batch == nil {
 		return turn.err
 	}
+
 	err := c.commit(turn.batch) // Never retry, because a sync can falsely succeed after a failed one.
 	c.mu.Lock()
 	if c.syncing && turn.number == c.next-1 {
 		c.endSync()
 	}
 	c.mu.Unlock()
+
 	for _, other := range turn.batch {
 		if other != w {
 			other.wake <- wakeup{err: err}
@@ -143,11 +146,13 @@ func (c *Committer) startIfReady() {
 		}
 		return
 	}
+
 	n := 1
 	size := len(c.waiting[0].data)
 	for ; n < len(c.waiting) && size+len(c.waiting[n].data) <= maxBatchBytes; n++ {
 		size += len(c.waiting[n].data)
 	}
+
 	c.waiting[n-1].wake <- wakeup{batch: slices.Clone(c.waiting[:n]), number: c.next}
 	c.waiting = slices.Delete(c.waiting, 0, n)
 	c.next++

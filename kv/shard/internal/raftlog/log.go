@@ -46,6 +46,7 @@ func Open(c *Committer, shard uint32, replica uint64, total *atomic.Int64, onApp
 		total = new(atomic.Int64)
 		onAppend = func() {}
 	}
+
 	store := c.store
 	prefix := binary.BigEndian.AppendUint64(ShardPrefix(shard), replica)
 	l := &Log{
@@ -57,6 +58,7 @@ func Open(c *Committer, shard uint32, replica uint64, total *atomic.Int64, onApp
 		total:     total,
 		onAppend:  onAppend,
 	}
+
 	span := kv.PrefixSpan(l.prefix)
 	it, err := store.NewIter(span)
 	if err != nil {
@@ -71,6 +73,7 @@ func Open(c *Committer, shard uint32, replica uint64, total *atomic.Int64, onApp
 	if err := errors.Join(err, it.Error(), it.Close()); err != nil {
 		return nil, l.wrapError("open", err)
 	}
+
 	if err := l.estimateSize(); err != nil {
 		return nil, l.wrapError("size", err)
 	}
@@ -144,6 +147,7 @@ func (l *Log) GetLog(index uint64, log *raft.Log) error {
 	if known {
 		return nil
 	}
+
 	b, err := l.store.Get(nil, l.Key(index))
 	if errors.Is(err, kv.ErrNotFound) {
 		// Check the log's bounds after the read, because a concurrent truncation may have just deleted
@@ -159,6 +163,7 @@ func (l *Log) GetLog(index uint64, log *raft.Log) error {
 	if err != nil {
 		return l.wrapError(fmt.Sprintf("entry %d", index), err)
 	}
+
 	return nil
 }
 
@@ -185,6 +190,7 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 	if len(logs) == 0 {
 		return nil
 	}
+
 	w := l.pending
 	defer w.reset()
 	for _, log := range logs {
@@ -194,6 +200,7 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 	if err := l.committer.write(w); err != nil {
 		return l.wrapError(fmt.Sprintf("storing entry %d", logs[0].Index), err)
 	}
+
 	l.mu.Lock()
 	if l.first == 0 {
 		l.first = logs[0].Index
@@ -202,6 +209,7 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 	l.cache.add(logs)
 	l.total.Add(l.size.add(l.last, int64(len(w.data))))
 	l.mu.Unlock()
+
 	l.onAppend()
 	return nil
 }

@@ -126,6 +126,7 @@ func readResponse(r io.Reader, wanted ...responseCode) (responseCode, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	c := responseCode(code[0])
 	switch {
 	case slices.Contains(wanted, c):
@@ -202,6 +203,7 @@ func readBlock(r io.Reader, buf []byte, limit int) ([]byte, error) {
 	if n > limit {
 		return nil, kv.Corruptionf("snapshot block of %d bytes is too large", n)
 	}
+
 	for buf = buf[:0]; len(buf) < n; {
 		at := len(buf)
 		buf = slices.Grow(buf, min(n-at, growBytes))[:at+min(n-at, growBytes)]
@@ -209,6 +211,7 @@ func readBlock(r io.Reader, buf []byte, limit int) ([]byte, error) {
 			return nil, fmt.Errorf("read snapshot block: %w", err)
 		}
 	}
+
 	if crc32.Checksum(buf, castagnoli) != binary.BigEndian.Uint32(head[4:]) {
 		return nil, kv.Corruptionf("snapshot block has a checksum mismatch")
 	}

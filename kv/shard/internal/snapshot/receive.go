@@ -147,6 +147,7 @@ func (r *Receiver) receive(conn net.Conn, target Target, term func() uint64) err
 	if err != nil {
 		return err
 	}
+
 	applied := target.AppliedIndex()
 	switch now := term(); {
 	case h.term < now:
@@ -156,10 +157,12 @@ func (r *Receiver) receive(conn net.Conn, target Target, term func() uint64) err
 	case h.Applied.Index == applied:
 		return respondAndWait(conn, codeUpToDate)
 	}
+
 	in := &Incoming{header: h, conn: conn, validateKey: target.ValidateKey}
 	if err := r.start(in); err != nil { // This comes first, because an earlier transfer may hold the last place.
 		return err
 	}
+
 	in.Rows, err = r.Staging.stage(h.bytes, target.IsVoterIn(h.Applied.Configuration),
 		func() (rows kv.Replacement, err error) {
 			rows, in.parts, err = target.StartReplacement(h.data)
@@ -213,16 +216,19 @@ func (in *Incoming) receiveRows() error {
 	if err := respond(in.conn, codeSendRows, ""); err != nil {
 		return err
 	}
+
 	full := make(chan []byte, readAheadBlocks)
 	empty := make(chan []byte, readAheadBlocks)
 	for range readAheadBlocks {
 		empty <- nil
 	}
+
 	var readErr error // set before the reader goroutine closes its output channel
 	go func() {
 		defer close(full)
 		readErr = readBlocks(in.conn, full, empty)
 	}()
+
 	var err error
 	for block := range full {
 		if err == nil {
@@ -232,6 +238,7 @@ func (in *Incoming) receiveRows() error {
 		}
 		empty <- block
 	}
+
 	if err != nil {
 		return err
 	}
@@ -245,10 +252,12 @@ func readBlocks(conn net.Conn, full chan<- []byte, empty <-chan []byte) error {
 		if err := conn.SetReadDeadline(time.Now().Add(StallTimeout)); err != nil {
 			return err
 		}
+
 		block, err := readBlock(conn, block, maxBlockBytes)
 		if err != nil || len(block) == 0 {
 			return err
 		}
+
 		full <- block
 	}
 }

@@ -42,11 +42,13 @@ func (o *Outgoing) Send(conn net.Conn, term uint64, throttle Throttle) (Handle, 
 	if err := w.flush(); err != nil {
 		return Handle{}, err
 	}
+
 	code, err := awaitResponse(conn, codeSendRows, codeUpToDate)
 	o.Attempted = code == codeSendRows || errors.Is(err, ErrNoSpace)
 	if err != nil || code == codeUpToDate {
 		return h.Handle, err
 	}
+
 	for _, span := range o.Parts.Spans() {
 		if err := kv.ForEach(o.View, span, w.writeRow); err != nil {
 			return Handle{}, err
@@ -55,6 +57,7 @@ func (o *Outgoing) Send(conn net.Conn, term uint64, throttle Throttle) (Handle, 
 	if err := errors.Join(w.finish(), o.Close()); err != nil {
 		return Handle{}, err
 	}
+
 	if o.Replaced() {
 		return Handle{}, ErrReplaced
 	}

@@ -27,6 +27,7 @@ func createBolt(path string, record []byte) (*raftboltdb.BoltStore, error) {
 		return nil, err
 	}
 	defer dir.Close()
+
 	temp := path + ".tmp"
 	if err := os.Remove(temp); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -35,6 +36,7 @@ func createBolt(path string, record []byte) (*raftboltdb.BoltStore, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	// Pad the bucket to a quarter page, so that bbolt reads it directly from the memory-mapped file.
 	// bbolt copies smaller buckets to the heap, where a corrupt length field could cause a read of
 	// unrelated Go objects.
@@ -45,6 +47,7 @@ func createBolt(path string, record []byte) (*raftboltdb.BoltStore, error) {
 	if err != nil {
 		return nil, errors.Join(err, bolt.Close())
 	}
+
 	return bolt, nil
 }
 
@@ -53,6 +56,7 @@ func readBolt(path string) (record []byte, err error) {
 	if err := verifyBoltMeta(path); err != nil {
 		return nil, err
 	}
+
 	// A corrupt page can make bbolt panic or read outside its memory map. Turn both into errors.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -60,6 +64,7 @@ func readBolt(path string) (record []byte, err error) {
 			err = kv.Corruptionf("%w: bbolt panicked while reading an invalid page", ErrCorrupt)
 		}
 	}()
+
 	bolt, err := raftboltdb.New(raftboltdb.Options{
 		Path:        path,
 		BoltOptions: &bbolt.Options{Timeout: time.Second, ReadOnly: true},
@@ -71,6 +76,7 @@ func readBolt(path string) (record []byte, err error) {
 		return nil, err
 	}
 	defer bolt.Close()
+
 	if record, err = bolt.Get([]byte(recordKey)); !errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return record, err
 	}
@@ -87,10 +93,12 @@ func verifyBoltMeta(path string) error {
 	if err != nil {
 		return err
 	}
+
 	for page := range 2 {
 		if len(b) < checksumOffset+8 {
 			return kv.Corruptionf("%w: the file is truncated", ErrCorrupt)
 		}
+
 		sum := fnv.New64a()
 		sum.Write(b[metaOffset:checksumOffset])
 		size := int(binary.NativeEndian.Uint32(b[pageSizeOffset:]))

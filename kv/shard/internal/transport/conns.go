@@ -62,6 +62,7 @@ func (c *trackedConn) Close() error { return c.close() }
 func (c *Conns) track(conn net.Conn, target string) (net.Conn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	switch {
 	case c.open == nil:
 		return nil, errors.Join(net.ErrClosed, conn.Close())
@@ -71,6 +72,7 @@ func (c *Conns) track(conn net.Conn, target string) (net.Conn, error) {
 		c.accepted++
 		c.serving.Add(1)
 	}
+
 	tracked := &trackedConn{Conn: conn, target: target}
 	tracked.close = sync.OnceValue(func() error {
 		defer c.untrack(tracked)

@@ -119,6 +119,7 @@ func (s *heartbeatSender) send(ctx context.Context, batch []pendingHeartbeat) {
 			{Err: fmt.Errorf("heartbeat to node %s: %w", s.node, err)},
 		}, len(batch))
 	}
+
 	switch {
 	case err != nil && !s.unreachable && ctx.Err() == nil:
 		s.cfg.Logger.Warn("peer node is unreachable", "peer", s.node, "error", err)
@@ -126,6 +127,7 @@ func (s *heartbeatSender) send(ctx context.Context, batch []pendingHeartbeat) {
 		s.cfg.Logger.Info("peer node is reachable again", "peer", s.node)
 	}
 	s.unreachable = err != nil
+
 	for i, p := range batch {
 		p.result <- results[i]
 	}
@@ -136,6 +138,7 @@ func (s *heartbeatSender) roundTrip(
 ) (results []HeartbeatResult, err error) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
+
 	if s.conn == nil {
 		conn, err := s.cfg.dial(ctx, s.node)
 		if err != nil {
@@ -146,7 +149,9 @@ func (s *heartbeatSender) roundTrip(
 			return nil, err
 		}
 	}
+
 	defer interruptOnDone(ctx, s.conn)()
+
 	heartbeats := make([]Heartbeat, len(batch))
 	for i, p := range batch {
 		heartbeats[i] = p.heartbeat
@@ -155,10 +160,12 @@ func (s *heartbeatSender) roundTrip(
 	if err := writeFrame(s.conn, encodeHeartbeats(s.timestamp, heartbeats)); err != nil {
 		return nil, err
 	}
+
 	frame, err := readFrame(s.conn, maxFrameBytes)
 	if err != nil {
 		return nil, err
 	}
+
 	s.timestamp, results, err = decodeResults(frame, len(batch))
 	return results, err
 }
@@ -176,6 +183,7 @@ func (s *heartbeatSender) closeConn() {
 func (h *Host) heartbeatLoop(conn net.Conn) (remote string) {
 	defer conn.Close()
 	defer interruptOnDone(h.ctx, conn)()
+
 	var silence *time.Timer // Never stopped: it must still fire if a partition breaks the connection.
 	for {
 		frame, err := readFrame(conn, maxFrameBytes)
@@ -186,10 +194,12 @@ func (h *Host) heartbeatLoop(conn net.Conn) (remote string) {
 		if err != nil {
 			return remote
 		}
+
 		results := h.dispatchHeartbeats(timestamp, heartbeats)
 		if err := writeFrame(conn, encodeResults(uint64(time.Since(h.start)), results)); err != nil {
 			return remote
 		}
+
 		if silence != nil {
 			silence.Reset(h.cfg.HeartbeatTimeout)
 		} else if len(heartbeats) > 0 {
@@ -206,6 +216,7 @@ func (h *Host) dispatchHeartbeats(timestamp uint64, heartbeats []Heartbeat) []He
 	if timestamp > 0 && timestamp <= uint64(time.Since(h.start)) {
 		since = h.start.Add(time.Duration(timestamp))
 	}
+
 	pending := make([]chan HeartbeatResult, len(heartbeats))
 	for i, hb := range heartbeats {
 		pending[i] = make(chan HeartbeatResult, 1)
@@ -215,6 +226,7 @@ func (h *Host) dispatchHeartbeats(timestamp uint64, heartbeats []Heartbeat) []He
 			replica.HandleHeartbeat(hb, since, pending[i])
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(h.ctx, h.cfg.coalesceDelay())
 	defer cancel()
 	results := make([]HeartbeatResult, len(heartbeats))

@@ -116,10 +116,12 @@ func (h *Host) accept(conn net.Conn) error {
 		return errTooManyConns
 	}
 	defer h.handshakes.Release(1)
+
 	defer context.AfterFunc(h.ctx, func() { _ = conn.Close() })()
 	if err := cmp.Or(h.ctx.Err(), conn.SetDeadline(time.Now().Add(Timeout))); err != nil {
 		return err
 	}
+
 	req, err := readHandshake(conn)
 	switch {
 	case err != nil:
@@ -137,9 +139,11 @@ func (h *Host) accept(conn net.Conn) error {
 		return rejectHandshake(conn,
 			errors.New("the node listening at the dialed address does not have the requested node ID"))
 	}
+
 	if err := acceptHandshake(conn); err != nil {
 		return err
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
@@ -148,6 +152,7 @@ func (h *Host) accept(conn net.Conn) error {
 	case !h.nodeConns.TryAcquire(1):
 		return errTooManyConns
 	}
+
 	h.wg.Go(func() {
 		defer h.nodeConns.Release(1)
 		if req.purpose == forAppends {
@@ -164,6 +169,7 @@ func (h *Host) acceptForReplica(raw net.Conn, req handshake) error {
 	if err != nil {
 		return rejectHandshake(raw, err)
 	}
+
 	conns := replica.Conns()
 	conn, err := conns.track(raw, "")
 	if err != nil {
@@ -172,6 +178,7 @@ func (h *Host) acceptForReplica(raw net.Conn, req handshake) error {
 	if err := acceptHandshake(conn); err != nil {
 		return errors.Join(err, conn.Close())
 	}
+
 	if req.purpose == ForRaft {
 		select {
 		case conns.incoming <- conn:
@@ -180,6 +187,7 @@ func (h *Host) acceptForReplica(raw net.Conn, req handshake) error {
 			return errors.Join(kv.ErrStopped, conn.Close())
 		}
 	}
+
 	go func() {
 		defer conn.Close() // Conns.Wait blocks until conn is closed.
 		if req.purpose == ForProbes {

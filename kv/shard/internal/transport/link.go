@@ -55,6 +55,7 @@ func (l *link) run(ctx context.Context, receive func(shard uint32, id uint64, te
 	defer sender.Wait()
 	defer cancel()
 	context.AfterFunc(ctx, func() { _ = l.Close() })
+
 	sender.Go(func() {
 		defer cancel()
 		for w := bufio.NewWriterSize(l, linkBufferBytes); w.Flush() == nil && l.unsent.wait(ctx); {
@@ -68,11 +69,13 @@ func (l *link) run(ctx context.Context, receive func(shard uint32, id uint64, te
 			}
 		}
 	})
+
 	for r := bufio.NewReaderSize(l, linkBufferBytes); ; {
 		b, err := readFrame(r, maxAppendBytes)
 		if err != nil {
 			return err
 		}
+
 		d := wire.Decoder{Rest: b}
 		id := d.Uvarint()
 		shard := d.Uint32()
@@ -80,6 +83,7 @@ func (l *link) run(ctx context.Context, receive func(shard uint32, id uint64, te
 		if d.Err != nil {
 			return d.Err
 		}
+
 		receive(shard, id, text, d.Rest)
 	}
 }

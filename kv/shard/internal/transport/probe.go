@@ -187,11 +187,13 @@ func (c *probeClient) roundTrip(ctx context.Context) (s Status, err error) {
 		}
 	}
 	defer interruptOnDone(ctx, c.conn)()
+
 	c.seq++
 	var b [statusBytes]byte
 	if _, err := c.conn.Write(binary.BigEndian.AppendUint64(b[:0], c.seq)); err != nil {
 		return s, err
 	}
+
 	if _, err := io.ReadFull(c.conn, b[:]); err != nil {
 		return s, err
 	}
@@ -199,6 +201,7 @@ func (c *probeClient) roundTrip(ctx context.Context) (s Status, err error) {
 	if seq != c.seq {
 		return s, fmt.Errorf("response has sequence number %d, expected %d", seq, c.seq)
 	}
+
 	return s, nil
 }
 

@@ -70,10 +70,12 @@ func newChannel(cfg *Config, serviceConfig string) (*channel, error) {
 	if ch.connect == nil {
 		ch.connect = dialTCP
 	}
+
 	creds := insecure.NewCredentials()
 	if cfg.TLS != nil {
 		creds = credentials.NewTLS(cfg.TLS)
 	}
+
 	opts := []grpc.DialOption{
 		grpc.WithTransportCredentials(creds), grpc.WithContextDialer(ch.dial),
 		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(protocodec.GRPC{})),
@@ -97,6 +99,7 @@ func newChannel(cfg *Config, serviceConfig string) (*channel, error) {
 	if cfg.APIKey != "" {
 		opts = append(opts, grpc.WithPerRPCCredentials(apiKey(cfg.APIKey)))
 	}
+
 	builder := resolver.Get("dns")
 	if len(cfg.Addrs) > 1 {
 		var state resolver.State
@@ -107,6 +110,7 @@ func newChannel(cfg *Config, serviceConfig string) (*channel, error) {
 		static.InitialState(state)
 		builder = static
 	}
+
 	opts = append(opts, cfg.DialOptions...)
 	opts = append(opts, grpc.WithResolvers(nodeSetResolver{builder, &ch.nodes}))
 	var err error

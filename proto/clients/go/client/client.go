@@ -140,6 +140,7 @@ func read[Req any, Resp response](
 	if c.session == nil {
 		return call(ctx, req)
 	}
+
 	for retried := false; ; retried = true {
 		token, version := c.session.tokens.current()
 		*field = &pb.Consistency{Level: (*field).GetLevel(), Token: token}
@@ -148,6 +149,7 @@ func read[Req any, Resp response](
 			c.session.tokens.replace(version, resp.GetToken())
 			return resp, nil
 		}
+
 		unusable := isInvalidToken(err) || errors.Is(err, ErrOldTimeline)
 		if token == "" || retried || !unusable {
 			return resp, err
@@ -164,6 +166,7 @@ func write[Req any, Resp response](
 	if c.session == nil {
 		return call(ctx, req)
 	}
+
 	for retried := false; ; retried = true {
 		sent, version := c.session.tokens.current()
 		*field = cmp.Or(sent, emptyToken) // The server compacts its token only if the request has one.
@@ -172,6 +175,7 @@ func write[Req any, Resp response](
 			c.session.tokens.discard(version)
 			continue
 		}
+
 		received := resp.GetToken()
 		if e, ok := asError(err); ok {
 			received = e.Metadata["token"] // set for ErrInversePending

@@ -68,6 +68,7 @@ func (c *Config) validate() error {
 	if !isPrintable(c.APIKey) {
 		return errors.New("liana: APIKey must be printable ASCII without spaces or line breaks")
 	}
+
 	for i, addr := range c.Addrs {
 		host, port, err := net.SplitHostPort(addr)
 		if err != nil || port == "" || strings.ContainsAny(addr, "/@, ") {

@@ -57,8 +57,10 @@ func Dial(cfg Config) (*Conn, error) {
 	cfg.RetryTimeout = cmp.Or(cfg.RetryTimeout, 30*time.Second)
 	cfg.MaxWaitingCalls = cmp.Or(cfg.MaxWaitingCalls, defaultMaxWaitingCalls)
 	cfg.DisableMultiplexing = cfg.DisableMultiplexing || len(cfg.DialOptions) > 0
+
 	c := &Conn{cfg: cfg, methods: loadMethods()}
 	c.routes.routes.Store(new([]route))
+
 	var err error
 	if c.ready, err = newChannel(&cfg, readyNodes); err != nil {
 		return nil, err
@@ -70,6 +72,7 @@ func Dial(cfg Config) (*Conn, error) {
 		return nil, errors.Join(err, c.ready.Close(), c.all.Close())
 	}
 	c.ready.nodes.openTimeout = c.attempts.openTimeout
+
 	ctx, stop := context.WithCancel(context.Background())
 	c.stop = stop
 	c.monitors.Go(func() { c.monitor(ctx) })
@@ -102,9 +105,11 @@ func (c *call) run(ctx context.Context, req, reply any) error {
 		}
 		defer c.leave()
 	}
+
 	if !c.readOnly {
 		return c.write(ctx, req.(proto.Message), reply.(proto.Message))
 	}
+
 	for {
 		_, err := c.attempt(ctx, req, reply)
 		if err == nil {
@@ -167,6 +172,7 @@ func (c *call) attempt(ctx context.Context, req, reply any) (sent bool, failure 
 	if routed {
 		used = c.conn.routes.find(req)
 	}
+
 	sent, err := c.pickAndInvoke(ctx, used.node, req, reply)
 	if err != nil {
 		if failure = requestError(req, err); failure.temporary() || failure.ambiguous() {
@@ -177,6 +183,7 @@ func (c *call) attempt(ctx context.Context, req, reply any) (sent bool, failure 
 		}
 		return sent, failure
 	}
+
 	if c.gated && !c.isBatch {
 		c.conn.gate.record(nil)
 	}
@@ -210,6 +217,7 @@ func (c *call) invoke(ctx context.Context, n *node, req, reply any) (sent bool, 
 	if n == nil {
 		return c.invokeUnary(ctx, req, reply)
 	}
+
 	// Behind a proxy, an open stream has reached a working node, while each unary call may reach the paused one.
 	wantsStream := n.answered.Load() || c.conn.attempts.partlyDown()
 	if wantsStream && c.canMultiplex(ctx) {
@@ -219,10 +227,12 @@ func (c *call) invoke(ctx context.Context, n *node, req, reply any) (sent bool, 
 		sent, err = n.mux.TryInvokeWith(ctx, c.name, req.(proto.Message), reply.(proto.Message), opts)
 		c.conn.attempts.end(a)
 		c.conn.ready.endCall()
+
 		if sent || err != nil {
 			return sent, err
 		}
 	}
+
 	sent, err = c.invokeUnary(context.WithValue(ctx, preferredNode{}, n.addr), req, reply)
 	if err == nil {
 		n.answered.Store(true)
@@ -281,9 +291,11 @@ func loadMethods() map[string]method {
 	adminReads := []protoreflect.Name{
 		"ListKeys", "ReadBackup", "GetUpload", "ExportEdges", "ExportCounters", "DecodeChanges",
 	}
+
 	// It is not enough that a write is idempotent, because its first attempt can arrive after later writes. These
 	// methods name a backup or an upload whose ID is never used again, or assign IDs that never change.
 	repeatable := []protoreflect.Name{"KeepBackup", "InternLoadIds", "StageUpload", "CommitUpload", "AbortUpload"}
+
 	methods := map[string]method{}
 	protoregistry.GlobalFiles.RangeFilesByPackage("liana.v1", func(file protoreflect.FileDescriptor) bool {
 		for i := range file.Services().Len() {
@@ -301,6 +313,7 @@ func loadMethods() map[string]method {
 				if entry.balanced && entry.readOnly {
 					entry.latency = newLatencyAverage()
 				}
+
 				methods["/"+string(service.FullName())+"/"+string(m.Name())] = entry
 			}
 		}

@@ -91,11 +91,13 @@ func (c *Client) IncrByBatch(ctx context.Context, increments []Increment, opts .
 	if err != nil || len(increments) == 0 {
 		return nil, err
 	}
+
 	req := &pb.IncrByBatchRequest{Increments: convert(increments, Increment.proto), RequestId: o.requestID}
 	resp, err := write(ctx, c, c.counters.IncrByBatch, req, &req.Token)
 	if err != nil {
 		return nil, err
 	}
+
 	results := convert(resp.Results, func(r *pb.IncrementResult) IncrResult { return IncrResult{r.Value, r.Changed} })
 	return results, batchError(convert(resp.Results, incrementError))
 }

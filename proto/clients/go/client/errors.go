@@ -187,6 +187,7 @@ func fromStatus(err error) *Error {
 	if isInterruption(st) {
 		st = status.New(codes.Unavailable, st.Message())
 	}
+
 	e := &Error{Code: st.Code(), Message: st.Message(), status: st, abandoned: err == callmux.ErrAbandoned}
 	for _, detail := range st.Details() {
 		switch d := detail.(type) {
@@ -196,6 +197,7 @@ func fromStatus(err error) *Error {
 			e.RetryAfter = d.GetRetryDelay().AsDuration()
 		}
 	}
+
 	switch e.Code {
 	case codes.DeadlineExceeded:
 		e.cause = context.DeadlineExceeded

@@ -74,6 +74,7 @@ func (g *gate) openLocked() {
 func (g *gate) tick(disconnected bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	g.quietTicks++
 	if g.answered.Swap(false) || g.pending.Load() == 0 {
 		g.quietTicks = 0
@@ -82,11 +83,13 @@ func (g *gate) tick(disconnected bool) {
 		g.openLocked()
 		return
 	}
+
 	g.stalled.Store(true)
 	g.disconnected.Store(disconnected)
 	if !disconnected && g.quietTicks%stallAfterTicks == 0 {
 		g.exemption.Store(true)
 	}
+
 	g.needsScout = len(g.waiters) == 0
 	// The oldest call would be a poor scout, because it is about to reach its deadline.
 	for waiter := range g.waiters { // any order: a random scout gives each shard a chance
@@ -118,18 +121,21 @@ func (g *gate) wait(ctx context.Context, until time.Time) bool {
 	if waiter == nil {
 		return true
 	}
+
 	var expired <-chan time.Time
 	if deadline, ok := ctx.Deadline(); !ok || until.Before(deadline) {
 		timer := time.NewTimer(time.Until(until))
 		defer timer.Stop()
 		expired = timer.C
 	}
+
 	select {
 	case <-waiter:
 		return ctx.Err() == nil
 	case <-ctx.Done():
 	case <-expired:
 	}
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	delete(g.waiters, waiter)

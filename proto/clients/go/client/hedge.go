@@ -77,11 +77,13 @@ func (c *call) canHedge() bool {
 func (c *call) invokeHedged(ctx context.Context, start time.Time, req, reply any) (sent bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	var hedge struct {
 		done  sync.WaitGroup
 		reply proto.Message
 	}
 	hedge.done.Add(1)
+
 	out := reply.(proto.Message)
 	replyType := out.ProtoReflect().Type()
 	timer := time.AfterFunc(c.latency.hedgeDelay(), func() {
@@ -92,11 +94,13 @@ func (c *call) invokeHedged(ctx context.Context, start time.Time, req, reply any
 			cancel()
 		}
 	})
+
 	sent, err = c.invoke(ctx, c.node, req, reply)
 	if !timer.Stop() {
 		cancel()
 		hedge.done.Wait()
 	}
+
 	if err != nil {
 		if hedge.reply == nil {
 			return sent, err
@@ -105,6 +109,7 @@ func (c *call) invokeHedged(ctx context.Context, start time.Time, req, reply any
 		proto.Reset(out)
 		proto.Merge(out, hedge.reply)
 	}
+
 	c.latency.observe(time.Since(start))
 	c.conn.hedges.earn()
 	return true, nil

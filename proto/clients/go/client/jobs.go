@@ -105,6 +105,7 @@ func (c *Client) waitJob(ctx context.Context, v Vertex, edgeType string) (Job, e
 		if err != nil || !job.Running() {
 			return job, err
 		}
+
 		if err := sleep(ctx, delay); err != nil {
 			return job, err
 		}

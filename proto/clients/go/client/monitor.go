@@ -47,6 +47,7 @@ func (c *Conn) checkChannel(ctx context.Context, ch *channel) {
 	} else {
 		ch.witness.close()
 	}
+
 	slow := c.attempts.hasSlow(ch)
 	sockets := ch.monitored()
 	for _, s := range sockets {
@@ -54,6 +55,7 @@ func (c *Conn) checkChannel(ctx context.Context, ch *channel) {
 		if overtaken >= lostAfterTicks {
 			c.attempts.markPartlyDown()
 		}
+
 		suspect := overtaken > 0 && !c.attempts.partlyDown()
 		switch {
 		case slow:
@@ -72,6 +74,7 @@ func (ch *channel) checkSockets() (someSilent, allSilent bool) {
 	sockets := ch.monitored()
 	unused := ch.calls.Load() == 0
 	idle := unused && ch.idleTicks.Add(1) > idleAfterTicks
+
 	responding := ch.witness.answered.Swap(false)
 	for _, s := range sockets {
 		if s.received.Swap(false) || idle {
@@ -79,9 +82,11 @@ func (ch *channel) checkSockets() (someSilent, allSilent bool) {
 			responding = true
 		}
 	}
+
 	if unused && len(sockets) == 1 && sockets[0].silentTicks == 0 {
 		return false, false // No call went unanswered, and there is no other node to prefer.
 	}
+
 	allSilent = len(sockets) > 0
 	for _, s := range sockets {
 		someSilent = someSilent || s.silentTicks >= probeAfterTicks
@@ -89,6 +94,7 @@ func (ch *channel) checkSockets() (someSilent, allSilent bool) {
 		if s.silentTicks >= closeAfterTicks {
 			ch.disconnect(s)
 		}
+
 		// If no node responds, the local network may be down. In that case, hold silentTicks below the
 		// threshold for closing the socket, so that all nodes have time to respond when the network recovers.
 		if responding || s.silentTicks < closeAfterTicks-probeAfterTicks {
@@ -161,6 +167,7 @@ func (c *Conn) askWitness(ctx context.Context, ch *channel) {
 		}
 		w.channel = fresh
 	}
+
 	fresh := w.channel
 	c.monitors.Go(func() {
 		serving, err := checkHealth(ctx, fresh)

@@ -60,6 +60,7 @@ type nodeSet struct {
 func (s *nodeSet) setReady(addrs []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	var ready []*node
 	for _, n := range s.ready {
 		if slices.Contains(addrs, n.addr) {
@@ -68,10 +69,12 @@ func (s *nodeSet) setReady(addrs []string) {
 			n.mux.Drain()
 		}
 	}
+
 	for _, addr := range addrs {
 		if s.find(addr) != nil {
 			continue
 		}
+
 		ctx := context.WithValue(context.Background(), preferredNode{}, addr)
 		mux := callmux.NewClient(s.conn, callmux.ClientConfig{
 			StreamContext: func() context.Context { return ctx },
@@ -81,6 +84,7 @@ func (s *nodeSet) setReady(addrs []string) {
 		// A random order keeps clients from visiting the nodes in step.
 		ready = slices.Insert(ready, rand.N(len(ready)+1), &node{addr: addr, mux: mux})
 	}
+
 	s.ready = ready
 	s.turn = nil
 }
@@ -189,6 +193,7 @@ func (s *nodeSet) candidates(except *node, now time.Time) []*node {
 		}
 	}
 	s.buffer = nodes
+
 	if len(nodes) == 0 {
 		return s.ready
 	}

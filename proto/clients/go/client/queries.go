@@ -122,6 +122,7 @@ func (c *Client) IntersectMany(
 	if len(vertices) == 0 {
 		return nil, nil
 	}
+
 	req := &pb.IntersectManyRequest{
 		A:         a.proto(),
 		Vertices:  vertexBatch(vertices),
@@ -131,6 +132,7 @@ func (c *Client) IntersectMany(
 		Limit:     toInt32(limits.Members),
 		MaxEdges:  toInt32(limits.MaxEdges),
 	}
+
 	resp, err := read(ctx, c, c.graph.IntersectMany, req, &req.Consistency)
 	return convert(resp.GetResults(), func(r *pb.IntersectManyResult) Intersection {
 		return Intersection{fromMembers(r.Members), r.More}
@@ -214,6 +216,7 @@ func (c *Client) Traverse(ctx context.Context, t Traversal) (TraversalResult, er
 	if slices.ContainsFunc(t.Steps, func(s Step) bool { return s.Edges.Label != "" }) {
 		return TraversalResult{}, errLabelFilter
 	}
+
 	req := &pb.TraverseRequest{
 		Start:    t.Start.proto(),
 		Steps:    convert(t.Steps, Step.proto),
@@ -221,6 +224,7 @@ func (c *Client) Traverse(ctx context.Context, t Traversal) (TraversalResult, er
 		Limit:    toInt32(t.Limit),
 		MaxEdges: toInt32(t.MaxEdges),
 	}
+
 	call := c.conn.newCall(pb.Graph_Traverse_FullMethodName, nil)
 	var vertices []Reached
 	collect := func(
@@ -229,6 +233,7 @@ func (c *Client) Traverse(ctx context.Context, t Traversal) (TraversalResult, er
 		vertices, end, err = call.traverse(ctx, req)
 		return end, err
 	}
+
 	observeEnd := call.observe(ctx)
 	end, err := read(ctx, c, collect, req, &req.Consistency)
 	if observeEnd != nil {
@@ -237,6 +242,7 @@ func (c *Client) Traverse(ctx context.Context, t Traversal) (TraversalResult, er
 	if err != nil {
 		return TraversalResult{}, err
 	}
+
 	truncations := convert(end.Truncations, func(t *pb.TraverseTruncation) Truncation {
 		return Truncation{TraversalLimit(t.Limit), int(t.Depth), int(t.Vertices)}
 	})
@@ -268,6 +274,7 @@ func (c *call) traverse(ctx context.Context, req *pb.TraverseRequest) ([]Reached
 func (c *call) traverseOnce(ctx context.Context, req *pb.TraverseRequest) ([]Reached, *pb.TraverseEnd, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	s := &stream{call: c, ctx: ctx, desc: &grpc.StreamDesc{ServerStreams: true}}
 	if err := s.open(); err != nil {
 		return nil, nil, err
@@ -276,6 +283,7 @@ func (c *call) traverseOnce(ctx context.Context, req *pb.TraverseRequest) ([]Rea
 		return nil, nil, err
 	}
 	_ = s.CloseSend() // RecvMsg reports any error.
+
 	var vertices []Reached
 	for {
 		var resp pb.TraverseResponse
@@ -283,6 +291,7 @@ func (c *call) traverseOnce(ctx context.Context, req *pb.TraverseRequest) ([]Rea
 			return nil, nil, err
 		}
 		c.conn.gate.record(nil)
+
 		for _, v := range resp.Vertices {
 			vertices = append(vertices, Reached{fromVertex(v.Vertex), fromVertex(v.From), int(v.Depth)})
 		}

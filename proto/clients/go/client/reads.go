@@ -42,6 +42,7 @@ func (c *Client) GetEdges(ctx context.Context, edges []Edge) ([]*Edge, error) {
 	if len(resp.Exists) != len(edges) {
 		return nil, errMalformed
 	}
+
 	found := make([]*Edge, len(edges))
 	details := resp.Details
 	for i, e := range edges {
@@ -51,6 +52,7 @@ func (c *Client) GetEdges(ctx context.Context, edges []Edge) ([]*Edge, error) {
 		if len(details) == 0 {
 			return nil, errMalformed
 		}
+
 		stored := fromEdge(details[0])
 		stored.Src = e.Src
 		stored.Type = e.Type
@@ -65,12 +67,14 @@ func (c *Client) hasEdges(ctx context.Context, edges []Edge, details bool) (*pb.
 	if len(edges) == 0 {
 		return &pb.HasEdgesResponse{}, nil
 	}
+
 	req := &pb.HasEdgesRequest{
 		Type:           edges[0].Type,
 		SrcType:        edges[0].Src.Type,
 		DstType:        edges[0].Dst.Type,
 		IncludeDetails: details,
 	}
+
 	for i, e := range edges {
 		if e.Type != req.Type || e.Dst.Type != req.DstType || e.Src.Type != edges[0].Src.Type {
 			return nil,
@@ -78,10 +82,12 @@ func (c *Client) hasEdges(ctx context.Context, edges []Edge, details bool) (*pb.
 					ErrInvalid, i)
 		}
 	}
+
 	req.SrcIds, req.DstIds = []string{edges[0].Src.ID}, convert(edges, func(e Edge) string { return e.Dst.ID })
 	if slices.ContainsFunc(edges, func(e Edge) bool { return e.Src != edges[0].Src }) {
 		req.SrcIds = convert(edges, func(e Edge) string { return e.Src.ID })
 	}
+
 	return read(ctx, c, c.graph.HasEdges, req, &req.Consistency)
 }
 
@@ -161,11 +167,13 @@ func vertexBatch(vertices []Vertex) *pb.VertexBatch {
 		if v.ID[0] == '0' && v.ID != "0" {
 			break
 		}
+
 		packed = append(packed, id)
 		if len(packed) == len(vertices) {
 			return &pb.VertexBatch{Types: []string{v.Type}, PackedIds: packed}
 		}
 	}
+
 	b := &pb.VertexBatch{Ids: make([]string, 0, len(vertices))}
 	for _, v := range vertices {
 		b.Append(&pb.Vertex{Type: v.Type, Id: v.ID})
@@ -354,6 +362,7 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 		req.ViewerEdges = nil
 		req.EdgeDetails = false
 	}
+
 	resp, err := read(ctx, c, c.graph.GetVertices, req, &req.Consistency)
 	if err != nil {
 		return nil, err
@@ -361,6 +370,7 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 	if !resp.Answers(req) {
 		return nil, errMalformed
 	}
+
 	// All rows share two arrays, so a page without labels or neighbors takes three allocations.
 	nc := len(q.Counts)
 	nv := len(q.Counts) + len(q.Metrics)
@@ -368,6 +378,7 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 	data := make([]VertexData, len(vertices))
 	values := make([]int64, len(data)*nv)
 	edges := make([]ViewerEdge, len(data)*ne)
+
 	for i := range data {
 		d := &data[i]
 		row := values[i*nv:][:nv:nv]
@@ -375,12 +386,14 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 		d.Counts = row[:nc:nc]
 		d.Metrics = row[nc:]
 		d.ViewerEdges = edges[i*ne:][:ne:ne]
+
 		for j, column := range resp.Counts {
 			d.Counts[j] = column.Values[i]
 		}
 		for j, column := range resp.Metrics {
 			d.Metrics[j] = column.Values[i]
 		}
+
 		for j, column := range resp.ViewerEdges {
 			e := &d.ViewerEdges[j]
 			e.Exists = column.Exists[i]
@@ -390,6 +403,7 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 				e.Labels, e.ExpireAt = column.Details[i].Labels, fromMicros(column.Details[i].ExpireAt)
 			}
 		}
+
 		for _, column := range resp.TopLabels {
 			d.TopLabels = append(d.TopLabels, fromLabelCounts(column.Values[i]))
 		}
@@ -397,6 +411,7 @@ func (c *Client) GetVertices(ctx context.Context, vertices []Vertex, q VertexQue
 			d.NewestNeighbors = append(d.NewestNeighbors, convert(column.Values[i].Vertices, fromVertex))
 		}
 	}
+
 	return data, nil
 }
 

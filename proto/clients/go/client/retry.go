@@ -28,11 +28,13 @@ func (c *call) wait(ctx context.Context, err *Error) bool {
 	if !c.retriesEnabled() {
 		return false
 	}
+
 	delay := c.backoff(err)
 	c.retries++
 	if err.abandoned {
 		c.abandoned++
 	}
+
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < delay {
 		err.cause = context.DeadlineExceeded
 		return false
@@ -41,9 +43,11 @@ func (c *call) wait(ctx context.Context, err *Error) bool {
 	if time.Until(until) < delay {
 		return false
 	}
+
 	if onRetry := c.conn.cfg.OnRetry; onRetry != nil {
 		onRetry(err)
 	}
+
 	retry := sleep(ctx, delay) == nil
 	// An abandoned attempt skips the gate, because other nodes behind the proxy are known to respond.
 	if retry && c.gated && !err.abandoned {
@@ -113,18 +117,21 @@ func (c *call) write(ctx context.Context, req, reply proto.Message) error {
 			w.req.ProtoReflect().Set(c.writerField, protoreflect.ValueOfMessage(w.writer.ProtoReflect()))
 		}
 	}
+
 	switch req := w.req.(type) {
 	case *pb.MutateEdgesRequest:
 		return w.mutateEdges(ctx, shallowCopy(req), reply.(*pb.MutateEdgesResponse))
 	case *pb.IncrByBatchRequest:
 		return w.incrByBatch(ctx, shallowCopy(req), reply.(*pb.IncrByBatchResponse))
 	}
+
 	var state writeState
 	for {
 		sent, err := w.attempt(ctx, w.req, reply)
 		if err == nil {
 			return nil
 		}
+
 		w.record(&state, err, sent)
 		if !w.canRetry(state) || !w.wait(ctx, err) {
 			return state.result()

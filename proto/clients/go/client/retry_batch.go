@@ -22,6 +22,7 @@ func (w *writeCall) runBatch(ctx context.Context, states []writeState, key func(
 	for i := range indexes {
 		indexes[i] = i
 	}
+
 	w.isBatch = true
 	var whole writeState
 	for {
@@ -29,6 +30,7 @@ func (w *writeCall) runBatch(ctx context.Context, states []writeState, key func(
 		if slices.ContainsFunc(items, (*Error).conclusive) {
 			w.conn.gate.record(nil)
 		}
+
 		w.record(&whole, err, sent)
 		for j, i := range indexes {
 			if err != nil {
@@ -37,15 +39,18 @@ func (w *writeCall) runBatch(ctx context.Context, states []writeState, key func(
 				w.record(&states[i], items[j], true)
 			}
 		}
+
 		retry, reorders := w.itemsToRetry(states, key)
 		if len(retry) == 0 {
 			break
 		}
+
 		// The server deduplicates items by the ID of the call and their index in the batch. Omitting an
 		// item would shift the indexes, so a batch with an ID is resent in full or not at all.
 		if w.hasID && reorders {
 			break
 		}
+
 		if !w.wait(ctx, states[retry[0]].last) {
 			break
 		}
@@ -53,6 +58,7 @@ func (w *writeCall) runBatch(ctx context.Context, states []writeState, key func(
 			indexes = retry
 		}
 	}
+
 	if whole.progress != applied {
 		return whole.result()
 	}
@@ -66,6 +72,7 @@ func (w *writeCall) itemsToRetry(states []writeState, key func(int) orderKey) (r
 	if !slices.ContainsFunc(states, w.canRetry) {
 		return nil, false
 	}
+
 	later := map[orderKey]progress{}
 	for i, s := range slices.Backward(states) {
 		k := key(i)
@@ -80,6 +87,7 @@ func (w *writeCall) itemsToRetry(states []writeState, key func(int) orderKey) (r
 			later[k] = s.progress
 		}
 	}
+
 	slices.Reverse(retry)
 	return retry, reorders
 }
@@ -89,9 +97,11 @@ func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest,
 	states := make([]writeState, len(all))
 	outcomes := make([]pb.Outcome, len(all))
 	previousLabels := map[uint32]string{}
+
 	// Mutations of one source vertex must stay in order. They do not include the vertex's type, so
 	// group them by ID alone, which at worst orders unrelated mutations too.
 	key := func(i int) orderKey { return orderKey{all[i].GetSrcId()} }
+
 	err := w.runBatch(ctx, states, key, func(indexes []int) ([]*Error, bool, *Error) {
 		req.Mutations = selectItems(all, indexes)
 		if sent, err := w.attempt(ctx, req, reply); err != nil {
@@ -100,6 +110,7 @@ func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest,
 		if len(reply.Outcomes) != len(indexes) {
 			return nil, true, fromStatus(errMalformed)
 		}
+
 		req.Token = cmp.Or(reply.Token, req.Token) // The next token also covers this attempt.
 		for j, i := range indexes {
 			if states[i].progress != applied {
@@ -114,10 +125,12 @@ func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest,
 	if err != nil {
 		return err
 	}
+
 	reply.Outcomes = outcomes
 	reply.Errors = nil
 	reply.Token = req.Token
 	reply.PreviousLabels = previousLabels
+
 	for i, s := range states {
 		switch s.progress {
 		case applied:
@@ -129,6 +142,7 @@ func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest,
 		case inversePending:
 			outcomes[i] = pb.Outcome_INVERSE_PENDING
 		}
+
 		e := s.result()
 		reply.Errors = append(reply.Errors, &pb.MutationError{
 			Index:     uint32(i),
@@ -148,6 +162,7 @@ func mutationErrors(resp *pb.MutateEdgesResponse) []*Error {
 	for _, e := range resp.Errors {
 		details[int(e.Index)] = e
 	}
+
 	errs := make([]*Error, len(resp.Outcomes))
 	for i, outcome := range resp.Outcomes {
 		d := details[i]
@@ -174,6 +189,7 @@ func (w *writeCall) incrByBatch(ctx context.Context, req *pb.IncrByBatchRequest,
 		name := c.GetMetric() + c.GetKey() + string(c.GetBinaryKey())
 		return orderKey{c.GetVertex().GetType(), c.GetVertex().GetId(), name}
 	}
+
 	err := w.runBatch(ctx, states, key, func(indexes []int) ([]*Error, bool, *Error) {
 		req.Increments = selectItems(all, indexes)
 		if sent, err := w.attempt(ctx, req, reply); err != nil {
@@ -182,6 +198,7 @@ func (w *writeCall) incrByBatch(ctx context.Context, req *pb.IncrByBatchRequest,
 		if len(reply.Results) != len(indexes) {
 			return nil, true, fromStatus(errMalformed)
 		}
+
 		req.Token = cmp.Or(reply.Token, req.Token) // The next token also covers this attempt.
 		for j, r := range reply.Results {
 			if i := indexes[j]; states[i].progress != applied {
@@ -193,6 +210,7 @@ func (w *writeCall) incrByBatch(ctx context.Context, req *pb.IncrByBatchRequest,
 	if err != nil {
 		return err
 	}
+
 	reply.Results = results
 	reply.Token = req.Token
 	for i, s := range states {

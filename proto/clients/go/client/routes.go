@@ -70,8 +70,10 @@ func (t *routeTable) update(req any, used route, node string, hint *pb.WriteHint
 	if nothingToDrop || alreadyKnown {
 		return
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	routes := slices.DeleteFunc(slices.Clone(*t.routes.Load()), func(r route) bool {
 		overlapsHint := hint != nil && r.first <= next.last && next.first <= r.last
 		return r == used || overlapsHint
@@ -82,5 +84,6 @@ func (t *routeTable) update(req any, used route, node string, hint *pb.WriteHint
 			t.seeds.Store(edgeType, hint.Seed)
 		}
 	}
+
 	t.routes.Store(&routes)
 }

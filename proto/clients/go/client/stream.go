@@ -87,12 +87,14 @@ func (s *stream) open() error {
 				ch.endCall()
 				return false
 			}
+
 			s.ClientStream = next
 			s.attempt = attemptConfig{channel: ch, cancel: cancel}
 			s.attemptCtx = ctx
 			context.AfterFunc(next.Context(), ch.endCall)
 			return true
 		})
+
 		if opened {
 			return nil
 		}
@@ -156,6 +158,7 @@ func (s *stream) receive(m any) error {
 		if errors.Is(err, io.EOF) {
 			return err
 		}
+
 		e := requestError(s.request, err)
 		// The responses of a client stream are small, so the oversized message was one of its requests.
 		if size, limit := e.exceededSize(); size > 0 && s.desc.ClientStreams {
@@ -164,6 +167,7 @@ func (s *stream) receive(m any) error {
 		if s.request == nil || !s.shouldRetry(e) {
 			return e
 		}
+
 		s.attempt.cancel(nil)
 		if err := s.open(); err != nil {
 			return err

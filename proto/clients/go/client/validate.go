@@ -69,6 +69,7 @@ func findString(m protoreflect.Message, match func(string) bool) (path string) {
 		nested := findString(v.Message(), match)
 		return "." + nested, nested != ""
 	}
+
 	for f, v := range m.Range {
 		switch {
 		case f.IsMap():

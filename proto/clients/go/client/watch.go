@@ -123,9 +123,11 @@ func (c *Client) Watch(ctx context.Context, q WatchQuery) iter.Seq2[ChangeBatch,
 	if q.FromOldest && q.ResumeToken == "" {
 		req.Start = pb.WatchStart_OLDEST
 	}
+
 	return func(yield func(ChangeBatch, error) bool) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
+
 		token := q.ResumeToken
 		stream, err := pb.NewChangesClient(c.conn).Watch(ctx, req)
 		for err == nil {
@@ -137,6 +139,7 @@ func (c *Client) Watch(ctx context.Context, q WatchQuery) iter.Seq2[ChangeBatch,
 				}
 			}
 		}
+
 		if !q.UntilCaughtUp || !errors.Is(err, io.EOF) {
 			yield(ChangeBatch{ResumeToken: token}, err)
 		}

@@ -185,6 +185,7 @@ func (c *Client) AddEdge(ctx context.Context, e Edge, opts ...WriteOption) (Edge
 	if err != nil {
 		return edgeError(err)
 	}
+
 	req := &pb.AddEdgeRequest{
 		Edge:        e.proto(),
 		Wait:        o.wait,
@@ -196,6 +197,7 @@ func (c *Client) AddEdge(ctx context.Context, e Edge, opts ...WriteOption) (Edge
 		Conditions:  o.conditions,
 		AllowOld:    o.allowOld,
 	}
+
 	resp, err := write(ctx, c, c.graph.AddEdge, req, &req.Token)
 	if err != nil {
 		return edgeError(err)
@@ -210,6 +212,7 @@ func (c *Client) ToggleEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 	if err != nil {
 		return edgeError(err)
 	}
+
 	req := &pb.ToggleEdgeRequest{
 		Edge:        e.proto(),
 		Wait:        o.wait,
@@ -219,6 +222,7 @@ func (c *Client) ToggleEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 		Allow1970:   o.allow1970,
 		Conditions:  o.conditions,
 	}
+
 	resp, err := write(ctx, c, c.graph.ToggleEdge, req, &req.Token)
 	if err != nil {
 		return edgeError(err)
@@ -233,6 +237,7 @@ func (c *Client) UpdateEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 	if err != nil {
 		return edgeError(err)
 	}
+
 	req := &pb.UpdateEdgeRequest{
 		Edge:        e.proto(),
 		Wait:        o.wait,
@@ -242,6 +247,7 @@ func (c *Client) UpdateEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 		Conditions:  o.conditions,
 		AllowOld:    o.allowOld,
 	}
+
 	resp, err := write(ctx, c, c.graph.UpdateEdge, req, &req.Token)
 	if err != nil {
 		return edgeError(err)
@@ -257,6 +263,7 @@ func (c *Client) DeleteEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 	if err != nil {
 		return edgeError(err)
 	}
+
 	req := &pb.DeleteEdgeRequest{
 		Src:         e.Src.proto(),
 		Type:        e.Type,
@@ -270,6 +277,7 @@ func (c *Client) DeleteEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 		Conditions:  o.conditions,
 		AllowOld:    o.allowOld,
 	}
+
 	resp, err := write(ctx, c, c.graph.DeleteEdge, req, &req.Token)
 	if err != nil {
 		return edgeError(err)
@@ -364,6 +372,7 @@ func (c *Client) MutateEdges(ctx context.Context, mutations []Mutation, opts ...
 	if err != nil || len(mutations) == 0 {
 		return nil, err
 	}
+
 	req := &pb.MutateEdgesRequest{
 		Mutations: convert(mutations, Mutation.proto),
 		Wait:      o.wait,
@@ -371,10 +380,12 @@ func (c *Client) MutateEdges(ctx context.Context, mutations []Mutation, opts ...
 		Allow1970: o.allow1970,
 		AllowOld:  o.allowOld,
 	}
+
 	resp, err := write(ctx, c, c.graph.MutateEdges, req, &req.Token)
 	if err != nil {
 		return nil, err
 	}
+
 	results := make([]MutationResult, len(resp.Outcomes))
 	for i, outcome := range resp.Outcomes {
 		results[i] = MutationResult{outcome == pb.Outcome_CHANGED, resp.PreviousLabels[uint32(i)]}

@@ -144,6 +144,7 @@ class Driver:
                 return {}
             case "bench":
                 return await self.bench(r)
+
         client = self.sessions[name, session] if session else self.clients[name]
         client = client.with_timeout((r.get("timeout_ms") or 5000) / 1000)
         return await self.call(client.linearizable() if r.get("linearizable") else client, r)
@@ -151,6 +152,7 @@ class Driver:
     async def call(self, c: Any, r: Json) -> Json:
         src, edge_type, dst, vertex, metric = (r.get(key, "") for key in ("src", "type", "dst", "vertex", "metric"))
         labels, counted, incoming = r.get("labels") or [], r.get("return_count", False), r.get("in", False)
+
         result: Any
         match r["op"]:
             case "token":
@@ -194,6 +196,7 @@ class Driver:
                 return await self.load(c, r["rate"], r["millis"])
             case "watch":
                 await self.watch(c, r)
+
         raise ValueError(f"unknown op {r['op']}")
 
     async def mutate(self, c: Any, items: list[Json]) -> list[str]:

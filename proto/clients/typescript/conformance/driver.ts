@@ -102,6 +102,7 @@ async function handle(r: Request): Promise<object> {
   if (r.op === "methods") return { ids: methodNames() };
   if (r.op === "observed") return { calls: observedCalls.get(r.client) };
   if (r.op === "bench") return bench(r);
+
   const client = find(clients, r.client);
   const sessionName = `${r.client}/${r.session}`;
   if (r.op === "close") {
@@ -113,6 +114,7 @@ async function handle(r: Request): Promise<object> {
     return {};
   }
   if (r.op === "token") return { token: find(sessions, sessionName).token };
+
   return call(r.session ? find(sessions, sessionName) : client, r);
 }
 
@@ -123,6 +125,7 @@ async function call(api: liana.Api, r: Request): Promise<object> {
   const edge = { ...parseEdge(r), labels: r.labels };
   const list = { vertex: parseVertex(r.vertex), type: r.type, direction: r.in ? "IN" : "OUT", ...read } as const;
   const counter = { vertex: list.vertex, metric: r.metric };
+
   switch (r.op) {
     case "exercise":
       return { dump: await exercise(api, r.method) };
@@ -190,6 +193,7 @@ async function call(api: liana.Api, r: Request): Promise<object> {
       throw new Error("the watch ended");
     }
   }
+
   throw new Error(`unknown op ${r.op}`);
 }
 
@@ -200,6 +204,7 @@ function feedQuery(viewer: liana.Vertex | undefined, type: string, metric: strin
 /** Starts calls at a fixed rate, whether or not the earlier ones have ended. */
 async function load(api: liana.Api, { rate, millis }: Request, timeoutMs: number): Promise<object> {
   const totals = { calls: 0, failures: 0 };
+
   async function send(n: number): Promise<void> {
     const note = liana.vertex("note", n);
     try {
@@ -210,6 +215,7 @@ async function load(api: liana.Api, { rate, millis }: Request, timeoutMs: number
       totals.failures++;
     }
   }
+
   const pending = new Set<Promise<void>>();
   const start = performance.now();
   for (let n = 1; n <= (rate * millis) / 1000; n++) {
@@ -218,6 +224,7 @@ async function load(api: liana.Api, { rate, millis }: Request, timeoutMs: number
     const done = send(n).finally(() => pending.delete(done));
     pending.add(done);
   }
+
   await Promise.all(pending);
   return totals;
 }
@@ -225,16 +232,19 @@ async function load(api: liana.Api, { rate, millis }: Request, timeoutMs: number
 async function bench(r: Request): Promise<object> {
   const randomId = (max: number) => String(1 + Math.floor(Math.random() * max));
   const stub = r.stubs ? new GraphClient(r.addrs[0]!, credentials.createInsecure()) : undefined;
+
   // It returns the number of values that are not zero, so that both variants read every value.
   async function readPage(): Promise<number> {
     const query = feedQuery({ type: "user", id: randomId(r.users) }, "like", "views");
     const ids: string[] = [];
     while (ids.length < r.page) ids.push(randomId(r.notes));
+
     if (!stub) {
       const notes = ids.map((id) => ({ type: "note", id }));
       const rows = await find(clients, r.client).getVertices(notes, query);
       return rows.reduce((n, row) => n + +!!row.counts[0] + +!!row.metrics[0] + +!!row.viewerEdges[0], 0);
     }
+
     const request = GetVerticesRequest.fromPartial({ vertices: { types: ["note"], ids }, ...query });
     const { counts, metrics, viewerEdges } = await new Promise<GetVerticesResponse>((resolve, reject) =>
       stub.getVertices(request, (error, response) => (error ? reject(error) : resolve(response))),
@@ -244,6 +254,7 @@ async function bench(r: Request): Promise<object> {
       0,
     );
   }
+
   const start = performance.now();
   let calls = 0;
   const loop = async () => {

@@ -210,10 +210,12 @@ export class Api {
     const { src, type, dst } = edges[0];
     const other = edges.findIndex((e) => e.type !== type || e.src.type !== src.type || e.dst.type !== dst.type);
     if (other >= 0) throw invalid(`edges[${other}]`, "must have the types of edges[0]; use getVertices to mix types");
+
     const ids = { srcIds: edges.map((e) => e.src.id), dstIds: edges.map((e) => e.dst.id) };
     const input = { type, srcType: src.type, dstType: dst.type, ...ids, ...options };
     const { exists, details } = await this.#read(graphRpc.hasEdges, input);
     if (!options?.includeDetails) return exists;
+
     let next = 0;
     return exists.map((found) => {
       if (!found) return undefined;
@@ -277,10 +279,12 @@ export class Api {
     const input = { vertices: batch, ...query };
     if (!query.viewer) input.viewerEdges = [];
     const page = await this.#read(graphRpc.getVertices, input);
+
     if (!query.viewer) {
       const none = { exists: batch.ids.map(() => false), details: [] };
       page.viewerEdges = (query.viewerEdges ?? []).map(() => none);
     }
+
     return batch.ids.map((_, i) => ({
       counts: page.counts.map(({ values }) => at(values, i)),
       metrics: page.metrics.map(({ values }) => at(values, i)),

@@ -84,6 +84,7 @@ export class Connection extends Pool {
     const request: Request & ReadFields = toMessage(method.requestType, input);
     if (!("consistency" in request)) tracker = undefined;
     const level = input.linearizable ? "LINEARIZABLE" : "READ_LEVEL_UNSPECIFIED";
+
     const call = this.begin("read", input, traceparent);
     try {
       for (let discarded = false; ;) {
@@ -91,6 +92,7 @@ export class Connection extends Pool {
         const token = tracker?.token ?? "";
         if (tracker || input.linearizable) request.consistency = { level, token };
         const encoded = encode(method.requestType, request);
+
         try {
           const response: Response & { token?: string } = merge
             ? merge(await this.#collect(call, method, encoded))
@@ -101,6 +103,7 @@ export class Connection extends Pool {
         } catch (error) {
           if (!(error instanceof LianaError)) throw error;
           if (isConclusive(error)) this.gate.answered();
+
           const unusableToken = error instanceof OldTimelineError || isBadToken(error);
           if (token && !discarded && unusableToken) {
             tracker?.discard(version);
@@ -141,6 +144,7 @@ export class Connection extends Pool {
     if (!("token" in request)) tracker = undefined;
     const keys = batch.keys(request);
     if (keys.length === 0) return [];
+
     const whole = new WriteState<Response>();
     const items = keys.map(() => new WriteState<Result>());
     const call = this.begin("write", input, traceparent);
@@ -151,6 +155,7 @@ export class Connection extends Pool {
         if (tracker) request.token = tracker.token || "."; // The server compacts its token only if the request has one.
         if (writer) writer.ageMillis = call.retries > 0 ? Math.ceil(performance.now() - call.start) : 0;
         const encoded = encode(method.requestType, request);
+
         let token: string | undefined;
         try {
           const node = this.pick(call, this.#routes.leader(request));
@@ -160,15 +165,18 @@ export class Connection extends Pool {
           );
           const results = batch.results(response);
           if (results.length !== items.length) throw malformed();
+
           if (results.some(isConclusive)) this.gate.answered();
           whole.record(response, true);
           results.forEach((result, i) => items[i]!.record(result, true));
           token = response.token;
+
           if (response.hint) this.#routes.learn(request, node, response.hint);
           else if ("hint" in response) this.#routes.forget(request, node);
         } catch (error) {
           if (!(error instanceof LianaError)) throw error;
           if (isConclusive(error)) this.gate.answered();
+
           if (tracker && !discarded && isBadToken(error)) {
             tracker.discard(version);
             discarded = true;
@@ -176,14 +184,17 @@ export class Connection extends Pool {
             if (writer && whole.unapplied) writer.sequence++;
             continue;
           }
+
           for (const state of [whole, ...items]) state.record(error, call.node !== undefined);
           if (error instanceof InversePendingError) token = error.metadata.token;
           if (call.node && canRetry(error)) this.#routes.forget(request, call.node);
         }
+
         if (tracker && token) {
           tracker.update(version, token);
           tracker.onWrite?.(tracker.token);
         }
+
         const cause = findRetry(items, keys);
         if (!cause || !(await this.awaitRetry(call, cause))) break;
       }
@@ -191,6 +202,7 @@ export class Connection extends Pool {
       if (writer) this.#writers.push(writer);
       this.finish(call);
     }
+
     const outcome = whole.result(call);
     if (outcome instanceof LianaError) throw outcome;
     const results = items.map((item) => item.result(call));
@@ -223,17 +235,20 @@ export class Connection extends Pool {
       for (;;) {
         if (request.resumeToken) request.start = "WATCH_START_UNSPECIFIED";
         const encoded = encode(method.requestType, request);
+
         try {
           for await (const message of this.pick(call).stream(call, method.path, encoded)) {
             const { changes, resumeToken } = decode(method, message);
             call.removeDeadline();
             if (resumeToken && resumeToken !== request.resumeToken) call.retries = 0;
             request.resumeToken = resumeToken || request.resumeToken;
+
             call.abandoned = 0;
             call.waitedTicks = -Infinity; // A slow consumer must not look like a silent node.
             yield { changes, resumeToken: request.resumeToken };
             call.waitedTicks = -Math.ceil((request.heartbeatMs || defaultHeartbeatMs) / tickMs);
           }
+
           if (request.untilCaughtUp) return;
           throw unavailable("the server ended the watch");
         } catch (error) {
@@ -260,12 +275,14 @@ export class Connection extends Pool {
   async #sendRead(call: Call<Node>, path: Path, request: Uint8Array): Promise<Uint8Array> {
     const node = this.pick(call);
     if (!this.hasSeveralNodes) return send(node, call, path, request);
+
     const start = performance.now();
     let timer: NodeJS.Timeout | undefined;
     let hedge: Call<Node> | undefined;
     try {
       const response = await new Promise<Uint8Array>((resolve, reject) => {
         node.send({ call, path, request, resolve, reject });
+
         const overtake = (response: Uint8Array) => {
           if (hedge?.ended) return;
           resolve(response);
@@ -276,6 +293,7 @@ export class Connection extends Pool {
           hedge = this.#sendHedge(node, call, path, request, overtake);
         }, this.#hedging.delayMs(path.text));
       });
+
       this.#hedging.observe(path.text, performance.now() - start);
       return response;
     } finally {

@@ -116,6 +116,7 @@ function convertValue(
   if (typeof message?.[key] === "bigint" && value !== null && isTimeField.has(field)) {
     return { path: "", problem: "a time must be a Date; toDate converts microseconds" };
   }
+
   if (typeof value === "string") {
     if (!value.isWellFormed()) return { path: "", problem: "the string has a lone surrogate, so it has no UTF-8 form" };
   } else if (typeof value === "number" || typeof value === "bigint") {

@@ -131,12 +131,14 @@ export class MultiplexedStream {
   #receive(records: Uint8Array): void {
     this.#peer.received();
     this.#silentTicks = 0;
+
     const view = new DataView(records.buffer, records.byteOffset, records.length);
     for (let at = 0, end = 0; at < records.length; at = end) {
       const start = at + headerBytes + (records[at + 9] ?? 0);
       if (start > records.length || (end = start + view.getUint32(at + 10, true)) > records.length) {
         return this.#break("a record is truncated");
       }
+
       const kind = records[at];
       const id = view.getUint32(at + 1, true);
       if (kind === Kind.Response) this.#take(id)?.resolve(records.subarray(start, end));
@@ -146,6 +148,7 @@ export class MultiplexedStream {
       else if (kind === Kind.End) this.#decline(this.#attempts.keys());
       else return this.#break("a record has an unknown kind");
     }
+
     this.#closeIfDrained();
   }
 

@@ -203,6 +203,7 @@ export class Node implements Member {
       rpc.cancel();
     };
     rpc.on("error", () => {}); // The error that follows a cancellation can arrive after the loop has ended.
+
     try {
       for await (const response of rpc) {
         if (interruption) break;
@@ -215,6 +216,7 @@ export class Node implements Member {
     } finally {
       rpc.cancel();
     }
+
     if (interruption) throw interruption;
   }
 

@@ -20,6 +20,7 @@ export function guardObserver(observer: CallObserver): CallObserver {
     if (!warned) process.emitWarning(`the observer of a Liana client failed: ${String(problem)}`);
     warned = true;
   };
+
   return (method) => {
     try {
       const observed = observer(method);
@@ -28,6 +29,7 @@ export function guardObserver(observer: CallObserver): CallObserver {
         warn("traceparent must be at most 128 printable ASCII characters");
         traceparent = undefined;
       }
+
       const end = (error?: Error) => {
         try {
           observed.end(error);

@@ -112,6 +112,7 @@ export class Pool {
     for (const name of Object.keys(options)) {
       if (!optionNames.includes(name)) throw invalid(name, `is not one of ${optionNames.join(", ")}`);
     }
+
     const { addresses, tls, apiKey, allowInsecureApiKey, timeoutMs, multiplexing } = options;
     const { maxWaitingCalls = 1000, observer } = options;
     if (!Number.isInteger(maxWaitingCalls) || maxWaitingCalls < 1) {
@@ -120,11 +121,13 @@ export class Pool {
     if (observer && typeof observer !== "function") throw invalid("observer", "must be a function");
     this.gate = new Gate(maxWaitingCalls);
     this.observer = observer && guardObserver(observer);
+
     if (!Array.isArray(addresses) || addresses.length === 0 || addresses.length > maxAddresses) {
       throw invalid("addresses", `must be an array of 1 to ${maxAddresses} host:port addresses`);
     }
     if (apiKey && /[^!-~]/.test(apiKey))
       throw invalid("apiKey", "must be printable ASCII without spaces or line breaks");
+
     this.#loopbackOnly = Boolean(apiKey) && !tls && !allowInsecureApiKey;
     this.#timeoutMs = checkTimeout(timeoutMs ?? 30_000);
     this.#targets = addresses.map((address: string, i) => {
@@ -136,6 +139,7 @@ export class Pool {
         throw invalid(`addresses[${i}]`, insecureKey);
       return { host, port, nodes: [], resolving: false, resolvedAt: -Infinity, problem: "resolving the name" };
     });
+
     const metadata = new Metadata();
     if (apiKey) metadata.set("authorization", `Bearer ${apiKey}`);
     const { ca, key, cert }: TlsOptions = typeof tls === "object" ? tls : {};
@@ -250,6 +254,7 @@ export class Pool {
       for (const node of nodes) node.endStream();
       return;
     }
+
     this.#ticks++;
     const busy = new Set<Node>();
     const overdue = new Set<Node>();
@@ -259,11 +264,13 @@ export class Pool {
       busy.add(call.node);
       if (call.waitedTicks >= probeAfterTicks) overdue.add(call.node);
     }
+
     this.#checkNodes(busy);
     for (const node of nodes) {
       node.checkProxy(overdue.has(node));
       if (node.probes.partlyDown) this.#abandonSlowAttempts(node);
     }
+
     const anyConnected = nodes.some((node) => node.connected);
     const anyHealthy = nodes.some((node) => node.is(Health.Serving) && node.silentTicks <= probeAfterTicks);
     this.gate.tick(anyConnected, anyHealthy);
@@ -275,6 +282,7 @@ export class Pool {
     const nodes = this.#nodes;
     const anyResponded = nodes.some((node) => node.responded);
     const anyServing = nodes.some((node) => node.health === Health.Serving && node.connected);
+
     let probeAll = false;
     for (const node of nodes) {
       if (!node.connected) node.health = Health.Down;
@@ -284,6 +292,7 @@ export class Pool {
       else if (anyResponded || node.silentTicks < downAfterTicks - probeAfterTicks) node.silentTicks++;
       node.responded = false;
       node.unhealthyTicks = node.health !== Health.Serving && anyServing ? node.unhealthyTicks + 1 : 0;
+
       if (node.replaceIfDead()) {
         this.#evict(node, "responds only on a new connection");
       } else if (node.silentTicks >= downAfterTicks) {
@@ -292,10 +301,12 @@ export class Pool {
       } else if (node.unhealthyTicks >= downAfterTicks) {
         this.#evict(node, "is not serving");
       }
+
       const inUse = node.health !== Health.Down || busy.has(node);
       if (inUse && node.silentTicks >= probeAfterTicks) probeAll = true;
       if (node.health !== Health.Serving) node.endStream();
     }
+
     for (const node of nodes) {
       const suspect = probeAll || node.health !== Health.Serving;
       const urgent = suspect && !node.reconnecting;

@@ -55,6 +55,7 @@ export class WriteState<Result> {
       this.#best = result;
       return;
     }
+
     if (this.error && storedReasons.includes(this.error.reason)) return; // The batch was repeated for other items.
     this.error = result;
     if (result instanceof InversePendingError) {

@@ -92,6 +92,7 @@ func (c *Coordinator) snapshot(
 		attemptStart := time.Now()
 		res, err := c.trySnapshot(ctx, backupID, validate)
 		elapsed := time.Since(attemptStart)
+
 		if errors.Is(err, errNoLeader) && ctx.Err() == nil { // The attempt paused no writes, so no cleanup is needed.
 			if time.Since(start)+elapsed > graph.LeaderTimeout {
 				return nil, fmt.Errorf("%w: %w", graph.ErrSnapshotUnavailable, err)
@@ -99,12 +100,14 @@ func (c *Coordinator) snapshot(
 			_ = wait.Sleep(ctx, snapshotRetryDelay)
 			continue
 		}
+
 		if elapsed > maxWritePause/4 {
 			attempt += slowAttemptWeight - 1
 		}
 		if err == nil {
 			return res, nil
 		}
+
 		canceled := ctx.Err() != nil
 		if canceled || attempt >= maxSnapshotAttempts || errors.Is(err, graph.ErrSnapshotUnavailable) {
 			c.retain(context.WithoutCancel(ctx), backupID, false)
@@ -113,6 +116,7 @@ func (c *Coordinator) snapshot(
 			}
 			return nil, fmt.Errorf("%w: %w", graph.ErrSnapshotUnavailable, err)
 		}
+
 		_ = wait.Sleep(ctx, max(snapshotRetryDelay, retryDelayFactor*elapsed))
 		start = time.Now()
 	}
@@ -123,6 +127,7 @@ func (c *Coordinator) trySnapshot(
 ) (*pb.BeginBackupResponse, error) {
 	mp := c.cluster.Map()
 	res := &pb.BeginBackupResponse{Backup: backupID, ClusterId: mp.ClusterID, Level: mp.Level}
+
 	leaders := map[string]bool{}
 	leaderOf := c.cluster.Leaders(ctx, mp)
 	for _, s := range mp.Shards {
@@ -134,14 +139,17 @@ func (c *Coordinator) trySnapshot(
 		res.Shards = append(res.Shards,
 			&pb.BackupShard{Id: s.ID, FirstSlot: uint32(s.First), LastSlot: uint32(s.Last), Node: node})
 	}
+
 	// Every leader must pause writes before the first snapshot is taken.
 	start := time.Now()
 	defer c.pauseWrites(context.WithoutCancel(ctx), leaders, backupID, 0)
 	if err := c.pauseWrites(ctx, leaders, backupID, maxWritePause); err != nil {
 		return nil, err
 	}
+
 	pausedCtx, cancel := context.WithTimeout(ctx, maxWritePause)
 	defer cancel()
+
 	states := make([]snapshot.Info, len(res.Shards))
 	errs := make([]error, len(res.Shards))
 	var wg sync.WaitGroup
@@ -158,6 +166,7 @@ func (c *Coordinator) trySnapshot(
 		})
 	}
 	wg.Wait()
+
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
@@ -165,6 +174,7 @@ func (c *Coordinator) trySnapshot(
 		return nil, fmt.Errorf("snapshotting all shards took %v, but writes can be paused for only %v",
 			elapsed, maxWritePause)
 	}
+
 	cut := map[uint32]snapshot.Info{}
 	for i, s := range res.Shards {
 		cut[s.Id] = states[i]
@@ -224,6 +234,7 @@ func (c *Coordinator) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest)
 	if err != nil {
 		return nil, err
 	}
+
 	var known backup.Digest
 	copy(known[:], req.GetKnownChecksum())
 	b, err := source.ReadSnapshot(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()},
@@ -231,6 +242,7 @@ func (c *Coordinator) ReadBackup(ctx context.Context, req *pb.ReadBackupRequest)
 	if err != nil {
 		return nil, err
 	}
+
 	return &pb.ReadBackupResponse{
 		Rows:     uint32(b.Rows),
 		Bytes:    uint32(b.Bytes),

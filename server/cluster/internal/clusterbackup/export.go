@@ -27,6 +27,7 @@ func (c *Coordinator) Export(
 	if err != nil {
 		return err
 	}
+
 	ctx, stop := context.WithCancel(ctx)
 	renewalDone := make(chan struct{})
 	go func() {
@@ -41,6 +42,7 @@ func (c *Coordinator) Export(
 		<-renewalDone
 		c.retain(context.WithoutCancel(ctx), state.GetBackup(), false)
 	}()
+
 	for _, s := range state.GetShards() {
 		if err := c.exportShard(ctx, state.GetBackup(), s, q, emit); err != nil {
 			return fmt.Errorf("shard %d: %w", s.GetId(), err)
@@ -57,6 +59,7 @@ func (c *Coordinator) exportShard(
 	if err != nil {
 		return err
 	}
+
 	for part := (snapshot.ExportPage{}); !part.Done; {
 		from := part.Next
 		for attempt := 1; ; attempt++ {
@@ -70,6 +73,7 @@ func (c *Coordinator) exportShard(
 		if err != nil {
 			return err
 		}
+
 		slots := s.GetLastSlot() + 1
 		if !part.Done {
 			slots = uint32(part.Next.Slot())

@@ -85,6 +85,7 @@ func restoreSpaceProblems(
 		node := &mp.Nodes[i]
 		share := shareOf(mp, node, slotBytes)
 		report := reports[node.ID]
+
 		switch {
 		case !share.hasVoter, report == nil && node.State == catalog.Leaving:
 		case report == nil:

@@ -91,6 +91,7 @@ func (k *Checker) Check(ctx context.Context, repair bool, progress func(check.Pr
 		}
 		defer k.repairing.Unlock()
 	}
+
 	var repaired check.Report
 	minFaults := uint64(math.MaxUint64)
 	for attempt := 1; ; attempt++ {
@@ -98,10 +99,12 @@ func (k *Checker) Check(ctx context.Context, repair bool, progress func(check.Pr
 		if err != nil {
 			return c.report, err
 		}
+
 		if c.report.Faults < minFaults && attempt > 1 {
 			attempt-- // Do not count a pass that made progress: repairing a long list can take many.
 		}
 		minFaults = min(minFaults, c.report.Faults)
+
 		if repair && c.report.Faults > 0 && attempt < maxPasses {
 			recheck, err := c.repair(ctx)
 			if err != nil {
@@ -113,6 +116,7 @@ func (k *Checker) Check(ctx context.Context, repair bool, progress func(check.Pr
 				continue
 			}
 		}
+
 		c.report.Repaired = repaired.Repaired[:min(len(repaired.Repaired), check.MaxFindings)]
 		c.report.RepairedFaults = repaired.RepairedFaults
 		return c.report, nil
@@ -192,6 +196,7 @@ func (c *pass) run(ctx context.Context, progress func(check.Progress)) error {
 	if err = cmp.Or(c.requireVoters(), err); err != nil {
 		return err
 	}
+
 	for _, step := range []func(context.Context) error{
 		func(ctx context.Context) error {
 			_ = c.findIncidents(ctx) // The remaining shards stay unverified, and the later steps report why.
@@ -217,12 +222,14 @@ func (c *pass) checkNodes(ctx context.Context, progress func(check.Progress)) er
 		if n.State == catalog.Removed || slices.Contains(c.unreachable, n.ID) {
 			continue
 		}
+
 		wg.Go(func() {
 			a, err := c.node(n.ID)
 			var r check.Report
 			if err == nil {
 				r, err = a.Check(ctx, progress)
 			}
+
 			switch {
 			case err == nil:
 				c.mergeReport(n.ID, r)
@@ -231,6 +238,7 @@ func (c *pass) checkNodes(ctx context.Context, progress func(check.Progress)) er
 			}
 		})
 	}
+
 	wg.Wait()
 	return errors.Join(errs...)
 }
@@ -238,6 +246,7 @@ func (c *pass) checkNodes(ctx context.Context, progress func(check.Progress)) er
 func (c *pass) mergeReport(node string, r check.Report) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.report.Lists += r.Lists
 	c.report.Edges += r.Edges
 	c.report.Counters += r.Counters
@@ -245,9 +254,11 @@ func (c *pass) mergeReport(node string, r check.Report) {
 		c.report.Skipped += skippedOnNode(r)
 		c.crossNodeEdges += r.CrossNode
 	}
+
 	for _, f := range r.Findings {
 		c.report.Faultf("node %s: %s", node, f)
 	}
+
 	r.Repairs.Lists = slices.DeleteFunc(r.Repairs.Lists, func(l graph.ListKey) bool {
 		return slices.Contains(c.learners[c.shardOf(l)], node) // A learner is rebuilt instead.
 	})
@@ -256,6 +267,7 @@ func (c *pass) mergeReport(node string, r check.Report) {
 		c.corrupt = append(c.corrupt, replicaLocation{id, node})
 		c.unreadable = true
 	}
+
 	c.report.Faults += r.Faults - uint64(len(r.Findings))
 }
 
@@ -321,9 +333,11 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) (compared []strin
 	if len(nodes) < 2 {
 		return slices.DeleteFunc(nodes, func(node string) bool { return !c.isVoter(id, node) }), nil
 	}
+
 	if err := c.shards.Checkpoint(ctx, id, c.seed|1); err != nil {
 		return nil, err
 	}
+
 	checksums := make([]check.Checksum, len(nodes))
 	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
@@ -331,6 +345,7 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) (compared []strin
 		wg.Go(func() { checksums[i], errs[i] = c.checksum(ctx, node, id) })
 	}
 	wg.Wait()
+
 	voters := c.voters(id)
 	votes := map[uint64]int{}
 	hashes := map[uint64]bool{}
@@ -353,11 +368,13 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) (compared []strin
 	if len(hashes) < 2 {
 		return compared, nil
 	}
+
 	c.disputed = c.disputed || !hasMajority
 	for i, node := range nodes {
 		if errs[i] != nil || 2*votes[checksums[i].Hash] > len(voters) {
 			continue
 		}
+
 		c.report.Faultf(
 			"shard %d: checksum mismatch at log index %d: the replica on node %s differs from other replicas",
 			id, checksums[i].Applied, node)

@@ -30,13 +30,16 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 				return false, fmt.Errorf("shard %d on node %s: %w", p.shard, p.node, err)
 			}
 		}
+
 		ctx, cancel := context.WithTimeout(ctx, rebuildTimeout)
 		defer cancel()
 		return true, c.waitForRebuild(ctx)
 	}
+
 	if c.topology(ctx).OutboxStuck {
 		return false, nil // Repairs are sent through shard outboxes, and one of them is stuck.
 	}
+
 	c.report.Repairs.Lists = c.listsToClear()
 	done, err := c.shards.Repair(ctx, &c.report)
 	if err != nil {
@@ -45,6 +48,7 @@ func (c *pass) repair(ctx context.Context) (recheck bool, err error) {
 	if done == 0 && c.report.Skipped == 0 {
 		return false, nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, repairDeliveryTimeout)
 	defer cancel()
 	return true, check.WaitForDeliveries(ctx, c.source(), c.shardIDs())
@@ -106,6 +110,7 @@ func (c *pass) replicasToRebuild() (out []replicaLocation) {
 	for _, p := range c.corrupt {
 		corrupt[p] = true
 	}
+
 	for _, p := range c.corrupt {
 		bad := 0
 		voters := c.voters(p.shard)
@@ -117,6 +122,7 @@ func (c *pass) replicasToRebuild() (out []replicaLocation) {
 		if bad > 0 && !slices.Contains(voters, p.node) {
 			continue
 		}
+
 		inMinority := 2*bad < len(voters)
 		sameNode := len(out) == 0 || out[0].node == p.node
 		if inMinority && sameNode && !slices.Contains(out, p) {

@@ -266,6 +266,7 @@ func (a *scrubAttempt) compareAcrossShards(ctx context.Context) error {
 	if err != nil || a.report.Faults > 0 {
 		return err
 	}
+
 	return a.compareSums(ctx, &a.progress.Derived, source.SumDerived, (*check.Comparison).CheckDerivedBuckets)
 }
 
@@ -308,6 +309,7 @@ func (a *scrubAttempt) compareSums(
 	if err := examine(a.comparison(progress.Seed), ctx, total.Suspects()); err != nil || a.report.Faults > 0 {
 		return err
 	}
+
 	return a.completeStep(ctx, func() {
 		*stored = &catalogv1.ScrubSums{Done: true}
 		a.progress.Skipped += a.report.Skipped - skipped

@@ -21,6 +21,7 @@ const latestValue = (s) => (s.silent ? "unknown" : formatNumber(s.values.at(-1) 
 function drawChart(figure) {
   const chart = JSON.parse(figure.querySelector("script").textContent);
   const plot = figure.querySelector(".plot");
+
   const axis = { stroke: color("faint"), grid: { stroke: color("line"), width: 1 }, ticks: { show: false }, font: "11px system-ui, sans-serif" };
   const lines = chart.series.map((s) => ({
     label: s.name, stroke: color("c" + s.color), width: 2,
@@ -28,6 +29,7 @@ function drawChart(figure) {
     points: { show: false, size: 4, fill: color("c" + s.color), filter: () => [...s.values.keys()].filter((i) => s.values[i] != null && s.values[i - 1] == null && s.values[i + 1] == null) },
     value: (_, v, __, i) => (i == null ? latestValue(s) : formatNumber(v)),
   }));
+
   const options = {
     width: plot.clientWidth, height: chartHeight, padding: [8, 16, 0, 0],
     cursor: { points: { size: 6 } },
@@ -39,6 +41,7 @@ function drawChart(figure) {
       { ...axis, values: (_, ticks) => ticks.map(formatNumber), size: 52, space: 24 },
     ],
   };
+
   plot.replaceChildren();
   const u = new uPlot(options, [chart.times, ...chart.series.map((s) => s.values)], plot);
   u.root.setAttribute("role", "img");
@@ -82,12 +85,14 @@ class HeatMap {
     const values = this.map[kind], steps = heatSteps(values);
     const rgb = color(kind === "reads" ? "c0" : "c1").match(/\w\w/g).map((x) => parseInt(x, 16));
     const opacity = (step) => 0.08 + 0.92 * ((step + 1) / steps.length) ** 2;
+
     canvas.parentNode.querySelector(".scale ol").replaceChildren(...steps.map((low, step) => {
       const item = document.createElement("li");
       item.textContent = low.toLocaleString("en", { notation: "compact" }) + (step === steps.length - 1 ? "+" : "");
       item.style.borderColor = `rgb(${rgb.join(" ")} / ${opacity(step)})`;
       return item;
     }));
+
     const image = new OffscreenCanvas(minutes, this.ranges);
     const pixels = new ImageData(minutes, this.ranges);
     values.forEach((n, i) => {
@@ -106,13 +111,16 @@ class HeatMap {
       const g = canvas.getContext("2d");
       g.scale(scale, scale);
       g.font = "11px system-ui, sans-serif";
+
       const box = this.plotArea(canvas);
       g.strokeStyle = color("line");
       g.strokeRect(box.x + 0.5, 0.5, box.width - 1, box.height - 1);
       g.imageSmoothingEnabled = false;
       g.drawImage(image, box.x, 0, box.width, box.height);
+
       this.drawAxes(g, box);
       this.drawNames(g, box, canvas.dataset.kind);
+
       if (this.cursor) {
         g.strokeStyle = color("text");
         g.strokeRect(box.x + (this.cursor.minute * box.width) / this.map.minutes - 1, (this.cursor.range * box.height) / this.ranges - 1,
@@ -144,21 +152,25 @@ class HeatMap {
   // label that would overlap another.
   drawNames(g, box, kind) {
     const lineHeight = 13, maxLabels = 6, x = box.x + box.width + 3, rows = [];
+
     const totals = new Map();
     for (const { name, slot, [kind]: n } of this.map.hot) {
       const key = slot + " " + name;
       totals.set(key, { name, slot, total: n + (totals.get(key)?.total ?? 0) });
     }
     const hot = [...totals.values()].sort((a, b) => b.total - a.total);
+
     g.fillStyle = color("text");
     g.textAlign = "left";
     g.textBaseline = "middle";
+
     for (const v of hot) {
       if (rows.length === maxLabels || v.total <= hot[0].total / 50) break;
       const exact = ((Math.floor(v.slot / this.map.slotsPerRange) + 0.5) * box.height) / this.ranges;
       const y = Math.max(lineHeight / 2, exact);
       if (rows.some((other) => Math.abs(other - y) < lineHeight)) continue;
       rows.push(y);
+
       let label = "◂ " + v.name;
       while (label.length > 3 && x + g.measureText(label).width > g.canvas.clientWidth) label = label.slice(0, -2) + "…";
       g.fillText(label, x, y);

@@ -26,6 +26,7 @@ func WithRemedy(err error, dir *datadir.Dir, last *catalog.Map) error {
 	if !errors.Is(err, kv.ErrCorruption) {
 		return err
 	}
+
 	const unusable = "the data of this node cannot be used any more: "
 	id := dir.Identity().NodeID
 	remedy := unusable + RestoreRemedy
@@ -41,6 +42,7 @@ func WithRemedy(err error, dir *datadir.Dir, last *catalog.Map) error {
 		remedy = fmt.Sprintf(
 			"no other replica is known: run `lianad recover log --data-dir %s` to see what can be recovered", path)
 	}
+
 	return fmt.Errorf("%w; %s (docs/recovery.md, \"Corrupt log or raft.db\")", err, remedy)
 }
 

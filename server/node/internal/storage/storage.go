@@ -46,6 +46,7 @@ func Open(dir *datadir.Dir, opts Options) (s *Stores, err error) {
 	if dir.IsInMemory() {
 		statePath, logPath, opts.FS = "state", "log", pebblekv.MemFS()
 	}
+
 	s.State, err = pebblekv.Open(statePath, pebblekv.Options{
 		Profile:       pebblekv.State,
 		Merger:        graph.Merger(),
@@ -64,6 +65,7 @@ func Open(dir *datadir.Dir, opts Options) (s *Stores, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("state store: %w", err)
 	}
+
 	s.Log, err = pebblekv.Open(logPath, pebblekv.Options{
 		Profile:       pebblekv.Log,
 		CacheBytes:    opts.Memory.Log.BlockCache,
@@ -75,6 +77,7 @@ func Open(dir *datadir.Dir, opts Options) (s *Stores, err error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("log store: %w", err), s.State.Close())
 	}
+
 	return s, nil
 }
 

@@ -180,11 +180,14 @@ class _BaseClient:
             sent, version = tracker.state
             # The server compacts the token of a write only if the request has one.
             holder.token = f"{own}.{sent}" if own and sent else own or sent or ("." if method.write else "")
+
             try:
                 response = yield from send(self._transport, method, request, call)
             except LianaError as error:
                 if token := error.response.token if isinstance(error, BatchError) else error.metadata.get("token"):
                     tracker.update(version, token)
+
+                # The call is repeated once without the session's token if that is unusable.
                 field = error.metadata.get("field")
                 damaged = isinstance(error, InvalidError) and field in ("token", "consistency.token")
                 if retried or not sent or not (damaged or (isinstance(error, OldTimelineError) and not method.write)):
@@ -192,6 +195,7 @@ class _BaseClient:
                 tracker.update(version, "")
                 retried = True
                 continue
+
             if token := response.end.token if method is rpc.Traverse else response.token:
                 tracker.update(version, token)
             return response
@@ -474,11 +478,13 @@ class _BaseClient:
         )
         request = pb.GetVerticesRequest.FromString(template)
         set_ids(request.vertices, ids, len(types) > 1)
+
         if viewer is not None:
             target = request.viewer
             target.type, target.id = split_vertex(viewer, "viewer")
             if edge_details:
                 request.edge_details = True
+
         for kind in counts:
             request.counts.append(to_list_kind(kind))
         if top_labels:
@@ -496,11 +502,13 @@ class _BaseClient:
             feed.outgoing[name] = page.counts[i].values[:]
         for i, name in enumerate(metrics):
             feed.metrics[name] = page.metrics[i].values[:]
+
         for i, name in enumerate(viewer_edges):
             column = absent_edges(len(ids)) if viewer is None else page.viewer_edges[i]
             feed.viewer_edges[name] = column.exists[:]
             if edge_details:
                 feed.edge_details[name] = viewer_details_of(column)
+
         if counts:
             for i, kind in enumerate(counts, len(incoming) + len(outgoing)):
                 feed.counts[kind] = page.counts[i].values[:]

@@ -63,6 +63,7 @@ class Multiplexer:
         self._timer_deadline = math.inf
         self._call: Any = None
         self._canceled = False
+
         node.multiplexer = self
         if node.partly_down_until:
             loop.call_later(READY_SECONDS, self._cancel_if_unused)
@@ -74,8 +75,10 @@ class Multiplexer:
         size = len(request)
         if not self.ready or size > MAX_REQUEST_BYTES or len(self._pending) >= MAX_CALLS or not 0 < micros < 1 << 32:
             return None
+
         if not self._unsent:
             self.loop.call_soon(self._flush_or_linger)
+
         self._last_id = call_id = self._last_id + 1  # The server ends a stream long before this overflows.
         if traceparent:
             self._unsent += (_HEADER.pack(_TRACE, call_id, 0, 0, len(traceparent)), traceparent.encode())
@@ -85,6 +88,7 @@ class Multiplexer:
         self._unsent_calls += 1
         if self._unsent_bytes >= FULL_FRAME_BYTES:
             self._flush()
+
         future = self.loop.create_future()
         self._pending[call_id] = (future, deadline)
         if deadline < self._timer_deadline:
@@ -159,6 +163,7 @@ class Multiplexer:
                 end = start + size
                 if end > len(records) or not _READY <= kind <= _END:
                     raise DecodeError("a record is truncated or has an unknown kind")
+
                 if kind == _READY:
                     self.ready = self._node.multiplexer is self
                 elif kind == _END:
@@ -173,6 +178,7 @@ class Multiplexer:
                         self._drain()  # The server would probably decline the next call too.
         except (DecodeError, struct.error) as error:
             self._finish(str(error))
+
         if self._linger:
             self.loop.call_soon(self._flush_or_linger)  # This runs after the callers that were just woken.
 

@@ -81,9 +81,11 @@ class Node(Member):
     def __init__(self, address: Address, tls: TLS | None, metadata: Metadata) -> None:
         target = ("ipv6:" if ":" in address.ip else "ipv4:") + _join(address.ip, address.port)
         options = (*_OPTIONS, ("grpc.default_authority", _join(address.host, address.port)))
+
         self.under_gevent = _gevent.active()
         if self.under_gevent:
             _gevent.threads.acquire()
+
         if tls is None:
             self.channel = grpc.insecure_channel(target, options)
         else:
@@ -91,6 +93,7 @@ class Node(Member):
             self.channel = grpc.secure_channel(
                 target, credentials, (*options, ("grpc.ssl_target_name_override", address.host))
             )
+
         self.address = address
         self.metadata = metadata
         self.calls: set[object] = set()  # the calls and streams in flight

@@ -29,10 +29,12 @@ def observe(observer: CallObserver, path: str, call: Call, steps: Generator[Any,
         context = traceparent = None
     if context is None:
         return (yield from steps)
+
     if isinstance(traceparent, str) and _TRACEPARENT.fullmatch(traceparent):
         call.traceparent = traceparent
     elif traceparent:
         _log.error("the call observer must yield None or a traceparent of at most 128 printable ASCII characters")
+
     try:
         result = yield from steps
     except GeneratorExit:  # The consumer has closed a watch, which is not a failure.

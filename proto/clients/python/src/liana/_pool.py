@@ -79,10 +79,12 @@ class Pool:
         if max_waiting_calls < 1:
             raise invalid("max_waiting_calls", f"got {max_waiting_calls}, but it must be at least 1")
         self._max_waiting_calls = max_waiting_calls
+
         texts = addrs.split(",") if isinstance(addrs, str) else addrs
         self._seeds = [_parse_address(text.strip(), i) for i, text in enumerate(texts)]
         if not self._seeds:
             raise invalid("addrs", "must contain at least one host:port address")
+
         if api_key and not re.fullmatch(r"[!-~]+", api_key):
             raise invalid("api_key", "must be printable ASCII without spaces or line breaks")
         if tls and (tls.cert is None) != (tls.key is None):
@@ -90,6 +92,7 @@ class Pool:
         self._loopback_only = bool(api_key) and tls is None and not allow_insecure
         if self._loopback_only and not all(s.host == "localhost" or _is_loopback(s.ip) for s in self._seeds):
             raise invalid("api_key", "refusing to send the key without TLS; set tls or allow_insecure_api_key")
+
         self._tls = tls
         self._metadata = (("authorization", "Bearer " + api_key),) if api_key else ()
         self._resolved = {seed: [seed] if seed.ip else [] for seed in self._seeds}
@@ -97,6 +100,7 @@ class Pool:
         self._nodes: list[Node] = []  # It is replaced instead of modified, so reading it needs no lock.
         self.closed = False
         self._reset()
+
         with _registry.lock:
             _registry.pools.add(self)
 
@@ -127,6 +131,7 @@ class Pool:
         if self._pid != os.getpid():
             self._reset()
         self._active = True
+
         nodes = self._nodes
         if not nodes or not self._monitoring:
             with self._lock:
@@ -137,6 +142,7 @@ class Pool:
                     return LianaError(message, code=Code.FAILED_PRECONDITION)
                 if _gevent.blocked_by_grpc():
                     return LianaError(_gevent.REMEDY, code=Code.FAILED_PRECONDITION)
+
                 self._connect()
                 if not self._monitoring:
                     self._monitor_id = monitor_id = object()
@@ -144,6 +150,7 @@ class Pool:
                     self._monitoring = True
                 if not (nodes := self._nodes):
                     return unavailable(f"no node has an address: {self._resolve_error}", sent=False)
+
         leader = self.routes.leader(request) if write else None
         return self.balancer.pick(nodes, write, exclude, time.monotonic(), leader)
 
@@ -237,14 +244,17 @@ class Pool:
                 node.heard, node.silent_ticks, responding = False, 0, True
             elif not node.up and not node.calls:
                 node.silent_ticks = 0  # No call depends on this node, so it may take its time to connect.
+
         old = self._nodes
         self._nodes = [self._check(node, responding) for node in old]
         for node in old:
             if node not in self._nodes:
                 node.close()
         self._connect()
+
         usable = [node for node in self._nodes if not node.down and node.silent_ticks < UNREACHABLE_TICKS]
         self.gate.tick(disconnected=bool(self._nodes) and not usable)
+
         probe_all = any(node.silent_ticks >= PROBE_AFTER_TICKS for node in self._nodes)
         for node in self._nodes:
             node.check_streams()

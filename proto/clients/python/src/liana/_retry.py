@@ -134,15 +134,18 @@ def read(transport: Transport, method: rpc.Method[Any, Any], request: Any, call:
         if gate.stalled:
             yield from _admit(transport, call)
         gate.pending.add(call)
+
         while True:
             if method is rpc.Traverse:
                 result = yield from _read_all(transport, method.path, encoded, call)
             elif (result := (yield transport.send(method, encoded, call))) is None:
                 result = yield transport.send(method, encoded, call, multiplex=False)
+
             response = _decode(method.response, result)
             if not isinstance(response, LianaError):
                 gate.answer()
                 return response
+
             error = _check_abandoned(call, response)
             if conclusive(error):
                 gate.answer()
@@ -290,6 +293,7 @@ def write(transport: Transport, method: rpc.Method[Any, Any], request: Any, call
         if gate.stalled:
             yield from _admit(transport, call)
         gate.pending.add(call)
+
         has_request_id = method.has_request_id and request.request_id
         if not has_request_id and not request.HasField("writer"):
             try:
@@ -298,6 +302,7 @@ def write(transport: Transport, method: rpc.Method[Any, Any], request: Any, call
                 writer = pb.WriterCall(id_high=secrets.randbits(64), id_low=secrets.randbits(64))
             writer.sequence += 1
             request.writer.CopyFrom(writer)
+
         return (yield from _write(transport, method, request, call))
     finally:
         gate.pending.discard(call)
@@ -326,27 +331,32 @@ def _write(transport: Transport, method: rpc.Method[Any, Any], request: Any, cal
     initial_age = writer.age_millis if writer else 0
     batch = _Batch(request) if method is rpc.MutateEdges or method is rpc.IncrByBatch else None
     call.request = request
+
     while True:
         encoded = request.SerializeToString()
         result = yield transport.send(method, encoded, call)
         if result is None:
             result = yield transport.send(method, encoded, call, multiplex=False)
         result = _check_abandoned(call, _decode(method.response, result))
+
         if method.has_hint:
             _follow_hint(transport, call, result)
         if batch:
             state.record(batch.record(result))
         else:
             state.record(result if isinstance(result, LianaError) else None)
+
         cause = batch.retry_cause() if batch else state.retry_cause()
         if cause is None:
             if not isinstance(result, LianaError) or conclusive(result):
                 transport.pool.gate.answer()
             break
+
         if not (yield from _wait_for_retry(transport, call, cause, min(call.deadline, start + MAX_RETRY_SECONDS))):
             break
         if writer:
             writer.age_millis = min(initial_age + int((time.monotonic() - start) * 1000), (1 << 32) - 1)
+
     if error := state.error():
         raise error
     return batch.result() if batch else result
@@ -362,22 +372,26 @@ def watch(transport: Transport, request: pb.WatchRequest, call: Call) -> Steps[N
                 while (result := (yield transport.read(stream))) is not None:
                     if isinstance(result := _decode(pb.WatchResponse, result), LianaError):
                         break
+
                     if result.resume_token and result.resume_token != request.resume_token:
                         request.resume_token, retries = result.resume_token, 0
                         request.ClearField("start")
                         request.ClearField("complete_after")
                     result.resume_token, deadline = request.resume_token, float("inf")
+
                     stream.patience = request.heartbeat_ms / 1000 + HEARTBEAT_GRACE_SECONDS
                     call.abandoned = 0
                     yield Emit((change_batch_of(result),))
             finally:
                 call.abandoned += stream.abandoned
                 stream.close()
+
         if result is None and request.until_caught_up:
             return
         error = result if isinstance(result, LianaError) else unavailable("the server ended the watch")
         resumable = temporary(error) or error.reason == "SLOW_WATCHER"
         if not resumable or (delay := backoff(error, retries, deadline)) is None:
             raise error
+
         yield transport.sleep(delay)
         retries += 1

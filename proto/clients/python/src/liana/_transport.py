@@ -116,15 +116,18 @@ class Transport:
         node = self.pool.pick(method.write, call.node, call.request)
         if isinstance(node, LianaError):
             return node
+
         retry = call.node is not None
         call.node = node
         deadline, trace = call.deadline, call.traceparent
         if node.partly_down_until:
             deadline = call.limit_attempt()
+
         if self.pool.gate.stalled:  # Each thread that waits in gRPC wakes up five times per second.
             return _call_with_future(node, method.path, request, deadline, trace)
         if method.write or retry or not self.pool.has_several_nodes():
             return _call(node, method.path, request, deadline, trace)
+
         start = time.monotonic()
         result = self._read_hedged(node, method.path, request, deadline, trace)
         if isinstance(result, bytes):
@@ -232,15 +235,18 @@ class AsyncTransport(Transport):
             failed = loop.create_future()
             failed.set_result(node)
             return failed
+
         call.node = node
         deadline, trace = call.deadline, call.traceparent
         if node.partly_down_until:
             deadline = call.limit_attempt()
+
         future = None
         if multiplex and self._multiplex:
             future = self._send_multiplexed(loop, node, method.encoded_path, request, deadline, trace)
         if future is None:
             future = self._send_unary(loop, node, method.path, request, deadline, trace)
+
         if not method.write and self.pool.has_several_nodes() and not self.pool.gate.stalled:
             self._hedge_if_slow(future, node, method.path, request, deadline, trace)
         return future

@@ -39,6 +39,8 @@ final class Batch {
         if (results.size() != items.size()) {
             return false;
         }
+
+        // An item that was already applied keeps its earlier result.
         Message.Builder next = response.toBuilder();
         for (int i = 0; i < items.size(); i++) {
             if (items.get(i).stage != Stage.APPLIED) {
@@ -52,6 +54,7 @@ final class Batch {
         if (merged instanceof MutateEdgesResponse old) {
             ((MutateEdgesResponse.Builder) next).putAllPreviousLabels(old.getPreviousLabelsMap());
         }
+
         merged = next.build();
         return true;
     }
@@ -87,6 +90,7 @@ final class Batch {
         if (merged == null) {
             return null;
         }
+
         Message.Builder response = merged instanceof MutateEdgesResponse r ? r.toBuilder().clearErrors()
                 : merged.toBuilder();
         for (int i = 0; i < items.size(); i++) {
@@ -94,6 +98,7 @@ final class Batch {
             if (stage == Stage.APPLIED) {
                 continue;
             }
+
             LianaException e = items.get(i).error();
             String reason = !e.reason().isEmpty() ? e.reason() : e.code() == Code.CANCELLED ? "CANCELED"
                     : e.code() == Code.DEADLINE_EXCEEDED ? "DEADLINE_EXCEEDED" : "UNREACHABLE";
@@ -109,6 +114,7 @@ final class Batch {
                         .setResetAt(e.number("reset_at"));
             }
         }
+
         return response.build();
     }
 

@@ -130,16 +130,19 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
             expire();
             return;
         }
+
         Node leader = rpc.hint() == null ? null : cluster.routes.leader(original);
         Node node = cluster.pick(this, !rpc.write(), leader, failedNode);
         if (node == null) {
             return;
         }
+
         if (writer != null) {
             long age = Integer.toUnsignedLong(writer.getAgeMillis()) + (System.nanoTime() - start) / 1_000_000;
             var aged = writer.toBuilder().setAgeMillis((int) Math.min(age, 0xffffffffL)).build();
             request = request.toBuilder().setField(rpc.writer(), aged).build();
         }
+
         current = new Attempt(this, node);
         if (rpc.hedged() && cluster.hasSeveralNodes()) {
             hedgeTimer = cluster.loop.schedule(this::sendHedge, cluster.hedging.delayNanos(rpc), NANOSECONDS);
@@ -152,15 +155,18 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         if (current == null) {
             return;
         }
+
         current.ticks++;
         boolean stuck = current.node.reportWait(current.ticks, abandonedAttempts);
         if (!stuck) {
             return;
         }
+
         abandonedAttempts++;
         failedNode = current.node;
         forgetRoute(failedNode);
         endAttempt();
+
         if (!record(LianaException.of(Code.UNAVAILABLE, "a node behind the proxy did not respond"), true)) {
             finish();
         } else if (cluster.gate.stalled()) {
@@ -204,6 +210,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
             onFailure(attempt, LianaException.of(Code.INTERNAL, "the response has the wrong number of results"));
             return;
         }
+
         if (attempt == hedge) {
             cluster.avoid(current.node);
         }
@@ -211,15 +218,18 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
             cluster.hedging.observe(rpc, System.nanoTime() - current.start);
         }
         endAttempt();
+
         if (rpc.hint() != null && received.hasField(rpc.hint())) {
             cluster.routes.learn(original, attempt.node, (WriteHint) received.getField(rpc.hint()));
         } else {
             forgetRoute(attempt.node);
         }
+
         if (sentToken != null) {
             recordToken(received instanceof TraverseResponse r ? r.getEnd().getToken()
                     : (String) received.getField(rpc.responseToken()));
         }
+
         LianaException cause = batch == null ? null : batch.retryCause();
         if (cause == null) {
             response = received;
@@ -227,6 +237,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
             cluster.gate.open();
             return;
         }
+
         if (received.getField(rpc.responseToken()) instanceof String token && !token.isEmpty()) {
             request = withToken(token); // The next token then also covers this attempt.
         }
@@ -237,8 +248,10 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         if (attempt == hedge) {
             return; // The first request may still succeed.
         }
+
         failedNode = attempt.node;
         endAttempt();
+
         boolean retryable = record(e, true);
         if (retryable) {
             forgetRoute(failedNode);
@@ -248,9 +261,11 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         } else if (!e.temporary() && e.code() != Code.DEADLINE_EXCEEDED) {
             cluster.gate.open();
         }
+
         if (sentToken != null && e instanceof LianaException.InversePending) {
             recordToken(e.metadata().getOrDefault("token", ""));
         }
+
         if (rejectsSession(e)) {
             tokens.discard(sentToken.version());
             sentToken = new Tokens.Token(0, "");
@@ -342,10 +357,12 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         if (retryTimer != null) {
             retryTimer.cancel(false);
         }
+
         if (handoff != null) {
             handoff.complete(null);
             return;
         }
+
         cluster.callback(() -> {
             try {
                 complete(observedResult());

@@ -93,6 +93,7 @@ final class Cluster {
         if (config.addresses.isEmpty() || config.addresses.size() > MAX_NODES) {
             throw new IllegalArgumentException("addresses: must have 1 to " + MAX_NODES + " host:port elements");
         }
+
         boolean loopbackOnly = !config.apiKey.isEmpty() && config.tls == null && !config.allowInsecureApiKey;
         endpoints = Protos.list(config.addresses.size(), i -> new Endpoint(i, config.addresses.get(i), loopbackOnly));
         credentials = config.tls != null ? config.tls : InsecureChannelCredentials.create();
@@ -100,11 +101,13 @@ final class Cluster {
         observer = config.observer;
         multiplexing = config.multiplexing;
         callbacks = config.callbackExecutor != null ? config.callbackExecutor : ownPool;
+
         for (Endpoint endpoint : endpoints) {
             // This reports an unusable certificate or host name to the caller instead of the I/O thread.
             NettyChannelBuilder.forAddress(new InetSocketAddress(endpoint.port), credentials)
                     .overrideAuthority(endpoint.address);
         }
+
         loop = new NioEventLoopGroup(1, new DefaultThreadFactory("liana-io", true)).next();
         gate = new Gate(loop, config.maxWaitingCalls, this::disconnected);
         loop.execute(() -> endpoints.forEach(this::resolve));
@@ -395,6 +398,7 @@ final class Cluster {
         if (closed) {
             return;
         }
+
         var added = new LinkedHashSet<>(ips);
         for (Node node : List.copyOf(endpoint.nodes)) {
             if (!added.remove(node.address.getAddress())) {
@@ -403,6 +407,7 @@ final class Cluster {
                 nodes.remove(node);
             }
         }
+
         for (InetAddress ip : added) {
             var node = new Node(this, new InetSocketAddress(ip, endpoint.port), endpoint.address);
             endpoint.nodes.add(node);
@@ -415,9 +420,11 @@ final class Cluster {
         if (closed) {
             return;
         }
+
         ticks++;
         lastBusyTick = tasks.isEmpty() ? lastBusyTick : ticks;
         boolean busy = ticks - lastBusyTick < IDLE_AFTER_TICKS;
+
         boolean responding = nodes.stream().anyMatch(n -> n.received || n.responded);
         boolean anyServing = nodes.stream().anyMatch(n -> n.state == State.SERVING);
         boolean anySilent = false;
@@ -434,18 +441,22 @@ final class Cluster {
             } else {
                 n.openWitness();
             }
+
             if (n.silentTicks >= RESET_AFTER_TICKS) {
                 n.reset("the node stopped responding");
             }
             anySilent |= n.silentTicks >= PROBE_AFTER_TICKS;
             n.received = n.responded = false;
         }
+
         boolean newSecond = ticks % TICKS_PER_SECOND == 0;
         for (Node n : nodes) {
             n.tick(anySilent || busy && newSecond);
         }
+
         gate.tick();
         List.copyOf(tasks).forEach(Task::tick);
+
         for (Endpoint e : endpoints) {
             if (!e.literal && newSecond && (ticks % RESOLVE_TICKS == 0 || e.nodes.isEmpty()
                     || e.nodes.stream().anyMatch(n -> n.state == State.UNREACHABLE))) {

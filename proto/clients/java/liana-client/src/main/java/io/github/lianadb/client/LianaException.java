@@ -182,10 +182,12 @@ public class LianaException extends RuntimeException {
         if (proto.getDetailsCount() > 0) {
             return of(proto);
         }
+
         String text = status.getDescription() == null ? status.getCode().toString() : status.getDescription();
         if (text.startsWith("grpc: received message larger than max")) {
             return invalid("request", "is too large; send fewer items or shorter values: " + text);
         }
+
         // gRPC reports a broken connection or a reset stream with any of these codes.
         Code code = switch (status.getCode()) {
             case UNKNOWN, INTERNAL, CANCELLED -> Code.UNAVAILABLE;
@@ -211,6 +213,7 @@ public class LianaException extends RuntimeException {
         } catch (InvalidProtocolBufferException e) {
             return of(Code.INTERNAL, "cannot decode the details of the error: " + status.getMessage());
         }
+
         Code code = Code.valueOf(Status.fromCodeValue(status.getCode()).getCode().name());
         Map<String, String> metadata = Map.copyOf(info.getMetadataMap());
         return of(new Details(code, info.getReason(), status.getMessage(), metadata, retryAfter));

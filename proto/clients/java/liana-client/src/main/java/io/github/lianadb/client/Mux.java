@@ -66,6 +66,7 @@ final class Mux extends ClientCall.Listener<CallFrame> {
         if (!ready || draining || size > MAX_REQUEST_BYTES || inFlight.size() >= MAX_CALLS || !stream.isReady()) {
             return false;
         }
+
         Integer id = ++lastId;
         makeRoom();
         String traceparent = call.observation.traceparent();
@@ -73,6 +74,7 @@ final class Mux extends ClientCall.Listener<CallFrame> {
             header(TRACE, id, 0, 0, traceparent.length());
             frame.put(traceparent.getBytes(StandardCharsets.US_ASCII));
         }
+
         header(CALL, id, (int) Math.max(1, call.remainingNanos() / 1000), call.rpc.path().length, size);
         frame.put(call.rpc.path());
         try {
@@ -81,6 +83,7 @@ final class Mux extends ClientCall.Listener<CallFrame> {
             throw new AssertionError("a message exceeded its serialized size", e);
         }
         frame.position(frame.position() + size);
+
         inFlight.put(id, attempt);
         attempt.onCancel = () -> {
             inFlight.remove(id);
@@ -142,6 +145,7 @@ final class Mux extends ClientCall.Listener<CallFrame> {
     public void onMessage(CallFrame message) {
         node.received = true;
         silentTicks = 0;
+
         var records = ByteBuffer.wrap(message.getRecords().toByteArray()).order(ByteOrder.LITTLE_ENDIAN);
         // If this method throws because a record is malformed, gRPC cancels the stream and calls onClose.
         for (int at = 0; at < records.limit(); ) {
@@ -156,6 +160,7 @@ final class Mux extends ClientCall.Listener<CallFrame> {
             }
             at = start + size;
         }
+
         if (draining) {
             flush();
         }

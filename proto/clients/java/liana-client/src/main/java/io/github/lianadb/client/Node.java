@@ -235,6 +235,7 @@ final class Node extends Balancer.Member {
             mux.drain();
             mux = null;
         }
+
         probeTicks++;
         detectPartialFailure();
         if (mux != null) {
@@ -243,6 +244,7 @@ final class Node extends Balancer.Member {
         if (witness != null) {
             witness.ticks++;
         }
+
         if (state == State.UNREACHABLE && !probes.isEmpty() && probes.get(0).ticks >= CONNECT_TICKS) {
             reset("the node did not respond to a new connection");
         } else if (checkDue || state != State.SERVING && (failedProbes < 8 || probeTicks >= 4)) {
@@ -337,6 +339,7 @@ final class Node extends Balancer.Member {
             if (position < 0 || overtaken) {
                 return;
             }
+
             checkedAt = System.nanoTime();
             LianaException e = status.isOk() ? null : LianaException.of(status, trailers);
             if (unreachable(e)) {
@@ -346,6 +349,7 @@ final class Node extends Balancer.Member {
                 channel.resetConnectBackoff(); // gRPC would wait for up to two minutes before it reconnects.
                 return;
             }
+
             probes.subList(0, position).forEach(Probe::overtake);
             // A proxy may reject health checks. Its response still shows that calls can get a specific error.
             state = serving || e != null && !e.temporary() ? State.SERVING : State.NOT_SERVING;

@@ -107,6 +107,7 @@ final class Protos {
         if (edges.isEmpty()) {
             throw LianaException.invalid("edges", "must have at least 1 element");
         }
+
         Edge first = edges.get(0);
         for (Edge edge : edges) {
             if (!edge.type().equals(first.type()) || !edge.src().type().equals(first.src().type())
@@ -114,6 +115,7 @@ final class Protos {
                 throw LianaException.invalid("edges", "must have the same edge and vertex types; make a call for each");
             }
         }
+
         boolean oneSource = edges.stream().allMatch(edge -> edge.src().equals(first.src()));
         var sources = batch(oneSource ? List.of(first.src()) : map(edges, Edge::src));
         var destinations = batch(map(edges, Edge::dst));

@@ -154,6 +154,7 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
         if (ended) {
             return;
         }
+
         LianaException e = status.isOk() ? null : LianaException.of(status, trailers);
         if (e == null && !request.getUntilCaughtUp()) { // A proxy can end a stream without an error.
             e = LianaException.of(Code.UNAVAILABLE, "the server ended the watch");
@@ -162,6 +163,7 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
             end(e);
             return;
         }
+
         lastError = e;
         node.probe();
         if (waiter != null) {
@@ -185,12 +187,14 @@ final class Watcher extends ClientCall.Listener<WatchResponse> implements Task {
                 stream.cancel("the watch has ended", null);
             }
         }
+
         if (!ended && observation.call() != null) {
             // Closing a watch is the normal way to end it.
             boolean failed = cause != null && cause.code() != Code.CANCELLED;
             cluster.callback(() -> observation.end(failed ? cause : null));
         }
         ended = true;
+
         if (waiter != null && cause != null) {
             waiter.completeExceptionally(cause);
         } else if (waiter != null) {

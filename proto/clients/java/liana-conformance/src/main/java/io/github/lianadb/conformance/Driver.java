@@ -60,6 +60,7 @@ public final class Driver {
         var threads = Executors.newCachedThreadPool();
         var pending = new Phaser(1);
         var in = new BufferedReader(new InputStreamReader(System.in, UTF_8));
+
         try {
             for (String line; (line = in.readLine()) != null; ) {
                 Request r = gson.fromJson(line, Request.class);
@@ -70,6 +71,7 @@ public final class Driver {
                     CompletableFuture.runAsync(() -> respond(r), threads).thenRun(pending::arriveAndDeregister);
                 }
             }
+
             pending.arriveAndAwaitAdvance();
         } finally {
             clients.values().forEach(LianaClient::close);
@@ -255,6 +257,7 @@ public final class Driver {
     private void watch(Request r) {
         WatchQuery all = r.fromOldest ? WatchQuery.fromOldest() : WatchQuery.fromNow();
         WatchQuery query = r.type.isEmpty() ? all : all.withEdgeTypes(r.type);
+
         var started = new AtomicBoolean();
         Consumer<ChangeBatch> handler = batch -> {
             if (!started.getAndSet(true)) {
@@ -266,10 +269,12 @@ public final class Driver {
                         "kind", change.kind().name(), "src", edge.src().toString(), "dst", edge.dst().toString())));
             }
         };
+
         if (async) {
             client(r).async().watch(query, handler).join();
             return;
         }
+
         try (Watch watch = client(r).watch(query)) {
             watch.forEach(handler);
         }

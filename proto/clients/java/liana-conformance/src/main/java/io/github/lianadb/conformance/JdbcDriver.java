@@ -108,6 +108,7 @@ final class JdbcDriver {
             for (int i = 0; i < parameters.length; i++) {
                 statement.setObject(i + 1, parameters[i] == 1 ? viewer : notes);
             }
+
             try (ResultSet rows = statement.executeQuery()) {
                 while (rows.next()) {
                     long note = rows.getLong(1);
@@ -123,6 +124,7 @@ final class JdbcDriver {
                 }
             }
         }
+
         return page;
     }
 
@@ -136,6 +138,7 @@ final class JdbcDriver {
             }
             return calls;
         };
+
         ExecutorService threads = Executors.newFixedThreadPool(request.callers);
         try {
             long calls = 0;

@@ -24,6 +24,7 @@ final class Load {
         int total = Math.toIntExact(rate * millis / 1000);
         var failures = new LongAdder();
         var ended = new Semaphore(0);
+
         long start = System.nanoTime();
         for (int i = 0; i < total; i++) {
             LockSupport.parkNanos(start + i * 1_000_000_000L / rate - System.nanoTime());
@@ -35,6 +36,7 @@ final class Load {
                 return null;
             });
         }
+
         ended.acquireUninterruptibly(total);
         threads.shutdown();
         return Map.of("calls", total - failures.sum(), "failures", failures.sum());

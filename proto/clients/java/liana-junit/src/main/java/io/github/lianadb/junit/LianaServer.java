@@ -101,12 +101,14 @@ public final class LianaServer implements AutoCloseable {
 
     private void start(String executable, String schema) throws IOException, InterruptedException {
         Runtime.getRuntime().addShutdownHook(shutdownHook);
+
         Files.writeString(directory.resolve("liana.yaml"), CONFIG);
         var command = new ArrayList<>(List.of(executable, "start", "--config", "liana.yaml"));
         if (schema != null) {
             Files.writeString(directory.resolve("schema.yaml"), schema);
             command.addAll(List.of("--schema", "schema.yaml"));
         }
+
         Path log = directory.resolve("lianad.log");
         try {
             process = new ProcessBuilder(command).directory(directory.toFile()).redirectErrorStream(true)
@@ -115,6 +117,7 @@ public final class LianaServer implements AutoCloseable {
             throw new IOException("cannot run " + executable + "; build it with \"make build\", and then set LIANAD"
                     + " to its path or add it to the PATH", e);
         }
+
         long start = System.nanoTime();
         while (!(status = READY.matcher(Files.readString(log))).find()) {
             if (process.waitFor(10, TimeUnit.MILLISECONDS) || System.nanoTime() - start > START_TIMEOUT.toNanos()) {

@@ -40,6 +40,7 @@ final class JavaxSessionFilter implements Filter {
             request.setAttribute(RequestSession.ATTRIBUTE, state);
             response = wrapper;
         }
+
         Session previous = LianaSessions.swap(state.session);
         try {
             chain.doFilter(request, response);
