@@ -64,8 +64,12 @@ func (f *SingleFlight) Load(ctx context.Context, reqs []Request, got []Entry) er
 func (f *SingleFlight) load(ctx context.Context, reqs []Request, got []Entry, remaining []int, shared []bool) error {
 	for range maxJoinAttempts {
 		var err error
-		if remaining, err = f.loadOrJoin(ctx, reqs, got, remaining, shared); err != nil || len(remaining) == 0 {
+		remaining, err = f.loadOrJoin(ctx, reqs, got, remaining, shared)
+		if err != nil {
 			return err
+		}
+		if len(remaining) == 0 {
+			return nil
 		}
 		shared = nil // Every request that is left to retry may share a load.
 	}

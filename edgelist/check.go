@@ -43,7 +43,8 @@ func Check(src Source, pages func() ([]PageID, error)) (Stats, error) {
 	}
 
 	c := checker{list: l, used: make(map[PageID]bool)}
-	c.stats.Count, c.stats.Version = l.Count(), l.Version()
+	c.stats.Count = l.Count()
+	c.stats.Version = l.Version()
 	if err := c.checkPage(PageID{}, l.head); err != nil {
 		return c.stats, err
 	}

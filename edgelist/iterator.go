@@ -310,8 +310,11 @@ func (it *Iterator) peek() error {
 	it.hasNext = false
 	for !it.hasNext {
 		ok, err := it.nextRow(&it.next)
-		if err != nil || !ok || it.isPastEnd(&it.next) {
+		if err != nil {
 			return err
+		}
+		if !ok || it.isPastEnd(&it.next) {
+			return nil
 		}
 
 		if it.list.hasInTail(it.next.id) {

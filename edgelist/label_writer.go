@@ -62,7 +62,8 @@ func (w *Writer) modifyLabel(label []byte, modify func() (bool, error)) error {
 	if list.head.tree != nil {
 		list.head.tree.nextPage = t.nextPage
 	}
-	e.count, e.head = list.Count(), list.head.canonical()
+	e.count = list.Count()
+	e.head = list.head.canonical()
 
 	directory := w.directory()
 	err = w.within(directory, func() error { return w.writeLabelEntry(e) })

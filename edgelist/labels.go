@@ -99,8 +99,11 @@ func (l *List) findLabel(label []byte) (labelEntry, error) {
 	it := l.directory().Iter(Query{From: &Key{ID: first}, includeFrom: true})
 	for it.Next() && sameHash(it.edge.Neighbor, first) {
 		e, err := parseLabelEntry(it.edge)
-		if err != nil || string(e.label) == string(label) {
+		if err != nil {
 			return e, err
+		}
+		if string(e.label) == string(label) {
+			return e, nil
 		}
 		if e.key == absent.key {
 			absent.key++

@@ -87,8 +87,11 @@ func DecodeCount(head []byte) (uint64, error) {
 // appends nothing. It does not retain head.
 func DecodeNeighbors(dst []uint64, head []byte) (_ []uint64, isTree bool, err error) {
 	var p Page
-	if err := p.decode(head); err != nil || p.kind == kindTree {
-		return dst, err == nil, err
+	if err := p.decode(head); err != nil {
+		return dst, false, err
+	}
+	if p.kind == kindTree {
+		return dst, true, nil
 	}
 	if p.kind != kindPacked {
 		return dst, false, corruptf("head page has invalid kind %d", p.kind)

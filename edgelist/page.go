@@ -102,7 +102,8 @@ func (p *Page) decodeBody(r *reader, first byte) (err error) {
 	if p.block, err = r.readBlock(p.kind.columns(), p.kind.keyColumns(), first&flagProps != 0); err != nil {
 		return err
 	}
-	p.live, p.propBytes = p.block.n, p.block.propsLen()
+	p.live = p.block.n
+	p.propBytes = p.block.propsLen()
 
 	if p.kind == kindTree {
 		p.tree = new(treeHead)

@@ -37,8 +37,11 @@ func (w *Writer) putInTail(at location, r row) error {
 	if len(r.props) > MaxTailProps {
 		w.head.drop(at, Key{ID: r.id})
 		inserted, err := w.treeInsert(r)
-		if err != nil || inserted {
+		if err != nil {
 			return err
+		}
+		if inserted {
+			return nil
 		}
 		return w.mergeDuplicate(r)
 	}

@@ -7,8 +7,12 @@ import (
 
 // treeInsert adds r to the list's by-ID and by-time B+ trees, unless the list already has an edge to r.id.
 func (w *Writer) treeInsert(r row) (bool, error) {
-	if inserted, err := w.idInsert(r); err != nil || !inserted {
+	inserted, err := w.idInsert(r)
+	if err != nil {
 		return false, err
+	}
+	if !inserted {
+		return false, nil
 	}
 
 	if err := w.timeInsert(r); err != nil {
@@ -106,8 +110,11 @@ func (w *Writer) dropFromLeaf(o Order, at location, k Key) error {
 	}
 
 	wasSeparator := isSeparator(len(w.path) - 1)
-	if err := w.modifyLeaf(o, at, -1, func(p *Page) { p.drop(at, k) }); err != nil || !wasSeparator {
+	if err := w.modifyLeaf(o, at, -1, func(p *Page) { p.drop(at, k) }); err != nil {
 		return err
+	}
+	if !wasSeparator {
+		return nil
 	}
 
 	if _, err := w.descend(o, k); err != nil { // Rebalancing may have changed the path.

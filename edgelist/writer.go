@@ -137,8 +137,11 @@ func (w *Writer) Delete(neighbor uint64) (old Edge, ok bool, err error) {
 			err = w.fail(w.finishHeadDelete(neighbor))
 		}
 	}
-	if err != nil || !ok {
+	if err != nil {
 		return Edge{}, false, err
+	}
+	if !ok {
+		return Edge{}, false, nil
 	}
 
 	w.deleted += edgeBytes + copies*uint64(len(r.props))
@@ -200,8 +203,11 @@ func (w *Writer) Update(e Edge) (old Edge, ok bool, err error) {
 			err = w.fail(w.putInHead(at, n))
 		}
 	}
-	if err != nil || !ok {
+	if err != nil {
 		return Edge{}, false, err
+	}
+	if !ok {
+		return Edge{}, false, nil
 	}
 
 	w.deleted += copies * uint64(max(0, len(r.props)-len(e.Props)))

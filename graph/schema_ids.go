@@ -113,8 +113,11 @@ func (sp *idSpace) allocate(path string, requested uint32) (uint32, error) {
 // assign returns the existing ID of a vertex type or metric, or allocates an ID if it is new.
 func (sp *idSpace) assign(path, name, renamedFrom string, id uint32) (uint32, error) {
 	current, err := sp.match(path, name, renamedFrom, id)
-	if err != nil || current != "" {
-		return sp.byName[current], err
+	if err != nil {
+		return 0, err
+	}
+	if current != "" {
+		return sp.byName[current], nil
 	}
 
 	return sp.allocate(path, id)

@@ -49,8 +49,12 @@ func (s StringID) Slot() Slot { return Slot(s.Hash >> 52) }
 func (s StringID) Probe(assigned func(Vertex) (string, error)) (v Vertex, found bool, err error) {
 	for i := range uint64(MaxProbes) {
 		v = vertexWithHash(s.Type, s.Hash&^probeMask|(s.Hash&probeMask+i)%probeMask)
-		if text, err := assigned(v); err != nil || text == "" || text == s.Text {
+		text, err := assigned(v)
+		if err != nil {
 			return v, text != "", err
+		}
+		if text == "" || text == s.Text {
+			return v, text != "", nil
 		}
 	}
 

@@ -214,8 +214,11 @@ func (s *authorizedStream) RecvMsg(m any) error {
 		s.firstRequest = m
 	}
 
-	if err := admitRequest(s.caller, m); err != nil || s.schema == nil {
+	if err := admitRequest(s.caller, m); err != nil {
 		return err
+	}
+	if s.schema == nil {
+		return nil
 	}
 
 	current := s.interceptor.schema()

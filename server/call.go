@@ -64,8 +64,11 @@ func (u *unaryCall) serve() (resp any, err error) {
 func (u *unaryCall) admit() (err error) {
 	c := u.interceptor
 	u.caller, err = c.authorize(u.ctx, u.method)
-	if err != nil || u.caller == nil { // Health checks are exempt from the limits.
+	if err != nil {
 		return err
+	}
+	if u.caller == nil { // Health checks are exempt from the limits.
+		return nil
 	}
 
 	class := u.policy.capacityClass(u.caller, u.method)

@@ -24,8 +24,11 @@ type entry struct {
 func readTree(dir, prefix string) (entries []entry, err error) {
 	tree := os.DirFS(dir)
 	err = fs.WalkDir(tree, ".", func(name string, d fs.DirEntry, err error) error {
-		if err != nil || name == "." {
+		if err != nil {
 			return err
+		}
+		if name == "." {
+			return nil
 		}
 
 		info, err := d.Info()

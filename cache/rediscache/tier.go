@@ -189,8 +189,11 @@ func (t *Tier) InvalidateSlot(ctx context.Context, timeline graph.Timeline, slot
 
 	for {
 		r := c.do(ctx, []call{{keys: []string{key}}})[0]
-		if r.err != nil || r.values[0] == nil {
+		if r.err != nil {
 			return r.err
+		}
+		if r.values[0] == nil {
+			return nil
 		}
 
 		header, err := layout.DecodeHeader(r.values[0])

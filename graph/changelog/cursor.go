@@ -97,8 +97,11 @@ func (c *Cursor) Locate(
 	end = NoEnd
 	for {
 		origin, err := originOf(shard)
-		if err != nil || origin == nil || c.After >= origin.Base {
+		if err != nil {
 			return shard, end, err
+		}
+		if origin == nil || c.After >= origin.Base {
+			return shard, end, nil
 		}
 
 		shard = origin.Parent

@@ -102,7 +102,8 @@ func (r *Round) readHeads(ctx context.Context, tick bool) error {
 			return fmt.Errorf("shard %d does not start at slot %d: %w", shard, slot, graph.ErrNotFresh)
 		}
 
-		r.heads[shard], r.owners = head, r.owners.Merge(head.Owners)
+		r.heads[shard] = head
+		r.owners = r.owners.Merge(head.Owners)
 		owners = append(owners, *own)
 		slot = own.Last + 1
 	}

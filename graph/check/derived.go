@@ -172,8 +172,11 @@ func (c *Comparison) diffDerived(ctx context.Context, buckets []uint32) (diff de
 			}
 
 			resp, err := c.Source.FindDerived(ctx, req)
-			if err != nil || resp.Retry {
+			if err != nil {
 				return nil, false, err
+			}
+			if resp.Retry {
+				return nil, false, nil
 			}
 
 			if !outgoing {

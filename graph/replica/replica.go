@@ -86,8 +86,12 @@ func (r *Replica) Propose(cmd []byte) (*shard.Proposal, error) {
 // AcquireFlushed writes all applied changes to the store and returns a view. Use it to read
 // rows directly from the view's snapshot.
 func (r *Replica) AcquireFlushed() (v *view.View, err error) {
-	if v, err = r.Views.Acquire(); err != nil || v.Overlay == nil {
+	v, err = r.Views.Acquire()
+	if err != nil {
 		return v, err
+	}
+	if v.Overlay == nil {
+		return v, nil
 	}
 	v.Release()
 

@@ -237,8 +237,12 @@ func (s *Set) DestroyReplica(id uint32, replicaID string) error {
 		return nil
 	}
 
-	if stored, err := s.cfg.Node.ReplicaOf(id); err != nil || stored != replicaID {
+	stored, err := s.cfg.Node.ReplicaOf(id)
+	if err != nil {
 		return err
+	}
+	if stored != replicaID {
+		return nil
 	}
 
 	fault := s.Fault(id)

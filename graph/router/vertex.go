@@ -293,8 +293,11 @@ func (r *Router) MayLoseData(ctx context.Context, next *graph.Schema) (mayLose b
 			mayLose, err = s.ShardMayLoseData(ctx, shard, next)
 			return err
 		})
-		if mayLose || err != nil {
+		if err != nil {
 			return true, err
+		}
+		if mayLose {
+			return true, nil
 		}
 	}
 

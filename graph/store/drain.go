@@ -81,8 +81,12 @@ func (d *drainer) startRound(ctx context.Context) bool {
 // poll removes shards from d.pending, up to the first one that has not drained its outbox yet.
 func (d *drainer) poll(ctx context.Context) error {
 	for ; len(d.pending) > 0; d.pending = d.pending[1:] {
-		if res, err := d.query(ctx, d.pending[0].Shard, d.pending[0].Position); err != nil || res.Rejected != "" {
+		res, err := d.query(ctx, d.pending[0].Shard, d.pending[0].Position)
+		if err != nil {
 			return err
+		}
+		if res.Rejected != "" {
+			return nil
 		}
 	}
 	return nil

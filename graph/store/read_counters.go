@@ -18,8 +18,11 @@ func (tx *readTxn) readCounter(ctx context.Context, ref *graph.CounterRef) (coun
 		}
 
 		value, err := v.Counter(ref)
-		if err != nil || !tx.hasExpired(value) || attempt == 2 {
+		if err != nil {
 			return value, err
+		}
+		if !tx.hasExpired(value) || attempt == 2 {
+			return value, nil
 		}
 
 		group, err := tx.reader.replicas.Group(v.Shard)

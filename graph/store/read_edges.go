@@ -112,10 +112,13 @@ func (tx *readTxn) readPage(
 	ctx context.Context, q *graph.ListQuery, from *graph.PageCursor,
 ) (page graph.ListPage, more bool, err error) {
 	parts, total, err := tx.openVariants(ctx, make([]edgelist.Part, 0, usualVariants), q.List, q.NeighborTypes, q.Label)
-	scan, ok := scanQuery(q.Order, q.Window)
-
-	if err != nil || !ok {
+	if err != nil {
 		return page, false, err
+	}
+
+	scan, ok := scanQuery(q.Order, q.Window)
+	if !ok {
+		return page, false, nil
 	}
 
 	scan.Skip = q.Skip

@@ -202,11 +202,11 @@ func (u *Uploader) decide(ctx context.Context, first *graph.UploadShard) error {
 // upload.
 func (u *Uploader) Abort(ctx context.Context, id graph.UploadID) error {
 	shards, err := u.Status(ctx, id.Kind)
-	knows := func(s graph.UploadShard) bool { return s.ID == id.ID || s.LastCommitted == id.ID }
-
 	if err != nil {
 		return err
 	}
+
+	knows := func(s graph.UploadShard) bool { return s.ID == id.ID || s.LastCommitted == id.ID }
 	if !slices.ContainsFunc(shards, knows) {
 		return nil
 	}
@@ -327,8 +327,11 @@ func (u *Uploader) broadcast(ctx context.Context, cmd codec.UploadCommand) ([]gr
 		}
 
 		err := forEachShard(shards, func(s *graph.UploadShard) error { return u.step(ctx, s, cmd) })
-		if err != nil || slices.Equal(u.meta.Owners(), owners) {
+		if err != nil {
 			return shards, err
+		}
+		if slices.Equal(u.meta.Owners(), owners) {
+			return shards, nil
 		}
 	}
 }

@@ -156,8 +156,11 @@ func (f *feed) next(ctx context.Context, after graph.Position) (*changeBatch, er
 			// This read may reach a lagging replica and return nothing. In that case, read again instead of
 			// waiting on f.changed: the feed has already passed these changes and may never signal again.
 			b, err := f.hub.readBatch(ctx, graph.ChangesRequest{Shard: f.shard, After: after, Wait: feedPollTimeout})
-			if err != nil || b.Through > after || b.Floor > after {
+			if err != nil {
 				return b, err
+			}
+			if b.Through > after || b.Floor > after {
+				return b, nil
 			}
 			continue
 		}

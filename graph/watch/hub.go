@@ -196,8 +196,11 @@ func (h *Hub) logCursors(ctx context.Context, q *Query) (cursors resumeToken, er
 func (h *Hub) oldestLog(ctx context.Context, head *changeBatch) (*changeBatch, error) {
 	for head.Origin != nil && head.Floor == head.Origin.Base {
 		parent, err := h.head(ctx, head.Origin.Parent)
-		if err != nil || parent.Floor >= head.Floor {
+		if err != nil {
 			return head, err
+		}
+		if parent.Floor >= head.Floor {
+			return head, nil
 		}
 		head = parent
 	}

@@ -117,8 +117,12 @@ func (r *Repository) after(ctx context.Context, c Chain, m *Manifest) (Chain, er
 	}
 
 	for ; i >= 0; i-- { // An earlier segment can have later changes of a shard whose clock is ahead.
-		if s, err := r.ReadSegment(ctx, c[i]); err != nil || m.Follows(s.Start) {
+		s, err := r.ReadSegment(ctx, c[i])
+		if err != nil {
 			return c[i:], err
+		}
+		if m.Follows(s.Start) {
+			return c[i:], nil
 		}
 	}
 

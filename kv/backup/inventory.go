@@ -106,8 +106,11 @@ func (v *inventory) each(visit func(blockState) error) error {
 		b.digest, b.has[kind], b.size[kind] = digest, true, int64(record.Value)
 		return nil
 	})
-	if err != nil || b == (blockState{}) {
+	if err != nil {
 		return err
+	}
+	if b == (blockState{}) {
+		return nil
 	}
 
 	return visit(b)

@@ -167,8 +167,11 @@ func (r *Repository) Commit(ctx context.Context, m *Manifest) error {
 // MarkUnverified clears Manifest.Verified in the stored manifest of a backup.
 func (r *Repository) MarkUnverified(ctx context.Context, name string) error {
 	m, err := r.Load(ctx, name)
-	if err != nil || !m.Verified {
+	if err != nil {
 		return err
+	}
+	if !m.Verified {
+		return nil
 	}
 
 	m.Verified = false

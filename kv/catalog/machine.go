@@ -176,8 +176,11 @@ func (w *state) writeChanges(b kv.Batch) error {
 // load reads the cluster map from the store. It returns an uninitialized map if there are no rows.
 func load(r kv.Reader) (*Map, error) {
 	rows, err := readRows(r)
-	if err != nil || len(rows) == 0 {
+	if err != nil {
 		return &Map{}, err
+	}
+	if len(rows) == 0 {
+		return &Map{}, nil
 	}
 
 	merged := &catalogv1.Map{}

@@ -139,8 +139,12 @@ func (c *rowCache) hasRows(prefixes [][]byte) (bool, error) {
 			ok = it.SeekGE(prefix)
 		}
 		for ; ok && bytes.HasPrefix(it.Key(), prefix); ok = it.Next() {
-			if row, err := c.load(it.Key()); err != nil || row.present != 0 {
-				return err == nil, err
+			row, err := c.load(it.Key())
+			if err != nil {
+				return false, err
+			}
+			if row.present != 0 {
+				return true, nil
 			}
 		}
 	}

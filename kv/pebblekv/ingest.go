@@ -20,8 +20,11 @@ func (s *Store) Ingest(rows []kv.Row) error {
 	}
 	defer s.gate.leave()
 
-	if err := kv.CheckAscending(rows); err != nil || len(rows) == 0 {
+	if err := kv.CheckAscending(rows); err != nil {
 		return err
+	}
+	if len(rows) == 0 {
+		return nil
 	}
 
 	path := s.fs.PathJoin(s.replacementDir(), fmt.Sprintf("%d.sst", s.replacements.Add(1)))

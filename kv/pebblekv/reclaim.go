@@ -138,8 +138,11 @@ func (s *Store) checkCompactionSpace(
 		value := it.LazyValue()
 		live += uint64(len(it.Key()) + value.Len())
 	}
-	if err := errors.Join(it.Close(), ctx.Err()); err != nil || live <= budget {
+	if err := errors.Join(it.Close(), ctx.Err()); err != nil {
 		return err
+	}
+	if live <= budget {
+		return nil
 	}
 
 	return errNoSpace

@@ -198,8 +198,11 @@ func (s *Store) checkExciseBounds(lower, upper []byte) error {
 // probeBound seeks to key if any table overlaps it, and returns any read error.
 func (s *Store) probeBound(key []byte, seek func(*pebble.Iterator, []byte) bool) error {
 	levels, err := s.db.SSTables(pebble.WithKeyRangeFilter(key, append(bytes.Clone(key), 0)))
-	if err != nil || !slices.ContainsFunc(levels, func(l []pebble.SSTableInfo) bool { return len(l) > 0 }) {
+	if err != nil {
 		return err
+	}
+	if !slices.ContainsFunc(levels, func(l []pebble.SSTableInfo) bool { return len(l) > 0 }) {
+		return nil
 	}
 
 	it, err := s.db.NewIter(nil)

@@ -85,8 +85,11 @@ func Open(dir string, opts Options) (*Store, error) {
 
 	if err == nil {
 		err = s.events.supervise(func() (err error) {
-			if s.db, err = openDB(dir, p); err != nil || opts.ReadOnly {
+			if s.db, err = openDB(dir, p); err != nil {
 				return err
+			}
+			if opts.ReadOnly {
+				return nil
 			}
 			// Remove the staging files of Replace calls that a crash interrupted. This must happen after
 			// the directory is locked, because another process could otherwise be using the files.

@@ -146,8 +146,11 @@ func (fs *markingFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (v
 
 func (fs *markingFS) track(name string, f vfs.File, err error) (vfs.File, error) {
 	kind, number, ok := parseRecordFile(fs.PathBase(name))
-	if err != nil || !ok {
+	if err != nil {
 		return f, err
+	}
+	if !ok {
+		return f, nil
 	}
 
 	return &markedFile{File: f, fs: fs, kind: kind, written: syncMark{FileNumber: number}}, nil

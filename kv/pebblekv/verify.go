@@ -101,8 +101,11 @@ func verify(fs vfs.FS, dir string, readOnly bool, log *slog.Logger) (syncMarks, 
 		}
 	}
 
-	if err := verifyNewestWAL(fs, dir, marks[walFile], log); err != nil || readOnly {
+	if err := verifyNewestWAL(fs, dir, marks[walFile], log); err != nil {
 		return marks, err
+	}
+	if readOnly {
+		return marks, nil
 	}
 
 	marks[walFile] = syncMark{} // Pebble may delete this WAL before it creates the next one

@@ -52,8 +52,11 @@ func (fs *watchFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 
 	f, err := fs.FS.Create(name, c)
 	f, err = fs.watch(isWAL(name), f, err)
-	if err != nil || !isWAL(name) || !fs.zeroFill {
+	if err != nil {
 		return f, err
+	}
+	if !isWAL(name) || !fs.zeroFill {
+		return f, nil
 	}
 
 	return &zeroFilledFile{File: f}, nil
@@ -69,8 +72,11 @@ func (fs *watchFS) ReuseForWrite(old, name string, c vfs.DiskWriteCategory) (vfs
 
 	f, err := fs.FS.ReuseForWrite(old, name, c)
 	f, err = fs.watch(isWAL(name), f, err)
-	if err != nil || !isWAL(name) || !fs.zeroFill {
+	if err != nil {
 		return f, err
+	}
+	if !isWAL(name) || !fs.zeroFill {
+		return f, nil
 	}
 
 	info, err := f.Stat()

@@ -88,8 +88,11 @@ func cutRecord(b []byte) (r record, rest []byte, err error) {
 // cutTracedRecord is like cutRecord, but decodes a trace record together with its call record.
 func cutTracedRecord(b []byte) (r record, traceparent, rest []byte, err error) {
 	first, rest, err := cutRecord(b)
-	if err != nil || first.kind != kindTrace {
+	if err != nil {
 		return first, nil, rest, err
+	}
+	if first.kind != kindTrace {
+		return first, nil, rest, nil
 	}
 
 	r, rest, err = cutRecord(rest)

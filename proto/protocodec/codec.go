@@ -64,8 +64,11 @@ func (c GRPC) Decode(b []byte, m proto.Message) error {
 		}
 	}
 
-	if err := proto.Unmarshal(b, m); err != nil || !c.Requests {
+	if err := proto.Unmarshal(b, m); err != nil {
 		return err
+	}
+	if !c.Requests {
+		return nil
 	}
 
 	return protorange.Range(m.ProtoReflect(), func(path protopath.Values) error {

@@ -271,8 +271,11 @@ func (a *admin) Rebalance(ctx context.Context, dryRun bool, progress func(*pb.Re
 			Moves:     describeMoves(mp, plan, dryRun),
 			Done:      dryRun || remaining == 0,
 		}
-		if err := progress(res); err != nil || res.Done {
+		if err := progress(res); err != nil {
 			return err
+		}
+		if res.Done {
+			return nil
 		}
 
 		_ = wait.Sleep(ctx, rebalancePollInterval)

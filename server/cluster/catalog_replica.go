@@ -80,8 +80,11 @@ func (c *catalogReplica) destroy(replica string) error {
 	defer c.mu.Unlock()
 
 	have, err := c.node.ReplicaOf(catalogShard)
-	if err != nil || have != replica {
+	if err != nil {
 		return err
+	}
+	if have != replica {
+		return nil
 	}
 
 	fault := c.failure

@@ -274,8 +274,11 @@ func (l *reconciler) execute(ctx context.Context, version uint64, c change, lead
 		return l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_ADD_LEARNER, replica)
 	case changePromote:
 		err := l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_PROMOTE, c.replica)
-		if err != nil || c.second == "" {
+		if err != nil {
 			return err
+		}
+		if c.second == "" {
+			return nil
 		}
 		return l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_PROMOTE, c.second)
 	case changeTransferLeader:

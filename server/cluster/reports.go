@@ -69,7 +69,9 @@ func (r *reporter) report() (*peerv1.GetReplicasResponse, error) {
 	}
 	if disk := r.disk; disk != nil {
 		free, level := disk.State()
-		report.DiskFreeBytes, report.DiskReserveBytes, report.DiskLow = free, disk.Reserve(), level != diskspace.OK
+		report.DiskFreeBytes = free
+		report.DiskReserveBytes = disk.Reserve()
+		report.DiskLow = level != diskspace.OK
 	}
 	return report, nil
 }

@@ -45,8 +45,11 @@ func (m *schemaManager) EditSchema(ctx context.Context, edit func(*graph.Schema)
 		}
 
 		next, err := edit(current)
-		if err != nil || next == current {
+		if err != nil {
 			return err
+		}
+		if next == current {
+			return nil
 		}
 
 		text := next.Encode()

@@ -46,8 +46,11 @@ func (s *service) Join(ctx context.Context, req *peerv1.JoinRequest) (*peerv1.Jo
 func (s *service) register(ctx context.Context, req *peerv1.JoinRequest) error {
 	node := catalog.NodeFromProto(req.GetNode())
 	err := s.catalog.edit(ctx, catalog.AnyVersion, catalog.NewRegisterNode(node))
-	if err != nil || req.GetClusterId() != "" {
+	if err != nil {
 		return err
+	}
+	if req.GetClusterId() != "" {
+		return nil
 	}
 
 	return s.catalog.retryIfStale(ctx, func() error {

@@ -52,8 +52,11 @@ func (a *admin) SplitShard(
 			res.WaitingFor = waitingFor
 		}
 
-		if err := progress(res); err != nil || res.Done {
+		if err := progress(res); err != nil {
 			return err
+		}
+		if res.Done {
+			return nil
 		}
 
 		_ = wait.Sleep(ctx, splitPollInterval)

@@ -62,10 +62,13 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 			return nil, err
 		}
 
-		if err := n.member.StartCatalog(first); err != nil || hasMap() {
+		if err := n.member.StartCatalog(first); err != nil {
+			return replicas, err
+		}
+		if hasMap() {
 			// If the catalog already held a cluster map, do not create shards. Any that this node lacks
 			// have moved to other nodes.
-			return replicas, err
+			return replicas, nil
 		}
 
 		for shardID := range uint32(id.Shards) {

@@ -191,14 +191,21 @@ func (d *discovery) registerVia(
 	defer client.Close()
 
 	if req.GetClusterId() == "" {
-		if waiting, err := d.checkClock(ctx, client); waiting != nil || err != nil {
-			return nil, waiting, err
+		waiting, err := d.checkClock(ctx, client)
+		if err != nil {
+			return nil, nil, err
+		}
+		if waiting != nil {
+			return nil, waiting, nil
 		}
 	}
 
 	resp, err := client.Join(ctx, req)
-	if err != nil || resp.GetWaiting() != nil {
+	if err != nil {
 		return nil, resp.GetWaiting(), err
+	}
+	if waiting := resp.GetWaiting(); waiting != nil {
+		return nil, waiting, nil
 	}
 
 	m, err := catalog.DecodeMap(resp.GetMap())

@@ -191,8 +191,11 @@ func (n *Node) shutdown(drainTimeout time.Duration) error {
 	drainErr := n.server.Stop(ctx)
 	leaving.Wait()
 
-	if err := n.closeComponents(); err != nil || drainErr == nil {
+	if err := n.closeComponents(); err != nil {
 		return err
+	}
+	if drainErr == nil {
+		return nil
 	}
 	return fmt.Errorf("%w: %w", ErrRequestsAborted, drainErr)
 }

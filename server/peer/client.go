@@ -69,8 +69,12 @@ func (c *Client) call(ctx context.Context, write bool, req *peerv1.Request) (*pe
 	return c.exchangeSchema(ctx, req, func() (*peerv1.Response, error) {
 		if !c.liveness.unresponsive() {
 			res := new(peerv1.Response)
-			if sent, err := c.mux.TryInvoke(ctx, peerv1.Calls_Call_FullMethodName, req, res); sent || err != nil {
+			sent, err := c.mux.TryInvoke(ctx, peerv1.Calls_Call_FullMethodName, req, res)
+			if err != nil {
 				return res, fromStatus(c.node, err, write, sent)
+			}
+			if sent {
+				return res, nil
 			}
 		}
 

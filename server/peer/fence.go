@@ -182,8 +182,11 @@ func (p *Server) SetFence(f *Fence) { p.fence = f }
 // which the client's protocol starts.
 func (p *Server) passFence(conn net.Conn) (*peekedConn, error) {
 	peeked, err := peek(conn)
-	if err != nil || peeked.peeked[0] != greetingMagic[0] {
+	if err != nil {
 		return peeked, err
+	}
+	if peeked.peeked[0] != greetingMagic[0] {
+		return peeked, nil
 	}
 
 	_ = conn.SetDeadline(time.Now().Add(firstByteTimeout))

@@ -31,8 +31,11 @@ func (c *Client) exchangeSchema(
 	}
 
 	res, err := send()
-	if err != nil || len(res.GetSchema()) == 0 {
+	if err != nil {
 		return res, err
+	}
+	if len(res.GetSchema()) == 0 {
+		return res, nil
 	}
 
 	schema, err := graph.DecodeSchema(res.GetSchema())

@@ -344,8 +344,11 @@ type dialer struct {
 
 func (d dialer) dial(ctx context.Context, addr string) (net.Conn, error) {
 	conn, err := d.connect(ctx, addr)
-	if err != nil || d.tls == nil {
+	if err != nil {
 		return conn, err
+	}
+	if d.tls == nil {
+		return conn, nil
 	}
 
 	config := d.tls()

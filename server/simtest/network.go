@@ -179,8 +179,12 @@ func (e *endpoint) dial(ctx context.Context, addr string) (net.Conn, error) {
 			return nil, socketError("dial", err)
 		}
 
-		if c, err := e.connect(addr); c != nil || err != nil {
-			return c, err
+		c, err := e.connect(addr)
+		if err != nil {
+			return nil, err
+		}
+		if c != nil {
+			return c, nil
 		}
 	}
 }

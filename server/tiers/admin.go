@@ -222,8 +222,12 @@ func (a *Admin) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) 
 	for attempt := 1; ; attempt++ {
 		before := uninitialized.Load()
 		warm, err := cache.Warm(ctx, a.Storage, a.Tier.StoredOnly(), keys)
-		if err != nil || uninitialized.Load() == before || attempt == warmAttempts {
-			return &pb.WarmCacheResponse{Hot: uint32(len(keys)), Warm: uint32(warm), UnreachableNodes: unreachable}, err
+		resp := &pb.WarmCacheResponse{Hot: uint32(len(keys)), Warm: uint32(warm), UnreachableNodes: unreachable}
+		if err != nil {
+			return resp, err
+		}
+		if uninitialized.Load() == before || attempt == warmAttempts {
+			return resp, nil
 		}
 
 		if err := wait.Sleep(ctx, warmRetryDelay); err != nil {

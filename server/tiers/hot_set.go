@@ -60,8 +60,11 @@ func (f *HotSetFile) Run(ctx context.Context, report func(error)) {
 
 func (f *HotSetFile) save() error {
 	b, err := proto.Marshal(hotKeysToProto(f.Keys.HotSet(math.MaxInt)))
-	if err != nil || bytes.Equal(b, f.saved) {
+	if err != nil {
 		return err
+	}
+	if bytes.Equal(b, f.saved) {
+		return nil
 	}
 
 	if err := os.WriteFile(f.Path+".tmp", b, 0o600); err != nil {

@@ -109,8 +109,11 @@ func (w *walker) visitEntry(ctx context.Context, key string) error {
 	}
 
 	header, err := layout.DecodeHeader([]byte(rawHeader))
-	if err != nil || header.Nonce != g {
+	if err != nil {
 		return err
+	}
+	if header.Nonce != g {
+		return nil
 	}
 
 	e, err := layout.DecodeEntry(k.Kind, []byte(value))

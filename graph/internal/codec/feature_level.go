@@ -23,8 +23,11 @@ func DecodeFeatureLevel(row []byte) (uint32, error) {
 // ReadFeatureLevel returns the stored feature level of a shard.
 func ReadFeatureLevel(r kv.Reader, shard uint32) (uint32, error) {
 	row, err := ReadLocal(r, shard, LocalLevel)
-	if row == nil || err != nil {
+	if err != nil {
 		return graph.FirstFeatureLevel, err
+	}
+	if row == nil {
+		return graph.FirstFeatureLevel, nil
 	}
 	return DecodeFeatureLevel(row)
 }

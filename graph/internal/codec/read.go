@@ -29,8 +29,11 @@ func ReadLocal(r kv.Reader, shard uint32, family byte) ([]byte, error) {
 // ReadOwners returns a shard's stored copy of the slot-to-shard map, or nil if it has none.
 func ReadOwners(r kv.Reader, shard uint32) (graph.Owners, error) {
 	row, err := ReadLocal(r, shard, LocalOwners)
-	if row == nil || err != nil {
+	if err != nil {
 		return nil, err
+	}
+	if row == nil {
+		return nil, nil
 	}
 
 	return DecodeOwners(row)

@@ -105,8 +105,11 @@ func (s *slot) scan(store kv.Reader, f *filter, t graph.VertexType) error {
 			canceled := s.next != f
 			f.add(&l, isTree, neighbors...)
 			s.mu.Unlock()
-			if err != nil || canceled {
+			if err != nil {
 				return errors.Join(err, it.Close())
+			}
+			if canceled {
+				return it.Close()
 			}
 		}
 

@@ -247,8 +247,11 @@ func (s *Service) save() (err error) {
 		}
 	}
 
-	if err != nil || !changed {
+	if err != nil {
 		return err
+	}
+	if !changed {
+		return nil
 	}
 
 	return b.Commit(kv.NoSync)

@@ -84,7 +84,8 @@ func (s viewSource) scan(ctx context.Context, slot graph.Slot, emit func(graph.R
 		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return 0, err
 		}
-		current.Count, ok = current.Count+n, it.Next()
+		current.Count += n
+		ok = it.Next()
 	}
 
 	if current.Count > 0 {

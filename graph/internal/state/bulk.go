@@ -85,8 +85,12 @@ func (bl *bulkLoader) check(cmd *codec.UploadCommand) (rejected string, err erro
 			prefixes = append(prefixes, codec.TombstonePrefix(uint16(slot), t))
 		}
 
-		if found, err := bl.counters.state.HasRows(prefixes); found || err != nil {
-			return fmt.Sprintf("edge type %q remembers deletes, which a bulk load could undo", def.Name), err
+		found, err := bl.counters.state.HasRows(prefixes)
+		if err != nil {
+			return "", err
+		}
+		if found {
+			return fmt.Sprintf("edge type %q remembers deletes, which a bulk load could undo", def.Name), nil
 		}
 	}
 

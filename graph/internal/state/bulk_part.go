@@ -21,7 +21,8 @@ import (
 // is nevertheless verified only page by page, because reading all of it could block the shard for long.
 func (bl *bulkLoader) decodePart(content []byte) (rows []kv.Row, totals codec.Totals, err error) {
 	const typicalRowBytes = 80
-	rows, totals = make([]kv.Row, 0, len(content)/typicalRowBytes), slices.Clone(bl.Load.Totals)
+	rows = make([]kv.Row, 0, len(content)/typicalRowBytes)
+	totals = slices.Clone(bl.Load.Totals)
 	err = backup.EachRow(content, func(key, value []byte) error {
 		l, page, ok := codec.ParseListKey(key)
 		if x, isExpiry := codec.ParseEdgeExpiryKey(key); isExpiry {

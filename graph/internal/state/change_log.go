@@ -37,8 +37,11 @@ func newChangeLog(rows shardRows, activity *view.Activity) *changeLog {
 // load reads the log's stored state. found is false if the shard has never written a batch.
 func (l *changeLog) load() (found bool, err error) {
 	var meta *codec.Meta
-	if err := loadRow(l.rows, codec.LocalMeta, &meta, codec.DecodeMeta); err != nil || meta == nil {
+	if err := loadRow(l.rows, codec.LocalMeta, &meta, codec.DecodeMeta); err != nil {
 		return false, err
+	}
+	if meta == nil {
+		return false, nil
 	}
 
 	l.timeline = meta.Timeline

@@ -180,8 +180,11 @@ func (m *Machine) applyCommand(cmd []byte) (any, error) {
 	initialized := m.meta.schema != nil
 	if kind == codec.CmdGuard && initialized {
 		revision, guarded, err := codec.DecodeGuard(cmd[1:])
-		if err != nil || m.meta.schema.CheckRevision(revision) != nil {
+		if err != nil {
 			return codec.GuardRejected{}, err
+		}
+		if m.meta.schema.CheckRevision(revision) != nil {
+			return codec.GuardRejected{}, nil
 		}
 		return m.applyCommand(guarded)
 	}

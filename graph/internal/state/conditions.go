@@ -14,8 +14,12 @@ func (ew *edgeWriter) checkConditions(f forwardEdge, conditions []graph.Conditio
 			return effectOf(graph.Failed, nil)
 		}
 
-		if exists, err := ew.connects(def, f, c.Reverse); exists == c.Absent || err != nil {
-			return codec.MutationEffect{Outcome: graph.RejectedCondition, Detail: int64(i)}, err
+		exists, err := ew.connects(def, f, c.Reverse)
+		if err != nil {
+			return codec.MutationEffect{}, err
+		}
+		if exists == c.Absent {
+			return codec.MutationEffect{Outcome: graph.RejectedCondition, Detail: int64(i)}, nil
 		}
 	}
 

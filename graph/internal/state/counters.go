@@ -255,8 +255,11 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 		if res, _ := edit.Evaluate(old, now); res.Changed && err == nil {
 			effect.QuotaResetAt, err = cs.consumeQuota(edit.Ref, e.Quota, e.Value)
 		}
-		if effect.QuotaResetAt != 0 || err != nil {
+		if err != nil {
 			return effect, err
+		}
+		if effect.QuotaResetAt != 0 {
+			return effect, nil
 		}
 	}
 

@@ -32,8 +32,12 @@ func (m *Machine) applyDelivery(d *codec.Delivery) (codec.DeliverResult, error) 
 	}
 
 	s := m.streams.get(d.From)
-	if res, err := m.validateDelivery(d, s); err != nil || res.Rejected != "" {
+	res, err := m.validateDelivery(d, s)
+	if err != nil {
 		return res, err
+	}
+	if res.Rejected != "" {
+		return res, nil
 	}
 
 	applied := 0

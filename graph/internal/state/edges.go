@@ -60,8 +60,12 @@ func (ew *edgeWriter) add(f forwardEdge, e edgelist.Edge, newest bool) (graph.Ou
 		return 0, err
 	}
 
-	if inserted, err := l.w.Insert(e); err != nil || !inserted {
+	inserted, err := l.w.Insert(e)
+	if err != nil {
 		return graph.Unchanged, l.wrap(err)
+	}
+	if !inserted {
+		return graph.Unchanged, nil
 	}
 
 	ew.moveExpiry(f, 0, e.ExpireAt())
@@ -70,8 +74,11 @@ func (ew *edgeWriter) add(f forwardEdge, e edgelist.Edge, newest bool) (graph.Ou
 
 func (ew *edgeWriter) update(f forwardEdge, e edgelist.Edge) (graph.Outcome, error) {
 	l, old, found, err := ew.lists.get(f.list(), f.dst)
-	if err != nil || !found {
+	if err != nil {
 		return graph.Missing, err
+	}
+	if !found {
+		return graph.Missing, nil
 	}
 	if old.Time == e.Time && bytes.Equal(old.Props, e.Props) {
 		return graph.Unchanged, nil

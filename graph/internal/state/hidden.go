@@ -41,8 +41,12 @@ func (ew *edgeWriter) checkHidden(f forwardEdge, op graph.Op, dst graph.VertexSt
 		return 0, nil
 	}
 
-	if _, _, found, err := ew.lists.get(f.list(), f.dst); found || err != nil {
-		return graph.Unchanged, err // The job that hides the vertex has not reached this edge yet.
+	_, _, found, err := ew.lists.get(f.list(), f.dst)
+	if err != nil {
+		return graph.Unchanged, err
+	}
+	if found {
+		return graph.Unchanged, nil // The job that hides the vertex has not reached this edge yet.
 	}
 
 	return graph.RejectedHidden, nil
@@ -51,8 +55,11 @@ func (ew *edgeWriter) checkHidden(f forwardEdge, op graph.Op, dst graph.VertexSt
 // deleteHidden deletes a hidden forward edge and returns it.
 func (ew *edgeWriter) deleteHidden(f forwardEdge) (old edgelist.Edge, found bool, err error) {
 	hidden, h, found, err := ew.getHidden(f)
-	if err != nil || !found {
+	if err != nil {
 		return old, false, err
+	}
+	if !found {
+		return old, false, nil
 	}
 
 	old = h.Edge
@@ -156,8 +163,11 @@ func (ew *edgeWriter) hide(f forwardEdge, e edgelist.Edge, bits codec.HiddenBy) 
 // updateHiddenBits is setHiddenBits for an edge that is not visible.
 func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset codec.HiddenBy) error {
 	hidden, h, found, err := ew.getHidden(f)
-	if err != nil || !found {
+	if err != nil {
 		return err
+	}
+	if !found {
+		return nil
 	}
 
 	if h.By == 0 {

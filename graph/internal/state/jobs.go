@@ -410,8 +410,12 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) error {
 			continue
 		}
 		jr.work.charge(seekWork)
-		if n, err := jr.lists.count(l); err != nil || n > 0 {
+		n, err := jr.lists.count(l)
+		if err != nil {
 			return err
+		}
+		if n > 0 {
+			return nil
 		}
 	}
 
@@ -421,8 +425,12 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) error {
 		finished.Kind = graph.JobHideVertex
 		mark.State = graph.VertexHidden
 	case graph.VertexDeleting:
-		if removed, err := jr.counters.removeVertex(cmd.Vertex, maxStepRows); !removed || err != nil {
+		removed, err := jr.counters.removeVertex(cmd.Vertex, maxStepRows)
+		if err != nil {
 			return err
+		}
+		if !removed {
+			return nil
 		}
 		finished.Kind = graph.JobDeleteVertex
 		mark = codec.Mark{}

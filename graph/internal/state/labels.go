@@ -78,6 +78,7 @@ func (w *write) mergeLabels() graph.Outcome {
 		return 0
 	}
 
-	w.edge.Time, w.edge.Props = w.old.Time, a.Encode()
+	w.edge.Time = w.old.Time
+	w.edge.Props = a.Encode()
 	return 0
 }

@@ -14,15 +14,23 @@ func isLimited(def *graph.EdgeTypeDef, mu *graph.Mutation) bool {
 // that a rejected write never consumes quota.
 func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *graph.Quota) (codec.MutationEffect, error) {
 	if limit := uint64(f.def.MaxOutDegree); limit > 0 {
-		if ok, err := ew.makeRoom(f, limit); !ok || err != nil {
-			return codec.MutationEffect{Outcome: graph.RejectedDegree, Detail: int64(limit)}, err
+		ok, err := ew.makeRoom(f, limit)
+		if err != nil {
+			return codec.MutationEffect{}, err
+		}
+		if !ok {
+			return codec.MutationEffect{Outcome: graph.RejectedDegree, Detail: int64(limit)}, nil
 		}
 	}
 
 	if quota != nil {
 		owner := edgeQuotaOwner(f.list().Vertex)
-		if resetAt, err := ew.counters.consumeQuota(owner, quota, 1); resetAt != 0 || err != nil {
-			return codec.MutationEffect{Outcome: graph.RejectedQuota, Detail: resetAt}, err
+		resetAt, err := ew.counters.consumeQuota(owner, quota, 1)
+		if err != nil {
+			return codec.MutationEffect{}, err
+		}
+		if resetAt != 0 {
+			return codec.MutationEffect{Outcome: graph.RejectedQuota, Detail: resetAt}, nil
 		}
 	}
 
@@ -67,8 +75,11 @@ func (ew *edgeWriter) makeRoom(f forwardEdge, limit uint64) (bool, error) {
 			return false, errPostponed
 		}
 		due, err := ew.counters.edgeQueues.sweepSlot(slot)
-		if err != nil || due == 0 {
+		if err != nil {
 			return false, err
+		}
+		if due == 0 {
+			return false, nil
 		}
 
 		if _, err := ew.expireDue(); err != nil {

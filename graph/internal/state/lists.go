@@ -170,8 +170,11 @@ func (ls *listSet) get(key graph.ListKey, neighbor uint64) (l *openList, e edgel
 // its next drain. A count may affect the state only if it comes from such a list.
 func (ls *listSet) openExact(key graph.ListKey) (*openList, error) {
 	l, err := ls.open(key)
-	if err != nil || key.Dir != graph.In {
+	if err != nil {
 		return l, err
+	}
+	if key.Dir != graph.In {
+		return l, nil
 	}
 
 	return l, l.wrap(l.w.Drain())

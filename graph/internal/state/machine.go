@@ -222,8 +222,12 @@ func (m *Machine) load(clock dedupe.Clock) error {
 		return err
 	}
 
-	if found, err := m.log.load(); err != nil || !found {
+	found, err := m.log.load()
+	if err != nil {
 		return err
+	}
+	if !found {
+		return nil
 	}
 
 	if err := errors.Join(m.restore.load(), m.meta.load(), m.streams.load(), m.lists.load(), m.derived.load(),

@@ -163,8 +163,12 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 	}
 
 	if mu.UnchangedFrom != 0 {
-		if unchanged, err := ew.isUnchanged(f, mu.UnchangedFrom); !unchanged || err != nil {
-			return codec.MutationEffect{Outcome: graph.RejectedCondition, Detail: int64(len(mu.Conditions))}, err
+		unchanged, err := ew.isUnchanged(f, mu.UnchangedFrom)
+		if err != nil {
+			return codec.MutationEffect{}, err
+		}
+		if !unchanged {
+			return codec.MutationEffect{Outcome: graph.RejectedCondition, Detail: int64(len(mu.Conditions))}, nil
 		}
 	}
 
@@ -186,8 +190,12 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 	}
 	w.edge.Props = f.def.WithDefaultExpiry(w.edge.Time, mu.Props)
 
-	if effect, err = ew.checkConditions(f, mu.Conditions); effect.Outcome != 0 || err != nil {
+	effect, err = ew.checkConditions(f, mu.Conditions)
+	if err != nil {
 		return effect, err
+	}
+	if effect.Outcome != 0 {
+		return effect, nil
 	}
 
 	if i := w.indexUnknownLabel(); i >= 0 {
@@ -234,13 +242,21 @@ func (ew *edgeWriter) applyWrite(w *write, mu *graph.Mutation) (codec.MutationEf
 		return effectOf(ew.update(f, w.edge))
 	}
 
-	if outcome, err := ew.checkHidden(f, w.op, mu.DstState); outcome != 0 || err != nil {
-		return effectOf(outcome, err)
+	hiddenOutcome, err := ew.checkHidden(f, w.op, mu.DstState)
+	if err != nil {
+		return effectOf(hiddenOutcome, err)
+	}
+	if hiddenOutcome != 0 {
+		return effectOf(hiddenOutcome, nil)
 	}
 
 	if isLimited(f.def, mu) && !w.visible {
-		if rejection, err := ew.enforceLimits(f, mu.Quota); rejection.Outcome != 0 || err != nil {
+		rejection, err := ew.enforceLimits(f, mu.Quota)
+		if err != nil {
 			return rejection, err
+		}
+		if rejection.Outcome != 0 {
+			return rejection, nil
 		}
 	}
 

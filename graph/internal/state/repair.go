@@ -42,8 +42,12 @@ func (m *Machine) applyAdjust(a codec.Adjustment) error {
 			return nil
 		}
 
-		if first, err := m.counters.firstUse(c.Slot(), a.ID); err != nil || !first {
+		first, err := m.counters.firstUse(c.Slot(), a.ID)
+		if err != nil {
 			return err
+		}
+		if !first {
+			return nil
 		}
 
 		return m.counters.addDerived(c, a.Delta)

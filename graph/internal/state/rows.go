@@ -34,8 +34,11 @@ func (r shardRows) scan(span kv.Span, fn func(it kv.Iterator) error) error {
 // loadRow decodes a shard-local row, such as codec.LocalMeta, into dst. A missing row leaves dst unchanged.
 func loadRow[T any](r shardRows, family byte, dst *T, decode func([]byte) (T, error)) error {
 	value, err := codec.ReadLocal(r.store, r.shard, family)
-	if value == nil || err != nil {
+	if err != nil {
 		return err
+	}
+	if value == nil {
+		return nil
 	}
 
 	if *dst, err = decode(value); err != nil && !errors.Is(err, kv.ErrCorruption) {

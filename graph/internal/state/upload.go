@@ -132,8 +132,12 @@ func (u *upload) beginOnce(cmd *codec.UploadCommand, target uploadTarget) (rejec
 		return "it has already ended, or another one began at the same time", nil
 	}
 
-	if rejected, err = target.check(cmd); rejected != "" || err != nil {
+	rejected, err = target.check(cmd)
+	if err != nil {
 		return rejected, err
+	}
+	if rejected != "" {
+		return rejected, nil
 	}
 
 	return target.begin(cmd), nil

@@ -37,8 +37,11 @@ func (p *Publisher) Acquire() (*View, error) {
 // after maxWait.
 func (p *Publisher) AcquireAt(ctx context.Context, maxWait time.Duration, f Freshness) (*View, error) {
 	v, err := p.acquireIfFresh(f)
-	if v != nil || err != nil {
+	if err != nil {
 		return v, err
+	}
+	if v != nil {
+		return v, nil
 	}
 	if maxWait == 0 {
 		return nil, fmt.Errorf("shard %d: the replica has not reached change log position %d: %w",
@@ -52,8 +55,12 @@ func (p *Publisher) AcquireAt(ctx context.Context, maxWait time.Duration, f Fres
 
 	for {
 		changed := p.changed.Changed()
-		if v, err := p.acquireIfFresh(f); v != nil || err != nil {
+		v, err := p.acquireIfFresh(f)
+		if err != nil {
 			return v, err
+		}
+		if v != nil {
+			return v, nil
 		}
 
 		select {

@@ -28,8 +28,12 @@ func (v *View) scanRows(lower, upper []byte, fn func(row []byte, last graph.Posi
 		}
 
 		k := it.Key()
-		if more, err := fn(row, graph.Position(binary.BigEndian.Uint64(k[len(k)-8:]))); !more || err != nil {
+		more, err := fn(row, graph.Position(binary.BigEndian.Uint64(k[len(k)-8:])))
+		if err != nil {
 			return false, err
+		}
+		if !more {
+			return false, nil
 		}
 	}
 
@@ -64,8 +68,12 @@ func (v *View) ChangeRows(
 
 	log := v.UnwrittenLog
 	for _, row := range log[sort.Search(len(log), func(i int) bool { return log[i].Last > after }):] {
-		if more, err := add(row.Value, row.Last); !more || err != nil {
+		more, err := add(row.Value, row.Last)
+		if err != nil {
 			return rows, after, err
+		}
+		if !more {
+			return rows, after, nil
 		}
 	}
 

@@ -23,8 +23,11 @@ func (v *View) ScanOutbox(
 				part = r
 			}
 		})
-		if err != nil || part.Last <= after {
+		if err != nil {
 			return true, err
+		}
+		if part.Last <= after {
+			return true, nil
 		}
 
 		return fn(part.Records, part.Last)

@@ -306,8 +306,11 @@ func (s *pageSource) Page(id edgelist.PageID) (*edgelist.Page, error) {
 	}
 
 	page, err := s.storedPage(id)
-	if err != nil || len(adds) == 0 {
+	if err != nil {
 		return page, err
+	}
+	if len(adds) == 0 {
+		return page, nil
 	}
 
 	return edgelist.WithInserts(page, uint64(last), adds)

@@ -28,8 +28,11 @@ func (c idCodec) read(
 	ctx context.Context, opts graph.ReadOptions, decode func(schemaCodec) error,
 ) (schemaCodec, error) {
 	sc := c.codec()
-	if err := decode(sc); err != nil || sc.stringIDs == nil {
+	if err := decode(sc); err != nil {
 		return sc, err
+	}
+	if sc.stringIDs == nil {
+		return sc, nil
 	}
 
 	return sc, sc.resolve(ctx, opts, decode)
@@ -48,8 +51,11 @@ func (c idCodec) write(
 		return ctx, err // The caller's key was checked against other names.
 	}
 
-	if err := decode(sc); err != nil || sc.stringIDs == nil || len(sc.stringIDs.IDs()) == 0 {
+	if err := decode(sc); err != nil {
 		return ctx, err
+	}
+	if sc.stringIDs == nil || len(sc.stringIDs.IDs()) == 0 {
+		return ctx, nil
 	}
 
 	if validate != nil {

@@ -208,7 +208,9 @@ func (enc *encoder) encodePage(
 		if dir == graph.In {
 			m.Src, m.Dst = m.Dst, m.Src
 		}
-		m.Type, m.Time, edges[i] = def.Name, e.Time, m
+		m.Type = def.Name
+		m.Time = e.Time
+		edges[i] = m
 		if err := setAttributes(m, e.Props); err != nil {
 			return nil, err
 		}

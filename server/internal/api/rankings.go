@@ -46,7 +46,8 @@ func (s *graphService) GetRanking(ctx context.Context, req *pb.GetRankingRequest
 	vertices := make([]pb.Vertex, n)
 	for i, v := range ranking.Entries {
 		entries[i].Vertex = enc.setVertex(&vertices[i], graph.Vertex{Type: def.Vertex, ID: v.ID})
-		entries[i].Count, resp.Entries[i] = v.Count, &entries[i]
+		entries[i].Count = v.Count
+		resp.Entries[i] = &entries[i]
 	}
 	return resp, enc.flush(ctx)
 }

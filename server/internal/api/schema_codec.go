@@ -121,8 +121,11 @@ func (sc schemaCodec) decodeCounter(field string, ref *pb.CounterRef) (graph.Cou
 // computed and cannot be written.
 func (sc schemaCodec) decodeWritableCounter(field string, ref *pb.CounterRef) (graph.CounterRef, error) {
 	r, err := sc.decodeCounter(field, ref)
-	if err != nil || r.Key != "" {
+	if err != nil {
 		return r, err
+	}
+	if r.Key != "" {
+		return r, nil
 	}
 
 	if def, ok := sc.MetricByID(r.Vertex.Type, r.Metric); ok && def.Derived {

@@ -119,8 +119,11 @@ func (c *Console) loadExplore(ctx context.Context, r *http.Request) (any, error)
 		p.Ranking, err = c.loadRanking(ctx, ranking)
 	}
 
-	if p.Query == "" || err != nil {
+	if err != nil {
 		return p, err
+	}
+	if p.Query == "" {
+		return p, nil
 	}
 
 	if p.Vertex, err = parseVertex(p.Query); err != nil {

@@ -136,8 +136,11 @@ func (p *planner) joinToken(text string) error {
 		return err
 	}
 
-	if err := c.session.Join(t); err != nil || t.SchemaRevision <= p.schema.Revision() {
+	if err := c.session.Join(t); err != nil {
 		return err
+	}
+	if t.SchemaRevision <= p.schema.Revision() {
+		return nil
 	}
 
 	if err := graph.RequireTokenSchema(c.timeout.get(c.server.ctx, time.Now()), backend, t); err != nil {

@@ -70,8 +70,11 @@ func (d *decoder) readCommand() (args [][]byte, ok bool, err error) {
 			} else {
 				ok, err = d.readArrayHeader()
 			}
-			if err != nil || !ok {
+			if err != nil {
 				return nil, false, err
+			}
+			if !ok {
+				return nil, false, nil
 			}
 
 			if len(args) > 0 {

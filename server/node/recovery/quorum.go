@@ -296,8 +296,12 @@ func (d *Dir) applyPlan(plan *cluster.Recovery) error {
 
 // deleteReplica deletes the local replica of a shard, if there is one.
 func (d *Dir) deleteReplica(id uint32) error {
-	if stored, err := d.stores.Shards.Replicas(); err != nil || !slices.Contains(stored, id) {
+	stored, err := d.stores.Shards.Replicas()
+	if err != nil {
 		return err
+	}
+	if !slices.Contains(stored, id) {
+		return nil
 	}
 
 	if id == catalog.CatalogShard {

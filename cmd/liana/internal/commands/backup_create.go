@@ -111,8 +111,11 @@ type backupWriter struct {
 // that backup lacks a block.
 func previousShards(ctx context.Context, repo *backup.Repository) ([]backup.Shard, error) {
 	names, err := repo.Names(ctx)
-	if err != nil || len(names) == 0 {
+	if err != nil {
 		return nil, err
+	}
+	if len(names) == 0 {
+		return nil, nil
 	}
 
 	m, err := repo.Load(ctx, names[len(names)-1])
@@ -203,8 +206,11 @@ func (s *backupWriter) copyShard(
 			req.KnownChecksum = b.Digest[:]
 		}
 		resp, err := s.client.ReadBackup(ctx, req)
-		if err != nil || resp.GetRows() == 0 {
+		if err != nil {
 			return err
+		}
+		if resp.GetRows() == 0 {
+			return nil
 		}
 
 		content := resp.GetContent()

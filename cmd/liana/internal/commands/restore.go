@@ -204,8 +204,11 @@ func latestRestorePoint(ctx context.Context, repo *backup.Repository, m *backup.
 // checkRestoreTarget fails if the cluster at --addr has visible edges or counters, unless it has the given ID.
 func checkRestoreTarget(ctx context.Context, env *cli.Env, clusterID string) error {
 	target, err := env.Admin().GetStatus(ctx, new(lianav1.GetStatusRequest))
-	if err != nil || target.GetClusterId() == clusterID {
+	if err != nil {
 		return err
+	}
+	if target.GetClusterId() == clusterID {
+		return nil
 	}
 
 	refusal := cli.Usagef("cluster %s at %s has data, but the backup is of cluster %s, so nothing was changed; "+

@@ -81,7 +81,8 @@ func (f *parquetFile) read(columns []Column, skip uint64) (Reader, error) {
 	}
 
 	f.closeReader()
-	f.reader, r.rows = r, parquet.NewGenericReader[any](f.file)
+	f.reader = r
+	r.rows = parquet.NewGenericReader[any](f.file)
 	if skip > 0 && skip < r.total {
 		if err := r.rows.SeekToRow(int64(skip)); err != nil {
 			return nil, fmt.Errorf("reading %s: %w", f.name, err)

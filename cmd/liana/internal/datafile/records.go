@@ -276,7 +276,8 @@ func (r *recordReader) readEscaped(first line, out *Record) error {
 			return err
 		}
 
-		out.After, last = next.after, r.escapedText(next)
+		out.After = next.after
+		last = r.escapedText(next)
 		if len(text) <= MaxRecordBytes {
 			text = append(append(text, '\n'), last...)
 		}

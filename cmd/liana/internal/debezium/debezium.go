@@ -177,8 +177,12 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 func (c *consumer) step(ctx context.Context) error {
 	full := len(c.queue) >= maxQueue
 	if !c.inBurst || full {
-		if more, err := c.finishDue(ctx); more || err != nil {
+		more, err := c.finishDue(ctx)
+		if err != nil {
 			return err
+		}
+		if more {
+			return nil
 		}
 	}
 

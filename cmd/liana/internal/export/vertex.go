@@ -48,8 +48,11 @@ func (r Reader) vertexEdges(
 // checkActive returns an error if v is hidden, or is being hidden, unhidden or deleted.
 func (r Reader) checkActive(ctx context.Context, v *lianav1.Vertex) error {
 	job, err := r.Graph.GetVertexJob(ctx, &lianav1.GetVertexJobRequest{Vertex: v})
-	if err != nil || job.GetState() == lianav1.VertexState_VERTEX_ACTIVE {
+	if err != nil {
 		return err
+	}
+	if job.GetState() == lianav1.VertexState_VERTEX_ACTIVE {
+		return nil
 	}
 
 	name := cli.FormatVertex(v)

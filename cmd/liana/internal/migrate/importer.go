@@ -116,7 +116,8 @@ func (r *importer) openRejects(name string) error {
 	if err != nil {
 		return err
 	}
-	r.rejectsFile, r.rejects = f, csv.NewWriter(f)
+	r.rejectsFile = f
+	r.rejects = csv.NewWriter(f)
 
 	size := r.checkpoint.RejectsSize
 	if info, err := f.Stat(); err != nil || info.Size() < size {

@@ -104,8 +104,11 @@ func (p *timeParser) parseDate(text string, layoutIndex int) (time.Time, bool) {
 	}
 
 	t, err := time.ParseInLocation(layout, text, zone)
-	if err != nil || layoutIndex == 0 {
-		return t, err == nil
+	if err != nil {
+		return time.Time{}, false
+	}
+	if layoutIndex == 0 {
+		return t, true
 	}
 
 	// Package time gives an unknown abbreviation, such as PST, the offset 0.

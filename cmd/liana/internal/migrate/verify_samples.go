@@ -117,8 +117,11 @@ func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) 
 	var want uint64
 	for _, d := range m.directions(l.direction) {
 		n, known, err := v.source.count(ctx, m, d, l.id)
-		if err != nil || !known {
+		if err != nil {
 			return nil, err
+		}
+		if !known {
+			return nil, nil
 		}
 		want += n
 	}
@@ -134,14 +137,20 @@ func (v *verifier) compareCount(ctx context.Context, l countedList, first bool) 
 			NeighborType: m.neighbor(l.direction).name,
 			Consistency:  &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
 		})
-	if err != nil || resp.GetCount() == want {
+	if err != nil {
 		return nil, err
+	}
+	if resp.GetCount() == want {
+		return nil, nil
 	}
 
 	// The source's count is only an upper bound: it includes hidden edges and may count symmetric edges twice.
 	if want <= MaxNeighbors {
-		if want, err = v.visibleCount(ctx, l); err != nil || resp.GetCount() == want {
+		if want, err = v.visibleCount(ctx, l); err != nil {
 			return nil, err
+		}
+		if resp.GetCount() == want {
+			return nil, nil
 		}
 	} else if resp.GetCount() < want {
 		v.report.Counts--

@@ -27,8 +27,11 @@ func (f Filter) matches(row Row) bool {
 // Find returns the rows that match any of the filters.
 func (t *Table) Find(ctx context.Context, filters []Filter) ([]Row, error) {
 	where, args, err := t.where(filters...)
-	if err != nil || where == "" {
+	if err != nil {
 		return nil, err
+	}
+	if where == "" {
+		return nil, nil
 	}
 	return t.read(ctx, where, t.orderBy(), args)
 }
@@ -36,8 +39,11 @@ func (t *Table) Find(ctx context.Context, filters []Filter) ([]Row, error) {
 // Count returns the number of distinct values of a column in the rows that match filter.
 func (t *Table) Count(ctx context.Context, column int, filter Filter) (uint64, error) {
 	where, args, err := t.where(filter)
-	if err != nil || where == "" {
+	if err != nil {
 		return 0, err
+	}
+	if where == "" {
+		return 0, nil
 	}
 
 	text, err := t.db.queryValue(ctx, fmt.Sprintf("SELECT COUNT(DISTINCT %s)%s",
@@ -51,8 +57,11 @@ func (t *Table) Count(ctx context.Context, column int, filter Filter) (uint64, e
 // Distinct is like Count, but returns the distinct values themselves, as text. limit caps their number.
 func (t *Table) Distinct(ctx context.Context, column int, filter Filter, limit int) ([]string, error) {
 	where, args, err := t.where(filter)
-	if err != nil || where == "" {
+	if err != nil {
 		return nil, err
+	}
+	if where == "" {
+		return nil, nil
 	}
 
 	var values []string

@@ -142,8 +142,11 @@ func (s *Set) Page(ctx context.Context, after Position, limit int) ([]Row, error
 // read from one that has not. That move is complete when the pass ends, so a second pass finds the row.
 func (s *Set) Find(ctx context.Context, filters []Filter) ([]Row, error) {
 	rows, err := s.findOnce(ctx, filters)
-	if err != nil || len(s.Tables) == 1 {
+	if err != nil {
 		return rows, err
+	}
+	if len(s.Tables) == 1 {
+		return rows, nil
 	}
 
 	unmatched := slices.DeleteFunc(slices.Clone(filters), func(f Filter) bool {
@@ -204,8 +207,11 @@ func sum(counts []uint64) (total uint64) {
 func (s *Set) Sample(ctx context.Context, limit int) ([]Row, error) {
 	for _, i := range rand.Perm(len(s.Tables)) {
 		rows, err := s.Tables[i].Sample(ctx, limit)
-		if err != nil || len(rows) > 0 {
+		if err != nil {
 			return rows, err
+		}
+		if len(rows) > 0 {
+			return rows, nil
 		}
 	}
 	return nil, nil

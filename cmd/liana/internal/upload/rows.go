@@ -110,7 +110,8 @@ func (c *converter) resolve(ctx context.Context, batch []*lianav1.Mutation) erro
 
 		to := c.to[at]
 		m := &c.mutations[i]
-		*m, c.defs = graph.Mutation{Op: graph.OpAdd, Type: to.def.ID, Time: in.GetTime()}, append(c.defs, to.def)
+		*m = graph.Mutation{Op: graph.OpAdd, Type: to.def.ID, Time: in.GetTime()}
+		c.defs = append(c.defs, to.def)
 		if err := cmp.Or(c.from.add(in.GetSrcId(), &m.Src), to.add(in.GetDstId(), &m.Dst)); err != nil {
 			return err
 		}

@@ -54,8 +54,11 @@ func (u Upload) ActiveIn(sh *lianav1.UploadShard) bool {
 func (u Upload) WaitWhile(ctx context.Context, busy func(*lianav1.UploadShard) bool) error {
 	for delay := minPollInterval; ; delay = min(delay*5/4, maxPollInterval) {
 		res, err := u.Client.GetUpload(ctx, &lianav1.GetUploadRequest{Kind: u.ID.GetKind()})
-		if err != nil || !slices.ContainsFunc(res.GetShards(), busy) {
+		if err != nil {
 			return err
+		}
+		if !slices.ContainsFunc(res.GetShards(), busy) {
+			return nil
 		}
 		if wait.Sleep(ctx, delay) != nil {
 			return context.Cause(ctx)

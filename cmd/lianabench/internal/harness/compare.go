@@ -131,8 +131,11 @@ func (h *Harness) Compare(ctx context.Context, c *Comparison) error {
 
 // warmUp fills the caches of a system that has initial data, and tunes its client.
 func (h *Harness) warmUp(ctx context.Context, c *Comparison, e *Entry) (err error) {
-	if err := e.System.prepare(ctx); err != nil || e.Callers == 0 {
+	if err := e.System.prepare(ctx); err != nil {
 		return err
+	}
+	if e.Callers == 0 {
+		return nil
 	}
 
 	if e.Cold { // A system that waits for the disk needs more connections.
@@ -275,8 +278,10 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 		server += perCall(after - before[i])
 	}
 
-	e.serverCPU, e.clientCPU = append(e.serverCPU, server), append(e.clientCPU, perCall(client))
-	e.rates, e.callRates = append(e.rates, r.Rate()), append(e.callRates, float64(r.Calls)/r.Elapsed.Seconds())
+	e.serverCPU = append(e.serverCPU, server)
+	e.clientCPU = append(e.clientCPU, perCall(client))
+	e.rates = append(e.rates, r.Rate())
+	e.callRates = append(e.callRates, float64(r.Calls)/r.Elapsed.Seconds())
 	e.issued += r.Issued
 	e.total.Merge(r)
 

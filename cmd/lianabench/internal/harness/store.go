@@ -246,8 +246,11 @@ func clone(from, to string, link bool) error {
 // copyOwner gives a copy the owner of its original, because root runs PostgreSQL under another account.
 func copyOwner(original fs.DirEntry, path string) error {
 	info, err := original.Info()
-	if err != nil || os.Geteuid() != 0 {
+	if err != nil {
 		return err
+	}
+	if os.Geteuid() != 0 {
+		return nil
 	}
 
 	stat := info.Sys().(*syscall.Stat_t)

@@ -37,7 +37,8 @@ func (e *Entry) Verify(ctx context.Context) error {
 				delta = 1
 			}
 			note.Likes += int64(delta)
-			notes[w.Dst], deltas[w.Edge] = note, deltas[w.Edge]+delta
+			notes[w.Dst] = note
+			deltas[w.Edge] += delta
 			if len(ops) < verifiedPages {
 				ops = append(ops, workload.Op{Vertex: w.Src, User: w.user, IDs: []uint64{w.Dst}})
 			}

@@ -346,8 +346,11 @@ func (c *runConfig) start(
 	})
 
 	s, err := h.StartLoaded(ctx, name, c.dataset(name, mix), cold || !evicted)
-	if err != nil || cold {
+	if err != nil {
 		return s, err
+	}
+	if cold {
+		return s, nil
 	}
 	return s, s.CacheFiles()
 }

@@ -189,8 +189,11 @@ func (r *scaleRun) measureRestart(ctx context.Context, s *harness.System, expect
 
 	err = target.WaitReady(ctx, s, restartTimeout, func(ctx context.Context, c target.Session) error {
 		var found [1]bool
-		if err := c.HasEdges(ctx, last.Src, []uint64{last.Dst}, found[:]); err != nil || found[0] {
+		if err := c.HasEdges(ctx, last.Src, []uint64{last.Dst}, found[:]); err != nil {
 			return err
+		}
+		if found[0] {
+			return nil
 		}
 		return errors.New("an acknowledged like was lost: it is missing after the crash and restart")
 	})

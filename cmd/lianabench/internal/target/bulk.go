@@ -51,8 +51,11 @@ func (s *lianaServer) Load(ctx context.Context, d Data) error {
 	if err == nil && s.opts.Authors {
 		err = s.loadEdges(ctx, publishedType, d.Authors)
 	}
-	if err != nil || len(d.Totals) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(d.Totals) == 0 {
+		return nil
 	}
 
 	var favorites []workload.Edge

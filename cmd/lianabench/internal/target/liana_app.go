@@ -40,8 +40,11 @@ func (s *lianaSession) Feed(ctx context.Context, viewer uint64, notes []uint64, 
 	if s.ids.uuids {
 		read = s.readFeedByStrings
 	}
-	if err := read(ctx, viewer, notes, page); err != nil || !s.countViews {
+	if err := read(ctx, viewer, notes, page); err != nil {
 		return err
+	}
+	if !s.countViews {
+		return nil
 	}
 
 	_, err := s.client.IncrBy(ctx, client.V(noteType, s.ids.format(notes[0])).Metric(viewsMetric), 1)

@@ -135,7 +135,9 @@ func startTiers(ctx context.Context, name, dir string, cached bool, o LianaOptio
 		return nil, err
 	}
 
-	t.Parts, t.lianaServer, t.label = slices.Insert(t.Parts, 1, gateway), gateway.(*lianaServer), name
+	t.Parts = slices.Insert(t.Parts, 1, gateway)
+	t.lianaServer = gateway.(*lianaServer)
+	t.label = name
 	return t, nil
 }
 

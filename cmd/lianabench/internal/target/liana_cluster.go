@@ -141,8 +141,11 @@ func (s *lianaServer) awaitServing(ctx context.Context) error {
 
 	for {
 		res, err := healthpb.NewHealthClient(s.conns[0].Conn()).Check(ctx, &healthpb.HealthCheckRequest{})
-		if err != nil || res.GetStatus() == healthpb.HealthCheckResponse_SERVING {
+		if err != nil {
 			return err
+		}
+		if res.GetStatus() == healthpb.HealthCheckResponse_SERVING {
+			return nil
 		}
 
 		time.Sleep(50 * time.Millisecond)

@@ -105,8 +105,11 @@ func (s lianaLinks) ListLinks(ctx context.Context, list workload.Link, page []wo
 		for i := 0; err == nil && i < len(edges); i++ {
 			page, err = appendLink(page, list, &edges[i])
 		}
-		if err != nil || token == "" {
+		if err != nil {
 			return page, err
+		}
+		if token == "" {
+			return page, nil
 		}
 
 		next = client.Page{Size: next.Size - len(edges), Token: token}

@@ -77,7 +77,9 @@ func startPostgres(ctx context.Context, p *postgresServer) (Server, error) {
 		return nil, err
 	}
 
-	p.bin, p.account, p.version = bin, account, strings.TrimSpace(string(version))
+	p.bin = bin
+	p.account = account
+	p.version = strings.TrimSpace(string(version))
 
 	setup := "SELECT 1"
 	if _, err := os.Stat(p.dataDir()); errors.Is(err, os.ErrNotExist) {
@@ -170,8 +172,11 @@ func (p *postgresServer) start(dir string, port int) (*process, error) {
 // Prepare runs VACUUM ANALYZE. If the server is replicated, it then waits until two synchronous
 // standbys have replayed the log.
 func (p *postgresServer) Prepare(ctx context.Context) error {
-	if _, err := p.pool.Exec(ctx, "VACUUM ANALYZE likes, note_counts"); err != nil || !p.replicated {
+	if _, err := p.pool.Exec(ctx, "VACUUM ANALYZE likes, note_counts"); err != nil {
 		return err
+	}
+	if !p.replicated {
+		return nil
 	}
 
 	if len(p.standbys) == 0 {

@@ -106,8 +106,11 @@ func (c *respConn) readInt() (int64, error) {
 		return parseInt(rest)
 	case '$':
 		n, err := parseInt(rest)
-		if err != nil || n < 0 {
+		if err != nil {
 			return 0, err
+		}
+		if n < 0 {
+			return 0, nil
 		}
 
 		body, err := c.in.Peek(int(n) + 2)
@@ -153,8 +156,11 @@ func (c *respConn) readString() (string, error) {
 	}
 
 	n, err := parseInt(rest)
-	if err != nil || n < 0 {
+	if err != nil {
 		return "", err
+	}
+	if n < 0 {
+		return "", nil
 	}
 
 	body := make([]byte, n+2)

@@ -254,8 +254,11 @@ func readBlocks(conn net.Conn, full chan<- []byte, empty <-chan []byte) error {
 		}
 
 		block, err := readBlock(conn, block, maxBlockBytes)
-		if err != nil || len(block) == 0 {
+		if err != nil {
 			return err
+		}
+		if len(block) == 0 {
+			return nil
 		}
 
 		full <- block

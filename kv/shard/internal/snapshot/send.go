@@ -45,8 +45,11 @@ func (o *Outgoing) Send(conn net.Conn, term uint64, throttle Throttle) (Handle, 
 
 	code, err := awaitResponse(conn, codeSendRows, codeUpToDate)
 	o.Attempted = code == codeSendRows || errors.Is(err, ErrNoSpace)
-	if err != nil || code == codeUpToDate {
+	if err != nil {
 		return h.Handle, err
+	}
+	if code == codeUpToDate {
+		return h.Handle, nil
 	}
 
 	for _, span := range o.Parts.Spans() {

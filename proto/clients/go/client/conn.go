@@ -228,8 +228,11 @@ func (c *call) invoke(ctx context.Context, n *node, req, reply any) (sent bool, 
 		c.conn.attempts.end(a)
 		c.conn.ready.endCall()
 
-		if sent || err != nil {
+		if err != nil {
 			return sent, err
+		}
+		if sent {
+			return true, nil
 		}
 	}
 

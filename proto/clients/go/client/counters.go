@@ -88,8 +88,11 @@ func (c *Client) IncrBy(ctx context.Context, counter Counter, delta int64, opts 
 // atomic: if individual increments fail, the error is a [*BatchError].
 func (c *Client) IncrByBatch(ctx context.Context, increments []Increment, opts ...WriteOption) ([]IncrResult, error) {
 	o, err := applyOptions(opts)
-	if err != nil || len(increments) == 0 {
+	if err != nil {
 		return nil, err
+	}
+	if len(increments) == 0 {
+		return nil, nil
 	}
 
 	req := &pb.IncrByBatchRequest{Increments: convert(increments, Increment.proto), RequestId: o.requestID}

@@ -102,8 +102,11 @@ func (c *Client) WaitForClear(ctx context.Context, list List) error {
 func (c *Client) waitJob(ctx context.Context, v Vertex, edgeType string) (Job, error) {
 	for delay := minBackoff; ; delay = min(2*delay, time.Second) {
 		job, err := c.getJob(ctx, v, edgeType)
-		if err != nil || !job.Running() {
+		if err != nil {
 			return job, err
+		}
+		if !job.Running() {
+			return job, nil
 		}
 
 		if err := sleep(ctx, delay); err != nil {

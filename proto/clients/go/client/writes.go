@@ -369,8 +369,11 @@ func batchError(items []*Error) error {
 // atomic: if individual mutations fail, the error is a [*BatchError].
 func (c *Client) MutateEdges(ctx context.Context, mutations []Mutation, opts ...WriteOption) ([]MutationResult, error) {
 	o, err := applyOptions(opts, optionForward, optionAllow1970, optionAllowOld)
-	if err != nil || len(mutations) == 0 {
+	if err != nil {
 		return nil, err
+	}
+	if len(mutations) == 0 {
+		return nil, nil
 	}
 
 	req := &pb.MutateEdgesRequest{

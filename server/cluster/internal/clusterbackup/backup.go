@@ -162,7 +162,9 @@ func (c *Coordinator) trySnapshot(
 			if err == nil {
 				err = validate(s.Id, states[i])
 			}
-			errs[i], s.Position, s.Time = err, uint64(states[i].Position), states[i].Time
+			errs[i] = err
+			s.Position = uint64(states[i].Position)
+			s.Time = states[i].Time
 		})
 	}
 	wg.Wait()

@@ -88,8 +88,11 @@ func (s *Scrubber) update(ctx context.Context, edit func(*catalogv1.Scrub)) erro
 func (s *Scrubber) Check(ctx context.Context, repair bool, progress func(check.Progress)) (check.Report, error) {
 	start := s.cfg.Now().Unix()
 	r, err := s.checker.Check(ctx, repair, progress)
-	if err != nil || r.Faults > 0 || r.Skipped > 0 {
+	if err != nil {
 		return r, err
+	}
+	if r.Faults > 0 || r.Skipped > 0 {
+		return r, nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)

@@ -263,8 +263,11 @@ func (a *scrubAttempt) compareAcrossShards(ctx context.Context) error {
 
 	source := a.source()
 	err := a.compareSums(ctx, &a.progress.Edges, source.SumEdges, (*check.Comparison).CheckEdgeBuckets)
-	if err != nil || a.report.Faults > 0 {
+	if err != nil {
 		return err
+	}
+	if a.report.Faults > 0 {
+		return nil
 	}
 
 	return a.compareSums(ctx, &a.progress.Derived, source.SumDerived, (*check.Comparison).CheckDerivedBuckets)
@@ -306,8 +309,11 @@ func (a *scrubAttempt) compareSums(
 	}
 
 	skipped := a.report.Skipped
-	if err := examine(a.comparison(progress.Seed), ctx, total.Suspects()); err != nil || a.report.Faults > 0 {
+	if err := examine(a.comparison(progress.Seed), ctx, total.Suspects()); err != nil {
 		return err
+	}
+	if a.report.Faults > 0 {
+		return nil
 	}
 
 	return a.completeStep(ctx, func() {

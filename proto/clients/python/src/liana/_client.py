@@ -187,7 +187,7 @@ class _BaseClient:
                 if token := error.response.token if isinstance(error, BatchError) else error.metadata.get("token"):
                     tracker.update(version, token)
 
-                # The call is repeated once without the session's token if that is unusable.
+                # If the session's token is unusable, the call retries once without it.
                 field = error.metadata.get("field")
                 damaged = isinstance(error, InvalidError) and field in ("token", "consistency.token")
                 if retried or not sent or not (damaged or (isinstance(error, OldTimelineError) and not method.write)):
