@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
 // watchPage returns a function that fails the test if p has changed since this call.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
 type taggedKey struct {

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
 // model is the reference implementation of an edge list.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
 // newTailedList returns a flushed writer whose list has the given numbers of edges in its trees and in its tail.

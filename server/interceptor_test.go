@@ -18,9 +18,9 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
-	"github.com/lianadb/liana/kv/polltest"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 var poll = polltest.Poller{Interval: time.Millisecond, Timeout: time.Minute}

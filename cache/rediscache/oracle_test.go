@@ -17,7 +17,7 @@ import (
 	"github.com/lianadb/liana/cache/rediscache/internal/layout"
 	"github.com/lianadb/liana/cache/rediscache/rediscachetest"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
 func simSeeds() uint64 {

@@ -91,7 +91,7 @@ var owners = []owner{
 	{
 		"google.golang.org/protobuf",
 		[]string{
-			"kv/catalog", "proto/...", "server/...", "cmd/...",
+			"server/catalog", "proto/...", "server/...", "cmd/...",
 		}, nil,
 	},
 	{
@@ -115,7 +115,7 @@ var owners = []owner{
 	{"golang.org/x/time", []string{"..."}, nil},
 	{"golang.org/x/sys", []string{"..."}, nil},
 	{"go.uber.org/goleak", nil, []string{"..."}},
-	{"github.com/cockroachdb/datadriven", []string{"kv/goldentest"}, []string{"..."}},
+	{"github.com/cockroachdb/datadriven", []string{"kv/kvtest/goldentest"}, []string{"..."}},
 	{"github.com/chromedp", nil, []string{"server/internal/console"}},
 	{"github.com/cenkalti/backoff/v5", []string{"..."}, nil},
 	{"github.com/KimMachineGun/automemlimit", []string{"server/node/memory"}, nil},
@@ -337,7 +337,7 @@ func checkImport(t *testing.T, name, imp string, inTest bool) {
 
 // isTestSupport reports whether a package exists only for tests, as kv/kvtest does.
 func isTestSupport(name string) bool {
-	return strings.HasSuffix(name, "test") || within(name, "server/testenv")
+	return strings.HasSuffix(name, "test") || within(name, "kv/kvtest") || within(name, "server/testenv")
 }
 
 // command returns the first two elements of a package path, such as cmd/liana.

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/cmd/conformance/clustertest"
-	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 // nginxConfig runs a site in one process that writes only below its prefix directory.

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/fieldtest"
+	"github.com/lianadb/liana/server/testenv/fieldtest"
 )
 
 // typedMethods lists the methods through which every client offers each RPC.

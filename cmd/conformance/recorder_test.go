@@ -16,7 +16,7 @@ import (
 
 	"github.com/lianadb/liana/proto/callmux"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/fieldtest"
+	"github.com/lianadb/liana/server/testenv/fieldtest"
 )
 
 // A recorder is a server that keeps all requests, and responds with messages whose fields are all set.

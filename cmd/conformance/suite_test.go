@@ -17,7 +17,7 @@ import (
 	"github.com/lianadb/liana/cmd/conformance/clustertest"
 	"github.com/lianadb/liana/cmd/conformance/drivertest"
 	"github.com/lianadb/liana/cmd/conformance/protocol"
-	"github.com/lianadb/liana/kv/polltest"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
 	"github.com/lianadb/liana/proto/clients/go/client"
 )
 

@@ -21,7 +21,7 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
 // A faultFixture is a closed store that a test can corrupt. Its twin holds slightly different data

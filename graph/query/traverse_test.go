@@ -14,7 +14,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/query"
 	"github.com/lianadb/liana/graph/storetest"
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
 // modelList returns the model's edges of a list in the given order and window.

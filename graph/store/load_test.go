@@ -20,8 +20,8 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
-	"github.com/lianadb/liana/kv/testscale"
 	"github.com/lianadb/liana/kv/wire"
 )
 

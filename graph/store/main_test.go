@@ -12,7 +12,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/storetest"
-	"github.com/lianadb/liana/kv/polltest"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
 )
 
 var poll = polltest.Poller{Interval: 5 * time.Millisecond, Timeout: time.Minute}

@@ -18,7 +18,7 @@ import (
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/graph/watch"
 	"github.com/lianadb/liana/kv/counter"
-	"github.com/lianadb/liana/kv/polltest"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
 )
 
 var poll = polltest.Poller{Interval: 5 * time.Millisecond, Timeout: time.Minute}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv/epoch"
-	"github.com/lianadb/liana/kv/goldentest"
+	"github.com/lianadb/liana/kv/kvtest/goldentest"
 )
 
 var recoveredEpoch = epoch.Epoch{Number: 1, ID: 0xab}

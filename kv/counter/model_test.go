@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv/expiry"
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
 // model is a reference implementation of State without storage, batches or indexes.

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/kv/epoch"
-	"github.com/lianadb/liana/kv/goldentest"
+	"github.com/lianadb/liana/kv/kvtest/goldentest"
 )
 
 func TestEpochStateIsSaved(t *testing.T) {

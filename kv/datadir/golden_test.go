@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/kv/goldentest"
+	"github.com/lianadb/liana/kv/kvtest/goldentest"
 )
 
 var identityTime = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)

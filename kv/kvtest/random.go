@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
 // testRandom applies random operations to the store and to a Go map, and compares the results. Each

@@ -14,8 +14,8 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
-	"github.com/lianadb/liana/kv/testscale"
 )
 
 // script generates a deterministic sequence of batches. Batch n also sets lastKey to n, which

@@ -14,9 +14,9 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
-	"github.com/lianadb/liana/kv/polltest"
-	"github.com/lianadb/liana/kv/testscale"
 )
 
 var poll = polltest.Poller{Interval: time.Millisecond, Timeout: time.Minute}

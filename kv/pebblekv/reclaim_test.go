@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
 const reclaimKeys = 1000

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/goldentest"
+	"github.com/lianadb/liana/kv/kvtest/goldentest"
 )
 
 func noError(t *testing.T, err error) {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	"github.com/lianadb/liana/kv/shard/internal/override"
-	"github.com/lianadb/liana/kv/testscale"
 )
 
 // A follower must catch up with at most two snapshots, even though the log exceeds its size limit

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
-	"github.com/lianadb/liana/kv/testscale"
 )
 
 // crashDisk is the disk of a node: two crashable file systems and a stable store.

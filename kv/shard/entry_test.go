@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/goldentest"
+	"github.com/lianadb/liana/kv/kvtest/goldentest"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
 )
 

@@ -21,7 +21,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
-	"github.com/lianadb/liana/kv/polltest"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
 )
 
 var poll = polltest.Poller{Interval: time.Millisecond, Timeout: time.Minute}

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	"github.com/lianadb/liana/kv/pebblekv"
-	"github.com/lianadb/liana/kv/testscale"
 )
 
 const killDirEnv = "LIANA_SHARD_KILL_DIR"

@@ -16,10 +16,10 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/kv/pebblekv/pebbletest"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
-	"github.com/lianadb/liana/kv/testscale"
 )
 
 // splitMachine is a counterMachine whose first "split" command creates childShard with a copy of

@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/clock"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 func TestClockVotersOmitDeadNodesWithoutVoters(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 type replicaLocation struct {

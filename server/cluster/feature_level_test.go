@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/catalog"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 func TestFeatureLevelPassesBetweenMapAndShards(t *testing.T) {

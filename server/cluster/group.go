@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 // raftMember is a voter or learner of a Raft group.

@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/wait"
+	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/health"
 )
 

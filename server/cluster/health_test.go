@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/kv/catalog"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 func TestClusterHealthListsStorageNodesWithoutSink(t *testing.T) {

@@ -4,9 +4,9 @@ import (
 	"context"
 	"log/slog"
 
-	"github.com/lianadb/liana/kv/catalog"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 // keyManager edits the API keys stored in the cluster map and loads them into this node's

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 // A node must not enforce keys that it would forget in a crash.

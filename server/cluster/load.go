@@ -9,9 +9,9 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/lianadb/liana/graph/replica"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/wait"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 // maxLoadPeriod limits the time over which load is averaged.

@@ -7,8 +7,8 @@ import (
 	"net"
 	"net/netip"
 
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/wait"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 // keepRegistered updates this node's entry in the cluster map whenever the entry differs from the self

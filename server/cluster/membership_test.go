@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/kv/catalog"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 func TestUnreachableGatewayIsDeletedAfterItsOwnTimeout(t *testing.T) {

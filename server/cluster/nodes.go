@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/clock"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/cluster/internal/clustercheck"
 	"github.com/lianadb/liana/server/peer"
 )

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lianadb/liana/kv/catalog"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 // moveLimits returns the limits on concurrent replica moves, which bound the load of copying data.

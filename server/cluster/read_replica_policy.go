@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/lianadb/liana/kv/catalog"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 // ReadReplicas is the largest number of nodes that get read replicas, or AutoReadReplicas.

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/catalog"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 // copySim is a cluster of six nodes with two cores each, and 40 GB of data. Its edits take effect at once.

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/wait"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 const (

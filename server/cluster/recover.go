@@ -13,11 +13,11 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/shard"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 // Survivor describes the on-disk state of a node that remains after the cluster has lost quorum.

@@ -8,10 +8,10 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/replica"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/shard"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 func sameLogs(uint32, string) (term, last uint64) { return 3, 9 }

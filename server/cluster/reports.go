@@ -4,9 +4,9 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/clock"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/diskspace"
 )

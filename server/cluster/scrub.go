@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/lianadb/liana/kv/catalog"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
+	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/cluster/internal/clustercheck"
 	"github.com/lianadb/liana/server/health"
 )

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/epoch"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 // service implements the Cluster gRPC service that nodes call on each other.

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 // SpareBytes returns the disk space that each reachable voter of a shard could still use without endangering

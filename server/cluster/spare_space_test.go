@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/kv/catalog"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 func TestSpareBytesFollowTheFullestVoter(t *testing.T) {

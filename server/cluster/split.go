@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/wait"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 // A split is first recorded in the cluster map (StartSplit). The reconciler then sends split requests to

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/internal/backend"
 )
 

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/kv/catalog"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 // A replica is considered lost only if its node's reports omit it for all of missingReplicaTimeout.

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 // clusterWarnings describes unreachable nodes and stuck shards for `liana cluster status`.

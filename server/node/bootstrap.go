@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
+	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/cluster"
 )
 

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/clock"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/cluster"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/peer"

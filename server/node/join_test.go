@@ -9,7 +9,7 @@ import (
 	"time"
 
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
-	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 func TestBootstrapVoteMustBeUnanimous(t *testing.T) {

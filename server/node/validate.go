@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/server"
+	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/node/memory"
 )
 

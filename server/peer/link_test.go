@@ -17,7 +17,7 @@ import (
 
 	"google.golang.org/grpc/test/bufconn"
 
-	"github.com/lianadb/liana/kv/polltest"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
 	"github.com/lianadb/liana/kv/shard"
 )
 

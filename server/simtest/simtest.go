@@ -21,7 +21,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	"github.com/lianadb/liana/proto/clients/go/client"
 	"github.com/lianadb/liana/server/node"
 )

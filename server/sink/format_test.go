@@ -11,7 +11,7 @@ import (
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/fieldtest"
+	"github.com/lianadb/liana/server/testenv/fieldtest"
 )
 
 func sampleEvents(t *testing.T) []Event {

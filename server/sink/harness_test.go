@@ -21,7 +21,7 @@ import (
 	"github.com/lianadb/liana/graph/store"
 	"github.com/lianadb/liana/graph/storetest"
 	"github.com/lianadb/liana/kv/counter"
-	"github.com/lianadb/liana/kv/polltest"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/sink"
 	"github.com/lianadb/liana/server/sink/kafkasink"

@@ -18,11 +18,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/kv/polltest"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
 	"github.com/lianadb/liana/proto/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 var poll = polltest.Poller{Interval: 50 * time.Millisecond, Timeout: waitLimit}

@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/kv/polltest"
-	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 var poll = polltest.Poller{Interval: 100 * time.Millisecond, Timeout: 3 * time.Minute}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 // testCluster is a cluster of lianad processes that connect to each other through a fault proxy.

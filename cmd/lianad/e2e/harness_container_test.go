@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 // containerEnv runs the commands of containers as local processes. It rewrites their network

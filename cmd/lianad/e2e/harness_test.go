@@ -21,7 +21,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/lianad/internal/command"
 	"github.com/lianadb/liana/edgelist"
-	"github.com/lianadb/liana/kv/polltest"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/kv/testscale"
-	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 // controlPlane is etcd, a Kubernetes API server and its controllers. There is no kubelet, so pods are

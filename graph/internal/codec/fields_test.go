@@ -11,7 +11,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/goldentest"
+	"github.com/lianadb/liana/kv/kvtest/goldentest"
 )
 
 func TestFieldEncodingRoundTripsAndRejectsOtherLengths(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/edgelist"
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
 func TestQueueReturnsTheLastEntryOrNone(t *testing.T) {

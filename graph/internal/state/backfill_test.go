@@ -10,7 +10,7 @@ import (
 	"github.com/lianadb/liana/graph/internal/graphtest"
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv/counter"
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
 // stepBackfill applies the next backfill step of m and reports whether there was one.

@@ -17,8 +17,8 @@ import (
 	"github.com/lianadb/liana/graph/internal/state"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	"github.com/lianadb/liana/kv/shard"
-	"github.com/lianadb/liana/kv/testscale"
 )
 
 // dumpState formats the logical content of m's store for comparison. It prints the lists that m

@@ -18,8 +18,8 @@ import (
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
-	"github.com/lianadb/liana/kv/polltest"
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
 const modelVertices = 40

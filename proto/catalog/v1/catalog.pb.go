@@ -4,7 +4,7 @@
 // 	protoc        (unknown)
 // source: catalog/v1/catalog.proto
 
-// These messages are the stored and replicated formats of package kv/catalog. A binary rejects a
+// These messages are the stored and replicated formats of package server/catalog. A binary rejects a
 // message with an unknown field, so a new field or edit requires a new feature level.
 
 package catalogv1
@@ -25,7 +25,7 @@ const (
 )
 
 // Map is a cluster map or a part of one. The Go types Map, Node, Shard, Replica, Move and Split in
-// kv/catalog describe the fields of the messages with the same names.
+// server/catalog describe the fields of the messages with the same names.
 type Map struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Version         uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/polltest"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
 )
 
 var poll = polltest.Poller{Interval: time.Millisecond, Timeout: time.Minute}

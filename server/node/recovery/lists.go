@@ -7,7 +7,7 @@ import (
 	"os"
 
 	"github.com/lianadb/liana/graph/check"
-	"github.com/lianadb/liana/kv/catalog"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 // RecoverLists rebuilds unreadable lists of outgoing edges from the copies stored with their

@@ -7,10 +7,10 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/graph/replica"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/kv/shard"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
+	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/cluster"
 	"github.com/lianadb/liana/server/node/internal/storage"
 )

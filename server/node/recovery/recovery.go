@@ -15,9 +15,9 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/cluster"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/node/internal/storage"

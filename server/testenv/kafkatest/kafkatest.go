@@ -21,8 +21,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 // These are the credentials for Broker.SecureAddr. They work with PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512.

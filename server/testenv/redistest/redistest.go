@@ -16,9 +16,9 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/lianadb/liana/kv/polltest"
-	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 var poll = polltest.Poller{Interval: 10 * time.Millisecond, Timeout: 2 * time.Minute}

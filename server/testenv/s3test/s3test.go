@@ -13,9 +13,9 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
-	"github.com/lianadb/liana/kv/polltest"
-	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 // These are the bucket and the credentials of the server.

@@ -12,9 +12,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/debeziumtest"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 const likeSets = "likes:{user}=user:like:note"

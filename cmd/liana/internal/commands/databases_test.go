@@ -17,8 +17,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
 
-	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 // databaseServer is a MariaDB or PostgreSQL process with a temporary data directory.

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
-	"github.com/lianadb/liana/kv/polltest"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/freeport"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 // poll waits for most conditions, and slowPoll for those that write or that read much data.

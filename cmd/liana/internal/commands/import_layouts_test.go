@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	"github.com/lianadb/liana/server/testenv"
 )
 

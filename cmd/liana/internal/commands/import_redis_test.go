@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
 func redisArgs(t *testing.T, command string, s *redisServer, addr string, more ...string) []string {

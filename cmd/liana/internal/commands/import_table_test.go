@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
 // databases maps URL schemes to functions that start a server, or skip if it is not installed.

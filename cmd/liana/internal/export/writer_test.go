@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/fieldtest"
+	"github.com/lianadb/liana/server/testenv/fieldtest"
 )
 
 // An export never drops an expiry, wherever the first one appears.

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	"github.com/lianadb/liana/server/testenv"
 )
 

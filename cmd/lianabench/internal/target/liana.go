@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/proto/clients/go/client"
-	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 // LianaOptions configures the Liana server and its clients.

@@ -18,7 +18,7 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/proto/clients/go/client"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 // Cluster is a Server made of several local lianad processes. Each shard has three voters.

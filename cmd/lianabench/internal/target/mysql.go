@@ -24,7 +24,7 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
-	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 type mysqlServer struct {

@@ -18,7 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
-	"github.com/lianadb/liana/server/freeport"
+	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
 type postgresServer struct {

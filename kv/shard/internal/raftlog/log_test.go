@@ -9,8 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/goldentest"
 	"github.com/lianadb/liana/kv/kvtest"
+	"github.com/lianadb/liana/kv/kvtest/goldentest"
 )
 
 func openTestLog(t *testing.T, store kv.Store) (*Log, *atomic.Int64) {

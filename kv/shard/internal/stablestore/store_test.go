@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/lianadb/liana/kv/goldentest"
+	"github.com/lianadb/liana/kv/kvtest/goldentest"
 )
 
 // A corrupt or truncated file must either be rejected or still yield the latest terms and votes.

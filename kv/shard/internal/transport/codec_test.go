@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/kv/goldentest"
+	"github.com/lianadb/liana/kv/kvtest/goldentest"
 )
 
 func testStatus() Status { return Status{Term: 1, OpenTerm: 2, AppliedIndex: 3, LastIndex: 4} }

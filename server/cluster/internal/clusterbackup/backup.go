@@ -17,10 +17,10 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/snapshot"
 	"github.com/lianadb/liana/kv/backup"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/peer"
 )
 

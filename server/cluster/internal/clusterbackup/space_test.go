@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv/catalog"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 func TestRestoreSpaceIsCheckedOnEveryAffectedNode(t *testing.T) {

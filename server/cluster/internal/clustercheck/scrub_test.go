@@ -12,8 +12,8 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/wait"
+	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/peer"
 )
 

@@ -11,10 +11,10 @@ import (
 	"unicode"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/catalog"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/pebblekv"
 	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/server/catalog"
 )
 
 // RestoreRemedy is the advice for data that cannot be recovered.

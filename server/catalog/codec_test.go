@@ -13,9 +13,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/goldentest"
 	"github.com/lianadb/liana/kv/kvtest"
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/goldentest"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 

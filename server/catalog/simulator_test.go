@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/kv"
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 

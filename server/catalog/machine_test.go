@@ -9,7 +9,7 @@ import (
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/kvtest"
-	"github.com/lianadb/liana/kv/testscale"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 )
 
