@@ -75,6 +75,31 @@ type inflightEntry struct {
 	omitted   []bool // omitted[i] is true if proposal i added no command to the entry; nil if all added one
 }
 
+// buildCommands returns the commands of the entry's proposals, and records which proposals have none. tick reports
+// whether a proposal is from Shard.Tick, which needs a log entry even if there are no commands.
+func (e *inflightEntry) buildCommands() (commands [][]byte, tick bool) {
+	commands = make([][]byte, 0, len(e.proposals))
+	for i, p := range e.proposals {
+		cmd := p.cmd
+		if p.deferred != nil {
+			cmd = p.deferred.Build()
+		}
+		if cmd != nil {
+			commands = append(commands, cmd)
+			continue
+		}
+
+		if e.omitted == nil {
+			e.omitted = make([]bool, len(e.proposals))
+		}
+		e.omitted[i] = true
+		if p.deferred == nil {
+			tick = true
+		}
+	}
+	return commands, tick
+}
+
 func (p *proposer) run() {
 	p.retry = time.NewTimer(time.Hour)
 	p.retry.Stop()
@@ -187,45 +212,64 @@ func (p *proposer) ensureSpareWorker(busy int) {
 	}
 }
 
-// work proposes log entries until the queue is closed permanently. It leaves commands queued while
-// the node's log store is syncing, so that all commands that arrive during a sync share one entry.
-//
-// That wait, queue.gather and the pacing in turns.nextStart all make entries fuller, so measure them together. On
-// three replicas with a fast disk and network, likes were 4% faster than without pacing, and 25% faster than
-// without all three.
+// work proposes log entries, one at a time, until the queue is closed permanently. current holds the worker's
+// entry while it is in flight.
 func (p *proposer) work(current *atomic.Pointer[inflightEntry]) {
-	for turn, busy := p.queue.nextTurn(0); turn != 0; turn, busy = p.queue.nextTurn(turn) {
-		p.ensureSpareWorker(busy)
-		if synced := p.log.Reserve(); synced != nil {
-			select {
-			case <-synced:
-			case <-p.stop:
-			}
+	previous := noEntry
+	for {
+		id, inflight := p.queue.nextEntry(previous)
+		if id == noEntry {
+			return
 		}
 
-		p.queue.gather(p.limits.EntryCommands)
+		p.ensureSpareWorker(inflight)
+		p.awaitBatch()
+		p.replicateBatch(current)
+		previous = id
+	}
+}
 
-		var (
-			future raft.ApplyFuture
-			result applyResult
-			err    error
-		)
-		start := time.Now()
-		p.locked(func() { future = p.send(current) })
-		if future != nil {
-			result, err = p.await(future)
-			p.latency.add(time.Since(start))
+// awaitBatch reserves a place in the next sync of the node's log store. It leaves commands queued while the
+// store is syncing, so that all commands that arrive during a sync share one entry.
+//
+// That wait, queue.gather and the schedule all make entries fuller, so measure them together. On three replicas
+// with a fast disk and network, likes were 4% faster than without the schedule's interval, and 25% faster than
+// without all three.
+func (p *proposer) awaitBatch() {
+	if synced := p.log.Reserve(); synced != nil {
+		select {
+		case <-synced:
+		case <-p.stop:
 		}
+	}
 
-		if future == nil || err != nil {
-			p.log.CancelReservation()
-		} else {
-			p.queue.onApplied(start, p.entryCost())
-		}
+	p.queue.gather(p.limits.EntryCommands)
+}
 
-		if f := current.Swap(nil); f != nil {
-			p.complete(f, result.results, proposalError(err))
-		}
+// replicateBatch proposes the queued commands as one entry, waits until it is applied, and delivers the results.
+// It cancels the reservation that awaitBatch made if there is no entry or the entry fails.
+func (p *proposer) replicateBatch(current *atomic.Pointer[inflightEntry]) {
+	start := time.Now()
+	p.lock <- struct{}{}
+	future := p.send(current)
+	<-p.lock
+
+	var result applyResult
+	var err error
+	if future != nil {
+		result, err = p.await(future)
+		p.latency.add(time.Since(start))
+	}
+
+	if future == nil || err != nil {
+		p.log.CancelReservation()
+	} else {
+		p.queue.onApplied(start, p.entryCost())
+	}
+
+	// The entry is gone if abandon has already failed its proposals.
+	if entry := current.Swap(nil); entry != nil {
+		p.complete(entry, result.results, proposalError(err))
 	}
 }
 
@@ -242,32 +286,20 @@ func (p *proposer) entryCost() entryCost {
 // send moves proposals from the queue to current and passes their commands to Raft. It returns nil
 // if no log entry is needed. The caller must hold p.lock.
 func (p *proposer) send(current *atomic.Pointer[inflightEntry]) raft.ApplyFuture {
-	f := &inflightEntry{proposals: p.queue.take(nil, p.limits.EntryCommands, p.limits.EntryBytes)}
-	e := logEntry{kind: kindTick, term: p.servingTerm.Load(), commands: make([][]byte, 0, len(f.proposals))}
-	tick := false
-	for i, c := range f.proposals {
-		cmd := c.cmd
-		if c.deferred != nil {
-			cmd = c.deferred.Build()
-		}
-
-		if cmd != nil {
-			e.kind, e.commands = kindCommands, append(e.commands, cmd)
-			continue
-		}
-
-		if f.omitted == nil {
-			f.omitted = make([]bool, len(f.proposals))
-		}
-		f.omitted[i], tick = true, tick || c.deferred == nil
-	}
-	current.Store(f)
+	batch := &inflightEntry{proposals: p.queue.take(nil, p.limits.EntryCommands, p.limits.EntryBytes)}
+	e := logEntry{kind: kindTick, term: p.servingTerm.Load()}
+	commands, tick := batch.buildCommands()
+	current.Store(batch)
 
 	// This is also the case if the node is not an active leader, because the queue is then empty.
-	if len(e.commands) == 0 && !tick {
+	if len(commands) == 0 && !tick {
 		return nil
 	}
 
+	e.commands = commands
+	if len(commands) > 0 {
+		e.kind = kindCommands
+	}
 	if p.rewind.Swap(false) {
 		e.kind = kindRewind
 		p.termClock.rewind()

@@ -3,6 +3,7 @@ package shard
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -18,128 +19,75 @@ const (
 	congestedDelay = time.Second
 )
 
-// Deferred is a command that is encoded only when its log entry is built, so that it can include
-// everything that has accumulated by then. Its methods must not block.
-type Deferred interface {
-	// Build returns the command, or nil if there is nothing to do. It is called at most once per
-	// proposal.
-	Build() []byte
-	// Done is called once per accepted proposal, with the values that Propose would return. result is
-	// nil if there was no command. Done may submit further proposals.
-	Done(result any, err error)
-}
+// minEntryDelay is the shortest wait for more commands. The timers of an idle process are not more precise.
+const minEntryDelay = time.Millisecond
 
-// Class determines whether a proposal is subject to the queue limits.
-type Class uint8
-
-const (
-	// Client proposals are rejected with ErrBusy if the queue is full or congested.
-	Client Class = iota
-	// System proposals, such as updates from other shards and background job steps, bypass the queue
-	// limits. Callers must limit how many they submit.
-	System
-)
-
-// Proposal is a pending command, returned by Submit or ProposeAsync.
-type Proposal struct {
-	queue  *queue
-	cmd    []byte // nil for Shard.Tick and for a Deferred
-	class  Class
-	ctx    context.Context // if it ends while the command is queued, the command is dropped
-	queued time.Time
-	taken  bool // whether it has left the queue; guarded by queue.mu
-
-	deferred Deferred // if non-nil, it replaces cmd and the fields below
-	maxBytes int      // space to leave for the command in a log entry
-
-	done   chan struct{}
-	result any // result and err are set before done is closed
-	err    error
-}
-
-// Done returns a channel that is closed when the result is available.
-func (p *Proposal) Done() <-chan struct{} { return p.done }
-
-// Result returns the same values as Propose. It must be called only after Done is closed.
-func (p *Proposal) Result() (any, error) { return p.result, p.err }
-
-// Wait waits for the result. If ctx ends while the command is still queued, Wait withdraws the
-// command and returns ctx's error. If the command has already been passed to Raft, the error also
-// matches kv.ErrOutcomeUnknown.
-func (p *Proposal) Wait(ctx context.Context) (any, error) {
-	select {
-	case <-p.done:
-		return p.result, p.err
-	case <-ctx.Done():
-	}
-	if p.queue.withdraw(p, ctx.Err()) {
-		return nil, p.err
-	}
-	select {
-	case <-p.done:
-		return p.result, p.err
-	default:
-		return nil, fmt.Errorf("shard %v: %w: %w", kv.ShardName(p.queue.shard), kv.ErrOutcomeUnknown, ctx.Err())
-	}
-}
-
-// expired returns an error if the proposal's context is done or past its deadline. It checks the
-// deadline explicitly, because context timers fire late in an overloaded process.
-func (p *Proposal) expired(now time.Time) error {
-	if deadline, ok := p.ctx.Deadline(); ok && !now.Before(deadline) {
-		return context.DeadlineExceeded
-	}
-	return p.ctx.Err()
-}
-
-func (p *Proposal) complete(result any, err error) {
-	if p.deferred != nil {
-		p.deferred.Done(result, err)
-		return
-	}
-	p.result = result
-	p.err = err
-	close(p.done)
-}
-
-// queue holds the proposals that are not in a log entry yet. It is open only while the replica is
+// A queue passes proposals from their callers to the proposer's workers. It is open only while the replica is
 // the leader.
+//
+// A caller adds a proposal with push or add. A worker makes these calls for each log entry:
+//
+//  1. nextEntry blocks until the schedule allows an entry to start.
+//  2. take removes the batch of proposals for the entry.
+//  3. onApplied reports the entry's latency, if the entry succeeded.
+//  4. release frees the capacity that the batch used.
+//
+// Raft calls onStored between steps 2 and 3, which allows another worker to start the next entry.
 type queue struct {
 	shard       uint32
 	maxCommands int
 	maxBytes    int
 
+	// mu guards the fields below. It also covers the schedule, so that adding a proposal and deciding whether
+	// to wake a worker take only one lock.
 	mu     sync.Mutex
-	closed error
-	items  []*Proposal
+	closed error       // why proposals are rejected; nil while the queue is open
+	items  []*Proposal // oldest first; includes withdrawn proposals until take skips them
+	// queued and queuedBytes count the proposals that are not in a log entry yet.
+	queued, queuedBytes int
 	// pending and pendingBytes count both queued and in-flight proposals.
 	pending, pendingBytes int
-	queued                int
-	queuedBytes           int
 	rejected              uint64
 
-	turns turns
+	schedule schedule
+	due      sync.Cond // idle workers wait on it until an entry is due
+	signaled bool      // a worker has been woken and has not run yet
+	alarm    alarm     // wakes a worker at a start time in the future
 }
 
 func newQueue(shard uint32, commands, bytes int) *queue {
-	q := &queue{shard: shard, maxCommands: commands, maxBytes: bytes, closed: kv.ErrNotLeader}
-	q.turns.ready.L = &q.mu
+	q := &queue{
+		shard:       shard,
+		maxCommands: commands,
+		maxBytes:    bytes,
+		closed:      kv.ErrNotLeader,
+	}
+	q.due.L = &q.mu
+	q.alarm.ring = q.onAlarm
 	return q
 }
 
+// push adds a proposal for cmd.
 func (q *queue) push(ctx context.Context, cmd []byte, class Class) (*Proposal, error) {
-	return q.add(&Proposal{cmd: cmd, maxBytes: len(cmd), class: class, ctx: ctx, done: make(chan struct{})})
+	return q.add(&Proposal{
+		cmd:      cmd,
+		maxBytes: len(cmd),
+		class:    class,
+		ctx:      ctx,
+		done:     make(chan struct{}),
+	})
 }
 
+// add appends p to the queue, unless the queue is closed or has no room for it.
 func (q *queue) add(p *Proposal) (*Proposal, error) {
-	p.queue, p.queued = q, time.Now()
+	p.queue = q
+	p.queued = time.Now()
 
 	q.mu.Lock()
 	defer q.unlockAndSignal()
 
 	err := q.closed
-	if err == nil && p.class == Client && q.pending > 0 &&
-		(q.pending >= q.maxCommands || q.pendingBytes+len(p.cmd) > q.maxBytes || q.congested(p.queued)) {
+	if err == nil && !q.hasRoom(p) {
 		q.rejected++
 		err = ErrBusy
 	}
@@ -155,9 +103,93 @@ func (q *queue) add(p *Proposal) (*Proposal, error) {
 	return p, nil
 }
 
+// hasRoom reports whether the limits admit p. An empty queue admits a command of any size. q.mu must be held.
+func (q *queue) hasRoom(p *Proposal) bool {
+	if p.class != Client || q.pending == 0 {
+		return true
+	}
+	return q.pending < q.maxCommands && q.pendingBytes+len(p.cmd) <= q.maxBytes && !q.congested(p.queued)
+}
+
 // congested reports whether the queue exceeds both congestedBytes and congestedDelay. q.mu must be held.
 func (q *queue) congested(now time.Time) bool {
 	return q.queuedBytes > congestedBytes && now.Sub(q.items[0].queued) > congestedDelay
+}
+
+// nextEntry records that the calling worker has finished its previous entry, which is noEntry in its first call.
+// It then blocks until the worker should start another. It returns the ID of the new entry, and the number of
+// entries in flight including that one. It returns noEntry if the queue is closed permanently.
+func (q *queue) nextEntry(previous entryID) (id entryID, inflight int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+
+	if previous != noEntry {
+		q.schedule.finish(previous)
+	}
+
+	for {
+		q.signaled = false
+		if q.pollSchedule() {
+			break
+		}
+		if q.closedPermanently() {
+			return noEntry, 0
+		}
+		q.due.Wait()
+	}
+
+	q.alarm.stop()
+	return q.schedule.start(time.Now())
+}
+
+// pollSchedule reports whether an entry is due now. If one is due later, it sets the alarm. q.mu must be held.
+func (q *queue) pollSchedule() bool {
+	at, ok := q.schedule.nextStart(q.queued, q.queuedBytes)
+	if !ok {
+		return false
+	}
+	if at.IsZero() {
+		return true
+	}
+
+	delay := time.Until(at)
+	if delay < minEntryDelay {
+		return true
+	}
+	q.alarm.set(at, delay)
+	return false
+}
+
+// unlockAndSignal unlocks q.mu. It wakes a worker if an entry is due and no worker has been woken for it yet.
+func (q *queue) unlockAndSignal() {
+	if q.signaled || !q.pollSchedule() {
+		q.mu.Unlock()
+		return
+	}
+
+	q.signaled = true
+	q.mu.Unlock()
+	q.due.Signal()
+}
+
+func (q *queue) onAlarm() {
+	q.mu.Lock()
+	q.unlockAndSignal()
+}
+
+// gather yields the CPU until the queue stops growing or its length reaches count. This lets callers that
+// are already runnable add their commands to an entry that is starting. gather never sleeps, so a lone
+// caller is delayed by only one yield. It added 11% to the throughput of likes with 12 shards, and
+// nothing with one.
+func (q *queue) gather(count int) {
+	for last := 0; ; {
+		n := q.length()
+		if n == last || n >= count {
+			return
+		}
+		last = n
+		runtime.Gosched()
+	}
 }
 
 // take moves proposals from the queue to dst, up to the count and byte limits. It takes the first
@@ -218,14 +250,33 @@ func (q *queue) withdrawLocked(p *Proposal, err error) bool {
 	return true
 }
 
+// onStored is called after Raft has written n command entries to the local log. They may be from another term
+// instead of including the latest entry. That is harmless, because the next entry then only starts a little
+// early.
+func (q *queue) onStored(n int) {
+	q.mu.Lock()
+	if n != 0 {
+		q.schedule.markStored()
+	}
+	q.unlockAndSignal()
+}
+
+// onApplied is called when an entry that was proposed at start has been applied.
+func (q *queue) onApplied(start time.Time, cost entryCost) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.schedule.observeCommit(start, cost)
+}
+
 // release frees the queue capacity used by the proposals of a completed entry.
 func (q *queue) release(ps []*Proposal) {
 	size := 0
 	for _, p := range ps {
 		size += len(p.cmd)
 	}
+
 	q.mu.Lock()
-	q.turns.observeDemand(q.pending, q.pendingBytes)
+	q.schedule.observeDemand(q.pending, q.pendingBytes)
 	q.pending -= len(ps)
 	q.pendingBytes -= size
 	q.mu.Unlock()
@@ -244,7 +295,7 @@ func (q *queue) open() {
 // that error is kv.ErrNotLeader.
 func (q *queue) close(reason error) {
 	q.mu.Lock()
-	if q.closed == nil || q.closed == kv.ErrNotLeader {
+	if !q.closedPermanently() {
 		q.closed = reason
 	}
 
@@ -270,10 +321,15 @@ func (q *queue) close(reason error) {
 	q.queuedBytes = 0
 	q.mu.Unlock()
 
-	q.turns.ready.Broadcast()
+	q.due.Broadcast()
 	for _, p := range deferred { // Deferred.Done may use the queue, so it must run without q.mu.
 		p.complete(nil, err)
 	}
+}
+
+// closedPermanently reports whether the queue is closed and cannot be reopened. q.mu must be held.
+func (q *queue) closedPermanently() bool {
+	return q.closed != nil && q.closed != kv.ErrNotLeader
 }
 
 // empty reports whether no proposal is queued or in flight.
@@ -288,4 +344,26 @@ func (q *queue) length() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.queued
+}
+
+// counts returns the numbers of proposals that are queued, that are queued or in flight, and that were rejected
+// with ErrBusy.
+func (q *queue) counts() (queued, pending int, rejected uint64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.queued, q.pending, q.rejected
+}
+
+// window returns how many entries that are not full may be in flight.
+func (q *queue) window() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.schedule.inflightLimit()
+}
+
+// interval returns the time between the starts of two entries that wait for more commands.
+func (q *queue) interval() time.Duration {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.schedule.interval()
 }

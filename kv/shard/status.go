@@ -107,12 +107,7 @@ func (s *Shard) Status() Status {
 	st.Now = written.Now
 	st.Applied = s.fsm.appliedIndex.Load()
 	st.FirstLog, st.LastLog = s.log.Bounds()
-
-	s.queue.mu.Lock()
-	st.Queued = s.queue.queued
-	st.Pending = s.queue.pending
-	st.Rejected = s.queue.rejected
-	s.queue.mu.Unlock()
+	st.Queued, st.Pending, st.Rejected = s.queue.counts()
 
 	return st
 }

@@ -16,7 +16,7 @@ func runEntry(t *testing.T, q *queue, cost entryCost, commands int, latency time
 			t.Fatal(err)
 		}
 	}
-	q.nextTurn(q.turns.last)
+	q.nextEntry(q.schedule.last)
 	start := time.Now()
 	proposals := q.take(nil, commands, commands)
 	time.Sleep(latency)
