@@ -44,17 +44,15 @@ func (c idCodec) read(
 func (c idCodec) write(
 	ctx context.Context, decode func(schemaCodec) error, validate func(*graph.Metadata) error,
 ) (context.Context, error) {
-	sc := c.codec()
-	if authorized := graph.SchemaRevisionFrom(ctx); authorized == 0 {
-		ctx = graph.WithSchemaRevision(ctx, sc.Revision())
-	} else if err := sc.CheckRevision(authorized); err != nil {
-		return ctx, err // The caller's key was checked against other names.
+	ctx, sc, err := c.beginWrite(ctx)
+	if err != nil {
+		return ctx, err
 	}
 
 	if err := decode(sc); err != nil {
 		return ctx, err
 	}
-	if sc.stringIDs == nil || len(sc.stringIDs.IDs()) == 0 {
+	if !sc.hasStringIDs() {
 		return ctx, nil
 	}
 
@@ -64,6 +62,20 @@ func (c idCodec) write(
 		}
 	}
 	return ctx, sc.resolve(ctx, graph.ReadOptions{Level: graph.Linearizable}, decode)
+}
+
+// beginWrite returns the codec for a write request, and a context that ties the write to the codec's schema.
+func (c idCodec) beginWrite(ctx context.Context) (context.Context, schemaCodec, error) {
+	sc := c.codec()
+	authorized := graph.SchemaRevisionFrom(ctx)
+	if authorized == 0 {
+		return graph.WithSchemaRevision(ctx, sc.Revision()), sc, nil
+	}
+
+	if err := sc.CheckRevision(authorized); err != nil {
+		return ctx, sc, err // The caller's key was checked against other names.
+	}
+	return ctx, sc, nil
 }
 
 // codec returns the codec for one request. It must be called before the request reads any data.
@@ -85,14 +97,35 @@ type requestIDs struct {
 	remaining []uint64 // resolved IDs that the second pass has not decoded yet
 }
 
-func (sc schemaCodec) resolve(ctx context.Context, opts graph.ReadOptions, decode func(schemaCodec) error) error {
-	ids := sc.stringIDs
-	changed, err := ids.Resolve(ctx, opts)
+// resolve looks up the collected IDs in one batch. If changed is true, the first pass returned provisional IDs,
+// and the caller must decode the same IDs again, in the same order, to get the final ones.
+func (ids *requestIDs) resolve(ctx context.Context, opts graph.ReadOptions) (changed bool, err error) {
+	changed, err = ids.Resolve(ctx, opts)
 	ids.resolved = true
-	if !changed {
+	if err != nil {
+		return false, err
+	}
+
+	if changed {
+		ids.remaining = ids.IDs()
+	}
+	return changed, nil
+}
+
+// hasStringIDs reports whether sc has decoded any string ID.
+func (sc schemaCodec) hasStringIDs() bool {
+	return sc.stringIDs != nil && len(sc.stringIDs.IDs()) > 0
+}
+
+// resolve looks up the string IDs that decode has collected, and calls decode again if that changes any of them.
+func (sc schemaCodec) resolve(ctx context.Context, opts graph.ReadOptions, decode func(schemaCodec) error) error {
+	changed, err := sc.stringIDs.resolve(ctx, opts)
+	if err != nil {
 		return err
 	}
-	ids.remaining = ids.IDs()
+	if !changed {
+		return nil
+	}
 	return decode(sc)
 }
 

@@ -1,0 +1,214 @@
+package api
+
+import (
+	"fmt"
+
+	"github.com/lianadb/liana/graph"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// These maps translate the field paths in the backend's validation errors to the field paths of
+// requests that write a single edge.
+var (
+	edgeFields = fieldMap{
+		"mutations[0].src_id", "edge.src.id", "mutations[0].dst_id", "edge.dst.id", "mutations[0].quota", "quota",
+		"mutations[0].conditions", "conditions", "mutations[0]", "edge", "properties", "edge.properties",
+		"labels", "edge.labels", "expire_at", "edge.expire_at", "time", "edge.time",
+	}
+	endpointFields = fieldMap{
+		"mutations[0].src_id", "src.id", "mutations[0].dst_id", "dst.id", "mutations[0].type", "type",
+		"mutations[0].time", "time", "mutations[0].labels", "labels", "mutations[0].conditions", "conditions",
+	}
+)
+
+// requestFields returns the field paths of the request that writes a single edge with op.
+func requestFields(op graph.Op) fieldMap {
+	if op == graph.OpDelete {
+		return endpointFields
+	}
+	return edgeFields
+}
+
+// edgeWriteRequest provides the fields that are common to all requests that write a single edge.
+type edgeWriteRequest interface {
+	writeRequest
+	GetWait() pb.Wait
+	GetReturnCount() bool
+	GetAllow1970() bool
+	GetConditions() []*pb.Condition
+}
+
+// unresolvedWrite is an edgeWriteRequest that has been decoded as far as possible without the schema.
+type unresolvedWrite struct {
+	partial    graph.Mutation // lacks the edge type, the endpoints and the conditions
+	edgeType   string
+	src, dst   *pb.Vertex
+	conditions []*pb.Condition
+}
+
+// decodeEdgeWait returns what the write waits for before it responds.
+func decodeEdgeWait(req edgeWriteRequest) (graph.Wait, error) {
+	wait, err := decodeWait(req.GetWait())
+	if err != nil {
+		return 0, err
+	}
+	if req.GetReturnCount() && wait == graph.WaitForward {
+		return 0, graph.Invalidf("return_count", "only if wait is BOTH",
+			"with wait FORWARD, the write returns before the destination's count is updated")
+	}
+	return wait, nil
+}
+
+// decodeEdgeWrite decodes the parts of req that do not depend on the schema.
+func decodeEdgeWrite(req edgeWriteRequest) (unresolvedWrite, error) {
+	m, edge, err := decodeOperation(req)
+	if err != nil {
+		return unresolvedWrite{}, err
+	}
+	if m.ID, err = decodeWriteID(req); err != nil {
+		return unresolvedWrite{}, err
+	}
+
+	m.Time = edge.GetTime()
+	if err := graph.ValidateTimeUnit("time", m.Time, req.GetAllow1970()); err != nil {
+		return unresolvedWrite{}, requestFields(m.Op).rename(err)
+	}
+	if m.Props, err = decodeAttributes(edge); err != nil {
+		return unresolvedWrite{}, requestFields(m.Op).rename(err)
+	}
+
+	return unresolvedWrite{
+		partial:    m,
+		edgeType:   edge.GetType(),
+		src:        edge.GetSrc(),
+		dst:        edge.GetDst(),
+		conditions: req.GetConditions(),
+	}, nil
+}
+
+// decodeOperation returns a mutation with the fields that differ between the kinds of request, and the
+// request's edge.
+func decodeOperation(req edgeWriteRequest) (graph.Mutation, *pb.Edge, error) {
+	var m graph.Mutation
+	switch req := req.(type) {
+	case *pb.AddEdgeRequest:
+		m.Op = graph.OpAdd
+		if req.GetUpsert() {
+			m.Op = graph.OpUpsert
+		}
+		m.Quota = decodeQuota(req.GetQuota())
+		m.AllowOld = req.GetAllowOld()
+		return m, req.GetEdge(), nil
+
+	case *pb.UpdateEdgeRequest:
+		m.Op = graph.OpUpdate
+		m.AllowOld = req.GetAllowOld()
+		return m, req.GetEdge(), nil
+
+	case *pb.ToggleEdgeRequest:
+		m.Op = graph.OpToggle
+		m.Quota = decodeQuota(req.GetQuota())
+		return m, req.GetEdge(), nil
+
+	case *pb.DeleteEdgeRequest:
+		m.Op = graph.OpDelete
+		m.AllowOld = req.GetAllowOld()
+		edge := &pb.Edge{
+			Src:    req.GetSrc(),
+			Type:   req.GetType(),
+			Dst:    req.GetDst(),
+			Time:   req.GetTime(),
+			Labels: req.GetLabels(),
+		}
+		return m, edge, nil
+	}
+	return m, nil, errNoSingleWrite(req)
+}
+
+// decodeNames returns the request's edge type and its complete mutation. It does not change r. An endpoint with
+// a string ID may get a provisional internal ID until sc has resolved it; see requestIDs.resolve.
+func (r *unresolvedWrite) decodeNames(sc schemaCodec) (*graph.EdgeTypeDef, graph.Mutation, error) {
+	m := r.partial
+	if sc.stringIDs != nil {
+		def, ok := sc.EdgeType(r.edgeType)
+		sc = sc.creating(ok && needsStableIDs(def, &m))
+	}
+
+	def, src, dst, err := sc.decodeEndpoints(r.edgeType, r.src, r.dst)
+	if err != nil {
+		if m.Op != graph.OpDelete { // Only a delete has its endpoints at the top level of the request.
+			err = prefixField("edge", err)
+		}
+		return nil, graph.Mutation{}, err
+	}
+	m.Type = def.ID
+	m.Src = src
+	m.Dst = dst
+
+	if err := checkDeleteTime(def, &m); err != nil {
+		return nil, graph.Mutation{}, err
+	}
+	if m.Conditions, err = sc.decodeConditions(def, r.conditions); err != nil {
+		return nil, graph.Mutation{}, err
+	}
+	return def, m, nil
+}
+
+// needsStableIDs reports whether a mutation must assign permanent internal IDs to string IDs that
+// have none yet. Mutations that may add an edge need them, and so do deletes with a write ID.
+// Otherwise, if the edge were added between a delete and its retry, the retry would have different
+// internal IDs and would not be recognized as a duplicate. A delete that is remembered needs them too.
+func needsStableIDs(def *graph.EdgeTypeDef, m *graph.Mutation) bool {
+	return m.Op.MayAdd() || m.ID.IsSet() || def.ConflictWindow > 0
+}
+
+func decodeQuota(q *pb.Quota) *graph.Quota {
+	if q == nil {
+		return nil
+	}
+	return &graph.Quota{
+		Name:             q.Name,
+		Limit:            q.Limit,
+		PeriodSeconds:    q.PeriodSeconds,
+		UTCOffsetSeconds: int64(q.UtcOffsetSeconds),
+	}
+}
+
+// checkDeleteTime rejects a delete whose time would be ignored.
+func checkDeleteTime(def *graph.EdgeTypeDef, m *graph.Mutation) error {
+	if m.Op == graph.OpDelete && m.Time != 0 && def.ConflictWindow == 0 {
+		return graph.Invalidf("time", "0 with DELETE", "DELETE removes the edge regardless of its time; "+
+			"omit the time, or declare conflicts.by_time for edge type %q", def.Name)
+	}
+	return nil
+}
+
+// decodeConditions converts the conditions of a write of an edge of type def.
+func (sc schemaCodec) decodeConditions(def *graph.EdgeTypeDef, in []*pb.Condition) (out []graph.Condition, _ error) {
+	if len(in) > graph.MaxConditions {
+		return nil, graph.Invalidf("conditions", fmt.Sprintf("at most %d", graph.MaxConditions), "got %d", len(in))
+	}
+
+	for i, c := range in {
+		field := elementPath("conditions", i) + ".type"
+		dir := graph.Out
+		if c.GetReverse() {
+			dir = graph.In
+		}
+		other, dir, err := sc.decodeDirectedType(field, c.GetType(), dir)
+		if err != nil {
+			return nil, err
+		}
+
+		variants := other.Select(def.From, dir, def.To)
+		if len(variants) == 0 {
+			return nil, graph.Invalidf(field, "an edge type between the vertex types of the write",
+				"%q does not connect %s and %s in that direction; check the field reverse",
+				c.GetType(), sc.VertexTypeName(def.From), sc.VertexTypeName(def.To))
+		}
+
+		out = append(out, graph.Condition{Type: variants[0].ID, Reverse: dir == graph.In, Absent: c.GetAbsent()})
+	}
+
+	return out, nil
+}
