@@ -8,9 +8,6 @@ import (
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
-// allVariantsBit holds graph.Lookup.AllVariants in a selector. See peerv1.LookupRequest.
-const allVariantsBit = 1 << 7
-
 // Lookup implements router.Service.
 func (c *Client) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
@@ -60,13 +57,9 @@ func lookupsToProto(qs []graph.Lookup) *peerv1.LookupRequest {
 
 	for i := range qs {
 		q := &qs[i]
-		req.Selectors[i] = uint64(q.Kind) | uint64(q.List.Dir)<<8 | uint64(q.Limit)<<9 |
-			uint64(q.List.Vertex.Type)<<16 | uint64(q.List.Type)<<32 | uint64(q.Metric)<<48
-		if q.AllVariants {
-			req.Selectors[i] |= allVariantsBit
-		}
-
-		req.VertexIds[i], req.Neighbors[i] = q.List.Vertex.ID, q.Neighbor
+		req.Selectors[i] = packSelector(q)
+		req.VertexIds[i] = q.List.Vertex.ID
+		req.Neighbors[i] = q.Neighbor
 		if q.Key != "" {
 			if req.Keys == nil {
 				req.Keys = map[uint32][]byte{}
@@ -114,17 +107,12 @@ func serveLookup(
 
 	qs := make([]graph.Lookup, n)
 	results := make([]graph.LookupResult, n)
-	for i, s := range req.GetSelectors() {
-		vertex := graph.Vertex{Type: graph.VertexType(s >> 16), ID: req.VertexIds[i]}
-		qs[i] = graph.Lookup{
-			Kind:        graph.LookupKind(s &^ allVariantsBit),
-			Neighbor:    req.Neighbors[i],
-			Metric:      graph.Metric(s >> 48),
-			Key:         string(req.Keys[uint32(i)]),
-			Limit:       uint8(s>>8) >> 1,
-			AllVariants: s&allVariantsBit != 0,
-			List:        graph.ListKey{Vertex: vertex, Type: graph.EdgeType(s >> 32), Dir: graph.Direction(s >> 8 & 1)},
-		}
+	for i, selector := range req.GetSelectors() {
+		q := &qs[i]
+		unpackSelector(q, selector)
+		q.List.Vertex.ID = req.VertexIds[i]
+		q.Neighbor = req.Neighbors[i]
+		q.Key = string(req.Keys[uint32(i)])
 	}
 
 	if req.GetVersioned() {
