@@ -19,5 +19,8 @@
 // Every write passes admission control before it is split, and only a limited number of expensive
 // queries run at the same time. See package admission.
 //
+// A readCall routes a batch read as a series of readAttempts. In each attempt, readPolicy makes the
+// decisions, requestGroup owns the requests to other nodes, and readProgress tracks the items.
+//
 // To add a read, add it to [Service] and write its Router method. Both are in reads.go.
 package router

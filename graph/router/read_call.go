@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 )
@@ -50,20 +51,43 @@ func (c *readCall[I, R]) run(ctx context.Context) (*graph.Token, error) {
 
 	remaining := allIndexes(len(c.items))
 	for retries := newRetrier(r.cfg.Timeout); len(remaining) > 0; {
-		a := readAttempt[I, R]{readCall: c, number: retries.attempt}
+		a := newReadAttempt(c, retries.attempt)
 		if err := a.run(ctx, remaining); err != nil {
 			r.refreshTimeline(ctx, err)
 			return nil, err
 		}
 
-		remaining = a.retry
+		remaining = a.progress.retry
 		if len(remaining) > 0 && !retries.next(ctx) {
-			return nil, a.retryErr
+			return nil, a.progress.retryErr
 		}
 		slices.Sort(remaining)
 	}
 
 	return r.mergeTokens(readKind(c.opts), c.tokens)
+}
+
+// execute performs a request that is not merged.
+func (c *readCall[I, R]) execute(ctx context.Context, req *readRequest[R], opts graph.ReadOptions, items []I) {
+	req.results = make([]R, len(items))
+	req.err = runAttempt(ctx, kindLocalRead, func(ctx context.Context) error {
+		s, err := c.router.service(req.node)
+		if err == nil {
+			req.token, err = c.read(ctx, s, opts, items, req.results)
+		}
+		return err
+	})
+}
+
+// executeVersioned performs req on this node in the form of a merged request, which carries no token
+// and returns the version of each result.
+func (c *readCall[I, R]) executeVersioned(ctx context.Context, req *readRequest[R], items []I) {
+	req.merged = true
+	req.results = make([]R, len(items))
+	req.versions = make([]graph.ReadVersion, len(items))
+	req.err = runAttempt(ctx, kindLocalRead, func(ctx context.Context) error {
+		return c.merge.send(ctx, c.router.cfg.Local, items, req.results, req.versions)
+	})
 }
 
 func (c *readCall[I, R]) slotAt(i int) graph.Slot { return c.slots[i] }
@@ -89,6 +113,34 @@ func (c *readCall[I, R]) isFresh(i int, v graph.ReadVersion) bool {
 
 	t := c.opts.Token
 	return t.Accepts(v.Timeline) && t.Requirement(c.slots[i], c.slots[i]).MetAt(v.Applied)
+}
+
+// allFresh reports whether all results of a successful request are recent enough for this call.
+func (c *readCall[I, R]) allFresh(req *readRequest[R]) bool {
+	if !req.merged {
+		return true // The node has checked the token.
+	}
+	for j, i := range req.indexes {
+		if !c.isFresh(i, req.versions[j]) {
+			return false
+		}
+	}
+	return true
+}
+
+// rateNode records how another node has answered req. A success updates the node's mean latency and the
+// hedge budget. A failure makes reads avoid the node, unless it was only behind or the call needs the leader.
+func (c *readCall[I, R]) rateNode(req *readRequest[R]) {
+	behind := errors.Is(req.err, graph.ErrNotFresh)
+	switch {
+	case req.err == nil:
+		req.latency().add(time.Since(req.sent))
+		if req.hedgeOf == nil {
+			c.router.hedges.earn(len(req.indexes))
+		}
+	case graph.CanRetryRead(req.err) && !behind && !c.needsLeader():
+		c.router.avoid(req.remote)
+	}
 }
 
 // observe updates the cached leaders and slot owners from the result of a request.

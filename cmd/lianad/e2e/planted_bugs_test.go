@@ -71,7 +71,7 @@ func plantedBugs() []plantedBug {
 			{"server/health/node.go", "return !r.NonVoter })", "$OLD || $BUG"},
 		}},
 		{name: "token read skips read replicas", procedure: lostVotersName, edits: []sourceEdit{
-			{"graph/router/read_attempt.go", "case a.triesReadReplicas(shard)", "$OLD && !$BUG"},
+			{"graph/router/read_policy.go", "case p.triesReadReplicas(shard)", "$OLD && !$BUG"},
 		}},
 		bug("restart forgets writers", "kv/dedupe/writers.go",
 			"w, err := parseWriter(row)", "if $BUG { return nil }; $OLD"),

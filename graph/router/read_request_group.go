@@ -1,0 +1,65 @@
+package router
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// A requestGroup owns the requests that one attempt sends to other nodes, and their goroutines.
+type requestGroup[R any] struct {
+	requests []*readRequest[R]
+	done     chan *readRequest[R] // has room for all requests, so that a sender never blocks
+
+	cancels []context.CancelFunc // of the requests that are not merged
+	senders sync.WaitGroup       // their goroutines
+}
+
+func (g *requestGroup[R]) add(req *readRequest[R]) {
+	g.requests = append(g.requests, req)
+}
+
+// open makes room for the responses to the requests added so far and to their hedges. It must be
+// called before a request is sent.
+func (g *requestGroup[R]) open() {
+	capacity := 0
+	for _, req := range g.requests {
+		capacity += 1 + len(req.shards) // The hedge for each shard may go to a different node.
+	}
+	if capacity > 0 {
+		g.done = make(chan *readRequest[R], capacity)
+	}
+}
+
+// full reports whether done lacks room for the response to another request.
+func (g *requestGroup[R]) full() bool { return len(g.requests) == cap(g.done) }
+
+// withCancel returns a context for a sender. Closing the group cancels it.
+func (g *requestGroup[R]) withCancel(ctx context.Context) context.Context {
+	ctx, cancel := context.WithCancel(ctx)
+	g.cancels = append(g.cancels, cancel)
+	return ctx
+}
+
+// hedgeDelay returns how long to wait before hedging. A call is not late before its slowest node is.
+func (g *requestGroup[R]) hedgeDelay() time.Duration {
+	var delay time.Duration
+	for _, req := range g.requests {
+		delay = max(delay, req.latency().hedgeDelay())
+	}
+	return delay
+}
+
+// close abandons the requests in flight. It waits for those that refer to the caller's items and token.
+func (g *requestGroup[R]) close() {
+	for _, cancel := range g.cancels {
+		cancel()
+	}
+	g.senders.Wait()
+
+	for _, req := range g.requests {
+		if req.inFlight {
+			req.step.End()
+		}
+	}
+}
