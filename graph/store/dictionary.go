@@ -65,7 +65,7 @@ func readDictionary[T any](
 	}
 
 	_, err = tx.finish()
-	return tx.observed.Timeline, err
+	return tx.token.timeline(), err
 }
 
 // InternIDs is like LookupIDs, but assigns integer IDs to unknown strings. A string gets a

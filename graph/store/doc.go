@@ -23,6 +23,14 @@
 // read validates its views before it returns. To add a read, add a method to Reader that uses
 // forEachList or newReadTxn.
 //
+// A readTxn coordinates the following parts. It contains them by value and is pooled, so they cost
+// no allocation.
+//
+//	readRequirements  how fresh a view must be for the level and the tokens
+//	heldViews         the acquired views and their validation
+//	tokenBuilder      the consistency token that the read returns
+//	readSampler       the read's contribution to the activity of slots
+//
 // # Writes
 //
 // A write is validated, admitted and divided into commands by shard. Backpressure rejects it before

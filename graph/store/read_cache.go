@@ -25,7 +25,7 @@ func (r *Reader) ReadFills(ctx context.Context, requests []graph.FillRequest, fi
 func (tx *readTxn) readFills(ctx context.Context, requests []graph.FillRequest, fills []graph.Fill) error {
 	for i := range requests {
 		req := &requests[i]
-		tx.minPos = req.MinPosition
+		tx.required.minPosition = req.MinPosition
 		v, err := tx.vertexView(ctx, req.List.Vertex)
 		if err != nil {
 			return err

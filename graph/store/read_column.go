@@ -66,13 +66,13 @@ func (tx *readTxn) readRow(
 	ctx context.Context, x graph.Vertex, columns []graph.Lookup, results []graph.LookupResult,
 ) error {
 	slot := graph.SlotOf(x)
-	at, err := tx.admit(ctx, slot)
+	held, err := tx.admit(ctx, slot)
 	if err != nil {
 		return err
 	}
-	tx.views[at].reads += uint64(len(columns))
+	held.reads += uint64(len(columns))
 
-	values, err := tx.rowReader.Read(tx.views[at].View, x, slot)
+	values, err := tx.rowReader.Read(held.View, x, slot)
 	if err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func (tx *readTxn) readRow(
 		result.Value = value.Value
 		result.Time = value.ExpireAt
 
-		if tx.countRead(slot, graph.HotKey{Vertex: x}) && q.Kind == graph.LookupCount {
+		if tx.sampler.count(tx.reader.replicas, slot, graph.HotKey{Vertex: x}) && q.Kind == graph.LookupCount {
 			q.List.Vertex = x
 			tx.reader.replicas.Activity().ListCounted(q.List, uint64(value.Value))
 		}

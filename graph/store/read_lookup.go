@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -15,8 +14,19 @@ import (
 // maxVisitedLabels limits the distinct labels that one Lookup call ranks, summed over its lists.
 const maxVisitedLabels = 1_000_000
 
-// maxSampleInterval is the most reads of a batch that one activity sample stands for.
-const maxSampleInterval = 64
+// lookupScratch is the working memory of a batch of lookups. It is part of readTxn so that its buffers
+// are pooled.
+type lookupScratch struct {
+	joiner      graph.RowJoiner
+	rowReader   view.RowReader
+	labelBudget int // distinct labels that the lookups may still visit
+}
+
+// reset prepares s for another read and keeps its buffers.
+func (s *lookupScratch) reset() {
+	s.joiner.Clear()
+	s.labelBudget = 0
+}
 
 func errTooManyLabels() error {
 	limit := fmt.Sprintf("lists with %d distinct labels in total, or %d with a time window",
@@ -59,16 +69,16 @@ func (r *Reader) LookupVersioned(
 		return err
 	}
 	defer tx.close()
-	tx.observed.Overflow = true // The versions replace the token.
+	tx.token.ignoreSlots() // The versions replace the token.
 
 	// A lookup may replace a view with a newer one. The lower bounds are therefore taken before the
 	// lookups, and the upper bounds after them.
 	for i := range qs {
-		at, err := tx.admit(ctx, qs[i].Slot())
+		v, err := tx.admit(ctx, qs[i].Slot())
 		if err != nil {
 			return err
 		}
-		versions[i] = graph.ReadVersion{Timeline: tx.observed.Timeline, Applied: tx.views[at].Position}
+		versions[i] = graph.ReadVersion{Timeline: tx.token.timeline(), Applied: v.Position}
 	}
 
 	if _, err := tx.lookup(ctx, qs, graph.AllTime(), results); err != nil {
@@ -77,11 +87,11 @@ func (r *Reader) LookupVersioned(
 
 	for i := range qs {
 		slot := qs[i].Slot()
-		at, err := tx.admit(ctx, slot)
+		v, err := tx.admit(ctx, slot)
 		if err != nil {
 			return err
 		}
-		versions[i].Changed = tx.views[at].Publisher().LastChange(slot)
+		versions[i].Changed = v.Publisher().LastChange(slot)
 	}
 
 	_, err = tx.finish()
@@ -95,10 +105,7 @@ func (tx *readTxn) lookup(
 ) (_ *graph.Token, err error) {
 	clear(results)
 	tx.labelBudget = maxVisitedLabels
-	if len(results) >= view.SampleInterval {
-		tx.sampleInterval = min(len(results), maxSampleInterval)
-		tx.untilSample = 1 + rand.IntN(tx.sampleInterval)
-	}
+	tx.sampler.startBatch(len(results))
 
 	schema := tx.reader.meta.Schema()
 	for columns := tx.joiner.Join(qs); len(columns) > 0; {

@@ -1,0 +1,70 @@
+package store
+
+import (
+	"slices"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/view"
+)
+
+// A tokenBuilder builds the consistency token of a read from the slots that were read.
+type tokenBuilder struct {
+	token   graph.Token
+	pending []slotSource // slots whose positions are not in token yet; at most graph.MaxTokenSlots
+}
+
+// slotSource is a slot and the replica from which it was read.
+type slotSource struct {
+	replica *view.Publisher
+	slot    graph.Slot
+}
+
+func (b *tokenBuilder) init(timeline graph.Timeline) { b.token.Timeline = timeline }
+
+// timeline returns the timeline at which the read started.
+func (b *tokenBuilder) timeline() graph.Timeline { return b.token.Timeline }
+
+// ignoreSlots stops the builder from collecting positions. It saves work in a read that returns no token.
+func (b *tokenBuilder) ignoreSlots() { b.token.Overflow = true }
+
+// add adds a slot to the token. Its position is loaded later, which can only raise it.
+func (b *tokenBuilder) add(source *view.Publisher, slot graph.Slot) {
+	if b.token.Overflow {
+		return
+	}
+	b.pending = append(b.pending, slotSource{source, slot})
+	if len(b.pending) == graph.MaxTokenSlots {
+		b.loadPositions()
+	}
+}
+
+// loadPositions moves the pending slots into the token. The positions are rarely in the CPU's cache, so it
+// loads them in a short loop, in which the CPU waits for all of them at once.
+func (b *tokenBuilder) loadPositions() {
+	var positions [graph.MaxTokenSlots]graph.Position
+	for i, s := range b.pending {
+		positions[i] = s.replica.LastChange(s.slot)
+	}
+
+	for i, s := range b.pending {
+		b.token.Observe(s.slot, positions[i])
+	}
+	clear(b.pending)
+	b.pending = b.pending[:0]
+}
+
+// build returns a token that shares no memory with b. The caller must call loadPositions first.
+func (b *tokenBuilder) build() *graph.Token {
+	t := &graph.Token{Timeline: b.token.Timeline, Overflow: b.token.Overflow}
+	if !t.Overflow { // An overflowed token forces a linearizable read, so its positions are redundant.
+		t.Seen = slices.Clone(b.token.Seen)
+	}
+	return t
+}
+
+// reset empties the builder and keeps its buffers.
+func (b *tokenBuilder) reset() {
+	b.token = graph.Token{Seen: b.token.Seen[:0]}
+	clear(b.pending)
+	b.pending = b.pending[:0]
+}
