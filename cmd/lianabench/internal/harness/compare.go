@@ -23,9 +23,6 @@ type Comparison struct {
 	Rounds                  int
 	Load                    measure.Load
 	Entries                 []*Entry
-	// Timeline, if true, adds the results of each round to the report. If only one system is
-	// measured, it also removes the pauses between rounds.
-	Timeline bool
 	// Equalize is for workloads that only add likes. Before each round, it adds likes to the slower
 	// systems until they hold as many as the fastest. It also makes the calls that choose a pool size
 	// count toward Load.Count.
@@ -56,7 +53,6 @@ type Entry struct {
 	Pool      *Pool // if nil, Compare creates it from the fields above
 	rates     []float64
 	total     measure.Result
-	timeline  []report.Interval
 	callRates []float64
 	serverCPU []float64 // microseconds per call in each round
 	clientCPU []float64
@@ -145,7 +141,7 @@ func (h *Harness) warmUp(ctx context.Context, c *Comparison, e *Entry) (err erro
 
 	trial := min(c.Load.Duration/10, time.Second)
 	hasData := e.Mix == nil || e.Mix.Graph != nil
-	if hasData && !c.Timeline {
+	if hasData {
 		load := measure.Load{Duration: 5 * trial, Count: c.Load.Count}
 		if _, err := measure.Run(ctx, load, e.Pool.Workers); err != nil {
 			return err
@@ -266,7 +262,7 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 		return err
 	}
 
-	if (!c.Timeline || len(c.Entries) > 1) && !measure.WaitIdle(e.System.PIDs(), IdleTimeout) {
+	if !measure.WaitIdle(e.System.PIDs(), IdleTimeout) {
 		h.Notef("%s: the system was still busy after %v, and may have slowed the next one.", label, IdleTimeout)
 	}
 
@@ -294,14 +290,6 @@ func (h *Harness) runRound(ctx context.Context, c *Comparison, e *Entry, round i
 
 	h.Progress.Logf("%s: %s %s/s, p99 %s, server %s µs per call", label, report.Number(r.Rate()), c.Unit,
 		report.Micros(measure.Micros(r.All(), 99)), report.Number(server))
-	if c.Timeline {
-		e.timeline = append(e.timeline, report.Interval{
-			End:      e.total.Elapsed.Seconds(),
-			Rate:     r.Rate(),
-			P99:      measure.Micros(r.All(), 99),
-			Resident: measure.UsageOf(e.System.PIDs()...).Resident,
-		})
-	}
 	return nil
 }
 
@@ -349,7 +337,6 @@ func (c *Comparison) result() report.Comparison {
 			Calls:         e.total.Calls,
 			Errors:        e.total.Errors,
 			Missed:        e.total.Missed,
-			Timeline:      e.timeline,
 		}
 		cell.Events.Add(e.events, 1/float64(max(e.total.Issued, 1)))
 		if e.total.FirstError != nil {

@@ -19,7 +19,6 @@ type Report struct {
 	Machine  measure.Machine `json:"machine"`
 	Metrics  []Metric        `json:"metrics,omitempty"`
 	Loads    []Comparison    `json:"loads,omitempty"`
-	Lists    []ListCosts     `json:"lists,omitempty"`
 	Overload []OverloadPhase `json:"overload,omitempty"`
 	ScaleOut []ScaleOutRow   `json:"scale_out,omitempty"`
 	Soak     *Soak           `json:"soak,omitempty"`
@@ -85,8 +84,6 @@ type Cell struct {
 	Errors        int64   `json:"errors,omitempty"`
 	FirstError    string  `json:"first_error,omitempty"`
 	Missed        int64   `json:"missed,omitempty"`
-	// Timeline shows how a long run developed over time. Short runs omit it.
-	Timeline []Interval `json:"timeline,omitempty"`
 }
 
 // Events counts the work of a system's storage. Only Liana reports the first four fields, which
@@ -110,14 +107,6 @@ func (e *Events) Add(o Events, factor float64) {
 	e.DiskWritten += factor * o.DiskWritten
 }
 
-// Interval holds the throughput, latency and memory usage during one part of a long run.
-type Interval struct {
-	End      float64 `json:"end_seconds"`
-	Rate     float64 `json:"rate"`
-	P99      float64 `json:"p99_us"`
-	Resident uint64  `json:"resident_bytes"`
-}
-
 // KindLatency is the latency of one kind of operation in a mixed workload.
 type KindLatency struct {
 	Kind  string  `json:"kind"`
@@ -134,33 +123,6 @@ func (c *Cell) Quantile(percent float64) float64 {
 		}
 	}
 	return 0
-}
-
-// ListCosts holds the cost of each operation on an edge list of a given length, compared with its cost
-// on a small reference list.
-type ListCosts struct {
-	Edges int      `json:"edges"`
-	Small int      `json:"small_list_edges"`
-	Ops   []OpCost `json:"ops"`
-}
-
-// OpCost is the cost of one operation on the list.
-type OpCost struct {
-	Op    string  `json:"op"`
-	Write bool    `json:"write,omitempty"`
-	Calls int64   `json:"calls"`
-	P50   float64 `json:"p50_us"`
-	P99   float64 `json:"p99_us"`
-	// SmallP50 and SmallP99 are the latencies of the same operation on a small reference list. Ratio
-	// is P50 / SmallP50.
-	SmallP50 float64 `json:"small_p50_us"`
-	SmallP99 float64 `json:"small_p99_us"`
-	Ratio    float64 `json:"ratio"`
-	// ServerCPU, Written and Read are the server's CPU time and disk I/O per call, including
-	// background work.
-	ServerCPU float64 `json:"server_cpu_us"`
-	Written   float64 `json:"disk_written_bytes"`
-	Read      float64 `json:"disk_read_bytes"`
 }
 
 // WriteJSON writes the report as one indented document.

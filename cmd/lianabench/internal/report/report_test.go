@@ -19,10 +19,6 @@ func sampleReport() *Report {
 			{Percent: 100, Micros: 90_000 * f},
 		}
 	}
-	op := func(name string, p50 float64) OpCost {
-		return OpCost{Op: name, Calls: 500, P50: p50, P99: 2 * p50, SmallP50: 100, SmallP99: 180, Ratio: p50 / 100,
-			ServerCPU: 40, Written: 300, Write: name == "add"}
-	}
 	return &Report{
 		Title: "A <report> & more", Command: `lianabench run --mix "write"`,
 		Started: time.Date(2026, 1, 2, 3, 4, 0, 0, time.UTC), Seconds: 125.5,
@@ -40,10 +36,6 @@ func sampleReport() *Report {
 			{Label: "<script>", Target: "x", Rate: measure.Spread{Median: 7000, Min: 6500, Max: 7100},
 				Latency: quantiles(3), Errors: 2, FirstError: "boom <b>", Missed: 7},
 		}, Ratios: []Ratio{{Name: "liana / x", Rate: measure.Spread{Median: 3, Min: 2.9, Max: 3.1}}}}},
-		Lists: []ListCosts{
-			{Edges: 100, Small: 100, Ops: []OpCost{op("add", 100), op("count", 80)}},
-			{Edges: 2_000_000, Small: 100, Ops: []OpCost{op("add", 140), op("count", 90)}},
-		},
 		Systems: []System{{Name: "liana", Settings: []string{"4 shards"}, PeakResident: 400 << 20}},
 		Notes:   []string{"a note"},
 	}
@@ -55,7 +47,7 @@ func TestWriteTable(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"21,000 (20,000–22,000)", "3.00 (2.90–3.10)", "41.0 (40.0–45.0)",
-		"2 errors: boom <b>; 7 scheduled calls missed", "2,000,000",
+		"2 errors: boom <b>; 7 scheduled calls missed",
 		"4.00 (3.00–5.00)", "Note: a note", "fsync of 4 KiB 500 µs"} {
 		if !strings.Contains(b.String(), want) {
 			t.Errorf("the table lacks %q:\n%s", want, b.String())
@@ -82,8 +74,7 @@ func TestJSONRoundTrip(t *testing.T) {
 	if err := json.Unmarshal(b.Bytes(), &decoded); err != nil {
 		t.Fatal(err)
 	}
-	if decoded.Loads[0].Cells[0].Rate.Median != 21_000 || decoded.Lists[1].Edges != 2_000_000 ||
-		decoded.Metrics[0].Value.Median != 4 {
+	if decoded.Loads[0].Cells[0].Rate.Median != 21_000 || decoded.Metrics[0].Value.Median != 4 {
 		t.Errorf("%+v", decoded)
 	}
 }

@@ -17,7 +17,6 @@ func (r *Report) WriteTable(w io.Writer) error {
 	for i := range r.Loads {
 		t.writeComparison(&r.Loads[i])
 	}
-	t.writeLists(r.Lists)
 	t.writeOverload(r.Overload)
 	t.writeScaleOut(r.ScaleOut)
 	t.writeSoak(r.Soak)
@@ -110,15 +109,6 @@ func (t *tableWriter) writeComparison(c *Comparison) {
 		}
 	}
 	t.writeTable("  by operation", "  system\toperation\tcalls\tp50\tp99", rows)
-
-	rows = nil
-	for i := range c.Cells {
-		for _, p := range c.Cells[i].Timeline {
-			rows = append(rows, fmt.Sprintf("  %s\t%.0f s\t%s\t%s\t%s",
-				c.Cells[i].Label, p.End, Number(p.Rate), Micros(p.P99), Bytes(p.Resident)))
-		}
-	}
-	t.writeTable("  over time", "  system\tuntil\t"+c.Unit+"/s\tp99\tmemory", rows)
 }
 
 // errorSummary describes the calls that failed or were scheduled but never started. It returns ""
@@ -132,19 +122,6 @@ func (c *Cell) errorSummary() string {
 		s = append(s, fmt.Sprintf("%d scheduled calls missed", c.Missed))
 	}
 	return strings.Join(s, "; ")
-}
-
-func (t *tableWriter) writeLists(lists []ListCosts) {
-	var rows []string
-	for _, p := range lists {
-		for _, o := range p.Ops {
-			rows = append(rows, fmt.Sprintf("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%.0f µs\t%s", Number(float64(p.Edges)), o.Op,
-				Micros(o.P50), Micros(o.P99),
-				Micros(o.SmallP50), Micros(o.SmallP99), Number(o.Ratio), o.ServerCPU, Number(o.Written)))
-		}
-	}
-	t.writeTable("Latency on the largest list and on a small list, with one caller",
-		"edges\toperation\tp50\tp99\tsmall list p50\tp99\tp50 ratio\tserver CPU/call\tbytes written/call", rows)
 }
 
 func (t *tableWriter) writeSystems(systems []System) {

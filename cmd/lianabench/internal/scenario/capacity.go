@@ -91,7 +91,7 @@ func (c *capacityConfig) run(ctx context.Context, h *harness.Harness, ids worklo
 	}
 	var steps []harness.Step
 	for _, n := range c.likes {
-		r := &scaleRun{h: h, likes: n, name: report.Number(float64(n)) + " likes", ids: ids}
+		r := &capacityRun{h: h, likes: n, name: report.Number(float64(n)) + " likes", ids: ids}
 		steps = append(steps, harness.Step{
 			Name: r.name,
 			Run: func(ctx context.Context) error {
@@ -102,7 +102,7 @@ func (c *capacityConfig) run(ctx context.Context, h *harness.Harness, ids worklo
 	return h.RunSteps(ctx, steps)
 }
 
-func (c *capacityConfig) runWatchingDisk(ctx context.Context, r *scaleRun) error {
+func (c *capacityConfig) runWatchingDisk(ctx context.Context, r *capacityRun) error {
 	ctx, cancel := context.WithCancel(ctx)
 	initial, diskErr := c.spareDisk()
 	least := initial
@@ -122,7 +122,7 @@ func (c *capacityConfig) runWatchingDisk(ctx context.Context, r *scaleRun) error
 	return errors.Join(diskErr, err)
 }
 
-func (c *capacityConfig) measure(ctx context.Context, r *scaleRun) error {
+func (c *capacityConfig) measure(ctx context.Context, r *capacityRun) error {
 	users := (r.likes + workload.LikesPerUser - 1) / workload.LikesPerUser
 	mix, err := workload.NewMix("write", c.Seed, users, min(r.likes, capacityNotes), r.ids)
 	if err != nil {

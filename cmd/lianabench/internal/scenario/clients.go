@@ -53,7 +53,7 @@ type driverFlags struct {
 	goDriver   string
 }
 
-// driversIn returns the locations at which "make bench-drivers" builds the drivers of a checkout.
+// driversIn returns the locations at which the make target bench-drivers builds the drivers of a checkout.
 func driversIn(checkout string) driverFlags {
 	return driverFlags{
 		clientsDir: filepath.Join(checkout, "proto", "clients"),
@@ -61,15 +61,16 @@ func driversIn(checkout string) driverFlags {
 	}
 }
 
-func (c *driverFlags) addDriverFlags(cmd *cobra.Command, rows []string) {
+func (c *driverFlags) addDriverFlags(cmd *cobra.Command) {
 	defaults := driversIn(".")
 	f := cmd.Flags()
-	f.StringSliceVar(&c.rows, "clients", rows, "clients to measure")
+	f.StringSliceVar(&c.rows, "clients", clientNames(), "clients to measure")
 	f.StringVar(&c.clientsDir, "clients-dir", defaults.clientsDir, "directory of the built clients")
 	f.StringVar(&c.goDriver, "go-driver", defaults.goDriver, "path of the Go client's driver")
 }
 
-func (c *driverFlags) checkDrivers(allowed []string) error {
+func (c *driverFlags) checkDrivers() error {
+	allowed := clientNames()
 	if len(c.rows) == 0 {
 		return errors.New("--clients: at least one client is required")
 	}
@@ -77,8 +78,9 @@ func (c *driverFlags) checkDrivers(allowed []string) error {
 		if !slices.Contains(allowed, name) {
 			return fmt.Errorf("--clients: unknown client %q (allowed: %v)", name, allowed)
 		}
-		if _, err := c.command(clientRows[slices.Index(clientNames(), name)]); err != nil {
-			return fmt.Errorf("the driver of %s is missing; run make bench-drivers in its checkout: %w", name, err)
+		if _, err := c.command(clientRows[slices.Index(allowed, name)]); err != nil {
+			return fmt.Errorf("the driver of %s is missing; run make -C cmd/lianabench bench-drivers "+
+				"in its checkout: %w", name, err)
 		}
 	}
 	return nil
@@ -113,13 +115,14 @@ func newClientsCommand() *cobra.Command {
 		Short: "Compare the clients of all languages, their plain stubs and PostgreSQL through JDBC",
 		Long: `Load the same likes into Liana and PostgreSQL, and read feed pages of 20 notes
 through each client in alternating rounds. The clients run in the drivers of the
-conformance suite. "make bench-clients" builds those and runs this command.`,
+conformance suite. "make -C cmd/lianabench bench-clients" builds those and runs
+this command.`,
 		Example: `  lianabench clients --replicated
   lianabench clients --clients go,java-async,jdbc --duration 10s`,
 	}
 
 	bind(cmd, &c.Config, nil, c.checkClients, c.runClients)
-	c.addDriverFlags(cmd, clientNames())
+	c.addDriverFlags(cmd)
 
 	f := cmd.Flags()
 	f.StringVar(&c.baselineCheckout, "baseline-checkout", "", "another checkout with built drivers to compare with")
@@ -158,7 +161,7 @@ func (c *clientsConfig) checkClients() error {
 		return err
 	}
 	for _, b := range c.builds() {
-		if err := b.checkDrivers(clientNames()); err != nil {
+		if err := b.checkDrivers(); err != nil {
 			return err
 		}
 	}

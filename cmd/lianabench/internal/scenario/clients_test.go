@@ -14,24 +14,10 @@ import (
 
 func buildGoDriver(t *testing.T, driver string) {
 	t.Helper()
-	build := testenv.GoBuild("-o", driver, "github.com/lianadb/liana/cmd/conformance/godriver")
+	build := testenv.GoBuild("-o", driver, "./cmd/conformance/godriver")
+	build.Dir = "../../../.." // The driver belongs to the root module.
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
-	}
-}
-
-func TestOutageCommand(t *testing.T) {
-	lianad, driver := lianadBinary(t), filepath.Join(t.TempDir(), "godriver")
-	buildGoDriver(t, driver)
-	r := runCommand(t, "outage", "--clients", "go", "--lianad", lianad, "--go-driver", driver,
-		"--rate", "50", "--warmup", "200ms", "--duration", "400ms")
-	if want := 6 + memorySamples; len(r.Metrics) != want {
-		t.Fatalf("got the metrics %+v, want %d", r.Metrics, want)
-	}
-	for _, m := range r.Metrics {
-		if m.Value.Median <= 0 {
-			t.Errorf("%s is %v, want a positive value", m.Name, m.Value.Median)
-		}
 	}
 }
 
@@ -57,7 +43,7 @@ func TestClientsCommand(t *testing.T) {
 func TestClientsRejectsInvalidFlags(t *testing.T) {
 	for flag, want := range map[string]string{
 		"--ids=scattered": "--ids", "--clients=": "--clients", "--clients=rust": "unknown client",
-		"--duration=1ms": "--duration", "--callers=0": "--callers", "--go-driver=missing": "make bench-drivers",
+		"--duration=1ms": "--duration", "--callers=0": "--callers", "--go-driver=missing": "bench-drivers",
 	} {
 		root := NewRootCommand()
 		root.SetOut(io.Discard)

@@ -99,7 +99,7 @@ func (c *importConfig) run(ctx context.Context, h *harness.Harness, ids workload
 				return err
 			}
 
-			if err := errors.Join(expected.verify(ctx, s, nil), h.Stop(s)); err != nil {
+			if err := errors.Join(expected.verify(ctx, s), h.Stop(s)); err != nil {
 				return err
 			}
 			seconds[i] = append(seconds[i], elapsed.Seconds())

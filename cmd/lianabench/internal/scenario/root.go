@@ -30,30 +30,34 @@ and removes their data on exit, including after an error or Ctrl-C.`,
   lianabench run --mix feed --rate 5000
   lianabench links
   lianabench attributes
-  lianabench size
-  lianabench trickle
   lianabench import
-  lianabench scale
   lianabench capacity
   lianabench scale-out
   lianabench gateways
   lianabench latency
-  lianabench list
   lianabench cluster
   lianabench soak
   lianabench restart
   lianabench overload
-  lianabench rankings
-  lianabench clients
-  lianabench outage`,
+  lianabench clients`,
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
-	root.AddCommand(newRunCommand(), newSizeCommand(), newImportCommand(), newScaleCommand(), newClusterCommand(),
-		newOverloadCommand(), newTrickleCommand(), newRankingsCommand(),
-		newClientsCommand(), newListCommand(), newCapacityCommand(), newScaleOutCommand(), newGatewaysCommand(),
-		newLatencyCommand(), newOutageCommand(), newSoakCommand(), newRestartCommand(), newLinksCommand(),
-		newAttributesCommand())
+	root.AddCommand(
+		newRunCommand(),
+		newLinksCommand(),
+		newAttributesCommand(),
+		newImportCommand(),
+		newCapacityCommand(),
+		newScaleOutCommand(),
+		newGatewaysCommand(),
+		newLatencyCommand(),
+		newClusterCommand(),
+		newSoakCommand(),
+		newRestartCommand(),
+		newOverloadCommand(),
+		newClientsCommand(),
+	)
 	return root
 }
 

@@ -61,32 +61,24 @@ func (s *sample) record(e workload.Edge, delta int) {
 }
 
 // verify checks that the server has the expected count and the expected newest and oldest edges for
-// each sampled list. celebrity, if non-nil, describes the preloaded likes of the most popular note,
-// which are too many to keep in the sample.
-func (s *sample) verify(ctx context.Context, server target.Server, celebrity *probedList) error {
+// each sampled list.
+func (s *sample) verify(ctx context.Context, server target.Server) error {
 	session, err := server.Session(ctx)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = session.Close() }()
 	for list, edges := range s.lists {
-		older := &probedList{}
-		if celebrity != nil && list == celebrity.list() {
-			older = celebrity
-		}
-		if err := verifyList(ctx, session, list, edges, older); err != nil {
+		if err := verifyList(ctx, session, list, edges); err != nil {
 			return fmt.Errorf("%s: verification of list %+v failed: %w", server.Name(), list, err)
 		}
 	}
 	return nil
 }
 
-// verifyList checks that a list, read newest first, holds the given edges and then the edges that
-// the parameter older describes.
-func verifyList(
-	ctx context.Context, session target.Session, list target.List, edges map[uint64]expectedEdge, older *probedList,
-) error {
-	total := older.edges
+// verifyList checks that a list, read newest first, holds the given edges.
+func verifyList(ctx context.Context, session target.Session, list target.List, edges map[uint64]expectedEdge) error {
+	total := 0
 	for _, e := range edges {
 		total += e.balance
 	}
@@ -112,17 +104,19 @@ func verifyList(
 		for i, got := range page {
 			want := edges[got.ID]
 			ok := want.balance == 1 && (want.time == 0 || want.time == got.Time)
-			if fromEnd := total - 1 - skip - i; fromEnd < older.edges {
-				e := older.star.Edge(fromEnd)
-				ok = got == target.Neighbor{ID: e.Src, Time: e.Time}
-			}
-
 			outOfOrder := i > 0 && got.Time > page[i-1].Time
 			if !ok || seen[got.ID] || outOfOrder {
 				return fmt.Errorf("edge %+v at offset %d is unexpected, repeated or out of order", got, skip+i)
 			}
 			seen[got.ID] = true
 		}
+	}
+	return nil
+}
+
+func checkCount(got uint64, want int) error {
+	if got != uint64(want) {
+		return fmt.Errorf("the server counted %d edges, want %d", got, want)
 	}
 	return nil
 }

@@ -14,8 +14,6 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/harness"
 	"github.com/lianadb/liana/cmd/lianabench/internal/measure"
 	"github.com/lianadb/liana/cmd/lianabench/internal/report"
-	"github.com/lianadb/liana/cmd/lianabench/internal/target"
-	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 	"github.com/lianadb/liana/server/testenv"
 )
 
@@ -113,14 +111,14 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 	for _, args := range [][]string{
 		{"run", "--mix", "wrong"}, {"run", "--ids", "odd"}, {"run", "-o", "xml"}, {"run", "--targets", "unknown"},
 		{"run", "--targets", "liana+baseline"}, {"run", "--age", "5"}, {"run", "--mix", "write,app", "--likes", "5000"},
-		{"list", "--adds", "-1"}, {"capacity", "--likes", "5"}, {"capacity", "--keep-free-gb", "1000000"},
+		{"capacity", "--likes", "5"}, {"capacity", "--keep-free-gb", "1000000"},
 		{"run", "--pool", "-1"}, {"run", "--likes", "5"}, {"run", "--mix", "has", "--likes", "5000"},
 		{"run", "--mix", "app", "--targets", "liana+empty"}, {"run", "--targets", "liana+hot"},
 		{"run", "--callers", "0"}, {"run", "--rounds", "0"}, {"run", "--duration", "0s"}, {"run", "--rate", "-1"},
 		{"run", "--batch", "0"},
-		{"run", "--mix", "feed", "--batch", "10"}, {"trickle", "--rate", "0"}, {"run", "extra"},
-		{"size", "--likes", "0"}, {"scale", "--probes", "1"}, {"cluster", "--only", "x"},
-		{"import", "--rounds", "0"}, {"overload", "--batch", "0"}, {"size", "--liana-addr", "127.0.0.1:1"},
+		{"run", "--mix", "feed", "--batch", "10"}, {"run", "extra"},
+		{"cluster", "--only", "x"},
+		{"import", "--rounds", "0"}, {"overload", "--batch", "0"}, {"import", "--liana-addr", "127.0.0.1:1"},
 	} {
 		root := NewRootCommand()
 		root.SetOut(&bytes.Buffer{})
@@ -177,36 +175,6 @@ func TestCleanupAfterCancellation(t *testing.T) {
 	}
 }
 
-// incorrectSession returns a wrong result for every call.
-type incorrectSession struct{ target.Session }
-
-func (incorrectSession) CountEdges(_ context.Context, _ bool, _ []uint64, n []uint64) error {
-	n[0] = 7
-	return nil
-}
-func (incorrectSession) ListNewest(
-	_ context.Context, _ target.List, _, _ int, page []target.Neighbor,
-) ([]target.Neighbor, error) {
-	return append(page, target.Neighbor{ID: 1}), nil
-}
-func (incorrectSession) CountWindow(context.Context, target.List, int64, int64) (uint64, error) {
-	return 0, nil
-}
-func (incorrectSession) AddEdge(context.Context, workload.Edge) (bool, error)    { return false, nil }
-func (incorrectSession) DeleteEdge(context.Context, workload.Edge) (bool, error) { return false, nil }
-
-func TestProbesRejectIncorrectResults(t *testing.T) {
-	ids, _ := workload.ParseIDs("dense")
-	p := &prober{ctx: t.Context(), session: incorrectSession{}, probes: 10,
-		large: &probedList{star: workload.NewStar(0, ids), edges: 1000},
-		small: &probedList{star: workload.NewStar(1, ids), edges: 100}}
-	for _, q := range p.operations() {
-		if _, err := p.measure(&q); err == nil {
-			t.Errorf("%s: an incorrect result was accepted", q.name)
-		}
-	}
-}
-
 func TestFeedMixWithUUIDs(t *testing.T) {
 	binary := lianadBinary(t)
 	r := runCommand(t, "run", "--mix", "feed", "--targets", "liana-uuid", "--lianad", binary,
@@ -243,27 +211,5 @@ func TestAppMix(t *testing.T) {
 	runCommand(t, append(args, "--targets", "liana")...)
 	if kept, err := os.ReadDir(stores); err != nil || len(kept) != 1 {
 		t.Errorf("the store directory contains %v (error %v), want one store", kept, err)
-	}
-}
-
-func TestTrickleChargesDeferredWork(t *testing.T) {
-	reading := func(logical, flushed, compacted float64) storeMetrics {
-		return storeMetrics{"state": {
-			"written_bytes_total": logical, "flushed_bytes_total": flushed, "compacted_bytes_total": compacted,
-		}}
-	}
-	// Ten likes write 1,000 logical bytes and flush 50. Later, each logical byte costs three.
-	var h harness.Harness
-	recordTrickle(&h, 10, reading(7, 7, 7), reading(1007, 57, 7), reading(3007, 1057, 5007))
-	if got := metric(t, &h.Report, "including deferred ones"); got != 305 {
-		t.Errorf("got %v bytes per like, want 305", got)
-	}
-}
-
-func TestTrickleCommand(t *testing.T) {
-	r := runCommand(t, "trickle", "--lianad", lianadBinary(t), "--likes", "1000", "--duration", "500ms",
-		"--cycle", "1ms")
-	if metric(t, r, "state store: logical writes at the low rate") <= 0 || len(r.Notes) == 0 {
-		t.Errorf("want logical writes and a warning about the short cycle, got %+v", r)
 	}
 }

@@ -216,12 +216,6 @@ func testLists(t *testing.T, c Session, at func(int) int64) {
 	checkPage(t, "user's list", page, err, Neighbor{11, at(201)})
 	page, err = c.ListNewest(ctx, List{Vertex: 777}, 0, 10, nil)
 	checkPage(t, "empty list", page, err)
-
-	if liana, ok := c.(WindowCounter); ok {
-		if n, err := liana.CountWindow(ctx, likers, at(10), at(20)); err != nil || n != 10 {
-			t.Errorf("count in a window = %d, want 10 (error %v)", n, err)
-		}
-	}
 }
 
 func checkPage(t *testing.T, label string, got []Neighbor, err error, want ...Neighbor) {

@@ -40,7 +40,7 @@ type Driver struct {
 type driverResponse struct {
 	ID              int
 	Error           *struct{ Message string }
-	Calls, Failures int64
+	Calls           int64
 	Millis          float64
 	Counts, Metrics []json.Number
 	Exists          []bool
@@ -116,19 +116,6 @@ func (d *Driver) Run(ctx context.Context, duration time.Duration) (*measure.Resu
 	}
 	elapsed := time.Duration(r.Millis * float64(time.Millisecond))
 	return &measure.Result{Elapsed: elapsed, Calls: r.Calls, Units: r.Calls, Issued: r.Calls}, nil
-}
-
-// RunAtRate starts rate calls per second for the given duration, each with the given timeout, and waits for
-// them. Nine of ten calls count the likes of a note, and the others add a like.
-func (d *Driver) RunAtRate(
-	ctx context.Context, rate int, duration, timeout time.Duration,
-) (succeeded, failed int64, err error) {
-	r, err := d.call(ctx, "load", duration+timeout, map[string]any{
-		"rate":       rate,
-		"millis":     duration.Milliseconds(),
-		"timeout_ms": timeout.Milliseconds(),
-	})
-	return r.Calls, r.Failures, err
 }
 
 // Feed returns what viewer sees of the notes, without their favorites.

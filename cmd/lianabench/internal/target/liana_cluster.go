@@ -258,11 +258,6 @@ func (c *Cluster) Voter(ctx context.Context, leader bool) (int, error) {
 // CrashNode kills a node with SIGKILL.
 func (c *Cluster) CrashNode(node int) error { return c.nodes[node].Crash() }
 
-// Pause suspends the processes of all nodes until Stop kills them.
-func (c *Cluster) Pause() error {
-	return c.forEachNode(func(n *lianaServer) error { return n.proc.cmd.Process.Signal(syscall.SIGSTOP) })
-}
-
 // PauseNode stops a node's process for the duration d.
 func (c *Cluster) PauseNode(node int, d time.Duration) error {
 	process := c.nodes[node].proc.cmd.Process

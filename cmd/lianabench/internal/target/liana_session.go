@@ -215,14 +215,3 @@ func (s *lianaSession) ListNewest(ctx context.Context, l List, skip, limit int, 
 	}
 	return page, nil
 }
-
-func (s *lianaSession) CountWindow(ctx context.Context, l List, since, until int64) (uint64, error) {
-	r, err := s.graph.CountEdges(ctx, &lianav1.CountEdgesRequest{
-		Vertex:       s.vertexOf(l),
-		Type:         likeType,
-		Direction:    direction(l.In),
-		NeighborType: neighborType(l.In),
-		Window:       &lianav1.Window{Since: &since, Until: &until},
-	})
-	return r.GetCount(), err
-}

@@ -87,12 +87,6 @@ type FlushDelayer interface {
 	SetFlushDelay(d time.Duration) error
 }
 
-// WindowCounter is implemented by Liana's sessions.
-type WindowCounter interface {
-	// CountWindow counts the edges of a list with since <= time < until.
-	CountWindow(ctx context.Context, l List, since, until int64) (uint64, error)
-}
-
 // List identifies the likers of a note if In is true, and the likes of a user otherwise.
 type List struct {
 	Vertex uint64

@@ -74,39 +74,3 @@ func DistinctLikes(seed uint64, n int, ids IDs) Source {
 		return nil
 	}
 }
-
-// ScaledFeed is the "feed" workload on a data set of a chosen size.
-type ScaledFeed struct {
-	Mix *Mix
-	// Celebrity generates the likes of the note that the workload requests most often. That note
-	// has CelebrityLikes likes, each from a user who likes nothing else. If CelebrityLikes is 0,
-	// the note's likes come from Mix.Graph, like those of any other note.
-	Celebrity      Star
-	CelebrityLikes int
-}
-
-// NewScaledFeed generates a data set with the given total number of likes, of which celebrityLikes
-// are on one note. The others follow the distributions of NewLinkBenchGraph.
-func NewScaledFeed(seed uint64, likes, celebrityLikes int, ids IDs) *ScaledFeed {
-	ordinary := likes - celebrityLikes
-	b := newGraphBuilder(seed, max(ordinary/5, 1_000_000))
-	b.skipFirstNote = celebrityLikes > 0
-	g := b.graph
-	degree := LinearCDF(linkBenchOutDegree())
-	for g.Edges() < ordinary {
-		b.addUser(min(degree.Draw(b.rng), ordinary-g.Edges()))
-	}
-	m := newMix("feed", seed, g.Users(), g.notes, ids)
-	m.setFeed(g)
-	star := NewStar(0, ids)
-	star.Center = m.noteIDs.ID(0)
-	return &ScaledFeed{Mix: m, Celebrity: star, CelebrityLikes: celebrityLikes}
-}
-
-// Likes calls emit for every like of the data set.
-func (f *ScaledFeed) Likes(emit func(Edge) error) error {
-	if err := Repeat(f.CelebrityLikes, f.Celebrity.Edge)(emit); err != nil {
-		return err
-	}
-	return f.Mix.Graph.Load(f.Mix.IDs, emit)
-}

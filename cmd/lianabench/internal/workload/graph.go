@@ -34,12 +34,11 @@ func newGraph(seed uint64, users, notes int, degree func(*rand.Rand) int) *Graph
 
 // graphBuilder generates a Graph one user at a time.
 type graphBuilder struct {
-	graph         *Graph
-	rng           *rand.Rand
-	popular       *Zipf
-	lastLiker     []uint32 // for each note, the last user who liked it, counted from 1
-	users         uint32   // number of users so far
-	skipFirstNote bool     // generate no likes of the most popular note
+	graph     *Graph
+	rng       *rand.Rand
+	popular   *Zipf
+	lastLiker []uint32 // for each note, the last user who liked it, counted from 1
+	users     uint32   // number of users so far
 }
 
 func newGraphBuilder(seed uint64, notes int) *graphBuilder {
@@ -59,7 +58,7 @@ func (b *graphBuilder) addUser(likes int) {
 	// Limit a user's likes to a quarter of all notes. Otherwise, in a small graph, picking distinct
 	// notes at random would take many retries.
 	for end := len(g.likes) + min(likes, max(g.notes/4, 1)); len(g.likes) < end; {
-		if note := b.popular.Draw(b.rng); b.lastLiker[note] != user && (note > 0 || !b.skipFirstNote) {
+		if note := b.popular.Draw(b.rng); b.lastLiker[note] != user {
 			b.lastLiker[note] = user
 			g.likes = append(g.likes, uint32(note))
 		}

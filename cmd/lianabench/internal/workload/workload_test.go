@@ -287,31 +287,6 @@ func TestClockIncreasesOverOneYear(t *testing.T) {
 	checkNear(t, "odd times", float64(odd)/n, 0.5, 0.05)
 }
 
-func TestLikesAndStars(t *testing.T) {
-	l := NewLikes(5, 30_000, 0.9, mustIDs(t, "scattered"))
-	seen := map[Edge]bool{}
-	for range 30_000 {
-		e := l.Next()
-		seen[Edge{Src: e.Src, Dst: e.Dst}] = true
-	}
-	if len(seen) < 28_500 {
-		t.Errorf("only %d of 30,000 likes are distinct", len(seen))
-	}
-	for _, kind := range []string{"dense", "scattered"} {
-		a, b := NewStar(0, mustIDs(t, kind)), NewStar(1, mustIDs(t, kind))
-		neighbors := map[uint64]bool{a.Center: true, b.Center: true}
-		for i := range 1000 {
-			for _, s := range []Star{a, b} {
-				e := s.Edge(i)
-				if e.Dst != s.Center || neighbors[e.Src] || e.Time != s.Time(i) {
-					t.Fatalf("%s: edge %d is %+v", kind, i, e)
-				}
-				neighbors[e.Src] = true
-			}
-		}
-	}
-}
-
 func checkNear(t *testing.T, label string, got, want, tolerance float64) {
 	t.Helper()
 	if math.Abs(got-want) > tolerance {

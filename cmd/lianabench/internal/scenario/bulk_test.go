@@ -11,24 +11,11 @@ import (
 	"github.com/lianadb/liana/cmd/lianabench/internal/workload"
 )
 
-func TestBulkLoadScenarios(t *testing.T) {
-	lianad := lianadBinary(t) // The scenarios find liana in the same directory.
-	r := runCommand(t, "scale", "--lianad", lianad, "--likes", "10000", "--duration", "1s", "--rounds",
-		"2", "--probes", "10")
-	if len(r.Loads[0].Cells[0].Timeline) != 2 || metric(t, r, "restart after kill -9") <= 0 ||
-		r.Lists[0].Edges != 5000 || len(r.Lists[0].Ops) != 6 {
-		t.Errorf("incomplete scale report: %+v", r)
-	}
-	r = runCommand(t, "import", "--lianad", lianad, "--likes", "1000", "--rounds", "1", "--targets", "liana")
+func TestImportCommand(t *testing.T) {
+	lianad := lianadBinary(t) // The scenario finds liana in the same directory.
+	r := runCommand(t, "import", "--lianad", lianad, "--likes", "1000", "--rounds", "1", "--targets", "liana")
 	if len(r.Metrics) != 1 || r.Metrics[0].Value.Median <= 0 {
 		t.Errorf("incomplete import report: %+v", r)
-	}
-}
-
-func TestSizeCommand(t *testing.T) {
-	r := runCommand(t, "size", "--lianad", lianadBinary(t), "--likes", "3000")
-	if metric(t, r, "total disk usage after compaction") < 5 || r.Systems[0].PeakResident == 0 {
-		t.Errorf("want Liana's disk usage and peak memory, got %+v", r)
 	}
 }
 
@@ -78,7 +65,7 @@ func TestSampleDetectsWrongData(t *testing.T) {
 			expected := &sample{lists: map[target.List]map[uint64]expectedEdge{{Vertex: 1, In: true}: {}}}
 			expected.record(a, 1)
 			expected.record(b, 1)
-			if err := expected.verify(t.Context(), s, nil); (err == nil) != (name == "correct") {
+			if err := expected.verify(t.Context(), s); (err == nil) != (name == "correct") {
 				t.Errorf("verify returned %v", err)
 			}
 		})
@@ -101,8 +88,12 @@ func TestLargeDataScenarios(t *testing.T) {
 	if len(r.Loads) != 2 || metric(t, r, "verified") < 100 {
 		t.Errorf("incomplete capacity report: %+v", r)
 	}
-	run("list", "--edges", "5000", "--adds", "30", "--duration", "50ms",
-		"--targets", "liana+baseline", "--baseline", filepath.Dir(lianad))
+	r = run("run", "--mix", "write", "--targets", "liana+baseline", "--baseline", filepath.Dir(lianad),
+		"--likes", "2400", "--notes", "500", "--callers", "2", "--max-calls", "60", "--warmup", "0s",
+		"--duration", "1m")
+	if c := r.Loads[0].Cells[0]; c.Calls != 60 {
+		t.Errorf("the baseline served %d calls, want 60", c.Calls)
+	}
 	r = run("run", "--mix", "churn,likers", "--targets", "liana-authors", "--likes", "2400", "--notes", "500",
 		"--age", "500", "--callers", "2", "--max-calls", "60", "--warmup", "0s", "--duration", "1m")
 	for _, load := range r.Loads {
