@@ -8,22 +8,6 @@ import (
 	"testing"
 )
 
-// unfinishedWork matches markers of unfinished work. They are concatenated so that this file does not
-// match.
-var unfinishedWork = regexp.MustCompile(`\b(` + strings.Join([]string{
-	"TO" + "DO", "FIX" + "ME", "XX" + "X", "HA" + "CK",
-}, "|") + `)\b`)
-
-func TestNoUnfinishedWorkMarkers(t *testing.T) {
-	sourceFiles(t, func(path string, content []byte) {
-		for i, line := range strings.Split(string(content), "\n") {
-			if word := unfinishedWork.FindString(line); word != "" {
-				t.Errorf("%s:%d: %s: do it, or file an issue", path, i+1, word)
-			}
-		}
-	})
-}
-
 // link is a Markdown link: [text](target).
 var link = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 

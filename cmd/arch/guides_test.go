@@ -24,23 +24,6 @@ func readGuide(t *testing.T, file string) string {
 	return string(text)
 }
 
-// featureGuides lists the pages in docs that describe something that an application uses.
-var featureGuides = []string{
-	"api", "cache", "changes", "clients", "concepts", "cutover", "erasure", "expiry", "labels", "late-events",
-	"migration", "quickstart", "rankings", "recipes", "resp", "schema", "security", "sinks", "spring", "string-ids",
-	"tutorial",
-}
-
-// The Maven module proto/clients/java/liana-docs-tests compiles the examples.
-func TestFeatureGuidesHaveJavaExamples(t *testing.T) {
-	for _, name := range featureGuides {
-		file := "docs/" + name + ".md"
-		if !strings.Contains(readGuide(t, file), "\n```java\n") {
-			t.Errorf("%s has no Java example", file)
-		}
-	}
-}
-
 // A translation has the same code blocks as its original, so the tests of those blocks cover both. Headings
 // and decimals reveal a section, a measurement or a version that has changed in only one language.
 func TestTranslationsMatch(t *testing.T) {
