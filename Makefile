@@ -5,27 +5,17 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 
-# Tools run at these versions everywhere; `go run` fetches and caches them.
-STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
-BUF         := github.com/bufbuild/buf/cmd/buf@v1.57.2
-GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
+include .ci/go.mk
 
 VERSION ?= $(shell git describe --tags --match 'v*' --always --dirty 2>/dev/null || echo unknown)
 LDFLAGS := -w -X main.version=$(VERSION)
 
-# All builds without the race detector use the same flags, so that they share the build cache. They omit
-# DWARF data, which takes time to generate. Stack traces and profiles do not need it.
-PLAIN := CGO_ENABLED=0 GOFLAGS='$(strip $(shell go env GOFLAGS) -trimpath -buildvcs=false -gcflags=all=-dwarf=false)'
-# The compiler, the linker and the tests need less CPU time if they collect garbage less often.
-RARE_GC := GOGC=400 GOMEMLIMIT=3GiB
-# By default, the race detector delays the exit of every process by one second.
-RACE  := CGO_ENABLED=1 GORACE='$(strip atexit_sleep_ms=0 $(GORACE))'
-# The flag -race also checks each use of unsafe, which is slow in Pebble. test-long keeps those checks.
-RACE_FLAGS := -race -trimpath -gcflags=all=-d=checkptr=0
-
 # proto/ is a module of its own, so ./... omits it. Naming its packages by import path builds them with this
 # module's library versions, which shares the build cache. TestApplicationKeepsItsVersions uses the oldest ones.
 PROTO := github.com/lianadb/liana/proto
+
+# The benchmark tool is also a module of its own, and has its own Makefile.
+LIANABENCH := cmd/lianabench
 
 LAYERS    := $(wildcard edgelist kv graph cache server cmd)
 GO_FILES   = $$(find $(LAYERS) proto docs .ci -name node_modules -prune -o -name '*.go' -print)
@@ -34,7 +24,7 @@ ALL_PKGS   = $(patsubst github.com/lianadb/liana/%,./%,$(shell go list ./...)) $
 # The black-box tests use whole nodes from the outside, which takes many minutes with the race detector.
 E2E_PKG        := ./cmd/lianad/e2e
 CLI_PKG        := ./cmd/liana/internal/commands
-TOOL_PKGS      := ./cmd/lianabench/internal/scenario ./cmd/lianabench/internal/target ./docs/examples/mysqlcopy
+TOOL_PKGS      := ./docs/examples/mysqlcopy
 BLACK_BOX_PKGS := $(E2E_PKG) $(CLI_PKG) $(TOOL_PKGS)
 UNIT_PKGS       = $(filter-out $(BLACK_BOX_PKGS),$(ALL_PKGS))
 
@@ -45,7 +35,8 @@ CLUSTER_PKG := ./server/node
 # test-race covers the other packages whose code or tests start goroutines. cmd/arch only reads the
 # sources, and test-clients runs the conformance suite.
 CONCURRENT_PKGS = $(sort $(dir $(shell grep -rlE --include='*.go' '^[[:space:]]*go |\.Go\b' $(LAYERS:%=./%))))
-RACE_PKGS       = $(filter-out $(BLACK_BOX_PKGS:%=%/) $(CLUSTER_PKG)/ ./cmd/arch/% ./cmd/conformance/%,$(CONCURRENT_PKGS)) \
+RACE_PKGS       = $(filter-out $(BLACK_BOX_PKGS:%=%/) $(CLUSTER_PKG)/ ./cmd/arch/% ./cmd/conformance/% \
+  ./$(LIANABENCH)/%,$(CONCURRENT_PKGS)) \
   ./cmd/conformance/goclient $(PROTO)/callmux $(PROTO)/clients/go/client
 
 # `make dist` builds these kinds of artifacts, for these platforms (GOOS-GOARCH).
@@ -55,12 +46,9 @@ PLATFORMS := linux-amd64 linux-arm64 darwin-arm64
 # These variables can be set on the command line.
 DATA_DIR    ?= ./liana-data
 RUN_FLAGS   ?=
-GOTEST      ?= go test
-TEST_FLAGS  ?=
 FUZZTIME    ?= 5s
 FAULTS      ?= 1000
 SOAK        ?= 5m
-BENCH_FLAGS ?=
 PKG         ?= ./edgelist
 BENCH       ?= .
 
@@ -75,8 +63,8 @@ help: ## List the targets
 BUILD = $(RARE_GC) $(PLAIN) go build -ldflags '$(LDFLAGS)' -o bin/
 
 .PHONY: build
-build: ## Build bin/lianad, bin/liana and bin/lianabench
-	$(BUILD) ./cmd/lianad ./cmd/liana ./cmd/lianabench
+build: ## Build bin/lianad and bin/liana
+	$(BUILD) ./cmd/lianad ./cmd/liana
 
 .PHONY: run
 run: ## Build and start a single-node server (DATA_DIR, RUN_FLAGS)
@@ -150,6 +138,7 @@ test-race: ## Run the tests of concurrent packages with the race detector (TEST_
 	$(RACE) $(GOTEST) $(RACE_FLAGS) -vet=off -p 2 -timeout 1h $(TEST_FLAGS) $(RACE_PKGS)
 	tests=$$(grep -h -A 1 '^//liana:race$$' $(CLI_PKG)/*_test.go | .ci/test-pattern); \
 	$(RACE) $(GOTEST) $(RACE_FLAGS) -vet=off -run "$$tests" $(TEST_FLAGS) $(CLI_PKG)
+	$(MAKE) -C $(LIANABENCH) test-race
 
 # .ci/run fills the build cache with these targets while the CPU is partly idle.
 .PHONY: compile compile-race
@@ -157,16 +146,6 @@ compile:
 	$(PLAIN) go build ./...
 compile-race:
 	$(RACE) go build $(RACE_FLAGS) ./...
-
-# FULL_TEST runs tests without -short and without cached results. Some measure the memory of the liana
-# command, so they need the default settings of the garbage collector.
-SYSTEM_GOTEST ?= $(GOTEST)
-ifdef LIANA_RACE_ALL
-FULL_GOTEST = $(RACE) $(SYSTEM_GOTEST) -race -trimpath
-else
-FULL_GOTEST = $(PLAIN) $(SYSTEM_GOTEST)
-endif
-FULL_TEST = GOGC= GOMEMLIMIT= $(FULL_GOTEST) -vet=off -count 1 -timeout 3h $(TEST_FLAGS)
 
 # The black-box tests mostly wait for elections and timers, so they are divided into jobs that make can run
 # at the same time. Each job is a process, because some tests set environment variables. The jobs of
@@ -188,6 +167,7 @@ test-simulation-seed:
 	$(FULL_TEST) -run '^TestSimulation$$' $(E2E_PKG)
 test-tools:
 	$(FULL_TEST) -p 1 $(TOOL_PKGS)
+	$(MAKE) -C $(LIANABENCH) test-system
 
 .PHONY: test-clients
 test-clients: export LIANAD = $(CURDIR)/bin/lianad
@@ -195,8 +175,7 @@ test-clients: build ## Check all clients and run their conformance suite (TEST_F
 	@.ci/deps
 	@.ci/check-clients
 	LIANA_CLIENTS=1 $(PLAIN) $(GOTEST) -vet=off -p 1 -count 1 $(TEST_FLAGS) ./cmd/conformance/...
-	bin/lianabench clients -q --clients jdbc --likes 2400 --notes 500 --rounds 1 --duration 200ms --jvm-warmup 0s \
-	  --pool 2 >/dev/null
+	$(MAKE) -C $(LIANABENCH) test-jdbc
 
 .PHONY: test-dist
 test-dist: ## Build the artifacts of a release for this machine, and test them (TEST_FLAGS)
@@ -226,7 +205,8 @@ list-long: ## List the parts of test-long
 
 # These parts use the large sizes, without the race detector. Of the black-box tests, they run only the files
 # that have such a size. A file with the directive //liana:alone measures time, so it gets an idle machine.
-LARGE_FILES   = $(shell grep -l 'testscale\.[A-Za-z]*Long' $(BLACK_BOX_PKGS:%=%/*_test.go))
+LARGE_FILES   = $(shell grep -l 'testscale\.[A-Za-z]*Long' $(BLACK_BOX_PKGS:%=%/*_test.go) \
+  ./$(LIANABENCH)/internal/*/*_test.go)
 ALONE_FILES   = $(shell grep -l '^//liana:alone$$' $(LARGE_FILES))
 OVERLAP_FILES = $(filter-out $(ALONE_FILES),$(LARGE_FILES))
 
@@ -234,6 +214,7 @@ long-graph:
 	LIANA_LONG=1 $(FULL_TEST) -p 3 $(filter ./graph%,$(UNIT_PKGS))
 long-packages:
 	LIANA_LONG=1 $(FULL_TEST) -p 3 $(filter-out ./graph%,$(UNIT_PKGS))
+	LIANA_LONG=1 $(MAKE) -C $(LIANABENCH) test-units
 long-e2e:
 	@.ci/deps --long
 	@$(MAKE) -j 4 $(addprefix large/,$(filter $(E2E_PKG)/%,$(OVERLAP_FILES)))
@@ -242,7 +223,7 @@ long-tools:
 long-timing:
 	@$(MAKE) -j 1 $(addprefix large/,$(ALONE_FILES))
 large/%_test.go:
-	tests=$$(.ci/test-pattern $*_test.go); LIANA_LONG=1 $(FULL_TEST) -run "$$tests" $(*D)
+	tests=$$(.ci/test-pattern $*_test.go); cd $(*D); LIANA_LONG=1 $(FULL_TEST) -run "$$tests" .
 
 long-model:
 	@LIANA_SOAK=$(SOAK) $(MAKE) -j 2 test-simulation test-whole-system
@@ -259,6 +240,7 @@ long-race-storage:
 	$(FULL_TEST) -p 2 $(STORAGE_PKGS)
 long-race-server:
 	$(FULL_TEST) -p 3 $(filter-out $(STORAGE_PKGS) ./cmd/arch,$(UNIT_PKGS))
+	$(MAKE) -C $(LIANABENCH) test-units
 long-race-tools:
 	@$(MAKE) -j 2 test-cli test-tools
 # With the race detector, one cluster can need two cores to keep its leaders, so these jobs do not overlap.
@@ -274,66 +256,7 @@ tour: build ## Run the commands in the guides
 	@.ci/deps
 	LIANA_TOUR=1 $(PLAIN) $(GOTEST) -count 1 -run TestTours $(TEST_FLAGS) ./cmd/arch
 
-##@ Speed
-
-BENCH_STORES ?= $(or $(TMPDIR),/tmp)/lianabench-stores
-BENCH_RUNS = replicated app write batch large variants sql cache cache-cold
-BENCH_ROWS ?= $(BENCH_RUNS) scale-out gateways latency trickle clients outage
-
-.PHONY: bench bench-trickle bench-baseline bench-app-baseline $(BENCH_RUNS:%=bench-%)
-bench: ## Run most bench-* targets of docs/benchmarks.md, in over an hour (BENCH_ROWS, BENCH_FLAGS)
-	for row in $(BENCH_ROWS); do $(MAKE) bench-$$row || exit; done
-
-bench-replicated: ARGS = --mix write --callers 64 --targets liana-replicated,liana-12-shards,postgres-replicated
-bench-app: ARGS = --mix app --callers 32 --cache-fill 5m --targets liana-replicated,postgres-replicated,liana,postgres,redis-fsync
-bench-write: ARGS = --mix write --callers 64 --targets liana,postgres,redis-fsync
-bench-batch: ARGS = --mix write --callers 16 --batch 1000 --max-calls 2000 --duration 10m --warmup 0s --targets liana,postgres
-bench-large: ARGS = --mix write --likes 120000000 --age 5000000 --targets liana,liana+cold,liana+empty
-bench-variants: ARGS = --mix write,likers --likes 10000000 --notes 100000 --age 500000 --memory-mib 256 --duration 5s --targets liana-uuid,liana-labels,liana-authors,liana
-bench-sql: ARGS = --mix app,write --likes 50000000 --memory-mib 256 --cache-fill 5m --cache-fill-calls 50000 --targets liana+cold,postgres+cold,mysql+cold
-bench-baseline: ARGS = --mix churn,batch --likes 120000000 --age 5000000 --cache-fill 5m --cache-fill-calls 50000 --baseline=$(BASELINE) --targets liana,liana+baseline
-bench-app-baseline: ARGS = --mix app --cache-fill 5m --baseline=$(BASELINE) --targets liana,liana+baseline
-bench-cache: ARGS = --mix app --callers 32 --cache-fill 3m --targets liana-cached,liana-gateway
-bench-cache-cold: ARGS = --mix app --callers 32 --likes 50000000 --memory-mib 256 --cache-fill 15m --targets liana-cached+cold,liana-gateway+cold
-
-$(BENCH_RUNS:%=bench-%) bench-baseline bench-app-baseline: build
-	@.ci/deps
-	bin/lianabench run $(ARGS) --store-dir $(BENCH_STORES) $(BENCH_FLAGS)
-
-.PHONY: bench-scale-out bench-gateways bench-latency bench-list bench-billion
-bench-scale-out bench-gateways bench-latency: build
-	bin/lianabench $(@:bench-%=%) --memory-mib 256 $(BENCH_FLAGS)
-
-bench-list: build
-	bin/lianabench list --baseline=$(BASELINE) --targets liana,liana+baseline --store-dir $(BENCH_STORES) $(BENCH_FLAGS)
-
-bench-billion: build
-	bin/lianabench capacity --likes 10000000,120000000,1000000000 --memory-mib 12288 $(BENCH_FLAGS)
-
-.PHONY: bench-restart
-bench-restart: build ## Restart the nodes of a cluster with 50 million likes, and time their catch-up (BENCH_FLAGS)
-	bin/lianabench restart $(BENCH_FLAGS)
-
-.PHONY: bench-soak
-bench-soak: build ## Run three nodes with Redis, Kafka and backups for an hour while nodes are killed (BENCH_FLAGS)
-	@.ci/deps
-	bin/lianabench soak $(BENCH_FLAGS)
-
-bench-trickle: build
-	bin/lianabench trickle --store-dir $(BENCH_STORES)
-
-.PHONY: bench-clients bench-outage bench-drivers
-bench-clients: bench-drivers ## Compare the clients of all languages with their stubs and with JDBC (BENCH_FLAGS)
-	bin/lianabench clients $(BENCH_FLAGS)
-
-bench-outage: bench-drivers ## Measure the CPU and memory of each client while the cluster is down (BENCH_FLAGS)
-	bin/lianabench outage $(BENCH_FLAGS)
-
-bench-drivers: build
-	@.ci/deps
-	$(PLAIN) go build -o bin/ ./cmd/conformance/godriver
-	proto/clients/java/scripts/check -DskipTests -pl liana-conformance -am
-	for client in python typescript; do LIANAD=$(CURDIR)/bin/lianad proto/clients/$$client/scripts/check; done
+##@ Speed (make -C cmd/lianabench lists the other benchmarks)
 
 .PHONY: bench-debezium
 bench-debezium: ## Measure how soon Liana equals a MySQL table after 2,000 changes per second
@@ -374,11 +297,13 @@ staticcheck: ## Run staticcheck at its pinned version
 vuln-check: ## Look for known vulnerabilities with govulncheck (needs vuln.go.dev)
 	$(PLAIN) go run $(GOVULNCHECK) ./... $(PROTO)/...
 	$(PLAIN) go -C proto run $(GOVULNCHECK) ./...
+	$(PLAIN) go -C $(LIANABENCH) run $(GOVULNCHECK) ./...
 
 .PHONY: mod-check
 mod-check: ## Check that go.mod and go.sum are tidy, writing nothing
 	go mod tidy -diff
 	go -C proto mod tidy -diff
+	go -C $(LIANABENCH) mod tidy -diff
 	go mod verify
 
 .PHONY: alerts-check

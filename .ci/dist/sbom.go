@@ -45,7 +45,7 @@ func (r *release) writeSBOM(p platform) error {
 	return os.WriteFile(filepath.Join(r.out, r.name(p)+".cdx.json"), text.Bytes(), 0o644)
 }
 
-// linkedModules reads the modules from the programs, because go.mod also lists those of tests and benchmarks.
+// linkedModules reads the modules from the programs, because go.mod also lists those of tests.
 // It includes the standard library under the name that vulnerability databases use.
 func (r *release) linkedModules(p platform) ([]cyclonedx.Component, error) {
 	versions := map[string]string{}

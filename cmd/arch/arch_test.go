@@ -5,9 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"io/fs"
 	"maps"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -18,6 +20,9 @@ import (
 const (
 	module = "github.com/lianadb/liana"
 	root   = "../.."
+
+	// benchModule is the directory of the benchmark tool, which is a module of its own.
+	benchModule = "cmd/lianabench"
 )
 
 // layers lists the top-level directories. Outside tests, each may import only those before it.
@@ -154,11 +159,10 @@ var unreachable = []struct {
 	{"proto/liana/v1", []string{"github.com/grpc-ecosystem/grpc-gateway/v2"}}, // clients import it
 }
 
-// topLevel lists the allowed entries of the repository root, except for hidden files.
+// topLevel lists the entries of the repository root that Git may track, except for hidden files.
 var topLevel = []string{
 	"cmd", "graph", "edgelist", "kv", "cache", "server", "proto", // the code
 	"docs", "LICENSE", "README.md", "README.zh-CN.md", "Makefile", "go.mod", "go.sum",
-	"bin", "bench-out", "dist", "liana-data", "liana-cluster", // ignored by Git
 }
 
 // listedPackage is a package in the output of `go list -json`.
@@ -177,13 +181,22 @@ type listedPackage struct {
 
 func (p listedPackage) name() string { return strings.TrimPrefix(p.ImportPath, module+"/") }
 
-// goList runs `go list` over both modules with the flags given.
-func goList(flags ...string) (map[string]listedPackage, error) {
+// goList runs `go list` with the given flags in dir, which is "." or benchModule. The former includes proto,
+// and omits the top-level directories that a user has added.
+func goList(dir string, flags ...string) (map[string]listedPackage, error) {
 	args := append([]string{
 		"list", "-json=ImportPath,Dir,Doc,Export,Standard,GoFiles,Imports,Deps,TestImports,XTestImports",
 	}, flags...)
-	cmd := exec.Command("go", append(args, "./...", module+"/proto/...")...)
-	cmd.Dir = root
+	if dir == benchModule {
+		args = append(args, "./...")
+	} else {
+		for _, layer := range layers {
+			args = append(args, module+"/"+layer+"/...")
+		}
+	}
+
+	cmd := exec.Command("go", args...)
+	cmd.Dir = filepath.Join(root, dir)
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -202,8 +215,21 @@ func goList(flags ...string) (map[string]listedPackage, error) {
 	}
 }
 
-// modulePackages is the result of one `go list` that the tests share.
-var modulePackages = sync.OnceValues(func() (map[string]listedPackage, error) { return goList() })
+// modulePackages lists the packages of all modules once for all tests.
+var modulePackages = sync.OnceValues(func() (map[string]listedPackage, error) {
+	pkgs, err := goList(".")
+	if err != nil {
+		return nil, err
+	}
+
+	bench, err := goList(benchModule)
+	if err != nil {
+		return nil, err
+	}
+
+	maps.Copy(pkgs, bench)
+	return pkgs, nil
+})
 
 func listModule(t *testing.T) map[string]listedPackage {
 	t.Helper()
@@ -319,7 +345,7 @@ func checkImport(t *testing.T, name, imp string, inTest bool) {
 			t.Errorf("%s imports %s, part of another command", name, target)
 		}
 		// The benchmark starts its servers with the same fixtures as the tests.
-		mayUseFixtures := inTest || isTestSupport(name) || within(name, "cmd/lianabench")
+		mayUseFixtures := inTest || isTestSupport(name) || within(name, benchModule)
 		if isTestSupport(target) && !mayUseFixtures {
 			t.Errorf("%s imports %s, which is only for tests", name, target)
 		}
@@ -359,44 +385,75 @@ func TestForbiddenIndirectDependencies(t *testing.T) {
 	}
 }
 
+// trackedPaths returns the files that Git tracks and their directories, relative to the repository root.
+// It returns nil if Git is missing or does not track these sources, as in an unpacked archive.
+var trackedPaths = sync.OnceValue(func() map[string]bool {
+	// This makes `go test` discard its cached result after `git add`.
+	_, _ = os.Stat(filepath.Join(root, ".git", "index"))
+
+	out, err := exec.Command("git", "-C", root, "ls-files", "-z").Output()
+	if err != nil || len(out) == 0 {
+		return nil
+	}
+
+	paths := map[string]bool{}
+	for file := range strings.SplitSeq(string(out), "\x00") {
+		for p := path.Clean(file); !paths[p]; p = path.Dir(p) {
+			paths[p] = true
+		}
+	}
+	return paths
+})
+
+// isTracked reports whether a file or directory belongs to the project, and was not left by a user. Without
+// Git, it accepts everything under the known top-level entries.
+func isTracked(name string) bool {
+	if paths := trackedPaths(); paths != nil {
+		return paths[name]
+	}
+
+	first, _, _ := strings.Cut(name, "/")
+	return slices.Contains(topLevel, first) || slices.Contains([]string{".", ".ci", ".github"}, first)
+}
+
 func TestTopLevelIsFixed(t *testing.T) {
 	entries, err := os.ReadDir(root)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, e := range entries {
-		if name := e.Name(); !strings.HasPrefix(name, ".") && !slices.Contains(topLevel, name) {
-			t.Errorf("%s does not belong at the top of the tree; if a guide created it, move or delete it", name)
+		name := e.Name()
+		if isTracked(name) && !strings.HasPrefix(name, ".") && !slices.Contains(topLevel, name) {
+			t.Errorf("%s does not belong at the top of the tree", name)
 		}
 	}
 }
 
-// sourceFiles calls f with each hand-written file. Paths are relative to the repository root.
+// sourceFiles calls f with each tracked, hand-written file. Paths are relative to the repository root.
 func sourceFiles(t *testing.T, f func(path string, content []byte)) {
 	t.Helper()
-	skipped := []string{".git", "bin", "bench-out", "liana-data", "liana-cluster", "testdata", "node_modules", ".venv"}
-	err := filepath.WalkDir(root, func(path string, d os.DirEntry, err error) error {
+	skipped := []string{"testdata", "node_modules", ".venv"}
+	err := fs.WalkDir(os.DirFS(root), ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
+
+		path := filepath.Join(root, name)
 		if d.IsDir() {
-			if slices.Contains(skipped, d.Name()) || isMavenOutput(path) {
-				return filepath.SkipDir
+			if !isTracked(name) || slices.Contains(skipped, d.Name()) || isMavenOutput(path) {
+				return fs.SkipDir
 			}
 			return nil
 		}
-		if !d.Type().IsRegular() || !isSource(path) {
+		if !isTracked(name) || !d.Type().IsRegular() || !isSource(path) {
 			return nil
 		}
+
 		content, err := os.ReadFile(path)
 		if err != nil {
 			return err
 		}
-		rel, err := filepath.Rel(root, path)
-		if err != nil {
-			return err
-		}
-		f(filepath.ToSlash(rel), content)
+		f(name, content)
 		return nil
 	})
 	if err != nil {

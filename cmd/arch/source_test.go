@@ -44,10 +44,10 @@ func (c *typedPackage) check() []string {
 	return c.findings
 }
 
-// compiled lists the module and its dependencies and returns an importer for their export data.
-func compiled(t *testing.T, fset *token.FileSet) (map[string]listedPackage, types.Importer) {
+// compiled lists the module in dir and its dependencies, and returns an importer for their export data.
+func compiled(t *testing.T, dir string, fset *token.FileSet) (map[string]listedPackage, types.Importer) {
 	t.Helper()
-	pkgs, err := goList("-deps", "-export")
+	pkgs, err := goList(dir, "-deps", "-export")
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
@@ -59,21 +59,15 @@ func compiled(t *testing.T, fset *token.FileSet) (map[string]listedPackage, type
 	return pkgs, importer.ForCompiler(fset, "gc", open)
 }
 
-// typeChecked caches the result of typeCheck. The tests that use it must not run in parallel.
-var typeChecked []*typedPackage
-
-// typeCheck loads every hand-written package.
-func typeCheck(t *testing.T) []*typedPackage {
+// typeCheck loads every hand-written package of the module in dir, which is "." or benchModule.
+func typeCheck(t *testing.T, dir string) []*typedPackage {
 	t.Helper()
-	if typeChecked != nil {
-		return typeChecked
-	}
 	fset := token.NewFileSet()
-	pkgs, imp := compiled(t, fset)
+	pkgs, imp := compiled(t, dir, fset)
 	var all []*typedPackage
 	for name, p := range pkgs {
 		generated := within(name, "proto") && filepath.Base(name) == "v1"
-		if !within(p.ImportPath, module) || generated {
+		if !within(p.ImportPath, path.Join(module, dir)) || generated {
 			continue
 		}
 		var sources []string
@@ -86,7 +80,6 @@ func typeCheck(t *testing.T) []*typedPackage {
 		}
 		all = append(all, c)
 	}
-	typeChecked = all
 	return all
 }
 
@@ -171,7 +164,7 @@ func isDeterministic(file string) bool { return matches(deterministic, path.Dir(
 // A rule that names a missing function checks nothing, so every name in the rules must exist.
 func TestRulesNameExistingFunctions(t *testing.T) {
 	fset := token.NewFileSet()
-	_, imp := compiled(t, fset)
+	_, imp := compiled(t, ".", fset)
 	for _, b := range bans {
 		for _, name := range b.names {
 			importPath, function, _ := strings.Cut(name, ".")
@@ -201,7 +194,19 @@ func TestRulesNameExistingFunctions(t *testing.T) {
 }
 
 func TestSourceRules(t *testing.T) {
-	for _, c := range typeCheck(t) {
+	checkSourceRules(t, ".")
+}
+
+func TestSourceRulesInBenchmarks(t *testing.T) {
+	if testing.Short() {
+		t.Skip("this compiles lianabench; `make -C cmd/lianabench lint` runs it")
+	}
+	checkSourceRules(t, benchModule)
+}
+
+func checkSourceRules(t *testing.T, dir string) {
+	t.Helper()
+	for _, c := range typeCheck(t, dir) {
 		for _, finding := range c.check() {
 			t.Error(finding)
 		}
@@ -415,7 +420,7 @@ func (c *typedPackage) base(e ast.Expr) *ast.Ident {
 func TestSourceRulesDetectViolations(t *testing.T) {
 	const source = "testdata/machine_bad.go"
 	fset := token.NewFileSet()
-	_, imp := compiled(t, fset)
+	_, imp := compiled(t, ".", fset)
 	c, err := newTypedPackage("graph/internal/state", fset, imp, []string{source})
 	if err != nil {
 		t.Fatal(err)

@@ -34,11 +34,12 @@ func GoBuild(args ...string) *exec.Cmd {
 // build compiles the programs into bin/test and returns that directory. All test packages share it,
 // because linking takes seconds and "go build" skips a program that is up to date.
 var build = sync.OnceValues(func() (string, error) {
-	goMod, err := exec.Command("go", "env", "GOMOD").Output()
+	// The tests of cmd/lianabench run in another module, so the current module may not be the root.
+	moduleDir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/lianadb/liana").Output()
 	if err != nil {
 		return "", fmt.Errorf("find the module: %w", err)
 	}
-	root := filepath.Dir(strings.TrimSpace(string(goMod)))
+	root := strings.TrimSpace(string(moduleDir))
 	dir := filepath.Join(root, "bin", "test")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err

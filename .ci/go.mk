@@ -1,0 +1,30 @@
+# The Makefiles of the root and of cmd/lianabench share these tool versions and flags.
+
+# Tools run at these versions everywhere; `go run` fetches and caches them.
+STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
+BUF         := github.com/bufbuild/buf/cmd/buf@v1.57.2
+GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.11.0
+
+# All builds without the race detector use the same flags, so that they share the build cache. They omit
+# DWARF data, which takes time to generate. Stack traces and profiles do not need it.
+PLAIN := CGO_ENABLED=0 GOFLAGS='$(strip $(shell go env GOFLAGS) -trimpath -buildvcs=false -gcflags=all=-dwarf=false)'
+# The compiler, the linker and the tests need less CPU time if they collect garbage less often.
+RARE_GC := GOGC=400 GOMEMLIMIT=3GiB
+# By default, the race detector delays the exit of every process by one second.
+RACE  := CGO_ENABLED=1 GORACE='$(strip atexit_sleep_ms=0 $(GORACE))'
+# The flag -race also checks each use of unsafe, which is slow in Pebble. test-long keeps those checks.
+RACE_FLAGS := -race -trimpath -gcflags=all=-d=checkptr=0
+
+# These variables can be set on the command line.
+GOTEST     ?= go test
+TEST_FLAGS ?=
+
+# FULL_TEST runs tests without -short and without cached results. Some measure the memory of the liana
+# command, so they need the default settings of the garbage collector.
+SYSTEM_GOTEST ?= $(GOTEST)
+ifdef LIANA_RACE_ALL
+FULL_GOTEST = $(RACE) $(SYSTEM_GOTEST) -race -trimpath
+else
+FULL_GOTEST = $(PLAIN) $(SYSTEM_GOTEST)
+endif
+FULL_TEST = GOGC= GOMEMLIMIT= $(FULL_GOTEST) -vet=off -count 1 -timeout 3h $(TEST_FLAGS)

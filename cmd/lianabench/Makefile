@@ -1,0 +1,112 @@
+# Run `make -C cmd/lianabench` to list the targets. docs/benchmarks.md describes the benchmarks.
+
+SHELL := /bin/bash
+.SHELLFLAGS := -euo pipefail -c
+.DEFAULT_GOAL := help
+
+MODULE := github.com/lianadb/liana/cmd/lianabench
+ROOT   := ../..
+include $(ROOT)/.ci/go.mk
+
+# lianabench runs in the root of the repository. Paths in BENCH_FLAGS and BASELINE are relative to that.
+RUN := cd $(ROOT) && bin/lianabench
+
+# The black-box tests start real servers.
+BLACK_BOX_PKGS := ./internal/scenario ./internal/target
+UNIT_PKGS       = $(filter-out $(BLACK_BOX_PKGS),$(patsubst $(MODULE)%,.%,$(shell go list ./...)))
+# The code of ./internal/workload starts no goroutines.
+RACE_PKGS       = $(filter-out . ./internal/workload,$(UNIT_PKGS))
+
+##@ Everyday
+
+.PHONY: help
+help: ## List the targets
+	@awk 'BEGIN { FS = ":.*## " } \
+	  /^##@ / { printf "\n%s\n", substr($$0, 5) } \
+	  /^[a-z-]+:.*## / { printf "  %-17s %s\n", $$1, $$2 }' Makefile
+
+.PHONY: build
+build: ## Build lianabench, lianad and liana in the repository's bin/
+	$(MAKE) -C $(ROOT) build
+	$(RARE_GC) $(PLAIN) go build -ldflags -w -o $(ROOT)/bin/ .
+
+# The root's `make test` applies the other rules of cmd/arch to this module, because they compile nothing.
+.PHONY: lint
+lint: ## Check format, go vet, staticcheck and the source rules
+	$(MAKE) -C $(ROOT) fmt-check
+	$(PLAIN) go vet ./...
+	$(PLAIN) go run $(STATICCHECK) ./...
+	cd $(ROOT) && $(PLAIN) $(GOTEST) -vet=off -count 1 -run '^TestSourceRulesInBenchmarks$$' ./cmd/arch
+
+##@ Tests
+
+.PHONY: test test-race test-units test-system test-jdbc
+test: ## Run the tests that need only Go (TEST_FLAGS)
+	$(RARE_GC) $(PLAIN) $(GOTEST) -short -vet=off -timeout 30m $(TEST_FLAGS) ./...
+
+test-race: ## Run the tests of concurrent packages with the race detector (TEST_FLAGS)
+	$(RACE) $(GOTEST) $(RACE_FLAGS) -vet=off -p 2 -timeout 1h $(TEST_FLAGS) $(RACE_PKGS)
+
+test-units: ## Run all tests except the black-box tests, with real servers (TEST_FLAGS)
+	$(FULL_TEST) -p 3 $(UNIT_PKGS)
+
+test-system: ## Run the black-box tests (TEST_FLAGS)
+	$(FULL_TEST) -p 1 $(BLACK_BOX_PKGS)
+
+# The root's `make test-clients` builds the JDBC driver and then runs this target.
+test-jdbc: build
+	$(RUN) clients -q --clients jdbc --likes 2400 --notes 500 --rounds 1 --duration 200ms --jvm-warmup 0s \
+	  --pool 2 >/dev/null
+
+##@ Benchmarks
+
+BENCH_FLAGS ?=
+BENCH_STORES ?= $(or $(TMPDIR),/tmp)/lianabench-stores
+BENCH_RUNS = replicated app write batch large variants sql cache cache-cold
+BENCH_ROWS ?= $(BENCH_RUNS) scale-out gateways latency clients
+
+.PHONY: bench bench-baseline bench-app-baseline $(BENCH_RUNS:%=bench-%)
+bench: ## Run most bench-* targets of docs/benchmarks.md, in over an hour (BENCH_ROWS, BENCH_FLAGS)
+	for row in $(BENCH_ROWS); do $(MAKE) bench-$$row || exit; done
+
+bench-replicated: ARGS = --mix write --callers 64 --targets liana-replicated,liana-12-shards,postgres-replicated
+bench-app: ARGS = --mix app --callers 32 --cache-fill 5m --targets liana-replicated,postgres-replicated,liana,postgres,redis-fsync
+bench-write: ARGS = --mix write --callers 64 --targets liana,postgres,redis-fsync
+bench-batch: ARGS = --mix write --callers 16 --batch 1000 --max-calls 2000 --duration 10m --warmup 0s --targets liana,postgres
+bench-large: ARGS = --mix write --likes 120000000 --age 5000000 --targets liana,liana+cold,liana+empty
+bench-variants: ARGS = --mix write,likers --likes 10000000 --notes 100000 --age 500000 --memory-mib 256 --duration 5s --targets liana-uuid,liana-labels,liana-authors,liana
+bench-sql: ARGS = --mix app,write --likes 50000000 --memory-mib 256 --cache-fill 5m --cache-fill-calls 50000 --targets liana+cold,postgres+cold,mysql+cold
+bench-baseline: ARGS = --mix churn,batch --likes 120000000 --age 5000000 --cache-fill 5m --cache-fill-calls 50000 --baseline=$(BASELINE) --targets liana,liana+baseline
+bench-app-baseline: ARGS = --mix app --cache-fill 5m --baseline=$(BASELINE) --targets liana,liana+baseline
+bench-cache: ARGS = --mix app --callers 32 --cache-fill 3m --targets liana-cached,liana-gateway
+bench-cache-cold: ARGS = --mix app --callers 32 --likes 50000000 --memory-mib 256 --cache-fill 15m --targets liana-cached+cold,liana-gateway+cold
+
+$(BENCH_RUNS:%=bench-%) bench-baseline bench-app-baseline: build
+	@$(ROOT)/.ci/deps
+	$(RUN) run $(ARGS) --store-dir $(BENCH_STORES) $(BENCH_FLAGS)
+
+.PHONY: bench-scale-out bench-gateways bench-latency bench-billion
+bench-scale-out bench-gateways bench-latency: build
+	$(RUN) $(@:bench-%=%) --memory-mib 256 $(BENCH_FLAGS)
+
+bench-billion: build
+	$(RUN) capacity --likes 10000000,120000000,1000000000 --memory-mib 12288 $(BENCH_FLAGS)
+
+.PHONY: bench-restart
+bench-restart: build ## Restart the nodes of a cluster with 50 million likes, and time their catch-up (BENCH_FLAGS)
+	$(RUN) restart $(BENCH_FLAGS)
+
+.PHONY: bench-soak
+bench-soak: build ## Run three nodes with Redis, Kafka and backups for an hour while nodes are killed (BENCH_FLAGS)
+	@$(ROOT)/.ci/deps
+	$(RUN) soak $(BENCH_FLAGS)
+
+.PHONY: bench-clients bench-drivers
+bench-clients: bench-drivers ## Compare the clients of all languages with their stubs and with JDBC (BENCH_FLAGS)
+	$(RUN) clients $(BENCH_FLAGS)
+
+bench-drivers: build
+	@$(ROOT)/.ci/deps
+	cd $(ROOT) && $(PLAIN) go build -o bin/ ./cmd/conformance/godriver
+	cd $(ROOT) && proto/clients/java/scripts/check -DskipTests -pl liana-conformance -am
+	cd $(ROOT); for client in python typescript; do LIANAD=$$PWD/bin/lianad proto/clients/$$client/scripts/check; done
