@@ -83,7 +83,7 @@ func (r *Replica) Propose(cmd []byte) (*shard.Proposal, error) {
 	return group.ProposeAsync(cmd, shard.System)
 }
 
-// AcquireFlushed writes all applied changes to the store and returns a view. Use it to read
+// AcquireFlushed returns a view whose snapshot has all applied changes, which may require a write. Use it to read
 // rows directly from the view's snapshot.
 func (r *Replica) AcquireFlushed() (v *view.View, err error) {
 	v, err = r.Views.Acquire()

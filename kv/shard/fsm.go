@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"runtime/debug"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/diskmon"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
 	"github.com/lianadb/liana/kv/shard/internal/snapshot"
+	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/kv/writebehind"
 )
 
@@ -53,7 +53,7 @@ type fsm struct {
 	// onInstall is called with mu held after a snapshot was installed.
 	onInstall func(installedRow) error
 
-	mu sync.Mutex // held during calls to the machine
+	mu wait.Mutex // held during calls to the machine, and while waiting for a background commit
 	// applied identifies the last Raft entry applied in memory. It may be ahead of, but is never
 	// behind, the last entry whose effects were written to the state store.
 	applied   snapshot.Applied
@@ -138,6 +138,8 @@ func (s *fsm) ApplyBatch(logs []*raft.Log) []any {
 	responses := make([]any, len(logs))
 	if err := s.applyAll(logs, responses); err != nil {
 		s.fault.setNonFatal(err) // The log is intact, so the replica can still vote.
+
+		_ = s.writes.Wait() // A commit in the background may still advance s.written.
 		s.applied = *s.written.Load()
 		s.unwritten = 0
 		s.appliedIndex.Store(s.applied.Index)

@@ -107,11 +107,9 @@ func (p *pendingBatch) newIter(after kv.Reader, span kv.Span) (kv.Iterator, erro
 		return after.NewIter(span)
 	}
 
-	if !p.writes.changes(span) {
-		it, err := p.before.NewIter(span)
-		if !errors.Is(err, kv.ErrClosed) {
-			return it, err
-		}
+	it, err := p.writes.newIter(p.before, p.merger, span)
+	if !errors.Is(err, kv.ErrClosed) {
+		return it, err
 	}
 
 	if err := p.wait(); err != nil {

@@ -9,9 +9,9 @@
 //
 //   - At most one batch is pending. The next commit waits for it, so batches reach the engine in
 //     order, and a slow disk still slows the writer down.
-//   - The Store and its new snapshots show a pending batch as if it were committed. Get combines the
-//     batch with a snapshot from before it, and never waits. NewIter waits only if the batch changes
-//     its span.
+//   - The Store and its new snapshots show a pending batch as if it were committed. Reads combine the
+//     batch with a snapshot from before it. They never wait for the commit, so they continue while
+//     the engine stalls writes.
 //   - Only the Store sees a pending batch. Call [Store.Wait] before using the engine directly.
 //   - If a pending batch fails, all later writes and all reads that need the engine return its error.
 //     Readers have already seen the batch, so the Store cannot return to the state before it.

@@ -150,6 +150,34 @@ func compareScans(t *testing.T, name string, got, want kv.Reader) {
 	}
 }
 
+// compareMoves makes the same random moves with two iterators.
+func compareMoves(t *testing.T, rng *rand.Rand, got, want kv.Iterator) {
+	var key []byte
+	seekGE := func(it kv.Iterator) bool { return it.SeekGE(key) }
+	seekLT := func(it kv.Iterator) bool { return it.SeekLT(key) }
+	next, prev := kv.Iterator.Next, kv.Iterator.Prev
+	moves := []func(kv.Iterator) bool{kv.Iterator.First, kv.Iterator.Last, seekGE, seekLT, next, next, prev, prev}
+
+	position := func(it kv.Iterator, valid bool) string {
+		if !valid {
+			return fmt.Sprint("end: ", it.Error())
+		}
+		value, err := it.Value()
+		return fmt.Sprintf("%s=%s: %v", it.Key(), value, err)
+	}
+
+	for range 200 {
+		key = modelKey(rng.Intn(modelKeys))
+		i := rng.Intn(len(moves))
+		gotAt := position(got, moves[i](got))
+		wantAt := position(want, moves[i](want))
+		if gotAt != wantAt {
+			t.Errorf("move %d with key %q leads to %q, want %q", i, key, gotAt, wantAt)
+			return
+		}
+	}
+}
+
 // A snapshot must show the same state before, during and after the commit of its batch, and after later commits.
 func TestPendingBatchesMatchModel(t *testing.T) {
 	seed := rand.Int63()
@@ -175,6 +203,13 @@ func TestPendingBatchesMatchModel(t *testing.T) {
 
 		compareGets(t, "store before the commit", store, want)
 		compareGets(t, "snapshot before the commit", snap, want)
+		compareScans(t, "store before the commit", store, want)
+
+		it, err := snap.NewIter(kv.Span{})
+		must(t, err)
+		wantIt, err := want.NewIter(kv.Span{})
+		must(t, err)
+		compareMoves(t, rng, it, wantIt)
 
 		readers.Go(func() { compareScans(t, "snapshot during the commit", snap, want) })
 		readers.Go(func() { compareGets(t, "snapshot during the commit", snap, want) })
@@ -182,6 +217,9 @@ func TestPendingBatchesMatchModel(t *testing.T) {
 		engine.release()
 		must(t, store.Wait())
 		readers.Wait()
+
+		compareMoves(t, rng, it, wantIt)
+		must(t, errors.Join(it.Close(), wantIt.Close()))
 
 		compareGets(t, "engine", engine, want)
 		checkPrevious()
@@ -209,7 +247,7 @@ func TestWhatWaitsForPendingBatch(t *testing.T) {
 		waits bool
 	}{
 		"scan of other keys":    {scanPrefix("other"), false},
-		"scan of a changed key": {scanPrefix("key"), true},
+		"scan of a changed key": {scanPrefix("key"), false},
 		"flush":                 {kv.Store.Flush, true},
 		"close":                 {kv.Store.Close, true},
 		"ingest":                {func(s kv.Store) error { return s.Ingest([]kv.Row{{Key: []byte("key")}}) }, true},

@@ -89,7 +89,7 @@ func (w *writeSet) value(index int32) []byte {
 	return w.data[p.keyEnd:p.end:p.end]
 }
 
-// buildIndex prepares w for get.
+// buildIndex prepares w for reading.
 func (w *writeSet) buildIndex() {
 	w.seed = maphash.MakeSeed()
 	w.buckets = make([]int32, len(w.points)+1)
@@ -108,42 +108,81 @@ func (w *writeSet) bucket(key []byte) *int32 {
 
 // get is like kv.Reader.Get on a store that has the contents of stored followed by the writes of w.
 func (w *writeSet) get(stored kv.Reader, merger *kv.Merger, dst, key []byte) ([]byte, error) {
-	base, replaced, operands := w.find(key)
-	switch {
-	case len(operands) > 0:
-	case !replaced:
-		return stored.Get(dst, key)
-	case base == nil:
+	c := w.find(key)
+	if c.deletes() {
 		return dst, kv.ErrNotFound
-	default:
-		return append(dst, base...), nil
+	}
+	if !c.replaced && len(c.operands) == 0 {
+		return stored.Get(dst, key)
 	}
 
-	if !replaced {
-		// An empty value must not be nil, which Fold takes for a missing one.
+	var old []byte
+	if !c.replaced {
 		value, err := stored.Get([]byte{}, key)
 		if err == nil {
-			base = value
+			old = value
 		} else if !errors.Is(err, kv.ErrNotFound) {
 			return dst, err
 		}
 	}
 
-	value, err := merger.Fold(key, base, operands)
+	value, err := c.apply(merger, key, old)
 	if err != nil {
 		return dst, err
 	}
 	return append(dst, value...), nil
 }
 
-// find returns the writes to key that take effect. If replaced is true, base takes the place of the
-// stored value, and is nil after a deletion. The operands follow, oldest first.
-func (w *writeSet) find(key []byte) (base []byte, replaced bool, operands [][]byte) {
+// newIter is like get, but opens an iterator.
+func (w *writeSet) newIter(stored kv.Reader, merger *kv.Merger, span kv.Span) (kv.Iterator, error) {
+	it, err := stored.NewIter(span)
+	if err != nil {
+		return nil, err
+	}
+
+	points := w.inSpan(w.sorted(), span)
+	overlaps := func(r rangeDeletion) bool { return r.span.Overlaps(span) }
+	if len(points) == 0 && !slices.ContainsFunc(w.ranges, overlaps) {
+		return it, nil
+	}
+
+	return &mergingIterator{
+		writes: w,
+		merger: merger,
+		stored: it,
+		points: points,
+	}, nil
+}
+
+// A change is the effect of a batch on one key.
+type change struct {
+	replaced bool     // base takes the place of the stored value
+	base     []byte   // nil after a deletion
+	operands [][]byte // the merges that follow, oldest first
+}
+
+func (c change) deletes() bool { return c.replaced && c.base == nil && len(c.operands) == 0 }
+
+// apply returns the new value of a key. stored is its old value, and is nil only if it had none.
+func (c change) apply(merger *kv.Merger, key, stored []byte) ([]byte, error) {
+	base := stored
+	if c.replaced {
+		base = c.base
+	}
+
+	if len(c.operands) == 0 {
+		return base, nil
+	}
+	return merger.Fold(key, base, c.operands)
+}
+
+// find returns the effect of w on a key.
+func (w *writeSet) find(key []byte) (c change) {
 	deletedPoints := 0
 	for _, r := range w.ranges {
 		if bytes.Compare(r.span.Lower, key) <= 0 && endsAfter(r.span, key) {
 			deletedPoints = r.after
-			replaced = true
+			c.replaced = true
 		}
 	}
 
@@ -155,19 +194,19 @@ func (w *writeSet) find(key []byte) (base []byte, replaced bool, operands [][]by
 
 		kind := w.points[i].kind
 		if kind == kindMerge {
-			operands = append(operands, w.value(i))
+			c.operands = append(c.operands, w.value(i))
 			continue
 		}
 
 		if kind == kindSet {
-			base = w.value(i)
+			c.base = w.value(i)
 		}
-		replaced = true
+		c.replaced = true
 		break
 	}
 
-	slices.Reverse(operands)
-	return base, replaced, operands
+	slices.Reverse(c.operands)
+	return c
 }
 
 func endsAfter(span kv.Span, key []byte) bool {
@@ -214,26 +253,19 @@ func (w *writeSet) sort() {
 
 // inSpan returns the part of a sorted slice whose keys are in span.
 func (w *writeSet) inSpan(refs []pointRef, span kv.Span) []pointRef {
-	compare := func(ref pointRef, key []byte) int { return bytes.Compare(w.key(ref.index), key) }
-
-	first, _ := slices.BinarySearchFunc(refs, span.Lower, compare)
-	refs = refs[first:]
+	refs = refs[w.search(refs, span.Lower):]
 	if span.Upper == nil {
 		return refs
 	}
-
-	end, _ := slices.BinarySearchFunc(refs, span.Upper, compare)
-	return refs[:end]
+	return refs[:w.search(refs, span.Upper)]
 }
 
-// changes reports whether w may change a key in span.
-func (w *writeSet) changes(span kv.Span) bool {
-	for _, r := range w.ranges {
-		if r.span.Overlaps(span) {
-			return true
-		}
-	}
-	return len(w.inSpan(w.sorted(), span)) > 0
+// search returns the index of the first element of a sorted slice whose key is at least key.
+func (w *writeSet) search(refs []pointRef, key []byte) int {
+	i, _ := slices.BinarySearchFunc(refs, key, func(ref pointRef, key []byte) int {
+		return bytes.Compare(w.key(ref.index), key)
+	})
+	return i
 }
 
 // commit writes w to the engine in one batch. The range deletions come first, so the points that they
