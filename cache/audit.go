@@ -152,23 +152,23 @@ func (a *Auditor) lastChange(ctx context.Context, s graph.Slot) (Version, bool) 
 
 // Verify returns an error if the cached entry e contradicts stored, the same entry as loaded from
 // storage. Both must reflect the same writes. It is not an error for e to contain less information,
-// such as a row that predates a schema change.
+// such as a counts entry that predates a schema change.
 func (e *Entry) Verify(stored *Entry) error {
 	switch {
-	case e.Row != nil && stored.Row != nil:
-		return e.Row.verify(stored.Row)
-	case e.Window != nil && stored.Window != nil:
-		return e.Window.verify(stored.Window)
-	case e.Chunk != nil && stored.Chunk != nil:
-		if !bytes.Equal(e.Chunk.Bits, stored.Chunk.Bits) {
-			return fmt.Errorf("cached membership bitmap is %x, but storage has %x", e.Chunk.Bits, stored.Chunk.Bits)
+	case e.Counts != nil && stored.Counts != nil:
+		return e.Counts.verify(stored.Counts)
+	case e.NewestEdges != nil && stored.NewestEdges != nil:
+		return e.NewestEdges.verify(stored.NewestEdges)
+	case e.Bitmap != nil && stored.Bitmap != nil:
+		if !bytes.Equal(e.Bitmap.Bits, stored.Bitmap.Bits) {
+			return fmt.Errorf("cached membership bitmap is %x, but storage has %x", e.Bitmap.Bits, stored.Bitmap.Bits)
 		}
 		return nil
 	}
 	return fmt.Errorf("cached entry and the entry loaded from storage are of different kinds")
 }
 
-func (r *Row) verify(stored *Row) error {
+func (r *Counts) verify(stored *Counts) error {
 	for i := range max(len(r.Fields()), len(stored.Fields())) {
 		got, want := r.field(i), stored.field(i)
 		if got != want && got != Unknown && want != Unknown {
@@ -178,7 +178,7 @@ func (r *Row) verify(stored *Row) error {
 	return nil
 }
 
-func (w *Window) verify(stored *Window) error {
+func (w *NewestEdges) verify(stored *NewestEdges) error {
 	if w.Total != stored.Total {
 		return fmt.Errorf("cached list has %d edges, but storage has %d", w.Total, stored.Total)
 	}
@@ -190,9 +190,9 @@ func (w *Window) verify(stored *Window) error {
 		return fmt.Errorf("newest edges of the cached list are %v, but storage has %v", got, want)
 	}
 	if older := stored.Edges[:len(stored.Edges)-n]; !w.Complete() && len(w.Edges) == n && len(older) > 0 {
-		if next := older[len(older)-1]; next.Compare(w.Floor) >= 0 {
+		if next := older[len(older)-1]; next.Compare(w.Cutoff) >= 0 {
 			return fmt.Errorf("cached list should contain every edge from %v to the newest, but is missing edge %v",
-				w.Floor, next)
+				w.Cutoff, next)
 		}
 	}
 	return nil

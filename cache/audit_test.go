@@ -45,18 +45,18 @@ func (f *fixedSource) Load(_ context.Context, reqs []Request, got []Entry) error
 	return nil
 }
 
-func window(total int, floor Edge, edges ...Edge) Entry {
-	return Entry{Window: &Window{Total: uint64(total), Floor: floor, Edges: edges}}
+func newestEdges(total int, cutoff Edge, edges ...Edge) Entry {
+	return Entry{NewestEdges: &NewestEdges{Total: uint64(total), Cutoff: cutoff, Edges: edges}}
 }
 
-func row(fields ...Field) Entry { return Entry{Row: NewRow(fields...)} }
+func counts(fields ...Field) Entry { return Entry{Counts: NewCounts(fields...)} }
 
-func chunkOf(neighbors ...uint64) Entry {
-	c := &Chunk{Bits: make([]byte, ChunkBytes)}
+func bitmapOf(neighbors ...uint64) Entry {
+	c := &Bitmap{Bits: make([]byte, BitmapBytes)}
 	for _, p := range neighbors {
 		c.Set(p)
 	}
-	return Entry{Chunk: c}
+	return Entry{Bitmap: c}
 }
 
 func TestAuditorFindsWrongEntries(t *testing.T) {
@@ -65,23 +65,23 @@ func TestAuditorFindsWrongEntries(t *testing.T) {
 		cached, stored Entry
 		wrong          bool
 	}{
-		"equal rows":                    {row(1, Absent, 5), row(1, Absent, 5), false},
-		"wrong count":                   {row(1, 2), row(1, 3), true},
-		"deleted counter":               {row(1, 2), row(1, Absent), true},
-		"field missing from cache":      {row(1), row(1, 3), false},
-		"field unknown in storage":      {row(1, 2), row(1, Unknown), false},
-		"equal windows":                 {window(2, Edge{}, a, b), window(2, Edge{}, a, b), false},
-		"extra edge":                    {window(3, Edge{}, a, b, c), window(2, Edge{}, a, b), true},
-		"different edge":                {window(2, Edge{}, a, c), window(2, Edge{}, a, b), true},
-		"shorter window":                {window(3, c, c), window(3, Edge{}, a, b, c), false},
-		"shorter window with low floor": {window(3, b, c), window(3, Edge{}, a, b, c), true},
-		"longer window":                 {window(9, a, a, b, c), window(9, c, c), false},
-		"longer window with wrong edge": {window(9, a, a, b), window(9, c, c), true},
-		"empty window":                  {window(0, Edge{}), window(0, Edge{}), false},
-		"empty window with low floor":   {window(1, b), window(1, Edge{}, c), true},
-		"equal bits":                    {chunkOf(1, 2), chunkOf(1, 2), false},
-		"extra bit":                     {chunkOf(1, 2), chunkOf(1), true},
-		"different kind":                {chunkOf(1, 2), row(1), true},
+		"equal counts entries":                {counts(1, Absent, 5), counts(1, Absent, 5), false},
+		"wrong count":                         {counts(1, 2), counts(1, 3), true},
+		"deleted counter":                     {counts(1, 2), counts(1, Absent), true},
+		"field missing from cache":            {counts(1), counts(1, 3), false},
+		"field unknown in storage":            {counts(1, 2), counts(1, Unknown), false},
+		"equal cached lists":                  {newestEdges(2, Edge{}, a, b), newestEdges(2, Edge{}, a, b), false},
+		"extra edge":                          {newestEdges(3, Edge{}, a, b, c), newestEdges(2, Edge{}, a, b), true},
+		"different edge":                      {newestEdges(2, Edge{}, a, c), newestEdges(2, Edge{}, a, b), true},
+		"shorter cached list":                 {newestEdges(3, c, c), newestEdges(3, Edge{}, a, b, c), false},
+		"shorter cached list with low cutoff": {newestEdges(3, b, c), newestEdges(3, Edge{}, a, b, c), true},
+		"longer cached list":                  {newestEdges(9, a, a, b, c), newestEdges(9, c, c), false},
+		"longer cached list with wrong edge":  {newestEdges(9, a, a, b), newestEdges(9, c, c), true},
+		"empty cached list":                   {newestEdges(0, Edge{}), newestEdges(0, Edge{}), false},
+		"empty cached list with low cutoff":   {newestEdges(1, b), newestEdges(1, Edge{}, c), true},
+		"equal bits":                          {bitmapOf(1, 2), bitmapOf(1, 2), false},
+		"extra bit":                           {bitmapOf(1, 2), bitmapOf(1), true},
+		"different kind":                      {bitmapOf(1, 2), counts(1), true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			equal, wrong, skipped := runAudit(t, k.cached, 7, &auditStorage{entry: k.stored}, 7)
@@ -93,14 +93,14 @@ func TestAuditorFindsWrongEntries(t *testing.T) {
 }
 
 func TestAuditorSkipsChangedSlots(t *testing.T) {
-	moving := &auditStorage{entry: row(2)}
+	moving := &auditStorage{entry: counts(2)}
 	moving.onLoad = func() { moving.last.Add(1) }
-	for name, s := range map[string]*auditStorage{"before the audit": {entry: row(2)}, "during the audit": moving} {
+	for name, s := range map[string]*auditStorage{"before the audit": {entry: counts(2)}, "during the audit": moving} {
 		at := graph.Position(7)
 		if s == moving {
 			at = 1 << 40
 		}
-		equal, wrong, skipped := runAudit(t, row(1), at, s, 8)
+		equal, wrong, skipped := runAudit(t, counts(1), at, s, 8)
 		if equal+wrong > 0 || skipped == 0 {
 			t.Errorf("%s: got %d matches, %d mismatches, %d skipped; want only skips", name, equal, wrong, skipped)
 		}
@@ -127,7 +127,7 @@ func runAudit(
 			}
 		})
 		for ctx.Err() == nil {
-			if err := a.Load(ctx, []Request{{Key: RowKey(3, graph.Vertex{Type: 1, ID: 1}), Min: Version{1, 5}}},
+			if err := a.Load(ctx, []Request{{Key: CountsKey(3, graph.Vertex{Type: 1, ID: 1}), Min: Version{1, 5}}},
 				make([]Entry, 1)); err != nil {
 				t.Fatal(err)
 			}
@@ -149,7 +149,7 @@ func runAudit(
 
 func TestAuditSlowsDownUntilItFindsAMismatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		right := Entry{At: Version{1, 5}, Row: NewRow(1)}
+		right := Entry{At: Version{1, 5}, Counts: NewCounts(1)}
 		storage := &auditStorage{entry: right}
 		storage.last.Store(5)
 		cached := &fixedSource{right}
@@ -157,7 +157,7 @@ func TestAuditSlowsDownUntilItFindsAMismatch(t *testing.T) {
 		go a.Run(t.Context(), func(Key, error) {})
 		samplesIn10s := func() uint64 {
 			before := a.Stats().Samples.Load()
-			reqs := []Request{{Key: RowKey(3, graph.Vertex{Type: 1, ID: 1}), Min: right.At}}
+			reqs := []Request{{Key: CountsKey(3, graph.Vertex{Type: 1, ID: 1}), Min: right.At}}
 			for range 1000 {
 				if err := a.Load(t.Context(), reqs, make([]Entry, 1)); err != nil {
 					t.Fatal(err)
@@ -170,7 +170,7 @@ func TestAuditSlowsDownUntilItFindsAMismatch(t *testing.T) {
 		if n := samplesIn10s(); n < 9 || n > 11 {
 			t.Errorf("got %d samples of matching entries, want about 10", n)
 		}
-		*cached = fixedSource{Entry{At: right.At, Row: NewRow(2)}}
+		*cached = fixedSource{Entry{At: right.At, Counts: NewCounts(2)}}
 		if n := samplesIn10s(); n < 140 {
 			t.Errorf("got %d samples of wrong entries, want at least 140", n)
 		}

@@ -44,9 +44,9 @@ type query struct {
 	slot    int32 // index into slots
 	request int32 // index into reqs, or -1
 
-	chunkFirst bool // look up the list's Chunk before its Window
-	tryOther   bool // the query may be served by the other kind of entry (Window or Chunk)
-	done       bool
+	bitmapFirst bool // look up the list's Bitmap before its NewestEdges
+	tryOther    bool // the query may be served by the other kind of entry (NewestEdges or Bitmap)
+	done        bool
 }
 
 // slotState holds what the queries of one slot have in common.
@@ -186,9 +186,9 @@ func (b *batch) buildToken() (t *graph.Token) {
 	return t
 }
 
-// chooseChunks decides for each existence check whether it tries its list's bitmap (Chunk) first.
-func (b *batch) chooseChunks() {
-	hasChunks := false
+// chooseBitmaps decides for each existence check whether it tries its list's bitmap first.
+func (b *batch) chooseBitmaps() {
+	hasBitmaps := false
 	for i := range b.queries {
 		q := &b.queries[i]
 		column := &b.columns[q.column]
@@ -198,17 +198,17 @@ func (b *batch) chooseChunks() {
 
 		slot := b.slots[q.slot].slot
 		if !b.continuesList(i) {
-			hasChunks = b.r.hints.hasChunks(WindowKey(slot, column.List))
+			hasBitmaps = b.r.hints.hasBitmaps(NewestEdgesKey(slot, column.List))
 		}
-		if hasChunks {
-			chunk := ChunkKey(slot, column.List, q.id)
-			q.chunkFirst = b.r.hints.preferChunk(chunk.hash())
+		if hasBitmaps {
+			bitmap := BitmapKey(slot, column.List, q.id)
+			q.bitmapFirst = b.r.hints.preferBitmap(bitmap.hash())
 		}
 	}
 }
 
 // key returns the cache key to look up for a query, if any. A read makes two passes over the cache,
-// so that an existence check can try both the list's newest edges (Window) and its bitmap (Chunk).
+// so that an existence check can try both the list's newest edges and its bitmap.
 // first is true in the first pass.
 func (b *batch) key(q *query, first bool) (Key, bool) {
 	column := &b.columns[q.column]
@@ -224,18 +224,18 @@ func (b *batch) key(q *query, first bool) (Key, bool) {
 		// Only the source vertex's outgoing list is authoritative for whether an edge exists. Incoming
 		// lists are updated asynchronously, so even a freshly cached one can be missing the edge.
 		return Key{}, false
-	case column.Kind == graph.LookupExists && q.chunkFirst == first:
-		return ChunkKey(slot, list, q.id), true
+	case column.Kind == graph.LookupExists && q.bitmapFirst == first:
+		return BitmapKey(slot, list, q.id), true
 	case column.ReadsPackedCount(b.window):
-		return RowKey(slot, list.Vertex), true
+		return CountsKey(slot, list.Vertex), true
 	}
-	return WindowKey(slot, list), true
+	return NewestEdgesKey(slot, list), true
 }
 
 // readFromCache loads cache entries for the queries that have no result yet and evaluates those queries.
 func (b *batch) readFromCache(ctx context.Context, first bool) error {
 	if first {
-		b.chooseChunks()
+		b.chooseBitmaps()
 	}
 	b.collectRequests(first)
 	if len(b.reqs) == 0 {
@@ -295,10 +295,10 @@ func (b *batch) resolve(q *query, counts *queryCounts) {
 	slot := &b.slots[q.slot]
 
 	if column := &b.columns[q.column]; column.Kind == graph.LookupExists {
-		denseWindow := e.Window != nil && e.Window.isDense()
-		q.tryOther = req.Key.Kind == KindChunk || denseWindow
+		denseList := e.NewestEdges != nil && e.NewestEdges.isDense()
+		q.tryOther = req.Key.Kind == KindBitmap || denseList
 		if q.tryOther {
-			b.r.hints.observeEdge(req.Key.Kind, e, ChunkKey(slot.slot, column.List, q.id))
+			b.r.hints.observeEdge(req.Key.Kind, e, BitmapKey(slot.slot, column.List, q.id))
 		}
 	}
 
@@ -325,24 +325,24 @@ func (b *batch) evaluate(q *query, e *Entry) (known bool) {
 	column := &b.columns[q.column]
 	var result graph.LookupResult
 	switch {
-	case e.Row != nil:
-		return b.evaluateRow(q, e.Row)
-	case e.Chunk != nil:
-		result.Found = e.Chunk.has(q.id)
+	case e.Counts != nil:
+		return b.evaluateCounts(q, e.Counts)
+	case e.Bitmap != nil:
+		result.Found = e.Bitmap.has(q.id)
 		known = true
 	case column.Kind == lookupPage:
 		p := &b.pages[q.result]
-		p.Edges, p.More, known = e.Window.page(&p.Query)
+		p.Edges, p.More, known = e.NewestEdges.page(&p.Query)
 		return known
 	case column.Kind == graph.LookupExists:
-		result.Found, known = e.Window.has(q.id)
+		result.Found, known = e.NewestEdges.has(q.id)
 	case column.Kind == graph.LookupEdge:
-		result.Time, result.Found, known = e.Window.get(q.id)
+		result.Time, result.Found, known = e.NewestEdges.get(q.id)
 	case column.Kind == graph.LookupNewest:
-		result, known = e.Window.newest(int(column.Limit))
+		result, known = e.NewestEdges.newest(int(column.Limit))
 	case column.Kind == graph.LookupCount:
 		var n uint64
-		n, known = e.Window.count(b.window.Since, b.window.Until)
+		n, known = e.NewestEdges.count(b.window.Since, b.window.Until)
 		result.Value = int64(n)
 	}
 
@@ -352,14 +352,14 @@ func (b *batch) evaluate(q *query, e *Entry) (known bool) {
 	return known
 }
 
-// evaluateRow is like evaluate for a query of packed counts.
-func (b *batch) evaluateRow(q *query, row *Row) (known bool) {
+// evaluateCounts is like evaluate for a query of packed counts.
+func (b *batch) evaluateCounts(q *query, counts *Counts) (known bool) {
 	for i := range int(q.columns) {
 		column := &b.columns[int(q.column)+i]
 		result := &b.results[int(q.result)+i*len(column.IDs)]
 
 		if column.Kind == graph.LookupCount {
-			f := row.field(CountField(column.List))
+			f := counts.field(CountField(column.List))
 			if f < 0 && f != Absent {
 				return false
 			}
@@ -367,7 +367,7 @@ func (b *batch) evaluateRow(q *query, row *Row) (known bool) {
 			continue
 		}
 
-		switch f := row.field(MetricField(column.Metric)); f {
+		switch f := counts.field(MetricField(column.Metric)); f {
 		case Unknown:
 			return false
 		case Absent:

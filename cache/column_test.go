@@ -9,7 +9,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// metricStorage has the value 10*ID+m for metric m of each vertex. It cannot load windows.
+// metricStorage has the value 10*ID+m for metric m of each vertex. It cannot load cached lists.
 type metricStorage struct {
 	listStorage
 	slotCalls int
@@ -22,9 +22,9 @@ func (s *metricStorage) SlotOf(v graph.Vertex) graph.Slot {
 
 func (*metricStorage) Load(_ context.Context, reqs []Request, got []Entry) error {
 	for i, req := range reqs {
-		if req.Key.Kind == KindRow {
+		if req.Key.Kind == KindCounts {
 			base := Field(10 * req.Key.Vertex.ID)
-			got[i] = Entry{At: req.Min, Row: NewRow(base, 0, 0, base+1, 0, 0, base+2)}
+			got[i] = Entry{At: req.Min, Counts: NewCounts(base, 0, 0, base+1, 0, 0, base+2)}
 		}
 	}
 	return nil
@@ -34,7 +34,7 @@ func metricLookup(id, metric int) graph.Lookup {
 	return graph.CounterLookup(graph.CounterRef{Vertex: graph.Vertex{ID: uint64(id)}, Metric: graph.Metric(metric)})
 }
 
-func TestColumnsShareTheirRows(t *testing.T) {
+func TestColumnsShareTheirCounts(t *testing.T) {
 	s := &metricStorage{listStorage: listStorage{requests: map[Kind]int{}}}
 	poller := NewPoller(time.Hour)
 	for slot := range graph.Slot(4) {

@@ -48,9 +48,9 @@ type Kind uint8
 
 // Entry kinds.
 const (
-	KindRow    Kind = iota + 1 // counts and metrics of a vertex
-	KindWindow                 // the newest edges of a list
-	KindChunk                  // membership bitmap for a range of neighbor IDs
+	KindCounts      Kind = iota + 1 // counts and metrics of a vertex
+	KindNewestEdges                 // the newest edges of a list
+	KindBitmap                      // membership bitmap for a range of neighbor IDs
 )
 
 // Key identifies an entry.
@@ -58,61 +58,62 @@ type Key struct {
 	Slot   graph.Slot
 	Kind   Kind
 	Vertex graph.Vertex
-	Type   graph.EdgeType  // set only for windows and chunks
-	Dir    graph.Direction // set only for windows and chunks
-	Chunk  uint64          // neighbor ID / ChunkNeighbors; set only for chunks
+	Type   graph.EdgeType  // set only for cached lists and bitmaps
+	Dir    graph.Direction // set only for cached lists and bitmaps
+	Block  uint64          // neighbor ID / BitmapNeighbors; set only for bitmaps
 }
 
-// RowKey returns the key of the entry that holds a vertex's edge counts and metrics.
-func RowKey(s graph.Slot, v graph.Vertex) Key { return Key{Slot: s, Kind: KindRow, Vertex: v} }
+// CountsKey returns the key of the entry that holds a vertex's edge counts and metrics.
+func CountsKey(s graph.Slot, v graph.Vertex) Key { return Key{Slot: s, Kind: KindCounts, Vertex: v} }
 
-// WindowKey returns the key of the entry that holds a list's newest edges.
-func WindowKey(s graph.Slot, l graph.ListKey) Key {
-	return Key{Slot: s, Kind: KindWindow, Vertex: l.Vertex, Type: l.Type, Dir: l.Dir}
+// NewestEdgesKey returns the key of the entry that holds a list's newest edges.
+func NewestEdgesKey(s graph.Slot, l graph.ListKey) Key {
+	return Key{Slot: s, Kind: KindNewestEdges, Vertex: l.Vertex, Type: l.Type, Dir: l.Dir}
 }
 
-// ChunkKey returns the key of the cached bitmap that records whether list l has an edge to neighbor.
-func ChunkKey(s graph.Slot, l graph.ListKey, neighbor uint64) Key {
-	return Key{Slot: s, Kind: KindChunk, Vertex: l.Vertex, Type: l.Type, Dir: l.Dir, Chunk: neighbor / ChunkNeighbors}
+// BitmapKey returns the key of the cached bitmap that records whether list l has an edge to neighbor.
+func BitmapKey(s graph.Slot, l graph.ListKey, neighbor uint64) Key {
+	return Key{Slot: s, Kind: KindBitmap, Vertex: l.Vertex, Type: l.Type, Dir: l.Dir, Block: neighbor / BitmapNeighbors}
 }
 
-// List returns the edge list that k refers to. It applies to keys of kind KindWindow or KindChunk.
+// List returns the edge list that k refers to. It applies to keys of kind KindNewestEdges or KindBitmap.
 func (k Key) List() graph.ListKey { return graph.ListKey{Vertex: k.Vertex, Type: k.Type, Dir: k.Dir} }
 
 func (k Key) String() string {
 	switch k.Kind {
-	case KindRow:
-		return fmt.Sprintf("row %v", k.Vertex)
-	case KindChunk:
-		return fmt.Sprintf("chunk %d of list %v", k.Chunk, k.List())
+	case KindCounts:
+		return fmt.Sprintf("counts of %v", k.Vertex)
+	case KindBitmap:
+		return fmt.Sprintf("bitmap %d of list %v", k.Block, k.List())
 	}
-	return fmt.Sprintf("window of list %v", k.List())
+	return fmt.Sprintf("newest edges of list %v", k.List())
 }
 
 // Entry is an immutable cached value that includes all changes up to change log position At.
 // Exactly one pointer is set, except in the zero Entry, which represents a miss.
 type Entry struct {
-	At     Version
-	Row    *Row
-	Window *Window
-	Chunk  *Chunk
+	At          Version
+	Counts      *Counts
+	NewestEdges *NewestEdges
+	Bitmap      *Bitmap
 	// FromStorage means that no tier had the entry, so the read that has loaded it is not a hit.
 	FromStorage bool
 }
 
 // IsZero reports whether e holds no data.
-func (e *Entry) IsZero() bool { return e.Row == nil && e.Window == nil && e.Chunk == nil }
+func (e *Entry) IsZero() bool { return e.Counts == nil && e.NewestEdges == nil && e.Bitmap == nil }
 
 // size returns the entry's approximate memory use in bytes.
 func (e *Entry) size() int {
 	n := 184
 	switch {
-	case e.Row != nil:
-		n += len(e.Row.Bytes)
-	case e.Window != nil:
-		n += 16*len(e.Window.Edges) + neighborSetBytes(len(e.Window.Edges)) // Include the lazily built neighborSet.
-	case e.Chunk != nil:
-		n += len(e.Chunk.Bits)
+	case e.Counts != nil:
+		n += len(e.Counts.Bytes)
+	case e.NewestEdges != nil:
+		edges := len(e.NewestEdges.Edges)
+		n += 16*edges + neighborSetBytes(edges) // Include the lazily built neighborSet.
+	case e.Bitmap != nil:
+		n += len(e.Bitmap.Bits)
 	}
 	return n
 }

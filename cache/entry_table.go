@@ -29,9 +29,9 @@ type tableItem struct {
 	storedAt   time.Time
 	size       int64
 	referenced atomic.Bool // set by get and cleared by evict, so that recently read items survive
-	// A short row is stored in the item, which saves two allocations and two CPU cache misses.
-	rowBytes [36]byte
-	row      Row
+	// A short counts entry is stored in the item, which saves two allocations and two CPU cache misses.
+	countsBytes [36]byte
+	counts      Counts
 }
 
 const (
@@ -144,11 +144,11 @@ func (c *entryTable) deleteVertex(v graph.Vertex) {
 func newTableItem(k Key, e Entry, now time.Time) *tableItem {
 	item := &tableItem{key: k, entry: e, storedAt: now, size: int64(e.size())}
 	switch {
-	case e.Row != nil:
-		item.row.Bytes = append(item.rowBytes[:0], e.Row.Bytes...)
-		item.entry.Row = &item.row
-	case e.Chunk != nil:
-		item.entry.Chunk = &Chunk{slices.Clone(e.Chunk.Bits)}
+	case e.Counts != nil:
+		item.counts.Bytes = append(item.countsBytes[:0], e.Counts.Bytes...)
+		item.entry.Counts = &item.counts
+	case e.Bitmap != nil:
+		item.entry.Bitmap = &Bitmap{slices.Clone(e.Bitmap.Bits)}
 	}
 	return item
 }

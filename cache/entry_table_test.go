@@ -23,14 +23,14 @@ func TestEntryTableReturnsLatestPut(t *testing.T) {
 	r, now := rand.New(rand.NewPCG(1, 1)), time.Now()
 	c, last, found := newEntryTable(30_000), map[Key]graph.Position{}, 0
 	for n := range uint64(20_000) {
-		k := RowKey(graph.Slot(r.IntN(4)), graph.Vertex{Type: 1, ID: r.Uint64N(400)})
+		k := CountsKey(graph.Slot(r.IntN(4)), graph.Vertex{Type: 1, ID: r.Uint64N(400)})
 		switch item := c.get(&k); {
 		case item != nil && item.entry.At.Position != last[k]:
 			t.Fatalf("%v has position %d, want %d", k, item.entry.At.Position, last[k])
 		case item != nil:
 			found++
 		}
-		e := row(make([]Field, r.IntN(30))...)
+		e := counts(make([]Field, r.IntN(30))...)
 		e.At.Position, last[k] = graph.Position(n), graph.Position(n)
 		c.put(k, e, now)
 		if c.bytes.Load() > c.maxBytes || c.bytes.Load() != c.recountBytes() {
@@ -56,11 +56,12 @@ func TestEntryTableConcurrentAccess(t *testing.T) {
 		callers.Go(func() {
 			r := rand.New(rand.NewPCG(seed, 1))
 			for range 5000 {
-				k := RowKey(1, graph.Vertex{Type: 1, ID: r.Uint64N(100)})
-				if item := c.get(&k); item != nil && (item.key != k || item.entry.Row.field(0) != Field(k.Vertex.ID)) {
+				k := CountsKey(1, graph.Vertex{Type: 1, ID: r.Uint64N(100)})
+				item := c.get(&k)
+				if item != nil && (item.key != k || item.entry.Counts.field(0) != Field(k.Vertex.ID)) {
 					t.Errorf("got entry of %v, want %v", item.key, k)
 				}
-				c.put(k, row(Field(k.Vertex.ID)), time.Now())
+				c.put(k, counts(Field(k.Vertex.ID)), time.Now())
 				if r.IntN(50) == 0 {
 					c.deleteVertex(k.Vertex)
 				}
@@ -75,14 +76,14 @@ func TestEntryTableConcurrentAccess(t *testing.T) {
 
 func TestReadCounterSurvivesCollisions(t *testing.T) {
 	r := new(readCounter)
-	hot := RowKey(1, graph.Vertex{Type: 1, ID: 1})
+	hot := CountsKey(1, graph.Vertex{Type: 1, ID: 1})
 	for n := range uint64(300) {
 		if got, want := r.add(&hot), min(n+1, 255); got != want {
 			t.Fatalf("%d reads, want %d", got, want)
 		}
 	}
 	for id := range uint64(len(r)) {
-		k := RowKey(2, graph.Vertex{Type: 2, ID: id})
+		k := CountsKey(2, graph.Vertex{Type: 2, ID: id})
 		r.add(&k)
 	}
 	if got := r.add(&hot); got < 200 {

@@ -34,7 +34,7 @@ func (g *blockingSource) Load(ctx context.Context, reqs []Request, got []Entry) 
 		return err
 	}
 	for i := range reqs {
-		got[i] = Entry{At: at, Row: NewRow(Field(at.Position))}
+		got[i] = Entry{At: at, Counts: NewCounts(Field(at.Position))}
 	}
 	return nil
 }
@@ -52,7 +52,7 @@ func (g *blockingSource) count() int {
 }
 
 func requestAt(number graph.Position) []Request {
-	return []Request{{Key: RowKey(3, graph.Vertex{Type: 1, ID: 1}), Min: Version{1, number}}}
+	return []Request{{Key: CountsKey(3, graph.Vertex{Type: 1, ID: 1}), Min: Version{1, number}}}
 }
 
 // A reader that requires position 11 must not use a load in progress that started at position 10.
@@ -329,9 +329,9 @@ func TestTopKFindsHotKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		top, r := NewTopK(100, 50), rand.New(rand.NewPCG(1, 1))
 		for i := range 40_000 {
-			k := RowKey(1, graph.Vertex{Type: 1, ID: r.Uint64N(100_000) + 100})
+			k := CountsKey(1, graph.Vertex{Type: 1, ID: r.Uint64N(100_000) + 100})
 			if i%4 == 0 {
-				k = RowKey(1, graph.Vertex{Type: 1, ID: uint64(i / 4 % 10)})
+				k = CountsKey(1, graph.Vertex{Type: 1, ID: uint64(i / 4 % 10)})
 			}
 			top.touchKey(k)
 		}
@@ -348,7 +348,7 @@ func TestTopKFindsHotKeys(t *testing.T) {
 			}
 		}
 		time.Sleep(20 * time.Second)
-		if top.isHot(RowKey(1, graph.Vertex{Type: 1, ID: 1})) {
+		if top.isHot(CountsKey(1, graph.Vertex{Type: 1, ID: 1})) {
 			t.Error("key is still hot after 20s without reads")
 		}
 	})
@@ -357,7 +357,7 @@ func TestTopKFindsHotKeys(t *testing.T) {
 func TestRebuildsAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		limits := DefaultRebuildLimits()
-		r, k, start := NewRebuildLimiter(limits), RowKey(1, graph.Vertex{Type: 1, ID: 1}), time.Now()
+		r, k, start := NewRebuildLimiter(limits), CountsKey(1, graph.Vertex{Type: 1, ID: 1}), time.Now()
 		var at []time.Duration
 		for time.Since(start) < 5*time.Minute {
 			if r.Allow(k) {
@@ -366,7 +366,7 @@ func TestRebuildsAreLimited(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		for i := 3; i < len(at); i++ {
-			if at[i]-at[i-3] < limits.Window {
+			if at[i]-at[i-3] < limits.Period {
 				t.Fatalf("four rebuilds within %v: %v", at[i]-at[i-3], at)
 			}
 		}
@@ -379,17 +379,17 @@ func TestRebuildsAreLimited(t *testing.T) {
 				t.Errorf("rebuild %d was rejected after an idle minute", i)
 			}
 		}
-		r.Postpone(RowKey(1, graph.Vertex{Type: 1, ID: 2}))
+		r.Postpone(CountsKey(1, graph.Vertex{Type: 1, ID: 2}))
 		time.Sleep(limits.MaxBackoff - time.Nanosecond)
-		if r.Allow(RowKey(1, graph.Vertex{Type: 1, ID: 2})) {
+		if r.Allow(CountsKey(1, graph.Vertex{Type: 1, ID: 2})) {
 			t.Error("postponed load was allowed before MaxBackoff")
 		}
 		time.Sleep(time.Nanosecond)
-		if !r.Allow(RowKey(1, graph.Vertex{Type: 1, ID: 2})) {
+		if !r.Allow(CountsKey(1, graph.Vertex{Type: 1, ID: 2})) {
 			t.Error("postponed load was rejected after MaxBackoff")
 		}
 		for i := range uint64(3 * maxRebuildKeys) {
-			r.Allow(RowKey(1, graph.Vertex{Type: 2, ID: i}))
+			r.Allow(CountsKey(1, graph.Vertex{Type: 2, ID: i}))
 		}
 		if len(r.byKey) > maxRebuildKeys {
 			t.Errorf("tracking %d keys, want at most maxRebuildKeys", len(r.byKey))

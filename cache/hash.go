@@ -15,7 +15,7 @@ type neighborSet struct {
 	hasZero bool
 }
 
-// minSetEdges is the length from which a window gets a neighborSet. A shorter one is searched as quickly.
+// minSetEdges is the length from which a cached list gets a neighborSet. A shorter one is searched as quickly.
 const minSetEdges = 48
 
 func neighborSetBytes(edges int) int {
@@ -58,7 +58,7 @@ func (s *neighborSet) has(neighbor uint64) bool {
 
 func (k *Key) hash() uint64 {
 	n := uint64(k.Slot) | uint64(k.Kind)<<16 | uint64(k.Vertex.Type)<<24 | uint64(k.Type)<<40 | uint64(k.Dir)<<56
-	return mix(mix(mix(k.Vertex.ID)^k.Chunk) ^ n)
+	return mix(mix(mix(k.Vertex.ID)^k.Block) ^ n)
 }
 
 // keyIndex is a hash table with linear probing that deduplicates the keys of a batch.

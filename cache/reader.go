@@ -14,7 +14,7 @@ type Reader struct {
 	storage Storage
 	source  Source
 	poller  *Poller
-	hints   chunkHints
+	hints   bitmapHints
 	batches sync.Pool // holds *batch
 	stats   Stats
 }

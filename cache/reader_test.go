@@ -15,7 +15,7 @@ import (
 
 func TestNeighborSetMatchesLinearSearch(t *testing.T) {
 	for _, neighbors := range [][]uint64{nil, {0}, {7}, {0, 1, math.MaxUint64 - 1, 1 << 63, 1<<53 + 1}} {
-		w := &Window{Total: uint64(len(neighbors))}
+		w := &NewestEdges{Total: uint64(len(neighbors))}
 		for i, p := range neighbors {
 			w.Edges = append(w.Edges, Edge{Time: int64(i), Neighbor: p})
 		}
@@ -29,7 +29,7 @@ func TestNeighborSetMatchesLinearSearch(t *testing.T) {
 			for _, p := range probes {
 				f, known := w.has(p)
 				if !known {
-					t.Errorf("complete window of %d edges returned unknown for neighbor %d", len(w.Edges), p)
+					t.Errorf("complete cached list of %d edges returned unknown for neighbor %d", len(w.Edges), p)
 				}
 				found = append(found, f)
 			}
@@ -49,7 +49,7 @@ func TestNeighborSetMatchesLinearSearch(t *testing.T) {
 		}
 		w.Total++
 		if _, known := w.has(3); known {
-			t.Error("partial window reported a neighbor as definitely absent")
+			t.Error("partial cached list reported a neighbor as definitely absent")
 		}
 	}
 }
@@ -67,7 +67,8 @@ func TestKeyIndexDeduplicates(t *testing.T) {
 				Type:   graph.EdgeType(r.IntN(2)), Dir: graph.Direction(r.IntN(2)),
 			}
 			k := []Key{
-				RowKey(graph.Slot(r.IntN(2)), l.Vertex), WindowKey(1, l), ChunkKey(1, l, r.Uint64N(3)*ChunkNeighbors),
+				CountsKey(graph.Slot(r.IntN(2)), l.Vertex), NewestEdgesKey(1, l),
+				BitmapKey(1, l, r.Uint64N(3)*BitmapNeighbors),
 			}[r.IntN(3)]
 			index, known := x.findOrAdd(reqs, &k)
 			want, exists := indexes[k]
@@ -88,7 +89,7 @@ func TestKeyIndexDeduplicates(t *testing.T) {
 // listStorage serves one list and counts requests by entry kind. Kind 0 counts direct queries.
 type listStorage struct {
 	edges    int
-	chunks   bool
+	bitmaps  bool
 	idShift  int // spreads the neighbor IDs
 	timeline graph.Timeline
 	requests map[Kind]int
@@ -100,15 +101,15 @@ func (l *listStorage) Load(_ context.Context, reqs []Request, got []Entry) error
 		l.requests[reqs[i].Key.Kind]++
 		got[i].At = reqs[i].Min
 		switch {
-		case reqs[i].Key.Kind == KindWindow:
-			w := &Window{Total: uint64(l.edges)}
-			for p := range min(l.edges, WindowEdges) {
+		case reqs[i].Key.Kind == KindNewestEdges:
+			w := &NewestEdges{Total: uint64(l.edges)}
+			for p := range min(l.edges, MaxNewestEdges) {
 				w.Edges = append(w.Edges, Edge{Time: 1, Neighbor: uint64(2*p) << l.idShift})
 			}
-			w.Floor = w.Edges[0]
-			got[i].Window = w
-		case l.chunks:
-			got[i].Chunk = &Chunk{Bits: make([]byte, ChunkBytes)}
+			w.Cutoff = w.Edges[0]
+			got[i].NewestEdges = w
+		case l.bitmaps:
+			got[i].Bitmap = &Bitmap{Bits: make([]byte, BitmapBytes)}
 		}
 	}
 	return nil
@@ -148,7 +149,7 @@ func TestOverflowedTokenBypassesCache(t *testing.T) {
 	poller.record(0, time.Now(), Version{1, 1}, 0)
 	_, err := hasNeighbor(t, NewReader(l, l, poller),
 		graph.ReadOptions{Token: &graph.Token{Timeline: 1, Overflow: true}}, 2)
-	if err != nil || l.requests[0] != 1 || l.requests[KindWindow] != 0 {
+	if err != nil || l.requests[0] != 1 || l.requests[KindNewestEdges] != 0 {
 		t.Errorf("got requests %v and error %v, want only a storage read", l.requests, err)
 	}
 }
@@ -242,24 +243,26 @@ func TestReadUsesPartialLoad(t *testing.T) {
 	}
 }
 
-// For long lists with dense IDs the reader tries the chunk first. It retries a missing chunk only
+// For long lists with dense IDs the reader tries the bitmap first. It retries a missing bitmap only
 // occasionally.
-func TestLongListsPreferChunks(t *testing.T) {
+func TestLongListsPreferBitmaps(t *testing.T) {
 	for name, c := range map[string]struct {
-		edges  int
-		chunks bool
-		want   map[Kind]int
+		edges   int
+		bitmaps bool
+		want    map[Kind]int
 	}{
-		"short":  {minLongWindowEdges - 1, true, map[Kind]int{KindWindow: 1000}},
-		"long":   {minLongWindowEdges, true, map[Kind]int{KindWindow: 1, KindChunk: 999}},
-		"longer": {WindowEdges + 1, true, map[Kind]int{KindWindow: 1, KindChunk: 1000}},
+		"short":  {minLongListEdges - 1, true, map[Kind]int{KindNewestEdges: 1000}},
+		"long":   {minLongListEdges, true, map[Kind]int{KindNewestEdges: 1, KindBitmap: 999}},
+		"longer": {MaxNewestEdges + 1, true, map[Kind]int{KindNewestEdges: 1, KindBitmap: 1000}},
 		"long and sparse": {
-			minLongWindowEdges, false, map[Kind]int{KindWindow: 1000, KindChunk: 1000 / chunkRetryInterval},
+			minLongListEdges, false, map[Kind]int{KindNewestEdges: 1000, KindBitmap: 1000 / bitmapRetryInterval},
 		},
-		"longer and sparse": {WindowEdges + 1, false, map[Kind]int{KindWindow: 1000, KindChunk: 1000, 0: 1000}},
+		"longer and sparse": {
+			MaxNewestEdges + 1, false, map[Kind]int{KindNewestEdges: 1000, KindBitmap: 1000, 0: 1000},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := &listStorage{edges: c.edges, chunks: c.chunks, requests: map[Kind]int{}}
+			l := &listStorage{edges: c.edges, bitmaps: c.bitmaps, requests: map[Kind]int{}}
 			poller := NewPoller(time.Hour)
 			r := NewReader(l, l, poller)
 			poller.record(0, time.Now(), Version{1, 1}, 0)
@@ -268,7 +271,7 @@ func TestLongListsPreferChunks(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			for _, k := range []Kind{0, KindWindow, KindChunk} {
+			for _, k := range []Kind{0, KindNewestEdges, KindBitmap} {
 				if got := l.requests[k]; got < c.want[k] || got > c.want[k]+c.want[k]/50+1 {
 					t.Errorf("kind %d: got %d requests, want %d", k, got, c.want[k])
 				}
@@ -277,9 +280,9 @@ func TestLongListsPreferChunks(t *testing.T) {
 	}
 }
 
-func TestChunksAreRequestedByDensity(t *testing.T) {
+func TestBitmapsAreRequestedByDensity(t *testing.T) {
 	for idShift, want := range map[int]int{0: 10, 5: 10, 8: 0, 50: 0} {
-		l := &listStorage{edges: WindowEdges + 1, chunks: true, idShift: idShift, requests: map[Kind]int{}}
+		l := &listStorage{edges: MaxNewestEdges + 1, bitmaps: true, idShift: idShift, requests: map[Kind]int{}}
 		poller := NewPoller(time.Hour)
 		poller.record(0, time.Now(), Version{1, 1}, 0)
 		r := NewReader(l, l, poller)
@@ -288,8 +291,8 @@ func TestChunksAreRequestedByDensity(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got := l.requests[KindChunk]; got != want {
-			t.Errorf("IDs that are %d apart: got %d chunk requests, want %d", 2<<idShift, got, want)
+		if got := l.requests[KindBitmap]; got != want {
+			t.Errorf("IDs that are %d apart: got %d bitmap requests, want %d", 2<<idShift, got, want)
 		}
 	}
 }
@@ -299,7 +302,7 @@ func TestHotSetAgesWithReadsNotTime(t *testing.T) {
 	top.now = func() time.Time { return now }
 	for _, step := range []struct{ id, reads, hottest uint64 }{{1, 10_000, 1}, {2, 10, 1}, {2, 3000, 2}} {
 		for range step.reads {
-			top.touchKey(RowKey(1, graph.Vertex{Type: 1, ID: step.id}))
+			top.touchKey(CountsKey(1, graph.Vertex{Type: 1, ID: step.id}))
 		}
 		now = now.Add(time.Hour)
 		recent, set := top.Top(1), top.HotSet(1)
@@ -313,10 +316,10 @@ func TestSampledTouchesFindHotKeys(t *testing.T) {
 	top, now := NewTopK(100, 400), time.Now()
 	top.now = func() time.Time { return now }
 	for i := range uint64(20_000) {
-		top.touchKey(RowKey(1, graph.Vertex{Type: 1, ID: 1}))
-		top.touchKey(RowKey(1, graph.Vertex{Type: 2, ID: i % 500}))
+		top.touchKey(CountsKey(1, graph.Vertex{Type: 1, ID: 1}))
+		top.touchKey(CountsKey(1, graph.Vertex{Type: 2, ID: i % 500}))
 	}
-	if !top.isHot(RowKey(1, graph.Vertex{Type: 1, ID: 1})) || top.isHot(RowKey(1, graph.Vertex{Type: 2, ID: 7})) {
+	if !top.isHot(CountsKey(1, graph.Vertex{Type: 1, ID: 1})) || top.isHot(CountsKey(1, graph.Vertex{Type: 2, ID: 7})) {
 		t.Error("want the key with 20,000 reads to be hot and the key with 40 reads to be cold")
 	}
 	if n := top.Top(1)[0].Count; n < 15_000 || n > 25_000 {

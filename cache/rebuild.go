@@ -9,9 +9,9 @@ import (
 
 // RebuildLimits limits how often an entry is loaded from storage.
 type RebuildLimits struct {
-	// Loads is the maximum number of times that one entry may be loaded in any period of length Window.
+	// Loads is the maximum number of times that one entry may be loaded in any period of length Period.
 	Loads  int
-	Window time.Duration
+	Period time.Duration
 	// MinBackoff and MaxBackoff bound the exponential backoff for an entry that exceeds the limit.
 	MinBackoff, MaxBackoff time.Duration
 }
@@ -20,7 +20,7 @@ type RebuildLimits struct {
 func DefaultRebuildLimits() RebuildLimits {
 	return RebuildLimits{
 		Loads:      3,
-		Window:     10 * time.Second,
+		Period:     10 * time.Second,
 		MinBackoff: 500 * time.Millisecond,
 		MaxBackoff: 30 * time.Second,
 	}
@@ -75,7 +75,7 @@ func (r *RebuildLimiter) Allow(k Key) bool {
 		return true
 	}
 
-	if now.Sub(b.times[0]) < r.limits.Window {
+	if now.Sub(b.times[0]) < r.limits.Period {
 		b.blockedUntil = now.Add(b.backoff.NextBackOff())
 		return false
 	}
@@ -113,7 +113,7 @@ func (r *RebuildLimiter) get(k Key, now time.Time) *rebuildState {
 // it clears the whole map.
 func (r *RebuildLimiter) prune(now time.Time) {
 	for k, b := range r.byKey {
-		if now.After(b.blockedUntil) && now.Sub(b.lastLoad()) > r.limits.Window {
+		if now.After(b.blockedUntil) && now.Sub(b.lastLoad()) > r.limits.Period {
 			delete(r.byKey, k)
 		}
 	}

@@ -26,8 +26,8 @@ type Source interface {
 // Storage is the source of truth behind the cache.
 type Storage interface {
 	// Source.Load must read each entry from a single snapshot and set Entry.At to the shard's change
-	// log position in that snapshot. A Window must hold the list's newest edges, up to WindowEdges.
-	// For a Chunk with fewer than MinChunkEdges edges, Load must leave the entry zero.
+	// log position in that snapshot. A NewestEdges entry must hold the list's newest edges, up to MaxNewestEdges.
+	// For a Bitmap with fewer than MinBitmapEdges edges, Load must leave the entry zero.
 	Source
 	Leaders
 	// Lookup executes the lookups that the cache cannot serve, and returns a token for what it read.
@@ -40,15 +40,15 @@ type Storage interface {
 	Timeline() graph.Timeline
 }
 
-// WindowEdges is the maximum number of a list's newest edges that a Window caches.
-const WindowEdges = 1000
+// MaxNewestEdges is the maximum number of a list's newest edges that a NewestEdges entry caches.
+const MaxNewestEdges = 1000
 
 // These constants limit one Load call on the Redis tier. MaxLoads limits the missing entries loaded
-// from storage. MaxWindows limits the cached edge lists returned. Each list takes up to 16 KB, so
+// from storage. MaxLists limits the cached edge lists returned. Each list takes up to 16 KB, so
 // fetching more would be slower than querying storage.
 const (
-	MaxLoads   = 1000
-	MaxWindows = 128
+	MaxLoads = 1000
+	MaxLists = 128
 )
 
 // PollFunc receives the result of polling one slot. The argument at is the slot's change log position, and

@@ -9,7 +9,7 @@ import (
 )
 
 // warmBatch is the number of cache entries that Warm loads in one batch.
-const warmBatch = MaxWindows
+const warmBatch = MaxLists
 
 // Positions returns the position of each slot's last change. It omits slots whose leader did not
 // respond.

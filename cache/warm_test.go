@@ -15,10 +15,10 @@ func TestWarmLoadsKeys(t *testing.T) {
 	for id := range uint64(300) {
 		l := cachetest.Like(id)
 		m.Apply(cachetest.Add(l, 1, 1))
-		keys = append(keys, cache.WindowKey(m.SlotOf(l.Vertex), l))
+		keys = append(keys, cache.NewestEdgesKey(m.SlotOf(l.Vertex), l))
 	}
-	// Warm must not count this bitmap chunk, which has too few edges to be cached.
-	keys = append(keys, cache.ChunkKey(1, cachetest.Like(1), 7))
+	// Warm must not count this bitmap bitmap, which has too few edges to be cached.
+	keys = append(keys, cache.BitmapKey(1, cachetest.Like(1), 7))
 	n, err := cache.Warm(t.Context(), m, h, keys)
 	if err != nil || n != 300 {
 		t.Fatalf("Warm() = %d, %v; want 300", n, err)
@@ -39,7 +39,7 @@ func TestMemoryTierStats(t *testing.T) {
 	m := cachetest.NewModel(4)
 	h := cache.NewMemoryTier(m, cache.NewTopK(64, 3), 3, 1<<20, 0)
 	load := func(id uint64, times int) {
-		k := cache.RowKey(graph.Slot(id), cachetest.Like(id).Vertex)
+		k := cache.CountsKey(graph.Slot(id), cachetest.Like(id).Vertex)
 		for range times {
 			err := h.Load(t.Context(), []cache.Request{{Key: k, Min: m.Last(k.Slot)}}, make([]cache.Entry, 1))
 			if err != nil {

@@ -8,7 +8,7 @@ import (
 // AppendInsert appends to dst a merge operand that inserts edges into a list's head page and sets the list's
 // version, without reading the list. The list should not already contain any of the edges: one that is in the head
 // is overwritten, and one that is in the trees gets a duplicate. The head may grow beyond its limits
-// until a Writer next inserts into a packed list or drains a tail.
+// until a Writer next inserts into a packed list or merges a tail.
 //
 // AppendInsert sorts edges in place. If several have the same neighbor, the last one wins, as it would in
 // separate operands.

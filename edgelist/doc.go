@@ -33,12 +33,12 @@
 // time, so every read merges them with the trees.
 //
 // [Scratch.AppendInsert] and [Writer.InsertNew] add to the tail without reading the trees, so their
-// caller should know that the edge is new. [Writer.Drain] moves the tail into the trees in one batch.
+// caller should know that the edge is new. [Writer.MergeTail] moves the tail into the trees in one batch.
 // An edge in the tail is updated or deleted in place.
 //
 // If the caller is wrong, the edge in the tail is a duplicate. It supersedes the older copy, just as it
 // would overwrite one in the head: lookups and iterators ignore that copy, a delete removes both, and
-// a drain merges them. The edges of a list thus never depend on when it was drained. Counts and
+// MergeTail combines them. The edges of a list thus never depend on when its tail was merged. Counts and
 // Query.Skip do, because they include both copies until then.
 //
 // # Label index

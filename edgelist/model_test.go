@@ -191,7 +191,7 @@ func (r *modelRun) reopen() {
 
 func (r *modelRun) flush() {
 	if r.w.TailIsFull() {
-		must(r.t, r.w.Drain())
+		must(r.t, r.w.MergeTail())
 		must(r.t, r.w.Flush(r.store))
 		return
 	}

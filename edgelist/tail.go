@@ -74,7 +74,7 @@ func (w *Writer) TakeDuplicates() []uint64 {
 	return neighbors
 }
 
-// TailIsFull reports whether the tail has outgrown half a page, so that the caller should use Drain.
+// TailIsFull reports whether the tail has outgrown half a page, so that the caller should use MergeTail.
 func (w *Writer) TailIsFull() bool {
 	if !w.IsTree() {
 		return false
@@ -82,31 +82,31 @@ func (w *Writer) TailIsFull() bool {
 	return w.head.live > w.opt.SplitEntries/2 || w.head.sizeBound() > w.opt.MaxPageBytes/2
 }
 
-// Drain moves the edges of the tail into the trees. It merges duplicates, so all counts are exact afterward.
-func (w *Writer) Drain() error {
+// MergeTail moves the edges of the tail into the trees. It removes duplicates, so all counts are exact afterward.
+func (w *Writer) MergeTail() error {
 	if w.err != nil {
 		return w.err
 	}
-	return w.fail(w.drain())
+	return w.fail(w.mergeTail())
 }
 
-// drainPartEdges is the number of edges in one part of LoadDrainPages.
-const drainPartEdges = 128
+// mergePartEdges is the number of edges in one part of LoadTailMergePages.
+const mergePartEdges = 128
 
-// DrainParts returns the number of parts into which LoadDrainPages divides the tail.
-func (w *Writer) DrainParts() int { return (w.TailLen() + drainPartEdges - 1) / drainPartEdges }
+// TailMergeParts returns the number of parts into which LoadTailMergePages divides the tail.
+func (w *Writer) TailMergeParts() int { return (w.TailLen() + mergePartEdges - 1) / mergePartEdges }
 
-// LoadDrainPages requests from src the pages that Drain would read for one part of the tail, unless it finds a
-// duplicate. src must have the same pages as the writer's Source. LoadDrainPages ignores errors. It modifies neither
-// w nor its Scratch, so calls may run concurrently.
-func (w *Writer) LoadDrainPages(src Source, part int) {
+// LoadTailMergePages requests from src the pages that MergeTail would read for one part of the tail, unless it finds a
+// duplicate. src must have the same pages as the writer's Source. LoadTailMergePages ignores errors. It
+// modifies neither w nor its Scratch, so calls may run concurrently.
+func (w *Writer) LoadTailMergePages(src Source, part int) {
 	if w.err != nil {
 		return
 	}
 
-	rows := make([]row, 0, drainPartEdges)
+	rows := make([]row, 0, mergePartEdges)
 	var r row
-	for c := w.head.atRank(part * drainPartEdges); len(rows) < drainPartEdges && c.next(&r); {
+	for c := w.head.atRank(part * mergePartEdges); len(rows) < mergePartEdges && c.next(&r); {
 		rows = append(rows, r)
 	}
 
@@ -149,7 +149,7 @@ func (l *List) loadLeaves(rows []row) {
 	}
 }
 
-func (w *Writer) drain() error {
+func (w *Writer) mergeTail() error {
 	if w.TailLen() == 0 {
 		return nil
 	}

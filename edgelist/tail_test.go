@@ -76,9 +76,9 @@ func TestTailOutlivesTheEdgesOfTheTrees(t *testing.T) {
 			delete(m, id)
 		}
 	}
-	for _, drain := range []bool{false, true} {
-		if drain {
-			must(t, w.Drain())
+	for _, mergeTail := range []bool{false, true} {
+		if mergeTail {
+			must(t, w.MergeTail())
 		}
 		must(t, w.Flush(store))
 		store.check(t)
@@ -87,7 +87,7 @@ func TestTailOutlivesTheEdgesOfTheTrees(t *testing.T) {
 	}
 }
 
-func TestLoadDrainPagesPredictsTheReads(t *testing.T) {
+func TestLoadTailMergePagesPredictsTheReads(t *testing.T) {
 	w, store, m := newTailedList(t, DefaultOptions(), 32_000, 300)
 
 	// Both the trees and the tail get edges of a label whose index has many pages.
@@ -107,22 +107,22 @@ func TestLoadDrainPagesPredictsTheReads(t *testing.T) {
 	must(t, err)
 
 	predicted := &recordingSource{store, nil}
-	for part := range w.DrainParts() {
-		w.LoadDrainPages(predicted, part)
+	for part := range w.TailMergeParts() {
+		w.LoadTailMergePages(predicted, part)
 	}
 
 	read := &recordingSource{store, nil}
 	w.base = read
-	must(t, w.Drain())
+	must(t, w.MergeTail())
 	must(t, w.Flush(store))
 
 	for _, id := range read.ids {
 		if !slices.Contains(predicted.ids, id) {
-			t.Errorf("LoadDrainPages did not load page %s", id)
+			t.Errorf("LoadTailMergePages did not load page %s", id)
 		}
 	}
 	if tail := store.check(t).Tail; tail != 0 {
-		t.Errorf("Drain left %d edges in the tail", tail)
+		t.Errorf("MergeTail left %d edges in the tail", tail)
 	}
 	compareEdges(t, "all", collect(t, &w.List, Query{}, math.MaxInt), m.query(Query{}))
 }
@@ -136,13 +136,13 @@ func TestDuplicateIsReportedAndMerged(t *testing.T) {
 		t.Errorf("Check found %d duplicates and neighbor %d, want 1 and 7", stats.Duplicates, stats.Duplicate)
 	}
 
-	must(t, w.Drain())
+	must(t, w.MergeTail())
 	must(t, w.Flush(store))
 	if got := w.TakeDuplicates(); !slices.Equal(got, []uint64{7}) {
 		t.Errorf("TakeDuplicates() = %v, want [7]", got)
 	}
 	if stats := store.check(t); stats.Duplicates != 0 || stats.Count != 32_000 {
-		t.Errorf("got %d duplicates and %d edges after the drain, want 0 and 32000", stats.Duplicates, stats.Count)
+		t.Errorf("got %d duplicates and %d edges after the tail merge, want 0 and 32000", stats.Duplicates, stats.Count)
 	}
 }
 
@@ -165,9 +165,9 @@ func TestDuplicatesSupersedeOlderCopies(t *testing.T) {
 
 			switch op := rng.IntN(20); {
 			case op == 0:
-				must(t, w.Drain())
+				must(t, w.MergeTail())
 				if w.Count() != uint64(len(m)) {
-					t.Fatalf("seed %d: %d edges after a drain, want %d", seed, w.Count(), len(m))
+					t.Fatalf("seed %d: %d edges after a tail merge, want %d", seed, w.Count(), len(m))
 				}
 			case op == 1:
 				e.Props = Attributes{Labels: []string{strings.Repeat("a", 40), strings.Repeat("b", 40)}}.Encode()

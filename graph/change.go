@@ -66,11 +66,11 @@ type Change struct {
 	Child uint32 // for SlotsMoved, the new shard
 }
 
-// ChangeBounds is the range of positions (Floor, Last] that a shard's change log retains.
+// ChangeBounds is the range of positions (Trimmed, Last] that a shard's change log retains.
 type ChangeBounds struct {
-	Timeline    Timeline
-	Descriptor  *ShardDescriptor // the slots that the shard currently owns, or nil
-	Floor, Last Position
+	Timeline      Timeline
+	Descriptor    *ShardDescriptor // the slots that the shard currently owns, or nil
+	Trimmed, Last Position
 }
 
 // Covers checks that s declares the edge type or metric that c refers to, and returns ErrNotFresh
@@ -132,11 +132,11 @@ type ChangeRows struct {
 	Timeline Timeline
 	Owners   Owners       // the owners of all slots, as known to the shard
 	Origin   *SplitOrigin // nil unless a split created the shard
-	// Floor is the position up to which the log has been trimmed. Rows is empty if the
-	// requested start position is less than Floor.
-	Floor Position
-	// FloorTime is an upper bound on the commit time of the changes up to Floor, in Unix microseconds.
-	FloorTime int64
+	// Trimmed is the position up to which the log has been trimmed. Rows is empty if the
+	// requested start position is less than Trimmed.
+	Trimmed Position
+	// TrimmedTime is an upper bound on the commit time of the changes up to Trimmed, in Unix microseconds.
+	TrimmedTime int64
 	// Through is the last position that this response covers. Rows includes every requested
 	// change up to that number.
 	Through Position

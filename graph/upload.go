@@ -80,7 +80,7 @@ type UploadPhase byte
 // The numeric values of the phases are stored and must not change.
 const (
 	UploadNone       UploadPhase = iota
-	UploadDraining               // a bulk load waits for earlier updates between shards
+	UploadWaiting                // a bulk load waits for earlier updates between shards
 	UploadStaging                // parts are arriving
 	UploadStaged                 // all parts have arrived
 	UploadPrepared               // the shard waits for the decision

@@ -10,6 +10,32 @@
 // A batch committed with [NoSync] can be lost even if only the process crashes. The caller must be
 // able to replay it, and must record where replay should resume (such as the applied Raft index) in
 // the same batch.
+//
+// # Subpackages
+//
+// Storage:
+//   - pebblekv implements Store on Pebble.
+//   - writebehind commits a state machine's batches in the background.
+//   - datadir creates and locks a node's data directory.
+//   - backup defines and stores backups and the change archive.
+//   - extsort sorts more records than fit in memory.
+//
+// Replication:
+//   - shard runs one Raft group for each shard.
+//   - pace decides how often to start a Raft entry or a delivery.
+//   - clock keeps the cluster time.
+//   - epoch identifies the recoveries from a lost quorum.
+//
+// Parts of a state machine:
+//   - counter is the counter store.
+//   - dedupe saves the results of writes, so that a retry is not applied twice.
+//   - expiry queues data in the order in which it expires.
+//
+// Helpers:
+//   - wire encodes the fields of binary formats.
+//   - wait provides waits that can be canceled.
+//   - invariants enables costly assertions.
+//   - kvtest and its subpackages support tests.
 package kv
 
 import (

@@ -79,7 +79,7 @@ func (s *Server) newHTTP(reg *prometheus.Registry, gateway *web.Gateway) *http.S
 }
 
 // unreadBodyTimeout limits the wait for a request body that the handler does not read. net/http
-// drains the body before it responds, so this limit must be shorter than the request timeout to
+// discards the body before it responds, so this limit must be shorter than the request timeout to
 // leave time for the response.
 const unreadBodyTimeout = 10 * time.Second
 

@@ -117,6 +117,7 @@ nav:
   - Contribute:
       - docs/development.md
       - docs/architecture.md
+      - docs/internals.md
       - Shards and Raft: kv/shard/DESIGN.md
       - cache/DESIGN.md
       - Client conventions: proto/clients/README.md

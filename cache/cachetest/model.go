@@ -25,12 +25,12 @@ type Bugs struct {
 
 // Model is an in-memory cache.Storage and rediscache.Log. A vertex belongs to slot ID % Slots.
 type Model struct {
-	Bugs          Bugs
-	Slots         int
-	RecordHistory bool // keep all past states; required by Check
-	WindowEdges   int  // maximum number of edges in a loaded cache.Window
-	// MinChunkEdges is the minimum number of edges in a cache.Chunk bitmap. Load omits sparser bitmaps.
-	MinChunkEdges int
+	Bugs           Bugs
+	Slots          int
+	RecordHistory  bool // keep all past states; required by Check
+	MaxNewestEdges int  // maximum number of edges in a loaded cache.NewestEdges
+	// MinBitmapEdges is the minimum number of edges in a cache.Bitmap. Load omits sparser bitmaps.
+	MinBitmapEdges int
 	// SharedPositions gives all changes in one Apply call the same change log position, as real
 	// storage does for counter updates.
 	SharedPositions bool
@@ -56,7 +56,7 @@ type shard struct {
 	graph.ShardDescriptor
 	counter graph.Position
 	log     []graph.Change
-	floor   graph.Position // changes up to this position have been trimmed
+	trimmed graph.Position // changes up to this position have been trimmed
 }
 
 type metricKey struct {
@@ -76,15 +76,15 @@ type version struct {
 // NewModel returns an empty Model with one shard.
 func NewModel(slots int) *Model {
 	m := &Model{
-		Slots:         slots,
-		timeline:      1,
-		WindowEdges:   cache.WindowEdges,
-		MinChunkEdges: 2,
-		lists:         map[graph.ListKey]map[uint64]edgeValue{},
-		metrics:       map[graph.Vertex]map[graph.Metric]cache.Field{},
-		last:          map[graph.Slot]graph.Position{},
-		history:       map[graph.ListKey][]version{},
-		values:        map[metricKey][]version{},
+		Slots:          slots,
+		timeline:       1,
+		MaxNewestEdges: cache.MaxNewestEdges,
+		MinBitmapEdges: 2,
+		lists:          map[graph.ListKey]map[uint64]edgeValue{},
+		metrics:        map[graph.Vertex]map[graph.Metric]cache.Field{},
+		last:           map[graph.Slot]graph.Position{},
+		history:        map[graph.ListKey][]version{},
+		values:         map[metricKey][]version{},
 	}
 	m.shards = []*shard{{ShardDescriptor: graph.ShardDescriptor{Shard: 1, Last: graph.Slot(slots - 1)}}}
 	return m
@@ -138,19 +138,19 @@ func (m *Model) mutate(c *graph.Change) bool {
 	}
 
 	if c.Kind == graph.CounterChanged {
-		row := m.metrics[c.List.Vertex]
-		if row == nil {
-			row = map[graph.Metric]cache.Field{}
-			m.metrics[c.List.Vertex] = row
+		metrics := m.metrics[c.List.Vertex]
+		if metrics == nil {
+			metrics = map[graph.Metric]cache.Field{}
+			m.metrics[c.List.Vertex] = metrics
 		}
 
 		if c.Deleted {
-			_, existed := row[c.Counter.Metric]
-			delete(row, c.Counter.Metric)
+			_, existed := metrics[c.Counter.Metric]
+			delete(metrics, c.Counter.Metric)
 			return existed
 		}
 
-		row[c.Counter.Metric] = fieldOf(c)
+		metrics[c.Counter.Metric] = fieldOf(c)
 		return true
 	}
 
@@ -271,23 +271,23 @@ func (m *Model) entry(k *cache.Key) cache.Entry {
 	e := cache.Entry{At: cache.Version{Timeline: m.timeline, Position: m.owner(k.Slot).counter}}
 
 	switch k.Kind {
-	case cache.KindRow:
-		e.Row = m.row(k.Vertex)
+	case cache.KindCounts:
+		e.Counts = m.counts(k.Vertex)
 
-	case cache.KindWindow:
-		e.Window = m.window(k.List())
+	case cache.KindNewestEdges:
+		e.NewestEdges = m.newestEdges(k.List())
 
-	case cache.KindChunk:
-		c := &cache.Chunk{Bits: make([]byte, cache.ChunkBytes)}
+	case cache.KindBitmap:
+		c := &cache.Bitmap{Bits: make([]byte, cache.BitmapBytes)}
 		n := 0
 		for neighbor := range m.lists[k.List()] {
-			if neighbor/cache.ChunkNeighbors == k.Chunk {
+			if neighbor/cache.BitmapNeighbors == k.Block {
 				c.Set(neighbor)
 				n++
 			}
 		}
-		if n >= m.MinChunkEdges {
-			e.Chunk = c
+		if n >= m.MinBitmapEdges {
+			e.Bitmap = c
 		}
 	}
 
@@ -300,7 +300,7 @@ const (
 	EdgeTypes = 4
 )
 
-func (m *Model) row(v graph.Vertex) *cache.Row {
+func (m *Model) counts(v graph.Vertex) *cache.Counts {
 	r := make([]cache.Field, 3*max(Metrics, EdgeTypes))
 	for i := range Metrics {
 		r[cache.MetricField(graph.Metric(i))] = cache.Absent
@@ -314,15 +314,15 @@ func (m *Model) row(v graph.Vertex) *cache.Row {
 			r[cache.CountField(l)] = cache.Field(len(m.lists[l]))
 		}
 	}
-	return cache.NewRow(r...)
+	return cache.NewCounts(r...)
 }
 
-func (m *Model) window(l graph.ListKey) *cache.Window {
-	w := &cache.Window{Edges: m.edges(l)}
+func (m *Model) newestEdges(l graph.ListKey) *cache.NewestEdges {
+	w := &cache.NewestEdges{Edges: m.edges(l)}
 	w.Total = uint64(len(w.Edges))
-	if n := len(w.Edges) - m.WindowEdges; n > 0 {
+	if n := len(w.Edges) - m.MaxNewestEdges; n > 0 {
 		w.Edges = w.Edges[n:]
-		w.Floor = w.Edges[0]
+		w.Cutoff = w.Edges[0]
 	}
 	for _, e := range w.Edges {
 		w.HasProps = w.HasProps || m.lists[l][e.Neighbor].props
@@ -388,7 +388,7 @@ func (m *Model) ChangeBounds(id uint32) (graph.ChangeBounds, error) {
 	return graph.ChangeBounds{
 		Timeline:   m.timeline,
 		Descriptor: new(sh.ShardDescriptor),
-		Floor:      sh.floor,
+		Trimmed:    sh.trimmed,
 		Last:       sh.counter,
 	}, nil
 }
@@ -405,7 +405,7 @@ func (m *Model) ReadChanges(_ context.Context, req graph.ChangesRequest) (*chang
 	b := &changelog.Batch{Shard: req.Shard, After: req.After}
 	b.Timeline = m.timeline
 	b.Owners = graph.Owners{sh.ShardDescriptor}
-	b.Floor = sh.floor
+	b.Trimmed = sh.trimmed
 	from := sort.Search(len(sh.log), func(i int) bool { return sh.log[i].Position > req.After })
 	b.Changes, b.Through = changelog.Cut(sh.log[from:], batchChanges, sh.counter)
 	b.Changes = slices.Clone(b.Changes)
@@ -419,8 +419,8 @@ func (m *Model) StaleLeader() *Model {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	b.Slots = m.Slots
-	b.WindowEdges = m.WindowEdges
-	b.MinChunkEdges = m.MinChunkEdges
+	b.MaxNewestEdges = m.MaxNewestEdges
+	b.MinBitmapEdges = m.MinBitmapEdges
 	b.timeline = m.timeline
 	return b
 }
@@ -431,9 +431,9 @@ func (m *Model) Trim(keep uint64) {
 	defer m.mu.Unlock()
 	for _, sh := range m.shards {
 		if sh.counter > graph.Position(keep) {
-			sh.floor = max(sh.floor, sh.counter-graph.Position(keep))
+			sh.trimmed = max(sh.trimmed, sh.counter-graph.Position(keep))
 		}
-		sh.log = slices.DeleteFunc(sh.log, func(c graph.Change) bool { return c.Position <= sh.floor })
+		sh.log = slices.DeleteFunc(sh.log, func(c graph.Change) bool { return c.Position <= sh.trimmed })
 	}
 }
 
@@ -448,12 +448,12 @@ func (m *Model) Split(at graph.Slot) {
 		return
 	}
 
-	child := &shard{ShardDescriptor: parent.ShardDescriptor, counter: parent.counter, floor: parent.counter}
+	child := &shard{ShardDescriptor: parent.ShardDescriptor, counter: parent.counter, trimmed: parent.counter}
 	child.Shard = uint32(len(m.shards) + 1)
 	child.First, parent.Last = at, at-1
 	if m.Bugs.SplitResetsPosition {
 		child.counter = 0
-		child.floor = 0
+		child.trimmed = 0
 	}
 
 	m.shards = append(m.shards, child)
@@ -462,7 +462,7 @@ func (m *Model) Split(at graph.Slot) {
 	}
 
 	child.counter++ // The split counts as a change to each moved slot.
-	child.floor = child.counter
+	child.trimmed = child.counter
 	for s := child.First; s <= child.Last; s++ {
 		m.last[s] = child.counter
 	}

@@ -31,7 +31,7 @@ func Run(t *testing.T, build func(t *testing.T, m *Model) Stack) {
 	}{
 		{"Empty", testEmpty},
 		{"OwnWrites", testOwnWrites},
-		{"WindowBoundary", testWindowBoundary},
+		{"NewestEdgesCutoff", testNewestEdgesCutoff},
 		{"NewestRemoved", testNewestRemoved},
 		{"BackDated", testBackDated},
 		{"LargeNumbers", testLargeNumbers},
@@ -196,7 +196,7 @@ func testOwnWrites(t *testing.T, w *harness) {
 	}
 }
 
-func testWindowBoundary(t *testing.T, w *harness) {
+func testNewestEdgesCutoff(t *testing.T, w *harness) {
 	l := Like(2)
 	var cs []graph.Change
 	for i := range int64(998) {

@@ -55,5 +55,5 @@ func (a *admission) recordMiss(key string) {
 // shouldStore reports whether to store an entry in Redis. If Redis is full, larger entries have a lower
 // probability. Each miss is another chance, so even a large entry is eventually stored if it is read often.
 func (a *admission) shouldStore(k cache.Kind, size int, random func() uint64) bool {
-	return k == cache.KindRow || !a.full.Load() || random()%uint64(halfAdmissionBytes+size) < halfAdmissionBytes
+	return k == cache.KindCounts || !a.full.Load() || random()%uint64(halfAdmissionBytes+size) < halfAdmissionBytes
 }

@@ -22,21 +22,21 @@ func TestAdmissionThrottlesOnlyWhenFull(t *testing.T) {
 		a.recordMiss(fmt.Sprint("new ", i))
 		a.recordStore(fmt.Sprint("new ", i))
 	}
-	if n := stored(cache.KindWindow, 16_000); n != 10_000 {
-		t.Errorf("admitted %d of 10,000 windows without evictions, want all", n)
+	if n := stored(cache.KindNewestEdges, 16_000); n != 10_000 {
+		t.Errorf("admitted %d of 10,000 cached lists without evictions, want all", n)
 	}
 	for i := range missesPerSample { // A quarter of these keys were stored, so they count as evictions.
 		a.recordMiss(fmt.Sprint("new ", i*8))
 	}
-	if long, short, row := stored(cache.KindWindow, 16_000), stored(cache.KindWindow, halfAdmissionBytes),
-		stored(cache.KindRow, 16_000); long > 200 || long == 0 || short < 4900 || short > 5100 || row != 10_000 {
-		t.Errorf("admitted %d long windows, %d short windows and %d rows of 10,000 each; want few, half and all",
+	if long, short, row := stored(cache.KindNewestEdges, 16_000), stored(cache.KindNewestEdges, halfAdmissionBytes),
+		stored(cache.KindCounts, 16_000); long > 200 || long == 0 || short < 4900 || short > 5100 || row != 10_000 {
+		t.Errorf("admitted %d long lists, %d short lists and %d counts of 10,000 each; want few, half and all",
 			long, short, row)
 	}
 	for i := range missesPerSample {
 		a.recordMiss(fmt.Sprint("other ", i))
 	}
-	if n := stored(cache.KindWindow, 16_000); n != 10_000 {
-		t.Errorf("admitted %d of 10,000 windows after evictions stopped, want all", n)
+	if n := stored(cache.KindNewestEdges, 16_000); n != 10_000 {
+		t.Errorf("admitted %d of 10,000 cached lists after evictions stopped, want all", n)
 	}
 }

@@ -48,24 +48,24 @@ func TestAuditorDetectsManualEdit(t *testing.T) {
 			return nil
 		})
 	}
-	await("the row is audited", func() bool { return audit.Stats().Matches.Load() > 2 })
+	await("the counts entry is audited", func() bool { return audit.Stats().Matches.Load() > 2 })
 	if audit.Stats().Mismatches.Load() > 0 || read() != 2 {
 		t.Fatalf("got %d mismatches or a wrong count before the edit", audit.Stats().Mismatches.Load())
 	}
-	k := cache.RowKey(1, l.Vertex)
+	k := cache.CountsKey(1, l.Vertex)
 	e := w.m.Entry(&k)
-	fields := e.Row.Fields()
+	fields := e.Counts.Fields()
 	fields[cache.CountField(l)] = 77
-	e.Row = cache.NewRow(fields...)
+	e.Counts = cache.NewCounts(fields...)
 	key := layout.EntryKey(w.feeder.shards[1].slots[1].header.Nonce, &k)
 	must(t, clientOf(t, s).Set(ctx, key, layout.EncodeEntry(&e), time.Hour).Err())
 	if read() != 77 {
-		t.Fatal("read did not return the edited row")
+		t.Fatal("read did not return the edited counts entry")
 	}
 	await("the mismatch is detected", func() bool { return audit.Stats().Mismatches.Load() > 0 })
 	if got := <-found; got != k {
 		t.Errorf("mismatch reported for %v, want %v", got, k)
 	}
 	must(t, w.tier.InvalidateSlot(ctx, 1, 1))
-	await("the row is repaired", func() bool { return read() == 2 })
+	await("the counts entry is repaired", func() bool { return read() == 2 })
 }

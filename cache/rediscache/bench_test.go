@@ -19,7 +19,7 @@ import (
 )
 
 // The benchmark's users like notes with dense IDs. As in LinkBench, most lists are short and a few
-// are longer than a window.
+// are longer than a cached list.
 const (
 	benchNotes  = 10_000
 	benchShort  = 4_000 // users with 0 to 15 likes
@@ -40,7 +40,7 @@ type benchEnv struct {
 
 func newBenchEnv(b *testing.B, clients func(...func(*redis.UniversalOptions)) redis.UniversalClient) *benchEnv {
 	w := &benchEnv{m: cachetest.NewModel(graph.NumSlots), plain: clients()}
-	w.m.MinChunkEdges = cache.MinChunkEdges
+	w.m.MinBitmapEdges = cache.MinBitmapEdges
 	r := rand.New(rand.NewPCG(1, 1))
 	for user := range benchShort + benchMedium + benchLong {
 		n := r.IntN(16)

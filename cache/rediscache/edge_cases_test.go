@@ -97,8 +97,8 @@ func TestManyReadersFewWriters(t *testing.T) {
 	}
 }
 
-// A window holds exactly the newest edges as its list grows past the window size.
-func TestWindowKeepsNewestEdges(t *testing.T) {
+// A cached list holds exactly the newest edges as its list grows past the cached list size.
+func TestCachedListKeepsNewestEdges(t *testing.T) {
 	s := redistest.Start(t)
 	c := clientOf(t, s)
 	w := newRedisEnv(t, testTierConfig(), clientOf(t, s), clientOf(t, s, withFeederOptions))
@@ -106,21 +106,21 @@ func TestWindowKeepsNewestEdges(t *testing.T) {
 	page := func(limit int) cachetest.Query {
 		return cachetest.Query{Kind: cachetest.ListPage, List: l, Page: cache.PageQuery{Limit: limit}.AllTime()}
 	}
-	k := cache.WindowKey(1, l)
+	k := cache.NewestEdgesKey(1, l)
 	must(t, w.feeder.Sync(t.Context()))
-	w.checkRead(page(1)) // Cache the empty window.
+	w.checkRead(page(1)) // Cache the empty cached list.
 	key := layout.EntryKey(w.feeder.shards[1].slots[1].header.Nonce, &k)
 	for n := 1; n <= 1500; n++ {
 		w.m.Apply(cachetest.Add(l, uint64(n), int64(n/2)))
 		must(t, w.feeder.Sync(t.Context()))
 		v, err := c.Get(t.Context(), key).Bytes()
 		must(t, err)
-		e, err := layout.DecodeEntry(cache.KindWindow, v)
+		e, err := layout.DecodeEntry(cache.KindNewestEdges, v)
 		must(t, err)
-		held := min(n, cache.WindowEdges)
-		if len(e.Window.Edges) != held || e.Window.Total != uint64(n) ||
-			e.Window.Edges[0].Neighbor != uint64(n-held+1) || e.Window.Edges[held-1].Neighbor != uint64(n) {
-			t.Fatalf("after %d edges the window holds %d of %d", n, len(e.Window.Edges), e.Window.Total)
+		held := min(n, cache.MaxNewestEdges)
+		if len(e.NewestEdges.Edges) != held || e.NewestEdges.Total != uint64(n) ||
+			e.NewestEdges.Edges[0].Neighbor != uint64(n-held+1) || e.NewestEdges.Edges[held-1].Neighbor != uint64(n) {
+			t.Fatalf("after %d edges the cached list holds %d of %d", n, len(e.NewestEdges.Edges), e.NewestEdges.Total)
 		}
 		nearLimit := n >= 999 && n <= 1001
 		if nearLimit || n == 1500 {
@@ -173,7 +173,7 @@ func TestLargeIDsAndCloseTimes(t *testing.T) {
 		got = append(got, results[0].Edges...)
 		q.Page.From, more = &got[len(got)-1], results[0].More
 	}
-	want := w.m.Entry(&cache.Key{Slot: 1, Kind: cache.KindWindow, Vertex: l.Vertex, Type: l.Type}).Window
+	want := w.m.Entry(&cache.Key{Slot: 1, Kind: cache.KindNewestEdges, Vertex: l.Vertex, Type: l.Type}).NewestEdges
 	slices.Reverse(got)
 	if uint64(len(got)) != want.Total || !slices.Equal(got[len(got)-len(want.Edges):], want.Edges) ||
 		!slices.IsSortedFunc(got, cache.Edge.Compare) {
@@ -336,8 +336,8 @@ func TestHugeIDsUseLittleMemory(t *testing.T) {
 			}
 		}
 	}
-	if grown := memory() - before; grown > likes*cache.ChunkBytes {
-		t.Errorf("%d likes take %d bytes, more than a chunk each", likes, grown)
+	if grown := memory() - before; grown > likes*cache.BitmapBytes {
+		t.Errorf("%d likes take %d bytes, more than a bitmap each", likes, grown)
 	}
 	if w.tier.Stats().Hits.Load() < uint64(likes) {
 		t.Errorf("got %d hits, want at least one per like", w.tier.Stats().Hits.Load())

@@ -20,12 +20,12 @@ func TestEpochsDoNotShareEntries(t *testing.T) {
 		tier := newTier(cfg, redis, m)
 		must(t, newFeeder(FeederConfig{Epoch: e}, redis, m).Sync(t.Context()))
 
-		requests := []cache.Request{{Key: cache.RowKey(1, list.Vertex), Min: m.Last(1)}}
+		requests := []cache.Request{{Key: cache.CountsKey(1, list.Vertex), Min: m.Last(1)}}
 		for range 2 {
 			got := make([]cache.Entry, 1)
 			must(t, tier.Load(t.Context(), requests, got))
-			if want := m.Entry(&requests[0].Key).Row; !bytes.Equal(got[0].Row.Bytes, want.Bytes) {
-				t.Errorf("epoch %v reads %v, want %v", e, got[0].Row.Fields(), want.Fields())
+			if want := m.Entry(&requests[0].Key).Counts; !bytes.Equal(got[0].Counts.Bytes, want.Bytes) {
+				t.Errorf("epoch %v reads %v, want %v", e, got[0].Counts.Fields(), want.Fields())
 			}
 		}
 		if hits := tier.Stats().Hits.Load(); hits != 1 {

@@ -151,7 +151,7 @@ func TestAuthErrorIsReported(t *testing.T) {
 			tier := NewTier(cfg, client, m)
 			for range 2 * breakerFailures {
 				must(t, tier.Load(t.Context(), []cache.Request{
-					{Key: cache.RowKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)},
+					{Key: cache.CountsKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)},
 				}, make([]cache.Entry, 1)))
 			}
 			if len(reported) == 0 || !strings.Contains(reported[0].Error(), "WRONGPASS") {
@@ -267,7 +267,7 @@ func TestCanceledProbeDoesNotBlockRecovery(t *testing.T) {
 		tier, f := newTier(TierConfig{}, c, m), newFeeder(FeederConfig{}, c.modelRedis, m)
 		must(t, f.Sync(t.Context()))
 		load := func(ctx context.Context) {
-			_ = tier.Load(ctx, []cache.Request{{Key: cache.RowKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)}},
+			_ = tier.Load(ctx, []cache.Request{{Key: cache.CountsKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)}},
 				make([]cache.Entry, 1))
 		}
 		c.hangs = true
@@ -303,7 +303,7 @@ func TestClusterUnresponsiveAtStartup(t *testing.T) {
 	start := time.Now()
 	for range 5 {
 		must(t, tier.Load(t.Context(), []cache.Request{
-			{Key: cache.RowKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)},
+			{Key: cache.CountsKey(0, cachetest.Like(0).Vertex), Min: m.Last(0)},
 		}, make([]cache.Entry, 1)))
 	}
 	if waited := time.Since(start); waited > 10*time.Second {
@@ -345,7 +345,8 @@ func TestOneTimeoutDoesNotOpenBreaker(t *testing.T) {
 				reqs := make([]cache.Request, 4)
 				for i := range reqs {
 					reqs[i] = cache.Request{
-						Key: cache.RowKey(graph.Slot(i), cachetest.Like(uint64(i)).Vertex), Min: m.Last(graph.Slot(i)),
+						Key: cache.CountsKey(graph.Slot(i), cachetest.Like(uint64(i)).Vertex),
+						Min: m.Last(graph.Slot(i)),
 					}
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), c.left)

@@ -42,10 +42,10 @@ type FeederConfig struct {
 	// Rand generates the nonce that is part of the Redis keys of a slot's entries. The default is
 	// rand.Uint64.
 	Rand func() uint64
-	// MaxWindowEdges and MinWindowEdges bound the length of a cached edge list. A longer list is
+	// MaxListEdges and MinListEdges bound the length of a cached edge list. A longer list is
 	// trimmed. A shorter one is removed from the cache unless it holds all of the stored list's
-	// edges. The defaults are cache.WindowEdges and half of that.
-	MaxWindowEdges, MinWindowEdges int
+	// edges. The defaults are cache.MaxNewestEdges and half of that.
+	MaxListEdges, MinListEdges int
 }
 
 func (c *FeederConfig) setDefaults() {
@@ -61,9 +61,9 @@ func (c *FeederConfig) setDefaults() {
 	if c.Rand == nil {
 		c.Rand = rand.Uint64
 	}
-	if c.MaxWindowEdges == 0 {
-		c.MaxWindowEdges = cache.WindowEdges
-		c.MinWindowEdges = cache.WindowEdges / 2
+	if c.MaxListEdges == 0 {
+		c.MaxListEdges = cache.MaxNewestEdges
+		c.MinListEdges = cache.MaxNewestEdges / 2
 	}
 }
 

@@ -90,7 +90,7 @@ func (s *shardFeeder) refreshHeaders(ctx context.Context, b graph.ChangeBounds) 
 	now := time.Now()
 	for i := range s.slots {
 		sl := &s.slots[i]
-		sl.known = sl.known && sl.readThrough >= b.Floor // Recheck the slot if unread changes were trimmed.
+		sl.known = sl.known && sl.readThrough >= b.Trimmed // Recheck the slot if unread changes were trimmed.
 		if !sl.known || now.Sub(sl.checkedAt) >= headerCheckInterval {
 			keys, indexes = append(keys, s.headerKey(i)), append(indexes, i)
 		}
@@ -145,7 +145,7 @@ func (s *shardFeeder) checkHeader(i int, value []byte, b graph.ChangeBounds) (c 
 		return call{scriptInit, []string{s.headerKey(i)}, []string{fresh}}, true
 	}
 	header, err := layout.DecodeHeader(value)
-	if err != nil || sl.needsReset || header.Applied < b.Floor {
+	if err != nil || sl.needsReset || header.Applied < b.Trimmed {
 		return call{scriptReset, []string{s.headerKey(i)}, []string{string(value), fresh}}, true
 	}
 	s.setHeader(i, header)
@@ -269,7 +269,7 @@ func invalidatesSlot(c graph.Change) bool {
 // pushCall builds a call of push.lua that applies cs to slot i. The argument to is the new change
 // log position to store in the slot's header.
 func (s *shardFeeder) pushCall(i int, header layout.SlotHeader, to graph.Position, cs []graph.Change) call {
-	c := call{scriptPush, []string{s.headerKey(i)}, pushArgs(header, to, s.cfg.MaxWindowEdges, s.cfg.MinWindowEdges)}
+	c := call{scriptPush, []string{s.headerKey(i)}, pushArgs(header, to, s.cfg.MaxListEdges, s.cfg.MinListEdges)}
 	ops := groupOpsByEntry(cs)
 	for _, o := range ops {
 		c.keys = append(c.keys, layout.EntryKey(header.Nonce, &o.key))

@@ -130,7 +130,7 @@ func TestUncachedChangeAdvancesSlot(t *testing.T) {
 		load := func() (hit bool) {
 			before := tier.Stats().Hits.Load()
 			must(t, tier.Load(t.Context(), []cache.Request{
-				{Key: cache.RowKey(1, cachetest.Like(1).Vertex), Min: m.Last(1)},
+				{Key: cache.CountsKey(1, cachetest.Like(1).Vertex), Min: m.Last(1)},
 			}, make([]cache.Entry, 1)))
 			return tier.Stats().Hits.Load() > before
 		}
@@ -138,7 +138,7 @@ func TestUncachedChangeAdvancesSlot(t *testing.T) {
 		must(t, f.Sync(t.Context()))
 		load()
 		if !load() {
-			t.Fatal("setup failed: row is not cached")
+			t.Fatal("setup failed: counts entry is not cached")
 		}
 		for range 5 {
 			m.Apply(graph.Change{
@@ -203,7 +203,7 @@ func TestChangesThatCannotBeApplied(t *testing.T) {
 	got := make([]cache.Entry, 1)
 	load := func() {
 		got[0] = cache.Entry{}
-		must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.RowKey(1, l.Vertex), Min: m.Last(1)}}, got))
+		must(t, tier.Load(t.Context(), []cache.Request{{Key: cache.CountsKey(1, l.Vertex), Min: m.Last(1)}}, got))
 	}
 	load()
 	expiring := cachetest.Set(l.Vertex, 1, 6)
@@ -211,9 +211,9 @@ func TestChangesThatCannotBeApplied(t *testing.T) {
 	m.Apply(expiring)
 	must(t, f.Sync(t.Context()))
 	load()
-	if tier.Stats().Hits.Load() != 1 || got[0].Row.Fields()[cache.MetricField(1)] != cache.Unknown {
+	if tier.Stats().Hits.Load() != 1 || got[0].Counts.Fields()[cache.MetricField(1)] != cache.Unknown {
 		t.Errorf("got %d hits and fields %v, want a hit with an unknown metric",
-			tier.Stats().Hits.Load(), got[0].Row.Fields())
+			tier.Stats().Hits.Load(), got[0].Counts.Fields())
 	}
 }
 
@@ -221,7 +221,7 @@ func TestFailedLogReadAppliesChangesOnce(t *testing.T) {
 	m, c := cachetest.NewModel(4), newModelRedis()
 	log := &hookedLog{Model: m}
 	tier, f := newTier(testTierConfig(), c, m), newFeeder(FeederConfig{}, c, log)
-	want := []cache.Request{{Key: cache.RowKey(1, cachetest.Like(1).Vertex)}}
+	want := []cache.Request{{Key: cache.CountsKey(1, cachetest.Like(1).Vertex)}}
 	got := make([]cache.Entry, 1)
 	load := func() {
 		want[0].Min = m.Last(1)
@@ -239,7 +239,8 @@ func TestFailedLogReadAppliesChangesOnce(t *testing.T) {
 	before := tier.Stats().Hits.Load()
 	load()
 	hit := tier.Stats().Hits.Load() > before
-	if !hit || !bytes.Equal(got[0].Row.Bytes, m.Entry(&want[0].Key).Row.Bytes) {
-		t.Errorf("hit = %v, fields = %v; want true, %v", hit, got[0].Row.Fields(), m.Entry(&want[0].Key).Row.Fields())
+	if !hit || !bytes.Equal(got[0].Counts.Bytes, m.Entry(&want[0].Key).Counts.Bytes) {
+		t.Errorf("hit = %v, fields = %v; want true, %v",
+			hit, got[0].Counts.Fields(), m.Entry(&want[0].Key).Counts.Fields())
 	}
 }

@@ -169,9 +169,9 @@ type queryHitCounter struct {
 func (c *queryHitCounter) count(qs []cachetest.Query, storageReads uint64) {
 	hits := len(qs) - int(storageReads)
 	for i := range qs {
-		k := cache.WindowKey(qs[i].Slot, qs[i].List)
+		k := cache.NewestEdgesKey(qs[i].Slot, qs[i].List)
 		if qs[i].Kind == cachetest.CountEdges {
-			k = cache.RowKey(qs[i].Slot, qs[i].List.Vertex)
+			k = cache.CountsKey(qs[i].Slot, qs[i].List.Vertex)
 		}
 		if c.loaded[k] {
 			hits--
@@ -228,11 +228,12 @@ func (w *feedWorkload) like(kind graph.ChangeKind, user, note uint64, time int64
 func (w *feedWorkload) keys() (keys []cache.Key) {
 	for _, u := range w.users {
 		l := benchUser(u)
-		keys = append(keys, cache.WindowKey(w.m.SlotOf(l.Vertex), l))
+		keys = append(keys, cache.NewestEdgesKey(w.m.SlotOf(l.Vertex), l))
 	}
 	for _, n := range w.notes {
 		l := benchNote(n)
-		keys = append(keys, cache.RowKey(w.m.SlotOf(l.Vertex), l.Vertex), cache.WindowKey(w.m.SlotOf(l.Vertex), l))
+		keys = append(keys, cache.CountsKey(w.m.SlotOf(l.Vertex), l.Vertex),
+			cache.NewestEdgesKey(w.m.SlotOf(l.Vertex), l))
 	}
 	return keys
 }

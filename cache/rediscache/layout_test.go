@@ -25,20 +25,20 @@ func goldenEntries() []struct {
 	l := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 1<<64 - 2}, Type: 40}
 	in := l
 	in.Dir = graph.In
-	chunk := &cache.Chunk{Bits: make([]byte, cache.ChunkBytes)}
-	chunk.Set(3 * cache.ChunkNeighbors)
-	chunk.Set(3*cache.ChunkNeighbors + 13)
+	bitmap := &cache.Bitmap{Bits: make([]byte, cache.BitmapBytes)}
+	bitmap.Set(3 * cache.BitmapNeighbors)
+	bitmap.Set(3*cache.BitmapNeighbors + 13)
 	return []struct {
 		key   cache.Key
 		entry cache.Entry
 	}{
-		{cache.RowKey(4095, l.Vertex), cache.Entry{Row: cache.NewRow(7, cache.Unknown, cache.Absent, -1)}},
-		{cache.WindowKey(4095, l), cache.Entry{Window: &cache.Window{
-			Total: 300, Floor: cache.Edge{Time: -2, Neighbor: 9}, HasProps: true,
+		{cache.CountsKey(4095, l.Vertex), cache.Entry{Counts: cache.NewCounts(7, cache.Unknown, cache.Absent, -1)}},
+		{cache.NewestEdgesKey(4095, l), cache.Entry{NewestEdges: &cache.NewestEdges{
+			Total: 300, Cutoff: cache.Edge{Time: -2, Neighbor: 9}, HasProps: true,
 			Edges: []cache.Edge{{Time: -2, Neighbor: 9}, {Time: 1_700_000_000_000_000, Neighbor: 1 << 63}},
 		}}},
-		{cache.WindowKey(0, in), cache.Entry{Window: &cache.Window{}}},
-		{cache.ChunkKey(4095, l, 3*cache.ChunkNeighbors+13), cache.Entry{Chunk: chunk}},
+		{cache.NewestEdgesKey(0, in), cache.Entry{NewestEdges: &cache.NewestEdges{}}},
+		{cache.BitmapKey(4095, l, 3*cache.BitmapNeighbors+13), cache.Entry{Bitmap: bitmap}},
 	}
 }
 
@@ -151,26 +151,26 @@ func FuzzDecodeHeader(f *testing.F) {
 	})
 }
 
-// TestWindowMemoryUsage measures Redis memory per cached edge, including the key.
-func TestWindowMemoryUsage(t *testing.T) {
+// TestNewestEdgesMemoryUsage measures Redis memory per cached edge, including the key.
+func TestNewestEdgesMemoryUsage(t *testing.T) {
 	c := clientOf(t, redistest.Start(t))
 	conn, ctx := newRedisConn(c), context.Background()
 	p := layout.SlotHeader{Nonce: 1<<47 + 1, Applied: 10}
 	must(t, c.Set(ctx, layout.HeaderKey(1<<63, 5), p.Encode(), 0).Err())
 	for _, n := range []int{0, 4, 10, 100, 500, 999, 1000} {
 		l := graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1<<60 + uint64(n)}, Type: 1}
-		w := &cache.Window{Total: uint64(n)}
+		w := &cache.NewestEdges{Total: uint64(n)}
 		for i := range n {
 			w.Edges = append(w.Edges, cache.Edge{Time: int64(i), Neighbor: uint64(i)})
 		}
-		k := cache.WindowKey(5, l)
+		k := cache.NewestEdgesKey(5, l)
 		key := layout.EntryKey(p.Nonce, &k)
 		r := conn.do(ctx, []call{
 			{
 				scriptFill, []string{layout.HeaderKey(1<<63, 5), key},
 				[]string{
 					layout.EncodeNumber(uint64(p.Nonce)),
-					layout.EncodeEntry(&cache.Entry{At: cache.Version{Position: p.Applied}, Window: w}), "3600000",
+					layout.EncodeEntry(&cache.Entry{At: cache.Version{Position: p.Applied}, NewestEdges: w}), "3600000",
 				},
 			},
 		})
@@ -193,11 +193,11 @@ func TestWindowMemoryUsage(t *testing.T) {
 			t.Fatalf("%d edges: fill returned %q; %d bytes before the push, %d after",
 				n, r[0].values[0], filled, pushed)
 		}
-		held := min(n+1, cache.WindowEdges)
+		held := min(n+1, cache.MaxNewestEdges)
 		t.Logf("%4d edges: %5d bytes after fill, %5d after push, %.2f per edge",
 			n, filled, pushed, float64(pushed)/float64(held))
 		if n == 1000 && (float64(filled)/1000 > 20 || float64(pushed)/1000 > 20) {
-			t.Errorf("full window takes %d bytes after fill and %d after push, want at most 20 per edge",
+			t.Errorf("full cached list takes %d bytes after fill and %d after push, want at most 20 per edge",
 				filled, pushed)
 		}
 	}

@@ -19,7 +19,7 @@ const (
 	uninitialized         // the slot has no header, so nothing can be stored
 	unavailable           // Redis could not be reached
 	corrupt               // the entry must be loaded from storage and written to Redis
-	throttled             // the lookup was skipped because the batch exceeds cache.MaxWindows
+	throttled             // the lookup was skipped because the batch exceeds cache.MaxLists
 	numOutcomes
 )
 
@@ -35,14 +35,14 @@ type lookup struct {
 }
 
 // fetchAll reads the requested entries from Redis. It skips the requests for edge lists beyond
-// cache.MaxWindows, because a very large reply would time out and open the circuit breaker for all
+// cache.MaxLists, because a very large reply would time out and open the circuit breaker for all
 // callers.
 func (l *lookup) fetchAll(ctx context.Context) {
 	indexes := make([]int, 0, len(l.reqs))
-	windows := 0
+	lists := 0
 	for i := range l.reqs {
-		if l.reqs[i].Key.Kind == cache.KindWindow {
-			if windows++; windows > cache.MaxWindows {
+		if l.reqs[i].Key.Kind == cache.KindNewestEdges {
+			if lists++; lists > cache.MaxLists {
 				l.outcomes[i] = throttled
 				continue
 			}
@@ -196,8 +196,8 @@ func (l *lookup) selectLoads() (indexes []int) {
 		switch key := &l.reqs[i].Key; {
 		case len(indexes) == cache.MaxLoads:
 			l.t.stats.Throttled.Add(1)
-		// Loading a row is not rate limited, because it costs little more than an uncached query.
-		case key.Kind != cache.KindRow && !l.t.rebuilds.Allow(*key):
+		// Loading a counts entry is not rate limited, because it costs little more than an uncached query.
+		case key.Kind != cache.KindCounts && !l.t.rebuilds.Allow(*key):
 			l.t.stats.Throttled.Add(1)
 		default:
 			indexes = append(indexes, i)

@@ -19,13 +19,13 @@ type replyBuffer []byte
 // typicalValueBytes is the approximate RESP size of a small entry or a slot header.
 const typicalValueBytes = 32
 
-// chunkValueBytes is the size of a cache.Chunk bitmap in a RESP reply.
-const chunkValueBytes = len("$264\r\n") + layout.NumberSize + cache.ChunkBytes + len("\r\n")
+// bitmapValueBytes is the size of a cache.Bitmap in a RESP reply.
+const bitmapValueBytes = len("$264\r\n") + layout.NumberSize + cache.BitmapBytes + len("\r\n")
 
 // estimateValueBytes estimates the RESP size of key's value. It may overestimate for slot header keys.
 func estimateValueBytes(key string) int {
-	if layout.IsChunkKey(key) {
-		return chunkValueBytes
+	if layout.IsBitmapKey(key) {
+		return bitmapValueBytes
 	}
 	return typicalValueBytes
 }

@@ -14,17 +14,17 @@ import (
 
 // Sizes of the encoded push operations.
 const (
-	windowOpSize = 42
-	rowOpSize    = 19
-	chunkOpSize  = 11
+	listOpSize   = 42
+	countsOpSize = 19
+	bitmapOpSize = 11
 )
 
 // scriptBugs makes a modelRedis violate invariants of the protocol.
 type scriptBugs struct {
 	fillAnyPosition   bool // the fill script accepts entries older than the slot header
 	pushWithoutCAS    bool // the push script does not check the current slot header
-	pushCreates       bool // the push script creates missing rows
-	floorIsTime       bool // comparisons with Window.Floor use only the timestamp
+	pushCreates       bool // the push script creates missing counts entries
+	cutoffIsTime      bool // comparisons with NewestEdges.Cutoff use only the timestamp
 	addAppends        bool // an added edge is assumed to be the newest
 	reapplyOldChanges bool // the push script reapplies changes that an entry already includes
 }
@@ -113,7 +113,7 @@ func (r *modelRedis) push(c *call) reply {
 		arg := c.args[4+i]
 		v, ok := r.keys[key]
 		if !ok && r.bugs.pushCreates && arg[0] == 'c' {
-			v, ok = layout.EncodeEntry(&cache.Entry{Row: cache.NewRow(make([]cache.Field, 12)...)}), true
+			v, ok = layout.EncodeEntry(&cache.Entry{Counts: cache.NewCounts(make([]cache.Field, 12)...)}), true
 		}
 		if !ok {
 			continue
@@ -133,8 +133,8 @@ func (r *modelRedis) push(c *call) reply {
 
 // apply applies operations to an entry. It returns false if the entry must be deleted.
 func (r *modelRedis) apply(v string, kind byte, ops string, limit, minEdges int) (string, bool) {
-	kinds := map[byte]cache.Kind{'c': cache.KindRow, 'l': cache.KindWindow, 'b': cache.KindChunk}
-	sizes := map[byte]int{'c': rowOpSize, 'l': windowOpSize, 'b': chunkOpSize}
+	kinds := map[byte]cache.Kind{'c': cache.KindCounts, 'l': cache.KindNewestEdges, 'b': cache.KindBitmap}
+	sizes := map[byte]int{'c': countsOpSize, 'l': listOpSize, 'b': bitmapOpSize}
 	e, err := layout.DecodeEntry(kinds[kind], []byte(v))
 	if err != nil {
 		return "", false
@@ -149,41 +149,41 @@ func (r *modelRedis) apply(v string, kind byte, ops string, limit, minEdges int)
 		consistent := false
 		switch kind {
 		case 'c':
-			consistent = applyRowOp(e.Row, op[8:])
+			consistent = applyCountsOp(e.Counts, op[8:])
 		case 'l':
-			consistent = r.applyWindowOp(e.Window, op[8:], limit)
+			consistent = r.applyListOp(e.NewestEdges, op[8:], limit)
 		case 'b':
 			i := binary.BigEndian.Uint16([]byte(op[8:]))
 			mask := byte(0x80) >> (i % 8)
-			consistent = e.Chunk.Bits[i/8]&mask != 0 == (op[10] == 0)
-			e.Chunk.Bits[i/8] ^= mask
+			consistent = e.Bitmap.Bits[i/8]&mask != 0 == (op[10] == 0)
+			e.Bitmap.Bits[i/8] ^= mask
 		}
 		if !consistent {
 			return "", false
 		}
 	}
-	if w := e.Window; w != nil && !w.Complete() && len(w.Edges) < minEdges {
+	if w := e.NewestEdges; w != nil && !w.Complete() && len(w.Edges) < minEdges {
 		return "", false
 	}
 	return layout.EncodeEntry(&e), true
 }
 
-func applyRowOp(row *cache.Row, op string) bool {
+func applyCountsOp(row *cache.Counts, op string) bool {
 	field := int(binary.BigEndian.Uint16([]byte(op[1:])))
 	fields := row.Fields()
 	if field >= len(fields) {
 		return true
 	}
 	f := &fields[field]
-	defer func() { *row = *cache.NewRow(fields...) }()
-	if op[0] == rowSet {
+	defer func() { *row = *cache.NewCounts(fields...) }()
+	if op[0] == fieldSet {
 		*f = cache.Field(bigEndian(op[3:]))
 		return true
 	}
 	if *f < 0 || *f > cache.MaxPosition {
 		return false
 	}
-	if op[0] == rowInc {
+	if op[0] == fieldInc {
 		*f++
 	} else {
 		*f--
@@ -191,12 +191,12 @@ func applyRowOp(row *cache.Row, op string) bool {
 	return *f >= 0
 }
 
-func (r *modelRedis) applyWindowOp(w *cache.Window, op string, limit int) bool {
+func (r *modelRedis) applyListOp(w *cache.NewestEdges, op string, limit int) bool {
 	edge, old := layout.DecodeEdge([]byte(op[2:])), layout.DecodeEdge([]byte(op[18:]))
 	complete := w.Complete()
 	covered := func(e cache.Edge) bool {
-		coveredByBug := r.bugs.floorIsTime && e.Time >= w.Floor.Time
-		return complete || e.Compare(w.Floor) >= 0 || coveredByBug
+		coveredByBug := r.bugs.cutoffIsTime && e.Time >= w.Cutoff.Time
+		return complete || e.Compare(w.Cutoff) >= 0 || coveredByBug
 	}
 	add := func(e cache.Edge) bool {
 		i, found := slices.BinarySearchFunc(w.Edges, e, cache.Edge.Compare)
@@ -207,8 +207,8 @@ func (r *modelRedis) applyWindowOp(w *cache.Window, op string, limit int) bool {
 			i = len(w.Edges)
 		}
 		w.Edges = slices.Insert(w.Edges, i, e)
-		if r.bugs.floorIsTime && !complete && e.Compare(w.Floor) < 0 {
-			w.Floor = e
+		if r.bugs.cutoffIsTime && !complete && e.Compare(w.Cutoff) < 0 {
+			w.Cutoff = e
 		}
 		return true
 	}
@@ -238,7 +238,7 @@ func (r *modelRedis) applyWindowOp(w *cache.Window, op string, limit int) bool {
 	}
 	if n := len(w.Edges) - limit; n > 0 {
 		w.Edges = w.Edges[n:]
-		w.Floor = w.Edges[0]
+		w.Cutoff = w.Edges[0]
 	}
 	return consistent && w.Total <= cache.MaxPosition && uint64(len(w.Edges)) <= w.Total
 }

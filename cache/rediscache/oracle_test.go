@@ -189,8 +189,8 @@ func TestOracleOnRedisUnderFaults(t *testing.T) {
 	}
 }
 
-// waitUntilCached waits until the running clients have produced hits, audits, and enough rows and
-// windows for verifyWhenIdle to compare.
+// waitUntilCached waits until the running clients have produced hits, audits, and enough counts entries and
+// cached lists for verifyWhenIdle to compare.
 func (o *oracle) waitUntilCached(ctx context.Context, admin redis.UniversalClient) {
 	o.t.Helper()
 	before := o.tiers[0].Stats().Hits.Load()
@@ -203,7 +203,7 @@ func (o *oracle) waitUntilCached(ctx context.Context, admin redis.UniversalClien
 		}
 		kinds := map[cache.Kind]int{}
 		err := rediscachetest.Walk(ctx, admin.(*redis.Client), func(k cache.Key, _ cache.Entry) { kinds[k.Kind]++ })
-		if err == nil && min(kinds[cache.KindRow], kinds[cache.KindWindow]) < 5 {
+		if err == nil && min(kinds[cache.KindCounts], kinds[cache.KindNewestEdges]) < 5 {
 			err = fmt.Errorf("entries by kind: %v", kinds)
 		}
 		return err
@@ -228,7 +228,7 @@ func (o *oracle) verifyWhenIdle(ctx context.Context, admin redis.UniversalClient
 	kinds := map[cache.Kind]int{}
 	must(o.t, rediscachetest.Walk(ctx, admin.(*redis.Client), func(k cache.Key, e cache.Entry) {
 		stored := o.m.Entry(&k)
-		if stored.IsZero() { // Storage returns no entry for a bitmap chunk with too few edges.
+		if stored.IsZero() { // Storage returns no entry for a bitmap bitmap with too few edges.
 			return
 		}
 		kinds[k.Kind]++
@@ -236,8 +236,8 @@ func (o *oracle) verifyWhenIdle(ctx context.Context, admin redis.UniversalClient
 			o.t.Errorf("%v at %+v: %v", k, e.At, err)
 		}
 	}))
-	if kinds[cache.KindRow] == 0 || kinds[cache.KindWindow] == 0 { // A run may cache no chunks.
-		o.t.Errorf("compared entries by kind = %v, want both rows and windows", kinds)
+	if kinds[cache.KindCounts] == 0 || kinds[cache.KindNewestEdges] == 0 { // A run may cache no bitmaps.
+		o.t.Errorf("compared entries by kind = %v, want both counts entries and cached lists", kinds)
 	}
 }
 

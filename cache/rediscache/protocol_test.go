@@ -30,25 +30,25 @@ func TestProtocolNeedsEachRule(t *testing.T) {
 	testscale.SkipRace(t, "some violations take hundreds of seeds to find")
 	// These starting seeds find the rare violations quickly. Update them if the simulator changes.
 	first := map[string]uint64{
-		"floor includes the neighbor": 4228, "shared loads are checked": 286,
+		"cutoff includes the neighbor": 4228, "shared loads are checked": 286,
 	}
 	for name, breakRule := range map[string]func(*simFaults){
-		"split inherits the position":  func(f *simFaults) { f.storage.SplitResetsPosition = true },
-		"restore starts a timeline":    func(f *simFaults) { f.storage.RestoreKeepsTimeline = true },
-		"leaders are polled":           func(f *simFaults) { f.noPolls = true },
-		"polls are linearizable":       func(f *simFaults) { f.unconfirmed = true },
-		"memory tier checks positions": func(f *simFaults) { f.naiveMemory = true },
-		"shared loads are checked":     func(f *simFaults) { f.naiveFlights = true },
-		"header is read with entries":  func(f *simFaults) { f.entriesFirst = true },
-		"only the feeder updates rows": func(f *simFaults) { f.rowWriters = true },
-		"only fills create entries":    func(f *simFaults) { f.redis.pushCreates = true },
-		"late fills are rejected":      func(f *simFaults) { f.redis.fillAnyPosition, f.slowLoads = true, true },
-		"push is a compare-and-set":    func(f *simFaults) { f.redis.pushWithoutCAS = true },
-		"cursor is stored in Redis":    func(f *simFaults) { f.slotCursor = true },
-		"changes are applied once":     func(f *simFaults) { f.redis.reapplyOldChanges = true },
-		"new header has new nonce":     func(f *simFaults) { f.oneGen = true },
-		"floor includes the neighbor":  func(f *simFaults) { f.redis.floorIsTime = true },
-		"edges are inserted in order":  func(f *simFaults) { f.redis.addAppends = true },
+		"split inherits the position":    func(f *simFaults) { f.storage.SplitResetsPosition = true },
+		"restore starts a timeline":      func(f *simFaults) { f.storage.RestoreKeepsTimeline = true },
+		"leaders are polled":             func(f *simFaults) { f.noPolls = true },
+		"polls are linearizable":         func(f *simFaults) { f.unconfirmed = true },
+		"memory tier checks positions":   func(f *simFaults) { f.naiveMemory = true },
+		"shared loads are checked":       func(f *simFaults) { f.naiveFlights = true },
+		"header is read with entries":    func(f *simFaults) { f.entriesFirst = true },
+		"only the feeder updates counts": func(f *simFaults) { f.countsWriters = true },
+		"only fills create entries":      func(f *simFaults) { f.redis.pushCreates = true },
+		"late fills are rejected":        func(f *simFaults) { f.redis.fillAnyPosition, f.slowLoads = true, true },
+		"push is a compare-and-set":      func(f *simFaults) { f.redis.pushWithoutCAS = true },
+		"cursor is stored in Redis":      func(f *simFaults) { f.slotCursor = true },
+		"changes are applied once":       func(f *simFaults) { f.redis.reapplyOldChanges = true },
+		"new header has new nonce":       func(f *simFaults) { f.oneGen = true },
+		"cutoff includes the neighbor":   func(f *simFaults) { f.redis.cutoffIsTime = true },
+		"edges are inserted in order":    func(f *simFaults) { f.redis.addAppends = true },
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := allFaults()

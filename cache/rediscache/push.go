@@ -37,22 +37,22 @@ func groupOpsByEntry(cs []graph.Change) []entryOps {
 
 	for i := range cs {
 		c := &cs[i]
-		row := cache.RowKey(c.Slot, c.List.Vertex)
+		counts := cache.CountsKey(c.Slot, c.List.Vertex)
 		switch c.Kind {
 		case graph.CounterChanged:
-			e := entry(row)
-			e.ops = appendRowOp(e.ops, c)
+			e := entry(counts)
+			e.ops = appendCountsOp(e.ops, c)
 
 		case graph.EdgeAdded, graph.EdgeDeleted:
-			e := entry(row)
-			e.ops = appendRowOp(e.ops, c)
-			e = entry(cache.ChunkKey(c.Slot, c.List, c.Edge.Neighbor))
-			e.ops = appendChunkOp(e.ops, c)
+			e := entry(counts)
+			e.ops = appendCountsOp(e.ops, c)
+			e = entry(cache.BitmapKey(c.Slot, c.List, c.Edge.Neighbor))
+			e.ops = appendBitmapOp(e.ops, c)
 			fallthrough
 
 		case graph.EdgeUpdated:
-			e := entry(cache.WindowKey(c.Slot, c.List))
-			e.ops = appendWindowOp(e.ops, c)
+			e := entry(cache.NewestEdgesKey(c.Slot, c.List))
+			e.ops = appendListOp(e.ops, c)
 		}
 	}
 
@@ -66,12 +66,12 @@ const (
 	opDelete = 2
 	opUpdate = 3
 
-	rowSet = 0
-	rowInc = 1
-	rowDec = 2
+	fieldSet = 0
+	fieldInc = 1
+	fieldDec = 2
 )
 
-func appendWindowOp(b []byte, c *graph.Change) []byte {
+func appendListOp(b []byte, c *graph.Change) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Position))
 	kind := byte(opAdd)
 	old := cache.Edge{}
@@ -86,16 +86,16 @@ func appendWindowOp(b []byte, c *graph.Change) []byte {
 	return layout.AppendEdge(layout.AppendEdge(b, cache.Edge{Time: c.Edge.Time, Neighbor: c.Edge.Neighbor}), old)
 }
 
-func appendRowOp(b []byte, c *graph.Change) []byte {
+func appendCountsOp(b []byte, c *graph.Change) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Position))
-	mode := byte(rowSet)
+	mode := byte(fieldSet)
 	field := cache.MetricField(c.Counter.Metric)
 	value := cache.FieldOf(c.Value)
 	switch {
 	case c.Kind == graph.EdgeAdded:
-		mode, field = rowInc, cache.CountField(c.List)
+		mode, field = fieldInc, cache.CountField(c.List)
 	case c.Kind == graph.EdgeDeleted:
-		mode, field = rowDec, cache.CountField(c.List)
+		mode, field = fieldDec, cache.CountField(c.List)
 	case c.Deleted:
 		value = cache.Absent
 	case c.ExpireAt != 0:
@@ -106,9 +106,9 @@ func appendRowOp(b []byte, c *graph.Change) []byte {
 	return binary.BigEndian.AppendUint64(b, uint64(value))
 }
 
-func appendChunkOp(b []byte, c *graph.Change) []byte {
+func appendBitmapOp(b []byte, c *graph.Change) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(c.Position))
-	b = binary.BigEndian.AppendUint16(b, uint16(c.Edge.Neighbor%cache.ChunkNeighbors))
+	b = binary.BigEndian.AppendUint16(b, uint16(c.Edge.Neighbor%cache.BitmapNeighbors))
 	if c.Kind == graph.EdgeAdded {
 		return append(b, 1)
 	}

@@ -139,7 +139,7 @@ func TestReshardingUnderChanges(t *testing.T) {
 	}
 }
 
-// verifySlot compares a slot's cached rows with storage.
+// verifySlot compares a slot's cached counts entries with storage.
 func (w *redisEnv) verifySlot(c redis.UniversalClient, slot graph.Slot) {
 	w.t.Helper()
 	ctx, last := context.Background(), w.m.Last(slot)
@@ -151,7 +151,7 @@ func (w *redisEnv) verifySlot(c redis.UniversalClient, slot graph.Slot) {
 		w.t.Errorf("slot %d is at position %d, want %d", slot, p.Applied, last.Position)
 	}
 	for id := uint64(slot); id < 200; id += uint64(w.m.Slots) {
-		k := cache.RowKey(slot, cachetest.Like(id).Vertex)
+		k := cache.CountsKey(slot, cachetest.Like(id).Vertex)
 		v, err := c.Get(ctx, layout.EntryKey(p.Nonce, &k)).Bytes()
 		if err != nil {
 			continue
@@ -159,8 +159,8 @@ func (w *redisEnv) verifySlot(c redis.UniversalClient, slot graph.Slot) {
 		e, err := layout.DecodeEntry(k.Kind, v)
 		must(w.t, err)
 		want := w.m.Entry(&k)
-		if !bytes.Equal(e.Row.Bytes, want.Row.Bytes) {
-			w.t.Errorf("%v: cached %v, storage %v", k, e.Row.Fields(), want.Row.Fields())
+		if !bytes.Equal(e.Counts.Bytes, want.Counts.Bytes) {
+			w.t.Errorf("%v: cached %v, storage %v", k, e.Counts.Fields(), want.Counts.Fields())
 		}
 	}
 }

@@ -33,11 +33,11 @@ type scenario struct {
 
 func newScenario(t *testing.T, f simFaults) *scenario {
 	w := &scenario{t: t, m: cachetest.NewModel(4), redis: newModelRedis()}
-	w.m.RecordHistory, w.m.WindowEdges, w.m.Bugs, w.redis.bugs = true, 3, f.storage, f.redis
+	w.m.RecordHistory, w.m.MaxNewestEdges, w.m.Bugs, w.redis.bugs = true, 3, f.storage, f.redis
 	w.leaders, w.unconfirmed = w.m, f.unconfirmed
 	w.tier = newTier(testTierConfig(), w.redis, scenarioSource{w})
 	w.source = w.tier
-	cfg := FeederConfig{MaxWindowEdges: 3, MinWindowEdges: 1}
+	cfg := FeederConfig{MaxListEdges: 3, MinListEdges: 1}
 	if f.oneGen {
 		cfg.Rand = func() uint64 { return 7 }
 	}
@@ -182,7 +182,7 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			w.checkAllReads(l)
 		}, nil},
-		"two fields of a row change": {func(w *scenario) {
+		"two fields of a counts entry change": {func(w *scenario) {
 			w.m.Apply(set(l.Vertex, 0, 9), set(l.Vertex, 1, 54))
 			w.feed()
 			w.checkAllReads(l)
@@ -191,17 +191,17 @@ func TestCounterexamples(t *testing.T) {
 			w.feed()
 			w.checkAllReads(l)
 		}, nil},
-		"evicted row changes": {func(w *scenario) {
+		"evicted counts entry changes": {func(w *scenario) {
 			w.m.Apply(set(l.Vertex, 0, 10), set(l.Vertex, 1, 54))
 			w.feed()
 			nonce := w.feeder.shards[1].slots[1].header.Nonce
-			delete(w.redis.keys, layout.EntryKey(nonce, ptr(cache.RowKey(1, l.Vertex))))
+			delete(w.redis.keys, layout.EntryKey(nonce, ptr(cache.CountsKey(1, l.Vertex))))
 			w.m.Apply(set(l.Vertex, 0, 11))
 			w.feed()
 			w.checkAllReads(l)
 		}, func(f *simFaults) { f.redis.pushCreates = true }},
-		"chunk survives unrelated changes": {func(w *scenario) {
-			far := uint64(5 * cache.ChunkNeighbors)
+		"bitmap survives unrelated changes": {func(w *scenario) {
+			far := uint64(5 * cache.BitmapNeighbors)
 			w.m.Apply(cachetest.Add(l, 1, 9), cachetest.Add(l, 2, 9), cachetest.Add(l, far, 9),
 				cachetest.Add(l, far+1, 9), cachetest.Add(l, far+2, 9))
 			w.feed()
@@ -212,16 +212,16 @@ func TestCounterexamples(t *testing.T) {
 			if w.hits(func() {
 				w.checkRead(cachetest.Query{Kind: cachetest.HasEdge, List: l, Neighbor: 1}, graph.Token{})
 			}) < 2 {
-				w.violation = errors.New("unrelated changes evicted the chunk")
+				w.violation = errors.New("unrelated changes evicted the bitmap")
 			}
 		}, nil},
-		"missing chunk is not an empty chunk": {func(w *scenario) {
+		"missing bitmap is not an empty bitmap": {func(w *scenario) {
 			w.m.Apply(cachetest.Add(l, 1, 1), cachetest.Add(l, 2, 2), cachetest.Add(l, 3, 3), cachetest.Add(l, 4, 4),
 				cachetest.Add(l, 5, 5))
 			w.feed()
 			w.checkAllReads(l)
 			for k := range maps.Clone(w.redis.keys) {
-				if _, key, ok := layout.ParseEntryKey(k); ok && key.Kind == cache.KindChunk {
+				if _, key, ok := layout.ParseEntryKey(k); ok && key.Kind == cache.KindBitmap {
 					delete(w.redis.keys, k)
 				}
 			}
@@ -249,14 +249,14 @@ func TestCounterexamples(t *testing.T) {
 			w.violation = nil
 			w.checkAllReads(l)
 		}, nil},
-		"window survives consecutive adds": {func(w *scenario) {
+		"cached list survives consecutive adds": {func(w *scenario) {
 			w.m.Apply(cachetest.Add(l, 1, 1))
 			w.feed()
 			w.checkAllReads(l)
 			w.m.Apply(cachetest.Add(l, 2, 2), cachetest.Add(l, 3, 3))
 			w.feed()
 			if w.hits(func() { w.checkAllReads(l) }) < 10 {
-				w.violation = errors.New("the window was dropped")
+				w.violation = errors.New("the cached list was dropped")
 			}
 		}, nil},
 		"failover loses pushes": {func(w *scenario) {
@@ -339,7 +339,7 @@ func TestCounterexamples(t *testing.T) {
 			q.Page.From = &a.Edges[1]
 			w.checkRead(q, tok)
 		}, nil},
-		"edges share the floor's timestamp": {func(w *scenario) {
+		"edges share the cutoff's timestamp": {func(w *scenario) {
 			for _, neighbor := range []uint64{2, 4, 6, 8} {
 				w.m.Apply(cachetest.Add(l, neighbor, 5))
 			}
@@ -348,7 +348,7 @@ func TestCounterexamples(t *testing.T) {
 			w.m.Apply(cachetest.Remove(l, 8), cachetest.Add(l, 1, 5))
 			w.feed()
 			w.checkAllReads(l)
-		}, func(f *simFaults) { f.redis.floorIsTime = true }},
+		}, func(f *simFaults) { f.redis.cutoffIsTime = true }},
 		"expiring counter": {func(w *scenario) {
 			w.m.Apply(set(l.Vertex, 0, 5))
 			w.feed()
@@ -364,7 +364,7 @@ func TestCounterexamples(t *testing.T) {
 				w.violation = errors.New("expiring counter was served from the cache")
 			}
 		}, nil},
-		"row predates a metric": {func(w *scenario) {
+		"counts entry predates a metric": {func(w *scenario) {
 			w.checkAllReads(l)
 			if _, ok := w.redis.keys[layout.HeaderKey(1, 1)]; !ok {
 				w.t.Fatal("slot header is missing")
@@ -375,7 +375,7 @@ func TestCounterexamples(t *testing.T) {
 				}, graph.Token{})
 			})
 			if storageReads < 2 {
-				w.violation = errors.New("metric was served from a row that does not contain it")
+				w.violation = errors.New("metric was served from a counts entry that does not contain it")
 			}
 		}, nil},
 	} {
@@ -435,8 +435,8 @@ func TestServerOutageIsIsolated(t *testing.T) {
 			t.Error("Sync succeeded while a server was down")
 		}
 		reqs := []cache.Request{
-			{Key: cache.WindowKey(0, cachetest.Like(0)), Min: m.Last(0)},
-			{Key: cache.WindowKey(1, cachetest.Like(1)), Min: m.Last(1)},
+			{Key: cache.NewestEdgesKey(0, cachetest.Like(0)), Min: m.Last(0)},
+			{Key: cache.NewestEdgesKey(1, cachetest.Like(1)), Min: m.Last(1)},
 		}
 		must(t, tier.Load(t.Context(), reqs, make([]cache.Entry, 2)))
 		time.Sleep(2 * time.Millisecond)
@@ -481,10 +481,10 @@ func TestInvalidateSlot(t *testing.T) {
 		w.feed()
 		w.checkAllReads(l)
 		before := w.redis.keys[layout.HeaderKey(1, 1)]
-		for k := range maps.Clone(w.redis.keys) { // Overwrite the rows with wrong values.
-			if _, key, ok := layout.ParseEntryKey(k); ok && key.Kind == cache.KindRow {
+		for k := range maps.Clone(w.redis.keys) { // Overwrite the counts entries with wrong values.
+			if _, key, ok := layout.ParseEntryKey(k); ok && key.Kind == cache.KindCounts {
 				w.redis.keys[k] = layout.EncodeEntry(&cache.Entry{
-					At: cache.Version{Position: 1}, Row: cache.NewRow(make([]cache.Field, 12)...),
+					At: cache.Version{Position: 1}, Counts: cache.NewCounts(make([]cache.Field, 12)...),
 				})
 			}
 		}
@@ -510,7 +510,7 @@ func TestHugePositionsAreNotCached(t *testing.T) {
 	for range 3 {
 		got := make([]cache.Entry, 1)
 		must(t, tier.Load(t.Context(), []cache.Request{
-			{Key: cache.WindowKey(1, l), Min: cache.Version{Timeline: 1, Position: far}},
+			{Key: cache.NewestEdgesKey(1, l), Min: cache.Version{Timeline: 1, Position: far}},
 		}, got))
 		time.Sleep(2 * time.Millisecond)
 	}
@@ -523,7 +523,7 @@ type fixedSource cache.Version
 
 func (s fixedSource) Load(_ context.Context, reqs []cache.Request, got []cache.Entry) error {
 	for i := range reqs {
-		got[i] = cache.Entry{At: cache.Version(s), Window: &cache.Window{}}
+		got[i] = cache.Entry{At: cache.Version(s), NewestEdges: &cache.NewestEdges{}}
 	}
 	return nil
 }

@@ -60,15 +60,15 @@ func (s *callGenerator) change() graph.Change {
 func (s *callGenerator) entry(kind cache.Kind) cache.Entry {
 	e := cache.Entry{At: cache.Version{Position: s.at + 2 - min(s.at, graph.Position(s.r.Uint64N(3)))}}
 	switch kind {
-	case cache.KindRow:
-		e.Row = cache.NewRow()
+	case cache.KindCounts:
+		e.Counts = cache.NewCounts()
 		for range s.r.IntN(12) {
-			e.Row = cache.NewRow(append(e.Row.Fields(), []cache.Field{
+			e.Counts = cache.NewCounts(append(e.Counts.Fields(), []cache.Field{
 				cache.Unknown, cache.Absent, -3, 1<<53 - 1, 1 << 53, 1 << 60, 1, 2, 0, 0, 0, 0,
 			}[s.r.IntN(12)])...)
 		}
-	case cache.KindWindow:
-		w := &cache.Window{HasProps: s.r.IntN(9) == 0}
+	case cache.KindNewestEdges:
+		w := &cache.NewestEdges{HasProps: s.r.IntN(9) == 0}
 		for range s.r.IntN(9) {
 			w.Edges = append(w.Edges, s.edge())
 		}
@@ -77,13 +77,13 @@ func (s *callGenerator) entry(kind cache.Kind) cache.Entry {
 		w.Total = uint64(len(w.Edges))
 		if s.r.IntN(2) == 0 && len(w.Edges) > 0 {
 			w.Total += s.r.Uint64N(4)
-			w.Floor = w.Edges[0]
+			w.Cutoff = w.Edges[0]
 		}
-		e.Window = w
+		e.NewestEdges = w
 	default:
-		e.Chunk = &cache.Chunk{Bits: make([]byte, cache.ChunkBytes)}
+		e.Bitmap = &cache.Bitmap{Bits: make([]byte, cache.BitmapBytes)}
 		for range 6 {
-			e.Chunk.Set(s.edge().Neighbor)
+			e.Bitmap.Set(s.edge().Neighbor)
 		}
 	}
 	return e
@@ -92,7 +92,8 @@ func (s *callGenerator) entry(kind cache.Kind) cache.Entry {
 func (s *callGenerator) key() cache.Key {
 	l := s.list()
 	return []cache.Key{
-		cache.RowKey(s.slot, l.Vertex), cache.WindowKey(s.slot, l), cache.ChunkKey(s.slot, l, s.edge().Neighbor),
+		cache.CountsKey(s.slot, l.Vertex), cache.NewestEdgesKey(s.slot, l),
+		cache.BitmapKey(s.slot, l, s.edge().Neighbor),
 	}[s.r.IntN(3)]
 }
 
@@ -128,7 +129,7 @@ func (s *callGenerator) next(now []byte) call {
 	}
 	sh := &shardFeeder{
 		Cursor: changelog.Cursor{Timeline: 1, First: s.slot, Last: s.slot},
-		cfg:    &newFeeder(FeederConfig{MaxWindowEdges: 6, MinWindowEdges: 3}, nil, nil).cfg,
+		cfg:    &newFeeder(FeederConfig{MaxListEdges: 6, MinListEdges: 3}, nil, nil).cfg,
 	}
 	return sh.pushCall(0, layout.SlotHeader{Nonce: p.Nonce, Applied: from}, s.at+graph.Position(s.r.Uint64N(2)), cs)
 }
@@ -234,7 +235,7 @@ func TestScriptsTolerateCorruptValues(t *testing.T) {
 			scriptFill, []string{call.keys[0], call.keys[1]},
 			[]string{
 				layout.EncodeNumber(3),
-				layout.EncodeEntry(&cache.Entry{At: cache.Version{Position: 1 << 52}, Row: &cache.Row{}}), "1000",
+				layout.EncodeEntry(&cache.Entry{At: cache.Version{Position: 1 << 52}, Counts: &cache.Counts{}}), "1000",
 			},
 		}
 		if r := conn.do(ctx, []call1{fill})[0]; r.err != nil {
@@ -269,7 +270,7 @@ func TestScriptsAreReloaded(t *testing.T) {
 func TestPushKeepsTTL(t *testing.T) {
 	c := clientOf(t, redistest.Start(t))
 	conn, ctx, l := newRedisConn(c), context.Background(), graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 1}, Type: 1}
-	p, k := layout.SlotHeader{Nonce: 3, Applied: 10}, cache.WindowKey(5, l)
+	p, k := layout.SlotHeader{Nonce: 3, Applied: 10}, cache.NewestEdgesKey(5, l)
 	sh := &shardFeeder{
 		Cursor: changelog.Cursor{Timeline: 1, First: 5, Last: 5}, cfg: &newFeeder(FeederConfig{}, nil, nil).cfg,
 	}
@@ -282,7 +283,8 @@ func TestPushKeepsTTL(t *testing.T) {
 			scriptFill, []string{layout.HeaderKey(1, 5), layout.EntryKey(3, &k)},
 			[]string{
 				layout.EncodeNumber(3),
-				layout.EncodeEntry(&cache.Entry{At: cache.Version{Position: 10}, Window: &cache.Window{}}), "60000",
+				layout.EncodeEntry(&cache.Entry{At: cache.Version{Position: 10}, NewestEdges: &cache.NewestEdges{}}),
+				"60000",
 			},
 		},
 		push,
@@ -290,11 +292,11 @@ func TestPushKeepsTTL(t *testing.T) {
 		must(t, conn.do(ctx, []call1{call})[0].err)
 	}
 	v, err := c.Get(ctx, layout.EntryKey(3, &k)).Result()
-	if err != nil || len(v) != layout.WindowHeader+layout.EdgeSize {
-		t.Errorf("got a %d-byte window, error %v; want one edge", len(v), err)
+	if err != nil || len(v) != layout.NewestEdgesHeader+layout.EdgeSize {
+		t.Errorf("got a %d-byte cached list, error %v; want one edge", len(v), err)
 	}
 	if ttl := c.PTTL(ctx, layout.EntryKey(3, &k)).Val(); ttl <= 0 || ttl > time.Minute {
-		t.Errorf("window TTL = %v, want up to 1m", ttl)
+		t.Errorf("cached list TTL = %v, want up to 1m", ttl)
 	}
 	if ttl := c.PTTL(ctx, layout.HeaderKey(1, 5)).Val(); ttl != -1 {
 		t.Errorf("header TTL = %v, want none", ttl)

@@ -12,7 +12,7 @@ import (
 
 // maxSharedKeys limits the keys that several callers may put in one pipeline. About every other key is
 // a slot header, so the reply is no larger than that of a single caller can be.
-const maxSharedKeys = 2 * cache.MaxWindows
+const maxSharedKeys = 2 * cache.MaxLists
 
 // sharedConn sends the calls of concurrent callers in one pipeline. The system calls of a round trip
 // cost the gateway and Redis more than the keys of a typical read do. Sharing saved 36% of the CPU time

@@ -25,27 +25,27 @@ import (
 // decides whether each message is delayed, duplicated, or lost before or after it takes effect.
 // Every read is checked against the history of storage.
 
-// simFaults selects the faults to inject. The fields from rowWriters on are protocol bugs, which
+// simFaults selects the faults to inject. The fields from countsWriters on are protocol bugs, which
 // must cause violations.
 type simFaults struct {
-	lose, repeat bool // lose or duplicate messages
-	evict, flush bool
-	failover     bool // a Redis failover loses up to ten writes; the old master stays reachable
-	split, trim  bool
-	oldLeader    bool // a deposed leader keeps feeding Redis
-	restore      bool
-	groupCommit  bool
-	slowLoads    bool // loaded entries take long to reach the gateway
-	rowWriters   bool // writers update rows directly
-	unconfirmed  bool // a deposed leader responds to polls
-	noPolls      bool // polls always return position 0
-	naiveFlights bool // shared loads skip the position check
-	entriesFirst bool // the slot header is read after the entries
-	naiveMemory  bool // the memory tier skips the position check
-	oneGen       bool // a recreated slot header reuses the old nonce
-	slotCursor   bool // the feeder trusts its in-memory position instead of the one in Redis
-	redis        scriptBugs
-	storage      cachetest.Bugs
+	lose, repeat  bool // lose or duplicate messages
+	evict, flush  bool
+	failover      bool // a Redis failover loses up to ten writes; the old master stays reachable
+	split, trim   bool
+	oldLeader     bool // a deposed leader keeps feeding Redis
+	restore       bool
+	groupCommit   bool
+	slowLoads     bool // loaded entries take long to reach the gateway
+	countsWriters bool // writers update counts entries directly
+	unconfirmed   bool // a deposed leader responds to polls
+	noPolls       bool // polls always return position 0
+	naiveFlights  bool // shared loads skip the position check
+	entriesFirst  bool // the slot header is read after the entries
+	naiveMemory   bool // the memory tier skips the position check
+	oneGen        bool // a recreated slot header reuses the old nonce
+	slotCursor    bool // the feeder trusts its in-memory position instead of the one in Redis
+	redis         scriptBugs
+	storage       cachetest.Bugs
 }
 
 // allFaults enables every fault that the protocol must tolerate.
@@ -335,7 +335,7 @@ func (st *simStorage) Poll(ctx context.Context, slots []graph.Slot, emit cache.P
 // newSim creates two gateways, a feeder, two Redis nodes and empty storage.
 func newSim(t *testing.T, seed uint64, f simFaults) *sim {
 	s := &sim{t: t, r: rand.New(rand.NewPCG(seed, 99)), faults: f, m: cachetest.NewModel(3)}
-	s.m.RecordHistory, s.m.WindowEdges, s.m.Bugs = true, 3, f.storage
+	s.m.RecordHistory, s.m.MaxNewestEdges, s.m.Bugs = true, 3, f.storage
 	s.m.SharedPositions = seed%2 == 1
 	for range 2 {
 		n := &simNode{master: newModelRedis()}
@@ -377,7 +377,7 @@ func (s *sim) addFeeder(log Log) {
 		gens = func() uint64 { return 7 }
 	}
 	f := newFeeder(FeederConfig{
-		Rand: gens, MaxWindowEdges: 3, MinWindowEdges: 1, IdleAdvanceInterval: 3 * time.Second,
+		Rand: gens, MaxListEdges: 3, MinListEdges: 1, IdleAdvanceInterval: 3 * time.Second,
 	}, c, log)
 	s.feeders = append(s.feeders, &simFeeder{f: f, conn: c})
 }
@@ -496,26 +496,26 @@ func (s *sim) write(ctx context.Context) {
 		return
 	}
 	cachetest.Observe(&s.tokens[s.r.IntN(len(s.tokens))], applied[0].Slot, s.m.Last(applied[0].Slot))
-	if s.faults.rowWriters {
-		s.writeRow(ctx, &applied[len(applied)-1])
+	if s.faults.countsWriters {
+		s.writeCounts(ctx, &applied[len(applied)-1])
 	}
 }
 
-// writeRow injects a bug: a writer updates its field and the row's position without going through
+// writeCounts injects a bug: a writer updates its field and the counts entry's position without going through
 // the feeder.
-func (s *sim) writeRow(ctx context.Context, c *graph.Change) {
+func (s *sim) writeCounts(ctx context.Context, c *graph.Change) {
 	if c.Kind != graph.CounterChanged {
 		return
 	}
 	g := s.gateways[0]
 	at := s.m.Last(c.Slot)
 	guess := layout.Nonce(g.tier.nonces[c.Slot].Load())
-	key := cache.RowKey(c.Slot, c.List.Vertex)
-	s.send(g.name+" row", nil, []func(){func() {
+	key := cache.CountsKey(c.Slot, c.List.Vertex)
+	s.send(g.name+" counts entry", nil, []func(){func() {
 		r := s.nodes[nodeOf(layout.HeaderKey(at.Timeline, c.Slot), len(s.nodes))].master
 		name := layout.EntryKey(guess, &key)
 		if v, ok := r.keys[name]; ok {
-			if v, ok = r.apply(v, 'c', string(appendRowOp(nil, c)), 3, 1); ok {
+			if v, ok = r.apply(v, 'c', string(appendCountsOp(nil, c)), 3, 1); ok {
 				r.keys[name] = v
 			}
 		}
@@ -705,8 +705,9 @@ func (s *sim) keys(slot graph.Slot) (out []cache.Key) {
 		if s.m.SlotOf(l.Vertex) == slot {
 			in := l
 			in.Dir = graph.In
-			out = append(out, cache.RowKey(slot, l.Vertex), cache.WindowKey(slot, l), cache.WindowKey(slot, in),
-				cache.ChunkKey(slot, l, 1))
+			out = append(out, cache.CountsKey(slot, l.Vertex), cache.NewestEdgesKey(slot, l),
+				cache.NewestEdgesKey(slot, in),
+				cache.BitmapKey(slot, l, 1))
 		}
 	}
 	return out
@@ -721,22 +722,22 @@ func (s *sim) compareEntry(k *cache.Key, v string, h uint64, last graph.Position
 		return nil // Readers would reject this entry as stale.
 	}
 	want := s.m.Entry(k)
-	if k.Kind == cache.KindChunk && want.Chunk == nil { // Storage omits chunks with too few edges.
+	if k.Kind == cache.KindBitmap && want.Bitmap == nil { // Storage omits bitmaps with too few edges.
 		return nil
 	}
-	if w := e.Window; w != nil && !w.Complete() {
-		n := len(want.Window.Edges) - len(w.Edges)
+	if w := e.NewestEdges; w != nil && !w.Complete() {
+		n := len(want.NewestEdges.Edges) - len(w.Edges)
 		if n > 0 {
-			want.Window.Edges = want.Window.Edges[n:]
+			want.NewestEdges.Edges = want.NewestEdges.Edges[n:]
 		}
-		want.Window.Floor = w.Floor
+		want.NewestEdges.Cutoff = w.Cutoff
 	}
 	e.At, want.At = cache.Version{}, cache.Version{}
-	if w := e.Window; w != nil && w.Complete() {
-		want.Window.Floor = w.Floor
+	if w := e.NewestEdges; w != nil && w.Complete() {
+		want.NewestEdges.Cutoff = w.Cutoff
 	}
-	if w := e.Window; w != nil {
-		want.Window.HasProps = w.HasProps // A cached window never clears this flag.
+	if w := e.NewestEdges; w != nil {
+		want.NewestEdges.HasProps = w.HasProps // A cached list never clears this flag.
 	}
 	if layout.EncodeEntry(&e) != layout.EncodeEntry(&want) {
 		return fmt.Errorf("cached %s, storage %s", formatEntry(&e), formatEntry(&want))
@@ -746,12 +747,12 @@ func (s *sim) compareEntry(k *cache.Key, v string, h uint64, last graph.Position
 
 func formatEntry(e *cache.Entry) string {
 	switch {
-	case e.Row != nil:
-		return fmt.Sprintf("%+v", *e.Row)
-	case e.Window != nil:
-		return fmt.Sprintf("%+v", e.Window)
+	case e.Counts != nil:
+		return fmt.Sprintf("%+v", *e.Counts)
+	case e.NewestEdges != nil:
+		return fmt.Sprintf("%+v", e.NewestEdges)
 	}
-	return fmt.Sprintf("%x", e.Chunk.Bits[:4])
+	return fmt.Sprintf("%x", e.Bitmap.Bits[:4])
 }
 
 // simulate runs one seed with simulated time.

@@ -102,7 +102,7 @@ func TestCallsPerPage(t *testing.T) {
 		{"the nonces are unknown", func() {}, 20, 3, 2, 20},
 		{"nothing changes", func() {}, 20, 1, 1, 0},
 		{"a slot changes", func() { m.Apply(cachetest.Add(cachetest.Like(1), 1, 1)); feed(f)(t) }, 20, 1, 1, 0},
-		{"a row is missing", func() {}, 21, 2, 1, 1},
+		{"a counts entry is missing", func() {}, 21, 2, 1, 1},
 		{"a nonce changes", func() { must(t, tier.InvalidateSlot(t.Context(), 1, 9)) }, 21, 3, 2, 1},
 	} {
 		step.do()
@@ -110,7 +110,7 @@ func TestCallsPerPage(t *testing.T) {
 		reqs, got := make([]cache.Request, step.rows), make([]cache.Entry, step.rows)
 		for i := range reqs {
 			v := cachetest.Like(uint64(i)).Vertex
-			reqs[i] = cache.Request{Key: cache.RowKey(m.SlotOf(v), v), Min: m.Last(m.SlotOf(v))}
+			reqs[i] = cache.Request{Key: cache.CountsKey(m.SlotOf(v), v), Min: m.Last(m.SlotOf(v))}
 		}
 		must(t, tier.Load(t.Context(), reqs, got))
 		if want := [3]int{step.trips, step.mgets, step.scripts}; c.counts != want {
@@ -118,7 +118,7 @@ func TestCallsPerPage(t *testing.T) {
 		}
 		for i := range got {
 			if stored := m.Entry(&reqs[i].Key); !got[i].At.Covers(reqs[i].Min) || got[i].Verify(&stored) != nil {
-				t.Errorf("%s: row %d is %+v, want %+v", step.desc, i, got[i], stored)
+				t.Errorf("%s: counts entry %d is %+v, want %+v", step.desc, i, got[i], stored)
 			}
 		}
 	}
@@ -150,14 +150,14 @@ func (c cappedSource) Load(ctx context.Context, reqs []cache.Request, got []cach
 func TestExcessLoadsAreNotPostponed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, c := cachetest.NewModel(4), newModelRedis()
-		m.MinChunkEdges = 0
+		m.MinBitmapEdges = 0
 		must(t, newFeeder(FeederConfig{}, c, m).Sync(t.Context()))
 		tier := newTier(testTierConfig(), c, cappedSource{m})
 		reqs := make([]cache.Request, 3*cache.MaxLoads/2)
 		for i := range reqs {
 			l := cachetest.Like(uint64(i))
 			s := m.SlotOf(l.Vertex)
-			reqs[i] = cache.Request{Key: cache.ChunkKey(s, l, 0), Min: m.Last(s)}
+			reqs[i] = cache.Request{Key: cache.BitmapKey(s, l, 0), Min: m.Last(s)}
 		}
 		for _, want := range []int{cache.MaxLoads, len(reqs)} {
 			got, n := make([]cache.Entry, len(reqs)), 0
@@ -175,61 +175,62 @@ func TestExcessLoadsAreNotPostponed(t *testing.T) {
 	})
 }
 
-// Without cache.MaxWindows, a very large reply would time out and open the circuit breaker for all
+// Without cache.MaxLists, a very large reply would time out and open the circuit breaker for all
 // callers.
-func TestWindowsPerCallAreLimited(t *testing.T) {
+func TestListsPerCallAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, r := cachetest.NewModel(4), newModelRedis()
 		must(t, newFeeder(FeederConfig{}, r, m).Sync(t.Context()))
-		c := &windowCounter{modelRedis: r}
+		c := &listCounter{modelRedis: r}
 		tier := newTier(testTierConfig(), c, m)
-		reqs := make([]cache.Request, 4*cache.MaxWindows)
+		reqs := make([]cache.Request, 4*cache.MaxLists)
 		for i := range reqs {
 			l := cachetest.Like(uint64(i / 2))
 			s := m.SlotOf(l.Vertex)
-			reqs[i] = cache.Request{Key: cache.RowKey(s, l.Vertex), Min: m.Last(s)}
+			reqs[i] = cache.Request{Key: cache.CountsKey(s, l.Vertex), Min: m.Last(s)}
 			if i%2 == 0 {
-				reqs[i].Key = cache.WindowKey(s, l)
+				reqs[i].Key = cache.NewestEdgesKey(s, l)
 			}
 		}
 		for range 2 {
-			got, windows, rows := make([]cache.Entry, len(reqs)), 0, 0
+			got, lists, rows := make([]cache.Entry, len(reqs)), 0, 0
 			must(t, tier.Load(t.Context(), reqs, got))
 			for i := range got {
-				if got[i].Window != nil {
-					windows++
-				} else if got[i].Row != nil {
+				if got[i].NewestEdges != nil {
+					lists++
+				} else if got[i].Counts != nil {
 					rows++
 				}
 			}
-			if windows != cache.MaxWindows || rows != len(reqs)/2 || c.windows > cache.MaxWindows {
-				t.Errorf("got %d windows and %d rows for %d requests; up to %d windows per pipeline",
-					windows, rows, len(reqs), c.windows)
+			if lists != cache.MaxLists || rows != len(reqs)/2 || c.lists > cache.MaxLists {
+				t.Errorf("got %d lists and %d counts for %d requests; up to %d lists per pipeline",
+					lists, rows, len(reqs), c.lists)
 			}
 		}
-		if s := tier.Stats(); s.Throttled.Load() != 2*cache.MaxWindows || s.Unavailable.Load() > 0 {
-			t.Errorf("got %d throttled and %d unavailable, want 2*MaxWindows and 0",
+		if s := tier.Stats(); s.Throttled.Load() != 2*cache.MaxLists || s.Unavailable.Load() > 0 {
+			t.Errorf("got %d throttled and %d unavailable, want 2*MaxLists and 0",
 				s.Throttled.Load(), s.Unavailable.Load())
 		}
 	})
 }
 
-// windowCounter records the largest number of windows read in one pipeline.
-type windowCounter struct {
+// listCounter records the largest number of cached lists read in one pipeline.
+type listCounter struct {
 	*modelRedis
-	windows int
+	lists int
 }
 
-func (c *windowCounter) do(ctx context.Context, calls []call) []reply {
+func (c *listCounter) do(ctx context.Context, calls []call) []reply {
 	n := 0
 	for _, call := range calls {
 		for _, key := range call.keys {
-			if _, k, ok := layout.ParseEntryKey(key); ok && k.Kind == cache.KindWindow && call.script == scriptNone {
+			_, k, ok := layout.ParseEntryKey(key)
+			if ok && k.Kind == cache.KindNewestEdges && call.script == scriptNone {
 				n++
 			}
 		}
 	}
-	c.windows = max(c.windows, n)
+	c.lists = max(c.lists, n)
 	return c.modelRedis.do(ctx, calls)
 }
 
@@ -258,7 +259,7 @@ func TestConcurrentMissesAreNotEvictions(t *testing.T) {
 		for i := range reqs {
 			l := cachetest.Like(uint64(i))
 			s := m.SlotOf(l.Vertex)
-			reqs[i] = cache.Request{Key: cache.WindowKey(s, l), Min: m.Last(s)}
+			reqs[i] = cache.Request{Key: cache.NewestEdgesKey(s, l), Min: m.Last(s)}
 		}
 		load := func() { must(t, tier.Load(t.Context(), reqs, make([]cache.Entry, len(reqs)))) }
 		c.between = load
@@ -298,7 +299,7 @@ func TestWarmCountsOnlyStoredEntries(t *testing.T) {
 	m := cachetest.NewModel(16)
 	l := cachetest.Like(1)
 	m.Apply(cachetest.Add(l, 2, 1))
-	keys := []cache.Key{{Kind: cache.KindWindow, Slot: m.SlotOf(l.Vertex), Vertex: l.Vertex, Type: l.Type, Dir: l.Dir}}
+	keys := []cache.Key{cache.NewestEdgesKey(m.SlotOf(l.Vertex), l)}
 	r := newModelRedis()
 	for _, c := range []struct {
 		name   string

@@ -84,7 +84,7 @@ func (l *Limiter) Acquire(ctx context.Context, items int) (*Permit, error) {
 	timeout := remaining(ctx, now)
 	p := &Permit{limiter: l, items: items, arrived: now, deadline: now.Add(timeout)}
 	l.mu.Lock()
-	if l.hasRoom() { // The queue is empty, because Release drains it while there is room.
+	if l.hasRoom() { // The queue is empty, because Release admits its requests while there is room.
 		l.admit(p, now)
 		l.mu.Unlock()
 		return p, nil
@@ -158,11 +158,11 @@ func (l *Limiter) admit(p *Permit, now time.Time) {
 }
 
 // expectedDelay estimates how long a request that joins c now will wait. By Little's law,
-// the queue drains at a rate of inFlight/latency. That rate is too optimistic if no requests are
+// the queue shrinks at a rate of inFlight/latency. That rate is too optimistic if no requests are
 // completing, so the estimate is never less than the age of the oldest queued request.
 func (l *Limiter) expectedDelay(c *callerQueue, now time.Time) time.Duration {
-	drain := time.Duration(float64(l.latency) * float64(l.queue.itemsAhead(c)) / float64(l.inFlight))
-	return max(drain, now.Sub(c.oldest().arrived))
+	queueTime := time.Duration(float64(l.latency) * float64(l.queue.itemsAhead(c)) / float64(l.inFlight))
+	return max(queueTime, now.Sub(c.oldest().arrived))
 }
 
 // Release ends the request and admits queued ones. It does nothing if p is nil or was released.

@@ -69,7 +69,7 @@ func (a *Archive) Load(s Shard, rows func(add func(key, value []byte) error) err
 	return nil
 }
 
-// Check verifies the data in the archive. Call DrainOutboxes first.
+// Check verifies the data in the archive. Call DeliverOutboxes first.
 func (a *Archive) Check(ctx context.Context, progress func(check.Progress)) (check.Report, error) {
 	return check.Offline(ctx, a.store, progress)
 }

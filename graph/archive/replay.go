@@ -17,7 +17,7 @@ const (
 	backfillVertices = 4096
 )
 
-// Replay rolls the backup forward to the commit time until, in Unix microseconds. Call DrainOutboxes first.
+// Replay rolls the backup forward to the commit time until, in Unix microseconds. Call DeliverOutboxes first.
 //
 // rows must call add with the archived change log rows, starting no later than the backup, up to the end of
 // a changelog.Round whose time is at least until. The archive keeps the shards of the backup and routes each
@@ -181,7 +181,7 @@ func (r *replayer) flush(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.waitUntilDrained(ctx)
+	return r.waitUntilDelivered(ctx)
 }
 
 // finish completes the backfills of new derived counters, because a restore does not continue them.

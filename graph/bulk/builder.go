@@ -166,7 +166,7 @@ func (b *Builder) Build(
 	defer w.byLabel.Reset()
 	defer w.expiries.Reset()
 
-	err := b.sorter.Drain(func(r *extsort.Record) error {
+	err := b.sorter.Consume(func(r *extsort.Record) error {
 		read++
 		return w.add(r)
 	})

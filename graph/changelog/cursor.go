@@ -50,8 +50,8 @@ func (c *Cursor) Check(b *Batch) error {
 	switch {
 	case b.Timeline != c.Timeline:
 		return ErrRestored
-	case b.Floor > c.After:
-		return &graph.TrimmedError{Shard: b.Shard, Requested: c.After, Oldest: b.Floor}
+	case b.Trimmed > c.After:
+		return &graph.TrimmedError{Shard: b.Shard, Requested: c.After, Oldest: b.Trimmed}
 	}
 	return nil
 }

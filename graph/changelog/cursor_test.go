@@ -35,7 +35,7 @@ func (c *cluster) split(at graph.Slot) {
 	parent.Last = at - 1
 	c.owners = c.owners.Merge(graph.Owners{parent, child})
 	origin := &graph.SplitOrigin{Parent: parent.Shard, Base: base}
-	c.logs = append(c.logs, &Batch{ChangeRows: graph.ChangeRows{Origin: origin, Floor: base, Through: base}})
+	c.logs = append(c.logs, &Batch{ChangeRows: graph.ChangeRows{Origin: origin, Trimmed: base, Through: base}})
 }
 
 // read returns the first few changes of a shard that follow a position.
@@ -100,9 +100,9 @@ func TestCursorDoesNotSkipChanges(t *testing.T) {
 		rows graph.ChangeRows
 		want error
 	}{
-		{graph.ChangeRows{Timeline: 2, Owners: half, Floor: 6, Through: 9}, ErrRestored},
-		{graph.ChangeRows{Timeline: 1, Owners: half, Floor: 6, Through: 9}, ErrSplit},
-		{graph.ChangeRows{Timeline: 1, Owners: whole, Floor: 6, Through: 9}, graph.ErrTrimmed},
+		{graph.ChangeRows{Timeline: 2, Owners: half, Trimmed: 6, Through: 9}, ErrRestored},
+		{graph.ChangeRows{Timeline: 1, Owners: half, Trimmed: 6, Through: 9}, ErrSplit},
+		{graph.ChangeRows{Timeline: 1, Owners: whole, Trimmed: 6, Through: 9}, graph.ErrTrimmed},
 		{graph.ChangeRows{Timeline: 1, Owners: whole, Through: 3}, nil}, // The replica lags behind.
 	} {
 		c := Cursor{Timeline: 1, Last: graph.NumSlots - 1, After: 5}

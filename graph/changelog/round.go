@@ -137,14 +137,14 @@ func (r *Round) skipGap(c *Cursor) error {
 	}
 	for {
 		shard, end, err := r.locate(c)
-		floor := r.heads[shard].Floor
+		trimmed := r.heads[shard].Trimmed
 		if err != nil {
 			return err
 		}
-		if floor <= c.After {
+		if trimmed <= c.After {
 			return nil
 		}
-		c.After = min(floor, end)
+		c.After = min(trimmed, end)
 		r.Gap = true
 	}
 }

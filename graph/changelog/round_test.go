@@ -14,19 +14,19 @@ import (
 // splitLogs is a cluster whose shard 0 moved its upper slots to shard 1 at position 4. Each position up to
 // a shard's head has one counter change, and even positions are in the upper slots.
 type splitLogs struct {
-	heads, floors [2]graph.Position
-	clocks        [2]int64
-	reads         int
+	heads, trimmed [2]graph.Position
+	clocks         [2]int64
+	reads          int
 }
 
 const splitBase = 4
 
 func (l *splitLogs) source(_ context.Context, req graph.ChangesRequest) (graph.ChangeRows, error) {
-	out := graph.ChangeRows{Timeline: 7, Floor: l.floors[req.Shard], Through: req.After, Owners: graph.Owners{
+	out := graph.ChangeRows{Timeline: 7, Trimmed: l.trimmed[req.Shard], Through: req.After, Owners: graph.Owners{
 		{Last: 2047, Version: 1}, {First: 2048, Last: 4095, Shard: 1, Version: 1},
 	}}
 	if req.Shard == 1 {
-		out.Origin, out.Floor = &graph.SplitOrigin{Base: splitBase}, max(out.Floor, splitBase)
+		out.Origin, out.Trimmed = &graph.SplitOrigin{Base: splitBase}, max(out.Trimmed, splitBase)
 	}
 	if req.After == graph.ChangesNow {
 		if req.Tick {
@@ -36,7 +36,7 @@ func (l *splitLogs) source(_ context.Context, req graph.ChangesRequest) (graph.C
 		return out, nil
 	}
 	l.reads++
-	if l.reads%2 == 0 || req.After < out.Floor { // Every other read goes to a lagging follower.
+	if l.reads%2 == 0 || req.After < out.Trimmed { // Every other read goes to a lagging follower.
 		return out, nil
 	}
 	w := codec.RowWriter{ChangeLog: true}
@@ -89,9 +89,9 @@ func TestRoundFollowsSplitsAndReportsGaps(t *testing.T) {
 	}
 	next(0, true, 119, []graph.Position{1, 3, 5, 6}, []graph.Position{2, 4, 5})
 	next(time.Millisecond, false, 219, nil, nil)
-	l.heads, l.floors = [2]graph.Position{7, 9}, [2]graph.Position{6, 8}
+	l.heads, l.trimmed = [2]graph.Position{7, 9}, [2]graph.Position{6, 8}
 	next(0, true, 319, []graph.Position{7}, []graph.Position{9})
-	l.heads[1], l.floors[1] = 2*maxBacklog, 2*maxBacklog // A backlog ends the delay.
+	l.heads[1], l.trimmed[1] = 2*maxBacklog, 2*maxBacklog // A backlog ends the delay.
 	next(time.Hour, true, 419, nil, nil)
 }
 

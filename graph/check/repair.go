@@ -96,7 +96,7 @@ func (c *Checker) Repair(ctx context.Context, report *Report) (applied int, err 
 	// not correct counters and totals yet.
 	default:
 		// Several nodes or concurrent checks can find the same fault. They all derive the same adjustment ID
-		// from the fault, so the shard ignores the duplicates that arrive within its deduplication window.
+		// from the fault, so the shard ignores the duplicates that arrive within its deduplication period.
 		for _, f := range repairs.Derived {
 			a := codec.Adjustment{Counter: graph.CounterRef{Vertex: f.Owner, Metric: f.Metric}, Delta: f.Sum - f.Value}
 			a.ID = fmt.Sprintf("fix:%v:%d:%d", f.Owner, f.Metric, a.Delta)

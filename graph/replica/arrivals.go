@@ -46,9 +46,9 @@ func deliveryRanges(cmd []byte) (ranges []deliveryRange) {
 	return ranges
 }
 
-// awaitTurn waits until the records before each range have been proposed or applied. It gives up after
+// awaitPredecessors waits until the records before each range have been proposed or applied. It gives up after
 // maxReorderWait or when ctx ends.
-func (a *arrivals) awaitTurn(ctx context.Context, views *view.Publisher, ranges []deliveryRange) {
+func (a *arrivals) awaitPredecessors(ctx context.Context, views *view.Publisher, ranges []deliveryRange) {
 	if !a.leavesGap(views, ranges) {
 		return
 	}

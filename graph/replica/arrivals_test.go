@@ -17,7 +17,7 @@ func TestDeliveryWaitsOnlyForAMissingPredecessor(t *testing.T) {
 		expectWait := func(after graph.Position, want time.Duration) {
 			t.Helper()
 			start := time.Now()
-			a.awaitTurn(t.Context(), views, []deliveryRange{{from: 1, after: after}})
+			a.awaitPredecessors(t.Context(), views, []deliveryRange{{from: 1, after: after}})
 			if got := time.Since(start); got != want {
 				t.Errorf("the delivery after position %d waited for %v, want %v", after, got, want)
 			}

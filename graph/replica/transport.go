@@ -243,7 +243,7 @@ func (t *Transport) proposeInOrder(ctx context.Context, to uint32, cmd []byte) (
 		return t.propose(to, cmd)
 	}
 	ranges := deliveryRanges(cmd)
-	r.arrivals.awaitTurn(ctx, r.Views, ranges)
+	r.arrivals.awaitPredecessors(ctx, r.Views, ranges)
 	defer r.arrivals.advance(ranges)
 	return t.propose(to, cmd)
 }

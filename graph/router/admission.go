@@ -92,7 +92,7 @@ func (t *throttledLister) yield() {
 	}
 }
 
-// startStep adds cost to the query. If the query is expensive, startStep then waits for its next turn.
+// startStep adds cost to the query. If the query is expensive, startStep then waits until it may run again.
 func (t *throttledLister) startStep(ctx context.Context, cost int, lease time.Duration) (err error) {
 	t.yield()
 	t.cost += cost

@@ -18,8 +18,8 @@ const (
 	// and not for a CPU, so a merger sends up to slowLinkRequests per round trip.
 	slowLink         = 5 * time.Millisecond
 	slowLinkRequests = 8
-	// roundTripWindow is how long a merger remembers its fastest request. It may do so for twice as long.
-	roundTripWindow = 10 * time.Second
+	// roundTripPeriod is how long a merger remembers its fastest request. It may do so for twice as long.
+	roundTripPeriod = 10 * time.Second
 )
 
 // A merger combines the concurrent reads for one node into few requests. A read is sent at once if no
@@ -36,7 +36,7 @@ type merger[I, R any] struct {
 	mu        sync.Mutex
 	next      *mergedRequest[I, R] // nil if no read is waiting
 	senders   int                  // goroutines that are in run
-	roundTrip windowedMin
+	roundTrip recentMin
 }
 
 // A mergedSender reads items from a node, and stores a result and a version for each.
@@ -152,21 +152,21 @@ func (req *mergedRequest[I, R]) complete(err error) {
 	}
 }
 
-// windowedMin tracks the minimum of the samples in the current and the previous roundTripWindow.
-type windowedMin struct {
+// recentMin tracks the minimum of the samples in the current and the previous roundTripPeriod.
+type recentMin struct {
 	current, previous time.Duration
-	end               time.Time // of the current window
+	end               time.Time // of the current period
 }
 
-func (w *windowedMin) add(now time.Time, sample time.Duration) {
+func (w *recentMin) add(now time.Time, sample time.Duration) {
 	switch {
 	case w.end.IsZero():
-		*w = windowedMin{sample, sample, now.Add(roundTripWindow)}
+		*w = recentMin{sample, sample, now.Add(roundTripPeriod)}
 	case now.After(w.end):
-		*w = windowedMin{sample, w.current, now.Add(roundTripWindow)}
+		*w = recentMin{sample, w.current, now.Add(roundTripPeriod)}
 	default:
 		w.current = min(w.current, sample)
 	}
 }
 
-func (w *windowedMin) get() time.Duration { return min(w.current, w.previous) }
+func (w *recentMin) get() time.Duration { return min(w.current, w.previous) }

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// turnDuration is how long a router sends a shard's reads to one replica before it moves on to the
+	// choiceDuration is how long a router sends a shard's reads to one replica before it moves on to the
 	// next equally good one. Reads merge only if they go to the same node.
-	turnDuration = 200 * time.Millisecond
+	choiceDuration = 200 * time.Millisecond
 	// avoidDuration is how long a node is the last choice for reads after it was slow or has failed.
 	avoidDuration = 3 * time.Second
 )
@@ -45,8 +45,8 @@ func (r *Router) avoid(n *remoteNode) {
 
 func (n *remoteNode) avoided(now time.Duration) bool { return int64(now) < n.avoidUntil.Load() }
 
-// readTurn names the replica that currently gets a shard's remote reads.
-type readTurn struct {
+// replicaChoice names the replica that currently gets a shard's remote reads.
+type replicaChoice struct {
 	node   *remoteNode
 	number int
 	end    time.Duration // time since Router.started
@@ -59,14 +59,14 @@ func (r *Router) chooseReplica(shard uint32) string {
 	}
 
 	now := time.Since(r.started)
-	turn := r.turns[shard].Load()
-	if turn != nil && now < turn.end && !turn.node.avoided(now) {
-		return turn.node.id
+	choice := r.choices[shard].Load()
+	if choice != nil && now < choice.end && !choice.node.avoided(now) {
+		return choice.node.id
 	}
 
 	number := rand.IntN(1 << 16) // Routers must not all start with the same replica.
-	if turn != nil {
-		number = turn.number + 1
+	if choice != nil {
+		number = choice.number + 1
 	}
 
 	best := r.bestReplicas(shard, r.allReplicas(shard), "")
@@ -75,7 +75,7 @@ func (r *Router) chooseReplica(shard uint32) string {
 	}
 
 	node := best[number%len(best)]
-	r.turns[shard].Store(&readTurn{node: node, number: number, end: now + turnDuration})
+	r.choices[shard].Store(&replicaChoice{node: node, number: number, end: now + choiceDuration})
 	return node.id
 }
 

@@ -63,11 +63,11 @@ type Router struct {
 	dictionary *dictionary.Dictionary
 	marks      [graph.MaxShards]marksLease
 	rankings   [graph.MaxRankings]atomic.Pointer[cachedRanking]
-	started    time.Time // base of the monotonic times in marks, turns and remotes
+	started    time.Time // base of the monotonic times in marks, choices and remotes
 
 	leadsAll, servesAll recentAnswer
 
-	turns        [graph.MaxShards]atomic.Pointer[readTurn]
+	choices      [graph.MaxShards]atomic.Pointer[replicaChoice]
 	remotes      sync.Map // maps a node ID to its *remoteNode
 	hedges       hedgeBudget
 	readCounters readCounters

@@ -127,7 +127,7 @@ func loadArchive(t testing.TB, shards []savedShard) *testArchive {
 func verifiedArchive(t testing.TB, shards []savedShard) *testArchive {
 	t.Helper()
 	a := loadArchive(t, shards)
-	graphtest.Must(t, a.DrainOutboxes(context.Background()))
+	graphtest.Must(t, a.DeliverOutboxes(context.Background()))
 	r, err := a.Check(context.Background(), nil)
 	graphtest.Must(t, err)
 	if r.Faults+r.Skipped > 0 {
@@ -297,8 +297,8 @@ func TestCheckCutRequiresSameSchemaAndTimeline(t *testing.T) {
 	}
 }
 
-// Draining the outboxes of a backup can be canceled at any point.
-func TestDrainOutboxesCanBeCanceled(t *testing.T) {
+// Delivering the outboxes of a backup can be canceled at any point.
+func TestDeliverOutboxesCanBeCanceled(t *testing.T) {
 	node := storetest.NewNode(t, true, nil)
 	var ms []graph.Mutation
 	for n := uint64(1); n <= 2000; n++ {
@@ -310,7 +310,7 @@ func TestDrainOutboxesCanBeCanceled(t *testing.T) {
 	for try := range 20 {
 		a := loadArchive(t, saved)
 		ctx, cancel := context.WithTimeout(context.Background(), time.Duration(try)*time.Millisecond/2)
-		if err := a.DrainOutboxes(ctx); err != nil && !errors.Is(err, context.DeadlineExceeded) {
+		if err := a.DeliverOutboxes(ctx); err != nil && !errors.Is(err, context.DeadlineExceeded) {
 			t.Error(err)
 		}
 		cancel()

@@ -34,6 +34,6 @@
 // # Writes
 //
 // A write is validated, admitted and divided into commands by shard. Backpressure rejects it before
-// anything is proposed. Deliveries between shards are exempt, so that a backlog can always drain.
+// anything is proposed. Deliveries between shards are exempt, so that a backlog can always shrink.
 // With WaitBoth, the write then waits until the outbox has delivered its inverse edges.
 package store

@@ -47,7 +47,7 @@ type jobWorker struct {
 
 	pass    int // counts loop iterations, to select a shard's jobs round-robin
 	waits   map[jobID]*jobWait
-	drainer drainer
+	barrier outboxBarrier
 }
 
 type jobID struct {
@@ -61,7 +61,7 @@ type jobWait struct {
 	pass  int       // the last pass in which it saw the job
 	// edgeTime covers the tombstones of the job. Once it has ended, all shards must assign later times.
 	edgeTime int64
-	// round is the drain round that a deletion or clear waits for, or 0. It is valid while the job's
+	// round is the barrier round that a deletion or clear waits for, or 0. It is valid while the job's
 	// codec.Mark.LastRequest equals lastRequest.
 	round       int
 	lastRequest graph.Position
@@ -75,14 +75,14 @@ func newJobWorker(cfg *Config, meta *graph.Metadata, replicas *replica.Set, tran
 		waits:          map[jobID]*jobWait{},
 		hasPeers:       cfg.HasPeers,
 		markDelay:      max(graph.MarksTTL, cfg.MaxStaleness) + markDelayMargin,
-		drainer:        drainer{meta: meta, execute: transport.Execute, now: time.Now},
+		barrier:        outboxBarrier{meta: meta, execute: transport.Execute, now: time.Now},
 	}
 }
 
 func (w *jobWorker) run(ctx context.Context) {
 	for ; ; w.pass++ {
-		// Drain first. The views of this pass then show the effects of all rounds that have finished.
-		w.drainer.advance(ctx)
+		// Advance the barrier first. The views of this pass then show the effects of all rounds that have finished.
+		w.barrier.advance(ctx)
 
 		start := time.Now()
 		edges := 0
@@ -269,12 +269,12 @@ func (w *jobWorker) endJobs(
 // Other nodes reject new edges to the vertex based on a follower or a cached answer, so that writes
 // need no round trip. A job that hides or deletes the vertex waits until those have expired.
 //
-// A deletion then waits for two drain rounds. The first delivers the job's records, and the edges
+// A deletion then waits for two barrier rounds. The first delivers the job's records, and the edges
 // that were added before all nodes knew of the job. The second delivers the records that those
 // caused. Afterward no outbox, and so no backup, has a record about the vertex. An edge that
 // arrives late causes another request, which starts the two rounds again.
 //
-// A clear rejects no writes, so it waits only for drain rounds. It needs a third one, which delivers
+// A clear rejects no writes, so it waits only for barrier rounds. It needs a third one, which delivers
 // the updates of derived counters.
 func (w *jobWorker) canEnd(job *codec.RunningJob, wait *jobWait) bool {
 	rounds := 2
@@ -287,9 +287,9 @@ func (w *jobWorker) canEnd(job *codec.RunningJob, wait *jobWait) bool {
 		return true // A late edge to a hidden vertex is hidden on arrival.
 	}
 	if wait.round == 0 || wait.lastRequest != job.LastRequest {
-		w.drainer.announce(wait.edgeTime)
-		wait.round = w.drainer.request(rounds)
+		w.barrier.announce(wait.edgeTime)
+		wait.round = w.barrier.request(rounds)
 		wait.lastRequest = job.LastRequest
 	}
-	return w.drainer.finished >= wait.round
+	return w.barrier.finished >= wait.round
 }

@@ -253,8 +253,8 @@ func TestLastChangesOfASplitShard(t *testing.T) {
 	graphtest.Must(t, err)
 	b, err := node.Store.ChangeBounds(1)
 	graphtest.Must(t, err)
-	if at[0] < b.Floor || b.Descriptor.First != 2048 || len(node.Store.Replicas.LeaderShards()) != 2 {
-		t.Errorf("unexpected child: position %d, log floor %d, descriptor %+v, leader shards %+v",
-			at[0], b.Floor, b.Descriptor, node.Store.Replicas.LeaderShards())
+	if at[0] < b.Trimmed || b.Descriptor.First != 2048 || len(node.Store.Replicas.LeaderShards()) != 2 {
+		t.Errorf("unexpected child: position %d, trimmed position %d, descriptor %+v, leader shards %+v",
+			at[0], b.Trimmed, b.Descriptor, node.Store.Replicas.LeaderShards())
 	}
 }

@@ -24,7 +24,7 @@ func (r *Reader) ChangeBounds(id uint32) (graph.ChangeBounds, error) {
 	return graph.ChangeBounds{
 		Timeline:   v.Timeline,
 		Descriptor: v.Descriptor,
-		Floor:      v.ChangeFloor,
+		Trimmed:    v.ChangesTrimmed,
 		Last:       v.Position,
 	}, nil
 }
@@ -61,13 +61,13 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 		Timeline: v.Timeline,
 		Owners:   v.Owners,
 		Origin:   v.Origin,
-		Floor:    v.ChangeFloor,
+		Trimmed:  v.ChangesTrimmed,
 		Through:  req.After,
 	}
-	if v.ChangeFloor > 0 {
-		out.FloorTime = math.MaxInt64 // The time is unknown until the leader has proposed retention limits.
+	if v.ChangesTrimmed > 0 {
+		out.TrimmedTime = math.MaxInt64 // The time is unknown until the leader has proposed retention limits.
 		if marks := v.Retention.Marks; len(marks) > 0 {
-			out.FloorTime = marks[0].Time
+			out.TrimmedTime = marks[0].Time
 		}
 	}
 
@@ -76,7 +76,7 @@ func (r *Reader) ChangeRows(ctx context.Context, req graph.ChangesRequest) (grap
 		out.Through = v.Position
 		out.Time = v.Now
 		return out, nil
-	case req.After < v.ChangeFloor || req.After >= v.Position:
+	case req.After < v.ChangesTrimmed || req.After >= v.Position:
 		return out, nil
 	}
 
@@ -104,7 +104,7 @@ func (r *Reader) waitForChanges(
 		if err != nil {
 			return nil, fmt.Errorf("shard %d: %w", req.Shard, err)
 		}
-		if v.Position > req.After || v.ChangeFloor > req.After || req.After == graph.ChangesNow || req.Wait == 0 {
+		if v.Position > req.After || v.ChangesTrimmed > req.After || req.After == graph.ChangesNow || req.Wait == 0 {
 			return v, nil
 		}
 

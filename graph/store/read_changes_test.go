@@ -318,16 +318,16 @@ func TestTrimmedChangeLog(t *testing.T) {
 	}
 	bounds, err := node.Store.ChangeBounds(0)
 	graphtest.Must(t, err)
-	if bounds.Floor == 0 || bounds.Last < bounds.Floor+10 {
+	if bounds.Trimmed == 0 || bounds.Last < bounds.Trimmed+10 {
 		t.Fatalf("bounds %+v", bounds)
 	}
-	if _, err := readChanges(node, 0, bounds.Floor-1, func(*graph.Change) {}); !errors.Is(err, graph.ErrTrimmed) {
+	if _, err := readChanges(node, 0, bounds.Trimmed-1, func(*graph.Change) {}); !errors.Is(err, graph.ErrTrimmed) {
 		t.Errorf("reading below the floor: got %v, want ErrTrimmed", err)
 	}
 	n := 0
-	through, err := readChanges(node, 0, bounds.Floor, func(c *graph.Change) {
+	through, err := readChanges(node, 0, bounds.Trimmed, func(c *graph.Change) {
 		n++
-		if c.Position <= bounds.Floor {
+		if c.Position <= bounds.Trimmed {
 			t.Errorf("change %d is below the floor", c.Position)
 		}
 	})
@@ -374,7 +374,7 @@ func TestIdleChangeLogIsTrimmed(t *testing.T) {
 	poll.Until(t, "the log is empty", func() bool {
 		b, err := node.Store.ChangeBounds(0)
 		graphtest.Must(t, err)
-		return b.Last > 0 && b.Floor == b.Last
+		return b.Last > 0 && b.Trimmed == b.Last
 	})
 	v, err := node.Store.Replicas.View(0)
 	graphtest.Must(t, err)

@@ -9,7 +9,7 @@ import (
 )
 
 // lookupPackedCounts executes columns that graph.CountPackedColumns has grouped. It validates each column once. It
-// then chooses a view and finds the cached counts once for each row. The rows may belong to different shards.
+// then chooses a view and finds the cached counts once for each vertex. The vertices may belong to different shards.
 func (tx *readTxn) lookupPackedCounts(
 	ctx context.Context, schema *graph.Schema, columns []graph.Lookup, results []graph.LookupResult,
 ) error {
@@ -19,22 +19,22 @@ func (tx *readTxn) lookupPackedCounts(
 
 	ids := columns[0].IDs
 	vertexType := columns[0].List.Vertex.Type
-	for row, id := range ids {
-		if row%pagecache.PrefetchRows == 0 {
-			tx.rowReader.Prefetch(vertexType, ids[row:])
+	for i, id := range ids {
+		if i%pagecache.PrefetchVertices == 0 {
+			tx.countsReader.Prefetch(vertexType, ids[i:])
 		}
 
 		x := graph.Vertex{Type: vertexType, ID: id}
-		if err := tx.readRow(ctx, x, columns, results[row:]); err != nil {
+		if err := tx.readCounts(ctx, x, columns, results[i:]); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// selectColumns validates the columns and prepares tx.rowReader for them.
+// selectColumns validates the columns and prepares tx.countsReader for them.
 func (tx *readTxn) selectColumns(schema *graph.Schema, columns []graph.Lookup) error {
-	tx.rowReader.Reset(tx.reader.replicas.PageCache())
+	tx.countsReader.Reset(tx.reader.replicas.PageCache())
 	highest := slices.Max(columns[0].IDs) // If this ID is valid, so are the others.
 
 	for i := range columns {
@@ -46,7 +46,7 @@ func (tx *readTxn) selectColumns(schema *graph.Schema, columns []graph.Lookup) e
 			if err := validateCounter(schema, &ref); err != nil {
 				return err
 			}
-			tx.rowReader.AddMetric(ref.Vertex.Type, ref.Metric)
+			tx.countsReader.AddMetric(ref.Vertex.Type, ref.Metric)
 			continue
 		}
 
@@ -55,14 +55,14 @@ func (tx *readTxn) selectColumns(schema *graph.Schema, columns []graph.Lookup) e
 			return err
 		}
 		q.List = list
-		tx.rowReader.AddCount(list)
+		tx.countsReader.AddCount(list)
 	}
 	return nil
 }
 
-// readRow reads the counts of one vertex. The result of the first column is results[0], and those of the others
+// readCounts reads the counts of one vertex. The result of the first column is results[0], and those of the others
 // follow at intervals of a column's length.
-func (tx *readTxn) readRow(
+func (tx *readTxn) readCounts(
 	ctx context.Context, x graph.Vertex, columns []graph.Lookup, results []graph.LookupResult,
 ) error {
 	slot := graph.SlotOf(x)
@@ -72,7 +72,7 @@ func (tx *readTxn) readRow(
 	}
 	held.reads += uint64(len(columns))
 
-	values, err := tx.rowReader.Read(held.View, x, slot)
+	values, err := tx.countsReader.Read(held.View, x, slot)
 	if err != nil {
 		return err
 	}

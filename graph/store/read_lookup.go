@@ -17,9 +17,9 @@ const maxVisitedLabels = 1_000_000
 // lookupScratch is the working memory of a batch of lookups. It is part of readTxn so that its buffers
 // are pooled.
 type lookupScratch struct {
-	joiner      graph.RowJoiner
-	rowReader   view.RowReader
-	labelBudget int // distinct labels that the lookups may still visit
+	joiner       graph.RowJoiner
+	countsReader view.CountsReader
+	labelBudget  int // distinct labels that the lookups may still visit
 }
 
 // reset prepares s for another read and keeps its buffers.

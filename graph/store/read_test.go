@@ -105,7 +105,7 @@ func TestReadChangesDuringSnapshotInstallIsRetryable(t *testing.T) {
 	b, err := node.Store.ChangeBounds(0)
 	graphtest.Must(t, err)
 	ctx := hookedContext{t.Context(), sync.OnceFunc(node.Store.Replicas.Get(0).Machine.BeforeReplace)}
-	batch, err := node.Store.ReadChanges(ctx, graph.ChangesRequest{After: b.Floor})
+	batch, err := node.Store.ReadChanges(ctx, graph.ChangesRequest{After: b.Trimmed})
 	if batch != nil || !graph.CanRetryRead(err) {
 		t.Errorf("got %+v and error %v, want no progress and a retryable error", batch, err)
 	}

@@ -102,7 +102,7 @@ func (u *Uploader) begin(
 	return shards, err
 }
 
-// start begins an upload on all shards and waits until none is draining. It then lets the shards
+// start begins an upload on all shards and waits until none has earlier updates to deliver. It then lets the shards
 // accept parts.
 func (u *Uploader) start(ctx context.Context, begin codec.UploadCommand) ([]graph.UploadShard, error) {
 	for {
@@ -251,7 +251,7 @@ func (u *Uploader) run(ctx context.Context) {
 func (u *Uploader) resume(ctx context.Context, r *replica.Replica, own *graph.ShardDescriptor, up *graph.Upload) error {
 	switch {
 	case !up.InProgress():
-	case up.Phase == graph.UploadDraining:
+	case up.Phase == graph.UploadWaiting:
 		// The trim command tells the state machine which outbox records have been delivered.
 		_, _ = r.Propose(r.Outbox.Trim().Encode())
 	case !own.Owns(0):

@@ -101,7 +101,7 @@ func (f *feed) update(b *changeBatch, err error) {
 
 	f.err = err
 	if err == nil {
-		f.dropTrimmed(b.Floor)
+		f.dropTrimmed(b.Trimmed)
 	}
 
 	switch {
@@ -109,8 +109,8 @@ func (f *feed) update(b *changeBatch, err error) {
 	case !f.started:
 		f.started = true
 		f.head = b.Through
-	case b.Floor > f.head: // Unread changes were trimmed; subscribers get a TrimmedError.
-		f.head = max(b.Floor, b.Through)
+	case b.Trimmed > f.head: // Unread changes were trimmed; subscribers get a TrimmedError.
+		f.head = max(b.Trimmed, b.Through)
 		f.batches = nil
 		f.size = 0
 	case b.Through > f.head:
@@ -129,8 +129,8 @@ func (f *feed) update(b *changeBatch, err error) {
 
 // dropTrimmed removes the batches that the change log no longer holds. Otherwise an old resume
 // token could read deleted data from the buffer of a quiet shard long after the log's age limit.
-func (f *feed) dropTrimmed(floor graph.Position) {
-	for len(f.batches) > 0 && f.batches[0].Through <= floor {
+func (f *feed) dropTrimmed(trimmed graph.Position) {
+	for len(f.batches) > 0 && f.batches[0].Through <= trimmed {
 		f.dropOldest()
 	}
 }
@@ -159,7 +159,7 @@ func (f *feed) next(ctx context.Context, after graph.Position) (*changeBatch, er
 			if err != nil {
 				return b, err
 			}
-			if b.Through > after || b.Floor > after {
+			if b.Through > after || b.Trimmed > after {
 				return b, nil
 			}
 			continue

@@ -31,7 +31,7 @@ func TestFeedDropsTrimmedChanges(t *testing.T) {
 	}
 	update(0, graph.ChangeRows{Through: 5})
 	update(5, graph.ChangeRows{Through: 9})
-	update(9, graph.ChangeRows{Through: 9, Floor: 5})
+	update(9, graph.ChangeRows{Through: 9, Trimmed: 5})
 	if b, behind, err := f.lookup(0); b != nil || !behind || err != nil {
 		t.Errorf("lookup of a trimmed change = %v, %t, %v; want no buffered batch", b, behind, err)
 	}

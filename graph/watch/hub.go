@@ -177,10 +177,10 @@ func (h *Hub) logCursors(ctx context.Context, q *Query) (cursors resumeToken, er
 			if head, err = h.oldestLog(ctx, head); err != nil {
 				return nil, err
 			}
-			c.After = head.Floor
-			if q.CompleteAfter != 0 && head.FloorTime > q.CompleteAfter {
+			c.After = head.Trimmed
+			if q.CompleteAfter != 0 && head.TrimmedTime > q.CompleteAfter {
 				return nil, fmt.Errorf("the change log of shard %d is complete only after %s: %w", owner.Shard,
-					time.UnixMicro(head.FloorTime).UTC().Format(time.RFC3339Nano), graph.ErrTrimmed)
+					time.UnixMicro(head.TrimmedTime).UTC().Format(time.RFC3339Nano), graph.ErrTrimmed)
 			}
 		}
 
@@ -194,12 +194,12 @@ func (h *Hub) logCursors(ctx context.Context, q *Query) (cursors resumeToken, er
 // the shard was created by a split and still has its entire change log, the search continues in the
 // parent shard's log.
 func (h *Hub) oldestLog(ctx context.Context, head *changeBatch) (*changeBatch, error) {
-	for head.Origin != nil && head.Floor == head.Origin.Base {
+	for head.Origin != nil && head.Trimmed == head.Origin.Base {
 		parent, err := h.head(ctx, head.Origin.Parent)
 		if err != nil {
 			return head, err
 		}
-		if parent.Floor >= head.Floor {
+		if parent.Trimmed >= head.Trimmed {
 			return head, nil
 		}
 		head = parent

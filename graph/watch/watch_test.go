@@ -386,14 +386,14 @@ func TestUnusableResumeTokensAreRejected(t *testing.T) {
 		w.Mutate(ms...)
 		b, err := w.Store.ChangeBounds(0)
 		graphtest.Must(t, err)
-		return b.Floor > 0
+		return b.Trimmed > 0
 	})
 	b, err := w.Store.ChangeBounds(0)
 	graphtest.Must(t, err)
 	err = w.Router().Watch(ctx, watch.Query{Token: token}, func(watch.Batch) error { return nil })
 	var trimmed *graph.TrimmedError
-	if !errors.As(err, &trimmed) || !errors.Is(err, graph.ErrTrimmed) || trimmed.Oldest != b.Floor {
-		t.Errorf("got %v, want a TrimmedError with oldest position %d", err, b.Floor)
+	if !errors.As(err, &trimmed) || !errors.Is(err, graph.ErrTrimmed) || trimmed.Oldest != b.Trimmed {
+		t.Errorf("got %v, want a TrimmedError with oldest position %d", err, b.Trimmed)
 	}
 	// Tokens of another timeline and malformed tokens are rejected too.
 	other := watch.ResumeToken{{Timeline: 1, Last: graph.NumSlots - 1}}

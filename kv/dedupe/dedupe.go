@@ -9,7 +9,7 @@
 //
 // The result of each write is a record in the store, which costs a read, two rows and two later
 // deletions. An expired record is never visible, whether or not it has been removed. The number of
-// records is bounded only by the write rate multiplied by [Window]. A fixed limit would force a shard
+// records is bounded only by the write rate multiplied by [Retention]. A fixed limit would force a shard
 // to reject writes to popular counters once it was reached.
 //
 // # Writers
@@ -20,14 +20,14 @@
 // writer that has changed. These rules ensure that no write is applied twice:
 //
 //   - A write with a lower sequence number than the writer's latest is [Expired].
-//   - A writer is removed no earlier than [Window] after its last result was saved. It needs no
+//   - A writer is removed no earlier than [Retention] after its last result was saved. It needs no
 //     registration, so its next call simply creates it again.
 //   - A write without a saved result is [Expired] if its call began more than [MaxAge] ago. A call
-//     whose result has been removed is older than Window. The age is a sum of durations on monotonic
+//     whose result has been removed is older than Retention. The age is a sum of durations on monotonic
 //     clocks, so clock skew does not matter. It omits the time that the attempt spent in the
-//     network, which must be less than Window minus MaxAge.
+//     network, which must be less than Retention minus MaxAge.
 //   - Nothing is evicted. A result that does not fit in Config.WriterBytes becomes a record instead.
-//     For the next Window, writers that may be affected also look for records.
+//     For the next Retention, writers that may be affected also look for records.
 //
 // # Rows
 //
@@ -59,10 +59,10 @@ import (
 )
 
 const (
-	// Window is how long a result is remembered, in microseconds. It affects the replicated state.
-	Window = 10 * 60 * 1_000_000
+	// Retention is how long a result is remembered, in microseconds. It affects the replicated state.
+	Retention = 10 * 60 * 1_000_000
 	// MaxAge is how long after its first attempt a writer's call may still be applied.
-	MaxAge = Window / 2 * time.Microsecond
+	MaxAge = Retention / 2 * time.Microsecond
 	// MaxID is the maximum length of a request ID in bytes.
 	MaxID = 64
 
@@ -88,7 +88,7 @@ type Config struct {
 // Clock is the time at which a command is applied, in microseconds. All fields come from the Raft log.
 type Clock struct {
 	Now     int64 // leader-assigned time since the Unix epoch ("log time")
-	Elapsed int64 // measures Window; never decreases, and never advances faster than real time
+	Elapsed int64 // measures Retention; never decreases, and never advances faster than real time
 	// RewoundFrom is the latest value from which Now has been set back, or 0.
 	RewoundFrom int64
 }
@@ -96,10 +96,10 @@ type Clock struct {
 // mayHaveForgotten reports whether the record of a request that was created at the given time can have
 // expired. After a rewind, that includes the requests of clients that shared the wrong clock.
 func (c Clock) mayHaveForgotten(created int64) bool {
-	if created < c.Now-Window {
+	if created < c.Now-Retention {
 		return true
 	}
-	return created > c.Now+Window && created <= c.RewoundFrom+Window
+	return created > c.Now+Retention && created <= c.RewoundFrom+Retention
 }
 
 // ID identifies a write across its attempts. It has either Request, or Writer and Sequence. A write with
@@ -162,7 +162,7 @@ const (
 	New     Status = iota + 1
 	Retry          // the write has a saved result
 	Reused         // the ID was already used with different arguments
-	TooOld         // the request ID is a UUIDv7 that is older than Window
+	TooOld         // the request ID is a UUIDv7 that is older than Retention
 	Expired        // the result of the writer's call is not known, and the call must no longer be applied
 )
 
@@ -223,7 +223,7 @@ func (t *Table) Find(req Request, clk Clock) (_ Status, result []byte, err error
 		}
 	}
 
-	if err := t.queue.CleanUp(req.slot, clk.Elapsed-Window, cleanUpLimit); err != nil {
+	if err := t.queue.CleanUp(req.slot, clk.Elapsed-Retention, cleanUpLimit); err != nil {
 		return 0, nil, err
 	}
 
@@ -232,7 +232,7 @@ func (t *Table) Find(req Request, clk Clock) (_ Status, result []byte, err error
 	case err != nil:
 		return 0, nil, fmt.Errorf("request %q of slot %d: %w", req.id.Request, req.slot, err)
 	case !found:
-	case rec.elapsed+Window <= clk.Elapsed: // The status must not depend on when Sweep last ran.
+	case rec.elapsed+Retention <= clk.Elapsed: // The status must not depend on when Sweep last ran.
 		t.queue.Remove(req.slot, rec.elapsed, name)
 		t.pending[string(t.key)] = nil
 	case rec.hash != req.hash:
@@ -264,7 +264,7 @@ func (t *Table) read(key []byte) (rec record, found bool, err error) {
 	return rec, true, err
 }
 
-// Save copies the result of a write whose status was New, and keeps it for the duration of Window or
+// Save copies the result of a write whose status was New, and keeps it for the duration of Retention or
 // until the writer's next call.
 func (t *Table) Save(req Request, clk Clock, result []byte) {
 	if req.id.Request == "" && t.writers.save(&req, clk, result, t.cfg.WriterBytes) {
@@ -277,13 +277,13 @@ func (t *Table) Save(req Request, clk Clock, result []byte) {
 // Sweep removes all expired writers and up to limit expired records, and returns the number of those
 // records. The leader proposes a sweep when NextExpiry is reached.
 func (t *Table) Sweep(clk Clock, limit int) (int, error) {
-	t.writers.sweep(clk.Elapsed - Window)
-	return t.queue.Sweep(clk.Elapsed-Window, limit)
+	t.writers.sweep(clk.Elapsed - Retention)
+	return t.queue.Sweep(clk.Elapsed-Retention, limit)
 }
 
 // NextExpiry returns a value of Clock.Elapsed before which no sweep is needed, or expiry.Never.
 func (t *Table) NextExpiry() int64 {
-	return min(t.queue.Next(), min(t.writers.oldest, expiry.Never-Window-sweepDelay)+sweepDelay) + Window
+	return min(t.queue.Next(), min(t.writers.oldest, expiry.Never-Retention-sweepDelay)+sweepDelay) + Retention
 }
 
 // PendingRows returns the number of rows that the next batch will write.

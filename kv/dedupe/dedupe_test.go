@@ -174,7 +174,7 @@ func TestLongIDIsAnError(t *testing.T) {
 	}
 }
 
-// A popular counter receives 500 request IDs per second for the whole window.
+// A popular counter receives 500 request IDs per second for the whole retention period.
 func TestBusySlotKeepsEveryRequestID(t *testing.T) {
 	const n = 300_000
 	h := newHarness(t)
@@ -250,7 +250,7 @@ func TestTableMatchesModelAcrossCommitsAndRestarts(t *testing.T) {
 			switch first, ok := model[key]; {
 			case rng.IntN(12) == 0:
 				o.sweep = 1 + rng.IntN(5)
-			case !ok || clk.Elapsed-first.clk.Elapsed >= Window:
+			case !ok || clk.Elapsed-first.clk.Elapsed >= Retention:
 				applied++
 				o.want = fmt.Sprint(applied)
 				model[key], seen[fmt.Sprint("expired ", ok)] = o, true

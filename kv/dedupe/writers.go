@@ -147,7 +147,7 @@ func (s *writerSet) save(req *Request, clk Clock, result []byte, limit int) bool
 	if w == nil {
 		// The last quarter is reserved, so that a flood of new writers does not slow down the others.
 		if s.bytes >= limit/4*3 {
-			s.overflow.recordsUntil = clk.Elapsed + Window
+			s.overflow.recordsUntil = clk.Elapsed + Retention
 			s.markDirty(WriterID{}, &s.overflow)
 			return false
 		}
@@ -172,7 +172,7 @@ func (s *writerSet) save(req *Request, clk Clock, result []byte, limit int) bool
 	if fits {
 		w.add(req.id.Ordinal, uint32(req.hash), result)
 	} else {
-		w.recordsUntil = clk.Elapsed + Window
+		w.recordsUntil = clk.Elapsed + Retention
 	}
 	s.bytes += w.size()
 	return fits

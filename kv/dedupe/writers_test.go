@@ -60,9 +60,9 @@ func TestWriterLifecycle(t *testing.T) {
 	h.want(call(1, 1, 0), at(0), "expired")
 	h.want(call(1, 2, 0), at(0), "expired")
 	h.want(NewRequest(1, call(1, 3, 5).id, []byte("other")), at(0), "reused")
-	h.sweepAll(at(Window - 1))
-	h.want(late(call(1, 3, 2)), at(Window-1), "3 again")
-	h.want(late(call(1, 3, 4)), at(Window-1), "expired")
+	h.sweepAll(at(Retention - 1))
+	h.want(late(call(1, 3, 2)), at(Retention-1), "3 again")
+	h.want(late(call(1, 3, 4)), at(Retention-1), "expired")
 
 	h.sweepAll(at(h.NextExpiry()))
 	h.commit()
@@ -204,7 +204,7 @@ func (m *writerModel) step() {
 		}
 	case n < 88:
 	case n < 91:
-		passed := m.rng.Int64N(Window) >> m.rng.IntN(5)
+		passed := m.rng.Int64N(Retention) >> m.rng.IntN(5)
 		m.now, m.paused = m.now+passed, m.paused+passed*int64(m.rng.IntN(5)/4)
 	case n < 95:
 		clk := m.clock()
@@ -223,7 +223,7 @@ func (m *writerModel) step() {
 
 func (m *writerModel) send(c *modelCall) {
 	for i := range c.slots {
-		a := modelAttempt{modelCall: c, ordinal: i, age: m.now - c.start, deadline: c.start + Window}
+		a := modelAttempt{modelCall: c, ordinal: i, age: m.now - c.start, deadline: c.start + Retention}
 		if a.age > MaxAge.Microseconds() {
 			a.deadline = expiry.Never
 		}
@@ -291,7 +291,7 @@ func (m *writerModel) deliver(a modelAttempt) {
 		name = "superseded"
 	case status == Expired && id.Late && !applied:
 		name = "late"
-	case status == Expired && id.Late && m.now >= a.start+Window:
+	case status == Expired && id.Late && m.now >= a.start+Retention:
 		name = "forgotten"
 	}
 	m.seen[name]++

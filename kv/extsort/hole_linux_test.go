@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestDrainFreesDiskSpaceAsItReads(t *testing.T) {
+func TestConsumeFreesDiskSpaceAsItReads(t *testing.T) {
 	const n = 6000
 	s := New(t.TempDir(), 4<<20)
 	for i := range uint64(n) {
@@ -15,7 +15,7 @@ func TestDrainFreesDiskSpaceAsItReads(t *testing.T) {
 	}
 	var read uint64
 	var stat syscall.Stat_t
-	err := s.Drain(func(r *Record) error {
+	err := s.Consume(func(r *Record) error {
 		if r.Key[0] != read {
 			t.Fatalf("record %d has the key %v", read, r.Key)
 		}

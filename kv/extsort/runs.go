@@ -20,7 +20,7 @@ const (
 
 	maxRecordBytes = 1 + 4*8 + 2 + MaxData
 	maxIOBytes     = 128 << 10
-	holeBytes      = 512 << 10 // least amount of disk space that Drain frees at once
+	holeBytes      = 512 << 10 // least amount of disk space that Consume frees at once
 )
 
 var errCorrupt = errors.New("the temporary sort file is corrupt")
@@ -101,7 +101,7 @@ type runReader struct {
 	f        *os.File
 	run      run
 	offset   int64
-	drain    bool
+	consume  bool
 	freed    int64 // offset up to which the disk space has been freed
 	checksum uint32
 	buf      []byte
@@ -118,7 +118,7 @@ func (r *runReader) fill() error {
 	}
 
 	r.offset += int64(n)
-	if r.drain && r.offset-r.freed >= holeBytes {
+	if r.consume && r.offset-r.freed >= holeBytes {
 		end := r.offset &^ (4096 - 1) // Only whole blocks can be freed.
 		punchHole(r.f, r.freed, end-r.freed)
 		r.freed = end
@@ -169,7 +169,7 @@ func (r *runReader) next() error {
 }
 
 // merge calls fn with the records of all runs in order. The runs share bufferBytes for reading.
-func (rf *runFile) merge(bufferBytes int, drain bool, fn func(*Record) error) error {
+func (rf *runFile) merge(bufferBytes int, consume bool, fn func(*Record) error) error {
 	n := len(rf.runs)
 	readers := make([]runReader, n)
 	tree := newLoserTree(n)
@@ -178,7 +178,7 @@ func (rf *runFile) merge(bufferBytes int, drain bool, fn func(*Record) error) er
 	var offset int64
 	for i, run := range rf.runs {
 		r := &readers[i]
-		*r = runReader{f: rf.f, run: run, offset: offset, drain: drain, freed: offset, buf: make([]byte, size)}
+		*r = runReader{f: rf.f, run: run, offset: offset, consume: consume, freed: offset, buf: make([]byte, size)}
 		if err := r.next(); err != nil {
 			return err
 		}

@@ -134,14 +134,14 @@ func (s *Sorter) sort(b *buffer) {
 // were added. fn must not modify or retain the record. Each may be called more than once.
 func (s *Sorter) Each(fn func(*Record) error) error { return s.each(fn, false) }
 
-// Drain is like Each followed by Reset. On Linux, it frees the disk space of the records as it reads
+// Consume is like Each followed by Reset. On Linux, it frees the disk space of the records as it reads
 // them, so that what fn writes can take their place.
-func (s *Sorter) Drain(fn func(*Record) error) error {
+func (s *Sorter) Consume(fn func(*Record) error) error {
 	defer s.Reset()
 	return s.each(fn, true)
 }
 
-func (s *Sorter) each(fn func(*Record) error, drain bool) error {
+func (s *Sorter) each(fn func(*Record) error, consume bool) error {
 	if s.spilled == nil && len(s.file.runs) == 0 {
 		s.sort(&s.filling)
 		return s.filling.each(fn)
@@ -152,7 +152,7 @@ func (s *Sorter) each(fn func(*Record) error, drain bool) error {
 	s.filling = buffer{}
 	s.spilling = buffer{}
 	s.scratch = nil
-	return s.file.merge(s.runBytes, drain, fn)
+	return s.file.merge(s.runBytes, consume, fn)
 }
 
 // Reset discards all records and frees their disk space. It must be called when the Sorter is no

@@ -10,8 +10,8 @@ package pace
 import "time"
 
 const (
-	// MaxWindow is the largest result of Gauge.Window.
-	MaxWindow = 8
+	// MaxInFlight is the largest result of Gauge.InFlightLimit.
+	MaxInFlight = 8
 	// excessFactor is the ratio of the interval to the excess latency. A larger one leaves the CPU idle
 	// while all callers wait.
 	excessFactor = 3
@@ -56,13 +56,13 @@ func (g *Gauge) Observe(start, end time.Time) {
 // Interval returns the time to leave between the starts of two batches.
 func (g *Gauge) Interval() time.Duration {
 	backoff := min(excessFactor*g.excess, maxBackoff)
-	return max(backoff, g.base/MaxWindow)
+	return max(backoff, g.base/MaxInFlight)
 }
 
 // Saturated reports whether the excess is so high that batches should not overlap at all.
 func (g *Gauge) Saturated() bool { return g.Interval() > g.base }
 
-// Window returns how many batches should be in flight at most. It is at least 1.
-func (g *Gauge) Window() int {
+// InFlightLimit returns how many batches should be in flight at most. It is at least 1.
+func (g *Gauge) InFlightLimit() int {
 	return max(1, int(g.base/max(g.Interval(), minOverlap)))
 }

@@ -14,12 +14,12 @@ const closedBit = 1 << 62
 // work: if the holder of an iterator called Get while Close was waiting, the second read lock would
 // deadlock.
 type gate struct {
-	n       atomic.Int64 // active calls and iterators, plus closedBit once closed
-	cause   atomic.Pointer[error]
-	drained chan struct{} // has a buffered token once the gate is closed and has no users
+	n     atomic.Int64 // active calls and iterators, plus closedBit once closed
+	cause atomic.Pointer[error]
+	idle  chan struct{} // has a buffered token once the gate is closed and has no users
 }
 
-func newGate() *gate { return &gate{drained: make(chan struct{}, 1)} }
+func newGate() *gate { return &gate{idle: make(chan struct{}, 1)} }
 
 // enter registers an active call or iterator. After a successful enter, the caller must call leave.
 // enter returns an error if the gate is closed.
@@ -39,7 +39,7 @@ func (g *gate) leave() {
 
 func (g *gate) signal() {
 	select {
-	case g.drained <- struct{}{}:
+	case g.idle <- struct{}{}:
 	default:
 	}
 }
@@ -68,7 +68,7 @@ func (g *gate) wait(timeout time.Duration) error {
 	t := time.NewTimer(timeout)
 	defer t.Stop()
 	select {
-	case <-g.drained:
+	case <-g.idle:
 		g.signal() // Put the token back, so that a later wait also returns.
 		return nil
 	case <-t.C:

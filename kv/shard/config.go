@@ -118,7 +118,7 @@ func (c *NodeConfig) setDefaults() {
 	l := &c.Limits
 	setDefault(&l.EntryCommands, MaxEntryCommands)
 	setDefault(&l.EntryBytes, 1<<20)
-	setDefault(&l.MaxInflight, pace.MaxWindow+1)
+	setDefault(&l.MaxInflight, pace.MaxInFlight+1)
 	setDefault(&l.QueueCommands, 32<<10)
 	setDefault(&l.QueueBytes, 64<<20)
 	setDefault(&l.LogBytes, 256<<20)

@@ -41,21 +41,21 @@ func (s *Shard) start(row replicaRow) error {
 func (s *Shard) startRaft(row replicaRow) error {
 	n := s.node
 	cfg := override.Config{
-		Shard:    s.id,
-		Replica:  s.replica,
-		Timeout:  n.cfg.raftTimeout(),
-		Logger:   s.logger,
-		State:    s.fsm,
-		Log:      s.log,
-		Stable:   n.stable,
-		Timers:   s.fsm.timers,
-		Host:     n.host,
-		Throttle: n.throttle,
-		Notify:   s.proposer.notify,
-		OpenTerm: s.proposer.openTerm.Load,
-		OnStored: s.queue.onStored,
-		Window:   s.queue.window,
-		Interval: s.queue.interval,
+		Shard:       s.id,
+		Replica:     s.replica,
+		Timeout:     n.cfg.raftTimeout(),
+		Logger:      s.logger,
+		State:       s.fsm,
+		Log:         s.log,
+		Stable:      n.stable,
+		Timers:      s.fsm.timers,
+		Host:        n.host,
+		Throttle:    n.throttle,
+		Notify:      s.proposer.notify,
+		OpenTerm:    s.proposer.openTerm.Load,
+		OnStored:    s.queue.onStored,
+		MaxInFlight: s.queue.window,
+		Interval:    s.queue.interval,
 	}
 
 	members, _ := raftlog.DecodeConfiguration(s.fsm.Written().Configuration) // DecodeApplied has validated it.

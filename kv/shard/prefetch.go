@@ -9,15 +9,15 @@ import (
 	"github.com/lianadb/liana/kv/pace"
 )
 
-// prefetchWindow is how many entries beyond the applied one may be prefetched. It bounds the
+// maxPrefetchAhead is how many entries beyond the applied one may be prefetched. It bounds the
 // concurrent reads, and keeps a replica that is far behind from evicting data before it is used. A follower
-// learns of a commit one round trip after the append, so the window must exceed the entries in flight.
-const prefetchWindow = 2 * pace.MaxWindow
+// learns of a commit one round trip after the append, so the limit must exceed the entries in flight.
+const maxPrefetchAhead = 2 * pace.MaxInFlight
 
-// prefetches holds the prefetches that were started, by log index modulo prefetchWindow.
+// prefetches holds the prefetches that were started, by log index modulo maxPrefetchAhead.
 type prefetches struct {
 	mu      sync.Mutex
-	started [prefetchWindow]struct {
+	started [maxPrefetchAhead]struct {
 		index uint64
 		wait  func() // nil if the machine had nothing to do
 	}
@@ -35,11 +35,11 @@ func (s *fsm) Prefetch(logs []*raft.Log) {
 
 	applied := s.appliedIndex.Load()
 	for _, log := range logs {
-		if log.Index > applied+prefetchWindow {
+		if log.Index > applied+maxPrefetchAhead {
 			return
 		}
 
-		p := &s.prefetches.started[log.Index%prefetchWindow]
+		p := &s.prefetches.started[log.Index%maxPrefetchAhead]
 		if log.Type != raft.LogCommand || log.Index <= applied || p.index == log.Index {
 			continue
 		}
@@ -56,7 +56,7 @@ func (s *fsm) awaitPrefetch(logs []*raft.Log) {
 	s.Prefetch(logs)
 	s.prefetches.mu.Lock()
 	var wait func()
-	if p := &s.prefetches.started[logs[0].Index%prefetchWindow]; p.index == logs[0].Index {
+	if p := &s.prefetches.started[logs[0].Index%maxPrefetchAhead]; p.index == logs[0].Index {
 		wait, p.wait = p.wait, nil // The function holds the prefetched data.
 	}
 	s.prefetches.mu.Unlock()

@@ -39,7 +39,7 @@ func logIdentityKey() []byte { return []byte{logIdentity} }
 type Applied struct {
 	Index, Term uint64
 	Now         int64 // log time, in µs since the Unix epoch
-	Elapsed     int64 // clock that measures the request deduplication window, in µs
+	Elapsed     int64 // clock that measures the request deduplication period, in µs
 }
 
 // ReadApplied returns the index of the last entry applied to the shard's state in r. It returns

@@ -109,7 +109,7 @@ func (s *schedule) meetsDemand(commands, bytes int) bool {
 func (s *schedule) interval() time.Duration { return s.gauge.Interval() }
 
 // inflightLimit returns how many entries that are not full may be in flight.
-func (s *schedule) inflightLimit() int { return s.gauge.Window() }
+func (s *schedule) inflightLimit() int { return s.gauge.InFlightLimit() }
 
 // start records the start of an entry. It returns the entry's ID, and the number of entries in flight
 // including the new one.

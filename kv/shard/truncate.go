@@ -187,16 +187,16 @@ func (s *Shard) truncate(limits logLimits) error {
 		return err
 	}
 
-	floor := s.raft().LogFloor(retention.Reach{
+	needed := s.raft().OldestNeeded(retention.Reach{
 		Replay:   s.log.TailStart(math.MaxUint64, math.MaxUint64, limits.replayBytes),
 		Snapshot: s.log.TailStart(math.MaxUint64, math.MaxUint64, limits.copyBytes),
 	})
 
 	// Keep the last durable entry too. Raft needs its term to send the next one.
-	first := min(durable.Index, s.log.TailStart(floor, limits.tailEntries, limits.tailBytes))
+	first := min(durable.Index, s.log.TailStart(needed, limits.tailEntries, limits.tailBytes))
 	deleted, err := s.log.TruncateBefore(first)
 	if deleted > 0 {
-		s.logger.Debug("log truncated", "durable", durable.Index, "floor", floor, "entries", deleted)
+		s.logger.Debug("log truncated", "durable", durable.Index, "floor", needed, "entries", deleted)
 	}
 	return err
 }

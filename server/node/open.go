@@ -235,13 +235,17 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 		WriteBufferBytes:  int(n.memory.WriteBuffer),
 		Lists:             n.cfg.Host.Lists,
 		JobEdgesPerSecond: cfg.JobEdgesPerSecond,
-		Retention:         graph.Retention{Entries: cfg.ChangeLogEntries, Bytes: cfg.ChangeLogBytes, Age: cfg.ChangeLogAge},
-		LogReaders:        n.logReaders,
-		Admit:             n.admitWrite,
-		Logger:            n.log,
-		Now:               n.clock.Now,
-		CheckClock:        n.clock.Check,
-		HasPeers:          func() bool { return len(n.discovery.maps.Map().Nodes) != 1 },
+		Retention: graph.Retention{
+			Entries: cfg.ChangeLogEntries,
+			Bytes:   cfg.ChangeLogBytes,
+			Age:     cfg.ChangeLogAge,
+		},
+		LogReaders: n.logReaders,
+		Admit:      n.admitWrite,
+		Logger:     n.log,
+		Now:        n.clock.Now,
+		CheckClock: n.clock.Check,
+		HasPeers:   func() bool { return len(n.discovery.maps.Map().Nodes) != 1 },
 	})
 	if err != nil {
 		return err

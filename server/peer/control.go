@@ -28,8 +28,8 @@ func serveControl(ctx context.Context, local Local, req *peerv1.Request) (*peerv
 		out := &peerv1.ChangeRowsResponse{
 			Timeline:  uint64(rows.Timeline),
 			Owners:    mapSlice(rows.Owners, descriptorToProto),
-			Floor:     uint64(rows.Floor),
-			FloorTime: rows.FloorTime,
+			Floor:     uint64(rows.Trimmed),
+			FloorTime: rows.TrimmedTime,
 			Through:   uint64(rows.Through),
 			Rows:      rows.Rows,
 			Time:      rows.Time,
@@ -121,13 +121,13 @@ func (c *Client) ChangeRows(ctx context.Context, q graph.ChangesRequest) (graph.
 
 	rows := res.GetChangeRows()
 	out := graph.ChangeRows{
-		Timeline:  graph.Timeline(rows.GetTimeline()),
-		Owners:    mapSlice(rows.GetOwners(), descriptorFromProto),
-		Floor:     graph.Position(rows.GetFloor()),
-		Through:   graph.Position(rows.GetThrough()),
-		Rows:      rows.GetRows(),
-		FloorTime: rows.GetFloorTime(),
-		Time:      rows.GetTime(),
+		Timeline:    graph.Timeline(rows.GetTimeline()),
+		Owners:      mapSlice(rows.GetOwners(), descriptorFromProto),
+		Trimmed:     graph.Position(rows.GetFloor()),
+		Through:     graph.Position(rows.GetThrough()),
+		Rows:        rows.GetRows(),
+		TrimmedTime: rows.GetFloorTime(),
+		Time:        rows.GetTime(),
 	}
 	if b := rows.GetOrigin(); b != nil {
 		out.Origin = &graph.SplitOrigin{Parent: b.GetParent(), Base: graph.Position(b.GetBase())}

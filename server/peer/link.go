@@ -31,8 +31,8 @@ const (
 	maxRelays = 3
 	// pingsToRestore is how many tests in a row a direct path must pass before it is used again.
 	pingsToRestore = 3
-	// drainTime is how long the calls and Raft connections on a replaced route may continue.
-	drainTime = time.Minute
+	// retireTime is how long the calls and Raft connections on a replaced route may continue.
+	retireTime = time.Minute
 )
 
 // Path says how connections reach a node. The zero value is the direct path.
@@ -111,7 +111,7 @@ func (l *link) use(path Path) (err error) {
 
 	l.tasks.Go(func() {
 		<-r.ctx.Done()
-		l.drain(r)
+		l.retire(r)
 	})
 
 	if l.pool.cfg.Self != nil {
@@ -127,10 +127,10 @@ func (l *link) use(path Path) (err error) {
 	return nil
 }
 
-// drain closes the connections of a route that has been replaced. It keeps the Raft connections only while
+// retire closes the connections of a route that has been replaced. It keeps the Raft connections only while
 // the node responds on their path, because Raft would otherwise wait for its own timeouts on each of them.
-func (l *link) drain(r *route) {
-	ctx, cancel := context.WithTimeout(l.ctx, drainTime)
+func (l *link) retire(r *route) {
+	ctx, cancel := context.WithTimeout(l.ctx, retireTime)
 	defer cancel()
 
 	// Through a relay, a fault on one of its links would also cut off nodes that no longer need it.
@@ -169,7 +169,7 @@ func (l *link) dial(ctx context.Context, r *route) (net.Conn, error) {
 	return conn, nil
 }
 
-// dialRaft opens a connection that is closed when its route is drained.
+// dialRaft opens a connection that is closed when its route is retired.
 func (l *link) dialRaft(ctx context.Context) (net.Conn, error) {
 	for {
 		r := l.route.Load()

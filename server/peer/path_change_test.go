@@ -178,7 +178,7 @@ func TestPathChangeKeepsRaftConnectionsWhileTheyWork(t *testing.T) {
 		p.check("after the reverse path has failed", Path{}, 2)
 
 		p.silentFromB.Store(false)
-		time.Sleep(drainTime)
+		time.Sleep(retireTime)
 		p.check("after the old routes were drained", Path{}, 1)
 	})
 }

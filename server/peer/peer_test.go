@@ -111,8 +111,8 @@ func (e *fakeNode) FindNeighbors(
 func (e *fakeNode) ChangeRows(ctx context.Context, want graph.ChangesRequest) (graph.ChangeRows, error) {
 	return graph.ChangeRows{
 		Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Version: 1}},
-		Origin: &graph.SplitOrigin{Parent: 1, Base: 8},
-		Floor:  5, Through: 9, Rows: [][]byte{{1, 2}}, Time: 11, FloorTime: 12,
+		Origin:  &graph.SplitOrigin{Parent: 1, Base: 8},
+		Trimmed: 5, Through: 9, Rows: [][]byte{{1, 2}}, Time: 11, TrimmedTime: 12,
 	}, e.record(ctx, []any{want})
 }
 
@@ -390,8 +390,8 @@ func TestCallsRoundTrip(t *testing.T) {
 			graph.ChangesRequest{Shard: 7, After: graph.ChangesNow, Wait: time.Second, Tick: true},
 		}, []any{graph.ChangeRows{
 			Timeline: 3, Owners: []graph.ShardDescriptor{{First: 0, Last: 4095, Shard: 2, Version: 1}},
-			Origin: &graph.SplitOrigin{Parent: 1, Base: 8},
-			Floor:  5, Through: 9, Rows: [][]byte{{1, 2}}, Time: 11, FloorTime: 12,
+			Origin:  &graph.SplitOrigin{Parent: 1, Base: 8},
+			Trimmed: 5, Through: 9, Rows: [][]byte{{1, 2}}, Time: 11, TrimmedTime: 12,
 		}}},
 		{"LookupIDs", func() ([]any, error) {
 			out := make([]uint64, 1)

@@ -93,7 +93,7 @@ func isLost(own *Checkpoint, timeline graph.Timeline, seen Generation) bool {
 // hasWholeHistory reports whether the change log alone can rebuild exactly the shard's current slots.
 func hasWholeHistory(shard uint32, head *changelog.Batch) bool {
 	own := head.Owners.OfShard(shard)
-	return head.Floor == 0 && own != nil && own.Version == 0
+	return head.Trimmed == 0 && own != nil && own.Version == 0
 }
 
 // checkContinues returns an error unless the change log continues where c ends.

@@ -33,7 +33,7 @@ func TestPlan(t *testing.T) {
 	}
 	owners := graph.InitialOwners(2)
 	complete := graph.ChangeRows{Timeline: current, Owners: owners, Through: 100}
-	partial := graph.ChangeRows{Timeline: current, Owners: owners, Floor: 50, Through: 100}
+	partial := graph.ChangeRows{Timeline: current, Owners: owners, Trimmed: 50, Through: 100}
 	splitParent := graph.ChangeRows{Timeline: current, Owners: graph.Owners{{Shard: 1, Version: 1}}, Through: 100}
 	child, trimmedChild := partial, partial
 	child.Origin, trimmedChild.Origin = &graph.SplitOrigin{Base: 50}, &graph.SplitOrigin{Base: 40}

@@ -82,8 +82,8 @@ func expectedEntries(t *testing.T, g *store.Store, id uint32) (out []string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if rows.Floor > after {
-			after = rows.Floor
+		if rows.Trimmed > after {
+			after = rows.Trimmed
 			continue
 		}
 		if rows.Through <= after {
@@ -272,7 +272,7 @@ func TestGapIsReported(t *testing.T) {
 		write(t, g, rng, 20)
 		b, err := g.ChangeBounds(0)
 		other, otherErr := g.ChangeBounds(1)
-		return err == nil && otherErr == nil && min(b.Floor, other.Floor) > 1000
+		return err == nil && otherErr == nil && min(b.Trimmed, other.Trimmed) > 1000
 	})
 	s, _ := run(t, g, sink.Config{Destination: streams(c)})
 	waitForStates(t, s, trimmed, trimmed)

@@ -88,7 +88,7 @@ func hotKeysToProto(keys []cache.HotKey) *peerv1.HotKeysResponse {
 			VertexId:   h.Key.Vertex.ID,
 			Type:       uint32(h.Key.Type),
 			In:         h.Key.Dir == graph.In,
-			Chunk:      h.Key.Chunk,
+			Chunk:      h.Key.Block,
 			Accesses:   h.Count,
 		})
 	}
@@ -107,7 +107,7 @@ func keyFromProto(k *peerv1.HotKey) cache.Key {
 		Vertex: v,
 		Type:   graph.EdgeType(k.GetType()),
 		Dir:    dir,
-		Chunk:  k.GetChunk(),
+		Block:  k.GetChunk(),
 	}
 }
 
@@ -169,7 +169,7 @@ func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 
 		stringPeers := false
 		k := &pb.HotKey{Vertex: &pb.Vertex{Type: s.VertexTypeName(h.Key.Vertex.Type), Id: id}, Reads: h.Count}
-		if h.Key.Kind == cache.KindRow {
+		if h.Key.Kind == cache.KindCounts {
 			k.Kind = "row"
 		} else {
 			k.Kind = "window"
@@ -183,10 +183,10 @@ func (a *Admin) HotKeys(ctx context.Context, n int) (*pb.ListHotKeysResponse, er
 			}
 		}
 
-		if h.Key.Kind == cache.KindChunk {
+		if h.Key.Kind == cache.KindBitmap {
 			k.Kind = "chunk"
 			if !stringPeers {
-				k.FirstId = h.Key.Chunk * cache.ChunkNeighbors
+				k.FirstId = h.Key.Block * cache.BitmapNeighbors
 			}
 		}
 
@@ -238,8 +238,8 @@ func (a *Admin) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) 
 
 // isLoadable reports whether storage can load k. A hot key can outlive its edge type.
 func isLoadable(s *graph.Schema, k cache.Key) bool {
-	if k.Kind != cache.KindWindow && k.Kind != cache.KindChunk {
-		return k.Kind == cache.KindRow
+	if k.Kind != cache.KindNewestEdges && k.Kind != cache.KindBitmap {
+		return k.Kind == cache.KindCounts
 	}
 	_, err := s.Resolve(k.List())
 	return err == nil

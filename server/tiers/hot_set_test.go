@@ -16,7 +16,7 @@ func TestHotSetFileFormat(t *testing.T) {
 	likers := graph.ListKey{Vertex: graph.Vertex{Type: 2, ID: 7}, Type: 1, Dir: graph.In}
 	slot := graph.SlotOf(likers.Vertex)
 	want := []cache.HotKey{
-		{Key: cache.ChunkKey(slot, likers, 5000), Count: 9}, {Key: cache.RowKey(slot, likers.Vertex), Count: 4},
+		{Key: cache.BitmapKey(slot, likers, 5000), Count: 9}, {Key: cache.CountsKey(slot, likers.Vertex), Count: 4},
 	}
 	f := HotSetFile{Path: golden, Keys: cache.NewTopK(64, 1)}
 	must(t, f.Load())

@@ -49,7 +49,7 @@ func (f *filteringLister) Lookup(
 ) (*graph.Token, error) {
 	token, err := f.Lister.Lookup(ctx, ro, qs, w, results)
 	for i, q := range graph.SplitRows(qs) {
-		if q.Kind == graph.LookupCount && results[i].Value > cache.WindowEdges {
+		if q.Kind == graph.LookupCount && results[i].Value > cache.MaxNewestEdges {
 			f.long[q.List] = true
 		}
 	}

@@ -31,7 +31,7 @@ func TestIntersectionsUseBitmapsOfLikers(t *testing.T) {
 		}
 		ms = append(ms, m)
 	}
-	for user := range uint64(cache.WindowEdges + newLikers) {
+	for user := range uint64(cache.MaxNewestEdges + newLikers) {
 		toggle(3*user, popular)
 	}
 	for user := range uint64(60) {

@@ -49,16 +49,16 @@ func (s *Storage) Load(ctx context.Context, reqs []cache.Request, got []cache.En
 func fillRequest(w *cache.Request) graph.FillRequest {
 	req := graph.FillRequest{List: w.Key.List(), MinPosition: w.Min.Position}
 	switch w.Key.Kind {
-	case cache.KindRow:
+	case cache.KindCounts:
 		req.Kind = graph.FillCounts
-	case cache.KindWindow:
+	case cache.KindNewestEdges:
 		req.Kind = graph.FillNewest
-		req.Edges = cache.WindowEdges
-	case cache.KindChunk:
+		req.Edges = cache.MaxNewestEdges
+	case cache.KindBitmap:
 		req.Kind = graph.FillNeighbors
-		req.First = w.Key.Chunk * cache.ChunkNeighbors
-		req.Span = cache.ChunkNeighbors
-		req.MinNeighbors = cache.MinChunkEdges
+		req.First = w.Key.Block * cache.BitmapNeighbors
+		req.Span = cache.BitmapNeighbors
+		req.MinNeighbors = cache.MinBitmapEdges
 	}
 	return req
 }
@@ -66,22 +66,22 @@ func fillRequest(w *cache.Request) graph.FillRequest {
 func entryOf(kind cache.Kind, x *graph.Fill) cache.Entry {
 	e := cache.Entry{At: cache.Version{Timeline: x.Timeline, Position: x.Position}}
 	switch kind {
-	case cache.KindRow:
-		e.Row = rowOf(x)
-	case cache.KindWindow:
-		e.Window = windowOf(x)
-	case cache.KindChunk:
-		e.Chunk = &cache.Chunk{Bits: x.Bits}
+	case cache.KindCounts:
+		e.Counts = countsOf(x)
+	case cache.KindNewestEdges:
+		e.NewestEdges = newestEdgesOf(x)
+	case cache.KindBitmap:
+		e.Bitmap = &cache.Bitmap{Bits: x.Bits}
 	}
 	return e
 }
 
-// maxFields limits the number of fields in a cache.Row, which holds a vertex's counters and edge
+// maxFields limits the number of fields in a cache.Counts entry, which holds a vertex's counters and edge
 // counts. A field's index is derived from the schema ID of its counter or edge type. Fields with an
 // index beyond the limit are not cached.
 const maxFields = 3 * 256
 
-func rowOf(x *graph.Fill) *cache.Row {
+func countsOf(x *graph.Fill) *cache.Counts {
 	var fields []cache.Field
 	set := func(i int, f cache.Field) {
 		if i >= maxFields {
@@ -108,16 +108,16 @@ func rowOf(x *graph.Fill) *cache.Row {
 		set(cache.CountField(c.List), cache.FieldOf(int64(c.Count)))
 	}
 
-	return cache.NewRow(fields...)
+	return cache.NewCounts(fields...)
 }
 
-func windowOf(x *graph.Fill) *cache.Window {
-	w := &cache.Window{Edges: make([]cache.Edge, len(x.Edges)), Total: x.Total, HasProps: x.Props}
+func newestEdgesOf(x *graph.Fill) *cache.NewestEdges {
+	w := &cache.NewestEdges{Edges: make([]cache.Edge, len(x.Edges)), Total: x.Total, HasProps: x.Props}
 	for i, e := range x.Edges {
 		w.Edges[len(x.Edges)-1-i] = cache.Edge{Time: e.Time, Neighbor: e.Neighbor}
 	}
 	if !w.Complete() {
-		w.Floor = w.Edges[0]
+		w.Cutoff = w.Edges[0]
 	}
 	return w
 }

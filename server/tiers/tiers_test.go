@@ -51,7 +51,7 @@ func open(t *testing.T) (*store.Store, *router.Router) {
 	})
 }
 
-func TestRowMarksUncacheableFields(t *testing.T) {
+func TestCountsMarkUncacheableFields(t *testing.T) {
 	g, router := open(t)
 	ctx := context.Background()
 	note := graph.Vertex{Type: 2, ID: 2}
@@ -61,8 +61,8 @@ func TestRowMarksUncacheableFields(t *testing.T) {
 		time.Now().Add(time.Hour).UnixMicro())
 	must(t, err)
 	got := make([]cache.Entry, 1)
-	must(t, NewStorage(router).Load(ctx, []cache.Request{{Key: cache.RowKey(graph.SlotOf(note), note)}}, got))
-	r := got[0].Row
+	must(t, NewStorage(router).Load(ctx, []cache.Request{{Key: cache.CountsKey(graph.SlotOf(note), note)}}, got))
+	r := got[0].Counts
 	if r == nil || got[0].At.Timeline != 77 || got[0].At.Position == 0 {
 		t.Fatalf("%+v", got[0])
 	}
@@ -72,9 +72,9 @@ func TestRowMarksUncacheableFields(t *testing.T) {
 		f[cache.MetricField(3)] != cache.Absent || f[likes] != 0 {
 		t.Errorf("unexpected fields %v", f)
 	}
-	high := rowOf(&graph.Fill{Counts: []graph.ListCount{{List: graph.ListKey{Type: 60000}, Count: 3}}})
+	high := countsOf(&graph.Fill{Counts: []graph.ListCount{{List: graph.ListKey{Type: 60000}, Count: 3}}})
 	if len(high.Fields()) > maxFields {
-		t.Errorf("row has %d fields, want at most maxFields", len(high.Fields()))
+		t.Errorf("counts entry has %d fields, want at most maxFields", len(high.Fields()))
 	}
 }
 

@@ -32,26 +32,26 @@ local function find(body, key)
   return lo, string.sub(body, 16 * lo + 1, 16 * lo + 16) == key
 end
 
--- apply_window applies the operations that are newer than window v. It returns the new value, or
--- nil if the window is inconsistent or too short and must be deleted.
+-- apply_list applies the operations that are newer than cached list v. It returns the new value, or
+-- nil if the cached list is inconsistent or too short and must be deleted.
 -- Operation: position [8] | 1 add, 2 delete, 3 update [1] | has_props [1] | edge [16] | old edge [16]
-local function apply_window(v, ops, max_edges, min_edges)
-  local flags, body, total, floor = string.byte(v, 9), string.sub(v, 10), nil, nil
+local function apply_list(v, ops, max_edges, min_edges)
+  local flags, body, total, cutoff = string.byte(v, 9), string.sub(v, 10), nil, nil
   if not flags or flags > 3 or flags > 1 and #body < 24 then return nil end
   if flags > 1 then
-    total, floor, body = read_u64(body, 1), string.sub(body, 9, 24), string.sub(body, 25)
+    total, cutoff, body = read_u64(body, 1), string.sub(body, 9, 24), string.sub(body, 25)
   end
   if #body % 16 ~= 0 then return nil end
   total = total or #body / 16
   local position, last, props = read_u64(v, 1), read_u64(v, 1), flags % 2
   local function remove(key)
-    if #body / 16 ~= total and less(key, 1, floor, 1) then return true end
+    if #body / 16 ~= total and less(key, 1, cutoff, 1) then return true end
     local i, found = find(body, key)
     if found then body = string.sub(body, 1, 16 * i) .. string.sub(body, 16 * i + 17) end
     return found
   end
   local function add(key, complete)
-    if not complete and less(key, 1, floor, 1) then return true end
+    if not complete and less(key, 1, cutoff, 1) then return true end
     local i, found = find(body, key)
     if not found then body = string.sub(body, 1, 16 * i) .. key .. string.sub(body, 16 * i + 1) end
     return not found
@@ -72,12 +72,12 @@ local function apply_window(v, ops, max_edges, min_edges)
       props = math.max(props, has_props)
       if #body / 16 > max_edges then
         body = string.sub(body, -16 * max_edges)
-        floor = string.sub(body, 1, 16)
+        cutoff = string.sub(body, 1, 16)
       end
       last = n
     end
   end
   if #body / 16 == total then return pack_u64(last) .. string.char(props) .. body end
   if #body / 16 < min_edges then return nil end
-  return pack_u64(last) .. string.char(props + 2) .. pack_u64(total) .. floor .. body
+  return pack_u64(last) .. string.char(props + 2) .. pack_u64(total) .. cutoff .. body
 end

@@ -1,10 +1,10 @@
 -- Applies changes to the entries that exist and advances the slot header. Does nothing unless the
 -- header has the expected value. Returns the header. Entries that contradict a change are deleted.
 -- KEYS: header, entries.
--- ARGV: expected header [16], new position [8], max and min window edges, and for each entry its
+-- ARGV: expected header [16], new position [8], max and min cached list edges, and for each entry its
 --       kind letter followed by its operations.
 
--- encode_field converts an 8-byte value to the encoding of cache.Row.
+-- encode_field converts an 8-byte value to the encoding of cache.Counts.
 local function encode_field(value)
   if value == '\128\0\0\0\0\0\0\1' then return '\9' end -- absent
   if value == '\128\0\0\0\0\0\0\0' then return '\10' end -- unknown
@@ -12,9 +12,9 @@ local function encode_field(value)
   return string.char(#value) .. value
 end
 
--- apply_row is like apply_window. It ignores fields past the end of the row.
+-- apply_counts is like apply_list. It ignores fields past the end of the entry.
 -- Operation: position [8] | 0 set, 1 increment, 2 decrement [1] | field index [2] | value [8]
-local function apply_row(v, ops)
+local function apply_counts(v, ops)
   if #v < 8 then return nil end
   local position, last = read_u64(v, 1), read_u64(v, 1)
   for o = 1, #ops, 19 do
@@ -45,8 +45,8 @@ local function apply_row(v, ops)
   return pack_u64(last) .. string.sub(v, 9)
 end
 
--- apply_chunk is like apply_window. Operation: position [8] | bit index [2] | new bit [1]
-local function apply_chunk(v, ops)
+-- apply_bitmap is like apply_list. Operation: position [8] | bit index [2] | new bit [1]
+local function apply_bitmap(v, ops)
   if #v ~= 264 then return nil end
   local position, last = read_u64(v, 1), read_u64(v, 1)
   for o = 1, #ops, 11 do
@@ -72,11 +72,11 @@ for i = 2, #KEYS do
   if v then
     local kind, ops, new = string.sub(ARGV[i + 3], 1, 1), string.sub(ARGV[i + 3], 2), nil
     if kind == 'l' then
-      new = apply_window(v, ops, tonumber(ARGV[3]), tonumber(ARGV[4]))
+      new = apply_list(v, ops, tonumber(ARGV[3]), tonumber(ARGV[4]))
     elseif kind == 'c' then
-      new = apply_row(v, ops)
+      new = apply_counts(v, ops)
     else
-      new = apply_chunk(v, ops)
+      new = apply_bitmap(v, ops)
     end
     if not new then
       redis.call('DEL', KEYS[i])

@@ -34,8 +34,8 @@ func (o *cacheOracle) verifyQuiescent() {
 		}
 	})
 	o.t.Logf("compared %d rows, %d windows and %d chunks in Redis with storage",
-		kinds[cache.KindRow], kinds[cache.KindWindow], kinds[cache.KindChunk])
-	if kinds[cache.KindRow] < 10 || kinds[cache.KindWindow] < 10 || kinds[cache.KindChunk] < 1 {
+		kinds[cache.KindCounts], kinds[cache.KindNewestEdges], kinds[cache.KindBitmap])
+	if kinds[cache.KindCounts] < 10 || kinds[cache.KindNewestEdges] < 10 || kinds[cache.KindBitmap] < 1 {
 		o.t.Error("too few entries were cached for a meaningful comparison")
 	}
 	for _, p := range o.subgraphs {
@@ -107,31 +107,31 @@ func (o *cacheOracle) read(d *daemon, s objectKey, level pb.ReadLevel) (st objec
 // shares no code with cache fills.
 func (o *cacheOracle) stored(k cache.Key, e *cache.Entry) cache.Entry {
 	o.t.Helper()
-	if k.Kind == cache.KindRow {
-		return cache.Entry{Row: o.storedRow(k.Vertex, len(e.Row.Fields()))}
+	if k.Kind == cache.KindCounts {
+		return cache.Entry{Counts: o.storedCounts(k.Vertex, len(e.Counts.Fields()))}
 	}
 	def, _ := o.schema.EdgeTypeByID(k.Type)
 	if k.Dir == graph.Out && o.schema.VertexTypeName(def.To) == "comment" { // The workload never likes a comment.
-		return cache.Entry{Window: new(cache.Window)}
+		return cache.Entry{NewestEdges: new(cache.NewestEdges)}
 	}
 	s := objectKey{o.schema.VertexTypeName(k.Vertex.Type), k.Vertex.ID, def.Name, pb.Direction_OUT}
 	if k.Dir == graph.In {
 		s.dir = pb.Direction_IN
 	}
 	edges := o.read(o.gateways[0], s, pb.ReadLevel_LINEARIZABLE).edges
-	if k.Kind == cache.KindChunk {
-		c := &cache.Chunk{Bits: make([]byte, cache.ChunkBytes)}
+	if k.Kind == cache.KindBitmap {
+		c := &cache.Bitmap{Bits: make([]byte, cache.BitmapBytes)}
 		for _, e := range edges {
-			if e.Neighbor/cache.ChunkNeighbors == k.Chunk {
+			if e.Neighbor/cache.BitmapNeighbors == k.Block {
 				c.Set(e.Neighbor)
 			}
 		}
-		return cache.Entry{Chunk: c}
+		return cache.Entry{Bitmap: c}
 	}
-	return cache.Entry{Window: &cache.Window{Total: uint64(len(edges)), Edges: edges}}
+	return cache.Entry{NewestEdges: &cache.NewestEdges{Total: uint64(len(edges)), Edges: edges}}
 }
 
-func (o *cacheOracle) storedRow(v graph.Vertex, fields int) *cache.Row {
+func (o *cacheOracle) storedCounts(v graph.Vertex, fields int) *cache.Counts {
 	o.t.Helper()
 	r := slices.Repeat([]cache.Field{cache.Unknown}, fields)
 	set := func(i int, f cache.Field) {
@@ -175,5 +175,5 @@ func (o *cacheOracle) storedRow(v graph.Vertex, fields int) *cache.Row {
 			set(cache.CountField(l), cache.Field(resp.GetCount()))
 		}
 	}
-	return cache.NewRow(r...)
+	return cache.NewCounts(r...)
 }

@@ -41,7 +41,7 @@ func plantedBugs() []plantedBug {
 			procedure: "rolling-restart",
 			edits: []sourceEdit{{
 				"kv/shard/truncate.go",
-				"floor := s.raft().LogFloor(",
+				"needed := s.raft().OldestNeeded(",
 				"if $BUG { limits.replayBytes = 0 }; $OLD",
 			}},
 		},
@@ -92,7 +92,7 @@ func plantedBugs() []plantedBug {
 		{name: "slow change of path", procedure: "broken-link", edits: []sourceEdit{
 			{"server/peer/link.go", "cancel(errSilentPath)", "if !$BUG { $OLD }"},
 		}},
-		{name: "duplicate stops a drain", procedure: "orphan", edits: []sourceEdit{{
+		{name: "duplicate stops a tail merge", procedure: "orphan", edits: []sourceEdit{{
 			"edgelist/tail.go", "mergeDuplicate(r row) error {", `$OLD if $BUG { return corruptf("duplicate") }`,
 		}}},
 		{name: "scrub starts over", procedure: "scrub", edits: []sourceEdit{{

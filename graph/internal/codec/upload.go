@@ -13,7 +13,7 @@ const (
 	UploadOpStatus  UploadOp = iota
 	UploadOpCheck            // reports whether the shard's data and schema allow the upload
 	UploadOpBegin            // makes the upload active
-	UploadOpStart            // ends the draining phase
+	UploadOpStart            // ends the waiting phase
 	UploadOpStage            // stages one part
 	UploadOpPrepare          // promises not to abort
 	UploadOpCommit           // commits, or continues to do so

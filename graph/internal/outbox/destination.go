@@ -27,17 +27,17 @@ type destination struct {
 	gauge    pace.Gauge // measures the commands to another node
 }
 
-// window returns how many commands may be in flight. It is small unless the network is slow, so that the
+// maxInFlight returns how many commands may be in flight. It is small unless the network is slow, so that the
 // streams of a busy node share commands. d.mu must be held.
 //
-// The window saved no CPU time with 12 shards and 64 callers. It remains as the limit on what a slow
+// The limit saved no CPU time with 12 shards and 64 callers. It remains as the bound on what a slow
 // destination can accumulate.
-func (d *destination) window() int { return minWindow * d.gauge.Window() }
+func (d *destination) maxInFlight() int { return minInFlightLimit * d.gauge.InFlightLimit() }
 
 // unlockAndSend releases d.mu. It then submits a new command if a stream has something to send,
 // unless an earlier command has yet to be built or too many commands are in flight.
 func (d *destination) unlockAndSend() {
-	send := len(d.ready) > 0 && !d.unbuilt && d.inflight < d.window()
+	send := len(d.ready) > 0 && !d.unbuilt && d.inflight < d.maxInFlight()
 	if send {
 		d.unbuilt = true
 		d.inflight++

@@ -39,7 +39,7 @@ const (
 	MaxDeliveryBytes  = 256 << 10 // size at which no more rows are added to a command
 	maxDeliveries     = 256       // streams in one command
 	maxPipelinedBytes = 32 << 10  // unacknowledged size at which a stream to another node waits for a result
-	minWindow         = 4         // unfinished commands that a destination shard may have on a fast network
+	minInFlightLimit  = 4         // unfinished commands that a destination shard may have on a fast network
 	trimInterval      = time.Second
 	minBackoff        = 5 * time.Millisecond // first delay after a failed delivery
 	maxBackoff        = 64 * minBackoff

@@ -58,13 +58,13 @@ type receipt struct {
 	changes []graph.SlotPosition
 }
 
-// addReceipt keeps a result for the writers that are woken but have not run yet. A whole window of results
+// addReceipt keeps a result for the writers that are woken but have not run yet. Up to maxInFlight results
 // can arrive before they do.
 func (s *Stream) addReceipt(r *codec.DeliverResult) {
 	if len(r.Changes) == 0 {
 		return
 	}
-	surplus := max(0, len(s.receipts)+1-s.dest.window())
+	surplus := max(0, len(s.receipts)+1-s.dest.maxInFlight())
 	s.receipts = append(slices.Delete(s.receipts, 0, surplus), receipt{r.Cursor, r.Changes})
 }
 

@@ -19,7 +19,7 @@ const minSlotBytes = 512
 
 // change calls f with the lock of key's slot held. f receives the group's table for that slot, or nil, and returns
 // the table that replaces it. change then enforces the memory limits. It does nothing if group is nil.
-func (c *Cache) change(group *rowGroup, key Key, f func(*rowTable) *rowTable) {
+func (c *Cache) change(group *countsGroup, key Key, f func(*countsTable) *countsTable) {
 	if group == nil {
 		return
 	}
@@ -45,11 +45,11 @@ func (c *Cache) change(group *rowGroup, key Key, f func(*rowTable) *rowTable) {
 	}
 }
 
-// trimSlot evicts rows until a slot is within its limit, and returns its size. If current is not
+// trimSlot evicts records until a slot is within its limit, and returns its size. If current is not
 // nil, trimSlot also removes the tables of other version ranges.
-func (c *Cache) trimSlot(slot graph.Slot, current *rowTable) int {
+func (c *Cache) trimSlot(slot graph.Slot, current *countsTable) int {
 	for {
-		var largest *atomic.Pointer[rowTable]
+		var largest *atomic.Pointer[countsTable]
 		size := 0
 		for _, f := range c.allFields() {
 			switch t := f.table(slot); {
@@ -85,7 +85,7 @@ func (c *Cache) isAbsent(head Key, version Version) bool {
 	}
 
 	found := t.find(head.vertex())
-	return found.scanned && found.row.code(f.index) == codeUnset && t.visible(version)
+	return found.scanned && found.record.code(f.index) == codeUnset && t.visible(version)
 }
 
 // FillCount is like Fill, but caches only a count. If the result is not nil, the caller should run that scan.
@@ -95,14 +95,14 @@ func (c *Cache) FillCount(key Key, n uint64, version Version, latest *atomic.Uin
 	f := c.addField(key.kind)
 	affordable := c.payForScans()
 
-	c.change(f.group, key, func(t *rowTable) *rowTable {
+	c.change(f.group, key, func(t *countsTable) *countsTable {
 		if Version(latest.Load()) != version {
 			return t
 		}
 
 		switch {
 		case !t.visible(version):
-			t = newRowTable(c.seed, len(c.kindsOf(f.group)), 0, 0)
+			t = newCountsTable(c.seed, len(c.kindsOf(f.group)), 0, 0)
 			t.scansLeft = c.scanLimit()
 		case f.index >= int(t.fields):
 			t = t.widened(len(c.kindsOf(f.group)))
@@ -137,23 +137,23 @@ func (c *Cache) replaceCount(head Key, page *edgelist.Page, version Version) {
 // SetCount records a count that the state machine wrote at the given version. It skips a vertex that
 // is neither cached nor in the scanned range, so writes to lists that nobody counts stay cheap.
 func (c *Cache) SetCount(key Key, n uint64, version Version) {
-	c.updateCount(key, version, func(t *rowTable, field int) (uint64, bool) {
+	c.updateCount(key, version, func(t *countsTable, field int) (uint64, bool) {
 		return n, t.covers(key.vertex(), field)
 	})
 }
 
 // addToCount adds to a count if it is cached.
 func (c *Cache) addToCount(key Key, n uint64, version Version) {
-	c.updateCount(key, version, func(t *rowTable, field int) (uint64, bool) {
+	c.updateCount(key, version, func(t *countsTable, field int) (uint64, bool) {
 		old := t.count(t.find(key.vertex()), field)
 		return old + n, old != UnknownCount
 	})
 }
 
 // updateCount stores the result of count if it is ok. It discards a table of another version range instead.
-func (c *Cache) updateCount(key Key, version Version, count func(t *rowTable, field int) (n uint64, ok bool)) {
+func (c *Cache) updateCount(key Key, version Version, count func(t *countsTable, field int) (n uint64, ok bool)) {
 	f := c.findField(key.kind)
-	c.change(f.group, key, func(t *rowTable) *rowTable {
+	c.change(f.group, key, func(t *countsTable) *countsTable {
 		if t == nil || !SameRange(Version(t.version.Load()), version) {
 			return nil
 		}
@@ -180,7 +180,7 @@ func (c *Cache) SetMetrics(v graph.Vertex, version Version, count func(graph.Met
 // dropCount records that a head page has changed in an unknown way.
 func (c *Cache) dropCount(head Key) {
 	f := c.findField(head.kind)
-	c.change(f.group, head, func(t *rowTable) *rowTable {
+	c.change(f.group, head, func(t *countsTable) *countsTable {
 		if t == nil || !t.covers(head.vertex(), f.index) {
 			return t
 		}

@@ -10,16 +10,16 @@ import (
 // A field is the place of one kind of count, such as the number of a note's likes. A kind gets its place when it
 // is first read, and keeps it. The schema limits the number of kinds.
 type field struct {
-	kind  uint64    // see Key
-	group *rowGroup // nil if the kind has never been cached
-	index int       // in the rows of the group
+	kind  uint64       // see Key
+	group *countsGroup // nil if the kind has never been cached
+	index int          // in the records of the group
 }
 
-// rowGroup holds the tables for up to maxFields counts of one vertex type. Most types need only one group.
-type rowGroup [graph.NumSlots]atomic.Pointer[rowTable]
+// countsGroup holds the tables for up to maxFields counts of one vertex type. Most types need only one group.
+type countsGroup [graph.NumSlots]atomic.Pointer[countsTable]
 
 // table returns the table that has the field for a slot, or nil.
-func (f field) table(slot graph.Slot) *rowTable {
+func (f field) table(slot graph.Slot) *countsTable {
 	if f.group == nil {
 		return nil
 	}
@@ -63,7 +63,7 @@ func (c *Cache) addField(kind uint64) field {
 		}
 	}
 	if added.group == nil || added.index == maxFields {
-		added.group = new(rowGroup)
+		added.group = new(countsGroup)
 		added.index = 0
 	}
 
@@ -73,7 +73,7 @@ func (c *Cache) addField(kind uint64) field {
 }
 
 // kindsOf returns the kinds of a group's fields, by index.
-func (c *Cache) kindsOf(group *rowGroup) []uint64 {
+func (c *Cache) kindsOf(group *countsGroup) []uint64 {
 	kinds := make([]uint64, 0, maxFields)
 	for _, f := range c.allFields() {
 		if f.group == group {

@@ -20,22 +20,23 @@
 //
 // # Packed counts
 //
-// The edge counts and metrics of a vertex are cached separately from its pages, in one packed row, which is
-// the counterpart of the count row (SDS) in Redis. A row with one count takes about 11 bytes, and one with up to
-// four takes about 23. Rows may use up to two thirds of the memory, but at most four fifths of what is not lent.
-// Pages use the remainder. Reading a row takes no lock, and a write changes its field in place.
+// The edge counts and metrics of a vertex are cached separately from its pages, in one record. These packed counts,
+// which the design calls SDS, are the counterpart of cache.Counts in Redis. A record with one count takes about
+// 11 bytes, and one with up to four takes about 23. Records may use up to two thirds of the memory, but at most
+// four fifths of what is not lent. Pages use the remainder. Reading a record takes no lock, and a write changes
+// its field in place.
 //
 // Reading from the store during a scan is much cheaper than a point lookup. Each miss therefore also scans
-// the next few vertices of its slot, until all rows of that slot and vertex type are cached.
-// From then on, the cache can serve every count that the rows have, even for a
-// list that does not exist. If a slot's rows outgrow its share of memory, scanning stops and the
-// slot keeps only the rows that were read recently.
+// the next few vertices of its slot, until all records of that slot and vertex type are cached.
+// From then on, the cache can serve every count that the records have, even for a
+// list that does not exist. If a slot's records outgrow its share of memory, scanning stops and the
+// slot keeps only the records that were read recently.
 //
 // A scan pays off later, but delays the reads that are waiting now. Scans are therefore much rarer
 // while more than one miss per two cores is in progress. Otherwise, a node with empty caches would
 // spend the most on scans when it can least afford them.
 //
-// A row also records whether its vertex has a string ID, as a count of 0 or 1. Looking up an unknown string ID
+// A record also records whether its vertex has a string ID, as a count of 0 or 1. Looking up an unknown string ID
 // therefore rarely reads the store. Package view defines how a metric is encoded as a count.
 package pagecache
 

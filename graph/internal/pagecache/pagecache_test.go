@@ -107,7 +107,7 @@ func TestRowTableMatchesMap(t *testing.T) {
 		vertex graph.Vertex
 		field  int
 	}
-	table, rng, model := newRowTable(1, 1, 0, 0), rand.New(rand.NewPCG(1, 2)), map[cell]uint64{}
+	table, rng, model := newCountsTable(1, 1, 0, 0), rand.New(rand.NewPCG(1, 2)), map[cell]uint64{}
 	values := []uint64{0, 1, 1020, 1021, 1024, 1<<21 - 4, 1<<21 - 3, 1 << 21, 1 << 40, UnknownCount}
 	for range 20 {
 		for range 600 {
@@ -124,7 +124,7 @@ func TestRowTableMatchesMap(t *testing.T) {
 			x := graph.Vertex{ID: id}
 			found := table.find(x)
 			for field := range maxFields {
-				if id >= 100 && found.row == nil {
+				if id >= 100 && found.record == nil {
 					delete(model, cell{x, field})
 				}
 				want, isSet := model[cell{x, field}]
@@ -140,10 +140,10 @@ func TestRowTableMatchesMap(t *testing.T) {
 }
 
 // The counts of a vertex may be in several groups, and some may never have been cached.
-func TestRowReaderReadsAnyCounts(t *testing.T) {
+func TestCountsReaderReadsAnyCounts(t *testing.T) {
 	const metrics = 2*maxFields + 3
 	c, x := New(1<<30), graph.Vertex{Type: 1, ID: 7}
-	var r RowReader
+	var r CountsReader
 	r.Reset(c)
 	for _, m := range rand.Perm(metrics) {
 		r.Add(MetricKey(x, graph.Metric(m)))

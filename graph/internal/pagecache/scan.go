@@ -30,7 +30,7 @@ type Scan struct {
 	Like graph.Vertex
 	From uint64
 
-	group  *rowGroup
+	group  *countsGroup
 	kinds  []uint64 // of the table's fields
 	counts []scannedCount
 }
@@ -60,7 +60,7 @@ func (s *Scan) Metrics() iter.Seq[graph.Metric] {
 
 // FillScan caches the result of a scan that has covered the vertex IDs below to.
 func (c *Cache) FillScan(s *Scan, to uint64, version Version, latest *atomic.Uint64) {
-	c.change(s.group, Key{id: s.Like.ID, kind: s.kinds[0]}, func(t *rowTable) *rowTable {
+	c.change(s.group, Key{id: s.Like.ID, kind: s.kinds[0]}, func(t *countsTable) *countsTable {
 		if Version(latest.Load()) != version || !t.visible(version) {
 			return t
 		}

@@ -62,7 +62,7 @@ func (t *tracker) advance(
 	t.now = v.Now
 
 	src := viewSource{v, def, since}
-	if t.Position < v.ChangeFloor { // The log was trimmed, or a bulk load or a recovery has left a gap.
+	if t.Position < v.ChangesTrimmed { // The log was trimmed, or a bulk load or a recovery has left a gap.
 		for i := range size {
 			if v.Publisher().LastChange(t.first+graph.Slot(i)) > t.Position {
 				t.slots[i] = slot{}

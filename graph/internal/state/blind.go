@@ -20,23 +20,25 @@ import (
 //   - For an inverse edge, the forward edge was new, and its records arrive exactly once and in order. That argument
 //     fails while the shard is unverified; see recover.go.
 //
-// A sample of the adds reads the head, so that a packed list is split and a full tail is drained according to its
+// A sample of the adds reads the head, so that a packed list is split and a full tail is merged according to its
 // stored size. A keyed hash of the edge selects the sample. A prefetch can predict it, a client cannot avoid it, and
 // a restart loses nothing. The chance that a head exceeds its limit by k times the sampling interval is about e^-k.
+// With the default page size, one add in 128 is sampled and a tail is full at 256 edges, so the chance that it
+// reaches 2,048 is below one in a million. Edges with attributes fill a head sooner, so more of them are sampled.
 //
 // Replicas have different keys and caches, so they store a list in different pages. Its content is the same.
 //
 // That also holds if an inverse edge is not new, because damage has left one without its forward edge. The add then
 // replaces the old edge on every replica: at once if the head has it, and otherwise as a duplicate in the tail; see
-// package edgelist. Only the length of the list differs until a drain, so commands get it from listSet.openExact.
+// package edgelist. Only the length of the list differs until a tail merge, so commands get it from listSet.openExact.
 // Edge totals and derived counters count the add on all replicas, and a check corrects them.
 
 const (
-	// maxUnwrittenTail is the length of a tail that forces a write to the store, because only a write drains it.
+	// maxUnwrittenTail is the length of a tail that forces a write to the store, because only a write merges it.
 	maxUnwrittenTail = 2048
-	// maxDrainedEdges limits the work of one write if many tails are full at once. It is as much as a log entry can
-	// add, so drains keep up with adds.
-	maxDrainedEdges = 2 * entryWork
+	// maxMergedEdges limits the work of one write if many tails are full at once. It is as much as a log entry can
+	// add, so tail merges keep up with adds.
+	maxMergedEdges = 2 * entryWork
 )
 
 // mustRead reports whether rec needs its list even if its edge is new. It is safe for concurrent use.
@@ -123,9 +125,9 @@ func (ls *listSet) writeBlindAdds(b kv.Batch, key *graph.ListKey) (err error) {
 	return b.Merge(ls.buf[:codec.HeadSize], ls.buf[codec.HeadSize:])
 }
 
-// chooseDrains marks and returns the open lists whose tails the next write drains. It prefers long tails. The
-// others are drained when their lists are next opened.
-func (ls *listSet) chooseDrains() (full []*openList) {
+// chooseTailMerges marks and returns the open lists whose tails the next write merges. It prefers long tails. The
+// others are merged when their lists are next opened.
+func (ls *listSet) chooseTailMerges() (full []*openList) {
 	for _, l := range ls.opened { // any order: sorted below
 		if l.w.TailIsFull() {
 			full = append(full, l)
@@ -136,10 +138,10 @@ func (ls *listSet) chooseDrains() (full []*openList) {
 	})
 	edges := 0
 	for i, l := range full {
-		if edges >= maxDrainedEdges {
+		if edges >= maxMergedEdges {
 			return full[:i]
 		}
-		l.drain = true
+		l.mergeTail = true
 		edges += l.w.TailLen()
 	}
 	return full

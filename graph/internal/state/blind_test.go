@@ -173,7 +173,7 @@ func TestTailIsBoundedAcrossRestarts(t *testing.T) {
 	}
 }
 
-func TestLongUnwrittenTailForcesADrain(t *testing.T) {
+func TestLongUnwrittenTailForcesAMerge(t *testing.T) {
 	r := newLikeReceiver(t, 0, 512)
 	r.deliver(0, 5000)
 	if !r.AfterEntry().Write {
@@ -242,8 +242,8 @@ func TestAddsWithSmallAttributesRarelyRead(t *testing.T) {
 	}
 }
 
-// A drain is the first to read the trees, so it must tolerate a corrupt inverse list like any other write.
-func TestCorruptionThatADrainFindsIsTolerated(t *testing.T) {
+// A tail merge is the first to read the trees, so it must tolerate a corrupt inverse list like any other write.
+func TestCorruptionThatATailMergeFindsIsTolerated(t *testing.T) {
 	r := newLikeReceiver(t, 0, 8)
 	r.like(0, 100)
 	trees := codec.ListSpan(r.list)

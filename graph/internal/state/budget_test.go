@@ -71,7 +71,7 @@ func TestSmallWritesOfLargeEdgesAreBounded(t *testing.T) {
 	v, err := m.Views().Acquire()
 	graphtest.Must(t, err)
 	defer v.Release()
-	for after := v.ChangeFloor; after < v.Position; {
+	for after := v.ChangesTrimmed; after < v.Position; {
 		var part [][]byte
 		part, after, err = v.ChangeRows(t.Context(), after)
 		graphtest.Must(t, err)

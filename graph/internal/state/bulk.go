@@ -132,13 +132,13 @@ func (bl *bulkLoader) begin(cmd *codec.UploadCommand) (rejected string) {
 	if bl.Active || bl.dirty {
 		return "another bulk load is in progress; wait for it or run `liana import abort`"
 	}
-	bl.reset(cmd, graph.UploadDraining, bl.meta.clock.Now)
+	bl.reset(cmd, graph.UploadWaiting, bl.meta.clock.Now)
 	bl.Load = codec.LoadProgress{FencePosition: bl.log.pos}
 	bl.meta.bulk = bl.shared()
 	return ""
 }
 
-// start ends the draining phase, unless an update that has arrived meanwhile prevents the load.
+// start ends the waiting phase, unless an update that has arrived meanwhile prevents the load.
 func (bl *bulkLoader) start() (rejected string, err error) {
 	if rejected, err = bl.check(&codec.UploadCommand{Types: bl.Types}); rejected == "" {
 		bl.derived.restartBackfills(bl.Types)

@@ -19,14 +19,14 @@ type changeLog struct {
 	timeline  graph.Timeline
 	clock     edgeClock
 	pos       graph.Position     // last position assigned
-	floor     graph.Position     // changes up to this position are trimmed
+	trimmed   graph.Position     // changes up to this position are trimmed
 	retention codec.LogRetention // Marks is nil until the leader has proposed limits
 
 	records        codec.RowWriter // records of the current row
 	unwritten      []view.LogRow   // shared with views, so rows are only appended
 	unwrittenBytes int
 	unpublished    []graph.SlotPosition
-	storedFloor    graph.Position
+	storedTrimmed  graph.Position
 	retentionDirty bool
 }
 
@@ -46,8 +46,8 @@ func (l *changeLog) load() (found bool, err error) {
 
 	l.timeline = meta.Timeline
 	l.pos = meta.Position
-	l.floor = meta.ChangeFloor
-	l.storedFloor = meta.ChangeFloor
+	l.trimmed = meta.ChangeFloor
+	l.storedTrimmed = meta.ChangeFloor
 	l.clock = edgeClock{last: meta.EdgeTime, rewoundFrom: meta.RewoundFrom}
 
 	err = loadRow(l.rows, codec.LocalRetention, &l.retention, codec.DecodeLogRetention)
@@ -69,7 +69,7 @@ func (l *changeLog) write(b kv.Batch) error {
 	meta := codec.Meta{
 		Timeline:    l.timeline,
 		Position:    l.pos,
-		ChangeFloor: l.floor,
+		ChangeFloor: l.trimmed,
 		ChangeBytes: l.retention.Written,
 		EdgeTime:    l.clock.last,
 		RewoundFrom: l.clock.rewoundFrom,
@@ -83,14 +83,14 @@ func (l *changeLog) write(b kv.Batch) error {
 		return err
 	}
 
-	if l.floor == l.storedFloor {
+	if l.trimmed == l.storedTrimmed {
 		return nil
 	}
 
 	// The span excludes earlier trims, because the cost of overlapping range deletions is quadratic.
-	trimmed := kv.Span{Lower: l.key(l.storedFloor + 1), Upper: l.key(l.floor + 1)}
-	l.storedFloor = l.floor
-	return b.DeleteRange(trimmed)
+	span := kv.Span{Lower: l.key(l.storedTrimmed + 1), Upper: l.key(l.trimmed + 1)}
+	l.storedTrimmed = l.trimmed
+	return b.DeleteRange(span)
 }
 
 func (l *changeLog) key(pos graph.Position) []byte { return codec.ChangeKey(nil, l.rows.shard, pos) }
@@ -190,7 +190,7 @@ func (l *changeLog) startEntry(now int64) { l.records.CommitTime = now }
 func (l *changeLog) finishEntry(now int64) {
 	l.finishRow()
 	if l.retention.Marks != nil && l.retention.Advance(l.pos, now) {
-		l.floor = l.retention.Marks[0].Position
+		l.trimmed = l.retention.Marks[0].Position
 		l.retentionDirty = true
 	}
 }
@@ -213,7 +213,7 @@ func (l *changeLog) finishRow() {
 // are treated as if they were written now and had size zero.
 func (l *changeLog) setRetention(c codec.SetRetention, now int64) {
 	if l.retention.Marks == nil {
-		l.retention.Marks = []codec.LogMark{{Position: l.floor, Time: now}}
+		l.retention.Marks = []codec.LogMark{{Position: l.trimmed, Time: now}}
 	}
 	l.retention.Bounds = c.Bounds
 	l.retention.Hold = c.Hold
@@ -223,7 +223,7 @@ func (l *changeLog) setRetention(c codec.SetRetention, now int64) {
 // restartAt discards all logged changes and continues numbering changes after pos.
 func (l *changeLog) restartAt(pos graph.Position, now int64) {
 	l.pos = pos
-	l.floor = pos
+	l.trimmed = pos
 	if l.retention.Marks != nil {
 		l.retention.Marks = []codec.LogMark{{Position: pos, Time: now, Written: l.retention.Written}}
 		l.retentionDirty = true
@@ -243,7 +243,7 @@ func (l *changeLog) leaveGap(own *graph.ShardDescriptor, now int64) {
 func (l *changeLog) split(child shardRows, at graph.Slot, now int64) *changeLog {
 	l.records.Add(&codec.Record{Position: l.reserve(), Kind: codec.RecSplit, Value: int64(child.shard)<<16 | int64(at)})
 	l.finishRow()
-	c := &changeLog{rows: child, timeline: l.timeline, clock: l.clock, storedFloor: l.pos, retention: l.retention}
+	c := &changeLog{rows: child, timeline: l.timeline, clock: l.clock, storedTrimmed: l.pos, retention: l.retention}
 	c.retention.Written = 0
 	c.restartAt(l.pos, now)
 	return c

@@ -87,7 +87,7 @@ func (r *recentChanges) addRow(row []byte) error {
 // isUnchanged reports whether the change log proves that f has no change at the position from or later.
 func (ew *edgeWriter) isUnchanged(f forwardEdge, from graph.Position) (bool, error) {
 	next := ew.log.pos + 1
-	if from <= ew.log.floor || from > next || next-from > maxRecentRecords {
+	if from <= ew.log.trimmed || from > next || next-from > maxRecentRecords {
 		return false, nil
 	}
 	if ew.recent.last == nil || from < ew.recent.from {

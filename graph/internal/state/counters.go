@@ -301,7 +301,7 @@ func (cs *counterSet) addDerived(c graph.CounterRef, delta int64) error {
 }
 
 // firstUse records the ID of an internal operation. It returns false if the ID was already used
-// within the deduplication window.
+// within the deduplication period.
 func (cs *counterSet) firstUse(slot graph.Slot, id string) (bool, error) {
 	req := dedupe.NewRequest(uint16(slot), dedupe.ID{Request: id}, nil)
 	status, _, err := cs.requests.Find(req, cs.meta.clock)

@@ -398,7 +398,7 @@ func TestEdgeArrivingAfterDeletionScanIsRemoved(t *testing.T) {
 	if got := s.mutateEdge(add, true); got != graph.Changed {
 		t.Fatalf("outcome at the source shard = %v, want Changed", got)
 	}
-	s.drainStream(0, 1)
+	s.receiveAll(0, 1)
 	if l := (graph.ListKey{Vertex: note, Type: add.Type, Dir: graph.In}); s.countEdges(l) == 0 {
 		t.Error("inverse edge was dropped, want it kept until its delete record arrives")
 	}
@@ -434,7 +434,7 @@ func TestSourceChangesEdgeDuringDeletion(t *testing.T) {
 		s.mutateEdge(s.like(op, x, n), true)
 	}
 	s.finishScan(1)
-	s.drainStream(1, 0)
+	s.receiveAll(1, 0)
 	s.mutateEdge(s.like(graph.OpAdd, x, n), true)
 	s.finishJobs()
 	if s.countEdges(graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}) != 0 ||
@@ -509,7 +509,7 @@ func TestJobWaitsForDelayedDeleteRequest(t *testing.T) {
 		t.Fatal("job sent no delete request")
 	}
 	s.mutateEdge(s.like(graph.OpDelete, x, n), true)
-	s.drainStream(0, 1)
+	s.receiveAll(0, 1)
 	if got := s.countEdges(graph.ListKey{Vertex: note, Type: 1, Dir: graph.In}); got != 0 {
 		t.Fatalf("got %d inverse edges, want 0", got)
 	}
@@ -604,7 +604,7 @@ func TestEdgeHiddenByBothEndpointsConcurrently(t *testing.T) {
 	s.stepJob(s.machines[0], 0, 1, true)
 	s.markVertex(graph.VertexHide, note, true)
 	s.finishScan(1)
-	s.drainStream(1, 0)
+	s.receiveAll(1, 0)
 	if got := s.countEdges(graph.ListKey{Vertex: user, Type: 1, Dir: graph.HiddenOut}); got != 2 {
 		t.Fatalf("test setup: got %d hidden edges, want 2", got)
 	}
@@ -670,7 +670,7 @@ func TestEdgeHiddenDuringSourceDeletion(t *testing.T) {
 	s.stepJob(s.machines[0], 0, 1, true)
 	s.markVertex(graph.VertexHide, note, true)
 	s.finishScan(1)
-	s.drainStream(1, 0)
+	s.receiveAll(1, 0)
 	s.finishAndVerify()
 }
 
@@ -686,10 +686,10 @@ func TestEdgeHiddenByBothEndpointsIsUnhidden(t *testing.T) {
 	s.finishScan(1)
 	s.markVertex(graph.VertexHide, user, true)
 	s.finishScan(0)
-	s.drainStream(1, 0)
+	s.receiveAll(1, 0)
 	s.markVertex(graph.VertexUnhide, note, true)
 	s.finishScan(1)
-	s.drainStream(0, 1)
+	s.receiveAll(0, 1)
 	s.finishJobs()
 	s.markVertex(graph.VertexUnhide, user, true)
 	s.finishAndVerify()

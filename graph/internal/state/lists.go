@@ -61,12 +61,12 @@ type writtenPage struct {
 
 // openList is an edge list with the changes of the current batch.
 type openList struct {
-	key     graph.ListKey
-	w       *edgelist.Writer
-	drain   bool   // the write moves the tail into the trees
-	cleared bool   // the batch deletes all stored pages first
-	touched bool   // the list is in listSet.touched
-	deleted uint64 // part of w.DeletedBytes that has been reported
+	key       graph.ListKey
+	w         *edgelist.Writer
+	mergeTail bool   // the write moves the tail into the trees
+	cleared   bool   // the batch deletes all stored pages first
+	touched   bool   // the list is in listSet.touched
+	deleted   uint64 // part of w.DeletedBytes that has been reported
 	// headBytes is the size of the head page that w read, or 0 once listSet.unwritten counts that page.
 	headBytes int
 }
@@ -167,7 +167,7 @@ func (ls *listSet) get(key graph.ListKey, neighbor uint64) (l *openList, e edgel
 }
 
 // openExact is like open, but first merges the duplicates of an inverse list, which a replica counts twice until
-// its next drain. A count may affect the state only if it comes from such a list.
+// its next tail merge. A count may affect the state only if it comes from such a list.
 func (ls *listSet) openExact(key graph.ListKey) (*openList, error) {
 	l, err := ls.open(key)
 	if err != nil {
@@ -177,7 +177,7 @@ func (ls *listSet) openExact(key graph.ListKey) (*openList, error) {
 		return l, nil
 	}
 
-	return l, l.wrap(l.w.Drain())
+	return l, l.wrap(l.w.MergeTail())
 }
 
 // count opens a list and returns its length.
@@ -298,7 +298,7 @@ func (ls *listSet) unwrittenLists() []graph.ListKey {
 func (ls *listSet) write(b kv.Batch) error {
 	for _, l := range ls.sortedOpen() {
 		if ls.opened[headKey(&l.key)] == nil {
-			continue // A failed drain discards the list of hidden edges too.
+			continue // A failed tail merge discards the list of hidden edges too.
 		}
 		if err := ls.writeList(b, l); err != nil {
 			return l.wrap(err)
@@ -323,8 +323,8 @@ func (ls *listSet) writeList(b kv.Batch, l *openList) error {
 			return err
 		}
 	}
-	if l.drain {
-		if err := l.w.Drain(); err != nil {
+	if l.mergeTail {
+		if err := l.w.MergeTail(); err != nil {
 			return ls.tolerate(l.key, err)
 		}
 	}

@@ -379,7 +379,7 @@ func (m *Machine) AfterEntry() kv.Effects { return m.entry.effects }
 
 // WriteBatch implements kv.StateMachine.
 func (m *Machine) WriteBatch(b kv.Batch) error {
-	m.prefetchDrains(m.lists.chooseDrains())
+	m.prefetchTailMerges(m.lists.chooseTailMerges())
 	// Write the restore state first, so that its range deletions do not erase the other writes. Write
 	// the new shard of a split last, because it takes over rows that the other components write.
 	for _, write := range [...]func(kv.Batch) error{
@@ -393,7 +393,7 @@ func (m *Machine) WriteBatch(b kv.Batch) error {
 	return nil
 }
 
-// writeLists writes the edge lists and then starts the batch's cache version. Drains use prefetched pages, which
+// writeLists writes the edge lists and then starts the batch's cache version. Tail merges use prefetched pages, which
 // are valid only until then.
 func (m *Machine) writeLists(b kv.Batch) error {
 	err := m.lists.write(b)

@@ -108,7 +108,7 @@ func (r *reopenTest) replay(id uint32, e kv.LogEntry, want []any) {
 func replicatedState(m *state.Machine) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "timeline %d, schema %d, position %d, floor %d, recoveries %v\n",
-		m.Applied().Timeline, m.Applied().Schema.Version, m.Applied().Position, m.Applied().ChangeFloor,
+		m.Applied().Timeline, m.Applied().Schema.Version, m.Applied().Position, m.Applied().ChangesTrimmed,
 		m.Applied().Recoveries)
 	fmt.Fprintf(&b, "totals %x\nlineage %v\norigin %v\nretention %v\nowners %v\n",
 		m.Applied().Totals.Encode(), m.Applied().Lineage, m.Applied().Origin, m.Applied().Retention, m.Applied().Owners)

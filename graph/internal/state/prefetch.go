@@ -41,8 +41,8 @@ func (m *Machine) prefetchDue(due []codec.EdgeExpiry) {
 	}
 }
 
-// prefetchDrains reads in parallel what is needed to drain the tails of the given lists.
-func (m *Machine) prefetchDrains(lists []*openList) {
+// prefetchTailMerges reads in parallel what is needed to merge the tails of the given lists.
+func (m *Machine) prefetchTailMerges(lists []*openList) {
 	keys := make([][]byte, len(lists))
 	for i, l := range lists {
 		keys[i] = codec.AppendHeadKey(nil, l.key)
@@ -54,8 +54,8 @@ func (m *Machine) prefetchDrains(lists []*openList) {
 			return
 		}
 
-		for part := range w.DrainParts() {
-			job.Add(func() { w.LoadDrainPages(job.View.BackgroundPages(job.Reader(prefetch.Pages), l), part) })
+		for part := range w.TailMergeParts() {
+			job.Add(func() { w.LoadTailMergePages(job.View.BackgroundPages(job.Reader(prefetch.Pages), l), part) })
 		}
 	})
 	if wait != nil {

@@ -45,7 +45,7 @@ func TestMismatchedInverseEdgeIsRepaired(t *testing.T) {
 			for _, mu := range c.before {
 				s.apply(s.machines[0], true, graphtest.MutateCommand(mu))
 			}
-			s.drainStream(0, 1)
+			s.receiveAll(0, 1)
 			lost := in
 			if !c.loseInverse {
 				lost = graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: src}, Type: 1, Dir: graph.Out}
@@ -60,7 +60,7 @@ func TestMismatchedInverseEdgeIsRepaired(t *testing.T) {
 				s.machines[id].Config().OnMismatch = func(err error) { mismatches = append(mismatches, err.Error()) }
 			}
 			s.apply(s.machines[0], true, graphtest.MutateCommand(c.next))
-			s.drainStream(0, 1)
+			s.receiveAll(0, 1)
 			v, err := s.machines[1].Views().Acquire()
 			graphtest.Must(t, err)
 			defer v.Release()

@@ -39,10 +39,10 @@ func TestChangeLogRespectsRetention(t *testing.T) {
 			defer func() { m.Close() }()
 			now, n := int64(1e9), uint64(0)
 			var history []loggedEntry
-			prevFloor := graph.Position(0) // position up to which earlier limits trimmed the log
+			prevTrimmed := graph.Position(0) // position up to which earlier limits trimmed the log
 			for i := range steps {
 				if i%(steps/len(bounds)) == 0 {
-					prevFloor = m.Applied().ChangeFloor
+					prevTrimmed = m.Applied().ChangesTrimmed
 					graphtest.MustApply(t, m, now, encodeRetention(bounds[i*len(bounds)/steps]))
 				}
 				now += int64(rng.Intn(4_000_000))
@@ -63,12 +63,12 @@ func TestChangeLogRespectsRetention(t *testing.T) {
 					m = graphtest.OpenInitialized(t, m.Config().Store, 0, 1)
 				}
 				if i%7 == 0 || i == steps-1 {
-					verifyRetention(t, m, history, prevFloor, now)
+					verifyRetention(t, m, history, prevTrimmed, now)
 				}
 			}
-			if m.Applied().ChangeFloor == 0 || len(m.Applied().Retention.Encode()) > 4<<10 {
+			if m.Applied().ChangesTrimmed == 0 || len(m.Applied().Retention.Encode()) > 4<<10 {
 				t.Errorf("change floor = %d, retention row = %d bytes; want a nonzero floor and at most 4 KiB",
-					m.Applied().ChangeFloor, len(m.Applied().Retention.Encode()))
+					m.Applied().ChangesTrimmed, len(m.Applied().Retention.Encode()))
 			}
 		})
 	}
@@ -76,7 +76,7 @@ func TestChangeLogRespectsRetention(t *testing.T) {
 
 // verifyRetention checks which entries of history the change log has trimmed, and that the log
 // tracks its size correctly.
-func verifyRetention(t *testing.T, m *state.Machine, history []loggedEntry, prevFloor graph.Position, now int64) {
+func verifyRetention(t *testing.T, m *state.Machine, history []loggedEntry, prevTrimmed graph.Position, now int64) {
 	t.Helper()
 	b := m.Applied().Retention.Bounds
 	var bytes uint64 // total size of the entries newer than e
@@ -89,8 +89,8 @@ func verifyRetention(t *testing.T, m *state.Machine, history []loggedEntry, prev
 			tooOld := b.Age > 0 && age >= uint64(b.Age.Microseconds())+slack*5_000_000
 			return tooMany || tooLarge || tooOld
 		}
-		switch trimmed := e.pos <= m.Applied().ChangeFloor; {
-		case trimmed && e.pos > prevFloor && !exceedsLimits(0):
+		switch trimmed := e.pos <= m.Applied().ChangesTrimmed; {
+		case trimmed && e.pos > prevTrimmed && !exceedsLimits(0):
 			t.Fatalf("change within limits %+v was trimmed: it is %d changes, %d bytes and %d µs old",
 				b, m.Applied().Position-e.pos, bytes, now-e.at)
 		case !trimmed && exceedsLimits(1):
@@ -124,14 +124,14 @@ func TestChildInheritsRetention(t *testing.T) {
 	s.split(0, 1, graphtest.HalfSlot)
 	for id, m := range s.machines {
 		if m.Applied().Retention.Bounds != (graph.Retention{Entries: 5000, Age: time.Hour}) ||
-			m.Applied().Retention.Marks[0].Position != m.Applied().ChangeFloor {
+			m.Applied().Retention.Marks[0].Position != m.Applied().ChangesTrimmed {
 			t.Errorf("shard %d: retention = %+v, want the parent's limits and a first mark at %d",
-				id, m.Applied().Retention, m.Applied().ChangeFloor)
+				id, m.Applied().Retention, m.Applied().ChangesTrimmed)
 		}
 	}
-	if c := s.machines[1]; c.Applied().ChangeFloor != c.Applied().Position || c.Applied().Retention.Written != 0 {
+	if c := s.machines[1]; c.Applied().ChangesTrimmed != c.Applied().Position || c.Applied().Retention.Written != 0 {
 		t.Errorf("child's log starts at %d with %d bytes, want an empty log at %d",
-			c.Applied().ChangeFloor, c.Applied().Retention.Written, c.Applied().Position)
+			c.Applied().ChangesTrimmed, c.Applied().Retention.Written, c.Applied().Position)
 	}
 	s.restart(1)
 	s.drain()

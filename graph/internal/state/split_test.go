@@ -47,8 +47,8 @@ func (s *testCluster) updateOwners(ids ...uint32) {
 	}
 }
 
-// drainStream delivers all pending records of one stream. It fails the test on rejection.
-func (s *testCluster) drainStream(from, to uint32) {
+// receiveAll delivers all pending records of one stream. It fails the test on rejection.
+func (s *testCluster) receiveAll(from, to uint32) {
 	s.t.Helper()
 	for d := s.nextDelivery(from, to, 100); d != nil; d = s.nextDelivery(from, to, 100) {
 		if res := s.deliver(to, d, false); res.Rejected != "" {
@@ -122,7 +122,7 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 	}
 	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 1),
 		graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 2)), true)
-	s.drainStream(0, 1)
+	s.receiveAll(0, 1)
 	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.HalfSlot-1, 2),
 		graphtest.IDInSlots(2, graphtest.HalfSlot, graph.NumSlots-1, 2)), true)
 	for _, kind := range []graph.EdgeType{2, 4} { // These edges make the new schema start a backfill.
@@ -281,11 +281,11 @@ func TestUnreachableReceiverBlocksOnlyItsOwnRecords(t *testing.T) {
 	if res := s.deliver(2, d, false); res.Rejected == "" {
 		t.Error("shard 2 accepted records from shard 3 before the earlier records from shard 0")
 	}
-	s.drainStream(0, 2)
+	s.receiveAll(0, 2)
 	if !s.hasInverse(s.like(graph.OpAdd, src, childDst)) || !s.hasInverse(s.like(graph.OpAdd, moved, childDst)) {
 		t.Error("shard 2 is missing inverse edges from shard 0")
 	}
-	s.drainStream(3, 2)
+	s.receiveAll(3, 2)
 	if s.hasInverse(s.like(graph.OpAdd, moved, childDst)) {
 		t.Error("shard 2 still has the inverse of a deleted edge")
 	}
@@ -323,11 +323,11 @@ func TestRecordsStayOrderedWhenSenderAndReceiverSplit(t *testing.T) {
 			t.Fatal("delete was accepted before the add")
 		}
 	}
-	s.drainStream(0, 3)
+	s.receiveAll(0, 3)
 	if !s.hasInverse(edge) {
 		t.Error("inverse edge is missing after the add was delivered")
 	}
-	s.drainStream(2, 3)
+	s.receiveAll(2, 3)
 	if s.hasInverse(edge) {
 		t.Error("inverse edge still exists after the delete was delivered")
 	}
@@ -346,7 +346,7 @@ func TestRecoveredParentLearnsOfLostSplit(t *testing.T) {
 	s.split(0, 2, graphtest.QuarterSlot)
 	s.updateOwners(1, 2)
 	s.mutate(s.like(graph.OpAdd, graphtest.IDInSlots(1, graphtest.HalfSlot, graph.NumSlots-1, 1), dst), true)
-	s.drainStream(1, 2)
+	s.receiveAll(1, 2)
 	owners := s.owners()
 	s.stopAndRollBack(before)
 	for _, id := range []uint32{0, 1, 2} {
@@ -363,7 +363,7 @@ func TestRecoveredParentLearnsOfLostSplit(t *testing.T) {
 	for n := 2; n < 10; n++ {
 		m := s.like(graph.OpAdd, graphtest.IDInSlots(1, 0, graphtest.QuarterSlot-1, n), dst)
 		s.mutate(m, true)
-		s.drainStream(0, 2)
+		s.receiveAll(0, 2)
 		if !s.hasInverse(m) {
 			t.Fatalf("inverse of edge %d is missing from the child", n)
 		}

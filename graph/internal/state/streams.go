@@ -57,7 +57,7 @@ type streamSet struct {
 	deletes []kv.Span
 	trimmed [][]byte // keys of shared rows to delete
 
-	sharedFloor graph.Position // stored shared rows up to this position are deleted, or their deletion is pending
+	sharedTrimmed graph.Position // stored shared rows up to this position are deleted, or their deletion is pending
 }
 
 type stream struct {
@@ -178,7 +178,7 @@ func (ss *streamSet) trimmedUpTo(pos graph.Position) bool {
 // hasSharedUpTo reports whether a shared row has a record up to pos. Such a row can outlive the
 // acknowledgment of that record, because it also holds records for other shards.
 func (ss *streamSet) hasSharedUpTo(pos graph.Position) (found bool, err error) {
-	it, err := ss.rows.store.NewIter(ss.span(codec.SharedOutbox, ss.sharedFloor, math.MaxUint64))
+	it, err := ss.rows.store.NewIter(ss.span(codec.SharedOutbox, ss.sharedTrimmed, math.MaxUint64))
 	if err != nil {
 		return false, err
 	}
@@ -233,16 +233,16 @@ func (ss *streamSet) deleteShared(upTo graph.Position) error {
 		}
 	}
 
-	floor := ss.sharedFloor
-	if upTo <= floor {
+	trimmed := ss.sharedTrimmed
+	if upTo <= trimmed {
 		return nil
 	}
 
 	// A trim usually covers a few rows. Deleting those by range would soon force the store to flush.
 	const maxPointDeletes = 64
 	var keys [][]byte
-	err := ss.scan(ss.span(codec.SharedOutbox, floor, upTo), func(last graph.Position, row []byte) error {
-		ss.sharedFloor = last
+	err := ss.scan(ss.span(codec.SharedOutbox, trimmed, upTo), func(last graph.Position, row []byte) error {
+		ss.sharedTrimmed = last
 		if len(keys) <= maxPointDeletes {
 			keys = append(keys, ss.key(codec.SharedOutbox, last))
 		}
@@ -252,7 +252,7 @@ func (ss *streamSet) deleteShared(upTo graph.Position) error {
 	if len(keys) <= maxPointDeletes {
 		ss.trimmed = append(ss.trimmed, keys...)
 	} else {
-		ss.deletes = append(ss.deletes, ss.span(codec.SharedOutbox, floor, ss.sharedFloor))
+		ss.deletes = append(ss.deletes, ss.span(codec.SharedOutbox, trimmed, ss.sharedTrimmed))
 	}
 
 	for ; err == nil && len(ss.shared) > 0 && ss.shared[0].Last <= upTo; ss.shared = ss.shared[1:] {

@@ -74,7 +74,7 @@ func (m *Machine) applyUpload(cmd codec.UploadCommand) (_ any, err error) {
 		m.restore.touch(m.meta.clock.Now)
 	case cmd.Op != codec.UploadOpStatus && m.restore.closed():
 		res.Rejected = "a backup is being restored"
-	case cmd.Op == codec.UploadOpStart && cmd.ID == u.ID && u.Phase == graph.UploadDraining:
+	case cmd.Op == codec.UploadOpStart && cmd.ID == u.ID && u.Phase == graph.UploadWaiting:
 		res.Rejected, err = m.bulk.start()
 	case cmd.Op == codec.UploadOpDiscard && cmd.ID == u.ID && u.Phase == graph.UploadAborting:
 		m.bulk.discard(cmd.Until)
@@ -84,7 +84,7 @@ func (m *Machine) applyUpload(cmd codec.UploadCommand) (_ any, err error) {
 
 	res.Owners, res.Detail = m.meta.owners, codec.EncodeUploadStatus(graph.UploadShard{
 		Upload:      u.Upload,
-		Draining:    u.Phase == graph.UploadDraining && !m.streams.trimmedUpTo(u.Load.FencePosition),
+		Draining:    u.Phase == graph.UploadWaiting && !m.streams.trimmedUpTo(u.Load.FencePosition),
 		Backfilling: len(m.derived.backfills) > 0,
 	})
 	return res, err

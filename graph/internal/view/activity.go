@@ -101,10 +101,10 @@ func (a *Activity) LongLists() map[graph.ListKey]uint64 { return a.longest.candi
 // longestLists estimates which edge lists are the longest. It avoids a scan by observing the
 // lengths of lists as they are accessed.
 type longestLists struct {
-	// floor is the length of the most recently evicted list. Only longer lists are added.
-	floor atomic.Uint64
-	known atomic.Pointer[map[graph.ListKey]uint64] // copy-on-write; lengths at the time of insertion
-	mu    sync.Mutex                               // serializes writers
+	// threshold is the length of the most recently evicted list. Only longer lists are added.
+	threshold atomic.Uint64
+	known     atomic.Pointer[map[graph.ListKey]uint64] // copy-on-write; lengths at the time of insertion
+	mu        sync.Mutex                               // serializes writers
 }
 
 const (
@@ -114,7 +114,7 @@ const (
 
 // observe starts tracking list l, which has n edges, if it may be among the longest.
 func (t *longestLists) observe(l graph.ListKey, n uint64) {
-	if n <= shortListLength || n <= t.floor.Load() {
+	if n <= shortListLength || n <= t.threshold.Load() {
 		return
 	}
 	if _, ok := t.candidates()[l]; !ok {
@@ -143,7 +143,7 @@ func (t *longestLists) add(l graph.ListKey, n uint64) {
 				shortest = k
 			}
 		}
-		t.floor.Store(known[shortest])
+		t.threshold.Store(known[shortest])
 		delete(known, shortest)
 	}
 	t.known.Store(&known)

@@ -63,7 +63,7 @@ func (v *View) loadCount(l graph.ListKey) (uint64, error) {
 	return n, nil
 }
 
-// fillCount caches a count, and prefetches the rows of other vertices.
+// fillCount caches a count, and prefetches the counts of other vertices.
 func (v *View) fillCount(key pagecache.Key, n uint64) {
 	p := v.publisher
 	scan := p.cache.FillCount(key, n, v.cacheVersion, &p.cacheVersion)

@@ -55,9 +55,9 @@ func (v *View) assertFollows(old *View) {
 		return
 	}
 
-	if v.cacheVersion < old.cacheVersion || v.Position < old.Position || v.ChangeFloor < old.ChangeFloor {
-		v.failf("cache version %d and floor %d follow cache version %d, floor %d and position %d",
-			v.cacheVersion, v.ChangeFloor, old.cacheVersion, old.ChangeFloor, old.Position)
+	if v.cacheVersion < old.cacheVersion || v.Position < old.Position || v.ChangesTrimmed < old.ChangesTrimmed {
+		v.failf("cache version %d and trim at %d follow cache version %d, trim at %d and position %d",
+			v.cacheVersion, v.ChangesTrimmed, old.cacheVersion, old.ChangesTrimmed, old.Position)
 	}
 
 	if v.Snapshot != old.Snapshot {
@@ -136,7 +136,7 @@ func (v *View) assertChanges(after graph.Position) {
 		counter  graph.CounterRef
 	}
 
-	changes, err := v.Changes(max(after, v.ChangeFloor))
+	changes, err := v.Changes(max(after, v.ChangesTrimmed))
 	if err != nil || v.publisher.Fault() != nil || v.publisher.Mismatches.Load() > 0 {
 		return // The log does not describe a list that was corrupt.
 	}

@@ -95,7 +95,7 @@ func (v *View) Changes(after graph.Position) (changes []graph.Change, err error)
 
 // ChangeLogSize returns the size of the retained change log.
 func (v *View) ChangeLogSize() graph.ChangeLogSize {
-	out := graph.ChangeLogSize{Entries: uint64(v.Position - v.ChangeFloor)}
+	out := graph.ChangeLogSize{Entries: uint64(v.Position - v.ChangesTrimmed)}
 	if len(v.Retention.Marks) == 0 || out.Entries == 0 {
 		return out
 	}

@@ -76,9 +76,9 @@ const (
 	retryDelay = 15 * time.Second
 	// lowDiskPeriod is the minimum time between compactions triggered only by low disk space.
 	lowDiskPeriod = time.Hour
-	// trimWindow is the period during which change logs may be trimmed to free more space. It starts
+	// trimPeriod is the period during which change logs may be trimmed to free more space. It starts
 	// with the compaction that follows a bulk delete.
-	trimWindow = 5 * time.Minute
+	trimPeriod = 5 * time.Minute
 )
 
 // Reclaimer frees disk space in the background.
@@ -147,7 +147,7 @@ func (r *Reclaimer) round(ctx context.Context) error {
 		bulkDelete := r.garbage >= threshold
 		err = r.compact(ctx, start, size, low)
 		if bulkDelete {
-			r.trimAllowed = time.Now().Add(trimWindow)
+			r.trimAllowed = time.Now().Add(trimPeriod)
 		}
 	case low && !r.pinned && start.Before(r.trimAllowed):
 		r.trimChangeLogs(r.cfg.Shortfall())

@@ -79,12 +79,12 @@ type outputBuffer struct {
 	// directWriteTimeout first is not possible, because a TLS connection is unusable after a timeout.
 	isTLS bool
 
-	mu       sync.Mutex
-	changed  *sync.Cond
-	pending  []byte // not written yet
-	draining bool
-	err      error
-	drained  sync.WaitGroup
+	mu      sync.Mutex
+	changed *sync.Cond
+	pending []byte // not written yet
+	writing bool
+	err     error
+	writer  sync.WaitGroup
 }
 
 func newOutputBuffer(c net.Conn, cfg *Config, b *budget, written *atomic.Uint64, isTLS bool) *outputBuffer {
@@ -105,7 +105,7 @@ func (o *outputBuffer) write(b []byte) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
-	if !o.draining && o.err == nil && !o.isTLS {
+	if !o.writing && o.err == nil && !o.isTLS {
 		n, err := o.send(b, directWriteTimeout)
 		switch {
 		case err == nil:
@@ -125,9 +125,9 @@ func (o *outputBuffer) write(b []byte) error {
 
 	o.budget.force(len(b)) // may exceed the budget if nothing else is pending
 	o.pending = append(o.pending, b...)
-	if !o.draining {
-		o.draining = true
-		o.drained.Go(o.drain)
+	if !o.writing {
+		o.writing = true
+		o.writer.Go(o.writePending)
 	}
 	return nil
 }
@@ -145,8 +145,8 @@ func (o *outputBuffer) send(b []byte, timeout time.Duration) (int, error) {
 	return n, err
 }
 
-// drain writes pending data until none is left or a write fails.
-func (o *outputBuffer) drain() {
+// writePending writes pending data until none is left or a write fails.
+func (o *outputBuffer) writePending() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for len(o.pending) > 0 && o.err == nil {
@@ -160,7 +160,7 @@ func (o *outputBuffer) drain() {
 	}
 	o.budget.release(len(o.pending))
 	o.pending = nil
-	o.draining = false
+	o.writing = false
 }
 
 func (o *outputBuffer) sendAll(b []byte) error {
@@ -181,7 +181,7 @@ func (o *outputBuffer) sendAll(b []byte) error {
 
 // close waits for pending writes to finish or fail, and closes the connection.
 func (o *outputBuffer) close() error {
-	o.drained.Wait()
+	o.writer.Wait()
 	_ = o.net.Close()
 	o.mu.Lock()
 	defer o.mu.Unlock()

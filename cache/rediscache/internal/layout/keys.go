@@ -28,7 +28,7 @@ const (
 func NewNonce(rand func() uint64) Nonce { return Nonce(rand() & (1<<NonceBits - 1)) }
 
 // Numbers in keys use base 64 to keep keys short. The key accounts for more than half of the memory
-// that a cache.Row uses in Redis.
+// that a cache.Counts entry uses in Redis.
 const (
 	digits    = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ-_"
 	digitBits = 6
@@ -87,7 +87,7 @@ func appendEntryKey(b []byte, g Nonce, k *cache.Key) []byte {
 
 	b = appendNumber(append(b, LetterOf(k.Kind)), uint64(k.Vertex.Type))
 	b = appendNumber(append(b, '.'), k.Vertex.ID)
-	if k.Kind == cache.KindRow {
+	if k.Kind == cache.KindCounts {
 		return b
 	}
 
@@ -97,34 +97,34 @@ func appendEntryKey(b []byte, g Nonce, k *cache.Key) []byte {
 	}
 	b = appendNumber(append(b, dir), uint64(k.Type))
 
-	if k.Kind == cache.KindChunk {
-		b = appendNumber(append(b, '.'), k.Chunk)
+	if k.Kind == cache.KindBitmap {
+		b = appendNumber(append(b, '.'), k.Block)
 	}
 	return b
 }
 
 // These letters identify the kind of a cache entry in Redis keys and in the arguments of push.lua.
 const (
-	LetterRow    = 'c'
-	LetterWindow = 'l'
-	LetterChunk  = 'b'
+	LetterCounts      = 'c'
+	LetterNewestEdges = 'l'
+	LetterBitmap      = 'b'
 )
 
 // LetterOf returns the letter for a kind of entry.
 func LetterOf(k cache.Kind) byte {
 	switch k {
-	case cache.KindRow:
-		return LetterRow
-	case cache.KindWindow:
-		return LetterWindow
+	case cache.KindCounts:
+		return LetterCounts
+	case cache.KindNewestEdges:
+		return LetterNewestEdges
 	}
-	return LetterChunk
+	return LetterBitmap
 }
 
-// IsChunkKey reports whether a key that this package built belongs to a chunk.
-func IsChunkKey(key string) bool {
+// IsBitmapKey reports whether a key that this package built belongs to a bitmap.
+func IsBitmapKey(key string) bool {
 	const at = tagSize + nonceDigits
-	return len(key) > at && key[at] == LetterChunk
+	return len(key) > at && key[at] == LetterBitmap
 }
 
 // KeyBuilder builds many keys in a single allocation.
@@ -185,12 +185,12 @@ func ParseEntryKey(text string) (g Nonce, k cache.Key, ok bool) {
 
 	k.Slot, g = SlotOfKey(text), Nonce(parseNumber(text[tagSize:prefixSize]))
 	switch text[prefixSize] {
-	case LetterRow:
-		k.Kind = cache.KindRow
-	case LetterWindow:
-		k.Kind = cache.KindWindow
-	case LetterChunk:
-		k.Kind = cache.KindChunk
+	case LetterCounts:
+		k.Kind = cache.KindCounts
+	case LetterNewestEdges:
+		k.Kind = cache.KindNewestEdges
+	case LetterBitmap:
+		k.Kind = cache.KindBitmap
 	}
 
 	vertex := text[prefixSize+1:]
@@ -203,9 +203,9 @@ func ParseEntryKey(text string) (g Nonce, k cache.Key, ok bool) {
 	}
 
 	kind, id, _ := strings.Cut(vertex, ".")
-	edge, chunk, _ := strings.Cut(list, ".")
+	edge, bitmap, _ := strings.Cut(list, ".")
 	k.Vertex = graph.Vertex{Type: graph.VertexType(parseNumber(kind)), ID: parseNumber(id)}
-	k.Type, k.Chunk = graph.EdgeType(parseNumber(edge)), parseNumber(chunk)
+	k.Type, k.Block = graph.EdgeType(parseNumber(edge)), parseNumber(bitmap)
 
 	return g, k, k.Kind != 0 && EntryKey(g, &k) == text
 }

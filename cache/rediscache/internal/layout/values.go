@@ -15,14 +15,14 @@ func corruptf(format string, args ...any) error {
 
 // These constants are the sizes and flags of the Redis value formats described in the package comment.
 const (
-	slotHeaderSize    = 16
-	NumberSize        = 8
-	WindowHeader      = NumberSize + 1
-	partialHeaderSize = 24 // size of Window.Total and Window.Floor; omitted for complete lists
-	EdgeSize          = 16
-	flagProps         = 1
-	flagPartial       = 2
-	maxWindowSize     = WindowHeader + partialHeaderSize + EdgeSize*4*cache.WindowEdges
+	slotHeaderSize     = 16
+	NumberSize         = 8
+	NewestEdgesHeader  = NumberSize + 1
+	partialHeaderSize  = 24 // size of NewestEdges.Total and NewestEdges.Cutoff; omitted for complete lists
+	EdgeSize           = 16
+	flagProps          = 1
+	flagPartial        = 2
+	maxNewestEdgesSize = NewestEdgesHeader + partialHeaderSize + EdgeSize*4*cache.MaxNewestEdges
 )
 
 // SlotHeader is the per-slot metadata in Redis. Nonce is the ID in the keys of the slot's valid
@@ -70,29 +70,29 @@ func DecodeEdge(b []byte) cache.Edge {
 
 // EncodeEntry returns the Redis value for e.
 func EncodeEntry(e *cache.Entry) string {
-	b := make([]byte, 0, WindowHeader+cache.ChunkBytes)
+	b := make([]byte, 0, NewestEdgesHeader+cache.BitmapBytes)
 	b = binary.BigEndian.AppendUint64(b, uint64(e.At.Position))
 
 	switch {
-	case e.Row != nil:
-		b = append(b, e.Row.Bytes...)
+	case e.Counts != nil:
+		b = append(b, e.Counts.Bytes...)
 
-	case e.Window != nil:
+	case e.NewestEdges != nil:
 		b = append(b, 0)
-		if e.Window.HasProps {
+		if e.NewestEdges.HasProps {
 			b[NumberSize] = flagProps
 		}
-		if !e.Window.Complete() {
+		if !e.NewestEdges.Complete() {
 			b[NumberSize] |= flagPartial
-			b = binary.BigEndian.AppendUint64(b, e.Window.Total)
-			b = AppendEdge(b, e.Window.Floor)
+			b = binary.BigEndian.AppendUint64(b, e.NewestEdges.Total)
+			b = AppendEdge(b, e.NewestEdges.Cutoff)
 		}
-		for _, edge := range e.Window.Edges {
+		for _, edge := range e.NewestEdges.Edges {
 			b = AppendEdge(b, edge)
 		}
 
 	default:
-		b = append(b, e.Chunk.Bits...)
+		b = append(b, e.Bitmap.Bits...)
 	}
 
 	return string(b)
@@ -100,8 +100,8 @@ func EncodeEntry(e *cache.Entry) string {
 
 // EntryDecoder decodes a batch of entries with few allocations.
 type EntryDecoder struct {
-	rows   []cache.Row
-	chunks []cache.Chunk
+	counts  []cache.Counts
+	bitmaps []cache.Bitmap
 }
 
 // allocFrom removes one element from slab and returns it. An empty slab is refilled with n
@@ -121,7 +121,7 @@ func DecodeEntry(k cache.Kind, b []byte) (cache.Entry, error) {
 	return new(EntryDecoder).Decode(k, b, 1)
 }
 
-// Decode is like DecodeEntry, but preallocates for n entries. Returned rows and chunks alias b.
+// Decode is like DecodeEntry, but preallocates for n entries. Returned counts entries and bitmaps alias b.
 func (s *EntryDecoder) Decode(k cache.Kind, b []byte, n int) (e cache.Entry, err error) {
 	if len(b) < NumberSize {
 		return e, corruptf("entry has invalid length %d", len(b))
@@ -133,23 +133,23 @@ func (s *EntryDecoder) Decode(k cache.Kind, b []byte, n int) (e cache.Entry, err
 	}
 
 	switch k {
-	case cache.KindRow:
-		row := allocFrom(&s.rows, n)
-		row.Bytes = b[NumberSize:]
-		if !row.Valid() {
-			return e, corruptf("cached vertex counters %x are malformed", row.Bytes)
+	case cache.KindCounts:
+		counts := allocFrom(&s.counts, n)
+		counts.Bytes = b[NumberSize:]
+		if !counts.Valid() {
+			return e, corruptf("cached vertex counters %x are malformed", counts.Bytes)
 		}
-		e.Row = row
+		e.Counts = counts
 
-	case cache.KindWindow:
-		e.Window, err = decodeWindow(b)
+	case cache.KindNewestEdges:
+		e.NewestEdges, err = decodeNewestEdges(b)
 
-	case cache.KindChunk:
-		if len(b) != NumberSize+cache.ChunkBytes {
+	case cache.KindBitmap:
+		if len(b) != NumberSize+cache.BitmapBytes {
 			return e, corruptf("cached membership bitmap has invalid length %d", len(b))
 		}
-		e.Chunk = allocFrom(&s.chunks, n)
-		e.Chunk.Bits = b[NumberSize:]
+		e.Bitmap = allocFrom(&s.bitmaps, n)
+		e.Bitmap.Bits = b[NumberSize:]
 
 	default:
 		err = corruptf("unknown entry kind %d", k)
@@ -158,23 +158,23 @@ func (s *EntryDecoder) Decode(k cache.Kind, b []byte, n int) (e cache.Entry, err
 	return e, err
 }
 
-func decodeWindow(b []byte) (*cache.Window, error) {
-	if len(b) < WindowHeader || len(b) > maxWindowSize {
+func decodeNewestEdges(b []byte) (*cache.NewestEdges, error) {
+	if len(b) < NewestEdgesHeader || len(b) > maxNewestEdgesSize {
 		return nil, corruptf("cached edge list has invalid length %d", len(b))
 	}
 
 	flags := b[NumberSize]
 	size := len(b)
 	partial := flags&flagPartial != 0
-	truncated := partial && size < WindowHeader+partialHeaderSize
+	truncated := partial && size < NewestEdgesHeader+partialHeaderSize
 	if flags > flagProps|flagPartial || truncated {
 		return nil, corruptf("cached edge list has invalid length %d or flags %#x", size, flags)
 	}
 
-	w := &cache.Window{HasProps: flags&flagProps != 0}
-	b = b[WindowHeader:]
+	w := &cache.NewestEdges{HasProps: flags&flagProps != 0}
+	b = b[NewestEdgesHeader:]
 	if partial {
-		w.Total, w.Floor = binary.BigEndian.Uint64(b), DecodeEdge(b[NumberSize:])
+		w.Total, w.Cutoff = binary.BigEndian.Uint64(b), DecodeEdge(b[NumberSize:])
 		b = b[partialHeaderSize:]
 	}
 
@@ -198,7 +198,7 @@ func decodeWindow(b []byte) (*cache.Window, error) {
 	if n >= w.Total || w.Total > cache.MaxPosition {
 		return nil, corruptf("partially cached list with %d cached edges has invalid total edge count %d", n, w.Total)
 	}
-	if n > 0 && w.Edges[0].Compare(w.Floor) < 0 {
+	if n > 0 && w.Edges[0].Compare(w.Cutoff) < 0 {
 		return nil, corruptf("partially cached list has an edge older than the start of its cached range")
 	}
 

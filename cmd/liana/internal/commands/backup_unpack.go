@@ -78,7 +78,7 @@ func unpackBackup(
 		}
 	}
 
-	if err = a.DrainOutboxes(ctx); err == nil && m.chain != nil {
+	if err = a.DeliverOutboxes(ctx); err == nil && m.chain != nil {
 		r.bar.Clear()
 		err = a.replay(ctx, env, repo, m)
 	}

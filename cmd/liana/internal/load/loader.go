@@ -192,7 +192,7 @@ func (l *loader) runStream(loadCtx context.Context) error {
 
 	for {
 		watchdog.Pause() // Time spent reading the source must not count toward the server's timeout.
-		l.fillWindow(loadCtx, s)
+		l.sendBatches(loadCtx, s)
 		watchdog.Reset()
 		if len(l.pending) == 0 {
 			s.finish()
@@ -215,9 +215,9 @@ func (l *loader) runStream(loadCtx context.Context) error {
 	}
 }
 
-// fillWindow reads and sends batches until InFlight of them are pending, or until a batch must wait
+// sendBatches reads and sends batches until InFlight of them are pending, or until a batch must wait
 // for an earlier one that writes the same edge.
-func (l *loader) fillWindow(ctx context.Context, s *mutationStream) {
+func (l *loader) sendBatches(ctx context.Context, s *mutationStream) {
 	for !l.sourceDone && !s.broken && len(l.pending) < l.opts.InFlight {
 		sequence := l.sequence + uint64(len(l.pending))
 		if l.unsent == nil {

@@ -25,9 +25,9 @@ import (
 // errForcedStop means that the shutdown was not graceful. The reason has already been logged.
 var errForcedStop = errors.New("forced stop")
 
-// duplicateSignalWindow is the time within which two signals count as one. A signal can arrive
+// duplicateSignalPeriod is the time within which two signals count as one. A signal can arrive
 // twice because programs such as timeout(1) send it to both the process and its process group.
-const duplicateSignalWindow = 50 * time.Millisecond
+const duplicateSignalPeriod = 50 * time.Millisecond
 
 func newStartCommand(host node.Host) *cobra.Command {
 	cmd := &cobra.Command{
@@ -115,7 +115,7 @@ func supervise(timeout time.Duration, signals <-chan os.Signal, log *slog.Logger
 			return err
 
 		case s := <-signals:
-			if time.Since(start) >= duplicateSignalWindow {
+			if time.Since(start) >= duplicateSignalPeriod {
 				log.Warn("exiting immediately", "signal", s.String())
 				return errForcedStop
 			}

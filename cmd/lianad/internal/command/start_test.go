@@ -26,7 +26,7 @@ func TestSuperviseBoundsTheShutdown(t *testing.T) {
 		{"hangs", []time.Duration{0}, time.Hour, nil, errForcedStop, timeout},
 		{"hangs after stopping on its own", nil, time.Hour, nil, errForcedStop, timeout},
 		{"second signal", []time.Duration{0, time.Second}, time.Hour, nil, errForcedStop, time.Second},
-		{"duplicate signal", []time.Duration{0, duplicateSignalWindow / 2}, time.Second, nil, nil, time.Second},
+		{"duplicate signal", []time.Duration{0, duplicateSignalPeriod / 2}, time.Second, nil, nil, time.Second},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

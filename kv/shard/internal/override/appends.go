@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// appendsPerEntry is the number of appends that may be in flight for each entry of Config.Window. The
+	// appendsPerEntry is the number of appends that may be in flight for each entry of Config.MaxInFlight. The
 	// second carries a commit index or a full entry. More would keep a slow follower from getting batches.
 	appendsPerEntry = 2
 	// maxUnreadResponses is the number of responses at which a pipeline fails.
@@ -30,23 +30,25 @@ const (
 // system calls, and the appends of different groups reach a follower too far apart to share a disk sync.
 type sharedPipeline struct {
 	*transport.Pipe
-	window    func() int
-	inflight  atomic.Int64
-	answered  chan struct{} // signals that inflight has decreased
-	responses chan raft.AppendFuture
-	timer     *time.Timer
+	maxInFlight func() int
+	inflight    atomic.Int64
+	answered    chan struct{} // signals that inflight has decreased
+	responses   chan raft.AppendFuture
+	timer       *time.Timer
 }
 
-func openPipeline(conns *transport.Conns, target raft.ServerAddress, window func() int) (raft.AppendPipeline, error) {
+func openPipeline(
+	conns *transport.Conns, target raft.ServerAddress, maxInFlight func() int,
+) (raft.AppendPipeline, error) {
 	ctx, cancel := context.WithTimeout(conns.Context(), transport.Timeout)
 	defer cancel()
 	pipe, err := conns.OpenPipe(ctx, string(target))
 	return &sharedPipeline{
-		Pipe:      pipe,
-		window:    window,
-		answered:  make(chan struct{}, 1),
-		responses: make(chan raft.AppendFuture, maxUnreadResponses),
-		timer:     time.NewTimer(transport.Timeout),
+		Pipe:        pipe,
+		maxInFlight: maxInFlight,
+		answered:    make(chan struct{}, 1),
+		responses:   make(chan raft.AppendFuture, maxUnreadResponses),
+		timer:       time.NewTimer(transport.Timeout),
 	}, err
 }
 
@@ -58,7 +60,7 @@ func (p *sharedPipeline) AppendEntries(
 	req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
 	p.timer.Reset(transport.Timeout)
-	for int(p.inflight.Load()) >= appendsPerEntry*p.window() {
+	for int(p.inflight.Load()) >= appendsPerEntry*p.maxInFlight() {
 		select {
 		case <-p.answered:
 		case <-p.Closed():

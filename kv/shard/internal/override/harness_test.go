@@ -139,7 +139,7 @@ func (f *fixture) start() {
 	f.r, err = Start(Config{
 		Shard: 1, Replica: idA, Timeout: testTimeout, Logger: slog.New(slog.DiscardHandler),
 		State: f.a.state, Log: f.log, Stable: f.stable, Timers: diskmon.New(time.Hour).NewTimers(1), Host: f.a.host,
-		OpenTerm: func() uint64 { return 0 }, OnStored: func(int) {}, Window: func() int { return 1 },
+		OpenTerm: func() uint64 { return 0 }, OnStored: func(int) {}, MaxInFlight: func() int { return 1 },
 		Interval: func() time.Duration { return f.interval },
 	})
 	f.must(err)

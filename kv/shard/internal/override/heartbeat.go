@@ -57,7 +57,7 @@ func (t *raftTransport) leaderProgress(term uint64) (p transport.LeaderProgress)
 		p.TermOpen = t.cfg.OpenTerm() == term
 		p.AppliedIndex = t.cfg.State.AppliedIndex()
 		p.CommitIndex = r.CommitIndex()
-		p.LogFloor = t.floorForFollowers(r, term)
+		p.OldestNeeded = t.oldestForHeartbeat(r, term)
 	}
 	return p
 }
@@ -94,7 +94,7 @@ func (r *Raft) injectHeartbeat(
 		if hb.Progress.TermOpen && !since.IsZero() {
 			r.cfg.State.ObserveLeader(hb.Progress.AppliedIndex, since)
 		}
-		r.transport.retention.Follow(hb.Progress.LogFloor)
+		r.transport.retention.Follow(hb.Progress.OldestNeeded)
 		result.Behind = r.CommitIndex() < hb.Progress.CommitIndex
 	}
 	return result

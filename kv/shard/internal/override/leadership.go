@@ -52,11 +52,11 @@ func (r *Raft) Promote(replica string, timeout time.Duration) raft.Future {
 	return future
 }
 
-// transferDrainSends is how many messages the leader must send to a follower before retrying a
+// transferRetrySends is how many messages the leader must send to a follower before retrying a
 // failed leadership transfer to that follower. A failed transfer can leave a stale request in a
 // channel of hashicorp/raft's replication goroutine. For each send, that goroutine selects a ready
 // channel at random, so after this many sends it has almost certainly consumed the stale request.
-const transferDrainSends = 16
+const transferRetrySends = 16
 
 // CanTransferTo reports whether leadership may be transferred to replica. After a failed
 // TransferTo, it returns false until replication to that replica has resumed.
@@ -69,7 +69,7 @@ func (r *Raft) CanTransferTo(replica string) bool {
 }
 
 // TransferTo starts a leadership transfer to replica. If the future reports an error, CanTransferTo
-// returns false until another transferDrainSends messages have been sent to that replica.
+// returns false until another transferRetrySends messages have been sent to that replica.
 func (r *Raft) TransferTo(replica string) raft.Future {
 	target := raft.ServerAddress(replica)
 	follower := r.transport.follower(target)
@@ -90,7 +90,7 @@ type transferFuture struct {
 func (f transferFuture) Error() error {
 	err := f.Future.Error()
 	if err != nil {
-		f.target.transferAfter.Store(f.target.sends.Load() + transferDrainSends)
+		f.target.transferAfter.Store(f.target.sends.Load() + transferRetrySends)
 	}
 	return err
 }

@@ -62,8 +62,8 @@ type Config struct {
 	// OnStored is called after each append to the Raft log, with the number of command entries that
 	// were appended.
 	OnStored func(commands int)
-	// Window returns how many entries the leader wants in flight, from 1 to pace.MaxWindow.
-	Window func() int
+	// MaxInFlight returns how many entries the leader wants in flight, from 1 to pace.MaxInFlight.
+	MaxInFlight func() int
 	// Interval returns the time that the leader leaves between entries. It grows while CPU is short.
 	Interval func() time.Duration
 	// If OnBootstrap is non-nil, Start creates a new Raft group with this replica as its only voter.

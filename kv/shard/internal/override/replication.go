@@ -99,7 +99,7 @@ func limitAppendSize(req *raft.AppendEntriesRequest) {
 func (t *raftTransport) AppendEntriesPipeline(
 	id raft.ServerID, target raft.ServerAddress,
 ) (raft.AppendPipeline, error) {
-	inner, err := openPipeline(t.conns, target, t.cfg.Window)
+	inner, err := openPipeline(t.conns, target, t.cfg.MaxInFlight)
 	if err != nil {
 		return nil, err
 	}

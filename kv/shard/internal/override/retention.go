@@ -8,17 +8,17 @@ import (
 	"github.com/lianadb/liana/kv/shard/internal/retention"
 )
 
-// LogFloor returns the oldest index within reach that a member of the group may still need.
-func (r *Raft) LogFloor(reach retention.Reach) uint64 {
+// OldestNeeded returns the oldest index within reach that a member of the group may still need.
+func (r *Raft) OldestNeeded(reach retention.Reach) uint64 {
 	oldest := r.transport.oldestServed()
 	reach.Replay = max(reach.Replay, oldest)
 	reach.Snapshot = max(reach.Snapshot, oldest)
 
 	term := r.CurrentTerm()
 	if r.State() != raft.Leader {
-		return r.transport.retention.FollowerFloor(reach)
+		return r.transport.retention.OldestForFollower(reach)
 	}
-	return r.transport.leaderFloor(r.Raft, term, reach)
+	return r.transport.oldestForLeader(r.Raft, term, reach)
 }
 
 // RefreshProgress asks the other members for their last indexes, which are otherwise as old as a heartbeat.
@@ -43,8 +43,8 @@ func (r *Raft) CatchUpFailed(replica string) bool {
 	return r.transport.retention.Failed(r.CurrentTerm(), replica)
 }
 
-func (t *raftTransport) leaderFloor(r *raft.Raft, term uint64, reach retention.Reach) uint64 {
-	return t.retention.LeaderFloor(term, t.otherMembers(r), reach, t.lastIndex())
+func (t *raftTransport) oldestForLeader(r *raft.Raft, term uint64, reach retention.Reach) uint64 {
+	return t.retention.OldestForLeader(term, t.otherMembers(r), reach, t.lastIndex())
 }
 
 func (t *raftTransport) otherMembers(r *raft.Raft) (others []string) {
@@ -56,10 +56,11 @@ func (t *raftTransport) otherMembers(r *raft.Raft) (others []string) {
 	return others
 }
 
-// floorForFollowers returns the floor for a heartbeat. It covers every member that this leader's log can serve.
-func (t *raftTransport) floorForFollowers(r *raft.Raft, term uint64) uint64 {
+// oldestForHeartbeat returns the oldest needed index for a heartbeat. It covers every member that this leader's
+// log can serve.
+func (t *raftTransport) oldestForHeartbeat(r *raft.Raft, term uint64) uint64 {
 	oldest := t.oldestServed()
-	return t.leaderFloor(r, term, retention.Reach{Replay: oldest, Snapshot: oldest})
+	return t.oldestForLeader(r, term, retention.Reach{Replay: oldest, Snapshot: oldest})
 }
 
 // oldestServed returns the lowest last index with which a member may catch up from this log. It precedes the first

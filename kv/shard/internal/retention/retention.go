@@ -1,12 +1,12 @@
 // Package retention tracks which Raft log entries the members of a group still need.
 //
 // A leader learns each member's last index from the responses to its heartbeats. It sends the lowest one, the
-// floor, with its next heartbeats. Followers keep their logs from the floor onward, because any of them may lead
-// next. A new leader assumes that a member is at the floor until that member responds.
+// oldest needed index, with its next heartbeats. Followers keep their logs from that index onward, because any of
+// them may lead next. A new leader assumes that a member is at that index until the member responds.
 //
-// Nothing is stored. A replica starts with a floor of 0, so it keeps what its log holds until it learns more.
-// Every floor was right at some time, and members only advance, so an outdated floor keeps too much but never too
-// little.
+// Nothing is stored. A replica starts with an oldest needed index of 0, so it keeps what its log holds until it
+// learns more. Every such index was right at some time, and members only advance, so an outdated one keeps too
+// much but never too little.
 package retention
 
 import (
@@ -21,7 +21,7 @@ const maxTransfers = 3
 // Tracker holds what one replica knows about the progress of the others. The zero value is ready to use.
 type Tracker struct {
 	mu      sync.Mutex
-	floor   uint64             // from the last heartbeat that this replica received
+	needed  uint64             // from the last heartbeat that this replica received
 	term    uint64             // the last term in which this replica led
 	members map[string]*member // what it learned in that term, by replica ID
 }
@@ -40,12 +40,12 @@ type member struct {
 
 func (m *member) needsSnapshot() bool { return m.sending || m.transfers > 0 }
 
-// Follow records the floor from a leader's heartbeat.
-func (t *Tracker) Follow(floor uint64) {
+// Follow records the oldest needed index from a leader's heartbeat.
+func (t *Tracker) Follow(needed uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	t.floor = floor
+	t.needed = needed
 }
 
 // membersIn returns what is known about the members in a term. Knowledge from an earlier term is useless, because
@@ -128,31 +128,31 @@ type Reach struct {
 	Snapshot uint64 // for a member that catches up from a snapshot
 }
 
-// FollowerFloor returns the oldest index within reach that a follower must keep.
-func (t *Tracker) FollowerFloor(reach Reach) uint64 {
+// OldestForFollower returns the oldest index within reach that a follower must keep.
+func (t *Tracker) OldestForFollower(reach Reach) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	return max(t.floor, reach.Replay)
+	return max(t.needed, reach.Replay)
 }
 
-// LeaderFloor returns the oldest index that one of the other members needs, or end if none needs an older one.
+// OldestForLeader returns the oldest index that one of the other members needs, or end if none needs an older one.
 // It ignores a member that is out of reach, because that member needs a snapshot in any case.
-func (t *Tracker) LeaderFloor(term uint64, others []string, reach Reach, end uint64) uint64 {
+func (t *Tracker) OldestForLeader(term uint64, others []string, reach Reach, end uint64) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	floor := end
+	needed := end
 	members := t.membersIn(term)
 	for _, replica := range others {
 		switch m := members[replica]; {
-		case m == nil: // It may be far ahead of the inherited floor, so it is never out of reach.
-			floor = min(floor, max(t.floor, reach.Replay))
+		case m == nil: // It may be far ahead of the inherited index, so it is never out of reach.
+			needed = min(needed, max(t.needed, reach.Replay))
 		case m.index >= reach.Replay, m.needsSnapshot() && m.index >= reach.Snapshot:
-			floor = min(floor, m.index)
+			needed = min(needed, m.index)
 		case m.needsSnapshot():
 			m.failed = true
 		}
 	}
-	return floor
+	return needed
 }

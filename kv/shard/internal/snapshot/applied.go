@@ -16,7 +16,7 @@ const appliedVersion = 1
 type Applied struct {
 	Index, Term uint64
 	Now         int64 // log time, µs
-	Elapsed     int64 // clock that measures the request deduplication window, µs
+	Elapsed     int64 // clock that measures the request deduplication period, µs
 	TermBase    int64 // value of Elapsed at the start of the current term
 
 	// Configuration is the latest applied Raft configuration, in the format of

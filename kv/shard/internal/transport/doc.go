@@ -52,7 +52,7 @@
 // Results are in the order of the heartbeats. Integers and string lengths are uvarints.
 //
 //	request:    length [4] | timestamp | heartbeat...
-//	heartbeat:  shard | term | target ID | leader ID | term is open [1] | applied index | commit index | log floor
+//	heartbeat:  shard | term | target ID | leader ID | term is open [1] | applied index | commit index | oldest needed
 //	response:   length [4] | timestamp | result...
 //	result:     00 | term | last index | success [1] | behind [1], or 01 | error
 //

@@ -26,7 +26,7 @@ type Heartbeat struct {
 type LeaderProgress struct {
 	TermOpen                  bool // whether AppliedIndex covers all acknowledged writes
 	AppliedIndex, CommitIndex uint64
-	LogFloor                  uint64 // the oldest entry that a member needs
+	OldestNeeded              uint64 // the oldest entry that a member needs
 }
 
 // HeartbeatResult is a follower's response to a Heartbeat.

@@ -49,7 +49,7 @@ func encodeHeartbeats(timestamp uint64, heartbeats []Heartbeat) []byte {
 		b = wire.AppendBytes(wire.AppendBytes(b, hb.Target), hb.Leader)
 		b = wire.AppendBool(b, hb.Progress.TermOpen)
 		b = binary.AppendUvarint(binary.AppendUvarint(b, hb.Progress.AppliedIndex), hb.Progress.CommitIndex)
-		b = binary.AppendUvarint(b, hb.Progress.LogFloor)
+		b = binary.AppendUvarint(b, hb.Progress.OldestNeeded)
 	}
 	return b
 }

@@ -22,7 +22,7 @@ const (
 	// maxAppendBytes exceeds the size of any message on a link.
 	maxAppendBytes = 128 << 20
 	// maxQueuedAppends limits the appends that wait for one replica. A leader has at most half as many in flight.
-	maxQueuedAppends = 4 * pace.MaxWindow
+	maxQueuedAppends = 4 * pace.MaxInFlight
 	linkBufferBytes  = 64 << 10
 )
 

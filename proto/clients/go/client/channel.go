@@ -46,7 +46,7 @@ const (
 // a witness takes the role of the socket that responds.
 //
 // At the server's maximum connection age, gRPC opens a new socket and lets the calls on the old one finish.
-// Such a draining socket gets no health checks, so its silence means nothing. The monitor closes it only
+// Such a retired socket gets no health checks, so its silence means nothing. The monitor closes it only
 // together with the socket that replaced it.
 type channel struct {
 	*grpc.ClientConn
@@ -58,9 +58,9 @@ type channel struct {
 	calls        atomic.Int64 // calls and streams in flight
 	idleTicks    atomic.Int64 // ticks since a call was in flight
 
-	mu       sync.Mutex
-	sockets  map[*socket]struct{} // the newest socket of each address
-	draining []*socket
+	mu      sync.Mutex
+	sockets map[*socket]struct{} // the newest socket of each address
+	retired []*socket
 }
 
 func newChannel(cfg *Config, serviceConfig string) (*channel, error) {
@@ -159,16 +159,16 @@ func (ch *channel) add(s *socket) {
 	for old := range ch.sockets { // any order: at most one socket matches
 		if old.dialed == s.dialed {
 			delete(ch.sockets, old)
-			ch.draining = append(ch.draining, old)
+			ch.retired = append(ch.retired, old)
 		}
 	}
 	ch.sockets[s] = struct{}{}
 }
 
-// disconnect closes s and the draining sockets with the same address.
+// disconnect closes s and the retired sockets with the same address.
 func (ch *channel) disconnect(s *socket) {
 	ch.mu.Lock()
-	sockets := append([]*socket{s}, ch.draining...)
+	sockets := append([]*socket{s}, ch.retired...)
 	ch.mu.Unlock()
 	for _, other := range sockets {
 		if other.dialed == s.dialed {
@@ -204,7 +204,7 @@ func (s *socket) Close() error {
 	s.register.Do(func() {}) // A concurrent Read must not register a closed socket.
 	s.channel.mu.Lock()
 	delete(s.channel.sockets, s)
-	s.channel.draining = slices.DeleteFunc(s.channel.draining, func(old *socket) bool { return old == s })
+	s.channel.retired = slices.DeleteFunc(s.channel.retired, func(old *socket) bool { return old == s })
 	s.channel.mu.Unlock()
 	return s.Conn.Close()
 }

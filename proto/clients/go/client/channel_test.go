@@ -50,10 +50,10 @@ func TestDrainingSocketIsClosedOnlyWithItsReplacement(t *testing.T) {
 	isOpen := func(s *socket) bool { return s.SetDeadline(time.Time{}) == nil }
 	run(a, b)
 	if !isOpen(oldA) || !isOpen(oldB) || len(ch.sockets) != 2 {
-		t.Fatalf("got %d nodes and %d draining sockets, want 2 of each", len(ch.sockets), len(ch.draining))
+		t.Fatalf("got %d nodes and %d retired sockets, want 2 of each", len(ch.sockets), len(ch.retired))
 	}
 	run(a)
-	if !isOpen(a) || !isOpen(oldA) || isOpen(b) || isOpen(oldB) || len(ch.draining) != 1 {
+	if !isOpen(a) || !isOpen(oldA) || isOpen(b) || isOpen(oldB) || len(ch.retired) != 1 {
 		t.Error("want only the two sockets of the silent node to be closed")
 	}
 }

@@ -17,8 +17,8 @@
 //
 // # Read routing
 //
-// Nodes take turns of up to 32 reads or 100 ms, so that concurrent reads share a message. A node that
-// takes this client's writes gets fewer turns.
+// A node gets a streak of up to 32 reads or 100 ms, so that concurrent reads share a message. A node that
+// takes this client's writes gets fewer streaks.
 //
 // A read that takes three times as long as is usual for its method, and at least 20 ms, is also sent
 // to another node. If that node answers first, the slow one is avoided for half a second. Beyond a

@@ -6,7 +6,7 @@ import pb "github.com/lianadb/liana/proto/liana/v1"
 const UnresponsiveAfter = closeAfterTicks * monitorTick
 
 // TurnTime is how long consecutive reads may go to the same node.
-const TurnTime = turnTime
+const TurnTime = streakTime
 
 var ItemError = itemError
 

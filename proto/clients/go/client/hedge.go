@@ -19,7 +19,7 @@ const (
 	latencySamples = 32
 	// It takes readsPerHedge successful reads to earn a hedge, and at most maxHedgeBurst can be saved.
 	readsPerHedge = 20
-	maxHedgeBurst = 2 * turnCalls
+	maxHedgeBurst = 2 * streakCalls
 )
 
 // latencyAverage is the moving average of one method's latency. It is safe for concurrent use.

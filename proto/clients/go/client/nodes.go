@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	// A node's turn ends after turnCalls calls or after turnTime. No call waits for a turn to end.
-	turnCalls = 32
-	turnTime  = 100 * time.Millisecond
+	// A node's streak ends after streakCalls calls or after streakTime. No call waits for a streak to end.
+	streakCalls = 32
+	streakTime  = 100 * time.Millisecond
 	// leaderWriteLoad is about how much more a write costs its leader than a follower, measured in reads.
 	leaderWriteLoad = 3
 	// maxLoad limits how long a node goes without reads after a burst of writes.
-	maxLoad = 4 * turnCalls
+	maxLoad = 4 * streakCalls
 	// avoidTime is how long a node is avoided after a hedge has overtaken one of its reads.
 	avoidTime = 500 * time.Millisecond
 )
@@ -40,20 +40,21 @@ type node struct {
 
 // nodeSet chooses among the ready nodes. It is safe for concurrent use.
 //
-// Nodes take turns at serving reads, so concurrent reads share a frame however many nodes there are. The next
-// turn goes to the node that has been sent the least work. That includes writes, so a leader gets fewer reads.
+// Consecutive reads go to one node in a streak, so concurrent reads share a frame however many nodes there are.
+// The next streak goes to the node that has been sent the least work. That includes writes, so a leader gets
+// fewer reads.
 type nodeSet struct {
 	conn        grpc.ClientConnInterface
 	openTimeout func() time.Duration // see callmux.ClientConfig
 	callers     callmux.Callers
 
-	mu        sync.Mutex
-	ready     []*node
-	turn      *node // nil if it is no node's turn
-	turnLeft  int   // calls
-	turnEnd   time.Time
-	nextWrite int     // rotates the writes whose leader is unknown
-	buffer    []*node // reused by candidates
+	mu         sync.Mutex
+	ready      []*node
+	streak     *node // nil if no streak is in progress
+	streakLeft int   // calls
+	streakEnd  time.Time
+	nextWrite  int     // rotates the writes whose leader is unknown
+	buffer     []*node // reused by candidates
 }
 
 // setReady replaces the addresses of the ready nodes. Calls in flight on other nodes may still complete.
@@ -86,7 +87,7 @@ func (s *nodeSet) setReady(addrs []string) {
 	}
 
 	s.ready = ready
-	s.turn = nil
+	s.streak = nil
 }
 
 // pickRead returns the node for a read, or nil if none is ready. It returns except only if no other node is
@@ -97,10 +98,10 @@ func (s *nodeSet) pickRead(except *node, now time.Time) (n *node, alone bool) {
 	if len(s.ready) == 0 {
 		return nil, true
 	}
-	if !s.canJoinTurn(except, now) {
-		s.startTurn(except, now)
+	if !s.canJoinStreak(except, now) {
+		s.startStreak(except, now)
 	}
-	return s.joinTurn(), len(s.ready) == 1
+	return s.joinStreak(), len(s.ready) == 1
 }
 
 // pickHedge is like pickRead, but returns nil unless a node other than slow is ready and the budget allows
@@ -112,10 +113,10 @@ func (s *nodeSet) pickHedge(slow *node, budget *hedgeBudget, now time.Time) *nod
 	if !hasOther || !budget.spend() {
 		return nil
 	}
-	if !s.canJoinTurn(slow, now) {
-		s.startTurn(slow, now)
+	if !s.canJoinStreak(slow, now) {
+		s.startStreak(slow, now)
 	}
-	return s.joinTurn()
+	return s.joinStreak()
 }
 
 // pickWrite is like pickRead, but prefers the node whose address is leader.
@@ -129,8 +130,8 @@ func (s *nodeSet) pickWrite(leader string, except *node, now time.Time) *node {
 		n.load = min(n.load+leaderWriteLoad, maxLoad)
 		return n
 	}
-	if s.canJoinTurn(except, now) {
-		return s.joinTurn()
+	if s.canJoinStreak(except, now) {
+		return s.joinStreak()
 	}
 	// Ignore the load, because the search for the leader must also reach nodes that lead other shards.
 	nodes := s.candidates(except, now)
@@ -143,8 +144,8 @@ func (s *nodeSet) avoid(n *node, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n.avoidUntil = now.Add(avoidTime)
-	if s.turn == n {
-		s.turn = nil
+	if s.streak == n {
+		s.streak = nil
 	}
 }
 
@@ -159,21 +160,21 @@ func (s *nodeSet) find(addr string) *node {
 	return nil
 }
 
-func (s *nodeSet) canJoinTurn(except *node, now time.Time) bool {
-	return s.turn != nil && s.turn != except && s.turnLeft > 0 && now.Before(s.turnEnd)
+func (s *nodeSet) canJoinStreak(except *node, now time.Time) bool {
+	return s.streak != nil && s.streak != except && s.streakLeft > 0 && now.Before(s.streakEnd)
 }
 
-func (s *nodeSet) joinTurn() *node {
-	s.turnLeft--
-	s.turn.load++
-	return s.turn
+func (s *nodeSet) joinStreak() *node {
+	s.streakLeft--
+	s.streak.load++
+	return s.streak
 }
 
-func (s *nodeSet) startTurn(except *node, now time.Time) {
-	s.turn = slices.MinFunc(s.candidates(except, now), func(a, b *node) int { return a.load - b.load })
-	s.turnLeft = turnCalls
-	s.turnEnd = now.Add(turnTime)
-	least := s.turn.load
+func (s *nodeSet) startStreak(except *node, now time.Time) {
+	s.streak = slices.MinFunc(s.candidates(except, now), func(a, b *node) int { return a.load - b.load })
+	s.streakLeft = streakCalls
+	s.streakEnd = now.Add(streakTime)
+	least := s.streak.load
 	for _, n := range s.ready {
 		n.load = max(n.load-least, 0) // An avoided node does not have to catch up.
 	}

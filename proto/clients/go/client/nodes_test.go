@@ -37,7 +37,7 @@ func TestReadsEvenOutTheLoadOfWrites(t *testing.T) {
 			}
 			last = n
 		}
-		if got := (100*reads + total/2) / total; got != tc.percent || changes > total/turnCalls {
+		if got := (100*reads + total/2) / total; got != tc.percent || changes > total/streakCalls {
 			t.Errorf("%+v: got %d%% of the reads and %d changes of node", tc, got, changes)
 		}
 	}
@@ -48,7 +48,7 @@ func TestAtMostHalfOfTheNodesAreAvoided(t *testing.T) {
 	for i, want := range []int{3, 2, 4, 4} {
 		s.avoid(s.ready[i], now)
 		used := map[*node]bool{}
-		for range 8 * turnCalls {
+		for range 8 * streakCalls {
 			n, _ := s.pickRead(nil, now)
 			used[n] = true
 		}

@@ -16,7 +16,7 @@ def nodes() -> list[Member]:
     return members
 
 
-def test_reads_share_turns_and_even_out_the_load_of_writes(nodes: list[Member]) -> None:
+def test_reads_share_streaks_and_even_out_the_load_of_writes(nodes: list[Member]) -> None:
     balancer, reads = Balancer[Member](), []
     for i in range(32_000):
         if i % 20 == 0:

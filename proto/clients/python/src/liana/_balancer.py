@@ -9,11 +9,11 @@ import random
 from collections.abc import Sequence
 from typing import Generic, TypeVar
 
-# A turn ends after this many calls or seconds. No call waits for a turn to end.
-TURN_CALLS = 32
-TURN_SECONDS = 0.1
+# A streak ends after this many calls or seconds. No call waits for a streak to end.
+STREAK_CALLS = 32
+STREAK_SECONDS = 0.1
 LEADER_WRITE_LOAD = 3  # This is about how much more a write costs its leader than a follower, measured in reads.
-MAX_LOAD = 4 * TURN_CALLS  # This limits how long a node goes without reads after a burst of writes.
+MAX_LOAD = 4 * STREAK_CALLS  # This limits how long a node goes without reads after a burst of writes.
 AVOID_SECONDS = 0.5
 
 # A read is slow after this multiple of its method's average latency, but not before MIN_HEDGE_SECONDS.
@@ -37,16 +37,16 @@ M = TypeVar("M", bound=Member)
 
 
 class Balancer(Generic[M]):
-    """Lets nodes take turns at serving reads, so concurrent reads share a frame however many nodes there are.
+    """Sends a streak of reads to each node, so concurrent reads share a frame however many nodes there are.
 
-    The next turn goes to the node that has been sent the least work. That includes writes, so a leader gets
+    The next streak goes to the node that has been sent the least work. That includes writes, so a leader gets
     fewer reads.
     """
 
     def __init__(self) -> None:
-        self._turn: M | None = None
-        self._turn_left = 0
-        self._turn_end = 0.0
+        self._streak: M | None = None
+        self._streak_left = 0
+        self._streak_end = 0.0
         self._rotation = itertools.count(random.randrange(1 << 16))
 
     def pick(self, nodes: Sequence[M], write: bool, exclude: M | None, now: float, leader: M | None = None) -> M:
@@ -54,36 +54,36 @@ class Balancer(Generic[M]):
         if leader and leader.up and leader is not exclude:
             leader.load = min(leader.load + LEADER_WRITE_LOAD, MAX_LOAD)
             return leader
-        turn = self._turn
-        if not turn or not turn.up or turn is exclude or self._turn_left <= 0 or now >= self._turn_end:
-            turn = self._start_turn(nodes, write, exclude, now)
-        self._turn_left -= 1
-        turn.load = min(turn.load + 1, MAX_LOAD)
-        return turn
+        streak = self._streak
+        if not streak or not streak.up or streak is exclude or self._streak_left <= 0 or now >= self._streak_end:
+            streak = self._start_streak(nodes, write, exclude, now)
+        self._streak_left -= 1
+        streak.load = min(streak.load + 1, MAX_LOAD)
+        return streak
 
     def avoid(self, node: M, now: float) -> None:
         """Keeps calls away from a slow node for a while, except for the writes that it leads."""
         node.avoid_until = now + AVOID_SECONDS
-        if self._turn is node:
-            self._turn = None
+        if self._streak is node:
+            self._streak = None
 
-    def _start_turn(self, nodes: Sequence[M], write: bool, exclude: M | None, now: float) -> M:
+    def _start_streak(self, nodes: Sequence[M], write: bool, exclude: M | None, now: float) -> M:
         candidates = [node for node in nodes if node.up] or nodes
         candidates = [node for node in candidates if node is not exclude] or candidates
         fast = [node for node in candidates if now >= node.avoid_until]
         if 2 * len(fast) >= len(candidates):  # If most nodes are slow, the others could not take their load.
             candidates = fast
         if write:  # Writes rotate, so that one of them finds the leader.
-            turn = candidates[next(self._rotation) % len(candidates)]
+            streak = candidates[next(self._rotation) % len(candidates)]
         else:  # Breaking ties at random keeps clients from visiting the nodes in step.
-            turn = min(candidates, key=lambda node: node.load + random.random())
+            streak = min(candidates, key=lambda node: node.load + random.random())
         least = min(node.load for node in candidates)
         for node in nodes:
             node.load = max(node.load - least, 0)  # An avoided node does not have to catch up.
-        self._turn = turn
-        self._turn_left = TURN_CALLS
-        self._turn_end = now + TURN_SECONDS
-        return turn
+        self._streak = streak
+        self._streak_left = STREAK_CALLS
+        self._streak_end = now + STREAK_SECONDS
+        return streak
 
 
 class HedgePolicy:

@@ -9,17 +9,17 @@ import java.util.function.Predicate;
 /**
  * Chooses among the nodes. Its state belongs to the I/O thread, and times are values of {@link System#nanoTime}.
  *
- * <p>Nodes take turns at serving reads, so concurrent reads share a frame however many nodes there are. The next turn
+ * <p>A node serves a streak of reads, so concurrent reads share a frame however many nodes there are. The next streak
  * goes to the node that has been sent the least work. That includes writes, so a leader gets fewer reads.
  */
 final class Balancer<N extends Balancer.Member> {
-    /** A turn ends after this many calls or after TURN_NANOS. No call waits for a turn to end. */
-    private static final int TURN_CALLS = 32;
-    private static final long TURN_NANOS = 100_000_000;
+    /** A streak ends after this many calls or after STREAK_NANOS. No call waits for a streak to end. */
+    private static final int STREAK_CALLS = 32;
+    private static final long STREAK_NANOS = 100_000_000;
     /** This is about how much more a write costs its leader than a follower, measured in reads. */
     private static final int LEADER_WRITE_LOAD = 3;
     /** This limits how long a node goes without reads after a burst of writes. */
-    private static final int MAX_LOAD = 4 * TURN_CALLS;
+    private static final int MAX_LOAD = 4 * STREAK_CALLS;
     private static final long AVOID_NANOS = 500_000_000;
 
     /** What the balancer knows about a node. */
@@ -29,9 +29,9 @@ final class Balancer<N extends Balancer.Member> {
     }
 
     private final List<N> nodes;
-    private N turn;
-    private int turnLeft;
-    private long turnEnd;
+    private N streak;
+    private int streakLeft;
+    private long streakEnd;
     private int next;
 
     /** The caller may change the list later. A node that it removes must no longer be usable. */
@@ -41,8 +41,8 @@ final class Balancer<N extends Balancer.Member> {
 
     /** Returns a usable node, or null. It returns except only if no other node is usable. */
     N pick(boolean read, Predicate<N> usable, N except, long now) {
-        boolean turnOpen = turn != null && turnLeft > 0 && now - turnEnd < 0;
-        if (!turnOpen || turn == except || !usable.test(turn)) {
+        boolean streakOpen = streak != null && streakLeft > 0 && now - streakEnd < 0;
+        if (!streakOpen || streak == except || !usable.test(streak)) {
             List<N> candidates = candidates(usable, except, now);
             if (candidates.isEmpty()) {
                 return except != null && usable.test(except) ? except : null;
@@ -51,11 +51,11 @@ final class Balancer<N extends Balancer.Member> {
                 next = (next + 1) % candidates.size();
                 return candidates.get(next);
             }
-            startTurn(candidates, now);
+            startStreak(candidates, now);
         }
-        turnLeft--;
-        turn.load++;
-        return turn;
+        streakLeft--;
+        streak.load++;
+        return streak;
     }
 
     void countWrite(N leader) {
@@ -65,16 +65,16 @@ final class Balancer<N extends Balancer.Member> {
     /** Keeps calls away from a slow node for a while. */
     void avoid(N node, long now) {
         node.avoidUntil = now + AVOID_NANOS;
-        if (turn == node) {
-            turn = null;
+        if (streak == node) {
+            streak = null;
         }
     }
 
-    private void startTurn(List<N> candidates, long now) {
-        turn = Collections.min(candidates, Comparator.comparingInt(node -> node.load));
-        turnLeft = TURN_CALLS;
-        turnEnd = now + TURN_NANOS;
-        int least = turn.load;
+    private void startStreak(List<N> candidates, long now) {
+        streak = Collections.min(candidates, Comparator.comparingInt(node -> node.load));
+        streakLeft = STREAK_CALLS;
+        streakEnd = now + STREAK_NANOS;
+        int least = streak.load;
         for (N node : nodes) {
             node.load = Math.max(node.load - least, 0); // An avoided node does not have to catch up.
         }

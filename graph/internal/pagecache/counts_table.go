@@ -9,31 +9,31 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// rowTable holds the packed counts of a slot's vertices of one type. It is a hash table with linear probing.
-// A row has one field for each count, and consists of words with these parts, whose sizes are in bits:
+// countsTable holds the packed counts of a slot's vertices of one type. It is a hash table with linear probing.
+// A record has one field for each count, and consists of words with these parts, whose sizes are in bits:
 //
 //	first word:    tag [52] | occupied [1] | recent [1] | narrow field [10]
 //	further words: unused [1] | field i+2 [21] | field i+1 [21] | field i [21]
 //
 // The tag is the vertex's hash without the 12 bits that select the slot. No two vertices of a type
-// have the same hash, so a tag identifies its vertex exactly. The recent bit is set when the row
+// have the same hash, so a tag identifies its vertex exactly. The recent bit is set when the record
 // is read. A field holds a code, which is a small count or marks the count as unset, unknown or large.
 // The last field is the narrow one if it would otherwise need a word of its own.
 //
 // Readers take no lock, and writers hold the lock of the slot. A writer raises the version before it
-// stores a count, and a reader checks the version after it has loaded one. Rows never move or become
+// stores a count, and a reader checks the version after it has loaded one. Records never move or become
 // unused. To grow or shrink a table, a writer replaces it with a copy.
-type rowTable struct {
+type countsTable struct {
 	// scanned is the vertex ID up to which the slot has been scanned. For a lower ID, a field that is unset or
-	// has no row means that nothing is stored.
+	// has no record means that nothing is stored.
 	scanned atomic.Uint64
 	// version is that of the newest count. To save memory, the counts have no versions of their own.
 	version  atomic.Uint64
 	seed     uint64
 	words    []atomic.Uint64
-	fields   int32 // per row
-	width    int32 // words per row
-	capacity int32 // rows
+	fields   int32 // per record
+	width    int32 // words per record
+	capacity int32 // records
 
 	large []largeCount // a second hash table, for the counts of the fields with codeLarge
 
@@ -50,13 +50,13 @@ const UnknownCount uint64 = math.MaxUint64
 const (
 	tagShift     = 12
 	occupiedFlag = 1 << 11
-	recentFlag   = 1 << 10 // the row was read since the last eviction
+	recentFlag   = 1 << 10 // the record was read since the last eviction
 	narrowMask   = recentFlag - 1
 
 	fieldsPerWord = 3
 	fieldBits     = 21
 	fieldMask     = 1<<fieldBits - 1
-	// maxFields limits a row to 48 bytes, so that a schema with many counts does not waste memory on each vertex.
+	// maxFields limits a record to 48 bytes, so that a schema with many counts does not waste memory on each vertex.
 	maxFields = 16
 
 	codeUnset   = 0
@@ -69,13 +69,13 @@ const (
 	tableBytes      = 112
 )
 
-// newRowTable returns an empty table with room for at least the given numbers of rows and large counts.
-func newRowTable(seed uint64, fields, rows, large int) *rowTable {
+// newCountsTable returns an empty table with room for at least the given numbers of records and large counts.
+func newCountsTable(seed uint64, fields, records, large int) *countsTable {
 	width := 1 + (fields+1)/fieldsPerWord
-	words := slices.Grow([]atomic.Uint64(nil), (rows*10/7+8)*width)
+	words := slices.Grow([]atomic.Uint64(nil), (records*10/7+8)*width)
 	capacity := cap(words) / width // Use any extra capacity that the allocator has added.
 
-	t := &rowTable{
+	t := &countsTable{
 		seed:     seed,
 		words:    words[:capacity*width],
 		fields:   int32(fields),
@@ -88,26 +88,26 @@ func newRowTable(seed uint64, fields, rows, large int) *rowTable {
 	return t
 }
 
-func (t *rowTable) bytes() int {
+func (t *countsTable) bytes() int {
 	return tableBytes + len(t.words)*wordBytes + len(t.large)*largeCountBytes
 }
 
 // visible reports whether t exists and a reader with the given version may use what it has loaded from t.
-func (t *rowTable) visible(version Version) bool {
+func (t *countsTable) visible(version Version) bool {
 	return t != nil && Visible(Version(t.version.Load()), version)
 }
 
 // advance sets the version before a count is stored.
-func (t *rowTable) advance(version Version) {
+func (t *countsTable) advance(version Version) {
 	AssertForward(Version(t.version.Load()), version)
 	t.version.Store(uint64(version))
 }
 
-// A row is the words of one vertex in a rowTable.
-type row []atomic.Uint64
+// A countsRecord is the words of one vertex in a countsTable.
+type countsRecord []atomic.Uint64
 
 // locate returns the word that holds a field, and the position of the field in it.
-func (r row) locate(field int) (word *atomic.Uint64, shift uint, mask uint64) {
+func (r countsRecord) locate(field int) (word *atomic.Uint64, shift uint, mask uint64) {
 	at := 1 + uint(field)/fieldsPerWord
 	if at == uint(len(r)) {
 		return &r[0], 0, narrowMask
@@ -116,7 +116,7 @@ func (r row) locate(field int) (word *atomic.Uint64, shift uint, mask uint64) {
 }
 
 // code returns the content of a field. r may be nil.
-func (r row) code(field int) uint64 {
+func (r countsRecord) code(field int) uint64 {
 	if r == nil {
 		return codeUnset
 	}
@@ -124,17 +124,17 @@ func (r row) code(field int) uint64 {
 	return word.Load() >> shift & mask
 }
 
-func (r row) tag() uint64 { return r[0].Load() >> tagShift }
+func (r countsRecord) tag() uint64 { return r[0].Load() >> tagShift }
 
 func tagOf(v graph.Vertex) uint64 { return v.Hash() << tagShift >> tagShift }
 
 // home returns the index at which the search for a key starts among n elements.
-func (t *rowTable) home(key uint64, n int) int {
+func (t *countsTable) home(key uint64, n int) int {
 	return int(graph.Mix64(key^t.seed) >> 32 * uint64(n) >> 32)
 }
 
-// probe returns the row with the given tag, or else the unused row in which the tag belongs.
-func (t *rowTable) probe(tag uint64) (r row, found bool) {
+// probe returns the record with the given tag, or else the unused record in which the tag belongs.
+func (t *countsTable) probe(tag uint64) (r countsRecord, found bool) {
 	width := int(t.width)
 	for at := t.home(tag, int(t.capacity)) * width; ; at += width {
 		if at == len(t.words) {
@@ -146,43 +146,43 @@ func (t *rowTable) probe(tag uint64) (r row, found bool) {
 	}
 }
 
-// vertexRow is the result of searching a table for a vertex.
-type vertexRow struct {
-	row     row // nil if the vertex has none
+// vertexRecord is the result of searching a table for a vertex.
+type vertexRecord struct {
+	record  countsRecord // nil if the vertex has none
 	scanned bool
 }
 
 // find returns what t knows about a vertex.
-func (t *rowTable) find(v graph.Vertex) vertexRow {
-	scanned := v.ID < t.scanned.Load() // A scan stores its rows before it raises t.scanned.
+func (t *countsTable) find(v graph.Vertex) vertexRecord {
+	scanned := v.ID < t.scanned.Load() // A scan stores its records before it raises t.scanned.
 	r, found := t.probe(tagOf(v))
 	if !found {
-		return vertexRow{scanned: scanned}
+		return vertexRecord{scanned: scanned}
 	}
-	return vertexRow{row: r, scanned: scanned}
+	return vertexRecord{record: r, scanned: scanned}
 }
 
-// read is like find, but also marks the row as recently read.
-func (t *rowTable) read(v graph.Vertex) vertexRow {
+// read is like find, but also marks the record as recently read.
+func (t *countsTable) read(v graph.Vertex) vertexRecord {
 	found := t.find(v)
 	// A needless write would invalidate the caches of other cores.
-	if r := found.row; r != nil && r[0].Load()&recentFlag == 0 {
+	if r := found.record; r != nil && r[0].Load()&recentFlag == 0 {
 		r[0].Or(recentFlag)
 	}
 	return found
 }
 
 // count returns a count of a vertex, or UnknownCount.
-func (t *rowTable) count(v vertexRow, field int) uint64 {
+func (t *countsTable) count(v vertexRecord, field int) uint64 {
 	if field >= int(t.fields) {
 		return UnknownCount
 	}
 
-	switch code := v.row.code(field); {
+	switch code := v.record.code(field); {
 	case code >= codeZero:
 		return code - codeZero
 	case code == codeLarge:
-		return t.findLarge(largeKey(v.row.tag(), field)).count.Load()
+		return t.findLarge(largeKey(v.record.tag(), field)).count.Load()
 	case code == codeUnset && v.scanned:
 		return 0
 	}
@@ -190,15 +190,15 @@ func (t *rowTable) count(v vertexRow, field int) uint64 {
 }
 
 // covers reports whether writes must keep a count of a vertex up to date in t.
-func (t *rowTable) covers(v graph.Vertex, field int) bool {
+func (t *countsTable) covers(v graph.Vertex, field int) bool {
 	found := t.find(v)
-	return field < int(t.fields) && (found.scanned || found.row != nil)
+	return field < int(t.fields) && (found.scanned || found.record != nil)
 }
 
 func largeKey(tag uint64, field int) uint64 { return tag*maxFields + uint64(field) + 1 }
 
 // findLarge returns the element of t.large that has the given key, or the unused one in which it belongs.
-func (t *rowTable) findLarge(key uint64) *largeCount {
+func (t *countsTable) findLarge(key uint64) *largeCount {
 	for i := t.home(key, len(t.large)); ; i++ {
 		if i == len(t.large) {
 			i = 0
@@ -210,7 +210,7 @@ func (t *rowTable) findLarge(key uint64) *largeCount {
 }
 
 // isLarge reports whether a count does not fit in a field.
-func (t *rowTable) isLarge(count uint64, field int) bool {
+func (t *countsTable) isLarge(count uint64, field int) bool {
 	if 1+field/fieldsPerWord == int(t.width) {
 		return count > narrowMask-codeZero && count != UnknownCount
 	}
@@ -218,19 +218,19 @@ func (t *rowTable) isLarge(count uint64, field int) bool {
 }
 
 // set stores a count. It returns t, or a larger copy that must replace t.
-func (t *rowTable) set(v graph.Vertex, field int, count uint64) *rowTable {
-	needsRows := t.used*6 >= int(t.capacity)*5-5
+func (t *countsTable) set(v graph.Vertex, field int, count uint64) *countsTable {
+	needsRecords := t.used*6 >= int(t.capacity)*5-5
 	needsLarge := t.isLarge(count, field) && t.largeUsed*4 >= len(t.large)*3-3
-	if needsRows || needsLarge {
-		t = t.copyRows(t.rows(), int(t.fields), t.isLarge(count, field))
+	if needsRecords || needsLarge {
+		t = t.copyRecords(t.records(), int(t.fields), t.isLarge(count, field))
 	}
 
 	t.store(t.insert(tagOf(v)), field, count)
 	return t
 }
 
-// insert returns the row with the given tag, which it adds if necessary. The table must have room for it.
-func (t *rowTable) insert(tag uint64) row {
+// insert returns the record with the given tag, which it adds if necessary. The table must have room for it.
+func (t *countsTable) insert(tag uint64) countsRecord {
 	r, found := t.probe(tag)
 	if !found {
 		t.used++
@@ -240,7 +240,7 @@ func (t *rowTable) insert(tag uint64) row {
 }
 
 // store sets a field. The table must have room for the count if it is large.
-func (t *rowTable) store(r row, field int, count uint64) {
+func (t *countsTable) store(r countsRecord, field int, count uint64) {
 	code := codeZero + count
 	switch {
 	case count == UnknownCount:
@@ -259,43 +259,43 @@ func (t *rowTable) store(r row, field int, count uint64) {
 	word.Store(word.Load()&^(mask<<shift) | code<<shift)
 }
 
-// rows returns the rows that are in use.
-func (t *rowTable) rows() []row {
-	rows := make([]row, 0, t.used)
+// records returns the records that are in use.
+func (t *countsTable) records() []countsRecord {
+	records := make([]countsRecord, 0, t.used)
 	for r := range slices.Chunk(t.words, int(t.width)) {
 		if r[0].Load() != 0 {
-			rows = append(rows, r)
+			records = append(records, r)
 		}
 	}
-	return rows
+	return records
 }
 
-// copyRows returns a table that has the given rows of t, and is about two thirds full. It has at least as many
-// fields as t. If needLarge is set, it has room for another large count even if the rows have none.
-func (t *rowTable) copyRows(rows []row, fields int, needLarge bool) *rowTable {
+// copyRecords returns a table that has the given records of t, and is about two thirds full. It has at least as many
+// fields as t. If needLarge is set, it has room for another large count even if the records have none.
+func (t *countsTable) copyRecords(records []countsRecord, fields int, needLarge bool) *countsTable {
 	large := 0
 	if needLarge {
 		large++
 	}
-	for i := 0; t.largeUsed > 0 && i < len(rows); i++ {
+	for i := 0; t.largeUsed > 0 && i < len(records); i++ {
 		for field := range int(t.fields) {
-			if rows[i].code(field) == codeLarge {
+			if records[i].code(field) == codeLarge {
 				large++
 			}
 		}
 	}
 
-	c := newRowTable(t.seed, fields, len(rows), large)
+	c := newCountsTable(t.seed, fields, len(records), large)
 	c.scansLeft = t.scansLeft
 	c.scanned.Store(t.scanned.Load())
 	c.version.Store(t.version.Load())
 
-	for _, r := range rows {
+	for _, r := range records {
 		copied := c.insert(r.tag())
 		copied[0].Or(r[0].Load() & recentFlag)
 		for field := range int(t.fields) {
 			if r.code(field) != codeUnset {
-				c.store(copied, field, t.count(vertexRow{row: r}, field))
+				c.store(copied, field, t.count(vertexRecord{record: r}, field))
 			}
 		}
 	}
@@ -303,21 +303,21 @@ func (t *rowTable) copyRows(rows []row, fields int, needLarge bool) *rowTable {
 }
 
 // widened returns a copy of t with more fields. No scan has covered those, so the copy counts as not scanned.
-func (t *rowTable) widened(fields int) *rowTable {
-	c := t.copyRows(t.rows(), fields, false)
+func (t *countsTable) widened(fields int) *countsTable {
+	c := t.copyRecords(t.records(), fields, false)
 	c.scanned.Store(0)
 	return c
 }
 
-// evicted returns a copy of t without about half of the rows that were not read since the previous
-// eviction. In the copy, a missing row no longer proves that nothing is stored.
-func (t *rowTable) evicted() *rowTable {
-	kept := slices.DeleteFunc(t.rows(), func(r row) bool {
+// evicted returns a copy of t without about half of the records that were not read since the previous
+// eviction. In the copy, a missing record no longer proves that nothing is stored.
+func (t *countsTable) evicted() *countsTable {
+	kept := slices.DeleteFunc(t.records(), func(r countsRecord) bool {
 		wasRead := r[0].And(^uint64(recentFlag))&recentFlag != 0
 		return !wasRead && rand.IntN(2) == 0
 	})
 
-	c := t.copyRows(kept, int(t.fields), false)
+	c := t.copyRecords(kept, int(t.fields), false)
 	c.scanned.Store(0)
 	c.scansLeft = 0
 	return c

@@ -12,17 +12,17 @@ import (
 
 // fakeOutboxes answers drain queries. Each query advances its clock by a second.
 type fakeOutboxes struct {
-	owners            graph.Owners
-	position, drained [3]graph.Position // by shard
-	err               error
-	queries           int
-	clock             time.Time
+	owners              graph.Owners
+	position, delivered [3]graph.Position // by shard
+	err                 error
+	queries             int
+	clock               time.Time
 }
 
 func (f *fakeOutboxes) execute(_ context.Context, shard uint32, cmd []byte) (codec.DeliverResult, error) {
 	f.queries, f.clock = f.queries+1, f.clock.Add(time.Second)
 	res := codec.DeliverResult{Cursor: f.position[shard], Owners: f.owners}
-	if drain, _ := codec.Decode[codec.Drain](cmd[1:]); drain.Position > f.drained[shard] {
+	if query, _ := codec.Decode[codec.Drain](cmd[1:]); query.Position > f.delivered[shard] {
 		res.Rejected = "records remain"
 	}
 	return res, f.err
@@ -30,39 +30,39 @@ func (f *fakeOutboxes) execute(_ context.Context, shard uint32, cmd []byte) (cod
 
 func newFakeOutboxes() (*fakeOutboxes, *jobWorker) {
 	f := &fakeOutboxes{owners: graph.InitialOwners(2)}
-	d := drainer{
+	d := outboxBarrier{
 		meta: graph.NewMetadata(0, f.owners, nil, time.Now), execute: f.execute,
 		now: func() time.Time { return f.clock },
 	}
-	return f, &jobWorker{drainer: d, hasPeers: func() bool { return false }}
+	return f, &jobWorker{barrier: d, hasPeers: func() bool { return false }}
 }
 
 // Deletions wait for an unreachable shard, but back off so that they do not block other jobs.
 func TestJobsBackOffFromUnreachableShard(t *testing.T) {
 	f, w := newFakeOutboxes()
 	f.err = graph.ErrUnreachable
-	w.drainer.request(1)
+	w.barrier.request(1)
 	for i, want := range []int{1, 1, 2} {
 		if i == 2 {
 			f.clock = f.clock.Add(time.Minute)
 		}
-		w.drainer.advance(t.Context())
-		if f.queries != want || w.drainer.finished > 0 {
-			t.Errorf("step %d: got %d queries and %d rounds, want %d and 0", i, f.queries, w.drainer.finished, want)
+		w.barrier.advance(t.Context())
+		if f.queries != want || w.barrier.finished > 0 {
+			t.Errorf("step %d: got %d queries and %d rounds, want %d and 0", i, f.queries, w.barrier.finished, want)
 		}
 	}
 }
 
-func TestSlowShardDoesNotPauseDrain(t *testing.T) {
+func TestSlowShardDoesNotPauseBarrier(t *testing.T) {
 	f, w := newFakeOutboxes()
 	f.position[1] = 5
-	w.drainer.request(1)
+	w.barrier.request(1)
 	for want := range 2 {
-		w.drainer.advance(t.Context())
-		if w.drainer.finished != want {
-			t.Errorf("step %d: got %d rounds, want %d", want, w.drainer.finished, want)
+		w.barrier.advance(t.Context())
+		if w.barrier.finished != want {
+			t.Errorf("step %d: got %d rounds, want %d", want, w.barrier.finished, want)
 		}
-		f.drained[1] = 5
+		f.delivered[1] = 5
 	}
 }
 
@@ -76,7 +76,7 @@ func TestDeletionWaitsForAllOutboxes(t *testing.T) {
 		for range 5 {
 			w.canEnd(&job, &wait)
 			f.clock = f.clock.Add(time.Hour)
-			w.drainer.advance(t.Context())
+			w.barrier.advance(t.Context())
 		}
 		if got := w.canEnd(&job, &wait); got != want {
 			t.Errorf("%s: got %v, want %v", when, got, want)
@@ -88,12 +88,12 @@ func TestDeletionWaitsForAllOutboxes(t *testing.T) {
 	})
 	f.position[2] = 5
 	expect("a new shard has records", false)
-	f.drained[2], f.position[0] = 5, 7
+	f.delivered[2], f.position[0] = 5, 7
 	expect("those records have caused others", false)
-	f.drained[0], f.position[0] = 7, 9
+	f.delivered[0], f.position[0] = 7, 9
 	expect("only later records remain", true)
 	job.LastRequest++
 	expect("a late edge has caused a request", false)
-	f.drained[0] = 9
+	f.delivered[0] = 9
 	expect("all outboxes are empty", true)
 }

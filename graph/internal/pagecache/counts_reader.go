@@ -32,8 +32,8 @@ func (c *Cache) Count(key Key, version Version) (n uint64, known bool) {
 	return n, true
 }
 
-// A RowReader reads the same counts of many vertices of one type. It is not safe for concurrent use.
-type RowReader struct {
+// A CountsReader reads the same counts of many vertices of one type. It is not safe for concurrent use.
+type CountsReader struct {
 	cache   *Cache
 	fields  []field
 	counts  []uint64
@@ -41,7 +41,7 @@ type RowReader struct {
 }
 
 // Reset makes r read no counts from c. It must precede the other methods.
-func (r *RowReader) Reset(c *Cache) {
+func (r *CountsReader) Reset(c *Cache) {
 	r.cache = c
 	r.fields = r.fields[:0]
 	r.counts = r.counts[:0]
@@ -49,17 +49,17 @@ func (r *RowReader) Reset(c *Cache) {
 }
 
 // Add appends the count of key to those that r reads. It ignores the vertex ID of key.
-func (r *RowReader) Add(key Key) {
+func (r *CountsReader) Add(key Key) {
 	r.fields = append(r.fields, r.cache.findField(key.kind))
 	r.counts = append(r.counts, UnknownCount)
 }
 
 // Read returns the counts of a vertex for a reader whose snapshot has the given version. A count that is not
 // cached is UnknownCount. The result is valid until the next call.
-func (r *RowReader) Read(x graph.Vertex, slot graph.Slot, version Version) []uint64 {
-	var group *rowGroup
-	var t *rowTable
-	var found vertexRow
+func (r *CountsReader) Read(x graph.Vertex, slot graph.Slot, version Version) []uint64 {
+	var group *countsGroup
+	var t *countsTable
+	var found vertexRecord
 	for i := range r.fields {
 		f := &r.fields[i]
 		if f.group == nil { // An earlier miss may have added the field.
@@ -86,21 +86,21 @@ func (r *RowReader) Read(x graph.Vertex, slot graph.Slot, version Version) []uin
 	return r.counts
 }
 
-// PrefetchRows is the most rows that should be passed to Prefetch, so that they stay in the CPU's cache.
-const PrefetchRows = 32
+// PrefetchVertices is the most records that should be passed to Prefetch, so that they stay in the CPU's cache.
+const PrefetchVertices = 32
 
-// Prefetch loads the rows of some vertices into the CPU's cache. Most rows are only in main memory, and Read
+// Prefetch loads the records of some vertices into the CPU's cache. Most records are only in main memory, and Read
 // would wait for them one at a time. Prefetch follows each level of pointers in a short loop of its own, so that
 // the CPU waits for many loads at once.
-func (r *RowReader) Prefetch(vertexType graph.VertexType, ids []uint64) {
+func (r *CountsReader) Prefetch(vertexType graph.VertexType, ids []uint64) {
 	first := slices.IndexFunc(r.fields, func(f field) bool { return f.group != nil })
 	if len(ids) == 1 || first < 0 {
 		return
 	}
-	ids = ids[:min(len(ids), PrefetchRows)]
+	ids = ids[:min(len(ids), PrefetchVertices)]
 
-	var tables [PrefetchRows]*rowTable
-	var tags [PrefetchRows]uint64
+	var tables [PrefetchVertices]*countsTable
+	var tags [PrefetchVertices]uint64
 	for i, id := range ids {
 		x := graph.Vertex{Type: vertexType, ID: id}
 		tables[i] = r.fields[first].table(graph.SlotOf(x))
@@ -113,7 +113,7 @@ func (r *RowReader) Prefetch(vertexType graph.VertexType, ids []uint64) {
 		}
 	}
 
-	words := make([]*atomic.Uint64, 0, 4*PrefetchRows)
+	words := make([]*atomic.Uint64, 0, 4*PrefetchVertices)
 	for i, t := range tables[:len(ids)] {
 		if t == nil {
 			continue

@@ -18,12 +18,12 @@ import (
 	"github.com/lianadb/liana/kv/wait"
 )
 
-// stallTimeout is how long DrainOutboxes may make no progress before it reports the backup as corrupt.
+// stallTimeout is how long DeliverOutboxes may make no progress before it reports the backup as corrupt.
 const stallTimeout = 30 * time.Second
 
-// DrainOutboxes applies the cross-shard updates that were still undelivered when the backup was taken.
+// DeliverOutboxes applies the cross-shard updates that were still undelivered when the backup was taken.
 // Afterward, every edge has its inverse copy, and all counters that are derived from edges are exact.
-func (a *Archive) DrainOutboxes(ctx context.Context) error {
+func (a *Archive) DeliverOutboxes(ctx context.Context) error {
 	n := newNetwork()
 	defer n.close()
 	return n.start(ctx, a, 0)
@@ -35,7 +35,7 @@ func newNetwork() *network {
 	return n
 }
 
-// start opens the shards of a and drains their outboxes. replayTime is the end of a replay, or 0 for none.
+// start opens the shards of a and delivers their outboxes. replayTime is the end of a replay, or 0 for none.
 func (n *network) start(ctx context.Context, a *Archive, replayTime int64) error {
 	cache := pagecache.New(64 << 20)
 	for id, s := range a.shards {
@@ -52,7 +52,7 @@ func (n *network) start(ctx context.Context, a *Archive, replayTime int64) error
 		}
 	}
 	n.setLeader(true)
-	return n.waitUntilDrained(ctx)
+	return n.waitUntilDelivered(ctx)
 }
 
 type replica struct {
@@ -89,12 +89,12 @@ func (n *network) close() {
 	}
 }
 
-func (n *network) waitUntilDrained(ctx context.Context) error {
+func (n *network) waitUntilDelivered(ctx context.Context) error {
 	for last, lastProgress := n.started.Load(), time.Now(); ; {
-		// Applying a command can add outbox records. Empty outboxes therefore count as drained only if
+		// Applying a command can add outbox records. Empty outboxes therefore count as delivered only if
 		// no command ran while they were inspected.
 		started := n.started.Load()
-		drained := n.finished.Load() == started
+		delivered := n.finished.Load() == started
 		for _, r := range n.replicas {
 			if err := r.machine.Views().Fault(); err != nil {
 				return err
@@ -102,11 +102,11 @@ func (n *network) waitUntilDrained(ctx context.Context) error {
 			if err := n.continueFanOut(r); err != nil {
 				return err
 			}
-			drained = drained && r.outbox.AckedUpTo(math.MaxUint64)
+			delivered = delivered && r.outbox.AckedUpTo(math.MaxUint64)
 		}
 
 		switch {
-		case drained && n.started.Load() == started:
+		case delivered && n.started.Load() == started:
 			return nil
 		case started != last:
 			last, lastProgress = started, time.Now()

@@ -8,18 +8,18 @@ import (
 	"github.com/lianadb/liana/graph/internal/codec"
 )
 
-// After a shard fails to respond, the drainer pauses for drainBackoffFactor times as long as that step
+// After a shard fails to respond, the barrier pauses for barrierBackoffFactor times as long as that step
 // took. This limits the time lost, because each step blocks all jobs on the node.
-const drainBackoffFactor = 9
+const barrierBackoffFactor = 9
 
-// drainer waits for the outboxes of all shards in numbered rounds. A round finishes when every outbox
+// outboxBarrier waits for the outboxes of all shards in numbered rounds. A round finishes when every outbox
 // record that existed at its start has been applied by its receiver and deleted by its sender. It also
 // waits for the purge of dropped types, whose rows may mention any vertex.
 //
 // A round reads the position of every shard, and then polls each shard until it has no records up to
 // that position. A split does not disturb a round, because queued records stay with the shard that
 // queued them and keep their positions. All jobs on a node share the rounds.
-type drainer struct {
+type outboxBarrier struct {
 	meta    *graph.Metadata
 	execute func(ctx context.Context, shard uint32, cmd []byte) (codec.DeliverResult, error)
 	now     func() time.Time
@@ -31,16 +31,16 @@ type drainer struct {
 }
 
 // request asks for n rounds that have not started yet, and returns the number of the last one.
-func (d *drainer) request(n int) int {
+func (d *outboxBarrier) request(n int) int {
 	d.wanted = max(d.wanted, d.started+n)
 	return d.started + n
 }
 
 // announce makes the next round ensure that all shards assign only times after edgeTime.
-func (d *drainer) announce(edgeTime int64) { d.edgeTime = max(d.edgeTime, edgeTime) }
+func (d *outboxBarrier) announce(edgeTime int64) { d.edgeTime = max(d.edgeTime, edgeTime) }
 
 // advance starts or continues a round if one is wanted. It does not wait for deliveries.
-func (d *drainer) advance(ctx context.Context) {
+func (d *outboxBarrier) advance(ctx context.Context) {
 	start := d.now()
 	if d.finished == d.wanted || start.Before(d.pausedUntil) {
 		return
@@ -52,7 +52,7 @@ func (d *drainer) advance(ctx context.Context) {
 	// A shard that responds causes no pause. Otherwise one slow response would delay every job's end.
 	if failedToStart || d.poll(ctx) != nil {
 		now := d.now()
-		d.pausedUntil = now.Add(drainBackoffFactor * now.Sub(start))
+		d.pausedUntil = now.Add(barrierBackoffFactor * now.Sub(start))
 	} else if len(d.pending) == 0 {
 		d.finished++
 	}
@@ -60,7 +60,7 @@ func (d *drainer) advance(ctx context.Context) {
 
 // startRound reads the positions of all shards. It fails if a shard does not respond, or if a split
 // has created a shard that this node did not know of.
-func (d *drainer) startRound(ctx context.Context) bool {
+func (d *outboxBarrier) startRound(ctx context.Context) bool {
 	d.pending = nil
 	for _, desc := range d.meta.Owners() {
 		res, err := d.query(ctx, desc.Shard, 0)
@@ -78,8 +78,8 @@ func (d *drainer) startRound(ctx context.Context) bool {
 	return true
 }
 
-// poll removes shards from d.pending, up to the first one that has not drained its outbox yet.
-func (d *drainer) poll(ctx context.Context) error {
+// poll removes shards from d.pending, up to the first one that has not delivered its outbox yet.
+func (d *outboxBarrier) poll(ctx context.Context) error {
 	for ; len(d.pending) > 0; d.pending = d.pending[1:] {
 		res, err := d.query(ctx, d.pending[0].Shard, d.pending[0].Position)
 		if err != nil {
@@ -92,7 +92,7 @@ func (d *drainer) poll(ctx context.Context) error {
 	return nil
 }
 
-func (d *drainer) query(ctx context.Context, shard uint32, pos graph.Position) (codec.DeliverResult, error) {
+func (d *outboxBarrier) query(ctx context.Context, shard uint32, pos graph.Position) (codec.DeliverResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, jobStepTimeout)
 	defer cancel()
 	return d.execute(ctx, shard, codec.Drain{Position: pos, EdgeTime: d.edgeTime}.Encode())

@@ -9,7 +9,7 @@ func TestNewestNeedsEnoughCachedEdges(t *testing.T) {
 		n     int
 		known bool
 	}{{2, 3, true}, {5, 2, true}, {5, 3, false}} {
-		result, known := (&Window{Edges: edges, Total: c.total, Floor: edges[0], HasProps: true}).newest(c.n)
+		result, known := (&NewestEdges{Edges: edges, Total: c.total, Cutoff: edges[0], HasProps: true}).newest(c.n)
 		keys, err := result.Newest()
 		wrongKeys := known && (err != nil || len(keys) != 2 || keys[0].ID != 8 || keys[1].Time != 1)
 		if known != c.known || wrongKeys {
@@ -18,8 +18,8 @@ func TestNewestNeedsEnoughCachedEdges(t *testing.T) {
 	}
 }
 
-func TestWindowServesPagesWithoutProperties(t *testing.T) {
-	w := &Window{Edges: []Edge{{Time: 1, Neighbor: 7}}, Total: 1, HasProps: true}
+func TestNewestEdgesServePagesWithoutProperties(t *testing.T) {
+	w := &NewestEdges{Edges: []Edge{{Time: 1, Neighbor: 7}}, Total: 1, HasProps: true}
 	for _, omit := range []bool{false, true} {
 		q := PageQuery{Limit: 5, OmitProps: omit}.AllTime()
 		if _, _, known := w.page(&q); known != omit {

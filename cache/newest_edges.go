@@ -8,43 +8,43 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Window is the cached part of an edge list. It holds exactly the newest edges, those that sort at
-// or after Floor.
-type Window struct {
+// NewestEdges is the cached part of an edge list. It holds exactly the newest edges, those that sort at
+// or after Cutoff.
+type NewestEdges struct {
 	Edges    []Edge // oldest first
 	Total    uint64 // length of the whole list
-	Floor    Edge   // lower bound of the cached edges; ignored if Complete returns true
+	Cutoff   Edge   // lower bound of the cached edges; ignored if Complete returns true
 	HasProps bool   // some edges have properties, labels or an expiry, which only storage can return
 
-	density   atomic.Uint32 // result of edgesPerChunk plus 1, or 0 if not yet computed
+	density   atomic.Uint32 // result of edgesPerBitmap plus 1, or 0 if not yet computed
 	lookups   atomic.Uint32
 	neighbors atomic.Pointer[neighborSet] // index of Edges by neighbor; built after lookupsBeforeSet calls to has
 }
 
-// Complete reports whether the window holds the whole list.
-func (w *Window) Complete() bool { return uint64(len(w.Edges)) == w.Total }
+// Complete reports whether the cached list holds the whole list.
+func (w *NewestEdges) Complete() bool { return uint64(len(w.Edges)) == w.Total }
 
 // isDense reports whether the list's neighbor IDs are close enough together that caching them as
-// bitmaps (Chunks) is worthwhile. The result is an estimate, so storage checks the actual density
-// of each Chunk that it loads.
-func (w *Window) isDense() bool {
+// bitmaps is worthwhile. The result is an estimate, so storage checks the actual density
+// of each Bitmap that it loads.
+func (w *NewestEdges) isDense() bool {
 	density := w.density.Load()
 	if density == 0 {
-		density = w.edgesPerChunk() + 1
+		density = w.edgesPerBitmap() + 1
 		w.density.Store(density)
 	}
-	return density > MinChunkEdges
+	return density > MinBitmapEdges
 }
 
-// edgesPerChunk estimates how many of the list's edges a typical Chunk holds. It sorts a sample of
+// edgesPerBitmap estimates how many of the list's edges a typical Bitmap holds. It sorts a sample of
 // n neighbor IDs. About Total/n edges fall between two adjacent IDs of the sample, so the distance
 // between those IDs gives the density. It uses the median distance in order to ignore outliers and
 // the gaps between clusters of IDs.
-func (w *Window) edgesPerChunk() uint32 {
+func (w *NewestEdges) edgesPerBitmap() uint32 {
 	var sample [32]uint64
 	n := min(len(sample), len(w.Edges))
 	if n < 2 {
-		return ChunkNeighbors // The sample is too small, so assume that the list is dense.
+		return BitmapNeighbors // The sample is too small, so assume that the list is dense.
 	}
 	for i := range n {
 		sample[i] = w.Edges[i*len(w.Edges)/n].Neighbor
@@ -56,7 +56,7 @@ func (w *Window) edgesPerChunk() uint32 {
 	}
 	slices.Sort(widths)
 	median := max(1, widths[(len(widths)-1)/2])
-	return uint32(min(w.Total*ChunkNeighbors/uint64(n)/median, ChunkNeighbors))
+	return uint32(min(w.Total*BitmapNeighbors/uint64(n)/median, BitmapNeighbors))
 }
 
 // PageQuery selects a page of a list, newest edge first.
@@ -74,13 +74,13 @@ func (q PageQuery) AllTime() PageQuery {
 	return q
 }
 
-// lookupsBeforeSet is the number of linear searches of a window after which a neighborSet is built.
+// lookupsBeforeSet is the number of linear searches of a cached list after which a neighborSet is built.
 // That many searches cost about as much as building the set.
 const lookupsBeforeSet = 8
 
 // has reports whether the list has an edge to neighbor. known is false if the edge was not found and w
 // holds only part of the list.
-func (w *Window) has(neighbor uint64) (found, known bool) {
+func (w *NewestEdges) has(neighbor uint64) (found, known bool) {
 	if set := w.neighbors.Load(); set != nil {
 		found = set.has(neighbor)
 		return found, found || w.Complete()
@@ -98,7 +98,7 @@ func (w *Window) has(neighbor uint64) (found, known bool) {
 
 // get is like has, but also returns the edge's time. Properties are not cached, so known is false
 // if the edge may have any.
-func (w *Window) get(neighbor uint64) (time int64, found, known bool) {
+func (w *NewestEdges) get(neighbor uint64) (time int64, found, known bool) {
 	if found, known = w.has(neighbor); !found {
 		return 0, false, known
 	}
@@ -109,7 +109,7 @@ func (w *Window) get(neighbor uint64) (time int64, found, known bool) {
 }
 
 // newest returns the result of a graph.LookupNewest of n edges. known is false if w holds too few of them.
-func (w *Window) newest(n int) (result graph.LookupResult, known bool) {
+func (w *NewestEdges) newest(n int) (result graph.LookupResult, known bool) {
 	for _, e := range slices.Backward(w.Edges[max(0, len(w.Edges)-n):]) {
 		result.AppendNewest(e.Time, e.Neighbor)
 	}
@@ -118,7 +118,7 @@ func (w *Window) newest(n int) (result graph.LookupResult, known bool) {
 
 // span returns the index range of edges with since <= time < until. If until is math.MaxInt64,
 // there is no upper bound.
-func (w *Window) span(since, until int64) (from, to int) {
+func (w *NewestEdges) span(since, until int64) (from, to int) {
 	at := func(t int64) int {
 		i, _ := slices.BinarySearchFunc(w.Edges, Edge{Time: t}, Edge.Compare)
 		return i
@@ -130,14 +130,14 @@ func (w *Window) span(since, until int64) (from, to int) {
 	return from, max(from, to)
 }
 
-// covers reports whether the window holds all of the list's edges with time >= since.
-func (w *Window) covers(since int64) bool {
-	return w.Complete() || Edge{Time: since}.Compare(w.Floor) >= 0
+// covers reports whether the cached list holds all of the list's edges with time >= since.
+func (w *NewestEdges) covers(since int64) bool {
+	return w.Complete() || Edge{Time: since}.Compare(w.Cutoff) >= 0
 }
 
 // count returns the number of the list's edges in a time range. known is false if w caches too
 // little of the list to determine that number.
-func (w *Window) count(since, until int64) (n uint64, known bool) {
+func (w *NewestEdges) count(since, until int64) (n uint64, known bool) {
 	if since == math.MinInt64 && until == math.MaxInt64 {
 		return w.Total, true
 	}
@@ -147,7 +147,7 @@ func (w *Window) count(since, until int64) (n uint64, known bool) {
 
 // page returns the edges that q selects and whether more edges follow. known is false if the page
 // extends beyond the cached edges.
-func (w *Window) page(q *PageQuery) (edges []Edge, more, known bool) {
+func (w *NewestEdges) page(q *PageQuery) (edges []Edge, more, known bool) {
 	needsProps := w.HasProps && !q.OmitProps
 	if needsProps || q.Limit <= 0 {
 		return nil, false, false

@@ -7,22 +7,22 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-// Row holds the edge counts and metrics of a vertex. It stays encoded because most reads need a
-// single field. Each field is a length byte followed by a big-endian value. Fields past the end are
-// Unknown, because the row may predate the schema that added them.
-type Row struct {
+// Counts holds the packed counts of a vertex: its edge counts and metrics in one string, which the design
+// calls SDS. It stays encoded because most reads need a single field. Each field is a length byte followed
+// by a big-endian value. Fields past the end are Unknown, because the entry may predate the schema that added them.
+type Counts struct {
 	Bytes []byte
 }
 
-// In an encoded Row, these values replace the length byte of a field that is Absent or Unknown.
+// In an encoded Counts entry, these values replace the length byte of a field that is Absent or Unknown.
 const (
 	sizeAbsent  = 9
 	sizeUnknown = 10
 )
 
-// NewRow encodes fields as a Row.
-func NewRow(fields ...Field) *Row {
-	r := &Row{make([]byte, 0, 2*len(fields))}
+// NewCounts encodes fields as a Counts entry.
+func NewCounts(fields ...Field) *Counts {
+	r := &Counts{make([]byte, 0, 2*len(fields))}
 	for _, f := range fields {
 		r.Bytes = appendField(r.Bytes, f)
 	}
@@ -52,8 +52,8 @@ func valueSize(size byte) int {
 	return int(size)
 }
 
-// Valid reports whether the row is well formed.
-func (r *Row) Valid() bool {
+// Valid reports whether the counts entry is well formed.
+func (r *Counts) Valid() bool {
 	at := 0
 	for at < len(r.Bytes) && r.Bytes[at] <= sizeUnknown {
 		at += 1 + valueSize(r.Bytes[at])
@@ -61,8 +61,8 @@ func (r *Row) Valid() bool {
 	return at == len(r.Bytes)
 }
 
-// Fields returns all fields of the row.
-func (r *Row) Fields() (fields []Field) {
+// Fields returns all fields of the counts entry.
+func (r *Counts) Fields() (fields []Field) {
 	for at := 0; at < len(r.Bytes); at += 1 + valueSize(r.Bytes[at]) {
 		fields = append(fields, fieldAt(r.Bytes[at:]))
 	}
@@ -83,7 +83,7 @@ func fieldAt(b []byte) Field {
 	return Field(n)
 }
 
-// Field is a counter value in a Row. The two lowest int64 values are reserved for Unknown and
+// Field is a counter value in a Counts entry. The two lowest int64 values are reserved for Unknown and
 // Absent, so a counter with either value is not cached.
 type Field int64
 
@@ -101,11 +101,11 @@ func FieldOf(value int64) Field {
 	return Field(value)
 }
 
-// MetricField returns the index of a metric in a row. Indexes are stable because the schema never
+// MetricField returns the index of a metric in a Counts entry. Indexes are stable because the schema never
 // reuses IDs.
 func MetricField(metric graph.Metric) int { return 3 * int(metric) }
 
-// CountField returns the index of a list's edge count in a row.
+// CountField returns the index of a list's edge count in a Counts entry.
 func CountField(l graph.ListKey) int {
 	if l.Dir == graph.In {
 		return 3*int(l.Type) + 2
@@ -113,8 +113,8 @@ func CountField(l graph.ListKey) int {
 	return 3*int(l.Type) + 1
 }
 
-// field returns field i, or Unknown if the row is too short.
-func (r *Row) field(i int) Field {
+// field returns field i, or Unknown if the counts entry is too short.
+func (r *Counts) field(i int) Field {
 	for at := 0; at < len(r.Bytes); at += 1 + valueSize(r.Bytes[at]) {
 		if i == 0 {
 			return fieldAt(r.Bytes[at:])
@@ -122,30 +122,4 @@ func (r *Row) field(i int) Field {
 		i--
 	}
 	return Unknown
-}
-
-// A Chunk is a bitmap that covers a range of ChunkNeighbors vertex IDs. Its size, ChunkBytes, is small
-// enough that fetching the whole bitmap to test one bit is cheap. A Chunk with fewer than
-// MinChunkEdges bits set is not worth caching.
-const (
-	ChunkNeighbors = 2048
-	ChunkBytes     = ChunkNeighbors / 8
-	MinChunkEdges  = 20
-)
-
-// Chunk is a bitmap that records which vertex IDs in a fixed range appear in an edge list. Bit i,
-// counted from the most significant bit of the first byte, represents ID Key.Chunk*ChunkNeighbors + i.
-type Chunk struct {
-	Bits []byte // length ChunkBytes
-}
-
-func (c *Chunk) has(neighbor uint64) bool {
-	i := neighbor % ChunkNeighbors
-	return c.Bits[i/8]&(0x80>>(i%8)) != 0
-}
-
-// Set adds a neighbor to a chunk that is being built.
-func (c *Chunk) Set(neighbor uint64) {
-	i := neighbor % ChunkNeighbors
-	c.Bits[i/8] |= 0x80 >> (i % 8)
 }
