@@ -54,7 +54,7 @@ func (s *Shard) startRaft(row replicaRow) error {
 		Notify:      s.proposer.notify,
 		OpenTerm:    s.proposer.openTerm.Load,
 		OnStored:    s.queue.onStored,
-		MaxInFlight: s.queue.window,
+		MaxInFlight: s.queue.maxInFlight,
 		Interval:    s.queue.interval,
 	}
 

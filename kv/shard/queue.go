@@ -354,8 +354,8 @@ func (q *queue) counts() (queued, pending int, rejected uint64) {
 	return q.queued, q.pending, q.rejected
 }
 
-// window returns how many entries that are not full may be in flight.
-func (q *queue) window() int {
+// maxInFlight returns how many entries that are not full may be in flight.
+func (q *queue) maxInFlight() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.schedule.inflightLimit()
