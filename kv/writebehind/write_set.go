@@ -45,10 +45,10 @@ type pointWrite struct {
 	kind writeKind
 }
 
-// A rangeDeletion deletes the stored keys in a span, and the points in that span that precede it.
+// A rangeDeletion is a call of DeleteRange. It also cancels the earlier writes of the batch to keys in its span.
 type rangeDeletion struct {
 	span  kv.Span
-	after int // number of points that precede it
+	after int // number of point writes that were added before it
 }
 
 // A pointRef is the index of a point. It repeats the start of the key, which decides most comparisons
@@ -180,7 +180,7 @@ func (c change) apply(merger *kv.Merger, key, stored []byte) ([]byte, error) {
 func (w *writeSet) find(key []byte) (c change) {
 	deletedPoints := 0
 	for _, r := range w.ranges {
-		if bytes.Compare(r.span.Lower, key) <= 0 && endsAfter(r.span, key) {
+		if r.span.Contains(key) {
 			deletedPoints = r.after
 			c.replaced = true
 		}
@@ -207,10 +207,6 @@ func (w *writeSet) find(key []byte) (c change) {
 
 	slices.Reverse(c.operands)
 	return c
-}
-
-func endsAfter(span kv.Span, key []byte) bool {
-	return span.Upper == nil || bytes.Compare(key, span.Upper) < 0
 }
 
 // sorted returns the points in key order. The points of one key are ordered from oldest to newest.
