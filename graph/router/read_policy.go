@@ -44,7 +44,7 @@ func (p *readPolicy[I, R]) triesReadReplicas(shard uint32) bool {
 	return !p.call.router.Leads(shard) && p.call.router.knownLeader(shard) == ""
 }
 
-// mergedBytes returns the size of req in a merged request, and whether it may be merged.
+// mergedBytes reports whether req may share a message with the reads of other calls, and how many bytes it would add.
 func (p *readPolicy[I, R]) mergedBytes(req *readRequest[R]) (bytes int, ok bool) {
 	if p.call.merge == nil || p.attempt >= fastAttempts {
 		return 0, false

@@ -9,7 +9,7 @@ type readProgress struct {
 	retryErr  error  // why the last of them failed
 }
 
-// init starts an attempt that reads unsettled of the call's total items.
+// init starts an attempt. total is the number of items in the call, and unsettled is how many the attempt must read.
 func (p *readProgress) init(total, unsettled int) {
 	p.settled = make([]bool, total)
 	p.unsettled = unsettled

@@ -27,7 +27,7 @@ func (s *readSampler) startBatch(reads int) {
 	s.untilSample = 1 + rand.IntN(s.interval)
 }
 
-// count counts a read of key toward the activity of slot. It returns false if sampling has skipped the read.
+// count adds a read of key to the statistics of slot. It returns false if the read is not in the recorded sample.
 func (s *readSampler) count(replicas *replica.Set, slot graph.Slot, key graph.HotKey) (sampled bool) {
 	switch s.untilSample {
 	case 0:

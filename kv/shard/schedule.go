@@ -144,7 +144,7 @@ func (s *schedule) observeCommit(start time.Time, cost entryCost) {
 	s.gauge.Observe(start, time.Now())
 }
 
-// observeDemand records how many commands and bytes were queued or in flight when an entry completed.
+// observeDemand updates the moving averages of the commands and bytes that are outstanding when an entry completes.
 func (s *schedule) observeDemand(commands, bytes int) {
 	s.demandCommands += demandWeight * (float64(commands) - s.demandCommands)
 	s.demandBytes += demandWeight * (float64(bytes) - s.demandBytes)

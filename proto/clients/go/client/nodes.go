@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// A node's streak ends after streakCalls calls or after streakTime. No call waits for a streak to end.
+	// A streak is a run of reads that go to one node. It ends after streakCalls calls or after streakTime.
 	streakCalls = 32
 	streakTime  = 100 * time.Millisecond
 	// leaderWriteLoad is about how much more a write costs its leader than a follower, measured in reads.
