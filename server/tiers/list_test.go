@@ -79,7 +79,7 @@ edges: [{name: rate, from: user, to: [note, comment], labels: one}]
 			want, err := router.ListEdges(t.Context(), options, query)
 			must(t, err)
 			if reflect.DeepEqual(want.Edges, basePage.Edges) {
-				t.Fatal("the case does not change the page")
+				t.Fatal("the case does not change the page: apply this field in graph/store/read_edges.go")
 			}
 
 			got, err := reader.ListEdges(t.Context(), options, query)
