@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"io"
 	"sync"
 	"time"
 
@@ -28,7 +29,7 @@ const (
 type cacheStack struct {
 	reader  *tiers.Reader // nil unless the node is a gateway
 	admin   tiers.Admin
-	clients []redis.UniversalClient
+	clients []io.Closer // of Redis; see newRedisClient
 	cancel  context.CancelFunc
 	workers sync.WaitGroup
 }
@@ -41,7 +42,7 @@ func (n *Node) openCache() error {
 		return nil
 	}
 
-	opts, err := n.cfg.Redis.clientOptions("redis", n.cfg.Host)
+	opts, err := redisOptions(n.cfg.Redis, "redis", n.cfg.Host)
 	if err != nil {
 		return err
 	}
@@ -59,13 +60,18 @@ func (n *Node) openCache() error {
 	n.cache = c
 
 	if n.cfg.Cluster.HasRole(RoleGateway) {
-		n.startCacheReader(ctx, c.newClient(rediscache.ReaderOptions(opts)))
+		client := newRedisClient(rediscache.ReaderOptions(opts))
+		c.clients = append(c.clients, client)
+		startCacheReader(ctx, n, client)
 	}
 
 	if n.cfg.Cluster.HasRole(RoleStorage) {
+		client := newRedisClient(rediscache.FeederOptions(opts))
+		c.clients = append(c.clients, client)
+
 		cfg := rediscache.FeederConfig{Epoch: n.dir.Identity().Epoch, Tick: n.cfg.Cache.Staleness / feedsPerStaleness}
 		log := storeSource{Reader: n.graph.Reader, Set: n.graph.Replicas}
-		c.admin.Feeder = rediscache.NewFeeder(cfg, c.newClient(rediscache.FeederOptions(opts)), log)
+		c.admin.Feeder = rediscache.NewFeeder(cfg, client, log)
 		c.workers.Go(func() {
 			c.admin.Feeder.Run(ctx,
 				warnFunc(n.log, "cannot push changes to Redis; affected reads fall back to storage"))
@@ -77,7 +83,7 @@ func (n *Node) openCache() error {
 
 // startCacheReader builds the cached read path: storage, Redis in front of it, and the in-process
 // cache in front of Redis.
-func (n *Node) startCacheReader(ctx context.Context, client redis.UniversalClient) {
+func startCacheReader(ctx context.Context, n *Node, client redis.UniversalClient) {
 	cfg := n.cfg.Cache
 	a := &n.cache.admin
 	a.Storage = tiers.NewStorage(n.router)
@@ -112,12 +118,6 @@ func (n *Node) startCacheReader(ctx context.Context, client redis.UniversalClien
 			n.log.Error("cached entry differs from storage", "entry", k.String(), "slot", k.Slot, "error", err)
 		})
 	})
-}
-
-func (c *cacheStack) newClient(opts redis.UniversalOptions) redis.UniversalClient {
-	client := newRedisClient(opts)
-	c.clients = append(c.clients, client)
-	return client
 }
 
 // peerService returns the handler of cache requests from other nodes, or nil if c is nil.

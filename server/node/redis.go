@@ -51,8 +51,8 @@ const (
 // 1,000 cached edge lists of maximum size.
 const maxRedisReplyBytes = 64 << 20
 
-// clientOptions reads the credentials and returns the client options. key is the YAML key of c, used in errors.
-func (c RedisConfig) clientOptions(key string, host Host) (redis.UniversalOptions, error) {
+// redisOptions reads the credentials and returns the client options. key is the YAML key of c, used in errors.
+func redisOptions(c RedisConfig, key string, host Host) (redis.UniversalOptions, error) {
 	password, passwordErr := readPassword(key+".password_file", c.PasswordFile, redisPasswordEnv)
 	sentinelPassword, sentinelErr := readPassword(key+".sentinel_password_file", c.SentinelPasswordFile,
 		sentinelPasswordEnv)
@@ -90,6 +90,9 @@ func (c RedisConfig) clientOptions(key string, host Host) (redis.UniversalOption
 const redisTopologyMaxAge = time.Second
 
 // newRedisClient is like redis.NewUniversalClient, whose options lack the age limit of the slot table.
+//
+// No field or method of Node or Config has a type of the Redis library. The compiler would otherwise generate
+// about 1,500 wrapper methods in every package that imports this one, which takes seconds each time.
 func newRedisClient(opts redis.UniversalOptions) redis.UniversalClient {
 	standalone := len(opts.Addrs) == 1 && !opts.IsClusterMode
 	if opts.MasterName != "" || standalone {

@@ -46,27 +46,27 @@ func TestInvalidRedisAndCacheConfig(t *testing.T) {
 func TestRedisPasswordSources(t *testing.T) {
 	t.Setenv(redisPasswordEnv, "from-env")
 	c := RedisConfig{Addrs: "127.0.0.1:1"}
-	o, err := c.clientOptions("redis", Host{})
+	o, err := redisOptions(c, "redis", Host{})
 	if err != nil || o.Password != "from-env" {
 		t.Errorf("%q, %v", o.Password, err)
 	}
 	c.PasswordFile = testenv.WriteFile(t, "password", "from file\r\nsecond line\n")
-	if o, err = c.clientOptions("redis", Host{}); err != nil || o.Password != "from file" {
+	if o, err = redisOptions(c, "redis", Host{}); err != nil || o.Password != "from file" {
 		t.Errorf("%q, %v", o.Password, err)
 	}
 	c.PasswordFile = testenv.WriteFile(t, "password", "\n")
 	var usage ConfigError
-	_, err = c.clientOptions("redis", Host{})
+	_, err = redisOptions(c, "redis", Host{})
 	if !errors.As(err, &usage) || !strings.Contains(err.Error(), "redis.password_file: the first line") {
 		t.Errorf("empty password file: got %v, want a ConfigError", err)
 	}
 }
 
-// This test covers both the cache and the change sink, because both build their clients from clientOptions.
+// This test covers both the cache and the change sink, because both build their clients from redisOptions.
 func TestRedisClientsRejectHugeReplies(t *testing.T) {
 	addr := testenv.HugeReplyRedis(t)
 	for _, cfg := range []RedisConfig{{Addrs: addr}, {Addrs: addr, Cluster: true}, {Addrs: addr, SentinelMaster: "m"}} {
-		opts, err := cfg.clientOptions("redis", Host{})
+		opts, err := redisOptions(cfg, "redis", Host{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"regexp"
 	"slices"
 	"strings"
 	"sync"
-
-	"github.com/redis/go-redis/v9"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/dictionary"
@@ -142,7 +141,7 @@ func (c KafkaConfig) destination(host Host) (*kafkasink.Destination, error) {
 // changeSink owns the goroutine that publishes this node's changes.
 type changeSink struct {
 	*sink.Sink
-	redis  redis.UniversalClient // nil if the destination is Kafka
+	redis  io.Closer // nil if the destination is Kafka
 	cancel context.CancelFunc
 	worker sync.WaitGroup
 }
@@ -161,12 +160,13 @@ func (n *Node) openSink() (err error) {
 			return err
 		}
 	} else {
-		opts, err := cfg.Redis.clientOptions("sink.redis", n.cfg.Host)
+		opts, err := redisOptions(cfg.Redis, "sink.redis", n.cfg.Host)
 		if err != nil {
 			return err
 		}
-		s.redis = newRedisClient(opts)
-		destination = redissink.Destination{Client: s.redis, Prefix: cfg.Stream, MaxLen: cfg.MaxLen}
+		client := newRedisClient(opts)
+		s.redis = client
+		destination = redissink.Destination{Client: client, Prefix: cfg.Stream, MaxLen: cfg.MaxLen}
 	}
 
 	s.Sink = sink.New(sink.Config{
