@@ -149,7 +149,7 @@ func TestDuplicateIsReportedAndMerged(t *testing.T) {
 // The writer claims that every edge is new. The list must have the same edges as if it had looked them up.
 func TestDuplicatesSupersedeOlderCopies(t *testing.T) {
 	testscale.SkipRace(t, "the test has one goroutine")
-	for seed := range uint64(40) {
+	for seed := range testscale.RaiseForLong[uint64](12, 400) {
 		rng := rand.New(rand.NewPCG(seed, 2))
 		opt, store, m := tinyOptions(), newStore(1, 100), model{}
 		opt.SplitEntries = 4 << (seed % 4)

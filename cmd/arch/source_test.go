@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -44,10 +45,20 @@ func (c *typedPackage) check() []string {
 	return c.findings
 }
 
+// compiledPackages compiles and lists each module at most once for all tests.
+var compiledPackages = map[string]func() (map[string]listedPackage, error){
+	".":         listCompiledOnce("."),
+	benchModule: listCompiledOnce(benchModule),
+}
+
+func listCompiledOnce(dir string) func() (map[string]listedPackage, error) {
+	return sync.OnceValues(func() (map[string]listedPackage, error) { return goList(dir, "-deps", "-export") })
+}
+
 // compiled lists the module in dir and its dependencies, and returns an importer for their export data.
 func compiled(t *testing.T, dir string, fset *token.FileSet) (map[string]listedPackage, types.Importer) {
 	t.Helper()
-	pkgs, err := goList(dir, "-deps", "-export")
+	pkgs, err := compiledPackages[dir]()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}

@@ -264,7 +264,9 @@ func (tc *testCluster) add(name string) int64 {
 // waitForConvergence waits until all running replicas have published the same values.
 func (tc *testCluster) waitForConvergence() {
 	tc.t.Helper()
-	poll.Until(tc.t, "the replicas to converge", func() bool {
+	slowPoll := poll
+	slowPoll.Interval = 10 * time.Millisecond // Each attempt copies all values.
+	slowPoll.Until(tc.t, "the replicas to converge", func() bool {
 		var want map[string]int64
 		for _, r := range tc.nodes {
 			if r.node == nil || r.machines[1] == nil {
@@ -276,8 +278,7 @@ func (tc *testCluster) waitForConvergence() {
 			m.mu.Unlock()
 			if want == nil {
 				want = got
-			}
-			if !maps.Equal(got, want) {
+			} else if !maps.Equal(got, want) {
 				return false
 			}
 		}

@@ -16,9 +16,12 @@ import (
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
+// defaultSchema is parsed once, because the random tests look up a type at every step.
+var defaultSchema = graph.DefaultSchema()
+
 func (s *testCluster) edgeType(name string) graph.EdgeType {
 	s.t.Helper()
-	def, ok := graph.DefaultSchema().EdgeType(name)
+	def, ok := defaultSchema.EdgeType(name)
 	if !ok {
 		s.t.Fatalf("unknown edge type %q", name)
 	}

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
 )
@@ -36,7 +37,7 @@ func TestImportedRatingsMatchFile(t *testing.T) {
 	if file == "" {
 		t.Skip("set LIANA_RATINGS to the ratings.dat file of MovieTweetings 100k")
 	}
-	vertices := importAndCompare(t, file)
+	vertices := importAndCompare(t, file, 100_000)
 	if vertices != 27_060 {
 		t.Errorf("%d vertices compared, the file has 27,060", vertices)
 	}
@@ -44,14 +45,16 @@ func TestImportedRatingsMatchFile(t *testing.T) {
 
 // TestGeneratedRatingsMatchFile is like TestImportedRatingsMatchFile, but uses generated data.
 func TestGeneratedRatingsMatchFile(t *testing.T) {
-	importAndCompare(t, generatedRatings(t))
+	t.Parallel()
+	likes := testscale.RaiseForLong(10_000, demoLikes)
+	importAndCompare(t, generatedRatings(t, likes), likes)
 }
 
-// generatedRatings writes the demo data in the format of ratingsFile and returns the path.
-func generatedRatings(t *testing.T) string {
+// generatedRatings writes the oldest demo likes in the format of ratingsFile and returns the path.
+func generatedRatings(t *testing.T, likes int) string {
 	t.Helper()
 	var b strings.Builder
-	for _, l := range generateLikes(11, demoLikes) {
+	for _, l := range generateLikes(11, likes) {
 		fmt.Fprintf(&b, "%07d::%d::7::%d\n", l.user, l.note, l.time/1e6)
 	}
 	file := filepath.Join(t.TempDir(), "ratings.dat")
@@ -100,7 +103,7 @@ func readRatings(t *testing.T, file string) (out, in lists) {
 }
 
 // importAndCompare imports a file into a new server and compares all lists with the file.
-func importAndCompare(t *testing.T, file string) (vertices int) {
+func importAndCompare(t *testing.T, file string, likes int) (vertices int) {
 	t.Helper()
 	s := startLianad(t)
 	r := liana(append([]string{"-o", "json"},
@@ -111,7 +114,7 @@ func importAndCompare(t *testing.T, file string) (vertices int) {
 	if err := json.Unmarshal([]byte(r.stdout), &c); err != nil {
 		t.Fatal(err)
 	}
-	if c.Read != 100_000 || c.Created != 100_000 {
+	if int(c.Read) != likes || int(c.Created) != likes {
 		t.Fatalf("imported %+v", c)
 	}
 	conn, err := grpc.NewClient(s.addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
