@@ -115,12 +115,18 @@ clean: ## Remove binaries and benchmark results (never a data directory)
 
 ##@ Tests
 
-# These packages mostly wait for timers. They start first, so that the others can use the idle CPU.
-WAITING_PKGS := $(E2E_PKG) $(CLI_PKG) ./server/node ./graph/store ./kv/shard ./server
+# The compiler and the linker collect no garbage until they reach a limit. Go links a test program again only
+# if it has changed since -o saved it.
+TEST_BUILD := -toolexec 'env GOGC=off GOMEMLIMIT=1536MiB' -ldflags=-s -o bin/test/
+# The flag -o rejects packages with the same last element, even if they have no tests.
+LIST_TESTED := go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}'
 
+# The parallel tests mostly wait, so more of them run at once than a small machine has cores. E2E_PKG starts
+# first because it takes the longest: its simulated tests cannot be parallel.
 .PHONY: test
 test: ## Run the tests that need only Go (TEST_FLAGS)
-	$(RARE_GC) $(PLAIN) $(GOTEST) -short -vet=off -p 4 -timeout 30m $(TEST_FLAGS) $(WAITING_PKGS) ./... $(PROTO)/...
+	packages=$$($(LIST_TESTED) $(E2E_PKG) ./... $(PROTO)/...); \
+	$(RARE_GC) $(PLAIN) $(GOTEST) $(TEST_BUILD) -short -vet=off -p 4 -parallel 8 -timeout 30m $(TEST_FLAGS) $$packages
 
 .PHONY: test-integration
 test-integration: ## Run all tests, adding the race detector, real servers and a browser (TEST_FLAGS)
@@ -130,7 +136,7 @@ test-integration: ## Run all tests, adding the race detector, real servers and a
 
 .PHONY: test-race-clusters
 test-race-clusters: ## Run the tests of in-process clusters with the race detector, on an idle machine (TEST_FLAGS)
-	$(RACE) $(GOTEST) $(RACE_FLAGS) -vet=off -timeout 1h $(TEST_FLAGS) $(CLUSTER_PKG)
+	$(RACE) $(GOTEST) $(RACE_FLAGS) -vet=off -parallel 1 -timeout 1h $(TEST_FLAGS) $(CLUSTER_PKG)
 
 # The tests with the directive //liana:race cover the goroutines of the liana command.
 .PHONY: test-race

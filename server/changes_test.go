@@ -124,6 +124,7 @@ func TestStopEndsWatchesWithResumeToken(t *testing.T) {
 // A watcher that stops reading is disconnected with a resume token. It delays neither writes nor
 // other watchers.
 func TestStalledWatcherIsDisconnected(t *testing.T) {
+	t.Parallel()
 	r, ctx := serveBackend(t, openGraph(t), func(cfg *Config) {
 		cfg.Limits.RequestTimeout = 10 * time.Second
 	}), longCtx(t)

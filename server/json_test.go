@@ -483,6 +483,7 @@ func TestHalfSentBodiesAreBounded(t *testing.T) {
 
 // net/http drains a request body before it responds, even if the handler ignores the body.
 func TestMissingBodyDoesNotBlockResponse(t *testing.T) {
+	t.Parallel()
 	r := newTestEnv(t, func(c *Config) { c.Limits.RequestTimeout = 2 * time.Second })
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -515,6 +516,7 @@ func TestMissingBodyDoesNotBlockResponse(t *testing.T) {
 }
 
 func TestKeepAliveOutlastsRequestDeadline(t *testing.T) {
+	t.Parallel()
 	r := newTestEnv(t, func(c *Config) { c.Limits.RequestTimeout = 2 * time.Second })
 	conn, err := net.Dial("tcp", r.HTTPAddr())
 	if err != nil {

@@ -145,6 +145,7 @@ func addManyEdges(f *fakeBackend) {
 
 // Clients that stop reading must not block other checks and exports indefinitely.
 func TestSlowConsumerIsDisconnected(t *testing.T) {
+	t.Parallel()
 	r := newTestEnv(t, func(c *Config) { c.Limits.RequestTimeout = time.Second })
 	addManyEdges(r.fake)
 	first, second := openStalledExport(t, r), openStalledExport(t, r)

@@ -100,6 +100,7 @@ func dial(t *testing.T, s *Server, options ...grpc.DialOption) *grpc.ClientConn 
 }
 
 func TestIdleConnectionDoesNotDelayStop(t *testing.T) {
+	t.Parallel()
 	r := serveBackend(t, openGraph(t), nil)
 	silent, err := net.Dial("tcp", r.GRPCAddr())
 	if err != nil {

@@ -76,6 +76,7 @@ func lastRESPLine(t *testing.T, r *testEnv, commands ...string) (last string) {
 }
 
 func TestTokenReadUsesNamesOfItsWrite(t *testing.T) {
+	t.Parallel()
 	g := openGraph(t)
 	poll.Until(t, "the shard to be ready", func() bool { return g.Store.Ready() == nil })
 	old := changeSchema(t, g, "like")

@@ -102,6 +102,7 @@ func TestCloseFlushesDeferredEntries(t *testing.T) {
 }
 
 func TestFlushTimesOutOnStalledStore(t *testing.T) {
+	t.Parallel()
 	r := newMemNode(t, func(c *NodeConfig) { c.Limits.StoreTimeout = 2 * time.Second })
 	f := &faultyStore{prefix: []byte{1}}
 	f.Store, r.state = r.state, f

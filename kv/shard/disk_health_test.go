@@ -121,6 +121,7 @@ func TestLeadershipDoesNotFlapIfAllDisksAreSlow(t *testing.T) {
 
 // Only the state store is stuck. Heartbeats and log writes continue.
 func TestStalledStateStoreTransfersLeadership(t *testing.T) {
+	t.Parallel()
 	tc, _, state := newFaultyCluster(t, realStoreTimeout)
 	stopLoad := startLoad(tc)
 	defer stopLoad()
@@ -195,6 +196,7 @@ func TestLeaderWithFailingDiskIsReplaced(t *testing.T) {
 // If the state's disk is full, flushes fail, memtables fill up and commits eventually block. Raft
 // does not notice, because the log still has space.
 func TestFullStateDiskTransfersLeadership(t *testing.T) {
+	t.Parallel()
 	var full atomic.Bool
 	store, err := pebblekv.Open(filepath.Join(t.TempDir(), "state"), pebblekv.Options{
 		MemTableBytes: 64 << 10,

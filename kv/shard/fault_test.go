@@ -354,6 +354,7 @@ func TestLogWithLostEntriesIsRejected(t *testing.T) {
 }
 
 func TestStableStoreIsLocked(t *testing.T) {
+	t.Parallel()
 	r := newMemNode(t, nil)
 	r.open()
 	if _, err := OpenNode(r.config()); !errors.Is(err, kv.ErrLocked) {

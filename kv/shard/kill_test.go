@@ -100,6 +100,7 @@ func serveUntilKilled(dir string) {
 }
 
 func TestCommandsApplyExactlyOnceAcrossKills(t *testing.T) {
+	t.Parallel()
 	rounds := testscale.RaiseForLong(6, 200)
 	dir := t.TempDir()
 	acked := map[string]int64{}

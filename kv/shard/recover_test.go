@@ -13,6 +13,7 @@ import (
 // The only survivor of three keeps its data and accepts new members. A second recovery has no
 // effect.
 func TestRecoverFromLostQuorum(t *testing.T) {
+	t.Parallel()
 	for name, change := range map[string]func(*NodeConfig){"whole log": nil, "truncated log": keepOneEntry} {
 		t.Run(name, func(t *testing.T) {
 			tc := newCluster(t, 3, change).bootstrap()
@@ -77,6 +78,7 @@ func newReplacementNode(tc *testCluster, id string) *testNode {
 
 // Recovery cannot tell committed entries from uncommitted ones, so it keeps both.
 func TestRecoverAppliesUncommittedEntries(t *testing.T) {
+	t.Parallel()
 	tc := newCluster(t, 3, withLongTimeouts).bootstrap()
 	tc.add("a")
 	tc.waitForConvergence()

@@ -265,6 +265,7 @@ func TestDestroyReplicaDeletesAllData(t *testing.T) {
 
 // Under partitions, every acknowledged command is applied exactly once.
 func TestAcknowledgedCommandsSurvivePartitions(t *testing.T) {
+	t.Parallel()
 	tc := newCluster(t, 3, func(c *NodeConfig) { keepOneEntry(c) }).bootstrap()
 	stop := make(chan struct{})
 	var wg sync.WaitGroup

@@ -276,6 +276,7 @@ func (tc *splitCluster) victims() []int {
 // Nodes lose power during a split and again afterward. Each node must create the child exactly
 // once, with the parent's state at the split, and no acknowledged write may be lost.
 func TestSplitSurvivesPowerLoss(t *testing.T) {
+	t.Parallel()
 	rounds := testscale.RaiseForLong(6, 100)
 	seed := rand.Uint64()
 	for round := range uint64(rounds) { // Subtests close their nodes before the next round.
@@ -337,6 +338,7 @@ func runSplitWithPowerLoss(t *testing.T, seed uint64) {
 // A new replica must not replay a log that contains a split, even after the leader restarts. Doing
 // so would overwrite the child's rows and create a child replica that is not a member.
 func TestReplicaAddedAfterSplitReceivesSnapshot(t *testing.T) {
+	t.Parallel()
 	for _, restarted := range []bool{false, true} {
 		tc := newSplitCluster(t, 1, 2)
 		for range 5 {
@@ -499,6 +501,7 @@ func TestChildElectsLeaderWithoutTimeout(t *testing.T) {
 
 // A replica must not increment its term for an election that it cannot win.
 func TestChildDoesNotCampaignWithoutQuorum(t *testing.T) {
+	t.Parallel()
 	tc := newSplitCluster(t, 1, 3, func(c *NodeConfig) { c.PeerHeartbeat = 3 * time.Second })
 	tc.propose(1, "split")
 	r := tc.nodes[slices.IndexFunc(tc.nodes, func(r *testNode) bool { return r.shards[1].Status().IsLeader })]

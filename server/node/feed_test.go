@@ -417,6 +417,7 @@ func TestGetVerticesInACluster(t *testing.T) {
 
 // Writes of other users must not make a session's feed pages depend on the leader.
 func TestSessionReadsStayOnTheReceivingNode(t *testing.T) {
+	t.Parallel()
 	counter := new(tripCounter)
 	nodes := []feedNode{startFeedNode(t, func(c *node.Config) { c.Cluster.Replication, c.Host.Dial = 3, counter.dial })}
 	for range 2 {

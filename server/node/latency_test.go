@@ -62,6 +62,7 @@ func (c *waitCounter) Write(line []byte) (int, error) {
 
 // The followers of an idle shard learn of a commit tens of milliseconds after the leader.
 func TestReadAfterWriteDoesNotWaitForAFollower(t *testing.T) {
+	t.Parallel()
 	var counter waitCounter
 	nodes := startReplicatedNodes(t, func(c *node.Config) {
 		c.SlowCallThreshold, c.Host.Logger = time.Nanosecond, slog.New(slog.NewTextHandler(&counter, nil))
@@ -129,6 +130,7 @@ func BenchmarkIdleCluster(b *testing.B) {
 
 // Exactly one node must claim each write, and the hint must let a client compute the slot.
 func TestOnlyTheLeaderSendsAWriteHint(t *testing.T) {
+	t.Parallel()
 	nodes := startReplicatedNodes(t, func(*node.Config) {})
 	untilSuccess(t, func() error { // Leaders may move between two calls.
 		for range 10 {

@@ -90,6 +90,7 @@ func TestNodeKeepsDataAcrossRestart(t *testing.T) {
 }
 
 func TestThreeNodeCluster(t *testing.T) {
+	t.Parallel()
 	cfg := testConfig(t)
 	cfg.Shards, cfg.Cluster.Replication = 2, 3
 	first := startNode(t, cfg)
@@ -111,6 +112,7 @@ func TestThreeNodeCluster(t *testing.T) {
 // Some of these errors are found only after the stores are open. The final start checks that a
 // failed start releases the data directory.
 func TestStartReturnsConfigError(t *testing.T) {
+	t.Parallel()
 	valid := testConfig(t)
 	for name, change := range map[string]func(*node.Config){
 		"invalid value":  func(c *node.Config) { c.Shards = -1 },

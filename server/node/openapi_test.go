@@ -80,6 +80,7 @@ func fetchOperations(t *testing.T, baseURL string) map[string]*operation {
 // TestOpenAPIExamplesSucceed sends the example of every operation at /docs to a node with the
 // default configuration. The examples must work in any order.
 func TestOpenAPIExamplesSucceed(t *testing.T) {
+	t.Parallel()
 	// These examples cannot succeed here. Their descriptions must name the error.
 	wantErrors := map[string]string{
 		"Cache_GetCacheStats": "CACHE_DISABLED", "Cache_ListHotKeys": "CACHE_DISABLED",

@@ -125,6 +125,7 @@ func TestResponseTokensCoverRequestTokens(t *testing.T) {
 // Concurrent calls of one session rotate over three nodes. The session must see each of its likes,
 // and end with a token that followers and caches can serve.
 func TestConcurrentSessionOnThreeNodes(t *testing.T) {
+	t.Parallel()
 	ctx, cfg := testContext(t), testConfig(t)
 	must := func(err error) {
 		t.Helper()

@@ -384,6 +384,7 @@ func (sn *secureNode) p99(calls int) time.Duration {
 
 // The node keeps the old certificate until both the key and the certificate have been replaced.
 func TestCertificatesAreRenewedWithoutARestart(t *testing.T) {
+	t.Parallel()
 	sn := startSecureNode(t)
 	servedCert := func(port string) string {
 		conn, err := tls.Dial("tcp", sn.info[port], sn.ca.clientConfig(""))

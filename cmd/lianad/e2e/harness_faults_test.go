@@ -151,6 +151,7 @@ func (tc *testCluster) stallAndWait(i int) {
 
 // Disk stalls and clock skew take effect in the node's process.
 func TestFaultsReachANode(t *testing.T) {
+	t.Parallel()
 	tc := newEmptyCluster(t)
 	tc.addNode("--shards", "2")
 	d := tc.node(0)

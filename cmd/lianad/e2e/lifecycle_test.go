@@ -249,6 +249,7 @@ func TestShutdownFinishesWritesAndEndsStreams(t *testing.T) {
 }
 
 func TestSecondSignalForcesExit(t *testing.T) {
+	t.Parallel()
 	tc := newEmptyCluster(t)
 	tc.addNode("--shards", "2")
 	d := tc.node(0)

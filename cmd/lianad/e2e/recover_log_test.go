@@ -48,6 +48,7 @@ func wantStartupFailure(p *process, wantTexts ...string) {
 }
 
 func TestSingleNodeWithCorruptLogRefusesToStartUntilRecovered(t *testing.T) {
+	t.Parallel()
 	const likes = 60
 	for _, c := range []struct {
 		name, pattern string

@@ -323,6 +323,7 @@ func (w *respWriter) readReplies(c *respClient, n int) error {
 
 // After SIGKILL under load, acknowledged increments must be present and rejected ones absent.
 func TestAcknowledgedRESPWritesSurviveCrashes(t *testing.T) {
+	t.Parallel()
 	kills := testscale.RaiseForLong(4, 100)
 	dir := filepath.Join(t.TempDir(), "data")
 	rng := rand.New(rand.NewSource(time.Now().UnixNano()))

@@ -83,6 +83,7 @@ func (d *daemon) wantOneLikeEach(n int) {
 // The process is killed twice while it deletes a popular note. The job must resume and remove the
 // like from every user.
 func TestVertexDeletionResumesAfterCrashes(t *testing.T) {
+	t.Parallel()
 	likers := testscale.RaiseForLong(20_000, 1_000_000)
 	const note = 7
 	dir := filepath.Join(t.TempDir(), "data")

@@ -15,6 +15,7 @@ import (
 )
 
 func TestCheckOfflineDetectsCorruptRaftFiles(t *testing.T) {
+	t.Parallel()
 	s := startLianad(t)
 	s.run("edge add user:1 like note:1")
 	s.Kill()
@@ -92,6 +93,7 @@ func TestCheckOfflineDetectsLostState(t *testing.T) {
 
 // An offline check fails for a locked or missing directory. A crashed node can still restart after a check.
 func TestCheckOfflineAfterCrash(t *testing.T) {
+	t.Parallel()
 	s := startLianad(t)
 	s.run("edge add user:1 like note:1")
 	s.run("edge add user:2 like note:1 --ack forward")

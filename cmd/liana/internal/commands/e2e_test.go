@@ -178,6 +178,7 @@ func TestReadYourWriteByToken(t *testing.T) {
 }
 
 func TestImportSurvivesServerCrashes(t *testing.T) {
+	t.Parallel()
 	s := startLianad(t)
 	const n = 30_000
 	name := writeTempFile(t, bigFile(n, 1, n/2, n))

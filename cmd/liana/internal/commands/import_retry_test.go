@@ -85,6 +85,7 @@ func TestImportReportsRetryReasonOnce(t *testing.T) {
 }
 
 func TestImportDetectsStalledStream(t *testing.T) {
+	t.Parallel()
 	f, addr := startFake(t)
 	var stalled atomic.Bool
 	done := make(chan struct{})
