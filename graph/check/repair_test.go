@@ -113,6 +113,37 @@ func TestRepairDuringWrites(t *testing.T) {
 	}
 }
 
+// A replica skips the changes that it cannot apply to a corrupt list, so later changes contradict that list.
+// Correcting such a mismatch merges the list's tail, which can reach the corrupt page again.
+func TestMismatchInCorruptListKeepsTheOnlyReplica(t *testing.T) {
+	const skipped, inTail = 500, 501
+	f := newFaultFixture(t)
+	likes := f.like.InverseList(1)
+	rows := f.rows(f.store, likes)
+
+	f.node.Open()
+	f.node.Add(f.like.ID, skipped, 1, skipped)
+	f.node.Check() // This also flushes all writes.
+	f.node.Close()
+
+	// The list loses that like and its newest page.
+	f.deleteList(likes)
+	f.write(func(b kv.Batch) {
+		for _, row := range rows[:len(rows)-1] {
+			graphtest.Must(t, b.Set(row[0], row[1]))
+		}
+	})
+
+	f.node.Open()
+	f.node.Add(f.like.ID, inTail, 1, inTail)
+	f.node.Delete(f.like.ID, skipped, 1)
+
+	repairAll(t, f.node.Store)
+	if f.has(f.like, skipped, 1) || !f.has(f.like, inTail, 1) {
+		t.Error("a write to the corrupt list was lost")
+	}
+}
+
 // The totals of split shards are exact only in their sum, and a repair after a recovery leaves that sum wrong.
 func TestTotalsOfSplitShardsAreRepaired(t *testing.T) {
 	f := newFaultFixture(t)

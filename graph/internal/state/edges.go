@@ -200,13 +200,13 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 	default:
 		matched, err := ew.writeInverse(rec)
 		if err == nil && !matched {
-			if err := ew.repairMismatch(rec); err != nil {
-				return err
+			// The list may be corrupt. A change that was skipped for that reason causes a mismatch later.
+			if err = ew.repairMismatch(rec); err == nil {
+				if rec.Kind != codec.RecAdd {
+					return nil
+				}
+				return ew.resolveInverseConflict(rec)
 			}
-			if rec.Kind != codec.RecAdd {
-				return nil
-			}
-			return ew.resolveInverseConflict(rec)
 		}
 		if err != nil {
 			if err := ew.lists.tolerate(rec.List, err); err != nil {
