@@ -126,7 +126,7 @@ LIST_TESTED := go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{
 .PHONY: test
 test: ## Run the tests that need only Go (TEST_FLAGS)
 	packages=$$($(LIST_TESTED) $(E2E_PKG) ./... $(PROTO)/...); \
-	$(RARE_GC) $(PLAIN) $(GOTEST) $(TEST_BUILD) -short -vet=off -p 4 -parallel 8 -timeout 30m $(TEST_FLAGS) $$packages
+	$(RARE_GC) $(PLAIN) $(GOTEST) $(TEST_BUILD) -short -vet=off -p 4 -parallel 4 -timeout 30m $(TEST_FLAGS) $$packages
 
 .PHONY: test-integration
 test-integration: ## Run all tests, adding the race detector, real servers and a browser (TEST_FLAGS)
