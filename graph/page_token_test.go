@@ -44,7 +44,8 @@ func TestFingerprintCoversEveryQueryField(t *testing.T) {
 
 		covered := queryFingerprint(&query) != empty
 		if want := !mayChangeBetweenPages[path]; covered != want {
-			t.Errorf("the fingerprint depends on %s: got %t, want %t", path, covered, want)
+			t.Errorf("the fingerprint depends on %s: got %t, want %t; "+
+				"hash a new filter in queryFingerprint if it is set", path, covered, want)
 		}
 	}
 	visit("", reflect.ValueOf(&query).Elem())

@@ -35,7 +35,7 @@ func TestEveryFieldCrossesBetweenNodes(t *testing.T) {
 
 				got := sent.invoke(t, client)
 				if diff := diffValues(want.inputs(), node.received); diff != "" {
-					t.Fatalf("the server received other arguments (-sent +received):\n%s", diff)
+					t.Fatalf("copy each argument in this package's client and server (-sent +received):\n%s", diff)
 				}
 				if diff := diffValues(want.outputs(), got); diff != "" {
 					t.Fatalf("the client received other results (-sent +received):\n%s", diff)

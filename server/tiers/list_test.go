@@ -71,7 +71,7 @@ edges: [{name: rate, from: user, to: [note, comment], labels: one}]
 		t.Run(field.Name, func(t *testing.T) {
 			change := changes[field.Name]
 			if change == nil {
-				t.Fatal("handle this field in cachedPage, and add a case to this test")
+				t.Fatal("apply this field in the store's readPage and in cachedPage, and add a case to this test")
 			}
 			query := base
 			change(&query)
@@ -86,7 +86,8 @@ edges: [{name: rate, from: user, to: [note, comment], labels: one}]
 			must(t, err)
 			bothEmpty := len(got.Edges) == 0 && len(want.Edges) == 0
 			if !bothEmpty && !reflect.DeepEqual(got.Edges, want.Edges) {
-				t.Errorf("got %v through the cache, want %v", got.Edges, want.Edges)
+				t.Errorf("got %v through the cache, want %v; make cachedPage apply this field or return false",
+					got.Edges, want.Edges)
 			}
 		})
 	}

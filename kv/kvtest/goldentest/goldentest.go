@@ -27,7 +27,7 @@ func Check(t testing.TB, name string, got []byte) {
 		t.Error(err)
 	} else if !bytes.Equal(got, want) {
 		t.Errorf("%s differs; released formats must not change (docs/compatibility.md); "+
-			"for an addition, run the test with -rewrite\n got %q\nwant %q", path, got, want)
+			"run the test with -rewrite only if no existing value changes\n got %q\nwant %q", path, got, want)
 	}
 }
 
