@@ -118,7 +118,7 @@ clean: ## Remove binaries and benchmark results (never a data directory)
 # The compiler and the linker collect no garbage until they reach a limit. Go links a test program again only
 # if it has changed since -o saved it.
 TEST_BUILD := -toolexec 'env GOGC=off GOMEMLIMIT=1536MiB' -ldflags=-s -o bin/test/
-# The flag -o rejects packages with the same last element, even if they have no tests.
+# go test -o rejects two packages with the same directory name, so those without tests are left out.
 LIST_TESTED := go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}'
 
 # The parallel tests mostly wait, so more of them run at once than a small machine has cores. E2E_PKG starts

@@ -29,7 +29,7 @@ const (
 type cacheStack struct {
 	reader  *tiers.Reader // nil unless the node is a gateway
 	admin   tiers.Admin
-	clients []io.Closer // of Redis; see newRedisClient
+	clients []io.Closer // Redis clients; newRedisClient explains the type
 	cancel  context.CancelFunc
 	workers sync.WaitGroup
 }
