@@ -269,6 +269,11 @@ bench-debezium: ## Measure how soon Liana equals a MySQL table after 2,000 chang
 	@.ci/deps
 	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkDebezium$$' -benchtime 1x $(CLI_PKG)
 
+.PHONY: bench-tables
+bench-tables: ## Compare what a change costs MySQL with 1 and 256 tables, for a follower and for verify
+	@.ci/deps
+	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkTables$$' -benchtime 1x $(CLI_PKG)
+
 .PHONY: bench-restore
 bench-restore: ## Compare the replay of likes with their live cost, and time a restore (LIANA_LIKES)
 	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkRestore$$' -benchtime 1x -timeout 0 $(CLI_PKG)

@@ -96,7 +96,8 @@ Specify the database and the table as for "liana import mysql" or "liana import 
 event, the command reads the current rows of the affected edges, and adds, updates or deletes these
 edges in Liana. The table needs an index that starts with the src column, ideally followed by dst.
 A replica is refused. For a sharded table, give all of its servers and tables to one command, and
-route their events to one topic. The events must be JSON, with or without schemas.
+route their events to one topic. Add --sharded-by if rows never move between the tables, because each
+deletion is otherwise looked up in all of them. The events must be JSON, with or without schemas.
 
 The command runs until it is interrupted, and prints its lag regularly. It commits an offset only after
 Liana has acknowledged the writes, so the same command resumes after a crash. Several processes with

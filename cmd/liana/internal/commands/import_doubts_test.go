@@ -20,8 +20,9 @@ import (
 )
 
 // startWithSchema starts a node in this process and returns its address.
-func startWithSchema(t *testing.T, schema string) string {
-	return startSchemaNode(t, func(c *node.Config) { c.Schema = writeTempFile(t, schema) }).Info().GRPCAddr
+func startWithSchema(t testing.TB, schema string) string {
+	n, _ := startInProcess(t, func(c *node.Config) { c.Schema = writeTempFile(t, schema) })
+	return n.Info().GRPCAddr
 }
 
 // storedEdges returns the sorted edges of a type as "src>dst@time". It omits a time in the last day.

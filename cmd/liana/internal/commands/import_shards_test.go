@@ -132,8 +132,10 @@ func (s *shardTest) follow(source []string) []string {
 }
 
 // publish sends an event for the like of a user, from the user's shard.
-func (s *shardTest) publish(op string, user int) {
-	db, name := s.shard(user)
+func (s *shardTest) publish(op string, user int) { s.publishFrom(user, op, user) }
+
+func (s *shardTest) publishFrom(shard int, op string, user int) {
+	db, name := s.shard(shard)
 	database, table, _ := strings.Cut(name, ".")
 	_, serverID, _ := strings.Cut(db.Source.Addr, ":")
 	image := "after"
@@ -175,7 +177,8 @@ func TestShardedSource(t *testing.T) {
 	for name, test := range map[string]func(*shardTest){
 		"resume": (*shardTest).testResume, "missing shards": (*shardTest).testMissingShards,
 		"moved rows": (*shardTest).testMovedRows, "move during lookup": (*shardTest).testMoveDuringLookup,
-		"replica": (*shardTest).testReplica,
+		"replica": (*shardTest).testReplica, "random moves": (*shardTest).testRandomMoves,
+		"table of an event": (*shardTest).testEventAsksItsTable, "table of a row": (*shardTest).testRecheckAsksItsTable,
 	} {
 		t.Run(name, func(t *testing.T) { test(newShardTest(t, shards)) })
 	}
@@ -259,7 +262,11 @@ func (s *shardTest) testMoveDuringLookup() {
 	exec("LOCK TABLES part_0.likes_1 WRITE")
 	defer exec("UNLOCK TABLES")
 	lookup.Go(func() {
-		rows, err := set.Find(ctx, []sqltable.Filter{{0: "1"}})
+		lookups := []sqltable.Lookup{{Filter: sqltable.Filter{0: "1"}}}
+		for absent := 1001; absent < 2000; absent++ { // These give each table a statement of its own.
+			lookups = append(lookups, sqltable.Lookup{Filter: sqltable.Filter{0: fmt.Sprint(absent)}})
+		}
+		rows, err := set.Find(ctx, lookups)
 		if len(rows) != 1 || err != nil {
 			s.Errorf("got rows %v and error %v, want the moved row", rows, err)
 		}

@@ -18,6 +18,9 @@ func addTableFlags(f *migrate.TableOptions, cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.Table, "table", "",
 		"table or view, such as likes or shop.likes, or a pattern for its shards, such as 'part_*.likes_[0-9]*'")
+	flags.StringVar(&f.ShardedBy, "sharded-by", "",
+		"ID column that alone selects the table of a row, such as user_id; this declares that rows never move, "+
+			"so that a deleted row is not looked up in every table")
 	flags.StringVar(&f.Where, "where", "",
 		`SQL condition that selects the rows, such as "score = 1 AND deleted_at IS NULL" (default: all rows)`)
 	flags.StringSliceVar(&f.KeyColumns, "key-columns", nil,

@@ -18,7 +18,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-func writeTempFile(t *testing.T, text string) string {
+func writeTempFile(t testing.TB, text string) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "edges.csv")
 	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {

@@ -43,6 +43,11 @@ func clipSchemaFile(t *testing.T, oldNew ...string) string {
 }
 
 func startSchemaNode(t *testing.T, configure func(*node.Config)) *schemaNode {
+	n, cfg := startInProcess(t, configure)
+	return &schemaNode{n, t, cfg}
+}
+
+func startInProcess(t testing.TB, configure func(*node.Config)) (*node.Node, node.Config) {
 	const anyPort = "127.0.0.1:0"
 	cfg := node.DefaultConfig()
 	cfg.DataDir, cfg.LogLevel = t.TempDir(), "error"
@@ -59,7 +64,7 @@ func startSchemaNode(t *testing.T, configure func(*node.Config)) *schemaNode {
 	if err := n.WaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	return &schemaNode{n, t, cfg}
+	return n, cfg
 }
 
 func (n *schemaNode) try(command, pattern string) (string, bool) {

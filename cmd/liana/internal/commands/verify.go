@@ -39,7 +39,7 @@ func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command, env *cli.Env) 
 const verifyHelp = `By default, random source edges are looked up in Liana. The edge counts of some of their
 vertices are also compared, which can reveal edges that only Liana has.
 
---full compares every edge. It needs temporary disk space: 32 bytes plus the IDs and attributes
+--full compares every edge. It needs temporary disk space: 34 bytes plus the IDs and attributes
 per edge and side. Times are compared if the source has them, and properties, labels and expiry if
 they are mapped. A row that has expired is not missing.
 
@@ -50,8 +50,8 @@ is reported only if it persists.
 of the same type also come from another source. An edge that is "not found on recheck" is kept: its row
 was just deleted, or has an integer ID with leading zeros (007), which cannot be looked up.
 
-Nothing is repaired if more than --max-repairs edges differ. If you raise that limit, the edges are
-repaired in batches of 10,000. To continue an interrupted repair, run the same command again.
+Nothing is repaired if more than --max-repairs edges differ after the recheck. If you raise that limit,
+the edges are repaired in batches of 10,000. To continue an interrupted repair, run the same command again.
 
 Before --repair deletes or overwrites edges, it saves them to a new CSV file in --save-dir
 and prints the command that imports them again. --repair --dry-run changes nothing.

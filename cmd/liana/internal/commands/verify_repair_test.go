@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -109,26 +110,43 @@ func TestRepairAbortsOnTooManyDifferences(t *testing.T) {
 	}
 }
 
-// exportHook calls a function before each export.
+// exportHook calls a function when an export has taken its snapshot.
 type exportHook struct {
 	lianav1.AdminClient
-	before func()
+	after func()
 }
 
 func (h exportHook) ExportEdges(
 	ctx context.Context, req *lianav1.ExportEdgesRequest, opts ...grpc.CallOption,
 ) (lianav1.Admin_ExportEdgesClient, error) {
-	h.before()
-	return h.AdminClient.ExportEdges(ctx, req, opts...)
+	stream, err := h.AdminClient.ExportEdges(ctx, req, opts...)
+	return hookedExport{stream, sync.OnceFunc(h.after)}, err
 }
 
-// An application writes to both databases between the scan of the source and that of Liana.
+type hookedExport struct {
+	lianav1.Admin_ExportEdgesClient
+	after func()
+}
+
+func (s hookedExport) Recv() (*lianav1.ExportEdgesResponse, error) {
+	resp, err := s.Admin_ExportEdgesClient.Recv()
+	if len(resp.GetEdges()) > 0 {
+		s.after()
+	}
+	return resp, err
+}
+
+// An application writes to both databases between the scan of Liana and that of the source. Its writes are not
+// differences, and do not count toward the limits of a repair.
 func TestVerifyRechecksAllConcurrentWrites(t *testing.T) {
 	t.Parallel()
-	const keys, writes = "likers:{note}=user:like:note", migrate.MaxSuspects + 500
+	const keys, writes, deletes = "likers:{note}=user:like:note", migrate.MaxSuspects + 500, 50
 	s, addr := startRedis(t), startWithSchema(t, followSchema)
 	s.run("SADD likers:1 1")
+	s.addMembers("likers:3", deletes)
 	importArgs := redisArgs(t, "import", s, addr, "--set", keys)
+	mustRun(t, importArgs...)
+	mustRun(t, "edge", "add", "user:1", "like", "note:4", "--addr", addr)
 
 	flags, cmd := new(migrate.RedisOptions), new(cobra.Command)
 	addRedisFlags(flags, cmd)
@@ -144,13 +162,15 @@ func TestVerifyRechecksAllConcurrentWrites(t *testing.T) {
 	defer env.Conn.Close()
 	target := migrationTarget(env)
 	target.Admin = exportHook{target.Admin, func() {
+		s.run("DEL likers:3")
+		mustRun(t, "vertex", "delete", "note:3", "--wait", "--yes", "--addr", addr)
 		s.addMembers("likers:2", writes)
 		mustRun(t, importArgs...)
 	}}
-	opts := migrate.VerifyOptions{Full: true, Duplicates: "first", MaxRepairs: migrate.MaxSuspects}
+	opts := migrate.VerifyOptions{Full: true, Repair: true, Duplicates: "first", MaxRepairs: 1, SaveDir: t.TempDir()}
 	report, err := migrate.Verify(t.Context(), source, target, opts, env.Console)
-	if err != nil || report.DifferenceCount != 0 || report.Resolved != writes {
-		t.Errorf("got %+v and the error %v, want %d resolved differences", report, err, writes)
+	if err != nil || report.DifferenceCount != 0 || report.Repaired != 1 || report.Resolved != writes+deletes {
+		t.Errorf("got %+v and the error %v, want 1 repair and %d resolved differences", report, err, writes+deletes)
 	}
 }
 

@@ -42,8 +42,12 @@ import (
 )
 
 const (
-	// batchEvents keeps the writes for a batch below gRPC's limit of 4 MiB.
-	batchEvents = 1000
+	// batchEvents is large so that a backlog has many events for each table, which then share a lookup.
+	// fetchBytes lets one partition fill such a batch.
+	batchEvents = 5000
+	fetchBytes  = 16 << 20
+	// burstEvents is the number of recent events in one poll from which reading takes precedence.
+	burstEvents = 500
 	pollTimeout = 100 * time.Millisecond
 	// sessionTimeout is how long the partitions of a killed process remain unassigned.
 	sessionTimeout = 10 * time.Second
@@ -125,7 +129,7 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 	c.client, err = kgo.NewClient(append(c.Kafka.ConnectOptions(), kgo.ConsumerGroup(c.Group),
 		kgo.ConsumeTopics(c.Kafka.Topic), kgo.ConsumeResetOffset(kgo.NoResetOffset().AtStart()),
 		kgo.DisableAutoCommit(), kgo.KeepControlRecords(), kgo.SessionTimeout(sessionTimeout),
-		kgo.HeartbeatInterval(time.Second))...)
+		kgo.HeartbeatInterval(time.Second), kgo.FetchMaxPartitionBytes(fetchBytes))...)
 	if err != nil {
 		return c.status, err
 	}
@@ -154,6 +158,11 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 		if time.Now().Before(next) {
 			err = c.step(ctx)
 			continue
+		}
+		if !next.IsZero() { // The follower has checked the source at its start.
+			if err = table.Refresh(ctx); err != nil {
+				break
+			}
 		}
 		err = retry.Do(ctx, func() error { return c.report(ctx, next.IsZero()) })
 		next = time.Now().Add(c.StatusInterval)
@@ -230,38 +239,47 @@ func (c *consumer) poll(ctx context.Context) error {
 		}
 	}
 
-	if fetches.NumRecords() > 0 {
-		if err := c.table.Refresh(ctx); err != nil {
-			return err
-		}
-	}
-
 	var recent []migrate.Change
+	refreshed := false
 	for r := range fetches.RecordsAll() {
-		if e := c.enqueue(r); time.Until(e.due) > 0 || !c.retryAt.IsZero() {
+		e := c.decode(r)
+		if e.reason != "" && !refreshed { // The event may come from a new primary or a new table.
+			if err := c.table.Refresh(ctx); err != nil {
+				return err
+			}
+			refreshed = true
+			e = c.decode(r)
+		}
+
+		if e = c.enqueue(r, e); time.Until(e.due) > 0 || !c.retryAt.IsZero() {
 			recent = append(recent, e.keys...)
 		}
 	}
-	c.inBurst = len(recent) >= batchEvents/2
+	c.inBurst = len(recent) >= burstEvents
 	_, err := c.table.Sync(ctx, recent, false)
 	return err
 }
 
-func (c *consumer) enqueue(r *kgo.Record) event {
-	if due := time.Now().Add(c.RecheckAfter - max(0, time.Since(r.Timestamp))); due.After(c.lastDue) {
-		c.lastDue = due
-	}
-
+// decode returns the event of a record, without its due time.
+func (c *consumer) decode(r *kgo.Record) event {
 	e := event{
 		record: &kgo.Record{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, LeaderEpoch: r.LeaderEpoch},
-		due:    c.lastDue,
 	}
 	if r.Value != nil && !r.Attrs.IsControl() { // A tombstone only repeats the delete before it.
 		var err error
-		if e.keys, err = decodeEvent(r.Value, c.table.Names, c.table.KeyTypes); err != nil {
+		if e.keys, err = decodeEvent(r.Value, c.table.Names, c.table.Locate); err != nil {
 			e.reason, e.text = err.Error(), fmt.Sprintf("%.8000s", r.Value)
 		}
 	}
+	return e
+}
+
+// enqueue schedules the final comparison for the event of a record, and returns the event with its due time.
+func (c *consumer) enqueue(r *kgo.Record, e event) event {
+	if due := time.Now().Add(c.RecheckAfter - max(0, time.Since(r.Timestamp))); due.After(c.lastDue) {
+		c.lastDue = due
+	}
+	e.due = c.lastDue
 
 	c.queue = append(c.queue, e)
 	c.read[r.Partition] = r.Offset + 1

@@ -23,9 +23,9 @@ type envelope struct {
 }
 
 // decodeEvent returns the keys that the row of an event had before and after the change. It omits a
-// key that has a NULL, which is not an edge. names lists the key columns, and typesOf returns their types.
+// key that has a NULL, which is not an edge. names lists the key columns, and locate finds their table.
 func decodeEvent(
-	value []byte, names []string, typesOf func(sqltable.Origin) ([]string, error),
+	value []byte, names []string, locate func(sqltable.Origin) (migrate.Location, error),
 ) (keys []migrate.Change, err error) {
 	e := new(envelope)
 	err = json.Unmarshal(value, e)
@@ -38,7 +38,7 @@ func decodeEvent(
 			"use JsonConverter, and do not flatten the events with ExtractNewRecordState")
 	}
 
-	types, err := typesOf(e.Source)
+	location, err := locate(e.Source)
 	if err != nil {
 		return nil, err
 	}
@@ -53,11 +53,11 @@ nextImage:
 			if image == nil || string(image[name]) == "null" {
 				continue nextImage
 			}
-			if key[i], err = decodeValue(image[name], types[i]); err != nil {
+			if key[i], err = decodeValue(image[name], location.KeyTypes[i]); err != nil {
 				return nil, fmt.Errorf("column %s: %w", name, err)
 			}
 		}
-		keys = append(keys, migrate.Change{Key: key, Present: side == 1})
+		keys = append(keys, migrate.Change{Key: key, Present: side == 1, Tables: location.Tables})
 	}
 
 	if len(keys) == 2 && keys[0].Key == keys[1].Key {

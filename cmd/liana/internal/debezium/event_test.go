@@ -46,11 +46,11 @@ func TestDecodeValueIsExact(t *testing.T) {
 }
 
 func decodeLike(value []byte) ([]migrate.Change, error) {
-	return decodeEvent(value, []string{"u", "n"}, func(origin sqltable.Origin) ([]string, error) {
+	return decodeEvent(value, []string{"u", "n"}, func(origin sqltable.Origin) (migrate.Location, error) {
 		if origin.Table != "likes" {
-			return nil, fmt.Errorf("the event is for table %q, not %q", origin.Table, "likes")
+			return migrate.Location{}, fmt.Errorf("the event is for table %q, not %q", origin.Table, "likes")
 		}
-		return []string{"UNSIGNED BIGINT", "NUMERIC"}, nil
+		return migrate.Location{KeyTypes: []string{"UNSIGNED BIGINT", "NUMERIC"}, Tables: []int{7}}, nil
 	})
 }
 
@@ -60,12 +60,12 @@ func TestDecodeEventReturnsOldAndNewKeys(t *testing.T) {
 	}
 	const row, moved = `{"u": 1, "n": 2, "other": [1.5]}`, `{"u": 1, "n": 3}`
 	for value, want := range map[string]string{
-		event("r", "null", row):                                      "[{[1 2 ] true}]",
-		event("u", row, moved):                                       "[{[1 2 ] false} {[1 3 ] true}]",
-		event("u", row, row):                                         "[{[1 2 ] true}]",
-		event("d", row, "null"):                                      "[{[1 2 ] false}]",
-		event("u", row, `{"u": null, "n": 2}`):                       "[{[1 2 ] false}]",
-		`{"schema": {}, "payload": ` + event("c", "null", row) + `}`: "[{[1 2 ] true}]",
+		event("r", "null", row):                                      "[{[1 2 ] true [7]}]",
+		event("u", row, moved):                                       "[{[1 2 ] false [7]} {[1 3 ] true [7]}]",
+		event("u", row, row):                                         "[{[1 2 ] true [7]}]",
+		event("d", row, "null"):                                      "[{[1 2 ] false [7]}]",
+		event("u", row, `{"u": null, "n": 2}`):                       "[{[1 2 ] false [7]}]",
+		`{"schema": {}, "payload": ` + event("c", "null", row) + `}`: "[{[1 2 ] true [7]}]",
 
 		event("t", "null", "null"):     "truncated",
 		event("c", "null", `{"u": 1}`): "column n: the event lacks it",

@@ -15,8 +15,9 @@ import (
 // CounterRow is a counter in the source.
 type CounterRow struct {
 	Ref *lianav1.CounterRef
-	// Key and Field locate the counter in the source.
+	// Key and Field locate the counter in the source. Tables lists the SQL tables in which to look first.
 	Key, Field string
+	Tables     []int
 	Number     uint64 // row number
 	// The remaining fields are set by CounterSync.ReadSource.
 	Value, ExpireAt int64

@@ -21,6 +21,7 @@ type row struct {
 	// fields holds the row's values, in the column order that mapping defines. A nil value is SQL NULL.
 	fields  [][]byte
 	mapping *Mapping
+	table   tableNumber
 	// counter is set if the row is a counter instead of an edge.
 	counter *load.CounterRow
 	// vanished is set if the row was deleted before it could be read.

@@ -17,11 +17,12 @@
 // [Verify] compares either a sample or everything. The source and Liana list edges in different
 // orders, so a full comparison sorts both on local disk and merges them. Both sides may change
 // meanwhile, so each difference is rechecked with point lookups before it is reported or repaired.
-// The differences are also queued on disk, and are repaired in batches. Repair is needed because of a
+// The differences are queued on disk, are all rechecked, and are then repaired in batches. Repair is needed because of a
 // race: if the application deletes an edge after the import has read it but before the import has
 // written it, the import recreates the edge in Liana.
 //
 // A [Follower] applies the same comparison and repair to the edges that change events name.
+// A lookup first asks only the table that the event or the row names. See verifier.compareEdges.
 //
 // An edge is deleted only if its own, current source says so. A source therefore includes all shards of a
 // table, an event from any other table is invalid, and neither a repair nor a Follower reads a replica.

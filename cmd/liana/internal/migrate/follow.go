@@ -21,6 +21,9 @@ import (
 // difference can also recur because the application keeps toggling the row.
 const maxRepeats = 10
 
+// writeBatch keeps the writes of a Follower below gRPC's limit of 4 MiB.
+const writeBatch = 1000
+
 // ErrVertexBusy means that some edges cannot be written until the job of a vertex has finished.
 var ErrVertexBusy = errors.New("a vertex that has rows in the table is being deleted or unhidden")
 
@@ -33,6 +36,8 @@ type Change struct {
 	// Present is true if the row has this key after the change. Such a change does not delete an edge whose row
 	// is absent: either the row's deletion has an event of its own, or the lookup cannot see the row.
 	Present bool
+	// Tables is the result of Follower.Locate for the event. If it is empty, the row is looked up in every table.
+	Tables []int
 }
 
 // Follower makes single edges equal to their current rows in a table. It compares and repairs them as
@@ -108,27 +113,45 @@ func NewFollower(
 		table.mayBeEmpty = true
 	}
 
+	if table.rowsMayMove() {
+		console.Logf("each deletion is looked up in all %d tables; if the src or dst column alone selects the "+
+			"table of a row, name it in --sharded-by", len(table.Tables))
+	}
+
 	console.HideProgress = true
 	f.v, err = newVerifier(ctx, source, target, VerifyOptions{Duplicates: duplicates}, console)
 	return f, err
 }
 
-// Refresh returns an error if a server has become a replica, or if other tables now match the pattern. It must
-// be called between reading events and passing their origins to KeyTypes.
+// Refresh returns an error if a server has become a replica, or if other tables now match the pattern. It asks
+// every server and lists every table, so it should not be called for each batch.
 func (f *Follower) Refresh(ctx context.Context) error { return f.source.requirePrimary(ctx) }
 
-// KeyTypes returns the SQL type of each of Names in the table of an event. It fails if that table is not part
-// of the source, which then cannot tell whether the event's row exists.
-func (f *Follower) KeyTypes(origin sqltable.Origin) ([]string, error) {
-	table, err := f.source.TableOf(origin)
+// Location describes the table of an event.
+type Location struct {
+	// KeyTypes has the SQL type of each of Follower.Names.
+	KeyTypes []string
+	// Tables is the value for Change.Tables.
+	Tables []int
+}
+
+// Locate finds the table of an event. It fails if that table is not part of the source, which then cannot tell
+// whether the event's row exists. A failure is conclusive only if Refresh was called after the event was read,
+// because a failover changes the identity of a server.
+func (f *Follower) Locate(origin sqltable.Origin) (Location, error) {
+	tables, err := f.source.TablesOf(origin)
 	if err != nil {
-		return nil, err
+		return Location{}, err
 	}
-	types := make([]string, len(f.columns))
-	for i, column := range f.columns {
-		types[i] = table.Type(column)
+
+	var l Location
+	for _, column := range f.columns {
+		l.KeyTypes = append(l.KeyTypes, f.source.Tables[tables[0]].Type(column))
 	}
-	return types, nil
+	if len(tables) < len(f.source.Tables) {
+		l.Tables = tables
+	}
+	return l, nil
 }
 
 // CheckCheckpoint returns an error unless the edges that were written under a checkpoint are still
@@ -179,28 +202,29 @@ func (f *Follower) Sync(ctx context.Context, changes []Change, final bool) (map[
 	edges := make(map[edgeID]RowKey)
 	problems := make(map[RowKey]string)
 	deletable := make(map[edgeID]bool)
+	f.v.beginBatch(nil)
 	for _, change := range changes {
 		if id, ok := f.identify(change.Key); ok {
 			edges[id] = change.Key
 			deletable[id] = deletable[id] || !change.Present
+			f.v.tables[id] = unite(f.v.tables[id], change.Tables)
 		}
 	}
 	if err := f.markExcluded(ctx, changes, deletable); err != nil {
 		return nil, err
 	}
 
-	clear(f.v.seenInSource)
-	clear(f.v.hasInvalidRow)
 	f.v.deleteHidden = final
 
 	repeats := make(map[Difference]int)
 	for pending := slices.Collect(maps.Keys(edges)); len(pending) > 0; f.v.deleteHidden = false {
-		mismatches, err := f.compare(ctx, pending, deletable)
+		mismatches, err := f.compare(ctx, pending, deletable, final)
 		if err != nil {
 			return nil, err
 		}
 
-		batch := new(load.Batch)
+		var repairs []*lianav1.Mutation
+		var numbers []uint64
 		for i, d := range mismatches {
 			if d.Kind == "missing" && repeats[d.Difference] == 1 {
 				if err := f.checkNotUnhiding(ctx, d.id); err != nil {
@@ -210,17 +234,15 @@ func (f *Follower) Sync(ctx context.Context, changes []Change, final bool) (map[
 			repeats[d.Difference]++
 			stuck := d.isVisible() && repeats[d.Difference] > maxRepeats
 			if d.repair != nil && !stuck {
-				batch.Mutations = append(batch.Mutations, d.repair)
-				batch.RowNumbers = append(batch.RowNumbers, uint64(i))
+				repairs = append(repairs, d.repair)
+				numbers = append(numbers, uint64(i))
 			} else {
 				problems[edges[d.id]] = d.Item + " cannot be changed, because Liana has a write or delete that is " +
 					"at least as new (conflicts.by_time), the edge is hidden, or another row with its IDs is invalid"
 			}
 		}
 
-		batch.RowTexts = make([][]byte, len(batch.Mutations))
-		result, err := f.writer.Write(ctx, f.v.target.Graph, batch)
-		f.Changed += result.Created
+		result, err := f.write(ctx, repairs, numbers)
 		if err != nil {
 			return nil, err
 		}
@@ -250,35 +272,62 @@ func (f *Follower) Sync(ctx context.Context, changes []Change, final bool) (map[
 	return problems, f.findInvalidRows(ctx, changes, problems)
 }
 
+func unite(a, b []int) []int {
+	all := slices.Concat(a, b)
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// write sends mutations in batches. A rejected row of the result has the number of its mutation.
+func (f *Follower) write(
+	ctx context.Context, mutations []*lianav1.Mutation, numbers []uint64,
+) (total load.Result, _ error) {
+	for start := 0; start < len(mutations); start += writeBatch {
+		end := min(start+writeBatch, len(mutations))
+		result, err := f.writer.Write(ctx, f.v.target.Graph, &load.Batch{
+			Mutations:  mutations[start:end],
+			RowNumbers: numbers[start:end],
+			RowTexts:   make([][]byte, end-start),
+		})
+		f.Changed += result.Created
+		if err != nil {
+			return total, err
+		}
+
+		total.Created += result.Created
+		total.Deleting = total.Deleting || result.Deleting
+		total.Rejected = append(total.Rejected, result.Rejected...)
+	}
+	return total, nil
+}
+
 // markExcluded marks the edges as deletable that have a row that --where excludes, as after a soft delete.
 func (f *Follower) markExcluded(ctx context.Context, changes []Change, deletable map[edgeID]bool) error {
-	var filters []sqltable.Filter
+	var lookups []sqltable.Lookup
 	for _, change := range changes {
 		if change.Present {
-			filters = append(filters, f.filter(change.Key))
+			lookups = append(lookups, f.lookupOf(change))
 		}
 	}
 
-	for part := range slices.Chunk(filters, lookupBatch) {
-		rows, err := f.source.FindExcluded(ctx, part)
-		if err != nil {
-			return err
-		}
-		for _, row := range rows {
-			if id, ok := f.identify(f.keyOf(row.Values)); ok {
-				deletable[id] = true
-			}
+	rows, err := f.source.FindExcluded(ctx, lookups)
+	if err != nil {
+		return err
+	}
+	for _, row := range rows {
+		if id, ok := f.identify(f.keyOf(row.Values)); ok {
+			deletable[id] = true
 		}
 	}
 	return nil
 }
 
-func (f *Follower) filter(key RowKey) sqltable.Filter {
+func (f *Follower) lookupOf(change Change) sqltable.Lookup {
 	filter := make(sqltable.Filter)
 	for i, column := range f.columns {
-		filter[column] = key[i]
+		filter[column] = change.Key[i]
 	}
-	return filter
+	return sqltable.Lookup{Filter: filter, Tables: change.Tables}
 }
 
 func (f *Follower) keyOf(row [][]byte) (key RowKey) {
@@ -303,13 +352,15 @@ func (f *Follower) checkNotUnhiding(ctx context.Context, id edgeID) error {
 
 // compare returns the differences that may be repaired. The absence of a row counts only for an edge that is
 // deletable or unconfirmed.
-func (f *Follower) compare(ctx context.Context, ids []edgeID, deletable map[edgeID]bool) (all []mismatch, err error) {
+func (f *Follower) compare(
+	ctx context.Context, ids []edgeID, deletable map[edgeID]bool, final bool,
+) (all []mismatch, err error) {
 	deletes := false
 	for _, id := range ids {
 		f.v.seenInSource[id] = false // An invalid row then protects its edge.
 	}
 
-	for part := range slices.Chunk(ids, lookupBatch) {
+	for part := range slices.Chunk(ids, MaxSuspects) {
 		mismatches, err := f.v.compareEdges(ctx, part)
 		if err != nil {
 			return nil, err
@@ -328,8 +379,8 @@ func (f *Follower) compare(ctx context.Context, ids []edgeID, deletable map[edge
 		}
 	}
 
-	if deletes { // The rows may have moved to a new table since the events were read.
-		return all, f.Refresh(ctx)
+	if deletes || final { // Any other mistake is corrected by the final comparison.
+		return all, f.source.checkLookups(ctx, deletes)
 	}
 	return all, nil
 }
@@ -337,31 +388,28 @@ func (f *Follower) compare(ctx context.Context, ids []edgeID, deletable map[edge
 // findInvalidRows adds to problems the keys that have an invalid row. It reads the rows, because an
 // invalid key is no problem if --where excludes its rows, or if they have been corrected since.
 func (f *Follower) findInvalidRows(ctx context.Context, changes []Change, problems map[RowKey]string) error {
-	var filters []sqltable.Filter
+	var lookups []sqltable.Lookup
 	for _, change := range changes {
-		key := change.Key
-		if id, ok := f.identify(key); !ok || f.v.hasInvalidRow[id] {
-			filters = append(filters, f.filter(key))
+		if id, ok := f.identify(change.Key); !ok || f.v.hasInvalidRow[id] {
+			lookups = append(lookups, f.lookupOf(change))
 		}
 	}
 
-	for part := range slices.Chunk(filters, lookupBatch) {
-		found, err := f.source.Find(ctx, part)
-		if err != nil {
-			return err
-		}
+	found, err := f.source.Find(ctx, lookups)
+	if err != nil {
+		return err
+	}
 
-		rows := f.source.readerFor(found)
-		for range found {
-			r, _ := rows.next(ctx) // The rows are in memory.
-			key := f.keyOf(r.fields)
-			err := f.mapping.apply(new(lianav1.Mutation), r.fields)
-			if _, ok := f.identify(key); !ok && err == nil {
-				err = errors.New("an integer ID has leading zeros or a prefix, or a symmetric edge is a self-loop")
-			}
-			if err != nil {
-				problems[key] = fmt.Sprintf("row %.200s: %v", r.text, err)
-			}
+	rows := f.source.readerFor(found)
+	for range found {
+		r, _ := rows.next(ctx) // The rows are in memory.
+		key := f.keyOf(r.fields)
+		err := f.mapping.apply(new(lianav1.Mutation), r.fields)
+		if _, ok := f.identify(key); !ok && err == nil {
+			err = errors.New("an integer ID has leading zeros or a prefix, or a symmetric edge is a self-loop")
+		}
+		if err != nil {
+			problems[key] = fmt.Sprintf("row %.200s: %v", r.text, err)
 		}
 	}
 	return nil

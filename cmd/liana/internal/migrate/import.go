@@ -181,6 +181,8 @@ type sourceInfo struct {
 	readCounters func(context.Context, []*load.CounterRow) error
 	// metrics lists the metrics that the flags of a table or of Redis keys select.
 	metrics []metricMapping
+	// shardedBy is "src" or "dst" if the source has several tables, and that ID alone selects the table of a row.
+	shardedBy string
 	// addConflict, if not empty, is the reason that --add cannot be used with the source.
 	addConflict string
 }

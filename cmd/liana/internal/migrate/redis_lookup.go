@@ -29,7 +29,7 @@ func (k *keyMapping) key(e edgeID) (key, member string) {
 	return k.Key(id, other), other
 }
 
-func (s *redisSource) lookup(ctx context.Context, t comparedType, edges []edgeID) (rowReader, error) {
+func (s *redisSource) lookup(ctx context.Context, t comparedType, edges []edgeLookup) (rowReader, error) {
 	var queries []rediskeys.Item
 	for i, key := range s.opts.keys {
 		if !key.holds(t) {
@@ -37,7 +37,7 @@ func (s *redisSource) lookup(ctx context.Context, t comparedType, edges []edgeID
 		}
 		for _, e := range edges {
 			query := rediskeys.Item{Pattern: i}
-			query.Key, query.Member = key.key(e)
+			query.Key, query.Member = key.key(e.edgeID)
 			queries = append(queries, query)
 		}
 	}

@@ -34,12 +34,16 @@ type TableOptions struct {
 	VertexType   string
 	// AssumePrimary disables the checks that a server is not a replica, and that it is the origin of an event.
 	AssumePrimary bool
+	// ShardedBy, if not empty, is the ID column whose value alone selects the table of a row, at all times.
+	ShardedBy string
 
 	// metrics is empty if the rows are edges. Otherwise sqlColumns holds the vertex ID and then the
 	// column of each metric.
 	metrics []metricMapping
 	// sqlColumns lists the table columns to read, in the order of Mapping.Columns. Compile sets it.
 	sqlColumns []sqltable.Column
+	// shardedRole is the role of the column ShardedBy. Compile sets it.
+	shardedRole string
 	// defaultTime is the --default-time value in microseconds, or 0 if rows without a time are rejected.
 	defaultTime int64
 }
@@ -68,6 +72,13 @@ func (o *TableOptions) Compile(now time.Time) error {
 		}
 		roles = append(roles, role)
 		o.sqlColumns = append(o.sqlColumns, sqltable.Column{Name: name, IsTime: role == "time" || role == "expire_at"})
+		if name == o.ShardedBy && slices.Contains([]string{"src", "dst", "vertex_id"}, role) {
+			o.shardedRole = role
+		}
+	}
+	if o.ShardedBy != "" && o.shardedRole == "" {
+		return cli.Usagef("--sharded-by: want the column that has the role src, dst or vertex_id in --columns, "+
+			"got %q; omit the flag if another column selects the table", o.ShardedBy)
 	}
 
 	if o.VertexType != "" || slices.Contains(roles, "vertex_id") {
@@ -131,10 +142,11 @@ func OpenTable(
 	}
 
 	set, err := sqltable.OpenSet(ctx, databases, sqltable.Selection{
-		Table:      opts.Table,
-		Columns:    opts.sqlColumns,
-		Where:      opts.Where,
-		KeyColumns: opts.KeyColumns,
+		Table:         opts.Table,
+		Columns:       opts.sqlColumns,
+		Where:         opts.Where,
+		KeyColumns:    opts.KeyColumns,
+		RowsNeverMove: opts.ShardedBy != "",
 	})
 	if err != nil {
 		return nil, err
@@ -201,6 +213,7 @@ func (s *tableSource) info() sourceInfo {
 		parts:        []sourcePart{s.part()},
 		doubts:       s.doubts,
 		unitAdvice:   columnUnitAdvice,
+		shardedBy:    s.shardedBy(),
 	}
 }
 
@@ -323,6 +336,9 @@ func (r *tableRows) next(ctx context.Context) (row, error) {
 	r.page = r.page[1:]
 	r.bookmark = tableBookmark{r.bookmark.Rows + 1, read.Position}
 	out := row{number: r.bookmark.Rows, fields: read.Values, mapping: &r.opts.Mapping, after: r.bookmark}
+	if len(r.table.Tables) > 1 {
+		out.table = tableNumber(read.Table + 1)
+	}
 
 	if i := r.timeColumn; i >= 0 && r.opts.defaultTime != 0 && isInvalidTime(read.Values[i]) {
 		read.Values[i] = strconv.AppendInt(nil, r.opts.defaultTime, 10)

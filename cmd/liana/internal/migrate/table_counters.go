@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -171,38 +170,56 @@ func (r *metricRows) next(ctx context.Context) (out row, err error) {
 		}
 	}
 
-	out.counter = &load.CounterRow{Ref: ref, Key: text, Field: m.field}
+	out.counter = &load.CounterRow{Ref: ref, Key: text, Field: m.field, Tables: r.current.table.indexes()}
 	return out, nil
 }
 
 // readCounters updates rows with their current values in the table. NULL counts as 0, like a counter
 // that Liana does not have.
 func (s *counterTable) readCounters(ctx context.Context, rows []*load.CounterRow) error {
-	for part := range slices.Chunk(rows, lookupBatch) {
-		var filters []sqltable.Filter
-		for _, row := range part {
-			filters = append(filters, sqltable.Filter{0: row.Key})
+	var lookups []sqltable.Lookup
+	for i, row := range rows {
+		if i == 0 || row.Key != rows[i-1].Key {
+			lookups = append(lookups, sqltable.Lookup{Filter: sqltable.Filter{0: row.Key}, Tables: row.Tables})
 		}
-		found, err := s.Find(ctx, slices.CompactFunc(filters, maps.Equal))
-		if err != nil {
-			return err
-		}
+	}
+	found, err := s.findMoved(ctx, lookups)
+	if err != nil {
+		return err
+	}
 
-		byID := make(map[string][][]byte)
-		for _, row := range found {
-			byID[string(row.Values[0])] = row.Values[1:]
-		}
+	byID := make(map[string][][]byte)
+	for _, row := range found {
+		byID[string(row.Values[0])] = row.Values[1:]
+	}
 
-		for _, row := range part {
-			values := byID[row.Key]
-			row.Value = 0
-			row.Err = nil
-			row.Vanished = values == nil
-			i := slices.IndexFunc(s.opts.metrics, func(m metricMapping) bool { return m.field == row.Field })
-			if values != nil && values[i] != nil {
-				row.Value, row.Err = parseCounterValue(string(values[i]))
-			}
+	for _, row := range rows {
+		values := byID[row.Key]
+		row.Value = 0
+		row.Err = nil
+		row.Vanished = values == nil
+		i := slices.IndexFunc(s.opts.metrics, func(m metricMapping) bool { return m.field == row.Field })
+		if values != nil && values[i] != nil {
+			row.Value, row.Err = parseCounterValue(string(values[i]))
 		}
 	}
 	return nil
+}
+
+// findMoved is like Find, but it asks all tables for a row that may have moved since it was read.
+func (s *counterTable) findMoved(ctx context.Context, lookups []sqltable.Lookup) ([]sqltable.Row, error) {
+	found, err := s.Find(ctx, lookups)
+	if err != nil {
+		return nil, err
+	}
+	if !s.rowsMayMove() {
+		return found, nil
+	}
+
+	absent := sqltable.Unmatched(lookups, found)
+	for i := range absent {
+		absent[i].Tables = nil
+	}
+	moved, err := s.Find(ctx, absent)
+	return append(found, moved...), err
 }

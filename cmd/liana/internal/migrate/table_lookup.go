@@ -7,6 +7,28 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
+// tableNumber is the index of a table in its sqltable.Set, plus 1. It is 0 if the table is unknown, if the rows of
+// an edge are in several tables, or if the source has nothing to choose from.
+type tableNumber uint16
+
+// indexes returns the value for sqltable.Lookup.Tables.
+func (n tableNumber) indexes() []int {
+	if n == 0 {
+		return nil
+	}
+	return []int{int(n) - 1}
+}
+
+// shardedBy implements sourceInfo.shardedBy.
+func (s *tableSource) shardedBy() string {
+	if len(s.Tables) == 1 {
+		return ""
+	}
+	return s.opts.shardedRole
+}
+
+func (s *tableSource) rowsMayMove() bool { return len(s.Tables) > 1 && s.opts.ShardedBy == "" }
+
 // readerFor returns a rowReader over rows that have already been fetched.
 func (s *tableSource) readerFor(rows []sqltable.Row) rowReader {
 	return &tableRows{table: s.Set, opts: s.opts, timeColumn: s.opts.timeColumn(), page: rows, lastPage: true}
@@ -19,6 +41,20 @@ func (s *tableSource) requirePrimary(ctx context.Context) error {
 		}
 	}
 	return s.RequireSameTables(ctx)
+}
+
+// checkLookups returns an error if the latest lookups may have missed a row. Unlike requirePrimary, it lists the
+// tables only if the absence of a row is about to delete an edge, and the row may have moved to a new table.
+func (s *tableSource) checkLookups(ctx context.Context, deletes bool) error {
+	if !s.opts.AssumePrimary {
+		if err := s.RequireLookupsFromPrimary(ctx); err != nil {
+			return err
+		}
+	}
+	if deletes && s.opts.ShardedBy == "" {
+		return s.RequireSameTables(ctx)
+	}
+	return nil
 }
 
 func (s *tableSource) sample(ctx context.Context, n int) (rowReader, error) {
@@ -35,13 +71,14 @@ func (s *tableSource) sample(ctx context.Context, n int) (rowReader, error) {
 }
 
 // lookup does not filter by destination type, so that it also finds rows whose type is not recognized.
-func (s *tableSource) lookup(ctx context.Context, _ comparedType, edges []edgeID) (rowReader, error) {
+func (s *tableSource) lookup(ctx context.Context, _ comparedType, edges []edgeLookup) (rowReader, error) {
 	columns := &s.opts.Mapping.vertices
-	var filters []sqltable.Filter
+	var lookups []sqltable.Lookup
 	for _, e := range edges {
-		filters = append(filters, sqltable.Filter{columns.src: e.src, columns.dst: e.dst})
+		filter := sqltable.Filter{columns.src: e.src, columns.dst: e.dst}
+		lookups = append(lookups, sqltable.Lookup{Filter: filter, Tables: e.tables})
 	}
-	rows, err := s.Find(ctx, filters)
+	rows, err := s.Find(ctx, lookups)
 	return s.readerFor(rows), err
 }
 

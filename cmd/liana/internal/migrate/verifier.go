@@ -33,13 +33,14 @@ type verifier struct {
 	// tallies has one element for each element of types.
 	tallies []typeTally
 	report  Report
-	// suspects holds the edges that may differ between the source and Liana, and must be rechecked.
-	suspects []edgeID
-	// found counts the suspects of a full comparison. queued holds those that may be rechecked, indexed by
-	// sourceSide if the source has the edge, and by storedSide if only Liana has it.
-	found  int
-	queued [2]edgeJoin
-	// seenInSource records, for each edge in v.suspects, whether a row for that edge was seen in the source.
+	// shardedBy is sourceInfo.shardedBy.
+	shardedBy string
+
+	// The remaining maps describe the batch of edges that is being compared. See beginBatch.
+
+	// tables lists the tables that an event or a row has named for an edge. compareEdges asks them first.
+	tables map[edgeID][]int
+	// seenInSource records, for each edge, whether a row for that edge was seen in the source.
 	seenInSource map[edgeID]bool
 	// hasInvalidRow and lost mark the suspects that have an invalid row, and those whose repair had no effect.
 	hasInvalidRow, lost map[edgeID]bool
@@ -151,8 +152,8 @@ func (v *verifier) readSource(
 		if m.Time != 0 {
 			props = row.mapping.def.WithDefaultExpiry(m.Time, props)
 		}
-		f := edgeRecord{v.canonicalID(v.typeIndex(m.Type, m.DstType), m.SrcId, m.DstId), m.Time, string(props)}
-		if err := each(f, m); err != nil {
+		id := v.canonicalID(v.typeIndex(m.Type, m.DstType), m.SrcId, m.DstId)
+		if err := each(edgeRecord{id, m.Time, string(props), row.table}, m); err != nil {
 			return err
 		}
 		bar.Update(n, rows.fraction())
@@ -160,12 +161,14 @@ func (v *verifier) readSource(
 }
 
 // compareAll compares every edge of the source with Liana, using an on-disk sort-merge join.
+//
+// It reads Liana first, which keeps the rechecks of concurrent writes cheap. An edge that is added meanwhile has
+// a row, which names its table. An edge that is deleted meanwhile is gone from Liana, and needs no lookup.
 func (v *verifier) compareAll(ctx context.Context) error {
-	join := edgeJoin{extsort.New("", joinRunBytes)}
+	join := edgeJoin{Sorter: extsort.New("", joinRunBytes), byDst: v.shardedBy == "dst"}
 	defer join.Reset()
-	for side := range v.queued {
-		v.queued[side] = edgeJoin{extsort.New("", queueRunBytes)}
-		defer v.queued[side].Reset()
+	if err := v.readStored(ctx, join); err != nil {
+		return err
 	}
 
 	rows, err := v.source.rows(ctx, nil, 1000)
@@ -180,19 +183,16 @@ func (v *verifier) compareAll(ctx context.Context) error {
 		return err
 	}
 
-	if err := v.readStored(ctx, join); err != nil {
-		return err
-	}
-
-	if err := v.findSuspects(ctx, join); err != nil {
+	suspects := newSuspectQueue()
+	defer suspects.close()
+	if err := v.findSuspects(join, suspects); err != nil {
 		return err
 	}
 	join.Reset()
-	return v.resolveQueued(ctx)
+	return v.resolveSuspects(ctx, suspects)
 }
 
-// readStored exports the edges of the types in v.types from Liana and adds them to the join. It
-// fails if Liana has edges of a type of which the source has none, because a repair would delete them all.
+// readStored exports the edges of the types in v.types from Liana and adds them to the join.
 func (v *verifier) readStored(ctx context.Context, join edgeJoin) error {
 	reader := export.Reader{Admin: v.target.Admin, StallTimeout: v.target.StallTimeout, Console: v.console}
 	exported := make(map[string]bool)
@@ -203,16 +203,11 @@ func (v *verifier) readStored(ctx context.Context, join edgeJoin) error {
 
 		exported[t.name] = true
 		_, err := reader.Edges(ctx, t.name, func(e *lianav1.Edge) error {
-			switch i := v.typeIndex(t.name, e.GetDst().GetType()); {
-			case i < 0:
+			i := v.typeIndex(t.name, e.GetDst().GetType())
+			if i < 0 {
 				return nil
-			case v.tallies[i].source == 0:
-				return fmt.Errorf("nothing was compared or repaired, "+
-					"because the source has no valid %s edges to a %s, but Liana does; "+
-					"check --to, --where and the key patterns", t.name, v.types[i].to.name)
-			default:
-				return join.add(storedSide, v.recordOf(i, e))
 			}
+			return join.add(storedSide, v.recordOf(i, e))
 		})
 		if err != nil {
 			return err
@@ -221,101 +216,43 @@ func (v *verifier) readStored(ctx context.Context, join edgeJoin) error {
 	return nil
 }
 
-// findSuspects queues the edges that differ between the source and Liana for a recheck.
-func (v *verifier) findSuspects(ctx context.Context, join edgeJoin) error {
-	var missing []edgeID
-	if err := join.each(v.merge, func(p edgePair) (err error) {
+// findSuspects queues the edges that differ between the source and Liana for a recheck. It fails if Liana has
+// edges of a type of which the source has none, because a repair would delete them all.
+func (v *verifier) findSuspects(join edgeJoin, suspects *suspectQueue) error {
+	extras := &extraLocator{v: v, queue: suspects}
+	err := join.each(v.merge, func(p edgePair) error {
+		tally := &v.tallies[p.typeIndex]
+		if t := &v.types[p.typeIndex]; tally.source == 0 {
+			return fmt.Errorf("nothing was compared or repaired, "+
+				"because the source has no valid %s edges to a %s, but Liana does; "+
+				"check --to, --where and the key patterns", t.name, t.to.name)
+		}
+		if err := extras.observe(p); err != nil {
+			return err
+		}
+
 		source := p.sides[sourceSide]
 		stored := p.sides[storedSide]
-		if source != nil {
-			v.report.SourceEdges++
+		if stored != nil {
+			v.report.LianaEdges++
+			tally.stored++
 		}
-
-		if stored == nil {
-			if v.hasExpired(source) {
-				return nil
-			}
-			missing = append(missing, p.edgeID)
-			if len(missing) == lookupBatch {
-				missing, err = missing[:0], v.addMissing(ctx, missing)
-			}
-			return err
-		}
-
-		v.report.LianaEdges++
-		v.tallies[p.typeIndex].stored++
 		if source == nil {
-			v.tallies[p.typeIndex].addExtra(p.edgeID)
-			return v.addSuspect(p.edgeID, storedSide)
+			return nil
 		}
 
-		if v.differenceKind(*source, *stored) != "" {
-			return v.addSuspect(p.edgeID, sourceSide)
+		v.report.SourceEdges++
+		isMissing := stored == nil && !v.hasExpired(source)
+		differs := stored != nil && v.differenceKind(*source, *stored) != ""
+		if isMissing || differs {
+			return suspects.add(suspect{p.edgeID, true, source.table})
 		}
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		return err
 	}
-	return v.addMissing(ctx, missing)
-}
-
-// addMissing schedules a recheck of edges that are in the source but not in Liana's export. It
-// skips the edges of hidden or otherwise inactive vertices, because one such vertex could use up
-// the limit on repairs.
-func (v *verifier) addMissing(ctx context.Context, ids []edgeID) (err error) {
-	all := len(ids)
-	if v.found > max(v.opts.MaxRepairs, MaxSuspects) { // No repair will run, and a recheck repeats the lookups.
-		ids = slices.DeleteFunc(ids, func(id edgeID) bool { return v.inactive.cached(v.endpoints(id)) })
-	} else if ids, err = withoutInactive(ctx, v.inactive, ids, v.endpoints); err != nil {
-		return err
-	}
-	v.report.Skipped += uint64(all - len(ids))
-	for _, id := range ids {
-		err = cmp.Or(err, v.addSuspect(id, sourceSide))
-	}
-	return err
-}
-
-func (v *verifier) addSuspect(id edgeID, side byte) error {
-	v.found++
-	return v.queued[side].add(side, edgeRecord{edgeID: id})
-}
-
-// resolveQueued resolves the suspects of a full comparison in batches, so memory use does not depend on
-// their number. Without a repair, it only counts the suspects after the first batch that has a difference.
-func (v *verifier) resolveQueued(ctx context.Context) error {
-	if err := v.limitRepair(); err != nil {
-		return err
-	}
-
-	total := v.found
-	done := 0
-	bar := v.console.NewProgress("differences")
-	defer bar.Clear()
-
-	// Deletions come first, because they make room in lists that have reached max_out_degree.
-	for _, side := range []int{storedSide, sourceSide} {
-		if err := v.queued[side].each(nil, func(p edgePair) error {
-			done++
-			if !v.opts.Repair && done > MaxSuspects && v.report.DifferenceCount > 0 {
-				v.report.DifferenceCount++
-				return nil
-			}
-
-			v.suspects = append(v.suspects, p.edgeID)
-			v.seenInSource[p.edgeID] = side == sourceSide
-			if len(v.suspects) < MaxSuspects && done < total {
-				return nil
-			}
-
-			bar.Clear()
-			defer bar.Update(uint64(done), float64(done)/float64(total))
-			return v.resolveSuspects(ctx)
-		}); err != nil {
-			return err
-		}
-	}
-	return nil
+	return extras.flush()
 }
 
 // mismatch is an edge that differs between the source and Liana. repair is nil if there is no safe fix.
@@ -331,32 +268,142 @@ type mismatch struct {
 // deletes it in case it is hidden. See verifier.deleteHidden.
 func (d mismatch) isVisible() bool { return d.Kind != "" }
 
-// resolveSuspects rechecks the edges in v.suspects, repairs them if requested, and reports those that still
-// differ. It then forgets them.
-func (v *verifier) resolveSuspects(ctx context.Context) error {
-	repair := v.opts.Repair
-	mismatches, resolved, err := v.recheck(ctx)
-	v.report.Resolved += resolved
-	if repair && err == nil && v.found <= MaxSuspects { // limitRepair has checked a repair of several batches.
-		v.recount(mismatches)
-		err = v.checkRepair()
-	}
-
-	if repair && v.opts.DryRun {
-		v.report.Plan.add(mismatches)
-		repair = false
-	}
-
-	isRepairable := func(d mismatch) bool { return d.repair != nil }
-	for attempt := 0; repair && err == nil && slices.ContainsFunc(mismatches, isRepairable) &&
-		attempt < maxRechecks; attempt++ {
-		if err = v.repair(ctx, mismatches); err == nil {
-			mismatches, resolved, err = v.recheck(ctx)
-			v.report.Repaired += resolved
-		}
-	}
+// resolveSuspects rechecks all suspects and reports those that still differ. Only these count toward the limits
+// of a repair, which are checked before it changes anything.
+func (v *verifier) resolveSuspects(ctx context.Context, suspects *suspectQueue) error {
+	before := v.report // It may list counters, which are not repaired.
+	confirmed := newSuspectQueue()
+	defer confirmed.close()
+	err := v.eachBatch(suspects, "differences", func(batch []suspect) error { return v.confirm(ctx, batch, confirmed) })
 	if err != nil {
 		return err
+	}
+
+	if err := v.limitRepair(v.report.DifferenceCount - before.DifferenceCount); err != nil {
+		return err
+	}
+	if !v.opts.Repair || v.opts.DryRun {
+		return nil
+	}
+
+	v.report.DifferenceCount = before.DifferenceCount
+	v.report.Differences = before.Differences
+	return v.eachBatch(confirmed, "repairs", func(batch []suspect) error { return v.repairBatch(ctx, batch) })
+}
+
+// eachBatch is like suspectQueue.eachBatch, but shows the progress.
+func (v *verifier) eachBatch(queue *suspectQueue, noun string, fn func([]suspect) error) error {
+	bar := v.console.NewProgress(noun)
+	defer bar.Clear()
+
+	done := 0
+	return queue.eachBatch(func(batch []suspect) error {
+		bar.Clear()
+		done += len(batch)
+		defer bar.Update(uint64(done), float64(done)/float64(queue.len))
+		return fn(batch)
+	})
+}
+
+// beginBatch forgets the previous batch, and returns the edges of the next one.
+func (v *verifier) beginBatch(batch []suspect) (ids []edgeID) {
+	clear(v.tables)
+	clear(v.seenInSource)
+	clear(v.hasInvalidRow)
+	clear(v.lost)
+	for _, s := range batch {
+		ids = append(ids, s.edgeID)
+		v.tables[s.edgeID] = s.table.indexes()
+		v.seenInSource[s.edgeID] = s.inSource
+	}
+	return ids
+}
+
+// confirm rechecks a batch, reports the edges that still differ, and adds them to confirmed. Once there are too
+// many for a repair, it only counts the remaining suspects.
+func (v *verifier) confirm(ctx context.Context, batch []suspect, confirmed *suspectQueue) error {
+	all := len(batch)
+	batch = slices.DeleteFunc(batch, func(s suspect) bool { return v.inactive.cached(v.endpoints(s.edgeID)) })
+	v.report.Skipped += uint64(all - len(batch))
+
+	if v.opts.Full && confirmed.len > max(v.opts.MaxRepairs, MaxSuspects) {
+		for _, s := range batch {
+			v.report.DifferenceCount++
+			if !s.inSource {
+				v.tallies[s.typeIndex].addExtra(s.edgeID)
+			}
+		}
+		return nil
+	}
+
+	batch, err := v.withoutDeleted(ctx, batch)
+	if err != nil {
+		return err
+	}
+	mismatches, resolved, err := v.recheck(ctx, v.beginBatch(batch))
+	if err != nil {
+		return err
+	}
+
+	v.report.Resolved += resolved
+	if v.opts.DryRun {
+		v.report.Plan.add(mismatches)
+	}
+
+	differs := make(map[edgeID]bool)
+	for _, d := range mismatches {
+		differs[d.id] = true
+		v.tallies[d.id.typeIndex].addMismatch(d)
+		v.addDifference(d.Difference)
+	}
+	for _, s := range batch {
+		if differs[s.edgeID] {
+			s.inSource = v.seenInSource[s.edgeID] // The recheck may have found an invalid row.
+			err = cmp.Or(err, confirmed.add(s))
+		}
+	}
+	return err
+}
+
+// withoutDeleted drops the suspects that only Liana had, and that it no longer has. Their lookups are the most
+// expensive ones, because no row names their table.
+func (v *verifier) withoutDeleted(ctx context.Context, batch []suspect) ([]suspect, error) {
+	var extras []edgeID
+	for _, s := range batch {
+		if !s.inSource {
+			extras = append(extras, s.edgeID)
+		}
+	}
+	stored, err := v.getEdges(ctx, extras)
+	if err != nil {
+		return nil, err
+	}
+
+	v.report.Resolved += uint64(len(extras) - len(stored))
+	return slices.DeleteFunc(batch, func(s suspect) bool { return !s.inSource && stored[s.edgeID] == nil }), nil
+}
+
+// repairBatch repairs confirmed suspects, and reports those that still differ.
+func (v *verifier) repairBatch(ctx context.Context, batch []suspect) error {
+	// The recheck may have been long ago.
+	mismatches, err := v.compareEdges(ctx, v.beginBatch(batch))
+	if err != nil {
+		return err
+	}
+	v.report.Resolved += uint64(len(batch) - len(mismatches))
+
+	isRepairable := func(d mismatch) bool { return d.repair != nil }
+	for attempt := 0; attempt < maxRechecks && slices.ContainsFunc(mismatches, isRepairable); attempt++ {
+		if err := v.repair(ctx, mismatches); err != nil {
+			return err
+		}
+
+		var repaired uint64
+		mismatches, repaired, err = v.recheck(ctx, idsOf(mismatches))
+		if err != nil {
+			return err
+		}
+		v.report.Repaired += repaired
 	}
 
 	for _, d := range mismatches {
@@ -366,40 +413,33 @@ func (v *verifier) resolveSuspects(ctx context.Context) error {
 		}
 		v.addDifference(d.Difference)
 	}
-
-	v.suspects = nil
-	clear(v.seenInSource)
-	clear(v.hasInvalidRow)
-	clear(v.lost)
 	return nil
 }
 
-// recheck rereads the edges in v.suspects from the source and Liana, up to maxRechecks times. It
-// returns those that still differ, and the number that now match.
-func (v *verifier) recheck(ctx context.Context) (mismatches []mismatch, matched uint64, err error) {
-	err = compareRepeatedly(ctx, v.suspects, func(ids []edgeID, attempt int) (_ []edgeID, err error) {
-		mismatches = nil
-		for part := range slices.Chunk(ids, lookupBatch) {
-			differing, err := v.compareEdges(ctx, part)
-			if err != nil {
-				return nil, err
-			}
-			matched += uint64(len(part) - len(differing))
-			mismatches = append(mismatches, differing...)
-		}
+func idsOf(mismatches []mismatch) (ids []edgeID) {
+	for _, d := range mismatches {
+		ids = append(ids, d.id)
+	}
+	return ids
+}
 
-		if attempt == maxRechecks {
+// recheck rereads edges from the source and Liana, up to maxRechecks times. It returns those that still differ,
+// and the number that now match. It skips the edges of hidden or otherwise inactive vertices.
+func (v *verifier) recheck(ctx context.Context, ids []edgeID) (mismatches []mismatch, matched uint64, err error) {
+	err = compareRepeatedly(ctx, ids, func(ids []edgeID, attempt int) (_ []edgeID, err error) {
+		if mismatches, err = v.compareEdges(ctx, ids); err != nil {
+			return nil, err
+		}
+		matched += uint64(len(ids) - len(mismatches))
+
+		// The first check saves further lookups. The last one finds the vertices that were hidden meanwhile.
+		if attempt == 1 || attempt == maxRechecks {
 			all := len(mismatches)
 			endpoints := func(d mismatch) []vertexID { return v.endpoints(d.id) }
 			mismatches, err = withoutInactive(ctx, v.inactive, mismatches, endpoints)
 			v.report.Skipped += uint64(all - len(mismatches))
 		}
-
-		v.suspects = nil
-		for _, d := range mismatches {
-			v.suspects = append(v.suspects, d.id)
-		}
-		return v.suspects, err
+		return idsOf(mismatches), err
 	})
 	return mismatches, matched, err
 }
@@ -423,92 +463,6 @@ func (v *verifier) addDifference(d Difference) {
 	if len(v.report.Differences) < v.opts.MaxListed {
 		v.report.Differences = append(v.report.Differences, d)
 	}
-}
-
-// compareEdges reads the given edges from the source and from Liana, and returns those that differ.
-func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, error) {
-	// These rows may already have been counted as rejected, so undo any change to that count on return.
-	defer func(n uint64) { v.report.Rejected = n }(v.report.Rejected)
-
-	source := make(map[edgeID][]sourceEdge)
-	stored := make(map[edgeID]*lianav1.Edge)
-	for typeIndex, m := range v.types {
-		ofType := slices.DeleteFunc(slices.Clone(ids), func(id edgeID) bool { return id.typeIndex != typeIndex })
-		if len(ofType) == 0 {
-			continue
-		}
-
-		if err := v.getEdges(ctx, m, ofType, stored); err != nil {
-			return nil, err
-		}
-
-		if m.def.Symmetric {
-			for _, id := range slices.Clone(ofType) {
-				ofType = append(ofType, edgeID{id.typeIndex, id.dst, id.src})
-			}
-		}
-		rows, err := v.source.lookup(ctx, m, ofType)
-		if err != nil {
-			return nil, err
-		}
-		err = v.readSource(ctx, rows, func(f edgeRecord, row *lianav1.Mutation) error {
-			if f.typeIndex == typeIndex {
-				source[f.edgeID] = append(source[f.edgeID], sourceEdge{&f, row.SrcId != f.src})
-			}
-			return nil
-		})
-		if err != nil {
-			return nil, err
-		}
-	}
-
-	var out []mismatch
-	for _, id := range ids {
-		row := v.mergeRows(source[id], stored[id])
-		if d := v.describeDifference(id, row, stored[id]); d != nil {
-			out = append(out, mismatch{*d, id, stored[id], v.repairMutation(id, row, stored[id]), len(source[id]) > 0})
-			continue
-		}
-
-		absentFromSource := row == nil && !v.seenInSource[id]
-		if v.deleteHidden && absentFromSource && v.types[id.typeIndex].def.ConflictWindow == 0 {
-			out = append(out, mismatch{id: id, repair: v.repairMutation(id, nil, nil)})
-		}
-	}
-	return out, nil
-}
-
-// getEdges reads edges of type m from Liana into stored. It omits those that do not exist or are overdue.
-func (v *verifier) getEdges(ctx context.Context, m comparedType, ids []edgeID, stored map[edgeID]*lianav1.Edge) error {
-	req := &lianav1.HasEdgesRequest{
-		Type:           m.name,
-		DstType:        m.to.name,
-		IncludeDetails: true,
-		Consistency:    &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
-	}
-	for _, id := range ids {
-		req.SrcIds = append(req.SrcIds, id.src)
-		req.DstIds = append(req.DstIds, id.dst)
-	}
-
-	resp, err := v.target.Graph.HasEdges(ctx, req)
-	details := resp.GetDetails()
-	for i, exists := range resp.GetExists() {
-		if !exists {
-			continue
-		}
-
-		e := details[0]
-		id := ids[i]
-		e.Src = &lianav1.Vertex{Type: m.from.name, Id: id.src}
-		e.Dst = &lianav1.Vertex{Type: m.to.name, Id: id.dst}
-		details = details[1:]
-		e.Type = m.name
-		if !hasExpired(&m.def, 0, e.ExpireAt) {
-			stored[id] = e
-		}
-	}
-	return err
 }
 
 func (v *verifier) formatEdge(id edgeID) string {

@@ -126,6 +126,8 @@ func newVerifier(
 		defaultTime:   info.defaultTime,
 		counters:      &load.CounterSync{Client: target.Counters, ReadSource: info.readCounters},
 		inactive:      &inactiveVertices{client: target.Graph},
+		shardedBy:     info.shardedBy,
+		tables:        make(map[edgeID][]int),
 		seenInSource:  make(map[edgeID]bool),
 		hasInvalidRow: make(map[edgeID]bool),
 		lost:          make(map[edgeID]bool),
@@ -165,6 +167,12 @@ func (v *verifier) addTypes(mappings []*Mapping) {
 	}
 }
 
+// edgeLookup asks for the rows of an edge. tables is as in sqltable.Lookup.
+type edgeLookup struct {
+	edgeID
+	tables []int
+}
+
 // LiveSource is a Source that supports point lookups, so that it can be verified while it changes.
 type LiveSource interface {
 	Source
@@ -174,7 +182,7 @@ type LiveSource interface {
 	// sample reads about n random rows.
 	sample(ctx context.Context, n int) (rowReader, error)
 	// lookup reads the current rows, if any, of the given edges. It may return other rows too.
-	lookup(ctx context.Context, t comparedType, edges []edgeID) (rowReader, error)
+	lookup(ctx context.Context, t comparedType, edges []edgeLookup) (rowReader, error)
 	// count returns the number of edges of a vertex. known is false if counting would be expensive.
 	count(ctx context.Context, t comparedType, d lianav1.Direction, id string) (n uint64, known bool, err error)
 	// neighbors returns the IDs of a vertex's neighbors. It may be called only if count returned known=true

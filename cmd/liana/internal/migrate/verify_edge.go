@@ -17,7 +17,8 @@ import (
 
 func (v *verifier) recordOf(typeIndex int, e *lianav1.Edge) edgeRecord {
 	props, _ := load.EncodeAttributes(e) // The server has validated them.
-	return edgeRecord{v.canonicalID(typeIndex, e.GetSrc().GetId(), e.GetDst().GetId()), e.GetTime(), string(props)}
+	id := v.canonicalID(typeIndex, e.GetSrc().GetId(), e.GetDst().GetId())
+	return edgeRecord{edgeID: id, time: e.GetTime(), props: string(props)}
 }
 
 func (r *edgeRecord) edge() edgelist.Edge { return edgelist.Edge{Time: r.time, Props: []byte(r.props)} }
@@ -47,7 +48,12 @@ func (v *verifier) merge(kept, next *edgeRecord) *edgeRecord {
 	if outcome == graph.RejectedLabels {
 		v.report.Rejected++
 	}
-	return &edgeRecord{next.edgeID, e.Time, string(e.Props)}
+
+	merged := &edgeRecord{edgeID: next.edgeID, time: e.Time, props: string(e.Props)}
+	if kept.table == next.table {
+		merged.table = next.table
+	}
+	return merged
 }
 
 // sourceEdge is a row of the source. reversed is true if it has the vertices of a symmetric edge swapped.

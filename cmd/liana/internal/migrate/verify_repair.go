@@ -41,7 +41,7 @@ type typeTally struct {
 	// source counts the valid rows that were read. stored counts Liana's edges in a full comparison.
 	source, stored int
 	examples       []edgeID // the first edges of the source
-	// extra counts the edges that only Liana has. missing counts the rechecked edges that it lacks.
+	// extra counts the edges that only Liana has after the recheck, and missing those that it lacks.
 	extra, missing int
 	extraExamples  []edgeID
 }
@@ -69,40 +69,35 @@ func (t *typeTally) addSource(id edgeID) {
 	}
 }
 
-// limitRepair cancels the repair of a full comparison if more than MaxRepairs edges differ. A repair of
-// several batches is checked as a whole here, before its first batch changes anything.
-func (v *verifier) limitRepair() error {
-	if v.opts.Repair && v.found > v.opts.MaxRepairs {
-		var extra int
-		for _, t := range v.tallies {
-			extra += t.extra
-		}
-		v.console.Logf("nothing was repaired because %d edges differ, and --max-repairs is %d; a repair would "+
-			"delete up to %d of them\ncheck that the source is the right one and that these edges have no other "+
-			"source, then raise --max-repairs above %[1]d", v.found, v.opts.MaxRepairs, extra)
-		v.opts.Repair = false
-		v.report.Plan = nil
+func (t *typeTally) addMismatch(d mismatch) {
+	if d.stored == nil {
+		t.missing++
+	} else if d.repair.GetOp() == lianav1.MutationOp_DELETE {
+		t.addExtra(d.id)
 	}
-	if !v.opts.Repair || v.found <= MaxSuspects {
-		return nil
-	}
-	return v.checkRepair()
 }
 
-// recount replaces the tallies of differences with the result of rechecking all of them.
-func (v *verifier) recount(mismatches []mismatch) {
-	for i := range v.tallies {
-		v.tallies[i].extra = 0
-		v.tallies[i].extraExamples = nil
+// limitRepair judges a repair as a whole, after the recheck. It cancels the repair of a full comparison if more
+// than MaxRepairs edges differ. found is their number.
+func (v *verifier) limitRepair(found uint64) error {
+	if !v.opts.Repair {
+		return nil
 	}
-	for _, d := range mismatches {
-		tally := &v.tallies[d.id.typeIndex]
-		if d.stored == nil {
-			tally.missing++
-		} else if d.repair.GetOp() == lianav1.MutationOp_DELETE {
-			tally.addExtra(d.id)
-		}
+
+	if !v.opts.Full || found <= uint64(v.opts.MaxRepairs) {
+		return v.checkRepair()
 	}
+
+	var extra int
+	for _, t := range v.tallies {
+		extra += t.extra
+	}
+	v.console.Logf("nothing was repaired because %d edges differ, and --max-repairs is %d; a repair would "+
+		"delete up to %d of them\ncheck that the source is the right one and that these edges have no other "+
+		"source, then raise --max-repairs above %[1]d", found, v.opts.MaxRepairs, extra)
+	v.opts.Repair = false
+	v.report.Plan = nil
+	return nil
 }
 
 // checkRepair returns an error if there are reasons to believe that the source is misread. It judges each

@@ -28,15 +28,19 @@ func (v *verifier) compareSamples(ctx context.Context) error {
 		return err
 	}
 
+	suspects := newSuspectQueue()
+	defer suspects.close()
+
+	var ids []edgeID
 	sampled := make(map[edgeID]bool)
 	err = v.readSource(ctx, rows, func(f edgeRecord, _ *lianav1.Mutation) error {
-		if !sampled[f.edgeID] {
-			sampled[f.edgeID] = true
-			v.tallies[f.typeIndex].addSource(f.edgeID)
-			v.suspects = append(v.suspects, f.edgeID)
-			v.seenInSource[f.edgeID] = true
+		if sampled[f.edgeID] {
+			return nil
 		}
-		return nil
+		sampled[f.edgeID] = true
+		ids = append(ids, f.edgeID)
+		v.tallies[f.typeIndex].addSource(f.edgeID)
+		return suspects.add(suspect{f.edgeID, true, f.table})
 	})
 	if err != nil {
 		return err
@@ -47,8 +51,7 @@ func (v *verifier) compareSamples(ctx context.Context) error {
 	}
 
 	v.report.SourceEdges = uint64(len(sampled))
-	ids := v.suspects
-	if err := v.resolveSuspects(ctx); err != nil {
+	if err := v.resolveSuspects(ctx, suspects); err != nil {
 		return err
 	}
 	v.report.Resolved = 0 // resolveSuspects counted matching samples as resolved, but they were never known to differ.

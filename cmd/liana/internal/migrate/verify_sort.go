@@ -19,6 +19,7 @@ type edgeRecord struct {
 	time int64
 	// props holds the encoded attributes.
 	props string
+	table tableNumber
 }
 
 // edgeID identifies an edge. typeIndex is an index into verifier.types.
@@ -52,7 +53,11 @@ type edgePair struct {
 }
 
 // edgeJoin matches the edges of the two sides by sorting them on disk.
-type edgeJoin struct{ *extsort.Sorter }
+type edgeJoin struct {
+	*extsort.Sorter
+	// byDst groups the edges by their destination instead of their source.
+	byDst bool
+}
 
 // These are the sizes of the records that are sorted in memory at once, for the comparison of all edges
 // and for each queue of suspects.
@@ -66,12 +71,16 @@ func sortWord(id string) uint64 {
 	return xxhash.Sum64String(id)
 }
 
-// add stores a record. Its data has the layout: side [1] | len(src) [2] | len(dst) [2] | src | dst | props.
+// add stores a record. Its data has the layout: side [1] | len(src) [2] | len(dst) [2] | table [2] | src | dst | props.
 func (j edgeJoin) add(side byte, r edgeRecord) error {
 	data := binary.LittleEndian.AppendUint16(append(make([]byte, 0, 128), side), uint16(len(r.src)))
 	data = binary.LittleEndian.AppendUint16(data, uint16(len(r.dst)))
+	data = binary.LittleEndian.AppendUint16(data, uint16(r.table))
 	data = append(append(append(data, r.src...), r.dst...), r.props...)
 	key := extsort.Key{uint64(r.typeIndex), sortWord(r.src), sortWord(r.dst)}
+	if j.byDst {
+		key[1], key[2] = key[2], key[1]
+	}
 	return j.Add(extsort.Record{Key: key, Value: uint64(r.time), Data: data})
 }
 
@@ -93,7 +102,7 @@ func (j edgeJoin) each(merge func(kept, next *edgeRecord) *edgeRecord, fn func(e
 		}
 
 		side := r.Data[0]
-		text := string(r.Data[5:])
+		text := string(r.Data[7:])
 		srcEnd := binary.LittleEndian.Uint16(r.Data[1:])
 		dstEnd := srcEnd + binary.LittleEndian.Uint16(r.Data[3:])
 		id := edgeID{int(key[0]), text[:srcEnd], text[srcEnd:dstEnd]}
@@ -105,7 +114,7 @@ func (j edgeJoin) each(merge func(kept, next *edgeRecord) *edgeRecord, fn func(e
 		}
 
 		p := &group[i]
-		next := &edgeRecord{id, int64(r.Value), text[dstEnd:]}
+		next := &edgeRecord{id, int64(r.Value), text[dstEnd:], tableNumber(binary.LittleEndian.Uint16(r.Data[5:]))}
 		if side == sourceSide && p.sides[side] != nil {
 			next = merge(p.sides[side], next)
 		}

@@ -18,7 +18,7 @@ func TestRepairMutation(t *testing.T) {
 	v := &verifier{types: []comparedType{{name: "like", properties: true}}, seenInSource: map[edgeID]bool{}}
 	v.defaultTime = 9
 	props, _ := graph.EncodeProps(map[string]string{"a": "new"})
-	row := func() *edgeRecord { return &edgeRecord{id, 9, string(props)} }
+	row := func() *edgeRecord { return &edgeRecord{id, 9, string(props), 0} }
 	stored := &lianav1.Edge{Time: 5, Properties: map[string]string{"a": "old"}}
 	if m := v.repairMutation(id, row(), stored); m.Op != lianav1.MutationOp_UPDATE || m.Time != 5 ||
 		m.Properties["a"] != "new" {
@@ -41,13 +41,13 @@ func TestRepairMutation(t *testing.T) {
 func TestEdgeJoin(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 3))
 	for _, last := range []bool{false, true} {
-		join := edgeJoin{extsort.New(t.TempDir(), 100_000)}
+		join := edgeJoin{Sorter: extsort.New(t.TempDir(), 100_000)}
 		defer join.Reset()
 		want := map[edgeID][2]*edgeRecord{}
 		for i := range 3000 {
 			src := strings.Repeat("0", rng.IntN(2)) + lianav1.FormatID(rng.Uint64N(40))
 			id := edgeID{rng.IntN(2), src, strings.Repeat("x", 256-rng.IntN(10))}
-			r := edgeRecord{id, int64(-i), lianav1.FormatID(rng.Uint64())}
+			r := edgeRecord{id, int64(-i), lianav1.FormatID(rng.Uint64()), tableNumber(300 + len(src))}
 			side, sides := rng.IntN(2), want[r.edgeID]
 			if sides[side] == nil || last || side == storedSide {
 				sides[side] = &r

@@ -65,6 +65,9 @@ type dialect interface {
 	// uniqueKeysQuery selects (index, column, type, nullable) for the unique indexes of a table,
 	// starting with the primary key.
 	uniqueKeysQuery() string
+	// columnsQuery selects (name, type, collation) for the columns of a table. Its arguments are the schema and
+	// the name.
+	columnsQuery() string
 	// currentSchema returns an expression for the default schema.
 	currentSchema() string
 	// locationQuery selects the database and the schema of a table. Its arguments are the schema, which

@@ -15,30 +15,9 @@ import (
 // Filter selects the rows that have all of the given values. Its keys are column indexes.
 type Filter map[int]string
 
-func (f Filter) matches(row Row) bool {
-	for column, value := range f {
-		if string(row.Values[column]) != value {
-			return false
-		}
-	}
-	return true
-}
-
-// Find returns the rows that match any of the filters.
-func (t *Table) Find(ctx context.Context, filters []Filter) ([]Row, error) {
-	where, args, err := t.where(filters...)
-	if err != nil {
-		return nil, err
-	}
-	if where == "" {
-		return nil, nil
-	}
-	return t.read(ctx, where, t.orderBy(), args)
-}
-
 // Count returns the number of distinct values of a column in the rows that match filter.
 func (t *Table) Count(ctx context.Context, column int, filter Filter) (uint64, error) {
-	where, args, err := t.where(filter)
+	where, args, err := t.where(nil, filter)
 	if err != nil {
 		return 0, err
 	}
@@ -56,7 +35,7 @@ func (t *Table) Count(ctx context.Context, column int, filter Filter) (uint64, e
 
 // Distinct is like Count, but returns the distinct values themselves, as text. limit caps their number.
 func (t *Table) Distinct(ctx context.Context, column int, filter Filter, limit int) ([]string, error) {
-	where, args, err := t.where(filter)
+	where, args, err := t.where(nil, filter)
 	if err != nil {
 		return nil, err
 	}
@@ -75,9 +54,9 @@ func (t *Table) Distinct(ctx context.Context, column int, filter Filter, limit i
 }
 
 // where returns an SQL condition for the rows that match any of the filters, or "" if no row can
-// match. It fails if a column's type cannot be compared exactly. A lookup on such a column could
-// miss existing rows, and a repair would then delete their edges.
-func (t *Table) where(filters ...Filter) (condition string, args []any, err error) {
+// match. It appends the condition's arguments to args. It fails if a column's type cannot be compared exactly.
+// A lookup on such a column could miss existing rows, and a repair would then delete their edges.
+func (t *Table) where(args []any, filters ...Filter) (condition string, _ []any, _ error) {
 	var alternatives []string
 nextFilter:
 	for _, filter := range filters {

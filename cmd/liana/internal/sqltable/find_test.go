@@ -5,6 +5,11 @@ import (
 	"testing"
 )
 
+func find(t *testing.T, table *Table, filter Filter) ([]Row, error) {
+	set := &Set{Databases: []*Database{table.db}, Tables: []*Table{table}}
+	return set.Find(t.Context(), []Lookup{{Filter: filter}})
+}
+
 // Find must fail for a column that it cannot compare exactly. An empty result would imply that no rows exist.
 func TestFindRejectsInexactColumnTypes(t *testing.T) {
 	for sqlType, dialect := range map[string]dialect{
@@ -14,7 +19,7 @@ func TestFindRejectsInexactColumnTypes(t *testing.T) {
 			db: &Database{dialect: dialect}, name: "likes", names: []string{"a", "b"},
 			types: []string{sqlType, sqlType},
 		}
-		_, err := table.Find(t.Context(), []Filter{{0: "1", 1: "2"}})
+		_, err := find(t, table, Filter{0: "1", 1: "2"})
 		if err == nil || !strings.Contains(err.Error(), sqlType) {
 			t.Errorf("%s: Find returned %v, want an error that names the type", sqlType, err)
 		}
@@ -24,7 +29,7 @@ func TestFindRejectsInexactColumnTypes(t *testing.T) {
 		}
 	}
 	small := &Table{db: &Database{dialect: postgresDialect{}}, names: []string{"a"}, types: []string{"INT2"}}
-	if rows, err := small.Find(t.Context(), []Filter{{0: "1048576"}}); len(rows) > 0 || err != nil {
+	if rows, err := find(t, small, Filter{0: "1048576"}); len(rows) > 0 || err != nil {
 		t.Errorf("out-of-range value: got %v, %v, want no rows and no error", rows, err)
 	}
 }

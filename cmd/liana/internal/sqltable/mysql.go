@@ -30,6 +30,7 @@ func openMySQL(address *url.URL, password, timeZone string) (*sql.DB, error) {
 	config.Timeout = 10 * time.Second
 	config.Logger = &mysql.NopLogger{} // Failures are also returned as errors.
 	config.TLSConfig = "preferred"
+	config.InterpolateParams = true // The server would otherwise resolve the tables of each statement twice.
 
 	for name, values := range address.Query() {
 		switch name {
@@ -138,6 +139,11 @@ func (mysqlDialect) uniqueKeysQuery() string {
 			ON c.table_schema = s.table_schema AND c.table_name = s.table_name AND c.column_name = s.column_name
 		WHERE s.table_schema = COALESCE(?, DATABASE()) AND s.table_name = ? AND s.non_unique = 0
 		ORDER BY s.index_name <> 'PRIMARY', s.index_name, s.seq_in_index`
+}
+
+func (mysqlDialect) columnsQuery() string {
+	return `SELECT column_name, column_type, collation_name FROM information_schema.columns
+		WHERE table_schema = ? AND table_name = ? ORDER BY ordinal_position`
 }
 
 func (mysqlDialect) rowEstimateQuery() string {

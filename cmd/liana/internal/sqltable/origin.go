@@ -60,23 +60,29 @@ func containsGTID(set, gtid string) bool {
 	return false
 }
 
-// TableOf returns the table in which a change was made, or an error if the set lacks that table. It
-// identifies the servers as of the last call of RequirePrimary.
-func (s *Set) TableOf(o Origin) (*Table, error) {
+// tableName identifies a table within its server. It is in lowercase.
+type tableName struct{ database, schema, name string }
+
+func foldName(database, schema, name string) tableName {
+	return tableName{strings.ToLower(database), strings.ToLower(schema), strings.ToLower(name)}
+}
+
+// TablesOf returns the indexes of the tables in which a change may have been made, or an error if the set has
+// none. There are several if their names are equal and the origin does not tell their servers apart. TablesOf
+// identifies the servers as of the last check that they are primaries.
+func (s *Set) TablesOf(o Origin) (tables []int, _ error) {
 	schema := cmp.Or(o.Schema, o.DB)
-	otherServer := false
-	for _, t := range s.Tables {
-		sameName := strings.EqualFold(o.Table, t.name) && strings.EqualFold(schema, t.schema)
-		if !sameName || !strings.EqualFold(o.DB, t.database) {
-			continue
-		}
+	named := s.byName[foldName(o.DB, schema, o.Table)]
+	for _, t := range named {
 		if t.db.identity.hasExecuted(o) {
-			return t, nil
+			tables = append(tables, t.index)
 		}
-		otherServer = true
+	}
+	if len(tables) > 0 {
+		return tables, nil
 	}
 
-	if otherServer {
+	if len(named) > 0 {
 		return nil, fmt.Errorf("the event is for table %s.%s on another server (server_id %d, GTID %q); "+
 			"give the URL of the primary of every shard", schema, o.Table, o.ServerID, o.GTID)
 	}
@@ -104,7 +110,22 @@ func (s *Set) RequireSameTables(ctx context.Context) error {
 
 // RequirePrimary returns an error if one of the servers is a replica, or if that cannot be determined.
 func (s *Set) RequirePrimary(ctx context.Context) error {
+	return s.requirePrimary(ctx, func(*Table) bool { return true })
+}
+
+// RequireLookupsFromPrimary is like RequirePrimary, but checks only the tables that a lookup has read since the
+// last check. Its cost therefore does not depend on the size of the set.
+func (s *Set) RequireLookupsFromPrimary(ctx context.Context) error {
+	return s.requirePrimary(ctx, func(t *Table) bool { return t.lookedUp })
+}
+
+func (s *Set) requirePrimary(ctx context.Context, selected func(*Table) bool) error {
 	return s.eachDatabase(ctx, func(ctx context.Context, d *Database, tables []*Table) error {
+		tables = slices.DeleteFunc(tables, func(t *Table) bool { return !selected(t) })
+		if len(tables) == 0 {
+			return nil
+		}
+
 		replica, err := d.isReplica(ctx, tables)
 		if err != nil {
 			return fmt.Errorf("checking that the server is not a replica: %w", err)
@@ -112,6 +133,10 @@ func (s *Set) RequirePrimary(ctx context.Context) error {
 		if replica {
 			return errors.New("the server is a replica, so it may lack rows whose edges must not be deleted; " +
 				"use the primary, or add --assume-primary if the application writes only to this server")
+		}
+
+		for _, t := range tables {
+			t.lookedUp = false
 		}
 		return nil
 	})

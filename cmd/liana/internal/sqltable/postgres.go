@@ -27,6 +27,10 @@ func openPostgres(address *url.URL, password, timeZone string) (*sql.DB, error) 
 	if password != "" {
 		config.Password = password
 	}
+	if config.DefaultQueryExecMode == pgx.QueryExecModeCacheStatement {
+		// Lookups are large statements that rarely repeat, so the server should not keep their plans.
+		config.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
+	}
 	config.RuntimeParams["default_transaction_read_only"] = "on"
 	if timeZone != "" {
 		config.RuntimeParams["TimeZone"] = timeZone
@@ -121,6 +125,13 @@ func (postgresDialect) uniqueKeysQuery() string {
 		WHERE i.indrelid = to_regclass(concat_ws('.', quote_ident($1::text), quote_ident($2::text)))
 			AND i.indisunique AND i.indisvalid AND i.indpred IS NULL AND k.place <= i.indnkeyatts
 		ORDER BY NOT i.indisprimary, 1, k.place`
+}
+
+func (postgresDialect) columnsQuery() string {
+	return `SELECT attname, format_type(atttypid, atttypmod), attcollation::text FROM pg_attribute
+		WHERE attrelid = to_regclass(concat_ws('.', quote_ident($1::text), quote_ident($2::text)))
+			AND attnum > 0 AND NOT attisdropped
+		ORDER BY attnum`
 }
 
 func (postgresDialect) rowEstimateQuery() string {

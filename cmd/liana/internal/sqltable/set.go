@@ -12,14 +12,20 @@ import (
 )
 
 // Set reads the union of several tables, such as the shards of one logical table. It does not know the
-// sharding rule, so a lookup asks every table. It is not safe for concurrent use.
+// sharding rule, so a [Lookup] names the tables to ask. It is not safe for concurrent use.
 type Set struct {
 	Databases []*Database
 	// Tables is not empty. It is ordered like Databases, and then by schema and name.
 	Tables []*Table
 
-	pattern string
+	pattern       string
+	rowsNeverMove bool
+	// byName lists the tables that have the same Origin, apart from the server.
+	byName map[tableName][]*Table
 }
+
+// MaxTables is the maximum size of a Set.
+const MaxTables = 10_000
 
 // Position identifies a row of a Set. The zero value is before the first row.
 type Position struct {
@@ -33,7 +39,12 @@ func IsPattern(name string) bool { return strings.ContainsAny(name, "*?[") }
 
 // OpenSet opens the selected tables of each database. It fails if one of the databases has none.
 func OpenSet(ctx context.Context, databases []*Database, selection Selection) (*Set, error) {
-	s := &Set{Databases: databases, pattern: selection.Table}
+	s := &Set{
+		Databases:     databases,
+		pattern:       selection.Table,
+		rowsNeverMove: selection.RowsNeverMove,
+		byName:        make(map[tableName][]*Table),
+	}
 	for _, d := range databases {
 		names, err := d.matchTables(ctx, s.pattern)
 		if err != nil {
@@ -41,6 +52,9 @@ func OpenSet(ctx context.Context, databases []*Database, selection Selection) (*
 		}
 		if len(names) == 0 {
 			return nil, fmt.Errorf("%s: --table %q matches no table that the account may read", d.Address, s.pattern)
+		}
+		if len(s.Tables)+len(names) > MaxTables {
+			return nil, fmt.Errorf("--table %q matches more than %d tables", s.pattern, MaxTables)
 		}
 
 		for _, name := range names {
@@ -51,6 +65,9 @@ func OpenSet(ctx context.Context, databases []*Database, selection Selection) (*
 			}
 			t.index = len(s.Tables)
 			s.Tables = append(s.Tables, t)
+
+			folded := foldName(t.database, t.schema, t.name)
+			s.byName[folded] = append(s.byName[folded], t)
 		}
 	}
 	return s, nil
@@ -134,44 +151,6 @@ func (s *Set) Page(ctx context.Context, after Position, limit int) ([]Row, error
 		after = Position{Table: after.Table + 1}
 	}
 	return rows, nil
-}
-
-// Find returns the rows that match any of the filters. The rows of each filter are in the order of Page.
-//
-// The tables are read at different moments, so one pass misses a row that moves to a table that has been
-// read from one that has not. That move is complete when the pass ends, so a second pass finds the row.
-func (s *Set) Find(ctx context.Context, filters []Filter) ([]Row, error) {
-	rows, err := s.findOnce(ctx, filters)
-	if err != nil {
-		return rows, err
-	}
-	if len(s.Tables) == 1 {
-		return rows, nil
-	}
-
-	unmatched := slices.DeleteFunc(slices.Clone(filters), func(f Filter) bool {
-		return slices.ContainsFunc(rows, f.matches)
-	})
-	moved, err := s.findOnce(ctx, unmatched)
-	return append(rows, moved...), err
-}
-
-// FindExcluded returns the rows that match any of the filters, but not Selection.Where.
-func (s *Set) FindExcluded(ctx context.Context, filters []Filter) ([]Row, error) {
-	if s.Tables[0].condition == "" {
-		return nil, nil
-	}
-	rows, err := collect(ctx, s, func(ctx context.Context, t *Table) ([]Row, error) {
-		complement := *t
-		complement.condition = "(" + t.condition + "\n) IS NOT TRUE"
-		return complement.Find(ctx, filters)
-	})
-	return slices.Concat(rows...), err
-}
-
-func (s *Set) findOnce(ctx context.Context, filters []Filter) ([]Row, error) {
-	rows, err := collect(ctx, s, func(ctx context.Context, t *Table) ([]Row, error) { return t.Find(ctx, filters) })
-	return slices.Concat(rows...), err
 }
 
 // Count returns the sum of [Table.Count], so a value counts once for each table that has it.

@@ -43,6 +43,8 @@ type Selection struct {
 	// not NULL in the selected rows. The default is the primary key, or else the first unique key
 	// whose columns are NOT NULL.
 	KeyColumns []string
+	// RowsNeverMove declares that no row moves from one of the tables to another.
+	RowsNeverMove bool
 }
 
 // Table reads selected rows and columns of a SQL table or view, in key order.
@@ -60,6 +62,10 @@ type Table struct {
 	uncheckedKey bool
 	// These are the quoted names, types and SELECT expressions of the requested columns.
 	names, types, expressions []string
+	// definition is equal for tables that have the same key, and the same columns with the same types.
+	definition string
+	// lookedUp is true if a lookup has read the table since the last check that its server is a primary.
+	lookedUp bool
 	// Zoneless lists the time columns whose type has no time zone.
 	Zoneless []string
 }
@@ -82,6 +88,9 @@ func (d *Database) openTable(ctx context.Context, s Selection) (*Table, error) {
 	if err == nil {
 		err = t.chooseKey(ctx, s.KeyColumns)
 	}
+	if err == nil {
+		err = t.readDefinition(ctx)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("table %s: %w", s.Table, err)
 	}
@@ -97,6 +106,15 @@ func (t *Table) locate(ctx context.Context) error {
 	}
 	schema := sql.NullString{String: t.schema, Valid: t.schema != ""}
 	return t.db.query(ctx, func() {}, each, t.db.locationQuery(), schema, t.name)
+}
+
+func (t *Table) readDefinition(ctx context.Context) error {
+	reset := func() { t.definition = fmt.Sprintf("%q %q %q", t.key, t.keyTypes, t.types) }
+	each := func(values [][]byte) error {
+		t.definition += fmt.Sprintf("%q", values)
+		return nil
+	}
+	return t.db.query(ctx, reset, each, t.db.columnsQuery(), t.schema, t.name)
 }
 
 // Name returns "schema.name".
@@ -118,6 +136,19 @@ func (t *Table) from(condition string) string {
 	// The line break ends a trailing SQL comment in the user's condition.
 	return " FROM " + t.qualifiedName() + " WHERE (" + cmp.Or(t.condition, "1 = 1") +
 		"\n) AND (" + cmp.Or(condition, "1 = 1") + ")"
+}
+
+// fromExcluded is like from, but for the rows that Selection.Where excludes. Neither condition may be empty.
+func (t *Table) fromExcluded(condition string) string {
+	return " FROM " + t.qualifiedName() + " WHERE (" + t.condition + "\n) IS NOT TRUE AND (" + condition + ")"
+}
+
+// selectList returns the expressions whose values newRow expects.
+func (t *Table) selectList() string { return strings.Join(slices.Concat(t.key, t.expressions), ", ") }
+
+func (t *Table) newRow(values [][]byte) Row {
+	position := Position{Table: t.index, Key: values[:len(t.key):len(t.key)]}
+	return Row{Position: position, Values: values[len(t.key):]}
 }
 
 func (t *Table) orderBy() string { return " ORDER BY " + strings.Join(t.key, ", ") }
@@ -206,15 +237,13 @@ func (t *Table) Page(ctx context.Context, after Key, limit int) ([]Row, error) {
 
 // read returns the selected rows that satisfy condition. tail is the SQL after the WHERE clause.
 func (t *Table) read(ctx context.Context, condition, tail string, args []any) ([]Row, error) {
-	columns := strings.Join(slices.Concat(t.key, t.expressions), ", ")
 	var rows []Row
 	reset := func() { rows = rows[:0] }
 	each := func(values [][]byte) error {
-		position := Position{Table: t.index, Key: values[:len(t.key):len(t.key)]}
-		rows = append(rows, Row{Position: position, Values: values[len(t.key):]})
+		rows = append(rows, t.newRow(values))
 		return nil
 	}
-	err := t.db.query(ctx, reset, each, "SELECT "+columns+t.from(condition)+tail, args...)
+	err := t.db.query(ctx, reset, each, "SELECT "+t.selectList()+t.from(condition)+tail, args...)
 	if err != nil {
 		return nil, fmt.Errorf("reading table %s: %w", t.name, err)
 	}

@@ -1,0 +1,221 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// recheckHook calls a function before each lookup in Liana.
+type recheckHook struct {
+	lianav1.GraphClient
+	before func()
+}
+
+func (h recheckHook) HasEdges(
+	ctx context.Context, req *lianav1.HasEdgesRequest, opts ...grpc.CallOption,
+) (*lianav1.HasEdgesResponse, error) {
+	h.before()
+	return h.GraphClient.HasEdges(ctx, req, opts...)
+}
+
+// verifyWithHook runs "liana verify mysql --full" with the URLs and flags in args. It calls afterScan when both
+// sides have been read, before the first recheck.
+func verifyWithHook(t testing.TB, args []string, afterScan func()) (migrate.Report, error) {
+	t.Helper()
+	env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Timeout: time.Minute}}
+	defer env.Conn.Close()
+
+	var table migrate.TableOptions
+	var opts migrate.VerifyOptions
+	cmd := new(cobra.Command)
+	addTableFlags(&table, cmd)
+	addVerifyFlags(&opts, cmd, env)
+	cmd.Flags().StringVar(&env.Conn.Addr, "addr", "", "")
+	if err := errors.Join(cmd.ParseFlags(append(args, "--full")), table.Compile(time.Now())); err != nil {
+		t.Fatal(err)
+	}
+
+	source, err := migrate.OpenTable(t.Context(), "mysql", cmd.Flags().Args(), &table, func(string, ...any) {})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer source.Close()
+
+	target := migrationTarget(env)
+	target.Graph = recheckHook{target.Graph, sync.OnceFunc(afterScan)}
+	return migrate.Verify(t.Context(), source, target, opts, env.Console)
+}
+
+// lock makes every query of a user's table wait, until the returned function is called.
+func (s *shardTest) lock(user int) (unlock func()) {
+	db, table := s.shard(user)
+	conn, err := db.DB.Conn(s.Context())
+	if err == nil {
+		_, err = conn.ExecContext(s.Context(), "LOCK TABLES "+table+" WRITE")
+	}
+	if err != nil {
+		s.Fatal(err)
+	}
+
+	unlock = sync.OnceFunc(func() {
+		_, err := conn.ExecContext(context.Background(), "UNLOCK TABLES")
+		if err := errors.Join(err, conn.Close()); err != nil {
+			s.Error(err)
+		}
+	})
+	s.Cleanup(unlock)
+	return unlock
+}
+
+// awaitLikes waits until Liana has as many likes as the model, and compares them.
+func (s *shardTest) awaitLikes() {
+	s.Helper()
+	poll.Until(s, "the events have been applied", func() bool {
+		return len(exportedEdges(s, s.addr, "like")) == len(s.likes)
+	})
+	s.check()
+}
+
+// A follower that asked every table would wait for the locked one.
+func (s *shardTest) testEventAsksItsTable() {
+	s.load()
+	s.publish("u", 1)
+	byDefault := startFollower(s, s.follow(s.args())...)
+	poll.Until(s, "the follower has started", func() bool { return byDefault.status().Events > 0 })
+
+	unlock := s.lock(7)
+	s.insert(100, 100)
+	s.publish("c", 100)
+	s.likes = append(s.likes, "100>1")
+	s.awaitLikes()
+	byDefault.signal(syscall.SIGKILL)
+	unlock()
+
+	declared := startFollower(s, s.follow(append(s.args(), "--sharded-by", "user_id"))...)
+	poll.Until(s, "the follower has started", func() bool { return declared.status().Events > 0 })
+	s.lock(7)
+	s.exec(s.T, 0, "DELETE FROM %s WHERE user_id = 0")
+	s.publish("d", 0)
+	s.likes = s.likes[1:]
+	s.awaitLikes()
+}
+
+// A recheck that asked every table would wait for the locked one.
+func (s *shardTest) testRecheckAsksItsTable() {
+	s.load()
+	repair := func(want uint64, flags string, afterScan func()) {
+		s.Helper()
+		unlock := func() {}
+		args := append(s.flags(s.args()), strings.Fields(flags+" --repair --save-dir "+s.TempDir())...)
+		report, err := verifyWithHook(s, args, func() {
+			afterScan()
+			unlock = s.lock(7)
+		})
+		unlock()
+		if err != nil || report.Repaired != want || report.DifferenceCount != 0 {
+			s.Fatalf("got %+v and the error %v, want %d repairs", report, err, want)
+		}
+		s.check()
+	}
+	edge := func(command string) { mustRun(s, strings.Fields("edge "+command+" --addr "+s.addr)...) }
+
+	edge("delete user:2 like note:1")
+	edge("add user:200 like note:1")
+	repair(1, "", func() { edge("delete user:200 like note:1") })
+
+	// One edge precedes the only row of its user, and one follows it.
+	edge("add user:3 like note:0")
+	edge("add user:3 like note:2")
+	repair(2, "--sharded-by user_id", func() {})
+
+	// The table of the other row must be the one that is asked.
+	edge("add user:3 like note:0")
+	s.likes = append(s.likes, "3>0")
+	repair(0, "--sharded-by user_id", func() { s.exec(s.T, 3, "INSERT INTO %s (user_id, note_id) VALUES (3, 0)") })
+
+	s.repair(append(s.args(), "--sharded-by", "note_id")).expect(s.T, exitNotChecked, "several tables have rows")
+	s.repair(append(s.args(), "--sharded-by", "created_at")).expect(s.T, exitUsage, "the role src, dst")
+}
+
+// Rows are copied, changed and deleted in random tables. Of the rows of an edge, the one in the first table wins.
+func (s *shardTest) testRandomMoves() {
+	seed := rand.Uint64()
+	s.Logf("seed %d", seed)
+	rng := rand.New(rand.NewPCG(seed, 0))
+
+	// MySQL refuses a union of columns with these two collations.
+	s.exec(s.T, 1, "ALTER TABLE %s MODIFY device varchar(20) COLLATE utf8mb4_general_ci")
+	s.exec(s.T, 2, "ALTER TABLE %s MODIFY device varchar(20) COLLATE utf8mb4_unicode_ci")
+	shards := []int{0, 1, 2, 8, 9}
+	if s.servers[1].URL() < s.servers[0].URL() {
+		shards = []int{8, 9, 0, 1, 2}
+	}
+
+	s.execAll(s.T, "DELETE FROM %s")
+	s.insert(15, 15)
+	s.publish("c", 15)
+	startFollower(s, append(s.follow(s.args()), "--columns", "prop:device=device")...)
+
+	const users = 12
+	var devices [users]map[int]string // by index into shards
+	for user := range devices {
+		devices[user] = map[int]string{}
+	}
+	for round := range 15 {
+		want := map[string]string{"15>note:1": "86400 map[] []"}
+		for user, rows := range devices {
+			at := rng.IntN(len(shards))
+			op := "d"
+			statement := fmt.Sprint("DELETE FROM %s WHERE user_id = ", user)
+			if len(rows) > 0 && rng.IntN(2) == 0 {
+				at = slices.Sorted(maps.Keys(rows))[rng.IntN(len(rows))]
+				delete(rows, at)
+			} else {
+				op = "u"
+				rows[at] = fmt.Sprint("phone", rng.IntN(round+1))
+				statement = fmt.Sprintf("REPLACE INTO %%s VALUES (%d, 1, NULL, '%s')", user, rows[at])
+			}
+			s.exec(s.T, shards[at], statement)
+			s.publishFrom(shards[at], op, user)
+
+			if len(rows) > 0 {
+				first := slices.Min(slices.Collect(maps.Keys(rows)))
+				want[fmt.Sprint(user, ">note:1")] = fmt.Sprintf("86400 map[device:%s] []", rows[first])
+			}
+		}
+		awaitEdges(s.T, s.addr, "like", want)
+	}
+}
+
+// PostgreSQL numbers the arguments of a statement, across the lookups in all tables.
+func TestLookupsInPostgresShards(t *testing.T) {
+	t.Parallel()
+	db, addr := startPostgres(t), startWithSchema(t, followSchema)
+	for i := range 3 {
+		db.exec("root", "shop", fmt.Sprintf(`CREATE TABLE likes_%d (u text, n int, PRIMARY KEY (u, n));
+			INSERT INTO likes_%[1]d SELECT u, n FROM generate_series(1, 250) u, generate_series(%[1]d, 5, 3) n`, i))
+	}
+	repair := strings.Fields("verify postgres " + db.url("root", "shop") + " --table likes_* --columns src=u,dst=n " +
+		"--edge-type like --from user --to note --sharded-by n --full --repair --addr " + addr + " --save-dir " +
+		t.TempDir())
+	liana(repair...).prints(t, 0, "1500 repaired, 0 left")
+
+	db.exec("root", "shop", "DELETE FROM likes_1 WHERE u IN ('1', '9')")
+	liana(repair...).prints(t, 0, "4 repaired, 0 left")
+}

@@ -1,0 +1,210 @@
+package commands
+
+import (
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv/debeziumtest"
+	"github.com/lianadb/liana/server/testenv/kafkatest"
+)
+
+// BenchmarkTables measures what one change costs if the same likes are in 1 or in 256 tables of one MySQL server.
+// It reports the CPU time of MySQL and the elapsed time, for the events of a follower and for the differences
+// that "verify --full" rechecks. The benchmark publishes the events itself, so the connector is not included.
+func BenchmarkTables(b *testing.B) {
+	db, broker := debeziumtest.StartMySQL(b), kafkatest.Start(b)
+	for i, c := range []struct {
+		name   string
+		tables int
+		flags  string
+		// changes is lower if each one is expensive.
+		changes int
+	}{
+		{"1", 1, "", 10_000},
+		{"256-sharded-by", 256, "--sharded-by user_id", 10_000},
+		{"256", 256, "", 1000},
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			s := newTableBench(b, db, fmt.Sprint("set", i), c.tables, c.flags)
+			s.measureRechecks(b, c.changes)
+			s.measureEvents(b, broker, c.changes)
+			b.ReportMetric(0, "ns/op")
+		})
+	}
+}
+
+// benchUsers is the number of users of a tableBench. At first, each of them likes the notes 1 to 5.
+const benchUsers = 10_240
+
+// tableBench is a set of tables that is sharded by user, and a node that has imported it.
+type tableBench struct {
+	db           *debeziumtest.MySQL
+	prefix, addr string
+	tables       int
+	args         []string
+}
+
+func newTableBench(b *testing.B, db *debeziumtest.MySQL, prefix string, tables int, flags string) *tableBench {
+	s := &tableBench{db: db, prefix: prefix, addr: startWithSchema(b, followSchema), tables: tables}
+	s.args = strings.Fields(fmt.Sprintf("%s --table %s_* %s --addr %s --edge-type like --from user --to note "+
+		"--columns src=user_id,dst=note_id,time=created_at", db.URL(), prefix, flags, s.addr))
+
+	for i := range tables {
+		db.Exec(b, "CREATE TABLE "+s.table(i)+` (id BIGINT AUTO_INCREMENT PRIMARY KEY, user_id BIGINT NOT NULL,
+			note_id BIGINT NOT NULL, created_at DATETIME NOT NULL DEFAULT '2020-01-01', KEY (user_id, note_id))`)
+	}
+	s.insert(b, benchUsers, 1, 2, 3, 4, 5)
+	mustRun(b, slices.Concat([]string{"import", "mysql", "--mode", "bulk", "--progress-file",
+		filepath.Join(b.TempDir(), "progress")}, s.args)...)
+	return s
+}
+
+func (s *tableBench) table(user int) string { return fmt.Sprint(s.prefix, "_", user%s.tables) }
+
+// insert adds a row for each of the first users and each note.
+func (s *tableBench) insert(b *testing.B, users int, notes ...int) {
+	values := make(map[string][]string)
+	for user := range users {
+		for _, note := range notes {
+			values[s.table(user)] = append(values[s.table(user)], fmt.Sprintf("(%d, %d)", user, note))
+		}
+	}
+	for table, rows := range values {
+		s.db.Exec(b, "INSERT INTO "+table+" (user_id, note_id) VALUES "+strings.Join(rows, ","))
+	}
+}
+
+func (s *tableBench) delete(b *testing.B, users int, condition string) {
+	for i := range s.tables {
+		s.db.Exec(b, fmt.Sprintf("DELETE FROM %s WHERE user_id < %d AND %s", s.table(i), users, condition))
+	}
+}
+
+// cpuTime returns the CPU time that MySQL has used.
+func (s *tableBench) cpuTime(b *testing.B) time.Duration {
+	var pidFile string
+	if err := s.db.DB.QueryRow("SELECT @@pid_file").Scan(&pidFile); err != nil {
+		b.Fatal(err)
+	}
+	pid, _ := os.ReadFile(pidFile)
+	stat, err := os.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/stat")
+	if err != nil {
+		b.Skipf("the CPU time of MySQL is not available: %v", err)
+	}
+
+	var user, system time.Duration
+	if _, err := fmt.Sscan(strings.Join(strings.Fields(string(stat))[13:15], " "), &user, &system); err != nil {
+		b.Fatal(err)
+	}
+	return (user + system) * 10 * time.Millisecond
+}
+
+// start begins a measurement. The returned function ends it, and reports the cost of one of n changes.
+func (s *tableBench) start(b *testing.B, name string, n int) (stop func()) {
+	cpu, begin := s.cpuTime(b), time.Now()
+	return func() {
+		b.ReportMetric(float64(time.Since(begin).Microseconds())/float64(n), "µs/"+name)
+		b.ReportMetric(float64((s.cpuTime(b)-cpu).Microseconds())/float64(n), "mysql-µs/"+name)
+	}
+}
+
+// measureRechecks measures lasting differences. Each is rechecked three times, and the elapsed time includes the
+// two pauses in between. An orphan is an edge that only Liana has, of a user who has no row at all.
+func (s *tableBench) measureRechecks(b *testing.B, n int) {
+	measure := func(name string, differences int) {
+		var stop func()
+		report, err := verifyWithHook(b, s.args, func() { stop = s.start(b, name, differences) })
+		if err != nil || report.DifferenceCount != uint64(differences) {
+			b.Fatalf("got %d differences and the error %v, want %d", report.DifferenceCount, err, differences)
+		}
+		stop()
+	}
+
+	s.insert(b, n, 6)
+	measure("missing", n)
+	s.delete(b, n, "note_id IN (1, 6)")
+	measure("extra", n)
+	s.insert(b, n, 1)
+
+	const orphanedUsers = 100
+	s.delete(b, orphanedUsers, "true")
+	measure("orphan", 5*orphanedUsers)
+	s.insert(b, orphanedUsers, 1, 2, 3, 4, 5)
+}
+
+// measureEvents measures inserts and deletes in a backlog, and then inserts that arrive in batches of 250. Each
+// edge is compared twice: before and after its write.
+func (s *tableBench) measureEvents(b *testing.B, broker *kafkatest.Broker, n int) {
+	topic := rand.Text()
+	client, err := kgo.NewClient(kgo.SeedBrokers(broker.Addr), kgo.DefaultProduceTopic(topic))
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer client.Close()
+	if _, err := kadm.NewClient(client).CreateTopic(b.Context(), 1, 1, nil, topic); err != nil {
+		b.Fatal(err)
+	}
+	env := &cli.Env{Conn: cli.Conn{Addr: s.addr, Timeout: time.Minute}}
+	defer env.Conn.Close()
+
+	// apply publishes the events of some users, and waits until the last one has reached Liana.
+	apply := func(image string, from, to, note int) {
+		var records []*kgo.Record
+		for user := from; user < to; user++ {
+			records = append(records, kgo.StringRecord(fmt.Sprintf(
+				`{%q: {"user_id": %d, "note_id": %d}, "source": {"db": "shop", "table": %q}}`,
+				image, user, note, s.table(user))))
+		}
+		if err := client.ProduceSync(b.Context(), records...).FirstErr(); err != nil {
+			b.Fatal(err)
+		}
+
+		last := &lianav1.HasEdgesRequest{
+			Type:    "like",
+			DstType: "note",
+			SrcIds:  []string{fmt.Sprint(to - 1)},
+			DstIds:  []string{fmt.Sprint(note)},
+		}
+		fast := poll
+		fast.Interval = 2 * time.Millisecond
+		fast.Until(b, "the events have been applied", func() bool {
+			resp, err := env.Graph().HasEdges(b.Context(), last)
+			return err == nil && resp.Exists[0] == (image == "after")
+		})
+	}
+
+	// The follower has finished a batch when it has applied a later event, which is for one of the markers.
+	markers := []int{100, 101, 102, 103}
+	s.insert(b, 1, markers...)
+	drain := func() {
+		apply("after", 0, 1, markers[0])
+		markers = markers[1:]
+	}
+	startFollower(b, followArgs(broker, topic, s.args, "--recheck-after", "0s")...)
+	drain()
+
+	s.insert(b, n, 6, 7)
+	s.delete(b, n, "note_id = 1")
+	measure := func(name, image string, note, batch int) {
+		stop := s.start(b, name, n)
+		for from := 0; from < n; from += batch {
+			apply(image, from, from+batch, note)
+		}
+		drain()
+		stop()
+	}
+	measure("insert", "after", 6, n)
+	measure("delete", "before", 1, n)
+	measure("insert-of-250", "after", 7, 250)
+}
