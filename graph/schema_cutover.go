@@ -25,16 +25,27 @@ type Cutover struct {
 	Attempt uint64 `json:"attempt"`
 	// Time is when the cutover began, in Unix microseconds.
 	Time int64 `json:"time"`
-	// Complete is true if the edges were equal to the old database after that time.
+	// AuditPosition is set while the application writes to Liana and the edges are still being compared with
+	// the old database. Only the command that compares them interprets it.
+	AuditPosition string `json:"audit_position,omitempty"`
+	// Complete is true once the old database is no longer needed.
 	Complete bool `json:"complete,omitempty"`
 }
+
+// MaxAuditPosition is the limit on the length of Cutover.AuditPosition, in bytes.
+const MaxAuditPosition = 128 << 10
+
+// Switched reports whether Liana may have the only copy of the application's writes. Such a cutover cannot be
+// canceled.
+func (c Cutover) Switched() bool { return c.Complete || c.AuditPosition != "" }
 
 // Refusal returns the error for a migration write of the named types. It wraps ErrCutOver.
 func (c Cutover) Refusal(edgeType, dstType string) error {
 	at := time.UnixMicro(c.Time).UTC().Format(time.RFC3339)
-	if !c.Complete {
-		return fmt.Errorf("%w: the cutover of %s edges to a %s began at %s and is not complete; "+
-			"if it was interrupted, repeat it or run `liana cutover revert`", ErrCutOver, edgeType, dstType, at)
+	if !c.Switched() {
+		return fmt.Errorf("%w: the cutover of %s edges to a %s began at %s and is not complete; if it was "+
+			"interrupted, keep writing to the old database and run `liana cutover revert %[2]s`",
+			ErrCutOver, edgeType, dstType, at)
 	}
 	return fmt.Errorf("%w: %s edges to a %s were cut over to Liana at %s, so the old database may no longer "+
 		"change them; to return to that database, see `liana cutover revert --help`", ErrCutOver, edgeType, dstType, at)

@@ -6,6 +6,17 @@ import (
 	"testing"
 )
 
+func TestStoredFormOfAuditedCutover(t *testing.T) {
+	before := DefaultSchema().ForCluster("a")
+	favorite, _ := before.EdgeType("favorite")
+	s := before.WithCutovers(map[EdgeType]Cutover{favorite.ID: {Attempt: 1, Time: 2, AuditPosition: "p"}})
+
+	const stored = `"cutovers":{"2":{"attempt":1,"time":2,"audit_position":"p"}},"cutovers_since":2}`
+	if !strings.HasSuffix(string(s.Encode()), stored) {
+		t.Errorf("got the stored form %s, want it to end with %s", s.Encode(), stored)
+	}
+}
+
 func TestCutoverFollowsItsType(t *testing.T) {
 	before := DefaultSchema().ForCluster("a")
 	favorite, _ := before.EdgeType("favorite")

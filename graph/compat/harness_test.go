@@ -230,7 +230,8 @@ var cutoverVariants = map[int]struct{ edgeType, dstType string }{
 func (r round) stepCutover(step pb.CutoverStep) {
 	v := cutoverVariants[r.number]
 	call(r.server, r.admin.SetCutover, &pb.SetCutoverRequest{
-		Type: v.edgeType, DstTypes: []string{v.dstType}, Step: step,
+		Targets: []*pb.CutoverTarget{{Type: v.edgeType, DstTypes: []string{v.dstType}}},
+		Step:    step,
 		Attempt: 1<<63 + uint64(r.number), // A float64 cannot hold this JSON number.
 	})
 }

@@ -42,7 +42,11 @@ func TestCutoverRefusesDelayedWrites(t *testing.T) {
 		delayed.Go(func() { write("like", false, false) })
 		delayed.Go(func() { write("favorite", true, false) })
 		time.Sleep(10 * time.Millisecond)
-		begin := &pb.SetCutoverRequest{Type: "like", Step: pb.CutoverStep_CUTOVER_BEGIN, Attempt: 1}
+		begin := &pb.SetCutoverRequest{
+			Targets: []*pb.CutoverTarget{{Type: "like"}},
+			Step:    pb.CutoverStep_CUTOVER_BEGIN,
+			Attempt: 1,
+		}
 		if _, err := pb.NewAdminClient(c.Client(storage).Conn()).SetCutover(t.Context(), begin); err != nil {
 			t.Error(err)
 		}

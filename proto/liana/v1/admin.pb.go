@@ -26,14 +26,17 @@ type CutoverStep int32
 
 const (
 	CutoverStep_CUTOVER_STEP_UNSPECIFIED CutoverStep = 0
-	// Refuse migration writes. This replaces an incomplete attempt, and fails after a complete one.
+	// Refuse migration writes. This replaces another attempt, unless that is switched or complete.
 	CutoverStep_CUTOVER_BEGIN CutoverStep = 1
 	// Mark the attempt as complete. This fails if it has been replaced or canceled.
 	CutoverStep_CUTOVER_COMPLETE CutoverStep = 2
-	// Accept migration writes again, unless the attempt is complete or has been replaced.
+	// Accept migration writes again, unless the attempt is switched or complete, or has been replaced.
 	CutoverStep_CUTOVER_ABORT CutoverStep = 3
 	// Accept migration writes again in any case.
 	CutoverStep_CUTOVER_REVERT CutoverStep = 4
+	// Record that the application may write to Liana, and that an audit is pending. This fails if the
+	// attempt has been replaced or canceled.
+	CutoverStep_CUTOVER_SWITCH CutoverStep = 5
 )
 
 // Enum value maps for CutoverStep.
@@ -44,6 +47,7 @@ var (
 		2: "CUTOVER_COMPLETE",
 		3: "CUTOVER_ABORT",
 		4: "CUTOVER_REVERT",
+		5: "CUTOVER_SWITCH",
 	}
 	CutoverStep_value = map[string]int32{
 		"CUTOVER_STEP_UNSPECIFIED": 0,
@@ -51,6 +55,7 @@ var (
 		"CUTOVER_COMPLETE":         2,
 		"CUTOVER_ABORT":            3,
 		"CUTOVER_REVERT":           4,
+		"CUTOVER_SWITCH":           5,
 	}
 )
 
@@ -195,8 +200,12 @@ type Cutover struct {
 	DstType string                 `protobuf:"bytes,2,opt,name=dst_type,json=dstType,proto3" json:"dst_type,omitempty"`
 	// When the cutover began, in microseconds since the Unix epoch.
 	Time int64 `protobuf:"varint,3,opt,name=time,proto3" json:"time,omitempty"`
-	// True if the edges were equal to the old database after the cutover began.
-	Complete      bool `protobuf:"varint,4,opt,name=complete,proto3" json:"complete,omitempty"`
+	// True once the old database is no longer needed.
+	Complete bool `protobuf:"varint,4,opt,name=complete,proto3" json:"complete,omitempty"`
+	// The attempt that began the cutover.
+	Attempt uint64 `protobuf:"varint,5,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	// Set from CUTOVER_SWITCH until CUTOVER_COMPLETE. See CutoverTarget.
+	AuditPosition string `protobuf:"bytes,6,opt,name=audit_position,json=auditPosition,proto3" json:"audit_position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -259,13 +268,90 @@ func (x *Cutover) GetComplete() bool {
 	return false
 }
 
-type SetCutoverRequest struct {
+func (x *Cutover) GetAttempt() uint64 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *Cutover) GetAuditPosition() string {
+	if x != nil {
+		return x.AuditPosition
+	}
+	return ""
+}
+
+// CutoverTarget selects the edges to which a step of a cutover applies.
+type CutoverTarget struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of an edge type in the schema.
 	Type string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
 	// The default is all destination types of the edge type.
-	DstTypes []string    `protobuf:"bytes,2,rep,name=dst_types,json=dstTypes,proto3" json:"dst_types,omitempty"`
-	Step     CutoverStep `protobuf:"varint,3,opt,name=step,proto3,enum=liana.v1.CutoverStep" json:"step,omitempty"`
+	DstTypes []string `protobuf:"bytes,2,rep,name=dst_types,json=dstTypes,proto3" json:"dst_types,omitempty"`
+	// For CUTOVER_SWITCH, 1 to 131,072 bytes that let another process resume the audit. The cluster only
+	// stores them.
+	AuditPosition string `protobuf:"bytes,3,opt,name=audit_position,json=auditPosition,proto3" json:"audit_position,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CutoverTarget) Reset() {
+	*x = CutoverTarget{}
+	mi := &file_liana_v1_admin_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CutoverTarget) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CutoverTarget) ProtoMessage() {}
+
+func (x *CutoverTarget) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_admin_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CutoverTarget.ProtoReflect.Descriptor instead.
+func (*CutoverTarget) Descriptor() ([]byte, []int) {
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *CutoverTarget) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *CutoverTarget) GetDstTypes() []string {
+	if x != nil {
+		return x.DstTypes
+	}
+	return nil
+}
+
+func (x *CutoverTarget) GetAuditPosition() string {
+	if x != nil {
+		return x.AuditPosition
+	}
+	return ""
+}
+
+type SetCutoverRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// There must be at least one.
+	Targets []*CutoverTarget `protobuf:"bytes,5,rep,name=targets,proto3" json:"targets,omitempty"`
+	Step    CutoverStep      `protobuf:"varint,3,opt,name=step,proto3,enum=liana.v1.CutoverStep" json:"step,omitempty"`
 	// A random number other than 0 that is the same for all steps of an attempt. CUTOVER_REVERT ignores it.
 	Attempt       uint64 `protobuf:"varint,4,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -274,7 +360,7 @@ type SetCutoverRequest struct {
 
 func (x *SetCutoverRequest) Reset() {
 	*x = SetCutoverRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[3]
+	mi := &file_liana_v1_admin_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -286,7 +372,7 @@ func (x *SetCutoverRequest) String() string {
 func (*SetCutoverRequest) ProtoMessage() {}
 
 func (x *SetCutoverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[3]
+	mi := &file_liana_v1_admin_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -299,19 +385,12 @@ func (x *SetCutoverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCutoverRequest.ProtoReflect.Descriptor instead.
 func (*SetCutoverRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{3}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{4}
 }
 
-func (x *SetCutoverRequest) GetType() string {
+func (x *SetCutoverRequest) GetTargets() []*CutoverTarget {
 	if x != nil {
-		return x.Type
-	}
-	return ""
-}
-
-func (x *SetCutoverRequest) GetDstTypes() []string {
-	if x != nil {
-		return x.DstTypes
+		return x.Targets
 	}
 	return nil
 }
@@ -338,7 +417,7 @@ type SetCutoverResponse struct {
 
 func (x *SetCutoverResponse) Reset() {
 	*x = SetCutoverResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[4]
+	mi := &file_liana_v1_admin_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -350,7 +429,7 @@ func (x *SetCutoverResponse) String() string {
 func (*SetCutoverResponse) ProtoMessage() {}
 
 func (x *SetCutoverResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[4]
+	mi := &file_liana_v1_admin_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -363,7 +442,7 @@ func (x *SetCutoverResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCutoverResponse.ProtoReflect.Descriptor instead.
 func (*SetCutoverResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{4}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{5}
 }
 
 type PutSchemaRequest struct {
@@ -382,7 +461,7 @@ type PutSchemaRequest struct {
 
 func (x *PutSchemaRequest) Reset() {
 	*x = PutSchemaRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[5]
+	mi := &file_liana_v1_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -394,7 +473,7 @@ func (x *PutSchemaRequest) String() string {
 func (*PutSchemaRequest) ProtoMessage() {}
 
 func (x *PutSchemaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[5]
+	mi := &file_liana_v1_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -407,7 +486,7 @@ func (x *PutSchemaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchemaRequest.ProtoReflect.Descriptor instead.
 func (*PutSchemaRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{5}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PutSchemaRequest) GetYaml() string {
@@ -457,7 +536,7 @@ type PutSchemaResponse struct {
 
 func (x *PutSchemaResponse) Reset() {
 	*x = PutSchemaResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[6]
+	mi := &file_liana_v1_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -469,7 +548,7 @@ func (x *PutSchemaResponse) String() string {
 func (*PutSchemaResponse) ProtoMessage() {}
 
 func (x *PutSchemaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[6]
+	mi := &file_liana_v1_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -482,7 +561,7 @@ func (x *PutSchemaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchemaResponse.ProtoReflect.Descriptor instead.
 func (*PutSchemaResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{6}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PutSchemaResponse) GetVersion() uint64 {
@@ -534,7 +613,7 @@ type CheckRequest struct {
 
 func (x *CheckRequest) Reset() {
 	*x = CheckRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[7]
+	mi := &file_liana_v1_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -546,7 +625,7 @@ func (x *CheckRequest) String() string {
 func (*CheckRequest) ProtoMessage() {}
 
 func (x *CheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[7]
+	mi := &file_liana_v1_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -559,7 +638,7 @@ func (x *CheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRequest.ProtoReflect.Descriptor instead.
 func (*CheckRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{7}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CheckRequest) GetCluster() bool {
@@ -601,7 +680,7 @@ type CheckResponse struct {
 
 func (x *CheckResponse) Reset() {
 	*x = CheckResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[8]
+	mi := &file_liana_v1_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -613,7 +692,7 @@ func (x *CheckResponse) String() string {
 func (*CheckResponse) ProtoMessage() {}
 
 func (x *CheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[8]
+	mi := &file_liana_v1_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -626,7 +705,7 @@ func (x *CheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResponse.ProtoReflect.Descriptor instead.
 func (*CheckResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{8}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CheckResponse) GetLists() uint64 {
@@ -709,7 +788,7 @@ type ExportEdgesRequest struct {
 
 func (x *ExportEdgesRequest) Reset() {
 	*x = ExportEdgesRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[9]
+	mi := &file_liana_v1_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -721,7 +800,7 @@ func (x *ExportEdgesRequest) String() string {
 func (*ExportEdgesRequest) ProtoMessage() {}
 
 func (x *ExportEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[9]
+	mi := &file_liana_v1_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -734,7 +813,7 @@ func (x *ExportEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ExportEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{9}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ExportEdgesRequest) GetType() string {
@@ -756,7 +835,7 @@ type ExportEdgesResponse struct {
 
 func (x *ExportEdgesResponse) Reset() {
 	*x = ExportEdgesResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[10]
+	mi := &file_liana_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -768,7 +847,7 @@ func (x *ExportEdgesResponse) String() string {
 func (*ExportEdgesResponse) ProtoMessage() {}
 
 func (x *ExportEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[10]
+	mi := &file_liana_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -781,7 +860,7 @@ func (x *ExportEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportEdgesResponse.ProtoReflect.Descriptor instead.
 func (*ExportEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ExportEdgesResponse) GetEdges() []*Edge {
@@ -806,7 +885,7 @@ type ExportCountersRequest struct {
 
 func (x *ExportCountersRequest) Reset() {
 	*x = ExportCountersRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[11]
+	mi := &file_liana_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -818,7 +897,7 @@ func (x *ExportCountersRequest) String() string {
 func (*ExportCountersRequest) ProtoMessage() {}
 
 func (x *ExportCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[11]
+	mi := &file_liana_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -831,7 +910,7 @@ func (x *ExportCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCountersRequest.ProtoReflect.Descriptor instead.
 func (*ExportCountersRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{12}
 }
 
 type ExportCountersResponse struct {
@@ -845,7 +924,7 @@ type ExportCountersResponse struct {
 
 func (x *ExportCountersResponse) Reset() {
 	*x = ExportCountersResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[12]
+	mi := &file_liana_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -857,7 +936,7 @@ func (x *ExportCountersResponse) String() string {
 func (*ExportCountersResponse) ProtoMessage() {}
 
 func (x *ExportCountersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[12]
+	mi := &file_liana_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -870,7 +949,7 @@ func (x *ExportCountersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCountersResponse.ProtoReflect.Descriptor instead.
 func (*ExportCountersResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExportCountersResponse) GetCounters() []*ExportedCounter {
@@ -904,7 +983,7 @@ type ExportedCounter struct {
 
 func (x *ExportedCounter) Reset() {
 	*x = ExportedCounter{}
-	mi := &file_liana_v1_admin_proto_msgTypes[13]
+	mi := &file_liana_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -916,7 +995,7 @@ func (x *ExportedCounter) String() string {
 func (*ExportedCounter) ProtoMessage() {}
 
 func (x *ExportedCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[13]
+	mi := &file_liana_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -929,7 +1008,7 @@ func (x *ExportedCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedCounter.ProtoReflect.Descriptor instead.
 func (*ExportedCounter) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ExportedCounter) GetVertex() *Vertex {
@@ -982,7 +1061,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[14]
+	mi := &file_liana_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -994,7 +1073,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[14]
+	mi := &file_liana_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1007,7 +1086,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 type GetStatusResponse struct {
@@ -1023,7 +1102,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[15]
+	mi := &file_liana_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1035,7 +1114,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[15]
+	mi := &file_liana_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1048,7 +1127,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetStatusResponse) GetVersion() string {
@@ -1111,7 +1190,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_liana_v1_admin_proto_msgTypes[16]
+	mi := &file_liana_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1123,7 +1202,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[16]
+	mi := &file_liana_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1136,7 +1215,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ShardStatus) GetId() uint32 {
@@ -1223,7 +1302,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_liana_v1_admin_proto_msgTypes[17]
+	mi := &file_liana_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1235,7 +1314,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[17]
+	mi := &file_liana_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1248,7 +1327,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Backfill) GetVertexType() string {
@@ -1282,17 +1361,22 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\x04yaml\x18\x01 \x01(\tR\x04yaml\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x12\n" +
 	"\x04time\x18\x03 \x01(\x03R\x04time\x12-\n" +
-	"\bcutovers\x18\x04 \x03(\v2\x11.liana.v1.CutoverR\bcutovers\"h\n" +
+	"\bcutovers\x18\x04 \x03(\v2\x11.liana.v1.CutoverR\bcutovers\"\xa9\x01\n" +
 	"\aCutover\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x19\n" +
 	"\bdst_type\x18\x02 \x01(\tR\adstType\x12\x12\n" +
 	"\x04time\x18\x03 \x01(\x03R\x04time\x12\x1a\n" +
-	"\bcomplete\x18\x04 \x01(\bR\bcomplete\"\x89\x01\n" +
-	"\x11SetCutoverRequest\x12\x12\n" +
+	"\bcomplete\x18\x04 \x01(\bR\bcomplete\x12\x18\n" +
+	"\aattempt\x18\x05 \x01(\x04R\aattempt\x12%\n" +
+	"\x0eaudit_position\x18\x06 \x01(\tR\rauditPosition\"g\n" +
+	"\rCutoverTarget\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x1b\n" +
-	"\tdst_types\x18\x02 \x03(\tR\bdstTypes\x12)\n" +
+	"\tdst_types\x18\x02 \x03(\tR\bdstTypes\x12%\n" +
+	"\x0eaudit_position\x18\x03 \x01(\tR\rauditPosition\"\x97\x01\n" +
+	"\x11SetCutoverRequest\x121\n" +
+	"\atargets\x18\x05 \x03(\v2\x17.liana.v1.CutoverTargetR\atargets\x12)\n" +
 	"\x04step\x18\x03 \x01(\x0e2\x15.liana.v1.CutoverStepR\x04step\x12\x18\n" +
-	"\aattempt\x18\x04 \x01(\x04R\aattempt\"\x14\n" +
+	"\aattempt\x18\x04 \x01(\x04R\aattemptJ\x04\b\x01\x10\x02J\x04\b\x02\x10\x03\"\x14\n" +
 	"\x12SetCutoverResponse\"x\n" +
 	"\x10PutSchemaRequest\x12\x12\n" +
 	"\x04yaml\x18\x01 \x01(\tR\x04yaml\x12\x17\n" +
@@ -1364,13 +1448,14 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\vvertex_type\x18\x01 \x01(\tR\n" +
 	"vertexType\x12\x16\n" +
 	"\x06metric\x18\x02 \x01(\tR\x06metric\x12\x12\n" +
-	"\x04done\x18\x03 \x01(\x01R\x04done*{\n" +
+	"\x04done\x18\x03 \x01(\x01R\x04done*\x8f\x01\n" +
 	"\vCutoverStep\x12\x1c\n" +
 	"\x18CUTOVER_STEP_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rCUTOVER_BEGIN\x10\x01\x12\x14\n" +
 	"\x10CUTOVER_COMPLETE\x10\x02\x12\x11\n" +
 	"\rCUTOVER_ABORT\x10\x03\x12\x12\n" +
-	"\x0eCUTOVER_REVERT\x10\x042\xb9\x05\n" +
+	"\x0eCUTOVER_REVERT\x10\x04\x12\x12\n" +
+	"\x0eCUTOVER_SWITCH\x10\x052\xb9\x05\n" +
 	"\x05Admin\x12`\n" +
 	"\tGetSchema\x12\x1a.liana.v1.GetSchemaRequest\x1a\x1b.liana.v1.GetSchemaResponse\"\x1a\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\f\x12\n" +
 	"/v1/schema\x12e\n" +
@@ -1400,59 +1485,61 @@ func file_liana_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_liana_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_liana_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_liana_v1_admin_proto_goTypes = []any{
 	(CutoverStep)(0),               // 0: liana.v1.CutoverStep
 	(*GetSchemaRequest)(nil),       // 1: liana.v1.GetSchemaRequest
 	(*GetSchemaResponse)(nil),      // 2: liana.v1.GetSchemaResponse
 	(*Cutover)(nil),                // 3: liana.v1.Cutover
-	(*SetCutoverRequest)(nil),      // 4: liana.v1.SetCutoverRequest
-	(*SetCutoverResponse)(nil),     // 5: liana.v1.SetCutoverResponse
-	(*PutSchemaRequest)(nil),       // 6: liana.v1.PutSchemaRequest
-	(*PutSchemaResponse)(nil),      // 7: liana.v1.PutSchemaResponse
-	(*CheckRequest)(nil),           // 8: liana.v1.CheckRequest
-	(*CheckResponse)(nil),          // 9: liana.v1.CheckResponse
-	(*ExportEdgesRequest)(nil),     // 10: liana.v1.ExportEdgesRequest
-	(*ExportEdgesResponse)(nil),    // 11: liana.v1.ExportEdgesResponse
-	(*ExportCountersRequest)(nil),  // 12: liana.v1.ExportCountersRequest
-	(*ExportCountersResponse)(nil), // 13: liana.v1.ExportCountersResponse
-	(*ExportedCounter)(nil),        // 14: liana.v1.ExportedCounter
-	(*GetStatusRequest)(nil),       // 15: liana.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),      // 16: liana.v1.GetStatusResponse
-	(*ShardStatus)(nil),            // 17: liana.v1.ShardStatus
-	(*Backfill)(nil),               // 18: liana.v1.Backfill
-	(*Edge)(nil),                   // 19: liana.v1.Edge
-	(*Vertex)(nil),                 // 20: liana.v1.Vertex
-	(*Health)(nil),                 // 21: liana.v1.Health
+	(*CutoverTarget)(nil),          // 4: liana.v1.CutoverTarget
+	(*SetCutoverRequest)(nil),      // 5: liana.v1.SetCutoverRequest
+	(*SetCutoverResponse)(nil),     // 6: liana.v1.SetCutoverResponse
+	(*PutSchemaRequest)(nil),       // 7: liana.v1.PutSchemaRequest
+	(*PutSchemaResponse)(nil),      // 8: liana.v1.PutSchemaResponse
+	(*CheckRequest)(nil),           // 9: liana.v1.CheckRequest
+	(*CheckResponse)(nil),          // 10: liana.v1.CheckResponse
+	(*ExportEdgesRequest)(nil),     // 11: liana.v1.ExportEdgesRequest
+	(*ExportEdgesResponse)(nil),    // 12: liana.v1.ExportEdgesResponse
+	(*ExportCountersRequest)(nil),  // 13: liana.v1.ExportCountersRequest
+	(*ExportCountersResponse)(nil), // 14: liana.v1.ExportCountersResponse
+	(*ExportedCounter)(nil),        // 15: liana.v1.ExportedCounter
+	(*GetStatusRequest)(nil),       // 16: liana.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),      // 17: liana.v1.GetStatusResponse
+	(*ShardStatus)(nil),            // 18: liana.v1.ShardStatus
+	(*Backfill)(nil),               // 19: liana.v1.Backfill
+	(*Edge)(nil),                   // 20: liana.v1.Edge
+	(*Vertex)(nil),                 // 21: liana.v1.Vertex
+	(*Health)(nil),                 // 22: liana.v1.Health
 }
 var file_liana_v1_admin_proto_depIdxs = []int32{
 	3,  // 0: liana.v1.GetSchemaResponse.cutovers:type_name -> liana.v1.Cutover
-	0,  // 1: liana.v1.SetCutoverRequest.step:type_name -> liana.v1.CutoverStep
-	19, // 2: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
-	14, // 3: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
-	20, // 4: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
-	17, // 5: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
-	21, // 6: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
-	18, // 7: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
-	1,  // 8: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
-	6,  // 9: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
-	4,  // 10: liana.v1.Admin.SetCutover:input_type -> liana.v1.SetCutoverRequest
-	8,  // 11: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
-	10, // 12: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
-	12, // 13: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
-	15, // 14: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
-	2,  // 15: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
-	7,  // 16: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
-	5,  // 17: liana.v1.Admin.SetCutover:output_type -> liana.v1.SetCutoverResponse
-	9,  // 18: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
-	11, // 19: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
-	13, // 20: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
-	16, // 21: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
-	15, // [15:22] is the sub-list for method output_type
-	8,  // [8:15] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	4,  // 1: liana.v1.SetCutoverRequest.targets:type_name -> liana.v1.CutoverTarget
+	0,  // 2: liana.v1.SetCutoverRequest.step:type_name -> liana.v1.CutoverStep
+	20, // 3: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
+	15, // 4: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
+	21, // 5: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
+	18, // 6: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
+	22, // 7: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
+	19, // 8: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
+	1,  // 9: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
+	7,  // 10: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
+	5,  // 11: liana.v1.Admin.SetCutover:input_type -> liana.v1.SetCutoverRequest
+	9,  // 12: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
+	11, // 13: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
+	13, // 14: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
+	16, // 15: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
+	2,  // 16: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
+	8,  // 17: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
+	6,  // 18: liana.v1.Admin.SetCutover:output_type -> liana.v1.SetCutoverResponse
+	10, // 19: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
+	12, // 20: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
+	14, // 21: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
+	17, // 22: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
+	16, // [16:23] is the sub-list for method output_type
+	9,  // [9:16] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_admin_proto_init() }
@@ -1469,7 +1556,7 @@ func file_liana_v1_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_admin_proto_rawDesc), len(file_liana_v1_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   18,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -44,7 +44,7 @@ type AdminClient interface {
 	// INVALID_SCHEMA. The change is committed when the call returns. Running nodes adopt it within a
 	// second.
 	PutSchema(ctx context.Context, in *PutSchemaRequest, opts ...grpc.CallOption) (*PutSchemaResponse, error)
-	// Changes the cutover state of an edge type. Use `liana cutover`, which also compares the data.
+	// Changes the cutover state of edge types atomically. Use `liana cutover`, which also compares the data.
 	//
 	// When the call succeeds, every shard has applied the change. It is safe to repeat.
 	SetCutover(ctx context.Context, in *SetCutoverRequest, opts ...grpc.CallOption) (*SetCutoverResponse, error)
@@ -182,7 +182,7 @@ type AdminServer interface {
 	// INVALID_SCHEMA. The change is committed when the call returns. Running nodes adopt it within a
 	// second.
 	PutSchema(context.Context, *PutSchemaRequest) (*PutSchemaResponse, error)
-	// Changes the cutover state of an edge type. Use `liana cutover`, which also compares the data.
+	// Changes the cutover state of edge types atomically. Use `liana cutover`, which also compares the data.
 	//
 	// When the call succeeds, every shard has applied the change. It is safe to repeat.
 	SetCutover(context.Context, *SetCutoverRequest) (*SetCutoverResponse, error)

@@ -3,124 +3,284 @@ package commands
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"os/exec"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/cutover"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-const cutoverHelp = `End the migration of edges. Specify the source as for "liana verify".
+const cutoverHelp = `A cutover makes the cluster refuse every follower, repair and database import of these edges,
+including those that are already running.
 
-First pause the application's writes, and wait until the follower's lag is 0. An application that
-writes to both databases does not have to pause.
+For a table with a topic, the command first compares all edges while the application and the
+follower run. It then pauses the application's writes, applies the last events, and moves the
+writes to Liana. That takes seconds at any size. Afterward it audits all edges against the table,
+which must not change until the command has ended. To resume an audit, repeat the command.
 
-The command makes the cluster refuse every follower, repair and database import of these edges,
-including those that are already running. It then compares all edges, which takes as long as
-"liana verify --full". If it exits with code 0, let the application write only to Liana.
+--writes-command gets one more argument: paused, liana or source. It must return only when every
+instance of the application is in that mode. Without it, the command asks on the terminal.
 
-If an edge differs, the cutover is canceled. Then keep using the old database, and restart its followers.`
+Without a topic, the application must write to both databases, and does not pause. If all edges
+are equal, the command exits with code 0. Then let the application write only to Liana.
+
+If the cutover is canceled, keep using the old database, and restart its followers.`
 
 func newCutoverCommand(env *cli.Env) *cobra.Command {
 	return newGroup("cutover", "End a migration, so that the old database can no longer change Liana's edges",
-		newCutoverTableCommand(env, "mysql"), newCutoverTableCommand(env, "postgres"), newCutoverRedisCommand(env),
-		newCutoverStatusCommand(env), newCutoverRevertCommand(env))
+		newCutoverSourceCommand(env, "mysql"), newCutoverSourceCommand(env, "postgres"),
+		newCutoverSourceCommand(env, "redis"),
+		newCutoverStatusCommand(env), newCutoverCompleteCommand(env), newCutoverRevertCommand(env))
+}
+
+func newCutoverSourceCommand(env *cli.Env, scheme string) *cobra.Command {
+	var flags cutoverFlags
+	source := &cutoverSource{scheme: scheme}
+	cmd := &cobra.Command{
+		Use:   scheme + " URL...",
+		Short: "Move the writes of a table's edges to Liana, and refuse further changes from the table",
+		Long:  "End the migration of edges. Specify the source as for \"liana verify\".\n\n" + cutoverHelp,
+		Example: fmt.Sprintf(`  liana cutover %[1]s %[1]s://app@db.example/shop --table likes \
+    --columns src=user_id,dst=note_id,time=created_at --edge-type like --from user --to note \
+    --brokers kafka:9092 --topic db1.shop.likes --writes-command ./set-write-mode`, scheme),
+		Args: cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			source.urls = args
+			return flags.run(cmd.Context(), env, []*cutoverSource{source})
+		},
+	}
+
+	if scheme == "redis" {
+		cmd.Use = "redis URL"
+		cmd.Short = "Prove that Liana has the edges of Redis keys, and refuse further changes from them"
+		cmd.Example = `  liana cutover redis redis://cache.example:6379/0 --set 'likes:{user}=user:like:note'`
+		cmd.Args = cobra.ExactArgs(1)
+	}
+
+	source.register(cmd)
+	flags.register(cmd, scheme != "redis")
+	return cmd
+}
+
+// cutoverSource holds the arguments and flags that describe one source of a cutover.
+type cutoverSource struct {
+	cutover.Source
+	scheme string
+	urls   []string
+	table  migrate.TableOptions
+	redis  migrate.RedisOptions
+	topic  topicFlags
+}
+
+func (s *cutoverSource) register(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.DurationVar(&s.Tolerance, "tolerance", time.Second,
+		"maximum allowed difference between an edge's time in the source and in Liana")
+	flags.StringVar(&s.Duplicates, "duplicates", "first",
+		"which row to compare if the source repeats an edge: first or last")
+	flags.StringVar(&s.Policy, "policy", "stop",
+		"what to do with an invalid row: stop (cancel the cutover) or skip (accept that Liana lacks it)")
+
+	if s.scheme == "redis" {
+		addRedisFlags(&s.redis, cmd)
+		return
+	}
+	addTableFlags(&s.table, cmd)
+	addAssumePrimaryFlag(&s.table, cmd)
+	s.topic.register(cmd)
+	flags.StringVar(&s.topic.MarkerTable, "marker-table", "liana_markers",
+		"table in each database whose events the connector also sends to --topic")
 }
 
 var errCutoverOfCounters = cli.Usagef("a cutover applies only to edges; remove the counters from the flags")
 
-func newCutoverTableCommand(env *cli.Env, scheme string) *cobra.Command {
-	flags := new(migrate.TableOptions)
-	cmd := &cobra.Command{
-		Use:   scheme + " URL...",
-		Short: "Prove that Liana has the edges of a table, and refuse further changes from it",
-		Example: fmt.Sprintf(`  liana cutover %[1]s %[1]s://app@db.example/shop --table likes \
-    --columns src=user_id,dst=note_id,time=created_at --edge-type like --from user --to note`, scheme),
-		Args: cobra.MinimumNArgs(1),
+// open checks the flags, and sets s.Rows and s.Events.
+func (s *cutoverSource) open(ctx context.Context, env *cli.Env) (err error) {
+	if s.Policy != "stop" && s.Policy != "skip" {
+		return cli.Usagef("--policy: want stop or skip, got %q", s.Policy)
+	}
+	comparison := migrate.FullComparison(s.Duplicates, s.Tolerance)
+	if err := comparison.Validate(); err != nil {
+		return err
 	}
 
-	addTableFlags(flags, cmd)
-	addAssumePrimaryFlag(flags, cmd)
-
-	configureCutover(env, cmd, func(ctx context.Context, urls []string) (migrate.LiveSource, error) {
-		if err := flags.Compile(time.Now()); err != nil {
-			return nil, err
+	if s.scheme == "redis" {
+		if err := s.redis.Compile(time.Now()); err != nil {
+			return err
 		}
-		if flags.HasCounters() {
-			return nil, errCutoverOfCounters
+		if s.redis.HasCounters() {
+			return errCutoverOfCounters
 		}
-		return migrate.OpenTable(ctx, scheme, urls, flags, env.Logf)
-	})
-	return cmd
-}
-
-func newCutoverRedisCommand(env *cli.Env) *cobra.Command {
-	flags := new(migrate.RedisOptions)
-	cmd := &cobra.Command{
-		Use:     "redis URL",
-		Short:   "Prove that Liana has the edges of Redis keys, and refuse further changes from them",
-		Example: `  liana cutover redis redis://cache.example:6379/0 --set 'likes:{user}=user:like:note'`,
-		Args:    cobra.ExactArgs(1),
+		s.Rows, err = migrate.OpenRedis(ctx, s.urls[0], &s.redis, env.Logf)
+		return err
 	}
 
-	addRedisFlags(flags, cmd)
-	configureCutover(env, cmd, func(ctx context.Context, urls []string) (migrate.LiveSource, error) {
-		if err := flags.Compile(time.Now()); err != nil {
-			return nil, err
+	if err := s.table.Compile(time.Now()); err != nil {
+		return err
+	}
+	if s.table.HasCounters() {
+		return errCutoverOfCounters
+	}
+	if s.topic.Kafka.Topic != "" || len(s.topic.Kafka.Brokers) > 0 {
+		if err := s.topic.compile(s.table.Mapping.Type); err != nil {
+			return err
 		}
-		if flags.HasCounters() {
-			return nil, errCutoverOfCounters
-		}
-		return migrate.OpenRedis(ctx, urls[0], flags, env.Logf)
-	})
-	return cmd
+		s.topic.Policy = s.Policy
+		s.Events = &s.topic.Options
+	}
+
+	s.Rows, err = migrate.OpenTable(ctx, s.scheme, s.urls, &s.table, env.Logf)
+	return err
 }
 
-// configureCutover adds what the cutovers from all kinds of sources have in common.
-func configureCutover(
-	env *cli.Env, cmd *cobra.Command, open func(context.Context, []string) (migrate.LiveSource, error),
-) {
-	var opts migrate.CutoverOptions
+// cutoverFlags apply to all sources of a cutover.
+type cutoverFlags struct {
+	cutover.Options
+	writesCommand string
+}
+
+// defaultAuditRepairs is low because all edges were equal just before the audit. Many differences suggest that a
+// table was emptied without an event.
+const defaultAuditRepairs = 100
+
+func (f *cutoverFlags) register(cmd *cobra.Command, mayPause bool) {
 	flags := cmd.Flags()
-	flags.DurationVar(&opts.Settle, "settle", 2*time.Second,
-		"time before the comparison, in which an application that has not paused causes differences")
-	flags.DurationVar(&opts.Tolerance, "tolerance", time.Second,
-		"maximum allowed difference between an edge's time in the source and in Liana")
-	flags.StringVar(&opts.Duplicates, "duplicates", "first",
-		"which row to compare if the source repeats an edge: first or last")
-	flags.StringVar(&opts.Policy, "policy", "stop",
-		"what to do with an invalid row: stop (cancel the cutover) or skip (accept that Liana lacks it)")
+	flags.DurationVar(&f.Settle, "settle", 2*time.Second,
+		"time in which an application that still writes only to the old database must reveal itself")
 
-	cmd.Long = cutoverHelp
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := opts.Validate(); err != nil {
-			return err
-		}
-
-		start := time.Now()
-		source, err := open(cmd.Context(), args)
-		if err != nil {
-			return err
-		}
-		defer source.Close()
-
-		report, err := migrate.Cutover(cmd.Context(), source, migrationTarget(env), opts, env.Console)
-		if report == nil {
-			return err
-		}
-
-		return cmp.Or(err, env.Out.Value(report, func(w io.Writer) {
-			printVerifyReport(w, *report)
-			if err == nil {
-				fmt.Fprintf(w, "the cutover is complete after %.1fs; let the application write to Liana\n",
-					time.Since(start).Seconds())
-			}
-		}))
+	f.MaxRepairs = defaultAuditRepairs
+	if !mayPause {
+		return
 	}
+
+	flags.StringVar(&f.writesCommand, "writes-command", "",
+		"shell command that sets the application's write mode, which is appended to it")
+	flags.DurationVar(&f.MaxPause, "max-pause", 10*time.Second,
+		"cancel the cutover if it needs longer than this after the application has paused")
+	flags.BoolVar(&f.SkipComparison, "skip-comparison", false,
+		"pause at once, because an earlier attempt or a full verification has just found no differences")
+	flags.BoolVar(&f.AcceptLateWrites, "accept-late-writes", false,
+		"let a resumed audit copy the changes that were made to the table after the switch")
+	flags.IntVar(&f.MaxRepairs, "max-repairs", defaultAuditRepairs,
+		"let the audit repair nothing if more than this many edges differ")
+	flags.BoolVar(&f.TrustSource, "trust-source", false, "let the audit delete over 1% of a type's edges")
+	flags.StringVar(&f.SaveDir, "save-dir", "",
+		"directory for copies of the edges that the audit deletes or overwrites (default: current directory)")
+}
+
+func (f *cutoverFlags) run(ctx context.Context, env *cli.Env, sources []*cutoverSource) error {
+	start := time.Now()
+	var opened []cutover.Source
+	for _, s := range sources {
+		if err := s.open(ctx, env); err != nil {
+			return err
+		}
+		defer s.Rows.Close()
+		opened = append(opened, s.Source)
+	}
+
+	switch {
+	case f.writesCommand != "":
+		f.SetWriteMode = func(ctx context.Context, mode cutover.WriteMode) error {
+			return runWritesCommand(ctx, env, f.writesCommand, mode)
+		}
+	case opened[0].Events != nil && env.Asks():
+		f.SetWriteMode = func(ctx context.Context, mode cutover.WriteMode) error { return askForPause(ctx, env, mode) }
+	}
+
+	result, err := cutover.Run(ctx, opened, migrationTarget(env), f.Options, env.Console)
+	reports := slices.Concat(result.Comparisons, result.Audits)
+	if err != nil && len(reports) == 0 {
+		return err
+	}
+
+	return cmp.Or(err, env.Out.Value(result, func(w io.Writer) {
+		for _, report := range reports {
+			printVerifyReport(w, *report)
+		}
+		if err == nil {
+			fmt.Fprintf(w, "the cutover is complete after %.1fs; the application no longer needs the old database\n",
+				time.Since(start).Seconds())
+		}
+	}))
+}
+
+func runWritesCommand(ctx context.Context, env *cli.Env, command string, mode cutover.WriteMode) error {
+	cmd := exec.CommandContext(ctx, "sh", "-c", command+" "+string(mode))
+	cmd.Stdout = env.Stderr
+	cmd.Stderr = env.Stderr
+	cmd.WaitDelay = time.Second // A child that keeps the output open must not prolong the pause.
+	if err := cmd.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
+		return fmt.Errorf("--writes-command failed for the mode %s: %w", mode, err)
+	}
+	return nil
+}
+
+// askForPause lets the operator set the write mode. The cutover's own messages announce the end of the pause.
+func askForPause(ctx context.Context, env *cli.Env, mode cutover.WriteMode) error {
+	if mode != cutover.WritesPaused {
+		return nil
+	}
+	env.Logf("pause the writes of every instance of the application now")
+	return env.Confirm(ctx, "continue, because all writes are paused")
+}
+
+func newCutoverCompleteCommand(env *cli.Env) *cobra.Command {
+	var dstTypes []string
+	cmd := &cobra.Command{
+		Use:   "complete TYPE",
+		Short: "Complete a cutover without finishing its audit",
+		Long: `Complete a cutover whose audit cannot finish, for example because the old tables were emptied.
+
+Liana then keeps any difference that the audit would have repaired. These are the changes that had
+no event and came after the comparison of their rows. The command asks for confirmation, so a
+script must add --yes.`,
+		Example: "  liana cutover complete like --yes",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			ctx := cmd.Context()
+			schema, err := env.Admin().GetSchema(ctx, new(lianav1.GetSchemaRequest))
+			if err != nil {
+				return err
+			}
+
+			pending := slices.DeleteFunc(schema.GetCutovers(), func(c *lianav1.Cutover) bool {
+				isSelected := c.Type == args[0] && (dstTypes == nil || slices.Contains(dstTypes, c.DstType))
+				return !isSelected || c.AuditPosition == ""
+			})
+			if len(pending) == 0 {
+				return fmt.Errorf("no audit of these %s edges is pending; see `liana cutover status`", args[0])
+			}
+			if err := env.RequireConfirmation(ctx, "give up the audit of the "+args[0]+" edges"); err != nil {
+				return err
+			}
+
+			var resp *lianav1.SetCutoverResponse
+			for _, c := range pending {
+				resp, err = env.Admin().SetCutover(ctx, &lianav1.SetCutoverRequest{
+					Targets: []*lianav1.CutoverTarget{{Type: c.Type, DstTypes: []string{c.DstType}}},
+					Step:    lianav1.CutoverStep_CUTOVER_COMPLETE,
+					Attempt: c.Attempt,
+				})
+				if err != nil {
+					return err
+				}
+			}
+			return env.Out.Message(resp, func(w io.Writer) { fmt.Fprintln(w, "the cutover is complete") })
+		},
+	}
+
+	cmd.Flags().StringSliceVar(&dstTypes, "to", nil, "destination types, such as note,comment (default: all)")
+	addYesFlag(cmd, env)
+	return cmd
 }
 
 func newCutoverStatusCommand(env *cli.Env) *cobra.Command {
@@ -154,15 +314,18 @@ func printCutovers(w io.Writer, cutovers []*lianav1.Cutover) {
 	fmt.Fprintln(w, "TYPE\tTO\tSTATE\tSINCE")
 	for _, c := range cutovers {
 		state := "incomplete"
-		if c.Complete {
+		switch {
+		case c.Complete:
 			state = "complete"
+		case c.AuditPosition != "":
+			state = "auditing"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", c.Type, c.DstType, state, cli.FormatTime(c.Time))
 	}
 }
 
 func newCutoverRevertCommand(env *cli.Env) *cobra.Command {
-	req := &lianav1.SetCutoverRequest{Step: lianav1.CutoverStep_CUTOVER_REVERT}
+	target := new(lianav1.CutoverTarget)
 	cmd := &cobra.Command{
 		Use:   "revert TYPE",
 		Short: "Let the old database change the edges of a type again",
@@ -174,10 +337,15 @@ The command asks for confirmation, so a script must add --yes.`,
 		Example: "  liana cutover revert like --to note --yes",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			req.Type = args[0]
-			action := fmt.Sprintf("let followers and repairs delete the %s edges that the old database lacks", req.Type)
+			target.Type = args[0]
+			action := fmt.Sprintf("let followers and repairs delete the %s edges that the old database lacks", args[0])
 			if err := env.RequireConfirmation(cmd.Context(), action); err != nil {
 				return err
+			}
+
+			req := &lianav1.SetCutoverRequest{
+				Targets: []*lianav1.CutoverTarget{target},
+				Step:    lianav1.CutoverStep_CUTOVER_REVERT,
 			}
 			return printCall(cmd.Context(), env, env.Admin().SetCutover, req,
 				func(w io.Writer, _ *lianav1.SetCutoverResponse) {
@@ -185,7 +353,7 @@ The command asks for confirmation, so a script must add --yes.`,
 				})
 		},
 	}
-	cmd.Flags().StringSliceVar(&req.DstTypes, "to", nil, "destination types, such as note,comment (default: all)")
+	cmd.Flags().StringSliceVar(&target.DstTypes, "to", nil, "destination types, such as note,comment (default: all)")
 	addYesFlag(cmd, env)
 	return cmd
 }

@@ -15,33 +15,21 @@ import (
 	"github.com/lianadb/liana/server/sink/kafkasink"
 )
 
-// debeziumFlags are the flags of "liana import debezium".
-type debeziumFlags struct {
+// topicFlags locate the change events of a table, and the progress of its followers.
+type topicFlags struct {
 	debezium.Options
-	table      migrate.TableOptions
-	duplicates string
-	tls        cli.TLSOptions
-	sasl       migrate.Credentials
+	tls  cli.TLSOptions
+	sasl migrate.Credentials
 }
 
-func (f *debeziumFlags) register(cmd *cobra.Command) {
-	addTableFlags(&f.table, cmd)
-	addAssumePrimaryFlag(&f.table, cmd)
-
+func (f *topicFlags) register(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringSliceVar(&f.Kafka.Brokers, "brokers", nil, "Kafka brokers, as host:port,host:port")
 	flags.StringVar(&f.Kafka.Topic, "topic", "", "topic with the table's change events, such as db1.shop.likes")
-	flags.StringVar(&f.Group, "group", "", "consumer group that stores the progress (default: liana.TOPIC.TYPE)")
-	flags.StringVar(&f.duplicates, "duplicates", "first", "which of several rows of an edge wins: first or last")
-	flags.StringVar(&f.Policy, "policy", "stop", "what to do with a bad event: stop or skip (report it and continue)")
-	flags.StringVar(&f.RejectsFile, "rejects", "", "append skipped events to this CSV file (default: standard error)")
+	flags.StringVar(&f.Group, "group", "",
+		"consumer group that stores the followers' progress (default: liana.TOPIC.TYPE)")
 	flags.DurationVar(&f.RecheckAfter, "recheck-after", 15*time.Second,
 		"how long the database may take to show a change that is already in Kafka, at most 2m")
-	flags.DurationVar(&f.StatusInterval, "status-interval", 10*time.Second,
-		"how often to print the lag and commit the offsets")
-	flags.BoolVar(&f.UntilCaughtUp, "until-caught-up", false,
-		"apply all events in the topic, compare all edges with the table, and exit with code 0 if none differ")
-	flags.StringVar(&f.MetricsAddr, "metrics-addr", "", "serve Prometheus metrics at /metrics on this host:port")
 
 	flags.BoolVar(&f.tls.Enabled, "kafka-tls", false, "use TLS for Kafka, with the system's CA certificates")
 	flags.StringVar(&f.tls.CAFile, "kafka-ca", "", "use TLS for Kafka, with the CA in this PEM file")
@@ -55,7 +43,7 @@ func (f *debeziumFlags) register(cmd *cobra.Command) {
 }
 
 // compile validates the flags and reads the credentials for Kafka.
-func (f *debeziumFlags) compile() (err error) {
+func (f *topicFlags) compile(edgeType string) (err error) {
 	k := &f.Kafka
 	if k.Password, err = f.sasl.Password("LIANA_KAFKA_PASSWORD"); err != nil {
 		return err
@@ -70,8 +58,46 @@ func (f *debeziumFlags) compile() (err error) {
 	case k.Mechanism != "" && (!slices.Contains(mechanisms, k.Mechanism) || k.Password == ""):
 		return cli.Usagef("--kafka-sasl: want one of %s, and a password in --kafka-password-file or "+
 			"LIANA_KAFKA_PASSWORD", mechanisms)
-	case f.RecheckAfter < 0 || f.RecheckAfter > debezium.MaxRecheckAfter || f.StatusInterval <= 0:
-		return cli.Usagef("--recheck-after must be 0s to 2m, and --status-interval must be above 0s")
+	case f.RecheckAfter < 0 || f.RecheckAfter > debezium.MaxRecheckAfter:
+		return cli.Usagef("--recheck-after must be 0s to 2m")
+	}
+
+	f.Group = cmp.Or(f.Group, "liana."+k.Topic+"."+edgeType)
+	k.TLS, err = f.tls.Config("--kafka-", "LIANA_KAFKA_")
+	return err
+}
+
+// debeziumFlags are the flags of "liana import debezium".
+type debeziumFlags struct {
+	topicFlags
+	table      migrate.TableOptions
+	duplicates string
+}
+
+func (f *debeziumFlags) register(cmd *cobra.Command) {
+	addTableFlags(&f.table, cmd)
+	addAssumePrimaryFlag(&f.table, cmd)
+	f.topicFlags.register(cmd)
+
+	flags := cmd.Flags()
+	flags.StringVar(&f.duplicates, "duplicates", "first", "which of several rows of an edge wins: first or last")
+	flags.StringVar(&f.Policy, "policy", "stop", "what to do with a bad event: stop or skip (report it and continue)")
+	flags.StringVar(&f.RejectsFile, "rejects", "", "append skipped events to this CSV file (default: standard error)")
+	flags.DurationVar(&f.StatusInterval, "status-interval", 10*time.Second,
+		"how often to print the lag and commit the offsets")
+	flags.BoolVar(&f.UntilCaughtUp, "until-caught-up", false,
+		"apply all events in the topic, compare all edges with the table, and exit with code 0 if none differ")
+	flags.StringVar(&f.MetricsAddr, "metrics-addr", "", "serve Prometheus metrics at /metrics on this host:port")
+}
+
+func (f *debeziumFlags) compile() error {
+	if err := f.topicFlags.compile(f.table.Mapping.Type); err != nil {
+		return err
+	}
+
+	switch {
+	case f.StatusInterval <= 0:
+		return cli.Usagef("--status-interval must be above 0s")
 	case f.Policy != "stop" && f.Policy != "skip":
 		return cli.Usagef("--policy: want stop or skip, got %q", f.Policy)
 	case f.Policy == "stop" && f.RejectsFile != "":
@@ -80,9 +106,7 @@ func (f *debeziumFlags) compile() (err error) {
 		return cli.Usagef("--duplicates: want first or last, got %q", f.duplicates)
 	}
 
-	f.Group = cmp.Or(f.Group, "liana."+k.Topic+"."+f.table.Mapping.Type)
-	k.TLS, err = f.tls.Config("--kafka-", "LIANA_KAFKA_")
-	return cmp.Or(err, f.table.Compile(time.Now()))
+	return f.table.Compile(time.Now())
 }
 
 func newImportDebeziumCommand(env *cli.Env) *cobra.Command {
@@ -125,11 +149,7 @@ If standard input is a terminal, the command asks for confirmation unless you ad
 			if err := env.Confirm(ctx, action); err != nil {
 				return err
 			}
-			scheme := "mysql"
-			if strings.HasPrefix(args[0], "postgres") {
-				scheme = "postgres"
-			}
-			table, err := migrate.OpenTable(ctx, scheme, args, &f.table, env.Logf)
+			table, err := migrate.OpenTable(ctx, sqlScheme(args[0]), args, &f.table, env.Logf)
 			if err != nil {
 				return err
 			}
@@ -148,4 +168,12 @@ If standard input is a terminal, the command asks for confirmation unless you ad
 	f.register(cmd)
 	addYesFlag(cmd, env)
 	return cmd
+}
+
+// sqlScheme returns "postgres" for a URL of PostgreSQL, and "mysql" for any other.
+func sqlScheme(url string) string {
+	if strings.HasPrefix(url, "postgres") {
+		return "postgres"
+	}
+	return "mysql"
 }

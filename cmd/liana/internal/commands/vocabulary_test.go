@@ -27,6 +27,7 @@ var sharedMeanings = map[string]string{
 	"label":           "a label of an edge",
 	"limit":           "the maximum number of items in a result",
 	"max-edges":       "the maximum number of edges that a query reads",
+	"max-repairs":     "the number of differences above which nothing is repaired",
 	"metric":          "the name of a metric",
 	"neighbor-type":   "the vertex type at the other end of an edge",
 	"oldest":          "read edges oldest first",
@@ -36,6 +37,7 @@ var sharedMeanings = map[string]string{
 	"quota":           "a limit on writes per period",
 	"rejects":         "the file that receives invalid rows",
 	"repair":          "fix what the command finds",
+	"save-dir":        "the directory for copies of the edges that a repair replaces",
 	"since":           "the inclusive lower bound of edge times",
 	"start":           "where a stream of changes begins",
 	"temp-dir":        "the directory for temporary files",
@@ -43,6 +45,7 @@ var sharedMeanings = map[string]string{
 	"time-zone":       "the zone of dates that have none",
 	"to":              "destination vertex types",
 	"token":           "a consistency token",
+	"trust-source":    "let a repair delete a large share of the edges",
 	"until":           "the exclusive upper bound of edge times",
 	"until-caught-up": "exit after the changes that already exist",
 	"vertex":          "only the data of this vertex",
@@ -157,6 +160,7 @@ var confirmedCommands = []string{
 	"import abort", "import counters", "import debezium", "import edges", "import mysql", "import postgres",
 	"import redis", "undo clear", "undo deletes", "undo drop", "undo vertex",
 	"verify mysql", "verify postgres", "verify redis",
+	"cutover complete", "migrate follow", "migrate import", "migrate verify",
 }
 
 // unconfirmedCommands lists all other commands by the reason that they do not ask.
@@ -175,7 +179,7 @@ var unconfirmedCommands = map[string][]string{
 		"auth create-key", "auth revoke", "backup create", "backup retire", "cache invalidate", "cache warm",
 		"cluster activate", "cluster drain", "cluster rebalance", "cluster remove-node", "cluster replication",
 		"cluster split", "cutover mysql", "cutover postgres", "cutover redis", "demo", "sink resume",
-		"vertex hide", "vertex unhide",
+		"migrate cutover", "vertex hide", "vertex unhide",
 	},
 	"makes only the repairs that the cluster also makes by itself": {"check"},
 	"is a service that runs unattended":                            {"backup run"},

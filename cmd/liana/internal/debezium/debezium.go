@@ -58,13 +58,15 @@ const (
 	MaxRecheckAfter = 2 * time.Minute
 )
 
-// Options configure Run. The fields correspond to the flags of "liana import debezium".
+// Options configure Run and OpenTail. The fields correspond to the flags of "liana import debezium".
 type Options struct {
 	Kafka                        kafkasink.Destination
 	Group, Policy, RejectsFile   string
 	RecheckAfter, StatusInterval time.Duration
 	UntilCaughtUp                bool
 	MetricsAddr                  string
+	// MarkerTable is used only by a Tail.
+	MarkerTable string
 }
 
 // Status describes the progress of one process.
@@ -78,15 +80,6 @@ type Status struct {
 	LagSeconds float64 `json:"lag_seconds"`
 	// LastEvent is the time of the last record that was read. It reveals a stopped connector, unlike Lag.
 	LastEvent time.Time `json:"last_event,omitzero"`
-}
-
-// event is a record that awaits its final comparison.
-type event struct {
-	record *kgo.Record // without its key and value
-	due    time.Time
-	keys   []migrate.Change
-	// reason says why the record is invalid. text is then the start of its value.
-	reason, text string
 }
 
 type consumer struct {
@@ -239,39 +232,21 @@ func (c *consumer) poll(ctx context.Context) error {
 		}
 	}
 
-	var recent []migrate.Change
-	refreshed := false
-	for r := range fetches.RecordsAll() {
-		e := c.decode(r)
-		if e.reason != "" && !refreshed { // The event may come from a new primary or a new table.
-			if err := c.table.Refresh(ctx); err != nil {
-				return err
-			}
-			refreshed = true
-			e = c.decode(r)
-		}
+	records := fetches.Records()
+	events, err := decodeRecords(ctx, records, c.table)
+	if err != nil {
+		return err
+	}
 
-		if e = c.enqueue(r, e); time.Until(e.due) > 0 || !c.retryAt.IsZero() {
+	var recent []migrate.Change
+	for i, r := range records {
+		if e := c.enqueue(r, events[i]); time.Until(e.due) > 0 || !c.retryAt.IsZero() {
 			recent = append(recent, e.keys...)
 		}
 	}
 	c.inBurst = len(recent) >= burstEvents
-	_, err := c.table.Sync(ctx, recent, false)
+	_, err = c.table.Sync(ctx, recent, false)
 	return err
-}
-
-// decode returns the event of a record, without its due time.
-func (c *consumer) decode(r *kgo.Record) event {
-	e := event{
-		record: &kgo.Record{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset, LeaderEpoch: r.LeaderEpoch},
-	}
-	if r.Value != nil && !r.Attrs.IsControl() { // A tombstone only repeats the delete before it.
-		var err error
-		if e.keys, err = decodeEvent(r.Value, c.table.Names, c.table.Locate); err != nil {
-			e.reason, e.text = err.Error(), fmt.Sprintf("%.8000s", r.Value)
-		}
-	}
-	return e
 }
 
 // enqueue schedules the final comparison for the event of a record, and returns the event with its due time.
@@ -290,24 +265,13 @@ func (c *consumer) enqueue(r *kgo.Record, e event) event {
 
 // finish makes the final comparison for events, and allows their offsets to be committed.
 func (c *consumer) finish(ctx context.Context, events []event) error {
-	var keys []migrate.Change
-	for _, e := range events {
-		keys = append(keys, e.keys...)
-	}
-
-	problems, err := c.table.Sync(ctx, keys, true)
+	problems, err := c.table.Sync(ctx, changesOf(events), true)
 	if err != nil {
 		return err
 	}
 
 	for _, e := range events {
-		for _, change := range e.keys {
-			key := change.Key
-			if problems[key] != "" {
-				e.reason, e.text = problems[key], fmt.Sprintf("%q", key[:len(c.table.Names)])
-			}
-		}
-
+		e.setProblem(problems, len(c.table.Names))
 		if e.reason != "" {
 			if err := c.reject(e); err != nil {
 				return err
@@ -320,13 +284,12 @@ func (c *consumer) finish(ctx context.Context, events []event) error {
 
 // reject stops at a bad event, or records it durably.
 func (c *consumer) reject(e event) error {
-	where := fmt.Sprintf("partition %d, offset %d", e.record.Partition, e.record.Offset)
 	if c.Policy == "stop" {
-		return fmt.Errorf("stopped at a bad event (%s): %s; correct the cause, or use --policy skip", where, e.reason)
+		return e.stopError()
 	}
 	c.status.Rejected++
 	if c.rejects == nil {
-		c.env.Logf("%s: %s", where, e.reason)
+		c.env.Logf("%s: %s", e.place(), e.reason)
 		return nil
 	}
 	row := []string{fmt.Sprint(e.record.Partition), fmt.Sprint(e.record.Offset), e.reason, e.text}

@@ -1,6 +1,7 @@
 package debezium
 
 import (
+	"bytes"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -20,6 +21,29 @@ type envelope struct {
 	Op            string
 	Before, After map[string]json.RawMessage
 	Source        sqltable.Origin
+}
+
+var errTruncated = errors.New(`the table was truncated; delete its edges with "liana verify" and --full --repair`)
+
+// decodeMarker reports whether an event is for a marker table. The marker is empty if its row was deleted.
+func decodeMarker(value []byte) (marker string, ok bool) {
+	if !bytes.Contains(value, []byte(sqltable.MarkerColumn)) {
+		return "", false
+	}
+
+	e := new(envelope)
+	if json.Unmarshal(value, e) != nil {
+		return "", false
+	}
+	if e.Payload != nil {
+		e = e.Payload
+	}
+
+	if e.After == nil {
+		return "", e.Before[sqltable.MarkerColumn] != nil
+	}
+	err := json.Unmarshal(e.After[sqltable.MarkerColumn], &marker)
+	return marker, err == nil
 }
 
 // decodeEvent returns the keys that the row of an event had before and after the change. It omits a
@@ -43,7 +67,7 @@ func decodeEvent(
 		return nil, err
 	}
 	if e.Op == "t" {
-		return nil, errors.New(`the table was truncated; delete its edges with "liana verify" and --full --repair`)
+		return nil, errTruncated
 	}
 
 nextImage:

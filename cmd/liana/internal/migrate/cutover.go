@@ -5,36 +5,19 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// CutoverOptions configure Cutover. The fields correspond to the flags of "liana cutover".
-type CutoverOptions struct {
-	Settle     time.Duration
-	Tolerance  time.Duration
-	Duplicates string
-	Policy     string
-}
+// This file has the comparisons of a cutover. Package cutover gives their order and the reasons for it.
 
-// Validate returns a usage error for invalid options.
-func (o *CutoverOptions) Validate() error {
-	if err := checkPolicy(o.Policy); err != nil {
-		return err
-	}
-	if o.Settle < 0 || o.Tolerance < 0 {
-		return cli.Usagef("--settle and --tolerance must not be negative")
-	}
-	opts := fullComparison(o.Duplicates, o.Tolerance)
-	return opts.Validate()
-}
-
-func fullComparison(duplicates string, tolerance time.Duration) VerifyOptions {
+// FullComparison returns the options for a comparison of all edges that repairs nothing.
+func FullComparison(duplicates string, tolerance time.Duration) VerifyOptions {
 	return VerifyOptions{
 		Full:       true,
 		Duplicates: duplicates,
@@ -45,119 +28,48 @@ func fullComparison(duplicates string, tolerance time.Duration) VerifyOptions {
 	}
 }
 
-// Cutover makes the cluster refuse migration writes for the edges of source, and proves that Liana has
-// exactly these edges. If it cannot, the cluster accepts such writes again. The report is nil unless the
-// comparison has finished.
-//
-// The refusal comes first, because a delayed write of a follower or a repair could otherwise change an edge
-// after its comparison. The proof compares data instead of log positions, because some changes have no event.
-func Cutover(
-	ctx context.Context, source LiveSource, target Target, opts CutoverOptions, console cli.Console,
+// Prove returns an error unless Liana has exactly the edges of source. If policy is "skip", it accepts invalid
+// rows. The report is nil unless the comparison has finished.
+func Prove(
+	ctx context.Context, source LiveSource, target Target, opts VerifyOptions, policy string, console cli.Console,
 ) (*Report, error) {
 	if err := source.requirePrimary(ctx); err != nil {
 		return nil, err
 	}
-	v, err := newVerifier(ctx, source, target, fullComparison(opts.Duplicates, opts.Tolerance), console)
-	if err != nil {
-		return nil, err
-	}
-
 	start, err := target.Counters.Get(ctx, tokenRequest(""))
 	if err != nil {
 		return nil, err
 	}
 
-	a := &cutoverAttempt{
-		CutoverOptions: opts,
-		v:              v,
-		id:             rand.Uint64() | 1,
-		types:          destinationTypes(source),
-		token:          start.GetToken(),
-	}
-
-	if err := a.step(ctx, lianav1.CutoverStep_CUTOVER_BEGIN); err != nil {
-		a.abort(ctx)
-		return nil, err
-	}
-
-	console.Logf("followers, imports and repairs are now refused; comparing all edges")
-	report, err := a.prove(ctx)
+	report, err := Verify(ctx, source, target, opts, console)
 	if err != nil {
-		if a.abort(ctx) {
-			console.Logf("the cutover was canceled: keep using the old database, and restart its followers")
-		}
-		return report, err
-	}
-
-	if err := a.step(ctx, lianav1.CutoverStep_CUTOVER_COMPLETE); err != nil {
-		return report, cli.Annotate(err, "the cutover may be incomplete (see `liana cutover status`)")
-	}
-	return report, nil
-}
-
-// cutoverAttempt is the state of one Cutover call.
-type cutoverAttempt struct {
-	CutoverOptions
-	v     *verifier
-	id    uint64
-	types map[string][]string // see destinationTypes
-	token string              // reveals a restore during the attempt
-}
-
-func (a *cutoverAttempt) step(ctx context.Context, step lianav1.CutoverStep) error {
-	for _, name := range slices.Sorted(maps.Keys(a.types)) {
-		req := &lianav1.SetCutoverRequest{Type: name, DstTypes: a.types[name], Step: step, Attempt: a.id}
-		if _, err := a.v.target.Admin.SetCutover(ctx, req); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// abort ends the attempt, even if ctx has been canceled. It reports whether it succeeded.
-func (a *cutoverAttempt) abort(ctx context.Context) bool {
-	err := a.step(context.WithoutCancel(ctx), lianav1.CutoverStep_CUTOVER_ABORT)
-	if err != nil {
-		a.v.console.Logf("warning: followers may still be refused (see `liana cutover status`): %v", err)
-	}
-	return err == nil
-}
-
-func (a *cutoverAttempt) prove(ctx context.Context) (*Report, error) {
-	// An application that still writes only to the old database causes differences during this time.
-	if err := wait.Sleep(ctx, a.Settle); err != nil {
-		return nil, err
-	}
-
-	if err := a.v.compareAll(ctx); err != nil {
 		return nil, err
 	}
 
 	// The source may have failed over or gained a table during the comparison.
-	if err := a.v.source.requirePrimary(ctx); err != nil {
+	if err := source.requirePrimary(ctx); err != nil {
 		return nil, err
 	}
 
-	report := &a.v.report
-	restored, err := a.v.target.restoredSince(ctx, a.token)
+	restored, err := target.restoredSince(ctx, start.GetToken())
 	switch {
 	case restored:
 		return nil, errors.New("the cluster was restored from a backup during the comparison")
 	case err != nil:
 		return nil, err
 	case report.DifferenceCount > 0:
-		return report, notCaughtUp(report)
-	case report.Rejected > 0 && a.Policy != "skip":
-		return report, fmt.Errorf("the source has %s that Liana would lose; list them with \"liana import\" and "+
+		return &report, notCaughtUp(&report)
+	case report.Rejected > 0 && policy != "skip":
+		return &report, fmt.Errorf("the source has %s that Liana would lose; list them with \"liana import\" and "+
 			"--policy skip, and correct them or add that flag here", cli.Plural(report.Rejected, "invalid row"))
 	}
-	return report, nil
+	return &report, nil
 }
 
 // CheckCaughtUp compares all edges with the table, and returns an error if any differ. Having read all
 // events does not prove that, because the connector may have stopped.
 func (f *Follower) CheckCaughtUp(ctx context.Context) error {
-	report, err := Verify(ctx, f.source, f.v.target, fullComparison(f.v.opts.Duplicates, time.Second), f.v.console)
+	report, err := Verify(ctx, f.source, f.v.target, FullComparison(f.v.opts.Duplicates, time.Second), f.v.console)
 	if err == nil && report.DifferenceCount > 0 {
 		return notCaughtUp(&report)
 	}
@@ -169,6 +81,140 @@ func notCaughtUp(r *Report) error {
 	if len(r.Differences) > 0 {
 		found += fmt.Sprintf(", such as %s (%s)", r.Differences[0].Item, r.Differences[0].Kind)
 	}
-	return fmt.Errorf("the cluster has not caught up: found %s; check that writes to the source have stopped and "+
-		`that its connector runs, or run "liana verify" with --full --repair`, found)
+	return fmt.Errorf("the cluster has not caught up: found %s; check that every write to the source reaches "+
+		`Liana, or run "liana verify" with --full --repair`, found)
 }
+
+// Databases returns the address of each database of the source.
+func (f *Follower) Databases() (addresses []string) {
+	for _, d := range f.source.Databases {
+		addresses = append(addresses, d.Address)
+	}
+	return addresses
+}
+
+// WriteMarkers calls [sqltable.Set.WriteMarkers].
+func (f *Follower) WriteMarkers(ctx context.Context, table string, values func(address string) []string) error {
+	return f.source.WriteMarkers(ctx, table, values)
+}
+
+// AwaitWriters calls [sqltable.Set.AwaitWriters].
+func (f *Follower) AwaitWriters(ctx context.Context) error { return f.source.AwaitWriters(ctx) }
+
+// CheckAwaitWriters calls [sqltable.Set.CheckAwaitWriters].
+func (f *Follower) CheckAwaitWriters(ctx context.Context) error {
+	return f.source.CheckAwaitWriters(ctx)
+}
+
+// Drain is like a final Sync, but writes only the edges that have not changed since the position of a
+// ChangeTracker. The cluster does not refuse the writes of a follower from NewCutoverFollower, so only this
+// condition keeps a delayed one from undoing a write of the application.
+func (f *Follower) Drain(ctx context.Context, changes []Change, position string) (map[RowKey]string, error) {
+	client := f.v.target.Graph
+	defer func() { f.v.target.Graph = client }()
+
+	f.v.target.Graph = unchangedSinceClient{GraphClient: client, position: position}
+	return f.Sync(ctx, changes, true)
+}
+
+// unchangedSinceClient makes each mutation fail if its edge has changed since a position.
+type unchangedSinceClient struct {
+	lianav1.GraphClient
+	position string
+}
+
+func (c unchangedSinceClient) MutateEdges(
+	ctx context.Context, req *lianav1.MutateEdgesRequest, opts ...grpc.CallOption,
+) (*lianav1.MutateEdgesResponse, error) {
+	req.UnchangedSince = c.position
+	return c.GraphClient.MutateEdges(ctx, req, opts...)
+}
+
+// FirstDifference compares the edges of the changes, except for those that have changed in Liana. It returns nil
+// if none differs, and writes nothing.
+func (f *Follower) FirstDifference(ctx context.Context, changes []Change, changed *ChangeTracker) (*Difference, error) {
+	f.v.changed = changed
+	defer func() { f.v.changed = nil }()
+
+	f.v.deleteHidden = false
+	f.v.beginBatch(nil)
+	for _, change := range changes {
+		if id, ok := f.identify(change.Key); ok {
+			f.v.tables[id] = unite(f.v.tables[id], change.Tables)
+		}
+	}
+
+	for part := range slices.Chunk(slices.Collect(maps.Keys(f.v.tables)), MaxSuspects) {
+		mismatches, err := f.v.compareEdges(ctx, part)
+		if err != nil {
+			return nil, err
+		}
+		if len(mismatches) > 0 {
+			return &mismatches[0].Difference, nil
+		}
+	}
+	return nil, nil
+}
+
+// Audit is like Verify with a full repair, but leaves the edges alone that have changed in Liana. Its writes are
+// accepted after a cutover. It calls checkFrozen before each repair, and stops if that fails.
+func Audit(
+	ctx context.Context, source LiveSource, target Target, opts VerifyOptions, changed *ChangeTracker,
+	checkFrozen func(context.Context) error, console cli.Console,
+) (*Report, error) {
+	if err := source.requirePrimary(ctx); err != nil {
+		return nil, err
+	}
+
+	opts.Repair = true
+	v, err := newVerifier(ctx, source, target, opts, console)
+	if err != nil {
+		return nil, err
+	}
+	v.changed = changed
+	v.checkFrozen = checkFrozen
+
+	if err := v.compareAll(ctx); err != nil {
+		return nil, err
+	}
+	return &v.report, nil
+}
+
+// catchUpChanges makes hasChanged current.
+func (v *verifier) catchUpChanges(ctx context.Context) error {
+	if v.changed == nil {
+		return nil
+	}
+	_, err := v.changed.catchUp(ctx)
+	return err
+}
+
+// withoutChanged removes the mismatches whose edges have changed in Liana. The others have not changed up to the
+// returned position, which is empty except in an audit.
+func (v *verifier) withoutChanged(ctx context.Context, mismatches []mismatch) ([]mismatch, string, error) {
+	if v.changed == nil || len(mismatches) == 0 {
+		return mismatches, "", nil
+	}
+
+	position, err := v.changed.catchUp(ctx)
+	if err != nil {
+		return nil, "", err
+	}
+
+	var kept []mismatch
+	for _, d := range mismatches {
+		if v.hasChanged(d.id) {
+			continue
+		}
+
+		// The frozen tables still have the rows of a user who has been erased since the switch.
+		if d.stored == nil && d.repair != nil && slices.ContainsFunc(v.endpoints(d.id), v.changed.mayBeErased) {
+			d.repair = nil
+			d.Liana = "not added, because a vertex may have been erased"
+		}
+		kept = append(kept, d)
+	}
+	return kept, position, nil
+}
+
+func (v *verifier) hasChanged(id edgeID) bool { return v.changed.has(&v.types[id.typeIndex], id) }

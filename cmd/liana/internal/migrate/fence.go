@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"context"
+	"maps"
 	"slices"
 
 	"google.golang.org/grpc"
@@ -29,15 +30,35 @@ func (t Target) checkNotCutOver(ctx context.Context, source Source) error {
 	types := destinationTypes(source)
 	for _, c := range resp.GetCutovers() {
 		if slices.Contains(types[c.Type], c.DstType) {
-			return graph.Cutover{Time: c.Time, Complete: c.Complete}.Refusal(c.Type, c.DstType)
+			return Refusal(c)
 		}
 	}
 	return nil
 }
 
+// Refusal returns the error for a migration write that c refuses. It wraps graph.ErrCutOver.
+func Refusal(c *lianav1.Cutover) error {
+	state := graph.Cutover{
+		Time:          c.Time,
+		AuditPosition: c.AuditPosition,
+		Complete:      c.Complete,
+	}
+	return state.Refusal(c.Type, c.DstType)
+}
+
 // CheckNotCutOver returns an error that wraps graph.ErrCutOver if the cluster would refuse the writes of f.
 func (f *Follower) CheckNotCutOver(ctx context.Context) error {
 	return f.v.target.checkNotCutOver(ctx, f.source)
+}
+
+// CutoverTargets returns the edge types and destination types of source.
+func CutoverTargets(source Source) (targets []*lianav1.CutoverTarget) {
+	types := destinationTypes(source)
+	for _, name := range slices.Sorted(maps.Keys(types)) {
+		dstTypes := slices.Compact(slices.Sorted(slices.Values(types[name])))
+		targets = append(targets, &lianav1.CutoverTarget{Type: name, DstTypes: dstTypes})
+	}
+	return targets
 }
 
 // destinationTypes maps each edge type of source to the destination types that source has for it.

@@ -71,7 +71,14 @@ func NewFollower(
 	if err != nil {
 		return nil, err
 	}
+	return NewCutoverFollower(ctx, source, target, duplicates, console)
+}
 
+// NewCutoverFollower is like NewFollower, but a cutover does not refuse the follower's writes. It must therefore
+// write only through Drain.
+func NewCutoverFollower(
+	ctx context.Context, source LiveSource, target Target, duplicates string, console cli.Console,
+) (*Follower, error) {
 	table, ok := source.(*tableSource)
 	if !ok {
 		return nil, cli.Usagef("--columns: only a table of edges can be followed")

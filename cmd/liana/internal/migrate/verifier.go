@@ -35,6 +35,9 @@ type verifier struct {
 	report  Report
 	// shardedBy is sourceInfo.shardedBy.
 	shardedBy string
+	// changed and checkFrozen are nil except in a cutover. See Audit.
+	changed     *ChangeTracker
+	checkFrozen func(context.Context) error
 
 	// The remaining maps describe the batch of edges that is being compared. See beginBatch.
 
@@ -183,6 +186,10 @@ func (v *verifier) compareAll(ctx context.Context) error {
 		return err
 	}
 
+	if err := v.catchUpChanges(ctx); err != nil {
+		return err
+	}
+
 	suspects := newSuspectQueue()
 	defer suspects.close()
 	if err := v.findSuspects(join, suspects); err != nil {
@@ -222,7 +229,7 @@ func (v *verifier) findSuspects(join edgeJoin, suspects *suspectQueue) error {
 	extras := &extraLocator{v: v, queue: suspects}
 	err := join.each(v.merge, func(p edgePair) error {
 		tally := &v.tallies[p.typeIndex]
-		if t := &v.types[p.typeIndex]; tally.source == 0 {
+		if t := &v.types[p.typeIndex]; tally.source == 0 && !v.hasChanged(p.edgeID) {
 			return fmt.Errorf("nothing was compared or repaired, "+
 				"because the source has no valid %s edges to a %s, but Liana does; "+
 				"check --to, --where and the key patterns", t.name, t.to.name)
@@ -322,6 +329,8 @@ func (v *verifier) beginBatch(batch []suspect) (ids []edgeID) {
 // confirm rechecks a batch, reports the edges that still differ, and adds them to confirmed. Once there are too
 // many for a repair, it only counts the remaining suspects.
 func (v *verifier) confirm(ctx context.Context, batch []suspect, confirmed *suspectQueue) error {
+	batch = slices.DeleteFunc(batch, func(s suspect) bool { return v.hasChanged(s.edgeID) })
+
 	all := len(batch)
 	batch = slices.DeleteFunc(batch, func(s suspect) bool { return v.inactive.cached(v.endpoints(s.edgeID)) })
 	v.report.Skipped += uint64(all - len(batch))
@@ -426,14 +435,14 @@ func idsOf(mismatches []mismatch) (ids []edgeID) {
 // recheck rereads edges from the source and Liana, up to maxRechecks times. It returns those that still differ,
 // and the number that now match. It skips the edges of hidden or otherwise inactive vertices.
 func (v *verifier) recheck(ctx context.Context, ids []edgeID) (mismatches []mismatch, matched uint64, err error) {
-	err = compareRepeatedly(ctx, ids, func(ids []edgeID, attempt int) (_ []edgeID, err error) {
+	err = compareRepeatedly(ctx, ids, v.opts.Patience, func(ids []edgeID, attempt int) (_ []edgeID, err error) {
 		if mismatches, err = v.compareEdges(ctx, ids); err != nil {
 			return nil, err
 		}
 		matched += uint64(len(ids) - len(mismatches))
 
 		// The first check saves further lookups. The last one finds the vertices that were hidden meanwhile.
-		if attempt == 1 || attempt == maxRechecks {
+		if attempt == 1 || attempt >= maxRechecks {
 			all := len(mismatches)
 			endpoints := func(d mismatch) []vertexID { return v.endpoints(d.id) }
 			mismatches, err = withoutInactive(ctx, v.inactive, mismatches, endpoints)
@@ -446,8 +455,15 @@ func (v *verifier) recheck(ctx context.Context, ids []edgeID) (mismatches []mism
 
 // compareRepeatedly calls compare with items, and after recheckDelay again with the items that it
 // reports as differing, up to maxRechecks times in all. The first attempt is number 1.
-func compareRepeatedly[T any](ctx context.Context, items []T, compare func([]T, int) ([]T, error)) (err error) {
-	for attempt := 1; err == nil && attempt <= maxRechecks && len(items) > 0; attempt++ {
+// It continues beyond that until patience has passed.
+func compareRepeatedly[T any](
+	ctx context.Context, items []T, patience time.Duration, compare func([]T, int) ([]T, error),
+) (err error) {
+	start := time.Now()
+	for attempt := 1; err == nil && len(items) > 0; attempt++ {
+		if attempt > maxRechecks && time.Since(start) >= patience {
+			break
+		}
 		if attempt > 1 {
 			err = wait.Sleep(ctx, recheckDelay)
 		}

@@ -22,6 +22,9 @@ type VerifyOptions struct {
 	Duplicates  string
 	MaxListed   int
 	MaxRepairs  int
+	// Patience is how long an edge must keep differing to count, if that is longer than the usual rechecks take.
+	// It has no flag.
+	Patience time.Duration
 }
 
 // Validate returns a usage error for invalid options.

@@ -53,7 +53,9 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 			out = append(out, mismatch{id: id, repair: v.repairMutation(id, nil, nil)})
 		}
 	}
-	return out, nil
+
+	out, _, err = v.withoutChanged(ctx, out)
+	return out, err
 }
 
 // hasFixedTable reports whether all rows of an edge are always in the same table. The rows of a symmetric edge

@@ -146,6 +146,11 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 	if err := v.source.requirePrimary(ctx); err != nil {
 		return err
 	}
+	if v.checkFrozen != nil {
+		if err := v.checkFrozen(ctx); err != nil {
+			return err
+		}
+	}
 
 	var deletes, writes []mismatch
 	replaced := make([][]*lianav1.Edge, len(v.types))
@@ -188,7 +193,16 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 
 	// Deletions come first, because they make room in lists that have reached max_out_degree.
 	for part := range slices.Chunk(append(deletes, writes...), 1000) {
-		request := &lianav1.MutateEdgesRequest{Allow1970: true, AllowOld: true}
+		part, position, err := v.withoutChanged(ctx, part)
+		if err != nil {
+			return err
+		}
+		part = slices.DeleteFunc(part, func(d mismatch) bool { return d.repair == nil })
+		if len(part) == 0 {
+			continue
+		}
+
+		request := &lianav1.MutateEdgesRequest{Allow1970: true, AllowOld: true, UnchangedSince: position}
 		for _, d := range part {
 			request.Mutations = append(request.Mutations, d.repair)
 		}

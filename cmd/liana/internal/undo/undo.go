@@ -196,13 +196,17 @@ func (p *pass) recoverCutovers(ctx context.Context) error {
 		isCutOver := slices.ContainsFunc(live.Cutovers, func(c *lianav1.Cutover) bool {
 			return c.Complete && c.Type == name && c.DstType == dstType
 		})
-		if !old.Complete || isCutOver {
+		if !old.Switched() || isCutOver {
 			continue
 		}
 
 		steps := []lianav1.CutoverStep{lianav1.CutoverStep_CUTOVER_BEGIN, lianav1.CutoverStep_CUTOVER_COMPLETE}
 		for _, step := range steps {
-			req := &lianav1.SetCutoverRequest{Type: name, DstTypes: []string{dstType}, Step: step, Attempt: old.Attempt}
+			req := &lianav1.SetCutoverRequest{
+				Targets: []*lianav1.CutoverTarget{{Type: name, DstTypes: []string{dstType}}},
+				Step:    step,
+				Attempt: old.Attempt,
+			}
 			if _, err := p.Admin.SetCutover(ctx, req); err != nil {
 				return err
 			}

@@ -1,0 +1,341 @@
+package commands
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/migrationfile"
+)
+
+const migrateHelp = `Run the steps of a migration from one file that describes its sources:
+
+  urls: [mysql://liana@db1/part_0, mysql://liana@db2/part_8]
+  brokers: kafka:9092
+  sources:
+    likes:
+      table: part_*.likes_[0-9]*
+      columns: src=user_id,dst=note_id,time=created_at
+      edge_type: like
+      from: user
+      to: note
+      topic: likes
+
+Except for urls and sources, each key is a flag of "liana import" or "liana cutover" that describes
+the source, with underscores instead of hyphens. A key outside sources applies to every source that
+does not have it. A flag on the command line overrides the file. Relative paths start at the
+current directory.
+
+Each step applies to all sources, or to those that are named after FILE.`
+
+func newMigrateCommand(env *cli.Env) *cobra.Command {
+	cmd := newGroup("migrate", "Import, follow, verify and cut over the sources in a migration file",
+		newMigrateImportCommand(env), newMigrateFollowCommand(env), newMigrateVerifyCommand(env),
+		newMigrateCutoverCommand(env))
+	cmd.Long = migrateHelp
+	return cmd
+}
+
+func newMigrateImportCommand(env *cli.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "import FILE [SOURCE...]",
+		Short: "Import the sources of a migration file",
+		Long: `Import each source in turn, as "liana import mysql", "postgres" or "redis" does.
+See "liana migrate --help" for the file.`,
+		Example: `  liana migrate import migration.yaml --dry-run
+  liana migrate import migration.yaml likes --mode bulk
+  liana migrate import migration.yaml views --add legacy-views`,
+	}
+
+	configureStep(cmd, loadSources, func(scheme string) *cobra.Command {
+		if scheme == "redis" {
+			return newImportRedisCommand(env)
+		}
+		return newImportTableCommand(env, scheme)
+	}, env)
+	cmd.Flag("progress-file").Usage = "checkpoint file for resuming (default: SOURCE.liana-progress)"
+	return cmd
+}
+
+func newMigrateFollowCommand(env *cli.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "follow FILE [SOURCE]",
+		Short: "Follow the change events of a source in a migration file",
+		Long: `Follow one source, as "liana import debezium" does. If several sources have a topic, run one
+process for each. See "liana migrate --help" for the file.`,
+		Example: `  liana migrate follow migration.yaml likes --metrics-addr 127.0.0.1:7409`,
+	}
+
+	configureStep(cmd, loadFollowedSource, func(string) *cobra.Command { return newImportDebeziumCommand(env) }, env)
+	return cmd
+}
+
+func newMigrateVerifyCommand(env *cli.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "verify FILE [SOURCE...]",
+		Short: "Compare Liana's data with the sources of a migration file",
+		Long:  "Compare each source in turn. See \"liana migrate --help\" for the file.\n\n" + verifyHelp,
+		Example: `  liana migrate verify migration.yaml --full
+  liana migrate verify migration.yaml likes --full --repair --dry-run`,
+	}
+
+	configureStep(cmd, loadSources, func(scheme string) *cobra.Command {
+		if scheme == "redis" {
+			return newVerifyRedisCommand(env)
+		}
+		return newVerifyTableCommand(env, scheme)
+	}, env)
+	return cmd
+}
+
+func newMigrateCutoverCommand(env *cli.Env) *cobra.Command {
+	var flags cutoverFlags
+	cmd := &cobra.Command{
+		Use:   "cutover FILE [SOURCE...]",
+		Short: "Move the writes of all edges in a migration file to Liana, with one pause",
+		Long: "Cut over the sources of edges together. See \"liana migrate --help\" for the file.\n\n" +
+			cutoverHelp,
+		Example: `  liana migrate cutover migration.yaml --writes-command ./set-write-mode`,
+		Args:    cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			described, err := loadSources(args[0], args[1:])
+			if err != nil {
+				return err
+			}
+
+			var sources []*cutoverSource
+			for _, d := range described {
+				if len(args) == 1 && holdsOnlyCounters(d) {
+					env.Logf("%s: counters are not cut over; import them once nothing increments them", d.Name)
+					continue
+				}
+
+				s := &cutoverSource{scheme: schemeOf(d), urls: d.URLs}
+				s.Name = d.Name
+				described := &cobra.Command{Use: s.scheme}
+				s.register(described)
+				if err := applySource(described, cmd, args[0], d); err != nil {
+					return err
+				}
+				sources = append(sources, s)
+			}
+
+			if len(sources) == 0 {
+				return cli.Usagef("%s has no source of edges", args[0])
+			}
+			return flags.run(cmd.Context(), env, sources)
+		},
+	}
+
+	flags.register(cmd, true)
+	copyStepFlags(cmd, newCutoverSourceCommand(env, "mysql"))
+	return cmd
+}
+
+// configureStep makes cmd run another command for each source that load selects.
+func configureStep(
+	cmd *cobra.Command, load func(path string, names []string) ([]migrationfile.Source, error),
+	newCommand func(scheme string) *cobra.Command, env *cli.Env,
+) {
+	copyStepFlags(cmd, newCommand("mysql"))
+	cmd.Args = cobra.MinimumNArgs(1)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		sources, err := load(args[0], args[1:])
+		if err != nil {
+			return err
+		}
+		for _, name := range []string{"rejects", "progress-file"} {
+			if cmd.Flags().Changed(name) && len(sources) > 1 {
+				return cli.Usagef("--%s applies to one source; add its name after the file", name)
+			}
+		}
+
+		// A mistake in the last source must stop the command before the first one runs.
+		var steps []*cobra.Command
+		for _, s := range sources {
+			yes := env.Yes // Defining the flag resets it.
+			step := newCommand(schemeOf(s))
+			env.Yes = yes
+
+			if err := applySource(step, cmd, args[0], s); err != nil {
+				return err
+			}
+			step.SetContext(cmd.Context())
+			steps = append(steps, step)
+		}
+		return runSteps(env, steps, sources)
+	}
+}
+
+// runSteps runs one command for each source. A command that has finished with findings, such as differences or
+// skipped rows, sets the exit code but does not stop the others.
+func runSteps(env *cli.Env, steps []*cobra.Command, sources []migrationfile.Source) error {
+	var findings error
+	for i, step := range steps {
+		if len(sources) > 1 {
+			env.Logf("source %s:", sources[i].Name)
+		}
+
+		err := step.RunE(step, sources[i].URLs)
+		if exit, ok := errors.AsType[*cli.ExitError](err); ok && exit.Err == nil {
+			findings = err
+			continue
+		}
+		if err != nil && i > 0 {
+			env.Logf("to continue without the finished sources, add after the file: %s", namesOf(sources[i:]))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return findings
+}
+
+// describingFlags returns the flags that say what and where a source is. A step takes them only from the file.
+func describingFlags(scheme string) *pflag.FlagSet {
+	cmd := new(cobra.Command)
+	if scheme == "redis" {
+		addRedisFlags(new(migrate.RedisOptions), cmd)
+		return cmd.Flags()
+	}
+
+	table := new(migrate.TableOptions)
+	addCounterTableFlags(table, cmd)
+	addAssumePrimaryFlag(table, cmd)
+	new(topicFlags).register(cmd)
+	cmd.Flags().String("marker-table", "", "")
+	return cmd.Flags()
+}
+
+// tuningFlags may be in the file or on the command line. The file accepts no other flag of a step, because flags
+// such as --repair and --add are decisions about one run.
+var tuningFlags = []string{"batch", "duplicates", "policy", "rows-per-second", "status-interval", "temp-dir", "tolerance"}
+
+// copyStepFlags adds the flags of another command to cmd, except for those that describe the source.
+func copyStepFlags(cmd, from *cobra.Command) {
+	describing := describingFlags("mysql")
+	from.Flags().VisitAll(func(f *pflag.Flag) {
+		if describing.Lookup(f.Name) == nil && cmd.Flags().Lookup(f.Name) == nil {
+			cmd.Flags().AddFlag(f)
+		}
+	})
+}
+
+// applySource sets the flags of step from the command line of cmd, and then from a source in the file at path.
+func applySource(step, cmd *cobra.Command, path string, s migrationfile.Source) (err error) {
+	flags := step.Flags()
+	if f := flags.Lookup("progress-file"); f != nil { // Two sources may select rows of the same table.
+		err = f.Value.Set(s.Name + ".liana-progress")
+	}
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		if flags.Lookup(f.Name) != nil {
+			err = errors.Join(err, flags.Set(f.Name, f.Value.String()))
+		}
+	})
+	if err != nil {
+		return err
+	}
+
+	if err := errors.Join(s.Apply(flags), step.ValidateFlagGroups(), checkLocalPaths(step, nil)); err != nil {
+		return cli.Usagef("%s: source %s: %v", path, s.Name, err)
+	}
+	return nil
+}
+
+// loadSources checks a whole migration file, and returns the named sources, or all if there are no names.
+func loadSources(path string, names []string) ([]migrationfile.Source, error) {
+	sources, err := migrationfile.Load(path)
+	if err != nil {
+		return nil, cli.Usagef("%s: %v", path, err)
+	}
+	for _, s := range sources {
+		if err := checkKeys(s); err != nil {
+			return nil, cli.Usagef("%s: %v", path, err)
+		}
+	}
+
+	for _, name := range names {
+		if !slices.ContainsFunc(sources, func(s migrationfile.Source) bool { return s.Name == name }) {
+			return nil, cli.Usagef("%s has no source %q; its sources are: %s", path, name, namesOf(sources))
+		}
+	}
+	return slices.DeleteFunc(sources, func(s migrationfile.Source) bool {
+		return len(names) > 0 && !slices.Contains(names, s.Name)
+	}), nil
+}
+
+// checkKeys returns an error for a key that no step would use.
+func checkKeys(s migrationfile.Source) error {
+	scheme := schemeOf(s)
+	if scheme == "redis" && len(s.URLs) > 1 {
+		return fmt.Errorf("source %s: want one URL for Redis, even for a cluster", s.Name)
+	}
+
+	own := describingFlags(scheme)
+	sql := describingFlags("mysql")
+	redis := describingFlags("redis")
+	for _, setting := range s.Settings {
+		switch name := setting.Flag; {
+		case own.Lookup(name) != nil || slices.Contains(tuningFlags, name):
+		case sql.Lookup(name) == nil && redis.Lookup(name) == nil:
+			return setting.Errorf("unknown key; the file describes the sources, and flags such as --addr and " +
+				"--repair belong on the command line")
+		case !setting.Inherited:
+			return setting.Errorf("the key does not apply to a source in %s", scheme)
+		}
+	}
+	return nil
+}
+
+// loadFollowedSource returns the one source that a follower applies to.
+func loadFollowedSource(path string, names []string) ([]migrationfile.Source, error) {
+	sources, err := loadSources(path, names)
+	if err != nil {
+		return nil, err
+	}
+
+	sources = slices.DeleteFunc(sources, func(s migrationfile.Source) bool {
+		return !s.Has("topic") || schemeOf(s) == "redis" || holdsOnlyCounters(s)
+	})
+	switch len(sources) {
+	case 0:
+		return nil, cli.Usagef("%s: only a table of edges that has a topic can be followed", path)
+	case 1:
+		return sources, nil
+	}
+	return nil, cli.Usagef("run one follower for each source, with its name after the file: %s", namesOf(sources))
+}
+
+func schemeOf(s migrationfile.Source) string {
+	if strings.HasPrefix(s.URLs[0], "redis") {
+		return "redis"
+	}
+	return sqlScheme(s.URLs[0])
+}
+
+// holdsOnlyCounters reports whether a source has no edges. It returns false if the source is invalid.
+func holdsOnlyCounters(s migrationfile.Source) bool {
+	if schemeOf(s) != "redis" {
+		return s.Has("vertex-type")
+	}
+
+	var opts migrate.RedisOptions
+	cmd := new(cobra.Command)
+	addRedisFlags(&opts, cmd)
+	return s.Apply(cmd.Flags()) == nil && opts.Compile(time.Now()) == nil && !opts.HasEdges()
+}
+
+func namesOf(sources []migrationfile.Source) string {
+	var names []string
+	for _, s := range sources {
+		names = append(names, s.Name)
+	}
+	return strings.Join(names, " ")
+}
