@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"io/fs"
 	"math"
 	"slices"
 
@@ -39,18 +38,12 @@ func (c Chain) Last() SegmentInfo { return c[len(c)-1] }
 
 // listSegments calls visit for each segment, and for the temporary files of unfinished ones.
 func (r *Repository) listSegments(ctx context.Context, visit func(name string, size int64, s SegmentInfo)) error {
-	found := false
-	err := r.storage.List(ctx, ChangesDir, true, func(name string, size int64) error {
+	return r.storage.List(ctx, ChangesDir, true, func(name string, size int64) error {
 		if s, ok := parseSegmentName(partialName.ReplaceAllString(name, "$1")); ok {
 			visit(name, size, s)
 		}
-		found = true
 		return nil
 	})
-	if errors.Is(err, fs.ErrNotExist) && !found {
-		return nil
-	}
-	return err
 }
 
 // SegmentSizes returns the size in bytes of each segment's file, by segment ID.
@@ -151,12 +144,8 @@ func (r *Repository) ChainAfter(ctx context.Context, chains map[string][]Chain, 
 // endsBefore reports whether c lacks changes that the backup has, although its times are later. The clock was
 // then set back after c ended. An unreadable segment is left for the reader of the chain to report.
 func (r *Repository) endsBefore(ctx context.Context, c Chain, m *Manifest) bool {
-	last, err := r.ReadSegment(ctx, c.Last())
-	if err != nil {
-		return false
-	}
-	_, ahead := m.compare(last.End)
-	return ahead
+	reaches, err := r.Reaches(ctx, c, m)
+	return err == nil && !reaches
 }
 
 // pruneSegments removes the segments that are older than all retained backups of their cluster, unless

@@ -10,14 +10,17 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"sync"
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/datadir"
 )
 
-const partSuffix = ".part"
+const (
+	partSuffix = ".part"
+	// lostAndFound is in the root of every ext4 volume. Only root can read it.
+	lostAndFound = "lost+found"
+)
 
 // dirStorage implements Storage on a local directory.
 type dirStorage struct {
@@ -31,16 +34,15 @@ type dirStorage struct {
 // OpenDir opens the repository in a local directory. Writers take an exclusive lock and remove the
 // partial files of interrupted writers. Readers take no lock, so a scheduled backup cannot block a restore.
 func OpenDir(dir string, mode Mode) (*Repository, error) {
+	d := &dirStorage{path: dir, dirty: map[string]bool{}}
+	if err := CheckContents(context.Background(), d, dir, mode); err != nil {
+		return nil, err
+	}
 	if mode >= Create {
-		if err := prepare(dir); err != nil {
+		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return nil, err
 		}
 	}
-	if _, err := os.Stat(filepath.Join(dir, BlocksDir)); err != nil {
-		return nil, fmt.Errorf("%s is not a backup directory: %w", dir, err)
-	}
-
-	d := &dirStorage{path: dir, dirty: map[string]bool{}}
 	if mode == Append || mode == ReadOnly {
 		return NewRepository(d, dir)
 	}
@@ -55,21 +57,6 @@ func OpenDir(dir string, mode Mode) (*Repository, error) {
 		return nil, errors.Join(err, d.Close())
 	}
 	return NewRepository(d, dir)
-}
-
-// prepare creates a backup directory unless dir contains unrelated files.
-func prepare(dir string) error {
-	entries, err := os.ReadDir(dir)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	// The root of a new ext4 volume has a lost+found directory.
-	entries = slices.DeleteFunc(entries, func(e os.DirEntry) bool { return e.Name() == "lost+found" })
-	known := func(e os.DirEntry) bool { return e.Name() == BlocksDir || e.Name() == LockName }
-	if len(entries) > 0 && !slices.ContainsFunc(entries, known) {
-		return fmt.Errorf("%s contains unrelated files; use an empty directory or an existing backup directory", dir)
-	}
-	return os.MkdirAll(filepath.Join(dir, BlocksDir), 0o700)
 }
 
 // partialName matches the names that Write gives to temporary files. The group is the final name.
@@ -171,6 +158,9 @@ func (d *dirStorage) List(
 	ctx context.Context, dir string, recursive bool, visit func(name string, size int64) error,
 ) error {
 	f, err := os.Open(filepath.Join(d.path, dir))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
 	if err != nil {
 		return err
 	}
@@ -189,7 +179,7 @@ func (d *dirStorage) List(
 			name := path.Join(dir, e.Name())
 			if !e.IsDir() {
 				err = visit(name, e.Size())
-			} else if recursive {
+			} else if recursive && name != lostAndFound {
 				err = d.List(ctx, name, true, visit)
 			}
 		}
@@ -206,6 +196,9 @@ func (d *dirStorage) Sync() error {
 	defer d.mu.Unlock()
 	for dir := range d.dirty { // any order: the syncs are independent
 		f, err := os.Open(dir)
+		if errors.Is(err, fs.ErrNotExist) { // The loss of a directory must not fail all later writes.
+			continue
+		}
 		if err != nil {
 			return err
 		}

@@ -28,7 +28,8 @@
 // content and the hash of its parent, the segment that it continues. A listing therefore shows
 // which segments form a chain without gaps. Segments are never replaced, so archivers need no lock:
 // if two of them continue the same segment, the chain forks, and each branch is complete. A backup
-// can be rolled forward along any chain that starts at or before its positions.
+// can be rolled forward along any chain that starts at or before its positions. If no single chain is
+// intact, [Repository.SalvageChain] joins parts of several by their positions.
 //
 // # Epochs
 //

@@ -56,11 +56,15 @@ func (v *inventory) addFiles(ctx context.Context) error {
 	})
 }
 
-// addBackup adds the index blocks and data blocks of a backup.
+// addBackup adds the index blocks and data blocks of a backup. Unless the backup is required, it skips a damaged
+// index block, because no restore can find the data blocks that it listed.
 func (v *inventory) addBackup(ctx context.Context, m *Manifest, kind recordKind) error {
 	for _, s := range m.Shards {
 		for _, index := range s.Index {
 			entries, err := v.repo.readIndex(ctx, &index)
+			if kind == kindReference && IsDamage(err) {
+				continue
+			}
 			if err != nil {
 				return err
 			}

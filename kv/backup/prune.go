@@ -30,14 +30,15 @@ type PruneResult struct {
 // backups of an empty replacement cluster therefore cannot displace those of a lost cluster. It
 // retains no backups of the clusters whose IDs are in removeClusters.
 //
-// Prune fails without removing anything if no backup would remain, if the manifest or index of a
-// backup that it may have to retain is unreadable, or if a required backup lacks a block. The newest
-// retained backup is required, and so is the newest one of each cluster that loses a backup.
+// Prune fails without removing anything if no backup would remain, if a manifest has an unknown format,
+// or if a required backup is damaged. The newest backup is required, and so is the newest one of each
+// cluster that loses a backup. Damage to other backups does not prevent pruning. A corrupt manifest does
+// not count toward keep.
 func (r *Repository) Prune(ctx context.Context, keep int, removeClusters ...string) (PruneResult, error) {
 	return r.prune(ctx, keep, "", removeClusters)
 }
 
-// PruneCluster is like Prune, but retains all backups of other clusters.
+// PruneCluster is like Prune, but retains all backups of other clusters, and requires none of them.
 func (r *Repository) PruneCluster(ctx context.Context, cluster string, keep int) (PruneResult, error) {
 	return r.prune(ctx, keep, cluster, nil)
 }
@@ -118,6 +119,8 @@ func (r *Repository) planPrune(
 		case errors.Is(err, kv.ErrCorruption) && len(plan.retain) >= keep: // No version can restore it.
 			plan.remove = append(plan.remove, name)
 			continue
+		case errors.Is(err, kv.ErrCorruption) && len(plan.retain) > 0:
+			continue
 		case errors.Is(err, ErrFormat):
 			return plan, fmt.Errorf("%w, or delete that file if you no longer need the backup", err)
 		case err != nil:
@@ -133,7 +136,7 @@ func (r *Repository) planPrune(
 		case limited && len(backups[id]) > keep:
 			plan.remove = append(plan.remove, name)
 			plan.retain[backups[id][0]] = kindRequirement
-		case len(plan.retain) == 0:
+		case limited && len(plan.retain) == 0:
 			plan.retain[name] = kindRequirement
 		default:
 			plan.retain[name] = kindReference

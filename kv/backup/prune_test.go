@@ -94,3 +94,31 @@ func TestPruneKeepsManifestWithUnknownField(t *testing.T) {
 		t.Errorf("Prune = %+v, %v; want ErrFormat and nothing removed", p, err)
 	}
 }
+
+// A damaged backup can be retained for days, or forever if it is of another cluster.
+func TestPruneToleratesDamageToBackupsThatAreNotRequired(t *testing.T) {
+	d := saveTwoClusters(t)
+	saveCluster(t, d, "lost", backupName(7), makeRows(7))
+	saveCluster(t, d, "new", backupName(8), makeRows(8))
+	saveCluster(t, d, "lost", backupName(9), makeRows(9))
+	for _, i := range []int{6, 9} {
+		m, err := d.Load(t.Context(), backupName(i))
+		must(t, err)
+		must(t, os.Remove(blockPath(d, m.Shards[0].Index[0].Digest)))
+	}
+	writeFiles(t, d.location, backupName(7))
+
+	p, err := d.PruneCluster(t.Context(), "new", 3)
+	if err != nil || !slices.Equal(p.Backups, []string{backupName(4)}) {
+		t.Fatalf("PruneCluster = %+v, %v; want only backup 4 removed", p, err)
+	}
+	for _, i := range []int{1, 2, 3, 5, 8} {
+		_, err := load(t.Context(), d, backupName(i))
+		must(t, err)
+	}
+
+	writeFiles(t, d.location, backupName(9))
+	if p, err := d.Prune(t.Context(), 1); !errors.Is(err, kv.ErrCorruption) || len(p.Backups) > 0 {
+		t.Errorf("Prune with a corrupt newest manifest = %+v, %v; want ErrCorruption and nothing removed", p, err)
+	}
+}

@@ -41,8 +41,8 @@ type Storage interface {
 	Write(ctx context.Context, name string, content []byte) error
 	// Remove deletes a file.
 	Remove(ctx context.Context, name string) error
-	// List calls visit with the name and size of each file in dir, which is "" for the root. It
-	// returns nil only if the listing was complete.
+	// List calls visit with the name and size of each file in dir, which is "" for the root. A missing
+	// directory has no files. List returns nil only if the listing was complete.
 	List(ctx context.Context, dir string, recursive bool, visit func(name string, size int64) error) error
 	// Sync makes all removals durable, and all files that have been written or read.
 	Sync() error
@@ -148,7 +148,8 @@ func isManifestName(name string) bool {
 }
 
 // Commit completes a backup. It makes the blocks durable and then writes the manifest. It returns
-// ErrSuperseded for a backup of an outdated epoch.
+// ErrSuperseded for a backup of an outdated epoch, and an error for which IsDamage is true if a block
+// has been lost since it was stored.
 func (r *Repository) Commit(ctx context.Context, m *Manifest) error {
 	if err := r.CheckEpoch(ctx, m.ClusterID, m.Epoch); err != nil {
 		return err
@@ -160,6 +161,10 @@ func (r *Repository) Commit(ctx context.Context, m *Manifest) error {
 	}
 	if slices.Contains(names, m.Name) {
 		return fmt.Errorf("cannot create backup %s/%s: %w", r.location, m.Name, fs.ErrExist)
+	}
+
+	if err := r.CheckStored(ctx, m); err != nil {
+		return err
 	}
 	return r.writeManifest(ctx, m)
 }

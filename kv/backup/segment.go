@@ -108,6 +108,12 @@ func decodeSegment(content []byte) (*Segment, error) {
 
 // PutSegment sets s.ID and stores s durably.
 func (r *Repository) PutSegment(ctx context.Context, s *Segment) error {
+	// A repository stays open for months, so unrelated files may have replaced it. One segment would be enough to
+	// make them pass for a repository.
+	if err := CheckContents(ctx, r.storage, r.location, Append); err != nil {
+		return err
+	}
+
 	content, err := s.encode()
 	s.ID = segmentID(content)
 	if info, ok := parseSegmentName(s.name()); !ok || info != s.SegmentInfo {
