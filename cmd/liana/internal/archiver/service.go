@@ -4,16 +4,20 @@
 //
 //   - The archiver stores the cluster's changes as a chain of segments.
 //   - The main loop surveys the location, reports the recoverable range to the cluster, and decides which
-//     task is due. It owns all state of the Service except for the scrubber.
+//     task is due. It owns all state of the Service except for the scrubbers.
 //   - A task creates, verifies, scrubs or prunes backups. One runs at a time.
 //
 // The reported range advances only while a recent survey has found a verified backup and an unbroken chain from
 // it to the archiver's last segment. The cluster judges the age of the range itself, so a service that hangs or
 // dies is noticed too. Everything that is due follows from the files in the location, so the service can be
 // killed at any time.
+//
+// All damage has the same remedy. The service excludes the affected backups from the range, and reports a problem
+// until it has created and verified a new backup.
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -63,14 +67,18 @@ type Config struct {
 
 // A Service maintains the backups of a cluster in one location.
 type Service struct {
-	cfg      Config
-	scrubber scrubber // used only by tasks
+	cfg Config
+	// Only tasks use the scrubbers. They check the two ends of the range. The backups in between are not needed,
+	// because a restore falls back on an older one.
+	newestScrubber, oldestScrubber scrubber
 
 	round     round
 	survey    survey
-	surveyed  time.Time // zero if the survey is out of date
-	confirmed time.Time // when a round and its survey last succeeded
-	scrubbed  time.Time
+	surveyed  time.Time            // zero if the survey is out of date
+	confirmed time.Time            // when a round and its survey last succeeded
+	succeeded map[string]time.Time // when each task last succeeded, by name
+	// loss describes damage that left a backup to restore from, until a new backup is complete.
+	loss string
 	// verdicts says by name whether a backup can be restored. It overrides Manifest.Verified.
 	verdicts map[string]bool
 	failures map[string]failure // by task name
@@ -79,7 +87,14 @@ type Service struct {
 
 // New returns a Service.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, verdicts: map[string]bool{}, failures: map[string]failure{}}
+	return &Service{
+		cfg:            cfg,
+		newestScrubber: scrubber{fullInterval: fullScrubInterval},
+		oldestScrubber: scrubber{fullInterval: fullHistoryScrubInterval},
+		succeeded:      map[string]time.Time{},
+		verdicts:       map[string]bool{},
+		failures:       map[string]failure{},
+	}
 }
 
 func (s *Service) newArchiver() *archiver {
@@ -148,6 +163,9 @@ func (s *Service) RunOnce(ctx context.Context) (start, end time.Time, err error)
 		r := t.do(ctx)
 		s.finish(r)
 		done[t.name] = r.err == nil || isRetry // The second attempt at a backup replaces corrupt blocks.
+		if r.loss != "" {
+			delete(done, backupTask)
+		}
 		if t.name == backupTask {
 			s.round = a.archive(ctx, 0)
 		}
@@ -186,6 +204,7 @@ func (s *Service) update(ctx context.Context) error {
 
 func (s *Service) refreshSurvey(ctx context.Context) error {
 	if s.round.err != nil {
+		s.surveyed = time.Time{} // The cause may have been damage to the location.
 		return fmt.Errorf("archiving failed: %w", s.round.err)
 	}
 	if s.survey.chain != s.round.chain || time.Since(s.surveyed) >= surveyInterval {
@@ -193,6 +212,12 @@ func (s *Service) refreshSurvey(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("checking the location failed: %w", err)
 		}
+		loss, err := s.findLoss(ctx, v)
+		if err != nil {
+			return fmt.Errorf("checking the location failed: %w", err)
+		}
+
+		s.loss = cmp.Or(loss, s.loss)
 		s.survey, s.surveyed = v, time.Now()
 	}
 	if s.survey.base != nil {
@@ -208,6 +233,9 @@ func (s *Service) problem() string {
 		problems = append(problems, "the newest changes cannot be restored until a backup is complete and verified")
 	} else if newest := s.survey.newest(); s.isRejected(newest) {
 		problems = append(problems, fmt.Sprintf("the newest backup, %s, cannot be restored", newest.Name))
+	}
+	if s.loss != "" {
+		problems = append(problems, "a new backup is needed, because "+s.loss)
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.failures)) {
 		problems = append(problems, fmt.Sprintf("%s failed: %v", name, s.failures[name].err))

@@ -32,6 +32,7 @@ type world struct {
 	lianav1.BackupClient
 	t    *testing.T
 	repo *backup.Repository
+	lock func() (*backup.Repository, error)
 	stop func()
 
 	mu        sync.Mutex
@@ -130,14 +131,24 @@ func (w *world) RecordBackup(
 	return nil, nil
 }
 
-func (w *world) copy(_ context.Context, _ *backup.Repository, full bool) (*backup.Manifest, error) {
+// copy stores a backup with one data block, which it shares with no other backup.
+func (w *world) copy(ctx context.Context, repo *backup.Repository, full bool) (*backup.Manifest, error) {
 	time.Sleep(time.Microsecond) // A snapshot is later than the last round.
+	var shard backup.Shard
+	content := []byte(time.Now().String())
+	blocks := repo.NewShardWriter(&shard)
+	err := blocks.Add(ctx, backup.Block{Digest: backup.DigestOf(content), Bytes: len(content)}, content)
+	if err := errors.Join(err, blocks.Flush(ctx)); err != nil {
+		return nil, err
+	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if full && errors.Is(w.verifyErr, kv.ErrCorruption) {
 		w.verifyErr = nil
 	}
-	shard := backup.Shard{Position: w.position, Time: time.Now().UnixMicro()}
+	shard.Position = w.position
+	shard.Time = time.Now().UnixMicro()
 	return &backup.Manifest{
 		Name:      backup.NameAt(time.Now()),
 		ClusterID: w.cluster,
@@ -166,7 +177,7 @@ func (w *world) start() {
 			Retain: 2 * time.Hour, MaxChanges: 1000,
 		},
 		Console: cli.Console{Stderr: w.t.Output()}, Client: w, Repo: w.repo, Copy: w.copy, Verify: w.verify,
-		Lock: func() (*backup.Repository, error) { return w.repo, nil },
+		Lock: w.lock,
 	})
 	done := make(chan error)
 	go func() { done <- s.Run(ctx) }()
@@ -180,6 +191,7 @@ func (w *world) start() {
 func inWorld(t *testing.T, f func(*world)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t, files: map[string][]byte{}, cluster: "a"}
+		w.lock = func() (*backup.Repository, error) { return w.repo, nil }
 		var err error
 		w.repo, err = backup.NewRepository(w, "memory")
 		w.must(err)
@@ -244,6 +256,9 @@ func (w *world) checkRange(r *lianav1.RecordBackupRequest) {
 	for _, m := range w.backups(w.cluster) {
 		chain, _ := w.repo.ChainAfter(ctx, chains, m)
 		err := w.repo.ReadSegments(ctx, chain, func(*backup.Segment) error { return nil })
+		if err == nil {
+			err = w.repo.ReadEach(ctx, &m.Shards[0], func(*backup.Block, []byte) error { return nil })
+		}
 		if err == nil && m.Time() <= r.ArchiveStart*1e6 && chain.End() >= r.ArchiveTime*1e6 {
 			return
 		}
@@ -305,6 +320,83 @@ func TestDamageIsReportedAndRepaired(t *testing.T) {
 			})
 		})
 	}
+}
+
+// One intact backup is enough to restore the latest time, but the service must not hide the damage to another.
+func TestDamageBesideIntactBackupIsReported(t *testing.T) {
+	const soon = 2 * surveyInterval
+	oldSegment := func(w *world) string { return w.file("changes/a", 20) }
+	oldIndex := func(w *world, oldest *backup.Manifest) string {
+		digest := oldest.Shards[0].Index[0].Digest.String()
+		return path.Join(backup.BlocksDir, digest[:2], digest)
+	}
+	for name, test := range map[string]struct {
+		damage  func(w *world, oldest *backup.Manifest)
+		restart bool
+		within  time.Duration
+	}{
+		"lost newest manifest": {
+			damage: func(w *world, _ *backup.Manifest) { delete(w.files, w.file(".", 1)) },
+			within: soon,
+		},
+		"corrupt newest manifest while stopped": {
+			damage:  func(w *world, _ *backup.Manifest) { clear(w.files[w.file(".", 1)]) },
+			restart: true,
+			within:  soon,
+		},
+		"lost old segment": {
+			damage: func(w *world, _ *backup.Manifest) { delete(w.files, oldSegment(w)) },
+			within: soon,
+		},
+		"corrupt old segment while stopped": {
+			damage:  func(w *world, _ *backup.Manifest) { clear(w.files[oldSegment(w)]) },
+			restart: true,
+			within:  soon,
+		},
+		"lost old block": {
+			damage: func(w *world, oldest *backup.Manifest) { delete(w.files, oldIndex(w, oldest)) },
+			within: historyScrubInterval,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(w *world) {
+				w.locked(func() { w.position += 1000 })
+				w.staysHealthy(8 * time.Minute)
+				w.wantBackups("a", 2)
+				oldest := w.backups("a")[0]
+
+				w.locked(func() { test.damage(w, oldest) })
+				if test.restart {
+					w.stop()
+					w.start()
+				}
+				w.awaitProblem(test.within, "a new backup is needed")
+				w.awaitHealthy(verifyDuration + time.Minute)
+				w.staysHealthy(5 * time.Minute)
+			})
+		})
+	}
+}
+
+// The damaged backups stay until they expire, and must not make pruning fail until then.
+func TestPruningContinuesAfterLossOfBlocks(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.locked(func() { w.position += 1000 })
+		w.staysHealthy(5 * time.Minute)
+		w.locked(func() { clear(w.files[w.file(".", 1)]) })
+		w.awaitProblem(2*surveyInterval, "is corrupt")
+		w.awaitHealthy(verifyDuration + time.Minute)
+
+		w.locked(func() {
+			maps.DeleteFunc(w.files, func(name string, _ []byte) bool { return strings.HasPrefix(name, "blocks/") })
+		})
+		w.awaitProblem(2*surveyInterval, "cannot be restored")
+		w.awaitHealthy(verifyDuration + time.Minute)
+		w.stop()
+		w.start()
+		w.staysHealthy(125 * time.Minute)
+		w.wantBackups("a", 2)
+	})
 }
 
 func TestScheduleAndRetention(t *testing.T) {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"slices"
 
 	"github.com/lianadb/liana/kv"
@@ -16,6 +15,7 @@ import (
 type survey struct {
 	chain   int                // of the archiver
 	backups []*backup.Manifest // sorted by name
+	corrupt []string           // the names of the corrupt manifests, whose cluster is unknown
 	// covered lists the backups from which an unbroken chain leads to the archiver's last segment. It is sorted
 	// by commit time, because the names depend on the clocks of clients.
 	covered []*backup.Manifest
@@ -44,11 +44,6 @@ func (s *Service) isRejected(m *backup.Manifest) bool {
 	return known && !ok
 }
 
-// isDamage reports whether err means that a file is corrupt or lost, so that a retry cannot help.
-func isDamage(err error) bool {
-	return errors.Is(err, kv.ErrCorruption) || errors.Is(err, fs.ErrNotExist)
-}
-
 // takeSurvey lists all backups and segments.
 func (s *Service) takeSurvey(ctx context.Context) (v survey, err error) {
 	repo := s.cfg.Repo
@@ -60,7 +55,11 @@ func (s *Service) takeSurvey(ctx context.Context) (v survey, err error) {
 		return v, err
 	}
 
-	v.backups, err = LoadBackups(ctx, repo, last.ClusterID, nil)
+	v.backups, err = LoadBackups(ctx, repo, last.ClusterID, func(name string, err error) {
+		if errors.Is(err, kv.ErrCorruption) {
+			v.corrupt = append(v.corrupt, name)
+		}
+	})
 	if err != nil {
 		return v, err
 	}
@@ -104,6 +103,43 @@ func (s *Service) takeSurvey(ctx context.Context) (v survey, err error) {
 	return v, nil
 }
 
+// findLoss describes a loss that v shows and the previous survey did not. It returns "" if there is none.
+func (s *Service) findLoss(ctx context.Context, v survey) (string, error) {
+	previous := s.survey
+	for _, name := range v.corrupt {
+		// An older one may have been there for long, and a newer backup has already replaced it.
+		if v.base != nil && name > v.base.Name && !slices.Contains(previous.corrupt, name) {
+			return fmt.Sprintf("the manifest of backup %s is corrupt", name), nil
+		}
+	}
+	if v.chain != previous.chain { // A gap explains why fewer backups are covered.
+		return "", nil
+	}
+
+	var lost string
+	for _, old := range previous.covered {
+		if !slices.ContainsFunc(v.covered, func(m *backup.Manifest) bool { return m.Name == old.Name }) {
+			lost = max(lost, old.Name)
+		}
+	}
+	if lost == "" {
+		return "", nil
+	}
+
+	// A prune removes the oldest manifests first, and then their changes. It may have run during the survey, so
+	// only a new listing tells whether it explains the difference.
+	names, err := s.cfg.Repo.Names(ctx)
+	if err != nil {
+		return "", err
+	}
+	for _, m := range previous.backups {
+		if m.Name <= lost && slices.Contains(names, m.Name) {
+			return fmt.Sprintf("the manifest of backup %s or a change after it is lost", lost), nil
+		}
+	}
+	return "", nil
+}
+
 // LoadBackups returns the readable backups of a cluster, oldest first. It calls onUnreadable, if non-nil, for each
 // backup that is damaged or has an unknown format.
 func LoadBackups(
@@ -118,7 +154,7 @@ func LoadBackups(
 	for _, name := range names {
 		m, err := repo.Load(ctx, name)
 		switch {
-		case isDamage(err), errors.Is(err, backup.ErrFormat):
+		case backup.IsDamage(err), errors.Is(err, backup.ErrFormat):
 			if onUnreadable != nil {
 				onUnreadable(name, err)
 			}
@@ -142,7 +178,7 @@ func chainOrigin(
 			if err == nil {
 				return first.Start, nil
 			}
-			if !isDamage(err) {
+			if !backup.IsDamage(err) {
 				return nil, err
 			}
 		}

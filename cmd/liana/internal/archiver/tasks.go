@@ -1,9 +1,11 @@
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"math"
 	"slices"
@@ -16,26 +18,32 @@ import (
 
 // The names of the tasks appear in reports.
 const (
-	backupTask = "the backup"
-	verifyTask = "the verification"
-	scrubTask  = "the scrub"
-	pruneTask  = "pruning"
+	backupTask  = "the backup"
+	verifyTask  = "the verification"
+	scrubTask   = "the scrub"
+	historyTask = "the scrub of the oldest backup"
+	pruneTask   = "pruning"
 )
 
 const maxRetryDelay = 10 * time.Minute
 
-// A task is work that can take long. Its function may use only the Config and the scrubber of the Service. It
-// records in verdicts what it learns about backups.
+// A task is work that can take long. Its function may use only the Config and the scrubbers of the Service.
 type task struct {
 	name string
-	run  func(ctx context.Context, verdicts map[string]bool) error
+	run  func(ctx context.Context, found *findings) error
+}
+
+// findings holds what a task has learned about backups.
+type findings struct {
+	verdicts map[string]bool // see Service.verdicts
+	loss     string          // see Service.loss
 }
 
 type result struct {
-	name     string
-	verdicts map[string]bool
-	elapsed  time.Duration
-	err      error
+	findings
+	name    string
+	elapsed time.Duration
+	err     error
 }
 
 type failure struct {
@@ -46,23 +54,26 @@ type failure struct {
 
 func (t task) do(ctx context.Context) result {
 	start := time.Now()
-	verdicts := map[string]bool{}
-	err := t.run(ctx, verdicts)
-	return result{name: t.name, verdicts: verdicts, elapsed: time.Since(start), err: err}
+	found := findings{verdicts: map[string]bool{}}
+	err := t.run(ctx, &found)
+	return result{findings: found, name: t.name, elapsed: time.Since(start), err: err}
 }
 
 // finish records the result of a task.
 func (s *Service) finish(r result) {
 	s.surveyed = time.Time{}
 	maps.Copy(s.verdicts, r.verdicts)
+	s.loss = cmp.Or(r.loss, s.loss)
 	if r.err != nil {
 		delay := min(maxRetryDelay, max(2*s.failures[r.name].delay, s.cfg.ArchiveInterval, r.elapsed))
 		s.failures[r.name] = failure{err: r.err, at: time.Now(), delay: delay}
 		return
 	}
+
 	delete(s.failures, r.name)
-	if r.name == scrubTask {
-		s.scrubbed = time.Now()
+	s.succeeded[r.name] = time.Now()
+	if r.name == backupTask {
+		s.loss = ""
 	}
 }
 
@@ -89,11 +100,16 @@ func (s *Service) dueTasks() []task {
 		return []task{s.backup("the newest one cannot be restored")}
 	case newest != v.base:
 		return []task{s.verify(newest)}
+	case s.loss != "":
+		return []task{s.backup(s.loss)}
 	}
 
 	var due []task
-	if time.Since(s.scrubbed) >= surveyInterval {
+	if time.Since(s.succeeded[scrubTask]) >= surveyInterval {
 		due = append(due, s.scrub(v))
+	}
+	if v.start < v.base.Time() && time.Since(s.succeeded[historyTask]) >= historyScrubInterval {
+		due = append(due, s.scrubHistory(v))
 	}
 	if oldest := s.oldestRetained(); oldest != v.backups[0] {
 		due = append(due, s.prune(oldest))
@@ -142,11 +158,11 @@ func (c *Config) withLock(f func(*backup.Repository) error) error {
 func (s *Service) backup(reason string) task {
 	v := s.survey
 	full := errors.Is(s.failures[backupTask].err, kv.ErrCorruption)
-	return task{backupTask, func(ctx context.Context, verdicts map[string]bool) error {
+	return task{backupTask, func(ctx context.Context, found *findings) error {
 		s.cfg.Logf("creating a backup, because %s", reason)
 		err := s.cfg.withLock(func(repo *backup.Repository) error { return s.cfg.createBackup(ctx, repo, full) })
 		if errors.Is(err, kv.ErrCorruption) {
-			s.cfg.reject(ctx, v.covered, verdicts) // They may share the corrupt block.
+			s.cfg.reject(ctx, v.covered, found.verdicts) // They may share the corrupt block.
 		}
 		return err
 	}}
@@ -181,7 +197,7 @@ func (c *Config) createBackup(ctx context.Context, repo *backup.Repository, full
 // verify returns a task that verifies a backup that the service did not create. A backup that fails for any
 // reason is replaced.
 func (s *Service) verify(m *backup.Manifest) task {
-	return task{verifyTask, func(ctx context.Context, verdicts map[string]bool) error {
+	return task{verifyTask, func(ctx context.Context, found *findings) error {
 		err := s.cfg.Verify(ctx, s.cfg.Repo, m)
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -189,20 +205,44 @@ func (s *Service) verify(m *backup.Manifest) task {
 		if err != nil {
 			s.cfg.Logf("warning: backup %s failed its verification: %v", m.Name, err)
 		}
-		verdicts[m.Name] = err == nil
+		found.verdicts[m.Name] = err == nil
 		return nil
 	}}
 }
 
 // scrub returns a task that looks for damage to the files that a restore of the latest time needs.
 func (s *Service) scrub(v survey) task {
-	return task{scrubTask, func(ctx context.Context, verdicts map[string]bool) error {
-		err := s.scrubber.check(ctx, s.cfg.Repo, v.base)
-		if !isDamage(err) {
+	return task{scrubTask, func(ctx context.Context, found *findings) error {
+		err := s.newestScrubber.check(ctx, s.cfg.Repo, v.base)
+		if !backup.IsDamage(err) {
 			return err
 		}
 		s.cfg.Logf("warning: backup %s or the archive after it is damaged: %v", v.base.Name, err)
-		s.cfg.reject(ctx, v.covered, verdicts) // They need the same segments, and may share blocks.
+		s.cfg.reject(ctx, v.covered, found.verdicts) // They need the same segments, and may share blocks.
+		return nil
+	}}
+}
+
+// scrubHistory returns a task that looks for damage to the files that a restore of the earliest time needs. It
+// rejects the oldest backups until it finds an intact one.
+func (s *Service) scrubHistory(v survey) task {
+	older := slices.DeleteFunc(slices.Clone(v.covered), func(m *backup.Manifest) bool {
+		return m == v.base || !s.isVerified(m)
+	})
+	return task{historyTask, func(ctx context.Context, found *findings) error {
+		for _, m := range older {
+			damage := s.oldestScrubber.check(ctx, s.cfg.Repo, m)
+			if !backup.IsDamage(damage) {
+				return damage
+			}
+			if _, err := s.cfg.Repo.Load(ctx, m.Name); errors.Is(err, fs.ErrNotExist) {
+				continue // Another command has pruned the backup.
+			}
+
+			s.cfg.Logf("warning: backup %s or the archive after it is damaged: %v", m.Name, damage)
+			s.cfg.reject(ctx, []*backup.Manifest{m}, found.verdicts)
+			found.loss = fmt.Sprintf("backup %s or the archive after it is damaged", m.Name)
+		}
 		return nil
 	}}
 }
@@ -221,7 +261,7 @@ func (c *Config) reject(ctx context.Context, backups []*backup.Manifest, verdict
 
 // prune returns a task that removes the backups of the cluster that precede oldest.
 func (s *Service) prune(oldest *backup.Manifest) task {
-	return task{pruneTask, func(ctx context.Context, _ map[string]bool) error {
+	return task{pruneTask, func(ctx context.Context, _ *findings) error {
 		return s.cfg.withLock(func(repo *backup.Repository) error {
 			// Another command may have added a backup since the survey.
 			backups, err := LoadBackups(ctx, repo, oldest.ClusterID, nil)

@@ -24,9 +24,10 @@ func addTempDirFlag(cmd *cobra.Command, tempDir *string) {
 // unpackedBackup is a verified backup in a temporary store.
 type unpackedBackup struct {
 	*archive.Archive
-	report check.Report
-	level  uint32 // the feature level that the data requires
-	store  *scratchstore.Store
+	manifest *backup.Manifest
+	report   check.Report
+	level    uint32 // the feature level that the data requires
+	store    *scratchstore.Store
 }
 
 func (a *unpackedBackup) close() error { return a.store.Close() }
@@ -44,16 +45,17 @@ func (a *unpackedBackup) replay(ctx context.Context, env *cli.Env, repo *backup.
 	})
 }
 
-// unpackBackup loads a backup into a temporary store, rolls it forward and verifies the result, so that
+// unpackPoint loads a backup into a temporary store, rolls it forward and verifies the result, so that
 // corrupt data never reaches a cluster.
-func unpackBackup(
+func unpackPoint(
 	ctx context.Context, env *cli.Env, repo *backup.Repository, m restorePoint, tempDir string,
 ) (a *unpackedBackup, err error) {
 	store, err := scratchstore.Create(tempDir, m.chain != nil)
 	if err != nil {
-		return nil, err
+		// The cause is not wrapped, so that a missing directory is not taken for a lost file of the backup.
+		return nil, errors.New("--temp-dir: " + err.Error())
 	}
-	a = &unpackedBackup{Archive: archive.New(store.Store), store: store}
+	a = &unpackedBackup{Archive: archive.New(store.Store), manifest: m.Manifest, store: store}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, a.close())

@@ -2,14 +2,15 @@ package commands
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/archive"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 )
@@ -30,11 +31,21 @@ It then loads the backup into a temporary store under --temp-dir and runs the sa
   liana backup verify /backup/liana 2026-12-17T06-01-02.345Z --quick`,
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			repo, m, err := openBackup(cmd, env, args)
+			repo, err := openRepository(cmd, env, args[0], backup.ReadOnly)
 			if err != nil {
 				return err
 			}
 			defer repo.Close()
+
+			names, err := backupNames(cmd.Context(), repo, args)
+			if err != nil {
+				return err
+			}
+			m, err := loadBackup(cmd.Context(), repo, names[0])
+			if err != nil {
+				return err
+			}
+
 			info := newBackupInfo(m)
 			if quick {
 				err = verifyChecksums(cmd.Context(), env, repo, m)
@@ -72,32 +83,34 @@ It then loads the backup into a temporary store under --temp-dir and runs the sa
 	return withLocation(cmd)
 }
 
-// openBackup opens the backup named by the arguments LOCATION [BACKUP]. The default is the newest.
-func openBackup(cmd *cobra.Command, env *cli.Env, args []string) (*backup.Repository, *backup.Manifest, error) {
-	repo, err := openRepository(cmd, env, args[0], backup.ReadOnly)
-	if err != nil {
-		return nil, nil, err
-	}
-
-	name := ""
+// backupNames returns the backups that the arguments LOCATION [BACKUP] select, newest first. It fails if there
+// are none.
+func backupNames(ctx context.Context, repo *backup.Repository, args []string) ([]string, error) {
 	if len(args) > 1 {
-		name = args[1]
-	} else if names, err := repo.Names(cmd.Context()); err != nil {
-		return nil, nil, errors.Join(err, repo.Close())
-	} else if len(names) == 0 {
-		return nil, nil, errors.Join(fmt.Errorf("no backups found in %s", args[0]), repo.Close())
-	} else {
-		name = names[len(names)-1]
+		return args[1:], nil
 	}
 
-	m, err := repo.Load(cmd.Context(), name)
-	if err == nil {
-		err = checkLevel("backup "+name, m.FeatureLevel)
-	}
+	names, err := repo.Names(ctx)
 	if err != nil {
-		return nil, nil, errors.Join(err, repo.Close())
+		return nil, err
 	}
-	return repo, m, nil
+	if len(names) == 0 {
+		return nil, fmt.Errorf("no backups found in %s", args[0])
+	}
+	slices.Reverse(names)
+	return names, nil
+}
+
+// loadBackup returns the manifest of a backup that this binary can restore.
+func loadBackup(ctx context.Context, repo *backup.Repository, name string) (*backup.Manifest, error) {
+	m, err := repo.Load(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkLevel("backup "+name, m.FeatureLevel); err != nil {
+		return nil, err
+	}
+	return m, nil
 }
 
 func checkLevel(what string, level uint32) error {
@@ -108,17 +121,29 @@ func checkLevel(what string, level uint32) error {
 	return nil
 }
 
-// readChain passes each segment of a chain to visit, and shows the progress.
+// readChain passes each segment of a chain to visit, and shows the progress. Where the segments of a salvaged
+// chain overlap, it removes the changes that visit has already received.
 func readChain(
 	ctx context.Context, env *cli.Env, repo *backup.Repository, chain backup.Chain, visit func(*backup.Segment) error,
 ) error {
 	bar := env.NewProgress("segments")
 	done := uint64(0)
 	defer bar.Clear()
-	return repo.ReadSegments(ctx, chain, func(s *backup.Segment) error {
+
+	var read backup.SlotPositions
+	position := func(slot graph.Slot) graph.Position { return graph.Position(read.At(int(slot))) }
+	return repo.ReadSegments(ctx, chain, func(s *backup.Segment) (err error) {
 		if err := checkLevel("the change archive", s.FeatureLevel); err != nil {
 			return err
 		}
+
+		if _, overlaps := read.Compare(s.Start); overlaps {
+			if s.Rows, err = archive.RowsAfter(s.Rows, position); err != nil {
+				return err
+			}
+		}
+		read.Advance(s.End)
+
 		done++
 		bar.Update(done, cli.Fraction(done, uint64(len(chain))))
 		return visit(s)

@@ -21,6 +21,7 @@ import (
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 	"github.com/lianadb/liana/kv/clock"
+	"github.com/lianadb/liana/kv/epoch"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -32,6 +33,9 @@ The backup may come from a cluster with a different number of nodes or shards.
 --to-time restores an earlier moment. "liana backup list" shows the times that can be restored.
 If you name a BACKUP, it is restored as it was taken, unless you add --to-time with a time or with
 "latest". The name is required if LOCATION has backups of several clusters.
+
+If a file is lost or corrupt, the same moment is restored from an older backup or from another copy
+of the changes, if LOCATION has one.
 
 The backup is first verified, as by "liana backup verify". It is then uploaded while the cluster
 serves its current data. Finally, all shards switch over together; during the switch, requests
@@ -90,13 +94,13 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 
 	env.UseBulkMode()
 	ctx := cmd.Context()
-	repo, m, err := openBackup(cmd, env, args)
+	repo, err := openRepository(cmd, env, args[0], backup.ReadOnly)
 	if err != nil {
 		return err
 	}
 	defer repo.Close()
 
-	point, err := f.choosePoint(cmd, env, repo, m, args)
+	point, err := f.choosePoint(cmd, env, repo, args)
 	if err != nil {
 		return err
 	}
@@ -120,7 +124,7 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 
 	env.Logf("a backup has no API keys; on a new cluster, create them again and start the backup service")
 	info := restoreInfo{
-		backupInfo:    newBackupInfo(point.Manifest),
+		backupInfo:    newBackupInfo(a.manifest),
 		Time:          cli.FormatTime(point.time),
 		SchemaChanges: plan.GetSchemaChanges(),
 		RevokedGrants: plan.GetRevokedGrants(),
@@ -131,14 +135,22 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 	return env.Out.Value(info, info.print)
 }
 
-// choosePoint returns the moment that the command line asks for. m is the named backup, or else the newest.
+// choosePoint returns the moment that the command line asks for.
 func (f *restoreFlags) choosePoint(
-	cmd *cobra.Command, env *cli.Env, repo *backup.Repository, m *backup.Manifest, args []string,
+	cmd *cobra.Command, env *cli.Env, repo *backup.Repository, args []string,
 ) (restorePoint, error) {
 	ctx := cmd.Context()
 	named := len(args) > 1
 	hasTime := cmd.Flags().Changed("to-time")
 
+	names, err := backupNames(ctx, repo, args)
+	if err != nil {
+		return restorePoint{}, err
+	}
+	m, err := loadFirstIntact(ctx, env, repo, names)
+	if err != nil {
+		return restorePoint{}, err
+	}
 	if !named {
 		if err := checkSingleCluster(ctx, repo, args[0]); err != nil {
 			return restorePoint{}, err
@@ -154,11 +166,28 @@ func (f *restoreFlags) choosePoint(
 	}
 
 	p, err := latestRestorePoint(ctx, repo, m)
+	if err == nil && m.Name != names[0] && backup.NameAt(time.UnixMicro(p.time)) < names[0] {
+		err = fmt.Errorf("the newest backup, %s, is damaged, and the last recoverable moment before it is %s",
+			names[0], cli.FormatTime(p.time))
+	}
 	if err != nil {
 		return p, fmt.Errorf("nothing was changed: %w; choose an earlier moment with --to-time, "+
 			"or add %s after the location to restore only that backup", err, m.Name)
 	}
 	return p, nil
+}
+
+// loadFirstIntact returns the first of the named manifests that is not damaged. names must not be empty.
+func loadFirstIntact(
+	ctx context.Context, env *cli.Env, repo *backup.Repository, names []string,
+) (*backup.Manifest, error) {
+	for ; ; names = names[1:] {
+		m, err := loadBackup(ctx, repo, names[0])
+		if !backup.IsDamage(err) || len(names) == 1 {
+			return m, err
+		}
+		env.Logf("warning: trying an older backup: %v", err)
+	}
 }
 
 // latestRestorePoint returns the end of a backup's recoverable range. It fails if the archive goes on after a gap.
@@ -167,7 +196,19 @@ func latestRestorePoint(ctx context.Context, repo *backup.Repository, m *backup.
 	if err != nil {
 		return restorePoint{}, err
 	}
+
+	var archived int64
+	for _, c := range chains[m.ClusterID] {
+		if c.Last().Epoch == m.Epoch { // The nodes that a recovery has left behind may have gone on for longer.
+			archived = max(archived, c.End())
+		}
+	}
+
 	chain, err := repo.ChainAfter(ctx, chains, m)
+	endsEarly := err == nil && chain.End() < archived
+	if endsEarly || backup.IsDamage(err) {
+		chain, err = repo.SalvageChain(ctx, chains, m, archived)
+	}
 	if err != nil {
 		return restorePoint{}, err
 	}
@@ -178,7 +219,6 @@ func latestRestorePoint(ctx context.Context, repo *backup.Repository, m *backup.
 	p := restorePoint{Manifest: m, time: max(m.Time(), chain.End())}
 	p.chain = chain.Until(p.time)
 
-	var archived int64
 	for _, c := range chains[m.ClusterID] {
 		switch e := c.Last().Epoch; {
 		case e.After(m.Epoch):
@@ -188,12 +228,10 @@ func latestRestorePoint(ctx context.Context, repo *backup.Repository, m *backup.
 		case e.Conflicts(m.Epoch) && c.End() > p.time:
 			return p, fmt.Errorf("backup %s is of epoch %v, but the archive has later changes from a separate "+
 				"recovery, epoch %v", m.Name, m.Epoch, e)
-		case e == m.Epoch: // The nodes that a recovery has left behind may have gone on for longer.
-			archived = max(archived, c.End())
 		}
 	}
 	if archived > p.time {
-		return p, fmt.Errorf("the archive has a gap or lacks a file, so the last recoverable moment is %s, "+
+		return p, fmt.Errorf("the archive has a gap or a damaged file, so the last recoverable moment is %s, "+
 			"although changes go on until %s (see \"liana backup verify\")",
 			cli.FormatTime(p.time), cli.FormatTime(archived))
 	}
@@ -269,10 +307,22 @@ func findRestorePoint(
 	}
 
 	var ranges strings.Builder
+	salvaged := map[epoch.Epoch]bool{}
 	for _, name := range slices.Backward(names) {
-		if p.Manifest, err = repo.Load(ctx, name); err == nil {
-			p.chain, err = repo.ChainAfter(ctx, chains, p.Manifest)
+		if p.Manifest, err = repo.Load(ctx, name); err != nil {
+			fmt.Fprintf(&ranges, "\n  %s: %v", name, err)
+			continue
 		}
+
+		p.chain, err = repo.ChainAfter(ctx, chains, p.Manifest)
+		// One attempt is enough, because older backups need the same changes.
+		if p.Time() <= p.time && p.chain.End() < p.time && !salvaged[p.Epoch] {
+			salvaged[p.Epoch] = true
+			if c, salvageErr := repo.SalvageChain(ctx, chains, p.Manifest, p.time); salvageErr != nil || c != nil {
+				p.chain, err = c, salvageErr
+			}
+		}
+
 		switch {
 		case err != nil:
 			fmt.Fprintf(&ranges, "\n  %s: %v", name, err)

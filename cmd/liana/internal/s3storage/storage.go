@@ -51,7 +51,8 @@ func Open(ctx context.Context, location Location, mode backup.Mode, timeout time
 		return nil, err
 	}
 	s.appending = mode == backup.Append
-	if err = s.checkContents(ctx, mode); err == nil && mode != backup.ReadOnly && !s.appending {
+	err = backup.CheckContents(ctx, s, location.String(), mode)
+	if err == nil && mode != backup.ReadOnly && !s.appending {
 		s.lock, err = acquireLock(ctx, s, lockLease)
 	}
 	if err != nil {
@@ -87,32 +88,6 @@ func connect(ctx context.Context, location Location, timeout time.Duration) (*st
 	s.client, err = minio.New(s.location.endpoint.Host,
 		&minio.Options{Creds: s.creds, Secure: secure, Transport: s.transport, Region: config.region()})
 	return s, err
-}
-
-// checkContents verifies that the prefix holds a repository. In the modes backup.Create and
-// backup.Append, it may be empty.
-func (s *storage) checkContents(ctx context.Context, mode backup.Mode) error {
-	found := false
-	unrelated := false
-	err := s.listObjects(ctx, "", false, func(name string, _ minio.ObjectInfo) error {
-		found = found || name == backup.BlocksDir+"/" || name == backup.ChangesDir+"/"
-		// The empty name is the marker that web consoles create for a folder.
-		if name != "" && !strings.HasPrefix(name, backup.LockName) {
-			unrelated = true
-		}
-		return nil
-	})
-
-	switch {
-	case err != nil || found:
-		return err
-	case mode < backup.Create:
-		return fmt.Errorf("%s is not a backup location: it has no objects under %s/", s.location, backup.BlocksDir)
-	case unrelated:
-		return fmt.Errorf("%s contains unrelated objects; use an empty prefix or an existing backup location",
-			s.location)
-	}
-	return nil
 }
 
 func (s *storage) Close() error {

@@ -146,7 +146,7 @@ func testUnrelatedPrefix(t *testing.T) {
 	wantError(t, err, "not a backup location")
 	must(t, s.putObject(ctx, "notes.txt", []byte("x")))
 	_, err = Open(ctx, s.location, backup.Create, time.Minute)
-	wantError(t, err, "unrelated objects")
+	wantError(t, err, "unrelated files")
 }
 
 // connectToHandler returns a storage whose server is handler.
