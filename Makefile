@@ -274,6 +274,11 @@ bench-tables: ## Compare what a change costs MySQL with 1 and 256 tables, for a 
 	@.ci/deps
 	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkTables$$' -benchtime 1x $(CLI_PKG)
 
+.PHONY: bench-cutover
+bench-cutover: ## Measure the pause of a cutover from 256 MySQL tables under 500 writes per second (LIANA_LIKES)
+	@.ci/deps
+	$(PLAIN) go test -vet=off -v -run '^$$' -bench '^BenchmarkCutover$$' -benchtime 1x -timeout 0 $(CLI_PKG)
+
 .PHONY: bench-restore
 bench-restore: ## Compare the replay of likes with their live cost, and time a restore (LIANA_LIKES)
 	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkRestore$$' -benchtime 1x -timeout 0 $(CLI_PKG)

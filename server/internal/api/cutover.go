@@ -50,7 +50,8 @@ func (sc schemaCodec) afterCutoverStep(req *pb.SetCutoverRequest, now int64) (*g
 		}
 
 		position := target.GetAuditPosition()
-		if req.GetStep() == pb.CutoverStep_CUTOVER_SWITCH && (position == "" || len(position) > graph.MaxAuditPosition) {
+		isValid := position != "" && len(position) <= graph.MaxAuditPosition
+		if req.GetStep() == pb.CutoverStep_CUTOVER_SWITCH && !isValid {
 			return nil, graph.Invalidf(path+".audit_position", fmt.Sprintf("1 to %d bytes", graph.MaxAuditPosition),
 				"has %d bytes", len(position))
 		}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"io"
 	"net/http"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -13,7 +12,6 @@ import (
 	"testing"
 
 	"github.com/lianadb/liana/server/testenv"
-	"github.com/lianadb/liana/server/testenv/debeziumtest"
 	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
@@ -219,24 +217,5 @@ func wantFollowerMetrics(t *testing.T, addr string, samples ...string) {
 		if !strings.Contains(string(text), "\nliana_follower_"+sample) {
 			t.Errorf("the metrics lack %q (error: %v):\n%s", sample, err, text)
 		}
-	}
-}
-
-// BenchmarkCutover measures how long writes pause for the cutover of a million likes from MySQL to one node.
-func BenchmarkCutover(b *testing.B) {
-	db := debeziumtest.StartMySQL(b)
-	db.Exec(b, `CREATE TABLE likes (user_id BIGINT, note_id BIGINT, created_at DATETIME,
-		PRIMARY KEY (user_id, note_id))`,
-		`INSERT INTO likes WITH RECURSIVE s (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM s WHERE n < 999)
-		SELECT a.n * 50 + b.n DIV 20, a.n * 7 + b.n * 13, '2024-01-01' FROM s a, s b ORDER BY 1, 2`)
-	server := startLianad(b)
-	source := " mysql " + db.URL() +
-		" --table likes --columns src=user_id,dst=note_id,time=created_at --edge-type like --from user --to note"
-	server.run("import" + source + " --mode bulk --progress-file " + filepath.Join(b.TempDir(), "progress"))
-	for b.Loop() {
-		b.Log(server.run("cutover" + source))
-		b.StopTimer()
-		server.run("cutover revert like --yes")
-		b.StartTimer()
 	}
 }

@@ -24,12 +24,15 @@ const (
 	likePattern = "part_*.likes_[0-9]*"
 )
 
-// shardedLikes is a table of likes that is sharded by user. Each of two servers has two databases of four
-// tables. Both servers use the same names, so a name alone does not identify a shard.
-type shardedLikes struct{ servers []*debeziumtest.MySQL }
+// shardedLikes is a table of likes that is sharded by user. Each of two servers has two databases with a quarter
+// of the tables each. Both servers use the same names, so a name alone does not identify a shard.
+type shardedLikes struct {
+	servers []*debeziumtest.MySQL
+	tables  int
+}
 
-func startShardedLikes(t *testing.T) *shardedLikes {
-	s := new(shardedLikes)
+func startShardedLikes(t testing.TB, tables int) *shardedLikes {
+	s := &shardedLikes{tables: tables}
 	for range 2 {
 		db := debeziumtest.StartMySQL(t)
 		db.Exec(t, "CREATE DATABASE part_0", "CREATE DATABASE part_1", "GRANT SELECT ON `part%`.* TO app")
@@ -42,19 +45,44 @@ func startShardedLikes(t *testing.T) *shardedLikes {
 
 // shard returns the server and the table of a user.
 func (s *shardedLikes) shard(user int) (*debeziumtest.MySQL, string) {
-	return s.servers[user/8%2], fmt.Sprintf("part_%d.likes_%d", user/4%2, user%4)
+	n := s.tables / 4
+	return s.servers[user/n/2%2], fmt.Sprintf("part_%d.likes_%d", user/n%2, user%n)
+}
+
+// allowCutover does what the guide asks for before a cutover.
+func (s *shardedLikes) allowCutover(t testing.TB) {
+	for _, db := range s.servers {
+		db.Exec(t, "CREATE TABLE liana_markers (liana_marker VARCHAR(64) PRIMARY KEY)",
+			"GRANT INSERT ON liana_markers TO app", "GRANT LOCK TABLES ON `part%`.* TO app")
+	}
+}
+
+// migrationFile returns a file that describes the tables and their topic.
+func (s *shardedLikes) migrationFile(t testing.TB, broker *kafkatest.Broker, topic string) string {
+	return testenv.WriteFile(t, "migration.yaml", fmt.Sprintf(`urls: [%s, %s]
+brokers: %s
+sources:
+  likes:
+    table: %s
+    sharded_by: user_id
+    columns: src=user_id,dst=note_id,time=created_at,prop:device=device
+    edge_type: like
+    from: user
+    to: note
+    topic: %s
+`, s.servers[0].URL(), s.servers[1].URL(), broker.Addr, likePattern, topic))
 }
 
 // exec runs a statement in which %s is the table of a user.
-func (s *shardedLikes) exec(t *testing.T, user int, statement string) {
+func (s *shardedLikes) exec(t testing.TB, user int, statement string) {
 	t.Helper()
 	db, table := s.shard(user)
 	db.Exec(t, fmt.Sprintf(statement, table))
 }
 
-func (s *shardedLikes) execAll(t *testing.T, statement string) {
+func (s *shardedLikes) execAll(t testing.TB, statement string) {
 	t.Helper()
-	for shard := range likeShards {
+	for shard := range s.tables {
 		s.exec(t, shard, statement)
 	}
 }
@@ -65,9 +93,10 @@ func (s *shardedLikes) args() []string {
 }
 
 // capture starts a connector for each server, and returns their topic.
-func (s *shardedLikes) capture(t *testing.T, broker *kafkatest.Broker, properties ...string) string {
+func (s *shardedLikes) capture(t testing.TB, broker *kafkatest.Broker, properties ...string) string {
 	sources := []debeziumtest.Source{s.servers[0].Source, s.servers[1].Source}
-	return debeziumtest.CaptureShards(t, broker.Addr, sources, "part_[0-9]+[.]likes_[0-9]+", properties...)
+	const tables = "(part_[0-9]+[.]likes_[0-9]+|shop[.]liana_markers)"
+	return debeziumtest.CaptureShards(t, broker.Addr, sources, tables, properties...)
 }
 
 // shardTest has a node, and shards in which each user likes note 1. It publishes the events itself.
@@ -173,7 +202,7 @@ func (s *shardTest) wantStop(reason string, change func()) {
 
 func TestShardedSource(t *testing.T) {
 	t.Parallel()
-	shards := startShardedLikes(t)
+	shards := startShardedLikes(t, likeShards)
 	for name, test := range map[string]func(*shardTest){
 		"resume": (*shardTest).testResume, "missing shards": (*shardTest).testMissingShards,
 		"moved rows": (*shardTest).testMovedRows, "move during lookup": (*shardTest).testMoveDuringLookup,

@@ -216,7 +216,9 @@ func describingFlags(scheme string) *pflag.FlagSet {
 
 // tuningFlags may be in the file or on the command line. The file accepts no other flag of a step, because flags
 // such as --repair and --add are decisions about one run.
-var tuningFlags = []string{"batch", "duplicates", "policy", "rows-per-second", "status-interval", "temp-dir", "tolerance"}
+var tuningFlags = []string{
+	"batch", "duplicates", "policy", "rows-per-second", "status-interval", "temp-dir", "tolerance",
+}
 
 // copyStepFlags adds the flags of another command to cmd, except for those that describe the source.
 func copyStepFlags(cmd, from *cobra.Command) {

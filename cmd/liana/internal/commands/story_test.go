@@ -213,7 +213,7 @@ func (a *likingApp) awaitModel(node *lianadProcess) {
 // its only copy, it survives a cleanup of the old tables, an outage of the backup service, the deletion of a
 // popular note, and the loss of all nodes.
 func TestMoveInAndUndoAMistake(t *testing.T) {
-	shards := startShardedLikes(t)
+	shards := startShardedLikes(t, likeShards)
 	broker := kafkatest.Shared(t)
 	app := &likingApp{t: t, shards: shards, rng: rand.New(rand.NewPCG(1, 2)), want: sinktest.NewData()}
 	app.fillTables()

@@ -271,7 +271,8 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 // compareCounters compares counter values in the source with those in Liana, and rechecks differences.
 func (v *verifier) compareCounters(ctx context.Context, rows []*load.CounterRow) error {
 	v.report.Counters += uint64(len(rows))
-	return compareRepeatedly(ctx, rows, 0, func(rows []*load.CounterRow, attempt int) (left []*load.CounterRow, _ error) {
+	return compareRepeatedly(ctx, rows, 0, func(rows []*load.CounterRow, attempt int) ([]*load.CounterRow, error) {
+		var left []*load.CounterRow
 		_, stored, err := v.counters.ReadBoth(ctx, rows)
 		if err != nil {
 			return nil, err
