@@ -36,7 +36,7 @@ func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
 	users, notes := slices.Sorted(maps.Keys(model.out)), slices.Sorted(maps.Keys(model.in))
 	nodes := startThreeNodes(t)
 
-	liana(importArgs(nodes[0].addr, file, "--columns", "src,dst,-,time_s", "--delimiter", "::",
+	liana(importArgs(nodes[0].addr, file, "--columns", "src,dst,-,time_s", "--ignore-columns=3", "--delimiter=::",
 		"--progress-file", filepath.Join(t.TempDir(), "progress"))...).expect(t, 0)
 	backups := filepath.Join(t.TempDir(), "backups")
 	liana("--addr", nodes[1].addr, "backup", "create", backups).expect(t, 0)

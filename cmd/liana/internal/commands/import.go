@@ -161,6 +161,15 @@ func addPasswordFlag(f *migrate.Credentials, cmd *cobra.Command) {
 		"file that contains the password of the source database (default: the password in $"+migrate.PasswordEnv+")")
 }
 
+// addDoubtFlags adds the flags that settle the doubts that every kind of source can raise.
+func addDoubtFlags(f *migrate.ReadOptions, cmd *cobra.Command) {
+	cmd.Flags().StringSliceVar(&f.IgnoreColumns, "ignore-columns", nil,
+		"comma-separated columns without a role that do not decide which rows count, although their values suggest it")
+	cmd.Flags().StringArrayVar(&f.IDWrappers, "id-wrapper", nil,
+		"wrapper to remove from the IDs that have it; may be repeated; one of "+migrate.WrapperNames+
+			" (keep the IDs as they are)")
+}
+
 func addMappingFlags(m *migrate.Mapping, cmd *cobra.Command) {
 	cmd.Flags().StringVar(&m.Type, "edge-type", "", "edge type, such as like")
 	cmd.Flags().StringVar(&m.From, "from", "", "source vertex type, such as user")

@@ -126,7 +126,7 @@ func TestDebeziumWithScriptedEvents(t *testing.T) {
 		"labels": testFollowLabels, "symmetric": testFollowSymmetric, "TLS and SASL": testFollowSecurely,
 		"vertex jobs": testFollowVertexJobs, "empty table": testFollowEmptyTable,
 		"stopped connector": testStoppedConnector, "cutover": testCutoverStopsFollowers,
-		"omitted server": testUpdateOnOmittedServer,
+		"omitted server": testUpdateOnOmittedServer, "doubts": testFollowDoubts,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, db) })
 	}

@@ -74,7 +74,8 @@ var doubtCases = []struct {
 		[][2]string{{"--columns src,dst", "the header calls it"}, {}}, "5>900112",
 	},
 	{
-		"spaces", "11, 21\n12, 22\n", true, [][2]string{{"", "the IDs start with a space"}, {"--delimiter ,", ""}},
+		"spaces", "11, 21\n12, 22\n", true,
+		[][2]string{{"", "the IDs start with a space"}, {"--id-wrapper none", ""}},
 		"11> 21 12> 22",
 	},
 	{"unknown time", "user_id,note_id,liked_at\n1,501,2024-03-01T10:00:00+09:00\n", false, [][2]string{
@@ -82,7 +83,7 @@ var doubtCases = []struct {
 		{"--columns src=user_id,dst=note_id,time=liked_at", ""},
 	}, "1>501@2024-03-01T01:00:00"},
 	{"votes", votesFile, false, [][2]string{
-		{"", `ignore "direction"; use --where`}, {"--where direction=true", "lines 4 and 5 are the same edge"},
+		{"", "direction=true (2 rows)"}, {"--where direction=true", "lines 4 and 5 are the same edge"},
 		{"--where direction=TRUE --duplicates newest", "matches none of the 4 rows"},
 		{"--where way=true", "its columns are"},
 		{"--where direction=true --duplicates newest", "skipping 1 row that other rows supersede"},
@@ -98,11 +99,11 @@ var doubtCases = []struct {
 	}, "1>2@2024-01-01T00:00:00"},
 	{"JSON", `{"src":1,"dst":2,"up":true,"time":"2024-01-01"}` + "\n" +
 		`{"src":1,"dst":3,"up":false,"time":"2024-01-01"}`, false,
-		[][2]string{{"", `ignore "up"`}, {"--where up=true", ""}}, "1>2@2024-01-01T00:00:00"},
+		[][2]string{{"", `column "up"`}, {"--where up=true", ""}}, "1>2@2024-01-01T00:00:00"},
 	{"float seconds", "source,target,rating,timestamp\n51,52,3,1500000001.25\n52,53,-2,1500000042.71234\n",
 		false, [][2]string{
-			{"", `ignore "rating"`}, {"", "src=source,dst=target,time_s=timestamp"},
-			{"--columns src=source,dst=target,time_s=timestamp", ""},
+			{"", `column "rating"`}, {"", "src=source,dst=target,time_s=timestamp"},
+			{"--columns src=source,dst=target,time_s=timestamp --ignore-columns rating", ""},
 		}, "51>52@2017-07-14T02:40:01.25 52>53@2017-07-14T02:40:42.71234"},
 	{"milliseconds", "User.id|Note.id|creationDate\n7000000000031|900000000102|1330837567089\n", false, [][2]string{
 		{"", "time_ms=creationDate"}, {"--columns src=User.id,dst=Note.id,time_ms=creationDate", ""},

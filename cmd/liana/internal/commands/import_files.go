@@ -36,6 +36,7 @@ func addFileFlags(f *migrate.FileOptions, cmd *cobra.Command, roles string) (fin
 			"COLUMN is a number starting at 1")
 	flags.BoolVar(&f.Gzip, "gzip", false, "require gzip input (default: detect gzip, bzip2 and zstd)")
 	addAllowDamagedFlag(&f.AllowDamaged, cmd)
+	addDoubtFlags(&f.ReadOptions, cmd)
 
 	return func() {
 		if flags.Changed("header") {
@@ -60,13 +61,13 @@ The role label or the flag --label gives an edge its label, and the role expire_
 "labels: many", the labels of all rows of an edge are united.
 
 If it is doubtful how the file should be read, nothing is imported. The error shows the first rows and
-names the flag that settles the doubt. Examples are a first row that could be a header, a column that
-would be ignored, and times in 1970.
+names the flag that settles the doubt. Examples are a first row that could be a header, an ignored
+column whose values suggest that some rows do not count, IDs in a wrapper such as "7", and times in 1970.
 
 --where selects rows. With --duplicates newest, only the row with the latest time counts for each
 edge. It is chosen before --where applies, so a later dislike cancels a like.
 
-String IDs are imported exactly as they are, including spaces and leading zeros. If the rows have
+Apart from --id-wrapper, string IDs are imported exactly, including leading zeros. If the rows have
 several destination types, list them in --to and add a dst_type column. If there is a type column
 but no dst_type column, src and dst have the form type:id.
 
@@ -95,7 +96,8 @@ func newImportEdgesCommand(env *cli.Env) *cobra.Command {
   liana import edges likes.csv.gz --edge-type like --from user --to note \
     --columns src=user_id,dst=photo_id,time=created_at --time-zone Europe/Berlin --dry-run
   liana import edges votes.csv --edge-type like --from user --to note --where direction=up --duplicates newest
-  liana import edges ratings.dat --edge-type like --from user --to note --columns src,dst,-,time_s
+  liana import edges ratings.dat --edge-type like --from user --to note --columns src,dst,-,time_s \
+    --ignore-columns 3
   liana import edges ratings.dat --edge-type rating --from user --to movie --columns src,dst,label,time_s
   liana import edges events.jsonl --edge-type like --from user --to note \
     --columns src=actor.id,dst=post.id,time_ms=at,prop:device=client --policy skip --rejects bad.csv`,

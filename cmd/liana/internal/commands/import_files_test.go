@@ -81,12 +81,12 @@ func TestImportNoticesLateJSONKeys(t *testing.T) {
 	head := strings.Repeat(`{"src":1,"dst":2,"id":"`+strings.Repeat("x", 100<<10)+"\"}\n", 3)
 	name := writeTempFile(t, head+`{"src":1,"dst":3,"via":"web"}`+"\n"+`{"src":1,"dst":4,"created_at":1500000001}`)
 	run := func(flags string) result {
-		return liana(importArgs(addr, name, strings.Fields(flags+" --no-resume")...)...)
+		return liana(importArgs(addr, name, strings.Fields(flags+" --no-resume --ignore-columns id")...)...)
 	}
-	run("--policy skip").expect(t, exitPartial, `line 4: the key "via" does not occur`,
-		`line 5: the key "created_at" does not occur`)
+	run("--policy skip").expect(t, exitFailed, `line 4: rejected: the key "via" does not occur`,
+		`line 5: rejected: the key "created_at" does not occur`)
 	run("--columns src,dst,time=created_at --default-time 2001-02-03").expect(t, exitFailed, "are in 1970")
-	run("--columns src,dst,time_s=created_at --default-time 2001-02-03").expect(t, 0)
+	run("--columns src,dst,time_s=created_at --default-time 2001-02-03 --ignore-columns via").expect(t, 0)
 	if got := f.edges[edgeKey{"like", 1, 4}].GetTime(); got != 1500000001e6 {
 		t.Errorf("got the time %d, want 1500000001000000", got)
 	}

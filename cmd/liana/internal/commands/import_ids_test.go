@@ -53,7 +53,7 @@ func TestImportAndExportPreserveIDs(t *testing.T) {
 	slices.Sort(want)
 	file.WriteString(",1,note\na,x,note\na,1,user\n\xff,1,note\n" + strings.Repeat("x", 257) + ",1,note\n")
 	importText(addr, file.String(),
-		"--edge-type like --to note,comment,video --columns src,dst,dst_type --policy skip").
+		"--edge-type like --to note,comment,video --columns src,dst,dst_type --policy skip --id-wrapper none").
 		expect(t, exitPartial, "is empty", "not an unsigned", `"user" is not listed in --to`, "not valid UTF-8",
 			"the limit is 256", "prefix was kept")
 

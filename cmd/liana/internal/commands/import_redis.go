@@ -31,10 +31,14 @@ func addRedisFlags(f *migrate.RedisOptions, cmd *cobra.Command) {
 
 	flags.StringVar(&f.ScoreUnit, "score", "s",
 		"unit of the timestamps in Redis sorted set scores and hash values: s, ms, us, or none (not timestamps)")
+	flags.StringArrayVar(&f.Where, "where", nil,
+		"read only the edges of --zset and --hash whose score or value satisfies value=VALUE or value!=VALUE; "+
+			"may be repeated")
 	flags.StringVar(&f.DefaultTime, "default-time", "1970-01-02",
 		"time to assign to edges that have no timestamp in Redis")
 	addAllow1970Flag(&f.Allow1970, cmd)
 	addAllowDamagedFlag(&f.AllowDamaged, cmd)
+	addDoubtFlags(&f.ReadOptions, cmd)
 	flags.StringVar(&f.Expiring, "expiring", "keep",
 		"what to do with edges in keys that have a TTL: keep (the edges do not get it) or skip; "+
 			"counters keep their TTL")
@@ -57,6 +61,9 @@ If a bitmap is divided among several keys, mark the chunk number with {chunk}, a
 of bits per chunk in --chunk-size. If the fields of a hash are counters, list them as METRIC, or as
 METRIC=FIELD if the names differ. Other fields are ignored.
 
+If a serializer has wrapped the IDs in keys, members or hash fields, as in "7", the import stops and
+names the --id-wrapper that removes the wrapper.
+
 Every key that exists for the whole import is read, even if cluster slots move. A key may be
 read twice; its edges then count as existing. Keys that expire or are deleted before they are
 read cause a warning, and are listed in the --rejects file.
@@ -70,6 +77,8 @@ Provide the password in $` + migrate.PasswordEnv + " or with --password-file.",
 		Example: `  liana import redis redis://cache.example:6379/0 --set 'likes:{user}=user:like:note'
   liana import redis rediss://app@cache.example --zset 'likers:{note}=user:like:note' --score ms \
     --counter 'views:{note}=note:views' --counter 'quota:*'
+  liana import redis redis://cache.example --hash 'likers:{note}=user:like:note' --score none --where value=1 \
+    --id-wrapper json
   liana import redis redis://cache.example --bitmap 'bm:like:post:{note}:{chunk}=user:like:note' --chunk-size 32768
   liana import redis redis://cache.example --hash 'stats:{note}=note:views=viewnum,shares' --add legacy-stats`,
 	}

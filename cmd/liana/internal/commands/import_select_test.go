@@ -39,6 +39,7 @@ func TestImportAndVerifySelectedRows(t *testing.T) {
 func votesArgs(t *testing.T, s *databaseServer, command, addr string, more ...string) []string {
 	args := tableArgs(s, command, addr, "--table", "votes", "--to", "note=Post,comment=Comment",
 		"--columns", "src=user_id,dst=target_id,dst_type=target_type")
+	args = append(args, "--ignore-columns", "ref,label")
 	if command == "import" {
 		args = append(args, "--batch", "1", "--progress-file", filepath.Join(t.TempDir(), "progress"))
 	}
@@ -75,22 +76,26 @@ func testWhere(t *testing.T, s *databaseServer) {
 	// A selection that is doubtful or empty changes nothing.
 	before := node.sortedEdges()
 	liana(votesArgs(t, s, "import", node.addr)...).
-		expect(t, exitFailed, `the rows differ in "score", "deleted_at"`, "--where", "row 3: user:93 like note:9")
-	ignoreType := []string{"--columns", "src=user_id,dst=target_id", "--to", "note", "--dry-run"}
+		expect(t, exitFailed, `column "score"`, `column "deleted_at"`, "--where", "row 3: user:93 like note:9")
+	ignoreType := tableArgs(s, "import", node.addr, "--table", "votes", "--columns", "src=user_id,dst=target_id",
+		"--ignore-columns", "ref,label", "--dry-run")
 	for where, want := range map[string]string{
-		"score = 1": `differ in "target_type", "deleted_at", so`,
-		"SCORE = 1 AND target_type <> 'deleted_at' AND target_type = 'Post' -- deleted_at": `differ in "deleted_at", so`,
-		"score = 1 AND id < 3": `differ in "target_type", so`,
+		"score = 1": "target_type,deleted_at",
+		"SCORE = 1 AND target_type <> 'deleted_at' AND target_type = 'Post' -- deleted_at": "deleted_at",
+		"score = 1 AND id < 3": "target_type",
 	} {
-		args := tableArgs(s, "import", node.addr, append(ignoreType, "--table", "votes")...)
-		liana(append(args, "--where", where)...).expect(t, exitFailed, want)
-		liana(append(args, "--where", where+"\nAND true")...).expect(t, 0)
+		args := append(slices.Clone(ignoreType), "--where", where)
+		for column := range strings.SplitSeq(want, ",") {
+			liana(args...).expect(t, exitFailed, `column "`+column+`"`)
+			args = append(args, "--ignore-columns", column)
+		}
+		liana(args...).expect(t, 0)
 	}
 	s.exec("root", "shop",
 		"CREATE TABLE no_votes (id INT PRIMARY KEY, user_id BIGINT, target_type VARCHAR(9), target_id BIGINT)")
 	for flags, want := range map[string]string{
 		"--where score=7": "matches nothing", "--table no_votes": "matches nothing",
-		"--where true --to note=post,comment=comment": "none is valid",
+		"--to note=post,comment=comment": "none is valid",
 	} {
 		liana(votesArgs(t, s, "import", node.addr, strings.Fields(flags+" --policy skip")...)...).expect(t,
 			exitFailed, want)
@@ -107,7 +112,7 @@ func testWhere(t *testing.T, s *databaseServer) {
 	}
 
 	// A checkpoint is valid only for the selection that produced it.
-	posts := votesArgs(t, s, "import", node.addr, "--to", "note=Post", "--where", "true")
+	posts := votesArgs(t, s, "import", node.addr, "--to", "note=Post", "--ignore-columns", "score,deleted_at")
 	liana(posts...).expect(t, exitFailed, `"Comment" is not listed in --to`)
 	liana(append(posts, "--where", "id = 1")...).expect(t, 0, "starting from the beginning")
 }
@@ -115,7 +120,7 @@ func testWhere(t *testing.T, s *databaseServer) {
 func testKeyColumns(t *testing.T, s *databaseServer) {
 	_, addr := startFake(t)
 	run := func(flags string) result {
-		args := strings.Fields("--where true --policy skip " + flags)
+		args := strings.Fields("--ignore-columns id,score,deleted_at --policy skip " + flags)
 		for i := range args { // A plus sign stands for a space within an argument.
 			args[i] = strings.ReplaceAll(args[i], "+", " ")
 		}
@@ -124,9 +129,9 @@ func testKeyColumns(t *testing.T, s *databaseServer) {
 	for flags, want := range map[string]string{
 		"--table post_likes --key-columns id": "read 2 ",
 		// An empty string is not NULL.
-		"--table post_likes --key-columns label":                                 "read 2 ",
-		"--table post_likes --key-columns user_id,target_id":                     "read 2 ",
-		"--where target_type='Post'+AND+true --key-columns target_id,user_id,id": "read 4 ",
+		"--table post_likes --key-columns label":                        "read 2 ",
+		"--table post_likes --key-columns user_id,target_id":            "read 2 ",
+		"--where target_type='Post' --key-columns target_id,user_id,id": "read 4 ",
 	} {
 		if r := run("--to note=Post " + flags); r.code != 0 || !strings.HasPrefix(r.stdout, want) {
 			t.Errorf("%s: exit code %d, want 0 and %q in:\n%s%s", flags, r.code, want, r.stdout, r.stderr)
@@ -155,7 +160,7 @@ func testExtremeDates(t *testing.T, s *databaseServer) {
 	_, addr := startFake(t)
 	for _, column := range []string{"day", "at"} {
 		r := liana(tableArgs(s, "import", addr, "--columns", "src=id,dst=id,time="+column, "--default-time",
-			"reject", "--policy", "skip",
+			"reject", "--policy", "skip", "--ignore-columns", "day,at",
 			"--progress-file", filepath.Join(t.TempDir(), "progress"))...)
 		if r.code != exitPartial || !strings.HasPrefix(r.stdout, "read 3 ") ||
 			!strings.HasSuffix(r.stdout, "rejected 2\n") {

@@ -35,6 +35,7 @@ func addTableFlags(f *migrate.TableOptions, cmd *cobra.Command) {
 		`time to use if a row's time is NULL, zero or invalid, or "reject" to reject the row`)
 	addAllow1970Flag(&f.Allow1970, cmd)
 	addAllowDamagedFlag(&f.AllowDamaged, cmd)
+	addDoubtFlags(&f.ReadOptions, cmd)
 }
 
 func addAssumePrimaryFlag(f *migrate.TableOptions, cmd *cobra.Command) {
@@ -69,8 +70,9 @@ For a sharded table, give the URL of every server, and a pattern with *, ? or [0
 rows. A view has no primary key, so name its unique, indexed columns with --key-columns. If a
 column holds the content type, give it the role dst_type and map its values in --to.
 
-The import stops if the selected rows differ in a column such as score or deleted_at that is in
-neither --columns nor --where. To accept such rows, use --where true, or end --where with "AND true".
+The import prints the columns that it ignores. It stops if the values of one suggest that some rows
+do not count, as those of a flag or a deletion time do. Use that column in --where, or list it in
+--ignore-columns if it does not matter.
 
 Provide the password in $` + migrate.PasswordEnv + ` or with --password-file, not in the URL.
 

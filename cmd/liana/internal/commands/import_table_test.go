@@ -72,7 +72,7 @@ func TestImportTableCornerCases(t *testing.T) {
 			check(4, 1, "2020-07-01T00:00:00.123456Z", "é")
 			// A column that has a time zone ignores --time-zone.
 			mustRun(t, tableArgs(s, "import", addr, "--columns", "src=id,dst=id,time=stamp", "--time-zone",
-				"+09:00", "--progress-file", progress)...)
+				"+09:00", "--ignore-columns", "user_id,post_id,created_at,name", "--progress-file", progress)...)
 			check(4, 4, "2020-06-30T18:30:00Z", "")
 		})
 	}

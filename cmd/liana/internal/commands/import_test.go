@@ -51,7 +51,7 @@ func importJSON(t *testing.T, code int, args ...string) migrate.Counts {
 func TestImportRatings(t *testing.T) {
 	f, addr := startFake(t)
 	name := writeTempFile(t, "1::1074638::7::1365029107\n2::0104257::8::1364690142\n2::0104257::8::1364690142\n")
-	args := importArgs(addr, name, "--columns", "src,dst,-,time_s", "--delimiter", "::")
+	args := importArgs(addr, name, "--columns", "src,dst,-,time_s", "--ignore-columns=3", "--delimiter=::")
 	if out := mustRun(t, args...); out != "read 3 = created 2 + existing 1 + rejected 0\n" {
 		t.Errorf("got %q", out)
 	}
@@ -101,7 +101,7 @@ func TestImportFileFormats(t *testing.T) {
 			text: "\"1\",\"2\"\r\n\"3\",4\n", want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
 		},
 		"quoted newline, quote": {
-			text: "\"a\n\"\"b\"\"\",1,2\n,3,4\n", columns: "-,src,dst",
+			text: "\"a\n\"\"b\"\"\",1,2\n,3,4\n", columns: "-,src,dst", flags: []string{"--ignore-columns", "1"},
 			want: migrate.Counts{Read: 2, Created: 2, Existing: 0, Rejected: 0},
 		},
 		"quoted delimiter": {
@@ -166,7 +166,7 @@ func TestImportRejectsBadRows(t *testing.T) {
 		{"1,18446744073709551615,5,", "dst: id 18446744073709551615 is outside"},
 		{"-1,1,5,", `id "-1" is not an unsigned decimal number`},
 		{"x,1,5,", "not an unsigned decimal number"},
-		{" 1,1,5,", "not an unsigned decimal number"},
+		{" 1,1,5,", "has a wrapper"},
 		{",1,5,", "src: the id is empty"},
 		{"note:1,1,5,", "not an unsigned decimal number"},
 		{"1,2,0,", "the time is NULL, empty or zero"},
@@ -211,7 +211,8 @@ func TestImportStrayQuoteCostsOneRow(t *testing.T) {
 	_, addr := startFake(t)
 	// The stray quote on line 2 pairs with one on line 4. Only line 2 must be rejected.
 	text := "1,1,a\n1,2,\"b\n1,3,c\n1,4,\"d\"\n1,5,e\n"
-	r := liana(importArgs(addr, writeTempFile(t, text), "--columns", "src,dst,-", "--policy", "skip")...)
+	flags := []string{"--columns", "src,dst,-", "--ignore-columns", "3", "--policy", "skip"}
+	r := liana(importArgs(addr, writeTempFile(t, text), flags...)...)
 	r.expect(t, exitPartial, "line 2: ")
 	if r.stdout != "read 5 = created 4 + existing 0 + rejected 1\n" {
 		t.Errorf("got %q\n%s", r.stdout, r.stderr)
@@ -219,7 +220,7 @@ func TestImportStrayQuoteCostsOneRow(t *testing.T) {
 	// This quote is not closed within MaxRecordBytes.
 	filler := "1,2," + strings.Repeat("b", 1000) + "\n"
 	text = "1,1,\"a\n" + strings.Repeat(filler, datafile.MaxRecordBytes/1000) + "1,3,c\"\n"
-	r = liana(importArgs(addr, writeTempFile(t, text), "--columns", "src,dst,-", "--policy", "skip")...)
+	r = liana(importArgs(addr, writeTempFile(t, text), flags...)...)
 	r.expect(t, exitPartial, "line 1: a quoted field is not closed within", `a quote inside a field`)
 	if want := fmt.Sprintf("read %d = ", datafile.MaxRecordBytes/1000+2); !strings.HasPrefix(r.stdout, want) {
 		t.Errorf("got %q", r.stdout)

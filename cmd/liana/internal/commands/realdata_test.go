@@ -107,7 +107,7 @@ func importAndCompare(t *testing.T, file string, likes int) (vertices int) {
 	t.Helper()
 	s := startLianad(t)
 	r := liana(append([]string{"-o", "json"},
-		importArgs(s.addr, file, "--columns", "src,dst,-,time_s", "--delimiter", "::",
+		importArgs(s.addr, file, "--columns", "src,dst,-,time_s", "--ignore-columns=3", "--delimiter=::",
 			"--progress-file", filepath.Join(t.TempDir(), "progress"))...)...)
 	r.expect(t, 0)
 	var c migrate.Counts

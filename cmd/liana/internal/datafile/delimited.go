@@ -70,13 +70,17 @@ func (r *delimitedReader) Next(out *Record) error {
 	for i := range r.selection.Columns {
 		index := r.selection.Columns[i].Index
 		field := out.Fields[index]
+		r.fields[i] = field
+		if r.selection.Columns[i].Unchecked {
+			continue
+		}
+
 		if r.checkText && !isDecoded(field, r.encoding) {
 			return Rejectf("field %d: %s", index+1, encodingProblem(r.encoding))
 		}
 		if r.records.unknownEscapes && r.mayBeEscaped(field) {
 			return Rejectf("field %d: %s", index+1, ambiguousBackslash)
 		}
-		r.fields[i] = field
 	}
 	out.Fields = r.fields
 	return nil

@@ -85,6 +85,9 @@ type Column struct {
 	Index int
 	// Nested allows the value to be a JSON object or array.
 	Nested bool
+	// Unchecked accepts any value, even one that cannot be converted to text exactly. Such columns must be
+	// the last of a Selection.
+	Unchecked bool
 }
 
 // Selection describes what to read.
@@ -211,6 +214,9 @@ func (f *File) textReader(data io.Reader, s Selection, at Bookmark) Reader {
 	}
 	return newDelimitedReader(data, f.dialect, s, at, f.in, f.Names)
 }
+
+// Delimiter returns the text between two fields. It is empty unless the file is delimited text.
+func (f *File) Delimiter() string { return f.dialect.delimiter }
 
 // Seekable reports whether the file can be read more than once.
 func (f *File) Seekable() bool { return f.in.seekable }

@@ -101,6 +101,11 @@ func (r *jsonReader) parse(out *Record) error {
 			value = nil
 		case value[0] == '"' && bytes.IndexByte(value, '\\') < 0:
 			value = value[1 : len(value)-1]
+		case column.Unchecked:
+			var text string
+			if json.Unmarshal(value, &text) == nil {
+				value = []byte(text)
+			}
 		case value[0] == '"':
 			var text string
 			if err := json.Unmarshal(value, &text); err != nil {

@@ -65,12 +65,15 @@ func (f *parquetFile) read(columns []Column, skip uint64) (Reader, error) {
 		}
 
 		leaf, _ := schema.Lookup(schema.Columns()[index]...)
-		if leaf.MaxRepetitionLevel > 0 {
+		if leaf.MaxRepetitionLevel > 0 && !column.Unchecked {
 			return nil, fmt.Errorf("column %q is part of a list or map, which is not supported; flatten it first",
 				column.Name)
 		}
 
 		formatter := formatterFor(leaf.Node.Type())
+		if formatter == nil && column.Unchecked {
+			formatter = appendPhysical
+		}
 		if formatter == nil {
 			return nil, fmt.Errorf("column %q has the Parquet type %s, which is not supported; convert it to a string",
 				column.Name, leaf.Node.Type())

@@ -67,7 +67,7 @@ var textFormats = []struct {
 		"an SQL dump", dumpRemedy},
 	{
 		regexp.MustCompile(`^\s*(\[\s*[\[{\]]|\{[ \t\r]*\n)`), "a JSON document instead of JSON Lines",
-		pipeRemedy("jq -c '.[]' FILE"),
+		pipeRemedy("jq -c '.[]' FILE") + "; use jq 1.7 or later, because older versions round long IDs",
 	},
 	{regexp.MustCompile(`^\s*<(\?xml|(?i:!doctype|html)|graphml|gexf)`), "XML or HTML", convertRemedy},
 	{regexp.MustCompile(`^%%?MatrixMarket`), "a Matrix Market file, whose first row is not an edge",

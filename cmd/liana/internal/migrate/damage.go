@@ -2,12 +2,10 @@ package migrate
 
 import (
 	"cmp"
-	"fmt"
 	"regexp"
 	"slices"
 	"strings"
 
-	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -99,16 +97,4 @@ func rejectDamagedCounter(ref *lianav1.CounterRef) error {
 		return rejectDamaged("vertex", ref.Vertex.Id, idDamage)
 	}
 	return rejectDamaged("key", ref.Key, idDamage)
-}
-
-// parseSourceID is like cli.CanonicalID, but does not recommend string IDs for a damaged integer.
-func parseSourceID(text string, stringIDs bool) (string, error) {
-	id, err := cli.CanonicalID(text, stringIDs)
-	if err == nil {
-		return id, nil
-	}
-	if damage := idDamage(text); damage != "" {
-		return "", fmt.Errorf("id %.80q %s", text, damage)
-	}
-	return "", err
 }

@@ -3,7 +3,9 @@
 // the duplicates of a file takes one bit per row and one map entry per summed counter.
 //
 // Import and Verify first inspect the source. They stop before they write if it is empty, or if it is
-// doubtful how it should be read. The error shows the first rows and names the flag to use.
+// doubtful how it should be read. The error shows the first rows and names the flag to use. The checks
+// for columns that select rows and for wrapped IDs judge values, not names. They continue on every row
+// that is read later, so they also find what a sample misses.
 //
 // [Import] converts the rows of a [Source] to mutations and writes them with package load. About
 // once per second it saves a checkpoint. A later run resumes from it only if the source, the

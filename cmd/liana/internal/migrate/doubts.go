@@ -29,6 +29,8 @@ const (
 	sampleEdges = 20
 	// samplePageRows is small because --where may be slow.
 	samplePageRows = 100
+	// wrappedPercent is the share of wrapped IDs from which they are a doubt, and not merely invalid rows.
+	wrappedPercent = 10
 )
 
 // sourcePart is a selection that must not be empty, such as a table or one Redis key pattern.
@@ -43,6 +45,8 @@ type sourcePart struct {
 	useRole func(role string) string
 	// otherRemedy is shown first if no unit gives a plausible time.
 	otherRemedy string
+	// spaceRemedy, if not empty, replaces --id-wrapper as the remedy if the IDs start with one space.
+	spaceRemedy string
 }
 
 // sample describes the first rows of a sourcePart.
@@ -53,11 +57,13 @@ type sample struct {
 	times, early int
 	earlyTime    int64
 	edges        []*lianav1.Mutation // the first valid edges
+	// wrapped holds the IDs that were rejected because of their wrappers.
+	wrapped []string
 }
 
 // needsMore reports whether the sample is still too small to judge part.
 func (s *sample) needsMore(part sourcePart) bool {
-	if s.rows >= maxSampleRows || s.times >= sampleTimes {
+	if s.rows >= maxSampleRows || s.times >= sampleTimes || len(s.wrapped) >= sampleTimes {
 		return false
 	}
 	return part.timeRole != "" || s.valid < sampleEdges
@@ -76,6 +82,9 @@ func readSample(ctx context.Context, part sourcePart, pageRows int) (s sample, e
 
 		s.rows++
 		s.firstError = cmp.Or(s.firstError, err)
+		if wrapped, ok := errors.AsType[*wrappedIDError](err); ok {
+			s.wrapped = append(s.wrapped, wrapped.text)
+		}
 		if err != nil || r.vanished {
 			continue
 		}
@@ -84,58 +93,89 @@ func readSample(ctx context.Context, part sourcePart, pageRows int) (s sample, e
 			continue
 		}
 
-		m := new(lianav1.Mutation)
-		err = r.mapping.apply(m, r.fields)
-		if early, ok := errors.AsType[*earlyTimeError](err); ok {
-			s.times++
-			s.early++
-			s.earlyTime = early.micros
-		}
-		if err != nil {
-			s.firstError = cmp.Or(s.firstError, err)
-			continue
-		}
-
-		if m.Time == r.mapping.defaultTime {
-			m.Time = 0
-		} else if m.Time != 0 {
-			s.times++
-		}
-		s.valid++
-		if len(s.edges) < sampleEdges {
-			s.edges = append(s.edges, m)
-		}
+		s.addEdge(r)
 	}
 	return s, ctx.Err()
 }
 
-// doubt returns the doubt about the sampled part, or "".
-func (s sample) doubt(part sourcePart) string {
-	switch {
-	case 2*s.early > s.times:
-		remedy := part.otherRemedy + "if these times are correct, use --allow-1970"
-		for _, role := range []string{"time_us", "time_ms", "time_s"} {
-			factor := timeUnits[role].nanos / timeUnits[part.timeRole].nanos
-			if factor > 1 && s.earlyTime <= time.Now().Add(maxFutureTime).UnixMicro()/factor &&
-				s.earlyTime*factor >= minPlausibleTime {
-				remedy = fmt.Sprintf("as %s it is about %s, so use %s (or --allow-1970 to keep the unit)",
-					timeUnits[role].name, cli.FormatTime(s.earlyTime*factor), part.useRole(role))
-			}
-		}
-		return fmt.Sprintf("the times are in 1970: as %s, one is %s; %s",
-			timeUnits[part.timeRole].name, cli.FormatTime(s.earlyTime), remedy)
-	case part.name == "" || s.valid > 0:
-		return ""
-	case s.rows == 0:
-		return part.name + " matches nothing; check it for a typo, and check the address of the source"
+func (s *sample) addEdge(r row) {
+	m := new(lianav1.Mutation)
+	err := r.mapping.apply(m, r.fields)
+	s.firstError = cmp.Or(s.firstError, err)
+
+	isValid := err == nil
+	if isWrappedID(err) { // The wrapper must not hide a doubt about the time.
+		s.wrapped = append(s.wrapped, r.mapping.vertices.wrappedIDs(r.fields)...)
+		err = r.mapping.applyColumns(m, r.fields)
 	}
 
+	if early, ok := errors.AsType[*earlyTimeError](err); ok {
+		s.times++
+		s.early++
+		s.earlyTime = early.micros
+	}
+	if err != nil {
+		return
+	}
+
+	if m.Time == r.mapping.defaultTime {
+		m.Time = 0
+	} else if m.Time != 0 {
+		s.times++
+	}
+	if !isValid {
+		return
+	}
+
+	s.valid++
+	if len(s.edges) < sampleEdges {
+		s.edges = append(s.edges, m)
+	}
+}
+
+// doubts returns the doubts about the sampled part.
+func (s sample) doubts(part sourcePart) (doubts []string) {
+	if len(s.wrapped) > 0 && 100*len(s.wrapped) >= wrappedPercent*s.rows {
+		doubts = append(doubts, s.wrapperDoubt(part))
+	}
+	if 2*s.early > s.times {
+		doubts = append(doubts, s.timeDoubt(part))
+	}
+	if len(doubts) > 0 || part.name == "" || s.valid > 0 {
+		return doubts
+	}
+
+	if s.rows == 0 {
+		return []string{part.name + " matches nothing; check it for a typo, and check the address of the source"}
+	}
 	doubt := fmt.Sprintf("%s matches %s, but none is valid; check the columns and types",
 		part.name, cli.Plural(s.rows, "row"))
 	if s.firstError != nil {
 		doubt += fmt.Sprintf(" (%v)", s.firstError)
 	}
-	return doubt
+	return []string{doubt}
+}
+
+func (s sample) wrapperDoubt(part sourcePart) string {
+	lacksSpace := func(text string) bool { return outerWrapper(text) != " "+idPlaceholder }
+	if part.spaceRemedy != "" && !slices.ContainsFunc(s.wrapped, lacksSpace) {
+		return "the IDs start with a space; " + part.spaceRemedy + "; " + keepWrapperRemedy
+	}
+	return wrapperDoubt(s.wrapped)
+}
+
+func (s sample) timeDoubt(part sourcePart) string {
+	remedy := part.otherRemedy + "if these times are correct, use --allow-1970"
+	for _, role := range []string{"time_us", "time_ms", "time_s"} {
+		factor := timeUnits[role].nanos / timeUnits[part.timeRole].nanos
+		if factor > 1 && s.earlyTime <= time.Now().Add(maxFutureTime).UnixMicro()/factor &&
+			s.earlyTime*factor >= minPlausibleTime {
+			remedy = fmt.Sprintf("as %s it is about %s, so use %s (or --allow-1970 to keep the unit)",
+				timeUnits[role].name, cli.FormatTime(s.earlyTime*factor), part.useRole(role))
+		}
+	}
+	return fmt.Sprintf("the times are in 1970: as %s, one is %s; %s",
+		timeUnits[part.timeRole].name, cli.FormatTime(s.earlyTime), remedy)
 }
 
 // inspection is what prepare learned about a source.
@@ -163,19 +203,24 @@ func prepare(
 		if err != nil {
 			return out, err
 		}
-		if doubt := s.doubt(part); doubt != "" {
-			doubts = append(doubts, doubt)
-		}
+		doubts = append(doubts, s.doubts(part)...)
 		out.edges = append(out.edges, s.edges...)
 	}
 
 	if info.doubts != nil {
-		doubts = append(info.doubts(ctx, out.edges), doubts...)
-	}
-	if len(doubts) == 0 && info.resolveDuplicates != nil {
-		if doubts, err = info.resolveDuplicates(ctx, duplicates); err != nil {
+		own, err := info.doubts(ctx, out.edges)
+		if err != nil {
 			return out, err
 		}
+		doubts = append(own, doubts...)
+	}
+
+	if info.resolveDuplicates != nil {
+		more, err := info.resolveDuplicates(ctx, duplicates)
+		if err != nil && len(doubts) == 0 { // Otherwise the error may be a consequence of a doubt.
+			return out, err
+		}
+		doubts = append(doubts, more...)
 	}
 	return out, doubtError(ctx, source, doubts...)
 }

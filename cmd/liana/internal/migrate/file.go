@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,7 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/datafile"
 )
 
@@ -17,6 +17,7 @@ import (
 // that "liana import edges" and "liana import counters" share. The zero value detects everything.
 type FileOptions struct {
 	datafile.Options
+	ReadOptions
 	// Columns lists either ROLE=NAME pairs or the role of each field, separated by commas.
 	Columns string
 	// Header says whether delimited text starts with a header. Nil selects detection.
@@ -36,8 +37,12 @@ type dataFile struct {
 	columns *fileColumns
 	zone    *time.Location
 	where   []string
+	read    ReadOptions
+	ids     idFormat
 	choice  rowChoice
 	logf    func(string, ...any)
+	// watched summarizes the last columns of the selection, which have no role.
+	watched []*ignoredColumn
 }
 
 func openDataFile(
@@ -47,12 +52,24 @@ func openDataFile(
 	if err != nil {
 		return nil, err
 	}
+	ids, err := parseIDFormat(opts.IDWrappers)
+	if err != nil {
+		return nil, err
+	}
 	file, err := datafile.Open(name, stdin, opts.Options)
 	if err != nil {
 		return nil, err
 	}
 
-	f := &dataFile{File: file, name: name, zone: zone, where: opts.Where, logf: logf}
+	f := &dataFile{
+		File:  file,
+		name:  name,
+		zone:  zone,
+		where: opts.Where,
+		read:  opts.ReadOptions,
+		ids:   ids,
+		logf:  logf,
+	}
 	if f.columns, err = resolveColumns(file, kind, opts.Columns, opts.Header); err == nil {
 		err = f.columns.addConditions(file, opts.Where)
 	} else {
@@ -63,6 +80,12 @@ func openDataFile(
 	}
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
+	}
+
+	if f.columns.isExport { // Its IDs are exact.
+		f.ids.keepOthers = true
+	} else if f.Format == datafile.JSONLines {
+		f.columns.selection.CheckNewKey = f.checkNewKey
 	}
 	return f, nil
 }
@@ -121,44 +144,6 @@ func (f *dataFile) rowNoun() string {
 	return "line"
 }
 
-// columnDoubts returns the doubts about the header and the ignored columns. needsLabel is true if the
-// edge type has labels, but the import provides none.
-func (f *dataFile) columnDoubts(needsLabel bool) []string {
-	c := f.columns
-	if c.mayBeHeader {
-		return []string{
-			fmt.Sprintf("the first row, %s, could be a header or data; use --header or --header=false",
-				quoteAll(f.Names)),
-		}
-	}
-
-	ignored := slices.DeleteFunc(slices.Clone(c.ignored), func(name string) bool {
-		return slices.ContainsFunc(c.selection.Columns,
-			func(column datafile.Column) bool { return column.Name == name })
-	})
-	if len(ignored) == 0 {
-		return nil
-	}
-
-	spec := cli.Escape(strings.Join(c.spec, ","))
-	doubt := fmt.Sprintf("the import would ignore %s; use --where COLUMN=VALUE if such a column decides "+
-		"which rows count, or confirm with --columns %s", quoteAll(ignored), spec)
-	if i := slices.IndexFunc(ignored, f.holdsDates); i >= 0 && !c.hasTime() && slices.Contains(c.roles, "src") {
-		doubt = fmt.Sprintf("the import would ignore %s and give every edge the current time; to keep the times, "+
-			"use --columns %s,time=%s",
-			quoteAll(ignored), spec, cli.Escape(ignored[i]))
-		if len(ignored) > 1 {
-			doubt += ", and add --where COLUMN=VALUE if another column decides which rows count"
-		}
-	}
-
-	if i := slices.IndexFunc(ignored, func(name string) bool { return !f.holdsDates(name) }); i >= 0 && needsLabel {
-		doubt += fmt.Sprintf("; the edge type has labels, so append ,label=%s to --columns if that column holds them",
-			cli.Escape(ignored[i]))
-	}
-	return []string{doubt}
-}
-
 // firstValue returns the value of a column in the first row, or nil.
 func (f *dataFile) firstValue(column datafile.Column) []byte {
 	selection := f.columns.selection
@@ -168,12 +153,6 @@ func (f *dataFile) firstValue(column datafile.Column) []byte {
 		return nil
 	}
 	return record.Fields[0]
-}
-
-func (f *dataFile) holdsDates(name string) bool {
-	value := f.firstValue(datafile.Column{Name: name, Index: slices.Index(f.Names, name)})
-	_, err := (&timeParser{unit: timeUnits["time"], zone: f.zone}).parse(value)
-	return err == nil && !isNumber(strings.TrimPrefix(string(value), "-"))
 }
 
 // baseInfo returns the part of sourceInfo that does not depend on the kind of records.
@@ -192,6 +171,16 @@ func (f *dataFile) baseInfo(settings any) sourceInfo {
 		info.progressFile = f.name + ".liana-progress"
 	}
 	return info
+}
+
+// part returns the start of the file. newRows converts its records to edges or counters.
+func (f *dataFile) part(newRows func(fileRecords) rowReader) sourcePart {
+	part := sourcePart{rows: func(context.Context, int) rowReader { return newRows(f.sampleRecords(false)) }}
+	if delimiter := f.Delimiter(); len(delimiter) == 1 { // Removing the space from IDs would leave it in labels.
+		part.spaceRemedy = fmt.Sprintf("if it follows each delimiter, use --delimiter '%s ', and otherwise add %s",
+			templateEscaper.Replace(delimiter), wrapperFlag(" "+idPlaceholder))
+	}
+	return part
 }
 
 // records returns a reader that resumes at a bookmark from a checkpoint.
@@ -247,6 +236,12 @@ func (r *fileRecords) read(out *row) error {
 		}
 		out.fields = r.record.Fields[:len(c.roles):len(c.roles)]
 		out.excluded = !c.matches(r.record.Fields)
+		if !out.excluded {
+			if err := r.file.checkWatched(&r.record); err != nil {
+				return err
+			}
+		}
+
 		if r.unfiltered {
 			return nil
 		}

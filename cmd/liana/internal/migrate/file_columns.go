@@ -208,8 +208,8 @@ type fileColumns struct {
 	notices []string
 	// mayBeHeader is true if the first row is read as data although it could be a header.
 	mayBeHeader bool
-	// ignored lists the columns to which infer gave no role.
-	ignored []string
+	// explicit is true if --columns assigned the roles, and inferred if the names of the columns did.
+	explicit, inferred bool
 	// conditions has one element for each column of selection after those in roles.
 	conditions []condition
 }
@@ -219,7 +219,7 @@ func (c *fileColumns) hasTime() bool { return slices.ContainsFunc(c.roles, isTim
 // resolveColumns interprets --columns and --header for a file. header is nil if the flag is omitted.
 func resolveColumns(file *datafile.File, kind recordKind, spec string, header *bool) (*fileColumns, error) {
 	emptyExport := file.Empty && spec == ""
-	c := &fileColumns{isExport: kind.isExport(file) || emptyExport}
+	c := &fileColumns{isExport: kind.isExport(file) || emptyExport, explicit: spec != ""}
 	c.selection = datafile.Selection{Width: len(file.Names), Verbatim: c.isExport}
 	named := file.Format != datafile.Delimited || strings.Contains(spec, "=")
 	if len(file.Names) > 2 {
@@ -336,9 +336,7 @@ func (c *fileColumns) infer(file *datafile.File, kind recordKind) error {
 		switch {
 		case isParent && file.Format == datafile.JSONLines && role != "properties",
 			strings.HasPrefix(name, "properties."):
-		case role == "" && isRowKey(name):
 		case role == "":
-			c.ignored = append(c.ignored, name)
 		case slices.ContainsFunc(c.roles, func(other string) bool { return setSameField(role, other) }):
 			return cli.Usagef("several of the columns %s could be %s; choose with --columns %s",
 				quoteAll(file.Names), role, kind.example)
@@ -356,21 +354,8 @@ func (c *fileColumns) infer(file *datafile.File, kind recordKind) error {
 	}
 
 	c.notices = append(c.notices, "reading the columns "+cli.Escape(strings.Join(c.spec, ",")))
-	c.selection.CheckNewKey = checkNewKey
+	c.inferred = true
 	return nil
-}
-
-// isRowKey reports whether a column only numbers the rows, so that nothing is lost by ignoring it.
-// The index of a data frame has no name.
-func isRowKey(name string) bool { return name == "" || normalizeName(name) == "id" }
-
-// checkNewKey rejects a record with a JSON key that infer did not see.
-func checkNewKey(name string) error {
-	if strings.HasPrefix(name, "properties.") || isRowKey(name) {
-		return nil
-	}
-	return rejectf(
-		"the key %q does not occur at the start of the file and would be ignored; select the keys with --columns", name)
 }
 
 func isTimeRole(role string) bool { return timeUnits[role].nanos != 0 }

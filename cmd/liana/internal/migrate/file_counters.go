@@ -99,7 +99,10 @@ func (o *CounterFileOptions) validate(kind recordKind, roles []string) error {
 func (s *counterFile) info() sourceInfo {
 	info := s.baseInfo(&s.opts)
 	info.bind = func(schema *graph.Schema) { s.schema = schema }
-	info.doubts = func(context.Context, []*lianav1.Mutation) []string { return s.columnDoubts(false) }
+	info.doubts = func(ctx context.Context, _ []*lianav1.Mutation) ([]string, error) {
+		return s.columnDoubts(ctx, false)
+	}
+	info.parts = []sourcePart{s.part(s.newRows)}
 	info.duplicates = []string{"first", "last", "sum"}
 	info.resolveDuplicates = s.resolveDuplicates
 	info.staticCounters = true
@@ -264,9 +267,9 @@ func (r *counterRows) parseRef() (*lianav1.CounterRef, error) {
 		return nil, errDerived
 	}
 
-	id, err = parseSourceID(id, schema.StringIDs(t))
+	id, err = r.source.ids.parse(id, schema.StringIDs(t))
 	if err != nil {
-		return nil, rejectf("vertex: %v", err)
+		return nil, rejectID("vertex", err)
 	}
 	return &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: vertexType, Id: id}, Metric: metric}, nil
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/datafile"
 	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
@@ -88,6 +87,7 @@ func (s *edgeFile) compile(now time.Time) (err error) {
 func (s *edgeFile) newMapping(edgeType, from, to string, now time.Time) (*Mapping, error) {
 	m := &Mapping{Type: edgeType, From: from, To: to, Columns: s.roles, zone: s.zone, defaultTime: s.defaultTime}
 	m.Label = s.opts.Mapping.Label
+	m.ids = s.ids
 	// The unit of an export is known, and it may have edges that an earlier import dated to 1970.
 	m.allow1970 = s.opts.Allow1970 || s.columns.isExport
 	m.allowDamaged = s.opts.AllowDamaged || s.columns.isExport
@@ -124,16 +124,9 @@ func (s *edgeFile) hasLocalTimes() bool {
 }
 
 // doubts implements sourceInfo.doubts.
-func (s *edgeFile) doubts(_ context.Context, edges []*lianav1.Mutation) []string {
-	doubts := s.columnDoubts(s.mapping.needsLabel() ||
-		slices.ContainsFunc(edges, func(m *lianav1.Mutation) bool { return s.byType[m.Type].needsLabel() }))
-	unpadded := func(m *lianav1.Mutation) bool { return m.SrcId[0] != ' ' && m.DstId[0] != ' ' }
-	if s.Format == datafile.Delimited && s.opts.Delimiter == "" && !s.columns.isExport && len(edges) > 0 &&
-		!slices.ContainsFunc(edges, unpadded) {
-		doubts = append(doubts,
-			"the IDs start with a space; use --delimiter ', ' if it follows each comma, or --delimiter , to keep it")
-	}
-	return doubts
+func (s *edgeFile) doubts(ctx context.Context, edges []*lianav1.Mutation) ([]string, error) {
+	needsLabel := func(m *lianav1.Mutation) bool { return s.byType[m.Type].needsLabel() }
+	return s.columnDoubts(ctx, s.mapping.needsLabel() || slices.ContainsFunc(edges, needsLabel))
 }
 
 func (s *edgeFile) info() sourceInfo {
@@ -147,7 +140,7 @@ func (s *edgeFile) info() sourceInfo {
 		info.unitAdvice = columnUnitAdvice
 	}
 
-	part := sourcePart{rows: func(context.Context, int) rowReader { return s.newRows(s.sampleRecords(false)) }}
+	part := s.part(s.newRows)
 	if s.columns.hasTime() {
 		part.timeRole = s.columns.roles[s.timeIndex]
 		part.useRole = func(role string) string { return "--columns " + s.columns.withRole(part.timeRole, role) }

@@ -19,18 +19,27 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// condition is one --where flag of a file.
+// condition is one --where flag of a file or of Redis keys.
 type condition struct {
 	value  []byte
 	negate bool
 }
 
+// parseCondition parses COLUMN=VALUE or COLUMN!=VALUE.
+func parseCondition(text string) (column string, c condition, ok bool) {
+	column, value, found := strings.Cut(text, "=")
+	column, negate := strings.CutSuffix(column, "!")
+	return column, condition{[]byte(value), negate}, found && column != ""
+}
+
+// matches reports whether a value satisfies the condition. NULL equals the empty string.
+func (c condition) matches(value []byte) bool { return bytes.Equal(value, c.value) != c.negate }
+
 // addConditions parses --where. It selects the column of each condition after those that have a role.
 func (c *fileColumns) addConditions(file *datafile.File, where []string) error {
 	for _, text := range where {
-		name, value, found := strings.Cut(text, "=")
-		name, negate := strings.CutSuffix(name, "!")
-		if !found || name == "" {
+		name, cond, ok := parseCondition(text)
+		if !ok {
 			return cli.Usagef("--where: want COLUMN=VALUE or COLUMN!=VALUE, got %q", text)
 		}
 
@@ -42,6 +51,8 @@ func (c *fileColumns) addConditions(file *datafile.File, where []string) error {
 					c.selection.Width, name)
 			}
 			index = n - 1
+		} else if err == nil && index < 0 && file.Format == datafile.JSONLines {
+			c.notices = append(c.notices, fmt.Sprintf("warning: none of the first lines has the key %q", name))
 		} else if err != nil || index < 0 {
 			return cli.Usagef("--where: the file does not have exactly one column %q; its columns are %s",
 				name, quoteAll(file.Names))
@@ -50,19 +61,29 @@ func (c *fileColumns) addConditions(file *datafile.File, where []string) error {
 		}
 
 		c.selection.Columns = append(c.selection.Columns, datafile.Column{Name: name, Index: index})
-		c.conditions = append(c.conditions, condition{[]byte(value), negate})
+		c.conditions = append(c.conditions, cond)
 	}
 	return nil
 }
 
-// matches reports whether the fields of a record satisfy --where. NULL equals the empty string.
+// matches reports whether the fields of a record satisfy --where.
 func (c *fileColumns) matches(fields [][]byte) bool {
 	for i, cond := range c.conditions {
-		if bytes.Equal(fields[len(c.roles)+i], cond.value) == cond.negate {
+		if !cond.matches(fields[len(c.roles)+i]) {
 			return false
 		}
 	}
 	return true
+}
+
+// excludesBy reports whether a record fails a condition on the column that has the given index in the file.
+func (c *fileColumns) excludesBy(index int, fields [][]byte) bool {
+	for i, cond := range c.conditions {
+		if at := len(c.roles) + i; c.selection.Columns[at].Index == index && !cond.matches(fields[at]) {
+			return true
+		}
+	}
+	return false
 }
 
 // edgeName identifies an edge or a counter.
@@ -202,7 +223,8 @@ func (f *dataFile) scan(
 			quoteAll(f.where), cli.Plural(result.excluded, "row"))}, nil
 	case newest && result.unreadable != 0:
 		return []string{fmt.Sprintf("%s %d could cancel an earlier row, but its time, type or properties are invalid; "+
-			"correct it or --columns, or use --duplicates first", f.rowNoun(), result.unreadable)}, nil
+			"correct it or --columns; only if no row cancels another, use --duplicates first",
+			f.rowNoun(), result.unreadable)}, nil
 	case result.excluded > 0:
 		f.logf("skipping %s that --where excludes", cli.Plural(result.excluded, "row"))
 	}
@@ -229,8 +251,8 @@ func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (do
 	case newest && !s.columns.hasTime():
 		return nil, cli.Usagef("--duplicates: newest requires a time column in --columns")
 	case !s.Seekable() && readsTwice:
-		return nil, cli.Usagef(
-			"--duplicates: standard input can be read only once; import a file, or use --duplicates first or last")
+		return nil, cli.Usagef("--duplicates: standard input can be read only once, so save it to a file; " +
+			"only if no row cancels or replaces another, use --duplicates first")
 	case !newest && len(s.where) == 0:
 		return nil, nil
 	}
@@ -249,7 +271,7 @@ func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (do
 		case duplicates == "" && kept.matches != next.matches && conflict == "":
 			conflict = fmt.Sprintf("%ss %d and %d are the same edge, but only one satisfies --where; "+
 				"use --duplicates newest if a later row "+
-				"cancels an earlier one, or --duplicates first to import every matching row", s.rowNoun(),
+				"cancels an earlier one, and otherwise --duplicates first", s.rowNoun(),
 				kept.number, next.number)
 		}
 	})
@@ -266,8 +288,7 @@ func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) 
 		if duplicates == "last" { // The rows are written in order.
 			return nil, nil
 		}
-		return nil,
-			cli.Usagef("--duplicates: standard input can be read only once; import a file, or use --duplicates last")
+		return nil, cli.Usagef("--duplicates: standard input can be read only once, so save it to a file")
 	}
 
 	s.opts.Duplicates = duplicates

@@ -116,7 +116,7 @@ func NewCutoverFollower(
 		return nil, err
 	}
 	if len(first) == 0 {
-		f.Doubt = doubtError(ctx, source, sample{}.doubt(table.part()))
+		f.Doubt = doubtError(ctx, source, sample{}.doubts(table.part())...)
 		table.mayBeEmpty = true
 	}
 
@@ -190,7 +190,8 @@ func (f *Follower) identify(key RowKey) (id edgeID, ok bool) {
 		fields[column] = []byte(key[i])
 	}
 	var m lianav1.Mutation
-	if f.mapping.vertices.apply(&m, fields) != nil || m.SrcId != key[0] || m.DstId != key[1] {
+	ids := f.mapping.ids
+	if f.mapping.vertices.apply(&m, fields) != nil || !ids.spells(m.SrcId, key[0]) || !ids.spells(m.DstId, key[1]) {
 		return id, false
 	}
 	if f.mapping.def.Symmetric && m.SrcId == m.DstId {
@@ -409,9 +410,13 @@ func (f *Follower) findInvalidRows(ctx context.Context, changes []Change, proble
 
 	rows := f.source.readerFor(found)
 	for range found {
-		r, _ := rows.next(ctx) // The rows are in memory.
+		r, err := rows.next(ctx)
+		if err != nil {
+			return err
+		}
+
 		key := f.keyOf(r.fields)
-		err := f.mapping.apply(new(lianav1.Mutation), r.fields)
+		err = f.mapping.apply(new(lianav1.Mutation), r.fields)
 		if _, ok := f.identify(key); !ok && err == nil {
 			err = errors.New("an integer ID has leading zeros or a prefix, or a symmetric edge is a self-loop")
 		}

@@ -167,7 +167,7 @@ type sourceInfo struct {
 	parts []sourcePart
 	// doubts, if non-nil, returns the doubts that are specific to the kind of source. It receives the
 	// first valid edges.
-	doubts func(context.Context, []*lianav1.Mutation) []string
+	doubts func(context.Context, []*lianav1.Mutation) ([]string, error)
 	// duplicates lists the valid values of --duplicates.
 	duplicates []string
 	// resolveDuplicates, if non-nil, decides which rows the source returns, or returns doubts. It

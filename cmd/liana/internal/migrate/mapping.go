@@ -34,6 +34,7 @@ type Mapping struct {
 	Label   string `json:"label,omitempty"` // the label of every row
 
 	zone *time.Location // see timeParser.zone
+	ids  idFormat
 	// allowDamaged accepts text that looks as if another tool had damaged it.
 	allowDamaged bool
 	// allow1970 accepts times in 1970. defaultTime, which stands in for a missing time, is always accepted.
@@ -230,6 +231,16 @@ func setProperty(m *lianav1.Mutation, name, value string) error {
 	return nil
 }
 
+// applyColumns sets the time and the attributes of mutation from the fields of a row.
+func (m *Mapping) applyColumns(mutation *lianav1.Mutation, fields [][]byte) error {
+	for i, column := range m.columns {
+		if err := column(mutation, fields[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // apply fills mutation from the fields of a row. It sets the source and destination first, because
 // Verify must identify the edge even if another field is invalid.
 func (m *Mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
@@ -242,17 +253,16 @@ func (m *Mapping) apply(mutation *lianav1.Mutation, fields [][]byte) error {
 	err := m.vertices.apply(mutation, fields)
 	// Another edge type usually has other vertex types too, so its error takes precedence.
 	if m.typeIndex >= 0 && string(fields[m.typeIndex]) != m.Type {
-		return rejectf("type: want %s, got %q; to import all edge types of a file, omit --edge-type, --from and --to",
+		return rejectf("type: want %s, got %q; to import all edge types of a file, omit --edge-type, --from and --to; "+
+			"if the column does not hold edge types, list only the other columns in --columns",
 			m.Type, fields[m.typeIndex])
 	}
 	if err != nil {
 		return err
 	}
 
-	for i, column := range m.columns {
-		if err := column(mutation, fields[i]); err != nil {
-			return err
-		}
+	if err := m.applyColumns(mutation, fields); err != nil {
+		return err
 	}
 
 	var size int

@@ -3,6 +3,7 @@ package migrate
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -20,21 +21,34 @@ type endpoint struct {
 	label string
 	// stringIDs is true if the vertex type has string IDs instead of integers. bindSchema sets it.
 	stringIDs bool
+	ids       idFormat
 }
 
 // parseID returns the canonical form of an ID, without its "type:" prefix. The prefix is optional
 // for integer IDs. A string ID could itself begin with "type:", so its prefix is removed only if
 // prefixed is true.
 func (e endpoint) parseID(text string, prefixed bool) (string, error) {
-	name, id, found := strings.Cut(text, ":")
-	switch {
-	case found && name == e.name && (prefixed || !e.stringIDs):
-		text = id
-	case prefixed && e.stringIDs:
+	id, found := e.cutPrefix(text, prefixed)
+	id, err := e.ids.unwrap(id)
+	if err != nil {
+		return "", err
+	}
+	if !found { // The prefix may be inside a wrapper.
+		id, found = e.cutPrefix(id, prefixed)
+	}
+
+	if !found && prefixed && e.stringIDs {
 		return "", fmt.Errorf("want %s:ID, got %q (if IDs have no type prefix, replace type with - in --columns)",
 			e.name, text)
 	}
-	return parseSourceID(text, e.stringIDs)
+	return parseSourceID(id, e.stringIDs)
+}
+
+func (e endpoint) cutPrefix(text string, prefixed bool) (id string, found bool) {
+	if name, id, found := strings.Cut(text, ":"); found && name == e.name && (prefixed || !e.stringIDs) {
+		return id, true
+	}
+	return text, false
 }
 
 // looksPrefixed reports whether an ID begins with "type:".
@@ -132,9 +146,21 @@ func (c *vertexColumns) parseID(role string, e endpoint, field []byte) (string, 
 	}
 	id, err := e.parseID(string(field), c.prefixed)
 	if err != nil {
-		return "", rejectf("%s: %v", role, err)
+		return "", rejectID(role, err)
 	}
 	return id, nil
+}
+
+// wrappedIDs returns the IDs of a row that have a wrapper that --id-wrapper does not name.
+func (c *vertexColumns) wrappedIDs(fields [][]byte) (texts []string) {
+	_, srcErr := c.parseID("src", c.from, fields[c.src])
+	_, dstErr := c.parseID("dst", c.to[0], fields[c.dst])
+	for _, err := range []error{srcErr, dstErr} {
+		if wrapped, ok := errors.AsType[*wrappedIDError](err); ok {
+			texts = append(texts, wrapped.text)
+		}
+	}
+	return texts
 }
 
 // warning returns a warning if a string ID in m still begins with "type:", which suggests that an
@@ -194,7 +220,9 @@ func (m *Mapping) bind(ctx context.Context, client lianav1.GraphClient, schema *
 func (m *Mapping) useSchema(schema *graph.Schema, def *graph.EdgeTypeDef) {
 	m.def = *def
 	m.vertices.from.stringIDs = cli.HasStringIDs(schema, m.From)
+	m.vertices.from.ids = m.ids
 	for i, to := range m.vertices.to {
+		m.vertices.to[i].ids = m.ids
 		m.vertices.to[i].stringIDs = cli.HasStringIDs(schema, to.name)
 	}
 	m.vertices.hasStringIDs = m.vertices.from.stringIDs ||

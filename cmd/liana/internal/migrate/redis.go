@@ -21,7 +21,9 @@ import (
 // flags of "liana import redis".
 type RedisOptions struct {
 	Credentials
+	ReadOptions
 	Sets, SortedSets, Hashes, Bitmaps, Counters []string
+	Where                                       []string
 	ScoreUnit, DefaultTime, Expiring            string
 	Allow1970, AllowDamaged                     bool
 	ChunkSize                                   uint64
@@ -91,10 +93,20 @@ func (o *RedisOptions) Compile(now time.Time) error {
 		o.scoreMicros = float64(unit)
 	}
 
-	var err error
+	ids, err := parseIDFormat(o.IDWrappers)
+	if err != nil {
+		return err
+	}
+	if err := o.compileWhere(); err != nil {
+		return err
+	}
+
 	o.defaultTime, err = cli.ParseEdgeTime("--default-time", o.DefaultTime, now)
 	for _, key := range o.keys {
+		key.ids = ids
+		key.AlsoID = ids.wrapsNumber // Skipping a key such as likes:"7" would lose its edges silently.
 		if key.edges != nil {
+			key.edges.ids = ids
 			key.edges.allow1970 = o.Allow1970
 			key.edges.defaultTime = o.defaultTime
 			key.edges.allowDamaged = o.AllowDamaged
@@ -117,6 +129,7 @@ type redisSource struct {
 	client  *rediskeys.Client
 	opts    *RedisOptions
 	address string
+	logf    func(string, ...any)
 }
 
 // OpenRedis connects to the Redis server or cluster at a redis:// or rediss:// URL. The options
@@ -130,7 +143,7 @@ func OpenRedis(ctx context.Context, address string, opts *RedisOptions, logf fun
 	if err != nil {
 		return nil, err
 	}
-	return &redisSource{client: source, opts: opts, address: u.Host + u.Path}, nil
+	return &redisSource{client: source, opts: opts, address: u.Host + u.Path, logf: logf}, nil
 }
 
 func (s *redisSource) Close() error { return s.client.Close() }
@@ -144,11 +157,12 @@ func (s *redisSource) info() sourceInfo {
 		progressFile: "redis.liana-progress",
 		settings: []any{
 			opts.Sets, opts.SortedSets, opts.Hashes, opts.Bitmaps, opts.Counters, opts.ScoreUnit, opts.DefaultTime,
-			opts.Expiring, opts.ChunkSize,
+			opts.Expiring, opts.ChunkSize, opts.Where, opts.IDWrappers,
 		},
 		defaultTime:    opts.defaultTime,
 		readCounters:   s.readCounters,
 		bind:           opts.bind,
+		doubts:         s.doubts,
 		countersExpire: true,
 		duplicates:     []string{"first", "last"},
 		unitAdvice:     scoreUnitAdvice,
@@ -191,11 +205,13 @@ func (s *redisSource) part(index int, field string) sourcePart {
 	if field != "" {
 		part.name = fmt.Sprintf("the field %q of %s", field, key.flag)
 	}
-	hasScores := key.Kind == rediskeys.SortedSet || key.Kind == rediskeys.Hash
-	if key.edges != nil && hasScores && s.opts.scoreMicros != 0 {
+	if len(key.conditions) > 0 {
+		part.name += " --where " + quoteAll(s.opts.Where)
+	}
+	if key.hasValues() && s.opts.scoreMicros != 0 {
 		part.timeRole = "time_" + s.opts.ScoreUnit
 		part.useRole = func(role string) string { return "--score " + strings.TrimPrefix(role, "time_") }
-		part.otherRemedy = "if the values are not times, use --score none; "
+		part.otherRemedy = "if the values are not times, import this pattern on its own with --score none; "
 	}
 	return part
 }
@@ -256,6 +272,15 @@ func (r *redisRows) next(ctx context.Context) (row, error) {
 		}
 		if key.edges != nil && item.ExpireAt != 0 && r.opts.Expiring == "skip" {
 			continue
+		}
+
+		if !item.Vanished && item.Err == nil {
+			if !key.selects(item) {
+				continue
+			}
+			if err := key.checkWatched(item); err != nil {
+				return row{}, err
+			}
 		}
 
 		r.members++
@@ -324,9 +349,9 @@ func (k *keyMapping) counter(item *rediskeys.Item) (*load.CounterRow, error) {
 		return out, nil
 	}
 
-	id, err := parseSourceID(item.ID, k.AnyText)
+	id, err := k.ids.parse(item.ID, k.AnyText)
 	if err != nil {
-		return nil, rejectf("%s: %v", item.Key, err)
+		return nil, rejectID(printable(item.Key), err)
 	}
 	out.Ref = &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: k.vertex, Id: id}, Metric: k.metrics[0].metric}
 	if out.Field != "" {

@@ -19,14 +19,20 @@ func (k *keyMapping) holds(t comparedType) bool {
 	return k.edges != nil && k.edges.Type == t.name && k.edges.To == t.to.name
 }
 
-// key returns the Redis key and member that represent an edge.
-func (k *keyMapping) key(e edgeID) (key, member string) {
+// queries returns each Redis key and member that may represent an edge. pattern is the index of k.
+func (k *keyMapping) queries(pattern int, e edgeID) (items []rediskeys.Item) {
 	id := e.src
 	other := e.dst
 	if k.inbound {
 		id, other = other, id
 	}
-	return k.Key(id, other), other
+
+	for _, inKey := range k.ids.spellings(id) {
+		for _, member := range k.ids.spellings(other) {
+			items = append(items, rediskeys.Item{Pattern: pattern, Key: k.Key(inKey, other), Member: member})
+		}
+	}
+	return items
 }
 
 func (s *redisSource) lookup(ctx context.Context, t comparedType, edges []edgeLookup) (rowReader, error) {
@@ -36,45 +42,60 @@ func (s *redisSource) lookup(ctx context.Context, t comparedType, edges []edgeLo
 			continue
 		}
 		for _, e := range edges {
-			query := rediskeys.Item{Pattern: i}
-			query.Key, query.Member = key.key(e.edgeID)
-			queries = append(queries, query)
+			queries = append(queries, key.queries(i, e.edgeID)...)
 		}
 	}
 	items, err := s.client.Lookup(ctx, s.patterns(), queries)
 	return &redisRows{opts: s.opts, reader: &items}, err
 }
 
-// listKey returns the Redis key of a vertex's edge list. ok is true only if a single key holds the
-// whole list and that key is not a bitmap.
-func (s *redisSource) listKey(
-	t comparedType, d lianav1.Direction, id string,
-) (kind rediskeys.Kind, name string, ok bool) {
+// listKeys returns the Redis keys of a vertex's edge list, one for each spelling of its ID. It returns none
+// unless a single pattern holds the whole list, and all members of its keys can be listed and are edges.
+func (s *redisSource) listKeys(t comparedType, d lianav1.Direction, id string) (kind rediskeys.Kind, names []string) {
 	var keys []*keyMapping
 	for _, key := range s.opts.keys {
 		if key.holds(t) {
 			keys = append(keys, key)
 		}
 	}
-	if len(keys) != 1 || keys[0].inbound != (d == lianav1.Direction_IN) || keys[0].Kind == rediskeys.Bitmap {
-		return kind, "", false
+	if len(keys) != 1 {
+		return kind, nil
 	}
-	name, _ = keys[0].key(edgeID{src: id, dst: id})
-	return keys[0].Kind, name, true
+
+	key := keys[0]
+	if key.inbound != (d == lianav1.Direction_IN) || key.Kind == rediskeys.Bitmap || len(key.conditions) > 0 {
+		return kind, nil
+	}
+	for _, text := range key.ids.spellings(id) {
+		names = append(names, key.Key(text, ""))
+	}
+	return key.Kind, names
 }
 
-func (s *redisSource) count(ctx context.Context, t comparedType, d lianav1.Direction, id string) (uint64, bool, error) {
-	kind, name, ok := s.listKey(t, d, id)
-	if !ok {
-		return 0, false, nil
+func (s *redisSource) count(
+	ctx context.Context, t comparedType, d lianav1.Direction, id string,
+) (total uint64, known bool, err error) {
+	kind, names := s.listKeys(t, d, id)
+	for _, name := range names {
+		n, err := s.client.Size(ctx, kind, name)
+		if err != nil {
+			return 0, false, err
+		}
+		total += n
 	}
-	n, err := s.client.Size(ctx, kind, name)
-	return n, true, err
+	return total, len(names) > 0, nil
 }
 
 func (s *redisSource) neighbors(
 	ctx context.Context, t comparedType, d lianav1.Direction, id string, limit int,
-) ([]string, error) {
-	kind, name, _ := s.listKey(t, d, id)
-	return s.client.Scan(ctx, kind, name, limit)
+) (all []string, err error) {
+	kind, names := s.listKeys(t, d, id)
+	for _, name := range names {
+		members, err := s.client.Scan(ctx, kind, name, limit)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, members...)
+	}
+	return all, nil
 }

@@ -26,6 +26,10 @@ type keyMapping struct {
 	// metrics lists the vertex counters to import: one per field for a Redis hash, or just one for a
 	// Redis string.
 	metrics []metricMapping
+	ids     idFormat
+	// conditions select members by their values. watched, if non-nil, summarizes the values that are ignored.
+	conditions []condition
+	watched    *ignoredColumn
 }
 
 const (

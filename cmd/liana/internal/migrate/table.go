@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,13 +14,13 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // TableOptions select a table and map its rows to edges or to the metrics of vertices. The fields
 // correspond to the flags of "liana import mysql".
 type TableOptions struct {
 	Credentials
+	ReadOptions
 	Mapping      Mapping
 	Table        string
 	Columns      []string
@@ -64,6 +63,12 @@ func (o *TableOptions) Compile(now time.Time) error {
 			"--table likes --columns src=user_id,dst=note_id,time=created_at")
 	}
 
+	ids, err := parseIDFormat(o.IDWrappers)
+	if err != nil {
+		return err
+	}
+	o.Mapping.ids = ids
+
 	var roles []string
 	for _, pair := range o.Columns {
 		role, name, found := strings.Cut(pair, "=")
@@ -71,7 +76,13 @@ func (o *TableOptions) Compile(now time.Time) error {
 			return cli.Usagef("--columns: want ROLE=COLUMN, such as src=user_id, got %q", pair)
 		}
 		roles = append(roles, role)
-		o.sqlColumns = append(o.sqlColumns, sqltable.Column{Name: name, IsTime: role == "time" || role == "expire_at"})
+
+		column := sqltable.Column{Name: name, IsTime: role == "time" || role == "expire_at"}
+		if role == "src" || role == "dst" {
+			column.Spellings = ids.spellings
+		}
+		o.sqlColumns = append(o.sqlColumns, column)
+
 		if name == o.ShardedBy && slices.Contains([]string{"src", "dst", "vertex_id"}, role) {
 			o.shardedRole = role
 		}
@@ -90,7 +101,6 @@ func (o *TableOptions) Compile(now time.Time) error {
 
 	o.Mapping.Columns = strings.Join(roles, ",")
 	if o.DefaultTime != "reject" {
-		var err error
 		if o.defaultTime, err = cli.ParseEdgeTime("--default-time", o.DefaultTime, now); err != nil {
 			return err
 		}
@@ -108,6 +118,9 @@ type tableSource struct {
 	opts *TableOptions
 	// mayBeEmpty disables the doubt about a selection without valid rows.
 	mayBeEmpty bool
+	// watched summarizes the values in Row.Watched, for each table. It is nil until doubts has found none.
+	watched [][]*ignoredColumn
+	logf    func(string, ...any)
 }
 
 // OpenTable opens a table, or all of its shards, in the databases at one or more URLs. The scheme is
@@ -152,7 +165,7 @@ func OpenTable(
 		return nil, err
 	}
 
-	s := &tableSource{Set: set, opts: opts}
+	s := &tableSource{Set: set, opts: opts, logf: logf}
 	for _, database := range databases {
 		if err := s.logSelection(ctx, database, logf); err != nil {
 			return nil, err
@@ -201,12 +214,15 @@ func (s *tableSource) Close() error { return closeDatabases(s.Databases) }
 func (s *tableSource) info() sourceInfo {
 	opts := s.opts
 	fileName := strings.NewReplacer("*", "_", "?", "_", "[", "_", "]", "_").Replace(opts.Table)
+	settings := []any{
+		&opts.Mapping, opts.Columns, opts.TimeZone, opts.DefaultTime, opts.Where, opts.KeyColumns, opts.IDWrappers,
+	}
 	return sourceInfo{
 		identity:     fmt.Sprint(s.Tables),
 		noun:         "table",
 		rowNoun:      "row",
 		progressFile: fileName + ".liana-progress",
-		settings:     []any{&opts.Mapping, opts.Columns, opts.TimeZone, opts.DefaultTime, opts.Where, opts.KeyColumns},
+		settings:     settings,
 		defaultTime:  opts.defaultTime,
 		mappings:     []*Mapping{&opts.Mapping},
 		duplicates:   []string{"first", "last"},
@@ -221,7 +237,7 @@ func (s *tableSource) part() sourcePart {
 	part := sourcePart{
 		name: "--table " + s.opts.Table,
 		rows: func(_ context.Context, pageRows int) rowReader {
-			return &tableRows{table: s.Set, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn()}
+			return &tableRows{table: s, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn()}
 		},
 	}
 
@@ -240,50 +256,6 @@ func (s *tableSource) part() sourcePart {
 	return part
 }
 
-// selectorColumn matches the names of columns that usually say what kind of row this is, or whether
-// the row still counts.
-var selectorColumn = regexp.MustCompile(
-	`(?i)(^|_)(type|kind|score|vote|direction|status|state|active|deleted|removed|revoked|cancell?ed)(_|$)`)
-
-// confirmedCondition matches a --where that accepts the selected rows as they are.
-var confirmedCondition = regexp.MustCompile(`(?i)(^|\band\s)\s*true\s*$`)
-
-// conditionToken matches a string, a comment or a name in an SQL condition. Only a name is captured.
-var conditionToken = regexp.MustCompile(`'[^']*'|--.*|/\*(?s:.*?)\*/|"([^"]*)"|` + "`([^`]*)`" + `|([\pL\pN_$]+)`)
-
-// mentions reports whether an SQL condition refers to a column.
-func mentions(condition, column string) bool {
-	return slices.ContainsFunc(conditionToken.FindAllStringSubmatch(condition, -1), func(match []string) bool {
-		return strings.EqualFold(strings.Join(match[1:], ""), column)
-	})
-}
-
-// doubts implements sourceInfo.doubts. It detects a table that also holds downvotes or deleted rows.
-// A condition settles the doubt only for the columns that it mentions.
-func (s *tableSource) doubts(ctx context.Context, _ []*lianav1.Mutation) []string {
-	where := s.opts.Where
-	if confirmedCondition.MatchString(where) {
-		return nil
-	}
-
-	names := s.VaryingColumns(ctx, func(name string) bool {
-		return selectorColumn.MatchString(name) && !mentions(where, name)
-	})
-	if len(names) == 0 {
-		return nil
-	}
-
-	rows := "rows"
-	remedy := "select them with --where CONDITION, or use --where true for all rows"
-	if where != "" {
-		rows = "selected rows"
-		remedy = `add a condition on each such column to --where, or end it with "AND true" to accept these rows`
-	}
-	return []string{
-		fmt.Sprintf("the %s differ in %s, so some may not be edges of this type; %s", rows, quoteAll(names), remedy),
-	}
-}
-
 // tableBookmark is the position of the last row read, and the number of rows read.
 type tableBookmark struct {
 	Rows uint64 `json:"rows"`
@@ -295,14 +267,14 @@ func (s *tableSource) rows(ctx context.Context, after json.RawMessage, pageRows 
 	if err != nil {
 		return nil, err
 	}
-	r := &tableRows{table: s.Set, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn(), bookmark: at}
+	r := &tableRows{table: s, opts: s.opts, pageRows: pageRows, timeColumn: s.opts.timeColumn(), bookmark: at}
 	r.estimate, err = s.Estimate(ctx)
 	return r, err
 }
 
 // tableRows reads a table one page at a time.
 type tableRows struct {
-	table    *sqltable.Set
+	table    *tableSource
 	opts     *TableOptions
 	pageRows int
 	estimate uint64
@@ -333,6 +305,10 @@ func (r *tableRows) next(ctx context.Context) (row, error) {
 	}
 
 	read := r.page[0]
+	if err := r.table.checkWatched(read); err != nil {
+		return row{}, err
+	}
+
 	r.page = r.page[1:]
 	r.bookmark = tableBookmark{r.bookmark.Rows + 1, read.Position}
 	out := row{number: r.bookmark.Rows, fields: read.Values, mapping: &r.opts.Mapping, after: r.bookmark}

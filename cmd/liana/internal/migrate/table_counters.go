@@ -95,7 +95,6 @@ func (s *counterTable) info() sourceInfo {
 	info := s.tableSource.info()
 	info.settings = []any{info.settings, s.opts.VertexType}
 	info.mappings = nil
-	info.doubts = nil
 	info.duplicates = nil
 	info.metrics = s.opts.metrics
 	info.hasCounters = true
@@ -113,7 +112,7 @@ func (s *counterTable) info() sourceInfo {
 // same vertex, because only one of their values could be imported.
 func (s *counterTable) findRepeatedID(ctx context.Context, _ string) (doubts []string, err error) {
 	column := s.opts.sqlColumns[0].Name
-	if s.HasUniqueKey(column) {
+	if s.HasUniqueKey(column) && len(s.opts.IDWrappers) == 0 { // A key does not keep 7 and "7" apart.
 		return nil, nil
 	}
 	rows, err := s.rows(ctx, nil, 1000)
@@ -159,9 +158,9 @@ func (r *metricRows) next(ctx context.Context) (out row, err error) {
 		out.after = r.before
 	}
 
-	id, err := parseSourceID(text, r.source.stringIDs)
+	id, err := r.source.opts.Mapping.ids.parse(text, r.source.stringIDs)
 	if err != nil {
-		return out, rejectf("vertex_id: %v", err)
+		return out, rejectID("vertex_id", err)
 	}
 	ref := &lianav1.CounterRef{Vertex: &lianav1.Vertex{Type: m.vertex, Id: id}, Metric: m.metric}
 	if !r.source.opts.AllowDamaged {

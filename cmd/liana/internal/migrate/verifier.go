@@ -124,7 +124,7 @@ func (v *verifier) readSource(
 		switch {
 		case errors.Is(err, io.EOF):
 			return v.compareCounters(ctx, counters)
-		case isRowError(err):
+		case isRowError(err) && !isWrappedID(err):
 			v.report.Rejected++
 			continue
 		case err != nil:
@@ -144,6 +144,10 @@ func (v *verifier) readSource(
 
 		m := new(lianav1.Mutation)
 		err = row.mapping.apply(m, row.fields)
+		if isWrappedID(err) { // A lookup would miss the row, so a repair would delete its edge.
+			return err
+		}
+
 		props, propsErr := load.EncodeAttributes(m)
 		forbiddenSelfLoop := row.mapping.def.Symmetric && m.SrcId == m.DstId
 		if err != nil || propsErr != nil || forbiddenSelfLoop {

@@ -22,6 +22,8 @@ type Pattern struct {
 	Prefix, Suffix string
 	// AnyText allows IDs that are not decimal numbers.
 	AnyText bool
+	// AlsoID, if non-nil, reports whether other text is an ID although AnyText is false.
+	AlsoID func(text string) bool
 	// ChunkSize, if not 0, is the number of bits in each chunk of a bitmap that is divided among several
 	// keys. Prefix or Suffix then contains Chunk, and bit i of chunk n is the member n*ChunkSize + i.
 	ChunkSize uint64
@@ -72,7 +74,10 @@ func (p *Pattern) id(key string) (string, bool) {
 		return "", false
 	}
 	id := key[len(prefix) : len(key)-len(suffix)]
-	return id, p.AnyText || strings.Trim(id, digits) == ""
+	if p.AnyText || strings.Trim(id, digits) == "" {
+		return id, true
+	}
+	return id, p.AlsoID != nil && p.AlsoID(id)
 }
 
 // glob returns the pattern as a SCAN MATCH argument.

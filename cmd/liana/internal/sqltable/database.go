@@ -53,6 +53,10 @@ type dialect interface {
 	// NULL or 0 for invalid dates. Other columns are unchanged. zoneless reports that the column
 	// type has no time zone.
 	toMicros(column, sqlType string) (expression string, zoneless bool)
+	// toText returns an expression that converts a column of any type to text.
+	toText(column, sqlType string) string
+	// literal returns the SQL constant that equals a value that toText returned.
+	literal(sqlType, value string) string
 	// argument converts a value that was read as text to a query argument that equals the stored
 	// value exactly.
 	argument(sqlType string, value []byte) (any, error)
@@ -77,6 +81,8 @@ type dialect interface {
 	rowEstimateQuery() string
 	// isTransient reports whether a failed query should be retried.
 	isTransient(err error) bool
+	// isDenied reports whether a query failed because the account lacks a privilege.
+	isDenied(err error) bool
 	// timeZoneQuery selects a description of the session's time zone.
 	timeZoneQuery() string
 }

@@ -65,7 +65,7 @@ nextFilter:
 		for _, column := range slices.Sorted(maps.Keys(filter)) {
 			name := t.names[column]
 			sqlType := t.types[column]
-			arg, err := t.db.lookupArgument(sqlType, filter[column])
+			values, err := t.lookupArguments(column, filter[column])
 			if errors.Is(err, errInexactType) {
 				return "", nil, fmt.Errorf("table %s: rows cannot be looked up by column %s: "+
 					"its type %s does not support exact equality comparisons",
@@ -77,8 +77,12 @@ nextFilter:
 
 			// Compare the column twice: the plain comparison can use an index, and the bytewise one is exact.
 			for _, operand := range slices.Compact([]string{name, t.db.bytewise(name, sqlType)}) {
-				extended = append(extended, arg)
-				terms = append(terms, operand+" = "+t.db.placeholder(len(extended)))
+				var placeholders []string
+				for _, value := range values {
+					extended = append(extended, value)
+					placeholders = append(placeholders, t.db.placeholder(len(extended)))
+				}
+				terms = append(terms, operand+" IN ("+strings.Join(placeholders, ", ")+")")
 			}
 		}
 
@@ -86,6 +90,29 @@ nextFilter:
 		args = extended
 	}
 	return strings.Join(alternatives, " OR "), args, nil
+}
+
+// lookupArguments returns a query argument for each spelling of a value that a column can hold. It fails if
+// there is none.
+func (t *Table) lookupArguments(column int, value string) (args []any, err error) {
+	texts := []string{value}
+	if spellings := t.columns[column].Spellings; spellings != nil {
+		texts = spellings(value)
+	}
+
+	for _, text := range texts {
+		arg, argErr := t.db.lookupArgument(t.types[column], text)
+		if argErr != nil {
+			err = argErr
+			continue
+		}
+		args = append(args, arg)
+	}
+
+	if len(args) == 0 {
+		return nil, err
+	}
+	return args, nil
 }
 
 // Sample returns up to limit consecutive rows, starting at a random key.

@@ -81,8 +81,7 @@ func (t *Table) HasUniqueKey(column string) bool {
 func (t *Table) checkKeys(rows []Row) error {
 	for i, row := range rows {
 		if at := slices.IndexFunc(row.Key, func(value []byte) bool { return value == nil }); at >= 0 {
-			return fmt.Errorf("table %s: --key-columns: column %s is NULL in some rows; choose other columns, "+
-				"or exclude those rows with --where",
+			return fmt.Errorf("table %s: --key-columns: column %s is NULL in some rows; choose other columns",
 				t.name, t.keyNames[at])
 		}
 		if i > 0 && slices.EqualFunc(row.Key, rows[i-1].Key, bytes.Equal) {

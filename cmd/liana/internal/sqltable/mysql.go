@@ -93,6 +93,24 @@ func (mysqlDialect) toMicros(column, sqlType string) (string, bool) {
 	return column, false
 }
 
+func (mysqlDialect) toText(column, sqlType string) string {
+	switch sqlType {
+	case "BIT":
+		return column + " + 0"
+	case "GEOMETRY":
+		return "ST_AsText(" + column + ")"
+	}
+	return column // String functions convert the other types.
+}
+
+// literal quotes the digits of an ENUM, which would otherwise select a member by its position.
+func (mysqlDialect) literal(sqlType, value string) string {
+	if sqlType == "BIT" || integerType.MatchString(sqlType) {
+		return value
+	}
+	return "'" + strings.NewReplacer(`\`, `\\`, "'", "''").Replace(value) + "'"
+}
+
 // argument passes integers as numbers. MySQL would compare text with an integer column as floating
 // point, which is exact only up to 2^53.
 func (mysqlDialect) argument(sqlType string, value []byte) (any, error) {
@@ -154,6 +172,11 @@ func (mysqlDialect) rowEstimateQuery() string {
 func (mysqlDialect) timeZoneQuery() string {
 	return `SELECT IF(@@session.time_zone = 'SYSTEM',
 		CONCAT('the server''s system time zone, ', @@system_time_zone), @@session.time_zone)`
+}
+
+func (mysqlDialect) isDenied(err error) bool {
+	serverErr, ok := errors.AsType[*mysql.MySQLError](err)
+	return ok && (serverErr.Number == 1142 || serverErr.Number == 1143)
 }
 
 // isTransient matches server restarts, connection limits, lost connections and lock conflicts.

@@ -71,6 +71,15 @@ func (postgresDialect) toMicros(column, sqlType string) (string, bool) {
 	return column, false
 }
 
+func (postgresDialect) toText(column, _ string) string { return column + "::text" }
+
+func (postgresDialect) literal(sqlType, value string) string {
+	if sqlType == "BOOL" || integerType.MatchString(sqlType) {
+		return value
+	}
+	return "'" + strings.ReplaceAll(value, "'", "''") + "'"
+}
+
 // argument rejects numbers that overflow the column, because the server would reject the query.
 func (postgresDialect) argument(sqlType string, value []byte) (any, error) {
 	switch strings.ToLower(sqlType) {
@@ -140,6 +149,11 @@ func (postgresDialect) rowEstimateQuery() string {
 }
 
 func (postgresDialect) timeZoneQuery() string { return `SELECT current_setting('TimeZone')` }
+
+func (postgresDialect) isDenied(err error) bool {
+	serverErr, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && serverErr.Code == "42501"
+}
 
 // isTransient matches server restarts, connection limits, lost connections and lock conflicts.
 func (postgresDialect) isTransient(err error) bool {

@@ -196,16 +196,6 @@ func (s *Set) Sample(ctx context.Context, limit int) ([]Row, error) {
 	return nil, nil
 }
 
-// VaryingColumns returns the first result of [Table.VaryingColumns] that is not empty.
-func (s *Set) VaryingColumns(ctx context.Context, match func(name string) bool) []string {
-	for _, t := range s.Tables {
-		if names := t.VaryingColumns(ctx, match); len(names) > 0 {
-			return names
-		}
-	}
-	return nil
-}
-
 // HasUniqueKey reports whether a constraint guarantees that no two rows have the same value in a column.
 func (s *Set) HasUniqueKey(column string) bool {
 	return len(s.Tables) == 1 && s.Tables[0].HasUniqueKey(column)

@@ -20,12 +20,16 @@ type Column struct {
 	// IsTime, if true, causes dates in the column to be read as microseconds since 1970. Invalid
 	// dates, such as '0000-00-00' and infinity, become 0 or NULL.
 	IsTime bool
+	// Spellings, if non-nil, returns all texts that the column may have for the value in a Filter.
+	Spellings func(value string) []string
 }
 
 // Row is a table row. Values are in the server's text format, and nil is NULL.
 type Row struct {
 	Position
 	Values [][]byte
+	// Watched holds the values of the columns that were passed to [Table.Watch].
+	Watched [][]byte
 }
 
 // Key holds the values of a row's unique key.
@@ -62,6 +66,10 @@ type Table struct {
 	uncheckedKey bool
 	// These are the quoted names, types and SELECT expressions of the requested columns.
 	names, types, expressions []string
+	// columns is Selection.Columns.
+	columns []Column
+	// watched holds the SELECT expressions of Row.Watched.
+	watched []string
 	// definition is equal for tables that have the same key, and the same columns with the same types.
 	definition string
 	// lookedUp is true if a lookup has read the table since the last check that its server is a primary.
@@ -72,7 +80,7 @@ type Table struct {
 
 // openTable opens a table or view for reading.
 func (d *Database) openTable(ctx context.Context, s Selection) (*Table, error) {
-	t := &Table{db: d, name: s.Table, condition: s.Where}
+	t := &Table{db: d, name: s.Table, condition: s.Where, columns: s.Columns}
 	if schema, rest, found := strings.Cut(s.Table, "."); found {
 		t.schema = schema
 		t.name = rest
@@ -144,11 +152,14 @@ func (t *Table) fromExcluded(condition string) string {
 }
 
 // selectList returns the expressions whose values newRow expects.
-func (t *Table) selectList() string { return strings.Join(slices.Concat(t.key, t.expressions), ", ") }
+func (t *Table) selectList() string {
+	return strings.Join(slices.Concat(t.key, t.expressions, t.watched), ", ")
+}
 
 func (t *Table) newRow(values [][]byte) Row {
 	position := Position{Table: t.index, Key: values[:len(t.key):len(t.key)]}
-	return Row{Position: position, Values: values[len(t.key):]}
+	end := len(t.key) + len(t.expressions)
+	return Row{Position: position, Values: values[len(t.key):end:end], Watched: values[end:]}
 }
 
 func (t *Table) orderBy() string { return " ORDER BY " + strings.Join(t.key, ", ") }
@@ -276,32 +287,6 @@ func (t *Table) Estimate(ctx context.Context) (uint64, error) {
 	}
 	rows, _ := strconv.ParseUint(text, 10, 64) // A table without statistics reports -1 or NULL.
 	return rows, nil
-}
-
-// VaryingColumns returns the columns that satisfy match, are not read, and have several values in
-// the first rows of the table. It omits the columns that it cannot read or compare.
-func (t *Table) VaryingColumns(ctx context.Context, match func(name string) bool) (varying []string) {
-	rows, err := t.db.db.QueryContext(ctx, "SELECT * FROM "+t.qualifiedName()+" WHERE 1 = 0")
-	if err != nil {
-		return nil // The account may have access to only some columns.
-	}
-	names, _ := rows.Columns()
-	_ = rows.Close()
-
-	for _, name := range names {
-		quoted := t.db.quote(name)
-		if !match(name) ||
-			slices.ContainsFunc(t.names, func(read string) bool { return strings.EqualFold(read, quoted) }) {
-			continue
-		}
-
-		first := "SELECT " + quoted + t.from("") + " LIMIT 10000"
-		n, err := t.db.queryValue(ctx, "SELECT COUNT(*) FROM (SELECT DISTINCT * FROM ("+first+") a) b")
-		if err == nil && n != "0" && n != "1" {
-			varying = append(varying, name)
-		}
-	}
-	return varying
 }
 
 // Type returns the database's name for the type of a requested column, such as "UNSIGNED BIGINT".

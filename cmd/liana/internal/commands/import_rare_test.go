@@ -1,0 +1,124 @@
+package commands
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// These tests have a value that says that a row does not count, in a place that a small sample would miss.
+
+func TestImportFindsLateValueInStandardInput(t *testing.T) {
+	t.Parallel()
+	f, addr := startFake(t)
+	var text strings.Builder
+	for user := range 3000 {
+		fmt.Fprintf(&text, "%d,7,%0100d,0\n", user, user)
+	}
+	text.WriteString("9999,7,1,1\n")
+
+	run := func(flags ...string) result {
+		args := importArgs(addr, "-", append(flags, "--columns", "src,dst,-,-", "--policy", "skip")...)
+		return lianaWith(Config{Stdin: strings.NewReader(text.String())}, args...)
+	}
+	run().expect(t, exitFailed, "stopped at line 3001", "earlier rows had 4=0, but this one has 4=1")
+	run("--where", "4=0").expect(t, exitUsage, "only if no row cancels")
+	run("--where", "4=0", "--duplicates", "first").expect(t, 0)
+	if f.size() != 3000 {
+		t.Errorf("got %d edges, want 3000", f.size())
+	}
+}
+
+func TestImportFindsLateValueInRedis(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	f, addr := startFake(t)
+
+	// The value appears after the sample, while the import reads an earlier chunk of a large sorted set.
+	setScores := func(score int) {
+		var command strings.Builder
+		for note := range 20_000 {
+			fmt.Fprint(&command, " ", score, " ", note)
+		}
+		s.run("ZADD votes:1" + command.String())
+	}
+	setScores(1)
+	f.setBatchHook(func(batch int) error {
+		if batch == 1 {
+			setScores(0)
+		}
+		return nil
+	})
+
+	liana(redisArgs(t, "import", s, addr, "--zset", "votes:{user}=user:like:note", "--score", "none",
+		"--in-flight", "1")...).expect(t, exitFailed, "earlier rows had value=1, but this one has value=0")
+}
+
+func testRareValuesInTable(t *testing.T, s *databaseServer) {
+	const rows = 100_200 // The sample omits the 200 rows in the middle.
+	numbers := map[string]string{"mysql": "seq_1_to_%d", "postgres": "generate_series(1, %d) seq"}[s.scheme]
+	s.exec("root", "shop", "CREATE TABLE likes (id INT PRIMARY KEY, u INT, n INT, cancel SMALLINT)",
+		fmt.Sprintf("INSERT INTO likes SELECT seq, seq, 7, 0 FROM "+numbers, rows))
+	cancel := func(id int) {
+		s.exec("root", "shop", "UPDATE likes SET cancel = 0 WHERE cancel = 1",
+			fmt.Sprint("UPDATE likes SET cancel = 1 WHERE id = ", id))
+	}
+
+	f, addr := startFake(t)
+	progress := filepath.Join(t.TempDir(), "progress")
+	args := func(command string, flags ...string) []string {
+		return tableArgs(s, command, addr, append(flags, "--columns", "src=u,dst=n", "--where", "id % 100 = 0")...)
+	}
+
+	cancel(rows)
+	liana(args("import", "--progress-file", progress)...).expect(t, exitFailed, "nothing was written", "cancel = 1")
+
+	cancel(50_100)
+	liana(args("import", "--progress-file", progress)...).expect(t, exitFailed, "stopped at the row id=50100")
+	if f.edges[edgeKey{"like", 50_100, 7}] != nil {
+		t.Error("the canceled like was imported")
+	}
+
+	// A confirmation does not change how rows are read, so the import resumes.
+	liana(args("import", "--progress-file", progress, "--ignore-columns", "cancel")...).expect(t, 0, "resuming")
+	liana(args("verify", "--full")...).expect(t, exitNotChecked, "stopped at the row id=50100")
+}
+
+func testRareValuesInShards(t *testing.T, s *databaseServer) {
+	const shards = 256
+	var statements []string
+	for shard := range shards {
+		statements = append(statements, fmt.Sprintf("CREATE TABLE shard_%03d (id INT PRIMARY KEY, u INT, n INT, "+
+			"gone DATETIME) ENGINE=MEMORY SELECT seq id, %[1]d u, seq n FROM seq_1_to_1000", shard))
+	}
+	s.exec("root", "shop", append(statements, "UPDATE shard_255 SET gone = NOW() WHERE id > 990")...)
+
+	// The sample has 100,000 of the 256,000 rows.
+	_, addr := startFake(t)
+	liana(tableArgs(s, "import", addr, "--table", "shard_*", "--columns", "src=u,dst=n", "--dry-run")...).
+		expect(t, exitFailed, "gone IS NULL (99830 rows)")
+}
+
+// No row is canceled when the follower starts, and the IDs have wrappers.
+func testFollowDoubts(t *testing.T, db *databaseServer) {
+	s := newScriptedTable(t, db, "like")
+	s.exec(`INSERT INTO %s (u, n) VALUES ('"a"', '"1"'), ('"b"', '1'), ('c', '"1"')`, `"a","1"`, `"b",1`, `c,"1"`)
+	s.run(1, "--id-wrapper json")
+
+	s.args = append(s.args, "--id-wrapper", "json")
+	s.run(0, `ignoring 2 columns: "id", "label"`)
+	s.want("a>1", "b>1", "c>1")
+
+	s.exec(`DELETE FROM %s WHERE u = '"b"'`, `"b",1`)
+	follower := startFollower(t, append(s.args, "--status-interval", "50ms")...)
+	poll.Until(t, "the follower has read the deletion", func() bool { return follower.status().Events > 0 })
+	s.exec(`UPDATE %s SET label = 'canceled' WHERE u = 'c'`, `c,"1"`)
+	if code := follower.wait(); code != exitFailed {
+		t.Errorf("exit code %d after a row was canceled, want %d", code, exitFailed)
+	}
+
+	s.run(1, "label = 'canceled' (1 row)")
+	catchUp(s.args, "--where", "label IS NULL", "--group", s.name).expect(t, 0)
+	s.want("a>1")
+}

@@ -1,0 +1,554 @@
+package commands
+
+import (
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// shellWords splits a command line as a user's shell would.
+func shellWords(t *testing.T, line string) []string {
+	t.Helper()
+	if !strings.ContainsAny(line, `'"\`) {
+		return strings.Fields(line)
+	}
+	out, err := exec.Command("sh", "-fc", `printf '%s\0' `+line).Output()
+	if err != nil {
+		t.Fatalf("%s: %v", line, err)
+	}
+	return strings.Split(strings.TrimSuffix(string(out), "\x00"), "\x00")
+}
+
+// remedyCase is a source that cannot be imported at first. The user then follows one piece of advice.
+type remedyCase struct {
+	name string
+	// source is the text of a file, SQL statements in which TABLE_ stands for the table, or Redis commands
+	// in which KEY stands for a prefix. Statements and commands are separated by line breaks.
+	source string
+	flags  string
+	// advice lists texts that the first error must contain.
+	advice []string
+	// remedy holds the flags that the user adds. If it is empty, they are the elements of advice, verbatim.
+	remedy string
+	want   string // see storedEdges
+	// ids is "string" or "integer" if the case applies only to such IDs.
+	ids string
+}
+
+// forEachRemedy calls f for each case and kind of IDs, with the address of a server and an empty edge type.
+func forEachRemedy(t *testing.T, cases []remedyCase, f func(t *testing.T, c remedyCase, addr, edgeType string)) {
+	for ids, option := range map[string]string{"integer": "", "string": ", ids: string"} {
+		schema := fmt.Sprintf("vertices: [{name: user%[1]s}, {name: note%[1]s}]\nedges:\n", option)
+		for i := range cases {
+			schema += fmt.Sprintf("- {name: %s%d, from: user, to: note}\n", ids, i)
+		}
+
+		addr := startWithSchema(t, schema)
+		for i, c := range cases {
+			if c.ids == "" || c.ids == ids {
+				t.Run(ids+"/"+c.name, func(t *testing.T) { f(t, c, addr, fmt.Sprint(ids, i)) })
+			}
+		}
+	}
+}
+
+// follow checks that the import of source fails without a wrong edge, and that the remedy gives the right
+// edges. It returns the source with the remedy's flags.
+func (c remedyCase) follow(t *testing.T, addr, edgeType string, source []string) []string {
+	t.Helper()
+	command := []string{"import", "--addr", addr}
+	progress := []string{"--progress-file", filepath.Join(t.TempDir(), "progress")}
+
+	r := liana(slices.Concat(command, source, progress)...)
+	if r.code == 0 {
+		t.Fatalf("the import succeeded without the remedy: %s", r.stdout)
+	}
+	r.expect(t, r.code, c.advice...)
+	if c.ids != "integer" && strings.Contains(r.stderr, "ids: string") {
+		t.Errorf("the error recommends string IDs:\n%s", r.stderr)
+	}
+
+	remedy := c.remedy
+	if remedy == "" {
+		remedy = strings.Join(c.advice, " ")
+	}
+	source = slices.Clone(source)
+	if i := slices.Index(source, "--columns"); i >= 0 && strings.Contains(remedy, "--columns") {
+		source = slices.Delete(source, i, i+2)
+	}
+	source = append(source, shellWords(t, remedy)...)
+
+	r = liana(slices.Concat(command, source, progress)...)
+	if r.code != 0 && r.code != exitPartial {
+		t.Fatalf("exit code %d after %s:\n%s", r.code, remedy, r.stderr)
+	}
+	if got := storedEdges(t, addr, edgeType); got != c.want {
+		t.Errorf("got the edges %q after %s, want %q", got, remedy, c.want)
+	}
+	return source
+}
+
+// followLive is like follow for a database. It also checks that verify refuses the flags that the import
+// refuses, and that its lookups and repairs work with the remedy.
+func (c remedyCase) followLive(t *testing.T, addr, edgeType string, source []string) {
+	t.Helper()
+	verify := func(source []string, flags ...string) []string {
+		return slices.Concat([]string{"verify", "--addr", addr}, source, flags)
+	}
+
+	right := c.follow(t, addr, edgeType, source)
+	liana(verify(source)...).expect(t, exitNotChecked)
+	liana(verify(source, "--full")...).expect(t, exitNotChecked)
+	wantOutput(t, 0, "no differences", verify(right, "--samples", "500")...)
+
+	// A repair waits for its rechecks, so only the remedies that change lookups get one.
+	if !slices.Contains(right, "--id-wrapper") && !slices.Contains(right, "value=1") {
+		return
+	}
+
+	edge, _, _ := strings.Cut(strings.Fields(c.want)[0], "@")
+	src, dst, _ := strings.Cut(edge, ">")
+	mustRun(t, "edge", "delete", "user:"+src, edgeType, "note:"+dst, "--addr", addr)
+	mustRun(t, "edge", "add", "user:404", edgeType, "note:"+dst, "--addr", addr)
+	wantOutput(t, 0, "2 repaired, 0 left",
+		verify(right, "--full", "--repair", "--trust-source", "--save-dir", t.TempDir())...)
+	if got := storedEdges(t, addr, edgeType); got != c.want {
+		t.Errorf("got the edges %q after a repair, want %q", got, c.want)
+	}
+}
+
+const cancelFile = "id,user_id,note_id,cancel\n1,1,7,0\n2,2,7,1\n3,3,7,1\n"
+
+var fileRemedies = []remedyCase{
+	{name: "flag", source: cancelFile, advice: []string{"cancel=0 (1 row)"}, remedy: "--where cancel=0", want: "1>7"},
+	{
+		name:   "flag beside named columns",
+		source: cancelFile,
+		flags:  "--columns src=user_id,dst=note_id",
+		advice: []string{`ignoring 2 columns: "id", "cancel"`, "--where"},
+		remedy: "--where cancel=0",
+		want:   "1>7",
+	},
+	{
+		name:   "flag without a header",
+		source: "1,1,7,t\n2,2,7,f\n",
+		flags:  "--columns -,src,dst,-",
+		advice: []string{"4=t (1 row)"},
+		remedy: "--where 4=t",
+		want:   "1>7",
+	},
+	{
+		name:   "condition that excludes nothing",
+		source: cancelFile,
+		flags:  "--where cancel!=true",
+		advice: []string{"--where excludes none"},
+		remedy: "--where cancel=0",
+		want:   "1>7",
+	},
+	{
+		name:   "harmless column",
+		source: "src,dst,device\n1,7,web\n2,7,app\n",
+		advice: []string{"--ignore-columns NAME"},
+		remedy: "--ignore-columns device",
+		want:   "1>7 2>7",
+	},
+	{
+		name:   "all doubts at once",
+		source: "src,dst,ts,gone,kind\n'1',7 ,1500000000,,a\n'2',7 ,1500000000,2024-01-01,a\n'3',7 ,1500000000,,b\n",
+		advice: []string{"gone= (2 rows)", "kind=a", `--id-wrapper '{id} ' --id-wrapper ''\''{id}'\'''`, "time_s=ts"},
+		remedy: `--where gone= --where kind=a --id-wrapper '{id} ' --id-wrapper ''\''{id}'\''' ` +
+			"--columns src=src,dst=dst,time_s=ts",
+		want: "1>7@2017-07-14T02:40:00",
+	},
+	{
+		name:   "time beside a deletion time",
+		source: "src,dst,gone,at\n1,7,2024-05-05,1500000000\n2,7,,1500000001\n",
+		advice: []string{"use --columns src=src,dst=dst,time_s=at, and otherwise", "gone= (1 row)"},
+		remedy: "--columns src=src,dst=dst,time_s=at --where gone=",
+		want:   "2>7@2017-07-14T02:40:01",
+	},
+	{
+		name:   "key that only late lines have",
+		source: strings.Repeat(`{"a":1,"b":7}`+strings.Repeat(" ", 3000)+"\n", 100) + `{"a":2,"b":7,"off":true}`,
+		flags:  "--columns src=a,dst=b",
+		advice: []string{`only some lines have the keys "off"`},
+		remedy: "--where off!=true",
+		want:   "1>7",
+	},
+	{
+		name:   "type that is not an edge type",
+		source: "src,dst,type\n1,7,1\n2,7,1\n",
+		advice: []string{"list only the other columns in --columns"},
+		remedy: "--columns src=src,dst=dst",
+		want:   "1>7 2>7",
+	},
+	{
+		name:   "history",
+		source: votesFile,
+		flags:  "--where direction=true",
+		advice: []string{"--duplicates newest"},
+		want:   "1>502@2024-01-02T00:00:00",
+	},
+
+	{name: "JSON in CSV", source: `1,"""7"""`, advice: []string{"--id-wrapper json"}, want: "1>7"},
+	{name: "JSON in JSON", source: `{"src":1,"dst":"\"7\""}`, advice: []string{"--id-wrapper json"}, want: "1>7"},
+	{
+		name:   "padding",
+		source: "1   ,7\n100 ,7\n1000,7\n",
+		advice: []string{"--id-wrapper rpad:4"},
+		want:   "1000>7 100>7 1>7",
+	},
+	{name: "tab", source: "src,dst\n1\t,7\t\n", advice: []string{`--id-wrapper '{id}\t'`}, want: "1>7"},
+	{name: "space after commas", source: "1, 7\n2, 7\n", advice: []string{"--delimiter ', '"}, want: "1>7 2>7"},
+	{name: "real spaces", source: "1, 7\n", advice: []string{"--id-wrapper none"}, want: "1> 7", ids: "string"},
+	{name: "suffix", source: "1,7L\n", advice: []string{"--id-wrapper '{id}L'"}, want: "1>7", ids: "integer"},
+	{
+		name:   "one late wrapper",
+		source: strings.Repeat("1,7\n", 50) + "2,i:7;\n",
+		flags:  "--delimiter ,",
+		advice: []string{"--id-wrapper 'i:{id};'"},
+		want:   "1>7 2>7",
+	},
+	{name: "missing ID", source: "1,7\nNone,7\n", advice: []string{"--policy skip"}, want: "1>7", ids: "integer"},
+	{name: "float", source: "1.0,7\n", advice: []string{"--allow-damaged"}, want: "1.0>7", ids: "string"},
+
+	{name: "no header", source: "ann,p1\n", advice: []string{"--header=false"}, want: "ann>p1", ids: "string"},
+	{name: "two headers", source: "src,dst\n1,7\nsrc,dst\n2,7\n", advice: []string{"--policy skip"}, want: "1>7 2>7"},
+	{name: "comment", source: "#a,b\n1,7\n", advice: []string{"--comment '#'"}, want: "1>7"},
+	{name: "hashtag", source: "#go,7\n1,7\n", advice: []string{"--comment none"}, want: "#go>7 1>7", ids: "string"},
+	{name: "dump", source: `a\\b` + "\t7\n", advice: []string{"--quoting backslash"}, want: `a\b>7`, ids: "string"},
+	{name: "backslashes", source: `a\\b,7`, advice: []string{"--quoting csv"}, want: `a\\b>7`, ids: "string"},
+	{
+		name:   "quotes in a dump",
+		source: `"1","7"`,
+		flags:  "--quoting backslash",
+		advice: []string{"--quoting enclosed"},
+		want:   "1>7",
+	},
+	{
+		name:   "encoding",
+		source: "src,dst\nJos\xe9,7\n",
+		advice: []string{"--encoding", "windows-1252"},
+		want:   "José>7",
+		ids:    "string",
+	},
+	{name: "UTF-16", source: "1\x00,\x007\x00", advice: []string{"--encoding utf-16le"}, want: "1>7"},
+	{
+		name:   "nested value",
+		source: `{"a":1,"b":{"id":7}}`,
+		flags:  "--columns src=a,dst=b",
+		advice: []string{"b.KEY"},
+		remedy: "--columns src=a,dst=b.id",
+		want:   "1>7",
+	},
+	{
+		name:   "milliseconds",
+		source: "src,dst,ts\n1,7,1500000000000\n",
+		advice: []string{"--columns src=src,dst=dst,time_ms=ts"},
+		want:   "1>7@2017-07-14T02:40:00",
+	},
+	{
+		name:   "time in 1970",
+		source: "src,dst,time\n1,7,1970-06-01\n",
+		advice: []string{"--allow-1970"},
+		want:   "1>7@1970-06-01T00:00:00",
+	},
+	{
+		name:   "zone abbreviation",
+		source: "src,dst,time\n1,7,2024-01-01 00:00:00 PST\n",
+		advice: []string{"--time-zone", "America/Los_Angeles"},
+		want:   "1>7@2024-01-01T08:00:00",
+	},
+	{
+		name:   "missing time",
+		source: "src,dst,time\n1,7,\n",
+		advice: []string{"--default-time"},
+		remedy: "--default-time 2001-02-03",
+		want:   "1>7@2001-02-03T00:00:00",
+	},
+}
+
+func edgeFlags(edgeType string) []string {
+	return []string{"--edge-type", edgeType, "--from", "user", "--to", "note"}
+}
+
+func TestRemediesForFilesGiveRightEdges(t *testing.T) {
+	t.Parallel()
+	forEachRemedy(t, fileRemedies, func(t *testing.T, c remedyCase, addr, edgeType string) {
+		source := []string{"edges", writeTempFile(t, c.source)}
+		c.follow(t, addr, edgeType, slices.Concat(source, edgeFlags(edgeType), shellWords(t, c.flags)))
+	})
+}
+
+// The remedy for some formats is a command whose output is imported.
+func TestRemediesThatConvertFilesGiveRightEdges(t *testing.T) {
+	t.Parallel()
+	const want = "1>9007199254740993"
+	for name, script := range map[string]string{
+		"gzip":          "echo 1,9007199254740993 | gzip | gzip",
+		"Matrix Market": `printf '%%%%MatrixMarket matrix coordinate pattern general\n9 9 1\n1 9007199254740993\n'`,
+		"UTF-32":        "echo 1,9007199254740993 | iconv -t UTF-32",
+	} {
+		text, err := exec.Command("sh", "-c", script).Output()
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+
+		_, addr := startFake(t)
+		file := writeTempFile(t, string(text))
+		advice := regexp.MustCompile("run `(.*)` and pipe").FindStringSubmatch(liana(importArgs(addr, file)...).stderr)
+		if advice == nil {
+			t.Fatalf("%s: the error has no command", name)
+		}
+
+		converted, err := exec.Command("sh", "-c", strings.Replace(advice[1], "FILE", file, 1)).Output()
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		lianaWith(Config{Stdin: strings.NewReader(string(converted))}, importArgs(addr, "-")...).expect(t, 0)
+		if got := storedEdges(t, addr, "like"); got != want {
+			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
+	}
+}
+
+// likesWith returns the statements for a table in which users 1, 2 and 3 have rows for note 7. The column x has
+// the given type and values. The other ignored columns are harmless.
+func likesWith(sqlType string, values ...string) string {
+	text := "CREATE TABLE TABLE_ (id INT PRIMARY KEY, u BIGINT, n BIGINT, updated_at TIMESTAMP NULL, ip VARCHAR(20), " +
+		"x " + sqlType + ")"
+	for i, value := range values {
+		text += fmt.Sprintf("\nINSERT INTO TABLE_ VALUES (%[1]d, %[1]d, 7, '2024-01-0%[1]d', '10.0.0.%[2]d', %[3]s)",
+			i+1, i/2, value)
+	}
+	return text
+}
+
+// selectorCase is a table in which only user 1 likes the note. The error must offer the condition for that row.
+func selectorCase(sqlType, condition string, values ...string) remedyCase {
+	return remedyCase{
+		name:   condition + " in " + sqlType,
+		source: likesWith(sqlType, values...),
+		advice: []string{`ignoring 4 columns: "id", "updated_at", "ip", "x"`, condition + " (1 row)"},
+		remedy: `--where "` + strings.ReplaceAll(condition, `\`, `\\`) + `"`,
+		want:   "1>7",
+		ids:    "integer",
+	}
+}
+
+func tableRemedies(scheme string) []remedyCase {
+	const textIDs = "CREATE TABLE TABLE_ (id INT PRIMARY KEY, u VARCHAR(9), n VARCHAR(9))\nINSERT INTO TABLE_ VALUES "
+	cases := []remedyCase{
+		selectorCase("SMALLINT", "x = 0", "0", "1", "1"),
+		selectorCase("BIGINT", "x = 0", "0", "2", "3"),
+		selectorCase("TIMESTAMP NULL", "x IS NULL", "NULL", "'2024-02-01'", "'2024-02-02'"),
+		selectorCase("VARCHAR(9)", "x = 'it''s'", "'it''s'", "'no'", "'no'"),
+		{
+			name: "history",
+			source: likesWith("INT", "0", "0") + "\nINSERT INTO TABLE_ (id, u, n, x) VALUES (3, 2, 7, 1)\n" +
+				"CREATE VIEW latest_TABLE_ AS SELECT id, u, n, x FROM TABLE_ " +
+				"WHERE id IN (SELECT MAX(id) FROM TABLE_ GROUP BY u, n)",
+			advice: []string{"a view that has only the latest row"},
+			remedy: "--where x=0 --table latest_TABLE_ --key-columns id",
+			want:   "1>7",
+		},
+		{
+			name:   "harmless column",
+			source: likesWith("VARCHAR(9)", "'web'", "'app'"),
+			advice: []string{"--ignore-columns NAME"},
+			remedy: "--ignore-columns x",
+			want:   "1>7 2>7",
+		},
+		{
+			name:   "seconds",
+			source: likesWith("BIGINT", "1500000000"),
+			flags:  "--columns src=u,dst=n,time=x",
+			advice: []string{"time_s=x in --columns"},
+			remedy: "--columns src=u,dst=n,time_s=x",
+			want:   "1>7@2017-07-14T02:40:00",
+		},
+		{
+			name:   "JSON",
+			source: textIDs + `(1, '"1"', '"7"'), (2, '2', '"7"'), (3, '3', '7')`,
+			advice: []string{"--id-wrapper json"},
+			want:   "1>7 2>7 3>7",
+		},
+		{
+			name:   "padding",
+			source: textIDs + `(1, '1   ', '7     '), (2, '200 ', '7     ')`,
+			advice: []string{"--id-wrapper rpad:6 --id-wrapper rpad:4"},
+			want:   "1>7 200>7",
+		},
+	}
+
+	if scheme == "postgres" {
+		return append(cases,
+			selectorCase("BOOLEAN", "x = true", "true", "false", "false"),
+			selectorCase("BIT(1)", "x = '0'", "B'0'", "B'1'", "B'1'"),
+			remedyCase{
+				name:   "CHAR",
+				source: strings.ReplaceAll(textIDs, "VARCHAR", "CHAR") + "(1, '1', '7'), (2, '123456789', '7')",
+				advice: []string{"--id-wrapper rpad:9"},
+				want:   "123456789>7 1>7",
+			})
+	}
+	return append(cases,
+		selectorCase("BIT(1)", "x = 0", "b'0'", "b'1'", "b'1'"),
+		selectorCase("ENUM('0', '1')", "x = '1'", "'1'", "'0'", "'0'"),
+		selectorCase("DATETIME", "x = '0000-00-00 00:00:00'", "'0000-00-00'", "'2024-02-01'", "'2024-02-02'"),
+		selectorCase("VARCHAR(20)", `x = 'App\\Post'`, `'App\\Post'`, `'App\\Photo'`, `'App\\Photo'`),
+		remedyCase{
+			name:   "name in double quotes, which is a string",
+			source: likesWith("INT", "0", "1", "1"),
+			flags:  `--where '"x" = 0'`,
+			advice: []string{"x = 0 (1 row)"},
+			remedy: "--where x=0",
+			want:   "1>7",
+		})
+}
+
+func TestRemediesForTablesGiveRightEdges(t *testing.T) {
+	t.Parallel()
+	for scheme, start := range databases {
+		t.Run(scheme, func(t *testing.T) {
+			t.Parallel()
+			s := start(t)
+			forEachRemedy(t, tableRemedies(scheme), func(t *testing.T, c remedyCase, addr, edgeType string) {
+				s.exec("root", "shop", strings.Split(strings.ReplaceAll(c.source, "TABLE_", edgeType), "\n")...)
+				c.remedy = strings.ReplaceAll(c.remedy, "TABLE_", edgeType)
+
+				source := []string{scheme, s.url(s.account(), "shop"), "--table", edgeType}
+				flags := shellWords(t, c.flags)
+				if !slices.Contains(flags, "--columns") {
+					flags = append(flags, "--columns", "src=u,dst=n")
+				}
+				c.followLive(t, addr, edgeType, slices.Concat(source, edgeFlags(edgeType), flags))
+			})
+			t.Run("rare values", func(t *testing.T) { testRareValuesInTable(t, s) })
+			if scheme == "mysql" {
+				t.Run("shards", func(t *testing.T) { testRareValuesInShards(t, s) })
+			}
+		})
+	}
+}
+
+// undated is how storedEdges shows the time of an edge from Redis that has none.
+const undated = "@1970-01-02T00:00:00"
+
+var redisRemedies = []remedyCase{
+	{
+		name:   "members",
+		source: `SADD KEY:1 "7" "8"` + "\nSADD KEY:2 7",
+		flags:  "--set PATTERN",
+		advice: []string{"--id-wrapper json"},
+		want:   "1>7" + undated + " 1>8" + undated + " 2>7" + undated,
+	},
+	{
+		name:   "key names",
+		source: `SADD KEY:"1" 7` + "\nSADD KEY:1 8\nSADD KEY:2 7",
+		flags:  "--set PATTERN",
+		advice: []string{"--id-wrapper json"},
+		want:   "1>7" + undated + " 1>8" + undated + " 2>7" + undated,
+	},
+	{
+		name:   "key names of bitmaps",
+		source: `SETBIT KEY:"1" 7 1`,
+		flags:  "--bitmap PATTERN",
+		advice: []string{"--id-wrapper json"},
+		want:   "1>7" + undated,
+	},
+	{
+		name:   "hash fields with types",
+		source: `HSET KEY:1 ["java.lang.Long",7] 1500000000 8 1500000000`,
+		flags:  "--hash PATTERN",
+		advice: []string{`--id-wrapper '["java.lang.Long",{id}]'`},
+		want:   "1>7@2017-07-14T02:40:00 1>8@2017-07-14T02:40:00",
+	},
+	{
+		name:   "Java serialization and milliseconds",
+		source: "ZADD KEY:1 1500000000 \xac\xed\x00\x05t\x00\x017",
+		flags:  "--zset PATTERN --score ms",
+		advice: []string{"--id-wrapper java-string", "--score s"},
+		want:   "1>7@2017-07-14T02:40:00",
+	},
+	{
+		name:   "scores that are not times",
+		source: "ZADD KEY:1 1 7 1 8",
+		flags:  "--zset PATTERN",
+		advice: []string{"--score none"},
+		want:   "1>7" + undated + " 1>8" + undated,
+	},
+	{
+		name:   "canceled likes in a hash",
+		source: "HSET KEY:1 7 1 8 0 9 0",
+		flags:  "--hash PATTERN --score none",
+		advice: []string{"--where value=VALUE", "value=1 (1 row)"},
+		remedy: "--where value=1",
+		want:   "1>7" + undated,
+	},
+	{
+		name:   "downvotes in a sorted set",
+		source: "ZADD KEY:1 0.1 7 -1 8",
+		flags:  "--zset PATTERN --score none",
+		advice: []string{"value=0.1 (1 row)"},
+		remedy: "--where value=0.1",
+		want:   "1>7" + undated,
+	},
+	{
+		name:   "harmless scores",
+		source: "ZADD KEY:1 1 7 2 8",
+		flags:  "--zset PATTERN --score none",
+		advice: []string{"--ignore-columns value"},
+		want:   "1>7" + undated + " 1>8" + undated,
+	},
+}
+
+func TestRemediesForRedisGiveRightEdges(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	forEachRemedy(t, redisRemedies, func(t *testing.T, c remedyCase, addr, edgeType string) {
+		s.run("FLUSHALL") // A sample has random keys of the whole database.
+		s.run(strings.Split(strings.ReplaceAll(c.source, "KEY", edgeType), "\n")...)
+
+		flags := strings.Replace(c.flags, "PATTERN", edgeType+":{user}=user:"+edgeType+":note", 1)
+		c.followLive(t, addr, edgeType, append([]string{"redis", "redis://" + s.addr}, strings.Fields(flags)...))
+	})
+}
+
+func TestRemediesForCountersGiveRightValues(t *testing.T) {
+	t.Parallel()
+	redis := startRedis(t)
+	redis.run(`SET views:"7" 5`, "SET views:8 6")
+	db := startPostgres(t)
+	db.exec("root", "shop", "CREATE TABLE views (note CHAR(4), kind INT, n INT, PRIMARY KEY (note, kind))",
+		"INSERT INTO views VALUES ('7', 1, 5), ('8', 1, 6), ('9', 2, 1)")
+	const fileFlags = " --columns vertex_id=note,value=n --vertex-type note --metric views"
+
+	for _, c := range []struct{ source, advice, remedy string }{
+		{"counters " + writeTempFile(t, "note,n\n7  ,5\n8  ,6\n") + fileFlags, "--id-wrapper rpad:3", ""},
+		{"counters " + writeTempFile(t, "note,n\n7,2\n8,6\n7,3\n") + fileFlags, "--duplicates sum", ""},
+		{
+			"counters " + writeTempFile(t, "note,kind,n\n7,1,5\n8,1,6\n9,2,1\n") + fileFlags,
+			"kind=1", "--where",
+		},
+		{"redis redis://" + redis.addr + " --counter views:{note}=note:views", "--id-wrapper json", ""},
+		{
+			"postgres " + db.url("root", "shop") + " --table views --vertex-type note " +
+				"--columns vertex_id=note,metric:views=n",
+			"--id-wrapper rpad:4", "--where kind=1",
+		},
+	} {
+		addr := startWithSchema(t, "vertices: [{name: note, ids: string, metrics: [{name: views}]}]\n"+
+			"edges: [{name: link, from: note, to: note}]")
+		command := "import " + c.source + " --addr " + addr + " --progress-file " + filepath.Join(t.TempDir(), "p")
+		liana(strings.Fields(command)...).expect(t, exitFailed, c.advice)
+		liana(strings.Fields(command+" "+c.remedy+" "+c.advice)...).expect(t, 0)
+
+		want := counterValues{"note:7,views,": 5, "note:8,views,": 6}
+		want.check(t, c.source, mustRun(t, "export", "counters", "--addr", addr))
+	}
+}

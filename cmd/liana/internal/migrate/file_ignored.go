@@ -1,0 +1,197 @@
+package migrate
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/datafile"
+)
+
+// fileSampleRows is the number of rows at the start of a file whose ignored columns are sampled.
+const fileSampleRows = 1_000_000
+
+// columnDoubts returns the doubts about the header and the ignored columns, and starts to watch those
+// columns. needsLabel is true if the edge type has labels, but the import provides none.
+func (f *dataFile) columnDoubts(ctx context.Context, needsLabel bool) (doubts []string, err error) {
+	c := f.columns
+	if c.mayBeHeader {
+		doubts = append(doubts, fmt.Sprintf(
+			"the first row, %s, could be a header or data; use --header or --header=false", quoteAll(f.Names)))
+	}
+
+	columns, summaries := f.ignoredColumns()
+	newKeys, err := f.sampleIgnored(ctx, columns, summaries)
+	if err != nil {
+		return nil, err
+	}
+
+	doubts = append(doubts, judgeIgnored(summaries, selectorRemedy, f.logf)...)
+	if len(newKeys) > 0 {
+		doubts = append(doubts, fmt.Sprintf("only some lines have the keys %s, which may decide which rows count; %s",
+			quoteAll(newKeys), selectorRemedy))
+	}
+	if c.inferred && slices.Contains(c.roles, "src") {
+		doubts = append(doubts, c.missingRoleDoubts(summaries, needsLabel)...)
+	}
+
+	for i, summary := range summaries {
+		if summary.needsWatching() {
+			c.selection.Columns = append(c.selection.Columns, columns[i])
+			f.watched = append(f.watched, summary)
+		}
+	}
+	return doubts, nil
+}
+
+// ignoredColumns returns the columns that have no role, and an empty summary for each. A column of
+// delimited text that has no name is known by its number.
+func (f *dataFile) ignoredColumns() (columns []datafile.Column, summaries []*ignoredColumn) {
+	c := f.columns
+	if c.isExport && !c.explicit {
+		return nil, nil
+	}
+
+	withRole := c.selection.Columns[:len(c.roles)]
+	inWhere := c.selection.Columns[len(c.roles):]
+	for i, name := range f.Names[:min(len(f.Names), c.selection.Width)] {
+		isUnnamed := f.Format == datafile.Delimited && (!c.selection.Header || name == "")
+		if isUnnamed {
+			name = strconv.Itoa(i + 1)
+		}
+
+		isColumn := func(column datafile.Column) bool { return column.Index == i }
+		isParent := slices.ContainsFunc(f.Names, func(other string) bool { return isNested(other, name) })
+		isPart := slices.ContainsFunc(withRole, func(other datafile.Column) bool { return isNested(name, other.Name) })
+		if slices.ContainsFunc(withRole, isColumn) {
+			continue
+		}
+		if f.Format == datafile.JSONLines && (isParent || isPart) {
+			continue
+		}
+
+		columns = append(columns, datafile.Column{Name: name, Index: i, Unchecked: true})
+		summaries = append(summaries, &ignoredColumn{
+			name:      name,
+			condition: func(value []byte) string { return name + "=" + string(value) },
+			mayBeKey:  i == 0 || f.Format == datafile.JSONLines, // JSON keys have no order.
+			confirmed: f.read.ignores(name),
+			inWhere:   slices.ContainsFunc(inWhere, isColumn),
+		})
+	}
+	return columns, summaries
+}
+
+// isNested reports whether a JSON key is inside the object that has the key parent.
+func isNested(name, parent string) bool { return strings.HasPrefix(name, parent+".") }
+
+// sampleIgnored adds the first rows that satisfy --where to the summaries of the columns. It returns the
+// JSON keys that checkNewKey would reject in these rows.
+func (f *dataFile) sampleIgnored(
+	ctx context.Context, columns []datafile.Column, summaries []*ignoredColumn,
+) (newKeys []string, err error) {
+	c := f.columns
+	selection := c.selection
+	needsRows := slices.ContainsFunc(summaries, func(s *ignoredColumn) bool { return !s.confirmed })
+	if !needsRows && selection.CheckNewKey == nil {
+		return nil, nil
+	}
+
+	first := len(selection.Columns)
+	selection.Columns = slices.Concat(selection.Columns, columns)
+	selection.Header = selection.Header || c.mayBeHeader
+	rejected := make(map[string]bool)
+	if selection.CheckNewKey != nil {
+		selection.CheckNewKey = func(name string) error {
+			if len(rejected) < maxQuoted && f.checkNewKey(name) != nil {
+				rejected[name] = true
+			}
+			return nil
+		}
+	}
+
+	reader, err := f.Sample(selection)
+	if err != nil {
+		return nil, err
+	}
+
+	var record datafile.Record
+	for n := 0; n < fileSampleRows && ctx.Err() == nil; n++ {
+		err := reader.Next(&record)
+		if isRowError(err) {
+			continue
+		}
+		if err != nil {
+			break // The import reports a read error after it has written the earlier rows.
+		}
+
+		matches := c.matches(record.Fields)
+		for i, summary := range summaries {
+			if matches {
+				summary.add(record.Fields[first+i])
+			} else if summary.inWhere && c.excludesBy(columns[i].Index, record.Fields) {
+				summary.filters = true
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(rejected)), ctx.Err()
+}
+
+// checkNewKey rejects a record with a JSON key that the start of the file lacks, unless the flags name it.
+// Writers often omit a key such as "deleted" while it is false.
+func (f *dataFile) checkNewKey(name string) error {
+	isSelected := slices.ContainsFunc(f.columns.selection.Columns, func(column datafile.Column) bool {
+		return column.Name == name || isNested(name, column.Name) || isNested(column.Name, name)
+	})
+	isConfirmed := slices.ContainsFunc(f.read.IgnoreColumns, func(parent string) bool { return isNested(name, parent) })
+	if isSelected || isConfirmed || f.read.ignores(name) {
+		return nil
+	}
+	return rejectf("the key %q does not occur at the start of the file, and may decide which rows count; %s",
+		name, selectorRemedy)
+}
+
+// missingRoleDoubts returns the doubts about ignored columns that could hold the time or the label, if the
+// roles were inferred from the names of the columns.
+func (c *fileColumns) missingRoleDoubts(ignored []*ignoredColumn, needsLabel bool) (doubts []string) {
+	var times, labels []string
+	for _, column := range ignored {
+		role := column.timeRole()
+		switch {
+		case column.confirmed || column.inWhere:
+		case role != "":
+			times = append(times, ","+role+"="+cli.Escape(column.name))
+		case !column.numbersRows():
+			labels = append(labels, ",label="+cli.Escape(column.name))
+		}
+	}
+
+	use := func(choices []string) string {
+		flag := "--columns " + cli.Escape(strings.Join(c.spec, ","))
+		return flag + strings.Join(choices, " or "+flag)
+	}
+	if len(times) > 0 && !c.hasTime() {
+		doubts = append(doubts, "every edge would get the current time; if a column holds the time of the edge, use "+
+			use(times)+", and otherwise --ignore-columns NAME")
+	}
+	if len(labels) > 0 && needsLabel {
+		doubts = append(doubts, "the edge type has labels, but no edge would get one; if a column holds them, use "+
+			use(labels)+", and otherwise --ignore-columns NAME")
+	}
+	return doubts
+}
+
+// checkWatched returns an error if a record shows that an ignored column may select rows.
+func (f *dataFile) checkWatched(record *datafile.Record) error {
+	values := record.Fields[len(record.Fields)-len(f.watched):]
+	for i, column := range f.watched {
+		if err := column.check(values[i], selectorRemedy); err != nil {
+			return fmt.Errorf("stopped at %s %d, because %w", f.rowNoun(), record.Number, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,115 @@
+package migrate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+const (
+	// tableSampleRows is the size of the sample of ignored columns. It is divided among the ends of all
+	// tables, so its cost does not depend on their size. The last rows show a feature that was added late.
+	tableSampleRows = 100_000
+	// minEndRows is the least number of rows that is read at each end of a table.
+	minEndRows = 50
+)
+
+// tableRemedy extends selectorRemedy, because a condition on single rows cannot see that a like was taken back.
+const tableRemedy = selectorRemedy + "; if a later row can cancel an earlier one, " +
+	"also read a view that has only the latest row of each edge"
+
+// doubts implements sourceInfo.doubts. It samples the ignored columns once, and starts to watch them.
+func (s *tableSource) doubts(ctx context.Context, _ []*lianav1.Mutation) ([]string, error) {
+	if s.watched != nil {
+		return nil, nil
+	}
+
+	var all []*ignoredColumn
+	byName := make(map[string]*ignoredColumn)
+	ofTable := make([][]sqltable.IgnoredColumn, len(s.Tables))
+	for i, t := range s.Tables {
+		columns, err := t.IgnoredColumns(ctx)
+		if errors.Is(err, sqltable.ErrColumnsHidden) {
+			s.logf("warning: %v, so check yourself that none of the others decides which rows count", err)
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+
+		// A row that has a vertex ID as its key is that vertex, whatever its other columns say.
+		isVertexTable := s.opts.HasCounters() && t.HasUniqueKey(s.opts.sqlColumns[0].Name)
+		for _, column := range columns {
+			if byName[column.Name] == nil {
+				byName[column.Name] = &ignoredColumn{
+					name:      column.Name,
+					condition: column.Condition,
+					mayBeKey:  column.StartsKey,
+					confirmed: column.IsKey || isVertexTable || s.opts.ignores(column.Name),
+					inWhere:   column.InWhere,
+				}
+				all = append(all, byName[column.Name])
+			}
+			if !byName[column.Name].confirmed {
+				ofTable[i] = append(ofTable[i], column)
+			}
+		}
+
+		if err := s.sampleIgnored(ctx, t, ofTable[i], byName); err != nil {
+			return nil, err
+		}
+	}
+
+	if doubts := judgeIgnored(all, tableRemedy, s.logf); doubts != nil {
+		return doubts, nil
+	}
+
+	s.watched = make([][]*ignoredColumn, len(s.Tables))
+	for i, t := range s.Tables {
+		columns := slices.DeleteFunc(ofTable[i],
+			func(column sqltable.IgnoredColumn) bool { return !byName[column.Name].needsWatching() })
+		t.Watch(columns)
+		for _, column := range columns {
+			s.watched[i] = append(s.watched[i], byName[column.Name])
+		}
+	}
+	return nil, nil
+}
+
+// sampleIgnored adds the first and the last rows of one table to the summaries of its columns.
+func (s *tableSource) sampleIgnored(
+	ctx context.Context, t *sqltable.Table, columns []sqltable.IgnoredColumn, byName map[string]*ignoredColumn,
+) error {
+	if len(columns) == 0 {
+		return nil
+	}
+	rows, excluded, err := t.ReadEnds(ctx, columns, max(tableSampleRows/2/len(s.Tables), minEndRows))
+	if err != nil {
+		return err
+	}
+
+	for i, column := range columns {
+		summary := byName[column.Name]
+		if column.InWhere && excluded > 0 {
+			summary.filters = true
+		}
+		for _, values := range rows {
+			summary.add(values[i])
+		}
+	}
+	return nil
+}
+
+// checkWatched returns an error if a row shows that an ignored column may select rows.
+func (s *tableSource) checkWatched(row sqltable.Row) error {
+	for i, value := range row.Watched {
+		if err := s.watched[row.Table][i].check(value, tableRemedy); err != nil {
+			return fmt.Errorf("stopped at the row %s, because %w", s.Describe(row.Position), err)
+		}
+	}
+	return nil
+}
