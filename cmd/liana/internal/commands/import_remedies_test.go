@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"bytes"
 	"fmt"
 	"os/exec"
 	"path/filepath"
@@ -8,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/parquet-go/parquet-go"
 )
 
 // shellWords splits a command line as a user's shell would.
@@ -428,12 +431,49 @@ func TestRemediesForTablesGiveRightEdges(t *testing.T) {
 				}
 				c.followLive(t, addr, edgeType, slices.Concat(source, edgeFlags(edgeType), flags))
 			})
+			t.Run("unreadable columns", func(t *testing.T) { testUnreadableColumns(t, s) })
 			t.Run("rare values", func(t *testing.T) { testRareValuesInTable(t, s) })
 			if scheme == "mysql" {
 				t.Run("shards", func(t *testing.T) { testRareValuesInShards(t, s) })
 			}
 		})
 	}
+}
+
+// Ignored columns must not break an import, whatever their types and the account's privileges.
+func testUnreadableColumns(t *testing.T, s *databaseServer) {
+	s.exec("root", "shop", "CREATE TABLE odd (u INT PRIMARY KEY, n INT, j JSON, p POINT, f FLOAT, d DECIMAL(9, 2))",
+		"INSERT INTO odd VALUES (1, 7, '{}', POINT(1, 2), 0.1, 1), (2, 7, '{}', POINT(1, 2), 0.1, 1)")
+	password := "'" + strings.ReplaceAll(sourcePassword, "'", "''") + "'"
+	create := map[string]string{"mysql": "IDENTIFIED BY", "postgres": "PASSWORD"}[s.scheme]
+	s.exec("root", "shop", "CREATE USER narrow "+create+" "+password, "GRANT SELECT (u, n) ON odd TO narrow")
+
+	for account, notice := range map[string]string{s.account(): "ignoring 4 columns", "narrow": "may not read all"} {
+		_, addr := startFake(t)
+		source := []string{s.scheme, s.url(account, "shop"), "--table", "odd", "--columns", "src=u,dst=n"}
+		source = slices.Concat(source, edgeFlags("like"), []string{"--addr", addr})
+
+		progress := filepath.Join(t.TempDir(), "progress")
+		liana(slices.Concat([]string{"import"}, source, []string{"--progress-file", progress})...).expect(t, 0, notice)
+		wantOutput(t, 0, "no differences", slices.Concat([]string{"verify"}, source)...)
+	}
+}
+
+func TestImportJudgesIgnoredColumnsOfParquet(t *testing.T) {
+	t.Parallel()
+	type like struct {
+		Src, Dst int64
+		Valid    bool
+		Tags     []string
+	}
+	var file bytes.Buffer
+	if err := parquet.Write(&file, []like{{1, 7, true, nil}, {2, 7, false, []string{"a", "b"}}}); err != nil {
+		t.Fatal(err)
+	}
+
+	_, addr := startFake(t)
+	c := remedyCase{advice: []string{"Valid=true (1 row)"}, remedy: "--where Valid=true", want: "1>7"}
+	c.follow(t, addr, "like", append([]string{"edges", writeTempFile(t, file.String())}, edgeFlags("like")...))
 }
 
 // undated is how storedEdges shows the time of an edge from Redis that has none.
