@@ -176,7 +176,7 @@ func checkCounterColumns(t *testing.T, s *databaseServer) {
 	run("verify", columns+" --full").prints(t, exitFaults, "note:7 shares  7       8")
 
 	// Only the selected rows need distinct IDs, and a second run adds only the rows that are new.
-	const byAuthor = "--columns vertex_id=author,metric:shares=id --add a --where "
+	const byAuthor = "--columns vertex_id=author,metric:shares=id --add a --ignore-columns status --where "
 	run("import", byAuthor+"id>240").prints(t, 0, "created 10")
 	run("import", byAuthor+"id>230").prints(t, 0, "created 10 + existing 10")
 	want["note:7,shares,"]++

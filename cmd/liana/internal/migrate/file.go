@@ -178,7 +178,7 @@ func (f *dataFile) part(newRows func(fileRecords) rowReader) sourcePart {
 	part := sourcePart{rows: func(context.Context, int) rowReader { return newRows(f.sampleRecords(false)) }}
 	if delimiter := f.Delimiter(); len(delimiter) == 1 { // Removing the space from IDs would leave it in labels.
 		part.spaceRemedy = fmt.Sprintf("if it follows each delimiter, use --delimiter '%s ', and otherwise add %s",
-			templateEscaper.Replace(delimiter), wrapperFlag(" "+idPlaceholder))
+			escapeTemplate(delimiter), wrapperFlag(" "+idPlaceholder))
 	}
 	return part
 }

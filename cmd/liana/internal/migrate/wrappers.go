@@ -44,19 +44,25 @@ const (
 	javaInt    = javaMagic + "sr\x00\x11java.lang.Integer\x12\xe2\xa0\xa4\xf7\x81\x87\x38\x02\x00\x01I" + javaNumber
 )
 
-var (
-	jsonEscaper   = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
-	jsonUnescaper = strings.NewReplacer(`\\`, `\`, `\"`, `"`)
+// escapeTemplate writes the characters that are hard to type as escape sequences.
+func escapeTemplate(text string) string {
+	return strings.NewReplacer("\t", `\t`, "\r", `\r`, "\n", `\n`, "\u00a0", `\u00a0`, "\ufeff", `\ufeff`).Replace(text)
+}
 
-	// A template names the characters that are hard to type with escape sequences.
-	templateEscaper   = strings.NewReplacer("\t", `\t`, "\r", `\r`, "\n", `\n`, "\u00a0", `\u00a0`, "\ufeff", `\ufeff`)
-	templateUnescaper = strings.NewReplacer(`\t`, "\t", `\r`, "\r", `\n`, "\n", `\u00a0`, "\u00a0", `\ufeff`, "\ufeff")
-)
+func unescapeTemplate(text string) string {
+	return strings.NewReplacer(`\t`, "\t", `\r`, "\r", `\n`, "\n", `\u00a0`, "\u00a0", `\ufeff`, "\ufeff").Replace(text)
+}
 
 var namedWrappers = map[string]wrapper{
 	"json": {
-		wrap: func(id string) string { return `"` + jsonEscaper.Replace(id) + `"` },
-		cut:  func(text string) string { return jsonUnescaper.Replace(trimAffixes(text, `"`, `"`)) },
+		wrap: func(id string) string {
+			id = strings.ReplaceAll(id, `\`, `\\`)
+			return `"` + strings.ReplaceAll(id, `"`, `\"`) + `"`
+		},
+		cut: func(text string) string {
+			id := strings.ReplaceAll(trimAffixes(text, `"`, `"`), `\"`, `"`)
+			return strings.ReplaceAll(id, `\\`, `\`)
+		},
 	},
 	"php": {
 		wrap: func(id string) string { return fmt.Sprintf(`s:%d:"%s";`, len(id), id) },
@@ -106,7 +112,7 @@ func parseWrapper(name string) (_ wrapper, ok bool) {
 		return w, true
 	}
 	if strings.Count(name, idPlaceholder) == 1 {
-		prefix, suffix, _ := strings.Cut(templateUnescaper.Replace(name), idPlaceholder)
+		prefix, suffix, _ := strings.Cut(unescapeTemplate(name), idPlaceholder)
 		return templateWrapper(prefix, suffix), name != idPlaceholder
 	}
 
@@ -233,7 +239,7 @@ func padding(text string) string {
 	case after == "" && isFill(before):
 		return fmt.Sprint("lpad:", utf8.RuneCountInString(text))
 	}
-	return templateEscaper.Replace(before + idPlaceholder + after)
+	return escapeTemplate(before + idPlaceholder + after)
 }
 
 // findWrapper returns the value of --id-wrapper that removes everything around the ID in text, and that ID.
@@ -258,7 +264,7 @@ func findWrapper(text string) (name, id string) {
 		case at < 0 || strings.ContainsRune(text, 0):
 			return "", ""
 		default: // Several layers form one template.
-			name = templateEscaper.Replace(text[:at] + idPlaceholder + text[at+len(inner):])
+			name = escapeTemplate(text[:at] + idPlaceholder + text[at+len(inner):])
 		}
 		id = inner
 	}
