@@ -260,7 +260,7 @@ func (s *systemRun) writeImportFile(t modelEdgeType, ms []edgeMutation) (args []
 	args = []string{
 		"import", "edges", "edges.csv", "--edge-type", t.name, "--from", t.from,
 		"--to", strings.Join(s.schema.destinations(t.name), ","), "--columns", columns,
-		"--where", "5=up", "--duplicates", "first",
+		"--where", "5=up", "--duplicates", "first", "--id-wrapper", "none",
 	}
 	return args, os.WriteFile(filepath.Join(s.dir, "edges.csv"), file.Bytes(), 0o600)
 }
@@ -301,7 +301,7 @@ func (s *systemRun) repairFromSource(rng *rand.Rand, t modelEdgeType) error {
 		return err
 	}
 	err := s.runCLI(rng, "verify", "redis", "redis://"+s.source.Addr, "--full", "--repair", "--trust-source",
-		"--zset", fmt.Sprintf("%s{src}=%s:%s:%s", prefix, t.from, t.name, t.to))
+		"--id-wrapper", "none", "--zset", fmt.Sprintf("%s{src}=%s:%s:%s", prefix, t.from, t.name, t.to))
 	for c, ms := range changes {
 		c.recordToolWrites(ms)
 	}
