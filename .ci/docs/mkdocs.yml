@@ -84,7 +84,7 @@ nav:
           - docs/sinks.md
   - Migrate:
       - docs/migration.md
-      - docs/cutover.md
+      - docs/migration-reference.md
   - Operate:
       - Set up:
           - docs/cluster.md

@@ -32,7 +32,7 @@ var tours = []struct {
 	{"docs/recipes.md", false, 20},
 	{"docs/rankings.md", false, 5},
 	{"docs/changes.md", false, 2},
-	{"docs/migration.md", false, 5},
+	{"docs/migration-reference.md", false, 5},
 }
 
 // step is one command of a tour.

@@ -103,7 +103,7 @@ func (a *votingApp) writeToBoth(nodes []*lianadProcess, n int) {
 	}
 }
 
-// args returns the command line from the section "Select rows" of docs/migration.md.
+// args returns the command line from the section "Select rows" of docs/migration-reference.md.
 func (a *votingApp) args(command string, node *lianadProcess, more ...string) []string {
 	return append([]string{
 		command, "postgres", a.db.url(a.db.account(), "shop"), "--addr", node.addr, "--table", "votes",
@@ -168,7 +168,7 @@ func startPublishingCluster(t *testing.T, broker *sinktest.Broker, shards string
 	return nodes
 }
 
-// The test follows docs/migration.md, publishes to Kafka, and recovers from the loss of the whole
+// The test migrates with writes to both databases, publishes to Kafka, and recovers from the loss of the whole
 // cluster with a backup in S3.
 func TestMigrationGuideEndToEnd(t *testing.T) {
 	s3test.Start(t)
