@@ -52,6 +52,25 @@ func receiveChanges(t *testing.T, stream grpc.ServerStreamingClient[pb.WatchResp
 	return token
 }
 
+// The first message has a token with which a read waits for all inverse edges.
+func TestWatchReturnsTokenForInverseEdges(t *testing.T) {
+	r, ctx := serveBackend(t, openGraph(t), nil), longCtx(t)
+	addLargeLikes(t, r, 7, 3)
+	stream, err := pb.NewChangesClient(r.conn).Watch(ctx, &pb.WatchRequest{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	first, err := stream.Recv()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	token, err := graph.ParseToken(first.GetToken())
+	if err != nil || token == nil || !token.Overflow || !token.Undelivered {
+		t.Errorf("got the token %+v and the error %v, want one that waits for all deliveries", token, err)
+	}
+}
+
 // longCtx is like testCtx with a longer timeout.
 func longCtx(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)

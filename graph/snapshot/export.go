@@ -14,8 +14,10 @@ import (
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// ExportQuery selects what to export: all counters if Counters is true, and otherwise edges.
+// ExportQuery selects what to export: the values of some vertices if Vertices is not 0, all counters if
+// Counters is true, and otherwise edges.
 type ExportQuery struct {
+	Vertices graph.VertexType
 	Counters bool
 	Edges    graph.EdgeType // selects all variants of the type; 0 selects all edge types
 }
@@ -46,6 +48,7 @@ func (c ExportCursor) Slot() graph.Slot {
 type ExportPage struct {
 	Edges    []ExportedEdge
 	Counters []graph.CounterValue
+	Values   []ExportedValue // the values of a vertex are adjacent, but may continue in the next page
 	Next     ExportCursor
 	Done     bool // this is the last page
 }
@@ -55,12 +58,15 @@ const (
 	maxPageRows  = 20_000  // limits the scan time if few rows match
 )
 
-// ReadExport returns the next page of edges or counters from a pinned snapshot.
+// ReadExport returns the next page of an export from a pinned snapshot.
 func (m *Manager) ReadExport(_ context.Context, id ID, q ExportQuery, from ExportCursor) (ExportPage, error) {
 	x := exporter{q: q}
 	err := m.withSnapshot(id, func(p *pinnedSnapshot) error {
 		x.snapshot = p
 		x.rows = &iterReader{Iterator: p.iters[0]}
+		if q.Vertices != 0 {
+			return x.readVertices(from)
+		}
 		return x.run(from)
 	})
 	if err != nil {
@@ -125,7 +131,7 @@ func (x *exporter) run(from ExportCursor) error {
 		case isList && len(page) == 0 && !x.q.Counters && l.Dir == graph.Out && x.selects(l.Type):
 			err = x.readList(l, from.Neighbor)
 		case x.q.Counters && codec.IsCounterKey(x.out.Next.Row):
-			err = x.readCounters(x.out.Next.Row)
+			err = x.readCounters(x.out.Next.Row, x.addCounter)
 		}
 		if err != nil {
 			return err
@@ -200,9 +206,11 @@ func (x *exporter) readList(l graph.ListKey, first uint64) error {
 	return nil
 }
 
-// readCounters exports the counters in one row, except those that had expired by the shard's clock
+func (x *exporter) addCounter(c graph.CounterValue) { x.out.Counters = append(x.out.Counters, c) }
+
+// readCounters passes the counters in one row to emit, except those that had expired by the shard's clock
 // when the snapshot was taken.
-func (x *exporter) readCounters(key []byte) error {
+func (x *exporter) readCounters(key []byte, emit func(graph.CounterValue)) error {
 	value, err := x.rows.Value()
 	if err != nil {
 		return fmt.Errorf("read the counter row with key %x: %w", key, err)
@@ -228,8 +236,7 @@ func (x *exporter) readCounters(key []byte) error {
 		if ref.Key == "" {
 			ref.Metric = graph.Metric(field + 1)
 		}
-		x.out.Counters = append(x.out.Counters,
-			graph.CounterValue{Counter: ref, Value: c.Value, Exists: true, ExpireAt: c.ExpireAt})
+		emit(graph.CounterValue{Counter: ref, Value: c.Value, Exists: true, ExpireAt: c.ExpireAt})
 		x.size += 64 + len(ref.Key)
 	}
 

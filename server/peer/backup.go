@@ -81,8 +81,12 @@ func (k *backupServer) ReadSnapshot(
 func (k *backupServer) ReadExport(
 	ctx context.Context, req *peerv1.ReadExportRequest,
 ) (*peerv1.ReadExportResponse, error) {
-	x, err := k.local.ReadExport(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()},
-		snapshot.ExportQuery{Counters: req.GetCounters(), Edges: graph.EdgeType(req.GetEdgeType())},
+	q := snapshot.ExportQuery{
+		Vertices: graph.VertexType(req.GetVertexType()),
+		Counters: req.GetCounters(),
+		Edges:    graph.EdgeType(req.GetEdgeType()),
+	}
+	x, err := k.local.ReadExport(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()}, q,
 		snapshot.ExportCursor{Row: req.GetRow(), Neighbor: req.GetNeighbor()})
 	if err != nil {
 		return nil, err
@@ -95,10 +99,31 @@ func (k *backupServer) ReadExport(
 		Counters: mapSlice(x.Counters, func(c graph.CounterValue) *peerv1.ExportedCounter {
 			return &peerv1.ExportedCounter{Counter: counterRefToProto(c.Counter), Value: counterValueToProto(c)}
 		}),
+		Values:   mapSlice(x.Values, exportedValueToProto),
 		Row:      x.Next.Row,
 		Neighbor: x.Next.Neighbor,
 		Done:     x.Done,
 	}, nil
+}
+
+func exportedValueToProto(v snapshot.ExportedValue) *peerv1.ExportedValue {
+	return &peerv1.ExportedValue{
+		Id:        v.ID,
+		EdgeType:  uint32(v.Type),
+		Direction: uint32(v.Dir),
+		Metric:    uint32(v.Metric),
+		Value:     v.Value,
+	}
+}
+
+func exportedValueFromProto(v *peerv1.ExportedValue) snapshot.ExportedValue {
+	return snapshot.ExportedValue{
+		ID:     v.GetId(),
+		Type:   graph.EdgeType(v.GetEdgeType()),
+		Dir:    graph.Direction(v.GetDirection()),
+		Metric: graph.Metric(v.GetMetric()),
+		Value:  v.GetValue(),
+	}
 }
 
 // PauseWrites implements BackupSource.
@@ -148,12 +173,13 @@ func (c *Client) ReadExport(
 	ctx context.Context, name snapshot.ID, q snapshot.ExportQuery, from snapshot.ExportCursor,
 ) (snapshot.ExportPage, error) {
 	r, err := callUnary(ctx, c, false, c.backup.ReadExport, &peerv1.ReadExportRequest{
-		Backup:   name.Backup,
-		Shard:    name.Shard,
-		Counters: q.Counters,
-		EdgeType: uint32(q.Edges),
-		Row:      from.Row,
-		Neighbor: from.Neighbor,
+		Backup:     name.Backup,
+		Shard:      name.Shard,
+		VertexType: uint32(q.Vertices),
+		Counters:   q.Counters,
+		EdgeType:   uint32(q.Edges),
+		Row:        from.Row,
+		Neighbor:   from.Neighbor,
 	})
 
 	return snapshot.ExportPage{
@@ -166,6 +192,7 @@ func (c *Client) ReadExport(
 				Props: e.GetProperties(),
 			}
 		}),
+		Values: mapSlice(r.GetValues(), exportedValueFromProto),
 		Counters: mapSlice(r.GetCounters(), func(e *peerv1.ExportedCounter) graph.CounterValue {
 			v := e.GetValue()
 			return graph.CounterValue{

@@ -35,6 +35,7 @@ func systemChecks() []systemCheck {
 		{"expired edges", (*systemRun).awaitExpiredEdges},
 		{"replicas", (*systemRun).checkReplicas},
 		{"Admin.ExportEdges Admin.ExportCounters", (*systemRun).checkExport},
+		{"Admin.ExportVertices", (*systemRun).checkExportedCounts},
 		{"Changes.Watch", (*systemRun).checkWatcher},
 		{"Sink.GetSinkStatus Sink.ResumeSink", (*systemRun).checkSink},
 		{"rankings", (*systemRun).checkRankings},
@@ -274,6 +275,40 @@ func (s *systemRun) checkExportOf(ctx context.Context, d *daemon) error {
 		}
 	}
 	return errors.Join(s.checkCopy(got), checkOneOf("duplicate rows", rows-len(got), 0))
+}
+
+// checkExportedCounts compares the exported numbers of incoming likes with the model.
+func (s *systemRun) checkExportedCounts(rng *rand.Rand) error {
+	want := map[vertexName]int64{}
+	for n := range s.expectedData() {
+		if n.name == "like" {
+			want[n.dst]++
+		}
+	}
+
+	return s.retry(rng, func(ctx context.Context, d *daemon) (err error) {
+		unseen := maps.Clone(want)
+		for _, vertexType := range []string{"note", "post"} {
+			messages, exportErr := receiveAll(d.admin.ExportVertices(ctx, &pb.ExportVerticesRequest{
+				VertexType: vertexType,
+				Counts:     []*pb.ExportedCount{{Type: "like", Direction: pb.Direction_IN}},
+			}))
+			if exportErr != nil {
+				return exportErr
+			}
+
+			for _, m := range messages {
+				for _, row := range m.GetVertices() {
+					v := vertexOf(&pb.Vertex{Type: vertexType, Id: row.GetId()})
+					err = errors.Join(err, checkOneOf(v, row.GetValues()[0], unseen[v]))
+					delete(unseen, v)
+				}
+			}
+		}
+
+		maps.DeleteFunc(unseen, func(v vertexName, _ int64) bool { return v.kind == "user" })
+		return errors.Join(err, checkOneOf("missing vertices", len(unseen), 0))
+	})
 }
 
 // systemWatcher maintains a copy of the data from the change stream, through all faults.

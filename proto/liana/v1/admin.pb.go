@@ -1053,6 +1053,242 @@ func (x *ExportedCounter) GetExpireAt() int64 {
 	return 0
 }
 
+// The request must have 1 to 256 counts and metrics in total.
+type ExportVerticesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of a vertex type in the schema.
+	VertexType string `protobuf:"bytes,1,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
+	// The edge lists to count for each vertex.
+	Counts []*ExportedCount `protobuf:"bytes,2,rep,name=counts,proto3" json:"counts,omitempty"`
+	// The names of the metrics to return for each vertex.
+	Metrics       []string `protobuf:"bytes,3,rep,name=metrics,proto3" json:"metrics,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportVerticesRequest) Reset() {
+	*x = ExportVerticesRequest{}
+	mi := &file_liana_v1_admin_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportVerticesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportVerticesRequest) ProtoMessage() {}
+
+func (x *ExportVerticesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_admin_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportVerticesRequest.ProtoReflect.Descriptor instead.
+func (*ExportVerticesRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ExportVerticesRequest) GetVertexType() string {
+	if x != nil {
+		return x.VertexType
+	}
+	return ""
+}
+
+func (x *ExportVerticesRequest) GetCounts() []*ExportedCount {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
+func (x *ExportVerticesRequest) GetMetrics() []string {
+	if x != nil {
+		return x.Metrics
+	}
+	return nil
+}
+
+// Selects edges as ListKind does, but not by label.
+type ExportedCount struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of an edge type in the schema.
+	Type      string    `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
+	Direction Direction `protobuf:"varint,2,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
+	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
+	NeighborType  string `protobuf:"bytes,3,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportedCount) Reset() {
+	*x = ExportedCount{}
+	mi := &file_liana_v1_admin_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportedCount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportedCount) ProtoMessage() {}
+
+func (x *ExportedCount) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_admin_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportedCount.ProtoReflect.Descriptor instead.
+func (*ExportedCount) Descriptor() ([]byte, []int) {
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *ExportedCount) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *ExportedCount) GetDirection() Direction {
+	if x != nil {
+		return x.Direction
+	}
+	return Direction_DIRECTION_UNSPECIFIED
+}
+
+func (x *ExportedCount) GetNeighborType() string {
+	if x != nil {
+		return x.NeighborType
+	}
+	return ""
+}
+
+type ExportVerticesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At most 1,000 vertices. Empty if the message only reports progress.
+	Vertices []*ExportedVertex `protobuf:"bytes,1,rep,name=vertices,proto3" json:"vertices,omitempty"`
+	// The progress as a fraction from 0 to 1.
+	Done          float64 `protobuf:"fixed64,2,opt,name=done,proto3" json:"done,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportVerticesResponse) Reset() {
+	*x = ExportVerticesResponse{}
+	mi := &file_liana_v1_admin_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportVerticesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportVerticesResponse) ProtoMessage() {}
+
+func (x *ExportVerticesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_admin_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportVerticesResponse.ProtoReflect.Descriptor instead.
+func (*ExportVerticesResponse) Descriptor() ([]byte, []int) {
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *ExportVerticesResponse) GetVertices() []*ExportedVertex {
+	if x != nil {
+		return x.Vertices
+	}
+	return nil
+}
+
+func (x *ExportVerticesResponse) GetDone() float64 {
+	if x != nil {
+		return x.Done
+	}
+	return 0
+}
+
+// The values of one vertex.
+type ExportedVertex struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// See Vertex.id.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// One value for each element of counts in the request, and then one for each element of metrics.
+	Values        []int64 `protobuf:"varint,2,rep,packed,name=values,proto3" json:"values,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportedVertex) Reset() {
+	*x = ExportedVertex{}
+	mi := &file_liana_v1_admin_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportedVertex) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportedVertex) ProtoMessage() {}
+
+func (x *ExportedVertex) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_admin_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportedVertex.ProtoReflect.Descriptor instead.
+func (*ExportedVertex) Descriptor() ([]byte, []int) {
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ExportedVertex) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ExportedVertex) GetValues() []int64 {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
 type GetStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1061,7 +1297,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[15]
+	mi := &file_liana_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1073,7 +1309,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[15]
+	mi := &file_liana_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1086,7 +1322,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 type GetStatusResponse struct {
@@ -1102,7 +1338,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[16]
+	mi := &file_liana_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1114,7 +1350,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[16]
+	mi := &file_liana_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1127,7 +1363,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetStatusResponse) GetVersion() string {
@@ -1190,7 +1426,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_liana_v1_admin_proto_msgTypes[17]
+	mi := &file_liana_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1202,7 +1438,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[17]
+	mi := &file_liana_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1215,7 +1451,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ShardStatus) GetId() uint32 {
@@ -1302,7 +1538,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_liana_v1_admin_proto_msgTypes[18]
+	mi := &file_liana_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1314,7 +1550,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[18]
+	mi := &file_liana_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1327,7 +1563,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Backfill) GetVertexType() string {
@@ -1422,7 +1658,22 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"binary_key\x18\x04 \x01(\fR\tbinaryKey\x12\x14\n" +
 	"\x05value\x18\x05 \x01(\x03R\x05value\x12\x1b\n" +
-	"\texpire_at\x18\x06 \x01(\x03R\bexpireAt\"\x12\n" +
+	"\texpire_at\x18\x06 \x01(\x03R\bexpireAt\"\x83\x01\n" +
+	"\x15ExportVerticesRequest\x12\x1f\n" +
+	"\vvertex_type\x18\x01 \x01(\tR\n" +
+	"vertexType\x12/\n" +
+	"\x06counts\x18\x02 \x03(\v2\x17.liana.v1.ExportedCountR\x06counts\x12\x18\n" +
+	"\ametrics\x18\x03 \x03(\tR\ametrics\"{\n" +
+	"\rExportedCount\x12\x12\n" +
+	"\x04type\x18\x01 \x01(\tR\x04type\x121\n" +
+	"\tdirection\x18\x02 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12#\n" +
+	"\rneighbor_type\x18\x03 \x01(\tR\fneighborType\"b\n" +
+	"\x16ExportVerticesResponse\x124\n" +
+	"\bvertices\x18\x01 \x03(\v2\x18.liana.v1.ExportedVertexR\bvertices\x12\x12\n" +
+	"\x04done\x18\x02 \x01(\x01R\x04done\"8\n" +
+	"\x0eExportedVertex\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
+	"\x06values\x18\x02 \x03(\x03R\x06values\"\x12\n" +
 	"\x10GetStatusRequest\"\xbe\x01\n" +
 	"\x11GetStatusResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1d\n" +
@@ -1455,7 +1706,7 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\x10CUTOVER_COMPLETE\x10\x02\x12\x11\n" +
 	"\rCUTOVER_ABORT\x10\x03\x12\x12\n" +
 	"\x0eCUTOVER_REVERT\x10\x04\x12\x12\n" +
-	"\x0eCUTOVER_SWITCH\x10\x052\xb9\x05\n" +
+	"\x0eCUTOVER_SWITCH\x10\x052\xb8\x06\n" +
 	"\x05Admin\x12`\n" +
 	"\tGetSchema\x12\x1a.liana.v1.GetSchemaRequest\x1a\x1b.liana.v1.GetSchemaResponse\"\x1a\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\f\x12\n" +
 	"/v1/schema\x12e\n" +
@@ -1466,7 +1717,8 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12D\n" +
 	"\x05Check\x12\x16.liana.v1.CheckRequest\x1a\x17.liana.v1.CheckResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12n\n" +
 	"\vExportEdges\x12\x1c.liana.v1.ExportEdgesRequest\x1a\x1d.liana.v1.ExportEdgesResponse\" \u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/edges:export0\x01\x12z\n" +
-	"\x0eExportCounters\x12\x1f.liana.v1.ExportCountersRequest\x1a .liana.v1.ExportCountersResponse\"#\u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/counters:export0\x01\x12`\n" +
+	"\x0eExportCounters\x12\x1f.liana.v1.ExportCountersRequest\x1a .liana.v1.ExportCountersResponse\"#\u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/counters:export0\x01\x12}\n" +
+	"\x0eExportVertices\x12\x1f.liana.v1.ExportVerticesRequest\x1a .liana.v1.ExportVerticesResponse\"&\u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/vertices:export0\x01\x12`\n" +
 	"\tGetStatus\x12\x1a.liana.v1.GetStatusRequest\x1a\x1b.liana.v1.GetStatusResponse\"\x1a\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\f\x12\n" +
 	"/v1/statusB[\n" +
 	"\x1aio.github.lianadb.liana.v1B\n" +
@@ -1485,7 +1737,7 @@ func file_liana_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_liana_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_liana_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_liana_v1_admin_proto_goTypes = []any{
 	(CutoverStep)(0),               // 0: liana.v1.CutoverStep
 	(*GetSchemaRequest)(nil),       // 1: liana.v1.GetSchemaRequest
@@ -1503,43 +1755,53 @@ var file_liana_v1_admin_proto_goTypes = []any{
 	(*ExportCountersRequest)(nil),  // 13: liana.v1.ExportCountersRequest
 	(*ExportCountersResponse)(nil), // 14: liana.v1.ExportCountersResponse
 	(*ExportedCounter)(nil),        // 15: liana.v1.ExportedCounter
-	(*GetStatusRequest)(nil),       // 16: liana.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),      // 17: liana.v1.GetStatusResponse
-	(*ShardStatus)(nil),            // 18: liana.v1.ShardStatus
-	(*Backfill)(nil),               // 19: liana.v1.Backfill
-	(*Edge)(nil),                   // 20: liana.v1.Edge
-	(*Vertex)(nil),                 // 21: liana.v1.Vertex
-	(*Health)(nil),                 // 22: liana.v1.Health
+	(*ExportVerticesRequest)(nil),  // 16: liana.v1.ExportVerticesRequest
+	(*ExportedCount)(nil),          // 17: liana.v1.ExportedCount
+	(*ExportVerticesResponse)(nil), // 18: liana.v1.ExportVerticesResponse
+	(*ExportedVertex)(nil),         // 19: liana.v1.ExportedVertex
+	(*GetStatusRequest)(nil),       // 20: liana.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),      // 21: liana.v1.GetStatusResponse
+	(*ShardStatus)(nil),            // 22: liana.v1.ShardStatus
+	(*Backfill)(nil),               // 23: liana.v1.Backfill
+	(*Edge)(nil),                   // 24: liana.v1.Edge
+	(*Vertex)(nil),                 // 25: liana.v1.Vertex
+	(Direction)(0),                 // 26: liana.v1.Direction
+	(*Health)(nil),                 // 27: liana.v1.Health
 }
 var file_liana_v1_admin_proto_depIdxs = []int32{
 	3,  // 0: liana.v1.GetSchemaResponse.cutovers:type_name -> liana.v1.Cutover
 	4,  // 1: liana.v1.SetCutoverRequest.targets:type_name -> liana.v1.CutoverTarget
 	0,  // 2: liana.v1.SetCutoverRequest.step:type_name -> liana.v1.CutoverStep
-	20, // 3: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
+	24, // 3: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
 	15, // 4: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
-	21, // 5: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
-	18, // 6: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
-	22, // 7: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
-	19, // 8: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
-	1,  // 9: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
-	7,  // 10: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
-	5,  // 11: liana.v1.Admin.SetCutover:input_type -> liana.v1.SetCutoverRequest
-	9,  // 12: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
-	11, // 13: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
-	13, // 14: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
-	16, // 15: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
-	2,  // 16: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
-	8,  // 17: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
-	6,  // 18: liana.v1.Admin.SetCutover:output_type -> liana.v1.SetCutoverResponse
-	10, // 19: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
-	12, // 20: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
-	14, // 21: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
-	17, // 22: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
-	16, // [16:23] is the sub-list for method output_type
-	9,  // [9:16] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	25, // 5: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
+	17, // 6: liana.v1.ExportVerticesRequest.counts:type_name -> liana.v1.ExportedCount
+	26, // 7: liana.v1.ExportedCount.direction:type_name -> liana.v1.Direction
+	19, // 8: liana.v1.ExportVerticesResponse.vertices:type_name -> liana.v1.ExportedVertex
+	22, // 9: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
+	27, // 10: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
+	23, // 11: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
+	1,  // 12: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
+	7,  // 13: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
+	5,  // 14: liana.v1.Admin.SetCutover:input_type -> liana.v1.SetCutoverRequest
+	9,  // 15: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
+	11, // 16: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
+	13, // 17: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
+	16, // 18: liana.v1.Admin.ExportVertices:input_type -> liana.v1.ExportVerticesRequest
+	20, // 19: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
+	2,  // 20: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
+	8,  // 21: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
+	6,  // 22: liana.v1.Admin.SetCutover:output_type -> liana.v1.SetCutoverResponse
+	10, // 23: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
+	12, // 24: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
+	14, // 25: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
+	18, // 26: liana.v1.Admin.ExportVertices:output_type -> liana.v1.ExportVerticesResponse
+	21, // 27: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
+	20, // [20:28] is the sub-list for method output_type
+	12, // [12:20] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_admin_proto_init() }
@@ -1556,7 +1818,7 @@ func file_liana_v1_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_admin_proto_rawDesc), len(file_liana_v1_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   19,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -25,6 +25,7 @@ const (
 	Admin_Check_FullMethodName          = "/liana.v1.Admin/Check"
 	Admin_ExportEdges_FullMethodName    = "/liana.v1.Admin/ExportEdges"
 	Admin_ExportCounters_FullMethodName = "/liana.v1.Admin/ExportCounters"
+	Admin_ExportVertices_FullMethodName = "/liana.v1.Admin/ExportVertices"
 	Admin_GetStatus_FullMethodName      = "/liana.v1.Admin/GetStatus"
 )
 
@@ -57,6 +58,12 @@ type AdminClient interface {
 	//
 	// Derived counters are updated asynchronously and may not reflect the most recent edges.
 	ExportCounters(ctx context.Context, in *ExportCountersRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportCountersResponse], error)
+	// Streams the edge counts and metrics of the vertices of one type, from a snapshot taken after the
+	// call starts. It omits the vertices whose values are all 0.
+	//
+	// Incoming counts may lack writes that were not yet acknowledged with `wait: BOTH`, and derived
+	// counters may lag behind their edges.
+	ExportVertices(ctx context.Context, in *ExportVerticesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportVerticesResponse], error)
 	// Returns the status of the responding node and its shards, and the health of the cluster.
 	GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*GetStatusResponse, error)
 }
@@ -156,6 +163,25 @@ func (c *adminClient) ExportCounters(ctx context.Context, in *ExportCountersRequ
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Admin_ExportCountersClient = grpc.ServerStreamingClient[ExportCountersResponse]
 
+func (c *adminClient) ExportVertices(ctx context.Context, in *ExportVerticesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportVerticesResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Admin_ServiceDesc.Streams[3], Admin_ExportVertices_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ExportVerticesRequest, ExportVerticesResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Admin_ExportVerticesClient = grpc.ServerStreamingClient[ExportVerticesResponse]
+
 func (c *adminClient) GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*GetStatusResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetStatusResponse)
@@ -195,6 +221,12 @@ type AdminServer interface {
 	//
 	// Derived counters are updated asynchronously and may not reflect the most recent edges.
 	ExportCounters(*ExportCountersRequest, grpc.ServerStreamingServer[ExportCountersResponse]) error
+	// Streams the edge counts and metrics of the vertices of one type, from a snapshot taken after the
+	// call starts. It omits the vertices whose values are all 0.
+	//
+	// Incoming counts may lack writes that were not yet acknowledged with `wait: BOTH`, and derived
+	// counters may lag behind their edges.
+	ExportVertices(*ExportVerticesRequest, grpc.ServerStreamingServer[ExportVerticesResponse]) error
 	// Returns the status of the responding node and its shards, and the health of the cluster.
 	GetStatus(context.Context, *GetStatusRequest) (*GetStatusResponse, error)
 	mustEmbedUnimplementedAdminServer()
@@ -224,6 +256,9 @@ func (UnimplementedAdminServer) ExportEdges(*ExportEdgesRequest, grpc.ServerStre
 }
 func (UnimplementedAdminServer) ExportCounters(*ExportCountersRequest, grpc.ServerStreamingServer[ExportCountersResponse]) error {
 	return status.Error(codes.Unimplemented, "method ExportCounters not implemented")
+}
+func (UnimplementedAdminServer) ExportVertices(*ExportVerticesRequest, grpc.ServerStreamingServer[ExportVerticesResponse]) error {
+	return status.Error(codes.Unimplemented, "method ExportVertices not implemented")
 }
 func (UnimplementedAdminServer) GetStatus(context.Context, *GetStatusRequest) (*GetStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetStatus not implemented")
@@ -336,6 +371,17 @@ func _Admin_ExportCounters_Handler(srv interface{}, stream grpc.ServerStream) er
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Admin_ExportCountersServer = grpc.ServerStreamingServer[ExportCountersResponse]
 
+func _Admin_ExportVertices_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ExportVerticesRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(AdminServer).ExportVertices(m, &grpc.GenericServerStream[ExportVerticesRequest, ExportVerticesResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Admin_ExportVerticesServer = grpc.ServerStreamingServer[ExportVerticesResponse]
+
 func _Admin_GetStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetStatusRequest)
 	if err := dec(in); err != nil {
@@ -392,6 +438,11 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "ExportCounters",
 			Handler:       _Admin_ExportCounters_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "ExportVertices",
+			Handler:       _Admin_ExportVertices_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -310,7 +310,12 @@ type WatchResponse struct {
 	Changes []*Change `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
 	// Resumes after the changes in this message. If a batch of changes spans several messages, only
 	// the last has a token.
-	ResumeToken   string `protobuf:"bytes,2,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
+	ResumeToken string `protobuf:"bytes,2,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
+	// A consistency token, set in the first message. A change is reported as soon as its source vertex has
+	// it, so even a linearizable read of its destination can miss it. A read with this token sees both
+	// directions of every change that was reported before the read. It commits a log entry on every shard,
+	// so pass the token of its response to further reads about the same changes.
+	Token         string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -355,6 +360,13 @@ func (x *WatchResponse) GetChanges() []*Change {
 func (x *WatchResponse) GetResumeToken() string {
 	if x != nil {
 		return x.ResumeToken
+	}
+	return ""
+}
+
+func (x *WatchResponse) GetToken() string {
+	if x != nil {
+		return x.Token
 	}
 	return ""
 }
@@ -551,10 +563,11 @@ const file_liana_v1_changes_proto_rawDesc = "" +
 	"\x0ecomplete_after\x18\t \x01(\x03R\rcompleteAfter\"Z\n" +
 	"\x14DecodeChangesRequest\x12.\n" +
 	"\x06filter\x18\x01 \x01(\v2\x16.liana.v1.WatchRequestR\x06filter\x12\x12\n" +
-	"\x04rows\x18\x02 \x03(\fR\x04rows\"^\n" +
+	"\x04rows\x18\x02 \x03(\fR\x04rows\"t\n" +
 	"\rWatchResponse\x12*\n" +
 	"\achanges\x18\x01 \x03(\v2\x10.liana.v1.ChangeR\achanges\x12!\n" +
-	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\"\xb3\x04\n" +
+	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\"\xb3\x04\n" +
 	"\x06Change\x12(\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x14.liana.v1.ChangeKindR\x04kind\x12\"\n" +
 	"\x04edge\x18\x02 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\x19\n" +

@@ -517,8 +517,10 @@ type ReadExportRequest struct {
 	// 0 selects all edge types.
 	EdgeType uint32 `protobuf:"varint,4,opt,name=edge_type,json=edgeType,proto3" json:"edge_type,omitempty"`
 	// The cursor from the previous response.
-	Row           []byte `protobuf:"bytes,5,opt,name=row,proto3" json:"row,omitempty"`
-	Neighbor      uint64 `protobuf:"varint,6,opt,name=neighbor,proto3" json:"neighbor,omitempty"`
+	Row      []byte `protobuf:"bytes,5,opt,name=row,proto3" json:"row,omitempty"`
+	Neighbor uint64 `protobuf:"varint,6,opt,name=neighbor,proto3" json:"neighbor,omitempty"`
+	// If not 0, reads the list lengths and metrics of the vertices of this type instead of edges.
+	VertexType    uint32 `protobuf:"varint,7,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -595,6 +597,13 @@ func (x *ReadExportRequest) GetNeighbor() uint64 {
 	return 0
 }
 
+func (x *ReadExportRequest) GetVertexType() uint32 {
+	if x != nil {
+		return x.VertexType
+	}
+	return 0
+}
+
 type ReadExportResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Edges    []*ExportedEdge        `protobuf:"bytes,1,rep,name=edges,proto3" json:"edges,omitempty"`
@@ -602,7 +611,8 @@ type ReadExportResponse struct {
 	Row      []byte                 `protobuf:"bytes,3,opt,name=row,proto3" json:"row,omitempty"`
 	Neighbor uint64                 `protobuf:"varint,4,opt,name=neighbor,proto3" json:"neighbor,omitempty"`
 	// This is the last page.
-	Done          bool `protobuf:"varint,5,opt,name=done,proto3" json:"done,omitempty"`
+	Done          bool             `protobuf:"varint,5,opt,name=done,proto3" json:"done,omitempty"`
+	Values        []*ExportedValue `protobuf:"bytes,6,rep,name=values,proto3" json:"values,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -672,6 +682,90 @@ func (x *ReadExportResponse) GetDone() bool {
 	return false
 }
 
+func (x *ReadExportResponse) GetValues() []*ExportedValue {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+// The length of a list, or a metric if metric is not 0.
+type ExportedValue struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	EdgeType      uint32                 `protobuf:"varint,2,opt,name=edge_type,json=edgeType,proto3" json:"edge_type,omitempty"`
+	Direction     uint32                 `protobuf:"varint,3,opt,name=direction,proto3" json:"direction,omitempty"`
+	Metric        uint32                 `protobuf:"varint,4,opt,name=metric,proto3" json:"metric,omitempty"`
+	Value         int64                  `protobuf:"varint,5,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExportedValue) Reset() {
+	*x = ExportedValue{}
+	mi := &file_peer_v1_backup_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExportedValue) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExportedValue) ProtoMessage() {}
+
+func (x *ExportedValue) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_backup_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExportedValue.ProtoReflect.Descriptor instead.
+func (*ExportedValue) Descriptor() ([]byte, []int) {
+	return file_peer_v1_backup_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ExportedValue) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *ExportedValue) GetEdgeType() uint32 {
+	if x != nil {
+		return x.EdgeType
+	}
+	return 0
+}
+
+func (x *ExportedValue) GetDirection() uint32 {
+	if x != nil {
+		return x.Direction
+	}
+	return 0
+}
+
+func (x *ExportedValue) GetMetric() uint32 {
+	if x != nil {
+		return x.Metric
+	}
+	return 0
+}
+
+func (x *ExportedValue) GetValue() int64 {
+	if x != nil {
+		return x.Value
+	}
+	return 0
+}
+
 type ExportedEdge struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Type          uint32                 `protobuf:"varint,1,opt,name=type,proto3" json:"type,omitempty"`
@@ -685,7 +779,7 @@ type ExportedEdge struct {
 
 func (x *ExportedEdge) Reset() {
 	*x = ExportedEdge{}
-	mi := &file_peer_v1_backup_proto_msgTypes[10]
+	mi := &file_peer_v1_backup_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -697,7 +791,7 @@ func (x *ExportedEdge) String() string {
 func (*ExportedEdge) ProtoMessage() {}
 
 func (x *ExportedEdge) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_backup_proto_msgTypes[10]
+	mi := &file_peer_v1_backup_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -710,7 +804,7 @@ func (x *ExportedEdge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedEdge.ProtoReflect.Descriptor instead.
 func (*ExportedEdge) Descriptor() ([]byte, []int) {
-	return file_peer_v1_backup_proto_rawDescGZIP(), []int{10}
+	return file_peer_v1_backup_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ExportedEdge) GetType() uint32 {
@@ -758,7 +852,7 @@ type ExportedCounter struct {
 
 func (x *ExportedCounter) Reset() {
 	*x = ExportedCounter{}
-	mi := &file_peer_v1_backup_proto_msgTypes[11]
+	mi := &file_peer_v1_backup_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -770,7 +864,7 @@ func (x *ExportedCounter) String() string {
 func (*ExportedCounter) ProtoMessage() {}
 
 func (x *ExportedCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_backup_proto_msgTypes[11]
+	mi := &file_peer_v1_backup_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -783,7 +877,7 @@ func (x *ExportedCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedCounter.ProtoReflect.Descriptor instead.
 func (*ExportedCounter) Descriptor() ([]byte, []int) {
-	return file_peer_v1_backup_proto_rawDescGZIP(), []int{11}
+	return file_peer_v1_backup_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ExportedCounter) GetCounter() *Counter {
@@ -845,20 +939,29 @@ const file_peer_v1_backup_proto_rawDesc = "" +
 	"\x05bytes\x18\x02 \x01(\rR\x05bytes\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\fR\x04last\x12\x16\n" +
 	"\x06digest\x18\x04 \x01(\fR\x06digest\x12\x18\n" +
-	"\acontent\x18\x05 \x01(\fR\acontent\"\xa8\x01\n" +
+	"\acontent\x18\x05 \x01(\fR\acontent\"\xc9\x01\n" +
 	"\x11ReadExportRequest\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x1a\n" +
 	"\bcounters\x18\x03 \x01(\bR\bcounters\x12\x1b\n" +
 	"\tedge_type\x18\x04 \x01(\rR\bedgeType\x12\x10\n" +
 	"\x03row\x18\x05 \x01(\fR\x03row\x12\x1a\n" +
-	"\bneighbor\x18\x06 \x01(\x04R\bneighbor\"\xb9\x01\n" +
+	"\bneighbor\x18\x06 \x01(\x04R\bneighbor\x12\x1f\n" +
+	"\vvertex_type\x18\a \x01(\rR\n" +
+	"vertexType\"\xe9\x01\n" +
 	"\x12ReadExportResponse\x12+\n" +
 	"\x05edges\x18\x01 \x03(\v2\x15.peer.v1.ExportedEdgeR\x05edges\x124\n" +
 	"\bcounters\x18\x02 \x03(\v2\x18.peer.v1.ExportedCounterR\bcounters\x12\x10\n" +
 	"\x03row\x18\x03 \x01(\fR\x03row\x12\x1a\n" +
 	"\bneighbor\x18\x04 \x01(\x04R\bneighbor\x12\x12\n" +
-	"\x04done\x18\x05 \x01(\bR\x04done\"z\n" +
+	"\x04done\x18\x05 \x01(\bR\x04done\x12.\n" +
+	"\x06values\x18\x06 \x03(\v2\x16.peer.v1.ExportedValueR\x06values\"\x88\x01\n" +
+	"\rExportedValue\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
+	"\tedge_type\x18\x02 \x01(\rR\bedgeType\x12\x1c\n" +
+	"\tdirection\x18\x03 \x01(\rR\tdirection\x12\x16\n" +
+	"\x06metric\x18\x04 \x01(\rR\x06metric\x12\x14\n" +
+	"\x05value\x18\x05 \x01(\x03R\x05value\"z\n" +
 	"\fExportedEdge\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\rR\x04type\x12\x10\n" +
 	"\x03src\x18\x02 \x01(\x04R\x03src\x12\x10\n" +
@@ -890,7 +993,7 @@ func file_peer_v1_backup_proto_rawDescGZIP() []byte {
 	return file_peer_v1_backup_proto_rawDescData
 }
 
-var file_peer_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_peer_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_peer_v1_backup_proto_goTypes = []any{
 	(*PauseWritesRequest)(nil),      // 0: peer.v1.PauseWritesRequest
 	(*PauseWritesResponse)(nil),     // 1: peer.v1.PauseWritesResponse
@@ -902,39 +1005,41 @@ var file_peer_v1_backup_proto_goTypes = []any{
 	(*ReadSnapshotResponse)(nil),    // 7: peer.v1.ReadSnapshotResponse
 	(*ReadExportRequest)(nil),       // 8: peer.v1.ReadExportRequest
 	(*ReadExportResponse)(nil),      // 9: peer.v1.ReadExportResponse
-	(*ExportedEdge)(nil),            // 10: peer.v1.ExportedEdge
-	(*ExportedCounter)(nil),         // 11: peer.v1.ExportedCounter
-	nil,                             // 12: peer.v1.PinSnapshotResponse.SentEntry
-	nil,                             // 13: peer.v1.PinSnapshotResponse.TrimmedEntry
-	nil,                             // 14: peer.v1.PinSnapshotResponse.ReceivedEntry
-	(*ShardDescriptor)(nil),         // 15: peer.v1.ShardDescriptor
-	(*Counter)(nil),                 // 16: peer.v1.Counter
-	(*CounterValue)(nil),            // 17: peer.v1.CounterValue
+	(*ExportedValue)(nil),           // 10: peer.v1.ExportedValue
+	(*ExportedEdge)(nil),            // 11: peer.v1.ExportedEdge
+	(*ExportedCounter)(nil),         // 12: peer.v1.ExportedCounter
+	nil,                             // 13: peer.v1.PinSnapshotResponse.SentEntry
+	nil,                             // 14: peer.v1.PinSnapshotResponse.TrimmedEntry
+	nil,                             // 15: peer.v1.PinSnapshotResponse.ReceivedEntry
+	(*ShardDescriptor)(nil),         // 16: peer.v1.ShardDescriptor
+	(*Counter)(nil),                 // 17: peer.v1.Counter
+	(*CounterValue)(nil),            // 18: peer.v1.CounterValue
 }
 var file_peer_v1_backup_proto_depIdxs = []int32{
-	15, // 0: peer.v1.PinSnapshotResponse.owners:type_name -> peer.v1.ShardDescriptor
-	12, // 1: peer.v1.PinSnapshotResponse.sent:type_name -> peer.v1.PinSnapshotResponse.SentEntry
-	13, // 2: peer.v1.PinSnapshotResponse.trimmed:type_name -> peer.v1.PinSnapshotResponse.TrimmedEntry
-	14, // 3: peer.v1.PinSnapshotResponse.received:type_name -> peer.v1.PinSnapshotResponse.ReceivedEntry
-	10, // 4: peer.v1.ReadExportResponse.edges:type_name -> peer.v1.ExportedEdge
-	11, // 5: peer.v1.ReadExportResponse.counters:type_name -> peer.v1.ExportedCounter
-	16, // 6: peer.v1.ExportedCounter.counter:type_name -> peer.v1.Counter
-	17, // 7: peer.v1.ExportedCounter.value:type_name -> peer.v1.CounterValue
-	0,  // 8: peer.v1.Backup.PauseWrites:input_type -> peer.v1.PauseWritesRequest
-	2,  // 9: peer.v1.Backup.PinSnapshot:input_type -> peer.v1.PinSnapshotRequest
-	4,  // 10: peer.v1.Backup.RetainSnapshots:input_type -> peer.v1.RetainSnapshotsRequest
-	6,  // 11: peer.v1.Backup.ReadSnapshot:input_type -> peer.v1.ReadSnapshotRequest
-	8,  // 12: peer.v1.Backup.ReadExport:input_type -> peer.v1.ReadExportRequest
-	1,  // 13: peer.v1.Backup.PauseWrites:output_type -> peer.v1.PauseWritesResponse
-	3,  // 14: peer.v1.Backup.PinSnapshot:output_type -> peer.v1.PinSnapshotResponse
-	5,  // 15: peer.v1.Backup.RetainSnapshots:output_type -> peer.v1.RetainSnapshotsResponse
-	7,  // 16: peer.v1.Backup.ReadSnapshot:output_type -> peer.v1.ReadSnapshotResponse
-	9,  // 17: peer.v1.Backup.ReadExport:output_type -> peer.v1.ReadExportResponse
-	13, // [13:18] is the sub-list for method output_type
-	8,  // [8:13] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	16, // 0: peer.v1.PinSnapshotResponse.owners:type_name -> peer.v1.ShardDescriptor
+	13, // 1: peer.v1.PinSnapshotResponse.sent:type_name -> peer.v1.PinSnapshotResponse.SentEntry
+	14, // 2: peer.v1.PinSnapshotResponse.trimmed:type_name -> peer.v1.PinSnapshotResponse.TrimmedEntry
+	15, // 3: peer.v1.PinSnapshotResponse.received:type_name -> peer.v1.PinSnapshotResponse.ReceivedEntry
+	11, // 4: peer.v1.ReadExportResponse.edges:type_name -> peer.v1.ExportedEdge
+	12, // 5: peer.v1.ReadExportResponse.counters:type_name -> peer.v1.ExportedCounter
+	10, // 6: peer.v1.ReadExportResponse.values:type_name -> peer.v1.ExportedValue
+	17, // 7: peer.v1.ExportedCounter.counter:type_name -> peer.v1.Counter
+	18, // 8: peer.v1.ExportedCounter.value:type_name -> peer.v1.CounterValue
+	0,  // 9: peer.v1.Backup.PauseWrites:input_type -> peer.v1.PauseWritesRequest
+	2,  // 10: peer.v1.Backup.PinSnapshot:input_type -> peer.v1.PinSnapshotRequest
+	4,  // 11: peer.v1.Backup.RetainSnapshots:input_type -> peer.v1.RetainSnapshotsRequest
+	6,  // 12: peer.v1.Backup.ReadSnapshot:input_type -> peer.v1.ReadSnapshotRequest
+	8,  // 13: peer.v1.Backup.ReadExport:input_type -> peer.v1.ReadExportRequest
+	1,  // 14: peer.v1.Backup.PauseWrites:output_type -> peer.v1.PauseWritesResponse
+	3,  // 15: peer.v1.Backup.PinSnapshot:output_type -> peer.v1.PinSnapshotResponse
+	5,  // 16: peer.v1.Backup.RetainSnapshots:output_type -> peer.v1.RetainSnapshotsResponse
+	7,  // 17: peer.v1.Backup.ReadSnapshot:output_type -> peer.v1.ReadSnapshotResponse
+	9,  // 18: peer.v1.Backup.ReadExport:output_type -> peer.v1.ReadExportResponse
+	14, // [14:19] is the sub-list for method output_type
+	9,  // [9:14] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_backup_proto_init() }
@@ -949,7 +1054,7 @@ func file_peer_v1_backup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_backup_proto_rawDesc), len(file_peer_v1_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

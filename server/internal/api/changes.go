@@ -27,9 +27,10 @@ type changeWatcher interface {
 // changeService implements liana.v1.Changes.
 type changeService struct {
 	pb.UnimplementedChangesServer
-	schema  schemaFunc
-	ids     idCodec
-	backend changeWatcher
+	schema   schemaFunc
+	ids      idCodec
+	sessions *sessions
+	backend  changeWatcher
 }
 
 // These constants limit one WatchResponse. The last change added may take the message over
@@ -80,6 +81,11 @@ func (s *changeService) watch(
 		if !started && current.CheckRevision(sc.Revision()) != nil {
 			return errRestartWatch
 		}
+
+		readToken := ""
+		if !started && rows == nil {
+			readToken = s.sessions.allWritesToken()
+		}
 		started = true
 
 		if current.Restores != sc.Restores {
@@ -89,7 +95,7 @@ func (s *changeService) watch(
 			return err
 		}
 
-		if err := sendChanges(stream, w); err != nil {
+		if err := sendChanges(stream, w, readToken); err != nil {
 			return err
 		}
 		token = w.Token
@@ -235,9 +241,9 @@ func (sc schemaCodec) marshalChange(c *graph.Change) (any, error) {
 }
 
 // sendChanges sends a batch of changes in one or more messages. The last message carries the resume
-// token. The changes are already encoded, so sendChanges attaches their bytes as protobuf unknown
-// fields, which are marshaled verbatim. This avoids encoding each change again for every watcher.
-func sendChanges(stream grpc.ServerStreamingServer[pb.WatchResponse], w watch.Batch) error {
+// token and readToken. The changes are already encoded, so sendChanges attaches their bytes as protobuf
+// unknown fields, which are marshaled verbatim. This avoids encoding each change again for every watcher.
+func sendChanges(stream grpc.ServerStreamingServer[pb.WatchResponse], w watch.Batch, readToken string) error {
 	for {
 		size := 0
 		n := 0
@@ -255,6 +261,7 @@ func sendChanges(stream grpc.ServerStreamingServer[pb.WatchResponse], w watch.Ba
 		m.ProtoReflect().SetUnknown(changes)
 		if len(w.Converted) == 0 {
 			m.ResumeToken = w.Token
+			m.Token = readToken
 			return stream.Send(m)
 		}
 		if err := stream.Send(m); err != nil {

@@ -74,7 +74,8 @@ func (s *adminService) export(
 		if sc.Restores != first.Restores {
 			return graph.ErrSchemaChanged
 		}
-		if !started && q.Edges != 0 && sc.CheckRevision(first.Revision()) != nil {
+		usesNames := q.Edges != 0 || q.Vertices != 0
+		if !started && usesNames && sc.CheckRevision(first.Revision()) != nil {
 			return graph.ErrSchemaChanged
 		}
 		started = true

@@ -44,6 +44,14 @@ func (ss *sessions) stamp(t *graph.Token) {
 	t.Epoch = ss.epoch
 }
 
+// allWritesToken returns a token with which a read sees both directions of every write that committed before
+// the read began.
+func (ss *sessions) allWritesToken() string {
+	t := &graph.Token{Timeline: ss.schemas.Timeline(), Overflow: true, Undelivered: true}
+	ss.stamp(t)
+	return t.Encode()
+}
+
 // session holds the consistency options of one request. Token is nil if the client sent none.
 type session struct {
 	graph.ReadOptions

@@ -292,7 +292,7 @@ type method struct {
 func loadMethods() map[string]method {
 	balanced := []protoreflect.Name{"Graph", "Counters", "Changes"}
 	adminReads := []protoreflect.Name{
-		"ListKeys", "ReadBackup", "GetUpload", "ExportEdges", "ExportCounters", "DecodeChanges",
+		"ListKeys", "ReadBackup", "GetUpload", "ExportEdges", "ExportCounters", "ExportVertices", "DecodeChanges",
 	}
 
 	// It is not enough that a write is idempotent, because its first attempt can arrive after later writes. These

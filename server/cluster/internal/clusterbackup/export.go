@@ -18,7 +18,7 @@ const (
 	exportRetryDelay  = 200 * time.Millisecond
 )
 
-// Export reads edges or counters from a consistent snapshot of all shards. It passes each page to
+// Export reads what q selects from a consistent snapshot of all shards. It passes each page to
 // emit along with the progress, from 0 to 1.
 func (c *Coordinator) Export(
 	ctx context.Context, q snapshot.ExportQuery, emit func(part snapshot.ExportPage, done float64) error,

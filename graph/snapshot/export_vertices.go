@@ -1,0 +1,88 @@
+package snapshot
+
+import (
+	"bytes"
+	"fmt"
+
+	"github.com/lianadb/liana/edgelist"
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+)
+
+// ExportedValue is a metric of a vertex if Metric is not 0, and otherwise the length of one of its lists.
+type ExportedValue struct {
+	ID     uint64
+	Type   graph.EdgeType
+	Dir    graph.Direction
+	Metric graph.Metric
+	Value  int64
+}
+
+// readVertices exports the values of the vertices of one type, until the output page is full. It seeks past
+// other vertex types and past the B-tree pages of a list, so it reads at most two rows of any list.
+func (x *exporter) readVertices(from ExportCursor) error {
+	ok := x.rows.SeekGE(from.Row)
+	if ok && bytes.Equal(x.rows.Key(), from.Row) {
+		ok = x.rows.Next()
+	}
+
+	for n := 0; ok; n++ {
+		if x.full() || n == maxPageRows {
+			return nil
+		}
+
+		x.out.Next.Row = append(x.out.Next.Row[:0], x.rows.Key()...)
+		key := x.out.Next.Row
+		slot := x.out.Next.Slot()
+		span := codec.VertexTypeSpan(slot, x.q.Vertices)
+		l, page, isList := codec.ParseListKey(key)
+
+		switch {
+		case bytes.Compare(key, span.Lower) < 0:
+			ok = x.rows.SeekGE(span.Lower)
+		case bytes.Compare(key, span.Upper) >= 0:
+			ok = x.rows.SeekGE(codec.VertexTypeSpan(slot+1, x.q.Vertices).Lower)
+		case isList && len(page) > 0:
+			ok = x.rows.SeekGE(codec.ListSpan(l).Upper)
+		default:
+			if err := x.readValues(key); err != nil {
+				return err
+			}
+			ok = x.rows.Next()
+		}
+	}
+
+	x.out.Done = true
+	return x.rows.Error()
+}
+
+// readValues exports the current row if it holds metrics, or is the head of a list of visible edges.
+func (x *exporter) readValues(key []byte) error {
+	if codec.IsCounterKey(key) {
+		return x.readCounters(key, x.addMetric)
+	}
+
+	l, _, isList := codec.ParseListKey(key)
+	isVisible := l.Dir == graph.Out || l.Dir == graph.In
+	if !isList || !isVisible || !x.selects(l.Type) {
+		return nil
+	}
+
+	head, err := x.rows.Value()
+	if err != nil {
+		return fmt.Errorf("list %v: %w", l, err)
+	}
+	length, err := edgelist.DecodeCount(head)
+	if err != nil {
+		return fmt.Errorf("list %v: %w", l, err)
+	}
+
+	x.out.Values = append(x.out.Values, ExportedValue{ID: l.Vertex.ID, Type: l.Type, Dir: l.Dir, Value: int64(length)})
+	x.size += 32
+	return nil
+}
+
+func (x *exporter) addMetric(c graph.CounterValue) {
+	value := ExportedValue{ID: c.Counter.Vertex.ID, Metric: c.Counter.Metric, Value: c.Value}
+	x.out.Values = append(x.out.Values, value)
+}
