@@ -24,8 +24,7 @@ ALL_PKGS   = $(patsubst github.com/lianadb/liana/%,./%,$(shell go list ./...)) $
 # The black-box tests use whole nodes from the outside, which takes many minutes with the race detector.
 E2E_PKG        := ./cmd/lianad/e2e
 CLI_PKG        := ./cmd/liana/internal/commands
-TOOL_PKGS      := ./docs/examples/mysqlcopy
-BLACK_BOX_PKGS := $(E2E_PKG) $(CLI_PKG) $(TOOL_PKGS)
+BLACK_BOX_PKGS := $(E2E_PKG) $(CLI_PKG)
 UNIT_PKGS       = $(filter-out $(BLACK_BOX_PKGS),$(ALL_PKGS))
 
 # These tests run whole clusters in one process on the real clock. With the race detector, a cluster that gets a
@@ -172,7 +171,6 @@ test-whole-system:
 test-simulation-seed:
 	$(FULL_TEST) -run '^TestSimulation$$' $(E2E_PKG)
 test-tools:
-	$(FULL_TEST) -p 1 $(TOOL_PKGS)
 	$(MAKE) -C $(LIANABENCH) test-system
 
 .PHONY: test-clients

@@ -85,6 +85,7 @@ nav:
   - Migrate:
       - docs/migration.md
       - docs/migration-reference.md
+      - docs/sql-sync.md
   - Operate:
       - Set up:
           - docs/cluster.md

@@ -56,7 +56,7 @@ var owners = []owner{
 		"github.com/twmb/franz-go",
 		[]string{
 			"server/sink/kafkasink", "server/sink/sinktest", "server/testenv/kafkatest", "server/testenv/debeziumtest",
-			"cmd/liana/internal/debezium", "cmd/lianabench/internal/target", "docs/examples/mysqlcopy",
+			"cmd/liana/internal/debezium", "cmd/lianabench/internal/target",
 		},
 		[]string{"server/sink", "cmd/..."},
 	},
@@ -69,7 +69,6 @@ var owners = []owner{
 		"github.com/go-sql-driver/mysql",
 		[]string{
 			"cmd/lianabench/...", "cmd/liana/internal/sqltable", "server/testenv/debeziumtest",
-			"docs/examples/mysqlcopy",
 		},
 		[]string{"cmd/liana/..."},
 	},
@@ -83,7 +82,10 @@ var owners = []owner{
 	{"github.com/HdrHistogram/hdrhistogram-go", []string{"cmd/lianabench/..."}, nil},
 	{"github.com/tidwall/redcon", []string{"server/..."}, nil},
 	{
-		"github.com/prometheus/client_golang", []string{"server/...", "cmd/liana/internal/debezium"},
+		"github.com/prometheus/client_golang",
+		[]string{
+			"server/...", "cmd/liana/internal/debezium", "cmd/liana/internal/promserver", "cmd/liana/internal/sqlsync",
+		},
 		[]string{"cmd/lianad/..."},
 	},
 	{"github.com/prometheus/client_model", []string{"server/..."}, nil},

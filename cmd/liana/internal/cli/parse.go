@@ -169,3 +169,25 @@ func Reject1970(name string, micros int64, allow bool) error {
 	return Usagef("%s: %s is before 1971; check the unit, or use --allow-1970 if the time is correct",
 		name, FormatTime(micros))
 }
+
+// ParseListKind parses TYPE[:in|out[:NEIGHBOR_TYPE]][=LABEL]. flag names the argument in the error.
+func ParseListKind(flag, text string) (*lianav1.ListKind, error) {
+	kind, label, hasLabel := strings.Cut(text, "=")
+	name, rest, hasDirection := strings.Cut(kind, ":")
+	direction, neighborType, _ := strings.Cut(rest, ":")
+
+	list := &lianav1.ListKind{Type: name, NeighborType: neighborType, Label: label}
+	switch direction {
+	case "in":
+		list.Direction = lianav1.Direction_IN
+	case "out":
+		list.Direction = lianav1.Direction_OUT
+	}
+
+	badDirection := hasDirection && list.Direction == 0
+	emptyLabel := hasLabel && label == ""
+	if badDirection || emptyLabel {
+		return nil, Usagef("%s: want TYPE[:in|out[:NEIGHBOR_TYPE]][=LABEL], such as like:in, got %q", flag, text)
+	}
+	return list, nil
+}

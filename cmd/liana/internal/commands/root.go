@@ -89,7 +89,7 @@ If standard input is a terminal, a command that destroys more than one edge or c
 unless you add --yes. In the background, it fails instead. With any other input, such as a pipe,
 --yes is needed only for restore, undo, cutover complete, cutover revert and a schema that drops data.
 
-Exit codes: 0 success, 1 failure, 2 invalid usage, 3 an import skipped rows.
+Exit codes: 0 success, 1 failure, 2 invalid usage, 3 an import or sync skipped rows.
 The check, verify and status commands list their own exit codes.`,
 		Example: `  liana demo
   liana edge add user:42 like note:7
@@ -124,7 +124,7 @@ The check, verify and status commands list their own exit codes.`,
 		"gRPC addresses of one or more nodes, as host:port,host:port; overrides $LIANA_ADDR")
 	addTLSFlags(&env.Conn.TLS, flags)
 	flags.DurationVar(&env.Conn.Timeout, "timeout", defaultTimeout,
-		"timeout for each request, including retries; for import, verify, backup and restore, the default is 1m")
+		"timeout for each request, including retries; for import, verify, sync, backup and restore, the default is 1m")
 	flags.StringVar(&env.Conn.KeyFile, "key-file", "",
 		"file that contains the API key (default: the key in $LIANA_KEY, or the file in $LIANA_KEY_FILE)")
 	flags.StringVarP(&format, "output-format", "o", "table", "output format: table or json")
@@ -148,7 +148,7 @@ func addCommands(root *cobra.Command, env *cli.Env, cfg Config) {
 	add("Query several lists", newTraverseCommand(env), newIntersectCommand(env), newDifferenceCommand(env),
 		newUnionCommand(env))
 	add("Migrate data", newMigrateCommand(env), newImportCommand(env), newVerifyCommand(env), newCutoverCommand(env),
-		newExportCommand(env))
+		newExportCommand(env), newSyncCommand(env))
 	add("Back up and recover", newBackupCommand(env), newRestoreCommand(env), newUndoCommand(env))
 	add("Operate the cluster", newClusterCommand(env), newCacheCommand(env), newSinkCommand(env))
 	add("Monitor and troubleshoot", newStatusCommand(env), newTopCommand(env), newCheckCommand(env, cfg.checkOffline),

@@ -112,16 +112,11 @@ func (f *vertexGetFlags) request(args []string) (req *lianav1.GetVerticesRequest
 // parseListKinds parses the values of a flag that selects edge lists.
 func parseListKinds(flag string, values []string) (lists []*lianav1.ListKind, _ error) {
 	for _, text := range values {
-		kind, label, hasLabel := strings.Cut(text, "=")
-		name, dir, rest := cutDirection(kind)
-		badDirection := dir == 0 && name != kind
-		emptyLabel := hasLabel && label == ""
-		if badDirection || emptyLabel {
-			return nil,
-				cli.Usagef("%s: want TYPE[:in|out[:NEIGHBOR_TYPE]][=LABEL], such as like:in, got %q", flag, text)
+		list, err := cli.ParseListKind(flag, text)
+		if err != nil {
+			return nil, err
 		}
-		lists = append(lists,
-			&lianav1.ListKind{Type: name, Direction: dir, NeighborType: strings.Join(rest, ":"), Label: label})
+		lists = append(lists, list)
 	}
 	return lists, nil
 }

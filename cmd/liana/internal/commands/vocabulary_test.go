@@ -17,6 +17,7 @@ import (
 var sharedMeanings = map[string]string{
 	"all":             "act on every item instead of the default selection",
 	"columns":         "the roles of the source's columns",
+	"count":           "an edge list to count",
 	"default-time":    "the time of a row that has none",
 	"dry-run":         "show what would happen, and change nothing",
 	"duplicates":      "which of several rows for one edge or counter wins",
@@ -159,7 +160,7 @@ var confirmedCommands = []string{
 	"backup prune", "cluster reset-clock", "cutover revert", "edge clear", "restore", "schema put", "vertex delete",
 	"import abort", "import counters", "import debezium", "import edges", "import mysql", "import postgres",
 	"import redis", "undo clear", "undo deletes", "undo drop", "undo vertex",
-	"verify mysql", "verify postgres", "verify redis",
+	"sync mysql", "verify mysql", "verify postgres", "verify redis",
 	"cutover complete", "migrate follow", "migrate import", "migrate verify",
 }
 
@@ -169,7 +170,7 @@ var unconfirmedCommands = map[string][]string{
 		"auth list", "backup list", "backup verify", "cache hot", "cache stats", "cluster add-node",
 		"cluster status", "counter get", "cutover status", "debug bundle", "difference", "edge count", "edge get",
 		"edge has", "edge list", "export counters", "export edges", "import status", "intersect", "ranking get",
-		"ranking list", "schema get", "sink status", "status", "top", "traverse", "union", "version",
+		"export vertices", "ranking list", "schema get", "sink status", "status", "top", "traverse", "union", "version",
 		"vertex get", "vertex jobs", "vertex status", "watch",
 	},
 	"changes one edge or counter": {

@@ -36,6 +36,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/cmd/liana/internal/promserver"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/wait"
 	"github.com/lianadb/liana/server/sink/kafkasink"
@@ -112,7 +113,7 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 	}
 
 	if c.MetricsAddr != "" {
-		server, err := c.metrics.serve(c.MetricsAddr)
+		server, err := promserver.Start(c.MetricsAddr, &c.metrics)
 		if err != nil {
 			return c.status, err
 		}

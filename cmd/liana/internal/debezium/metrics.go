@@ -1,14 +1,10 @@
 package debezium
 
 import (
-	"fmt"
-	"net"
-	"net/http"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
 // metrics exports the last Status that a consumer has reported.
@@ -45,19 +41,4 @@ func (m *metrics) Collect(out chan<- prometheus.Metric) {
 	send(gauge, "last_event_timestamp_seconds", float64(max(s.LastEvent.Unix(), 0)),
 		"Time of the last event that was read, or 0.")
 	send(gauge, "last_report_timestamp_seconds", float64(s.at.Unix()), "Time at which these metrics were updated.")
-}
-
-// serve serves /metrics on addr until the caller closes the server.
-func (m *metrics) serve(addr string) (*http.Server, error) {
-	listener, err := net.Listen("tcp", addr)
-	if err != nil {
-		return nil, fmt.Errorf("--metrics-addr: %w", err)
-	}
-	registry := prometheus.NewRegistry()
-	registry.MustRegister(m)
-	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
-	server := &http.Server{Handler: mux, ReadTimeout: 10 * time.Second}
-	go func() { _ = server.Serve(listener) }() // Prometheus reports a failed server as down.
-	return server, nil
 }

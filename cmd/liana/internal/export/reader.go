@@ -1,5 +1,5 @@
-// Package export streams all edges or counters from a cluster, and writes them as CSV, JSON Lines
-// or Parquet.
+// Package export streams the edges, the counters or the counts of vertices from a cluster, and writes
+// them as CSV, JSON Lines or Parquet.
 package export
 
 import (

@@ -30,9 +30,9 @@ func isServerURL(u *url.URL, scheme string) bool {
 	return u.Host != "" || u.RawQuery != ""
 }
 
-// parseURL parses a source URL and loads the password. It rejects a URL that contains a password,
+// ParseURL parses a source URL and loads the password. It rejects a URL that contains a password,
 // because other users of the machine can read command lines.
-func (c *Credentials) parseURL(scheme, text string) (u *url.URL, password string, err error) {
+func (c *Credentials) ParseURL(scheme, text string) (u *url.URL, password string, err error) {
 	u, err = url.Parse(text)
 	if err != nil || !isServerURL(u, scheme) {
 		// Do not echo the URL, which may contain a password.

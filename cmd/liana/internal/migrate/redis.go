@@ -135,7 +135,7 @@ type redisSource struct {
 // OpenRedis connects to the Redis server or cluster at a redis:// or rediss:// URL. The options
 // must have been compiled. logf receives notices about retries and rescans.
 func OpenRedis(ctx context.Context, address string, opts *RedisOptions, logf func(string, ...any)) (LiveSource, error) {
-	u, password, err := opts.parseURL("redis", address)
+	u, password, err := opts.ParseURL("redis", address)
 	if err != nil {
 		return nil, err
 	}

@@ -139,7 +139,7 @@ func OpenTable(
 	// The order of the tables decides between duplicates, so it must not depend on that of the arguments.
 	addresses = slices.Sorted(slices.Values(addresses))
 	for i, address := range addresses {
-		u, password, err := opts.parseURL(scheme, address)
+		u, password, err := opts.ParseURL(scheme, address)
 		if err != nil {
 			return nil, err
 		}

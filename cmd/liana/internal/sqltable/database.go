@@ -1,5 +1,5 @@
 // Package sqltable reads tables from live MySQL, MariaDB and PostgreSQL servers. A [Set] reads the
-// shards of a table as one.
+// shards of a table as one, and a [Writer] changes their rows in MySQL.
 //
 // It uses keyset pagination on the primary key, another unique NOT NULL key, or columns that the
 // caller names. Each page is a separate query, so no locks or transactions are held, and a server

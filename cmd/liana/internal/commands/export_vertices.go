@@ -1,0 +1,129 @@
+package commands
+
+import (
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/export"
+	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+func newExportVerticesCommand(env *cli.Env) *cobra.Command {
+	flags := new(exportFlags)
+	req := new(lianav1.ExportVerticesRequest)
+	var counts []string
+	cmd := &cobra.Command{
+		Use:   "vertices",
+		Short: "Export the edge counts and metrics of each vertex as CSV, JSON Lines or Parquet",
+		Long: `Export one row for each vertex of a type, with its edge counts and metrics. The export reads the
+stored counts, so it is much faster than an export of the edges.
+
+The columns are vertex_id, the counts, such as like_in, and the metrics. Without --count and --metric,
+the export has all counts and metrics that the type can have. It omits a vertex if all of its columns
+are 0. Counts exclude hidden edges, and derived counters can lag behind their edges.
+` + exportHelp,
+		Example: `  liana export vertices --vertex-type note --file notes.csv
+  liana export vertices --vertex-type note --count like:in --metric views --file notes.parquet`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := addExportedCounts(req, counts); err != nil {
+				return err
+			}
+			if len(req.Counts)+len(req.Metrics) == 0 {
+				schema, err := cli.FetchSchema(cmd.Context(), env.Admin())
+				if err != nil {
+					return err
+				}
+				selectAllValues(req, schema)
+			}
+
+			columns, err := vertexColumns(req)
+			if err != nil {
+				return err
+			}
+			return runExport(env, flags, "row", func(w io.Writer) (uint64, error) {
+				rows := export.NewVertexWriter(flags.format, w, columns)
+				n, err := exportReader(env, export.Filter{}).Vertices(cmd.Context(), req, rows.Write)
+				if err != nil {
+					return n, err
+				}
+				return n, rows.Flush()
+			})
+		},
+	}
+
+	cmd.Flags().StringVar(&req.VertexType, "vertex-type", "", "type of the vertices, such as note")
+	cmd.Flags().StringSliceVar(&counts, "count", nil,
+		"edge `list` to count, such as like:in; the format is TYPE[:in|out[:NEIGHBOR_TYPE]] (repeatable)")
+	cmd.Flags().StringSliceVar(&req.Metrics, "metric", nil, "export the metric with this `name` (repeatable)")
+	_ = cmd.MarkFlagRequired("vertex-type") // The flag exists.
+	flags.register(cmd)
+	return cmd
+}
+
+func addExportedCounts(req *lianav1.ExportVerticesRequest, counts []string) error {
+	lists, err := parseListKinds("--count", counts)
+	if err != nil {
+		return err
+	}
+
+	for _, list := range lists {
+		if list.Label != "" {
+			return cli.Usagef("--count: an export cannot count by label; remove =%s, or export the edges", list.Label)
+		}
+		req.Counts = append(req.Counts, &lianav1.ExportedCount{
+			Type:         list.Type,
+			Direction:    list.Direction,
+			NeighborType: list.NeighborType,
+		})
+	}
+	return nil
+}
+
+// selectAllValues adds every count and metric of the vertex type. The server reports an unknown type.
+func selectAllValues(req *lianav1.ExportVerticesRequest, schema *graph.Schema) {
+	vertexType, ok := schema.VertexType(req.VertexType)
+	if !ok {
+		return
+	}
+
+	for _, def := range schema.EdgeTypes() {
+		isFirstVariant := def == def.Variants()[0]
+		if def.From == vertexType && isFirstVariant {
+			req.Counts = append(req.Counts, &lianav1.ExportedCount{Type: def.Name, Direction: lianav1.Direction_OUT})
+		}
+		if def.To == vertexType && !def.Symmetric {
+			req.Counts = append(req.Counts, &lianav1.ExportedCount{Type: def.Name, Direction: lianav1.Direction_IN})
+		}
+	}
+
+	for _, def := range schema.Metrics(vertexType) {
+		req.Metrics = append(req.Metrics, def.Name)
+	}
+}
+
+// vertexColumns names the values of a vertex. The names need no quoting in SQL.
+func vertexColumns(req *lianav1.ExportVerticesRequest) ([]string, error) {
+	suffixes := map[lianav1.Direction]string{lianav1.Direction_IN: "_in", lianav1.Direction_OUT: "_out"}
+
+	var columns []string
+	for _, count := range req.Counts {
+		name := count.Type + suffixes[count.Direction]
+		if count.NeighborType != "" {
+			name += "_" + count.NeighborType
+		}
+		columns = append(columns, name)
+	}
+	columns = append(columns, req.Metrics...)
+
+	for i, name := range columns {
+		if name == export.VertexIDColumn || slices.Contains(columns[:i], name) {
+			return nil, cli.Usagef("two columns would have the name %q; select one with --count and --metric", name)
+		}
+	}
+	return columns, nil
+}

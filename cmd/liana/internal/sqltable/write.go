@@ -1,0 +1,251 @@
+package sqltable
+
+import (
+	"context"
+	"crypto/sha256"
+	"database/sql"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/go-sql-driver/mysql"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+)
+
+// ErrLocked means that another Writer with the same name is open.
+var ErrLocked = errors.New("another process writes to these tables")
+
+// These are MySQL's error numbers for a missing table, and for a column that an insert must set.
+const mysqlNoSuchTable, mysqlNoDefault = 1146, 1364
+
+// WriteOptions configure a Writer.
+type WriteOptions struct {
+	// Keys is the number of leading columns of the Set's Selection that identify what a row describes. They
+	// need an index, but not a unique one.
+	Keys int
+	// ShardRule is an SQL expression of the key columns that computes the name of a row's table. It may be
+	// empty if there is only one table.
+	ShardRule string
+	// InsertValues sets columns outside the Selection in new rows.
+	InsertValues []Assignment
+}
+
+// Assignment gives a column the value of an SQL expression.
+type Assignment struct{ Column, Expression string }
+
+// A Writer changes the rows of a Set in MySQL or MariaDB.
+//
+// It holds a named lock on each server, and writes only through the connection that holds the lock. A
+// process that has lost its lock therefore cannot overwrite the work of its successor. Scan may run
+// concurrently with the other methods.
+type Writer struct {
+	WriteOptions
+	set *Set
+	// Columns describes the columns of the Selection.
+	Columns []ColumnType
+
+	// byName maps each name that ShardRule may return to its table, or to nil if the name is ambiguous.
+	byName map[string]*Table
+	// These fields are set by Lock.
+	name  string
+	conns map[*Database]*sql.Conn
+	saves uint64 // the highest sequence number of a saved state
+}
+
+// ColumnType describes what a column can hold.
+type ColumnType struct {
+	Nullable  bool
+	IsInteger bool
+	// Precision is the smallest step of a DATETIME or TIMESTAMP column, and 0 for other types.
+	Precision time.Duration
+}
+
+// NewWriter checks that the tables are alike, and that their first rows obey the shard rule. It changes
+// nothing. The caller must call Lock before it writes, and Close before it closes the databases.
+func NewWriter(ctx context.Context, set *Set, opts WriteOptions) (*Writer, error) {
+	w := &Writer{WriteOptions: opts, set: set, conns: map[*Database]*sql.Conn{}}
+	for _, d := range set.Databases {
+		d.db.SetMaxOpenConns(3) // One connection each holds the lock, looks up rows and scans.
+		d.db.SetMaxIdleConns(3)
+	}
+
+	types, err := collect(ctx, set, w.describe)
+	if err != nil {
+		return nil, err
+	}
+	w.Columns = types[0]
+	for i, t := range set.Tables {
+		if !slices.Equal(types[i], w.Columns) {
+			return nil, fmt.Errorf("the columns of %s and %s differ in their types or in NOT NULL; make them alike",
+				set.Tables[0], t)
+		}
+	}
+
+	w.indexNames()
+	if err := w.checkRule(ctx); err != nil {
+		return nil, err
+	}
+	return w, nil
+}
+
+// Lock makes w the only Writer with a name, which has at most 255 bytes. It fails with ErrLocked if there is
+// another. A server releases the lock if no method is called for idleTimeout, so that the lock of a lost
+// machine does not last.
+func (w *Writer) Lock(ctx context.Context, name string, idleTimeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+
+	w.name = name
+	for _, d := range w.set.Databases {
+		if err := w.lock(ctx, d, idleTimeout); err != nil {
+			return fmt.Errorf("%s: %w", d.Address, err)
+		}
+	}
+	return nil
+}
+
+func (w *Writer) lock(ctx context.Context, d *Database, idleTimeout time.Duration) error {
+	conn, err := d.db.Conn(ctx)
+	if err != nil {
+		return err
+	}
+	w.conns[d] = conn
+
+	// Without strict mode, the server would silently store another value if a column cannot hold the right one.
+	settings := fmt.Sprintf("SET SESSION wait_timeout = %d, autocommit = 1, "+
+		"sql_mode = CONCAT_WS(',', NULLIF(@@sql_mode, ''), 'STRICT_ALL_TABLES')", int(idleTimeout.Seconds()))
+	if _, err := conn.ExecContext(ctx, settings); err != nil {
+		return err
+	}
+
+	// The server needs a moment to notice that the previous owner was killed.
+	const statement = "SELECT GET_LOCK(CONCAT('liana_sync:', CRC32(DATABASE()), ':', ?), 2) IS TRUE"
+	locked := false
+	err = conn.QueryRowContext(ctx, statement, fmt.Sprintf("%.16x", sha256.Sum256([]byte(w.name)))).Scan(&locked)
+	if err != nil {
+		return err
+	}
+	if !locked {
+		return ErrLocked
+	}
+	return nil
+}
+
+// Close gives up the connections that hold the locks. Closing the databases then releases the locks.
+func (w *Writer) Close() {
+	for _, conn := range w.conns {
+		_ = conn.Close() // The connection may have failed already.
+	}
+}
+
+// eachConn calls f concurrently with the locked connection of each database.
+func (w *Writer) eachConn(ctx context.Context, f func(context.Context, *Database, *sql.Conn) error) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	return w.set.eachDatabase(ctx, func(ctx context.Context, d *Database, _ []*Table) error {
+		return f(ctx, d, w.conns[d])
+	})
+}
+
+// Ping returns an error if a lock has been lost.
+func (w *Writer) Ping(ctx context.Context) error {
+	return w.eachConn(ctx, func(ctx context.Context, _ *Database, conn *sql.Conn) error {
+		return conn.PingContext(ctx)
+	})
+}
+
+const createStateTable = "CREATE TABLE IF NOT EXISTS liana_sync (name VARBINARY(255) PRIMARY KEY, " +
+	"saves BIGINT UNSIGNED NOT NULL, state MEDIUMBLOB NOT NULL)"
+
+// LoadState returns the oldest state that any database has, or "" if one of them has none. Each database
+// stores the state beside its rows, so that a failover or a restore which loses rows also loses the state
+// that covers them.
+func (w *Writer) LoadState(ctx context.Context) (string, error) {
+	type savedState struct {
+		saves uint64
+		text  string
+	}
+
+	states := make([]savedState, len(w.set.Databases))
+	err := w.eachConn(ctx, func(ctx context.Context, d *Database, conn *sql.Conn) error {
+		s := &states[slices.Index(w.set.Databases, d)]
+		row := conn.QueryRowContext(ctx, "SELECT saves, state FROM liana_sync WHERE name = ?", w.name)
+		err := row.Scan(&s.saves, &s.text)
+		if errors.Is(err, &mysql.MySQLError{Number: mysqlNoSuchTable}) {
+			_, err = conn.ExecContext(ctx, createStateTable)
+		}
+		if err != nil && !errors.Is(err, sql.ErrNoRows) {
+			return fmt.Errorf("the table liana_sync, for which the account needs CREATE, SELECT, INSERT and "+
+				"UPDATE: %w", err)
+		}
+		return nil
+	})
+	if err != nil {
+		return "", err
+	}
+
+	oldest := states[0]
+	for _, s := range states {
+		w.saves = max(w.saves, s.saves)
+		if s.saves < oldest.saves {
+			oldest = s
+		}
+	}
+
+	// An empty state also wins if it is newer, because it says that the older states are invalid.
+	if slices.ContainsFunc(states, func(s savedState) bool { return s.text == "" }) {
+		return "", nil
+	}
+	return oldest.text, nil
+}
+
+// SaveState stores a state in every database. LoadState must have been called.
+func (w *Writer) SaveState(ctx context.Context, state string) error {
+	const statement = "INSERT INTO liana_sync VALUES (?, ?, ?) " +
+		"ON DUPLICATE KEY UPDATE saves = VALUES(saves), state = VALUES(state)"
+
+	w.saves++
+	return w.eachConn(ctx, func(ctx context.Context, _ *Database, conn *sql.Conn) error {
+		_, err := conn.ExecContext(ctx, statement, w.name, w.saves, state)
+		return err
+	})
+}
+
+// IsTransient reports whether a new Writer may succeed where one has failed with err.
+func IsTransient(err error) bool {
+	// These numbers mean that the server has become read-only, or has closed an idle connection.
+	return hasErrorNumber(err, 1290, 1836, 4031) || errors.Is(err, ErrLocked) || errors.Is(err, sql.ErrConnDone) ||
+		errors.Is(err, context.DeadlineExceeded) || mysqlDialect{}.isTransient(err)
+}
+
+func hasErrorNumber(err error, numbers ...uint16) bool {
+	serverErr, ok := errors.AsType[*mysql.MySQLError](err)
+	return ok && slices.Contains(numbers, serverErr.Number)
+}
+
+// transact runs f in a transaction on the locked connection of d. It repeats f after a conflict with the
+// locks of the application.
+func (w *Writer) transact(ctx context.Context, d *Database, f func(context.Context, *sql.Tx) error) error {
+	const lockWaitTimeout, deadlock = 1205, 1213
+	policy := cli.RetryPolicy{
+		Retryable: func(err error) bool { return hasErrorNumber(err, lockWaitTimeout, deadlock) },
+		Timeout:   retryTimeout,
+	}
+
+	return policy.Do(ctx, func() error {
+		ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+		defer cancel()
+
+		tx, err := w.conns[d].BeginTx(ctx, nil)
+		if err != nil {
+			return err
+		}
+		if err := f(ctx, tx); err != nil {
+			_ = tx.Rollback() // If this fails, the connection is lost, which also rolls back.
+			return err
+		}
+		return tx.Commit()
+	})
+}
