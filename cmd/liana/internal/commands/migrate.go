@@ -13,6 +13,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	"github.com/lianadb/liana/cmd/liana/internal/migrationfile"
+	"github.com/lianadb/liana/cmd/liana/internal/sqlsync"
 )
 
 const migrateHelp = `Run the steps of a migration from one file that describes its sources:
@@ -28,17 +29,17 @@ const migrateHelp = `Run the steps of a migration from one file that describes i
       to: note
       topic: likes
 
-Except for urls and sources, each key is a flag of "liana import" or "liana cutover" that describes
-the source, with underscores instead of hyphens. A key outside sources applies to every source that
-does not have it. A flag on the command line overrides the file. Relative paths start at the
-current directory.
+Except for urls and sources, each key is a flag of "liana import", "liana cutover" or "liana sync"
+that describes the source, with underscores instead of hyphens. A key outside sources applies to
+every source that does not have it. A flag on the command line overrides the file. Relative paths
+start at the current directory.
 
 Each step applies to all sources, or to those that are named after FILE.`
 
 func newMigrateCommand(env *cli.Env) *cobra.Command {
 	cmd := newGroup("migrate", "Import, follow, verify and cut over the sources in a migration file",
 		newMigrateImportCommand(env), newMigrateFollowCommand(env), newMigrateVerifyCommand(env),
-		newMigrateCutoverCommand(env))
+		newMigrateCutoverCommand(env), newMigrateSyncCommand(env))
 	cmd.Long = migrateHelp
 	return cmd
 }
@@ -119,9 +120,9 @@ func newMigrateCutoverCommand(env *cli.Env) *cobra.Command {
 
 				s := &cutoverSource{scheme: schemeOf(d), urls: d.URLs}
 				s.Name = d.Name
-				described := &cobra.Command{Use: s.scheme}
-				s.register(described)
-				if err := applySource(described, cmd, args[0], d); err != nil {
+				step := &cobra.Command{Use: s.scheme}
+				s.register(step)
+				if err := applySource(step, cmd, args[0], d); err != nil {
 					return err
 				}
 				sources = append(sources, s)
@@ -136,6 +137,50 @@ func newMigrateCutoverCommand(env *cli.Env) *cobra.Command {
 
 	flags.register(cmd, true)
 	copyStepFlags(cmd, newCutoverSourceCommand(env, "mysql"))
+	return cmd
+}
+
+func newMigrateSyncCommand(env *cli.Env) *cobra.Command {
+	var opts sqlsync.Options
+	cmd := &cobra.Command{
+		Use:   "sync FILE [SOURCE...]",
+		Short: "Keep the old MySQL tables of a migration file current, as a way back",
+		Long: `Keep the tables of all edges in MySQL equal to Liana, as "liana sync mysql" does. The command
+changes a table only once its cutover is complete. See "liana migrate --help" for the file.`,
+		Example: `  liana migrate sync migration.yaml`,
+		Args:    cobra.MinimumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			described, err := loadSources(args[0], args[1:])
+			if err != nil {
+				return err
+			}
+
+			var targets []sqlsync.Target
+			for _, d := range described {
+				// A source of counters may hold values that have not been added to Liana yet.
+				if schemeOf(d) != "mysql" || holdsOnlyCounters(d) {
+					env.Logf("%s: skipped, because it is not a table of edges in MySQL", d.Name)
+					continue
+				}
+
+				target := sqlsync.Target{URLs: d.URLs}
+				step := &cobra.Command{Use: "mysql"}
+				addSyncTargetFlags(&target, step)
+				if err := applySource(step, cmd, args[0], d); err != nil {
+					return err
+				}
+				targets = append(targets, target)
+			}
+
+			if len(targets) == 0 {
+				return cli.Usagef("%s has no source of edges in MySQL", args[0])
+			}
+			return runSync(cmd.Context(), env, targets, opts)
+		},
+	}
+
+	addSyncFlags(&opts, cmd)
+	copyStepFlags(cmd, newSyncMySQLCommand(env))
 	return cmd
 }
 
@@ -210,7 +255,9 @@ func describingFlags(scheme string) *pflag.FlagSet {
 	addCounterTableFlags(table, cmd)
 	addAssumePrimaryFlag(table, cmd)
 	new(topicFlags).register(cmd)
-	cmd.Flags().String("marker-table", "", "")
+	for _, name := range []string{"insert-value", "marker-table", "shard-rule"} {
+		cmd.Flags().String(name, "", "")
+	}
 	return cmd.Flags()
 }
 

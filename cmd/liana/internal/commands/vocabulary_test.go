@@ -161,7 +161,7 @@ var confirmedCommands = []string{
 	"import abort", "import counters", "import debezium", "import edges", "import mysql", "import postgres",
 	"import redis", "undo clear", "undo deletes", "undo drop", "undo vertex",
 	"sync mysql", "verify mysql", "verify postgres", "verify redis",
-	"cutover complete", "migrate follow", "migrate import", "migrate verify",
+	"cutover complete", "migrate follow", "migrate import", "migrate sync", "migrate verify",
 }
 
 // unconfirmedCommands lists all other commands by the reason that they do not ask.

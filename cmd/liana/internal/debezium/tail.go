@@ -172,7 +172,8 @@ var ErrLateWrite = errors.New("the old database is still being changed")
 func (t *Tail) CheckFrozen(ctx context.Context, patience time.Duration, changed *migrate.ChangeTracker) error {
 	return t.readToMarker(ctx, patience, func(events []event) error {
 		for _, e := range events {
-			if e.truncates || (e.reason != "" && t.opts.Policy == "stop") {
+			isSkipped := t.opts.Policy == "skip" && !e.truncates
+			if e.reason != "" && !isSkipped {
 				return fmt.Errorf("%w: %s: %s", ErrLateWrite, e.place(), e.reason)
 			}
 		}

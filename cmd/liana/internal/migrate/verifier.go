@@ -233,7 +233,8 @@ func (v *verifier) findSuspects(join edgeJoin, suspects *suspectQueue) error {
 	extras := &extraLocator{v: v, queue: suspects}
 	err := join.each(v.merge, func(p edgePair) error {
 		tally := &v.tallies[p.typeIndex]
-		if t := &v.types[p.typeIndex]; tally.source == 0 && !v.hasChanged(p.edgeID) {
+		if tally.source == 0 && !v.hasChanged(p.edgeID) {
+			t := &v.types[p.typeIndex]
 			return fmt.Errorf("nothing was compared or repaired, "+
 				"because the source has no valid %s edges to a %s, but Liana does; "+
 				"check --to, --where and the key patterns", t.name, t.to.name)
