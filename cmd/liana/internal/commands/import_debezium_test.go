@@ -281,7 +281,8 @@ func TestDebeziumFollowsPostgres(t *testing.T) {
 	source := debeziumtest.Source{
 		Scheme: "postgres", Addr: db.addr, Database: "shop", User: "root", Password: sourcePassword,
 	}
-	topic := debeziumtest.Capture(t, broker.Addr, source, "votes",
+	exec("CREATE TABLE liana_markers (liana_marker varchar(64) PRIMARY KEY)")
+	topic := debeziumtest.Capture(t, broker.Addr, source, "(votes|liana_markers)",
 		"converter.schemas.enable=false", "skipped.operations=none")
 	follower := startFollower(t, followArgs(broker, topic, table, "--recheck-after", "0s")...)
 	awaitEdges(t, addr, "like", votes.edges())
@@ -294,6 +295,24 @@ func TestDebeziumFollowsPostgres(t *testing.T) {
 	if log := testenv.LogTail(follower.stderr); code != 1 || !strings.Contains(log, "truncated") {
 		t.Errorf("exit code %d after TRUNCATE, want 1 and the reason", code)
 	}
+
+	// No follower runs, so only the cutover can apply the last changes.
+	clear(votes.rows)
+	votes.change(100)
+	mustRun(t, slices.Concat([]string{"verify", "postgres"}, table,
+		[]string{"--full", "--repair", "--trust-source", "--save-dir", t.TempDir()})...)
+	setMode := serveWriteMode(t, func(mode string) bool {
+		if mode == "paused" {
+			votes.change(100)
+		} else if got := exportedEdges(t, addr, "like"); !maps.Equal(got, votes.edges()) {
+			t.Errorf("the mode %s was set with the edges %v, want %v", mode, got, votes.edges())
+		}
+		return true
+	})
+	mustRun(t, slices.Concat([]string{"cutover", "postgres"}, table, []string{
+		"--brokers", broker.Addr, "--topic", topic, "--writes-command", setMode, "--policy", "skip",
+		"--settle", "0s", "--max-pause", "2m",
+	})...)
 }
 
 // BenchmarkDebezium changes 2,000 rows of MySQL per second for 30 seconds, while Debezium and one follower with

@@ -1,6 +1,8 @@
 package commands
 
 import (
+	"cmp"
+	"context"
 	"crypto/rand"
 	"fmt"
 	"net/url"
@@ -9,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -59,6 +62,9 @@ func (s *shardedLikes) allowCutover(t testing.TB) {
 
 // migrationFile returns a file that describes the tables and their topic.
 func (s *shardedLikes) migrationFile(t testing.TB, broker *kafkatest.Broker, topic string) string {
+	rule := fmt.Sprintf("CONCAT(ELT(1 + user_id DIV %[3]d DIV 2 %% 2, '%[1]s', '%[2]s'), "+
+		"'/part_', user_id DIV %[3]d %% 2, '.likes_', user_id %% %[3]d)",
+		s.servers[0].Source.Addr, s.servers[1].Source.Addr, s.tables/4)
 	return testenv.WriteFile(t, "migration.yaml", fmt.Sprintf(`urls: [%s, %s]
 brokers: %s
 sources:
@@ -70,7 +76,8 @@ sources:
     from: user
     to: note
     topic: %s
-`, s.servers[0].URL(), s.servers[1].URL(), broker.Addr, likePattern, topic))
+    shard_rule: %q
+`, s.servers[0].URL(), s.servers[1].URL(), broker.Addr, likePattern, topic, rule))
 }
 
 // exec runs a statement in which %s is the table of a user.
@@ -207,6 +214,7 @@ func TestShardedSource(t *testing.T) {
 		"resume": (*shardTest).testResume, "missing shards": (*shardTest).testMissingShards,
 		"moved rows": (*shardTest).testMovedRows, "move during lookup": (*shardTest).testMoveDuringLookup,
 		"replica": (*shardTest).testReplica, "random moves": (*shardTest).testRandomMoves,
+		"open transaction":  (*shardTest).testOpenTransaction,
 		"table of an event": (*shardTest).testEventAsksItsTable, "table of a row": (*shardTest).testRecheckAsksItsTable,
 	} {
 		t.Run(name, func(t *testing.T) { test(newShardTest(t, shards)) })
@@ -370,4 +378,49 @@ func TestRepairRefusesReplicas(t *testing.T) {
 		redisCommand(t, s, addr)("verify", "--set likes:{user}=user:like:note --full --repair").
 			expect(t, exitNotChecked, "is a replica")
 	})
+}
+
+// A cutover must wait for a transaction that began before the pause, and must not block its server afterward.
+func (s *shardTest) testOpenTransaction() {
+	db, table := s.shard(0)
+	address, _ := url.Parse(db.URL())
+	database, err := sqltable.Open(s.Context(), address, debeziumtest.Password, "", s.Logf)
+	if err != nil {
+		s.Fatal(err)
+	}
+	defer database.Close()
+	set, err := sqltable.OpenSet(s.Context(), []*sqltable.Database{database},
+		sqltable.Selection{Table: likePattern, Columns: []sqltable.Column{{Name: "user_id"}}})
+	if err != nil {
+		s.Fatal(err)
+	}
+
+	if err := set.CheckAwaitWriters(s.Context()); !strings.Contains(fmt.Sprint(err), "GRANT LOCK TABLES") {
+		s.Errorf("got %v, want the missing privilege", err)
+	}
+	// MySQL applies a grant on a database to new connections, and AwaitWriters has closed the old one.
+	db.Exec(s, "GRANT LOCK TABLES ON `part%`.* TO app")
+	if err := set.CheckAwaitWriters(s.Context()); err != nil {
+		s.Fatal(err)
+	}
+
+	tx, err := db.DB.Begin()
+	if err != nil {
+		s.Fatal(err)
+	}
+	defer tx.Rollback()
+	if _, err := tx.Exec("INSERT INTO " + table + " (user_id, note_id) VALUES (2000, 1)"); err != nil {
+		s.Fatal(err)
+	}
+
+	ctx, cancel := context.WithTimeout(s.Context(), 500*time.Millisecond)
+	defer cancel()
+	if err := set.AwaitWriters(ctx); err == nil {
+		s.Error("AwaitWriters returned during a transaction")
+	}
+	s.insert(0, 1000) // The abandoned lock must give up.
+
+	if err := cmp.Or(tx.Commit(), set.AwaitWriters(s.Context())); err != nil {
+		s.Fatal(err)
+	}
 }

@@ -4,16 +4,23 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/sink/sinktest"
+	"github.com/lianadb/liana/server/testenv/debeziumtest"
 	"github.com/lianadb/liana/server/testenv/kafkatest"
 )
 
@@ -22,6 +29,9 @@ const (
 	storyNotes = 10
 	// popularNote starts with a like from every second user.
 	popularNote = 7
+	// A script deletes the users from firstVictim to just before erasedUser, who asks to be erased.
+	firstVictim = 1000
+	erasedUser  = 2000
 )
 
 // startCommand runs a command line in a process until it is killed by stop or by the end of the test.
@@ -56,8 +66,9 @@ type likingApp struct {
 	shards *shardedLikes
 	rng    *rand.Rand
 	want   sinktest.Data
-	// liana receives the writes after the cutover.
-	liana lianav1.GraphClient
+	// writes says whether they go to shards or to liana.
+	writes writeSwitch
+	liana  lianav1.GraphClient
 	// noteIsDeleted is true while the popular note is gone, so that users cannot see or withdraw their likes.
 	noteIsDeleted bool
 }
@@ -87,11 +98,11 @@ func (a *likingApp) newLike() *sinktest.Edge {
 }
 
 func (a *likingApp) fillTables() {
-	var rows [likeShards][]string
+	rows := make([][]string, a.shards.tables)
 	for user := range storyUsers {
 		note, like := []int{popularNote, user / 2 % storyNotes}[user%2], a.newLike()
 		a.record(user, note, like)
-		shard := user % likeShards
+		shard := user % a.shards.tables
 		rows[shard] = append(rows[shard], fmt.Sprintf("(%d, %d, FROM_UNIXTIME(%d), '%s')",
 			user, note, like.Time/1e6, like.Properties["device"]))
 	}
@@ -102,10 +113,12 @@ func (a *likingApp) fillTables() {
 
 // toggle likes a note, or withdraws the like.
 func (a *likingApp) toggle(user, note int) error {
-	if a.liana == nil {
-		return a.toggleInMySQL(user, note)
-	}
-	return a.send(a.recordToggle(user, note))
+	return a.writes.write(func(toLiana bool) error {
+		if !toLiana {
+			return a.toggleInMySQL(user, note)
+		}
+		return a.send(a.recordToggle(user, note))
+	})
 }
 
 // recordToggle updates the model, and returns the write that does the same in Liana.
@@ -209,11 +222,159 @@ func (a *likingApp) awaitModel(node *lianadProcess) {
 	}
 }
 
+// connectUsers makes each victim follow two of the next ones, and gives it a follower who is not a victim.
+func (a *likingApp) connectUsers() {
+	a.t.Helper()
+	const ring = erasedUser - firstVictim + 1
+	for _, step := range []int{0, 1, 7} {
+		var mutations []*lianav1.Mutation
+		for i := range ring {
+			src, dst := firstVictim+i, firstVictim+(i+step)%ring
+			if step == 0 {
+				src = i % 300
+			}
+
+			e := a.newLike()
+			key := sinktest.EdgeKey{Src: fmt.Sprint("user:", src), Type: "follow", Dst: fmt.Sprint("user:", dst)}
+			a.want.Edges[key] = *e
+			mutations = append(mutations, &lianav1.Mutation{
+				Op:         lianav1.MutationOp_ADD,
+				Type:       "follow",
+				SrcId:      fmt.Sprint(src),
+				DstId:      fmt.Sprint(dst),
+				Time:       e.Time,
+				Properties: e.Properties,
+			})
+		}
+
+		for part := range slices.Chunk(mutations, 500) {
+			if err := a.send(part...); err != nil {
+				a.t.Fatal(err)
+			}
+		}
+	}
+}
+
+// recordErasure removes the erased user from the model.
+func (a *likingApp) recordErasure() {
+	for note := range storyNotes {
+		a.record(erasedUser, note, nil)
+	}
+	name := fmt.Sprint("user:", erasedUser)
+	maps.DeleteFunc(a.want.Edges, func(key sinktest.EdgeKey, _ sinktest.Edge) bool {
+		return key.Src == name || key.Dst == name
+	})
+}
+
+// deleteUsers starts the deletion of the users from first to just before end.
+func deleteUsers(t *testing.T, addrs, keyFile string, first, end int) {
+	t.Helper()
+	conn := &cli.Conn{Addr: addrs, KeyFile: keyFile, Timeout: time.Minute}
+	defer conn.Close()
+
+	var group errgroup.Group
+	group.SetLimit(16)
+	for user := first; user < end; user++ {
+		req := &lianav1.DeleteVertexRequest{Vertex: &lianav1.Vertex{Type: "user", Id: fmt.Sprint(user)}}
+		group.Go(func() error {
+			return slowPoll.Retry(func() error {
+				_, err := lianav1.NewGraphClient(conn).DeleteVertex(t.Context(), req)
+				return err
+			})
+		})
+	}
+	if err := group.Wait(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// createCountTables creates tables whose counts are wrong, and lets the account of the migration write to all tables.
+func (a *likingApp) createCountTables() {
+	const numbers = "WITH RECURSIVE s (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM s WHERE n + 1 < %d) "
+	a.shards.servers[0].Exec(a.t,
+		"CREATE TABLE notes (id BIGINT PRIMARY KEY, like_count INT NOT NULL, view_count INT NOT NULL)",
+		"CREATE TABLE users (id BIGINT PRIMARY KEY, follower_count INT NOT NULL, like_count INT NOT NULL)",
+		fmt.Sprintf("INSERT INTO notes "+numbers+"SELECT n, 1, 1 FROM s", storyNotes),
+		fmt.Sprintf("INSERT INTO users "+numbers+"SELECT a.n * 100 + b.n, 0, 0 FROM s a, s b WHERE a.n < %d",
+			100, storyUsers/100))
+	for _, db := range a.shards.servers {
+		db.Exec(a.t, "GRANT SELECT, INSERT, UPDATE, DELETE, CREATE ON *.* TO app")
+	}
+}
+
+// awaitMySQL waits until the count columns and the old tables equal the model.
+func (a *likingApp) awaitMySQL() {
+	a.t.Helper()
+	var want []string
+	counts := map[string]int{}
+	for key, e := range a.want.Edges {
+		counts[key.Src+key.Type+"out"]++
+		counts[key.Dst+key.Type+"in"]++
+		if key.Type == "like" {
+			want = append(want, fmt.Sprintf("%s %s %d %s", key.Src, key.Dst, e.Time/1e6, e.Properties["device"]))
+		}
+	}
+	for id := range storyUsers {
+		user := fmt.Sprint("user:", id)
+		want = append(want, fmt.Sprintf("%s %d %d", user, counts[user+"followin"], counts[user+"likeout"]))
+	}
+	for id := range storyNotes {
+		note := fmt.Sprint("note:", id)
+		want = append(want, fmt.Sprintf("%s %d %d", note, counts[note+"likein"], a.want.Counters[note+" views"]))
+	}
+	slices.Sort(want)
+
+	slowPoll.UntilSuccess(a.t, "MySQL equals the model", func() error {
+		got := a.selectLines(a.shards.servers[0],
+			"SELECT CONCAT('user:', id, ' ', follower_count, ' ', like_count) FROM users UNION ALL "+
+				"SELECT CONCAT('note:', id, ' ', like_count, ' ', view_count) FROM notes")
+		for shard := range a.shards.tables {
+			db, table := a.shards.shard(shard)
+			got = append(got, a.selectLines(db, fmt.Sprintf("SELECT CONCAT('user:', user_id, ' note:', note_id, ' ', "+
+				"UNIX_TIMESTAMP(created_at), ' ', device) FROM %s WHERE user_id %% %d = %d",
+				table, a.shards.tables, shard))...)
+		}
+		slices.Sort(got)
+
+		for i := range min(len(got), len(want)) {
+			if got[i] != want[i] {
+				return fmt.Errorf("got the row %q, want %q", got[i], want[i])
+			}
+		}
+		if len(got) != len(want) {
+			return fmt.Errorf("got %d rows, want %d", len(got), len(want))
+		}
+		return nil
+	})
+}
+
+func (a *likingApp) selectLines(db *debeziumtest.MySQL, query string) (lines []string) {
+	a.t.Helper()
+	rows, err := db.DB.Query(query)
+	if err != nil {
+		a.t.Fatal(err)
+	}
+	defer rows.Close()
+
+	for rows.Next() {
+		var line string
+		if err := rows.Scan(&line); err != nil {
+			a.t.Fatal(err)
+		}
+		lines = append(lines, line)
+	}
+	if err := rows.Err(); err != nil {
+		a.t.Fatal(err)
+	}
+	return lines
+}
+
 // An application keeps writing to MySQL while Liana imports and follows it, and then cuts over. With Liana as
 // its only copy, it survives a cleanup of the old tables, an outage of the backup service, the deletion of a
-// popular note, and the loss of all nodes.
+// popular note, a script that deletes 1,000 users, and the loss of all nodes.
 func TestMoveInAndUndoAMistake(t *testing.T) {
-	shards := startShardedLikes(t, likeShards)
+	shards := startShardedLikes(t, 256)
+	shards.allowCutover(t)
 	broker := kafkatest.Shared(t)
 	app := &likingApp{t: t, shards: shards, rng: rand.New(rand.NewPCG(1, 2)), want: sinktest.NewData()}
 	app.fillTables()
@@ -222,19 +383,31 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	awaitThreeVoters(t, first)
 	addrs := nodes[0].addr + "," + nodes[1].addr + "," + nodes[2].addr
 	location := t.TempDir()
-	table := func(args ...string) []string {
-		args = append(args, shards.args()...)
-		return append(args, "--addr", addrs, "--edge-type", "like", "--from", "user",
-			"--to", "note", "--columns", "src=user_id,dst=note_id,time=created_at,prop:device=device")
+
+	keyFiles := map[string]string{}
+	for _, key := range [][2]string{{"operator", "admin"}, {"script", "write"}, {"erasure", "write"}} {
+		keyFiles[key[0]] = writeTempFile(t, first.retry("auth create-key "+key[0]+" --role "+key[1]))
+		t.Setenv("LIANA_KEY_FILE", keyFiles["operator"])
+	}
+	for _, node := range nodes {
+		node.retry("auth list") // Each node must know the keys.
+	}
+	conn := &cli.Conn{Addr: nodes[1].addr, Timeout: time.Minute}
+	defer conn.Close()
+	app.liana = lianav1.NewGraphClient(conn)
+
+	var file string
+	migrate := func(step string, flags ...string) []string {
+		return append([]string{"migrate", step, file, "--addr", addrs}, flags...)
 	}
 
-	t.Log("Liana imports and follows 16 tables on two servers")
-	var follow []string
+	t.Log("Liana imports and follows 256 tables on two servers")
 	var follower *followerProcess
 	var stopBackups func()
 	app.whileWriting(func() {
-		follow = table("import", "debezium", "--brokers", broker.Addr, "--topic", shards.capture(t, broker))
-		follower = startFollower(t, follow...)
+		file = shards.migrationFile(t, broker, shards.capture(t, broker, "snapshot.mode=no_data"))
+		mustRun(t, migrate("import", "--mode", "bulk", "--progress-file", filepath.Join(t.TempDir(), "progress"))...)
+		follower = startFollower(t, migrate("follow")...)
 		nodes[0].retry("backup create " + location)
 		stopBackups = startArchiver(t, addrs, location)
 	})
@@ -260,15 +433,41 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 		app.awaitModel(node)
 	}
 
-	t.Log("writes move to Liana; someone empties the old tables, and the follower is restarted")
-	mustRun(t, table("cutover", "mysql")...)
-	app.liana = lianav1.NewGraphClient(nodes[1].dial())
+	app.connectUsers()
+	mustRun(t, migrate("verify", "--full")...)
+
+	t.Log("writes move to Liana while users keep writing")
+	app.whileWriting(func() {
+		// The pause is measured in BenchmarkCutover. Here the machine may be busy.
+		r := liana(migrate("cutover", "--writes-command", serveWriteMode(t, app.writes.set), "--max-pause", "2m",
+			"--save-dir", t.TempDir())...)
+		if r.code != 0 || strings.Contains(r.stdout, "repaired") {
+			t.Fatalf("got exit code %d, want a cutover that needs no repair:\n%s%s", r.code, r.stdout, r.stderr)
+		}
+	})
+
+	t.Log("someone empties the old tables, and the follower is restarted")
 	app.whileWriting(func() {
 		shards.execAll(t, "DELETE FROM %s")
 		follower.wantCutOver()
-		startFollower(t, follow...).wantCutOver()
+		startFollower(t, migrate("follow")...).wantCutOver()
 	})
 	app.awaitModel(nodes[2])
+
+	t.Log("the counts and the likes go back to MySQL")
+	app.createCountTables()
+	syncCounts := func(flags string) (stop func()) {
+		return startCommand(t, strings.Fields("sync mysql "+shards.servers[0].URL()+" --addr "+addrs+
+			" --sync-interval 1s "+flags)...)
+	}
+	stopSyncs := []func(){
+		syncCounts("--table notes --vertex-type note " +
+			"--columns vertex_id=id,count:like:in=like_count,metric:views=view_count"),
+		syncCounts("--table users --vertex-type user " +
+			"--columns vertex_id=id,count:follow:in=follower_count,count:like:out=like_count"),
+		startCommand(t, migrate("sync", "--sync-interval", "1s")...),
+	}
+	app.awaitMySQL()
 
 	t.Log("the backup service is lost during a burst")
 	app.whileWriting(stopBackups)
@@ -302,18 +501,46 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	for _, node := range nodes {
 		app.awaitModel(node)
 	}
+
+	t.Log("a script deletes 1,000 connected users, and one more user is erased meanwhile")
+	scriptStart := time.Now()
+	app.recordErasure()
+	app.whileWriting(func() {
+		deleteUsers(t, addrs, keyFiles["script"], firstVictim, firstVictim+500)
+		deleteUsers(t, addrs, keyFiles["erasure"], erasedUser, erasedUser+1)
+		deleteUsers(t, addrs, keyFiles["script"], firstVictim+500, erasedUser)
+		slowPoll.Until(t, "the deletions have finished", func() bool {
+			jobs, err := app.liana.ListJobs(t.Context(), new(lianav1.ListJobsRequest))
+			return err == nil && len(jobs.Vertices) == 0
+		})
+	})
+	if left := nodes[0].retry("export edges --edge-type follow --file-format jsonl"); left != "" {
+		t.Fatalf("the deleted users still have follows: %.1000s", left)
+	}
+
+	t.Log("one command recovers the 1,000 users")
+	app.whileWriting(func() {
+		mustRun(t, "undo", "vertex", location, "--after", fmt.Sprint(scriptStart.UnixMicro()), "--by-key", "script",
+			"--yes", "--addr", addrs)
+	})
+	app.awaitModel(nodes[2])
+	app.awaitMySQL()
 	nodes[1].retry("check")
 
 	t.Log("all nodes are lost, and one command restores the data")
 	awaitArchive(t, location, time.Now())
 	stopBackups()
+	for _, stop := range stopSyncs {
+		stop()
+	}
 	for _, node := range nodes {
 		node.Kill()
 	}
+	t.Setenv("LIANA_KEY_FILE", "")
 	replacement := startLianad(t)
 	replacement.WaitReady(t)
 	replacement.run("restore " + location + " --yes --temp-dir " + t.TempDir())
-	liana(append(follow, "--addr", replacement.addr)...).expect(t, 1, "were cut over")
+	liana(migrate("follow", "--addr", replacement.addr)...).expect(t, 1, "were cut over")
 	app.awaitModel(replacement)
 	replacement.retry("check")
 }
