@@ -281,6 +281,10 @@ bench-cutover: ## Measure the pause of a cutover from 256 MySQL tables under 500
 bench-restore: ## Compare the replay of likes with their live cost, and time a restore (LIANA_LIKES)
 	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkRestore$$' -benchtime 1x -timeout 0 $(CLI_PKG)
 
+.PHONY: bench-undo
+bench-undo: ## Compare the undo of 1,000 connected vertices with that of one (LIANA_LIKES)
+	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkUndo$$' -benchtime 1x -timeout 0 $(CLI_PKG)
+
 .PHONY: bench-go
 bench-go: ## Go benchmarks of one package with profiles (PKG, BENCH)
 	@mkdir -p bench-out

@@ -6,7 +6,8 @@
 // are consistent and can be restored into any number of shards.
 //
 // For a point-in-time restore, [Archive.Replay] then applies the change archive in the same way.
-// An undo finds its mistake with [Events], and reads the lost edges and counters from the result.
+//
+// An undo reads the change archive with [ForEachChange], and single vertices of a backup with a [Lookup].
 package archive
 
 import (

@@ -22,15 +22,18 @@ const (
 // rows must call add with the archived change log rows, starting no later than the backup, up to the end of
 // a changelog.Round whose time is at least until. The archive keeps the shards of the backup and routes each
 // record by its slot, so later splits do not matter.
+//
+// If omitRevision is not 0, Replay leaves out the schema with that revision and all later ones. A schema reaches
+// each shard at another commit time, so no time separates it from the writes before it.
 func (a *Archive) Replay(
-	ctx context.Context, until int64, omit Omission, rows func(add func(row []byte) error) error,
+	ctx context.Context, until int64, omitRevision uint64, rows func(add func(row []byte) error) error,
 ) error {
 	r := &replayer{
-		network:  newNetwork(),
-		until:    until,
-		omit:     omit,
-		pending:  map[uint32][]codec.Record{},
-		unhidden: map[uint32][]graph.Vertex{},
+		network:      newNetwork(),
+		until:        until,
+		omitRevision: omitRevision,
+		pending:      map[uint32][]codec.Record{},
+		unhidden:     map[uint32][]graph.Vertex{},
 	}
 	defer r.close()
 
@@ -61,9 +64,9 @@ func (a *Archive) Replay(
 // A replayer applies the change archive to the shards of a backup.
 type replayer struct {
 	*network
-	until  int64
-	omit   Omission
-	shards [graph.NumSlots]*Shard
+	until        int64
+	omitRevision uint64
+	shards       [graph.NumSlots]*Shard
 	// schema is the newest schema that any shard had by the end of the replay. A shard logs a schema before
 	// the changes that use it, so all shards can adopt it at once.
 	schema *graph.Schema
@@ -92,12 +95,7 @@ func (r *replayer) addRow(ctx context.Context, row []byte) (err error) {
 		case !rec.IsArchived() || rec.Slot() >= graph.NumSlots || r.shards[rec.Slot()] == nil:
 			err = kv.Corruptionf("change archive: change %d of kind %d cannot be replayed", rec.Position, rec.Kind)
 		case rec.Position <= r.shards[rec.Slot()].Position || !r.selects(rec, late):
-		case !r.omit.affects(r.schema, rec, in.CommitTime):
-			err = r.add(ctx, rec)
-		case !rec.ByJob:
-			if rec.Kind == codec.RecAdd {
-				rec.Kind = codec.RecUpdate // The edge still exists if its delete was left out.
-			}
+		default:
 			err = r.add(ctx, rec)
 		}
 	}
@@ -139,7 +137,8 @@ func (r *replayer) setSchema(encoded []byte) error {
 	if err != nil {
 		return err
 	}
-	if s.Revision() <= r.schema.Revision() || r.omit.selectsSchema(s) {
+	omitted := r.omitRevision != 0 && s.Revision() >= r.omitRevision
+	if omitted || s.Revision() <= r.schema.Revision() {
 		return nil
 	}
 	r.schema = s

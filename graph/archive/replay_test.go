@@ -2,7 +2,6 @@ package archive
 
 import (
 	"errors"
-	"slices"
 	"strings"
 	"testing"
 
@@ -28,17 +27,12 @@ const (
 // replay applies the changes to an empty backup with two shards, and checks the result.
 func replay(t *testing.T, changes ...change) kv.Store {
 	t.Helper()
-	return replayWithout(t, Omission{}, changes...).store
-}
-
-func replayWithout(t *testing.T, omit Omission, changes ...change) *Archive {
-	t.Helper()
 	a := New(kvtest.NewMem(graph.Merger()))
 	for _, d := range graph.InitialOwners(2) {
 		graphtest.OpenInitialized(t, a.store, d.Shard, 2).Close()
 		a.shards[d.Shard] = &Shard{ID: d.Shard, First: d.First, Last: d.Last}
 	}
-	graphtest.Must(t, a.Replay(t.Context(), until, omit, func(add func([]byte) error) (err error) {
+	graphtest.Must(t, a.Replay(t.Context(), until, 0, func(add func([]byte) error) (err error) {
 		for i, c := range changes {
 			w := codec.RowWriter{ChangeLog: true, CommitTime: c.time}
 			c.Position = graph.Position(i + 1)
@@ -50,7 +44,7 @@ func replayWithout(t *testing.T, omit Omission, changes ...change) *Archive {
 	if r, err := a.Check(t.Context(), nil); err != nil || r.Faults+r.Skipped > 0 {
 		t.Fatalf("check = %+v, %v; want a clean result", r, err)
 	}
-	return a
+	return a.store
 }
 
 func stateChange(time int64, key, value []byte) change {
@@ -127,36 +121,5 @@ func TestReplayIncludesLateStringIDs(t *testing.T) {
 		if got, err := codec.ReadStringID(store, v); err != nil || got != want {
 			t.Errorf("string ID of %v = %q, %v; want %q", v, got, err, want)
 		}
-	}
-}
-
-// A shard whose clock is behind deletes a job's edges at a commit time before the job's start.
-func TestReplayOmitsDeletesOfJob(t *testing.T) {
-	like := graphtest.EdgeDef(1)
-	edge := func(time int64, kind codec.RecordKind, user, note uint64, byJob bool) change {
-		return change{time, codec.Record{
-			Kind: kind, List: like.ForwardList(user), Neighbor: note, Time: time, ByJob: byJob,
-		}}
-	}
-	changes := []change{edge(1, codec.RecAdd, 5, 8, false)}
-	for user := range uint64(4) {
-		changes = append(changes, edge(1, codec.RecAdd, user, 7, false))
-	}
-	a := replayWithout(t, Omission{Vertex: like.InverseList(7).Vertex, JobsAfter: 50}, append(changes,
-		edge(50, codec.RecDelete, 0, 7, true),
-		edge(51, codec.RecDelete, 1, 7, false),
-		edge(51, codec.RecDelete, 2, 7, true),
-		edge(51, codec.RecDelete, 3, 7, true),
-		edge(52, codec.RecAdd, 3, 7, false),
-		edge(52, codec.RecDelete, 5, 8, true),
-	)...)
-	var users []uint64
-	graphtest.Must(t, a.Edges(t.Context(), like.Variants(), func(e Edge) error {
-		users = append(users, e.Src)
-		return nil
-	}))
-	slices.Sort(users)
-	if !slices.Equal(users, []uint64{2, 3}) {
-		t.Errorf("got the edges of users %v, want 2 and 3", users)
 	}
 }

@@ -64,39 +64,3 @@ func Cut(changes []graph.Change, limit int, through graph.Position) (part []grap
 	}
 	return changes, through
 }
-
-// EdgeRows selects the changes of visible edges that were committed after the given time, in Unix
-// microseconds. It passes them to emit in order, as rows of about graph.MaxChangeBytes in total.
-func EdgeRows(rows [][]byte, after int64, emit func(rows [][]byte) error) error {
-	var batch [][]byte
-	size := 0
-	for _, row := range rows {
-		in := codec.ReadRow(row)
-		for in.CommitTime > after && in.Next() {
-			if in.Rec.Kind > codec.RecUpdate {
-				continue
-			}
-
-			out := codec.RowWriter{ChangeLog: true, CommitTime: in.CommitTime}
-			out.Add(&in.Rec)
-			batch = append(batch, out.Buf)
-			size += len(out.Buf)
-
-			if size >= graph.MaxChangeBytes {
-				if err := emit(batch); err != nil {
-					return err
-				}
-				batch = nil
-				size = 0
-			}
-		}
-		if err := in.Err(); err != nil {
-			return err
-		}
-	}
-
-	if size == 0 {
-		return nil
-	}
-	return emit(batch)
-}

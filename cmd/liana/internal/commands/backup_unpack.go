@@ -34,8 +34,12 @@ func (a *unpackedBackup) close() error { return a.store.Close() }
 
 // replay rolls the backup forward to p.time.
 func (a *unpackedBackup) replay(ctx context.Context, env *cli.Env, repo *backup.Repository, p restorePoint) error {
+	if p.rollForward != nil {
+		return p.rollForward(a.Archive)
+	}
+
 	env.Logf("replaying %s of the archive", cli.Plural(len(p.chain), "segment"))
-	return a.Replay(ctx, p.time, p.omit, func(add func(row []byte) error) error {
+	return a.Replay(ctx, p.time, 0, func(add func(row []byte) error) error {
 		return readChain(ctx, env, repo, p.chain, func(s *backup.Segment) (err error) {
 			for i := 0; i < len(s.Rows) && err == nil; i++ {
 				err = add(s.Rows[i])
@@ -50,7 +54,8 @@ func (a *unpackedBackup) replay(ctx context.Context, env *cli.Env, repo *backup.
 func unpackPoint(
 	ctx context.Context, env *cli.Env, repo *backup.Repository, m restorePoint, tempDir string,
 ) (a *unpackedBackup, err error) {
-	store, err := scratchstore.Create(tempDir, m.chain != nil)
+	replays := m.chain != nil || m.rollForward != nil
+	store, err := scratchstore.Create(tempDir, replays)
 	if err != nil {
 		// The cause is not wrapped, so that a missing directory is not taken for a lost file of the backup.
 		return nil, errors.New("--temp-dir: " + err.Error())
@@ -80,7 +85,7 @@ func unpackPoint(
 		}
 	}
 
-	if err = a.DeliverOutboxes(ctx); err == nil && m.chain != nil {
+	if err = a.DeliverOutboxes(ctx); err == nil && replays {
 		r.bar.Clear()
 		err = a.replay(ctx, env, repo, m)
 	}

@@ -285,7 +285,8 @@ type restorePoint struct {
 	*backup.Manifest
 	chain backup.Chain
 	time  int64 // Unix microseconds
-	omit  archive.Omission
+	// rollForward, if not nil, replays the changes instead of chain.
+	rollForward func(*archive.Archive) error
 }
 
 // findRestorePoint returns the newest of the named backups whose recoverable range includes toTime. Without

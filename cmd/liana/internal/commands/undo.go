@@ -1,11 +1,14 @@
 package commands
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -13,7 +16,9 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/undo"
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/archive"
 	"github.com/lianadb/liana/kv/backup"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 const undoHelp = `
@@ -24,21 +29,29 @@ live cluster. Users' later changes remain, and it is safe to repeat the command.
 Without --yes, it shows a preview and asks for confirmation. It exits with code 3 if the cluster rejects
 some of the data.`
 
-const undoJobHelp = `To undo an earlier job, set --through to its FINISHED column in "liana vertex jobs --finished".`
+const undoJobHelp = `With --after, it undoes every such job that started in the period. Without it, it undoes the last
+job of each given vertex. Vertices and --by-key narrow the selection. "liana vertex jobs --finished"
+shows the times and API keys of recent jobs.`
+
+// maxUndoVertices limits the memory for the vertices in --file.
+const maxUndoVertices = 1_000_000
 
 func newUndoCommand(env *cli.Env) *cobra.Command {
-	return newGroup("undo", "Recover a deleted vertex, a cleared list or a dropped type from the backups",
+	return newGroup("undo", "Recover deleted vertices, cleared lists or a dropped type from the backups",
 		configureUndo(env, undo.DeletedVertex, &cobra.Command{
-			Use:     "vertex LOCATION VERTEX",
-			Short:   "Undo the last deletion of a vertex",
-			Example: "  liana undo vertex s3://backups/liana note:7",
-			Args:    cobra.ExactArgs(2),
+			Use:   "vertex LOCATION [VERTEX...]",
+			Short: "Undo deletions of vertices",
+			Example: `  liana undo vertex s3://backups/liana note:7
+  liana undo vertex backups --file users.txt
+  liana undo vertex backups --after 2026-12-17T09:30:00Z --through 2026-12-17T09:45:00Z --by-key cleanup`,
+			Args: cobra.MinimumNArgs(1),
 		}),
 		configureUndo(env, undo.ClearedList, &cobra.Command{
-			Use:     "clear LOCATION VERTEX TYPE",
-			Short:   "Undo the last clear of an edge list",
-			Example: "  liana undo clear s3://backups/liana note:7 like --in",
-			Args:    cobra.ExactArgs(3),
+			Use:   "clear LOCATION [VERTEX...] TYPE",
+			Short: "Undo clears of edge lists",
+			Example: `  liana undo clear s3://backups/liana note:7 like --in
+  liana undo clear backups like --in --after -1h --by-key cleanup`,
+			Args: cobra.MinimumNArgs(2),
 		}),
 		configureUndo(env, undo.DroppedType, &cobra.Command{
 			Use:     "drop LOCATION NAME",
@@ -56,24 +69,31 @@ func newUndoCommand(env *cli.Env) *cobra.Command {
 
 type undoFlags struct {
 	undo.Options
-	after, through, tempDir string
-	in, dryRun              bool
+	after, through string
+	file, tempDir  string
+	keys           []string
+	in, dryRun     bool
 }
 
 func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Command {
 	var f undoFlags
 	cmd.Long = cmd.Short + "." + undoHelp
-	if kind == undo.DeletedVertex || kind == undo.ClearedList {
-		cmd.Long += "\n\n" + undoJobHelp
-	}
 
 	flags := cmd.Flags()
-	if kind == undo.DeletedEdges {
+	switch kind {
+	case undo.DeletedEdges:
 		flags.StringVar(&f.after, "after", "", "the last `TIME` before the first delete (required)")
 		flags.StringVar(&f.through, "through", "", "the `TIME` of the last delete (required)")
 		_, _ = cmd.MarkFlagRequired("after"), cmd.MarkFlagRequired("through")
-	} else {
-		flags.StringVar(&f.through, "through", "now", "undo the last such mistake that had started by this `TIME`")
+	case undo.DroppedType:
+		flags.StringVar(&f.through, "through", "", "undo the last such drop up to this `TIME` (default: now)")
+		addTempDirFlag(cmd, &f.tempDir)
+	default:
+		cmd.Long += "\n\n" + undoJobHelp
+		flags.StringVar(&f.after, "after", "", "undo all jobs that started after this `TIME`")
+		flags.StringVar(&f.through, "through", "", "undo only jobs that had started by this `TIME` (default: now)")
+		flags.StringArrayVar(&f.keys, "by-key", nil, "undo only the jobs of the API key with this `NAME` or ID (repeatable)")
+		flags.StringVar(&f.file, "file", "", "read vertices from this file, one type:id per line")
 	}
 	if kind == undo.ClearedList {
 		flags.BoolVar(&f.in, "in", false, "the incoming edges were cleared")
@@ -82,10 +102,7 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 	addYesFlag(cmd, env)
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show the preview and change nothing")
 	cmd.MarkFlagsMutuallyExclusive("yes", "dry-run")
-	flags.BoolVar(&f.IgnoreOtherJobs, "ignore-other-jobs", false,
-		"also recover data of other vertices that have been deleted or cleared since")
 	flags.IntVar(&f.Examples, "limit", 5, "how many skipped edges to name for each reason")
-	addTempDirFlag(cmd, &f.tempDir)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		target, err := f.parseTarget(kind, args[1:])
@@ -93,85 +110,167 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 			return err
 		}
 
-		repo, err := openRepository(cmd, env, args[0], backup.ReadOnly)
-		if err != nil {
+		if f.Repo, err = openRepository(cmd, env, args[0], backup.ReadOnly); err != nil {
 			return err
 		}
-		defer repo.Close()
+		defer f.Repo.Close()
 
 		env.UseBulkMode()
 		f.Admin = env.Admin()
-		f.Graph = env.Graph()
-		f.Counters = env.Counters()
+		f.Backup = env.Backup()
 		f.Changes = env.Changes()
+		f.Counters = env.Counters()
+		f.Graph = env.Graph()
 		f.Console = env.Console
-		return f.run(cmd.Context(), env, repo, target)
+		return f.run(cmd.Context(), env, target)
 	}
 	return withLocation(cmd)
 }
 
 func (f *undoFlags) parseTarget(kind undo.Kind, args []string) (t *undo.Target, err error) {
-	t = &undo.Target{Kind: kind, Dir: graph.Out}
-
-	now := time.Now()
-	if t.Until, err = cli.ParseEdgeTime("--through", f.through, now); err != nil {
-		return nil, err
-	}
-	if t.Until > now.UnixMicro() {
-		return nil, cli.Usagef("--through: %s is in the future", cli.FormatTime(t.Until))
-	}
-
+	t = &undo.Target{Kind: kind, Keys: f.keys, Dir: graph.Out}
 	if f.in {
 		t.Dir = graph.In
 	}
 	if kind != undo.DeletedVertex {
 		t.Type = args[len(args)-1]
+		args = args[:len(args)-1]
 	}
 
-	switch kind {
-	case undo.DeletedVertex, undo.ClearedList:
-		t.Vertex, err = cli.ParseVertex("VERTEX", args[0])
-	case undo.DeletedEdges:
-		t.After, err = cli.ParseEdgeTime("--after", f.after, now)
-		if err == nil && t.After >= t.Until {
-			err = cli.Usagef("--after: want a time before --through, got %s", cli.FormatTime(t.After))
-		}
+	now := time.Now()
+	if t.After, err = parsePastTime("--after", f.after, now); err != nil {
+		return nil, err
 	}
-	return t, err
+	if t.Until, err = parsePastTime("--through", f.through, now); err != nil {
+		return nil, err
+	}
+	if t.Until != 0 && t.After >= t.Until {
+		return nil, cli.Usagef("--after: want a time before --through, got %s", cli.FormatTime(t.After))
+	}
+	if kind == undo.DeletedEdges && (t.After == 0 || t.Until == 0) {
+		return nil, cli.Usagef("--after and --through must not be empty")
+	}
+
+	if t.Vertices, err = f.parseVertices(args); err != nil {
+		return nil, err
+	}
+	if kind != undo.DroppedType && len(t.Vertices) == 0 && t.After == 0 {
+		return nil, cli.Usagef("select what to undo with VERTEX, --file or --after")
+	}
+	return t, nil
 }
 
-func (f *undoFlags) run(ctx context.Context, env *cli.Env, repo *backup.Repository, target *undo.Target) error {
-	m, point, err := findMistake(ctx, env, repo, target)
-	if err != nil {
-		return err
-	}
-	if m.Earlier != 0 {
-		env.Logf("there is also an earlier %s; select it with --through %s", target, cli.FormatTime(m.Earlier))
+// parsePastTime returns 0 if text is empty.
+func parsePastTime(flag, text string, now time.Time) (int64, error) {
+	if text == "" {
+		return 0, nil
 	}
 
-	data, err := unpackBackup(ctx, env, repo, point, f.tempDir)
+	t, err := cli.ParseEdgeTime(flag, text, now)
 	if err != nil {
-		return fmt.Errorf("backup %s cannot be read, so nothing was changed: %w", point.Name, err)
+		return 0, err
+	}
+	if t > now.UnixMicro() {
+		return 0, cli.Usagef("%s: %s is in the future", flag, cli.FormatTime(t))
+	}
+	return max(t, 1), nil
+}
+
+// parseVertices returns the vertices in args and in --file.
+func (f *undoFlags) parseVertices(args []string) (vertices []*lianav1.Vertex, err error) {
+	if f.file != "" {
+		if vertices, err = readVertexFile(f.file); err != nil {
+			return nil, err
+		}
+	}
+
+	for _, arg := range args {
+		v, err := cli.ParseVertex("VERTEX", arg)
+		if err != nil {
+			return nil, err
+		}
+		vertices = append(vertices, v)
+	}
+	return vertices, nil
+}
+
+func readVertexFile(path string) (vertices []*lianav1.Vertex, err error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, cli.Usagef("--file: %v", err)
+	}
+	defer file.Close()
+
+	lines := bufio.NewScanner(file)
+	for n := 1; lines.Scan(); n++ {
+		if strings.TrimSpace(lines.Text()) == "" {
+			continue
+		}
+		if len(vertices) == maxUndoVertices {
+			return nil, cli.Usagef("--file: has more than %d vertices; split it", maxUndoVertices)
+		}
+
+		v, err := cli.ParseVertex(fmt.Sprintf("--file: line %d", n), lines.Text())
+		if err != nil {
+			return nil, err
+		}
+		vertices = append(vertices, v)
+	}
+	if err := lines.Err(); err != nil {
+		return nil, cli.Usagef("--file: %v", err)
+	}
+
+	// With --after, an empty list would select every vertex.
+	if len(vertices) == 0 {
+		return nil, cli.Usagef("--file: %s has no vertices", path)
+	}
+	return vertices, nil
+}
+
+func (f *undoFlags) run(ctx context.Context, env *cli.Env, target *undo.Target) (err error) {
+	if err := cli.CheckClock(ctx, env.Admin()); err != nil {
+		return err
+	}
+	if f.Backups, err = loadOwnBackups(ctx, env, f.Repo); err != nil {
+		return err
+	}
+
+	var unpacked *unpackedBackup
+	f.Unpack = func(m *backup.Manifest, rollForward func(*archive.Archive) error) (*archive.Archive, error) {
+		data, err := unpackBackup(ctx, env, f.Repo, restorePoint{Manifest: m, rollForward: rollForward}, f.tempDir)
+		if err != nil {
+			return nil, err
+		}
+		unpacked = data
+		return data.Archive, nil
 	}
 	defer func() {
-		if err := data.close(); err != nil {
+		if unpacked == nil {
+			return
+		}
+		if err := unpacked.close(); err != nil {
 			env.Logf("warning: cannot remove the temporary files: %v", err)
 		}
 	}()
 
-	f.Archive = func(visit func([][]byte) error) (int64, error) {
-		return readArchiveAfter(ctx, env, repo, point.Manifest, visit)
-	}
-	u, err := undo.Prepare(ctx, m, data.Archive, f.Options)
+	u, err := undo.Prepare(ctx, target, f.Options)
 	if err != nil {
-		return err
+		return fmt.Errorf("nothing was recovered: %w", err)
 	}
+	return f.confirmAndApply(ctx, env, u)
+}
 
-	info := undoInfo{Mistake: target.String(), Start: cli.FormatTime(m.Start), End: cli.FormatTime(m.End)}
+func (f *undoFlags) confirmAndApply(ctx context.Context, env *cli.Env, u *undo.Undo) error {
 	if !env.Yes {
-		if err := f.preview(ctx, env, u, info); err != nil {
+		summary, err := u.Preview(ctx)
+		if err != nil {
 			return err
 		}
+		preview := undoInfo{Preview: true, Summary: summary}
+		if err := env.Out.Value(preview, preview.print); err != nil {
+			return err
+		}
+
 		if f.dryRun {
 			return nil
 		}
@@ -180,37 +279,32 @@ func (f *undoFlags) run(ctx context.Context, env *cli.Env, repo *backup.Reposito
 		}
 	}
 
-	if info.Summary, err = u.Apply(ctx); err != nil {
+	summary, err := u.Apply(ctx)
+	if err != nil {
 		return fmt.Errorf("the undo is incomplete, and it is safe to repeat it: %w", err)
 	}
-
-	err = env.Out.Value(info, info.print)
-	if err == nil && info.Rejected > 0 {
-		return &cli.ExitError{Code: exitPartial}
-	}
-	return err
-}
-
-// preview prints what the undo would recover.
-func (f *undoFlags) preview(ctx context.Context, env *cli.Env, u *undo.Undo, info undoInfo) (err error) {
-	info.Preview = true
-	if info.Summary, err = u.Preview(ctx); err != nil {
+	info := undoInfo{Summary: summary}
+	if err := env.Out.Value(info, info.print); err != nil {
 		return err
 	}
-	return env.Out.Value(info, info.print)
+
+	if summary.Rejected > 0 || summary.Raced > 0 {
+		return &cli.ExitError{Code: exitPartial}
+	}
+	return u.CheckUseful(&summary)
 }
 
 // undoInfo is the output of an undo or of its preview.
 type undoInfo struct {
-	Mistake string `json:"mistake"`
-	Start   string `json:"start"`
-	End     string `json:"end"`
-	Preview bool   `json:"preview"`
+	Preview bool `json:"preview"`
 	undo.Summary
 }
 
 func (u undoInfo) print(w io.Writer) {
 	fmt.Fprintf(w, "mistake\t%s\ntime\t%s to %s\n", u.Mistake, u.Start, u.End)
+	for _, key := range slices.Sorted(maps.Keys(u.Jobs)) {
+		fmt.Fprintf(w, "jobs\t%d by %s\n", u.Jobs[key], cli.Escape(key))
+	}
 	for _, line := range u.SchemaChanges {
 		fmt.Fprintf(w, "schema\t%s\n", line)
 	}
@@ -230,6 +324,9 @@ func (u undoInfo) print(w io.Writer) {
 
 	if u.Rejected > 0 {
 		fmt.Fprintf(w, "rejected\t%d\n", u.Rejected)
+	}
+	if u.Raced > 0 {
+		fmt.Fprintf(w, "to remove\t%d that another job missed during the undo\n", u.Raced)
 	}
 	if u.Retimed > 0 {
 		fmt.Fprintln(w, "note\tthe edges of types with conflicts.by_time get the time just after the mistake")

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -270,29 +271,69 @@ func TestUndoDropAfterRename(t *testing.T) {
 	})
 }
 
-// racingGraph calls before ahead of the first batch of writes.
-type racingGraph struct {
+// racingClients calls before ahead of the first write of lost data. Concurrent writes wait for it.
+type racingClients struct {
 	lianav1.GraphClient
+	lianav1.CountersClient
 	before func()
 }
 
-func (g *racingGraph) MutateEdges(
+func (c racingClients) MutateEdges(
 	ctx context.Context, req *lianav1.MutateEdgesRequest, opts ...grpc.CallOption,
 ) (*lianav1.MutateEdgesResponse, error) {
-	g.before()
-	g.before = func() {}
+	c.before()
 	for _, m := range req.Mutations {
 		if m.Op != lianav1.MutationOp_ADD {
 			return nil, fmt.Errorf("the undo sent %v, which could destroy a user's write", m)
 		}
 	}
-	return g.GraphClient.MutateEdges(ctx, req, opts...)
+	return c.GraphClient.MutateEdges(ctx, req, opts...)
+}
+
+func (c racingClients) IncrByBatch(
+	ctx context.Context, req *lianav1.IncrByBatchRequest, opts ...grpc.CallOption,
+) (*lianav1.IncrByBatchResponse, error) {
+	if req.Increments[0].Counter.Vertex != nil {
+		c.before()
+	}
+	return c.CountersClient.IncrByBatch(ctx, req, opts...)
+}
+
+// undoWithRace runs an undo, and calls race between its first decision and the write. It returns all output.
+func undoWithRace(t *testing.T, addr, location string, target *undo.Target, race func()) (string, error) {
+	repo, err := backup.OpenDir(location, backup.ReadOnly)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer repo.Close()
+
+	var out strings.Builder
+	env := &cli.Env{
+		Console: cli.Console{Stderr: &out},
+		Out:     cli.Printer{W: &out},
+		Conn:    cli.Conn{Addr: addr, Timeout: time.Minute},
+		Yes:     true,
+	}
+	defer env.Conn.Close()
+
+	clients := racingClients{env.Graph(), env.Counters(), sync.OnceFunc(race)}
+	flags := undoFlags{Options: undo.Options{
+		Admin:    env.Admin(),
+		Backup:   env.Backup(),
+		Changes:  env.Changes(),
+		Counters: clients,
+		Graph:    clients,
+		Console:  env.Console,
+		Repo:     repo,
+	}}
+	err = flags.run(t.Context(), env, target)
+	return out.String(), err
 }
 
 func TestUndoKeepsConcurrentWrites(t *testing.T) {
 	t.Parallel()
 	s := startLianad(t)
-	const likes = 2500 // The undo needs several batches.
+	const likes = 4500 // The undo needs several rounds.
 	var rows strings.Builder
 	for user := range likes {
 		fmt.Fprintf(&rows, "%d,7,1700000000\n", user)
@@ -302,39 +343,26 @@ func TestUndoKeepsConcurrentWrites(t *testing.T) {
 	want, location := exportedData(s), startBackups(t, s)
 	s.run("edge clear note:7 like --in --wait")
 
-	repo, err := backup.OpenDir(location, backup.ReadOnly)
-	if err != nil {
-		t.Fatal(err)
+	target := &undo.Target{
+		Kind:     undo.ClearedList,
+		Vertices: []*lianav1.Vertex{{Type: "note", Id: "7"}},
+		Type:     "like",
+		Dir:      graph.In,
 	}
-	defer repo.Close()
-	var log, out strings.Builder
-	conn := s.dial()
-	env := &cli.Env{
-		Console: cli.Console{Stderr: &log}, Out: cli.Printer{W: &out},
-		Conn: cli.Conn{Addr: s.addr, Timeout: time.Minute}, Yes: true,
-	}
-	defer env.Conn.Close()
-	flags := undoFlags{tempDir: t.TempDir(), Options: undo.Options{
-		Admin: env.Admin(), Changes: env.Changes(), Console: env.Console,
-		Graph: &racingGraph{lianav1.NewGraphClient(conn), func() {
-			for _, user := range []int{1, 2, likes - 1, likes - 2} {
-				s.run(fmt.Sprintf("edge add user:%d like note:7 --time 1750000000000ms --prop k=v", user))
-				key := modelKey(fmt.Sprint("user:", user), "like", "note:7")
-				want.Edges[key] = sinktest.Edge{Time: 1_750_000_000_000_000, Properties: map[string]string{"k": "v"}}
-				if user%2 == 0 {
-					s.run(fmt.Sprintf("edge delete user:%d like note:7", user))
-					delete(want.Edges, key)
-				}
+	out, err := undoWithRace(t, s.addr, location, target, func() {
+		for _, user := range []int{1, 2, likes - 1, likes - 2} {
+			s.run(fmt.Sprintf("edge add user:%d like note:7 --time 1750000000000ms --prop k=v", user))
+			key := modelKey(fmt.Sprint("user:", user), "like", "note:7")
+			want.Edges[key] = sinktest.Edge{Time: 1_750_000_000_000_000, Properties: map[string]string{"k": "v"}}
+			if user%2 == 0 {
+				s.run(fmt.Sprintf("edge delete user:%d like note:7", user))
+				delete(want.Edges, key)
 			}
-		}},
-	}}
-	err = flags.run(t.Context(), env, repo, &undo.Target{
-		Kind: undo.ClearedList, Vertex: &lianav1.Vertex{Type: "note", Id: "7"}, Type: "like", Dir: graph.In,
-		Until: time.Now().UnixMicro(),
+		}
 	})
-	for _, text := range []string{"2496 edges", "2 added again by", "2 added again, and then deleted"} {
-		if err != nil || !strings.Contains(out.String(), text) {
-			t.Errorf("got the error %v, want %q in:\n%s", err, text, &out)
+	for _, text := range []string{"4496 edges", "2 added again by", "2 added again, and then deleted"} {
+		if err != nil || !strings.Contains(out, text) {
+			t.Errorf("got the error %v, want %q in:\n%s", err, text, out)
 		}
 	}
 	if err := exportedData(s).Equal(want); err != nil {
@@ -357,6 +385,12 @@ func TestUndoReportsBadInput(t *testing.T) {
 	run("vertex", "note:7 --yes --through -1h").expect(t, exitFailed, "found no deletion of note:7")
 	run("vertex", "note:8 --yes").expect(t, exitFailed, "found no deletion of note:8",
 		"in the recoverable range from 20", "before a gap")
+	run("vertex", "note:7 note:8 --yes").expect(t, exitFailed, "no such job for 1 of the vertices, such as note:8")
+	run("vertex", "--yes").expect(t, exitUsage, "VERTEX, --file or --after")
+	run("vertex", "--yes --after -1h").expect(t, exitFailed, "the oldest backup is from 20")
+	run("vertex", "--yes --after -1s --file "+writeTempFile(t, "\n")).expect(t, exitUsage, "has no vertices")
+	run("vertex", "--yes --file "+writeTempFile(t, "note:7\n8\n")).expect(t, exitUsage, "line 2")
+	run("vertex", "note:7 --yes --by-key ops").expect(t, exitFailed, "started by anonymous with 1 job")
 	run("vertex", "post:7 --yes").expect(t, exitUsage, `no vertex type "post"`)
 	run("clear", "note:7 love --yes").expect(t, exitUsage, `no edge type "love"`)
 	run("clear", "note:7 like --in --yes").expect(t, exitFailed, "found no clear of the incoming like edges")
@@ -460,12 +494,11 @@ func TestUndoKeepsOtherDeletes(t *testing.T) {
 	s.run("edge delete user:0 like note:7")
 	s.run("vertex delete note:7 --wait")
 	until := time.Now().UnixMicro()
-	s.run("vertex delete user:1")
+	s.run("vertex delete user:1 --wait")
 	s.run("edge clear user:2 like --wait")
 	s.run("edge clear user:3 favorite --wait")
 	s.run("vertex delete note:7 --wait")
 	s.run("vertex delete user:1 --wait")
-	liana("--addr", s.addr, "undo", "vertex", location, "note:7", "--yes").expect(t, 0, "also an earlier deletion")
 
 	want := map[sinktest.EdgeKey]bool{}
 	for _, step := range []struct {
@@ -473,10 +506,11 @@ func TestUndoKeepsOtherDeletes(t *testing.T) {
 		users []int
 	}{
 		{"vertex " + location + " note:7", []int{3, 4}},
-		{fmt.Sprintf("deletes %s like --ignore-other-jobs --after %d", location, after), []int{0}},
-		{"vertex " + location + " note:7 --ignore-other-jobs", []int{1, 2}},
+		{fmt.Sprintf("deletes %s like --after %d --through %d", location, after, until), []int{0}},
+		{"vertex " + location + " user:1", []int{1}},
+		{"clear " + location + " user:2 like", []int{2}},
 	} {
-		info := runUndo(s, fmt.Sprintf("%s --yes --through %d", step.line, until))
+		info := runUndo(s, step.line+" --yes")
 		for _, user := range step.users {
 			want[likeKey(user, 7)] = true
 		}

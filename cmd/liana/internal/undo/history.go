@@ -1,127 +1,365 @@
 package undo
 
 import (
-	"cmp"
+	"bytes"
 	"context"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
-	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/changelog"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/graph/archive"
 )
 
 const (
 	// maxChangedEdges limits the memory of a history.
 	maxChangedEdges = 10_000_000
-	// watchStallTimeout is many times the interval of a watch's heartbeats.
-	watchStallTimeout = time.Minute
+	// clockMargin is how much the commit times of two shards may differ.
+	clockMargin = int64(time.Second / time.Microsecond)
+	// receiptPrefix starts the receipts of the increments that recover lost values.
+	receiptPrefix = "undo-"
 )
 
-// A history summarizes the changes of the selected edges in the live cluster.
+// A history summarizes the changes of the affected edges and counters since the base of a mistake.
 type history struct {
-	*Options
-	mistake *Mistake
-	schema  *graph.Schema
-	edges   map[string]edgeHistory // by edgeKey
-	// positions holds the last position that was applied in each slot. A watch can repeat changes, and it
-	// overlaps with the archive.
-	positions [graph.NumSlots]uint64
-	watch     *lianav1.WatchRequest // nil until load is called
+	mistake *mistake
+	jobs    *jobSet
+	log     *logReader
+
+	// types holds every edge type that has existed since the base.
+	types map[graph.EdgeType]*graph.EdgeTypeDef
+	// An edge is affected if it is in edges, or if one of its vertices or its type is in these sets.
+	affectedVertices map[graph.Vertex]bool
+	affectedTypes    map[graph.EdgeType]bool
+
+	edges    map[edgeKey]*edgeHistory
+	counters map[graph.CounterRef]*counterHistory
+	// receipts holds the positions at which values were recovered, because a deletion removes the stored receipts.
+	// It covers only the vertices with jobs.
+	receipts map[receiptKey]graph.Position
 }
+
+// An edgeKey identifies an edge. The source of a symmetric edge is the vertex with the smaller ID.
+type edgeKey struct {
+	src, dst graph.Vertex
+	edgeType graph.EdgeType
+}
+
+func keyOf(def *graph.EdgeTypeDef, src, dst uint64) edgeKey {
+	list, neighbor := def.Locate(src, dst)
+	return edgeKey{src: list.Vertex, dst: graph.Vertex{Type: def.To, ID: neighbor}, edgeType: def.ID}
+}
+
+// A version is the state of an edge between a write and the next change.
+type version struct {
+	time    int64
+	props   []byte
+	written int64 // the commit time of the write, or the time of the backup
+	hidden  bool
+}
+
+// A cause is what has deleted an edge.
+type cause uint8
+
+const (
+	notDeleted cause = iota
+	byClient
+	byJob
+	byExpiry
+	byUnknown // The log does not say what deleted a hidden edge.
+)
 
 type edgeHistory struct {
-	// version is the last version of the edge in the history, or nil if it has only deletes.
-	version *lianav1.Edge
-	// hit is true if the mistake has deleted the edge, and lost if that is also its last change.
-	hit, lost bool
-	// deletedByUser is true if the last change is any other delete.
-	deletedByUser bool
+	version // the last one
+	// seen is true once the edge has had a change. inBackup is true while the props have not been read from the base.
+	seen, inBackup bool
+
+	// These fields describe the last change if it was a delete.
+	deleted   cause
+	deletedAt int64
+	// tombstone is the time of the last delete after that one, if the edge's type remembers those.
+	tombstone int64
+
+	// hitBefore is true if the mistake has deleted an earlier version.
+	hitBefore bool
 }
 
-// load reads the history of the given edge types up to now, or of all types if there are none. It fails unless
-// the history reaches back to the mistake.
-func (h *history) load(ctx context.Context, edgeTypes []string) (err error) {
-	h.edges = make(map[string]edgeHistory)
-	h.watch = &lianav1.WatchRequest{
-		Start:         lianav1.WatchStart_OLDEST,
-		UntilCaughtUp: true,
-		Vertex:        h.mistake.Vertex,
-		EdgeTypes:     edgeTypes,
-		Kinds: []lianav1.ChangeKind{
-			lianav1.ChangeKind_EDGE_ADDED, lianav1.ChangeKind_EDGE_DELETED, lianav1.ChangeKind_EDGE_UPDATED,
-		},
-	}
-
-	h.watch.CompleteAfter, err = h.Archive(func(rows [][]byte) error {
-		return changelog.EdgeRows(rows, h.mistake.after, func(rows [][]byte) error {
-			return cli.Receive(ctx, watchStallTimeout, h.Changes.DecodeChanges,
-				&lianav1.DecodeChangesRequest{Filter: h.watch, Rows: rows}, h.receive)
-		})
-	})
-	if err != nil {
-		return fmt.Errorf("nothing was recovered: %w", err)
-	}
-
-	err = h.catchUp(ctx)
-	if cli.ErrorInfo(err).GetReason() == "CHANGES_TRIMMED" {
-		return cli.Annotate(err, "nothing was recovered, because it is unknown what users have changed since the "+
-			"archive ended at "+cli.FormatTime(h.watch.CompleteAfter))
-	}
-	return err
+type counterHistory struct {
+	losses []loss
+	// expireAt is the counter's expiry after its last change.
+	expireAt int64
+	// lastStep is the step of a job that has last removed the counter. See jobSet.removerOf.
+	lastStep graph.Position
 }
 
-// edgeKey identifies an edge. A backup and a change may name the vertices of a symmetric edge in
-// opposite orders.
-func (h *history) edgeKey(e *lianav1.Edge) string {
-	src, dst := cli.FormatVertex(e.GetSrc()), cli.FormatVertex(e.GetDst())
-	if def, ok := h.schema.EdgeType(e.GetType()); ok && def.Symmetric && src > dst {
-		src, dst = dst, src
-	}
-	return src + "\t" + e.GetType() + "\t" + dst // FormatVertex escapes tabs.
+// A loss is a value that a deletion has removed.
+type loss struct {
+	job      *job
+	value    int64
+	expireAt int64
+	inBackup bool // expireAt has not been read from the base yet
 }
 
-// apply adds a change. The changes of an edge must arrive in order.
-func (h *history) apply(c *lianav1.Change) error {
-	if c.Position <= h.positions[c.Slot] || c.CommitTime <= h.mistake.after {
+type receiptKey struct {
+	counter graph.CounterRef
+	receipt string
+}
+
+func newHistory(opts *Options, m *mistake) *history {
+	h := &history{
+		mistake:          m,
+		jobs:             m.jobs,
+		log:              newLogReader(opts, m.base),
+		types:            map[graph.EdgeType]*graph.EdgeTypeDef{},
+		affectedVertices: map[graph.Vertex]bool{},
+		affectedTypes:    map[graph.EdgeType]bool{},
+		edges:            map[edgeKey]*edgeHistory{},
+		counters:         map[graph.CounterRef]*counterHistory{},
+		receipts:         map[receiptKey]graph.Position{},
+	}
+
+	h.addTypes(m.base.rows.Schema)
+	for _, j := range m.selected {
+		h.affectedVertices[j.Vertex] = true
+	}
+	return h
+}
+
+func (h *history) addTypes(schema *graph.Schema) {
+	for _, def := range schema.EdgeTypes() {
+		h.types[def.ID] = def
+	}
+}
+
+// findDeletedEdges reads the period of a DeletedEdges mistake, so that the history can follow its edges from the base.
+func (h *history) findDeletedEdges(ctx context.Context, opts *Options) error {
+	m := h.mistake
+	return newLogReader(opts, m.base).read(ctx, m.Until, func(c *archive.Change) error {
+		inPeriod := c.CommitTime > m.After && c.CommitTime <= m.Until
+		if c.Kind != archive.EdgeDeleted || c.ByJob || c.Expired || !inPeriod {
+			return nil
+		}
+
+		for _, def := range m.edgeType.Variants() {
+			if def.ID == c.List.Type {
+				return h.follow(keyOf(def, c.List.Vertex.ID, c.Neighbor))
+			}
+		}
 		return nil
-	}
-	h.positions[c.Slot] = c.Position
+	})
+}
 
-	key := h.edgeKey(c.Edge)
-	e := h.edges[key]
-	deleted := c.Kind == lianav1.ChangeKind_EDGE_DELETED
-	byJob := h.mistake.Kind != DeletedEdges
-	e.lost = deleted && !c.Expired && !e.hit && c.ByJob == byJob && c.CommitTime <= h.mistake.until
-	e.hit = e.hit || e.lost
-	e.deletedByUser = deleted && !e.lost
-	if !deleted {
-		e.version = c.Edge
-	}
-	h.edges[key] = e
-
+// follow starts an empty history for an edge.
+func (h *history) follow(key edgeKey) error {
+	h.edges[key] = new(edgeHistory)
 	if len(h.edges) > maxChangedEdges {
-		return fmt.Errorf("more than %d of the affected edges have changed, which is too many for an undo; "+
-			"use `liana restore --to-time` instead", maxChangedEdges)
+		return fmt.Errorf("more than %d of the affected edges have changed, which is too many for one undo; "+
+			"select less with --after and --through, or use `liana restore --to-time`", maxChangedEdges)
 	}
 	return nil
 }
 
-func (h *history) receive(resp *lianav1.WatchResponse) error {
-	for _, c := range resp.GetChanges() {
-		if err := h.apply(c); err != nil {
+// catchUp applies every change that the cluster has acknowledged.
+func (h *history) catchUp(ctx context.Context) error {
+	return h.log.read(ctx, forever, func(c *archive.Change) error {
+		switch c.Kind {
+		case archive.SchemaChanged:
+			h.addTypes(c.Schema)
+		case archive.MetricChanged:
+			h.applyCounter(c)
+		case archive.ReceiptStored:
+			if len(h.jobs.byVertex[c.Counter.Vertex]) > 0 && strings.HasPrefix(c.Receipt, receiptPrefix) {
+				h.receipts[receiptKey{c.Counter, c.Receipt}] = c.Position
+			}
+			return h.jobs.apply(ctx, c)
+		case archive.JobChanged:
+			return h.jobs.apply(ctx, c)
+		default:
+			return h.applyEdge(c)
+		}
+		return nil
+	})
+}
+
+func (h *history) applyEdge(c *archive.Change) error {
+	def := h.types[c.List.Type]
+	if def == nil {
+		return nil
+	}
+	if def.Symmetric && c.List.Vertex.ID > c.Neighbor {
+		return nil // The change is that of the inverse edge.
+	}
+
+	key := keyOf(def, c.List.Vertex.ID, c.Neighbor)
+	if h.affects(key) && h.edges[key] == nil && c.Kind != archive.TombstoneStored {
+		if err := h.follow(key); err != nil {
 			return err
 		}
 	}
-	h.watch.ResumeToken = cmp.Or(resp.GetResumeToken(), h.watch.ResumeToken)
+	e := h.edges[key]
+	if e == nil {
+		return nil
+	}
+
+	switch c.Kind {
+	case archive.TombstoneStored:
+		if e.deleted != notDeleted && c.CommitTime > e.deletedAt {
+			e.tombstone = c.EdgeTime
+		}
+	case archive.EdgeStored, archive.EdgeHidden:
+		hidden := c.Kind == archive.EdgeHidden // The delete before such a change only moved the edge.
+		lost := !hidden && h.isLost(key, e)
+		*e = edgeHistory{seen: true, hitBefore: e.hitBefore || lost}
+		e.version = version{time: c.EdgeTime, props: bytes.Clone(c.Props), written: c.CommitTime, hidden: hidden}
+	default:
+		h.applyDelete(e, c)
+	}
 	return nil
 }
 
-// catchUp applies every change that the live cluster has acknowledged.
-func (h *history) catchUp(ctx context.Context) error {
-	if h.watch == nil {
+func (h *history) affects(key edgeKey) bool {
+	m := h.mistake
+	if m.Kind == DroppedType {
+		return h.affectedTypes[key.edgeType]
+	}
+	if !h.affectedVertices[key.src] && !h.affectedVertices[key.dst] {
+		return false
+	}
+	return m.Kind == DeletedVertex || m.edgeType.HasVariant(key.edgeType)
+}
+
+func (h *history) applyDelete(e *edgeHistory, c *archive.Change) {
+	if !e.seen {
+		e.seen = true
+		e.inBackup = true
+		e.version = version{
+			time:    c.EdgeTime,
+			written: h.mistake.base.rows.ShardOf(c.Slot).Time,
+			hidden:  c.Kind == archive.HiddenEdgeDeleted,
+		}
+	}
+
+	e.deletedAt = c.CommitTime
+	switch {
+	case c.Kind == archive.HiddenEdgeDeleted:
+		e.deleted = byUnknown
+	case c.Expired:
+		e.deleted = byExpiry
+	case c.ByJob:
+		e.deleted = byJob
+	default:
+		e.deleted = byClient
+	}
+}
+
+// isLost reports whether the last change of an edge is a delete, and the mistake made it or would have made it.
+func (h *history) isLost(key edgeKey, e *edgeHistory) bool {
+	m := h.mistake
+	if m.Kind == DeletedEdges {
+		return e.deleted == byClient && !e.hitBefore && e.deletedAt > m.After && e.deletedAt <= m.Until
+	}
+	if h.deleter(key, e) == nil {
+		return false
+	}
+	return slices.ContainsFunc(h.coveringJobs(key, e), isSelected)
+}
+
+// jobsOf returns the deletions of an edge's vertices, and the clears of its lists.
+func (h *history) jobsOf(key edgeKey) (jobs []*job) {
+	def := h.types[key.edgeType]
+	add := func(v graph.Vertex, dir graph.Direction) {
+		for _, j := range h.jobs.byVertex[v] {
+			hasEdge := def != nil && def.HasVariant(j.Clear.Type) && (def.Symmetric || j.Clear.Dir == dir)
+			if !j.Clearing || hasEdge {
+				jobs = append(jobs, j)
+			}
+		}
+	}
+
+	add(key.src, graph.Out)
+	add(key.dst, graph.In)
+	return jobs
+}
+
+// covers reports whether j, a job of an edge's vertex or list, deletes that version if nothing else does it first.
+func (j *job) covers(v *version) bool {
+	return j.end >= v.written && (!j.Clearing || v.time < j.Clear.Before)
+}
+
+// coveringJobs returns the jobs that have deleted the last version of an edge, or would have if it had still existed.
+func (h *history) coveringJobs(key edgeKey, e *edgeHistory) []*job {
+	deleter := h.deleter(key, e)
+	return slices.DeleteFunc(h.jobsOf(key), func(j *job) bool { return j != deleter && !j.covers(&e.version) })
+}
+
+// deleter returns the job that made the last change of an edge, or nil. A delete does not name its job, so this is
+// the job whose period is nearest. That is exact for a job of the source, which shares the delete's clock.
+func (h *history) deleter(key edgeKey, e *edgeHistory) (nearest *job) {
+	if e.deleted != byJob && e.deleted != byUnknown {
 		return nil
 	}
-	return cli.Receive(ctx, watchStallTimeout, h.Changes.Watch, h.watch, h.receive)
+
+	// A job's tombstone deletes late adds long after the job, which the history may then lack.
+	limit := int64(forever)
+	if e.deleted == byUnknown || h.types[key.edgeType].ConflictWindow > 0 {
+		limit = clockMargin
+	}
+
+	for _, j := range h.jobsOf(key) {
+		distance := j.distance(e.deletedAt)
+		switch {
+		case distance > limit:
+		case distance > 0 && j.Vertex != key.dst:
+		case nearest == nil, distance < limit, j.covers(&e.version):
+			nearest = j
+			limit = distance
+		}
+	}
+	return nearest
+}
+
+func (h *history) applyCounter(c *archive.Change) {
+	if h.mistake.Kind != DeletedVertex || !h.affectedVertices[c.Counter.Vertex] {
+		return
+	}
+
+	past, seen := h.counters[c.Counter]
+	if !seen {
+		past = new(counterHistory)
+		h.counters[c.Counter] = past
+	}
+
+	// Later Raft log entries can have the same commit time, so only the first change after a step is the job's.
+	j, step := h.jobs.removerOf(c)
+	switch {
+	case j != nil && step != past.lastStep:
+		past.lastStep = step
+		if hadValue(c) {
+			past.addLoss(loss{job: j, value: c.Previous, expireAt: past.expireAt, inBackup: !seen})
+		}
+	case c.Deleted: // A client's delete would also have removed the lost values.
+		past.losses = nil
+	}
+
+	past.expireAt = c.ExpireAt
+}
+
+// addLoss combines the losses of one job, because they share a receipt.
+func (c *counterHistory) addLoss(l loss) {
+	if n := len(c.losses); n > 0 && c.losses[n-1].job == l.job {
+		c.losses[n-1].value += l.value
+		return
+	}
+	c.losses = append(c.losses, l)
+}
+
+// deletionsSince returns the deletions of v that ended at a commit time or later.
+func (h *history) deletionsSince(v graph.Vertex, t int64) []*job {
+	return slices.DeleteFunc(slices.Clone(h.jobs.byVertex[v]), func(j *job) bool { return j.Clearing || j.end < t })
+}
+
+// anyStands reports whether one of the jobs has not been undone.
+func (h *history) anyStands(jobs []*job) bool {
+	return slices.ContainsFunc(jobs, func(j *job) bool { return !h.jobs.isUndone(j) })
 }

@@ -1,8 +1,11 @@
 package undo
 
 import (
+	"cmp"
+	"context"
+	"errors"
 	"fmt"
-	"math"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -10,233 +13,391 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/archive"
-	"github.com/lianadb/liana/graph/dictionary"
+	"github.com/lianadb/liana/kv/backup"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// Kind is a kind of mistake.
-type Kind int
-
-// These are the mistakes that can be undone.
 const (
-	DeletedVertex Kind = iota
-	ClearedList
-	DroppedType
-	DeletedEdges // A client deleted single edges.
+	// repeatWindow is the time within which a job can be a repetition of the previous one.
+	repeatWindow = int64(time.Hour / time.Microsecond)
+	// maxNamed limits the vertices that a message names.
+	maxNamed = 5
 )
 
-const (
-	// clockMargin widens the period of a job, because its deletes have the commit times of other shards.
-	clockMargin = int64(time.Second / time.Microsecond)
-	unfinished  = math.MaxInt64
-)
+// A mistake is what a Target selects in a history.
+type mistake struct {
+	*Target
+	// start is 0 if the history has no such mistake.
+	start, end int64
+	jobs       *jobSet
+	// base is the backup from which the lost data is read. It can be newer than that of jobs.
+	base *base
 
-// A Target describes the mistake to look for. Times are commit times in Unix microseconds.
-type Target struct {
-	Kind   Kind
-	Vertex *lianav1.Vertex // for DeletedVertex and ClearedList
-	// Type is an edge type. For DroppedType, it can also be a vertex type, or a metric as in "note.views".
-	Type string
-	Dir  graph.Direction // for ClearedList
-	// Until is the latest start of the mistake. DeletedEdges selects the deletes in the period (After, Until].
-	After, Until int64
-
-	vertex   graph.Vertex
-	edgeType *graph.EdgeTypeDef
+	selected   []*job        // for DeletedVertex and ClearedList, in order
+	obstructed int           // the number of selected jobs with an obstacle
+	ambiguous  [][2]*job     // two jobs of a vertex of which the target may mean either or both
+	schema     *graph.Schema // for DroppedType, the first schema without the type
+	// earlier is the start of an earlier drop that has not been undone, and droppedAgain that of the last later drop
+	// of the same names. Each is 0 if there is none.
+	earlier, droppedAgain int64
 }
 
-func (t *Target) String() string {
-	switch t.Kind {
-	case DeletedVertex:
-		return "deletion of " + cli.FormatVertex(t.Vertex)
-	case ClearedList:
-		dir := "outgoing"
-		if t.Dir == graph.In {
-			dir = "incoming"
-		}
-		return fmt.Sprintf("clear of the %s %s edges of %s", dir, t.Type, cli.FormatVertex(t.Vertex))
-	case DroppedType:
-		return "drop of " + cli.Escape(t.Type)
+// findMistake searches the history, from the newest backup to older ones, so that it reads no more than it must.
+func findMistake(ctx context.Context, opts *Options, t *Target) (*mistake, error) {
+	latest := cmp.Or(t.After, t.Until)
+	first := slices.IndexFunc(opts.Backups, func(b *backup.Manifest) bool { return b.Time() <= latest })
+	if first < 0 {
+		return nil, t.noBackupError(opts.Backups[len(opts.Backups)-1])
 	}
-	return "deletes of " + t.Type + " edges"
+
+	s := search{opts: opts, target: t}
+	for _, b := range opts.Backups[first:] {
+		err := s.extend(ctx, b)
+		if err != nil && (s.found == nil || ctx.Err() != nil) {
+			return nil, err
+		}
+		if err != nil {
+			if !errors.Is(err, errGap) {
+				opts.Console.Logf("warning: cannot search before backup %s: %v", s.found.jobs.base.Name, err)
+			}
+			break
+		}
+		if s.found.isComplete() {
+			break
+		}
+	}
+	return s.found, s.chooseBase()
 }
 
-// Resolve looks up the target's names in the live schema. It must be called before Find.
-func (t *Target) Resolve(live *graph.Schema) error {
-	if t.Kind == ClearedList || t.Kind == DeletedEdges {
-		def, ok := live.EdgeType(t.Type)
-		if !ok {
-			return cli.Usagef("the schema has no edge type %q; see `liana schema get`", t.Type)
-		}
-		t.edgeType = def
-		if def.Symmetric {
-			t.Dir = graph.Out
-		}
+func (t *Target) noBackupError(oldest *backup.Manifest) error {
+	remedy := "undo cannot reach a mistake before it"
+	if t.After != 0 {
+		remedy = "set --after to that time if the mistake was later"
 	}
+	return fmt.Errorf("found no %s: the oldest backup is from %s; %s", t, cli.FormatTime(oldest.Time()), remedy)
+}
 
-	if t.Vertex == nil {
-		return nil
-	}
-	vertexType, ok := live.VertexType(t.Vertex.Type)
-	if !ok {
-		return cli.Usagef("the schema has no vertex type %q; see `liana schema get`", t.Vertex.Type)
-	}
+// A search holds the events since the oldest backup that it has opened.
+type search struct {
+	opts   *Options
+	target *Target
+	bases  []*base          // newest first
+	events []archive.Change // the changes that concern jobs, schemas and the ledger
+	found  *mistake
+}
 
-	id, err := cli.CanonicalID(t.Vertex.Id, live.StringIDs(vertexType))
+// extend adds the events between an older backup and the previous one, and selects the mistake again.
+func (s *search) extend(ctx context.Context, manifest *backup.Manifest) error {
+	b, err := openBase(ctx, s.opts.Repo, manifest)
 	if err != nil {
-		return cli.Usagef("VERTEX: %v", err)
-	}
-	t.Vertex.Id = id
-
-	if live.StringIDs(vertexType) {
-		// A string has its first candidate unless two 64-bit hashes collide. Prepare verifies that.
-		stringID := dictionary.New(dictionary.Config{}, nil, nil).StringID(vertexType, id)
-		t.vertex, _, err = stringID.Probe(func(graph.Vertex) (string, error) { return "", nil })
 		return err
 	}
 
-	t.vertex.Type = vertexType
-	t.vertex.ID, err = cli.ParseDecimal(id)
-	return err
-}
+	m := &mistake{Target: s.target, jobs: newJobSet(b)}
+	if m.Kind != DeletedEdges {
+		if err := s.readEvents(ctx, b); err != nil {
+			return err
+		}
+	}
+	for i := range s.events {
+		if err := m.jobs.apply(ctx, &s.events[i]); err != nil {
+			return err
+		}
+	}
 
-// A Mistake is an occurrence of a Target.
-type Mistake struct {
-	Target
-	Start, End int64
-	// Earlier is the start of the previous occurrence among the events, or 0.
-	Earlier int64
-
-	after, until int64         // The mistake's deletes were committed in the period (after, until].
-	clear        graph.Clear   // for ClearedList
-	schema       *graph.Schema // for DroppedType, the first schema without the type
-	otherJobs    []job         // the deletions and clears that were running or came later
-}
-
-// Finished reports whether the events included the end of the mistake.
-func (m *Mistake) Finished() bool { return m.End != unfinished }
-
-// Replay returns how to roll a backup from before m.Start forward, so that it has what the mistake deleted.
-func (m *Mistake) Replay() (until int64, omit archive.Omission) {
 	switch m.Kind {
-	case DroppedType:
-		return m.End, archive.Omission{Revision: m.schema.Revision()}
 	case DeletedEdges:
-		return m.after, archive.Omission{}
+		m.start = m.After + 1
+		m.end = m.Until
+	case DroppedType:
+		m.selectDrop(s.events)
+	default:
+		m.selectJobs()
 	}
-	return m.Start - 1, archive.Omission{Vertex: m.vertex, JobsAfter: m.after}
+
+	s.bases = append(s.bases, b)
+	s.found = m
+	return nil
 }
 
-// Find returns the last occurrence of t in the events of a change archive, or nil if there is none.
-func (t *Target) Find(events []archive.Event) *Mistake {
-	m := &Mistake{Target: *t}
-	jobs := jobsOf(events)
-	switch t.Kind {
-	case DeletedEdges:
-		m.Start, m.End = t.After+1, t.Until
-		m.after = t.After
-		m.until = t.Until
-	case DroppedType:
-		m.findDrop(events)
-	default:
-		m.findJob(jobs)
+func (s *search) readEvents(ctx context.Context, b *base) error {
+	var newer *base
+	until := int64(forever)
+	if len(s.bases) > 0 {
+		newer = s.bases[len(s.bases)-1]
+		until = newer.Time()
 	}
-	if m.Start == 0 {
+
+	var events []archive.Change
+	lastJob := map[graph.Vertex]int64{} // commit times
+	err := newLogReader(s.opts, b).read(ctx, until, func(c *archive.Change) error {
+		switch {
+		case c.Kind == archive.SchemaChanged:
+		case newer != nil && !newer.has(c):
+			return nil
+		case c.Kind == archive.JobChanged:
+			lastJob[c.Job.Vertex] = c.CommitTime
+		case c.Kind == archive.MetricChanged && lastJob[c.Counter.Vertex] == c.CommitTime:
+		case !c.IsReceiptOf(ledgerKey):
+			return nil
+		}
+		events = append(events, *c)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	s.events = append(events, s.events...)
+	return nil
+}
+
+// isComplete reports whether an older backup could not change the result.
+func (m *mistake) isComplete() bool {
+	since := m.jobs.base.Time()
+	if m.After != 0 {
+		return m.start == 0 || since < m.neededFrom()
+	}
+	if m.Kind == DroppedType {
+		return since < m.start
+	}
+	return len(m.missing()) == 0 && since < min(m.neededFrom(), m.start-repeatWindow)
+}
+
+// neededFrom returns the time that the base should precede.
+func (m *mistake) neededFrom() int64 {
+	if len(m.selected) == 0 {
+		return m.start
+	}
+	return m.jobs.earliestRelated(m.start)
+}
+
+// chooseBase sets the base of the mistake, or fails if the search has not found all of it.
+func (s *search) chooseBase() error {
+	m := s.found
+	oldest := m.jobs.base
+	if m.start == 0 || m.start <= oldest.Time() {
+		return m.notFoundError()
+	}
+
+	from := m.neededFrom()
+	if i := slices.IndexFunc(s.bases, func(b *base) bool { return b.Time() < from }); i >= 0 {
+		m.base = s.bases[i]
 		return nil
 	}
 
-	for _, j := range jobs {
-		deletes := j.Job.State == graph.VertexDeleting || j.Job.Clearing
-		if deletes && j.end > m.after && !t.matches(j) {
-			m.otherJobs = append(m.otherJobs, j)
-		}
-	}
-	return m
+	m.base = oldest
+	s.opts.Console.Logf("warning: the history does not reach back to the job of %s that was undone earlier, "+
+		"so the edges that its undo skipped stay deleted", cli.FormatTime(from))
+	return nil
 }
 
-// A job is the last event of a vertex job before its end, with its period.
-type job struct {
-	archive.Event
-	start, end int64
+func (m *mistake) notFoundError() error {
+	check := "the name and the period"
+	if m.Kind == ClearedList {
+		check = "the names, --in and the period"
+	}
+	if keys := m.keysInPeriod(); len(m.Keys) > 0 && len(keys) > 0 {
+		check = "--by-key, because the jobs were started by " + describeKeys(keys)
+	}
+
+	until := "now"
+	if m.Until != forever {
+		until = cli.FormatTime(m.Until)
+	}
+	return fmt.Errorf("found no %s in the recoverable range from %s to %s; check %s; "+
+		"undo cannot reach a mistake before a gap in the archive (see `liana backup list`)",
+		m, cli.FormatTime(max(m.After, m.jobs.base.Time())), until, check)
 }
 
-// jobsOf returns the jobs in events. Those of one vertex are in order.
-func jobsOf(events []archive.Event) (jobs []job) {
-	running := map[graph.Vertex]int{} // indexes of jobs
-	for _, e := range events {
-		if e.Schema != nil {
-			continue
+func (m *mistake) selectJobs() {
+	for _, all := range m.jobs.byVertex { // any order: sorted below
+		jobs := slices.DeleteFunc(slices.Clone(all), func(j *job) bool {
+			return !m.matchesExceptKey(j) || !m.matchesKey(j.Caller)
+		})
+		if m.After == 0 && len(jobs) > 0 {
+			jobs = m.lastWithRepetitions(jobs)
 		}
-
-		if i, ok := running[e.Job.Vertex]; ok {
-			if e.Running && e.Job.StartTime == jobs[i].Job.StartTime { // A clear continues.
-				jobs[i].Event = e
-				continue
-			}
-			jobs[i].end = e.Time
-			delete(running, e.Job.Vertex)
-		}
-
-		if e.Running {
-			running[e.Job.Vertex] = len(jobs)
-			jobs = append(jobs, job{Event: e, start: min(e.Time, e.Job.StartTime), end: unfinished})
-		}
+		m.selected = append(m.selected, jobs...)
 	}
-	return jobs
-}
 
-func (t *Target) matches(j job) bool {
-	if t.Vertex == nil || j.Job.Vertex != t.vertex {
-		return false
-	}
-	if t.Kind == DeletedVertex {
-		return j.Job.State == graph.VertexDeleting
-	}
-	return j.Job.Clearing && j.Clear.Dir == t.Dir && t.edgeType.HasVariant(j.Clear.Type)
-}
-
-// findJob sets the period of the last matching job. The margin ends at the vertex's neighboring jobs.
-func (m *Mistake) findJob(jobs []job) {
-	var previousEnd int64
-	for _, j := range jobs {
-		if j.Job.Vertex != m.vertex {
-			continue
-		}
-		if m.matches(j) && j.start <= m.Until {
-			m.Earlier = m.Start
-			m.Start = j.start
-			m.End = j.end
-			m.clear = j.Clear
-			m.after = max(j.start-clockMargin, min(previousEnd, j.start-1))
-			m.until = min(j.end, unfinished-clockMargin) + clockMargin
-		} else {
-			m.until = min(m.until, j.start-1)
-		}
-		previousEnd = j.end
-	}
-}
-
-// findDrop sets the period in which the shards adopted the last schema that dropped m.Type.
-func (m *Mistake) findDrop(events []archive.Event) {
-	for _, e := range events {
-		switch {
-		case e.Schema == nil:
-		case m.schema != nil && e.Schema.Revision() < m.schema.Revision():
-		case m.schema != nil && e.Schema.Revision() == m.schema.Revision():
-			m.Start, m.End = min(m.Start, e.Time), max(m.End, e.Time)
-		case e.Time <= m.Until && drops(e.Schema, m.Type):
-			m.Earlier = m.Start
-			m.Start = e.Time
-			m.End = e.Time
-			m.schema = e.Schema
-		}
-	}
-	m.after, m.until = m.Start-1, m.Start-1 // A drop deletes no single edges.
-}
-
-// drops reports whether s is the first version without the named type or metric.
-func drops(s *graph.Schema, name string) bool {
-	return slices.ContainsFunc(s.DroppedSince(s.Version-1), func(d string) bool {
-		return d == "vertex type "+name || d == "metric "+name || strings.HasPrefix(d, "edge type "+name+" ")
+	slices.SortFunc(m.selected, func(a, b *job) int {
+		return cmp.Or(cmp.Compare(a.start, b.start), cmp.Compare(a.name, b.name))
 	})
+	for _, j := range m.selected {
+		j.selected = true
+		m.start = cmp.Or(m.start, j.start)
+	}
+}
+
+// lastWithRepetitions returns the last of a vertex's jobs. If that only repeated earlier ones, it returns those too.
+func (m *mistake) lastWithRepetitions(jobs []*job) []*job {
+	first := len(jobs) - 1
+	for ; first > 0 && !m.jobs.isUndone(jobs[first-1]); first-- {
+		previous := jobs[first-1]
+		next := jobs[first]
+		soon := next.start-previous.end <= repeatWindow
+		if soon && next.empty && next.Caller == previous.Caller {
+			continue
+		}
+
+		// A repetition can also find a few new edges, and a real erasure can precede the mistake.
+		if (soon || next.empty) && m.jobs.ledger[next.name] == 0 {
+			m.ambiguous = append(m.ambiguous, [2]*job{previous, next})
+		}
+		break
+	}
+	return jobs[first:]
+}
+
+// missing returns the named vertices that have no selected job.
+func (m *mistake) missing() (names []string) {
+	for v, named := range m.vertices { // any order: sorted below
+		if !slices.ContainsFunc(m.jobs.byVertex[v], isSelected) {
+			names = append(names, cli.FormatVertex(named))
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// keysInPeriod counts the jobs of each API key that the target would match without its keys.
+func (m *mistake) keysInPeriod() map[string]int {
+	keys := map[string]int{}
+	for _, jobs := range m.jobs.byVertex { // any order: computes sums
+		for _, j := range jobs {
+			if m.matchesExceptKey(j) {
+				keys[j.Caller]++
+			}
+		}
+	}
+	return keys
+}
+
+// selectedKeys counts the selected jobs of each API key.
+func (m *mistake) selectedKeys() map[string]int {
+	keys := map[string]int{}
+	for _, j := range m.selected {
+		keys[j.Caller]++
+	}
+	return keys
+}
+
+func describeKeys(keys map[string]int) string {
+	var parts []string
+	for _, key := range slices.Sorted(maps.Keys(keys)) {
+		parts = append(parts, fmt.Sprintf("%s with %s", cli.Escape(key), cli.Plural(keys[key], "job")))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// checkSelection fails if the selected jobs may not be the ones that the user means.
+func (u *Undo) checkSelection(ctx context.Context) error {
+	m := u.mistake
+	keys := m.selectedKeys()
+	if len(m.Keys) == 0 && len(keys) > 1 {
+		return fmt.Errorf("the selected jobs were started by several API keys: %s; "+
+			"name each key whose jobs were mistakes with --by-key", describeKeys(keys))
+	}
+	for _, key := range m.Keys {
+		if !slices.ContainsFunc(m.selected, func(j *job) bool { return isKey(j.Caller, key) }) {
+			return fmt.Errorf("--by-key: %q started none of the selected jobs; the jobs were started by %s",
+				key, describeKeys(m.keysInPeriod()))
+		}
+	}
+
+	if missing := m.missing(); len(missing) > 0 {
+		message := fmt.Sprintf("found no such job for %d of the vertices, such as %s",
+			len(missing), strings.Join(missing[:min(len(missing), maxNamed)], ", "))
+		if m.After == 0 {
+			return errors.New(message + "; remove them, or add --after to undo the jobs that the others had since then")
+		}
+		u.opts.Console.Logf("warning: %s", message)
+	}
+
+	if len(m.ambiguous) > 0 {
+		pair := slices.MinFunc(m.ambiguous, func(a, b [2]*job) int { return cmp.Compare(a[0].start, b[0].start) })
+		return fmt.Errorf("%s had one such job at %s by %s, and another at %s by %s; "+
+			"add --after %s to undo both, or --after %s to undo only the second",
+			cli.FormatVertex(m.vertices[pair[0].Vertex]),
+			cli.FormatTime(pair[0].start), cli.Escape(pair[0].Caller),
+			cli.FormatTime(pair[1].start), cli.Escape(pair[1].Caller),
+			cli.FormatTime(pair[0].start-1), cli.FormatTime(pair[1].start-1))
+	}
+
+	if err := u.checkStringIDs(ctx); err != nil {
+		return err
+	}
+	return u.reportObstacles(ctx)
+}
+
+// checkStringIDs verifies the internal IDs that Target.resolve has chosen.
+func (u *Undo) checkStringIDs(ctx context.Context) error {
+	names, err := u.nameVertices(ctx, slices.Collect(maps.Keys(u.mistake.vertices)))
+	if err != nil {
+		return err
+	}
+	for v, named := range u.mistake.vertices { // any order: each is an error
+		if id := names[v].Id; id != "" && id != named.Id {
+			return fmt.Errorf("the IDs %q and %q have the same hash, and the job belongs to the former", id, named.Id)
+		}
+	}
+	return nil
+}
+
+// obstacle returns a job of j's vertex that has not been undone, and that deleted the vertex again after j, or left
+// nothing for j to delete. It returns nil if there is none.
+func (m *mistake) obstacle(j *job) *job {
+	for _, other := range m.jobs.byVertex[j.Vertex] {
+		later := other.startPosition > j.startPosition
+		switch {
+		case m.jobs.isUndone(other):
+		case later && !other.Clearing:
+			return other
+		case j.empty && !later && !other.empty && m.matchesKind(other):
+			return other
+		}
+	}
+	return nil
+}
+
+// reportObstacles warns of the selected jobs that have an obstacle.
+func (u *Undo) reportObstacles(ctx context.Context) error {
+	var obstacles []*job
+	for _, j := range u.mistake.selected {
+		if other := u.mistake.obstacle(j); other != nil {
+			obstacles = append(obstacles, other)
+		}
+	}
+	u.mistake.obstructed = len(obstacles)
+	if len(obstacles) == 0 {
+		return nil
+	}
+
+	var vertices []graph.Vertex
+	examples := obstacles[:min(len(obstacles), maxNamed)]
+	for _, j := range examples {
+		vertices = append(vertices, j.Vertex)
+	}
+	names, err := u.nameVertices(ctx, vertices)
+	if err != nil {
+		return err
+	}
+
+	var parts []string
+	for _, j := range examples {
+		parts = append(parts, describeJob(j, names[j.Vertex]))
+	}
+	u.opts.Console.Logf("warning: the data of %s stays deleted because of other jobs of the same vertices, such as %s; "+
+		"if those were mistakes too, undo them as well", cli.Plural(len(obstacles), "selected job"), strings.Join(parts, ", "))
+	return nil
+}
+
+func describeJob(j *job, vertex *lianav1.Vertex) string {
+	kind := "deletion"
+	if j.Clearing {
+		kind = "clear"
+	}
+	return fmt.Sprintf("the %s of %s at %s by %s",
+		kind, cli.FormatVertex(vertex), cli.FormatTime(j.start), cli.Escape(j.Caller))
 }

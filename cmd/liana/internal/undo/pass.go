@@ -1,23 +1,26 @@
 package undo
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"slices"
-	"time"
 
-	"google.golang.org/protobuf/proto"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/archive"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// batchSize keeps a request well below gRPC's limit of 4 MiB.
-const batchSize = 1000
+const (
+	// batchSize keeps a request well below gRPC's limit of 4 MiB.
+	batchSize = 1000
+	// roundSize is the number of edges that are written concurrently after one read of the history. Their changes
+	// must leave room for those of users among the 32,768 records that unchanged_since can check.
+	roundSize = 4 * batchSize
+
+	conditionFailed = "CONDITION_FAILED"
+)
 
 // These are the keys of Summary.Skipped.
 const (
@@ -25,7 +28,7 @@ const (
 	reasonDeleted   = "added again, and then deleted or hidden"
 	reasonNewer     = "superseded by a later write"
 	reasonExpired   = "expired"
-	reasonOtherJob  = "covered by another deletion or clear (see --ignore-other-jobs)"
+	reasonOtherJob  = "covered by another deletion or clear that has not been undone"
 	reasonDropped   = "of a type that was dropped later"
 	reasonLostID    = "of a vertex whose string ID is lost"
 	reasonRecovered = "increased by an earlier undo"
@@ -36,19 +39,33 @@ type pass struct {
 	*Undo
 	preview bool
 	result  Summary
-	seen    map[string]bool // the edges of the history that the pass has handled
-	batch   []*lianav1.Edge
-	bar     *cli.Progress
+
+	bar         *cli.Progress
+	done, total uint64 // edges; total is 0 if it is unknown
 }
 
-func formatEdge(e *lianav1.Edge) string {
-	return cli.FormatVertex(e.GetSrc()) + " " + cli.Escape(e.GetType()) + " " + cli.FormatVertex(e.GetDst())
+// A lostEdge is a version of an edge that the mistake has deleted.
+type lostEdge struct {
+	key     edgeKey // in the live schema
+	dropped edgeKey // in the schema before a drop
+	version version
+	named   *lianav1.Edge
+	// time is the time that the edge is added with.
+	time int64
+}
+
+// A lostValue is a value that the mistake has removed from a counter.
+type lostValue struct {
+	counter   graph.CounterRef // in the live schema
+	dropped   graph.Vertex     // in the schema before a drop
+	lostAt    int64
+	increment *lianav1.Increment
 }
 
 func (p *pass) skip(reason, name string) {
 	s := p.result.Skipped[reason]
 	s.Count++
-	if len(s.Examples) < p.Examples {
+	if len(s.Examples) < p.opts.Examples {
 		s.Examples = append(s.Examples, name)
 	}
 	p.result.Skipped[reason] = s
@@ -56,243 +73,280 @@ func (p *pass) skip(reason, name string) {
 
 func (p *pass) reject(name, reason string) {
 	p.result.Rejected++
-	p.Console.Logf("cannot write %s: %s", name, reason)
+	p.opts.Console.Logf("cannot write %s: %s", name, reason)
 }
 
-func (p *pass) recoverEdges(ctx context.Context) error {
-	if err := p.history.catchUp(ctx); err != nil {
-		return err
-	}
-
-	err := p.edges(ctx, func(stored archive.Edge) error {
-		e, err := p.edge(stored)
-		if err != nil {
-			return err
-		}
-
-		_, declared := p.live.EdgeTypeByID(stored.Type.ID)
-		switch {
-		case !declared && p.mistake.Kind != DroppedType:
-			p.skip(reasonDropped, formatEdge(e))
-		case e.Src.Id == "" || e.Dst.Id == "":
-			p.skip(reasonLostID, formatEdge(e))
-		case p.mistake.deletedSilently(stored) || p.history.edges[p.history.edgeKey(e)].hit:
-			return p.add(ctx, e, stored.Hidden)
-		}
-		return ctx.Err()
-	})
-	if err != nil {
-		return err
-	}
-
-	for _, key := range slices.Collect(maps.Keys(p.history.edges)) {
-		if past := p.history.edges[key]; past.hit && past.version != nil && !p.seen[key] {
-			if err := p.add(ctx, past.version, false); err != nil {
-				return err
-			}
-		}
-	}
-	return p.flush(ctx)
-}
-
-// add appends the version of e that the mistake deleted to the batch, unless the edge must stay as it is.
-func (p *pass) add(ctx context.Context, e *lianav1.Edge, hidden bool) error {
-	key := p.history.edgeKey(e)
-	past, changed := p.history.edges[key]
-	if past.hit {
-		p.seen[key] = true
-	}
-
-	e = cmp.Or(past.version, e)
-	if reason := p.reasonToSkip(e, past, changed); reason != "" {
-		p.skip(reason, formatEdge(e))
-		return nil
-	}
-
-	if def, ok := p.live.EdgeType(e.Type); ok {
-		if i := def.IndexUnknownLabel(e.Labels, nil); i >= 0 { // The server would reject the whole batch.
-			p.reject(formatEdge(e), def.UnknownLabelError("labels", e.Labels[i]).Error())
-			return nil
-		}
-		if def.ConflictWindow > 0 && p.mistake.Kind != DroppedType {
-			e = proto.CloneOf(e)
-			e.Time = max(e.Time, p.mistake.End) + 1
-			p.result.Retimed++
-		}
-	}
-	if hidden {
-		p.result.Unhidden++
-	}
-
-	p.batch = append(p.batch, e)
-	if len(p.batch) < batchSize {
-		return nil
-	}
-	return p.flush(ctx)
-}
-
-func (p *pass) reasonToSkip(e *lianav1.Edge, past edgeHistory, changed bool) string {
-	switch {
-	case e.ExpireAt != 0 && e.ExpireAt <= time.Now().UnixMicro():
-		return reasonExpired
-	case past.deletedByUser:
-		return reasonDeleted
-	case changed && !past.lost:
-		return reasonExists
-	case p.otherJobCovers(e, e.Src, graph.Out) || p.otherJobCovers(e, e.Dst, graph.In):
-		return reasonOtherJob
-	}
-	return ""
-}
-
-// otherJobCovers reports whether a job of v has deleted e, or would have without the mistake. dir is the
-// direction of e as seen from v.
-func (p *pass) otherJobCovers(e *lianav1.Edge, v *lianav1.Vertex, dir graph.Direction) bool {
-	return slices.ContainsFunc(p.otherJobs[cli.FormatVertex(v)], func(j job) bool {
-		if !j.Job.Clearing {
-			return j.end >= p.mistake.Start || e.Time <= j.end
-		}
-		def, ok := p.live.EdgeTypeByID(j.Clear.Type)
-		if !ok || def.Name != e.Type || e.Time >= j.Clear.Before {
-			return false
-		}
-		return def.Symmetric || j.Clear.Dir == dir
-	})
-}
-
-// flush writes the batch. It decides again about each edge that has changed since the history was read.
-func (p *pass) flush(ctx context.Context) error {
-	const maxAttempts = 100
-	batch := p.batch
-	p.batch = nil
-	p.bar.Update(p.result.Edges, -1)
-
+// recordMistake adds the mistake to the ledger. It precedes the writes, so that of two concurrent undos that share
+// an edge, at least one knows of the other.
+func (p *pass) recordMistake(ctx context.Context) error {
 	if p.preview {
-		p.result.Edges += uint64(len(batch))
-		return ctx.Err()
+		return nil
 	}
 
-	for attempt := 0; len(batch) > 0; attempt++ {
-		if attempt == maxAttempts {
-			return errors.New("the undo cannot keep up with the cluster's changes; repeat it when the load is lower")
+	var names []string
+	if p.mistake.Kind == DroppedType {
+		names = append(names, p.mistake.dropName())
+	}
+	for _, j := range p.mistake.selected {
+		names = append(names, j.name)
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return p.history.jobs.ledger[name] != 0 })
+
+	for batch := range slices.Chunk(names, batchSize) {
+		if err := recordUndone(ctx, p.opts.Counters, batch); err != nil {
+			return err
+		}
+	}
+	return p.history.catchUp(ctx)
+}
+
+// recoverEdges adds the edges that the history allows. It decides again about each edge that has changed since the
+// history was read.
+func (p *pass) recoverEdges(ctx context.Context, edges []*lostEdge) error {
+	const maxAttempts = 100
+	p.done += uint64(len(edges))
+	defer p.showProgress()
+
+	for range maxAttempts {
+		edges = slices.DeleteFunc(edges, func(e *lostEdge) bool { return !p.admit(e) })
+		if p.preview || len(edges) == 0 {
+			p.countAdded(edges)
+			return ctx.Err()
 		}
 
-		added, outdated, err := p.write(ctx, batch)
+		added, outdated, err := p.write(ctx, edges)
 		if err != nil {
 			return err
 		}
-		p.result.Edges += uint64(len(added))
-
 		if err := p.history.catchUp(ctx); err != nil {
 			return err
 		}
-		for _, e := range added {
-			// Otherwise the history of a dropped type would grow with its edges.
-			delete(p.history.edges, p.history.edgeKey(e))
-		}
 
-		batch = nil
-		for _, e := range outdated {
-			past, changed := p.history.edges[p.history.edgeKey(e)]
-			if reason := p.reasonToSkip(e, past, changed); reason != "" {
-				p.skip(reason, formatEdge(e))
-			} else {
-				batch = append(batch, e)
-			}
+		p.countAdded(p.dropRaced(added))
+		edges = outdated
+	}
+	return errors.New("the undo cannot keep up with the cluster's changes; repeat it when the load is lower")
+}
+
+func (p *pass) showProgress() {
+	if p.total == 0 {
+		p.bar.Update(p.done, -1)
+		return
+	}
+	p.bar.Update(p.done, cli.Fraction(p.done, p.total))
+}
+
+// admit reports whether to add e, and sets its time. Otherwise it counts e as skipped or rejected.
+func (p *pass) admit(e *lostEdge) bool {
+	judge := p.history.judgeDeleted
+	if p.mistake.Kind == DroppedType {
+		judge = p.history.judgeDropped
+	}
+
+	reason, covering := judge(e)
+	switch {
+	case e.named.Src.Id == "" || e.named.Dst.Id == "":
+		reason = reasonLostID
+	case hasExpired(e.named.ExpireAt):
+		reason = reasonExpired
+	case p.history.anyStands(covering):
+		reason = reasonOtherJob
+	}
+	if reason != "" {
+		p.skip(reason, formatEdge(e.named))
+		return false
+	}
+
+	e.time = e.named.Time
+	def, declared := p.live.EdgeType(e.named.Type)
+	if !declared { // This is the preview of a drop.
+		return true
+	}
+	if i := def.IndexUnknownLabel(e.named.Labels, nil); i >= 0 { // The server would reject the whole batch.
+		p.reject(formatEdge(e.named), def.UnknownLabelError("labels", e.named.Labels[i]).Error())
+		return false
+	}
+
+	if def.ConflictWindow > 0 {
+		if p.mistake.Kind == DeletedEdges {
+			e.time = max(e.named.Time, p.mistake.Until) + 1
+		}
+		for _, j := range covering {
+			e.time = max(e.time, e.named.Time+1, min(j.end, p.history.log.time)+1, j.tombstoneTime()+1)
 		}
 	}
-	return nil
+	return true
+}
+
+func (p *pass) countAdded(edges []*lostEdge) {
+	for _, e := range edges {
+		p.result.Edges++
+		if e.time != e.named.Time {
+			p.result.Retimed++
+		}
+		if e.version.hidden {
+			p.result.Unhidden++
+		}
+		if p.mistake.Kind == DroppedType {
+			delete(p.history.edges, e.key) // Otherwise the history would grow with the edges of the type.
+		}
+	}
+}
+
+// dropRaced reports the added edges that a job missed because it ran between the decision and the write, and returns
+// the others. The shard of an edge cannot check for that, because the job leaves no trace in it.
+func (p *pass) dropRaced(added []*lostEdge) []*lostEdge {
+	return slices.DeleteFunc(added, func(lost *lostEdge) bool {
+		e := p.history.edges[lost.key]
+		if e == nil || e.deleted != notDeleted || e.time != lost.time {
+			return false
+		}
+
+		for _, j := range p.history.jobsOf(lost.key) {
+			if j.end != forever && j.covers(&lost.version) && !p.history.jobs.isUndone(j) {
+				p.reportRace(formatEdge(lost.named), "liana edge delete")
+				return true
+			}
+		}
+		return false
+	})
+}
+
+func (p *pass) reportRace(name, command string) {
+	p.result.Raced++
+	p.opts.Console.Logf("%s was recovered just after another deletion or clear; remove it with `%s %s`",
+		name, command, name)
 }
 
 // write adds the edges, except for those whose history is outdated. It counts the edges that it does not return.
-func (p *pass) write(ctx context.Context, edges []*lianav1.Edge) (added, outdated []*lianav1.Edge, err error) {
-	request := &lianav1.MutateEdgesRequest{
+func (p *pass) write(ctx context.Context, edges []*lostEdge) (added, outdated []*lostEdge, err error) {
+	batches := slices.Collect(slices.Chunk(edges, batchSize))
+	responses := make([]*lianav1.MutateEdgesResponse, len(batches))
+	token := p.history.log.token()
+
+	var calls errgroup.Group
+	for i, batch := range batches {
+		calls.Go(func() (err error) {
+			responses[i], err = p.opts.Graph.MutateEdges(ctx, addRequest(batch, token))
+			return err
+		})
+	}
+	if err := calls.Wait(); err != nil {
+		return nil, nil, err
+	}
+
+	for i, resp := range responses {
+		batch := batches[i]
+		for _, failure := range resp.Errors {
+			switch {
+			case failure.Reason == conditionFailed:
+				outdated = append(outdated, batch[failure.Index])
+			case resp.Outcomes[failure.Index] != lianav1.Outcome_INVERSE_PENDING:
+				p.reject(formatEdge(batch[failure.Index].named), failure.Message)
+			}
+		}
+
+		for j, outcome := range resp.Outcomes {
+			switch outcome {
+			case lianav1.Outcome_CHANGED, lianav1.Outcome_INVERSE_PENDING:
+				added = append(added, batch[j])
+			case lianav1.Outcome_UNCHANGED:
+				p.skip(reasonNewer, formatEdge(batch[j].named))
+			}
+		}
+	}
+	return added, outdated, nil
+}
+
+func addRequest(edges []*lostEdge, unchangedSince string) *lianav1.MutateEdgesRequest {
+	req := &lianav1.MutateEdgesRequest{
 		Allow1970:      true,
 		AllowOld:       true,
-		UnchangedSince: p.history.watch.GetResumeToken(),
+		UnchangedSince: unchangedSince,
 	}
-	for _, e := range edges {
-		request.Mutations = append(request.Mutations, &lianav1.Mutation{
+	for _, lost := range edges {
+		e := lost.named
+		req.Mutations = append(req.Mutations, &lianav1.Mutation{
 			Op:         lianav1.MutationOp_ADD,
 			Type:       e.Type,
-			SrcType:    e.Src.GetType(),
-			SrcId:      e.Src.GetId(),
-			DstType:    e.Dst.GetType(),
-			DstId:      e.Dst.GetId(),
-			Time:       e.Time,
+			SrcType:    e.Src.Type,
+			SrcId:      e.Src.Id,
+			DstType:    e.Dst.Type,
+			DstId:      e.Dst.Id,
+			Time:       lost.time,
 			Properties: e.Properties,
 			Labels:     e.Labels,
 			ExpireAt:   e.ExpireAt,
 		})
 	}
-
-	resp, err := p.Graph.MutateEdges(ctx, request)
-	for _, failure := range resp.GetErrors() {
-		switch {
-		case failure.Reason == "CONDITION_FAILED":
-			outdated = append(outdated, edges[failure.Index])
-		case resp.Outcomes[failure.Index] != lianav1.Outcome_INVERSE_PENDING:
-			p.reject(formatEdge(edges[failure.Index]), failure.Message)
-		}
-	}
-
-	for i, outcome := range resp.GetOutcomes() {
-		switch outcome {
-		case lianav1.Outcome_CHANGED, lianav1.Outcome_INVERSE_PENDING:
-			added = append(added, edges[i])
-		case lianav1.Outcome_UNCHANGED:
-			p.skip(reasonNewer, formatEdge(edges[i]))
-		}
-	}
-	return added, outdated, err
+	return req
 }
 
 // recoverCounters adds the lost values to the live ones, so that later increments remain.
-func (p *pass) recoverCounters(ctx context.Context) error {
-	deletesVertex := func(j job) bool { return !j.Job.Clearing }
-	var batch []*lianav1.Increment
-	err := p.counters(ctx, func(inc *lianav1.Increment) error {
-		switch v := inc.Counter.Vertex; {
-		case v.Id == "":
-			p.skip(reasonLostID, cli.FormatCounter(inc.Counter))
-		case slices.ContainsFunc(p.otherJobs[cli.FormatVertex(v)], deletesVertex):
-			p.skip(reasonOtherJob, cli.FormatCounter(inc.Counter))
-		default:
-			batch = append(batch, inc)
-		}
+func (p *pass) recoverCounters(ctx context.Context, values []*lostValue) error {
+	values = slices.DeleteFunc(values, func(v *lostValue) bool { return !p.admitValue(v) })
+	if p.preview || len(values) == 0 {
+		p.result.Counters += uint64(len(values))
+		return ctx.Err()
+	}
 
-		if len(batch) < batchSize {
-			return nil
-		}
-		err := p.increment(ctx, batch)
-		batch = nil
-		return err
-	})
+	req := new(lianav1.IncrByBatchRequest)
+	for _, v := range values {
+		req.Increments = append(req.Increments, v.increment)
+	}
+	resp, err := p.opts.Counters.IncrByBatch(ctx, req)
 	if err != nil {
 		return err
 	}
-	return p.increment(ctx, batch)
-}
-
-func (p *pass) increment(ctx context.Context, batch []*lianav1.Increment) error {
-	if p.preview || len(batch) == 0 {
-		p.result.Counters += uint64(len(batch))
-		return nil
+	if err := p.history.catchUp(ctx); err != nil {
+		return err
 	}
 
-	resp, err := p.Counters.IncrByBatch(ctx, &lianav1.IncrByBatchRequest{Increments: batch})
-	for i, result := range resp.GetResults() {
-		name := cli.FormatCounter(batch[i].Counter)
+	for i, result := range resp.Results {
+		name := cli.FormatCounter(values[i].increment.Counter)
 		switch {
-		case result.ErrorReason == "CONDITION_FAILED": // The counter has the receipt.
+		case result.ErrorReason == conditionFailed: // The counter has the receipt.
 			p.skip(reasonRecovered, name)
 		case result.ErrorReason != "":
 			p.reject(name, result.ErrorMessage)
 		case !result.Changed:
 			p.reject(name, "the sum would be outside the metric's min and max in the schema")
+		case p.history.outlivedDeletion(values[i]):
+			p.reportRace(name, "liana counter delete")
 		default:
 			p.result.Counters++
 		}
 	}
-	return err
+	return nil
+}
+
+// admitValue reports whether to add v. Otherwise it counts v as skipped.
+func (p *pass) admitValue(v *lostValue) bool {
+	h := p.history
+	inc := v.increment
+
+	var reason string
+	switch {
+	case inc.Counter.Vertex.Id == "":
+		reason = reasonLostID
+	case hasExpired(inc.ExpireAt):
+		reason = reasonExpired
+	case h.receipts[receiptKey{v.counter, inc.Receipt}] != 0:
+		reason = reasonRecovered
+	case h.anyStands(h.deletionsSince(v.counter.Vertex, v.lostAt)), h.anyStands(h.deletionsSince(v.dropped, v.lostAt)):
+		reason = reasonOtherJob
+	default:
+		return true
+	}
+
+	p.skip(reason, cli.FormatCounter(inc.Counter))
+	return false
+}
+
+// outlivedDeletion reports whether a deletion ended between the decision to add v and the write.
+func (h *history) outlivedDeletion(v *lostValue) bool {
+	written := h.receipts[receiptKey{v.counter, v.increment.Receipt}]
+	return slices.ContainsFunc(h.deletionsSince(v.counter.Vertex, v.lostAt), func(j *job) bool {
+		return j.end != forever && j.endPosition < written && !h.jobs.isUndone(j)
+	})
 }

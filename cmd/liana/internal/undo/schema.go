@@ -1,12 +1,16 @@
 package undo
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // schemaFile is a schema in YAML. It passes on the options that an undo does not need to understand.
@@ -46,33 +50,33 @@ func (ds *declarations) add(name string, old *declaration) *declaration {
 
 // schemaWithDropped returns the live schema in YAML, with the declarations that the mistake has dropped.
 // Those that have been added again stay as they are.
-func (s *source) schemaWithDropped() (string, error) {
+func (u *Undo) schemaWithDropped() (string, error) {
 	var old, dropped, live schemaFile
 	err := errors.Join(
-		yaml.Unmarshal([]byte(s.old.YAML()), &old),
-		yaml.Unmarshal([]byte(s.mistake.schema.YAML()), &dropped),
-		yaml.Unmarshal([]byte(s.live.YAML()), &live))
+		yaml.Unmarshal([]byte(u.old.YAML()), &old),
+		yaml.Unmarshal([]byte(u.mistake.schema.YAML()), &dropped),
+		yaml.Unmarshal([]byte(u.live.YAML()), &live))
 	if err != nil {
 		return "", err
 	}
 
-	for _, v := range s.old.VertexTypes() {
-		name := s.vertexTypeName(v.ID)
+	for _, v := range u.old.VertexTypes() {
+		name := u.vertexTypeName(v.ID)
 		declared := old.Vertices.find(v.Name)
-		if s.mistake.schema.VertexTypeDropped(v.ID) {
+		if u.mistake.schema.VertexTypeDropped(v.ID) {
 			live.Vertices.add(name, declared)
 		}
 		for _, m := range v.Metrics {
-			if s.mistake.schema.MetricDropped(v.ID, m.ID) {
+			if u.mistake.schema.MetricDropped(v.ID, m.ID) {
 				live.Vertices.add(name, declared).Metrics.add(m.Name, declared.Metrics.find(m.Name))
 			}
 		}
 	}
 
-	for _, def := range s.edgeTypes() {
-		d := live.Edges.add(s.edgeTypeName(def), old.Edges.find(def.Name))
-		d.Options["from"] = s.vertexTypeName(def.From)
-		d.Options["to"] = s.destinations(def)
+	for _, def := range u.droppedEdgeTypes() {
+		d := live.Edges.add(u.edgeTypeName(def), old.Edges.find(def.Name))
+		d.Options["from"] = u.vertexTypeName(def.From)
+		d.Options["to"] = u.destinations(def)
 	}
 
 	for _, r := range old.Rankings {
@@ -86,17 +90,79 @@ func (s *source) schemaWithDropped() (string, error) {
 }
 
 // destinations returns the live destination types of an old edge type, followed by the dropped ones.
-func (s *source) destinations(def *graph.EdgeTypeDef) (names []string) {
-	if current, ok := s.live.EdgeType(s.edgeTypeName(def)); ok {
+func (u *Undo) destinations(def *graph.EdgeTypeDef) (names []string) {
+	if current, ok := u.live.EdgeType(u.edgeTypeName(def)); ok {
 		for _, variant := range current.Variants() {
-			names = append(names, s.live.VertexTypeName(variant.To))
+			names = append(names, u.live.VertexTypeName(variant.To))
 		}
 	}
 	for _, variant := range def.Variants() {
-		name := s.vertexTypeName(variant.To)
-		if s.mistake.schema.EdgeTypeDropped(variant.ID) && !slices.Contains(names, name) {
+		name := u.vertexTypeName(variant.To)
+		if u.mistake.schema.EdgeTypeDropped(variant.ID) && !slices.Contains(names, name) {
 			names = append(names, name)
 		}
 	}
 	return names
+}
+
+func (p *pass) recoverSchema(ctx context.Context) error {
+	text, err := p.schemaWithDropped()
+	if err != nil {
+		return err
+	}
+
+	req := &lianav1.PutSchemaRequest{Yaml: text, DryRun: p.preview, IfVersion: p.live.Version}
+	resp, err := p.opts.Admin.PutSchema(ctx, req)
+	if err != nil {
+		return fmt.Errorf("cannot declare the dropped types again; add them with `liana schema put` first: %w", err)
+	}
+	p.result.SchemaChanges = resp.Changes
+	if resp.Pending {
+		return errors.New("the types are declared again, but a shard has not confirmed that")
+	}
+	if p.preview {
+		return nil
+	}
+
+	if err := p.recoverCutovers(ctx); err != nil {
+		return fmt.Errorf("the types are declared again, but do not refuse their old database yet: %w", err)
+	}
+	if p.live, err = cli.FetchSchema(ctx, p.opts.Admin); err != nil {
+		return err
+	}
+	p.followRedeclaredTypes()
+	return nil
+}
+
+// recoverCutovers repeats the cutovers of the dropped types, or an old follower could delete the recovered edges.
+func (p *pass) recoverCutovers(ctx context.Context) error {
+	live, err := p.opts.Admin.GetSchema(ctx, new(lianav1.GetSchemaRequest))
+	if err != nil {
+		return err
+	}
+
+	for _, def := range p.droppedEdgeTypes() {
+		name := p.edgeTypeName(def)
+		dstType := p.vertexTypeName(def.To)
+		old, _ := p.old.Cutover(def.ID)
+		isCutOver := slices.ContainsFunc(live.Cutovers, func(c *lianav1.Cutover) bool {
+			return c.Complete && c.Type == name && c.DstType == dstType
+		})
+		if !old.Switched() || isCutOver {
+			continue
+		}
+
+		steps := []lianav1.CutoverStep{lianav1.CutoverStep_CUTOVER_BEGIN, lianav1.CutoverStep_CUTOVER_COMPLETE}
+		for _, step := range steps {
+			req := &lianav1.SetCutoverRequest{
+				Targets: []*lianav1.CutoverTarget{{Type: name, DstTypes: []string{dstType}}},
+				Step:    step,
+				Attempt: old.Attempt,
+			}
+			if _, err := p.opts.Admin.SetCutover(ctx, req); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }

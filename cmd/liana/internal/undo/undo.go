@@ -1,64 +1,89 @@
-// Package undo adds data that was deleted by mistake back to a live cluster, without undoing what
-// users have done since.
+// Package undo adds data that was deleted by mistake back to a live cluster. Any sequence of undos recovers a lost
+// value once, keeps what users have done since, and recovers nothing that should stay deleted.
 //
-// [Target.Find] finds the mistake in the change archive. The caller rolls a backup forward to just before
-// it, and passes the result to [Prepare]. The later history of the affected edges comes from the archive
-// and from the change logs of the live cluster. Without a complete history, no edge is written.
+// # One history
 //
-// A delete records only whether a job or a client made it. The first delete of the right kind in the
-// mistake's period counts as the mistake's, and every other change as a user's. An edge is added if its
-// last change is the mistake's delete. A drop and the delete of a hidden edge leave no change, so such an
-// edge is added if it has no changes. The last version in the history takes precedence over the backup,
-// which recovers edges that were written while a job ran. An edge stays deleted if another job would
-// have deleted it, such as the erasure of its other vertex.
+// Every decision rests on one stream of changes. It starts at a backup from before the mistake, runs through the
+// change archive, and continues in the cluster's change logs at the positions where the archive ends. It therefore
+// reaches the present, or the undo fails. A first read of it finds the jobs and schema changes, from which the
+// [Target] selects the mistake. A second read follows the affected edges and counters, and continues after each
+// write. The backup supplies only the attributes of lost data, from the blocks of the affected vertices. A drop is
+// the exception, because it leaves no change for each edge.
 //
-// The undo's own adds are changes too, and its increments have receipts, so repeating it has no effect.
+// # Rules
 //
-// A user can change an edge after the undo has read the history. Each add therefore carries the position
-// up to which the history was read, and its shard rejects it if the edge has changed since. The undo then
-// reads on and decides again. It never deletes an edge, so it can be interrupted at any time.
+// A job covers a version of an edge if it has deleted that version, or would have if the edge had still existed. An
+// edge is added if its last change is a job's delete, a selected job covers it, and every job that covers it has been
+// undone. An edge between two deleted vertices therefore returns with the second undo, in either order, and never if
+// one of them is a real erasure. The same rule applies to each value that a deletion has removed from a counter.
 //
-// A type that resolves conflicts by time remembers the mistake's deletes, which defeat an add with
-// the original time. Such an edge gets the time just after the mistake instead. It then wins against
-// the mistake and loses against every later write, even a delete that found no edge.
+// An undo first records its jobs in the ledger, as receipts of a free-form counter. Later undos read those from the
+// history.
+//
+// The undo's own adds are changes too, and each of its increments has a receipt that names the loss, so repeating it
+// has no effect. A later deletion removes the receipts from the cluster, but not from the history.
+//
+// # Concurrent writes
+//
+// A user can change an edge after the undo has read the history. Each add therefore carries the position up to which
+// the history was read, and its shard rejects it if the edge has changed since. The undo then reads on and decides
+// again. A whole job can also run between a decision and its write. The next read finds that, and the undo reports
+// the data. It never deletes an edge or a metric, so it can be interrupted at any time.
+//
+// A type that resolves conflicts by time remembers the mistake's deletes, which defeat an add with the original time.
+// Such an edge gets the time just after the jobs that cover it instead. It then wins against the mistake and loses
+// against every later write, even a delete that found no edge.
 package undo
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
+	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/archive"
+	"github.com/lianadb/liana/kv/backup"
+	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // Options configure an undo.
 type Options struct {
 	Admin    lianav1.AdminClient
-	Graph    lianav1.GraphClient
-	Counters lianav1.CountersClient
+	Backup   lianav1.BackupClient
 	Changes  lianav1.ChangesClient
+	Counters lianav1.CountersClient
+	Graph    lianav1.GraphClient
 	Console  cli.Console
-	// Archive passes the rows of the live cluster's change archive to visit, starting before the mistake.
-	// It returns the commit time up to which they are complete.
-	Archive func(visit func(rows [][]byte) error) (end int64, err error)
-	// IgnoreOtherJobs also recovers what another deletion or clear would have deleted.
-	IgnoreOtherJobs bool
+
+	Repo *backup.Repository
+	// Backups holds the backups of the cluster's current epoch, newest first. It must not be empty.
+	Backups []*backup.Manifest
+	// Unpack loads a whole backup, calls rollForward and checks the result. Only the undo of a drop calls it, once.
+	Unpack func(m *backup.Manifest, rollForward func(*archive.Archive) error) (*archive.Archive, error)
+
 	// Examples limits Skipped.Examples.
 	Examples int
 }
 
 // Summary is the result of an undo or of its preview.
 type Summary struct {
-	SchemaChanges []string `json:"schema_changes,omitempty"`
-	Edges         uint64   `json:"edges"`
-	Counters      uint64   `json:"counters"`
+	Mistake string `json:"mistake"`
+	Start   string `json:"start"`
+	End     string `json:"end"`
+	// Jobs counts the selected deletions or clears by the API key that started them.
+	Jobs          map[string]int `json:"jobs,omitempty"`
+	SchemaChanges []string       `json:"schema_changes,omitempty"`
+
+	Edges    uint64 `json:"edges"`
+	Counters uint64 `json:"counters"`
 	// Skipped holds the lost edges and counters that must stay as they are, by reason.
 	Skipped  map[string]Skipped `json:"skipped,omitempty"`
 	Rejected uint64             `json:"rejected"`
+	// Raced counts the edges and counters that were written just after a job that should have deleted them.
+	Raced uint64 `json:"raced"`
 	// Retimed and Unhidden count the edges that are sent with a new time, and those that were hidden.
 	Retimed  uint64 `json:"retimed"`
 	Unhidden uint64 `json:"unhidden"`
@@ -72,145 +97,112 @@ type Skipped struct {
 
 // An Undo undoes one mistake. It is not safe for concurrent use.
 type Undo struct {
-	Options
-	source
-	history   *history
-	otherJobs map[string][]job // by cli.FormatVertex
+	opts    Options
+	live    *graph.Schema
+	mistake *mistake
+	history *history
+
+	// For a drop, these fields hold the data and the schema from just before it.
+	data *archive.Archive
+	old  *graph.Schema
 }
 
-// Prepare reads the history since a mistake, and changes nothing. data must be the result of m.Replay.
-func Prepare(ctx context.Context, m *Mistake, data *archive.Archive, opts Options) (*Undo, error) {
-	u := &Undo{Options: opts, source: source{mistake: m, data: data}, otherJobs: map[string][]job{}}
-	encoded, _, err := data.Schema()
+// Prepare finds the mistake and reads the history up to now. It changes nothing in the cluster.
+func Prepare(ctx context.Context, target *Target, opts Options) (_ *Undo, err error) {
+	u := &Undo{opts: opts}
+	if u.live, err = cli.FetchSchema(ctx, opts.Admin); err != nil {
+		return nil, err
+	}
+	if err := target.resolve(u.live); err != nil {
+		return nil, err
+	}
+	if u.mistake, err = findMistake(ctx, &u.opts, target); err != nil {
+		return nil, err
+	}
+
+	u.history = newHistory(&u.opts, u.mistake)
+	switch target.Kind {
+	case DroppedType:
+		err = u.prepareDrop(ctx)
+	case DeletedEdges:
+		err = u.history.findDeletedEdges(ctx, &u.opts)
+	default:
+		err = u.checkSelection(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}
-	if u.old, err = graph.DecodeSchema(encoded); err != nil {
+
+	if err := u.readUntilJobsEnd(ctx); err != nil {
 		return nil, err
 	}
-
-	if err := u.loadHistory(ctx); err != nil {
-		return nil, err
-	}
-
-	for _, j := range m.otherJobs {
-		v, err := u.vertex(j.Job.Vertex)
-		if err != nil {
-			return nil, err
-		}
-		name := cli.FormatVertex(v)
-		u.otherJobs[name] = append(u.otherJobs[name], j)
-	}
-	if opts.IgnoreOtherJobs {
-		clear(u.otherJobs)
-	}
-	return u, u.checkVertex()
+	return u, nil
 }
 
-// loadHistory reads the live schema, and the history of the affected edges.
-func (u *Undo) loadHistory(ctx context.Context) (err error) {
-	if u.live, err = cli.FetchSchema(ctx, u.Admin); err != nil {
-		return err
-	}
-	u.history = &history{Options: &u.Options, mistake: u.mistake, schema: u.live}
+// readUntilJobsEnd reads the history until it has the end of each selected job.
+func (u *Undo) readUntilJobsEnd(ctx context.Context) error {
+	const firstDelay, maxDelay = 50 * time.Millisecond, time.Second
+	for delay := firstDelay; ; delay = min(2*delay, maxDelay) {
+		if err := u.history.catchUp(ctx); err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(u.mistake.selected, func(j *job) bool { return j.end == forever }) {
+			break
+		}
 
-	var types []string
-	switch u.mistake.Kind {
-	case ClearedList, DeletedEdges:
-		types = []string{u.mistake.Type}
-	case DroppedType:
-		for _, def := range u.edgeTypes() {
-			name := u.edgeTypeName(def)
-			if _, ok := u.live.EdgeType(name); ok && !slices.Contains(types, name) {
-				types = append(types, name)
-			}
+		if delay == firstDelay {
+			u.opts.Console.Logf("waiting for the selected jobs to finish; see `liana vertex jobs`")
 		}
-		if types == nil {
-			return nil // Nobody can have written them.
+		if err := wait.Sleep(ctx, delay); err != nil {
+			return err
 		}
 	}
-	return u.history.load(ctx, types)
+
+	for _, j := range u.mistake.selected {
+		u.mistake.end = max(u.mistake.end, j.end)
+	}
+	return nil
 }
 
-// Preview returns what Apply would send to the cluster. Only the cluster knows which writes it rejects, and
-// which counters have already been recovered.
+// CheckUseful returns an error if s, the result of Apply, suggests that the wrong mistake was selected.
+func (u *Undo) CheckUseful(s *Summary) error {
+	m := u.mistake
+	switch {
+	case s.Edges+s.Counters+s.Rejected+s.Raced > 0:
+		return nil
+	case m.obstructed > 0 && m.obstructed == len(m.selected):
+		return errors.New("nothing was recovered, because other jobs of the same vertices keep the data deleted")
+	case len(s.Skipped) == 0:
+		return errors.New("nothing was recovered, because the selected mistake deleted no edge or counter; " +
+			"if the data was lost at another time, select that time")
+	}
+	return nil
+}
+
+// Preview returns what Apply would send to the cluster. Only the cluster knows which writes it rejects.
 func (u *Undo) Preview(ctx context.Context) (Summary, error) { return u.run(ctx, true) }
 
 // Apply undoes the mistake. After an error, it is safe to start again with Prepare.
 func (u *Undo) Apply(ctx context.Context) (Summary, error) { return u.run(ctx, false) }
 
 func (u *Undo) run(ctx context.Context, preview bool) (Summary, error) {
-	p := &pass{Undo: u, preview: preview, seen: map[string]bool{}, bar: u.Console.NewProgress("edges")}
+	m := u.mistake
+	p := &pass{Undo: u, preview: preview, bar: u.opts.Console.NewProgress("edges")}
 	defer p.bar.Clear()
-	p.result.Skipped = map[string]Skipped{}
-	for _, step := range []func(context.Context) error{p.recoverSchema, p.recoverEdges, p.recoverCounters} {
-		if err := step(ctx); err != nil {
-			return p.result, err
-		}
+	p.result = Summary{
+		Mistake: m.String(),
+		Start:   cli.FormatTime(m.start),
+		End:     cli.FormatTime(m.end),
+		Jobs:    m.selectedKeys(),
+		Skipped: map[string]Skipped{},
+	}
+
+	recoverData := p.recoverDeleted
+	if m.Kind == DroppedType {
+		recoverData = p.recoverDropped
+	}
+	if err := recoverData(ctx); err != nil {
+		return Summary{}, err
 	}
 	return p.result, nil
-}
-
-func (p *pass) recoverSchema(ctx context.Context) error {
-	if p.mistake.Kind != DroppedType {
-		return nil
-	}
-	text, err := p.schemaWithDropped()
-	if err != nil {
-		return err
-	}
-
-	req := &lianav1.PutSchemaRequest{Yaml: text, DryRun: p.preview, IfVersion: p.live.Version}
-	resp, err := p.Admin.PutSchema(ctx, req)
-	if err != nil {
-		return fmt.Errorf("cannot declare the dropped types again; add them with `liana schema put` first: %w", err)
-	}
-	p.result.SchemaChanges = resp.Changes
-	if resp.Pending {
-		return errors.New("the types are declared again, but a shard has not confirmed that")
-	}
-	if p.preview {
-		return nil
-	}
-
-	if err := p.recoverCutovers(ctx); err != nil {
-		return fmt.Errorf("the types are declared again, but do not refuse their old database yet: %w", err)
-	}
-	if !resp.Changed {
-		return nil
-	}
-	return p.loadHistory(ctx)
-}
-
-// recoverCutovers repeats the cutovers of the dropped types, or an old follower could delete the recovered edges.
-func (p *pass) recoverCutovers(ctx context.Context) error {
-	live, err := p.Admin.GetSchema(ctx, new(lianav1.GetSchemaRequest))
-	if err != nil {
-		return err
-	}
-
-	for _, def := range p.edgeTypes() {
-		name := p.edgeTypeName(def)
-		dstType := p.vertexTypeName(def.To)
-		old, _ := p.old.Cutover(def.ID)
-		isCutOver := slices.ContainsFunc(live.Cutovers, func(c *lianav1.Cutover) bool {
-			return c.Complete && c.Type == name && c.DstType == dstType
-		})
-		if !old.Switched() || isCutOver {
-			continue
-		}
-
-		steps := []lianav1.CutoverStep{lianav1.CutoverStep_CUTOVER_BEGIN, lianav1.CutoverStep_CUTOVER_COMPLETE}
-		for _, step := range steps {
-			req := &lianav1.SetCutoverRequest{
-				Targets: []*lianav1.CutoverTarget{{Type: name, DstTypes: []string{dstType}}},
-				Step:    step,
-				Attempt: old.Attempt,
-			}
-			if _, err := p.Admin.SetCutover(ctx, req); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
 }

@@ -1,0 +1,536 @@
+package commands
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/lianadb/liana/cmd/liana/internal/undo"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/node"
+)
+
+// An undoSite is a node in this process with a backup location, but without a running backup service.
+type undoSite struct {
+	*schemaNode
+	location string
+	key      string // the flag that selects the operator's API key, if there is one
+}
+
+// startUndoSite uses the default schema if schema is empty.
+func startUndoSite(t *testing.T, schema string) *undoSite {
+	n := startSchemaNode(t, func(c *node.Config) {
+		c.Shards = 4
+		if schema != "" {
+			c.Schema = writeTempFile(t, schema)
+		}
+	})
+	return &undoSite{schemaNode: n, location: t.TempDir()}
+}
+
+// addKeys turns on authentication, and returns the flags for the keys "script" and "privacy".
+func (s *undoSite) addKeys() map[string]string {
+	_, s.key = s.createKey("ops --role admin")
+	flags := map[string]string{}
+	for _, name := range []string{"script", "privacy"} {
+		_, flags[name] = s.createKey(name + " --role admin" + s.key)
+	}
+	return flags
+}
+
+// attempt runs a command, in which LOCATION stands for the backup location.
+func (s *undoSite) attempt(format string, args ...any) result {
+	line := strings.ReplaceAll(fmt.Sprintf(format, args...), "LOCATION", s.location)
+	return liana(strings.Fields("--addr " + s.Info().GRPCAddr + s.key + " " + line)...)
+}
+
+func (s *undoSite) do(format string, args ...any) string {
+	s.t.Helper()
+	r := s.attempt(format, args...)
+	if r.code != 0 {
+		s.t.Fatalf("liana %s: exit code %d: %s", fmt.Sprintf(format, args...), r.code, r.stderr)
+	}
+	return r.stdout
+}
+
+// data returns the property n of each edge, and the value of each counter.
+func (s *undoSite) data() map[string]string {
+	s.t.Helper()
+	data := map[string]string{}
+	name := func(v *lianav1.Vertex) string { return v.GetType() + ":" + v.GetId() }
+
+	for line := range strings.Lines(s.do("export edges --file-format jsonl")) {
+		e := new(lianav1.Edge)
+		if err := protojson.Unmarshal([]byte(line), e); err != nil {
+			s.t.Fatal(err)
+		}
+		data[edgeName(name(e.Src), e.Type, name(e.Dst))] = e.Properties["n"]
+	}
+	for line := range strings.Lines(s.do("export counters --file-format jsonl")) {
+		c := new(lianav1.ExportedCounter)
+		if err := protojson.Unmarshal([]byte(line), c); err != nil {
+			s.t.Fatal(err)
+		}
+		data[name(c.Vertex)+" "+c.Metric] = fmt.Sprint(c.Value)
+	}
+	return data
+}
+
+func edgeName(src, edgeType, dst string) string {
+	key := modelKey(src, edgeType, dst)
+	return key.Src + " " + key.Type + " " + key.Dst
+}
+
+func (s *undoSite) wantData(want map[string]string) {
+	s.t.Helper()
+	got := s.data()
+	all := maps.Clone(got)
+	maps.Copy(all, want)
+
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		gotValue, exists := got[name]
+		wantValue, wanted := want[name]
+		if exists != wanted || gotValue != wantValue {
+			s.t.Errorf("%s: got %q (%t), want %q (%t)", name, gotValue, exists, wantValue, wanted)
+		}
+	}
+	if s.t.Failed() {
+		s.t.FailNow()
+	}
+}
+
+// The vertex type has no metrics, so its string IDs are found through its edges.
+const stringFollowSchema = "vertices: [{name: user, ids: string}]\nedges: [{name: follow, from: user, to: user}]"
+
+// followEachOther makes the users u0 to u6 follow each other, and returns the 42 edges.
+func (s *undoSite) followEachOther() map[string]string {
+	for a := range 7 {
+		for b := range 7 {
+			if a != b {
+				s.do("edge add user:u%d follow user:u%d --prop n=%[1]d%[2]d", a, b)
+			}
+		}
+	}
+	return s.data()
+}
+
+func TestSeparateUndosRecoverSharedEdges(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, stringFollowSchema)
+	want := s.followEachOther()
+
+	for _, order := range [][]int{{0, 1, 2, 3, 4}, {4, 3, 2, 1, 0}, {2, 0, 4, 1, 3}} {
+		for user := range 5 {
+			s.do("backup create LOCATION") // The newest backup before a job lacks what earlier ones deleted.
+			s.do("vertex delete user:u%d --wait", user)
+		}
+		for _, user := range order {
+			s.do("undo vertex LOCATION user:u%d --yes", user)
+		}
+		s.wantData(want)
+	}
+}
+
+func TestUndoSelectsByListPeriodAndKey(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, stringFollowSchema)
+	keys := s.addKeys()
+	want := s.followEachOther()
+	s.do("backup create LOCATION")
+
+	after := time.Now().UnixMicro()
+	for user, key := range []string{"script", "script", "privacy", "script", "script"} {
+		s.do("vertex delete user:u%d --wait%s", user, keys[key])
+	}
+	s.do("vertex delete user:u0 --wait%s", keys["privacy"]) // The script has left nothing to erase.
+	s.do("vertex delete user:u5%s", keys["script"])         // The undo waits for this job.
+
+	s.attempt("undo vertex LOCATION --after %d --yes", after).expect(t, exitFailed, "several API keys", "privacy (")
+	s.attempt("undo vertex LOCATION --after %d --yes --by-key script --by-key scrip", after).
+		expect(t, exitFailed, `"scrip" started none`)
+
+	s.attempt("undo vertex LOCATION --after %d --by-key script --yes", after).
+		expect(t, 0, "the deletion of user:u0 at")
+	maps.DeleteFunc(want, func(name, _ string) bool { return strings.Contains(name, "u0") || strings.Contains(name, "u2") })
+	s.wantData(want)
+
+	s.do("vertex delete user:u5 --wait")
+	s.do("vertex delete user:u6 --wait")
+	s.do("undo vertex LOCATION --yes --file %s", writeTempFile(t, "user:u5\r\n\nuser:u6"))
+	s.wantData(want)
+}
+
+func TestUndoKnowsErasuresAfterTheArchive(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, "")
+	for user := range 3 {
+		s.do("edge add user:%d like note:7", user)
+	}
+	s.do("backup create LOCATION")
+	s.do("vertex delete note:7 --wait")
+	s.do("backup run LOCATION --once")
+	s.do("vertex delete user:1 --wait")
+
+	s.do("undo vertex LOCATION note:7 --yes")
+	s.wantData(map[string]string{"user:0 like note:7": "", "user:2 like note:7": ""})
+}
+
+func TestUndoReportsErasureBetweenDecisionAndWrite(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, "")
+	s.do("edge add user:1 like note:7")
+	s.do("edge add user:2 like note:7")
+	s.do("counter set note:8 views 3")
+	s.do("backup create LOCATION")
+
+	for note, erased := range map[string]string{"7": "user:1", "8": "note:8"} {
+		s.do("vertex delete note:%s --wait", note)
+		target := &undo.Target{Vertices: []*lianav1.Vertex{{Type: "note", Id: note}}}
+		out, err := undoWithRace(t, s.Info().GRPCAddr, s.location, target, func() {
+			s.attempt("vertex delete %s --wait", erased).expect(t, 0)
+		})
+
+		advice := regexp.MustCompile("remove it with `liana (.*)`").FindStringSubmatch(out)
+		if err == nil || advice == nil {
+			t.Fatalf("got the error %v, want one with advice:\n%s", err, out)
+		}
+		s.do("%s", advice[1])
+	}
+	s.wantData(map[string]string{"user:2 like note:7": ""})
+}
+
+func TestUndoOfRepeatedDeletions(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, "")
+	s.do("edge add user:1 like note:7")
+	s.do("counter set note:7 views 100 --expire-at 2100-01-01")
+	want := s.data()
+	s.do("backup create LOCATION")
+
+	t.Log("the deletion is sent twice, with a backup in between")
+	s.do("vertex delete note:7 --wait")
+	first := time.Now().UnixMicro()
+	s.do("backup create LOCATION")
+	s.do("vertex delete note:7 --wait")
+	s.do("undo vertex LOCATION note:7 --yes")
+	s.wantData(want)
+	s.want("counter get note:7 views", "2100-01-01")
+
+	t.Log("a further deletion removes the receipts of that undo")
+	s.do("vertex delete note:7 --wait")
+	s.attempt("undo vertex LOCATION note:7 --yes --through %d", first).expect(t, exitFailed, "other jobs")
+	s.do("undo vertex LOCATION note:7 --yes")
+	s.do("undo vertex LOCATION note:7 --yes --through %d", first)
+	s.wantData(want)
+
+	t.Log("both deletions find data, so the user must choose")
+	s.do("vertex delete note:7 --wait")
+	s.do("counter incr note:7 views 5")
+	s.do("vertex delete note:7 --wait")
+	refusal := s.attempt("undo vertex LOCATION note:7 --yes")
+	advice := regexp.MustCompile(`add (--after \S+) to undo both, or (--after \S+)`).FindStringSubmatch(refusal.stderr)
+	if refusal.code != exitFailed || advice == nil {
+		t.Fatalf("got %+v, want a refusal with advice", refusal)
+	}
+	s.do("undo vertex LOCATION note:7 --yes %s", advice[2])
+	s.wantData(map[string]string{"note:7 views": "5"})
+	s.do("undo vertex LOCATION note:7 --yes %s", advice[1])
+	want["note:7 views"] = "105"
+	s.wantData(want)
+
+	s.do("vertex delete note:8 --wait")
+	s.attempt("undo vertex LOCATION note:8 --yes").expect(t, exitFailed, "deleted no edge or counter")
+}
+
+func TestUndoOfRepeatedDropsRecoversOnce(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, undoSchema)
+	s.do("counter set note:7 views 100")
+	s.do("edge add user:a like note:7")
+	want := s.data()
+	s.do("backup create LOCATION")
+	drop := "schema put --yes " + writeTempFile(t, strings.Replace(undoSchema, ", metrics: [{name: views}]", "", 1))
+
+	s.do("%s", drop)
+	first := time.Now().UnixMicro()
+	s.do("undo drop LOCATION note.views --yes")
+	s.do("vertex delete note:7 --wait")
+	s.do("undo vertex LOCATION note:7 --yes")
+	s.do("undo drop LOCATION note.views --yes")
+	s.wantData(want)
+
+	s.do("%s", drop)
+	s.do("undo drop LOCATION note.views --yes")
+	s.attempt("undo drop LOCATION note.views --yes --through %d", first).expect(t, exitFailed, "dropped again")
+	s.wantData(want)
+}
+
+// A type with conflicts remembers a delete that finds no edge, even if a later job has a later tombstone.
+func TestUndoKeepsDeleteBetweenTwoMistakes(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, undoSchema)
+	s.do("edge add user:a follow user:b")
+	s.do("edge add user:b follow user:a")
+	s.do("backup create LOCATION")
+	s.do("vertex delete user:a --wait")
+	s.do("edge delete user:a follow user:b")
+	s.do("vertex delete user:b --wait")
+
+	s.do("undo vertex LOCATION user:a user:b --yes")
+	s.wantData(map[string]string{"user:b follow user:a": ""})
+}
+
+func TestUndoReadsOnlyNeededBlocks(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, "")
+	var rows strings.Builder
+	for user := range 4000 { // The properties fill many blocks.
+		fmt.Fprintf(&rows, `{"src":{"type":"user","id":"%d"},"type":"like","dst":{"type":"note","id":"%d"},`+
+			`"time":"1700000000000000","properties":{"n":"%0900d"}}`+"\n", user, user/40, user)
+	}
+	s.do("import edges --file-format jsonl %s", writeTempFile(t, rows.String()))
+	want := s.data()
+	s.await("check", "clean")
+	s.do("backup create LOCATION")
+	s.do("vertex delete note:7 --wait")
+
+	blocks, _ := filepath.Glob(filepath.Join(s.location, "blocks", "*", "*"))
+	needed := 0
+	for _, block := range blocks {
+		if err := os.Rename(block, block+".away"); err != nil {
+			t.Fatal(err)
+		}
+		if s.attempt("undo vertex LOCATION note:7 --dry-run").code == 0 {
+			continue
+		}
+
+		needed++
+		if err := os.Rename(block+".away", block); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	// Each of the four shards has an index block and a block with its metadata.
+	if needed > 12 || len(blocks) < 30 {
+		t.Errorf("the undo needs %d of %d blocks, want at most 12 of at least 30", needed, len(blocks))
+	}
+	s.do("undo vertex LOCATION note:7 --yes")
+	s.wantData(want)
+}
+
+// An operation is a write or a job in an undoWorld.
+type operation struct {
+	apply func(data map[string]string)
+
+	// These fields describe a job. selector holds the arguments of its undo, except for the period and key.
+	selector, key  string
+	after, through int64
+	undone         bool
+	unreachable    bool // no backup has a complete history from before the job
+}
+
+// An undoWorld predicts the data by applying all operations again, without the jobs that have been undone.
+type undoWorld struct {
+	*undoSite
+	rng        *rand.Rand
+	keys       map[string]string
+	operations []*operation
+	hasBackup  bool // since the last gap
+	gaps       int
+}
+
+const maxWorldGaps = 2
+
+func (w *undoWorld) expected() map[string]string {
+	data := map[string]string{}
+	for _, op := range w.operations {
+		if !op.undone {
+			op.apply(data)
+		}
+	}
+	return data
+}
+
+func (w *undoWorld) user() string { return fmt.Sprint("user:u", w.rng.IntN(6)) }
+
+func (w *undoWorld) edgeType() string { return []string{"like", "friend", "follow"}[w.rng.IntN(3)] }
+
+func (w *undoWorld) record(command string, op *operation) {
+	w.t.Log(command)
+	w.do("%s", command)
+	w.operations = append(w.operations, op)
+}
+
+func (w *undoWorld) write() {
+	src, dst := w.user(), w.user()
+	n := len(w.operations)
+	if src == dst {
+		w.record(fmt.Sprintf("counter incr %s visits %d", src, n+1), &operation{apply: func(data map[string]string) {
+			var old int
+			_, _ = fmt.Sscan(data[src+" visits"], &old) // A missing counter is 0.
+			data[src+" visits"] = fmt.Sprint(old + n + 1)
+		}})
+		return
+	}
+
+	edge := edgeName(src, w.edgeType(), dst)
+	verb := "add"
+	if _, exists := w.expected()[edge]; exists {
+		verb = "update"
+	}
+	if verb == "update" && w.rng.IntN(2) == 0 {
+		w.record("edge delete "+edge, &operation{apply: func(data map[string]string) { delete(data, edge) }})
+		return
+	}
+	w.record(fmt.Sprintf("edge %s %s --prop n=%d", verb, edge, n),
+		&operation{apply: func(data map[string]string) { data[edge] = fmt.Sprint(n) }})
+}
+
+// runJob deletes a user or clears a list, as a mistake of the script or as a real erasure.
+func (w *undoWorld) runJob() {
+	user := w.user()
+	op := &operation{
+		selector:    "vertex LOCATION",
+		key:         []string{"script", "script", "script", "privacy"}[w.rng.IntN(4)],
+		unreachable: !w.hasBackup,
+	}
+	command := "vertex delete " + user
+	deletes := func(words []string) bool { return slices.Contains(words, user) }
+
+	switch w.rng.IntN(6) {
+	case 0:
+		w.do("vertex hide %s --wait", user)
+	case 1, 2:
+		edgeType, end := w.edgeType(), 2*w.rng.IntN(2)
+		list := edgeType
+		if end == 2 && edgeType != "friend" {
+			list += " --in"
+		}
+		op.selector = "clear LOCATION " + list
+		command = "edge clear " + user + " " + list
+		deletes = func(words []string) bool {
+			if edgeType == "friend" {
+				return words[1] == edgeType && slices.Contains(words, user)
+			}
+			return words[1] == edgeType && words[end] == user
+		}
+	}
+
+	op.apply = func(data map[string]string) {
+		maps.DeleteFunc(data, func(name, _ string) bool { return deletes(strings.Fields(name)) })
+	}
+	op.after = w.pause()
+	w.record(command+" --wait"+w.keys[op.key], op)
+	op.through = w.pause()
+}
+
+// pause returns a time that separates the operations before it from those after it on every clock.
+func (w *undoWorld) pause() int64 {
+	time.Sleep(3 * time.Millisecond)
+	defer time.Sleep(3 * time.Millisecond)
+	return time.Now().UnixMicro()
+}
+
+// undo undoes the script's jobs of one kind in a random period. They may have been undone before.
+func (w *undoWorld) undo() {
+	jobs := slices.DeleteFunc(slices.Clone(w.operations), func(op *operation) bool { return op.key != "script" })
+	if len(jobs) == 0 {
+		return
+	}
+	first := len(jobs) - 1 - w.rng.IntN(min(len(jobs), 6))
+	jobs = jobs[first : first+1+w.rng.IntN(min(len(jobs)-first, 3))]
+
+	// The cluster's change logs replace a lost segment.
+	if segments, _ := filepath.Glob(filepath.Join(w.location, "changes", "*", "*")); len(segments) > 0 {
+		lost := segments[w.rng.IntN(len(segments))]
+		if w.rng.IntN(3) == 0 && os.Rename(lost, lost+".away") == nil {
+			defer os.Rename(lost+".away", lost)
+		}
+	}
+
+	command := fmt.Sprintf("undo %s --after %d --through %d --by-key script --yes",
+		jobs[0].selector, jobs[0].after, jobs[len(jobs)-1].through)
+	r := w.attempt("%s", command)
+	w.t.Logf("%s: exit code %d\n%s%s", command, r.code, r.stdout, r.stderr)
+
+	before := w.expected()
+	if jobs[0].unreachable {
+		r.expect(w.t, exitFailed, "gap")
+		w.wantData(before)
+		return
+	}
+
+	for _, op := range jobs {
+		op.undone = op.undone || op.selector == jobs[0].selector
+	}
+	want := w.expected()
+	if r.code != 0 && (!maps.Equal(before, want) || !strings.Contains(r.stderr, "nothing was recovered, because")) {
+		w.t.Fatal("the undo failed")
+	}
+	w.wantData(want)
+}
+
+// leaveGap runs a bulk load, which no history can cross.
+func (w *undoWorld) leaveGap() {
+	if w.gaps == maxWorldGaps {
+		return
+	}
+	w.gaps++
+	w.hasBackup = false
+	for _, op := range w.operations {
+		op.unreachable = true
+	}
+
+	edge := fmt.Sprintf("note:1 loaded%d note:2", w.gaps)
+	w.record(fmt.Sprintf("import edges --mode bulk --edge-type loaded%d --from note --to note --columns src,dst,time_s %s",
+		w.gaps, writeTempFile(w.t, "1,2,1700000000\n")), &operation{apply: func(data map[string]string) { data[edge] = "" }})
+}
+
+func TestUndoSequencesMatchModel(t *testing.T) {
+	t.Parallel()
+	schema := undoSchema
+	for i := range maxWorldGaps {
+		schema += fmt.Sprintf("  - {name: loaded%d, from: note, to: note}\n", i+1)
+	}
+
+	for seed := range testscale.RaiseForLong[uint64](2, 20) {
+		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
+			t.Parallel()
+			w := &undoWorld{undoSite: startUndoSite(t, schema), rng: rand.New(rand.NewPCG(seed, 55)), hasBackup: true}
+			w.keys = w.addKeys()
+			for range 60 {
+				w.write()
+			}
+			w.do("backup create LOCATION")
+
+			for range 200 {
+				switch n := w.rng.IntN(100); {
+				case n < 60:
+					w.write()
+				case n < 76:
+					w.runJob()
+				case n < 93:
+					w.undo()
+				case n < 99:
+					command := []string{"backup create LOCATION", "backup run LOCATION --once"}[n%2]
+					w.record(command, &operation{apply: func(map[string]string) {}})
+					w.hasBackup = true
+				default:
+					w.leaveGap()
+				}
+			}
+			w.wantData(w.expected())
+			w.await("check"+w.key, "clean")
+		})
+	}
+}

@@ -1,0 +1,187 @@
+package undo
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/archive"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// ledgerKey is the free-form counter whose receipts record which mistakes have been undone. The counter itself is
+// deleted again, but its receipts remain. A receipt starts with the time of its mistake and a hyphen.
+const ledgerKey = "liana:undo"
+
+// A job deletes a vertex or clears one of its lists.
+type job struct {
+	archive.Job
+	// name identifies the job in receipts. It does not reveal the vertex, which may be erased later.
+	name string
+	// start and end are commit times, and end is forever while the job runs.
+	start, end                 int64
+	startPosition, endPosition graph.Position
+	// empty is true if the job found nothing to delete, or only continued a running clear.
+	empty    bool
+	selected bool
+}
+
+// tombstoneTime returns the time of the job's deletes for a type that resolves conflicts by time.
+func (j *job) tombstoneTime() int64 {
+	if j.Clearing {
+		return j.Clear.Before - 1
+	}
+	return j.StartTime
+}
+
+// distance returns how far a commit time lies outside the job's period.
+func (j *job) distance(t int64) int64 { return max(0, j.start-t, t-j.end) }
+
+// A jobSet holds the deletions and clears in a history, and knows which of them have been undone.
+type jobSet struct {
+	base *base
+	// byVertex holds the jobs in order. It also has an entry for a vertex with only other kinds of jobs.
+	byVertex map[graph.Vertex][]*job
+	// ledger holds the commit time of each receipt of ledgerKey.
+	ledger map[string]int64
+	// applied holds the position of the last change in each slot, because the history is read twice.
+	applied [graph.NumSlots]graph.Position
+}
+
+func newJobSet(b *base) *jobSet {
+	return &jobSet{base: b, byVertex: map[graph.Vertex][]*job{}, ledger: map[string]int64{}}
+}
+
+// isUndone reports whether this undo or another one has declared j a mistake.
+func (s *jobSet) isUndone(j *job) bool { return j.selected || s.ledger[j.name] != 0 }
+
+// apply ignores the changes that do not concern jobs.
+func (s *jobSet) apply(ctx context.Context, c *archive.Change) error {
+	switch {
+	case c.IsReceiptOf(ledgerKey):
+		s.ledger[c.Receipt] = c.CommitTime
+	case c.Kind == archive.MetricChanged:
+		j, _ := s.removerOf(c)
+		if j != nil && hadValue(c) {
+			j.empty = false
+		}
+	case c.Kind == archive.JobChanged && c.Position > s.applied[c.Slot]:
+		s.applied[c.Slot] = c.Position
+		return s.applyJob(ctx, c)
+	}
+	return nil
+}
+
+func (s *jobSet) applyJob(ctx context.Context, c *archive.Change) error {
+	v := c.Job.Vertex
+	if _, known := s.byVertex[v]; !known {
+		s.byVertex[v] = nil
+		if !c.Job.Running { // The job started before the backup.
+			earlier, err := s.base.rows.Job(ctx, v)
+			if err != nil {
+				return fmt.Errorf("backup %s: %w", s.base.Name, err)
+			}
+			s.add(earlier, min(earlier.StartTime, s.base.Time()), 0)
+		}
+	}
+
+	// A vertex has one job at a time, so any change ends the previous one.
+	resumes := false
+	if jobs := s.byVertex[v]; len(jobs) > 0 && jobs[len(jobs)-1].end == forever {
+		last := jobs[len(jobs)-1]
+		last.end = c.CommitTime
+		last.endPosition = c.Position
+		resumes = last.StartTime == c.Job.StartTime
+	}
+
+	if j := s.add(c.Job, c.CommitTime, c.Position); j != nil {
+		j.empty = resumes || j.Total == 0
+	}
+	return nil
+}
+
+// add returns nil unless state is that of a running deletion or clear.
+func (s *jobSet) add(state *archive.Job, start int64, position graph.Position) *job {
+	if state.State != graph.VertexDeleting && !state.Clearing {
+		return nil
+	}
+
+	j := &job{
+		Job:           *state,
+		name:          fmt.Sprintf("%d-%d-%d", state.StartTime, graph.SlotOf(state.Vertex), state.ID),
+		start:         start,
+		end:           forever,
+		startPosition: position,
+	}
+	s.byVertex[j.Vertex] = append(s.byVertex[j.Vertex], j)
+	return j
+}
+
+// removerOf returns the deletion that can have removed the metric in c, or nil. A deletion removes the metrics in
+// the Raft log entry that starts it, in the one that ends it, and in each failed attempt to end it. step is the
+// position of that start or end, or that of c.
+func (s *jobSet) removerOf(c *archive.Change) (remover *job, step graph.Position) {
+	for _, j := range s.byVertex[c.Counter.Vertex] {
+		switch ended := j.end != forever && c.Position > j.endPosition; {
+		case j.Clearing || c.Position < j.startPosition:
+		case ended && c.CommitTime == j.end:
+			remover, step = j, j.endPosition
+		case c.CommitTime == j.start:
+			remover, step = j, j.startPosition
+		case !ended && c.Deleted:
+			remover, step = j, c.Position
+		}
+	}
+	return remover, step
+}
+
+// hadValue reports whether the metric in c existed before its Raft log entry. An increment in the same entry can
+// follow a removal, so the change need not be a delete.
+func hadValue(c *archive.Change) bool { return c.Deleted || c.Previous != 0 }
+
+// earliestRelated returns the time from which an undo of jobs that started at t needs the history. An earlier undo
+// may have left data for this one, because these jobs covered it.
+func (s *jobSet) earliestRelated(t int64) int64 {
+	for moved := true; moved; {
+		moved = false
+		for name, undoneAt := range s.ledger { // any order: computes a minimum
+			text, kind, _ := strings.Cut(name, "-")
+			start, err := strconv.ParseInt(text, 10, 64)
+			if err == nil && kind != dropSuffix && start < t && undoneAt >= t-repeatWindow {
+				t = start
+				moved = true
+			}
+		}
+	}
+	return t
+}
+
+// recordUndone adds the names of mistakes to the ledger.
+func recordUndone(ctx context.Context, counters lianav1.CountersClient, names []string) error {
+	ref := &lianav1.CounterRef{Key: ledgerKey}
+	req := new(lianav1.IncrByBatchRequest)
+	for _, name := range names {
+		req.Increments = append(req.Increments, &lianav1.Increment{
+			Counter:  ref,
+			Delta:    1,
+			ExpireAt: time.Now().Add(time.Hour).UnixMicro(), // in case the command is killed before the delete
+			Receipt:  name,
+		})
+	}
+
+	resp, err := counters.IncrByBatch(ctx, req)
+	if err != nil {
+		return err
+	}
+	for _, result := range resp.Results {
+		if result.ErrorReason != "" && result.ErrorReason != conditionFailed {
+			return fmt.Errorf("cannot record the undo in the counter %s: %s", ledgerKey, result.ErrorMessage)
+		}
+	}
+
+	_, err = counters.Delete(ctx, &lianav1.DeleteCounterRequest{Counter: ref})
+	return err
+}
