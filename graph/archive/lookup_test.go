@@ -38,7 +38,8 @@ func TestLookupIgnoresInverseWithUndeliveredUpdate(t *testing.T) {
 		Time:     5,
 	}})
 
-	props := graph.Attributes{Properties: map[string]string{"k": "v"}}.Encode()
+	props, err := graph.EncodeProps(map[string]string{"k": "v"})
+	graphtest.Must(t, err)
 	update := graph.Mutation{Op: graph.OpUpdate, Type: like.ID, Src: user, Dst: note, Time: 5, Props: props}
 	shard := graph.InitialOwners(2).OfSlot(graph.SlotOf(like.ForwardList(user).Vertex)).Shard
 	m := graphtest.OpenInitialized(t, store, shard, 2)

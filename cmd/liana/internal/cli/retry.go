@@ -18,8 +18,8 @@ func NewBackOff() backoff.BackOff {
 	}
 }
 
-// RetryPolicy defines which errors are retried, and for how long. It is for SQL queries and Redis
-// commands. Package proto/clients/go/client retries calls to Liana itself.
+// RetryPolicy defines which errors are retried, and for how long. It is for SQL queries, Redis
+// commands and streams. Package proto/clients/go/client retries other calls to Liana.
 type RetryPolicy struct {
 	// Retryable reports whether an error is temporary.
 	Retryable func(error) bool

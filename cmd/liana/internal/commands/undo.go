@@ -92,7 +92,8 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 		cmd.Long += "\n\n" + undoJobHelp
 		flags.StringVar(&f.after, "after", "", "undo all jobs that started after this `TIME`")
 		flags.StringVar(&f.through, "through", "", "undo only jobs that had started by this `TIME` (default: now)")
-		flags.StringArrayVar(&f.keys, "by-key", nil, "undo only the jobs of the API key with this `NAME` or ID (repeatable)")
+		flags.StringArrayVar(&f.keys, "by-key", nil,
+			"undo only the jobs of the API key with this `NAME` or ID (repeatable)")
 		flags.StringVar(&f.file, "file", "", "read vertices from this file, one type:id per line")
 	}
 	if kind == undo.ClearedList {

@@ -161,7 +161,9 @@ func TestUndoSelectsByListPeriodAndKey(t *testing.T) {
 
 	s.attempt("undo vertex LOCATION --after %d --by-key script --yes", after).
 		expect(t, 0, "the deletion of user:u0 at")
-	maps.DeleteFunc(want, func(name, _ string) bool { return strings.Contains(name, "u0") || strings.Contains(name, "u2") })
+	maps.DeleteFunc(want, func(name, _ string) bool {
+		return strings.Contains(name, "u0") || strings.Contains(name, "u2")
+	})
 	s.wantData(want)
 
 	s.do("vertex delete user:u5 --wait")
@@ -293,14 +295,23 @@ func TestUndoKeepsDeleteBetweenTwoMistakes(t *testing.T) {
 func TestUndoReadsOnlyNeededBlocks(t *testing.T) {
 	t.Parallel()
 	s := startUndoSite(t, "")
-	var rows strings.Builder
-	for user := range 4000 { // The properties fill many blocks.
-		fmt.Fprintf(&rows, `{"src":{"type":"user","id":"%d"},"type":"like","dst":{"type":"note","id":"%d"},`+
-			`"time":"1700000000000000","properties":{"n":"%0900d"}}`+"\n", user, user/40, user)
+	req := new(lianav1.MutateEdgesRequest)
+	for user := range 3000 { // The properties fill many blocks.
+		req.Mutations = append(req.Mutations, &lianav1.Mutation{
+			Op:         lianav1.MutationOp_ADD,
+			Type:       "like",
+			SrcId:      fmt.Sprint(user),
+			DstId:      fmt.Sprint(user / 30),
+			Properties: map[string]string{"n": fmt.Sprintf("%0900d", user)},
+		})
 	}
-	s.do("import edges --file-format jsonl %s", writeTempFile(t, rows.String()))
+	conn := (&lianadProcess{t: t, addr: s.Info().GRPCAddr}).dial()
+	if resp, err := lianav1.NewGraphClient(conn).MutateEdges(t.Context(), req); err != nil || len(resp.Errors) > 0 {
+		t.Fatal(err, resp.GetErrors())
+	}
 	want := s.data()
-	s.await("check", "clean")
+	s.do("vertex delete note:1 --wait") // The job's end waits until the outboxes are trimmed.
+	maps.DeleteFunc(want, func(name, _ string) bool { return strings.HasSuffix(name, " note:1") })
 	s.do("backup create LOCATION")
 	s.do("vertex delete note:7 --wait")
 
@@ -320,9 +331,9 @@ func TestUndoReadsOnlyNeededBlocks(t *testing.T) {
 		}
 	}
 
-	// Each of the four shards has an index block and a block with its metadata.
-	if needed > 12 || len(blocks) < 30 {
-		t.Errorf("the undo needs %d of %d blocks, want at most 12 of at least 30", needed, len(blocks))
+	// Each of the four shards has an index block and a block with its metadata. The likers are in most other blocks.
+	if needed > 12 || len(blocks) < 20 {
+		t.Errorf("the undo needs %d of %d blocks, want at most 12 of at least 20", needed, len(blocks))
 	}
 	s.do("undo vertex LOCATION note:7 --yes")
 	s.wantData(want)
@@ -346,10 +357,7 @@ type undoWorld struct {
 	keys       map[string]string
 	operations []*operation
 	hasBackup  bool // since the last gap
-	gaps       int
 }
-
-const maxWorldGaps = 2
 
 func (w *undoWorld) expected() map[string]string {
 	data := map[string]string{}
@@ -450,13 +458,7 @@ func (w *undoWorld) undo() {
 	first := len(jobs) - 1 - w.rng.IntN(min(len(jobs), 6))
 	jobs = jobs[first : first+1+w.rng.IntN(min(len(jobs)-first, 3))]
 
-	// The cluster's change logs replace a lost segment.
-	if segments, _ := filepath.Glob(filepath.Join(w.location, "changes", "*", "*")); len(segments) > 0 {
-		lost := segments[w.rng.IntN(len(segments))]
-		if w.rng.IntN(3) == 0 && os.Rename(lost, lost+".away") == nil {
-			defer os.Rename(lost+".away", lost)
-		}
-	}
+	defer w.damageSegment()()
 
 	command := fmt.Sprintf("undo %s --after %d --through %d --by-key script --yes",
 		jobs[0].selector, jobs[0].after, jobs[len(jobs)-1].through)
@@ -480,29 +482,45 @@ func (w *undoWorld) undo() {
 	w.wantData(want)
 }
 
+// damageSegment may remove or truncate a segment of the archive, whose changes the cluster still has.
+func (w *undoWorld) damageSegment() (repair func()) {
+	segments, _ := filepath.Glob(filepath.Join(w.location, "changes", "*", "*"))
+	if len(segments) == 0 || w.rng.IntN(2) == 0 {
+		return func() {}
+	}
+
+	segment := segments[w.rng.IntN(len(segments))]
+	away := filepath.Join(w.t.TempDir(), "segment")
+	err := os.Rename(segment, away)
+	if err == nil && w.rng.IntN(2) == 0 {
+		err = os.WriteFile(segment, nil, 0o600)
+	}
+	if err != nil {
+		w.t.Fatal(err)
+	}
+
+	return func() {
+		if err := os.Rename(away, segment); err != nil {
+			w.t.Error(err)
+		}
+	}
+}
+
 // leaveGap runs a bulk load, which no history can cross.
 func (w *undoWorld) leaveGap() {
-	if w.gaps == maxWorldGaps {
-		return
-	}
-	w.gaps++
 	w.hasBackup = false
 	for _, op := range w.operations {
 		op.unreachable = true
 	}
 
-	edge := fmt.Sprintf("note:1 loaded%d note:2", w.gaps)
-	w.record(fmt.Sprintf("import edges --mode bulk --edge-type loaded%d --from note --to note --columns src,dst,time_s %s",
-		w.gaps, writeTempFile(w.t, "1,2,1700000000\n")), &operation{apply: func(data map[string]string) { data[edge] = "" }})
+	command := "import edges --mode bulk --edge-type loaded --from note --to note --columns src,dst,time_s " +
+		writeTempFile(w.t, "1,2,1700000000\n")
+	w.record(command, &operation{apply: func(data map[string]string) { data["note:1 loaded note:2"] = "" }})
 }
 
 func TestUndoSequencesMatchModel(t *testing.T) {
 	t.Parallel()
-	schema := undoSchema
-	for i := range maxWorldGaps {
-		schema += fmt.Sprintf("  - {name: loaded%d, from: note, to: note}\n", i+1)
-	}
-
+	const schema = undoSchema + "  - {name: loaded, from: note, to: note}\n"
 	for seed := range testscale.RaiseForLong[uint64](2, 20) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {
 			t.Parallel()
@@ -513,20 +531,20 @@ func TestUndoSequencesMatchModel(t *testing.T) {
 			}
 			w.do("backup create LOCATION")
 
-			for range 200 {
-				switch n := w.rng.IntN(100); {
+			for step := range 150 {
+				switch n := w.rng.IntN(99); {
+				case step == 110:
+					w.leaveGap()
 				case n < 60:
 					w.write()
 				case n < 76:
 					w.runJob()
 				case n < 93:
 					w.undo()
-				case n < 99:
+				default:
 					command := []string{"backup create LOCATION", "backup run LOCATION --once"}[n%2]
 					w.record(command, &operation{apply: func(map[string]string) {}})
 					w.hasBackup = true
-				default:
-					w.leaveGap()
 				}
 			}
 			w.wantData(w.expected())

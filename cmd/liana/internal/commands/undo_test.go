@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
@@ -299,6 +301,22 @@ func (c racingClients) IncrByBatch(
 	return c.CountersClient.IncrByBatch(ctx, req, opts...)
 }
 
+// unsteadyLogs fails the second read of the change logs, as a change of leaders can.
+type unsteadyLogs struct {
+	lianav1.BackupClient
+	reads int
+}
+
+func (l *unsteadyLogs) ReadChangeLogs(
+	ctx context.Context, req *lianav1.ReadChangeLogsRequest, opts ...grpc.CallOption,
+) (grpc.ServerStreamingClient[lianav1.ReadChangeLogsResponse], error) {
+	l.reads++
+	if l.reads == 2 {
+		return nil, status.Error(codes.Unavailable, "no leader")
+	}
+	return l.BackupClient.ReadChangeLogs(ctx, req, opts...)
+}
+
 // undoWithRace runs an undo, and calls race between its first decision and the write. It returns all output.
 func undoWithRace(t *testing.T, addr, location string, target *undo.Target, race func()) (string, error) {
 	repo, err := backup.OpenDir(location, backup.ReadOnly)
@@ -319,7 +337,7 @@ func undoWithRace(t *testing.T, addr, location string, target *undo.Target, race
 	clients := racingClients{env.Graph(), env.Counters(), sync.OnceFunc(race)}
 	flags := undoFlags{Options: undo.Options{
 		Admin:    env.Admin(),
-		Backup:   env.Backup(),
+		Backup:   &unsteadyLogs{BackupClient: env.Backup()},
 		Changes:  env.Changes(),
 		Counters: clients,
 		Graph:    clients,

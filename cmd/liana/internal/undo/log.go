@@ -8,6 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/archive"
@@ -141,8 +144,12 @@ func (r *logReader) readRows(ctx context.Context, until int64, visit func(rows [
 		}
 	}
 
+	retry := cli.RetryPolicy{
+		Retryable: func(err error) bool { return status.Code(err) == codes.Unavailable },
+		Timeout:   stallTimeout,
+	}
 	for r.time < until {
-		liveErr := r.readCluster(ctx, visit)
+		liveErr := retry.Do(ctx, func() error { return r.readCluster(ctx, visit) })
 		if !errors.Is(liveErr, errGap) {
 			return liveErr
 		}
@@ -159,8 +166,23 @@ func (r *logReader) readRows(ctx context.Context, until int64, visit func(rows [
 	return nil
 }
 
-// readArchive reads the segments after r.lastSegment.
+// readArchive reads the segments after r.lastSegment. It stops at a damaged one, because the cluster may still
+// have its changes.
 func (r *logReader) readArchive(ctx context.Context, until int64, visit func(rows [][]byte) error) error {
+	var visitErr error
+	err := r.readSegments(ctx, until, func(rows [][]byte) error {
+		visitErr = visit(rows)
+		return visitErr
+	})
+
+	if backup.IsDamage(err) && visitErr == nil {
+		r.opts.Console.Logf("warning: %v; trying the cluster's change logs instead", err)
+		return nil
+	}
+	return err
+}
+
+func (r *logReader) readSegments(ctx context.Context, until int64, visit func(rows [][]byte) error) error {
 	repo := r.opts.Repo
 	chains, err := repo.Chains(ctx)
 	if err != nil {

@@ -388,8 +388,9 @@ func (u *Undo) reportObstacles(ctx context.Context) error {
 	for _, j := range examples {
 		parts = append(parts, describeJob(j, names[j.Vertex]))
 	}
-	u.opts.Console.Logf("warning: the data of %s stays deleted because of other jobs of the same vertices, such as %s; "+
-		"if those were mistakes too, undo them as well", cli.Plural(len(obstacles), "selected job"), strings.Join(parts, ", "))
+	u.opts.Console.Logf("warning: the data of %s stays deleted because of other jobs of the same vertices, "+
+		"such as %s; if those were mistakes too, undo them as well",
+		cli.Plural(len(obstacles), "selected job"), strings.Join(parts, ", "))
 	return nil
 }
 
