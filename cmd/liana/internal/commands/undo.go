@@ -33,7 +33,7 @@ const undoJobHelp = `With --after, it undoes every such job that started in the 
 job of each given vertex. Vertices and --by-key narrow the selection. "liana vertex jobs --finished"
 shows the times and API keys of recent jobs.`
 
-// maxUndoVertices limits the memory for the vertices in --file.
+// maxUndoVertices limits the memory for the vertices in --vertices-file.
 const maxUndoVertices = 1_000_000
 
 func newUndoCommand(env *cli.Env) *cobra.Command {
@@ -42,7 +42,7 @@ func newUndoCommand(env *cli.Env) *cobra.Command {
 			Use:   "vertex LOCATION [VERTEX...]",
 			Short: "Undo deletions of vertices",
 			Example: `  liana undo vertex s3://backups/liana note:7
-  liana undo vertex backups --file users.txt
+  liana undo vertex backups --vertices-file users.txt
   liana undo vertex backups --after 2026-12-17T09:30:00Z --through 2026-12-17T09:45:00Z --by-key cleanup`,
 			Args: cobra.MinimumNArgs(1),
 		}),
@@ -94,7 +94,7 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 		flags.StringVar(&f.through, "through", "", "undo only jobs that had started by this `TIME` (default: now)")
 		flags.StringArrayVar(&f.keys, "by-key", nil,
 			"undo only the jobs of the API key with this `NAME` or ID (repeatable)")
-		flags.StringVar(&f.file, "file", "", "read vertices from this file, one type:id per line")
+		flags.StringVar(&f.file, "vertices-file", "", "read vertices from this file, one type:id per line")
 	}
 	if kind == undo.ClearedList {
 		flags.BoolVar(&f.in, "in", false, "the incoming edges were cleared")
@@ -156,7 +156,7 @@ func (f *undoFlags) parseTarget(kind undo.Kind, args []string) (t *undo.Target, 
 		return nil, err
 	}
 	if kind != undo.DroppedType && len(t.Vertices) == 0 && t.After == 0 {
-		return nil, cli.Usagef("select what to undo with VERTEX, --file or --after")
+		return nil, cli.Usagef("select what to undo with VERTEX, --vertices-file or --after")
 	}
 	return t, nil
 }
@@ -177,7 +177,7 @@ func parsePastTime(flag, text string, now time.Time) (int64, error) {
 	return max(t, 1), nil
 }
 
-// parseVertices returns the vertices in args and in --file.
+// parseVertices returns the vertices in args and in --vertices-file.
 func (f *undoFlags) parseVertices(args []string) (vertices []*lianav1.Vertex, err error) {
 	if f.file != "" {
 		if vertices, err = readVertexFile(f.file); err != nil {
@@ -198,7 +198,7 @@ func (f *undoFlags) parseVertices(args []string) (vertices []*lianav1.Vertex, er
 func readVertexFile(path string) (vertices []*lianav1.Vertex, err error) {
 	file, err := os.Open(path)
 	if err != nil {
-		return nil, cli.Usagef("--file: %v", err)
+		return nil, cli.Usagef("--vertices-file: %v", err)
 	}
 	defer file.Close()
 
@@ -208,22 +208,22 @@ func readVertexFile(path string) (vertices []*lianav1.Vertex, err error) {
 			continue
 		}
 		if len(vertices) == maxUndoVertices {
-			return nil, cli.Usagef("--file: has more than %d vertices; split it", maxUndoVertices)
+			return nil, cli.Usagef("--vertices-file: has more than %d vertices; split it", maxUndoVertices)
 		}
 
-		v, err := cli.ParseVertex(fmt.Sprintf("--file: line %d", n), lines.Text())
+		v, err := cli.ParseVertex(fmt.Sprintf("--vertices-file: line %d", n), lines.Text())
 		if err != nil {
 			return nil, err
 		}
 		vertices = append(vertices, v)
 	}
 	if err := lines.Err(); err != nil {
-		return nil, cli.Usagef("--file: %v", err)
+		return nil, cli.Usagef("--vertices-file: %v", err)
 	}
 
 	// With --after, an empty list would select every vertex.
 	if len(vertices) == 0 {
-		return nil, cli.Usagef("--file: %s has no vertices", path)
+		return nil, cli.Usagef("--vertices-file: %s has no vertices", path)
 	}
 	return vertices, nil
 }

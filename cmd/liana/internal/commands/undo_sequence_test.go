@@ -168,7 +168,7 @@ func TestUndoSelectsByListPeriodAndKey(t *testing.T) {
 
 	s.do("vertex delete user:u5 --wait")
 	s.do("vertex delete user:u6 --wait")
-	s.do("undo vertex LOCATION --yes --file %s", writeTempFile(t, "user:u5\r\n\nuser:u6"))
+	s.do("undo vertex LOCATION --yes --vertices-file %s", writeTempFile(t, "user:u5\r\n\nuser:u6"))
 	s.wantData(want)
 }
 

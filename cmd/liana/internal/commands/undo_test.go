@@ -404,10 +404,10 @@ func TestUndoReportsBadInput(t *testing.T) {
 	run("vertex", "note:8 --yes").expect(t, exitFailed, "found no deletion of note:8",
 		"in the recoverable range from 20", "before a gap")
 	run("vertex", "note:7 note:8 --yes").expect(t, exitFailed, "no such job for 1 of the vertices, such as note:8")
-	run("vertex", "--yes").expect(t, exitUsage, "VERTEX, --file or --after")
+	run("vertex", "--yes").expect(t, exitUsage, "VERTEX, --vertices-file or --after")
 	run("vertex", "--yes --after -1h").expect(t, exitFailed, "the oldest backup is from 20")
-	run("vertex", "--yes --after -1s --file "+writeTempFile(t, "\n")).expect(t, exitUsage, "has no vertices")
-	run("vertex", "--yes --file "+writeTempFile(t, "note:7\n8\n")).expect(t, exitUsage, "line 2")
+	run("vertex", "--yes --after -1s --vertices-file "+writeTempFile(t, "\n")).expect(t, exitUsage, "has no vertices")
+	run("vertex", "--yes --vertices-file "+writeTempFile(t, "note:7\n8\n")).expect(t, exitUsage, "line 2")
 	run("vertex", "note:7 --yes --by-key ops").expect(t, exitFailed, "started by anonymous with 1 job")
 	run("vertex", "post:7 --yes").expect(t, exitUsage, `no vertex type "post"`)
 	run("clear", "note:7 love --yes").expect(t, exitUsage, `no edge type "love"`)

@@ -15,6 +15,7 @@ import (
 // sharedMeanings defines the flags whose help differs between commands. Any other flag must have the same help
 // everywhere. If a new use of a flag does not fit its definition, choose another name.
 var sharedMeanings = map[string]string{
+	"after":           "the exclusive lower bound of the time of a mistake",
 	"all":             "act on every item instead of the default selection",
 	"columns":         "the roles of the source's columns",
 	"count":           "an edge list to count",

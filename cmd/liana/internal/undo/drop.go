@@ -167,7 +167,7 @@ func (u *Undo) droppedVertex(v graph.Vertex) (named *lianav1.Vertex, live graph.
 	}
 
 	if !u.live.HasVertexType(v.Type) {
-		if current, ok := internalVertex(u.live, named); ok {
+		if current, ok := u.mistake.internalVertex(u.live, named); ok {
 			return named, current, nil
 		}
 	}

@@ -38,6 +38,7 @@ type Target struct {
 
 	vertices map[graph.Vertex]*lianav1.Vertex
 	edgeType *graph.EdgeTypeDef
+	hasher   *dictionary.Dictionary // only computes the hashes of string IDs
 }
 
 func (t *Target) String() string {
@@ -78,6 +79,7 @@ func (t *Target) resolve(live *graph.Schema) error {
 		}
 	}
 
+	t.hasher = dictionary.New(dictionary.Config{}, nil, nil)
 	t.vertices = map[graph.Vertex]*lianav1.Vertex{}
 	for _, named := range t.Vertices {
 		vertexType, ok := live.VertexType(named.Type)
@@ -90,25 +92,22 @@ func (t *Target) resolve(live *graph.Schema) error {
 		}
 
 		named.Id = id
-		v, _ := internalVertex(live, named)
+		v, _ := t.internalVertex(live, named)
 		t.vertices[v] = named
 	}
 	return nil
 }
 
-// hasher computes the hashes of string IDs. It is never modified.
-var hasher = dictionary.New(dictionary.Config{}, nil, nil)
-
 // internalVertex returns false if the schema cannot have the vertex. It gives a string ID its first candidate, which
 // is right unless two 64-bit hashes collide.
-func internalVertex(schema *graph.Schema, named *lianav1.Vertex) (v graph.Vertex, ok bool) {
+func (t *Target) internalVertex(schema *graph.Schema, named *lianav1.Vertex) (v graph.Vertex, ok bool) {
 	if v.Type, ok = schema.VertexType(named.Type); !ok {
 		return v, false
 	}
 
 	var err error
 	if schema.StringIDs(v.Type) {
-		id := hasher.StringID(v.Type, named.Id)
+		id := t.hasher.StringID(v.Type, named.Id)
 		v, _, err = id.Probe(func(graph.Vertex) (string, error) { return "", nil })
 	} else {
 		v.ID, err = cli.ParseDecimal(named.Id)
