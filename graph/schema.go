@@ -19,6 +19,7 @@ type Schema struct {
 
 	cutovers      map[EdgeType]Cutover
 	cutoversSince uint64 // version of the last change of cutovers, or 0
+	sources       map[EdgeType]sourceDoc
 
 	vertices []*VertexTypeDef
 	edges    []*EdgeTypeDef

@@ -23,6 +23,8 @@ type schemaDoc struct {
 
 	Cutovers      map[EdgeType]Cutover `yaml:"-" json:"cutovers,omitempty"`
 	CutoversSince uint64               `yaml:"-" json:"cutovers_since,omitempty"`
+
+	Sources map[EdgeType]sourceDoc `yaml:"-" json:"sources,omitempty"`
 }
 
 type vertexDoc struct {
@@ -98,7 +100,7 @@ func ParseSchema(text []byte) (*Schema, error) {
 }
 
 // YAML returns the schema in the format of ParseSchema. Unlike Encode, it omits the record of
-// renamed and dropped types, and the cutovers.
+// renamed and dropped types, the cutovers and the source tables.
 func (s *Schema) YAML() string {
 	b, err := yaml.Marshal(s.doc())
 	if err != nil {
@@ -137,6 +139,7 @@ func (s *Schema) doc() schemaDoc {
 		Retired:       s.retired,
 		Cutovers:      s.cutovers,
 		CutoversSince: s.cutoversSince,
+		Sources:       s.sources,
 	}
 
 	for _, v := range s.vertices {

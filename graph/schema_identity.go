@@ -107,6 +107,7 @@ func (s *Schema) Restored(backup *Schema) *Schema {
 	doc.Version = max(s.Version, backup.Version) + 1
 	doc.NamesSince = doc.Version
 	doc.Cutovers = s.restoredCutovers(backup)
+	doc.Sources = s.restoredSources(backup)
 
 	identities := map[uint64]uint64{} // by origin
 	for _, e := range s.edges {

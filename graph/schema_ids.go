@@ -138,6 +138,7 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 		Rankings:      source.Rankings,
 		Cutovers:      s.cutovers,
 		CutoversSince: s.cutoversSince,
+		Sources:       s.sources,
 	}
 
 	vertexIDs, recreated, err := s.assignVertexIDs(doc.Vertices)

@@ -130,7 +130,9 @@ type GetSchemaResponse struct {
 	// The cluster time, against which ttl and conflicts apply, in microseconds since the Unix epoch.
 	Time int64 `protobuf:"varint,3,opt,name=time,proto3" json:"time,omitempty"`
 	// The edge types that refuse migration writes. PutSchema does not change them.
-	Cutovers      []*Cutover `protobuf:"bytes,4,rep,name=cutovers,proto3" json:"cutovers,omitempty"`
+	Cutovers []*Cutover `protobuf:"bytes,4,rep,name=cutovers,proto3" json:"cutovers,omitempty"`
+	// The tables from which edges have been migrated. PutSchema does not change them.
+	Sources       []*Source `protobuf:"bytes,5,rep,name=sources,proto3" json:"sources,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -193,6 +195,236 @@ func (x *GetSchemaResponse) GetCutovers() []*Cutover {
 	return nil
 }
 
+func (x *GetSchemaResponse) GetSources() []*Source {
+	if x != nil {
+		return x.Sources
+	}
+	return nil
+}
+
+// Source lists the tables from which the edges of one type and destination type have been migrated.
+type Source struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Type          string                 `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
+	DstType       string                 `protobuf:"bytes,2,opt,name=dst_type,json=dstType,proto3" json:"dst_type,omitempty"`
+	Tables        []*SourceTable         `protobuf:"bytes,3,rep,name=tables,proto3" json:"tables,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Source) Reset() {
+	*x = Source{}
+	mi := &file_liana_v1_admin_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Source) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Source) ProtoMessage() {}
+
+func (x *Source) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_admin_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Source.ProtoReflect.Descriptor instead.
+func (*Source) Descriptor() ([]byte, []int) {
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Source) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *Source) GetDstType() string {
+	if x != nil {
+		return x.DstType
+	}
+	return ""
+}
+
+func (x *Source) GetTables() []*SourceTable {
+	if x != nil {
+		return x.Tables
+	}
+	return nil
+}
+
+// SourceTable is an SQL table or a Redis key pattern. Both fields have 1 to 1,024 bytes.
+type SourceTable struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The address of the database, without credentials.
+	Server        string `protobuf:"bytes,1,opt,name=server,proto3" json:"server,omitempty"`
+	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SourceTable) Reset() {
+	*x = SourceTable{}
+	mi := &file_liana_v1_admin_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SourceTable) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SourceTable) ProtoMessage() {}
+
+func (x *SourceTable) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_admin_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SourceTable.ProtoReflect.Descriptor instead.
+func (*SourceTable) Descriptor() ([]byte, []int) {
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *SourceTable) GetServer() string {
+	if x != nil {
+		return x.Server
+	}
+	return ""
+}
+
+func (x *SourceTable) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+type EditSourceRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of an edge type in the schema.
+	Type string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
+	// The default is the first destination type of the edge type.
+	DstType string `protobuf:"bytes,2,opt,name=dst_type,json=dstType,proto3" json:"dst_type,omitempty"`
+	// The tables of all edge types may take 256 KiB.
+	Add []*SourceTable `protobuf:"bytes,3,rep,name=add,proto3" json:"add,omitempty"`
+	// A table that is in both lists is removed.
+	Remove        []*SourceTable `protobuf:"bytes,4,rep,name=remove,proto3" json:"remove,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EditSourceRequest) Reset() {
+	*x = EditSourceRequest{}
+	mi := &file_liana_v1_admin_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EditSourceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EditSourceRequest) ProtoMessage() {}
+
+func (x *EditSourceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_admin_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EditSourceRequest.ProtoReflect.Descriptor instead.
+func (*EditSourceRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *EditSourceRequest) GetType() string {
+	if x != nil {
+		return x.Type
+	}
+	return ""
+}
+
+func (x *EditSourceRequest) GetDstType() string {
+	if x != nil {
+		return x.DstType
+	}
+	return ""
+}
+
+func (x *EditSourceRequest) GetAdd() []*SourceTable {
+	if x != nil {
+		return x.Add
+	}
+	return nil
+}
+
+func (x *EditSourceRequest) GetRemove() []*SourceTable {
+	if x != nil {
+		return x.Remove
+	}
+	return nil
+}
+
+type EditSourceResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EditSourceResponse) Reset() {
+	*x = EditSourceResponse{}
+	mi := &file_liana_v1_admin_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EditSourceResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EditSourceResponse) ProtoMessage() {}
+
+func (x *EditSourceResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_admin_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EditSourceResponse.ProtoReflect.Descriptor instead.
+func (*EditSourceResponse) Descriptor() ([]byte, []int) {
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{5}
+}
+
 // Cutover records that the edges of one type and destination type refuse migration writes.
 type Cutover struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -212,7 +444,7 @@ type Cutover struct {
 
 func (x *Cutover) Reset() {
 	*x = Cutover{}
-	mi := &file_liana_v1_admin_proto_msgTypes[2]
+	mi := &file_liana_v1_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -224,7 +456,7 @@ func (x *Cutover) String() string {
 func (*Cutover) ProtoMessage() {}
 
 func (x *Cutover) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[2]
+	mi := &file_liana_v1_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -237,7 +469,7 @@ func (x *Cutover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cutover.ProtoReflect.Descriptor instead.
 func (*Cutover) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{2}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Cutover) GetType() string {
@@ -298,7 +530,7 @@ type CutoverTarget struct {
 
 func (x *CutoverTarget) Reset() {
 	*x = CutoverTarget{}
-	mi := &file_liana_v1_admin_proto_msgTypes[3]
+	mi := &file_liana_v1_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -310,7 +542,7 @@ func (x *CutoverTarget) String() string {
 func (*CutoverTarget) ProtoMessage() {}
 
 func (x *CutoverTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[3]
+	mi := &file_liana_v1_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -323,7 +555,7 @@ func (x *CutoverTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutoverTarget.ProtoReflect.Descriptor instead.
 func (*CutoverTarget) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{3}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *CutoverTarget) GetType() string {
@@ -360,7 +592,7 @@ type SetCutoverRequest struct {
 
 func (x *SetCutoverRequest) Reset() {
 	*x = SetCutoverRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[4]
+	mi := &file_liana_v1_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -372,7 +604,7 @@ func (x *SetCutoverRequest) String() string {
 func (*SetCutoverRequest) ProtoMessage() {}
 
 func (x *SetCutoverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[4]
+	mi := &file_liana_v1_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -385,7 +617,7 @@ func (x *SetCutoverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCutoverRequest.ProtoReflect.Descriptor instead.
 func (*SetCutoverRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{4}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SetCutoverRequest) GetTargets() []*CutoverTarget {
@@ -417,7 +649,7 @@ type SetCutoverResponse struct {
 
 func (x *SetCutoverResponse) Reset() {
 	*x = SetCutoverResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[5]
+	mi := &file_liana_v1_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -429,7 +661,7 @@ func (x *SetCutoverResponse) String() string {
 func (*SetCutoverResponse) ProtoMessage() {}
 
 func (x *SetCutoverResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[5]
+	mi := &file_liana_v1_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -442,7 +674,7 @@ func (x *SetCutoverResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCutoverResponse.ProtoReflect.Descriptor instead.
 func (*SetCutoverResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{5}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{9}
 }
 
 type PutSchemaRequest struct {
@@ -461,7 +693,7 @@ type PutSchemaRequest struct {
 
 func (x *PutSchemaRequest) Reset() {
 	*x = PutSchemaRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[6]
+	mi := &file_liana_v1_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -473,7 +705,7 @@ func (x *PutSchemaRequest) String() string {
 func (*PutSchemaRequest) ProtoMessage() {}
 
 func (x *PutSchemaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[6]
+	mi := &file_liana_v1_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -486,7 +718,7 @@ func (x *PutSchemaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchemaRequest.ProtoReflect.Descriptor instead.
 func (*PutSchemaRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{6}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PutSchemaRequest) GetYaml() string {
@@ -536,7 +768,7 @@ type PutSchemaResponse struct {
 
 func (x *PutSchemaResponse) Reset() {
 	*x = PutSchemaResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[7]
+	mi := &file_liana_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -548,7 +780,7 @@ func (x *PutSchemaResponse) String() string {
 func (*PutSchemaResponse) ProtoMessage() {}
 
 func (x *PutSchemaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[7]
+	mi := &file_liana_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -561,7 +793,7 @@ func (x *PutSchemaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchemaResponse.ProtoReflect.Descriptor instead.
 func (*PutSchemaResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{7}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PutSchemaResponse) GetVersion() uint64 {
@@ -613,7 +845,7 @@ type CheckRequest struct {
 
 func (x *CheckRequest) Reset() {
 	*x = CheckRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[8]
+	mi := &file_liana_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -625,7 +857,7 @@ func (x *CheckRequest) String() string {
 func (*CheckRequest) ProtoMessage() {}
 
 func (x *CheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[8]
+	mi := &file_liana_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -638,7 +870,7 @@ func (x *CheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRequest.ProtoReflect.Descriptor instead.
 func (*CheckRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{8}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *CheckRequest) GetCluster() bool {
@@ -680,7 +912,7 @@ type CheckResponse struct {
 
 func (x *CheckResponse) Reset() {
 	*x = CheckResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[9]
+	mi := &file_liana_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -692,7 +924,7 @@ func (x *CheckResponse) String() string {
 func (*CheckResponse) ProtoMessage() {}
 
 func (x *CheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[9]
+	mi := &file_liana_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -705,7 +937,7 @@ func (x *CheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResponse.ProtoReflect.Descriptor instead.
 func (*CheckResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{9}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CheckResponse) GetLists() uint64 {
@@ -788,7 +1020,7 @@ type ExportEdgesRequest struct {
 
 func (x *ExportEdgesRequest) Reset() {
 	*x = ExportEdgesRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[10]
+	mi := &file_liana_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -800,7 +1032,7 @@ func (x *ExportEdgesRequest) String() string {
 func (*ExportEdgesRequest) ProtoMessage() {}
 
 func (x *ExportEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[10]
+	mi := &file_liana_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -813,7 +1045,7 @@ func (x *ExportEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ExportEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ExportEdgesRequest) GetType() string {
@@ -835,7 +1067,7 @@ type ExportEdgesResponse struct {
 
 func (x *ExportEdgesResponse) Reset() {
 	*x = ExportEdgesResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[11]
+	mi := &file_liana_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -847,7 +1079,7 @@ func (x *ExportEdgesResponse) String() string {
 func (*ExportEdgesResponse) ProtoMessage() {}
 
 func (x *ExportEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[11]
+	mi := &file_liana_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -860,7 +1092,7 @@ func (x *ExportEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportEdgesResponse.ProtoReflect.Descriptor instead.
 func (*ExportEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ExportEdgesResponse) GetEdges() []*Edge {
@@ -885,7 +1117,7 @@ type ExportCountersRequest struct {
 
 func (x *ExportCountersRequest) Reset() {
 	*x = ExportCountersRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[12]
+	mi := &file_liana_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -897,7 +1129,7 @@ func (x *ExportCountersRequest) String() string {
 func (*ExportCountersRequest) ProtoMessage() {}
 
 func (x *ExportCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[12]
+	mi := &file_liana_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -910,7 +1142,7 @@ func (x *ExportCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCountersRequest.ProtoReflect.Descriptor instead.
 func (*ExportCountersRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 type ExportCountersResponse struct {
@@ -924,7 +1156,7 @@ type ExportCountersResponse struct {
 
 func (x *ExportCountersResponse) Reset() {
 	*x = ExportCountersResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[13]
+	mi := &file_liana_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -936,7 +1168,7 @@ func (x *ExportCountersResponse) String() string {
 func (*ExportCountersResponse) ProtoMessage() {}
 
 func (x *ExportCountersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[13]
+	mi := &file_liana_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -949,7 +1181,7 @@ func (x *ExportCountersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCountersResponse.ProtoReflect.Descriptor instead.
 func (*ExportCountersResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ExportCountersResponse) GetCounters() []*ExportedCounter {
@@ -983,7 +1215,7 @@ type ExportedCounter struct {
 
 func (x *ExportedCounter) Reset() {
 	*x = ExportedCounter{}
-	mi := &file_liana_v1_admin_proto_msgTypes[14]
+	mi := &file_liana_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -995,7 +1227,7 @@ func (x *ExportedCounter) String() string {
 func (*ExportedCounter) ProtoMessage() {}
 
 func (x *ExportedCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[14]
+	mi := &file_liana_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1008,7 +1240,7 @@ func (x *ExportedCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedCounter.ProtoReflect.Descriptor instead.
 func (*ExportedCounter) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ExportedCounter) GetVertex() *Vertex {
@@ -1068,7 +1300,7 @@ type ExportVerticesRequest struct {
 
 func (x *ExportVerticesRequest) Reset() {
 	*x = ExportVerticesRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[15]
+	mi := &file_liana_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1080,7 +1312,7 @@ func (x *ExportVerticesRequest) String() string {
 func (*ExportVerticesRequest) ProtoMessage() {}
 
 func (x *ExportVerticesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[15]
+	mi := &file_liana_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1093,7 +1325,7 @@ func (x *ExportVerticesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVerticesRequest.ProtoReflect.Descriptor instead.
 func (*ExportVerticesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ExportVerticesRequest) GetVertexType() string {
@@ -1131,7 +1363,7 @@ type ExportedCount struct {
 
 func (x *ExportedCount) Reset() {
 	*x = ExportedCount{}
-	mi := &file_liana_v1_admin_proto_msgTypes[16]
+	mi := &file_liana_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1143,7 +1375,7 @@ func (x *ExportedCount) String() string {
 func (*ExportedCount) ProtoMessage() {}
 
 func (x *ExportedCount) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[16]
+	mi := &file_liana_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1156,7 +1388,7 @@ func (x *ExportedCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedCount.ProtoReflect.Descriptor instead.
 func (*ExportedCount) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ExportedCount) GetType() string {
@@ -1192,7 +1424,7 @@ type ExportVerticesResponse struct {
 
 func (x *ExportVerticesResponse) Reset() {
 	*x = ExportVerticesResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[17]
+	mi := &file_liana_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1204,7 +1436,7 @@ func (x *ExportVerticesResponse) String() string {
 func (*ExportVerticesResponse) ProtoMessage() {}
 
 func (x *ExportVerticesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[17]
+	mi := &file_liana_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1217,7 +1449,7 @@ func (x *ExportVerticesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVerticesResponse.ProtoReflect.Descriptor instead.
 func (*ExportVerticesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ExportVerticesResponse) GetVertices() []*ExportedVertex {
@@ -1247,7 +1479,7 @@ type ExportedVertex struct {
 
 func (x *ExportedVertex) Reset() {
 	*x = ExportedVertex{}
-	mi := &file_liana_v1_admin_proto_msgTypes[18]
+	mi := &file_liana_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1259,7 +1491,7 @@ func (x *ExportedVertex) String() string {
 func (*ExportedVertex) ProtoMessage() {}
 
 func (x *ExportedVertex) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[18]
+	mi := &file_liana_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1272,7 +1504,7 @@ func (x *ExportedVertex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedVertex.ProtoReflect.Descriptor instead.
 func (*ExportedVertex) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ExportedVertex) GetId() string {
@@ -1297,7 +1529,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[19]
+	mi := &file_liana_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1309,7 +1541,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[19]
+	mi := &file_liana_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1322,7 +1554,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 type GetStatusResponse struct {
@@ -1338,7 +1570,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[20]
+	mi := &file_liana_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1350,7 +1582,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[20]
+	mi := &file_liana_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1363,7 +1595,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *GetStatusResponse) GetVersion() string {
@@ -1426,7 +1658,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_liana_v1_admin_proto_msgTypes[21]
+	mi := &file_liana_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1438,7 +1670,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[21]
+	mi := &file_liana_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1451,7 +1683,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ShardStatus) GetId() uint32 {
@@ -1538,7 +1770,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_liana_v1_admin_proto_msgTypes[22]
+	mi := &file_liana_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1550,7 +1782,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[22]
+	mi := &file_liana_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1563,7 +1795,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Backfill) GetVertexType() string {
@@ -1592,12 +1824,26 @@ var File_liana_v1_admin_proto protoreflect.FileDescriptor
 const file_liana_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"\x14liana/v1/admin.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\x12\n" +
-	"\x10GetSchemaRequest\"\x84\x01\n" +
+	"\x10GetSchemaRequest\"\xb0\x01\n" +
 	"\x11GetSchemaResponse\x12\x12\n" +
 	"\x04yaml\x18\x01 \x01(\tR\x04yaml\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x12\n" +
 	"\x04time\x18\x03 \x01(\x03R\x04time\x12-\n" +
-	"\bcutovers\x18\x04 \x03(\v2\x11.liana.v1.CutoverR\bcutovers\"\xa9\x01\n" +
+	"\bcutovers\x18\x04 \x03(\v2\x11.liana.v1.CutoverR\bcutovers\x12*\n" +
+	"\asources\x18\x05 \x03(\v2\x10.liana.v1.SourceR\asources\"f\n" +
+	"\x06Source\x12\x12\n" +
+	"\x04type\x18\x01 \x01(\tR\x04type\x12\x19\n" +
+	"\bdst_type\x18\x02 \x01(\tR\adstType\x12-\n" +
+	"\x06tables\x18\x03 \x03(\v2\x15.liana.v1.SourceTableR\x06tables\"9\n" +
+	"\vSourceTable\x12\x16\n" +
+	"\x06server\x18\x01 \x01(\tR\x06server\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\x9a\x01\n" +
+	"\x11EditSourceRequest\x12\x12\n" +
+	"\x04type\x18\x01 \x01(\tR\x04type\x12\x19\n" +
+	"\bdst_type\x18\x02 \x01(\tR\adstType\x12'\n" +
+	"\x03add\x18\x03 \x03(\v2\x15.liana.v1.SourceTableR\x03add\x12-\n" +
+	"\x06remove\x18\x04 \x03(\v2\x15.liana.v1.SourceTableR\x06remove\"\x14\n" +
+	"\x12EditSourceResponse\"\xa9\x01\n" +
 	"\aCutover\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x19\n" +
 	"\bdst_type\x18\x02 \x01(\tR\adstType\x12\x12\n" +
@@ -1706,7 +1952,7 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\x10CUTOVER_COMPLETE\x10\x02\x12\x11\n" +
 	"\rCUTOVER_ABORT\x10\x03\x12\x12\n" +
 	"\x0eCUTOVER_REVERT\x10\x04\x12\x12\n" +
-	"\x0eCUTOVER_SWITCH\x10\x052\xb8\x06\n" +
+	"\x0eCUTOVER_SWITCH\x10\x052\x8d\a\n" +
 	"\x05Admin\x12`\n" +
 	"\tGetSchema\x12\x1a.liana.v1.GetSchemaRequest\x1a\x1b.liana.v1.GetSchemaResponse\"\x1a\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\f\x12\n" +
 	"/v1/schema\x12e\n" +
@@ -1714,7 +1960,10 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"/v1/schema\x12S\n" +
 	"\n" +
 	"SetCutover\x12\x1b.liana.v1.SetCutoverRequest\x1a\x1c.liana.v1.SetCutoverResponse\"\n" +
-	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12D\n" +
+	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12S\n" +
+	"\n" +
+	"EditSource\x12\x1b.liana.v1.EditSourceRequest\x1a\x1c.liana.v1.EditSourceResponse\"\n" +
+	"\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x12D\n" +
 	"\x05Check\x12\x16.liana.v1.CheckRequest\x1a\x17.liana.v1.CheckResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12n\n" +
 	"\vExportEdges\x12\x1c.liana.v1.ExportEdgesRequest\x1a\x1d.liana.v1.ExportEdgesResponse\" \u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/edges:export0\x01\x12z\n" +
 	"\x0eExportCounters\x12\x1f.liana.v1.ExportCountersRequest\x1a .liana.v1.ExportCountersResponse\"#\u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/counters:export0\x01\x12}\n" +
@@ -1737,71 +1986,81 @@ func file_liana_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_liana_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_liana_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_liana_v1_admin_proto_goTypes = []any{
 	(CutoverStep)(0),               // 0: liana.v1.CutoverStep
 	(*GetSchemaRequest)(nil),       // 1: liana.v1.GetSchemaRequest
 	(*GetSchemaResponse)(nil),      // 2: liana.v1.GetSchemaResponse
-	(*Cutover)(nil),                // 3: liana.v1.Cutover
-	(*CutoverTarget)(nil),          // 4: liana.v1.CutoverTarget
-	(*SetCutoverRequest)(nil),      // 5: liana.v1.SetCutoverRequest
-	(*SetCutoverResponse)(nil),     // 6: liana.v1.SetCutoverResponse
-	(*PutSchemaRequest)(nil),       // 7: liana.v1.PutSchemaRequest
-	(*PutSchemaResponse)(nil),      // 8: liana.v1.PutSchemaResponse
-	(*CheckRequest)(nil),           // 9: liana.v1.CheckRequest
-	(*CheckResponse)(nil),          // 10: liana.v1.CheckResponse
-	(*ExportEdgesRequest)(nil),     // 11: liana.v1.ExportEdgesRequest
-	(*ExportEdgesResponse)(nil),    // 12: liana.v1.ExportEdgesResponse
-	(*ExportCountersRequest)(nil),  // 13: liana.v1.ExportCountersRequest
-	(*ExportCountersResponse)(nil), // 14: liana.v1.ExportCountersResponse
-	(*ExportedCounter)(nil),        // 15: liana.v1.ExportedCounter
-	(*ExportVerticesRequest)(nil),  // 16: liana.v1.ExportVerticesRequest
-	(*ExportedCount)(nil),          // 17: liana.v1.ExportedCount
-	(*ExportVerticesResponse)(nil), // 18: liana.v1.ExportVerticesResponse
-	(*ExportedVertex)(nil),         // 19: liana.v1.ExportedVertex
-	(*GetStatusRequest)(nil),       // 20: liana.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),      // 21: liana.v1.GetStatusResponse
-	(*ShardStatus)(nil),            // 22: liana.v1.ShardStatus
-	(*Backfill)(nil),               // 23: liana.v1.Backfill
-	(*Edge)(nil),                   // 24: liana.v1.Edge
-	(*Vertex)(nil),                 // 25: liana.v1.Vertex
-	(Direction)(0),                 // 26: liana.v1.Direction
-	(*Health)(nil),                 // 27: liana.v1.Health
+	(*Source)(nil),                 // 3: liana.v1.Source
+	(*SourceTable)(nil),            // 4: liana.v1.SourceTable
+	(*EditSourceRequest)(nil),      // 5: liana.v1.EditSourceRequest
+	(*EditSourceResponse)(nil),     // 6: liana.v1.EditSourceResponse
+	(*Cutover)(nil),                // 7: liana.v1.Cutover
+	(*CutoverTarget)(nil),          // 8: liana.v1.CutoverTarget
+	(*SetCutoverRequest)(nil),      // 9: liana.v1.SetCutoverRequest
+	(*SetCutoverResponse)(nil),     // 10: liana.v1.SetCutoverResponse
+	(*PutSchemaRequest)(nil),       // 11: liana.v1.PutSchemaRequest
+	(*PutSchemaResponse)(nil),      // 12: liana.v1.PutSchemaResponse
+	(*CheckRequest)(nil),           // 13: liana.v1.CheckRequest
+	(*CheckResponse)(nil),          // 14: liana.v1.CheckResponse
+	(*ExportEdgesRequest)(nil),     // 15: liana.v1.ExportEdgesRequest
+	(*ExportEdgesResponse)(nil),    // 16: liana.v1.ExportEdgesResponse
+	(*ExportCountersRequest)(nil),  // 17: liana.v1.ExportCountersRequest
+	(*ExportCountersResponse)(nil), // 18: liana.v1.ExportCountersResponse
+	(*ExportedCounter)(nil),        // 19: liana.v1.ExportedCounter
+	(*ExportVerticesRequest)(nil),  // 20: liana.v1.ExportVerticesRequest
+	(*ExportedCount)(nil),          // 21: liana.v1.ExportedCount
+	(*ExportVerticesResponse)(nil), // 22: liana.v1.ExportVerticesResponse
+	(*ExportedVertex)(nil),         // 23: liana.v1.ExportedVertex
+	(*GetStatusRequest)(nil),       // 24: liana.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),      // 25: liana.v1.GetStatusResponse
+	(*ShardStatus)(nil),            // 26: liana.v1.ShardStatus
+	(*Backfill)(nil),               // 27: liana.v1.Backfill
+	(*Edge)(nil),                   // 28: liana.v1.Edge
+	(*Vertex)(nil),                 // 29: liana.v1.Vertex
+	(Direction)(0),                 // 30: liana.v1.Direction
+	(*Health)(nil),                 // 31: liana.v1.Health
 }
 var file_liana_v1_admin_proto_depIdxs = []int32{
-	3,  // 0: liana.v1.GetSchemaResponse.cutovers:type_name -> liana.v1.Cutover
-	4,  // 1: liana.v1.SetCutoverRequest.targets:type_name -> liana.v1.CutoverTarget
-	0,  // 2: liana.v1.SetCutoverRequest.step:type_name -> liana.v1.CutoverStep
-	24, // 3: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
-	15, // 4: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
-	25, // 5: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
-	17, // 6: liana.v1.ExportVerticesRequest.counts:type_name -> liana.v1.ExportedCount
-	26, // 7: liana.v1.ExportedCount.direction:type_name -> liana.v1.Direction
-	19, // 8: liana.v1.ExportVerticesResponse.vertices:type_name -> liana.v1.ExportedVertex
-	22, // 9: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
-	27, // 10: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
-	23, // 11: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
-	1,  // 12: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
-	7,  // 13: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
-	5,  // 14: liana.v1.Admin.SetCutover:input_type -> liana.v1.SetCutoverRequest
-	9,  // 15: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
-	11, // 16: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
-	13, // 17: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
-	16, // 18: liana.v1.Admin.ExportVertices:input_type -> liana.v1.ExportVerticesRequest
-	20, // 19: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
-	2,  // 20: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
-	8,  // 21: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
-	6,  // 22: liana.v1.Admin.SetCutover:output_type -> liana.v1.SetCutoverResponse
-	10, // 23: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
-	12, // 24: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
-	14, // 25: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
-	18, // 26: liana.v1.Admin.ExportVertices:output_type -> liana.v1.ExportVerticesResponse
-	21, // 27: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
-	20, // [20:28] is the sub-list for method output_type
-	12, // [12:20] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	7,  // 0: liana.v1.GetSchemaResponse.cutovers:type_name -> liana.v1.Cutover
+	3,  // 1: liana.v1.GetSchemaResponse.sources:type_name -> liana.v1.Source
+	4,  // 2: liana.v1.Source.tables:type_name -> liana.v1.SourceTable
+	4,  // 3: liana.v1.EditSourceRequest.add:type_name -> liana.v1.SourceTable
+	4,  // 4: liana.v1.EditSourceRequest.remove:type_name -> liana.v1.SourceTable
+	8,  // 5: liana.v1.SetCutoverRequest.targets:type_name -> liana.v1.CutoverTarget
+	0,  // 6: liana.v1.SetCutoverRequest.step:type_name -> liana.v1.CutoverStep
+	28, // 7: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
+	19, // 8: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
+	29, // 9: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
+	21, // 10: liana.v1.ExportVerticesRequest.counts:type_name -> liana.v1.ExportedCount
+	30, // 11: liana.v1.ExportedCount.direction:type_name -> liana.v1.Direction
+	23, // 12: liana.v1.ExportVerticesResponse.vertices:type_name -> liana.v1.ExportedVertex
+	26, // 13: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
+	31, // 14: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
+	27, // 15: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
+	1,  // 16: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
+	11, // 17: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
+	9,  // 18: liana.v1.Admin.SetCutover:input_type -> liana.v1.SetCutoverRequest
+	5,  // 19: liana.v1.Admin.EditSource:input_type -> liana.v1.EditSourceRequest
+	13, // 20: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
+	15, // 21: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
+	17, // 22: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
+	20, // 23: liana.v1.Admin.ExportVertices:input_type -> liana.v1.ExportVerticesRequest
+	24, // 24: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
+	2,  // 25: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
+	12, // 26: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
+	10, // 27: liana.v1.Admin.SetCutover:output_type -> liana.v1.SetCutoverResponse
+	6,  // 28: liana.v1.Admin.EditSource:output_type -> liana.v1.EditSourceResponse
+	14, // 29: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
+	16, // 30: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
+	18, // 31: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
+	22, // 32: liana.v1.Admin.ExportVertices:output_type -> liana.v1.ExportVerticesResponse
+	25, // 33: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
+	25, // [25:34] is the sub-list for method output_type
+	16, // [16:25] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_admin_proto_init() }
@@ -1818,7 +2077,7 @@ func file_liana_v1_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_admin_proto_rawDesc), len(file_liana_v1_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   23,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,6 +22,7 @@ const (
 	Admin_GetSchema_FullMethodName      = "/liana.v1.Admin/GetSchema"
 	Admin_PutSchema_FullMethodName      = "/liana.v1.Admin/PutSchema"
 	Admin_SetCutover_FullMethodName     = "/liana.v1.Admin/SetCutover"
+	Admin_EditSource_FullMethodName     = "/liana.v1.Admin/EditSource"
 	Admin_Check_FullMethodName          = "/liana.v1.Admin/Check"
 	Admin_ExportEdges_FullMethodName    = "/liana.v1.Admin/ExportEdges"
 	Admin_ExportCounters_FullMethodName = "/liana.v1.Admin/ExportCounters"
@@ -49,6 +50,10 @@ type AdminClient interface {
 	//
 	// When the call succeeds, every shard has applied the change. It is safe to repeat.
 	SetCutover(ctx context.Context, in *SetCutoverRequest, opts ...grpc.CallOption) (*SetCutoverResponse, error)
+	// Changes the record of the tables from which an edge type is migrated. `liana import` keeps it current.
+	//
+	// When the call succeeds, every shard has applied the change. It is safe to repeat.
+	EditSource(ctx context.Context, in *EditSourceRequest, opts ...grpc.CallOption) (*EditSourceResponse, error)
 	// Verifies the structure of all edge lists, and that forward edges, inverse edges, counts and
 	// derived counters agree. It streams progress, and the last message has done set.
 	Check(ctx context.Context, in *CheckRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CheckResponse], error)
@@ -100,6 +105,16 @@ func (c *adminClient) SetCutover(ctx context.Context, in *SetCutoverRequest, opt
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SetCutoverResponse)
 	err := c.cc.Invoke(ctx, Admin_SetCutover_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) EditSource(ctx context.Context, in *EditSourceRequest, opts ...grpc.CallOption) (*EditSourceResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(EditSourceResponse)
+	err := c.cc.Invoke(ctx, Admin_EditSource_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -212,6 +227,10 @@ type AdminServer interface {
 	//
 	// When the call succeeds, every shard has applied the change. It is safe to repeat.
 	SetCutover(context.Context, *SetCutoverRequest) (*SetCutoverResponse, error)
+	// Changes the record of the tables from which an edge type is migrated. `liana import` keeps it current.
+	//
+	// When the call succeeds, every shard has applied the change. It is safe to repeat.
+	EditSource(context.Context, *EditSourceRequest) (*EditSourceResponse, error)
 	// Verifies the structure of all edge lists, and that forward edges, inverse edges, counts and
 	// derived counters agree. It streams progress, and the last message has done set.
 	Check(*CheckRequest, grpc.ServerStreamingServer[CheckResponse]) error
@@ -247,6 +266,9 @@ func (UnimplementedAdminServer) PutSchema(context.Context, *PutSchemaRequest) (*
 }
 func (UnimplementedAdminServer) SetCutover(context.Context, *SetCutoverRequest) (*SetCutoverResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetCutover not implemented")
+}
+func (UnimplementedAdminServer) EditSource(context.Context, *EditSourceRequest) (*EditSourceResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method EditSource not implemented")
 }
 func (UnimplementedAdminServer) Check(*CheckRequest, grpc.ServerStreamingServer[CheckResponse]) error {
 	return status.Error(codes.Unimplemented, "method Check not implemented")
@@ -338,6 +360,24 @@ func _Admin_SetCutover_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_EditSource_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(EditSourceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).EditSource(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_EditSource_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).EditSource(ctx, req.(*EditSourceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_Check_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(CheckRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -418,6 +458,10 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetCutover",
 			Handler:    _Admin_SetCutover_Handler,
+		},
+		{
+			MethodName: "EditSource",
+			Handler:    _Admin_EditSource_Handler,
 		},
 		{
 			MethodName: "GetStatus",

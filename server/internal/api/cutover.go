@@ -16,25 +16,11 @@ func (s *adminService) SetCutover(ctx context.Context, req *pb.SetCutoverRequest
 		return nil, graph.Invalidf("targets", "at least one edge type", "is empty")
 	}
 
-	// Another node may have handled the previous step.
-	if err := s.schemas.SyncSchema(ctx); err != nil {
-		return nil, err
-	}
-
-	var applied *graph.Schema
-	err := s.cluster.EditSchema(ctx, func(current *graph.Schema) (_ *graph.Schema, err error) {
-		applied, err = schemaCodec{Schema: current}.afterCutoverStep(req, s.now().UnixMicro())
-		return applied, err
+	err := s.editSchema(ctx, func(current *graph.Schema) (*graph.Schema, error) {
+		return schemaCodec{Schema: current}.afterCutoverStep(req, s.now().UnixMicro())
 	})
 	if err != nil {
 		return nil, err
-	}
-
-	if err := s.schemas.AwaitSchema(ctx, applied.Revision()); err != nil {
-		return nil, err
-	}
-	if s.schema().Restores != applied.Restores {
-		return nil, graph.ErrSchemaChanged
 	}
 	return new(pb.SetCutoverResponse), nil
 }

@@ -33,6 +33,7 @@ func (s *adminService) GetSchema(context.Context, *pb.GetSchemaRequest) (*pb.Get
 		Version:  schema.Version,
 		Time:     s.now().UnixMicro(),
 		Cutovers: encodeCutovers(schema),
+		Sources:  encodeSources(schema),
 	}, nil
 }
 

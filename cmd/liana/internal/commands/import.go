@@ -47,6 +47,10 @@ func configureImport(
 		flags.StringVar(&f.Add, "add", "",
 			"add to the counters instead of setting them; each counter is changed only once for this `NAME`")
 	}
+	if cmd.Name() != "edges" && cmd.Name() != "counters" {
+		flags.BoolVar(&f.Partial, "partial", false,
+			`import only some servers of a sharded source, and add their tables to "liana import sources"`)
+	}
 	dryRun := flags.Bool("dry-run", false, "show how the first 10 rows are interpreted, and import nothing")
 	flags.BoolVar(&f.NoResume, "no-resume", false, "ignore the progress file and start from the beginning")
 
@@ -153,7 +157,8 @@ func newImportCommand(env *cli.Env) *cobra.Command {
 	return newGroup("import", "Import data from a file, MySQL, PostgreSQL, Redis or Debezium",
 		newImportEdgesCommand(env), newImportCountersCommand(env),
 		newImportTableCommand(env, "mysql"), newImportTableCommand(env, "postgres"), newImportRedisCommand(env),
-		newImportDebeziumCommand(env), newImportStatusCommand(env), newImportAbortCommand(env))
+		newImportDebeziumCommand(env), newImportStatusCommand(env), newImportAbortCommand(env),
+		newImportSourcesCommand(env), newImportRetireCommand(env))
 }
 
 func addPasswordFlag(f *migrate.Credentials, cmd *cobra.Command) {

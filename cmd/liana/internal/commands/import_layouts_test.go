@@ -210,6 +210,7 @@ func TestRepairInSeveralBatches(t *testing.T) {
 		return run("verify", "--set "+prefix+":{user}=user:like:note --full --repair --save-dir "+saved+flags)
 	}
 	run("import", "--set old:{user}=user:like:note").expect(t, 0)
+	mustRun(t, "import", "retire", "like", "old:{id}", "--yes", "--addr", addr)
 	run("verify", "--set new:{user}=user:like:note --max-repairs 5").expect(t, exitUsage, "requires --full")
 	repair("other", " --max-repairs 100000").
 		expect(t, exitNotChecked, "delete 11220 of Liana's 11220", "--trust-source")

@@ -149,6 +149,16 @@ func (s *shardTest) testRecheckAsksItsTable() {
 	s.likes = append(s.likes, "3>0")
 	repair(0, "--sharded-by user_id", func() { s.exec(s.T, 3, "INSERT INTO %s (user_id, note_id) VALUES (3, 0)") })
 
+	// The scan has no row of these users, so nothing names their table. One of them gets a row before the recheck.
+	edge("add user:300 like note:1")
+	edge("add user:301 like note:1")
+	s.likes = append(s.likes, "300>1")
+	args := append(s.flags(s.args()), "--sharded-by", "user_id", "--repair", "--save-dir", s.TempDir())
+	if _, err := verifyWithHook(s, args, func() { s.insert(300, 300) }); err != nil {
+		s.Error(err)
+	}
+	s.check()
+
 	s.repair(append(s.args(), "--sharded-by", "note_id")).expect(s.T, exitNotChecked, "several tables have rows")
 	s.repair(append(s.args(), "--sharded-by", "created_at")).expect(s.T, exitUsage, "the role src, dst")
 }
@@ -217,5 +227,6 @@ func TestLookupsInPostgresShards(t *testing.T) {
 	liana(repair...).prints(t, 0, "1500 repaired, 0 left")
 
 	db.exec("root", "shop", "DELETE FROM likes_1 WHERE u IN ('1', '9')")
-	liana(repair...).prints(t, 0, "4 repaired, 0 left")
+	mustRun(t, "edge", "add", "user:1", "like", "note:77", "--addr", addr)
+	liana(repair...).prints(t, 0, "5 repaired, 0 left")
 }

@@ -58,6 +58,7 @@ func testWhere(t *testing.T, s *databaseServer) {
 	verify := votesArgs(t, s, "verify", node.addr, "--where", where)
 	wantOutput(t, 0, "no differences", append(verify, "--samples", "40")...)
 	wantOutput(t, 0, "3 source edges with 3 Liana edges: no differences", append(verify, "--full")...)
+	node.run("import retire like *.votes --yes") // A view counts as another table.
 	wantOutput(t, 0, "2 source edges with 2 Liana edges: no differences",
 		votesArgs(t, s, "verify", node.addr, "--table", "post_likes", "--key-columns", "id", "--to", "note=Post",
 			"--full")...)

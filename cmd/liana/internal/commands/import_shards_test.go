@@ -216,6 +216,7 @@ func TestShardedSource(t *testing.T) {
 		"replica": (*shardTest).testReplica, "random moves": (*shardTest).testRandomMoves,
 		"open transaction":  (*shardTest).testOpenTransaction,
 		"table of an event": (*shardTest).testEventAsksItsTable, "table of a row": (*shardTest).testRecheckAsksItsTable,
+		"invisible table": (*shardTest).testInvisibleTable, "partial imports": (*shardTest).testPartialImports,
 	} {
 		t.Run(name, func(t *testing.T) { test(newShardTest(t, shards)) })
 	}
@@ -235,14 +236,19 @@ func (s *shardTest) testResume() {
 	s.run(command, append(s.args(), s.servers[0].URL())).expect(s.T, exitUsage, "given twice")
 }
 
+// The cluster has no record of the tables, as after the import of a file.
 func (s *shardTest) testMissingShards() {
 	s.load()
+	forget := func() { mustRun(s, "import", "retire", "like", "*", "--yes", "--addr", s.addr) }
+	forget()
 	oneServer := s.args()[1:]
 	oneDatabase := append(s.args(), "--table", "part_1.likes_*")
 	s.publish("r", 0) // A snapshot does not identify its server.
 	s.publish("u", 1)
 	catchUp(s.follow(oneServer)).expect(s.T, 1, "offset 1", "on another server")
+	forget()
 	catchUp(s.follow(oneDatabase)).expect(s.T, 1, "offset 0", "part_0.likes_0", "not part of the source")
+	forget()
 	s.repair(append(s.args(), "--table", "part_*.likes_[0-2]")).
 		expect(s.T, exitNotChecked, "delete 20 of", "--trust-source")
 	s.check()

@@ -33,7 +33,7 @@ func BenchmarkTables(b *testing.B) {
 	}{
 		{"1", 1, "", 10_000},
 		{"256-sharded-by", 256, "--sharded-by user_id", 10_000},
-		{"256", 256, "", 1000},
+		{"256", 256, "", 250},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			s := newTableBench(b, db, fmt.Sprint("set", i), c.tables, c.flags)
@@ -65,6 +65,9 @@ func newTableBench(b *testing.B, db *debeziumtest.MySQL, prefix string, tables i
 			note_id BIGINT NOT NULL, created_at DATETIME NOT NULL DEFAULT '2020-01-01', KEY (user_id, note_id))`)
 	}
 	s.insert(b, benchUsers, 1, 2, 3, 4, 5)
+	for i := range tables { // MySQL would otherwise plan with the statistics of an empty table for some seconds.
+		db.Exec(b, "ANALYZE TABLE "+s.table(i))
+	}
 	mustRun(b, slices.Concat([]string{"import", "mysql", "--mode", "bulk", "--progress-file",
 		filepath.Join(b.TempDir(), "progress")}, s.args)...)
 	return s
@@ -137,7 +140,7 @@ func (s *tableBench) measureRechecks(b *testing.B, n int) {
 	measure("extra", n)
 	s.insert(b, n, 1)
 
-	const orphanedUsers = 100
+	const orphanedUsers = 20
 	s.delete(b, orphanedUsers, "true")
 	measure("orphan", 5*orphanedUsers)
 	s.insert(b, orphanedUsers, 1, 2, 3, 4, 5)

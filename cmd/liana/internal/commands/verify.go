@@ -59,6 +59,7 @@ and prints the command that imports them again. --repair --dry-run changes nothi
 A table, --where condition or key pattern that matches nothing is an error, and nothing is repaired.
 So is a repair that would delete more than 1% of a type's edges, or that finds none of a type's
 sampled edges in Liana, unless you add --trust-source. A repair refuses to read a replica.
+The source must have every table and key pattern that "liana import sources" lists for its edges.
 
 Only the destination types in --to or in the Redis patterns are compared and repaired.
 For a symmetric type, a row in either direction matches the edge. Edges of vertices that

@@ -236,6 +236,8 @@ func TestRepairRefusesUnrelatedSource(t *testing.T) {
 				return liana(redisArgs(t, command, s, addr, strings.Fields(flags)...)...)
 			}
 			run("import", "fav:{user}", "").expect(t, 0)
+			// The limits must hold without a record of the pattern, as after the import of a file.
+			mustRun(t, "import", "retire", "favorite", "fav:{id}", "--yes", "--addr", addr)
 			before, repair := storedEdges(t, addr, "favorite"), "--repair --save-dir "+t.TempDir()
 			run("verify", c.pattern, repair+" --full").
 				expect(t, exitNotChecked, "delete 4 of Liana's 4 favorite edges", "--trust-source", c.row,

@@ -160,7 +160,7 @@ func TestHelpNamesOnlyExistingFlags(t *testing.T) {
 var confirmedCommands = []string{
 	"backup prune", "cluster reset-clock", "cutover revert", "edge clear", "restore", "schema put", "vertex delete",
 	"import abort", "import counters", "import debezium", "import edges", "import mysql", "import postgres",
-	"import redis", "undo clear", "undo deletes", "undo drop", "undo vertex",
+	"import redis", "import retire", "undo clear", "undo deletes", "undo drop", "undo vertex",
 	"sync mysql", "verify mysql", "verify postgres", "verify redis",
 	"cutover complete", "migrate follow", "migrate import", "migrate sync", "migrate verify",
 }
@@ -170,7 +170,8 @@ var unconfirmedCommands = map[string][]string{
 	"only reads the cluster": {
 		"auth list", "backup list", "backup verify", "cache hot", "cache stats", "cluster add-node",
 		"cluster status", "counter get", "cutover status", "debug bundle", "difference", "edge count", "edge get",
-		"edge has", "edge list", "export counters", "export edges", "import status", "intersect", "ranking get",
+		"edge has", "edge list", "export counters", "export edges",
+		"import sources", "import status", "intersect", "ranking get",
 		"export vertices", "ranking list", "schema get", "sink status", "status", "top", "traverse", "union", "version",
 		"vertex get", "vertex jobs", "vertex status", "watch",
 	},

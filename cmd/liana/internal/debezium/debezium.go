@@ -136,7 +136,7 @@ func Run(ctx context.Context, env *cli.Env, table *migrate.Follower, opts Option
 	retry := cli.RetryPolicy{
 		Timeout: retryTimeout,
 		Retryable: func(err error) bool {
-			if errors.Is(err, graph.ErrCutOver) {
+			if errors.Is(err, graph.ErrCutOver) || errors.Is(err, migrate.ErrMissingTables) {
 				return false
 			}
 			_, outdated := errors.AsType[migrate.OutdatedError](err)
@@ -320,6 +320,10 @@ func (c *consumer) commit() {
 // report checks that the group's offsets are still valid, and prints the status.
 func (c *consumer) report(ctx context.Context, first bool) error {
 	if err := c.table.CheckNotCutOver(ctx); err != nil {
+		return err
+	}
+
+	if err := c.table.CheckAllTables(ctx); err != nil {
 		return err
 	}
 

@@ -16,11 +16,11 @@
 // its receipt, which the server stores with the counter. The import can therefore repeat any row, and
 // does not depend on its checkpoint for correctness.
 //
-// [Verify] compares either a sample or everything. The source and Liana list edges in different
-// orders, so a full comparison sorts both on local disk and merges them. Both sides may change
-// meanwhile, so each difference is rechecked with point lookups before it is reported or repaired.
-// The differences are queued on disk, are all rechecked, and are then repaired in batches. Repair is needed because of a
-// race: if the application deletes an edge after the import has read it but before the import has
+// [Verify] compares either a sample or everything. The source and Liana list edges in different orders,
+// so a full comparison sorts both on local disk and merges them. Both sides may change meanwhile, so
+// each difference is rechecked with point lookups before it is reported or repaired. The differences
+// are queued on disk, are all rechecked, and are then repaired in batches. Repair is needed because of
+// a race: if the application deletes an edge after the import has read it but before the import has
 // written it, the import recreates the edge in Liana.
 //
 // A [Follower] applies the same comparison and repair to the edges that change events name.
@@ -28,4 +28,5 @@
 //
 // An edge is deleted only if its own, current source says so. A source therefore includes all shards of a
 // table, an event from any other table is invalid, and neither a repair nor a Follower reads a replica.
+// The cluster records the tables of a source, and a comparison refuses a source that has fewer.
 package migrate

@@ -127,7 +127,13 @@ func NewCutoverFollower(
 
 	console.HideProgress = true
 	f.v, err = newVerifier(ctx, source, target, VerifyOptions{Duplicates: duplicates}, console)
-	return f, err
+	if err != nil {
+		return nil, err
+	}
+	if f.Doubt != nil { // These may be the wrong tables.
+		return f, nil
+	}
+	return f, target.recordAllTables(ctx, source, console)
 }
 
 // Refresh returns an error if a server has become a replica, or if other tables now match the pattern. It asks

@@ -37,6 +37,8 @@ type ImportOptions struct {
 	// Add, if not empty, names an import that adds to the counters instead of setting them. Each counter
 	// accepts a name only once.
 	Add string
+	// Partial allows a source that has only some of the recorded tables. See Target.requireSelectedTables.
+	Partial bool
 }
 
 // Validate returns a usage error for invalid options.
@@ -182,6 +184,10 @@ type sourceInfo struct {
 	readCounters func(context.Context, []*load.CounterRow) error
 	// metrics lists the metrics that the flags of a table or of Redis keys select.
 	metrics []metricMapping
+	// tables returns the tables or key patterns that hold the edges of a mapping. It is nil for a file.
+	tables func(*Mapping) []graph.SourceTable
+	// selectsTable reports whether the flags select the tables that have a name, on any server.
+	selectsTable func(name string) bool
 	// shardedBy is "src" or "dst" if the source has several tables, and that ID alone selects the table of a row.
 	shardedBy string
 	// addConflict, if not empty, is the reason that --add cannot be used with the source.
@@ -231,6 +237,11 @@ func Import(
 	}
 	r.schema = first.schema
 
+	records, err := target.requireSelectedTables(ctx, source, opts.Partial)
+	if err != nil {
+		return nil, err
+	}
+
 	if r.checkpoint, err = newCheckpoint(ctx, target, info, node.GetClusterId()); err != nil {
 		return nil, err
 	}
@@ -247,6 +258,9 @@ func Import(
 		}
 	}
 
+	if err := records.save(ctx, target, console); err != nil {
+		return nil, err
+	}
 	if err := r.openRejects(opts.RejectsFile); err != nil {
 		return nil, err
 	}

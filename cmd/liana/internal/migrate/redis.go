@@ -167,6 +167,8 @@ func (s *redisSource) info() sourceInfo {
 		duplicates:     []string{"first", "last"},
 		unitAdvice:     scoreUnitAdvice,
 		hasCounters:    opts.HasCounters(),
+		tables:         s.sourceTables,
+		selectsTable:   s.selectsTable,
 	}
 
 	for i, key := range opts.keys {

@@ -155,11 +155,11 @@ func OpenTable(
 	}
 
 	set, err := sqltable.OpenSet(ctx, databases, sqltable.Selection{
-		Table:         opts.Table,
-		Columns:       opts.sqlColumns,
-		Where:         opts.Where,
-		KeyColumns:    opts.KeyColumns,
-		RowsNeverMove: opts.ShardedBy != "",
+		Table:      opts.Table,
+		Columns:    opts.sqlColumns,
+		Where:      opts.Where,
+		KeyColumns: opts.KeyColumns,
+		ShardedBy:  opts.ShardedBy,
 	})
 	if err != nil {
 		return nil, err
@@ -230,6 +230,8 @@ func (s *tableSource) info() sourceInfo {
 		doubts:       s.doubts,
 		unitAdvice:   columnUnitAdvice,
 		shardedBy:    s.shardedBy(),
+		tables:       s.sourceTables,
+		selectsTable: s.Selects,
 	}
 }
 

@@ -298,6 +298,10 @@ func (v *verifier) resolveSuspects(ctx context.Context, suspects *suspectQueue) 
 		return nil
 	}
 
+	if err := v.target.recordAllTables(ctx, v.source, v.console); err != nil {
+		return err
+	}
+
 	v.report.DifferenceCount = before.DifferenceCount
 	v.report.Differences = before.Differences
 	return v.eachBatch(confirmed, "repairs", func(batch []suspect) error { return v.repairBatch(ctx, batch) })

@@ -140,6 +140,9 @@ func newVerifier(
 	if _, err := prepare(ctx, source, target, opts.Duplicates, samplePageRows); err != nil {
 		return nil, err
 	}
+	if _, err := target.requireAllTables(ctx, source); err != nil {
+		return nil, err
+	}
 	v.addTypes(info.mappings)
 	v.tallies = make([]typeTally, len(v.types))
 	return v, nil

@@ -187,8 +187,8 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 			continue
 		}
 		v.console.Logf("saved %s that the repair will delete or overwrite; to undo that, run:\n"+
-			"  liana import edges '%s' --addr %s --duplicates last",
-			cli.Plural(len(edges), "edge"), strings.ReplaceAll(name, "'", `'\''`), v.target.Addr)
+			"  liana import edges %s --addr %s --duplicates last",
+			cli.Plural(len(edges), "edge"), shellQuote(name), v.target.Addr)
 	}
 
 	// Deletions come first, because they make room in lists that have reached max_out_degree.

@@ -107,7 +107,7 @@ func (c *Client) withRetry(ctx context.Context, do func() error) error {
 func isTransient(err error) bool {
 	var network net.Error
 	if errors.As(err, &network) || errors.Is(err, io.EOF) || errors.Is(err, redis.ErrClosed) ||
-		errors.Is(err, io.ErrUnexpectedEOF) {
+		errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, errUnservedSlot) {
 		return true
 	}
 	for _, prefix := range []string{

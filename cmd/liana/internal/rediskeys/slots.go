@@ -2,6 +2,7 @@ package rediskeys
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -44,11 +45,32 @@ func (c *Client) nodes(ctx context.Context) ([]*redis.Client, error) {
 	return out, err
 }
 
+// errUnservedSlot means that the keys of a slot cannot be read, although they may exist on a node that the cluster
+// has lost. It is transient, because a slot also seems to have no owner during a failover.
+var errUnservedSlot = errors.New("the Redis cluster is incomplete")
+
 // slots reads the current slot ownership. It returns nil for a standalone server.
-func (c *Client) slots(ctx context.Context) (slotMap, error) {
+func (c *Client) slots(ctx context.Context) (slots slotMap, _ error) {
 	if c.cluster == nil {
 		return nil, nil
 	}
+
+	err := c.withRetry(ctx, func() (err error) {
+		if slots, err = c.readSlots(ctx); err != nil {
+			return err
+		}
+		for _, r := range slots {
+			if r.Owner == "" {
+				return fmt.Errorf("%w: no node serves slot %d; check it with redis-cli --cluster check",
+					errUnservedSlot, r.First)
+			}
+		}
+		return nil
+	})
+	return slots, err
+}
+
+func (c *Client) readSlots(ctx context.Context) (slotMap, error) {
 	nodes, err := c.nodes(ctx)
 	if err != nil {
 		return nil, err

@@ -54,8 +54,7 @@ func (t *Table) Distinct(ctx context.Context, column int, filter Filter, limit i
 }
 
 // where returns an SQL condition for the rows that match any of the filters, or "" if no row can
-// match. It appends the condition's arguments to args. It fails if a column's type cannot be compared exactly.
-// A lookup on such a column could miss existing rows, and a repair would then delete their edges.
+// match. It appends the condition's arguments to args.
 func (t *Table) where(args []any, filters ...Filter) (condition string, _ []any, _ error) {
 	var alternatives []string
 nextFilter:
@@ -63,20 +62,17 @@ nextFilter:
 		var terms []string
 		extended := args
 		for _, column := range slices.Sorted(maps.Keys(filter)) {
-			name := t.names[column]
-			sqlType := t.types[column]
 			values, err := t.lookupArguments(column, filter[column])
-			if errors.Is(err, errInexactType) {
-				return "", nil, fmt.Errorf("table %s: rows cannot be looked up by column %s: "+
-					"its type %s does not support exact equality comparisons",
-					t.name, name, sqlType)
-			}
 			if err != nil {
+				return "", nil, err
+			}
+			if len(values) == 0 {
 				continue nextFilter // The column cannot hold this value.
 			}
 
 			// Compare the column twice: the plain comparison can use an index, and the bytewise one is exact.
-			for _, operand := range slices.Compact([]string{name, t.db.bytewise(name, sqlType)}) {
+			name := t.names[column]
+			for _, operand := range slices.Compact([]string{name, t.db.bytewise(name, t.types[column])}) {
 				var placeholders []string
 				for _, value := range values {
 					extended = append(extended, value)
@@ -92,25 +88,27 @@ nextFilter:
 	return strings.Join(alternatives, " OR "), args, nil
 }
 
-// lookupArguments returns a query argument for each spelling of a value that a column can hold. It fails if
-// there is none.
-func (t *Table) lookupArguments(column int, value string) (args []any, err error) {
-	texts := []string{value}
+// spellings returns the texts that a column may have for the value in a Filter.
+func (t *Table) spellings(column int, value string) []string {
 	if spellings := t.columns[column].Spellings; spellings != nil {
-		texts = spellings(value)
+		return spellings(value)
 	}
+	return []string{value}
+}
 
-	for _, text := range texts {
-		arg, argErr := t.db.lookupArgument(t.types[column], text)
-		if argErr != nil {
-			err = argErr
-			continue
+// lookupArguments returns a query argument for each spelling of a value that a column can hold. It fails if the
+// column's type cannot be compared exactly. A lookup on such a column could miss existing rows, and a repair would
+// then delete their edges.
+func (t *Table) lookupArguments(column int, value string) (args []any, _ error) {
+	for _, text := range t.spellings(column, value) {
+		arg, err := t.db.lookupArgument(t.types[column], text)
+		if errors.Is(err, errInexactType) {
+			return nil, fmt.Errorf("table %s: rows cannot be looked up by column %s: "+
+				"its type %s does not support exact equality comparisons", t.name, t.names[column], t.types[column])
 		}
-		args = append(args, arg)
-	}
-
-	if len(args) == 0 {
-		return nil, err
+		if err == nil {
+			args = append(args, arg)
+		}
 	}
 	return args, nil
 }

@@ -33,17 +33,70 @@ type Lookup struct {
 // The tables are read at different moments, so one pass over all tables misses a row that moves to a table that
 // has been read from one that has not. That move is complete when the pass ends, so a second pass finds the row.
 func (s *Set) Find(ctx context.Context, lookups []Lookup) ([]Row, error) {
-	rows, err := s.findOnce(ctx, lookups, false)
+	if len(s.Tables) == 1 {
+		return s.findOnce(ctx, lookups, selectedRows)
+	}
+	if s.shardColumn >= 0 {
+		located, err := s.locate(ctx, lookups)
+		if err != nil {
+			return nil, err
+		}
+		return s.findOnce(ctx, located, selectedRows)
+	}
+
+	rows, err := s.findOnce(ctx, lookups, selectedRows)
 	if err != nil {
 		return nil, err
 	}
-	if len(s.Tables) == 1 || s.rowsNeverMove {
-		return rows, nil
-	}
 
 	again := slices.DeleteFunc(Unmatched(lookups, rows), func(l Lookup) bool { return len(l.Tables) > 0 })
-	moved, err := s.findOnce(ctx, again, false)
+	moved, err := s.findOnce(ctx, again, selectedRows)
 	return append(rows, moved...), err
+}
+
+// locate fills in the tables of the lookups that have none, and drops those for which no table has a row with the
+// value of Selection.ShardedBy. Finding that value in an index costs much less than a lookup, and many lookups
+// share a value.
+func (s *Set) locate(ctx context.Context, lookups []Lookup) (located []Lookup, _ error) {
+	var probes []Lookup
+	tables := make(map[string][]int)
+	spelled := make(map[string]string)
+	for _, l := range lookups {
+		value := l.Filter[s.shardColumn]
+		if _, asked := tables[value]; !asked && len(l.Tables) == 0 {
+			tables[value] = nil
+			probes = append(probes, Lookup{Filter: Filter{s.shardColumn: value}})
+			for _, text := range s.Tables[0].spellings(s.shardColumn, value) {
+				spelled[text] = value
+			}
+		}
+	}
+	found, err := s.findOnce(ctx, probes, shardValues)
+	if err != nil {
+		return nil, err
+	}
+
+	// A table may return a value in yet another form, for example with padding. It is then asked for all values.
+	unclear := make(map[int]bool)
+	for _, row := range found {
+		if value, asked := spelled[string(row.Values[0])]; asked {
+			tables[value] = append(tables[value], row.Table)
+		} else {
+			unclear[row.Table] = true
+		}
+	}
+
+	for _, l := range lookups {
+		if len(l.Tables) == 0 {
+			l.Tables = slices.AppendSeq(slices.Clone(tables[l.Filter[s.shardColumn]]), maps.Keys(unclear))
+			slices.Sort(l.Tables)
+			l.Tables = slices.Compact(l.Tables)
+		}
+		if len(l.Tables) > 0 {
+			located = append(located, l)
+		}
+	}
+	return located, nil
 }
 
 // FindExcluded returns the rows that match one of the lookups, but not Selection.Where.
@@ -51,7 +104,7 @@ func (s *Set) FindExcluded(ctx context.Context, lookups []Lookup) ([]Row, error)
 	if s.Tables[0].condition == "" {
 		return nil, nil
 	}
-	return s.findOnce(ctx, lookups, true)
+	return s.findOnce(ctx, lookups, excludedRows)
 }
 
 // Unmatched returns the lookups whose filter matches none of the rows. All filters must have the same columns.
@@ -82,7 +135,7 @@ func Unmatched(lookups []Lookup, rows []Row) (unmatched []Lookup) {
 	return unmatched
 }
 
-func (s *Set) findOnce(ctx context.Context, lookups []Lookup, excluded bool) ([]Row, error) {
+func (s *Set) findOnce(ctx context.Context, lookups []Lookup, kind lookupKind) ([]Row, error) {
 	if len(lookups) == 0 {
 		return nil, nil
 	}
@@ -101,7 +154,7 @@ func (s *Set) findOnce(ctx context.Context, lookups []Lookup, excluded bool) ([]
 	rows := make([][]Row, len(s.Tables))
 	err := s.eachDatabase(ctx, func(ctx context.Context, _ *Database, tables []*Table) error {
 		slices.SortStableFunc(tables, func(a, b *Table) int { return strings.Compare(a.definition, b.definition) })
-		u := &union{excluded: excluded, rows: rows}
+		u := &union{kind: kind, rows: rows}
 		for _, t := range tables {
 			for part := range slices.Chunk(slices.Concat(filters[t.index], everywhere), maxBranchFilters) {
 				if err := u.add(ctx, t, part); err != nil {
@@ -114,10 +167,65 @@ func (s *Set) findOnce(ctx context.Context, lookups []Lookup, excluded bool) ([]
 	return slices.Concat(rows...), err
 }
 
+// lookupKind says what a lookup returns.
+type lookupKind int
+
+const (
+	selectedRows lookupKind = iota
+	// excludedRows are those that do not satisfy Selection.Where.
+	excludedRows
+	// shardValues are rows without a key, which hold the distinct values of the one column of the filters.
+	shardValues
+)
+
+// branch returns a SELECT whose first column is the index of the table, or "" if no row can match. It appends
+// the statement's arguments to args.
+func (t *Table) branch(kind lookupKind, filters []Filter, args []any) (statement string, _ []any, _ error) {
+	if kind == shardValues {
+		return t.valuesBranch(filters, args)
+	}
+
+	where, args, err := t.where(args, filters...)
+	if err != nil {
+		return "", nil, err
+	}
+	if where == "" {
+		return "", args, nil
+	}
+
+	from := t.from(where)
+	if kind == excludedRows {
+		from = t.fromExcluded(where)
+	}
+	return fmt.Sprintf("SELECT %d, %s%s", t.index, t.selectList(), from), args, nil
+}
+
+// valuesBranch ignores Selection.Where, so that the server needs only the index.
+func (t *Table) valuesBranch(filters []Filter, args []any) (statement string, _ []any, _ error) {
+	column := slices.Collect(maps.Keys(filters[0]))[0]
+	var placeholders []string
+	for _, filter := range filters {
+		values, err := t.lookupArguments(column, filter[column])
+		if err != nil {
+			return "", nil, err
+		}
+		for _, value := range values {
+			args = append(args, value)
+			placeholders = append(placeholders, t.db.placeholder(len(args)))
+		}
+	}
+	if len(placeholders) == 0 {
+		return "", args, nil
+	}
+
+	name := t.names[column]
+	return fmt.Sprintf("SELECT DISTINCT %d, %s FROM %s WHERE %s IN (%s)", t.index,
+		t.db.bytewise(name, t.types[column]), t.qualifiedName(), name, strings.Join(placeholders, ", ")), args, nil
+}
+
 // union combines the lookups in the tables of one database into few statements.
 type union struct {
-	// excluded selects the rows that do not satisfy Selection.Where.
-	excluded bool
+	kind lookupKind
 	// rows receives the result for each table of the Set.
 	rows [][]Row
 
@@ -132,30 +240,26 @@ type union struct {
 func (u *union) add(ctx context.Context, t *Table, filters []Filter) error {
 	isFull := len(u.branches) == maxUnionBranches || u.filters+len(filters) > maxUnionFilters
 	// The server would convert or reject the values of columns that differ in their type or collation.
-	differs := u.first != nil && u.first.definition != t.definition
+	differs := u.first != nil && (u.first.definition != t.definition || !slices.Equal(u.first.watched, t.watched))
 	if isFull || differs {
 		if err := u.flush(ctx); err != nil {
 			return err
 		}
 	}
 
-	where, args, err := t.where(u.args, filters...)
+	branch, args, err := t.branch(u.kind, filters, u.args)
 	if err != nil {
 		return err
 	}
-	if where == "" {
+	if branch == "" {
 		return nil
 	}
 
-	from := t.from(where)
-	if u.excluded {
-		from = t.fromExcluded(where)
-	}
 	if u.first == nil {
 		u.first = t
 	}
 	t.lookedUp = true
-	u.branches = append(u.branches, fmt.Sprintf("SELECT %d, %s%s", t.index, t.selectList(), from))
+	u.branches = append(u.branches, branch)
 	u.args = args
 	u.filters += len(filters)
 	return nil
@@ -167,15 +271,20 @@ func (u *union) flush(ctx context.Context) error {
 		return nil
 	}
 
-	var order []string
-	for i := range u.first.key {
-		order = append(order, strconv.Itoa(i+2)) // The first column is the index of the table.
+	statement := strings.Join(u.branches, " UNION ALL ")
+	if u.kind != shardValues {
+		statement += " ORDER BY 1"
+		for i := range u.first.key {
+			statement += ", " + strconv.Itoa(i+2)
+		}
 	}
-	statement := strings.Join(u.branches, " UNION ALL ") + " ORDER BY " + strings.Join(order, ", ")
 
 	var found []Row
 	each := func(values [][]byte) (err error) {
-		row := u.first.newRow(values[1:])
+		row := Row{Values: values[1:]}
+		if u.kind != shardValues {
+			row = u.first.newRow(values[1:])
+		}
 		row.Table, err = strconv.Atoi(string(values[0]))
 		found = append(found, row)
 		return err
@@ -187,6 +296,6 @@ func (u *union) flush(ctx context.Context) error {
 	for _, row := range found {
 		u.rows[row.Table] = append(u.rows[row.Table], row)
 	}
-	*u = union{excluded: u.excluded, rows: u.rows}
+	*u = union{kind: u.kind, rows: u.rows}
 	return nil
 }

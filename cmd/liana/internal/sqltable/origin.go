@@ -101,8 +101,19 @@ func (s *Set) RequireSameTables(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if !slices.EqualFunc(names, tables, func(name string, t *Table) bool { return name == t.Name() }) {
-			return fmt.Errorf("the tables that match %q have changed; run the command again", s.pattern)
+
+		const changed = "the tables that match %q have changed: %s is %s; run the command again"
+		known := make(map[string]bool)
+		for _, t := range tables {
+			known[t.Name()] = true
+			if _, found := slices.BinarySearch(names, t.Name()); !found {
+				return fmt.Errorf(changed, s.pattern, t.Name(), "gone")
+			}
+		}
+		for _, name := range names {
+			if !known[name] {
+				return fmt.Errorf(changed, s.pattern, name, "new")
+			}
 		}
 		return nil
 	})

@@ -18,8 +18,9 @@ type Set struct {
 	// Tables is not empty. It is ordered like Databases, and then by schema and name.
 	Tables []*Table
 
-	pattern       string
-	rowsNeverMove bool
+	pattern string
+	// shardColumn is the index of Selection.ShardedBy, or -1.
+	shardColumn int
 	// byName lists the tables that have the same Origin, apart from the server.
 	byName map[tableName][]*Table
 }
@@ -40,10 +41,10 @@ func IsPattern(name string) bool { return strings.ContainsAny(name, "*?[") }
 // OpenSet opens the selected tables of each database. It fails if one of the databases has none.
 func OpenSet(ctx context.Context, databases []*Database, selection Selection) (*Set, error) {
 	s := &Set{
-		Databases:     databases,
-		pattern:       selection.Table,
-		rowsNeverMove: selection.RowsNeverMove,
-		byName:        make(map[tableName][]*Table),
+		Databases:   databases,
+		pattern:     selection.Table,
+		shardColumn: slices.IndexFunc(selection.Columns, func(c Column) bool { return c.Name == selection.ShardedBy }),
+		byName:      make(map[tableName][]*Table),
 	}
 	for _, d := range databases {
 		names, err := d.matchTables(ctx, s.pattern)
@@ -63,14 +64,18 @@ func OpenSet(ctx context.Context, databases []*Database, selection Selection) (*
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", d.Address, err)
 			}
-			t.index = len(s.Tables)
-			s.Tables = append(s.Tables, t)
-
-			folded := foldName(t.database, t.schema, t.name)
-			s.byName[folded] = append(s.byName[folded], t)
+			s.add(t)
 		}
 	}
 	return s, nil
+}
+
+func (s *Set) add(t *Table) {
+	t.index = len(s.Tables)
+	s.Tables = append(s.Tables, t)
+
+	name := foldName(t.database, t.schema, t.name)
+	s.byName[name] = append(s.byName[name], t)
 }
 
 // matchTables returns the sorted names of the tables that match a pattern, as "schema.name". A name without
@@ -101,6 +106,16 @@ func (d *Database) matchTables(ctx context.Context, pattern string) ([]string, e
 
 	slices.Sort(names)
 	return names, nil
+}
+
+// Selects reports whether Selection.Table matches "schema.name" in some database, which need not be in the set.
+func (s *Set) Selects(name string) bool {
+	pattern := s.pattern
+	if !strings.Contains(pattern, ".") {
+		pattern = "*." + pattern
+	}
+	matches, _ := path.Match(pattern, name) // OpenSet has checked the pattern.
+	return matches
 }
 
 // eachDatabase calls f for all databases concurrently.

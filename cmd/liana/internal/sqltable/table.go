@@ -47,8 +47,9 @@ type Selection struct {
 	// not NULL in the selected rows. The default is the primary key, or else the first unique key
 	// whose columns are NOT NULL.
 	KeyColumns []string
-	// RowsNeverMove declares that no row moves from one of the tables to another.
-	RowsNeverMove bool
+	// ShardedBy, if not empty, is the element of Columns whose value alone selects the table of a row, at all
+	// times. It needs an index, and must be in the filter of every Lookup.
+	ShardedBy string
 }
 
 // Table reads selected rows and columns of a SQL table or view, in key order.
@@ -127,6 +128,9 @@ func (t *Table) readDefinition(ctx context.Context) error {
 
 // Name returns "schema.name".
 func (t *Table) Name() string { return t.schema + "." + t.name }
+
+// Address returns the address of the table's database.
+func (t *Table) Address() string { return t.db.Address }
 
 // String returns the address of the database and the name of the table.
 func (t *Table) String() string { return t.db.Address + " " + t.Name() }
