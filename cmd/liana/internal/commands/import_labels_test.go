@@ -222,8 +222,8 @@ func TestRedisPatternsWithLabels(t *testing.T) {
 
 func TestIgnoredColumnSuggestsLabel(t *testing.T) {
 	t.Parallel()
-	n, file := startLabelNode(t), writeTempFile(t, "src,dst,stars\n1,2,5\n")
-	n.runOn("first", "import edges "+file).expect(t, exitFailed, "append ,label=stars to --columns")
+	n, file := startLabelNode(t), writeTempFile(t, "src,dst,stars\n1,2,5\n1,3,4\n1,4,5\n")
+	n.runOn("first", "import edges "+file).expect(t, exitFailed, "--columns src=src,dst=dst,label=stars")
 	if r := n.runOn("first", "import edges --label a "+file); r.code == 0 || strings.Contains(r.stderr, "label=") {
 		t.Errorf("with --label: exit code %d\n%s", r.code, r.stderr)
 	}
