@@ -30,8 +30,8 @@ func (t resumeToken) Encode() string {
 	return consistency.EncodeText(b)
 }
 
-// ResumeToken returns the token that continues at the cursors, which must cover all slots in order.
-func ResumeToken(cursors []changelog.Cursor) string { return resumeToken(cursors).Encode() }
+// TokenAt returns the resume token that continues at the cursors, which must cover all slots in order.
+func TokenAt(cursors []changelog.Cursor) string { return resumeToken(cursors).Encode() }
 
 // parseResumeToken decodes a token. It returns nil for "".
 func parseResumeToken(text string) (t resumeToken, err error) {

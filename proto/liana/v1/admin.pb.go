@@ -326,7 +326,10 @@ type EditSourceRequest struct {
 	// The tables of all edge types may take 256 KiB.
 	Add []*SourceTable `protobuf:"bytes,3,rep,name=add,proto3" json:"add,omitempty"`
 	// A table that is in both lists is removed.
-	Remove        []*SourceTable `protobuf:"bytes,4,rep,name=remove,proto3" json:"remove,omitempty"`
+	Remove []*SourceTable `protobuf:"bytes,4,rep,name=remove,proto3" json:"remove,omitempty"`
+	// The version that GetSchema has returned. An edit that would change another version fails with
+	// INVALID_SCHEMA, so a delayed attempt cannot undo a later edit.
+	IfVersion     uint64 `protobuf:"varint,5,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -387,6 +390,13 @@ func (x *EditSourceRequest) GetRemove() []*SourceTable {
 		return x.Remove
 	}
 	return nil
+}
+
+func (x *EditSourceRequest) GetIfVersion() uint64 {
+	if x != nil {
+		return x.IfVersion
+	}
+	return 0
 }
 
 type EditSourceResponse struct {
@@ -1837,12 +1847,14 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\x06tables\x18\x03 \x03(\v2\x15.liana.v1.SourceTableR\x06tables\"9\n" +
 	"\vSourceTable\x12\x16\n" +
 	"\x06server\x18\x01 \x01(\tR\x06server\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\tR\x04name\"\x9a\x01\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"\xb9\x01\n" +
 	"\x11EditSourceRequest\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x19\n" +
 	"\bdst_type\x18\x02 \x01(\tR\adstType\x12'\n" +
 	"\x03add\x18\x03 \x03(\v2\x15.liana.v1.SourceTableR\x03add\x12-\n" +
-	"\x06remove\x18\x04 \x03(\v2\x15.liana.v1.SourceTableR\x06remove\"\x14\n" +
+	"\x06remove\x18\x04 \x03(\v2\x15.liana.v1.SourceTableR\x06remove\x12\x1d\n" +
+	"\n" +
+	"if_version\x18\x05 \x01(\x04R\tifVersion\"\x14\n" +
 	"\x12EditSourceResponse\"\xa9\x01\n" +
 	"\aCutover\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x19\n" +

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
@@ -30,7 +31,16 @@ func (s *adminService) EditSource(ctx context.Context, req *pb.EditSourceRequest
 		if err != nil {
 			return nil, err
 		}
-		return current.WithSourceTables(variant.ID, add, remove)
+
+		next, err := current.WithSourceTables(variant.ID, add, remove)
+		if err != nil {
+			return nil, err
+		}
+		if next != current && req.GetIfVersion() != current.Version {
+			return nil, fmt.Errorf("%w: if_version: the cluster has version %d, not %d; read the schema again",
+				graph.ErrSchema, current.Version, req.GetIfVersion())
+		}
+		return next, nil
 	})
 	if err != nil {
 		return nil, err

@@ -193,7 +193,9 @@ func (f *cutoverFlags) run(ctx context.Context, env *cli.Env, sources []*cutover
 			return runWritesCommand(ctx, env, f.writesCommand, mode)
 		}
 	case opened[0].Events != nil && env.Asks():
-		f.SetWriteMode = func(ctx context.Context, mode cutover.WriteMode) error { return askForPause(ctx, env, mode) }
+		f.SetWriteMode = func(ctx context.Context, mode cutover.WriteMode) error {
+			return askForWriteMode(ctx, env, mode)
+		}
 	}
 
 	result, err := cutover.Run(ctx, opened, migrationTarget(env), f.Options, env.Console)
@@ -205,6 +207,9 @@ func (f *cutoverFlags) run(ctx context.Context, env *cli.Env, sources []*cutover
 	return cmp.Or(err, env.Out.Value(result, func(w io.Writer) {
 		for _, report := range reports {
 			printVerifyReport(w, *report)
+		}
+		if slices.ContainsFunc(result.Audits, func(r *migrate.Report) bool { return r.Skipped > 0 }) {
+			fmt.Fprintln(w, "the audit also skips a missing edge if a vertex has kept no other, as after an erasure")
 		}
 		if err == nil {
 			fmt.Fprintf(w, "the cutover is complete after %.1fs; the application no longer needs the old database\n",
@@ -224,13 +229,18 @@ func runWritesCommand(ctx context.Context, env *cli.Env, command string, mode cu
 	return nil
 }
 
-// askForPause lets the operator set the write mode. The cutover's own messages announce the end of the pause.
-func askForPause(ctx context.Context, env *cli.Env, mode cutover.WriteMode) error {
-	if mode != cutover.WritesPaused {
+// askForWriteMode lets the operator set the write mode.
+func askForWriteMode(ctx context.Context, env *cli.Env, mode cutover.WriteMode) error {
+	env.Logf("set the write mode of every instance of the application to %q now", mode)
+	if mode == cutover.WriteToSource { // The command is about to fail, so nothing depends on the answer.
 		return nil
 	}
-	env.Logf("pause the writes of every instance of the application now")
-	return env.Confirm(ctx, "continue, because all writes are paused")
+
+	// The error of Confirm would claim that nothing has changed.
+	if env.Confirm(ctx, fmt.Sprintf("continue, because the write mode is %q", mode)) != nil {
+		return fmt.Errorf("the write mode %s was not confirmed", mode)
+	}
+	return nil
 }
 
 func newCutoverCompleteCommand(env *cli.Env) *cobra.Command {

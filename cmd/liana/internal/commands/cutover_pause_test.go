@@ -294,6 +294,9 @@ func testCanceledPause(p *pauseTest) {
 }
 
 func testAudit(p *pauseTest) {
+	p.insert("c,3", "e,2")
+	p.run(0)
+
 	r := p.cutOver(onMode{
 		"paused": func() { // These changes have no events.
 			p.exec("DELETE FROM %s WHERE u = 'b'")
@@ -309,23 +312,37 @@ func testAudit(p *pauseTest) {
 		},
 	})
 	p.expect(r, "paused liana", "complete")
-	p.want("a>1", "c>1", "d>1")
+	p.want("a>1", "c>1", "c>3", "d>1", "e>2")
 }
 
+// The table keeps the rows of all these users. Liana logs no change for the deletion of a hidden edge.
 func testErasureDuringAudit(p *pauseTest) {
+	p.insert("hidden,1", "early,1", "returns,1", "returns,2")
+	p.run(0)
+	p.liana("vertex hide user:hidden --wait")
+	p.liana("vertex hide user:returns --wait")
+
 	r := p.cutOver(onMode{
-		"paused": func() { p.exec("INSERT INTO %s (u, n) VALUES ('b', '7')") },
-		"liana":  func() { p.liana("vertex delete user:b --wait") },
+		"paused": func() {
+			p.exec("INSERT INTO %s (u, n) VALUES ('b', '2')")
+			p.liana("vertex delete user:early --wait")
+		},
+		"liana": func() {
+			p.liana("vertex delete user:b --wait")
+			p.liana("vertex delete user:hidden --wait")
+			p.liana("edge delete user:returns like note:2")
+			p.liana("vertex unhide user:returns --wait")
+		},
 	})
-	p.expect(r, "paused liana", "auditing", "could not be repaired")
-	p.want("a>1", "a>2")
+	p.expect(r, "paused liana", "complete")
+	p.want("a>1", "a>2", "returns>1")
 }
 
 func testLateWrite(p *pauseTest) {
 	r := p.cutOver(onMode{"liana": func() { p.insert("c,1") }})
 	p.expect(r, "paused liana", "auditing", "user:c like note:1", "--accept-late-writes")
 	p.run(1, "were cut over")
-	p.expect(p.cutOver(nil), "", "auditing", "user:c like note:1")
+	p.expect(p.cutOver(nil), "", "auditing", "user:c like note:1", "still paused")
 	p.want("a>1", "a>2", "b>1")
 
 	p.expect(p.cutOver(nil, "--accept-late-writes"), "liana", "complete")
@@ -343,6 +360,9 @@ func testTableEmptiedDuringAudit(p *pauseTest) {
 }
 
 func testResumedAudit(p *pauseTest) {
+	p.insert("c,3")
+	p.run(0)
+
 	r := p.cutOver(onMode{
 		"paused": func() { p.exec("INSERT INTO %s (u, n) VALUES ('c', '1'), ('c', '2')") },
 		"liana":  nil,
@@ -355,7 +375,7 @@ func testResumedAudit(p *pauseTest) {
 
 	p.expect(p.cutOver(nil, "--max-repairs", "1"), "liana", "auditing", "--max-repairs")
 	p.expect(p.cutOver(nil, "--max-repairs", "2"), "liana", "complete")
-	p.want("a>2", "b>1", "c>1", "c>2", "d>1")
+	p.want("a>2", "b>1", "c>1", "c>2", "c>3", "d>1")
 }
 
 // An attempt that another has overtaken must not undo the application's writes, or send it back to the table.
@@ -365,7 +385,7 @@ func testOvertakenAttempt(p *pauseTest) {
 		p.expect(p.cutOver(nil), "paused liana", "complete")
 		p.liana("edge delete user:a like note:1")
 	}})
-	p.expect(r, "paused", "complete", "another cutover")
+	p.expect(r, "paused liana", "complete", "another cutover")
 	p.want("a>2", "b>1")
 }
 

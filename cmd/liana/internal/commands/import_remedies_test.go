@@ -432,6 +432,7 @@ func TestRemediesForTablesGiveRightEdges(t *testing.T) {
 				c.followLive(t, addr, edgeType, slices.Concat(source, edgeFlags(edgeType), flags))
 			})
 			t.Run("unreadable columns", func(t *testing.T) { testUnreadableColumns(t, s) })
+			t.Run("superseded rows", func(t *testing.T) { testSupersededRows(t, s) })
 			t.Run("rare values", func(t *testing.T) { testRareValuesInTable(t, s) })
 			if scheme == "mysql" {
 				t.Run("shards", func(t *testing.T) { testRareValuesInShards(t, s) })
@@ -591,4 +592,26 @@ func TestRemediesForCountersGiveRightValues(t *testing.T) {
 		want := counterValues{"note:7,views,": 5, "note:8,views,": 6}
 		want.check(t, c.source, mustRun(t, "export", "counters", "--addr", addr))
 	}
+}
+
+func testSupersededRows(t *testing.T, s *databaseServer) {
+	addr := startWithSchema(t, followSchema)
+	run := func(flags ...string) result {
+		return liana(slices.Concat([]string{
+			"import", s.scheme, s.url(s.account(), "shop"), "--addr", addr, "--table", "superseded", "--where", "x = 0",
+			"--columns", "src=u,dst=n", "--progress-file", filepath.Join(t.TempDir(), "progress"),
+		}, edgeFlags("like"), flags)...)
+	}
+
+	// User 1 has liked the note again after a soft delete, and user 2 has done so in a history.
+	s.exec("root", "shop", "CREATE TABLE superseded (id INT PRIMARY KEY, u BIGINT, n BIGINT, x INT)",
+		"INSERT INTO superseded VALUES (1, 1, 7, 1), (2, 1, 7, 0), (3, 2, 7, 0), (4, 2, 7, 1), (5, 2, 7, 0)")
+	run().expect(t, 0)
+
+	s.exec("root", "shop", "INSERT INTO superseded VALUES (6, 3, 7, 0), (7, 3, 7, 1)")
+	run().expect(t, exitFailed, "id=6 and id=7", "read a view", "--duplicates first")
+	if got := storedEdges(t, addr, "like"); got != "1>7 2>7" {
+		t.Errorf("got the edges %q, want those of users 1 and 2", got)
+	}
+	run("--duplicates", "first").expect(t, 0)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -110,7 +111,7 @@ func retireTables(ctx context.Context, env *cli.Env, edgeType, pattern, server s
 	}
 	for _, s := range retired {
 		req := &lianav1.EditSourceRequest{Type: s.Type, DstType: s.DstType, Remove: s.Tables}
-		if _, err := env.Admin().EditSource(ctx, req); err != nil {
+		if err := migrate.EditSource(ctx, env.Admin(), req); err != nil {
 			return err
 		}
 	}

@@ -31,8 +31,11 @@ const migrateHelp = `Run the steps of a migration from one file that describes i
 
 Except for urls and sources, each key is a flag of "liana import", "liana cutover" or "liana sync"
 that describes the source, with underscores instead of hyphens. A key outside sources applies to
-every source that does not have it. A flag on the command line overrides the file. Relative paths
-start at the current directory.
+every source that does not have it. Relative paths start at the current directory.
+
+If an error recommends a flag such as --ignore-columns, add its key to the file. The flags in the
+help of each step belong on the command line. Of those, the file may set defaults for batch,
+duplicates, policy, rows_per_second, status_interval, temp_dir and tolerance.
 
 Each step applies to all sources, or to those that are named after FILE.`
 
@@ -41,6 +44,16 @@ func newMigrateCommand(env *cli.Env) *cobra.Command {
 		newMigrateImportCommand(env), newMigrateFollowCommand(env), newMigrateVerifyCommand(env),
 		newMigrateCutoverCommand(env), newMigrateSyncCommand(env))
 	cmd.Long = migrateHelp
+
+	cmd.SetFlagErrorFunc(func(step *cobra.Command, err error) error {
+		unknown, ok := errors.AsType[*pflag.NotExistError](err)
+		if ok && isDescribingFlag(unknown.GetSpecifiedName()) {
+			name := unknown.GetSpecifiedName()
+			return cli.Usagef("--%s describes a source, so add the key %s to its entry in the file",
+				name, strings.ReplaceAll(name, "-", "_"))
+		}
+		return cmd.Root().FlagErrorFunc()(step, err)
+	})
 	return cmd
 }
 
@@ -261,6 +274,10 @@ func describingFlags(scheme string) *pflag.FlagSet {
 	return cmd.Flags()
 }
 
+func isDescribingFlag(name string) bool {
+	return describingFlags("mysql").Lookup(name) != nil || describingFlags("redis").Lookup(name) != nil
+}
+
 // tuningFlags may be in the file or on the command line. The file accepts no other flag of a step, because flags
 // such as --repair and --add are decisions about one run.
 var tuningFlags = []string{
@@ -328,13 +345,11 @@ func checkKeys(s migrationfile.Source) error {
 	}
 
 	own := describingFlags(scheme)
-	sql := describingFlags("mysql")
-	redis := describingFlags("redis")
 	for _, setting := range s.Settings {
 		switch name := setting.Flag; {
 		case own.Lookup(name) != nil || slices.Contains(tuningFlags, name):
-		case sql.Lookup(name) == nil && redis.Lookup(name) == nil:
-			return setting.Errorf("unknown key; the file describes the sources, and flags such as --addr and " +
+		case !isDescribingFlag(name):
+			return setting.Errorf("unknown key; the file describes the sources, and flags such as --addr, --mode and " +
 				"--repair belong on the command line")
 		case !setting.Inherited:
 			return setting.Errorf("the key does not apply to a source in %s", scheme)

@@ -36,7 +36,7 @@ func TestInvalidMigrationFiles(t *testing.T) {
 		{"import", head + "  a: {password_file: 's3://a/b'}", "--password-file"},
 		{"import b", head + "  a: {table: t}", `no source "b"; its sources are: a`},
 		{"import --rejects x", head + "  a: {table: t}\n  b: {table: u}", "--rejects applies to one source"},
-		{"verify --table u", head + "  a: {table: t}", "unknown flag: --table"},
+		{"verify --table u", head + "  a: {table: t}", "add the key table"},
 		{"verify", head + "  a: {repair: true}", "belong on the command line"},
 		{"follow", head + "  a: {table: t}", "has a topic"},
 		{"follow", head + "  a: {topic: t}\n  b: {topic: u}", "one follower for each source"},

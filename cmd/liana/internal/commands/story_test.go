@@ -436,6 +436,8 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	app.connectUsers()
 	mustRun(t, migrate("verify", "--full")...)
 
+	liana(migrate("sync")...).expect(t, 1, "GRANT INSERT, UPDATE, DELETE ON `part_0`.*")
+
 	t.Log("writes move to Liana while users keep writing")
 	app.whileWriting(func() {
 		// The pause is measured in BenchmarkCutover. Here the machine may be busy.

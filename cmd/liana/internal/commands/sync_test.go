@@ -409,10 +409,20 @@ func testSyncCountMistakes(c *syncCluster, _, db syncDatabase) {
 	source := countSource(db, "pages", "note", "vertex_id=id,metric:views=views")
 
 	// The views have not been imported.
+	db.exec("CREATE TABLE few_pages AS SELECT * FROM pages LIMIT 100", "ALTER TABLE few_pages ADD PRIMARY KEY (id)")
+	c.syncOnce(countSource(db, "few_pages", "note", "vertex_id=id,metric:views=views")).expect(c.T, 1, "100 of 100")
 	c.syncOnce(source).expect(c.T, 1, "1500 of 1500 rows", "--trust-liana")
 	db.want("SELECT SUM(views) FROM pages", "13500")
 	c.syncOnce(source, "--trust-liana").expect(c.T, 0)
 	db.want("SELECT SUM(views) FROM pages", "0")
+
+	db.exec("CREATE TABLE half_0 (id BIGINT PRIMARY KEY, views INT)", "CREATE TABLE half_1 LIKE half_0")
+	halves := append(countSource(db, "half_*", "note", "vertex_id=id,metric:views=views"),
+		"--shard-rule", "CONCAT('half_', id % 2)")
+	c.syncOnce(halves).expect(c.T, 0)
+	db.exec("DROP TABLE half_1")
+	c.syncOnce(halves).expect(c.T, 1, "the last run had 2")
+	c.syncOnce(halves, "--full").expect(c.T, 0)
 
 	// This server is not in strict mode, so it would store 127.
 	c.run("counter set note:1 views 300")

@@ -33,46 +33,62 @@ func (a *attempt) resumeAudit(ctx context.Context, states []*lianav1.Cutover) er
 	a.id = states[0].Attempt
 	a.console.Logf("the switch was made at %s; resuming its audit", cli.FormatTime(states[0].Time))
 
+	changed, err := a.reopen(ctx, states)
+	if err != nil {
+		a.console.Logf("warning: the write mode was not set; if the application is still paused, set it to %s",
+			WriteToLiana)
+		return a.auditFailed(err)
+	}
+
+	if err := a.moveWritesToLiana(ctx); err != nil {
+		return err
+	}
+	return a.audit(ctx, changed)
+}
+
+// reopen reads the events and Liana's changes since the switch.
+func (a *attempt) reopen(ctx context.Context, states []*lianav1.Cutover) (*migrate.ChangeTracker, error) {
 	var position auditPosition
 	for i, s := range a.sources {
 		position = auditPosition{}
 		err := json.Unmarshal([]byte(states[i].AuditPosition), &position)
 		if err != nil || position.Version != auditPositionVersion {
-			return a.auditFailed(errors.New("the switch was recorded by another version of this command"))
+			return nil, errors.New("the switch was recorded by another version of this command")
 		}
 		if position.Topic != s.Events.Kafka.Topic {
-			return s.annotate(cli.Usagef("--topic: want %s, which the switch has used", position.Topic))
+			return nil, s.annotate(cli.Usagef("--topic: want %s, which the switch has used", position.Topic))
 		}
 
 		if s.tail, err = debezium.OpenTail(ctx, s.follower, *s.Events, position.Offsets, a.console); err != nil {
-			return a.auditFailed(s.annotate(err))
+			return nil, s.annotate(err)
 		}
 	}
 
 	changed, err := migrate.TrackChanges(ctx, a.target, position.Changes)
 	if err != nil {
-		return a.auditFailed(err)
+		return nil, err
 	}
 
 	// The other process may have been killed before it ended the pause. The application must not move to Liana if
 	// someone has returned it to the old database since.
 	if err := a.eachSource(ctx, func(ctx context.Context, s *source) error {
 		if a.AcceptLateWrites {
-			return s.tail.Skip(ctx, auditPatience)
+			return s.tail.AcceptLateWrites(ctx, auditPatience)
 		}
 		return s.tail.CheckFrozen(ctx, auditPatience, changed)
 	}); err != nil {
-		return a.auditFailed(err)
+		return nil, err
 	}
-	if err := a.moveWritesToLiana(ctx); err != nil {
-		return err
-	}
-
-	return a.audit(ctx, changed)
+	return changed, nil
 }
 
 // audit compares and repairs all edges that have not changed in Liana, and then completes the cutover.
 func (a *attempt) audit(ctx context.Context, changed *migrate.ChangeTracker) error {
+	if err := a.checkOwnsFence(ctx); err != nil {
+		return fmt.Errorf("the application was told to write to Liana, but no audit has begun; "+
+			"see `liana cutover status` before you start a follower: %w", err)
+	}
+
 	var tracking sync.WaitGroup
 	defer tracking.Wait()
 	trackingCtx, stop := context.WithCancel(ctx)
@@ -103,7 +119,7 @@ func (a *attempt) auditSource(ctx context.Context, s *source, changed *migrate.C
 	checkFrozen := func(ctx context.Context) error { return s.tail.CheckFrozen(ctx, auditPatience, changed) }
 
 	a.console.Logf("%sauditing all edges; do not change the old tables or stop their connectors yet", s.prefix())
-	report, err := migrate.Audit(ctx, s.Rows, a.target, opts, changed, checkFrozen, a.console)
+	report, err := s.follower.Audit(ctx, opts, changed, checkFrozen, a.console)
 	if err == nil {
 		a.result.Audits = append(a.result.Audits, report)
 		if report.DifferenceCount == 0 {
@@ -126,8 +142,8 @@ func (a *attempt) auditFailed(err error) error {
 	a.console.Logf("the audit is still pending, and followers stay refused; repeat the command to resume it, " +
 		"or give it up with `liana cutover complete`")
 	if errors.Is(err, debezium.ErrLateWrite) {
-		a.console.Logf("stop whatever writes to the old tables; if its writes belong in Liana, add " +
-			"--accept-late-writes; if the application has never left those tables, run `liana cutover revert`")
+		a.console.Logf("stop whatever writes to the old tables; only if Liana should copy its inserts and deletes, " +
+			"add --accept-late-writes; if the application has never left those tables, run `liana cutover revert`")
 	}
 	return err
 }

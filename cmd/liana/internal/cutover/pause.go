@@ -1,6 +1,7 @@
 package cutover
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -102,10 +103,11 @@ func (a *attempt) pause(ctx context.Context) (*migrate.ChangeTracker, error) {
 	a.console.Logf("pausing the application's writes")
 	start := time.Now()
 	if err := a.SetWriteMode(ctx, WritesPaused); err != nil {
-		return nil, a.returnToSource(ctx, err)
+		return nil, cmp.Or(a.cancel(ctx, err, start.Add(a.MaxPause)), err)
 	}
 
-	limited, cancel := context.WithTimeout(ctx, a.MaxPause)
+	deadline := time.Now().Add(a.MaxPause)
+	limited, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 
 	changed, err := a.drain(limited)
@@ -116,7 +118,7 @@ func (a *attempt) pause(ctx context.Context) (*migrate.ChangeTracker, error) {
 		if errors.Is(limited.Err(), context.DeadlineExceeded) {
 			err = fmt.Errorf("the pause reached --max-pause, which is %s: %w", a.MaxPause, err)
 		}
-		if err := a.cancel(ctx, err); err != nil {
+		if err := a.cancel(ctx, err, deadline); err != nil {
 			return nil, err
 		}
 	}
@@ -215,23 +217,41 @@ func (a *attempt) recordSwitch(ctx context.Context, changed *migrate.ChangeTrack
 }
 
 // cancel ends a pause that has failed with cause. It returns nil if the switch has been recorded after all.
-func (a *attempt) cancel(ctx context.Context, cause error) error {
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
-	defer cancel()
-
-	// The application has not written to Liana, so it can return even if the state of the cluster is unknown.
-	if !a.abort(limited) {
-		return a.returnToSource(ctx, cause)
+// deadline is when the pause should have ended. A process that has missed it by far counts as suspended.
+func (a *attempt) cancel(ctx context.Context, cause error, deadline time.Time) error {
+	// If this process was suspended, someone else may have finished the cutover. It must then wait for an answer.
+	wasSuspended := time.Now().Round(0).After(deadline.Add(cancelTimeout))
+	limited := context.WithoutCancel(ctx)
+	if !wasSuspended {
+		var cancel context.CancelFunc
+		limited, cancel = context.WithTimeout(limited, cancelTimeout)
+		defer cancel()
 	}
 
-	states, err := a.state(limited)
+	var states []*lianav1.Cutover
+	err := errors.New("the cluster did not answer")
+	if a.abort(limited) {
+		states, err = a.state(limited)
+	}
+
 	switch {
-	case err == nil && states != nil && states[0].Attempt == a.id:
+	case states != nil && states[0].Attempt == a.id:
 		return nil
-	case errors.Is(err, errMixedStates) || states != nil:
+
+	case states != nil && (states[0].Complete || states[0].AuditPosition != ""):
+		a.console.Logf("another cutover has switched these edges, so the application must write to Liana")
+		return errors.Join(cause, a.moveWritesToLiana(ctx))
+
+	case states != nil || errors.Is(err, errMixedStates):
 		return fmt.Errorf("another cutover of these edges has begun, so this one did not end the pause; "+
 			"see `liana cutover status`: %w", cause)
+
+	case err != nil && wasSuspended:
+		return fmt.Errorf("this command was suspended, and did not set the write mode because the state of the "+
+			"cutover is unknown; see `liana cutover status`: %w", cause)
 	}
+
+	// The application has not written to Liana, so it can return even if the cluster does not answer.
 	return a.returnToSource(ctx, cause)
 }
 

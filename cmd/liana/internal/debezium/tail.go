@@ -172,8 +172,10 @@ var ErrLateWrite = errors.New("the old database is still being changed")
 func (t *Tail) CheckFrozen(ctx context.Context, patience time.Duration, changed *migrate.ChangeTracker) error {
 	return t.readToMarker(ctx, patience, func(events []event) error {
 		for _, e := range events {
-			isSkipped := t.opts.Policy == "skip" && !e.truncates
-			if e.reason != "" && !isSkipped {
+			if e.truncates {
+				return fmt.Errorf("%w: %s: a table was truncated", ErrLateWrite, e.place())
+			}
+			if e.reason != "" && t.opts.Policy == "stop" {
 				return fmt.Errorf("%w: %s: %s", ErrLateWrite, e.place(), e.reason)
 			}
 		}
@@ -189,9 +191,13 @@ func (t *Tail) CheckFrozen(ctx context.Context, patience time.Duration, changed 
 	})
 }
 
-// Skip discards the events of all changes that were committed before the call.
-func (t *Tail) Skip(ctx context.Context, patience time.Duration) error {
-	return t.readToMarker(ctx, patience, func([]event) error { return nil })
+// AcceptLateWrites reads the events of all changes that were committed before the call, and lets the audit copy
+// these changes.
+func (t *Tail) AcceptLateWrites(ctx context.Context, patience time.Duration) error {
+	return t.readToMarker(ctx, patience, func(events []event) error {
+		t.table.AcceptLateWrites(changesOf(events))
+		return nil
+	})
 }
 
 // readToMarker writes markers, and passes the other events to each until every partition has a marker from every

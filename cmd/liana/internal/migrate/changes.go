@@ -30,8 +30,6 @@ type ChangeTracker struct {
 	position string
 	// edges holds the hash of each changed edge. A collision exempts one more edge from the audit.
 	edges map[uint64]struct{}
-	// jobVertices holds the hashes of both vertices of each edge that a job has deleted.
-	jobVertices map[uint64]struct{}
 }
 
 // trackedEdge identifies an edge among all types.
@@ -44,11 +42,10 @@ type trackedEdge struct {
 // now. The reason of the error is CHANGES_TRIMMED or OLD_TIMELINE if those changes are no longer known.
 func TrackChanges(ctx context.Context, target Target, position string) (*ChangeTracker, error) {
 	c := &ChangeTracker{
-		client:      target.Changes,
-		seed:        maphash.MakeSeed(),
-		position:    position,
-		edges:       map[uint64]struct{}{},
-		jobVertices: map[uint64]struct{}{},
+		client:   target.Changes,
+		seed:     maphash.MakeSeed(),
+		position: position,
+		edges:    map[uint64]struct{}{},
 	}
 	if _, err := c.catchUp(ctx); err != nil {
 		return nil, err
@@ -97,11 +94,6 @@ func (c *ChangeTracker) record(resp *lianav1.WatchResponse) error {
 			dst:      vertexID{e.GetDst().GetType(), e.GetDst().GetId()},
 		}
 		c.edges[maphash.Comparable(c.seed, name)] = struct{}{}
-
-		if change.GetByJob() {
-			c.jobVertices[maphash.Comparable(c.seed, name.src)] = struct{}{}
-			c.jobVertices[maphash.Comparable(c.seed, name.dst)] = struct{}{}
-		}
 	}
 
 	if len(c.edges) > maxTrackedChanges {
@@ -111,11 +103,8 @@ func (c *ChangeTracker) record(resp *lianav1.WatchResponse) error {
 	return nil
 }
 
-// has reports whether an edge has changed. A nil tracker has no changes.
+// has reports whether an edge has changed.
 func (c *ChangeTracker) has(t *comparedType, id edgeID) bool {
-	if c == nil {
-		return false
-	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -126,13 +115,4 @@ func (c *ChangeTracker) has(t *comparedType, id edgeID) bool {
 	}
 	_, reversed := c.edges[maphash.Comparable(c.seed, trackedEdge{t.name, dst, src})]
 	return reversed && t.def.Symmetric
-}
-
-// mayBeErased reports whether a job has deleted an edge of the vertex. A change does not say which of its two
-// vertices the job belongs to.
-func (c *ChangeTracker) mayBeErased(v vertexID) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	_, ok := c.jobVertices[maphash.Comparable(c.seed, v)]
-	return ok
 }

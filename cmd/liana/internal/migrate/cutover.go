@@ -14,7 +14,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// This file has the comparisons of a cutover. Package cutover gives their order and the reasons for it.
+// This file and audit.go have the comparisons of a cutover. Package cutover gives their order.
 
 // FullComparison returns the options for a comparison of all edges that repairs nothing.
 func FullComparison(duplicates string, tolerance time.Duration) VerifyOptions {
@@ -133,8 +133,8 @@ func (c unchangedSinceClient) MutateEdges(
 // FirstDifference compares the edges of the changes, except for those that have changed in Liana. It returns nil
 // if none differs, and writes nothing.
 func (f *Follower) FirstDifference(ctx context.Context, changes []Change, changed *ChangeTracker) (*Difference, error) {
-	f.v.changed = changed
-	defer func() { f.v.changed = nil }()
+	f.v.audit = &audit{changed: changed}
+	defer func() { f.v.audit = nil }()
 
 	f.v.deleteHidden = false
 	f.v.beginBatch(nil)
@@ -155,66 +155,3 @@ func (f *Follower) FirstDifference(ctx context.Context, changes []Change, change
 	}
 	return nil, nil
 }
-
-// Audit is like Verify with a full repair, but leaves the edges alone that have changed in Liana. Its writes are
-// accepted after a cutover. It calls checkFrozen before each repair, and stops if that fails.
-func Audit(
-	ctx context.Context, source LiveSource, target Target, opts VerifyOptions, changed *ChangeTracker,
-	checkFrozen func(context.Context) error, console cli.Console,
-) (*Report, error) {
-	if err := source.requirePrimary(ctx); err != nil {
-		return nil, err
-	}
-
-	opts.Repair = true
-	v, err := newVerifier(ctx, source, target, opts, console)
-	if err != nil {
-		return nil, err
-	}
-	v.changed = changed
-	v.checkFrozen = checkFrozen
-
-	if err := v.compareAll(ctx); err != nil {
-		return nil, err
-	}
-	return &v.report, nil
-}
-
-// catchUpChanges makes hasChanged current.
-func (v *verifier) catchUpChanges(ctx context.Context) error {
-	if v.changed == nil {
-		return nil
-	}
-	_, err := v.changed.catchUp(ctx)
-	return err
-}
-
-// withoutChanged removes the mismatches whose edges have changed in Liana. The others have not changed up to the
-// returned position, which is empty except in an audit.
-func (v *verifier) withoutChanged(ctx context.Context, mismatches []mismatch) ([]mismatch, string, error) {
-	if v.changed == nil || len(mismatches) == 0 {
-		return mismatches, "", nil
-	}
-
-	position, err := v.changed.catchUp(ctx)
-	if err != nil {
-		return nil, "", err
-	}
-
-	var kept []mismatch
-	for _, d := range mismatches {
-		if v.hasChanged(d.id) {
-			continue
-		}
-
-		// The frozen tables still have the rows of a user who has been erased since the switch.
-		if d.stored == nil && d.repair != nil && slices.ContainsFunc(v.endpoints(d.id), v.changed.mayBeErased) {
-			d.repair = nil
-			d.Liana = "not added, because a vertex may have been erased"
-		}
-		kept = append(kept, d)
-	}
-	return kept, position, nil
-}
-
-func (v *verifier) hasChanged(id edgeID) bool { return v.changed.has(&v.types[id.typeIndex], id) }

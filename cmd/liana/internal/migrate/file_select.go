@@ -270,7 +270,7 @@ func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (do
 			}
 		case duplicates == "" && kept.matches != next.matches && conflict == "":
 			conflict = fmt.Sprintf("%ss %d and %d are the same edge, but only one satisfies --where; "+
-				"use --duplicates newest if a later row "+
+				"use --duplicates newest and a time column if a later row "+
 				"cancels an earlier one, and otherwise --duplicates first", s.rowNoun(),
 				kept.number, next.number)
 		}

@@ -61,6 +61,8 @@ type Follower struct {
 	// unconfirmed holds the edges that were written from a row and await their final comparison. Such a write
 	// may have overtaken another process's deletion, so even an insert must be able to undo it.
 	unconfirmed map[edgeID]bool
+	// accepted holds the edges from AcceptLateWrites.
+	accepted map[edgeID]bool
 }
 
 // NewFollower checks a source from OpenTable as Import does, except for Doubt. duplicates is "first" or "last".

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
@@ -189,7 +190,7 @@ func (records tableRecords) save(ctx context.Context, target Target, console cli
 			continue
 		}
 
-		_, err := target.Admin.EditSource(ctx, &lianav1.EditSourceRequest{
+		err := EditSource(ctx, target.Admin, &lianav1.EditSourceRequest{
 			Type:    r.edgeType,
 			DstType: r.dstType,
 			Add:     encodeTables(r.added),
@@ -200,6 +201,25 @@ func (records tableRecords) save(ctx context.Context, target Target, console cli
 		}
 	}
 	return nil
+}
+
+// EditSource sets req.IfVersion and makes the call. It tries again if the schema has changed in between, as it
+// does when several followers start together.
+func EditSource(ctx context.Context, admin lianav1.AdminClient, req *lianav1.EditSourceRequest) error {
+	policy := cli.RetryPolicy{
+		Timeout:   30 * time.Second,
+		Retryable: func(err error) bool { return strings.Contains(err.Error(), "if_version:") },
+	}
+	return policy.Do(ctx, func() error {
+		schema, err := admin.GetSchema(ctx, new(lianav1.GetSchemaRequest))
+		if err != nil {
+			return err
+		}
+
+		req.IfVersion = schema.GetVersion()
+		_, err = admin.EditSource(ctx, req)
+		return err
+	})
 }
 
 func encodeTables(tables []graph.SourceTable) (list []*lianav1.SourceTable) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -87,7 +88,7 @@ func (s *tableSource) sampleIgnored(
 	if len(columns) == 0 {
 		return nil
 	}
-	rows, excluded, err := t.ReadEnds(ctx, columns, max(tableSampleRows/2/len(s.Tables), minEndRows))
+	rows, excluded, err := t.ReadEnds(ctx, columns, s.endRows())
 	if err != nil {
 		return err
 	}
@@ -102,6 +103,38 @@ func (s *tableSource) sampleIgnored(
 		}
 	}
 	return nil
+}
+
+// endRows returns the number of rows that a sample reads at each end of a table.
+func (s *tableSource) endRows() int { return max(tableSampleRows/2/len(s.Tables), minEndRows) }
+
+// findSuperseded implements sourceInfo.resolveDuplicates. It returns a doubt if the sample suggests that the table
+// is a history, in which a row that --where excludes takes back an earlier one.
+func (s *tableSource) findSuperseded(ctx context.Context, duplicates string) (doubts []string, err error) {
+	if duplicates != "" || s.opts.Where == "" {
+		return nil, nil
+	}
+
+	var columns []int
+	for i, role := range strings.Split(s.opts.Mapping.Columns, ",") {
+		if slices.Contains([]string{"src", "dst", "dst_type", "label"}, role) {
+			columns = append(columns, i)
+		}
+	}
+
+	for _, t := range s.Tables {
+		selected, excluded, err := t.FindSuperseded(ctx, columns, s.endRows())
+		if err != nil {
+			return nil, err
+		}
+		if selected != nil {
+			doubt := fmt.Sprintf("the rows %s and %s of %s are the same edge, but only the first satisfies --where; "+
+				"if a later row cancels an earlier one, read a view that has only the latest row of each edge, "+
+				"and otherwise add --duplicates first", t.Describe(selected), t.Describe(excluded), t.Name())
+			return []string{doubt}, nil
+		}
+	}
+	return nil, nil
 }
 
 // checkWatched returns an error if a row shows that an ignored column may select rows.

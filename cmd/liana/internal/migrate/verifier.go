@@ -35,9 +35,8 @@ type verifier struct {
 	report  Report
 	// shardedBy is sourceInfo.shardedBy.
 	shardedBy string
-	// changed and checkFrozen are nil except in a cutover. See Audit.
-	changed     *ChangeTracker
-	checkFrozen func(context.Context) error
+	// audit is nil except in a cutover.
+	audit *audit
 
 	// The remaining maps describe the batch of edges that is being compared. See beginBatch.
 
@@ -190,7 +189,7 @@ func (v *verifier) compareAll(ctx context.Context) error {
 		return err
 	}
 
-	if err := v.catchUpChanges(ctx); err != nil {
+	if _, err := v.catchUpChanges(ctx); err != nil {
 		return err
 	}
 
@@ -455,6 +454,9 @@ func (v *verifier) recheck(ctx context.Context, ids []edgeID) (mismatches []mism
 			all := len(mismatches)
 			endpoints := func(d mismatch) []vertexID { return v.endpoints(d.id) }
 			mismatches, err = withoutInactive(ctx, v.inactive, mismatches, endpoints)
+			if err == nil {
+				mismatches, err = v.withoutErased(ctx, mismatches)
+			}
 			v.report.Skipped += uint64(all - len(mismatches))
 		}
 		return idsOf(mismatches), err

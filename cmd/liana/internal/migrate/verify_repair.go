@@ -146,8 +146,8 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 	if err := v.source.requirePrimary(ctx); err != nil {
 		return err
 	}
-	if v.checkFrozen != nil {
-		if err := v.checkFrozen(ctx); err != nil {
+	if v.audit != nil {
+		if err := v.audit.checkFrozen(ctx); err != nil {
 			return err
 		}
 	}
@@ -193,11 +193,14 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 
 	// Deletions come first, because they make room in lists that have reached max_out_degree.
 	for part := range slices.Chunk(append(deletes, writes...), 1000) {
+		part, err := v.withoutErased(ctx, part)
+		if err != nil {
+			return err
+		}
 		part, position, err := v.withoutChanged(ctx, part)
 		if err != nil {
 			return err
 		}
-		part = slices.DeleteFunc(part, func(d mismatch) bool { return d.repair == nil })
 		if len(part) == 0 {
 			continue
 		}

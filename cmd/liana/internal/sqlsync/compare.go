@@ -20,8 +20,10 @@ const (
 	// sortBytes is the size of the records that each sorter holds in memory at once.
 	sortBytes = 16 << 20
 
-	// A comparison may delete or reset this many rows, or one in lossDivisor if that is more.
-	alwaysAllowedLosses = 100
+	// A comparison may delete or reset allowedLosses rows, or one in lossDivisor if that is more. Beyond
+	// alwaysAllowedLosses, it may not do so to most rows, which protects small tables.
+	alwaysAllowedLosses = 10
+	allowedLosses       = 100
 	lossDivisor         = 100
 )
 
@@ -50,9 +52,13 @@ func (c *comparison) run(ctx context.Context, m mapping, trustLiana bool, out ch
 	if err := m.compare(ctx, c); err != nil {
 		return err
 	}
-	if rows := c.rows.Load(); !trustLiana && c.losses > max(alwaysAllowedLosses, rows/lossDivisor) {
+
+	rows := c.rows.Load()
+	allowed := max(min(max(allowedLosses, rows/lossDivisor), rows/2), alwaysAllowedLosses)
+	if c.losses > allowed && !trustLiana {
 		return fmt.Errorf("the comparison would delete %d of %d rows or reset their counts to 0, which is more than "+
-			"1%%; check that this is the right cluster and that it has all data, and then add --trust-liana",
+			"1%%; check that this is the right cluster, and that every edge type and metric in --columns has been "+
+			"imported; only then add --trust-liana",
 			c.losses, rows)
 	}
 

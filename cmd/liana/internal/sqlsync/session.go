@@ -26,7 +26,8 @@ const (
 	// lockTimeout, added to the interval, is how long the lock of a lost machine lasts.
 	lockTimeout      = 2 * time.Minute
 	progressInterval = 10 * time.Second
-	// stateVersion begins the saved state, which continues with a digest of the settings and a resume token.
+	// stateVersion begins the saved state, which continues with the number of tables, a digest of the settings and
+	// a resume token.
 	stateVersion = "1"
 )
 
@@ -150,7 +151,7 @@ func (s *session) loadPosition(ctx context.Context) error {
 	t := s.target
 	settings := digest(t.Columns, t.VertexType, t.Mapping.Type, t.Mapping.Label, t.TimeZone, t.ShardRule,
 		s.tables.names(), s.mapping.identity())
-	s.statePrefix = stateVersion + " " + settings + " "
+	s.statePrefix = fmt.Sprintf("%s %d %s ", stateVersion, len(s.tables.names()), settings)
 
 	state, err := s.tables.LoadState(ctx)
 	if err != nil {
@@ -161,6 +162,14 @@ func (s *session) loadPosition(ctx context.Context) error {
 		s.savedToken = token
 		s.logf("resuming from the saved position")
 		return nil
+	}
+
+	// The counts of a table that is no longer visible would silently stay behind.
+	var before int
+	_, err = fmt.Sscanf(state, stateVersion+" %d", &before)
+	if now := len(s.tables.names()); err == nil && now < before && !s.mustCompare {
+		return fmt.Errorf("--table matches %s, but the last run had %d; check the URLs and the permissions of the "+
+			"account, and add --full once if tables were removed on purpose", cli.Plural(now, "table"), before)
 	}
 
 	// An interrupted comparison must not be forgotten.

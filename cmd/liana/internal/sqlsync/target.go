@@ -208,6 +208,11 @@ func (t *Target) open(ctx context.Context, l layout, logf func(string, ...any)) 
 	if out.Writer, err = sqltable.NewWriter(ctx, out.set, opts); err != nil {
 		return nil, err
 	}
+
+	// Edge tables are first written after the cutover, when it is too late to learn that there is no way back.
+	if err := out.CheckPrivileges(ctx, t.VertexType == ""); err != nil {
+		return nil, err
+	}
 	return out, nil
 }
 

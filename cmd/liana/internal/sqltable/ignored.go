@@ -108,11 +108,58 @@ func (t *Table) ignoredExpressions(columns []IgnoredColumn) []string {
 func (t *Table) ReadEnds(
 	ctx context.Context, columns []IgnoredColumn, n int,
 ) (selected [][][]byte, excluded int, err error) {
+	rows, err := t.readEnds(ctx, t.ignoredExpressions(columns), n)
+	if err != nil {
+		return nil, 0, err
+	}
+
+	for _, row := range rows {
+		if string(row[len(t.key)]) == "1" {
+			selected = append(selected, row[len(t.key)+1:])
+		}
+	}
+	return selected, len(rows) - len(selected), nil
+}
+
+// FindSuperseded looks among the first n and the last n rows for a selected row that is followed only by excluded
+// rows with the same values in some columns of the Selection. It returns the keys of that row and of the next such
+// row, or nil.
+func (t *Table) FindSuperseded(ctx context.Context, columns []int, n int) (selected, excluded Key, err error) {
+	var expressions []string
+	for _, i := range columns {
+		expressions = append(expressions, t.expressions[i])
+	}
+	rows, err := t.readEnds(ctx, expressions, n)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	seen := make(map[string]bool) // the values that have a later selected row
+	later := make(map[string]Key)
+	for _, row := range slices.Backward(rows) {
+		key := Key(row[:len(t.key)])
+		values := fmt.Sprintf("%q", row[len(t.key)+1:])
+		switch {
+		case seen[values]:
+		case string(row[len(t.key)]) != "1":
+			later[values] = key
+		case later[values] != nil:
+			return key, later[values], nil
+		default:
+			seen[values] = true
+		}
+	}
+	return nil, nil, nil
+}
+
+// readEnds returns the first n and the last n rows in key order. A row has the key, 1 if it satisfies
+// Selection.Where and otherwise 0, and the expressions.
+func (t *Table) readEnds(ctx context.Context, expressions []string, n int) ([][][]byte, error) {
 	isSelected := "1"
 	if t.condition != "" {
 		isSelected = "CASE WHEN (" + t.condition + "\n) THEN 1 ELSE 0 END"
 	}
-	list := strings.Join(slices.Concat(t.key, []string{isSelected}, t.ignoredExpressions(columns)), ", ")
+	list := strings.Join(slices.Concat(t.key, []string{isSelected}, expressions), ", ")
 
 	read := func(direction string) (rows [][][]byte, err error) {
 		var order []string
@@ -129,30 +176,27 @@ func (t *Table) ReadEnds(
 		return rows, nil
 	}
 
-	rows, err := read(" ASC")
+	first, err := read(" ASC")
 	if err != nil {
-		return nil, 0, err
+		return nil, err
+	}
+	if len(first) < n {
+		return first, nil
 	}
 
-	if len(rows) == n {
-		last, err := read(" DESC")
-		if err != nil {
-			return nil, 0, err
-		}
-		for _, row := range last {
-			if slices.EqualFunc(row[:len(t.key)], rows[n-1][:len(t.key)], bytes.Equal) {
-				break // The two ends overlap.
-			}
-			rows = append(rows, row)
-		}
+	last, err := read(" DESC")
+	if err != nil {
+		return nil, err
+	}
+	overlap := slices.IndexFunc(last, func(row [][]byte) bool {
+		return slices.EqualFunc(row[:len(t.key)], first[n-1][:len(t.key)], bytes.Equal)
+	})
+	if overlap >= 0 {
+		last = last[:overlap]
 	}
 
-	for _, row := range rows {
-		if string(row[len(t.key)]) == "1" {
-			selected = append(selected, row[len(t.key)+1:])
-		}
-	}
-	return selected, len(rows) - len(selected), nil
+	slices.Reverse(last)
+	return append(first, last...), nil
 }
 
 // Watch makes all later reads return the values of the columns in Row.Watched.

@@ -90,6 +90,34 @@ func NewWriter(ctx context.Context, set *Set, opts WriteOptions) (*Writer, error
 	return w, nil
 }
 
+// CheckPrivileges returns an error if the account may not update one of the tables, or if insertsAndDeletes is set
+// and it may not do that. It changes nothing.
+func (w *Writer) CheckPrivileges(ctx context.Context, insertsAndDeletes bool) error {
+	const tableAccessDenied = 1142
+	_, err := collect(ctx, w.set, func(ctx context.Context, t *Table) (struct{}, error) {
+		var statements []string
+		if len(t.names) > w.Keys {
+			statements = append(statements,
+				fmt.Sprintf("UPDATE %[1]s SET %[2]s = %[2]s", t.qualifiedName(), t.names[w.Keys]))
+		}
+		if insertsAndDeletes {
+			statements = append(statements, "DELETE FROM "+t.qualifiedName(),
+				fmt.Sprintf("INSERT INTO %[1]s (%[2]s) SELECT %[2]s FROM %[1]s", t.qualifiedName(), t.names[0]))
+		}
+
+		for _, statement := range statements {
+			// Any other error would be about this statement, and not about those that the Writer runs.
+			_, err := t.db.queryValue(ctx, "EXPLAIN "+statement+" WHERE FALSE")
+			if hasErrorNumber(err, tableAccessDenied) {
+				return struct{}{}, fmt.Errorf("the account needs GRANT INSERT, UPDATE, DELETE ON %s.*: %w",
+					t.db.quote(t.schema), err)
+			}
+		}
+		return struct{}{}, nil
+	})
+	return err
+}
+
 // Lock makes w the only Writer with a name, which has at most 255 bytes. It fails with ErrLocked if there is
 // another. A server releases the lock if no method is called for idleTimeout, so that the lock of a lost
 // machine does not last.

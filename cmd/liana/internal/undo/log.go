@@ -257,5 +257,5 @@ func (r *logReader) token() string {
 			After:    graph.Position(p.Position),
 		})
 	}
-	return watch.ResumeToken(cursors)
+	return watch.TokenAt(cursors)
 }

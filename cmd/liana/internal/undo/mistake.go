@@ -74,7 +74,8 @@ func (t *Target) noBackupError(oldest *backup.Manifest) error {
 	if t.After != 0 {
 		remedy = "set --after to that time if the mistake was later"
 	}
-	return fmt.Errorf("found no %s: the oldest backup is from %s; %s", t, cli.FormatTime(oldest.Time()), remedy)
+	return fmt.Errorf("cannot look for the %s, because the oldest backup is from %s; %s",
+		t, cli.FormatTime(oldest.Time()), remedy)
 }
 
 // A search holds the events since the oldest backup that it has opened.

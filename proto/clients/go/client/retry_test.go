@@ -43,7 +43,9 @@ type withWriter interface{ GetWriter() *pb.WriterCall }
 // The clients for Java, Python and TypeScript retry every write of the application API.
 func TestEveryWriteHasAWriter(t *testing.T) {
 	for _, m := range allMethods() {
-		if _, ok := newRequest(m).(withWriter); !ok && roleOf(m) == pb.MethodPolicy_WRITE {
+		_, hasWriter := newRequest(m).(withWriter)
+		hasVersion := m.Input().Fields().ByName("if_version") != nil // It also stops a delayed attempt.
+		if !hasWriter && !hasVersion && roleOf(m) == pb.MethodPolicy_WRITE {
 			t.Errorf("%s has no writer field, so a delayed attempt would be applied after its retry", m.FullName())
 		}
 	}
