@@ -400,7 +400,7 @@ func TestUndoReportsBadInput(t *testing.T) {
 	}
 	run("vertex", "note:7").expect(t, exitUsage, "add --yes")
 	run("vertex", "note:7 --yes --through +1h").expect(t, exitUsage, "--through")
-	run("vertex", "note:7 --yes --through -1h").expect(t, exitFailed, "found no deletion of note:7")
+	run("vertex", "note:7 --yes --through -1h").expect(t, exitFailed, "cannot look for the deletion of note:7")
 	run("vertex", "note:8 --yes").expect(t, exitFailed, "found no deletion of note:8",
 		"in the recoverable range from 20", "before a gap")
 	run("vertex", "note:7 note:8 --yes").expect(t, exitFailed, "no such job for 1 of the vertices, such as note:8")
