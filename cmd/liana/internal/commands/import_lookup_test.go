@@ -192,7 +192,7 @@ func (s *shardTest) testRandomMoves() {
 		for user, rows := range devices {
 			at := rng.IntN(len(shards))
 			op := "d"
-			statement := fmt.Sprint("DELETE FROM %s WHERE user_id = ", user)
+			statement := "DELETE FROM %s WHERE user_id = " + fmt.Sprint(user)
 			if len(rows) > 0 && rng.IntN(2) == 0 {
 				at = slices.Sorted(maps.Keys(rows))[rng.IntN(len(rows))]
 				delete(rows, at)
