@@ -118,6 +118,7 @@ func benchmarkCutover(b *testing.B, likes int) {
 		if !strings.Contains(r.stderr, "the switch is recorded") {
 			b.Fatal(r.stderr)
 		}
+		b.Logf("a rehearsal paused writes for %.2f seconds", pauses[len(pauses)-1])
 
 		follower.signal(syscall.SIGTERM)
 		app.node.run("cutover revert like --yes")
@@ -151,11 +152,12 @@ func benchmarkCutover(b *testing.B, likes int) {
 // startSteadyFollower returns a follower that has caught up, and that has run for longer than it holds an event.
 func startSteadyFollower(b *testing.B, args []string) *followerProcess {
 	follower := startFollower(b, args...)
-	time.Sleep(25*time.Second + rand.N(10*time.Second)) // The random part varies the time since its last commit.
-	slowPoll.Until(b, "the follower has caught up", func() bool {
+	// The first follower must also apply all writes since the start of the import.
+	slowPoll.Within(30*time.Minute).Until(b, "the follower has caught up", func() bool {
 		status := follower.status()
 		return status.Events > 0 && status.Lag < 2*benchWriteRate
 	})
+	time.Sleep(25*time.Second + rand.N(10*time.Second)) // The random part varies the time since its last commit.
 	return follower
 }
 
