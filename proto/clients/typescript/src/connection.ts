@@ -238,14 +238,14 @@ export class Connection extends Pool {
 
         try {
           for await (const message of this.pick(call).stream(call, method.path, encoded)) {
-            const { changes, resumeToken } = decode(method, message);
+            const { changes, resumeToken, token } = decode(method, message);
             call.removeDeadline();
             if (resumeToken && resumeToken !== request.resumeToken) call.retries = 0;
             request.resumeToken = resumeToken || request.resumeToken;
 
             call.abandoned = 0;
             call.waitedTicks = -Infinity; // A slow consumer must not look like a silent node.
-            yield { changes, resumeToken: request.resumeToken };
+            yield { changes, resumeToken: request.resumeToken, token };
             call.waitedTicks = -Math.ceil((request.heartbeatMs || defaultHeartbeatMs) / tickMs);
           }
 
