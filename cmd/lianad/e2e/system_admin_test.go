@@ -56,7 +56,10 @@ func systemAdminOps() []adminOp {
 		{name: "import", run: forToolEdgeTypes((*s).importEdges), usesCLI: true},
 		bulkLoadOp(),
 		{name: "idle", run: (*s).idle},
-		{name: "verify --repair", run: forToolEdgeTypes((*s).repairFromSource), usesCLI: true},
+		{
+			name: "verify --repair", rpcs: "Admin.EditSource", run: forToolEdgeTypes((*s).repairFromSource),
+			usesCLI: true,
+		},
 		{name: "check --repair", rpcs: "Admin.Check", run: (*s).checkAndRepair},
 		{
 			name: "cache warm and drop", rpcs: "Cache.WarmCache Cache.DropCached", needs: systemConfig{cache: true},
@@ -305,7 +308,29 @@ func (s *systemRun) repairFromSource(rng *rand.Rand, t modelEdgeType) error {
 	for c, ms := range changes {
 		c.recordToolWrites(ms)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+
+	s.schemaVersion++ // The repair has recorded its key pattern.
+	return s.retireSource(rng, t, &pb.SourceTable{Server: s.source.Addr, Name: prefix + "{id}"})
+}
+
+// retireSource removes a recorded key pattern, because the next repair would refuse a source that lacks it. The
+// schema gets a new version only if the pattern was recorded, which a later check verifies.
+func (s *systemRun) retireSource(rng *rand.Rand, t modelEdgeType, pattern *pb.SourceTable) error {
+	req := &pb.EditSourceRequest{
+		Type:      t.name,
+		DstType:   t.to,
+		Remove:    []*pb.SourceTable{pattern},
+		IfVersion: s.schemaVersion,
+	}
+	s.schemaVersion++
+
+	return s.changeCluster(rng, func(ctx context.Context, d *daemon, _ *pb.GetClusterResponse) error {
+		_, err := d.admin.EditSource(ctx, req)
+		return err
+	})
 }
 
 // checkAndRepair runs a repair on intact data. The model verifies that it changes nothing.

@@ -149,7 +149,6 @@ func TestSystemTablesCoverEveryRPC(t *testing.T) {
 		"Cache.ListHotKeys": statistics, "Cache.GetCacheStats": statistics,
 		"Multiplexer.Multiplex": "carries the other RPCs of the Go client; see proto/callmux",
 		"Admin.SetCutover":      "would refuse the repairs of other operations; see cutover_test.go",
-		"Admin.EditSource":      "changes no edge or counter; see import_sources_test.go in cmd/liana",
 		"Cluster.ResetClock":    "has an effect only after most clocks were wrong; see clock_test.go",
 		"Changes.DecodeChanges": "serves only the recovery of deleted edges; see undo_test.go in cmd/liana",
 		"Uploads.AbortUpload": "is called only if a fault happens to interrupt an upload; " +
