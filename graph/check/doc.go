@@ -36,5 +36,5 @@
 //
 // Repairs are Raft commands, so they are ordered with concurrent writes. The forward edge is the
 // source of truth. An unreadable forward list can only be replaced from another replica, or rebuilt
-// offline by [RecoverLists].
+// offline by [RecoverLists]. The same holds for an inverse list that has stopped its replica.
 package check

@@ -25,6 +25,10 @@ import (
 // edges. The rebuild also applies the updates that have not reached those copies yet. It finds them in the
 // sending shard's outbox or, if that was trimmed, in the receiving shard's Raft log.
 //
+// A corrupt inverse list can normally be repaired online, but it too stops the replica once a vertex job or a
+// backfill reads it. It is rebuilt from the stored forward edges. Updates that are still in flight then
+// contradict the list, which the shard resolves as it does after any recovery.
+//
 // The inverse copies may reflect writes that the damaged shard has yet to replay from its Raft log. The
 // rebuilt list already includes those writes, so replay would assign different positions than
 // the original run did. To avoid reusing numbers, the shard skips its sequence ahead, as it does after the
@@ -40,53 +44,58 @@ type StoppedLogs interface {
 	TruncateApplied(shard uint32) error
 }
 
-// A LostList is an unreadable list of forward edges.
+// A LostList is an unreadable edge list.
 type LostList struct {
 	Shard uint32
 	Name  string
-	Edges []edgelist.Edge // reconstructed from the inverse edges
+	Edges []edgelist.Edge // reconstructed from the other copy of each edge
 	Key   graph.ListKey
 }
 
-// FindLostLists finds and reconstructs unreadable forward lists without modifying the store. The
-// store must contain all shards, and no server may have it open. lostInverse is the number of
-// unreadable inverse lists, whose edges are missing from the result.
-func FindLostLists(
-	ctx context.Context, store kv.Store, logs StoppedLogs,
-) (lost []LostList, lostInverse int, err error) {
+// FindLostLists finds and reconstructs unreadable lists without modifying the store, and returns them in key
+// order. The store must contain all shards, and no server may have it open. An edge is missing from the result
+// if both of its lists are unreadable.
+func FindLostLists(ctx context.Context, store kv.Store, logs StoppedLogs) ([]LostList, error) {
 	s := newScan(nil)
 	host := offlineHost{}
 	defer host.close()
 	defer s.views.release()
 	if err := host.open(store, &s.views); err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 	if slices.Contains(s.views.bySlot[:], nil) {
-		return nil, 0, errors.New("cannot rebuild lists because some shards and their inverse edges are on other " +
+		return nil, errors.New("cannot rebuild lists because some shards and their inverse edges are on other " +
 			"nodes; restore a backup instead")
 	}
 
 	if err := s.verifyRows(ctx); err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 
-	b := listRebuilder{views: &s.views, corrupt: s.corrupt, edges: map[graph.ListKey]map[uint64]recoveredEdge{}}
-	for l := range s.corrupt { // any order: only counts lists and fills a map
+	b := listRebuilder{
+		views:   &s.views,
+		corrupt: s.corrupt,
+		edges:   map[graph.ListKey]map[uint64]recoveredEdge{},
+		inverse: map[graph.ListKey][]edgelist.Edge{},
+	}
+	for l := range s.corrupt { // any order: fills maps
+		if _, known := s.views.of(l.Vertex).Schema.EdgeTypeByID(l.Type); !known {
+			continue
+		}
 		if l.IsInverse() {
-			lostInverse++
-		} else if _, known := s.views.of(l.Vertex).Schema.EdgeTypeByID(l.Type); known {
+			b.inverse[l] = nil
+		} else {
 			b.edges[l.WithDir(graph.Out)] = map[uint64]recoveredEdge{}
 		}
 	}
-	if len(b.edges) == 0 {
-		return nil, lostInverse, nil
+	if len(b.edges)+len(b.inverse) == 0 {
+		return nil, nil
 	}
 
-	if err := errors.Join(b.readInverseEdges(ctx), b.applyUndelivered(host, logs)); err != nil {
-		return nil, 0, err
+	if err := errors.Join(b.readCopies(ctx), b.applyUndelivered(host, logs)); err != nil {
+		return nil, err
 	}
-	lost, err = b.lostLists()
-	return lost, lostInverse, err
+	return b.lostLists()
 }
 
 // A recoveredEdge is a forward edge that was reconstructed from its inverse.
@@ -95,15 +104,20 @@ type recoveredEdge struct {
 	hidden bool
 }
 
-// A listRebuilder reconstructs corrupt edge lists from the inverse copies of their edges.
+// A listRebuilder reconstructs corrupt edge lists from the other copies of their edges.
 type listRebuilder struct {
 	views   *viewSet
 	corrupt map[graph.ListKey]bool
 	edges   map[graph.ListKey]map[uint64]recoveredEdge // by visible forward list, then destination
+	inverse map[graph.ListKey][]edgelist.Edge          // by corrupt inverse list
 }
 
-func (b *listRebuilder) readInverseEdges(ctx context.Context) error {
+func (b *listRebuilder) readCopies(ctx context.Context) error {
 	visit := func(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) error {
+		if !l.IsInverse() {
+			b.addInverse(def, l, e)
+		}
+
 		// Only two kinds of lists hold copies of another list's edges: inverse lists, and non-hidden
 		// lists of a symmetric edge type. Skip all others.
 		visibleSymmetric := def.Symmetric && l.Dir != graph.HiddenOut
@@ -123,6 +137,21 @@ func (b *listRebuilder) readInverseEdges(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// addInverse adds the inverse of an edge of the forward list l, if its list is corrupt.
+func (b *listRebuilder) addInverse(def *graph.EdgeTypeDef, l graph.ListKey, e *edgelist.Edge) {
+	opposite := def.OppositeList(l, e.Neighbor)
+	edges, ok := b.inverse[opposite]
+	if !ok {
+		return
+	}
+
+	inverse := edgelist.Edge{Neighbor: l.Vertex.ID, Time: e.Time}
+	if l.Dir == graph.Out { // Hidden inverse edges have no properties.
+		inverse.Props = bytes.Clone(e.Props)
+	}
+	b.inverse[opposite] = append(edges, inverse)
 }
 
 // applyUndelivered updates the reconstructed edges with the outbox records that have not been
@@ -184,13 +213,8 @@ func (b *listRebuilder) lostLists() ([]LostList, error) {
 				continue
 			}
 
-			v := b.views.of(l.Vertex)
-			def, _ := v.Schema.EdgeTypeByID(l.Type)
-			lost := LostList{Shard: v.Shard, Name: v.Schema.DescribeVertex(l.Vertex) + " " + def.Name, Key: l}
-			if l.Dir == graph.HiddenOut {
-				lost.Name += " (hidden)"
-			}
-
+			def, _ := b.views.of(l.Vertex).Schema.EdgeTypeByID(l.Type)
+			lost := b.newLostList(l, nil)
 			for _, dst := range slices.Sorted(maps.Keys(edges)) {
 				e := edges[dst]
 				belongs, err := b.belongsIn(l, &e)
@@ -209,8 +233,31 @@ func (b *listRebuilder) lostLists() ([]LostList, error) {
 		}
 	}
 
+	for l, edges := range b.inverse { // any order: the result is sorted
+		out = append(out, b.newLostList(l, edges))
+	}
+
 	slices.SortFunc(out, func(a, b LostList) int { return codec.CompareLists(&a.Key, &b.Key) })
 	return out, nil
+}
+
+func (b *listRebuilder) newLostList(l graph.ListKey, edges []edgelist.Edge) LostList {
+	v := b.views.of(l.Vertex)
+	def, _ := v.Schema.EdgeTypeByID(l.Type)
+	name := v.Schema.DescribeVertex(l.Vertex) + " " + def.Name
+	if l.IsInverse() {
+		name += " (incoming)"
+	}
+	if l.Dir.IsHidden() {
+		name += " (hidden)"
+	}
+
+	return LostList{
+		Shard: v.Shard,
+		Name:  name,
+		Edges: edges,
+		Key:   l,
+	}
 }
 
 // belongsIn reports whether e belongs in l. A source vertex has one list for visible edges and one
@@ -329,6 +376,9 @@ func recoverShardLists(m *state.Machine, store kv.Store, b kv.Batch, lists []Los
 		}
 	}
 	for i := range lists {
+		if lists[i].Key.IsInverse() {
+			continue
+		}
 		if err := m.ReconcileExpiry(lists[i].Key); err != nil {
 			return err
 		}

@@ -44,7 +44,7 @@ func TestRecoverListsRebuildsCorruptList(t *testing.T) {
 	known := fmt.Sprintf("user:%d like: unreadable; %d edges can be recovered", user, likes)
 	for _, step := range []struct{ flag, want string }{
 		{"--yes=false", known}, {"--yes=false", "Nothing was changed"}, {"--yes", known},
-		{"--yes", "All lists of outgoing edges are readable"},
+		{"--yes", "All edge lists are readable"},
 	} {
 		code, output, stderr := runInProcess("recover", "lists", step.flag, "--data-dir", p.dir)
 		if code != exitOK || !strings.Contains(output, step.want) {

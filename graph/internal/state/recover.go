@@ -98,6 +98,10 @@ func (m *Machine) ReplaceList(key graph.ListKey, edges []edgelist.Edge) error {
 		if _, err := l.w.Insert(e); err != nil {
 			return err
 		}
+		if key.IsInverse() {
+			continue // Only forward edges are in the expiry queue.
+		}
+
 		f, _ := m.edges.resolve(key.Type, key.Vertex.ID, e.Neighbor)
 		if x, ok := codec.ExpiryOf(f.def, key, e); ok {
 			m.edges.moveExpiry(f, 0, x.Time)

@@ -148,7 +148,7 @@ func runRandomListLoss(t *testing.T, seed int64) {
 		graphtest.Must(t, errors.Join(it.Close(), b.Set(pages[rng.Intn(len(pages))], []byte("no page")),
 			b.Commit(kv.NoSync), b.Close()))
 	}
-	lost, _, err := check.FindLostLists(t.Context(), s.store, lagging)
+	lost, err := check.FindLostLists(t.Context(), s.store, lagging)
 	graphtest.Must(t, err)
 	if len(lost) != len(corrupted) {
 		t.Fatalf("FindLostLists returned %d lists, want %d", len(lost), len(corrupted))

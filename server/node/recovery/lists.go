@@ -10,9 +10,8 @@ import (
 	"github.com/lianadb/liana/server/catalog"
 )
 
-// RecoverLists rebuilds unreadable lists of outgoing edges from the copies stored with their
-// destination vertices. The node must hold the only replica of its shards. The corrupt rows are
-// saved to a file in the data directory.
+// RecoverLists rebuilds unreadable edge lists from the copies stored with the other vertex of each edge. The
+// node must hold the only replica of its shards. The corrupt rows are saved to a file in the data directory.
 func (d *Dir) RecoverLists(ctx context.Context, apply bool) error {
 	replicas, err := d.loadReplicas()
 	if err != nil {
@@ -26,21 +25,20 @@ func (d *Dir) RecoverLists(ctx context.Context, apply bool) error {
 		}
 	}
 
-	lost, lostInverse, err := check.FindLostLists(ctx, d.stores.State, d.stores.Shards)
+	lost, err := check.FindLostLists(ctx, d.stores.State, d.stores.Shards)
 	if err != nil {
 		return err
 	}
 	if len(lost) == 0 {
-		fmt.Fprintln(d.out, "All lists of outgoing edges are readable.")
+		fmt.Fprintln(d.out, "All edge lists are readable.")
 		return nil
 	}
 
 	for _, l := range lost {
-		fmt.Fprintf(d.out, "%s: unreadable; %d edges can be recovered from their inverse edges\n", l.Name, len(l.Edges))
+		fmt.Fprintf(d.out, "%s: unreadable; %d edges can be recovered from their other copies\n", l.Name, len(l.Edges))
 	}
-	if lostInverse > 0 {
-		fmt.Fprintf(d.out, "%d lists of incoming edges are also unreadable. "+
-			"An edge is lost if both of its copies are unreadable.\n", lostInverse)
+	if len(lost) > 1 {
+		fmt.Fprintln(d.out, "An edge is lost if both of its copies are unreadable.")
 	}
 
 	if !apply {

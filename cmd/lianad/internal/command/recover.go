@@ -67,8 +67,8 @@ func newRecoverListsCommand(host node.Host) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "lists",
 		Short: "Rebuild corrupt edge lists from the second copy of each edge",
-		Long: `Find unreadable lists of outgoing edges and, with --yes, rebuild them from their inverse
-edges. The corrupt rows are saved to a file in the data directory.
+		Long: `Find unreadable edge lists and, with --yes, rebuild them from the other copy of each
+edge. The corrupt rows are saved to a file in the data directory.
 
 The command is for a node that holds the only replica of every shard. A replicated cluster
 rebuilds corrupt replicas automatically. If the command is interrupted, run it again.`,
@@ -77,7 +77,7 @@ rebuilds corrupt replicas automatically. If the command is interrupted, run it a
 		Args: noArguments,
 	}
 	yes := cmd.Flags().Bool("yes", false,
-		"rebuild the lists; an edge is permanently lost if its copy at the destination vertex is also unreadable")
+		"rebuild the lists; an edge is permanently lost if its other copy is also unreadable")
 	return withDataDir(host, cmd, func(dir *recovery.Dir) error { return dir.RecoverLists(cmd.Context(), *yes) })
 }
 
