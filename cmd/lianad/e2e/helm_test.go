@@ -232,7 +232,7 @@ func checkBackupService(r *helmRelease) {
 }
 
 // checkFollower runs the container of a follower. It must accept its flags and its migration file, whose database
-// does not exist.
+// does not exist. TestDebeziumFollowsMySQL runs the container with a database, but without TLS.
 func checkFollower(r *helmRelease, key string) {
 	r.t.Helper()
 	r.secrets["follower"] = map[string]string{"key": key}

@@ -84,11 +84,11 @@ func lastStatus(stdout string) (last debezium.Status) {
 }
 
 // exportedEdges maps "SRC>TYPE:DST" to the time in seconds, the properties and the labels of each edge.
-func exportedEdges(t testing.TB, addr, edgeType string) map[string]string {
+func exportedEdges(t testing.TB, addr, edgeType string, flags ...string) map[string]string {
 	t.Helper()
 	edges := map[string]string{}
-	for line := range strings.Lines(mustRun(t, "export", "edges", "--edge-type", edgeType, "--file-format", "jsonl",
-		"--addr", addr)) {
+	export := []string{"export", "edges", "--edge-type", edgeType, "--file-format", "jsonl", "--addr", addr}
+	for line := range strings.Lines(mustRun(t, append(export, flags...)...)) {
 		var e struct {
 			Src, Dst   struct{ Type, ID string }
 			Time       int64 `json:",string"`
@@ -103,10 +103,10 @@ func exportedEdges(t testing.TB, addr, edgeType string) map[string]string {
 	return edges
 }
 
-func awaitEdges(t *testing.T, addr, edgeType string, want map[string]string) {
+func awaitEdges(t *testing.T, addr, edgeType string, want map[string]string, flags ...string) {
 	t.Helper()
 	err := slowPoll.Within(2 * time.Minute).Retry(func() error {
-		if got := exportedEdges(t, addr, edgeType); !maps.Equal(got, want) {
+		if got := exportedEdges(t, addr, edgeType, flags...); !maps.Equal(got, want) {
 			return fmt.Errorf("got edges %.3000s\nwant %.3000s", fmt.Sprint(got), fmt.Sprint(want))
 		}
 		return nil
@@ -233,8 +233,8 @@ func TestDebeziumFollowsMySQL(t *testing.T) {
 	votes.change(200)
 	broker, addr := kafkatest.Shared(t), startWithSchema(t, followSchema)
 	table := voteFlags(db.URL(), addr)
-	args := followArgs(broker, debeziumtest.Capture(t, broker.Addr, db.Source, "votes"), table,
-		"--recheck-after", "1s", "--status-interval", "100ms")
+	topic := debeziumtest.Capture(t, broker.Addr, db.Source, "votes")
+	args := followArgs(broker, topic, table, "--recheck-after", "1s", "--status-interval", "100ms")
 
 	first := startFollower(t, args...)
 	awaitEdges(t, addr, "like", votes.edges())
@@ -261,6 +261,8 @@ func TestDebeziumFollowsMySQL(t *testing.T) {
 	if status := lastStatus(r.stdout); status.Events < 600 || status.Changed != 0 {
 		t.Errorf("a replay of the topic has the status %+v, want all events and no changes", status)
 	}
+
+	testDeployedFollowers(t, followArgs(broker, topic, table)[2:], votes)
 }
 
 func TestDebeziumFollowsPostgres(t *testing.T) {
