@@ -29,6 +29,8 @@ func TestInvalidMigrationFiles(t *testing.T) {
 		{"import", head + "  a: {table: t}\n  b: {were: x = 1}", "line 4: were: unknown key"},
 		{"import", head + "  a: {edge-type: like}", "write edge_type"},
 		{"import", head + "  a: {where: }", "want a value"},
+		{"import", head + "  a:\n    where: !deleted", "line 4: quote a value"},
+		{"import", head + "  a: {table: t, where: ! deleted}", "line 3: quote a value"},
 		{"import", head + "  a: {where: [x, y]}", "where: want one value"},
 		{"import", head + "  a: {add: x}", "belong on the command line"},
 		{"import", head + "  a: {zset: x}", "does not apply to a source in mysql"},

@@ -91,6 +91,9 @@ func Load(path string) ([]Source, error) {
 	return sources, nil
 }
 
+// taggedValue matches the start of a line up to a value that has a YAML tag. The parser does not report the tag "!".
+var taggedValue = regexp.MustCompile(`(?m)^[^#"'\n]*:\s+!`)
+
 func readDocument(path string) (*yaml.Node, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -104,6 +107,11 @@ func readDocument(path string) (*yaml.Node, error) {
 	}
 	if len(text) > maxFileBytes {
 		return nil, errors.New("the file is larger than 1 MiB")
+	}
+
+	// YAML would turn the SQL condition "!deleted" into the empty one, and "! deleted" into its opposite.
+	if at := taggedValue.FindIndex(text); at != nil {
+		return nil, fmt.Errorf("line %d: quote a value that starts with !", 1+bytes.Count(text[:at[0]], []byte("\n")))
 	}
 
 	var document yaml.Node
