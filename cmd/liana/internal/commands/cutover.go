@@ -8,6 +8,7 @@ import (
 	"io"
 	"os/exec"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -96,7 +97,11 @@ func (s *cutoverSource) register(cmd *cobra.Command) {
 	addTableFlags(&s.table, cmd)
 	addAssumePrimaryFlag(&s.table, cmd)
 	s.topic.register(cmd)
-	flags.StringVar(&s.topic.MarkerTable, "marker-table", "liana_markers",
+	addMarkerTableFlag(&s.topic.MarkerTable, cmd)
+}
+
+func addMarkerTableFlag(name *string, cmd *cobra.Command) {
+	cmd.Flags().StringVar(name, "marker-table", "liana_markers",
 		"table in each database whose events the connector also sends to --topic")
 }
 
@@ -199,23 +204,37 @@ func (f *cutoverFlags) run(ctx context.Context, env *cli.Env, sources []*cutover
 	}
 
 	result, err := cutover.Run(ctx, opened, migrationTarget(env), f.Options, env.Console)
-	reports := slices.Concat(result.Comparisons, result.Audits)
-	if err != nil && len(reports) == 0 {
+	if err != nil && len(result.Comparisons)+len(result.Audits) == 0 {
 		return err
 	}
 
 	return cmp.Or(err, env.Out.Value(result, func(w io.Writer) {
-		for _, report := range reports {
-			printVerifyReport(w, *report)
+		printCutoverResult(w, result)
+		if err != nil {
+			return
 		}
-		if slices.ContainsFunc(result.Audits, func(r *migrate.Report) bool { return r.Skipped > 0 }) {
-			fmt.Fprintln(w, "the audit also skips a missing edge if a vertex has kept no other, as after an erasure")
+
+		advice := "the application no longer needs the old database"
+		if result.HasExceptions() {
+			advice = "keep a copy of the old database, because Liana may differ from it as reported above"
 		}
-		if err == nil {
-			fmt.Fprintf(w, "the cutover is complete after %.1fs; the application no longer needs the old database\n",
-				time.Since(start).Seconds())
-		}
+		fmt.Fprintf(w, "the cutover is complete after %.1fs; %s\n", time.Since(start).Seconds(), advice)
 	}))
+}
+
+func printCutoverResult(w io.Writer, result cutover.Result) {
+	for _, report := range slices.Concat(result.Comparisons, result.Audits) {
+		printVerifyReport(w, *report)
+		if report.NotAddedCount > 0 {
+			fmt.Fprintf(w, "not added: %s whose vertex has kept no other edge, and may have been erased:\n  %s\n",
+				cli.Plural(report.NotAddedCount, "missing edge"), strings.Join(report.NotAdded, "\n  "))
+		}
+	}
+
+	if result.Conflicts > 0 {
+		fmt.Fprintf(w, "not copied: %s that had a new event and a change in Liana; unless the connector has "+
+			"repeated old events, something still writes to the old tables\n", cli.Plural(result.Conflicts, "edge"))
+	}
 }
 
 func runWritesCommand(ctx context.Context, env *cli.Env, command string, mode cutover.WriteMode) error {
@@ -262,10 +281,13 @@ script must add --yes.`,
 				return err
 			}
 
-			pending := slices.DeleteFunc(schema.GetCutovers(), func(c *lianav1.Cutover) bool {
+			pending := make(map[uint64][]string) // The destination types of each attempt.
+			for _, c := range schema.GetCutovers() {
 				isSelected := c.Type == args[0] && (dstTypes == nil || slices.Contains(dstTypes, c.DstType))
-				return !isSelected || c.AuditPosition == ""
-			})
+				if isSelected && c.AuditPosition != "" {
+					pending[c.Attempt] = append(pending[c.Attempt], c.DstType)
+				}
+			}
 			if len(pending) == 0 {
 				return fmt.Errorf("no audit of these %s edges is pending; see `liana cutover status`", args[0])
 			}
@@ -274,11 +296,11 @@ script must add --yes.`,
 			}
 
 			var resp *lianav1.SetCutoverResponse
-			for _, c := range pending {
+			for attempt, dstTypes := range pending {
 				resp, err = env.Admin().SetCutover(ctx, &lianav1.SetCutoverRequest{
-					Targets: []*lianav1.CutoverTarget{{Type: c.Type, DstTypes: []string{c.DstType}}},
+					Targets: []*lianav1.CutoverTarget{{Type: args[0], DstTypes: dstTypes}},
 					Step:    lianav1.CutoverStep_CUTOVER_COMPLETE,
-					Attempt: c.Attempt,
+					Attempt: attempt,
 				})
 				if err != nil {
 					return err
@@ -327,7 +349,7 @@ func printCutovers(w io.Writer, cutovers []*lianav1.Cutover) {
 		switch {
 		case c.Complete:
 			state = "complete"
-		case c.AuditPosition != "":
+		case migrate.DecodeCutover(c).Switched():
 			state = "auditing"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", c.Type, c.DstType, state, cli.FormatTime(c.Time))

@@ -197,18 +197,25 @@ func TestCutoverWithPause(t *testing.T) {
 	t.Parallel()
 	db := startPostgres(t)
 	for name, test := range map[string]func(*pauseTest){
-		"drain":                    testDrain,
-		"no pause without proof":   testNoPauseWithoutProof,
-		"canceled pause":           testCanceledPause,
-		"audit":                    testAudit,
-		"erasure during the audit": testErasureDuringAudit,
-		"late write":               testLateWrite,
-		"emptied table":            testTableEmptiedDuringAudit,
-		"resumed audit":            testResumedAudit,
-		"overtaken attempt":        testOvertakenAttempt,
-		"several types":            testSeveralTypesShareOnePause,
+		"drain":                      testDrain,
+		"no pause without proof":     testNoPauseWithoutProof,
+		"canceled pause":             testCanceledPause,
+		"audit":                      testAudit,
+		"erasure during the audit":   testErasureDuringAudit,
+		"late write":                 testLateWrite,
+		"late write that conflicts":  testConflictingLateWrite,
+		"edges without a comparison": testUncomparedEdges,
+		"slow start of the pause":    testSlowStartOfPause,
+		"source without a topic":     testSourceWithoutTopic,
+		"emptied table":              testTableEmptiedDuringAudit,
+		"resumed audit":              testResumedAudit,
+		"overtaken attempt":          testOvertakenAttempt,
+		"several types":              testSeveralTypesShareOnePause,
 	} {
-		t.Run(name, func(t *testing.T) { test(newPauseTest(t, db)) })
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(newPauseTest(t, db))
+		})
 	}
 }
 
@@ -235,7 +242,18 @@ func testDrain(p *pauseTest) {
 		"liana": func() { p.want("a>1", "b>1", "c>1", "d>1") },
 	})
 	p.expect(r, "paused liana", "complete")
+	p.wantOutput(r, "no longer needs the old database")
 	p.expect(p.cutOver(nil), "", "complete", "were cut over")
+}
+
+// wantOutput checks that the output of a cutover has each of the texts.
+func (p *pauseTest) wantOutput(r pauseResult, texts ...string) {
+	p.Helper()
+	for _, text := range texts {
+		if !strings.Contains(r.stderr+r.stdout, text) {
+			p.Errorf("the output lacks %q:\n%s%s", text, r.stderr, r.stdout)
+		}
+	}
 }
 
 // begin returns an open transaction that has inserted a row.
@@ -349,6 +367,84 @@ func testLateWrite(p *pauseTest) {
 	p.want("a>1", "a>2", "b>1", "c>1")
 }
 
+// A user withdraws a like in Liana, and renews it through an instance that still writes to the table.
+func testConflictingLateWrite(p *pauseTest) {
+	conflict := func(note string) {
+		p.liana("edge delete user:a like note:" + note)
+		p.exec("UPDATE %s SET at = at + 60 WHERE u = 'a' AND n = '"+note+"'", "a,"+note)
+	}
+
+	r := p.cutOver(onMode{"liana": func() { conflict("1") }})
+	p.expect(r, "paused liana", "complete")
+	p.wantOutput(r, "user:a like note:1 has a new event", "not copied: 1 edge", "keep a copy")
+	p.want("a>2", "b>1")
+
+	// Accepting the other late writes does not hide a conflict.
+	p.liana("cutover revert like --yes")
+	p.run(0)
+	r = p.cutOver(onMode{"liana": func() {
+		conflict("2")
+		p.insert("c,1")
+	}})
+	p.expect(r, "paused liana", "auditing", "user:c like note:1")
+
+	r = p.cutOver(nil, "--accept-late-writes")
+	p.expect(r, "liana", "complete")
+	p.wantOutput(r, "user:a like note:2 has a new event", "keep a copy")
+	p.want("a>1", "b>1", "c>1")
+}
+
+// The command must not call the tables dispensable if Liana may lack some of their rows.
+func testUncomparedEdges(p *pauseTest) {
+	p.liana("vertex hide user:b --wait")
+	p.exec("INSERT INTO %s (u, n) VALUES ('b', '2')")
+	r := p.cutOver(nil)
+	p.expect(r, "paused liana", "complete")
+	p.wantOutput(r, "warning: like: 2 edges of hidden vertices", "not compared: 2 edges", "keep a copy")
+
+	// The first like of a user has no event.
+	p.liana("cutover revert like --yes")
+	p.liana("vertex unhide user:b --wait")
+	p.exec("DELETE FROM %s WHERE u = 'b' AND n = '2'")
+	p.exec("INSERT INTO %s (u, n) VALUES ('c', '1')")
+	r = p.cutOver(nil, "--skip-comparison")
+	p.expect(r, "paused liana", "complete")
+	p.wantOutput(r, "not added: 1 missing edge", "user:c like note:1", "keep a copy")
+
+	p.liana("cutover revert like --yes")
+	p.exec("UPDATE %s SET n = 'x' WHERE u = 'c'")
+	p.expect(p.cutOver(nil, "--skip-comparison"), "paused liana", "auditing", "1 invalid row", "--policy skip")
+	r = p.cutOver(nil, "--policy", "skip")
+	p.expect(r, "liana", "complete")
+	p.wantOutput(r, "keep a copy")
+}
+
+// The pause does not read the events that a follower has finished while the application was being paused.
+func testSlowStartOfPause(p *pauseTest) {
+	r := p.cutOver(onMode{
+		"paused": func() {
+			p.insert("c,1", "c,2", "c,3", "c,4")
+			p.run(0)
+
+			var finished kadm.Offsets
+			finished.AddOffset(p.name, 0, p.committed(), -1)
+			if _, err := kadm.NewClient(p.client).DeleteRecords(p.Context(), finished); err != nil {
+				p.Error(err)
+			}
+			p.insert("d,1")
+		},
+		"liana": func() { p.want("a>1", "a>2", "b>1", "c>1", "c>2", "c>3", "c>4", "d>1") },
+	})
+	p.expect(r, "paused liana", "complete")
+}
+
+// The application writes these edges to both databases, so the brokers in the file do not apply to them.
+func testSourceWithoutTopic(p *pauseTest) {
+	file := strings.Replace(readTextFile(p.T, p.file("")), "topic: "+p.name+", ", "", 1)
+	p.liana("migrate cutover --settle 0s " + writeTempFile(p.T, file))
+	p.run(1, "were cut over")
+}
+
 func testTableEmptiedDuringAudit(p *pauseTest) {
 	r := p.cutOver(onMode{"liana": func() { p.exec("DELETE FROM %s WHERE u = 'b'", "b,1") }})
 	p.expect(r, "paused liana", "auditing", "still being changed", "liana cutover complete")
@@ -410,9 +506,13 @@ func testSeveralTypesShareOnePause(p *pauseTest) {
 		"liana": func() {
 			p.want("a>1", "a>2", "b>1", "c>1")
 			other.want("x>1", "x>2")
+			p.liana("edge add user:y like note:1")
+			p.liana("edge add user:y timed note:1")
 		},
 	}, "--policy", "skip")
 	p.expect(r, "paused liana", "complete")
+	p.want("a>1", "a>2", "b>1", "c>1", "y>1")
+	other.want("x>1", "x>2", "y>1")
 	if status := p.liana("cutover status"); strings.Count(status, "complete") != 2 {
 		p.Errorf("got the status %q, want two complete cutovers", status)
 	}

@@ -40,14 +40,15 @@ duplicates, policy, rows_per_second, status_interval, temp_dir and tolerance.
 Each step applies to all sources, or to those that are named after FILE.`
 
 func newMigrateCommand(env *cli.Env) *cobra.Command {
+	keys := newSourceKeys()
 	cmd := newGroup("migrate", "Import, follow, verify and cut over the sources in a migration file",
-		newMigrateImportCommand(env), newMigrateFollowCommand(env), newMigrateVerifyCommand(env),
-		newMigrateCutoverCommand(env), newMigrateSyncCommand(env))
+		newMigrateImportCommand(env, keys), newMigrateFollowCommand(env, keys), newMigrateVerifyCommand(env, keys),
+		newMigrateCutoverCommand(env, keys), newMigrateSyncCommand(env, keys))
 	cmd.Long = migrateHelp
 
 	cmd.SetFlagErrorFunc(func(step *cobra.Command, err error) error {
 		unknown, ok := errors.AsType[*pflag.NotExistError](err)
-		if ok && isDescribingFlag(unknown.GetSpecifiedName()) {
+		if ok && keys.has(unknown.GetSpecifiedName()) {
 			name := unknown.GetSpecifiedName()
 			return cli.Usagef("--%s describes a source, so add the key %s to its entry in the file",
 				name, strings.ReplaceAll(name, "-", "_"))
@@ -57,7 +58,7 @@ func newMigrateCommand(env *cli.Env) *cobra.Command {
 	return cmd
 }
 
-func newMigrateImportCommand(env *cli.Env) *cobra.Command {
+func newMigrateImportCommand(env *cli.Env, keys sourceKeys) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "import FILE [SOURCE...]",
 		Short: "Import the sources of a migration file",
@@ -68,17 +69,17 @@ See "liana migrate --help" for the file.`,
   liana migrate import migration.yaml views --add legacy-views`,
 	}
 
-	configureStep(cmd, loadSources, func(scheme string) *cobra.Command {
+	keys.configureStep(cmd, env, keys.loadSources, func(scheme string) *cobra.Command {
 		if scheme == "redis" {
 			return newImportRedisCommand(env)
 		}
 		return newImportTableCommand(env, scheme)
-	}, env)
+	})
 	cmd.Flag("progress-file").Usage = "checkpoint file for resuming (default: SOURCE.liana-progress)"
 	return cmd
 }
 
-func newMigrateFollowCommand(env *cli.Env) *cobra.Command {
+func newMigrateFollowCommand(env *cli.Env, keys sourceKeys) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "follow FILE [SOURCE]",
 		Short: "Follow the change events of a source in a migration file",
@@ -87,11 +88,13 @@ process for each. See "liana migrate --help" for the file.`,
 		Example: `  liana migrate follow migration.yaml likes --metrics-addr 127.0.0.1:7409`,
 	}
 
-	configureStep(cmd, loadFollowedSource, func(string) *cobra.Command { return newImportDebeziumCommand(env) }, env)
+	keys.configureStep(cmd, env, keys.loadFollowedSource, func(string) *cobra.Command {
+		return newImportDebeziumCommand(env)
+	})
 	return cmd
 }
 
-func newMigrateVerifyCommand(env *cli.Env) *cobra.Command {
+func newMigrateVerifyCommand(env *cli.Env, keys sourceKeys) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify FILE [SOURCE...]",
 		Short: "Compare Liana's data with the sources of a migration file",
@@ -100,16 +103,16 @@ func newMigrateVerifyCommand(env *cli.Env) *cobra.Command {
   liana migrate verify migration.yaml likes --full --repair --dry-run`,
 	}
 
-	configureStep(cmd, loadSources, func(scheme string) *cobra.Command {
+	keys.configureStep(cmd, env, keys.loadSources, func(scheme string) *cobra.Command {
 		if scheme == "redis" {
 			return newVerifyRedisCommand(env)
 		}
 		return newVerifyTableCommand(env, scheme)
-	}, env)
+	})
 	return cmd
 }
 
-func newMigrateCutoverCommand(env *cli.Env) *cobra.Command {
+func newMigrateCutoverCommand(env *cli.Env, keys sourceKeys) *cobra.Command {
 	var flags cutoverFlags
 	cmd := &cobra.Command{
 		Use:   "cutover FILE [SOURCE...]",
@@ -119,7 +122,7 @@ func newMigrateCutoverCommand(env *cli.Env) *cobra.Command {
 		Example: `  liana migrate cutover migration.yaml --writes-command ./set-write-mode`,
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			described, err := loadSources(args[0], args[1:])
+			described, err := keys.loadSources(args[0], args[1:])
 			if err != nil {
 				return err
 			}
@@ -138,6 +141,9 @@ func newMigrateCutoverCommand(env *cli.Env) *cobra.Command {
 				if err := applySource(step, cmd, args[0], d); err != nil {
 					return err
 				}
+				if !d.Has("topic") { // The brokers at the top of the file are those of other sources.
+					s.topic.Kafka.Brokers = nil
+				}
 				sources = append(sources, s)
 			}
 
@@ -149,11 +155,11 @@ func newMigrateCutoverCommand(env *cli.Env) *cobra.Command {
 	}
 
 	flags.register(cmd, true)
-	copyStepFlags(cmd, newCutoverSourceCommand(env, "mysql"))
+	keys.copyStepFlags(cmd, newCutoverSourceCommand(env, "mysql"))
 	return cmd
 }
 
-func newMigrateSyncCommand(env *cli.Env) *cobra.Command {
+func newMigrateSyncCommand(env *cli.Env, keys sourceKeys) *cobra.Command {
 	var opts sqlsync.Options
 	cmd := &cobra.Command{
 		Use:   "sync FILE [SOURCE...]",
@@ -163,7 +169,7 @@ changes a table only once its cutover is complete. See "liana migrate --help" fo
 		Example: `  liana migrate sync migration.yaml`,
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			described, err := loadSources(args[0], args[1:])
+			described, err := keys.loadSources(args[0], args[1:])
 			if err != nil {
 				return err
 			}
@@ -193,16 +199,16 @@ changes a table only once its cutover is complete. See "liana migrate --help" fo
 	}
 
 	addSyncFlags(&opts, cmd)
-	copyStepFlags(cmd, newSyncMySQLCommand(env))
+	keys.copyStepFlags(cmd, newSyncMySQLCommand(env))
 	return cmd
 }
 
 // configureStep makes cmd run another command for each source that load selects.
-func configureStep(
-	cmd *cobra.Command, load func(path string, names []string) ([]migrationfile.Source, error),
-	newCommand func(scheme string) *cobra.Command, env *cli.Env,
+func (keys sourceKeys) configureStep(
+	cmd *cobra.Command, env *cli.Env, load func(path string, names []string) ([]migrationfile.Source, error),
+	newCommand func(scheme string) *cobra.Command,
 ) {
-	copyStepFlags(cmd, newCommand("mysql"))
+	keys.copyStepFlags(cmd, newCommand("mysql"))
 	cmd.Args = cobra.MinimumNArgs(1)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		sources, err := load(args[0], args[1:])
@@ -218,10 +224,7 @@ func configureStep(
 		// A mistake in the last source must stop the command before the first one runs.
 		var steps []*cobra.Command
 		for _, s := range sources {
-			yes := env.Yes // Defining the flag resets it.
 			step := newCommand(schemeOf(s))
-			env.Yes = yes
-
 			if err := applySource(step, cmd, args[0], s); err != nil {
 				return err
 			}
@@ -256,26 +259,25 @@ func runSteps(env *cli.Env, steps []*cobra.Command, sources []migrationfile.Sour
 	return findings
 }
 
-// describingFlags returns the flags that say what and where a source is. A step takes them only from the file.
-func describingFlags(scheme string) *pflag.FlagSet {
-	cmd := new(cobra.Command)
-	if scheme == "redis" {
-		addRedisFlags(new(migrate.RedisOptions), cmd)
-		return cmd.Flags()
-	}
+// sourceKeys holds the flags that say what and where a source is. A step takes them only from the file.
+type sourceKeys struct{ table, redis *pflag.FlagSet }
 
-	table := new(migrate.TableOptions)
-	addCounterTableFlags(table, cmd)
-	addAssumePrimaryFlag(table, cmd)
-	new(topicFlags).register(cmd)
-	for _, name := range []string{"insert-value", "marker-table", "shard-rule"} {
-		cmd.Flags().String(name, "", "")
-	}
-	return cmd.Flags()
+func newSourceKeys() sourceKeys {
+	table := new(cobra.Command)
+	addCounterTableFlags(new(migrate.TableOptions), table)
+	addAssumePrimaryFlag(new(migrate.TableOptions), table)
+	new(topicFlags).register(table)
+	addMarkerTableFlag(new(string), table)
+	addNewRowFlags(new(sqlsync.Target), table)
+
+	redis := new(cobra.Command)
+	addRedisFlags(new(migrate.RedisOptions), redis)
+	return sourceKeys{table: table.Flags(), redis: redis.Flags()}
 }
 
-func isDescribingFlag(name string) bool {
-	return describingFlags("mysql").Lookup(name) != nil || describingFlags("redis").Lookup(name) != nil
+// has reports whether a flag describes a source of any kind.
+func (keys sourceKeys) has(flag string) bool {
+	return keys.table.Lookup(flag) != nil || keys.redis.Lookup(flag) != nil
 }
 
 // tuningFlags may be in the file or on the command line. The file accepts no other flag of a step, because flags
@@ -285,10 +287,9 @@ var tuningFlags = []string{
 }
 
 // copyStepFlags adds the flags of another command to cmd, except for those that describe the source.
-func copyStepFlags(cmd, from *cobra.Command) {
-	describing := describingFlags("mysql")
+func (keys sourceKeys) copyStepFlags(cmd, from *cobra.Command) {
 	from.Flags().VisitAll(func(f *pflag.Flag) {
-		if describing.Lookup(f.Name) == nil && cmd.Flags().Lookup(f.Name) == nil {
+		if keys.table.Lookup(f.Name) == nil && cmd.Flags().Lookup(f.Name) == nil {
 			cmd.Flags().AddFlag(f)
 		}
 	})
@@ -316,13 +317,13 @@ func applySource(step, cmd *cobra.Command, path string, s migrationfile.Source) 
 }
 
 // loadSources checks a whole migration file, and returns the named sources, or all if there are no names.
-func loadSources(path string, names []string) ([]migrationfile.Source, error) {
+func (keys sourceKeys) loadSources(path string, names []string) ([]migrationfile.Source, error) {
 	sources, err := migrationfile.Load(path)
 	if err != nil {
 		return nil, cli.Usagef("%s: %v", path, err)
 	}
 	for _, s := range sources {
-		if err := checkKeys(s); err != nil {
+		if err := keys.check(s); err != nil {
 			return nil, cli.Usagef("%s: %v", path, err)
 		}
 	}
@@ -337,18 +338,22 @@ func loadSources(path string, names []string) ([]migrationfile.Source, error) {
 	}), nil
 }
 
-// checkKeys returns an error for a key that no step would use.
-func checkKeys(s migrationfile.Source) error {
+// check returns an error for a key that no step would use.
+func (keys sourceKeys) check(s migrationfile.Source) error {
 	scheme := schemeOf(s)
 	if scheme == "redis" && len(s.URLs) > 1 {
 		return fmt.Errorf("source %s: want one URL for Redis, even for a cluster", s.Name)
 	}
 
-	own := describingFlags(scheme)
+	own := keys.table
+	if scheme == "redis" {
+		own = keys.redis
+	}
+
 	for _, setting := range s.Settings {
 		switch name := setting.Flag; {
 		case own.Lookup(name) != nil || slices.Contains(tuningFlags, name):
-		case !isDescribingFlag(name):
+		case !keys.has(name):
 			return setting.Errorf("unknown key; the file describes the sources, and flags such as --addr, --mode and " +
 				"--repair belong on the command line")
 		case !setting.Inherited:
@@ -359,8 +364,8 @@ func checkKeys(s migrationfile.Source) error {
 }
 
 // loadFollowedSource returns the one source that a follower applies to.
-func loadFollowedSource(path string, names []string) ([]migrationfile.Source, error) {
-	sources, err := loadSources(path, names)
+func (keys sourceKeys) loadFollowedSource(path string, names []string) ([]migrationfile.Source, error) {
+	sources, err := keys.loadSources(path, names)
 	if err != nil {
 		return nil, err
 	}

@@ -21,19 +21,25 @@ func newSyncCommand(env *cli.Env) *cobra.Command {
 func addSyncTargetFlags(t *sqlsync.Target, cmd *cobra.Command) {
 	addCounterTableFlags(&t.TableOptions, cmd)
 	addAssumePrimaryFlag(&t.TableOptions, cmd)
+	addNewRowFlags(t, cmd)
 
 	flags := cmd.Flags()
 	flags.Lookup("columns").Usage += ", and count:LIST"
-	flags.StringVar(&t.ShardRule, "shard-rule", "",
-		"SQL expression that computes the name of a row's table from its IDs, "+
-			`such as "CONCAT('likes_', user_id % 256)"`)
-	flags.StringArrayVar(&t.InsertValues, "insert-value", nil,
-		"COLUMN=SQL to set in new rows of an edge table, such as deleted_at=NULL (repeatable)")
 	flags.StringVar(&t.Policy, "policy", "stop",
 		"what to do with a row that is invalid or that MySQL rejects: stop or skip (report it and continue)")
 	flags.BoolVar(&t.Full, "full", false, "start by comparing all rows, even if there is a saved position")
 	flags.BoolVar(&t.TrustLiana, "trust-liana", false,
 		"let a comparison delete more than 1% of the rows, or reset their counts to 0")
+}
+
+// addNewRowFlags adds the flags that say where and how to insert a row.
+func addNewRowFlags(t *sqlsync.Target, cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVar(&t.ShardRule, "shard-rule", "",
+		"SQL expression that computes the name of a row's table from its IDs, "+
+			`such as "CONCAT('likes_', user_id % 256)"`)
+	flags.StringArrayVar(&t.InsertValues, "insert-value", nil,
+		"COLUMN=SQL to set in new rows of an edge table, such as deleted_at=NULL (repeatable)")
 }
 
 // addSyncFlags adds the flags that apply to all targets.

@@ -64,7 +64,7 @@ func (a *attempt) reopen(ctx context.Context, states []*lianav1.Cutover) (*migra
 		}
 	}
 
-	changed, err := migrate.TrackChanges(ctx, a.target, position.Changes)
+	changed, err := a.trackChanges(ctx, position.Changes)
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +73,7 @@ func (a *attempt) reopen(ctx context.Context, states []*lianav1.Cutover) (*migra
 	// someone has returned it to the old database since.
 	if err := a.eachSource(ctx, func(ctx context.Context, s *source) error {
 		if a.AcceptLateWrites {
-			return s.tail.AcceptLateWrites(ctx, auditPatience)
+			return s.tail.AcceptLateWrites(ctx, auditPatience, changed)
 		}
 		return s.tail.CheckFrozen(ctx, auditPatience, changed)
 	}); err != nil {
@@ -102,9 +102,7 @@ func (a *attempt) audit(ctx context.Context, changed *migrate.ChangeTracker) err
 	}
 
 	// A late write may have come after its row was compared.
-	if err := a.eachSource(ctx, func(ctx context.Context, s *source) error {
-		return s.tail.CheckFrozen(ctx, auditPatience, changed)
-	}); err != nil {
+	if err := a.checkFrozen(ctx, auditPatience, changed); err != nil {
 		return a.auditFailed(err)
 	}
 
@@ -122,10 +120,10 @@ func (a *attempt) auditSource(ctx context.Context, s *source, changed *migrate.C
 	report, err := s.follower.Audit(ctx, opts, changed, checkFrozen, a.console)
 	if err == nil {
 		a.result.Audits = append(a.result.Audits, report)
-		if report.DifferenceCount == 0 {
-			return nil
-		}
-		err = fmt.Errorf("%s could not be repaired", cli.Plural(report.DifferenceCount, "difference"))
+		err = s.checkAudit(report)
+	}
+	if err == nil {
+		return nil
 	}
 
 	// A limit on repairs stops the audit before it looks for late writes, which are the more likely cause.
@@ -135,6 +133,18 @@ func (a *attempt) auditSource(ctx context.Context, s *source, changed *migrate.C
 		}
 	}
 	return err
+}
+
+// checkAudit returns an error if Liana lacks something that the source has.
+func (s *source) checkAudit(report *migrate.Report) error {
+	switch {
+	case report.DifferenceCount > 0:
+		return fmt.Errorf("%s could not be repaired", cli.Plural(report.DifferenceCount, "difference"))
+	case report.Rejected > 0 && s.Policy != "skip": // The comparison before the pause may have been skipped.
+		return fmt.Errorf("the source has %s that Liana lacks; to accept that, add --policy skip",
+			cli.Plural(report.Rejected, "invalid row"))
+	}
+	return nil
 }
 
 // auditFailed tells the user how to continue, and returns err.

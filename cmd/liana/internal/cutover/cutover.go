@@ -87,9 +87,17 @@ type Result struct {
 	PauseSeconds float64 `json:"pause_seconds"`
 	// DrainedEvents counts the events that were compared during the pause.
 	DrainedEvents int `json:"drained_events"`
+	// Conflicts counts the edges that had an event after the pause, but have kept a change that was made in Liana.
+	Conflicts int `json:"conflicts"`
 	// Comparisons and Audits have one report for each source whose comparison or audit has finished.
 	Comparisons []*migrate.Report `json:"comparisons"`
 	Audits      []*migrate.Report `json:"audits"`
+}
+
+// HasExceptions reports whether some edges may differ from the source although the cutover is complete.
+func (r *Result) HasExceptions() bool {
+	hasExceptions := func(r *migrate.Report) bool { return r.Skipped > 0 || r.NotAddedCount > 0 || r.Rejected > 0 }
+	return r.Conflicts > 0 || slices.ContainsFunc(slices.Concat(r.Comparisons, r.Audits), hasExceptions)
 }
 
 // attempt is the state of one call of Run.
@@ -125,7 +133,6 @@ func Run(
 	for _, s := range sources {
 		a.sources = append(a.sources, &source{Source: s, targets: migrate.CutoverTargets(s.Rows)})
 	}
-	defer a.closeTails()
 
 	if err := a.validate(); err != nil {
 		return Result{}, err
@@ -136,6 +143,7 @@ func Run(
 		run = a.runWithoutPause
 	}
 	err := run(ctx)
+	a.closeTails()
 	return a.result, err
 }
 
@@ -170,25 +178,31 @@ func (a *attempt) validate() error {
 }
 
 func (a *attempt) runWithoutPause(ctx context.Context) error {
+	err := a.fenceAndCompare(ctx)
+	if err == nil {
+		return a.complete(ctx)
+	}
+
+	switch states, abortErr := a.abort(context.WithoutCancel(ctx)); {
+	case abortErr != nil && !errors.Is(abortErr, errMixedStates):
+		a.warnAboutFence()
+	case abortErr == nil && states == nil:
+		a.console.Logf("the cutover was canceled: keep using the old database")
+	}
+	return err
+}
+
+func (a *attempt) fenceAndCompare(ctx context.Context) error {
 	if err := a.step(ctx, lianav1.CutoverStep_CUTOVER_BEGIN); err != nil {
-		a.abort(context.WithoutCancel(ctx))
 		return err
 	}
 	a.console.Logf("followers, imports and repairs are now refused")
 
 	// An application that still writes only to the old database causes differences during this time.
-	err := wait.Sleep(ctx, a.Settle)
-	if err == nil {
-		err = a.compare(ctx)
-	}
-	if err != nil {
-		if a.abort(context.WithoutCancel(ctx)) {
-			a.console.Logf("the cutover was canceled: keep using the old database")
-		}
+	if err := wait.Sleep(ctx, a.Settle); err != nil {
 		return err
 	}
-
-	return a.complete(ctx)
+	return a.compare(ctx)
 }
 
 // compare returns an error unless Liana has exactly the edges of all sources.
@@ -207,8 +221,24 @@ func (a *attempt) compare(ctx context.Context) error {
 		if err != nil {
 			return s.annotate(err)
 		}
+
+		if report.Skipped > 0 {
+			a.console.Logf("warning: %s%s of hidden vertices cannot be compared; to include them, unhide the "+
+				"vertices before the cutover", s.prefix(), cli.Plural(report.Skipped, "edge"))
+		}
 	}
 	return nil
+}
+
+// trackChanges calls migrate.TrackChanges for the edge types of all sources.
+func (a *attempt) trackChanges(ctx context.Context, position string) (*migrate.ChangeTracker, error) {
+	var edgeTypes []string
+	for _, s := range a.sources {
+		for _, t := range s.targets {
+			edgeTypes = append(edgeTypes, t.Type)
+		}
+	}
+	return migrate.TrackChanges(ctx, a.target, edgeTypes, position)
 }
 
 // step applies a step of this attempt to all sources atomically.
@@ -221,15 +251,18 @@ func (a *attempt) step(ctx context.Context, step lianav1.CutoverStep) error {
 	return err
 }
 
-// abort lifts the fence of this attempt, unless the switch has been recorded. It reports whether the cluster has
-// answered.
-func (a *attempt) abort(ctx context.Context) bool {
+// abort lifts the fence of this attempt, unless the switch has been recorded. It returns the resulting state.
+func (a *attempt) abort(ctx context.Context) ([]*lianav1.Cutover, error) {
 	if err := a.step(ctx, lianav1.CutoverStep_CUTOVER_ABORT); err != nil {
-		a.console.Logf("warning: followers may still be refused; if `liana cutover status` lists this cutover, "+
-			"run `liana cutover revert`: %v", err)
-		return false
+		return nil, err
 	}
-	return true
+	return a.state(ctx)
+}
+
+// warnAboutFence tells the user that the fence of a canceled attempt may not have been lifted.
+func (a *attempt) warnAboutFence() {
+	a.console.Logf("warning: followers may still be refused; if `liana cutover status` lists this cutover, " +
+		"run `liana cutover revert`")
 }
 
 func (a *attempt) complete(ctx context.Context) error {

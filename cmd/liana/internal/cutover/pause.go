@@ -13,12 +13,17 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/debezium"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
+	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// cancelTimeout limits how much longer the application stays paused if the cluster does not answer.
-const cancelTimeout = 3 * time.Second
+const (
+	// cancelTimeout limits how much longer the application stays paused if the cluster does not answer.
+	cancelTimeout = 3 * time.Second
+	// overdueAfter is the delay after which someone may have given up on a pause, and run another cutover.
+	overdueAfter = time.Minute
+)
 
 func (a *attempt) runWithPause(ctx context.Context) error {
 	states, err := a.state(ctx)
@@ -103,11 +108,10 @@ func (a *attempt) pause(ctx context.Context) (*migrate.ChangeTracker, error) {
 	a.console.Logf("pausing the application's writes")
 	start := time.Now()
 	if err := a.SetWriteMode(ctx, WritesPaused); err != nil {
-		return nil, cmp.Or(a.cancel(ctx, err, start.Add(a.MaxPause)), err)
+		return nil, cmp.Or(a.cancel(ctx, err, start), err)
 	}
 
-	deadline := time.Now().Add(a.MaxPause)
-	limited, cancel := context.WithDeadline(ctx, deadline)
+	limited, cancel := context.WithTimeout(ctx, a.MaxPause)
 	defer cancel()
 
 	changed, err := a.drain(limited)
@@ -118,7 +122,7 @@ func (a *attempt) pause(ctx context.Context) (*migrate.ChangeTracker, error) {
 		if errors.Is(limited.Err(), context.DeadlineExceeded) {
 			err = fmt.Errorf("the pause reached --max-pause, which is %s: %w", a.MaxPause, err)
 		}
-		if err := a.cancel(ctx, err, deadline); err != nil {
+		if err := a.cancel(ctx, err, start); err != nil {
 			return nil, err
 		}
 	}
@@ -151,7 +155,7 @@ func (a *attempt) drain(ctx context.Context) (*migrate.ChangeTracker, error) {
 	}
 	settled := time.Now().Add(a.Settle)
 
-	fence, err := migrate.TrackChanges(ctx, a.target, "")
+	fence, err := a.trackChanges(ctx, "")
 	if err != nil {
 		return nil, err
 	}
@@ -175,16 +179,21 @@ func (a *attempt) drain(ctx context.Context) (*migrate.ChangeTracker, error) {
 		return nil, err
 	}
 
-	changed, err := migrate.TrackChanges(ctx, a.target, "")
+	changed, err := a.trackChanges(ctx, "")
 	if err != nil {
 		return nil, err
 	}
-	if err := a.eachSource(ctx, func(ctx context.Context, s *source) error {
-		return s.tail.CheckFrozen(ctx, a.MaxPause, changed)
-	}); err != nil {
+	if err := a.checkFrozen(ctx, a.MaxPause, changed); err != nil {
 		return nil, err
 	}
 	return changed, nil
+}
+
+// checkFrozen calls [debezium.Tail.CheckFrozen] for all sources.
+func (a *attempt) checkFrozen(ctx context.Context, timeout time.Duration, changed *migrate.ChangeTracker) error {
+	return a.eachSource(ctx, func(ctx context.Context, s *source) error {
+		return s.tail.CheckFrozen(ctx, timeout, changed)
+	})
 }
 
 func (a *attempt) checkOwnsFence(ctx context.Context) error {
@@ -216,48 +225,49 @@ func (a *attempt) recordSwitch(ctx context.Context, changed *migrate.ChangeTrack
 	return a.step(ctx, lianav1.CutoverStep_CUTOVER_SWITCH)
 }
 
-// cancel ends a pause that has failed with cause. It returns nil if the switch has been recorded after all.
-// deadline is when the pause should have ended. A process that has missed it by far counts as suspended.
-func (a *attempt) cancel(ctx context.Context, cause error, deadline time.Time) error {
-	// If this process was suspended, someone else may have finished the cutover. It must then wait for an answer.
-	wasSuspended := time.Now().Round(0).After(deadline.Add(cancelTimeout))
-	limited := context.WithoutCancel(ctx)
-	if !wasSuspended {
-		var cancel context.CancelFunc
-		limited, cancel = context.WithTimeout(limited, cancelTimeout)
-		defer cancel()
+// cancel ends a pause that was requested at start and has failed with cause. It returns nil if the switch has been
+// recorded after all.
+func (a *attempt) cancel(ctx context.Context, cause error, start time.Time) error {
+	ctx = context.WithoutCancel(ctx)
+	limited, cancel := context.WithTimeout(ctx, cancelTimeout)
+	defer cancel()
+	states, err := a.abort(limited)
+
+	// If this process was suspended or has waited for its operator, someone else may have finished the cutover. It
+	// must then wait for an answer. Round selects the wall clock, which also advances while the machine sleeps.
+	isOverdue := time.Since(start.Round(0)) > a.MaxPause+overdueAfter
+	if err != nil && isOverdue {
+		states, err = a.abort(ctx)
 	}
 
-	var states []*lianav1.Cutover
-	err := errors.New("the cluster did not answer")
-	if a.abort(limited) {
-		states, err = a.state(limited)
+	var state graph.Cutover
+	if states != nil {
+		state = migrate.DecodeCutover(states[0])
 	}
+	isOwn := state.Attempt == a.id
 
 	switch {
-	case states != nil && states[0].Attempt == a.id:
+	case state.Switched() && isOwn:
 		return nil
 
-	case states != nil && (states[0].Complete || states[0].AuditPosition != ""):
+	case state.Switched():
 		a.console.Logf("another cutover has switched these edges, so the application must write to Liana")
 		return errors.Join(cause, a.moveWritesToLiana(ctx))
 
-	case states != nil || errors.Is(err, errMixedStates):
+	case states != nil && !isOwn, errors.Is(err, errMixedStates):
 		return fmt.Errorf("another cutover of these edges has begun, so this one did not end the pause; "+
 			"see `liana cutover status`: %w", cause)
 
-	case err != nil && wasSuspended:
-		return fmt.Errorf("this command was suspended, and did not set the write mode because the state of the "+
-			"cutover is unknown; see `liana cutover status`: %w", cause)
+	case err != nil && isOverdue:
+		return fmt.Errorf("the application is still paused, because the cluster does not answer and another "+
+			"cutover may have finished meanwhile; set the write mode according to `liana cutover status`: %w", cause)
+
+	case err != nil, isOwn: // A delayed request may have set the fence after it was lifted.
+		a.warnAboutFence()
 	}
 
 	// The application has not written to Liana, so it can return even if the cluster does not answer.
-	return a.returnToSource(ctx, cause)
-}
-
-// returnToSource ends the pause, even if ctx has been canceled. It returns cause with a description of the result.
-func (a *attempt) returnToSource(ctx context.Context, cause error) error {
-	if err := a.SetWriteMode(context.WithoutCancel(ctx), WriteToSource); err != nil {
+	if err := a.SetWriteMode(ctx, WriteToSource); err != nil {
 		a.console.Logf("warning: the application may still be paused: %v", err)
 	}
 	a.console.Logf("the cutover was canceled: let the application write to the old database, and restart the " +
@@ -283,9 +293,11 @@ func (a *attempt) eachSource(ctx context.Context, f func(context.Context, *sourc
 	return group.Wait()
 }
 
+// closeTails also adds the conflicts of each tail to the result.
 func (a *attempt) closeTails() {
 	for _, s := range a.sources {
 		if s.tail != nil {
+			a.result.Conflicts += s.tail.Conflicts()
 			s.tail.Close()
 			s.tail = nil
 		}

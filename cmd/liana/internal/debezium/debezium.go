@@ -342,9 +342,11 @@ func (c *consumer) report(ctx context.Context, first bool) error {
 	if first && len(committed[topic]) == 0 && c.table.Doubt != nil {
 		return c.table.Doubt
 	}
+	if err := checkCheckpoints(ctx, c.table, committed[topic]); err != nil {
+		return err
+	}
 
 	s := &c.status
-	checkpoints := map[string]bool{c.table.Checkpoint: true}
 	s.Changed = c.table.Changed
 	s.Lag = 0
 	s.LagSeconds = 0
@@ -358,15 +360,7 @@ func (c *consumer) report(ctx context.Context, first bool) error {
 			c.env.Logf("warning: Kafka has deleted the first events of partition %d; "+
 				`run "liana verify" with --full --repair`, p)
 		}
-		// An offset has no metadata if an operator has reset it.
-		checkpoints[cmp.Or(at.Metadata, c.table.Checkpoint)] = true
 		s.Lag += max(end.Offset-max(at.At, c.read[p]), 0)
-	}
-
-	for checkpoint := range checkpoints {
-		if err := c.table.CheckCheckpoint(ctx, checkpoint); err != nil {
-			return err
-		}
 	}
 
 	if s.Lag > 0 && s.Events > 0 {
@@ -379,4 +373,21 @@ func (c *consumer) report(ctx context.Context, first bool) error {
 		fmt.Fprintf(w, "events %d, changed %d, rejected %d, lag %d (%.1fs)\n",
 			s.Events, s.Changed, s.Rejected, s.Lag, s.LagSeconds)
 	})
+}
+
+// checkCheckpoints returns an error unless the writes of table, and those before the offsets, are still valid.
+func checkCheckpoints(ctx context.Context, table *migrate.Follower, offsets map[int32]kadm.OffsetResponse) error {
+	checkpoints := map[string]bool{table.Checkpoint: true}
+	for _, at := range offsets {
+		if at.Metadata != "" { // An offset has no metadata if an operator has reset it.
+			checkpoints[at.Metadata] = true
+		}
+	}
+
+	for checkpoint := range checkpoints {
+		if err := table.CheckCheckpoint(ctx, checkpoint); err != nil {
+			return err
+		}
+	}
+	return nil
 }

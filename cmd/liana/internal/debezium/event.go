@@ -1,7 +1,6 @@
 package debezium
 
 import (
-	"bytes"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -25,43 +24,40 @@ type envelope struct {
 
 var errTruncated = errors.New(`the table was truncated; delete its edges with "liana verify" and --full --repair`)
 
-// decodeMarker reports whether an event is for a marker table. The marker is empty if its row was deleted.
-func decodeMarker(value []byte) (marker string, ok bool) {
-	if !bytes.Contains(value, []byte(sqltable.MarkerColumn)) {
-		return "", false
-	}
-
-	e := new(envelope)
-	if json.Unmarshal(value, e) != nil {
-		return "", false
-	}
-	if e.Payload != nil {
-		e = e.Payload
-	}
-
+// marker reports whether the event is for a marker table. The marker is empty if its row was deleted.
+func (e *envelope) marker() (marker string, ok bool) {
 	if e.After == nil {
 		return "", e.Before[sqltable.MarkerColumn] != nil
 	}
-	err := json.Unmarshal(e.After[sqltable.MarkerColumn], &marker)
-	return marker, err == nil
+
+	value, ok := e.After[sqltable.MarkerColumn]
+	if !ok || json.Unmarshal(value, &marker) != nil {
+		return "", false
+	}
+	return marker, true
 }
 
-// decodeEvent returns the keys that the row of an event had before and after the change. It omits a
-// key that has a NULL, which is not an edge. names lists the key columns, and locate finds their table.
-func decodeEvent(
-	value []byte, names []string, locate func(sqltable.Origin) (migrate.Location, error),
-) (keys []migrate.Change, err error) {
+// decodeEnvelope returns an error unless value is a change event.
+func decodeEnvelope(value []byte) (*envelope, error) {
 	e := new(envelope)
-	err = json.Unmarshal(value, e)
+	err := json.Unmarshal(value, e)
 	if e.Payload != nil {
 		e = e.Payload
 	}
+
 	isChange := e.Op == "t" || e.Before != nil || e.After != nil
 	if err != nil || !isChange {
 		return nil, errors.New("the record is not a Debezium change event in JSON; " +
 			"use JsonConverter, and do not flatten the events with ExtractNewRecordState")
 	}
+	return e, nil
+}
 
+// keys returns the keys that the row of the event had before and after the change. It omits a
+// key that has a NULL, which is not an edge. names lists the key columns, and locate finds their table.
+func (e *envelope) keys(
+	names []string, locate func(sqltable.Origin) (migrate.Location, error),
+) (keys []migrate.Change, _ error) {
 	location, err := locate(e.Source)
 	if err != nil {
 		return nil, err

@@ -46,7 +46,11 @@ func TestDecodeValueIsExact(t *testing.T) {
 }
 
 func decodeLike(value []byte) ([]migrate.Change, error) {
-	return decodeEvent(value, []string{"u", "n"}, func(origin sqltable.Origin) (migrate.Location, error) {
+	e, err := decodeEnvelope(value)
+	if err != nil {
+		return nil, err
+	}
+	return e.keys([]string{"u", "n"}, func(origin sqltable.Origin) (migrate.Location, error) {
 		if origin.Table != "likes" {
 			return migrate.Location{}, fmt.Errorf("the event is for table %q, not %q", origin.Table, "likes")
 		}

@@ -51,18 +51,28 @@ func decodeRecord(r *kgo.Record, table *migrate.Follower) event {
 	if r.Value == nil || r.Attrs.IsControl() { // A tombstone only repeats the delete before it.
 		return e
 	}
-	if marker, ok := decodeMarker(r.Value); ok {
-		e.marker = marker
-		return e
-	}
 
-	var err error
-	if e.keys, err = decodeEvent(r.Value, table.Names, table.Locate); err != nil {
+	if err := e.decode(r.Value, table); err != nil {
 		e.reason = err.Error()
 		e.text = fmt.Sprintf("%.8000s", r.Value)
 		e.truncates = errors.Is(err, errTruncated)
 	}
 	return e
+}
+
+// decode sets either the marker or the keys of e from the value of its record.
+func (e *event) decode(value []byte, table *migrate.Follower) error {
+	change, err := decodeEnvelope(value)
+	if err != nil {
+		return err
+	}
+	if marker, ok := change.marker(); ok {
+		e.marker = marker
+		return nil
+	}
+
+	e.keys, err = change.keys(table.Names, table.Locate)
+	return err
 }
 
 func changesOf(events []event) (changes []migrate.Change) {

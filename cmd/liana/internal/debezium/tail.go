@@ -36,6 +36,8 @@ type Tail struct {
 	next    Offsets
 	// pending holds the events that may lack their final comparison.
 	pending []event
+	// conflicts is the result of Conflicts.
+	conflicts int
 }
 
 // OpenTail returns a Tail that starts at the given offsets. If from is nil, it starts at the offsets that the
@@ -103,24 +105,46 @@ func (t *Tail) committed(ctx context.Context) (Offsets, error) {
 		return nil, fmt.Errorf("reading the offsets of group %s: %w", t.opts.Group, err)
 	}
 
-	offsets := Offsets{}
-	checkpoints := map[string]bool{t.table.Checkpoint: true}
-	for p, at := range stored[t.opts.Kafka.Topic] {
-		offsets[p] = at.At
-		checkpoints[cmp.Or(at.Metadata, t.table.Checkpoint)] = true
+	if err := checkCheckpoints(ctx, t.table, stored[t.opts.Kafka.Topic]); err != nil {
+		return nil, fmt.Errorf("the follower of group %s: %w", t.opts.Group, err)
 	}
 
-	for checkpoint := range checkpoints {
-		if err := t.table.CheckCheckpoint(ctx, checkpoint); err != nil {
-			return nil, fmt.Errorf("the follower of group %s: %w", t.opts.Group, err)
-		}
+	offsets := Offsets{}
+	for p, at := range stored[t.opts.Kafka.Topic] {
+		offsets[p] = at.At
 	}
 	return offsets, nil
 }
 
-// Collect reads the events of all changes that were committed before the call, and keeps them for Drain. It fails
-// if a marker does not arrive within patience.
+// skipFinished drops the events that the followers have finished, and moves past those that are still unread. The
+// work of a pause therefore does not depend on how long the application or its operator took to begin it.
+func (t *Tail) skipFinished(ctx context.Context) error {
+	finished, err := t.committed(ctx)
+	if err != nil {
+		return err
+	}
+	t.pending = slices.DeleteFunc(t.pending, func(e event) bool {
+		return e.record.Offset < finished[e.record.Partition]
+	})
+
+	ahead := map[int32]kgo.EpochOffset{}
+	for p, next := range t.next {
+		if finished[p] > next {
+			t.next[p] = finished[p]
+			ahead[p] = kgo.EpochOffset{Epoch: -1, Offset: finished[p]}
+		}
+	}
+	t.client.SetOffsets(map[string]map[int32]kgo.EpochOffset{t.opts.Kafka.Topic: ahead})
+	return nil
+}
+
+// Collect keeps for Drain the events that the followers have not finished, up to the last change before the call.
+// It fails if a marker does not arrive within patience.
 func (t *Tail) Collect(ctx context.Context, patience time.Duration) error {
+	if err := t.skipFinished(ctx); err != nil {
+		return err
+	}
+
 	return t.readToMarker(ctx, patience, func(events []event) error {
 		t.pending = append(t.pending, events...)
 		if len(t.pending) > maxQueue {
@@ -131,15 +155,11 @@ func (t *Tail) Collect(ctx context.Context, patience time.Duration) error {
 	})
 }
 
-// Drain makes the final comparison for the collected events that the followers have not finished, and returns
-// their number. The followers must be refused already. Drain changes no edge that has changed in Liana since the
-// position, which comes from a migrate.ChangeTracker.
+// Drain makes the final comparison for the collected events, and returns their number. The followers must be
+// refused already. Drain changes no edge that has changed in Liana since the position, which comes from a
+// migrate.ChangeTracker.
 func (t *Tail) Drain(ctx context.Context, position string) (int, error) {
-	finished, err := t.committed(ctx)
-	if err != nil {
-		return 0, err
-	}
-	events := slices.DeleteFunc(t.pending, func(e event) bool { return e.record.Offset < finished[e.record.Partition] })
+	events := t.pending
 	t.pending = nil
 
 	// One call compares each edge only once, however many events it has.
@@ -165,7 +185,7 @@ func (t *Tail) Drain(ctx context.Context, position string) (int, error) {
 var ErrLateWrite = errors.New("the old database is still being changed")
 
 // CheckFrozen reads the events of all changes that were committed before the call. It returns an error that wraps
-// ErrLateWrite if one of them makes an edge differ, unless that edge has also changed in Liana.
+// ErrLateWrite if one of them makes an edge differ, unless that is a conflict. See Conflicts.
 //
 // It compares edges instead of counting events, because a connector may repeat events, and a table may also hold
 // rows that are not part of this migration.
@@ -180,25 +200,52 @@ func (t *Tail) CheckFrozen(ctx context.Context, patience time.Duration, changed 
 			}
 		}
 
-		d, err := t.table.FirstDifference(ctx, changesOf(events), changed)
+		late, err := t.compareLate(ctx, events, changed)
 		if err != nil {
 			return err
 		}
-		if d != nil {
-			return fmt.Errorf("%w: a new event makes %s differ (%s)", ErrLateWrite, d.Item, d.Kind)
+		if len(late) > 0 {
+			return fmt.Errorf("%w: a new event makes %s differ (%s)", ErrLateWrite, late[0].Item, late[0].Kind)
 		}
 		return nil
 	})
 }
 
 // AcceptLateWrites reads the events of all changes that were committed before the call, and lets the audit copy
-// these changes.
-func (t *Tail) AcceptLateWrites(ctx context.Context, patience time.Duration) error {
+// these changes, except for the conflicts.
+func (t *Tail) AcceptLateWrites(ctx context.Context, patience time.Duration, changed *migrate.ChangeTracker) error {
 	return t.readToMarker(ctx, patience, func(events []event) error {
 		t.table.AcceptLateWrites(changesOf(events))
-		return nil
+		_, err := t.compareLate(ctx, events, changed)
+		return err
 	})
 }
+
+// maxListedConflicts is the number of conflicts for which a Tail prints a warning.
+const maxListedConflicts = 20
+
+// compareLate returns the differences in the edges of events, except for the conflicts, which it reports.
+func (t *Tail) compareLate(
+	ctx context.Context, events []event, changed *migrate.ChangeTracker,
+) ([]migrate.Difference, error) {
+	late, conflicts, err := t.table.CompareLate(ctx, changesOf(events), changed)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, d := range conflicts {
+		t.conflicts++
+		if t.conflicts <= maxListedConflicts {
+			t.console.Logf("warning: %s has a new event, but has also changed in Liana, whose version is kept (%s)",
+				d.Item, d.Kind)
+		}
+	}
+	return late, nil
+}
+
+// Conflicts returns how often a new event has named an edge that differs and has also changed in Liana. Such an
+// event may be a repetition, and the order of the two writes is unknown, so Liana's version is kept.
+func (t *Tail) Conflicts() int { return t.conflicts }
 
 // readToMarker writes markers, and passes the other events to each until every partition has a marker from every
 // database. The time for reading older events does not count toward patience.

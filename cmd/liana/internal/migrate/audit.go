@@ -14,6 +14,7 @@ type audit struct {
 	checkFrozen func(context.Context) error
 	// accepted holds the edges of the late writes that the user wants copied.
 	accepted map[edgeID]bool
+	notAdded map[edgeID]bool
 }
 
 // AcceptLateWrites lets Audit add the edges of the changes even if their vertices have no other edge.
@@ -47,6 +48,7 @@ func (f *Follower) Audit(
 		changed:     changed,
 		checkFrozen: checkFrozen,
 		accepted:    f.accepted,
+		notAdded:    make(map[edgeID]bool),
 	}
 
 	if err := v.compareAll(ctx); err != nil {
@@ -85,10 +87,10 @@ func (v *verifier) withoutChanged(ctx context.Context, mismatches []mismatch) ([
 // witnessEdges is the number of a list's oldest edges among which an audit looks for an unchanged one.
 const witnessEdges = 100
 
-// withoutErased drops the missing edges that an audit must not add. The frozen tables still have the rows of a
-// user who has been erased. The tracker does not know all of those edges, because the deletion of a hidden edge is
-// not a change. An edge is therefore added only if each of its two lists has kept another edge unchanged, which
-// proves that the vertex has been neither hidden nor erased.
+// withoutErased drops the missing edges that an audit must not add, and lists them in the report. The frozen tables
+// still have the rows of a user who has been erased. The tracker does not know all of those edges, because the
+// deletion of a hidden edge is not a change. An edge is therefore added only if each of its two lists has kept
+// another edge unchanged, which proves that the vertex has been neither hidden nor erased.
 func (v *verifier) withoutErased(ctx context.Context, mismatches []mismatch) (kept []mismatch, _ error) {
 	if v.audit == nil {
 		return mismatches, nil
@@ -117,9 +119,24 @@ func (v *verifier) withoutErased(ctx context.Context, mismatches []mismatch) (ke
 
 		if keep {
 			kept = append(kept, d)
+		} else {
+			v.reportNotAdded(d)
 		}
 	}
 	return kept, nil
+}
+
+// reportNotAdded counts an edge once, although both a repair and its recheck may drop it.
+func (v *verifier) reportNotAdded(d mismatch) {
+	if v.audit.notAdded[d.id] {
+		return
+	}
+	v.audit.notAdded[d.id] = true
+
+	v.report.NotAddedCount++
+	if len(v.report.NotAdded) < v.opts.MaxListed {
+		v.report.NotAdded = append(v.report.NotAdded, d.Item)
+	}
 }
 
 // hasUnchangedEdge reports whether a list has an edge that has not changed in Liana. list has either a source or a

@@ -23,8 +23,9 @@ const (
 // ChangeTracker remembers which edges have changed in Liana since a position. After a switch, Liana has the only
 // current version of such an edge. It is safe for concurrent use.
 type ChangeTracker struct {
-	client lianav1.ChangesClient
-	seed   maphash.Seed
+	client    lianav1.ChangesClient
+	edgeTypes []string
+	seed      maphash.Seed
 
 	mu       sync.Mutex
 	position string
@@ -38,14 +39,15 @@ type trackedEdge struct {
 	src, dst vertexID
 }
 
-// TrackChanges returns a tracker that has read the changes from a position up to now. The empty position means
-// now. The reason of the error is CHANGES_TRIMMED or OLD_TIMELINE if those changes are no longer known.
-func TrackChanges(ctx context.Context, target Target, position string) (*ChangeTracker, error) {
+// TrackChanges returns a tracker that has read the changes of some edge types from a position up to now. The empty
+// position means now. The reason of the error is CHANGES_TRIMMED or OLD_TIMELINE if those changes are no longer known.
+func TrackChanges(ctx context.Context, target Target, edgeTypes []string, position string) (*ChangeTracker, error) {
 	c := &ChangeTracker{
-		client:   target.Changes,
-		seed:     maphash.MakeSeed(),
-		position: position,
-		edges:    map[uint64]struct{}{},
+		client:    target.Changes,
+		edgeTypes: edgeTypes,
+		seed:      maphash.MakeSeed(),
+		position:  position,
+		edges:     map[uint64]struct{}{},
 	}
 	if _, err := c.catchUp(ctx); err != nil {
 		return nil, err
@@ -75,6 +77,7 @@ func (c *ChangeTracker) catchUp(ctx context.Context) (string, error) {
 	req := &lianav1.WatchRequest{
 		ResumeToken:   c.position,
 		UntilCaughtUp: true,
+		EdgeTypes:     c.edgeTypes,
 		Kinds: []lianav1.ChangeKind{
 			lianav1.ChangeKind_EDGE_ADDED, lianav1.ChangeKind_EDGE_DELETED, lianav1.ChangeKind_EDGE_UPDATED,
 		},

@@ -130,12 +130,11 @@ func (c unchangedSinceClient) MutateEdges(
 	return c.GraphClient.MutateEdges(ctx, req, opts...)
 }
 
-// FirstDifference compares the edges of the changes, except for those that have changed in Liana. It returns nil
-// if none differs, and writes nothing.
-func (f *Follower) FirstDifference(ctx context.Context, changes []Change, changed *ChangeTracker) (*Difference, error) {
-	f.v.audit = &audit{changed: changed}
-	defer func() { f.v.audit = nil }()
-
+// CompareLate compares the edges of the changes, and writes nothing. It returns a difference in conflicts if its
+// edge has changed in Liana, and in late otherwise.
+func (f *Follower) CompareLate(
+	ctx context.Context, changes []Change, changed *ChangeTracker,
+) (late, conflicts []Difference, _ error) {
 	f.v.deleteHidden = false
 	f.v.beginBatch(nil)
 	for _, change := range changes {
@@ -147,11 +146,19 @@ func (f *Follower) FirstDifference(ctx context.Context, changes []Change, change
 	for part := range slices.Chunk(slices.Collect(maps.Keys(f.v.tables)), MaxSuspects) {
 		mismatches, err := f.v.compareEdges(ctx, part)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
-		if len(mismatches) > 0 {
-			return &mismatches[0].Difference, nil
+		if _, err := changed.catchUp(ctx); err != nil {
+			return nil, nil, err
+		}
+
+		for _, d := range mismatches {
+			if changed.has(&f.v.types[d.id.typeIndex], d.id) {
+				conflicts = append(conflicts, d.Difference)
+			} else {
+				late = append(late, d.Difference)
+			}
 		}
 	}
-	return nil, nil
+	return late, conflicts, nil
 }

@@ -37,13 +37,16 @@ func (t Target) checkNotCutOver(ctx context.Context, source Source) error {
 }
 
 // Refusal returns the error for a migration write that c refuses. It wraps graph.ErrCutOver.
-func Refusal(c *lianav1.Cutover) error {
-	state := graph.Cutover{
-		Time:          c.Time,
-		AuditPosition: c.AuditPosition,
-		Complete:      c.Complete,
+func Refusal(c *lianav1.Cutover) error { return DecodeCutover(c).Refusal(c.Type, c.DstType) }
+
+// DecodeCutover returns the state in c, which may be nil.
+func DecodeCutover(c *lianav1.Cutover) graph.Cutover {
+	return graph.Cutover{
+		Attempt:       c.GetAttempt(),
+		Time:          c.GetTime(),
+		AuditPosition: c.GetAuditPosition(),
+		Complete:      c.GetComplete(),
 	}
-	return state.Refusal(c.Type, c.DstType)
 }
 
 // CheckNotCutOver returns an error that wraps graph.ErrCutOver if the cluster would refuse the writes of f.

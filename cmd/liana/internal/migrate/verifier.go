@@ -454,10 +454,12 @@ func (v *verifier) recheck(ctx context.Context, ids []edgeID) (mismatches []mism
 			all := len(mismatches)
 			endpoints := func(d mismatch) []vertexID { return v.endpoints(d.id) }
 			mismatches, err = withoutInactive(ctx, v.inactive, mismatches, endpoints)
-			if err == nil {
-				mismatches, err = v.withoutErased(ctx, mismatches)
+			if err != nil {
+				return nil, err
 			}
 			v.report.Skipped += uint64(all - len(mismatches))
+
+			mismatches, err = v.withoutErased(ctx, mismatches)
 		}
 		return idsOf(mismatches), err
 	})

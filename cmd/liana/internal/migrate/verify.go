@@ -77,6 +77,10 @@ type Report struct {
 	Differences     []Difference `json:"differences"`
 	// Skipped counts the edges not compared because a vertex is hidden, or is being unhidden or deleted.
 	Skipped uint64 `json:"skipped_edges"`
+	// NotAddedCount and NotAdded describe the missing edges that the audit of a cutover has not added, because one
+	// of their vertices may have been erased.
+	NotAddedCount uint64   `json:"not_added_count,omitempty"`
+	NotAdded      []string `json:"not_added,omitempty"`
 	// SkippedCounts is the number of edge lists whose length was not verified because it exceeds
 	// MaxNeighbors.
 	SkippedCounts uint64 `json:"skipped_counts"`
