@@ -511,7 +511,8 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 		deleteUsers(t, addrs, keyFiles["script"], firstVictim, firstVictim+500)
 		deleteUsers(t, addrs, keyFiles["erasure"], erasedUser, erasedUser+1)
 		deleteUsers(t, addrs, keyFiles["script"], firstVictim+500, erasedUser)
-		slowPoll.Until(t, "the deletions have finished", func() bool {
+		// Each job needs several Raft entries, and a busy machine runs few of them per second.
+		slowPoll.Within(5*time.Minute).Until(t, "the deletions have finished", func() bool {
 			jobs, err := app.liana.ListJobs(t.Context(), new(lianav1.ListJobsRequest))
 			return err == nil && len(jobs.Vertices) == 0
 		})
