@@ -60,9 +60,7 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 		case err != nil:
 			return nil, err
 		case want != 0 && want != current.Version && next != current:
-			return nil,
-				fmt.Errorf("%w: if_version: the cluster has version %d, not %d; review the change again with a dry run",
-					graph.ErrSchema, current.Version, want)
+			return nil, versionConflict(current.Version, want, "review the change again with a dry run")
 		case current.Version != firstVersion && next.RenamesOrDrops(current):
 			return nil, fmt.Errorf(
 				"%w: another change created version %d during this call; review the change again with a dry run",

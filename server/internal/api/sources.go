@@ -6,6 +6,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 // maxSourceName limits the server and the name of a source table, in bytes.
@@ -37,8 +38,7 @@ func (s *adminService) EditSource(ctx context.Context, req *pb.EditSourceRequest
 			return nil, err
 		}
 		if next != current && req.GetIfVersion() != current.Version {
-			return nil, fmt.Errorf("%w: if_version: the cluster has version %d, not %d; read the schema again",
-				graph.ErrSchema, current.Version, req.GetIfVersion())
+			return nil, versionConflict(current.Version, req.GetIfVersion(), "read the schema again")
 		}
 		return next, nil
 	})
@@ -46,6 +46,13 @@ func (s *adminService) EditSource(ctx context.Context, req *pb.EditSourceRequest
 		return nil, err
 	}
 	return new(pb.EditSourceResponse), nil
+}
+
+// versionConflict returns the error for an outdated if_version. Its metadata names the field, so that a client can
+// tell it from other schema errors.
+func versionConflict(current, want uint64, remedy string) error {
+	err := fmt.Errorf("%w: if_version: the cluster has version %d, not %d; %s", graph.ErrSchema, current, want, remedy)
+	return rpcerr.WithMetadata(err, "field", "if_version")
 }
 
 // editSchema changes the current schema, and waits until every shard has applied the result.

@@ -171,7 +171,7 @@ func parseSourceID(text string, stringIDs bool) (string, error) {
 // wrapperFlag returns the flag that names a wrapper, quoted for a shell.
 func wrapperFlag(name string) string {
 	if strings.Contains(name, idPlaceholder) {
-		name = "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
+		name = shellQuote(name)
 	}
 	return "--id-wrapper " + name
 }

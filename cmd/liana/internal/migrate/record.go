@@ -208,7 +208,7 @@ func (records tableRecords) save(ctx context.Context, target Target, console cli
 func EditSource(ctx context.Context, admin lianav1.AdminClient, req *lianav1.EditSourceRequest) error {
 	policy := cli.RetryPolicy{
 		Timeout:   30 * time.Second,
-		Retryable: func(err error) bool { return strings.Contains(err.Error(), "if_version:") },
+		Retryable: func(err error) bool { return cli.ErrorInfo(err).GetMetadata()["field"] == "if_version" },
 	}
 	return policy.Do(ctx, func() error {
 		schema, err := admin.GetSchema(ctx, new(lianav1.GetSchemaRequest))

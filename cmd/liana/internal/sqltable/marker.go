@@ -3,12 +3,9 @@ package sqltable
 import (
 	"context"
 	"database/sql/driver"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
-
-	"github.com/go-sql-driver/mysql"
 
 	"github.com/lianadb/liana/kv/wait"
 )
@@ -98,7 +95,7 @@ func (s *Set) CheckAwaitWriters(ctx context.Context) error {
 
 			// The server checks the privilege before it notices that the table does not exist.
 			err := d.lockMySQLTables(ctx, []string{d.quote(t.schema) + ".liana_absent_table"})
-			if errors.Is(err, &mysql.MySQLError{Number: mysqlDatabaseAccessDenied}) {
+			if hasErrorNumber(err, mysqlDatabaseAccessDenied) {
 				return fmt.Errorf("the account needs GRANT LOCK TABLES ON %s.*: %w", d.quote(t.schema), err)
 			}
 		}

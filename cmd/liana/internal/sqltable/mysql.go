@@ -175,8 +175,8 @@ func (mysqlDialect) timeZoneQuery() string {
 }
 
 func (mysqlDialect) isDenied(err error) bool {
-	serverErr, ok := errors.AsType[*mysql.MySQLError](err)
-	return ok && (serverErr.Number == 1142 || serverErr.Number == 1143)
+	const tableAccessDenied, columnAccessDenied = 1142, 1143
+	return hasErrorNumber(err, tableAccessDenied, columnAccessDenied)
 }
 
 // isTransient matches server restarts, connection limits, lost connections and lock conflicts.

@@ -8,8 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/go-sql-driver/mysql"
 )
 
 // Origin says where a row was changed. It is the "source" object of a Debezium event.
@@ -201,10 +199,10 @@ func (d *Database) isMySQLReplica(ctx context.Context) (bool, error) {
 		return nil
 	}
 	err = d.query(ctx, func() {}, eachChannel, statement)
-	if errors.Is(err, &mysql.MySQLError{Number: mysqlParseError}) { // MySQL is older than 8.0.22.
+	if hasErrorNumber(err, mysqlParseError) { // MySQL is older than 8.0.22.
 		err = d.query(ctx, func() {}, eachChannel, "SHOW SLAVE STATUS")
 	}
-	if errors.Is(err, &mysql.MySQLError{Number: mysqlAccessDenied}) {
+	if hasErrorNumber(err, mysqlAccessDenied) {
 		return false, fmt.Errorf("the account needs GRANT %s ON *.*: %w", privilege, err)
 	}
 	return replica, err
