@@ -38,6 +38,12 @@ func (h recheckHook) HasEdges(
 // sides have been read, before the first recheck.
 func verifyWithHook(t testing.TB, args []string, afterScan func()) (migrate.Report, error) {
 	t.Helper()
+	return verifyWithReadHook(t, args, sync.OnceFunc(afterScan))
+}
+
+// verifyWithReadHook is like verifyWithHook, but calls beforeRead before each lookup in Liana.
+func verifyWithReadHook(t testing.TB, args []string, beforeRead func()) (migrate.Report, error) {
+	t.Helper()
 	env := &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Timeout: time.Minute}}
 	defer env.Conn.Close()
 
@@ -58,7 +64,7 @@ func verifyWithHook(t testing.TB, args []string, afterScan func()) (migrate.Repo
 	defer source.Close()
 
 	target := migrationTarget(env)
-	target.Graph = recheckHook{target.Graph, sync.OnceFunc(afterScan)}
+	target.Graph = recheckHook{target.Graph, beforeRead}
 	return migrate.Verify(t.Context(), source, target, opts, env.Console)
 }
 
@@ -158,6 +164,22 @@ func (s *shardTest) testRecheckAsksItsTable() {
 		s.Error(err)
 	}
 	s.check()
+
+	// A difference that ends during the rechecks does not count, whichever side changes. The first read of Liana
+	// precedes them.
+	edge("add user:302 like note:1")
+	edge("add user:303 like note:1")
+	s.likes = append(s.likes, "302>1")
+	reads := 0
+	report, err := verifyWithReadHook(s, append(s.flags(s.args()), "--sharded-by", "user_id"), func() {
+		if reads++; reads == 3 {
+			s.insert(302, 302)
+			edge("delete user:303 like note:1")
+		}
+	})
+	if err != nil || report.DifferenceCount != 0 || report.Resolved != 2 {
+		s.Errorf("got %+v and the error %v, want two resolved differences", report, err)
+	}
 
 	s.repair(append(s.args(), "--sharded-by", "note_id")).expect(s.T, exitNotChecked, "several tables have rows")
 	s.repair(append(s.args(), "--sharded-by", "created_at")).expect(s.T, exitUsage, "the role src, dst")

@@ -318,7 +318,7 @@ func (s *shardTest) testMoveDuringLookup() {
 		const waiting = "SELECT 1 FROM information_schema.processlist WHERE state LIKE '%metadata lock'"
 		return server.DB.QueryRow(waiting).Scan(new(int)) == nil
 	})
-	s.insert(0, 1)
+	s.insert(7, 1) // The first pass starts with the last table.
 	exec("DELETE FROM part_0.likes_1 WHERE user_id = 1")
 }
 

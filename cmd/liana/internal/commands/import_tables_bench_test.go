@@ -6,12 +6,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/sys/unix"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -100,17 +102,19 @@ func (s *tableBench) cpuTime(b *testing.B) time.Duration {
 	if err := s.db.DB.QueryRow("SELECT @@pid_file").Scan(&pidFile); err != nil {
 		b.Fatal(err)
 	}
-	pid, _ := os.ReadFile(pidFile)
-	stat, err := os.ReadFile("/proc/" + strings.TrimSpace(string(pid)) + "/stat")
+	text, _ := os.ReadFile(pidFile)
+	pid, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	if err != nil {
-		b.Skipf("the CPU time of MySQL is not available: %v", err)
-	}
-
-	var user, system time.Duration
-	if _, err := fmt.Sscan(strings.Join(strings.Fields(string(stat))[13:15], " "), &user, &system); err != nil {
 		b.Fatal(err)
 	}
-	return (user + system) * 10 * time.Millisecond
+
+	// This is the clock that clock_getcpuclockid returns on Linux. The times in /proc have steps of 10 ms, which is
+	// as long as the shortest measurement.
+	var used unix.Timespec
+	if err := unix.ClockGettime(int32(^pid<<3|2), &used); err != nil {
+		b.Skipf("the CPU time of MySQL is not available: %v", err)
+	}
+	return time.Duration(used.Nano())
 }
 
 // start begins a measurement. The returned function ends it, and reports the cost of one of n changes.

@@ -353,11 +353,11 @@ func (v *verifier) confirm(ctx context.Context, batch []suspect, confirmed *susp
 		return nil
 	}
 
-	batch, err := v.withoutDeleted(ctx, batch)
+	ids, err := v.withoutDeleted(ctx, v.beginBatch(batch))
 	if err != nil {
 		return err
 	}
-	mismatches, resolved, err := v.recheck(ctx, v.beginBatch(batch))
+	mismatches, resolved, err := v.recheck(ctx, ids, v.isOrphan)
 	if err != nil {
 		return err
 	}
@@ -382,22 +382,23 @@ func (v *verifier) confirm(ctx context.Context, batch []suspect, confirmed *susp
 	return err
 }
 
-// withoutDeleted drops the suspects that only Liana had, and that it no longer has. Their lookups are the most
-// expensive ones, because no row names their table.
-func (v *verifier) withoutDeleted(ctx context.Context, batch []suspect) ([]suspect, error) {
-	var extras []edgeID
-	for _, s := range batch {
-		if !s.inSource {
-			extras = append(extras, s.edgeID)
-		}
-	}
+// withoutDeleted filters suspects in place. It drops those that only Liana had, and that it no longer has. Their
+// lookups are the most expensive ones, because no row names their table.
+func (v *verifier) withoutDeleted(ctx context.Context, ids []edgeID) ([]edgeID, error) {
+	extras := slices.DeleteFunc(slices.Clone(ids), func(id edgeID) bool { return v.seenInSource[id] })
 	stored, err := v.getEdges(ctx, extras)
 	if err != nil {
 		return nil, err
 	}
 
 	v.report.Resolved += uint64(len(extras) - len(stored))
-	return slices.DeleteFunc(batch, func(s suspect) bool { return !s.inSource && stored[s.edgeID] == nil }), nil
+	return slices.DeleteFunc(ids, func(id edgeID) bool { return !v.seenInSource[id] && stored[id] == nil }), nil
+}
+
+// isOrphan reports whether the scan found no row at all with the value that a suspect has in the column of
+// --sharded-by. The table of such an edge is unknown, so each lookup asks every table.
+func (v *verifier) isOrphan(id edgeID) bool {
+	return v.hasFixedTable(id) && !v.seenInSource[id] && len(v.tables[id]) == 0
 }
 
 // repairBatch repairs confirmed suspects, and reports those that still differ.
@@ -416,7 +417,7 @@ func (v *verifier) repairBatch(ctx context.Context, batch []suspect) error {
 		}
 
 		var repaired uint64
-		mismatches, repaired, err = v.recheck(ctx, idsOf(mismatches))
+		mismatches, repaired, err = v.recheck(ctx, idsOf(mismatches), nil)
 		if err != nil {
 			return err
 		}
@@ -442,8 +443,25 @@ func idsOf(mismatches []mismatch) (ids []edgeID) {
 
 // recheck rereads edges from the source and Liana, up to maxRechecks times. It returns those that still differ,
 // and the number that now match. It skips the edges of hidden or otherwise inactive vertices.
-func (v *verifier) recheck(ctx context.Context, ids []edgeID) (mismatches []mismatch, matched uint64, err error) {
-	err = compareRepeatedly(ctx, ids, v.opts.Patience, func(ids []edgeID, attempt int) (_ []edgeID, err error) {
+//
+// If postpones is not nil, it selects edges that only Liana had. The early attempts read only Liana for these, so a
+// row that has appeared meanwhile is found by the last attempt.
+func (v *verifier) recheck(
+	ctx context.Context, ids []edgeID, postpones func(edgeID) bool,
+) (mismatches []mismatch, matched uint64, err error) {
+	err = compareRepeatedly(ctx, ids, v.opts.Patience, func(all []edgeID, attempt int) (_ []edgeID, err error) {
+		var ids, postponed []edgeID
+		for _, id := range all {
+			if attempt < maxRechecks && postpones != nil && postpones(id) {
+				postponed = append(postponed, id)
+			} else {
+				ids = append(ids, id)
+			}
+		}
+		if postponed, err = v.withoutDeleted(ctx, postponed); err != nil {
+			return nil, err
+		}
+
 		if mismatches, err = v.compareEdges(ctx, ids); err != nil {
 			return nil, err
 		}
@@ -461,7 +479,7 @@ func (v *verifier) recheck(ctx context.Context, ids []edgeID) (mismatches []mism
 
 			mismatches, err = v.withoutErased(ctx, mismatches)
 		}
-		return idsOf(mismatches), err
+		return append(idsOf(mismatches), postponed...), err
 	})
 	return mismatches, matched, err
 }

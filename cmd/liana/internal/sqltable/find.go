@@ -78,14 +78,23 @@ nextFilter:
 					extended = append(extended, value)
 					placeholders = append(placeholders, t.db.placeholder(len(extended)))
 				}
-				terms = append(terms, operand+" IN ("+strings.Join(placeholders, ", ")+")")
+				terms = append(terms, equalsAny(operand, placeholders))
 			}
 		}
 
-		alternatives = append(alternatives, "("+strings.Join(terms, " AND ")+")")
+		alternatives = append(alternatives, strings.Join(terms, " AND "))
 		args = extended
 	}
 	return strings.Join(alternatives, " OR "), args, nil
+}
+
+// equalsAny returns the condition that operand equals one of the values. It avoids a list of one value, because
+// MySQL spends most of the time of a lookup on parsing and planning it.
+func equalsAny(operand string, values []string) string {
+	if len(values) == 1 {
+		return operand + " = " + values[0]
+	}
+	return operand + " IN (" + strings.Join(values, ", ") + ")"
 }
 
 // spellings returns the texts that a column may have for the value in a Filter.

@@ -151,8 +151,15 @@ func (s *Set) findOnce(ctx context.Context, lookups []Lookup, kind lookupKind) (
 		}
 	}
 
+	// By default, MySQL keeps about 200 tables open for a connection, and closes the least recently used one. If
+	// all passes had the same direction, each would have to open every table again.
+	s.descending = !s.descending
+
 	rows := make([][]Row, len(s.Tables))
 	err := s.eachDatabase(ctx, func(ctx context.Context, _ *Database, tables []*Table) error {
+		if s.descending {
+			slices.Reverse(tables)
+		}
 		slices.SortStableFunc(tables, func(a, b *Table) int { return strings.Compare(a.definition, b.definition) })
 		u := &union{kind: kind, rows: rows}
 		for _, t := range tables {
@@ -197,7 +204,7 @@ func (t *Table) branch(kind lookupKind, filters []Filter, args []any) (statement
 	if kind == excludedRows {
 		from = t.fromExcluded(where)
 	}
-	return fmt.Sprintf("SELECT %d, %s%s", t.index, t.selectList(), from), args, nil
+	return fmt.Sprintf("SELECT %s %d, %s%s", t.db.lookupHint(t.name), t.index, t.selectList(), from), args, nil
 }
 
 // valuesBranch ignores Selection.Where, so that the server needs only the index.
@@ -219,8 +226,8 @@ func (t *Table) valuesBranch(filters []Filter, args []any) (statement string, _ 
 	}
 
 	name := t.names[column]
-	return fmt.Sprintf("SELECT DISTINCT %d, %s FROM %s WHERE %s IN (%s)", t.index,
-		t.db.bytewise(name, t.types[column]), t.qualifiedName(), name, strings.Join(placeholders, ", ")), args, nil
+	return fmt.Sprintf("SELECT %s DISTINCT %d, %s FROM %s WHERE %s", t.db.lookupHint(t.name), t.index,
+		t.db.bytewise(name, t.types[column]), t.qualifiedName(), equalsAny(name, placeholders)), args, nil
 }
 
 // union combines the lookups in the tables of one database into few statements.

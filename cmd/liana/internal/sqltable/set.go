@@ -23,6 +23,8 @@ type Set struct {
 	shardColumn int
 	// byName lists the tables that have the same Origin, apart from the server.
 	byName map[tableName][]*Table
+	// descending is the order in which the last lookups read the tables.
+	descending bool
 }
 
 // MaxTables is the maximum size of a Set.

@@ -145,9 +145,14 @@ func (t *Table) qualifiedName() string {
 // from returns the FROM and WHERE clauses for the selected rows that also satisfy condition, which
 // may be empty.
 func (t *Table) from(condition string) string {
+	clauses := " FROM " + t.qualifiedName() + " WHERE "
+	condition = cmp.Or(condition, "1 = 1")
+	if t.condition == "" {
+		return clauses + condition
+	}
+
 	// The line break ends a trailing SQL comment in the user's condition.
-	return " FROM " + t.qualifiedName() + " WHERE (" + cmp.Or(t.condition, "1 = 1") +
-		"\n) AND (" + cmp.Or(condition, "1 = 1") + ")"
+	return clauses + "(" + t.condition + "\n) AND (" + condition + ")"
 }
 
 // fromExcluded is like from, but for the rows that Selection.Where excludes. Neither condition may be empty.
