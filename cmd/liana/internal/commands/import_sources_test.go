@@ -103,6 +103,14 @@ func TestRepairRefusesMissingKeyPattern(t *testing.T) {
 
 	retireAsAdvised(t, refused, addr)
 	run("verify", repair+likes).prints(t, 0, "1 repaired")
+
+	// A repair from a further pattern needs the recorded one too, and records it.
+	s.run("SADD new:c 1")
+	const further = " --set new:{user}=user:like:note"
+	run("verify", repair+further+" --trust-source").expect(t, exitNotChecked, "likes:{id} at", "select all of them")
+	run("verify", repair+further+likes).prints(t, 0, "1 repaired")
+	run("verify", repair+likes).expect(t, exitNotChecked, "new:{id} at")
+	wantEdges(t, addr, "like", []string{"a>1", "a>2", "a>3", "c>1"})
 }
 
 // The slots of a node that a Redis Cluster has forgotten have no owner. The scan must wait instead of omitting them.

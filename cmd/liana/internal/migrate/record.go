@@ -79,8 +79,9 @@ func (r *tableRecord) refusal(missing []graph.SourceTable, otherRemedy string) e
 	}
 
 	return fmt.Errorf("%w: it lacks %d of the %d tables or key patterns from which %s edges to a %s were "+
-		"imported:%s\ncheck the URLs, --table or the key patterns, and the permissions of the account%s\n"+
-		"if a table was retired on purpose, run this for it:\n  liana import retire %[4]s %[8]s --server %[9]s",
+		"imported:%s\nselect all of them together, and check the URLs and the permissions of the account%s\n"+
+		"if a table was retired on purpose, and a repair may delete the edges that no other table has, run this "+
+		"for it:\n  liana import retire %[4]s %[8]s --server %[9]s",
 		ErrMissingTables, len(missing), r.recorded, r.edgeType, r.dstType, list.String(), otherRemedy,
 		shellQuote(missing[0].Name), shellQuote(missing[0].Server))
 }
