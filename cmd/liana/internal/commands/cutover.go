@@ -85,8 +85,8 @@ func (s *cutoverSource) register(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.DurationVar(&s.Tolerance, "tolerance", time.Second,
 		"maximum allowed difference between an edge's time in the source and in Liana")
-	flags.StringVar(&s.Duplicates, "duplicates", "first",
-		"which row to compare if the source repeats an edge: first or last")
+	flags.StringVar(&s.Duplicates, "duplicates", "",
+		"which row to compare if the source repeats an edge: first or last (default: first, but stop if in doubt)")
 	flags.StringVar(&s.Policy, "policy", "stop",
 		"what to do with an invalid row: stop (cancel the cutover) or skip (accept that Liana lacks it)")
 

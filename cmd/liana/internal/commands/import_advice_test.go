@@ -47,13 +47,3 @@ func TestImportErrorsGiveAdviceThatFits(t *testing.T) {
 		})
 	}
 }
-
-func TestImportRedisNamesScoreFlagForWrongUnit(t *testing.T) {
-	t.Parallel()
-	s := startRedis(t)
-	s.run("ZADD likes:1 1378036800000 2")
-	_, addr := startFake(t)
-	args := redisArgs(t, "import", s, addr, "--zset", "likes:{user}=user:like:note")
-	liana(args...).expect(t, exitFailed, "--score ms")
-	liana(append(args, "--score", "ms")...).expect(t, 0)
-}

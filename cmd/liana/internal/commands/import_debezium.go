@@ -80,7 +80,8 @@ func (f *debeziumFlags) register(cmd *cobra.Command) {
 	f.topicFlags.register(cmd)
 
 	flags := cmd.Flags()
-	flags.StringVar(&f.duplicates, "duplicates", "first", "which of several rows of an edge wins: first or last")
+	flags.StringVar(&f.duplicates, "duplicates", "",
+		"which of several rows of an edge wins: first or last (default: first, but stop if in doubt)")
 	flags.StringVar(&f.Policy, "policy", "stop", "what to do with a bad event: stop or skip (report it and continue)")
 	flags.StringVar(&f.RejectsFile, "rejects", "", "append skipped events to this CSV file (default: standard error)")
 	flags.DurationVar(&f.StatusInterval, "status-interval", 10*time.Second,
@@ -102,7 +103,7 @@ func (f *debeziumFlags) compile() error {
 		return cli.Usagef("--policy: want stop or skip, got %q", f.Policy)
 	case f.Policy == "stop" && f.RejectsFile != "":
 		return cli.Usagef("--policy: want skip with --rejects, got stop")
-	case f.duplicates != "first" && f.duplicates != "last":
+	case f.duplicates != "" && f.duplicates != "first" && f.duplicates != "last":
 		return cli.Usagef("--duplicates: want first or last, got %q", f.duplicates)
 	}
 

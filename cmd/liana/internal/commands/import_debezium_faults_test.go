@@ -126,7 +126,7 @@ func TestDebeziumWithScriptedEvents(t *testing.T) {
 		"labels": testFollowLabels, "symmetric": testFollowSymmetric, "TLS and SASL": testFollowSecurely,
 		"vertex jobs": testFollowVertexJobs, "empty table": testFollowEmptyTable,
 		"stopped connector": testStoppedConnector, "cutover": testCutoverStopsFollowers,
-		"omitted server": testUpdateOnOmittedServer, "doubts": testFollowDoubts,
+		"omitted server": testUpdateOnOmittedServer, "doubts": testFollowDoubts, "history": testFollowHistory,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, db) })
 	}
@@ -299,6 +299,26 @@ func testFollowLabels(t *testing.T, db *databaseServer) {
 	s.exec("DELETE FROM %s WHERE label = 'fire'", "a,1")
 	s.run(0)
 	awaitEdges(t, s.addr, "reaction", map[string]string{"a>note:1": "1700000000 map[] [heart wow]"})
+}
+
+// The table becomes a history while it is followed. Without a check, the canceled like would remain.
+func testFollowHistory(t *testing.T, db *databaseServer) {
+	s := newScriptedTable(t, db, "like")
+	s.exec("ALTER TABLE %s ADD x int DEFAULT 0")
+	s.insert("a,1", "b,1")
+	follower := startFollower(t, append(s.args, "--where", "x = 0", "--group", rand.Text())...)
+	poll.Until(t, "the likes have arrived", func() bool { return len(exportedEdges(t, s.addr, "like")) == 2 })
+
+	s.exec("INSERT INTO %s (u, n, x) VALUES ('a', '1', 1)", "a,1")
+	code := follower.wait()
+	if code != 1 || !strings.Contains(testenv.LogTail(follower.stderr), "only the latest row") {
+		t.Errorf("got exit code %d, want 1 and the remedy for a history", code)
+	}
+
+	catchUp(s.args, "--where", "x = 0", "--duplicates", "first").expect(t, 0)
+	s.want("a>1", "b>1")
+	catchUp(s.args, "--where", latestRows(s.name), "--group", rand.Text()).expect(t, 0)
+	s.want("b>1")
 }
 
 func testFollowSymmetric(t *testing.T, db *databaseServer) {

@@ -209,6 +209,7 @@ func voteFlags(url, addr string) []string {
 		"--to", "note=Post,comment=Comment",
 		"--columns", "src=user_id,dst=target_id,dst_type=target_type,time=created_at,prop:device=device",
 		"--where", "score > 0 AND deleted_at IS NULL AND target_type <> 'Photo'",
+		"--duplicates", "first", // The rows of an edge are independent, so a later one cancels nothing.
 	}
 }
 
@@ -335,7 +336,7 @@ func BenchmarkDebezium(b *testing.B) {
 	table := []string{
 		db.URL(), "--addr", nodes[0].addr + "," + nodes[1].addr + "," + nodes[2].addr, "--table", "likes",
 		"--columns", "src=user_id,dst=note_id,time=created_at", "--where", "deleted_at IS NULL",
-		"--edge-type", "like", "--from", "user", "--to", "note",
+		"--edge-type", "like", "--from", "user", "--to", "note", "--duplicates", "first",
 	}
 	topic := debeziumtest.Capture(b, broker.Addr, db.Source, "likes", "converter.schemas.enable=false")
 	startFollower(b, followArgs(broker, topic, table)...)

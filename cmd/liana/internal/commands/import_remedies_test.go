@@ -3,6 +3,7 @@ package commands
 import (
 	"bytes"
 	"fmt"
+	"io"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -11,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/parquet-go/parquet-go"
+
+	"github.com/lianadb/liana/server/testenv"
 )
 
 // shellWords splits a command line as a user's shell would.
@@ -33,6 +36,8 @@ type remedyCase struct {
 	// in which KEY stands for a prefix. Statements and commands are separated by line breaks.
 	source string
 	flags  string
+	// importFlags are not passed to verify.
+	importFlags []string
 	// advice lists texts that the first error must contain.
 	advice []string
 	// remedy holds the flags that the user adds. If it is empty, they are the elements of advice, verbatim.
@@ -64,7 +69,7 @@ func forEachRemedy(t *testing.T, cases []remedyCase, f func(t *testing.T, c reme
 func (c remedyCase) follow(t *testing.T, addr, edgeType string, source []string) []string {
 	t.Helper()
 	command := []string{"import", "--addr", addr}
-	progress := []string{"--progress-file", filepath.Join(t.TempDir(), "progress")}
+	progress := append([]string{"--progress-file", filepath.Join(t.TempDir(), "progress")}, c.importFlags...)
 
 	r := liana(slices.Concat(command, source, progress)...)
 	if r.code == 0 {
@@ -80,8 +85,10 @@ func (c remedyCase) follow(t *testing.T, addr, edgeType string, source []string)
 		remedy = strings.Join(c.advice, " ")
 	}
 	source = slices.Clone(source)
-	if i := slices.Index(source, "--columns"); i >= 0 && strings.Contains(remedy, "--columns") {
-		source = slices.Delete(source, i, i+2)
+	for _, flag := range []string{"--columns", "--key-columns"} { // A second such flag would extend the list.
+		if i := slices.Index(source, flag); i >= 0 && strings.Contains(remedy, flag) {
+			source = slices.Delete(source, i, i+2)
+		}
 	}
 	source = append(source, shellWords(t, remedy)...)
 
@@ -240,6 +247,63 @@ var fileRemedies = []remedyCase{
 		ids:    "string",
 	},
 	{name: "UTF-16", source: "1\x00,\x007\x00", advice: []string{"--encoding utf-16le"}, want: "1>7"},
+	{name: "UTF-16BE", source: "\x001\x00,\x007", advice: []string{"--encoding utf-16be"}, want: "1>7"},
+	{
+		name:   "two delimiters",
+		source: "a,b;7\nc,d;7\n",
+		flags:  "--header=false",
+		advice: []string{"choose one with --delimiter"},
+		remedy: "--delimiter ';'",
+		want:   "a,b>7 c,d>7",
+		ids:    "string",
+	},
+	{
+		name:   "quote inside a field",
+		source: "src,dst\na\"b,7\n",
+		advice: []string{"see --quoting"},
+		remedy: "--quoting none",
+		want:   `a"b>7`,
+		ids:    "string",
+	},
+	{
+		name:   "unknown names",
+		source: "what,who\n7,1\n",
+		flags:  "--header",
+		advice: []string{"--columns src=NAME,dst=NAME"},
+		remedy: "--columns src=who,dst=what",
+		want:   "1>7",
+	},
+	{
+		name:   "repeated names",
+		source: "id,id\n7,1\n",
+		flags:  "--header --columns src=id,dst=id",
+		advice: []string{"list the roles by position"},
+		remedy: "--columns dst,src",
+		want:   "1>7",
+	},
+	{
+		name:   "roles that contradict the header",
+		source: "dst,src\n7,1\n",
+		flags:  "--columns src,dst",
+		advice: []string{"select the columns by name"},
+		remedy: "--columns src=src,dst=dst",
+		want:   "1>7",
+	},
+	{
+		name:   "time in the future",
+		source: "1,7,1500000000000\n",
+		flags:  "--columns src,dst,time_s",
+		advice: []string{"check the unit", "time_ms"},
+		remedy: "--columns src,dst,time_ms",
+		want:   "1>7@2017-07-14T02:40:00",
+	},
+	{
+		name:   "rows that cancel nothing",
+		source: "src,dst,kind\n1,7,like\n1,7,share\n2,7,share\n",
+		flags:  "--where kind=like",
+		advice: []string{"--duplicates first"},
+		want:   "1>7",
+	},
 	{
 		name:   "nested value",
 		source: `{"a":1,"b":{"id":7}}`,
@@ -287,35 +351,81 @@ func TestRemediesForFilesGiveRightEdges(t *testing.T) {
 	})
 }
 
-// The remedy for some formats is a command whose output is imported.
+// The remedy for some formats is a command whose output is imported. The ID does not fit in a float.
 func TestRemediesThatConvertFilesGiveRightEdges(t *testing.T) {
 	t.Parallel()
-	const want = "1>9007199254740993"
-	for name, script := range map[string]string{
-		"gzip":          "echo 1,9007199254740993 | gzip | gzip",
-		"Matrix Market": `printf '%%%%MatrixMarket matrix coordinate pattern general\n9 9 1\n1 9007199254740993\n'`,
-		"UTF-32":        "echo 1,9007199254740993 | iconv -t UTF-32",
+	const (
+		want = "1>9007199254740993"
+		row  = "echo 1,9007199254740993"
+	)
+	for name, c := range map[string]struct{ program, script string }{
+		"gzip":          {"gzip", row + " | gzip | gzip >FILE"},
+		"xz":            {"xz", row + " | xz >FILE"},
+		"LZ4":           {"lz4", row + " | lz4 >FILE"},
+		"tar":           {"tar", row + " >likes.csv; echo 2,2 >other.csv; tar -cf FILE other.csv likes.csv"},
+		"tar and gzip":  {"tar", row + " >likes.csv; tar --format=ustar -czf FILE likes.csv"},
+		"UTF-32":        {"iconv", row + " | iconv -t UTF-32 >FILE"},
+		"JSON":          {"python3", `printf '[\n{"src": 1,\n"dst": 9007199254740993}\n]' >FILE`},
+		"SQLite":        {"sqlite3", "sqlite3 FILE 'CREATE TABLE likes AS SELECT 1 src, 9007199254740993 dst'"},
+		"Matrix Market": {"grep", `printf '%%%%MatrixMarket matrix coordinate\n9 9 1\n1 9007199254740993\n' >FILE`},
 	} {
-		text, err := exec.Command("sh", "-c", script).Output()
-		if err != nil {
-			t.Fatalf("%s: %v", name, err)
-		}
+		t.Run(name, func(t *testing.T) {
+			testenv.Program(t, c.program)
+			dir := t.TempDir()
+			shell := func(script string) io.Reader {
+				command := exec.Command("sh", "-c", script)
+				command.Dir = dir
+				out, err := command.Output()
+				if err != nil {
+					t.Fatalf("%s: %v", script, err)
+				}
+				return bytes.NewReader(out)
+			}
+			shell(c.script)
 
-		_, addr := startFake(t)
-		file := writeTempFile(t, string(text))
-		advice := regexp.MustCompile("run `(.*)` and pipe").FindStringSubmatch(liana(importArgs(addr, file)...).stderr)
-		if advice == nil {
-			t.Fatalf("%s: the error has no command", name)
-		}
+			_, addr := startFake(t)
+			refused := liana(importArgs(addr, filepath.Join(dir, "FILE"))...)
+			advice := regexp.MustCompile("run `(.*)` and pipe").FindStringSubmatch(refused.stderr)
+			if advice == nil {
+				t.Fatalf("the error has no command:\n%s", refused.stderr)
+			}
 
-		converted, err := exec.Command("sh", "-c", strings.Replace(advice[1], "FILE", file, 1)).Output()
-		if err != nil {
-			t.Fatalf("%s: %v", name, err)
-		}
-		lianaWith(Config{Stdin: strings.NewReader(string(converted))}, importArgs(addr, "-")...).expect(t, 0)
-		if got := storedEdges(t, addr, "like"); got != want {
-			t.Errorf("%s: got %q, want %q", name, got, want)
-		}
+			converted := shell(strings.NewReplacer("MEMBER", "likes.csv", "QUERY", "'SELECT * FROM likes'").
+				Replace(advice[1]))
+			lianaWith(Config{Stdin: converted}, importArgs(addr, "-")...).expect(t, 0)
+			if got := storedEdges(t, addr, "like"); got != want {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		})
+	}
+}
+
+// No single command converts these files. As CSV, a line such as [1,7] would have the string IDs "[1" and "7]".
+func TestImportRefusesJSONWithoutObjectPerLine(t *testing.T) {
+	t.Parallel()
+	addr := startWithSchema(t, "vertices: [{name: user, ids: string}, {name: note, ids: string}]\n"+
+		"edges: [{name: like, from: user, to: note}]")
+	for _, text := range []string{"[1,7]\n[2,7]\n", `["a", "b"]`, "[[1,7],[2,7]]", "{\n\"1\": [7, 8]\n}"} {
+		file := writeTempFile(t, text)
+		liana(importArgs(addr, file, "--header=false")...).expect(t, exitFailed, "one object per line")
+	}
+}
+
+// The remedy for IDs that are not integers is another schema.
+func TestRemedyOfStringIDsKeepsIDs(t *testing.T) {
+	t.Parallel()
+	const schema = "vertices: [{name: user%s}, {name: note}]\nedges: [{name: like, from: user, to: note}]"
+	integers := startWithSchema(t, fmt.Sprintf(schema, ""))
+	texts := startWithSchema(t, fmt.Sprintf(schema, ", ids: string"))
+
+	ids := []string{"-5", "18446744073709551616", "6f9619ff-8b86-d011-b42d-00c04fc964ff", "ann"}
+	for _, id := range ids {
+		file := writeTempFile(t, "src,dst\n"+id+",7\n")
+		liana(importArgs(integers, file)...).expect(t, exitFailed, "ids: string")
+		liana(importArgs(texts, file)...).expect(t, 0)
+	}
+	if got, want := storedEdges(t, texts, "like"), strings.Join(ids, ">7 ")+">7"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
@@ -343,6 +453,27 @@ func selectorCase(sqlType, condition string, values ...string) remedyCase {
 	}
 }
 
+// keyCase is a table without a key. Each row is a page of its own, so a wrong key would skip rows.
+func keyCase(name, flags, advice string) remedyCase {
+	return remedyCase{
+		name: name,
+		source: "CREATE TABLE TABLE_ (u INT, n INT, x INT, f FLOAT)\n" +
+			"INSERT INTO TABLE_ VALUES (2, 7, NULL, 1), (1, 8, NULL, 1), (1, 7, NULL, 1)",
+		flags:       flags,
+		importFlags: []string{"--batch", "1"},
+		advice:      []string{advice},
+		remedy:      "--key-columns u,n",
+		want:        "1>7 1>8 2>7",
+		ids:         "integer",
+	}
+}
+
+// latestRows returns the condition that the reference gives for a history.
+func latestRows(table string) string {
+	return fmt.Sprintf("x = 0 AND NOT EXISTS (SELECT 1 FROM %[1]s l "+
+		"WHERE l.u = %[1]s.u AND l.n = %[1]s.n AND l.id > %[1]s.id)", table)
+}
+
 func tableRemedies(scheme string) []remedyCase {
 	const textIDs = "CREATE TABLE TABLE_ (id INT PRIMARY KEY, u VARCHAR(9), n VARCHAR(9))\nINSERT INTO TABLE_ VALUES "
 	cases := []remedyCase{
@@ -355,10 +486,31 @@ func tableRemedies(scheme string) []remedyCase {
 			source: likesWith("INT", "0", "0") + "\nINSERT INTO TABLE_ (id, u, n, x) VALUES (3, 2, 7, 1)\n" +
 				"CREATE VIEW latest_TABLE_ AS SELECT id, u, n, x FROM TABLE_ " +
 				"WHERE id IN (SELECT MAX(id) FROM TABLE_ GROUP BY u, n)",
-			advice: []string{"a view that has only the latest row"},
+			advice: []string{"only the latest row", "with a view"},
 			remedy: "--where x=0 --table latest_TABLE_ --key-columns id",
 			want:   "1>7",
 		},
+		{
+			name:   "history with a condition",
+			source: likesWith("INT", "0", "0") + "\nINSERT INTO TABLE_ (id, u, n, x) VALUES (3, 2, 7, 1)",
+			flags:  "--where x=0",
+			advice: []string{"id=2 and id=3", "NOT EXISTS in --where"},
+			remedy: "--where '" + latestRows("TABLE_") + "'",
+			want:   "1>7",
+			ids:    "integer",
+		},
+		{
+			name:   "later row that cancels nothing",
+			source: likesWith("INT", "0", "0") + "\nINSERT INTO TABLE_ (id, u, n, x) VALUES (3, 2, 7, 1)",
+			flags:  "--where x=0",
+			advice: []string{"--duplicates first"},
+			want:   "1>7 2>7",
+			ids:    "integer",
+		},
+		keyCase("no key", "", "name the columns that identify a row with --key-columns"),
+		keyCase("repeated key", "--key-columns u", "name columns that together are unique"),
+		keyCase("NULL in the key", "--key-columns u,x", "choose other columns"),
+		keyCase("inexact key", "--key-columns f", "use an integer, VARCHAR or UUID column"),
 		{
 			name:   "harmless column",
 			source: likesWith("VARCHAR(9)", "'web'", "'app'"),
@@ -540,6 +692,13 @@ var redisRemedies = []remedyCase{
 		want:   "1>7" + undated,
 	},
 	{
+		name:   "milliseconds",
+		source: "ZADD KEY:1 1500000000000 7",
+		flags:  "--zset PATTERN",
+		advice: []string{"--score ms"},
+		want:   "1>7@2017-07-14T02:40:00",
+	},
+	{
 		name:   "harmless scores",
 		source: "ZADD KEY:1 1 7 2 8",
 		flags:  "--zset PATTERN --score none",
@@ -560,18 +719,39 @@ func TestRemediesForRedisGiveRightEdges(t *testing.T) {
 	})
 }
 
+func TestRemedyForExpiringKeysOmitsTheirEdges(t *testing.T) {
+	t.Parallel()
+	s := startRedis(t)
+	s.run("SADD likes:1 7", "SADD likes:2 7", "EXPIRE likes:2 100000")
+	run := func(flags ...string) (_ result, edges string) {
+		_, addr := startFake(t)
+		r := liana(redisArgs(t, "import", s, addr, append(flags, "--set", "likes:{user}=user:like:note")...)...)
+		return r, storedEdges(t, addr, "like")
+	}
+
+	r, _ := run()
+	r.expect(t, 0, "--expiring skip")
+	if _, got := run("--expiring", "skip"); got != "1>7"+undated {
+		t.Errorf("got the edges %q, want only that of the key without a TTL", got)
+	}
+}
+
 func TestRemediesForCountersGiveRightValues(t *testing.T) {
 	t.Parallel()
 	redis := startRedis(t)
 	redis.run(`SET views:"7" 5`, "SET views:8 6")
 	db := startPostgres(t)
 	db.exec("root", "shop", "CREATE TABLE views (note CHAR(4), kind INT, n INT, PRIMARY KEY (note, kind))",
-		"INSERT INTO views VALUES ('7', 1, 5), ('8', 1, 6), ('9', 2, 1)")
+		"INSERT INTO views VALUES ('7', 1, 5), ('8', 1, 6), ('9', 2, 1)",
+		"CREATE TABLE daily AS SELECT * FROM (VALUES (1, 7, 2), (2, 7, 3), (3, 8, 6)) v (id, note, n)",
+		"CREATE VIEW sums AS SELECT note AS id, note, SUM(n) AS n FROM daily GROUP BY note")
 	const fileFlags = " --columns vertex_id=note,value=n --vertex-type note --metric views"
 
 	for _, c := range []struct{ source, advice, remedy string }{
 		{"counters " + writeTempFile(t, "note,n\n7  ,5\n8  ,6\n") + fileFlags, "--id-wrapper rpad:3", ""},
 		{"counters " + writeTempFile(t, "note,n\n7,2\n8,6\n7,3\n") + fileFlags, "--duplicates sum", ""},
+		{"counters " + writeTempFile(t, "note,n\n7,5\n8,6\n7,3\n") + fileFlags, "--duplicates first", ""},
+		{"counters " + writeTempFile(t, "note,n\n7,2\n8,6\n7,5\n") + fileFlags, "last", "--duplicates"},
 		{
 			"counters " + writeTempFile(t, "note,kind,n\n7,1,5\n8,1,6\n9,2,1\n") + fileFlags,
 			"kind=1", "--where",
@@ -581,6 +761,11 @@ func TestRemediesForCountersGiveRightValues(t *testing.T) {
 			"postgres " + db.url("root", "shop") + " --table views --vertex-type note " +
 				"--columns vertex_id=note,metric:views=n",
 			"--id-wrapper rpad:4", "--where kind=1",
+		},
+		{
+			"postgres " + db.url("root", "shop") + " --table daily --key-columns id --vertex-type note " +
+				"--columns vertex_id=note,metric:views=n",
+			"sums", "--table", // The advice is a view that sums the rows.
 		},
 	} {
 		addr := startWithSchema(t, "vertices: [{name: note, ids: string, metrics: [{name: views}]}]\n"+
@@ -609,7 +794,7 @@ func testSupersededRows(t *testing.T, s *databaseServer) {
 	run().expect(t, 0)
 
 	s.exec("root", "shop", "INSERT INTO superseded VALUES (6, 3, 7, 0), (7, 3, 7, 1)")
-	run().expect(t, exitFailed, "id=6 and id=7", "read a view", "--duplicates first")
+	run().expect(t, exitFailed, "id=6 and id=7", "only the latest row", "--duplicates first")
 	if got := storedEdges(t, addr, "like"); got != "1>7 2>7" {
 		t.Errorf("got the edges %q, want those of users 1 and 2", got)
 	}

@@ -130,6 +130,14 @@ func (s *tableBench) start(b *testing.B, name string, n int) (stop func()) {
 // two pauses in between. An orphan is an edge that only Liana has, of a user who has no row at all.
 func (s *tableBench) measureRechecks(b *testing.B, n int) {
 	measure := func(name string, differences int) {
+		// The writes that caused the differences are not part of the cost of a recheck.
+		poll.Until(b, "MySQL has flushed its pages", func() bool {
+			const status = "SHOW GLOBAL STATUS LIKE 'Innodb_buffer_pool_pages_dirty'"
+			var dirty int
+			err := s.db.DB.QueryRow(status).Scan(new(string), &dirty)
+			return err == nil && dirty == 0
+		})
+
 		var stop func()
 		report, err := verifyWithHook(b, s.args, func() { stop = s.start(b, name, differences) })
 		if err != nil || report.DifferenceCount != uint64(differences) {

@@ -29,8 +29,8 @@ func addVerifyFlags(f *migrate.VerifyOptions, cmd *cobra.Command, env *cli.Env) 
 	flags.IntVar(&f.Samples, "samples", 1000, "number of random edges to compare; ignored with --full")
 	flags.DurationVar(&f.Tolerance, "tolerance", time.Second,
 		"maximum allowed difference between an edge's time in the source and in Liana")
-	flags.StringVar(&f.Duplicates, "duplicates", "first",
-		"which row to compare if the source repeats an edge: first or last")
+	flags.StringVar(&f.Duplicates, "duplicates", "",
+		"which row to compare if the source repeats an edge: first or last (default: first, but stop if in doubt)")
 	flags.IntVar(&f.MaxListed, "limit", 100,
 		"maximum number of differences to list; the reported total includes unlisted ones")
 	cmd.MarkFlagsMutuallyExclusive("full", "samples")

@@ -65,9 +65,15 @@ var textFormats = []struct {
 		`(?i:INSERT INTO |CREATE (TABLE|DATABASE) |DROP TABLE |SET \w+ ?=|` +
 		`BEGIN( TRANSACTION)?;|PRAGMA \w+=|COPY .* FROM stdin)`),
 		"an SQL dump", dumpRemedy},
+	// These remedies avoid jq, because its versions before 1.7 round long IDs without a warning.
 	{
-		regexp.MustCompile(`^\s*(\[\s*[\[{\]]|\{[ \t\r]*\n)`), "a JSON document instead of JSON Lines",
-		pipeRemedy("jq -c '.[]' FILE") + "; use jq 1.7 or later, because older versions round long IDs",
+		regexp.MustCompile(`^\s*\[\s*\{`), "a JSON document instead of JSON Lines",
+		pipeRemedy(`python3 -c 'import json, sys; [print(json.dumps(r)) for r in json.load(sys.stdin)]' < FILE`),
+	},
+	{
+		regexp.MustCompile(`^\s*(\[\s*[\[\]]|\{[ \t\r]*\n|\[\s*["\d-][^\[\]\n]*,[^\[\]\n]*\]\r?(\n|$))`),
+		"JSON that does not have one object per line",
+		"convert it to CSV or to that form, but not with jq before 1.7, which rounds long IDs",
 	},
 	{regexp.MustCompile(`^\s*<(\?xml|(?i:!doctype|html)|graphml|gexf)`), "XML or HTML", convertRemedy},
 	{regexp.MustCompile(`^%%?MatrixMarket`), "a Matrix Market file, whose first row is not an edge",

@@ -65,7 +65,8 @@ type Follower struct {
 	accepted map[edgeID]bool
 }
 
-// NewFollower checks a source from OpenTable as Import does, except for Doubt. duplicates is "first" or "last".
+// NewFollower checks a source from OpenTable as Import does, except for Doubt. duplicates is as in
+// VerifyOptions.
 func NewFollower(
 	ctx context.Context, source LiveSource, target Target, duplicates string, console cli.Console,
 ) (*Follower, error) {
@@ -110,7 +111,7 @@ func NewCutoverFollower(
 	if err != nil {
 		return nil, err
 	}
-	settings, _ := json.Marshal([]any{source.info().settings, duplicates}) // They are all strings.
+	settings, _ := json.Marshal([]any{source.info().settings, cmp.Or(duplicates, "first")}) // They are all strings.
 	f.Checkpoint = fmt.Sprintf("%.8x %s", sha256.Sum256(settings), resp.GetToken())
 
 	first, err := table.Page(ctx, sqltable.Position{}, 1)
@@ -317,8 +318,13 @@ func (f *Follower) write(
 	return total, nil
 }
 
-// markExcluded marks the edges as deletable that have a row that --where excludes, as after a soft delete.
+// markExcluded marks the edges as deletable that have a row that --where excludes, as after a soft delete. It
+// fails if such a row may cancel an earlier one, because the edge would remain and every comparison would agree.
 func (f *Follower) markExcluded(ctx context.Context, changes []Change, deletable map[edgeID]bool) error {
+	if f.source.opts.Where == "" {
+		return nil
+	}
+
 	var lookups []sqltable.Lookup
 	for _, change := range changes {
 		if change.Present {
@@ -326,12 +332,18 @@ func (f *Follower) markExcluded(ctx context.Context, changes []Change, deletable
 		}
 	}
 
-	rows, err := f.source.FindExcluded(ctx, lookups)
+	rows, err := f.source.FindAll(ctx, lookups)
 	if err != nil {
 		return err
 	}
+	if f.v.opts.Duplicates == "" {
+		if doubt := f.source.historyDoubt(rows); doubt != "" {
+			return errors.New("stopped, because " + doubt)
+		}
+	}
+
 	for _, row := range rows {
-		if id, ok := f.identify(f.keyOf(row.Values)); ok {
+		if id, ok := f.identify(f.keyOf(row.Values)); ok && row.Excluded {
 			deletable[id] = true
 		}
 	}

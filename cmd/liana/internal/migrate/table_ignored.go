@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
@@ -19,9 +20,12 @@ const (
 	minEndRows = 50
 )
 
-// tableRemedy extends selectorRemedy, because a condition on single rows cannot see that a like was taken back.
-const tableRemedy = selectorRemedy + "; if a later row can cancel an earlier one, " +
-	"also read a view that has only the latest row of each edge"
+// historyRemedy is needed because a condition on single rows cannot see that a like was taken back. A view does not
+// suit a follower, because the events name its table.
+const historyRemedy = "if a later row cancels an earlier one, select only the latest row of each edge, with " +
+	"NOT EXISTS in --where or, unless you follow the table, with a view"
+
+const tableRemedy = selectorRemedy + "; " + historyRemedy
 
 // doubts implements sourceInfo.doubts. It samples the ignored columns once, and starts to watch them.
 func (s *tableSource) doubts(ctx context.Context, _ []*lianav1.Mutation) ([]string, error) {
@@ -88,18 +92,19 @@ func (s *tableSource) sampleIgnored(
 	if len(columns) == 0 {
 		return nil
 	}
-	rows, excluded, err := t.ReadEnds(ctx, columns, s.endRows())
+	rows, err := t.ReadEnds(ctx, columns, s.endRows())
 	if err != nil {
 		return err
 	}
 
 	for i, column := range columns {
 		summary := byName[column.Name]
-		if column.InWhere && excluded > 0 {
-			summary.filters = true
-		}
-		for _, values := range rows {
-			summary.add(values[i])
+		for _, row := range rows {
+			if !row.Excluded {
+				summary.add(row.Watched[i])
+			} else if column.InWhere {
+				summary.filters = true
+			}
 		}
 	}
 	return nil
@@ -108,33 +113,48 @@ func (s *tableSource) sampleIgnored(
 // endRows returns the number of rows that a sample reads at each end of a table.
 func (s *tableSource) endRows() int { return max(tableSampleRows/2/len(s.Tables), minEndRows) }
 
-// findSuperseded implements sourceInfo.resolveDuplicates. It returns a doubt if the sample suggests that the table
-// is a history, in which a row that --where excludes takes back an earlier one.
+// findSuperseded implements sourceInfo.resolveDuplicates. It returns the historyDoubt of the sample.
 func (s *tableSource) findSuperseded(ctx context.Context, duplicates string) (doubts []string, err error) {
 	if duplicates != "" || s.opts.Where == "" {
 		return nil, nil
 	}
 
-	var columns []int
-	for i, role := range strings.Split(s.opts.Mapping.Columns, ",") {
-		if slices.Contains([]string{"src", "dst", "dst_type", "label"}, role) {
-			columns = append(columns, i)
-		}
-	}
-
 	for _, t := range s.Tables {
-		selected, excluded, err := t.FindSuperseded(ctx, columns, s.endRows())
+		rows, err := t.ReadEnds(ctx, nil, s.endRows())
 		if err != nil {
 			return nil, err
 		}
-		if selected != nil {
-			doubt := fmt.Sprintf("the rows %s and %s of %s are the same edge, but only the first satisfies --where; "+
-				"if a later row cancels an earlier one, read a view that has only the latest row of each edge, "+
-				"and otherwise add --duplicates first", t.Describe(selected), t.Describe(excluded), t.Name())
+		if doubt := s.historyDoubt(rows); doubt != "" {
 			return []string{doubt}, nil
 		}
 	}
 	return nil, nil
+}
+
+// historyDoubt returns a doubt if an edge has a selected row, but --where excludes its last one. The table may then
+// be a history, in which that row takes back the earlier one. The rows of each edge must be in key order.
+func (s *tableSource) historyDoubt(rows []sqltable.Row) string {
+	roles := strings.Split(s.opts.Mapping.Columns, ",")
+	last := make(map[string]sqltable.Row)
+	for _, row := range slices.Backward(rows) {
+		edge := strconv.Itoa(row.Table)
+		for i, role := range roles {
+			if slices.Contains([]string{"src", "dst", "dst_type", "label"}, role) {
+				edge += strconv.Quote(string(row.Values[i]))
+			}
+		}
+
+		later, found := last[edge]
+		if !found {
+			last[edge] = row
+		}
+		if later.Excluded && !row.Excluded {
+			t := s.Tables[row.Table]
+			return fmt.Sprintf("the rows %s and %s of %s are the same edge, but only the first satisfies --where; %s; "+
+				"otherwise add --duplicates first", t.Describe(row.Key), t.Describe(later.Key), t.Name(), historyRemedy)
+		}
+	}
+	return ""
 }
 
 // checkWatched returns an error if a row shows that an ignored column may select rows.

@@ -2,6 +2,7 @@ package migrate
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
@@ -19,7 +20,7 @@ type VerifyOptions struct {
 	SaveDir     string
 	Samples     int
 	Tolerance   time.Duration
-	Duplicates  string
+	Duplicates  string // "first", "last", or empty as in ImportOptions
 	MaxListed   int
 	MaxRepairs  int
 	// Patience is how long an edge must keep differing to count, if that is longer than the usual rechecks take.
@@ -32,7 +33,7 @@ func (o *VerifyOptions) Validate() error {
 	if !o.Repair && (o.DryRun || o.TrustSource || o.SaveDir != "") {
 		return cli.Usagef("--dry-run, --trust-source and --save-dir require --repair")
 	}
-	if o.Duplicates != "first" && o.Duplicates != "last" {
+	if !slices.Contains([]string{"", "first", "last"}, o.Duplicates) {
 		return cli.Usagef("--duplicates: want first or last, got %q", o.Duplicates)
 	}
 	if o.MaxRepairs != MaxSuspects && !(o.Repair && o.Full) {

@@ -66,8 +66,6 @@ type dialect interface {
 	// bytewise wraps a column in an SQL expression so that comparisons distinguish case, accents and
 	// trailing spaces.
 	bytewise(column, sqlType string) string
-	// lookupHint returns the text that follows SELECT in a query for some keys of a table.
-	lookupHint(table string) string
 	// uniqueKeysQuery selects (index, column, type, nullable) for the unique indexes of a table,
 	// starting with the primary key.
 	uniqueKeysQuery() string

@@ -101,67 +101,14 @@ func (t *Table) ignoredExpressions(columns []IgnoredColumn) []string {
 	return expressions
 }
 
-// ReadEnds reads the first n and the last n rows of the table. It returns the values of the columns in the
-// rows that satisfy Selection.Where, and the number of other rows.
-//
-// The limit counts all rows, so a condition that few rows satisfy cannot cause a scan of the whole table.
-func (t *Table) ReadEnds(
-	ctx context.Context, columns []IgnoredColumn, n int,
-) (selected [][][]byte, excluded int, err error) {
-	rows, err := t.readEnds(ctx, t.ignoredExpressions(columns), n)
-	if err != nil {
-		return nil, 0, err
-	}
+// ReadEnds returns the first n and the last n rows of the table in key order, with the values of the columns in
+// Row.Watched. It includes the rows that Selection.Where excludes, so a condition that few rows satisfy cannot cause
+// a scan of the whole table.
+func (t *Table) ReadEnds(ctx context.Context, columns []IgnoredColumn, n int) ([]Row, error) {
+	expressions := slices.Concat(t.key, t.expressions, t.ignoredExpressions(columns), []string{t.isSelected()})
+	list := strings.Join(expressions, ", ")
 
-	for _, row := range rows {
-		if string(row[len(t.key)]) == "1" {
-			selected = append(selected, row[len(t.key)+1:])
-		}
-	}
-	return selected, len(rows) - len(selected), nil
-}
-
-// FindSuperseded looks among the first n and the last n rows for a selected row that is followed only by excluded
-// rows with the same values in some columns of the Selection. It returns the keys of that row and of the next such
-// row, or nil.
-func (t *Table) FindSuperseded(ctx context.Context, columns []int, n int) (selected, excluded Key, err error) {
-	var expressions []string
-	for _, i := range columns {
-		expressions = append(expressions, t.expressions[i])
-	}
-	rows, err := t.readEnds(ctx, expressions, n)
-	if err != nil {
-		return nil, nil, err
-	}
-
-	seen := make(map[string]bool) // the values that have a later selected row
-	later := make(map[string]Key)
-	for _, row := range slices.Backward(rows) {
-		key := Key(row[:len(t.key)])
-		values := fmt.Sprintf("%q", row[len(t.key)+1:])
-		switch {
-		case seen[values]:
-		case string(row[len(t.key)]) != "1":
-			later[values] = key
-		case later[values] != nil:
-			return key, later[values], nil
-		default:
-			seen[values] = true
-		}
-	}
-	return nil, nil, nil
-}
-
-// readEnds returns the first n and the last n rows in key order. A row has the key, 1 if it satisfies
-// Selection.Where and otherwise 0, and the expressions.
-func (t *Table) readEnds(ctx context.Context, expressions []string, n int) ([][][]byte, error) {
-	isSelected := "1"
-	if t.condition != "" {
-		isSelected = "CASE WHEN (" + t.condition + "\n) THEN 1 ELSE 0 END"
-	}
-	list := strings.Join(slices.Concat(t.key, []string{isSelected}, expressions), ", ")
-
-	read := func(direction string) (rows [][][]byte, err error) {
+	read := func(direction string) (rows []Row, err error) {
 		var order []string
 		for i := range t.key { // In PostgreSQL, an expression of the list could have the name of a key column.
 			order = append(order, fmt.Sprint(i+1, direction))
@@ -169,7 +116,7 @@ func (t *Table) readEnds(ctx context.Context, expressions []string, n int) ([][]
 		statement := fmt.Sprintf("SELECT %s FROM %s ORDER BY %s LIMIT %d",
 			list, t.qualifiedName(), strings.Join(order, ", "), n)
 
-		each := func(values [][]byte) error { rows = append(rows, values); return nil }
+		each := func(values [][]byte) error { rows = append(rows, t.newMarkedRow(values)); return nil }
 		if err := t.db.query(ctx, func() { rows = nil }, each, statement); err != nil {
 			return nil, fmt.Errorf("reading table %s: %w", t.name, err)
 		}
@@ -188,8 +135,8 @@ func (t *Table) readEnds(ctx context.Context, expressions []string, n int) ([][]
 	if err != nil {
 		return nil, err
 	}
-	overlap := slices.IndexFunc(last, func(row [][]byte) bool {
-		return slices.EqualFunc(row[:len(t.key)], first[n-1][:len(t.key)], bytes.Equal)
+	overlap := slices.IndexFunc(last, func(row Row) bool {
+		return slices.EqualFunc(row.Key, first[n-1].Key, bytes.Equal)
 	})
 	if overlap >= 0 {
 		last = last[:overlap]

@@ -99,12 +99,9 @@ func (s *Set) locate(ctx context.Context, lookups []Lookup) (located []Lookup, _
 	return located, nil
 }
 
-// FindExcluded returns the rows that match one of the lookups, but not Selection.Where.
-func (s *Set) FindExcluded(ctx context.Context, lookups []Lookup) ([]Row, error) {
-	if s.Tables[0].condition == "" {
-		return nil, nil
-	}
-	return s.findOnce(ctx, lookups, excludedRows)
+// FindAll makes one pass of Find that also returns the rows that Selection.Where excludes.
+func (s *Set) FindAll(ctx context.Context, lookups []Lookup) ([]Row, error) {
+	return s.findOnce(ctx, lookups, allRows)
 }
 
 // Unmatched returns the lookups whose filter matches none of the rows. All filters must have the same columns.
@@ -151,7 +148,7 @@ func (s *Set) findOnce(ctx context.Context, lookups []Lookup, kind lookupKind) (
 		}
 	}
 
-	// By default, MySQL keeps about 200 tables open for a connection, and closes the least recently used one. If
+	// By default, MySQL keeps 250 tables open for a connection, and closes the least recently used one. If
 	// all passes had the same direction, each would have to open every table again.
 	s.descending = !s.descending
 
@@ -179,14 +176,14 @@ type lookupKind int
 
 const (
 	selectedRows lookupKind = iota
-	// excludedRows are those that do not satisfy Selection.Where.
-	excludedRows
+	// allRows includes those that do not satisfy Selection.Where.
+	allRows
 	// shardValues are rows without a key, which hold the distinct values of the one column of the filters.
 	shardValues
 )
 
-// branch returns a SELECT whose first column is the index of the table, or "" if no row can match. It appends
-// the statement's arguments to args.
+// branch returns a query without its first word SELECT, or "" if no row can match. The first column is the index
+// of the table. branch appends the query's arguments to args.
 func (t *Table) branch(kind lookupKind, filters []Filter, args []any) (statement string, _ []any, _ error) {
 	if kind == shardValues {
 		return t.valuesBranch(filters, args)
@@ -200,11 +197,13 @@ func (t *Table) branch(kind lookupKind, filters []Filter, args []any) (statement
 		return "", args, nil
 	}
 
+	list := t.selectList()
 	from := t.from(where)
-	if kind == excludedRows {
-		from = t.fromExcluded(where)
+	if kind == allRows {
+		list += ", " + t.isSelected()
+		from = " FROM " + t.qualifiedName() + " WHERE " + where
 	}
-	return fmt.Sprintf("SELECT %s %d, %s%s", t.db.lookupHint(t.name), t.index, t.selectList(), from), args, nil
+	return fmt.Sprintf("%d, %s%s", t.index, list, from), args, nil
 }
 
 // valuesBranch ignores Selection.Where, so that the server needs only the index.
@@ -226,7 +225,7 @@ func (t *Table) valuesBranch(filters []Filter, args []any) (statement string, _ 
 	}
 
 	name := t.names[column]
-	return fmt.Sprintf("SELECT %s DISTINCT %d, %s FROM %s WHERE %s", t.db.lookupHint(t.name), t.index,
+	return fmt.Sprintf("DISTINCT %d, %s FROM %s WHERE %s", t.index,
 		t.db.bytewise(name, t.types[column]), t.qualifiedName(), equalsAny(name, placeholders)), args, nil
 }
 
@@ -266,10 +265,27 @@ func (u *union) add(ctx context.Context, t *Table, filters []Filter) error {
 		u.first = t
 	}
 	t.lookedUp = true
-	u.branches = append(u.branches, branch)
+	u.branches = append(u.branches, "SELECT "+u.hints(t, len(filters))+branch)
 	u.args = args
 	u.filters += len(filters)
 	return nil
+}
+
+// hints returns MySQL's optimizer hints for the next branch. They make a few filters in each of many tables as cheap
+// as many filters in one. A server that does not know a hint ignores it.
+func (u *union) hints(t *Table, filters int) string {
+	var hints string
+	if len(u.branches) == 0 { // For fewer than 200 values, MySQL would also search the index to estimate their rows.
+		hints += "SET_VAR(eq_range_index_dive_limit = 1) "
+	}
+	if filters > 1 && u.kind != shardValues && plainName.MatchString(t.name) { // MySQL would scan a small table.
+		hints += "JOIN_INDEX(" + t.db.quote(t.name) + ") "
+	}
+
+	if hints == "" || t.db.dialect != (mysqlDialect{}) {
+		return ""
+	}
+	return "/*+ " + hints + "*/ "
 }
 
 // flush runs the next statement, if it has a branch.
@@ -288,10 +304,16 @@ func (u *union) flush(ctx context.Context) error {
 
 	var found []Row
 	each := func(values [][]byte) (err error) {
-		row := Row{Values: values[1:]}
-		if u.kind != shardValues {
+		var row Row
+		switch u.kind {
+		case selectedRows:
 			row = u.first.newRow(values[1:])
+		case allRows:
+			row = u.first.newMarkedRow(values[1:])
+		case shardValues:
+			row.Values = values[1:]
 		}
+
 		row.Table, err = strconv.Atoi(string(values[0]))
 		found = append(found, row)
 		return err

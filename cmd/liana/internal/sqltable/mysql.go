@@ -146,16 +146,6 @@ func (mysqlDialect) bytewise(column, sqlType string) string {
 	return column
 }
 
-// lookupHint makes few keys in each of many tables as cheap as many keys in one. MySQL would otherwise scan a small
-// table, and search the index of a larger one twice, first to estimate the rows of each key. Servers that do not
-// know these hints ignore them.
-func (d mysqlDialect) lookupHint(table string) string {
-	if strings.Contains(table, "*/") {
-		return ""
-	}
-	return "/*+ JOIN_INDEX(" + d.quote(table) + ") SET_VAR(eq_range_index_dive_limit = 1) */"
-}
-
 func hasCollation(sqlType string) bool {
 	return strings.HasSuffix(sqlType, "CHAR") || strings.HasSuffix(sqlType, "TEXT") || sqlType == "ENUM"
 }

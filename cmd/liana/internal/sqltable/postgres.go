@@ -125,8 +125,6 @@ func (d postgresDialect) lookupArgument(sqlType, value string) (any, error) {
 // equality byte by byte.
 func (postgresDialect) bytewise(column, _ string) string { return column }
 
-func (postgresDialect) lookupHint(string) string { return "" }
-
 func (postgresDialect) uniqueKeysQuery() string {
 	return `SELECT i.indexrelid::regclass::text, coalesce(a.attname, ''), coalesce(format_type(a.atttypid, NULL), ''),
 		NOT coalesce(a.attnotnull, false)

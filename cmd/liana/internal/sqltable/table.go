@@ -30,6 +30,9 @@ type Row struct {
 	Values [][]byte
 	// Watched holds the values of the columns that were passed to [Table.Watch].
 	Watched [][]byte
+	// Excluded is true if the row does not satisfy Selection.Where. Only [Set.FindAll] and [Table.ReadEnds] return
+	// such rows.
+	Excluded bool
 }
 
 // Key holds the values of a row's unique key.
@@ -40,8 +43,8 @@ type Selection struct {
 	// Table is "name" or "schema.name". Both parts may have the wildcards of [path.Match].
 	Table   string
 	Columns []Column
-	// Where, if not empty, is an SQL condition. Every method of Table ignores the rows that do not
-	// satisfy it.
+	// Where, if not empty, is an SQL condition. The rows that do not satisfy it are ignored, but see
+	// Row.Excluded.
 	Where string
 	// KeyColumns, if not empty, names the columns to paginate by. Together they must be unique and
 	// not NULL in the selected rows. The default is the primary key, or else the first unique key
@@ -155,9 +158,9 @@ func (t *Table) from(condition string) string {
 	return clauses + "(" + t.condition + "\n) AND (" + condition + ")"
 }
 
-// fromExcluded is like from, but for the rows that Selection.Where excludes. Neither condition may be empty.
-func (t *Table) fromExcluded(condition string) string {
-	return " FROM " + t.qualifiedName() + " WHERE (" + t.condition + "\n) IS NOT TRUE AND (" + condition + ")"
+// isSelected returns an expression that is 1 for the rows that satisfy Selection.Where, and otherwise 0.
+func (t *Table) isSelected() string {
+	return "CASE WHEN (" + cmp.Or(t.condition, "1 = 1") + "\n) THEN 1 ELSE 0 END"
 }
 
 // selectList returns the expressions whose values newRow expects.
@@ -169,6 +172,14 @@ func (t *Table) newRow(values [][]byte) Row {
 	position := Position{Table: t.index, Key: values[:len(t.key):len(t.key)]}
 	end := len(t.key) + len(t.expressions)
 	return Row{Position: position, Values: values[len(t.key):end:end], Watched: values[end:]}
+}
+
+// newMarkedRow is like newRow, but the last value is that of isSelected.
+func (t *Table) newMarkedRow(values [][]byte) Row {
+	last := len(values) - 1
+	row := t.newRow(values[:last])
+	row.Excluded = string(values[last]) != "1"
+	return row
 }
 
 func (t *Table) orderBy() string { return " ORDER BY " + strings.Join(t.key, ", ") }
