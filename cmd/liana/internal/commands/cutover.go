@@ -109,8 +109,8 @@ var errCutoverOfCounters = cli.Usagef("a cutover applies only to edges; remove t
 
 // open checks the flags, and sets s.Rows and s.Events.
 func (s *cutoverSource) open(ctx context.Context, env *cli.Env) (err error) {
-	if s.Policy != "stop" && s.Policy != "skip" {
-		return cli.Usagef("--policy: want stop or skip, got %q", s.Policy)
+	if err := migrate.CheckPolicy(s.Policy); err != nil {
+		return err
 	}
 	comparison := migrate.FullComparison(s.Duplicates, s.Tolerance)
 	if err := comparison.Validate(); err != nil {

@@ -95,12 +95,13 @@ func (f *debeziumFlags) compile() error {
 	if err := f.topicFlags.compile(f.table.Mapping.Type); err != nil {
 		return err
 	}
+	if err := migrate.CheckPolicy(f.Policy); err != nil {
+		return err
+	}
 
 	switch {
 	case f.StatusInterval <= 0:
 		return cli.Usagef("--status-interval must be above 0s")
-	case f.Policy != "stop" && f.Policy != "skip":
-		return cli.Usagef("--policy: want stop or skip, got %q", f.Policy)
 	case f.Policy == "stop" && f.RejectsFile != "":
 		return cli.Usagef("--policy: want skip with --rejects, got stop")
 	case f.duplicates != "" && f.duplicates != "first" && f.duplicates != "last":

@@ -638,7 +638,8 @@ func testSyncTargetsAreIndependent(c *syncCluster, db, _ syncDatabase) {
 	var targets []sqlsync.Target
 	for _, table := range []string{"absent", "posts"} {
 		targets = append(targets, sqlsync.Target{
-			URLs: []string{db.url},
+			URLs:   []string{db.url},
+			Policy: "stop",
 			TableOptions: migrate.TableOptions{
 				Table:      table,
 				VertexType: "note",

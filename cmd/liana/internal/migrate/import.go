@@ -43,7 +43,7 @@ type ImportOptions struct {
 
 // Validate returns a usage error for invalid options.
 func (o *ImportOptions) Validate() error {
-	if err := checkPolicy(o.Policy); err != nil {
+	if err := CheckPolicy(o.Policy); err != nil {
 		return err
 	}
 	if !slices.Contains([]string{"", "first", "last", "newest", "sum"}, o.Duplicates) {
@@ -95,7 +95,8 @@ func (o *ImportOptions) Overwrites(ctx context.Context, source Source, target Ta
 	return false, nil
 }
 
-func checkPolicy(policy string) error {
+// CheckPolicy returns a usage error unless policy is a valid value of --policy.
+func CheckPolicy(policy string) error {
 	if policy != "stop" && policy != "skip" {
 		return cli.Usagef("--policy: want stop or skip, got %q", policy)
 	}

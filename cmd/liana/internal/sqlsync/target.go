@@ -23,7 +23,7 @@ type Target struct {
 	migrate.TableOptions
 	ShardRule    string
 	InsertValues []string // COLUMN=SQL
-	Policy       string   // "stop", which is the default, or "skip"
+	Policy       string   // "stop" or "skip"
 	Full         bool
 	TrustLiana   bool
 }
@@ -81,8 +81,9 @@ func (t *Target) parse() (layout, error) {
 	case slices.ContainsFunc(t.IDWrappers, func(name string) bool { return name != "none" }):
 		return nil, cli.Usagef("--id-wrapper: a sync reads and writes only plain IDs; " +
 			"remove the wrappers from the table first")
-	case t.Policy != "" && t.Policy != "stop" && t.Policy != "skip":
-		return nil, cli.Usagef("--policy: want stop or skip, got %q", t.Policy)
+	}
+	if err := migrate.CheckPolicy(t.Policy); err != nil {
+		return nil, err
 	}
 
 	for i, address := range t.URLs {
