@@ -46,7 +46,7 @@ func TestRunningServiceHealsDirectory(t *testing.T) {
 					}
 				}
 
-				w.awaitProblem(2*surveyInterval, "cannot be restored")
+				w.awaitProblem(2*defaultSurveyInterval, "cannot be restored")
 				w.awaitHealthy(verifyDuration + time.Minute)
 				w.staysHealthy(2 * time.Minute)
 			})

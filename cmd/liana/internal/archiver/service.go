@@ -38,7 +38,7 @@ import (
 )
 
 const (
-	surveyInterval = time.Minute
+	defaultSurveyInterval = time.Minute
 	// failureGrace is how long rounds and surveys may fail before that is reported. It outlasts an election.
 	failureGrace = 30 * time.Second
 )
@@ -67,9 +67,10 @@ type Config struct {
 
 // A Service maintains the backups of a cluster in one location.
 type Service struct {
-	cfg Config
-	// Only tasks use the scrubbers. They check the two ends of the range. The backups in between are not needed,
-	// because a restore falls back on an older one.
+	cfg            Config
+	surveyInterval time.Duration // also between the scrubs of the newest backup
+	// Only tasks use the scrubbers. They check the two ends of the range. A backup in between is not needed until
+	// the older ones are pruned, because a restore falls back on those.
 	newestScrubber, oldestScrubber scrubber
 
 	round     round
@@ -89,6 +90,7 @@ type Service struct {
 func New(cfg Config) *Service {
 	return &Service{
 		cfg:            cfg,
+		surveyInterval: defaultSurveyInterval,
 		newestScrubber: scrubber{fullInterval: fullScrubInterval},
 		oldestScrubber: scrubber{fullInterval: fullHistoryScrubInterval},
 		succeeded:      map[string]time.Time{},
@@ -207,7 +209,7 @@ func (s *Service) refreshSurvey(ctx context.Context) error {
 		s.surveyed = time.Time{} // The cause may have been damage to the location.
 		return fmt.Errorf("archiving failed: %w", s.round.err)
 	}
-	if s.survey.chain != s.round.chain || time.Since(s.surveyed) >= surveyInterval {
+	if s.survey.chain != s.round.chain || time.Since(s.surveyed) >= s.surveyInterval {
 		v, err := s.takeSurvey(ctx)
 		if err != nil {
 			return fmt.Errorf("checking the location failed: %w", err)

@@ -169,9 +169,10 @@ func (w *world) must(err error) {
 	}
 }
 
-func (w *world) start() {
-	ctx, cancel := context.WithCancel(w.t.Context())
-	s := New(Config{
+func (w *world) start() { w.run(w.newService()) }
+
+func (w *world) newService() *Service {
+	return New(Config{
 		Policy: Policy{
 			ArchiveInterval: 30 * time.Second, BackupInterval: 90 * time.Minute,
 			Retain: 2 * time.Hour, MaxChanges: 1000,
@@ -179,6 +180,10 @@ func (w *world) start() {
 		Console: cli.Console{Stderr: w.t.Output()}, Client: w, Repo: w.repo, Copy: w.copy, Verify: w.verify,
 		Lock: w.lock,
 	})
+}
+
+func (w *world) run(s *Service) {
+	ctx, cancel := context.WithCancel(w.t.Context())
 	done := make(chan error)
 	go func() { done <- s.Run(ctx) }()
 	w.stop = func() {
@@ -285,13 +290,19 @@ func (w *world) file(dir string, n int) string {
 	return names[len(names)-n]
 }
 
+// indexFile returns the name of the only index block of a backup.
+func indexFile(m *backup.Manifest) string {
+	digest := m.Shards[0].Index[0].Digest.String()
+	return path.Join(backup.BlocksDir, digest[:2], digest)
+}
+
 func (w *world) trimLog() {
 	w.position += 10
 	w.floor = w.position
 }
 
 func TestDamageIsReportedAndRepaired(t *testing.T) {
-	const soon = 2 * surveyInterval
+	const soon = 2 * defaultSurveyInterval
 	for name, test := range map[string]struct {
 		damage func(*world)
 		within time.Duration
@@ -324,12 +335,8 @@ func TestDamageIsReportedAndRepaired(t *testing.T) {
 
 // One intact backup is enough to restore the latest time, but the service must not hide the damage to another.
 func TestDamageBesideIntactBackupIsReported(t *testing.T) {
-	const soon = 2 * surveyInterval
+	const soon = 2 * defaultSurveyInterval
 	oldSegment := func(w *world) string { return w.file("changes/a", 20) }
-	oldIndex := func(w *world, oldest *backup.Manifest) string {
-		digest := oldest.Shards[0].Index[0].Digest.String()
-		return path.Join(backup.BlocksDir, digest[:2], digest)
-	}
 	for name, test := range map[string]struct {
 		damage  func(w *world, oldest *backup.Manifest)
 		restart bool
@@ -354,7 +361,7 @@ func TestDamageBesideIntactBackupIsReported(t *testing.T) {
 			within:  soon,
 		},
 		"lost old block": {
-			damage: func(w *world, oldest *backup.Manifest) { delete(w.files, oldIndex(w, oldest)) },
+			damage: func(w *world, oldest *backup.Manifest) { delete(w.files, indexFile(oldest)) },
 			within: historyScrubInterval,
 		},
 	} {
@@ -384,18 +391,42 @@ func TestPruningContinuesAfterLossOfBlocks(t *testing.T) {
 		w.locked(func() { w.position += 1000 })
 		w.staysHealthy(5 * time.Minute)
 		w.locked(func() { clear(w.files[w.file(".", 1)]) })
-		w.awaitProblem(2*surveyInterval, "is corrupt")
+		w.awaitProblem(2*defaultSurveyInterval, "is corrupt")
 		w.awaitHealthy(verifyDuration + time.Minute)
 
 		w.locked(func() {
 			maps.DeleteFunc(w.files, func(name string, _ []byte) bool { return strings.HasPrefix(name, "blocks/") })
 		})
-		w.awaitProblem(2*surveyInterval, "cannot be restored")
+		w.awaitProblem(2*defaultSurveyInterval, "cannot be restored")
 		w.awaitHealthy(verifyDuration + time.Minute)
 		w.stop()
 		w.start()
 		w.staysHealthy(125 * time.Minute)
 		w.wantBackups("a", 2)
+	})
+}
+
+// No scrub checks a backup in the middle. Its times can be restored only as long as the one before it remains.
+func TestPruningKeepsBackupBeforeDamagedOne(t *testing.T) {
+	inWorld(t, func(w *world) {
+		for range 2 {
+			w.locked(func() { w.position += 1000 })
+			w.staysHealthy(20 * time.Minute)
+		}
+		w.wantBackups("a", 3)
+		middle := w.backups("a")[1]
+		w.locked(func() { delete(w.files, indexFile(middle)) })
+
+		w.awaitProblem(2*time.Hour, middle.Name+" or the archive after it is damaged")
+		w.awaitHealthy(verifyDuration + time.Minute)
+		if r := w.staysHealthy(time.Minute); r.ArchiveTime-r.ArchiveStart < 2*3600 {
+			w.t.Errorf("got the range %v, want at least two hours", r)
+		}
+
+		w.staysHealthy(25 * time.Minute)
+		if oldest := w.backups("a")[0]; oldest.Name <= middle.Name {
+			w.t.Errorf("backup %s remains, although it is no longer needed", oldest.Name)
+		}
 	})
 }
 

@@ -105,7 +105,7 @@ func (s *Service) dueTasks() []task {
 	}
 
 	var due []task
-	if time.Since(s.succeeded[scrubTask]) >= surveyInterval {
+	if time.Since(s.succeeded[scrubTask]) >= s.surveyInterval {
 		due = append(due, s.scrub(v))
 	}
 	if v.start < v.base.Time() && time.Since(s.succeeded[historyTask]) >= historyScrubInterval {
@@ -231,20 +231,38 @@ func (s *Service) scrubHistory(v survey) task {
 	})
 	return task{historyTask, func(ctx context.Context, found *findings) error {
 		for _, m := range older {
-			damage := s.oldestScrubber.check(ctx, s.cfg.Repo, m)
-			if !backup.IsDamage(damage) {
-				return damage
+			intact, err := s.scrubOldest(ctx, m, true, found)
+			if err != nil {
+				return err
 			}
-			if _, err := s.cfg.Repo.Load(ctx, m.Name); errors.Is(err, fs.ErrNotExist) {
-				continue // Another command has pruned the backup.
+			if intact {
+				break
 			}
-
-			s.cfg.Logf("warning: backup %s or the archive after it is damaged: %v", m.Name, damage)
-			s.cfg.reject(ctx, []*backup.Manifest{m}, found.verdicts)
-			found.loss = fmt.Sprintf("backup %s or the archive after it is damaged", m.Name)
 		}
 		return nil
 	}}
+}
+
+// scrubOldest reports whether a backup and the changes after it are intact, and otherwise rejects the backup. The
+// damage is a loss only if the backup counted as verified.
+func (s *Service) scrubOldest(ctx context.Context, m *backup.Manifest, verified bool, found *findings) (bool, error) {
+	damage := s.oldestScrubber.check(ctx, s.cfg.Repo, m)
+	if damage == nil {
+		return true, nil
+	}
+	if !backup.IsDamage(damage) {
+		return false, damage
+	}
+	if _, err := s.cfg.Repo.Load(ctx, m.Name); errors.Is(err, fs.ErrNotExist) {
+		return false, nil // Another command has pruned the backup.
+	}
+
+	s.cfg.Logf("warning: backup %s or the archive after it is damaged: %v", m.Name, damage)
+	s.cfg.reject(ctx, []*backup.Manifest{m}, found.verdicts)
+	if verified {
+		found.loss = fmt.Sprintf("backup %s or the archive after it is damaged", m.Name)
+	}
+	return false, nil
 }
 
 // reject excludes backups from the recoverable range. It marks their manifests, so that a restart does not
@@ -259,9 +277,19 @@ func (c *Config) reject(ctx context.Context, backups []*backup.Manifest, verdict
 	}
 }
 
-// prune returns a task that removes the backups of the cluster that precede oldest.
+// prune returns a task that removes the backups of the cluster that precede oldest. It keeps them if oldest is
+// damaged, because they are then the only way to restore the times after it.
 func (s *Service) prune(oldest *backup.Manifest) task {
-	return task{pruneTask, func(ctx context.Context, _ *findings) error {
+	verified := s.isVerified(oldest)
+	return task{pruneTask, func(ctx context.Context, found *findings) error {
+		intact, err := s.scrubOldest(ctx, oldest, verified, found)
+		if err != nil {
+			return err
+		}
+		if !intact {
+			return nil
+		}
+
 		return s.cfg.withLock(func(repo *backup.Repository) error {
 			// Another command may have added a backup since the survey.
 			backups, err := LoadBackups(ctx, repo, oldest.ClusterID, nil)
