@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -262,6 +263,8 @@ func TestSync(t *testing.T) {
 		"attributes":       func(c *syncCluster, db, _ syncDatabase) { testSyncAttributes(c, db) },
 		"MariaDB":          func(c *syncCluster, _, db syncDatabase) { testSyncAttributes(c, db) },
 		"edge mistakes":    testSyncEdgeMistakes,
+		"new edges":        testSyncComparesUnderWrites,
+		"locked row":       testSyncYieldsToApplication,
 		"separate targets": testSyncTargetsAreIndependent,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -328,6 +331,8 @@ func testSyncCounts(c *syncCluster, db, _ syncDatabase) {
 	c.awaitLog(second, "another process")
 	c.change()
 	first.kill()
+	c.run("cluster split 0")
+	c.change()
 	c.run("vertex unhide --wait user:" + syncUser(2))
 	clear(c.hidden)
 	c.run("vertex delete --wait note:5")
@@ -493,7 +498,7 @@ func testSyncWayBack(c *syncCluster, mysql, maria syncDatabase) {
 
 	// The application writes to Liana during the audit.
 	process := c.startSync(target)
-	c.awaitLog(process, "waiting")
+	c.awaitLog(process, "until their cutover is complete")
 	c.setCutover("like", lianav1.CutoverStep_CUTOVER_BEGIN, lianav1.CutoverStep_CUTOVER_SWITCH)
 	c.change()
 	c.syncOnce(target).expect(c.T, 1, "until their cutover is complete")
@@ -530,7 +535,7 @@ func testSyncWayBack(c *syncCluster, mysql, maria syncDatabase) {
 	c.run("cutover revert like --yes")
 	reverted := maps.Clone(c.likes)
 	c.change()
-	c.awaitLog(process, "waiting")
+	c.awaitLog(process, "until their cutover is complete")
 	wantFrozen(reverted)
 }
 
@@ -629,8 +634,100 @@ func testSyncEdgeMistakes(c *syncCluster, db, _ syncDatabase) {
 	c.syncOnce(source, "--policy", "skip").expect(c.T, exitPartial, "binary collation", "too long")
 	db.want("SELECT u FROM stars", "a", "b")
 
+	// An integer column would store the likes of user 007 as those of user 7.
+	db.exec("CREATE TABLE numbered (u BIGINT, n BIGINT, PRIMARY KEY (u, n))")
+	c.run("edge add user:007 like note:2")
+	c.run("edge add user:8 like note:2")
+	lenient := strings.Fields("mysql " + db.url +
+		" --columns src=u,dst=n --edge-type like --from user --to note --policy skip")
+	c.syncOnce(lenient, "--table", "numbered").expect(c.T, exitPartial, `"007"`)
+	db.want("SELECT u FROM numbered", "8")
+
+	// The row has the IDs of an edge, but belongs to another type of source.
+	db.exec("CREATE TABLE mixed (kind VARCHAR(9), u VARCHAR(9), n BIGINT, PRIMARY KEY (kind, u, n))",
+		"INSERT INTO mixed VALUES ('page', 'b', 1)")
+	mixed := append(lenient, "--table", "mixed")
+	c.syncOnce(mixed, "--columns", "src_type=kind").expect(c.T, 1, "--where", "--insert-value")
+	c.syncOnce(mixed, "--where", "kind = 'user'", "--insert-value", "kind='user'").expect(c.T, exitPartial)
+	db.want("SELECT kind FROM mixed WHERE u = 'b'", "page", "user")
+
+	c.syncOnce(source, "--policy", "ignore").expect(c.T, exitUsage, "want stop or skip")
 	c.syncOnce(source, "--id-wrapper", "json").expect(c.T, exitUsage, "only plain IDs")
 	c.syncOnce(source, "--edge-type", "friend", "--to", "user").expect(c.T, 1, "symmetric")
+}
+
+// begin returns a transaction that lasts until the end of the test, unless the caller ends it.
+func (d syncDatabase) begin(statement string) *sql.Tx {
+	d.t.Helper()
+	tx, err := d.BeginTx(d.t.Context(), nil)
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	if _, err := tx.Exec(statement); err != nil {
+		d.t.Fatal(err)
+	}
+	return tx
+}
+
+// awaitStatement waits until the account of the sync runs a statement that matches a LIKE pattern.
+func (d syncDatabase) awaitStatement(pattern string) {
+	d.t.Helper()
+	poll.Until(d.t, "MySQL runs "+pattern, func() bool {
+		return len(d.query("SELECT id FROM information_schema.processlist "+
+			"WHERE user = 'app' AND info LIKE '"+pattern+"'")) > 0
+	})
+}
+
+// The scan of a comparison also sees the rows of the edges that were added after its export. They are no losses.
+func testSyncComparesUnderWrites(c *syncCluster, db, _ syncDatabase) {
+	db.exec("CREATE TABLE late_0 (u VARCHAR(9), n BIGINT, PRIMARY KEY (u, n))", "CREATE TABLE late_1 LIKE late_0",
+		"INSERT INTO late_0 VALUES ('a', 2), ('a', 4), ('a', 6), ('a', 8), ('a', 10), ('a', 12)")
+	c.completeCutover("like")
+
+	// The scan waits at the last row of the first table.
+	gate := db.begin("DO GET_LOCK('late', 0)")
+	process := c.startSync(strings.Fields("mysql "+db.url+
+		" --table late_* --columns src=u,dst=n --edge-type like --from user --to note"),
+		"--shard-rule", "CONCAT('late_', n % 2)",
+		"--where", "IF(n = 12, GET_LOCK('late', 60) + RELEASE_LOCK('late') > 0, TRUE)")
+	db.awaitStatement("%late_0%LIMIT 1000")
+
+	const added = 30
+	for user := range added {
+		c.run(fmt.Sprintf("edge add user:%d like note:1", user))
+	}
+	poll.Until(c, "the new edges have rows", func() bool { return len(db.query("SELECT u FROM late_1")) == added })
+	if _, err := gate.Exec("DO RELEASE_LOCK('late')"); err != nil {
+		c.Fatal(err)
+	}
+
+	c.awaitLog(process, "compared 36 rows, and found 6 differences")
+	db.want("SELECT u FROM late_0")
+}
+
+// While a transaction of the sync waits for one row, it must not keep the application from its other rows.
+func testSyncYieldsToApplication(c *syncCluster, db, _ syncDatabase) {
+	db.exec("CREATE TABLE busy (id BIGINT PRIMARY KEY, likes INT, edits INT)",
+		"INSERT INTO busy VALUES (1, 0, 0), (2, 0, 0)")
+	c.run("edge add user:a like note:1")
+	c.run("edge add user:a like note:2")
+
+	slow := db.begin("UPDATE busy SET edits = 1 WHERE id = 2")
+	c.startSync(countSource(db, "busy", "note", "vertex_id=id,count:like:in=likes"))
+	db.awaitStatement("UPDATE%busy%CASE%")
+
+	// By default, the sync would wait for 50 seconds.
+	other := db.begin("SET innodb_lock_wait_timeout = 30")
+	if _, err := other.Exec("UPDATE busy SET edits = 1 WHERE id = 1"); err != nil {
+		c.Fatal(err)
+	}
+	if err := errors.Join(other.Commit(), slow.Commit()); err != nil {
+		c.Fatal(err)
+	}
+
+	poll.UntilSuccess(c, "the sync has repeated its transaction", func() error {
+		return compareRows(db.query("SELECT CONCAT(likes, edits) FROM busy"), []string{"11", "11"})
+	})
 }
 
 func testSyncTargetsAreIndependent(c *syncCluster, db, _ syncDatabase) {
@@ -648,6 +745,8 @@ func testSyncTargetsAreIndependent(c *syncCluster, db, _ syncDatabase) {
 		})
 	}
 
+	log := new(syncProcess)
+	c.env.Stderr = io.MultiWriter(log, c.Output())
 	ctx, stop := context.WithCancel(c.Context())
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -665,9 +764,11 @@ func testSyncTargetsAreIndependent(c *syncCluster, db, _ syncDatabase) {
 			return compareRows(db.query("SELECT likes FROM posts"), []string{strconv.Itoa(i)})
 		})
 
-		// The target must recover from the loss of the connection that holds its lock.
+		// The target must recover from a failover, during which the address may lead to an unsuitable server.
 		const owner = "SELECT IS_USED_LOCK(CONCAT('liana_sync:', CRC32(DATABASE()), ':', LEFT(SHA2(name, 256), 32))) " +
 			"FROM liana_sync WHERE name LIKE 'posts %'"
-		db.exec("KILL " + db.query(owner)[0])
+		db.exec("RENAME TABLE posts TO old_posts", "KILL "+db.query(owner)[0])
+		c.awaitLog(log, "doesn't exist; retrying")
+		db.exec("RENAME TABLE old_posts TO posts")
 	}
 }

@@ -47,8 +47,6 @@ func (l *edgeLayout) newCodec(def *graph.EdgeTypeDef, c column, t sqltable.Colum
 		absent:  sql.NullString{Valid: !t.Nullable},
 	}
 	switch kind, name, _ := strings.Cut(c.role, ":"); kind {
-	case "src_type":
-		codec.fromEdge = func(*lianav1.Edge) string { return l.from }
 	case "prop":
 		codec.fromEdge = func(e *lianav1.Edge) string { return e.GetProperties()[name] }
 	case "properties":
@@ -66,7 +64,9 @@ func (l *edgeLayout) newCodec(def *graph.EdgeTypeDef, c column, t sqltable.Colum
 		}
 		codec.fromEdge = func(e *lianav1.Edge) string { return strings.Join(e.GetLabels(), "") }
 	default:
-		return codec, errors.New("this role cannot be written")
+		// The roles type and src_type select rows. Rows with other values would be mistaken for edges.
+		return codec, errors.New("this role cannot be written; omit it, select the rows with --where, " +
+			"and set the column with --insert-value")
 	}
 	return codec, nil
 }

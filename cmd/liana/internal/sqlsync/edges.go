@@ -288,7 +288,45 @@ func (m *edgeMapping) compare(ctx context.Context, c *comparison) error {
 		return err
 	}
 
-	return j.eachDifference(ctx, c.report)
+	return m.reportDifferences(ctx, c, j)
+}
+
+// reportDifferences reads an edge again if only the table has it. A round may have inserted that row after the
+// export, and a long comparison sees so many of those that they would exceed the limit on deletions.
+func (m *edgeMapping) reportDifferences(ctx context.Context, c *comparison, j *join) error {
+	var unmatched []key
+	recheck := func() error {
+		values, err := m.read(ctx, c.env.Graph(), unmatched, "")
+		if err != nil {
+			return err
+		}
+
+		for _, k := range unmatched {
+			if values[k] != nil {
+				continue
+			}
+			if err := c.report(k, true); err != nil {
+				return err
+			}
+		}
+		unmatched = unmatched[:0]
+		return nil
+	}
+
+	err := j.eachDifference(ctx, func(k key, onlyInTable bool) error {
+		if !onlyInTable {
+			return c.report(k, false)
+		}
+		unmatched = append(unmatched, k)
+		if len(unmatched) < batchKeys {
+			return nil
+		}
+		return recheck()
+	})
+	if err != nil {
+		return err
+	}
+	return recheck()
 }
 
 // addRow ignores a row whose destination type is not in --to, because that type may not have been migrated.

@@ -86,7 +86,9 @@ type worker struct {
 	status counters
 
 	// mustCompare is true until a session has deleted the saved position because of Target.Full.
-	mustCompare    bool
+	mustCompare bool
+	// hasOpened is true once a session has opened the tables, which shows that the flags are right.
+	hasOpened      bool
 	warnedOfExpiry bool
 }
 
@@ -133,7 +135,14 @@ func (w *worker) run(ctx context.Context) error {
 	delay := minRetryDelay
 	for {
 		syncedAt := w.status.syncedAt.Load()
-		err := w.runSession(ctx)
+		tables, err := w.target.open(ctx, w.layout, w.logf)
+		// During a failover, an address may lead to a replica, or to a server that is not ready.
+		mayBeFailover := err != nil && w.hasOpened
+		if err == nil {
+			w.hasOpened = true
+			err = w.runSession(ctx, tables)
+			tables.close()
+		}
 
 		switch {
 		case err == nil:
@@ -144,10 +153,10 @@ func (w *worker) run(ctx context.Context) error {
 			return nil // An interrupt is the normal way to stop.
 		case errors.Is(err, errStartOver):
 			w.logf("%v", err)
-		case w.opts.UntilCaughtUp || !isTransient(err):
-			return err
-		default:
+		case !w.opts.UntilCaughtUp && (mayBeFailover || isTransient(err)):
 			w.logf("%v; retrying", err)
+		default:
+			return err
 		}
 
 		if w.status.syncedAt.Load() != syncedAt {

@@ -18,8 +18,10 @@ import (
 )
 
 const (
-	// maxDirtyKeys limits the memory of a round. If a round reaches it, the next one starts at once.
+	// A round stops reading changes at either of these limits, and the next one starts at once. The first limits
+	// the memory. The second keeps the lock from timing out during a long backlog that has few keys.
 	maxDirtyKeys = 200_000
+	maxWatchTime = lockTimeout / 4
 	// batchKeys is the number of keys that are read from Liana before they are written.
 	batchKeys = 10_000
 
@@ -34,7 +36,7 @@ const (
 var (
 	// errStartOver means that the session must be replaced, although nothing has failed.
 	errStartOver          = errors.New("starting over")
-	errRoundFull          = errors.New("the round has enough keys")
+	errRoundFull          = errors.New("the round has reached a limit")
 	errIncompleteResponse = errors.New("the server's response lacks some of the requested values; check that the " +
 		"server has the same version as this program")
 )
@@ -42,6 +44,7 @@ var (
 // A session syncs a target for as long as its connections, its schema and its position remain valid.
 type session struct {
 	*worker
+	changes lianav1.ChangesClient
 	tables  *tables
 	mapping mapping
 	// statePrefix begins a saved state if its token is valid for this session.
@@ -58,26 +61,17 @@ type session struct {
 }
 
 // runSession returns nil only if the worker stops when it has caught up.
-func (w *worker) runSession(ctx context.Context) error {
-	tables, err := w.target.open(ctx, w.layout, w.logf)
-	if err != nil {
-		return err
-	}
-	defer tables.close()
-
-	s := &session{worker: w, tables: tables}
-	s.mapping, err = s.bind(ctx)
-	if errors.Is(err, errNotCutOver) && !w.opts.UntilCaughtUp {
+func (w *worker) runSession(ctx context.Context, tables *tables) error {
+	s := &session{worker: w, tables: tables, changes: w.env.Changes()}
+	err := s.claim(ctx)
+	if mustWait(err) && !w.opts.UntilCaughtUp {
 		w.logf("waiting: %v", err)
-		return s.awaitCutover(ctx)
+		return s.awaitClaim(ctx)
 	}
 	if err != nil {
 		return err
 	}
 
-	if err := tables.Lock(ctx, w.target.storedName(w.layout), w.opts.Interval+lockTimeout); err != nil {
-		return err
-	}
 	if err := s.loadPosition(ctx); err != nil {
 		return err
 	}
@@ -113,19 +107,32 @@ func (s *session) bind(ctx context.Context) (mapping, error) {
 	return s.layout.bind(schema, resp.GetCutovers(), s.tables.Columns)
 }
 
-// awaitCutover waits until the tables may be written. It then ends the session, because the tables and their
-// primaries may have changed in the meantime.
-func (s *session) awaitCutover(ctx context.Context) error {
+// claim sets s.mapping, and takes the lock.
+func (s *session) claim(ctx context.Context) (err error) {
+	if s.mapping, err = s.bind(ctx); err != nil {
+		return err
+	}
+	return s.tables.Lock(ctx, s.target.storedName(s.layout), s.opts.Interval+lockTimeout)
+}
+
+// mustWait reports whether a claim has failed because the application or another process writes to the tables.
+func mustWait(err error) bool {
+	return errors.Is(err, errNotCutOver) || errors.Is(err, sqltable.ErrLocked)
+}
+
+// awaitClaim waits until the tables may be written, without the cost of opening them for each attempt. It then ends
+// the session, because the tables and their primaries may have changed in the meantime.
+func (s *session) awaitClaim(ctx context.Context) error {
 	for {
 		if err := wait.Sleep(ctx, s.opts.Interval); err != nil {
 			return err
 		}
 
-		_, err := s.bind(ctx)
+		err := s.claim(ctx)
 		if err == nil {
-			return fmt.Errorf("%w, because the cutover is complete", errStartOver)
+			return fmt.Errorf("%w, because the tables may now be written", errStartOver)
 		}
-		if !errors.Is(err, errNotCutOver) {
+		if !mustWait(err) {
 			return err
 		}
 	}
@@ -149,9 +156,9 @@ func (s *session) checkMapping(ctx context.Context) error {
 // loadPosition sets s.resumeToken if the saved token is valid, and otherwise deletes that token.
 func (s *session) loadPosition(ctx context.Context) error {
 	t := s.target
-	settings := digest(t.Columns, t.VertexType, t.Mapping.Type, t.Mapping.Label, t.TimeZone, t.ShardRule,
-		s.tables.names(), s.mapping.identity())
-	s.statePrefix = fmt.Sprintf("%s %d %s ", stateVersion, len(s.tables.names()), settings)
+	names := s.tables.names()
+	settings := []string{t.VertexType, t.Mapping.Type, t.Mapping.Label, t.TimeZone, t.ShardRule, s.mapping.identity()}
+	s.statePrefix = fmt.Sprintf("%s %d %s ", stateVersion, len(names), digest(settings, t.Columns, names))
 
 	state, err := s.tables.LoadState(ctx)
 	if err != nil {
@@ -167,7 +174,7 @@ func (s *session) loadPosition(ctx context.Context) error {
 	// The counts of a table that is no longer visible would silently stay behind.
 	var before int
 	_, err = fmt.Sscanf(state, stateVersion+" %d", &before)
-	if now := len(s.tables.names()); err == nil && now < before && !s.mustCompare {
+	if now := len(names); err == nil && now < before && !s.mustCompare {
 		return fmt.Errorf("--table matches %s, but the last run had %d; check the URLs and the permissions of the "+
 			"account, and add --full once if tables were removed on purpose", cli.Plural(now, "table"), before)
 	}
@@ -272,14 +279,16 @@ func (s *session) round(ctx context.Context) (caughtUp bool, err error) {
 	if err := s.tables.Ping(ctx); err != nil {
 		return false, err
 	}
-	if err := s.checkMapping(ctx); err != nil {
-		return false, err
-	}
 
 	keys, caughtUp, err := s.readChanges(ctx)
 	if err != nil {
 		return false, err
 	}
+	// This check follows the watch, because the changes of a type that was renamed meanwhile mark no keys.
+	if err := s.checkMapping(ctx); err != nil {
+		return false, err
+	}
+
 	for batch := range slices.Chunk(keys, batchKeys) {
 		if err := s.write(ctx, batch); err != nil {
 			return false, err
@@ -302,8 +311,9 @@ func (s *session) readChanges(ctx context.Context) (keys []key, caughtUp bool, e
 	req.UntilCaughtUp = true
 	req.HeartbeatMs = 500 // A long run of irrelevant changes must not look like a stalled stream.
 
+	start := time.Now()
 	dirty := map[key]bool{}
-	err = cli.Receive(ctx, s.env.Conn.Timeout, s.env.Changes().Watch, req, func(resp *lianav1.WatchResponse) error {
+	err = cli.Receive(ctx, s.env.Conn.Timeout, s.changes.Watch, req, func(resp *lianav1.WatchResponse) error {
 		s.status.changes.Add(uint64(len(resp.GetChanges())))
 		for _, change := range resp.GetChanges() {
 			s.mapping.markDirty(change, dirty)
@@ -317,7 +327,7 @@ func (s *session) readChanges(ctx context.Context) (keys []key, caughtUp bool, e
 			return nil
 		}
 		s.resumeToken = resp.GetResumeToken()
-		if len(dirty) >= maxDirtyKeys {
+		if len(dirty) >= maxDirtyKeys || time.Since(start) >= maxWatchTime {
 			return errRoundFull
 		}
 		return nil

@@ -150,12 +150,18 @@ func (t *Target) label() string {
 // storedName names the lock and the saved position. Targets that write other rows or columns of the same
 // table have other names.
 func (t *Target) storedName(l layout) string {
+	var names []string
 	columns, _ := l.columns()
-	return fmt.Sprintf("%.50s %s", t.Table, digest(t.Table, t.Where, t.Mapping.To, columns))
+	for _, c := range columns {
+		names = append(names, c.Name)
+	}
+	return fmt.Sprintf("%.50s %s", t.Table, digest([]string{t.Table, t.Where, t.Mapping.To}, names))
 }
 
-func digest(values ...any) string {
-	return fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendf(nil, "%#v", values)))
+// digest is part of the stored format. If it changed, an upgrade would compare all rows, and the processes of
+// two versions would not share a lock.
+func digest(lists ...[]string) string {
+	return fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendf(nil, "%q", lists)))
 }
 
 // tables holds the open tables of a Target.

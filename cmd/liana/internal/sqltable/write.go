@@ -93,7 +93,6 @@ func NewWriter(ctx context.Context, set *Set, opts WriteOptions) (*Writer, error
 // CheckPrivileges returns an error if the account may not update one of the tables, or if insertsAndDeletes is set
 // and it may not do that. It changes nothing.
 func (w *Writer) CheckPrivileges(ctx context.Context, insertsAndDeletes bool) error {
-	const tableAccessDenied = 1142
 	_, err := collect(ctx, w.set, func(ctx context.Context, t *Table) (struct{}, error) {
 		var statements []string
 		if len(t.names) > w.Keys {
@@ -108,7 +107,7 @@ func (w *Writer) CheckPrivileges(ctx context.Context, insertsAndDeletes bool) er
 		for _, statement := range statements {
 			// Any other error would be about this statement, and not about those that the Writer runs.
 			_, err := t.db.queryValue(ctx, "EXPLAIN "+statement+" WHERE FALSE")
-			if hasErrorNumber(err, tableAccessDenied) {
+			if t.db.isDenied(err) {
 				return struct{}{}, fmt.Errorf("the account needs GRANT INSERT, UPDATE, DELETE ON %s.*: %w",
 					t.db.quote(t.schema), err)
 			}
@@ -119,8 +118,8 @@ func (w *Writer) CheckPrivileges(ctx context.Context, insertsAndDeletes bool) er
 }
 
 // Lock makes w the only Writer with a name, which has at most 255 bytes. It fails with ErrLocked if there is
-// another. A server releases the lock if no method is called for idleTimeout, so that the lock of a lost
-// machine does not last.
+// another, and may then be called again. A server releases the lock if no method is called for idleTimeout, so
+// that the lock of a lost machine does not last.
 func (w *Writer) Lock(ctx context.Context, name string, idleTimeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
@@ -134,7 +133,8 @@ func (w *Writer) Lock(ctx context.Context, name string, idleTimeout time.Duratio
 	return nil
 }
 
-func (w *Writer) lock(ctx context.Context, d *Database, idleTimeout time.Duration) error {
+// connect sets w.conns[d].
+func (w *Writer) connect(ctx context.Context, d *Database, idleTimeout time.Duration) error {
 	conn, err := d.db.Conn(ctx)
 	if err != nil {
 		return err
@@ -142,17 +142,25 @@ func (w *Writer) lock(ctx context.Context, d *Database, idleTimeout time.Duratio
 	w.conns[d] = conn
 
 	// Without strict mode, the server would silently store another value if a column cannot hold the right one.
-	settings := fmt.Sprintf("SET SESSION wait_timeout = %d, autocommit = 1, "+
+	// A transaction waits only briefly for a row, because it keeps the application from its other rows meanwhile.
+	settings := fmt.Sprintf("SET SESSION wait_timeout = %d, autocommit = 1, innodb_lock_wait_timeout = 1, "+
 		"sql_mode = CONCAT_WS(',', NULLIF(@@sql_mode, ''), 'STRICT_ALL_TABLES')", int(idleTimeout.Seconds()))
-	if _, err := conn.ExecContext(ctx, settings); err != nil {
-		return err
+	_, err = conn.ExecContext(ctx, settings)
+	return err
+}
+
+func (w *Writer) lock(ctx context.Context, d *Database, idleTimeout time.Duration) error {
+	if w.conns[d] == nil {
+		if err := w.connect(ctx, d, idleTimeout); err != nil {
+			return err
+		}
 	}
 
 	// The server needs a moment to notice that the previous owner was killed.
 	const statement = "SELECT GET_LOCK(CONCAT('liana_sync:', CRC32(DATABASE()), ':', ?), 2) IS TRUE"
 	locked := false
-	err = conn.QueryRowContext(ctx, statement, fmt.Sprintf("%.16x", sha256.Sum256([]byte(w.name)))).Scan(&locked)
-	if err != nil {
+	row := w.conns[d].QueryRowContext(ctx, statement, fmt.Sprintf("%.16x", sha256.Sum256([]byte(w.name))))
+	if err := row.Scan(&locked); err != nil {
 		return err
 	}
 	if !locked {
@@ -201,7 +209,7 @@ func (w *Writer) LoadState(ctx context.Context) (string, error) {
 		s := &states[slices.Index(w.set.Databases, d)]
 		row := conn.QueryRowContext(ctx, "SELECT saves, state FROM liana_sync WHERE name = ?", w.name)
 		err := row.Scan(&s.saves, &s.text)
-		if errors.Is(err, &mysql.MySQLError{Number: mysqlNoSuchTable}) {
+		if hasErrorNumber(err, mysqlNoSuchTable) {
 			_, err = conn.ExecContext(ctx, createStateTable)
 		}
 		if err != nil && !errors.Is(err, sql.ErrNoRows) {
@@ -244,7 +252,7 @@ func (w *Writer) SaveState(ctx context.Context, state string) error {
 // IsTransient reports whether a new Writer may succeed where one has failed with err.
 func IsTransient(err error) bool {
 	// These numbers mean that the server has become read-only, or has closed an idle connection.
-	return hasErrorNumber(err, 1290, 1836, 4031) || errors.Is(err, ErrLocked) || errors.Is(err, sql.ErrConnDone) ||
+	return hasErrorNumber(err, 1290, 1836, 4031) || errors.Is(err, sql.ErrConnDone) ||
 		errors.Is(err, context.DeadlineExceeded) || mysqlDialect{}.isTransient(err)
 }
 

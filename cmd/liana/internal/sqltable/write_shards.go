@@ -89,8 +89,10 @@ func (w *Writer) route(ctx context.Context, keys [][]string) ([]*Table, error) {
 	tables := make([]*Table, len(keys))
 	first := w.set.Tables[0]
 	if w.ShardRule == "" {
-		for i := range tables {
-			tables[i] = first
+		for i, key := range keys {
+			if w.keyArguments(key) != nil {
+				tables[i] = first
+			}
 		}
 		return tables, nil
 	}
@@ -123,25 +125,40 @@ func (w *Writer) selectKeys(keys [][]string, start int) (query string, args []an
 	first := w.set.Tables[0]
 	var rows []string
 	for i := start; i < min(start+routedKeys, len(keys)); i++ {
+		keyArgs := w.keyArguments(keys[i])
+		if keyArgs == nil {
+			continue
+		}
+
 		row := "SELECT " + strconv.Itoa(i) + " AS liana_index"
-		var rowArgs []any
-		for column, text := range keys[i] {
-			if arg, err := first.db.lookupArgument(first.types[column], text); err == nil {
-				rowArgs = append(rowArgs, arg)
-			}
+		for column := range keyArgs {
 			if w.Columns[column].IsInteger {
 				row += ", CAST(? AS UNSIGNED) AS " + first.names[column]
 			} else {
 				row += ", CONCAT(?) AS " + first.names[column]
 			}
 		}
-
-		if len(rowArgs) == w.Keys {
-			rows = append(rows, row)
-			args = append(args, rowArgs...)
-		}
+		rows = append(rows, row)
+		args = append(args, keyArgs...)
 	}
 	return strings.Join(rows, " UNION ALL "), args
+}
+
+// keyArguments returns a query argument for each part of a key, or nil if the columns cannot hold the key. An integer
+// column cannot hold "007", because the server would store another key.
+func (w *Writer) keyArguments(key []string) (args []any) {
+	first := w.set.Tables[0]
+	for column, text := range key {
+		arg, err := first.db.lookupArgument(first.types[column], text)
+		if err != nil {
+			return nil
+		}
+		if w.Columns[column].IsInteger && fmt.Sprint(arg) != text {
+			return nil
+		}
+		args = append(args, arg)
+	}
+	return args
 }
 
 // checkRule returns an error unless route finds the first rows of each table where they are.
@@ -158,8 +175,10 @@ func (w *Writer) checkRule(ctx context.Context) error {
 	}
 
 	// NULL and negative numbers are not IDs, so no key has them.
+	isInvalid := func(id string) bool { return id == "" || id[0] == '-' }
 	rows := slices.DeleteFunc(slices.Concat(pages...), func(row Row) bool {
-		return slices.ContainsFunc(row.Values[:w.Keys], func(v []byte) bool { return len(v) == 0 || v[0] == '-' })
+		key := texts(row.Values[:w.Keys])
+		return slices.ContainsFunc(key, isInvalid) || w.keyArguments(key) == nil
 	})
 	keys := make([][]string, len(rows))
 	for i, row := range rows {
