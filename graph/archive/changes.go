@@ -28,7 +28,8 @@ const (
 	// ReceiptStored sets Counter and Receipt. The log has only a hash of a free-form counter's key, so Counter is
 	// then empty; see Change.IsReceiptOf.
 	ReceiptStored
-	// JobChanged is the start, continuation or end of a vertex job. It sets Job.
+	// JobChanged is the start, continuation or end of a vertex job. It sets Job. A request that joins a running job
+	// has that job's StartTime and its own ID, and ends with that job.
 	JobChanged
 	// SchemaChanged is a shard's adoption of a schema. It sets Schema, and has no valid Slot.
 	SchemaChanged
@@ -62,7 +63,7 @@ type Change struct {
 // A Job is the state of a vertex's job.
 type Job struct {
 	graph.VertexJob
-	ID      uint64      // unique within the vertex's slot, until a restore
+	ID      uint64      // the position at which the job started
 	Clear   graph.Clear // set if Clearing
 	Running bool        // false at the end of a job
 }

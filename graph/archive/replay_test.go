@@ -102,6 +102,22 @@ func TestReplayRestartsInterruptedJobs(t *testing.T) {
 	}
 }
 
+// A request that joins a running clear is logged with its own bound, which must not replace that of the job.
+func TestReplayKeepsBoundOfRunningClear(t *testing.T) {
+	user := graphtest.EdgeDef(1).ForwardList(1).Vertex
+	clearing := func(job uint64, before int64) change {
+		m := codec.Mark{Job: job, StartTime: onTime, Clear: graph.Clear{Type: 1, Before: before}}
+		return stateChange(onTime, codec.MarkKey(nil, user), m.Encode())
+	}
+
+	store := replay(t, clearing(1, 20), clearing(2, 30), clearing(3, 10))
+	row, err := store.Get(nil, codec.MarkKey(nil, user))
+	graphtest.Must(t, err)
+	if got, err := codec.DecodeMark(row); err != nil || got.Clear.Before != 30 {
+		t.Errorf("got the mark %+v and the error %v, want the bound 30", got, err)
+	}
+}
+
 func TestReplayIncludesLateStringIDs(t *testing.T) {
 	text := strings.Replace(graph.DefaultSchema().YAML(), "edges:", "    - {name: tag, id: 9, ids: string}\nedges:", 1)
 	schema, err := graph.ParseSchema([]byte(text + "    - {name: tagged, id: 9, from: user, to: tag}\n"))

@@ -75,7 +75,7 @@ func (jr *jobRunner) applyMark(cmd codec.MarkCommand) (codec.MarkResult, error) 
 	return res, nil
 }
 
-// start starts a job that deletes, hides, unhides or clears the edges of a vertex. It does nothing
+// start starts a job that deletes, hides, unhides or clears the edges of a vertex. It starts none
 // if the vertex is already in the requested state, or will be when its current job finishes.
 func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err error) {
 	v := cmd.Vertex
@@ -88,12 +88,16 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 	old := jr.marks.byVertex[v]
 	next, rejected := nextVertexState(old.State, cmd.Op)
 	switch {
+	case cmd.Op == graph.VertexDelete && old.State == graph.VertexDeleting:
+		jr.logRedundantRequest(cmd, old)
+		return codec.MarkResult{Job: old.Describe(v)}, nil
 	case rejected != nil, next == old.State && !clearing:
 		return codec.MarkResult{Job: old.Describe(v), Rejected: rejected}, nil
 	case !old.Running(), next == graph.VertexDeleting, !clearing && !old.Clearing(): // The new job replaces any other.
 	case !clearing || !def.HasVariant(old.Clear.Type) || cmd.Clear.Dir != old.Clear.Dir:
 		return codec.MarkResult{Job: old.Describe(v), Rejected: graph.ErrVertexBusy}, nil
 	case cmd.Clear.Before != 0 && cmd.Clear.Before <= old.Clear.Before:
+		jr.logRedundantRequest(cmd, old)
 		return codec.MarkResult{Job: old.Describe(v)}, nil
 	}
 
@@ -104,6 +108,10 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 		if rejected := jr.checkShare(cmd.Caller); rejected != nil {
 			return codec.MarkResult{Rejected: rejected}, nil
 		}
+	}
+
+	if old.Clearing() {
+		jr.setAndLog(v, old) // See logRedundantRequest.
 	}
 
 	now := jr.log.clock.next(jr.meta.clock.Now)
@@ -130,6 +138,20 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 	mark.Total = mark.Done + n
 	jr.setAndLog(v, mark)
 	return codec.MarkResult{Job: mark.Describe(v)}, err
+}
+
+// logRedundantRequest logs a deletion or clear whose work the running job already does. An undo of that job must
+// keep the data deleted for this caller. The record has a job ID of its own, and the StartTime of the running job.
+//
+// The running job is logged again first, because an undo may read the log only from after its start.
+func (jr *jobRunner) logRedundantRequest(cmd codec.MarkCommand, running codec.Mark) {
+	jr.setAndLog(cmd.Vertex, running)
+
+	request := running
+	request.Job = uint64(jr.log.reserve())
+	request.Caller = cmd.Caller
+	request.Clear.Before = cmd.Clear.Before
+	jr.log.appendState(codec.MarkKey(nil, cmd.Vertex), request.Encode())
 }
 
 // checkShare returns graph.ErrTooManyJobs, with the name of the caller that has the most jobs, if caller may

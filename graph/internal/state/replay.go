@@ -146,6 +146,13 @@ func (jr *jobRunner) replayMark(v graph.Vertex, row []byte) (err error) {
 			return err
 		}
 	}
+
+	old := jr.marks.byVertex[v]
+	sameJob := old.Running() && mark.Running() && old.StartTime == mark.StartTime
+	if sameJob && mark.Clear.Before <= old.Clear.Before {
+		return nil // The record adds no work. See logRedundantRequest.
+	}
+
 	// A deletion removes the vertex's quota usage when it starts and when it ends, without logging that.
 	if mark.State == graph.VertexDeleting || jr.marks.state(v) == graph.VertexDeleting {
 		if _, err := jr.counters.removeVertex(v, math.MaxInt); err != nil {

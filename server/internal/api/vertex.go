@@ -65,7 +65,8 @@ func (s *graphService) ClearEdges(ctx context.Context, req *pb.ClearEdgesRequest
 		if k.def, k.dir, err = sc.decodeDirectedType("type", req.GetType(), k.dir); err != nil {
 			return job, err
 		}
-		v, err := sc.creating(k.def.ConflictWindow > 0 || writer != nil).decodeVertex("vertex", req.GetVertex())
+		remembered := k.def.ConflictWindow > 0 || hasDroppedNamesake(sc, req.GetVertex())
+		v, err := sc.creating(remembered || writer != nil).decodeVertex("vertex", req.GetVertex())
 		if err == nil {
 			_, err = sc.selectList(v, k)
 		}
@@ -79,12 +80,19 @@ func (s *graphService) vertexJob(
 ) (*pb.VertexJob, error) {
 	return s.startJob(ctx, v, writer, func(sc schemaCodec) (graph.JobRequest, error) {
 		t, _ := sc.VertexType(v.GetType())
-		remembered := op == graph.VertexDelete && slices.ContainsFunc(sc.EdgeTypes(), func(d *graph.EdgeTypeDef) bool {
+		hasTombstones := slices.ContainsFunc(sc.EdgeTypes(), func(d *graph.EdgeTypeDef) bool {
 			return d.ConflictWindow > 0 && (d.From == t || d.To == t)
 		})
+		remembered := op == graph.VertexDelete && (hasTombstones || hasDroppedNamesake(sc, v))
 		x, err := sc.creating(op == graph.VertexHide || remembered || writer != nil).decodeVertex("vertex", v)
 		return graph.JobRequest{Op: op, Vertex: x}, err
 	})
+}
+
+// hasDroppedNamesake reports whether v's type has the name of a dropped one. An undo of that drop must know of v's
+// deletion, even if the new type has never had v.
+func hasDroppedNamesake(sc schemaCodec, v *pb.Vertex) bool {
+	return slices.Contains(sc.DroppedSince(0), "vertex type "+v.GetType())
 }
 
 // startJob runs the operation on v that decode returns, unless v has an unknown string ID. decode must
