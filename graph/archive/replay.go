@@ -21,7 +21,8 @@ const (
 //
 // rows must call add with the archived change log rows, starting no later than the backup, up to the end of
 // a changelog.Round whose time is at least until. The archive keeps the shards of the backup and routes each
-// record by its slot, so later splits do not matter.
+// record by its slot, so later splits do not matter. It skips the records that it has already received, so
+// the rows may come from segments that overlap.
 //
 // If omitRevision is not 0, Replay leaves out the schema with that revision and all later ones. A schema reaches
 // each shard at another commit time, so no time separates it from the writes before it.
@@ -40,6 +41,7 @@ func (a *Archive) Replay(
 	for _, s := range a.shards { // any order: the slots are distinct
 		for slot := s.First; slot <= s.Last; slot++ {
 			r.shards[slot] = s
+			r.received[slot] = s.Position
 		}
 	}
 
@@ -67,6 +69,7 @@ type replayer struct {
 	until        int64
 	omitRevision uint64
 	shards       [graph.NumSlots]*Shard
+	received     [graph.NumSlots]graph.Position // the last position of each slot in the backup or the rows
 	// schema is the newest schema that any shard had by the end of the replay. A shard logs a schema before
 	// the changes that use it, so all shards can adopt it at once.
 	schema *graph.Schema
@@ -94,9 +97,11 @@ func (r *replayer) addRow(ctx context.Context, row []byte) (err error) {
 			}
 		case !rec.IsArchived() || rec.Slot() >= graph.NumSlots || r.shards[rec.Slot()] == nil:
 			err = kv.Corruptionf("change archive: change %d of kind %d cannot be replayed", rec.Position, rec.Kind)
-		case rec.Position <= r.shards[rec.Slot()].Position || !r.selects(rec, late):
-		default:
-			err = r.add(ctx, rec)
+		case rec.Position > r.received[rec.Slot()]:
+			r.received[rec.Slot()] = rec.Position
+			if r.selects(rec, late) {
+				err = r.add(ctx, rec)
+			}
 		}
 	}
 	return errors.Join(err, in.Err())

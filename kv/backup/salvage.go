@@ -7,33 +7,33 @@ import (
 	"sync"
 )
 
-// SlotPositions holds for each slot the position up to which changes have been read. The zero value is at
+// slotPositions holds for each slot the position up to which changes have been read. The zero value is at
 // position 0 in all slots.
-type SlotPositions struct {
+type slotPositions struct {
 	bySlot []uint64
 }
 
-// At returns the position of a slot.
-func (s *SlotPositions) At(slot int) uint64 {
+// at returns the position of a slot.
+func (s *slotPositions) at(slot int) uint64 {
 	if slot >= len(s.bySlot) {
 		return 0
 	}
 	return s.bySlot[slot]
 }
 
-// Compare reports whether s is behind the given positions in any slot, and whether it is ahead in any.
-func (s *SlotPositions) Compare(positions []LogPosition) (behind, ahead bool) {
+// compare reports whether s is behind the given positions in any slot, and whether it is ahead in any.
+func (s *slotPositions) compare(positions []LogPosition) (behind, ahead bool) {
 	for _, p := range positions {
 		for slot := int(p.FirstSlot); slot <= int(p.LastSlot); slot++ {
-			behind = behind || s.At(slot) < p.Position
-			ahead = ahead || s.At(slot) > p.Position
+			behind = behind || s.at(slot) < p.Position
+			ahead = ahead || s.at(slot) > p.Position
 		}
 	}
 	return behind, ahead
 }
 
-// Advance raises s to the given positions. It lowers no slot.
-func (s *SlotPositions) Advance(positions []LogPosition) {
+// advance raises s to the given positions. It lowers no slot.
+func (s *slotPositions) advance(positions []LogPosition) {
 	for _, p := range positions {
 		if missing := int(p.LastSlot) + 1 - len(s.bySlot); missing > 0 {
 			s.bySlot = append(s.bySlot, make([]uint64, missing)...)
@@ -76,7 +76,7 @@ func (r *Repository) SalvageChain(
 
 	s := &salvager{repo: r, backup: m, until: until, done: map[string]bool{}}
 	for _, shard := range m.Shards {
-		s.reached.Advance([]LogPosition{{
+		s.reached.advance([]LogPosition{{
 			FirstSlot: shard.FirstSlot,
 			LastSlot:  shard.LastSlot,
 			Position:  shard.Position,
@@ -106,7 +106,7 @@ type salvager struct {
 	until  int64
 
 	chain   Chain
-	reached SlotPositions   // The backup and chain have all changes up to here.
+	reached slotPositions   // The backup and chain have all changes up to here.
 	last    []LogPosition   // the end of the last segment in chain
 	done    map[string]bool // the IDs of the segments that are in chain, redundant or damaged
 }
@@ -148,7 +148,7 @@ func (s *salvager) connectsTo(segment *Segment) bool {
 		}
 	}
 
-	behind, _ := s.reached.Compare(segment.Start)
+	behind, _ := s.reached.compare(segment.Start)
 	return !behind
 }
 
@@ -168,14 +168,14 @@ func (s *salvager) readIntact(ctx context.Context, batch Chain) ([]*Segment, err
 
 // add appends a segment if it has new changes, or shows that there are none up to a later time.
 func (s *salvager) add(segment *Segment) {
-	hasNewChanges, _ := s.reached.Compare(segment.End)
+	hasNewChanges, _ := s.reached.compare(segment.End)
 	// A later segment that lacks changes of the backup is from before a clock reset.
 	_, endsBeforeBackup := s.backup.compare(segment.End)
 	isLater := !segment.More && !endsBeforeBackup && segment.Time > s.chain.End()
 
 	if hasNewChanges || isLater {
 		s.chain = append(s.chain, segment.SegmentInfo)
-		s.reached.Advance(segment.End)
+		s.reached.advance(segment.End)
 		s.last = segment.End
 	}
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/graph/archive"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/backup"
 )
@@ -121,8 +120,7 @@ func checkLevel(what string, level uint32) error {
 	return nil
 }
 
-// readChain passes each segment of a chain to visit, and shows the progress. Where the segments of a salvaged
-// chain overlap, it removes the changes that visit has already received.
+// readChain passes each segment of a chain to visit, and shows the progress.
 func readChain(
 	ctx context.Context, env *cli.Env, repo *backup.Repository, chain backup.Chain, visit func(*backup.Segment) error,
 ) error {
@@ -130,19 +128,10 @@ func readChain(
 	done := uint64(0)
 	defer bar.Clear()
 
-	var read backup.SlotPositions
-	position := func(slot graph.Slot) graph.Position { return graph.Position(read.At(int(slot))) }
-	return repo.ReadSegments(ctx, chain, func(s *backup.Segment) (err error) {
+	return repo.ReadSegments(ctx, chain, func(s *backup.Segment) error {
 		if err := checkLevel("the change archive", s.FeatureLevel); err != nil {
 			return err
 		}
-
-		if _, overlaps := read.Compare(s.Start); overlaps {
-			if s.Rows, err = archive.RowsAfter(s.Rows, position); err != nil {
-				return err
-			}
-		}
-		read.Advance(s.End)
 
 		done++
 		bar.Update(done, cli.Fraction(done, uint64(len(chain))))
