@@ -237,22 +237,26 @@ func (f *undoFlags) run(ctx context.Context, env *cli.Env, target *undo.Target) 
 	}
 
 	var unpacked *unpackedBackup
-	f.Unpack = func(m *backup.Manifest, rollForward func(*archive.Archive) error) (*archive.Archive, error) {
-		data, err := unpackBackup(ctx, env, f.Repo, restorePoint{Manifest: m, rollForward: rollForward}, f.tempDir)
-		if err != nil {
-			return nil, err
-		}
-		unpacked = data
-		return data.Archive, nil
-	}
-	defer func() {
+	discard := func() {
 		if unpacked == nil {
 			return
 		}
 		if err := unpacked.close(); err != nil {
 			env.Logf("warning: cannot remove the temporary files: %v", err)
 		}
-	}()
+		unpacked = nil
+	}
+	defer discard()
+
+	f.Unpack = func(m *backup.Manifest, rollForward func(*archive.Archive) error) (*archive.Archive, error) {
+		discard()
+		data, err := unpackPoint(ctx, env, f.Repo, restorePoint{Manifest: m, rollForward: rollForward}, f.tempDir)
+		if err != nil {
+			return nil, err
+		}
+		unpacked = data
+		return data.Archive, nil
+	}
 
 	u, err := undo.Prepare(ctx, target, f.Options)
 	if err != nil {

@@ -63,6 +63,13 @@ func (s *undoSite) do(format string, args ...any) string {
 	return r.stdout
 }
 
+// pause returns a time that separates the operations before it from those after it on every clock.
+func (s *undoSite) pause() int64 {
+	time.Sleep(3 * time.Millisecond)
+	defer time.Sleep(3 * time.Millisecond)
+	return time.Now().UnixMicro()
+}
+
 // data returns the property n of each edge, and the value of each counter.
 func (s *undoSite) data() map[string]string {
 	s.t.Helper()
@@ -148,7 +155,7 @@ func TestUndoSelectsByListPeriodAndKey(t *testing.T) {
 	want := s.followEachOther()
 	s.do("backup create LOCATION")
 
-	after := time.Now().UnixMicro()
+	after := s.pause()
 	for user, key := range []string{"script", "script", "privacy", "script", "script"} {
 		s.do("vertex delete user:u%d --wait%s", user, keys[key])
 	}
@@ -187,6 +194,130 @@ func TestUndoKnowsErasuresAfterTheArchive(t *testing.T) {
 	s.wantData(map[string]string{"user:0 like note:7": "", "user:2 like note:7": ""})
 }
 
+// restart starts the node again with another rate of jobs.
+func (s *undoSite) restart(jobEdgesPerSecond int) {
+	if err := s.Close(); err != nil {
+		s.t.Fatal(err)
+	}
+	s.schemaNode = startSchemaNode(s.t, func(c *node.Config) {
+		*c = s.cfg
+		c.Storage.JobEdgesPerSecond = jobEdgesPerSecond
+	})
+}
+
+func TestUndoKnowsRequestsDuringJobs(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, strings.Replace(stringFollowSchema, "string}", "string, metrics: [{name: visits}]}", 1))
+	keys := s.addKeys()
+	s.followEachOther()
+	for user := range 5 {
+		s.do("counter set user:u%d visits 100", user)
+		for other := range 40 { // At one edge per second, these keep the user's job running.
+			s.do("edge add user:u%d follow user:x%d", user, other)
+		}
+	}
+	bound := s.pause()
+	s.do("edge add user:u4 follow user:late --time %d", bound)
+	want := s.data()
+
+	s.restart(1)
+	s.do("vertex delete user:u0%s", keys["privacy"])
+	s.do("edge clear user:u1 follow%s", keys["privacy"])
+	s.do("backup create LOCATION")
+	after := s.pause()
+
+	t.Log("mistakes join and replace real jobs that started before the backup")
+	s.do("vertex delete user:u0%s", keys["script"])
+	s.do("counter incr user:u0 visits 5")
+	s.do("vertex delete user:u1%s", keys["script"])
+
+	t.Log("real requests join mistakes")
+	s.do("vertex delete user:u2%s", keys["script"])
+	s.do("vertex delete user:u2%s", keys["privacy"])
+	s.do("edge clear user:u4 follow%s", keys["script"])
+	s.do("edge clear user:u4 follow --until %d%s", bound, keys["privacy"])
+
+	t.Log("a mistake is sent twice")
+	s.do("vertex delete user:u3%s", keys["script"])
+	s.do("counter incr user:u3 visits 5")
+	s.do("vertex delete user:u3%s", keys["script"])
+
+	s.restart(node.DefaultConfig().Storage.JobEdgesPerSecond)
+	s.attempt("undo vertex LOCATION user:u0 --after %d --by-key privacy --yes", after).
+		expect(t, exitFailed, "found no deletion")
+	s.attempt("undo vertex LOCATION user:u2 --yes").expect(t, exitFailed, "another at", "by privacy")
+	s.attempt("undo vertex LOCATION --after %d --by-key script --yes", after).
+		expect(t, 0, "the deletion of user:u0 at", "the deletion of user:u2 at")
+	s.do("undo clear LOCATION follow --after %d --by-key script --yes", after)
+
+	want["user:u3 visits"] = "105"
+	gone := regexp.MustCompile(`u0|u2|^user:u1 follow|^user:u4 follow user:[ux]`)
+	maps.DeleteFunc(want, func(name, _ string) bool { return gone.MatchString(name) })
+	s.wantData(want)
+}
+
+// The new vertex type has never had the erased string ID, and the request has no writer that would create it.
+func TestUndoOfDropKnowsErasureOfUnknownID(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, stringFollowSchema)
+	for _, user := range []string{"a", "b", "c"} {
+		s.do("edge add user:%s follow user:star", user)
+	}
+	s.do("backup create LOCATION")
+	const withoutUsers = "vertices: [{name: note}]\nedges: [{name: cites, from: note, to: note}]"
+	s.do("schema put --yes %s", writeTempFile(t, withoutUsers))
+	s.do("schema put --yes %s", writeTempFile(t, stringFollowSchema))
+
+	client := lianav1.NewGraphClient((&lianadProcess{t: t, addr: s.Info().GRPCAddr}).dial())
+	erase := &lianav1.DeleteVertexRequest{Vertex: &lianav1.Vertex{Type: "user", Id: "a"}}
+	if _, err := client.DeleteVertex(t.Context(), erase); err != nil {
+		t.Fatal(err)
+	}
+	empty := &lianav1.ClearEdgesRequest{Vertex: &lianav1.Vertex{Type: "user", Id: "b"}, Type: "follow"}
+	if _, err := client.ClearEdges(t.Context(), empty); err != nil {
+		t.Fatal(err)
+	}
+
+	s.do("undo drop LOCATION user --yes")
+	s.wantData(map[string]string{"user:c follow user:star": ""})
+}
+
+func TestUndoTriesOlderBackup(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, undoSchema)
+	blocks := func() []string {
+		names, _ := filepath.Glob(filepath.Join(s.location, "blocks", "*", "*"))
+		return names
+	}
+	truncate := func(names ...string) {
+		for _, name := range names {
+			if err := os.Truncate(name, 1); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+
+	s.do("edge add user:a like note:7 --prop n=1")
+	s.do("backup create LOCATION")
+	older := blocks()
+	s.do("edge add user:b like note:7 --prop n=2")
+	s.do("edge add user:a friend user:b --prop n=3")
+	s.do("backup create LOCATION")
+	newer := slices.DeleteFunc(blocks(), func(name string) bool { return slices.Contains(older, name) })
+
+	want := s.data()
+	s.do("vertex delete note:7 --wait")
+	s.do("schema put --yes %s", writeTempFile(t, regexp.MustCompile(".*friend.*").ReplaceAllString(undoSchema, "")))
+
+	truncate(newer...)
+	s.attempt("undo vertex LOCATION note:7 --yes").expect(t, 0, "trying the other backups")
+	s.attempt("undo drop LOCATION friend --yes").expect(t, 0, "trying the other backups")
+	s.wantData(want)
+
+	truncate(older...)
+	s.attempt("undo vertex LOCATION note:7 --yes").expect(t, exitFailed, "no intact backup")
+}
+
 func TestUndoReportsErasureBetweenDecisionAndWrite(t *testing.T) {
 	t.Parallel()
 	s := startUndoSite(t, "")
@@ -221,7 +352,7 @@ func TestUndoOfRepeatedDeletions(t *testing.T) {
 
 	t.Log("the deletion is sent twice, with a backup in between")
 	s.do("vertex delete note:7 --wait")
-	first := time.Now().UnixMicro()
+	first := s.pause()
 	s.do("backup create LOCATION")
 	s.do("vertex delete note:7 --wait")
 	s.do("undo vertex LOCATION note:7 --yes")
@@ -254,6 +385,62 @@ func TestUndoOfRepeatedDeletions(t *testing.T) {
 	s.attempt("undo vertex LOCATION note:8 --yes").expect(t, exitFailed, "deleted no edge or counter")
 }
 
+func TestUndoOfCounterValues(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, "")
+	s.do("counter set note:7 views 0")
+	s.do("counter set note:8 views -- -3")
+	want := s.data()
+	s.do("counter set note:9 views 5")
+	s.do("backup create LOCATION")
+	for note := 7; note <= 9; note++ {
+		s.do("vertex delete note:%d --wait", note)
+	}
+
+	// This delete would also have removed the lost value.
+	s.do("counter incr note:9 views")
+	s.do("counter delete note:9 views")
+
+	s.do("undo vertex LOCATION note:7 note:8 note:9 --yes")
+	s.wantData(want)
+}
+
+// On a slow machine, the data can expire before the deletion, which has the same result.
+func TestUndoSkipsExpiredData(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, "")
+	s.do("edge add user:1 like note:7")
+	want := s.data()
+	s.do("backup create LOCATION")
+
+	s.do("edge add user:2 like note:7 --expire-at +3s")
+	s.do("counter set note:7 views 5 --expire-at +3s")
+	expired := time.Now().Add(3 * time.Second)
+	s.do("vertex delete note:7 --wait")
+	time.Sleep(time.Until(expired))
+
+	s.do("undo vertex LOCATION note:7 --yes")
+	s.wantData(want)
+}
+
+func TestUndoOfDeletesKeepsSecondDelete(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, "")
+	s.do("edge add user:1 like note:7 --prop n=1")
+	want := s.data()
+	s.do("edge add user:2 like note:7")
+	s.do("backup create LOCATION")
+
+	after := s.pause()
+	s.do("edge delete user:1 like note:7")
+	s.do("edge delete user:2 like note:7")
+	s.do("edge add user:2 like note:7")
+	s.do("edge delete user:2 like note:7")
+
+	s.do("undo deletes LOCATION like --after %d --through %d --yes", after, s.pause())
+	s.wantData(want)
+}
+
 func TestUndoOfRepeatedDropsRecoversOnce(t *testing.T) {
 	t.Parallel()
 	s := startUndoSite(t, undoSchema)
@@ -264,7 +451,7 @@ func TestUndoOfRepeatedDropsRecoversOnce(t *testing.T) {
 	drop := "schema put --yes " + writeTempFile(t, strings.Replace(undoSchema, ", metrics: [{name: views}]", "", 1))
 
 	s.do("%s", drop)
-	first := time.Now().UnixMicro()
+	first := s.pause()
 	s.do("undo drop LOCATION note.views --yes")
 	s.do("vertex delete note:7 --wait")
 	s.do("undo vertex LOCATION note:7 --yes")
@@ -440,13 +627,6 @@ func (w *undoWorld) runJob() {
 	op.after = w.pause()
 	w.record(command+" --wait"+w.keys[op.key], op)
 	op.through = w.pause()
-}
-
-// pause returns a time that separates the operations before it from those after it on every clock.
-func (w *undoWorld) pause() int64 {
-	time.Sleep(3 * time.Millisecond)
-	defer time.Sleep(3 * time.Millisecond)
-	return time.Now().UnixMicro()
 }
 
 // undo undoes the script's jobs of one kind in a random period. They may have been undone before.

@@ -455,10 +455,18 @@ func TestUndoNeedsCompleteHistory(t *testing.T) {
 	s.WaitReady(t)
 	m, location := newUndoModel(s), t.TempDir()
 	m.write(200)
+	s.run("counter set user:star visits 7")
 	s.run("backup create " + location)
-	stopArchiver := startArchiver(t, s.addr, location)
+	second := t.TempDir() // Another service archives the same changes here.
+	copyLocation(t, location, second)
 	m.deleteStar()
 	mistake := time.Now().UnixMicro()
+	archiveOnce(t, s.addr, location)
+	m.write(10)
+	archiveOnce(t, s.addr, location)
+	segment := newestSegment(location)
+	segmentEnd := time.Now().UnixMicro()
+	stopArchiver := startArchiver(t, s.addr, location)
 	m.write(60)
 	s.run("cluster split 0")
 	m.write(30)
@@ -484,19 +492,32 @@ func TestUndoNeedsCompleteHistory(t *testing.T) {
 	}
 	poll.Until(t, "the change log no longer reaches the mistake", func() bool {
 		flood()
+		archiveOnce(t, s.addr, second)
 		awaitArchive(t, location, time.Now())
-		return trimmedAfter(mistake)
+		return trimmedAfter(segmentEnd)
 	})
 	stopArchiver()
 	stopped := time.Now().UnixMicro()
 	m.write(30) // Only the change log has these writes.
+	undoAttempt := strings.Fields("--addr " + s.addr + " undo " + line + " --yes")
+	runUndo(s, line+" --dry-run")
+
+	t.Log("the longest chain is damaged, and the other one replaces it")
+	if err := os.Truncate(filepath.Join(location, segment), 20); err != nil {
+		t.Fatal(err)
+	}
+	liana(undoAttempt...).expect(t, exitFailed, "nothing was recovered", "gap")
+	copyLocation(t, second, location)
 	m.recover(line)
+	if got := exportedData(s).Counters["user:star visits"]; got != 7 {
+		t.Errorf("got %d visits, want 7", got)
+	}
 
 	poll.Until(t, "the change log no longer reaches the archive", func() bool {
 		flood()
 		return trimmedAfter(stopped)
 	})
-	liana(strings.Fields("--addr "+s.addr+" undo "+line+" --yes")...).expect(t, exitFailed, "nothing was recovered")
+	liana(undoAttempt...).expect(t, exitFailed, "nothing was recovered")
 	m.check()
 }
 

@@ -3,7 +3,6 @@ package undo
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -86,7 +85,7 @@ func (h *history) readBackup(ctx context.Context, console cli.Console, keys []ed
 	}
 
 	if err := group.Wait(); err != nil {
-		return fmt.Errorf("backup %s cannot be read: %w", h.mistake.base.Name, err)
+		return &backupError{h.mistake.base.Name, err}
 	}
 	return nil
 }
@@ -125,16 +124,12 @@ func (h *history) readVertex(ctx context.Context, v graph.Vertex, read backupRea
 }
 
 func (p *pass) recoverDeleted(ctx context.Context) error {
-	keys := p.history.hitEdges()
-	if err := p.history.readBackup(ctx, p.opts.Console, keys); err != nil {
-		return err
-	}
 	if err := p.recordMistake(ctx); err != nil {
 		return err
 	}
 
-	p.total = uint64(len(keys))
-	for round := range slices.Chunk(keys, roundSize) {
+	p.total = uint64(len(p.hit))
+	for round := range slices.Chunk(p.hit, roundSize) {
 		edges, err := p.deletedEdges(ctx, round)
 		if err != nil {
 			return err

@@ -98,7 +98,7 @@ func (u *Undo) prepareDrop(ctx context.Context) (err error) {
 		})
 	})
 	if err != nil {
-		return fmt.Errorf("backup %s cannot be read: %w", m.base.Name, err)
+		return &backupError{m.base.Name, err}
 	}
 
 	encoded, _, err := u.data.Schema()

@@ -24,7 +24,9 @@ type job struct {
 	// start and end are commit times, and end is forever while the job runs.
 	start, end                 int64
 	startPosition, endPosition graph.Position
-	// empty is true if the job found nothing to delete, or only continued a running clear.
+	// joined is true if the request found a running job of the same kind. The two then end together.
+	joined bool
+	// empty is true if the job found nothing to delete, or joined another one.
 	empty    bool
 	selected bool
 }
@@ -79,27 +81,47 @@ func (s *jobSet) applyJob(ctx context.Context, c *archive.Change) error {
 	v := c.Job.Vertex
 	if _, known := s.byVertex[v]; !known {
 		s.byVertex[v] = nil
-		if !c.Job.Running { // The job started before the backup.
-			earlier, err := s.base.rows.Job(ctx, v)
-			if err != nil {
-				return fmt.Errorf("backup %s: %w", s.base.Name, err)
-			}
-			s.add(earlier, min(earlier.StartTime, s.base.Time()), 0)
+		if err := s.addEarlier(ctx, c); err != nil {
+			return err
 		}
 	}
 
-	// A vertex has one job at a time, so any change ends the previous one.
-	resumes := false
-	if jobs := s.byVertex[v]; len(jobs) > 0 && jobs[len(jobs)-1].end == forever {
-		last := jobs[len(jobs)-1]
-		last.end = c.CommitTime
-		last.endPosition = c.Position
-		resumes = last.StartTime == c.Job.StartTime
+	// A vertex has one job at a time, so any change ends the running one, unless it continues or joins that.
+	joined := false
+	for _, j := range s.byVertex[v] {
+		switch {
+		case j.end != forever:
+		case !c.Job.Running || c.Job.StartTime != j.StartTime:
+			j.end = c.CommitTime
+			j.endPosition = c.Position
+		case c.Job.ID == j.ID:
+			return nil
+		default:
+			joined = true
+		}
 	}
 
 	if j := s.add(c.Job, c.CommitTime, c.Position); j != nil {
-		j.empty = resumes || j.Total == 0
+		j.joined = joined
+		j.empty = joined || j.Total == 0
 	}
+	return nil
+}
+
+// addEarlier adds the job that was running at the time of the backup, if there was one. first is the first change
+// of the vertex's jobs, which is then either the end of that job or a copy of its state.
+func (s *jobSet) addEarlier(ctx context.Context, first *archive.Change) (err error) {
+	state := first.Job
+	switch {
+	case !state.Running:
+		if state, err = s.base.rows.Job(ctx, state.Vertex); err != nil {
+			return &backupError{s.base.Name, err}
+		}
+	case graph.Position(state.ID) > s.base.rows.ShardOf(first.Slot).Position:
+		return nil
+	}
+
+	s.add(state, min(state.StartTime, s.base.Time()), 0)
 	return nil
 }
 
@@ -126,7 +148,7 @@ func (s *jobSet) add(state *archive.Job, start int64, position graph.Position) *
 func (s *jobSet) removerOf(c *archive.Change) (remover *job, step graph.Position) {
 	for _, j := range s.byVertex[c.Counter.Vertex] {
 		switch ended := j.end != forever && c.Position > j.endPosition; {
-		case j.Clearing || c.Position < j.startPosition:
+		case j.Clearing || j.joined || c.Position < j.startPosition:
 		case ended && c.CommitTime == j.end:
 			remover, step = j, j.endPosition
 		case c.CommitTime == j.start:

@@ -31,6 +31,26 @@ const (
 // errGap means that some changes are neither in the archive nor in the cluster.
 var errGap = errors.New("the history has a gap")
 
+// A backupError is a failure to read the named backup.
+type backupError struct {
+	name string
+	err  error
+}
+
+func (e *backupError) Error() string {
+	return fmt.Sprintf("backup %s cannot be read: %v", e.name, e.err)
+}
+func (e *backupError) Unwrap() error { return e.err }
+
+// damagedBackup returns the name of the backup whose damage has caused err, or "".
+func damagedBackup(err error) string {
+	var e *backupError
+	if errors.As(err, &e) && backup.IsDamage(e.err) {
+		return e.name
+	}
+	return ""
+}
+
 // A base is a backup, from which a history starts.
 type base struct {
 	*backup.Manifest
@@ -61,7 +81,7 @@ func openBase(ctx context.Context, repo *backup.Repository, m *backup.Manifest) 
 	}
 	rows, err := archive.NewLookup(ctx, shards, scan)
 	if err != nil {
-		return nil, fmt.Errorf("backup %s: %w", m.Name, err)
+		return nil, &backupError{m.Name, err}
 	}
 	return &base{Manifest: m, rows: rows}, nil
 }
@@ -85,10 +105,9 @@ type logReader struct {
 	opts *Options
 	base *base
 
-	positions   []*lianav1.ChangeLogPosition // where the cluster continues
-	time        int64                        // the changes up to this commit time have been read
-	lastSegment string                       // the ID of the last segment that has been read
-	started     bool
+	positions []*lianav1.ChangeLogPosition // where the cluster continues
+	time      int64                        // the changes up to this commit time have been read
+	started   bool
 	// delivered holds the position of the last change in each slot, because segments can repeat changes.
 	delivered [graph.NumSlots]graph.Position
 }
@@ -135,11 +154,11 @@ func (r *logReader) read(ctx context.Context, until int64, fn func(*archive.Chan
 }
 
 // readRows continues until it has read the changes up to a commit time, or else all that the cluster has
-// acknowledged. It returns errGap if some are missing.
+// acknowledged. It can repeat changes, and returns errGap if some are missing.
 func (r *logReader) readRows(ctx context.Context, until int64, visit func(rows [][]byte) error) error {
 	if !r.started {
 		r.started = true
-		if err := r.readArchive(ctx, until, visit); err != nil {
+		if err := r.readArchive(ctx, until, r.longestChain, visit); err != nil {
 			return err
 		}
 	}
@@ -154,61 +173,90 @@ func (r *logReader) readRows(ctx context.Context, until int64, visit func(rows [
 			return liveErr
 		}
 
-		// The cluster may have trimmed changes that were archived in the meantime.
-		last := r.lastSegment
-		if err := r.readArchive(ctx, until, visit); err != nil {
+		// The archive may have gained the missing changes in the meantime, or have another copy of them.
+		before := r.time
+		if err := r.readArchive(ctx, until, r.salvagedChain, visit); err != nil {
 			return err
 		}
-		if r.lastSegment == last {
+		if r.time == before {
 			return liveErr
 		}
 	}
 	return nil
 }
 
-// readArchive reads the segments after r.lastSegment. It stops at a damaged one, because the cluster may still
-// have its changes.
-func (r *logReader) readArchive(ctx context.Context, until int64, visit func(rows [][]byte) error) error {
+// A chainFinder chooses segments that roll the base forward, at most to a commit time.
+type chainFinder func(ctx context.Context, chains map[string][]backup.Chain, until int64) (backup.Chain, error)
+
+func (r *logReader) longestChain(
+	ctx context.Context, chains map[string][]backup.Chain, until int64,
+) (backup.Chain, error) {
+	chain, err := r.opts.Repo.ChainAfter(ctx, chains, r.base.Manifest)
+	if prefix := chain.Until(until); prefix != nil {
+		return prefix, nil
+	}
+	return chain, err
+}
+
+// salvagedChain joins the intact segments of all chains. It returns nil if they have nothing after r.time.
+func (r *logReader) salvagedChain(
+	ctx context.Context, chains map[string][]backup.Chain, until int64,
+) (backup.Chain, error) {
+	var archived int64
+	for _, c := range chains[r.base.ClusterID] {
+		if c.Last().Epoch == r.base.Epoch {
+			archived = max(archived, c.End())
+		}
+	}
+	if archived <= r.time {
+		return nil, nil
+	}
+
+	chain, err := r.opts.Repo.SalvageChain(ctx, chains, r.base.Manifest, min(until, archived))
+	if chain.End() <= r.time {
+		return nil, err
+	}
+	return chain, nil
+}
+
+// readArchive reads the segments that find chooses. It stops at a damaged one, because the cluster or another chain
+// may still have its changes.
+func (r *logReader) readArchive(
+	ctx context.Context, until int64, find chainFinder, visit func(rows [][]byte) error,
+) error {
+	chains, err := r.opts.Repo.Chains(ctx)
+	if err != nil {
+		return err
+	}
+
 	var visitErr error
-	err := r.readSegments(ctx, until, func(rows [][]byte) error {
-		visitErr = visit(rows)
-		return visitErr
-	})
+	chain, err := find(ctx, chains, until)
+	if err == nil {
+		err = r.readSegments(ctx, chain, func(rows [][]byte) error {
+			visitErr = visit(rows)
+			return visitErr
+		})
+	}
 
 	if backup.IsDamage(err) && visitErr == nil {
-		r.opts.Console.Logf("warning: %v; trying the cluster's change logs instead", err)
+		r.opts.Console.Logf("warning: looking for another copy of the changes: %v", err)
 		return nil
 	}
 	return err
 }
 
-func (r *logReader) readSegments(ctx context.Context, until int64, visit func(rows [][]byte) error) error {
-	repo := r.opts.Repo
-	chains, err := repo.Chains(ctx)
-	if err != nil {
-		return err
-	}
-	chain, err := repo.ChainAfter(ctx, chains, r.base.Manifest)
-	if err != nil {
-		return err
-	}
-
-	if prefix := chain.Until(until); prefix != nil {
-		chain = prefix
-	}
-	chain = chain[1+slices.IndexFunc(chain, func(s backup.SegmentInfo) bool { return s.ID == r.lastSegment }):]
-
+func (r *logReader) readSegments(ctx context.Context, chain backup.Chain, visit func(rows [][]byte) error) error {
 	bar := r.opts.Console.NewProgress("segments")
 	defer bar.Clear()
+
 	done := uint64(0)
-	return repo.ReadSegments(ctx, chain, func(s *backup.Segment) error {
+	return r.opts.Repo.ReadSegments(ctx, chain, func(s *backup.Segment) error {
 		if err := checkLevel(s.FeatureLevel); err != nil {
 			return fmt.Errorf("change archive: %w", err)
 		}
 		done++
 		bar.Update(done, cli.Fraction(done, uint64(len(chain))))
 
-		r.lastSegment = s.ID
 		r.positions = nil
 		for _, p := range s.End {
 			r.addPosition(p)

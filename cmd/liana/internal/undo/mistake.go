@@ -53,7 +53,7 @@ func findMistake(ctx context.Context, opts *Options, t *Target) (*mistake, error
 	s := search{opts: opts, target: t}
 	for _, b := range opts.Backups[first:] {
 		err := s.extend(ctx, b)
-		if err != nil && (s.found == nil || ctx.Err() != nil) {
+		if err != nil && (s.found == nil || ctx.Err() != nil || damagedBackup(err) != "") {
 			return nil, err
 		}
 		if err != nil {
@@ -326,10 +326,7 @@ func (u *Undo) checkSelection(ctx context.Context) error {
 			cli.FormatTime(pair[0].start-1), cli.FormatTime(pair[1].start-1))
 	}
 
-	if err := u.checkStringIDs(ctx); err != nil {
-		return err
-	}
-	return u.reportObstacles(ctx)
+	return u.checkStringIDs(ctx)
 }
 
 // checkStringIDs verifies the internal IDs that Target.resolve has chosen.

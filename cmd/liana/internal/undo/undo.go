@@ -15,7 +15,8 @@
 // A job covers a version of an edge if it has deleted that version, or would have if the edge had still existed. An
 // edge is added if its last change is a job's delete, a selected job covers it, and every job that covers it has been
 // undone. An edge between two deleted vertices therefore returns with the second undo, in either order, and never if
-// one of them is a real erasure. The same rule applies to each value that a deletion has removed from a counter.
+// one of them is a real erasure. The same rule applies to each value that a deletion has removed from a counter. A
+// request that finds its deletion or clear already running counts as a job of its own.
 //
 // An undo first records its jobs in the ledger, as receipts of a free-form counter. Later undos read those from the
 // history.
@@ -38,6 +39,7 @@ package undo
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -61,7 +63,8 @@ type Options struct {
 	Repo *backup.Repository
 	// Backups holds the backups of the cluster's current epoch, newest first. It must not be empty.
 	Backups []*backup.Manifest
-	// Unpack loads a whole backup, calls rollForward and checks the result. Only the undo of a drop calls it, once.
+	// Unpack loads a whole backup, calls rollForward and checks the result. Only the undo of a drop calls it.
+	// A further call may discard the previous result.
 	Unpack func(m *backup.Manifest, rollForward func(*archive.Archive) error) (*archive.Archive, error)
 
 	// Examples limits Skipped.Examples.
@@ -102,22 +105,50 @@ type Undo struct {
 	mistake *mistake
 	history *history
 
+	// hit holds the edges that the mistake has deleted, unless it is a drop.
+	hit []edgeKey
 	// For a drop, these fields hold the data and the schema from just before it.
 	data *archive.Archive
 	old  *graph.Schema
 }
 
-// Prepare finds the mistake and reads the history up to now. It changes nothing in the cluster.
-func Prepare(ctx context.Context, target *Target, opts Options) (_ *Undo, err error) {
-	u := &Undo{opts: opts}
-	if u.live, err = cli.FetchSchema(ctx, opts.Admin); err != nil {
+// Prepare finds the mistake, and reads the history up to now and the lost data. It changes nothing in the cluster.
+// If it finds a backup damaged, it starts again without that one.
+func Prepare(ctx context.Context, target *Target, opts Options) (*Undo, error) {
+	live, err := cli.FetchSchema(ctx, opts.Admin)
+	if err != nil {
 		return nil, err
 	}
-	if err := target.resolve(u.live); err != nil {
+	if err := target.resolve(live); err != nil {
 		return nil, err
 	}
+
+	var damage error
+	for len(opts.Backups) > 0 {
+		u := &Undo{opts: opts, live: live}
+		err := u.prepare(ctx, target)
+		name := damagedBackup(err)
+		switch {
+		case err == nil:
+			return u, nil
+		case name == "" && damage != nil:
+			return nil, fmt.Errorf("%w; without that backup: %w", damage, err)
+		case name == "":
+			return nil, err
+		}
+
+		damage = err
+		opts.Console.Logf("warning: trying the other backups: %v", err)
+		opts.Backups = slices.DeleteFunc(slices.Clone(opts.Backups), func(m *backup.Manifest) bool {
+			return m.Name == name
+		})
+	}
+	return nil, fmt.Errorf("%w; the location has no intact backup", damage)
+}
+
+func (u *Undo) prepare(ctx context.Context, target *Target) (err error) {
 	if u.mistake, err = findMistake(ctx, &u.opts, target); err != nil {
-		return nil, err
+		return err
 	}
 
 	u.history = newHistory(&u.opts, u.mistake)
@@ -130,13 +161,21 @@ func Prepare(ctx context.Context, target *Target, opts Options) (_ *Undo, err er
 		err = u.checkSelection(ctx)
 	}
 	if err != nil {
-		return nil, err
+		return err
 	}
 
 	if err := u.readUntilJobsEnd(ctx); err != nil {
-		return nil, err
+		return err
 	}
-	return u, nil
+	if target.Kind == DroppedType {
+		return nil
+	}
+
+	if err := u.reportObstacles(ctx); err != nil {
+		return err
+	}
+	u.hit = u.history.hitEdges()
+	return u.history.readBackup(ctx, u.opts.Console, u.hit)
 }
 
 // readUntilJobsEnd reads the history until it has the end of each selected job.
