@@ -61,6 +61,8 @@ var (
 	storedLogHold   = kind{"part", 2}
 	proposedLogHold = kind{"part", 3}
 	unchangedFrom   = kind{"part", 4}
+	storedAudit     = kind{"part", 5}
+	storedSources   = kind{"part", 6}
 )
 
 // Every kind of stored row must be in the state store of some fixture, and every command in the unapplied
@@ -75,6 +77,8 @@ func TestFixturesCoverEveryStoredKind(t *testing.T) {
 	declared := declaredKinds(t)
 	declared[kind{"prefix", 0xfff1}], declared[kind{"prefix", 0xfff2}] = "catalog rows", "ranking checkpoints"
 	declared[storedCutover] = "a stored schema with a cutover"
+	declared[storedAudit] = "a stored schema with the position of an audit"
+	declared[storedSources] = "a stored schema with source tables"
 	declared[storedLogHold] = "a stored LogHold at a mark of its log"
 	declared[proposedLogHold] = "a CmdSetRetention with a LogHold"
 	declared[unchangedFrom] = "a mutation with UnchangedFrom"
@@ -166,8 +170,11 @@ func (s kindSet) addLocalRow(family byte, value []byte) error {
 	case codec.LocalChange:
 		return s.addRecords(value)
 	case codec.LocalSchema:
-		if bytes.Contains(value, []byte(`"cutovers":`)) {
-			s[storedCutover] = true
+		fields := map[string]kind{"cutovers": storedCutover, "audit_position": storedAudit, "sources": storedSources}
+		for field, part := range fields {
+			if bytes.Contains(value, []byte(`"`+field+`":`)) {
+				s[part] = true
+			}
 		}
 	case codec.LocalRetention:
 		log, err := codec.DecodeLogRetention(value)

@@ -303,9 +303,18 @@ func (s *server) resumeToken() string {
 	return first.ResumeToken
 }
 
-// cutOver begins the cutover of this round, and completes that of the previous one.
+// cutOver takes the cutover of this round up to its audit, and completes that of the previous one.
 func (r round) cutOver() {
+	source := r.source()
+	call(r.server, r.admin.EditSource, &pb.EditSourceRequest{
+		Type:      source.Type,
+		DstType:   source.DstType,
+		Add:       source.Tables,
+		IfVersion: call(r.server, r.admin.GetSchema, &pb.GetSchemaRequest{}).Version,
+	})
+
 	r.stepCutover(pb.CutoverStep_CUTOVER_BEGIN)
+	r.stepCutover(pb.CutoverStep_CUTOVER_SWITCH)
 	if r.number > 1 {
 		round{r.server, r.number - 1}.stepCutover(pb.CutoverStep_CUTOVER_COMPLETE)
 	}

@@ -227,10 +227,25 @@ var cutoverVariants = map[int]struct{ edgeType, dstType string }{
 	1: {"imported", "note"}, 2: {"like", "comment"}, 3: {"friend", "user"},
 }
 
+// source returns the table from which the edges of the round's cutover were migrated.
+func (r round) source() *pb.Source {
+	v := cutoverVariants[r.number]
+	return &pb.Source{
+		Type:    v.edgeType,
+		DstType: v.dstType,
+		Tables:  []*pb.SourceTable{{Server: "db:3306", Name: inRound("shop.edges_$", r.number)}},
+	}
+}
+
 func (r round) stepCutover(step pb.CutoverStep) {
 	v := cutoverVariants[r.number]
+	target := &pb.CutoverTarget{Type: v.edgeType, DstTypes: []string{v.dstType}}
+	if step == pb.CutoverStep_CUTOVER_SWITCH {
+		target.AuditPosition = inRound("position $", r.number)
+	}
+
 	call(r.server, r.admin.SetCutover, &pb.SetCutoverRequest{
-		Targets: []*pb.CutoverTarget{{Type: v.edgeType, DstTypes: []string{v.dstType}}},
+		Targets: []*pb.CutoverTarget{target},
 		Step:    step,
 		Attempt: 1<<63 + uint64(r.number), // A float64 cannot hold this JSON number.
 	})

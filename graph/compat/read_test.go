@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
@@ -241,19 +243,31 @@ func (r round) checkRules() {
 }
 
 // checkCutovers checks that the cutover of each round refuses migration writes, and that only the last one
-// is incomplete. It then completes that one, which requires its stored attempt.
+// is incomplete. It also checks their recorded tables. It then completes the last one, which requires its stored
+// attempt.
 func (s *server) checkCutovers(lastRound int) {
-	const format = "%s to a %s, complete=%t"
+	const format = "%s to a %s, complete=%t, audit from %q"
 	var got, want []string
-	for _, c := range call(s, s.admin.GetSchema, &pb.GetSchemaRequest{}).Cutovers {
-		got = append(got, fmt.Sprintf(format, c.Type, c.DstType, c.Complete))
+	schema := call(s, s.admin.GetSchema, &pb.GetSchemaRequest{})
+	for _, c := range schema.Cutovers {
+		got = append(got, fmt.Sprintf(format, c.Type, c.DstType, c.Complete, c.AuditPosition))
 		if c.Time < at(0) || c.Time >= at(3600) {
 			s.t.Errorf("the cutover {%v} did not begin while the generator ran", c)
 		}
 	}
 	for number := 1; number <= lastRound; number++ {
 		v := cutoverVariants[number]
-		want = append(want, fmt.Sprintf(format, v.edgeType, v.dstType, number < lastRound))
+		position := ""
+		if number == lastRound {
+			position = inRound("position $", number)
+		}
+		want = append(want, fmt.Sprintf(format, v.edgeType, v.dstType, number < lastRound, position))
+
+		source := round{s, number}.source()
+		if !slices.ContainsFunc(schema.Sources, func(other *pb.Source) bool { return proto.Equal(other, source) }) {
+			s.t.Errorf("the recorded tables are %v, want {%v} among them", schema.Sources, source)
+		}
+
 		add := &pb.Mutation{Op: pb.MutationOp_ADD, Type: v.edgeType, DstType: v.dstType, SrcId: "900", DstId: "901"}
 		_, err := s.graph.MutateEdges(s.ctx, &pb.MutateEdgesRequest{Migration: true, Mutations: []*pb.Mutation{add}})
 		if reason(err) != "CUT_OVER" {
