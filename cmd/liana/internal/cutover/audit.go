@@ -14,8 +14,8 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// auditPatience is how long an audit waits for its markers. No application waits meanwhile.
-const auditPatience = time.Minute
+// markerTimeout is how long an audit waits for its markers. No application waits meanwhile.
+const markerTimeout = time.Minute
 
 // auditPosition is the moment of the switch. The cluster stores it as JSON for each source.
 type auditPosition struct {
@@ -73,9 +73,9 @@ func (a *attempt) reopen(ctx context.Context, states []*lianav1.Cutover) (*migra
 	// someone has returned it to the old database since.
 	if err := a.eachSource(ctx, func(ctx context.Context, s *source) error {
 		if a.AcceptLateWrites {
-			return s.tail.AcceptLateWrites(ctx, auditPatience, changed)
+			return s.tail.AcceptLateWrites(ctx, markerTimeout, changed)
 		}
-		return s.tail.CheckFrozen(ctx, auditPatience, changed)
+		return s.tail.CheckFrozen(ctx, markerTimeout, changed)
 	}); err != nil {
 		return nil, err
 	}
@@ -102,7 +102,7 @@ func (a *attempt) audit(ctx context.Context, changed *migrate.ChangeTracker) err
 	}
 
 	// A late write may have come after its row was compared.
-	if err := a.checkFrozen(ctx, auditPatience, changed); err != nil {
+	if err := a.checkFrozen(ctx, markerTimeout, changed); err != nil {
 		return a.auditFailed(err)
 	}
 
@@ -114,7 +114,7 @@ func (a *attempt) auditSource(ctx context.Context, s *source, changed *migrate.C
 	opts.MaxRepairs = a.MaxRepairs
 	opts.TrustSource = a.TrustSource
 	opts.SaveDir = a.SaveDir
-	checkFrozen := func(ctx context.Context) error { return s.tail.CheckFrozen(ctx, auditPatience, changed) }
+	checkFrozen := func(ctx context.Context) error { return s.tail.CheckFrozen(ctx, markerTimeout, changed) }
 
 	a.console.Logf("%sauditing all edges; do not change the old tables or stop their connectors yet", s.prefix())
 	report, err := s.follower.Audit(ctx, opts, changed, checkFrozen, a.console)

@@ -210,7 +210,7 @@ func (a *attempt) compare(ctx context.Context) error {
 	for _, s := range a.sources {
 		opts := migrate.FullComparison(s.Duplicates, s.Tolerance)
 		if s.Events != nil {
-			opts.Patience = s.Events.RecheckAfter
+			opts.MinAge = s.Events.RecheckAfter
 		}
 
 		a.console.Logf("%scomparing all edges", s.prefix())

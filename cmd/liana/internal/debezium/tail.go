@@ -139,13 +139,13 @@ func (t *Tail) skipFinished(ctx context.Context) error {
 }
 
 // Collect keeps for Drain the events that the followers have not finished, up to the last change before the call.
-// It fails if a marker does not arrive within patience.
-func (t *Tail) Collect(ctx context.Context, patience time.Duration) error {
+// It fails if a marker does not arrive within timeout.
+func (t *Tail) Collect(ctx context.Context, timeout time.Duration) error {
 	if err := t.skipFinished(ctx); err != nil {
 		return err
 	}
 
-	return t.readToMarker(ctx, patience, func(events []event) error {
+	return t.readToMarker(ctx, timeout, func(events []event) error {
 		t.pending = append(t.pending, events...)
 		if len(t.pending) > maxQueue {
 			return fmt.Errorf("group %s is more than %d events behind; check --group, and wait until its follower "+
@@ -189,8 +189,8 @@ var ErrLateWrite = errors.New("the old database is still being changed")
 //
 // It compares edges instead of counting events, because a connector may repeat events, and a table may also hold
 // rows that are not part of this migration.
-func (t *Tail) CheckFrozen(ctx context.Context, patience time.Duration, changed *migrate.ChangeTracker) error {
-	return t.readToMarker(ctx, patience, func(events []event) error {
+func (t *Tail) CheckFrozen(ctx context.Context, timeout time.Duration, changed *migrate.ChangeTracker) error {
+	return t.readToMarker(ctx, timeout, func(events []event) error {
 		for _, e := range events {
 			if e.truncates {
 				return fmt.Errorf("%w: %s: a table was truncated", ErrLateWrite, e.place())
@@ -213,8 +213,8 @@ func (t *Tail) CheckFrozen(ctx context.Context, patience time.Duration, changed 
 
 // AcceptLateWrites reads the events of all changes that were committed before the call, and lets the audit copy
 // these changes, except for the conflicts.
-func (t *Tail) AcceptLateWrites(ctx context.Context, patience time.Duration, changed *migrate.ChangeTracker) error {
-	return t.readToMarker(ctx, patience, func(events []event) error {
+func (t *Tail) AcceptLateWrites(ctx context.Context, timeout time.Duration, changed *migrate.ChangeTracker) error {
+	return t.readToMarker(ctx, timeout, func(events []event) error {
 		t.table.AcceptLateWrites(changesOf(events))
 		_, err := t.compareLate(ctx, events, changed)
 		return err
@@ -248,8 +248,8 @@ func (t *Tail) compareLate(
 func (t *Tail) Conflicts() int { return t.conflicts }
 
 // readToMarker writes markers, and passes the other events to each until every partition has a marker from every
-// database. The time for reading older events does not count toward patience.
-func (t *Tail) readToMarker(ctx context.Context, patience time.Duration, each func([]event) error) error {
+// database. The time for reading older events does not count toward timeout.
+func (t *Tail) readToMarker(ctx context.Context, timeout time.Duration, each func([]event) error) error {
 	topic := t.opts.Kafka.Topic
 	ends, err := kadm.NewClient(t.client).ListEndOffsets(ctx, topic)
 	if err = cmp.Or(err, ends.Error()); err != nil {
@@ -264,7 +264,7 @@ func (t *Tail) readToMarker(ctx context.Context, patience time.Duration, each fu
 		return err
 	}
 
-	for deadline := time.Now().Add(patience); len(markers.missing) > 0; {
+	for deadline := time.Now().Add(timeout); len(markers.missing) > 0; {
 		records, err := t.poll(ctx, deadline)
 		if errors.Is(err, context.DeadlineExceeded) {
 			return fmt.Errorf("%s; check that its connector runs, captures the table %s, and routes it to topic %s",
@@ -291,7 +291,7 @@ func (t *Tail) readToMarker(ctx context.Context, patience time.Duration, each fu
 		}
 
 		if hasOld {
-			deadline = time.Now().Add(patience)
+			deadline = time.Now().Add(timeout)
 		}
 	}
 	return nil

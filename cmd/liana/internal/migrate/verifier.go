@@ -449,7 +449,7 @@ func idsOf(mismatches []mismatch) (ids []edgeID) {
 func (v *verifier) recheck(
 	ctx context.Context, ids []edgeID, postpones func(edgeID) bool,
 ) (mismatches []mismatch, matched uint64, err error) {
-	err = compareRepeatedly(ctx, ids, v.opts.Patience, func(all []edgeID, attempt int) (_ []edgeID, err error) {
+	err = compareRepeatedly(ctx, ids, v.opts.MinAge, func(all []edgeID, attempt int) (_ []edgeID, err error) {
 		var ids, postponed []edgeID
 		for _, id := range all {
 			if attempt < maxRechecks && postpones != nil && postpones(id) {
@@ -486,13 +486,13 @@ func (v *verifier) recheck(
 
 // compareRepeatedly calls compare with items, and after recheckDelay again with the items that it
 // reports as differing, up to maxRechecks times in all. The first attempt is number 1.
-// It continues beyond that until patience has passed.
+// It continues beyond that until minAge has passed.
 func compareRepeatedly[T any](
-	ctx context.Context, items []T, patience time.Duration, compare func([]T, int) ([]T, error),
+	ctx context.Context, items []T, minAge time.Duration, compare func([]T, int) ([]T, error),
 ) (err error) {
 	start := time.Now()
 	for attempt := 1; err == nil && len(items) > 0; attempt++ {
-		if attempt > maxRechecks && time.Since(start) >= patience {
+		if attempt > maxRechecks && time.Since(start) >= minAge {
 			break
 		}
 		if attempt > 1 {

@@ -23,9 +23,9 @@ type VerifyOptions struct {
 	Duplicates  string // "first", "last", or empty as in ImportOptions
 	MaxListed   int
 	MaxRepairs  int
-	// Patience is how long an edge must keep differing to count, if that is longer than the usual rechecks take.
+	// MinAge is how long an edge must keep differing to count, if that is longer than the usual rechecks take.
 	// It has no flag.
-	Patience time.Duration
+	MinAge time.Duration
 }
 
 // Validate returns a usage error for invalid options.
