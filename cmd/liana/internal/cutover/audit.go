@@ -85,7 +85,7 @@ func (a *attempt) reopen(ctx context.Context, states []*lianav1.Cutover) (*migra
 // audit compares and repairs all edges that have not changed in Liana, and then completes the cutover.
 func (a *attempt) audit(ctx context.Context, changed *migrate.ChangeTracker) error {
 	if err := a.checkOwnsFence(ctx); err != nil {
-		return fmt.Errorf("the application was told to write to Liana, but no audit has begun; "+
+		return fmt.Errorf("the write mode is liana, but no audit has begun; "+
 			"see `liana cutover status` before you start a follower: %w", err)
 	}
 

@@ -20,7 +20,7 @@
 //
 // These invariants hold for any number of killed, delayed or concurrent attempts:
 //
-//   - The application is told to write to Liana only after the cluster has recorded the switch, for all edge
+//   - The write mode becomes "liana" only after the cluster has recorded the switch, for all edge
 //     types at once.
 //   - The drain and the audit write an edge only if its shard confirms that the edge has not changed in Liana.
 //   - The audit repairs nothing after an event has made an edge differ, because someone may be emptying the tables.
