@@ -44,8 +44,7 @@ func (c Cutover) Refusal(edgeType, dstType string) error {
 	at := time.UnixMicro(c.Time).UTC().Format(time.RFC3339)
 	if !c.Switched() {
 		return fmt.Errorf("%w: the cutover of %s edges to a %s began at %s; this is expected while its command "+
-			"runs; only if that was killed and `liana cutover status` still shows incomplete, keep writing to the "+
-			"old database and run `liana cutover revert %[2]s`", ErrCutOver, edgeType, dstType, at)
+			"runs; if that was killed, see `liana cutover status --help`", ErrCutOver, edgeType, dstType, at)
 	}
 	return fmt.Errorf("%w: %s edges to a %s were cut over to Liana at %s, so the old database may no longer "+
 		"change them; to return to that database, see `liana cutover revert --help`", ErrCutOver, edgeType, dstType, at)

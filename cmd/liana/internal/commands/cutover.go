@@ -223,7 +223,13 @@ func (f *cutoverFlags) run(ctx context.Context, env *cli.Env, sources []*cutover
 }
 
 func printCutoverResult(w io.Writer, result cutover.Result) {
-	for _, report := range slices.Concat(result.Comparisons, result.Audits) {
+	for _, report := range result.Comparisons {
+		fmt.Fprintln(w, "before the pause:")
+		printVerifyReport(w, *report)
+	}
+
+	for _, report := range result.Audits {
+		fmt.Fprintln(w, "audit:")
 		printVerifyReport(w, *report)
 		if report.NotAddedCount > 0 {
 			fmt.Fprintf(w, "not added: %s whose vertex has kept no other edge, and may have been erased:\n  %s\n",
@@ -317,8 +323,16 @@ script must add --yes.`,
 
 func newCutoverStatusCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
-		Use:     "status",
-		Short:   "List the edge types that refuse changes from their old database",
+		Use:   "status",
+		Short: "List the edge types that refuse changes from their old database",
+		Long: `List the edge types that refuse changes from their old database.
+
+If the command of a cutover was killed, the state shows what to do:
+
+  incomplete  Let the application write to the old database, run "liana cutover revert TYPE", restart
+              the followers, and start again.
+  auditing    Repeat the command.
+  complete    Let the application write to Liana.`,
 		Example: "  liana cutover status",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -288,7 +288,7 @@ func deleteUsers(t *testing.T, addrs, keyFile string, first, end int) {
 	}
 }
 
-// createCountTables creates tables whose counts are wrong, and lets the account of the migration write to all tables.
+// createCountTables creates tables whose counts are wrong.
 func (a *likingApp) createCountTables() {
 	const numbers = "WITH RECURSIVE s (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM s WHERE n + 1 < %d) "
 	a.shards.servers[0].Exec(a.t,
@@ -297,9 +297,6 @@ func (a *likingApp) createCountTables() {
 		fmt.Sprintf("INSERT INTO notes "+numbers+"SELECT n, 1, 1 FROM s", storyNotes),
 		fmt.Sprintf("INSERT INTO users "+numbers+"SELECT a.n * 100 + b.n, 0, 0 FROM s a, s b WHERE a.n < %d",
 			100, storyUsers/100))
-	for _, db := range a.shards.servers {
-		db.Exec(a.t, "GRANT SELECT, INSERT, UPDATE, DELETE, CREATE ON *.* TO app")
-	}
 }
 
 // awaitMySQL waits until the count columns and the old tables equal the model.
@@ -436,7 +433,17 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	app.connectUsers()
 	mustRun(t, migrate("verify", "--full")...)
 
-	liana(migrate("sync")...).expect(t, 1, "GRANT INSERT, UPDATE, DELETE ON `part_0`.*")
+	t.Log("the way back checks its grants before the cutover")
+	for _, step := range []struct{ want, grant string }{
+		{"GRANT INSERT, UPDATE, DELETE ON `part_0`.*; if SHOW GRANTS", "INSERT, UPDATE, DELETE ON `part%`.*"},
+		{"the table liana_sync", "SELECT, INSERT, UPDATE ON shop.*"},
+		{"CREATE command denied", "CREATE ON shop.*"},
+	} {
+		liana(migrate("sync", "--until-caught-up")...).expect(t, 1, step.want)
+		for _, db := range shards.servers {
+			db.Exec(t, "GRANT "+step.grant+" TO app")
+		}
+	}
 
 	t.Log("writes move to Liana while users keep writing")
 	app.whileWriting(func() {

@@ -245,7 +245,7 @@ func TestUndoKnowsRequestsDuringJobs(t *testing.T) {
 	s.restart(node.DefaultConfig().Storage.JobEdgesPerSecond)
 	s.attempt("undo vertex LOCATION user:u0 --after %d --by-key privacy --yes", after).
 		expect(t, exitFailed, "found no deletion")
-	s.attempt("undo vertex LOCATION user:u2 --yes").expect(t, exitFailed, "another at", "by privacy")
+	s.attempt("undo vertex LOCATION user:u2 --yes").expect(t, exitFailed, "another at", "by privacy", "--by-key")
 	s.attempt("undo vertex LOCATION --after %d --by-key script --yes", after).
 		expect(t, 0, "the deletion of user:u0 at", "the deletion of user:u2 at")
 	s.do("undo clear LOCATION follow --after %d --by-key script --yes", after)

@@ -111,7 +111,8 @@ func readDocument(path string) (*yaml.Node, error) {
 
 	// YAML would turn the SQL condition "!deleted" into the empty one, and "! deleted" into its opposite.
 	if at := taggedValue.FindIndex(text); at != nil {
-		return nil, fmt.Errorf("line %d: quote a value that starts with !", 1+bytes.Count(text[:at[0]], []byte("\n")))
+		line := 1 + bytes.Count(text[:at[0]], []byte("\n"))
+		return nil, fmt.Errorf("line %d: quote a value that starts with ! because YAML reads it as a tag", line)
 	}
 
 	var document yaml.Node

@@ -96,7 +96,7 @@ func (s *Set) CheckAwaitWriters(ctx context.Context) error {
 			// The server checks the privilege before it notices that the table does not exist.
 			err := d.lockMySQLTables(ctx, []string{d.quote(t.schema) + ".liana_absent_table"})
 			if hasErrorNumber(err, mysqlDatabaseAccessDenied) {
-				return fmt.Errorf("the account needs GRANT LOCK TABLES ON %s.*: %w", d.quote(t.schema), err)
+				return d.errGrant("LOCK TABLES", t.schema, err)
 			}
 		}
 		return nil

@@ -91,7 +91,7 @@ func NewWriter(ctx context.Context, set *Set, opts WriteOptions) (*Writer, error
 }
 
 // CheckPrivileges returns an error if the account may not update one of the tables, or if insertsAndDeletes is set
-// and it may not do that. It changes nothing.
+// and it may not do that. It also checks the table for the saved state. It changes nothing.
 func (w *Writer) CheckPrivileges(ctx context.Context, insertsAndDeletes bool) error {
 	_, err := collect(ctx, w.set, func(ctx context.Context, t *Table) (struct{}, error) {
 		var statements []string
@@ -108,13 +108,48 @@ func (w *Writer) CheckPrivileges(ctx context.Context, insertsAndDeletes bool) er
 			// Any other error would be about this statement, and not about those that the Writer runs.
 			_, err := t.db.queryValue(ctx, "EXPLAIN "+statement+" WHERE FALSE")
 			if t.db.isDenied(err) {
-				return struct{}{}, fmt.Errorf("the account needs GRANT INSERT, UPDATE, DELETE ON %s.*: %w",
-					t.db.quote(t.schema), err)
+				return struct{}{}, t.db.errGrant("INSERT, UPDATE, DELETE", t.schema, err)
 			}
 		}
 		return struct{}{}, nil
 	})
-	return err
+	if err != nil {
+		return err
+	}
+
+	return w.set.eachDatabase(ctx, func(ctx context.Context, d *Database, _ []*Table) error {
+		return d.checkStateTable(ctx)
+	})
+}
+
+// checkStateTable prepares the statements for the saved state, because the server then checks their privileges.
+func (d *Database) checkStateTable(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+
+	prepare := func(statement string) error {
+		prepared, err := d.db.PrepareContext(ctx, statement)
+		if err != nil {
+			return err
+		}
+		return prepared.Close()
+	}
+
+	for _, statement := range []string{selectState, insertState} {
+		err := prepare(statement)
+		if hasErrorNumber(err, mysqlNoSuchTable) {
+			err = prepare(createStateTable)
+		}
+		if d.isDenied(err) {
+			return errStateTable(err)
+		}
+	}
+	return nil
+}
+
+func errStateTable(err error) error {
+	return fmt.Errorf("the table liana_sync in the database of the URL, for which the account needs CREATE, "+
+		"SELECT, INSERT and UPDATE: %w", err)
 }
 
 // Lock makes w the only Writer with a name, which has at most 255 bytes. It fails with ErrLocked if there is
@@ -192,8 +227,13 @@ func (w *Writer) Ping(ctx context.Context) error {
 	})
 }
 
-const createStateTable = "CREATE TABLE IF NOT EXISTS liana_sync (name VARBINARY(255) PRIMARY KEY, " +
-	"saves BIGINT UNSIGNED NOT NULL, state MEDIUMBLOB NOT NULL)"
+const (
+	createStateTable = "CREATE TABLE IF NOT EXISTS liana_sync (name VARBINARY(255) PRIMARY KEY, " +
+		"saves BIGINT UNSIGNED NOT NULL, state MEDIUMBLOB NOT NULL)"
+	selectState = "SELECT saves, state FROM liana_sync WHERE name = ?"
+	insertState = "INSERT INTO liana_sync VALUES (?, ?, ?) " +
+		"ON DUPLICATE KEY UPDATE saves = VALUES(saves), state = VALUES(state)"
+)
 
 // LoadState returns the oldest state that any database has, or "" if one of them has none. Each database
 // stores the state beside its rows, so that a failover or a restore which loses rows also loses the state
@@ -207,14 +247,13 @@ func (w *Writer) LoadState(ctx context.Context) (string, error) {
 	states := make([]savedState, len(w.set.Databases))
 	err := w.eachConn(ctx, func(ctx context.Context, d *Database, conn *sql.Conn) error {
 		s := &states[slices.Index(w.set.Databases, d)]
-		row := conn.QueryRowContext(ctx, "SELECT saves, state FROM liana_sync WHERE name = ?", w.name)
+		row := conn.QueryRowContext(ctx, selectState, w.name)
 		err := row.Scan(&s.saves, &s.text)
 		if hasErrorNumber(err, mysqlNoSuchTable) {
 			_, err = conn.ExecContext(ctx, createStateTable)
 		}
 		if err != nil && !errors.Is(err, sql.ErrNoRows) {
-			return fmt.Errorf("the table liana_sync, for which the account needs CREATE, SELECT, INSERT and "+
-				"UPDATE: %w", err)
+			return errStateTable(err)
 		}
 		return nil
 	})
@@ -239,12 +278,9 @@ func (w *Writer) LoadState(ctx context.Context) (string, error) {
 
 // SaveState stores a state in every database. LoadState must have been called.
 func (w *Writer) SaveState(ctx context.Context, state string) error {
-	const statement = "INSERT INTO liana_sync VALUES (?, ?, ?) " +
-		"ON DUPLICATE KEY UPDATE saves = VALUES(saves), state = VALUES(state)"
-
 	w.saves++
 	return w.eachConn(ctx, func(ctx context.Context, _ *Database, conn *sql.Conn) error {
-		_, err := conn.ExecContext(ctx, statement, w.name, w.saves, state)
+		_, err := conn.ExecContext(ctx, insertState, w.name, w.saves, state)
 		return err
 	})
 }

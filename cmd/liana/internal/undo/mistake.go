@@ -318,12 +318,17 @@ func (u *Undo) checkSelection(ctx context.Context) error {
 
 	if len(m.ambiguous) > 0 {
 		pair := slices.MinFunc(m.ambiguous, func(a, b [2]*job) int { return cmp.Compare(a[0].start, b[0].start) })
+		first := "to undo both"
+		if pair[0].Caller != pair[1].Caller { // One of the jobs is probably a real erasure.
+			first = "and name each key whose job was a mistake with --by-key"
+		}
+
 		return fmt.Errorf("%s had one such job at %s by %s, and another at %s by %s; "+
-			"add --after %s to undo both, or --after %s to undo only the second",
+			"add --after %s %s, or --after %s to undo only the second",
 			cli.FormatVertex(m.vertices[pair[0].Vertex]),
 			cli.FormatTime(pair[0].start), cli.Escape(pair[0].Caller),
 			cli.FormatTime(pair[1].start), cli.Escape(pair[1].Caller),
-			cli.FormatTime(pair[0].start-1), cli.FormatTime(pair[1].start-1))
+			cli.FormatTime(pair[0].start-1), first, cli.FormatTime(pair[1].start-1))
 	}
 
 	return u.checkStringIDs(ctx)
