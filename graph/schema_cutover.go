@@ -12,9 +12,9 @@ import (
 // because they would undo the application's own. It is part of the schema, so it is in every shard, backup
 // and change archive. It is not part of a schema file, so applying an old file cannot remove it.
 //
-// The node that receives a migration write calls CheckMigration. Its schema may be outdated, or the write
-// may be delayed. The write therefore carries a MigrationRevision, which a shard rejects if a cutover has
-// begun since. Other writes are not affected.
+// The node that receives a migration write calls CheckMigration or CheckAttempt. Its schema may be outdated,
+// or the write may be delayed. The write therefore carries a MigrationRevision, which a shard rejects if a
+// cutover has changed since. Other writes are not affected.
 
 // ErrCutOver means that a migration write or a step of a cutover conflicts with a cutover.
 var ErrCutOver = errors.New("refused by a cutover")
@@ -73,6 +73,16 @@ func (s *Schema) CheckMigration(t EdgeType) error {
 	}
 	def := s.edgeByID[t]
 	return c.Refusal(def.Name, s.VertexTypeName(def.To))
+}
+
+// CheckAttempt is like CheckMigration for the writes of a cutover itself. It accepts them only while their attempt
+// is in progress, because a delayed one would otherwise change edges that a later attempt has compared.
+func (s *Schema) CheckAttempt(t EdgeType, attempt uint64) error {
+	if c := s.cutovers[t]; c.Attempt != attempt || c.Complete {
+		return fmt.Errorf("%w: this cutover of %s edges has been canceled, replaced or completed; "+
+			"see `liana cutover status`", ErrCutOver, s.edgeByID[t].Name)
+	}
+	return nil
 }
 
 // WithCutovers returns the successor of s in which some variants have new cutovers. The zero Cutover removes

@@ -64,3 +64,48 @@ func TestCutoverRefusesDelayedWrites(t *testing.T) {
 		write("like", true, true)
 	})
 }
+
+// The drain and the audit of a cutover may be delayed until after a step that ends their attempt.
+func TestCutoverRefusesDelayedWritesOfEndedAttempt(t *testing.T) {
+	simtest.Run(t, func(t *testing.T, c *simtest.Cluster) {
+		machines := c.Start(2, func(i int, cfg *node.Config) {
+			if i == 1 {
+				cfg.Cluster.Roles = node.RoleGateway
+			}
+		})
+		storage, gateway := machines[0], machines[1]
+		step := func(via *simtest.Machine, step pb.CutoverStep, attempt uint64) {
+			req := &pb.SetCutoverRequest{Targets: []*pb.CutoverTarget{{Type: "like"}}, Step: step, Attempt: attempt}
+			if _, err := pb.NewAdminClient(c.Client(via).Conn()).SetCutover(t.Context(), req); err != nil {
+				t.Error(err)
+			}
+		}
+		graph := pb.NewGraphClient(c.Client(gateway).Conn())
+		write := func(attempt uint64, wantRefusal bool) {
+			resp, err := graph.MutateEdges(t.Context(), &pb.MutateEdgesRequest{
+				Mutations:      []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: "1"}},
+				CutoverAttempt: attempt,
+			})
+			if hasReason(err, "CUT_OVER") != wantRefusal || len(resp.GetErrors()) > 0 || (err != nil && !wantRefusal) {
+				t.Errorf("write of attempt %d: got %v, %v; want a refusal: %t", attempt, resp, err, wantRefusal)
+			}
+		}
+
+		for i, end := range []pb.CutoverStep{
+			pb.CutoverStep_CUTOVER_ABORT, pb.CutoverStep_CUTOVER_REVERT, pb.CutoverStep_CUTOVER_COMPLETE,
+		} {
+			attempt := uint64(i + 1)
+			step(gateway, pb.CutoverStep_CUTOVER_BEGIN, attempt)
+			write(attempt, false)
+			write(attempt+10, true)
+
+			c.Network.SetLink(gateway.Name, storage.Name, simtest.Link{Blocked: true})
+			var delayed sync.WaitGroup
+			delayed.Go(func() { write(attempt, true) })
+			time.Sleep(10 * time.Millisecond)
+			step(storage, end, attempt)
+			c.Network.Heal()
+			delayed.Wait()
+		}
+	})
+}

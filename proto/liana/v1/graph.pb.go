@@ -1310,6 +1310,9 @@ type MutateEdgesRequest struct {
 	// fails with CONDITION_FAILED if its edge has changed since the token, or if its shard has logged
 	// more than 32,768 records since. Continue the watch, and then decide again.
 	UnchangedSince string `protobuf:"bytes,9,opt,name=unchanged_since,json=unchangedSince,proto3" json:"unchanged_since,omitempty"`
+	// Marks a migration write of a cutover itself, whatever migration is. The call fails with CUT_OVER
+	// unless each edge type has an incomplete cutover with this attempt.
+	CutoverAttempt uint64 `protobuf:"varint,10,opt,name=cutover_attempt,json=cutoverAttempt,proto3" json:"cutover_attempt,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1405,6 +1408,13 @@ func (x *MutateEdgesRequest) GetUnchangedSince() string {
 		return x.UnchangedSince
 	}
 	return ""
+}
+
+func (x *MutateEdgesRequest) GetCutoverAttempt() uint64 {
+	if x != nil {
+		return x.CutoverAttempt
+	}
+	return 0
 }
 
 type MutateEdgesResponse struct {
@@ -3671,7 +3681,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1c\n" +
 	"\tretryable\x18\x04 \x01(\bR\tretryable\x12\x14\n" +
 	"\x05limit\x18\x05 \x01(\x03R\x05limit\x12\x19\n" +
-	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"\xcf\x02\n" +
+	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"\xf8\x02\n" +
 	"\x12MutateEdgesRequest\x120\n" +
 	"\tmutations\x18\x01 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
@@ -3682,7 +3692,9 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x06writer\x18\x06 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x12\x1b\n" +
 	"\tallow_old\x18\a \x01(\bR\ballowOld\x12\x1c\n" +
 	"\tmigration\x18\b \x01(\bR\tmigration\x12'\n" +
-	"\x0funchanged_since\x18\t \x01(\tR\x0eunchangedSince\"\xd3\x02\n" +
+	"\x0funchanged_since\x18\t \x01(\tR\x0eunchangedSince\x12'\n" +
+	"\x0fcutover_attempt\x18\n" +
+	" \x01(\x04R\x0ecutoverAttempt\"\xd3\x02\n" +
 	"\x13MutateEdgesResponse\x12-\n" +
 	"\boutcomes\x18\x01 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +
 	"\x06errors\x18\x02 \x03(\v2\x17.liana.v1.MutationErrorR\x06errors\x12\x14\n" +

@@ -1059,6 +1059,11 @@ func (m *MutateEdgesRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.CutoverAttempt != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.CutoverAttempt))
+		i--
+		dAtA[i] = 0x50
+	}
 	if len(m.UnchangedSince) > 0 {
 		i -= len(m.UnchangedSince)
 		copy(dAtA[i:], m.UnchangedSince)
@@ -3730,6 +3735,9 @@ func (m *MutateEdgesRequest) SizeVT() (n int) {
 	l = len(m.UnchangedSince)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.CutoverAttempt != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.CutoverAttempt))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -7703,6 +7711,25 @@ func (m *MutateEdgesRequest) UnmarshalVT(dAtA []byte) error {
 			}
 			m.UnchangedSince = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
+		case 10:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field CutoverAttempt", wireType)
+			}
+			m.CutoverAttempt = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.CutoverAttempt |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

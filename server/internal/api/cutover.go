@@ -134,10 +134,16 @@ func encodeCutovers(schema *graph.Schema) (all []*pb.Cutover) {
 	return all
 }
 
-// checkMigration returns an error if the type of a mutation refuses migration writes.
-func (sc schemaCodec) checkMigration(ms []graph.Mutation) error {
+// checkMigration returns an error if the type of a mutation refuses migration writes. attempt is 0 unless a cutover
+// makes the writes.
+func (sc schemaCodec) checkMigration(ms []graph.Mutation, attempt uint64) error {
+	check := sc.CheckMigration
+	if attempt != 0 {
+		check = func(t graph.EdgeType) error { return sc.CheckAttempt(t, attempt) }
+	}
+
 	for i := range ms {
-		if err := sc.CheckMigration(ms[i].Type); err != nil {
+		if err := check(ms[i].Type); err != nil {
 			return err
 		}
 	}

@@ -67,6 +67,12 @@ type batchOptions interface {
 	GetMigration() bool
 }
 
+// cutoverAttempt returns the attempt of the cutover that writes a batch, or 0.
+func cutoverAttempt(opts batchOptions) uint64 {
+	req, _ := opts.(*pb.MutateEdgesRequest)
+	return req.GetCutoverAttempt()
+}
+
 // batchIDs holds the IDs of the calls whose mutations form a batch, in order.
 type batchIDs []callID
 
@@ -109,7 +115,7 @@ func (s *graphService) mutateBatch(
 		return batchResult{}, err
 	}
 
-	if opts.GetMigration() {
+	if opts.GetMigration() || cutoverAttempt(opts) != 0 {
 		ctx = graph.WithSchemaRevision(ctx, graph.MigrationRevision(graph.SchemaRevisionFrom(ctx)))
 	}
 	results, token, err := s.backend.Mutate(ctx, ms, w)
@@ -146,8 +152,8 @@ func (s *graphService) mutateBatch(
 
 // applyBatchOptions handles the options that tools set for a whole batch.
 func (s *graphService) applyBatchOptions(sc schemaCodec, ms []graph.Mutation, opts batchOptions) error {
-	if opts.GetMigration() {
-		if err := sc.checkMigration(ms); err != nil {
+	if attempt := cutoverAttempt(opts); opts.GetMigration() || attempt != 0 {
+		if err := sc.checkMigration(ms, attempt); err != nil {
 			return err
 		}
 	}

@@ -30,7 +30,6 @@ const auditPositionVersion = 1
 
 // resumeAudit continues a cutover whose switch another process has recorded.
 func (a *attempt) resumeAudit(ctx context.Context, states []*lianav1.Cutover) error {
-	a.id = states[0].Attempt
 	a.console.Logf("the switch was made at %s; resuming its audit", cli.FormatTime(states[0].Time))
 
 	changed, err := a.reopen(ctx, states)

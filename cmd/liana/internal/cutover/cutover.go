@@ -22,7 +22,8 @@
 //
 //   - The write mode becomes "liana" only after the cluster has recorded the switch, for all edge
 //     types at once.
-//   - The drain and the audit write an edge only if its shard confirms that the edge has not changed in Liana.
+//   - The drain and the audit write an edge only if its shard confirms that the edge has not changed in Liana,
+//     and that their attempt has been neither canceled, replaced nor completed.
 //   - The audit repairs nothing after an event has made an edge differ, because someone may be emptying the tables.
 //
 // The marker follows the cut-over of gh-ost, and the comparison before the pause follows Shopify's Ghostferry.

@@ -33,9 +33,12 @@ func (a *attempt) runWithPause(ctx context.Context) error {
 	if states != nil && states[0].AuditPosition == "" {
 		return migrate.Refusal(states[0])
 	}
+	if states != nil {
+		a.id = states[0].Attempt // The audit of that attempt is resumed.
+	}
 
 	for _, s := range a.sources {
-		s.follower, err = migrate.NewCutoverFollower(ctx, s.Rows, a.target, s.Duplicates, a.console)
+		s.follower, err = migrate.NewCutoverFollower(ctx, s.Rows, a.target.ForAttempt(a.id), s.Duplicates, a.console)
 		if err != nil {
 			return s.annotate(err)
 		}
@@ -267,9 +270,24 @@ func (a *attempt) cancel(ctx context.Context, cause error, start time.Time) erro
 	}
 
 	// The application has not written to Liana, so it can return even if the cluster does not answer.
+	return a.returnToSource(ctx, cause)
+}
+
+// returnToSource ends a pause that has failed with cause, and returns an error that wraps cause.
+func (a *attempt) returnToSource(ctx context.Context, cause error) error {
 	if err := a.SetWriteMode(ctx, WriteToSource); err != nil {
 		a.console.Logf("warning: the application may still be paused: %v", err)
 	}
+
+	// Setting the mode can take any time, so another cutover may have finished first.
+	limited, cancel := context.WithTimeout(ctx, cancelTimeout)
+	defer cancel()
+	if states, _ := a.state(limited); states != nil && migrate.DecodeCutover(states[0]).Switched() {
+		lost := errors.New("these edges were switched to Liana while this cutover was being canceled, so the " +
+			"application may have made some writes to the old tables that Liana lacks")
+		return errors.Join(cause, lost, a.moveWritesToLiana(ctx))
+	}
+
 	a.console.Logf("the cutover was canceled: let the application write to the old database, and restart the " +
 		"followers; to try again without another comparison, add --skip-comparison")
 	return cause

@@ -1,6 +1,7 @@
 package cutover
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -33,6 +34,8 @@ type slowAdmin struct {
 	latency time.Duration
 	// suspension is how long the caller is suspended during its first call.
 	suspension time.Duration
+	// overtaking, if not nil, replaces cutover while the application returns to the old database.
+	overtaking *lianav1.Cutover
 }
 
 func (c *slowAdmin) call(ctx context.Context) error {
@@ -87,6 +90,10 @@ func TestCancelChoosesTheWriteMode(t *testing.T) {
 			"other switch", slowAdmin{cutover: &lianav1.Cutover{Attempt: otherAttempt, AuditPosition: "x"}},
 			0, []WriteMode{WriteToLiana}, "has switched",
 		},
+		{
+			"overtaken while setting the mode", slowAdmin{overtaking: completed},
+			0, []WriteMode{WriteToSource, WriteToLiana}, "that Liana lacks",
+		},
 		{"suspended, no cutover", slowAdmin{latency: slow}, time.Hour, []WriteMode{WriteToSource}, "was canceled"},
 		{
 			"suspended and overtaken", slowAdmin{cutover: completed, latency: slow},
@@ -102,6 +109,7 @@ func TestCancelChoosesTheWriteMode(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var log strings.Builder
 				var modes []WriteMode
+				var resumed time.Time
 				a := &attempt{
 					id:      ownAttempt,
 					sources: []*source{{targets: []*lianav1.CutoverTarget{{Type: "like", DstTypes: []string{"note"}}}}},
@@ -111,6 +119,8 @@ func TestCancelChoosesTheWriteMode(t *testing.T) {
 				a.MaxPause = 10 * time.Second
 				a.SetWriteMode = func(ctx context.Context, mode WriteMode) error {
 					modes = append(modes, mode)
+					resumed = time.Now()
+					test.admin.cutover = cmp.Or(test.admin.overtaking, test.admin.cutover)
 					return ctx.Err()
 				}
 
@@ -132,7 +142,7 @@ func TestCancelChoosesTheWriteMode(t *testing.T) {
 				}
 
 				wasSuspended := strings.HasPrefix(test.name, "suspended")
-				if elapsed := time.Since(start); !wasSuspended && elapsed > cancelTimeout {
+				if elapsed := cmp.Or(resumed, time.Now()).Sub(start); !wasSuspended && elapsed > cancelTimeout {
 					t.Errorf("the application stayed paused for another %s", elapsed)
 				}
 			})

@@ -107,8 +107,8 @@ func (f *Follower) CheckAwaitWriters(ctx context.Context) error {
 }
 
 // Drain is like a final Sync, but writes only the edges that have not changed since the position of a
-// ChangeTracker. The cluster does not refuse the writes of a follower from NewCutoverFollower, so only this
-// condition keeps a delayed one from undoing a write of the application.
+// ChangeTracker. The cluster accepts the writes of an attempt until it is complete, so only this condition keeps a
+// delayed one from undoing a write of the application.
 func (f *Follower) Drain(ctx context.Context, changes []Change, position string) (map[RowKey]string, error) {
 	client := f.v.target.Graph
 	defer func() { f.v.target.Graph = client }()

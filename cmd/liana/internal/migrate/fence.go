@@ -75,6 +75,25 @@ func destinationTypes(source Source) map[string][]string {
 	return types
 }
 
+// ForAttempt returns a target whose edge writes the cluster accepts only during one attempt of a cutover.
+func (t Target) ForAttempt(attempt uint64) Target {
+	t.Graph = attemptClient{GraphClient: t.Graph, attempt: attempt}
+	return t
+}
+
+// attemptClient marks its batches as those of a cutover. A cutover uses no stream.
+type attemptClient struct {
+	lianav1.GraphClient
+	attempt uint64
+}
+
+func (c attemptClient) MutateEdges(
+	ctx context.Context, req *lianav1.MutateEdgesRequest, opts ...grpc.CallOption,
+) (*lianav1.MutateEdgesResponse, error) {
+	req.CutoverAttempt = c.attempt
+	return c.GraphClient.MutateEdges(ctx, req, opts...)
+}
+
 // migrationClient marks its batches as migration writes. This package writes edges only in batches.
 type migrationClient struct{ lianav1.GraphClient }
 

@@ -77,8 +77,8 @@ func NewFollower(
 	return NewCutoverFollower(ctx, source, target, duplicates, console)
 }
 
-// NewCutoverFollower is like NewFollower, but a cutover does not refuse the follower's writes. It must therefore
-// write only through Drain.
+// NewCutoverFollower is like NewFollower, but for a target from ForAttempt. The application may already write to
+// Liana, so the follower must write only through Drain and Audit.
 func NewCutoverFollower(
 	ctx context.Context, source LiveSource, target Target, duplicates string, console cli.Console,
 ) (*Follower, error) {
