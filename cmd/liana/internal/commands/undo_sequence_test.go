@@ -342,6 +342,26 @@ func TestUndoReportsErasureBetweenDecisionAndWrite(t *testing.T) {
 	s.wantData(map[string]string{"user:2 like note:7": ""})
 }
 
+// A clear without a bound also deletes edges whose time is in the future, but not those that are added later.
+func TestUndoKnowsThatClearDeletesFutureEdges(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, "")
+	future := time.Now().Add(4 * time.Minute).UnixMicro()
+	s.do("edge add user:1 like note:7 --time %d", future)
+	s.do("edge clear user:2 like --wait")
+	s.do("edge add user:2 like note:7 --time %d", future)
+	want := s.data()
+	s.do("backup create LOCATION")
+
+	after := s.pause()
+	s.do("vertex delete note:7 --wait")
+	s.do("edge clear user:1 like --wait")
+	s.do("undo vertex LOCATION note:7 --after %d --yes", after)
+
+	delete(want, "user:1 like note:7")
+	s.wantData(want)
+}
+
 func TestUndoOfRepeatedDeletions(t *testing.T) {
 	t.Parallel()
 	s := startUndoSite(t, "")

@@ -284,7 +284,15 @@ func (h *history) jobsOf(key edgeKey) (jobs []*job) {
 
 // covers reports whether j, a job of an edge's vertex or list, deletes that version if nothing else does it first.
 func (j *job) covers(v *version) bool {
-	return j.end >= v.written && (!j.Clearing || v.time < j.Clear.Before)
+	if j.end < v.written {
+		return false
+	}
+	if !j.Clearing || v.time < j.Clear.Before {
+		return true
+	}
+
+	// A clear up to now also deletes the existing edges whose time is in the future.
+	return j.Clear.Before > j.StartTime && v.written <= j.start && v.time > j.start
 }
 
 // coveringJobs returns the jobs that have deleted the last version of an edge, or would have if it had still existed.

@@ -210,7 +210,8 @@ func (u *Undo) CheckUseful(s *Summary) error {
 	case s.Edges+s.Counters+s.Rejected+s.Raced > 0:
 		return nil
 	case m.obstructed > 0 && m.obstructed == len(m.selected):
-		return errors.New("nothing was recovered, because other jobs of the same vertices keep the data deleted")
+		return errors.New("nothing was recovered, because other jobs of the same vertices keep the data deleted; " +
+			"the selected jobs now count as undone, so undoing the others would recover the data")
 	case len(s.Skipped) == 0:
 		return errors.New("nothing was recovered, because the selected mistake deleted no edge or counter; " +
 			"if the data was lost at another time, select that time")
