@@ -494,7 +494,7 @@ func tableRemedies(scheme string) []remedyCase {
 			name:   "history with a condition",
 			source: likesWith("INT", "0", "0") + "\nINSERT INTO TABLE_ (id, u, n, x) VALUES (3, 2, 7, 1)",
 			flags:  "--where x=0",
-			advice: []string{"id=2 and id=3", "NOT EXISTS in --where"},
+			advice: []string{"id=2 of", "and id=3 of", "NOT EXISTS in --where"},
 			remedy: "--where '" + latestRows("TABLE_") + "'",
 			want:   "1>7",
 			ids:    "integer",
@@ -794,9 +794,16 @@ func testSupersededRows(t *testing.T, s *databaseServer) {
 	run().expect(t, 0)
 
 	s.exec("root", "shop", "INSERT INTO superseded VALUES (6, 3, 7, 0), (7, 3, 7, 1)")
-	run().expect(t, exitFailed, "id=6 and id=7", "only the latest row", "--duplicates first")
+	run().expect(t, exitFailed, "id=6 of", "and id=7 of", "only the latest row", "--duplicates first")
 	if got := storedEdges(t, addr, "like"); got != "1>7 2>7" {
 		t.Errorf("got the edges %q, want those of users 1 and 2", got)
 	}
 	run("--duplicates", "first").expect(t, 0)
+
+	// A like is canceled in the table of the next year.
+	s.exec("root", "shop", "CREATE TABLE history_2024 (id INT PRIMARY KEY, u BIGINT, n BIGINT, x INT)",
+		"CREATE TABLE history_2025 (id INT PRIMARY KEY, u BIGINT, n BIGINT, x INT)",
+		"INSERT INTO history_2024 VALUES (1, 1, 8, 0), (2, 2, 8, 0)",
+		"INSERT INTO history_2025 VALUES (1, 1, 8, 1), (2, 3, 8, 0)")
+	run("--table", "history_*").expect(t, exitFailed, "history_2024 and id=1 of", "only the latest row")
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -18,6 +19,10 @@ const (
 	tableSampleRows = 100_000
 	// minEndRows is the least number of rows that is read at each end of a table.
 	minEndRows = 50
+	// historyLookups is the number of excluded rows whose edges are looked up. One statement for each table suffices.
+	historyLookups = 200
+	// historyTimeout limits those lookups, because an import does not need an index on the IDs.
+	historyTimeout = 30 * time.Second
 )
 
 // historyRemedy is needed because a condition on single rows cannot see that a like was taken back. A view does not
@@ -113,31 +118,69 @@ func (s *tableSource) sampleIgnored(
 // endRows returns the number of rows that a sample reads at each end of a table.
 func (s *tableSource) endRows() int { return max(tableSampleRows/2/len(s.Tables), minEndRows) }
 
-// findSuperseded implements sourceInfo.resolveDuplicates. It returns the historyDoubt of the sample.
+// findSuperseded implements sourceInfo.resolveDuplicates. It returns the historyDoubt of the sample, or else that of
+// all rows of some edges that have an excluded row in the sample.
 func (s *tableSource) findSuperseded(ctx context.Context, duplicates string) (doubts []string, err error) {
 	if duplicates != "" || s.opts.Where == "" {
 		return nil, nil
 	}
 
+	var sample []sqltable.Row
 	for _, t := range s.Tables {
 		rows, err := t.ReadEnds(ctx, nil, s.endRows())
 		if err != nil {
 			return nil, err
 		}
-		if doubt := s.historyDoubt(rows); doubt != "" {
-			return []string{doubt}, nil
-		}
+		sample = append(sample, rows...)
+	}
+	if doubt := s.historyDoubt(sample); doubt != "" {
+		return []string{doubt}, nil
+	}
+
+	limited, cancel := context.WithTimeout(ctx, historyTimeout)
+	defer cancel()
+	rows, err := s.FindAll(limited, s.excludedLookups(sample))
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	if err != nil {
+		return []string{fmt.Sprintf("cannot look up whether the rows that --where excludes cancel others (%v); %s; "+
+			"otherwise add --duplicates first", err, historyRemedy)}, nil
+	}
+
+	if doubt := s.historyDoubt(rows); doubt != "" {
+		return []string{doubt}, nil
 	}
 	return nil, nil
 }
 
-// historyDoubt returns a doubt if an edge has a selected row, but --where excludes its last one. The table may then
-// be a history, in which that row takes back the earlier one. The rows of each edge must be in key order.
+// excludedLookups returns lookups for the edges of up to historyLookups excluded rows, spread evenly over a sample.
+func (s *tableSource) excludedLookups(sample []sqltable.Row) (lookups []sqltable.Lookup) {
+	roles := strings.Split(s.opts.Mapping.Columns, ",")
+	excluded := slices.DeleteFunc(sample, func(row sqltable.Row) bool { return !row.Excluded })
+	for i := 0; i < len(excluded); i += 1 + (len(excluded)-1)/historyLookups {
+		row := excluded[i]
+		lookup := sqltable.Lookup{Filter: sqltable.Filter{}}
+		for column, role := range roles {
+			if role == "src" || role == "dst" {
+				lookup.Filter[column] = string(row.Values[column])
+			}
+		}
+		if !s.rowsMayMove() {
+			lookup.Tables = []int{row.Table}
+		}
+		lookups = append(lookups, lookup)
+	}
+	return lookups
+}
+
+// historyDoubt returns a doubt if an edge has a selected row, but --where excludes its last one. The source may then
+// be a history, in which that row takes back the earlier one. The rows of each edge must be ordered by table and key.
 func (s *tableSource) historyDoubt(rows []sqltable.Row) string {
 	roles := strings.Split(s.opts.Mapping.Columns, ",")
 	last := make(map[string]sqltable.Row)
 	for _, row := range slices.Backward(rows) {
-		edge := strconv.Itoa(row.Table)
+		var edge string
 		for i, role := range roles {
 			if slices.Contains([]string{"src", "dst", "dst_type", "label"}, role) {
 				edge += strconv.Quote(string(row.Values[i]))
@@ -149,12 +192,16 @@ func (s *tableSource) historyDoubt(rows []sqltable.Row) string {
 			last[edge] = row
 		}
 		if later.Excluded && !row.Excluded {
-			t := s.Tables[row.Table]
-			return fmt.Sprintf("the rows %s and %s of %s are the same edge, but only the first satisfies --where; %s; "+
-				"otherwise add --duplicates first", t.Describe(row.Key), t.Describe(later.Key), t.Name(), historyRemedy)
+			return fmt.Sprintf("the rows %s and %s are the same edge, but only the first satisfies --where; %s; "+
+				"otherwise add --duplicates first", s.describeRow(row), s.describeRow(later), historyRemedy)
 		}
 	}
 	return ""
+}
+
+func (s *tableSource) describeRow(row sqltable.Row) string {
+	t := s.Tables[row.Table]
+	return t.Describe(row.Key) + " of " + t.Name()
 }
 
 // checkWatched returns an error if a row shows that an ignored column may select rows.
