@@ -210,6 +210,7 @@ func TestCutoverWithPause(t *testing.T) {
 		"emptied table":              testTableEmptiedDuringAudit,
 		"resumed audit":              testResumedAudit,
 		"overtaken attempt":          testOvertakenAttempt,
+		"overtaken audit":            testOvertakenAudit,
 		"several types":              testSeveralTypesShareOnePause,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -483,6 +484,16 @@ func testOvertakenAttempt(p *pauseTest) {
 	}})
 	p.expect(r, "paused liana", "complete", "another cutover")
 	p.want("a>2", "b>1")
+}
+
+// An audit checks the markers between its comparison and its repair. Someone gives it up at that moment.
+func testOvertakenAudit(p *pauseTest) {
+	p.exec("DELETE FROM %s WHERE n = '2'")
+	giveUp := func() { p.liana("cutover complete like --yes") }
+
+	r := p.cutOver(onMode{"liana": func() { p.beforeMarkers.Store(&giveUp) }}, "--skip-comparison")
+	p.expect(r, "paused liana", "complete", "canceled, replaced or completed")
+	p.want("a>1", "a>2", "b>1")
 }
 
 func testSeveralTypesShareOnePause(p *pauseTest) {
