@@ -12,8 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
@@ -264,7 +262,8 @@ func (s *server) checkCutovers(lastRound int) {
 		want = append(want, fmt.Sprintf(format, v.edgeType, v.dstType, number < lastRound, position))
 
 		source := round{s, number}.source()
-		if !slices.ContainsFunc(schema.Sources, func(other *pb.Source) bool { return proto.Equal(other, source) }) {
+		isSame := func(other *pb.Source) bool { return other.String() == source.String() }
+		if !slices.ContainsFunc(schema.Sources, isSame) {
 			s.t.Errorf("the recorded tables are %v, want {%v} among them", schema.Sources, source)
 		}
 

@@ -86,7 +86,11 @@ func TestCutoverRefusesDelayedWritesOfEndedAttempt(t *testing.T) {
 				Mutations:      []*pb.Mutation{{Op: pb.MutationOp_ADD, Type: "like", SrcId: "1", DstId: "1"}},
 				CutoverAttempt: attempt,
 			})
-			if hasReason(err, "CUT_OVER") != wantRefusal || len(resp.GetErrors()) > 0 || (err != nil && !wantRefusal) {
+			ok := err == nil && len(resp.GetErrors()) == 0
+			if wantRefusal {
+				ok = hasReason(err, "CUT_OVER")
+			}
+			if !ok {
 				t.Errorf("write of attempt %d: got %v, %v; want a refusal: %t", attempt, resp, err, wantRefusal)
 			}
 		}

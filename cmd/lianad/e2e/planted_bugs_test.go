@@ -87,7 +87,7 @@ func plantedBugs() []plantedBug {
 				"if $BUG { req.ID = graph.WriteID{} }; $OLD"},
 		}},
 		{name: "clear of a new string ID skips the shard", procedure: "delayed-jobs", edits: []sourceEdit{
-			{"server/internal/api/vertex.go", "> 0 || writer != nil", "$OLD && !$BUG"},
+			{"server/internal/api/vertex.go", "creating(remembered || writer != nil", "$OLD && !$BUG"},
 		}},
 		{name: "slow change of path", procedure: "broken-link", edits: []sourceEdit{
 			{"server/peer/link.go", "cancel(errSilentPath)", "if !$BUG { $OLD }"},
