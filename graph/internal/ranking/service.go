@@ -188,9 +188,17 @@ func (s *Service) updateReplica(ctx context.Context, r *replica.Replica, deadlin
 func (s *Service) update(
 	ctx context.Context, t *tracker, v *view.View, def *graph.RankingDef, deadline time.Time,
 ) (*result, error) {
-	src, err := t.advance(ctx, v, def, s.meta.NowMicros(), func(child uint32, moved *tracker) {
-		s.put(trackerID{child, def.Key}, moved)
+	rows, err := v.Snapshot.NewIter(kv.Span{
+		Lower: codec.VertexTypeSpan(v.Descriptor.First, def.Vertex).Lower,
+		Upper: codec.VertexTypeSpan(v.Descriptor.Last, def.Vertex).Upper,
 	})
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+
+	onSplit := func(child uint32, moved *tracker) { s.put(trackerID{child, def.Key}, moved) }
+	src, err := t.advance(ctx, viewSource{view: v, def: def, rows: rows}, s.meta.NowMicros(), onSplit)
 	if err == nil {
 		err = t.tighten(ctx, src, deadline)
 	}

@@ -18,6 +18,9 @@ type viewSource struct {
 	view  *view.View
 	def   *graph.RankingDef
 	since int64
+	// rows covers the whole shard. All scans of an update share it, because most slots of a small shard are
+	// empty, and a new iterator would open the same table files for each of them.
+	rows kv.Iterator
 }
 
 func (s viewSource) count(id uint64, hot bool) (total int64, err error) {
@@ -60,14 +63,11 @@ func (s viewSource) countList(l graph.ListKey, pages edgelist.Source) (int64, er
 }
 
 func (s viewSource) scan(ctx context.Context, slot graph.Slot, emit func(graph.RankedVertex)) (rows int, err error) {
-	it, err := s.view.Snapshot.NewIter(codec.VertexTypeSpan(slot, s.def.Vertex))
-	if err != nil {
-		return 0, err
-	}
-	defer it.Close()
+	it := s.rows
+	span := codec.VertexTypeSpan(slot, s.def.Vertex)
 
 	var current graph.RankedVertex
-	for ok := it.First(); ok; rows++ {
+	for ok := it.SeekGE(span.Lower); ok && span.Contains(it.Key()); rows++ {
 		if v, _ := codec.VertexOfKey(it.Key()); v.ID != current.ID {
 			if current.Count > 0 {
 				emit(current)

@@ -9,7 +9,6 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv/clock"
 )
 
@@ -40,10 +39,11 @@ type result struct {
 // splitFunc receives the tracker for the slots that a split has moved to a new shard.
 type splitFunc func(child uint32, t *tracker)
 
-// advance makes the bounds valid for the view and the current window. now is the cluster time.
-func (t *tracker) advance(
-	ctx context.Context, v *view.View, def *graph.RankingDef, now int64, onSplit splitFunc,
-) (source, error) {
+// advance makes the bounds valid for the view and the current window. now is the cluster time. It
+// returns src with the start of that window.
+func (t *tracker) advance(ctx context.Context, src viewSource, now int64, onSplit splitFunc) (source, error) {
+	v := src.view
+	def := src.def
 	own := v.Descriptor
 	latest := def.Since(now + maxClockSkew.Microseconds())
 	size := int(own.Last-own.First) + 1
@@ -61,7 +61,7 @@ func (t *tracker) advance(
 	t.Since = since
 	t.now = v.Now
 
-	src := viewSource{v, def, since}
+	src.since = since
 	if t.Position < v.ChangesTrimmed { // The log was trimmed, or a bulk load or a recovery has left a gap.
 		for i := range size {
 			if v.Publisher().LastChange(t.first+graph.Slot(i)) > t.Position {
