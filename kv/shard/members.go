@@ -100,12 +100,14 @@ func (s *Shard) AddLearner(ctx context.Context, replica string) error {
 // Promote makes a learner a voter. It returns ErrLagging if the learner is unreachable or more than
 // 1,024 entries behind, because such a voter could cost the group its quorum.
 func (s *Shard) Promote(ctx context.Context, replica string) error {
+	// The entries that are appended during the probe do not count, because a distant learner always lacks them.
+	_, last := s.log.Bounds()
+
 	var m *Member
 	if members := s.progressOf(ctx, func(m Member) bool { return m.Replica == replica }); len(members) > 0 {
 		m = &members[0]
 	}
 
-	_, last := s.log.Bounds()
 	switch {
 	case m == nil:
 		return fmt.Errorf("shard %v: promote %s: the replica is not a member of the Raft group",
@@ -126,6 +128,18 @@ func (s *Shard) Promote(ctx context.Context, replica string) error {
 // RemoveReplica removes a replica from the group. It is idempotent. It returns ErrNoQuorum unless a
 // majority of the remaining voters is reachable.
 func (s *Shard) RemoveReplica(ctx context.Context, replica string) error {
+	return s.takeVote(ctx, "remove", replica, s.raft().RemoveServer)
+}
+
+// Demote makes a voter a learner, which keeps its data. It is otherwise like RemoveReplica.
+func (s *Shard) Demote(ctx context.Context, replica string) error {
+	return s.takeVote(ctx, "demote", replica, s.raft().DemoteVoter)
+}
+
+// takeVote makes a change after which replica does not vote, provided that the group keeps its quorum.
+func (s *Shard) takeVote(
+	ctx context.Context, what, replica string, change func(raft.ServerID, uint64, time.Duration) raft.IndexFuture,
+) error {
 	voters := 0
 	reachable := 0
 	for _, m := range s.progressOf(ctx, isVoter) {
@@ -139,20 +153,20 @@ func (s *Shard) RemoveReplica(ctx context.Context, replica string) error {
 	}
 
 	if reachable <= voters/2 {
-		return fmt.Errorf("shard %v: remove %s: %w: %d of %d voters responded",
-			kv.ShardName(s.id), replica, ErrNoQuorum, reachable, voters)
+		return fmt.Errorf("shard %v: %s %s: %w: %d of %d voters responded",
+			kv.ShardName(s.id), what, replica, ErrNoQuorum, reachable, voters)
 	}
 
 	// Append a barrier entry first. An earlier promotion of a learner may still be uncommitted
 	// because hashicorp/raft ignored the new voter's acknowledgment. Replicating another entry lets
 	// the promotion commit. See override.Raft.Promote.
-	err := s.reconfigure(ctx, "apply the log before removing", replica, s.raft().Barrier)
+	err := s.reconfigure(ctx, "apply the log to "+what, replica, s.raft().Barrier)
 	if err != nil {
 		return err
 	}
 
-	return s.reconfigure(ctx, "remove", replica, func(t time.Duration) raft.Future {
-		return s.raft().RemoveServer(raft.ServerID(replica), 0, t)
+	return s.reconfigure(ctx, what, replica, func(t time.Duration) raft.Future {
+		return change(raft.ServerID(replica), 0, t)
 	})
 }
 
@@ -183,9 +197,12 @@ func (s *Shard) checkTransferTarget(ctx context.Context, replica string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*s.node.cfg.raftTimeout())
 	defer cancel()
+	// The entries that are appended during the probe do not count, because a distant voter always lacks them.
+	first, last := s.log.Bounds()
+
 	select {
 	case resp := <-s.raft().Probe(replica):
-		switch first, last := s.log.Bounds(); {
+		switch {
 		case resp.Err != nil:
 			return fmt.Errorf("%w: no response to a status probe: %w", ErrLagging, resp.Err)
 		case resp.LastIndex < first || resp.LastIndex+maxTransferLag < last:

@@ -66,6 +66,7 @@ func (m *Map) Proto() *catalogv1.Map {
 		Replication:     int32(m.Replication),
 		Schema:          m.Schema,
 		Scrub:           m.Scrub,
+		PrimaryRegion:   m.PrimaryRegion,
 		Bootstrapping:   m.Bootstrapping,
 		KeysVersion:     m.KeysVersion,
 		Keys:            m.Keys,
@@ -95,6 +96,7 @@ func mapFromProto(p *catalogv1.Map) Map {
 		Replication:     int(p.Replication),
 		Schema:          p.Schema,
 		Scrub:           p.Scrub,
+		PrimaryRegion:   p.PrimaryRegion,
 		Bootstrapping:   p.Bootstrapping,
 		KeysVersion:     p.KeysVersion,
 		Keys:            p.Keys,
@@ -126,6 +128,7 @@ func (n Node) Proto() *catalogv1.Node {
 		Storage:  n.Storage,
 		State:    uint32(n.State),
 		Zone:     n.Zone,
+		Region:   n.Region,
 		Level:    n.Level,
 		Changed:  n.Changed,
 	}
@@ -144,6 +147,7 @@ func NodeFromProto(p *catalogv1.Node) Node {
 		Storage:  p.Storage,
 		State:    NodeState(p.State),
 		Zone:     p.Zone,
+		Region:   p.Region,
 		Level:    p.Level,
 		Changed:  p.Changed,
 	}
@@ -160,7 +164,7 @@ func (s Shard) proto() *catalogv1.Shard {
 		ReadReplicas: s.ReadReplicas,
 	}
 	if v := s.Moving; v != nil {
-		p.Moving = &catalogv1.Move{From: v.From, To: v.To, Id: v.ID, Next: v.Next}
+		p.Moving = &catalogv1.Move{From: v.From, To: v.To, Id: v.ID, Next: v.Next, Demote: v.Demote}
 	}
 	if v := s.Splitting; v != nil {
 		p.Splitting = &catalogv1.Split{At: uint32(v.At), New: v.New}
@@ -179,7 +183,7 @@ func shardFromProto(p *catalogv1.Shard) Shard {
 		ReadReplicas: p.ReadReplicas,
 	}
 	if v := p.Moving; v != nil {
-		s.Moving = &Move{From: v.From, To: v.To, ID: v.Id, Next: v.Next}
+		s.Moving = &Move{From: v.From, To: v.To, ID: v.Id, Next: v.Next, Demote: v.Demote}
 	}
 	if v := p.Splitting; v != nil {
 		s.Splitting = &Split{At: slotFromProto(v.At), New: v.New}

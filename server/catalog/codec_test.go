@@ -35,6 +35,8 @@ func fullSample() *Map {
 	m := withKeys()
 	m.Bootstrapping, m.LastBackup, m.DeletionVersion = true, 1_797_487_262, 840
 	m.Scrub = []byte("state")
+	m.PrimaryRegion = "east"
+	m.Nodes[0].Region = "east"
 	m.ArchiveStart, m.ArchiveTime, m.BackupProblem = 1_797_400_000, 1_797_487_300, "disk full"
 	m.Shards[0].Replicas, m.Shards[0].Moving = []Replica{{Node: "a"}}, &Move{To: "b", Next: "d"}
 	m.Shards[1].Splitting, m.Shards[1].Version = &Split{At: 1500, New: 10}, 2
@@ -149,6 +151,7 @@ func goldenEdits() []Edit {
 		&catalogv1.DeleteGateway{Id: "g"},
 		&catalogv1.SetReadReplicas{Shard: 1, Nodes: []string{"b", "d"}},
 		&catalogv1.RecordScrub{Scrub: []byte("state")},
+		&catalogv1.SetPrimaryRegion{Region: "west"},
 	}
 }
 

@@ -13,6 +13,12 @@
 // a ClusterStatus. The state machine does not use it, so it can change between releases. It counts
 // all replicas equally, regardless of size or load. Package server/cluster executes its plans.
 //
+// # Regions
+//
+// The planner places voters only in Map.PrimaryRegion. Every other region is a standby, and has only read
+// replicas. Changing the primary region makes the planner move the voters one at a time. Each move promotes
+// a read replica and demotes a voter, so it copies no data.
+//
 // # Encoding
 //
 // Every row value, delta and command is the format version, 3, followed by a message of package

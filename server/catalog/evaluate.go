@@ -79,6 +79,12 @@ func (w *state) editSettings(edit Edit) (change, error) {
 		next.Replication = int(e.Replicas)
 		next.SettingsVersion = next.Version
 		same = next.Replication == w.m.Replication
+	case *catalogv1.SetPrimaryRegion:
+		if e.Region == "" || len(w.m.ActiveStorageNodes(e.Region)) == 0 {
+			return nil, rejectf("region %q has no active storage node", e.Region)
+		}
+		next.PrimaryRegion = e.Region
+		same = e.Region == w.m.PrimaryRegion
 	case *catalogv1.SetKeys:
 		next.Keys, next.KeysVersion, same = e.Text, next.Version, bytes.Equal(e.Text, w.m.Keys)
 	case *catalogv1.RaiseLevel:
@@ -139,6 +145,10 @@ func (w *state) registerNode(n Node) (change, error) {
 			"upgrade the node", n.ID, n.Level, w.m.Level)
 	}
 
+	if err := w.m.CheckRegion(n); err != nil {
+		return nil, rejectf("%w", err)
+	}
+
 	old := w.m.Node(n.ID)
 	if old == nil {
 		if len(w.m.Nodes) >= MaxNodes {
@@ -158,7 +168,18 @@ func (w *state) registerNode(n Node) (change, error) {
 	}
 
 	n.State = old.State
-	return w.nodeChange(n)
+	store, err := w.nodeChange(n)
+	if err != nil {
+		return nil, err
+	}
+	if store == nil || !w.m.namesPrimaryRegion(n) {
+		return store, nil
+	}
+
+	return func() {
+		store()
+		w.m.PrimaryRegion = n.Region
+	}, nil
 }
 
 func (w *state) setNodeState(id string, to NodeState) (change, error) {
@@ -268,7 +289,9 @@ func (w *state) setReplicaID(s Shard, c *catalogv1.SetReplicaID) (change, error)
 		s.Replicas[i].ID = c.Id
 	case s.Moving != nil && s.Moving.To == c.Node:
 		err = name(s.Moving.ID)
-		s.Moving = &Move{From: s.Moving.From, To: s.Moving.To, ID: c.Id, Next: s.Moving.Next}
+		named := *s.Moving
+		named.ID = c.Id
+		s.Moving = &named
 	default:
 		err = fmt.Errorf("the replica of %s on node %q is %w", ShardName(s.ID), c.Node, ErrNotFound)
 	}
@@ -291,6 +314,10 @@ func (w *state) startMove(s Shard, c *catalogv1.StartMove) (change, error) {
 			ShardName(s.ID), s.Splitting.New)
 	}
 	s.Moving = &Move{From: c.From, To: c.To, Next: c.Next}
+	if from := w.m.Node(c.From); from != nil {
+		s.Moving.Demote = from.State == Active && w.m.IsStandby(from.ID)
+	}
+
 	for _, to := range []string{c.To, c.Next} {
 		if n := w.m.Node(to); n != nil && n.State != Active {
 			return nil, rejectf("%s cannot move to node %s, which is %v", ShardName(s.ID), to, n.State)
@@ -318,6 +345,11 @@ func (w *state) finishMove(s Shard) (change, error) {
 		s.Replicas = slices.Delete(s.Replicas, i, i+1)
 	default:
 		s.Replicas[i] = arrived
+	}
+
+	if v.Demote {
+		s.ReadReplicas = append(slices.Clone(s.ReadReplicas), v.From)
+		slices.Sort(s.ReadReplicas)
 	}
 
 	s.Moving = nil

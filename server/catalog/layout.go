@@ -42,6 +42,7 @@ func (s ClusterStatus) isReachable(node string) bool { return !s.Unreachable[nod
 type layout struct {
 	status        ClusterStatus
 	replication   int
+	primaryRegion string
 	eligibleNodes int
 	nodes         []nodeLoad
 	zones         []zone
@@ -58,7 +59,9 @@ type layout struct {
 type nodeLoad struct {
 	node      *Node
 	zone      int   // -1 unless eligible
-	eligible  bool  // an active storage node that is not dead, so it can keep replicas
+	working   bool  // an active storage node that is not dead
+	standby   bool  // see Map.IsStandby
+	eligible  bool  // working and in the primary region, so it can keep voters
 	available bool  // eligible and reachable, so it can receive replicas
 	shards    []int // indexes into layout.shards, excluding the catalog
 	lo        int   // The node is balanced if it has lo to hi replicas, inclusive.
@@ -81,7 +84,7 @@ type placement struct {
 }
 
 func newLayout(m *Map, status ClusterStatus) *layout {
-	l := &layout{status: status, replication: m.Replication}
+	l := &layout{status: status, replication: m.Replication, primaryRegion: m.PrimaryRegion}
 	l.addNodes(m)
 	l.limitZones()
 	index := make(map[string]int, len(m.Nodes))
@@ -120,7 +123,13 @@ func (l *layout) addNodes(m *Map) {
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
 		p := &l.nodes[i]
-		*p = nodeLoad{node: n, zone: -1, eligible: n.Storage && n.State == Active && !l.status.Dead[n.ID]}
+		*p = nodeLoad{
+			node:    n,
+			zone:    -1,
+			working: n.Storage && n.State == Active && !l.status.Dead[n.ID],
+			standby: m.isStandbyRegion(n.Region),
+		}
+		p.eligible = p.working && !p.standby
 		if !p.eligible {
 			continue
 		}
@@ -180,10 +189,11 @@ func (l *layout) addShard(s *Shard, index map[string]int) {
 }
 
 // addMove updates the layout as if the shard's current move had finished. If a target node cannot
-// take the replica, it plans to cancel the move instead.
+// take the replica, it plans to cancel the move instead. A move into a region that has become a standby
+// continues, because canceling it would delete the target's copy.
 func (l *layout) addMove(p *placement, index map[string]int, blocked bool) {
 	v := p.shard.Moving
-	unusable := func(node string) bool { return node != "" && (blocked || !l.nodes[index[node]].eligible) }
+	unusable := func(node string) bool { return node != "" && (blocked || !l.nodes[index[node]].working) }
 	if unusable(v.To) || unusable(v.Next) {
 		l.plan.Cancel = append(l.plan.Cancel, p.shard.ID)
 		return

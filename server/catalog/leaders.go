@@ -10,8 +10,9 @@ import (
 
 // PreferredLeaders returns the node that should lead each shard. The shards in status.ShareLeader that
 // have the same replicas get the same leader, and count as one. PreferredLeaders starts from the current
-// leaders and evens out the number of leaders per node with few transfers. Only active, reachable nodes are
-// chosen, and shards with no replica on such a node are omitted. The result is deterministic.
+// leaders and evens out the number of leaders per node with few transfers. Only active, reachable nodes of
+// the primary region are chosen, and shards with no replica on such a node are omitted. The result is
+// deterministic.
 //
 // A node that is low on disk space is chosen only if the shard's quorum depends on such a node. As
 // the leader, the node can reject writes. As a follower, it would keep replicating until its disk
@@ -58,7 +59,8 @@ func newLeaderBalancer(m *Map, status ClusterStatus) *leaderBalancer {
 	b := &leaderBalancer{shared: map[string]int{}}
 	index := make(map[string]int)
 	for i := range m.Nodes {
-		if n := &m.Nodes[i]; n.Storage && n.State == Active && status.isReachable(n.ID) {
+		n := &m.Nodes[i]
+		if n.Storage && n.State == Active && status.isReachable(n.ID) && !m.isStandbyRegion(n.Region) {
 			index[n.ID] = len(b.nodes)
 			b.nodes = append(b.nodes, candidate{id: n.ID})
 		}

@@ -26,8 +26,8 @@ const (
 	MaxKeys = 512 << 10
 	// MaxScrub limits Map.Scrub, in bytes. It allows for MaxNodes nodes.
 	MaxScrub = 512 << 10
-	// MaxNodeID, MaxAddress and MaxZone are lengths in bytes.
-	MaxNodeID, MaxAddress, MaxZone = 64, 255, 64
+	// MaxNodeID, MaxAddress, MaxZone and MaxRegion are lengths in bytes.
+	MaxNodeID, MaxAddress, MaxZone, MaxRegion = 64, 255, 64, 64
 	// MaxClusterID and MaxPageKey are lengths in bytes.
 	MaxClusterID, MaxPageKey = 64, 64
 )
@@ -46,6 +46,8 @@ type Map struct {
 	Replication     int    // desired replicas per shard, 1 to MaxReplication
 	Schema          []byte // opaque to this package
 
+	// PrimaryRegion is the region that gets all voters. It is empty if no storage node has a region.
+	PrimaryRegion string
 	// Bootstrapping is true from the creation of a replicated cluster until every shard, including
 	// the catalog, first reaches the replication factor. The flag cannot be inferred from replica
 	// counts: a cluster also has too few replicas after disaster recovery, but unlike a new cluster
@@ -91,6 +93,7 @@ type Node struct {
 	Storage  bool
 	State    NodeState
 	Zone     string // optional failure domain, such as a rack
+	Region   string // optional; see Map.IsStandby
 	Level    uint32 // feature level of the node's binary
 	Changed  uint64 // map version of the last change
 }
@@ -169,7 +172,12 @@ type Move struct {
 	// with two voters, when losing either would stop the shard. FinishMove then starts another move
 	// with Next as its target.
 	Next string
+	// Demote is true if the source stays as a read replica, because it is in a standby region.
+	Demote bool
 }
+
+// Demotes reports whether the move turns the voter on node into a read replica. A nil move does not.
+func (v *Move) Demotes(node string) bool { return v != nil && v.Demote && v.From == node }
 
 // Adds reports whether the move gives node a replica. A nil move adds none.
 func (v *Move) Adds(node string) bool {
@@ -271,6 +279,15 @@ func (m *Map) ShardOf(slot uint16) *Shard {
 // ReplicaIndex returns the index of a node in s.Replicas, or -1.
 func (s *Shard) ReplicaIndex(node string) int {
 	return slices.IndexFunc(s.Replicas, func(r Replica) bool { return r.Node == node })
+}
+
+// Groups returns the catalog's group followed by the data shards. The results point into the map.
+func (m *Map) Groups() []*Shard {
+	groups := []*Shard{&m.Catalog}
+	for i := range m.Shards {
+		groups = append(groups, &m.Shards[i])
+	}
+	return groups
 }
 
 // HasVoter reports whether a node has a voter of the shard, or is the target of its move.

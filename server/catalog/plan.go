@@ -38,18 +38,20 @@ const (
 	ReasonDeadNode        Reason = iota + 1 // the source node is dead
 	ReasonUnderReplicated                   // the shard has too few replicas
 	ReasonDrain                             // the source node is draining
+	ReasonRegion                            // the source node is in a standby region
 	ReasonOverReplicated                    // the shard has too many replicas
 	ReasonZoneSpread                        // one zone has too many of the shard's replicas
 	ReasonBalance                           // the source node has too many replicas, or the target too few
 )
 
 func (r Reason) String() string {
-	return [...]string{"?", "replace a dead node", "under-replicated", "drain", "over-replicated", "spread over zones",
-		"balance"}[max(0, min(int(r), int(ReasonBalance)))]
+	return [...]string{"?", "replace a dead node", "under-replicated", "drain", "move to the primary region",
+		"over-replicated", "spread over zones", "balance"}[max(0, min(int(r), int(ReasonBalance)))]
 }
 
 // MakePlan returns the steps needed to replace dead nodes, fix replica counts, move replicas off
-// draining nodes, spread replicas across zones and balance the nodes. It is deterministic.
+// draining nodes and out of standby regions, spread replicas across zones and balance the nodes. It
+// places only voters, and is deterministic.
 func MakePlan(m *Map, status ClusterStatus) Plan {
 	l := newLayout(m, status)
 	l.repair()
@@ -65,6 +67,7 @@ func (l *layout) repair() {
 		l.grow(k)
 	}
 	l.evacuate(ReasonDrain, func(p *nodeLoad) bool { return p.node.IsDraining() })
+	l.evacuate(ReasonRegion, func(p *nodeLoad) bool { return p.standby })
 	for _, k := range l.byUrgency {
 		for p := &l.shards[k]; len(p.nodes) > l.replication; {
 			l.addStep(k, l.pickSurplus(k), -1, ReasonOverReplicated)
@@ -123,12 +126,25 @@ func (l *layout) evacuate(reason Reason, leaves func(p *nodeLoad) bool) {
 		leaving[i] = leaves(&l.nodes[i])
 	}
 	for _, k := range l.byUrgency {
-		for _, from := range slices.Clone(l.shards[k].nodes) {
+		for _, from := range l.leaderLast(&l.shards[k]) {
 			if leaving[from] && !l.moveOff(k, from, reason) {
 				break
 			}
 		}
 	}
+}
+
+// leaderLast returns the nodes of p in the order in which to move replicas off them. Moving the leader last
+// needs only one leadership transfer, however many replicas move.
+func (l *layout) leaderLast(p *placement) []int {
+	nodes := slices.Clone(p.nodes)
+	i := slices.IndexFunc(nodes, func(i int) bool { return l.status.Leaders[p.shard.ID] == l.nodes[i].node.ID })
+	if i < 0 {
+		return nodes
+	}
+
+	leader := nodes[i]
+	return append(slices.Delete(nodes, i, i+1), leader)
 }
 
 // moveOff moves a replica of shard k off a node. If the shard has too many replicas, it removes the
@@ -150,8 +166,9 @@ func (l *layout) reportNoTarget(k int) {
 	l.plan.Stuck = append(l.plan.Stuck, StuckShard{
 		Shard: s.ID,
 		Message: fmt.Sprintf(
-			"%s: no node can take a replica: each of the %d active storage nodes already has one or is unreachable. "+
-				"Add a storage node, or lower the replication factor", ShardName(s.ID), l.eligibleNodes),
+			"%s: no node can take a replica: each of the %d active storage nodes%s already has one or is unreachable. "+
+				"Add a storage node, or lower the replication factor",
+			ShardName(s.ID), l.eligibleNodes, inRegion(l.primaryRegion)),
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"math/rand"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/lianadb/liana/kv/kvtest/testscale"
@@ -122,6 +123,9 @@ func TestRandomClustersWithZonesConverge(t *testing.T) {
 			s.checkPlacement(seed)
 			off += s.offBand()
 		}
+		if seed%10 == 0 {
+			reasons[ReasonRegion] += s.switchRegion(seed)
+		}
 	}
 	if off > 2 {
 		t.Errorf("%d nodes ended one replica outside of their band", off)
@@ -167,6 +171,33 @@ func (s *simulation) disturb() {
 	case 4:
 		s.edit(&catalogv1.SetReplication{Replicas: int64(1 + s.rng.Intn(min(MaxReplication, eligible)))})
 	}
+}
+
+// switchRegion adds a standby region, and makes it the primary one. It returns the number of moves between them.
+func (s *simulation) switchRegion(seed int64) int {
+	s.t.Helper()
+	for _, n := range slices.Clone(s.w.m.Nodes) {
+		n.Region = "east"
+		s.edit(NewRegisterNode(n))
+	}
+	for _, n := range makeNodes(MaxReplication, zonesOf(3)) {
+		n.ID = "w" + n.ID
+		n.Region = "west"
+		s.edit(NewRegisterNode(n))
+	}
+	if moves := s.converge(); moves > 0 {
+		s.t.Errorf("seed %d: adding a standby caused %d moves", seed, moves)
+	}
+
+	s.edit(&catalogv1.SetPrimaryRegion{Region: "west"})
+	s.converge()
+	for _, sh := range s.w.m.Groups() {
+		inEast := slices.ContainsFunc(sh.Replicas, func(r Replica) bool { return !strings.HasPrefix(r.Node, "w") })
+		if inEast || len(sh.Replicas) != s.w.m.Replication || len(sh.ReadReplicas) != s.w.m.Replication {
+			s.t.Errorf("seed %d: got %+v after the switch", seed, sh)
+		}
+	}
+	return s.moves[ReasonRegion]
 }
 
 // checkPlacement checks a converged cluster against its zone limits.

@@ -171,7 +171,7 @@ func shardsOn(m *Map, node string) []*Shard {
 			shards = append(shards, s)
 		}
 	}
-	if s := &m.Catalog; s.HasVoter(node) {
+	if s := &m.Catalog; s.HasVoter(node) || s.HasReadReplica(node) {
 		shards = append(shards, s)
 	}
 	return shards
@@ -186,11 +186,11 @@ func votersOn(m *Map, node string) []*Shard {
 func checkCapacity(m *Map, node string, status ClusterStatus, action string) error {
 	eligible := 0
 	restart := ""
-	for _, n := range m.Nodes {
-		if n.ID != node && n.Storage && n.State == Active && !status.Dead[n.ID] {
+	for _, n := range m.ActiveStorageNodes(m.PrimaryRegion) {
+		if n.ID != node && !status.Dead[n.ID] {
 			eligible++
 		}
-		if n.Storage && n.State == Active && !status.isReachable(n.ID) {
+		if !status.isReachable(n.ID) {
 			restart += fmt.Sprintf("Node %s is unreachable, so restart it if you can. ", n.ID)
 		}
 	}
@@ -205,8 +205,9 @@ func checkCapacity(m *Map, node string, status ClusterStatus, action string) err
 	}
 	return fmt.Errorf("%w: node %s cannot be %s: its shards have %d replicas on separate nodes, "+
 		"and only %d other active storage "+
-		"nodes would be left. %sAdd a storage node first, or lower the replication to %d",
-		ErrRejected, node, action, replicas, eligible, restart, max(1, eligible-(eligible+1)%2))
+		"nodes%s would be left. %sAdd a storage node first, or lower the replication to %d",
+		ErrRejected, node, action, replicas, eligible, inRegion(m.PrimaryRegion), restart,
+		max(1, eligible-(eligible+1)%2))
 }
 
 // checkQuorums returns an error if any shard with a voter on the node lacks quorum. If removing

@@ -59,6 +59,8 @@ func (m *Map) validateHeader() error {
 		return fmt.Errorf("backup problem must be at most %d bytes of UTF-8", MaxBackupProblem)
 	case m.ClusterID == "" || len(m.ClusterID) > MaxClusterID:
 		return fmt.Errorf("cluster ID has %d bytes, must be 1 to %d", len(m.ClusterID), MaxClusterID)
+	case !IsValidRegion(m.PrimaryRegion):
+		return fmt.Errorf("invalid primary region %q", m.PrimaryRegion)
 	case len(m.PageKey) > MaxPageKey:
 		return fmt.Errorf("page token signing key has %d bytes, must be at most %d", len(m.PageKey), MaxPageKey)
 	case len(m.Schema) > MaxSchema:
@@ -97,6 +99,8 @@ func (n *Node) validate(version uint64) error {
 		return fmt.Errorf("node %s: zone name has %d bytes, must be at most %d", n.ID, len(n.Zone), MaxZone)
 	case !utf8.ValidString(n.PeerAddr + " " + n.GRPCAddr + " " + n.Zone):
 		return fmt.Errorf("node %s: the addresses and the zone name must be valid UTF-8", n.ID)
+	case !IsValidRegion(n.Region):
+		return fmt.Errorf("node %s: region %q must consist of %s", n.ID, n.Region, RegionSyntax)
 	case !n.Gateway && !n.Storage:
 		return fmt.Errorf("node %s is neither a gateway nor a storage node", n.ID)
 	case n.State < Active || n.State > Leaving:
@@ -110,9 +114,10 @@ func (n *Node) validate(version uint64) error {
 }
 
 func validNodeID(id string) bool {
-	return id != "" && len(id) <= MaxNodeID && strings.Trim(id,
-		"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-") == ""
+	return id != "" && len(id) <= MaxNodeID && strings.Trim(id, nameCharacters) == ""
 }
+
+const nameCharacters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-"
 
 // validateShards checks that every slot belongs to exactly one shard.
 func (m *Map) validateShards() error {
@@ -188,8 +193,6 @@ func (m *Map) validateReplicas(shard uint32, replicas []Replica) error {
 func (m *Map) validateReadReplicas(s *Shard) error {
 	for i, node := range s.ReadReplicas {
 		switch {
-		case s.ID == CatalogShard:
-			return errors.New("the catalog cannot have read replicas")
 		case i > 0 && s.ReadReplicas[i-1] >= node:
 			return fmt.Errorf("the read replicas of %s are not in ascending order", ShardName(s.ID))
 		case s.HasVoter(node):
@@ -236,6 +239,8 @@ func (m *Map) validateMove(s *Shard) error {
 	switch {
 	case v.From == "" && v.To == "":
 		return fmt.Errorf("%s has a replica move without a source or target node", ShardName(s.ID))
+	case v.From == "" && v.Demote:
+		return fmt.Errorf("%s has a replica move that demotes a voter but has no source node", ShardName(s.ID))
 	case v.From != "" && s.ReplicaIndex(v.From) < 0:
 		return fmt.Errorf("%s cannot move from node %q, because it has no replica there", ShardName(s.ID), v.From)
 	case v.From == "" && len(s.Replicas) == MaxReplication:

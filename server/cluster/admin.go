@@ -61,6 +61,8 @@ func (a *admin) Overview(ctx context.Context) (*pb.GetClusterResponse, *health.C
 		Replication: uint32(mp.Replication),
 		Level:       mp.Level,
 		Warnings:    settingWarnings(mp, reports),
+
+		PrimaryRegion: mp.PrimaryRegion,
 	}
 
 	for _, rep := range reports { // any order: sorted below
@@ -86,6 +88,7 @@ func describeNode(mp *catalog.Map, n catalog.Node, rep *peerv1.GetReplicasRespon
 		PeerAddr:  n.PeerAddr,
 		GrpcAddr:  n.GRPCAddr,
 		Zone:      n.Zone,
+		Region:    n.Region,
 		State:     n.State.String(),
 		Reachable: rep != nil,
 		Level:     n.Level,
@@ -202,6 +205,7 @@ func (a *admin) clusterStatus(ctx context.Context) (*catalog.Map, catalog.Cluste
 	status := catalog.ClusterStatus{
 		Unreachable: map[string]bool{},
 		Dead:        map[string]bool{},
+		LowDisk:     lowDiskNodes(reports),
 		Leaders:     leadersOf(groups),
 		Promotable:  promotableReplicas(groups),
 	}

@@ -232,12 +232,7 @@ func (c *catalogClient) checkBootstrapped() error {
 		return nil
 	}
 
-	nodes := 0
-	for _, n := range mp.Nodes {
-		if n.Storage && n.State == catalog.Active {
-			nodes++
-		}
-	}
+	nodes := len(mp.ActiveStorageNodes(mp.PrimaryRegion))
 	if nodes < mp.Replication {
 		return fmt.Errorf("%w: %d of %d storage nodes have joined; start the others with --join, "+
 			"or run `liana cluster replication 1`", backend.ErrBootstrapping, nodes, mp.Replication)

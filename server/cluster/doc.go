@@ -27,6 +27,12 @@
 // nodes should have them, and the reconciler adds them while the shard's voters need no change. Moving a
 // voter to such a node only promotes the learner. A split copies the read replicas along with the voters.
 //
+// # Regions
+//
+// A standby region holds read replicas of every shard and of the catalog, which standbyPolicy places. They are
+// learners like any other, so no commit waits for them. A planned switch only changes the primary region in
+// the map. The moves that follow promote those learners, and demote the old voters instead of removing them.
+//
 // # Automatic splits
 //
 // Every node measures its replicas (loadMeter) and includes the result in its status report. On the

@@ -52,6 +52,7 @@ const (
 	changeAddReadReplica            // the same, for a learner that is not meant to be promoted
 	changePromote                   // make the learner a voter
 	changeTransferLeader            // make replica the leader
+	changeDemote                    // make the voter a read replica
 	changeRemove                    // remove the replica from the group
 	changeBlocked                   // the next change would lose quorum
 )
@@ -243,6 +244,8 @@ func (c change) String() string {
 		return "promote " + c.replica
 	case changeTransferLeader:
 		return "transfer leadership to " + c.replica
+	case changeDemote:
+		return "demote " + c.replica
 	case changeRemove:
 		return "remove " + c.replica
 	case changeBlocked:

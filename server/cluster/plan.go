@@ -91,7 +91,7 @@ func maxDead(mp *catalog.Map, configured int) int {
 	}
 	storage := 0
 	for i := range mp.Nodes {
-		if n := &mp.Nodes[i]; n.Storage && n.State != catalog.Removed {
+		if n := &mp.Nodes[i]; n.Storage && n.State != catalog.Removed && !mp.IsStandby(n.ID) {
 			storage++
 		}
 	}
@@ -107,7 +107,7 @@ func hasVoters(mp *catalog.Map, node string) bool {
 // hasReplicas is like hasVoters, but also counts read replicas.
 func hasReplicas(mp *catalog.Map, node string) bool {
 	return hasVoters(mp, node) ||
-		slices.ContainsFunc(mp.Shards, func(s catalog.Shard) bool { return s.HasReadReplica(node) })
+		slices.ContainsFunc(mp.Groups(), func(s *catalog.Shard) bool { return s.HasReadReplica(node) })
 }
 
 // levelEdits returns the edit that raises the cluster's feature level, once all nodes have supported a higher

@@ -54,9 +54,10 @@ const (
 	recopyDelay = 30 * time.Minute
 )
 
-// readReplicaPolicy decides which nodes have read replicas. A page reads from all shards, so a node gets
-// a read replica of every shard of which it has no voter, or none at all. The decisions depend only on the
-// arguments of the calls to decide, and a missing measurement never adds or drops a replica.
+// readReplicaPolicy decides which nodes have read replicas. A page reads from all shards, so a node of the
+// primary region gets a read replica of every shard of which it has no voter, or none at all. standbyPolicy
+// decides for the other regions. The decisions depend only on the arguments of the calls to decide, and a
+// missing measurement never adds or drops a replica.
 type readReplicaPolicy struct {
 	limit      ReadReplicas
 	spareCores int // AutoSplitConfig.SpareCores
@@ -64,6 +65,7 @@ type readReplicaPolicy struct {
 	busySince map[string]time.Time // when each node began to lack CPU
 	behind    map[string]lagSample // by replica ID
 	evicted   map[string]eviction  // by node ID
+	standby   standbyPolicy
 }
 
 // lagSample is the progress of a read replica that is far behind.
@@ -83,6 +85,7 @@ func (p *readReplicaPolicy) reset() {
 	p.busySince = map[string]time.Time{}
 	p.behind = nil
 	p.evicted = map[string]eviction{}
+	p.standby = standbyPolicy{}
 }
 
 // copyCost describes what a full copy of the data costs one node.
@@ -152,18 +155,19 @@ func (p *readReplicaPolicy) decide(
 	p.evictFailedCopies(mp, groups, now)
 
 	loads := shardLoads(mp, reports, groups)
+	promoting := promotesReadReplicas(mp)
+
 	var candidates []copyCost
 	mayGrow := map[string]bool{}
-	for i := range mp.Nodes {
-		n := &mp.Nodes[i]
-		if !n.Storage || n.State != catalog.Active || status.Dead[n.ID] {
+	for _, n := range mp.ActiveStorageNodes(mp.PrimaryRegion) {
+		if status.Dead[n.ID] {
 			continue
 		}
 
 		c := newCopyCost(mp, n, reports, loads)
 		p.evictIfShort(c, now)
 		_, evicted := p.evicted[n.ID]
-		keeps := c.readReplicas > 0 && !evicted
+		keeps := c.readReplicas > 0 && (!evicted || promoting)
 
 		if c.missing > 0 && c.measured && c.report != nil {
 			obstacle := p.obstacle(c)
@@ -180,14 +184,19 @@ func (p *readReplicaPolicy) decide(
 	}
 
 	if p.limit != AutoReadReplicas && len(candidates) >= int(p.limit) {
-		candidates = pickCopies(candidates, int(p.limit))
+		if promoting {
+			clear(mayGrow)
+		} else {
+			candidates = pickCopies(candidates, int(p.limit))
+		}
 		warnings = nil
 	}
 	if !isSettled(mp, reports, status) {
 		clear(mayGrow)
 	}
 
-	return readReplicaEdits(mp, candidates, mayGrow), warnings
+	standby, shortages := p.standby.decide(mp, reports, groups, status, now)
+	return readReplicaEdits(mp, candidates, mayGrow, standby), append(warnings, shortages...)
 }
 
 // obstacle returns what keeps a node from getting its missing read replicas, or "". Its limits are stricter
@@ -235,7 +244,8 @@ func (p *readReplicaPolicy) evictSlowNodes(
 	for _, s := range mp.Shards {
 		group := groups[s.ID]
 		for _, m := range group.members {
-			if !m.isReadReplica(&s) || reports[m.node] == nil || m.empty || m.lag <= maxPromotionLag {
+			isOptional := m.isReadReplica(&s) && !mp.IsStandby(m.node)
+			if !isOptional || reports[m.node] == nil || m.empty || m.lag <= maxPromotionLag {
 				continue
 			}
 
@@ -261,7 +271,7 @@ func (p *readReplicaPolicy) evictSlowNodes(
 func (p *readReplicaPolicy) evictFailedCopies(mp *catalog.Map, groups map[uint32]raftGroup, now time.Time) {
 	for _, s := range mp.Shards {
 		for _, m := range groups[s.ID].members {
-			if m.isReadReplica(&s) && !m.caughtUp() && m.catchUpFailed {
+			if m.isReadReplica(&s) && !mp.IsStandby(m.node) && !m.caughtUp() && m.catchUpFailed {
 				p.evicted[m.node] = eviction{now, "it could not catch up from a snapshot"}
 			}
 		}
@@ -291,20 +301,48 @@ func isSettled(mp *catalog.Map, reports nodeReports, status catalog.ClusterStatu
 }
 
 // readReplicaEdits returns the edits that leave read replicas only on the chosen nodes, and that add the
-// missing ones on those of them that may grow.
-func readReplicaEdits(mp *catalog.Map, chosen []copyCost, mayGrow map[string]bool) (edits []catalog.Edit) {
+// missing ones on those of them that may grow. standby lists the further nodes of each shard.
+func readReplicaEdits(
+	mp *catalog.Map, chosen []copyCost, mayGrow map[string]bool, standby map[uint32][]string,
+) (edits []catalog.Edit) {
 	for _, s := range mp.Shards {
-		var nodes []string
+		nodes := standby[s.ID]
 		for _, c := range chosen {
 			adds := mayGrow[c.node.ID] && !s.HasVoter(c.node.ID)
 			if adds || s.HasReadReplica(c.node.ID) {
 				nodes = append(nodes, c.node.ID)
 			}
 		}
-		slices.Sort(nodes)
-		if !slices.Equal(nodes, s.ReadReplicas) {
-			edits = append(edits, &catalogv1.SetReadReplicas{Shard: s.ID, Nodes: nodes})
+		edits = append(edits, setReadReplicas(&s, nodes)...)
+	}
+
+	// The primary region needs no read replica of the catalog, except to promote it.
+	nodes := standby[catalogShard]
+	for _, node := range mp.Catalog.ReadReplicas {
+		if !mp.IsStandby(node) && mp.Node(node).State == catalog.Active && promotesReadReplicas(mp) {
+			nodes = append(nodes, node)
 		}
 	}
-	return edits
+	return append(edits, setReadReplicas(&mp.Catalog, nodes)...)
+}
+
+// promotesReadReplicas reports whether the voters are moving to a new primary region. Its read replicas must
+// then stay, because they are about to become those voters.
+func promotesReadReplicas(mp *catalog.Map) bool {
+	canGrow := len(mp.ActiveStorageNodes(mp.PrimaryRegion)) >= mp.Replication
+	isStandby := func(r catalog.Replica) bool { return mp.IsStandby(r.Node) }
+
+	return slices.ContainsFunc(mp.Groups(), func(s *catalog.Shard) bool {
+		return canGrow && len(s.Replicas) < mp.Replication || slices.ContainsFunc(s.Replicas, isStandby)
+	})
+}
+
+// setReadReplicas returns the edit that gives s the read replicas on nodes, unless it has them.
+func setReadReplicas(s *catalog.Shard, nodes []string) []catalog.Edit {
+	slices.Sort(nodes)
+	if slices.Equal(nodes, s.ReadReplicas) {
+		return nil
+	}
+
+	return []catalog.Edit{&catalogv1.SetReadReplicas{Shard: s.ID, Nodes: nodes}}
 }

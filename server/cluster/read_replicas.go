@@ -14,8 +14,11 @@ import (
 // the leader's transfer rate, so more of them would only delay the first, and the repair of a lost voter.
 const maxConcurrentCopies = 2
 
-// isReadReplica reports whether m is one of the read replicas that the map assigns to s.
-func (m raftMember) isReadReplica(s *catalog.Shard) bool { return !m.voter && s.HasReadReplica(m.node) }
+// isReadReplica reports whether m is one of the read replicas that the map assigns to s. A demoted voter
+// is one already before its move has finished.
+func (m raftMember) isReadReplica(s *catalog.Shard) bool {
+	return !m.voter && (s.HasReadReplica(m.node) || s.Moving.Demotes(m.node))
+}
 
 // withoutReadReplicas returns the part of the group that nextChange manages. A read replica that the map
 // no longer lists stays in the result, so nextChange promotes or removes it.

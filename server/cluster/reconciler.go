@@ -151,6 +151,9 @@ func (l *reconciler) runRound(ctx context.Context) {
 		}
 
 		c := nextChange(group.withoutReadReplicas(&s), desiredNodes(&s), alive)
+		if c.kind == changeRemove && s.Moving.Demotes(c.node) && !group.isLearner(c.replica) {
+			c.kind = changeDemote
+		}
 		if m, ok := l.findLostMember(group, reports, due, now); ok && group.hasQuorumWithout(m.replica, alive) {
 			c = change{kind: changeRemove, shard: s.ID, node: m.node, replica: m.replica}
 		} else if c.kind == changeAddLearner && hasFailedReplica(reports[c.node], s.ID) {
@@ -283,6 +286,8 @@ func (l *reconciler) execute(ctx context.Context, version uint64, c change, lead
 		return l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_PROMOTE, c.second)
 	case changeTransferLeader:
 		return l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_TRANSFER_LEADERSHIP, c.replica)
+	case changeDemote:
+		return l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_DEMOTE, c.replica)
 	case changeRemove:
 		return l.nodes.change(ctx, leader, c.shard, peerv1.ChangeMembersRequest_CHANGE_REMOVE, c.replica)
 	}

@@ -121,6 +121,8 @@ func (r *localReplicas) changeMembers(ctx context.Context, req *peerv1.ChangeMem
 		return g.AddLearner(ctx, req.GetReplica())
 	case peerv1.ChangeMembersRequest_CHANGE_PROMOTE:
 		return g.Promote(ctx, req.GetReplica())
+	case peerv1.ChangeMembersRequest_CHANGE_DEMOTE:
+		return g.Demote(ctx, req.GetReplica())
 	case peerv1.ChangeMembersRequest_CHANGE_REMOVE:
 		return g.RemoveReplica(ctx, req.GetReplica())
 	case peerv1.ChangeMembersRequest_CHANGE_TRANSFER_LEADERSHIP:

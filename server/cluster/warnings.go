@@ -59,6 +59,7 @@ func (l *reconciler) clusterWarnings(mp *catalog.Map, status catalog.ClusterStat
 // rebuildOutlook says what happens to the replicas of an unreachable node. rebuilt is the predicate
 // for those that can be rebuilt, which takes a quorum and a spare node.
 func rebuildOutlook(mp *catalog.Map, status catalog.ClusterStatus, node, rebuilt string) string {
+	candidates := mp.ActiveStorageNodes(mp.PrimaryRegion)
 	total := 0
 	noQuorum := 0
 	noSpare := 0
@@ -68,15 +69,13 @@ func rebuildOutlook(mp *catalog.Map, status catalog.ClusterStatus, node, rebuilt
 		}
 		total++
 
-		isSpare := func(n catalog.Node) bool {
-			return n.Storage && n.State == catalog.Active && !status.Unreachable[n.ID] && s.ReplicaIndex(n.ID) < 0
-		}
+		isSpare := func(n *catalog.Node) bool { return !status.Unreachable[n.ID] && s.ReplicaIndex(n.ID) < 0 }
 		reachable := slices.DeleteFunc(slices.Clone(s.Replicas),
 			func(r catalog.Replica) bool { return status.Unreachable[r.Node] })
 		switch {
 		case 2*len(reachable) <= len(s.Replicas):
 			noQuorum++
-		case len(s.Replicas) <= mp.Replication && !slices.ContainsFunc(mp.Nodes, isSpare):
+		case len(s.Replicas) <= mp.Replication && !slices.ContainsFunc(candidates, isSpare):
 			noSpare++
 		}
 	}

@@ -112,6 +112,7 @@ func initialMap(id datadir.Identity, self catalog.Node, replication int, schema 
 		PageKey:       id.TokenKey,
 		Schema:        schema.Encode(),
 		Replication:   max(1, replication),
+		PrimaryRegion: self.Region,
 		Bootstrapping: replication > 1,
 		Nodes:         []catalog.Node{self},
 		Catalog:       catalog.Shard{Replicas: local},

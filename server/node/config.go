@@ -76,6 +76,8 @@ type ClusterConfig struct {
 	ReadReplicas cluster.ReadReplicas `yaml:"read_replicas"`
 	// Roles is a comma-separated list of RoleGateway and RoleStorage.
 	Roles string `yaml:"roles"`
+	// Region is the node's site. The first node of a cluster names the primary region, and all others are standbys.
+	Region string `yaml:"region"`
 	// Zone is the node's failure domain, such as a rack.
 	Zone string `yaml:"zone"`
 	// RequireZone makes an empty Zone an error, for deployments that look the zone up at startup.

@@ -98,6 +98,9 @@ func (d *discovery) loadMap(dir *datadir.Dir) error {
 	if err := cluster.CheckMembership(m, d.self.ID, d.self.Level); err != nil {
 		return err
 	}
+	if err := m.CheckRegion(d.self); err != nil && m.Version > 0 {
+		return ConfigError{Err: err}
+	}
 	if len(m.Nodes) == 1 && len(d.seeds) > 0 && d.joinedMap == nil && !m.Bootstrapping {
 		d.log.Warn("this node is the only member of its own cluster and will not join another; " +
 			"only a node with an empty data directory can join the nodes in cluster.join")

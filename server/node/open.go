@@ -94,6 +94,7 @@ func (n *Node) listenForPeers() error {
 	self := catalog.Node{
 		GRPCAddr: n.server.GRPCAddr(),
 		Zone:     n.cfg.Cluster.Zone,
+		Region:   n.cfg.Cluster.Region,
 		Level:    graph.CurrentFeatureLevel,
 		Gateway:  n.cfg.Cluster.HasRole(RoleGateway),
 		Storage:  n.cfg.Cluster.HasRole(RoleStorage),

@@ -75,6 +75,7 @@ func (c ClusterConfig) validate() error {
 			"cluster.replication: %d (allowed: 1, 3, 5 or 7)", c.Replication),
 		errorIf(slices.ContainsFunc(strings.Split(c.Roles, ","), isUnknownRole),
 			`cluster.roles: %q (allowed: "gateway", "storage", "gateway,storage")`, c.Roles),
+		errorIf(!catalog.IsValidRegion(c.Region), "cluster.region: %q (allowed: %s)", c.Region, catalog.RegionSyntax),
 		errorIf(c.RequireZone && c.Zone == "",
 			"cluster.zone: is empty, but cluster.require_zone is set; pass --zone, or on Kubernetes, "+
 				"make sure that the pod gets the label topology.kubernetes.io/zone"),

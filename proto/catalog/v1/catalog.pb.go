@@ -48,6 +48,7 @@ type Map struct {
 	ArchiveTime   int64    `protobuf:"varint,16,opt,name=archive_time,json=archiveTime,proto3" json:"archive_time,omitempty"`
 	ArchiveStart  int64    `protobuf:"varint,17,opt,name=archive_start,json=archiveStart,proto3" json:"archive_start,omitempty"`
 	BackupProblem string   `protobuf:"bytes,18,opt,name=backup_problem,json=backupProblem,proto3" json:"backup_problem,omitempty"`
+	PrimaryRegion string   `protobuf:"bytes,19,opt,name=primary_region,json=primaryRegion,proto3" json:"primary_region,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -215,6 +216,13 @@ func (x *Map) GetBackupProblem() string {
 	return ""
 }
 
+func (x *Map) GetPrimaryRegion() string {
+	if x != nil {
+		return x.PrimaryRegion
+	}
+	return ""
+}
+
 type Node struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Id       string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -227,6 +235,7 @@ type Node struct {
 	Zone          string `protobuf:"bytes,7,opt,name=zone,proto3" json:"zone,omitempty"`
 	Level         uint32 `protobuf:"varint,8,opt,name=level,proto3" json:"level,omitempty"`
 	Changed       uint64 `protobuf:"varint,9,opt,name=changed,proto3" json:"changed,omitempty"`
+	Region        string `protobuf:"bytes,10,opt,name=region,proto3" json:"region,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -322,6 +331,13 @@ func (x *Node) GetChanged() uint64 {
 		return x.Changed
 	}
 	return 0
+}
+
+func (x *Node) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
 }
 
 type Shard struct {
@@ -490,6 +506,7 @@ type Move struct {
 	To            string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
 	Id            string                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
 	Next          string                 `protobuf:"bytes,4,opt,name=next,proto3" json:"next,omitempty"`
+	Demote        bool                   `protobuf:"varint,5,opt,name=demote,proto3" json:"demote,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -550,6 +567,13 @@ func (x *Move) GetNext() string {
 		return x.Next
 	}
 	return ""
+}
+
+func (x *Move) GetDemote() bool {
+	if x != nil {
+		return x.Demote
+	}
+	return false
 }
 
 type Split struct {
@@ -685,6 +709,7 @@ type Command struct {
 	//	*Command_RecordBackup
 	//	*Command_RecordScrub
 	//	*Command_SetReadReplicas
+	//	*Command_SetPrimaryRegion
 	Edit          isCommand_Edit `protobuf_oneof:"edit"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -905,6 +930,15 @@ func (x *Command) GetSetReadReplicas() *SetReadReplicas {
 	return nil
 }
 
+func (x *Command) GetSetPrimaryRegion() *SetPrimaryRegion {
+	if x != nil {
+		if x, ok := x.Edit.(*Command_SetPrimaryRegion); ok {
+			return x.SetPrimaryRegion
+		}
+	}
+	return nil
+}
+
 type isCommand_Edit interface {
 	isCommand_Edit()
 }
@@ -985,6 +1019,10 @@ type Command_SetReadReplicas struct {
 	SetReadReplicas *SetReadReplicas `protobuf:"bytes,19,opt,name=set_read_replicas,json=setReadReplicas,proto3,oneof"`
 }
 
+type Command_SetPrimaryRegion struct {
+	SetPrimaryRegion *SetPrimaryRegion `protobuf:"bytes,20,opt,name=set_primary_region,json=setPrimaryRegion,proto3,oneof"`
+}
+
 func (*Command_InitializeCluster) isCommand_Edit() {}
 
 func (*Command_FastForwardMap) isCommand_Edit() {}
@@ -1022,6 +1060,8 @@ func (*Command_RecordBackup) isCommand_Edit() {}
 func (*Command_RecordScrub) isCommand_Edit() {}
 
 func (*Command_SetReadReplicas) isCommand_Edit() {}
+
+func (*Command_SetPrimaryRegion) isCommand_Edit() {}
 
 // Initialize installs the first map of a new cluster. Repeating it has no effect, and it is
 // rejected if the catalog already belongs to a different cluster.
@@ -1119,7 +1159,8 @@ func (x *FastForward) GetMap() *Map {
 
 // RegisterNode adds a node or updates its addresses, roles, zone and feature level. A node whose
 // feature level is lower than the cluster's is rejected. Addresses need not be unique, because a
-// restarted node can get an address that is still recorded for another node.
+// restarted node can get an address that is still recorded for another node. See
+// catalog.Map.CheckRegion for the rules about its region.
 type RegisterNode struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The fields state and changed are ignored.
@@ -1321,7 +1362,7 @@ func (x *SetReplicas) GetReplicas() []*Replica {
 	return nil
 }
 
-// SetReadReplicas overwrites the list of nodes that have a read replica of a data shard.
+// SetReadReplicas overwrites the list of nodes that have a read replica of a shard or of the catalog.
 type SetReadReplicas struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Shard uint32                 `protobuf:"varint,1,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -1859,6 +1900,52 @@ func (x *SetReplication) GetReplicas() int64 {
 	return 0
 }
 
+// SetPrimaryRegion chooses the region to which the planner moves all voters. The edit is rejected
+// unless the region has an active storage node.
+type SetPrimaryRegion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Region        string                 `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetPrimaryRegion) Reset() {
+	*x = SetPrimaryRegion{}
+	mi := &file_catalog_v1_catalog_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetPrimaryRegion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetPrimaryRegion) ProtoMessage() {}
+
+func (x *SetPrimaryRegion) ProtoReflect() protoreflect.Message {
+	mi := &file_catalog_v1_catalog_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetPrimaryRegion.ProtoReflect.Descriptor instead.
+func (*SetPrimaryRegion) Descriptor() ([]byte, []int) {
+	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *SetPrimaryRegion) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
 // RaiseLevel raises the cluster's feature level. The edit is rejected if any node does not support
 // the level, and has no effect if the cluster has already reached it.
 type RaiseLevel struct {
@@ -1870,7 +1957,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_catalog_v1_catalog_proto_msgTypes[24]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1882,7 +1969,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_catalog_v1_catalog_proto_msgTypes[24]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1895,7 +1982,7 @@ func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaiseLevel.ProtoReflect.Descriptor instead.
 func (*RaiseLevel) Descriptor() ([]byte, []int) {
-	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{24}
+	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RaiseLevel) GetLevel() uint32 {
@@ -1916,7 +2003,7 @@ type RecordScrub struct {
 
 func (x *RecordScrub) Reset() {
 	*x = RecordScrub{}
-	mi := &file_catalog_v1_catalog_proto_msgTypes[25]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1928,7 +2015,7 @@ func (x *RecordScrub) String() string {
 func (*RecordScrub) ProtoMessage() {}
 
 func (x *RecordScrub) ProtoReflect() protoreflect.Message {
-	mi := &file_catalog_v1_catalog_proto_msgTypes[25]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1941,7 +2028,7 @@ func (x *RecordScrub) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordScrub.ProtoReflect.Descriptor instead.
 func (*RecordScrub) Descriptor() ([]byte, []int) {
-	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{25}
+	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RecordScrub) GetScrub() []byte {
@@ -1967,7 +2054,7 @@ type RecordBackup struct {
 
 func (x *RecordBackup) Reset() {
 	*x = RecordBackup{}
-	mi := &file_catalog_v1_catalog_proto_msgTypes[26]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1979,7 +2066,7 @@ func (x *RecordBackup) String() string {
 func (*RecordBackup) ProtoMessage() {}
 
 func (x *RecordBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_catalog_v1_catalog_proto_msgTypes[26]
+	mi := &file_catalog_v1_catalog_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1992,7 +2079,7 @@ func (x *RecordBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordBackup.ProtoReflect.Descriptor instead.
 func (*RecordBackup) Descriptor() ([]byte, []int) {
-	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{26}
+	return file_catalog_v1_catalog_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RecordBackup) GetTime() int64 {
@@ -2028,7 +2115,7 @@ var File_catalog_v1_catalog_proto protoreflect.FileDescriptor
 const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\n" +
 	"\x18catalog/v1/catalog.proto\x12\n" +
-	"catalog.v1\"\xf1\x04\n" +
+	"catalog.v1\"\x98\x05\n" +
 	"\x03Map\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x1d\n" +
 	"\n" +
@@ -2051,7 +2138,8 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\x06shards\x18\x0f \x03(\v2\x11.catalog.v1.ShardR\x06shards\x12!\n" +
 	"\farchive_time\x18\x10 \x01(\x03R\varchiveTime\x12#\n" +
 	"\rarchive_start\x18\x11 \x01(\x03R\farchiveStart\x12%\n" +
-	"\x0ebackup_problem\x18\x12 \x01(\tR\rbackupProblem\"\xde\x01\n" +
+	"\x0ebackup_problem\x18\x12 \x01(\tR\rbackupProblem\x12%\n" +
+	"\x0eprimary_region\x18\x13 \x01(\tR\rprimaryRegion\"\xf6\x01\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tpeer_addr\x18\x02 \x01(\tR\bpeerAddr\x12\x1b\n" +
@@ -2061,7 +2149,9 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\x05state\x18\x06 \x01(\rR\x05state\x12\x12\n" +
 	"\x04zone\x18\a \x01(\tR\x04zone\x12\x14\n" +
 	"\x05level\x18\b \x01(\rR\x05level\x12\x18\n" +
-	"\achanged\x18\t \x01(\x04R\achanged\"\xa6\x02\n" +
+	"\achanged\x18\t \x01(\x04R\achanged\x12\x16\n" +
+	"\x06region\x18\n" +
+	" \x01(\tR\x06region\"\xa6\x02\n" +
 	"\x05Shard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\rR\x05first\x12\x12\n" +
@@ -2074,18 +2164,19 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\rread_replicas\x18\t \x03(\tR\freadReplicas\"-\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\tR\x02id\"N\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\"f\n" +
 	"\x04Move\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\tR\x02id\x12\x12\n" +
-	"\x04next\x18\x04 \x01(\tR\x04next\")\n" +
+	"\x04next\x18\x04 \x01(\tR\x04next\x12\x16\n" +
+	"\x06demote\x18\x05 \x01(\bR\x06demote\")\n" +
 	"\x05Split\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\rR\x02at\x12\x10\n" +
 	"\x03new\x18\x02 \x01(\rR\x03new\"@\n" +
 	"\x05Delta\x12\x12\n" +
 	"\x04base\x18\x01 \x01(\x04R\x04base\x12#\n" +
-	"\x04part\x18\x02 \x01(\v2\x0f.catalog.v1.MapR\x04part\"\x97\n" +
+	"\x04part\x18\x02 \x01(\v2\x0f.catalog.v1.MapR\x04part\"\xe5\n" +
 	"\n" +
 	"\aCommand\x12)\n" +
 	"\x10expected_version\x18\x01 \x01(\x04R\x0fexpectedVersion\x12G\n" +
@@ -2114,7 +2205,8 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\x13raise_feature_level\x18\x11 \x01(\v2\x16.catalog.v1.RaiseLevelH\x00R\x11raiseFeatureLevel\x12?\n" +
 	"\rrecord_backup\x18\x12 \x01(\v2\x18.catalog.v1.RecordBackupH\x00R\frecordBackup\x12<\n" +
 	"\frecord_scrub\x18\x1e \x01(\v2\x17.catalog.v1.RecordScrubH\x00R\vrecordScrub\x12I\n" +
-	"\x11set_read_replicas\x18\x13 \x01(\v2\x1b.catalog.v1.SetReadReplicasH\x00R\x0fsetReadReplicasB\x06\n" +
+	"\x11set_read_replicas\x18\x13 \x01(\v2\x1b.catalog.v1.SetReadReplicasH\x00R\x0fsetReadReplicas\x12L\n" +
+	"\x12set_primary_region\x18\x14 \x01(\v2\x1c.catalog.v1.SetPrimaryRegionH\x00R\x10setPrimaryRegionB\x06\n" +
 	"\x04edit\"/\n" +
 	"\n" +
 	"Initialize\x12!\n" +
@@ -2163,7 +2255,9 @@ const file_catalog_v1_catalog_proto_rawDesc = "" +
 	"\aSetKeys\x12\x12\n" +
 	"\x04text\x18\x01 \x01(\fR\x04text\",\n" +
 	"\x0eSetReplication\x12\x1a\n" +
-	"\breplicas\x18\x01 \x01(\x03R\breplicas\"\"\n" +
+	"\breplicas\x18\x01 \x01(\x03R\breplicas\"*\n" +
+	"\x10SetPrimaryRegion\x12\x16\n" +
+	"\x06region\x18\x01 \x01(\tR\x06region\"\"\n" +
 	"\n" +
 	"RaiseLevel\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\"#\n" +
@@ -2187,35 +2281,36 @@ func file_catalog_v1_catalog_proto_rawDescGZIP() []byte {
 	return file_catalog_v1_catalog_proto_rawDescData
 }
 
-var file_catalog_v1_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_catalog_v1_catalog_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_catalog_v1_catalog_proto_goTypes = []any{
-	(*Map)(nil),             // 0: catalog.v1.Map
-	(*Node)(nil),            // 1: catalog.v1.Node
-	(*Shard)(nil),           // 2: catalog.v1.Shard
-	(*Replica)(nil),         // 3: catalog.v1.Replica
-	(*Move)(nil),            // 4: catalog.v1.Move
-	(*Split)(nil),           // 5: catalog.v1.Split
-	(*Delta)(nil),           // 6: catalog.v1.Delta
-	(*Command)(nil),         // 7: catalog.v1.Command
-	(*Initialize)(nil),      // 8: catalog.v1.Initialize
-	(*FastForward)(nil),     // 9: catalog.v1.FastForward
-	(*RegisterNode)(nil),    // 10: catalog.v1.RegisterNode
-	(*SetNodeState)(nil),    // 11: catalog.v1.SetNodeState
-	(*DeleteGateway)(nil),   // 12: catalog.v1.DeleteGateway
-	(*SetReplicas)(nil),     // 13: catalog.v1.SetReplicas
-	(*SetReadReplicas)(nil), // 14: catalog.v1.SetReadReplicas
-	(*SetReplicaID)(nil),    // 15: catalog.v1.SetReplicaID
-	(*StartMove)(nil),       // 16: catalog.v1.StartMove
-	(*FinishMove)(nil),      // 17: catalog.v1.FinishMove
-	(*CancelMove)(nil),      // 18: catalog.v1.CancelMove
-	(*StartSplit)(nil),      // 19: catalog.v1.StartSplit
-	(*FinishSplit)(nil),     // 20: catalog.v1.FinishSplit
-	(*SetSchema)(nil),       // 21: catalog.v1.SetSchema
-	(*SetKeys)(nil),         // 22: catalog.v1.SetKeys
-	(*SetReplication)(nil),  // 23: catalog.v1.SetReplication
-	(*RaiseLevel)(nil),      // 24: catalog.v1.RaiseLevel
-	(*RecordScrub)(nil),     // 25: catalog.v1.RecordScrub
-	(*RecordBackup)(nil),    // 26: catalog.v1.RecordBackup
+	(*Map)(nil),              // 0: catalog.v1.Map
+	(*Node)(nil),             // 1: catalog.v1.Node
+	(*Shard)(nil),            // 2: catalog.v1.Shard
+	(*Replica)(nil),          // 3: catalog.v1.Replica
+	(*Move)(nil),             // 4: catalog.v1.Move
+	(*Split)(nil),            // 5: catalog.v1.Split
+	(*Delta)(nil),            // 6: catalog.v1.Delta
+	(*Command)(nil),          // 7: catalog.v1.Command
+	(*Initialize)(nil),       // 8: catalog.v1.Initialize
+	(*FastForward)(nil),      // 9: catalog.v1.FastForward
+	(*RegisterNode)(nil),     // 10: catalog.v1.RegisterNode
+	(*SetNodeState)(nil),     // 11: catalog.v1.SetNodeState
+	(*DeleteGateway)(nil),    // 12: catalog.v1.DeleteGateway
+	(*SetReplicas)(nil),      // 13: catalog.v1.SetReplicas
+	(*SetReadReplicas)(nil),  // 14: catalog.v1.SetReadReplicas
+	(*SetReplicaID)(nil),     // 15: catalog.v1.SetReplicaID
+	(*StartMove)(nil),        // 16: catalog.v1.StartMove
+	(*FinishMove)(nil),       // 17: catalog.v1.FinishMove
+	(*CancelMove)(nil),       // 18: catalog.v1.CancelMove
+	(*StartSplit)(nil),       // 19: catalog.v1.StartSplit
+	(*FinishSplit)(nil),      // 20: catalog.v1.FinishSplit
+	(*SetSchema)(nil),        // 21: catalog.v1.SetSchema
+	(*SetKeys)(nil),          // 22: catalog.v1.SetKeys
+	(*SetReplication)(nil),   // 23: catalog.v1.SetReplication
+	(*SetPrimaryRegion)(nil), // 24: catalog.v1.SetPrimaryRegion
+	(*RaiseLevel)(nil),       // 25: catalog.v1.RaiseLevel
+	(*RecordScrub)(nil),      // 26: catalog.v1.RecordScrub
+	(*RecordBackup)(nil),     // 27: catalog.v1.RecordBackup
 }
 var file_catalog_v1_catalog_proto_depIdxs = []int32{
 	1,  // 0: catalog.v1.Map.nodes:type_name -> catalog.v1.Node
@@ -2239,19 +2334,20 @@ var file_catalog_v1_catalog_proto_depIdxs = []int32{
 	21, // 18: catalog.v1.Command.set_schema:type_name -> catalog.v1.SetSchema
 	22, // 19: catalog.v1.Command.set_api_keys:type_name -> catalog.v1.SetKeys
 	23, // 20: catalog.v1.Command.set_replication_factor:type_name -> catalog.v1.SetReplication
-	24, // 21: catalog.v1.Command.raise_feature_level:type_name -> catalog.v1.RaiseLevel
-	26, // 22: catalog.v1.Command.record_backup:type_name -> catalog.v1.RecordBackup
-	25, // 23: catalog.v1.Command.record_scrub:type_name -> catalog.v1.RecordScrub
+	25, // 21: catalog.v1.Command.raise_feature_level:type_name -> catalog.v1.RaiseLevel
+	27, // 22: catalog.v1.Command.record_backup:type_name -> catalog.v1.RecordBackup
+	26, // 23: catalog.v1.Command.record_scrub:type_name -> catalog.v1.RecordScrub
 	14, // 24: catalog.v1.Command.set_read_replicas:type_name -> catalog.v1.SetReadReplicas
-	0,  // 25: catalog.v1.Initialize.map:type_name -> catalog.v1.Map
-	0,  // 26: catalog.v1.FastForward.map:type_name -> catalog.v1.Map
-	1,  // 27: catalog.v1.RegisterNode.node:type_name -> catalog.v1.Node
-	3,  // 28: catalog.v1.SetReplicas.replicas:type_name -> catalog.v1.Replica
-	29, // [29:29] is the sub-list for method output_type
-	29, // [29:29] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	24, // 25: catalog.v1.Command.set_primary_region:type_name -> catalog.v1.SetPrimaryRegion
+	0,  // 26: catalog.v1.Initialize.map:type_name -> catalog.v1.Map
+	0,  // 27: catalog.v1.FastForward.map:type_name -> catalog.v1.Map
+	1,  // 28: catalog.v1.RegisterNode.node:type_name -> catalog.v1.Node
+	3,  // 29: catalog.v1.SetReplicas.replicas:type_name -> catalog.v1.Replica
+	30, // [30:30] is the sub-list for method output_type
+	30, // [30:30] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_catalog_v1_catalog_proto_init() }
@@ -2279,6 +2375,7 @@ func file_catalog_v1_catalog_proto_init() {
 		(*Command_RecordBackup)(nil),
 		(*Command_RecordScrub)(nil),
 		(*Command_SetReadReplicas)(nil),
+		(*Command_SetPrimaryRegion)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -2286,7 +2383,7 @@ func file_catalog_v1_catalog_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_catalog_v1_catalog_proto_rawDesc), len(file_catalog_v1_catalog_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   27,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

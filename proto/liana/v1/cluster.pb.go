@@ -75,7 +75,9 @@ type GetClusterResponse struct {
 	// When the last backup was completed, in seconds since the Unix epoch, or 0 if there is none.
 	LastBackupTime int64 `protobuf:"varint,9,opt,name=last_backup_time,json=lastBackupTime,proto3" json:"last_backup_time,omitempty"`
 	// Describes recent automatic splits, and what the next ones wait for. The wording may change.
-	AutoSplits    []string `protobuf:"bytes,10,rep,name=auto_splits,json=autoSplits,proto3" json:"auto_splits,omitempty"`
+	AutoSplits []string `protobuf:"bytes,10,rep,name=auto_splits,json=autoSplits,proto3" json:"auto_splits,omitempty"`
+	// The region that has the voters, or gets them during a switch. Empty if the nodes have no region.
+	PrimaryRegion string `protobuf:"bytes,11,opt,name=primary_region,json=primaryRegion,proto3" json:"primary_region,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -180,6 +182,13 @@ func (x *GetClusterResponse) GetAutoSplits() []string {
 	return nil
 }
 
+func (x *GetClusterResponse) GetPrimaryRegion() string {
+	if x != nil {
+		return x.PrimaryRegion
+	}
+	return ""
+}
+
 type ClusterNode struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Id       string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -203,7 +212,9 @@ type ClusterNode struct {
 	// How far the node's wall clock is ahead of the cluster time, in milliseconds. Absent if unknown.
 	ClockOffsetMs *int64 `protobuf:"varint,12,opt,name=clock_offset_ms,json=clockOffsetMs,proto3,oneof" json:"clock_offset_ms,omitempty"`
 	// The number of read replicas on the node.
-	ReadReplicas  uint32 `protobuf:"varint,13,opt,name=read_replicas,json=readReplicas,proto3" json:"read_replicas,omitempty"`
+	ReadReplicas uint32 `protobuf:"varint,13,opt,name=read_replicas,json=readReplicas,proto3" json:"read_replicas,omitempty"`
+	// Empty if the node has no region. It then belongs to the primary region.
+	Region        string `protobuf:"bytes,14,opt,name=region,proto3" json:"region,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -327,6 +338,13 @@ func (x *ClusterNode) GetReadReplicas() uint32 {
 		return x.ReadReplicas
 	}
 	return 0
+}
+
+func (x *ClusterNode) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
 }
 
 type ClusterShard struct {
@@ -1116,6 +1134,86 @@ func (*SetReplicationResponse) Descriptor() ([]byte, []int) {
 	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
+type SwitchRegionRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Region        string                 `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SwitchRegionRequest) Reset() {
+	*x = SwitchRegionRequest{}
+	mi := &file_liana_v1_cluster_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SwitchRegionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SwitchRegionRequest) ProtoMessage() {}
+
+func (x *SwitchRegionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_cluster_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SwitchRegionRequest.ProtoReflect.Descriptor instead.
+func (*SwitchRegionRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *SwitchRegionRequest) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+type SwitchRegionResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SwitchRegionResponse) Reset() {
+	*x = SwitchRegionResponse{}
+	mi := &file_liana_v1_cluster_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SwitchRegionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SwitchRegionResponse) ProtoMessage() {}
+
+func (x *SwitchRegionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_cluster_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SwitchRegionResponse.ProtoReflect.Descriptor instead.
+func (*SwitchRegionResponse) Descriptor() ([]byte, []int) {
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{18}
+}
+
 type ResetClockRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The caller's clock, in microseconds since the Unix epoch. The nodes' clocks must be within a
@@ -1127,7 +1225,7 @@ type ResetClockRequest struct {
 
 func (x *ResetClockRequest) Reset() {
 	*x = ResetClockRequest{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[17]
+	mi := &file_liana_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1139,7 +1237,7 @@ func (x *ResetClockRequest) String() string {
 func (*ResetClockRequest) ProtoMessage() {}
 
 func (x *ResetClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[17]
+	mi := &file_liana_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1152,7 +1250,7 @@ func (x *ResetClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetClockRequest.ProtoReflect.Descriptor instead.
 func (*ResetClockRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ResetClockRequest) GetCallerTime() int64 {
@@ -1174,7 +1272,7 @@ type ResetClockResponse struct {
 
 func (x *ResetClockResponse) Reset() {
 	*x = ResetClockResponse{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[18]
+	mi := &file_liana_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1186,7 +1284,7 @@ func (x *ResetClockResponse) String() string {
 func (*ResetClockResponse) ProtoMessage() {}
 
 func (x *ResetClockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[18]
+	mi := &file_liana_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1199,7 +1297,7 @@ func (x *ResetClockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetClockResponse.ProtoReflect.Descriptor instead.
 func (*ResetClockResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ResetClockResponse) GetTime() int64 {
@@ -1221,7 +1319,7 @@ var File_liana_v1_cluster_proto protoreflect.FileDescriptor
 const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"\x16liana/v1/cluster.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\x1a\x15liana/v1/policy.proto\"\x13\n" +
-	"\x11GetClusterRequest\"\xfa\x02\n" +
+	"\x11GetClusterRequest\"\xa1\x03\n" +
 	"\x12GetClusterResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1f\n" +
@@ -1236,7 +1334,8 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\x10last_backup_time\x18\t \x01(\x03R\x0elastBackupTime\x12\x1f\n" +
 	"\vauto_splits\x18\n" +
 	" \x03(\tR\n" +
-	"autoSplits\"\xff\x02\n" +
+	"autoSplits\x12%\n" +
+	"\x0eprimary_region\x18\v \x01(\tR\rprimaryRegion\"\x97\x03\n" +
 	"\vClusterNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1b\n" +
 	"\tpeer_addr\x18\x02 \x01(\tR\bpeerAddr\x12\x1b\n" +
@@ -1251,7 +1350,8 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	" \x01(\rR\x05level\x12\x16\n" +
 	"\x06health\x18\v \x01(\tR\x06health\x12+\n" +
 	"\x0fclock_offset_ms\x18\f \x01(\x03H\x00R\rclockOffsetMs\x88\x01\x01\x12#\n" +
-	"\rread_replicas\x18\r \x01(\rR\freadReplicasB\x12\n" +
+	"\rread_replicas\x18\r \x01(\rR\freadReplicas\x12\x16\n" +
+	"\x06region\x18\x0e \x01(\tR\x06regionB\x12\n" +
 	"\x10_clock_offset_ms\"\x89\x03\n" +
 	"\fClusterShard\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1d\n" +
@@ -1306,13 +1406,16 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"waitingFor\"3\n" +
 	"\x15SetReplicationRequest\x12\x1a\n" +
 	"\breplicas\x18\x01 \x01(\rR\breplicas\"\x18\n" +
-	"\x16SetReplicationResponse\"4\n" +
+	"\x16SetReplicationResponse\"-\n" +
+	"\x13SwitchRegionRequest\x12\x16\n" +
+	"\x06region\x18\x01 \x01(\tR\x06region\"\x16\n" +
+	"\x14SwitchRegionResponse\"4\n" +
 	"\x11ResetClockRequest\x12\x1f\n" +
 	"\vcaller_time\x18\x01 \x01(\x03R\n" +
 	"callerTime\"O\n" +
 	"\x12ResetClockResponse\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12%\n" +
-	"\x0erewound_shards\x18\x02 \x03(\rR\rrewoundShards2\xca\x05\n" +
+	"\x0erewound_shards\x18\x02 \x03(\rR\rrewoundShards2\xa5\x06\n" +
 	"\aCluster\x12d\n" +
 	"\n" +
 	"GetCluster\x12\x1b.liana.v1.GetClusterRequest\x1a\x1c.liana.v1.GetClusterResponse\"\x1b\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\r\x12\v/v1/cluster\x12N\n" +
@@ -1325,6 +1428,8 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"SplitShard\x12\x1b.liana.v1.SplitShardRequest\x1a\x1c.liana.v1.SplitShardResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12_\n" +
 	"\x0eSetReplication\x12\x1f.liana.v1.SetReplicationRequest\x1a .liana.v1.SetReplicationResponse\"\n" +
+	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12Y\n" +
+	"\fSwitchRegion\x12\x1d.liana.v1.SwitchRegionRequest\x1a\x1e.liana.v1.SwitchRegionResponse\"\n" +
 	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12S\n" +
 	"\n" +
 	"ResetClock\x12\x1b.liana.v1.ResetClockRequest\x1a\x1c.liana.v1.ResetClockResponse\"\n" +
@@ -1343,7 +1448,7 @@ func file_liana_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_liana_v1_cluster_proto_rawDescData
 }
 
-var file_liana_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_liana_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_liana_v1_cluster_proto_goTypes = []any{
 	(*GetClusterRequest)(nil),      // 0: liana.v1.GetClusterRequest
 	(*GetClusterResponse)(nil),     // 1: liana.v1.GetClusterResponse
@@ -1362,14 +1467,16 @@ var file_liana_v1_cluster_proto_goTypes = []any{
 	(*SplitShardResponse)(nil),     // 14: liana.v1.SplitShardResponse
 	(*SetReplicationRequest)(nil),  // 15: liana.v1.SetReplicationRequest
 	(*SetReplicationResponse)(nil), // 16: liana.v1.SetReplicationResponse
-	(*ResetClockRequest)(nil),      // 17: liana.v1.ResetClockRequest
-	(*ResetClockResponse)(nil),     // 18: liana.v1.ResetClockResponse
-	(*Health)(nil),                 // 19: liana.v1.Health
+	(*SwitchRegionRequest)(nil),    // 17: liana.v1.SwitchRegionRequest
+	(*SwitchRegionResponse)(nil),   // 18: liana.v1.SwitchRegionResponse
+	(*ResetClockRequest)(nil),      // 19: liana.v1.ResetClockRequest
+	(*ResetClockResponse)(nil),     // 20: liana.v1.ResetClockResponse
+	(*Health)(nil),                 // 21: liana.v1.Health
 }
 var file_liana_v1_cluster_proto_depIdxs = []int32{
 	2,  // 0: liana.v1.GetClusterResponse.nodes:type_name -> liana.v1.ClusterNode
 	3,  // 1: liana.v1.GetClusterResponse.shards:type_name -> liana.v1.ClusterShard
-	19, // 2: liana.v1.GetClusterResponse.health:type_name -> liana.v1.Health
+	21, // 2: liana.v1.GetClusterResponse.health:type_name -> liana.v1.Health
 	4,  // 3: liana.v1.ClusterShard.replicas:type_name -> liana.v1.ClusterReplica
 	4,  // 4: liana.v1.ClusterShard.read_replicas:type_name -> liana.v1.ClusterReplica
 	0,  // 5: liana.v1.Cluster.GetCluster:input_type -> liana.v1.GetClusterRequest
@@ -1379,17 +1486,19 @@ var file_liana_v1_cluster_proto_depIdxs = []int32{
 	11, // 9: liana.v1.Cluster.Rebalance:input_type -> liana.v1.RebalanceRequest
 	13, // 10: liana.v1.Cluster.SplitShard:input_type -> liana.v1.SplitShardRequest
 	15, // 11: liana.v1.Cluster.SetReplication:input_type -> liana.v1.SetReplicationRequest
-	17, // 12: liana.v1.Cluster.ResetClock:input_type -> liana.v1.ResetClockRequest
-	1,  // 13: liana.v1.Cluster.GetCluster:output_type -> liana.v1.GetClusterResponse
-	6,  // 14: liana.v1.Cluster.DrainNode:output_type -> liana.v1.DrainNodeResponse
-	8,  // 15: liana.v1.Cluster.ActivateNode:output_type -> liana.v1.ActivateNodeResponse
-	10, // 16: liana.v1.Cluster.RemoveNode:output_type -> liana.v1.RemoveNodeResponse
-	12, // 17: liana.v1.Cluster.Rebalance:output_type -> liana.v1.RebalanceResponse
-	14, // 18: liana.v1.Cluster.SplitShard:output_type -> liana.v1.SplitShardResponse
-	16, // 19: liana.v1.Cluster.SetReplication:output_type -> liana.v1.SetReplicationResponse
-	18, // 20: liana.v1.Cluster.ResetClock:output_type -> liana.v1.ResetClockResponse
-	13, // [13:21] is the sub-list for method output_type
-	5,  // [5:13] is the sub-list for method input_type
+	17, // 12: liana.v1.Cluster.SwitchRegion:input_type -> liana.v1.SwitchRegionRequest
+	19, // 13: liana.v1.Cluster.ResetClock:input_type -> liana.v1.ResetClockRequest
+	1,  // 14: liana.v1.Cluster.GetCluster:output_type -> liana.v1.GetClusterResponse
+	6,  // 15: liana.v1.Cluster.DrainNode:output_type -> liana.v1.DrainNodeResponse
+	8,  // 16: liana.v1.Cluster.ActivateNode:output_type -> liana.v1.ActivateNodeResponse
+	10, // 17: liana.v1.Cluster.RemoveNode:output_type -> liana.v1.RemoveNodeResponse
+	12, // 18: liana.v1.Cluster.Rebalance:output_type -> liana.v1.RebalanceResponse
+	14, // 19: liana.v1.Cluster.SplitShard:output_type -> liana.v1.SplitShardResponse
+	16, // 20: liana.v1.Cluster.SetReplication:output_type -> liana.v1.SetReplicationResponse
+	18, // 21: liana.v1.Cluster.SwitchRegion:output_type -> liana.v1.SwitchRegionResponse
+	20, // 22: liana.v1.Cluster.ResetClock:output_type -> liana.v1.ResetClockResponse
+	14, // [14:23] is the sub-list for method output_type
+	5,  // [5:14] is the sub-list for method input_type
 	5,  // [5:5] is the sub-list for extension type_name
 	5,  // [5:5] is the sub-list for extension extendee
 	0,  // [0:5] is the sub-list for field type_name
@@ -1409,7 +1518,7 @@ func file_liana_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_cluster_proto_rawDesc), len(file_liana_v1_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   19,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

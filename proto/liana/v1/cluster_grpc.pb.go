@@ -26,6 +26,7 @@ const (
 	Cluster_Rebalance_FullMethodName      = "/liana.v1.Cluster/Rebalance"
 	Cluster_SplitShard_FullMethodName     = "/liana.v1.Cluster/SplitShard"
 	Cluster_SetReplication_FullMethodName = "/liana.v1.Cluster/SetReplication"
+	Cluster_SwitchRegion_FullMethodName   = "/liana.v1.Cluster/SwitchRegion"
 	Cluster_ResetClock_FullMethodName     = "/liana.v1.Cluster/ResetClock"
 )
 
@@ -53,6 +54,9 @@ type ClusterClient interface {
 	SplitShard(ctx context.Context, in *SplitShardRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SplitShardResponse], error)
 	// Sets the number of replicas per shard.
 	SetReplication(ctx context.Context, in *SetReplicationRequest, opts ...grpc.CallOption) (*SetReplicationResponse, error)
+	// Makes a standby region the primary one, without losing a write. Both regions must be running. The
+	// call starts the moves of the voters. Use GetCluster to follow them. It is safe to repeat.
+	SwitchRegion(ctx context.Context, in *SwitchRegionRequest, opts ...grpc.CallOption) (*SwitchRegionResponse, error)
 	// Sets the cluster time to the wall clocks of the storage nodes, forward or back. It is rejected
 	// unless those agree with each other and with the caller's clock. It is safe to repeat.
 	ResetClock(ctx context.Context, in *ResetClockRequest, opts ...grpc.CallOption) (*ResetClockResponse, error)
@@ -154,6 +158,16 @@ func (c *clusterClient) SetReplication(ctx context.Context, in *SetReplicationRe
 	return out, nil
 }
 
+func (c *clusterClient) SwitchRegion(ctx context.Context, in *SwitchRegionRequest, opts ...grpc.CallOption) (*SwitchRegionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SwitchRegionResponse)
+	err := c.cc.Invoke(ctx, Cluster_SwitchRegion_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *clusterClient) ResetClock(ctx context.Context, in *ResetClockRequest, opts ...grpc.CallOption) (*ResetClockResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ResetClockResponse)
@@ -188,6 +202,9 @@ type ClusterServer interface {
 	SplitShard(*SplitShardRequest, grpc.ServerStreamingServer[SplitShardResponse]) error
 	// Sets the number of replicas per shard.
 	SetReplication(context.Context, *SetReplicationRequest) (*SetReplicationResponse, error)
+	// Makes a standby region the primary one, without losing a write. Both regions must be running. The
+	// call starts the moves of the voters. Use GetCluster to follow them. It is safe to repeat.
+	SwitchRegion(context.Context, *SwitchRegionRequest) (*SwitchRegionResponse, error)
 	// Sets the cluster time to the wall clocks of the storage nodes, forward or back. It is rejected
 	// unless those agree with each other and with the caller's clock. It is safe to repeat.
 	ResetClock(context.Context, *ResetClockRequest) (*ResetClockResponse, error)
@@ -221,6 +238,9 @@ func (UnimplementedClusterServer) SplitShard(*SplitShardRequest, grpc.ServerStre
 }
 func (UnimplementedClusterServer) SetReplication(context.Context, *SetReplicationRequest) (*SetReplicationResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetReplication not implemented")
+}
+func (UnimplementedClusterServer) SwitchRegion(context.Context, *SwitchRegionRequest) (*SwitchRegionResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SwitchRegion not implemented")
 }
 func (UnimplementedClusterServer) ResetClock(context.Context, *ResetClockRequest) (*ResetClockResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ResetClock not implemented")
@@ -358,6 +378,24 @@ func _Cluster_SetReplication_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_SwitchRegion_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SwitchRegionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).SwitchRegion(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_SwitchRegion_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).SwitchRegion(ctx, req.(*SwitchRegionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Cluster_ResetClock_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ResetClockRequest)
 	if err := dec(in); err != nil {
@@ -402,6 +440,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetReplication",
 			Handler:    _Cluster_SetReplication_Handler,
+		},
+		{
+			MethodName: "SwitchRegion",
+			Handler:    _Cluster_SwitchRegion_Handler,
 		},
 		{
 			MethodName: "ResetClock",

@@ -31,7 +31,9 @@ type Health struct {
 	// Absent if the cluster has no backup service.
 	Recoverable *RecoverableRange `protobuf:"bytes,3,opt,name=recoverable,proto3" json:"recoverable,omitempty"`
 	// Absent if the node has no recent view of the cluster.
-	Check         *CheckStatus `protobuf:"bytes,10,opt,name=check,proto3" json:"check,omitempty"`
+	Check *CheckStatus `protobuf:"bytes,10,opt,name=check,proto3" json:"check,omitempty"`
+	// Sorted by name. Empty if the cluster has no standby region, or if the node has no recent view of it.
+	Standbys      []*StandbyStatus `protobuf:"bytes,4,rep,name=standbys,proto3" json:"standbys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -94,6 +96,85 @@ func (x *Health) GetCheck() *CheckStatus {
 	return nil
 }
 
+func (x *Health) GetStandbys() []*StandbyStatus {
+	if x != nil {
+		return x.Standbys
+	}
+	return nil
+}
+
+// Tells whether a standby region could take over, and what it would lose.
+type StandbyStatus struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Region string                 `protobuf:"bytes,1,opt,name=region,proto3" json:"region,omitempty"`
+	// True if a forced promotion of the region would succeed now.
+	Ready bool `protobuf:"varint,2,opt,name=ready,proto3" json:"ready,omitempty"`
+	// How old the oldest write can be that a forced promotion would lose. Absent if that is unknown.
+	LagSeconds *float64 `protobuf:"fixed64,3,opt,name=lag_seconds,json=lagSeconds,proto3,oneof" json:"lag_seconds,omitempty"`
+	// Why the region is not ready, or empty. Its wording may change.
+	Problem       string `protobuf:"bytes,4,opt,name=problem,proto3" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StandbyStatus) Reset() {
+	*x = StandbyStatus{}
+	mi := &file_liana_v1_health_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StandbyStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StandbyStatus) ProtoMessage() {}
+
+func (x *StandbyStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_health_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StandbyStatus.ProtoReflect.Descriptor instead.
+func (*StandbyStatus) Descriptor() ([]byte, []int) {
+	return file_liana_v1_health_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *StandbyStatus) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *StandbyStatus) GetReady() bool {
+	if x != nil {
+		return x.Ready
+	}
+	return false
+}
+
+func (x *StandbyStatus) GetLagSeconds() float64 {
+	if x != nil && x.LagSeconds != nil {
+		return *x.LagSeconds
+	}
+	return 0
+}
+
+func (x *StandbyStatus) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
 // The state of the consistency checks of the whole cluster. The daily background check and
 // `liana check --cluster` both count. Times are in seconds since the Unix epoch.
 type CheckStatus struct {
@@ -117,7 +198,7 @@ type CheckStatus struct {
 
 func (x *CheckStatus) Reset() {
 	*x = CheckStatus{}
-	mi := &file_liana_v1_health_proto_msgTypes[1]
+	mi := &file_liana_v1_health_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -129,7 +210,7 @@ func (x *CheckStatus) String() string {
 func (*CheckStatus) ProtoMessage() {}
 
 func (x *CheckStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_health_proto_msgTypes[1]
+	mi := &file_liana_v1_health_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -142,7 +223,7 @@ func (x *CheckStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStatus.ProtoReflect.Descriptor instead.
 func (*CheckStatus) Descriptor() ([]byte, []int) {
-	return file_liana_v1_health_proto_rawDescGZIP(), []int{1}
+	return file_liana_v1_health_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *CheckStatus) GetSuccessTime() int64 {
@@ -199,7 +280,7 @@ type RecoverableRange struct {
 
 func (x *RecoverableRange) Reset() {
 	*x = RecoverableRange{}
-	mi := &file_liana_v1_health_proto_msgTypes[2]
+	mi := &file_liana_v1_health_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -211,7 +292,7 @@ func (x *RecoverableRange) String() string {
 func (*RecoverableRange) ProtoMessage() {}
 
 func (x *RecoverableRange) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_health_proto_msgTypes[2]
+	mi := &file_liana_v1_health_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -224,7 +305,7 @@ func (x *RecoverableRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoverableRange.ProtoReflect.Descriptor instead.
 func (*RecoverableRange) Descriptor() ([]byte, []int) {
-	return file_liana_v1_health_proto_rawDescGZIP(), []int{2}
+	return file_liana_v1_health_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *RecoverableRange) GetStartTime() int64 {
@@ -258,7 +339,7 @@ type HealthProblem struct {
 
 func (x *HealthProblem) Reset() {
 	*x = HealthProblem{}
-	mi := &file_liana_v1_health_proto_msgTypes[3]
+	mi := &file_liana_v1_health_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -270,7 +351,7 @@ func (x *HealthProblem) String() string {
 func (*HealthProblem) ProtoMessage() {}
 
 func (x *HealthProblem) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_health_proto_msgTypes[3]
+	mi := &file_liana_v1_health_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -283,7 +364,7 @@ func (x *HealthProblem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HealthProblem.ProtoReflect.Descriptor instead.
 func (*HealthProblem) Descriptor() ([]byte, []int) {
-	return file_liana_v1_health_proto_rawDescGZIP(), []int{3}
+	return file_liana_v1_health_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *HealthProblem) GetCondition() string {
@@ -318,13 +399,21 @@ var File_liana_v1_health_proto protoreflect.FileDescriptor
 
 const file_liana_v1_health_proto_rawDesc = "" +
 	"\n" +
-	"\x15liana/v1/health.proto\x12\bliana.v1\"\xbe\x01\n" +
+	"\x15liana/v1/health.proto\x12\bliana.v1\"\xf3\x01\n" +
 	"\x06Health\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x123\n" +
 	"\bproblems\x18\x02 \x03(\v2\x17.liana.v1.HealthProblemR\bproblems\x12<\n" +
 	"\vrecoverable\x18\x03 \x01(\v2\x1a.liana.v1.RecoverableRangeR\vrecoverable\x12+\n" +
 	"\x05check\x18\n" +
-	" \x01(\v2\x15.liana.v1.CheckStatusR\x05check\"\xe4\x01\n" +
+	" \x01(\v2\x15.liana.v1.CheckStatusR\x05check\x123\n" +
+	"\bstandbys\x18\x04 \x03(\v2\x17.liana.v1.StandbyStatusR\bstandbys\"\x8d\x01\n" +
+	"\rStandbyStatus\x12\x16\n" +
+	"\x06region\x18\x01 \x01(\tR\x06region\x12\x14\n" +
+	"\x05ready\x18\x02 \x01(\bR\x05ready\x12$\n" +
+	"\vlag_seconds\x18\x03 \x01(\x01H\x00R\n" +
+	"lagSeconds\x88\x01\x01\x12\x18\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblemB\x0e\n" +
+	"\f_lag_seconds\"\xe4\x01\n" +
 	"\vCheckStatus\x12!\n" +
 	"\fsuccess_time\x18\x01 \x01(\x03R\vsuccessTime\x12.\n" +
 	"\x13success_age_seconds\x18\x02 \x01(\x03R\x11successAgeSeconds\x12#\n" +
@@ -356,22 +445,24 @@ func file_liana_v1_health_proto_rawDescGZIP() []byte {
 	return file_liana_v1_health_proto_rawDescData
 }
 
-var file_liana_v1_health_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_liana_v1_health_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_liana_v1_health_proto_goTypes = []any{
 	(*Health)(nil),           // 0: liana.v1.Health
-	(*CheckStatus)(nil),      // 1: liana.v1.CheckStatus
-	(*RecoverableRange)(nil), // 2: liana.v1.RecoverableRange
-	(*HealthProblem)(nil),    // 3: liana.v1.HealthProblem
+	(*StandbyStatus)(nil),    // 1: liana.v1.StandbyStatus
+	(*CheckStatus)(nil),      // 2: liana.v1.CheckStatus
+	(*RecoverableRange)(nil), // 3: liana.v1.RecoverableRange
+	(*HealthProblem)(nil),    // 4: liana.v1.HealthProblem
 }
 var file_liana_v1_health_proto_depIdxs = []int32{
-	3, // 0: liana.v1.Health.problems:type_name -> liana.v1.HealthProblem
-	2, // 1: liana.v1.Health.recoverable:type_name -> liana.v1.RecoverableRange
-	1, // 2: liana.v1.Health.check:type_name -> liana.v1.CheckStatus
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	4, // 0: liana.v1.Health.problems:type_name -> liana.v1.HealthProblem
+	3, // 1: liana.v1.Health.recoverable:type_name -> liana.v1.RecoverableRange
+	2, // 2: liana.v1.Health.check:type_name -> liana.v1.CheckStatus
+	1, // 3: liana.v1.Health.standbys:type_name -> liana.v1.StandbyStatus
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_health_proto_init() }
@@ -379,14 +470,15 @@ func file_liana_v1_health_proto_init() {
 	if File_liana_v1_health_proto != nil {
 		return
 	}
-	file_liana_v1_health_proto_msgTypes[3].OneofWrappers = []any{}
+	file_liana_v1_health_proto_msgTypes[1].OneofWrappers = []any{}
+	file_liana_v1_health_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_health_proto_rawDesc), len(file_liana_v1_health_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

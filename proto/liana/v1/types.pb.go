@@ -595,9 +595,12 @@ type Consistency struct {
 	Level ReadLevel              `protobuf:"varint,1,opt,name=level,proto3,enum=liana.v1.ReadLevel" json:"level,omitempty"`
 	// A consistency token from an earlier response. The read fails with TOKEN_NOT_REACHED if the
 	// shard does not catch up in time, and with OLD_TIMELINE if the token predates a restore.
-	Token         string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	// Lets a MINIMIZE_LATENCY read return data that is up to this many milliseconds old while no newer
+	// copy can be reached, such as during the loss of the primary region. If it is 0, such a read fails.
+	MaxStalenessMs uint32 `protobuf:"varint,3,opt,name=max_staleness_ms,json=maxStalenessMs,proto3" json:"max_staleness_ms,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Consistency) Reset() {
@@ -642,6 +645,13 @@ func (x *Consistency) GetToken() string {
 		return x.Token
 	}
 	return ""
+}
+
+func (x *Consistency) GetMaxStalenessMs() uint32 {
+	if x != nil {
+		return x.MaxStalenessMs
+	}
+	return 0
 }
 
 // A range of edge times, in microseconds since the Unix epoch. To catch other units, a bound must
@@ -965,10 +975,11 @@ const file_liana_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"LabelCount\x12\x14\n" +
 	"\x05label\x18\x01 \x01(\tR\x05label\x12\x14\n" +
-	"\x05count\x18\x02 \x01(\x04R\x05count\"N\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\"x\n" +
 	"\vConsistency\x12)\n" +
 	"\x05level\x18\x01 \x01(\x0e2\x13.liana.v1.ReadLevelR\x05level\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"p\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\x12(\n" +
+	"\x10max_staleness_ms\x18\x03 \x01(\rR\x0emaxStalenessMs\"p\n" +
 	"\x06Window\x12\x19\n" +
 	"\x05since\x18\x01 \x01(\x03H\x00R\x05since\x88\x01\x01\x12\x19\n" +
 	"\x05until\x18\x02 \x01(\x03H\x01R\x05until\x88\x01\x01\x12\x1c\n" +

@@ -31,6 +31,7 @@ const (
 	ChangeMembersRequest_CHANGE_PROMOTE             ChangeMembersRequest_Change = 2
 	ChangeMembersRequest_CHANGE_REMOVE              ChangeMembersRequest_Change = 3
 	ChangeMembersRequest_CHANGE_TRANSFER_LEADERSHIP ChangeMembersRequest_Change = 4
+	ChangeMembersRequest_CHANGE_DEMOTE              ChangeMembersRequest_Change = 5
 )
 
 // Enum value maps for ChangeMembersRequest_Change.
@@ -41,6 +42,7 @@ var (
 		2: "CHANGE_PROMOTE",
 		3: "CHANGE_REMOVE",
 		4: "CHANGE_TRANSFER_LEADERSHIP",
+		5: "CHANGE_DEMOTE",
 	}
 	ChangeMembersRequest_Change_value = map[string]int32{
 		"CHANGE_UNSPECIFIED":         0,
@@ -48,6 +50,7 @@ var (
 		"CHANGE_PROMOTE":             2,
 		"CHANGE_REMOVE":              3,
 		"CHANGE_TRANSFER_LEADERSHIP": 4,
+		"CHANGE_DEMOTE":              5,
 	}
 )
 
@@ -1582,17 +1585,18 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x15DestroyReplicaRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\tR\areplica\"\x18\n" +
-	"\x16DestroyReplicaResponse\"\x85\x02\n" +
+	"\x16DestroyReplicaResponse\"\x99\x02\n" +
 	"\x14ChangeMembersRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12<\n" +
 	"\x06change\x18\x02 \x01(\x0e2$.peer.v1.ChangeMembersRequest.ChangeR\x06change\x12\x18\n" +
-	"\areplica\x18\x03 \x01(\tR\areplica\"\x7f\n" +
+	"\areplica\x18\x03 \x01(\tR\areplica\"\x92\x01\n" +
 	"\x06Change\x12\x16\n" +
 	"\x12CHANGE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12CHANGE_ADD_LEARNER\x10\x01\x12\x12\n" +
 	"\x0eCHANGE_PROMOTE\x10\x02\x12\x11\n" +
 	"\rCHANGE_REMOVE\x10\x03\x12\x1e\n" +
-	"\x1aCHANGE_TRANSFER_LEADERSHIP\x10\x04\"\x17\n" +
+	"\x1aCHANGE_TRANSFER_LEADERSHIP\x10\x04\x12\x11\n" +
+	"\rCHANGE_DEMOTE\x10\x05\"\x17\n" +
 	"\x15ChangeMembersResponse\"O\n" +
 	"\x11SplitShardRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x14\n" +

@@ -75,6 +75,15 @@ func (s *clusterService) SetReplication(
 	return &pb.SetReplicationResponse{}, s.cluster.SetReplication(ctx, int(n))
 }
 
+func (s *clusterService) SwitchRegion(
+	ctx context.Context, req *pb.SwitchRegionRequest,
+) (*pb.SwitchRegionResponse, error) {
+	if req.GetRegion() == "" {
+		return nil, graph.Invalidf("region", "the name of a standby region", "is empty")
+	}
+	return &pb.SwitchRegionResponse{}, s.cluster.SwitchRegion(ctx, req.GetRegion())
+}
+
 func (s *clusterService) ResetClock(ctx context.Context, req *pb.ResetClockRequest) (*pb.ResetClockResponse, error) {
 	if req.GetCallerTime() == 0 {
 		return nil, graph.Invalidf("caller_time", "the current time in microseconds since 1970", "is missing")

@@ -35,6 +35,9 @@ type Cluster interface {
 	// progress from a single goroutine.
 	Rebalance(ctx context.Context, dryRun bool, progress func(*pb.RebalanceResponse) error) error
 	SetReplication(ctx context.Context, replicas int) error
+	// SwitchRegion starts moving all voters to a standby region. It returns ErrOperationRejected unless that
+	// region can take them now.
+	SwitchRegion(ctx context.Context, region string) error
 	// ResetClock sets the cluster time and the log time of every shard to the wall clocks of the storage
 	// nodes. It returns ErrOperationRejected unless those agree with each other and with callerTime.
 	ResetClock(ctx context.Context, callerTime time.Time) (*pb.ResetClockResponse, error)

@@ -24,7 +24,7 @@ func newClusterCommand(env *cli.Env) *cobra.Command {
 		newClusterStatusCommand(env), newClusterAddCommand(env), newClusterDrainCommand(env),
 		newClusterActivateCommand(env),
 		newClusterRemoveCommand(env), newClusterRebalanceCommand(env), newClusterSplitCommand(env),
-		newClusterReplicationCommand(env), newResetClockCommand(env))
+		newClusterReplicationCommand(env), newClusterSwitchCommand(env), newResetClockCommand(env))
 }
 
 func newClusterAddCommand(env *cli.Env) *cobra.Command {

@@ -59,6 +59,8 @@ func bindFlags(set *pflag.FlagSet, c *node.Config) {
 	stringFlag(&c.Cluster.Join, "join",
 		"comma-separated --peer-addr values of the cluster's storage nodes, which may include this one")
 	stringFlag(&c.Cluster.Roles, "roles", "comma-separated roles: gateway (serves clients), storage (holds replicas)")
+	stringFlag(&c.Cluster.Region, "region",
+		"site of this node; voters stay in the primary region, and other regions are standbys (see docs/regions.md)")
 	stringFlag(&c.Cluster.Zone, "zone", "failure domain of this node; a shard's replicas are spread across zones")
 	stringFlag(&c.Redis.Addrs, "redis",
 		"host:port of the Redis cache, or comma-separated Redis Cluster nodes (default: no cache)")

@@ -1,0 +1,99 @@
+package e2e
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
+)
+
+// regionDelay is the time that a message needs from one region to another.
+const regionDelay = 50 * time.Millisecond
+
+// startRegions starts four shards on three nodes in the primary region east, which are nodes 0 to 2, and then the
+// given number of nodes in the standby region west. It waits until the standby has all its copies.
+func startRegions(t *testing.T, standbyNodes int, args ...string) *testCluster {
+	t.Helper()
+	if simulation == nil {
+		testenv.Integration(t)
+	}
+
+	tc := newEmptyCluster(t, args...)
+	first := tc.addNodeIn("east", "--replication", "3", "--shards", "4")
+	for range 2 {
+		tc.addNodeIn("east", "--join", first.peer)
+	}
+	tc.waitForStable()
+
+	for range standbyNodes {
+		tc.addNodeIn("west", "--join", first.peer)
+	}
+	tc.connectRegions()
+	tc.waitForRegions("east", "west", min(standbyNodes, 3))
+
+	return tc
+}
+
+// addNodeIn is like addNode, but the node has a region, also after a restart.
+func (tc *testCluster) addNodeIn(region string, args ...string) *clusterNode {
+	tc.t.Helper()
+	p := tc.addNode(append(args, "--region", region)...)
+	p.args = append(p.args, "--region", region)
+	return p
+}
+
+// region returns the node's region, or "".
+func (p *clusterNode) region() string {
+	if i := slices.Index(p.args, "--region"); i >= 0 {
+		return p.args[i+1]
+	}
+	return ""
+}
+
+// nodesIn returns the nodes of a region.
+func (tc *testCluster) nodesIn(region string) []*clusterNode {
+	return slices.DeleteFunc(slices.Clone(tc.nodes), func(p *clusterNode) bool { return p.region() != region })
+}
+
+// setRegionLinks applies a fault to all links between nodes of different regions.
+func (tc *testCluster) setRegionLinks(f linkFault) {
+	for _, from := range tc.nodes {
+		for _, to := range tc.nodes {
+			if from.region() != to.region() {
+				tc.proxy.set(from.name, to.name, f)
+			}
+		}
+	}
+}
+
+// connectRegions gives the links between regions their normal delay, and no other fault.
+func (tc *testCluster) connectRegions() { tc.setRegionLinks(linkFault{delay: regionDelay}) }
+
+// waitForRegions waits until the catalog and every shard have all their voters in the primary region, and the
+// given number of current copies in the standby.
+func (tc *testCluster) waitForRegions(primary, standby string, copies int) {
+	tc.t.Helper()
+	what := fmt.Sprintf("%s has all voters, and %s has %d copies of each shard", primary, standby, copies)
+	tc.await(what, func(a *pb.GetClusterResponse) bool {
+		for _, s := range a.GetShards() {
+			hasVoters := len(replicasIn(a, s.GetReplicas(), primary)) == int(a.GetReplication())
+			standbys := replicasIn(a, s.GetReadReplicas(), standby)
+			if !hasVoters || len(standbys) != copies || slices.ContainsFunc(standbys, (*pb.ClusterReplica).GetCatchingUp) {
+				return false
+			}
+		}
+		return a.GetPrimaryRegion() == primary && isStable(a)
+	})
+}
+
+// replicasIn returns those of the replicas that are in a region.
+func replicasIn(a *pb.GetClusterResponse, replicas []*pb.ClusterReplica, region string) []*pb.ClusterReplica {
+	return slices.DeleteFunc(slices.Clone(replicas), func(r *pb.ClusterReplica) bool {
+		return !slices.ContainsFunc(a.GetNodes(), func(n *pb.ClusterNode) bool {
+			return n.GetId() == r.GetNode() && n.GetRegion() == region
+		})
+	})
+}

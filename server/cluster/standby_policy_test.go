@@ -1,0 +1,201 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
+	"github.com/lianadb/liana/server/catalog"
+)
+
+// standbySim is a cluster with eight shards of 10 GB on three primary nodes. A new copy needs one round.
+type standbySim struct {
+	*splitSim
+	t        *testing.T
+	policy   readReplicaPolicy
+	status   catalog.ClusterStatus
+	diskGB   map[string]uint64
+	shardGB  uint64
+	copying  map[replicaLocation]bool
+	edits    int
+	warnings string
+}
+
+func newStandbySim(t *testing.T, diskGB ...uint64) *standbySim {
+	c := &standbySim{
+		splitSim: newSplitSim(t, 3),
+		t:        t,
+		policy:   readReplicaPolicy{limit: AutoReadReplicas},
+		status:   catalog.ClusterStatus{Dead: map[string]bool{}},
+		diskGB:   map[string]uint64{},
+		shardGB:  10,
+	}
+	c.policy.reset()
+	c.load = func(_ catalog.Shard, l *peerv1.ShardLoad) { l.DiskBytes = c.shardGB * 1e9 }
+
+	c.mp.PrimaryRegion = "east"
+	for id := uint32(1); id < 8; id++ {
+		s := c.mp.Shards[0]
+		s.ID = id
+		c.mp.Shards = append(c.mp.Shards, s)
+	}
+	for _, gb := range diskGB {
+		c.addStandby(gb)
+	}
+	return c
+}
+
+func (c *standbySim) addStandby(diskGB uint64) {
+	n := c.join()
+	n.Region = "west"
+	c.diskGB[n.ID] = diskGB
+}
+
+func (c *standbySim) copiesOn(node string) (n uint64) {
+	for _, s := range c.mp.Shards {
+		if s.HasReadReplica(node) {
+			n++
+		}
+	}
+	return n
+}
+
+// run runs the policy for two hours, and fails if it still makes edits in the second one.
+func (c *standbySim) run() {
+	c.t.Helper()
+	for range 2 {
+		c.edits = 0
+		for end := c.now.Add(time.Hour); c.now.Before(end); c.now = c.now.Add(simRound) {
+			c.runRound()
+		}
+	}
+	if c.edits > 0 {
+		c.t.Fatalf("the policy has not settled: it made %d more edits", c.edits)
+	}
+}
+
+func (c *standbySim) runRound() {
+	reports := c.reports()
+	groups := raftGroups(reports)
+	for _, s := range c.mp.Groups() {
+		group := groups[s.ID]
+		for _, node := range s.ReadReplicas {
+			empty := c.copying[replicaLocation{s.ID, node}] || c.status.Dead[node]
+			group.members = append(group.members, raftMember{node: node, empty: empty})
+		}
+		groups[s.ID] = group
+	}
+	for node, gb := range c.diskGB {
+		reports[node].DiskFreeBytes = (gb - min(gb, c.copiesOn(node)*c.shardGB)) * 1e9
+		reports[node].DiskReserveBytes = 1e9
+		if c.status.Dead[node] {
+			delete(reports, node)
+		}
+	}
+
+	edits, warnings := c.policy.decide(c.mp, reports, groups, c.status, c.now)
+	c.warnings = strings.Join(warnings, "\n")
+	c.edits += len(edits)
+
+	c.copying = map[replicaLocation]bool{}
+	for _, e := range edits {
+		set := e.(*catalogv1.SetReadReplicas)
+		s := c.mp.Shard(set.Shard)
+		keepsOne := slices.ContainsFunc(set.Nodes, s.HasReadReplica)
+		if len(s.ReadReplicas) > 0 && !keepsOne && len(c.mp.StandbyRegions()) > 0 {
+			c.t.Fatalf("%s loses its last copy: %v becomes %v", catalog.ShardName(s.ID), s.ReadReplicas, set.Nodes)
+		}
+
+		for _, node := range set.Nodes {
+			c.copying[replicaLocation{s.ID, node}] = !s.HasReadReplica(node)
+		}
+		s.ReadReplicas = set.Nodes
+	}
+}
+
+// want checks the number of copies on each standby node, and that every shard has at least the given number.
+func (c *standbySim) want(perNode string, perShard int, warning string) {
+	c.t.Helper()
+	c.run()
+
+	var counts []uint64
+	for _, n := range c.mp.Nodes[3:] {
+		counts = append(counts, c.copiesOn(n.ID))
+	}
+	if got := fmt.Sprint(counts); got != perNode {
+		c.t.Errorf("got %s copies on the nodes, want %s", got, perNode)
+	}
+
+	for _, s := range c.mp.Groups() {
+		if len(s.ReadReplicas) < perShard {
+			c.t.Errorf("%s has the copies %v, want at least %d", catalog.ShardName(s.ID), s.ReadReplicas, perShard)
+		}
+	}
+	if (warning == "") != (c.warnings == "") || !strings.Contains(c.warnings, warning) {
+		c.t.Errorf("got the warnings %q, want %q", c.warnings, warning)
+	}
+}
+
+func TestStandbyFollowsItsNodes(t *testing.T) {
+	c := newStandbySim(t, 1000)
+	c.want("[8]", 1, "")
+
+	c.addStandby(1000)
+	c.addStandby(1000)
+	c.want("[8 8 8]", 3, "")
+
+	c.addStandby(1000)
+	c.want("[6 6 6 6]", 3, "")
+
+	c.status.Dead["n03"] = true
+	c.want("[0 8 8 8]", 3, "")
+
+	for _, n := range c.mp.Nodes[3:] {
+		c.status.Dead[n.ID] = true
+	}
+	c.want("[0 8 8 8]", 3, "")
+
+	clear(c.status.Dead)
+	c.mp.Nodes[4].State = catalog.Draining
+	c.want("[8 0 8 8]", 3, "")
+
+	for i := range c.mp.Nodes[3:] {
+		c.mp.Nodes[3+i].State = catalog.Draining
+	}
+	c.want("[0 0 0 0]", 0, "")
+}
+
+func TestStandbySpreadsDataThatFitsOnNoNode(t *testing.T) {
+	c := newStandbySim(t, 35, 35, 35)
+	c.want("[3 3 2]", 1, "so a planned switch would fail")
+
+	c = newStandbySim(t, 35, 35)
+	c.want("[3 3]", 0, "any copy of shard 6, shard 7, so a promotion would fail")
+}
+
+func TestStandbyKeepsTheLastCopyOnFullDisks(t *testing.T) {
+	c := newStandbySim(t, 160, 160, 160)
+	c.want("[8 8 8]", 3, "")
+
+	c.shardGB = 60
+	c.run()
+	total := 0
+	for _, s := range c.mp.Shards {
+		total += len(s.ReadReplicas)
+	}
+	if total != len(c.mp.Shards) || !strings.Contains(c.warnings, "enlarge its disks") {
+		t.Errorf("got %d copies and the warnings %q; want one copy of each shard, and a warning", total, c.warnings)
+	}
+}
+
+func TestStandbySpreadsCopiesOverZones(t *testing.T) {
+	c := newStandbySim(t, 1000, 1000, 1000, 1000)
+	for i, zone := range []string{"a", "a", "b", "c"} {
+		c.mp.Nodes[3+i].Zone = zone
+	}
+	c.want("[4 4 8 8]", 3, "")
+}
