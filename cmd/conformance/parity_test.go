@@ -90,7 +90,7 @@ func testMethodNames(sc *scenario) {
 func testFields(sc *scenario) {
 	sc.each(func(a actor) {
 		r := startRecorder(a)
-		a = a.connectTo(r.addr).linearizable()
+		a = a.connectTo(r.addr)
 		language, _, _ := strings.Cut(a.driver.Name, "-")
 		common, own := readExemptions(a, "all"), readExemptions(a, language)
 		var problems []string
@@ -105,7 +105,10 @@ func testFields(sc *scenario) {
 			if len(methods) == 0 {
 				continue
 			}
-			affectsResult := exercise(a, r, methods)
+			for _, method := range methods { // A linearizable read has no staleness limit.
+				a.call(request{Op: "exercise", Method: method, MaxStalenessMillis: new(int64(1000))})
+			}
+			affectsResult := exercise(a.linearizable(), r, methods)
 			for _, field := range fieldtest.Paths(rpc.Input()) {
 				require(name+".request."+field, "was never set", func() bool { return r.received(name, field) })
 			}

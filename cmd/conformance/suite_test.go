@@ -70,6 +70,7 @@ func TestClients(t *testing.T) {
 	t.Run("Local", func(t *testing.T) {
 		s.run(t, "MethodNames", testMethodNames)
 		s.run(t, "Fields", testFields)
+		s.run(t, "MaxStaleness", testMaxStaleness)
 		s.run(t, "SharedWaiting", testSharedWaiting)
 		s.run(t, "OneShardDown", testOneShardDown)
 	})
@@ -132,6 +133,7 @@ func TestGoClientHasEveryField(t *testing.T) {
 	s := &suite{drivers: []*drivertest.Driver{drivertest.Start(t, "go")}}
 	s.run(t, "MethodNames", testMethodNames)
 	s.run(t, "Fields", testFields)
+	s.run(t, "MaxStaleness", testMaxStaleness)
 }
 
 type suite struct {

@@ -83,6 +83,9 @@ func (d *driver) handle(req protocol.Request) (resp protocol.Response, err error
 	if req.Linearizable {
 		c = c.Linearizable()
 	}
+	if req.MaxStalenessMillis != nil {
+		c = c.WithMaxStaleness(time.Duration(*req.MaxStalenessMillis) * time.Millisecond)
+	}
 
 	switch req.Op {
 	case "close":
@@ -143,6 +146,10 @@ func (d *driver) lookUp(req protocol.Request) (*namedClient, *client.Session, er
 
 func (d *driver) connect(req protocol.Request) error {
 	cfg := client.Config{Addrs: req.Addrs, APIKey: req.APIKey, MaxWaitingCalls: req.MaxWaitingCalls}
+	if req.MaxStalenessMillis != nil {
+		cfg.MaxStaleness = time.Duration(*req.MaxStalenessMillis) * time.Millisecond
+	}
+
 	named := &namedClient{sessions: map[string]*client.Session{}}
 	if req.Traceparent != "" {
 		cfg.Observer = func(context.Context, string) (string, func(error)) {

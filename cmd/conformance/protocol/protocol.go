@@ -12,6 +12,8 @@ type Request struct {
 	Session       string `json:"session,omitempty"`
 	Linearizable  bool   `json:"linearizable,omitempty"`
 	TimeoutMillis int64  `json:"timeout_ms,omitempty"`
+	// MaxStalenessMillis is the client's default in a "connect" request. In other requests, even 0 overrides that.
+	MaxStalenessMillis *int64 `json:"max_staleness_ms,omitempty"`
 
 	Addrs  []string `json:"addrs,omitempty"`
 	CAFile string   `json:"ca_file,omitempty"`

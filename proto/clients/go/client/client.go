@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -22,6 +23,7 @@ type Client struct {
 	counters     pb.CountersClient
 	session      *Session // nil outside a session
 	linearizable bool
+	maxStaleness time.Duration
 }
 
 // New returns a client. It connects on first use, so it fails only if cfg is invalid.
@@ -30,7 +32,12 @@ func New(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Client{conn: conn, graph: pb.NewGraphClient(conn), counters: pb.NewCountersClient(conn)}, nil
+	return &Client{
+		conn:         conn,
+		graph:        pb.NewGraphClient(conn),
+		counters:     pb.NewCountersClient(conn),
+		maxStaleness: cfg.MaxStaleness,
+	}, nil
 }
 
 // Close closes the connection, which all sessions of the client share. On a Session it does nothing.
@@ -51,6 +58,27 @@ func (c *Client) Linearizable() *Client {
 	view := *c
 	view.linearizable = true
 	return &view
+}
+
+// WithMaxStaleness returns a view of c whose reads may return data that is up to d old while no newer copy can be
+// reached, such as during the loss of the primary region. The reads of a Session still include its writes, and a
+// Linearizable view ignores d. If d is 0, the view has no such limit, so a read without a token needs a current
+// copy. Any other d must be 1 second to 24 hours, or reads fail with ErrInvalid.
+func (c *Client) WithMaxStaleness(d time.Duration) *Client {
+	view := *c
+	view.maxStaleness = d
+	return &view
+}
+
+// consistency returns the options of a read with the given token, or nil if it needs none.
+func (c *Client) consistency(token string) *pb.Consistency {
+	switch {
+	case c.linearizable:
+		return &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE, Token: token}
+	case token == "" && c.maxStaleness == 0:
+		return nil
+	}
+	return &pb.Consistency{Token: token, MaxStalenessMs: uint32(c.maxStaleness.Milliseconds())}
 }
 
 // Session is a Client whose reads include all of its earlier writes, on any node. It is cheap to
@@ -134,16 +162,18 @@ type rpc[Req any, Resp response] func(context.Context, Req, ...grpc.CallOption) 
 func read[Req any, Resp response](
 	ctx context.Context, c *Client, call rpc[Req, Resp], req Req, field **pb.Consistency,
 ) (Resp, error) {
-	if c.linearizable {
-		*field = &pb.Consistency{Level: pb.ReadLevel_LINEARIZABLE}
+	if err := checkMaxStaleness(c.maxStaleness); err != nil {
+		var none Resp
+		return none, err
 	}
 	if c.session == nil {
+		*field = c.consistency("")
 		return call(ctx, req)
 	}
 
 	for retried := false; ; retried = true {
 		token, version := c.session.tokens.current()
-		*field = &pb.Consistency{Level: (*field).GetLevel(), Token: token}
+		*field = c.consistency(token)
 		resp, err := call(ctx, req)
 		if err == nil {
 			c.session.tokens.replace(version, resp.GetToken())

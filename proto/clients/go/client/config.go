@@ -30,6 +30,8 @@ type Config struct {
 	// second. Further calls are not sent, and fail with ErrUnavailable and the reason TOO_MANY_WAITING_CALLS.
 	// The default is 1,000. There is no limit while the cluster responds.
 	MaxWaitingCalls int
+	// MaxStaleness is the default of [Client.WithMaxStaleness]. It does not apply to generated stubs.
+	MaxStaleness time.Duration
 	// Observer, if non-nil, sees the start and the end of each call. It keeps multiplexing and hedging on.
 	Observer CallObserver
 	// FailFast disables retries of connection failures until a call has reached a node. It lets
@@ -65,6 +67,9 @@ func (c *Config) validate() error {
 	if c.MaxWaitingCalls < 0 {
 		return fmt.Errorf("liana: MaxWaitingCalls is %d, but must not be negative", c.MaxWaitingCalls)
 	}
+	if err := checkMaxStaleness(c.MaxStaleness); err != nil {
+		return err
+	}
 	if !isPrintable(c.APIKey) {
 		return errors.New("liana: APIKey must be printable ASCII without spaces or line breaks")
 	}
@@ -78,6 +83,14 @@ func (c *Config) validate() error {
 		if c.loopbackOnly() && host != "" && host != "localhost" && !net.ParseIP(host).IsLoopback() {
 			return fmt.Errorf("liana: %s: %w", addr, ErrInsecureAPIKey)
 		}
+	}
+	return nil
+}
+
+func checkMaxStaleness(d time.Duration) error {
+	const limit = "0, or 1 second to 24 hours"
+	if d != 0 && (d < time.Second || d > 24*time.Hour) {
+		return invalidField("MaxStaleness", limit, fmt.Sprintf("must be %s, but is %v", limit, d))
 	}
 	return nil
 }
