@@ -282,7 +282,11 @@ func (a *attempt) returnToSource(ctx context.Context, cause error) error {
 	// Setting the mode can take any time, so another cutover may have finished first.
 	limited, cancel := context.WithTimeout(ctx, cancelTimeout)
 	defer cancel()
-	if states, _ := a.state(limited); states != nil && migrate.DecodeCutover(states[0]).Switched() {
+	states, err := a.state(limited)
+	if err != nil {
+		a.console.Logf("warning: cannot confirm that no other cutover has switched these edges meanwhile; "+
+			"if one was running, repeat the command once Liana responds: %v", err)
+	} else if states != nil && migrate.DecodeCutover(states[0]).Switched() {
 		lost := errors.New("these edges were switched to Liana while this cutover was being canceled, so the " +
 			"application may have made some writes to the old tables that Liana lacks")
 		return errors.Join(cause, lost, a.moveWritesToLiana(ctx))

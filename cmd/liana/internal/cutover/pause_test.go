@@ -80,6 +80,7 @@ func TestCancelChoosesTheWriteMode(t *testing.T) {
 	}{
 		{"no cutover", slowAdmin{}, 0, []WriteMode{WriteToSource}, "was canceled"},
 		{"cluster down", slowAdmin{latency: down}, 0, []WriteMode{WriteToSource}, "may still be refused"},
+		{"cluster down at the end", slowAdmin{latency: down}, 0, []WriteMode{WriteToSource}, "no other cutover"},
 		{"own switch", slowAdmin{cutover: &lianav1.Cutover{Attempt: ownAttempt, AuditPosition: "x"}}, 0, nil, ""},
 		{
 			"own fence that arrives after the abort", slowAdmin{cutover: &lianav1.Cutover{Attempt: ownAttempt}},
