@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 )
@@ -31,6 +32,9 @@ func NewReader(storage Storage, source Source, poller *Poller) *Reader {
 
 // Stats returns the reader's counters.
 func (r *Reader) Stats() *Stats { return &r.stats }
+
+// Staleness returns the maximum age of a result from the cache.
+func (r *Reader) Staleness() time.Duration { return r.poller.bound }
 
 // Lookup stores the result of each row of qs in results. It sends the rows that the cache cannot serve to
 // storage. The time window w applies only to edge counts. The lookups must be valid for the schema, and

@@ -1,5 +1,10 @@
 package graph
 
+import (
+	"fmt"
+	"time"
+)
+
 // ReadLevel specifies how fresh a read must be. The levels are ordered from cheapest to most expensive.
 type ReadLevel uint8
 
@@ -16,6 +21,23 @@ type ReadOptions struct {
 	Token *Token // may be nil
 	// PreferLeader skips the followers on other nodes, because the token is too new for them.
 	PreferLeader bool
+	// MaxStaleness, if not 0, lets a replica that is at most this old serve the level MinimizeLatency.
+	MaxStaleness time.Duration
+}
+
+// These constants limit ReadOptions.MaxStaleness. A default read can already be as old as the lower limit.
+const (
+	minMaxStaleness = time.Second
+	maxMaxStaleness = 24 * time.Hour
+)
+
+// ParseMaxStaleness validates a client's ReadOptions.MaxStaleness, which is given in milliseconds.
+func ParseMaxStaleness(field string, millis int64) (time.Duration, error) {
+	low, high := minMaxStaleness.Milliseconds(), maxMaxStaleness.Milliseconds()
+	if millis != 0 && (millis < low || millis > high) {
+		return 0, Invalidf(field, fmt.Sprintf("0, or %d to %d", low, high), "%d ms is out of range", millis)
+	}
+	return time.Duration(millis) * time.Millisecond, nil
 }
 
 // ReadVersion describes the state from which one value was read.
@@ -32,4 +54,5 @@ type ReadStats struct {
 	HedgesWon    uint64 // hedges whose response was used
 	HedgesDenied uint64 // slow reads that the budget did not allow to be hedged
 	Behind       uint64 // reads that found a replica behind their consistency token
+	CrossRegion  uint64 // requests that were sent to another region
 }

@@ -128,6 +128,8 @@ func (e emitter) reads(s graph.ReadStats) {
 		float64(s.HedgesDenied))
 	e.counter("liana_reads_behind_token_total", "Reads that found a replica behind their token and were retried.",
 		float64(s.Behind))
+	e.counter("liana_reads_cross_region_total", "Read requests that were sent to another region.",
+		float64(s.CrossRegion))
 }
 
 func (e emitter) peerCalls(byKind map[string]uint64) {

@@ -95,7 +95,7 @@ func (b *Batch) Resolve(ctx context.Context, opts graph.ReadOptions) (changed bo
 }
 
 // load returns the internal ID of each miss. It tries the cheapest source first. A read takes
-// at most one round of calls to other nodes.
+// at most one round of calls to other nodes, unless it is linearizable and this node is in a standby region.
 func (b *Batch) load(ctx context.Context, opts graph.ReadOptions) ([]uint64, error) {
 	ids := make([]graph.StringID, len(b.misses))
 	internal := make([]uint64, len(b.misses))
@@ -105,21 +105,30 @@ func (b *Batch) load(ctx context.Context, opts graph.ReadOptions) ([]uint64, err
 
 	store := b.dict.store
 	unknown := func(i int) bool { return graph.Vertex{Type: ids[i].Type, ID: internal[i]}.IsPlaceholder() }
-	lookup := func(level graph.ReadLevel, wanted func(int) bool) error {
+	lookup := func(opts graph.ReadOptions, wanted func(int) bool) error {
 		return fetch(ids, internal, wanted,
-			func(part []graph.StringID) ([]uint64, error) { return store.LookupIDs(ctx, level, part) })
+			func(part []graph.StringID) ([]uint64, error) { return store.LookupIDs(ctx, opts, part) })
 	}
 
+	first := graph.ReadOptions{Level: min(opts.Level, graph.AtLeastAsFresh), MaxStaleness: opts.MaxStaleness}
 	confirm := opts.Level == graph.Linearizable || opts.Token != nil
-	tryStale := func(i int) bool { return !confirm || b.misses[i].create || store.IsLocal(ids[i].Slot()) }
-	if err := lookup(min(opts.Level, graph.AtLeastAsFresh), tryStale); err != nil {
+	isStandby := store.IsStandby()
+	if isStandby && opts.Level != graph.Linearizable {
+		// The leaders are far away, so the token confirms that an ID is unknown. A string ID has the slot of its
+		// vertex, and is stored before any write to that vertex, so the client sees the IDs of its own writes.
+		first.Token = opts.Token
+		confirm = false
+	}
+
+	tryStale := func(i int) bool { return !confirm || isStandby || b.misses[i].create || store.IsLocal(ids[i].Slot()) }
+	if err := lookup(first, tryStale); err != nil {
 		return nil, err
 	}
 
 	err := fetch(ids, internal, func(i int) bool { return b.misses[i].create && unknown(i) },
 		func(part []graph.StringID) ([]uint64, error) { return store.InternIDs(ctx, part) })
 	if err == nil && confirm {
-		err = lookup(graph.Linearizable, unknown)
+		err = lookup(graph.ReadOptions{Level: graph.Linearizable}, unknown)
 	}
 	return internal, err
 }

@@ -6,8 +6,10 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"slices"
+	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // Store accesses the dictionary rows of all shards. Lookups and writes return one result per item.
@@ -15,11 +17,13 @@ import (
 type Store interface {
 	// IsLocal reports whether this node can look up a slot at level AtLeastAsFresh without a round trip.
 	IsLocal(graph.Slot) bool
+	// IsStandby reports whether the leaders are in another region.
+	IsStandby() bool
 	// LookupIDs returns the integer ID of each string ID. An unknown string yields the ID of
 	// StringID.Placeholder.
-	LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID) ([]uint64, error)
+	LookupIDs(ctx context.Context, opts graph.ReadOptions, ids []graph.StringID) ([]uint64, error)
 	// LookupStrings returns the string ID of each vertex, or "" if the vertex is not in the dictionary.
-	LookupStrings(ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex) ([]string, error)
+	LookupStrings(ctx context.Context, opts graph.ReadOptions, vertices []graph.Vertex) ([]string, error)
 	// InternIDs is like LookupIDs, but assigns integer IDs to unknown strings. It returns a
 	// placeholder ID only if hash collisions leave no free integer for a string.
 	InternIDs(ctx context.Context, ids []graph.StringID) ([]uint64, error)
@@ -66,6 +70,10 @@ func (d *Dictionary) StringID(t graph.VertexType, text string) graph.StringID {
 	return graph.StringID{Type: t, Text: text, Hash: d.hash(t, text)}
 }
 
+// standbyDelay is how long a standby region waits for a missing string ID. An edge can arrive there before the ID
+// of its neighbor, because each shard sends its own batches, up to 40 ms apart.
+const standbyDelay = 50 * time.Millisecond
+
 // Strings returns the string IDs of vertices. timeline must be the one in which they were
 // read. A vertex that is not in the dictionary, such as a placeholder or one whose entry was lost, yields
 // "" instead of an error, so that it cannot make a whole list unreadable or block a change stream.
@@ -75,10 +83,19 @@ func (d *Dictionary) Strings(ctx context.Context, timeline graph.Timeline, verti
 		texts[i] = d.texts.get(timeline, v, "")
 	}
 
-	for _, level := range [...]graph.ReadLevel{graph.AtLeastAsFresh, graph.Linearizable} {
+	levels := []graph.ReadLevel{graph.AtLeastAsFresh, graph.Linearizable}
+	if d.store.IsStandby() {
+		levels = slices.Insert(levels, 1, graph.AtLeastAsFresh)
+	}
+
+	for attempt, level := range levels {
 		missing := func(i int) bool { return texts[i] == "" && !vertices[i].IsPlaceholder() }
 		err := fetch(vertices, texts, missing, func(part []graph.Vertex) ([]string, error) {
-			found, err := d.store.LookupStrings(ctx, level, part)
+			if attempt > 0 && level != graph.Linearizable {
+				_ = wait.Sleep(ctx, standbyDelay) // The lookup fails if ctx has ended.
+			}
+
+			found, err := d.store.LookupStrings(ctx, graph.ReadOptions{Level: level}, part)
 			if err = cmp.Or(err, d.meta.RequireTimeline(timeline)); err != nil {
 				return nil, err
 			}

@@ -21,6 +21,7 @@ type laggingStore struct {
 }
 
 func (s *laggingStore) IsLocal(graph.Slot) bool { return !s.remote }
+func (s *laggingStore) IsStandby() bool         { return false }
 
 func (s *laggingStore) probe(ids []graph.StringID, current, create bool) (internal []uint64, _ error) {
 	s.calls++
@@ -39,8 +40,8 @@ func (s *laggingStore) probe(ids []graph.StringID, current, create bool) (intern
 	return internal, nil
 }
 
-func (s *laggingStore) LookupIDs(_ context.Context, level graph.ReadLevel, ids []graph.StringID) ([]uint64, error) {
-	return s.probe(ids, level == graph.Linearizable, false)
+func (s *laggingStore) LookupIDs(_ context.Context, ro graph.ReadOptions, ids []graph.StringID) ([]uint64, error) {
+	return s.probe(ids, ro.Level == graph.Linearizable, false)
 }
 
 func (s *laggingStore) InternIDs(_ context.Context, ids []graph.StringID) ([]uint64, error) {
@@ -48,12 +49,12 @@ func (s *laggingStore) InternIDs(_ context.Context, ids []graph.StringID) ([]uin
 }
 
 func (s *laggingStore) LookupStrings(
-	_ context.Context, level graph.ReadLevel, vertices []graph.Vertex,
+	_ context.Context, ro graph.ReadOptions, vertices []graph.Vertex,
 ) ([]string, error) {
 	s.calls++
 	texts := make([]string, len(vertices))
 	for i, v := range vertices {
-		if level == graph.Linearizable {
+		if ro.Level == graph.Linearizable {
 			texts[i] = s.rows[v]
 		}
 	}

@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/pagecache"
@@ -112,19 +113,32 @@ func (s *Set) IsLeader(id uint32) bool {
 
 // CanServeStale reports whether a local replica is fresh enough for MinimizeLatency reads.
 func (s *Set) CanServeStale(id uint32) bool {
+	leader, ok := s.isWithin(id, s.cfg.MaxStaleness)
+	return ok && leader != ""
+}
+
+// IsWithin reports whether a local replica is known to have every write that was acknowledged more than maxAge
+// ago. It needs no leader. The age is unknown until the replica has heard from a leader since its start.
+func (s *Set) IsWithin(id uint32, maxAge time.Duration) bool {
+	_, ok := s.isWithin(id, maxAge)
+	return ok
+}
+
+func (s *Set) isWithin(id uint32, maxAge time.Duration) (leader string, ok bool) {
 	r := s.Get(id)
 	if r == nil || r.Group() == nil || r.Group().Fault() != nil {
-		return false
+		return "", false
 	}
 	if r.Views.Fault() != nil && !r.Views.IsLeader() {
-		return false // The replica runs only to preserve the quorum, and may have skipped changes.
+		return "", false // The replica runs only to preserve the quorum, and may have skipped changes.
 	}
 	if r.Views.IsLeader() && r.Group().WasPaused() {
-		return false // Another node may have been elected during the pause.
+		return "", false // Another node may have been elected during the pause.
 	}
+
 	leader, age := r.Group().Leader()
 	v := r.Views.Peek()
-	return leader != "" && age <= s.cfg.MaxStaleness && v != nil && v.Schema != nil
+	return leader, age <= maxAge && v != nil && v.Schema != nil
 }
 
 // LeaderOf returns the ID of the node that leads a shard, or "" if it is unknown.

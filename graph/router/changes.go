@@ -33,7 +33,7 @@ func (r *Router) ChangeRows(ctx context.Context, req graph.ChangesRequest) (rows
 	for {
 		node := r.chooseNode(req.Shard, retries.attempt, kind)
 		var s Service
-		if s, err = r.service(node); err == nil {
+		if s, err = r.readService(node); err == nil {
 			err = runAttempt(ctx, kind, func(ctx context.Context) (err error) {
 				rows, err = s.ChangeRows(ctx, req)
 				return err
@@ -110,7 +110,10 @@ func (r *Router) lastChangesOf(
 			return nil
 		}
 
-		if !canRetry(err, kindLeaderRead) || !retries.next(ctx) {
+		if !canRetry(err, kindLeaderRead) {
+			return err
+		}
+		if err := r.retryRead(ctx, &retries, err); err != nil {
 			return err
 		}
 		for _, s := range slots {
@@ -124,7 +127,7 @@ func (r *Router) lastChangesOf(
 func (r *Router) lastChangesAt(
 	ctx context.Context, node string, ro graph.ReadOptions, id uint32, slots []graph.Slot, positions []graph.Position,
 ) (head graph.ShardHead, err error) {
-	s, err := r.service(node)
+	s, err := r.readService(node)
 	if err != nil {
 		return head, err
 	}

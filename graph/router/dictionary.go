@@ -26,14 +26,16 @@ func (d dictionaryStore) IsLocal(slot graph.Slot) bool {
 	return local.LeaderOf(shard) == "" && slices.Contains(d.router.allReplicas(shard), d.router.cfg.Self)
 }
 
-func (d dictionaryStore) LookupIDs(ctx context.Context, level graph.ReadLevel, ids []graph.StringID) ([]uint64, error) {
-	return readDictionary(ctx, d.router, level, ids, graph.StringID.Slot, Service.LookupIDs)
+func (d dictionaryStore) IsStandby() bool { return d.router.IsStandby() }
+
+func (d dictionaryStore) LookupIDs(ctx context.Context, ro graph.ReadOptions, ids []graph.StringID) ([]uint64, error) {
+	return readDictionary(ctx, d.router, ro, ids, graph.StringID.Slot, Service.LookupIDs)
 }
 
 func (d dictionaryStore) LookupStrings(
-	ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex,
+	ctx context.Context, ro graph.ReadOptions, vertices []graph.Vertex,
 ) ([]string, error) {
-	return readDictionary(ctx, d.router, level, vertices, graph.SlotOf, Service.LookupStrings)
+	return readDictionary(ctx, d.router, ro, vertices, graph.SlotOf, Service.LookupStrings)
 }
 
 func (d dictionaryStore) InternIDs(ctx context.Context, ids []graph.StringID) ([]uint64, error) {
@@ -64,17 +66,17 @@ func (d dictionaryStore) InternIDs(ctx context.Context, ids []graph.StringID) ([
 // readDictionary routes a read of the dictionary of string IDs. read must return the timeline that it read
 // from, which is an ID that changes when a backup is restored.
 func readDictionary[I, R any](
-	ctx context.Context, r *Router, level graph.ReadLevel, items []I, slotOf func(I) graph.Slot,
-	read func(Service, context.Context, graph.ReadLevel, []I, []R) (graph.Timeline, error),
+	ctx context.Context, r *Router, ro graph.ReadOptions, items []I, slotOf func(I) graph.Slot,
+	read func(Service, context.Context, graph.ReadOptions, []I, []R) (graph.Timeline, error),
 ) ([]R, error) {
 	call := readCall[I, R]{
 		router:  r,
-		opts:    graph.ReadOptions{Level: level},
+		opts:    ro,
 		items:   items,
 		results: make([]R, len(items)),
 		slotOf:  func(item *I) graph.Slot { return slotOf(*item) },
 		read: func(ctx context.Context, s Service, ro graph.ReadOptions, items []I, results []R) (*graph.Token, error) {
-			timeline, err := read(s, ctx, ro.Level, items, results)
+			timeline, err := read(s, ctx, ro, items, results)
 			if err != nil {
 				return nil, err
 			}

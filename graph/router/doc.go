@@ -16,6 +16,9 @@
 // Failed attempts are retried with backoff for up to [Config.Timeout]. A write is retried only if
 // it certainly had no effect, or if a request ID or writer ID deduplicates it.
 //
+// Reads stay in their region while a replica there can serve them. A node in a standby region tries its region
+// several times before it asks a leader. If it can reach no voter, it tries each copy in its region and then fails.
+//
 // Every write passes admission control before it is split, and only a limited number of expensive
 // queries run at the same time. See package admission.
 //

@@ -124,7 +124,7 @@ func (m *merger[I, R]) run(req *mergedRequest[I, R]) {
 
 		// The request uses no caller's context, so that one expired call does not fail the others.
 		err := runAttempt(m.router.cfg.Local.Context(), kindLocalRead, func(ctx context.Context) error {
-			s, err := m.router.service(m.node)
+			s, err := m.router.readService(m.node)
 			if err != nil {
 				return err
 			}

@@ -96,12 +96,14 @@ func (r *Router) shardRanking(
 	for retries := newRetrier(r.cfg.Timeout); ; {
 		node := r.chooseNode(id, retries.attempt, kindLocalRead)
 		if notReady != nil {
-			if nodes := r.cfg.Replicas(id); len(nodes) > 0 {
+			if r.IsStandby() && (retries.attempt < lateAttempt || r.isCutOff()) {
+				node = cmp.Or(r.chooseInRegion(id, retries.attempt), node)
+			} else if nodes := r.cfg.Replicas(id); len(nodes) > 0 {
 				node = nodes[(first+retries.attempt)%len(nodes)]
 			}
 		}
 
-		s, err := r.service(node)
+		s, err := r.readService(node)
 		if err == nil {
 			err = runAttempt(ctx, kindLocalRead, func(ctx context.Context) (err error) {
 				part, err = s.ShardRanking(ctx, q)
@@ -118,8 +120,11 @@ func (r *Router) shardRanking(
 			r.observeResponse(id, node, err)
 		}
 
-		if !slices.Contains(r.meta.Owners(), q.Shard) || !r.meta.Schema().HasRanking(def) || !retries.next(ctx) {
+		if !slices.Contains(r.meta.Owners(), q.Shard) || !r.meta.Schema().HasRanking(def) {
 			return part, cmp.Or(notReady, err)
+		}
+		if err := r.retryRead(ctx, &retries, cmp.Or(notReady, err)); err != nil {
+			return part, err
 		}
 	}
 }

@@ -27,8 +27,13 @@ type readAttempt[I, R any] struct {
 // newReadAttempt returns an attempt of a call. The first attempt has number 0.
 func newReadAttempt[I, R any](call *readCall[I, R], number int) *readAttempt[I, R] {
 	return &readAttempt[I, R]{
-		call:   call,
-		policy: readPolicy[I, R]{call: call, attempt: number},
+		call: call,
+		policy: readPolicy[I, R]{
+			call:      call,
+			attempt:   number,
+			isStandby: call.router.IsStandby(),
+			isCutOff:  call.router.isCutOff(),
+		},
 	}
 }
 

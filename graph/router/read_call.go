@@ -58,8 +58,11 @@ func (c *readCall[I, R]) run(ctx context.Context) (*graph.Token, error) {
 		}
 
 		remaining = a.progress.retry
-		if len(remaining) > 0 && !retries.next(ctx) {
-			return nil, a.progress.retryErr
+		if len(remaining) == 0 {
+			break
+		}
+		if err := r.retryRead(ctx, &retries, a.progress.retryErr); err != nil {
+			return nil, err
 		}
 		slices.Sort(remaining)
 	}
@@ -71,7 +74,7 @@ func (c *readCall[I, R]) run(ctx context.Context) (*graph.Token, error) {
 func (c *readCall[I, R]) execute(ctx context.Context, req *readRequest[R], opts graph.ReadOptions, items []I) {
 	req.results = make([]R, len(items))
 	req.err = runAttempt(ctx, kindLocalRead, func(ctx context.Context) error {
-		s, err := c.router.service(req.node)
+		s, err := c.router.readService(req.node)
 		if err == nil {
 			req.token, err = c.read(ctx, s, opts, items, req.results)
 		}

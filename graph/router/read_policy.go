@@ -11,11 +11,28 @@ import (
 type readPolicy[I, R any] struct {
 	call    *readCall[I, R]
 	attempt int // 0 for the first attempt
+	// These are the results of Router.IsStandby and Router.isCutOff.
+	isStandby, isCutOff bool
 }
 
-// triesFollowers reports whether the attempt prefers the followers on other nodes to their leaders.
+// triesFollowers reports whether the attempt prefers fresh followers on other nodes to their leaders.
 func (p *readPolicy[I, R]) triesFollowers() bool {
-	return p.attempt == 0 && !p.call.needsLeader() && !p.call.opts.PreferLeader
+	switch {
+	case p.call.needsLeader() || p.isCutOff:
+		return false
+	case p.isStandby:
+		return p.attempt < standbyAttempts
+	}
+	return p.attempt == 0 && !p.call.opts.PreferLeader
+}
+
+// isFast reports whether the attempt may merge and hedge. A standby does neither in its later attempts, because a
+// replica needs the options of the call to wait for its token, or to accept older data.
+func (p *readPolicy[I, R]) isFast() bool {
+	if p.isStandby {
+		return p.attempt == 0 && !p.isCutOff
+	}
+	return p.attempt < fastAttempts
 }
 
 // chooseNode returns the node that gets the items of a shard.
@@ -27,7 +44,7 @@ func (p *readPolicy[I, R]) chooseNode(shard uint32) string {
 	case p.call.needsLeader():
 		return r.chooseNode(shard, p.attempt, kindLeaderRead)
 	case p.triesReadReplicas(shard):
-		if node := r.chooseReadReplica(shard, p.attempt == fastAttempts); node != "" {
+		if node := r.chooseReadReplica(shard, p.attempt); node != "" {
 			return node
 		}
 	}
@@ -35,10 +52,11 @@ func (p *readPolicy[I, R]) chooseNode(shard uint32) string {
 }
 
 // triesReadReplicas reports whether the attempt goes to a read replica, which may be the last copy that satisfies
-// the token. Only AtLeastAsFresh allows a replica without a leader to respond. The voters get the fast attempts
-// and every other later one, because they have the newer data.
+// the token. Only AtLeastAsFresh and MaxStaleness allow a replica without a leader to respond. The voters get the
+// fast attempts and every other later one, because they have the newer data. A standby has its own order.
 func (p *readPolicy[I, R]) triesReadReplicas(shard uint32) bool {
-	if p.call.opts.Level != graph.AtLeastAsFresh || p.attempt < fastAttempts || p.attempt%2 != 0 {
+	acceptsOld := p.call.opts.Level == graph.AtLeastAsFresh || p.call.opts.MaxStaleness > 0
+	if !acceptsOld || p.isStandby || p.attempt < fastAttempts || p.attempt%2 != 0 {
 		return false
 	}
 	return !p.call.router.Leads(shard) && p.call.router.knownLeader(shard) == ""
@@ -46,7 +64,7 @@ func (p *readPolicy[I, R]) triesReadReplicas(shard uint32) bool {
 
 // mergedBytes reports whether req may share a message with the reads of other calls, and how many bytes it would add.
 func (p *readPolicy[I, R]) mergedBytes(req *readRequest[R]) (bytes int, ok bool) {
-	if p.call.merge == nil || p.attempt >= fastAttempts {
+	if p.call.merge == nil || !p.isFast() {
 		return 0, false
 	}
 
@@ -65,13 +83,14 @@ func (p *readPolicy[I, R]) optionsFor(req *readRequest[R]) graph.ReadOptions {
 	if p.triesFollowers() || req.hedgeOf != nil {
 		// This level honors the token too. Unlike AtLeastAsFresh, it makes a stale follower refuse the read.
 		opts.Level = graph.MinimizeLatency
+		opts.MaxStaleness = 0
 	}
 	return opts
 }
 
 // mayHedge reports whether the attempt sends slow requests to a second node.
 func (p *readPolicy[I, R]) mayHedge() bool {
-	return p.attempt < fastAttempts && !p.call.needsLeader()
+	return p.isFast() && !p.call.needsLeader()
 }
 
 // hedgeWins reports whether the attempt should stop waiting for the request that req duplicates. If a

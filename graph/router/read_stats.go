@@ -6,7 +6,7 @@ import (
 	"github.com/lianadb/liana/graph"
 )
 
-type readCounters struct{ merged, hedged, hedgesWon, hedgesDenied, behind atomic.Uint64 }
+type readCounters struct{ merged, hedged, hedgesWon, hedgesDenied, behind, crossRegion atomic.Uint64 }
 
 // ReadStats returns the counts since the router was created.
 func (r *Router) ReadStats() graph.ReadStats {
@@ -17,5 +17,6 @@ func (r *Router) ReadStats() graph.ReadStats {
 		HedgesWon:    c.hedgesWon.Load(),
 		HedgesDenied: c.hedgesDenied.Load(),
 		Behind:       c.behind.Load(),
+		CrossRegion:  c.crossRegion.Load(),
 	}
 }

@@ -40,10 +40,10 @@ type Service interface {
 	// These methods access the dictionary of string IDs. Their uint64 result is the timeline, an ID
 	// that changes when a backup is restored.
 	LookupIDs(
-		ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64,
+		ctx context.Context, ro graph.ReadOptions, ids []graph.StringID, internal []uint64,
 	) (graph.Timeline, error)
 	LookupStrings(
-		ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string,
+		ctx context.Context, ro graph.ReadOptions, vertices []graph.Vertex, texts []string,
 	) (graph.Timeline, error)
 	InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) (graph.Timeline, error)
 	// ChangeRows reads the change log of a shard.

@@ -31,12 +31,12 @@ type fakeReplica struct {
 	requests, items, largest atomic.Int64
 }
 
-func (f *fakeReplica) serve(ctx context.Context, level graph.ReadLevel, items int) (graph.Position, error) {
+func (f *fakeReplica) serve(ctx context.Context, ro graph.ReadOptions, items int) (graph.Position, error) {
 	f.requests.Add(1)
 	f.items.Add(int64(items))
 	f.largest.Store(max(f.largest.Load(), int64(items)))
 	position := graph.Position(f.position.Load())
-	if f.tooStale.Load() && level == graph.MinimizeLatency {
+	if f.tooStale.Load() && ro.Level == graph.MinimizeLatency && ro.MaxStaleness == 0 {
 		return 0, kv.ErrNotLeader
 	}
 	return position, wait.Sleep(ctx, time.Duration(f.delay.Load()))
@@ -45,7 +45,7 @@ func (f *fakeReplica) serve(ctx context.Context, level graph.ReadLevel, items in
 func (f *fakeReplica) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, _ graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
-	position, err := f.serve(ctx, ro.Level, len(qs))
+	position, err := f.serve(ctx, ro, len(qs))
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func (f *fakeReplica) LookupVersioned(
 }
 
 func (f *fakeReplica) ReadFills(ctx context.Context, reqs []graph.FillRequest, fills []graph.Fill) error {
-	position, err := f.serve(ctx, graph.AtLeastAsFresh, len(reqs))
+	position, err := f.serve(ctx, graph.ReadOptions{Level: graph.AtLeastAsFresh}, len(reqs))
 	for i, q := range reqs {
 		fills[i] = graph.Fill{Timeline: fakeTimeline, Position: position, Total: q.List.Vertex.ID}
 	}
@@ -91,9 +91,10 @@ func (*fakeReplica) LastChanges(
 // fakeShard is a router and the replicas of its only shard. They start at position 10 and answer in 1 ms.
 type fakeShard struct {
 	*router.Router
-	t     *testing.T
-	nodes map[string]*fakeReplica
-	zones map[string]string
+	t       *testing.T
+	nodes   map[string]*fakeReplica
+	zones   map[string]string
+	regions fakeRegions
 }
 
 // fakeStore has a replica unless that is too stale, which it is at first.
@@ -123,6 +124,7 @@ func withFakeShard(t *testing.T, test func(*testing.T, *fakeShard)) {
 			Replicas:     func(uint32) []string { return []string{"leader", "a", "b"} },
 			ReadReplicas: func(uint32) []string { return []string{"copy"} },
 			Zone:         func(node string) string { return s.zones[node] },
+			Regions:      &s.regions,
 			Service:      func(node string) (router.Service, error) { return s.nodes[node], nil },
 		})
 		defer time.Sleep(time.Minute) // Let the abandoned requests end.

@@ -71,7 +71,7 @@ func (r *Router) chooseReplica(shard uint32) string {
 
 	best := r.bestReplicas(shard, r.allReplicas(shard), "")
 	if len(best) == 0 {
-		return r.chooseNode(shard, 0, kindLocalRead)
+		return r.chooseNode(shard, 0, kindLeaderRead)
 	}
 
 	node := best[number%len(best)]
@@ -80,12 +80,17 @@ func (r *Router) chooseReplica(shard uint32) string {
 }
 
 // chooseHedge returns another node for a read that slow has not answered, or "" if there is none. A read
-// that needs a recent write goes to a voter, because read replicas get writes later.
+// that needs a recent write goes to a voter, because read replicas get writes later. A hedge never takes a read
+// out of this region.
 func (r *Router) chooseHedge(shard uint32, slow string, recent bool) string {
 	candidates := r.cfg.Replicas(shard)
 	if !recent {
 		candidates = r.allReplicas(shard)
 	}
+	if !r.cfg.Regions.IsRemote(slow) {
+		candidates = slices.DeleteFunc(slices.Clone(candidates), r.cfg.Regions.IsRemote)
+	}
+
 	best := r.bestReplicas(shard, candidates, slow)
 	if len(best) == 0 {
 		return ""
@@ -93,14 +98,18 @@ func (r *Router) chooseHedge(shard uint32, slow string, recent bool) string {
 	return best[rand.IntN(len(best))].id
 }
 
-// chooseReadReplica returns a node with a read replica of a shard, or "" if there is none. Unless it
-// prefers this node, it chooses at random, because any of them may be the only one that satisfies a token.
-func (r *Router) chooseReadReplica(shard uint32, preferLocal bool) string {
+// chooseReadReplica returns a node with a read replica of a shard, or "" if there is none. After trying
+// this node, it chooses at random, because any of them may be the only one that satisfies a token.
+func (r *Router) chooseReadReplica(shard uint32, attempt int) string {
 	nodes := r.readReplicas(shard)
+	if attempt < lateAttempt {
+		nodes = slices.DeleteFunc(slices.Clone(nodes), r.cfg.Regions.IsRemote)
+	}
+
 	if len(nodes) == 0 {
 		return ""
 	}
-	if preferLocal && slices.Contains(nodes, r.cfg.Self) {
+	if attempt == fastAttempts && slices.Contains(nodes, r.cfg.Self) {
 		return r.cfg.Self
 	}
 	return nodes[rand.IntN(len(nodes))]
@@ -122,6 +131,8 @@ const (
 	penaltyLeader = 1 << iota
 	penaltyOtherZone
 	penaltyAvoided
+	penaltyOtherRegion
+	penaltyUnreachable
 )
 
 // bestReplicas returns the candidates with the lowest penalty, other than this node and except.
@@ -144,6 +155,12 @@ func (r *Router) bestReplicas(shard uint32, candidates []string, except string) 
 		}
 		if node.avoided(now) {
 			penalty += penaltyAvoided
+		}
+		if r.cfg.Regions.IsRemote(id) {
+			penalty += penaltyOtherRegion
+		}
+		if r.cfg.Regions.IsUnreachable(id) {
+			penalty += penaltyUnreachable
 		}
 
 		if penalty < lowest {

@@ -24,6 +24,7 @@ func canRetry(err error, kind requestKind) bool {
 // that the first attempt allocates nothing.
 type retrier struct {
 	attempt  int
+	cutOff   int // the attempts of a read that have failed while Router.isCutOff was true
 	deadline time.Time
 	delay    backoff.ExponentialBackOff
 }

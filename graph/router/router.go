@@ -41,6 +41,8 @@ type Config struct {
 	ReadReplicas func(shard uint32) []string
 	// Zone, if non-nil, returns the zone of a node.
 	Zone func(node string) string
+	// Regions may be nil if the cluster never has regions.
+	Regions Regions
 	// Service returns a client for another node.
 	Service func(node string) (Service, error)
 	// Writable, if non-nil, is called before a write is routed. Its error rejects the write.
@@ -65,10 +67,11 @@ type Router struct {
 	rankings   [graph.MaxRankings]atomic.Pointer[cachedRanking]
 	started    time.Time // base of the monotonic times in marks, choices and remotes
 
-	leadsAll, servesAll recentAnswer
+	leadsAll, servesAll, cutOff recentAnswer
 
 	choices      [graph.MaxShards]atomic.Pointer[replicaChoice]
 	remotes      sync.Map // maps a node ID to its *remoteNode
+	spread       int      // random, so that routers do not all start with the same replica
 	hedges       hedgeBudget
 	readCounters readCounters
 
@@ -83,7 +86,17 @@ func New(cfg Config) *Router {
 	if cfg.StateCheckTimeout == 0 {
 		cfg.StateCheckTimeout = stateCheckTimeout
 	}
-	r := &Router{cfg: cfg, started: time.Now(), meta: cfg.Local.Meta(), admission: newRouterAdmission()}
+	if cfg.Regions == nil {
+		cfg.Regions = noRegions{}
+	}
+
+	r := &Router{
+		cfg:       cfg,
+		started:   time.Now(),
+		meta:      cfg.Local.Meta(),
+		spread:    rand.IntN(1 << 16),
+		admission: newRouterAdmission(),
+	}
 	r.dictionary = dictionary.New(cfg.Dictionary, r.meta, dictionaryStore{r})
 	r.hub = watch.NewHub(cfg.Local.Context(), r.meta, r.ChangeRows, r.dictionary)
 	return r
@@ -147,8 +160,8 @@ func (r *Router) servesAllShards() bool {
 	})
 }
 
-// chooseNode returns the node to try for a shard. Only the first attempt of a read prefers a local
-// follower.
+// chooseNode returns the node to try for a shard. In the primary region, only the first attempt of a read
+// prefers a local follower.
 func (r *Router) chooseNode(id uint32, attempt int, kind requestKind) string {
 	if r.cfg.Local.IsLeader(id) {
 		return r.cfg.Self
@@ -156,12 +169,21 @@ func (r *Router) chooseNode(id uint32, attempt int, kind requestKind) string {
 	if attempt == 0 && kind == kindLocalRead && r.cfg.Local.CanServeStale(id) {
 		return r.cfg.Self
 	}
+	if kind == kindLocalRead && r.IsStandby() {
+		if node := r.chooseInStandby(id, attempt); node != "" {
+			return node
+		}
+	}
+
 	if leader := r.knownLeader(id); leader != "" {
 		return leader
 	}
 	nodes := r.cfg.Replicas(id)
 	if len(nodes) == 0 {
 		return r.cfg.Self
+	}
+	if kind == kindLocalRead && attempt >= fastAttempts {
+		return nodes[(r.spread+attempt)%len(nodes)] // The read may need the only voter that is left.
 	}
 	return nodes[rand.IntN(len(nodes))] // A fixed choice could always hit a stalled node.
 }

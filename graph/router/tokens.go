@@ -132,7 +132,7 @@ func (r *Router) resolve(ctx context.Context, t *graph.Token, write bool) {
 	case t.Overflow:
 		r.resolveOverflow(ctx, t)
 	case len(t.Pending) == 0:
-	case write: // Use the leaders, because followers may not have applied the write yet.
+	case write && !r.IsStandby(): // Use the leaders, because followers may not have applied the write yet.
 		r.resolvePending(ctx, graph.Linearizable, t)
 	default:
 		r.resolvePending(ctx, graph.AtLeastAsFresh, t)

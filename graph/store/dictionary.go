@@ -12,9 +12,9 @@ import (
 // LookupIDs sets internal[i] to the integer ID of the string ids[i]. An unknown string yields the ID
 // of StringID.Placeholder. LookupIDs returns the timeline for which the results are valid.
 func (r *Reader) LookupIDs(
-	ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64,
+	ctx context.Context, opts graph.ReadOptions, ids []graph.StringID, internal []uint64,
 ) (graph.Timeline, error) {
-	return readDictionary(ctx, r, level, ids, graph.StringID.Slot, func(i int, v *view.View) error {
+	return readDictionary(ctx, r, opts, ids, graph.StringID.Slot, func(i int, v *view.View) error {
 		vertex, found, err := ids[i].Probe(v.StringID)
 		if !found {
 			vertex = ids[i].Placeholder()
@@ -27,9 +27,9 @@ func (r *Reader) LookupIDs(
 // LookupStrings sets texts[i] to the string ID of vertices[i], or to "" if it has none. It returns
 // the timeline for which the results are valid.
 func (r *Reader) LookupStrings(
-	ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string,
+	ctx context.Context, opts graph.ReadOptions, vertices []graph.Vertex, texts []string,
 ) (graph.Timeline, error) {
-	return readDictionary(ctx, r, level, vertices, graph.SlotOf, func(i int, v *view.View) (err error) {
+	return readDictionary(ctx, r, opts, vertices, graph.SlotOf, func(i int, v *view.View) (err error) {
 		if v.Schema.VertexTypeDropped(vertices[i].Type) {
 			return fmt.Errorf(
 				"the request uses an outdated schema and refers to a vertex type that has been dropped: %w",
@@ -41,14 +41,14 @@ func (r *Reader) LookupStrings(
 }
 
 func readDictionary[T any](
-	ctx context.Context, r *Reader, level graph.ReadLevel, items []T, slotOf func(T) graph.Slot,
+	ctx context.Context, r *Reader, opts graph.ReadOptions, items []T, slotOf func(T) graph.Slot,
 	read func(int, *view.View) error,
 ) (timeline graph.Timeline, err error) {
 	if err := graph.ValidateBatchSize("ids", len(items)); err != nil {
 		return 0, err
 	}
 
-	tx, err := r.newReadTxn(graph.ReadOptions{Level: level}, nil)
+	tx, err := r.newReadTxn(opts, nil)
 	if err != nil {
 		return 0, err
 	}

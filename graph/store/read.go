@@ -86,7 +86,9 @@ func (r *Reader) lookupHealthy(id uint32) (*replica.Replica, error) {
 
 // checkLevel returns an error if the replica cannot currently serve a read at the given consistency level.
 // Every read needs this check first, because the router may fall back to an arbitrary replica.
-func (r *Reader) checkLevel(ctx context.Context, rep *replica.Replica, level graph.ReadLevel) error {
+func (r *Reader) checkLevel(
+	ctx context.Context, rep *replica.Replica, level graph.ReadLevel, maxStaleness time.Duration,
+) error {
 	switch {
 	case level == graph.Linearizable:
 		return rep.ReadIndex(ctx)
@@ -98,6 +100,8 @@ func (r *Reader) checkLevel(ctx context.Context, rep *replica.Replica, level gra
 		}
 		return rep.ReadIndex(ctx) // Another node may have been elected while the process was paused.
 	case r.replicas.CanServeStale(rep.ID):
+		return nil
+	case maxStaleness > 0 && r.replicas.IsWithin(rep.ID, maxStaleness):
 		return nil
 	}
 	return r.errTooStale(rep.ID)

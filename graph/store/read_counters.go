@@ -10,6 +10,8 @@ import (
 // readCounter reads one counter. If the counter has expired by the cluster time but not by the
 // shard's replicated clock, readCounter first advances the replicated clock through Raft. Otherwise
 // the expired counter could reappear under a leader with a slower clock.
+//
+// A read replica without a leader cannot advance that clock, possibly for hours. It relies on the cluster time.
 func (tx *readTxn) readCounter(ctx context.Context, ref *graph.CounterRef) (counter.Counter, error) {
 	for attempt := 0; ; attempt++ {
 		v, err := tx.slotView(ctx, ref.Slot(), graph.HotKey{Vertex: ref.Vertex, Key: ref.Key})
@@ -28,6 +30,9 @@ func (tx *readTxn) readCounter(ctx context.Context, ref *graph.CounterRef) (coun
 		group, err := tx.reader.replicas.Group(v.Shard)
 		if err != nil {
 			return counter.Counter{}, err
+		}
+		if group.IsLearner() && !group.HasLeader() {
+			return counter.Counter{}, tx.reader.meta.CheckClock()
 		}
 		if err := group.Tick(ctx); err != nil {
 			return counter.Counter{}, tx.reader.referToLeader(v.Shard, err)

@@ -2,6 +2,7 @@ package store
 
 import (
 	"slices"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
@@ -13,6 +14,8 @@ import (
 type readRequirements struct {
 	level  graph.ReadLevel
 	tokens []*graph.Token
+	// maxStaleness is graph.ReadOptions.MaxStaleness.
+	maxStaleness time.Duration
 	// minPosition is the minimum shard position to read at, even if no token requires it.
 	minPosition graph.Position
 	// awaitAllInverses is set if a consistency token had no room to list its undelivered inverse edges. Each
@@ -28,6 +31,7 @@ func (q *readRequirements) init(
 	meta *graph.Metadata, timeline graph.Timeline, opts graph.ReadOptions, firstPage *graph.Token,
 ) error {
 	q.level = opts.Level
+	q.maxStaleness = opts.MaxStaleness
 	for _, t := range [...]*graph.Token{opts.Token, firstPage} {
 		if t == nil {
 			continue

@@ -62,7 +62,7 @@ func (r *Reader) ShardRanking(ctx context.Context, q graph.RankingQuery) (graph.
 	if err != nil {
 		return graph.Ranking{}, err
 	}
-	if err := r.checkLevel(ctx, rep, graph.MinimizeLatency); err != nil {
+	if err := r.checkLevel(ctx, rep, graph.MinimizeLatency, 0); err != nil {
 		return graph.Ranking{}, r.replicas.WithLeaderHint(rep.ID, err)
 	}
 	if v := rep.Views.Peek(); v != nil && !v.Serves(q.Shard.Last) {

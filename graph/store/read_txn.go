@@ -165,7 +165,7 @@ func (tx *readTxn) resolveFreshness(
 	if tx.views.find(rep.ID) != nil {
 		return required, nil
 	}
-	if err := r.checkLevel(ctx, rep, tx.required.level); err != nil {
+	if err := r.checkLevel(ctx, rep, tx.required.level, tx.required.maxStaleness); err != nil {
 		return view.Freshness{}, r.replicas.WithLeaderHint(rep.ID, err)
 	}
 	if tx.required.awaitAllInverses {

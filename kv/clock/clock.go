@@ -121,12 +121,13 @@ func (c *Clock) Now() time.Time {
 	return now
 }
 
-var errUnconfirmed = errors.New("this node has not yet confirmed the time with other nodes")
+// ErrUnconfirmed is the error of Clock.Check.
+var ErrUnconfirmed = errors.New("this node has not yet confirmed the time with other nodes")
 
 // Check returns an error until the time is confirmed.
 func (c *Clock) Check() error {
 	if !c.confirmed.Load() {
-		return errUnconfirmed
+		return ErrUnconfirmed
 	}
 	return nil
 }

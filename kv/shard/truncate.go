@@ -45,10 +45,17 @@ func (n *Node) checkLogSize() {
 func (n *Node) truncateLoop() {
 	ticker := time.NewTicker(maintenanceInterval)
 	defer ticker.Stop()
+	learners := time.NewTicker(leaderLossDelay)
+	defer learners.Stop()
 
 	for {
 		flushed := false
 		select {
+		case <-learners.C:
+			if !n.writeLeaderlessLearners() {
+				continue
+			}
+			n.flushNeeded.Store(true)
 		case <-n.wake:
 			flushed = true
 		case <-ticker.C:
@@ -74,6 +81,24 @@ func (n *Node) truncateLoop() {
 		n.flushNeeded.Store(false)
 		n.checkLogSize() // The logs may have grown during the wait.
 	}
+}
+
+// leaderLossDelay is how long a learner is without a leader before its state is flushed.
+const leaderLossDelay = 2 * time.Second
+
+// writeLeaderlessLearners writes the state of the learners that have lost their leader to the store, and reports
+// whether the store must be flushed. After a crash, only a leader could tell them which entries have committed, so
+// they would serve older data than before.
+func (n *Node) writeLeaderlessLearners() (needsFlush bool) {
+	for _, s := range n.runningShards() {
+		if leader, age := s.Leader(); leader != "" || age < leaderLossDelay || !s.IsLearner() {
+			continue
+		}
+		if s.durableIndex() < s.fsm.appliedIndex.Load() && s.Flush(func() {}) == nil {
+			needsFlush = true
+		}
+	}
+	return needsFlush
 }
 
 // updateFlushThreshold runs after a truncation. Other members need the entries that remain, so only growth makes

@@ -148,11 +148,26 @@ func clusterHealth(self string, mp *catalog.Map, reports nodeReports) *health.Cl
 		}
 	}
 
+	c.HasStandbyCopies = mp.IsStandby(self) && runsAllShards(mp, mp.RegionOf(self), running)
+
 	groups := raftGroups(reports)
 	for _, s := range append(slices.Clone(mp.Shards), mp.Catalog) {
 		c.Groups = append(c.Groups, groupHealth(s, groups[s.ID], running))
 	}
 	return c
+}
+
+// runsAllShards reports whether a region has a running read replica of every data shard.
+func runsAllShards(mp *catalog.Map, region string, running map[replicaLocation]string) bool {
+	for _, s := range mp.Shards {
+		runs := func(node string) bool {
+			return mp.RegionOf(node) == region && running[replicaLocation{s.ID, node}] != ""
+		}
+		if !slices.ContainsFunc(s.ReadReplicas, runs) {
+			return false
+		}
+	}
+	return true
 }
 
 // groupHealth counts a shard's total and available voters. If the shard has no leader to report its

@@ -140,12 +140,14 @@ func settingWarnings(mp *catalog.Map, reports nodeReports) (warnings []string) {
 	byLimit := map[ReadReplicas][]string{}
 	for _, n := range mp.Nodes {
 		report := reports[n.ID]
-		hasCache = hasCache || report.GetHasCache()
+		isPrimary := !mp.IsStandby(n.ID) // A standby does not use its cache.
+		usesCache := isPrimary && report.GetHasCache()
+		hasCache = hasCache || usesCache
 		if report == nil || !n.Storage {
 			continue
 		}
 
-		if !report.GetHasCache() {
+		if isPrimary && !report.GetHasCache() {
 			withoutCache = append(withoutCache, n.ID)
 		}
 		limit := ReadReplicas(report.GetReadReplicaLimit())

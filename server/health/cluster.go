@@ -21,8 +21,10 @@ type Cluster struct {
 	// NotCaughtUp is non-nil from the start of the polling node until its replicas have caught up, and the
 	// replicas of any node that it replaces have been rebuilt.
 	NotCaughtUp error
-	Backups     Backups
-	Checks      Checks
+	// HasStandbyCopies is true if the polling node is in a standby region that runs a copy of every data shard.
+	HasStandbyCopies bool
+	Backups          Backups
+	Checks           Checks
 }
 
 const noRecentPoll = "this node has no recent view of the cluster"

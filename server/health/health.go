@@ -8,7 +8,8 @@
 // A node can be ready while the cluster is unhealthy. Some conditions, such as low disk space, can
 // affect all nodes at once while reads still work. They must not affect readiness, or the load
 // balancer would remove every node. For the same reason, a node stays ready during a failover as long
-// as it reaches a majority of the shard's voters.
+// as it reaches a majority of the shard's voters. A standby region stays ready without the primary one, even
+// if it cannot confirm the time, because it still serves the reads that accept older data.
 //
 // A new Condition needs an alert in docs/alerts.yml and a row in docs/troubleshooting.md.
 package health
@@ -107,6 +108,7 @@ type Problem struct {
 
 	blocksReadiness bool
 	lostLeader      bool // see graph.ReplicaHealth.LostLeader
+	lacksTime       bool // the node has not confirmed the cluster time
 }
 
 // Report is the health of a cluster as seen by one node.
@@ -134,12 +136,18 @@ func Evaluate(self Node, cluster *Cluster) Report {
 		r.checks = &cluster.Checks
 	}
 
-	blocks := func(p Problem) bool { return p.blocksReadiness && !(p.lostLeader && cluster.reachesMajority(*p.Shard)) }
+	servesAlone := cluster.Unavailable() && cluster.HasStandbyCopies
+	blocks := func(p Problem) bool {
+		if p.lacksTime {
+			return !servesAlone
+		}
+		return p.blocksReadiness && !(p.lostLeader && cluster.reachesMajority(*p.Shard))
+	}
 	// The problems of a voter decide on readiness. A non-voter reports none, and stays ready during a failover.
 	keepsReady := func(r graph.ReplicaHealth) bool { return !r.NonVoter || cluster.reachesMajority(r.Shard) }
 	if i := slices.IndexFunc(r.Problems, blocks); i >= 0 {
 		r.NotReady = errors.New(r.Problems[i].Message)
-	} else if cluster.Unavailable() && !slices.ContainsFunc(self.Replicas, keepsReady) {
+	} else if cluster.Unavailable() && !servesAlone && !slices.ContainsFunc(self.Replicas, keepsReady) {
 		r.NotReady = errors.New("no shard has a quorum that this node can reach")
 	}
 

@@ -1,12 +1,14 @@
 package health
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/clock"
 )
 
 // Node holds what a node knows about itself without contacting others.
@@ -113,6 +115,7 @@ func (n Node) Problems() []Problem {
 
 	if n.NotServing != nil && !explained {
 		add(NotServing, nil, true, n.NotServing)
+		out[len(out)-1].lacksTime = errors.Is(n.NotServing, clock.ErrUnconfirmed)
 	}
 	if n.Bootstrapping != nil {
 		add(Bootstrapping, nil, true, n.Bootstrapping)

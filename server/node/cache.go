@@ -53,6 +53,7 @@ func (n *Node) openCache() error {
 		admin: tiers.Admin{
 			Graph:      n.graph,
 			Dictionary: n.router.Dictionary(),
+			IsStandby:  n.router.IsStandby,
 			Self:       n.dir.Identity().NodeID,
 			Peers:      peerClients(n.discovery, func(c *peer.Client) peer.CacheAdmin { return c }),
 		},

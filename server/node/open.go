@@ -259,6 +259,7 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 		Service:      n.discovery.pool.Service,
 		ReadReplicas: n.readReplicasOf,
 		Zone:         n.zoneOf,
+		Regions:      regions{n.discovery},
 		Writable:     n.member.Bootstrapped,
 		Dictionary:   dictionary.Config{CacheBytes: n.memory.Dictionary, Hash: n.cfg.Host.StringIDHash},
 	})

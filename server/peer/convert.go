@@ -27,11 +27,19 @@ func mapSlice[A, B any](in []A, f func(A) B) []B {
 
 func readOptionsFromProto(o *peerv1.ReadOptions) (graph.ReadOptions, error) {
 	token, err := graph.ParseToken(o.GetToken())
-	return graph.ReadOptions{Level: graph.ReadLevel(o.GetLevel()), Token: token}, err
+	return graph.ReadOptions{
+		Level:        graph.ReadLevel(o.GetLevel()),
+		Token:        token,
+		MaxStaleness: time.Duration(o.GetMaxStalenessNanos()),
+	}, err
 }
 
 func readOptionsToProto(o graph.ReadOptions) *peerv1.ReadOptions {
-	return &peerv1.ReadOptions{Level: uint32(o.Level), Token: o.Token.Encode()}
+	return &peerv1.ReadOptions{
+		Level:             uint32(o.Level),
+		Token:             o.Token.Encode(),
+		MaxStalenessNanos: int64(o.MaxStaleness),
+	}
 }
 
 // identified provides the fields that encode a graph.WriteID. They are not a message of their own, which

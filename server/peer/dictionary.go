@@ -16,10 +16,10 @@ func stringIDFromProto(id *peerv1.StringID) graph.StringID {
 }
 
 func serveLookupIDs(
-	ctx context.Context, local Local, level graph.ReadLevel, r *peerv1.StringIDsRequest,
+	ctx context.Context, local Local, ro graph.ReadOptions, r *peerv1.StringIDsRequest,
 ) (*peerv1.Response, error) {
 	internal := make([]uint64, len(r.GetIds()))
-	timeline, err := local.LookupIDs(ctx, level, mapSlice(r.GetIds(), stringIDFromProto), internal)
+	timeline, err := local.LookupIDs(ctx, ro, mapSlice(r.GetIds(), stringIDFromProto), internal)
 	return &peerv1.Response{
 		Dictionary: &peerv1.DictionaryResponse{Timeline: uint64(timeline), InternalIds: internal},
 	}, err
@@ -34,23 +34,22 @@ func serveInternIDs(ctx context.Context, local Local, r *peerv1.StringIDsRequest
 }
 
 func serveLookupStrings(
-	ctx context.Context, local Local, level graph.ReadLevel, r *peerv1.LookupStringsRequest,
+	ctx context.Context, local Local, ro graph.ReadOptions, r *peerv1.LookupStringsRequest,
 ) (*peerv1.Response, error) {
 	vertices := mapSlice(r.GetIds(), func(id *peerv1.InternalID) graph.Vertex {
 		return graph.Vertex{Type: graph.VertexType(id.GetVertexType()), ID: id.GetId()}
 	})
 	texts := make([]string, len(vertices))
-	timeline, err := local.LookupStrings(ctx, level, vertices, texts)
+	timeline, err := local.LookupStrings(ctx, ro, vertices, texts)
 	return &peerv1.Response{Dictionary: &peerv1.DictionaryResponse{Timeline: uint64(timeline), Texts: texts}}, err
 }
 
 // LookupIDs implements router.Service.
 func (c *Client) LookupIDs(
-	ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64,
+	ctx context.Context, ro graph.ReadOptions, ids []graph.StringID, internal []uint64,
 ) (graph.Timeline, error) {
 	req := &peerv1.StringIDsRequest{Ids: mapSlice(ids, stringIDToProto)}
-	res, err := c.read(ctx, graph.ReadOptions{Level: level},
-		&peerv1.Request{Body: &peerv1.Request_LookupIds{LookupIds: req}})
+	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_LookupIds{LookupIds: req}})
 	if err != nil {
 		return 0, err
 	}
@@ -71,13 +70,12 @@ func (c *Client) InternIDs(ctx context.Context, ids []graph.StringID, internal [
 
 // LookupStrings implements router.Service.
 func (c *Client) LookupStrings(
-	ctx context.Context, level graph.ReadLevel, vertices []graph.Vertex, texts []string,
+	ctx context.Context, ro graph.ReadOptions, vertices []graph.Vertex, texts []string,
 ) (graph.Timeline, error) {
 	req := &peerv1.LookupStringsRequest{Ids: mapSlice(vertices, func(v graph.Vertex) *peerv1.InternalID {
 		return &peerv1.InternalID{VertexType: uint32(v.Type), Id: v.ID}
 	})}
-	res, err := c.read(ctx, graph.ReadOptions{Level: level},
-		&peerv1.Request{Body: &peerv1.Request_LookupStrings{LookupStrings: req}})
+	res, err := c.read(ctx, ro, &peerv1.Request{Body: &peerv1.Request_LookupStrings{LookupStrings: req}})
 	if err != nil {
 		return 0, err
 	}

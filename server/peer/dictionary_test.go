@@ -7,17 +7,17 @@ import (
 )
 
 func (e *fakeNode) LookupIDs(
-	ctx context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64,
+	ctx context.Context, ro graph.ReadOptions, ids []graph.StringID, internal []uint64,
 ) (graph.Timeline, error) {
 	internal[0] = graph.MaxID
-	return 78, e.record(ctx, []any{level, ids})
+	return 78, e.record(ctx, []any{ro.Level, ids})
 }
 
 func (e *fakeNode) LookupStrings(
-	ctx context.Context, level graph.ReadLevel, vs []graph.Vertex, texts []string,
+	ctx context.Context, ro graph.ReadOptions, vs []graph.Vertex, texts []string,
 ) (graph.Timeline, error) {
 	texts[0] = "alice"
-	return 78, e.record(ctx, []any{level, vs})
+	return 78, e.record(ctx, []any{ro.Level, vs})
 }
 
 func (e *fakeNode) InternIDs(ctx context.Context, ids []graph.StringID, internal []uint64) (graph.Timeline, error) {

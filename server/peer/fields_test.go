@@ -364,15 +364,15 @@ func (n *mirrorNode) VertexStates(
 }
 
 func (n *mirrorNode) LookupIDs(
-	_ context.Context, level graph.ReadLevel, ids []graph.StringID, internal []uint64,
+	_ context.Context, ro graph.ReadOptions, ids []graph.StringID, internal []uint64,
 ) (graph.Timeline, error) {
-	return answer[graph.Timeline](n, level, ids, internal)
+	return answer[graph.Timeline](n, ro, ids, internal)
 }
 
 func (n *mirrorNode) LookupStrings(
-	_ context.Context, level graph.ReadLevel, vs []graph.Vertex, texts []string,
+	_ context.Context, ro graph.ReadOptions, vs []graph.Vertex, texts []string,
 ) (graph.Timeline, error) {
-	return answer[graph.Timeline](n, level, vs, texts)
+	return answer[graph.Timeline](n, ro, vs, texts)
 }
 
 func (n *mirrorNode) InternIDs(_ context.Context, ids []graph.StringID, internal []uint64) (graph.Timeline, error) {

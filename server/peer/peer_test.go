@@ -395,14 +395,15 @@ func TestCallsRoundTrip(t *testing.T) {
 		}}},
 		{"LookupIDs", func() ([]any, error) {
 			out := make([]uint64, 1)
-			timeline, err := c.LookupIDs(ctx, graph.Linearizable,
+			timeline, err := c.LookupIDs(ctx, graph.ReadOptions{Level: graph.Linearizable},
 				[]graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}, out)
 			return []any{timeline, out[0]}, err
 		}, []any{graph.Linearizable, []graph.StringID{{Type: 2, Text: "alice", Hash: 1 << 63}}},
 			[]any{graph.Timeline(78), uint64(graph.MaxID)}},
 		{"LookupStrings", func() ([]any, error) {
 			out := make([]string, 1)
-			timeline, err := c.LookupStrings(ctx, graph.Linearizable, []graph.Vertex{{Type: 2, ID: 9}}, out)
+			timeline, err := c.LookupStrings(ctx, graph.ReadOptions{Level: graph.Linearizable},
+				[]graph.Vertex{{Type: 2, ID: 9}}, out)
 			return []any{timeline, out[0]}, err
 		}, []any{graph.Linearizable, []graph.Vertex{{Type: 2, ID: 9}}}, []any{graph.Timeline(78), "alice"}},
 		{"InternIDs", func() ([]any, error) {

@@ -100,6 +100,12 @@ func (p *Pool) Client(node string) (*Client, error) {
 	return l.route.Load().client, nil
 }
 
+// IsReachable reports whether a node has answered its last liveness probe.
+func (p *Pool) IsReachable(node string) bool {
+	c, err := p.Client(node)
+	return err == nil && c.liveness.confirmed.Load()
+}
+
 // Service returns the client of a node as a router.Service.
 func (p *Pool) Service(node string) (router.Service, error) {
 	c, err := p.Client(node)

@@ -54,10 +54,10 @@ func serveRead(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.R
 		return &peerv1.Response{Token: token.Encode(), Found: mapSlice(found, foundNeighborsToProto)}, err
 
 	case *peerv1.Request_LookupIds:
-		return serveLookupIDs(ctx, local, ro.Level, body.LookupIds)
+		return serveLookupIDs(ctx, local, ro, body.LookupIds)
 
 	case *peerv1.Request_LookupStrings:
-		return serveLookupStrings(ctx, local, ro.Level, body.LookupStrings)
+		return serveLookupStrings(ctx, local, ro, body.LookupStrings)
 
 	case *peerv1.Request_ShardRanking:
 		return serveShardRanking(ctx, local, body.ShardRanking)

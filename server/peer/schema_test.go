@@ -31,7 +31,7 @@ func TestResponsesCarryNewerSchema(t *testing.T) {
 		return c, metas[0]
 	}
 	read := func(c *Client) error {
-		_, err := c.LookupStrings(t.Context(), graph.Linearizable, []graph.Vertex{{Type: 2, ID: 9}}, make([]string, 1))
+		_, err := c.LookupStrings(t.Context(), graph.ReadOptions{}, []graph.Vertex{{Type: 2, ID: 9}}, make([]string, 1))
 		return err
 	}
 	write := func(c *Client) error {

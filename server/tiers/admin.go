@@ -33,6 +33,9 @@ type Admin struct {
 	// Feeder pushes changes to the Redis cache. It is nil unless the node has the storage role.
 	Feeder *rediscache.Feeder
 
+	// IsStandby, if non-nil, reports whether this node is outside the primary region.
+	IsStandby func() bool
+
 	Self string // this node's ID
 	// Peers returns a new map of clients for the other nodes, keyed by node ID.
 	Peers func() map[string]peer.CacheAdmin
@@ -203,11 +206,25 @@ const (
 	warmRetryDelay = 500 * time.Millisecond
 )
 
+func (a *Admin) isStandby() bool { return a.IsStandby != nil && a.IsStandby() }
+
+// checkReadsCache returns an error unless this node reads through the cache.
+func (a *Admin) checkReadsCache() error {
+	switch {
+	case a.isStandby():
+		return fmt.Errorf("a standby region reads without the cache; "+
+			"send the request to a gateway in the primary region%.0w", backend.ErrCacheDisabled)
+	case a.Tier == nil:
+		return fmt.Errorf("%w: this node is not a gateway; send the request to a node with the gateway role",
+			backend.ErrCacheDisabled)
+	}
+	return nil
+}
+
 // Warm implements backend.Cache.
 func (a *Admin) Warm(ctx context.Context, n int) (*pb.WarmCacheResponse, error) {
-	if a.Tier == nil {
-		return nil, fmt.Errorf("%w: this node is not a gateway; send the request to a node with the gateway role",
-			backend.ErrCacheDisabled)
+	if err := a.checkReadsCache(); err != nil {
+		return nil, err
 	}
 
 	top, unreachable := a.hottest(ctx, &peerv1.HotKeysRequest{Limit: uint32(n), HotSet: true})
@@ -271,9 +288,8 @@ func (a *Admin) Stats(ctx context.Context) (*pb.GetCacheStatsResponse, error) {
 // Drop removes a vertex from the caches of all nodes. It starts with Redis, because gateways would
 // otherwise refill their in-memory caches from the stale Redis entries.
 func (a *Admin) Drop(ctx context.Context, v graph.Vertex) (*pb.DropCachedResponse, error) {
-	if a.Tier == nil {
-		return nil, fmt.Errorf("%w: this node is not a gateway; send the request to a node with the gateway role",
-			backend.ErrCacheDisabled)
+	if err := a.checkReadsCache(); err != nil {
+		return nil, err
 	}
 	slot := graph.SlotOf(v)
 	at, err := cache.Positions(ctx, a.Storage, []graph.Slot{slot})

@@ -21,6 +21,10 @@ func (r *Reader) ListEdges(ctx context.Context, ro graph.ReadOptions, q graph.Li
 
 // cachedPage returns false if q is invalid or the cache cannot serve all of its lists.
 func (r *Reader) cachedPage(ctx context.Context, ro graph.ReadOptions, q graph.ListQuery) (graph.ListPage, bool) {
+	if r.bypassesCache(ro) {
+		return graph.ListPage{}, false
+	}
+
 	meta := r.Meta()
 	from, err := meta.PageStart(&q)
 	if err != nil || q.Order != graph.NewestFirst || q.Label != "" || q.Window.Since == q.Window.Until {

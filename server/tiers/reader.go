@@ -20,9 +20,19 @@ func NewReader(router *router.Router, c *cache.Reader) *Reader {
 	return &Reader{Router: router, cache: c}
 }
 
+// bypassesCache reports whether a read must go to the router. A standby region does not use its cache, because only
+// leaders update Redis, and because the cache would have to poll them.
+func (r *Reader) bypassesCache(ro graph.ReadOptions) bool {
+	isCacheTooOld := ro.MaxStaleness > 0 && ro.MaxStaleness < r.cache.Staleness()
+	return isCacheTooOld || r.IsStandby()
+}
+
 // Lookup is the cached version of the router's Lookup. See cache.Reader.Lookup.
 func (r *Reader) Lookup(
 	ctx context.Context, ro graph.ReadOptions, qs []graph.Lookup, w graph.Window, results []graph.LookupResult,
 ) (*graph.Token, error) {
+	if r.bypassesCache(ro) {
+		return r.Router.Lookup(ctx, ro, qs, w, results)
+	}
 	return r.cache.Lookup(ctx, ro, qs, w, results)
 }

@@ -93,7 +93,7 @@ func (f *filteringLister) candidates(
 ) ([]uint64, *graph.Token) {
 	r := f.reader
 	n := len(lists) * len(neighbors)
-	if n == 0 || n > maxFilteredLookups {
+	if n == 0 || n > maxFilteredLookups || r.bypassesCache(ro) {
 		return neighbors, nil
 	}
 

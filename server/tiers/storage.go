@@ -21,6 +21,9 @@ func (*Storage) SlotOf(v graph.Vertex) graph.Slot { return graph.SlotOf(v) }
 
 // Poll implements cache.Leaders.
 func (s *Storage) Poll(ctx context.Context, slots []graph.Slot, emit cache.PollFunc) error {
+	if s.IsStandby() {
+		return nil // The slots were read before a switch of the primary region.
+	}
 	return s.LastChanges(ctx, slots, func(slot graph.Slot, head graph.ShardHead, pos graph.Position) {
 		emit(slot, cache.Version{Timeline: head.Timeline, Position: pos}, head.Position)
 	})

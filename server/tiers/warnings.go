@@ -10,6 +10,10 @@ const lagWarningThreshold = 5 * time.Second
 // Warnings describes this node's cache problems. Such problems increase the load on storage but do
 // not affect correctness.
 func (a *Admin) Warnings() (out []string) {
+	if a.isStandby() {
+		return nil // A breaker can stay open, because a standby sends nothing to Redis.
+	}
+
 	if a.Tier != nil {
 		if n := a.Tier.OpenBreakers(); n > 0 {
 			out = append(out, fmt.Sprintf("node %s: cannot read from %s; reads fall back to storage",

@@ -596,8 +596,9 @@ type Consistency struct {
 	// A consistency token from an earlier response. The read fails with TOKEN_NOT_REACHED if the
 	// shard does not catch up in time, and with OLD_TIMELINE if the token predates a restore.
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	// Lets a MINIMIZE_LATENCY read return data that is up to this many milliseconds old while no newer
-	// copy can be reached, such as during the loss of the primary region. If it is 0, such a read fails.
+	// Lets a read return data that is up to this many milliseconds old while no newer copy can be
+	// reached, such as during the loss of the primary region. It must be 0 (unset), or from 1,000 to
+	// 86,400,000. A token is honored as well. It cannot be combined with LINEARIZABLE.
 	MaxStalenessMs uint32 `protobuf:"varint,3,opt,name=max_staleness_ms,json=maxStalenessMs,proto3" json:"max_staleness_ms,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache

@@ -1304,11 +1304,12 @@ func (x *DictionaryResponse) GetTexts() []string {
 }
 
 type ReadOptions struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Level         uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
-	Token         string                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	Level             uint32                 `protobuf:"varint,1,opt,name=level,proto3" json:"level,omitempty"`
+	Token             string                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	MaxStalenessNanos int64                  `protobuf:"varint,3,opt,name=max_staleness_nanos,json=maxStalenessNanos,proto3" json:"max_staleness_nanos,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ReadOptions) Reset() {
@@ -1353,6 +1354,13 @@ func (x *ReadOptions) GetToken() string {
 		return x.Token
 	}
 	return ""
+}
+
+func (x *ReadOptions) GetMaxStalenessNanos() int64 {
+	if x != nil {
+		return x.MaxStalenessNanos
+	}
+	return 0
 }
 
 type Mutation struct {
@@ -4778,10 +4786,11 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x12DictionaryResponse\x12\x1a\n" +
 	"\btimeline\x18\x01 \x01(\x06R\btimeline\x12!\n" +
 	"\finternal_ids\x18\x02 \x03(\x06R\vinternalIds\x12\x14\n" +
-	"\x05texts\x18\x03 \x03(\tR\x05texts\"9\n" +
+	"\x05texts\x18\x03 \x03(\tR\x05texts\"i\n" +
 	"\vReadOptions\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\x98\x04\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\x12.\n" +
+	"\x13max_staleness_nanos\x18\x03 \x01(\x03R\x11maxStalenessNanos\"\x98\x04\n" +
 	"\bMutation\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x10\n" +

@@ -1415,6 +1415,11 @@ func (m *ReadOptions) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.MaxStalenessNanos != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.MaxStalenessNanos))
+		i--
+		dAtA[i] = 0x18
+	}
 	if len(m.Token) > 0 {
 		i -= len(m.Token)
 		copy(dAtA[i:], m.Token)
@@ -5235,6 +5240,9 @@ func (m *ReadOptions) SizeVT() (n int) {
 	l = len(m.Token)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.MaxStalenessNanos != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.MaxStalenessNanos))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -9558,6 +9566,25 @@ func (m *ReadOptions) UnmarshalVT(dAtA []byte) error {
 			}
 			m.Token = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
+		case 3:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field MaxStalenessNanos", wireType)
+			}
+			m.MaxStalenessNanos = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.MaxStalenessNanos |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

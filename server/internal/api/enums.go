@@ -85,6 +85,17 @@ func decodeConsistency(c *pb.Consistency) (graph.ReadOptions, error) {
 		return opts, graph.Invalidf("consistency.level", "MINIMIZE_LATENCY, AT_LEAST_AS_FRESH, LINEARIZABLE",
 			"unknown enum value %d", c.GetLevel())
 	}
+
+	const field = "consistency.max_staleness_ms"
+	opts.MaxStaleness, err = graph.ParseMaxStaleness(field, int64(c.GetMaxStalenessMs()))
+	switch {
+	case err != nil || opts.MaxStaleness == 0:
+		return opts, err
+	case opts.Level == graph.Linearizable:
+		return opts, graph.Invalidf(field, "0 with LINEARIZABLE", "a linearizable read cannot return older data")
+	}
+
+	opts.Level = graph.MinimizeLatency // This level honors the token too, but limits the age of the other data.
 	return opts, nil
 }
 

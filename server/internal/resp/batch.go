@@ -2,6 +2,7 @@ package resp
 
 import (
 	"context"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/dictionary"
@@ -45,6 +46,8 @@ type pendingReply struct {
 // batch holds pipelined commands that are executed together.
 type batch struct {
 	schema *graph.Schema // the schema used to plan the commands
+	// maxStaleness applies to all reads of the batch.
+	maxStaleness time.Duration
 
 	replies []pendingReply
 	edits   []graph.CounterEdit
@@ -197,7 +200,7 @@ func (b *batch) readChunk(ctx context.Context, backend Backend, s *graph.Session
 		b.lookups = append(b.lookups, graph.CounterLookup(b.edits[i].Counter))
 	}
 
-	ro := graph.ReadOptions{Token: s.TokenFor(backend.Owners(), b.lookups)}
+	ro := graph.ReadOptions{Token: s.TokenFor(backend.Owners(), b.lookups), MaxStaleness: b.maxStaleness}
 	values := make([]graph.LookupResult, to-from)
 	token, err := backend.Lookup(ctx, ro, b.lookups, graph.AllTime(), values)
 	if changed := backend.Schema().CheckRevision(b.schema.Revision()); changed != nil {

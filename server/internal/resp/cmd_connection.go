@@ -81,6 +81,7 @@ func planQuit(p *planner, _ [][]byte) {
 
 func planReset(p *planner, _ [][]byte) {
 	p.conn.tx = transaction{}
+	p.setMaxStaleness(0)
 	p.conn.clearCaller()
 	_ = p.conn.checkAuthenticated() // succeeds if no API key is required
 	p.addReply(func(c *conn, _ *pendingReply, _ []graph.EditResult) {
@@ -113,6 +114,33 @@ func planToken(p *planner, args [][]byte) {
 
 	default:
 		p.fail(arityError("liana.token"))
+	}
+}
+
+// planMaxStaleness handles LIANA.STALENESS milliseconds. See graph.ReadOptions.MaxStaleness.
+func planMaxStaleness(p *planner, args [][]byte) {
+	millis, err := strconv.ParseInt(string(args[1]), 10, 64)
+	if err != nil {
+		p.fail(errInteger)
+		return
+	}
+
+	limit, err := graph.ParseMaxStaleness("milliseconds", millis)
+	if err != nil {
+		p.fail(p.conn.server.host.FormatError(err))
+		return
+	}
+
+	p.setMaxStaleness(limit)
+	p.addReply(replyOK)
+}
+
+// setMaxStaleness changes the limit of the connection. A batch has only one, so it keeps the stricter limit if it
+// already has operations.
+func (p *planner) setMaxStaleness(limit time.Duration) {
+	p.conn.maxStaleness = limit
+	if len(p.batch.edits) == 0 || limit < p.batch.maxStaleness {
+		p.batch.maxStaleness = limit
 	}
 }
 

@@ -42,6 +42,7 @@ type conn struct {
 	// session tracks the changes that the client has seen, so that later reads include them. It is created on
 	// the first command, because the backend may not be available yet when the client connects.
 	session       *graph.Session
+	maxStaleness  time.Duration // set by LIANA.STALENESS
 	tx            transaction
 	caller        *auth.Caller // nil while unauthenticated
 	preAuthSince  time.Time
@@ -255,6 +256,7 @@ func (c *conn) processBatch(args [][]byte) error {
 	}
 
 	c.batch = c.server.getBatch(backend.Schema())
+	c.batch.maxStaleness = c.maxStaleness
 	if c.session == nil || !c.session.ValidFor(backend.Timeline()) { // restoring a backup invalidates the session
 		c.session = graph.NewSession(backend.Timeline())
 	}

@@ -114,6 +114,7 @@ var rules = []rule{
 	{graph.ErrTrimmed, "CHANGES_TRIMMED", codes.OutOfRange, never, short},
 	{graph.ErrSchemaChanged, "SCHEMA_CHANGED", codes.Unavailable, soon, hidden},
 	{graph.ErrNotFresh, "TOKEN_NOT_REACHED", codes.Unavailable, soon, short},
+	{graph.ErrPrimaryUnreachable, "NO_LEADER/primary_unreachable", codes.Unavailable, soon, hidden},
 	{graph.ErrUnreachable, "UNREACHABLE", codes.Unavailable, soon, hidden},
 	{graph.ErrConnectionLost, "CONNECTION_LOST", codes.Unavailable, soon, hidden},
 	{edgelist.ErrPropsTooLarge, "INVALID_FIELD/properties", codes.InvalidArgument, never, hidden},

@@ -88,7 +88,11 @@ func (m *hasQuery) readType(ctx context.Context, env *cli.Env, dstType string, o
 		Consistency: m.consistency,
 	}
 	if out.Token != "" {
-		request.Consistency = &lianav1.Consistency{Level: m.consistency.GetLevel(), Token: out.Token}
+		request.Consistency = &lianav1.Consistency{
+			Level:          m.consistency.GetLevel(),
+			Token:          out.Token,
+			MaxStalenessMs: m.consistency.GetMaxStalenessMs(),
+		}
 	}
 
 	var indexes []int

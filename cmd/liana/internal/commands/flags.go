@@ -8,6 +8,7 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/load"
+	"github.com/lianadb/liana/graph"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -32,7 +33,7 @@ func rejectRepeatedFlags(cmd *cobra.Command, args []string) (err error) {
 
 // readFlags select the consistency level of a read.
 type readFlags struct {
-	// consistency is set before the command runs. It is nil if neither flag is given.
+	// consistency is set before the command runs. It is nil if no flag is given.
 	consistency *lianav1.Consistency
 }
 
@@ -41,10 +42,20 @@ func (f *readFlags) register(cmd *cobra.Command) {
 		"read data at least as fresh as this consistency token from an earlier response")
 	linearizable := cmd.Flags().Bool("linearizable", false,
 		"see every write that was acknowledged before the read started")
+	maxStaleness := cmd.Flags().Duration("max-staleness", 0,
+		"accept data up to this old, from 1s to 24h, if no newer copy can be reached")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		switch {
 		case *token != "" && *linearizable:
 			return cli.Usagef("--token and --linearizable cannot be used together")
+		case *maxStaleness != 0 && *linearizable:
+			return cli.Usagef("--max-staleness and --linearizable cannot be used together")
+		case *maxStaleness != 0:
+			millis := maxStaleness.Milliseconds()
+			if _, err := graph.ParseMaxStaleness("", millis); err != nil || millis == 0 {
+				return cli.Usagef("--max-staleness must be from 1s to 24h")
+			}
+			f.consistency = &lianav1.Consistency{Token: *token, MaxStalenessMs: uint32(millis)}
 		case *token != "":
 			f.consistency = &lianav1.Consistency{Level: lianav1.ReadLevel_AT_LEAST_AS_FRESH, Token: *token}
 		case *linearizable:

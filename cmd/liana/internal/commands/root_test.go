@@ -70,6 +70,7 @@ func TestUsageErrors(t *testing.T) {
 		"edge add user:1 like note:1 --nonsense":               "unknown flag",
 		"traverse user:1 follow like --neighbor-type note":     "one element per step",
 		"edge get user:1 like note:1 --token a --linearizable": "cannot be used together",
+		"edge get user:1 like note:1 --max-staleness 25h":      "from 1s to 24h",
 		"edge list user:1 like --limit 0":                      "--limit: want 1 or more",
 		"edge list user:1 like --limit -1":                     "--limit: want 1 or more",
 		"edge list user:1 like --limit 5 --all":                "[all limit]",
