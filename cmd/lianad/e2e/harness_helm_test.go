@@ -30,6 +30,7 @@ type (
 			ClusterIP, ServiceName   string
 			PublishNotReadyAddresses bool
 			Selector                 json.RawMessage
+			Ingress                  []json.RawMessage
 			Ports                    []kubePort
 			Template                 podTemplate
 			VolumeClaimTemplates     []struct{ Metadata kubeMetadata }
@@ -130,9 +131,9 @@ type kubePod struct {
 }
 
 // newHelmRelease renders the chart and creates the DNS names of its storage pods.
-func newHelmRelease(t *testing.T, values string) *helmRelease {
+func newHelmRelease(t *testing.T, values string, args ...string) *helmRelease {
 	t.Helper()
-	objects, err := helmTemplate(t, values)
+	objects, err := helmTemplate(t, values, args...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,6 +19,12 @@ shards: 0 # 0 means 1; further storage pods get read replicas (see config.cluste
 # start without the label. See "Zones" in docs/deploy/README.md.
 requireZones: false
 
+# The region of all pods of this release. See "Regions" in docs/deploy/README.md.
+region: ""
+# The peer addresses (host:port) of the storage pods in other regions. If there are any, this release
+# joins their cluster, and never creates one.
+join: []
+
 # The three Secrets below are required unless insecure is true. Without them, traffic is not
 # encrypted, and every client has full access until an API key is created.
 insecure: false
@@ -112,9 +118,11 @@ service:
 
 clusterDomain: cluster.local
 
-# The policy limits the peer port to the nodes of this release.
+# The policy limits the peer port to the nodes of this release, and to those of other regions.
 networkPolicy:
   enabled: true
+  # The storage and gateway pods of other regions, in the format of a NetworkPolicy's "from".
+  peers: []
   # Who may connect to the client ports, in the format of a NetworkPolicy's "from". Include
   # Prometheus. An empty list allows everyone, or no one if insecure is true.
   clients: []

@@ -93,6 +93,18 @@ securityContext: {{ toJson .Values.securityContext }}
 {{- if lt (int $v.storage.replicas) (int $v.replication) -}}
   {{- fail (printf "storage.replicas is %v but must be at least replication (%v)" $v.storage.replicas $v.replication) -}}
 {{- end -}}
+{{- if and $v.join (not $v.region) -}}
+  {{- fail "join requires region; give the release of each region its own name, such as region=west" -}}
+{{- end -}}
+{{- if and $v.join $v.networkPolicy.enabled (not $v.networkPolicy.peers) -}}
+  {{- fail "networkPolicy.peers is required if join is set, because the pods of the other regions must reach the peer port" -}}
+{{- end -}}
+{{- /* An empty pod replaces the node that has its host name. */ -}}
+{{- range $v.join -}}
+  {{- if contains (printf ".%s:" (include "liana.storageDomain" $)) . -}}
+    {{- fail (printf "join has %s, which is a name of this release; list only other regions, and if both regions have the same pod names, change the release name, the namespace or clusterDomain" .) -}}
+  {{- end -}}
+{{- end -}}
 {{- if and $v.redis.caSecret.name (not $v.redis.tls) -}}
   {{- fail "redis.caSecret requires redis.tls=true" -}}
 {{- end -}}

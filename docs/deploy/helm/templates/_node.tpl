@@ -10,8 +10,8 @@
 {{- $managed := dict
   "data_dir" "storage.volume" "memory" "storage.memory or gateway.memory" "shards" "shards" "schema" "schema"
   "insecure" "insecure" "tls" "tls.clientSecret" "auth.admin_key_file" "auth.adminKeySecret"
-  "grpc_addr" "" "http_addr" "" "resp_addr" "" "peer_addr" "" "cluster.join" "" "cluster.roles" ""
-  "cluster.zone" "" "cluster.require_zone" "requireZones"
+  "grpc_addr" "" "http_addr" "" "resp_addr" "" "peer_addr" "" "cluster.join" "join" "cluster.roles" ""
+  "cluster.region" "region" "cluster.zone" "" "cluster.require_zone" "requireZones"
   "cluster.replication" "replication" "cluster.tls" "tls.peerSecret" "redis.addrs" "redis.addrs" -}}
 {{- range $key, $replacement := $managed -}}
   {{- $path := splitList "." $key -}}
@@ -51,6 +51,9 @@
 {{- end -}}
 {{- if and $v.requireZones (eq $role "storage") -}}
   {{- $own = merge $own (dict "cluster" (dict "require_zone" true)) -}}
+{{- end -}}
+{{- with $v.region -}}
+  {{- $own = merge $own (dict "cluster" (dict "region" .)) -}}
 {{- end -}}
 {{- mergeOverwrite $config $own | toYaml -}}
 {{- end }}

@@ -4,6 +4,8 @@
 {{- range until (int .Values.storage.replicas) -}}
   {{- $peers = append $peers (printf "%s-storage-%d.%s:7403" (include "liana.name" $) . (include "liana.storageDomain" $)) -}}
 {{- end -}}
+{{- /* A cluster is created only if all listed pods have the same list. Each region lists its own pods first, so a release that names another region never creates one. */ -}}
+{{- $peers = concat $peers .Values.join -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:

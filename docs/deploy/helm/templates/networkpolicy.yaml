@@ -12,6 +12,9 @@ spec:
     - ports: [{port: peer}]
       from:
         - podSelector: {{ toJson $nodes }}
+        {{- range .Values.networkPolicy.peers }}
+        - {{ toJson . }}
+        {{- end }}
     - ports: [{port: grpc}, {port: http}, {port: resp}]
       {{- if or .Values.networkPolicy.clients .Values.insecure }}
       from:
