@@ -285,6 +285,10 @@ bench-restore: ## Compare the replay of likes with their live cost, and time a r
 bench-undo: ## Compare the undo of 1,000 connected vertices with that of one (LIANA_LIKES)
 	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkUndo$$' -benchtime 1x -timeout 0 $(CLI_PKG)
 
+.PHONY: bench-regions
+bench-regions: ## Measure a standby region, a switch and a promotion (LIANA_LIKES, LIANA_RATE, LIANA_SECONDS)
+	$(PLAIN) go test -vet=off -v -run '^$$' -bench '^BenchmarkRegions$$' -benchtime 1x -timeout 0 $(E2E_PKG)
+
 .PHONY: bench-go
 bench-go: ## Go benchmarks of one package with profiles (PKG, BENCH)
 	@mkdir -p bench-out
