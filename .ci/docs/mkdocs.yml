@@ -89,6 +89,7 @@ nav:
   - Operate:
       - Set up:
           - docs/cluster.md
+          - docs/regions.md
           - docs/deploy/README.md
           - docs/security.md
           - docs/scale.md
