@@ -4,7 +4,7 @@ groups:
   - name: liana
     rules:
       - alert: LianaDown
-        expr: 'up{job="liana"} == 0'
+        expr: 'up{job="liana"} == 0 unless on (job, instance) last_over_time(liana_standby_node[7d]) == 1'
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -163,6 +163,34 @@ groups:
         annotations:
           summary: 'Free disk space on {{ $labels.instance }} is below the reserve.'
           description: 'Writes continue, because the node has no voters. Free some space.'
+      - alert: LianaPrimaryUnreachable
+        expr: 'max by (job) (liana_health_problems{condition="primary_unreachable"}) > 0'
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'A standby region cannot reach the primary one, so its writes fail.'
+          description: 'Find out whether the link or the primary region is down. Promote the standby only if the region is lost.'
+      - alert: LianaStandbyNotReady
+        expr: 'max by (job) (liana_health_problems{condition="standby_not_ready"}) > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A standby region could not take over.'
+          description: 'Run liana status for the cause. This is expected while a new standby copies the data.'
+      - alert: LianaStandbyLagging
+        expr: 'max by (job) (liana_health_problems{condition="standby_lagging"}) > 0'
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A failover to a standby region could lose more than 10 s of writes.'
+          description: 'See liana_standby_lag_seconds. Check the link to the region, and the disks and CPUs of its nodes.'
+      - alert: LianaStandbyNodeProblem
+        expr: 'max by (job) (liana_health_problems{condition="standby_node_problem"}) > 0'
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A standby node has a problem that would be severe after a failover.'
+          description: 'Run liana status for details.'
       - alert: LianaDiskSlow
         expr: 'liana_health_problems{condition="disk_slow"} > 0'
         for: 5m
@@ -227,7 +255,7 @@ groups:
           summary: 'A request handler on {{ $labels.instance }} panicked.'
           description: 'This is a bug. Please report it with the stack trace from the log.'
       - alert: LianaEngineErrors
-        expr: 'increase(liana_store_background_errors_total[10m]) > 0'
+        expr: 'increase(liana_store_background_errors_total[10m]) > 0 unless on (job, instance) liana_standby_node == 1'
         for: 0m
         labels: {severity: critical}
         annotations:

@@ -163,6 +163,34 @@ tests:
             exp_annotations:
               summary: 'Free disk space on a is below the reserve.'
               description: 'Writes continue, because the node has no voters. Free some space.'
+  - name: a standby that is down is only a warning
+    interval: 5m
+    input_series:
+      - series: 'up{job="liana",instance="a"}'
+        values: '1 0 0 0'
+      - series: 'up{job="liana",instance="b"}'
+        values: '1 0 0 0'
+      - series: 'liana_standby_node{job="liana",instance="a"}'
+        values: '0 stale'
+      - series: 'liana_standby_node{job="liana",instance="b"}'
+        values: '1 stale'
+      - series: 'liana_health_problems{job="liana",instance="c",condition="standby_not_ready"}'
+        values: '0 1 1 1'
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: LianaDown
+        exp_alerts:
+          - exp_labels: {job: liana, instance: a, severity: critical}
+            exp_annotations:
+              summary: 'Node a is down.'
+              description: 'Restart the node. If it stays down longer than cluster.dead_after, its replicas are rebuilt on spare nodes, if there are any.'
+      - eval_time: 15m
+        alertname: LianaStandbyNotReady
+        exp_alerts:
+          - exp_labels: {job: liana, severity: warning}
+            exp_annotations:
+              summary: 'A standby region could not take over.'
+              description: 'Run liana status for the cause. This is expected while a new standby copies the data.'
   - name: a scrub is overdue after three intervals, unless scrubs are disabled
     interval: 5m
     input_series:

@@ -60,4 +60,15 @@ func (e emitter) health(r health.Report) {
 		e.gauge("liana_health_problems", "Health problems that this node observes.", float64(r.Count(c)),
 			"condition", string(c))
 	}
+
+	e.gauge("liana_standby_node", "1 if the node is outside the primary region and has no voter.",
+		boolToFloat(r.IsStandbyNode))
+	for _, s := range r.Standbys {
+		e.gauge("liana_standby_ready", "1 if a forced promotion of the region would work.",
+			boolToFloat(s.Problem == ""), "region", s.Region)
+		if s.LagKnown {
+			e.gauge("liana_standby_lag_seconds", "Upper bound on the age of the writes that the region lacks.",
+				s.Lag.Seconds(), "region", s.Region)
+		}
+	}
 }

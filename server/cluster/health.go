@@ -105,7 +105,7 @@ func (h *healthPoller) LastPoll() *health.Cluster {
 	return nil
 }
 
-// healthOf is like clusterHealth, but includes the state of the backups and the checks.
+// healthOf is like clusterHealth, but includes the state of the backups, the checks and the standby regions.
 func (c *nodeClients) healthOf(mp *catalog.Map, reports nodeReports) *health.Cluster {
 	cluster := clusterHealth(c.self, mp, reports)
 	if cluster != nil {
@@ -116,6 +116,9 @@ func (c *nodeClients) healthOf(mp *catalog.Map, reports nodeReports) *health.Clu
 			Now:     c.now().Unix(),
 		}
 		cluster.Checks = checkHealth(mp, reports, c.now())
+
+		restores := c.replicas.shards.Schema().Restores
+		cluster.Standbys = c.standbys.describe(mp, reports, restores, time.Now())
 	}
 	return cluster
 }
@@ -128,6 +131,7 @@ func clusterHealth(self string, mp *catalog.Map, reports nodeReports) *health.Cl
 	}
 
 	c := &health.Cluster{Replication: mp.Replication, Unreachable: unreachableNodes(mp, reports)}
+	c.StandbyNodes = map[string]bool{}
 	running := map[replicaLocation]string{} // IDs of the replicas that have not failed
 	for _, n := range mp.Nodes {
 		report := reports[n.ID]
@@ -135,8 +139,9 @@ func clusterHealth(self string, mp *catalog.Map, reports nodeReports) *health.Cl
 			c.Reported = append(c.Reported, health.Decode(report.GetProblems())...)
 		}
 
+		c.StandbyNodes[n.ID] = mp.IsNonVotingStandby(n.ID)
 		if report.GetHasSink() {
-			c.HasSink = true
+			c.HasSink = c.HasSink || !c.StandbyNodes[n.ID]
 		} else if report != nil && n.Storage && n.State != catalog.Removed {
 			c.WithoutSink = append(c.WithoutSink, n.ID)
 		}

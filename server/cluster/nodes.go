@@ -19,6 +19,7 @@ type nodeClients struct {
 	pool     *peer.Pool
 	replicas *localReplicas
 	reporter *reporter
+	standbys standbyTracker // learns from every poll
 }
 
 // Map returns the latest known cluster map.
@@ -39,6 +40,7 @@ func (c *nodeClients) pollWithClocks(ctx context.Context, mp *catalog.Map) (node
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 
+	start := time.Now()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	out := nodeReports{}
@@ -64,6 +66,7 @@ func (c *nodeClients) pollWithClocks(ctx context.Context, mp *catalog.Map) (node
 	}
 
 	wg.Wait()
+	c.standbys.observe(mp, out, start)
 	return out, samples
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 	"sync"
 	"time"
@@ -29,6 +30,7 @@ type Shards interface {
 	ObserveDescriptors(claims []graph.ShardDescriptor) error
 	Split(ctx context.Context, id, child uint32, at graph.Slot) error
 	SplitPoint(id uint32) (graph.Slot, error)
+	RestoresOf(id uint32) uint64
 	Usage() map[uint32]replica.Usage
 	UploadInProgress() string
 	HasPinnedSnapshots() bool
@@ -150,6 +152,9 @@ func (r *localReplicas) report() ([]*peerv1.Replica, error) {
 			setStatus(rep, g)
 		}
 
+		if id != catalogShard {
+			rep.Restores = r.shards.RestoresOf(id)
+		}
 		rep.AgeSeconds = r.ageSeconds(rep.Replica)
 		out = append(out, rep)
 	}
@@ -166,9 +171,13 @@ func setStatus(rep *peerv1.Replica, g *shard.Shard) {
 	rep.Replica = st.Replica
 	rep.Leader = st.IsLeader
 	rep.Applied = st.Applied
+	rep.LastIndex = st.LastLog
 	rep.Term = st.Term
 	rep.LeaderNode, _ = g.Leader()
 	rep.LogAhead = g.LogAhead() > 0
+	if st.Age != math.MaxInt64 {
+		rep.StalenessMs = new(uint64(st.Age.Milliseconds()) + 1)
+	}
 
 	switch {
 	case st.Fault != nil:

@@ -14,8 +14,8 @@ type Cluster struct {
 	Unreachable []string
 	// Reported holds the problems that the other nodes reported about themselves.
 	Reported []Problem
-	// HasSink is true if any node is configured to publish changes. WithoutSink lists the IDs of the
-	// storage nodes that are not.
+	// HasSink is true if any node outside StandbyNodes is configured to publish changes. WithoutSink lists
+	// the IDs of the storage nodes that are not.
 	HasSink     bool
 	WithoutSink []string
 	// NotCaughtUp is non-nil from the start of the polling node until its replicas have caught up, and the
@@ -25,6 +25,10 @@ type Cluster struct {
 	HasStandbyCopies bool
 	Backups          Backups
 	Checks           Checks
+
+	Standbys []Standby
+	// StandbyNodes is true for the IDs of the nodes that are outside the primary region and have no voter.
+	StandbyNodes map[string]bool
 }
 
 const noRecentPoll = "this node has no recent view of the cluster"

@@ -11,6 +11,8 @@
 // as it reaches a majority of the shard's voters. A standby region stays ready without the primary one, even
 // if it cannot confirm the time, because it still serves the reads that accept older data.
 //
+// Seen from the primary region, a standby makes the cluster at worst Degraded.
+//
 // A new Condition needs an alert in docs/alerts.yml and a row in docs/troubleshooting.md.
 package health
 
@@ -45,6 +47,7 @@ type Condition string
 // The conditions. docs/troubleshooting.md describes each one and its remedy.
 const (
 	NoQuorum           Condition = "no_quorum"
+	PrimaryUnreachable Condition = "primary_unreachable"
 	EpochConflict      Condition = "epoch_conflict"
 	Bootstrapping      Condition = "bootstrapping"
 	OutboxStuck        Condition = "outbox_stuck"
@@ -59,6 +62,9 @@ const (
 	UnderReplicated    Condition = "under_replicated"
 	NonVoterFailed     Condition = "non_voter_failed"
 	NonVoterDiskLow    Condition = "non_voter_disk_low"
+	StandbyNotReady    Condition = "standby_not_ready"
+	StandbyLagging     Condition = "standby_lagging"
+	StandbyNodeProblem Condition = "standby_node_problem"
 	EdgeMismatch       Condition = "edge_mismatch"
 	DiskSlow           Condition = "disk_slow"
 	ApplySlow          Condition = "apply_slow"
@@ -76,10 +82,10 @@ const (
 // Conditions returns all conditions, the most severe first.
 func Conditions() []Condition {
 	return []Condition{
-		EpochConflict,
+		EpochConflict, PrimaryUnreachable,
 		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead,
 		Unconfirmed, NodeUnreachable, LinkBroken, UnderReplicated, EdgeMismatch, DiskSlow, ApplySlow, ClockOffset,
-		NonVoterFailed, NonVoterDiskLow,
+		NonVoterFailed, NonVoterDiskLow, StandbyNotReady, StandbyLagging, StandbyNodeProblem,
 		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, LimitExhausted, ReadsSlow, NotServing, BulkLoad,
 	}
 }
@@ -88,11 +94,11 @@ func Conditions() []Condition {
 // condition, such as one reported by a node that runs a newer version.
 func (c Condition) State() State {
 	switch c {
-	case EpochConflict,
+	case EpochConflict, PrimaryUnreachable,
 		NoQuorum, Bootstrapping, OutboxStuck, ReplicaFailed, DiskLow, SinkResumeRequired, SinkStopped, LogTimeAhead:
 		return Unhealthy
 	case NodeUnreachable, LinkBroken, UnderReplicated, EdgeMismatch, DiskSlow, ApplySlow, ClockOffset,
-		NonVoterFailed, NonVoterDiskLow,
+		NonVoterFailed, NonVoterDiskLow, StandbyNotReady, StandbyLagging, StandbyNodeProblem,
 		SinkLagging, ExpiryLagging, ChangeLogFilling, BackupFailing, LimitExhausted, ReadsSlow, NotServing, BulkLoad:
 		return Degraded
 	}
@@ -120,6 +126,9 @@ type Report struct {
 	// NotCaughtUp is Cluster.NotCaughtUp, or an error if there is no recent poll. A rollout must not stop
 	// the next node until both NotReady and NotCaughtUp are nil.
 	NotCaughtUp error
+	Standbys    []Standby
+	// IsStandbyNode is true if the local node is one of Cluster.StandbyNodes.
+	IsStandbyNode bool
 
 	self    string
 	backups Backups
@@ -134,6 +143,8 @@ func Evaluate(self Node, cluster *Cluster) Report {
 		r.NotCaughtUp = cluster.NotCaughtUp
 		r.backups = cluster.Backups
 		r.checks = &cluster.Checks
+		r.Standbys = cluster.Standbys
+		r.IsStandbyNode = cluster.StandbyNodes[self.ID]
 	}
 
 	servesAlone := cluster.Unavailable() && cluster.HasStandbyCopies
@@ -152,6 +163,7 @@ func Evaluate(self Node, cluster *Cluster) Report {
 	}
 
 	r.Problems = withoutSymptoms(append(r.Problems, cluster.problems()...))
+	r.Problems = cluster.withStandbyProblems(self.ID, r.Problems)
 	order := Conditions()
 	slices.SortStableFunc(r.Problems, func(a, b Problem) int {
 		return cmp.Or(slices.Index(order, a.Condition)-slices.Index(order, b.Condition), cmp.Compare(a.Node, b.Node))
@@ -204,8 +216,13 @@ func (r Report) worst(matches func(Problem) bool) State {
 
 // Count returns the number of problems with condition c that the local node observed itself. It
 // omits problems reported by other nodes, so that an alert such as low disk space fires only for
-// the affected node.
+// the affected node. A standby node counts no problems of the primary region, because it cannot tell them
+// from a broken link.
 func (r Report) Count(c Condition) int {
+	if r.IsStandbyNode && (c == NoQuorum || c == UnderReplicated || c == BackupFailing) {
+		return 0
+	}
+
 	n := 0
 	for _, p := range r.Problems {
 		if p.Condition == c && (p.Node == "" || p.Node == r.self || c == NodeUnreachable) {

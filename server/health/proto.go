@@ -16,6 +16,7 @@ func (r Report) Proto() *pb.Health {
 		Problems:    Encode(r.Problems[:min(len(r.Problems), MaxProblems)]),
 		Recoverable: r.backups.proto(),
 		Check:       r.checks.proto(),
+		Standbys:    encodeStandbys(r.Standbys),
 	}
 }
 

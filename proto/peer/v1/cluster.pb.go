@@ -1185,7 +1185,13 @@ type Replica struct {
 	// The time since the replica was created, or 0 if that was before the process started.
 	AgeSeconds uint32 `protobuf:"varint,12,opt,name=age_seconds,json=ageSeconds,proto3" json:"age_seconds,omitempty"`
 	// The log time is far ahead of the cluster time. Set only by the leader.
-	LogAhead      bool `protobuf:"varint,13,opt,name=log_ahead,json=logAhead,proto3" json:"log_ahead,omitempty"`
+	LogAhead bool `protobuf:"varint,13,opt,name=log_ahead,json=logAhead,proto3" json:"log_ahead,omitempty"`
+	// The replica has every write that was acknowledged more than this long ago. Absent if that is unknown.
+	StalenessMs *uint64 `protobuf:"varint,30,opt,name=staleness_ms,json=stalenessMs,proto3,oneof" json:"staleness_ms,omitempty"`
+	// The number of restores that the replica has applied.
+	Restores uint64 `protobuf:"varint,31,opt,name=restores,proto3" json:"restores,omitempty"`
+	// The last entry of the log, or 0 if it is empty.
+	LastIndex     uint64 `protobuf:"varint,32,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1309,6 +1315,27 @@ func (x *Replica) GetLogAhead() bool {
 		return x.LogAhead
 	}
 	return false
+}
+
+func (x *Replica) GetStalenessMs() uint64 {
+	if x != nil && x.StalenessMs != nil {
+		return *x.StalenessMs
+	}
+	return 0
+}
+
+func (x *Replica) GetRestores() uint64 {
+	if x != nil {
+		return x.Restores
+	}
+	return 0
+}
+
+func (x *Replica) GetLastIndex() uint64 {
+	if x != nil {
+		return x.LastIndex
+	}
+	return 0
 }
 
 // ShardLoad describes a replica during the last measurement period.
@@ -1635,7 +1662,7 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x12\n" +
 	"\x04wall\x18\x02 \x01(\x03R\x04wall\x12\x12\n" +
 	"\x04vote\x18\x03 \x01(\x03R\x04vote\x12\x1c\n" +
-	"\tconfirmed\x18\x04 \x01(\bR\tconfirmed\"\xf9\x02\n" +
+	"\tconfirmed\x18\x04 \x01(\bR\tconfirmed\"\xed\x03\n" +
 	"\aReplica\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\tR\areplica\x12\x16\n" +
@@ -1652,7 +1679,12 @@ const file_peer_v1_cluster_proto_rawDesc = "" +
 	"\acorrupt\x18\v \x01(\bR\acorrupt\x12\x1f\n" +
 	"\vage_seconds\x18\f \x01(\rR\n" +
 	"ageSeconds\x12\x1b\n" +
-	"\tlog_ahead\x18\r \x01(\bR\blogAhead\"\xbf\x01\n" +
+	"\tlog_ahead\x18\r \x01(\bR\blogAhead\x12&\n" +
+	"\fstaleness_ms\x18\x1e \x01(\x04H\x00R\vstalenessMs\x88\x01\x01\x12\x1a\n" +
+	"\brestores\x18\x1f \x01(\x04R\brestores\x12\x1d\n" +
+	"\n" +
+	"last_index\x18  \x01(\x04R\tlastIndexB\x0f\n" +
+	"\r_staleness_ms\"\xbf\x01\n" +
 	"\tShardLoad\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -1765,6 +1797,7 @@ func file_peer_v1_cluster_proto_init() {
 	if File_peer_v1_cluster_proto != nil {
 		return
 	}
+	file_peer_v1_cluster_proto_msgTypes[18].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

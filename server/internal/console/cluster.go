@@ -88,7 +88,8 @@ func (c *Console) loadCluster(ctx context.Context, _ *http.Request) (any, error)
 	}
 
 	p.Health = slices.Concat([]tile{nodesTile(p.Nodes)}, shardTiles(cluster, report),
-		[]tile{sinkTile(cluster, p.Nodes), backupTile(cluster, time.Now()), recoveryTile(cluster.GetHealth())})
+		[]tile{sinkTile(cluster, p.Nodes), backupTile(cluster, time.Now()), recoveryTile(cluster.GetHealth())},
+		standbyTiles(cluster.GetHealth()))
 	p.Load = loadTiles(p.Nodes)
 	return p, activityErr
 }

@@ -218,3 +218,20 @@ func recoveryTile(h *pb.Health) tile {
 	from := "from " + start.Format(time.DateTime) + " UTC"
 	return tile{label, formatAge(end, time.Now()), from, toneIf(failing, "warn")}
 }
+
+// standbyTiles shows for each standby region whether it could take over, and what it would lose.
+func standbyTiles(h *pb.Health) (tiles []tile) {
+	for _, s := range h.GetStandbys() {
+		label := "Standby " + s.GetRegion()
+		switch lag := s.GetLagSeconds(); {
+		case !s.GetReady():
+			tiles = append(tiles, tile{label, "not ready", s.GetProblem(), "warn"})
+		case s.LagSeconds == nil:
+			tiles = append(tiles, tile{label, "ready", "its lag is " + unknown, "warn"})
+		default:
+			note := "at most " + formatSeconds(lag) + " behind"
+			tiles = append(tiles, tile{label, "ready", note, toneIf(lag > health.MaxStandbyLag.Seconds(), "warn")})
+		}
+	}
+	return tiles
+}

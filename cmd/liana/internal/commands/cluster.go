@@ -32,7 +32,8 @@ func newClusterAddCommand(env *cli.Env) *cobra.Command {
 		Use:   "add-node",
 		Short: "Print the command that adds a node",
 		Long: `Print the lianad command that adds a node to this cluster. The node joins when it starts,
-and the cluster then moves replicas to it.`,
+and the cluster then moves replicas to it. If the cluster has regions, the command names the
+primary one. Change --region to add the node to a standby.`,
 		Example: `  liana cluster add-node`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -51,9 +52,14 @@ and the cluster then moves replicas to it.`,
 				return errors.New("no active storage node has a peer address; restart the nodes with --peer-addr")
 			}
 
+			region := ""
+			if primary := resp.GetPrimaryRegion(); primary != "" {
+				region = " --region " + primary
+			}
+
 			return env.Out.Message(resp, func(w io.Writer) {
-				fmt.Fprintf(w, "lianad start --data-dir NEW_DIRECTORY --join %s --grpc-addr ADDRESS "+
-					"--http-addr ADDRESS --resp-addr ADDRESS --peer-addr ADDRESS\n", strings.Join(peers, ","))
+				fmt.Fprintf(w, "lianad start --data-dir NEW_DIRECTORY --join %s%s --grpc-addr ADDRESS "+
+					"--http-addr ADDRESS --resp-addr ADDRESS --peer-addr ADDRESS\n", strings.Join(peers, ","), region)
 			})
 		},
 	}

@@ -42,29 +42,38 @@ func newClusterStatusCommand(env *cli.Env) *cobra.Command {
 func printCluster(w io.Writer, resp *lianav1.GetClusterResponse) {
 	fmt.Fprintf(w, "cluster\t%s\nreplication\t%d\nmap\tversion %d, feature level %d\n",
 		resp.GetClusterId(), resp.GetReplication(), resp.GetMapVersion(), resp.GetLevel())
+	primary := resp.GetPrimaryRegion()
+	if primary != "" {
+		fmt.Fprintf(w, "primary\t%s\n", primary)
+	}
 	printHealth(w, resp.GetHealth())
 
-	fmt.Fprintln(w, "NODE\tPEER\tGRPC\tROLES\tZONE\tSTATE\tREPLICAS\tLEADERS\tCLOCK")
+	location := func(region, zone string) string {
+		if primary == "" {
+			return zone
+		}
+		return region + "\t" + zone
+	}
+
+	fmt.Fprintf(w, "NODE\tPEER\tGRPC\tROLES\t%s\tSTATE\tREPLICAS\tLEADERS\tCLOCK\n", location("REGION", "ZONE"))
 	for _, n := range resp.GetNodes() {
 		state := n.GetState()
 		if !n.GetReachable() && state != "removed" {
 			state += ", UNREACHABLE"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%d\t%s\n", n.GetId(), n.GetPeerAddr(), n.GetGrpcAddr(),
-			strings.Join(n.GetRoles(), "+"), cmp.Or(n.GetZone(), "-"), state, formatReplicaCount(resp, n),
-			n.GetLeaders(), formatClockOffset(n))
+			strings.Join(n.GetRoles(), "+"), location(cmp.Or(n.GetRegion(), "-"), cmp.Or(n.GetZone(), "-")),
+			state, formatReplicaCount(resp, n), n.GetLeaders(), formatClockOffset(n))
 	}
 
 	fmt.Fprintln(w, "\nSHARD\tSLOTS\tLEADER\tREPLICAS")
 	for _, s := range resp.GetShards() {
-		name := fmt.Sprint(s.GetId())
 		slots := fmt.Sprintf("%d-%d", s.GetFirstSlot(), s.GetLastSlot())
 		if s.GetCatalog() {
-			name = "catalog"
 			slots = "-"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n",
-			name, slots, shortNodeID(s.GetLeader(), "NONE"), strings.Join(describeReplicas(s), ", "))
+			shardLabel(s), slots, shortNodeID(s.GetLeader(), "NONE"), strings.Join(describeReplicas(s), ", "))
 	}
 
 	printReadReplicas(w, resp)
@@ -79,6 +88,13 @@ func printCluster(w io.Writer, resp *lianav1.GetClusterResponse) {
 	for _, r := range resp.GetWarnings() {
 		fmt.Fprintln(w, r)
 	}
+}
+
+func shardLabel(s *lianav1.ClusterShard) string {
+	if s.GetCatalog() {
+		return "catalog"
+	}
+	return fmt.Sprint(s.GetId())
 }
 
 // formatReplicaCount describes what a node holds. It names the catalog only if the node has no other voter,
@@ -113,7 +129,7 @@ func printReadReplicas(w io.Writer, resp *lianav1.GetClusterResponse) {
 			replicas = append(replicas, describeReplica(r, r.GetCatchingUp() && s.GetLeader() != ""))
 		}
 		if len(replicas) > 0 {
-			fmt.Fprintf(w, "%s%d\t%s\n", header, s.GetId(), strings.Join(replicas, ", "))
+			fmt.Fprintf(w, "%s%s\t%s\n", header, shardLabel(s), strings.Join(replicas, ", "))
 			header = ""
 		}
 	}

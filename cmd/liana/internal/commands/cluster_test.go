@@ -236,6 +236,36 @@ func TestClusterStatusListsReadReplicas(t *testing.T) {
 	}
 }
 
+func TestClusterStatusShowsRegions(t *testing.T) {
+	resp := &lianav1.GetClusterResponse{
+		Nodes:  []*lianav1.ClusterNode{{Id: "bbbb-2", Region: "west", Zone: "w1"}},
+		Shards: []*lianav1.ClusterShard{{Catalog: true, ReadReplicas: []*lianav1.ClusterReplica{{Node: "bbbb-2"}}}},
+	}
+	var without, with strings.Builder
+	printCluster(&without, resp)
+	if text := without.String(); strings.Contains(text, "REGION") || strings.Contains(text, "primary") {
+		t.Errorf("a cluster without regions mentions them:\n%s", text)
+	}
+
+	resp.PrimaryRegion = "east"
+	resp.Health = &lianav1.Health{Standbys: []*lianav1.StandbyStatus{
+		{Region: "north", Ready: true},
+		{Region: "south", Problem: "it is down", LagSeconds: new(42.0)},
+		{Region: "west", Ready: true, LagSeconds: new(0.11)},
+	}}
+	printCluster(&with, resp)
+	for _, want := range []string{
+		"primary\teast\n", "\tREGION\tZONE\t", "\twest\tw1\t", "READ REPLICAS\ncatalog\tbbbb\n",
+		"standby\tnorth: ready; it is unknown how much",
+		"standby\tsouth: NOT READY (it is down); at most 42.0s behind\n",
+		"standby\twest: ready; a promotion would lose at most 0.2s of writes\n",
+	} {
+		if !strings.Contains(with.String(), want) {
+			t.Errorf("the output lacks %q:\n%s", want, &with)
+		}
+	}
+}
+
 func TestNodesWithVotersDoNotLookEmpty(t *testing.T) {
 	resp := &lianav1.GetClusterResponse{Shards: []*lianav1.ClusterShard{
 		{Catalog: true, Replicas: []*lianav1.ClusterReplica{{Node: "voter"}}},

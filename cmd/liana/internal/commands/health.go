@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"math"
 	"strings"
 	"time"
 
@@ -24,10 +25,29 @@ Exit codes: 0 healthy, 3 degraded (requests succeed, but redundancy is reduced),
 // healthState returns the health state that a server sent, or "unknown" if it sent none.
 func healthState(state string) string { return cmp.Or(state, health.Unknown.String()) }
 
-// printHealth prints the health state, the recoverable range and the state of the checks.
+// printHealth prints the health state, the recoverable range, and the state of the checks and the standbys.
 func printHealth(w io.Writer, h *lianav1.Health) {
 	fmt.Fprintf(w, "health\t%s\nbackups\t%s\n", healthState(h.GetState()), describeBackups(h))
-	fmt.Fprintf(w, "check\t%s\n\n", describeCheck(h.GetCheck()))
+	fmt.Fprintf(w, "check\t%s\n", describeCheck(h.GetCheck()))
+	for _, s := range h.GetStandbys() {
+		fmt.Fprintf(w, "standby\t%s: %s\n", s.GetRegion(), describeStandby(s))
+	}
+	fmt.Fprintln(w)
+}
+
+func describeStandby(s *lianav1.StandbyStatus) string {
+	const precision = 10 // The lag is an upper bound, so it is rounded up.
+	lag := math.Ceil(s.GetLagSeconds()*precision) / precision
+
+	switch known := s.LagSeconds != nil; {
+	case s.GetReady() && known:
+		return fmt.Sprintf("ready; a promotion would lose at most %.1fs of writes", lag)
+	case s.GetReady():
+		return "ready; it is unknown how much a promotion would lose"
+	case known:
+		return fmt.Sprintf("NOT READY (%s); at most %.1fs behind", s.GetProblem(), lag)
+	}
+	return fmt.Sprintf("NOT READY (%s)", s.GetProblem())
 }
 
 func describeCheck(c *lianav1.CheckStatus) string {
