@@ -16,6 +16,8 @@
 // already has a confirmed time, or by a majority whose clocks agree within [MaxOffset], or within
 // [MaxCorrection] if all have voted. The time for which the nodes were stopped does not matter. A sole
 // node has to believe its own clock.
+//
+// A node of a standby region has no vote. It calls [Clock.Follow] instead of [Clock.Observe].
 package clock
 
 import (
@@ -184,6 +186,28 @@ func (c *Clock) Observe(samples map[string]Sample, others int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
+	c.observeLocked(samples, others, c.self != "")
+}
+
+// Follow is like Observe, but this node does not vote. If no voter has responded, it can take its first time
+// from peers, which are the samples of other nodes without a vote.
+func (c *Clock) Follow(samples map[string]Sample, voters int, peers map[string]Sample) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	if !c.confirmed.Load() && len(samples) == 0 {
+		c.readLocked()
+		c.adopt(peers)
+	}
+	c.observeLocked(samples, voters, false)
+
+	// A wrong wall clock counts as a jump, so that it does not move the time once this node gets a vote.
+	if c.readLocked().IsOff() {
+		c.vote = c.offset.Load()
+	}
+}
+
+func (c *Clock) observeLocked(samples map[string]Sample, others int, hasVote bool) {
 	c.readLocked()
 	if !c.confirmed.Load() {
 		c.adopt(samples)
@@ -191,7 +215,7 @@ func (c *Clock) Observe(samples map[string]Sample, others int) {
 
 	c.votes = map[string]interval{}
 	voters := others
-	if c.self != "" {
+	if hasVote {
 		c.votes[c.self] = interval{c.vote, c.vote}
 		voters++
 	}

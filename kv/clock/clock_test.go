@@ -237,3 +237,33 @@ func TestSoleVoterStartsIfNoOtherNodeResponds(t *testing.T) {
 		t.Fatal("the only running node has not confirmed its time")
 	}
 }
+
+func TestFollowerHasNoVoteAndKeepsTheTimeAfterGettingOne(t *testing.T) {
+	const right, wrong = int64(1e15), int64(2e15)
+	newClock := func() *Clock {
+		return New(func() (time.Time, time.Duration) { return time.UnixMicro(wrong), 0 }, "standby")
+	}
+	wantRightTime := func(c *Clock, when string) {
+		t.Helper()
+		if r := c.Reading(); !r.Confirmed || r.Time != right {
+			t.Errorf("%s: got %+v, want the confirmed time %d", when, r, right)
+		}
+	}
+
+	first := newClock()
+	first.Follow(nil, 0, nil)
+	if first.Check() == nil {
+		t.Error("a follower has confirmed its own clock")
+	}
+
+	primary := Sample{Reading: Reading{Time: right, Wall: right, Vote: right, Confirmed: true}}
+	first.Follow(map[string]Sample{"primary": primary}, 1, nil)
+	wantRightTime(first, "with the primary")
+
+	second := newClock()
+	second.Follow(nil, 1, map[string]Sample{"first": {Reading: first.Reading()}})
+	wantRightTime(second, "with only a peer")
+
+	first.Observe(map[string]Sample{"second": {Reading: second.Reading()}}, 1)
+	wantRightTime(first, "after a promotion")
+}

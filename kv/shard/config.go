@@ -43,6 +43,9 @@ type NodeConfig struct {
 	// ConfirmClock, if non-nil, reports whether Clock can be trusted yet. A new leader calls it with the
 	// node IDs of its shard's voters, and accepts no requests until it returns true. It must not block.
 	ConfirmClock func(shard uint32, voters []string) bool
+	// IsStandby, if non-nil, reports whether a node has only learners that must not delay the other members.
+	// Snapshots to such nodes share a second limit of Limits.TransferBytes. It must not block.
+	IsStandby func(nodeID string) bool
 	// Heartbeat is Raft's heartbeat, election and lease timeout on a standalone node, where Dial is
 	// nil. Such a node's replicas become leaders one to two timeouts after they start. The default is
 	// 50 ms and the minimum 10 ms.

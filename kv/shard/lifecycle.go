@@ -50,7 +50,7 @@ func (s *Shard) startRaft(row replicaRow) error {
 		Stable:      n.stable,
 		Timers:      s.fsm.timers,
 		Host:        n.host,
-		Throttle:    n.throttle,
+		Throttle:    n.throttleFor,
 		Notify:      s.proposer.notify,
 		OpenTerm:    s.proposer.openTerm.Load,
 		OnStored:    s.queue.onStored,

@@ -31,6 +31,8 @@ type Node struct {
 	committer   *raftlog.Committer
 	pauses      *pauseDetector
 
+	standbyThrottle snapshot.Throttle // see NodeConfig.IsStandby
+
 	flushes        atomic.Uint64 // number of state flushes observed
 	logBytes       atomic.Int64  // size of all logs
 	wake           chan struct{} // wakes truncateLoop
@@ -80,6 +82,8 @@ func OpenNode(cfg NodeConfig) (*Node, error) {
 		wake:      make(chan struct{}, 1),
 		stop:      make(chan struct{}),
 		shards:    make(map[uint32]*Shard),
+
+		standbyThrottle: snapshot.NewThrottle(cfg.Limits.TransferBytes),
 	}
 
 	n.host = transport.NewHost(transport.Config{
@@ -181,4 +185,17 @@ func (n *Node) notifyAll(event func(r *override.Raft, node string)) func(node st
 			event(s.raft(), node)
 		}
 	}
+}
+
+// isStandby applies NodeConfig.IsStandby to the node of a replica.
+func (n *Node) isStandby(replica string) bool {
+	return n.cfg.IsStandby != nil && n.cfg.IsStandby(kv.NodeOf(replica))
+}
+
+// throttleFor returns the limit on the snapshots that are sent to a replica.
+func (n *Node) throttleFor(replica string) snapshot.Throttle {
+	if n.isStandby(replica) {
+		return n.standbyThrottle
+	}
+	return n.throttle
 }

@@ -247,7 +247,7 @@ func (s *Shard) truncateForJoin(ctx context.Context, joining string) error {
 	if slices.ContainsFunc(s.Members(), func(m Member) bool { return m.Replica == joining }) {
 		return nil
 	}
-	s.raft().RefreshProgress(ctx)
+	s.raft().RefreshProgress(ctx, s.node.isStandby)
 
 	_, last := s.log.Bounds()
 	durable, err := readAppliedRow(s.node.cfg.State.GetDurable, s.id)

@@ -206,6 +206,7 @@ func (a *admin) clusterStatus(ctx context.Context) (*catalog.Map, catalog.Cluste
 		Unreachable: map[string]bool{},
 		Dead:        map[string]bool{},
 		LowDisk:     lowDiskNodes(reports),
+		WrongClock:  wrongClockNodes(reports),
 		Leaders:     leadersOf(groups),
 		Promotable:  promotableReplicas(groups),
 	}

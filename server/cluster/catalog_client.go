@@ -49,7 +49,10 @@ func (c *catalogClient) follow(ctx context.Context) {
 				continue
 			}
 		}
-		if node := c.candidateNode(attempt); node != "" {
+		if node := c.nodeToWatch(attempt); node != "" {
+			if c.isRemoteStandby(node) { // It may fall behind, and this node would then miss a revoked key.
+				timeout = remoteWatchTimeout
+			}
 			if err := c.watch(ctx, node, timeout); err != nil && ctx.Err() == nil {
 				c.log.Debug("the stream of cluster map updates ended", "node", node, "error", err)
 			}
@@ -73,19 +76,45 @@ func (c *catalogClient) copyFromReplica(ctx context.Context, local *catalog.MapC
 	}
 }
 
-// candidateNode returns the node to contact on attempt n. Nodes with a catalog replica come first.
-func (c *catalogClient) candidateNode(n int) string {
+// candidateNodes returns the other nodes, without those of remote standby regions. Nodes with a catalog voter
+// come first.
+func (c *catalogClient) candidateNodes() (nodes []string) {
 	mp := c.maps.Map()
-	var nodes []string
 	for _, r := range mp.Catalog.Replicas {
 		nodes = append(nodes, r.Node)
 	}
 	for _, other := range mp.Nodes {
-		if other.State != catalog.Removed && !slices.Contains(nodes, other.ID) {
+		if other.State != catalog.Removed && !slices.Contains(nodes, other.ID) && !c.isRemoteStandby(other.ID) {
 			nodes = append(nodes, other.ID)
 		}
 	}
-	nodes = slices.DeleteFunc(nodes, func(id string) bool { return id == c.self })
+	return slices.DeleteFunc(nodes, func(id string) bool { return id == c.self })
+}
+
+func (c *catalogClient) isRemoteStandby(node string) bool {
+	mp := c.maps.Map()
+	return mp.RegionOf(node) != mp.RegionOf(c.self) && mp.IsNonVotingStandby(node)
+}
+
+// nodeToWatch returns the node to watch on attempt n, or "". Each cycle through the candidates ends with one remote
+// standby node, because its region may have become the primary one while this node was down.
+func (c *catalogClient) nodeToWatch(n int) string {
+	var standbys []string
+	for _, other := range c.maps.Map().Nodes {
+		if other.State != catalog.Removed && c.isRemoteStandby(other.ID) {
+			standbys = append(standbys, other.ID)
+		}
+	}
+
+	nodes := c.candidateNodes()
+	if len(standbys) > 0 {
+		nodes = append(nodes, inTurn(standbys, n/(len(nodes)+1)))
+	}
+	return inTurn(nodes, n)
+}
+
+// inTurn returns the node for attempt n, or "" if there is none.
+func inTurn(nodes []string, n int) string {
 	if len(nodes) == 0 {
 		return ""
 	}
@@ -104,7 +133,14 @@ func (c *catalogClient) watch(ctx context.Context, node string, timeout time.Dur
 		if err != nil {
 			return err
 		}
-		return c.maps.Apply(d)
+		if err := c.maps.Apply(d); err != nil {
+			return err
+		}
+
+		if c.isRemoteStandby(node) { // This ends a long watch after a switch.
+			return errors.New("the node is in a standby region")
+		}
+		return nil
 	})
 }
 
@@ -182,7 +218,7 @@ func (c *catalogClient) propose(ctx context.Context, cmd []byte) (catalog.Result
 
 	start := time.Now()
 	for attempt := 0; isSafeToRetry(err) && ctx.Err() == nil && time.Since(start) < graph.LeaderTimeout; attempt++ {
-		node := c.candidateNode(attempt)
+		node := inTurn(c.candidateNodes(), attempt)
 		var moved *graph.MovedError
 		if errors.As(err, &moved) && moved.Leader != "" {
 			node = moved.Leader

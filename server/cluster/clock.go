@@ -40,10 +40,11 @@ func wrongClockNodes(reports nodeReports) map[string]bool {
 	return wrong
 }
 
-// storageNodes returns the IDs of the storage nodes that have not been removed.
-func storageNodes(mp *catalog.Map) (ids []string) {
+// timekeepers returns the IDs of the storage nodes whose clocks matter. Those of a standby region do only while
+// they have voters, which may need to confirm the time on their own during a switch.
+func timekeepers(mp *catalog.Map) (ids []string) {
 	for _, n := range mp.Nodes {
-		if n.Storage && n.State != catalog.Removed {
+		if n.Storage && n.State != catalog.Removed && !mp.IsNonVotingStandby(n.ID) {
 			ids = append(ids, n.ID)
 		}
 	}
@@ -58,7 +59,7 @@ const minClockVoters = 3
 // majority. It stays if fewer than minClockVoters would be left.
 func clockVoters(mp *catalog.Map, samples map[string]clock.Sample) (ids []string) {
 	var absent []string
-	for _, id := range storageNodes(mp) {
+	for _, id := range timekeepers(mp) {
 		if _, responded := samples[id]; responded || hasVoters(mp, id) {
 			ids = append(ids, id)
 		} else {
@@ -86,7 +87,11 @@ func (c *clockSync) observe(mp *catalog.Map, samples map[string]clock.Sample) {
 			votes[id] = sample
 		}
 	}
-	c.clock.Observe(votes, len(others))
+	if mp.IsNonVotingStandby(c.self) {
+		c.clock.Follow(votes, len(others), samples)
+	} else {
+		c.clock.Observe(votes, len(others))
+	}
 
 	problem := c.clock.Problem()
 	offset := c.clock.Reading().Offset().Round(time.Millisecond)
@@ -113,7 +118,7 @@ func (a *admin) ResetClock(ctx context.Context, callerTime time.Time) (*pb.Reset
 
 	res := &pb.ResetClockResponse{}
 	for {
-		for _, node := range storageNodes(mp) {
+		for _, node := range timekeepers(mp) {
 			if reports[node] == nil {
 				continue
 			}
@@ -136,7 +141,7 @@ func (a *admin) ResetClock(ctx context.Context, callerTime time.Time) (*pb.Reset
 
 	slices.Sort(res.RewoundShards)
 	res.RewoundShards = slices.Compact(res.RewoundShards)
-	for _, node := range storageNodes(mp) {
+	for _, node := range timekeepers(mp) {
 		res.Time = max(res.Time, ReadingOf(reports[node]).Time)
 	}
 	return res, a.rewindBackupTimes(ctx, time.UnixMicro(res.Time).Unix())
@@ -199,7 +204,7 @@ func checkClockIsReset(mp *catalog.Map, reports nodeReports) error {
 	if shard, ok := leaderlessShard(mp, reports); ok {
 		return fmt.Errorf("shard %d has no leader", shard)
 	}
-	for _, node := range storageNodes(mp) {
+	for _, node := range timekeepers(mp) {
 		if ReadingOf(reports[node]).IsOff() {
 			return fmt.Errorf("node %s has not adopted the new time", node)
 		}

@@ -72,7 +72,7 @@ func (m *failureTracker) remainingDelay(s failedReplica, delay time.Duration, no
 type failedReplica struct {
 	replicaLocation
 	replica string
-	learner bool
+	learner bool // also true if it is no longer a member
 	corrupt bool
 	age     time.Duration // 0 if unknown
 	cause   string
@@ -90,7 +90,7 @@ func failedReplicas(reports nodeReports, groups map[uint32]raftGroup) (out []fai
 			s := failedReplica{
 				replicaLocation: replicaLocation{r.GetShard(), node},
 				replica:         r.GetReplica(),
-				learner:         groups[r.GetShard()].isLearner(r.GetReplica()),
+				learner:         groups[r.GetShard()].lacksVoter(r.GetReplica()),
 				corrupt:         r.GetCorrupt(),
 				age:             time.Duration(r.GetAgeSeconds()) * time.Second,
 				cause:           r.GetFault(),

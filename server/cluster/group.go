@@ -188,6 +188,12 @@ func (s raftGroup) isLearner(replica string) bool {
 	return slices.ContainsFunc(s.members, func(m raftMember) bool { return m.replica == replica && !m.voter })
 }
 
+// lacksVoter reports whether replica is known not to vote, because it is a learner or not a member.
+func (s raftGroup) lacksVoter(replica string) bool {
+	isVoter := func(m raftMember) bool { return m.replica == replica && m.voter }
+	return len(s.members) > 0 && !slices.ContainsFunc(s.members, isVoter)
+}
+
 // isSuperseded reports whether m's node has several members of the group and memberOn selects one
 // other than m.
 func (s raftGroup) isSuperseded(m raftMember) bool {

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -37,15 +38,21 @@ func (c *nodeClients) now() time.Time { return c.reporter.clock.Now() }
 
 // pollWithClocks is like Poll, but also returns a sample of each node's clocks.
 func (c *nodeClients) pollWithClocks(ctx context.Context, mp *catalog.Map) (nodeReports, map[string]clock.Sample) {
+	start := time.Now()
+	reports, samples := c.pollNodes(ctx, mp.Nodes)
+	c.standbys.observe(mp, reports, start)
+	return reports, samples
+}
+
+func (c *nodeClients) pollNodes(ctx context.Context, nodes []catalog.Node) (nodeReports, map[string]clock.Sample) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 
-	start := time.Now()
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	out := nodeReports{}
 	samples := map[string]clock.Sample{}
-	for _, n := range mp.Nodes {
+	for _, n := range nodes {
 		if n.State == catalog.Removed {
 			continue
 		}
@@ -66,7 +73,6 @@ func (c *nodeClients) pollWithClocks(ctx context.Context, mp *catalog.Map) (node
 	}
 
 	wg.Wait()
-	c.standbys.observe(mp, out, start)
 	return out, samples
 }
 
@@ -81,6 +87,17 @@ func (c *nodeClients) report(ctx context.Context, node string) (*peerv1.GetRepli
 	return client.GetReplicas(ctx)
 }
 
+// standbyCallTimeout limits the calls that create and destroy replicas in a standby region. The changes of the
+// shard's voters wait for those calls.
+const standbyCallTimeout = 3 * time.Second
+
+func (c *nodeClients) withReplicaTimeout(ctx context.Context, node string) (context.Context, context.CancelFunc) {
+	if c.Map().IsNonVotingStandby(node) {
+		return context.WithTimeout(ctx, standbyCallTimeout)
+	}
+	return context.WithCancel(ctx)
+}
+
 func (c *nodeClients) prepare(ctx context.Context, node string, id uint32) (string, error) {
 	if node == c.self {
 		return c.replicas.prepare(id)
@@ -89,6 +106,9 @@ func (c *nodeClients) prepare(ctx context.Context, node string, id uint32) (stri
 	if err != nil {
 		return "", err
 	}
+
+	ctx, cancel := c.withReplicaTimeout(ctx, node)
+	defer cancel()
 	res, err := client.PrepareReplica(ctx, &peerv1.PrepareReplicaRequest{Shard: id})
 	return res.GetReplica(), err
 }
@@ -101,6 +121,9 @@ func (c *nodeClients) destroy(ctx context.Context, node string, id uint32, repli
 	if err != nil {
 		return err
 	}
+
+	ctx, cancel := c.withReplicaTimeout(ctx, node)
+	defer cancel()
 	_, err = client.DestroyReplica(ctx, &peerv1.DestroyReplicaRequest{Shard: id, Replica: replica})
 	return err
 }
@@ -133,9 +156,11 @@ func (c *nodeClients) split(ctx context.Context, node string, id, child uint32, 
 	return uint16(res.GetAt()), err
 }
 
-// Leaders polls all nodes and returns the leader of each shard that has one.
+// Leaders returns the leader of each shard that has one. It does not wait for the nodes of a standby region.
 func (c *nodeClients) Leaders(ctx context.Context, mp *catalog.Map) map[uint32]string {
-	return leadersOf(raftGroups(c.Poll(ctx, mp)))
+	nodes := slices.DeleteFunc(slices.Clone(mp.Nodes), func(n catalog.Node) bool { return mp.IsNonVotingStandby(n.ID) })
+	reports, _ := c.pollNodes(ctx, nodes)
+	return leadersOf(raftGroups(reports))
 }
 
 // Topology implements clustercheck.Cluster.
@@ -143,6 +168,15 @@ func (c *nodeClients) Topology(ctx context.Context) clustercheck.Topology {
 	mp := c.Map()
 	reports := c.Poll(ctx, mp)
 	groups := raftGroups(reports)
+
+	// Health reports the failed replicas of a standby. They must not keep a check from succeeding.
+	standby := map[string]bool{}
+	for _, n := range mp.Nodes {
+		standby[n.ID] = mp.IsNonVotingStandby(n.ID)
+		if standby[n.ID] && slices.ContainsFunc(reports[n.ID].GetReplicas(), (*peerv1.Replica).GetFailed) {
+			delete(reports, n.ID)
+		}
+	}
 	failed, _ := failedReplicas(reports, groups)
 
 	t := clustercheck.Topology{
@@ -153,6 +187,7 @@ func (c *nodeClients) Topology(ctx context.Context) clustercheck.Topology {
 		OutboxStuck: outboxStuck(reports),
 		Healthy:     len(failed) == 0 && fullyReplicated(mp, groups),
 		Learners:    map[uint32][]string{},
+		Standby:     standby,
 	}
 
 	for _, s := range mp.Shards {

@@ -67,6 +67,11 @@ func promotableReplicas(groups map[uint32]raftGroup) map[uint32][]string {
 // DropReadReplicas implements clusterbackup.Admin. Only an upload in progress keeps readReplicaPolicy from
 // adding the replicas again.
 func (a *admin) DropReadReplicas(ctx context.Context, nodes []string) error {
+	if len(nodes) > 0 {
+		a.catalog.log.Warn("dropping read replicas for a restore, because their nodes lack disk space or "+
+			"do not respond; they return afterward if they fit", "nodes", abbreviate(nodes))
+	}
+
 	for len(nodes) > 0 {
 		err := a.catalog.retryIfStale(ctx, func() error { return a.unlistReadReplicas(ctx, nodes) })
 		if err != nil {
@@ -76,7 +81,7 @@ func (a *admin) DropReadReplicas(ctx context.Context, nodes []string) error {
 		mp := a.nodes.Map()
 		reports := a.nodes.Poll(ctx, mp)
 		nodes = slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {
-			return !slices.ContainsFunc(mp.Shards, func(s catalog.Shard) bool {
+			return mp.IsNonVotingStandby(node) || !slices.ContainsFunc(mp.Shards, func(s catalog.Shard) bool {
 				return !s.HasVoter(node) && replicaOf(reports[node], s.ID) != nil
 			})
 		})

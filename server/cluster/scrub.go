@@ -24,7 +24,10 @@ func (c scrubCatalog) SaveScrub(ctx context.Context, encoded []byte) error {
 // checkHealth describes the consistency checks of the cluster. now is the cluster time.
 func checkHealth(mp *catalog.Map, reports nodeReports, now time.Time) health.Checks {
 	unverified := map[uint32]bool{}
-	for _, report := range reports { // any order: fills a set
+	for node, report := range reports { // any order: fills a set
+		if mp.IsNonVotingStandby(node) { // It may not have learned of a clean check yet.
+			continue
+		}
 		for _, id := range report.GetUnverifiedShards() {
 			unverified[id] = true
 		}

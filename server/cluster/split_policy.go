@@ -164,7 +164,7 @@ func hasRoomForShard(mp *catalog.Map, reports nodeReports) bool {
 	free := 0
 	for _, n := range mp.Nodes {
 		used := slices.ContainsFunc(mp.Shards, func(s catalog.Shard) bool { return s.HasVoter(n.ID) })
-		if n.Storage && n.State == catalog.Active && reports[n.ID] != nil && !used {
+		if n.Storage && n.State == catalog.Active && reports[n.ID] != nil && !used && !mp.IsStandby(n.ID) {
 			free++
 		}
 	}
@@ -183,6 +183,9 @@ func splitBlocker(mp *catalog.Map, reports nodeReports, plan catalog.Plan) strin
 	for _, p := range health.Evaluate(health.Node{}, clusterHealth("", mp, reports)).Problems {
 		if p.Condition == health.ClockOffset {
 			continue // No shard depends on the wall clock of one node.
+		}
+		if p.Condition == health.LinkBroken && len(mp.StandbyRegions()) > 0 {
+			continue // The link may lead to a standby, and its traffic takes another path.
 		}
 		ofNonVoter := p.Condition == health.NonVoterFailed || p.Condition == health.NonVoterDiskLow
 		ofSpareNode := mp.Node(p.Node) != nil && !hasVoters(mp, p.Node)

@@ -36,11 +36,11 @@ func standbyFixture() (*catalog.Map, nodeReports) {
 		for _, id := range []uint32{0, 1, catalogShard} {
 			reports[node].Replicas = append(reports[node].Replicas, &peerv1.Replica{
 				Shard:       id,
-				Replica:     node + "/1",
+				Replica:     node + "-1",
 				Leader:      node == "a",
 				Applied:     100 - seconds,
 				StalenessMs: new(1000 * seconds),
-				Members:     []*peerv1.Member{{Replica: "a/1", Voter: true}},
+				Members:     []*peerv1.Member{{Replica: "a-1", Voter: true}},
 			})
 		}
 	}
@@ -137,5 +137,29 @@ func TestStandbyNodesMakeTheClusterAtWorstDegraded(t *testing.T) {
 	reports["y"].HasSink = true
 	if clusterHealth("a", mp, reports).HasSink {
 		t.Error("the sink of a standby node counts for the cluster")
+	}
+}
+
+func TestPrimaryNodesDoNotDependOnStandbyNodes(t *testing.T) {
+	mp, reports := standbyFixture()
+	mp.Nodes = append(mp.Nodes, catalog.Node{ID: "z", Region: "east", Gateway: true})
+
+	client := &catalogClient{self: "z", maps: catalog.NewMapCache(mp)}
+	watched := ""
+	for attempt := range 4 {
+		watched += client.nodeToWatch(attempt)
+	}
+	if proposers := fmt.Sprint(client.candidateNodes()); proposers != "[a]" || watched != "axay" {
+		t.Errorf("a gateway proposes through %s and watches %s, want [a] and axay", proposers, watched)
+	}
+
+	if hasRoomForShard(mp, reports) {
+		t.Error("an automatic split counts on standby nodes for its voters")
+	}
+
+	// A standby node with a full disk may be unable to delete a failed replica that has left its group.
+	reports["x"].Replicas[0].Failed = true
+	if _, nodes := failedReplicas(reports, raftGroups(reports)); nodes != 0 {
+		t.Error("a failed replica of a standby node counts toward cluster.max_dead_nodes")
 	}
 }

@@ -54,6 +54,9 @@ func checkSwitch(mp *catalog.Map, status catalog.ClusterStatus, region string) e
 		if status.LowDisk[n.ID] {
 			return fmt.Errorf("node %s in region %s is low on disk space; enlarge its disk first", n.ID, region)
 		}
+		if status.WrongClock[n.ID] {
+			return fmt.Errorf("node %s in region %s has a wrong clock; correct it first", n.ID, region)
+		}
 	}
 
 	for _, s := range mp.Groups() {

@@ -138,9 +138,10 @@ func (d *discovery) resolve(nodeID string) string {
 }
 
 // relays returns the nodes that may relay connections to target. Gateways are excluded, because they come
-// and go without being drained.
+// and go without being drained. Traffic within a region stays there if it can, so that no commit crosses a standby.
 func (d *discovery) relays(target string) (ids []string) {
-	for _, n := range d.maps.Map().Nodes {
+	mp := d.maps.Map()
+	for _, n := range mp.Nodes {
 		switch {
 		case n.ID == target && n.State == catalog.Removed:
 			return nil
@@ -148,8 +149,17 @@ func (d *discovery) relays(target string) (ids []string) {
 			ids = append(ids, n.ID)
 		}
 	}
+
+	region := mp.RegionOf(d.self.ID)
+	local := slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return mp.RegionOf(id) != region })
+	if mp.RegionOf(target) == region && len(local) > 0 {
+		return local
+	}
 	return ids
 }
+
+// isStandby implements shard.NodeConfig.IsStandby.
+func (d *discovery) isStandby(node string) bool { return d.maps.Map().IsNonVotingStandby(node) }
 
 // brokenLinks returns the nodes that this node reaches only indirectly.
 func (d *discovery) brokenLinks() (links []health.BrokenLink) {

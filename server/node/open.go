@@ -191,6 +191,7 @@ func (n *Node) openStores() (err error) {
 		Logger:       n.log,
 		Clock:        n.clock.Read,
 		ConfirmClock: n.confirmClock,
+		IsStandby:    n.discovery.isStandby,
 		SpareDisk:    n.spareDisk,
 		Limits: shard.Limits{
 			LogBytes:      n.cfg.Storage.RaftLogBytes,

@@ -122,6 +122,7 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 		return err
 	}
 
+	warnAboutStandbys(ctx, env)
 	env.Logf("a backup has no API keys; on a new cluster, create them again and start the backup service")
 	info := restoreInfo{
 		backupInfo:    newBackupInfo(a.manifest),
@@ -133,6 +134,18 @@ func (f *restoreFlags) run(cmd *cobra.Command, env *cli.Env, args []string) erro
 	info.Edges = a.report.Edges
 	info.Counters = a.report.Counters
 	return env.Out.Value(info, info.print)
+}
+
+// warnAboutStandbys names the standby regions that do not have the restored data, for example because the restore
+// has dropped their copies.
+func warnAboutStandbys(ctx context.Context, env *cli.Env) {
+	resp, _ := env.Admin().GetStatus(ctx, new(lianav1.GetStatusRequest)) // The restore has succeeded in any case.
+	for _, s := range resp.GetHealth().GetStandbys() {
+		if !s.GetReady() {
+			env.Logf("warning: standby region %s cannot take over yet: %s; it gets the restored data by itself "+
+				"once its nodes respond and have the disk space; see `liana status`", s.GetRegion(), s.GetProblem())
+		}
+	}
 }
 
 // choosePoint returns the moment that the command line asks for.

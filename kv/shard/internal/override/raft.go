@@ -52,7 +52,7 @@ type Config struct {
 	Stable   raft.StableStore // shared by the node's replicas
 	Timers   *diskmon.Timers
 	Host     *transport.Host
-	Throttle snapshot.Throttle
+	Throttle func(replica string) snapshot.Throttle
 
 	// Notify receives leadership changes.
 	Notify chan<- bool

@@ -2,6 +2,7 @@ package override
 
 import (
 	"context"
+	"slices"
 
 	"github.com/hashicorp/raft"
 
@@ -22,9 +23,10 @@ func (r *Raft) OldestNeeded(reach retention.Reach) uint64 {
 }
 
 // RefreshProgress asks the other members for their last indexes, which are otherwise as old as a heartbeat.
-func (r *Raft) RefreshProgress(ctx context.Context) {
+// It omits the members for which skip returns true.
+func (r *Raft) RefreshProgress(ctx context.Context, skip func(replica string) bool) {
 	term := r.CurrentTerm()
-	others := r.transport.otherMembers(r.Raft)
+	others := slices.DeleteFunc(r.transport.otherMembers(r.Raft), skip)
 	responses := r.Probe(others...)
 	for range others {
 		select {

@@ -51,7 +51,7 @@ func (t *raftTransport) InstallSnapshot(
 		return err
 	}
 	defer conn.Close()
-	handle, err := out.Send(conn, req.Term, t.cfg.Throttle)
+	handle, err := out.Send(conn, req.Term, t.cfg.Throttle(string(id)))
 	if err != nil {
 		return fmt.Errorf("send snapshot: %w", err)
 	}

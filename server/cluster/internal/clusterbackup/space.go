@@ -153,8 +153,9 @@ func shareOf(mp *catalog.Map, node *catalog.Node, slotBytes []uint64) (share nod
 			bytes += n
 		}
 
-		// An under-replicated shard may get a new replica on any active storage node.
-		candidate := len(s.Replicas) < int(mp.Replication) && node.Storage && node.State == catalog.Active
+		// An under-replicated shard may get a new replica on any active storage node of the primary region.
+		candidate := len(s.Replicas) < int(mp.Replication) && node.Storage && node.State == catalog.Active &&
+			!mp.IsStandby(node.ID)
 		switch {
 		case candidate || s.HasVoter(node.ID):
 			share.hasVoter = true

@@ -9,7 +9,7 @@
 // lists, then edges and then counters.
 //
 // A [Checker] does all of this in one call, and needs every voter. A [Scrubber] does it in steps that
-// survive failures. Neither needs a read replica.
+// survive failures. Neither needs a read replica, or waits long for a standby region.
 package clustercheck
 
 import (
@@ -42,6 +42,8 @@ const (
 	// maxRestarts limits how often a pass starts again after a transient failure.
 	maxRestarts  = 4
 	restartDelay = 250 * time.Millisecond
+	// standbyGrace is how long a step waits for a standby node after twice the time that the other nodes took.
+	standbyGrace = 5 * time.Second
 )
 
 // Cluster gives a Checker access to the nodes.
@@ -58,6 +60,7 @@ type Topology struct {
 	Leaders     map[uint32]string   // by shard ID
 	Members     map[uint32][]string // nodes in the Raft group of each data shard
 	Learners    map[uint32][]string // the members that do not vote
+	Standby     map[string]bool     // see catalog.Map.IsNonVotingStandby
 	OutboxStuck bool
 	Healthy     bool // every shard has all its voters, and no replica has failed
 }
@@ -153,7 +156,8 @@ type pass struct {
 	seed           uint64
 	nodes          map[uint32][]string // nodes with a replica, by shard
 	learners       map[uint32][]string // those of the nodes whose replica does not vote
-	unreachable    []string
+	standby        map[string]bool
+	unreachable    []string // includes the standby nodes that have failed a step
 	leaders        map[uint32]string
 	incidents      map[uint32]uint64 // of the shards that were unverified when the pass began
 	crossNodeEdges uint64
@@ -172,6 +176,7 @@ func (c *pass) loadTopology(ctx context.Context) error {
 	c.mp = t.Map
 	c.nodes = t.Members
 	c.learners = t.Learners
+	c.standby = t.Standby
 	c.leaders = t.Leaders
 	c.unreachable = t.Unreachable
 
@@ -214,33 +219,69 @@ func (c *pass) run(ctx context.Context, progress func(check.Progress)) error {
 	return nil
 }
 
-// checkNodes runs the local check concurrently on all reachable nodes.
-func (c *pass) checkNodes(ctx context.Context, progress func(check.Progress)) error {
-	var wg sync.WaitGroup
-	errs := make([]error, len(c.mp.Nodes))
-	for i, n := range c.mp.Nodes {
-		if n.State == catalog.Removed || slices.Contains(c.unreachable, n.ID) {
-			continue
+// callNodes calls fn for all nodes concurrently, and returns the error of each. It cancels the calls to standby
+// nodes that take much longer than the others. The rest of the pass omits a standby node whose call has failed.
+func (c *pass) callNodes(ctx context.Context, nodes []string, fn func(ctx context.Context, i int) error) []error {
+	standbyCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	start := time.Now()
+	errs := make([]error, len(nodes))
+	var required, optional sync.WaitGroup
+	for i, node := range nodes {
+		if c.isOptional(node) {
+			optional.Go(func() { errs[i] = fn(standbyCtx, i) })
+		} else {
+			required.Go(func() { errs[i] = fn(ctx, i) })
 		}
-
-		wg.Go(func() {
-			a, err := c.node(n.ID)
-			var r check.Report
-			if err == nil {
-				r, err = a.Check(ctx, progress)
-			}
-
-			switch {
-			case err == nil:
-				c.mergeReport(n.ID, r)
-			case !c.hasOnlyLearners(n.ID):
-				errs[i] = fmt.Errorf("node %s: %w", n.ID, err)
-			}
-		})
 	}
 
-	wg.Wait()
-	return errors.Join(errs...)
+	required.Wait()
+	defer time.AfterFunc(time.Since(start)+standbyGrace, cancel).Stop()
+	optional.Wait()
+
+	for i, node := range nodes {
+		if errs[i] != nil && c.isOptional(node) {
+			c.unreachable = append(c.unreachable, node)
+		}
+	}
+	return errs
+}
+
+// isOptional reports whether a node belongs to a standby region. It asks the Raft groups too, because the map
+// may be older.
+func (c *pass) isOptional(node string) bool { return c.standby[node] && !c.hasVoters(node) }
+
+// checkNodes runs the local check concurrently on all reachable nodes.
+func (c *pass) checkNodes(ctx context.Context, progress func(check.Progress)) error {
+	var nodes []string
+	for _, n := range c.mp.Nodes {
+		if n.State != catalog.Removed && !slices.Contains(c.unreachable, n.ID) {
+			nodes = append(nodes, n.ID)
+		}
+	}
+
+	errs := c.callNodes(ctx, nodes, func(ctx context.Context, i int) error {
+		checker, err := c.node(nodes[i])
+		if err != nil {
+			return err
+		}
+		r, err := checker.Check(ctx, progress)
+		if err != nil {
+			return err
+		}
+
+		c.mergeReport(nodes[i], r)
+		return nil
+	})
+
+	var failures []error
+	for i, node := range nodes {
+		if errs[i] != nil && !c.hasOnlyLearners(node) && !c.isOptional(node) {
+			failures = append(failures, fmt.Errorf("node %s: %w", node, errs[i]))
+		}
+	}
+	return errors.Join(failures...)
 }
 
 func (c *pass) mergeReport(node string, r check.Report) {
@@ -250,7 +291,7 @@ func (c *pass) mergeReport(node string, r check.Report) {
 	c.report.Lists += r.Lists
 	c.report.Edges += r.Edges
 	c.report.Counters += r.Counters
-	if !c.hasOnlyLearners(node) { // The nodes with voters have the same edges.
+	if !c.hasOnlyLearners(node) && !c.isOptional(node) { // The nodes with voters have the same edges.
 		c.report.Skipped += skippedOnNode(r)
 		c.crossNodeEdges += r.CrossNode
 	}
@@ -339,12 +380,10 @@ func (c *pass) compareReplicas(ctx context.Context, id uint32) (compared []strin
 	}
 
 	checksums := make([]check.Checksum, len(nodes))
-	errs := make([]error, len(nodes))
-	var wg sync.WaitGroup
-	for i, node := range nodes {
-		wg.Go(func() { checksums[i], errs[i] = c.checksum(ctx, node, id) })
-	}
-	wg.Wait()
+	errs := c.callNodes(ctx, nodes, func(ctx context.Context, i int) (err error) {
+		checksums[i], err = c.checksum(ctx, nodes[i], id)
+		return err
+	})
 
 	voters := c.voters(id)
 	votes := map[uint64]int{}

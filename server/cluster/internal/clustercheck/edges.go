@@ -45,7 +45,11 @@ type shardSource struct {
 	node    func(id string) (peer.Checker, error)
 }
 
-func (c *pass) source() shardSource { return shardSource{c.reachable, c.leaders, c.node} }
+// source omits the standby nodes, because their answers may be late or stale.
+func (c *pass) source() shardSource {
+	nodes := func(id uint32) []string { return slices.DeleteFunc(c.reachable(id), c.isOptional) }
+	return shardSource{nodes, c.leaders, c.node}
+}
 
 func (s shardSource) SumEdges(ctx context.Context, id uint32, seed uint64) ([]uint64, error) {
 	return callShard(s, id, func(n peer.Checker) ([]uint64, error) { return n.SumEdges(ctx, id, seed) })

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
-	"sync"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/check"
@@ -164,18 +163,14 @@ func (a *scrubAttempt) isReachable(node string) bool { return !slices.Contains(a
 // checkEachNode runs step 2 on all nodes at once. It does not wait for the return of a node that has no voters.
 func (a *scrubAttempt) checkEachNode(ctx context.Context) error {
 	nodes := slices.Sorted(maps.Keys(a.progress.Nodes))
-	errs := make([]error, len(nodes))
+	errs := a.callNodes(ctx, nodes, func(ctx context.Context, i int) error { return a.checkNode(ctx, nodes[i]) })
 
-	var wg sync.WaitGroup
 	for i, node := range nodes {
-		wg.Go(func() {
-			if err := a.checkNode(ctx, node); err != nil && a.hasVoters(node) {
-				errs[i] = fmt.Errorf("node %s: %w", node, err)
-			}
-		})
+		if errs[i] != nil && a.hasVoters(node) {
+			return fmt.Errorf("node %s: %w", node, errs[i])
+		}
 	}
-	wg.Wait()
-	return cmp.Or(errs...)
+	return nil
 }
 
 func (a *scrubAttempt) checkNode(ctx context.Context, node string) error {
