@@ -71,6 +71,7 @@ func TestClients(t *testing.T) {
 		s.run(t, "MethodNames", testMethodNames)
 		s.run(t, "Fields", testFields)
 		s.run(t, "MaxStaleness", testMaxStaleness)
+		s.run(t, "Fallback", testFallback)
 		s.run(t, "SharedWaiting", testSharedWaiting)
 		s.run(t, "OneShardDown", testOneShardDown)
 	})

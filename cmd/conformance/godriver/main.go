@@ -145,7 +145,12 @@ func (d *driver) lookUp(req protocol.Request) (*namedClient, *client.Session, er
 }
 
 func (d *driver) connect(req protocol.Request) error {
-	cfg := client.Config{Addrs: req.Addrs, APIKey: req.APIKey, MaxWaitingCalls: req.MaxWaitingCalls}
+	cfg := client.Config{
+		Addrs:           req.Addrs,
+		FallbackAddrs:   req.FallbackAddrs,
+		APIKey:          req.APIKey,
+		MaxWaitingCalls: req.MaxWaitingCalls,
+	}
 	if req.MaxStalenessMillis != nil {
 		cfg.MaxStaleness = time.Duration(*req.MaxStalenessMillis) * time.Millisecond
 	}

@@ -126,6 +126,8 @@ class Driver:
                 tls = liana.TLS(ca=Path(r["ca_file"]).read_bytes()) if r.get("ca_file") else None  # noqa: ASYNC240
                 cls = liana.Client if self.blocking else liana.AsyncClient
                 options: Json = {"tls": tls, "api_key": r.get("api_key")}
+                options["fallback_addrs"] = r.get("fallback_addrs", [])
+                options["max_staleness"] = timedelta(milliseconds=r.get("max_staleness_ms", 0))
                 if r.get("max_waiting_calls"):
                     options["max_waiting_calls"] = r["max_waiting_calls"]
                 if r.get("traceparent"):
@@ -147,6 +149,8 @@ class Driver:
 
         client = self.sessions[name, session] if session else self.clients[name]
         client = client.with_timeout((r.get("timeout_ms") or 5000) / 1000)
+        if "max_staleness_ms" in r:
+            client = client.with_max_staleness(r["max_staleness_ms"] / 1000)
         return await self.call(client.linearizable() if r.get("linearizable") else client, r)
 
     async def call(self, c: Any, r: Json) -> Json:

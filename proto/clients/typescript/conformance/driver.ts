@@ -16,7 +16,9 @@ interface Request {
   session?: string;
   linearizable?: boolean;
   timeout_ms?: number;
+  max_staleness_ms?: number;
   addrs: string[];
+  fallback_addrs?: string[];
   ca_file?: string;
   api_key?: string;
   max_waiting_calls?: number;
@@ -87,6 +89,8 @@ function connect(r: Request): liana.Client {
   const end = () => observedCalls.set(r.client, observedCalls.get(r.client)! + 1);
   return new liana.Client({
     addresses: r.addrs,
+    fallbackAddresses: r.fallback_addrs,
+    maxStalenessMs: r.max_staleness_ms,
     tls: r.ca_file ? { ca: readFileSync(r.ca_file) } : false,
     apiKey: r.api_key,
     maxWaitingCalls: r.max_waiting_calls || undefined,
@@ -120,7 +124,7 @@ async function handle(r: Request): Promise<object> {
 
 async function call(api: liana.Api, r: Request): Promise<object> {
   const timeoutMs = r.timeout_ms || 5000;
-  const read = { timeoutMs, linearizable: r.linearizable };
+  const read = { timeoutMs, linearizable: r.linearizable, maxStalenessMs: r.max_staleness_ms };
   const write = { timeoutMs, returnCount: r.return_count };
   const edge = { ...parseEdge(r), labels: r.labels };
   const list = { vertex: parseVertex(r.vertex), type: r.type, direction: r.in ? "IN" : "OUT", ...read } as const;
@@ -128,7 +132,7 @@ async function call(api: liana.Api, r: Request): Promise<object> {
 
   switch (r.op) {
     case "exercise":
-      return { dump: await exercise(api, r.method) };
+      return { dump: await exercise(api, r.method, read) };
     case "load":
       return load(api, r, timeoutMs);
     case "add": {

@@ -14,12 +14,11 @@ const conditions = [{ type: "block", reverse: true, absent: true }];
 const requestId = "request";
 const batchWrite = { wait: "FORWARD", requestId, allow1970: true } as const;
 const write = { ...batchWrite, returnCount: true, conditions };
-const read = { linearizable: true };
 const window = { since: time, until: expireAt, allow1970: true };
 const kind = { type: "like", direction: "IN", neighborType: "user" } as const;
 const labeled = { ...kind, label: "label" };
 const list = { vertex: note, ...kind, window };
-const page = { pageSize: 5, pageToken: "page", ...read };
+const page = { pageSize: 5, pageToken: "page" };
 const listQuery = { ...list, ...page, label: "label", order: "OLDEST_FIRST", skip: 1, omitDetails: true } as const;
 const setQuery = { op: "UNION", a: list, b: list, maxEdges: 9, ...page } as const;
 const top = [{ list: labeled, limit: 3 }];
@@ -31,7 +30,7 @@ async function first<T>(items: AsyncIterable<T>, wanted = (_: T) => true): Promi
   return undefined;
 }
 
-const calls: Record<keyof liana.Api, (api: liana.Api) => Promise<unknown>[]> = {
+const calls: Record<keyof liana.Api, (api: liana.Api, read: liana.ReadOptions) => Promise<unknown>[]> = {
   addEdge: (api) => [api.addEdge(edge, { ...write, quota, upsert: true, allowOld: true })],
   updateEdge: (api) => [api.updateEdge(edge, { ...write, allowOld: true })],
   toggleEdge: (api) => [api.toggleEdge(edge, { ...write, quota })],
@@ -39,15 +38,15 @@ const calls: Record<keyof liana.Api, (api: liana.Api) => Promise<unknown>[]> = {
   mutateEdges: (api) => [
     api.mutateEdges([{ op: "ADD", ...edge, quota, conditions }], { ...batchWrite, allowOld: true }),
   ],
-  getEdge: (api) => [api.getEdge(edge, read)],
-  hasEdge: (api) => [api.hasEdge(edge, read)],
-  hasEdges: (api) => [api.hasEdges([edge], read), api.hasEdges([edge], { includeDetails: true })],
-  listEdges: (api) => [api.listEdges(listQuery)],
-  edges: (api) => [first(api.edges(listQuery))],
-  countEdges: (api) => [api.countEdges({ ...list, label: "label", ...read })],
-  countEdgesBatch: (api) => [api.countEdgesBatch([note], { lists: [labeled], window, ...read })],
-  topLabels: (api) => [api.topLabels({ ...list, ...read }, 3)],
-  getVertices: (api) => [
+  getEdge: (api, read) => [api.getEdge(edge, read)],
+  hasEdge: (api, read) => [api.hasEdge(edge, read)],
+  hasEdges: (api, read) => [api.hasEdges([edge], read), api.hasEdges([edge], { includeDetails: true })],
+  listEdges: (api, read) => [api.listEdges({ ...listQuery, ...read })],
+  edges: (api, read) => [first(api.edges({ ...listQuery, ...read }))],
+  countEdges: (api, read) => [api.countEdges({ ...list, label: "label", ...read })],
+  countEdgesBatch: (api, read) => [api.countEdgesBatch([note], { lists: [labeled], window, ...read })],
+  topLabels: (api, read) => [api.topLabels({ ...list, ...read }, 3)],
+  getVertices: (api, read) => [
     api.getVertices([note], {
       counts: [labeled],
       metrics: ["views"],
@@ -60,13 +59,13 @@ const calls: Record<keyof liana.Api, (api: liana.Api) => Promise<unknown>[]> = {
     }),
   ],
   getRanking: (api) => [api.getRanking("top", { limit: 3 })],
-  traverse(api) {
+  traverse(api, read) {
     const step = { ...kind, order: "OLDEST_FIRST", window, limit: 3 } as const;
     return [api.traverse({ start: note, steps: [step], depth: 2, limit: 5, maxEdges: 9, ...read })];
   },
-  combineLists: (api) => [api.combineLists(setQuery)],
-  members: (api) => [first(api.members(setQuery))],
-  intersectMany: (api) => [
+  combineLists: (api, read) => [api.combineLists({ ...setQuery, ...read })],
+  members: (api, read) => [first(api.members({ ...setQuery, ...read }))],
+  intersectMany: (api, read) => [
     api.intersectMany([note], { a: list, type: "like", direction: "IN", window, limit: 3, maxEdges: 9, ...read }),
   ],
   deleteVertex: (api) => [api.deleteVertex(user)],
@@ -79,9 +78,9 @@ const calls: Record<keyof liana.Api, (api: liana.Api) => Promise<unknown>[]> = {
   incrBy: (api) => counters.map((counter) => api.incrBy(counter, 2, { ...increment, requestId })),
   incrByBatch: (api) =>
     counters.map((counter) => api.incrByBatch([{ counter, delta: 2, ...increment }], { requestId })),
-  getCounter: (api) => counters.map((counter) => api.getCounter(counter, read)),
-  getCounters: (api) => [api.getCounters(counters, read)],
-  getMetrics: (api) => [api.getMetrics(note, { metrics: ["views"], ...read })],
+  getCounter: (api, read) => counters.map((counter) => api.getCounter(counter, read)),
+  getCounters: (api, read) => [api.getCounters(counters, read)],
+  getMetrics: (api, read) => [api.getMetrics(note, { metrics: ["views"], ...read })],
   setCounter: (api) => counters.map((counter) => api.setCounter(counter, 2, { expireAt, requestId })),
   deleteCounter: (api) => counters.map((counter) => api.deleteCounter(counter, { requestId })),
   watch(api) {
@@ -103,8 +102,8 @@ function withoutStack(value: unknown): unknown {
 }
 
 /** Calls a method and returns its complete results as text. */
-export async function exercise(api: liana.Api, method: string): Promise<string> {
-  const started = calls[method as keyof liana.Api](api);
+export async function exercise(api: liana.Api, method: string, read: liana.ReadOptions): Promise<string> {
+  const started = calls[method as keyof liana.Api](api, read);
   const results = await Promise.all(started.map((call) => call.catch(withoutStack)));
   return inspect(results, { depth: null, sorted: true });
 }

@@ -11,6 +11,7 @@ export interface CallOptions {
 
 /** The age after which the server no longer applies a writer's call. */
 const maxTimeoutMs = 300_000;
+const stalenessLimitMs = 86_400_000;
 const minBackoffMs = 10;
 /** Keeps the retry delay below half a second, so that a call completes soon after a leader election. */
 const maxBackoffDoublings = 5;
@@ -20,6 +21,11 @@ const nodeReasons = ["STOPPING", "REPLICA_BEHIND", "SHARD_FAILED"];
 export function checkTimeout(timeoutMs: number): number {
   if (timeoutMs > 0 && timeoutMs <= maxTimeoutMs) return timeoutMs;
   throw invalid("timeoutMs", `must be greater than 0 and at most ${maxTimeoutMs}, got ${timeoutMs}`);
+}
+
+export function checkMaxStaleness(limitMs: number): number {
+  if (limitMs === 0 || (Number.isInteger(limitMs) && limitMs >= 1000 && limitMs <= stalenessLimitMs)) return limitMs;
+  throw invalid("maxStalenessMs", `must be 0, or an integer from 1000 to ${stalenessLimitMs}, got ${limitMs}`);
 }
 
 /** The calls of each signal. They share one listener, because Node.js warns about more than ten. */

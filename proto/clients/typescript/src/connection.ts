@@ -1,5 +1,5 @@
 import { randomBytes } from "node:crypto";
-import type { Call, CallOptions } from "./call";
+import { type Call, type CallOptions, checkMaxStaleness } from "./call";
 import {
   BatchError,
   InvalidArgumentError,
@@ -26,6 +26,12 @@ import { canRetry, findRetry, WriteState } from "./write-state";
 export interface ReadOptions extends CallOptions {
   /** Makes the result include every write that was acknowledged before the read started. It bypasses the cache. */
   readonly linearizable?: boolean | undefined;
+  /**
+   * Lets the result be up to this old while no newer copy can be reached, such as during the loss of the primary
+   * region. It is 1,000 to 86,400,000. With 0, a read without a token needs a current copy. The default is that of the
+   * client. The reads of a session still include its writes, and linearizable reads ignore the limit.
+   */
+  readonly maxStalenessMs?: number | undefined;
 }
 
 export interface Method<Request, Response> {
@@ -84,13 +90,15 @@ export class Connection extends Pool {
     const request: Request & ReadFields = toMessage(method.requestType, input);
     if (!("consistency" in request)) tracker = undefined;
     const level = input.linearizable ? "LINEARIZABLE" : "READ_LEVEL_UNSPECIFIED";
+    const limitMs = checkMaxStaleness(input.maxStalenessMs ?? this.maxStalenessMs);
+    const maxStalenessMs = input.linearizable ? 0 : limitMs;
 
     const call = this.begin("read", input, traceparent);
     try {
       for (let discarded = false; ;) {
         const version = tracker?.version ?? 0;
         const token = tracker?.token ?? "";
-        if (tracker || input.linearizable) request.consistency = { level, token };
+        if (tracker || input.linearizable || maxStalenessMs) request.consistency = { level, token, maxStalenessMs };
         const encoded = encode(method.requestType, request);
 
         try {

@@ -79,7 +79,7 @@ export function encode<Message>(codec: Codec<Message>, message: Message): Uint8A
 type Values = Record<string, unknown>;
 type Problem = { path: string; problem: string };
 
-const callOptions: ReadonlySet<string> = new Set(["signal", "timeoutMs", "linearizable"]);
+const callOptions: ReadonlySet<string> = new Set(["signal", "timeoutMs", "linearizable", "maxStalenessMs"]);
 const isIdField: ReadonlySet<string> = new Set(idFields);
 const isTimeField: ReadonlySet<string> = new Set(timeFields);
 

@@ -68,6 +68,7 @@ export class Node implements Member {
     readonly host: string,
     readonly ip: string,
     readonly port: string,
+    readonly fallback: boolean,
     options: NodeOptions,
   ) {
     this.#options = options;

@@ -45,6 +45,7 @@ Items = Generator[Emit[T] | Any, Any, None]
 
 DEFAULT_TIMEOUT = 30.0
 MAX_TIMEOUT = 86_400
+MAX_STALENESS = 86_400
 DEFAULT_MAX_WAITING_CALLS = 1000
 DEFAULT_HEARTBEAT = timedelta(seconds=5)
 
@@ -90,6 +91,13 @@ def _check_timeout(timeout: float | timedelta) -> float:
     return seconds
 
 
+def _staleness_ms(limit: float | timedelta) -> int:
+    seconds = limit.total_seconds() if isinstance(limit, timedelta) else limit
+    if seconds != 0 and not 1 <= seconds <= MAX_STALENESS:
+        raise invalid("max_staleness", f"got {seconds}, but it must be 0, or 1 to {MAX_STALENESS} seconds")
+    return round(seconds * 1000)
+
+
 @functools.lru_cache(maxsize=256)
 def _feed_template(
     types: tuple[str, ...], incoming: tuple[str, ...], outgoing: tuple[str, ...], metrics: tuple[str, ...],
@@ -103,11 +111,15 @@ def _feed_template(
 
 
 class _BaseClient:
-    def __init__(self, transport: Transport, timeout: float | timedelta, observer: CallObserver | None) -> None:
+    def __init__(
+        self, transport: Transport, timeout: float | timedelta, max_staleness: float | timedelta,
+        observer: CallObserver | None,
+    ) -> None:
         self._observer = observer
         self._transport = transport
         self._timeout = _check_timeout(timeout)
         self._linearizable = False
+        self._max_staleness_ms = _staleness_ms(max_staleness)
         self._tracker: Tracker | None = None
 
     def _view(self, **changes: object) -> Self:
@@ -134,6 +146,15 @@ class _BaseClient:
         """Returns a view whose reads include every write that was acknowledged before they started."""
         return self._view(_linearizable=True)
 
+    def with_max_staleness(self, limit: float | timedelta) -> Self:
+        """Returns a view whose reads may return data that is up to this old while no newer copy can be reached.
+
+        That happens during the loss of the primary region. The limit is 1 to 86,400 seconds. With 0, a read without
+        a token needs a current copy. The reads of a session still include its writes, and linearizable reads ignore
+        the limit.
+        """
+        return self._view(_max_staleness_ms=_staleness_ms(limit))
+
     def with_timeout(self, timeout: float | timedelta) -> Self:
         """Returns a view with another timeout, in seconds. It applies to each call or page, including its retries."""
         return self._view(_timeout=_check_timeout(timeout))
@@ -151,8 +172,8 @@ class _BaseClient:
 
     def _call(self, method: rpc.Method[Request, Response], request: Request, deadline: float = 0) -> Steps[Response]:
         """Makes a call with retries. It modifies the request."""
-        if self._linearizable and method.has_token and not method.write:
-            cast(Any, request).consistency.level = pb.LINEARIZABLE
+        if (self._linearizable or self._max_staleness_ms) and method.has_token and not method.write:
+            self._apply_read_options(cast(Any, request).consistency)
         send = _retry.write if method.write else _retry.read
         call = Call(deadline or monotonic() + self._timeout)
         if self._tracker and method.has_token:
@@ -160,6 +181,13 @@ class _BaseClient:
         else:
             steps = send(self._transport, method, request, call)
         return steps if self._observer is None else observe(self._observer, method.path, call, steps)
+
+    def _apply_read_options(self, consistency: pb.Consistency) -> None:
+        if self._linearizable:
+            consistency.level = pb.LINEARIZABLE
+            consistency.max_staleness_ms = 0
+        elif consistency.level != pb.LINEARIZABLE and not consistency.max_staleness_ms:
+            consistency.max_staleness_ms = self._max_staleness_ms
 
     def _call_batch(
         self, method: rpc.Method[Request, Response], request: Request, convert: Callable[[Response], list[T]]
@@ -683,6 +711,9 @@ class Client(_BaseClient):
 
     Args:
         addrs: The nodes as host:port, in a list or separated by commas. A name may resolve to several nodes.
+        fallback_addrs: The nodes of other regions. They get calls only after no node of `addrs` has been up for
+            half a second, and until one is up again.
+        max_staleness: The default of `with_max_staleness`.
         tls: Enables TLS.
         api_key: The key to send with every call. Without TLS, it is sent only to loopback addresses.
         allow_insecure_api_key: Allows sending the key in clear text to any address.
@@ -696,9 +727,10 @@ class Client(_BaseClient):
         self, addrs: str | Sequence[str], *, tls: TLS | None = None, api_key: str | None = None,
         allow_insecure_api_key: bool = False, timeout: float | timedelta = DEFAULT_TIMEOUT,
         max_waiting_calls: int = DEFAULT_MAX_WAITING_CALLS, observer: CallObserver | None = None,
+        fallback_addrs: str | Sequence[str] = (), max_staleness: float | timedelta = 0,
     ) -> None:
-        pool = Pool(addrs, tls, api_key, allow_insecure_api_key, max_waiting_calls)
-        super().__init__(Transport(pool), timeout, observer)
+        pool = Pool(addrs, tls, api_key, allow_insecure_api_key, max_waiting_calls, fallback_addrs)
+        super().__init__(Transport(pool), timeout, max_staleness, observer)
 
     def call(self, method: rpc.Method[Request, Response], request: Request) -> Response:
         """Calls any method in `liana.rpc`, with retries and the session. It does not modify the request."""
@@ -746,9 +778,10 @@ class AsyncClient(_BaseClient):
         self, addrs: str | Sequence[str], *, tls: TLS | None = None, api_key: str | None = None,
         allow_insecure_api_key: bool = False, timeout: float | timedelta = DEFAULT_TIMEOUT, multiplex: bool = True,
         max_waiting_calls: int = DEFAULT_MAX_WAITING_CALLS, observer: CallObserver | None = None,
+        fallback_addrs: str | Sequence[str] = (), max_staleness: float | timedelta = 0,
     ) -> None:
-        pool = Pool(addrs, tls, api_key, allow_insecure_api_key, max_waiting_calls)
-        super().__init__(AsyncTransport(pool, multiplex), timeout, observer)
+        pool = Pool(addrs, tls, api_key, allow_insecure_api_key, max_waiting_calls, fallback_addrs)
+        super().__init__(AsyncTransport(pool, multiplex), timeout, max_staleness, observer)
 
     async def call(self, method: rpc.Method[Request, Response], request: Request) -> Response:
         """Calls any method in `liana.rpc`, with retries and the session. It does not modify the request."""

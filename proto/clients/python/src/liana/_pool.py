@@ -14,6 +14,8 @@ channel to each silent node, called a witness. A witness that responds replaces 
 Behind a proxy that balances calls, one channel reaches several nodes. If some probes get no response while later
 ones do, the channel is partly down, and attempts on it get a short time limit. gRPC cannot cancel a blocking call,
 so the monitor replaces the channel once to end the attempts that have no limit yet.
+
+Fallback nodes are monitored like the others, but get calls only while none of the others is up and responds.
 """
 
 import atexit
@@ -45,6 +47,7 @@ WITNESS_LIFE_TICKS = 24
 WITNESS_LEAD_TICKS = 3  # A node that resumes answers on both connections, but not at the same instant.
 PARTLY_DOWN_SECONDS = 60
 IDLE_AFTER_TICKS = 20
+FALLBACK_AFTER_TICKS = 4  # This keeps calls in the client's region while it opens or replaces its connections.
 # These are the seconds between DNS lookups if all nodes are up, and otherwise.
 RESOLVE_INTERVAL = 30
 RESOLVE_INTERVAL_AFTER_FAILURE = 1
@@ -53,11 +56,16 @@ DISCONNECT_SECONDS = 5
 _ADDRESS = re.compile(r"(?:\[([0-9A-Fa-f:.]+)\]|([\w.-]{1,253})):(\d{1,5})", re.ASCII)
 
 
-def _parse_address(text: str, index: int) -> Address:
+def _parse_addresses(addrs: str | Sequence[str], field: str) -> list[Address]:
+    texts = addrs.split(",") if addrs and isinstance(addrs, str) else addrs
+    return [_parse_address(text.strip(), f"{field}[{i}]") for i, text in enumerate(texts)]
+
+
+def _parse_address(text: str, field: str) -> Address:
     match = _ADDRESS.fullmatch(text)
     if not match or not 0 < int(match[3]) < 65536:
         # The error omits the address, because it may be a URL that contains a password.
-        raise invalid(f"addrs[{index}]", "must have the form host:port, such as 127.0.0.1:7400")
+        raise invalid(field, "must have the form host:port, such as 127.0.0.1:7400")
     host = match[1] or match[2]
     try:
         return Address(host, int(match[3]), str(ipaddress.ip_address(host)))
@@ -74,16 +82,17 @@ class Pool:
 
     def __init__(
         self, addrs: str | Sequence[str], tls: TLS | None, api_key: str | None, allow_insecure: bool,
-        max_waiting_calls: int,
+        max_waiting_calls: int, fallback_addrs: str | Sequence[str] = (),
     ) -> None:
         if max_waiting_calls < 1:
             raise invalid("max_waiting_calls", f"got {max_waiting_calls}, but it must be at least 1")
         self._max_waiting_calls = max_waiting_calls
 
-        texts = addrs.split(",") if isinstance(addrs, str) else addrs
-        self._seeds = [_parse_address(text.strip(), i) for i, text in enumerate(texts)]
+        self._seeds = _parse_addresses(addrs, "addrs")
         if not self._seeds:
             raise invalid("addrs", "must contain at least one host:port address")
+        self._seeds += [seed._replace(fallback=True) for seed in _parse_addresses(fallback_addrs, "fallback_addrs")]
+        self._has_fallback = bool(fallback_addrs)
 
         if api_key and not re.fullmatch(r"[!-~]+", api_key):
             raise invalid("api_key", "must be printable ASCII without spaces or line breaks")
@@ -116,6 +125,7 @@ class Pool:
         self.hedging = HedgePolicy()
         self.gate = Gate(self._max_waiting_calls)
         self._active = self._monitoring = self._resolving = False
+        self._unhealthy_ticks = 0  # since a node other than a fallback node was up and responded
         self._monitor_id: object = None
         self._resolved_at = float("-inf")
         self._pid = os.getpid()
@@ -148,10 +158,15 @@ class Pool:
                     self._monitor_id = monitor_id = object()
                     threading.Thread(target=self._monitor, args=[monitor_id], name="liana-monitor", daemon=True).start()
                     self._monitoring = True
-                if not (nodes := self._nodes):
-                    return unavailable(f"no node has an address: {self._resolve_error}", sent=False)
+                nodes = self._nodes
 
         leader = self.routes.leader(request) if write else None
+        if self._has_fallback and self._unhealthy_ticks < FALLBACK_AFTER_TICKS:
+            nodes = [node for node in nodes if not node.address.fallback]
+            leader = leader if leader in nodes else None
+
+        if not nodes:
+            return unavailable(f"no node has an address: {self._resolve_error}", sent=False)
         return self.balancer.pick(nodes, write, exclude, time.monotonic(), leader)
 
     def has_several_nodes(self) -> bool:
@@ -251,6 +266,10 @@ class Pool:
             if node not in self._nodes:
                 node.close()
         self._connect()
+
+        own = [node for node in self._nodes if not node.address.fallback]
+        healthy = any(node.up and node.silent_ticks <= PROBE_AFTER_TICKS for node in own)
+        self._unhealthy_ticks = 0 if healthy else self._unhealthy_ticks + 1
 
         usable = [node for node in self._nodes if not node.down and node.silent_ticks < UNREACHABLE_TICKS]
         self.gate.tick(disconnected=bool(self._nodes) and not usable)

@@ -63,16 +63,21 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         observation = Observation.start(cluster.observer, rpc.method().getFullMethodName());
     }
 
-    /** Returns the original request with the consistency level, and with a token in addition to its own. */
+    /** Returns the original request with the consistency options, and with a token in addition to its own. */
     private Message withToken(String token) {
         if (rpc.token() != null && (sentToken != null || !token.isEmpty())) {
             // An empty session sends "." in a write, which asks the server for a token.
             String joined = join(ownToken(), token);
             return original.toBuilder().setField(rpc.token(), joined.isEmpty() ? "." : joined).build();
-        } else if (rpc.consistency() != null && (scope.linearizable() || !token.isEmpty())) {
+        }
+
+        boolean hasOptions = scope.linearizable() || scope.maxStalenessMillis() != 0 || !token.isEmpty();
+        if (rpc.consistency() != null && hasOptions) {
             var c = ((Consistency) original.getField(rpc.consistency())).toBuilder().setToken(join(ownToken(), token));
             if (scope.linearizable()) {
-                c.setLevel(ReadLevel.LINEARIZABLE);
+                c.setLevel(ReadLevel.LINEARIZABLE).clearMaxStalenessMs();
+            } else if (c.getLevel() != ReadLevel.LINEARIZABLE && c.getMaxStalenessMs() == 0) {
+                c.setMaxStalenessMs(scope.maxStalenessMillis());
             }
             return original.toBuilder().setField(rpc.consistency(), c.build()).build();
         }

@@ -42,6 +42,15 @@ public class Liana {
     }
 
     /**
+     * Returns a view whose reads may return data that is up to this old while no newer copy can be reached, such as
+     * during the loss of the primary region. The limit must be 1 second to 24 hours. With zero, a read without a token
+     * needs a current copy. The reads of a session still include its writes, and linearizable reads ignore the limit.
+     */
+    public Liana withMaxStaleness(Duration limit) {
+        return new Liana(scope.withMaxStaleness(limit));
+    }
+
+    /**
      * Adds an edge. An existing edge is not changed unless you pass {@link WriteOption#upsert}. If the type has
      * {@code labels: many}, an existing edge gains the labels.
      */

@@ -84,6 +84,7 @@ public class LianaClient extends Liana implements AutoCloseable {
     /** Configures a client. An invalid setting throws {@link IllegalArgumentException}. */
     public static final class Builder {
         final List<String> addresses;
+        List<String> fallbackAddresses = List.of();
         CallObserver observer;
         int maxWaitingCalls = 1000;
         ChannelCredentials tls;
@@ -92,9 +93,19 @@ public class LianaClient extends Liana implements AutoCloseable {
         boolean multiplexing = true;
         Executor callbackExecutor;
         private long timeoutNanos = Duration.ofSeconds(30).toNanos();
+        private int maxStalenessMillis;
 
         private Builder(List<String> addresses) {
             this.addresses = List.copyOf(addresses);
+        }
+
+        /**
+         * Sets the addresses of the nodes in other regions. They get calls only after none of the builder's own
+         * addresses has been serving for half a second, and until one is serving again.
+         */
+        public Builder fallbackAddresses(List<String> addresses) {
+            fallbackAddresses = List.copyOf(addresses);
+            return this;
         }
 
         /** Enables TLS with the JVM's certificate authorities. */
@@ -147,6 +158,12 @@ public class LianaClient extends Liana implements AutoCloseable {
             return this;
         }
 
+        /** Sets the default of {@link Liana#withMaxStaleness}, which is otherwise zero. */
+        public Builder maxStaleness(Duration limit) {
+            maxStalenessMillis = Scope.stalenessMillis(limit);
+            return this;
+        }
+
         /** By default, the client sends calls together on one stream. Disable it if a proxy must see each call. */
         public Builder multiplexing(boolean enabled) {
             multiplexing = enabled;
@@ -183,7 +200,7 @@ public class LianaClient extends Liana implements AutoCloseable {
 
         /** Returns a client that connects in the background, so the cluster need not be up yet. */
         public LianaClient build() {
-            return new LianaClient(new Scope(new Cluster(this), timeoutNanos, false, () -> null));
+            return new LianaClient(new Scope(new Cluster(this), timeoutNanos, false, maxStalenessMillis, () -> null));
         }
     }
 }

@@ -59,6 +59,7 @@ final class Node extends Balancer.Member {
     private static final int MAX_PROBES = 12;
 
     final InetSocketAddress address;
+    final boolean fallback;
     State state = State.UNREACHABLE;
     String detail = "no response yet";
     int calls; // calls and watches in flight
@@ -82,10 +83,11 @@ final class Node extends Balancer.Member {
     private int failedProbes;
     private boolean closed;
 
-    Node(Cluster cluster, InetSocketAddress address, String authority) {
+    Node(Cluster cluster, InetSocketAddress address, Endpoint endpoint) {
         this.cluster = cluster;
         this.address = address;
-        this.authority = authority;
+        fallback = endpoint.fallback;
+        authority = endpoint.address;
         channel = cluster.newChannel(address, authority);
         probe();
     }
@@ -98,6 +100,11 @@ final class Node extends Balancer.Member {
             probe();
         }
         return state == wanted;
+    }
+
+    /** Reports whether the node is serving and has responded recently. */
+    boolean healthy() {
+        return state == State.SERVING && silentTicks <= Cluster.PROBE_AFTER_TICKS;
     }
 
     /** Starts a gRPC call. If the request is null, the stream stays open for sending. */

@@ -130,7 +130,10 @@ public final class Driver {
     }
 
     private void connect(Request r) {
-        var builder = LianaClient.builder(r.addrs).apiKey(r.apiKey);
+        var builder = LianaClient.builder(r.addrs).fallbackAddresses(r.fallbackAddrs).apiKey(r.apiKey);
+        if (r.maxStalenessMs != null) {
+            builder.maxStaleness(Duration.ofMillis(r.maxStalenessMs));
+        }
         if (!r.caFile.isEmpty()) {
             builder.tls(Path.of(r.caFile));
         }
@@ -212,6 +215,9 @@ public final class Driver {
     private Liana view(Request r) {
         Liana view = (r.session.isEmpty() ? client(r) : session(r))
                 .withTimeout(Duration.ofMillis(r.timeoutMs == 0 ? 5000 : r.timeoutMs));
+        if (r.maxStalenessMs != null) {
+            view = view.withMaxStaleness(Duration.ofMillis(r.maxStalenessMs));
+        }
         return r.linearizable ? view.linearizable() : view;
     }
 

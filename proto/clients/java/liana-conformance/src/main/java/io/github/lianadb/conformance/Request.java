@@ -17,7 +17,9 @@ final class Request {
     String session = "";
     boolean linearizable;
     long timeoutMs;
+    Long maxStalenessMs;
     List<String> addrs = List.of();
+    List<String> fallbackAddrs = List.of();
     String caFile = "";
     String apiKey = "";
     String token = "";

@@ -27,6 +27,8 @@ public class LianaAutoConfiguration {
     LianaClient lianaClient(LianaProperties properties, MicrometerObserver observer,
             ObjectProvider<LianaClientCustomizer> customizers) {
         var builder = LianaClient.builder(properties.addresses())
+                .fallbackAddresses(properties.fallbackAddresses())
+                .maxStaleness(properties.maxStaleness())
                 .timeout(properties.timeout())
                 .apiKey(properties.apiKey())
                 .allowInsecureApiKey(properties.allowInsecureApiKey())
