@@ -52,6 +52,7 @@ type Attachment struct {
 	Disk     *diskspace.Monitor // may be nil
 	Clock    *clock.Clock       // may be nil
 	Cluster  backend.Cluster
+	Promoter backend.Promoter
 	Cache    backend.Cache // may be nil
 	Backup   backend.Backup
 	Uploader api.Uploader

@@ -20,7 +20,7 @@ func TestMethodTable(t *testing.T) {
 	want := methodTable{}
 	audited := strings.Fields(`Graph/DeleteVertex Graph/HideVertex Graph/UnhideVertex Graph/ClearEdges
 		Admin/PutSchema Admin/SetCutover Admin/EditSource Auth/CreateKey Auth/RevokeKey Sink/ResumeSink
-		Cluster/RemoveNode Cluster/SetReplication Cluster/SwitchRegion Cluster/ResetClock
+		Cluster/RemoveNode Cluster/SetReplication Cluster/SwitchRegion Cluster/PromoteRegion Cluster/ResetClock
 		Uploads/BeginRestore Uploads/CommitUpload Uploads/AbortUpload`)
 	type access struct {
 		role  auth.Role
@@ -43,7 +43,7 @@ func TestMethodTable(t *testing.T) {
 		{auth.Admin, pb.MethodPolicy_OTHER}: `Admin/PutSchema Admin/Check Admin/ExportEdges Admin/ExportCounters
 			Admin/ExportVertices Admin/SetCutover
 			Auth/CreateKey Auth/ListKeys Auth/RevokeKey Cache/WarmCache Cache/DropCached Sink/GetSinkStatus Sink/ResumeSink
-			Cluster/DrainNode Cluster/ActivateNode Cluster/RemoveNode Cluster/Rebalance
+			Cluster/DrainNode Cluster/ActivateNode Cluster/RemoveNode Cluster/Rebalance Cluster/PromoteRegion
 			Cluster/SplitShard Cluster/SetReplication Cluster/SwitchRegion Cluster/ResetClock Activity/GetDiagnostics
 			Changes/DecodeChanges Uploads/BeginRestore Uploads/BeginLoad Uploads/InternLoadIds
 			Uploads/StageUpload Uploads/CommitUpload Uploads/AbortUpload Uploads/GetUpload`,

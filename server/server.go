@@ -255,6 +255,7 @@ func (s *Server) Attach(a Attachment) {
 		Data:            a.Backend,
 		Local:           a.Backend,
 		Cluster:         a.Cluster,
+		Promoter:        a.Promoter,
 		Backup:          a.Backup,
 		Cache:           a.Cache,
 		Dictionary:      a.Dictionary,

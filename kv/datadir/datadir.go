@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 )
 
@@ -31,13 +32,15 @@ var (
 // File names within the directory.
 const (
 	identityFile      = "LIANA"
-	tempIdentityFile  = "LIANA.new"
+	tempSuffix        = ".new"
+	tempIdentityFile  = identityFile + tempSuffix
 	pendingNodeIDFile = "LIANA.node"
 	lockFile          = "LOCK"
 	stateDir          = "state"
 	logDir            = "log"
 	stableFile        = "raft.db"
 	mapFile           = "MAP"
+	promotionFile     = "PROMOTION"
 )
 
 // Options configure Open.
@@ -61,8 +64,10 @@ type Options struct {
 // Dir is an open data directory.
 type Dir struct {
 	path string
-	id   Identity
 	lock *Lock
+
+	mu sync.Mutex
+	id Identity
 }
 
 // Open locks and opens the data directory at path, initializing it if it is missing or empty. If
@@ -192,12 +197,16 @@ func writeIdentity(path string, id Identity) error {
 	if err != nil {
 		return err
 	}
+	return replaceFile(path, identityFile, b)
+}
 
-	temp := filepath.Join(path, tempIdentityFile)
+// replaceFile creates or replaces a file in the directory path atomically and durably.
+func replaceFile(path, name string, b []byte) error {
+	temp := filepath.Join(path, name+tempSuffix)
 	if err := writeSynced(temp, b); err != nil {
 		return err
 	}
-	if err := os.Rename(temp, filepath.Join(path, identityFile)); err != nil {
+	if err := os.Rename(temp, filepath.Join(path, name)); err != nil {
 		return err
 	}
 	return syncDir(path)
@@ -260,7 +269,11 @@ func syncDir(path string) error {
 }
 
 // Identity returns the directory's identity. The caller must not modify its TokenKey.
-func (d *Dir) Identity() Identity { return d.id }
+func (d *Dir) Identity() Identity {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.id
+}
 
 // Path returns the absolute path of the directory.
 func (d *Dir) Path() string { return d.path }

@@ -3,6 +3,8 @@ package datadir
 import (
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 
 	"github.com/lianadb/liana/kv/epoch"
 )
@@ -23,6 +25,14 @@ type EpochState struct {
 	Recovering bool `json:"recovering,omitzero"`
 	// SupersededBy is a later epoch that the node has met, or zero.
 	SupersededBy epoch.Epoch `json:"superseded_by,omitzero"`
+	// Reserved is the highest epoch number for which the node has given its report to a promotion, or 0. That
+	// promotion may have started the epoch without the node's knowledge.
+	Reserved uint32 `json:"reserved,omitzero"`
+}
+
+// LastNumber returns the highest epoch number that may be in use, as far as the node knows.
+func (s EpochState) LastNumber() uint32 {
+	return max(s.Epoch.Number, s.SupersededBy.Number, s.Reserved)
 }
 
 // Check returns an error with a remedy if the node must not run.
@@ -32,25 +42,43 @@ func (s EpochState) Check() error {
 		return fmt.Errorf("%w: run it again with the same reports", ErrRecoveryUnfinished)
 	case !s.SupersededBy.IsZero():
 		return fmt.Errorf("%w: the node is in epoch %v, but the cluster has moved on to epoch %v. "+
-			"The node's data is intact and may have writes that the cluster lacks. If the recovery included "+
-			"this node's report, run `lianad recover apply` here. Otherwise move the data directory away, and "+
-			"start the node with --join (docs/recovery.md, \"Nodes that return\")",
+			"The node's data is intact. Print the writes that the cluster lacks with `lianad recover changes`, move "+
+			"the data directory away, and start the node with --join. If the recovery included this node, "+
+			"see docs/recovery.md, \"Nodes that return\"",
 			ErrSuperseded, s.Epoch, s.SupersededBy)
 	}
 	return nil
 }
 
-// SaveEpochState replaces the stored state atomically and durably. Identity keeps returning the state with
-// which the directory was opened. SaveEpochState does nothing if d has no files. Calls must not overlap.
+// SaveEpochState replaces the state atomically, and durably unless d has no files. Calls must not overlap.
 func (d *Dir) SaveEpochState(s EpochState) error {
-	if d.IsInMemory() {
-		return nil
+	id := d.Identity()
+	id.EpochState = s
+	if !d.IsInMemory() {
+		if err := writeIdentity(d.path, id); err != nil {
+			return fmt.Errorf("save the epoch: %w", err)
+		}
 	}
 
-	id := d.id
-	id.EpochState = s
-	if err := writeIdentity(d.path, id); err != nil {
-		return fmt.Errorf("save the epoch: %w", err)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.id = id
+	return nil
+}
+
+// SavePromotion replaces the record of the node's last promotion atomically and durably.
+func (d *Dir) SavePromotion(encoded []byte) error {
+	if err := replaceFile(d.path, promotionFile, encoded); err != nil {
+		return fmt.Errorf("save the promotion: %w", err)
 	}
 	return nil
+}
+
+// LoadPromotion returns what SavePromotion has saved, or nil.
+func (d *Dir) LoadPromotion() ([]byte, error) {
+	encoded, err := os.ReadFile(d.file(promotionFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return encoded, err
 }

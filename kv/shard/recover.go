@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -15,24 +16,27 @@ import (
 )
 
 // This file implements offline recovery for groups that have permanently lost their quorum. The
-// caller compares the surviving replicas, makes the one with the newest log the only voter, and
-// destroys the others. Entries that only the lost replicas had are lost. Uncommitted entries in the
+// caller compares the surviving replicas, makes the one with the newest log the only voter, and keeps
+// or destroys the others. Entries that only the lost replicas had are lost. Uncommitted entries in the
 // surviving log are applied.
 
-// StoredReplica describes a replica that is not running.
+// StoredReplica describes the stored state and log of a replica.
 type StoredReplica struct {
 	Shard   uint32
 	Replica string
 	// Term and LastIndex identify the last log entry, or the last applied entry if the log is empty.
 	// To find the replica with the newest log, compare Term first and then LastIndex.
 	Term, LastIndex uint64
-	Applied         Applied
-	// Members is the latest configuration in the log.
-	Members []Member
+	// LastTime is the log time of the last entry, in microseconds since 1970.
+	LastTime int64
+	Applied  Applied
+	// Members is the latest configuration in the log, and MembersIndex is the index of its entry.
+	Members      []Member
+	MembersIndex uint64
 }
 
-// StoredReplicas describes all replicas on the node, none of which may be running. It returns
-// ErrLogLost if a log has lost entries.
+// StoredReplicas describes all replicas on the node. It returns ErrLogLost if a log has lost entries. A
+// running replica may change at any time, and can cause a temporary error by truncating its log.
 func (n *Node) StoredReplicas() ([]StoredReplica, error) {
 	shards, err := n.Replicas()
 	if err != nil {
@@ -40,7 +44,7 @@ func (n *Node) StoredReplicas() ([]StoredReplica, error) {
 	}
 	var out []StoredReplica
 	for _, id := range shards {
-		r, err := n.openOffline(id)
+		r, err := n.openForReading(id)
 		if errors.Is(err, ErrNoReplica) {
 			continue // Skip a replica whose bootstrap was interrupted.
 		}
@@ -58,6 +62,8 @@ type offlineReplica struct {
 	log     *raftlog.Log
 	row     replicaRow
 	applied snapshot.Applied
+	// lastCommands holds the commands of the last entry, unless that entry has been applied.
+	lastCommands [][]byte
 }
 
 // readOffline opens a stopped replica's log and reads its applied index. It changes nothing.
@@ -75,9 +81,10 @@ func readOffline(state kv.Reader, logs *raftlog.Committer, id uint32) (*offlineR
 		Shard:     id,
 		Term:      at.Term,
 		LastIndex: at.Index,
+		LastTime:  at.Now,
 		Applied:   Applied{at.Index, at.Term, at.Now, at.Elapsed},
 	}
-	return &offlineReplica{stored, log, row, at}, err
+	return &offlineReplica{StoredReplica: stored, log: log, row: row, applied: at}, err
 }
 
 // openOffline is like readOffline, but also cleans up and checks the log as StartShard does.
@@ -106,14 +113,41 @@ func (n *Node) openOffline(id uint32) (*offlineReplica, error) {
 	return r, r.readLog()
 }
 
+// openForReading is like openOffline, but also accepts a running replica, which it does not disturb.
+func (n *Node) openForReading(id uint32) (*offlineReplica, error) {
+	if !errors.Is(n.checkNotRunning(id), ErrRunning) {
+		return n.openOffline(id)
+	}
+
+	r, err := readOffline(n.cfg.State, n.committer, id)
+	if err != nil {
+		return nil, err
+	}
+
+	r.Replica = kv.ReplicaID(n.ID(), r.row.number)
+	return r, r.readLog()
+}
+
 // readLog finds the last entry and the latest configuration.
 func (r *offlineReplica) readLog() error {
 	newest := r.applied.Configuration
+	r.MembersIndex = r.applied.ConfigurationIndex
 	err := r.forEachEntry(func(entry *raft.Log) error {
 		r.Term = entry.Term
 		r.LastIndex = entry.Index
-		if entry.Type == raft.LogConfiguration {
+		r.lastCommands = nil
+
+		switch entry.Type {
+		case raft.LogConfiguration:
 			newest = entry.Data
+			r.MembersIndex = entry.Index
+		case raft.LogCommand:
+			e, err := decodeEntry(entry.Data)
+			if err != nil {
+				return err
+			}
+			r.LastTime = e.wall
+			r.lastCommands = e.commands
 		}
 		return nil
 	})
@@ -140,9 +174,9 @@ func (r *offlineReplica) forEachEntry(do func(entry *raft.Log) error) error {
 	return nil
 }
 
-// ForEachUnapplied calls do for each unapplied command in the log of a stopped replica.
+// ForEachUnapplied calls do for each command in the log that the stored state of a replica lacks.
 func (n *Node) ForEachUnapplied(id uint32, do func(command []byte) error) error {
-	r, err := n.openOffline(id)
+	r, err := n.openForReading(id)
 	if err != nil {
 		return err
 	}
@@ -179,28 +213,32 @@ func (n *Node) TruncateApplied(id uint32) error {
 	return n.cfg.Log.Flush()
 }
 
-// Recover makes a stopped replica the only member of its group and appends the given commands to
-// its log. If the replica is already the only member, Recover does nothing and returns false.
-// Unlike raft.RecoverCluster, it does not replay the log.
-func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
+// Recover makes a stopped replica the only voter of its group and appends the given commands to its log.
+// If the log ends with those changes already, Recover does nothing and returns false. Unlike
+// raft.RecoverCluster, it does not replay the log.
+//
+// learners lists the IDs of the other replicas that stay in the group. The log of each must be a prefix of this
+// one, and they must be unable to elect a leader with their own configurations.
+func (n *Node) Recover(id uint32, commands [][]byte, learners ...string) (bool, error) {
 	r, err := n.openOffline(id)
 	if err != nil {
 		return false, err
 	}
 
-	if len(r.Members) == 1 && r.Members[0].Replica == r.Replica {
+	c := soleVoterConfiguration(r.Replica, learners)
+	hasCommands := len(commands) == 0 || slices.EqualFunc(r.lastCommands, commands, bytes.Equal)
+	if hasCommands && slices.Equal(r.Members, membersOf(c)) {
 		return false, nil
 	}
 	if r.LastIndex == 0 {
 		return false, fmt.Errorf("shard %v: replica %s has no data to recover from", kv.ShardName(id), r.Replica)
 	}
 
-	self := raft.Server{ID: raft.ServerID(r.Replica), Address: raft.ServerAddress(r.Replica)}
 	logs := []*raft.Log{{
 		Index: r.LastIndex + 1,
 		Term:  r.Term,
 		Type:  raft.LogConfiguration,
-		Data:  raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{self}}),
+		Data:  raft.EncodeConfiguration(c),
 	}}
 
 	if len(commands) > 0 {
@@ -213,6 +251,15 @@ func (n *Node) Recover(id uint32, commands [][]byte) (bool, error) {
 	// Do not delete the record of the last installed snapshot here. If StoreLogs fails, the log may
 	// remain empty, and without that record checkLog would report the log as lost.
 	return true, r.log.StoreLogs(logs)
+}
+
+func soleVoterConfiguration(voter string, learners []string) raft.Configuration {
+	servers := []raft.Server{{Suffrage: raft.Voter, ID: raft.ServerID(voter), Address: raft.ServerAddress(voter)}}
+	for _, id := range learners {
+		servers = append(servers,
+			raft.Server{Suffrage: raft.Nonvoter, ID: raft.ServerID(id), Address: raft.ServerAddress(id)})
+	}
+	return raft.Configuration{Servers: servers}
 }
 
 // RecoverLog repairs a stopped replica that has lost its stored term or the end of its log. It

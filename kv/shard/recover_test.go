@@ -40,7 +40,7 @@ func TestRecoverFromLostQuorum(t *testing.T) {
 			if !done {
 				t.Error("Recover = false, want true")
 			}
-			if done, err := survivor.node.Recover(1, [][]byte{[]byte("second")}); err != nil || done {
+			if done, err := survivor.node.Recover(1, [][]byte{[]byte("first")}); err != nil || done {
 				t.Errorf("second Recover = %v, %v; want false", done, err)
 			}
 			tc.nodes[0], tc.nodes[2] = newReplacementNode(tc, "n4"), newReplacementNode(tc, "n5")

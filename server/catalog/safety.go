@@ -262,7 +262,7 @@ func lostQuorumMessage(s *Shard, status ClusterStatus) string {
 	return fmt.Sprintf("%s has lost quorum: %d of its %d replicas are reachable, and it needs %d to elect a leader. "+
 		"Unreachable nodes: %s. Bring %s back with the original data directory (the address may change), "+
 		"and the shard "+
-		"recovers automatically. If the data directories are lost, use `lianad recover` or restore a backup",
+		"recovers automatically. If the data directories are lost, run `liana cluster promote` or restore a backup",
 		ShardName(s.ID), live, n, quorum(n), strings.Join(unreachable, ", "), which)
 }
 

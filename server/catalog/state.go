@@ -74,3 +74,15 @@ func (w *state) targetVersion(edit Edit) uint64 {
 	}
 	return node.Changed
 }
+
+// WithEdits returns the map that a catalog with the map m has after the edits, or the first rejection.
+func (m *Map) WithEdits(edits []Edit) (*Map, error) {
+	w := &state{m: *m}
+	w.m = *w.snapshot()
+	for _, e := range edits {
+		if _, err := w.apply(AnyVersion, e); err != nil {
+			return nil, fmt.Errorf("%s: %w", EditName(e), err)
+		}
+	}
+	return w.snapshot(), nil
+}

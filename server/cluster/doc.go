@@ -46,5 +46,5 @@
 // deletes the entry if the node is unreachable for too long. A running node whose entry is missing
 // registers again, so deleting a gateway by mistake is harmless.
 //
-// After a permanent loss of quorum, PlanRecovery computes the offline recovery, which starts a new epoch.
+// After a permanent loss of quorum, Promotion.Plan computes the recovery, which starts a new epoch.
 package cluster

@@ -64,6 +64,8 @@ type Config struct {
 	Guard *auth.Authenticator
 	// ScrubInterval is the time between background checks of the cluster. 0 disables them.
 	ScrubInterval time.Duration
+	// Promoted is true if a promotion has started the epoch. See clustercheck.ScrubConfig.
+	Promoted bool
 	// Schema, if non-nil, is the configured schema file. It is only compared with the cluster's schema.
 	Schema *graph.Schema
 
@@ -156,6 +158,7 @@ func (m *Member) Attach(shards Shards) {
 		Interval:   cfg.ScrubInterval,
 		Now:        nodes.now,
 		Unverified: m.api.healthPoller.hasUnverifiedShards,
+		Promoted:   cfg.Promoted,
 		Log:        cfg.Log,
 	})
 

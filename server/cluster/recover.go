@@ -21,7 +21,6 @@ import (
 )
 
 // Survivor describes the on-disk state of a node that remains after the cluster has lost quorum.
-// The node is stopped during the recovery.
 type Survivor struct {
 	ClusterID string `json:"cluster_id"`
 	Node      string `json:"node"`
@@ -36,30 +35,93 @@ type Survivor struct {
 	Restores map[uint32]replica.RestoreForecast `json:"restores"`
 }
 
-// Recovery is a plan for restoring quorum after a permanent loss of nodes. It depends only on the
-// list of survivors, so each node computes the same plan offline.
-type Recovery struct {
-	// Epoch is the epoch that the recovery starts. Any other list of survivors yields another one.
-	Epoch epoch.Epoch
-	// Map is the newest surviving cluster map, which every survivor must save. If the catalog lost quorum, the
-	// map has a new version, and replaces whatever the catalog's own log yields.
-	Map *catalog.Map
-
-	LostNodes []string
-	Shards    []RecoveredShard
-	Owners    []graph.ShardDescriptor // slot owners according to the newest map
-	// Edits update the cluster map to match the recovered shards. If the catalog (the Raft group that
-	// stores the map) also lost quorum, the edits are appended to its log. Otherwise its leader
-	// detects the recovered shards and updates the map itself; see correctiveEdits.
-	Edits []catalog.Edit
+// Promotion is a decision to recover a cluster. It determines the plan, so each node can compute that by itself.
+type Promotion struct {
+	// Epoch is the epoch that the recovery starts. Its ID covers all inputs of the plan, so nodes that apply
+	// different plans never meet.
+	Epoch epoch.Epoch `json:"epoch"`
+	// Region is the new primary region, or empty to keep the present one.
+	Region    string     `json:"region"`
+	Survivors []Survivor `json:"survivors"` // ascending by node ID
 }
 
-// RecoveredShard is the recovery plan for one shard that has lost quorum.
+// NextEpochNumber returns an epoch number that exceeds all those that the survivors know.
+func NextEpochNumber(survivors []Survivor) uint32 {
+	var last uint32
+	for _, s := range survivors {
+		last = max(last, s.LastNumber())
+	}
+	return last + 1
+}
+
+// NewPromotion returns the decision to recover from the survivors, which may be in any order.
+func NewPromotion(epochNumber uint32, region string, survivors []Survivor) *Promotion {
+	p := &Promotion{Region: region, Survivors: slices.Clone(survivors)}
+	slices.SortFunc(p.Survivors, func(a, b Survivor) int { return cmp.Compare(a.Node, b.Node) })
+
+	sum := sha256.Sum256(p.Encode())
+	p.Epoch = epoch.Epoch{Number: epochNumber, ID: binary.BigEndian.Uint64(sum[:])}
+	return p
+}
+
+const promotionFormat = 1
+
+type promotionJSON struct {
+	Format int `json:"format"`
+	*Promotion
+}
+
+// Encode returns the promotion as JSON. It contains the secrets of the cluster map.
+func (p *Promotion) Encode() []byte {
+	text, _ := json.Marshal(promotionJSON{promotionFormat, p}) // These field types cannot fail.
+	return text
+}
+
+// DecodePromotion decodes the result of Promotion.Encode.
+func DecodePromotion(text []byte) (*Promotion, error) {
+	decoded := promotionJSON{Promotion: new(Promotion)}
+	if err := json.Unmarshal(text, &decoded); err != nil {
+		return nil, fmt.Errorf("decode a promotion: %w", err)
+	}
+	if decoded.Format != promotionFormat {
+		return nil, fmt.Errorf("the promotion has format %d, but this version of Liana reads format %d",
+			decoded.Format, promotionFormat)
+	}
+	return decoded.Promotion, nil
+}
+
+// Survivor returns the report of a node, or nil.
+func (p *Promotion) Survivor(node string) *Survivor {
+	i := slices.IndexFunc(p.Survivors, func(s Survivor) bool { return s.Node == node })
+	if i < 0 {
+		return nil
+	}
+	return &p.Survivors[i]
+}
+
+// Recovery is a plan for restoring quorum after a permanent loss of nodes.
+type Recovery struct {
+	*Promotion
+	// Newest is the newest surviving cluster map. Edits update it to match the recovered shards.
+	Newest *catalog.Map
+	Edits  []catalog.Edit
+	// Map is the result, which every survivor must save. It skips the versions of edits that may have been lost.
+	Map *catalog.Map
+
+	LostNodes []string // only storage nodes
+	// Shards lists the shards that have lost quorum in ascending order, and then the catalog. The catalog is
+	// recovered even if it has a quorum, because that is how its log gets the edits.
+	Shards []RecoveredShard
+}
+
+// RecoveredShard is the recovery plan for one shard.
 type RecoveredShard struct {
 	ID uint32
-	// Newest is the most up-to-date replica and becomes the only voter. The replicas in Others must be destroyed.
-	Newest     shard.StoredReplica
-	Node       string
+	// Newest is the most up-to-date replica and becomes the only voter.
+	Newest shard.StoredReplica
+	Node   string
+	// The replicas in Learners stay in the group. All others must be destroyed. Others lists those that have data.
+	Learners   []shard.StoredReplica
 	Others     []shard.StoredReplica
 	LostVoters int
 }
@@ -73,66 +135,108 @@ var (
 	ErrUnrecoverable = errors.New("these nodes cannot be recovered")
 )
 
-// PlanRecovery returns a plan that turns the surviving nodes into a working cluster. It fails if a
-// data shard or the catalog has no surviving replica, or if a shard has missed a restore. The survivors may be in
-// any order.
+// PlanRecovery is Promotion.Plan for a recovery that keeps the primary region.
 func PlanRecovery(survivors []Survivor) (*Recovery, error) {
-	survivors = slices.Clone(survivors)
-	slices.SortFunc(survivors, func(a, b Survivor) int { return cmp.Compare(a.Node, b.Node) })
+	return NewPromotion(NextEpochNumber(survivors), "", survivors).Plan()
+}
 
-	mp, surviving, err := newestMap(survivors)
+// Plan returns a plan that turns the surviving nodes into a working cluster. It fails if a data shard or the
+// catalog has no surviving replica, or if a shard has missed a restore.
+func (p *Promotion) Plan() (*Recovery, error) {
+	survivors := p.Survivors
+	mp, err := NewestMap(survivors)
 	if err != nil {
 		return nil, err
 	}
 	if mp, err = recoveredMap(mp, survivors); err != nil {
 		return nil, err
 	}
-	for _, id := range surviving {
-		if n := mp.Node(id); n == nil || n.State == catalog.Removed {
-			return nil, fmt.Errorf("%w: node %s is no longer a member of the cluster", ErrUnrecoverable, id)
+	for _, s := range survivors {
+		if n := mp.Node(s.Node); n == nil || n.State == catalog.Removed {
+			return nil, fmt.Errorf("%w: node %s is no longer a member of the cluster", ErrUnrecoverable, s.Node)
 		}
 	}
 
-	r := &Recovery{Epoch: nextEpoch(survivors), Map: mp, Owners: ShardDescriptors(mp)}
-	for _, n := range mp.Nodes {
-		if n.State != catalog.Removed && !slices.Contains(surviving, n.ID) {
-			r.LostNodes = append(r.LostNodes, n.ID)
-		}
-	}
-	for _, s := range append([]catalog.Shard{mp.Catalog}, mp.Shards...) {
-		replicas := survivingReplicas(s.ID, survivors)
-		if len(replicas) == 0 {
-			return nil, fmt.Errorf("%w: among the surviving nodes, none has a replica of %s; "+
-				"include a node or data directory that has one",
-				ErrUnrecoverable, catalog.ShardName(s.ID))
-		}
-		r.addShard(replicas, &s, survivors)
-		if s.Splitting == nil {
-			continue
-		}
-		if child := survivingReplicas(s.Splitting.New, survivors); len(child) > 0 {
-			r.addShard(child, &s, survivors)
-		}
-	}
-	// A node that cannot start needs a new epoch even if all shards have a majority.
-	cannotStart := slices.ContainsFunc(survivors, func(s Survivor) bool { return s.EpochState.Check() != nil })
-	if len(r.Shards) == 0 && !cannotStart {
-		return nil, ErrQuorumIntact
+	r := &Recovery{Promotion: p, Newest: mp}
+	if err := r.addShards(); err != nil {
+		return nil, err
 	}
 	if err := checkRestores(mp, survivors); err != nil {
 		return nil, err
 	}
-	for _, s := range r.Shards {
-		if mp.Shard(s.ID) == nil {
-			continue // A shard created by an unfinished split is not in the map yet.
-		}
-		r.Edits = append(r.Edits, &catalogv1.CancelMove{Shard: s.ID},
-			catalog.NewSetReplicas(s.ID, []catalog.Replica{{Node: s.Node, ID: s.Newest.Replica}}))
-	}
-	for _, id := range r.LostNodes {
-		r.Edits = append(r.Edits, catalog.NewSetNodeState(id, catalog.Leaving))
+
+	r.addEdits()
+	if r.Map, err = mp.AfterRecovery().WithEdits(r.Edits); err != nil {
+		return nil, fmt.Errorf("%w: %v", ErrUnrecoverable, err)
 	}
 	return r, nil
+}
+
+// addShards sets r.Shards. It returns ErrQuorumIntact if the survivors can run as they are.
+func (r *Recovery) addShards() error {
+	// A node that cannot start needs a new epoch even if all shards have a majority.
+	needed := slices.ContainsFunc(r.Survivors, func(s Survivor) bool { return s.EpochState.Check() != nil })
+
+	for _, s := range r.Newest.Groups() {
+		replicas := survivingReplicas(s.ID, r.Survivors)
+		if len(replicas) == 0 {
+			return fmt.Errorf("%w: among the surviving nodes, none has a replica of %s; "+
+				"include a node or data directory that has one", ErrUnrecoverable, catalog.ShardName(s.ID))
+		}
+
+		groups := [][]shard.StoredReplica{replicas}
+		if s.Splitting != nil {
+			groups = append(groups, survivingReplicas(s.Splitting.New, r.Survivors))
+		}
+		for _, replicas := range groups {
+			lostQuorum := len(replicas) > 0 && !hasQuorum(replicas[0], s, r.Survivors)
+			if lostQuorum || s.ID == catalogShard {
+				r.addShard(replicas, s)
+			}
+			needed = needed || lostQuorum
+		}
+	}
+	if !needed {
+		return ErrQuorumIntact
+	}
+
+	slices.SortFunc(r.Shards, func(a, b RecoveredShard) int { return cmp.Compare(a.ID, b.ID) })
+	return nil
+}
+
+// addEdits sets r.Edits and r.LostNodes.
+func (r *Recovery) addEdits() {
+	if r.Region != "" {
+		r.Edits = append(r.Edits, &catalogv1.SetPrimaryRegion{Region: r.Region})
+	}
+
+	for _, s := range r.Shards {
+		if r.Newest.Shard(s.ID) == nil {
+			continue // A shard created by an unfinished split is not in the map yet.
+		}
+
+		var learners []string
+		for _, learner := range s.Learners {
+			learners = append(learners, kv.NodeOf(learner.Replica))
+		}
+		slices.Sort(learners)
+
+		r.Edits = append(r.Edits,
+			&catalogv1.CancelMove{Shard: s.ID},
+			catalog.NewSetReplicas(s.ID, []catalog.Replica{{Node: s.Node, ID: s.Newest.Replica}}),
+			&catalogv1.SetReadReplicas{Shard: s.ID, Nodes: learners})
+	}
+
+	for _, n := range r.Newest.Nodes {
+		switch {
+		case n.State == catalog.Removed || r.Survivor(n.ID) != nil:
+		case n.Storage:
+			r.LostNodes = append(r.LostNodes, n.ID)
+			r.Edits = append(r.Edits, catalog.NewSetNodeState(n.ID, catalog.Leaving))
+		default: // A gateway that has survived registers again.
+			r.Edits = append(r.Edits, &catalogv1.DeleteGateway{Id: n.ID})
+		}
+	}
 }
 
 // checkRestores returns an error if the newest replica of a shard lacks a restore that the map or another shard
@@ -169,28 +273,27 @@ func checkRestores(mp *catalog.Map, survivors []Survivor) error {
 	return nil
 }
 
-// newestMap returns the newest cluster map stored on any surviving node, and the IDs of all
-// surviving nodes.
-func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
+// NewestMap returns the newest cluster map stored on any surviving node.
+func NewestMap(survivors []Survivor) (*catalog.Map, error) {
 	var newest *catalog.Map
 	var surviving []string
 	for _, s := range survivors {
 		m, err := catalog.DecodeMap(s.Map)
 		if err != nil {
-			return nil, nil, fmt.Errorf("%w: cannot decode the cluster map stored on node %s: %w",
+			return nil, fmt.Errorf("%w: cannot decode the cluster map stored on node %s: %w",
 				ErrUnrecoverable, s.Node, err)
 		}
 
 		switch {
 		case s.ClusterID != survivors[0].ClusterID:
-			return nil, nil, fmt.Errorf("%w: node %s belongs to cluster %s, but node %s belongs to cluster %s",
+			return nil, fmt.Errorf("%w: node %s belongs to cluster %s, but node %s belongs to cluster %s",
 				ErrUnrecoverable, s.Node, s.ClusterID, survivors[0].Node, survivors[0].ClusterID)
 		case s.Epoch != survivors[0].Epoch:
-			return nil, nil, fmt.Errorf("%w: node %s is in epoch %v, but node %s is in epoch %v; "+
+			return nil, fmt.Errorf("%w: node %s is in epoch %v, but node %s is in epoch %v; "+
 				"finish the earlier recovery with its original reports, or leave out the nodes of one epoch",
 				ErrUnrecoverable, s.Node, s.Epoch, survivors[0].Node, survivors[0].Epoch)
 		case slices.Contains(surviving, s.Node):
-			return nil, nil, fmt.Errorf("%w: node %s is listed twice", ErrUnrecoverable, s.Node)
+			return nil, fmt.Errorf("%w: node %s is listed twice", ErrUnrecoverable, s.Node)
 		}
 
 		surviving = append(surviving, s.Node)
@@ -200,19 +303,19 @@ func newestMap(survivors []Survivor) (*catalog.Map, []string, error) {
 	}
 
 	if newest == nil || newest.Version == 0 {
-		return nil, nil, fmt.Errorf("%w: no node has a cluster map", ErrUnrecoverable)
+		return nil, fmt.Errorf("%w: no node has a cluster map", ErrUnrecoverable)
 	}
-	return newest, surviving, nil
+	return newest, nil
 }
 
-// recoveredMap returns Recovery.Map, given the newest committed map.
+// recoveredMap returns Recovery.Newest, given the newest committed map.
 //
 // The catalog's newest log may end before that map. It may also go beyond it, with edits that were acknowledged
 // although no survivor learned that they were committed. Those count only if the log passes through the committed
 // map, because the log of a deposed leader gives the same versions to other edits.
 func recoveredMap(committed *catalog.Map, survivors []Survivor) (*catalog.Map, error) {
 	replicas := survivingReplicas(catalog.CatalogShard, survivors)
-	if len(replicas) == 0 || hasQuorum(replicas[0], &committed.Catalog, survivors) {
+	if len(replicas) == 0 {
 		return committed, nil
 	}
 
@@ -223,7 +326,7 @@ func recoveredMap(committed *catalog.Map, survivors []Survivor) (*catalog.Map, e
 	logMaps := survivors[keeper].LogMaps
 	encoded := committed.Encode()
 	if !slices.ContainsFunc(logMaps, func(m []byte) bool { return bytes.Equal(m, encoded) }) {
-		return committed.AfterRecovery(), nil
+		return committed, nil
 	}
 
 	last, err := catalog.DecodeMap(logMaps[len(logMaps)-1])
@@ -231,20 +334,7 @@ func recoveredMap(committed *catalog.Map, survivors []Survivor) (*catalog.Map, e
 		return nil, fmt.Errorf("%w: cannot decode the catalog's log on node %s: %w",
 			ErrUnrecoverable, survivors[keeper].Node, err)
 	}
-	return last.AfterRecovery(), nil
-}
-
-// nextEpoch returns the epoch of a recovery from survivors, which must be sorted. Its ID covers all inputs of the
-// plan, so nodes that apply different plans never meet.
-func nextEpoch(survivors []Survivor) epoch.Epoch {
-	var last uint32
-	for _, s := range survivors {
-		last = max(last, s.Epoch.Number, s.SupersededBy.Number)
-	}
-
-	text, _ := json.Marshal(survivors) // These field types cannot fail.
-	sum := sha256.Sum256(text)
-	return epoch.Epoch{Number: last + 1, ID: binary.BigEndian.Uint64(sum[:])}
+	return last, nil
 }
 
 // hasQuorum reports whether most voters in the configuration of a replica have survived. placement is the
@@ -285,28 +375,50 @@ func survivingReplicas(id uint32, survivors []Survivor) (replicas []shard.Stored
 	return replicas
 }
 
-// addShard adds a shard to the plan if it has lost quorum. replicas must be sorted newest first.
-func (r *Recovery) addShard(replicas []shard.StoredReplica, placement *catalog.Shard, survivors []Survivor) {
-	newest := replicas[0]
-	if hasQuorum(newest, placement, survivors) {
-		return
-	}
+// addShard adds a shard to the plan. replicas must be sorted newest first.
+func (r *Recovery) addShard(replicas []shard.StoredReplica, placement *catalog.Shard) {
+	// Among equal logs, one in the primary region saves the first writes the trip to another region.
+	region := cmp.Or(r.Region, r.Newest.PrimaryRegion)
+	keeper := max(0, slices.IndexFunc(replicas, func(other shard.StoredReplica) bool {
+		isEqual := other.Term == replicas[0].Term && other.LastIndex == replicas[0].LastIndex
+		return isEqual && r.Newest.RegionOf(kv.NodeOf(other.Replica)) == region
+	}))
 
-	surviving := survivingMembers(newest, placement, survivors)
-	lost := 0
+	newest := replicas[keeper]
+	s := RecoveredShard{ID: newest.Shard, Newest: newest, Node: kv.NodeOf(newest.Replica)}
+	surviving := survivingMembers(newest, placement, r.Survivors)
 	for _, m := range newest.Members {
 		if m.Voter && !slices.Contains(surviving, m.Node) {
-			lost++
+			s.LostVoters++
 		}
 	}
 
-	r.Shards = append(r.Shards, RecoveredShard{
-		ID:         newest.Shard,
-		Newest:     newest,
-		Node:       kv.NodeOf(newest.Replica),
-		Others:     replicas[1:],
-		LostVoters: lost,
-	})
+	canElect := shard.HasQuorum(newest.Members, surviving)
+	for i, other := range replicas {
+		switch {
+		case i == keeper:
+		case mayFollow(other, newest, canElect):
+			s.Learners = append(s.Learners, other)
+		default:
+			s.Others = append(s.Others, other)
+		}
+	}
+	r.Shards = append(r.Shards, s)
+}
+
+// mayFollow reports whether a replica can stay in its group as a learner of the newest one. canElect tells whether
+// the survivors have a quorum in the configuration of the newest replica.
+//
+// Two logs that end in the same term have their last entries from the same leader, so the shorter one is a prefix
+// of the longer one. If they also have the same latest configuration, the replica cannot take part in an election
+// that excludes the newest one, unless it is a voter and canElect is true.
+func mayFollow(other, newest shard.StoredReplica, canElect bool) bool {
+	if other.Term != newest.Term || other.MembersIndex != newest.MembersIndex {
+		return false
+	}
+
+	i := slices.IndexFunc(newest.Members, func(m shard.Member) bool { return m.Replica == other.Replica })
+	return i >= 0 && !(canElect && newest.Members[i].Voter)
 }
 
 // newerFirst orders replicas from the most to the least up-to-date log, as a Raft election does. It treats
@@ -316,9 +428,9 @@ func newerFirst(a, b shard.StoredReplica) int {
 		cmp.Compare(a.Replica, b.Replica))
 }
 
-// CatalogCommands encodes Map and Edits for the log of the recovered catalog.
+// CatalogCommands returns the commands that give the recovered catalog the map r.Map.
 func (r *Recovery) CatalogCommands() ([][]byte, error) {
-	edits := []catalog.Edit{&catalogv1.FastForward{Map: r.Map.Proto()}}
+	edits := []catalog.Edit{&catalogv1.FastForward{Map: r.Newest.AfterRecovery().Proto()}}
 	var out [][]byte
 	for _, e := range append(edits, r.Edits...) {
 		cmd, err := catalog.EncodeCommand(catalog.AnyVersion, e)

@@ -13,7 +13,7 @@ import (
 
 // openCatalog starts the local catalog replica, if any, and bootstraps the cluster if it is new. It
 // returns the IDs of the data shards to start on this node.
-func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32, error) {
+func (n *instance) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32, error) {
 	d := n.discovery
 	id := n.dir.Identity()
 	cfg := n.cfg.Cluster
@@ -32,6 +32,7 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 		MaxDead:            cfg.MaxDeadNodes,
 		MaxConcurrentMoves: cfg.MaxConcurrentMoves,
 		ScrubInterval:      cfg.ScrubInterval,
+		Promoted:           n.agent.Promoted(),
 		AutoSplit:          cfg.AutoSplit,
 		SpreadLeaders:      cfg.SpreadLeaders,
 		FeatureLevelDelay:  cfg.FeatureLevelDelay,
@@ -88,7 +89,7 @@ func (n *Node) openCatalog(ctx context.Context, schema *graph.Schema) ([]uint32,
 }
 
 // fetchMap is like discovery.fetchMap, but gives up if the seeds turn out to be in a later epoch.
-func (n *Node) fetchMap(ctx context.Context) error {
+func (n *instance) fetchMap(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.lifetime, cancel)()

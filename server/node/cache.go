@@ -37,7 +37,7 @@ type cacheStack struct {
 // openCache starts the cache if Redis is configured, even if Redis is unreachable. The in-process
 // cache is never used without Redis, because each miss would then load a whole cache entry from
 // storage instead of only the requested value.
-func (n *Node) openCache() error {
+func (n *instance) openCache() error {
 	if n.cfg.Redis.Addrs == "" {
 		return nil
 	}
@@ -84,7 +84,7 @@ func (n *Node) openCache() error {
 
 // startCacheReader builds the cached read path: storage, Redis in front of it, and the in-process
 // cache in front of Redis.
-func startCacheReader(ctx context.Context, n *Node, client redis.UniversalClient) {
+func startCacheReader(ctx context.Context, n *instance, client redis.UniversalClient) {
 	cfg := n.cfg.Cache
 	a := &n.cache.admin
 	a.Storage = tiers.NewStorage(n.router)

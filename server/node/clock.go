@@ -12,7 +12,11 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
-func (n *Node) openClock() {
+func (n *instance) openClock() {
+	if n.clock != nil {
+		return
+	}
+
 	voter := ""
 	if self := n.discovery.self; self.Storage {
 		voter = self.ID
@@ -22,7 +26,7 @@ func (n *Node) openClock() {
 
 // confirmClock implements shard.NodeConfig.ConfirmClock. The catalog does not wait, because it ignores the
 // log time, and because its map lists the nodes that confirm the time.
-func (n *Node) confirmClock(shard uint32, voters []string) bool {
+func (n *instance) confirmClock(shard uint32, voters []string) bool {
 	return shard == catalog.CatalogShard || n.clock.ConfirmWith(voters)
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -39,6 +40,7 @@ type discovery struct {
 	fence      peer.Fence
 	mapFile    *catalog.File
 	joinedMap  *catalog.Map // the response to the join request, if the node is new
+	inherited  *catalog.Map // the last map of the previous instance, if any
 	mapCorrupt bool
 
 	mu        sync.Mutex
@@ -72,10 +74,16 @@ func newDiscovery(self catalog.Node, seeds []string, host Host, certs *auth.Cert
 	return d
 }
 
-// loadMap loads the cluster map saved on disk, checks that the map allows this node to run, and
-// makes it the current map.
+// inherit takes over what the discovery of a stopped instance has learned, and could not save.
+func (d *discovery) inherit(previous *discovery) {
+	d.overrides = maps.Clone(previous.overrides)
+	d.inherited = previous.maps.Map()
+}
+
+// loadMap makes the saved cluster map the current one.
 func (d *discovery) loadMap(dir *datadir.Dir) error {
-	d.self.ID, d.mapFile = dir.Identity().NodeID, catalog.NewFile(dir.MapPath())
+	d.self.ID = dir.Identity().NodeID
+	d.mapFile = catalog.NewFile(dir.MapPath())
 
 	m, err := d.mapFile.Load()
 	if errors.Is(err, kv.ErrCorruption) {
@@ -91,6 +99,16 @@ func (d *discovery) loadMap(dir *datadir.Dir) error {
 		return err
 	}
 
+	if d.inherited != nil && dir.IsInMemory() {
+		m = d.inherited
+	}
+	d.maps = catalog.NewMapCache(m)
+	return nil
+}
+
+// checkMap returns an error unless the current map allows this node to run.
+func (d *discovery) checkMap() error {
+	m := d.maps.Map()
 	if len(m.Nodes) > 1 && d.self.PeerAddr == "" {
 		return errors.New("peer_addr: a cluster member cannot run without its peer port; " +
 			"free the port or choose another address")
@@ -105,8 +123,6 @@ func (d *discovery) loadMap(dir *datadir.Dir) error {
 		d.log.Warn("this node is the only member of its own cluster and will not join another; " +
 			"only a node with an empty data directory can join the nodes in cluster.join")
 	}
-
-	d.maps.Apply(m.Since(0))
 	return nil
 }
 

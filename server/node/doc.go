@@ -12,6 +12,12 @@
 // reverse order. Every acknowledged write is in the synced Raft log, so it is safe to exit the
 // process without waiting for Close.
 //
+// # Epochs
+//
+// The epoch of running components never changes. To take part in a promotion, or to follow the cluster to
+// a later epoch as a gateway, a node closes all of them and opens them again on the same ports. It keeps
+// its data directory locked meanwhile, and [Node.Wait] does not return.
+//
 // # Cluster membership
 //
 // A node with an empty data directory joins a cluster through the addresses in cluster.join. It

@@ -22,12 +22,13 @@ const (
 	minJoinRetryDelay  = 100 * time.Millisecond
 	maxJoinRetryDelay  = time.Second
 	joinLogInterval    = 10 * time.Second
+	followInterval     = 250 * time.Millisecond
 	rejoinInterval     = 2 * time.Second
 )
 
 // join adds a new node to the cluster and returns the identity for its data directory. It returns
 // datadir.ErrNoCluster if this node must bootstrap the cluster instead.
-func (n *Node) join(ctx context.Context, nodeID string) (datadir.Identity, error) {
+func (n *instance) join(ctx context.Context, nodeID string) (datadir.Identity, error) {
 	d := n.discovery
 	cfg := n.cfg.Cluster
 
@@ -225,9 +226,9 @@ func (d *discovery) registerVia(
 }
 
 // rejoinWhileNotReady lets a gateway recover if none of the nodes in its cluster map can be reached
-// any more. It gets a current map from the seeds. If they now belong to a new cluster or a later
-// epoch, the node fails, so that a supervisor restarts it.
-func (n *Node) rejoinWhileNotReady() {
+// any more. It gets a current map from the seeds. If they now belong to a new cluster, the node
+// fails, so that a supervisor restarts it.
+func (n *instance) rejoinWhileNotReady() {
 	d := n.discovery
 	req := d.joinRequest(d.self.ID, n.dir.Identity().ClusterID)
 	for attempt := 0; len(d.seeds) > 0 && wait.Sleep(n.lifetime, rejoinInterval) == nil; attempt++ {

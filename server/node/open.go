@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"net"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -27,12 +26,13 @@ import (
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/internal/diskspace"
 	"github.com/lianadb/liana/server/internal/reclaim"
+	"github.com/lianadb/liana/server/node/internal/quorum"
 	"github.com/lianadb/liana/server/node/internal/storage"
 	"github.com/lianadb/liana/server/peer"
 )
 
 // open opens the node's components in dependency order. schema is the configured schema and may be nil.
-func (n *Node) open(ctx context.Context, schema *graph.Schema) error {
+func (n *instance) open(ctx context.Context, schema *graph.Schema) error {
 	if err := n.listenForPeers(); err != nil {
 		return err
 	}
@@ -40,6 +40,9 @@ func (n *Node) open(ctx context.Context, schema *graph.Schema) error {
 		"grpc", n.server.GRPCAddr(), "http", n.server.HTTPAddr(), "peer", cmp.Or(n.discovery.self.PeerAddr, "off"))
 
 	if err := n.openDataDir(ctx); err != nil {
+		return err
+	}
+	if err := n.enterEpoch(ctx); err != nil {
 		return err
 	}
 	n.openClock()
@@ -60,6 +63,7 @@ func (n *Node) open(ctx context.Context, schema *graph.Schema) error {
 	}
 
 	n.member.Attach(n.clusterShards())
+	n.agent.Attach(quorum.Running{Stores: n.stores, Overview: n.overview})
 	n.attached.Store(true)
 	attachment := n.attachment()
 	n.servePeers(attachment)
@@ -84,7 +88,7 @@ func (n *Node) open(ctx context.Context, schema *graph.Schema) error {
 
 // listenForPeers binds the peer port. A standalone node continues without it if the default port is
 // taken, so that several standalone nodes can share a machine without setting --peer-addr.
-func (n *Node) listenForPeers() error {
+func (n *instance) listenForPeers() error {
 	certs, err := n.cfg.Cluster.TLS.Load(n.log)
 	if err != nil {
 		return err
@@ -110,6 +114,10 @@ func (n *Node) listenForPeers() error {
 	}
 
 	n.discovery = newDiscovery(self, splitAddrs(n.cfg.Cluster.Join), n.cfg.Host, certs, n.log)
+	if n.previous != nil {
+		n.discovery.inherit(n.previous)
+		n.previous = nil
+	}
 	if n.peerPort != nil {
 		n.peerPort.SetFence(&n.discovery.fence)
 	}
@@ -122,12 +130,14 @@ func advertisedAddr(configured, bound string) string {
 	if !cluster.HasHostName(configured) {
 		return bound
 	}
-	host, _, _ := net.SplitHostPort(configured)
-	_, port, _ := net.SplitHostPort(bound)
-	return net.JoinHostPort(host, port)
+	return withPortOf(configured, bound)
 }
 
-func (n *Node) openDataDir(ctx context.Context) (err error) {
+func (n *instance) openDataDir(ctx context.Context) (err error) {
+	if n.dir != nil {
+		return nil
+	}
+
 	var joinErr error // kept unwrapped; datadir would report it as a directory error
 	opts := datadir.Options{Shards: n.cfg.Shards}
 
@@ -153,14 +163,10 @@ func (n *Node) openDataDir(ctx context.Context) (err error) {
 	if err != nil {
 		return cmp.Or(joinErr, err)
 	}
-
-	if err := n.enterEpoch(); err != nil {
-		return err
-	}
-	return n.discovery.loadMap(n.dir)
+	return nil
 }
 
-func (n *Node) openStores() (err error) {
+func (n *instance) openStores() (err error) {
 	host := n.cfg.Host
 	path := n.dir.Path()
 	reserve := n.cfg.Disk.ReserveBytes
@@ -172,17 +178,7 @@ func (n *Node) openStores() (err error) {
 		n.disk = diskspace.NewMonitorFunc(func() (uint64, error) { return host.DiskFree(path) }, reserve, n.log)
 	}
 
-	if err := storage.CheckRecoveryFinished(n.dir); err != nil {
-		return err
-	}
-	n.stores, err = storage.Open(n.dir, storage.Options{
-		Memory:        n.memory,
-		MaxOpenTables: n.files.tables,
-		FS:            host.FS,
-		Logger:        n.log,
-		OnFatal:       host.OnFatal,
-	})
-	if err != nil {
+	if n.stores, err = n.openEngines(); err != nil {
 		return err
 	}
 
@@ -201,8 +197,23 @@ func (n *Node) openStores() (err error) {
 	})
 }
 
+// openEngines opens the storage engines without their Raft groups.
+func (n *instance) openEngines() (*storage.Stores, error) {
+	if err := storage.CheckRecoveryFinished(n.dir); err != nil {
+		return nil, err
+	}
+
+	return storage.Open(n.dir, storage.Options{
+		Memory:        n.memory,
+		MaxOpenTables: n.files.tables,
+		FS:            n.cfg.Host.FS,
+		Logger:        n.log,
+		OnFatal:       n.cfg.Host.OnFatal,
+	})
+}
+
 // spareDisk returns the free bytes beyond disk.reserve_bytes.
-func (n *Node) spareDisk() int64 {
+func (n *instance) spareDisk() int64 {
 	if n.disk == nil {
 		return math.MaxInt64
 	}
@@ -212,7 +223,7 @@ func (n *Node) spareDisk() int64 {
 }
 
 // openGraph starts the given replicas and the router.
-func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
+func (n *instance) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 	id := n.dir.Identity()
 	cfg := n.cfg.Storage
 	clusterMap := n.discovery.maps.Map()
@@ -269,7 +280,7 @@ func (n *Node) openGraph(schema *graph.Schema, replicas []uint32) (err error) {
 }
 
 // logReaders implements store.Config.LogReaders.
-func (n *Node) logReaders(shard uint32) (readers store.LogReaders, known bool) {
+func (n *instance) logReaders(shard uint32) (readers store.LogReaders, known bool) {
 	if !n.attached.Load() {
 		return readers, false
 	}
@@ -282,14 +293,14 @@ func (n *Node) logReaders(shard uint32) (readers store.LogReaders, known bool) {
 	return readers, known
 }
 
-func (n *Node) readReplicasOf(id uint32) []string {
+func (n *instance) readReplicasOf(id uint32) []string {
 	if s := n.discovery.maps.Map().Shard(id); s != nil {
 		return s.ReadReplicas
 	}
 	return nil
 }
 
-func (n *Node) zoneOf(id string) string {
+func (n *instance) zoneOf(id string) string {
 	if node := n.discovery.maps.Map().Node(id); node != nil {
 		return node.Zone
 	}
@@ -301,7 +312,7 @@ func (n *Node) zoneOf(id string) string {
 const leaderTransferGrace = 3 * time.Second
 
 // admitWrite returns an error if the disk has no space for a write.
-func (n *Node) admitWrite(deleting bool) error {
+func (n *instance) admitWrite(deleting bool) error {
 	if n.disk == nil {
 		return nil
 	}
@@ -314,7 +325,7 @@ func (n *Node) admitWrite(deleting bool) error {
 }
 
 // clusterShards combines parts of the local store to implement cluster.Shards.
-func (n *Node) clusterShards() cluster.Shards {
+func (n *instance) clusterShards() cluster.Shards {
 	return struct {
 		*graph.Metadata
 		*replica.Set
@@ -325,7 +336,7 @@ func (n *Node) clusterShards() cluster.Shards {
 }
 
 // peerBackend returns the store components that serve requests from other nodes.
-func (n *Node) peerBackend() peer.Local {
+func (n *instance) peerBackend() peer.Local {
 	return struct {
 		router.Service
 		*replica.Transport
@@ -335,7 +346,7 @@ func (n *Node) peerBackend() peer.Local {
 }
 
 // localBackend returns the store components that serve admin requests about this node.
-func (n *Node) localBackend() server.LocalBackend {
+func (n *instance) localBackend() server.LocalBackend {
 	return struct {
 		*store.Store
 		*graph.Metadata
@@ -351,7 +362,7 @@ type nodeBackend struct {
 }
 
 // attachment returns the components that the client-facing server exposes.
-func (n *Node) attachment() server.Attachment {
+func (n *instance) attachment() server.Attachment {
 	id := n.dir.Identity()
 	a := server.Attachment{
 		Backend: nodeBackend{n.router, n.localBackend()},
@@ -364,6 +375,7 @@ func (n *Node) attachment() server.Attachment {
 		Cluster:        n.member.Admin(),
 		ActivityPeers:  peerClients(n.discovery, func(c *peer.Client) pb.ActivityClient { return c.Activity }),
 		SinkPeers:      peerClients(n.discovery, func(c *peer.Client) pb.SinkClient { return c.Sink }),
+		Promoter:       n.agent,
 		Backup:         n.member.Backup(),
 		Uploader:       n.graph.Uploader,
 		Dictionary:     n.router.Dictionary(),
@@ -393,7 +405,7 @@ func (n *Node) attachment() server.Attachment {
 
 // certificateExpiries returns a function that lists when the certificates for peers, Redis and Kafka
 // expire. Only those for peers are reloaded.
-func (n *Node) certificateExpiries() func() []auth.Expiry {
+func (n *instance) certificateExpiries() func() []auth.Expiry {
 	var fixed []auth.Expiry
 	for _, c := range []ClientTLSConfig{n.cfg.Redis.TLS, n.cfg.Sink.Redis.TLS, n.cfg.Sink.Kafka.TLS} {
 		for _, path := range []string{c.Cert, c.CA} {
@@ -406,7 +418,7 @@ func (n *Node) certificateExpiries() func() []auth.Expiry {
 }
 
 // servePeers starts the background work of the cluster member and accepts requests from other nodes.
-func (n *Node) servePeers(a server.Attachment) {
+func (n *instance) servePeers(a server.Attachment) {
 	n.member.Start(cluster.Local{
 		HasCache:      n.cache != nil,
 		Warnings:      n.cache.warnings,
@@ -429,6 +441,7 @@ func (n *Node) servePeers(a server.Attachment) {
 		Meta:       n.graph.Meta(),
 		Reads:      n.server.ForwardedReads(),
 		Cluster:    n.member.Service(),
+		Promotion:  n.agent,
 		AcceptRaft: n.stores.Shards.Accept,
 		Cache:      n.cache.peerService(),
 		Activity:   n.server.Activity(),

@@ -146,7 +146,7 @@ type changeSink struct {
 	worker sync.WaitGroup
 }
 
-func (n *Node) openSink() (err error) {
+func (n *instance) openSink() (err error) {
 	cfg := n.cfg.Sink
 	configured := cfg.Kafka.Brokers != "" || cfg.Redis.Addrs != ""
 	if !configured || !n.cfg.Cluster.HasRole(RoleStorage) {

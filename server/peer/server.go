@@ -78,7 +78,9 @@ type Services struct {
 	// Reads, if non-nil, limits concurrent reads from all other nodes.
 	Reads   *capacity.Share
 	Cluster peerv1.ClusterServer
-	Cache   CacheAdmin // nil if the node has no cache
+	// Promotion, if non-nil, recovers the cluster from a lost quorum.
+	Promotion peerv1.PromotionServer
+	Cache     CacheAdmin // nil if the node has no cache
 	// Activity, if non-nil, reports this node's current load.
 	Activity pb.ActivityServer
 	// Sink, if non-nil, controls the publishing of the shards that this node leads.
@@ -155,6 +157,9 @@ func (p *Server) Serve(s Services) {
 	peerv1.RegisterBackupServer(p.grpc, &backupServer{local: s.Local})
 	peerv1.RegisterCacheServer(p.grpc, &cacheServer{admin: s.Cache})
 	peerv1.RegisterClusterServer(p.grpc, &stoppableClusterServer{s.Cluster, p.running.Done()})
+	if s.Promotion != nil {
+		peerv1.RegisterPromotionServer(p.grpc, s.Promotion)
+	}
 	if s.Activity != nil {
 		pb.RegisterActivityServer(p.grpc, s.Activity)
 	}

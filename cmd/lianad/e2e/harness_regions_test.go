@@ -1,10 +1,14 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
@@ -96,4 +100,35 @@ func replicasIn(a *pb.GetClusterResponse, replicas []*pb.ClusterReplica, region 
 			return n.GetId() == r.GetNode() && n.GetRegion() == region
 		})
 	})
+}
+
+// promote promotes the region of a node, and waits until every shard has a leader.
+func (tc *testCluster) promote(p *clusterNode, lost ...string) *pb.PromoteRegionResponse {
+	tc.t.Helper()
+	resp, err := tryPromote(tc.t.Context(), p.daemon(), lost...)
+	if err != nil {
+		tc.t.Fatalf("promote through node %s: %v", p.name, err)
+	}
+	return resp
+}
+
+// tryPromote does what `liana cluster promote --yes` does.
+func tryPromote(ctx context.Context, d *daemon, lost ...string) (*pb.PromoteRegionResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+
+	for ; ; time.Sleep(500 * time.Millisecond) {
+		call, cancelCall := context.WithTimeout(ctx, 10*time.Second)
+		resp, err := d.cluster.PromoteRegion(call, &pb.PromoteRegionRequest{Apply: true, Lost: lost})
+		cancelCall()
+
+		switch code := status.Code(err); {
+		case resp.GetState() == pb.PromoteRegionResponse_DONE:
+			return resp, nil
+		case ctx.Err() != nil:
+			return nil, fmt.Errorf("the promotion has not finished; last response: %v, %v", resp, err)
+		case code != codes.OK && code != codes.Unavailable && code != codes.DeadlineExceeded:
+			return nil, err
+		}
+	}
 }

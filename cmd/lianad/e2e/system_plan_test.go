@@ -150,6 +150,7 @@ func TestSystemTablesCoverEveryRPC(t *testing.T) {
 		"Multiplexer.Multiplex": "carries the other RPCs of the Go client; see proto/callmux",
 		"Admin.SetCutover":      "would refuse the repairs of other operations; see cutover_test.go",
 		"Cluster.ResetClock":    "has an effect only after most clocks were wrong; see clock_test.go",
+		"Cluster.PromoteRegion": "needs a lost quorum; see promotion_test.go",
 		"Cluster.SwitchRegion":  "needs a standby region; see regions_test.go",
 		"Changes.DecodeChanges": "serves only the recovery of deleted edges; see undo_test.go in cmd/liana",
 		"Uploads.AbortUpload": "is called only if a fault happens to interrupt an upload; " +

@@ -149,6 +149,7 @@ func (s *systemRun) recoverDuringPartition(rng *rand.Rand, age mapAge) error {
 			return err
 		}
 	}
+	gateway := s.gateway
 	hadGateway := s.forgetAllBut(survivors)
 	s.addStrayLikes(lost[0].daemon(), 1)
 	if err := s.recoverSurvivors(rng, survivors); err != nil {
@@ -159,8 +160,15 @@ func (s *systemRun) recoverDuringPartition(rng *rand.Rand, age mapAge) error {
 		return err
 	}
 
+	oldSide = slices.DeleteFunc(oldSide, func(p *clusterNode) bool { return p == gateway })
 	if err := s.checkOldSideStops(rng, oldSide); err != nil {
 		return err
+	}
+	if hadGateway { // It follows the cluster to the new epoch, and forgets the keys of the old side.
+		if err := s.awaitKey(rng, strayKey, codes.Unauthenticated, gateway); err != nil {
+			return err
+		}
+		gateway.stop()
 	}
 	if err := s.awaitKey(rng, strayKey, codes.Unauthenticated, survivors...); err != nil {
 		return err
@@ -430,7 +438,7 @@ func staleCatalogBug() plantedBug {
 		procedure: staleSurvivorsName,
 		edits: []sourceEdit{
 			{"server/cluster/recover.go", "var out [][]byte", "if $BUG { edits = nil }; $OLD"},
-			{"server/node/recovery/quorum.go", "if err := d.mapFile.Save(plan.Map);", "if $BUG {} else $OLD"},
+			{"server/node/internal/quorum/apply.go", "if err := mapFile.Save(plan.Map);", "if $BUG {} else $OLD"},
 		},
 	}
 }

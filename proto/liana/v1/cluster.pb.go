@@ -22,6 +22,61 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type PromoteRegionResponse_State int32
+
+const (
+	PromoteRegionResponse_STATE_UNSPECIFIED PromoteRegionResponse_State = 0
+	// The response describes what a promotion would do now.
+	PromoteRegionResponse_PREVIEW PromoteRegionResponse_State = 1
+	// A promotion is running. The other fields may be empty.
+	PromoteRegionResponse_IN_PROGRESS PromoteRegionResponse_State = 2
+	// Every shard has a leader. The response describes the last promotion.
+	PromoteRegionResponse_DONE PromoteRegionResponse_State = 3
+)
+
+// Enum value maps for PromoteRegionResponse_State.
+var (
+	PromoteRegionResponse_State_name = map[int32]string{
+		0: "STATE_UNSPECIFIED",
+		1: "PREVIEW",
+		2: "IN_PROGRESS",
+		3: "DONE",
+	}
+	PromoteRegionResponse_State_value = map[string]int32{
+		"STATE_UNSPECIFIED": 0,
+		"PREVIEW":           1,
+		"IN_PROGRESS":       2,
+		"DONE":              3,
+	}
+)
+
+func (x PromoteRegionResponse_State) Enum() *PromoteRegionResponse_State {
+	p := new(PromoteRegionResponse_State)
+	*p = x
+	return p
+}
+
+func (x PromoteRegionResponse_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PromoteRegionResponse_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_liana_v1_cluster_proto_enumTypes[0].Descriptor()
+}
+
+func (PromoteRegionResponse_State) Type() protoreflect.EnumType {
+	return &file_liana_v1_cluster_proto_enumTypes[0]
+}
+
+func (x PromoteRegionResponse_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PromoteRegionResponse_State.Descriptor instead.
+func (PromoteRegionResponse_State) EnumDescriptor() ([]byte, []int) {
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{20, 0}
+}
+
 type GetClusterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1214,6 +1269,248 @@ func (*SwitchRegionResponse) Descriptor() ([]byte, []int) {
 	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
+type PromoteRegionRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// If false, the call changes nothing.
+	Apply bool `protobuf:"varint,1,opt,name=apply,proto3" json:"apply,omitempty"`
+	// The IDs of the storage nodes that do not respond. Those of the old primary region may be omitted.
+	Lost []string `protobuf:"bytes,2,rep,name=lost,proto3" json:"lost,omitempty"`
+	// If set, the call is rejected unless the node is in this region.
+	Region        string `protobuf:"bytes,3,opt,name=region,proto3" json:"region,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PromoteRegionRequest) Reset() {
+	*x = PromoteRegionRequest{}
+	mi := &file_liana_v1_cluster_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PromoteRegionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PromoteRegionRequest) ProtoMessage() {}
+
+func (x *PromoteRegionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_cluster_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PromoteRegionRequest.ProtoReflect.Descriptor instead.
+func (*PromoteRegionRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *PromoteRegionRequest) GetApply() bool {
+	if x != nil {
+		return x.Apply
+	}
+	return false
+}
+
+func (x *PromoteRegionRequest) GetLost() []string {
+	if x != nil {
+		return x.Lost
+	}
+	return nil
+}
+
+func (x *PromoteRegionRequest) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+type PromoteRegionResponse struct {
+	state protoimpl.MessageState      `protogen:"open.v1"`
+	State PromoteRegionResponse_State `protobuf:"varint,1,opt,name=state,proto3,enum=liana.v1.PromoteRegionResponse_State" json:"state,omitempty"`
+	// The new primary region. Empty in a cluster without regions.
+	Region string `protobuf:"bytes,2,opt,name=region,proto3" json:"region,omitempty"`
+	// The epoch that the promotion has started. Set only if the state is DONE.
+	Epoch string `protobuf:"bytes,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// The newest version of the cluster map that has survived. Later changes of API keys and of the
+	// schema are lost.
+	MapVersion uint64 `protobuf:"varint,4,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
+	// The storage nodes that the promotion removes from the cluster.
+	LostNodes []string `protobuf:"bytes,5,rep,name=lost_nodes,json=lostNodes,proto3" json:"lost_nodes,omitempty"`
+	// The shards that continue from one replica. The catalog comes last.
+	Shards []*PromotedShard `protobuf:"bytes,6,rep,name=shards,proto3" json:"shards,omitempty"`
+	// The number of shards that have had no clean check since. Set only if the state is DONE.
+	UnverifiedShards uint32 `protobuf:"varint,7,opt,name=unverified_shards,json=unverifiedShards,proto3" json:"unverified_shards,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *PromoteRegionResponse) Reset() {
+	*x = PromoteRegionResponse{}
+	mi := &file_liana_v1_cluster_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PromoteRegionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PromoteRegionResponse) ProtoMessage() {}
+
+func (x *PromoteRegionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_cluster_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PromoteRegionResponse.ProtoReflect.Descriptor instead.
+func (*PromoteRegionResponse) Descriptor() ([]byte, []int) {
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *PromoteRegionResponse) GetState() PromoteRegionResponse_State {
+	if x != nil {
+		return x.State
+	}
+	return PromoteRegionResponse_STATE_UNSPECIFIED
+}
+
+func (x *PromoteRegionResponse) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *PromoteRegionResponse) GetEpoch() string {
+	if x != nil {
+		return x.Epoch
+	}
+	return ""
+}
+
+func (x *PromoteRegionResponse) GetMapVersion() uint64 {
+	if x != nil {
+		return x.MapVersion
+	}
+	return 0
+}
+
+func (x *PromoteRegionResponse) GetLostNodes() []string {
+	if x != nil {
+		return x.LostNodes
+	}
+	return nil
+}
+
+func (x *PromoteRegionResponse) GetShards() []*PromotedShard {
+	if x != nil {
+		return x.Shards
+	}
+	return nil
+}
+
+func (x *PromoteRegionResponse) GetUnverifiedShards() uint32 {
+	if x != nil {
+		return x.UnverifiedShards
+	}
+	return 0
+}
+
+type PromotedShard struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Id      uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Catalog bool                   `protobuf:"varint,2,opt,name=catalog,proto3" json:"catalog,omitempty"`
+	// The node with the newest replica.
+	Node string `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
+	// The time of the last log entry of that replica, in microseconds since the Unix epoch. Later
+	// changes are lost.
+	LastChangeTime int64 `protobuf:"varint,4,opt,name=last_change_time,json=lastChangeTime,proto3" json:"last_change_time,omitempty"`
+	// The number of replicas that keep their data, including the newest one.
+	Copies        uint32 `protobuf:"varint,5,opt,name=copies,proto3" json:"copies,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PromotedShard) Reset() {
+	*x = PromotedShard{}
+	mi := &file_liana_v1_cluster_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PromotedShard) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PromotedShard) ProtoMessage() {}
+
+func (x *PromotedShard) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_cluster_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PromotedShard.ProtoReflect.Descriptor instead.
+func (*PromotedShard) Descriptor() ([]byte, []int) {
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *PromotedShard) GetId() uint32 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *PromotedShard) GetCatalog() bool {
+	if x != nil {
+		return x.Catalog
+	}
+	return false
+}
+
+func (x *PromotedShard) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *PromotedShard) GetLastChangeTime() int64 {
+	if x != nil {
+		return x.LastChangeTime
+	}
+	return 0
+}
+
+func (x *PromotedShard) GetCopies() uint32 {
+	if x != nil {
+		return x.Copies
+	}
+	return 0
+}
+
 type ResetClockRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The caller's clock, in microseconds since the Unix epoch. The nodes' clocks must be within a
@@ -1225,7 +1522,7 @@ type ResetClockRequest struct {
 
 func (x *ResetClockRequest) Reset() {
 	*x = ResetClockRequest{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[19]
+	mi := &file_liana_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1237,7 +1534,7 @@ func (x *ResetClockRequest) String() string {
 func (*ResetClockRequest) ProtoMessage() {}
 
 func (x *ResetClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[19]
+	mi := &file_liana_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1250,7 +1547,7 @@ func (x *ResetClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetClockRequest.ProtoReflect.Descriptor instead.
 func (*ResetClockRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ResetClockRequest) GetCallerTime() int64 {
@@ -1272,7 +1569,7 @@ type ResetClockResponse struct {
 
 func (x *ResetClockResponse) Reset() {
 	*x = ResetClockResponse{}
-	mi := &file_liana_v1_cluster_proto_msgTypes[20]
+	mi := &file_liana_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1284,7 +1581,7 @@ func (x *ResetClockResponse) String() string {
 func (*ResetClockResponse) ProtoMessage() {}
 
 func (x *ResetClockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_cluster_proto_msgTypes[20]
+	mi := &file_liana_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1297,7 +1594,7 @@ func (x *ResetClockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetClockResponse.ProtoReflect.Descriptor instead.
 func (*ResetClockResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_liana_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ResetClockResponse) GetTime() int64 {
@@ -1409,13 +1706,38 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\x16SetReplicationResponse\"-\n" +
 	"\x13SwitchRegionRequest\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\"\x16\n" +
-	"\x14SwitchRegionResponse\"4\n" +
+	"\x14SwitchRegionResponse\"X\n" +
+	"\x14PromoteRegionRequest\x12\x14\n" +
+	"\x05apply\x18\x01 \x01(\bR\x05apply\x12\x12\n" +
+	"\x04lost\x18\x02 \x03(\tR\x04lost\x12\x16\n" +
+	"\x06region\x18\x03 \x01(\tR\x06region\"\xe8\x02\n" +
+	"\x15PromoteRegionResponse\x12;\n" +
+	"\x05state\x18\x01 \x01(\x0e2%.liana.v1.PromoteRegionResponse.StateR\x05state\x12\x16\n" +
+	"\x06region\x18\x02 \x01(\tR\x06region\x12\x14\n" +
+	"\x05epoch\x18\x03 \x01(\tR\x05epoch\x12\x1f\n" +
+	"\vmap_version\x18\x04 \x01(\x04R\n" +
+	"mapVersion\x12\x1d\n" +
+	"\n" +
+	"lost_nodes\x18\x05 \x03(\tR\tlostNodes\x12/\n" +
+	"\x06shards\x18\x06 \x03(\v2\x17.liana.v1.PromotedShardR\x06shards\x12+\n" +
+	"\x11unverified_shards\x18\a \x01(\rR\x10unverifiedShards\"F\n" +
+	"\x05State\x12\x15\n" +
+	"\x11STATE_UNSPECIFIED\x10\x00\x12\v\n" +
+	"\aPREVIEW\x10\x01\x12\x0f\n" +
+	"\vIN_PROGRESS\x10\x02\x12\b\n" +
+	"\x04DONE\x10\x03\"\x8f\x01\n" +
+	"\rPromotedShard\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\rR\x02id\x12\x18\n" +
+	"\acatalog\x18\x02 \x01(\bR\acatalog\x12\x12\n" +
+	"\x04node\x18\x03 \x01(\tR\x04node\x12(\n" +
+	"\x10last_change_time\x18\x04 \x01(\x03R\x0elastChangeTime\x12\x16\n" +
+	"\x06copies\x18\x05 \x01(\rR\x06copies\"4\n" +
 	"\x11ResetClockRequest\x12\x1f\n" +
 	"\vcaller_time\x18\x01 \x01(\x03R\n" +
 	"callerTime\"O\n" +
 	"\x12ResetClockResponse\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12%\n" +
-	"\x0erewound_shards\x18\x02 \x03(\rR\rrewoundShards2\xa5\x06\n" +
+	"\x0erewound_shards\x18\x02 \x03(\rR\rrewoundShards2\x83\a\n" +
 	"\aCluster\x12d\n" +
 	"\n" +
 	"GetCluster\x12\x1b.liana.v1.GetClusterRequest\x1a\x1c.liana.v1.GetClusterResponse\"\x1b\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\r\x12\v/v1/cluster\x12N\n" +
@@ -1430,6 +1752,8 @@ const file_liana_v1_cluster_proto_rawDesc = "" +
 	"\x0eSetReplication\x12\x1f.liana.v1.SetReplicationRequest\x1a .liana.v1.SetReplicationResponse\"\n" +
 	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12Y\n" +
 	"\fSwitchRegion\x12\x1d.liana.v1.SwitchRegionRequest\x1a\x1e.liana.v1.SwitchRegionResponse\"\n" +
+	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12\\\n" +
+	"\rPromoteRegion\x12\x1e.liana.v1.PromoteRegionRequest\x1a\x1f.liana.v1.PromoteRegionResponse\"\n" +
 	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12S\n" +
 	"\n" +
 	"ResetClock\x12\x1b.liana.v1.ResetClockRequest\x1a\x1c.liana.v1.ResetClockResponse\"\n" +
@@ -1448,60 +1772,69 @@ func file_liana_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_liana_v1_cluster_proto_rawDescData
 }
 
-var file_liana_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_liana_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_liana_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_liana_v1_cluster_proto_goTypes = []any{
-	(*GetClusterRequest)(nil),      // 0: liana.v1.GetClusterRequest
-	(*GetClusterResponse)(nil),     // 1: liana.v1.GetClusterResponse
-	(*ClusterNode)(nil),            // 2: liana.v1.ClusterNode
-	(*ClusterShard)(nil),           // 3: liana.v1.ClusterShard
-	(*ClusterReplica)(nil),         // 4: liana.v1.ClusterReplica
-	(*DrainNodeRequest)(nil),       // 5: liana.v1.DrainNodeRequest
-	(*DrainNodeResponse)(nil),      // 6: liana.v1.DrainNodeResponse
-	(*ActivateNodeRequest)(nil),    // 7: liana.v1.ActivateNodeRequest
-	(*ActivateNodeResponse)(nil),   // 8: liana.v1.ActivateNodeResponse
-	(*RemoveNodeRequest)(nil),      // 9: liana.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),     // 10: liana.v1.RemoveNodeResponse
-	(*RebalanceRequest)(nil),       // 11: liana.v1.RebalanceRequest
-	(*RebalanceResponse)(nil),      // 12: liana.v1.RebalanceResponse
-	(*SplitShardRequest)(nil),      // 13: liana.v1.SplitShardRequest
-	(*SplitShardResponse)(nil),     // 14: liana.v1.SplitShardResponse
-	(*SetReplicationRequest)(nil),  // 15: liana.v1.SetReplicationRequest
-	(*SetReplicationResponse)(nil), // 16: liana.v1.SetReplicationResponse
-	(*SwitchRegionRequest)(nil),    // 17: liana.v1.SwitchRegionRequest
-	(*SwitchRegionResponse)(nil),   // 18: liana.v1.SwitchRegionResponse
-	(*ResetClockRequest)(nil),      // 19: liana.v1.ResetClockRequest
-	(*ResetClockResponse)(nil),     // 20: liana.v1.ResetClockResponse
-	(*Health)(nil),                 // 21: liana.v1.Health
+	(PromoteRegionResponse_State)(0), // 0: liana.v1.PromoteRegionResponse.State
+	(*GetClusterRequest)(nil),        // 1: liana.v1.GetClusterRequest
+	(*GetClusterResponse)(nil),       // 2: liana.v1.GetClusterResponse
+	(*ClusterNode)(nil),              // 3: liana.v1.ClusterNode
+	(*ClusterShard)(nil),             // 4: liana.v1.ClusterShard
+	(*ClusterReplica)(nil),           // 5: liana.v1.ClusterReplica
+	(*DrainNodeRequest)(nil),         // 6: liana.v1.DrainNodeRequest
+	(*DrainNodeResponse)(nil),        // 7: liana.v1.DrainNodeResponse
+	(*ActivateNodeRequest)(nil),      // 8: liana.v1.ActivateNodeRequest
+	(*ActivateNodeResponse)(nil),     // 9: liana.v1.ActivateNodeResponse
+	(*RemoveNodeRequest)(nil),        // 10: liana.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),       // 11: liana.v1.RemoveNodeResponse
+	(*RebalanceRequest)(nil),         // 12: liana.v1.RebalanceRequest
+	(*RebalanceResponse)(nil),        // 13: liana.v1.RebalanceResponse
+	(*SplitShardRequest)(nil),        // 14: liana.v1.SplitShardRequest
+	(*SplitShardResponse)(nil),       // 15: liana.v1.SplitShardResponse
+	(*SetReplicationRequest)(nil),    // 16: liana.v1.SetReplicationRequest
+	(*SetReplicationResponse)(nil),   // 17: liana.v1.SetReplicationResponse
+	(*SwitchRegionRequest)(nil),      // 18: liana.v1.SwitchRegionRequest
+	(*SwitchRegionResponse)(nil),     // 19: liana.v1.SwitchRegionResponse
+	(*PromoteRegionRequest)(nil),     // 20: liana.v1.PromoteRegionRequest
+	(*PromoteRegionResponse)(nil),    // 21: liana.v1.PromoteRegionResponse
+	(*PromotedShard)(nil),            // 22: liana.v1.PromotedShard
+	(*ResetClockRequest)(nil),        // 23: liana.v1.ResetClockRequest
+	(*ResetClockResponse)(nil),       // 24: liana.v1.ResetClockResponse
+	(*Health)(nil),                   // 25: liana.v1.Health
 }
 var file_liana_v1_cluster_proto_depIdxs = []int32{
-	2,  // 0: liana.v1.GetClusterResponse.nodes:type_name -> liana.v1.ClusterNode
-	3,  // 1: liana.v1.GetClusterResponse.shards:type_name -> liana.v1.ClusterShard
-	21, // 2: liana.v1.GetClusterResponse.health:type_name -> liana.v1.Health
-	4,  // 3: liana.v1.ClusterShard.replicas:type_name -> liana.v1.ClusterReplica
-	4,  // 4: liana.v1.ClusterShard.read_replicas:type_name -> liana.v1.ClusterReplica
-	0,  // 5: liana.v1.Cluster.GetCluster:input_type -> liana.v1.GetClusterRequest
-	5,  // 6: liana.v1.Cluster.DrainNode:input_type -> liana.v1.DrainNodeRequest
-	7,  // 7: liana.v1.Cluster.ActivateNode:input_type -> liana.v1.ActivateNodeRequest
-	9,  // 8: liana.v1.Cluster.RemoveNode:input_type -> liana.v1.RemoveNodeRequest
-	11, // 9: liana.v1.Cluster.Rebalance:input_type -> liana.v1.RebalanceRequest
-	13, // 10: liana.v1.Cluster.SplitShard:input_type -> liana.v1.SplitShardRequest
-	15, // 11: liana.v1.Cluster.SetReplication:input_type -> liana.v1.SetReplicationRequest
-	17, // 12: liana.v1.Cluster.SwitchRegion:input_type -> liana.v1.SwitchRegionRequest
-	19, // 13: liana.v1.Cluster.ResetClock:input_type -> liana.v1.ResetClockRequest
-	1,  // 14: liana.v1.Cluster.GetCluster:output_type -> liana.v1.GetClusterResponse
-	6,  // 15: liana.v1.Cluster.DrainNode:output_type -> liana.v1.DrainNodeResponse
-	8,  // 16: liana.v1.Cluster.ActivateNode:output_type -> liana.v1.ActivateNodeResponse
-	10, // 17: liana.v1.Cluster.RemoveNode:output_type -> liana.v1.RemoveNodeResponse
-	12, // 18: liana.v1.Cluster.Rebalance:output_type -> liana.v1.RebalanceResponse
-	14, // 19: liana.v1.Cluster.SplitShard:output_type -> liana.v1.SplitShardResponse
-	16, // 20: liana.v1.Cluster.SetReplication:output_type -> liana.v1.SetReplicationResponse
-	18, // 21: liana.v1.Cluster.SwitchRegion:output_type -> liana.v1.SwitchRegionResponse
-	20, // 22: liana.v1.Cluster.ResetClock:output_type -> liana.v1.ResetClockResponse
-	14, // [14:23] is the sub-list for method output_type
-	5,  // [5:14] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	3,  // 0: liana.v1.GetClusterResponse.nodes:type_name -> liana.v1.ClusterNode
+	4,  // 1: liana.v1.GetClusterResponse.shards:type_name -> liana.v1.ClusterShard
+	25, // 2: liana.v1.GetClusterResponse.health:type_name -> liana.v1.Health
+	5,  // 3: liana.v1.ClusterShard.replicas:type_name -> liana.v1.ClusterReplica
+	5,  // 4: liana.v1.ClusterShard.read_replicas:type_name -> liana.v1.ClusterReplica
+	0,  // 5: liana.v1.PromoteRegionResponse.state:type_name -> liana.v1.PromoteRegionResponse.State
+	22, // 6: liana.v1.PromoteRegionResponse.shards:type_name -> liana.v1.PromotedShard
+	1,  // 7: liana.v1.Cluster.GetCluster:input_type -> liana.v1.GetClusterRequest
+	6,  // 8: liana.v1.Cluster.DrainNode:input_type -> liana.v1.DrainNodeRequest
+	8,  // 9: liana.v1.Cluster.ActivateNode:input_type -> liana.v1.ActivateNodeRequest
+	10, // 10: liana.v1.Cluster.RemoveNode:input_type -> liana.v1.RemoveNodeRequest
+	12, // 11: liana.v1.Cluster.Rebalance:input_type -> liana.v1.RebalanceRequest
+	14, // 12: liana.v1.Cluster.SplitShard:input_type -> liana.v1.SplitShardRequest
+	16, // 13: liana.v1.Cluster.SetReplication:input_type -> liana.v1.SetReplicationRequest
+	18, // 14: liana.v1.Cluster.SwitchRegion:input_type -> liana.v1.SwitchRegionRequest
+	20, // 15: liana.v1.Cluster.PromoteRegion:input_type -> liana.v1.PromoteRegionRequest
+	23, // 16: liana.v1.Cluster.ResetClock:input_type -> liana.v1.ResetClockRequest
+	2,  // 17: liana.v1.Cluster.GetCluster:output_type -> liana.v1.GetClusterResponse
+	7,  // 18: liana.v1.Cluster.DrainNode:output_type -> liana.v1.DrainNodeResponse
+	9,  // 19: liana.v1.Cluster.ActivateNode:output_type -> liana.v1.ActivateNodeResponse
+	11, // 20: liana.v1.Cluster.RemoveNode:output_type -> liana.v1.RemoveNodeResponse
+	13, // 21: liana.v1.Cluster.Rebalance:output_type -> liana.v1.RebalanceResponse
+	15, // 22: liana.v1.Cluster.SplitShard:output_type -> liana.v1.SplitShardResponse
+	17, // 23: liana.v1.Cluster.SetReplication:output_type -> liana.v1.SetReplicationResponse
+	19, // 24: liana.v1.Cluster.SwitchRegion:output_type -> liana.v1.SwitchRegionResponse
+	21, // 25: liana.v1.Cluster.PromoteRegion:output_type -> liana.v1.PromoteRegionResponse
+	24, // 26: liana.v1.Cluster.ResetClock:output_type -> liana.v1.ResetClockResponse
+	17, // [17:27] is the sub-list for method output_type
+	7,  // [7:17] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_cluster_proto_init() }
@@ -1517,13 +1850,14 @@ func file_liana_v1_cluster_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_cluster_proto_rawDesc), len(file_liana_v1_cluster_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   21,
+			NumEnums:      1,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_liana_v1_cluster_proto_goTypes,
 		DependencyIndexes: file_liana_v1_cluster_proto_depIdxs,
+		EnumInfos:         file_liana_v1_cluster_proto_enumTypes,
 		MessageInfos:      file_liana_v1_cluster_proto_msgTypes,
 	}.Build()
 	File_liana_v1_cluster_proto = out.File

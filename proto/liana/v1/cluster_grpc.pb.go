@@ -27,6 +27,7 @@ const (
 	Cluster_SplitShard_FullMethodName     = "/liana.v1.Cluster/SplitShard"
 	Cluster_SetReplication_FullMethodName = "/liana.v1.Cluster/SetReplication"
 	Cluster_SwitchRegion_FullMethodName   = "/liana.v1.Cluster/SwitchRegion"
+	Cluster_PromoteRegion_FullMethodName  = "/liana.v1.Cluster/PromoteRegion"
 	Cluster_ResetClock_FullMethodName     = "/liana.v1.Cluster/ResetClock"
 )
 
@@ -57,6 +58,11 @@ type ClusterClient interface {
 	// Makes a standby region the primary one, without losing a write. Both regions must be running. The
 	// call starts the moves of the voters. Use GetCluster to follow them. It is safe to repeat.
 	SwitchRegion(ctx context.Context, in *SwitchRegionRequest, opts ...grpc.CallOption) (*SwitchRegionResponse, error)
+	// Makes the region of this storage node the primary one after the loss of the primary region, or
+	// recovers a lost quorum within a region. Writes that reached only the lost nodes are lost. The
+	// surviving nodes close their connections and are unavailable for a few seconds. Repeat the call
+	// until its state is DONE. It is safe to repeat, also on another node.
+	PromoteRegion(ctx context.Context, in *PromoteRegionRequest, opts ...grpc.CallOption) (*PromoteRegionResponse, error)
 	// Sets the cluster time to the wall clocks of the storage nodes, forward or back. It is rejected
 	// unless those agree with each other and with the caller's clock. It is safe to repeat.
 	ResetClock(ctx context.Context, in *ResetClockRequest, opts ...grpc.CallOption) (*ResetClockResponse, error)
@@ -168,6 +174,16 @@ func (c *clusterClient) SwitchRegion(ctx context.Context, in *SwitchRegionReques
 	return out, nil
 }
 
+func (c *clusterClient) PromoteRegion(ctx context.Context, in *PromoteRegionRequest, opts ...grpc.CallOption) (*PromoteRegionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PromoteRegionResponse)
+	err := c.cc.Invoke(ctx, Cluster_PromoteRegion_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *clusterClient) ResetClock(ctx context.Context, in *ResetClockRequest, opts ...grpc.CallOption) (*ResetClockResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ResetClockResponse)
@@ -205,6 +221,11 @@ type ClusterServer interface {
 	// Makes a standby region the primary one, without losing a write. Both regions must be running. The
 	// call starts the moves of the voters. Use GetCluster to follow them. It is safe to repeat.
 	SwitchRegion(context.Context, *SwitchRegionRequest) (*SwitchRegionResponse, error)
+	// Makes the region of this storage node the primary one after the loss of the primary region, or
+	// recovers a lost quorum within a region. Writes that reached only the lost nodes are lost. The
+	// surviving nodes close their connections and are unavailable for a few seconds. Repeat the call
+	// until its state is DONE. It is safe to repeat, also on another node.
+	PromoteRegion(context.Context, *PromoteRegionRequest) (*PromoteRegionResponse, error)
 	// Sets the cluster time to the wall clocks of the storage nodes, forward or back. It is rejected
 	// unless those agree with each other and with the caller's clock. It is safe to repeat.
 	ResetClock(context.Context, *ResetClockRequest) (*ResetClockResponse, error)
@@ -241,6 +262,9 @@ func (UnimplementedClusterServer) SetReplication(context.Context, *SetReplicatio
 }
 func (UnimplementedClusterServer) SwitchRegion(context.Context, *SwitchRegionRequest) (*SwitchRegionResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SwitchRegion not implemented")
+}
+func (UnimplementedClusterServer) PromoteRegion(context.Context, *PromoteRegionRequest) (*PromoteRegionResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PromoteRegion not implemented")
 }
 func (UnimplementedClusterServer) ResetClock(context.Context, *ResetClockRequest) (*ResetClockResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ResetClock not implemented")
@@ -396,6 +420,24 @@ func _Cluster_SwitchRegion_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_PromoteRegion_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PromoteRegionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).PromoteRegion(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_PromoteRegion_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).PromoteRegion(ctx, req.(*PromoteRegionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Cluster_ResetClock_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ResetClockRequest)
 	if err := dec(in); err != nil {
@@ -444,6 +486,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SwitchRegion",
 			Handler:    _Cluster_SwitchRegion_Handler,
+		},
+		{
+			MethodName: "PromoteRegion",
+			Handler:    _Cluster_PromoteRegion_Handler,
 		},
 		{
 			MethodName: "ResetClock",

@@ -18,6 +18,7 @@ import (
 type clusterService struct {
 	pb.UnimplementedClusterServer
 	cluster    backend.Cluster
+	promoter   backend.Promoter
 	nodeHealth func() health.Node
 }
 
@@ -82,6 +83,12 @@ func (s *clusterService) SwitchRegion(
 		return nil, graph.Invalidf("region", "the name of a standby region", "is empty")
 	}
 	return &pb.SwitchRegionResponse{}, s.cluster.SwitchRegion(ctx, req.GetRegion())
+}
+
+func (s *clusterService) PromoteRegion(
+	ctx context.Context, req *pb.PromoteRegionRequest,
+) (*pb.PromoteRegionResponse, error) {
+	return s.promoter.Promote(ctx, req)
 }
 
 func (s *clusterService) ResetClock(ctx context.Context, req *pb.ResetClockRequest) (*pb.ResetClockResponse, error) {

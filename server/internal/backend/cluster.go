@@ -91,3 +91,9 @@ var (
 	// explains the cause and the remedy.
 	ErrOperationRejected = errors.New("operation rejected")
 )
+
+// Promoter recovers the cluster from a lost quorum.
+type Promoter interface {
+	// Promote implements the RPC Cluster.PromoteRegion. A refusal matches ErrOperationRejected.
+	Promote(ctx context.Context, req *pb.PromoteRegionRequest) (*pb.PromoteRegionResponse, error)
+}

@@ -37,6 +37,7 @@ var grpcOnly = map[protoreflect.FullName]string{
 	"liana.v1.Cluster.Rebalance":      "changes the cluster; operators use the CLI",
 	"liana.v1.Cluster.SplitShard":     "changes the cluster; operators use the CLI",
 	"liana.v1.Cluster.ResetClock":     "changes the cluster; operators use the CLI",
+	"liana.v1.Cluster.PromoteRegion":  "changes the cluster; operators use the CLI",
 	"liana.v1.Cluster.SwitchRegion":   "changes the cluster; operators use the CLI",
 	"liana.v1.Cluster.SetReplication": "changes the cluster; operators use the CLI",
 	"liana.v1.Cache.WarmCache":        "fills Redis; operators use the CLI",

@@ -12,6 +12,7 @@ import (
 	catalogv1 "github.com/lianadb/liana/proto/catalog/v1"
 	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/cluster"
+	"github.com/lianadb/liana/server/node/internal/quorum"
 	"github.com/lianadb/liana/server/node/internal/storage"
 )
 
@@ -111,7 +112,7 @@ func (d *Dir) recoverReplicaLogs() error {
 		}
 	}
 
-	newest, logMaps, err := d.readCatalog()
+	newest, logMaps, err := quorum.ReadCatalog(d.stores, d.lastMap)
 	if err != nil {
 		return err
 	}

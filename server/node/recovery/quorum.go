@@ -1,7 +1,6 @@
 package recovery
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -11,14 +10,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/lianadb/liana/graph/replica"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/epoch"
-	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/cluster"
 	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/node/internal/quorum"
 	"github.com/lianadb/liana/server/peer"
 )
 
@@ -37,7 +35,7 @@ func (d *Dir) WriteReport() error {
 }
 
 // RecoverQuorum repairs each shard that has lost its majority by making its most up-to-date
-// surviving replica the only member, and moves the node to a new epoch. It must run on every surviving
+// surviving replica the only voter, and moves the node to a new epoch. It must run on every surviving
 // node. reportPaths lists the WriteReport output of all survivors, and may be empty if this node is the only one.
 func (d *Dir) RecoverQuorum(ctx context.Context, reportPaths []string, apply bool) error {
 	local, err := d.localReport()
@@ -71,54 +69,20 @@ func (d *Dir) RecoverQuorum(ctx context.Context, reportPaths []string, apply boo
 		fmt.Fprintln(d.out, "Nothing was changed. To apply this plan, run the command with --yes on each survivor.")
 		return nil
 	}
-	return d.applyPlan(plan)
+
+	if err := quorum.Apply(d.dir, d.stores, plan); err != nil {
+		return err
+	}
+	fmt.Fprintln(d.out, "Done. Repeat this command on every surviving node. Then start those nodes, "+
+		"add new nodes and run `liana check --repair`.")
+	return nil
 }
 
 func (d *Dir) localReport() (cluster.Survivor, error) {
-	replicas, err := d.loadReplicas()
-	if err != nil {
+	if _, err := d.loadReplicas(); err != nil {
 		return cluster.Survivor{}, err
 	}
-	committed, logMaps, err := d.readCatalog()
-	if err != nil {
-		return cluster.Survivor{}, err
-	}
-
-	id := d.dir.Identity()
-	report := cluster.Survivor{
-		ClusterID:  id.ClusterID,
-		Node:       id.NodeID,
-		EpochState: id.EpochState,
-		Map:        committed.Encode(),
-		Shards:     replicas,
-	}
-	for _, m := range logMaps {
-		report.LogMaps = append(report.LogMaps, m.Encode())
-	}
-	report.Restores, err = d.forecastRestores(replicas)
-	if err != nil {
-		return cluster.Survivor{}, err
-	}
-	return report, nil
-}
-
-// forecastRestores returns cluster.Survivor.Restores. It reads the logs too, because the stored state lags behind
-// them after a crash.
-func (d *Dir) forecastRestores(replicas []shard.StoredReplica) (map[uint32]replica.RestoreForecast, error) {
-	forecasts := map[uint32]replica.RestoreForecast{}
-	for _, r := range replicas {
-		if r.Shard == catalog.CatalogShard {
-			continue
-		}
-		f, err := replica.ForecastRestores(d.stores.State, r.Shard, func(visit func([]byte) error) error {
-			return d.stores.Shards.ForEachUnapplied(r.Shard, visit)
-		})
-		if err != nil {
-			return nil, err
-		}
-		forecasts[r.Shard] = f
-	}
-	return forecasts, nil
+	return quorum.Report(d.dir, d.stores, d.lastMap)
 }
 
 // readReports reads the report files. If there are none, the local node is the only survivor.
@@ -152,13 +116,12 @@ func checkReport(reports []cluster.Survivor, local cluster.Survivor, next epoch.
 			"create it with `lianad recover report`", local.Node)
 	}
 
-	sameReplica := func(a, b shard.StoredReplica) bool { return a.Shard == b.Shard && a.Replica == b.Replica }
 	switch {
 	case reflect.DeepEqual(reports[i], local):
 		return nil
 	case local.Epoch == next: // An interrupted run of the same plan has changed the node.
 		return nil
-	case local.SupersededBy == next && slices.EqualFunc(reports[i].Shards, local.Shards, sameReplica):
+	case local.SupersededBy == next && quorum.CanCatchUp(reports[i], local):
 		// The node was started too early. The other survivors have applied the plan, so it cannot be replaced.
 		return nil
 	}
@@ -183,15 +146,12 @@ func (d *Dir) printPlan(plan *cluster.Recovery) {
 	fmt.Fprintf(d.out, "lost nodes: %s\n", strings.Join(plan.LostNodes, ", "))
 
 	for _, s := range plan.Shards {
-		applied := "no changes applied"
-		if s.Newest.Applied.Now > 0 {
-			applied = "last change at " + time.UnixMicro(s.Newest.Applied.Now).UTC().Format(time.RFC3339)
-		}
-		if n := s.Newest.LastIndex; n > s.Newest.Applied.Index { // After a crash, the log is ahead of the data.
-			applied += fmt.Sprintf(", and %d later log entries", n-s.Newest.Applied.Index)
+		applied := "no changes"
+		if s.Newest.LastTime > 0 {
+			applied = "last change at " + time.UnixMicro(s.Newest.LastTime).UTC().Format(time.RFC3339)
 		}
 
-		fmt.Fprintf(d.out, "%s: %d voters are lost; keep only the replica on node %s (index %d, term %d, %s)\n",
+		fmt.Fprintf(d.out, "%s: %d voters are lost; continue from the replica on node %s (index %d, term %d, %s)\n",
 			shardName(s.ID), s.LostVoters, s.Node, s.Newest.LastIndex, s.Newest.Term, applied)
 		for _, r := range s.Others {
 			fmt.Fprintf(d.out, "  delete the replica on node %s (index %d, term %d)\n",
@@ -232,89 +192,4 @@ func (d *Dir) checkUnreachable(ctx context.Context, plan *cluster.Recovery) erro
 	}
 
 	return ctx.Err()
-}
-
-// applyPlan carries out this node's part of the plan.
-func (d *Dir) applyPlan(plan *cluster.Recovery) error {
-	catalogCommands, err := plan.CatalogCommands()
-	if err != nil {
-		return err
-	}
-
-	// The epoch comes first, so that no changed replica can ever meet a lost node.
-	if err := d.dir.SaveEpochState(datadir.EpochState{Epoch: plan.Epoch, Recovering: true}); err != nil {
-		return err
-	}
-	// The node enforces the API keys of its saved map until it hears from the catalog.
-	if err := d.mapFile.Save(plan.Map); err != nil {
-		return err
-	}
-
-	// Sorting by ID puts the catalog last. If this run is interrupted and a new plan replaces this one, the catalog
-	// then gets the edits of that plan.
-	slices.SortStableFunc(plan.Shards, func(a, b cluster.RecoveredShard) int { return cmp.Compare(a.ID, b.ID) })
-	catalogRecovered := false
-	for _, s := range plan.Shards {
-		commands := [][]byte{replica.RecoverCommand(), replica.RecoverOwners(plan.Owners)}
-		if s.ID == catalog.CatalogShard {
-			commands = catalogCommands
-			catalogRecovered = true
-		}
-		if s.Node != d.dir.Identity().NodeID {
-			if err := d.deleteReplica(s.ID); err != nil {
-				return err
-			}
-			continue
-		}
-		changed, err := d.stores.Shards.Recover(s.ID, commands)
-		if err != nil {
-			return err
-		}
-		if !changed {
-			fmt.Fprintf(d.out, "%s was already recovered\n", shardName(s.ID))
-		}
-	}
-
-	// The state store has no write-ahead log, so deleted replicas could otherwise return after a power loss.
-	if err := d.stores.State.Flush(); err != nil {
-		return err
-	}
-	if err := d.dir.SaveEpochState(datadir.EpochState{Epoch: plan.Epoch}); err != nil {
-		return err
-	}
-
-	fmt.Fprintln(d.out, "Done. Repeat this command on every surviving node. Then start those nodes, "+
-		"add new nodes and run `liana check --repair`.")
-	if !catalogRecovered && len(plan.LostNodes) > 0 {
-		fmt.Fprintln(d.out, "The catalog kept its majority and still lists the lost nodes. Remove them with:")
-		for _, id := range plan.LostNodes {
-			fmt.Fprintf(d.out, "  liana cluster remove-node %s\n", id)
-		}
-	}
-	return nil
-}
-
-// deleteReplica deletes the local replica of a shard, if there is one.
-func (d *Dir) deleteReplica(id uint32) error {
-	stored, err := d.stores.Shards.Replicas()
-	if err != nil {
-		return err
-	}
-	if !slices.Contains(stored, id) {
-		return nil
-	}
-
-	if id == catalog.CatalogShard {
-		m, err := catalog.NewMachine(d.stores.State)
-		if err != nil {
-			return err
-		}
-		return d.stores.Shards.DestroyReplica(id, m.Parts(), true)
-	}
-
-	parts, err := replica.StoredSpans(d.stores.State, id)
-	if err != nil {
-		return err
-	}
-	return d.stores.Shards.DestroyReplica(id, parts, true)
 }

@@ -9,12 +9,10 @@ package recovery
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/datadir"
 	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/server/catalog"
@@ -29,7 +27,6 @@ type Dir struct {
 	log     *slog.Logger
 	out     io.Writer
 	dir     *datadir.Dir
-	mapFile *catalog.File
 	lastMap *catalog.Map
 	stores  *storage.Stores // opened by each operation, because RecoverLog must repair the files first
 }
@@ -44,8 +41,7 @@ func Open(cfg node.Config, out io.Writer) (*Dir, error) {
 		return nil, err
 	}
 
-	mapFile := catalog.NewFile(dir.MapPath())
-	lastMap, err := mapFile.Load()
+	lastMap, err := catalog.NewFile(dir.MapPath()).Load()
 	if err == nil { // A recovery must not modify data that a newer version has written.
 		err = cluster.CheckMembership(lastMap, "", graph.CurrentFeatureLevel)
 	}
@@ -58,7 +54,6 @@ func Open(cfg node.Config, out io.Writer) (*Dir, error) {
 		log:     cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler)),
 		out:     out,
 		dir:     dir,
-		mapFile: mapFile,
 		lastMap: lastMap,
 	}, nil
 }
@@ -94,38 +89,6 @@ func (d *Dir) loadReplicas() ([]shard.StoredReplica, error) {
 		return nil, storage.WithRemedy(err, d.dir, d.lastMap)
 	}
 	return d.stores.Shards.StoredReplicas()
-}
-
-// readCatalog returns the newest map that the node knows to be committed. It also returns the maps that the log
-// of its catalog replica yields, without the older ones. It changes no state.
-func (d *Dir) readCatalog() (committed *catalog.Map, logMaps []*catalog.Map, err error) {
-	machine, err := catalog.NewMachine(d.stores.State)
-	if err != nil {
-		return nil, nil, err
-	}
-	committed = d.lastMap
-	if applied := machine.MapCache().Map(); applied.Version >= committed.Version {
-		committed, logMaps = applied, []*catalog.Map{applied}
-	}
-
-	err = d.stores.Shards.ForEachUnapplied(catalog.CatalogShard, func(command []byte) error {
-		results, err := machine.Apply(kv.LogEntry{Commands: [][]byte{command}})
-		if err != nil {
-			return err
-		}
-		if result := results[0].(catalog.Result); result.Changed && result.Version >= committed.Version {
-			machine.Publish(0)
-			logMaps = append(logMaps, machine.MapCache().Map())
-		}
-		return nil
-	})
-	switch {
-	case errors.Is(err, shard.ErrNoReplica):
-		return d.lastMap, nil, nil
-	case err != nil && !errors.Is(err, shard.ErrLogLost): // A lost log adds nothing to the applied state.
-		return nil, nil, fmt.Errorf("read the catalog's log: %w", err)
-	}
-	return committed, logMaps, nil
 }
 
 func isSoleMember(r shard.StoredReplica) bool {

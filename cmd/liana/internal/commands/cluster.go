@@ -24,7 +24,8 @@ func newClusterCommand(env *cli.Env) *cobra.Command {
 		newClusterStatusCommand(env), newClusterAddCommand(env), newClusterDrainCommand(env),
 		newClusterActivateCommand(env),
 		newClusterRemoveCommand(env), newClusterRebalanceCommand(env), newClusterSplitCommand(env),
-		newClusterReplicationCommand(env), newClusterSwitchCommand(env), newResetClockCommand(env))
+		newClusterReplicationCommand(env), newClusterSwitchCommand(env), newClusterPromoteCommand(env),
+		newResetClockCommand(env))
 }
 
 func newClusterAddCommand(env *cli.Env) *cobra.Command {

@@ -53,6 +53,7 @@ var sharedMeanings = map[string]string{
 	"vertex":          "only the data of this vertex",
 	"vertex-type":     "the name of a vertex type",
 	"where":           "a condition that selects the source's rows",
+	"yes":             "consent to a change that cannot be undone",
 }
 
 // avoidedWords maps synonyms and ambiguous words to what the CLI uses instead.
@@ -162,7 +163,7 @@ var confirmedCommands = []string{
 	"import abort", "import counters", "import debezium", "import edges", "import mysql", "import postgres",
 	"import redis", "import retire", "undo clear", "undo deletes", "undo drop", "undo vertex",
 	"sync mysql", "verify mysql", "verify postgres", "verify redis",
-	"cutover complete", "migrate follow", "migrate import", "migrate sync", "migrate verify",
+	"cutover complete", "migrate follow", "migrate import", "migrate sync", "migrate verify", "cluster promote",
 }
 
 // unconfirmedCommands lists all other commands by the reason that they do not ask.

@@ -44,7 +44,9 @@ type ScrubConfig struct {
 	Now func() time.Time
 	// Unverified reports whether any shard has had no clean check since a recovery.
 	Unverified func() bool
-	Log        *slog.Logger
+	// Promoted makes the Scrubber check unverified shards at once, even if Interval is 0.
+	Promoted bool
+	Log      *slog.Logger
 }
 
 // Scrubber periodically checks and repairs the cluster while this node is the catalog leader. It
@@ -115,16 +117,20 @@ func (s *Scrubber) setResult(state *catalogv1.Scrub, start int64, faults, skippe
 
 // Run scrubs until ctx ends.
 func (s *Scrubber) Run(ctx context.Context) {
-	if s.cfg.Interval <= 0 {
+	if s.cfg.Interval <= 0 && !s.cfg.Promoted {
 		return
 	}
 
 	started := time.Now()
-	poll := min(scrubPollInterval, s.cfg.Interval)
+	longest := maxScrubRetryDelay
+	if s.cfg.Interval > 0 {
+		longest = min(longest, s.cfg.Interval)
+	}
+
+	poll := min(scrubPollInterval, longest)
 	for delay := poll; wait.Sleep(ctx, delay) == nil; {
 		state := s.load()
-		mayBegin := time.Since(started) >= min(firstScrubDelay, s.cfg.Interval) && s.isDue(state)
-		hasWork := state.Progress != nil || mayBegin
+		hasWork := state.Progress != nil || s.isDue(state, time.Since(started))
 		if !s.cfg.Catalog.IsLeader() || !hasWork {
 			s.obstacle.Store(nil)
 			delay = poll
@@ -136,19 +142,30 @@ func (s *Scrubber) Run(ctx context.Context) {
 		if advanced {
 			delay = poll
 		} else {
-			delay = min(2*delay, maxScrubRetryDelay, s.cfg.Interval)
+			delay = min(2*delay, longest)
 		}
 	}
 }
 
-func (s *Scrubber) isDue(state *catalogv1.Scrub) bool {
-	interval := s.cfg.Interval
-	if s.cfg.Unverified() {
-		interval = min(interval, unverifiedScrubInterval)
+// isDue reports whether a scrub should begin on a node that has been running for the given time.
+func (s *Scrubber) isDue(state *catalogv1.Scrub, uptime time.Duration) bool {
+	// The end is far in the future if the clock has been reset.
+	idle := s.cfg.Now().Sub(time.Unix(state.EndTime, 0)).Abs()
+	unverified := s.cfg.Unverified()
+
+	// A shard can learn of a promotion after the first scrub has begun, so the scrubs repeat at growing intervals.
+	if unverified && s.cfg.Promoted && idle >= min(uptime/2, unverifiedScrubInterval) {
+		return true
 	}
 
-	// The end is far in the future if the clock has been reset.
-	return s.cfg.Now().Sub(time.Unix(state.EndTime, 0)).Abs() >= interval
+	interval := s.cfg.Interval
+	if interval <= 0 || uptime < min(firstScrubDelay, interval) {
+		return false
+	}
+	if unverified {
+		interval = min(interval, unverifiedScrubInterval)
+	}
+	return idle >= interval
 }
 
 func (s *Scrubber) reportObstacle(ctx context.Context, err error) {

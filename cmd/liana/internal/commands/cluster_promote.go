@@ -1,0 +1,143 @@
+package commands
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/kv/wait"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// promoteTimeout limits the wait for a promotion. It allows for one attempt that times out, and a second one.
+const promoteTimeout = 2 * time.Minute
+
+func newClusterPromoteCommand(env *cli.Env) *cobra.Command {
+	var lost []string
+	cmd := &cobra.Command{
+		Use:   "promote",
+		Short: "Continue without a lost primary region, or without a lost quorum",
+		Long: `Make the region of the storage node at --addr the primary one after the loss of the primary
+region. The command also recovers from the loss of a majority of replicas within a region, or in a
+cluster without regions. If both regions are running, use "liana cluster switch" instead.
+
+Each shard without a quorum continues from its newest surviving replica. Writes that reached only
+the lost nodes are lost. Without --yes, the command only shows the last change that each shard holds.
+
+The lost nodes may only be cut off, and then accept writes until they meet the survivors. Move your
+application's traffic away from them first. The survivors are unavailable for a few seconds.
+
+It is safe to run the command again after any interruption, on any survivor.`,
+		Example: `  liana cluster promote --addr west1:7400
+  liana cluster promote --addr west1:7400 --yes
+  liana cluster promote --addr db1:7400 --lost 3f2a9c1e,77aa04d2 --yes`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			ids, err := findLostNodes(cmd.Context(), env, lost)
+			if err != nil {
+				return err
+			}
+
+			resp, err := awaitPromotion(cmd.Context(), env, &lianav1.PromoteRegionRequest{Apply: env.Yes, Lost: ids})
+			if err != nil {
+				return err
+			}
+
+			return env.Out.Message(resp, func(w io.Writer) { printPromotion(w, resp) })
+		},
+	}
+
+	cmd.Flags().StringSliceVar(&lost, "lost", nil,
+		"give up these storage `NODES`, which do not respond; those of the old primary region may be omitted")
+	addYesFlag(cmd, env)
+	cmd.Flag("yes").Usage = "promote instead of showing a preview; this cannot be undone"
+	return cmd
+}
+
+// findLostNodes returns the IDs of the nodes with the given prefixes.
+func findLostNodes(ctx context.Context, env *cli.Env, prefixes []string) (ids []string, _ error) {
+	if len(prefixes) == 0 {
+		return nil, nil
+	}
+
+	resp, err := env.Cluster().GetCluster(ctx, new(lianav1.GetClusterRequest))
+	if err != nil {
+		return nil, err
+	}
+	for _, prefix := range prefixes {
+		id, err := findNode(resp, prefix)
+		if err != nil {
+			return nil, cli.Usagef("--lost: %s", strings.TrimPrefix(err.Error(), "NODE: "))
+		}
+		ids = append(ids, id)
+	}
+	return ids, nil
+}
+
+// awaitPromotion repeats a request while a promotion is in progress, and returns the last response.
+func awaitPromotion(
+	ctx context.Context, env *cli.Env, req *lianav1.PromoteRegionRequest,
+) (*lianav1.PromoteRegionResponse, error) {
+	started := false
+	for deadline := time.Now().Add(promoteTimeout); time.Now().Before(deadline); {
+		resp, err := env.Cluster().PromoteRegion(ctx, req)
+		code := status.Code(err)
+		isRestarting := code == codes.Unavailable || code == codes.DeadlineExceeded
+
+		switch {
+		case started && isRestarting:
+		case err != nil:
+			return nil, err
+		case resp.GetState() != lianav1.PromoteRegionResponse_IN_PROGRESS:
+			return resp, nil
+		case !started:
+			started = true
+			req.Region = resp.GetRegion() // --addr may list nodes of several regions.
+			env.Logf("a promotion is in progress; waiting until every shard has a leader")
+		}
+
+		if err := wait.Sleep(ctx, nodePollInterval); err != nil {
+			return nil, err
+		}
+	}
+	return nil, fmt.Errorf("the promotion has not finished within %v; see `liana cluster status` and the logs "+
+		"of the nodes, and run the command again", promoteTimeout)
+}
+
+func printPromotion(w io.Writer, resp *lianav1.PromoteRegionResponse) {
+	fmt.Fprintln(w, "SHARD\tLAST CHANGE HELD\tNODE\tCOPIES")
+	for _, s := range resp.GetShards() {
+		name := fmt.Sprint(s.GetId())
+		if s.GetCatalog() {
+			name = "catalog"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%.8s\t%d\n", name, cli.FormatTime(s.GetLastChangeTime()), s.GetNode(), s.GetCopies())
+	}
+	fmt.Fprintf(w, "\nCluster map: version %d\n", resp.GetMapVersion())
+	fmt.Fprintf(w, "Lost nodes:  %s\n", strings.Join(resp.GetLostNodes(), ", "))
+
+	action := "recover the cluster"
+	result := "The cluster has been recovered"
+	if region := resp.GetRegion(); region != "" {
+		action = "promote region " + region
+		result = "Region " + region + " is the primary region"
+	}
+
+	if resp.GetState() == lianav1.PromoteRegionResponse_PREVIEW {
+		fmt.Fprintf(w, "Later changes are lost. Nothing was changed; add --yes to %s.\n", action)
+		return
+	}
+
+	fmt.Fprintf(w, "%s, in epoch %s, and accepts writes.\n", result, resp.GetEpoch())
+	if resp.GetUnverifiedShards() > 0 {
+		fmt.Fprintln(w, "The repair of inverse edges has started. "+
+			"`liana status` shows unverified shards until it has finished.")
+	}
+}
