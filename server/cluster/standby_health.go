@@ -170,7 +170,8 @@ func promotionProblem(mp *catalog.Map, reports nodeReports, region string, resto
 		isRestored := func(node string) bool { return replicaOf(reports[node], s.ID).GetRestores() == restores }
 		hasSpace := func(node string) bool { return !reports[node].GetDiskLow() }
 
-		switch name := catalog.ShardName(s.ID); {
+		name := catalog.ShardName(s.ID)
+		switch {
 		case len(nodes) == 0:
 			missing = append(missing, name)
 		case s.ID == catalogShard:

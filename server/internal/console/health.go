@@ -223,7 +223,8 @@ func recoveryTile(h *pb.Health) tile {
 func standbyTiles(h *pb.Health) (tiles []tile) {
 	for _, s := range h.GetStandbys() {
 		label := "Standby " + s.GetRegion()
-		switch lag := s.GetLagSeconds(); {
+		lag := s.GetLagSeconds()
+		switch {
 		case !s.GetReady():
 			tiles = append(tiles, tile{label, "not ready", s.GetProblem(), "warn"})
 		case s.LagSeconds == nil:
