@@ -32,7 +32,9 @@ type copyProgress struct {
 
 // isWorking reports whether a promotion could start from r, which may be nil. After a crash, a replica may
 // have its data only in its log.
-func isWorking(r *peerv1.Replica) bool { return max(r.GetApplied(), r.GetLastIndex()) > 0 && !r.GetFailed() }
+func isWorking(r *peerv1.Replica) bool {
+	return max(r.GetApplied(), r.GetLastIndex()) > 0 && !r.GetFailed()
+}
 
 // observe records the reports of a poll that began at polledAt.
 func (t *standbyTracker) observe(mp *catalog.Map, reports nodeReports, polledAt time.Time) {
