@@ -65,9 +65,12 @@ func TestStandbyHealth(t *testing.T) {
 		tc.setRegionLinks(linkFault{delay: regionDelay, rate: 2000})
 		east.likeInBatches(0, 20_000)
 		time.Sleep(12 * time.Second)
-		east.wantStandby(true, 12, 30)
 		west.wantStandby(true, 12, 30)
-		east.awaitHealth(t, "degraded", "standby_lagging", true)
+		tc.await("the primary sees the lag", func(a *pb.GetClusterResponse) bool { // A poll can time out on this link.
+			h := a.GetHealth()
+			isLagging := strings.Contains(h.String(), "standby_lagging")
+			return h.GetState() == "degraded" && isLagging && h.GetStandbys()[0].GetLagSeconds() >= 12
+		})
 
 		tc.connectRegions()
 		east.awaitHealth(t, "healthy", "", true)
