@@ -256,6 +256,20 @@ func (s *Store) flush() error {
 	}
 }
 
+// Checkpoint creates a copy of the store's durable contents in dir, which must not exist. The copy shares its tables
+// with the store through hard links, so it needs little space on the same file system.
+func (s *Store) Checkpoint(dir string) error {
+	if err := s.gate.enter(); err != nil {
+		return err
+	}
+	defer s.gate.leave()
+
+	if err := s.db.Checkpoint(dir); err != nil {
+		return fmt.Errorf("pebblekv: copy %s: %w", s.dir, markCorruption(err))
+	}
+	return nil
+}
+
 // Compact implements kv.Store.
 func (s *Store) Compact(span kv.Span) error {
 	if err := s.gate.enter(); err != nil {

@@ -262,16 +262,9 @@ func (s *fsm) applyLog(log *raft.Log) (applyResult, error) {
 		next.ConfigurationIndex = log.Index
 
 	case raft.LogCommand:
-		e, err := decodeEntry(log.Data)
+		entry, err := nextEntry(&next, log)
 		if err != nil {
 			return applyResult{}, err
-		}
-
-		advanceClocks(&next, log.Term, e)
-		entry := kv.LogEntry{Index: log.Index, Term: log.Term, Now: next.Now, Elapsed: next.Elapsed}
-		entry.Commands = e.commands
-		if next.Now < s.applied.Now {
-			entry.RewoundFrom = s.applied.Now
 		}
 		s.logTime.Store(next.Now)
 
@@ -279,9 +272,9 @@ func (s *fsm) applyLog(log *raft.Log) (applyResult, error) {
 		if err != nil {
 			return applyResult{}, err
 		}
-		if len(results) != len(e.commands) {
+		if len(results) != len(entry.Commands) {
 			return applyResult{}, fmt.Errorf("bug in the state machine: it returned %d results for %d commands",
-				len(results), len(e.commands))
+				len(results), len(entry.Commands))
 		}
 
 	default:
@@ -291,6 +284,22 @@ func (s *fsm) applyLog(log *raft.Log) (applyResult, error) {
 	s.applied = next
 	s.appliedIndex.Store(next.Index)
 	return applyResult{results: results, term: log.Term, now: next.Now}, nil
+}
+
+// nextEntry decodes a command entry for the machine, and advances the clocks in p to that entry.
+func nextEntry(p *snapshot.Applied, log *raft.Log) (kv.LogEntry, error) {
+	e, err := decodeEntry(log.Data)
+	if err != nil {
+		return kv.LogEntry{}, err
+	}
+
+	previous := p.Now
+	advanceClocks(p, log.Term, e)
+	entry := kv.LogEntry{Index: log.Index, Term: log.Term, Now: p.Now, Elapsed: p.Elapsed, Commands: e.commands}
+	if p.Now < previous {
+		entry.RewoundFrom = previous
+	}
+	return entry, nil
 }
 
 // advanceClocks advances p.Now and p.Elapsed to the timestamps of e. If e was timestamped in one

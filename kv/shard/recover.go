@@ -183,6 +183,28 @@ func (n *Node) ForEachUnapplied(id uint32, do func(command []byte) error) error 
 	return r.forEachCommand(do)
 }
 
+// ReplayUnapplied calls apply with each entry that the machine of a stopped replica would get if its whole log were
+// committed.
+func (n *Node) ReplayUnapplied(id uint32, apply func(kv.LogEntry) error) error {
+	r, err := n.openOffline(id)
+	if err != nil {
+		return err
+	}
+
+	clocks := r.applied
+	return r.forEachEntry(func(log *raft.Log) error {
+		if log.Type != raft.LogCommand {
+			return nil
+		}
+
+		entry, err := nextEntry(&clocks, log)
+		if err != nil {
+			return err
+		}
+		return apply(entry)
+	})
+}
+
 func (r *offlineReplica) forEachCommand(do func(command []byte) error) error {
 	return r.forEachEntry(func(entry *raft.Log) error {
 		if entry.Type != raft.LogCommand {

@@ -175,7 +175,7 @@ func correctiveEdits(mp *catalog.Map, groups map[uint32]raftGroup, status catalo
 		group, ok := groups[s.ID]
 		switch {
 		case !ok:
-		case !waitsForLostNode(&s, group, mp, status) && !wasRecovered(&s, group, status):
+		case !waitsForLostNode(&s, group, mp, status):
 		case s.Moving != nil:
 			edits = append(edits, &catalogv1.CancelMove{Shard: s.ID})
 		default:
@@ -206,17 +206,4 @@ func actualReplicas(s *catalog.Shard, group raftGroup) (out []catalog.Replica) {
 		}
 	}
 	return out
-}
-
-// wasRecovered reports whether an offline recovery appears to have changed the Raft group's members
-// without updating the cluster map. It assumes so if at least half of the replicas in the map are
-// both unreachable and missing from the group. Call it only for a group that has a leader.
-func wasRecovered(s *catalog.Shard, group raftGroup, status catalog.ClusterStatus) bool {
-	unreachable := 0
-	for _, r := range s.Replicas {
-		if _, isMember := group.memberOn(r.Node); !isMember && status.Unreachable[r.Node] {
-			unreachable++
-		}
-	}
-	return 2*unreachable >= len(s.Replicas) && unreachable > 0
 }

@@ -216,8 +216,6 @@ func TestCorrectiveEdits(t *testing.T) {
 			unreachable("n03", "n04"), nil,
 		},
 		{"rebuild on an unreachable node", []string{"n02", "n04"}, nil, unreachable("n03"), nil},
-		{"recovered", []string{"n02"}, nil, unreachable("n03", "n04"), setReplicas("n02")},
-		{"recovered during a move", []string{"n02"}, moving, unreachable("n03", "n04"), cancel},
 		{"a move", []string{"n02", "n03", "n04"}, moving, dead, nil},
 		{"move and rebuild on an unreachable node", []string{"n02", "n04", "n01"}, moving, unreachable("n03"), nil},
 		{"move and rebuild on a dead node", []string{"n02", "n04", "n01"}, moving, dead, cancel},

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
@@ -31,7 +32,8 @@ type Survivor struct {
 	// that are older than Map. They may not have been committed.
 	LogMaps [][]byte              `json:"log_maps"`
 	Shards  []shard.StoredReplica `json:"shards"`
-	// Restores describes the node's replicas of data shards, by shard ID.
+	// Heads and Restores describe the node's replicas of data shards, by shard ID.
+	Heads    map[uint32]replica.Head            `json:"heads"`
 	Restores map[uint32]replica.RestoreForecast `json:"restores"`
 }
 
@@ -144,7 +146,7 @@ func PlanRecovery(survivors []Survivor) (*Recovery, error) {
 // catalog has no surviving replica, or if a shard has missed a restore.
 func (p *Promotion) Plan() (*Recovery, error) {
 	survivors := p.Survivors
-	mp, err := NewestMap(survivors)
+	mp, err := newestMap(survivors)
 	if err != nil {
 		return nil, err
 	}
@@ -155,6 +157,10 @@ func (p *Promotion) Plan() (*Recovery, error) {
 		if n := mp.Node(s.Node); n == nil || n.State == catalog.Removed {
 			return nil, fmt.Errorf("%w: node %s is no longer a member of the cluster", ErrUnrecoverable, s.Node)
 		}
+	}
+
+	if mp, err = withMissedSplits(mp, survivors); err != nil {
+		return nil, err
 	}
 
 	r := &Recovery{Promotion: p, Newest: mp}
@@ -170,6 +176,31 @@ func (p *Promotion) Plan() (*Recovery, error) {
 		return nil, fmt.Errorf("%w: %v", ErrUnrecoverable, err)
 	}
 	return r, nil
+}
+
+// withMissedSplits returns a map that knows all shards of the survivors. A shard's replicas may have applied a split
+// although no surviving map has its start.
+func withMissedSplits(mp *catalog.Map, survivors []Survivor) (*catalog.Map, error) {
+	for _, s := range survivors {
+		for _, id := range slices.Sorted(maps.Keys(s.Heads)) {
+			first := s.Heads[id].FirstSlot
+			if first == 0 || mp.Shard(id) != nil {
+				continue
+			}
+
+			parent := mp.ShardOf(uint16(first)).ID
+			edited, err := mp.WithEdits([]catalog.Edit{
+				&catalogv1.CancelMove{Shard: parent},
+				&catalogv1.StartSplit{Shard: parent, At: uint32(first), New: id},
+			})
+			if err != nil {
+				return nil, fmt.Errorf("%w: node %s has shard %d, but the surviving maps have missed more than its "+
+					"split; restore a backup into a new cluster: %v", ErrUnrecoverable, s.Node, id, err)
+			}
+			mp = edited
+		}
+	}
+	return mp, nil
 }
 
 // addShards sets r.Shards. It returns ErrQuorumIntact if the survivors can run as they are.
@@ -273,8 +304,8 @@ func checkRestores(mp *catalog.Map, survivors []Survivor) error {
 	return nil
 }
 
-// NewestMap returns the newest cluster map stored on any surviving node.
-func NewestMap(survivors []Survivor) (*catalog.Map, error) {
+// newestMap returns the newest cluster map stored on any surviving node.
+func newestMap(survivors []Survivor) (*catalog.Map, error) {
 	var newest *catalog.Map
 	var surviving []string
 	for _, s := range survivors {

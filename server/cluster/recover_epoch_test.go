@@ -63,6 +63,9 @@ func TestRecoveredCatalogHasTheNewestMap(t *testing.T) {
 		}
 		machine.apply(commands)
 		after := machine.MapCache().Map()
+		if !slices.Equal(after.Encode(), plan.Map.Encode()) {
+			t.Errorf("%s: the catalog has %+v, but the nodes save %+v", name, after, plan.Map)
+		}
 		if string(after.Keys) != test.want || string(plan.Map.Keys) != test.want {
 			t.Errorf("%s: the catalog has %q, and the plan has %q; want %q", name, after.Keys, plan.Map.Keys, test.want)
 		}
@@ -100,8 +103,9 @@ func TestRecoveryEpoch(t *testing.T) {
 	// Superseded nodes can be recovered although they have a majority.
 	superseded := of("n00", "n01", "n02")
 	superseded[2].SupersededBy = epoch.Epoch{Number: 4}
-	if plan := mustPlan(t, superseded); plan.Epoch.Number != 5 || len(plan.Shards) > 0 {
-		t.Errorf("got epoch %v and %d recovered shards, want the number 5 and none", plan.Epoch, len(plan.Shards))
+	if plan := mustPlan(t, superseded); plan.Epoch.Number != 5 || len(plan.Shards) != 1 {
+		t.Errorf("got epoch %v and %d recovered shards, want the number 5 and only the catalog",
+			plan.Epoch, len(plan.Shards))
 	}
 }
 

@@ -118,6 +118,20 @@ func (s *sequencer) control(kind Kind, position graph.Position, slots *graph.Sha
 	return []Event{e}
 }
 
+// Describe returns the events of changes that belong to no generation. Their string IDs must be filled in.
+func Describe(schema *graph.Schema, timeline graph.Timeline, changes []graph.Change) ([]Event, error) {
+	s := sequencer{timeline: timeline}
+	events := make([]Event, len(changes))
+	for i := range changes {
+		c := &changes[i]
+		events[i] = s.next(kindOf(c.Kind), c.Position, c.Slot)
+		if err := events[i].describe(schema, c); err != nil {
+			return nil, err
+		}
+	}
+	return events, nil
+}
+
 func kindOf(k graph.ChangeKind) Kind {
 	switch k {
 	case graph.EdgeAdded:

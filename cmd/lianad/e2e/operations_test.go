@@ -352,8 +352,8 @@ func TestQuorumRecoveryFromOneSurvivor(t *testing.T) {
 }
 
 // Losing two of five nodes costs some shards their majority, but not the catalog. After offline
-// recovery, the catalog must adopt the result and restore full replication. The newest survivor of
-// a shard may be a read replica.
+// recovery, the cluster must remove them and restore full replication by itself. The newest
+// survivor of a shard may be a read replica.
 func TestQuorumRecoveryWithIntactCatalog(t *testing.T) {
 	tc := startCluster(t, 5, "--read-replicas=5")
 	for i := range uint64(50) {
@@ -393,8 +393,7 @@ func TestQuorumRecoveryWithIntactCatalog(t *testing.T) {
 	}
 	for _, p := range left {
 		output := run(append([]string{"apply", "--yes", "--data-dir", p.dir}, reports...)...)
-		if strings.Contains(output, "catalog: ") || !strings.Contains(output, "remove-node "+ids[0]) ||
-			!strings.Contains(output, "remove-node "+ids[1]) {
+		if !strings.Contains(output, ids[0]) || !strings.Contains(output, ids[1]) {
 			t.Errorf("unexpected output:\n%s", output)
 		}
 	}
@@ -404,12 +403,6 @@ func TestQuorumRecoveryWithIntactCatalog(t *testing.T) {
 	}
 	for i, p := range left {
 		p.waitForStart(launched[i])
-	}
-	for _, id := range ids {
-		tc.retryWhileRejected("a lost node is removed", func() error {
-			_, err := left[0].daemon().cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: id})
-			return err
-		})
 	}
 	tc.await("every shard has three voters on surviving nodes", func(a *pb.GetClusterResponse) bool {
 		return hasNoReplicas(a, ids[0]) && hasNoReplicas(a, ids[1]) && isStable(a)

@@ -1,12 +1,25 @@
 package e2e
 
 import (
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"math/rand"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/lianadb/liana/kv/epoch"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/sink"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 func previewPromotion(t *testing.T, p *clusterNode, lost ...string) (*pb.PromoteRegionResponse, error) {
@@ -104,5 +117,280 @@ func TestPromotionCopiesNothingAndFailsBack(t *testing.T) {
 		}
 		tc.waitForRegions("east", "west", 3)
 		tc.wantLikes(21, tc.nodes...)
+	})
+}
+
+// lostLikes returns the sources of the likes that `lianad recover changes` prints.
+func lostLikes(t *testing.T, p *clusterNode) (sources []string) {
+	t.Helper()
+	out, err := p.recoverCommandOn(node.Host{Dial: dialNode}, "changes")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for line := range strings.Lines(out) {
+		var e sink.Event
+		if err := json.Unmarshal([]byte(line), &e); err != nil {
+			t.Fatalf("%q: %v", line, err)
+		}
+		if e.Kind == sink.EdgeAdded && e.Type == "like" && e.Dst == "note:1" {
+			sources = append(sources, e.Src)
+		}
+	}
+	return sources
+}
+
+func TestPromotionOfARegionThatIsCutOff(t *testing.T) {
+	testenv.Integration(t)
+	simulate(t, func(t *testing.T) {
+		// No node in east has all shards, so some must ask west for string IDs.
+		const schema = "{vertices: [{name: user, ids: string}, {name: note, ids: string}],\n" +
+			"edges: [{name: like, from: user, to: note}]}"
+		tc := startRegions(t, 3, "--read-replicas", "0", "--schema", testenv.WriteFile(t, "schema.yaml", schema))
+		tc.addNodeIn("east", "--join", tc.nodes[0].peer)
+		tc.waitForBalance()
+		tc.connectRegions()
+
+		east, west := tc.nodesIn("east"), tc.nodesIn("west")
+		oldGateway := tc.addNodeIn("east", "--roles", "gateway", "--join", east[0].peer)
+		gateway := tc.addNodeIn("west", "--roles", "gateway", "--data-dir", "", "--join", east[0].peer)
+		addLikes(east[0].daemon(), 1, 10)
+
+		// One copy falls behind, and the last likes reach only the primary.
+		for _, p := range east {
+			tc.proxy.set(p.name, west[0].name, linkFault{blocked: true})
+		}
+		for _, p := range west[1:] {
+			tc.proxy.set(p.name, west[0].name, linkFault{blocked: true})
+		}
+		addLikes(east[0].daemon(), 11, 20)
+		tc.setRegionLinks(linkFault{blocked: true})
+		for _, p := range west[1:] {
+			tc.proxy.set(p.name, west[0].name, linkFault{})
+		}
+		addLikes(east[0].daemon(), 21, 30)
+		east[3].kill()
+
+		// Three operators run the command at once.
+		var epochs [3]string
+		var commands sync.WaitGroup
+		for i, p := range west {
+			commands.Go(func() {
+				resp, err := tryPromote(t.Context(), p.daemon())
+				if err != nil {
+					t.Errorf("promote through node %s: %v", p.name, err)
+				}
+				epochs[i] = resp.GetEpoch()
+			})
+		}
+		commands.Wait()
+		if len(slices.Compact(epochs[:])) != 1 {
+			t.Fatalf("got the epochs %q, want one", epochs)
+		}
+		addLikes(west[0].daemon(), 101, 105)
+
+		tc.connectRegions()
+		for _, p := range east[:3] {
+			if err := checkSuperseded(p.markDown().process); err != nil {
+				t.Fatal(err)
+			}
+		}
+		tc.waitForRegions("west", "east", 0)
+		tc.wantLikes(25, append(west, gateway, oldGateway)...)
+
+		var got, want []string
+		for user := 21; user <= 30; user++ {
+			want = append(want, slices.Repeat([]string{fmt.Sprint("user:", user)}, 3)...)
+		}
+		for _, p := range east {
+			got = append(got, lostLikes(t, p)...)
+		}
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
+			t.Errorf("the old nodes print the likes of %v, want %v", got, want)
+		}
+	})
+}
+
+// startTwoOfFive returns a cluster without regions that has lost three of its five voters.
+func startTwoOfFive(t *testing.T) (tc *testCluster, survivors []*clusterNode, lost []string) {
+	t.Helper()
+	tc = startClusterWithReplication(t, 5, 5)
+	addLikes(tc.node(0), 1, 10)
+	for _, i := range []int{0, 1, 2} {
+		lost = append(lost, tc.id(i))
+	}
+	for _, p := range tc.nodes[:3] {
+		p.kill()
+	}
+	return tc, tc.nodes[3:], lost
+}
+
+func awaitLog(t *testing.T, p *clusterNode, text string) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); !strings.Contains(p.daemon().stderr.String(), text); {
+		if time.Now().After(deadline) {
+			t.Fatalf("node %s has not logged %q", p.name, text)
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+func beginPromotion(t *testing.T, p *clusterNode, lost []string) {
+	t.Helper()
+	resp, err := p.daemon().cluster.PromoteRegion(testCtx(t), &pb.PromoteRegionRequest{Apply: true, Lost: lost})
+	if err != nil || resp.GetState() != pb.PromoteRegionResponse_IN_PROGRESS {
+		t.Fatalf("got %v, %v; want a promotion in progress", resp, err)
+	}
+}
+
+// decideAlone lets the first node apply a promotion whose decision the second one cannot fetch.
+func (tc *testCluster) decideAlone(coordinator, other *clusterNode, lost []string) {
+	tc.t.Helper()
+	tc.proxy.set(other.name, coordinator.name, linkFault{dialBlocked: true})
+	beginPromotion(tc.t, coordinator, lost)
+	awaitLog(tc.t, coordinator, "applied a promotion")
+}
+
+func TestPromotionNeedsAnAdminWhoNamesTheLostNodes(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		tc := startThreeNodes(t)
+		ids := []string{tc.id(0), tc.id(1), tc.id(2)}
+		d := tc.node(2)
+
+		admin := modelKey{id: "admin000"}
+		hash := sha256.Sum256([]byte(admin.secret()))
+		key := &pb.CreateKeyRequest{Name: admin.id, Id: admin.id, SecretSha256: hash[:], Role: "admin"}
+		if _, err := pb.NewAuthClient(d.conn).CreateKey(testCtx(t), key); err != nil {
+			t.Fatal(err)
+		}
+		tc.nodes[0].kill()
+		tc.nodes[1].kill()
+
+		if _, err := tryPromote(t.Context(), d, ids[:2]...); status.Code(err) != codes.Unauthenticated {
+			t.Fatalf("a promotion without a key returned %v", err)
+		}
+
+		ctx := withKey(t.Context(), admin.secret())
+		for want, lost := range map[string][]string{
+			"--lost " + ids[1]:      ids[:1],
+			"so it is not lost":     ids,
+			"is not in the cluster": {"stranger"},
+		} {
+			if _, err := tryPromote(ctx, d, lost...); err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want %q", err, want)
+			}
+		}
+
+		if _, err := tryPromote(ctx, d, ids[:2]...); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := d.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 1)}); err != nil {
+			t.Error(err)
+		}
+		if code := d.authCode(""); code != codes.Unauthenticated {
+			t.Errorf("a call without a key returned %v", code)
+		}
+	})
+}
+
+func TestPromotionSurvivesCrashes(t *testing.T) {
+	testenv.Integration(t)
+
+	// Each case interrupts a promotion, and returns the nodes that must be in the cluster afterward.
+	for name, interrupt := range map[string]func(*testCluster, []*clusterNode, []string) []*clusterNode{
+		"a node misses the decision": func(tc *testCluster, nodes []*clusterNode, lost []string) []*clusterNode {
+			t := tc.t
+			tc.decideAlone(nodes[0], nodes[1], lost)
+			nodes[1].kill()
+			tc.proxy.heal()
+			nodes[1].restart()
+
+			if resp := tc.promote(nodes[1], lost...); !strings.HasPrefix(resp.GetEpoch(), "1-") {
+				t.Errorf("got the epoch %s, want the first one", resp.GetEpoch())
+			}
+			return nodes
+		},
+		"the coordinator is lost": func(tc *testCluster, nodes []*clusterNode, lost []string) []*clusterNode {
+			t := tc.t
+			id := tc.id(3)
+			tc.decideAlone(nodes[0], nodes[1], lost)
+			nodes[0].kill()
+			tc.proxy.heal()
+
+			resp := tc.promote(nodes[1], append(lost, id)...)
+			if e, _ := epoch.Parse(resp.GetEpoch()); e.Number != 2 {
+				t.Errorf("got the epoch %s, want the second one", resp.GetEpoch())
+			}
+			if err := checkSuperseded(nodes[0].relaunch()); err != nil {
+				t.Error(err)
+			}
+			return nodes[1:]
+		},
+		"a node loses power": func(tc *testCluster, nodes []*clusterNode, lost []string) []*clusterNode {
+			t := tc.t
+			victim := nodes[rand.Intn(2)]
+			crashAt := 1 + rand.Int63n(150)
+			t.Logf("node %s loses power at write %d", victim.name, crashAt)
+
+			var writes atomic.Int64
+			process := simulation.Machine(victim.name).Process()
+			process.BeforeDiskWrite(func(string) {
+				if writes.Add(1) == crashAt {
+					process.CutPower(50)
+				}
+			})
+			req := &pb.PromoteRegionRequest{Apply: true, Lost: lost}
+			_, _ = nodes[0].daemon().cluster.PromoteRegion(testCtx(t), req)
+			time.Sleep(5 * time.Second)
+			process.CutPower(50)
+			victim.markDown().wait()
+			restarted := victim.relaunch()
+
+			// The first call may report that the interrupted attempt was given up.
+			other := nodes[1-slices.Index(nodes, victim)]
+			_, _ = tryPromote(t.Context(), other.daemon(), lost...)
+			tc.promote(other, lost...)
+			victim.waitForStart(restarted)
+			return nodes
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				tc, nodes, lost := startTwoOfFive(t)
+				nodes = interrupt(tc, nodes, lost)
+				addLikes(nodes[0].daemon(), 11, 20)
+				tc.wantLikes(20, nodes...)
+			})
+		})
+	}
+}
+
+func TestPromotionDuringASwitchKeepsAThirdRegion(t *testing.T) {
+	testenv.Integration(t)
+	simulate(t, func(t *testing.T) {
+		tc := startRegions(t, 3)
+		west := tc.nodesIn("west")
+		north := tc.addNodeIn("north", "--join", west[0].peer)
+		tc.connectRegions()
+		tc.waitForRegions("east", "north", 1)
+		addLikes(tc.node(0), 1, 10)
+
+		if err := switchRegion(t, tc.node(0), "west"); err != nil {
+			t.Fatal(err)
+		}
+		tc.await("a voter has moved", func(a *pb.GetClusterResponse) bool {
+			return slices.ContainsFunc(a.GetShards(), func(s *pb.ClusterShard) bool {
+				return slices.ContainsFunc(replicasIn(a, s.GetReplicas(), "west"), (*pb.ClusterReplica).GetVoter)
+			})
+		})
+		tc.killRegion("east")
+
+		if resp := tc.promote(west[0]); len(resp.GetLostNodes()) != 3 {
+			t.Errorf("got %v, want three lost nodes", resp)
+		}
+		addLikes(north.daemon(), 11, 20)
+		tc.waitForRegions("west", "north", 1)
+		tc.wantLikes(20, append(west, north)...)
 	})
 }

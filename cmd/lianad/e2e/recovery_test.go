@@ -26,6 +26,10 @@ func (p *clusterNode) recoverCommand(args ...string) (string, error) {
 	host := node.Host{
 		Dial: func(context.Context, string) (net.Conn, error) { return nil, errors.New("no route to host") },
 	}
+	return p.recoverCommandOn(host, args...)
+}
+
+func (p *clusterNode) recoverCommandOn(host node.Host, args ...string) (string, error) {
 	args = slices.Concat([]string{"recover"}, args, []string{"--data-dir", p.dir})
 
 	var stdout, stderr bytes.Buffer

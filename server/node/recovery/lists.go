@@ -21,7 +21,7 @@ func (d *Dir) RecoverLists(ctx context.Context, apply bool) error {
 		if r.Shard != catalog.CatalogShard && !isSoleMember(r) {
 			return fmt.Errorf("shard %d has other replicas: start their nodes, "+
 				"and the cluster will rebuild the corrupt replica; "+
-				"if those nodes are permanently lost, run `lianad recover apply` first", r.Shard)
+				"if those nodes are permanently lost, run `liana cluster promote` first", r.Shard)
 		}
 	}
 

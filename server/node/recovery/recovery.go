@@ -3,7 +3,7 @@
 // [Dir.RecoverQuorum] handles the permanent loss of a majority, [Dir.RecoverLog] a corrupt write-ahead
 // log or raft.db, and [Dir.RecoverLists] unreadable edge lists. All three can lose acknowledged writes.
 // They therefore describe their plan to the operator and change nothing unless apply is true. An
-// interrupted recovery can safely be run again.
+// interrupted recovery can safely be run again. [Dir.WriteLostChanges] reads a node that a recovery has left behind.
 package recovery
 
 import (

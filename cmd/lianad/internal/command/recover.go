@@ -16,8 +16,9 @@ func newRecoverCommand(host node.Host) *cobra.Command {
 		Long: `Repair the data directory of a stopped node. These commands are a last resort and can
 lose acknowledged writes. See docs/recovery.md for the procedures.
 
-If a majority of a shard's replicas is permanently lost, run "report" and then "apply" on
-every surviving node. If the only replica of a shard is corrupt, run "log" or "lists".`,
+If a majority of a shard's replicas is permanently lost, run "liana cluster promote". Only if the
+surviving nodes cannot run, use "report" and then "apply" on each. If a lost node returns,
+run "changes". If the only replica of a shard is corrupt, run "log" or "lists".`,
 		Args: noArguments,
 		RunE: showHelp,
 	}
@@ -27,7 +28,8 @@ every surviving node. If the only replica of a shard is corrupt, run "log" or "l
 		Example: "  lianad recover report --data-dir /var/lib/liana > node1.json",
 		Args:    noArguments,
 	}, (*recovery.Dir).WriteReport)
-	cmd.AddCommand(report, newRecoverApplyCommand(host), newRecoverListsCommand(host), newRecoverLogCommand(host))
+	cmd.AddCommand(report, newRecoverApplyCommand(host), newRecoverChangesCommand(host), newRecoverListsCommand(host),
+		newRecoverLogCommand(host))
 	return cmd
 }
 
@@ -49,7 +51,7 @@ func newRecoverApplyCommand(host node.Host) *cobra.Command {
 		Use:   "apply [REPORT...]",
 		Short: "Recover shards that have permanently lost their quorum",
 		Long: `Print a recovery plan and, with --yes, apply it to this node. For each shard without a
-majority, the newest surviving replica becomes the only one. Writes that reached only the
+majority, the newest surviving replica becomes the only voter. Writes that reached only the
 lost nodes are gone. The survivors enter a new epoch, and a lost node that meets them stops.
 
 Run the command on every surviving node with the same reports, one from each survivor. A single
@@ -60,6 +62,23 @@ survivor needs no report. It is safe to run the command again with the same repo
 	yes := cmd.Flags().Bool("yes", false, "apply the plan; this cannot be undone")
 	return withDataDir(host, cmd, func(dir *recovery.Dir) error {
 		return dir.RecoverQuorum(cmd.Context(), cmd.Flags().Args(), *yes)
+	})
+}
+
+func newRecoverChangesCommand(host node.Host) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "changes [REPORT...]",
+		Short: "Print the changes that the cluster lost when it continued without this node",
+		Long: `Print the changes of a stopped node that the promoted cluster lacks, as one JSON event per
+line in the format of the sink. The last ones may never have been acknowledged. The command
+changes no data, and exits with code 1 if its output is incomplete.
+
+It asks the promoted nodes where each shard continued, so it must reach their peer ports. After
+"lianad recover apply", pass the same reports instead.`,
+		Example: "  lianad recover changes --data-dir /var/lib/liana > lost.jsonl",
+	}
+	return withDataDir(host, cmd, func(dir *recovery.Dir) error {
+		return dir.WriteLostChanges(cmd.Context(), cmd.Flags().Args())
 	})
 }
 

@@ -38,6 +38,16 @@ func Report(dir *datadir.Dir, stores *storage.Stores, saved *catalog.Map) (clust
 		report.LogMaps = append(report.LogMaps, m.Encode())
 	}
 
+	report.Heads = map[uint32]replica.Head{}
+	for _, r := range replicas {
+		if r.Shard == catalog.CatalogShard {
+			continue
+		}
+		if report.Heads[r.Shard], err = replica.ReadHead(stores.State, r.Shard); err != nil {
+			return cluster.Survivor{}, err
+		}
+	}
+
 	report.Restores, err = forecastRestores(stores, replicas)
 	if err != nil {
 		return cluster.Survivor{}, err

@@ -1,0 +1,225 @@
+package recovery
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/replica"
+	"github.com/lianadb/liana/graph/watch"
+	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/pebblekv"
+	"github.com/lianadb/liana/kv/shard"
+	"github.com/lianadb/liana/server/catalog"
+	"github.com/lianadb/liana/server/cluster"
+	"github.com/lianadb/liana/server/node/internal/quorum"
+	"github.com/lianadb/liana/server/peer"
+	"github.com/lianadb/liana/server/sink"
+)
+
+const (
+	// fetchTimeout limits a request to the promoted nodes.
+	fetchTimeout = 10 * time.Second
+	// scratchDir is the directory, within the data directory, of a temporary copy of the state store.
+	scratchDir = "changes.tmp"
+)
+
+// WriteLostChanges prints the changes of this node that a later epoch lacks, as one sink.Event per line. It asks the
+// other nodes for their promotion, unless reportPaths lists the reports of an offline recovery. If some changes are
+// not available, it prints the others and then returns an error.
+//
+// It changes no replica, and its requests do not state an epoch, so they cannot make a node stop.
+func (d *Dir) WriteLostChanges(ctx context.Context, reportPaths []string) (err error) {
+	replicas, err := d.loadReplicas()
+	if err != nil {
+		return err
+	}
+	certs, err := d.cfg.Cluster.TLS.Load(d.log)
+	if err != nil {
+		return err
+	}
+
+	endpoint := func(n *catalog.Node) peer.Endpoint {
+		return peer.Endpoint{Node: n.ID, Addr: n.PeerAddr, Dial: d.cfg.Host.Dial, TLS: certs.ClientConfig}
+	}
+	plan, err := d.findPlan(ctx, reportPaths, endpoint)
+	if err != nil {
+		return err
+	}
+
+	// After a crash, the last changes are only in the Raft logs. They are applied to a copy of the state.
+	path := filepath.Join(d.dir.Path(), scratchDir)
+	if err := os.RemoveAll(path); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(path)) }()
+	if err := d.stores.State.Checkpoint(path); err != nil {
+		return err
+	}
+	scratch, err := pebblekv.Open(path, pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger(), Logger: d.log})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, scratch.Close()) }()
+
+	names := &stringIDs{local: scratch, plan: plan, endpoint: endpoint, clients: map[string]*peer.Client{}}
+	defer names.close()
+	return d.writeShards(ctx, scratch, replicas, plan, names)
+}
+
+// findPlan returns the plan of the recovery that has ended this node's epoch.
+func (d *Dir) findPlan(
+	ctx context.Context, reportPaths []string, endpoint func(*catalog.Node) peer.Endpoint,
+) (*cluster.Recovery, error) {
+	id := d.dir.Identity()
+
+	var promotion *cluster.Promotion
+	if len(reportPaths) > 0 {
+		reports, err := readReports(reportPaths, cluster.Survivor{})
+		if err != nil {
+			return nil, err
+		}
+		promotion = cluster.NewPromotion(cluster.NextEpochNumber(reports), "", reports)
+	} else {
+		nodes := map[string]peer.Endpoint{}
+		for _, n := range d.lastMap.Nodes {
+			if n.Storage && n.State != catalog.Removed && n.ID != id.NodeID {
+				nodes[n.ID] = endpoint(&n)
+			}
+		}
+
+		ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+		defer cancel()
+		var err error
+		promotion, err = quorum.FetchDecision(ctx, nodes, id.Epoch.Number, func(string, uint32) bool { return false })
+		if err != nil {
+			return nil, fmt.Errorf("no node has reported a promotion (%v); check that this machine reaches the peer "+
+				"ports of the promoted nodes, and pass the node's --config if they use TLS; "+
+				"after `lianad recover apply`, pass the same reports", err)
+		}
+	}
+
+	if from := promotion.Survivors[0]; from.ClusterID != id.ClusterID || from.Epoch != id.Epoch {
+		return nil, fmt.Errorf("the recovery has ended epoch %v of cluster %s, but this node is in epoch %v of "+
+			"cluster %s, so their changes cannot be compared", from.Epoch, from.ClusterID, id.Epoch, id.ClusterID)
+	}
+	return promotion.Plan()
+}
+
+func (d *Dir) writeShards(
+	ctx context.Context, scratch kv.Store, replicas []shard.StoredReplica, plan *cluster.Recovery, names *stringIDs,
+) error {
+	// All logs are replayed first, because a change can use a string ID of any shard.
+	logs := map[uint32]*replica.StoredLog{}
+	for _, r := range replicas {
+		if r.Shard == catalog.CatalogShard || r.LastIndex == 0 {
+			continue
+		}
+
+		log, err := replica.OpenStoredLog(scratch, r.Shard, func(apply func(kv.LogEntry) error) error {
+			return d.stores.Shards.ReplayUnapplied(r.Shard, apply)
+		})
+		if err != nil {
+			return err
+		}
+		defer log.Close()
+		logs[r.Shard] = log
+	}
+
+	for _, s := range plan.Shards {
+		if s.ID != catalog.CatalogShard && logs[s.ID] == nil {
+			d.log.Warn("this node has no replica of a recovered shard; run the command on a node that has one",
+				"shard", s.ID)
+		}
+	}
+
+	var gaps []error
+	for _, id := range slices.Sorted(maps.Keys(logs)) {
+		log := logs[id]
+		lost, isLossy := cutOf(plan, id, log)
+		if !isLossy {
+			continue
+		}
+		if log.Trimmed > lost.after {
+			gaps = append(gaps, fmt.Errorf("shard %d: the output is incomplete, because the cluster continued after "+
+				"position %d, but this change log reaches back only to position %d", id, lost.after, log.Trimmed))
+		}
+
+		err := log.ForEachBatch(ctx, lost.after, func(changes []graph.Change) error {
+			for _, c := range changes {
+				if c.Kind == graph.SlotsMoved && logs[c.Child] == nil {
+					d.log.Warn("this node has no replica of a shard that was split off; run the command on a node "+
+						"that has one", "shard", c.Child)
+				}
+			}
+			return d.writeBatch(ctx, log, lost, changes, names)
+		})
+		if err != nil {
+			return fmt.Errorf("shard %d: %w", id, err)
+		}
+	}
+
+	if names.missing > 0 {
+		gaps = append(gaps, fmt.Errorf("%d string IDs are on neither this node nor the promoted ones, and were "+
+			"printed as %s followed by the internal ID", names.missing, unknownIDPrefix))
+	}
+	return errors.Join(gaps...)
+}
+
+// cut selects the changes of a shard that the later epoch lacks.
+type cut struct {
+	after graph.Position
+	since int64 // a lower bound of the commit time
+}
+
+// cutOf returns the cut of a shard. isLossy is false if the shard has kept its quorum.
+func cutOf(plan *cluster.Recovery, id uint32, log *replica.StoredLog) (c cut, isLossy bool) {
+	i := slices.IndexFunc(plan.Shards, func(s cluster.RecoveredShard) bool { return s.ID == id })
+	if i < 0 {
+		if plan.Map.Shard(id) != nil || log.Origin == nil {
+			return c, false
+		}
+		return cut{after: log.Origin.Base}, true // The split itself was lost.
+	}
+
+	s := plan.Shards[i]
+	c.after = plan.Survivor(s.Node).Heads[id].Position
+	if s.Newest.LastIndex > s.Newest.Applied.Index {
+		// The entries that were not applied yet had no positions, so only their time tells them from the lost ones.
+		c.since = s.Newest.LastTime
+	}
+	return c, true
+}
+
+func (d *Dir) writeBatch(
+	ctx context.Context, log *replica.StoredLog, lost cut, changes []graph.Change, names *stringIDs,
+) error {
+	changes = slices.DeleteFunc(changes, func(c graph.Change) bool {
+		return c.CommitTime < lost.since || !new(watch.Filter).Matches(log.Schema, &c)
+	})
+	if err := names.annotate(ctx, log.Schema, changes); err != nil {
+		return err
+	}
+
+	events, err := sink.Describe(log.Schema, log.Timeline, changes)
+	if err != nil {
+		return err
+	}
+
+	out := bufio.NewWriter(d.out)
+	encoder := json.NewEncoder(out)
+	for i := range events {
+		if err := encoder.Encode(&events[i]); err != nil {
+			return err
+		}
+	}
+	return out.Flush()
+}
