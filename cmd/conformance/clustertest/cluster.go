@@ -1,4 +1,4 @@
-// Package clustertest runs a cluster of three lianad processes for the tests of clients and examples. A
+// Package clustertest runs a small cluster of lianad processes for the tests of clients and examples. A
 // test can kill, pause and restart the nodes.
 //
 // The package runs the program that $LIANAD names, and expects liana in the same directory. If the
@@ -55,10 +55,42 @@ type Cluster struct {
 	tls *tls.Config // of clients; nil unless the cluster is secure
 }
 
-// Start starts a cluster on free loopback ports and waits until it is ready. When the test ends, the
+// Start starts three nodes on free loopback ports and waits until they are ready. When the test ends, the
 // nodes are killed, and the ends of their logs are printed if it has failed. Start skips the test
 // under "go test -short".
 func Start(t testing.TB, opts Options) *Cluster {
+	t.Helper()
+
+	peers := []string{freeport.Addr(), freeport.Addr(), freeport.Addr()}
+	c := start(t, opts, peers, func(int) []string {
+		return []string{"--replication", "3", "--join", strings.Join(peers, ",")}
+	})
+	c.WaitStable(t)
+	return c
+}
+
+// StartRegions is like Start, but starts one node in each region, with a replication of 1. The first region is
+// the primary one, and only its node gets the flags in args. WaitStable and BusiestLeader do not work with such a
+// cluster.
+func StartRegions(t testing.TB, args []string, regions ...string) *Cluster {
+	t.Helper()
+
+	var peers []string
+	for range regions {
+		peers = append(peers, freeport.Addr())
+	}
+	c := start(t, Options{}, peers, func(i int) []string {
+		if i == 0 {
+			return append([]string{"--region", regions[i], "--replication", "1"}, args...)
+		}
+		return []string{"--region", regions[i], "--join", peers[0]}
+	})
+	c.WaitStandbys(t)
+	return c
+}
+
+// start starts a node for each peer address. ownFlags returns the flags of the node with the given index.
+func start(t testing.TB, opts Options, peers []string, ownFlags func(int) []string) *Cluster {
 	t.Helper()
 	testenv.Integration(t)
 
@@ -69,8 +101,7 @@ func Start(t testing.TB, opts Options) *Cluster {
 		host = "localhost"
 	}
 
-	peers := []string{freeport.Addr(), freeport.Addr(), freeport.Addr()}
-	common := []string{"--replication", "3", "--join", strings.Join(peers, ",")}
+	var common []string
 	if opts.Config != "" {
 		common = append(common, "--config", testenv.WriteFile(t, "liana.yaml", opts.Config))
 	}
@@ -78,7 +109,7 @@ func Start(t testing.TB, opts Options) *Cluster {
 		common = append(common, "--schema", testenv.WriteFile(t, "schema.yaml", opts.Schema))
 	}
 
-	for _, peer := range peers {
+	for i, peer := range peers {
 		grpcAddr := freeport.Addr()
 		httpAddr := freeport.Addr()
 		addrFlags := []string{"--grpc-addr", grpcAddr, "--http-addr", httpAddr, "--peer-addr", peer}
@@ -87,7 +118,7 @@ func Start(t testing.TB, opts Options) *Cluster {
 			HTTPAddr: strings.Replace(httpAddr, "127.0.0.1", host, 1),
 			cluster:  c,
 			peerAddr: peer,
-			flags:    slices.Concat(addrFlags, common, opts.Args),
+			flags:    slices.Concat(addrFlags, ownFlags(i), common, opts.Args),
 			process:  testenv.NewLianad(t, program(t, "lianad"), t.TempDir()),
 		}
 
@@ -100,7 +131,6 @@ func Start(t testing.TB, opts Options) *Cluster {
 	}
 
 	c.Client = c.Connect(t, client.Config{Addrs: c.Addrs()})
-	c.WaitStable(t)
 	return c
 }
 
@@ -130,13 +160,29 @@ func (c *Cluster) Connect(t testing.TB, cfg client.Config) *client.Client {
 // WaitStable waits until every shard has a leader and three healthy voters. All nodes must be running.
 func (c *Cluster) WaitStable(t testing.TB) {
 	t.Helper()
-	c.stableStatus(t)
+	c.waitForStatus(t, isStable)
+}
+
+// WaitStandbys waits until every shard of a cluster from StartRegions has one voter, and a current copy in
+// each other region. All nodes must be running.
+func (c *Cluster) WaitStandbys(t testing.TB) {
+	t.Helper()
+	c.waitForStatus(t, func(status *pb.GetClusterResponse) bool {
+		for _, s := range status.GetShards() {
+			copies := s.GetReadReplicas()
+			catchingUp := slices.ContainsFunc(copies, (*pb.ClusterReplica).GetCatchingUp)
+			if s.GetLeader() == "" || len(s.GetReplicas()) != 1 || len(copies) != len(c.Nodes)-1 || catchingUp {
+				return false
+			}
+		}
+		return len(status.GetShards()) > 1 // The list includes the catalog.
+	})
 }
 
 // BusiestLeader returns the node that leads the most shards. All nodes must be running.
 func (c *Cluster) BusiestLeader(t testing.TB) *Node {
 	t.Helper()
-	status := c.stableStatus(t)
+	status := c.waitForStatus(t, isStable)
 	peers := map[string]string{}
 	led := map[string]int{}
 	for _, n := range status.GetNodes() {
@@ -148,7 +194,7 @@ func (c *Cluster) BusiestLeader(t testing.TB) *Node {
 	return slices.MaxFunc(c.Nodes, func(a, b *Node) int { return led[a.peerAddr] - led[b.peerAddr] })
 }
 
-func (c *Cluster) stableStatus(t testing.TB) *pb.GetClusterResponse {
+func (c *Cluster) waitForStatus(t testing.TB, done func(*pb.GetClusterResponse) bool) *pb.GetClusterResponse {
 	t.Helper()
 	var status *pb.GetClusterResponse
 	poll.UntilSuccess(t, "the cluster is stable", func() (err error) {
@@ -158,7 +204,7 @@ func (c *Cluster) stableStatus(t testing.TB) *pb.GetClusterResponse {
 		if err != nil {
 			return err
 		}
-		if !isStable(status) {
+		if !done(status) {
 			return fmt.Errorf("got status %v", status)
 		}
 		return nil

@@ -34,11 +34,16 @@ type system struct {
 	args      []string // of the java command
 }
 
-func TestSpringService(t *testing.T) {
+func requireExample(t *testing.T) {
+	t.Helper()
 	testenv.Integration(t)
 	if os.Getenv("LIANA_CLIENTS") != "1" {
 		t.Skip("the test needs the example's jar: run make test-clients")
 	}
+}
+
+func TestSpringService(t *testing.T) {
+	requireExample(t)
 	sinktest.StartReal(t) // This keeps the shared broker running between the subtests.
 	t.Run("alone", func(t *testing.T) {
 		s := startSystem(t, "-jar", built(t, "likes.jar"))
