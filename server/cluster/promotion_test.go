@@ -35,7 +35,8 @@ func TestOnlyAPrefixOfTheNewestLogIsKept(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := r.Shards[0]; (len(got.Learners) == 1) != test.kept || r.Map.Shard(0).HasReadReplica("n03") != test.kept {
+		got := r.Shards[0]
+		if (len(got.Learners) == 1) != test.kept || r.Map.Shard(0).HasReadReplica("n03") != test.kept {
 			t.Errorf("%s: got %+v, want kept = %t", name, got, test.kept)
 		}
 	}

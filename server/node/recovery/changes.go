@@ -64,7 +64,9 @@ func (d *Dir) WriteLostChanges(ctx context.Context, reportPaths []string) (err e
 	if err := d.stores.State.Checkpoint(path); err != nil {
 		return err
 	}
-	scratch, err := pebblekv.Open(path, pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger(), Logger: d.log})
+
+	opts := pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger(), Logger: d.log}
+	scratch, err := pebblekv.Open(path, opts)
 	if err != nil {
 		return err
 	}

@@ -256,7 +256,8 @@ func (a *Agent) isPresumedLost(node string) bool {
 	}
 
 	return slices.ContainsFunc(mp.Groups(), func(s *catalog.Shard) bool {
-		return slices.ContainsFunc(mp.Nodes, func(n catalog.Node) bool { return n.Region == region && s.HasVoter(n.ID) })
+		votesThere := func(n catalog.Node) bool { return n.Region == region && s.HasVoter(n.ID) }
+		return slices.ContainsFunc(mp.Nodes, votesThere)
 	})
 }
 
