@@ -154,8 +154,8 @@ func TestRecoverRejectsRunningReplica(t *testing.T) {
 	if _, err := r.node.Recover(1, nil); !errors.Is(err, ErrRunning) {
 		t.Errorf("%v", err)
 	}
-	if _, err := r.node.StoredReplicas(); err == nil {
-		t.Error("StoredReplicas succeeded while a shard is running")
+	if stored, err := r.node.StoredReplicas(); err != nil || len(stored) != 1 {
+		t.Errorf("a running replica is described as %+v, %v", stored, err)
 	}
 }
 

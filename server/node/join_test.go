@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"strings"
@@ -73,7 +74,12 @@ func TestGatewayWithoutDataDirLeavesOnClose(t *testing.T) {
 	_, port, _ := net.SplitHostPort(cfg.PeerAddr)
 	cfg.Cluster.Join, cfg.Cluster.Replication, cfg.Cluster.GatewayTimeout = "localhost:"+port, 1, time.Hour
 	cfg.Host.Logger = NewLogger(cfg, t.Output())
-	maps := start(cfg).discovery.maps
+	storage := newInstance(cfg)
+	if err := storage.start(ctx, nil); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = errors.Join(storage.abort(), storage.dir.Close()) })
+	maps := storage.discovery.maps
 
 	cfg.DataDir, cfg.PeerAddr, cfg.Cluster.Roles = "", anyPort, RoleGateway
 	gateway := start(cfg)
