@@ -1,15 +1,19 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/admission"
 	"github.com/lianadb/liana/kv"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // Mutate applies ms and returns one result per mutation, along with a consistency token. A
@@ -31,7 +35,75 @@ func (r *Router) Mutate(
 	if err != nil {
 		return nil, nil, err
 	}
-	return routeWrites(ctx, r, edgeWrites{s, wait}, ms, ms[0].Single)
+	results, token, err := routeWrites(ctx, r, edgeWrites{s, wait}, ms, ms[0].Single)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	r.awaitNextLeaders(ctx, s, ms, results, token)
+	return results, token, nil
+}
+
+// awaitNextLeaders waits for the inverse edges that a change of leaders has left to the next one, and marks their
+// mutations as applied. Without it, every planned transfer would fail the writes that are in flight.
+func (r *Router) awaitNextLeaders(
+	ctx context.Context, s *graph.Schema, ms []graph.Mutation, results []graph.MutationResult, token *graph.Token,
+) {
+	var bySlot map[graph.Slot][]int
+	var pending *graph.Token
+	for i := range results {
+		if results[i].Outcome != graph.InversePending || !errors.Is(results[i].Err, kv.ErrNotLeader) {
+			continue
+		}
+		own := cmp.Or(results[i].Token, token)
+		if own == nil {
+			continue
+		}
+
+		if bySlot == nil {
+			bySlot = map[graph.Slot][]int{}
+			pending = &graph.Token{Timeline: own.Timeline}
+		}
+		pending.Merge(own)
+
+		def, _ := s.EdgeTypeByID(ms[i].Type)
+		slot := graph.SlotOf(def.InverseList(ms[i].Dst).Vertex)
+		bySlot[slot] = append(bySlot[slot], i)
+	}
+	if bySlot == nil {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, nextLeaderTimeout)
+	defer cancel()
+
+	// A read with the token waits for the deliveries that the token lists as pending, but only briefly.
+	for {
+		for _, p := range r.positionsAfter(ctx, graph.AtLeastAsFresh, pending, slices.Sorted(maps.Keys(bySlot))) {
+			for _, i := range bySlot[p.Slot] {
+				markDelivered(&results[i])
+			}
+			delete(bySlot, p.Slot)
+		}
+
+		if len(bySlot) == 0 || wait.Sleep(ctx, nextLeaderRetryDelay) != nil {
+			return
+		}
+	}
+}
+
+const (
+	// nextLeaderTimeout allows for a new leader of both the sending and the receiving shard.
+	nextLeaderTimeout    = 2 * graph.LeaderTimeout
+	nextLeaderRetryDelay = 50 * time.Millisecond
+)
+
+func markDelivered(res *graph.MutationResult) {
+	res.Err = nil
+	res.Outcome = graph.Unchanged
+	if res.Changed {
+		res.Outcome = graph.Changed
+	}
 }
 
 // EditCounters applies edits and returns one result for each. Edits of the same counter are applied

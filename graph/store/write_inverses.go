@@ -82,7 +82,9 @@ func (p *pendingWrite) awaitInverses(ctx context.Context) {
 		if p.inverses[i].pos == 0 {
 			continue
 		}
-		if err := p.awaitInverse(ctx, i); err != nil {
+
+		// An update that found no edge has no inverse edge that could be pending.
+		if err := p.awaitInverse(ctx, i); err != nil && p.results[i].Outcome != graph.Missing {
 			p.results[i].Outcome = graph.InversePending
 			p.results[i].Err = err
 		}
@@ -121,5 +123,5 @@ func (p *pendingWrite) awaitInverse(ctx context.Context, i int) error {
 		}
 	}
 
-	return fmt.Errorf("this node no longer leads shard %d: %w", e.from, graph.ErrInversePending)
+	return outbox.LeaderChanged(e.from)
 }

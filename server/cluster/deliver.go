@@ -34,7 +34,11 @@ const (
 // redirects from other replicas.
 func (d *Deliverer) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byte, error) {
 	var lastErr error = &graph.MovedError{Shard: to}
-	nodes := replicaNodes(d.maps.Map(), to)
+	mp := d.maps.Map()
+	nodes := replicaNodes(mp, to)
+	if s := mp.Shard(to); s != nil && s.Moving != nil && s.Moving.From != "" {
+		nodes = append(nodes, s.Moving.From) // It may lead until its replacement has copied the data.
+	}
 	tryNext := func(node string) {
 		if i := slices.Index(nodes, node); i > 0 {
 			nodes[0], nodes[i] = nodes[i], nodes[0]

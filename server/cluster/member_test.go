@@ -74,6 +74,17 @@ func TestDeliverySkipsStalledNode(t *testing.T) {
 	}
 }
 
+// A leader keeps its leadership while its replacement copies the data, which can take hours.
+func TestDeliveryReachesTheSourceOfAMove(t *testing.T) {
+	shard := catalog.Shard{ID: 7, Replicas: []catalog.Replica{{Node: "a"}}, Moving: &catalog.Move{From: "a", To: "b"}}
+	m := memberWithPeers(t, &catalog.Map{Version: 1, Shards: []catalog.Shard{shard}},
+		peer.Services{NodeID: "a", Local: &deliveryStub{}})
+
+	if response, err := m.NewDeliverer().Deliver(t.Context(), 7, []byte("x")); err != nil {
+		t.Fatalf("got %q, %v; want the response of node a", response, err)
+	}
+}
+
 // catalogLeaderStub accepts one proposal without publishing the resulting map.
 type catalogLeaderStub struct {
 	peerv1.UnimplementedClusterServer

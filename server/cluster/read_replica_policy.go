@@ -333,7 +333,8 @@ func promotesReadReplicas(mp *catalog.Map) bool {
 	isStandby := func(r catalog.Replica) bool { return mp.IsStandby(r.Node) }
 
 	return slices.ContainsFunc(mp.Groups(), func(s *catalog.Shard) bool {
-		return canGrow && len(s.Replicas) < mp.Replication || slices.ContainsFunc(s.Replicas, isStandby)
+		isGrowing := canGrow && len(s.Replicas) < mp.Replication
+		return isGrowing || slices.ContainsFunc(s.Replicas, isStandby)
 	})
 }
 

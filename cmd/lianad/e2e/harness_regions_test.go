@@ -85,7 +85,8 @@ func (tc *testCluster) waitForRegions(primary, standby string, copies int) {
 		for _, s := range a.GetShards() {
 			hasVoters := len(replicasIn(a, s.GetReplicas(), primary)) == int(a.GetReplication())
 			standbys := replicasIn(a, s.GetReadReplicas(), standby)
-			if !hasVoters || len(standbys) != copies || slices.ContainsFunc(standbys, (*pb.ClusterReplica).GetCatchingUp) {
+			catchingUp := slices.ContainsFunc(standbys, (*pb.ClusterReplica).GetCatchingUp)
+			if !hasVoters || len(standbys) != copies || catchingUp {
 				return false
 			}
 		}

@@ -34,18 +34,19 @@ func TestSwitchLosesNoWriteAndCopiesNothing(t *testing.T) {
 		tc := startRegions(t, 3, "--read-replicas", "0")
 		before := replicaIDs(tc.overview())
 
-		// One application in each region likes a note.
+		// Each writer likes its own note. With this many, some wait for an inverse edge whenever a leader changes.
 		ctx, stop := context.WithCancel(t.Context())
 		var writers sync.WaitGroup
-		var likes [2]int64
-		for i, d := range []*daemon{tc.node(0), tc.node(3)} {
+		var likes [6]int64
+		for i := range likes {
+			d := tc.node(i)
 			writers.Go(func() {
 				for ; ctx.Err() == nil; likes[i]++ {
 					call, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 					_, err := d.graph.AddEdge(call, &pb.AddEdgeRequest{Edge: like(uint64(likes[i])+1, uint64(i)+1)})
 					cancel()
 					if err != nil {
-						t.Errorf("a write through node %d failed: %v", 3*i, err)
+						t.Errorf("a write through node %d failed: %v", i, err)
 						return
 					}
 					time.Sleep(50 * time.Millisecond)

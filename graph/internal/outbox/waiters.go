@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/graph/internal/codec"
 )
 
@@ -34,6 +35,12 @@ func (s *Stream) WaitAcked(ctx context.Context, pos graph.Position, routesVersio
 	}
 }
 
+// LeaderChanged returns the error for a write whose inverse edge the next leader of its shard must deliver. It
+// matches graph.ErrInversePending and kv.ErrNotLeader.
+func LeaderChanged(shard uint32) error {
+	return fmt.Errorf("shard %d changed leaders: %w%.0w", shard, graph.ErrInversePending, kv.ErrNotLeader)
+}
+
 // poll is the non-blocking part of WaitAcked. If the result is not known yet, it returns a channel
 // that is closed when the caller should poll again.
 func (s *Stream) poll(pos graph.Position, routesVersion uint64) (<-chan struct{}, error) {
@@ -42,9 +49,10 @@ func (s *Stream) poll(pos graph.Position, routesVersion uint64) (<-chan struct{}
 		return nil, ErrRerouted
 	case s.acked >= pos:
 		return nil, nil
-	case s.stopped || s.unavailable:
-		return nil, fmt.Errorf("shard %d changed leaders or shard %d is unavailable: %w",
-			s.views.Shard(), s.To(), graph.ErrInversePending)
+	case s.unavailable:
+		return nil, fmt.Errorf("shard %d is unavailable: %w", s.To(), graph.ErrInversePending)
+	case s.stopped:
+		return nil, LeaderChanged(s.views.Shard())
 	}
 	if r := s.queue.find(pos); r != nil {
 		return r.removed.wait(), nil
