@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -363,7 +364,7 @@ func (r *regionBench) measureWrites(primary, standby *benchRegion) {
 		}
 	}
 
-	for _, unit := range []string{"reachable-p99-ms", "unreachable-p99-ms", "reachable-likes/s", "unreachable-likes/s"} {
+	for _, unit := range slices.Sorted(maps.Keys(figures)) {
 		values := slices.Sorted(slices.Values(figures[unit]))
 		r.b.Logf("%s: a median of %.1f (%.1f to %.1f)", unit, values[benchRounds/2], values[0], values[benchRounds-1])
 		r.b.ReportMetric(values[benchRounds/2], unit)
