@@ -450,6 +450,7 @@ func (r *regionBench) measurePromotion(primary, standby *benchRegion) {
 	r.report(float64(len(lost)), "promote-lost")
 	r.report(age.Seconds(), "oldest-lost-s")
 
+	defer r.startCalls(r.rate, r.liker(standby))()
 	r.await(standby, "the repair has finished", func(a *pb.GetClusterResponse) bool {
 		check := a.GetHealth().GetCheck()
 		return check != nil && check.GetUnverifiedShards() == 0
