@@ -65,7 +65,7 @@ func (d *Dir) WriteLostChanges(ctx context.Context, reportPaths []string) (err e
 		return err
 	}
 
-	opts := pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger(), Logger: d.log}
+	opts := pebblekv.Options{Profile: pebblekv.State, Merger: graph.Merger()}
 	scratch, err := pebblekv.Open(path, opts)
 	if err != nil {
 		return err
