@@ -76,7 +76,7 @@ func (c *Checker) check(ctx context.Context, replicas []*Replica, progress func(
 	defer s.views.release()
 	mismatches := make([]uint64, len(replicas))
 	for i, r := range replicas {
-		mismatches[i] = r.Views.Mismatches.Load()
+		mismatches[i] = r.Views.UnexpectedMismatches.Load()
 		v, err := r.Acquire()
 		if fault := r.Views.Fault(); fault != nil && errors.Is(err, kv.ErrReplicaFailed) {
 			// The other replicas may have the same damage, and this one must not prevent their repair.

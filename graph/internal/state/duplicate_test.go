@@ -68,6 +68,38 @@ func TestRepeatedInverseEdgeIsMerged(t *testing.T) {
 	requireEqualChecksums(t, replicas, "after the drains")
 }
 
+// A new replica replays the log after the check that has verified the shard, and no further check is due.
+func TestMismatchAfterARecoveryNeedsNoCheck(t *testing.T) {
+	for recovered, want := range map[bool]uint64{false: 1, true: 0} {
+		r := newLikeReceiver(t, 0, 512)
+		if recovered {
+			graphtest.MustApply(t, r.Machine, 1, []byte{codec.CmdRecover})
+		}
+
+		r.receive(codec.Record{Kind: codec.RecDelete, List: r.list, Neighbor: 7, Time: 1})
+		if all, got := r.Views().Mismatches.Load(), r.Views().UncheckedMismatches(); all != 1 || got != want {
+			t.Errorf("recovered=%t: %d of %d mismatches need a check, want %d of 1", recovered, got, all, want)
+		}
+	}
+}
+
+func TestAdjustmentAppliesOncePerRecovery(t *testing.T) {
+	m := graphtest.NewMachine(t, 0, 2)
+	defer m.Close()
+
+	adjust := codec.Adjustment{ID: "test", Type: 1, TotalDeltas: [4]int64{graph.Out: 1}}.Encode()
+	for want := uint64(1); want <= 3; want++ {
+		graphtest.MustApply(t, m, 1, adjust)
+		graphtest.MustApply(t, m, 1, adjust)
+		graphtest.Commit(t, m)
+		if got := m.Applied().Totals.Of(1).Edges[graph.Out]; got != want {
+			t.Fatalf("got a total of %d edges, want %d", got, want)
+		}
+
+		graphtest.MustApply(t, m, 1, []byte{codec.CmdRecover})
+	}
+}
+
 // The records ignore what the lists contain. Derived counters and jobs store the lengths of those lists.
 func TestReplicasAgreeOnContradictoryRecords(t *testing.T) {
 	kinds := []codec.RecordKind{

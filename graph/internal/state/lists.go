@@ -20,6 +20,7 @@ import (
 type listSet struct {
 	rows  shardRows
 	cfg   *Config
+	meta  *metadata
 	cache *pagecache.Cache
 	views *view.Publisher
 	pages kv.Reader // reads the pages that are not cached
@@ -84,10 +85,13 @@ func (l *openList) wrap(err error) error {
 	return fmt.Errorf("list %v: %w", l.key, err)
 }
 
-func newListSet(rows shardRows, cfg *Config, cache *pagecache.Cache, views *view.Publisher, pages kv.Reader) *listSet {
+func newListSet(
+	rows shardRows, cfg *Config, meta *metadata, cache *pagecache.Cache, views *view.Publisher, pages kv.Reader,
+) *listSet {
 	return &listSet{
 		rows:      rows,
 		cfg:       cfg,
+		meta:      meta,
 		cache:     cache,
 		views:     views,
 		pages:     pages,
@@ -211,6 +215,11 @@ func (noPages) Page(edgelist.PageID) (*edgelist.Page, error) { return nil, nil }
 // duplicate at different times, or not at all.
 func (ls *listSet) reportMismatch(key graph.ListKey, format string, args ...any) {
 	ls.views.Mismatches.Add(1)
+	// A mismatch is expected until the shard is verified, also if a replica replays that part of the log later.
+	if !ls.meta.recoveries.Unverified {
+		ls.views.UnexpectedMismatches.Add(1)
+	}
+
 	if ls.cfg.OnMismatch != nil {
 		ls.cfg.OnMismatch(fmt.Errorf("shard %d: list %v: %s", ls.rows.shard, key, fmt.Sprintf(format, args...)))
 	}

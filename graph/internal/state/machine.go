@@ -156,7 +156,7 @@ func (m *Machine) load(clock dedupe.Clock) error {
 	if m.lists != nil {
 		m.lists.filter.Close()
 	}
-	m.lists = newListSet(rows, &m.cfg, m.cache, m.views, m.prefetcher.Reader(prefetch.Pages, rows.store))
+	m.lists = newListSet(rows, &m.cfg, m.meta, m.cache, m.views, m.prefetcher.Reader(prefetch.Pages, rows.store))
 	defer m.loadedLists.Store(m.lists)
 
 	ids := m.prefetcher.Reader(prefetch.IDs, rows.store)

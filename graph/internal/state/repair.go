@@ -3,6 +3,9 @@ package state
 import (
 	"bytes"
 	"cmp"
+	"fmt"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -34,6 +37,11 @@ func (m *Machine) applyCheckpoint(id codec.Checkpoint) codec.DeliverResult {
 func (m *Machine) applyAdjust(a codec.Adjustment) error {
 	if m.restore.closed() || m.meta.schema.EdgeTypeDropped(a.Type) || m.meta.bulk.Fences(a.Type) {
 		return nil
+	}
+
+	// Each recovery can cause the same error again, and the ID depends only on the error.
+	if incident := m.meta.recoveries.Incident; incident != 0 {
+		a.ID = fmt.Sprintf("fix:%x:%x", incident, xxhash.Sum64String(a.ID))
 	}
 
 	if c := a.Counter; c != (graph.CounterRef{}) {

@@ -57,10 +57,10 @@ func (p *Publisher) Tolerate(l graph.ListKey, err error) bool {
 	return !p.fail(fmt.Errorf("shard %d: %w", p.shard, &listFault{l, err}))
 }
 
-// UncheckedMismatches returns the number of Mismatches that no clean check has followed.
+// UncheckedMismatches returns the number of UnexpectedMismatches that no clean check has followed.
 func (p *Publisher) UncheckedMismatches() uint64 {
 	checked := p.CheckedMismatches.Load()
-	return p.Mismatches.Load() - checked
+	return p.UnexpectedMismatches.Load() - checked
 }
 
 // listFault is a read error of a specific list.

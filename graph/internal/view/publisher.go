@@ -22,7 +22,9 @@ type Publisher struct {
 	Reads paddedCounter
 	// Mismatches counts the changes that contradicted a local list.
 	Mismatches atomic.Uint64
-	// CheckedMismatches is the value that Mismatches had before the last clean check of the replica.
+	// UnexpectedMismatches counts those of the Mismatches that no recovery explains.
+	UnexpectedMismatches atomic.Uint64
+	// CheckedMismatches is the value that UnexpectedMismatches had before the last clean check of the replica.
 	CheckedMismatches atomic.Uint64
 	// ApplyReads counts the rows that the state machine had to read from the store to apply entries.
 	ApplyReads atomic.Uint64
