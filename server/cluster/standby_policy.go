@@ -21,7 +21,13 @@ import (
 //
 // The zero value is ready to use.
 type standbyPolicy struct {
-	shrunkAt map[string]time.Time // when each node last dropped a copy to free disk space
+	shrunk map[string]shrinkage // by node
+}
+
+// shrinkage describes a node at the last time that it dropped a copy to free disk space.
+type shrinkage struct {
+	at        time.Time
+	roomBytes uint64 // the free disk space that it would have had without any copy
 }
 
 // standbyNode is a storage node of a standby region, including the effects of this round's decisions.
@@ -61,8 +67,8 @@ type standbyRegion struct {
 func (p *standbyPolicy) decide(
 	mp *catalog.Map, reports nodeReports, groups map[uint32]raftGroup, status catalog.ClusterStatus, now time.Time,
 ) (nodes map[uint32][]string, warnings []string) {
-	if p.shrunkAt == nil {
-		p.shrunkAt = map[string]time.Time{}
+	if p.shrunk == nil {
+		p.shrunk = map[string]shrinkage{}
 	}
 
 	nodes = map[uint32][]string{}
@@ -72,8 +78,12 @@ func (p *standbyPolicy) decide(
 		p.freeSpace(r, len(lacksFirst) > 0, now)
 
 		hasRoom := func(n *standbyNode, s *standbyShard) bool {
-			// The margin and the delay keep a constant size from adding and dropping copies in turn.
-			return n.unusedBytes >= s.bytes+s.bytes/2+2*n.headroom() && now.Sub(p.shrunkAt[n.ID]) >= recopyDelay
+			// The margin and the delay keep a constant size from adding and dropping copies in turn. A disk that
+			// has been enlarged need not wait.
+			last := p.shrunk[n.ID]
+			isEnlarged := n.unusedBytes > last.roomBytes+2*n.headroom()
+			isDue := isEnlarged || now.Sub(last.at) >= recopyDelay
+			return isDue && n.unusedBytes >= s.bytes+s.bytes/2+2*n.headroom()
 		}
 		if len(lacksFirst) > 0 {
 			warnings = append(warnings, r.shortage(lacksFirst, "any copy", "a promotion"))
@@ -278,15 +288,15 @@ func (r *standbyRegion) candidates(s *standbyShard) []*standbyNode {
 func (p *standbyPolicy) freeSpace(r *standbyRegion, needed bool, now time.Time) {
 	for _, n := range r.nodes {
 		isShort := needed || n.report.GetDiskFreeBytes() < n.headroom()
-		if n.report == nil || !isShort || now.Sub(p.shrunkAt[n.ID]) < reclaimDelay {
+		if n.report == nil || !isShort || now.Sub(p.shrunk[n.ID].at) < reclaimDelay {
 			continue
 		}
 
 		for _, s := range r.shards {
 			others := s.count(func(other *standbyNode) bool { return other != n && s.isCurrent(other) })
 			if s.ID != catalogShard && s.HasReadReplica(n.ID) && slices.Contains(s.holders, n) && others > 0 {
+				p.shrunk[n.ID] = shrinkage{at: now, roomBytes: n.report.GetDiskFreeBytes() + n.totalBytes}
 				s.drop(n)
-				p.shrunkAt[n.ID] = now
 				break
 			}
 		}

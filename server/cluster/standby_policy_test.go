@@ -192,6 +192,20 @@ func TestStandbyKeepsTheLastCopyOnFullDisks(t *testing.T) {
 	}
 }
 
+func TestStandbyUsesAnEnlargedDiskAtOnce(t *testing.T) {
+	c := newStandbySim(t, 1000, 1000, 1000)
+	c.want("[8 8 8]", 3, "")
+
+	node := c.mp.Nodes[3].ID
+	for _, step := range []struct{ diskGB, copies uint64 }{{80, 7}, {1000, 8}} {
+		c.diskGB[node] = step.diskGB
+		c.runRound()
+		if got := c.copiesOn(node); got != step.copies {
+			t.Fatalf("got %d copies on a disk of %d GB, want %d", got, step.diskGB, step.copies)
+		}
+	}
+}
+
 func TestStandbySpreadsCopiesOverZones(t *testing.T) {
 	c := newStandbySim(t, 1000, 1000, 1000, 1000)
 	for i, zone := range []string{"a", "a", "b", "c"} {
