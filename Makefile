@@ -192,6 +192,11 @@ SIMULATION_TEST = GOGC=400 $(PLAIN) $(GOTEST) -vet=off -count 1 -timeout 0 -v
 test-simulation: ## Check the whole-system model through many faults on a fake clock (FAULTS, LIANA_SEED)
 	LIANA_FAULTS=$(FAULTS) $(SIMULATION_TEST) -run '^TestSimulation$$' $(TEST_FLAGS) $(E2E_PKG)
 
+# One thread needs the least CPU time, because the goroutines of a simulation mostly wake each other.
+.PHONY: test-region-simulation
+test-region-simulation: ## Check two regions through faults, switches and promotions (FAULTS, LIANA_SEED)
+	LIANA_FAULTS=$(FAULTS) $(SIMULATION_TEST) -cpu 1 -run '^TestRegionSimulation$$' $(TEST_FLAGS) $(E2E_PKG)
+
 .PHONY: test-planted-bugs
 test-planted-bugs: ## Check that the simulation catches each planted bug
 	LIANA_PLANT_BUGS=1 $(SIMULATION_TEST) -run '^TestPlantedBugsAreCaught$$' $(TEST_FLAGS) $(E2E_PKG)
@@ -231,6 +236,7 @@ large/%_test.go:
 
 long-model:
 	@LIANA_SOAK=$(SOAK) $(MAKE) -j 2 test-simulation test-whole-system
+long-regions: test-region-simulation
 long-planted-bugs: test-planted-bugs
 long-dist:
 	@LIANA_LONG=1 $(MAKE) test-dist

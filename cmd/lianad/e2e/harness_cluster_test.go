@@ -131,6 +131,12 @@ func (tc *testCluster) forget(p *clusterNode) {
 	tc.forgotten++
 }
 
+// readmit reverses forget.
+func (tc *testCluster) readmit(p *clusterNode) {
+	tc.nodes = append(tc.nodes, p)
+	tc.forgotten--
+}
+
 // destroy kills the node and deletes its data.
 func (p *clusterNode) destroy() {
 	p.cluster.t.Helper()

@@ -154,10 +154,18 @@ func (d *daemon) awaitReady() {
 
 // daemon connects to the process once it is ready, or is waiting for the other nodes of a new cluster.
 func (p *process) daemon() *daemon {
+	p.t.Helper()
+	startup := testenv.ReadStatus(p.t, p.lines, p.exited)
+	d := p.connect(startup.Fields)
+	d.waiting = !startup.Ready
+	return d
+}
+
+// connect creates the clients of a process that has, or will have, the given fields in its startup line.
+func (p *process) connect(info map[string]string) *daemon {
 	t := p.t
 	t.Helper()
-	startup := testenv.ReadStatus(t, p.lines, p.exited)
-	d := &daemon{process: p, info: startup.Fields, waiting: !startup.Ready}
+	d := &daemon{process: p, info: info}
 	conn, err := grpc.NewClient(d.info["grpc"], grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithPerRPCCredentials(defaultKeyCredentials{}), grpc.WithContextDialer(d.dialWhileRunning))
 	if err != nil {

@@ -27,13 +27,15 @@ type plantedBug struct {
 	edits []sourceEdit
 	// procedure names the procedure of the simulation that must catch the bug. If it is empty, ordinary seeds must.
 	procedure string
+	// needsRegions is true if TestRegionSimulation must catch the bug instead.
+	needsRegions bool
 }
 
 func plantedBugs() []plantedBug {
 	bug := func(name, file, old, new string) plantedBug {
 		return plantedBug{name: name, edits: []sourceEdit{{file, old, new}}}
 	}
-	return []plantedBug{
+	return append(regionBugs(), []plantedBug{
 		bug("unsynced log", "kv/shard/internal/raftlog/committer.go",
 			"return b.Commit(kv.Sync)", "if $BUG { return b.Commit(kv.NoSync) }; $OLD"),
 		{
@@ -100,7 +102,7 @@ func plantedBugs() []plantedBug {
 		}}},
 		bug("window count ignores the tail", "edgelist/list.go",
 			"upto := l.head.tree.count", "if $BUG { inHead = 0 }; $OLD"),
-	}
+	}...)
 }
 
 // localEdgeTimes makes the leader give its wall clock's time to writes that have none. A retry keeps the time of
@@ -181,22 +183,27 @@ func TestPlantedBugsAreCaught(t *testing.T) {
 	}
 	const limit = 5 * time.Minute
 	binary := buildWithBugs(t)
-	run := func(env ...string) ([]byte, error) {
+	run := func(test string, env ...string) ([]byte, error) {
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
 		defer cancel()
-		cmd := exec.CommandContext(ctx, binary, "-test.run=^TestSimulation$", "-test.v", "-test.failfast")
+		cmd := exec.CommandContext(ctx, binary, "-test.run=^"+test+"$", "-test.v", "-test.failfast")
 		cmd.Env = append(append(os.Environ(), "TMPDIR="+t.TempDir()), env...)
 		return cmd.CombinedOutput()
 	}
 	t.Run("no bug", func(t *testing.T) {
-		if out, err := run("LIANA_SEED=0", "LIANA_FAULTS=0"); err != nil {
+		if out, err := run("TestSimulation", "LIANA_SEED=0", "LIANA_FAULTS=0"); err != nil {
 			t.Fatalf("the simulation fails without a bug: %v\n%s", err, out)
 		}
 	})
 	for _, bug := range plantedBugs() {
 		t.Run(bug.name, func(t *testing.T) {
+			test := "TestSimulation"
+			if bug.needsRegions {
+				test = "TestRegionSimulation"
+			}
+
 			start := time.Now()
-			out, err := run(plantedBugEnv+"="+bug.name, procedureEnv+"="+bug.procedure,
+			out, err := run(test, plantedBugEnv+"="+bug.name, procedureEnv+"="+bug.procedure,
 				"LIANA_SEED=1", "LIANA_FAULTS=1000000")
 			violation := regexp.MustCompile(violationPrefix + ".*").Find(out)
 			if violation == nil {

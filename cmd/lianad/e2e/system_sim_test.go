@@ -17,7 +17,10 @@ import (
 
 // TestSimulation runs the model of TestWholeSystem on simulated clusters, where a fault costs only a
 // fraction of a second. docs/development.md explains how to run and extend it.
-func TestSimulation(t *testing.T) {
+func TestSimulation(t *testing.T) { simulateSeeds(t, simulateSeed) }
+
+// simulateSeeds runs one seed, or consecutive ones until LIANA_FAULTS faults have passed.
+func simulateSeeds(t *testing.T, simulateSeed func(t *testing.T, seed int64) (faults int, passed bool)) {
 	wanted, err := strconv.Atoi(cmp.Or(os.Getenv("LIANA_FAULTS"), "0"))
 	if err != nil {
 		t.Fatalf("LIANA_FAULTS must be a number such as 5000: %v", err)

@@ -109,6 +109,7 @@ type systemRun struct {
 
 	isDefaultSeed bool // the run must be short
 	isLastRound   bool
+	hasLostWrites bool         // a promotion may have left edges in only one direction
 	faults        atomic.Int64 // how many faultSequence has injected
 
 	countsMu sync.Mutex
@@ -133,15 +134,22 @@ type systemRun struct {
 	draining      *clusterNode
 }
 
-func startSystem(t *testing.T, seed int64, config systemConfig, rounds []systemRound) *systemRun {
+// newSystemRun returns a run that has no cluster yet.
+func newSystemRun(t *testing.T, seed int64) *systemRun {
 	s := &systemRun{
-		t: t, rng: rand.New(rand.NewSource(seed)), rounds: rounds, dir: t.TempDir(),
+		t: t, rng: rand.New(rand.NewSource(seed)), dir: t.TempDir(),
 		operating: semaphore.NewWeighted(systemClients), hurry: make(chan struct{}),
 	}
 	s.started, s.schemaVersion, s.counts = time.Now(), 1, map[string]int{}
 	s.isDefaultSeed = seed < int64(len(systemConfigs()))
 	s.ctx, s.abort = context.WithCancelCause(t.Context())
 	t.Cleanup(func() { s.report(seed) })
+	return s
+}
+
+func startSystem(t *testing.T, seed int64, config systemConfig, rounds []systemRound) *systemRun {
+	s := newSystemRun(t, seed)
+	s.rounds = rounds
 
 	if simulation != nil { // Each ranking scans all slots after every crash.
 		s.schema.onlyRanking = drawFrom(s.rng, s.schema.rankings()...).name
@@ -356,7 +364,11 @@ func (s *systemRun) publishNodes() {
 
 // drawNode picks a random node and returns nil if it is stopped. A returned node may be paused or partitioned.
 func (s *systemRun) drawNode(rng *rand.Rand) *daemon {
-	p := drawFrom(rng, *s.nodes.Load()...)
+	return s.daemonOf(drawFrom(rng, *s.nodes.Load()...))
+}
+
+// daemonOf returns the process of a node, or nil if the node is stopped.
+func (s *systemRun) daemonOf(p *clusterNode) *daemon {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.up {

@@ -1,0 +1,509 @@
+package e2e
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// siteEnd is how a region is lost.
+type siteEnd string
+
+const (
+	siteKilled    siteEnd = "was killed"
+	siteLostPower siteEnd = "lost power"
+	siteCutOff    siteEnd = "was cut off" // It keeps taking writes.
+)
+
+// outageMoment is what the cluster is doing when a region is lost.
+type outageMoment string
+
+const (
+	duringWrites       outageMoment = "writes"
+	duringFaults       outageMoment = "other faults"
+	duringSplit        outageMoment = "a split"
+	duringSchemaChange outageMoment = "a schema change"
+	duringSwitchAway   outageMoment = "a switch away from it"
+	duringSwitchToIt   outageMoment = "a switch to it"
+)
+
+// promotionCrash is the node that crashes during the first attempt of a promotion.
+type promotionCrash string
+
+const (
+	noCrash          promotionCrash = ""
+	coordinatorCrash promotionCrash = "its coordinator"
+	otherNodeCrash   promotionCrash = "another node"
+	regionCrash      promotionCrash = "all nodes"
+)
+
+// outage describes the loss of a region, and what else goes wrong.
+type outage struct {
+	end       siteEnd
+	during    outageMoment
+	age       mapAge // of the old site when it returns
+	losesNode bool   // the surviving region loses a node too
+	crash     promotionCrash
+}
+
+func (o outage) isDuringSwitch() bool {
+	return o.during == duringSwitchAway || o.during == duringSwitchToIt
+}
+
+func drawOutage(rng *rand.Rand) outage {
+	o := outage{
+		end: drawFrom(rng, siteKilled, siteLostPower, siteCutOff, siteCutOff),
+		during: drawFrom(rng, duringWrites, duringWrites, duringFaults, duringSplit, duringSchemaChange,
+			duringSwitchAway, duringSwitchToIt),
+		age:   drawFrom(rng, olderMap, equalMap, newerMap),
+		crash: drawFrom(rng, noCrash, noCrash, coordinatorCrash, otherNodeCrash, regionCrash),
+	}
+
+	// Other faults can leave only one current copy of a shard.
+	o.losesNode = o.during != duringFaults && rng.Intn(4) == 0
+	if o.isDuringSwitch() {
+		o.age = equalMap // A switch needs all nodes, and leaves it to chance which side can change the map.
+	}
+	return o
+}
+
+// maxLoss is the age of the oldest write that a promotion may lose if nothing else had failed before.
+const maxLoss = time.Second
+
+// promotionRound loses a region, promotes the other one, and lets the old site return and rejoin.
+func promotionRound(o outage) regionRound {
+	return regionRound{fmt.Sprintf("promotion %+v", o), func(r *regionRun) error {
+		r.startClients(0)
+		if err := r.prepareOutage(o); err != nil {
+			return err
+		}
+
+		window, oldSite, err := r.loseRegion(o)
+		if err != nil {
+			return err
+		}
+
+		var lost []string
+		if o.losesNode {
+			lost = append(lost, r.nodeIDs[oldSite[len(oldSite)-1].peer])
+		}
+		switch err := r.previewPromotion(lost); {
+		case o.isDuringSwitch() && hasReason(err, "CLUSTER_OPERATION_REJECTED") &&
+			strings.Contains(err.Error(), "every shard has a quorum"):
+			return r.resumeWithoutPromotion(oldSite)
+		case err != nil:
+			return fmt.Errorf("the preview of the promotion: %w", err)
+		}
+
+		if err := r.promoteSurvivors(o, lost); err != nil {
+			return err
+		}
+		if err := r.resolveLoss(window); err != nil {
+			return err
+		}
+
+		// The repair has to cope with writes and faults.
+		r.startClients(0)
+		r.injectFaults(r.rng.Intn(3), true, r.primary)
+		if err := r.returnOldSite(o, oldSite); err != nil {
+			return err
+		}
+		return r.rejoin(oldSite)
+	}}
+}
+
+// prepareOutage brings the cluster into the state in which it loses the region r.primary.
+func (r *regionRun) prepareOutage(o outage) error {
+	sleepBetween(r.rng, 500, 2000)
+	if o.during == duringFaults {
+		r.injectFaults(2, true, r.primary, r.standby)
+	}
+
+	if o.age == olderMap { // This node of the old site misses a change of the map.
+		drawFrom(r.rng, r.cluster.nodesIn(r.primary)...).kill()
+		put := r.beginSchemaChange()
+		err := r.changeCluster(r.rng, func(ctx context.Context, d *daemon, _ *pb.GetClusterResponse) error {
+			return put(ctx, d)
+		})
+		if err != nil {
+			return err
+		}
+		time.Sleep(maxLoss)
+	}
+
+	if !o.isDuringSwitch() {
+		return nil
+	}
+	if err := r.switchRegions(); err != nil {
+		return err
+	}
+	if o.during == duringSwitchAway {
+		r.primary, r.standby = r.standby, r.primary
+	}
+	sleepBetween(r.rng, 0, 8000)
+	return nil
+}
+
+// loseRegion cuts off the region r.primary, and ends it. Only the survivors then belong to r.cluster. It returns
+// the limits of the loss, and the other nodes.
+func (r *regionRun) loseRegion(o outage) (window lossWindow, oldSite []*clusterNode, _ error) {
+	defer r.record(fmt.Sprint("loss of a region that ", o.end))()
+	r.count(fmt.Sprint("loss during ", o.during))
+	oldSite = r.cluster.nodesIn(r.primary)
+
+	window.keepBefore(r.settledAt)
+	trustsHealth := !o.isDuringSwitch() && !o.losesNode
+	if trustsHealth {
+		err := r.waitFor("a standby that is ready", func(ctx context.Context, d *daemon) error {
+			return r.askHealth(ctx, d, &window)
+		})
+		if err != nil {
+			return window, nil, err
+		}
+	}
+	interrupt := r.startDoomedOperation(o, oldSite)
+	defer interrupt()
+
+	// The links fail one after another, so that each shard loses a different last moment.
+	r.raiseLoad(1500 * time.Millisecond)
+	sleepBetween(r.rng, 100, 700)
+	if o.during != duringFaults {
+		window.keepBefore(time.Now().Add(-maxLoss))
+	}
+	r.cutOff(oldSite, drawFrom(r.rng, 1, 300, 600))
+	window.cut = time.Now()
+	r.logf("fault: the cut is complete; writes are safe before %v", window.safeBefore.Format(historyTimeFormat))
+
+	if o.age == newerMap {
+		r.changeOldMap(oldSite)
+	}
+	for _, p := range oldSite {
+		if o.end == siteKilled && p.up {
+			p.kill()
+		} else if o.end == siteLostPower && p.up {
+			p.cutSimulatedPower(drawFrom(r.rng, 0, 50))
+		}
+	}
+	if o.losesNode {
+		r.record("loss of a standby node before a promotion")()
+		lost := drawFrom(r.rng, r.cluster.nodesIn(r.standby)...)
+		lost.kill()
+		oldSite = append(oldSite, lost)
+	}
+	sleepBetween(r.rng, 0, 5000)
+
+	if trustsHealth { // A node may no longer know the lag, but must not understate it.
+		ctx, cancel := context.WithTimeout(r.ctx, 5*time.Second)
+		defer cancel()
+		_ = r.askHealth(ctx, r.runningNode(r.cluster.nodesIn(r.standby)), &window)
+	}
+
+	for _, p := range oldSite {
+		r.cluster.forget(p)
+	}
+	r.publishNodes()
+	r.primary, r.standby = r.standby, r.primary
+	return window, oldSite, context.Cause(r.ctx)
+}
+
+// askHealth asks a node whether the standby is ready. If so, it narrows the window to the lag that the node reports.
+func (r *regionRun) askHealth(ctx context.Context, d *daemon, window *lossWindow) error {
+	asked := time.Now()
+	resp, err := d.admin.GetStatus(ctx, &pb.GetStatusRequest{})
+	lag, isReady := standbyLag(resp.GetHealth(), r.standby)
+	if err != nil || !isReady {
+		return cmp.Or(err, fmt.Errorf("the health is %v", resp.GetHealth()))
+	}
+
+	r.logf("fault: node %s reports a lag of %v", d.peer, lag)
+	r.count("reported lag")
+	window.keepBefore(asked.Add(-lag))
+	return nil
+}
+
+// startDoomedOperation starts the split or schema change that the outage interrupts.
+func (r *regionRun) startDoomedOperation(o outage, oldSite []*clusterNode) (interrupt func()) {
+	ctx, cancel := context.WithCancel(r.ctx)
+	var running sync.WaitGroup
+	d, rng := r.runningNode(oldSite), forkRand(r.rng)
+
+	switch o.during {
+	case duringSplit:
+		r.shards++
+		req := &pb.SplitShardRequest{Shard: uint32(rng.Intn(4))}
+		running.Go(func() {
+			_, err := receiveAll(d.cluster.SplitShard(ctx, req))
+			r.logf("fault: the split of shard %d ends with the error %v", req.GetShard(), err)
+		})
+		sleepBetween(rng, 0, 1500)
+	case duringSchemaChange:
+		running.Go(func() {
+			sleepBetween(rng, 0, 700)
+			r.logf("fault: the schema change ends with the error %v", r.beginSchemaChange()(ctx, d))
+		})
+	}
+
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+func (r *regionRun) runningNode(nodes []*clusterNode) *daemon {
+	for {
+		if p := drawFrom(r.rng, nodes...); p.up {
+			return p.daemon()
+		}
+	}
+}
+
+// cutOff blocks the links between a site and the other region, each at a random time within the given milliseconds.
+func (r *regionRun) cutOff(site []*clusterNode, millis int) {
+	var cuts sync.WaitGroup
+	r.forEachLink(site, func(near, far *clusterNode) {
+		if near.region() == far.region() {
+			return
+		}
+
+		rng := forkRand(r.rng)
+		cuts.Go(func() {
+			sleepBetween(rng, 0, millis)
+			r.cluster.proxy.set(near.name, far.name, linkFault{blocked: true})
+			r.cluster.proxy.set(far.name, near.name, linkFault{blocked: true})
+		})
+	})
+	cuts.Wait()
+}
+
+// changeOldMap gives the old site a newer map than the promotion will create. Its clients use the new edge types.
+func (r *regionRun) changeOldMap(oldSite []*clusterNode) {
+	ctx, cancel := context.WithTimeout(r.ctx, 5*time.Second)
+	defer cancel()
+
+	d := r.runningNode(oldSite)
+	for range 4 {
+		yaml := r.edgeKinds.yaml() + fmt.Sprintf("- {name: stray%d, from: user, to: note}\n", r.rng.Int31())
+		_, err := d.admin.PutSchema(ctx, &pb.PutSchemaRequest{Yaml: yaml, Confirm: true})
+		if err == nil {
+			r.count("change of the old site's map")
+		}
+	}
+}
+
+func (r *regionRun) previewPromotion(lost []string) error {
+	return r.retry(r.rng, func(_ context.Context, d *daemon) error {
+		ctx, cancel := context.WithTimeout(r.ctx, 10*time.Second)
+		defer cancel()
+
+		resp, err := d.cluster.PromoteRegion(ctx, &pb.PromoteRegionRequest{Lost: lost})
+		r.logf("fault: preview via %s: error %v: %v", d.peer, err, resp)
+		return err
+	})
+}
+
+// resumeWithoutPromotion brings the old site back into a cluster whose survivors have kept every quorum.
+func (r *regionRun) resumeWithoutPromotion(oldSite []*clusterNode) error {
+	r.count("loss that needs no promotion")
+	for _, p := range oldSite {
+		r.cluster.readmit(p)
+		if !p.up {
+			r.relaunch(p)
+		}
+	}
+	r.publishNodes()
+	r.healLinks()
+
+	r.primary, r.standby = r.standby, r.primary
+	return r.switchRegions()
+}
+
+// promoteSurvivors promotes the region of r.cluster. The old site's clients keep writing to it meanwhile.
+func (r *regionRun) promoteSurvivors(o outage, lost []string) error {
+	defer r.record("promotion")()
+	for _, c := range r.apps {
+		if c.home == r.primary {
+			c.abandon()
+		}
+	}
+	r.hasLostWrites = true
+	r.isUnverified.Store(true)
+
+	stopProbe := r.startProbe()
+	if o.crash != noCrash {
+		r.interruptPromotion(o.crash, lost)
+	}
+	err := r.waitFor("the promotion", func(ctx context.Context, d *daemon) error {
+		_, err := tryPromote(ctx, d, lost...)
+		r.logf("fault: promotion via %s: error %v", d.peer, err)
+		return err
+	})
+
+	for _, c := range r.apps {
+		c.abandon()
+	}
+	return cmp.Or(r.abortOn(err), stopProbe())
+}
+
+// interruptPromotion starts a promotion, and cuts the power of nodes at one of their next disk operations.
+func (r *regionRun) interruptPromotion(crash promotionCrash, lost []string) {
+	defer r.record(fmt.Sprintf("crash of %s during a promotion", crash))()
+	nodes := shuffledCopy(r.rng, r.cluster.nodes)
+	victims := map[promotionCrash][]*clusterNode{
+		coordinatorCrash: nodes[:1],
+		otherNodeCrash:   nodes[1:2],
+		regionCrash:      nodes,
+	}[crash]
+
+	ctx, cancel := context.WithTimeout(r.ctx, 10*time.Second)
+	defer cancel()
+	var running sync.WaitGroup
+	defer running.Wait()
+
+	d := nodes[0].daemon()
+	running.Go(func() {
+		_, err := tryPromote(ctx, d, lost...)
+		r.logf("fault: promotion via %s: error %v", d.peer, err)
+	})
+
+	// The nodes first wait three seconds for those of the old site.
+	time.Sleep(2500 * time.Millisecond)
+	r.cutPowerAtWrite(r.rng, 1+r.rng.Int63n(drawFrom[int64](r.rng, 10, 60, 200)), victims)
+	sleepBetween(r.rng, 0, 2000)
+	r.relaunch(victims...)
+}
+
+// startProbe increments the counters of new users through the survivors, even before they have been promoted. No
+// acknowledged increment may be lost or applied twice. stop waits for the current one, and checks that.
+func (r *regionRun) startProbe() (stop func() error) {
+	c := newRegionClient(r, r.primary)
+	c.nodes = slices.Clone(r.cluster.nodes)
+
+	var running sync.WaitGroup
+	more, finish := context.WithCancel(r.ctx)
+	for _, u := range c.users {
+		writer := newRegionClient(r, r.primary)
+		writer.nodes = c.nodes
+		running.Go(func() {
+			for ; more.Err() == nil; time.Sleep(200 * time.Millisecond) {
+				_ = r.abortOn(writer.increment(r.ctx, u))
+			}
+		})
+	}
+
+	return func() (err error) {
+		finish()
+		running.Wait()
+		for _, u := range c.users {
+			err = cmp.Or(err, c.increment(r.ctx, u))
+		}
+		return r.abortOn(err)
+	}
+}
+
+// resolveLoss checks that the promotion has lost only what it may, and removes that from the model.
+func (r *regionRun) resolveLoss(window lossWindow) error {
+	var schema *pb.GetSchemaResponse
+	err := r.retry(r.rng, func(ctx context.Context, d *daemon) (err error) {
+		// The response to a linearizable read updates the node's schema.
+		if _, err := d.graph.CountEdges(ctx, linearizableCount("like")); err != nil {
+			return err
+		}
+		schema, err = d.admin.GetSchema(ctx, &pb.GetSchemaRequest{})
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	window.isOldSite = true
+	if err := r.edgeKinds.resolve(schema.GetYaml(), window); err != nil {
+		return err
+	}
+
+	for _, c := range r.apps {
+		window.isOldSite = c.home != r.primary
+		lost, err := c.resolve(window)
+		if err != nil {
+			return fmt.Errorf("client %d after the promotion: %w", c.id, err)
+		}
+
+		for _, w := range lost {
+			if w.acknowledged.Before(window.cut) {
+				r.count("lost write from before the cut")
+			} else {
+				r.count("lost write to the old site")
+			}
+		}
+	}
+	return nil
+}
+
+// returnOldSite starts the stopped nodes of the old site, and heals the links. Every old node must exit for good.
+func (r *regionRun) returnOldSite(o outage, oldSite []*clusterNode) error {
+	defer r.record(fmt.Sprint("return of a site with ", o.age))()
+
+	var processes []*process
+	for _, p := range oldSite {
+		if p.up {
+			processes = append(processes, p.markDown().process)
+		} else {
+			processes = append(processes, p.relaunch())
+		}
+	}
+	sleepBetween(r.rng, 0, 4000) // They may elect leaders before they meet the new epoch.
+
+	r.healLinks()
+	for _, p := range processes {
+		if err := checkSuperseded(p); err != nil {
+			return err
+		}
+	}
+	return checkSuperseded(drawFrom(r.rng, oldSite...).relaunch())
+}
+
+// rejoin starts the nodes of the old site with empty data directories, and often with their old addresses.
+func (r *regionRun) rejoin(oldSite []*clusterNode) error {
+	keepsAddresses := r.rng.Intn(2) == 0
+	for _, p := range oldSite {
+		seed := drawFrom(r.rng, r.cluster.nodesIn(r.primary)...).peer
+		if !keepsAddresses {
+			r.cluster.addNodeIn(p.region(), "--join", seed)
+			r.cluster.connectRegions()
+			continue
+		}
+
+		if err := os.RemoveAll(p.dir); err != nil {
+			return err
+		}
+		r.cluster.readmit(p)
+		r.cluster.connectRegions()
+		p.start("--join", seed, "--peer-addr", p.peer)
+	}
+
+	r.publishNodes()
+	r.stopClients()
+	r.startClients(0)
+	return nil
+}
+
+func regionBugs() []plantedBug {
+	bug := func(name, file, old, new string) plantedBug {
+		return plantedBug{name: name, edits: []sourceEdit{{file, old, new}}, needsRegions: true}
+	}
+	return []plantedBug{
+		bug("promotion starts no repair", "server/cluster/member.go", "cfg.Promoted", "$OLD && !$BUG"),
+		bug("old site is not fenced", "server/peer/fence.go", "|| other.epoch == own.epoch", "$OLD || $BUG"),
+		bug("health understates the lag", "server/cluster/standby_health.go",
+			"s.Lag = max(s.Lag, now.Sub(at))", "if !$BUG { $OLD }"),
+		bug("promotion keeps the shortest log", "server/cluster/recover.go",
+			"func newerFirst(a, b shard.StoredReplica) int {", "$OLD if $BUG { a, b = b, a }"),
+	}
+}

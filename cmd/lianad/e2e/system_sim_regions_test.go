@@ -1,0 +1,431 @@
+package e2e
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math/rand"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv"
+)
+
+// TestRegionSimulation takes simulated clusters with two regions through faults, switches and promotions.
+// docs/development.md describes it.
+func TestRegionSimulation(t *testing.T) {
+	totals := map[string]int{}
+	simulateSeeds(t, func(t *testing.T, seed int64) (faults int, passed bool) {
+		var r *regionRun
+		passed = t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			simulate(t, func(t *testing.T) {
+				r = startRegionRun(t, seed)
+				r.run(regionPlan(seed))
+			})
+		})
+		if !passed || r == nil {
+			return 0, false
+		}
+
+		for name, n := range r.counts {
+			totals[name] += n
+		}
+		return int(r.faults.Load()), true
+	})
+
+	for _, name := range slices.Sorted(maps.Keys(totals)) {
+		t.Logf("%6d %s", totals[name], name)
+	}
+}
+
+// faultPrefix distinguishes the faults among the cases that a run counts.
+const faultPrefix = "fault: "
+
+// regionRun is the state of one seed. It uses the cluster, the history and the retries of systemRun, but has a
+// model of its own, which can express the loss of writes.
+type regionRun struct {
+	*systemRun
+	primary, standby string
+	shards           int // an upper bound
+
+	nodeIDs map[string]string // by peer address, as of the last settled state
+
+	apps      []*regionClient
+	clientIDs uint64 // the last one
+	edgeKinds regionSchema
+	// isUnverified is true from a promotion until its repair has ended.
+	isUnverified atomic.Bool
+	// settledAt is the last time at which every standby copy was known to have all writes.
+	settledAt time.Time
+}
+
+// regionRound starts and ends with a settled cluster and stopped clients.
+type regionRound struct {
+	name string
+	run  func(*regionRun) error
+}
+
+// regionPlan returns the rounds of a seed. Each promotion is followed by a switch, so the old site takes over again.
+func regionPlan(seed int64) []regionRound {
+	rng := rand.New(rand.NewSource(seed))
+	if seed == 0 { // The default seed must be short.
+		return []regionRound{
+			standbyFaultsRound(2),
+			promotionRound(outage{end: siteCutOff, age: newerMap, during: duringFaults}),
+			plannedSwitchRound(),
+		}
+	}
+
+	var rounds []regionRound
+	switches := shuffledCopy(rng, []regionRound{plannedSwitchRound(), faultySwitchRound(), reversedSwitchRound()})
+	for _, failback := range switches {
+		faults := drawFrom(rng, standbyFaultsRound(6), randomFaultsRound(6), randomFaultsRound(6))
+		rounds = append(rounds, faults, promotionRound(drawOutage(rng)), failback)
+	}
+	return rounds
+}
+
+func startRegionRun(t *testing.T, seed int64) *regionRun {
+	r := &regionRun{systemRun: newSystemRun(t, seed), primary: "east", standby: "west", shards: 4}
+	r.nodeIDs = map[string]string{}
+	t.Setenv(simulateDiskEnv, "1")
+	t.Setenv(smallPagesEnv, drawFrom(r.rng, "", "1"))
+
+	// With a fourth node, no node of the standby has all shards.
+	standbyNodes := drawFrom(r.rng, 3, 3, 4)
+	storage := drawFrom(r.rng, "", smallRaftLog)
+	t.Logf("%d standby nodes, storage: {%s}", standbyNodes, storage)
+	r.cluster = startRegions(t, standbyNodes,
+		"--config", testenv.WriteFile(t, "liana.yaml", "storage: {"+storage+"}"),
+		"--schema", testenv.WriteFile(t, "schema.yaml", r.edgeKinds.yaml()),
+		fmt.Sprint("--spread-leaders=", seed%3 != 2))
+	r.publishNodes()
+
+	for _, home := range []string{"east", "east", "west", "west"} {
+		r.apps = append(r.apps, newRegionClient(r, home))
+	}
+	return r
+}
+
+func (r *regionRun) run(rounds []regionRound) {
+	defer r.cluster.omitLogs() // The history has them.
+	defer func() {
+		r.abort(context.Canceled)
+		for _, c := range r.apps {
+			c.running.Wait()
+		}
+	}()
+
+	first := regionRound{"first writes", func(r *regionRun) error {
+		r.startClients(0)
+		r.raiseLoad(time.Second)
+		time.Sleep(time.Second)
+		return nil
+	}}
+	for i, round := range append([]regionRound{first}, rounds...) {
+		r.t.Logf("%s round %d: %s", time.Now().Format(time.TimeOnly), i, round.name)
+		r.logf("fault round %d: %s", i, round.name)
+		err := r.abortOn(round.run(r))
+		if err == nil {
+			err = r.abortOn(r.settleAndVerify())
+		}
+		if err != nil {
+			r.t.Fatal(violationPrefix, err)
+		}
+	}
+	r.t.Logf("%d faults in %v of simulated time", r.faults.Load(), time.Since(r.started).Round(time.Second))
+}
+
+// startClients starts all clients. Those in the strict regions must see no call fail or take longer than limit.
+func (r *regionRun) startClients(limit time.Duration, strict ...string) {
+	for _, c := range r.apps {
+		if slices.Contains(strict, c.home) {
+			c.start(limit)
+		} else {
+			c.start(0)
+		}
+	}
+}
+
+// stopClients waits until each client has finished its step.
+func (r *regionRun) stopClients() {
+	for _, c := range r.apps {
+		c.finish()
+	}
+	for _, c := range r.apps {
+		c.running.Wait()
+		c.cancel()
+	}
+}
+
+// standbyFaultsRound requires that the primary region does not notice the faults of the standby.
+func standbyFaultsRound(groups int) regionRound {
+	return regionRound{"faults of the standby", func(r *regionRun) error {
+		r.startClients(2*time.Second, r.primary)
+		r.injectFaults(groups, true, r.standby)
+
+		defer r.record("schema change and check without the standby")()
+		r.cluster.setRegionLinks(linkFault{blocked: true})
+		defer r.healLinks()
+
+		ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
+		defer cancel()
+		d := drawFrom(r.rng, r.cluster.nodesIn(r.primary)...).daemon()
+		if err := r.beginSchemaChange()(ctx, d); err != nil {
+			return fmt.Errorf("a schema change without the standby: %w", err)
+		}
+		report, err := d.runCheck(ctx, &pb.CheckRequest{Cluster: true})
+		return cmp.Or(err, checkOneOf(report, report.GetFaults(), 0))
+	}}
+}
+
+func randomFaultsRound(groups int) regionRound {
+	return regionRound{"faults of both regions", func(r *regionRun) error {
+		r.startClients(0)
+		for range 2 {
+			r.concurrently(r.splitOrChangeSchema, func() { r.injectFaults(groups/2, true, r.primary, r.standby) })
+		}
+		return nil
+	}}
+}
+
+// switchDeadline is the deadline with which no call may fail during a planned switch.
+const switchDeadline = 10 * time.Second
+
+func plannedSwitchRound() regionRound {
+	return regionRound{"planned switch", func(r *regionRun) error {
+		defer r.record("switch")()
+		r.startClients(switchDeadline, r.primary, r.standby)
+		return r.switchRegions()
+	}}
+}
+
+func reversedSwitchRound() regionRound {
+	return regionRound{"reversed switch", func(r *regionRun) error {
+		defer r.record("switch, reversed halfway")()
+		r.startClients(switchDeadline, r.primary, r.standby)
+		for range 1 + r.rng.Intn(2) {
+			if err := r.switchRegions(); err != nil {
+				return err
+			}
+			sleepBetween(r.rng, 0, 6000)
+		}
+		return r.switchRegions()
+	}}
+}
+
+func faultySwitchRound() regionRound {
+	return regionRound{"switch during faults", func(r *regionRun) error {
+		defer r.record("switch, interrupted by faults")()
+		r.startClients(0)
+		if err := r.switchRegions(); err != nil {
+			return err
+		}
+
+		sleepBetween(r.rng, 0, 3000)
+		r.concurrently(r.splitOrChangeSchema, func() { r.injectFaults(4, false, r.primary, r.standby) })
+		return nil
+	}}
+}
+
+// switchRegions starts a switch to the standby.
+func (r *regionRun) switchRegions() error {
+	err := r.changeCluster(r.rng, func(ctx context.Context, d *daemon, _ *pb.GetClusterResponse) error {
+		_, err := d.cluster.SwitchRegion(ctx, &pb.SwitchRegionRequest{Region: r.standby})
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("switching to %s: %w", r.standby, err)
+	}
+
+	r.primary, r.standby = r.standby, r.primary
+	return nil
+}
+
+// waitFor repeats a check on random nodes until it passes. It polls slowly, because simulated time is cheaper than
+// calls.
+func (r *regionRun) waitFor(what string, check nodeCall) error {
+	err := r.eventually(r.rng, func(_ context.Context, d *daemon) error {
+		ctx, cancel := context.WithTimeout(r.ctx, 30*time.Second)
+		defer cancel()
+
+		err := check(ctx, d)
+		if err != nil {
+			time.Sleep(500 * time.Millisecond)
+		}
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("%s: %w", what, err)
+	}
+	return nil
+}
+
+// settleAndVerify waits until the cluster has recovered without any help, stops the clients, and compares the data
+// with the model.
+func (r *regionRun) settleAndVerify() error {
+	r.logf("fault round ends")
+	if err := r.waitFor("settling", r.checkSettled); err != nil {
+		return err
+	}
+	r.stopClients()
+	r.isUnverified.Store(false)
+	stopped := time.Now()
+
+	for _, region := range []string{r.primary, r.standby} {
+		p := drawFrom(r.rng, r.cluster.nodesIn(region)...)
+		err := r.waitFor("the data in "+region, func(ctx context.Context, _ *daemon) error {
+			return r.checkData(ctx, p.daemon())
+		})
+		if err != nil {
+			return err
+		}
+	}
+
+	// The check compares the replicas of both regions with each other, and repairs nothing.
+	var report *pb.CheckResponse
+	err := r.waitFor("a check", func(ctx context.Context, d *daemon) (err error) {
+		report, err = d.runCheck(ctx, &pb.CheckRequest{Cluster: true})
+		return cmp.Or(err, checkOneOf("skipped items", report.GetSkipped(), 0))
+	})
+	if err := cmp.Or(err, checkOneOf(report, report.GetFaults(), 0), r.checkLogs()); err != nil {
+		return err
+	}
+
+	r.settledAt = stopped
+	for _, p := range r.cluster.nodes { // The next round may require that no call fails.
+		err := r.waitFor("node "+p.peer, func(ctx context.Context, _ *daemon) error {
+			_, err := p.daemon().graph.CountEdges(ctx, linearizableCount("like"))
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkSettled returns an error unless all voters are in the primary region, the standby has all its copies, and
+// the cluster is healthy. The repair after a promotion must have finished.
+func (r *regionRun) checkSettled(ctx context.Context, d *daemon) error {
+	cluster, err := d.cluster.GetCluster(ctx, &pb.GetClusterRequest{})
+	if err != nil {
+		return err
+	}
+
+	for _, n := range cluster.GetNodes() {
+		if n.GetState() == "active" {
+			r.nodeIDs[n.GetPeerAddr()] = n.GetId()
+		}
+	}
+
+	for _, s := range cluster.GetShards() {
+		voters := replicasIn(cluster, s.GetReplicas(), r.primary)
+		copies := replicasIn(cluster, s.GetReadReplicas(), r.standby)
+		if len(voters) != 3 || len(copies) != 3 {
+			return fmt.Errorf("shard %d has %d voters in %s and %d copies in %s: %v",
+				s.GetId(), len(voters), r.primary, len(copies), r.standby, cluster)
+		}
+	}
+	if !isStable(cluster) || !readReplicasCaughtUp(cluster) {
+		return fmt.Errorf("replicas are moving or catching up: %v", cluster)
+	}
+
+	health := cluster.GetHealth()
+	_, isReady := standbyLag(health, r.standby)
+	if health.GetState() != "healthy" || !isReady {
+		return fmt.Errorf("the health is %v", health)
+	}
+
+	// A later split can make shards unverified again. That needs no repair, so it may last for an hour.
+	isVerified := health.GetCheck() != nil && health.GetCheck().GetUnverifiedShards() == 0
+	if r.isUnverified.Load() && !isVerified {
+		return fmt.Errorf("the repair has not finished: %v", health)
+	}
+	return checkOneOf("the primary region", cluster.GetPrimaryRegion(), r.primary)
+}
+
+// standbyLag returns what a promotion of a region would lose, and whether it would work.
+func standbyLag(health *pb.Health, region string) (lag time.Duration, isReady bool) {
+	for _, s := range health.GetStandbys() {
+		if s.GetRegion() == region && s.GetReady() && s.LagSeconds != nil {
+			return time.Duration(s.GetLagSeconds() * float64(time.Second)), true
+		}
+	}
+	return 0, false
+}
+
+// checkData compares the outgoing edges, the incoming edges and the counters with the model. It uses the node's
+// own replicas where it can.
+func (r *regionRun) checkData(ctx context.Context, d *daemon) error {
+	if err := checkIdle(ctx, d); err != nil {
+		return err
+	}
+
+	outgoing, incoming := r.expectedEdges()
+	messages, err := receiveAll(d.admin.ExportEdges(ctx, &pb.ExportEdgesRequest{}))
+	var exported []*pb.Edge
+	for _, m := range messages {
+		exported = append(exported, m.GetEdges()...)
+	}
+	if err := cmp.Or(err, checkEdgeLines("the export", exported, outgoing)); err != nil {
+		return err
+	}
+
+	for list, want := range incoming {
+		got, err := listAllEdges(ctx, d, list.dst, list.kind, pb.Direction_IN, nil)
+		if err := cmp.Or(err, checkEdgeLines(fmt.Sprint("the incoming edges of ", list), got, want)); err != nil {
+			return err
+		}
+	}
+
+	for _, c := range r.apps {
+		for _, u := range c.users {
+			visits, err := u.readVisits(ctx, d, nil)
+			if err := cmp.Or(err, checkOneOf(fmt.Sprint("the visits of ", u), visits, u.state.visits)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// expectedEdges returns the visible edges, and the contents of every incoming list that a client may have written.
+func (r *regionRun) expectedEdges() (all []string, incoming map[userEdge][]string) {
+	incoming = map[userEdge][]string{}
+	for _, kind := range r.edgeKinds.kinds() {
+		for id := range uint64(sharedNotes) {
+			if e := (userEdge{kind, vertexName{"note", id + 1}}); !e.isFollow() {
+				incoming[e] = nil
+			}
+		}
+	}
+
+	isHidden := map[vertexName]bool{}
+	for _, c := range r.apps {
+		for post := range c.posts {
+			incoming[userEdge{"like", post}] = nil
+		}
+		for _, u := range c.users {
+			incoming[userEdge{"follow", u.vertexName}] = nil
+			isHidden[u.vertexName] = u.state.hidden
+		}
+	}
+
+	for _, c := range r.apps {
+		for _, u := range c.users {
+			for e, tag := range u.state.edges {
+				if !u.state.hidden && !isHidden[e.dst] {
+					line := edgeLine(u.vertexName, e, tag)
+					all = append(all, line)
+					incoming[e] = append(incoming[e], line)
+				}
+			}
+		}
+	}
+	return all, incoming
+}
