@@ -184,6 +184,33 @@ func TestInconsistentHiddenEdgesDoNotStopTheShard(t *testing.T) {
 	}
 }
 
+// A recovery of the destination's shard may have lost the hiding of that vertex, so only it can unhide the edge.
+func TestUnhideAsksTheDestinationThatStillHidesAnEdge(t *testing.T) {
+	src, dst := graphtest.CrossShardPair()
+	list := graphtest.EdgeDef(1).ForwardList(src).WithDir(graph.HiddenOut)
+	m := graphtest.NewMachine(t, 0, 2)
+	defer m.Close()
+
+	by := codec.HiddenBySource | codec.HiddenByDestination
+	hidden := codec.HiddenEdge{Edge: edgelist.Edge{Neighbor: dst, Time: 5}, By: by}.Encode()
+	graphtest.Must(t, m.ReplaceList(list, []edgelist.Edge{hidden}))
+	graphtest.Commit(t, m)
+	totals := codec.Adjustment{ID: "test", Type: 1, TotalDeltas: [4]int64{graph.HiddenOut: 1}}
+	graphtest.MustApply(t, m, 1, totals.Encode())
+
+	for _, op := range []graph.VertexOp{graph.VertexHide, graph.VertexUnhide} {
+		graphtest.MustApply(t, m, 1, codec.MarkCommand{Vertex: list.Vertex, Op: op}.Encode())
+	}
+
+	before := m.Stream(1).Last
+	mark := m.Marks()[list.Vertex]
+	step := codec.JobStep{Vertex: list.Vertex, Job: mark.Job, From: mark.Cursor, Edges: 2}
+	graphtest.MustApply(t, m, 2, step.Encode())
+	if m.Stream(1).Last == before {
+		t.Error("the job has sent nothing to the destination's shard")
+	}
+}
+
 // A blind add that overwrites an edge still increments the cached count.
 func TestWrongCachedCountIsDropped(t *testing.T) {
 	r := newLikeReceiver(t, 0, 512)

@@ -193,11 +193,12 @@ func (ew *edgeWriter) updateHiddenBits(f forwardEdge, set, unset codec.HiddenBy)
 		return err
 	}
 
-	if _, local := ew.meta.shardOf(f.inverseList().Vertex); local || set&codec.HiddenByDestination == 0 {
+	if _, local := ew.meta.shardOf(f.inverseList().Vertex); local || bits&codec.HiddenByDestination == 0 {
 		return nil
 	}
-	// The destination vertex may have been unhidden while the request to hide this edge was in flight. Send a
-	// RecSync, so that the destination's shard rechecks the vertex and has the edge unhidden if necessary.
+	// The destination vertex may have been unhidden while the request to hide this edge was in flight. A
+	// recovery may also have lost its hiding, which no check notices while both copies of the edge are hidden. Send
+	// a RecSync, so that the destination's shard rechecks the vertex and has the edge unhidden if necessary.
 	rec := codec.Record{Kind: codec.RecSync, Bits: codec.SyncHidden, Position: pos, Time: h.Edge.Time}
 	return ew.sendInverse(f, rec)
 }
