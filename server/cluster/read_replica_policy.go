@@ -316,10 +316,12 @@ func readReplicaEdits(
 		edits = append(edits, setReadReplicas(&s, nodes)...)
 	}
 
-	// The primary region needs no read replica of the catalog, except to promote it.
+	// The primary region needs no read replica of the catalog, except to promote it. If a recovery has left too
+	// few nodes for that, it stays too, because it may be the only other copy.
+	isNeeded := promotesReadReplicas(mp) || len(mp.Catalog.Replicas) < mp.Replication
 	nodes := standby[catalogShard]
 	for _, node := range mp.Catalog.ReadReplicas {
-		if !mp.IsStandby(node) && mp.Node(node).State == catalog.Active && promotesReadReplicas(mp) {
+		if !mp.IsStandby(node) && mp.Node(node).State == catalog.Active && isNeeded {
 			nodes = append(nodes, node)
 		}
 	}

@@ -294,6 +294,34 @@ func TestPromotionNeedsAnAdminWhoNamesTheLostNodes(t *testing.T) {
 	})
 }
 
+func TestPromotionOfTwoNodesKeepsTwoCopies(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		tc := startRegions(t, 3)
+		west := tc.nodesIn("west")
+		id := func(p *clusterNode) string { return tc.id(slices.Index(tc.nodes, p)) }
+		ids := []string{id(west[0]), id(west[1]), id(west[2])}
+		addLikes(west[0].daemon(), 1, 5)
+
+		tc.killRegion("east")
+		west[2].kill()
+		done := tc.promote(west[0], ids[2])
+		time.Sleep(30 * time.Second) // The cluster removes the lost nodes, and the copies that it does not need.
+
+		// The result of that promotion must not pass for the answer to another request.
+		wantPromotionRefused(t, west[0], "nothing to recover", ids[1])
+
+		// Two nodes are too few for three voters, so the catalog has one. The other node must survive its loss.
+		i := slices.IndexFunc(done.GetShards(), (*pb.PromotedShard).GetCatalog)
+		voter := slices.Index(ids, done.GetShards()[i].GetNode())
+		survivor := west[1-voter]
+		west[voter].kill()
+		time.Sleep(10 * time.Second)
+
+		tc.promote(survivor, ids[voter])
+		tc.wantLikes(5, survivor)
+	})
+}
+
 func TestPromotionSurvivesCrashes(t *testing.T) {
 	testenv.Integration(t)
 

@@ -95,6 +95,9 @@ func awaitPromotion(
 		case started && isRestarting:
 		case err != nil:
 			return nil, err
+		case resp.GetState() == lianav1.PromoteRegionResponse_DONE && !started:
+			env.Logf("every shard has a quorum, so nothing was changed; this is the result of the last promotion")
+			return resp, nil
 		case resp.GetState() != lianav1.PromoteRegionResponse_IN_PROGRESS:
 			return resp, nil
 		case !started:
@@ -137,7 +140,7 @@ func printPromotion(w io.Writer, resp *lianav1.PromoteRegionResponse) {
 
 	fmt.Fprintf(w, "%s, in epoch %s, and accepts writes.\n", result, resp.GetEpoch())
 	if resp.GetUnverifiedShards() > 0 {
-		fmt.Fprintln(w, "The repair of inverse edges has started. "+
+		fmt.Fprintln(w, "The repair of inverse edges runs by itself. "+
 			"`liana status` shows unverified shards until it has finished.")
 	}
 }

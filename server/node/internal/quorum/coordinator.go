@@ -91,7 +91,7 @@ func (a *Agent) promote(
 	promotion := cluster.NewPromotion(cluster.NextEpochNumber(survivors), region, survivors)
 	plan, planErr := promotion.Plan()
 	if errors.Is(planErr, cluster.ErrQuorumIntact) {
-		return a.describeIntact(overview, unverified, region)
+		return a.describeIntact(overview, unverified, region, req.GetLost())
 	}
 	if err := a.checkLost(promotion, overview, silent, req.GetLost()); err != nil {
 		return nil, err
@@ -263,15 +263,16 @@ func (a *Agent) isPresumedLost(node string) bool {
 
 // describeIntact returns the response for a cluster that needs no promotion, perhaps because it has had one.
 func (a *Agent) describeIntact(
-	overview *pb.GetClusterResponse, unverified int, region string,
+	overview *pb.GetClusterResponse, unverified int, region string, lost []string,
 ) (*pb.PromoteRegionResponse, error) {
 	if region != overview.GetPrimaryRegion() {
 		return nil, rejectf("the primary region %s is reachable, and every shard has a quorum; "+
 			"run `liana cluster switch %s`, which loses no write", overview.GetPrimaryRegion(), region)
 	}
 
+	// An earlier promotion does not answer a request to give up one of its survivors, or a node that joined later.
 	promotion := a.currentPromotion()
-	if promotion == nil {
+	if promotion == nil || slices.ContainsFunc(lost, func(id string) bool { return !isGivenUp(promotion, id) }) {
 		return nil, rejectf("every shard has a quorum, so there is nothing to recover; " +
 			"remove lost nodes with `liana cluster remove-node`")
 	}
@@ -289,6 +290,12 @@ func (a *Agent) describeIntact(
 	res.Epoch = plan.Epoch.String()
 	res.UnverifiedShards = uint32(unverified)
 	return res, nil
+}
+
+// isGivenUp reports whether a node was in the cluster before a promotion, and did not survive it.
+func isGivenUp(p *cluster.Promotion, node string) bool {
+	plan, err := p.Plan()
+	return err == nil && plan.Newest.Node(node) != nil && p.Survivor(node) == nil
 }
 
 func describe(plan *cluster.Recovery, state pb.PromoteRegionResponse_State) *pb.PromoteRegionResponse {
