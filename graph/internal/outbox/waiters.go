@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/lianadb/liana/graph"
-	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/kv"
 )
 
 // ErrRerouted means that a shard split may have redirected the records that WaitAcked was waiting
