@@ -35,6 +35,9 @@ type Survivor struct {
 	// Heads and Restores describe the node's replicas of data shards, by shard ID.
 	Heads    map[uint32]replica.Head            `json:"heads"`
 	Restores map[uint32]replica.RestoreForecast `json:"restores"`
+	// EpochEnds is Recovery.EpochEnds of the node's last promotion. The nodes that it left out may ask for their
+	// lost changes only after the next one.
+	EpochEnds []EpochEnd `json:"epoch_ends,omitempty"`
 }
 
 // Promotion is a decision to recover a cluster. It determines the plan, so each node can compute that by itself.

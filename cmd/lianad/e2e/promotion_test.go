@@ -212,6 +212,43 @@ func TestPromotionOfARegionThatIsCutOff(t *testing.T) {
 	})
 }
 
+func TestLostChangesSurviveASecondPromotion(t *testing.T) {
+	testenv.Integration(t)
+	simulate(t, func(t *testing.T) {
+		tc := startRegions(t, 3)
+		east, west := tc.nodesIn("east"), tc.nodesIn("west")
+		lost := []string{tc.id(3), tc.id(4)}
+		addLikes(east[0].daemon(), 1, 10)
+
+		tc.setRegionLinks(linkFault{blocked: true})
+		addLikes(east[0].daemon(), 11, 13)
+		tc.killRegion("east")
+		tc.promote(west[0])
+		tc.waitForRegions("west", "east", 0)
+
+		// After a crash, the survivor has its last changes only in its Raft logs.
+		addLikes(west[0].daemon(), 101, 130)
+		tc.killRegion("west")
+		info := west[2].daemon().info
+		survivor := west[2].launch("--peer-addr", west[2].peer, "--grpc-addr", info["grpc"]).connect(info)
+		if _, err := tryPromote(t.Context(), survivor, lost...); err != nil {
+			t.Fatal(err)
+		}
+		tc.connectRegions()
+
+		got := lostLikes(t, east[0])
+		slices.Sort(got)
+		if want := []string{"user:11", "user:12", "user:13"}; !slices.Equal(got, want) {
+			t.Errorf("the old node prints the likes of %v, want %v", got, want)
+		}
+
+		// The first promotion has trimmed the change logs in west, but they still reach back far enough.
+		if got := lostLikes(t, west[0]); slices.Contains(got, "user:101") {
+			t.Errorf("a node in west prints the likes of %v, which were kept", got)
+		}
+	})
+}
+
 // startTwoOfFive returns a cluster without regions that has lost three of its five voters.
 func startTwoOfFive(t *testing.T) (tc *testCluster, survivors []*clusterNode, lost []string) {
 	t.Helper()

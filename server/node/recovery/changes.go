@@ -55,6 +55,11 @@ func (d *Dir) WriteLostChanges(ctx context.Context, reportPaths []string) (err e
 		return err
 	}
 
+	end, err := d.findEpochEnd(plan)
+	if err != nil {
+		return err
+	}
+
 	// After a crash, the last changes are only in the Raft logs. They are applied to a copy of the state.
 	path := filepath.Join(d.dir.Path(), scratchDir)
 	if err := os.RemoveAll(path); err != nil {
@@ -74,10 +79,10 @@ func (d *Dir) WriteLostChanges(ctx context.Context, reportPaths []string) (err e
 
 	names := &stringIDs{local: scratch, plan: plan, endpoint: endpoint, clients: map[string]*peer.Client{}}
 	defer names.close()
-	return d.writeShards(ctx, scratch, replicas, plan, names)
+	return d.writeShards(ctx, scratch, replicas, end, names)
 }
 
-// findPlan returns the plan of the recovery that has ended this node's epoch.
+// findPlan returns the plan of a recovery that has started a later epoch than this node's.
 func (d *Dir) findPlan(
 	ctx context.Context, reportPaths []string, endpoint func(*catalog.Node) peer.Endpoint,
 ) (*cluster.Recovery, error) {
@@ -109,18 +114,30 @@ func (d *Dir) findPlan(
 		}
 	}
 
-	if from := promotion.Survivors[0]; from.ClusterID != id.ClusterID || from.Epoch != id.Epoch {
-		return nil, fmt.Errorf("the recovery has ended epoch %v of cluster %s, but this node is in epoch %v of "+
-			"cluster %s, so their changes cannot be compared", from.Epoch, from.ClusterID, id.Epoch, id.ClusterID)
-	}
 	return promotion.Plan()
 }
 
+// findEpochEnd returns the end of this node's epoch. The plan may be that of a later recovery.
+func (d *Dir) findEpochEnd(plan *cluster.Recovery) (cluster.EpochEnd, error) {
+	id := d.dir.Identity()
+	from := plan.Survivors[0]
+	for _, end := range plan.EpochEnds() {
+		if from.ClusterID == id.ClusterID && end.Epoch == id.Epoch {
+			return end, nil
+		}
+	}
+
+	return cluster.EpochEnd{}, fmt.Errorf("the recovery has ended epoch %v of cluster %s, but this node is in "+
+		"epoch %v of cluster %s, so their changes cannot be compared",
+		from.Epoch, from.ClusterID, id.Epoch, id.ClusterID)
+}
+
 func (d *Dir) writeShards(
-	ctx context.Context, scratch kv.Store, replicas []shard.StoredReplica, plan *cluster.Recovery, names *stringIDs,
+	ctx context.Context, scratch kv.Store, replicas []shard.StoredReplica, end cluster.EpochEnd, names *stringIDs,
 ) error {
 	// All logs are replayed first, because a change can use a string ID of any shard.
 	logs := map[uint32]*replica.StoredLog{}
+	lastTimes := map[uint32]int64{}
 	for _, r := range replicas {
 		if r.Shard == catalog.CatalogShard || r.LastIndex == 0 {
 			continue
@@ -134,28 +151,31 @@ func (d *Dir) writeShards(
 		}
 		defer log.Close()
 		logs[r.Shard] = log
+		lastTimes[r.Shard] = r.LastTime
 	}
 
-	for _, s := range plan.Shards {
-		if s.ID != catalog.CatalogShard && logs[s.ID] == nil {
+	for _, id := range slices.Sorted(maps.Keys(end.Cuts)) {
+		if logs[id] == nil {
 			d.log.Warn("this node has no replica of a recovered shard; run the command on a node that has one",
-				"shard", s.ID)
+				"shard", id)
 		}
 	}
 
 	var gaps []error
 	for _, id := range slices.Sorted(maps.Keys(logs)) {
 		log := logs[id]
-		lost, isLossy := cutOf(plan, id, log)
+		lost, isLossy := cutOf(end, id, log)
 		if !isLossy {
 			continue
 		}
-		if log.Trimmed > lost.after {
-			gaps = append(gaps, fmt.Errorf("shard %d: the output is incomplete, because the cluster continued after "+
-				"position %d, but this change log reaches back only to position %d", id, lost.after, log.Trimmed))
-		}
 
-		err := log.ForEachBatch(ctx, lost.after, func(changes []graph.Change) error {
+		// After a crash, the position of the cut can be far too low. A change that the cluster has kept then proves
+		// that the log reaches back far enough, unless the shard's clock has been reset since the cut.
+		isComplete := log.Trimmed <= lost.After
+		isKept := func(c graph.Change) bool { return c.CommitTime < lost.Since && lost.Since <= lastTimes[id] }
+
+		err := log.ForEachBatch(ctx, lost.After, func(changes []graph.Change) error {
+			isComplete = isComplete || slices.ContainsFunc(changes, isKept)
 			for _, c := range changes {
 				if c.Kind == graph.SlotsMoved && logs[c.Child] == nil {
 					d.log.Warn("this node has no replica of a shard that was split off; run the command on a node "+
@@ -167,6 +187,11 @@ func (d *Dir) writeShards(
 		if err != nil {
 			return fmt.Errorf("shard %d: %w", id, err)
 		}
+
+		if !isComplete {
+			gaps = append(gaps, fmt.Errorf("shard %d: the output is incomplete, because the cluster continued after "+
+				"position %d, but this change log reaches back only to position %d", id, lost.After, log.Trimmed))
+		}
 	}
 
 	if names.missing > 0 {
@@ -176,36 +201,22 @@ func (d *Dir) writeShards(
 	return errors.Join(gaps...)
 }
 
-// cut selects the changes of a shard that the later epoch lacks.
-type cut struct {
-	after graph.Position
-	since int64 // a lower bound of the commit time
-}
-
 // cutOf returns the cut of a shard. isLossy is false if the shard has kept its quorum.
-func cutOf(plan *cluster.Recovery, id uint32, log *replica.StoredLog) (c cut, isLossy bool) {
-	i := slices.IndexFunc(plan.Shards, func(s cluster.RecoveredShard) bool { return s.ID == id })
-	if i < 0 {
-		if plan.Map.Shard(id) != nil || log.Origin == nil {
-			return c, false
-		}
-		return cut{after: log.Origin.Base}, true // The split itself was lost.
+func cutOf(end cluster.EpochEnd, id uint32, log *replica.StoredLog) (c cluster.Cut, isLossy bool) {
+	if cut, ok := end.Cuts[id]; ok {
+		return cut, true
 	}
-
-	s := plan.Shards[i]
-	c.after = plan.Survivor(s.Node).Heads[id].Position
-	if s.Newest.LastIndex > s.Newest.Applied.Index {
-		// The entries that were not applied yet had no positions, so only their time tells them from the lost ones.
-		c.since = s.Newest.LastTime
+	if slices.Contains(end.Shards, id) || log.Origin == nil {
+		return cluster.Cut{}, false
 	}
-	return c, true
+	return cluster.Cut{After: log.Origin.Base}, true // The split itself was lost.
 }
 
 func (d *Dir) writeBatch(
-	ctx context.Context, log *replica.StoredLog, lost cut, changes []graph.Change, names *stringIDs,
+	ctx context.Context, log *replica.StoredLog, lost cluster.Cut, changes []graph.Change, names *stringIDs,
 ) error {
 	changes = slices.DeleteFunc(changes, func(c graph.Change) bool {
-		return c.CommitTime < lost.since || !new(watch.Filter).Matches(log.Schema, &c)
+		return c.CommitTime < lost.Since || !new(watch.Filter).Matches(log.Schema, &c)
 	})
 	if err := names.annotate(ctx, log.Schema, changes); err != nil {
 		return err

@@ -80,21 +80,28 @@ type Agent struct {
 
 // NewAgent returns an Agent. It reads the node's last decision from the data directory.
 func NewAgent(cfg Config) (*Agent, error) {
-	encoded, err := cfg.Dir.LoadPromotion()
+	decision, err := loadPromotion(cfg.Dir)
 	if err != nil {
 		return nil, err
-	}
-
-	var decision *cluster.Promotion
-	if encoded != nil {
-		if decision, err = cluster.DecodePromotion(encoded); err != nil {
-			return nil, fmt.Errorf("data directory %s: %w", cfg.Dir.Path(), err)
-		}
 	}
 
 	a := &Agent{cfg: cfg, self: cfg.Dir.Identity().NodeID, state: cfg.State}
 	a.update(func(s *State) { s.decision = decision })
 	return a, nil
+}
+
+// loadPromotion returns the last decision that the node has saved, or nil.
+func loadPromotion(dir *datadir.Dir) (*cluster.Promotion, error) {
+	encoded, err := dir.LoadPromotion()
+	if err != nil || encoded == nil {
+		return nil, err
+	}
+
+	promotion, err := cluster.DecodePromotion(encoded)
+	if err != nil {
+		return nil, fmt.Errorf("data directory %s: %w", dir.Path(), err)
+	}
+	return promotion, nil
 }
 
 // update calls f with the lock held.

@@ -52,7 +52,29 @@ func Report(dir *datadir.Dir, stores *storage.Stores, saved *catalog.Map) (clust
 	if err != nil {
 		return cluster.Survivor{}, err
 	}
+
+	report.EpochEnds, err = loadEpochEnds(dir)
+	if err != nil {
+		return cluster.Survivor{}, err
+	}
 	return report, nil
+}
+
+// loadEpochEnds returns cluster.Survivor.EpochEnds.
+func loadEpochEnds(dir *datadir.Dir) ([]cluster.EpochEnd, error) {
+	promotion, err := loadPromotion(dir)
+	if err != nil {
+		return nil, err
+	}
+	if promotion == nil || promotion.Epoch.After(dir.Identity().Epoch) {
+		return nil, nil
+	}
+
+	plan, err := promotion.Plan()
+	if err != nil {
+		return nil, err
+	}
+	return plan.EpochEnds(), nil
 }
 
 // forecastRestores returns cluster.Survivor.Restores. It reads the logs too, because the stored state lags behind
