@@ -96,19 +96,30 @@ func (c *catalogClient) isRemoteStandby(node string) bool {
 	return mp.RegionOf(node) != mp.RegionOf(c.self) && mp.IsNonVotingStandby(node)
 }
 
-// nodeToWatch returns the node to watch on attempt n, or "". Each cycle through the candidates ends with one remote
-// standby node, because its region may have become the primary one while this node was down.
+// nodeToWatch returns the node to watch on attempt n, or "". Each cycle tries the catalog's voters, and then one
+// other storage node and one gateway, because the voters may have moved while this node was down. A node without a
+// catalog replica delays the next attempt by seconds, so a cycle through all nodes would let a revoked key work for
+// minutes in a large cluster.
 func (c *catalogClient) nodeToWatch(n int) string {
-	var standbys []string
-	for _, other := range c.maps.Map().Nodes {
-		if other.State != catalog.Removed && c.isRemoteStandby(other.ID) {
-			standbys = append(standbys, other.ID)
+	mp := c.maps.Map()
+	var nodes, storage, gateways []string
+	for _, other := range mp.Nodes {
+		switch {
+		case other.ID == c.self || other.State == catalog.Removed:
+		case mp.Catalog.HasVoter(other.ID):
+			nodes = append(nodes, other.ID)
+		case other.Storage:
+			storage = append(storage, other.ID)
+		default:
+			gateways = append(gateways, other.ID)
 		}
 	}
 
-	nodes := c.candidateNodes()
-	if len(standbys) > 0 {
-		nodes = append(nodes, inTurn(standbys, n/(len(nodes)+1)))
+	cycle := n / max(1, len(nodes)+min(1, len(storage))+min(1, len(gateways)))
+	for _, others := range [][]string{storage, gateways} {
+		if len(others) > 0 {
+			nodes = append(nodes, inTurn(others, cycle))
+		}
 	}
 	return inTurn(nodes, n)
 }

@@ -140,6 +140,23 @@ func TestStandbyNodesMakeTheClusterAtWorstDegraded(t *testing.T) {
 	}
 }
 
+// A gateway that has lost its watch misses revoked keys until it tries a voter again.
+func TestMapWatchSoonReturnsToAVoter(t *testing.T) {
+	mp, _ := standbyFixture()
+	for i := range 100 {
+		mp.Nodes = append(mp.Nodes, catalog.Node{ID: fmt.Sprintf("z%02d", i), Region: "east", Gateway: true})
+	}
+
+	client := &catalogClient{self: "z00", maps: catalog.NewMapCache(mp)}
+	var watched []string
+	for attempt := range 7 {
+		watched = append(watched, client.nodeToWatch(attempt))
+	}
+	if got, want := fmt.Sprint(watched), "[a x z01 a y z02 a]"; got != want {
+		t.Errorf("a gateway watches %s, want %s", got, want)
+	}
+}
+
 func TestPrimaryNodesDoNotDependOnStandbyNodes(t *testing.T) {
 	mp, reports := standbyFixture()
 	mp.Nodes = append(mp.Nodes, catalog.Node{ID: "z", Region: "east", Gateway: true})
