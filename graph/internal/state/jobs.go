@@ -437,6 +437,7 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) error {
 			return err
 		}
 		if n > 0 {
+			jr.rescanAfterRecovery(cmd.Vertex, mark)
 			return nil
 		}
 	}
@@ -464,6 +465,18 @@ func (jr *jobRunner) applyEnd(cmd codec.JobEnd) error {
 	jr.setAndLog(cmd.Vertex, mark)
 	jr.log.reportFinished(finished, jr.meta.clock.Now)
 	return nil
+}
+
+// rescanAfterRecovery restarts the scan of a job that has left edges behind, because a recovery of another shard may
+// have lost the job's requests. No check notices that, since both copies of such an edge agree. It waits until the
+// shard is verified, because no scan can remove an inverse edge whose forward edge was lost.
+func (jr *jobRunner) rescanAfterRecovery(v graph.Vertex, mark codec.Mark) {
+	if r := jr.meta.recoveries; r.Incident == 0 || r.Unverified {
+		return
+	}
+
+	mark.Scanned = false
+	jr.marks.set(v, mark)
 }
 
 // endClear ends a clear job, unless edges that it covers have been added, hidden or unhidden behind its

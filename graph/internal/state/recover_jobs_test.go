@@ -1,0 +1,124 @@
+package state_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/graphtest"
+)
+
+// likeCluster has one like, from a user in shard 0 to a note in shard 1.
+type likeCluster struct {
+	*jobCluster
+	user, note graph.Vertex
+}
+
+func newLikeCluster(t *testing.T, hidden bool) likeCluster {
+	user, note := graphtest.CrossShardPair()
+	s := likeCluster{newJobCluster(t, 2), graph.Vertex{Type: 1, ID: user}, graph.Vertex{Type: 2, ID: note}}
+	s.mutateEdge(s.like(graph.OpAdd, user, note), true)
+	s.drain()
+	if hidden {
+		s.runJob(graph.VertexHide)
+	}
+	return s
+}
+
+func (s likeCluster) runJob(op graph.VertexOp) {
+	s.markVertex(op, s.note, true)
+	s.finishJobs()
+}
+
+// copies returns the states of the forward and the inverse copy of the like.
+func (s likeCluster) copies() (forward, inverse string) {
+	find := func(v, neighbor graph.Vertex, visible, hidden graph.Direction) string {
+		for name, dir := range map[string]graph.Direction{"visible": visible, "hidden": hidden} {
+			key := graph.ListKey{Vertex: v, Type: 1, Dir: dir}
+			list, err := s.view(key).List(key)
+			graphtest.Must(s.t, err)
+			_, found, err := list.Get(neighbor.ID)
+			graphtest.Must(s.t, err)
+			if found {
+				return name
+			}
+		}
+		return "absent"
+	}
+	return find(s.user, s.note, graph.Out, graph.HiddenOut), find(s.note, s.user, graph.In, graph.HiddenIn)
+}
+
+func (s likeCluster) wantLike(when, want string) {
+	s.t.Helper()
+	if forward, inverse := s.copies(); forward != want || inverse != want {
+		s.t.Errorf("%s, the copies of the like are %s and %s, want %s", when, forward, inverse, want)
+	}
+}
+
+// promote recovers both shards, loses all acknowledged records that they lack, and repairs what a check would find.
+func (s likeCluster) promote() {
+	for _, id := range s.ids() {
+		from := 1 - id
+		skip := codec.Skip{From: from, Cursor: s.machines[id].Stream(from).Cursor, To: s.acked[[2]uint32{from, id}]}
+		s.apply(s.machines[id], true, []byte{codec.CmdRecover}, skip.Encode())
+	}
+	s.drain()
+
+	if forward, inverse := s.copies(); forward != inverse {
+		like := graph.EdgeName{Type: 1, Src: s.user.ID, Dst: s.note.ID}
+		s.apply(s.machines[0], true, codec.EncodeRepairInverse([]graph.EdgeName{like}))
+		s.drain()
+	}
+
+	for _, id := range s.ids() {
+		m := s.machines[id]
+		s.apply(m, true, codec.EncodeVerified(m.Applied().Recoveries.Incident))
+	}
+	s.finishJobs()
+}
+
+// This test covers the table in "Repeat recent vertex jobs" in docs/recovery.md.
+func TestVertexJobThatOneShardHasLost(t *testing.T) {
+	const hide, unhide, remove = graph.VertexHide, graph.VertexUnhide, graph.VertexDelete
+	goals := map[graph.VertexOp]string{hide: "hidden", unhide: "visible", remove: "absent"}
+
+	for i, c := range []struct {
+		op       graph.VertexOp
+		loser    uint32 // the shard that loses the whole job
+		finished bool   // if false, the note's shard has seen only the acknowledgment of its request
+		want     string // the like after the repair
+	}{
+		{hide, 0, false, "hidden"},
+		{hide, 0, true, "hidden"},
+		{hide, 1, true, "visible"},
+		{remove, 0, false, "absent"},
+		{remove, 0, true, "visible"},
+		{remove, 1, true, "absent"},
+		{unhide, 0, false, "hidden"},
+		{unhide, 0, true, "visible"},
+		{unhide, 1, true, "hidden"},
+	} {
+		t.Run(fmt.Sprint(i), func(t *testing.T) {
+			s := newLikeCluster(t, c.op == unhide)
+			if c.finished {
+				s.runJob(c.op)
+			} else {
+				s.markVertex(c.op, s.note, true)
+				s.stepJob(s.machines[1], 0, 10, true)
+				s.deliver(0, s.nextDelivery(1, 0, 100), false)
+			}
+
+			old := newLikeCluster(t, c.op == unhide)
+			s.machines[c.loser], old.machines[c.loser] = old.machines[c.loser], s.machines[c.loser]
+			s.promote()
+			s.wantLike("after the repair", c.want)
+
+			if c.op == unhide {
+				s.runJob(hide)
+			}
+			s.runJob(c.op)
+			s.wantLike("after the remedy", goals[c.op])
+		})
+	}
+}
