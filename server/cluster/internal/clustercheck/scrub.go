@@ -128,9 +128,14 @@ func (s *Scrubber) Run(ctx context.Context) {
 	}
 
 	poll := min(scrubPollInterval, longest)
+	verified := started // when this node last had no unverified shards to check
 	for delay := poll; wait.Sleep(ctx, delay) == nil; {
+		if !s.cfg.Catalog.IsLeader() || !s.cfg.Unverified() {
+			verified = time.Now()
+		}
+
 		state := s.load()
-		hasWork := state.Progress != nil || s.isDue(state, time.Since(started))
+		hasWork := state.Progress != nil || s.isDue(state, time.Since(started), time.Since(verified))
 		if !s.cfg.Catalog.IsLeader() || !hasWork {
 			s.obstacle.Store(nil)
 			delay = poll
@@ -147,14 +152,15 @@ func (s *Scrubber) Run(ctx context.Context) {
 	}
 }
 
-// isDue reports whether a scrub should begin on a node that has been running for the given time.
-func (s *Scrubber) isDue(state *catalogv1.Scrub, uptime time.Duration) bool {
+// isDue reports whether a scrub should begin on a node that has been running for the given time. unverifiedFor
+// is how long the node has seen unverified shards as the catalog leader.
+func (s *Scrubber) isDue(state *catalogv1.Scrub, uptime, unverifiedFor time.Duration) bool {
 	// The end is far in the future if the clock has been reset.
 	idle := s.cfg.Now().Sub(time.Unix(state.EndTime, 0)).Abs()
 	unverified := s.cfg.Unverified()
 
 	// A shard can learn of a promotion after the first scrub has begun, so the scrubs repeat at growing intervals.
-	if unverified && s.cfg.Promoted && idle >= min(uptime/2, unverifiedScrubInterval) {
+	if unverified && s.cfg.Promoted && idle >= min(unverifiedFor/2, unverifiedScrubInterval) {
 		return true
 	}
 

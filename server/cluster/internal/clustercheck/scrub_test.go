@@ -234,6 +234,35 @@ func TestRecoveryRestartsTheScrub(t *testing.T) {
 	})
 }
 
+// A split can make shards unverified again long after a promotion.
+func TestUnverifiedShardsAreCheckedPromptlyAtAnyUptime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &slowCluster{}
+		s := c.newScrubber()
+		s.cfg.Interval = 0
+		s.cfg.Promoted = true
+		s.cfg.Unverified = func() (unverified bool) {
+			c.do(func() { unverified = c.incident != 0 })
+			return unverified
+		}
+		go s.Run(t.Context())
+		time.Sleep(3 * time.Hour)
+
+		for incident := uint64(1); incident <= 2; incident++ {
+			c.do(func() { c.incident = incident })
+			time.Sleep(2 * scrubPollInterval)
+			if s.load().Progress == nil {
+				t.Fatalf("no scrub has begun after incident %d", incident)
+			}
+
+			for s.load().Progress != nil {
+				time.Sleep(time.Minute)
+			}
+			time.Sleep(time.Minute)
+		}
+	})
+}
+
 func TestScrubSucceedsOnlyIfItRepairsTheFaults(t *testing.T) {
 	for _, repairs := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
