@@ -237,7 +237,8 @@ func (c *pass) callNodes(ctx context.Context, nodes []string, fn func(ctx contex
 	}
 
 	required.Wait()
-	defer time.AfterFunc(time.Since(start)+standbyGrace, cancel).Stop()
+	timer := time.AfterFunc(time.Since(start)+standbyGrace, cancel)
+	defer timer.Stop()
 	optional.Wait()
 
 	for i, node := range nodes {
