@@ -52,8 +52,10 @@ func BenchmarkRegions(b *testing.B) {
 	r.setLinks(linkFault{delay: regionDelay})
 	r.awaitCopies(east, west)
 
-	r.measureReads(east, west)
+	r.measureReads(east, west, "after-load-")
 	r.measureWrites(east, west)
+	r.awaitCopies(east, west)
+	r.measureReads(east, west, "")
 	r.measureSwitch(east, west)
 	r.measurePromotion(west, east)
 }
@@ -323,8 +325,9 @@ func (r *regionBench) receivedReads(region *benchRegion) (total float64) {
 	return total
 }
 
-// measureReads reads feed pages of 20 notes in the standby, while other users write in the primary.
-func (r *regionBench) measureReads(primary, standby *benchRegion) {
+// measureReads reads feed pages of 20 notes in the standby, while other users write in the primary. prefix
+// distinguishes the results right after the load, when compactions take much of the CPU.
+func (r *regionBench) measureReads(primary, standby *benchRegion, prefix string) {
 	defer r.startCalls(r.rate, r.liker(primary))()
 
 	before := r.receivedReads(primary)
@@ -342,8 +345,8 @@ func (r *regionBench) measureReads(primary, standby *benchRegion) {
 		return benchCall{err: err}
 	})
 
-	r.report((r.receivedReads(primary)-before)/float64(len(pages)), "far-reads/page")
-	r.report(latencyMillis(pages, 0.99), "page-p99-ms")
+	r.report((r.receivedReads(primary)-before)/float64(len(pages)), prefix+"far-reads/page")
+	r.report(latencyMillis(pages, 0.99), prefix+"page-p99-ms")
 }
 
 // measureWrites alternates between a reachable standby and one whose packets are dropped.
