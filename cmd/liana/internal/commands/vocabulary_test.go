@@ -183,7 +183,7 @@ var unconfirmedCommands = map[string][]string{
 		"auth create-key", "auth revoke", "backup create", "backup retire", "cache invalidate", "cache warm",
 		"cluster activate", "cluster drain", "cluster rebalance", "cluster remove-node", "cluster replication",
 		"cluster split", "cutover mysql", "cutover postgres", "cutover redis", "demo", "sink resume",
-		"migrate cutover", "vertex hide", "vertex unhide",
+		"cluster switch", "migrate cutover", "vertex hide", "vertex unhide",
 	},
 	"makes only the repairs that the cluster also makes by itself": {"check"},
 	"is a service that runs unattended":                            {"backup run"},

@@ -141,6 +141,7 @@ func (f *fixture) start() {
 		State: f.a.state, Log: f.log, Stable: f.stable, Timers: diskmon.New(time.Hour).NewTimers(1), Host: f.a.host,
 		OpenTerm: func() uint64 { return 0 }, OnStored: func(int) {}, MaxInFlight: func() int { return 1 },
 		Interval: func() time.Duration { return f.interval },
+		Throttle: func(string) snapshot.Throttle { return snapshot.Throttle{} },
 	})
 	f.must(err)
 	f.t.Cleanup(f.r.Close)
