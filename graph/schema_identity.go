@@ -34,6 +34,9 @@ func (s *Schema) CheckRevision(revision uint64) error {
 	return nil
 }
 
+// OlderThan reports whether the schema of the given revision is newer than s.
+func (s *Schema) OlderThan(revision uint64) bool { return s.Revision() < revision&^migrationBit }
+
 // MissedRestore reports whether the schema of the given revision comes from a later restore than s.
 func (s *Schema) MissedRestore(revision uint64) bool {
 	return (revision&^migrationBit)>>versionBits > s.Restores

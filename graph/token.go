@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/lianadb/liana/graph/consistency"
 	"github.com/lianadb/liana/kv/epoch"
+	"github.com/lianadb/liana/kv/wait"
 )
 
 // These types are defined in package consistency, so that clients can use them without this package.
@@ -98,6 +100,12 @@ type SchemaSource interface {
 	SyncSchema(ctx context.Context) error
 }
 
+// These bound the pauses in which RequireTokenSchema waits for a schema. Together they last about a second.
+const (
+	minSchemaDelay = 20 * time.Millisecond
+	maxSchemaDelay = 640 * time.Millisecond
+)
+
 // RequireTokenSchema ensures that node has the schema that t requires. t may be nil. A read must call
 // it before it resolves names: a cache or a local replica can satisfy the positions in t without asking
 // another node, so nothing else would reveal that a name now means another type.
@@ -108,10 +116,19 @@ func RequireTokenSchema(ctx context.Context, node SchemaSource, t *Token) error 
 	if current := node.Timeline(); t.Timeline != current && !consistency.TimelineAfter(t.Timeline, current) {
 		return nil // The token is from another cluster or predates a restore, which the read reports.
 	}
-	err := node.SyncSchema(ctx)
-	if t.SchemaRevision <= node.Schema().Revision() {
-		return nil
+
+	// The token may come from a node that got a schema change a moment before the shard that SyncSchema asks.
+	var err error
+	for delay := minSchemaDelay; ; delay *= 2 {
+		err = node.SyncSchema(ctx)
+		if t.SchemaRevision <= node.Schema().Revision() {
+			return nil
+		}
+		if err != nil || delay > maxSchemaDelay || wait.Sleep(ctx, delay) != nil {
+			break
+		}
 	}
+
 	return fmt.Errorf("this node does not have the schema that the consistency token requires yet: %w",
 		cmp.Or(err, ErrNotFresh))
 }

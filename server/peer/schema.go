@@ -3,9 +3,11 @@ package peer
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
@@ -61,8 +63,14 @@ func checkSchema(schema *graph.Schema, req *peerv1.Request) error {
 	return nil // The sender of a read discards the result itself if its names have changed.
 }
 
-// withSchema adds schema to the result of req if the sender has an older one.
+// withSchema adds schema to the result of req if the sender has an older one. If the sender has a newer one, a
+// write that is invalid here may be valid for the leader, so the sender must try again.
 func withSchema(schema *graph.Schema, req *peerv1.Request, res *peerv1.Response, err error) (*peerv1.Response, error) {
+	isWrite := req.GetClass() == peerv1.Request_WRITE
+	if isWrite && errors.Is(err, graph.ErrInvalid) && schema.OlderThan(req.GetSchemaRevision()) {
+		return nil, fmt.Errorf("this node does not have the schema of the request yet: %w", kv.ErrNotLeader)
+	}
+
 	if !schema.NewerThan(req.GetSchemaRevision()) {
 		return res, err
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 )
 
 // The test has no catalog, so only the responses can update the sender's schema.
@@ -52,6 +53,19 @@ func TestResponsesCarryNewerSchema(t *testing.T) {
 		}
 		if c, _ = connect(restored, old, nil); !errors.Is(test.call(c), graph.ErrNotFresh) {
 			t.Errorf("%s: a node that has missed the restore did not reject the request", name)
+		}
+	}
+}
+
+// A standby node can miss a schema change, and then gets writes from nodes that are looking for a leader.
+func TestOlderSchemaDoesNotRejectAWriteForGood(t *testing.T) {
+	schema := graph.DefaultSchema()
+	invalid := graph.Invalidf("type", "an edge type declared in the schema", "unknown edge type 10")
+
+	for newer, wantRetry := range map[uint64]bool{0: false, 1: true} {
+		req := &peerv1.Request{Class: peerv1.Request_WRITE, SchemaRevision: schema.Revision() + newer}
+		if _, err := withSchema(schema, req, nil, invalid); graph.CanRetryWrite(err) != wantRetry {
+			t.Errorf("a sender that is %d versions ahead got %v; want a retry to be %t", newer, err, wantRetry)
 		}
 	}
 }
