@@ -124,16 +124,16 @@ func TestRequestByteLimitIncludesStreams(t *testing.T) {
 }
 
 // openStalledExport starts an export that exceeds the flow control window and reads only its first
-// message.
-func openStalledExport(t *testing.T, r *testEnv) pb.Admin_ExportEdgesClient {
+// message. It tries again, because on a busy machine even that message can exceed a short timeout.
+func openStalledExport(t *testing.T, r *testEnv) (stream pb.Admin_ExportEdgesClient) {
 	t.Helper()
-	stream, err := r.admin.ExportEdges(testCtx(t), &pb.ExportEdgesRequest{})
-	if err == nil {
+	poll.UntilSuccess(t, "the first message of an export", func() (err error) {
+		if stream, err = r.admin.ExportEdges(testCtx(t), &pb.ExportEdgesRequest{}); err != nil {
+			return err
+		}
 		_, err = stream.Recv()
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+		return err
+	})
 	return stream
 }
 
@@ -156,6 +156,9 @@ func TestSlowConsumerIsDisconnected(t *testing.T) {
 		}
 		return err == nil
 	})
+
+	// Reading an export before its timeout would let it finish.
+	poll.Until(t, "both exports to end", func() bool { return r.interceptor.shared.streams.Used() == 0 })
 	for _, s := range []pb.Admin_ExportEdgesClient{first, second} {
 		var err error
 		for err == nil {
