@@ -34,11 +34,7 @@ const (
 // redirects from other replicas.
 func (d *Deliverer) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byte, error) {
 	var lastErr error = &graph.MovedError{Shard: to}
-	mp := d.maps.Map()
-	nodes := replicaNodes(mp, to)
-	if s := mp.Shard(to); s != nil && s.Moving != nil && s.Moving.From != "" {
-		nodes = append(nodes, s.Moving.From) // It may lead until its replacement has copied the data.
-	}
+	nodes := replicaNodes(d.maps.Map(), to)
 	tryNext := func(node string) {
 		if i := slices.Index(nodes, node); i > 0 {
 			nodes[0], nodes[i] = nodes[i], nodes[0]
@@ -96,10 +92,16 @@ func (d *Deliverer) deliverAt(
 	return c.Deliver(ctx, to, delivery)
 }
 
+// replicaNodes returns the nodes that may lead a shard.
 func replicaNodes(mp *catalog.Map, id uint32) []string {
 	if s := mp.Shard(id); s != nil {
-		return desiredNodes(s)
+		nodes := desiredNodes(s)
+		if s.Moving != nil && s.Moving.From != "" {
+			nodes = append(nodes, s.Moving.From) // It may lead until its replacement has copied the data.
+		}
+		return nodes
 	}
+
 	for i := range mp.Shards { // A shard that a split is creating is on the same nodes as the shard being split.
 		if v := mp.Shards[i].Splitting; v != nil && v.New == id {
 			return desiredNodes(&mp.Shards[i])

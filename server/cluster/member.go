@@ -196,7 +196,7 @@ func (m *Member) Service() peerv1.ClusterServer { return m.service }
 // Bootstrapped returns backend.ErrBootstrapping until a new cluster is fully replicated.
 func (m *Member) Bootstrapped() error { return m.catalog.checkBootstrapped() }
 
-// ReplicasOf returns the nodes to which the cluster map assigns replicas of the shard.
+// ReplicasOf returns the nodes that have or are getting a voter of the shard, including the source of a move.
 func (m *Member) ReplicasOf(id uint32) []string { return replicaNodes(m.cfg.Maps.Map(), id) }
 
 // StartCatalog starts this node's catalog replica. initial is the first map of a new cluster, or nil

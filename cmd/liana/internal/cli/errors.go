@@ -130,7 +130,7 @@ func (c *Conn) hint(code codes.Code, message string, info *errdetails.ErrorInfo)
 			"because a time such as -1h changes with each run"
 	case reason == "DISK_FULL":
 		return "free up space on the server's data disk; it rejects writes when less than disk.reserve_bytes is free"
-	case reason == "NO_LEADER" && strings.Contains(message, "max_staleness_ms"):
+	case reason == "NO_LEADER" && info.Metadata["cause"] == "primary_unreachable":
 		return "to accept older data, use --max-staleness with more than the lag that liana status shows; " +
 			"if the primary region is lost, see: liana cluster promote --help"
 	case reason == "NO_LEADER" || reason == "UNREACHABLE":

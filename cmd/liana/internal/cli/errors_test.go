@@ -23,8 +23,11 @@ func TestHints(t *testing.T) {
 }
 
 func TestHintForAnUnreachablePrimaryNamesTheFlag(t *testing.T) {
-	info := &errdetails.ErrorInfo{Reason: "NO_LEADER"}
-	hint := new(Conn).hint(codes.Unavailable, "accept older data with consistency.max_staleness_ms", info)
+	info := &errdetails.ErrorInfo{
+		Reason:   "NO_LEADER",
+		Metadata: map[string]string{"cause": "primary_unreachable"},
+	}
+	hint := new(Conn).hint(codes.Unavailable, "the primary region is unreachable", info)
 	if !strings.Contains(hint, "--max-staleness") {
 		t.Errorf("hint %q", hint)
 	}
