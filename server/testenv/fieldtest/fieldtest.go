@@ -2,7 +2,7 @@
 // a client, a sink or a file. A field that is added later is then covered without a change to the test.
 //
 // A path, such as "edge.src.id", names a field that is not a message. It passes through all items of a
-// repeated message. Messages must not be recursive, and the values of maps must not be messages.
+// repeated message, and through all values of a map of messages. Messages must not be recursive.
 package fieldtest
 
 import (
@@ -17,11 +17,11 @@ func Paths(message protoreflect.MessageDescriptor) []string {
 	var paths []string
 	for i := range message.Fields().Len() {
 		field := message.Fields().Get(i)
-		if !isMessage(field) {
+		if messageOf(field) == nil {
 			paths = append(paths, field.TextName())
 			continue
 		}
-		for _, rest := range Paths(field.Message()) {
+		for _, rest := range Paths(messageOf(field)) {
 			paths = append(paths, field.TextName()+"."+rest)
 		}
 	}
@@ -35,8 +35,10 @@ func Fill[M proto.Message](m M) M {
 	fields := message.Descriptor().Fields()
 	for i := range fields.Len() {
 		switch field := fields.Get(i); {
-		case !isMessage(field):
+		case messageOf(field) == nil:
 			set(message, field, 1)
+		case field.IsMap():
+			Fill(message.Mutable(field).Map().Mutable(sample(field.MapKey(), 0).MapKey()).Message().Interface())
 		case field.IsList():
 			Fill(message.Mutable(field).List().AppendMutable().Message().Interface())
 		default:
@@ -60,8 +62,12 @@ func Change(m proto.Message, path string) {
 	})
 }
 
-func isMessage(field protoreflect.FieldDescriptor) bool {
-	return field.Message() != nil && !field.IsMap()
+// messageOf returns the type of a field's value, items or map values, or nil if it is not a message.
+func messageOf(field protoreflect.FieldDescriptor) protoreflect.MessageDescriptor {
+	if field.IsMap() {
+		return field.MapValue().Message()
+	}
+	return field.Message()
 }
 
 // visit calls f for each field at path that has a value.
@@ -71,6 +77,11 @@ func visit(m protoreflect.Message, path string, f func(protoreflect.Message, pro
 	case !m.Has(field):
 	case !nested:
 		f(m, field)
+	case field.IsMap():
+		m.Get(field).Map().Range(func(_ protoreflect.MapKey, value protoreflect.Value) bool {
+			visit(value.Message(), rest, f)
+			return true
+		})
 	case field.IsList():
 		list := m.Get(field).List()
 		for i := range list.Len() {
