@@ -32,7 +32,8 @@ type Change struct {
 	// gaps.
 	Position Position
 	Kind     ChangeKind
-	Slot     Slot // of List or Counter; for SlotsMoved, the first slot of the new shard
+	Cause    Cause // set only for a forward edge or a counter
+	Slot     Slot  // of List or Counter; for SlotsMoved, the first slot of the new shard
 	// CommitTime is the time that the shard's leader assigned to the change's Raft log entry, in
 	// Unix microseconds.
 	CommitTime int64
@@ -41,8 +42,6 @@ type Change struct {
 	Edge     edgelist.Edge // a deleted edge has its former time and no properties
 	OldTime  int64         // set for EdgeUpdated
 	OldProps []byte        // for a forward edge, the former Props if EdgeUpdated, and only the labels if EdgeDeleted
-	Expired  bool          // set for EdgeDeleted of a forward edge that reached its expiry
-	ByJob    bool          // set for EdgeDeleted of a forward edge that a vertex job has deleted or hidden
 
 	Counter CounterRef
 	Value   int64
@@ -50,10 +49,6 @@ type Change struct {
 	// or had expired. The subtraction wraps around on overflow.
 	Delta   int64
 	Deleted bool // the counter was removed
-	// Repair marks an EdgeUpdated or EdgeDeleted change that only restates the current state of a
-	// forward edge, because a check found that its two copies differed. The edge's previous state is
-	// unknown, so OldTime and OldProps repeat the current values.
-	Repair bool
 	// ExpireAt is the counter's expiration time in Unix microseconds, or 0 for none. The expiration
 	// itself is not logged.
 	ExpireAt int64

@@ -42,14 +42,16 @@ type CounterEdit struct {
 	If               counter.Condition
 	KeepExpiry       bool
 	RejectPastExpiry bool
-	Single           bool // as in Mutation
+	Single           bool  // as in Mutation
+	Cause            Cause // as in Mutation
 
 	// ID, if set, makes a retry return the original result. Each edit of a call may have any ID.
 	ID WriteID
 	// Quota, if non-nil, is charged Value when the edit is applied. It requires the kind Add.
 	Quota *Quota
 	// Receipt, if not empty, is stored with the counter when the edit is applied. A later edit of the
-	// counter with the same Receipt fails with ErrConditionFailed. Unlike an ID, it does not expire.
+	// counter with the same Receipt fails with ErrConditionFailed. It expires only if the edit has an
+	// ExpireAt: at that time, or at the counter's expiration time if that is later.
 	Receipt string
 }
 

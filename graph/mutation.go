@@ -57,6 +57,7 @@ type Mutation struct {
 	AllowOld   bool        // accept a time before the type's ConflictWindow
 	// UnchangedFrom, if not 0, requires that the shard's change log has no change of the edge from this position on.
 	UnchangedFrom Position
+	Cause         Cause // is logged with the change; see Cause.IsWrite
 
 	// ID, if set, makes a retry return the original result. Each mutation of a call may have any ID.
 	ID WriteID

@@ -57,6 +57,23 @@ func (e *edgeDoc) setOptions(o *EdgeOptions) {
 	}
 }
 
+// Warnings describes the parts of s that are valid, but often a mistake. It returns at most one line per vertex type.
+func (s *Schema) Warnings() (warnings []string) {
+	warned := map[VertexType]bool{}
+	for _, def := range s.EdgeTypes() {
+		for _, t := range [...]VertexType{def.From, def.To} {
+			if def.TTL == 0 || !s.StringIDs(t) || warned[t] {
+				continue
+			}
+			warned[t] = true
+			warnings = append(warnings, fmt.Sprintf("edges of type %s have a ttl, but the string IDs of vertex type %s "+
+				"are kept forever; for short-lived vertices such as visitors, use hashed integer IDs "+
+				"(see docs/recipes.md#unique-viewers)", def.Name, s.VertexTypeName(t)))
+		}
+	}
+	return warnings
+}
+
 var durationUnits = [...]struct {
 	suffix string
 	length time.Duration

@@ -261,7 +261,7 @@ func (s *shardFeeder) buildPushes(i int, cs []graph.Change, through graph.Positi
 func invalidatesSlot(c graph.Change) bool {
 	switch c.Kind {
 	case graph.EdgeAdded, graph.EdgeDeleted, graph.EdgeUpdated, graph.CounterChanged:
-		return c.Repair
+		return c.Cause == graph.CauseRepair
 	}
 	return true
 }

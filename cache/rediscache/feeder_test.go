@@ -193,7 +193,7 @@ func TestChangesThatCannotBeApplied(t *testing.T) {
 	m, c := cachetest.NewModel(4), newModelRedis()
 	tier, f, l := newTier(testTierConfig(), c, m), newFeeder(FeederConfig{}, c, m), cachetest.Like(1)
 	must(t, f.Sync(t.Context()))
-	m.Apply(graph.Change{Kind: graph.EdgeAdded, List: l, Repair: true})
+	m.Apply(graph.Change{Kind: graph.EdgeAdded, List: l, Cause: graph.CauseRepair})
 	must(t, f.Sync(t.Context()))
 	m.Apply(graph.Change{Kind: graph.ListRepaired, List: l})
 	must(t, f.Sync(t.Context()))

@@ -17,13 +17,13 @@ const (
 	EdgeStored ChangeKind = iota + 1
 	// EdgeHidden is like EdgeStored for a hidden edge. It follows an EdgeDeleted if the edge was visible.
 	EdgeHidden
-	// EdgeDeleted sets List, Neighbor, EdgeTime, ByJob and Expired.
+	// EdgeDeleted sets List, Neighbor, EdgeTime and Cause.
 	EdgeDeleted
 	// HiddenEdgeDeleted sets List, Neighbor and EdgeTime. The log does not say what caused it.
 	HiddenEdgeDeleted
 	// TombstoneStored sets List, Neighbor, and EdgeTime, which is the time of the delete.
 	TombstoneStored
-	// MetricChanged sets Counter, Previous, Deleted and ExpireAt.
+	// MetricChanged sets Counter, Previous, Deleted, ExpireAt and Cause.
 	MetricChanged
 	// ReceiptStored sets Counter and Receipt. The log has only a hash of a free-form counter's key, so Counter is
 	// then empty; see Change.IsReceiptOf.
@@ -41,15 +41,15 @@ type Change struct {
 	Slot       graph.Slot
 	Position   graph.Position
 	CommitTime int64
+	Cause      graph.Cause
 
-	List           graph.ListKey // an outgoing list; a symmetric edge has a change in both of its lists
-	Neighbor       uint64
-	EdgeTime       int64
-	Props          []byte // points into the row
-	ByJob, Expired bool
+	List     graph.ListKey // an outgoing list; a symmetric edge has a change in both of its lists
+	Neighbor uint64
+	EdgeTime int64
+	Props    []byte // points into the row
 
 	Counter  graph.CounterRef
-	Previous int64 // the value before the Raft log entry
+	Previous int64 // the value before the change
 	Deleted  bool
 	ExpireAt int64
 	Receipt  string
@@ -93,7 +93,7 @@ func ForEachChange(rows [][]byte, fn func(*Change) error) error {
 	for _, row := range rows {
 		in := codec.ReadRow(row)
 		for in.Next() {
-			c = Change{Slot: in.Rec.Slot(), Position: in.Rec.Position, CommitTime: in.CommitTime}
+			c = Change{Slot: in.Rec.Slot(), Position: in.Rec.Position, CommitTime: in.CommitTime, Cause: in.Rec.Cause}
 			if err := c.decode(&in.Rec); err != nil {
 				return err
 			}
@@ -142,8 +142,6 @@ func (c *Change) setEdge(kind ChangeKind, rec *codec.Record) {
 	c.Neighbor = rec.Neighbor
 	c.EdgeTime = rec.Time
 	c.Props = rec.Props
-	c.ByJob = rec.ByJob
-	c.Expired = rec.Expired
 }
 
 func (c *Change) decodeState(rec *codec.Record) (err error) {

@@ -38,7 +38,7 @@ func TestIdleShardsExpireEdges(t *testing.T) {
 	expired := 0
 	for _, r := range node.Store.Replicas.All() {
 		_, err := readChanges(node, r.ID, 0, func(c *graph.Change) {
-			if c.Kind == graph.EdgeDeleted && c.Expired {
+			if c.Kind == graph.EdgeDeleted && c.Cause == graph.CauseExpiry {
 				expired++
 			}
 		})

@@ -50,6 +50,12 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	}
 
 	first := newInstance(cfg)
+	if schema != nil {
+		for _, warning := range schema.Warnings() {
+			first.log.Warn("the schema may have a mistake", "file", cfg.Schema, "reason", warning)
+		}
+	}
+
 	if err := first.start(ctx, schema); err != nil {
 		if first.dir != nil {
 			err = errors.Join(err, first.dir.Close())

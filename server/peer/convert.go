@@ -77,6 +77,7 @@ func mutationFromProto(m *peerv1.Mutation) graph.Mutation {
 		ReturnCount:   m.GetReturnCount(),
 		UnchangedFrom: graph.Position(m.GetUnchangedFrom()),
 		AllowOld:      m.GetAllowOld(),
+		Cause:         graph.Cause(m.GetCause()),
 		Conditions: mapSlice(m.GetConditions(), func(c *peerv1.Condition) graph.Condition {
 			return graph.Condition{Type: graph.EdgeType(c.GetType()), Reverse: c.GetReverse(), Absent: c.GetAbsent()}
 		}),
@@ -102,6 +103,7 @@ func mutationToProto(m graph.Mutation) *peerv1.Mutation {
 		WriterLow:     binary.BigEndian.Uint64(m.ID.Writer[8:]),
 		UnchangedFrom: uint64(m.UnchangedFrom),
 		AllowOld:      m.AllowOld,
+		Cause:         uint32(m.Cause),
 		Conditions: mapSlice(m.Conditions, func(c graph.Condition) *peerv1.Condition {
 			return &peerv1.Condition{Type: uint32(c.Type), Reverse: c.Reverse, Absent: c.Absent}
 		}),
@@ -212,6 +214,7 @@ func counterEditFromProto(e *peerv1.CounterEdit) graph.CounterEdit {
 		KeepExpiry:       e.GetKeep(),
 		RejectPastExpiry: e.GetRejectPastExpiry(),
 		Receipt:          e.GetReceipt(),
+		Cause:            graph.Cause(e.GetCause()),
 		Bounds:           counter.BoundsOf(e.Min, e.Max),
 		Quota:            quotaFromProto(e.GetQuota()),
 		ID:               writeIDFromProto(e),
@@ -229,6 +232,7 @@ func counterEditToProto(e graph.CounterEdit) *peerv1.CounterEdit {
 		RejectPastExpiry: e.RejectPastExpiry,
 		Quota:            quotaToProto(e.Quota),
 		Receipt:          e.Receipt,
+		Cause:            uint32(e.Cause),
 		RequestId:        e.ID.Request,
 		Ordinal:          e.ID.Ordinal,
 		Sequence:         e.ID.Sequence,

@@ -38,10 +38,10 @@ type Event struct {
 	Slot     graph.Slot  `json:"slot"`
 	LastSlot *graph.Slot `json:"last_slot,omitempty"` // set for Reset, SnapshotEnd and Gap
 	Shard    *uint32     `json:"shard,omitempty"`     // set for SlotsMoved
-	// CommitTime is the time of the snapshot if Snapshot is true.
+	// CommitTime is the time of the snapshot for an event that is part of one.
 	CommitTime int64 `json:"commit_time,omitempty"`
-	Snapshot   bool  `json:"snapshot,omitempty"`
-	Repair     bool  `json:"repair,omitempty"` // see graph.Change.Repair
+	// Cause is the name of a graph.Cause. Every edge or counter event has one.
+	Cause string `json:"cause,omitempty"`
 
 	*Edge
 	*Counter
@@ -59,8 +59,6 @@ type Edge struct {
 	OldTime       *int64            `json:"old_time,omitempty"`
 	OldProperties map[string]string `json:"old_properties,omitempty"`
 	OldLabels     []string          `json:"old_labels,omitempty"`
-	Expired       bool              `json:"expired,omitempty"`
-	ByJob         bool              `json:"by_job,omitempty"`
 }
 
 // Counter holds the fields of a counter event. It has either Vertex and Metric, or Key, or
@@ -152,14 +150,15 @@ func (e *Event) describe(s *graph.Schema, c *graph.Change) (err error) {
 		return err
 	}
 	e.CommitTime = c.CommitTime
-	e.Repair = c.Repair
 	switch c.Kind {
 	case graph.SlotsMoved:
 		e.Shard = new(c.Child)
 	case graph.CounterChanged:
+		e.Cause = c.Cause.String()
 		e.Counter = counterOf(s, c)
 		e.ExpireAt = c.ExpireAt
 	default:
+		e.Cause = c.Cause.String()
 		e.Edge, err = edgeOf(s, c)
 		e.ExpireAt = c.Edge.ExpireAt()
 	}
@@ -180,8 +179,6 @@ func edgeOf(s *graph.Schema, c *graph.Change) (*Edge, error) {
 		Labels:        a.Labels,
 		OldProperties: old.Properties,
 		OldLabels:     old.Labels,
-		Expired:       c.Expired,
-		ByJob:         c.ByJob,
 	}
 	if c.Kind == graph.EdgeUpdated {
 		e.OldTime = new(c.OldTime)

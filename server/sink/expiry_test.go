@@ -42,8 +42,8 @@ func TestReplayWithExpiringCounters(t *testing.T) {
 		matches := func(c *sinktest.Copy) error {
 			now, _ := m.Clock()
 			c.Expire(now.UnixMicro())
-			if c.Expired != 1 {
-				return fmt.Errorf("got %d expired edges, want 1", c.Expired)
+			if n := c.Causes["EXPIRY"]; n != 1 {
+				return fmt.Errorf("got %d expired edges, want 1", n)
 			}
 			return m.matches(c)
 		}

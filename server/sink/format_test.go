@@ -38,16 +38,22 @@ func sampleEvents(t *testing.T) []Event {
 			Kind: graph.CounterChanged, Counter: graph.CounterRef{Key: "\xff"}, Value: 1, Delta: 1,
 			ExpireAt: 1_800_000_000_000_000,
 		},
-		{Kind: graph.EdgeDeleted, List: like.ForwardList(42), Edge: edgelist.Edge{Neighbor: 8}, Repair: true},
+		{
+			Kind: graph.EdgeDeleted, List: like.ForwardList(42), Edge: edgelist.Edge{Neighbor: 8},
+			Cause: graph.CauseRepair,
+		},
 		{
 			Kind: graph.EdgeUpdated, List: like.ForwardList(42), Edge: edgelist.Edge{Time: 6, Props: both},
 			OldProps: heart,
 		},
 		{
 			Kind: graph.EdgeDeleted, List: like.ForwardList(42), Edge: edgelist.Edge{Time: 6},
-			OldProps: heart, Expired: true,
+			OldProps: heart, Cause: graph.CauseExpiry,
 		},
-		{Kind: graph.EdgeDeleted, List: like.ForwardList(42), Edge: edgelist.Edge{Neighbor: 9, Time: 6}, ByJob: true},
+		{
+			Kind: graph.EdgeDeleted, List: like.ForwardList(42), Edge: edgelist.Edge{Neighbor: 9, Time: 6},
+			Cause: graph.CauseJob,
+		},
 	}
 	s := sequencer{timeline: 0xabc, generation: 0x123}
 	events := s.control(Reset, 0, &graph.ShardDescriptor{Last: 2047})

@@ -23,7 +23,7 @@ const (
 	restored   = health.SinkRestored
 )
 
-func isSnapshot(e *sink.Event) bool { return e.Snapshot }
+func isSnapshot(e *sink.Event) bool { return e.Cause == "SNAPSHOT" }
 
 // A second sink stands for a deposed leader that keeps publishing.
 func TestReplayRebuildsDataWithTwoLeaders(t *testing.T) {
@@ -103,7 +103,7 @@ func TestFailoverAndSplitDuringSnapshot(t *testing.T) {
 		m := newModel(t, 1, 1)
 		m.write(30)
 		m.leaveGap()
-		d, paused, release := pauseAt(b, func(e *sink.Event) bool { return e.Snapshot && e.Counter != nil })
+		d, paused, release := pauseAt(b, func(e *sink.Event) bool { return isSnapshot(e) && e.Counter != nil })
 		run(t, m.Store, sink.Config{Destination: d, Source: onlyShard{sourceOf(m.Store), 0}})
 		<-paused
 		m.write(20)

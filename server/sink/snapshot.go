@@ -44,7 +44,7 @@ func (a *attempt) publishPage(
 			return err
 		}
 		for i := range events {
-			events[i].Snapshot = true
+			events[i].Cause = graph.CauseSnapshot.String()
 		}
 
 		if err := a.publish(ctx, events, a.at); err != nil {

@@ -89,17 +89,17 @@ func testClearAndExpire(t *testing.T, c *client.Client) {
 	must(c.ClearEdges(ctx, old))
 	want(t, "false", must(c.WaitForJob(ctx, user)).Running())
 	want(t, "[false true]", must(c.Linearizable().HasEdges(ctx, []client.Edge{edge("10", 0), edge("11", 0)})))
-	deleted := map[string]bool{}
+	deleted := map[string]client.Cause{}
 	query := client.WatchQuery{FromOldest: true, Vertex: user, Kinds: []client.ChangeKind{client.EdgeDeleted}}
 	for batch, err := range c.Watch(ctx, query) {
 		for _, change := range must(batch, err).Changes {
-			deleted[fmt.Sprint(change.OldLabels)] = change.Expired
+			deleted[fmt.Sprint(change.OldLabels)] = change.Cause
 		}
 		if len(deleted) == 2 || t.Failed() {
 			break
 		}
 	}
-	want(t, "map[[l10]:false [l12]:true]", deleted)
+	want(t, "map[[l10]:JOB [l12]:EXPIRY]", deleted)
 }
 
 func testConditions(t *testing.T, s *client.Session) {

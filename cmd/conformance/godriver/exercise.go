@@ -110,7 +110,7 @@ func (x *exerciser) writes(ctx context.Context, method string) {
 		x.add(x.c.DeleteEdge(ctx, x.edge, single(client.AllowOld(), client.DeleteAt(x.time))...))
 	case "mutateEdges":
 		m := client.Mutation{Op: client.Add, Edge: x.edge, Quota: x.quota, If: []client.Condition{x.condition}}
-		x.add(x.c.MutateEdges(ctx, []client.Mutation{m}, batch(client.AllowOld())...))
+		x.add(x.c.MutateEdges(ctx, []client.Mutation{m}, batch(client.AllowOld(), client.AsImport())...))
 	}
 }
 
@@ -228,7 +228,7 @@ func (x *exerciser) counters(ctx context.Context, method string, counter client.
 			Quota:    x.quota,
 			Receipt:  "receipt",
 		}
-		x.add(x.c.IncrByBatch(ctx, []client.Increment{increment}, id))
+		x.add(x.c.IncrByBatch(ctx, []client.Increment{increment}, id, client.AsImport()))
 	case "getCounter":
 		x.add(x.c.GetCounter(ctx, counter))
 	case "getCounters":
@@ -236,8 +236,8 @@ func (x *exerciser) counters(ctx context.Context, method string, counter client.
 	case "getMetrics":
 		x.add(x.c.GetMetrics(ctx, x.vertex, "views"))
 	case "setCounter":
-		x.add(x.c.SetCounter(ctx, counter, 1, x.time, id))
+		x.add(x.c.SetCounter(ctx, counter, 1, x.time, id, client.AsImport()))
 	case "deleteCounter":
-		x.add(x.c.DeleteCounter(ctx, counter, id))
+		x.add(x.c.DeleteCounter(ctx, counter, id, client.AsImport()))
 	}
 }

@@ -383,7 +383,7 @@ func (s *systemRun) checkEdgeChange(old edgeValue, change *pb.Change) error {
 	if change.GetKind() == pb.ChangeKind_EDGE_ADDED {
 		return nil
 	}
-	if change.GetExpired() {
+	if change.GetCause() == pb.Cause_EXPIRY {
 		s.count("edge expired")
 		if old.expireAt == 0 || old.expireAt > change.GetCommitTime() {
 			return fmt.Errorf("the edge %+v expired too early: %v", old, change)

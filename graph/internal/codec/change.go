@@ -26,7 +26,7 @@ func ForEachChange(row []byte, after graph.Position, fn func(*graph.Change)) (er
 }
 
 func changeOf(r *Record) (graph.Change, error) {
-	c := graph.Change{Position: r.Position, List: r.List, Slot: graph.SlotOf(r.List.Vertex)}
+	c := graph.Change{Position: r.Position, Cause: r.Cause, List: r.List, Slot: graph.SlotOf(r.List.Vertex)}
 	switch r.Kind {
 	case RecAdd, RecDelete, RecUpdate:
 		c.Kind = [...]graph.ChangeKind{
@@ -37,15 +37,13 @@ func changeOf(r *Record) (graph.Change, error) {
 		c.Edge = edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time, Props: r.Props}
 		c.OldTime = r.OldTime
 		c.OldProps = r.OldProps
-		c.Expired = r.Expired
-		c.ByJob = r.ByJob
 		if r.Kind == RecDelete {
 			c.Edge.Props, c.OldProps = nil, r.Props
 		}
 
 	case RecSync:
 		c.Kind = graph.EdgeDeleted
-		c.Repair = true
+		c.Cause = graph.CauseRepair
 		c.Edge = edgelist.Edge{Neighbor: r.Neighbor, Time: r.Time}
 		if r.Bits == SyncVisible {
 			c.Kind = graph.EdgeUpdated

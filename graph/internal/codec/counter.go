@@ -69,6 +69,7 @@ const (
 	editKeepExpiry
 	editRejectPastExpiry
 	editHasReceipt
+	editHasCause
 	editFlagsEnd
 )
 
@@ -76,6 +77,7 @@ const (
 // command is a []graph.EditResult.
 //
 //	edit = counter | kind [1] | flags | ±value | ±min | ±max | ±expiry | quota | condition [1] | "receipt"
+//	       | cause [1]
 //
 // The fields after the value are present only if their flags are set.
 func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
@@ -89,7 +91,8 @@ func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
 		flags := flagIf(e.Bounds.HasMin, editHasMin) | flagIf(e.Bounds.HasMax, editHasMax) |
 			flagIf(e.ExpireAt != 0, editHasExpiry) | flagIf(e.Quota != nil, editHasQuota) |
 			flagIf(e.If != 0, editHasCondition) | flagIf(e.KeepExpiry, editKeepExpiry) |
-			flagIf(e.RejectPastExpiry, editRejectPastExpiry) | flagIf(e.Receipt != "", editHasReceipt)
+			flagIf(e.RejectPastExpiry, editRejectPastExpiry) | flagIf(e.Receipt != "", editHasReceipt) |
+			flagIf(e.Cause != graph.CauseApplication, editHasCause)
 		b = binary.AppendUvarint(append(appendCounter(b, &e.Counter), byte(e.Kind)), flags)
 		b = binary.AppendVarint(b, e.Value)
 
@@ -106,6 +109,9 @@ func EncodeEdits(es []graph.CounterEdit, indexes []int) []byte {
 		}
 		if e.Receipt != "" {
 			b = wire.AppendBytes(b, e.Receipt)
+		}
+		if flags&editHasCause != 0 {
+			b = append(b, byte(e.Cause))
 		}
 	}
 	return b
@@ -139,6 +145,9 @@ func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 	}
 	if flags&editHasReceipt != 0 {
 		e.Receipt = string(d.Bytes())
+	}
+	if flags&editHasCause != 0 {
+		e.Cause = decodeCause(d)
 	}
 
 	if e.Kind < counter.Read || e.Kind > counter.Expire || e.If&^counter.AllConditions != 0 {

@@ -44,7 +44,7 @@ func TestDecodersRejectUnknownFlags(t *testing.T) {
 		known  uint64
 		decode func([]byte) error
 	}{
-		"edge record":    {rowOf(Record{Kind: RecDelete, ByJob: true}), headOffset + 1, bodyFlags[edgeBody], rowError},
+		"edge record":    {rowOf(Record{Kind: RecAdd, Newest: true}), headOffset + 1, bodyFlags[edgeBody], rowError},
 		"counter record": {rowOf(Record{Kind: RecCounter, Key: "k"}), headOffset + 1, bodyFlags[valueBody], rowError},
 		"mutation": {
 			appendMutation(nil, &graph.Mutation{Op: graph.OpAdd}), 1, mutationFlagsEnd - 1, mutationError,
@@ -78,6 +78,7 @@ func TestDecodersRejectUnknownKindsAndAttributes(t *testing.T) {
 		"kind 0":                 rowError(withUvarint(add, headOffset, 0)),
 		"kind 200":               rowError(withUvarint(add, headOffset, 200<<headKindShift)),
 		"kind that wraps around": rowError(withUvarint(add, headOffset, (256+uint64(RecAdd))<<headKindShift)),
+		"cause":                  rowError(rowOf(Record{Kind: RecAdd, Cause: 100})),
 		"attribute in a record":  rowError(rowOf(Record{Kind: RecAdd, Props: props})),
 		"old attribute":          rowError(rowOf(Record{Kind: RecUpdate, OldProps: props})),
 		"attribute in a write":   mutationError(appendMutation(nil, &graph.Mutation{Op: graph.OpAdd, Props: props})),
@@ -91,11 +92,12 @@ func TestDecodersRejectUnknownKindsAndAttributes(t *testing.T) {
 
 func TestRecordFlagsAreIndependent(t *testing.T) {
 	for bits := range 8 {
-		edge := Record{Kind: RecDelete, Expired: bits&1 != 0, ByJob: bits&2 != 0}
+		edge := Record{Kind: RecDelete, Newest: bits&1 != 0, Cause: graph.Cause(bits & 2)}
 		value := Record{Kind: RecCounter, Deleted: bits&1 != 0, ExpireAt: int64(bits & 2)}
 		if bits&4 != 0 {
 			edge.Props = []byte("p")
 			value.Key = "k"
+			value.Cause = graph.CauseJob
 		}
 		r := ReadRow(rowOf(edge, value))
 		for _, want := range []Record{edge, value} {

@@ -16,6 +16,7 @@ const (
 	mutationHasDstState
 	mutationHasConditions
 	mutationHasUnchangedFrom
+	mutationHasCause
 	mutationFlagsEnd
 )
 
@@ -24,7 +25,7 @@ const (
 //
 //	mutation = operation [1] | flags | edge type | src | dst | ±time | "properties"
 //	           | quota | destination state [1] | n | n × (edge type | reverse [1] | absent [1])
-//	           | unchanged from
+//	           | unchanged from | cause [1]
 //
 // The fields after the time are present only if their flags are set.
 func EncodeMutate(ms []graph.Mutation, indexes []int) []byte {
@@ -43,7 +44,8 @@ func mutationFlags(m *graph.Mutation) uint64 {
 		flagIf(m.Quota != nil, mutationHasQuota) |
 		flagIf(m.DstState != graph.VertexActive, mutationHasDstState) |
 		flagIf(len(m.Conditions) > 0, mutationHasConditions) |
-		flagIf(m.UnchangedFrom != 0, mutationHasUnchangedFrom)
+		flagIf(m.UnchangedFrom != 0, mutationHasUnchangedFrom) |
+		flagIf(m.Cause != graph.CauseApplication, mutationHasCause)
 }
 
 func appendMutation(b []byte, m *graph.Mutation) []byte {
@@ -69,6 +71,9 @@ func appendMutation(b []byte, m *graph.Mutation) []byte {
 	}
 	if flags&mutationHasUnchangedFrom != 0 {
 		b = appendUvarints(b, uint64(m.UnchangedFrom))
+	}
+	if flags&mutationHasCause != 0 {
+		b = append(b, byte(m.Cause))
 	}
 
 	return b
@@ -110,6 +115,9 @@ func DecodeMutation(d *wire.Decoder) graph.Mutation {
 	}
 	if flags&mutationHasUnchangedFrom != 0 {
 		m.UnchangedFrom = graph.Position(d.Uvarint())
+	}
+	if flags&mutationHasCause != 0 {
+		m.Cause = decodeCause(d)
 	}
 
 	return m

@@ -12,7 +12,8 @@ import (
 // fewer inserts than a row per record, and replicas write identical rows however they batch entries.
 //
 //	row    = version [1] | first position | ±commit time, in a change log | repeated record
-//	record = head | flags if headHasFlags | position delta | vertex type | vertex ID | edge, value or state
+//	record = head | flags if headHasFlags | cause [1] if flagCause | position delta | vertex type | vertex ID
+//	         | edge, value or state
 //	head   = kind × 4 + headHasFlags + headIn
 //	edge   = edge type | neighbor | ±time delta
 //	         | ±(old time - time)                  if RecUpdate
@@ -105,8 +106,7 @@ const (
 // These are the flags of a record. The values are stored, and each has one meaning.
 const (
 	flagProps = 1 << iota
-	flagExpired
-	flagByJob
+	flagCause
 	flagKey
 	flagExpires
 	flagDeleted
@@ -115,8 +115,8 @@ const (
 
 // bodyFlags holds the flags that a record with each body may have.
 var bodyFlags = [...]uint64{
-	edgeBody:  flagProps | flagExpired | flagByJob | flagNewest,
-	valueBody: flagKey | flagExpires | flagDeleted,
+	edgeBody:  flagProps | flagCause | flagNewest,
+	valueBody: flagCause | flagKey | flagExpires | flagDeleted,
 	stateBody: 0,
 }
 
@@ -125,6 +125,7 @@ var bodyFlags = [...]uint64{
 type Record struct {
 	Position graph.Position
 	Kind     RecordKind
+	Cause    graph.Cause // in a change log, for a forward edge or a counter
 
 	List     graph.ListKey
 	Neighbor uint64
@@ -132,8 +133,6 @@ type Record struct {
 	OldTime  int64  // for RecUpdate
 	Props    []byte // for RecDelete in a change log, only the labels that the edge had
 	OldProps []byte // for RecUpdate in a change log
-	Expired  bool   // for RecDelete in a change log, the edge reached its expiry
-	ByJob    bool   // for RecDelete in a change log, a job deleted or hid the edge
 	Newest   bool   // for RecAdd, the write had no time, so it wins against the tombstone of the list
 
 	Metric   graph.Metric
@@ -147,8 +146,7 @@ type Record struct {
 
 func (r *Record) flags() uint64 {
 	return flagIf(len(r.Props) > 0, flagProps) |
-		flagIf(r.Expired, flagExpired) |
-		flagIf(r.ByJob, flagByJob) |
+		flagIf(r.Cause != graph.CauseApplication, flagCause) |
 		flagIf(r.Newest, flagNewest) |
 		flagIf(r.Key != "", flagKey) |
 		flagIf(r.ExpireAt != 0, flagExpires) |
@@ -237,6 +235,9 @@ func (w *RowWriter) Add(r *Record) {
 	b := binary.AppendUvarint(w.Buf, head)
 	if flags != 0 {
 		b = binary.AppendUvarint(b, flags)
+	}
+	if flags&flagCause != 0 {
+		b = append(b, byte(r.Cause))
 	}
 
 	b = binary.AppendUvarint(b, uint64(r.Position-w.Position))
@@ -345,7 +346,12 @@ func (r *RowReader) Next() bool {
 		flags = decodeFlags(in, "change log or outbox record", bodyFlags[body])
 	}
 
-	*rec = Record{Kind: RecordKind(kind), Position: rec.Position + graph.Position(in.Uvarint())}
+	*rec = Record{Kind: RecordKind(kind), Position: rec.Position}
+	if flags&flagCause != 0 {
+		rec.Cause = decodeCause(in)
+	}
+
+	rec.Position += graph.Position(in.Uvarint())
 	rec.List.Vertex = decodeVertex(in)
 	if head&headIn != 0 {
 		rec.List.Dir = graph.In
@@ -367,12 +373,19 @@ func (r *RowReader) Next() bool {
 	return in.Err == nil
 }
 
+// decodeCause reads a cause that a flag has announced.
+func decodeCause(d *wire.Decoder) graph.Cause {
+	cause := graph.Cause(d.Byte())
+	if cause == graph.CauseApplication || cause >= graph.CauseSnapshot {
+		d.Failf("change has unknown cause %d", cause)
+	}
+	return cause
+}
+
 func (r *RowReader) readEdge(flags uint64) {
 	in := &r.in
 	rec := &r.Rec
 
-	rec.Expired = flags&flagExpired != 0
-	rec.ByJob = flags&flagByJob != 0
 	rec.Newest = flags&flagNewest != 0
 
 	rec.List.Type = graph.EdgeType(in.Uint16())

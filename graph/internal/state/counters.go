@@ -32,7 +32,8 @@ type counterSet struct {
 	requests   *dedupe.Table      // nil if state is nil
 	edgeQueues *edgeQueues        // nil if state is nil
 	changed    []changedCounter   // counters that the current entry has changed; may contain duplicates
-	entries    uint64             // number of entries applied; lets finishEntry skip duplicates in changed
+	editCause  graph.Cause        // of the edits in changed
+	rounds     uint64             // number of calls of logChanges; lets it skip duplicates in changed
 	dueEdges   []codec.EdgeExpiry // entries that the current sweep has removed
 	keyBuf     []byte
 	dedupeBuf  []byte
@@ -42,6 +43,7 @@ type counterSet struct {
 type changedCounter struct {
 	graph.CounterRef
 	before int64
+	cause  graph.Cause
 }
 
 // open opens the counters of the shard's slots. There must be no unwritten changes.
@@ -92,9 +94,9 @@ func (cs *counterSet) ref(c *graph.CounterRef) counter.Ref {
 	return r
 }
 
-func (cs *counterSet) markChanged(c graph.CounterRef, before int64) {
+func (cs *counterSet) markChanged(c graph.CounterRef, before int64, cause graph.Cause) {
 	if n := len(cs.changed); n == 0 || cs.changed[n-1].CounterRef != c {
-		cs.changed = append(cs.changed, changedCounter{c, before})
+		cs.changed = append(cs.changed, changedCounter{c, before, cause})
 	}
 }
 
@@ -110,7 +112,8 @@ func (cs *counterSet) removeVertex(v graph.Vertex, limit int) (finished bool, er
 			continue
 		}
 		c := graph.CounterRef{Vertex: v, Metric: def.ID}
-		if _, err := cs.edit(&graph.CounterEdit{Counter: c, Kind: counter.Remove}, counter.Bounds{}); err != nil {
+		removal := graph.CounterEdit{Counter: c, Kind: counter.Remove, Cause: graph.CauseJob}
+		if _, err := cs.edit(&removal, counter.Bounds{}); err != nil {
 			return false, fmt.Errorf("counter %v metric %d: %w", v, def.ID, err)
 		}
 		prefixes = append(prefixes, codec.QuotaPrefix(codec.CounterRowRef(&c)))
@@ -227,6 +230,14 @@ func editResult(e *graph.CounterEdit, effect codec.EditEffect) graph.EditResult 
 }
 
 func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect codec.EditEffect, err error) {
+	// A record sums up the edits of a counter, so it must not span edits with different causes.
+	if e.Cause != cs.editCause {
+		if err := cs.logChanges(); err != nil {
+			return effect, err
+		}
+		cs.editCause = e.Cause
+	}
+
 	now := cs.meta.clock.Now
 	edit := counter.Edit{
 		Ref:              cs.ref(&e.Counter),
@@ -265,14 +276,24 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 
 	effect.EditResult, err = cs.state.Edit(edit, now)
 	if effect.Changed {
-		cs.markChanged(e.Counter, effect.Before.Value)
+		cs.markChanged(e.Counter, effect.Before.Value, e.Cause)
 		if e.Receipt != "" {
-			_, err = cs.state.Edit(counter.Edit{Ref: receipt, Kind: counter.Put}, now)
+			expireAt := receiptExpiry(e, effect.Before)
+			_, err = cs.state.Edit(counter.Edit{Ref: receipt, Kind: counter.Put, ExpireAt: expireAt}, now)
 			// The record shares its commit time with the new value, so a restore to a time has both or neither.
-			cs.log.appendState(receipt.Row, codec.EncodeCounterState(codec.CounterState{}))
+			cs.log.appendState(receipt.Row, codec.EncodeCounterState(codec.CounterState{ExpireAt: expireAt}))
 		}
 	}
 	return effect, err
+}
+
+// receiptExpiry returns when the receipt of e expires, or 0 for never. An edit with an expiration time must leave
+// nothing permanent. Its receipt lasts until the value has expired and a repeat of e is rejected for its past time.
+func receiptExpiry(e *graph.CounterEdit, before counter.Counter) int64 {
+	if e.ExpireAt == 0 {
+		return 0
+	}
+	return max(e.ExpireAt, before.ExpireAt)
 }
 
 // sweep removes due entries from each queue. The caller must delete the edges in cs.dueEdges.
@@ -296,7 +317,7 @@ func (cs *counterSet) addDerived(c graph.CounterRef, delta int64) error {
 	if err != nil {
 		return fmt.Errorf("derived counter %v metric %d: %w", c.Vertex, c.Metric, err)
 	}
-	cs.markChanged(c, value-delta)
+	cs.markChanged(c, value-delta, graph.CauseDerived)
 	return nil
 }
 
@@ -311,20 +332,27 @@ func (cs *counterSet) firstUse(slot graph.Slot, id string) (bool, error) {
 	return status == dedupe.New, err
 }
 
-// finishEntry adds to the change log the final value of each counter that the current Raft entry changed.
+// finishEntry logs the remaining changes of the current Raft entry.
 func (cs *counterSet) finishEntry() error {
-	cs.entries++
+	cs.editCause = graph.CauseApplication // The next entry must not depend on whether the replica has restarted.
+	return cs.logChanges()
+}
+
+// logChanges adds to the change log the current value of each counter in cs.changed.
+func (cs *counterSet) logChanges() error {
+	cs.rounds++
 	for i := range cs.changed {
 		c := &cs.changed[i]
 		ref := cs.ref(&c.CounterRef)
-		current, first, err := cs.state.GetAndMark(ref, cs.meta.clock.Now, cs.entries)
+		current, first, err := cs.state.GetAndMark(ref, cs.meta.clock.Now, cs.rounds)
 		if err != nil {
 			return fmt.Errorf("counter %v metric %d: %w", c.Vertex, c.Metric, err)
 		}
 
-		if first { // The first element for a counter holds its value before the entry.
+		if first { // The first element for a counter holds its previous value.
 			cs.log.append(graph.Slot(ref.Slot), codec.Record{
 				Kind:     codec.RecCounter,
+				Cause:    c.cause,
 				List:     graph.ListKey{Vertex: c.Vertex},
 				Metric:   c.Metric,
 				Key:      c.Key,

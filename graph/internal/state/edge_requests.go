@@ -89,6 +89,6 @@ func (ew *edgeWriter) changeOnBehalfOf(bit codec.HiddenBy, request *codec.Record
 		}
 	}
 
-	_, err := ew.delete(f, deletion{time: request.Time, byJob: true})
+	_, err := ew.delete(f, deletion{time: request.Time, cause: graph.CauseJob})
 	return err
 }

@@ -45,9 +45,10 @@ func (ew *edgeWriter) resolve(t graph.EdgeType, src, dst uint64) (forwardEdge, b
 }
 
 // add adds a forward edge unless it exists. See codec.Record.Newest.
-func (ew *edgeWriter) add(f forwardEdge, e edgelist.Edge, newest bool) (graph.Outcome, error) {
+func (ew *edgeWriter) add(f forwardEdge, e edgelist.Edge, newest bool, cause graph.Cause) (graph.Outcome, error) {
 	rec := codec.Record{Kind: codec.RecAdd, List: f.list(), Neighbor: f.dst, Time: e.Time, Props: e.Props}
 	rec.Newest = newest
+	rec.Cause = cause
 	if ew.lists.canAddBlind(&rec) {
 		ew.moveExpiry(f, 0, e.ExpireAt())
 		rec.Position = ew.logRecord(&rec)
@@ -72,7 +73,7 @@ func (ew *edgeWriter) add(f forwardEdge, e edgelist.Edge, newest bool) (graph.Ou
 	return graph.Changed, ew.logAndSend(f, l, rec)
 }
 
-func (ew *edgeWriter) update(f forwardEdge, e edgelist.Edge) (graph.Outcome, error) {
+func (ew *edgeWriter) update(f forwardEdge, e edgelist.Edge, cause graph.Cause) (graph.Outcome, error) {
 	l, old, found, err := ew.lists.get(f.list(), f.dst)
 	if err != nil {
 		return graph.Missing, err
@@ -90,6 +91,7 @@ func (ew *edgeWriter) update(f forwardEdge, e edgelist.Edge) (graph.Outcome, err
 
 	ew.moveExpiry(f, old.ExpireAt(), e.ExpireAt())
 	rec := codec.Record{Kind: codec.RecUpdate, Time: e.Time, OldTime: old.Time, Props: e.Props, OldProps: old.Props}
+	rec.Cause = cause
 	return graph.Changed, ew.logAndSend(f, l, rec)
 }
 
@@ -97,8 +99,8 @@ func (ew *edgeWriter) update(f forwardEdge, e edgelist.Edge) (graph.Outcome, err
 type deletion struct {
 	// time is when the delete happened, for a type that resolves conflicts by time. A deleted edge's own time
 	// counts if it is later.
-	time           int64
-	expired, byJob bool
+	time  int64
+	cause graph.Cause
 }
 
 // delete deletes a forward edge, whether it is visible or hidden.
@@ -114,11 +116,10 @@ func (ew *edgeWriter) delete(f forwardEdge, d deletion) (graph.Outcome, error) {
 		return 0, l.wrap(err)
 	case found:
 		err = ew.logAndSend(f, l, codec.Record{
-			Kind:    codec.RecDelete,
-			Time:    old.Time,
-			Props:   onlyLabels(old.Props),
-			Expired: d.expired,
-			ByJob:   d.byJob,
+			Kind:  codec.RecDelete,
+			Time:  old.Time,
+			Props: onlyLabels(old.Props),
+			Cause: d.cause,
 		})
 	default:
 		old, found, err = ew.deleteHidden(f)
@@ -164,10 +165,9 @@ func (ew *edgeWriter) sendInverse(f forwardEdge, rec codec.Record) error {
 	rec.List = f.inverseList()
 	rec.Neighbor = f.src
 	rec.OldProps = nil
+	rec.Cause = 0 // Only the forward edge is reported.
 	if rec.Kind == codec.RecDelete {
 		rec.Props = nil
-		rec.Expired = false
-		rec.ByJob = false
 	}
 	shard, local := ew.meta.shardOf(rec.List.Vertex)
 	if local {

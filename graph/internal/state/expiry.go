@@ -95,7 +95,7 @@ func (ew *edgeWriter) expire(f forwardEdge) error {
 	w := write{forwardEdge: f}
 	err := ew.find(&w)
 	if err == nil && ew.isOverdue(w.old.ExpireAt()) {
-		_, err = ew.delete(f, deletion{expired: true})
+		_, err = ew.delete(f, deletion{cause: graph.CauseExpiry})
 	}
 	return err
 }

@@ -1,6 +1,7 @@
 package state_test
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -137,6 +138,92 @@ func TestCounterEditsLeaveOverdueEdgesInQueue(t *testing.T) {
 	s.sweep()
 	s.wantOutcome(graph.Unchanged, ms[8])
 	s.wantEdgesAndEntries(0, 0)
+}
+
+// lastingRows returns the stored rows, without the logs and the few rows in which a shard keeps its progress.
+func (s *testCluster) lastingRows() map[string]string {
+	ignored := []byte{codec.LocalChange, codec.LocalOutbox, codec.LocalMeta, codec.LocalStreams, codec.LocalTotals}
+	rows := map[string]string{}
+	graphtest.Must(s.t, kv.ForEach(s.store, kv.Span{}, func(key, value []byte) error {
+		for _, id := range s.ids() {
+			for _, family := range ignored {
+				if bytes.HasPrefix(key, codec.AppendLocalKey(nil, id, family)) {
+					return nil
+				}
+			}
+		}
+		rows[fmt.Sprintf("%x", key)] = fmt.Sprintf("%x", value)
+		return nil
+	}))
+	return rows
+}
+
+// writeExpiringData gives each of many users a like and counters that expire, with all options that store rows.
+func (s *testCluster) writeExpiringData(labels graph.LabelMode) {
+	quota := &graph.Quota{Name: "daily", Limit: 1000, PeriodSeconds: 86400}
+	for user := uint64(100); user < 160; user++ {
+		like := graph.Mutation{Op: graph.OpAdd, Type: 1, Src: user, Dst: 1 + user%3, Quota: quota}
+		like.ID = graph.WriterCall(1, user, 1, 0)
+		if labels != graph.NoLabels {
+			like.Props = edgelist.Attributes{Labels: []string{fmt.Sprint("label", user%7)}}.Encode()
+		}
+		friend := graph.Mutation{Op: graph.OpAdd, Type: graphtest.FriendType, Src: 1, Dst: user}
+		friend.Props = expiring(s.clockOffset + hour)
+
+		byKey := graph.CounterEdit{Kind: counter.Add, Value: 1, Quota: quota, Receipt: "r", ExpireAt: hour}
+		metric := byKey
+		byKey.Counter = graph.CounterRef{Key: fmt.Sprint("visits:", user)}
+		metric.Counter = graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: user}, Metric: 1}
+
+		edits := graphtest.EditCommand(fmt.Sprint("request", user), byKey, metric)
+		for _, id := range s.ids() { // The other shard rejects the writes.
+			s.apply(s.machines[id], user%5 == 0, graphtest.MutateCommand(like, friend), edits)
+		}
+	}
+	s.drain()
+}
+
+func TestExpiredDataLeavesNoRows(t *testing.T) {
+	for _, options := range []string{`"labels":"many"`, `"labels":"one","conflicts":{"by_time":"1h"}`, `"max_out_degree":9`} {
+		s := newJobCluster(t, 2)
+		s.smallPages = true
+		def := s.setLikeOptions(`"ttl":"1h",` + options)
+		published, _ := graph.DefaultSchema().EdgeType("published")
+		for _, id := range s.ids() {
+			s.restart(id)
+			mu := graph.Mutation{Op: graph.OpAdd, Type: published.ID, Src: 1, Dst: 1}
+			s.apply(s.machines[id], true, graphtest.MutateCommand(mu))
+		}
+		s.drain()
+		before := s.lastingRows()
+
+		s.writeExpiringData(def.Labels)
+		hidden := graph.Vertex{Type: 2, ID: 2}
+		s.markVertex(graph.VertexHide, hidden, true)
+		s.finishJobs()
+		if n := len(s.lastingRows()); n < len(before)+600 {
+			t.Fatalf("%s: the writes have left only %d rows", options, n)
+		}
+
+		for range 2 { // The expiry of an edge can leave a tombstone, which expires later.
+			s.clockOffset += 48 * hour
+			for _, id := range s.ids() {
+				for s.apply(s.machines[id], true, []byte{codec.CmdExpire})[0].(codec.ExpireResult).More {
+				}
+			}
+			s.drain()
+		}
+		s.markVertex(graph.VertexUnhide, hidden, true)
+		s.finishJobs()
+		s.drain()
+
+		s.wantEdgesAndEntries(1, 0)
+		for key, value := range s.lastingRows() {
+			if before[key] != value || value == "" {
+				t.Errorf("%s: the row %s = %s remains", options, key, value)
+			}
+		}
+	}
 }
 
 // loadLikes stages likes with a ttl of 2 s. Half of them have no time, and a few have their own expiry.

@@ -208,8 +208,8 @@ func sampleRecords() []codec.Record {
 	return []codec.Record{
 		{Position: 1000, Kind: codec.RecAdd, List: l, Neighbor: 42, Time: 1_700_000_000_000_000, Props: []byte("p")},
 		{Position: 1001, Kind: codec.RecDelete, List: l, Neighbor: 1 << 63, Time: 1_700_000_000_000_005},
-		{Position: 1002, Kind: codec.RecDelete, List: l, Neighbor: 1, Expired: true},
-		{Position: 1003, Kind: codec.RecDelete, List: l, Neighbor: 2, ByJob: true},
+		{Position: 1002, Kind: codec.RecDelete, List: l, Neighbor: 1, Cause: graph.CauseExpiry},
+		{Position: 1003, Kind: codec.RecDelete, List: l, Neighbor: 2, Cause: graph.CauseJob},
 		{
 			Position: 1005, Kind: codec.RecUpdate, List: graph.ListKey{Vertex: graph.Vertex{Type: 1, ID: 9}, Type: 2},
 			Neighbor: 3, Time: 5, OldTime: -9, OldProps: []byte("o"),

@@ -127,7 +127,7 @@ func (ew *edgeWriter) setHiddenBits(f forwardEdge, set, unset codec.HiddenBy) er
 	case state == graph.VertexDeleting:
 		// Delete the edge now instead of hiding it. The job that deletes the vertex scans hidden edges
 		// first, so it could miss an edge that is hidden after that scan.
-		_, err := ew.delete(f, deletion{time: ew.marks.byVertex[f.list().Vertex].StartTime, byJob: true})
+		_, err := ew.delete(f, deletion{time: ew.marks.byVertex[f.list().Vertex].StartTime, cause: graph.CauseJob})
 		return err
 	case state.HidesEdges():
 		set |= codec.HiddenBySource
@@ -221,9 +221,11 @@ func (ew *edgeWriter) move(
 	to := hidden
 	hiddenChange := codec.RecAdd
 	change := codec.Record{Kind: codec.RecDelete, Neighbor: e.Neighbor, Time: e.Time}
+	if hiddenDir == graph.HiddenOut {
+		change.Cause = graph.CauseJob
+	}
 	if kind == codec.RecHide && hiddenDir == graph.HiddenOut {
 		change.Props = onlyLabels(codec.DecodeHiddenEdge(e).Edge.Props)
-		change.ByJob = true
 	} else if kind == codec.RecShow {
 		from = hidden
 		to = visible

@@ -235,11 +235,11 @@ func (ew *edgeWriter) applyWrite(w *write, mu *graph.Mutation) (codec.MutationEf
 	f := w.forwardEdge
 	switch {
 	case w.op == graph.OpDelete, w.op == graph.OpToggle && w.visible:
-		return effectOf(ew.delete(f, deletion{time: w.edge.Time}))
+		return effectOf(ew.delete(f, deletion{time: w.edge.Time, cause: mu.Cause}))
 	case w.op == graph.OpUpdate && mu.Op == graph.OpDelete && w.hidden: // The delete removes only some labels.
 		return effectOf(graph.Changed, ew.setHiddenProps(f, w.edge.Props))
 	case w.op == graph.OpUpdate, w.op == graph.OpUpsert && w.visible:
-		return effectOf(ew.update(f, w.edge))
+		return effectOf(ew.update(f, w.edge, mu.Cause))
 	}
 
 	hiddenOutcome, err := ew.checkHidden(f, w.op, mu.DstState)
@@ -261,6 +261,6 @@ func (ew *edgeWriter) applyWrite(w *write, mu *graph.Mutation) (codec.MutationEf
 	}
 
 	newest := mu.Time == 0 && f.def.ConflictWindow > 0
-	outcome, err := ew.add(f, w.edge, newest)
+	outcome, err := ew.add(f, w.edge, newest, mu.Cause)
 	return codec.MutationEffect{Outcome: outcome, Created: outcome == graph.Changed}, err
 }

@@ -71,7 +71,7 @@ func (ew *edgeWriter) replay(rec *codec.Record) error {
 		return nil
 	}
 
-	if _, err := ew.add(f, edgeOf(rec), rec.Newest); err != nil {
+	if _, err := ew.add(f, edgeOf(rec), rec.Newest, rec.Cause); err != nil {
 		return err
 	}
 	if rec.Kind != codec.RecHide {

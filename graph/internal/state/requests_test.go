@@ -196,6 +196,21 @@ func TestReceiptAdmitsOneIncrement(t *testing.T) {
 	}
 }
 
+func TestReceiptOfExpiringIncrementLastsAsLongAsItsValue(t *testing.T) {
+	ed := newEditor(t)
+	add := func(receipt string, expireAt int64) graph.CounterEdit {
+		c := graph.CounterRef{Key: "k"}
+		return graph.CounterEdit{Counter: c, Kind: counter.Add, Value: 1, Receipt: receipt, ExpireAt: expireAt}
+	}
+	ed.want("1, 2, 3, 4", "", add("same", 3*hour), add("early", hour), add("late", 5*hour), add("none", 0))
+	ed.now = 2 * hour
+	ed.want("duplicate, duplicate", "", add("same", 0), add("early", 0))
+	ed.now = 4 * hour
+	ed.want("1, 2, duplicate", "", add("same", 0), add("early", 0), add("late", 5*hour))
+	ed.now = 6 * hour
+	ed.want("invalid, duplicate", "", add("late", 5*hour), add("none", 0))
+}
+
 func TestQuotaOfIncrements(t *testing.T) {
 	ed := newEditor(t)
 	views := graph.CounterRef{Vertex: graph.Vertex{Type: 2, ID: 1}, Metric: 1}

@@ -209,7 +209,7 @@ func (v *View) assertEdgeChange(c *graph.Change) {
 	}
 
 	// An empty list has no version, and a repair record does not change the list.
-	tooOld := list.Count() > 0 && !c.Repair && graph.Position(list.Version()) < c.Position
+	tooOld := list.Count() > 0 && c.Cause != graph.CauseRepair && graph.Position(list.Version()) < c.Position
 	tooNew := graph.Position(list.Version()) > v.Position
 	if !matches || tooOld || tooNew {
 		v.failf("list %v has version %d and edge %+v (found: %t), but the last change of that edge is %+v",

@@ -771,7 +771,9 @@ type PutSchemaResponse struct {
 	ConfirmationReason string `protobuf:"bytes,4,opt,name=confirmation_reason,json=confirmationReason,proto3" json:"confirmation_reason,omitempty"`
 	// True if the schema is stored, but some shard has not confirmed that it uses it. That shard may
 	// still apply the previous names and limits. Repeat the call to check again.
-	Pending       bool `protobuf:"varint,5,opt,name=pending,proto3" json:"pending,omitempty"`
+	Pending bool `protobuf:"varint,5,opt,name=pending,proto3" json:"pending,omitempty"`
+	// Describes the parts of the schema that are valid, but often a mistake.
+	Warnings      []string `protobuf:"bytes,6,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -839,6 +841,13 @@ func (x *PutSchemaResponse) GetPending() bool {
 		return x.Pending
 	}
 	return false
+}
+
+func (x *PutSchemaResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
 }
 
 type CheckRequest struct {
@@ -1877,13 +1886,14 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x18\n" +
 	"\aconfirm\x18\x03 \x01(\bR\aconfirm\x12\x1d\n" +
 	"\n" +
-	"if_version\x18\x04 \x01(\x04R\tifVersion\"\xac\x01\n" +
+	"if_version\x18\x04 \x01(\x04R\tifVersion\"\xc8\x01\n" +
 	"\x11PutSchemaResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12\x18\n" +
 	"\achanges\x18\x03 \x03(\tR\achanges\x12/\n" +
 	"\x13confirmation_reason\x18\x04 \x01(\tR\x12confirmationReason\x12\x18\n" +
-	"\apending\x18\x05 \x01(\bR\apending\"@\n" +
+	"\apending\x18\x05 \x01(\bR\apending\x12\x1a\n" +
+	"\bwarnings\x18\x06 \x03(\tR\bwarnings\"@\n" +
 	"\fCheckRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\bR\acluster\x12\x16\n" +
 	"\x06repair\x18\x02 \x01(\bR\x06repair\"\x9f\x02\n" +

@@ -401,11 +401,8 @@ type Change struct {
 	OldProperties map[string]string `protobuf:"bytes,12,rep,name=old_properties,json=oldProperties,proto3" json:"old_properties,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// For EDGE_UPDATED and EDGE_DELETED, the previous labels of the edge.
 	OldLabels []string `protobuf:"bytes,13,rep,name=old_labels,json=oldLabels,proto3" json:"old_labels,omitempty"`
-	// For EDGE_DELETED, true if the edge reached its expire_at.
-	Expired bool `protobuf:"varint,14,opt,name=expired,proto3" json:"expired,omitempty"`
-	// For EDGE_DELETED, true if the cause is that a vertex of the edge was deleted or hidden, or that its list
-	// was cleared, and not a write to this edge.
-	ByJob         bool `protobuf:"varint,15,opt,name=by_job,json=byJob,proto3" json:"by_job,omitempty"`
+	// Tells an application's write from an import, an unhide, an expiry and so on. It is always set.
+	Cause         Cause `protobuf:"varint,14,opt,name=cause,proto3,enum=liana.v1.Cause" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -531,18 +528,11 @@ func (x *Change) GetOldLabels() []string {
 	return nil
 }
 
-func (x *Change) GetExpired() bool {
+func (x *Change) GetCause() Cause {
 	if x != nil {
-		return x.Expired
+		return x.Cause
 	}
-	return false
-}
-
-func (x *Change) GetByJob() bool {
-	if x != nil {
-		return x.ByJob
-	}
-	return false
+	return Cause_CAUSE_UNSPECIFIED
 }
 
 var File_liana_v1_changes_proto protoreflect.FileDescriptor
@@ -567,7 +557,7 @@ const file_liana_v1_changes_proto_rawDesc = "" +
 	"\rWatchResponse\x12*\n" +
 	"\achanges\x18\x01 \x03(\v2\x10.liana.v1.ChangeR\achanges\x12!\n" +
 	"\fresume_token\x18\x02 \x01(\tR\vresumeToken\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token\"\xb3\x04\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\"\xa9\x04\n" +
 	"\x06Change\x12(\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x14.liana.v1.ChangeKindR\x04kind\x12\"\n" +
 	"\x04edge\x18\x02 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\x19\n" +
@@ -584,9 +574,8 @@ const file_liana_v1_changes_proto_rawDesc = "" +
 	"\x05delta\x18\v \x01(\x03R\x05delta\x12J\n" +
 	"\x0eold_properties\x18\f \x03(\v2#.liana.v1.Change.OldPropertiesEntryR\roldProperties\x12\x1d\n" +
 	"\n" +
-	"old_labels\x18\r \x03(\tR\toldLabels\x12\x18\n" +
-	"\aexpired\x18\x0e \x01(\bR\aexpired\x12\x15\n" +
-	"\x06by_job\x18\x0f \x01(\bR\x05byJob\x1a@\n" +
+	"old_labels\x18\r \x03(\tR\toldLabels\x12%\n" +
+	"\x05cause\x18\x0e \x01(\x0e2\x0f.liana.v1.CauseR\x05cause\x1a@\n" +
 	"\x12OldPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*r\n" +
@@ -634,6 +623,7 @@ var file_liana_v1_changes_proto_goTypes = []any{
 	(*Vertex)(nil),               // 7: liana.v1.Vertex
 	(*Edge)(nil),                 // 8: liana.v1.Edge
 	(*CounterRef)(nil),           // 9: liana.v1.CounterRef
+	(Cause)(0),                   // 10: liana.v1.Cause
 }
 var file_liana_v1_changes_proto_depIdxs = []int32{
 	1,  // 0: liana.v1.WatchRequest.start:type_name -> liana.v1.WatchStart
@@ -645,15 +635,16 @@ var file_liana_v1_changes_proto_depIdxs = []int32{
 	8,  // 6: liana.v1.Change.edge:type_name -> liana.v1.Edge
 	9,  // 7: liana.v1.Change.counter:type_name -> liana.v1.CounterRef
 	6,  // 8: liana.v1.Change.old_properties:type_name -> liana.v1.Change.OldPropertiesEntry
-	2,  // 9: liana.v1.Changes.Watch:input_type -> liana.v1.WatchRequest
-	3,  // 10: liana.v1.Changes.DecodeChanges:input_type -> liana.v1.DecodeChangesRequest
-	4,  // 11: liana.v1.Changes.Watch:output_type -> liana.v1.WatchResponse
-	4,  // 12: liana.v1.Changes.DecodeChanges:output_type -> liana.v1.WatchResponse
-	11, // [11:13] is the sub-list for method output_type
-	9,  // [9:11] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	10, // 9: liana.v1.Change.cause:type_name -> liana.v1.Cause
+	2,  // 10: liana.v1.Changes.Watch:input_type -> liana.v1.WatchRequest
+	3,  // 11: liana.v1.Changes.DecodeChanges:input_type -> liana.v1.DecodeChangesRequest
+	4,  // 12: liana.v1.Changes.Watch:output_type -> liana.v1.WatchResponse
+	4,  // 13: liana.v1.Changes.DecodeChanges:output_type -> liana.v1.WatchResponse
+	12, // [12:14] is the sub-list for method output_type
+	10, // [10:12] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_changes_proto_init() }

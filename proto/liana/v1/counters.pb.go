@@ -108,7 +108,8 @@ type Increment struct {
 	Quota *Quota `protobuf:"bytes,6,opt,name=quota,proto3" json:"quota,omitempty"`
 	// An optional name of up to 64 bytes. If the increment is applied, the server stores a receipt with
 	// this name. Every later increment of this counter with the same receipt fails with CONDITION_FAILED,
-	// whatever its delta. Unlike a request ID, a receipt does not expire and is included in backups.
+	// whatever its delta. Unlike a request ID, a receipt is included in backups. It expires only if
+	// expire_at is set: at that time, or at the counter's expiration time if that is later.
 	Receipt       string `protobuf:"bytes,7,opt,name=receipt,proto3" json:"receipt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -347,7 +348,9 @@ type IncrByBatchRequest struct {
 	// The caller's previous consistency token. The token in the response covers it and this write.
 	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	// A cheaper alternative to request_id for client libraries.
-	Writer        *WriterCall `protobuf:"bytes,4,opt,name=writer,proto3" json:"writer,omitempty"`
+	Writer *WriterCall `protobuf:"bytes,4,opt,name=writer,proto3" json:"writer,omitempty"`
+	// See MutateEdgesRequest.cause.
+	Cause         Cause `protobuf:"varint,5,opt,name=cause,proto3,enum=liana.v1.Cause" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -408,6 +411,13 @@ func (x *IncrByBatchRequest) GetWriter() *WriterCall {
 		return x.Writer
 	}
 	return nil
+}
+
+func (x *IncrByBatchRequest) GetCause() Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return Cause_CAUSE_UNSPECIFIED
 }
 
 type IncrByBatchResponse struct {
@@ -873,7 +883,9 @@ type SetCounterRequest struct {
 	// See IncrByRequest.request_id. Without an ID, a retry can erase later increments.
 	RequestId string `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// A cheaper alternative to request_id for client libraries.
-	Writer        *WriterCall `protobuf:"bytes,6,opt,name=writer,proto3" json:"writer,omitempty"`
+	Writer *WriterCall `protobuf:"bytes,6,opt,name=writer,proto3" json:"writer,omitempty"`
+	// See MutateEdgesRequest.cause.
+	Cause         Cause `protobuf:"varint,7,opt,name=cause,proto3,enum=liana.v1.Cause" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -950,6 +962,13 @@ func (x *SetCounterRequest) GetWriter() *WriterCall {
 	return nil
 }
 
+func (x *SetCounterRequest) GetCause() Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return Cause_CAUSE_UNSPECIFIED
+}
+
 type SetCounterResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The consistency token for the next call. It covers the request's token and any writes.
@@ -1003,7 +1022,9 @@ type DeleteCounterRequest struct {
 	// See IncrByRequest.request_id. Without an ID, a retry can erase later increments.
 	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// A cheaper alternative to request_id for client libraries.
-	Writer        *WriterCall `protobuf:"bytes,4,opt,name=writer,proto3" json:"writer,omitempty"`
+	Writer *WriterCall `protobuf:"bytes,4,opt,name=writer,proto3" json:"writer,omitempty"`
+	// See MutateEdgesRequest.cause.
+	Cause         Cause `protobuf:"varint,5,opt,name=cause,proto3,enum=liana.v1.Cause" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1064,6 +1085,13 @@ func (x *DeleteCounterRequest) GetWriter() *WriterCall {
 		return x.Writer
 	}
 	return nil
+}
+
+func (x *DeleteCounterRequest) GetCause() Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return Cause_CAUSE_UNSPECIFIED
 }
 
 type DeleteCounterResponse struct {
@@ -1153,7 +1181,7 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12'\n" +
-	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\"\xac\x01\n" +
+	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\"\xd3\x01\n" +
 	"\x12IncrByBatchRequest\x123\n" +
 	"\n" +
 	"increments\x18\x01 \x03(\v2\x13.liana.v1.IncrementR\n" +
@@ -1161,7 +1189,8 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12,\n" +
-	"\x06writer\x18\x04 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"\x89\x01\n" +
+	"\x06writer\x18\x04 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x12%\n" +
+	"\x05cause\x18\x05 \x01(\x0e2\x0f.liana.v1.CauseR\x05cause\"\x89\x01\n" +
 	"\x13IncrByBatchResponse\x123\n" +
 	"\aresults\x18\x01 \x03(\v2\x19.liana.v1.IncrementResultR\aresults\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12'\n" +
@@ -1191,7 +1220,7 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\vconsistency\x18\x02 \x01(\v2\x15.liana.v1.ConsistencyR\vconsistency\"_\n" +
 	"\x18BatchGetCountersResponse\x12-\n" +
 	"\bcounters\x18\x01 \x03(\v2\x11.liana.v1.CounterR\bcounters\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\"\xd9\x01\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\"\x80\x02\n" +
 	"\x11SetCounterRequest\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value\x12\x1b\n" +
@@ -1199,15 +1228,17 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\x05token\x18\x04 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x05 \x01(\tR\trequestId\x12,\n" +
-	"\x06writer\x18\x06 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"*\n" +
+	"\x06writer\x18\x06 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x12%\n" +
+	"\x05cause\x18\a \x01(\x0e2\x0f.liana.v1.CauseR\x05cause\"*\n" +
 	"\x12SetCounterResponse\x12\x14\n" +
-	"\x05token\x18\x01 \x01(\tR\x05token\"\xa9\x01\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\"\xd0\x01\n" +
 	"\x14DeleteCounterRequest\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tR\trequestId\x12,\n" +
-	"\x06writer\x18\x04 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"G\n" +
+	"\x06writer\x18\x04 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x12%\n" +
+	"\x05cause\x18\x05 \x01(\x0e2\x0f.liana.v1.CauseR\x05cause\"G\n" +
 	"\x15DeleteCounterResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token2\xb3\a\n" +
@@ -1254,7 +1285,8 @@ var file_liana_v1_counters_proto_goTypes = []any{
 	(*Quota)(nil),                    // 17: liana.v1.Quota
 	(*WriterCall)(nil),               // 18: liana.v1.WriterCall
 	(*WriteHint)(nil),                // 19: liana.v1.WriteHint
-	(*Consistency)(nil),              // 20: liana.v1.Consistency
+	(Cause)(0),                       // 20: liana.v1.Cause
+	(*Consistency)(nil),              // 21: liana.v1.Consistency
 }
 var file_liana_v1_counters_proto_depIdxs = []int32{
 	16, // 0: liana.v1.CounterRef.vertex:type_name -> liana.v1.Vertex
@@ -1265,36 +1297,39 @@ var file_liana_v1_counters_proto_depIdxs = []int32{
 	19, // 5: liana.v1.IncrByResponse.hint:type_name -> liana.v1.WriteHint
 	1,  // 6: liana.v1.IncrByBatchRequest.increments:type_name -> liana.v1.Increment
 	18, // 7: liana.v1.IncrByBatchRequest.writer:type_name -> liana.v1.WriterCall
-	6,  // 8: liana.v1.IncrByBatchResponse.results:type_name -> liana.v1.IncrementResult
-	19, // 9: liana.v1.IncrByBatchResponse.hint:type_name -> liana.v1.WriteHint
-	0,  // 10: liana.v1.Counter.counter:type_name -> liana.v1.CounterRef
-	0,  // 11: liana.v1.GetCounterRequest.counter:type_name -> liana.v1.CounterRef
-	20, // 12: liana.v1.GetCounterRequest.consistency:type_name -> liana.v1.Consistency
-	7,  // 13: liana.v1.GetCounterResponse.counters:type_name -> liana.v1.Counter
-	0,  // 14: liana.v1.BatchGetCountersRequest.counters:type_name -> liana.v1.CounterRef
-	20, // 15: liana.v1.BatchGetCountersRequest.consistency:type_name -> liana.v1.Consistency
-	7,  // 16: liana.v1.BatchGetCountersResponse.counters:type_name -> liana.v1.Counter
-	0,  // 17: liana.v1.SetCounterRequest.counter:type_name -> liana.v1.CounterRef
-	18, // 18: liana.v1.SetCounterRequest.writer:type_name -> liana.v1.WriterCall
-	0,  // 19: liana.v1.DeleteCounterRequest.counter:type_name -> liana.v1.CounterRef
-	18, // 20: liana.v1.DeleteCounterRequest.writer:type_name -> liana.v1.WriterCall
-	2,  // 21: liana.v1.Counters.IncrBy:input_type -> liana.v1.IncrByRequest
-	4,  // 22: liana.v1.Counters.IncrByBatch:input_type -> liana.v1.IncrByBatchRequest
-	8,  // 23: liana.v1.Counters.Get:input_type -> liana.v1.GetCounterRequest
-	10, // 24: liana.v1.Counters.BatchGet:input_type -> liana.v1.BatchGetCountersRequest
-	12, // 25: liana.v1.Counters.Set:input_type -> liana.v1.SetCounterRequest
-	14, // 26: liana.v1.Counters.Delete:input_type -> liana.v1.DeleteCounterRequest
-	3,  // 27: liana.v1.Counters.IncrBy:output_type -> liana.v1.IncrByResponse
-	5,  // 28: liana.v1.Counters.IncrByBatch:output_type -> liana.v1.IncrByBatchResponse
-	9,  // 29: liana.v1.Counters.Get:output_type -> liana.v1.GetCounterResponse
-	11, // 30: liana.v1.Counters.BatchGet:output_type -> liana.v1.BatchGetCountersResponse
-	13, // 31: liana.v1.Counters.Set:output_type -> liana.v1.SetCounterResponse
-	15, // 32: liana.v1.Counters.Delete:output_type -> liana.v1.DeleteCounterResponse
-	27, // [27:33] is the sub-list for method output_type
-	21, // [21:27] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	20, // 8: liana.v1.IncrByBatchRequest.cause:type_name -> liana.v1.Cause
+	6,  // 9: liana.v1.IncrByBatchResponse.results:type_name -> liana.v1.IncrementResult
+	19, // 10: liana.v1.IncrByBatchResponse.hint:type_name -> liana.v1.WriteHint
+	0,  // 11: liana.v1.Counter.counter:type_name -> liana.v1.CounterRef
+	0,  // 12: liana.v1.GetCounterRequest.counter:type_name -> liana.v1.CounterRef
+	21, // 13: liana.v1.GetCounterRequest.consistency:type_name -> liana.v1.Consistency
+	7,  // 14: liana.v1.GetCounterResponse.counters:type_name -> liana.v1.Counter
+	0,  // 15: liana.v1.BatchGetCountersRequest.counters:type_name -> liana.v1.CounterRef
+	21, // 16: liana.v1.BatchGetCountersRequest.consistency:type_name -> liana.v1.Consistency
+	7,  // 17: liana.v1.BatchGetCountersResponse.counters:type_name -> liana.v1.Counter
+	0,  // 18: liana.v1.SetCounterRequest.counter:type_name -> liana.v1.CounterRef
+	18, // 19: liana.v1.SetCounterRequest.writer:type_name -> liana.v1.WriterCall
+	20, // 20: liana.v1.SetCounterRequest.cause:type_name -> liana.v1.Cause
+	0,  // 21: liana.v1.DeleteCounterRequest.counter:type_name -> liana.v1.CounterRef
+	18, // 22: liana.v1.DeleteCounterRequest.writer:type_name -> liana.v1.WriterCall
+	20, // 23: liana.v1.DeleteCounterRequest.cause:type_name -> liana.v1.Cause
+	2,  // 24: liana.v1.Counters.IncrBy:input_type -> liana.v1.IncrByRequest
+	4,  // 25: liana.v1.Counters.IncrByBatch:input_type -> liana.v1.IncrByBatchRequest
+	8,  // 26: liana.v1.Counters.Get:input_type -> liana.v1.GetCounterRequest
+	10, // 27: liana.v1.Counters.BatchGet:input_type -> liana.v1.BatchGetCountersRequest
+	12, // 28: liana.v1.Counters.Set:input_type -> liana.v1.SetCounterRequest
+	14, // 29: liana.v1.Counters.Delete:input_type -> liana.v1.DeleteCounterRequest
+	3,  // 30: liana.v1.Counters.IncrBy:output_type -> liana.v1.IncrByResponse
+	5,  // 31: liana.v1.Counters.IncrByBatch:output_type -> liana.v1.IncrByBatchResponse
+	9,  // 32: liana.v1.Counters.Get:output_type -> liana.v1.GetCounterResponse
+	11, // 33: liana.v1.Counters.BatchGet:output_type -> liana.v1.BatchGetCountersResponse
+	13, // 34: liana.v1.Counters.Set:output_type -> liana.v1.SetCounterResponse
+	15, // 35: liana.v1.Counters.Delete:output_type -> liana.v1.DeleteCounterResponse
+	30, // [30:36] is the sub-list for method output_type
+	24, // [24:30] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_counters_proto_init() }

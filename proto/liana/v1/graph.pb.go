@@ -1313,8 +1313,11 @@ type MutateEdgesRequest struct {
 	// Marks a migration write of a cutover itself, whatever migration is. The call fails with CUT_OVER
 	// unless each edge type has an incomplete cutover with this attempt.
 	CutoverAttempt uint64 `protobuf:"varint,10,opt,name=cutover_attempt,json=cutoverAttempt,proto3" json:"cutover_attempt,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The cause that watches and sinks report for the changes: APPLICATION, IMPORT or UNDO. Set IMPORT
+	// to load existing data without triggering notifications.
+	Cause         Cause `protobuf:"varint,11,opt,name=cause,proto3,enum=liana.v1.Cause" json:"cause,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MutateEdgesRequest) Reset() {
@@ -1417,6 +1420,13 @@ func (x *MutateEdgesRequest) GetCutoverAttempt() uint64 {
 	return 0
 }
 
+func (x *MutateEdgesRequest) GetCause() Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return Cause_CAUSE_UNSPECIFIED
+}
+
 type MutateEdgesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One outcome per mutation, in request order.
@@ -1514,7 +1524,9 @@ type StreamMutationsRequest struct {
 	// See MutateEdgesRequest.migration.
 	Migration bool `protobuf:"varint,7,opt,name=migration,proto3" json:"migration,omitempty"`
 	// Makes it safe to send the batch again. Each batch that awaits its response needs a writer of its own.
-	Writer        *WriterCall `protobuf:"bytes,8,opt,name=writer,proto3" json:"writer,omitempty"`
+	Writer *WriterCall `protobuf:"bytes,8,opt,name=writer,proto3" json:"writer,omitempty"`
+	// See MutateEdgesRequest.cause.
+	Cause         Cause `protobuf:"varint,9,opt,name=cause,proto3,enum=liana.v1.Cause" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1603,6 +1615,13 @@ func (x *StreamMutationsRequest) GetWriter() *WriterCall {
 		return x.Writer
 	}
 	return nil
+}
+
+func (x *StreamMutationsRequest) GetCause() Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return Cause_CAUSE_UNSPECIFIED
 }
 
 type StreamMutationsResponse struct {
@@ -3681,7 +3700,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1c\n" +
 	"\tretryable\x18\x04 \x01(\bR\tretryable\x12\x14\n" +
 	"\x05limit\x18\x05 \x01(\x03R\x05limit\x12\x19\n" +
-	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"\xf8\x02\n" +
+	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"\x9f\x03\n" +
 	"\x12MutateEdgesRequest\x120\n" +
 	"\tmutations\x18\x01 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
@@ -3694,7 +3713,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\tmigration\x18\b \x01(\bR\tmigration\x12'\n" +
 	"\x0funchanged_since\x18\t \x01(\tR\x0eunchangedSince\x12'\n" +
 	"\x0fcutover_attempt\x18\n" +
-	" \x01(\x04R\x0ecutoverAttempt\"\xd3\x02\n" +
+	" \x01(\x04R\x0ecutoverAttempt\x12%\n" +
+	"\x05cause\x18\v \x01(\x0e2\x0f.liana.v1.CauseR\x05cause\"\xd3\x02\n" +
 	"\x13MutateEdgesResponse\x12-\n" +
 	"\boutcomes\x18\x01 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +
 	"\x06errors\x18\x02 \x03(\v2\x17.liana.v1.MutationErrorR\x06errors\x12\x14\n" +
@@ -3703,7 +3723,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fprevious_labels\x18\x05 \x03(\v21.liana.v1.MutateEdgesResponse.PreviousLabelsEntryR\x0epreviousLabels\x1aA\n" +
 	"\x13PreviousLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa7\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xce\x02\n" +
 	"\x16StreamMutationsRequest\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x120\n" +
 	"\tmutations\x18\x02 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
@@ -3712,7 +3732,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\tallow1970\x18\x05 \x01(\bR\tallow1970\x12\x1b\n" +
 	"\tallow_old\x18\x06 \x01(\bR\ballowOld\x12\x1c\n" +
 	"\tmigration\x18\a \x01(\bR\tmigration\x12,\n" +
-	"\x06writer\x18\b \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"\xce\x02\n" +
+	"\x06writer\x18\b \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x12%\n" +
+	"\x05cause\x18\t \x01(\x0e2\x0f.liana.v1.CauseR\x05cause\"\xce\x02\n" +
 	"\x17StreamMutationsResponse\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12-\n" +
 	"\boutcomes\x18\x02 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +
@@ -3990,26 +4011,27 @@ var file_liana_v1_graph_proto_goTypes = []any{
 	(*Condition)(nil),               // 50: liana.v1.Condition
 	(*WriteHint)(nil),               // 51: liana.v1.WriteHint
 	(*Vertex)(nil),                  // 52: liana.v1.Vertex
-	(*Consistency)(nil),             // 53: liana.v1.Consistency
-	(Direction)(0),                  // 54: liana.v1.Direction
-	(*Window)(nil),                  // 55: liana.v1.Window
-	(*LabelCounts)(nil),             // 56: liana.v1.LabelCounts
-	(*VertexBatch)(nil),             // 57: liana.v1.VertexBatch
-	(Order)(0),                      // 58: liana.v1.Order
-	(*DeleteVertexRequest)(nil),     // 59: liana.v1.DeleteVertexRequest
-	(*HideVertexRequest)(nil),       // 60: liana.v1.HideVertexRequest
-	(*UnhideVertexRequest)(nil),     // 61: liana.v1.UnhideVertexRequest
-	(*ClearEdgesRequest)(nil),       // 62: liana.v1.ClearEdgesRequest
-	(*GetVertexJobRequest)(nil),     // 63: liana.v1.GetVertexJobRequest
-	(*ListJobsRequest)(nil),         // 64: liana.v1.ListJobsRequest
-	(*TraverseRequest)(nil),         // 65: liana.v1.TraverseRequest
-	(*CombineListsRequest)(nil),     // 66: liana.v1.CombineListsRequest
-	(*IntersectManyRequest)(nil),    // 67: liana.v1.IntersectManyRequest
-	(*VertexJob)(nil),               // 68: liana.v1.VertexJob
-	(*ListJobsResponse)(nil),        // 69: liana.v1.ListJobsResponse
-	(*TraverseResponse)(nil),        // 70: liana.v1.TraverseResponse
-	(*CombineListsResponse)(nil),    // 71: liana.v1.CombineListsResponse
-	(*IntersectManyResponse)(nil),   // 72: liana.v1.IntersectManyResponse
+	(Cause)(0),                      // 53: liana.v1.Cause
+	(*Consistency)(nil),             // 54: liana.v1.Consistency
+	(Direction)(0),                  // 55: liana.v1.Direction
+	(*Window)(nil),                  // 56: liana.v1.Window
+	(*LabelCounts)(nil),             // 57: liana.v1.LabelCounts
+	(*VertexBatch)(nil),             // 58: liana.v1.VertexBatch
+	(Order)(0),                      // 59: liana.v1.Order
+	(*DeleteVertexRequest)(nil),     // 60: liana.v1.DeleteVertexRequest
+	(*HideVertexRequest)(nil),       // 61: liana.v1.HideVertexRequest
+	(*UnhideVertexRequest)(nil),     // 62: liana.v1.UnhideVertexRequest
+	(*ClearEdgesRequest)(nil),       // 63: liana.v1.ClearEdgesRequest
+	(*GetVertexJobRequest)(nil),     // 64: liana.v1.GetVertexJobRequest
+	(*ListJobsRequest)(nil),         // 65: liana.v1.ListJobsRequest
+	(*TraverseRequest)(nil),         // 66: liana.v1.TraverseRequest
+	(*CombineListsRequest)(nil),     // 67: liana.v1.CombineListsRequest
+	(*IntersectManyRequest)(nil),    // 68: liana.v1.IntersectManyRequest
+	(*VertexJob)(nil),               // 69: liana.v1.VertexJob
+	(*ListJobsResponse)(nil),        // 70: liana.v1.ListJobsResponse
+	(*TraverseResponse)(nil),        // 71: liana.v1.TraverseResponse
+	(*CombineListsResponse)(nil),    // 72: liana.v1.CombineListsResponse
+	(*IntersectManyResponse)(nil),   // 73: liana.v1.IntersectManyResponse
 }
 var file_liana_v1_graph_proto_depIdxs = []int32{
 	47,  // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
@@ -4042,112 +4064,114 @@ var file_liana_v1_graph_proto_depIdxs = []int32{
 	11,  // 27: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
 	0,   // 28: liana.v1.MutateEdgesRequest.wait:type_name -> liana.v1.Wait
 	49,  // 29: liana.v1.MutateEdgesRequest.writer:type_name -> liana.v1.WriterCall
-	2,   // 30: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
-	12,  // 31: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.MutationError
-	51,  // 32: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
-	44,  // 33: liana.v1.MutateEdgesResponse.previous_labels:type_name -> liana.v1.MutateEdgesResponse.PreviousLabelsEntry
-	11,  // 34: liana.v1.StreamMutationsRequest.mutations:type_name -> liana.v1.Mutation
-	0,   // 35: liana.v1.StreamMutationsRequest.wait:type_name -> liana.v1.Wait
-	49,  // 36: liana.v1.StreamMutationsRequest.writer:type_name -> liana.v1.WriterCall
-	2,   // 37: liana.v1.StreamMutationsResponse.outcomes:type_name -> liana.v1.Outcome
-	12,  // 38: liana.v1.StreamMutationsResponse.errors:type_name -> liana.v1.MutationError
-	45,  // 39: liana.v1.StreamMutationsResponse.previous_labels:type_name -> liana.v1.StreamMutationsResponse.PreviousLabelsEntry
-	52,  // 40: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
-	52,  // 41: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
-	53,  // 42: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	53,  // 43: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	47,  // 44: liana.v1.HasEdgesResponse.details:type_name -> liana.v1.Edge
-	52,  // 45: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
-	52,  // 46: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
-	53,  // 47: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	47,  // 48: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
-	52,  // 49: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	54,  // 50: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
-	55,  // 51: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
-	53,  // 52: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	56,  // 53: liana.v1.CountEdgesResponse.labels:type_name -> liana.v1.LabelCounts
-	54,  // 54: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
-	57,  // 55: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.VertexBatch
-	25,  // 56: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
-	55,  // 57: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
-	53,  // 58: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
-	52,  // 59: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	54,  // 60: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
-	58,  // 61: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
-	55,  // 62: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
-	53,  // 63: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	47,  // 64: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
-	30,  // 65: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
-	57,  // 66: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
-	25,  // 67: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
-	52,  // 68: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
-	53,  // 69: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
-	32,  // 70: liana.v1.GetVerticesRequest.top_labels:type_name -> liana.v1.ListTop
-	32,  // 71: liana.v1.GetVerticesRequest.newest_neighbors:type_name -> liana.v1.ListTop
-	25,  // 72: liana.v1.ListTop.list:type_name -> liana.v1.ListKind
-	34,  // 73: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
-	34,  // 74: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
-	38,  // 75: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
-	35,  // 76: liana.v1.GetVerticesResponse.top_labels:type_name -> liana.v1.LabelsColumn
-	36,  // 77: liana.v1.GetVerticesResponse.newest_neighbors:type_name -> liana.v1.NeighborsColumn
-	56,  // 78: liana.v1.LabelsColumn.values:type_name -> liana.v1.LabelCounts
-	37,  // 79: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
-	52,  // 80: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
-	39,  // 81: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
-	46,  // 82: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
-	42,  // 83: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
-	52,  // 84: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
-	3,   // 85: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
-	5,   // 86: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
-	7,   // 87: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
-	9,   // 88: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
-	13,  // 89: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
-	15,  // 90: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
-	21,  // 91: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
-	17,  // 92: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
-	19,  // 93: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
-	28,  // 94: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
-	23,  // 95: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
-	26,  // 96: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
-	31,  // 97: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
-	40,  // 98: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
-	59,  // 99: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
-	60,  // 100: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
-	61,  // 101: liana.v1.Graph.UnhideVertex:input_type -> liana.v1.UnhideVertexRequest
-	62,  // 102: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
-	63,  // 103: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
-	64,  // 104: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
-	65,  // 105: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
-	66,  // 106: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
-	67,  // 107: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
-	4,   // 108: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
-	6,   // 109: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
-	8,   // 110: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
-	10,  // 111: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
-	14,  // 112: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
-	16,  // 113: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
-	22,  // 114: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
-	18,  // 115: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
-	20,  // 116: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
-	29,  // 117: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
-	24,  // 118: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
-	27,  // 119: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
-	33,  // 120: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
-	41,  // 121: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
-	68,  // 122: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
-	68,  // 123: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
-	68,  // 124: liana.v1.Graph.UnhideVertex:output_type -> liana.v1.VertexJob
-	68,  // 125: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
-	68,  // 126: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
-	69,  // 127: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
-	70,  // 128: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
-	71,  // 129: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
-	72,  // 130: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
-	108, // [108:131] is the sub-list for method output_type
-	85,  // [85:108] is the sub-list for method input_type
-	85,  // [85:85] is the sub-list for extension type_name
-	85,  // [85:85] is the sub-list for extension extendee
-	0,   // [0:85] is the sub-list for field type_name
+	53,  // 30: liana.v1.MutateEdgesRequest.cause:type_name -> liana.v1.Cause
+	2,   // 31: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
+	12,  // 32: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.MutationError
+	51,  // 33: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
+	44,  // 34: liana.v1.MutateEdgesResponse.previous_labels:type_name -> liana.v1.MutateEdgesResponse.PreviousLabelsEntry
+	11,  // 35: liana.v1.StreamMutationsRequest.mutations:type_name -> liana.v1.Mutation
+	0,   // 36: liana.v1.StreamMutationsRequest.wait:type_name -> liana.v1.Wait
+	49,  // 37: liana.v1.StreamMutationsRequest.writer:type_name -> liana.v1.WriterCall
+	53,  // 38: liana.v1.StreamMutationsRequest.cause:type_name -> liana.v1.Cause
+	2,   // 39: liana.v1.StreamMutationsResponse.outcomes:type_name -> liana.v1.Outcome
+	12,  // 40: liana.v1.StreamMutationsResponse.errors:type_name -> liana.v1.MutationError
+	45,  // 41: liana.v1.StreamMutationsResponse.previous_labels:type_name -> liana.v1.StreamMutationsResponse.PreviousLabelsEntry
+	52,  // 42: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
+	52,  // 43: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
+	54,  // 44: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	54,  // 45: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	47,  // 46: liana.v1.HasEdgesResponse.details:type_name -> liana.v1.Edge
+	52,  // 47: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
+	52,  // 48: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
+	54,  // 49: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	47,  // 50: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
+	52,  // 51: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	55,  // 52: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
+	56,  // 53: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
+	54,  // 54: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	57,  // 55: liana.v1.CountEdgesResponse.labels:type_name -> liana.v1.LabelCounts
+	55,  // 56: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
+	58,  // 57: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.VertexBatch
+	25,  // 58: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
+	56,  // 59: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
+	54,  // 60: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
+	52,  // 61: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	55,  // 62: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
+	59,  // 63: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
+	56,  // 64: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
+	54,  // 65: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	47,  // 66: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
+	30,  // 67: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
+	58,  // 68: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
+	25,  // 69: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
+	52,  // 70: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
+	54,  // 71: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
+	32,  // 72: liana.v1.GetVerticesRequest.top_labels:type_name -> liana.v1.ListTop
+	32,  // 73: liana.v1.GetVerticesRequest.newest_neighbors:type_name -> liana.v1.ListTop
+	25,  // 74: liana.v1.ListTop.list:type_name -> liana.v1.ListKind
+	34,  // 75: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
+	34,  // 76: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
+	38,  // 77: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
+	35,  // 78: liana.v1.GetVerticesResponse.top_labels:type_name -> liana.v1.LabelsColumn
+	36,  // 79: liana.v1.GetVerticesResponse.newest_neighbors:type_name -> liana.v1.NeighborsColumn
+	57,  // 80: liana.v1.LabelsColumn.values:type_name -> liana.v1.LabelCounts
+	37,  // 81: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
+	52,  // 82: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
+	39,  // 83: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
+	46,  // 84: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
+	42,  // 85: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
+	52,  // 86: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
+	3,   // 87: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
+	5,   // 88: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
+	7,   // 89: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
+	9,   // 90: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
+	13,  // 91: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
+	15,  // 92: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
+	21,  // 93: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
+	17,  // 94: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
+	19,  // 95: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
+	28,  // 96: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
+	23,  // 97: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
+	26,  // 98: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
+	31,  // 99: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
+	40,  // 100: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
+	60,  // 101: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
+	61,  // 102: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
+	62,  // 103: liana.v1.Graph.UnhideVertex:input_type -> liana.v1.UnhideVertexRequest
+	63,  // 104: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
+	64,  // 105: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
+	65,  // 106: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
+	66,  // 107: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
+	67,  // 108: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
+	68,  // 109: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
+	4,   // 110: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
+	6,   // 111: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
+	8,   // 112: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
+	10,  // 113: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
+	14,  // 114: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
+	16,  // 115: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
+	22,  // 116: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
+	18,  // 117: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
+	20,  // 118: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
+	29,  // 119: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
+	24,  // 120: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
+	27,  // 121: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
+	33,  // 122: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
+	41,  // 123: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
+	69,  // 124: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
+	69,  // 125: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
+	69,  // 126: liana.v1.Graph.UnhideVertex:output_type -> liana.v1.VertexJob
+	69,  // 127: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
+	69,  // 128: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
+	70,  // 129: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
+	71,  // 130: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
+	72,  // 131: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
+	73,  // 132: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
+	110, // [110:133] is the sub-list for method output_type
+	87,  // [87:110] is the sub-list for method input_type
+	87,  // [87:87] is the sub-list for extension type_name
+	87,  // [87:87] is the sub-list for extension extendee
+	0,   // [0:87] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_graph_proto_init() }

@@ -74,6 +74,85 @@ func (Direction) EnumDescriptor() ([]byte, []int) {
 	return file_liana_v1_types_proto_rawDescGZIP(), []int{0}
 }
 
+// Why an edge or a counter changed. Only APPLICATION means that a user may just have acted, so act on
+// that value alone to send notifications. Later versions may add values.
+type Cause int32
+
+const (
+	// In a write, the same as APPLICATION. A change never has this value.
+	Cause_CAUSE_UNSPECIFIED Cause = 0
+	// An ordinary write of this edge or counter.
+	Cause_APPLICATION Cause = 1
+	// A write that copies data from a file or another database, such as those of `liana import` and
+	// `liana verify --repair`.
+	Cause_IMPORT Cause = 2
+	// A write of `liana undo`, which brings back deleted data.
+	Cause_UNDO Cause = 3
+	// A vertex was hidden, unhidden or deleted, or a list was cleared.
+	Cause_JOB Cause = 4
+	// The edge reached its expire_at.
+	Cause_EXPIRY Cause = 5
+	// The counter is computed from edges. One change can sum up edge changes with different causes.
+	Cause_DERIVED Cause = 6
+	// A check has repaired the edge. The change states its current state, and the previous one is unknown.
+	Cause_REPAIR Cause = 7
+	// The data already existed, and is repeated for a new copy. Sinks and `liana watch` use this value.
+	Cause_SNAPSHOT Cause = 8
+)
+
+// Enum value maps for Cause.
+var (
+	Cause_name = map[int32]string{
+		0: "CAUSE_UNSPECIFIED",
+		1: "APPLICATION",
+		2: "IMPORT",
+		3: "UNDO",
+		4: "JOB",
+		5: "EXPIRY",
+		6: "DERIVED",
+		7: "REPAIR",
+		8: "SNAPSHOT",
+	}
+	Cause_value = map[string]int32{
+		"CAUSE_UNSPECIFIED": 0,
+		"APPLICATION":       1,
+		"IMPORT":            2,
+		"UNDO":              3,
+		"JOB":               4,
+		"EXPIRY":            5,
+		"DERIVED":           6,
+		"REPAIR":            7,
+		"SNAPSHOT":          8,
+	}
+)
+
+func (x Cause) Enum() *Cause {
+	p := new(Cause)
+	*p = x
+	return p
+}
+
+func (x Cause) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Cause) Descriptor() protoreflect.EnumDescriptor {
+	return file_liana_v1_types_proto_enumTypes[1].Descriptor()
+}
+
+func (Cause) Type() protoreflect.EnumType {
+	return &file_liana_v1_types_proto_enumTypes[1]
+}
+
+func (x Cause) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Cause.Descriptor instead.
+func (Cause) EnumDescriptor() ([]byte, []int) {
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{1}
+}
+
 // The freshness guarantee of a read.
 type ReadLevel int32
 
@@ -116,11 +195,11 @@ func (x ReadLevel) String() string {
 }
 
 func (ReadLevel) Descriptor() protoreflect.EnumDescriptor {
-	return file_liana_v1_types_proto_enumTypes[1].Descriptor()
+	return file_liana_v1_types_proto_enumTypes[2].Descriptor()
 }
 
 func (ReadLevel) Type() protoreflect.EnumType {
-	return &file_liana_v1_types_proto_enumTypes[1]
+	return &file_liana_v1_types_proto_enumTypes[2]
 }
 
 func (x ReadLevel) Number() protoreflect.EnumNumber {
@@ -129,7 +208,7 @@ func (x ReadLevel) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReadLevel.Descriptor instead.
 func (ReadLevel) EnumDescriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{1}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{2}
 }
 
 // Sorts edges by their time or by the ID of the vertex at the other end. The order of string IDs
@@ -174,11 +253,11 @@ func (x Order) String() string {
 }
 
 func (Order) Descriptor() protoreflect.EnumDescriptor {
-	return file_liana_v1_types_proto_enumTypes[2].Descriptor()
+	return file_liana_v1_types_proto_enumTypes[3].Descriptor()
 }
 
 func (Order) Type() protoreflect.EnumType {
-	return &file_liana_v1_types_proto_enumTypes[2]
+	return &file_liana_v1_types_proto_enumTypes[3]
 }
 
 func (x Order) Number() protoreflect.EnumNumber {
@@ -187,7 +266,7 @@ func (x Order) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Order.Descriptor instead.
 func (Order) EnumDescriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{2}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{3}
 }
 
 // A vertex, such as a user or a note. Vertices exist implicitly and need not be created.
@@ -1007,7 +1086,20 @@ const file_liana_v1_types_proto_rawDesc = "" +
 	"\tDirection\x12\x19\n" +
 	"\x15DIRECTION_UNSPECIFIED\x10\x00\x12\a\n" +
 	"\x03OUT\x10\x01\x12\x06\n" +
-	"\x02IN\x10\x02*f\n" +
+	"\x02IN\x10\x02*\x81\x01\n" +
+	"\x05Cause\x12\x15\n" +
+	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x0f\n" +
+	"\vAPPLICATION\x10\x01\x12\n" +
+	"\n" +
+	"\x06IMPORT\x10\x02\x12\b\n" +
+	"\x04UNDO\x10\x03\x12\a\n" +
+	"\x03JOB\x10\x04\x12\n" +
+	"\n" +
+	"\x06EXPIRY\x10\x05\x12\v\n" +
+	"\aDERIVED\x10\x06\x12\n" +
+	"\n" +
+	"\x06REPAIR\x10\a\x12\f\n" +
+	"\bSNAPSHOT\x10\b*f\n" +
 	"\tReadLevel\x12\x1a\n" +
 	"\x16READ_LEVEL_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10MINIMIZE_LATENCY\x10\x01\x12\x15\n" +
@@ -1034,31 +1126,32 @@ func file_liana_v1_types_proto_rawDescGZIP() []byte {
 	return file_liana_v1_types_proto_rawDescData
 }
 
-var file_liana_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_liana_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
 var file_liana_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_liana_v1_types_proto_goTypes = []any{
 	(Direction)(0),      // 0: liana.v1.Direction
-	(ReadLevel)(0),      // 1: liana.v1.ReadLevel
-	(Order)(0),          // 2: liana.v1.Order
-	(*Vertex)(nil),      // 3: liana.v1.Vertex
-	(*VertexBatch)(nil), // 4: liana.v1.VertexBatch
-	(*Edge)(nil),        // 5: liana.v1.Edge
-	(*Condition)(nil),   // 6: liana.v1.Condition
-	(*LabelCounts)(nil), // 7: liana.v1.LabelCounts
-	(*LabelCount)(nil),  // 8: liana.v1.LabelCount
-	(*Consistency)(nil), // 9: liana.v1.Consistency
-	(*Window)(nil),      // 10: liana.v1.Window
-	(*Quota)(nil),       // 11: liana.v1.Quota
-	(*WriteHint)(nil),   // 12: liana.v1.WriteHint
-	(*WriterCall)(nil),  // 13: liana.v1.WriterCall
-	nil,                 // 14: liana.v1.Edge.PropertiesEntry
+	(Cause)(0),          // 1: liana.v1.Cause
+	(ReadLevel)(0),      // 2: liana.v1.ReadLevel
+	(Order)(0),          // 3: liana.v1.Order
+	(*Vertex)(nil),      // 4: liana.v1.Vertex
+	(*VertexBatch)(nil), // 5: liana.v1.VertexBatch
+	(*Edge)(nil),        // 6: liana.v1.Edge
+	(*Condition)(nil),   // 7: liana.v1.Condition
+	(*LabelCounts)(nil), // 8: liana.v1.LabelCounts
+	(*LabelCount)(nil),  // 9: liana.v1.LabelCount
+	(*Consistency)(nil), // 10: liana.v1.Consistency
+	(*Window)(nil),      // 11: liana.v1.Window
+	(*Quota)(nil),       // 12: liana.v1.Quota
+	(*WriteHint)(nil),   // 13: liana.v1.WriteHint
+	(*WriterCall)(nil),  // 14: liana.v1.WriterCall
+	nil,                 // 15: liana.v1.Edge.PropertiesEntry
 }
 var file_liana_v1_types_proto_depIdxs = []int32{
-	3,  // 0: liana.v1.Edge.src:type_name -> liana.v1.Vertex
-	3,  // 1: liana.v1.Edge.dst:type_name -> liana.v1.Vertex
-	14, // 2: liana.v1.Edge.properties:type_name -> liana.v1.Edge.PropertiesEntry
-	8,  // 3: liana.v1.LabelCounts.top:type_name -> liana.v1.LabelCount
-	1,  // 4: liana.v1.Consistency.level:type_name -> liana.v1.ReadLevel
+	4,  // 0: liana.v1.Edge.src:type_name -> liana.v1.Vertex
+	4,  // 1: liana.v1.Edge.dst:type_name -> liana.v1.Vertex
+	15, // 2: liana.v1.Edge.properties:type_name -> liana.v1.Edge.PropertiesEntry
+	9,  // 3: liana.v1.LabelCounts.top:type_name -> liana.v1.LabelCount
+	2,  // 4: liana.v1.Consistency.level:type_name -> liana.v1.ReadLevel
 	5,  // [5:5] is the sub-list for method output_type
 	5,  // [5:5] is the sub-list for method input_type
 	5,  // [5:5] is the sub-list for extension type_name
@@ -1077,7 +1170,7 @@ func file_liana_v1_types_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_types_proto_rawDesc), len(file_liana_v1_types_proto_rawDesc)),
-			NumEnums:      3,
+			NumEnums:      4,
 			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   0,

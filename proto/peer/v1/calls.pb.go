@@ -1385,6 +1385,7 @@ type Mutation struct {
 	Conditions    []*Condition `protobuf:"bytes,16,rep,name=conditions,proto3" json:"conditions,omitempty"`
 	AllowOld      bool         `protobuf:"varint,17,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
 	UnchangedFrom uint64       `protobuf:"varint,18,opt,name=unchanged_from,json=unchangedFrom,proto3" json:"unchanged_from,omitempty"`
+	Cause         uint32       `protobuf:"varint,19,opt,name=cause,proto3" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1541,6 +1542,13 @@ func (x *Mutation) GetAllowOld() bool {
 func (x *Mutation) GetUnchangedFrom() uint64 {
 	if x != nil {
 		return x.UnchangedFrom
+	}
+	return 0
+}
+
+func (x *Mutation) GetCause() uint32 {
+	if x != nil {
+		return x.Cause
 	}
 	return 0
 }
@@ -3086,6 +3094,7 @@ type CounterEdit struct {
 	Sequence      uint64 `protobuf:"varint,15,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	AgeMillis     uint64 `protobuf:"varint,16,opt,name=age_millis,json=ageMillis,proto3" json:"age_millis,omitempty"`
 	Receipt       string `protobuf:"bytes,17,opt,name=receipt,proto3" json:"receipt,omitempty"`
+	Cause         uint32 `protobuf:"varint,18,opt,name=cause,proto3" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3237,6 +3246,13 @@ func (x *CounterEdit) GetReceipt() string {
 		return x.Receipt
 	}
 	return ""
+}
+
+func (x *CounterEdit) GetCause() uint32 {
+	if x != nil {
+		return x.Cause
+	}
+	return 0
 }
 
 type EditResult struct {
@@ -4790,7 +4806,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\vReadOptions\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12.\n" +
-	"\x13max_staleness_nanos\x18\x03 \x01(\x03R\x11maxStalenessNanos\"\x98\x04\n" +
+	"\x13max_staleness_nanos\x18\x03 \x01(\x03R\x11maxStalenessNanos\"\xae\x04\n" +
 	"\bMutation\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x10\n" +
@@ -4818,7 +4834,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"conditions\x18\x10 \x03(\v2\x12.peer.v1.ConditionR\n" +
 	"conditions\x12\x1b\n" +
 	"\tallow_old\x18\x11 \x01(\bR\ballowOld\x12%\n" +
-	"\x0eunchanged_from\x18\x12 \x01(\x04R\runchangedFrom\"Q\n" +
+	"\x0eunchanged_from\x18\x12 \x01(\x04R\runchangedFrom\x12\x14\n" +
+	"\x05cause\x18\x13 \x01(\rR\x05cause\"Q\n" +
 	"\tCondition\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\rR\x04type\x12\x18\n" +
 	"\areverse\x18\x02 \x01(\bR\areverse\x12\x16\n" +
@@ -4945,7 +4962,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x06exists\x18\x02 \x01(\bR\x06exists\x12\x1b\n" +
 	"\texpire_at\x18\x03 \x01(\x03R\bexpireAt\"A\n" +
 	"\x13EditCountersRequest\x12*\n" +
-	"\x05edits\x18\x01 \x03(\v2\x14.peer.v1.CounterEditR\x05edits\"\x94\x04\n" +
+	"\x05edits\x18\x01 \x03(\v2\x14.peer.v1.CounterEditR\x05edits\"\xaa\x04\n" +
 	"\vCounterEdit\x12*\n" +
 	"\acounter\x18\x01 \x01(\v2\x10.peer.v1.CounterR\acounter\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x1e\n" +
@@ -4970,7 +4987,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\bsequence\x18\x0f \x01(\x04R\bsequence\x12\x1d\n" +
 	"\n" +
 	"age_millis\x18\x10 \x01(\x04R\tageMillis\x12\x18\n" +
-	"\areceipt\x18\x11 \x01(\tR\areceiptB\x06\n" +
+	"\areceipt\x18\x11 \x01(\tR\areceipt\x12\x14\n" +
+	"\x05cause\x18\x12 \x01(\rR\x05causeB\x06\n" +
 	"\x04_minB\x06\n" +
 	"\x04_max\"\xe3\x01\n" +
 	"\n" +

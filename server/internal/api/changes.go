@@ -277,6 +277,7 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 
 	out := &pb.Change{
 		Kind:       pb.ChangeKind(c.Kind),
+		Cause:      pb.Cause(c.Cause + 1),
 		Slot:       uint32(c.Slot),
 		Position:   uint64(c.Position),
 		CommitTime: c.CommitTime,
@@ -300,8 +301,6 @@ func (sc schemaCodec) encodeChange(c *graph.Change) (*pb.Change, error) {
 	out.OldTime = c.OldTime
 	out.OldProperties = old.Properties
 	out.OldLabels = old.Labels
-	out.Expired = c.Expired
-	out.ByJob = c.ByJob
 	out.Edge = &pb.Edge{
 		Type: def.Name,
 		Time: c.Edge.Time,

@@ -54,7 +54,15 @@ func (s *counterService) decodeEdits(
 		return nil, session, err
 	}
 
+	var cause graph.Cause
+	if req, ok := req.(withCause); ok {
+		if cause, err = decodeCause(req); err != nil {
+			return nil, session, err
+		}
+	}
+
 	for i := range es {
+		es[i].Cause = cause
 		es[i].ID = id
 		es[i].ID.Ordinal = uint32(i)
 	}

@@ -41,6 +41,9 @@ func (s *adminService) GetSchema(context.Context, *pb.GetSchemaRequest) (*pb.Get
 // gRPC's 4 MiB limit even with the longest type names.
 const maxListedChanges = 5000
 
+// maxListedWarnings limits the warnings in a PutSchemaResponse for the same reason.
+const maxListedWarnings = 100
+
 func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) (*pb.PutSchemaResponse, error) {
 	file, err := graph.ParseSchema([]byte(req.GetYaml()))
 	if err != nil {
@@ -68,9 +71,10 @@ func (s *adminService) PutSchema(ctx context.Context, req *pb.PutSchemaRequest) 
 		}
 
 		resp = &pb.PutSchemaResponse{
-			Version: next.Version,
-			Changed: next != current,
-			Changes: abbreviate(next.Diff(current), maxListedChanges),
+			Version:  next.Version,
+			Changed:  next != current,
+			Changes:  abbreviate(next.Diff(current), maxListedChanges),
+			Warnings: abbreviate(next.Warnings(), maxListedWarnings),
 		}
 		if req.GetDryRun() || !req.GetConfirm() {
 			resp.ConfirmationReason = s.confirmationReason(ctx, current, next)

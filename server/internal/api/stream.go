@@ -193,7 +193,8 @@ func (p *batchPipeline) applyAll(batches []receivedBatch) error {
 }
 
 func sameOptions(a, b batchOptions) bool {
-	return a.GetWait() == b.GetWait() && a.GetAllowOld() == b.GetAllowOld() && a.GetMigration() == b.GetMigration()
+	return a.GetWait() == b.GetWait() && a.GetAllowOld() == b.GetAllowOld() && a.GetMigration() == b.GetMigration() &&
+		a.GetCause() == b.GetCause()
 }
 
 // applyGroup applies a group of batches with one write and responds to each.

@@ -65,6 +65,25 @@ type batchOptions interface {
 	GetWait() pb.Wait
 	GetAllowOld() bool
 	GetMigration() bool
+	withCause
+}
+
+// withCause is a request that can state the cause of its changes.
+type withCause interface {
+	GetCause() pb.Cause
+}
+
+func decodeCause(req withCause) (graph.Cause, error) {
+	switch cause := req.GetCause(); cause {
+	case pb.Cause_CAUSE_UNSPECIFIED, pb.Cause_APPLICATION:
+		return graph.CauseApplication, nil
+	case pb.Cause_IMPORT:
+		return graph.CauseImport, nil
+	case pb.Cause_UNDO:
+		return graph.CauseUndo, nil
+	default:
+		return 0, graph.Invalidf("cause", "APPLICATION, IMPORT or UNDO", "a write cannot have the cause %v", cause)
+	}
 }
 
 // cutoverAttempt returns the attempt of the cutover that writes a batch, or 0.
@@ -152,6 +171,14 @@ func (s *graphService) mutateBatch(
 
 // applyBatchOptions handles the options that tools set for a whole batch.
 func (s *graphService) applyBatchOptions(sc schemaCodec, ms []graph.Mutation, opts batchOptions) error {
+	cause, err := decodeCause(opts)
+	if err != nil {
+		return err
+	}
+	for i := range ms {
+		ms[i].Cause = cause
+	}
+
 	if attempt := cutoverAttempt(opts); opts.GetMigration() || attempt != 0 {
 		if err := sc.checkMigration(ms, attempt); err != nil {
 			return err

@@ -295,8 +295,7 @@ func entryFields(e *sink.Event) fieldList {
 		f = append(f, "shard", *e.Shard)
 	}
 	f.addIf(e.CommitTime != 0, "commit_time", e.CommitTime)
-	f.addIf(e.Snapshot, "snapshot", 1)
-	f.addIf(e.Repair, "repair", 1)
+	f.addIf(e.Cause != "", "cause", e.Cause)
 
 	if e.Edge != nil {
 		f = append(f, "src", e.Src, "type", e.Type, "dst", e.Dst, "time", e.Time)
@@ -307,8 +306,6 @@ func entryFields(e *sink.Event) fieldList {
 		}
 		f.addJSONIf(len(e.OldProperties) > 0, "old_properties", e.OldProperties)
 		f.addJSONIf(len(e.OldLabels) > 0, "old_labels", e.OldLabels)
-		f.addIf(e.Expired, "expired", 1)
-		f.addIf(e.ByJob, "by_job", 1)
 	}
 
 	if e.Counter != nil {

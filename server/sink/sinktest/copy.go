@@ -67,10 +67,9 @@ func (d Data) Equal(want Data) error {
 // Copy is the data that a consumer has rebuilt from events.
 type Copy struct {
 	Data
-	// Kinds counts the applied events by kind, and Duplicates counts the dropped ones.
-	// Expired counts the edges that were deleted because they expired.
-	Kinds               map[string]int
-	Duplicates, Expired int
+	// Kinds and Causes count the applied events, and Duplicates counts the dropped ones.
+	Kinds, Causes map[string]int
+	Duplicates    int
 
 	lastID        map[source]string
 	edgeSource    map[EdgeKey]source
@@ -88,6 +87,7 @@ func NewCopy() *Copy {
 	return &Copy{
 		Data:          NewData(),
 		Kinds:         map[string]int{},
+		Causes:        map[string]int{},
 		lastID:        map[source]string{},
 		edgeSource:    map[EdgeKey]source{},
 		counterSource: map[string]source{},
@@ -98,7 +98,7 @@ func NewCopy() *Copy {
 }
 
 type event struct {
-	ID, Kind            string
+	ID, Kind, Cause     string
 	Slot                int
 	LastSlot            int   `json:"last_slot"`
 	CommitTime          int64 `json:"commit_time"`
@@ -109,12 +109,11 @@ type event struct {
 	OldProperties       map[string]string `json:"old_properties"`
 	Labels              []string
 	OldLabels           []string `json:"old_labels"`
-	Expired             bool
 	Vertex, Metric, Key string
 	BinaryKey           []byte `json:"binary_key"`
 	Value, Delta        int64
 	ExpireAt            int64 `json:"expire_at"`
-	Deleted, Repair     bool
+	Deleted             bool
 }
 
 // Equal is like Data.Equal, but first returns the result of Err.
@@ -159,9 +158,10 @@ func (c *Copy) Apply(partition int, value []byte) error {
 	case e.ID <= c.lastID[from]:
 		c.Duplicates++
 		return nil
-	case e.CommitTime == 0:
-		return fmt.Errorf("%s: the event has no commit time", value)
+	case e.CommitTime == 0 || e.Cause == "":
+		return fmt.Errorf("%s: the event has no commit time or no cause", value)
 	default:
+		c.Causes[e.Cause]++
 		if generationOf(e.ID) != generationOf(c.lastID[from]) { // No RESET or GAP came before the event.
 			c.missed[generationOf(e.ID)] = true
 		}
@@ -169,7 +169,7 @@ func (c *Copy) Apply(partition int, value []byte) error {
 		if e.Kind == "COUNTER_CHANGED" {
 			consistent = c.applyCounter(from, &e)
 		} else {
-			consistent = c.applyEdge(from, &e) || e.Repair
+			consistent = c.applyEdge(from, &e) || e.Cause == "REPAIR"
 		}
 	}
 
@@ -206,11 +206,8 @@ func (c *Copy) applyEdge(from source, e *event) (consistent bool) {
 	}
 
 	delete(c.Edges, key)
-	if e.Expired {
-		c.Expired++
-		if old.ExpireAt == 0 || old.ExpireAt > e.CommitTime {
-			return false
-		}
+	if e.Cause == "EXPIRY" && (old.ExpireAt == 0 || old.ExpireAt > e.CommitTime) {
+		return false
 	}
 	return matches && e.Kind == "EDGE_DELETED"
 }

@@ -80,7 +80,7 @@ func entryJSON(e redis.XMessage) []byte {
 		case "slot", "last_slot", "commit_time", "time", "old_time", "value", "delta", "expire_at", "properties",
 			"old_properties", "labels", "old_labels":
 			fields[name] = json.RawMessage(text)
-		case "deleted", "snapshot", "repair", "expired", "by_job":
+		case "deleted":
 			fields[name] = text == "1"
 		default:
 			if utf8.ValidString(text) {

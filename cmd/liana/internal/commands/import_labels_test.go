@@ -146,7 +146,7 @@ func TestImportedLabelsAndExpiryMatchModel(t *testing.T) {
 		}
 		if mode == "online" {
 			n.await("watch --start oldest --until-caught-up",
-				`(?s)labels=\["."\] expire_at=2017.* old_labels=\["."\] expired`)
+				`(?s)labels=\["."\] expire_at=2017.* old_labels=\["."\]\s+\d+\s+\d+\s+EXPIRY`)
 		}
 	}
 }

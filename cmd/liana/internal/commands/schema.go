@@ -68,6 +68,9 @@ it publishes a GAP event instead.`,
 			if err != nil {
 				return err
 			}
+			for _, warning := range resp.GetWarnings() {
+				env.Logf("warning: %s", warning)
+			}
 			return env.Out.Message(resp, func(w io.Writer) { printSchemaChange(w, resp, req.GetDryRun()) })
 		},
 	}

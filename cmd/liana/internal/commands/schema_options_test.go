@@ -48,6 +48,33 @@ func wantOutput(t *testing.T, code int, want string, args ...string) {
 	}
 }
 
+func TestWarningAboutStringIDsOfExpiringEdges(t *testing.T) {
+	t.Parallel()
+	const schema = `
+vertices: [{name: visitor, ids: string}, {name: note}, {name: page, ids: string}, {name: user, ids: string}]
+edges:
+  - {name: seen, from: visitor, to: [note, page], ttl: 1d}
+  - {name: like, from: user, to: note}
+`
+	file := writeTempFile(t, schema)
+	s := startLianad(t, "--schema", file)
+	s.WaitReady(t)
+
+	outputs := []string{s.Log.String()}
+	for _, dryRun := range []string{"--dry-run=true", "--dry-run=false"} {
+		r := liana("schema", "put", file, dryRun, "--addr", s.addr)
+		r.expect(t, 0)
+		outputs = append(outputs, r.stderr)
+	}
+	for _, text := range outputs {
+		for name, want := range map[string]int{"visitor": 1, "page": 1, "note": 0, "user": 0} {
+			if got := strings.Count(text, "string IDs of vertex type "+name); got != want {
+				t.Errorf("got %d warnings about %s, want %d:\n%s", got, name, want, text)
+			}
+		}
+	}
+}
+
 func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 	t.Parallel()
 	// A row is {src, dst, time}. The rows cover each ID order, a pair listed both ways, and a self-loop.

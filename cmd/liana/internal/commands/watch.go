@@ -34,6 +34,9 @@ func newWatchCommand(env *cli.Env) *cobra.Command {
 		Long: `Print changes to edges and counters, one per line, until interrupted. The command reconnects
 automatically if the server restarts or the connection is lost.
 
+The cause of a change is APPLICATION for an ordinary write. Otherwise it is IMPORT, UNDO, JOB (a
+hide, unhide, vertex deletion or clear), EXPIRY, DERIVED, REPAIR or SNAPSHOT.
+
 --progress-file saves a resume token in a file, so that the next run continues where this one
 stopped. Changes may be repeated but are never skipped. To detect duplicates, use each change's
 hash slot and position (the position that its shard assigned).
@@ -150,7 +153,7 @@ func runWatch(ctx context.Context, env *cli.Env, flags *watchFlags, request *lia
 	}
 
 	if !env.Out.JSON {
-		fmt.Fprintln(env.Stdout, "CHANGE\tITEM\tTIME OR VALUE\tSLOT\tPOSITION")
+		fmt.Fprintln(env.Stdout, "CHANGE\tITEM\tTIME OR VALUE\tSLOT\tPOSITION\tCAUSE")
 	}
 
 	lastReason := ""
@@ -269,7 +272,8 @@ func printSnapshot(ctx context.Context, env *cli.Env, request *lianav1.WatchRequ
 			if !filter.Matches(e.GetSrc(), e.GetDst()) {
 				return nil
 			}
-			return printChange(env, &lianav1.Change{Kind: lianav1.ChangeKind_EDGE_ADDED, Edge: e})
+			change := &lianav1.Change{Kind: lianav1.ChangeKind_EDGE_ADDED, Edge: e, Cause: lianav1.Cause_SNAPSHOT}
+			return printChange(env, change)
 		})
 		if err != nil {
 			return err
@@ -289,8 +293,8 @@ func printChange(env *cli.Env, change *lianav1.Change) error {
 	} else {
 		item, value = cli.FormatCounter(change.GetCounter()), formatCounterChange(change)
 	}
-	_, err := fmt.Fprintf(env.Stdout, "%s\t%s\t%s\t%d\t%d\n",
-		change.GetKind(), item, value, change.GetSlot(), change.GetPosition())
+	_, err := fmt.Fprintf(env.Stdout, "%s\t%s\t%s\t%d\t%d\t%s\n",
+		change.GetKind(), item, value, change.GetSlot(), change.GetPosition(), change.GetCause())
 	return err
 }
 
@@ -305,9 +309,6 @@ func formatEdgeChange(change *lianav1.Change) string {
 	}
 	if len(change.GetOldLabels()) > 0 {
 		text += " old_labels=" + export.FormatLabels(change.GetOldLabels())
-	}
-	if change.GetExpired() {
-		text += " expired"
 	}
 	return text
 }

@@ -213,9 +213,9 @@ func WriteJSONLine(w io.Writer, m proto.Message) error {
 		return err
 	}
 	// No pattern can match inside a string or a map of properties, because each has an unescaped quote next
-	// to a bracket or a Boolean.
+	// to a bracket.
 	line := strings.Replace(string(text), `],"expire_at":"0"`, "]", 1)
-	for _, empty := range []string{`,"labels":[]`, `,"old_labels":[]`, `,"expired":false`} {
+	for _, empty := range []string{`,"labels":[]`, `,"old_labels":[]`} {
 		line = strings.Replace(line, empty, "", 1)
 	}
 	_, err = io.WriteString(w, line+"\n")

@@ -135,6 +135,7 @@ func (c *CounterSync) set(ctx context.Context, t *batchTally, row *CounterRow) e
 		Counter:  row.Ref,
 		Value:    row.Value,
 		ExpireAt: row.ExpireAt,
+		Cause:    lianav1.Cause_IMPORT,
 	})
 	switch {
 	case err == nil:
@@ -187,7 +188,8 @@ func (c *CounterSync) increment(
 		return nil
 	}
 
-	resp, err := c.Client.IncrByBatch(ctx, &lianav1.IncrByBatchRequest{Increments: increments})
+	request := &lianav1.IncrByBatchRequest{Increments: increments, Cause: lianav1.Cause_IMPORT}
+	resp, err := c.Client.IncrByBatch(ctx, request)
 	if err != nil {
 		return err
 	}

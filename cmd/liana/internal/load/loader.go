@@ -306,6 +306,7 @@ func (s *mutationStream) send(sequence uint64, b *Batch, wait lianav1.Wait, writ
 		Allow1970: true,
 		AllowOld:  true,
 		Writer:    writer,
+		Cause:     lianav1.Cause_IMPORT,
 	})
 	s.broken = err != nil
 }

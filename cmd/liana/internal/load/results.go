@@ -191,7 +191,12 @@ func allIndexes(n int) []int {
 // mutation if a later mutation of the same edge list may already have been applied.
 func (l *loader) sendUnary(ctx context.Context, t *batchTally, indexes []int) error {
 	for delays := cli.NewBackOff(); len(indexes) > 0; {
-		request := &lianav1.MutateEdgesRequest{Wait: l.opts.Wait, Allow1970: true, AllowOld: true}
+		request := &lianav1.MutateEdgesRequest{
+			Wait:      l.opts.Wait,
+			Allow1970: true,
+			AllowOld:  true,
+			Cause:     lianav1.Cause_IMPORT,
+		}
 		request.Writer = l.nextCall(l.sequence)
 		for _, i := range indexes {
 			request.Mutations = append(request.Mutations, t.batch.Mutations[i])

@@ -205,7 +205,12 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 			continue
 		}
 
-		request := &lianav1.MutateEdgesRequest{Allow1970: true, AllowOld: true, UnchangedSince: position}
+		request := &lianav1.MutateEdgesRequest{
+			Allow1970:      true,
+			AllowOld:       true,
+			UnchangedSince: position,
+			Cause:          lianav1.Cause_IMPORT,
+		}
 		for _, d := range part {
 			request.Mutations = append(request.Mutations, d.repair)
 		}

@@ -137,7 +137,7 @@ func (h *history) findDeletedEdges(ctx context.Context, opts *Options) error {
 	m := h.mistake
 	return newLogReader(opts, m.base).read(ctx, m.Until, func(c *archive.Change) error {
 		inPeriod := c.CommitTime > m.After && c.CommitTime <= m.Until
-		if c.Kind != archive.EdgeDeleted || c.ByJob || c.Expired || !inPeriod {
+		if c.Kind != archive.EdgeDeleted || !c.Cause.IsWrite() || !inPeriod {
 			return nil
 		}
 
@@ -244,9 +244,9 @@ func (h *history) applyDelete(e *edgeHistory, c *archive.Change) {
 	switch {
 	case c.Kind == archive.HiddenEdgeDeleted:
 		e.deleted = byUnknown
-	case c.Expired:
+	case c.Cause == graph.CauseExpiry:
 		e.deleted = byExpiry
-	case c.ByJob:
+	case c.Cause == graph.CauseJob:
 		e.deleted = byJob
 	default:
 		e.deleted = byClient
@@ -343,9 +343,7 @@ func (h *history) applyCounter(c *archive.Change) {
 	switch {
 	case j != nil && step != past.lastStep:
 		past.lastStep = step
-		if hadValue(c) {
-			past.addLoss(loss{job: j, value: c.Previous, expireAt: past.expireAt, inBackup: !seen})
-		}
+		past.addLoss(loss{job: j, value: c.Previous, expireAt: past.expireAt, inBackup: !seen})
 	case c.Deleted: // A client's delete would also have removed the lost values.
 		past.losses = nil
 	}

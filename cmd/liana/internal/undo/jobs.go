@@ -67,7 +67,7 @@ func (s *jobSet) apply(ctx context.Context, c *archive.Change) error {
 		s.ledger[c.Receipt] = c.CommitTime
 	case c.Kind == archive.MetricChanged:
 		j, _ := s.removerOf(c)
-		if j != nil && hadValue(c) {
+		if j != nil {
 			j.empty = false
 		}
 	case c.Kind == archive.JobChanged && c.Position > s.applied[c.Slot]:
@@ -146,6 +146,10 @@ func (s *jobSet) add(state *archive.Job, start int64, position graph.Position) *
 // the Raft log entry that starts it, in the one that ends it, and in each failed attempt to end it. step is the
 // position of that start or end, or that of c.
 func (s *jobSet) removerOf(c *archive.Change) (remover *job, step graph.Position) {
+	if c.Cause != graph.CauseJob {
+		return nil, 0
+	}
+
 	for _, j := range s.byVertex[c.Counter.Vertex] {
 		switch ended := j.end != forever && c.Position > j.endPosition; {
 		case j.Clearing || j.joined || c.Position < j.startPosition:
@@ -153,16 +157,12 @@ func (s *jobSet) removerOf(c *archive.Change) (remover *job, step graph.Position
 			remover, step = j, j.endPosition
 		case c.CommitTime == j.start:
 			remover, step = j, j.startPosition
-		case !ended && c.Deleted:
+		case !ended:
 			remover, step = j, c.Position
 		}
 	}
 	return remover, step
 }
-
-// hadValue reports whether the metric in c existed before its Raft log entry. An increment in the same entry can
-// follow a removal, so the change need not be a delete.
-func hadValue(c *archive.Change) bool { return c.Deleted || c.Previous != 0 }
 
 // earliestRelated returns the time from which an undo of jobs that started at t needs the history. An earlier undo
 // may have left data for this one, because these jobs covered it.
@@ -184,14 +184,13 @@ func (s *jobSet) earliestRelated(t int64) int64 {
 // recordUndone adds the names of mistakes to the ledger.
 func recordUndone(ctx context.Context, counters lianav1.CountersClient, names []string) error {
 	ref := &lianav1.CounterRef{Key: ledgerKey}
-	req := new(lianav1.IncrByBatchRequest)
+	req := &lianav1.IncrByBatchRequest{Cause: lianav1.Cause_UNDO}
+
+	// The counter expires in case the command is killed before the delete. The receipts must not expire with it.
+	expireAt := time.Now().Add(time.Hour).UnixMicro()
+	req.Increments = append(req.Increments, &lianav1.Increment{Counter: ref, ExpireAt: expireAt})
 	for _, name := range names {
-		req.Increments = append(req.Increments, &lianav1.Increment{
-			Counter:  ref,
-			Delta:    1,
-			ExpireAt: time.Now().Add(time.Hour).UnixMicro(), // in case the command is killed before the delete
-			Receipt:  name,
-		})
+		req.Increments = append(req.Increments, &lianav1.Increment{Counter: ref, Delta: 1, Receipt: name})
 	}
 
 	resp, err := counters.IncrByBatch(ctx, req)
@@ -204,6 +203,6 @@ func recordUndone(ctx context.Context, counters lianav1.CountersClient, names []
 		}
 	}
 
-	_, err = counters.Delete(ctx, &lianav1.DeleteCounterRequest{Counter: ref})
+	_, err = counters.Delete(ctx, &lianav1.DeleteCounterRequest{Counter: ref, Cause: lianav1.Cause_UNDO})
 	return err
 }

@@ -263,6 +263,7 @@ func addRequest(edges []*lostEdge, unchangedSince string) *lianav1.MutateEdgesRe
 		Allow1970:      true,
 		AllowOld:       true,
 		UnchangedSince: unchangedSince,
+		Cause:          lianav1.Cause_UNDO,
 	}
 	for _, lost := range edges {
 		e := lost.named
@@ -290,7 +291,7 @@ func (p *pass) recoverCounters(ctx context.Context, values []*lostValue) error {
 		return ctx.Err()
 	}
 
-	req := new(lianav1.IncrByBatchRequest)
+	req := &lianav1.IncrByBatchRequest{Cause: lianav1.Cause_UNDO}
 	for _, v := range values {
 		req.Increments = append(req.Increments, v.increment)
 	}

@@ -40,7 +40,8 @@ type Increment struct {
 	ExpireAt time.Time
 	Quota    Quota
 	// Receipt is an optional name of up to 64 bytes. Once the increment is applied, every later increment of this
-	// counter with the same receipt fails with ErrConditionFailed. Unlike a request ID, a receipt does not expire.
+	// counter with the same receipt fails with ErrConditionFailed. A receipt expires only if ExpireAt is set: at that
+	// time, or at the counter's expiration time if that is later.
 	Receipt string
 }
 
@@ -87,7 +88,7 @@ func (c *Client) IncrBy(ctx context.Context, counter Counter, delta int64, opts 
 // IncrByBatch applies up to 10,000 increments and returns one result for each. The batch is not
 // atomic: if individual increments fail, the error is a [*BatchError].
 func (c *Client) IncrByBatch(ctx context.Context, increments []Increment, opts ...WriteOption) ([]IncrResult, error) {
-	o, err := applyOptions(opts)
+	o, err := applyOptions(opts, optionImport)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +96,11 @@ func (c *Client) IncrByBatch(ctx context.Context, increments []Increment, opts .
 		return nil, nil
 	}
 
-	req := &pb.IncrByBatchRequest{Increments: convert(increments, Increment.proto), RequestId: o.requestID}
+	req := &pb.IncrByBatchRequest{
+		Increments: convert(increments, Increment.proto),
+		RequestId:  o.requestID,
+		Cause:      o.cause,
+	}
 	resp, err := write(ctx, c, c.counters.IncrByBatch, req, &req.Token)
 	if err != nil {
 		return nil, err
@@ -165,7 +170,7 @@ func (c *Client) GetMetrics(ctx context.Context, v Vertex, names ...string) (map
 func (c *Client) SetCounter(
 	ctx context.Context, counter Counter, value int64, expireAt time.Time, opts ...WriteOption,
 ) error {
-	o, err := applyOptions(opts)
+	o, err := applyOptions(opts, optionImport)
 	if err != nil {
 		return err
 	}
@@ -174,6 +179,7 @@ func (c *Client) SetCounter(
 		Value:     value,
 		ExpireAt:  toMicros(expireAt),
 		RequestId: o.requestID,
+		Cause:     o.cause,
 	}
 	_, err = write(ctx, c, c.counters.Set, req, &req.Token)
 	return err
@@ -181,11 +187,11 @@ func (c *Client) SetCounter(
 
 // DeleteCounter deletes a counter and reports whether it existed.
 func (c *Client) DeleteCounter(ctx context.Context, counter Counter, opts ...WriteOption) (bool, error) {
-	o, err := applyOptions(opts)
+	o, err := applyOptions(opts, optionImport)
 	if err != nil {
 		return false, err
 	}
-	req := &pb.DeleteCounterRequest{Counter: counter.proto(), RequestId: o.requestID}
+	req := &pb.DeleteCounterRequest{Counter: counter.proto(), RequestId: o.requestID, Cause: o.cause}
 	resp, err := write(ctx, c, c.counters.Delete, req, &req.Token)
 	return resp.GetChanged(), err
 }

@@ -24,6 +24,22 @@ const (
 
 func (k ChangeKind) String() string { return pb.ChangeKind(k).String() }
 
+// Cause is the reason for a Change. Later servers may report other values.
+type Cause int32
+
+// These are the causes of changes. Send notifications only for CauseApplication.
+const (
+	CauseApplication = Cause(pb.Cause_APPLICATION) // an ordinary write
+	CauseImport      = Cause(pb.Cause_IMPORT)      // data from a file or another database; see AsImport
+	CauseUndo        = Cause(pb.Cause_UNDO)        // `liana undo` has brought back deleted data
+	CauseJob         = Cause(pb.Cause_JOB)         // a hide, an unhide, the deletion of a vertex, or a clear
+	CauseExpiry      = Cause(pb.Cause_EXPIRY)      // the edge reached its ExpireAt
+	CauseDerived     = Cause(pb.Cause_DERIVED)     // the counter is computed from edges
+	CauseRepair      = Cause(pb.Cause_REPAIR)      // a check has restated the current state of the edge
+)
+
+func (c Cause) String() string { return pb.Cause(c).String() }
+
 // WatchQuery selects changes. A change must match every filter that is set. The zero value selects
 // all changes from now on.
 type WatchQuery struct {
@@ -48,7 +64,8 @@ type WatchQuery struct {
 
 // Change is a committed change of an edge or a counter.
 type Change struct {
-	Kind ChangeKind
+	Kind  ChangeKind
+	Cause Cause
 	// CommitTime is the time at which the shard's leader logged the change.
 	CommitTime time.Time
 	// Edge is the edge after the change. If Kind is EdgeUpdated, OldTime and OldProperties are the
@@ -58,10 +75,6 @@ type Change struct {
 	OldProperties map[string]string
 	// OldLabels holds the previous labels of an edge that was updated or deleted.
 	OldLabels []string
-	// Expired is true if Kind is EdgeDeleted and the edge reached its ExpireAt.
-	Expired bool
-	// ByJob is true if Kind is EdgeDeleted because a vertex was deleted or hidden, or a list was cleared.
-	ByJob bool
 	// These fields describe the new state of a counter. Delta is Value minus the previous value.
 	Counter      Counter
 	Value, Delta int64
@@ -77,13 +90,12 @@ type Change struct {
 func fromChange(c *pb.Change) Change {
 	return Change{
 		Kind:          ChangeKind(c.Kind),
+		Cause:         Cause(c.Cause),
 		CommitTime:    fromMicros(c.CommitTime),
 		Edge:          fromEdge(c.Edge),
 		OldTime:       fromMicros(c.OldTime),
 		OldProperties: c.OldProperties,
 		OldLabels:     c.OldLabels,
-		Expired:       c.Expired,
-		ByJob:         c.ByJob,
 		Counter:       fromCounter(c.Counter),
 		Value:         c.Value,
 		Delta:         c.Delta,

@@ -29,6 +29,7 @@ type writeOptions struct {
 	min, max   *int64
 	expireAt   time.Time
 	receipt    string
+	cause      pb.Cause
 }
 
 const (
@@ -45,6 +46,7 @@ const (
 	optionMax       = "WithMax"
 	optionExpireAt  = "ExpireAt"
 	optionReceipt   = "WithReceipt"
+	optionImport    = "AsImport"
 )
 
 // ReturnCount makes a single-edge write return the destination's new edge count in EdgeResult.Count.
@@ -122,6 +124,12 @@ func ExpireAt(t time.Time) WriteOption {
 // WithReceipt makes IncrBy store a receipt. See Increment.Receipt.
 func WithReceipt(name string) WriteOption {
 	return WriteOption{optionReceipt, func(o *writeOptions) { o.receipt = name }}
+}
+
+// AsImport makes MutateEdges, IncrByBatch, SetCounter or DeleteCounter report its changes with CauseImport. Use it
+// to load existing data without triggering notifications.
+func AsImport() WriteOption {
+	return WriteOption{optionImport, func(o *writeOptions) { o.cause = pb.Cause_IMPORT }}
 }
 
 // edgeOptions is like applyOptions, but also accepts the options that all writes of one edge support.
@@ -368,7 +376,7 @@ func batchError(items []*Error) error {
 // MutateEdges applies up to 10,000 mutations and returns one result for each. The batch is not
 // atomic: if individual mutations fail, the error is a [*BatchError].
 func (c *Client) MutateEdges(ctx context.Context, mutations []Mutation, opts ...WriteOption) ([]MutationResult, error) {
-	o, err := applyOptions(opts, optionForward, optionAllow1970, optionAllowOld)
+	o, err := applyOptions(opts, optionForward, optionAllow1970, optionAllowOld, optionImport)
 	if err != nil {
 		return nil, err
 	}
@@ -382,6 +390,7 @@ func (c *Client) MutateEdges(ctx context.Context, mutations []Mutation, opts ...
 		RequestId: o.requestID,
 		Allow1970: o.allow1970,
 		AllowOld:  o.allowOld,
+		Cause:     o.cause,
 	}
 
 	resp, err := write(ctx, c, c.graph.MutateEdges, req, &req.Token)
