@@ -74,7 +74,7 @@ type VertexJob struct {
 }
 
 // Backfill is a shard's progress in computing a new derived counter from existing edges. The
-// counter is too low until the backfill completes.
+// counter is incomplete until the backfill completes.
 type Backfill struct {
 	Vertex VertexType
 	Metric Metric

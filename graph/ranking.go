@@ -18,16 +18,17 @@ const (
 // ErrRankingNotReady means that a shard cannot provide an exact and recent ranking yet.
 var ErrRankingNotReady = errors.New("the ranking is being computed; try again")
 
-// RankingDef defines a ranking of the vertices of one type, either by a number of edges or by a metric.
+// RankingDef defines a ranking of the vertices of one type, either by their edges or by a metric.
 type RankingDef struct {
 	Name   string
 	Index  int // position in Schema.Rankings
 	Vertex VertexType
-	// Edges and Dir select the lists whose lengths are added up. Edges is empty if Metric is set.
-	Edges  []*EdgeTypeDef
-	Dir    Direction
-	Metric Metric
-	Window time.Duration // 0 counts all edges
+	// Edges and Dir select the lists whose edges are added up. Edges is empty if Metric is set.
+	Edges   []*EdgeTypeDef
+	Dir     Direction
+	Weights Weights
+	Metric  Metric
+	Window  time.Duration // 0 counts all edges
 	// Key identifies what the ranking counts. It does not depend on any name, so a rename keeps it.
 	Key string
 

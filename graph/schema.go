@@ -142,10 +142,11 @@ func (d *EdgeTypeDef) Locate(src, dst uint64) (ListKey, uint64) {
 // note has several publishers, each gets all of its likes. A metric has one Derived for each vertex
 // type that both edge types can point to.
 type Derived struct {
-	Vertex VertexType
-	Metric Metric
-	Sum    EdgeType
-	Over   EdgeType
+	Vertex  VertexType
+	Metric  Metric
+	Sum     EdgeType
+	Over    EdgeType
+	Weights Weights // of the Sum edges; a metric gets a new ID when they change
 }
 
 // VertexType finds a vertex type by name.
@@ -243,7 +244,10 @@ func (s *Schema) DerivedByOver(t EdgeType) []*Derived { return s.derivedByOver[t
 // DerivedAddedSince returns the derived counters that are in s but not in old, which may be nil.
 func (s *Schema) DerivedAddedSince(old *Schema) (added []*Derived) {
 	for _, d := range s.DerivedCounters() {
-		if old == nil || !slices.ContainsFunc(old.derived, func(o *Derived) bool { return *o == *d }) {
+		same := func(o *Derived) bool {
+			return o.Vertex == d.Vertex && o.Metric == d.Metric && o.Sum == d.Sum && o.Over == d.Over
+		}
+		if old == nil || !slices.ContainsFunc(old.derived, same) {
 			added = append(added, d)
 		}
 	}

@@ -73,6 +73,8 @@ func (s *Schema) Diff(old *Schema) (lines []string) {
 		if oldName == "" {
 			if m, ok := old.Metric(d.Vertex, d.Name); ok && s.MetricDropped(d.Vertex, m.ID) {
 				recomputed[metricKey(d.Vertex, m.ID)] = true
+				before := declaration{typeKey: metricKey(d.Vertex, m.ID)}
+				lines = appendChanges(lines, s.describe(d), old.settings(before, s), settings)
 				lines = append(lines, "~ recompute "+s.describe(d))
 			} else {
 				lines = append(lines, "+ add "+s.describe(d)+formatSettings(settings))
@@ -168,9 +170,10 @@ func (s *Schema) settings(d declaration, latest *Schema) []setting {
 
 	case kindMetric:
 		m, _ := s.MetricByID(d.Vertex, Metric(d.ID))
+		derived := cmp.Or(s.metricDoc(s.vertexByID[d.Vertex], m).Derived, new(derivedDoc))
 		return []setting{
 			settingIf(m.HasMin(), "min", m.Min), settingIf(m.HasMax(), "max", m.Max),
-			settingIf(m.Derived, "derived", true),
+			settingIf(m.Derived, "derived", true), {"weights", derived.Weights.String()},
 		}
 	}
 

@@ -81,7 +81,7 @@ func TestSchemaErrorsNameTheProblem(t *testing.T) {
 			"to: {a: b}"},
 		"metrics: must be a list": {"[{name: views}]",
 			"views"},
-		"must be a mapping (allowed keys: sum, over)": {
+		"must be a mapping (allowed keys: sum, over, weights)": {
 			"{sum: like, over: wrote}", "true",
 		},
 		"max_out_degree: must be a positive": {

@@ -45,8 +45,9 @@ type metricDoc struct {
 }
 
 type derivedDoc struct {
-	Sum  string `yaml:"sum" json:"sum"`
-	Over string `yaml:"over" json:"over"`
+	Sum     string  `yaml:"sum" json:"sum"`
+	Over    string  `yaml:"over" json:"over"`
+	Weights Weights `yaml:"weights,omitempty,flow" json:"weights,omitempty"`
 }
 
 type edgeDoc struct {
@@ -194,7 +195,7 @@ func (s *Schema) metricDoc(v *VertexTypeDef, m *MetricDef) metricDoc {
 	}
 	for _, d := range s.derived {
 		if d.Vertex == v.ID && d.Metric == m.ID {
-			md.Derived = &derivedDoc{Sum: s.edgeByID[d.Sum].Name, Over: s.edgeByID[d.Over].Name}
+			md.Derived = &derivedDoc{Sum: s.edgeByID[d.Sum].Name, Over: s.edgeByID[d.Over].Name, Weights: d.Weights}
 		}
 	}
 	return md

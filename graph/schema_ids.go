@@ -2,6 +2,7 @@ package graph
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 )
 
@@ -312,15 +313,18 @@ func (s *Schema) assignMetricIDs(v *vertexDoc, keptEdges map[EdgeType]string) (e
 			}
 			if sum, over := keptEdges[d.Sum], keptEdges[d.Over]; sum == "" || over == "" {
 				recompute = true
-			} else if *m.Derived != (derivedDoc{sum, over}) {
+			} else if m.Derived.Sum != sum || m.Derived.Over != over {
 				return schemaErrorf(
 					`%s: an existing derived metric must keep its "sum" and "over" settings; add a new metric instead`,
 					path)
 			}
+			if !maps.Equal(d.Weights, m.Derived.Weights) {
+				recompute = true
+			}
 		}
 
-		// The metric is derived from an edge type that is being dropped, so its stored values are
-		// obsolete. Giving the metric a new ID causes them to be discarded and recomputed.
+		// The metric has other weights or is derived from an edge type that is being dropped, so its stored
+		// values are obsolete. Giving the metric a new ID causes them to be discarded and recomputed.
 		if recompute {
 			if m.ID, err = sp.allocate(path, 0); err != nil {
 				return err

@@ -26,11 +26,12 @@ func (s *Schema) HasRanking(d *RankingDef) bool {
 }
 
 type rankingDoc struct {
-	Name   string `yaml:"name" json:"name"`
-	Count  string `yaml:"count,omitempty" json:"count,omitempty"`
-	Metric string `yaml:"metric,omitempty" json:"metric,omitempty"`
-	Vertex string `yaml:"vertex,omitempty" json:"vertex,omitempty"`
-	Window string `yaml:"window,omitempty" json:"window,omitempty"`
+	Name    string  `yaml:"name" json:"name"`
+	Count   string  `yaml:"count,omitempty" json:"count,omitempty"`
+	Metric  string  `yaml:"metric,omitempty" json:"metric,omitempty"`
+	Vertex  string  `yaml:"vertex,omitempty" json:"vertex,omitempty"`
+	Window  string  `yaml:"window,omitempty" json:"window,omitempty"`
+	Weights Weights `yaml:"weights,omitempty,flow" json:"weights,omitempty"`
 }
 
 func (s *Schema) addRanking(doc rankingDoc) (err error) {
@@ -64,6 +65,7 @@ func (s *Schema) addRanking(doc rankingDoc) (err error) {
 	for _, e := range d.Edges {
 		d.Key += fmt.Sprint(" ", e.ID)
 	}
+	d.Key += d.Weights.String()
 
 	s.rankings = append(s.rankings, d)
 	return nil
@@ -97,7 +99,8 @@ func (d *RankingDef) resolveEdges(s *Schema, path string, doc rankingDoc) (err e
 	if doc.Window != "" {
 		d.Window, err = parseDuration(path+".window", doc.Window, time.Minute)
 	}
-	return err
+	d.Weights = doc.Weights
+	return cmp.Or(err, d.Weights.validate(path+".weights", def))
 }
 
 func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) error {
@@ -116,6 +119,9 @@ func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) error
 	switch {
 	case doc.Window != "":
 		return schemaErrorf("%s.window: a metric has no times, so it cannot have a window; count edges instead", path)
+	case doc.Weights != nil:
+		return schemaErrorf("%s.weights: a metric has no labels; count edges instead, "+
+			"or give the weights to the derived metric", path)
 	case len(owners) == 0:
 		return schemaErrorf("%s.metric: %.64q is not a metric of %s; if you renamed or dropped it, update or "+
 			"remove the ranking too", path, doc.Metric, cmp.Or(doc.Vertex, "any vertex type"))
@@ -129,7 +135,10 @@ func (d *RankingDef) resolveMetric(s *Schema, path string, doc rankingDoc) error
 // diffRankings is the part of Diff and DiffByName that describes rankings.
 func (s *Schema) diffRankings(old *Schema) (lines []string) {
 	settings := func(d rankingDoc) []setting {
-		return []setting{{"count", d.Count}, {"metric", d.Metric}, {"vertex", d.Vertex}, {"window", d.Window}}
+		return []setting{
+			{"count", d.Count}, {"metric", d.Metric}, {"vertex", d.Vertex}, {"window", d.Window},
+			{"weights", d.Weights.String()},
+		}
 	}
 	for _, d := range s.rankings {
 		if before, ok := old.Ranking(d.Name); ok {

@@ -260,10 +260,20 @@ func (s *Schema) addDerived(v vertexDoc, m metricDoc) error {
 		return fmt.Errorf(`%w: %s: "sum" and "over" must be different edge types`, ErrSchema, path)
 	}
 
+	if err := m.Derived.Weights.validate(path+".weights", sum); err != nil {
+		return err
+	}
+
 	before := len(s.derived)
 	for _, owned := range over.variants {
 		if counted, ok := sum.Variant(owned.To); ok {
-			d := &Derived{Vertex: VertexType(v.ID), Metric: Metric(m.ID), Sum: counted.ID, Over: owned.ID}
+			d := &Derived{
+				Vertex:  VertexType(v.ID),
+				Metric:  Metric(m.ID),
+				Sum:     counted.ID,
+				Over:    owned.ID,
+				Weights: m.Derived.Weights,
+			}
 			s.derived = append(s.derived, d)
 			s.derivedBySum[d.Sum] = append(s.derivedBySum[d.Sum], d)
 			s.derivedByOver[d.Over] = append(s.derivedByOver[d.Over], d)

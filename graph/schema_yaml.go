@@ -96,6 +96,8 @@ func (c shapeChecker) check(n *yaml.Node, t reflect.Type, path string) error {
 		return c.checkMapping(n, t, path)
 	case reflect.Slice:
 		return c.checkList(n, t.Elem(), path)
+	case reflect.Map:
+		return c.checkWeights(n, path)
 	}
 
 	v := reflect.New(t).Elem()
@@ -125,6 +127,26 @@ func (c shapeChecker) checkList(n *yaml.Node, element reflect.Type, path string)
 	}
 	for i, item := range n.Content {
 		if err := c.check(item, element, fmt.Sprintf("%s[%d]", path, i)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkWeights rejects null keys and values, which the decoder would skip or turn into 0.
+func (c shapeChecker) checkWeights(n *yaml.Node, path string) error {
+	const want = "must map labels to integers, such as {up: 1, down: -1}"
+	if n.Kind != yaml.MappingNode {
+		return shapeError(n, path, want)
+	}
+
+	for _, item := range n.Content {
+		if item = cmp.Or(item.Alias, item); item.Kind != yaml.ScalarNode || item.ShortTag() == "!!null" {
+			return shapeError(item, path, want)
+		}
+	}
+	for pair := range slices.Chunk(n.Content, 2) {
+		if err := c.check(pair[1], reflect.TypeFor[int64](), fmt.Sprintf("%s.%.64s", path, pair[0].Value)); err != nil {
 			return err
 		}
 	}

@@ -39,7 +39,7 @@ func (p *DerivedPart) hash(seed uint64) uint64 {
 	return hashWords(seed, uint64(p.Owner.Type)<<16|uint64(p.Metric), p.Owner.ID)
 }
 
-// A DerivedFault is a derived counter whose stored Value differs from Sum, the number of edges
+// A DerivedFault is a derived counter whose stored Value differs from Sum, the weight of the edges
 // counted for it on all shards.
 type DerivedFault DerivedPart
 
@@ -300,11 +300,16 @@ func forEachContribution(
 ) error {
 	var count int64
 	if v.Backfills.Includes(d, owners.Vertex) {
-		counted, err := openList(v, graph.ListKey{Vertex: owners.Vertex, Type: d.Sum, Dir: graph.In})
+		key := graph.ListKey{Vertex: owners.Vertex, Type: d.Sum, Dir: graph.In}
+		counted, err := openList(v, key)
 		if err != nil {
 			return err
 		}
-		count = int64(counted.Count())
+		score, err := d.Weights.Score(counted)
+		if err != nil {
+			return fmt.Errorf("%s: %w", listName(v.Schema, key), err)
+		}
+		count = score.Sum
 	}
 
 	fanOut, running := v.FanOuts.Get(codec.FanOutKey{Counter: codec.DerivedNameOf(d), Vertex: owners.Vertex})

@@ -18,6 +18,8 @@ import (
 // Counters is true, and otherwise edges.
 type ExportQuery struct {
 	Vertices graph.VertexType
+	// Labeled adds counts by label to the values of the vertices. Each element has a Type, a Dir and a Label.
+	Labeled  []ExportedValue
 	Counters bool
 	Edges    graph.EdgeType // selects all variants of the type; 0 selects all edge types
 }
@@ -154,6 +156,19 @@ func (x *exporter) run(from ExportCursor) error {
 	return x.rows.Error()
 }
 
+// openList opens list l, whose head must be the current row.
+func (x *exporter) openList(l graph.ListKey) (*edgelist.List, error) {
+	value, err := x.rows.Value()
+	if err != nil {
+		return nil, err
+	}
+	head, err := edgelist.DecodePage(bytes.Clone(value))
+	if err != nil {
+		return nil, err
+	}
+	return edgelist.Open(&codec.UncachedSource{Key: l, Rows: x.rows, Head: head})
+}
+
 // readList exports the edges of list l, starting at the given neighbor ID.
 func (x *exporter) readList(l graph.ListKey, first uint64) error {
 	def, ok := x.snapshot.schema.EdgeTypeByID(l.Type)
@@ -161,15 +176,7 @@ func (x *exporter) readList(l graph.ListKey, first uint64) error {
 		return kv.Corruptionf("list %v has an unknown edge type", l)
 	}
 
-	value, err := x.rows.Value()
-	if err != nil {
-		return fmt.Errorf("list %v: %w", l, err)
-	}
-	head, err := edgelist.DecodePage(bytes.Clone(value))
-	if err != nil {
-		return fmt.Errorf("list %v: %w", l, err)
-	}
-	list, err := edgelist.Open(&codec.UncachedSource{Key: l, Rows: x.rows, Head: head})
+	list, err := x.openList(l)
 	if err != nil {
 		return fmt.Errorf("list %v: %w", l, err)
 	}

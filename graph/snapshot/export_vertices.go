@@ -14,12 +14,14 @@ type ExportedValue struct {
 	ID     uint64
 	Type   graph.EdgeType
 	Dir    graph.Direction
+	Label  string // if not empty, Value counts only the edges that have it
 	Metric graph.Metric
 	Value  int64
 }
 
 // readVertices exports the values of the vertices of one type, until the output page is full. It seeks past
-// other vertex types and past the B-tree pages of a list, so it reads at most two rows of any list.
+// other vertex types and past the B-tree pages of a list, so it reads at most two rows of any list, plus
+// the path to each selected label in its label index.
 func (x *exporter) readVertices(from ExportCursor) error {
 	ok := x.rows.SeekGE(from.Row)
 	if ok && bytes.Equal(x.rows.Key(), from.Row) {
@@ -48,7 +50,12 @@ func (x *exporter) readVertices(from ExportCursor) error {
 			if err := x.readValues(key); err != nil {
 				return err
 			}
-			ok = x.rows.Next()
+			if x.rows.moved {
+				x.rows.moved = false
+				ok = x.rows.SeekGE(codec.ListSpan(l).Upper)
+			} else {
+				ok = x.rows.Next()
+			}
 		}
 	}
 
@@ -79,6 +86,35 @@ func (x *exporter) readValues(key []byte) error {
 
 	x.out.Values = append(x.out.Values, ExportedValue{ID: l.Vertex.ID, Type: l.Type, Dir: l.Dir, Value: int64(length)})
 	x.size += 32
+
+	if err := x.readLabelCounts(l); err != nil {
+		return fmt.Errorf("list %v: %w", l, err)
+	}
+	return nil
+}
+
+// readLabelCounts exports the selected counts by label of list l, whose head must be the current row.
+func (x *exporter) readLabelCounts(l graph.ListKey) (err error) {
+	var list *edgelist.List
+	for _, v := range x.q.Labeled {
+		if v.Type != l.Type || v.Dir != l.Dir {
+			continue
+		}
+		if list == nil {
+			if list, err = x.openList(l); err != nil {
+				return err
+			}
+		}
+
+		labeled, err := list.WithLabel(v.Label)
+		if err != nil {
+			return err
+		}
+		v.ID = l.Vertex.ID
+		v.Value = int64(labeled.Count())
+		x.out.Values = append(x.out.Values, v)
+		x.size += 32 + len(v.Label)
+	}
 	return nil
 }
 

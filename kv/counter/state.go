@@ -89,8 +89,8 @@ func (s *State) GetAndMark(ref Ref, now int64, batch uint64) (c Counter, first b
 }
 
 // ApplyDerived adds delta to a counter that is computed from edges. Such a counter has no bounds or
-// expiry, and clients cannot write it. Its value may be negative temporarily, because deltas can
-// arrive out of order. A counter that reaches 0 is deleted. The value wraps around, so that a
+// expiry, and clients cannot write it. Its value may be negative, because deltas can have any sign
+// and order. A counter that reaches 0 is deleted. The value wraps around, so that a
 // repair can correct any wrong value with another delta.
 func (s *State) ApplyDerived(ref Ref, delta int64) (value int64, err error) {
 	row, err := s.load(ref)

@@ -83,6 +83,7 @@ func (k *backupServer) ReadExport(
 ) (*peerv1.ReadExportResponse, error) {
 	q := snapshot.ExportQuery{
 		Vertices: graph.VertexType(req.GetVertexType()),
+		Labeled:  mapSlice(req.GetLabeled(), exportedValueFromProto),
 		Counters: req.GetCounters(),
 		Edges:    graph.EdgeType(req.GetEdgeType()),
 	}
@@ -112,6 +113,7 @@ func exportedValueToProto(v snapshot.ExportedValue) *peerv1.ExportedValue {
 		EdgeType:  uint32(v.Type),
 		Direction: uint32(v.Dir),
 		Metric:    uint32(v.Metric),
+		Label:     v.Label,
 		Value:     v.Value,
 	}
 }
@@ -122,6 +124,7 @@ func exportedValueFromProto(v *peerv1.ExportedValue) snapshot.ExportedValue {
 		Type:   graph.EdgeType(v.GetEdgeType()),
 		Dir:    graph.Direction(v.GetDirection()),
 		Metric: graph.Metric(v.GetMetric()),
+		Label:  v.GetLabel(),
 		Value:  v.GetValue(),
 	}
 }
@@ -176,6 +179,7 @@ func (c *Client) ReadExport(
 		Backup:     name.Backup,
 		Shard:      name.Shard,
 		VertexType: uint32(q.Vertices),
+		Labeled:    mapSlice(q.Labeled, exportedValueToProto),
 		Counters:   q.Counters,
 		EdgeType:   uint32(q.Edges),
 		Row:        from.Row,

@@ -426,11 +426,12 @@ func (m *systemModel) derivedCounters() map[counterName]int64 {
 		}
 		for _, owner := range m.listsLike(modelList{kind: m.schema.edgeType(metric.over)}) {
 			owner.kind.to = ""
-			sum := 0
+			var sum int64
 			for _, item := range v.peers(owner, nil).must {
-				sum += len(v.neighborsAt(item, modelList{kind: m.schema.edgeType(metric.sum), in: true}, nil).must)
+				counted := modelList{kind: m.schema.edgeType(metric.sum), in: true}
+				sum += v.weigh(item, counted, metric.weights, nil).least
 			}
-			values[counterName{vertex: owner.vertex(), metric: metric.name}] = int64(sum)
+			values[counterName{vertex: owner.vertex(), metric: metric.name}] = sum
 		}
 	}
 	return values

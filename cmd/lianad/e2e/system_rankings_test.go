@@ -26,6 +26,7 @@ type modelRanking struct {
 	name, vertex, metric string
 	list                 modelList
 	window               time.Duration
+	weights              modelWeights
 }
 
 func (s modelSchema) rankings() []modelRanking {
@@ -33,6 +34,10 @@ func (s modelSchema) rankings() []modelRanking {
 	rankings := []modelRanking{
 		{name: "liked_notes", vertex: "note", list: in("like")},
 		{name: "hot_posts", vertex: "post", list: in("react"), window: 24 * time.Hour},
+		{
+			name: "best_notes", vertex: "note", list: in("react"), window: 24 * time.Hour,
+			weights: modelWeights{"a": 2, "a b": -3, "👍": 1},
+		},
 		{name: "raters", vertex: "user", list: modelList{kind: s.edgeType("rate")}, window: 24 * time.Hour},
 		{name: "friends", vertex: "user", list: modelList{kind: s.edgeType("friend")}},
 		{name: "credit", vertex: "user", metric: "credit"},
@@ -58,11 +63,27 @@ func (r modelRanking) yaml() string {
 	if r.window > 0 {
 		options += fmt.Sprintf(", window: %.0fh", r.window.Hours())
 	}
-	return fmt.Sprintf("- {name: %s, vertex: %s, %s}\n", r.name, r.vertex, options)
+	return fmt.Sprintf("- {name: %s, vertex: %s, %s%s}\n", r.name, r.vertex, options, r.weights.option())
 }
 
 // countBounds holds the least and the greatest count that a vertex may have in a ranking.
 type countBounds struct{ least, most int64 }
+
+// weigh returns the possible total weights of the list of owner that corresponds to l.
+func (v modelView) weigh(owner vertexName, l modelList, weights modelWeights, window *pb.Window) (b countBounds) {
+	if weights == nil {
+		peers := v.neighborsAt(owner, l, window)
+		return countBounds{int64(len(peers.must)), int64(len(peers.may))}
+	}
+
+	for label, weight := range weights {
+		l.label = labelSetOf(label)
+		n := v.weigh(owner, l, nil, window)
+		b.least += min(weight*n.least, weight*n.most)
+		b.most += max(weight*n.least, weight*n.most)
+	}
+	return b
+}
 
 // rankedCounts returns the possible counts of the client's vertices. A vertex that is not ranked has the count 0.
 func (v modelView) rankedCounts(r modelRanking, since int64) map[vertexName]countBounds {
@@ -78,8 +99,7 @@ func (v modelView) rankedCounts(r modelRanking, since int64) map[vertexName]coun
 		n, b := counterName{vertex: vertex, metric: r.metric}, countBounds{math.MaxInt64, 0}
 		switch sum, isDerived := derived[n]; {
 		case r.metric == "":
-			peers := v.neighborsAt(vertex, r.list, window)
-			b = countBounds{int64(len(peers.must)), int64(len(peers.may))}
+			b = v.weigh(vertex, r.list, r.weights, window)
 		case isDerived && v.exact:
 			b = countBounds{sum, sum}
 		case isDerived: // The model has no history of derived counters.

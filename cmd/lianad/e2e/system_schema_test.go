@@ -3,6 +3,7 @@ package e2e
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"math"
@@ -66,10 +67,23 @@ const (
 
 func (t modelEdgeType) inverse() string { return t.name + "_by" }
 
+// modelWeights maps labels to their weights. If it is nil, each edge counts once.
+type modelWeights map[string]int64
+
+// option returns the YAML to append to the options of a derived metric or a ranking.
+func (w modelWeights) option() string {
+	if w == nil {
+		return ""
+	}
+	text, _ := json.Marshal(w)
+	return ", weights: " + string(text)
+}
+
 type modelMetric struct {
 	vertex, name string
 	limit        int64  // if positive, the schema restricts values to [-limit, limit]
 	sum, over    string // if derived: the edge type counted, and the type linking owner to items
+	weights      modelWeights
 }
 
 // modelSchema describes a schema by the changes that led to it.
@@ -77,7 +91,8 @@ type modelSchema struct {
 	// Each extension adds an edge type and a derived metric that has to be backfilled. The first
 	// also appends a destination type to both edge types of the derived metrics.
 	extensions int
-	// Each generation renames one edge type and metric, and replaces another.
+	// Each generation renames one edge type and metric, and replaces another. It also changes the weights of a
+	// derived metric.
 	generation int
 	// slack is added to max_out_degree and to the bounds of metrics.
 	slack int
@@ -166,6 +181,11 @@ func (s modelSchema) metrics() []modelMetric {
 		{vertex: "note", name: "views"}, {vertex: "post", name: "views"},
 		{vertex: "user", name: "credit", limit: 10 + int64(s.slack)},
 		{vertex: "user", name: "likes_received", sum: "like", over: "published"},
+		{vertex: "user", name: "stars", sum: "rate", over: "published", weights: modelWeights{"1": -2, "3": 1}},
+		{
+			vertex: "user", name: "karma", sum: "react", over: "published",
+			weights: modelWeights{"a": 2, "a b": -3, "👍": int64(s.generation)},
+		},
 	}
 	if !s.permanentOnly {
 		metrics = append(metrics, modelMetric{vertex: "post", name: s.renamed()},
@@ -196,7 +216,7 @@ func (s modelSchema) yaml() string {
 			case m.vertex != v[0]:
 				continue
 			case m.sum != "":
-				options = fmt.Sprintf(", derived: {sum: %s, over: %s}", m.sum, m.over)
+				options = fmt.Sprintf(", derived: {sum: %s, over: %s%s}", m.sum, m.over, m.weights.option())
 			case m.limit > 0:
 				options = fmt.Sprintf(", min: %d, max: %d", -m.limit, m.limit)
 			}

@@ -20,6 +20,7 @@ import (
 //	         | "old properties"                    if RecUpdate, in a change log
 //	         | bits                                if RecHide, RecSync or RecRequestDelete
 //	         | "properties"                        if flagProps
+//	         | "old labels"                        if flagOldLabels, in an outbox
 //	value  = metric | "key" if flagKey | ±value    for RecCounter, RecDerived and RecSplit
 //	         | ±change of the value                if RecCounter
 //	         | ±expiration time                    if flagExpires
@@ -111,11 +112,12 @@ const (
 	flagExpires
 	flagDeleted
 	flagNewest
+	flagOldLabels
 )
 
 // bodyFlags holds the flags that a record with each body may have.
 var bodyFlags = [...]uint64{
-	edgeBody:  flagProps | flagCause | flagNewest,
+	edgeBody:  flagProps | flagCause | flagNewest | flagOldLabels,
 	valueBody: flagCause | flagKey | flagExpires | flagDeleted,
 	stateBody: 0,
 }
@@ -134,6 +136,9 @@ type Record struct {
 	Props    []byte // for RecDelete in a change log, only the labels that the edge had
 	OldProps []byte // for RecUpdate in a change log
 	Newest   bool   // for RecAdd, the write had no time, so it wins against the tombstone of the list
+	// OldLabels is set for RecDelete, RecUpdate and RecHide in an outbox. It holds the former Props of the edge with
+	// only their labels. The receiver needs them for derived counters, even if it cannot read its own list.
+	OldLabels []byte
 
 	Metric   graph.Metric
 	Key      string // free-form counter
@@ -148,6 +153,7 @@ func (r *Record) flags() uint64 {
 	return flagIf(len(r.Props) > 0, flagProps) |
 		flagIf(r.Cause != graph.CauseApplication, flagCause) |
 		flagIf(r.Newest, flagNewest) |
+		flagIf(len(r.OldLabels) > 0, flagOldLabels) |
 		flagIf(r.Key != "", flagKey) |
 		flagIf(r.ExpireAt != 0, flagExpires) |
 		flagIf(r.Deleted, flagDeleted)
@@ -212,7 +218,7 @@ type RowWriter struct {
 	Position graph.Position
 	time     int64
 	// ChangeLog selects a change log row instead of an outbox row. Only a change log row holds
-	// CommitTime and Record.OldProps.
+	// CommitTime and Record.OldProps, and only an outbox row holds Record.OldLabels.
 	ChangeLog  bool
 	CommitTime int64 // Unix microseconds; must be set before the row's first record is added
 }
@@ -231,6 +237,10 @@ func (w *RowWriter) Add(r *Record) {
 
 	body := r.Kind.body()
 	flags := r.flags() & bodyFlags[body]
+	if w.ChangeLog {
+		flags &^= flagOldLabels
+	}
+
 	head := uint64(r.Kind)<<headKindShift | flagIf(flags != 0, headHasFlags) | flagIf(r.List.Dir == graph.In, headIn)
 	b := binary.AppendUvarint(w.Buf, head)
 	if flags != 0 {
@@ -298,6 +308,9 @@ func (w *RowWriter) appendEdge(b []byte, r *Record, flags uint64) []byte {
 	}
 	if flags&flagProps != 0 {
 		b = wire.AppendBytes(b, r.Props)
+	}
+	if flags&flagOldLabels != 0 {
+		b = wire.AppendBytes(b, r.OldLabels)
 	}
 	return b
 }
@@ -404,6 +417,9 @@ func (r *RowReader) readEdge(flags uint64) {
 	}
 	if flags&flagProps != 0 {
 		rec.Props = decodeProps(in)
+	}
+	if flags&flagOldLabels != 0 {
+		rec.OldLabels = decodeProps(in)
 	}
 }
 

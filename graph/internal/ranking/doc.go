@@ -13,12 +13,22 @@
 //   - An added edge raises the bound of its vertex without reading the list. A vertex that was not
 //     tracked starts from the bound of the others, as in the Space-Saving algorithm.
 //   - A slot that tracks too many vertices evicts the lowest, and raises the bound of the others.
-//   - A deleted edge and the advance of a window only lower counts. A window never moves back.
+//   - Without negative weights, a deleted edge and the advance of a window only lower counts.
 //
 // To rank, the index counts the tracked vertices in the order of their bounds, until enough exact
 // counts are ahead of all remaining bounds. The result is exact as far as it is also ahead of every
 // slot's bound for untracked vertices. A slot whose bound is too high is scanned again. The bounds
 // therefore affect only the amount of work, and never the result.
+//
+// # Negative weights
+//
+// A count rises when an edge with a negative weight is deleted or changed. The bound of its vertex then rises by
+// the most that any edge can subtract, so it does not depend on the labels that the edge had.
+//
+// A count also rises when such an edge leaves the window, which the change log does not record. Each bound
+// therefore has a peak, which holds for all later windows. A window never moves back. When it advances, the
+// peaks become the bounds. A slot tracks some vertices for their peaks alone, so that a few controversial
+// vertices do not cause a scan at every step.
 //
 // # Avoiding scans
 //

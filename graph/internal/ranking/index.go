@@ -12,23 +12,38 @@ import (
 const (
 	// spareEntries is how many vertices a slot keeps in addition to twice its share of the result.
 	spareEntries = 16
+	// peakEntries is how many more vertices a slot keeps because their counts may rise with the window.
+	peakEntries = spareEntries / 2
 	// rowsPerCount is about how many rows a scan visits in the time that it takes to count one vertex.
 	rowsPerCount = 8
 )
 
-// source reads the exact counts of one ranking from one view of a shard.
+// source reads the exact counts of one ranking from one view of a shard. The Penalty of a score is 0 unless the
+// ranking has a window.
 type source interface {
 	// count returns the count of a vertex. hot says that it is likely to be needed again.
-	count(id uint64, hot bool) (int64, error)
-	// scan calls emit for each vertex of a slot that has a positive count. It returns the rows visited.
-	scan(ctx context.Context, s graph.Slot, emit func(graph.RankedVertex)) (rows int, err error)
+	count(id uint64, hot bool) (graph.Score, error)
+	// scan calls emit for each vertex of a slot whose count is or may become positive. It returns the rows visited.
+	scan(ctx context.Context, s graph.Slot, emit func(id uint64, score graph.Score)) (rows int, err error)
 }
 
 // entry is a tracked vertex. Its Count is an upper bound.
 type entry struct {
 	graph.RankedVertex
+	rise  int64  // how far the count may exceed Count in a later window
 	slot  uint16 // index in index.slots; set only while ranking
 	exact bool
+}
+
+// peak returns a bound that also holds in all later windows.
+func (e *entry) peak() graph.RankedVertex {
+	return graph.RankedVertex{ID: e.ID, Count: e.Count + e.rise}
+}
+
+func (e *entry) setExact(score graph.Score) {
+	e.Count = score.Sum
+	e.rise = score.Penalty
+	e.exact = true
 }
 
 // slot holds the bounds of one slot. The zero value knows nothing about it.
@@ -36,12 +51,19 @@ type slot struct {
 	known   bool
 	entries []entry
 	rest    graph.RankedVertex // no untracked vertex ranks ahead of it
+	// restPeak is like rest, but also holds in all later windows.
+	restPeak graph.RankedVertex
 
 	inflated bool // rest comes from a bound instead of a count, so a scan may lower it
 	ranked   int  // vertices in the last result
 	// credit is the number of rows in the last scan, minus the cost of the counts that have kept rest
 	// low since then. Once it is used up, another scan is the cheaper choice.
 	credit int
+}
+
+// covers reports whether the bounds of the untracked vertices also hold for e.
+func (s *slot) covers(e *entry) bool {
+	return e.Compare(s.rest) >= 0 && e.peak().Compare(s.restPeak) >= 0
 }
 
 // index holds the bounds of one ranking in one shard.
@@ -79,7 +101,7 @@ func (x *index) changed(src source, at graph.Slot, id uint64, newBound func(int6
 	v := graph.RankedVertex{ID: id, Count: newBound(s.rest.Count)}
 	outranksRest := v.Count > 0 && v.Compare(s.rest) < 0
 	if v.Count > s.rest.Count || outranksRest {
-		s.entries = append(s.entries, entry{RankedVertex: v})
+		s.entries = append(s.entries, entry{RankedVertex: v, rise: s.restPeak.Count - s.rest.Count})
 		x.sorted = false
 	}
 
@@ -94,21 +116,28 @@ func (x *index) evict(src source, s *slot) error {
 	}
 
 	slices.SortFunc(s.entries, func(a, b entry) int { return a.Compare(b.RankedVertex) })
+	if lowest := s.entries[keep:]; slices.ContainsFunc(lowest, func(e entry) bool { return e.rise > 0 }) {
+		slices.SortFunc(lowest, func(a, b entry) int { return a.peak().Compare(b.peak()) })
+		keep += peakEntries
+	}
+
 	for _, e := range s.entries[keep:] {
 		// Each eviction of a mere bound can raise s.rest by one. Stop that well before it forces a scan.
-		if !e.exact && e.Count > x.cutoff.Count/2 && e.Compare(s.rest) < 0 && src != nil {
-			n, err := src.count(e.ID, false)
+		if !e.exact && e.peak().Count > x.cutoff.Count/2 && !s.covers(&e) && src != nil {
+			score, err := src.count(e.ID, false)
 			if err != nil {
 				return err
 			}
-			e.Count = n
-			e.exact = true
+			e.setExact(score)
 			s.credit -= rowsPerCount
 		}
 
 		if e.Compare(s.rest) < 0 {
 			s.rest = e.RankedVertex
 			s.inflated = !e.exact
+		}
+		if e.peak().Compare(s.restPeak) < 0 {
+			s.restPeak = e.peak()
 		}
 	}
 
@@ -118,11 +147,16 @@ func (x *index) evict(src source, s *slot) error {
 	return nil
 }
 
-// countsMayHaveFallen turns all exact counts into bounds.
-func (x *index) countsMayHaveFallen() {
+// timePassed makes the bounds valid after the window has advanced or metrics have expired.
+func (x *index) timePassed() {
 	for i := range x.slots {
-		for j := range x.slots[i].entries {
-			x.slots[i].entries[j].exact = false
+		s := &x.slots[i]
+		for j := range s.entries {
+			s.entries[j] = entry{RankedVertex: s.entries[j].peak()}
+		}
+		if s.rest != s.restPeak {
+			s.rest = s.restPeak
+			s.inflated = true
 		}
 	}
 	x.sorted = false
@@ -131,9 +165,11 @@ func (x *index) countsMayHaveFallen() {
 // scan replaces the bounds of x.slots[i] with exact counts.
 func (x *index) scan(ctx context.Context, src source, i int) error {
 	s := slot{known: true, ranked: x.slots[i].ranked}
-	rows, err := src.scan(ctx, x.first+graph.Slot(i), func(v graph.RankedVertex) {
-		if v.Compare(s.rest) < 0 {
-			s.entries = append(s.entries, entry{RankedVertex: v, exact: true})
+	rows, err := src.scan(ctx, x.first+graph.Slot(i), func(id uint64, score graph.Score) {
+		e := entry{RankedVertex: graph.RankedVertex{ID: id}}
+		e.setExact(score)
+		if !s.covers(&e) {
+			s.entries = append(s.entries, e)
 			_ = x.evict(nil, &s) // It reads nothing, so it cannot fail.
 		}
 	})
@@ -174,12 +210,11 @@ func (x *index) sort(src source) error {
 			continue
 		}
 
-		n, err := src.count(e.ID, true)
+		score, err := src.count(e.ID, true)
 		if err != nil {
 			return err
 		}
-		e.Count = n
-		e.exact = true
+		e.setExact(score)
 		heap.Fix(&queue, 0)
 	}
 

@@ -8,26 +8,32 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 )
 
 // model is a source in which the slot of a vertex is its ID modulo the number of slots.
 type model struct {
 	counts        []int64
+	penalties     map[uint64]int64 // the amounts that are subtracted from counts until they leave the window
 	slots         int
 	scans, probes int
 }
 
-func (m *model) count(id uint64, _ bool) (int64, error) {
-	m.probes++
-	return m.counts[id], nil
+func (m *model) score(id uint64) graph.Score {
+	return graph.Score{Sum: m.counts[id] - m.penalties[id], Penalty: m.penalties[id]}
 }
 
-func (m *model) scan(_ context.Context, s graph.Slot, emit func(graph.RankedVertex)) (rows int, _ error) {
+func (m *model) count(id uint64, _ bool) (graph.Score, error) {
+	m.probes++
+	return m.score(id), nil
+}
+
+func (m *model) scan(_ context.Context, s graph.Slot, emit func(uint64, graph.Score)) (rows int, _ error) {
 	m.scans++
 	for id := int(s); id < len(m.counts); id, rows = id+m.slots, rows+1 {
 		if m.counts[id] > 0 {
-			emit(graph.RankedVertex{ID: uint64(id), Count: m.counts[id]})
+			emit(uint64(id), m.score(uint64(id)))
 		}
 	}
 	return rows, nil
@@ -38,9 +44,15 @@ func (m *model) add(x *index, id uint64, delta int64) {
 	_ = x.changed(m, graph.Slot(int(id)%m.slots), id, func(n int64) int64 { return n + max(delta, 0) })
 }
 
+// penalize adds an edge with a negative weight.
+func (m *model) penalize(x *index, id uint64, penalty int64) {
+	m.penalties[id] += penalty
+	m.add(x, id, 0)
+}
+
 func (m *model) top() (all []graph.RankedVertex) {
-	for id, n := range m.counts {
-		if n > 0 {
+	for id := range m.counts {
+		if n := m.score(uint64(id)).Sum; n > 0 {
 			all = append(all, graph.RankedVertex{ID: uint64(id), Count: n})
 		}
 	}
@@ -66,9 +78,10 @@ func verify(t *testing.T, x *index, m *model) {
 }
 
 func TestIndexMatchesModel(t *testing.T) {
-	for seed := range uint64(4) {
+	for seed := range uint64(8) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		m := &model{counts: make([]int64, 8000), slots: []int{1, 4, 16, 25}[seed%4]}
+		m.penalties = map[uint64]int64{}
 		tr := &tracker{index: index{slots: make([]slot, m.slots)}}
 		for range 10 {
 			// The popular vertices change, and are sometimes all in one slot.
@@ -76,12 +89,18 @@ func TestIndexMatchesModel(t *testing.T) {
 			for range rng.IntN(6000) {
 				id := (base + stride*rng.IntN(1+rng.IntN(spread))) % len(m.counts)
 				m.add(&tr.index, uint64(id), []int64{1, 1, 1, -1}[rng.IntN(4)])
+				if seed >= 4 && rng.IntN(4) == 0 {
+					m.penalize(&tr.index, uint64(id), 2)
+				}
 			}
 			if rng.IntN(3) == 0 {
 				for id, n := range m.counts {
-					m.counts[id] = rng.Int64N(n + 1)
+					if rng.IntN(4) > 0 {
+						m.counts[id] = rng.Int64N(n + 1)
+					}
+					m.penalties[uint64(id)] = rng.Int64N(m.penalties[uint64(id)] + 1)
 				}
-				tr.countsMayHaveFallen()
+				tr.timePassed()
 			}
 			verify(t, &tr.index, m)
 			tracked := 0
@@ -120,6 +139,69 @@ func TestSkewedWritesNeedFewReads(t *testing.T) {
 	verify(t, &restoreTracker(tr.checkpoint()).index, m)
 	if m.scans > 0 || m.probes > 3*graph.MaxRankingSize {
 		t.Errorf("%d writes and a restart caused %d scans and %d counts", writes, m.scans, m.probes)
+	}
+}
+
+// The best vertices have a count of 0 until their negative edges leave the window.
+func TestControversialVerticesNeedNoScan(t *testing.T) {
+	m := &model{counts: make([]int64, 20_000), penalties: map[uint64]int64{}, slots: 128}
+	for id := range m.counts {
+		m.counts[id] = int64(100_000 / (id + 1))
+		if id < 2*m.slots {
+			m.penalties[uint64(id)] = m.counts[id]
+		}
+	}
+	tr := &tracker{index: index{slots: make([]slot, m.slots)}}
+	if _, _, err := tr.rank(t.Context(), m, time.Now().Add(time.Hour)); err != nil {
+		t.Fatal(err)
+	}
+	restarted := restoreTracker(tr.checkpoint())
+
+	m.scans = 0
+	clear(m.penalties)
+	tr.timePassed()
+	verify(t, &tr.index, m)
+	if m.scans > 0 {
+		t.Errorf("the advance of the window caused %d scans", m.scans)
+	}
+
+	restarted.timePassed()
+	verify(t, &restarted.index, m)
+}
+
+// A change never adds more to a count than maxGain says, in the current window or in a later one.
+func TestMaxGain(t *testing.T) {
+	const since = 2
+	weights := graph.Weights{"a": 2, "b": -3, "c": -1}
+	def := &graph.RankingDef{Weights: weights, Window: time.Hour}
+	var edges []edgelist.Edge
+	for _, labels := range [][]string{nil, {"a"}, {"b"}, {"a", "c"}, {"b", "c"}} {
+		for at := range int64(4) {
+			edges = append(edges, edgelist.Edge{Time: at, Props: edgelist.Attributes{Labels: labels}.Encode()})
+		}
+	}
+
+	for start := int64(since); start <= 4; start++ {
+		weigh := func(e edgelist.Edge) int64 {
+			if e.Time < start {
+				return 0
+			}
+			return weights.Of(e.Props)
+		}
+		expect := func(gain int64, kind graph.ChangeKind, e edgelist.Edge) {
+			if got := maxGain(def, &graph.Change{Kind: kind, Edge: e}, since); got < max(gain, 0) {
+				t.Fatalf("change of kind %d to %+v: got %d, want at least %d", kind, e, got, gain)
+			}
+		}
+
+		for _, e := range edges {
+			expect(weigh(e), graph.EdgeAdded, e)
+			expect(-weigh(e), graph.EdgeDeleted, edgelist.Edge{Time: e.Time})
+			for _, old := range edges {
+				expect(weigh(e)-weigh(old), graph.EdgeUpdated, e)
+				expect(weigh(e)-weigh(old), graph.ListRepaired, edgelist.Edge{Time: e.Time})
+			}
+		}
 	}
 }
 

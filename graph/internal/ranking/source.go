@@ -3,7 +3,6 @@ package ranking
 import (
 	"cmp"
 	"context"
-	"math"
 
 	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
@@ -23,11 +22,11 @@ type viewSource struct {
 	rows kv.Iterator
 }
 
-func (s viewSource) count(id uint64, hot bool) (total int64, err error) {
+func (s viewSource) count(id uint64, hot bool) (total graph.Score, err error) {
 	vertex := graph.Vertex{Type: s.def.Vertex, ID: id}
 	if s.def.Metric != 0 {
 		c, err := s.view.Counter(&graph.CounterRef{Vertex: vertex, Metric: s.def.Metric})
-		return c.Value, err
+		return graph.Score{Sum: c.Value}, err
 	}
 
 	for _, e := range s.def.Edges {
@@ -37,42 +36,50 @@ func (s viewSource) count(id uint64, hot bool) (total int64, err error) {
 			pages = s.view.BackgroundPages(s.view.Snapshot, l)
 		}
 
-		n, err := s.countList(l, pages)
+		score, err := s.countList(l, pages)
 		if err != nil {
-			return 0, err
+			return graph.Score{}, err
 		}
-		total += n
+		total = total.Plus(score)
 	}
 
 	return total, nil
 }
 
-func (s viewSource) countList(l graph.ListKey, pages edgelist.Source) (int64, error) {
+func (s viewSource) countList(l graph.ListKey, pages edgelist.Source) (graph.Score, error) {
 	if s.view.Load.Hides(l.Type) {
-		return 0, nil
+		return graph.Score{}, nil
 	}
 	list, err := edgelist.Open(pages)
 	if err != nil {
-		return 0, s.view.ListError(err, l)
+		return graph.Score{}, s.view.ListError(err, l)
 	}
-	n := list.Count()
+
 	if s.def.Window != 0 {
-		n, err = list.CountWindow(s.since, math.MaxInt64)
+		score, err := s.def.Weights.ScoreSince(list, s.since)
+		return score, s.view.ListError(err, l)
 	}
-	return int64(n), s.view.ListError(err, l)
+	score, err := s.def.Weights.Score(list)
+	return graph.Score{Sum: score.Sum}, s.view.ListError(err, l)
 }
 
-func (s viewSource) scan(ctx context.Context, slot graph.Slot, emit func(graph.RankedVertex)) (rows int, err error) {
+func (s viewSource) scan(ctx context.Context, slot graph.Slot, emit func(uint64, graph.Score)) (rows int, err error) {
 	it := s.rows
 	span := codec.VertexTypeSpan(slot, s.def.Vertex)
 
-	var current graph.RankedVertex
+	var id uint64
+	var total graph.Score
+	finishVertex := func() {
+		if total.Sum+total.Penalty > 0 {
+			emit(id, total)
+		}
+		total = graph.Score{}
+	}
+
 	for ok := it.SeekGE(span.Lower); ok && span.Contains(it.Key()); rows++ {
-		if v, _ := codec.VertexOfKey(it.Key()); v.ID != current.ID {
-			if current.Count > 0 {
-				emit(current)
-			}
-			current = graph.RankedVertex{ID: v.ID}
+		if v, _ := codec.VertexOfKey(it.Key()); v.ID != id {
+			finishVertex()
+			id = v.ID
 		}
 
 		if l, page, isList := codec.ParseListKey(it.Key()); isList && len(page) > 0 {
@@ -80,42 +87,40 @@ func (s viewSource) scan(ctx context.Context, slot graph.Slot, emit func(graph.R
 			continue
 		}
 
-		n, err := s.countRow(it)
+		score, err := s.countRow(it)
 		if err := cmp.Or(err, ctx.Err()); err != nil {
 			return 0, err
 		}
-		current.Count += n
+		total = total.Plus(score)
 		ok = it.Next()
 	}
 
-	if current.Count > 0 {
-		emit(current)
-	}
+	finishVertex()
 	return rows, it.Error()
 }
 
 // countRow returns what the iterator's row adds to the count of its vertex.
-func (s viewSource) countRow(it kv.Iterator) (int64, error) {
+func (s viewSource) countRow(it kv.Iterator) (graph.Score, error) {
 	l, _, isList := codec.ParseListKey(it.Key())
 	isRankedList := isList && s.def.Counts(l)
 	hasRankedMetric := !isList && s.def.Metric != 0 && codec.IsCounterKey(it.Key())
 	if !isRankedList && !hasRankedMetric {
-		return 0, nil
+		return graph.Score{}, nil
 	}
 
 	value, err := it.Value()
 	if err != nil {
-		return 0, err
+		return graph.Score{}, err
 	}
 
 	if !isList {
 		row, err := counter.ParseRow(value)
-		return row.Get(uint16(s.def.Metric)-1, s.view.Now).Value, err
+		return graph.Score{Sum: row.Get(uint16(s.def.Metric)-1, s.view.Now).Value}, err
 	}
 
 	head, err := edgelist.DecodePage(value)
 	if err != nil {
-		return 0, s.view.ListError(err, l)
+		return graph.Score{}, s.view.ListError(err, l)
 	}
 	return s.countList(l, &codec.UncachedSource{Key: l, Rows: s.view.Snapshot, Head: head})
 }

@@ -56,7 +56,7 @@ func (t *tracker) advance(ctx context.Context, src viewSource, now int64, onSpli
 	// The change log does not record that a metric has expired.
 	mayHaveExpired := def.Metric != 0 && v.Now != t.now
 	if since != t.Since || mayHaveExpired {
-		t.countsMayHaveFallen()
+		t.timePassed()
 	}
 	t.Since = since
 	t.now = v.Now
@@ -110,12 +110,9 @@ func (t *tracker) apply(src viewSource, c *graph.Change, onSplit splitFunc) erro
 		newBound = func(int64) int64 { return c.Value }
 	case !def.Counts(c.List):
 		return nil
-	case c.Kind == graph.EdgeDeleted:
-		newBound = func(n int64) int64 { return n }
-	case def.Window != 0 && c.Edge.Time < t.Since: // The edge is too old to count.
-		newBound = func(n int64) int64 { return n }
 	default:
-		newBound = func(n int64) int64 { return n + 1 }
+		gain := maxGain(def, c, t.Since)
+		newBound = func(n int64) int64 { return max(n, 0) + gain } // A repair can empty a list with a negative sum.
 	}
 
 	if !src.view.Descriptor.Owns(c.Slot) { // A later split has moved the slot.
@@ -124,8 +121,27 @@ func (t *tracker) apply(src viewSource, c *graph.Change, onSplit splitFunc) erro
 	return t.changed(src, c.Slot, c.List.Vertex.ID, newBound)
 }
 
+// maxGain returns the most that a change of an edge adds to the count of its vertex, in the window that starts at
+// since and in all later ones.
+func maxGain(def *graph.RankingDef, c *graph.Change, since int64) (gain int64) {
+	lowest, highest := def.Weights.Bounds()
+	if c.Kind != graph.EdgeAdded {
+		gain = -lowest // The former edge no longer counts.
+	}
+
+	tooOld := def.Window != 0 && c.Edge.Time < since
+	switch {
+	case c.Kind == graph.EdgeDeleted || tooOld:
+		return gain
+	case c.Kind == graph.ListRepaired: // The change has no labels.
+		return gain + highest
+	}
+	return gain + max(def.Weights.Of(c.Edge.Props), 0)
+}
+
 // checkpoint returns the state to save, or nil if the index is not sorted. It names only the vertices of
-// the result, so the ID of a deleted vertex disappears from it.
+// the result, so the ID of a deleted vertex disappears from it. It saves the peaks, because the window can
+// advance before they are used.
 func (t *tracker) checkpoint() []byte {
 	if !t.sorted {
 		return nil
@@ -134,12 +150,12 @@ func (t *tracker) checkpoint() []byte {
 	c := codec.RankingCheckpoint{RankingPosition: t.RankingPosition, First: t.first}
 	for _, s := range t.slots {
 		saved := codec.RankingSlot{Known: s.known}
-		rest := s.rest
+		rest := s.restPeak
 		for _, e := range s.entries {
 			if e.Count > 0 && e.Compare(t.cutoff) <= 0 {
-				saved.Entries = append(saved.Entries, e.RankedVertex)
-			} else if e.Compare(rest) < 0 {
-				rest = e.RankedVertex
+				saved.Entries = append(saved.Entries, e.peak())
+			} else if e.peak().Compare(rest) < 0 {
+				rest = e.peak()
 			}
 		}
 
@@ -161,7 +177,13 @@ func restoreTracker(row []byte) *tracker {
 		t.RankingPosition = c.RankingPosition
 		t.first = c.First
 		for _, saved := range c.Slots {
-			s := slot{known: saved.Known, rest: saved.Rest, inflated: saved.Rest.Count > 0, ranked: len(saved.Entries)}
+			s := slot{
+				known:    saved.Known,
+				rest:     saved.Rest,
+				restPeak: saved.Rest,
+				inflated: saved.Rest.Count > 0,
+				ranked:   len(saved.Entries),
+			}
 			for _, v := range saved.Entries {
 				s.entries = append(s.entries, entry{RankedVertex: v})
 			}

@@ -3,8 +3,10 @@ package state_test
 import (
 	"fmt"
 	"math/rand"
+	"strings"
 	"testing"
 
+	"github.com/lianadb/liana/edgelist"
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
@@ -48,9 +50,57 @@ func (s *testCluster) verifyDerivedCounters(sum graph.EdgeType, metric graph.Met
 	}
 }
 
-// This test adds a derived counter during random writes, splits, restarts, delayed deliveries and
-// repeated backfill steps. The counter must converge to the model's value, and consistency checks
-// must pass while the backfill is in progress.
+// withWeights returns the successor of s that has the counters of graphtest.WithFavorites, and a counter "score"
+// that weighs the edges of one type.
+func withWeights(t *testing.T, s *graph.Schema, sum string, weights graph.Weights) *graph.Schema {
+	t.Helper()
+	metric := fmt.Sprintf("        - {name: score, derived: {sum: %s, over: published, weights: %s}}\n", sum, weights)
+	text := strings.NewReplacer(
+		"    - name: note\n", metric+"    - name: note\n",
+		"- name: "+sum+"\n", "- name: "+sum+"\n      labels: one\n",
+		"version: 2\n", "",
+	).Replace(graphtest.WithFavorites(t).YAML())
+
+	file, err := graph.ParseSchema([]byte(text))
+	graphtest.Must(t, err)
+	next, err := s.Successor(file)
+	graphtest.Must(t, err)
+	return next
+}
+
+// verifyScores compares the counter that withWeights adds for favorites with the model.
+func (s *testCluster) verifyScores(schema *graph.Schema, weights graph.Weights) {
+	s.t.Helper()
+	want := map[uint64]int64{}
+	for published := range s.model {
+		for favorite, e := range s.model {
+			if published.Type == 4 && favorite.Type == 2 && favorite.Dst == published.Dst {
+				want[published.Src] += weights[strings.Join(edgelist.ParseAttributes(e.Props).Labels, "")]
+			}
+		}
+	}
+
+	score, _ := schema.Metric(1, "score")
+	for user := range uint64(30) {
+		got := s.counterValue(graph.CounterRef{Vertex: graph.Vertex{Type: 1, ID: user}, Metric: score.ID})
+		if got != want[user] {
+			s.t.Errorf("score of user %d = %d, want %d", user, got, want[user])
+		}
+	}
+}
+
+// randomLabeledMutation is like graphtest.RandomMutation, but gives most edges a label.
+func randomLabeledMutation(rng *rand.Rand, types []graph.EdgeType) graph.Mutation {
+	mu := graphtest.RandomMutation(rng, types)
+	if n := rng.Intn(4); n > 0 && mu.Op != graph.OpDelete {
+		mu.Props = edgelist.Attributes{Labels: []string{fmt.Sprint(n)}, Data: mu.Props}.Encode()
+	}
+	return mu
+}
+
+// This test adds derived counters and changes their weights during random writes, splits, restarts, delayed
+// deliveries and repeated backfill steps. The counters must converge to the model's values, and consistency
+// checks must pass while the backfills are in progress.
 func TestRandomBackfillsMatchModel(t *testing.T) {
 	t.Parallel()
 	seeds := testscale.LowerForRace[int64](60, 2)
@@ -68,17 +118,23 @@ func runRandomBackfill(t *testing.T, seed int64) {
 	s.stepOwners = int(seed % 3)
 	types := []graph.EdgeType{1, 2, 2, 4, 4}
 	for range 80 {
-		s.mutate(graphtest.RandomMutation(rng, types), rng.Intn(2) == 0)
+		s.mutate(randomLabeledMutation(rng, types), rng.Intn(2) == 0)
 	}
-	newSchemaCmd := codec.EncodeInit(77, graphtest.WithFavorites(t), len(s.machines))
+	schema := withWeights(t, graph.DefaultSchema(), "favorite", graph.Weights{"1": 1, "3": -1})
+	weights := graph.Weights{"1": 2, "2": -3}
+	newSchemaCmd := codec.EncodeInit(77, schema, len(s.machines))
 	pick := func() *state.Machine { ids := s.ids(); return s.machines[ids[rng.Intn(len(ids))]] }
 	for step := range 200 {
+		if step == 100 {
+			schema = withWeights(t, schema, "favorite", weights)
+			newSchemaCmd = codec.EncodeInit(77, schema, len(s.machines))
+		}
 		if rng.Intn(3) == 0 {
 			s.stepFanOut(pick(), rng)
 		}
 		switch n := rng.Intn(20); {
 		case n < 8:
-			s.mutate(graphtest.RandomMutation(rng, types), rng.Intn(2) == 0)
+			s.mutate(randomLabeledMutation(rng, types), rng.Intn(2) == 0)
 		case n < 12:
 			from, to := pick().Config().ID, pick().Config().ID
 			if d := s.nextDelivery(from, to, 1+rng.Intn(3)); d != nil && from != to {
@@ -109,7 +165,7 @@ func runRandomBackfill(t *testing.T, seed int64) {
 	s.verify() // Verify the partial backfill.
 	for _, id := range s.ids() {
 		for s.stepBackfill(s.machines[id], rng.Intn(2) == 0, 2, 3) {
-			s.mutate(graphtest.RandomMutation(rng, types), rng.Intn(2) == 0)
+			s.mutate(randomLabeledMutation(rng, types), rng.Intn(2) == 0)
 			graphtest.Commit(t, s.machines[id])
 		}
 		if b := s.machines[id].Applied().Backfills; len(b) > 0 {
@@ -126,6 +182,7 @@ func runRandomBackfill(t *testing.T, seed int64) {
 	s.verify()
 	s.verifyDerivedCounters(1, 1)
 	s.verifyDerivedCounters(2, 2)
+	s.verifyScores(schema, weights)
 }
 
 // A backfill step has no effect if it is repeated or does not start at the current cursor.

@@ -12,7 +12,8 @@ import (
 // derivedCounters maintains the counters that are computed from edge counts. For example, an
 // author's received likes are the number of "like" edges (Derived.Sum) on all notes linked to the
 // author by a "published" edge (Derived.Over). The note's shard computes each delta and sends it to
-// the shard of the author, who is called the note's owner here.
+// the shard of the author, who is called the note's owner here. If the counter has
+// Derived.Weights, the edge count of a vertex is the total weight of its edges, and can be negative.
 //
 // If edges already exist when a derived counter is added to the schema, the counter is backfilled.
 // The shard visits its vertices in key order and keeps a cursor. After every Raft entry, the shard
@@ -78,15 +79,17 @@ func (dc *derivedCounters) split(child shardRows) *derivedCounters {
 	return &derivedCounters{rows: child, backfills: dc.backfills, backfillsDirty: true}
 }
 
-// edgeChanged updates the derived counters after an edge from neighbor was added to list l (delta 1) or
-// removed from it (delta -1). Its reads reflect earlier operations in the same Raft entry.
-func (dc *derivedCounters) edgeChanged(l graph.ListKey, neighbor uint64, delta int64) error {
-	if l.Dir != graph.In || delta == 0 {
+// edgeChanged updates the derived counters after rec has changed an inverse edge. Its reads reflect earlier
+// operations in the same Raft entry.
+func (dc *derivedCounters) edgeChanged(rec *codec.Record) error {
+	l := rec.List
+	if l.Dir != graph.In {
 		return nil
 	}
 
 	for _, d := range dc.meta.schema.DerivedBySum(l.Type) {
-		if !dc.lists.mayHave(d.Over, graph.In) || !dc.backfills.Includes(d, l.Vertex) {
+		delta := weightDelta(rec, d.Weights)
+		if delta == 0 || !dc.lists.mayHave(d.Over, graph.In) || !dc.backfills.Includes(d, l.Vertex) {
 			continue
 		}
 		if err := dc.lists.tolerate(inList(l.Vertex, d.Over), dc.addToOwners(d, l.Vertex, delta)); err != nil {
@@ -94,8 +97,13 @@ func (dc *derivedCounters) edgeChanged(l graph.ListKey, neighbor uint64, delta i
 		}
 	}
 
+	delta := weightDelta(rec, nil) // The labels of an owner's edge do not matter.
+	if delta == 0 {
+		return nil
+	}
+
 	for _, d := range dc.meta.schema.DerivedByOver(l.Type) {
-		if err := dc.ownerChanged(summand{d, l.Vertex}, neighbor, delta); err != nil {
+		if err := dc.ownerChanged(summand{d, l.Vertex}, rec.Neighbor, delta); err != nil {
 			return err
 		}
 
@@ -103,17 +111,30 @@ func (dc *derivedCounters) edgeChanged(l graph.ListKey, neighbor uint64, delta i
 			continue
 		}
 
-		dc.work.charge(seekWork)
-		n, err := dc.lists.count(inList(l.Vertex, d.Sum))
+		dc.work.charge(seekWork + labelWork*len(d.Weights))
+		sum, err := dc.lists.weigh(inList(l.Vertex, d.Sum), d.Weights)
 		if err := dc.lists.tolerate(inList(l.Vertex, d.Sum), err); err != nil {
 			return err
 		}
-		if n > 0 {
-			dc.add(d, neighbor, delta*int64(n))
+		if sum != 0 {
+			dc.add(d, rec.Neighbor, delta*sum)
 		}
 	}
 
 	return nil
+}
+
+// weightDelta returns how a record changes the total weight of the visible edges in its list.
+func weightDelta(rec *codec.Record, w graph.Weights) int64 {
+	switch rec.Kind {
+	case codec.RecAdd, codec.RecShow:
+		return w.Of(rec.Props)
+	case codec.RecUpdate:
+		return w.Of(rec.Props) - w.Of(rec.OldLabels)
+	case codec.RecDelete, codec.RecHide:
+		return -w.Of(rec.OldLabels)
+	}
+	return 0
 }
 
 // addToOwners arranges for finishCommand to add delta to the counter of each owner of v.
@@ -288,9 +309,9 @@ func (dc *derivedCounters) sendSums(step codec.BackfillStep) (reached codec.Vert
 	}
 
 	for _, v := range vertices {
-		n, err := dc.lists.count(inList(v, d.Sum))
-		if n > 0 {
-			err = dc.addToOwners(d, v, int64(n))
+		sum, err := dc.lists.weigh(inList(v, d.Sum), d.Weights)
+		if sum != 0 {
+			err = dc.addToOwners(d, v, sum)
 		}
 		if err != nil {
 			return reached, err

@@ -100,7 +100,7 @@ func TestAdjustmentAppliesOncePerRecovery(t *testing.T) {
 	}
 }
 
-// The records ignore what the lists contain. Derived counters and jobs store the lengths of those lists.
+// The records ignore what the lists contain. Derived counters and jobs store the lengths and weights of those lists.
 func TestReplicasAgreeOnContradictoryRecords(t *testing.T) {
 	kinds := []codec.RecordKind{
 		codec.RecAdd, codec.RecAdd, codec.RecAdd, codec.RecAdd, codec.RecAdd, codec.RecAdd, codec.RecAdd,
@@ -112,6 +112,10 @@ func TestReplicasAgreeOnContradictoryRecords(t *testing.T) {
 		likes := replicas[0].list
 		owners := likes
 		owners.Type = replicas[0].Applied().Schema.DerivedBySum(likes.Type)[0].Over
+		for _, r := range replicas {
+			schema := withWeights(t, r.Applied().Schema, "like", graph.Weights{"0": 2, "1": -3})
+			graphtest.MustApply(t, r.Machine, 1, codec.EncodeInit(77, schema, 2))
+		}
 
 		for step := range 600 {
 			rec := codec.Record{
@@ -123,8 +127,11 @@ func TestReplicasAgreeOnContradictoryRecords(t *testing.T) {
 			if rng.IntN(8) == 0 {
 				rec.List = owners
 			}
-			if rec.Kind == codec.RecAdd && rng.IntN(3) == 0 {
-				rec.Props = edgelist.Attributes{Labels: []string{fmt.Sprint(rng.IntN(2))}}.Encode()
+			label := edgelist.Attributes{Labels: []string{fmt.Sprint(rng.IntN(2))}}.Encode()
+			if rec.Kind != codec.RecAdd {
+				rec.OldLabels = label
+			} else if rng.IntN(3) == 0 {
+				rec.Props = label
 			}
 
 			for _, r := range replicas {

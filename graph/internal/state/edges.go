@@ -164,9 +164,13 @@ func (ew *edgeWriter) logRecord(rec *codec.Record) graph.Position {
 func (ew *edgeWriter) sendInverse(f forwardEdge, rec codec.Record) error {
 	rec.List = f.inverseList()
 	rec.Neighbor = f.src
-	rec.OldProps = nil
 	rec.Cause = 0 // Only the forward edge is reported.
+	if rec.Kind == codec.RecUpdate {
+		rec.OldLabels = onlyLabels(rec.OldProps)
+		rec.OldProps = nil
+	}
 	if rec.Kind == codec.RecDelete {
+		rec.OldLabels = rec.Props
 		rec.Props = nil
 	}
 	shard, local := ew.meta.shardOf(rec.List.Vertex)
@@ -218,8 +222,7 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 		}
 	}
 
-	err := ew.derived.edgeChanged(rec.List, rec.Neighbor, visibleDelta(rec.Kind))
-	if err != nil {
+	if err := ew.derived.edgeChanged(rec); err != nil {
 		return err
 	}
 
@@ -265,15 +268,4 @@ func (ew *edgeWriter) writeInverse(rec *codec.Record) (matched bool, err error) 
 // type also hold forward edges, so they are treated as forward lists.
 func isNewInverse(rec *codec.Record, r codec.Recoveries) bool {
 	return rec.Kind == codec.RecAdd && rec.List.Dir == graph.In && !r.Unverified
-}
-
-// visibleDelta returns how a record changes the number of visible edges.
-func visibleDelta(kind codec.RecordKind) int64 {
-	switch kind {
-	case codec.RecAdd, codec.RecShow:
-		return 1
-	case codec.RecDelete, codec.RecHide:
-		return -1
-	}
-	return 0
 }

@@ -149,6 +149,9 @@ func TestFormatsMatchGolden(t *testing.T) {
 		w.Add(&r)
 	}
 	line("row of hidden edges", w.Buf)
+	w.Reset()
+	w.Add(&codec.Record{Position: 5, Kind: codec.RecUpdate, Neighbor: 9, Props: []byte("p"), OldLabels: []byte("o")})
+	line("row with old labels", w.Buf)
 	line("totals hidden", codec.Totals{{Type: 1, Edges: [4]uint64{4, 5, 6, 7}}}.Encode())
 	line("owners", codec.EncodeOwners(graph.InitialOwners(3)))
 	line("cmd verified", codec.EncodeVerified(7))

@@ -151,7 +151,7 @@ func (ew *edgeWriter) setHiddenBits(f forwardEdge, set, unset codec.HiddenBy) er
 
 // hide hides the visible forward edge e with the given HiddenBy bits.
 func (ew *edgeWriter) hide(f forwardEdge, e edgelist.Edge, bits codec.HiddenBy) (err error) {
-	rec := codec.Record{Kind: codec.RecHide, Time: e.Time, Bits: byte(bits)}
+	rec := codec.Record{Kind: codec.RecHide, Time: e.Time, Bits: byte(bits), OldLabels: onlyLabels(e.Props)}
 	stored := codec.HiddenEdge{Edge: e, By: bits}.Encode()
 	if rec.Position, err = ew.move(f.list(), graph.HiddenOut, rec.Kind, stored); err != nil {
 		return err
@@ -280,5 +280,5 @@ func (ew *edgeWriter) moveInverse(rec *codec.Record) error {
 	if _, err := ew.move(rec.List, graph.HiddenIn, rec.Kind, edgeOf(rec)); err != nil {
 		return err
 	}
-	return ew.derived.edgeChanged(rec.List, rec.Neighbor, visibleDelta(rec.Kind))
+	return ew.derived.edgeChanged(rec)
 }

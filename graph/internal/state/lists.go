@@ -193,6 +193,16 @@ func (ls *listSet) count(key graph.ListKey) (uint64, error) {
 	return l.w.Count(), nil
 }
 
+// weigh opens a list and returns the total weight of its edges.
+func (ls *listSet) weigh(key graph.ListKey, weights graph.Weights) (int64, error) {
+	l, err := ls.openExact(key)
+	if err != nil {
+		return 0, err
+	}
+	score, err := weights.Score(&l.w.List)
+	return score.Sum, l.wrap(err)
+}
+
 // openEmpty replaces a list with an empty one. It does not read the stored pages, which may be corrupt.
 func (ls *listSet) openEmpty(key graph.ListKey) (l *openList, err error) {
 	l = &openList{key: key, cleared: true}

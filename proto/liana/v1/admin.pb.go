@@ -1368,14 +1368,16 @@ func (x *ExportVerticesRequest) GetMetrics() []string {
 	return nil
 }
 
-// Selects edges as ListKind does, but not by label.
+// Selects edges as ListKind does.
 type ExportedCount struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of an edge type in the schema.
 	Type      string    `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
 	Direction Direction `protobuf:"varint,2,opt,name=direction,proto3,enum=liana.v1.Direction" json:"direction,omitempty"`
 	// Selects only the edges whose other vertex has this type. By default, all edges are selected.
-	NeighborType  string `protobuf:"bytes,3,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
+	NeighborType string `protobuf:"bytes,3,opt,name=neighbor_type,json=neighborType,proto3" json:"neighbor_type,omitempty"`
+	// Selects only the edges that have this label.
+	Label         string `protobuf:"bytes,4,opt,name=label,proto3" json:"label,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1427,6 +1429,13 @@ func (x *ExportedCount) GetDirection() Direction {
 func (x *ExportedCount) GetNeighborType() string {
 	if x != nil {
 		return x.NeighborType
+	}
+	return ""
+}
+
+func (x *ExportedCount) GetLabel() string {
+	if x != nil {
+		return x.Label
 	}
 	return ""
 }
@@ -1775,7 +1784,7 @@ func (x *ShardStatus) GetHealth() string {
 	return ""
 }
 
-// The progress of computing a new derived counter from existing edges. The counter may be too low
+// The progress of computing a new derived counter from existing edges. The counter is incomplete
 // until the backfill has finished on all shards.
 type Backfill struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -1931,11 +1940,12 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\vvertex_type\x18\x01 \x01(\tR\n" +
 	"vertexType\x12/\n" +
 	"\x06counts\x18\x02 \x03(\v2\x17.liana.v1.ExportedCountR\x06counts\x12\x18\n" +
-	"\ametrics\x18\x03 \x03(\tR\ametrics\"{\n" +
+	"\ametrics\x18\x03 \x03(\tR\ametrics\"\x91\x01\n" +
 	"\rExportedCount\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x02 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12#\n" +
-	"\rneighbor_type\x18\x03 \x01(\tR\fneighborType\"b\n" +
+	"\rneighbor_type\x18\x03 \x01(\tR\fneighborType\x12\x14\n" +
+	"\x05label\x18\x04 \x01(\tR\x05label\"b\n" +
 	"\x16ExportVerticesResponse\x124\n" +
 	"\bvertices\x18\x01 \x03(\v2\x18.liana.v1.ExportedVertexR\bvertices\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\x01R\x04done\"8\n" +

@@ -3529,7 +3529,7 @@ func (x *GetRankingResponse) GetSince() int64 {
 type RankedVertex struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
-	// The number of edges, or the value of the metric.
+	// The number of edges, their total weight if the ranking has weights, or the value of the metric.
 	Count         int64 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

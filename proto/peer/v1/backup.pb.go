@@ -520,7 +520,9 @@ type ReadExportRequest struct {
 	Row      []byte `protobuf:"bytes,5,opt,name=row,proto3" json:"row,omitempty"`
 	Neighbor uint64 `protobuf:"varint,6,opt,name=neighbor,proto3" json:"neighbor,omitempty"`
 	// If not 0, reads the list lengths and metrics of the vertices of this type instead of edges.
-	VertexType    uint32 `protobuf:"varint,7,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
+	VertexType uint32 `protobuf:"varint,7,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
+	// See snapshot.ExportQuery.Labeled.
+	Labeled       []*ExportedValue `protobuf:"bytes,8,rep,name=labeled,proto3" json:"labeled,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -602,6 +604,13 @@ func (x *ReadExportRequest) GetVertexType() uint32 {
 		return x.VertexType
 	}
 	return 0
+}
+
+func (x *ReadExportRequest) GetLabeled() []*ExportedValue {
+	if x != nil {
+		return x.Labeled
+	}
+	return nil
 }
 
 type ReadExportResponse struct {
@@ -691,12 +700,14 @@ func (x *ReadExportResponse) GetValues() []*ExportedValue {
 
 // The length of a list, or a metric if metric is not 0.
 type ExportedValue struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	EdgeType      uint32                 `protobuf:"varint,2,opt,name=edge_type,json=edgeType,proto3" json:"edge_type,omitempty"`
-	Direction     uint32                 `protobuf:"varint,3,opt,name=direction,proto3" json:"direction,omitempty"`
-	Metric        uint32                 `protobuf:"varint,4,opt,name=metric,proto3" json:"metric,omitempty"`
-	Value         int64                  `protobuf:"varint,5,opt,name=value,proto3" json:"value,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Id        uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	EdgeType  uint32                 `protobuf:"varint,2,opt,name=edge_type,json=edgeType,proto3" json:"edge_type,omitempty"`
+	Direction uint32                 `protobuf:"varint,3,opt,name=direction,proto3" json:"direction,omitempty"`
+	Metric    uint32                 `protobuf:"varint,4,opt,name=metric,proto3" json:"metric,omitempty"`
+	Value     int64                  `protobuf:"varint,5,opt,name=value,proto3" json:"value,omitempty"`
+	// If not empty, the value counts only the edges that have this label.
+	Label         string `protobuf:"bytes,6,opt,name=label,proto3" json:"label,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -764,6 +775,13 @@ func (x *ExportedValue) GetValue() int64 {
 		return x.Value
 	}
 	return 0
+}
+
+func (x *ExportedValue) GetLabel() string {
+	if x != nil {
+		return x.Label
+	}
+	return ""
 }
 
 type ExportedEdge struct {
@@ -939,7 +957,7 @@ const file_peer_v1_backup_proto_rawDesc = "" +
 	"\x05bytes\x18\x02 \x01(\rR\x05bytes\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\fR\x04last\x12\x16\n" +
 	"\x06digest\x18\x04 \x01(\fR\x06digest\x12\x18\n" +
-	"\acontent\x18\x05 \x01(\fR\acontent\"\xc9\x01\n" +
+	"\acontent\x18\x05 \x01(\fR\acontent\"\xfb\x01\n" +
 	"\x11ReadExportRequest\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x1a\n" +
@@ -948,20 +966,22 @@ const file_peer_v1_backup_proto_rawDesc = "" +
 	"\x03row\x18\x05 \x01(\fR\x03row\x12\x1a\n" +
 	"\bneighbor\x18\x06 \x01(\x04R\bneighbor\x12\x1f\n" +
 	"\vvertex_type\x18\a \x01(\rR\n" +
-	"vertexType\"\xe9\x01\n" +
+	"vertexType\x120\n" +
+	"\alabeled\x18\b \x03(\v2\x16.peer.v1.ExportedValueR\alabeled\"\xe9\x01\n" +
 	"\x12ReadExportResponse\x12+\n" +
 	"\x05edges\x18\x01 \x03(\v2\x15.peer.v1.ExportedEdgeR\x05edges\x124\n" +
 	"\bcounters\x18\x02 \x03(\v2\x18.peer.v1.ExportedCounterR\bcounters\x12\x10\n" +
 	"\x03row\x18\x03 \x01(\fR\x03row\x12\x1a\n" +
 	"\bneighbor\x18\x04 \x01(\x04R\bneighbor\x12\x12\n" +
 	"\x04done\x18\x05 \x01(\bR\x04done\x12.\n" +
-	"\x06values\x18\x06 \x03(\v2\x16.peer.v1.ExportedValueR\x06values\"\x88\x01\n" +
+	"\x06values\x18\x06 \x03(\v2\x16.peer.v1.ExportedValueR\x06values\"\x9e\x01\n" +
 	"\rExportedValue\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tedge_type\x18\x02 \x01(\rR\bedgeType\x12\x1c\n" +
 	"\tdirection\x18\x03 \x01(\rR\tdirection\x12\x16\n" +
 	"\x06metric\x18\x04 \x01(\rR\x06metric\x12\x14\n" +
-	"\x05value\x18\x05 \x01(\x03R\x05value\"z\n" +
+	"\x05value\x18\x05 \x01(\x03R\x05value\x12\x14\n" +
+	"\x05label\x18\x06 \x01(\tR\x05label\"z\n" +
 	"\fExportedEdge\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\rR\x04type\x12\x10\n" +
 	"\x03src\x18\x02 \x01(\x04R\x03src\x12\x10\n" +
@@ -1020,26 +1040,27 @@ var file_peer_v1_backup_proto_depIdxs = []int32{
 	13, // 1: peer.v1.PinSnapshotResponse.sent:type_name -> peer.v1.PinSnapshotResponse.SentEntry
 	14, // 2: peer.v1.PinSnapshotResponse.trimmed:type_name -> peer.v1.PinSnapshotResponse.TrimmedEntry
 	15, // 3: peer.v1.PinSnapshotResponse.received:type_name -> peer.v1.PinSnapshotResponse.ReceivedEntry
-	11, // 4: peer.v1.ReadExportResponse.edges:type_name -> peer.v1.ExportedEdge
-	12, // 5: peer.v1.ReadExportResponse.counters:type_name -> peer.v1.ExportedCounter
-	10, // 6: peer.v1.ReadExportResponse.values:type_name -> peer.v1.ExportedValue
-	17, // 7: peer.v1.ExportedCounter.counter:type_name -> peer.v1.Counter
-	18, // 8: peer.v1.ExportedCounter.value:type_name -> peer.v1.CounterValue
-	0,  // 9: peer.v1.Backup.PauseWrites:input_type -> peer.v1.PauseWritesRequest
-	2,  // 10: peer.v1.Backup.PinSnapshot:input_type -> peer.v1.PinSnapshotRequest
-	4,  // 11: peer.v1.Backup.RetainSnapshots:input_type -> peer.v1.RetainSnapshotsRequest
-	6,  // 12: peer.v1.Backup.ReadSnapshot:input_type -> peer.v1.ReadSnapshotRequest
-	8,  // 13: peer.v1.Backup.ReadExport:input_type -> peer.v1.ReadExportRequest
-	1,  // 14: peer.v1.Backup.PauseWrites:output_type -> peer.v1.PauseWritesResponse
-	3,  // 15: peer.v1.Backup.PinSnapshot:output_type -> peer.v1.PinSnapshotResponse
-	5,  // 16: peer.v1.Backup.RetainSnapshots:output_type -> peer.v1.RetainSnapshotsResponse
-	7,  // 17: peer.v1.Backup.ReadSnapshot:output_type -> peer.v1.ReadSnapshotResponse
-	9,  // 18: peer.v1.Backup.ReadExport:output_type -> peer.v1.ReadExportResponse
-	14, // [14:19] is the sub-list for method output_type
-	9,  // [9:14] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	10, // 4: peer.v1.ReadExportRequest.labeled:type_name -> peer.v1.ExportedValue
+	11, // 5: peer.v1.ReadExportResponse.edges:type_name -> peer.v1.ExportedEdge
+	12, // 6: peer.v1.ReadExportResponse.counters:type_name -> peer.v1.ExportedCounter
+	10, // 7: peer.v1.ReadExportResponse.values:type_name -> peer.v1.ExportedValue
+	17, // 8: peer.v1.ExportedCounter.counter:type_name -> peer.v1.Counter
+	18, // 9: peer.v1.ExportedCounter.value:type_name -> peer.v1.CounterValue
+	0,  // 10: peer.v1.Backup.PauseWrites:input_type -> peer.v1.PauseWritesRequest
+	2,  // 11: peer.v1.Backup.PinSnapshot:input_type -> peer.v1.PinSnapshotRequest
+	4,  // 12: peer.v1.Backup.RetainSnapshots:input_type -> peer.v1.RetainSnapshotsRequest
+	6,  // 13: peer.v1.Backup.ReadSnapshot:input_type -> peer.v1.ReadSnapshotRequest
+	8,  // 14: peer.v1.Backup.ReadExport:input_type -> peer.v1.ReadExportRequest
+	1,  // 15: peer.v1.Backup.PauseWrites:output_type -> peer.v1.PauseWritesResponse
+	3,  // 16: peer.v1.Backup.PinSnapshot:output_type -> peer.v1.PinSnapshotResponse
+	5,  // 17: peer.v1.Backup.RetainSnapshots:output_type -> peer.v1.RetainSnapshotsResponse
+	7,  // 18: peer.v1.Backup.ReadSnapshot:output_type -> peer.v1.ReadSnapshotResponse
+	9,  // 19: peer.v1.Backup.ReadExport:output_type -> peer.v1.ReadExportResponse
+	15, // [15:20] is the sub-list for method output_type
+	10, // [10:15] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_backup_proto_init() }

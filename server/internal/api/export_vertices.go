@@ -22,7 +22,7 @@ func (s *adminService) ExportVertices(
 		return err
 	}
 
-	q := snapshot.ExportQuery{Vertices: table.vertexType}
+	q := snapshot.ExportQuery{Vertices: table.vertexType, Labeled: table.labeled}
 	return s.export(stream, first, q, func(enc *encoder, part snapshot.ExportPage, done float64) error {
 		if enc.VertexTypeDropped(table.vertexType) { // Its string IDs can no longer be looked up.
 			return graph.ErrSchemaChanged
@@ -45,6 +45,7 @@ type vertexTable struct {
 	width      int
 	// columns lists the columns that include a value. The ID and the Value of each key are 0.
 	columns map[snapshot.ExportedValue][]int
+	labeled []snapshot.ExportedValue // the keys of columns that have a label
 	// unfinished is the last row of the previous page, if the next page may continue it.
 	unfinished []vertexRow
 }
@@ -99,9 +100,12 @@ func (t *vertexTable) addCountColumn(sc schemaCodec, column int, count *pb.Expor
 	}
 
 	for _, variant := range variants {
-		key := snapshot.ExportedValue{Type: variant.ID, Dir: k.dir}
+		key := snapshot.ExportedValue{Type: variant.ID, Dir: k.dir, Label: k.label}
 		if variant.Symmetric {
 			key.Dir = graph.Out
+		}
+		if key.Label != "" && t.columns[key] == nil {
+			t.labeled = append(t.labeled, key)
 		}
 		t.columns[key] = append(t.columns[key], column)
 	}
@@ -114,7 +118,7 @@ func (t *vertexTable) add(part snapshot.ExportPage) []vertexRow {
 	t.unfinished = nil
 
 	for _, v := range part.Values {
-		columns := t.columns[snapshot.ExportedValue{Type: v.Type, Dir: v.Dir, Metric: v.Metric}]
+		columns := t.columns[snapshot.ExportedValue{Type: v.Type, Dir: v.Dir, Label: v.Label, Metric: v.Metric}]
 		if len(columns) == 0 || v.Value == 0 {
 			continue
 		}

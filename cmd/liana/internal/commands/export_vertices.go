@@ -1,8 +1,10 @@
 package commands
 
 import (
+	"encoding/hex"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -25,9 +27,13 @@ stored counts, so it is much faster than an export of the edges.
 The columns are vertex_id, the counts, such as like_in, and the metrics. Without --count and --metric,
 the export has all counts and metrics that the type can have. It omits a vertex if all of its columns
 are 0. Counts exclude hidden edges, and derived counters can lag behind their edges.
+
+A count by label, such as vote:in=up, has the column vote_in_up. A label appears in hexadecimal if it
+has characters other than ASCII letters, digits and underscores.
 ` + exportHelp,
 		Example: `  liana export vertices --vertex-type note --file notes.csv
-  liana export vertices --vertex-type note --count like:in --metric views --file notes.parquet`,
+  liana export vertices --vertex-type note --count like:in --metric views --file notes.parquet
+  liana export vertices --vertex-type note --count vote:in=up,vote:in=down --file votes.csv`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := addExportedCounts(req, counts); err != nil {
@@ -58,7 +64,7 @@ are 0. Counts exclude hidden edges, and derived counters can lag behind their ed
 
 	cmd.Flags().StringVar(&req.VertexType, "vertex-type", "", "type of the vertices, such as note")
 	cmd.Flags().StringSliceVar(&counts, "count", nil,
-		"edge `list` to count, such as like:in; the format is TYPE[:in|out[:NEIGHBOR_TYPE]] (repeatable)")
+		"edge `list` to count, such as like:in; the format is TYPE[:in|out[:NEIGHBOR_TYPE]][=LABEL] (repeatable)")
 	cmd.Flags().StringSliceVar(&req.Metrics, "metric", nil, "export the metric with this `name` (repeatable)")
 	_ = cmd.MarkFlagRequired("vertex-type") // The flag exists.
 	flags.register(cmd)
@@ -72,13 +78,11 @@ func addExportedCounts(req *lianav1.ExportVerticesRequest, counts []string) erro
 	}
 
 	for _, list := range lists {
-		if list.Label != "" {
-			return cli.Usagef("--count: an export cannot count by label; remove =%s, or export the edges", list.Label)
-		}
 		req.Counts = append(req.Counts, &lianav1.ExportedCount{
 			Type:         list.Type,
 			Direction:    list.Direction,
 			NeighborType: list.NeighborType,
+			Label:        list.Label,
 		})
 	}
 	return nil
@@ -116,6 +120,9 @@ func vertexColumns(req *lianav1.ExportVerticesRequest) ([]string, error) {
 		if count.NeighborType != "" {
 			name += "_" + count.NeighborType
 		}
+		if count.Label != "" {
+			name += "_" + labelInColumnName(count.Label)
+		}
 		columns = append(columns, name)
 	}
 	columns = append(columns, req.Metrics...)
@@ -126,4 +133,12 @@ func vertexColumns(req *lianav1.ExportVerticesRequest) ([]string, error) {
 		}
 	}
 	return columns, nil
+}
+
+func labelInColumnName(label string) string {
+	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_"
+	if strings.Trim(label, plain) != "" {
+		return hex.EncodeToString([]byte(label))
+	}
+	return label
 }

@@ -39,6 +39,15 @@ func TestExportVertices(t *testing.T) {
 		})
 	}
 
+	c.run("edge add user:a react note:1 --label up")
+	c.run("edge add user:b react note:1 --label up")
+	c.run("edge add user:b react note:2 --label é")
+	byLabel := c.run("export vertices --vertex-type note --count react:in=up,react:in=é")
+	lines := slices.Sorted(strings.FieldsSeq(byLabel))
+	if got, want := strings.Join(lines, " "), "1,2,0 2,0,1 vertex_id,react_in_up,react_in_c3a9"; got != want {
+		t.Errorf("got the counts by label %s, want %s", got, want)
+	}
+
 	type parquetRow struct {
 		ID    string `parquet:"vertex_id"`
 		Likes int64  `parquet:"like_in"`
@@ -53,7 +62,7 @@ func TestExportVertices(t *testing.T) {
 		"--vertex-type page":                         `unknown vertex type "page"`,
 		"--vertex-type note --count like":            "opposite direction",
 		"--vertex-type note --metric likes":          `unknown note metric "likes"`,
-		"--vertex-type note --count react:in=up":     "cannot count by label",
+		"--vertex-type note --count like:in=up":      "label",
 		"--vertex-type note --count like:in,like:in": "two columns",
 	} {
 		r := liana(c.args("export vertices " + flags)...)
@@ -67,20 +76,24 @@ func TestExportVertices(t *testing.T) {
 func TestExportVerticesAcrossPages(t *testing.T) {
 	t.Parallel()
 	const vertices = 32_000
-	addr := startWithSchema(t, `{vertices: [{name: user}], edges: [{name: follow, from: user, to: user}]}`)
+	addr := startWithSchema(t, `{vertices: [{name: user}], edges: [{name: follow, from: user, to: user, labels: one}]}`)
 
 	var text strings.Builder
-	text.WriteString("src,dst\n")
+	text.WriteString("src,dst,label\n")
 	for i := 1; i <= vertices; i++ {
-		fmt.Fprintf(&text, "%d,0\n%d,%d\n", i, i, i%vertices+1)
+		fmt.Fprintf(&text, "%d,0,%d\n%d,%d,2\n", i, i%2, i, i%vertices+1)
 	}
 	mustRun(t, "import", "edges", writeTempFile(t, text.String()), "--addr", addr,
 		"--edge-type", "follow", "--from", "user", "--to", "user")
 
-	got := strings.Fields(mustRun(t, "export", "vertices", "--vertex-type", "user", "--addr", addr))
-	want := []string{"vertex_id,follow_out,follow_in", fmt.Sprintf("0,0,%d", vertices)}
+	got := strings.Fields(mustRun(t, "export", "vertices", "--vertex-type", "user", "--addr", addr,
+		"--count", "follow:out,follow:in,follow:in=1,follow:in=2"))
+	want := []string{
+		"vertex_id,follow_out,follow_in,follow_in_1,follow_in_2",
+		fmt.Sprintf("0,0,%d,%d,0", vertices, vertices/2),
+	}
 	for i := 1; i <= vertices; i++ {
-		want = append(want, fmt.Sprintf("%d,2,1", i))
+		want = append(want, fmt.Sprintf("%d,2,1,0,1", i))
 	}
 	slices.Sort(got)
 	slices.Sort(want)

@@ -1,0 +1,128 @@
+package graph
+
+import (
+	"encoding/json"
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/lianadb/liana/edgelist"
+)
+
+// Limits of Weights.
+const (
+	// maxWeights limits the cost of a sum, which reads the label index once for each label.
+	maxWeights = 32
+	// maxWeight lets a sum include 500 billion edges with MaxLabels labels each before it can overflow.
+	maxWeight = 1_000_000
+)
+
+// Weights maps labels to what they add to a derived counter or to a count in a ranking. An edge weighs the
+// sum of the weights of its labels, so an edge without a listed label weighs 0. If Weights is nil, every
+// edge weighs 1.
+type Weights map[string]int64
+
+// Of returns the weight of an edge with the given Props.
+func (w Weights) Of(props []byte) (weight int64) {
+	if w == nil {
+		return 1
+	}
+	// An edge with malformed attributes has no labels, as in the label index.
+	_, _, _ = edgelist.VisitAttributes(props, func(label []byte) { weight += w[string(label)] })
+	return weight
+}
+
+// Bounds returns limits on the weight of any edge, with lowest <= 0 <= highest.
+func (w Weights) Bounds() (lowest, highest int64) {
+	if w == nil {
+		return 0, 1
+	}
+	for _, weight := range w { // any order: addition commutes
+		lowest += min(weight, 0)
+		highest += max(weight, 0)
+	}
+	return lowest, highest
+}
+
+// A Score is the total weight of some edges.
+type Score struct {
+	Sum int64
+	// Penalty is the amount that negative weights have subtracted from Sum. No subset of the edges weighs more
+	// than Sum + Penalty.
+	Penalty int64
+}
+
+// Plus returns the score of the edges of both s and other.
+func (s Score) Plus(other Score) Score { return Score{s.Sum + other.Sum, s.Penalty + other.Penalty} }
+
+// Score returns the score of all edges of l. It takes O(log n) time for each label of w.
+func (w Weights) Score(l *edgelist.List) (Score, error) { return w.ScoreSince(l, math.MinInt64) }
+
+// ScoreSince is like Score, but includes only the edges whose time is at or after since.
+func (w Weights) ScoreSince(l *edgelist.List, since int64) (s Score, err error) {
+	if w == nil || l.Count() == 0 {
+		s.Sum, err = countSince(l, since)
+		return s, err
+	}
+
+	for label, weight := range w { // any order: addition commutes
+		labeled, err := l.WithLabel(label)
+		if err != nil {
+			return Score{}, err
+		}
+		n, err := countSince(labeled, since)
+		if err != nil {
+			return Score{}, err
+		}
+
+		s.Sum += n * weight
+		s.Penalty -= n * min(weight, 0)
+	}
+	return s, nil
+}
+
+func countSince(l *edgelist.List, since int64) (int64, error) {
+	if since == math.MinInt64 {
+		return int64(l.Count()), nil // Unlike CountWindow, Count reads no pages.
+	}
+	n, err := l.CountWindow(since, math.MaxInt64)
+	return int64(n), err
+}
+
+// String returns the weights as a JSON object with sorted keys, or "" if w is nil.
+func (w Weights) String() string {
+	if w == nil {
+		return ""
+	}
+	b, _ := json.Marshal(w) // A map of strings to integers always has an encoding.
+	return string(b)
+}
+
+// validate checks weights for the edges of type def.
+func (w Weights) validate(path string, def *EdgeTypeDef) error {
+	switch lowest, highest := w.Bounds(); {
+	case w == nil:
+		return nil
+	case def.Labels == NoLabels:
+		return schemaErrorf("%s: edge type %q has no labels; add `labels: one` or `labels: many` to it", path, def.Name)
+	case len(w) > maxWeights:
+		return schemaErrorf("%s: has %d labels (allowed: at most %d)", path, len(w), maxWeights)
+	case lowest == 0 && highest == 0:
+		return schemaErrorf("%s: give a label a weight other than 0, or omit weights to count every edge once", path)
+	}
+
+	for _, label := range slices.Sorted(maps.Keys(w)) {
+		if err := ValidateLabel(path, label); err != nil {
+			return schemaErrorf("%v", err)
+		}
+		if def.IndexUnknownLabel([]string{label}, nil) >= 0 {
+			return schemaErrorf("%s: %q is not in the allowed_labels of %q; add it there, or remove its weight",
+				path, label, def.Name)
+		}
+		if weight := w[label]; weight < -maxWeight || weight > maxWeight {
+			return schemaErrorf("%s: the weight %d of %q is out of range (allowed: %d to %d)",
+				path, weight, label, -maxWeight, maxWeight)
+		}
+	}
+	return nil
+}
