@@ -68,7 +68,9 @@ type EditResult struct {
 	// Timeline is the one that Position belongs to, or 0 if unknown. Restoring a
 	// backup starts a new history.
 	Timeline Timeline
-	Err      error
+	// Quota is set if the edit has a quota, unless it failed with an error other than ErrQuotaExceeded.
+	Quota QuotaStatus
+	Err   error
 }
 
 // EditsToken returns a consistency token that covers the results of es, or nil if no shard applied

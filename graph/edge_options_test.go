@@ -98,6 +98,7 @@ func TestMutationsAreCheckedAgainstEdgeOptions(t *testing.T) {
 		{byTime, Mutation{Op: OpDelete}, labels("a"), "labels"},
 		{byTime, Mutation{Op: OpDelete, Time: -1}, labels(), "time"},
 		{byTime, Mutation{Op: OpAdd, Conditions: []Condition{{Type: 1}}}, labels(), "conditions"},
+		{byTime, Mutation{Op: OpUpdate, Keep: FieldTime}, labels(), "update_mask"},
 		{byTime, Mutation{Op: OpAdd, Quota: &Quota{Name: "q", Limit: 1, PeriodSeconds: 1}}, labels(), "quota"},
 	} {
 		var err error

@@ -15,13 +15,29 @@ type Op uint8
 const (
 	OpAdd    Op = iota + 1 // has no effect if the edge exists
 	OpDelete               // has no effect if the edge does not exist
-	OpUpdate               // replaces the time and properties of an existing edge
+	OpUpdate               // replaces the fields of an existing edge, except those in Mutation.Keep
 	OpUpsert               // updates the edge if it exists, and adds it otherwise
 	OpToggle               // deletes the edge if it exists, and adds it otherwise
 )
 
 // MayAdd reports whether the operation can create an edge.
 func (op Op) MayAdd() bool { return op == OpAdd || op == OpUpsert || op == OpToggle }
+
+// EdgeFields is a set of the fields of an edge that an update can replace.
+type EdgeFields uint8
+
+// These are the fields of an edge. The values are stored in the Raft log, so they must not change.
+const (
+	FieldTime EdgeFields = 1 << iota
+	FieldProperties
+	FieldLabels
+	FieldExpiry
+
+	AllEdgeFields = FieldTime | FieldProperties | FieldLabels | FieldExpiry
+)
+
+// Has reports whether field is in the set.
+func (s EdgeFields) Has(field EdgeFields) bool { return s&field != 0 }
 
 // WriteID identifies a mutation or counter edit across its attempts, by a request ID or by a writer's
 // call.
@@ -47,6 +63,7 @@ type Condition struct {
 // Mutation is a write of one edge. Type determines the vertex types of Src and Dst.
 type Mutation struct {
 	Op       Op
+	Keep     EdgeFields // the fields whose stored values an OpUpdate keeps
 	Type     EdgeType
 	Src, Dst uint64
 	Time     int64  // Unix microseconds; 0 uses the shard's log time
@@ -97,19 +114,21 @@ const (
 
 	// The remaining outcomes are internal to the state machine. Unless noted, clients see Failed with
 	// the corresponding error.
-	RejectedDeleting   // reported to clients as ErrDeleting
-	RejectedHidden     // reported to clients as ErrHidden
-	RejectedQuota      // reported to clients as a LimitError
-	RejectedDegree     // reported to clients as a LimitError
-	RejectedIDReused   // reported to clients as ErrRequestIDReused
-	RejectedIDTooOld   // reported to clients as ErrIDTooOld
-	RejectedLoading    // reported to clients as ErrLoading
-	RejectedExpired    // reported to clients as Unknown with ErrCallExpired
-	RejectedCondition  // reported to clients as ErrConditionFailed
-	RejectedLabels     // reported to clients as ErrLabelLimit
-	RejectedTooOld     // reported to clients as ErrWriteTooOld
-	RejectedPastExpiry // reported to clients as an InvalidError
-	RejectedNewLabel   // reported to clients as an InvalidError
+	RejectedDeleting    // reported to clients as ErrDeleting
+	RejectedHidden      // reported to clients as ErrHidden
+	RejectedQuota       // reported to clients as a LimitError
+	RejectedDegree      // reported to clients as a LimitError
+	RejectedIDReused    // reported to clients as ErrRequestIDReused
+	RejectedIDTooOld    // reported to clients as ErrIDTooOld
+	RejectedLoading     // reported to clients as ErrLoading
+	RejectedExpired     // reported to clients as Unknown with ErrCallExpired
+	RejectedCondition   // reported to clients as ErrConditionFailed
+	RejectedLabels      // reported to clients as ErrLabelLimit
+	RejectedTooOld      // reported to clients as ErrWriteTooOld
+	RejectedPastExpiry  // reported to clients as an InvalidError
+	RejectedNewLabel    // reported to clients as an InvalidError
+	RejectedEarlyExpiry // reported to clients as an InvalidError
+	RejectedTooLarge    // reported to clients as an InvalidError
 )
 
 // MutationResult is the result of one mutation. Err is set if Outcome is InversePending, Failed or
@@ -122,8 +141,10 @@ type MutationResult struct {
 	// PreviousLabel is the edge's label before the mutation. For a type with ManyLabels, it is the first of
 	// the mutation's labels that the edge already had.
 	PreviousLabel string
-	Err           error
-	Token         *Token // covers only this mutation; nil unless it is Single and was applied
+	// Quota is set if the mutation has a quota, unless it failed with an error other than ErrQuotaExceeded.
+	Quota QuotaStatus
+	Err   error
+	Token *Token // covers only this mutation; nil unless it is Single and was applied
 	// Count is the length of the destination's list after the mutation. It is nil unless the mutation has
 	// ReturnCount. It is also nil if the leader did not learn the length, and the caller must then read it.
 	Count *uint64

@@ -9,7 +9,7 @@ import (
 )
 
 // NormalizeMutations validates mutations in place. It orders the endpoints of symmetric edges so
-// that Src is the smaller ID, and clears the fields that a delete ignores.
+// that Src is the smaller ID, and clears the fields that a delete or a partial update ignores.
 func (md *Metadata) NormalizeMutations(s *Schema, ms []Mutation) error {
 	if err := md.CheckClock(); err != nil {
 		return err
@@ -62,8 +62,39 @@ func (s *Schema) normalizeMutation(field func(string) string, m *Mutation, now i
 		return Invalidf(field("op"), "ADD, DELETE, UPDATE or UPSERT", "unknown operation %d", m.Op)
 	}
 
+	if err := normalizePartialUpdate(field, m); err != nil {
+		return err
+	}
+
 	return cmp.Or(validateTime(field("time"), m.Time, now), validateAttributes(field, def, m),
 		validateConflicts(field, def, m), s.validateConditions(field, def, m), validateEdgeQuota(field, def, m))
+}
+
+// normalizePartialUpdate validates m.Keep, and clears the fields that it names.
+func normalizePartialUpdate(field func(string) string, m *Mutation) error {
+	switch {
+	case m.Keep == 0:
+		return nil
+	case m.Op != OpUpdate || m.Keep >= AllEdgeFields:
+		return Invalidf(field("update_mask"), "one or more fields of an edge, and only with UPDATE",
+			"operation %d cannot keep the fields %#x", m.Op, m.Keep)
+	}
+
+	a := edgelist.ParseAttributes(m.Props)
+	if m.Keep.Has(FieldTime) {
+		m.Time = 0
+	}
+	if m.Keep.Has(FieldProperties) {
+		a.Data = nil
+	}
+	if m.Keep.Has(FieldLabels) {
+		a.Labels = nil
+	}
+	if m.Keep.Has(FieldExpiry) {
+		a.ExpireAt = 0
+	}
+	m.Props = a.Encode()
+	return nil
 }
 
 // ValidateAttributes checks the labels, expiry and properties of an add with the given time and Props.
@@ -107,6 +138,9 @@ func validateConflicts(field func(string) string, def *EdgeTypeDef, m *Mutation)
 	case m.Quota != nil:
 		name = "quota"
 		what = "a quota"
+	case m.Keep != 0:
+		name = "update_mask"
+		what = "a partial update"
 	case len(m.Conditions) > 0:
 		name = "conditions"
 		what = "a condition"

@@ -6,9 +6,14 @@ import (
 )
 
 // Quota limits how many edges one source vertex may add, or how much one counter may be
-// incremented, per time period.
-// Usage is keyed by Name, PeriodSeconds and that vertex or counter. Changing the limit or the time
-// zone therefore does not reset the usage.
+// incremented, per time period. Usage is keyed only by Name and that vertex or counter.
+//
+// The first write that is charged in a period fixes its end. That is the next boundary in the write's time
+// zone, but no earlier than one length after the previous period ended. If the two lengths differ, the shorter
+// one counts. A period therefore never ends more than one length after its first write.
+//
+// If no write names a period shorter than P or a limit above L, the writes in any interval of length T cost at
+// most L × (⌈T/P⌉ + 1), whatever their time zones. That is also the bound for a single time zone.
 type Quota struct {
 	Name          string
 	Limit         int64
@@ -16,6 +21,22 @@ type Quota struct {
 	// UTCOffsetSeconds selects the time zone for period boundaries, in seconds east of UTC. Periods
 	// are counted from midnight on January 1, 1970 in that zone.
 	UTCOffsetSeconds int64
+}
+
+// QuotaStatus is the state of a Quota after a write. The zero value means that there is none.
+type QuotaStatus struct {
+	Remaining int64 // the cost that the write's limit still allows in this period; never negative
+	ResetAt   int64 // Unix microseconds at which the period ends
+}
+
+// Exceeded returns the error for a write that q has rejected.
+func (q *Quota) Exceeded(status QuotaStatus) *LimitError {
+	return &LimitError{
+		Name:      q.Name,
+		Limit:     q.Limit,
+		Remaining: status.Remaining,
+		ResetAt:   status.ResetAt,
+	}
 }
 
 // Limits on the fields of a Quota.
@@ -27,9 +48,10 @@ const (
 
 // LimitError reports that a quota or the max_out_degree of an edge type rejected a write.
 type LimitError struct {
-	Name    string // of the quota or the edge type
-	Limit   int64
-	ResetAt int64 // Unix microseconds at which the quota resets; 0 for max_out_degree
+	Name      string // of the quota or the edge type
+	Limit     int64
+	Remaining int64 // see QuotaStatus; 0 for max_out_degree
+	ResetAt   int64 // Unix microseconds at which the quota resets; 0 for max_out_degree
 }
 
 func (e *LimitError) Error() string {
@@ -40,8 +62,8 @@ func (e *LimitError) Error() string {
 	}
 	// Put the quota's name last, so that truncating a long message does not cut off the limit or the
 	// reset time.
-	return fmt.Sprintf("quota exceeded: the limit is %d per period, and it resets at %s (quota %q)",
-		e.Limit, time.UnixMicro(e.ResetAt).UTC().Format(time.RFC3339), e.Name)
+	return fmt.Sprintf("quota exceeded: the limit is %d per period with %d remaining, and it resets at %s (quota %q)",
+		e.Limit, e.Remaining, time.UnixMicro(e.ResetAt).UTC().Format(time.RFC3339), e.Name)
 }
 
 // Unwrap returns ErrQuotaExceeded or ErrDegreeLimit.

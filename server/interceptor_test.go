@@ -213,12 +213,14 @@ func TestInversePendingReportsForwardResult(t *testing.T) {
 	r.fake.hook(func(f *fakeBackend) {
 		f.onMutate = func(context.Context, []graph.Mutation) ([]graph.MutationResult, error) {
 			err := fmt.Errorf("shard 2: %w: %w", graph.ErrInversePending, context.DeadlineExceeded)
-			return []graph.MutationResult{{Outcome: graph.InversePending, Changed: true, Err: err}}, nil
+			quota := graph.QuotaStatus{Remaining: 3, ResetAt: 4}
+			return []graph.MutationResult{{Outcome: graph.InversePending, Changed: true, Quota: quota, Err: err}}, nil
 		}
 	})
 	_, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 1)})
 	info := wantError(t, err, codes.Aborted, "INVERSE_PENDING", "")
-	if info.Metadata["changed"] != "true" || info.Metadata["token"] != hookToken().Encode() {
+	if info.Metadata["changed"] != "true" || info.Metadata["token"] != hookToken().Encode() ||
+		info.Metadata["remaining"] != "3" || info.Metadata["reset_at"] != "4" {
 		t.Errorf("unexpected error metadata: %v", info.Metadata)
 	}
 	session := graph.Token{Timeline: 1, Seen: []graph.SlotPosition{{Slot: 5, Position: 6}}}

@@ -106,6 +106,7 @@ func TestStreamCommitsWaitingBatchesTogether(t *testing.T) {
 						if m.Src == m.Dst {
 							results[i] = graph.MutationResult{Outcome: graph.Failed, Err: graph.ErrHidden}
 						}
+						results[i].Quota = graph.QuotaStatus{Remaining: int64(m.Dst), ResetAt: int64(m.Src + 1)}
 					}
 					return results, nil
 				}
@@ -139,6 +140,10 @@ func TestStreamCommitsWaitingBatchesTogether(t *testing.T) {
 					resp.Outcomes[n] != pb.Outcome_FAILED ||
 					len(resp.Errors) != 1 || resp.Errors[0].Index != uint32(n) {
 					t.Fatalf("response %d: %v, %v", n, resp, err)
+				}
+				last := resp.Quotas[uint32(n)]
+				if len(resp.Quotas) != int(n+1) || last.GetRemaining() != int64(n) || last.GetResetAt() != int64(n+1) {
+					t.Errorf("response %d has the quotas %v", n, resp.Quotas)
 				}
 			}
 			_, err = stream.Recv()

@@ -33,7 +33,8 @@ func TestLimitErrorsHaveDetails(t *testing.T) {
 				if m.ID.Request != "id" || m.ID.Ordinal != uint32(i) || m.Op != graph.OpUpsert || m.Quota == nil {
 					return nil, graph.Invalidf("mutations", "", "unexpected mutation %+v", m)
 				}
-				results = append(results, graph.MutationResult{Outcome: graph.Failed, Err: exceeded})
+				status := graph.QuotaStatus{ResetAt: exceeded.ResetAt}
+				results = append(results, graph.MutationResult{Outcome: graph.Failed, Quota: status, Err: exceeded})
 			}
 			return results, nil
 		}
@@ -43,7 +44,7 @@ func TestLimitErrorsHaveDetails(t *testing.T) {
 		&pb.AddEdgeRequest{Edge: like(1, 2), Upsert: true, Quota: quota, RequestId: "id"})
 	meta := wantError(t, err, codes.FailedPrecondition, "QUOTA_EXCEEDED", "").GetMetadata()
 	if meta["quota"] != exceeded.Name || meta["limit"] != "9223372036854775807" ||
-		meta["reset_at"] != "1800000000000000" || meta["retryable"] != "false" {
+		meta["reset_at"] != "1800000000000000" || meta["remaining"] != "0" || meta["retryable"] != "false" {
 		t.Errorf("unexpected metadata %v", meta)
 	}
 	batch := &pb.MutateEdgesRequest{RequestId: "id"}

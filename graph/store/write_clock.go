@@ -10,7 +10,7 @@ import (
 func (w *Writer) checkEdgeExpiries(schema *graph.Schema, mutations []graph.Mutation) error {
 	for i := range mutations {
 		m := &mutations[i]
-		if m.Op == graph.OpDelete {
+		if m.Op == graph.OpDelete || m.Keep.Has(graph.FieldExpiry) {
 			continue
 		}
 

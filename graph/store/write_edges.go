@@ -220,7 +220,7 @@ func (p *pendingWrite) recordResult(b *shardBatch, effects []codec.MutationEffec
 			continue
 		}
 		if err := p.rejection(b.shard, i, effect); err != nil {
-			p.results[i] = graph.MutationResult{Outcome: graph.Failed, Err: err}
+			p.results[i] = graph.MutationResult{Outcome: graph.Failed, Quota: effect.Quota, Err: err}
 			continue
 		}
 
@@ -229,6 +229,7 @@ func (p *pendingWrite) recordResult(b *shardBatch, effects []codec.MutationEffec
 			Changed:       effect.Outcome == graph.Changed,
 			Created:       effect.Created,
 			PreviousLabel: effect.PreviousLabel,
+			Quota:         effect.Quota,
 		}
 		p.inverses[i].to = effect.Inverse.Shard
 		p.inverses[i].pos = effect.Inverse.Position
@@ -250,7 +251,7 @@ func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffec
 	case graph.RejectedIDTooOld:
 		return graph.ErrIDTooOld
 	case graph.RejectedQuota:
-		return &graph.LimitError{Name: m.Quota.Name, Limit: m.Quota.Limit, ResetAt: effect.Detail}
+		return m.Quota.Exceeded(effect.Quota)
 	case graph.RejectedDegree:
 		def, _ := p.schema.EdgeTypeByID(m.Type)
 		return &graph.LimitError{Name: def.Name, Limit: effect.Detail}
@@ -265,6 +266,12 @@ func (p *pendingWrite) rejection(shard uint32, i int, effect codec.MutationEffec
 		return def.TooOldError()
 	case graph.RejectedPastExpiry:
 		return graph.Invalidf("expire_at", "a future time in microseconds", "the time is in the past")
+	case graph.RejectedEarlyExpiry:
+		return graph.Invalidf("expire_at", "a time after the edge's time",
+			"the updated edge would expire before its own time; update the time and the expiry together")
+	case graph.RejectedTooLarge:
+		return graph.Invalidf("properties", fmt.Sprintf("at most %d bytes encoded", graph.MaxProps),
+			"the updated edge would be too large; its properties and labels count together, so shorten either")
 	case graph.Failed:
 		src, _ := p.slots(i)
 		return p.writer.errNotOwned(shard, src)

@@ -66,6 +66,7 @@ func ageMillis(id *graph.WriteID) uint64 { return uint64(id.Age(time.Now()).Mill
 func mutationFromProto(m *peerv1.Mutation) graph.Mutation {
 	return graph.Mutation{
 		Op:            graph.Op(m.GetOp()),
+		Keep:          graph.EdgeFields(m.GetKeep()),
 		Type:          graph.EdgeType(m.GetType()),
 		Src:           m.GetSrc(),
 		Dst:           m.GetDst(),
@@ -87,6 +88,7 @@ func mutationFromProto(m *peerv1.Mutation) graph.Mutation {
 func mutationToProto(m graph.Mutation) *peerv1.Mutation {
 	return &peerv1.Mutation{
 		Op:            uint32(m.Op),
+		Keep:          uint32(m.Keep),
 		Type:          uint32(m.Type),
 		Src:           m.Src,
 		Dst:           m.Dst,
@@ -119,6 +121,7 @@ func mutationResultToProto(r graph.MutationResult) *peerv1.MutationResult {
 		Token:         r.Token.Encode(),
 		Count:         r.Count,
 		PreviousLabel: r.PreviousLabel,
+		Quota:         quotaStatusToProto(r.Quota),
 	}
 }
 
@@ -144,6 +147,17 @@ func quotaToProto(q *graph.Quota) *peerv1.Quota {
 		PeriodSeconds:    q.PeriodSeconds,
 		UtcOffsetSeconds: q.UTCOffsetSeconds,
 	}
+}
+
+func quotaStatusFromProto(s *peerv1.QuotaStatus) graph.QuotaStatus {
+	return graph.QuotaStatus{Remaining: s.GetRemaining(), ResetAt: s.GetResetAt()}
+}
+
+func quotaStatusToProto(s graph.QuotaStatus) *peerv1.QuotaStatus {
+	if s.ResetAt == 0 {
+		return nil
+	}
+	return &peerv1.QuotaStatus{Remaining: s.Remaining, ResetAt: s.ResetAt}
 }
 
 func edgeFromProto(e *peerv1.Edge) edgelist.Edge {
@@ -258,6 +272,7 @@ func editResultToProto(r graph.EditResult) *peerv1.EditResult {
 		Changed:  r.Changed,
 		Position: uint64(r.Position),
 		Timeline: uint64(r.Timeline),
+		Quota:    quotaStatusToProto(r.Quota),
 		Error:    encodeError(r.Err),
 	}
 }

@@ -26,7 +26,7 @@ func encodeError(err error) *peerv1.Error {
 		out.Invalid = &peerv1.InvalidField{Field: e.Field, Limit: e.Limit, Message: strings.ToValidUTF8(e.Msg, "?")}
 	}
 	if e, ok := errors.AsType[*graph.LimitError](err); ok {
-		out.Exceeded = &peerv1.ExceededLimit{Name: e.Name, Limit: e.Limit, ResetAt: e.ResetAt}
+		out.Exceeded = &peerv1.ExceededLimit{Name: e.Name, Limit: e.Limit, Remaining: e.Remaining, ResetAt: e.ResetAt}
 	}
 	if e, ok := errors.AsType[*graph.MovedError](err); ok {
 		out.Moved = &peerv1.Redirect{Shard: e.Shard, Leader: e.Leader, Owners: mapSlice(e.Owners, descriptorToProto)}
@@ -51,7 +51,7 @@ func decodeError(node string, e *peerv1.Error) error {
 		return &graph.InvalidError{Field: d.Field, Limit: d.Limit, Msg: d.Message}
 	}
 	if d := e.Exceeded; d != nil {
-		return &graph.LimitError{Name: d.Name, Limit: d.Limit, ResetAt: d.ResetAt}
+		return &graph.LimitError{Name: d.Name, Limit: d.Limit, Remaining: d.Remaining, ResetAt: d.ResetAt}
 	}
 
 	cause := rpcerr.Decode(e.Reasons)

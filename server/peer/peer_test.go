@@ -788,7 +788,8 @@ func TestReferralKeepsItsCause(t *testing.T) {
 
 func TestLimitErrorsKeepTheirDetails(t *testing.T) {
 	for _, want := range []error{
-		&graph.LimitError{Name: "q", Limit: 5, ResetAt: 9}, &graph.LimitError{Name: "follow", Limit: 7},
+		&graph.LimitError{Name: "q", Limit: 5, Remaining: 2, ResetAt: 9},
+		&graph.LimitError{Name: "follow", Limit: 7},
 	} {
 		if got := decodeError("b", encodeError(want)); !reflect.DeepEqual(got, want) {
 			t.Errorf("got %v, want %v", got, want)

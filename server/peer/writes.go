@@ -88,6 +88,7 @@ func (c *Client) Mutate(
 			Err:           decodeError(c.node, r.GetError()),
 			Count:         r.Count,
 			PreviousLabel: r.GetPreviousLabel(),
+			Quota:         quotaStatusFromProto(r.GetQuota()),
 		}
 		if results[i].Token, err = c.token(r.GetToken()); err != nil {
 			return nil, nil, err
@@ -118,6 +119,7 @@ func (c *Client) EditCounters(ctx context.Context, es []graph.CounterEdit) ([]gr
 			},
 			Position: graph.Position(r.GetPosition()),
 			Timeline: graph.Timeline(r.GetTimeline()),
+			Quota:    quotaStatusFromProto(r.GetQuota()),
 			Err:      decodeError(c.node, r.GetError()),
 		}
 	}), nil

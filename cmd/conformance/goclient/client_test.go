@@ -43,17 +43,18 @@ func testEdges(t *testing.T, s *client.Session) {
 	e := client.E(ann, "like", client.V("comment", "1"))
 	wantError(t, errorOf(s.UpdateEdge(ctx, e)), client.ErrNotFound)
 	for range 2 {
-		want(t, "{true true 1 }", must(s.AddEdge(ctx, e, client.ReturnCount(), client.WithRequestID("first"))))
+		want(t, "{true true 1  <nil>}", must(s.AddEdge(ctx, e, client.ReturnCount(), client.WithRequestID("first"))))
 	}
-	want(t, "{false false -1 }", must(s.AddEdge(ctx, e, client.ForwardOnly())))
+	want(t, "{false false -1  <nil>}", must(s.AddEdge(ctx, e, client.ForwardOnly())))
 	e.Time, e.Properties = time.Unix(5, 0).UTC(), map[string]string{"emoji": "heart"}
 	wantError(t, errorOf(s.AddEdge(ctx, e, client.WithUpsert())), client.ErrInvalid)
-	want(t, "{true false -1 } {false false -1 }", must(s.AddEdge(ctx, e, client.WithUpsert(), client.Allow1970())),
+	want(t, "{true false -1  <nil>} {false false -1  <nil>}",
+		must(s.AddEdge(ctx, e, client.WithUpsert(), client.Allow1970())),
 		must(s.UpdateEdge(ctx, e, client.Allow1970())))
 	want(t, fmt.Sprint(e), must(s.Linearizable().GetEdge(ctx, client.E(e.Src, e.Type, e.Dst))))
 	want(t, "true [true false]", must(s.HasEdge(ctx, e)),
 		must(s.HasEdges(ctx, []client.Edge{e, client.E(client.V("user", "x"), "like", e.Dst)})))
-	want(t, "{true false 0 } {true true -1 }", must(s.DeleteEdge(ctx, e, client.ReturnCount())),
+	want(t, "{true false 0  <nil>} {true true -1  <nil>}", must(s.DeleteEdge(ctx, e, client.ReturnCount())),
 		must(s.ToggleEdge(ctx, e, client.Allow1970())))
 	wantError(t, errorOf(s.DeleteEdge(ctx, e, client.WithQuota(client.Quota{Limit: 1}))), client.ErrInvalid)
 	wantError(t, errorOf(s.AddEdge(ctx, client.E(ann, "like", client.V("note", "x")))), client.ErrInvalid)
@@ -63,7 +64,7 @@ func testEdges(t *testing.T, s *client.Session) {
 		{Op: client.Add, Edge: client.E(ann, "follow", client.V("user", "y"))}, {Op: client.Delete, Edge: e},
 	})
 	wantError(t, err, client.ErrListFull)
-	want(t, "[{true } {false } {true }] 1", results,
+	want(t, "[{true  <nil>} {false  <nil>} {true  <nil>}] 1", results,
 		err.(*client.BatchError).Items[1].(*client.Error).Metadata["limit"])
 
 	must(s.HideVertex(ctx, ann))
@@ -116,21 +117,21 @@ func testLists(t *testing.T, s *client.Session) {
 func testCounters(t *testing.T, s *client.Session) {
 	ctx, views, key := t.Context(), client.V("note", "1").Metric("views"), client.Counter{Key: "k"}
 	expiry := time.Now().Add(time.Hour).Truncate(time.Second)
-	want(t, "{2 true} <nil>", must(s.IncrBy(ctx, views, 2)), s.SetCounter(ctx, key, 7, expiry))
+	want(t, "{2 true <nil>} <nil>", must(s.IncrBy(ctx, views, 2)), s.SetCounter(ctx, key, 7, expiry))
 	results, err := s.IncrByBatch(ctx, []client.Increment{
 		{Counter: views, Delta: 1}, {Counter: key, Delta: 1, Max: new(int64(7))},
 		{Counter: key, Delta: 2, Quota: client.Quota{Name: "q", Limit: 1, Period: time.Hour}},
 	})
 	wantError(t, err, client.ErrQuotaExceeded)
-	want(t, "[{3 true} {7 false}] map[views:3]", results[:2], must(s.GetMetrics(ctx, views.Vertex)))
+	want(t, "[{3 true <nil>} {7 false <nil>}] map[views:3]", results[:2], must(s.GetMetrics(ctx, views.Vertex)))
 	want(t, "true", must(s.GetCounters(ctx, []client.Counter{key}))[0].ExpireAt.Equal(expiry))
 	want(t, "true 0", must(s.DeleteCounter(ctx, key)), must(s.GetCounter(ctx, key)))
 
 	binary := client.Counter{Key: "\xff"}
-	want(t, "{5 true}", must(s.IncrBy(ctx, binary, 5, client.WithReceipt("r"))))
+	want(t, "{5 true <nil>}", must(s.IncrBy(ctx, binary, 5, client.WithReceipt("r"))))
 	wantError(t, errorOf(s.IncrBy(ctx, binary, 5, client.WithReceipt("r"))), client.ErrConditionFailed)
-	want(t, "{5 false}", must(s.IncrBy(ctx, binary, 1, client.WithMax(5))))
-	want(t, "{5 false}", must(s.IncrBy(ctx, binary, -1, client.WithMin(5))))
+	want(t, "{5 false <nil>}", must(s.IncrBy(ctx, binary, 1, client.WithMax(5))))
+	want(t, "{5 false <nil>}", must(s.IncrBy(ctx, binary, -1, client.WithMin(5))))
 
 	var changes []string
 	for batch, err := range s.Watch(ctx, client.WatchQuery{FromOldest: true, UntilCaughtUp: true}) {

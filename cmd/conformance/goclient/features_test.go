@@ -22,6 +22,8 @@ rankings: [{name: blocked, count: blocked_by, window: 24h}]`))
 	c := newClient(t, client.Config{Addrs: []string{srv.Addr}})
 	t.Run("label writes", func(t *testing.T) { testLabelWrites(t, c.Session("")) })
 	t.Run("label reads", func(t *testing.T) { testLabelReads(t, c.Session("")) })
+	t.Run("update mask", func(t *testing.T) { testUpdateMask(t, c.Session("")) })
+	t.Run("quota status", func(t *testing.T) { testQuotaStatus(t, c.Session("")) })
 	t.Run("clear and expire", func(t *testing.T) { testClearAndExpire(t, c) })
 	t.Run("conditions", func(t *testing.T) { testConditions(t, c.Session("")) })
 	t.Run("ranking", func(t *testing.T) { testRanking(t, c) })
@@ -32,11 +34,11 @@ rankings: [{name: blocked, count: blocked_by, window: 24h}]`))
 func testLabelWrites(t *testing.T, s *client.Session) {
 	ctx, e := t.Context(), client.E(client.V("user", "ann"), "reaction", client.V("note", "1"))
 	e.ExpireAt = time.Now().Add(time.Hour).Truncate(time.Second).UTC()
-	want(t, "{true true -1 }", must(s.AddEdge(ctx, e.WithLabels("heart", "fire"))))
-	want(t, "{true true -1 } {true false -1 fire}",
+	want(t, "{true true -1  <nil>}", must(s.AddEdge(ctx, e.WithLabels("heart", "fire"))))
+	want(t, "{true true -1  <nil>} {true false -1 fire <nil>}",
 		must(s.ToggleEdge(ctx, e.WithLabels("wow"))), must(s.ToggleEdge(ctx, e.WithLabels("fire"))))
-	want(t, "{true false -1 wow}", must(s.DeleteEdge(ctx, e.WithLabels("wow"))))
-	want(t, "[{true } {true heart}]", must(s.MutateEdges(ctx, []client.Mutation{
+	want(t, "{true false -1 wow <nil>}", must(s.DeleteEdge(ctx, e.WithLabels("wow"))))
+	want(t, "[{true  <nil>} {true heart <nil>}]", must(s.MutateEdges(ctx, []client.Mutation{
 		{Op: client.Add, Edge: e.WithLabels("sad")}, {Op: client.Delete, Edge: e.WithLabels("heart")},
 	})))
 	got := must(s.GetEdge(ctx, e))
@@ -115,7 +117,7 @@ func testConditions(t *testing.T, s *client.Session) {
 		{Op: client.Add, Edge: follow, If: []client.Condition{{Type: "block", Reverse: true}}},
 	})
 	wantError(t, err, client.ErrConditionFailed)
-	want(t, "[{false } {true }]", results)
+	want(t, "[{false  <nil>} {true  <nil>}]", results)
 }
 
 // The ranking must include the block that testConditions added.
@@ -134,10 +136,10 @@ func testLateEvents(t *testing.T, s *client.Session) {
 	e.Time = time.Now().Add(-2 * time.Hour)
 	before, old := e.Time.Add(-time.Second), client.AllowOld()
 	wantError(t, errorOf(s.AddEdge(ctx, e)), client.ErrWriteTooOld)
-	want(t, "{true true -1 } {false false -1 up}", must(s.AddEdge(ctx, e.WithLabels("up"), old)),
+	want(t, "{true true -1  <nil>} {false false -1 up <nil>}", must(s.AddEdge(ctx, e.WithLabels("up"), old)),
 		must(s.DeleteEdge(ctx, e, client.DeleteAt(before), old)))
-	want(t, "{false false -1 up}", must(s.UpdateEdge(ctx, e.WithLabels("up"), old)))
-	want(t, "[{false up} {true up}]", must(s.MutateEdges(ctx, []client.Mutation{
+	want(t, "{false false -1 up <nil>}", must(s.UpdateEdge(ctx, e.WithLabels("up"), old)))
+	want(t, "[{false up <nil>} {true up <nil>}]", must(s.MutateEdges(ctx, []client.Mutation{
 		{Op: client.Delete, Edge: e, DeleteAt: before}, {Op: client.Delete, Edge: e, DeleteAt: e.Time},
 	}, old)))
 }
@@ -163,4 +165,60 @@ func testUnsupportedArguments(t *testing.T, c *client.Client) {
 	for i, err := range errs {
 		wantError(t, fmt.Errorf("case %d: %w", i, err), client.ErrInvalid)
 	}
+}
+
+func testUpdateMask(t *testing.T, s *client.Session) {
+	ctx := t.Context()
+	e := client.E(client.V("user", "mask"), "reaction", client.V("note", "900")).WithLabels("wow")
+	e.Time = time.Unix(5, 0).UTC() // An update that ignores this time needs no Allow1970.
+	must(s.AddEdge(ctx, e, client.Allow1970()))
+
+	e.Properties = map[string]string{"a": "1"}
+	must(s.UpdateEdge(ctx, e.WithLabels("ignored"), client.WithUpdateMask(client.FieldProperties)))
+	want(t, fmt.Sprint(e), must(s.GetEdge(ctx, e)))
+
+	relabel := client.Mutation{Op: client.Update, Edge: e.WithLabels("fire")}
+	relabel.Edge.Properties = nil
+	relabel.UpdateMask = []client.EdgeField{client.FieldLabels}
+	must(s.MutateEdges(ctx, []client.Mutation{relabel}))
+	want(t, fmt.Sprint(e.WithLabels("fire")), must(s.GetEdge(ctx, e)))
+
+	e.Time = time.Time{}
+	upsert := client.Mutation{Op: client.Upsert, Edge: e, UpdateMask: relabel.UpdateMask}
+	wantError(t, errorOf(s.MutateEdges(ctx, []client.Mutation{upsert})), client.ErrInvalid)
+	wantError(t, errorOf(s.UpdateEdge(ctx, e, client.WithUpdateMask())), client.ErrInvalid)
+	wantError(t, errorOf(s.UpdateEdge(ctx, e, client.WithUpdateMask(9))), client.ErrInvalid)
+}
+
+func testQuotaStatus(t *testing.T, s *client.Session) {
+	ctx := t.Context()
+	quota := client.Quota{Name: "q", Limit: 3, Period: 366 * 24 * time.Hour}
+	edge := func(id string) client.Edge {
+		return client.E(client.V("user", "quota"), "follow", client.V("user", id))
+	}
+
+	first := must(s.AddEdge(ctx, edge("q1"), client.WithQuota(quota))).Quota
+	second := must(s.ToggleEdge(ctx, edge("q2"), client.WithQuota(quota))).Quota
+	want(t, "2 1 true", first.Remaining, second.Remaining, first.ResetAt.After(time.Now()))
+
+	results, err := s.MutateEdges(ctx, []client.Mutation{
+		{Op: client.Add, Edge: edge("q3")},
+		{Op: client.Add, Edge: edge("q1"), Quota: quota},
+		{Op: client.Add, Edge: edge("q4"), Quota: quota},
+		{Op: client.Add, Edge: edge("q5"), Quota: quota},
+	})
+	wantError(t, err, client.ErrQuotaExceeded)
+	exhausted := &client.QuotaStatus{ResetAt: first.ResetAt}
+	want(t, fmt.Sprint(nil, second, exhausted, exhausted),
+		results[0].Quota, results[1].Quota, results[2].Quota, results[3].Quota)
+	rejected, _ := s.AddEdge(ctx, edge("q5"), client.WithQuota(quota))
+	want(t, fmt.Sprint(exhausted), rejected.Quota)
+
+	key := client.Counter{Key: "quota"}
+	want(t, "1", must(s.IncrBy(ctx, key, 2, client.WithQuota(quota))).Quota.Remaining)
+	tooMuch, err := s.IncrBy(ctx, key, 2, client.WithQuota(quota))
+	wantError(t, err, client.ErrQuotaExceeded)
+	batch, err := s.IncrByBatch(ctx, []client.Increment{{Counter: key, Delta: 2, Quota: quota}})
+	want(t, "1 1 1", tooMuch.Quota.Remaining, batch[0].Quota.Remaining,
+		err.(*client.BatchError).Items[0].(*client.Error).Metadata["remaining"])
 }

@@ -71,7 +71,7 @@ func (u *failoverUser) call(ctx context.Context, kind int) error {
 			[]liana.Mutation{
 				{Op: liana.Add, Edge: undone}, {Op: liana.Add, Edge: kept}, {Op: liana.Delete, Edge: undone},
 			})
-		return wantResult("mutate", fmt.Sprint(changed), "[{true } {true } {true }]", err)
+		return wantResult("mutate", fmt.Sprint(changed), "[{true  <nil>} {true  <nil>} {true  <nil>}]", err)
 	case 6:
 		n, err := u.client.Linearizable().CountEdges(ctx, u.user.Out("follow"))
 		return wantResult("linearizable read", n, u.follows, err)

@@ -20,12 +20,14 @@ type edgeMutation struct {
 	value      edgeValue  // a delete may have a time or labels
 	src, dst   *pb.Vertex // the ends in the order of the request
 	quota      *pb.Quota
+	mask       []pb.EdgeField
 	conditions []modelCondition
 	allowOld   bool // the same for all mutations of a request
 }
 
 func (m edgeMutation) String() string {
-	return fmt.Sprintf("%v %v %v %v %v %t", m.op, m.edge, m.value, m.quota, m.encodeConditions(), m.allowOld)
+	return fmt.Sprintf("%v %v %v %v %v %v %t",
+		m.op, m.mask, m.edge, m.value, m.quota, m.encodeConditions(), m.allowOld)
 }
 
 func (m edgeMutation) mayCreate() bool {
@@ -50,6 +52,7 @@ type edgeResult struct {
 	changed, created bool   // for a toggle, created means that the edge or label now exists
 	rejection        string // an error reason
 	previousLabel    string
+	remaining        int64 // of the quota; 0 for a rejection
 }
 
 type edgeResponse struct {
@@ -148,11 +151,14 @@ func (c *systemClient) drawQuota(maxLimit int64) *pb.Quota {
 	return q
 }
 
-// drawWrite returns a write with a write ID and quotas in some cases.
+// drawWrite returns a write with a write ID, update masks and quotas in some cases.
 func (c *systemClient) drawWrite(ms []edgeMutation) edgeWrite {
 	w, allowOld := edgeWrite{mutations: ms}, c.rng.Intn(3) == 0
 	for i := range ms {
 		ms[i].allowOld = allowOld
+		if ms[i].op == pb.MutationOp_UPDATE && !ms[i].edge.kind.byTime {
+			ms[i].mask = shuffledCopy(c.rng, allEdgeFields())[:c.rng.Intn(4)]
+		}
 	}
 	if c.rng.Intn(3) == 0 || slices.ContainsFunc(ms, edgeMutation.needsRequestID) {
 		w.requestID = c.newWriteID()
@@ -216,6 +222,7 @@ func (c *systemClient) applyMutation(w edgeWrite, resp edgeResponse, i int, repe
 	}
 	c.countCases(m)
 	want := c.model.mutate(m, w.wait != pb.Wait_FORWARD && c.token != "")
+	want.remaining = c.model.remainingQuota(m.edge.source(), m.quota)
 	again := edgeResult{rejection: want.rejection, previousLabel: m.previousLabel(c.model.stored[m.edge])}
 	want.created = want.created && resp.single && m.op != pb.MutationOp_UPDATE
 	if !resp.single {
@@ -240,6 +247,7 @@ func (c *systemClient) countCases(m edgeMutation) {
 	old, isAdd := c.model.stored[m.edge], m.edge.kind.byTime && m.mayCreate()
 	for name, reached := range map[string]bool{
 		"condition holds":         len(m.conditions) > 0,
+		"partial update":          len(m.mask) > 0 && old.exists(),
 		"previous label":          m.previousLabel(old) != "",
 		"tied adds":               isAdd && m.value.time == old.time && m.value != old,
 		"add older than a delete": isAdd && !old.exists() && m.value.time <= c.model.lastDelete(m.edge),
@@ -269,6 +277,7 @@ func (c *systemClient) sendSingle(ctx context.Context, d *daemon, w edgeWrite) (
 		}
 		if r, err = d.graph.ToggleEdge(ctx, req); err == nil {
 			result.changed, result.created, resp.count, resp.token = true, r.Exists, r.Count, r.Token
+			result.remaining = r.Quota.GetRemaining()
 			result.previousLabel = r.PreviousLabel
 		}
 	case pb.MutationOp_DELETE:
@@ -286,7 +295,7 @@ func (c *systemClient) sendSingle(ctx context.Context, d *daemon, w edgeWrite) (
 		var r *pb.UpdateEdgeResponse
 		req := &pb.UpdateEdgeRequest{
 			Edge: e, Wait: w.wait, Token: c.token, RequestId: w.requestID, ReturnCount: w.returnCount,
-			Conditions: m.encodeConditions(), AllowOld: m.allowOld,
+			Conditions: m.encodeConditions(), AllowOld: m.allowOld, UpdateMask: m.mask,
 		}
 		if r, err = d.graph.UpdateEdge(ctx, req); err == nil {
 			result.changed, resp.count, resp.token = r.Changed, r.Count, r.Token
@@ -300,6 +309,7 @@ func (c *systemClient) sendSingle(ctx context.Context, d *daemon, w edgeWrite) (
 		}
 		if r, err = d.graph.AddEdge(ctx, req); err == nil {
 			result.changed, result.created, resp.count, resp.token = r.Changed, r.Created, r.Count, r.Token
+			result.remaining = r.Quota.GetRemaining()
 			result.previousLabel = r.PreviousLabel
 		}
 	}
@@ -314,7 +324,7 @@ func (c *systemClient) encodeMutations(ms []edgeMutation) (out []*pb.Mutation) {
 		out = append(out, &pb.Mutation{
 			Op: m.op, Type: m.edge.kind.name, SrcId: m.src.Id, DstId: m.dst.Id, Time: m.value.time,
 			Properties: m.value.properties(), Labels: m.value.labels.list(), ExpireAt: m.value.expireAt,
-			Quota: m.quota, Conditions: m.encodeConditions(),
+			Quota: m.quota, Conditions: m.encodeConditions(), UpdateMask: m.mask,
 		})
 		if m.edge.kind != c.model.schema.edgeType(m.edge.kind.name) { // The first type is the default.
 			out[i].DstType = m.dst.Type
@@ -328,13 +338,17 @@ type batchResponse interface {
 	GetOutcomes() []pb.Outcome
 	GetErrors() []*pb.MutationError
 	GetPreviousLabels() map[uint32]string
+	GetQuotas() map[uint32]*pb.QuotaStatus
 }
 
 // batchResults returns the results of a batch, or an error if any mutation did not complete.
 func batchResults(resp batchResponse, err error) (results []edgeResult, _ error) {
 	for i, o := range resp.GetOutcomes() {
-		results = append(results,
-			edgeResult{changed: o == pb.Outcome_CHANGED, previousLabel: resp.GetPreviousLabels()[uint32(i)]})
+		results = append(results, edgeResult{
+			changed:       o == pb.Outcome_CHANGED,
+			previousLabel: resp.GetPreviousLabels()[uint32(i)],
+			remaining:     resp.GetQuotas()[uint32(i)].GetRemaining(),
+		})
 	}
 	for _, f := range resp.GetErrors() {
 		switch failed := resp.GetOutcomes()[f.GetIndex()] == pb.Outcome_FAILED; {

@@ -228,6 +228,11 @@ func (m *systemModel) exceedsQuota(owner any, q *pb.Quota, cost int64) bool {
 	return q != nil && m.quotas[quotaName{owner, q.Name}]+cost > q.Limit
 }
 
+// remainingQuota returns 0 if q is nil.
+func (m *systemModel) remainingQuota(owner any, q *pb.Quota) int64 {
+	return max(0, q.GetLimit()-m.quotas[quotaName{owner, q.GetName()}])
+}
+
 func (m *systemModel) consumeQuota(owner any, q *pb.Quota, cost int64) {
 	if q != nil {
 		m.quotas[quotaName{owner, q.Name}] += cost

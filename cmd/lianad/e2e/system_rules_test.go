@@ -23,6 +23,32 @@ func (m edgeMutation) written() edgeValue {
 	return v
 }
 
+func allEdgeFields() []pb.EdgeField {
+	return []pb.EdgeField{pb.EdgeField_TIME, pb.EdgeField_PROPERTIES, pb.EdgeField_LABELS, pb.EdgeField_EXPIRE_AT}
+}
+
+func (m edgeMutation) ignores(field pb.EdgeField) bool {
+	return len(m.mask) > 0 && !slices.Contains(m.mask, field)
+}
+
+// applyMask returns the value of an existing edge after an update with a mask.
+func (m edgeMutation) applyMask(old edgeValue) edgeValue {
+	if m.ignores(pb.EdgeField_TIME) {
+		m.value.time = old.time
+	}
+	v := m.written()
+	if m.ignores(pb.EdgeField_PROPERTIES) {
+		v.tag = old.tag
+	}
+	if m.ignores(pb.EdgeField_LABELS) {
+		v.labels = old.labels
+	}
+	if m.ignores(pb.EdgeField_EXPIRE_AT) {
+		v.expireAt = old.expireAt
+	}
+	return v
+}
+
 // applyTo returns the value of an edge after the mutation. It may have too many labels. deletedAt is the time
 // of the edge's latest delete.
 func (m edgeMutation) applyTo(old edgeValue, deletedAt int64) edgeValue {
@@ -40,6 +66,8 @@ func (m edgeMutation) applyTo(old edgeValue, deletedAt int64) edgeValue {
 		return old
 	case !old.exists():
 		return v
+	case len(m.mask) > 0:
+		return m.applyMask(old)
 	case m.op == pb.MutationOp_DELETE, isToggle && old.labels&given == given:
 		removesLastLabel := old.labels != 0 && old.labels&^given == 0
 		if given == 0 || removesLastLabel {
@@ -67,6 +95,9 @@ func (v edgeValue) supersedes(old edgeValue) bool {
 // previousLabel returns the label that the mutation reports if the edge has the value old.
 func (m edgeMutation) previousLabel(old edgeValue) string {
 	if m.edge.kind.labels == "many" {
+		if m.ignores(pb.EdgeField_LABELS) {
+			return ""
+		}
 		return (old.labels & m.value.labels).first()
 	}
 	return old.labels.first()

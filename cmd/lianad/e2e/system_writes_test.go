@@ -225,7 +225,7 @@ func (c *systemClient) sendIncrements(
 	if len(req.Increments) == 1 {
 		resp, err := d.counters.IncrBy(ctx,
 			&pb.IncrByRequest{Increment: req.Increments[0], RequestId: req.RequestId, Token: c.token})
-		result := &pb.IncrementResult{Value: resp.GetValue(), Changed: resp.GetChanged()}
+		result := &pb.IncrementResult{Value: resp.GetValue(), Changed: resp.GetChanged(), Quota: resp.GetQuota()}
 		if reason, _ := reasonOf(err); isRejection(reason) {
 			result.ErrorReason, err = reason, nil
 		}
@@ -265,7 +265,8 @@ func (c *systemClient) applyIncrement(n counterName, in *pb.Increment, got *pb.I
 		}
 	}
 	return errors.Join(checkOneOf(n, got.ErrorReason, ""), checkOneOf(n, got.Value, want.value),
-		checkOneOf(n, got.Changed, changed))
+		checkOneOf(n, got.Changed, changed),
+		checkOneOf(in, got.Quota.GetRemaining(), c.model.remainingQuota(n, in.Quota)))
 }
 
 func (c *systemClient) setCounter() (err error) {

@@ -159,23 +159,33 @@ func DecodeEdit(d *wire.Decoder) graph.CounterEdit {
 // EditEffect is the result of an edit as it is saved for retries.
 type EditEffect struct {
 	counter.EditResult
-	// QuotaResetAt is nonzero if the edit's quota rejected it. It is when the quota resets, in Unix
-	// microseconds.
-	QuotaResetAt int64
+	Quota         graph.QuotaStatus // see graph.EditResult
+	QuotaExceeded bool              // the quota rejected the edit
 }
 
 // These are the flags of a saved EditEffect.
 const (
 	editEffectChanged = 1 << iota
 	editEffectExisted
+	editEffectHasQuota
+	editEffectQuotaExceeded
 	editEffectFlagsEnd
 )
 
-// Append appends: outcome [1] | flags | ±value | ±old value | ±old expiry | ±reset time.
+// Append appends: outcome [1] | flags | ±value | ±old value | ±old expiry | quota status. The status is
+// present only if its flag is set.
 func (e *EditEffect) Append(b []byte) []byte {
+	flags := flagIf(e.Changed, editEffectChanged) |
+		flagIf(e.Before.Exists, editEffectExisted) |
+		flagIf(e.Quota.ResetAt != 0, editEffectHasQuota) |
+		flagIf(e.QuotaExceeded, editEffectQuotaExceeded)
 	b = append(b, byte(e.Outcome))
-	b = binary.AppendUvarint(b, flagIf(e.Changed, editEffectChanged)|flagIf(e.Before.Exists, editEffectExisted))
-	return appendVarints(b, e.Value, e.Before.Value, e.Before.ExpireAt, e.QuotaResetAt)
+	b = binary.AppendUvarint(b, flags)
+	b = appendVarints(b, e.Value, e.Before.Value, e.Before.ExpireAt)
+	if flags&editEffectHasQuota != 0 {
+		b = appendQuotaStatus(b, e.Quota)
+	}
+	return b
 }
 
 // DecodeEditEffect is the inverse of EditEffect.Append.
@@ -188,6 +198,9 @@ func DecodeEditEffect(b []byte) (e EditEffect, err error) {
 	e.Value = d.Varint()
 	e.Before.Value = d.Varint()
 	e.Before.ExpireAt = d.Varint()
-	e.QuotaResetAt = d.Varint()
+	e.QuotaExceeded = flags&editEffectQuotaExceeded != 0
+	if flags&editEffectHasQuota != 0 {
+		e.Quota = decodeQuotaStatus(&d)
+	}
 	return e, d.Finish()
 }

@@ -17,6 +17,7 @@ const (
 	mutationHasConditions
 	mutationHasUnchangedFrom
 	mutationHasCause
+	mutationHasKeep
 	mutationFlagsEnd
 )
 
@@ -25,7 +26,7 @@ const (
 //
 //	mutation = operation [1] | flags | edge type | src | dst | ±time | "properties"
 //	           | quota | destination state [1] | n | n × (edge type | reverse [1] | absent [1])
-//	           | unchanged from | cause [1]
+//	           | unchanged from | cause [1] | kept fields [1]
 //
 // The fields after the time are present only if their flags are set.
 func EncodeMutate(ms []graph.Mutation, indexes []int) []byte {
@@ -42,6 +43,7 @@ func mutationFlags(m *graph.Mutation) uint64 {
 	return flagIf(m.AllowOld, mutationAllowOld) |
 		flagIf(len(m.Props) > 0, mutationHasProps) |
 		flagIf(m.Quota != nil, mutationHasQuota) |
+		flagIf(m.Keep != 0, mutationHasKeep) |
 		flagIf(m.DstState != graph.VertexActive, mutationHasDstState) |
 		flagIf(len(m.Conditions) > 0, mutationHasConditions) |
 		flagIf(m.UnchangedFrom != 0, mutationHasUnchangedFrom) |
@@ -74,6 +76,9 @@ func appendMutation(b []byte, m *graph.Mutation) []byte {
 	}
 	if flags&mutationHasCause != 0 {
 		b = append(b, byte(m.Cause))
+	}
+	if flags&mutationHasKeep != 0 {
+		b = append(b, byte(m.Keep))
 	}
 
 	return b
@@ -119,6 +124,11 @@ func DecodeMutation(d *wire.Decoder) graph.Mutation {
 	if flags&mutationHasCause != 0 {
 		m.Cause = decodeCause(d)
 	}
+	if flags&mutationHasKeep != 0 {
+		if m.Keep = graph.EdgeFields(d.Byte()); m.Keep&^graph.AllEdgeFields != 0 {
+			d.Failf("edge mutation keeps unknown fields %#x", m.Keep)
+		}
+	}
 
 	return m
 }
@@ -127,11 +137,11 @@ func DecodeMutation(d *wire.Decoder) graph.Mutation {
 type MutationEffect struct {
 	Outcome graph.Outcome
 	Created bool
-	// Detail depends on Outcome. For RejectedQuota, it is when the quota resets, in Unix
-	// microseconds. For RejectedDegree, it is the maximum number of edges. For RejectedCondition, it is the
-	// index of the condition, or the number of conditions if Mutation.UnchangedFrom failed.
+	// Detail depends on Outcome. For RejectedDegree, it is the maximum number of edges. For RejectedCondition,
+	// it is the index of the condition, or the number of conditions if Mutation.UnchangedFrom failed.
 	Detail        int64
-	PreviousLabel string // see graph.MutationResult
+	PreviousLabel string            // see graph.MutationResult
+	Quota         graph.QuotaStatus // see graph.MutationResult
 	// Inverse holds the shard that stores the inverse edge, and the position of the last outbox
 	// record for that shard, or 0 if there is none. In WaitBoth mode, even a write that changed nothing
 	// waits for that record, because an earlier, identical write may not have delivered its inverse
@@ -144,15 +154,17 @@ const (
 	effectCreated = 1 << iota
 	effectHasDetail
 	effectHasPreviousLabel
+	effectHasQuota
 	effectFlagsEnd
 )
 
 // Append appends the form in which e is saved for retries: outcome [1] | flags | ±detail |
-// "previous label". The fields after the flags are present only if their flags are set.
+// "previous label" | quota status. The fields after the flags are present only if their flags are set.
 func (e *MutationEffect) Append(b []byte) []byte {
 	flags := flagIf(e.Created, effectCreated) |
 		flagIf(e.Detail != 0, effectHasDetail) |
-		flagIf(e.PreviousLabel != "", effectHasPreviousLabel)
+		flagIf(e.PreviousLabel != "", effectHasPreviousLabel) |
+		flagIf(e.Quota.ResetAt != 0, effectHasQuota)
 	b = append(b, byte(e.Outcome))
 	b = binary.AppendUvarint(b, flags)
 	if flags&effectHasDetail != 0 {
@@ -160,6 +172,9 @@ func (e *MutationEffect) Append(b []byte) []byte {
 	}
 	if flags&effectHasPreviousLabel != 0 {
 		b = wire.AppendBytes(b, e.PreviousLabel)
+	}
+	if flags&effectHasQuota != 0 {
+		b = appendQuotaStatus(b, e.Quota)
 	}
 	return b
 }
@@ -175,6 +190,9 @@ func DecodeMutationEffect(b []byte) (MutationEffect, error) {
 	}
 	if flags&effectHasPreviousLabel != 0 {
 		e.PreviousLabel = string(d.Bytes())
+	}
+	if flags&effectHasQuota != 0 {
+		e.Quota = decodeQuotaStatus(&d)
 	}
 	return e, d.Finish()
 }

@@ -1,7 +1,7 @@
 package codec
 
 import (
-	"encoding/binary"
+	"slices"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/counter"
@@ -18,11 +18,20 @@ func QuotaPrefix(owner counter.Ref) []byte {
 	return wire.AppendBytes(append(SlotQuotaPrefix(owner.Slot), byte(owner.Field)), owner.Row)
 }
 
-// QuotaKey returns the key of the counter row that holds an owner's usage of q.
+// These values select one of the two rows of a quota.
+const (
+	quotaUsage     = 0
+	quotaPeriodEnd = 1
+)
+
+// QuotaRefs returns the counters that hold the usage of an owner's quota, and the end of its latest period.
 //
-//	slot [2] | TypeDedupe [2] | slotQuota [1] | owner's field [1] | "owner's row" | period [4] | name
-func QuotaKey(owner counter.Ref, q *graph.Quota) []byte {
-	return append(binary.BigEndian.AppendUint32(QuotaPrefix(owner), uint32(q.PeriodSeconds)), q.Name...)
+//	slot [2] | TypeDedupe [2] | slotQuota [1] | owner's field [1] | "owner's row" | "name" | row [1]
+func QuotaRefs(owner counter.Ref, name string) (usage, periodEnd counter.Ref) {
+	key := wire.AppendBytes(QuotaPrefix(owner), name)
+	periodEnd = counter.Ref{Slot: owner.Slot, Row: append(slices.Clip(key), quotaPeriodEnd)}
+	usage = counter.Ref{Slot: owner.Slot, Row: append(key, quotaUsage)}
+	return usage, periodEnd
 }
 
 // appendQuota appends: "name" | ±limit | ±period | ±UTC offset.
@@ -42,4 +51,13 @@ func decodeQuota(d *wire.Decoder) *graph.Quota {
 		d.Failf("invalid quota %+v", *q)
 	}
 	return q
+}
+
+// appendQuotaStatus appends: ±remaining | ±reset time.
+func appendQuotaStatus(b []byte, s graph.QuotaStatus) []byte {
+	return appendVarints(b, s.Remaining, s.ResetAt)
+}
+
+func decodeQuotaStatus(d *wire.Decoder) graph.QuotaStatus {
+	return graph.QuotaStatus{Remaining: d.Varint(), ResetAt: d.Varint()}
 }

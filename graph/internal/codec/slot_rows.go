@@ -18,7 +18,7 @@ const (
 	slotCounterExpiry = 1 // see package counter
 	slotRequestExpiry = 2 // see package dedupe
 	slotRequest       = 3 // see package dedupe
-	slotQuota         = 4 // see QuotaKey
+	slotQuota         = 4 // see QuotaRefs
 	slotTombstone     = 5 // see TombstoneRef
 	slotReceipt       = 6 // see ReceiptRef
 	slotFanOut        = 7 // see FanOutKey.RowKey

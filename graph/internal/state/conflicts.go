@@ -5,7 +5,6 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
-	"github.com/lianadb/liana/kv/counter"
 )
 
 // An edge of a type with a graph.EdgeOptions.ConflictWindow is a last-writer-wins register. Its state is
@@ -136,8 +135,7 @@ func (ew *edgeWriter) rememberDelete(def *graph.EdgeTypeDef, l graph.ListKey, ne
 	old, err := ew.tombstone(l, neighbor)
 	if err == nil && old < at {
 		expireAt := max(at, now) + period.Microseconds() + 1
-		_, err = ew.counters.state.Edit(counter.Edit{Ref: ref, Kind: counter.Put, Value: at, ExpireAt: expireAt}, now)
-		ew.log.appendState(ref.Row, codec.EncodeCounterState(codec.CounterState{Value: at, ExpireAt: expireAt}))
+		err = ew.counters.putState(ref, at, expireAt)
 	}
 	return err
 }

@@ -214,10 +214,10 @@ func (cs *counterSet) editOnce(e *graph.CounterEdit, bounds counter.Bounds, args
 }
 
 func editResult(e *graph.CounterEdit, effect codec.EditEffect) graph.EditResult {
-	res := graph.EditResult{EditResult: effect.EditResult}
+	res := graph.EditResult{EditResult: effect.EditResult, Quota: effect.Quota}
 	switch {
-	case effect.QuotaResetAt != 0:
-		res.Err = &graph.LimitError{Name: e.Quota.Name, Limit: e.Quota.Limit, ResetAt: effect.QuotaResetAt}
+	case effect.QuotaExceeded:
+		res.Err = e.Quota.Exceeded(effect.Quota)
 	case res.Outcome == counter.ConditionFailed && e.Receipt != "":
 		res.Err = fmt.Errorf("the counter already has the receipt %q: %w", e.Receipt, graph.ErrConditionFailed)
 	case res.Outcome == counter.Overflow:
@@ -262,14 +262,10 @@ func (cs *counterSet) edit(e *graph.CounterEdit, bounds counter.Bounds) (effect 
 	}
 
 	if e.Quota != nil { // The quota is the last check, so that a rejected edit does not consume it.
-		old, err := cs.state.Get(edit.Ref, now)
-		if res, _ := edit.Evaluate(old, now); res.Changed && err == nil {
-			effect.QuotaResetAt, err = cs.consumeQuota(edit.Ref, e.Quota, e.Value)
-		}
-		if err != nil {
+		if effect, err = cs.chargeEdit(edit, e.Quota); err != nil {
 			return effect, err
 		}
-		if effect.QuotaResetAt != 0 {
+		if effect.QuotaExceeded {
 			return effect, nil
 		}
 	}
@@ -294,6 +290,35 @@ func receiptExpiry(e *graph.CounterEdit, before counter.Counter) int64 {
 		return 0
 	}
 	return max(e.ExpireAt, before.ExpireAt)
+}
+
+// chargeEdit charges an increment to q if the increment would change its counter. It returns an effect with only
+// the fields that describe the quota.
+func (cs *counterSet) chargeEdit(edit counter.Edit, q *graph.Quota) (effect codec.EditEffect, err error) {
+	now := cs.meta.clock.Now
+	old, err := cs.state.Get(edit.Ref, now)
+	if err != nil {
+		return effect, err
+	}
+	res, _ := edit.Evaluate(old, now)
+	if !res.Changed && res.Outcome != counter.Capped {
+		return effect, nil // The increment fails.
+	}
+
+	period, err := cs.readQuota(edit.Ref, q)
+	if err != nil {
+		return effect, err
+	}
+	if res.Changed {
+		ok, err := cs.chargeQuota(period, edit.Value)
+		if err != nil {
+			return effect, err
+		}
+		effect.QuotaExceeded = !ok
+	}
+
+	effect.Quota = period.status()
+	return effect, nil
 }
 
 // sweep removes due entries from each queue. The caller must delete the edges in cs.dueEdges.

@@ -81,7 +81,14 @@ func TestFormatsMatchGolden(t *testing.T) {
 	edited := counter.EditResult{
 		Before: counter.Counter{Value: 1, Exists: true, ExpireAt: 2}, Value: 3, Outcome: counter.Capped,
 	}
-	line("edit effect", (&codec.EditEffect{EditResult: edited, QuotaResetAt: 4}).Append(nil))
+	status := graph.QuotaStatus{Remaining: 2, ResetAt: 4}
+	line("edit effect", (&codec.EditEffect{EditResult: edited}).Append(nil))
+	line("edit effect with quota", (&codec.EditEffect{Quota: status, QuotaExceeded: true}).Append(nil))
+	line("mutation effect with quota", (&codec.MutationEffect{Outcome: graph.Changed, Quota: status}).Append(nil))
+	line("cmd partial update", graphtest.MutateCommand(graph.Mutation{Op: graph.OpUpdate, Keep: graph.FieldLabels}))
+	usage, periodEnd := codec.QuotaRefs(codec.CounterRowRef(&graph.CounterRef{Key: "k"}), "q")
+	line("key quota usage", usage.Row)
+	line("key quota period end", periodEnd.Row)
 	clap := graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Add, Value: 1, Quota: quota}
 	line("cmd increment with quota", graphtest.EditCommand("", clap))
 	clap.Quota, clap.Receipt = nil, "r"

@@ -12,7 +12,7 @@ func isLimited(def *graph.EdgeTypeDef, mu *graph.Mutation) bool {
 // enforceLimits checks max_out_degree and charges a new edge to the quota, which may be nil. It
 // returns a zero MutationEffect if the edge may be added. It must be the last check on a write, so
 // that a rejected write never consumes quota.
-func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *graph.Quota) (codec.MutationEffect, error) {
+func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *quotaPeriod) (codec.MutationEffect, error) {
 	if limit := uint64(f.def.MaxOutDegree); limit > 0 {
 		ok, err := ew.makeRoom(f, limit)
 		if err != nil {
@@ -24,13 +24,12 @@ func (ew *edgeWriter) enforceLimits(f forwardEdge, quota *graph.Quota) (codec.Mu
 	}
 
 	if quota != nil {
-		owner := edgeQuotaOwner(f.list().Vertex)
-		resetAt, err := ew.counters.consumeQuota(owner, quota, 1)
+		ok, err := ew.counters.chargeQuota(quota, 1)
 		if err != nil {
 			return codec.MutationEffect{}, err
 		}
-		if resetAt != 0 {
-			return codec.MutationEffect{Outcome: graph.RejectedQuota, Detail: resetAt}, nil
+		if !ok {
+			return codec.MutationEffect{Outcome: graph.RejectedQuota}, nil
 		}
 	}
 

@@ -125,6 +125,7 @@ type write struct {
 	// The stored edge is read only if a rule needs it. At most one of visible and hidden is true.
 	old             edgelist.Edge
 	visible, hidden bool
+	quota           *quotaPeriod // nil unless the mutation has a quota
 }
 
 // exists reports whether find has found a stored edge.
@@ -207,28 +208,55 @@ func (ew *edgeWriter) mutate(f forwardEdge, mu *graph.Mutation) (effect codec.Mu
 		previous = w.previousLabel()
 	}
 
-	if f.def.ConflictWindow > 0 {
-		effect.Outcome, err = ew.resolveConflict(&w, mu.AllowOld)
-	} else if f.def.Labels != graph.NoLabels {
-		effect.Outcome = w.mergeLabels()
-	}
+	effect.Outcome, err = ew.merge(&w, mu)
 	if effect.Outcome == 0 && err == nil {
-		effect, err = ew.applyWrite(&w, mu)
+		effect, err = ew.applyWithQuota(&w, mu)
 	}
 
 	effect.PreviousLabel = previous
 	return effect, err
 }
 
+// merge combines w with the stored edge. It returns 0 if w must be applied, and otherwise the outcome.
+func (ew *edgeWriter) merge(w *write, mu *graph.Mutation) (graph.Outcome, error) {
+	switch {
+	case mu.Keep != 0:
+		return w.keepFields(mu), nil
+	case w.def.ConflictWindow > 0:
+		return ew.resolveConflict(w, mu.AllowOld)
+	case w.def.Labels != graph.NoLabels:
+		return w.mergeLabels(), nil
+	}
+	return 0, nil
+}
+
 // needsStoredEdge reports whether the rules for mu depend on the edge that it would replace.
 func needsStoredEdge(def *graph.EdgeTypeDef, mu *graph.Mutation) bool {
-	if def.Labels != graph.NoLabels || def.ConflictWindow > 0 {
+	if def.Labels != graph.NoLabels || def.ConflictWindow > 0 || mu.Keep != 0 {
 		return true
 	}
 	if mu.Op == graph.OpAdd {
 		return isLimited(def, mu)
 	}
 	return mu.Op == graph.OpUpsert || mu.Op == graph.OpToggle
+}
+
+// applyWithQuota calls applyWrite, and adds the status of the mutation's quota, if any, to the effect.
+func (ew *edgeWriter) applyWithQuota(w *write, mu *graph.Mutation) (effect codec.MutationEffect, err error) {
+	if mu.Quota == nil {
+		return ew.applyWrite(w, mu)
+	}
+
+	if w.quota, err = ew.counters.readQuota(edgeQuotaOwner(w.list().Vertex), mu.Quota); err != nil {
+		return effect, err
+	}
+
+	effect, err = ew.applyWrite(w, mu)
+	switch effect.Outcome {
+	case graph.Changed, graph.Unchanged, graph.RejectedQuota:
+		effect.Quota = w.quota.status()
+	}
+	return effect, err
 }
 
 func (ew *edgeWriter) applyWrite(w *write, mu *graph.Mutation) (codec.MutationEffect, error) {
@@ -251,7 +279,7 @@ func (ew *edgeWriter) applyWrite(w *write, mu *graph.Mutation) (codec.MutationEf
 	}
 
 	if isLimited(f.def, mu) && !w.visible {
-		rejection, err := ew.enforceLimits(f, mu.Quota)
+		rejection, err := ew.enforceLimits(f, w.quota)
 		if err != nil {
 			return rejection, err
 		}

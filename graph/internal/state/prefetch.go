@@ -240,7 +240,9 @@ func (p planner) counter(c graph.CounterRef) {
 
 func (p planner) quota(owner counter.Ref, q *graph.Quota) {
 	if p.wants(prefetch.Counters, graph.Slot(owner.Slot)) {
-		p.row(prefetch.Counters, codec.QuotaKey(owner, q))
+		usage, periodEnd := codec.QuotaRefs(owner, q.Name)
+		p.row(prefetch.Counters, usage.Row)
+		p.row(prefetch.Counters, periodEnd.Row)
 	}
 }
 

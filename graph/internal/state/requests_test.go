@@ -239,12 +239,12 @@ func TestQuotaOfIncrements(t *testing.T) {
 	ed.now++
 	ed.want(exceeded, "2", clap("a", 1))
 	ed.want("11", "", clap("a", 5))
-	golden := fmt.Sprintf("fffe"+"04"+"00"+"0d"+"%x"+"00015180"+"61 = "+"0000000000000005"+"%016x"+"01010102",
+	golden := fmt.Sprintf("fffe"+"04"+"00"+"0d"+"%x"+"0161"+"00 = "+"0000000000000005"+"%016x"+"01010102",
 		codec.AppendCounterKey(nil, &views), 40*hour)
 	if rows := strings.Join(ed.rows(slotRows), "\n"); !strings.Contains(rows, golden) {
 		t.Errorf("stored\n%s\nwant the row\n%s", rows, golden)
 	}
-	ed.now = 40 * hour
+	ed.now = 64 * hour // The end of a period is remembered for another period.
 	ed.apply([]byte{codec.CmdExpire})
 	if len(ed.rows(slotRows[:2])) != 1 {
 		t.Errorf("want only the counter row after all quotas have expired: %v", ed.rows(slotRows[:2]))

@@ -30,6 +30,7 @@ func newRuleCluster(t *testing.T) *ruleCluster {
 		"\n      labels: one", 1) + `    - {name: vote, from: user, to: note, labels: one}
     - {name: emoji, from: user, to: note, labels: many}
     - {name: block, from: user, to: user}
+    - {name: seen, from: user, to: note, labels: one, ttl: 1h}
 `
 	file, err := graph.ParseSchema([]byte(text))
 	graphtest.Must(t, err)

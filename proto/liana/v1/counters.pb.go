@@ -276,7 +276,9 @@ type IncrByResponse struct {
 	// The consistency token for the next call. It covers the request's token and any writes.
 	Token string `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
 	// Set if later writes should be sent to the node that sent this response.
-	Hint          *WriteHint `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
+	Hint *WriteHint `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
+	// Set if the request has a quota.
+	Quota         *QuotaStatus `protobuf:"bytes,5,opt,name=quota,proto3" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -335,6 +337,13 @@ func (x *IncrByResponse) GetToken() string {
 func (x *IncrByResponse) GetHint() *WriteHint {
 	if x != nil {
 		return x.Hint
+	}
+	return nil
+}
+
+func (x *IncrByResponse) GetQuota() *QuotaStatus {
+	if x != nil {
+		return x.Quota
 	}
 	return nil
 }
@@ -495,7 +504,9 @@ type IncrementResult struct {
 	// For QUOTA_EXCEEDED, the limit.
 	Limit int64 `protobuf:"varint,6,opt,name=limit,proto3" json:"limit,omitempty"`
 	// For QUOTA_EXCEEDED, when the quota resets, in microseconds since the Unix epoch.
-	ResetAt       int64 `protobuf:"varint,7,opt,name=reset_at,json=resetAt,proto3" json:"reset_at,omitempty"`
+	ResetAt int64 `protobuf:"varint,7,opt,name=reset_at,json=resetAt,proto3" json:"reset_at,omitempty"`
+	// Set if the increment has a quota, unless it failed for a reason other than QUOTA_EXCEEDED.
+	Quota         *QuotaStatus `protobuf:"bytes,8,opt,name=quota,proto3" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -577,6 +588,13 @@ func (x *IncrementResult) GetResetAt() int64 {
 		return x.ResetAt
 	}
 	return 0
+}
+
+func (x *IncrementResult) GetQuota() *QuotaStatus {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
 }
 
 type Counter struct {
@@ -1176,12 +1194,13 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x02 \x01(\tR\trequestId\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12,\n" +
-	"\x06writer\x18\x04 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"\x7f\n" +
+	"\x06writer\x18\x04 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\"\xac\x01\n" +
 	"\x0eIncrByResponse\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12'\n" +
-	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\"\xd3\x01\n" +
+	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\x12+\n" +
+	"\x05quota\x18\x05 \x01(\v2\x15.liana.v1.QuotaStatusR\x05quota\"\xd3\x01\n" +
 	"\x12IncrByBatchRequest\x123\n" +
 	"\n" +
 	"increments\x18\x01 \x03(\v2\x13.liana.v1.IncrementR\n" +
@@ -1194,7 +1213,7 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\x13IncrByBatchResponse\x123\n" +
 	"\aresults\x18\x01 \x03(\v2\x19.liana.v1.IncrementResultR\aresults\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12'\n" +
-	"\x04hint\x18\x03 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\"\xd8\x01\n" +
+	"\x04hint\x18\x03 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\"\x85\x02\n" +
 	"\x0fIncrementResult\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\x03R\x05value\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12!\n" +
@@ -1202,7 +1221,8 @@ const file_liana_v1_counters_proto_rawDesc = "" +
 	"\rerror_message\x18\x04 \x01(\tR\ferrorMessage\x12\x1c\n" +
 	"\tretryable\x18\x05 \x01(\bR\tretryable\x12\x14\n" +
 	"\x05limit\x18\x06 \x01(\x03R\x05limit\x12\x19\n" +
-	"\breset_at\x18\a \x01(\x03R\aresetAt\"\x84\x01\n" +
+	"\breset_at\x18\a \x01(\x03R\aresetAt\x12+\n" +
+	"\x05quota\x18\b \x01(\v2\x15.liana.v1.QuotaStatusR\x05quota\"\x84\x01\n" +
 	"\aCounter\x12.\n" +
 	"\acounter\x18\x01 \x01(\v2\x14.liana.v1.CounterRefR\acounter\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value\x12\x16\n" +
@@ -1285,8 +1305,9 @@ var file_liana_v1_counters_proto_goTypes = []any{
 	(*Quota)(nil),                    // 17: liana.v1.Quota
 	(*WriterCall)(nil),               // 18: liana.v1.WriterCall
 	(*WriteHint)(nil),                // 19: liana.v1.WriteHint
-	(Cause)(0),                       // 20: liana.v1.Cause
-	(*Consistency)(nil),              // 21: liana.v1.Consistency
+	(*QuotaStatus)(nil),              // 20: liana.v1.QuotaStatus
+	(Cause)(0),                       // 21: liana.v1.Cause
+	(*Consistency)(nil),              // 22: liana.v1.Consistency
 }
 var file_liana_v1_counters_proto_depIdxs = []int32{
 	16, // 0: liana.v1.CounterRef.vertex:type_name -> liana.v1.Vertex
@@ -1295,41 +1316,43 @@ var file_liana_v1_counters_proto_depIdxs = []int32{
 	1,  // 3: liana.v1.IncrByRequest.increment:type_name -> liana.v1.Increment
 	18, // 4: liana.v1.IncrByRequest.writer:type_name -> liana.v1.WriterCall
 	19, // 5: liana.v1.IncrByResponse.hint:type_name -> liana.v1.WriteHint
-	1,  // 6: liana.v1.IncrByBatchRequest.increments:type_name -> liana.v1.Increment
-	18, // 7: liana.v1.IncrByBatchRequest.writer:type_name -> liana.v1.WriterCall
-	20, // 8: liana.v1.IncrByBatchRequest.cause:type_name -> liana.v1.Cause
-	6,  // 9: liana.v1.IncrByBatchResponse.results:type_name -> liana.v1.IncrementResult
-	19, // 10: liana.v1.IncrByBatchResponse.hint:type_name -> liana.v1.WriteHint
-	0,  // 11: liana.v1.Counter.counter:type_name -> liana.v1.CounterRef
-	0,  // 12: liana.v1.GetCounterRequest.counter:type_name -> liana.v1.CounterRef
-	21, // 13: liana.v1.GetCounterRequest.consistency:type_name -> liana.v1.Consistency
-	7,  // 14: liana.v1.GetCounterResponse.counters:type_name -> liana.v1.Counter
-	0,  // 15: liana.v1.BatchGetCountersRequest.counters:type_name -> liana.v1.CounterRef
-	21, // 16: liana.v1.BatchGetCountersRequest.consistency:type_name -> liana.v1.Consistency
-	7,  // 17: liana.v1.BatchGetCountersResponse.counters:type_name -> liana.v1.Counter
-	0,  // 18: liana.v1.SetCounterRequest.counter:type_name -> liana.v1.CounterRef
-	18, // 19: liana.v1.SetCounterRequest.writer:type_name -> liana.v1.WriterCall
-	20, // 20: liana.v1.SetCounterRequest.cause:type_name -> liana.v1.Cause
-	0,  // 21: liana.v1.DeleteCounterRequest.counter:type_name -> liana.v1.CounterRef
-	18, // 22: liana.v1.DeleteCounterRequest.writer:type_name -> liana.v1.WriterCall
-	20, // 23: liana.v1.DeleteCounterRequest.cause:type_name -> liana.v1.Cause
-	2,  // 24: liana.v1.Counters.IncrBy:input_type -> liana.v1.IncrByRequest
-	4,  // 25: liana.v1.Counters.IncrByBatch:input_type -> liana.v1.IncrByBatchRequest
-	8,  // 26: liana.v1.Counters.Get:input_type -> liana.v1.GetCounterRequest
-	10, // 27: liana.v1.Counters.BatchGet:input_type -> liana.v1.BatchGetCountersRequest
-	12, // 28: liana.v1.Counters.Set:input_type -> liana.v1.SetCounterRequest
-	14, // 29: liana.v1.Counters.Delete:input_type -> liana.v1.DeleteCounterRequest
-	3,  // 30: liana.v1.Counters.IncrBy:output_type -> liana.v1.IncrByResponse
-	5,  // 31: liana.v1.Counters.IncrByBatch:output_type -> liana.v1.IncrByBatchResponse
-	9,  // 32: liana.v1.Counters.Get:output_type -> liana.v1.GetCounterResponse
-	11, // 33: liana.v1.Counters.BatchGet:output_type -> liana.v1.BatchGetCountersResponse
-	13, // 34: liana.v1.Counters.Set:output_type -> liana.v1.SetCounterResponse
-	15, // 35: liana.v1.Counters.Delete:output_type -> liana.v1.DeleteCounterResponse
-	30, // [30:36] is the sub-list for method output_type
-	24, // [24:30] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	20, // 6: liana.v1.IncrByResponse.quota:type_name -> liana.v1.QuotaStatus
+	1,  // 7: liana.v1.IncrByBatchRequest.increments:type_name -> liana.v1.Increment
+	18, // 8: liana.v1.IncrByBatchRequest.writer:type_name -> liana.v1.WriterCall
+	21, // 9: liana.v1.IncrByBatchRequest.cause:type_name -> liana.v1.Cause
+	6,  // 10: liana.v1.IncrByBatchResponse.results:type_name -> liana.v1.IncrementResult
+	19, // 11: liana.v1.IncrByBatchResponse.hint:type_name -> liana.v1.WriteHint
+	20, // 12: liana.v1.IncrementResult.quota:type_name -> liana.v1.QuotaStatus
+	0,  // 13: liana.v1.Counter.counter:type_name -> liana.v1.CounterRef
+	0,  // 14: liana.v1.GetCounterRequest.counter:type_name -> liana.v1.CounterRef
+	22, // 15: liana.v1.GetCounterRequest.consistency:type_name -> liana.v1.Consistency
+	7,  // 16: liana.v1.GetCounterResponse.counters:type_name -> liana.v1.Counter
+	0,  // 17: liana.v1.BatchGetCountersRequest.counters:type_name -> liana.v1.CounterRef
+	22, // 18: liana.v1.BatchGetCountersRequest.consistency:type_name -> liana.v1.Consistency
+	7,  // 19: liana.v1.BatchGetCountersResponse.counters:type_name -> liana.v1.Counter
+	0,  // 20: liana.v1.SetCounterRequest.counter:type_name -> liana.v1.CounterRef
+	18, // 21: liana.v1.SetCounterRequest.writer:type_name -> liana.v1.WriterCall
+	21, // 22: liana.v1.SetCounterRequest.cause:type_name -> liana.v1.Cause
+	0,  // 23: liana.v1.DeleteCounterRequest.counter:type_name -> liana.v1.CounterRef
+	18, // 24: liana.v1.DeleteCounterRequest.writer:type_name -> liana.v1.WriterCall
+	21, // 25: liana.v1.DeleteCounterRequest.cause:type_name -> liana.v1.Cause
+	2,  // 26: liana.v1.Counters.IncrBy:input_type -> liana.v1.IncrByRequest
+	4,  // 27: liana.v1.Counters.IncrByBatch:input_type -> liana.v1.IncrByBatchRequest
+	8,  // 28: liana.v1.Counters.Get:input_type -> liana.v1.GetCounterRequest
+	10, // 29: liana.v1.Counters.BatchGet:input_type -> liana.v1.BatchGetCountersRequest
+	12, // 30: liana.v1.Counters.Set:input_type -> liana.v1.SetCounterRequest
+	14, // 31: liana.v1.Counters.Delete:input_type -> liana.v1.DeleteCounterRequest
+	3,  // 32: liana.v1.Counters.IncrBy:output_type -> liana.v1.IncrByResponse
+	5,  // 33: liana.v1.Counters.IncrByBatch:output_type -> liana.v1.IncrByBatchResponse
+	9,  // 34: liana.v1.Counters.Get:output_type -> liana.v1.GetCounterResponse
+	11, // 35: liana.v1.Counters.BatchGet:output_type -> liana.v1.BatchGetCountersResponse
+	13, // 36: liana.v1.Counters.Set:output_type -> liana.v1.SetCounterResponse
+	15, // 37: liana.v1.Counters.Delete:output_type -> liana.v1.DeleteCounterResponse
+	32, // [32:38] is the sub-list for method output_type
+	26, // [26:32] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_counters_proto_init() }

@@ -76,6 +76,64 @@ func (Wait) EnumDescriptor() ([]byte, []int) {
 	return file_liana_v1_graph_proto_rawDescGZIP(), []int{0}
 }
 
+// A field of an Edge that an update can replace.
+type EdgeField int32
+
+const (
+	EdgeField_EDGE_FIELD_UNSPECIFIED EdgeField = 0
+	EdgeField_TIME                   EdgeField = 1
+	// All properties together.
+	EdgeField_PROPERTIES EdgeField = 2
+	// All labels together.
+	EdgeField_LABELS    EdgeField = 3
+	EdgeField_EXPIRE_AT EdgeField = 4
+)
+
+// Enum value maps for EdgeField.
+var (
+	EdgeField_name = map[int32]string{
+		0: "EDGE_FIELD_UNSPECIFIED",
+		1: "TIME",
+		2: "PROPERTIES",
+		3: "LABELS",
+		4: "EXPIRE_AT",
+	}
+	EdgeField_value = map[string]int32{
+		"EDGE_FIELD_UNSPECIFIED": 0,
+		"TIME":                   1,
+		"PROPERTIES":             2,
+		"LABELS":                 3,
+		"EXPIRE_AT":              4,
+	}
+)
+
+func (x EdgeField) Enum() *EdgeField {
+	p := new(EdgeField)
+	*p = x
+	return p
+}
+
+func (x EdgeField) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (EdgeField) Descriptor() protoreflect.EnumDescriptor {
+	return file_liana_v1_graph_proto_enumTypes[1].Descriptor()
+}
+
+func (EdgeField) Type() protoreflect.EnumType {
+	return &file_liana_v1_graph_proto_enumTypes[1]
+}
+
+func (x EdgeField) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use EdgeField.Descriptor instead.
+func (EdgeField) EnumDescriptor() ([]byte, []int) {
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{1}
+}
+
 type MutationOp int32
 
 const (
@@ -116,11 +174,11 @@ func (x MutationOp) String() string {
 }
 
 func (MutationOp) Descriptor() protoreflect.EnumDescriptor {
-	return file_liana_v1_graph_proto_enumTypes[1].Descriptor()
+	return file_liana_v1_graph_proto_enumTypes[2].Descriptor()
 }
 
 func (MutationOp) Type() protoreflect.EnumType {
-	return &file_liana_v1_graph_proto_enumTypes[1]
+	return &file_liana_v1_graph_proto_enumTypes[2]
 }
 
 func (x MutationOp) Number() protoreflect.EnumNumber {
@@ -129,7 +187,7 @@ func (x MutationOp) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MutationOp.Descriptor instead.
 func (MutationOp) EnumDescriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{1}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{2}
 }
 
 // The result of one mutation.
@@ -180,11 +238,11 @@ func (x Outcome) String() string {
 }
 
 func (Outcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_liana_v1_graph_proto_enumTypes[2].Descriptor()
+	return file_liana_v1_graph_proto_enumTypes[3].Descriptor()
 }
 
 func (Outcome) Type() protoreflect.EnumType {
-	return &file_liana_v1_graph_proto_enumTypes[2]
+	return &file_liana_v1_graph_proto_enumTypes[3]
 }
 
 func (x Outcome) Number() protoreflect.EnumNumber {
@@ -193,7 +251,7 @@ func (x Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome.Descriptor instead.
 func (Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_liana_v1_graph_proto_rawDescGZIP(), []int{2}
+	return file_liana_v1_graph_proto_rawDescGZIP(), []int{3}
 }
 
 type AddEdgeRequest struct {
@@ -347,6 +405,8 @@ type AddEdgeResponse struct {
 	// With `labels: one`, the label that the edge had before the write. With `labels: many`, the first
 	// of the write's labels in byte order that the edge already had. It is empty if there is none.
 	PreviousLabel string `protobuf:"bytes,6,opt,name=previous_label,json=previousLabel,proto3" json:"previous_label,omitempty"`
+	// Set if the request has a quota.
+	Quota         *QuotaStatus `protobuf:"bytes,7,opt,name=quota,proto3" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -421,6 +481,13 @@ func (x *AddEdgeResponse) GetPreviousLabel() string {
 		return x.PreviousLabel
 	}
 	return ""
+}
+
+func (x *AddEdgeResponse) GetQuota() *QuotaStatus {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
 }
 
 type DeleteEdgeRequest struct {
@@ -674,7 +741,11 @@ type UpdateEdgeRequest struct {
 	// Up to 4 conditions, which must all hold.
 	Conditions []*Condition `protobuf:"bytes,8,rep,name=conditions,proto3" json:"conditions,omitempty"`
 	// See AddEdgeRequest.allow_old.
-	AllowOld      bool `protobuf:"varint,9,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
+	AllowOld bool `protobuf:"varint,9,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
+	// The fields to replace, or empty for all. The others keep their stored values, and their values in
+	// the request are ignored. A field in the mask that the request leaves unset gets its default, as in
+	// a new edge. A type with `conflicts.by_time` accepts only updates of all fields.
+	UpdateMask    []EdgeField `protobuf:"varint,11,rep,packed,name=update_mask,json=updateMask,proto3,enum=liana.v1.EdgeField" json:"update_mask,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -772,9 +843,16 @@ func (x *UpdateEdgeRequest) GetAllowOld() bool {
 	return false
 }
 
+func (x *UpdateEdgeRequest) GetUpdateMask() []EdgeField {
+	if x != nil {
+		return x.UpdateMask
+	}
+	return nil
+}
+
 type UpdateEdgeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// False if the edge already had this time and these properties.
+	// False if the edge already had these values.
 	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
 	// The consistency token for the next call. It covers the request's token and any writes.
 	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
@@ -985,6 +1063,8 @@ type ToggleEdgeResponse struct {
 	Hint *WriteHint `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
 	// See AddEdgeResponse.previous_label.
 	PreviousLabel string `protobuf:"bytes,5,opt,name=previous_label,json=previousLabel,proto3" json:"previous_label,omitempty"`
+	// Set if the request has a quota.
+	Quota         *QuotaStatus `protobuf:"bytes,6,opt,name=quota,proto3" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1054,6 +1134,13 @@ func (x *ToggleEdgeResponse) GetPreviousLabel() string {
 	return ""
 }
 
+func (x *ToggleEdgeResponse) GetQuota() *QuotaStatus {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
 // One write in a batch.
 type Mutation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1079,7 +1166,9 @@ type Mutation struct {
 	// See Edge.expire_at. Must be 0 for DELETE.
 	ExpireAt int64 `protobuf:"varint,11,opt,name=expire_at,json=expireAt,proto3" json:"expire_at,omitempty"`
 	// Up to 4 conditions, which must all hold.
-	Conditions    []*Condition `protobuf:"bytes,12,rep,name=conditions,proto3" json:"conditions,omitempty"`
+	Conditions []*Condition `protobuf:"bytes,12,rep,name=conditions,proto3" json:"conditions,omitempty"`
+	// See UpdateEdgeRequest.update_mask. Must be empty unless op is UPDATE.
+	UpdateMask    []EdgeField `protobuf:"varint,14,rep,packed,name=update_mask,json=updateMask,proto3,enum=liana.v1.EdgeField" json:"update_mask,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1194,6 +1283,13 @@ func (x *Mutation) GetExpireAt() int64 {
 func (x *Mutation) GetConditions() []*Condition {
 	if x != nil {
 		return x.Conditions
+	}
+	return nil
+}
+
+func (x *Mutation) GetUpdateMask() []EdgeField {
+	if x != nil {
+		return x.UpdateMask
 	}
 	return nil
 }
@@ -1439,8 +1535,11 @@ type MutateEdgesResponse struct {
 	Hint *WriteHint `protobuf:"bytes,4,opt,name=hint,proto3" json:"hint,omitempty"`
 	// AddEdgeResponse.previous_label for the mutations that have one. The key is the mutation's index.
 	PreviousLabels map[uint32]string `protobuf:"bytes,5,rep,name=previous_labels,json=previousLabels,proto3" json:"previous_labels,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The status of the quota of each mutation that has one, unless it failed for a reason other than
+	// QUOTA_EXCEEDED. The key is the mutation's index.
+	Quotas        map[uint32]*QuotaStatus `protobuf:"bytes,6,rep,name=quotas,proto3" json:"quotas,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MutateEdgesResponse) Reset() {
@@ -1504,6 +1603,13 @@ func (x *MutateEdgesResponse) GetHint() *WriteHint {
 func (x *MutateEdgesResponse) GetPreviousLabels() map[uint32]string {
 	if x != nil {
 		return x.PreviousLabels
+	}
+	return nil
+}
+
+func (x *MutateEdgesResponse) GetQuotas() map[uint32]*QuotaStatus {
+	if x != nil {
+		return x.Quotas
 	}
 	return nil
 }
@@ -1635,8 +1741,11 @@ type StreamMutationsResponse struct {
 	Token string `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
 	// AddEdgeResponse.previous_label for the mutations that have one. The key is the mutation's index.
 	PreviousLabels map[uint32]string `protobuf:"bytes,5,rep,name=previous_labels,json=previousLabels,proto3" json:"previous_labels,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The status of the quota of each mutation that has one, unless it failed for a reason other than
+	// QUOTA_EXCEEDED. The key is the mutation's index.
+	Quotas        map[uint32]*QuotaStatus `protobuf:"bytes,6,rep,name=quotas,proto3" json:"quotas,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StreamMutationsResponse) Reset() {
@@ -1700,6 +1809,13 @@ func (x *StreamMutationsResponse) GetToken() string {
 func (x *StreamMutationsResponse) GetPreviousLabels() map[uint32]string {
 	if x != nil {
 		return x.PreviousLabels
+	}
+	return nil
+}
+
+func (x *StreamMutationsResponse) GetQuotas() map[uint32]*QuotaStatus {
+	if x != nil {
+		return x.Quotas
 	}
 	return nil
 }
@@ -3599,14 +3715,15 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"conditions\x18\n" +
 	" \x03(\v2\x13.liana.v1.ConditionR\n" +
 	"conditions\x12\x1b\n" +
-	"\tallow_old\x18\v \x01(\bR\ballowOld\"\xd0\x01\n" +
+	"\tallow_old\x18\v \x01(\bR\ballowOld\"\xfd\x01\n" +
 	"\x0fAddEdgeResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
 	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01\x12\x18\n" +
 	"\acreated\x18\x04 \x01(\bR\acreated\x12'\n" +
 	"\x04hint\x18\x05 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\x12%\n" +
-	"\x0eprevious_label\x18\x06 \x01(\tR\rpreviousLabelB\b\n" +
+	"\x0eprevious_label\x18\x06 \x01(\tR\rpreviousLabel\x12+\n" +
+	"\x05quota\x18\a \x01(\v2\x15.liana.v1.QuotaStatusR\x05quotaB\b\n" +
 	"\x06_count\"\xb5\x03\n" +
 	"\x11DeleteEdgeRequest\x12\"\n" +
 	"\x03src\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x03src\x12\x12\n" +
@@ -3632,7 +3749,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01\x12'\n" +
 	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\x12%\n" +
 	"\x0eprevious_label\x18\x05 \x01(\tR\rpreviousLabelB\b\n" +
-	"\x06_count\"\xd1\x02\n" +
+	"\x06_count\"\x87\x03\n" +
 	"\x11UpdateEdgeRequest\x12\"\n" +
 	"\x04edge\x18\x01 \x01(\v2\x0e.liana.v1.EdgeR\x04edge\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
@@ -3645,7 +3762,9 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\n" +
 	"conditions\x18\b \x03(\v2\x13.liana.v1.ConditionR\n" +
 	"conditions\x12\x1b\n" +
-	"\tallow_old\x18\t \x01(\bR\ballowOld\"\xb9\x01\n" +
+	"\tallow_old\x18\t \x01(\bR\ballowOld\x124\n" +
+	"\vupdate_mask\x18\v \x03(\x0e2\x13.liana.v1.EdgeFieldR\n" +
+	"updateMask\"\xb9\x01\n" +
 	"\x12UpdateEdgeResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
@@ -3665,14 +3784,15 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x06writer\x18\b \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x123\n" +
 	"\n" +
 	"conditions\x18\t \x03(\v2\x13.liana.v1.ConditionR\n" +
-	"conditions\"\xb7\x01\n" +
+	"conditions\"\xe4\x01\n" +
 	"\x12ToggleEdgeResponse\x12\x16\n" +
 	"\x06exists\x18\x01 \x01(\bR\x06exists\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12\x19\n" +
 	"\x05count\x18\x03 \x01(\x04H\x00R\x05count\x88\x01\x01\x12'\n" +
 	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\x12%\n" +
-	"\x0eprevious_label\x18\x05 \x01(\tR\rpreviousLabelB\b\n" +
-	"\x06_count\"\xd0\x03\n" +
+	"\x0eprevious_label\x18\x05 \x01(\tR\rpreviousLabel\x12+\n" +
+	"\x05quota\x18\x06 \x01(\v2\x15.liana.v1.QuotaStatusR\x05quotaB\b\n" +
+	"\x06_count\"\x86\x04\n" +
 	"\bMutation\x12$\n" +
 	"\x02op\x18\x01 \x01(\x0e2\x14.liana.v1.MutationOpR\x02op\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\x15\n" +
@@ -3690,7 +3810,9 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\texpire_at\x18\v \x01(\x03R\bexpireAt\x123\n" +
 	"\n" +
 	"conditions\x18\f \x03(\v2\x13.liana.v1.ConditionR\n" +
-	"conditions\x1a=\n" +
+	"conditions\x124\n" +
+	"\vupdate_mask\x18\x0e \x03(\x0e2\x13.liana.v1.EdgeFieldR\n" +
+	"updateMask\x1a=\n" +
 	"\x0fPropertiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa6\x01\n" +
@@ -3714,16 +3836,20 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0funchanged_since\x18\t \x01(\tR\x0eunchangedSince\x12'\n" +
 	"\x0fcutover_attempt\x18\n" +
 	" \x01(\x04R\x0ecutoverAttempt\x12%\n" +
-	"\x05cause\x18\v \x01(\x0e2\x0f.liana.v1.CauseR\x05cause\"\xd3\x02\n" +
+	"\x05cause\x18\v \x01(\x0e2\x0f.liana.v1.CauseR\x05cause\"\xe8\x03\n" +
 	"\x13MutateEdgesResponse\x12-\n" +
 	"\boutcomes\x18\x01 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +
 	"\x06errors\x18\x02 \x03(\v2\x17.liana.v1.MutationErrorR\x06errors\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12'\n" +
 	"\x04hint\x18\x04 \x01(\v2\x13.liana.v1.WriteHintR\x04hint\x12Z\n" +
-	"\x0fprevious_labels\x18\x05 \x03(\v21.liana.v1.MutateEdgesResponse.PreviousLabelsEntryR\x0epreviousLabels\x1aA\n" +
+	"\x0fprevious_labels\x18\x05 \x03(\v21.liana.v1.MutateEdgesResponse.PreviousLabelsEntryR\x0epreviousLabels\x12A\n" +
+	"\x06quotas\x18\x06 \x03(\v2).liana.v1.MutateEdgesResponse.QuotasEntryR\x06quotas\x1aA\n" +
 	"\x13PreviousLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xce\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aP\n" +
+	"\vQuotasEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12+\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.liana.v1.QuotaStatusR\x05value:\x028\x01\"\xce\x02\n" +
 	"\x16StreamMutationsRequest\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x120\n" +
 	"\tmutations\x18\x02 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
@@ -3733,16 +3859,20 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\tallow_old\x18\x06 \x01(\bR\ballowOld\x12\x1c\n" +
 	"\tmigration\x18\a \x01(\bR\tmigration\x12,\n" +
 	"\x06writer\x18\b \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x12%\n" +
-	"\x05cause\x18\t \x01(\x0e2\x0f.liana.v1.CauseR\x05cause\"\xce\x02\n" +
+	"\x05cause\x18\t \x01(\x0e2\x0f.liana.v1.CauseR\x05cause\"\xe7\x03\n" +
 	"\x17StreamMutationsResponse\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12-\n" +
 	"\boutcomes\x18\x02 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +
 	"\x06errors\x18\x03 \x03(\v2\x17.liana.v1.MutationErrorR\x06errors\x12\x14\n" +
 	"\x05token\x18\x04 \x01(\tR\x05token\x12^\n" +
-	"\x0fprevious_labels\x18\x05 \x03(\v25.liana.v1.StreamMutationsResponse.PreviousLabelsEntryR\x0epreviousLabels\x1aA\n" +
+	"\x0fprevious_labels\x18\x05 \x03(\v25.liana.v1.StreamMutationsResponse.PreviousLabelsEntryR\x0epreviousLabels\x12E\n" +
+	"\x06quotas\x18\x06 \x03(\v2-.liana.v1.StreamMutationsResponse.QuotasEntryR\x06quotas\x1aA\n" +
 	"\x13PreviousLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa5\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aP\n" +
+	"\vQuotasEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12+\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.liana.v1.QuotaStatusR\x05value:\x028\x01\"\xa5\x01\n" +
 	"\x0eHasEdgeRequest\x12\"\n" +
 	"\x03src\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x03src\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\"\n" +
@@ -3889,7 +4019,15 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x04Wait\x12\x14\n" +
 	"\x10WAIT_UNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04BOTH\x10\x01\x12\v\n" +
-	"\aFORWARD\x10\x02*V\n" +
+	"\aFORWARD\x10\x02*\\\n" +
+	"\tEdgeField\x12\x1a\n" +
+	"\x16EDGE_FIELD_UNSPECIFIED\x10\x00\x12\b\n" +
+	"\x04TIME\x10\x01\x12\x0e\n" +
+	"\n" +
+	"PROPERTIES\x10\x02\x12\n" +
+	"\n" +
+	"\x06LABELS\x10\x03\x12\r\n" +
+	"\tEXPIRE_AT\x10\x04*V\n" +
 	"\n" +
 	"MutationOp\x12\x1b\n" +
 	"\x17MUTATION_OP_UNSPECIFIED\x10\x00\x12\a\n" +
@@ -3955,223 +4093,235 @@ func file_liana_v1_graph_proto_rawDescGZIP() []byte {
 	return file_liana_v1_graph_proto_rawDescData
 }
 
-var file_liana_v1_graph_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
+var file_liana_v1_graph_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_liana_v1_graph_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
 var file_liana_v1_graph_proto_goTypes = []any{
 	(Wait)(0),                       // 0: liana.v1.Wait
-	(MutationOp)(0),                 // 1: liana.v1.MutationOp
-	(Outcome)(0),                    // 2: liana.v1.Outcome
-	(*AddEdgeRequest)(nil),          // 3: liana.v1.AddEdgeRequest
-	(*AddEdgeResponse)(nil),         // 4: liana.v1.AddEdgeResponse
-	(*DeleteEdgeRequest)(nil),       // 5: liana.v1.DeleteEdgeRequest
-	(*DeleteEdgeResponse)(nil),      // 6: liana.v1.DeleteEdgeResponse
-	(*UpdateEdgeRequest)(nil),       // 7: liana.v1.UpdateEdgeRequest
-	(*UpdateEdgeResponse)(nil),      // 8: liana.v1.UpdateEdgeResponse
-	(*ToggleEdgeRequest)(nil),       // 9: liana.v1.ToggleEdgeRequest
-	(*ToggleEdgeResponse)(nil),      // 10: liana.v1.ToggleEdgeResponse
-	(*Mutation)(nil),                // 11: liana.v1.Mutation
-	(*MutationError)(nil),           // 12: liana.v1.MutationError
-	(*MutateEdgesRequest)(nil),      // 13: liana.v1.MutateEdgesRequest
-	(*MutateEdgesResponse)(nil),     // 14: liana.v1.MutateEdgesResponse
-	(*StreamMutationsRequest)(nil),  // 15: liana.v1.StreamMutationsRequest
-	(*StreamMutationsResponse)(nil), // 16: liana.v1.StreamMutationsResponse
-	(*HasEdgeRequest)(nil),          // 17: liana.v1.HasEdgeRequest
-	(*HasEdgeResponse)(nil),         // 18: liana.v1.HasEdgeResponse
-	(*HasEdgesRequest)(nil),         // 19: liana.v1.HasEdgesRequest
-	(*HasEdgesResponse)(nil),        // 20: liana.v1.HasEdgesResponse
-	(*GetEdgeRequest)(nil),          // 21: liana.v1.GetEdgeRequest
-	(*GetEdgeResponse)(nil),         // 22: liana.v1.GetEdgeResponse
-	(*CountEdgesRequest)(nil),       // 23: liana.v1.CountEdgesRequest
-	(*CountEdgesResponse)(nil),      // 24: liana.v1.CountEdgesResponse
-	(*ListKind)(nil),                // 25: liana.v1.ListKind
-	(*CountEdgesBatchRequest)(nil),  // 26: liana.v1.CountEdgesBatchRequest
-	(*CountEdgesBatchResponse)(nil), // 27: liana.v1.CountEdgesBatchResponse
-	(*ListEdgesRequest)(nil),        // 28: liana.v1.ListEdgesRequest
-	(*ListEdgesResponse)(nil),       // 29: liana.v1.ListEdgesResponse
-	(*PackedEdges)(nil),             // 30: liana.v1.PackedEdges
-	(*GetVerticesRequest)(nil),      // 31: liana.v1.GetVerticesRequest
-	(*ListTop)(nil),                 // 32: liana.v1.ListTop
-	(*GetVerticesResponse)(nil),     // 33: liana.v1.GetVerticesResponse
-	(*ValueColumn)(nil),             // 34: liana.v1.ValueColumn
-	(*LabelsColumn)(nil),            // 35: liana.v1.LabelsColumn
-	(*NeighborsColumn)(nil),         // 36: liana.v1.NeighborsColumn
-	(*Neighbors)(nil),               // 37: liana.v1.Neighbors
-	(*ViewerEdgeColumn)(nil),        // 38: liana.v1.ViewerEdgeColumn
-	(*EdgeDetails)(nil),             // 39: liana.v1.EdgeDetails
-	(*GetRankingRequest)(nil),       // 40: liana.v1.GetRankingRequest
-	(*GetRankingResponse)(nil),      // 41: liana.v1.GetRankingResponse
-	(*RankedVertex)(nil),            // 42: liana.v1.RankedVertex
-	nil,                             // 43: liana.v1.Mutation.PropertiesEntry
-	nil,                             // 44: liana.v1.MutateEdgesResponse.PreviousLabelsEntry
-	nil,                             // 45: liana.v1.StreamMutationsResponse.PreviousLabelsEntry
-	nil,                             // 46: liana.v1.EdgeDetails.PropertiesEntry
-	(*Edge)(nil),                    // 47: liana.v1.Edge
-	(*Quota)(nil),                   // 48: liana.v1.Quota
-	(*WriterCall)(nil),              // 49: liana.v1.WriterCall
-	(*Condition)(nil),               // 50: liana.v1.Condition
-	(*WriteHint)(nil),               // 51: liana.v1.WriteHint
-	(*Vertex)(nil),                  // 52: liana.v1.Vertex
-	(Cause)(0),                      // 53: liana.v1.Cause
-	(*Consistency)(nil),             // 54: liana.v1.Consistency
-	(Direction)(0),                  // 55: liana.v1.Direction
-	(*Window)(nil),                  // 56: liana.v1.Window
-	(*LabelCounts)(nil),             // 57: liana.v1.LabelCounts
-	(*VertexBatch)(nil),             // 58: liana.v1.VertexBatch
-	(Order)(0),                      // 59: liana.v1.Order
-	(*DeleteVertexRequest)(nil),     // 60: liana.v1.DeleteVertexRequest
-	(*HideVertexRequest)(nil),       // 61: liana.v1.HideVertexRequest
-	(*UnhideVertexRequest)(nil),     // 62: liana.v1.UnhideVertexRequest
-	(*ClearEdgesRequest)(nil),       // 63: liana.v1.ClearEdgesRequest
-	(*GetVertexJobRequest)(nil),     // 64: liana.v1.GetVertexJobRequest
-	(*ListJobsRequest)(nil),         // 65: liana.v1.ListJobsRequest
-	(*TraverseRequest)(nil),         // 66: liana.v1.TraverseRequest
-	(*CombineListsRequest)(nil),     // 67: liana.v1.CombineListsRequest
-	(*IntersectManyRequest)(nil),    // 68: liana.v1.IntersectManyRequest
-	(*VertexJob)(nil),               // 69: liana.v1.VertexJob
-	(*ListJobsResponse)(nil),        // 70: liana.v1.ListJobsResponse
-	(*TraverseResponse)(nil),        // 71: liana.v1.TraverseResponse
-	(*CombineListsResponse)(nil),    // 72: liana.v1.CombineListsResponse
-	(*IntersectManyResponse)(nil),   // 73: liana.v1.IntersectManyResponse
+	(EdgeField)(0),                  // 1: liana.v1.EdgeField
+	(MutationOp)(0),                 // 2: liana.v1.MutationOp
+	(Outcome)(0),                    // 3: liana.v1.Outcome
+	(*AddEdgeRequest)(nil),          // 4: liana.v1.AddEdgeRequest
+	(*AddEdgeResponse)(nil),         // 5: liana.v1.AddEdgeResponse
+	(*DeleteEdgeRequest)(nil),       // 6: liana.v1.DeleteEdgeRequest
+	(*DeleteEdgeResponse)(nil),      // 7: liana.v1.DeleteEdgeResponse
+	(*UpdateEdgeRequest)(nil),       // 8: liana.v1.UpdateEdgeRequest
+	(*UpdateEdgeResponse)(nil),      // 9: liana.v1.UpdateEdgeResponse
+	(*ToggleEdgeRequest)(nil),       // 10: liana.v1.ToggleEdgeRequest
+	(*ToggleEdgeResponse)(nil),      // 11: liana.v1.ToggleEdgeResponse
+	(*Mutation)(nil),                // 12: liana.v1.Mutation
+	(*MutationError)(nil),           // 13: liana.v1.MutationError
+	(*MutateEdgesRequest)(nil),      // 14: liana.v1.MutateEdgesRequest
+	(*MutateEdgesResponse)(nil),     // 15: liana.v1.MutateEdgesResponse
+	(*StreamMutationsRequest)(nil),  // 16: liana.v1.StreamMutationsRequest
+	(*StreamMutationsResponse)(nil), // 17: liana.v1.StreamMutationsResponse
+	(*HasEdgeRequest)(nil),          // 18: liana.v1.HasEdgeRequest
+	(*HasEdgeResponse)(nil),         // 19: liana.v1.HasEdgeResponse
+	(*HasEdgesRequest)(nil),         // 20: liana.v1.HasEdgesRequest
+	(*HasEdgesResponse)(nil),        // 21: liana.v1.HasEdgesResponse
+	(*GetEdgeRequest)(nil),          // 22: liana.v1.GetEdgeRequest
+	(*GetEdgeResponse)(nil),         // 23: liana.v1.GetEdgeResponse
+	(*CountEdgesRequest)(nil),       // 24: liana.v1.CountEdgesRequest
+	(*CountEdgesResponse)(nil),      // 25: liana.v1.CountEdgesResponse
+	(*ListKind)(nil),                // 26: liana.v1.ListKind
+	(*CountEdgesBatchRequest)(nil),  // 27: liana.v1.CountEdgesBatchRequest
+	(*CountEdgesBatchResponse)(nil), // 28: liana.v1.CountEdgesBatchResponse
+	(*ListEdgesRequest)(nil),        // 29: liana.v1.ListEdgesRequest
+	(*ListEdgesResponse)(nil),       // 30: liana.v1.ListEdgesResponse
+	(*PackedEdges)(nil),             // 31: liana.v1.PackedEdges
+	(*GetVerticesRequest)(nil),      // 32: liana.v1.GetVerticesRequest
+	(*ListTop)(nil),                 // 33: liana.v1.ListTop
+	(*GetVerticesResponse)(nil),     // 34: liana.v1.GetVerticesResponse
+	(*ValueColumn)(nil),             // 35: liana.v1.ValueColumn
+	(*LabelsColumn)(nil),            // 36: liana.v1.LabelsColumn
+	(*NeighborsColumn)(nil),         // 37: liana.v1.NeighborsColumn
+	(*Neighbors)(nil),               // 38: liana.v1.Neighbors
+	(*ViewerEdgeColumn)(nil),        // 39: liana.v1.ViewerEdgeColumn
+	(*EdgeDetails)(nil),             // 40: liana.v1.EdgeDetails
+	(*GetRankingRequest)(nil),       // 41: liana.v1.GetRankingRequest
+	(*GetRankingResponse)(nil),      // 42: liana.v1.GetRankingResponse
+	(*RankedVertex)(nil),            // 43: liana.v1.RankedVertex
+	nil,                             // 44: liana.v1.Mutation.PropertiesEntry
+	nil,                             // 45: liana.v1.MutateEdgesResponse.PreviousLabelsEntry
+	nil,                             // 46: liana.v1.MutateEdgesResponse.QuotasEntry
+	nil,                             // 47: liana.v1.StreamMutationsResponse.PreviousLabelsEntry
+	nil,                             // 48: liana.v1.StreamMutationsResponse.QuotasEntry
+	nil,                             // 49: liana.v1.EdgeDetails.PropertiesEntry
+	(*Edge)(nil),                    // 50: liana.v1.Edge
+	(*Quota)(nil),                   // 51: liana.v1.Quota
+	(*WriterCall)(nil),              // 52: liana.v1.WriterCall
+	(*Condition)(nil),               // 53: liana.v1.Condition
+	(*WriteHint)(nil),               // 54: liana.v1.WriteHint
+	(*QuotaStatus)(nil),             // 55: liana.v1.QuotaStatus
+	(*Vertex)(nil),                  // 56: liana.v1.Vertex
+	(Cause)(0),                      // 57: liana.v1.Cause
+	(*Consistency)(nil),             // 58: liana.v1.Consistency
+	(Direction)(0),                  // 59: liana.v1.Direction
+	(*Window)(nil),                  // 60: liana.v1.Window
+	(*LabelCounts)(nil),             // 61: liana.v1.LabelCounts
+	(*VertexBatch)(nil),             // 62: liana.v1.VertexBatch
+	(Order)(0),                      // 63: liana.v1.Order
+	(*DeleteVertexRequest)(nil),     // 64: liana.v1.DeleteVertexRequest
+	(*HideVertexRequest)(nil),       // 65: liana.v1.HideVertexRequest
+	(*UnhideVertexRequest)(nil),     // 66: liana.v1.UnhideVertexRequest
+	(*ClearEdgesRequest)(nil),       // 67: liana.v1.ClearEdgesRequest
+	(*GetVertexJobRequest)(nil),     // 68: liana.v1.GetVertexJobRequest
+	(*ListJobsRequest)(nil),         // 69: liana.v1.ListJobsRequest
+	(*TraverseRequest)(nil),         // 70: liana.v1.TraverseRequest
+	(*CombineListsRequest)(nil),     // 71: liana.v1.CombineListsRequest
+	(*IntersectManyRequest)(nil),    // 72: liana.v1.IntersectManyRequest
+	(*VertexJob)(nil),               // 73: liana.v1.VertexJob
+	(*ListJobsResponse)(nil),        // 74: liana.v1.ListJobsResponse
+	(*TraverseResponse)(nil),        // 75: liana.v1.TraverseResponse
+	(*CombineListsResponse)(nil),    // 76: liana.v1.CombineListsResponse
+	(*IntersectManyResponse)(nil),   // 77: liana.v1.IntersectManyResponse
 }
 var file_liana_v1_graph_proto_depIdxs = []int32{
-	47,  // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
+	50,  // 0: liana.v1.AddEdgeRequest.edge:type_name -> liana.v1.Edge
 	0,   // 1: liana.v1.AddEdgeRequest.wait:type_name -> liana.v1.Wait
-	48,  // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
-	49,  // 3: liana.v1.AddEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	50,  // 4: liana.v1.AddEdgeRequest.conditions:type_name -> liana.v1.Condition
-	51,  // 5: liana.v1.AddEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	52,  // 6: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
-	52,  // 7: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
-	0,   // 8: liana.v1.DeleteEdgeRequest.wait:type_name -> liana.v1.Wait
-	49,  // 9: liana.v1.DeleteEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	50,  // 10: liana.v1.DeleteEdgeRequest.conditions:type_name -> liana.v1.Condition
-	51,  // 11: liana.v1.DeleteEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	47,  // 12: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
-	0,   // 13: liana.v1.UpdateEdgeRequest.wait:type_name -> liana.v1.Wait
-	49,  // 14: liana.v1.UpdateEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	50,  // 15: liana.v1.UpdateEdgeRequest.conditions:type_name -> liana.v1.Condition
-	51,  // 16: liana.v1.UpdateEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	47,  // 17: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
-	0,   // 18: liana.v1.ToggleEdgeRequest.wait:type_name -> liana.v1.Wait
-	48,  // 19: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
-	49,  // 20: liana.v1.ToggleEdgeRequest.writer:type_name -> liana.v1.WriterCall
-	50,  // 21: liana.v1.ToggleEdgeRequest.conditions:type_name -> liana.v1.Condition
-	51,  // 22: liana.v1.ToggleEdgeResponse.hint:type_name -> liana.v1.WriteHint
-	1,   // 23: liana.v1.Mutation.op:type_name -> liana.v1.MutationOp
-	43,  // 24: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
-	48,  // 25: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
-	50,  // 26: liana.v1.Mutation.conditions:type_name -> liana.v1.Condition
-	11,  // 27: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
-	0,   // 28: liana.v1.MutateEdgesRequest.wait:type_name -> liana.v1.Wait
-	49,  // 29: liana.v1.MutateEdgesRequest.writer:type_name -> liana.v1.WriterCall
-	53,  // 30: liana.v1.MutateEdgesRequest.cause:type_name -> liana.v1.Cause
-	2,   // 31: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
-	12,  // 32: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.MutationError
-	51,  // 33: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
-	44,  // 34: liana.v1.MutateEdgesResponse.previous_labels:type_name -> liana.v1.MutateEdgesResponse.PreviousLabelsEntry
-	11,  // 35: liana.v1.StreamMutationsRequest.mutations:type_name -> liana.v1.Mutation
-	0,   // 36: liana.v1.StreamMutationsRequest.wait:type_name -> liana.v1.Wait
-	49,  // 37: liana.v1.StreamMutationsRequest.writer:type_name -> liana.v1.WriterCall
-	53,  // 38: liana.v1.StreamMutationsRequest.cause:type_name -> liana.v1.Cause
-	2,   // 39: liana.v1.StreamMutationsResponse.outcomes:type_name -> liana.v1.Outcome
-	12,  // 40: liana.v1.StreamMutationsResponse.errors:type_name -> liana.v1.MutationError
-	45,  // 41: liana.v1.StreamMutationsResponse.previous_labels:type_name -> liana.v1.StreamMutationsResponse.PreviousLabelsEntry
-	52,  // 42: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
-	52,  // 43: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
-	54,  // 44: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	54,  // 45: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	47,  // 46: liana.v1.HasEdgesResponse.details:type_name -> liana.v1.Edge
-	52,  // 47: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
-	52,  // 48: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
-	54,  // 49: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
-	47,  // 50: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
-	52,  // 51: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	55,  // 52: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
-	56,  // 53: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
-	54,  // 54: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	57,  // 55: liana.v1.CountEdgesResponse.labels:type_name -> liana.v1.LabelCounts
-	55,  // 56: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
-	58,  // 57: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.VertexBatch
-	25,  // 58: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
-	56,  // 59: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
-	54,  // 60: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
-	52,  // 61: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	55,  // 62: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
-	59,  // 63: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
-	56,  // 64: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
-	54,  // 65: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
-	47,  // 66: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
-	30,  // 67: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
-	58,  // 68: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
-	25,  // 69: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
-	52,  // 70: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
-	54,  // 71: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
-	32,  // 72: liana.v1.GetVerticesRequest.top_labels:type_name -> liana.v1.ListTop
-	32,  // 73: liana.v1.GetVerticesRequest.newest_neighbors:type_name -> liana.v1.ListTop
-	25,  // 74: liana.v1.ListTop.list:type_name -> liana.v1.ListKind
-	34,  // 75: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
-	34,  // 76: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
-	38,  // 77: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
-	35,  // 78: liana.v1.GetVerticesResponse.top_labels:type_name -> liana.v1.LabelsColumn
-	36,  // 79: liana.v1.GetVerticesResponse.newest_neighbors:type_name -> liana.v1.NeighborsColumn
-	57,  // 80: liana.v1.LabelsColumn.values:type_name -> liana.v1.LabelCounts
-	37,  // 81: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
-	52,  // 82: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
-	39,  // 83: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
-	46,  // 84: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
-	42,  // 85: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
-	52,  // 86: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
-	3,   // 87: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
-	5,   // 88: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
-	7,   // 89: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
-	9,   // 90: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
-	13,  // 91: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
-	15,  // 92: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
-	21,  // 93: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
-	17,  // 94: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
-	19,  // 95: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
-	28,  // 96: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
-	23,  // 97: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
-	26,  // 98: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
-	31,  // 99: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
-	40,  // 100: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
-	60,  // 101: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
-	61,  // 102: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
-	62,  // 103: liana.v1.Graph.UnhideVertex:input_type -> liana.v1.UnhideVertexRequest
-	63,  // 104: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
-	64,  // 105: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
-	65,  // 106: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
-	66,  // 107: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
-	67,  // 108: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
-	68,  // 109: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
-	4,   // 110: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
-	6,   // 111: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
-	8,   // 112: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
-	10,  // 113: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
-	14,  // 114: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
-	16,  // 115: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
-	22,  // 116: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
-	18,  // 117: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
-	20,  // 118: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
-	29,  // 119: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
-	24,  // 120: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
-	27,  // 121: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
-	33,  // 122: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
-	41,  // 123: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
-	69,  // 124: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
-	69,  // 125: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
-	69,  // 126: liana.v1.Graph.UnhideVertex:output_type -> liana.v1.VertexJob
-	69,  // 127: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
-	69,  // 128: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
-	70,  // 129: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
-	71,  // 130: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
-	72,  // 131: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
-	73,  // 132: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
-	110, // [110:133] is the sub-list for method output_type
-	87,  // [87:110] is the sub-list for method input_type
-	87,  // [87:87] is the sub-list for extension type_name
-	87,  // [87:87] is the sub-list for extension extendee
-	0,   // [0:87] is the sub-list for field type_name
+	51,  // 2: liana.v1.AddEdgeRequest.quota:type_name -> liana.v1.Quota
+	52,  // 3: liana.v1.AddEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	53,  // 4: liana.v1.AddEdgeRequest.conditions:type_name -> liana.v1.Condition
+	54,  // 5: liana.v1.AddEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	55,  // 6: liana.v1.AddEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
+	56,  // 7: liana.v1.DeleteEdgeRequest.src:type_name -> liana.v1.Vertex
+	56,  // 8: liana.v1.DeleteEdgeRequest.dst:type_name -> liana.v1.Vertex
+	0,   // 9: liana.v1.DeleteEdgeRequest.wait:type_name -> liana.v1.Wait
+	52,  // 10: liana.v1.DeleteEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	53,  // 11: liana.v1.DeleteEdgeRequest.conditions:type_name -> liana.v1.Condition
+	54,  // 12: liana.v1.DeleteEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	50,  // 13: liana.v1.UpdateEdgeRequest.edge:type_name -> liana.v1.Edge
+	0,   // 14: liana.v1.UpdateEdgeRequest.wait:type_name -> liana.v1.Wait
+	52,  // 15: liana.v1.UpdateEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	53,  // 16: liana.v1.UpdateEdgeRequest.conditions:type_name -> liana.v1.Condition
+	1,   // 17: liana.v1.UpdateEdgeRequest.update_mask:type_name -> liana.v1.EdgeField
+	54,  // 18: liana.v1.UpdateEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	50,  // 19: liana.v1.ToggleEdgeRequest.edge:type_name -> liana.v1.Edge
+	0,   // 20: liana.v1.ToggleEdgeRequest.wait:type_name -> liana.v1.Wait
+	51,  // 21: liana.v1.ToggleEdgeRequest.quota:type_name -> liana.v1.Quota
+	52,  // 22: liana.v1.ToggleEdgeRequest.writer:type_name -> liana.v1.WriterCall
+	53,  // 23: liana.v1.ToggleEdgeRequest.conditions:type_name -> liana.v1.Condition
+	54,  // 24: liana.v1.ToggleEdgeResponse.hint:type_name -> liana.v1.WriteHint
+	55,  // 25: liana.v1.ToggleEdgeResponse.quota:type_name -> liana.v1.QuotaStatus
+	2,   // 26: liana.v1.Mutation.op:type_name -> liana.v1.MutationOp
+	44,  // 27: liana.v1.Mutation.properties:type_name -> liana.v1.Mutation.PropertiesEntry
+	51,  // 28: liana.v1.Mutation.quota:type_name -> liana.v1.Quota
+	53,  // 29: liana.v1.Mutation.conditions:type_name -> liana.v1.Condition
+	1,   // 30: liana.v1.Mutation.update_mask:type_name -> liana.v1.EdgeField
+	12,  // 31: liana.v1.MutateEdgesRequest.mutations:type_name -> liana.v1.Mutation
+	0,   // 32: liana.v1.MutateEdgesRequest.wait:type_name -> liana.v1.Wait
+	52,  // 33: liana.v1.MutateEdgesRequest.writer:type_name -> liana.v1.WriterCall
+	57,  // 34: liana.v1.MutateEdgesRequest.cause:type_name -> liana.v1.Cause
+	3,   // 35: liana.v1.MutateEdgesResponse.outcomes:type_name -> liana.v1.Outcome
+	13,  // 36: liana.v1.MutateEdgesResponse.errors:type_name -> liana.v1.MutationError
+	54,  // 37: liana.v1.MutateEdgesResponse.hint:type_name -> liana.v1.WriteHint
+	45,  // 38: liana.v1.MutateEdgesResponse.previous_labels:type_name -> liana.v1.MutateEdgesResponse.PreviousLabelsEntry
+	46,  // 39: liana.v1.MutateEdgesResponse.quotas:type_name -> liana.v1.MutateEdgesResponse.QuotasEntry
+	12,  // 40: liana.v1.StreamMutationsRequest.mutations:type_name -> liana.v1.Mutation
+	0,   // 41: liana.v1.StreamMutationsRequest.wait:type_name -> liana.v1.Wait
+	52,  // 42: liana.v1.StreamMutationsRequest.writer:type_name -> liana.v1.WriterCall
+	57,  // 43: liana.v1.StreamMutationsRequest.cause:type_name -> liana.v1.Cause
+	3,   // 44: liana.v1.StreamMutationsResponse.outcomes:type_name -> liana.v1.Outcome
+	13,  // 45: liana.v1.StreamMutationsResponse.errors:type_name -> liana.v1.MutationError
+	47,  // 46: liana.v1.StreamMutationsResponse.previous_labels:type_name -> liana.v1.StreamMutationsResponse.PreviousLabelsEntry
+	48,  // 47: liana.v1.StreamMutationsResponse.quotas:type_name -> liana.v1.StreamMutationsResponse.QuotasEntry
+	56,  // 48: liana.v1.HasEdgeRequest.src:type_name -> liana.v1.Vertex
+	56,  // 49: liana.v1.HasEdgeRequest.dst:type_name -> liana.v1.Vertex
+	58,  // 50: liana.v1.HasEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	58,  // 51: liana.v1.HasEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	50,  // 52: liana.v1.HasEdgesResponse.details:type_name -> liana.v1.Edge
+	56,  // 53: liana.v1.GetEdgeRequest.src:type_name -> liana.v1.Vertex
+	56,  // 54: liana.v1.GetEdgeRequest.dst:type_name -> liana.v1.Vertex
+	58,  // 55: liana.v1.GetEdgeRequest.consistency:type_name -> liana.v1.Consistency
+	50,  // 56: liana.v1.GetEdgeResponse.edge:type_name -> liana.v1.Edge
+	56,  // 57: liana.v1.CountEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	59,  // 58: liana.v1.CountEdgesRequest.direction:type_name -> liana.v1.Direction
+	60,  // 59: liana.v1.CountEdgesRequest.window:type_name -> liana.v1.Window
+	58,  // 60: liana.v1.CountEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	61,  // 61: liana.v1.CountEdgesResponse.labels:type_name -> liana.v1.LabelCounts
+	59,  // 62: liana.v1.ListKind.direction:type_name -> liana.v1.Direction
+	62,  // 63: liana.v1.CountEdgesBatchRequest.vertices:type_name -> liana.v1.VertexBatch
+	26,  // 64: liana.v1.CountEdgesBatchRequest.lists:type_name -> liana.v1.ListKind
+	60,  // 65: liana.v1.CountEdgesBatchRequest.window:type_name -> liana.v1.Window
+	58,  // 66: liana.v1.CountEdgesBatchRequest.consistency:type_name -> liana.v1.Consistency
+	56,  // 67: liana.v1.ListEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	59,  // 68: liana.v1.ListEdgesRequest.direction:type_name -> liana.v1.Direction
+	63,  // 69: liana.v1.ListEdgesRequest.order:type_name -> liana.v1.Order
+	60,  // 70: liana.v1.ListEdgesRequest.window:type_name -> liana.v1.Window
+	58,  // 71: liana.v1.ListEdgesRequest.consistency:type_name -> liana.v1.Consistency
+	50,  // 72: liana.v1.ListEdgesResponse.edges:type_name -> liana.v1.Edge
+	31,  // 73: liana.v1.ListEdgesResponse.packed:type_name -> liana.v1.PackedEdges
+	62,  // 74: liana.v1.GetVerticesRequest.vertices:type_name -> liana.v1.VertexBatch
+	26,  // 75: liana.v1.GetVerticesRequest.counts:type_name -> liana.v1.ListKind
+	56,  // 76: liana.v1.GetVerticesRequest.viewer:type_name -> liana.v1.Vertex
+	58,  // 77: liana.v1.GetVerticesRequest.consistency:type_name -> liana.v1.Consistency
+	33,  // 78: liana.v1.GetVerticesRequest.top_labels:type_name -> liana.v1.ListTop
+	33,  // 79: liana.v1.GetVerticesRequest.newest_neighbors:type_name -> liana.v1.ListTop
+	26,  // 80: liana.v1.ListTop.list:type_name -> liana.v1.ListKind
+	35,  // 81: liana.v1.GetVerticesResponse.counts:type_name -> liana.v1.ValueColumn
+	35,  // 82: liana.v1.GetVerticesResponse.metrics:type_name -> liana.v1.ValueColumn
+	39,  // 83: liana.v1.GetVerticesResponse.viewer_edges:type_name -> liana.v1.ViewerEdgeColumn
+	36,  // 84: liana.v1.GetVerticesResponse.top_labels:type_name -> liana.v1.LabelsColumn
+	37,  // 85: liana.v1.GetVerticesResponse.newest_neighbors:type_name -> liana.v1.NeighborsColumn
+	61,  // 86: liana.v1.LabelsColumn.values:type_name -> liana.v1.LabelCounts
+	38,  // 87: liana.v1.NeighborsColumn.values:type_name -> liana.v1.Neighbors
+	56,  // 88: liana.v1.Neighbors.vertices:type_name -> liana.v1.Vertex
+	40,  // 89: liana.v1.ViewerEdgeColumn.details:type_name -> liana.v1.EdgeDetails
+	49,  // 90: liana.v1.EdgeDetails.properties:type_name -> liana.v1.EdgeDetails.PropertiesEntry
+	43,  // 91: liana.v1.GetRankingResponse.entries:type_name -> liana.v1.RankedVertex
+	56,  // 92: liana.v1.RankedVertex.vertex:type_name -> liana.v1.Vertex
+	55,  // 93: liana.v1.MutateEdgesResponse.QuotasEntry.value:type_name -> liana.v1.QuotaStatus
+	55,  // 94: liana.v1.StreamMutationsResponse.QuotasEntry.value:type_name -> liana.v1.QuotaStatus
+	4,   // 95: liana.v1.Graph.AddEdge:input_type -> liana.v1.AddEdgeRequest
+	6,   // 96: liana.v1.Graph.DeleteEdge:input_type -> liana.v1.DeleteEdgeRequest
+	8,   // 97: liana.v1.Graph.UpdateEdge:input_type -> liana.v1.UpdateEdgeRequest
+	10,  // 98: liana.v1.Graph.ToggleEdge:input_type -> liana.v1.ToggleEdgeRequest
+	14,  // 99: liana.v1.Graph.MutateEdges:input_type -> liana.v1.MutateEdgesRequest
+	16,  // 100: liana.v1.Graph.StreamMutations:input_type -> liana.v1.StreamMutationsRequest
+	22,  // 101: liana.v1.Graph.GetEdge:input_type -> liana.v1.GetEdgeRequest
+	18,  // 102: liana.v1.Graph.HasEdge:input_type -> liana.v1.HasEdgeRequest
+	20,  // 103: liana.v1.Graph.HasEdges:input_type -> liana.v1.HasEdgesRequest
+	29,  // 104: liana.v1.Graph.ListEdges:input_type -> liana.v1.ListEdgesRequest
+	24,  // 105: liana.v1.Graph.CountEdges:input_type -> liana.v1.CountEdgesRequest
+	27,  // 106: liana.v1.Graph.CountEdgesBatch:input_type -> liana.v1.CountEdgesBatchRequest
+	32,  // 107: liana.v1.Graph.GetVertices:input_type -> liana.v1.GetVerticesRequest
+	41,  // 108: liana.v1.Graph.GetRanking:input_type -> liana.v1.GetRankingRequest
+	64,  // 109: liana.v1.Graph.DeleteVertex:input_type -> liana.v1.DeleteVertexRequest
+	65,  // 110: liana.v1.Graph.HideVertex:input_type -> liana.v1.HideVertexRequest
+	66,  // 111: liana.v1.Graph.UnhideVertex:input_type -> liana.v1.UnhideVertexRequest
+	67,  // 112: liana.v1.Graph.ClearEdges:input_type -> liana.v1.ClearEdgesRequest
+	68,  // 113: liana.v1.Graph.GetVertexJob:input_type -> liana.v1.GetVertexJobRequest
+	69,  // 114: liana.v1.Graph.ListJobs:input_type -> liana.v1.ListJobsRequest
+	70,  // 115: liana.v1.Graph.Traverse:input_type -> liana.v1.TraverseRequest
+	71,  // 116: liana.v1.Graph.CombineLists:input_type -> liana.v1.CombineListsRequest
+	72,  // 117: liana.v1.Graph.IntersectMany:input_type -> liana.v1.IntersectManyRequest
+	5,   // 118: liana.v1.Graph.AddEdge:output_type -> liana.v1.AddEdgeResponse
+	7,   // 119: liana.v1.Graph.DeleteEdge:output_type -> liana.v1.DeleteEdgeResponse
+	9,   // 120: liana.v1.Graph.UpdateEdge:output_type -> liana.v1.UpdateEdgeResponse
+	11,  // 121: liana.v1.Graph.ToggleEdge:output_type -> liana.v1.ToggleEdgeResponse
+	15,  // 122: liana.v1.Graph.MutateEdges:output_type -> liana.v1.MutateEdgesResponse
+	17,  // 123: liana.v1.Graph.StreamMutations:output_type -> liana.v1.StreamMutationsResponse
+	23,  // 124: liana.v1.Graph.GetEdge:output_type -> liana.v1.GetEdgeResponse
+	19,  // 125: liana.v1.Graph.HasEdge:output_type -> liana.v1.HasEdgeResponse
+	21,  // 126: liana.v1.Graph.HasEdges:output_type -> liana.v1.HasEdgesResponse
+	30,  // 127: liana.v1.Graph.ListEdges:output_type -> liana.v1.ListEdgesResponse
+	25,  // 128: liana.v1.Graph.CountEdges:output_type -> liana.v1.CountEdgesResponse
+	28,  // 129: liana.v1.Graph.CountEdgesBatch:output_type -> liana.v1.CountEdgesBatchResponse
+	34,  // 130: liana.v1.Graph.GetVertices:output_type -> liana.v1.GetVerticesResponse
+	42,  // 131: liana.v1.Graph.GetRanking:output_type -> liana.v1.GetRankingResponse
+	73,  // 132: liana.v1.Graph.DeleteVertex:output_type -> liana.v1.VertexJob
+	73,  // 133: liana.v1.Graph.HideVertex:output_type -> liana.v1.VertexJob
+	73,  // 134: liana.v1.Graph.UnhideVertex:output_type -> liana.v1.VertexJob
+	73,  // 135: liana.v1.Graph.ClearEdges:output_type -> liana.v1.VertexJob
+	73,  // 136: liana.v1.Graph.GetVertexJob:output_type -> liana.v1.VertexJob
+	74,  // 137: liana.v1.Graph.ListJobs:output_type -> liana.v1.ListJobsResponse
+	75,  // 138: liana.v1.Graph.Traverse:output_type -> liana.v1.TraverseResponse
+	76,  // 139: liana.v1.Graph.CombineLists:output_type -> liana.v1.CombineListsResponse
+	77,  // 140: liana.v1.Graph.IntersectMany:output_type -> liana.v1.IntersectManyResponse
+	118, // [118:141] is the sub-list for method output_type
+	95,  // [95:118] is the sub-list for method input_type
+	95,  // [95:95] is the sub-list for extension type_name
+	95,  // [95:95] is the sub-list for extension extendee
+	0,   // [0:95] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_graph_proto_init() }
@@ -4194,8 +4344,8 @@ func file_liana_v1_graph_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_graph_proto_rawDesc), len(file_liana_v1_graph_proto_rawDesc)),
-			NumEnums:      3,
-			NumMessages:   44,
+			NumEnums:      4,
+			NumMessages:   46,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

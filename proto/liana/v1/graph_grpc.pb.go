@@ -61,8 +61,9 @@ type GraphClient interface {
 	AddEdge(ctx context.Context, in *AddEdgeRequest, opts ...grpc.CallOption) (*AddEdgeResponse, error)
 	// Deletes an edge. Deleting an edge that does not exist is not an error.
 	DeleteEdge(ctx context.Context, in *DeleteEdgeRequest, opts ...grpc.CallOption) (*DeleteEdgeResponse, error)
-	// Replaces the time, properties, labels and expiry of an edge. Fails with EDGE_NOT_FOUND if it does
-	// not exist. For a type with `conflicts.by_time`, it adds a missing edge instead.
+	// Replaces the time, properties, labels and expiry of an edge, or only those in update_mask. Fails
+	// with EDGE_NOT_FOUND if the edge does not exist. For a type with `conflicts.by_time`, it adds a
+	// missing edge instead.
 	UpdateEdge(ctx context.Context, in *UpdateEdgeRequest, opts ...grpc.CallOption) (*UpdateEdgeResponse, error)
 	// Atomically deletes an edge if it exists, and adds it otherwise. A toggle is safe to retry only
 	// if it has a request_id or a writer.
@@ -395,8 +396,9 @@ type GraphServer interface {
 	AddEdge(context.Context, *AddEdgeRequest) (*AddEdgeResponse, error)
 	// Deletes an edge. Deleting an edge that does not exist is not an error.
 	DeleteEdge(context.Context, *DeleteEdgeRequest) (*DeleteEdgeResponse, error)
-	// Replaces the time, properties, labels and expiry of an edge. Fails with EDGE_NOT_FOUND if it does
-	// not exist. For a type with `conflicts.by_time`, it adds a missing edge instead.
+	// Replaces the time, properties, labels and expiry of an edge, or only those in update_mask. Fails
+	// with EDGE_NOT_FOUND if the edge does not exist. For a type with `conflicts.by_time`, it adds a
+	// missing edge instead.
 	UpdateEdge(context.Context, *UpdateEdgeRequest) (*UpdateEdgeResponse, error)
 	// Atomically deletes an edge if it exists, and adds it otherwise. A toggle is safe to retry only
 	// if it has a request_id or a writer.

@@ -805,6 +805,9 @@ func (x *Window) GetAllow1970() bool {
 //
 // A quota of an edge write belongs to the source vertex, and each new edge costs 1. A quota of an
 // increment belongs to the counter, and the increment costs its delta.
+//
+// The first write that is charged in a period fixes the period's end. A later write with another
+// length or time zone does not move it, and the next period ends at least one length later.
 type Quota struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Distinguishes the quotas of one source vertex or counter, in 1 to 320 bytes. To limit the claps
@@ -879,6 +882,62 @@ func (x *Quota) GetUtcOffsetSeconds() int32 {
 	return 0
 }
 
+// The state of a quota directly after a write. A retry with a request ID or a writer returns the state
+// after the original write.
+type QuotaStatus struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The cost that writes with the same limit may still have in this period. It is never negative.
+	Remaining int64 `protobuf:"varint,1,opt,name=remaining,proto3" json:"remaining,omitempty"`
+	// When the period ends, in microseconds since the Unix epoch.
+	ResetAt       int64 `protobuf:"varint,2,opt,name=reset_at,json=resetAt,proto3" json:"reset_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QuotaStatus) Reset() {
+	*x = QuotaStatus{}
+	mi := &file_liana_v1_types_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QuotaStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QuotaStatus) ProtoMessage() {}
+
+func (x *QuotaStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_types_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QuotaStatus.ProtoReflect.Descriptor instead.
+func (*QuotaStatus) Descriptor() ([]byte, []int) {
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *QuotaStatus) GetRemaining() int64 {
+	if x != nil {
+		return x.Remaining
+	}
+	return 0
+}
+
+func (x *QuotaStatus) GetResetAt() int64 {
+	if x != nil {
+		return x.ResetAt
+	}
+	return 0
+}
+
 // Names the slots that the responding node leads. Writes to these slots are cheapest on the connection
 // that carried the response, because other nodes must forward them. A client may ignore the hint.
 type WriteHint struct {
@@ -895,7 +954,7 @@ type WriteHint struct {
 
 func (x *WriteHint) Reset() {
 	*x = WriteHint{}
-	mi := &file_liana_v1_types_proto_msgTypes[9]
+	mi := &file_liana_v1_types_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -907,7 +966,7 @@ func (x *WriteHint) String() string {
 func (*WriteHint) ProtoMessage() {}
 
 func (x *WriteHint) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_types_proto_msgTypes[9]
+	mi := &file_liana_v1_types_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -920,7 +979,7 @@ func (x *WriteHint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteHint.ProtoReflect.Descriptor instead.
 func (*WriteHint) Descriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{9}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *WriteHint) GetFirstSlot() uint32 {
@@ -963,7 +1022,7 @@ type WriterCall struct {
 
 func (x *WriterCall) Reset() {
 	*x = WriterCall{}
-	mi := &file_liana_v1_types_proto_msgTypes[10]
+	mi := &file_liana_v1_types_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -975,7 +1034,7 @@ func (x *WriterCall) String() string {
 func (*WriterCall) ProtoMessage() {}
 
 func (x *WriterCall) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_types_proto_msgTypes[10]
+	mi := &file_liana_v1_types_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -988,7 +1047,7 @@ func (x *WriterCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriterCall.ProtoReflect.Descriptor instead.
 func (*WriterCall) Descriptor() ([]byte, []int) {
-	return file_liana_v1_types_proto_rawDescGZIP(), []int{10}
+	return file_liana_v1_types_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *WriterCall) GetIdHigh() uint64 {
@@ -1070,7 +1129,10 @@ const file_liana_v1_types_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x03R\x05limit\x12%\n" +
 	"\x0eperiod_seconds\x18\x03 \x01(\x03R\rperiodSeconds\x12,\n" +
-	"\x12utc_offset_seconds\x18\x04 \x01(\x05R\x10utcOffsetSeconds\"[\n" +
+	"\x12utc_offset_seconds\x18\x04 \x01(\x05R\x10utcOffsetSeconds\"F\n" +
+	"\vQuotaStatus\x12\x1c\n" +
+	"\tremaining\x18\x01 \x01(\x03R\tremaining\x12\x19\n" +
+	"\breset_at\x18\x02 \x01(\x03R\aresetAt\"[\n" +
 	"\tWriteHint\x12\x1d\n" +
 	"\n" +
 	"first_slot\x18\x01 \x01(\rR\tfirstSlot\x12\x1b\n" +
@@ -1127,7 +1189,7 @@ func file_liana_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_liana_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_liana_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_liana_v1_types_proto_goTypes = []any{
 	(Direction)(0),      // 0: liana.v1.Direction
 	(Cause)(0),          // 1: liana.v1.Cause
@@ -1142,14 +1204,15 @@ var file_liana_v1_types_proto_goTypes = []any{
 	(*Consistency)(nil), // 10: liana.v1.Consistency
 	(*Window)(nil),      // 11: liana.v1.Window
 	(*Quota)(nil),       // 12: liana.v1.Quota
-	(*WriteHint)(nil),   // 13: liana.v1.WriteHint
-	(*WriterCall)(nil),  // 14: liana.v1.WriterCall
-	nil,                 // 15: liana.v1.Edge.PropertiesEntry
+	(*QuotaStatus)(nil), // 13: liana.v1.QuotaStatus
+	(*WriteHint)(nil),   // 14: liana.v1.WriteHint
+	(*WriterCall)(nil),  // 15: liana.v1.WriterCall
+	nil,                 // 16: liana.v1.Edge.PropertiesEntry
 }
 var file_liana_v1_types_proto_depIdxs = []int32{
 	4,  // 0: liana.v1.Edge.src:type_name -> liana.v1.Vertex
 	4,  // 1: liana.v1.Edge.dst:type_name -> liana.v1.Vertex
-	15, // 2: liana.v1.Edge.properties:type_name -> liana.v1.Edge.PropertiesEntry
+	16, // 2: liana.v1.Edge.properties:type_name -> liana.v1.Edge.PropertiesEntry
 	9,  // 3: liana.v1.LabelCounts.top:type_name -> liana.v1.LabelCount
 	2,  // 4: liana.v1.Consistency.level:type_name -> liana.v1.ReadLevel
 	5,  // [5:5] is the sub-list for method output_type
@@ -1171,7 +1234,7 @@ func file_liana_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_types_proto_rawDesc), len(file_liana_v1_types_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   12,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

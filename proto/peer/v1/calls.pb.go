@@ -849,6 +849,7 @@ type ExceededLimit struct {
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Limit         int64                  `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	ResetAt       int64                  `protobuf:"varint,3,opt,name=reset_at,json=resetAt,proto3" json:"reset_at,omitempty"`
+	Remaining     int64                  `protobuf:"varint,4,opt,name=remaining,proto3" json:"remaining,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -900,6 +901,13 @@ func (x *ExceededLimit) GetLimit() int64 {
 func (x *ExceededLimit) GetResetAt() int64 {
 	if x != nil {
 		return x.ResetAt
+	}
+	return 0
+}
+
+func (x *ExceededLimit) GetRemaining() int64 {
+	if x != nil {
+		return x.Remaining
 	}
 	return 0
 }
@@ -972,6 +980,58 @@ func (x *Quota) GetUtcOffsetSeconds() int64 {
 	return 0
 }
 
+type QuotaStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Remaining     int64                  `protobuf:"varint,1,opt,name=remaining,proto3" json:"remaining,omitempty"`
+	ResetAt       int64                  `protobuf:"varint,2,opt,name=reset_at,json=resetAt,proto3" json:"reset_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QuotaStatus) Reset() {
+	*x = QuotaStatus{}
+	mi := &file_peer_v1_calls_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QuotaStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QuotaStatus) ProtoMessage() {}
+
+func (x *QuotaStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QuotaStatus.ProtoReflect.Descriptor instead.
+func (*QuotaStatus) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *QuotaStatus) GetRemaining() int64 {
+	if x != nil {
+		return x.Remaining
+	}
+	return 0
+}
+
+func (x *QuotaStatus) GetResetAt() int64 {
+	if x != nil {
+		return x.ResetAt
+	}
+	return 0
+}
+
 // ShardDescriptor assigns an inclusive range of slots to a shard. If descriptors overlap, the
 // higher version wins.
 type ShardDescriptor struct {
@@ -986,7 +1046,7 @@ type ShardDescriptor struct {
 
 func (x *ShardDescriptor) Reset() {
 	*x = ShardDescriptor{}
-	mi := &file_peer_v1_calls_proto_msgTypes[7]
+	mi := &file_peer_v1_calls_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -998,7 +1058,7 @@ func (x *ShardDescriptor) String() string {
 func (*ShardDescriptor) ProtoMessage() {}
 
 func (x *ShardDescriptor) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[7]
+	mi := &file_peer_v1_calls_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1011,7 +1071,7 @@ func (x *ShardDescriptor) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardDescriptor.ProtoReflect.Descriptor instead.
 func (*ShardDescriptor) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{7}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ShardDescriptor) GetFirst() uint32 {
@@ -1053,7 +1113,7 @@ type StringID struct {
 
 func (x *StringID) Reset() {
 	*x = StringID{}
-	mi := &file_peer_v1_calls_proto_msgTypes[8]
+	mi := &file_peer_v1_calls_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1065,7 +1125,7 @@ func (x *StringID) String() string {
 func (*StringID) ProtoMessage() {}
 
 func (x *StringID) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[8]
+	mi := &file_peer_v1_calls_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1078,7 +1138,7 @@ func (x *StringID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StringID.ProtoReflect.Descriptor instead.
 func (*StringID) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{8}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *StringID) GetVertexType() uint32 {
@@ -1112,7 +1172,7 @@ type InternalID struct {
 
 func (x *InternalID) Reset() {
 	*x = InternalID{}
-	mi := &file_peer_v1_calls_proto_msgTypes[9]
+	mi := &file_peer_v1_calls_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1124,7 +1184,7 @@ func (x *InternalID) String() string {
 func (*InternalID) ProtoMessage() {}
 
 func (x *InternalID) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[9]
+	mi := &file_peer_v1_calls_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1137,7 +1197,7 @@ func (x *InternalID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InternalID.ProtoReflect.Descriptor instead.
 func (*InternalID) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{9}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *InternalID) GetVertexType() uint32 {
@@ -1163,7 +1223,7 @@ type StringIDsRequest struct {
 
 func (x *StringIDsRequest) Reset() {
 	*x = StringIDsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[10]
+	mi := &file_peer_v1_calls_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1175,7 +1235,7 @@ func (x *StringIDsRequest) String() string {
 func (*StringIDsRequest) ProtoMessage() {}
 
 func (x *StringIDsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[10]
+	mi := &file_peer_v1_calls_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1188,7 +1248,7 @@ func (x *StringIDsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StringIDsRequest.ProtoReflect.Descriptor instead.
 func (*StringIDsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{10}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *StringIDsRequest) GetIds() []*StringID {
@@ -1207,7 +1267,7 @@ type LookupStringsRequest struct {
 
 func (x *LookupStringsRequest) Reset() {
 	*x = LookupStringsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[11]
+	mi := &file_peer_v1_calls_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1219,7 +1279,7 @@ func (x *LookupStringsRequest) String() string {
 func (*LookupStringsRequest) ProtoMessage() {}
 
 func (x *LookupStringsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[11]
+	mi := &file_peer_v1_calls_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1232,7 +1292,7 @@ func (x *LookupStringsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupStringsRequest.ProtoReflect.Descriptor instead.
 func (*LookupStringsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{11}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LookupStringsRequest) GetIds() []*InternalID {
@@ -1254,7 +1314,7 @@ type DictionaryResponse struct {
 
 func (x *DictionaryResponse) Reset() {
 	*x = DictionaryResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[12]
+	mi := &file_peer_v1_calls_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1266,7 +1326,7 @@ func (x *DictionaryResponse) String() string {
 func (*DictionaryResponse) ProtoMessage() {}
 
 func (x *DictionaryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[12]
+	mi := &file_peer_v1_calls_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1279,7 +1339,7 @@ func (x *DictionaryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DictionaryResponse.ProtoReflect.Descriptor instead.
 func (*DictionaryResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{12}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DictionaryResponse) GetTimeline() uint64 {
@@ -1314,7 +1374,7 @@ type ReadOptions struct {
 
 func (x *ReadOptions) Reset() {
 	*x = ReadOptions{}
-	mi := &file_peer_v1_calls_proto_msgTypes[13]
+	mi := &file_peer_v1_calls_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1326,7 +1386,7 @@ func (x *ReadOptions) String() string {
 func (*ReadOptions) ProtoMessage() {}
 
 func (x *ReadOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[13]
+	mi := &file_peer_v1_calls_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1339,7 +1399,7 @@ func (x *ReadOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadOptions.ProtoReflect.Descriptor instead.
 func (*ReadOptions) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{13}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReadOptions) GetLevel() uint32 {
@@ -1371,7 +1431,9 @@ type Mutation struct {
 	Dst        uint64                 `protobuf:"varint,4,opt,name=dst,proto3" json:"dst,omitempty"`
 	Time       int64                  `protobuf:"varint,5,opt,name=time,proto3" json:"time,omitempty"`
 	Properties []byte                 `protobuf:"bytes,6,opt,name=properties,proto3" json:"properties,omitempty"`
-	Quota      *Quota                 `protobuf:"bytes,7,opt,name=quota,proto3" json:"quota,omitempty"`
+	// A set of graph.EdgeFields.
+	Keep  uint32 `protobuf:"varint,20,opt,name=keep,proto3" json:"keep,omitempty"`
+	Quota *Quota `protobuf:"bytes,7,opt,name=quota,proto3" json:"quota,omitempty"`
 	// The index of this mutation in the client's original request.
 	Ordinal  uint32 `protobuf:"varint,8,opt,name=ordinal,proto3" json:"ordinal,omitempty"`
 	DstState uint32 `protobuf:"varint,9,opt,name=dst_state,json=dstState,proto3" json:"dst_state,omitempty"`
@@ -1392,7 +1454,7 @@ type Mutation struct {
 
 func (x *Mutation) Reset() {
 	*x = Mutation{}
-	mi := &file_peer_v1_calls_proto_msgTypes[14]
+	mi := &file_peer_v1_calls_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1404,7 +1466,7 @@ func (x *Mutation) String() string {
 func (*Mutation) ProtoMessage() {}
 
 func (x *Mutation) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[14]
+	mi := &file_peer_v1_calls_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1417,7 +1479,7 @@ func (x *Mutation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mutation.ProtoReflect.Descriptor instead.
 func (*Mutation) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{14}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Mutation) GetOp() uint32 {
@@ -1460,6 +1522,13 @@ func (x *Mutation) GetProperties() []byte {
 		return x.Properties
 	}
 	return nil
+}
+
+func (x *Mutation) GetKeep() uint32 {
+	if x != nil {
+		return x.Keep
+	}
+	return 0
 }
 
 func (x *Mutation) GetQuota() *Quota {
@@ -1564,7 +1633,7 @@ type Condition struct {
 
 func (x *Condition) Reset() {
 	*x = Condition{}
-	mi := &file_peer_v1_calls_proto_msgTypes[15]
+	mi := &file_peer_v1_calls_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1576,7 +1645,7 @@ func (x *Condition) String() string {
 func (*Condition) ProtoMessage() {}
 
 func (x *Condition) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[15]
+	mi := &file_peer_v1_calls_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1589,7 +1658,7 @@ func (x *Condition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Condition.ProtoReflect.Descriptor instead.
 func (*Condition) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{15}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Condition) GetType() uint32 {
@@ -1625,7 +1694,7 @@ type MutateRequest struct {
 
 func (x *MutateRequest) Reset() {
 	*x = MutateRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[16]
+	mi := &file_peer_v1_calls_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1637,7 +1706,7 @@ func (x *MutateRequest) String() string {
 func (*MutateRequest) ProtoMessage() {}
 
 func (x *MutateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[16]
+	mi := &file_peer_v1_calls_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1650,7 +1719,7 @@ func (x *MutateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutateRequest.ProtoReflect.Descriptor instead.
 func (*MutateRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{16}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *MutateRequest) GetMutations() []*Mutation {
@@ -1683,13 +1752,14 @@ type MutationResult struct {
 	Token         string                 `protobuf:"bytes,5,opt,name=token,proto3" json:"token,omitempty"`
 	Count         *uint64                `protobuf:"varint,6,opt,name=count,proto3,oneof" json:"count,omitempty"`
 	PreviousLabel string                 `protobuf:"bytes,7,opt,name=previous_label,json=previousLabel,proto3" json:"previous_label,omitempty"`
+	Quota         *QuotaStatus           `protobuf:"bytes,8,opt,name=quota,proto3" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MutationResult) Reset() {
 	*x = MutationResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[17]
+	mi := &file_peer_v1_calls_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1701,7 +1771,7 @@ func (x *MutationResult) String() string {
 func (*MutationResult) ProtoMessage() {}
 
 func (x *MutationResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[17]
+	mi := &file_peer_v1_calls_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1714,7 +1784,7 @@ func (x *MutationResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MutationResult.ProtoReflect.Descriptor instead.
 func (*MutationResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{17}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MutationResult) GetOutcome() uint32 {
@@ -1766,6 +1836,13 @@ func (x *MutationResult) GetPreviousLabel() string {
 	return ""
 }
 
+func (x *MutationResult) GetQuota() *QuotaStatus {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
 type Edge struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Neighbor      uint64                 `protobuf:"varint,1,opt,name=neighbor,proto3" json:"neighbor,omitempty"`
@@ -1777,7 +1854,7 @@ type Edge struct {
 
 func (x *Edge) Reset() {
 	*x = Edge{}
-	mi := &file_peer_v1_calls_proto_msgTypes[18]
+	mi := &file_peer_v1_calls_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1789,7 +1866,7 @@ func (x *Edge) String() string {
 func (*Edge) ProtoMessage() {}
 
 func (x *Edge) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[18]
+	mi := &file_peer_v1_calls_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1802,7 +1879,7 @@ func (x *Edge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Edge.ProtoReflect.Descriptor instead.
 func (*Edge) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{18}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Edge) GetNeighbor() uint64 {
@@ -1838,7 +1915,7 @@ type List struct {
 
 func (x *List) Reset() {
 	*x = List{}
-	mi := &file_peer_v1_calls_proto_msgTypes[19]
+	mi := &file_peer_v1_calls_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1850,7 +1927,7 @@ func (x *List) String() string {
 func (*List) ProtoMessage() {}
 
 func (x *List) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[19]
+	mi := &file_peer_v1_calls_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1863,7 +1940,7 @@ func (x *List) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use List.ProtoReflect.Descriptor instead.
 func (*List) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{19}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *List) GetVertexType() uint32 {
@@ -1904,7 +1981,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_peer_v1_calls_proto_msgTypes[20]
+	mi := &file_peer_v1_calls_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1916,7 +1993,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[20]
+	mi := &file_peer_v1_calls_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1929,7 +2006,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{20}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Window) GetSince() int64 {
@@ -1966,7 +2043,7 @@ type LookupRequest struct {
 
 func (x *LookupRequest) Reset() {
 	*x = LookupRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[21]
+	mi := &file_peer_v1_calls_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1978,7 +2055,7 @@ func (x *LookupRequest) String() string {
 func (*LookupRequest) ProtoMessage() {}
 
 func (x *LookupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[21]
+	mi := &file_peer_v1_calls_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1991,7 +2068,7 @@ func (x *LookupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupRequest.ProtoReflect.Descriptor instead.
 func (*LookupRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{21}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *LookupRequest) GetSelectors() []uint64 {
@@ -2053,7 +2130,7 @@ type LookupResponse struct {
 
 func (x *LookupResponse) Reset() {
 	*x = LookupResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[22]
+	mi := &file_peer_v1_calls_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2065,7 +2142,7 @@ func (x *LookupResponse) String() string {
 func (*LookupResponse) ProtoMessage() {}
 
 func (x *LookupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[22]
+	mi := &file_peer_v1_calls_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2078,7 +2155,7 @@ func (x *LookupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookupResponse.ProtoReflect.Descriptor instead.
 func (*LookupResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{22}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *LookupResponse) GetFound() []bool {
@@ -2147,7 +2224,7 @@ type ListEdgesRequest struct {
 
 func (x *ListEdgesRequest) Reset() {
 	*x = ListEdgesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[23]
+	mi := &file_peer_v1_calls_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2159,7 +2236,7 @@ func (x *ListEdgesRequest) String() string {
 func (*ListEdgesRequest) ProtoMessage() {}
 
 func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[23]
+	mi := &file_peer_v1_calls_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2172,7 +2249,7 @@ func (x *ListEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ListEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{23}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListEdgesRequest) GetList() *List {
@@ -2249,7 +2326,7 @@ type EdgePage struct {
 
 func (x *EdgePage) Reset() {
 	*x = EdgePage{}
-	mi := &file_peer_v1_calls_proto_msgTypes[24]
+	mi := &file_peer_v1_calls_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2261,7 +2338,7 @@ func (x *EdgePage) String() string {
 func (*EdgePage) ProtoMessage() {}
 
 func (x *EdgePage) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[24]
+	mi := &file_peer_v1_calls_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2274,7 +2351,7 @@ func (x *EdgePage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgePage.ProtoReflect.Descriptor instead.
 func (*EdgePage) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{24}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *EdgePage) GetEdges() []*Edge {
@@ -2309,7 +2386,7 @@ type Key struct {
 
 func (x *Key) Reset() {
 	*x = Key{}
-	mi := &file_peer_v1_calls_proto_msgTypes[25]
+	mi := &file_peer_v1_calls_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2321,7 +2398,7 @@ func (x *Key) String() string {
 func (*Key) ProtoMessage() {}
 
 func (x *Key) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[25]
+	mi := &file_peer_v1_calls_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2334,7 +2411,7 @@ func (x *Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Key.ProtoReflect.Descriptor instead.
 func (*Key) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{25}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Key) GetTime() int64 {
@@ -2368,7 +2445,7 @@ type ListRead struct {
 
 func (x *ListRead) Reset() {
 	*x = ListRead{}
-	mi := &file_peer_v1_calls_proto_msgTypes[26]
+	mi := &file_peer_v1_calls_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2380,7 +2457,7 @@ func (x *ListRead) String() string {
 func (*ListRead) ProtoMessage() {}
 
 func (x *ListRead) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[26]
+	mi := &file_peer_v1_calls_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2393,7 +2470,7 @@ func (x *ListRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRead.ProtoReflect.Descriptor instead.
 func (*ListRead) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{26}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListRead) GetList() *List {
@@ -2454,7 +2531,7 @@ type ReadListsRequest struct {
 
 func (x *ReadListsRequest) Reset() {
 	*x = ReadListsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[27]
+	mi := &file_peer_v1_calls_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2466,7 +2543,7 @@ func (x *ReadListsRequest) String() string {
 func (*ReadListsRequest) ProtoMessage() {}
 
 func (x *ReadListsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[27]
+	mi := &file_peer_v1_calls_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2479,7 +2556,7 @@ func (x *ReadListsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadListsRequest.ProtoReflect.Descriptor instead.
 func (*ReadListsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{27}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReadListsRequest) GetReads() []*ListRead {
@@ -2503,7 +2580,7 @@ type ListRun struct {
 
 func (x *ListRun) Reset() {
 	*x = ListRun{}
-	mi := &file_peer_v1_calls_proto_msgTypes[28]
+	mi := &file_peer_v1_calls_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2515,7 +2592,7 @@ func (x *ListRun) String() string {
 func (*ListRun) ProtoMessage() {}
 
 func (x *ListRun) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[28]
+	mi := &file_peer_v1_calls_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2528,7 +2605,7 @@ func (x *ListRun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRun.ProtoReflect.Descriptor instead.
 func (*ListRun) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{28}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListRun) GetNeighbors() []uint64 {
@@ -2577,7 +2654,7 @@ type FindNeighborsRequest struct {
 
 func (x *FindNeighborsRequest) Reset() {
 	*x = FindNeighborsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[29]
+	mi := &file_peer_v1_calls_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2589,7 +2666,7 @@ func (x *FindNeighborsRequest) String() string {
 func (*FindNeighborsRequest) ProtoMessage() {}
 
 func (x *FindNeighborsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[29]
+	mi := &file_peer_v1_calls_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2602,7 +2679,7 @@ func (x *FindNeighborsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindNeighborsRequest.ProtoReflect.Descriptor instead.
 func (*FindNeighborsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{29}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FindNeighborsRequest) GetLists() []*List {
@@ -2630,7 +2707,7 @@ type FoundNeighbors struct {
 
 func (x *FoundNeighbors) Reset() {
 	*x = FoundNeighbors{}
-	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	mi := &file_peer_v1_calls_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2642,7 +2719,7 @@ func (x *FoundNeighbors) String() string {
 func (*FoundNeighbors) ProtoMessage() {}
 
 func (x *FoundNeighbors) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[30]
+	mi := &file_peer_v1_calls_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2655,7 +2732,7 @@ func (x *FoundNeighbors) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundNeighbors.ProtoReflect.Descriptor instead.
 func (*FoundNeighbors) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{30}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *FoundNeighbors) GetAt() []uint32 {
@@ -2687,7 +2764,7 @@ type ChangeRowsRequest struct {
 
 func (x *ChangeRowsRequest) Reset() {
 	*x = ChangeRowsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	mi := &file_peer_v1_calls_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2699,7 +2776,7 @@ func (x *ChangeRowsRequest) String() string {
 func (*ChangeRowsRequest) ProtoMessage() {}
 
 func (x *ChangeRowsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[31]
+	mi := &file_peer_v1_calls_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2712,7 +2789,7 @@ func (x *ChangeRowsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRowsRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRowsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{31}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ChangeRowsRequest) GetShard() uint32 {
@@ -2763,7 +2840,7 @@ type ChangeRowsResponse struct {
 
 func (x *ChangeRowsResponse) Reset() {
 	*x = ChangeRowsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[32]
+	mi := &file_peer_v1_calls_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2775,7 +2852,7 @@ func (x *ChangeRowsResponse) String() string {
 func (*ChangeRowsResponse) ProtoMessage() {}
 
 func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[32]
+	mi := &file_peer_v1_calls_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2788,7 +2865,7 @@ func (x *ChangeRowsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRowsResponse.ProtoReflect.Descriptor instead.
 func (*ChangeRowsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{32}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ChangeRowsResponse) GetTimeline() uint64 {
@@ -2857,7 +2934,7 @@ type SplitOrigin struct {
 
 func (x *SplitOrigin) Reset() {
 	*x = SplitOrigin{}
-	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2869,7 +2946,7 @@ func (x *SplitOrigin) String() string {
 func (*SplitOrigin) ProtoMessage() {}
 
 func (x *SplitOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[33]
+	mi := &file_peer_v1_calls_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2882,7 +2959,7 @@ func (x *SplitOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitOrigin.ProtoReflect.Descriptor instead.
 func (*SplitOrigin) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{33}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SplitOrigin) GetParent() uint32 {
@@ -2913,7 +2990,7 @@ type Counter struct {
 
 func (x *Counter) Reset() {
 	*x = Counter{}
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2925,7 +3002,7 @@ func (x *Counter) String() string {
 func (*Counter) ProtoMessage() {}
 
 func (x *Counter) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[34]
+	mi := &file_peer_v1_calls_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2938,7 +3015,7 @@ func (x *Counter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counter.ProtoReflect.Descriptor instead.
 func (*Counter) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{34}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Counter) GetVertexType() uint32 {
@@ -2980,7 +3057,7 @@ type CounterValue struct {
 
 func (x *CounterValue) Reset() {
 	*x = CounterValue{}
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2992,7 +3069,7 @@ func (x *CounterValue) String() string {
 func (*CounterValue) ProtoMessage() {}
 
 func (x *CounterValue) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[35]
+	mi := &file_peer_v1_calls_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3005,7 +3082,7 @@ func (x *CounterValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterValue.ProtoReflect.Descriptor instead.
 func (*CounterValue) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{35}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CounterValue) GetValue() int64 {
@@ -3038,7 +3115,7 @@ type EditCountersRequest struct {
 
 func (x *EditCountersRequest) Reset() {
 	*x = EditCountersRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3050,7 +3127,7 @@ func (x *EditCountersRequest) String() string {
 func (*EditCountersRequest) ProtoMessage() {}
 
 func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[36]
+	mi := &file_peer_v1_calls_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3063,7 +3140,7 @@ func (x *EditCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditCountersRequest.ProtoReflect.Descriptor instead.
 func (*EditCountersRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{36}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *EditCountersRequest) GetEdits() []*CounterEdit {
@@ -3101,7 +3178,7 @@ type CounterEdit struct {
 
 func (x *CounterEdit) Reset() {
 	*x = CounterEdit{}
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3113,7 +3190,7 @@ func (x *CounterEdit) String() string {
 func (*CounterEdit) ProtoMessage() {}
 
 func (x *CounterEdit) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[37]
+	mi := &file_peer_v1_calls_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3126,7 +3203,7 @@ func (x *CounterEdit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CounterEdit.ProtoReflect.Descriptor instead.
 func (*CounterEdit) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{37}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CounterEdit) GetCounter() *Counter {
@@ -3264,14 +3341,15 @@ type EditResult struct {
 	Position uint64                 `protobuf:"varint,5,opt,name=position,proto3" json:"position,omitempty"`
 	Error    *Error                 `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
 	// The timeline that position belongs to.
-	Timeline      uint64 `protobuf:"fixed64,7,opt,name=timeline,proto3" json:"timeline,omitempty"`
+	Timeline      uint64       `protobuf:"fixed64,7,opt,name=timeline,proto3" json:"timeline,omitempty"`
+	Quota         *QuotaStatus `protobuf:"bytes,8,opt,name=quota,proto3" json:"quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *EditResult) Reset() {
 	*x = EditResult{}
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3283,7 +3361,7 @@ func (x *EditResult) String() string {
 func (*EditResult) ProtoMessage() {}
 
 func (x *EditResult) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[38]
+	mi := &file_peer_v1_calls_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3296,7 +3374,7 @@ func (x *EditResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditResult.ProtoReflect.Descriptor instead.
 func (*EditResult) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{38}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *EditResult) GetBefore() *CounterValue {
@@ -3348,6 +3426,13 @@ func (x *EditResult) GetTimeline() uint64 {
 	return 0
 }
 
+func (x *EditResult) GetQuota() *QuotaStatus {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
 type DeliverRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	To    uint32                 `protobuf:"varint,1,opt,name=to,proto3" json:"to,omitempty"`
@@ -3359,7 +3444,7 @@ type DeliverRequest struct {
 
 func (x *DeliverRequest) Reset() {
 	*x = DeliverRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3371,7 +3456,7 @@ func (x *DeliverRequest) String() string {
 func (*DeliverRequest) ProtoMessage() {}
 
 func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[39]
+	mi := &file_peer_v1_calls_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3384,7 +3469,7 @@ func (x *DeliverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeliverRequest.ProtoReflect.Descriptor instead.
 func (*DeliverRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{39}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *DeliverRequest) GetTo() uint32 {
@@ -3425,7 +3510,7 @@ type ChangeVertexRequest struct {
 
 func (x *ChangeVertexRequest) Reset() {
 	*x = ChangeVertexRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3437,7 +3522,7 @@ func (x *ChangeVertexRequest) String() string {
 func (*ChangeVertexRequest) ProtoMessage() {}
 
 func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[40]
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3450,7 +3535,7 @@ func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeVertexRequest.ProtoReflect.Descriptor instead.
 func (*ChangeVertexRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{40}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ChangeVertexRequest) GetOp() uint32 {
@@ -3560,7 +3645,7 @@ type VertexJob struct {
 
 func (x *VertexJob) Reset() {
 	*x = VertexJob{}
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3572,7 +3657,7 @@ func (x *VertexJob) String() string {
 func (*VertexJob) ProtoMessage() {}
 
 func (x *VertexJob) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3585,7 +3670,7 @@ func (x *VertexJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VertexJob.ProtoReflect.Descriptor instead.
 func (*VertexJob) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *VertexJob) GetVertexType() uint32 {
@@ -3657,7 +3742,7 @@ type GetVertexStatesRequest struct {
 
 func (x *GetVertexStatesRequest) Reset() {
 	*x = GetVertexStatesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3669,7 +3754,7 @@ func (x *GetVertexStatesRequest) String() string {
 func (*GetVertexStatesRequest) ProtoMessage() {}
 
 func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3682,7 +3767,7 @@ func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesRequest.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *GetVertexStatesRequest) GetVertexTypes() []uint32 {
@@ -3717,7 +3802,7 @@ type GetVertexStatesResponse struct {
 
 func (x *GetVertexStatesResponse) Reset() {
 	*x = GetVertexStatesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3729,7 +3814,7 @@ func (x *GetVertexStatesResponse) String() string {
 func (*GetVertexStatesResponse) ProtoMessage() {}
 
 func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3742,7 +3827,7 @@ func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesResponse.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *GetVertexStatesResponse) GetStates() []byte {
@@ -3770,7 +3855,7 @@ type ShardMarks struct {
 
 func (x *ShardMarks) Reset() {
 	*x = ShardMarks{}
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3782,7 +3867,7 @@ func (x *ShardMarks) String() string {
 func (*ShardMarks) ProtoMessage() {}
 
 func (x *ShardMarks) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3795,7 +3880,7 @@ func (x *ShardMarks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMarks.ProtoReflect.Descriptor instead.
 func (*ShardMarks) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ShardMarks) GetShard() uint32 {
@@ -3825,7 +3910,7 @@ type ShardRankingRequest struct {
 
 func (x *ShardRankingRequest) Reset() {
 	*x = ShardRankingRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3837,7 +3922,7 @@ func (x *ShardRankingRequest) String() string {
 func (*ShardRankingRequest) ProtoMessage() {}
 
 func (x *ShardRankingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3850,7 +3935,7 @@ func (x *ShardRankingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRankingRequest.ProtoReflect.Descriptor instead.
 func (*ShardRankingRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ShardRankingRequest) GetKey() string {
@@ -3892,7 +3977,7 @@ type ShardRankingResponse struct {
 
 func (x *ShardRankingResponse) Reset() {
 	*x = ShardRankingResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3904,7 +3989,7 @@ func (x *ShardRankingResponse) String() string {
 func (*ShardRankingResponse) ProtoMessage() {}
 
 func (x *ShardRankingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3917,7 +4002,7 @@ func (x *ShardRankingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRankingResponse.ProtoReflect.Descriptor instead.
 func (*ShardRankingResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ShardRankingResponse) GetIds() []uint64 {
@@ -3950,7 +4035,7 @@ type GetShardJobsRequest struct {
 
 func (x *GetShardJobsRequest) Reset() {
 	*x = GetShardJobsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3962,7 +4047,7 @@ func (x *GetShardJobsRequest) String() string {
 func (*GetShardJobsRequest) ProtoMessage() {}
 
 func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3975,7 +4060,7 @@ func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsRequest.ProtoReflect.Descriptor instead.
 func (*GetShardJobsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *GetShardJobsRequest) GetShard() uint32 {
@@ -3998,7 +4083,7 @@ type GetShardJobsResponse struct {
 
 func (x *GetShardJobsResponse) Reset() {
 	*x = GetShardJobsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4010,7 +4095,7 @@ func (x *GetShardJobsResponse) String() string {
 func (*GetShardJobsResponse) ProtoMessage() {}
 
 func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4023,7 +4108,7 @@ func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsResponse.ProtoReflect.Descriptor instead.
 func (*GetShardJobsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *GetShardJobsResponse) GetVertices() []*VertexJob {
@@ -4065,7 +4150,7 @@ type MayLoseDataRequest struct {
 
 func (x *MayLoseDataRequest) Reset() {
 	*x = MayLoseDataRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4077,7 +4162,7 @@ func (x *MayLoseDataRequest) String() string {
 func (*MayLoseDataRequest) ProtoMessage() {}
 
 func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4090,7 +4175,7 @@ func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MayLoseDataRequest.ProtoReflect.Descriptor instead.
 func (*MayLoseDataRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *MayLoseDataRequest) GetShard() *ShardDescriptor {
@@ -4118,7 +4203,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4130,7 +4215,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4143,7 +4228,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Backfill) GetVertexType() uint32 {
@@ -4178,7 +4263,7 @@ type LastChangesRequest struct {
 
 func (x *LastChangesRequest) Reset() {
 	*x = LastChangesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4190,7 +4275,7 @@ func (x *LastChangesRequest) String() string {
 func (*LastChangesRequest) ProtoMessage() {}
 
 func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4203,7 +4288,7 @@ func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesRequest.ProtoReflect.Descriptor instead.
 func (*LastChangesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *LastChangesRequest) GetShard() uint32 {
@@ -4234,7 +4319,7 @@ type LastChangesResponse struct {
 
 func (x *LastChangesResponse) Reset() {
 	*x = LastChangesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4246,7 +4331,7 @@ func (x *LastChangesResponse) String() string {
 func (*LastChangesResponse) ProtoMessage() {}
 
 func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4259,7 +4344,7 @@ func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesResponse.ProtoReflect.Descriptor instead.
 func (*LastChangesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *LastChangesResponse) GetTimeline() uint64 {
@@ -4299,7 +4384,7 @@ type ReadFillsRequest struct {
 
 func (x *ReadFillsRequest) Reset() {
 	*x = ReadFillsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4311,7 +4396,7 @@ func (x *ReadFillsRequest) String() string {
 func (*ReadFillsRequest) ProtoMessage() {}
 
 func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4324,7 +4409,7 @@ func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFillsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFillsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ReadFillsRequest) GetFills() []*FillRequest {
@@ -4353,7 +4438,7 @@ type FillRequest struct {
 
 func (x *FillRequest) Reset() {
 	*x = FillRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4365,7 +4450,7 @@ func (x *FillRequest) String() string {
 func (*FillRequest) ProtoMessage() {}
 
 func (x *FillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4378,7 +4463,7 @@ func (x *FillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillRequest.ProtoReflect.Descriptor instead.
 func (*FillRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *FillRequest) GetKind() uint32 {
@@ -4472,7 +4557,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4484,7 +4569,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4497,7 +4582,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Fill) GetTimeline() uint64 {
@@ -4575,7 +4660,7 @@ type Metric struct {
 
 func (x *Metric) Reset() {
 	*x = Metric{}
-	mi := &file_peer_v1_calls_proto_msgTypes[56]
+	mi := &file_peer_v1_calls_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4587,7 +4672,7 @@ func (x *Metric) String() string {
 func (*Metric) ProtoMessage() {}
 
 func (x *Metric) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[56]
+	mi := &file_peer_v1_calls_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4600,7 +4685,7 @@ func (x *Metric) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Metric.ProtoReflect.Descriptor instead.
 func (*Metric) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Metric) GetMetric() uint32 {
@@ -4642,7 +4727,7 @@ type Length struct {
 
 func (x *Length) Reset() {
 	*x = Length{}
-	mi := &file_peer_v1_calls_proto_msgTypes[57]
+	mi := &file_peer_v1_calls_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4654,7 +4739,7 @@ func (x *Length) String() string {
 func (*Length) ProtoMessage() {}
 
 func (x *Length) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[57]
+	mi := &file_peer_v1_calls_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4667,7 +4752,7 @@ func (x *Length) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Length.ProtoReflect.Descriptor instead.
 func (*Length) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{57}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Length) GetType() uint32 {
@@ -4770,16 +4855,20 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\bRedirect\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x120\n" +
-	"\x06owners\x18\x03 \x03(\v2\x18.peer.v1.ShardDescriptorR\x06owners\"T\n" +
+	"\x06owners\x18\x03 \x03(\v2\x18.peer.v1.ShardDescriptorR\x06owners\"r\n" +
 	"\rExceededLimit\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x03R\x05limit\x12\x19\n" +
-	"\breset_at\x18\x03 \x01(\x03R\aresetAt\"\x86\x01\n" +
+	"\breset_at\x18\x03 \x01(\x03R\aresetAt\x12\x1c\n" +
+	"\tremaining\x18\x04 \x01(\x03R\tremaining\"\x86\x01\n" +
 	"\x05Quota\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x03R\x05limit\x12%\n" +
 	"\x0eperiod_seconds\x18\x03 \x01(\x03R\rperiodSeconds\x12,\n" +
-	"\x12utc_offset_seconds\x18\x04 \x01(\x12R\x10utcOffsetSeconds\"k\n" +
+	"\x12utc_offset_seconds\x18\x04 \x01(\x12R\x10utcOffsetSeconds\"F\n" +
+	"\vQuotaStatus\x12\x1c\n" +
+	"\tremaining\x18\x01 \x01(\x03R\tremaining\x12\x19\n" +
+	"\breset_at\x18\x02 \x01(\x03R\aresetAt\"k\n" +
 	"\x0fShardDescriptor\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\rR\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\rR\x04last\x12\x14\n" +
@@ -4806,7 +4895,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\vReadOptions\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12.\n" +
-	"\x13max_staleness_nanos\x18\x03 \x01(\x03R\x11maxStalenessNanos\"\xae\x04\n" +
+	"\x13max_staleness_nanos\x18\x03 \x01(\x03R\x11maxStalenessNanos\"\xc2\x04\n" +
 	"\bMutation\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x10\n" +
@@ -4815,7 +4904,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04time\x18\x05 \x01(\x03R\x04time\x12\x1e\n" +
 	"\n" +
 	"properties\x18\x06 \x01(\fR\n" +
-	"properties\x12$\n" +
+	"properties\x12\x12\n" +
+	"\x04keep\x18\x14 \x01(\rR\x04keep\x12$\n" +
 	"\x05quota\x18\a \x01(\v2\x0e.peer.v1.QuotaR\x05quota\x12\x18\n" +
 	"\aordinal\x18\b \x01(\rR\aordinal\x12\x1b\n" +
 	"\tdst_state\x18\t \x01(\rR\bdstState\x12\x1d\n" +
@@ -4843,7 +4933,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\rMutateRequest\x12/\n" +
 	"\tmutations\x18\x01 \x03(\v2\x11.peer.v1.MutationR\tmutations\x12\x12\n" +
 	"\x04wait\x18\x02 \x01(\rR\x04wait\x12\x16\n" +
-	"\x06single\x18\x06 \x01(\bR\x06single\"\xe6\x01\n" +
+	"\x06single\x18\x06 \x01(\bR\x06single\"\x92\x02\n" +
 	"\x0eMutationResult\x12\x18\n" +
 	"\aoutcome\x18\x01 \x01(\rR\aoutcome\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12$\n" +
@@ -4851,7 +4941,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\acreated\x18\x04 \x01(\bR\acreated\x12\x14\n" +
 	"\x05token\x18\x05 \x01(\tR\x05token\x12\x19\n" +
 	"\x05count\x18\x06 \x01(\x04H\x00R\x05count\x88\x01\x01\x12%\n" +
-	"\x0eprevious_label\x18\a \x01(\tR\rpreviousLabelB\b\n" +
+	"\x0eprevious_label\x18\a \x01(\tR\rpreviousLabel\x12*\n" +
+	"\x05quota\x18\b \x01(\v2\x14.peer.v1.QuotaStatusR\x05quotaB\b\n" +
 	"\x06_count\"V\n" +
 	"\x04Edge\x12\x1a\n" +
 	"\bneighbor\x18\x01 \x01(\x04R\bneighbor\x12\x12\n" +
@@ -4990,7 +5081,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\areceipt\x18\x11 \x01(\tR\areceipt\x12\x14\n" +
 	"\x05cause\x18\x12 \x01(\rR\x05causeB\x06\n" +
 	"\x04_minB\x06\n" +
-	"\x04_max\"\xe3\x01\n" +
+	"\x04_max\"\x8f\x02\n" +
 	"\n" +
 	"EditResult\x12-\n" +
 	"\x06before\x18\x01 \x01(\v2\x15.peer.v1.CounterValueR\x06before\x12\x14\n" +
@@ -4999,7 +5090,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\achanged\x18\x04 \x01(\bR\achanged\x12\x1a\n" +
 	"\bposition\x18\x05 \x01(\x04R\bposition\x12$\n" +
 	"\x05error\x18\x06 \x01(\v2\x0e.peer.v1.ErrorR\x05error\x12\x1a\n" +
-	"\btimeline\x18\a \x01(\x06R\btimeline\"<\n" +
+	"\btimeline\x18\a \x01(\x06R\btimeline\x12*\n" +
+	"\x05quota\x18\b \x01(\v2\x14.peer.v1.QuotaStatusR\x05quota\"<\n" +
 	"\x0eDeliverRequest\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\rR\x02to\x12\x1a\n" +
 	"\bdelivery\x18\x02 \x01(\fR\bdelivery\"\x82\x03\n" +
@@ -5132,7 +5224,7 @@ func file_peer_v1_calls_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_calls_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
+var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
 var file_peer_v1_calls_proto_goTypes = []any{
 	(Request_Class)(0),              // 0: peer.v1.Request.Class
 	(*Request)(nil),                 // 1: peer.v1.Request
@@ -5142,139 +5234,142 @@ var file_peer_v1_calls_proto_goTypes = []any{
 	(*Redirect)(nil),                // 5: peer.v1.Redirect
 	(*ExceededLimit)(nil),           // 6: peer.v1.ExceededLimit
 	(*Quota)(nil),                   // 7: peer.v1.Quota
-	(*ShardDescriptor)(nil),         // 8: peer.v1.ShardDescriptor
-	(*StringID)(nil),                // 9: peer.v1.StringID
-	(*InternalID)(nil),              // 10: peer.v1.InternalID
-	(*StringIDsRequest)(nil),        // 11: peer.v1.StringIDsRequest
-	(*LookupStringsRequest)(nil),    // 12: peer.v1.LookupStringsRequest
-	(*DictionaryResponse)(nil),      // 13: peer.v1.DictionaryResponse
-	(*ReadOptions)(nil),             // 14: peer.v1.ReadOptions
-	(*Mutation)(nil),                // 15: peer.v1.Mutation
-	(*Condition)(nil),               // 16: peer.v1.Condition
-	(*MutateRequest)(nil),           // 17: peer.v1.MutateRequest
-	(*MutationResult)(nil),          // 18: peer.v1.MutationResult
-	(*Edge)(nil),                    // 19: peer.v1.Edge
-	(*List)(nil),                    // 20: peer.v1.List
-	(*Window)(nil),                  // 21: peer.v1.Window
-	(*LookupRequest)(nil),           // 22: peer.v1.LookupRequest
-	(*LookupResponse)(nil),          // 23: peer.v1.LookupResponse
-	(*ListEdgesRequest)(nil),        // 24: peer.v1.ListEdgesRequest
-	(*EdgePage)(nil),                // 25: peer.v1.EdgePage
-	(*Key)(nil),                     // 26: peer.v1.Key
-	(*ListRead)(nil),                // 27: peer.v1.ListRead
-	(*ReadListsRequest)(nil),        // 28: peer.v1.ReadListsRequest
-	(*ListRun)(nil),                 // 29: peer.v1.ListRun
-	(*FindNeighborsRequest)(nil),    // 30: peer.v1.FindNeighborsRequest
-	(*FoundNeighbors)(nil),          // 31: peer.v1.FoundNeighbors
-	(*ChangeRowsRequest)(nil),       // 32: peer.v1.ChangeRowsRequest
-	(*ChangeRowsResponse)(nil),      // 33: peer.v1.ChangeRowsResponse
-	(*SplitOrigin)(nil),             // 34: peer.v1.SplitOrigin
-	(*Counter)(nil),                 // 35: peer.v1.Counter
-	(*CounterValue)(nil),            // 36: peer.v1.CounterValue
-	(*EditCountersRequest)(nil),     // 37: peer.v1.EditCountersRequest
-	(*CounterEdit)(nil),             // 38: peer.v1.CounterEdit
-	(*EditResult)(nil),              // 39: peer.v1.EditResult
-	(*DeliverRequest)(nil),          // 40: peer.v1.DeliverRequest
-	(*ChangeVertexRequest)(nil),     // 41: peer.v1.ChangeVertexRequest
-	(*VertexJob)(nil),               // 42: peer.v1.VertexJob
-	(*GetVertexStatesRequest)(nil),  // 43: peer.v1.GetVertexStatesRequest
-	(*GetVertexStatesResponse)(nil), // 44: peer.v1.GetVertexStatesResponse
-	(*ShardMarks)(nil),              // 45: peer.v1.ShardMarks
-	(*ShardRankingRequest)(nil),     // 46: peer.v1.ShardRankingRequest
-	(*ShardRankingResponse)(nil),    // 47: peer.v1.ShardRankingResponse
-	(*GetShardJobsRequest)(nil),     // 48: peer.v1.GetShardJobsRequest
-	(*GetShardJobsResponse)(nil),    // 49: peer.v1.GetShardJobsResponse
-	(*MayLoseDataRequest)(nil),      // 50: peer.v1.MayLoseDataRequest
-	(*Backfill)(nil),                // 51: peer.v1.Backfill
-	(*LastChangesRequest)(nil),      // 52: peer.v1.LastChangesRequest
-	(*LastChangesResponse)(nil),     // 53: peer.v1.LastChangesResponse
-	(*ReadFillsRequest)(nil),        // 54: peer.v1.ReadFillsRequest
-	(*FillRequest)(nil),             // 55: peer.v1.FillRequest
-	(*Fill)(nil),                    // 56: peer.v1.Fill
-	(*Metric)(nil),                  // 57: peer.v1.Metric
-	(*Length)(nil),                  // 58: peer.v1.Length
-	nil,                             // 59: peer.v1.LookupRequest.KeysEntry
-	nil,                             // 60: peer.v1.LookupResponse.PropertiesEntry
+	(*QuotaStatus)(nil),             // 8: peer.v1.QuotaStatus
+	(*ShardDescriptor)(nil),         // 9: peer.v1.ShardDescriptor
+	(*StringID)(nil),                // 10: peer.v1.StringID
+	(*InternalID)(nil),              // 11: peer.v1.InternalID
+	(*StringIDsRequest)(nil),        // 12: peer.v1.StringIDsRequest
+	(*LookupStringsRequest)(nil),    // 13: peer.v1.LookupStringsRequest
+	(*DictionaryResponse)(nil),      // 14: peer.v1.DictionaryResponse
+	(*ReadOptions)(nil),             // 15: peer.v1.ReadOptions
+	(*Mutation)(nil),                // 16: peer.v1.Mutation
+	(*Condition)(nil),               // 17: peer.v1.Condition
+	(*MutateRequest)(nil),           // 18: peer.v1.MutateRequest
+	(*MutationResult)(nil),          // 19: peer.v1.MutationResult
+	(*Edge)(nil),                    // 20: peer.v1.Edge
+	(*List)(nil),                    // 21: peer.v1.List
+	(*Window)(nil),                  // 22: peer.v1.Window
+	(*LookupRequest)(nil),           // 23: peer.v1.LookupRequest
+	(*LookupResponse)(nil),          // 24: peer.v1.LookupResponse
+	(*ListEdgesRequest)(nil),        // 25: peer.v1.ListEdgesRequest
+	(*EdgePage)(nil),                // 26: peer.v1.EdgePage
+	(*Key)(nil),                     // 27: peer.v1.Key
+	(*ListRead)(nil),                // 28: peer.v1.ListRead
+	(*ReadListsRequest)(nil),        // 29: peer.v1.ReadListsRequest
+	(*ListRun)(nil),                 // 30: peer.v1.ListRun
+	(*FindNeighborsRequest)(nil),    // 31: peer.v1.FindNeighborsRequest
+	(*FoundNeighbors)(nil),          // 32: peer.v1.FoundNeighbors
+	(*ChangeRowsRequest)(nil),       // 33: peer.v1.ChangeRowsRequest
+	(*ChangeRowsResponse)(nil),      // 34: peer.v1.ChangeRowsResponse
+	(*SplitOrigin)(nil),             // 35: peer.v1.SplitOrigin
+	(*Counter)(nil),                 // 36: peer.v1.Counter
+	(*CounterValue)(nil),            // 37: peer.v1.CounterValue
+	(*EditCountersRequest)(nil),     // 38: peer.v1.EditCountersRequest
+	(*CounterEdit)(nil),             // 39: peer.v1.CounterEdit
+	(*EditResult)(nil),              // 40: peer.v1.EditResult
+	(*DeliverRequest)(nil),          // 41: peer.v1.DeliverRequest
+	(*ChangeVertexRequest)(nil),     // 42: peer.v1.ChangeVertexRequest
+	(*VertexJob)(nil),               // 43: peer.v1.VertexJob
+	(*GetVertexStatesRequest)(nil),  // 44: peer.v1.GetVertexStatesRequest
+	(*GetVertexStatesResponse)(nil), // 45: peer.v1.GetVertexStatesResponse
+	(*ShardMarks)(nil),              // 46: peer.v1.ShardMarks
+	(*ShardRankingRequest)(nil),     // 47: peer.v1.ShardRankingRequest
+	(*ShardRankingResponse)(nil),    // 48: peer.v1.ShardRankingResponse
+	(*GetShardJobsRequest)(nil),     // 49: peer.v1.GetShardJobsRequest
+	(*GetShardJobsResponse)(nil),    // 50: peer.v1.GetShardJobsResponse
+	(*MayLoseDataRequest)(nil),      // 51: peer.v1.MayLoseDataRequest
+	(*Backfill)(nil),                // 52: peer.v1.Backfill
+	(*LastChangesRequest)(nil),      // 53: peer.v1.LastChangesRequest
+	(*LastChangesResponse)(nil),     // 54: peer.v1.LastChangesResponse
+	(*ReadFillsRequest)(nil),        // 55: peer.v1.ReadFillsRequest
+	(*FillRequest)(nil),             // 56: peer.v1.FillRequest
+	(*Fill)(nil),                    // 57: peer.v1.Fill
+	(*Metric)(nil),                  // 58: peer.v1.Metric
+	(*Length)(nil),                  // 59: peer.v1.Length
+	nil,                             // 60: peer.v1.LookupRequest.KeysEntry
+	nil,                             // 61: peer.v1.LookupResponse.PropertiesEntry
 }
 var file_peer_v1_calls_proto_depIdxs = []int32{
 	0,  // 0: peer.v1.Request.class:type_name -> peer.v1.Request.Class
-	14, // 1: peer.v1.Request.options:type_name -> peer.v1.ReadOptions
-	22, // 2: peer.v1.Request.lookup:type_name -> peer.v1.LookupRequest
-	24, // 3: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
-	28, // 4: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
-	30, // 5: peer.v1.Request.find_neighbors:type_name -> peer.v1.FindNeighborsRequest
-	54, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
-	11, // 7: peer.v1.Request.lookup_ids:type_name -> peer.v1.StringIDsRequest
-	12, // 8: peer.v1.Request.lookup_strings:type_name -> peer.v1.LookupStringsRequest
-	46, // 9: peer.v1.Request.shard_ranking:type_name -> peer.v1.ShardRankingRequest
-	17, // 10: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
-	40, // 11: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
-	37, // 12: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
-	41, // 13: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
-	11, // 14: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
-	32, // 15: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
-	52, // 16: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
-	43, // 17: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
-	48, // 18: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
-	50, // 19: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
+	15, // 1: peer.v1.Request.options:type_name -> peer.v1.ReadOptions
+	23, // 2: peer.v1.Request.lookup:type_name -> peer.v1.LookupRequest
+	25, // 3: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
+	29, // 4: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
+	31, // 5: peer.v1.Request.find_neighbors:type_name -> peer.v1.FindNeighborsRequest
+	55, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
+	12, // 7: peer.v1.Request.lookup_ids:type_name -> peer.v1.StringIDsRequest
+	13, // 8: peer.v1.Request.lookup_strings:type_name -> peer.v1.LookupStringsRequest
+	47, // 9: peer.v1.Request.shard_ranking:type_name -> peer.v1.ShardRankingRequest
+	18, // 10: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
+	41, // 11: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
+	38, // 12: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
+	42, // 13: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
+	12, // 14: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
+	33, // 15: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
+	53, // 16: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
+	44, // 17: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
+	49, // 18: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
+	51, // 19: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
 	3,  // 20: peer.v1.Response.error:type_name -> peer.v1.Error
-	23, // 21: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
-	25, // 22: peer.v1.Response.page:type_name -> peer.v1.EdgePage
-	29, // 23: peer.v1.Response.runs:type_name -> peer.v1.ListRun
-	31, // 24: peer.v1.Response.found:type_name -> peer.v1.FoundNeighbors
-	56, // 25: peer.v1.Response.fills:type_name -> peer.v1.Fill
-	18, // 26: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
-	39, // 27: peer.v1.Response.edits:type_name -> peer.v1.EditResult
-	42, // 28: peer.v1.Response.job:type_name -> peer.v1.VertexJob
-	33, // 29: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
-	53, // 30: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
-	44, // 31: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
-	49, // 32: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
-	47, // 33: peer.v1.Response.shard_ranking:type_name -> peer.v1.ShardRankingResponse
-	13, // 34: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
+	24, // 21: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
+	26, // 22: peer.v1.Response.page:type_name -> peer.v1.EdgePage
+	30, // 23: peer.v1.Response.runs:type_name -> peer.v1.ListRun
+	32, // 24: peer.v1.Response.found:type_name -> peer.v1.FoundNeighbors
+	57, // 25: peer.v1.Response.fills:type_name -> peer.v1.Fill
+	19, // 26: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
+	40, // 27: peer.v1.Response.edits:type_name -> peer.v1.EditResult
+	43, // 28: peer.v1.Response.job:type_name -> peer.v1.VertexJob
+	34, // 29: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
+	54, // 30: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
+	45, // 31: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
+	50, // 32: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
+	48, // 33: peer.v1.Response.shard_ranking:type_name -> peer.v1.ShardRankingResponse
+	14, // 34: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
 	4,  // 35: peer.v1.Error.invalid:type_name -> peer.v1.InvalidField
 	6,  // 36: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
 	5,  // 37: peer.v1.Error.moved:type_name -> peer.v1.Redirect
-	8,  // 38: peer.v1.Redirect.owners:type_name -> peer.v1.ShardDescriptor
-	9,  // 39: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
-	10, // 40: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
+	9,  // 38: peer.v1.Redirect.owners:type_name -> peer.v1.ShardDescriptor
+	10, // 39: peer.v1.StringIDsRequest.ids:type_name -> peer.v1.StringID
+	11, // 40: peer.v1.LookupStringsRequest.ids:type_name -> peer.v1.InternalID
 	7,  // 41: peer.v1.Mutation.quota:type_name -> peer.v1.Quota
-	16, // 42: peer.v1.Mutation.conditions:type_name -> peer.v1.Condition
-	15, // 43: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
+	17, // 42: peer.v1.Mutation.conditions:type_name -> peer.v1.Condition
+	16, // 43: peer.v1.MutateRequest.mutations:type_name -> peer.v1.Mutation
 	3,  // 44: peer.v1.MutationResult.error:type_name -> peer.v1.Error
-	21, // 45: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
-	59, // 46: peer.v1.LookupRequest.keys:type_name -> peer.v1.LookupRequest.KeysEntry
-	60, // 47: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
-	20, // 48: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
-	21, // 49: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
-	19, // 50: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
-	20, // 51: peer.v1.ListRead.list:type_name -> peer.v1.List
-	21, // 52: peer.v1.ListRead.window:type_name -> peer.v1.Window
-	26, // 53: peer.v1.ListRead.from:type_name -> peer.v1.Key
-	27, // 54: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
-	20, // 55: peer.v1.FindNeighborsRequest.lists:type_name -> peer.v1.List
-	8,  // 56: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
-	34, // 57: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
-	38, // 58: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
-	35, // 59: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
-	7,  // 60: peer.v1.CounterEdit.quota:type_name -> peer.v1.Quota
-	36, // 61: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
-	3,  // 62: peer.v1.EditResult.error:type_name -> peer.v1.Error
-	45, // 63: peer.v1.GetVertexStatesResponse.marks:type_name -> peer.v1.ShardMarks
-	8,  // 64: peer.v1.ShardRankingRequest.shard:type_name -> peer.v1.ShardDescriptor
-	42, // 65: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
-	51, // 66: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
-	8,  // 67: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
-	55, // 68: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
-	57, // 69: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
-	58, // 70: peer.v1.Fill.lengths:type_name -> peer.v1.Length
-	1,  // 71: peer.v1.Calls.Call:input_type -> peer.v1.Request
-	2,  // 72: peer.v1.Calls.Call:output_type -> peer.v1.Response
-	72, // [72:73] is the sub-list for method output_type
-	71, // [71:72] is the sub-list for method input_type
-	71, // [71:71] is the sub-list for extension type_name
-	71, // [71:71] is the sub-list for extension extendee
-	0,  // [0:71] is the sub-list for field type_name
+	8,  // 45: peer.v1.MutationResult.quota:type_name -> peer.v1.QuotaStatus
+	22, // 46: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
+	60, // 47: peer.v1.LookupRequest.keys:type_name -> peer.v1.LookupRequest.KeysEntry
+	61, // 48: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
+	21, // 49: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
+	22, // 50: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
+	20, // 51: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
+	21, // 52: peer.v1.ListRead.list:type_name -> peer.v1.List
+	22, // 53: peer.v1.ListRead.window:type_name -> peer.v1.Window
+	27, // 54: peer.v1.ListRead.from:type_name -> peer.v1.Key
+	28, // 55: peer.v1.ReadListsRequest.reads:type_name -> peer.v1.ListRead
+	21, // 56: peer.v1.FindNeighborsRequest.lists:type_name -> peer.v1.List
+	9,  // 57: peer.v1.ChangeRowsResponse.owners:type_name -> peer.v1.ShardDescriptor
+	35, // 58: peer.v1.ChangeRowsResponse.origin:type_name -> peer.v1.SplitOrigin
+	39, // 59: peer.v1.EditCountersRequest.edits:type_name -> peer.v1.CounterEdit
+	36, // 60: peer.v1.CounterEdit.counter:type_name -> peer.v1.Counter
+	7,  // 61: peer.v1.CounterEdit.quota:type_name -> peer.v1.Quota
+	37, // 62: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
+	3,  // 63: peer.v1.EditResult.error:type_name -> peer.v1.Error
+	8,  // 64: peer.v1.EditResult.quota:type_name -> peer.v1.QuotaStatus
+	46, // 65: peer.v1.GetVertexStatesResponse.marks:type_name -> peer.v1.ShardMarks
+	9,  // 66: peer.v1.ShardRankingRequest.shard:type_name -> peer.v1.ShardDescriptor
+	43, // 67: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
+	52, // 68: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
+	9,  // 69: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
+	56, // 70: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
+	58, // 71: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
+	59, // 72: peer.v1.Fill.lengths:type_name -> peer.v1.Length
+	1,  // 73: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 74: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	74, // [74:75] is the sub-list for method output_type
+	73, // [73:74] is the sub-list for method input_type
+	73, // [73:73] is the sub-list for extension type_name
+	73, // [73:73] is the sub-list for extension extendee
+	0,  // [0:73] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }
@@ -5302,15 +5397,15 @@ func file_peer_v1_calls_proto_init() {
 		(*Request_GetShardJobs)(nil),
 		(*Request_MayLoseData)(nil),
 	}
-	file_peer_v1_calls_proto_msgTypes[17].OneofWrappers = []any{}
-	file_peer_v1_calls_proto_msgTypes[37].OneofWrappers = []any{}
+	file_peer_v1_calls_proto_msgTypes[18].OneofWrappers = []any{}
+	file_peer_v1_calls_proto_msgTypes[38].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_calls_proto_rawDesc), len(file_peer_v1_calls_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   60,
+			NumMessages:   61,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

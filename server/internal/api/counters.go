@@ -195,6 +195,7 @@ func (w *counterWrite) Finish() (any, error) {
 	return &pb.IncrByResponse{
 		Value:   r.Value,
 		Changed: r.Changed,
+		Quota:   encodeQuotaStatus(r.Quota),
 		Token:   token,
 		Hint:    w.service.hints.forAll(),
 	}, nil
@@ -243,7 +244,7 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 		Hint:    s.hints.forAll(),
 	}
 	for i, r := range results {
-		resp.Results[i] = &pb.IncrementResult{Value: r.Value, Changed: r.Changed}
+		resp.Results[i] = &pb.IncrementResult{Value: r.Value, Changed: r.Changed, Quota: encodeQuotaStatus(r.Quota)}
 		if r.Err != nil {
 			v := rpcerr.Report(ctx, s.log, r.Err)
 			resp.Results[i].Limit = v.Limit

@@ -60,6 +60,35 @@ func decodeOp(field string, op pb.MutationOp) (graph.Op, error) {
 	return 0, graph.Invalidf(field, "ADD, DELETE, UPDATE, UPSERT", "missing or unknown enum value %d", op)
 }
 
+// decodeUpdateMask returns the fields that an update keeps, which are those that a non-empty mask does not name.
+func decodeUpdateMask(op graph.Op, mask []pb.EdgeField) (graph.EdgeFields, error) {
+	if len(mask) == 0 {
+		return 0, nil
+	}
+	if op != graph.OpUpdate {
+		return 0, graph.Invalidf("update_mask", "only with UPDATE",
+			"only an update can change some fields of an edge; use UPDATE or omit the mask")
+	}
+
+	keep := graph.AllEdgeFields
+	for i, field := range mask {
+		switch field {
+		case pb.EdgeField_TIME:
+			keep &^= graph.FieldTime
+		case pb.EdgeField_PROPERTIES:
+			keep &^= graph.FieldProperties
+		case pb.EdgeField_LABELS:
+			keep &^= graph.FieldLabels
+		case pb.EdgeField_EXPIRE_AT:
+			keep &^= graph.FieldExpiry
+		default:
+			return 0, graph.Invalidf(elementPath("update_mask", i), "TIME, PROPERTIES, LABELS, EXPIRE_AT",
+				"missing or unknown enum value %d", field)
+		}
+	}
+	return keep, nil
+}
+
 func decodeConsistency(c *pb.Consistency) (graph.ReadOptions, error) {
 	token, err := graph.ParseToken(c.GetToken())
 	opts := graph.ReadOptions{Token: token}

@@ -260,6 +260,7 @@ func (p *batchPipeline) respond(group []receivedBatch, result batchResult) error
 			Outcomes:       result.outcomes[start:end],
 			Token:          p.token.Encode(),
 			PreviousLabels: result.previousLabels(int(start), int(end)),
+			Quotas:         result.quotas(int(start), int(end)),
 		}
 		for ; len(result.errors) > 0 && result.errors[0].Index < end; result.errors = result.errors[1:] {
 			result.errors[0].Index -= start

@@ -28,11 +28,15 @@ func (s *graphService) MutateEdges(ctx context.Context, req *pb.MutateEdgesReque
 		Token:          session.extend(ctx, b.token),
 		Hint:           s.hints.forAll(),
 		PreviousLabels: b.previousLabels(0, len(b.outcomes)),
+		Quotas:         b.quotas(0, len(b.outcomes)),
 	}, nil
 }
 
 func validateTimeUnits(batch []*pb.Mutation, allow1970 bool) error {
 	for i, m := range batch {
+		if mask := m.GetUpdateMask(); len(mask) > 0 && !slices.Contains(mask, pb.EdgeField_TIME) {
+			continue // The time is ignored.
+		}
 		if err := graph.ValidateTimeUnit("time", m.GetTime(), allow1970); err != nil {
 			return prefixField(elementPath("mutations", i), err)
 		}
@@ -58,6 +62,19 @@ func (b *batchResult) previousLabels(start, end int) (labels map[uint32]string) 
 		}
 	}
 	return labels
+}
+
+// quotas is like previousLabels for the status of the mutations' quotas.
+func (b *batchResult) quotas(start, end int) (quotas map[uint32]*pb.QuotaStatus) {
+	for i := start; i < end; i++ {
+		if status := encodeQuotaStatus(b.results[i].Quota); status != nil {
+			if quotas == nil {
+				quotas = map[uint32]*pb.QuotaStatus{}
+			}
+			quotas[uint32(i-start)] = status
+		}
+	}
+	return quotas
 }
 
 // batchOptions provides the fields that are common to all requests that write a batch.
@@ -208,6 +225,9 @@ func decodeMutations(sc schemaCodec, batch []*pb.Mutation, ids batchIDs, allowOl
 // decodeMutation sets the fields of out whose conversion can fail.
 func (sc schemaCodec) decodeMutation(out *graph.Mutation, m *pb.Mutation) (err error) {
 	if out.Op, err = decodeOp("op", m.GetOp()); err != nil {
+		return err
+	}
+	if out.Keep, err = decodeUpdateMask(out.Op, m.GetUpdateMask()); err != nil {
 		return err
 	}
 

@@ -12,7 +12,8 @@ import (
 var (
 	edgeFields = fieldMap{
 		"mutations[0].src_id", "edge.src.id", "mutations[0].dst_id", "edge.dst.id", "mutations[0].quota", "quota",
-		"mutations[0].conditions", "conditions", "mutations[0]", "edge", "properties", "edge.properties",
+		"mutations[0].conditions", "conditions", "mutations[0].update_mask", "update_mask",
+		"mutations[0]", "edge", "properties", "edge.properties",
 		"labels", "edge.labels", "expire_at", "edge.expire_at", "time", "edge.time",
 	}
 	endpointFields = fieldMap{
@@ -69,7 +70,9 @@ func decodeEdgeWrite(req edgeWriteRequest) (unresolvedWrite, error) {
 		return unresolvedWrite{}, err
 	}
 
-	m.Time = edge.GetTime()
+	if !m.Keep.Has(graph.FieldTime) {
+		m.Time = edge.GetTime()
+	}
 	if err := graph.ValidateTimeUnit("time", m.Time, req.GetAllow1970()); err != nil {
 		return unresolvedWrite{}, requestFields(m.Op).rename(err)
 	}
@@ -101,9 +104,11 @@ func decodeOperation(req edgeWriteRequest) (graph.Mutation, *pb.Edge, error) {
 		return m, req.GetEdge(), nil
 
 	case *pb.UpdateEdgeRequest:
+		keep, err := decodeUpdateMask(graph.OpUpdate, req.GetUpdateMask())
 		m.Op = graph.OpUpdate
+		m.Keep = keep
 		m.AllowOld = req.GetAllowOld()
-		return m, req.GetEdge(), nil
+		return m, req.GetEdge(), err
 
 	case *pb.ToggleEdgeRequest:
 		m.Op = graph.OpToggle
@@ -172,6 +177,14 @@ func decodeQuota(q *pb.Quota) *graph.Quota {
 		PeriodSeconds:    q.PeriodSeconds,
 		UTCOffsetSeconds: int64(q.UtcOffsetSeconds),
 	}
+}
+
+// encodeQuotaStatus returns nil for the result of a write without a quota.
+func encodeQuotaStatus(s graph.QuotaStatus) *pb.QuotaStatus {
+	if s.ResetAt == 0 {
+		return nil
+	}
+	return &pb.QuotaStatus{Remaining: s.Remaining, ResetAt: s.ResetAt}
 }
 
 // checkDeleteTime rejects a delete whose time would be ignored.

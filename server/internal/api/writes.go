@@ -189,6 +189,7 @@ func (w *edgeWrite) response(count *uint64) any {
 	case graph.OpToggle:
 		return &pb.ToggleEdgeResponse{
 			Exists:        w.created(),
+			Quota:         encodeQuotaStatus(r.Quota),
 			Token:         token,
 			Count:         count,
 			Hint:          hint,
@@ -199,6 +200,7 @@ func (w *edgeWrite) response(count *uint64) any {
 	return &pb.AddEdgeResponse{
 		Changed:       r.Changed,
 		Created:       w.created(),
+		Quota:         encodeQuotaStatus(r.Quota),
 		Token:         token,
 		Count:         count,
 		Hint:          hint,
@@ -227,11 +229,18 @@ func (w *edgeWrite) resultError() error {
 	case graph.Missing:
 		return graph.ErrNoEdge
 	case graph.InversePending:
-		return rpcerr.WithMetadata(cmp.Or(r.Err, graph.ErrInversePending),
+		metadata := []string{
 			"changed", strconv.FormatBool(r.Changed),
 			"created", strconv.FormatBool(w.created()),
 			"token", w.session.extend(w.ctx, r.Token),
-			"previous_label", r.PreviousLabel)
+			"previous_label", r.PreviousLabel,
+		}
+		if r.Quota.ResetAt != 0 {
+			metadata = append(metadata,
+				"remaining", strconv.FormatInt(r.Quota.Remaining, 10),
+				"reset_at", strconv.FormatInt(r.Quota.ResetAt, 10))
+		}
+		return rpcerr.WithMetadata(cmp.Or(r.Err, graph.ErrInversePending), metadata...)
 	}
 	return r.Err
 }

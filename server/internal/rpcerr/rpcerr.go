@@ -76,6 +76,7 @@ func Classify(err error) Error {
 			meta["edge_type"] = exceeded.Name
 		} else {
 			meta["quota"], meta["reset_at"] = exceeded.Name, strconv.FormatInt(exceeded.ResetAt, 10)
+			meta["remaining"] = strconv.FormatInt(exceeded.Remaining, 10)
 		}
 	}
 	if extra, ok := errors.AsType[*metadataError](err); ok {

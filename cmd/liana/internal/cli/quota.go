@@ -2,6 +2,7 @@ package cli
 
 import (
 	"errors"
+	"fmt"
 	"regexp"
 	"strconv"
 	"time"
@@ -62,4 +63,12 @@ func (f *QuotaFlag) Set(text string) error {
 		UtcOffsetSeconds: int32(offset),
 	}
 	return nil
+}
+
+// AppendQuotaColumns appends the columns for the status of a quota, if any, to a table with one row.
+func AppendQuotaColumns(header, row string, status *lianav1.QuotaStatus) (string, string) {
+	if status == nil {
+		return header, row
+	}
+	return header + "\tREMAINING\tRESETS", fmt.Sprintf("%s\t%d\t%s", row, status.Remaining, FormatTime(status.ResetAt))
 }

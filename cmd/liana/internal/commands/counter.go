@@ -139,7 +139,9 @@ that case, because a relative time differs on each retry.`,
 				if !resp.GetChanged() {
 					changed = "no (limit reached)"
 				}
-				fmt.Fprintf(w, "VALUE\tCHANGED\tTOKEN\n%d\t%s\t%s\n", resp.GetValue(), changed, resp.GetToken())
+				row := fmt.Sprintf("%d\t%s", resp.GetValue(), changed)
+				header, row := cli.AppendQuotaColumns("VALUE\tCHANGED", row, resp.GetQuota())
+				fmt.Fprintf(w, "%s\tTOKEN\n%s\t%s\n", header, row, resp.GetToken())
 			})
 		},
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"time"
 
@@ -118,7 +119,8 @@ type edgeWriteResponse interface {
 }
 
 // print prints the result of a write. The table has the given header and row, followed by columns
-// for the previous label, if labels are involved, the edge count, if requested, and the consistency token.
+// for the previous label, if labels are involved, the edge count, if requested, the status of the quota, if any,
+// and the consistency token.
 func (w *edgeWrite) print(env *cli.Env, resp edgeWriteResponse, header, row string, count *uint64) error {
 	if label := resp.GetPreviousLabel(); label != "" {
 		header, row = header+"\tPREVIOUS", row+"\t"+formatLabels(label)
@@ -133,6 +135,9 @@ func (w *edgeWrite) print(env *cli.Env, resp edgeWriteResponse, header, row stri
 		}
 		header = header + "\tCOUNT"
 		row = row + "\t" + text
+	}
+	if resp, ok := resp.(interface{ GetQuota() *lianav1.QuotaStatus }); ok {
+		header, row = cli.AppendQuotaColumns(header, row, resp.GetQuota())
 	}
 	return env.Out.Message(resp, func(out io.Writer) {
 		fmt.Fprintf(out, "%s\tTOKEN\n%s\t%s\n", header, row, resp.GetToken())
@@ -185,18 +190,62 @@ declares "conflicts". If the type declares "labels: many", an existing edge gain
 	return cmd
 }
 
+// updateMask returns the fields that the flags of "edge update" name. unset is the value of --unset.
+func updateMask(cmd *cobra.Command, unset []string) (mask []lianav1.EdgeField, _ error) {
+	for _, name := range unset {
+		if name != "properties" && name != "labels" && name != "expiry" {
+			return nil, cli.Usagef("--unset: want properties, labels or expiry, got %q", name)
+		}
+	}
+
+	for _, f := range []struct {
+		field      lianav1.EdgeField
+		name, flag string
+	}{
+		{lianav1.EdgeField_TIME, "time", "time"},
+		{lianav1.EdgeField_PROPERTIES, "properties", "prop"},
+		{lianav1.EdgeField_LABELS, "labels", "label"},
+		{lianav1.EdgeField_EXPIRE_AT, "expiry", "expire-at"},
+	} {
+		isSet := cmd.Flags().Changed(f.flag)
+		isUnset := slices.Contains(unset, f.name)
+		if isSet && isUnset {
+			return nil, cli.Usagef("--%s and --unset %s cannot be used together", f.flag, f.name)
+		}
+		if isSet || isUnset {
+			mask = append(mask, f.field)
+		}
+	}
+
+	if len(mask) == 0 {
+		return nil, cli.Usagef("nothing to change; pass --time, --prop, --label, --expire-at or --unset")
+	}
+	return mask, nil
+}
+
 func newEdgeUpdateCommand(env *cli.Env) *cobra.Command {
 	w := new(edgeWrite)
+	var unset []string
 	cmd := &cobra.Command{
 		Use:   "update SRC TYPE DST",
-		Short: "Replace the time, properties, labels and expiry of an existing edge",
-		Long: `Replace the time, properties, labels and expiry of an existing edge. All are always replaced:
-without --time the time becomes the current time, and without --prop or --label all properties or
-labels are removed.`,
-		Example: `  liana edge update user:42 like note:7 --time now --prop device=tablet`,
+		Short: "Change the time, properties, labels or expiry of an existing edge",
+		Long: `Change the time, properties, labels or expiry of an existing edge. Only the fields that the flags
+name change. --prop replaces all properties, and --label replaces all labels.
+
+A new --time does not move the expiry. To count the type's ttl from the new time, add --unset expiry.
+If the type declares "conflicts", use "liana edge add", which replaces the whole edge.`,
+		Example: `  liana edge update user:42 like note:7 --prop device=tablet
+  liana edge update user:42 like note:7 --time now
+  liana edge update user:42 mute user:43 --expire-at +7d --unset properties`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			mask, err := updateMask(cmd, unset)
+			if err != nil {
+				return err
+			}
+
 			resp, err := env.Graph().UpdateEdge(cmd.Context(), &lianav1.UpdateEdgeRequest{
 				Edge:        w.edge,
+				UpdateMask:  mask,
 				Wait:        w.wait,
 				Token:       w.token,
 				RequestId:   w.requestID,
@@ -214,6 +263,10 @@ labels are removed.`,
 
 	w.register(cmd)
 	w.registerContent(cmd)
+	cmd.Flags().Lookup("time").Usage = "new time of the edge, such as now or 2020-01-01"
+	cmd.Flags().Lookup("expire-at").Usage = "new time at which the edge is deleted, such as +1h or 2030-01-01"
+	cmd.Flags().StringSliceVar(&unset, "unset", nil,
+		"`fields` to remove: properties, labels or expiry; without its own expiry, an edge has its type's ttl")
 	return cmd
 }
 

@@ -23,18 +23,19 @@ edges:
 		}{
 			{"edge delete user:1 like note:1 --request-id early --return-count", 0, "TOKEN no 0 "},
 			{"edge add user:1 like note:1 --return-count --request-id a --quota q=1/366d", 0,
-				"CHANGED COUNT TOKEN yes 1 "},
+				"CHANGED COUNT REMAINING RESETS TOKEN yes 1 0 20"},
 			{"edge delete user:1 like note:1 --request-id early --return-count", 0, "TOKEN no 1 "},
-			{"edge add user:1 like note:1 --quota q=1/366d", 0, "TOKEN no "},
+			{"edge add user:1 like note:1 --quota q=1/366d", 0, "TOKEN no 0 20"},
+			{"edge add user:1 like note:2 --quota q=1/1s", 1, "with 0 remaining"},
 			{"edge toggle user:1 like note:2 --quota q=1/366d", 1, "reason: QUOTA_EXCEEDED limit: 1"},
-			{"edge toggle user:1 like note:1 --return-count --quota q=1/366d", 0, "EXISTS COUNT TOKEN no 0 "},
+			{"edge toggle user:1 like note:1 --return-count --quota q=1/366d", 0, "RESETS TOKEN no 0 0 20"},
 			{"edge add user:1 like note:1 --return-count --request-id a --quota q=1/366d", 0, "TOKEN yes 0 "},
 			{"edge add user:1 like note:2 --request-id a", 1, "REQUEST_ID_REUSED"},
 			{"edge add user:1 like note:1 --upsert", 0, "CHANGED CREATED TOKEN yes yes "},
 			{"edge add user:1 like note:1 --upsert --prop r=heart", 0, "TOKEN yes no "},
 			{"edge get user:1 like note:1", 0, `{"r":"heart"}`},
 			{"edge add user:2 like note:1 --return-count", 0, "TOKEN yes 2 "},
-			{"edge update user:2 like note:1 --return-count", 0, "TOKEN yes 2 "},
+			{"edge update user:2 like note:1 --time now --return-count", 0, "TOKEN yes 2 "},
 			{"edge toggle user:1 like comment:1 --return-count", 0, "TOKEN yes 1 "},
 			{"edge add user:1 like note:3", 1, `max_out_degree of 2 for edge type "like"`},
 			{"edge add user:7 like note:7 --time now --request-id z", 0, "TOKEN yes "},
@@ -44,7 +45,7 @@ edges:
 			{"edge add user:9 friend user:5 --return-count", 0, "TOKEN yes 2 "},
 			{"counter incr --key claps 5 --quota user:1=5/366d+08:00", 0, "TOKEN 5 yes"},
 			{"counter incr --key claps --quota user:1=5/366d+08:00", 1, `T16:00:00Z`},
-			{"counter incr --key claps --quota user:2=5/366d", 0, "TOKEN 6 yes"},
+			{"counter incr --key claps --quota user:2=5/366d", 0, "VALUE CHANGED REMAINING RESETS TOKEN 6 yes 4 20"},
 
 			{"edge add user:3 friend user:5 --quota q=1/1d", 1, "symmetric"},
 			{"edge add user:3 like note:1 --quota q=0/1d", 1, "field: quota.limit"},
@@ -66,6 +67,47 @@ edges:
 				t.Errorf("%s%s: got exit code %d and %q, want %d and %q",
 					step.line, ids, r.code, got, step.code, step.want)
 			}
+		}
+	}
+}
+
+func TestEdgeUpdateChangesOnlyNamedFields(t *testing.T) {
+	srv := lianatest.Start(t, lianatest.WithSchema(`
+vertices: [{name: user}, {name: note}]
+edges: [{name: seen, from: user, to: note, labels: many, ttl: 3650d}]
+`))
+	run := func(command, flags string) (int, string) {
+		r := liana(strings.Fields("--addr " + srv.Addr + " edge " + command + " user:1 seen note:2 " + flags)...)
+		return r.code, strings.Join(strings.Fields(r.stdout+r.stderr), " ")
+	}
+	run("add", "--time 2020 --label a --prop p=1 --expire-at 2100")
+
+	for _, step := range []struct {
+		flags string
+		code  int
+		want  string // in the edge after a success, and otherwise in the error
+	}{
+		{"--prop q=2", 0, `2020-01-01T00:00:00Z a 2100-01-01T00:00:00Z {"q":"2"}`},
+		{"--time 2021", 0, `2021-01-01T00:00:00Z a 2100-01-01T00:00:00Z {"q":"2"}`},
+		{"--label b --label c", 0, `2021-01-01T00:00:00Z b,c 2100-01-01T00:00:00Z {"q":"2"}`},
+		{"--expire-at 2101", 0, `2021-01-01T00:00:00Z b,c 2101-01-01T00:00:00Z {"q":"2"}`},
+		{"--prop q=" + strings.Repeat("x", 1018), 1, "field: edge.properties"},
+		{"--expire-at 2022", 1, "field: edge.expire_at"},
+		{"--unset labels", 0, `2021-01-01T00:00:00Z 2101-01-01T00:00:00Z {"q":"2"}`},
+		{"--prop q=" + strings.Repeat("x", 1018), 0, "xxx"},
+		{"--expire-at +2m", 0, "2021-01-01T00:00:00Z"},
+		{"--time +4m", 1, "update the time and the expiry together"},
+		{"--time +4m --unset expiry", 0, "xxx"},
+		{"", 2, "nothing to change"},
+		{"--unset time", 2, "want properties, labels or expiry"},
+		{"--unset labels --label a", 2, "cannot be used together"},
+	} {
+		code, got := run("update", step.flags)
+		if code == 0 {
+			_, got = run("get", "--linearizable")
+		}
+		if code != step.code || !strings.Contains(got, step.want) {
+			t.Errorf("%.40s: got exit code %d and %q, want %d and %q", step.flags, code, got, step.code, step.want)
 		}
 	}
 }
@@ -109,7 +151,9 @@ rankings: [{name: top_notes, count: reacted_by}]
 		{"edge add user:a vote note:7 --label up --time -2h", 1, "--allow-old"},
 		{"edge delete user:a vote note:7 --time -2h", 1, "period of 1h"},
 		{"edge add user:a vote note:7 --label up --time -2h --allow-old", 0, "TOKEN yes - "},
-		{"edge update user:a vote note:7 --label down --time -90m --allow-old", 0, "TOKEN yes up "},
+		{"edge update user:a vote note:7 --label down", 1, "field: update_mask"},
+		{"edge update user:a vote note:7 --label down --time -90m --unset properties,expiry --allow-old", 0,
+			"TOKEN yes up "},
 		{"edge delete user:a vote note:7 --time -2h --allow-old", 0, "TOKEN no down "},
 		{"edge delete user:a follow user:b --time -2h", 1, "conflicts.by_time"},
 
@@ -122,7 +166,7 @@ rankings: [{name: top_notes, count: reacted_by}]
 		{"edge add user:a follow user:b --expire-at 1900000000ms", 1, "seconds by 1000000 (allowed"},
 		{"edge toggle user:a follow user:b --if-absent block:in", 1, "CONDITION_FAILED"},
 		{"edge add user:a follow user:b --if-exists block:in", 0, "TOKEN yes "},
-		{"edge update user:a follow user:b --if-exists block", 1, "CONDITION_FAILED"},
+		{"edge update user:a follow user:b --time now --if-exists block", 1, "CONDITION_FAILED"},
 		{"edge delete user:a follow user:b --if-exists block", 1, "CONDITION_FAILED"},
 
 		{"edge clear note:7 reaction --in --until 2021 --wait", 0, "note:7 cleared 1 1"},

@@ -44,6 +44,7 @@ var sharedMeanings = map[string]string{
 	"start":           "where a stream of changes begins",
 	"temp-dir":        "the directory for temporary files",
 	"through":         "the inclusive upper bound of the time of a mistake",
+	"time":            "the time of an edge or of its deletion",
 	"time-zone":       "the zone of dates that have none",
 	"to":              "destination vertex types",
 	"token":           "a consistency token",

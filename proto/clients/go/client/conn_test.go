@@ -177,14 +177,16 @@ func TestUnknownEdgeWriteWithoutIDIsNotRepeated(t *testing.T) {
 	}
 }
 
-func TestPreviousLabelsSurviveRetries(t *testing.T) {
+func TestDetailsOfMutationsSurviveRetries(t *testing.T) {
 	n := serve(t, func(req *pb.MutateEdgesRequest, s grpc.ServerStream) error {
-		resp := &pb.MutateEdgesResponse{PreviousLabels: map[uint32]string{}}
+		resp := &pb.MutateEdgesResponse{PreviousLabels: map[uint32]string{}, Quotas: map[uint32]*pb.QuotaStatus{}}
 		for i, m := range req.Mutations {
 			resp.Outcomes, resp.PreviousLabels[uint32(i)] = append(resp.Outcomes, pb.Outcome_CHANGED), m.SrcId
+			resp.Quotas[uint32(i)] = &pb.QuotaStatus{Remaining: int64(m.SrcId[0] - 'a')}
 		}
 		if len(req.Mutations) > 1 {
 			resp.Outcomes[1], resp.PreviousLabels[1] = pb.Outcome_FAILED, ""
+			delete(resp.Quotas, 1)
 			resp.Errors = []*pb.MutationError{{Index: 1, Reason: "NO_LEADER", Retryable: true}}
 		}
 		return s.SendMsg(resp)
@@ -193,7 +195,10 @@ func TestPreviousLabelsSurviveRetries(t *testing.T) {
 	batch := convert([]string{"a", "b", "c"}, func(id string) client.Mutation {
 		return client.Mutation{Edge: client.Edge{Src: client.V("user", id)}}
 	})
-	want(t, "[{true a} {true b} {true c}]", must(c.MutateEdges(t.Context(), batch)))
+	want(t, "[true a 0 true b 1 true c 2]", convert(must(c.MutateEdges(t.Context(), batch)),
+		func(r client.MutationResult) string {
+			return fmt.Sprintf("%t %s %d", r.Changed, r.PreviousLabel, r.Quota.Remaining)
+		}))
 
 	n = serve(t, func(*pb.AddEdgeRequest, grpc.ServerStream) error {
 		return &client.Error{Code: codes.Aborted, Reason: "INVERSE_PENDING",
@@ -201,7 +206,7 @@ func TestPreviousLabelsSurviveRetries(t *testing.T) {
 	})
 	c = newClient(t, client.Config{Addrs: []string{n.addr}, DisableWriterIDs: true})
 	result, err := c.AddEdge(t.Context(), client.Edge{}, client.WithUpsert())
-	want(t, "{true false -1 up} INVERSE_PENDING", result, reasonOf(err))
+	want(t, "{true false -1 up <nil>} INVERSE_PENDING", result, reasonOf(err))
 }
 
 func TestUnknownIncrementWithoutIDIsNotRepeated(t *testing.T) {

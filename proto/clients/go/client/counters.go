@@ -63,6 +63,8 @@ type IncrResult struct {
 	// Changed is false if the new value would have violated Increment.Min, Increment.Max or a bound
 	// in the schema.
 	Changed bool
+	// Quota is the state of the increment's quota, or nil if it has none. It is also set with ErrQuotaExceeded.
+	Quota *QuotaStatus
 }
 
 // IncrBy adds delta to a counter. See [WithMin], [WithMax], [ExpireAt], [WithQuota] and [WithReceipt].
@@ -82,7 +84,10 @@ func (c *Client) IncrBy(ctx context.Context, counter Counter, delta int64, opts 
 	}
 	req := &pb.IncrByRequest{Increment: increment.proto(), RequestId: o.requestID}
 	resp, err := write(ctx, c, c.counters.IncrBy, req, &req.Token)
-	return IncrResult{resp.GetValue(), resp.GetChanged()}, err
+	if e, ok := asError(err); ok {
+		return IncrResult{Quota: e.quotaStatus()}, err
+	}
+	return IncrResult{resp.GetValue(), resp.GetChanged(), fromQuotaStatus(resp.GetQuota())}, err
 }
 
 // IncrByBatch applies up to 10,000 increments and returns one result for each. The batch is not
@@ -106,7 +111,9 @@ func (c *Client) IncrByBatch(ctx context.Context, increments []Increment, opts .
 		return nil, err
 	}
 
-	results := convert(resp.Results, func(r *pb.IncrementResult) IncrResult { return IncrResult{r.Value, r.Changed} })
+	results := convert(resp.Results, func(r *pb.IncrementResult) IncrResult {
+		return IncrResult{r.Value, r.Changed, fromQuotaStatus(r.Quota)}
+	})
 	return results, batchError(convert(resp.Results, incrementError))
 }
 
@@ -114,7 +121,7 @@ func incrementError(r *pb.IncrementResult) *Error {
 	if r.ErrorReason == "" {
 		return nil
 	}
-	return itemError(r.ErrorReason, r.ErrorMessage, r.Retryable).withLimit(r.Limit, r.ResetAt)
+	return itemError(r.ErrorReason, r.ErrorMessage, r.Retryable).withLimit(r.Limit, r.Quota.GetRemaining(), r.ResetAt)
 }
 
 // CounterValue is the state of a counter.

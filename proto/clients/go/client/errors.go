@@ -27,7 +27,7 @@ var (
 	// ErrNotFound means that an edge does not exist.
 	ErrNotFound = errors.New("not found")
 	// ErrQuotaExceeded means that the Quota of a write is used up. Error.Metadata has the keys
-	// "limit" and "reset_at" (Unix microseconds).
+	// "limit", "remaining" and "reset_at" (Unix microseconds).
 	ErrQuotaExceeded = errors.New("quota exceeded")
 	// ErrListFull means that an edge list has reached its limit, such as max_out_degree.
 	ErrListFull = errors.New("the edge list is full")
@@ -252,16 +252,26 @@ func (e *Error) itemReason() string {
 	return "UNREACHABLE"
 }
 
-// withLimit records the exceeded limit and its reset time in e.Metadata, so that the error of a
+// withLimit records the exceeded limit and the state of a quota in e.Metadata, so that the error of a
 // batch item has the same keys as the error of a single write.
-func (e *Error) withLimit(limit, resetAt int64) *Error {
+func (e *Error) withLimit(limit, remaining, resetAt int64) *Error {
 	if limit != 0 {
 		e.Metadata = map[string]string{"limit": strconv.FormatInt(limit, 10)}
 		if resetAt != 0 {
+			e.Metadata["remaining"] = strconv.FormatInt(remaining, 10)
 			e.Metadata["reset_at"] = strconv.FormatInt(resetAt, 10)
 		}
 	}
 	return e
+}
+
+// quotaStatus returns the state of the quota that e reports, or nil.
+func (e *Error) quotaStatus() *QuotaStatus {
+	resetAt := e.intMetadata("reset_at")
+	if resetAt == 0 {
+		return nil
+	}
+	return &QuotaStatus{Remaining: e.intMetadata("remaining"), ResetAt: fromMicros(resetAt)}
 }
 
 // intMetadata returns a numeric metadata value, or 0 if there is none.

@@ -97,6 +97,7 @@ func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest,
 	states := make([]writeState, len(all))
 	outcomes := make([]pb.Outcome, len(all))
 	previousLabels := map[uint32]string{}
+	quotas := map[uint32]*pb.QuotaStatus{}
 
 	// Mutations of one source vertex must stay in order. They do not include the vertex's type, so
 	// group them by ID alone, which at worst orders unrelated mutations too.
@@ -118,6 +119,9 @@ func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest,
 				if label := reply.PreviousLabels[uint32(j)]; label != "" {
 					previousLabels[uint32(i)] = label
 				}
+				if status := reply.Quotas[uint32(j)]; status != nil {
+					quotas[uint32(i)] = status
+				}
 			}
 		}
 		return mutationErrors(reply), true, nil
@@ -130,6 +134,7 @@ func (w *writeCall) mutateEdges(ctx context.Context, req *pb.MutateEdgesRequest,
 	reply.Errors = nil
 	reply.Token = req.Token
 	reply.PreviousLabels = previousLabels
+	reply.Quotas = quotas
 
 	for i, s := range states {
 		switch s.progress {
@@ -170,7 +175,7 @@ func mutationErrors(resp *pb.MutateEdgesResponse) []*Error {
 		case pb.Outcome_CHANGED, pb.Outcome_UNCHANGED:
 		case pb.Outcome_FAILED:
 			errs[i] = itemError(cmp.Or(d.GetReason(), "UNREACHABLE"), d.GetMessage(), d.GetRetryable()).
-				withLimit(d.GetLimit(), d.GetResetAt())
+				withLimit(d.GetLimit(), resp.Quotas[uint32(i)].GetRemaining(), d.GetResetAt())
 		case pb.Outcome_INVERSE_PENDING:
 			errs[i] = itemError(reasonPending, d.GetMessage(), false)
 		default:

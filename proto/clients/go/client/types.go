@@ -85,6 +85,19 @@ func fromEdge(e *pb.Edge) Edge {
 	}
 }
 
+// EdgeField is a field of an Edge that an update can replace. See [WithUpdateMask].
+type EdgeField int32
+
+// These are the fields of an Edge.
+const (
+	FieldTime       = EdgeField(pb.EdgeField_TIME)
+	FieldProperties = EdgeField(pb.EdgeField_PROPERTIES)
+	FieldLabels     = EdgeField(pb.EdgeField_LABELS)
+	FieldExpireAt   = EdgeField(pb.EdgeField_EXPIRE_AT)
+)
+
+func (f EdgeField) proto() pb.EdgeField { return pb.EdgeField(f) }
+
 // Condition requires that another edge between the two vertices of a write exists, or that it does not.
 type Condition struct {
 	// Type is the name of an edge type. The name that the schema gives to its reverse direction
@@ -156,6 +169,7 @@ type Quota struct {
 	Limit int64
 	// Period is how often the quota resets, truncated to seconds. Periods are aligned to the Unix
 	// epoch in the time zone UTC+UTCOffset, so a 24-hour quota resets at midnight in that zone.
+	// Changing them never brings a reset forward.
 	Period, UTCOffset time.Duration
 }
 
@@ -169,6 +183,20 @@ func (q Quota) proto() *pb.Quota {
 		PeriodSeconds:    int64(q.Period / time.Second),
 		UtcOffsetSeconds: int32(q.UTCOffset / time.Second),
 	}
+}
+
+// QuotaStatus is the state of a Quota directly after a write.
+type QuotaStatus struct {
+	// Remaining is the number of units that writes may still use until ResetAt.
+	Remaining int64
+	ResetAt   time.Time
+}
+
+func fromQuotaStatus(s *pb.QuotaStatus) *QuotaStatus {
+	if s == nil {
+		return nil
+	}
+	return &QuotaStatus{Remaining: s.Remaining, ResetAt: fromMicros(s.ResetAt)}
 }
 
 func direction(incoming bool) pb.Direction {

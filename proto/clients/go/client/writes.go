@@ -26,6 +26,7 @@ type writeOptions struct {
 	deleteAt   time.Time
 	conditions []*pb.Condition
 	upsert     bool
+	updateMask []pb.EdgeField // nil without the option
 	min, max   *int64
 	expireAt   time.Time
 	receipt    string
@@ -42,6 +43,7 @@ const (
 	optionAllow1970 = "Allow1970"
 	optionRequestID = "WithRequestID"
 	optionUpsert    = "WithUpsert"
+	optionMask      = "WithUpdateMask"
 	optionMin       = "WithMin"
 	optionMax       = "WithMax"
 	optionExpireAt  = "ExpireAt"
@@ -55,7 +57,7 @@ func ReturnCount() WriteOption {
 }
 
 // WithQuota makes AddEdge, ToggleEdge or IncrBy consume q atomically with the write. If q
-// is used up, the write fails with ErrQuotaExceeded.
+// is used up, the write fails with ErrQuotaExceeded. The result says what remains of q.
 func WithQuota(q Quota) WriteOption {
 	return WriteOption{optionQuota, func(o *writeOptions) { o.quota = q }}
 }
@@ -104,6 +106,12 @@ func DeleteAt(t time.Time) WriteOption {
 // WithUpsert makes AddEdge replace the time, properties, labels and expiry of an edge that already exists.
 func WithUpsert() WriteOption {
 	return WriteOption{optionUpsert, func(o *writeOptions) { o.upsert = true }}
+}
+
+// WithUpdateMask makes UpdateEdge replace only the given fields, of which there must be at least one. The others
+// keep their stored values. A type with `conflicts.by_time` accepts only updates of all fields.
+func WithUpdateMask(fields ...EdgeField) WriteOption {
+	return WriteOption{optionMask, func(o *writeOptions) { o.updateMask = convert(fields, EdgeField.proto) }}
 }
 
 // WithMin makes IncrBy leave the counter unchanged if its new value would be less than n.
@@ -166,10 +174,18 @@ type EdgeResult struct {
 	// PreviousLabel is the label that the edge had before the write, or "" if it had none. With
 	// `labels: many`, it is the first of the write's labels in byte order that the edge already had.
 	PreviousLabel string
+	// Quota is the state of the write's quota, or nil if it has none. It is also set with ErrQuotaExceeded.
+	Quota *QuotaStatus
 }
 
-func edgeResult(changed, created bool, count *uint64, previousLabel string) (EdgeResult, error) {
-	r := EdgeResult{Changed: changed, Created: created, Count: -1, PreviousLabel: previousLabel}
+func edgeResult(changed, created bool, count *uint64, previousLabel string, q *pb.QuotaStatus) (EdgeResult, error) {
+	r := EdgeResult{
+		Changed:       changed,
+		Created:       created,
+		Count:         -1,
+		PreviousLabel: previousLabel,
+		Quota:         fromQuotaStatus(q),
+	}
 	if count != nil {
 		r.Count = int64(*count)
 	}
@@ -182,6 +198,7 @@ func edgeError(err error) (EdgeResult, error) {
 		r.Changed = e.Metadata["changed"] == "true"
 		r.Created = e.Metadata["created"] == "true"
 		r.PreviousLabel = e.Metadata["previous_label"]
+		r.Quota = e.quotaStatus()
 	}
 	return r, err
 }
@@ -210,7 +227,7 @@ func (c *Client) AddEdge(ctx context.Context, e Edge, opts ...WriteOption) (Edge
 	if err != nil {
 		return edgeError(err)
 	}
-	return edgeResult(resp.Changed, resp.Created, resp.Count, resp.PreviousLabel)
+	return edgeResult(resp.Changed, resp.Created, resp.Count, resp.PreviousLabel, resp.Quota)
 }
 
 // ToggleEdge atomically deletes an edge if it exists, and adds it otherwise. If e has a label,
@@ -235,18 +252,23 @@ func (c *Client) ToggleEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 	if err != nil {
 		return edgeError(err)
 	}
-	return edgeResult(true, resp.Exists, resp.Count, resp.PreviousLabel)
+	return edgeResult(true, resp.Exists, resp.Count, resp.PreviousLabel, resp.Quota)
 }
 
 // UpdateEdge replaces the time, properties, labels and expiry of an edge, or fails with ErrNotFound.
-// For a type with `conflicts.by_time`, it is the same as AddEdge.
+// To replace only some of them, use [WithUpdateMask]. For a type with `conflicts.by_time`, it is the same
+// as AddEdge.
 func (c *Client) UpdateEdge(ctx context.Context, e Edge, opts ...WriteOption) (EdgeResult, error) {
-	o, err := edgeOptions(opts, optionAllowOld)
+	o, err := edgeOptions(opts, optionAllowOld, optionMask)
 	if err != nil {
 		return edgeError(err)
 	}
+	if o.updateMask != nil && len(o.updateMask) == 0 { // The server would replace all fields.
+		return edgeError(invalidField("update_mask", "at least one field", "must not be empty"))
+	}
 
 	req := &pb.UpdateEdgeRequest{
+		UpdateMask:  o.updateMask,
 		Edge:        e.proto(),
 		Wait:        o.wait,
 		RequestId:   o.requestID,
@@ -260,7 +282,7 @@ func (c *Client) UpdateEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 	if err != nil {
 		return edgeError(err)
 	}
-	return edgeResult(resp.Changed, false, resp.Count, resp.PreviousLabel)
+	return edgeResult(resp.Changed, false, resp.Count, resp.PreviousLabel, nil)
 }
 
 // DeleteEdge deletes an edge if it exists. If e has labels, it removes only those, and deletes the edge
@@ -290,7 +312,7 @@ func (c *Client) DeleteEdge(ctx context.Context, e Edge, opts ...WriteOption) (E
 	if err != nil {
 		return edgeError(err)
 	}
-	return edgeResult(resp.Changed, false, resp.Count, resp.PreviousLabel)
+	return edgeResult(resp.Changed, false, resp.Count, resp.PreviousLabel, nil)
 }
 
 // Op is the operation of a Mutation.
@@ -313,12 +335,15 @@ type Mutation struct {
 	If []Condition
 	// DeleteAt is the time of a Delete, which ignores Edge.Time. See the option [DeleteAt].
 	DeleteAt time.Time
+	// UpdateMask, if not empty, lists the only fields that an Update replaces. See [WithUpdateMask].
+	UpdateMask []EdgeField
 }
 
 // MutationResult is the result of one write in a batch. See EdgeResult for the fields.
 type MutationResult struct {
 	Changed       bool
 	PreviousLabel string
+	Quota         *QuotaStatus
 }
 
 func (m Mutation) proto() *pb.Mutation {
@@ -334,6 +359,7 @@ func (m Mutation) proto() *pb.Mutation {
 		Labels:     e.Labels,
 		Conditions: convert(m.If, Condition.proto),
 		Time:       toMicros(m.DeleteAt),
+		UpdateMask: convert(m.UpdateMask, EdgeField.proto),
 	}
 	if m.Op != Delete {
 		out.Time, out.Properties, out.ExpireAt = toMicros(e.Time), e.Properties, toMicros(e.ExpireAt)
@@ -400,7 +426,11 @@ func (c *Client) MutateEdges(ctx context.Context, mutations []Mutation, opts ...
 
 	results := make([]MutationResult, len(resp.Outcomes))
 	for i, outcome := range resp.Outcomes {
-		results[i] = MutationResult{outcome == pb.Outcome_CHANGED, resp.PreviousLabels[uint32(i)]}
+		results[i] = MutationResult{
+			Changed:       outcome == pb.Outcome_CHANGED,
+			PreviousLabel: resp.PreviousLabels[uint32(i)],
+			Quota:         fromQuotaStatus(resp.Quotas[uint32(i)]),
+		}
 	}
 	return results, batchError(mutationErrors(resp))
 }
