@@ -97,7 +97,7 @@ bench-restart: build ## Restart the nodes of a cluster with 50 million likes, an
 	$(RUN) restart $(BENCH_FLAGS)
 
 .PHONY: bench-soak
-bench-soak: build ## Run three nodes with Redis, Kafka and backups for an hour while nodes are killed (BENCH_FLAGS)
+bench-soak: build ## Run two regions with Redis, Kafka and backups for an hour while leaders are killed (BENCH_FLAGS)
 	@$(ROOT)/.ci/deps
 	$(RUN) soak $(BENCH_FLAGS)
 

@@ -58,13 +58,19 @@ func UsageOf(pids ...int) Usage {
 	return u
 }
 
-// OpenFiles returns the number of file descriptors of a process, which include its sockets.
-func OpenFiles(pid int) (int, error) {
+// OpenFiles returns the number of file descriptors of a process, which include its sockets. It also returns the
+// number of distinct Pebble tables among them, without those that have been deleted.
+func OpenFiles(pid int) (files, tables int, _ error) {
 	proc, err := procfs.NewProc(pid)
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
-	return proc.FileDescriptorsLen()
+
+	paths, err := proc.FileDescriptorTargets()
+	files = len(paths)
+	paths = slices.DeleteFunc(paths, func(path string) bool { return !strings.HasSuffix(path, ".sst") })
+	slices.Sort(paths)
+	return files, len(slices.Compact(paths)), err
 }
 
 // SelfCPU returns the CPU time of this process, excluding its children.
@@ -74,6 +80,18 @@ func SelfCPU() time.Duration {
 		return 0
 	}
 	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
+}
+
+// MachineCPU returns the CPU time that all processes have used, including the time that a hypervisor has taken
+// from the machine. It also returns the number of cores.
+func MachineCPU() (used time.Duration, cores int, _ error) {
+	fs, err := procfs.NewDefaultFS()
+	if err != nil {
+		return 0, 0, err
+	}
+	stat, err := fs.Stat()
+	t := stat.CPUTotal
+	return time.Duration((t.User + t.Nice + t.System + t.Steal) * float64(time.Second)), len(stat.CPU), err
 }
 
 // ProcessTree returns pids followed by their descendants. It reads each process's children directly

@@ -34,7 +34,10 @@ type SoakSample struct {
 	Health       string   `json:"health"`
 	SinkLag      *float64 `json:"sink_lag_seconds,omitempty"`
 	ArchiveLag   *float64 `json:"archive_lag_seconds,omitempty"`
-	CacheHitRate *float64 `json:"cache_hit_rate,omitempty"` // from 0 to 1
+	StandbyLag   *float64 `json:"standby_lag_seconds,omitempty"` // nil unless the standby is ready
+	CacheHitRate *float64 `json:"cache_hit_rate,omitempty"`      // from 0 to 1
+	// OtherLoad is the share of the machine's CPU time that other programs used, from 0 to 1.
+	OtherLoad float64 `json:"other_load"`
 	// Processes omits those that are down.
 	Processes []ProcessSample `json:"processes"`
 }
@@ -57,15 +60,22 @@ type ProcessSample struct {
 	Heap       uint64  `json:"heap_bytes,omitempty"`
 	Goroutines int     `json:"goroutines,omitempty"`
 	OpenFiles  int     `json:"open_files"`
+	OpenTables int     `json:"open_tables,omitempty"` // the open files that are Pebble's tables
 	Disk       uint64  `json:"disk_bytes,omitempty"`
 	Cores      float64 `json:"cpu_cores"` // the mean over the interval
 }
 
 // Kill describes one SIGKILL of a node.
 type Kill struct {
-	At     float64 `json:"at_seconds"`
-	Node   string  `json:"node"`
-	Leader bool    `json:"leader"` // the node led a data shard
+	At   float64 `json:"at_seconds"`
+	Node string  `json:"node"`
+	// Leader means that the node led all Raft groups when it was killed, and that others led them afterward.
+	Leader bool `json:"leader"`
+	// These are the terms of the first shard before and after the kill.
+	Term     uint64 `json:"term"`
+	NextTerm uint64 `json:"next_term"`
+	// Snapshots counts those that any node applied between the kill and the recovery.
+	Snapshots int `json:"snapshots"`
 	// Recovery is the time from the restart until the node had caught up, or 0 if it never did.
 	Recovery float64 `json:"recovery_seconds,omitempty"`
 }
@@ -131,9 +141,10 @@ func (t *tableWriter) writeSoak(s *Soak) {
 
 	var calls, processes, kills, trends, checks []string
 	for _, m := range s.Samples {
-		calls = append(calls, fmt.Sprintf("%.0f s\t%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s",
+		calls = append(calls, fmt.Sprintf("%.0f s\t%s\t%d\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%.2f\t%s",
 			m.End, Number(m.Rate), m.Errors, Micros(m.P50), Micros(m.P99), Micros(m.Max),
-			Optional(m.SinkLag), Optional(m.ArchiveLag), Optional(m.CacheHitRate), m.Health))
+			Optional(m.SinkLag), Optional(m.ArchiveLag), Optional(m.StandbyLag), Optional(m.CacheHitRate),
+			m.OtherLoad, m.Health))
 		for _, p := range m.Processes {
 			processes = append(processes, fmt.Sprintf("%.0f s\t%s\t%s\t%s\t%s\t%d\t%s\t%.2f",
 				m.End, p.Name, Bytes(p.Resident), Bytes(p.Heap), formatKnown(float64(p.Goroutines), 0),
@@ -142,7 +153,8 @@ func (t *tableWriter) writeSoak(s *Soak) {
 	}
 
 	for _, k := range s.Kills {
-		kills = append(kills, fmt.Sprintf("%.0f s\t%s\t%t\t%s", k.At, k.Node, k.Leader, Micros(k.Recovery*1e6)))
+		kills = append(kills, fmt.Sprintf("%.0f s\t%s\t%t\t%d to %d\t%s\t%d",
+			k.At, k.Node, k.Leader, k.Term, k.NextTerm, Micros(k.Recovery*1e6), k.Snapshots))
 	}
 
 	for _, r := range s.Trends {
@@ -155,9 +167,9 @@ func (t *tableWriter) writeSoak(s *Soak) {
 	}
 
 	t.writeTable("Processes", "at\tprocess\tmemory\theap\tgoroutines\topen files\tdisk\tcores", processes)
-	t.writeTable("Calls",
-		"until\tcalls/s\terrors\tp50\tp99\tmax\tsink lag (s)\tarchive lag (s)\tcache hit rate\thealth", calls)
-	t.writeTable("Kills", "at\tnode\tleader\trecovery", kills)
+	t.writeTable("Calls", "until\tcalls/s\terrors\tp50\tp99\tmax\tsink lag (s)\tarchive lag (s)\t"+
+		"standby lag (s)\tcache hit rate\tother load\thealth", calls)
+	t.writeTable("Kills", "at\tnode\tleader\tterm\trecovery\tsnapshots", kills)
 	t.writeTable("Trends", "series\tmiddle third\tlast third\tlimit\tverdict", trends)
 	t.writeTable("Checks", "check\tresult\tdetail", checks)
 }

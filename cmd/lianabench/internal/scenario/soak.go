@@ -20,8 +20,8 @@ const (
 	soakLikesPerNote = 50
 	// soakMemoryMiB is small so that the caches fill early. A cache that is still filling looks like a leak.
 	soakMemoryMiB = 512
-	// soakBytesPerLike estimates the disk space for three replicas, the backup and temporary files.
-	soakBytesPerLike = 400
+	// soakBytesPerLike estimates the disk space for both regions, the backup and its restore.
+	soakBytesPerLike = 600
 )
 
 type soakConfig struct {
@@ -36,16 +36,21 @@ func newSoakCommand() *cobra.Command {
 	c.Liana.MemoryMiB = soakMemoryMiB
 	cmd := &cobra.Command{
 		Use:   "soak",
-		Short: "Run a whole deployment for an hour while nodes are killed, and verify it",
-		Long: `Start three nodes with a Redis cache, a Kafka sink and the backup service. Run
-the app workload at a fixed rate, and regularly kill and restart a node.
+		Short: "Run a whole deployment for an hour while leaders are killed, and verify it",
+		Long: `Start three nodes with a Redis cache, a Kafka sink, a standby region and the
+backup service. Run the app workload at a fixed rate, keep hiding and unhiding
+users, and regularly kill and restart the leader. Finally, destroy the primary
+region, and restore its backup into a new cluster.
 
-The command fails if resources or latency keep growing, if the store or Kafka
-lacks an acknowledged write, if the archive has a gap, or if "liana check" is
-not clean. It prints the report and keeps the logs in any case.
+The command fails if resources or latency keep growing, if a kill misses the
+leader, if a restart causes a snapshot, if the archive has a gap, or if "liana
+check" is not clean. It also fails if the store, Kafka, the standby or the new
+cluster differs from the client's record of the writes and hidden users. It
+prints the report and keeps the logs in any case.
 
 It needs Redis 7 or newer, and Java and Maven for Kafka.`,
 		Example: `  lianabench soak -o json > soak.json
+  lianabench soak --likes 3000000 --memory-mib 256 --hidden-users 200 --rate 100
   lianabench soak --likes 500000 --duration 2m --interval 10s --kill-every 40s --downtime 5s`,
 	}
 	bind(cmd, &c.Config, nil, c.check, c.run)
@@ -64,6 +69,9 @@ func (c *soakConfig) check() error {
 	switch {
 	case c.likes < 10_000 || c.likes > 1_000_000_000:
 		return errors.New("--likes must be between 10000 and 1000000000")
+	case c.HiddenUsers < 1 || c.HiddenUsers > c.likes/workload.LikesPerUser/2:
+		return fmt.Errorf("--hidden-users must be between 1 and half of the users (%d)",
+			c.likes/workload.LikesPerUser/2)
 	case !(c.Rate >= 1 && c.Rate <= 1_000_000):
 		return errors.New("--rate must be between 1 and 1000000")
 	case c.Interval < time.Second:
@@ -105,7 +113,7 @@ func (c *soakConfig) run(ctx context.Context, h *harness.Harness, ids workload.I
 // commandLine returns a command that repeats the run. It has no paths, so the report can be published.
 func (c *soakConfig) commandLine() string {
 	return fmt.Sprintf("lianabench soak --likes %d --rate %v --duration %v --interval %v --kill-every %v "+
-		"--downtime %v --memory-mib %d --shards %d --ids %s --seed %d",
+		"--downtime %v --hidden-users %d --memory-mib %d --shards %d --ids %s --seed %d",
 		c.likes, c.Rate, c.Duration, c.Interval, c.KillEvery,
-		c.Downtime, c.Liana.MemoryMiB, c.Liana.Shards, c.IDs, c.Seed)
+		c.Downtime, c.HiddenUsers, c.Liana.MemoryMiB, c.Liana.Shards, c.IDs, c.Seed)
 }

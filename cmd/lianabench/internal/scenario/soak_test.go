@@ -17,14 +17,14 @@ func TestSoakSurvivesKills(t *testing.T) {
 	}
 	logs := t.TempDir()
 	r := runCommand(t, "soak", "--lianad", lianadBinary(t), "--log-dir", logs, "--likes", "20000", "--rate", "200",
-		"--duration", "40s", "--interval", "5s", "--kill-every", "20s", "--downtime", "1s")
+		"--duration", "20s", "--interval", "5s", "--kill-every", "10s", "--downtime", "1s")
 	s := r.Soak
-	if len(s.Samples) != 8 || len(s.Kills) != 2 || len(s.Checks) != 6 {
-		t.Fatalf("got %+v, want 8 samples, 2 kills and 6 checks", s)
+	if len(s.Samples) != 4 || len(s.Kills) != 2 || len(s.Checks) != 11 {
+		t.Fatalf("got %+v, want 4 samples, 2 kills and 11 checks", s)
 	}
 	first := s.Samples[0]
-	if len(first.Processes) != 6 || first.Process(s.Survivor).Goroutines == 0 {
-		t.Errorf("got the processes %+v, want 6, and the goroutines of %s", first.Processes, s.Survivor)
+	if len(first.Processes) != 7 || first.Process(s.Survivor).Goroutines == 0 {
+		t.Errorf("got the processes %+v, want 7, and the goroutines of %s", first.Processes, s.Survivor)
 	}
 	if first.SinkLag == nil || first.ArchiveLag == nil || first.CacheHitRate == nil {
 		t.Errorf("the sample %+v lacks a lag or the hit rate", first)
@@ -34,7 +34,7 @@ func TestSoakSurvivesKills(t *testing.T) {
 			t.Errorf("got %+v, want no verdict from a short run", trend)
 		}
 	}
-	for _, name := range []string{"node-1.log", "backup.log", "report.json"} {
+	for _, name := range []string{"node-1.log", "standby.log", "restored-1.log", "backup.log", "report.json"} {
 		if files, _ := filepath.Glob(filepath.Join(logs, "*", name)); len(files) != 1 {
 			t.Errorf("%s was not kept", name)
 		}

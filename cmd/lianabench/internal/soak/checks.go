@@ -34,9 +34,19 @@ func (r *run) runChecks(ctx context.Context) error {
 	} else {
 		r.h.Notef("Whether resources and latency level off is unknown: that needs a run of %v.", minTrendDuration)
 	}
-	checks = append(checks,
-		check{"health", r.checkHealth}, check{"writes", r.checkWrites}, check{"sink", r.checkSink},
-		check{"backup", r.checkBackup}, check{"liana check", r.checkCluster})
+	checks = append(checks, []check{
+		{"health", r.checkHealth},
+		{"kills", r.checkKills},
+		{"snapshots", r.killer.checkSnapshots},
+		{"hidden users", r.moderator.check},
+		{"writes", r.checkWrites},
+		{"sink", r.checkSink},
+		{"backup", r.checkBackup},
+		{"liana check", r.checkCluster},
+		// These must come last, and in this order. One destroys the primary region, and the other changes the ledger.
+		{"standby", r.checkStandby},
+		{"restore", r.checkRestore},
+	}...)
 
 	var failed []string
 	for _, c := range checks {
@@ -90,11 +100,21 @@ func (r *run) checkTrends(context.Context) (string, error) {
 	return fmt.Sprintf("all %d series level off", len(r.report.Trends)), errors.Join(errs...)
 }
 
+func (r *run) checkKills(context.Context) (string, error) {
+	detail, err := verifyKills(r.killer.kills, r.plannedKills())
+	return detail, errors.Join(err, r.killer.err)
+}
+
 func (r *run) checkHealth(ctx context.Context) (string, error) {
-	errs := []error{r.killErr, r.awaitHealthy(ctx, settleTimeout)}
+	errs := []error{r.awaitHealthy(ctx, settleTimeout)}
 	// This also fails if a metric is missing, which the samples only log.
-	for _, c := range r.deployment.Components()[:nodes] {
-		errs = append(errs, nodeMetrics(ctx, c.Node, &report.ProcessSample{}, &counters{}))
+	for _, c := range r.deployment.Components() {
+		if c.Node == nil {
+			continue
+		}
+		errs = append(errs, target.Poll(ctx, time.Second, time.Minute, func(ctx context.Context) error {
+			return nodeMetrics(ctx, c.Node, &report.ProcessSample{}, &counters{})
+		}))
 	}
 	if faults := r.monitor.total().faults; faults > 0 {
 		errs = append(errs,
@@ -105,7 +125,7 @@ func (r *run) checkHealth(ctx context.Context) (string, error) {
 	return detail, errors.Join(errs...)
 }
 
-// awaitHealthy waits until the cluster is healthy and has a recoverable range.
+// awaitHealthy waits until the cluster is healthy, and has a recoverable range and a ready standby.
 func (r *run) awaitHealthy(ctx context.Context, timeout time.Duration) error {
 	return target.Poll(ctx, time.Second, timeout, func(ctx context.Context) error {
 		if err := r.deployment.CheckRunning(); err != nil {
@@ -115,27 +135,84 @@ func (r *run) awaitHealthy(ctx context.Context, timeout time.Duration) error {
 		if err != nil {
 			return err
 		}
-		if health.GetState() != "healthy" || health.GetRecoverable().GetStartTime() == 0 {
-			return fmt.Errorf("the cluster is not healthy and recoverable: %v", health)
+		if health.GetState() != "healthy" || health.GetRecoverable().GetStartTime() == 0 || standbyLag(health) == nil {
+			return fmt.Errorf("the cluster is not healthy and recoverable, with a standby: %v", health)
 		}
 		return nil
 	})
 }
 
 func (r *run) checkWrites(ctx context.Context) (string, error) {
-	acknowledged, changes, uncertain := r.ledger.totals()
-	if changes == 0 {
+	t := r.ledger.totals()
+	if t.changes == 0 {
 		return "", errors.New("no acknowledged write changed an edge, so there is nothing to verify")
 	}
-	detail := fmt.Sprintf("none of %d acknowledged writes is lost, and %d others are uncertain; "+
-		"%d edges match in both directions, as do the counts of all %d notes",
-		acknowledged, uncertain, len(r.ledger.edges), r.mix.Notes)
-	return detail, verifyStore(ctx, target.StoreReader{Client: r.deployment.Client()}, r.mix, r.ledger)
+	matches, err := r.compare(ctx, target.StoreReader{Client: r.deployment.Client()})
+	return fmt.Sprintf("none of %d acknowledged writes is lost, and %d others are uncertain; %s",
+		t.acknowledged, t.uncertain, matches), err
+}
+
+// compare compares a copy of the data with the ledger, and describes what it has compared.
+func (r *run) compare(ctx context.Context, s store) (string, error) {
+	detail := fmt.Sprintf("%d edges match in both directions, as do the counts of all %d notes, with %d users hidden",
+		len(r.ledger.edges), r.mix.Notes, len(r.ledger.hiddenUsers()))
+	return detail, verifyStore(ctx, s, r.mix, r.ledger)
+}
+
+// checkStandby destroys the primary region before it reads, so that only the standby's own copy can answer.
+func (r *run) checkStandby(ctx context.Context) (string, error) {
+	lagErr := target.Poll(ctx, time.Second, settleTimeout, func(ctx context.Context) error {
+		// The report may be older than the request, so the lag must be well below the time since the last write.
+		maxLag := time.Since(r.end).Seconds() / 2
+		health, err := readHealth(ctx, r.deployment)
+		if lag := standbyLag(health); err == nil && (lag == nil || *lag > maxLag) {
+			return fmt.Errorf("the standby has not caught up: %v", health.GetStandbys())
+		}
+		return err
+	})
+	if err := r.deployment.DestroyPrimary(); err != nil {
+		return "", errors.Join(lagErr, err)
+	}
+
+	ready := 0
+	for _, s := range r.report.Samples {
+		if s.StandbyLag != nil {
+			ready++
+		}
+	}
+	if ready == 0 {
+		lagErr = errors.Join(lagErr, errors.New("the standby was never ready under load"))
+	}
+
+	matches, err := r.compare(ctx, r.deployment.StandbyReader())
+	return fmt.Sprintf("ready in %d of %d samples; without the primary region, %s",
+		ready, len(r.report.Samples), matches), errors.Join(lagErr, err)
+}
+
+// checkRestore also unhides all users in the new cluster, because no read returns their edges before that.
+func (r *run) checkRestore(ctx context.Context) (string, error) {
+	r.h.Progress.Logf("restoring the backup into a new cluster")
+	c, err := r.deployment.Restore(ctx)
+	if err != nil {
+		return "", err
+	}
+	matches, err := r.compare(ctx, target.StoreReader{Client: c})
+	if err != nil {
+		return "", err
+	}
+
+	if err := r.moderator.toggleAll(ctx, c, r.ledger.hiddenUsers()); err != nil {
+		return "", err
+	}
+	if _, err := r.compare(ctx, target.StoreReader{Client: c}); err != nil {
+		return "", fmt.Errorf("after all users were unhidden: %w", err)
+	}
+	return fmt.Sprintf("in a new cluster, %s, and again after those were unhidden", matches), nil
 }
 
 func (r *run) checkSink(ctx context.Context) (string, error) {
 	lagErr := target.Poll(ctx, time.Second, settleTimeout, func(ctx context.Context) error {
-		return r.deployment.CheckPublished(ctx, r.monitor.last)
+		return r.deployment.CheckPublished(ctx, r.end)
 	})
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
@@ -143,9 +220,9 @@ func (r *run) checkSink(ctx context.Context) (string, error) {
 	if err := r.deployment.ReadSink(ctx, c.consume); err != nil {
 		return "", errors.Join(lagErr, fmt.Errorf("read the Kafka topic: %w", err))
 	}
-	_, changes, _ := r.ledger.totals()
-	detail := fmt.Sprintf("Kafka has all %d acknowledged changes in order, and %d duplicates", changes, c.duplicates)
-	return detail, errors.Join(lagErr, c.verify(r.ledger))
+	detail := fmt.Sprintf("Kafka has all %d changes of writes and jobs in order, and %d duplicates",
+		c.distinct, c.duplicates)
+	return detail, errors.Join(lagErr, c.verify(r.ledger, initialLikes(r.mix, r.ledger)))
 }
 
 // checkBackup examines the backup location, because the service becomes healthy again after a gap.
@@ -155,7 +232,7 @@ func (r *run) checkBackup(ctx context.Context) (string, error) {
 		if err != nil {
 			return err
 		}
-		return verifyRecoverable(list, r.monitor.start, r.monitor.last)
+		return verifyRecoverable(list, r.monitor.start, r.end)
 	})
 	return "a verified backup and the archive cover the whole run without a gap", err
 }

@@ -71,12 +71,14 @@ type monitor struct {
 	succeeded   int64 // calls in all samples
 	start, last time.Time
 	counters    map[int]counters // by PID, including killed processes
+	otherCPU    time.Duration    // at the last sample; see otherLoad
 }
 
 func newMonitor(ctx context.Context, d *target.Deployment, logf func(string, ...any)) *monitor {
 	m := &monitor{deployment: d, logf: logf, counters: map[int]counters{}}
 	m.calls.latencies = measure.NewHistogram()
 	m.sampleProcesses(ctx, time.Second) // This keeps the work of the setup out of the first sample.
+	m.otherLoad(time.Second)
 	m.start = time.Now()
 	m.last = m.start
 	return m
@@ -96,6 +98,7 @@ func (m *monitor) sample(ctx context.Context) report.SoakSample {
 
 	before := m.total()
 	s.Processes = m.sampleProcesses(ctx, elapsed)
+	s.OtherLoad = m.otherLoad(elapsed)
 	after := m.total()
 	if lookups := after.lookups - before.lookups; lookups > 0 {
 		s.CacheHitRate = new((after.hits - before.hits) / lookups)
@@ -114,7 +117,30 @@ func (m *monitor) sample(ctx context.Context) report.SoakSample {
 	if end := health.GetRecoverable().GetEndTime(); end != 0 {
 		s.ArchiveLag = new(time.Since(time.Unix(end, 0)).Seconds())
 	}
+	s.StandbyLag = standbyLag(health)
 	return s
+}
+
+// standbyLag returns the lag of the standby region in seconds, or nil if that region is not ready.
+func standbyLag(health *lianav1.Health) *float64 {
+	standbys := health.GetStandbys()
+	if len(standbys) != 1 || !standbys[0].GetReady() {
+		return nil
+	}
+	return standbys[0].LagSeconds
+}
+
+// otherLoad returns the share of the machine's CPU time that other programs have used since the last call.
+func (m *monitor) otherLoad(elapsed time.Duration) float64 {
+	used, cores, err := measure.MachineCPU()
+	if err != nil {
+		m.logf("cannot read the machine's CPU time: %v", err)
+		return 0
+	}
+
+	before := m.otherCPU
+	m.otherCPU = used - m.total().cpu - measure.SelfCPU()
+	return max((m.otherCPU-before).Seconds()/elapsed.Seconds()/float64(cores), 0)
 }
 
 // total adds up the counters of all processes that have been sampled.
@@ -131,17 +157,18 @@ func (m *monitor) total() (sum counters) {
 func (m *monitor) sampleProcesses(ctx context.Context, elapsed time.Duration) (samples []report.ProcessSample) {
 	for _, c := range m.deployment.Components() {
 		usage := measure.UsageOf(c.PID)
-		files, err := measure.OpenFiles(c.PID)
+		files, tables, err := measure.OpenFiles(c.PID)
 		if err != nil || usage.Resident == 0 {
 			continue // The process is down.
 		}
 
 		totals := m.counters[c.PID]
 		p := report.ProcessSample{
-			Name:      c.Name,
-			Resident:  usage.Resident,
-			OpenFiles: files,
-			Cores:     (usage.CPU - totals.cpu).Seconds() / elapsed.Seconds(),
+			Name:       c.Name,
+			Resident:   usage.Resident,
+			OpenFiles:  files,
+			OpenTables: tables,
+			Cores:      (usage.CPU - totals.cpu).Seconds() / elapsed.Seconds(),
 		}
 		totals.cpu = usage.CPU
 
@@ -169,24 +196,26 @@ func nodeMetrics(ctx context.Context, node target.Server, p *report.ProcessSampl
 	if err != nil {
 		return err
 	}
-	v, err := metrics.Sums([]string{
-		"go_memstats_heap_alloc_bytes ", "go_goroutines ",
-		`liana_cache_hits_total{tier="reader"}`, "liana_cache_storage_reads_total",
-	})
+	v, err := metrics.Sums([]string{"go_memstats_heap_alloc_bytes ", "go_goroutines "})
 	if err != nil {
 		return err
 	}
 	p.Heap = uint64(v[0])
 	p.Goroutines = int(v[1])
-	hits := v[2]
-	misses := v[3]
-	c.hits = hits
-	c.lookups = hits + misses
 
-	names := []string{
-		"liana_grpc_panics_total", "liana_shard_inverse_mismatches_total", "liana_cache_audit_mismatches_total",
-		"liana_scrub_repaired_total",
+	names := []string{"liana_grpc_panics_total", "liana_shard_inverse_mismatches_total", "liana_scrub_repaired_total"}
+	if node.Name() != target.Standby { // The standby has no cache.
+		v, err := metrics.Sums([]string{`liana_cache_hits_total{tier="reader"}`, "liana_cache_storage_reads_total"})
+		if err != nil {
+			return err
+		}
+		hits := v[0]
+		misses := v[1]
+		c.hits = hits
+		c.lookups = hits + misses
+		names = append(names, "liana_cache_audit_mismatches_total")
 	}
+
 	faults, err := metrics.Sums(names)
 	if err != nil {
 		return err

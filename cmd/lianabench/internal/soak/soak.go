@@ -1,8 +1,10 @@
-// Package soak runs a whole deployment under a steady load for a long time, while it kills nodes.
+// Package soak runs a whole deployment under a steady load for a long time, while it kills leaders
+// and hides users.
 //
 // A restart resets a node's memory and would hide a leak. One node, the survivor, is therefore never
-// killed, and its resources must level off. A ledger records the result of every write. After the load,
-// the store and the Kafka topic must agree with it. docs/benchmarks.md describes the method.
+// killed, and its resources must level off. A ledger records the result of every write and job. After the
+// load, the store, the Kafka topic, the standby region and a restored backup must agree with it.
+// docs/benchmarks.md describes the method.
 //
 // A run is expensive to repeat. Once the load has started, a failure does not stop it or skip any check.
 package soak
@@ -31,6 +33,8 @@ const (
 	// callers is large enough that reads continue while writes wait for an election.
 	callers     = 256
 	callTimeout = 10 * time.Second
+	// maxFillCalls limits the reads that fill the survivor's caches before the load.
+	maxFillCalls = 100_000
 	// settleTimeout limits the wait for a node, the sink or the archive to catch up.
 	settleTimeout = 5 * time.Minute
 	// scanTimeout limits a step that reads all data.
@@ -55,6 +59,15 @@ func (p Plan) killsAfter(sample int) bool {
 
 func (p Plan) samples() int { return int(p.Duration / p.Interval) }
 
+func (p Plan) plannedKills() (n int) {
+	for sample := range p.samples() {
+		if p.killsAfter(sample) {
+			n++
+		}
+	}
+	return n
+}
+
 type run struct {
 	Plan
 	h          *harness.Harness
@@ -63,8 +76,9 @@ type run struct {
 	ledger     *ledger
 	monitor    *monitor
 	report     *report.Soak
-	survivor   int
-	killErr    error // why the kills stopped early
+	killer     *killer
+	moderator  *moderator
+	end        time.Time // follows the last write and job
 }
 
 // Run loads data, which must be that of the "app" workload, and executes the plan. It fills in h.Report.Soak
@@ -79,7 +93,7 @@ func Run(ctx context.Context, h *harness.Harness, p Plan, data harness.Dataset) 
 }
 
 func (r *run) execute(ctx context.Context, data target.Data) (err error) {
-	r.h.Progress.Logf("starting Kafka, Redis and %d nodes", nodes)
+	r.h.Progress.Logf("starting Kafka, Redis, %d nodes and a standby region", nodes)
 	if r.deployment, err = target.StartDeployment(ctx, r.h.Dir, r.h.Config.Liana); err != nil {
 		return err
 	}
@@ -106,6 +120,12 @@ func (r *run) setUp(ctx context.Context, data target.Data) error {
 		return fmt.Errorf("resume the sink: %w", err)
 	}
 
+	r.h.Progress.Logf("hiding %d users", r.h.Config.HiddenUsers)
+	r.moderator = newModerator(r.mix, r.ledger)
+	if err := r.moderator.prepare(ctx, d.Client(), r.h.Config.HiddenUsers); err != nil {
+		return err
+	}
+
 	r.h.Progress.Logf("waiting for the first backup and its verification")
 	if err := d.StartBackups(); err != nil {
 		return err
@@ -114,19 +134,36 @@ func (r *run) setUp(ctx context.Context, data target.Data) error {
 		return fmt.Errorf("wait for the first backup: %w", err)
 	}
 
-	leader, err := r.findLeader(ctx)
-	if err != nil {
+	r.killer = &killer{deployment: d, logf: r.h.Progress.Logf, downtime: r.Downtime}
+	if err := r.killer.prepare(ctx); err != nil {
 		return err
 	}
+	if err := r.fillCaches(ctx); err != nil {
+		return fmt.Errorf("fill the caches: %w", err)
+	}
 
-	r.survivor = (leader + 1) % nodes
-	r.report.Survivor = d.Components()[r.survivor].Name
+	r.report.Survivor = d.Components()[survivor].Name
 	r.report.Settings = d.Settings()
 	r.report.SetupSeconds = time.Since(r.h.Report.Started).Seconds()
 	return nil
 }
 
-// applyLoad runs the workload, takes the samples and kills the nodes.
+// fillCaches reads users and notes from the survivor. At a low rate, its caches would otherwise fill for the
+// whole run, which looks like a leak.
+func (r *run) fillCaches(ctx context.Context) error {
+	sweep, calls := r.mix.Sweep()
+	calls = min(calls, maxFillCalls)
+	r.h.Progress.Logf("filling the caches with %d calls", calls)
+	pool, err := harness.NewPool(ctx, target.StorageNodes(r.deployment.Cluster)[survivor], sweep, callers, 1, 0)
+	if err != nil {
+		return err
+	}
+
+	_, err = measure.Run(ctx, measure.Load{Duration: settleTimeout, Count: int64(calls)}, pool.Workers)
+	return errors.Join(err, pool.Close())
+}
+
+// applyLoad runs the workload, hides users, takes the samples and kills the leaders.
 func (r *run) applyLoad(ctx context.Context) error {
 	pool, err := harness.NewPool(ctx, recordingServer{r.deployment, r.ledger}, r.mix, callers, 1, 0)
 	if err != nil {
@@ -136,7 +173,7 @@ func (r *run) applyLoad(ctx context.Context) error {
 	r.h.Progress.Logf("running for %v; %s is never killed", r.Duration, r.report.Survivor)
 	r.monitor = newMonitor(ctx, r.deployment, r.h.Progress.Logf)
 
-	var loading, killing sync.WaitGroup
+	var loading, background sync.WaitGroup
 	loading.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, r.Duration+2*callTimeout)
 		defer cancel()
@@ -146,13 +183,15 @@ func (r *run) applyLoad(ctx context.Context) error {
 		}
 	})
 
-	var kills []report.Kill
-	due := make(chan struct{}, r.samples())
-	killing.Go(func() {
-		if kills, r.killErr = r.killNodes(ctx, due); r.killErr != nil {
-			r.h.Progress.Logf("FAILED, and continuing without kills: %v", r.killErr)
+	background.Go(func() {
+		m := r.moderator
+		if m.err = m.run(ctx, r.deployment.Client(), r.monitor.start.Add(r.Duration)); m.err != nil {
+			r.h.Progress.Logf("FAILED, and continuing without hiding users: %v", m.err)
 		}
 	})
+
+	due := make(chan struct{}, r.samples())
+	background.Go(func() { r.killer.run(ctx, r.monitor.start, due) })
 
 	for n := 1; n <= r.samples(); n++ {
 		end := r.monitor.start.Add(time.Duration(n) * r.Interval)
@@ -172,8 +211,9 @@ func (r *run) applyLoad(ctx context.Context) error {
 
 	close(due)
 	loading.Wait()
-	killing.Wait()
-	r.report.Kills = kills
+	background.Wait()
+	r.end = time.Now()
+	r.report.Kills = r.killer.kills
 	return errors.Join(ctx.Err(), pool.Close())
 }
 
@@ -183,89 +223,22 @@ func (r *run) takeSample(ctx context.Context) {
 	r.report.Samples = append(r.report.Samples, s)
 	p := s.Process(r.report.Survivor)
 	r.h.Progress.Logf("%d/%d: %.0f calls/s, %d errors, p50 %s, p99 %s · %s: %s, %d goroutines, %d files · "+
-		"lag: sink %s s, archive %s s · hit rate %s · %s",
+		"lag: sink %s s, archive %s s, standby %s s · hit rate %s · other load %.2f · %s",
 		len(r.report.Samples), r.samples(), s.Rate, s.Errors, report.Micros(s.P50), report.Micros(s.P99),
 		r.report.Survivor, report.Bytes(p.Resident), p.Goroutines, p.OpenFiles,
-		report.Optional(s.SinkLag), report.Optional(s.ArchiveLag), report.Optional(s.CacheHitRate), s.Health)
+		report.Optional(s.SinkLag), report.Optional(s.ArchiveLag), report.Optional(s.StandbyLag),
+		report.Optional(s.CacheHitRate), s.OtherLoad, s.Health)
 	if s.Errors > 0 {
 		r.h.Progress.Logf("first error: %s", s.FirstError)
 	}
 	r.saveReport()
 }
 
-// killNodes kills and restarts a node for each value from due. It stops at the first failure, because
-// another kill could then cost the quorum.
-func (r *run) killNodes(ctx context.Context, due <-chan struct{}) (kills []report.Kill, err error) {
-	d := r.deployment
-	victim := r.survivor
-	for range due {
-		if err := d.CheckRunning(); err != nil {
-			return kills, err
-		}
-
-		leader, err := r.findLeader(ctx)
-		if err != nil {
-			return kills, err
-		}
-
-		victim = nextVictim(victim, leader, r.survivor)
-		kill := report.Kill{
-			At:     time.Since(r.monitor.start).Seconds(),
-			Node:   d.Components()[victim].Name,
-			Leader: victim == leader,
-		}
-
-		r.h.Progress.Logf("killing %s (leader: %t)", kill.Node, kill.Leader)
-		recovery, err := r.killAndRevive(ctx, victim)
-		kill.Recovery = recovery.Seconds()
-		kills = append(kills, kill)
-		if err != nil {
-			return kills, fmt.Errorf("restart %s: %w", kill.Node, err)
-		}
-		r.h.Progress.Logf("%s caught up %.1f s after its restart", kill.Node, kill.Recovery)
-	}
-	return kills, nil
-}
-
-// nextVictim chooses the leader. If that is the survivor, the other nodes take turns.
-func nextVictim(previous, leader, survivor int) int {
-	if leader != survivor {
-		return leader
-	}
-	next := (previous + 1) % nodes
-	if next == survivor {
-		next = (next + 1) % nodes
-	}
-	return next
-}
-
-func (r *run) findLeader(ctx context.Context) (leader int, err error) {
-	err = target.Poll(ctx, time.Second, settleTimeout, func(ctx context.Context) (err error) {
-		leader, err = r.deployment.Voter(ctx, true)
-		return err
-	})
-	return leader, err
-}
-
-func (r *run) killAndRevive(ctx context.Context, node int) (recovery time.Duration, err error) {
-	if err := r.deployment.CrashNode(node); err != nil {
-		return 0, err
-	}
-	if err := wait.Sleep(ctx, r.Downtime); err != nil {
-		return 0, err
-	}
-	start := time.Now()
-	if err := r.deployment.Revive(ctx, node, settleTimeout); err != nil {
-		return 0, err
-	}
-	return time.Since(start), nil
-}
-
 // saveProfiles saves profiles of the survivor, with which a leak can be found without another run.
 func (r *run) saveProfiles(ctx context.Context, sample int) {
 	ctx, cancel := context.WithTimeout(ctx, sampleTimeout)
 	defer cancel()
-	node := r.deployment.Components()[r.survivor]
+	node := r.deployment.Components()[survivor]
 	for _, kind := range []string{"heap", "goroutine"} {
 		r.save(fmt.Sprintf("%s-%s-%d.prof", node.Name, kind, sample), func() ([]byte, error) {
 			return target.Profile(ctx, node.Node, kind)

@@ -2,6 +2,7 @@ package soak
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -52,7 +53,7 @@ func TestTrendsFollowTheSurvivor(t *testing.T) {
 	for minute := range 60 {
 		s.Samples = append(s.Samples, report.SoakSample{P99: 5000, Processes: []report.ProcessSample{
 			{Name: "node-1", Resident: 1 << 30, OpenFiles: 50, Goroutines: 100 + minute%10},
-			{Name: "node-2", Resident: 1 << 30, OpenFiles: 50, Goroutines: 100 + minute},
+			{Name: "node-2", Resident: 1 << 30, OpenFiles: 50 + minute, OpenTables: minute, Goroutines: 100 + minute},
 			{Name: "backup", Resident: 1 << 20, OpenFiles: 10},
 		}})
 	}
@@ -74,13 +75,56 @@ func TestKillsFallInTheMiddleOfEachPeriod(t *testing.T) {
 	if want := []int{5, 15, 25, 35, 45, 55}; !slices.Equal(got, want) {
 		t.Errorf("kills after the minutes %v, want %v", got, want)
 	}
+	if got := p.plannedKills(); got != 6 {
+		t.Errorf("plannedKills = %d, want 6", got)
+	}
 }
 
-func TestVictimIsNeverTheSurvivor(t *testing.T) {
-	const survivor = 1
-	for _, c := range []struct{ previous, leader, want int }{{0, 0, 0}, {0, 2, 2}, {0, survivor, 2}, {2, survivor, 0}} {
-		if got := nextVictim(c.previous, c.leader, survivor); got != c.want {
-			t.Errorf("%+v: got %d", c, got)
+func TestEveryPlannedKillMustHitALeader(t *testing.T) {
+	hit := report.Kill{Leader: true, Recovery: 1}
+	for _, c := range []struct {
+		name  string
+		kills []report.Kill
+		want  string
+	}{
+		{"complete", []report.Kill{hit, hit}, ""},
+		{"missing kill", []report.Kill{hit}, "only 1 of 2"},
+		{"no election", []report.Kill{hit, {Recovery: 1}}, "only 1 of 2"},
+		{"no recovery", []report.Kill{hit, {Leader: true}}, "only 1 of 2"},
+	} {
+		_, err := verifyKills(c.kills, 2)
+		checkError(t, c.name, err, c.want)
+	}
+}
+
+func TestSpeedIsJudgedWithoutOtherPrograms(t *testing.T) {
+	for _, c := range []struct {
+		name string
+		// From this minute on, the samples have the following values.
+		from             int
+		otherLoad, cores float64
+		series           string
+		want             report.Verdict
+	}{
+		{"slowdown on a quiet machine", 40, 0, 0.1, "p99 (ms)", report.Growing},
+		{"busy for a while", 49, 0.8, 0.1, "p99 (ms)", report.Level},
+		{"busy for the last third", 40, 0.8, 0.15, "node-1 CPU", report.Level},
+		{"slowdown on a busy machine", 40, 0.8, 0.3, "node-1 CPU", report.Growing},
+	} {
+		s := &report.Soak{Survivor: "node-1"}
+		for minute := range 60 {
+			sample := report.SoakSample{Rate: 100, P99: 5000}
+			sample.Processes = []report.ProcessSample{{Name: "node-1", Cores: 0.1}}
+			if minute >= c.from {
+				sample.P99 = 90_000
+				sample.OtherLoad = c.otherLoad
+				sample.Processes[0].Cores = c.cores
+			}
+			s.Samples = append(s.Samples, sample)
+		}
+
+		if got := judgeSpeed(s, time.Hour); got.Verdict != c.want || !strings.HasPrefix(got.Name, c.series) {
+			t.Errorf("%s: got %+v, want %s for %s", c.name, got, c.want, c.series)
 		}
 	}
 }

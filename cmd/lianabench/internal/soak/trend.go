@@ -14,6 +14,9 @@ const (
 	minTrendSamples  = 8
 )
 
+// maxOtherLoad is the share of the machine's CPU time above which other programs determine the latency.
+const maxOtherLoad = 0.15
+
 // A rule decides whether a series levels off. It ignores the first third of the run, in which caches fill.
 // The typical value of the last third may exceed that of the middle third by growth or by slack, whichever
 // is more.
@@ -25,10 +28,13 @@ type rule struct {
 
 var (
 	memoryRule = rule{quantile: 0.5, growth: 0.1, slack: 16} // MiB
-	countRule  = rule{quantile: 0.5, growth: 0.1, slack: 10}
+	// Calls that queue up on a busy machine add goroutines and connections. A leak also raises the lower quartile.
+	countRule = rule{quantile: 0.25, growth: 0.1, slack: 10}
 	// Restarts and scrubs can disturb half of the intervals, so the median would only show in which third
 	// they fell. A lasting slowdown also raises the lower quartile.
 	latencyRule = rule{quantile: 0.25, growth: 0.5, slack: 1} // milliseconds
+	// Programs that share a core's caches can make the same work take half as long again.
+	cpuRule = rule{quantile: 0.25, growth: 1}
 )
 
 // judge applies the rule to values that are evenly spaced over a run. Zero means that a value is missing.
@@ -56,20 +62,40 @@ func (r rule) typical(values []float64) (value float64, ok bool) {
 	return known[int(r.quantile*float64(len(known)))], true
 }
 
-// judgeTrends judges the latency, and the resources of those of Liana's processes that never restart.
-func judgeTrends(s *report.Soak, duration time.Duration) []report.Trend {
-	var p99 []float64
-	for _, sample := range s.Samples {
-		p99 = append(p99, sample.P99/1000)
+// judgeSpeed judges the p99 of the intervals in which the machine was otherwise quiet. If there are too few
+// of those, it judges the survivor's CPU time per call, which does not include the wait for a core.
+func judgeSpeed(s *report.Soak, duration time.Duration) report.Trend {
+	p99 := make([]float64, len(s.Samples))
+	cpu := make([]float64, len(s.Samples))
+	disturbed := false
+	for i, sample := range s.Samples {
+		if sample.OtherLoad > maxOtherLoad {
+			disturbed = true
+		} else {
+			p99[i] = sample.P99 / 1000
+		}
+		if sample.Rate > 0 {
+			cpu[i] = sample.Process(s.Survivor).Cores / sample.Rate * 1e6
+		}
 	}
-	trends := []report.Trend{latencyRule.judge("p99 (ms)", p99, duration)}
+
+	latency := latencyRule.judge("p99 (ms)", p99, duration)
+	if latency.Verdict == report.Unknown && disturbed {
+		return cpuRule.judge(s.Survivor+" CPU per call (µs), as the machine was too busy for p99", cpu, duration)
+	}
+	return latency
+}
+
+// judgeTrends judges the speed, and the resources of the survivor and of the backup service.
+func judgeTrends(s *report.Soak, duration time.Duration) []report.Trend {
+	trends := []report.Trend{judgeSpeed(s, duration)}
 
 	for _, name := range []string{s.Survivor, target.BackupService} {
 		var memory, files, goroutines []float64
 		for _, sample := range s.Samples {
 			p := sample.Process(name)
 			memory = append(memory, float64(p.Resident)/(1<<20))
-			files = append(files, float64(p.OpenFiles))
+			files = append(files, float64(p.OpenFiles-p.OpenTables)) // Compactions change the number of tables.
 			goroutines = append(goroutines, float64(p.Goroutines))
 		}
 

@@ -62,7 +62,7 @@ type verifier struct {
 	likers map[uint64]map[uint64]bool // whether each written edge exists, by note and then by user
 }
 
-// verifyStore compares the store with the initial data of mix and the writes in the ledger.
+// verifyStore compares the store with the initial data of mix and the writes and jobs in the ledger.
 func verifyStore(ctx context.Context, s store, mix *workload.Mix, l *ledger) error {
 	v := &verifier{store: s, notes: mix.InitialNotes(), given: map[uint64]int64{}, likers: map[uint64]map[uint64]bool{}}
 	if err := v.checkForwardEdges(ctx, l, initialLikes(mix, l)); err != nil {
@@ -101,9 +101,9 @@ func (v *verifier) checkForwardEdges(ctx context.Context, l *ledger, initial map
 
 		for i, e := range edges {
 			existed := slices.Contains(initial[e.Src], e.Dst)
-			if h := l.edges[e]; !h.explains(existed, exists[i]) {
-				v.addf("forward edge from user %d to note %d: existed=%t and exists=%t contradict the writes %+v",
-					e.Src, e.Dst, existed, exists[i], h.writes)
+			if h, end := l.edges[e], l.phases[e.Src]; !h.explainsVisible(existed, end, exists[i]) {
+				v.addf("forward edge from user %d to note %d: existed=%t and exists=%t contradict "+
+					"the phase %d and the writes %+v", e.Src, e.Dst, existed, exists[i], end, h.writes)
 			}
 			v.expect(e, existed, exists[i])
 		}
@@ -187,10 +187,10 @@ func compareAll[T comparable](
 // docs/sinks.md, so an event that arrives out of order counts as missing.
 type consumer struct {
 	differences
-	events     map[workload.Edge][]bool // true for an add
-	lastIDs    map[partitionSlot]string
-	started    map[int32]bool // partitions that have had a like or an unlike
-	duplicates int
+	events               map[workload.Edge][]bool // true for an add
+	lastIDs              map[partitionSlot]string
+	started              map[int32]bool // partitions that have had a like or an unlike
+	distinct, duplicates int
 }
 
 type partitionSlot struct{ partition, slot int32 }
@@ -224,6 +224,7 @@ func (c *consumer) consume(partition int32, value []byte) error {
 		return nil
 	}
 	c.lastIDs[key] = event.ID
+	c.distinct++
 
 	var e workload.Edge
 	if _, err := fmt.Sscanf(event.Src+" "+event.Dst, "user:%d note:%d", &e.Src, &e.Dst); err != nil {
@@ -233,12 +234,13 @@ func (c *consumer) consume(partition int32, value []byte) error {
 	return nil
 }
 
-// verify compares the consumed events with the ledger.
-func (c *consumer) verify(l *ledger) error {
+// verify compares the consumed events with the ledger. initial is the result of initialLikes.
+func (c *consumer) verify(l *ledger, initial map[uint64][]uint64) error {
 	for e, h := range l.edges {
-		if !h.matchesEvents(c.events[e]) {
-			c.addf("user %d and note %d have the events liked=%v for the writes %+v",
-				e.Src, e.Dst, c.events[e], h.writes)
+		existed := slices.Contains(initial[e.Src], e.Dst)
+		if end := l.phases[e.Src]; !h.matchesEvents(existed, end, c.events[e]) {
+			c.addf("user %d and note %d have the events liked=%v for existed=%t, the phase %d and the writes %+v",
+				e.Src, e.Dst, c.events[e], existed, end, h.writes)
 		}
 	}
 	for e := range c.events {

@@ -19,7 +19,16 @@ var (
 	alreadyThere = write{liked: true}
 	maybeAdded   = write{liked: true, uncertain: true}
 	maybeDeleted = write{uncertain: true}
+
+	rejected = write{liked: true, rejected: true}
 )
+
+// at returns w as a write in the given phase of its user.
+func (w write) at(p phase) write {
+	w.phase = p
+	w.racing = p.hasJob()
+	return w
+}
 
 // checkError checks that err contains want, or is nil if want is empty.
 func checkError(t *testing.T, name string, err error, want string) {
@@ -49,12 +58,46 @@ func TestHistoryExplainsFinalState(t *testing.T) {
 		{"uncertain like cannot delete", []write{added, maybeAdded}, true, false},
 		{"uncertain unlike may apply late", []write{maybeDeleted, added}, true, true},
 		{"uncertain unlike applies only once", []write{added, maybeDeleted, added}, true, false},
+		{"like of a hidden user is rejected", []write{rejected.at(2)}, false, true},
+		{"like of a hidden user is accepted", []write{added.at(2)}, false, false},
+		{"like of an unhidden user is rejected", []write{rejected.at(4)}, false, false},
+		{"hidden like is lost", []write{added, rejected.at(2)}, false, false},
+		{"hidden like is deleted", []write{added, deleted.at(2)}, false, true},
+		{"likes overlap jobs", []write{rejected.at(1), added.at(3)}, true, false},
 	} {
 		h := &history{writes: c.writes}
 		for final, want := range map[bool]bool{true: c.present, false: c.absent} {
 			if got := h.explains(false, final); got != want {
 				t.Errorf("%s: explains(false, %t) = %t, want %t", c.name, final, got, want)
 			}
+		}
+	}
+}
+
+func TestEventsFollowJobs(t *testing.T) {
+	const add, del = true, false
+	for _, c := range []struct {
+		name   string
+		writes []write // of an edge that exists at first
+		end    phase
+		events []bool
+		want   bool
+	}{
+		{"hidden", nil, 2, []bool{del}, true},
+		{"hide is not published", nil, 2, nil, false},
+		{"unhidden", nil, 4, []bool{del, add}, true},
+		{"both jobs are not published", nil, 4, nil, false},
+		{"deleted before the jobs", []write{deleted}, 4, []bool{del}, true},
+		{"deleted while hidden", []write{deleted.at(2), added.at(4)}, 6, []bool{del, add, del}, true},
+		{"deleted edge returns", []write{deleted.at(2)}, 4, []bool{del, add}, false},
+		{"deleted before the job reached it", []write{deleted.at(3)}, 4, []bool{del}, true},
+		{"deleted after the job reached it", []write{deleted.at(3)}, 4, []bool{del, add, del}, true},
+		{"delete during a job is lost", []write{deleted.at(3)}, 4, []bool{del, add}, false},
+		{"event during a job is repeated", []write{deleted.at(1)}, 4, []bool{del, del}, false},
+	} {
+		h := &history{writes: c.writes}
+		if got := h.matchesEvents(true, c.end, c.events); got != c.want {
+			t.Errorf("%s: matchesEvents = %t, want %t", c.name, got, c.want)
 		}
 	}
 }
@@ -168,6 +211,36 @@ func TestVerifyStoreFindsLostWrites(t *testing.T) {
 	}
 }
 
+func TestVerifyStoreAccountsForHiddenUsers(t *testing.T) {
+	mix, err := workload.NewMix("app", 1, 10, 1000, workload.IDs{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	user := mix.IDs.Space(mix.Users).ID(3)
+	notes := mix.InitialLikes(3)
+
+	for _, c := range []struct {
+		name      string
+		end       phase
+		invisible []uint64
+		want      string
+	}{
+		{"hidden", 2, notes, ""},
+		{"partly hidden", 2, notes[1:], "forward edge"},
+		{"unhidden", 4, nil, ""},
+		{"partly unhidden", 4, notes[:1], "forward edge"},
+	} {
+		l := newLedger()
+		l.follow(user, notes)
+		l.phases[user] = c.end
+		s := newMemoryStore(mix)
+		for _, note := range c.invisible {
+			s.set(workload.Edge{Src: user, Dst: note}, false)
+		}
+		checkError(t, c.name, verifyStore(t.Context(), s, mix, l), c.want)
+	}
+}
+
 func TestConsumerFindsLostChanges(t *testing.T) {
 	event := func(id int, kind string, note int) string {
 		return fmt.Sprintf(`{"id": "%d", "kind": %q, "slot": 5, "src": "user:1", "dst": "note:%d"}`, id, kind, note)
@@ -199,7 +272,7 @@ func TestConsumerFindsLostChanges(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		checkError(t, c.name, consumer.verify(l), c.want)
+		checkError(t, c.name, consumer.verify(l, nil), c.want)
 	}
 }
 

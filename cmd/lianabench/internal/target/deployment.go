@@ -21,12 +21,14 @@ import (
 // BackupService is the name of the Component that runs "liana backup run".
 const BackupService = "backup"
 
-// Deployment is a cluster of three nodes with a Redis cache, a Kafka sink and the backup service.
-// Components and Client may be used while another goroutine kills and revives nodes.
+// Deployment is a cluster of three nodes with a Redis cache, a Kafka sink, a standby region and the backup
+// service. Components and Client may be used while another goroutine kills and revives nodes.
 type Deployment struct {
 	*Cluster
-	kafka  *kafkatest.Broker
-	backup *process // nil until StartBackups
+	kafka    *kafkatest.Broker
+	standby  *lianaServer
+	backup   *process // nil until StartBackups
+	restored *Cluster // nil until Restore
 
 	mu         sync.Mutex
 	components []Component // the nodes come first, in order
@@ -64,7 +66,7 @@ func StartDeployment(ctx context.Context, dir string, o LianaOptions) (_ *Deploy
 		return nil, err
 	}
 
-	o.Args = []string{"--config", config}
+	o.Args = []string{"--config", config, "--region", "east"}
 	o.Cached = true
 	o.StablePorts = true
 	if d.Cluster, err = StartCluster(ctx, "node", dir, replicas, o); err != nil {
@@ -78,7 +80,11 @@ func StartDeployment(ctx context.Context, dir string, o LianaOptions) (_ *Deploy
 		return nil, fmt.Errorf("limit the memory of Redis: %w", err)
 	}
 
-	for _, n := range d.nodes {
+	if err := d.startStandby(ctx, config); err != nil {
+		return nil, fmt.Errorf("start the standby region: %w", err)
+	}
+
+	for _, n := range slices.Concat(d.nodes, []*lianaServer{d.standby}) {
 		// A restart writes the fields of n, so concurrent readers get a copy.
 		node := &lianaServer{name: n.name, http: n.http}
 		d.components = append(d.components, Component{Name: n.name, PID: n.proc.pid(), Dir: n.dataDir(), Node: node})
@@ -96,7 +102,7 @@ func (d *Deployment) Components() []Component {
 	return slices.Clone(d.components)
 }
 
-// Client returns the client that the sessions share. It knows all nodes.
+// Client returns the client of the primary region. It knows all of its nodes.
 func (d *Deployment) Client() *client.Client { return d.conns[0] }
 
 // BackupDir returns the location to which the backup service writes.
@@ -138,7 +144,7 @@ func (d *Deployment) command(ctx context.Context, args ...string) *exec.Cmd {
 
 // CheckRunning returns an error if a node, Redis or the backup service has exited.
 func (d *Deployment) CheckRunning() error {
-	errs := []error{d.redis.proc.checkRunning("Redis")}
+	errs := []error{d.redis.proc.checkRunning("Redis"), d.standby.proc.checkRunning(Standby)}
 	if d.backup != nil {
 		errs = append(errs, d.backup.checkRunning("the backup service"))
 	}
@@ -165,10 +171,15 @@ func (d *Deployment) Stop() error {
 	if d.Cluster == nil {
 		return d.kafka.Close()
 	}
-	if d.backup != nil {
-		d.backup.kill()
-	}
+
 	_, redisErr := fmt.Fprintln(d.opts.log("redis"), d.redis.proc.out)
 	_, kafkaErr := fmt.Fprintln(d.opts.log("kafka"), d.kafka.LogTail())
-	return errors.Join(redisErr, kafkaErr, d.Cluster.Stop(), d.kafka.Close())
+	errs := []error{redisErr, kafkaErr, d.DestroyPrimary(), d.kafka.Close()}
+	if d.standby != nil && d.standby.proc != nil {
+		errs = append(errs, d.standby.Crash())
+	}
+	if d.restored != nil {
+		errs = append(errs, d.restored.Stop())
+	}
+	return errors.Join(errs...)
 }

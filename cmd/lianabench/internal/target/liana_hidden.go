@@ -3,6 +3,7 @@ package target
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -37,4 +38,31 @@ func (s *lianaServer) HideUsers(ctx context.Context, n int) error {
 		return fmt.Errorf("hide %d users on %s: %w", n, s.name, err)
 	}
 	return nil
+}
+
+// SetHidden hides or unhides a user with an integer ID, and waits until the job has finished. It repeats the
+// calls that fail, so it survives the loss of a leader.
+func SetHidden(ctx context.Context, c *client.Client, user uint64, hidden bool, timeout time.Duration) error {
+	const interval = 500 * time.Millisecond
+	start, want := c.UnhideVertex, client.Active
+	if hidden {
+		start, want = c.HideVertex, client.Hidden
+	}
+
+	v := vertex(userType, user)
+	err := Poll(ctx, interval, timeout, func(ctx context.Context) error {
+		_, err := start(ctx, v)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+
+	return Poll(ctx, interval, timeout, func(ctx context.Context) error {
+		job, err := c.GetVertexJob(ctx, v)
+		if err == nil && job.State != want {
+			return fmt.Errorf("the user is in the state %v", job.State)
+		}
+		return err
+	})
 }

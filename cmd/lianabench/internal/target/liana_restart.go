@@ -16,6 +16,9 @@ import (
 	"github.com/lianadb/liana/server/peer"
 )
 
+// peerTimeout limits a request to the peer port of a node.
+const peerTimeout = 30 * time.Second
+
 // StopNode shuts a node down gracefully.
 func (c *Cluster) StopNode(node int) error { return c.nodes[node].Stop() }
 
@@ -104,22 +107,78 @@ func (c *Cluster) ChangeLeaders(ctx context.Context) error {
 		if i < 0 {
 			return fmt.Errorf("shard %d has no leader", s.GetId())
 		}
-		if err := c.nodes[i].transferLeadership(ctx, s.GetId()); err != nil {
+		if err := c.nodes[i].transferLeadership(ctx, s.GetId(), ""); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *lianaServer) transferLeadership(ctx context.Context, shard uint32) error {
+// GatherLeaders transfers the leadership of all shards and of the catalog to a node. It returns an error until
+// that node itself reports that it leads them all, and then returns its terms.
+func (c *Cluster) GatherLeaders(ctx context.Context, node int) (map[uint32]uint64, error) {
+	o, err := c.overview(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	id := nodeID(o, c.nodes[node])
+	for _, s := range o.GetShards() {
+		from := slices.IndexFunc(c.nodes, func(n *lianaServer) bool { return nodeID(o, n) == s.GetLeader() })
+		to := slices.IndexFunc(s.GetReplicas(), func(r *lianav1.ClusterReplica) bool { return r.GetNode() == id })
+		if from < 0 || to < 0 {
+			return nil, fmt.Errorf("shard %d has no leader, or no replica on the node", s.GetId())
+		}
+		if from == node {
+			continue
+		}
+		if err := c.nodes[from].transferLeadership(ctx, s.GetId(), s.GetReplicas()[to].GetReplica()); err != nil {
+			return nil, err
+		}
+	}
+
+	terms, err := c.LeaderTerms(ctx, node)
+	if err != nil {
+		return nil, err
+	}
+	if len(terms) == 0 || len(terms) != len(o.GetShards()) {
+		return nil, fmt.Errorf("the node leads %d of %d Raft groups", len(terms), len(o.GetShards()))
+	}
+	return terms, nil
+}
+
+// LeaderTerms asks a node which Raft groups it leads, and returns their terms by shard ID.
+func (c *Cluster) LeaderTerms(ctx context.Context, node int) (map[uint32]uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
+	defer cancel()
+	conn, err := peer.DialClient(c.nodes[node].peer, nil, nil)
+	if err != nil {
+		return nil, err
+	}
+
+	status, err := conn.GetReplicas(ctx)
+	terms := map[uint32]uint64{}
+	for _, r := range status.GetReplicas() {
+		if r.GetLeader() {
+			terms[r.GetShard()] = r.GetTerm()
+		}
+	}
+	return terms, errors.Join(err, conn.Close())
+}
+
+// transferLeadership chooses any other voter if replica is empty.
+func (s *lianaServer) transferLeadership(ctx context.Context, shard uint32, replica string) error {
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
+	defer cancel()
 	conn, err := peer.DialClient(s.peer, nil, nil)
 	if err != nil {
 		return err
 	}
 
 	_, err = conn.ChangeMembers(ctx, &peerv1.ChangeMembersRequest{
-		Shard:  shard,
-		Change: peerv1.ChangeMembersRequest_CHANGE_TRANSFER_LEADERSHIP,
+		Shard:   shard,
+		Change:  peerv1.ChangeMembersRequest_CHANGE_TRANSFER_LEADERSHIP,
+		Replica: replica,
 	})
 	return errors.Join(err, conn.Close())
 }
