@@ -291,6 +291,10 @@ bench-restore: ## Compare the replay of likes with their live cost, and time a r
 bench-undo: ## Compare the undo of 1,000 connected vertices with that of one (LIANA_LIKES)
 	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkUndo$$' -benchtime 1x -timeout 0 $(CLI_PKG)
 
+.PHONY: bench-moderation
+bench-moderation: ## Compare hiding, unhiding and deleting 10,000 accounts with deleting their likes (LIANA_SHARDS)
+	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkModeration$$' -benchtime 1x $(CLI_PKG)
+
 .PHONY: bench-regions
 bench-regions: ## Measure a standby region, a switch and a promotion (LIANA_LIKES, LIANA_RATE, LIANA_SECONDS)
 	$(PLAIN) go test -vet=off -v -run '^$$' -bench '^BenchmarkRegions$$' -benchtime 1x -timeout 0 $(E2E_PKG)

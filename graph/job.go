@@ -1,6 +1,9 @@
 package graph
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // MarksTTL is how long a node may rely on a leader's answer that a vertex of its shard is not hidden
 // or being deleted. A job that hides or deletes a vertex does not end before that time has passed.
@@ -47,6 +50,8 @@ type Clear struct {
 	// Before selects the edges with an earlier time, in Unix microseconds. In a request, 0 selects the
 	// edges that exist now.
 	Before int64
+	// Since excludes the edges with an earlier time. It is 0 if there is no lower bound.
+	Since int64
 }
 
 // JobRequest is an operation on a vertex.
@@ -61,6 +66,12 @@ type JobRequest struct {
 	ID WriteID
 }
 
+// JobResult is the result of a JobRequest. Job is valid if Err is nil.
+type JobResult struct {
+	Job VertexJob
+	Err error
+}
+
 // VertexJob is the state of a vertex and the progress of the job that is changing it.
 type VertexJob struct {
 	Vertex    Vertex
@@ -71,6 +82,11 @@ type VertexJob struct {
 	// processed so far. Done can exceed Total, because edges can arrive while the job runs.
 	Total, Done uint64
 	Caller      string // see JobRequest
+}
+
+// Running reports whether the vertex has an unfinished job.
+func (j *VertexJob) Running() bool {
+	return j.Clearing || j.State != VertexActive && j.State != VertexHidden
 }
 
 // Backfill is a shard's progress in computing a new derived counter from existing edges. The
@@ -90,8 +106,8 @@ type PurgeProgress struct {
 // ShardJobs lists the background jobs of a shard.
 type ShardJobs struct {
 	Shard        uint32
-	SlotFraction float64 // fraction of all slots that the shard owns
-	Vertices     []VertexJob
+	SlotFraction float64     // fraction of all slots that the shard owns
+	Vertices     []VertexJob // at most MaxBatch
 	Backfills    []Backfill
 	Purge        PurgeProgress
 }
@@ -126,35 +142,62 @@ type FinishedJob struct {
 	Caller    string // see JobRequest
 }
 
-// ValidateJobRequest validates the argument of VertexJob.
-func (md *Metadata) ValidateJobRequest(req JobRequest) error {
+// ValidateJobRequests validates the argument of VertexJobs. All requests must have the same operation.
+func (md *Metadata) ValidateJobRequests(reqs []JobRequest) error {
+	if err := ValidateBatchSize("vertices", len(reqs)); err != nil {
+		return err
+	}
+
+	for i := range reqs {
+		if reqs[i].Op != reqs[0].Op {
+			return Invalidf("op", "one operation for all vertices", "got %d and %d", reqs[0].Op, reqs[i].Op)
+		}
+		if err := md.validateJobRequest(&reqs[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (md *Metadata) validateJobRequest(req *JobRequest) error {
 	if err := ValidateWriteID(&req.ID); err != nil {
 		return err
 	}
 
-	s := md.Schema()
-	c := req.Clear
-	def, isEdgeType := s.EdgeTypeByID(c.Type)
 	switch {
-	case !s.HasVertexType(req.Vertex.Type):
+	case !md.Schema().HasVertexType(req.Vertex.Type):
 		return Invalidf("vertex.type", "a vertex type declared in the schema",
 			"unknown vertex type %d", req.Vertex.Type)
 	case req.Op > VertexClear:
 		return Invalidf("op", "get, delete, hide, unhide or clear", "unknown operation %d", req.Op)
-	case req.Op != VertexClear:
-	case !isEdgeType || c.Dir > In || len(def.Select(req.Vertex.Type, c.Dir, 0)) == 0:
-		return Invalidf("type", "an edge type of the vertex",
-			"the vertex has no list of type %d in direction %d", c.Type, c.Dir)
-	case c.Before != 0 && c.Before < StartOf1971:
-		return Invalidf("before", "microseconds since 1970, in 1971 or later, or 0 for now",
-			"%d microseconds is before 1971; multiply milliseconds by 1000 and seconds by 1000000", c.Before)
-	default:
-		if err := md.CheckClock(); err != nil {
-			return err
-		}
-		if err := validateTime("before", c.Before, md.NowMicros()); err != nil {
+	case req.Op == VertexClear:
+		if err := md.validateClear(req.Vertex.Type, req.Clear); err != nil {
 			return err
 		}
 	}
 	return ValidateID("vertex.id", req.Vertex.ID)
+}
+
+func (md *Metadata) validateClear(t VertexType, c Clear) error {
+	const wrongUnit = "%d microseconds is before 1971; multiply milliseconds by 1000 and seconds by 1000000"
+	def, isEdgeType := md.Schema().EdgeTypeByID(c.Type)
+	switch {
+	case !isEdgeType || c.Dir > In || len(def.Select(t, c.Dir, 0)) == 0:
+		return Invalidf("type", "an edge type of the vertex",
+			"the vertex has no list of type %d in direction %d", c.Type, c.Dir)
+	case c.Before != 0 && c.Before < StartOf1971:
+		return Invalidf("before", "microseconds since 1970, in 1971 or later, or 0 for now", wrongUnit, c.Before)
+	case c.Since != 0 && c.Since < StartOf1971:
+		return Invalidf("since", "microseconds since 1970, in 1971 or later, or 0 for no bound", wrongUnit, c.Since)
+	}
+
+	if err := md.CheckClock(); err != nil {
+		return err
+	}
+	now := md.NowMicros()
+	if end := cmp.Or(c.Before, now); c.Since >= end {
+		return Invalidf("since", "a time before the end of the period, which is now by default",
+			"the period from %d to %d is empty", c.Since, end)
+	}
+	return validateTime("before", c.Before, now)
 }

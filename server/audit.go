@@ -5,7 +5,9 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -78,7 +80,10 @@ func (c *interceptor) auditCall(
 		c.logAuthFailure(method, peerAddr(ctx), status.Convert(err).Message())
 	case caller != nil:
 		if message := c.methods.auditMessage(method); message != "" {
-			request := func() string { return summarizeRequest(c.schema(), req) + summarizeSchemaChange(resp) }
+			request := func() string {
+				schema := c.schema()
+				return summarizeRequest(schema, req) + listVertices(schema, req, code) + summarizeSchemaChange(resp)
+			}
 			c.audit.write(message, method, caller, peerAddr(ctx), request, start, code)
 		}
 	}
@@ -157,22 +162,61 @@ func summarizeSchemaChange(resp any) string {
 	return fmt.Sprintf(" version=%d changes=%q", r.Version, rpcerr.Truncate(strings.Join(r.Changes, "; "), maxBytes))
 }
 
-// summarizeMessage names m if it is a vertex. A string ID may be personal data that the call is meant to
-// erase, so only its hash appears.
+// summarizeMessage names m if it is a vertex, and counts the vertices of a batch.
 func summarizeMessage(schema *graph.Schema, m proto.Message) string {
-	v, ok := m.(*pb.Vertex)
-	if !ok {
-		return "(…)"
+	switch m := m.(type) {
+	case *pb.Vertex:
+		vertexType, id := auditedName(schema, m)
+		return vertexType + ":" + id
+	case *pb.VertexBatch:
+		return strconv.Itoa(m.Len())
 	}
-	vertexType, known := schema.VertexType(v.GetType())
-	id, err := strconv.ParseUint(v.GetId(), 10, 64)
-	if known && !schema.StringIDs(vertexType) && err == nil {
-		return fmt.Sprintf("%s:%d", v.GetType(), id)
+	return "(…)"
+}
+
+// listVertices names all vertices in the field vertices of req, grouped by type, such as " user:[1 2] note:[7]". The
+// limit on a batch bounds that to about 250 KB. It omits them if the call's code rules out any effect.
+func listVertices(schema *graph.Schema, req any, code codes.Code) string {
+	r, ok := req.(interface{ GetVertices() *pb.VertexBatch })
+	if !ok || code == codes.InvalidArgument || code == codes.PermissionDenied || code == codes.ResourceExhausted {
+		return ""
 	}
-	name := v.GetType()
+
+	// A call can fail for another reason before its request is validated.
+	batch := r.GetVertices()
+	if batch.Len() > graph.MaxBatch || len(batch.GetTypes()) == 0 {
+		return ""
+	}
+	if len(batch.GetIds()) > 0 && len(batch.GetPackedIds()) > 0 {
+		return ""
+	}
+
+	idsByType := map[string][]string{}
+	for i := range batch.Len() {
+		vertexType, id := auditedName(schema, batch.At(i))
+		idsByType[vertexType] = append(idsByType[vertexType], id)
+	}
+
+	var text strings.Builder
+	for _, vertexType := range slices.Sorted(maps.Keys(idsByType)) {
+		fmt.Fprintf(&text, " %s:%v", vertexType, idsByType[vertexType])
+	}
+	return text.String()
+}
+
+// auditedName returns the type and ID under which the audit log records v. A string ID may be personal data that
+// the call is meant to erase, so only its hash appears.
+func auditedName(schema *graph.Schema, v *pb.Vertex) (vertexType, id string) {
+	t, known := schema.VertexType(v.GetType())
+	n, err := strconv.ParseUint(v.GetId(), 10, 64)
+	if known && !schema.StringIDs(t) && err == nil {
+		return v.GetType(), pb.FormatID(n)
+	}
+
+	vertexType = v.GetType()
 	if !known {
-		name = "(unknown type)"
+		vertexType = "(unknown type)"
 	}
 	hash := sha256.Sum256([]byte(v.GetId()))
-	return fmt.Sprintf("%s:sha256:%x", name, hash[:8])
+	return vertexType, fmt.Sprintf("sha256:%x", hash[:8])
 }

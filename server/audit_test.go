@@ -169,3 +169,25 @@ edges: [{name: like, from: user, to: note}]`))
 		}
 	}
 }
+
+func TestAuditListsAllVerticesOfAJob(t *testing.T) {
+	schema := graph.DefaultSchema()
+	req := &pb.HideVertexRequest{Vertices: pb.NewVertexBatch(user(1), note(7), user(2), &pb.Vertex{Type: "x", Id: "a"})}
+	got := summarizeRequest(schema, req) + listVertices(schema, req, codes.Unknown)
+	if want := "vertices=4 (unknown type):[sha256:ca978112ca1bbdca] note:[7] user:[1 2]"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	if got := listVertices(schema, req, codes.PermissionDenied); got != "" {
+		t.Errorf("got %q for a denied call, want nothing", got)
+	}
+
+	for _, malformed := range []*pb.VertexBatch{
+		{Ids: []string{"1"}},
+		{Types: []string{"user"}, Ids: []string{"1", "2"}, PackedIds: []uint64{1}},
+		{Types: []string{"user"}, PackedIds: make([]uint64, graph.MaxBatch+1)},
+	} {
+		if got := listVertices(schema, &pb.HideVertexRequest{Vertices: malformed}, codes.Unavailable); got != "" {
+			t.Errorf("got %d bytes for a malformed batch, want nothing", len(got))
+		}
+	}
+}

@@ -26,8 +26,8 @@ func (f *fakeBackend) IntersectMany(
 	return make([]query.ManyResult, len(q.Lists)), nil, f.read(ctx)
 }
 
-func (f *fakeBackend) VertexJob(ctx context.Context, req graph.JobRequest) (graph.VertexJob, error) {
-	return graph.VertexJob{Vertex: req.Vertex}, f.read(ctx)
+func (f *fakeBackend) VertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {
+	return make([]graph.JobResult, len(reqs)), f.read(ctx)
 }
 
 func (f *fakeBackend) MayLoseData(context.Context, *graph.Schema) (bool, error) { return true, nil }

@@ -118,7 +118,8 @@ func (s *Server) admitHTTPConn(r *http.Request, caller *auth.Caller) error {
 // httpClass returns the class of an HTTP request whose method is not known yet.
 func (s *Server) httpClass(r *http.Request, caller *auth.Caller) capacity.Class {
 	switch r.URL.Path {
-	case "/v1/status", "/v1/cluster", "/v1/schema", "/v1/edges:export", "/v1/counters:export", "/v1/vertices:export":
+	case "/v1/status", "/v1/cluster", "/v1/schema", "/v1/edges:export", "/v1/counters:export", "/v1/vertices:export",
+		"/v1/vertices:hidden":
 		if caller.Role().Includes(auth.Backup) {
 			return capacity.Operator
 		}

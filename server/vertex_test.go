@@ -1,12 +1,16 @@
 package server
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
+	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/kvtest/polltest"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -94,6 +98,54 @@ func TestRestrictedKeyFollowsItsClear(t *testing.T) {
 		_, err := r.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: user(2), Type: name})
 		if status.Code(err) != codes.PermissionDenied {
 			t.Errorf("type %q: got %v, want PermissionDenied", name, err)
+		}
+	}
+}
+
+func TestJobsOfAListOfVertices(t *testing.T) {
+	r, ctx := serveBackend(t, openGraph(t), nil), testCtx(t)
+	addSocialGraph(t, r)
+	list := pb.NewVertexBatch(user(999), note(5), user(2))
+
+	job, err := r.graph.UnhideVertex(ctx, &pb.UnhideVertexRequest{Vertices: list})
+	if err != nil || job.State != pb.VertexState_VERTEX_ACTIVE || len(job.Unfinished) > 0 {
+		t.Fatalf("got %v, %v for active vertices; want no job", job, err)
+	}
+
+	hide := &pb.HideVertexRequest{Vertices: list, Writer: &pb.WriterCall{IdLow: 1, Sequence: 1}}
+	started, err := r.graph.HideVertex(ctx, hide)
+	if err != nil || started.State != pb.VertexState_VERTEX_HIDING || len(started.Unfinished) != 3 {
+		t.Fatalf("got %v, %v; want three running jobs", started, err)
+	}
+	poll := polltest.Poller{Interval: 5 * time.Millisecond, Timeout: time.Minute}
+	poll.UntilSuccess(t, "the vertices are hidden", func() error {
+		job, err := r.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertices: list})
+		if job.GetState() != pb.VertexState_VERTEX_HIDDEN || len(job.Unfinished) > 0 {
+			return fmt.Errorf("got %v, %v", job, err)
+		}
+		return nil
+	})
+
+	// A delayed attempt must not undo a later call.
+	if _, err := r.graph.UnhideVertex(ctx, &pb.UnhideVertexRequest{Vertex: note(5)}); err != nil {
+		t.Fatal(err)
+	}
+	if again, err := r.graph.HideVertex(ctx, hide); err != nil || !proto.Equal(again, started) {
+		t.Errorf("the retry returned %v, %v; want %v", again, err, started)
+	}
+	job, err = r.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: note(5)})
+	if err != nil || job.State == pb.VertexState_VERTEX_HIDING || job.State == pb.VertexState_VERTEX_HIDDEN {
+		t.Errorf("got %v, %v after the retry; want a vertex that is not hidden", job, err)
+	}
+
+	for _, req := range []*pb.DeleteVertexRequest{
+		{Vertices: &pb.VertexBatch{Types: []string{"user"}}},
+		{Vertices: &pb.VertexBatch{Types: []string{"user"}, PackedIds: make([]uint64, graph.MaxBatch+1)}},
+		{Vertices: pb.NewVertexBatch(user(2), &pb.Vertex{Type: "user", Id: "x"})},
+		{Vertices: list, Vertex: user(2)},
+	} {
+		if _, err := r.graph.DeleteVertex(ctx, req); status.Code(err) != codes.InvalidArgument {
+			t.Errorf("got %v for %d vertices, want InvalidArgument", err, req.Vertices.Len())
 		}
 	}
 }

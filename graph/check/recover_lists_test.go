@@ -110,7 +110,7 @@ func TestJobContinuesAfterRecoveryOfIncomingList(t *testing.T) {
 			f.write(func(b kv.Batch) { graphtest.Must(t, b.Delete(rows[1][0])) })
 
 			n.Open()
-			_, _ = n.Store.VertexJob(t.Context(), graph.JobRequest{Op: c.op, Vertex: likes.Vertex})
+			_, _ = storetest.VertexJob(t.Context(), n.Store, graph.JobRequest{Op: c.op, Vertex: likes.Vertex})
 			replica := n.Store.Replicas.Get(n.Store.Meta().ShardOf(graph.SlotOf(likes.Vertex)))
 			poll.Until(t, "the shard stops", func() bool { return replica.ReadIndex(t.Context()) != nil })
 			n.Close()

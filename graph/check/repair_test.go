@@ -176,7 +176,7 @@ func TestVertexJobRequiresRepairOfCorruptList(t *testing.T) {
 	})
 	f.node.Open()
 	for _, op := range []graph.VertexOp{graph.VertexHide, graph.VertexDelete} {
-		_, err := f.node.Store.VertexJob(ctx, graph.JobRequest{Op: op, Vertex: note})
+		_, err := storetest.VertexJob(ctx, f.node.Store, graph.JobRequest{Op: op, Vertex: note})
 		if err == nil || !strings.Contains(err.Error(), "liana check --repair first") {
 			t.Errorf("operation %d: got %v, want an error that suggests a repair", op, err)
 		}
@@ -274,10 +274,10 @@ func currentChecksum(t *testing.T, s *store.Store) check.Checksum {
 // runVertexJob starts a job and waits until the vertex reaches the given state.
 func runVertexJob(t *testing.T, s *store.Store, op graph.VertexOp, v graph.Vertex, want graph.VertexState) {
 	t.Helper()
-	_, err := s.VertexJob(t.Context(), graph.JobRequest{Op: op, Vertex: v})
+	_, err := storetest.VertexJob(t.Context(), s, graph.JobRequest{Op: op, Vertex: v})
 	graphtest.Must(t, err)
 	poll.Until(t, "the vertex job finishes", func() bool {
-		job, err := s.VertexJob(t.Context(), graph.JobRequest{Op: graph.VertexGet, Vertex: v})
+		job, err := storetest.VertexJob(t.Context(), s, graph.JobRequest{Op: graph.VertexGet, Vertex: v})
 		graphtest.Must(t, err)
 		return job.State == want
 	})

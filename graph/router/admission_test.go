@@ -49,7 +49,7 @@ func TestEveryWriteNeedsAdmission(t *testing.T) {
 		saturateLimiter(t, r.SmallLimiter())
 		_, _, errs["Mutate"] = r.Mutate(ctx, edgesFromOneSource(like.ID, 2), graph.WaitBoth)
 		_, errs["EditCounters"] = r.EditCounters(ctx, []graph.CounterEdit{{Counter: key, Kind: counter.Add, Value: 1}})
-		_, errs["VertexJob"] = r.VertexJob(ctx,
+		_, errs["VertexJob"] = storetest.VertexJob(ctx, r,
 			graph.JobRequest{Op: graph.VertexDelete, Vertex: graph.Vertex{Type: like.From, ID: 1}})
 		for name, err := range errs {
 			if !errors.Is(err, admission.ErrOverloaded) {

@@ -31,7 +31,7 @@ type Service interface {
 	) (*graph.Token, error)
 	ShardRanking(ctx context.Context, q graph.RankingQuery) (graph.Ranking, error)
 	EditCounters(ctx context.Context, es []graph.CounterEdit) ([]graph.EditResult, error)
-	VertexJob(ctx context.Context, req graph.JobRequest) (graph.VertexJob, error)
+	VertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error)
 	ShardJobs(ctx context.Context, shard uint32) (graph.ShardJobs, error)
 	ShardMayLoseData(ctx context.Context, shard graph.ShardDescriptor, next *graph.Schema) (bool, error)
 	VertexStates(

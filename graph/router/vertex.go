@@ -11,47 +11,60 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// VertexJob starts a background job that deletes, hides, unhides or clears a vertex, and returns the
-// vertex's state. If req.Op is graph.VertexGet, it only reads the state. It retries as Mutate does.
-func (r *Router) VertexJob(ctx context.Context, req graph.JobRequest) (job graph.VertexJob, err error) {
-	if err := r.meta.ValidateJobRequest(req); err != nil {
-		return job, err
+// VertexJobs starts background jobs that delete, hide, unhide or clear vertices, and returns one result for each
+// request. If the operation is graph.VertexGet, it only reads the states of the vertices. It retries as Mutate does.
+func (r *Router) VertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {
+	if err := r.meta.ValidateJobRequests(reqs); err != nil {
+		return nil, err
+	}
+	if reqs[0].Op == graph.VertexGet {
+		return r.getVertexJobs(ctx, reqs)
 	}
 
-	if req.Op == graph.VertexGet {
-		err = r.routeOne(ctx, graph.SlotOf(req.Vertex), kindLeaderRead, func(ctx context.Context, s Service) error {
-			job, err = s.VertexJob(ctx, req)
-			return err
+	results, _, err := routeWrites(ctx, r, jobWrites{}, reqs, len(reqs) == 1)
+	return results, err
+}
+
+func (r *Router) getVertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {
+	results := make([]graph.JobResult, len(reqs))
+	slotAt := func(i int) graph.Slot { return graph.SlotOf(reqs[i].Vertex) }
+	_, _, err := r.routeBatch(ctx, len(reqs), kindLeaderRead, slotAt,
+		func(ctx context.Context, s Service, indexes []int) (_ *graph.Token, retry []int, _ error) {
+			got, err := s.VertexJobs(ctx, selectItems(reqs, indexes))
+			if err == nil {
+				err = ctx.Err() // If only this attempt has timed out, another one must follow.
+			}
+			if err != nil {
+				return nil, nil, err
+			}
+
+			for j, i := range indexes {
+				results[i] = got[j]
+				if graph.CanRetryRead(got[j].Err) {
+					retry = append(retry, i)
+				}
+			}
+			return nil, retry, nil
 		})
-		return job, err
-	}
-
-	results, _, err := routeWrites(ctx, r, jobWrites{}, []graph.JobRequest{req}, true)
 	if err != nil {
-		return job, err
+		return nil, err
 	}
-	return results[0].job, results[0].err
+	return results, nil
 }
 
-// jobWrites is the writeKind of the requests that start vertex jobs. A batch has exactly one.
+// jobWrites is the writeKind of the requests that start vertex jobs.
 type jobWrites struct{}
-
-type jobResult struct {
-	job graph.VertexJob
-	err error
-}
 
 func (jobWrites) slot(req *graph.JobRequest) graph.Slot { return graph.SlotOf(req.Vertex) }
 func (jobWrites) hasID(req *graph.JobRequest) bool      { return req.ID.IsSet() }
-func (jobWrites) failure(res *jobResult) error          { return res.err }
-func (jobWrites) failed(err error) jobResult            { return jobResult{err: err} }
+func (jobWrites) failure(res *graph.JobResult) error    { return res.Err }
+func (jobWrites) failed(err error) graph.JobResult      { return graph.JobResult{Err: err} }
 
-func (jobWrites) send(ctx context.Context, s Service, reqs []graph.JobRequest) ([]jobResult, *graph.Token, error) {
-	job, err := s.VertexJob(ctx, reqs[0])
-	if err != nil && !graph.IsOutcomeUnknown(err) && !isFinalRejection(err) {
-		return nil, nil, err
-	}
-	return []jobResult{{job: job, err: err}}, nil, nil
+func (jobWrites) send(
+	ctx context.Context, s Service, reqs []graph.JobRequest,
+) ([]graph.JobResult, *graph.Token, error) {
+	results, err := s.VertexJobs(ctx, reqs)
+	return results, nil, err
 }
 
 // Jobs returns the running background jobs of each shard. It omits shards that have none.

@@ -71,10 +71,10 @@ func TestLocalWriteIsRetriedOnlyIfSafe(t *testing.T) {
 	}
 }
 
-func (l *scriptedLeader) VertexJob(context.Context, graph.JobRequest) (graph.VertexJob, error) {
+func (l *scriptedLeader) VertexJobs(context.Context, []graph.JobRequest) ([]graph.JobResult, error) {
 	next := l.script[0]
 	l.script = l.script[1:]
-	return graph.VertexJob{}, next.Err
+	return []graph.JobResult{{Err: next.Err}}, nil
 }
 
 func TestVertexJobIsRetriedOnlyIfSafe(t *testing.T) {
@@ -101,7 +101,7 @@ func TestVertexJobIsRetriedOnlyIfSafe(t *testing.T) {
 		}
 
 		req := graph.JobRequest{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 1, ID: 1}, ID: tc.id}
-		_, err := router.New(router.Config{Local: l}).VertexJob(t.Context(), req)
+		_, err := storetest.VertexJob(t.Context(), router.New(router.Config{Local: l}), req)
 		if !errors.Is(err, tc.want) || len(l.script) > 0 {
 			t.Errorf("%s: got %v with %d attempts left; want %v", name, err, len(l.script), tc.want)
 		}

@@ -15,13 +15,25 @@ import (
 )
 
 // ExportQuery selects what to export: the values of some vertices if Vertices is not 0, all counters if
-// Counters is true, and otherwise edges.
+// Counters is true, the hidden vertices if Hidden is true, and otherwise edges.
 type ExportQuery struct {
 	Vertices graph.VertexType
 	// Labeled adds counts by label to the values of the vertices. Each element has a Type, a Dir and a Label.
 	Labeled  []ExportedValue
 	Counters bool
 	Edges    graph.EdgeType // selects all variants of the type; 0 selects all edge types
+	Hidden   bool
+	// Owner, if its type is not 0, selects the outgoing and incoming edges of one vertex, including hidden ones.
+	Owner graph.Vertex
+	// Stubs selects the edges of Owner that an earlier page has named. The result is a single page.
+	Stubs []Stub
+}
+
+// A Stub names a hidden incoming edge. Only the shard of Src has its properties.
+type Stub struct {
+	Src  graph.Vertex
+	Type graph.EdgeType
+	Dst  uint64
 }
 
 // ExportedEdge is a forward edge in an export.
@@ -51,6 +63,8 @@ type ExportPage struct {
 	Edges    []ExportedEdge
 	Counters []graph.CounterValue
 	Values   []ExportedValue // the values of a vertex are adjacent, but may continue in the next page
+	Hidden   []graph.VertexJob
+	Stubs    []Stub // edges that the caller must read with another query
 	Next     ExportCursor
 	Done     bool // this is the last page
 }
@@ -66,8 +80,14 @@ func (m *Manager) ReadExport(_ context.Context, id ID, q ExportQuery, from Expor
 	err := m.withSnapshot(id, func(p *pinnedSnapshot) error {
 		x.snapshot = p
 		x.rows = &iterReader{Iterator: p.iters[0]}
-		if q.Vertices != 0 {
+
+		switch {
+		case q.Vertices != 0:
 			return x.readVertices(from)
+		case q.Hidden:
+			return x.readHiddenVertices(from)
+		case len(q.Stubs) > 0:
+			return x.readStubs()
 		}
 		return x.run(from)
 	})
@@ -116,21 +136,30 @@ func (x *exporter) selects(t graph.EdgeType) bool {
 
 // run exports rows, starting at the given cursor, until the output page is full.
 func (x *exporter) run(from ExportCursor) error {
+	var prefix []byte
+	if x.q.Owner.Type != 0 {
+		prefix = codec.AppendVertexKey(nil, x.q.Owner)
+	}
+	if len(from.Row) == 0 {
+		from.Row = prefix
+	}
+
 	ok := x.rows.SeekGE(from.Row)
 	if ok && from.Neighbor == 0 && bytes.Equal(x.rows.Key(), from.Row) {
 		ok = x.rows.Next()
 	}
 
-	for n := 0; ok; n++ {
+	for n := 0; ok && bytes.HasPrefix(x.rows.Key(), prefix); n++ {
 		if x.full() || n == maxPageRows {
 			return nil
 		}
 
 		x.out.Next = ExportCursor{Row: bytes.Clone(x.rows.Key())}
 		l, page, isList := codec.ParseListKey(x.out.Next.Row)
+		selectsDir := l.Dir == graph.Out || prefix != nil
 		var err error
 		switch {
-		case isList && len(page) == 0 && !x.q.Counters && l.Dir == graph.Out && x.selects(l.Type):
+		case isList && len(page) == 0 && !x.q.Counters && selectsDir && x.selects(l.Type):
 			err = x.readList(l, from.Neighbor)
 		case x.q.Counters && codec.IsCounterKey(x.out.Next.Row):
 			err = x.readCounters(x.out.Next.Row, x.addCounter)
@@ -189,18 +218,7 @@ func (x *exporter) readList(l graph.ListKey, first uint64) error {
 	it := list.Iter(query)
 	for it.Next() {
 		e := it.Edge()
-		if def.Symmetric && e.Neighbor < l.Vertex.ID {
-			continue // Export a symmetric edge only from the endpoint with the smaller ID.
-		}
-
-		x.out.Edges = append(x.out.Edges, ExportedEdge{
-			Type:  l.Type,
-			Src:   l.Vertex.ID,
-			Dst:   e.Neighbor,
-			Time:  e.Time,
-			Props: bytes.Clone(e.Props),
-		})
-		x.size += 32 + len(e.Props)
+		x.addEdge(def, l, e)
 		if x.full() {
 			x.out.Next.Neighbor = e.Neighbor + 1
 			return nil
@@ -211,6 +229,35 @@ func (x *exporter) readList(l graph.ListKey, first uint64) error {
 		return fmt.Errorf("list %v: %w", l, err)
 	}
 	return nil
+}
+
+// addEdge exports an entry of list l, unless the export has the same edge from another list.
+func (x *exporter) addEdge(def *graph.EdgeTypeDef, l graph.ListKey, e edgelist.Edge) {
+	ofOneVertex := x.q.Owner.Type != 0
+	switch {
+	case !ofOneVertex && def.Symmetric && e.Neighbor < l.Vertex.ID:
+		return // Export a symmetric edge only from the endpoint with the smaller ID.
+	case l.IsInverse() && def.From == def.To && e.Neighbor == l.Vertex.ID:
+		return
+	case l.Dir == graph.HiddenIn:
+		stub := Stub{Src: def.ForwardList(e.Neighbor).Vertex, Type: l.Type, Dst: l.Vertex.ID}
+		x.out.Stubs = append(x.out.Stubs, stub)
+		x.size += 32
+		return
+	}
+
+	edge := ExportedEdge{
+		Type:  l.Type,
+		Src:   l.Vertex.ID,
+		Dst:   e.Neighbor,
+		Time:  e.Time,
+		Props: bytes.Clone(codec.DecodeEdge(l.Dir, e).Props),
+	}
+	if l.IsInverse() || ofOneVertex && def.Symmetric && l.Vertex != x.q.Owner {
+		edge.Src, edge.Dst = edge.Dst, edge.Src
+	}
+	x.out.Edges = append(x.out.Edges, edge)
+	x.size += 32 + len(edge.Props)
 }
 
 func (x *exporter) addCounter(c graph.CounterValue) { x.out.Counters = append(x.out.Counters, c) }

@@ -34,10 +34,12 @@ edges: [{name: follow, id: 1, from: user, to: user, conflicts: {by_time: 7d}}]
 			_, _, err := router.Mutate(t.Context(), add, graph.WaitBoth)
 			graphtest.Must(t, err)
 			list := graph.Clear{Type: 1, Dir: graph.In, Before: before}
-			_, err = router.VertexJob(t.Context(), graph.JobRequest{Op: graph.VertexClear, Vertex: star, Clear: list})
+			_, err = storetest.VertexJob(t.Context(), router,
+				graph.JobRequest{Op: graph.VertexClear, Vertex: star, Clear: list})
 			graphtest.Must(t, err)
 			poll.Until(t, "the clear has ended", func() bool {
-				job, err := router.VertexJob(t.Context(), graph.JobRequest{Op: graph.VertexGet, Vertex: star})
+				job, err := storetest.VertexJob(t.Context(), router,
+					graph.JobRequest{Op: graph.VertexGet, Vertex: star})
 				return err == nil && !job.Clearing
 			})
 			return pair.Nodes[source].Has(1, fan, star.ID)

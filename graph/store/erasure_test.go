@@ -125,7 +125,7 @@ func TestJobWaitsForInverseEdges(t *testing.T) {
 	}
 	startJob(node, graph.VertexHide, other)
 	waitForVertexState(t, node, other, graph.VertexHidden)
-	job, err := node.Store.VertexJob(t.Context(), graph.JobRequest{Op: graph.VertexGet, Vertex: user})
+	job, err := storetest.VertexJob(t.Context(), node.Store, graph.JobRequest{Op: graph.VertexGet, Vertex: user})
 	if err != nil || job.State != graph.VertexUnhiding {
 		t.Errorf("before the inverse edge is delivered: got %v, %v; want the state unhiding", job.State, err)
 	}

@@ -4,13 +4,14 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/graph/replica"
-	"github.com/lianadb/liana/kv/shard"
 	"github.com/lianadb/liana/kv/wait"
 )
 
@@ -19,9 +20,15 @@ const (
 	jobBlockedInterval = 20 * time.Millisecond  // delay between passes if all jobs wait for other shards
 	jobStepTimeout     = 5 * time.Second
 
-	maxEdgesPerStep      = 32 // kept small, because client writes queue behind a job step
-	minStepsPerSecond    = 20 // at a low rate limit, steps get smaller instead of less frequent
-	maxJobEndsPerPass    = 64
+	// A step processes at most maxEdgesPerStep edges of each vertex, and about sharedStepFactor times as many in
+	// total. It counts toward the rate limit only once, because its vertices share a Raft entry and a write to the
+	// store.
+	sharedStepFactor = 16
+	vertexStepEdges  = 2 // what opening the lists of a vertex counts toward that total
+
+	maxEdgesPerStep      = 32        // kept small, because client writes queue behind a job step
+	minStepsPerSecond    = 20        // at a low rate limit, steps get smaller instead of less frequent
+	maxJobsPerCommand    = 256       // jobs that one command starts or ends
 	maxJobBacklogBytes   = 256 << 10 // jobs pause if an outbox backlog to or from their shard exceeds this
 	backfillSumsPerStep  = 128       // maximum vertices whose edge counts one backfill step sends
 	backfillScansPerStep = 2048      // maximum vertices that one backfill step scans
@@ -114,7 +121,7 @@ func (w *jobWorker) run(ctx context.Context) {
 }
 
 // step does a little of each kind of background work on a shard: deleting the rows of dropped types and of an
-// aborted bulk load, one fan-out and one backfill of a derived counter, and one vertex job. It returns the
+// aborted bulk load, one fan-out and one backfill of a derived counter, and some vertex jobs. It returns the
 // number of edges to charge to the rate limit, and whether work remains.
 func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, more bool) {
 	if r.Group() == nil || !r.Views.IsLeader() {
@@ -158,16 +165,50 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 	if len(v.Jobs) == 0 {
 		return edges, ok
 	}
-	if scanning := w.endJobs(ctx, r, v.Jobs); len(scanning) > 0 {
-		job := scanning[w.pass%len(scanning)]
-		n := min(maxEdgesPerStep, max(1, w.edgesPerSecond/minStepsPerSecond))
-		if applyStep(ctx, r,
-			codec.JobStep{Vertex: job.Vertex, Job: job.Job, From: job.Cursor, Edges: uint64(n)}.Encode()) {
-			edges += n
-		}
+
+	// Each pass starts at another job, so that none has to wait for the others to finish.
+	first := rand.IntN(len(v.Jobs))
+	jobs := slices.Concat(v.Jobs[first:], v.Jobs[:first])
+	n := min(maxEdgesPerStep, max(1, w.edgesPerSecond/minStepsPerSecond))
+	if w.endJobs(ctx, r, jobs) == maxJobsPerCommand {
+		edges += n // More jobs are ready, so the next pass follows at the pace of steps.
+	}
+	if steps := chooseSteps(jobs, n); len(steps) > 0 && applyStep(ctx, r, codec.EncodeJobSteps(steps...)) {
+		edges += n
 	}
 
 	return edges, true
+}
+
+// chooseSteps returns steps of at most n edges for the first jobs that are still scanning. All callers get the same
+// share of the command, so that one caller's long list does not delay the jobs of others.
+func chooseSteps(jobs []*codec.RunningJob, n int) (steps []codec.JobStep) {
+	used := map[string]int{} // edges by caller
+	for _, job := range jobs {
+		if !job.Scanned {
+			used[job.Caller] = 0
+		}
+	}
+
+	limit := n * sharedStepFactor
+	total := 0
+	for _, job := range jobs {
+		if total >= limit {
+			break
+		}
+		if job.Scanned || used[job.Caller]*len(used) >= limit {
+			continue
+		}
+
+		edges := uint64(n)
+		if job.Done == 0 || job.Done < job.Total { // Otherwise edges have arrived, and their number is unknown.
+			edges = min(edges, job.Total-job.Done)
+		}
+		used[job.Caller] += int(edges) + vertexStepEdges
+		total += int(edges) + vertexStepEdges
+		steps = append(steps, codec.JobStep{Vertex: job.Vertex, Job: job.Job, From: job.Cursor, Edges: uint64(n)})
+	}
+	return steps
 }
 
 // purge deletes a batch of rows whose types were dropped from the schema. It returns the number of
@@ -228,40 +269,24 @@ func (w *jobWorker) isBacklogged(r *replica.Replica) bool {
 	return false
 }
 
-// endJobs proposes the completion of vertex jobs that have scanned all their edge lists. It returns
-// the jobs that are still scanning.
-func (w *jobWorker) endJobs(
-	ctx context.Context, r *replica.Replica, jobs []codec.RunningJob,
-) (scanning []codec.RunningJob) {
-	var proposals []*shard.Proposal
-	for i := range jobs {
-		job := &jobs[i]
-		if !job.Scanned {
-			scanning = append(scanning, *job)
-			continue
-		}
-		if len(proposals) == maxJobEndsPerPass || !w.canEnd(job, w.waits[jobID{r.ID, job.Job}]) {
-			continue
-		}
-
-		if len(proposals) == 0 {
-			// First propose removing acknowledged records from the outbox. That is how the state machine
-			// learns that other shards have applied the job's updates.
-			_, _ = r.Propose(r.Outbox.Trim().Encode())
-		}
-		if p, err := r.Propose(codec.JobEnd{Vertex: job.Vertex, Job: job.Job}.Encode()); err == nil {
-			proposals = append(proposals, p)
+// endJobs proposes the completion of the first jobs that have scanned all their edge lists and may end. It returns
+// their number.
+func (w *jobWorker) endJobs(ctx context.Context, r *replica.Replica, jobs []*codec.RunningJob) int {
+	var ends []codec.JobEnd
+	for _, job := range jobs {
+		if job.Scanned && w.canEnd(job, w.waits[jobID{r.ID, job.Job}]) && len(ends) < maxJobsPerCommand {
+			ends = append(ends, codec.JobEnd{Vertex: job.Vertex, Job: job.Job})
 		}
 	}
-
-	// Wait, so that the next pass does not propose the same commands again.
-	ctx, cancel := context.WithTimeout(ctx, jobStepTimeout)
-	defer cancel()
-	for _, p := range proposals {
-		_, _ = p.Wait(ctx)
+	if len(ends) == 0 {
+		return 0
 	}
 
-	return scanning
+	// First propose removing acknowledged records from the outbox. That is how the state machine
+	// learns that other shards have applied the jobs' updates.
+	_, _ = r.Propose(r.Outbox.Trim().Encode())
+	applyStep(ctx, r, codec.EncodeJobEnds(ends...))
+	return len(ends)
 }
 
 // canEnd reports whether a vertex job that has scanned all its lists may finish.

@@ -93,7 +93,8 @@ func TestLabelIndexSurvivesLoadRestartAndRestore(t *testing.T) {
 	verify("a restore")
 
 	for _, op := range []graph.VertexOp{graph.VertexHide, graph.VertexUnhide} {
-		_, err = node.Store.VertexJob(t.Context(), graph.JobRequest{Op: op, Vertex: graph.Vertex{Type: def.To}})
+		_, err = storetest.VertexJob(t.Context(), node.Store,
+			graph.JobRequest{Op: op, Vertex: graph.Vertex{Type: def.To}})
 		graphtest.Must(t, err)
 		waitForJobs(node)
 		node.Check()

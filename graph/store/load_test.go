@@ -147,7 +147,7 @@ func TestBulkLoadIsIsolatedUntilCommit(t *testing.T) {
 	res, _, err := node.Store.Mutate(ctx, []graph.Mutation{{Op: graph.OpAdd, Type: l.def.ID, Src: 1, Dst: 1}},
 		graph.WaitBoth)
 	wantLoadError(t, "write", cmp.Or(err, res[0].Err), graph.ErrLoading)
-	_, err = node.Store.VertexJob(ctx,
+	_, err = storetest.VertexJob(ctx, node.Store,
 		graph.JobRequest{Op: graph.VertexHide, Vertex: graph.Vertex{Type: l.def.To, ID: 1}})
 	wantLoadError(t, "hide", err, graph.ErrLoading)
 	_, err = node.Store.Checker.Check(ctx, nil)

@@ -157,7 +157,7 @@ func TestRankingsMatchModel(t *testing.T) {
 	}
 	setHidden := func(v graph.Vertex, op graph.VertexOp, want graph.VertexState) {
 		poll.Until(t, "the vertex job has ended", func() bool {
-			job, err := n.Store.VertexJob(ctx, graph.JobRequest{Op: op, Vertex: v})
+			job, err := storetest.VertexJob(ctx, n.Store, graph.JobRequest{Op: op, Vertex: v})
 			graphtest.Must(t, err)
 			return job.State == want
 		})

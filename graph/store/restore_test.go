@@ -110,12 +110,13 @@ func newPopulatedNode(t *testing.T) *storetest.Node {
 	}, "a request")
 	graphtest.Must(t, err)
 	hide := func(v graph.Vertex) {
-		_, err := node.Store.VertexJob(context.Background(), graph.JobRequest{Op: graph.VertexHide, Vertex: v})
+		_, err := storetest.VertexJob(context.Background(), node.Store,
+			graph.JobRequest{Op: graph.VertexHide, Vertex: v})
 		graphtest.Must(t, err)
 	}
 	hide(graph.Vertex{Type: 1, ID: 9})
 	for j := (graph.VertexJob{}); j.State != graph.VertexHidden; time.Sleep(time.Millisecond) {
-		j, err = node.Store.VertexJob(context.Background(),
+		j, err = storetest.VertexJob(context.Background(), node.Store,
 			graph.JobRequest{Op: graph.VertexGet, Vertex: graph.Vertex{Type: 1, ID: 9}})
 		graphtest.Must(t, err)
 	}
@@ -171,7 +172,7 @@ func TestRestoreReplacesAllShards(t *testing.T) {
 		t.Fatalf("likes_received = %d, want at least 1400", got)
 	}
 	// A job that was running during the backup resumes after the restore.
-	_, err = node.Store.VertexJob(context.Background(),
+	_, err = storetest.VertexJob(context.Background(), node.Store,
 		graph.JobRequest{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 2, ID: 7}})
 	graphtest.Must(t, err)
 	second := verifiedArchive(t, takeBackup(node, 2))
@@ -193,7 +194,7 @@ func TestRestoreKeepsTombstonesAndClears(t *testing.T) {
 	}
 	source.Delete(like, 2, 7)
 	user := graph.Vertex{Type: 1, ID: 1}
-	_, err = source.Store.VertexJob(t.Context(),
+	_, err = storetest.VertexJob(t.Context(), source.Store,
 		graph.JobRequest{Op: graph.VertexClear, Vertex: user, Clear: graph.Clear{Type: like}})
 	graphtest.Must(t, err)
 	a := verifiedArchive(t, takeBackup(source, 1))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -12,42 +13,75 @@ import (
 	"github.com/lianadb/liana/kv"
 )
 
-// VertexJob starts a background operation on a vertex and returns the vertex's state. If req.Op is
-// graph.VertexGet, it only reads the state. A deletion replaces any other job. Other operations fail with
-// graph.ErrDeleting or graph.ErrVertexBusy if they conflict with a running job. A retry with the same ID
-// (see package dedupe) returns the original result.
-func (s *Store) VertexJob(ctx context.Context, req graph.JobRequest) (graph.VertexJob, error) {
-	if err := s.meta.ValidateJobRequest(req); err != nil {
-		return graph.VertexJob{}, err
+// VertexJobs starts a background operation on each vertex, and returns the states of the vertices. If the operation
+// is graph.VertexGet, it only reads the states. A deletion replaces any other job. Other operations fail with
+// graph.ErrDeleting or graph.ErrVertexBusy if they conflict with a running job. A retry with the same IDs
+// (see package dedupe) returns the original results. An error means that nothing was changed.
+func (s *Store) VertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {
+	if err := s.meta.ValidateJobRequests(reqs); err != nil {
+		return nil, err
 	}
-	if req.Op == graph.VertexGet {
-		return s.Reader.getVertexJob(ctx, req.Vertex, req.Clear.Type)
+	if reqs[0].Op == graph.VertexGet {
+		return s.Reader.getVertexJobs(ctx, reqs)
 	}
-	return s.Writer.startVertexJob(ctx, req)
+	return s.Writer.startVertexJobs(ctx, reqs)
 }
 
-func (w *Writer) startVertexJob(ctx context.Context, req graph.JobRequest) (graph.VertexJob, error) {
-	if err := w.checkListsReadable(req.Vertex); err != nil {
-		return graph.VertexJob{}, err
-	}
-	slot := graph.SlotOf(req.Vertex)
-	if err := w.admit(ctx, req.Op == graph.VertexDelete || req.Op == graph.VertexClear); err != nil {
-		return graph.VertexJob{}, err
+func (w *Writer) startVertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {
+	if err := w.admit(ctx, reqs[0].Op == graph.VertexDelete || reqs[0].Op == graph.VertexClear); err != nil {
+		return nil, err
 	}
 
-	req.ID.CheckAge(time.Now())
-	b := shardBatch{shard: w.meta.ShardOf(slot)}
-	b.propose(ctx, w.replicas, codec.MarkCommand(req).Encode)
-	res, err := b.wait(ctx, w.replicas)
-	if err != nil {
-		return graph.VertexJob{}, err
+	results := make([]graph.JobResult, len(reqs))
+	byShard := map[uint32][]int{}
+	for i := range reqs {
+		results[i].Err = w.checkListsReadable(reqs[i].Vertex)
+		if results[i].Err == nil {
+			id := w.meta.ShardOf(graph.SlotOf(reqs[i].Vertex))
+			byShard[id] = append(byShard[id], i)
+		}
 	}
 
-	result := res.(codec.MarkResult)
-	if result.NotOwned {
-		return graph.VertexJob{}, w.errNotOwned(b.shard, slot)
+	var shards sync.WaitGroup
+	for id, indexes := range byShard { // any order: the shards are independent
+		shards.Go(func() { w.startOnShard(ctx, id, reqs, indexes, results) })
 	}
-	return result.Job, result.Rejected
+	shards.Wait()
+	return results, nil
+}
+
+// startOnShard sets the results of the requests at the given indexes. It proposes one command at a time, so that
+// the writes of other clients can come between them.
+func (w *Writer) startOnShard(
+	ctx context.Context, id uint32, reqs []graph.JobRequest, indexes []int, results []graph.JobResult,
+) {
+	for len(indexes) > 0 {
+		now := time.Now()
+		cmds := make([]codec.MarkCommand, min(len(indexes), maxJobsPerCommand))
+		for j := range cmds {
+			cmds[j] = codec.MarkCommand(reqs[indexes[j]])
+			cmds[j].ID.CheckAge(now)
+		}
+
+		b := shardBatch{shard: id}
+		b.propose(ctx, w.replicas, func() []byte { return codec.EncodeMarks(cmds...) })
+		res, err := b.wait(ctx, w.replicas)
+		if err != nil {
+			for _, i := range indexes {
+				results[i].Err = err
+			}
+			return
+		}
+
+		applied := res.([]codec.MarkResult)
+		for j, r := range applied {
+			if r.NotOwned {
+				r.Rejected = w.errNotOwned(id, graph.SlotOf(cmds[j].Vertex))
+			}
+			results[indexes[j]] = graph.JobResult{Job: r.Job, Err: r.Rejected}
+		}
+		indexes = indexes[len(applied):]
+	}
 }
 
 // checkListsReadable returns an error if any edge list of the vertex is corrupt. A job must not start in
@@ -65,13 +99,28 @@ func (w *Writer) checkListsReadable(vertex graph.Vertex) error {
 	return nil
 }
 
-func (r *Reader) getVertexJob(ctx context.Context, vertex graph.Vertex, t graph.EdgeType) (graph.VertexJob, error) {
+func (r *Reader) getVertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {
 	tx, err := r.newReadTxn(graph.ReadOptions{Level: graph.Linearizable}, nil)
 	if err != nil {
-		return graph.VertexJob{}, err
+		return nil, err
 	}
 	defer tx.close()
 
+	results := make([]graph.JobResult, len(reqs))
+	failures := map[uint32]error{} // A shard that has failed is not tried again, because that can take long.
+	for i := range reqs {
+		id := r.meta.ShardOf(graph.SlotOf(reqs[i].Vertex))
+		if failures[id] == nil {
+			results[i].Job, failures[id] = r.getVertexJob(ctx, tx, reqs[i].Vertex, reqs[i].Clear.Type)
+		}
+		results[i].Err = failures[id]
+	}
+	return results, nil
+}
+
+func (r *Reader) getVertexJob(
+	ctx context.Context, tx *readTxn, vertex graph.Vertex, t graph.EdgeType,
+) (graph.VertexJob, error) {
 	v, err := tx.vertexView(ctx, vertex)
 	if err != nil {
 		return graph.VertexJob{}, err
@@ -149,7 +198,7 @@ func (r *Reader) ShardJobs(_ context.Context, id uint32) (graph.ShardJobs, error
 	if !r.replicas.IsLeader(id) {
 		return out, r.replicas.WithLeaderHint(id, fmt.Errorf("shard %d: list jobs: %w", id, kv.ErrNotLeader))
 	}
-	for _, job := range v.Jobs {
+	for _, job := range v.Jobs[:min(len(v.Jobs), graph.MaxBatch)] {
 		out.Vertices = append(out.Vertices, job.Describe(job.Vertex))
 	}
 	out.Backfills, out.Purge = v.BackfillProgress(), v.PurgeProgress()

@@ -21,7 +21,8 @@ import (
 // startJob starts an operation on a vertex.
 func startJob(node *storetest.Node, op graph.VertexOp, v graph.Vertex) {
 	node.T.Helper()
-	if _, err := node.Store.VertexJob(context.Background(), graph.JobRequest{Op: op, Vertex: v}); err != nil {
+	if _, err := storetest.VertexJob(context.Background(), node.Store,
+		graph.JobRequest{Op: op, Vertex: v}); err != nil {
 		node.T.Fatalf("operation %d on %v: %v", op, v, err)
 	}
 }
@@ -30,7 +31,8 @@ func startJob(node *storetest.Node, op graph.VertexOp, v graph.Vertex) {
 func waitForVertexState(t *testing.T, node *storetest.Node, v graph.Vertex, want graph.VertexState) {
 	t.Helper()
 	poll.Until(t, fmt.Sprintf("vertex %v is %v", v, want), func() bool {
-		job, err := node.Store.VertexJob(context.Background(), graph.JobRequest{Op: graph.VertexGet, Vertex: v})
+		job, err := storetest.VertexJob(context.Background(), node.Store,
+			graph.JobRequest{Op: graph.VertexGet, Vertex: v})
 		return err == nil && job.State == want
 	})
 }
@@ -244,7 +246,7 @@ func TestEdgesToMarkedVerticesAreRejected(t *testing.T) {
 		{graph.VertexHide, graph.Vertex{Type: 1, ID: graph.MaxID + 1}}, {9, note},
 	} {
 		var invalid *graph.InvalidError
-		_, err := r.VertexJob(context.Background(), graph.JobRequest{Op: bad.op, Vertex: bad.v})
+		_, err := storetest.VertexJob(context.Background(), r, graph.JobRequest{Op: bad.op, Vertex: bad.v})
 		if !errors.As(err, &invalid) {
 			t.Errorf("operation %d on %v: %v", bad.op, bad.v, err)
 		}
@@ -281,10 +283,10 @@ func TestEdgesToRemoteMarkedVerticesAreRejected(t *testing.T) {
 	}
 	change := func(op graph.VertexOp, to graph.VertexState) {
 		t.Helper()
-		_, err := r.VertexJob(ctx, graph.JobRequest{Op: op, Vertex: note})
+		_, err := storetest.VertexJob(ctx, r, graph.JobRequest{Op: op, Vertex: note})
 		graphtest.Must(t, err)
 		poll.Until(t, "the note is "+to.String(), func() bool {
-			job, err := r.VertexJob(ctx, graph.JobRequest{Op: graph.VertexGet, Vertex: note})
+			job, err := storetest.VertexJob(ctx, r, graph.JobRequest{Op: graph.VertexGet, Vertex: note})
 			graphtest.Must(t, err)
 			return job.State == to
 		})
@@ -323,7 +325,8 @@ func TestDeleteHighDegreeVertex(t *testing.T) {
 	seen := []uint64{}
 	for n := uint64(1); ; n++ {
 		node.Add(2, n%500+1, n, 1)
-		job, err := node.Store.VertexJob(context.Background(), graph.JobRequest{Op: graph.VertexGet, Vertex: note})
+		job, err := storetest.VertexJob(context.Background(), node.Store,
+			graph.JobRequest{Op: graph.VertexGet, Vertex: note})
 		graphtest.Must(t, err)
 		if job.State == graph.VertexActive {
 			break

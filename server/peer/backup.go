@@ -86,6 +86,9 @@ func (k *backupServer) ReadExport(
 		Labeled:  mapSlice(req.GetLabeled(), exportedValueFromProto),
 		Counters: req.GetCounters(),
 		Edges:    graph.EdgeType(req.GetEdgeType()),
+		Hidden:   req.GetHidden(),
+		Owner:    graph.Vertex{Type: graph.VertexType(req.GetOwnerType()), ID: req.GetOwnerId()},
+		Stubs:    mapSlice(req.GetStubs(), stubFromProto),
 	}
 	x, err := k.local.ReadExport(ctx, snapshot.ID{Backup: req.GetBackup(), Shard: req.GetShard()}, q,
 		snapshot.ExportCursor{Row: req.GetRow(), Neighbor: req.GetNeighbor()})
@@ -101,10 +104,24 @@ func (k *backupServer) ReadExport(
 			return &peerv1.ExportedCounter{Counter: counterRefToProto(c.Counter), Value: counterValueToProto(c)}
 		}),
 		Values:   mapSlice(x.Values, exportedValueToProto),
+		Hidden:   mapSlice(x.Hidden, vertexJobToProto),
+		Stubs:    mapSlice(x.Stubs, stubToProto),
 		Row:      x.Next.Row,
 		Neighbor: x.Next.Neighbor,
 		Done:     x.Done,
 	}, nil
+}
+
+func stubToProto(s snapshot.Stub) *peerv1.EdgeStub {
+	return &peerv1.EdgeStub{SrcType: uint32(s.Src.Type), Src: s.Src.ID, Type: uint32(s.Type), Dst: s.Dst}
+}
+
+func stubFromProto(s *peerv1.EdgeStub) snapshot.Stub {
+	return snapshot.Stub{
+		Src:  graph.Vertex{Type: graph.VertexType(s.GetSrcType()), ID: s.GetSrc()},
+		Type: graph.EdgeType(s.GetType()),
+		Dst:  s.GetDst(),
+	}
 }
 
 func exportedValueToProto(v snapshot.ExportedValue) *peerv1.ExportedValue {
@@ -182,6 +199,10 @@ func (c *Client) ReadExport(
 		Labeled:    mapSlice(q.Labeled, exportedValueToProto),
 		Counters:   q.Counters,
 		EdgeType:   uint32(q.Edges),
+		Hidden:     q.Hidden,
+		OwnerType:  uint32(q.Owner.Type),
+		OwnerId:    q.Owner.ID,
+		Stubs:      mapSlice(q.Stubs, stubToProto),
 		Row:        from.Row,
 		Neighbor:   from.Neighbor,
 	})
@@ -197,6 +218,8 @@ func (c *Client) ReadExport(
 			}
 		}),
 		Values: mapSlice(r.GetValues(), exportedValueFromProto),
+		Hidden: mapSlice(r.GetHidden(), vertexJobFromProto),
+		Stubs:  mapSlice(r.GetStubs(), stubFromProto),
 		Counters: mapSlice(r.GetCounters(), func(e *peerv1.ExportedCounter) graph.CounterValue {
 			v := e.GetValue()
 			return graph.CounterValue{

@@ -343,8 +343,8 @@ func (n *mirrorNode) EditCounters(_ context.Context, edits []graph.CounterEdit) 
 	return answer[[]graph.EditResult](n, edits)
 }
 
-func (n *mirrorNode) VertexJob(_ context.Context, req graph.JobRequest) (graph.VertexJob, error) {
-	return answer[graph.VertexJob](n, req)
+func (n *mirrorNode) VertexJobs(_ context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {
+	return answer[[]graph.JobResult](n, reqs)
 }
 
 func (n *mirrorNode) ShardJobs(_ context.Context, shard uint32) (graph.ShardJobs, error) {

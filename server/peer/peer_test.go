@@ -171,10 +171,11 @@ func (e *fakeNode) ReadFills(ctx context.Context, wants []graph.FillRequest, got
 	return e.record(ctx, []any{wants})
 }
 
-func (e *fakeNode) VertexJob(ctx context.Context, req graph.JobRequest) (graph.VertexJob, error) {
-	return graph.VertexJob{
+func (e *fakeNode) VertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {
+	req := reqs[0]
+	return []graph.JobResult{{Job: graph.VertexJob{
 		Vertex: req.Vertex, State: graph.VertexHidden, Clearing: true, StartTime: 5, Total: 1 << 40, Done: 6,
-	}, e.record(ctx, []any{req.Op, req.Vertex, req.Clear})
+	}}}, e.record(ctx, []any{req.Op, req.Vertex, req.Clear})
 }
 
 var fakeMarks = []graph.ShardMarks{{Shard: 7, Filter: graph.VertexFilter{1, 2}}, {Shard: 0}}
@@ -429,15 +430,15 @@ func TestCallsRoundTrip(t *testing.T) {
 			return []any{head, at}, err
 		}, []any{ro, uint32(3), []graph.Slot{0, 4095}},
 			[]any{graph.ShardHead{Timeline: 77, Position: 9}, []graph.Position{5, 1 << 60}}},
-		{"VertexJob", func() ([]any, error) {
-			job, err := c.VertexJob(ctx, graph.JobRequest{
+		{"VertexJobs", func() ([]any, error) {
+			results, err := c.VertexJobs(ctx, []graph.JobRequest{{
 				Op: graph.VertexClear, Vertex: vertex, Clear: graph.Clear{Type: 3, Dir: graph.In, Before: 1 << 50},
-			})
-			return []any{job}, err
+			}})
+			return []any{results}, err
 		}, []any{graph.VertexClear, vertex, graph.Clear{Type: 3, Dir: graph.In, Before: 1 << 50}},
-			[]any{graph.VertexJob{
+			[]any{[]graph.JobResult{{Job: graph.VertexJob{
 				Vertex: vertex, State: graph.VertexHidden, Clearing: true, StartTime: 5, Total: 1 << 40, Done: 6,
-			}}},
+			}}}}},
 		{"VertexStates", func() ([]any, error) {
 			states := make([]graph.VertexState, 2)
 			marks, err := c.VertexStates(ctx, []graph.Vertex{vertex, {Type: 2, ID: 1 << 63}}, []uint32{7, 0}, states)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"slices"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/counter"
@@ -34,22 +35,11 @@ func serveWrite(ctx context.Context, local Local, req *peerv1.Request) (*peerv1.
 		ack, err := local.Deliver(ctx, body.Deliver.GetTo(), body.Deliver.GetDelivery())
 		return &peerv1.Response{Ack: ack}, err
 
-	case *peerv1.Request_ChangeVertex:
-		r := body.ChangeVertex
-		v := graph.Vertex{Type: graph.VertexType(r.GetVertexType()), ID: r.GetVertexId()}
-		c := graph.Clear{
-			Type:   graph.EdgeType(r.GetEdgeType()),
-			Dir:    graph.Direction(r.GetDirection()),
-			Before: r.GetBefore(),
-		}
-		job, err := local.VertexJob(ctx, graph.JobRequest{
-			Op:     graph.VertexOp(r.GetOp()),
-			Vertex: v,
-			Clear:  c,
-			Caller: r.GetCaller(),
-			ID:     writeIDFromProto(r),
-		})
-		return &peerv1.Response{Job: vertexJobToProto(job)}, err
+	case *peerv1.Request_VertexJobs:
+		results, err := local.VertexJobs(ctx, mapSlice(body.VertexJobs.GetRequests(), jobRequestFromProto))
+		return &peerv1.Response{Jobs: mapSlice(results, func(r graph.JobResult) *peerv1.JobResult {
+			return &peerv1.JobResult{Job: vertexJobToProto(r.Job), Error: encodeError(r.Err)}
+		})}, err
 	}
 
 	return nil, errUnsupportedRequest
@@ -133,14 +123,32 @@ func (c *Client) Deliver(ctx context.Context, to uint32, delivery []byte) ([]byt
 	return res.GetAck(), err
 }
 
-// VertexJob implements router.Service.
-func (c *Client) VertexJob(ctx context.Context, req graph.JobRequest) (graph.VertexJob, error) {
-	body := &peerv1.ChangeVertexRequest{
+// VertexJobs implements router.Service.
+func (c *Client) VertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error) {
+	isWrite := slices.ContainsFunc(reqs, func(req graph.JobRequest) bool { return req.Op != graph.VertexGet })
+	body := &peerv1.VertexJobsRequest{Requests: mapSlice(reqs, jobRequestToProto)}
+	res, err := c.call(ctx, isWrite,
+		&peerv1.Request{Class: peerv1.Request_WRITE, Body: &peerv1.Request_VertexJobs{VertexJobs: body}})
+	if err != nil {
+		return nil, err
+	}
+	if err := c.checkLen(len(res.GetJobs()), len(reqs)); err != nil {
+		return nil, err
+	}
+
+	return mapSlice(res.GetJobs(), func(r *peerv1.JobResult) graph.JobResult {
+		return graph.JobResult{Job: vertexJobFromProto(r.GetJob()), Err: decodeError(c.node, r.GetError())}
+	}), nil
+}
+
+func jobRequestToProto(req graph.JobRequest) *peerv1.JobRequest {
+	return &peerv1.JobRequest{
 		Op:         uint32(req.Op),
 		VertexType: uint32(req.Vertex.Type),
 		VertexId:   req.Vertex.ID,
 		EdgeType:   uint32(req.Clear.Type),
 		Direction:  uint32(req.Clear.Dir),
+		Since:      req.Clear.Since,
 		Before:     req.Clear.Before,
 		Caller:     req.Caller,
 		RequestId:  req.ID.Request,
@@ -150,8 +158,19 @@ func (c *Client) VertexJob(ctx context.Context, req graph.JobRequest) (graph.Ver
 		WriterHigh: binary.BigEndian.Uint64(req.ID.Writer[:]),
 		WriterLow:  binary.BigEndian.Uint64(req.ID.Writer[8:]),
 	}
+}
 
-	res, err := c.call(ctx, req.Op != graph.VertexGet,
-		&peerv1.Request{Class: peerv1.Request_WRITE, Body: &peerv1.Request_ChangeVertex{ChangeVertex: body}})
-	return vertexJobFromProto(res.GetJob()), err
+func jobRequestFromProto(r *peerv1.JobRequest) graph.JobRequest {
+	return graph.JobRequest{
+		Op:     graph.VertexOp(r.GetOp()),
+		Vertex: graph.Vertex{Type: graph.VertexType(r.GetVertexType()), ID: r.GetVertexId()},
+		Clear: graph.Clear{
+			Type:   graph.EdgeType(r.GetEdgeType()),
+			Dir:    graph.Direction(r.GetDirection()),
+			Since:  r.GetSince(),
+			Before: r.GetBefore(),
+		},
+		Caller: r.GetCaller(),
+		ID:     writeIDFromProto(r),
+	}
 }

@@ -85,7 +85,7 @@ func plantedBugs() []plantedBug {
 			{"graph/internal/state/jobs.go", "if !cmd.ID.IsSet()", "$OLD || $BUG"},
 		}},
 		{name: "forwarded job loses its writer", procedure: "delayed-jobs", edits: []sourceEdit{
-			{"server/peer/writes.go", "body := &peerv1.ChangeVertexRequest{",
+			{"server/peer/writes.go", "return &peerv1.JobRequest{",
 				"if $BUG { req.ID = graph.WriteID{} }; $OLD"},
 		}},
 		{name: "clear of a new string ID skips the shard", procedure: "delayed-jobs", edits: []sourceEdit{

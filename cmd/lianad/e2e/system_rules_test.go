@@ -131,15 +131,15 @@ func (m *systemModel) losesAtDestination(mu edgeMutation) bool {
 	return mu.edge.kind.byTime && mu.value.time <= m.clearedAt[mu.edge.lists()[1]]
 }
 
-// clearEdges deletes the edges of a list that are older than before, and returns them.
-func (m *systemModel) clearEdges(l modelList, before int64) (edges []modelEdge) {
+// clearEdges deletes the edges of a list that are in a period, and returns them.
+func (m *systemModel) clearEdges(l modelList, since, before int64) (edges []modelEdge) {
 	for _, t := range m.schema.variants(l.kind.name) {
 		if !l.in || t == l.kind {
 			m.rememberClear(modelList{kind: t, id: l.id, in: l.in}, before-1)
 		}
 	}
 	for _, peer := range m.vertices(m.schema.neighborTypes(l)...) {
-		if e := l.edge(peer); m.stored[e].exists() && m.stored[e].time < before {
+		if e := l.edge(peer); m.stored[e].exists() && since <= m.stored[e].time && m.stored[e].time < before {
 			m.setEdge(e, edgeValue{}, false)
 			edges = append(edges, e)
 		}

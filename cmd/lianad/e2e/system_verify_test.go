@@ -36,6 +36,7 @@ func systemChecks() []systemCheck {
 		{"replicas", (*systemRun).checkReplicas},
 		{"Admin.ExportEdges Admin.ExportCounters", (*systemRun).checkExport},
 		{"Admin.ExportVertices", (*systemRun).checkExportedCounts},
+		{"Admin.ListHiddenVertices", (*systemRun).checkHiddenVertices},
 		{"Changes.Watch", (*systemRun).checkWatcher},
 		{"Sink.GetSinkStatus Sink.ResumeSink", (*systemRun).checkSink},
 		{"rankings", (*systemRun).checkRankings},
@@ -275,6 +276,29 @@ func (s *systemRun) checkExportOf(ctx context.Context, d *daemon) error {
 		}
 	}
 	return errors.Join(s.checkCopy(got), checkOneOf("duplicate rows", rows-len(got), 0))
+}
+
+// checkHiddenVertices compares the list of hidden vertices with the vertices whose state the models know.
+func (s *systemRun) checkHiddenVertices(rng *rand.Rand) error {
+	return s.retry(rng, func(ctx context.Context, d *daemon) error {
+		messages, err := receiveAll(d.admin.ListHiddenVertices(ctx, &pb.ListHiddenVerticesRequest{}))
+		if err != nil {
+			return err
+		}
+
+		listed := map[vertexName]bool{}
+		for _, m := range messages {
+			for _, hidden := range m.GetVertices() {
+				listed[vertexOf(hidden.GetVertex())] = true
+			}
+		}
+		for _, c := range s.clients {
+			for v, hidden := range c.model.hidden {
+				err = errors.Join(err, checkOneOf(v, listed[v], hidden))
+			}
+		}
+		return err
+	})
 }
 
 // checkExportedCounts compares the exported numbers of incoming likes with the model.

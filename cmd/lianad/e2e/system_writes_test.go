@@ -30,6 +30,7 @@ func systemWrites() []clientOp {
 		{"Graph.MutateEdges", 6, (*systemClient).mutateEdges},
 		{"Graph.StreamMutations", 2, (*systemClient).streamMutations},
 		{"Graph.HideVertex Graph.UnhideVertex Graph.DeleteVertex Graph.GetVertexJob", 2, (*systemClient).changeVertex},
+		{"job for a list of vertices", 1, (*systemClient).changeVertices},
 		{"Graph.ClearEdges", 1, (*systemClient).clearEdges},
 		{"add an edge to a hidden vertex", 1, (*systemClient).addToHiddenVertex},
 		{"Counters.IncrBy Counters.IncrByBatch", 5, (*systemClient).increment},
@@ -89,18 +90,58 @@ func (c *systemClient) runVertexJob(op vertexOp, v vertexName) error {
 	return err
 }
 
+// changeVertices hides, unhides or deletes several vertices with one call.
+func (c *systemClient) changeVertices() error {
+	op := drawFrom(c.rng, vertexHide, vertexUnhide, vertexUnhide, vertexDelete)
+	var vertices []vertexName
+	var keys []any
+	var batch *pb.VertexBatch
+	for range 3 {
+		if v := c.drawVertex(); c.mayChangeVertex(v) {
+			vertices = append(vertices, v)
+			keys = append(keys, v)
+			batch = batch.Append(v.ref())
+		}
+	}
+	if batch == nil {
+		return nil
+	}
+
+	c.logf("  %s %v", op, vertices)
+	_, err := c.write(keys, func(ctx context.Context, d *daemon) (string, error) {
+		return "", op.start(ctx, d, nil, batch)
+	})
+	if err != nil {
+		return err
+	}
+
+	for _, v := range vertices {
+		err = errors.Join(err, c.awaitVertexJob(op, v))
+	}
+	for _, v := range vertices {
+		c.recent = c.model.changeVertex(op, v)
+	}
+	slices.SortFunc(c.recent, func(a, b modelEdge) int { return strings.Compare(a.String(), b.String()) })
+	return err
+}
+
+// start starts the job of v or of batch.
+func (op vertexOp) start(ctx context.Context, d *daemon, v *pb.Vertex, batch *pb.VertexBatch) (err error) {
+	switch op {
+	case vertexDelete:
+		_, err = d.graph.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: v, Vertices: batch})
+	case vertexHide:
+		_, err = d.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertex: v, Vertices: batch})
+	default:
+		_, err = d.graph.UnhideVertex(ctx, &pb.UnhideVertexRequest{Vertex: v, Vertices: batch})
+	}
+	return err
+}
+
 func (c *systemClient) startVertexJob(op vertexOp, v vertexName) (repeated bool, _ error) {
 	c.logf("  %s %v", op, v)
-	return c.write([]any{v}, func(ctx context.Context, d *daemon) (_ string, err error) {
-		switch op {
-		case vertexDelete:
-			_, err = d.graph.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertex: v.ref()})
-		case vertexHide:
-			_, err = d.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertex: v.ref()})
-		default:
-			_, err = d.graph.UnhideVertex(ctx, &pb.UnhideVertexRequest{Vertex: v.ref()})
-		}
-		return "", err
+	return c.write([]any{v}, func(ctx context.Context, d *daemon) (string, error) {
+		return "", op.start(ctx, d, v.ref(), nil)
 	})
 }
 
@@ -115,7 +156,7 @@ func (c *systemClient) awaitVertexJob(op vertexOp, v vertexName) error {
 	})
 }
 
-// clearEdges deletes all edges of a list, or those before a time.
+// clearEdges deletes all edges of a list, or those in a period.
 func (c *systemClient) clearEdges() error {
 	l := c.drawList()
 	if !l.in {
@@ -127,6 +168,10 @@ func (c *systemClient) clearEdges() error {
 	}
 	req := &pb.ClearEdgesRequest{
 		Vertex: v.ref(), Type: k.Type, Direction: k.Direction, Before: drawFrom(c.rng, 0, c.drawTime(), c.drawTime()),
+	}
+	// The model does not remember cleared periods. TestClearsByTimeIgnoreOrder covers those.
+	if since := c.drawTime(); since < req.Before && !l.kind.byTime {
+		req.Since = since
 	}
 	c.logf("  %v", req)
 	if _, err := c.write([]any{v}, func(ctx context.Context, d *daemon) (string, error) {
@@ -140,7 +185,8 @@ func (c *systemClient) clearEdges() error {
 		op = vertexHide
 	}
 	err := c.awaitVertexJob(op, v) // The state of the vertex must not change.
-	if c.recent = c.model.clearEdges(l, cmp.Or(req.Before, time.Now().UnixMicro())); len(c.recent) > 0 {
+	c.recent = c.model.clearEdges(l, req.Since, cmp.Or(req.Before, time.Now().UnixMicro()))
+	if len(c.recent) > 0 {
 		c.s.count("cleared edges")
 	}
 	return err

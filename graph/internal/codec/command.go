@@ -30,9 +30,9 @@ const (
 	CmdSkip          byte = 0x21 // Skip
 	CmdSetRetention  byte = 0x29 // SetRetention
 	CmdBackfill      byte = 0x30 // BackfillStep
-	CmdMark          byte = 0x31 // MarkCommand
-	CmdJobStep       byte = 0x32 // JobStep
-	CmdJobEnd        byte = 0x33 // JobEnd
+	CmdMark          byte = 0x31 // MarkCommands
+	CmdJobStep       byte = 0x32 // []JobStep
+	CmdJobEnd        byte = 0x33 // []JobEnd
 	CmdStreamEnd     byte = 0x34 // slot
 	CmdPurge         byte = 0x35 // PurgeStep
 	CmdDrain         byte = 0x36 // Drain

@@ -56,7 +56,7 @@ func TestDecodeRejectsInvalidValues(t *testing.T) {
 		"integer overflow":   decodeError[graph.EdgeType](uint64(1 << 16)),
 		"slot":               decodeError[Split](Split{At: graph.NumSlots}),
 		"huge count":         decodeError[[]graph.EdgeName](uint64(1 << 40)),
-		"vertex operation":   decodeError[MarkCommand](MarkCommand{Op: 99}),
+		"vertex operation":   decodeError[MarkCommands](MarkCommands{{Op: graph.VertexHide}, {Op: 99}}),
 		"forward list":       decodeError[ClearList](ClearList{graph.ListKey{Dir: graph.Out}}),
 		"free-form counter":  decodeError[Adjustment](Adjustment{Counter: graph.CounterRef{Key: "k"}}),
 		"checkpoint":         decodeError[Checkpoint](Checkpoint(0)),

@@ -118,11 +118,23 @@ func (p JobCursor) HasNotPassed(l graph.ListKey) bool {
 // type. Lists of hidden edges come first.
 func jobOrder(d graph.Direction) int { return (int(d) + 2) % 4 }
 
-// MarkCommand is the command that starts a job to delete, hide, unhide or clear a vertex.
+// MarkCommand starts a job to delete, hide, unhide or clear a vertex.
 type MarkCommand graph.JobRequest
 
-// Encode returns the command encoded for the Raft log.
-func (c MarkCommand) Encode() []byte { return encode(CmdMark, c) }
+// MarkCommands is the body of a CmdMark.
+type MarkCommands []MarkCommand
+
+// EncodeMarks returns the command that starts jobs.
+func EncodeMarks(cmds ...MarkCommand) []byte { return encode(CmdMark, cmds) }
+
+func (cmds MarkCommands) validate() error {
+	for _, c := range cmds {
+		if err := c.validate(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 func (c MarkCommand) validate() error {
 	if c.Op == graph.VertexGet || c.Op > graph.VertexClear {
@@ -136,7 +148,7 @@ func (c MarkCommand) validate() error {
 
 // Args encodes the fields that must be identical in a retry. A retry may use another API key.
 func (c MarkCommand) Args() []byte {
-	return MarkCommand{Op: c.Op, Vertex: c.Vertex, Clear: c.Clear}.Encode()
+	return encode(CmdMark, MarkCommand{Op: c.Op, Vertex: c.Vertex, Clear: c.Clear})
 }
 
 // markEffect is the saved result of a MarkCommand that has an ID.
@@ -179,8 +191,8 @@ func DecodeMarkResult(v graph.Vertex, saved []byte) (MarkResult, error) {
 	return MarkResult{Job: effect.Job, Rejected: rejections[effect.Rejection]}, nil
 }
 
-// JobStep is the command that continues a vertex's job. From is the
-// cursor to start at, and Edges is the maximum number of edges to process.
+// JobStep continues a vertex's job. From is the cursor to start at, and Edges is the maximum number of edges to
+// process.
 type JobStep struct {
 	Vertex graph.Vertex
 	Job    uint64
@@ -188,14 +200,14 @@ type JobStep struct {
 	Edges  uint64
 }
 
-// Encode returns the command encoded for the Raft log.
-func (c JobStep) Encode() []byte { return encode(CmdJobStep, c) }
+// EncodeJobSteps returns the command that continues jobs.
+func EncodeJobSteps(steps ...JobStep) []byte { return encode(CmdJobStep, steps) }
 
-// JobEnd is the command that completes a vertex job.
+// JobEnd completes a vertex job.
 type JobEnd struct {
 	Vertex graph.Vertex
 	Job    uint64
 }
 
-// Encode returns the command encoded for the Raft log.
-func (c JobEnd) Encode() []byte { return encode(CmdJobEnd, c) }
+// EncodeJobEnds returns the command that completes jobs.
+func EncodeJobEnds(ends ...JobEnd) []byte { return encode(CmdJobEnd, ends) }

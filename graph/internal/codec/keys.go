@@ -127,6 +127,11 @@ func IsCounterKey(key []byte) bool {
 	return ofVertex || freeForm
 }
 
+// MarkPrefix returns the prefix of the keys of a slot's marks.
+func MarkPrefix(slot graph.Slot) []byte {
+	return binary.BigEndian.AppendUint32(nil, uint32(slot)<<16|TypeMark)
+}
+
 // MarkKey appends the key of the row that holds a vertex's state and job progress (see Mark).
 func MarkKey(b []byte, v graph.Vertex) []byte {
 	b = binary.BigEndian.AppendUint16(b, uint16(graph.SlotOf(v)))

@@ -51,7 +51,7 @@ var layouts = indexLayouts(
 	layoutOf[UploadCommand]("Op UploadID Source Types Position Schema Part FeatureLevel Until"),
 	layoutOf[UploadState]("Upload Restore Load"),
 
-	layoutOf[graph.Clear]("Type Dir Before"),
+	layoutOf[graph.Clear]("Type Dir Before Since"),
 	layoutOf[graph.CounterRef]("Vertex Metric Key"),
 	layoutOf[graph.EdgeName]("Type Src Dst Hidden"),
 	layoutOf[graph.ListKey]("Vertex Type Dir"),

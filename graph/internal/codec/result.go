@@ -90,8 +90,7 @@ func DecodeDeliverResults(b []byte) (results []DeliverResult, err error) {
 	return results, nil
 }
 
-// MarkResult is the result of CmdMark, which deletes, hides or unhides a vertex. Rejected is nil if
-// the requested change is complete or in progress.
+// MarkResult is the result of a MarkCommand. Rejected is nil if the requested change is complete or in progress.
 type MarkResult struct {
 	Job      graph.VertexJob
 	NotOwned bool // the shard does not own the vertex, or does not know its type

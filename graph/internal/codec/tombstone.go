@@ -3,6 +3,7 @@ package codec
 import (
 	"encoding/binary"
 	"math"
+	"slices"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/counter"
@@ -29,4 +30,15 @@ func TombstoneRef(l graph.ListKey, neighbor uint64) counter.Ref {
 	slot := uint16(graph.SlotOf(l.Vertex))
 	row := AppendVertexKey(append(TombstonePrefix(slot, l.Type), byte(l.Dir)), l.Vertex)
 	return counter.Ref{Slot: slot, Row: binary.BigEndian.AppendUint64(row, neighbor)}
+}
+
+// PeriodTombstoneRefs returns the counters that hold the start and the end of a period that was cleared from l.
+// The most recently cleared period has the index 0.
+//
+//	the key of the list's tombstone | 2 × index, plus 1 for the end [1]
+func PeriodTombstoneRefs(l graph.ListKey, index int) (since, before counter.Ref) {
+	list := TombstoneRef(l, AllNeighbors)
+	since = counter.Ref{Slot: list.Slot, Row: append(slices.Clip(list.Row), byte(2*index))}
+	before = counter.Ref{Slot: list.Slot, Row: append(list.Row, byte(2*index+1))}
+	return since, before
 }

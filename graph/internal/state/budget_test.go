@@ -99,7 +99,7 @@ func TestCommandsShareTheBudgetOfAnEntry(t *testing.T) {
 	s.workLimit = 6
 	toggle := graph.Mutation{Op: graph.OpToggle, Type: 1, Src: user, Dst: note, Time: 1}
 	batch := graphtest.MutateCommand(slices.Repeat([]graph.Mutation{toggle}, 10)...)
-	mark := codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 1, ID: user}}.Encode()
+	mark := codec.EncodeMarks(codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 1, ID: user}})
 	edit := graphtest.EditCommand("", graph.CounterEdit{Counter: graph.CounterRef{Key: "k"}, Kind: counter.Put})
 	results := s.apply(m, true, batch, batch, batch, batch, batch, mark, edit, s.nextDelivery(1, 0, 1).Encode())
 
@@ -200,13 +200,13 @@ func TestReceiptsOfDeletedVertexAreRemovedInSteps(t *testing.T) {
 		m := s.machines[0]
 		s.apply(m, true, graphtest.EditCommand("", edits[:5000]...))
 		s.apply(m, commit, graphtest.EditCommand("", edits[5000:]...))
-		s.apply(m, commit, codec.MarkCommand{Op: graph.VertexDelete, Vertex: note}.Encode())
+		s.apply(m, commit, codec.EncodeMarks(codec.MarkCommand{Op: graph.VertexDelete, Vertex: note}))
 		job := m.Applied().Jobs[0]
-		s.apply(m, commit, codec.JobStep{Vertex: note, Job: job.Job, From: job.Cursor, Edges: 1}.Encode())
+		s.apply(m, commit, codec.EncodeJobSteps(codec.JobStep{Vertex: note, Job: job.Job, From: job.Cursor, Edges: 1}))
 		var remaining []int
 		var keys strings.Builder
 		for len(m.Applied().Jobs) > 0 && len(remaining) < 10 {
-			s.apply(m, true, codec.JobEnd{Vertex: note, Job: job.Job}.Encode())
+			s.apply(m, true, codec.EncodeJobEnds(codec.JobEnd{Vertex: note, Job: job.Job}))
 			n := 0
 			graphtest.Must(t, kv.ForEach(s.store, kv.PrefixSpan(codec.ReceiptPrefix(note)), func(key, _ []byte) error {
 				n++

@@ -17,10 +17,13 @@ import (
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 )
 
-// randomClear selects a list and a time in the ranges that graphtest.RandomMutation uses.
+// randomClear selects a list and a period in the ranges that graphtest.RandomMutation uses.
 func randomClear(rng *rand.Rand, types ...graph.EdgeType) (graph.Vertex, graph.Clear) {
 	def := graphtest.EdgeDef(types[rng.Intn(len(types))])
 	c := graph.Clear{Type: def.ID, Dir: graph.Direction(rng.Intn(2)), Before: 1 + rng.Int63n(55)}
+	if rng.Intn(2) == 0 {
+		c.Since = rng.Int63n(c.Before)
+	}
 	v := graph.Vertex{Type: def.From, ID: uint64(rng.Intn(6))}
 	if c.Dir == graph.In {
 		v.Type = def.To
@@ -50,7 +53,7 @@ func (s *jobCluster) isBeingCleared(k graphtest.EdgeKey) bool {
 
 func (s *jobCluster) startJob(req graph.JobRequest, commit bool) codec.MarkResult {
 	s.t.Helper()
-	return s.apply(s.owner(req.Vertex), commit, codec.MarkCommand(req).Encode())[0].(codec.MarkResult)
+	return s.apply(s.owner(req.Vertex), commit, codec.EncodeMarks(codec.MarkCommand(req)))[0].([]codec.MarkResult)[0]
 }
 
 // clearEdges starts a clear job and updates the model if the shard accepts it.
@@ -59,7 +62,7 @@ func (s *jobCluster) clearEdges(v graph.Vertex, c graph.Clear, commit bool) code
 	res := s.startJob(graph.JobRequest{Op: graph.VertexClear, Vertex: v, Clear: c}, commit)
 	for k, e := range s.model {
 		tooNew := c.Before != 0 && e.Time >= c.Before
-		if res.Rejected != nil || !inClearedList(k, v, c) || tooNew {
+		if res.Rejected != nil || !inClearedList(k, v, c) || tooNew || e.Time < c.Since {
 			continue
 		}
 		delete(s.model, k)
@@ -105,6 +108,52 @@ func TestLateClearRequestSparesNewEdge(t *testing.T) {
 		s.write(add, true)
 		s.model.Apply(add)
 		s.finishAndVerify()
+	}
+}
+
+// The source moves an edge out of the period while the clear's request is in flight.
+func TestClearOfPeriodSparesEdgeThatLeftIt(t *testing.T) {
+	s := newJobCluster(t, 2)
+	x, n := graphtest.CrossShardPair()
+	s.mutateEdge(likeAt(graph.OpAdd, x, n, 20), true)
+	s.drain()
+
+	s.clearEdges(graph.Vertex{Type: 2, ID: n}, graph.Clear{Type: 1, Dir: graph.In, Since: 10, Before: 30}, true)
+	s.finishScan(1)
+	s.write(likeAt(graph.OpUpdate, x, n, 5), true)
+	s.model.Apply(likeAt(graph.OpAdd, x, n, 5))
+	s.finishAndVerify()
+}
+
+// A list remembers its last eight cleared periods. They defeat no write before, between or after them.
+func TestClearedPeriodsDefeatOnlyTheirOwnAdds(t *testing.T) {
+	for _, dir := range []graph.Direction{graph.Out, graph.In} {
+		s := newByTimeCluster(t, 2)
+		v := graph.Vertex{Type: 1 + graph.VertexType(dir), ID: 30}
+		for i := range int64(9) {
+			s.clearEdges(v, graph.Clear{Type: 1, Dir: dir, Since: 3*i + 1, Before: 3*i + 3}, true)
+			s.finishJobs()
+		}
+
+		for at := int64(1); at < 30; at++ {
+			add := likeAt(graph.OpAdd, v.ID, uint64(at), at)
+			if dir == graph.In {
+				add.Src, add.Dst = add.Dst, add.Src
+			}
+			s.write(add, true)
+			if forgotten := at < 3; forgotten || at%3 == 0 || at > 27 {
+				s.model.Apply(add)
+			}
+		}
+		s.finishAndVerify()
+
+		s.clockOffset += 3 * time.Hour.Microseconds()
+		for _, m := range s.machines {
+			s.apply(m, true, []byte{codec.CmdExpire})
+		}
+		if n := s.countTombstones(); n != 0 {
+			t.Errorf("%d tombstones remain after the window", n)
+		}
 	}
 }
 
@@ -158,6 +207,7 @@ func TestClearAndOtherJobs(t *testing.T) {
 		t.Errorf("clear with a later time: got job %+v, want two edges", job)
 	}
 	expect("clear of another list", s.clearEdges(user, graph.Clear{Type: 4}, true), graph.ErrVertexBusy)
+	expect("clear of another period", s.clearEdges(user, graph.Clear{Type: 1, Since: 2}, true), graph.ErrVertexBusy)
 	expect("hide during a clear", s.markVertex(graph.VertexHide, user, true), graph.ErrVertexBusy)
 	s.finishAndVerify()
 
@@ -239,7 +289,7 @@ func (s *jobCluster) randomEvents(rng *rand.Rand) (events []func()) {
 		}
 		for k, e := range s.model {
 			vertexDeleted := req.Op == graph.VertexDelete && k.Touches(v)
-			cleared := inClearedList(k, v, c) && e.Time < c.Before
+			cleared := inClearedList(k, v, c) && c.Since <= e.Time && e.Time < c.Before
 			if e.Time <= deleted[k] || vertexDeleted || cleared {
 				delete(s.model, k)
 			}

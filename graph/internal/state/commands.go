@@ -106,14 +106,14 @@ var commands = [256]command{
 	codec.CmdPurge: decoded(droppedInRestore, func(m *Machine, c codec.PurgeStep) (any, error) {
 		return nil, m.purge.applyStep(c)
 	}),
-	codec.CmdMark: decoded(fromClients, func(m *Machine, c codec.MarkCommand) (any, error) {
-		return m.jobs.applyMark(c)
+	codec.CmdMark: decoded(fromClients, func(m *Machine, c codec.MarkCommands) (any, error) {
+		return m.jobs.applyMarks(c)
 	}),
-	codec.CmdJobStep: decoded(droppedInRestore, func(m *Machine, c codec.JobStep) (any, error) {
-		return nil, m.jobs.applyStep(c)
+	codec.CmdJobStep: decoded(droppedInRestore, func(m *Machine, c []codec.JobStep) (any, error) {
+		return nil, applyEach(c, m.jobs.applyStep)
 	}),
-	codec.CmdJobEnd: decoded(droppedInRestore, func(m *Machine, c codec.JobEnd) (any, error) {
-		return nil, m.jobs.applyEnd(c)
+	codec.CmdJobEnd: decoded(droppedInRestore, func(m *Machine, c []codec.JobEnd) (any, error) {
+		return nil, applyEach(c, m.jobs.applyEnd)
 	}),
 	codec.CmdRepairInverse: decoded(fromPeers, func(m *Machine, c []graph.EdgeName) (any, error) {
 		return m.repairResult(m.edges.applyRepairInverse(c))
@@ -150,6 +150,15 @@ func decoded[T any](flags commandFlags, apply func(*Machine, T) (any, error)) co
 		c.remote = checkWith(codec.Decode[T])
 	}
 	return c
+}
+
+func applyEach[T any](items []T, apply func(T) error) error {
+	for _, item := range items {
+		if err := apply(item); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func checkWith[T any](decode func([]byte) (T, error)) func([]byte) error {

@@ -49,6 +49,15 @@ func (ew *edgeWriter) resolveConflict(w *write, allowOld bool) (graph.Outcome, e
 		return graph.Unchanged, nil
 	}
 
+	cleared, err := ew.isInClearedPeriod(w.list(), w.edge.Time)
+	if err != nil {
+		return 0, err
+	}
+	if cleared && !w.newest {
+		_, err := ew.delete(w.forwardEdge, deletion{time: w.edge.Time, cause: graph.CauseJob})
+		return graph.Unchanged, err
+	}
+
 	w.op = graph.OpUpsert
 	return 0, nil
 }
@@ -83,6 +92,7 @@ func (ew *edgeWriter) isFromWrongClock(t int64) bool {
 // it, so it wins against them even if their clients' clocks were ahead.
 func (ew *edgeWriter) assignTime(w *write) error {
 	w.edge.Time = ew.log.clock.next(ew.meta.clock.Now)
+	w.newest = true
 	if w.def.ConflictWindow == 0 {
 		return nil
 	}
@@ -97,22 +107,37 @@ func (ew *edgeWriter) assignTime(w *write) error {
 	return err
 }
 
-// resolveInverseConflict requests the deletion of a new inverse edge if it loses against the tombstone of its list.
+// resolveInverseConflict requests the deletion of an added or updated inverse edge if it loses against a tombstone
+// of its list.
 func (ew *edgeWriter) resolveInverseConflict(rec *codec.Record) error {
+	if rec.Kind != codec.RecAdd && rec.Kind != codec.RecUpdate {
+		return nil
+	}
 	if rec.Newest {
 		return nil // If the add preceded the job, the job waits for its delivery and deletes it.
 	}
 	if def, ok := ew.meta.schema.EdgeTypeByID(rec.List.Type); !ok || def.ConflictWindow == 0 {
 		return nil
 	}
-	deleted, err := ew.tombstone(rec.List, codec.AllNeighbors)
+
+	if rec.Kind == codec.RecAdd {
+		deleted, err := ew.tombstone(rec.List, codec.AllNeighbors)
+		if err != nil {
+			return err
+		}
+		if deleted >= rec.Time {
+			return ew.request(deleteRequest(codec.DeleteUpToTime, deleted), rec.List, rec.Neighbor)
+		}
+	}
+
+	cleared, err := ew.isInClearedPeriod(rec.List, rec.Time)
 	if err != nil {
 		return err
 	}
-	if deleted < rec.Time {
+	if !cleared {
 		return nil
 	}
-	return ew.request(deleteRequest(codec.DeleteUpToTime, deleted), rec.List, rec.Neighbor)
+	return ew.request(deleteRequest(codec.DeleteAtTime, rec.Time), rec.List, rec.Neighbor)
 }
 
 // rememberDelete leaves a tombstone for the edge to neighbor in l, or for codec.AllNeighbors, if the

@@ -139,7 +139,7 @@ func TestReplicasAgreeOnContradictoryRecords(t *testing.T) {
 				if step%100 == 99 {
 					clear := graph.Clear{Type: likes.Type, Dir: graph.In, Before: int64(2 + step/100)}
 					mark := codec.MarkCommand{Vertex: likes.Vertex, Op: graph.VertexClear, Clear: clear}
-					graphtest.MustApply(t, r.Machine, 1, mark.Encode())
+					graphtest.MustApply(t, r.Machine, 1, codec.EncodeMarks(mark))
 				}
 				if rng.IntN(3) == 0 {
 					graphtest.Commit(t, r.Machine)
@@ -206,13 +206,13 @@ func TestUnhideAsksTheDestinationThatStillHidesAnEdge(t *testing.T) {
 	graphtest.MustApply(t, m, 1, totals.Encode())
 
 	for _, op := range []graph.VertexOp{graph.VertexHide, graph.VertexUnhide} {
-		graphtest.MustApply(t, m, 1, codec.MarkCommand{Vertex: list.Vertex, Op: op}.Encode())
+		graphtest.MustApply(t, m, 1, codec.EncodeMarks(codec.MarkCommand{Vertex: list.Vertex, Op: op}))
 	}
 
 	before := m.Stream(1).Last
 	mark := m.Marks()[list.Vertex]
 	step := codec.JobStep{Vertex: list.Vertex, Job: mark.Job, From: mark.Cursor, Edges: 2}
-	graphtest.MustApply(t, m, 2, step.Encode())
+	graphtest.MustApply(t, m, 2, codec.EncodeJobSteps(step))
 	if m.Stream(1).Last == before {
 		t.Error("the job has sent nothing to the destination's shard")
 	}

@@ -206,9 +206,6 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 		if err == nil && !matched {
 			// The list may be corrupt. A change that was skipped for that reason causes a mismatch later.
 			if err = ew.repairMismatch(rec); err == nil {
-				if rec.Kind != codec.RecAdd {
-					return nil
-				}
 				return ew.resolveInverseConflict(rec)
 			}
 		}
@@ -226,11 +223,10 @@ func (ew *edgeWriter) applyInverse(rec *codec.Record) error {
 		return err
 	}
 
-	if rec.Kind != codec.RecAdd {
-		return nil
-	}
-	if err := ew.enforceMark(rec); err != nil {
-		return err
+	if rec.Kind == codec.RecAdd {
+		if err := ew.enforceMark(rec); err != nil {
+			return err
+		}
 	}
 	return ew.resolveInverseConflict(rec)
 }

@@ -130,22 +130,25 @@ func TestFormatsMatchGolden(t *testing.T) {
 		{DerivedName: codec.DerivedName{Vertex: 1, Metric: 2}, UpTo: codec.PrefixOf(note)},
 		{DerivedName: codec.DerivedName{Vertex: 3, Metric: 4}, UpTo: codec.VertexPrefix{}},
 	}.Encode())
-	line("cmd clear", codec.MarkCommand{
-		Op: graph.VertexClear, Vertex: note, Clear: graph.Clear{Type: 1, Dir: graph.In, Before: 300},
-	}.Encode())
-	line("cmd mark", codec.MarkCommand{Op: graph.VertexHide, Vertex: note}.Encode())
-	line("cmd mark with a writer", codec.MarkCommand{
+	line("cmd clear", codec.EncodeMarks(codec.MarkCommand{
+		Op: graph.VertexClear, Vertex: note, Clear: graph.Clear{Type: 1, Dir: graph.In, Since: 200, Before: 300},
+	}))
+	line("cmd mark", codec.EncodeMarks(codec.MarkCommand{Op: graph.VertexHide, Vertex: note}))
+	line("cmd mark with a writer", codec.EncodeMarks(codec.MarkCommand{
 		Op: graph.VertexHide, Vertex: note, ID: graph.WriteID{Writer: [16]byte{1, 15: 200}, Sequence: 7, Late: true},
-	}.Encode())
+	}))
 	savedMark, _ := codec.EncodeMarkResult(codec.MarkResult{
 		Job:      graph.VertexJob{State: graph.VertexHiding, StartTime: 9, Total: 5, Done: 2, Caller: "k"},
 		Rejected: graph.ErrVertexBusy,
 	})
 	line("saved mark result", savedMark)
-	line("cmd step", codec.JobStep{
+	line("cmd step", codec.EncodeJobSteps(codec.JobStep{
 		Vertex: note, Job: 77, From: codec.JobCursor{Type: 3, Dir: graph.HiddenIn, Next: 1 << 40}, Edges: 128,
-	}.Encode())
-	line("cmd end", codec.JobEnd{Vertex: note, Job: 77}.Encode())
+	}))
+	line("cmd end", codec.EncodeJobEnds(codec.JobEnd{Vertex: note, Job: 77}))
+	periodStart, periodEnd := codec.PeriodTombstoneRefs(graph.ListKey{Vertex: note, Type: 3, Dir: graph.In}, 1)
+	line("cleared period start key", periodStart.Row)
+	line("cleared period end key", periodEnd.Row)
 	line("cmd stream end", codec.EncodeStreamEnd(4095))
 	line("cmd drain", codec.Drain{Position: 300, EdgeTime: 7}.Encode())
 	line("key edge expiry", codec.EdgeExpiry{Time: 300, List: graphtest.EdgeDef(1).ForwardList(42), Neighbor: 7}.Key())
@@ -266,11 +269,15 @@ func sampleUploadState() codec.UploadState {
 
 // fuzzFields checks that a value that decodes from b survives a round trip.
 func fuzzFields[T interface{ Encode() []byte }](t *testing.T, b []byte) {
+	fuzzEncoding(t, b, T.Encode)
+}
+
+func fuzzEncoding[T any](t *testing.T, b []byte, encode func(T) []byte) {
 	v, err := codec.Decode[T](b)
 	if err != nil {
 		return
 	}
-	again, err := codec.Decode[T](v.Encode()[1:])
+	again, err := codec.Decode[T](encode(v)[1:])
 	if err != nil {
 		t.Fatalf("round trip of %+v: %v", v, err)
 	}
@@ -509,9 +516,9 @@ func FuzzDecoders(f *testing.F) {
 		_, _ = codec.DecodeBackfills(b)
 		fuzzFields[codec.BackfillStep](t, b)
 		_, _ = codec.DecodeMark(b)
-		fuzzFields[codec.MarkCommand](t, b)
-		fuzzFields[codec.JobStep](t, b)
-		fuzzFields[codec.JobEnd](t, b)
+		fuzzEncoding(t, b, func(c codec.MarkCommands) []byte { return codec.EncodeMarks(c...) })
+		fuzzEncoding(t, b, func(c []codec.JobStep) []byte { return codec.EncodeJobSteps(c...) })
+		fuzzEncoding(t, b, func(c []codec.JobEnd) []byte { return codec.EncodeJobEnds(c...) })
 		_, _ = codec.DecodeTotals(b)
 		_, _ = codec.Decode[[]graph.EdgeName](b)
 		fuzzFields[codec.UploadCommand](t, b)
@@ -560,8 +567,8 @@ func FuzzApply(f *testing.F) {
 	inc := sampleIncrements()
 	for _, seed := range [][]byte{
 		inc, codec.EncodeMutate(sampleMutations(), []int{0, 1, 2}), {codec.CmdExpire}, {codec.CmdRecover},
-		codec.MarkCommand{Op: graph.VertexDelete, Vertex: graph.Vertex{Type: 1, ID: 2}}.Encode(),
-		codec.JobStep{Vertex: graph.Vertex{Type: 1, ID: 2}, Edges: 9}.Encode(), codec.EncodeStreamEnd(3),
+		codec.EncodeMarks(codec.MarkCommand{Op: graph.VertexDelete, Vertex: graph.Vertex{Type: 1, ID: 2}}),
+		codec.EncodeJobSteps(codec.JobStep{Vertex: graph.Vertex{Type: 1, ID: 2}, Edges: 9}), codec.EncodeStreamEnd(3),
 		codec.Drain{Position: 3}.Encode(), codec.EncodeRepairInverse([]graph.EdgeName{{Type: 1, Src: 1, Dst: 2}}),
 		codec.EncodeCheckpoint(9), codec.EncodeIntern([]graph.StringID{{Type: 1, Text: "a"}}, []int{0}),
 		sampleAdjustment().Encode(), codec.Skip{From: 1, To: 2}.Encode(), {99}, {},

@@ -15,39 +15,50 @@ func TestOneCallerCannotStartAllJobs(t *testing.T) {
 	testscale.SkipRace(t, "the test has one goroutine")
 	s := newJobCluster(t, 1)
 	userType := graphtest.EdgeDef(graphtest.FriendType).From
-	start := func(caller string, op graph.VertexOp, id uint64) error {
-		v := graph.Vertex{Type: userType, ID: id}
-		cmd := codec.MarkCommand{Op: op, Vertex: v, Caller: caller}
-		return s.apply(s.owner(v), true, cmd.Encode())[0].(codec.MarkResult).Rejected
-	}
-
-	exhausted := func() string { return s.machines[0].Views().Peek().ExhaustedJobShare() }
-
 	next := uint64(1)
-	for _, c := range []struct {
-		caller string
-		want   int
-	}{{"first", 889}, {"second", 99}, {"third", 11}} {
-		for i := range c.want {
-			if got := exhausted(); c.caller == "first" && got != "" {
-				t.Fatalf("after %d jobs, the share counts as exhausted: %s", i, got)
-			}
-			if err := start(c.caller, graph.VertexHide, next); err != nil {
-				t.Fatalf("job %d of %s: %v", i, c.caller, err)
-			}
+	// start requests n jobs. It returns the number that have started, and the last rejection.
+	start := func(caller string, op graph.VertexOp, n int) (started int, rejected error) {
+		var cmds []codec.MarkCommand
+		for range n {
+			v := graph.Vertex{Type: userType, ID: next}
+			cmds = append(cmds, codec.MarkCommand{Op: op, Vertex: v, Caller: caller})
 			next++
 		}
 
-		err := start(c.caller, graph.VertexHide, next)
-		if !errors.Is(err, graph.ErrTooManyJobs) || !strings.Contains(err.Error(), "889 by first") {
-			t.Fatalf("one more job of %s: got %v, want ErrTooManyJobs with the largest holder", c.caller, err)
+		for len(cmds) > 0 { // The work budget postpones the others.
+			results := s.apply(s.machines[0], true, codec.EncodeMarks(cmds...))[0].([]codec.MarkResult)
+			cmds = cmds[len(results):]
+			for _, r := range results {
+				if r.Rejected == nil {
+					started++
+				}
+				rejected = r.Rejected
+			}
 		}
-		if got := exhausted(); !strings.Contains(got, "889 by first") {
+		return started, rejected
+	}
+	exhausted := func() string { return s.machines[0].Views().Peek().ExhaustedJobShare() }
+
+	if n, err := start("first", graph.VertexHide, 2*graph.MaxBatch); n != 2*graph.MaxBatch || exhausted() != "" {
+		t.Fatalf("started %d jobs of two batches with the error %v, and the condition %q", n, err, exhausted())
+	}
+
+	for _, c := range []struct {
+		caller string
+		want   int
+	}{{"first", 2223}, {"second", 2469}, {"third", 274}} {
+		n, err := start(c.caller, graph.VertexHide, c.want+1)
+		if n != c.want || !errors.Is(err, graph.ErrTooManyJobs) || !strings.Contains(err.Error(), "22223 by first") {
+			t.Fatalf("%s: got %d jobs and %v, want %d and ErrTooManyJobs with the largest holder",
+				c.caller, n, err, c.want)
+		}
+		if got := exhausted(); !strings.Contains(got, "22223 by first") {
 			t.Fatalf("ExhaustedJobShare returns %q, want the largest holder", got)
 		}
 	}
 
-	if err := start("first", graph.VertexDelete, 1); err != nil {
+	next = 1
+	if _, err := start("first", graph.VertexDelete, 1); err != nil {
 		t.Errorf("replacing a running job: %v", err)
 	}
 }

@@ -24,6 +24,9 @@ const (
 // changes outgoing edges directly. For an incoming edge, it sends a request to the source vertex's
 // shard. Each step includes its starting cursor, so a duplicate step is detected and ignored.
 // CmdJobEnd finishes the job once all lists are scanned and other shards have applied its records.
+//
+// Each of these commands lists many vertices, which share its Raft entry and its write to the store. Their
+// jobs are otherwise independent, so a split or a later request can separate them.
 type jobRunner struct {
 	meta     *metadata
 	log      *changeLog
@@ -33,6 +36,23 @@ type jobRunner struct {
 	counters *counterSet
 	edges    *edgeWriter
 	work     *workBudget
+}
+
+// applyMarks applies the leading commands that fit in the work budget, and returns one result for each of those.
+// The proposer must submit the others again.
+func (jr *jobRunner) applyMarks(cmds codec.MarkCommands) (results []codec.MarkResult, _ error) {
+	for i, cmd := range cmds {
+		if !jr.work.allows(i) {
+			break
+		}
+
+		res, err := jr.applyMark(cmd)
+		if err != nil {
+			return nil, err
+		}
+		results = append(results, res)
+	}
+	return results, nil
 }
 
 // applyMark starts a job, or returns the saved result if the command is a retry. The result is saved even if the
@@ -94,7 +114,8 @@ func (jr *jobRunner) start(cmd codec.MarkCommand) (res codec.MarkResult, err err
 	case rejected != nil, next == old.State && !clearing:
 		return codec.MarkResult{Job: old.Describe(v), Rejected: rejected}, nil
 	case !old.Running(), next == graph.VertexDeleting, !clearing && !old.Clearing(): // The new job replaces any other.
-	case !clearing || !def.HasVariant(old.Clear.Type) || cmd.Clear.Dir != old.Clear.Dir:
+	case !clearing || !def.HasVariant(old.Clear.Type),
+		cmd.Clear.Dir != old.Clear.Dir || cmd.Clear.Since != old.Clear.Since:
 		return codec.MarkResult{Job: old.Describe(v), Rejected: graph.ErrVertexBusy}, nil
 	case cmd.Clear.Before != 0 && cmd.Clear.Before <= old.Clear.Before:
 		jr.logRedundantRequest(cmd, old)
@@ -157,19 +178,11 @@ func (jr *jobRunner) logRedundantRequest(cmd codec.MarkCommand, running codec.Ma
 // checkShare returns graph.ErrTooManyJobs, with the name of the caller that has the most jobs, if caller may
 // not start another one.
 func (jr *jobRunner) checkShare(caller string) error {
-	total := len(jr.marks.running)
-	if view.JobFits(total, total) {
-		return nil // There is no need to count.
-	}
-
-	shares := view.JobShares{}
-	for v := range jr.marks.running { // any order: the results are sums
-		shares[jr.marks.byVertex[v].Caller]++
-	}
-	if view.JobFits(total, shares[caller]) {
+	jobs := &jr.marks.jobs
+	if view.JobFits(jobs.count, jobs.byCaller[caller]) {
 		return nil
 	}
-	return fmt.Errorf("shard %d: %s: %w", jr.meta.own.Shard, shares.Describe(), graph.ErrTooManyJobs)
+	return fmt.Errorf("shard %d: %s: %w", jr.meta.own.Shard, jobs.byCaller.Describe(), graph.ErrTooManyJobs)
 }
 
 // setAndLog sets the mark of a vertex at the start or end of a job. The steps in between are not logged,
@@ -208,7 +221,8 @@ func (jr *jobRunner) startClear(v graph.Vertex, c graph.Clear, old, mark *codec.
 func (jr *jobRunner) clearFutureEdges(v graph.Vertex, mark *codec.Mark) error {
 	remaining := maxStepEdges
 	for _, l := range listsToScan(jr.meta.schema, v, mark) {
-		q := edgelist.Query{Order: edgelist.ByTime, Descending: true, Since: mark.Clear.Before, Until: math.MaxInt64}
+		since := max(mark.Clear.Since, mark.Clear.Before)
+		q := edgelist.Query{Order: edgelist.ByTime, Descending: true, Since: since, Until: math.MaxInt64}
 		edges, err := jr.readEdges(l, q, remaining+1)
 		if err != nil {
 			return err
@@ -231,14 +245,23 @@ func (jr *jobRunner) clearFutureEdges(v graph.Vertex, mark *codec.Mark) error {
 	return nil
 }
 
-// rememberJob leaves a tombstone with the given time for each list that a job empties.
+// rememberJob leaves a tombstone for each list from which a job deletes the edges up to the given time.
 func (jr *jobRunner) rememberJob(v graph.Vertex, mark *codec.Mark, time int64) error {
 	for _, l := range listsToScan(jr.meta.schema, v, mark) {
 		if l.Dir.IsHidden() {
 			continue
 		}
 		def, _ := jr.meta.schema.EdgeTypeByID(l.Type)
-		if err := jr.edges.rememberDelete(def, l, codec.AllNeighbors, time); err != nil {
+
+		var err error
+		if mark.Clear.Since == 0 {
+			err = jr.edges.rememberDelete(def, l, codec.AllNeighbors, time)
+		} else {
+			// The period ends now at the latest, so that it cannot cover the writes that have no time.
+			end := min(time, jr.log.clock.last) + 1
+			err = jr.edges.rememberPeriod(def, l, clearedPeriod{since: mark.Clear.Since, before: end})
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -255,7 +278,7 @@ func (jr *jobRunner) countEdges(v graph.Vertex, mark *codec.Mark) (total uint64,
 		jr.work.charge(seekWork)
 		n := l.w.Count()
 		if mark.Clearing() {
-			if n, err = l.w.CountWindow(0, mark.Clear.Before); err != nil {
+			if n, err = l.w.CountWindow(mark.Clear.Since, mark.Clear.Before); err != nil {
 				return 0, l.wrap(err)
 			}
 		}
@@ -339,7 +362,7 @@ func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 				break
 			}
 			done++
-			if err := jr.processEdge(l, e.ID, jobRequest(&mark)); err != nil {
+			if err := jr.processEdge(l, e.ID, jobRequest(&mark, e.Time)); err != nil {
 				return fmt.Errorf("list %v, neighbor %d: %w", l, e.ID, err)
 			}
 			mark.Cursor.Next = e.ID + 1
@@ -368,6 +391,7 @@ func (jr *jobRunner) applyStep(step codec.JobStep) (err error) {
 func jobQuery(mark *codec.Mark) (q edgelist.Query) {
 	if mark.Clearing() {
 		q.Order = edgelist.ByTime
+		q.Since = mark.Clear.Since
 		q.Until = mark.Clear.Before
 	}
 	if mark.Cursor.Next > 0 {
@@ -389,9 +413,12 @@ func (jr *jobRunner) readEdges(key graph.ListKey, q edgelist.Query, limit int) (
 	return edges, l.wrap(it.Err())
 }
 
-// jobRequest returns the change that a job makes to each edge.
-func jobRequest(mark *codec.Mark) codec.Record {
+// jobRequest returns the change that a job makes to an edge with the given time.
+func jobRequest(mark *codec.Mark, edgeTime int64) codec.Record {
 	switch {
+	case mark.Clear.Since != 0:
+		// The edge may get a time outside the period before the request arrives.
+		return deleteRequest(codec.DeleteAtTime, edgeTime)
 	case mark.Clearing():
 		return deleteRequest(codec.DeleteUpToTime, mark.Clear.Before-1)
 	case mark.State == graph.VertexDeleting:

@@ -67,18 +67,23 @@ func (s *jobCluster) owner(v graph.Vertex) *state.Machine {
 // markVertex starts a job on v and updates the model if the shard accepts it.
 func (s *jobCluster) markVertex(op graph.VertexOp, v graph.Vertex, commit bool) codec.MarkResult {
 	s.t.Helper()
-	res := s.apply(s.owner(v), commit, codec.MarkCommand{Op: op, Vertex: v}.Encode())[0].(codec.MarkResult)
+	res := s.startJob(graph.JobRequest{Op: op, Vertex: v}, commit)
 	if res.Rejected == nil {
-		s.states[v] = res.Job.State
-		if res.Job.State == graph.VertexDeleting {
-			for k := range s.model {
-				if k.Touches(v) {
-					delete(s.model, k)
-				}
+		s.recordMark(v, res)
+	}
+	return res
+}
+
+// recordMark adds a job that has started to the model.
+func (s *jobCluster) recordMark(v graph.Vertex, res codec.MarkResult) {
+	s.states[v] = res.Job.State
+	if res.Job.State == graph.VertexDeleting {
+		for k := range s.model {
+			if k.Touches(v) {
+				delete(s.model, k)
 			}
 		}
 	}
-	return res
 }
 
 // mutateEdge applies a mutation, checks its outcome and updates the model.
@@ -130,13 +135,14 @@ func (s *jobCluster) stepJob(m *state.Machine, n int, edges uint64, commit bool)
 	}
 	j := v.Jobs[n%len(v.Jobs)]
 	if !j.Scanned {
-		s.apply(m, commit, codec.JobStep{Vertex: j.Vertex, Job: j.Job, From: j.Cursor, Edges: edges}.Encode())
+		step := codec.JobStep{Vertex: j.Vertex, Job: j.Job, From: j.Cursor, Edges: edges}
+		s.apply(m, commit, codec.EncodeJobSteps(step))
 		return
 	}
 	if !s.isCaughtUp(m, j.Vertex) {
 		return
 	}
-	cmds := [][]byte{codec.JobEnd{Vertex: j.Vertex, Job: j.Job}.Encode()}
+	cmds := [][]byte{codec.EncodeJobEnds(codec.JobEnd{Vertex: j.Vertex, Job: j.Job})}
 	for k, acked := range s.acked {
 		if k[0] == m.Config().ID {
 			cmds = append([][]byte{trimCommand(0, k[1], acked)}, cmds...)
@@ -634,7 +640,7 @@ func TestJobStepsAreIdempotent(t *testing.T) {
 	other := step
 	other.Job++
 	for range 3 {
-		s.apply(m, true, step.Encode(), other.Encode())
+		s.apply(m, true, codec.EncodeJobSteps(step, other, step))
 	}
 	if got := m.Marks()[note]; got.Done != 2 || got.Cursor.Next != 3 {
 		t.Errorf("mark after applying a two-edge step three times = %+v, want two edges done", got)
@@ -646,7 +652,7 @@ func TestJobStepsAreIdempotent(t *testing.T) {
 		s.stepJob(m, 0, 9, true)
 		s.stepJob(m, 1, 9, true)
 	}
-	s.apply(m, true, end.Encode())
+	s.apply(m, true, codec.EncodeJobEnds(end))
 	if got := m.VertexState(isolated); got != graph.VertexHidden {
 		t.Errorf("vertex state after ending the hide job twice = %v, want hidden", got)
 	}

@@ -112,8 +112,10 @@ func replicatedState(m *state.Machine) string {
 		m.Applied().Recoveries)
 	fmt.Fprintf(&b, "totals %x\nlineage %v\norigin %v\nretention %v\nowners %v\n",
 		m.Applied().Totals.Encode(), m.Applied().Lineage, m.Applied().Origin, m.Applied().Retention, m.Applied().Owners)
-	fmt.Fprintf(&b, "backfills %v\nmarks %v %v\nrestore %x\n",
-		m.Applied().Backfills, m.Marks(), m.Applied().Jobs, m.RestoreRow())
+	fmt.Fprintf(&b, "backfills %v\nmarks %v\nrestore %x\n", m.Applied().Backfills, m.Marks(), m.RestoreRow())
+	for _, job := range m.Applied().Jobs {
+		fmt.Fprintln(&b, "job", *job)
+	}
 	fmt.Fprintln(&b, "purge", m.Applied().Purge)
 	fmt.Fprintf(&b, "load %+v\n", m.Applied().Load)
 	for _, s := range m.Streams() {
@@ -206,14 +208,14 @@ func (r *reopenTest) randomCommand(m *state.Machine, remote uint32) []byte {
 		}
 	case 8:
 		_, c := randomClear(rng, 1)
-		return codec.MarkCommand{Op: graph.VertexOp(1 + rng.Intn(4)), Vertex: vertex, Clear: c}.Encode()
+		return codec.EncodeMarks(codec.MarkCommand{Op: graph.VertexOp(1 + rng.Intn(4)), Vertex: vertex, Clear: c})
 	case 9, 10, 11:
 		if len(view.Jobs) > 0 {
 			j := view.Jobs[rng.Intn(len(view.Jobs))]
 			if j.Scanned {
-				return codec.JobEnd{Vertex: j.Vertex, Job: j.Job}.Encode()
+				return codec.EncodeJobEnds(codec.JobEnd{Vertex: j.Vertex, Job: j.Job})
 			}
-			return codec.JobStep{Vertex: j.Vertex, Job: j.Job, From: j.Cursor, Edges: 4}.Encode()
+			return codec.EncodeJobSteps(codec.JobStep{Vertex: j.Vertex, Job: j.Job, From: j.Cursor, Edges: 4})
 		}
 	case 12:
 		if rng.Intn(4) == 0 {

@@ -3,13 +3,13 @@ package state
 import (
 	"bytes"
 	"cmp"
-	"encoding/binary"
 	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
+	"github.com/lianadb/liana/graph/internal/view"
 	"github.com/lianadb/liana/kv"
 )
 
@@ -18,17 +18,43 @@ import (
 // split does not have to move them.
 type markSet struct {
 	byVertex map[graph.Vertex]codec.Mark
-	running  map[graph.Vertex]struct{} // indexed separately, because hidden vertices can be numerous
 	dirty    map[graph.Vertex]struct{}
 	filter   markFilter
+	jobs     runningJobs
+}
+
+// runningJobs indexes the marks that have a running job, because hidden vertices can be numerous.
+type runningJobs struct {
+	count    int
+	byCaller view.JobShares
+	shared   []*codec.RunningJob       // in key order; never modified, because views refer to it
+	changed  map[graph.Vertex]struct{} // vertices for which shared may be out of date
 }
 
 func newMarkSet() *markSet {
 	return &markSet{
 		byVertex: map[graph.Vertex]codec.Mark{},
-		running:  map[graph.Vertex]struct{}{},
 		dirty:    map[graph.Vertex]struct{}{},
+		jobs:     runningJobs{byCaller: view.JobShares{}},
 	}
+}
+
+// add counts the job of a mark that is stored (delta 1) or removed (delta -1), if it has one.
+func (j *runningJobs) add(v graph.Vertex, mark *codec.Mark, delta int) {
+	if !mark.Running() {
+		return
+	}
+
+	j.count += delta
+	j.byCaller[mark.Caller] += delta
+	if j.byCaller[mark.Caller] == 0 {
+		delete(j.byCaller, mark.Caller)
+	}
+
+	if j.changed == nil {
+		j.changed = map[graph.Vertex]struct{}{}
+	}
+	j.changed[v] = struct{}{}
 }
 
 func (ms *markSet) state(v graph.Vertex) graph.VertexState {
@@ -40,20 +66,20 @@ func (ms *markSet) state(v graph.Vertex) graph.VertexState {
 
 // set records the state and job progress of a vertex. Passing the zero Mark deletes the record.
 func (ms *markSet) set(v graph.Vertex, mark codec.Mark) {
-	delete(ms.running, v)
+	old, marked := ms.byVertex[v]
+	ms.jobs.add(v, &old, -1)
+	ms.jobs.add(v, &mark, 1)
+
 	ms.dirty[v] = struct{}{}
 	if mark.State == graph.VertexActive && !mark.Clearing() {
 		delete(ms.byVertex, v)
 		return
 	}
 
-	if _, marked := ms.byVertex[v]; !marked {
+	if !marked {
 		ms.filter.pending = append(ms.filter.pending, v)
 	}
 	ms.byVertex[v] = mark
-	if mark.Running() {
-		ms.running[v] = struct{}{}
-	}
 }
 
 // markFilter is a filter of the marked vertices, which lets most writes skip the lookup of a vertex's state. It
@@ -94,15 +120,33 @@ func (ms *markSet) shareFilter() graph.VertexFilter {
 	return f.shared
 }
 
-// runningJobs returns the running jobs in key order.
-func (ms *markSet) runningJobs() (jobs []codec.RunningJob) {
-	if len(ms.running) == 0 {
-		return nil
+// shareJobs returns the running jobs in key order. The caller must not modify them. It copies only a pointer for
+// each job that has not changed since the previous call.
+func (ms *markSet) shareJobs() []*codec.RunningJob {
+	if len(ms.jobs.changed) == 0 {
+		return ms.jobs.shared
 	}
-	for _, v := range slices.SortedFunc(maps.Keys(ms.running), compareVertices) {
-		jobs = append(jobs, codec.RunningJob{Vertex: v, Mark: ms.byVertex[v]})
+
+	old := ms.jobs.shared
+	merged := make([]*codec.RunningJob, 0, ms.jobs.count)
+	for _, v := range slices.SortedFunc(maps.Keys(ms.jobs.changed), compareVertices) {
+		i, found := slices.BinarySearchFunc(old, v, func(job *codec.RunningJob, v graph.Vertex) int {
+			return compareVertices(job.Vertex, v)
+		})
+		merged = append(merged, old[:i]...)
+		if found {
+			i++
+		}
+		old = old[i:]
+
+		if mark := ms.byVertex[v]; mark.Running() {
+			merged = append(merged, &codec.RunningJob{Vertex: v, Mark: mark})
+		}
 	}
-	return jobs
+
+	ms.jobs.shared = append(merged, old...)
+	ms.jobs.changed = nil
+	return ms.jobs.shared
 }
 
 func compareVertices(a, b graph.Vertex) int { return codec.PrefixOf(a).Compare(codec.PrefixOf(b)) }
@@ -126,9 +170,8 @@ func (ms *markSet) load(r kv.Reader, own *graph.ShardDescriptor) error {
 	}
 	defer it.Close()
 
-	var prefix []byte
 	for slot, ok := own.First, it.First(); ok && slot <= own.Last; slot++ {
-		prefix = binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(prefix[:0], uint16(slot)), codec.TypeMark)
+		prefix := codec.MarkPrefix(slot)
 		if bytes.Compare(it.Key(), prefix) < 0 { // Empty slots need no seek.
 			ok = it.SeekGE(prefix)
 		}
@@ -157,10 +200,10 @@ func (ms *markSet) load(r kv.Reader, own *graph.ShardDescriptor) error {
 
 // retain drops the in-memory marks of vertices outside the shard's slots. Another shard now owns their rows.
 func (ms *markSet) retain(own *graph.ShardDescriptor) {
-	for v := range ms.byVertex { // any order: the marks are independent
+	for v, mark := range ms.byVertex { // any order: the marks are independent
 		if !own.Owns(graph.SlotOf(v)) {
 			delete(ms.byVertex, v)
-			delete(ms.running, v)
+			ms.jobs.add(v, &mark, -1)
 		}
 	}
 }

@@ -122,6 +122,8 @@ type write struct {
 	forwardEdge
 	op   graph.Op
 	edge edgelist.Edge
+	// newest is true if the shard has assigned the time of edge.
+	newest bool
 	// The stored edge is read only if a rule needs it. At most one of visible and hidden is true.
 	old             edgelist.Edge
 	visible, hidden bool

@@ -149,6 +149,8 @@ func (p planner) mutation(mu *graph.Mutation, id *graph.WriteID) {
 	if def.ConflictWindow > 0 && p.wants(prefetch.Counters, graph.SlotOf(rec.List.Vertex)) {
 		p.row(prefetch.Counters, codec.TombstoneRef(rec.List, mu.Dst).Row)
 		p.row(prefetch.Counters, codec.TombstoneRef(rec.List, codec.AllNeighbors).Row)
+		period, _ := codec.PeriodTombstoneRefs(rec.List, 0)
+		p.row(prefetch.Counters, period.Row)
 	}
 
 	if needsStoredEdge(def, mu) || mu.Op != graph.OpAdd || p.lists.mayNeedRead(&rec) {

@@ -141,7 +141,7 @@ func (m *Machine) newView() *view.View {
 		Totals:         slices.Clone(m.lists.totals),
 		Purge:          m.purge.running,
 		Marked:         m.marks.shareFilter(),
-		Jobs:           m.marks.runningJobs(),
+		Jobs:           m.marks.shareJobs(),
 		Outbox:         m.streams.shared,
 		DerivedWork:    view.DerivedWork{Backfills: m.derived.backfills, FanOuts: m.derived.fanOuts.share()},
 		EdgeTime:       m.log.clock.last,

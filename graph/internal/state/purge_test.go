@@ -111,7 +111,7 @@ func TestPurgeLeavesOnlyRemainingTypes(t *testing.T) {
 			}
 		}
 		apply(graphtest.MutateCommand(kept...), graphtest.MutateCommand(dropped...), views,
-			codec.MarkCommand{Op: graph.VertexHide, Vertex: note}.Encode())
+			codec.EncodeMarks(codec.MarkCommand{Op: graph.VertexHide, Vertex: note}))
 		list, err := edgelist.Open(&codec.UncachedSource{Key: graphtest.LikesOfNote(7), Rows: store})
 		if err != nil || !list.IsTree() {
 			t.Fatalf("the test needs a list in tree form (error %v)", err)

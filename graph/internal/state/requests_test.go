@@ -265,7 +265,7 @@ func TestVertexDeletionRemovesQuotasOfDroppedMetrics(t *testing.T) {
 	onlyViews, err := graph.DefaultSchema().Successor(file)
 	graphtest.Must(t, err)
 	ed.apply(codec.EncodeInit(77, onlyViews, 1))
-	ed.apply(codec.MarkCommand{Op: graph.VertexDelete, Vertex: note}.Encode())
+	ed.apply(codec.EncodeMarks(codec.MarkCommand{Op: graph.VertexDelete, Vertex: note}))
 	for _, row := range ed.rows(codec.AppendSlotRowPrefix(nil, uint16(graph.SlotOf(note)))) {
 		if strings.Contains(row, hex.EncodeToString([]byte(quota.Name))) {
 			t.Errorf("the row %s remains", row)
@@ -284,7 +284,7 @@ func TestVertexJobsAreDeduplicated(t *testing.T) {
 	}
 	apply := func(c codec.MarkCommand, want error) codec.MarkResult {
 		t.Helper()
-		res := ed.apply(c.Encode()).(codec.MarkResult)
+		res := ed.apply(codec.EncodeMarks(c)).([]codec.MarkResult)[0]
 		if !errors.Is(res.Rejected, want) {
 			t.Errorf("%+v: got error %v, want %v", c, res.Rejected, want)
 		}

@@ -41,7 +41,7 @@ func TestSnapshotTransfersJobs(t *testing.T) {
 	_, err = graphtest.ApplyCommands(to, 0, codec.EncodeInit(77, graph.DefaultSchema(), 1))
 	graphtest.Must(t, err)
 	_, err = graphtest.ApplyCommands(to, 1,
-		codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 1, ID: 99}}.Encode())
+		codec.EncodeMarks(codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 1, ID: 99}}))
 	graphtest.Must(t, err)
 	graphtest.Commit(t, to)
 	replaceStore(t, to.Config().Store, s.store)

@@ -142,7 +142,7 @@ func TestValidateKeyRejectsUnknownRows(t *testing.T) {
 		}))
 	}
 	s.apply(s.machines[1], true, codec.EncodeInit(77, graphtest.WithFavorites(t), 2),
-		codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 2, ID: hot}}.Encode())
+		codec.EncodeMarks(codec.MarkCommand{Op: graph.VertexHide, Vertex: graph.Vertex{Type: 2, ID: hot}}))
 	s.apply(s.machines[0], true, encodeRetention(graph.Retention{Entries: 9}))
 	s.upgrade()
 	s.apply(s.machines[0], true, codec.EncodeRaiseLevel(nextLevel))

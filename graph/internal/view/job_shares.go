@@ -8,7 +8,9 @@ import (
 )
 
 const (
-	maxRunningJobs = 1000 // per shard
+	// maxRunningJobs limits the vertices of a shard that have a running job. It lets one caller start two lists of
+	// graph.MaxBatch vertices, even if they are all in the same shard.
+	maxRunningJobs = 25_000
 	// A caller must leave room for one job of others per jobShareDivisor jobs of its own. This is the rule by
 	// which a node divides its limits among API keys.
 	jobShareDivisor = 8

@@ -52,7 +52,7 @@ type View struct {
 	Purge *codec.Purge // non-nil while the shard may have rows of dropped types
 	// Marked contains the vertices that are not active or have a running job.
 	Marked graph.VertexFilter
-	Jobs   []codec.RunningJob
+	Jobs   []*codec.RunningJob // in key order
 
 	// Outbox holds the outbox rows that are not yet in Snapshot.
 	Outbox []codec.SharedRow

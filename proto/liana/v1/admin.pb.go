@@ -1032,7 +1032,11 @@ func (x *CheckResponse) GetRepairedFaults() uint64 {
 type ExportEdgesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The edge type to export. If empty, all types are exported.
-	Type          string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
+	Type string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
+	// If set, the export has only the outgoing and incoming edges of this vertex, including hidden
+	// ones. The vertex is the source of its symmetric edges. Incoming edges may lack writes that were
+	// not yet acknowledged with `wait: BOTH`.
+	Vertex        *Vertex `protobuf:"bytes,2,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1072,6 +1076,13 @@ func (x *ExportEdgesRequest) GetType() string {
 		return x.Type
 	}
 	return ""
+}
+
+func (x *ExportEdgesRequest) GetVertex() *Vertex {
+	if x != nil {
+		return x.Vertex
+	}
+	return nil
 }
 
 type ExportEdgesResponse struct {
@@ -1549,6 +1560,159 @@ func (x *ExportedVertex) GetValues() []int64 {
 	return nil
 }
 
+type ListHiddenVerticesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListHiddenVerticesRequest) Reset() {
+	*x = ListHiddenVerticesRequest{}
+	mi := &file_liana_v1_admin_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListHiddenVerticesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListHiddenVerticesRequest) ProtoMessage() {}
+
+func (x *ListHiddenVerticesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_admin_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListHiddenVerticesRequest.ProtoReflect.Descriptor instead.
+func (*ListHiddenVerticesRequest) Descriptor() ([]byte, []int) {
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{23}
+}
+
+type ListHiddenVerticesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// At most 1,000 vertices, in no particular order. Empty if the message only reports progress.
+	Vertices []*HiddenVertex `protobuf:"bytes,1,rep,name=vertices,proto3" json:"vertices,omitempty"`
+	// The progress as a fraction from 0 to 1.
+	Done          float64 `protobuf:"fixed64,2,opt,name=done,proto3" json:"done,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListHiddenVerticesResponse) Reset() {
+	*x = ListHiddenVerticesResponse{}
+	mi := &file_liana_v1_admin_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListHiddenVerticesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListHiddenVerticesResponse) ProtoMessage() {}
+
+func (x *ListHiddenVerticesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_admin_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListHiddenVerticesResponse.ProtoReflect.Descriptor instead.
+func (*ListHiddenVerticesResponse) Descriptor() ([]byte, []int) {
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *ListHiddenVerticesResponse) GetVertices() []*HiddenVertex {
+	if x != nil {
+		return x.Vertices
+	}
+	return nil
+}
+
+func (x *ListHiddenVerticesResponse) GetDone() float64 {
+	if x != nil {
+		return x.Done
+	}
+	return 0
+}
+
+// The time and the caller are unset if a list of the vertex was cleared after it was hidden.
+type HiddenVertex struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	// When the job that hid the vertex started, in microseconds since the Unix epoch.
+	StartTime int64 `protobuf:"varint,2,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
+	// The API key that started the job. See VertexJob.
+	Caller        string `protobuf:"bytes,3,opt,name=caller,proto3" json:"caller,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HiddenVertex) Reset() {
+	*x = HiddenVertex{}
+	mi := &file_liana_v1_admin_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HiddenVertex) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HiddenVertex) ProtoMessage() {}
+
+func (x *HiddenVertex) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_admin_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HiddenVertex.ProtoReflect.Descriptor instead.
+func (*HiddenVertex) Descriptor() ([]byte, []int) {
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *HiddenVertex) GetVertex() *Vertex {
+	if x != nil {
+		return x.Vertex
+	}
+	return nil
+}
+
+func (x *HiddenVertex) GetStartTime() int64 {
+	if x != nil {
+		return x.StartTime
+	}
+	return 0
+}
+
+func (x *HiddenVertex) GetCaller() string {
+	if x != nil {
+		return x.Caller
+	}
+	return ""
+}
+
 type GetStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1557,7 +1721,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[23]
+	mi := &file_liana_v1_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1569,7 +1733,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[23]
+	mi := &file_liana_v1_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1582,7 +1746,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{26}
 }
 
 type GetStatusResponse struct {
@@ -1598,7 +1762,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[24]
+	mi := &file_liana_v1_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1610,7 +1774,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[24]
+	mi := &file_liana_v1_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1623,7 +1787,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *GetStatusResponse) GetVersion() string {
@@ -1686,7 +1850,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_liana_v1_admin_proto_msgTypes[25]
+	mi := &file_liana_v1_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1698,7 +1862,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[25]
+	mi := &file_liana_v1_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1711,7 +1875,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ShardStatus) GetId() uint32 {
@@ -1798,7 +1962,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_liana_v1_admin_proto_msgTypes[26]
+	mi := &file_liana_v1_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1810,7 +1974,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[26]
+	mi := &file_liana_v1_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1823,7 +1987,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Backfill) GetVertexType() string {
@@ -1918,9 +2082,10 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\askipped\x18\b \x01(\x04R\askipped\x12\x1a\n" +
 	"\brepaired\x18\t \x03(\tR\brepaired\x12'\n" +
 	"\x0frepaired_faults\x18\n" +
-	" \x01(\x04R\x0erepairedFaults\"(\n" +
+	" \x01(\x04R\x0erepairedFaults\"R\n" +
 	"\x12ExportEdgesRequest\x12\x12\n" +
-	"\x04type\x18\x01 \x01(\tR\x04type\"O\n" +
+	"\x04type\x18\x01 \x01(\tR\x04type\x12(\n" +
+	"\x06vertex\x18\x02 \x01(\v2\x10.liana.v1.VertexR\x06vertex\"O\n" +
 	"\x13ExportEdgesResponse\x12$\n" +
 	"\x05edges\x18\x01 \x03(\v2\x0e.liana.v1.EdgeR\x05edges\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\x01R\x04done\"\x17\n" +
@@ -1951,7 +2116,16 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\x04done\x18\x02 \x01(\x01R\x04done\"8\n" +
 	"\x0eExportedVertex\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
-	"\x06values\x18\x02 \x03(\x03R\x06values\"\x12\n" +
+	"\x06values\x18\x02 \x03(\x03R\x06values\"\x1b\n" +
+	"\x19ListHiddenVerticesRequest\"d\n" +
+	"\x1aListHiddenVerticesResponse\x122\n" +
+	"\bvertices\x18\x01 \x03(\v2\x16.liana.v1.HiddenVertexR\bvertices\x12\x12\n" +
+	"\x04done\x18\x02 \x01(\x01R\x04done\"o\n" +
+	"\fHiddenVertex\x12(\n" +
+	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x1d\n" +
+	"\n" +
+	"start_time\x18\x02 \x01(\x03R\tstartTime\x12\x16\n" +
+	"\x06caller\x18\x03 \x01(\tR\x06caller\"\x12\n" +
 	"\x10GetStatusRequest\"\xbe\x01\n" +
 	"\x11GetStatusResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1d\n" +
@@ -1984,7 +2158,7 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\x10CUTOVER_COMPLETE\x10\x02\x12\x11\n" +
 	"\rCUTOVER_ABORT\x10\x03\x12\x12\n" +
 	"\x0eCUTOVER_REVERT\x10\x04\x12\x12\n" +
-	"\x0eCUTOVER_SWITCH\x10\x052\x8d\a\n" +
+	"\x0eCUTOVER_SWITCH\x10\x052\x96\b\n" +
 	"\x05Admin\x12`\n" +
 	"\tGetSchema\x12\x1a.liana.v1.GetSchemaRequest\x1a\x1b.liana.v1.GetSchemaResponse\"\x1a\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\f\x12\n" +
 	"/v1/schema\x12e\n" +
@@ -1999,7 +2173,8 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\x05Check\x12\x16.liana.v1.CheckRequest\x1a\x17.liana.v1.CheckResponse\"\b\u0083\x1c\x04\b\x03\x10\x050\x01\x12n\n" +
 	"\vExportEdges\x12\x1c.liana.v1.ExportEdgesRequest\x1a\x1d.liana.v1.ExportEdgesResponse\" \u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/edges:export0\x01\x12z\n" +
 	"\x0eExportCounters\x12\x1f.liana.v1.ExportCountersRequest\x1a .liana.v1.ExportCountersResponse\"#\u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/counters:export0\x01\x12}\n" +
-	"\x0eExportVertices\x12\x1f.liana.v1.ExportVerticesRequest\x1a .liana.v1.ExportVerticesResponse\"&\u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/vertices:export0\x01\x12`\n" +
+	"\x0eExportVertices\x12\x1f.liana.v1.ExportVerticesRequest\x1a .liana.v1.ExportVerticesResponse\"&\u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x18:\x01*\"\x13/v1/vertices:export0\x01\x12\x86\x01\n" +
+	"\x12ListHiddenVertices\x12#.liana.v1.ListHiddenVerticesRequest\x1a$.liana.v1.ListHiddenVerticesResponse\"#\u0083\x1c\x04\b\x03\x10\x05\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/vertices:hidden0\x01\x12`\n" +
 	"\tGetStatus\x12\x1a.liana.v1.GetStatusRequest\x1a\x1b.liana.v1.GetStatusResponse\"\x1a\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\f\x12\n" +
 	"/v1/statusB[\n" +
 	"\x1aio.github.lianadb.liana.v1B\n" +
@@ -2018,40 +2193,43 @@ func file_liana_v1_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_liana_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_liana_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_liana_v1_admin_proto_goTypes = []any{
-	(CutoverStep)(0),               // 0: liana.v1.CutoverStep
-	(*GetSchemaRequest)(nil),       // 1: liana.v1.GetSchemaRequest
-	(*GetSchemaResponse)(nil),      // 2: liana.v1.GetSchemaResponse
-	(*Source)(nil),                 // 3: liana.v1.Source
-	(*SourceTable)(nil),            // 4: liana.v1.SourceTable
-	(*EditSourceRequest)(nil),      // 5: liana.v1.EditSourceRequest
-	(*EditSourceResponse)(nil),     // 6: liana.v1.EditSourceResponse
-	(*Cutover)(nil),                // 7: liana.v1.Cutover
-	(*CutoverTarget)(nil),          // 8: liana.v1.CutoverTarget
-	(*SetCutoverRequest)(nil),      // 9: liana.v1.SetCutoverRequest
-	(*SetCutoverResponse)(nil),     // 10: liana.v1.SetCutoverResponse
-	(*PutSchemaRequest)(nil),       // 11: liana.v1.PutSchemaRequest
-	(*PutSchemaResponse)(nil),      // 12: liana.v1.PutSchemaResponse
-	(*CheckRequest)(nil),           // 13: liana.v1.CheckRequest
-	(*CheckResponse)(nil),          // 14: liana.v1.CheckResponse
-	(*ExportEdgesRequest)(nil),     // 15: liana.v1.ExportEdgesRequest
-	(*ExportEdgesResponse)(nil),    // 16: liana.v1.ExportEdgesResponse
-	(*ExportCountersRequest)(nil),  // 17: liana.v1.ExportCountersRequest
-	(*ExportCountersResponse)(nil), // 18: liana.v1.ExportCountersResponse
-	(*ExportedCounter)(nil),        // 19: liana.v1.ExportedCounter
-	(*ExportVerticesRequest)(nil),  // 20: liana.v1.ExportVerticesRequest
-	(*ExportedCount)(nil),          // 21: liana.v1.ExportedCount
-	(*ExportVerticesResponse)(nil), // 22: liana.v1.ExportVerticesResponse
-	(*ExportedVertex)(nil),         // 23: liana.v1.ExportedVertex
-	(*GetStatusRequest)(nil),       // 24: liana.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),      // 25: liana.v1.GetStatusResponse
-	(*ShardStatus)(nil),            // 26: liana.v1.ShardStatus
-	(*Backfill)(nil),               // 27: liana.v1.Backfill
-	(*Edge)(nil),                   // 28: liana.v1.Edge
-	(*Vertex)(nil),                 // 29: liana.v1.Vertex
-	(Direction)(0),                 // 30: liana.v1.Direction
-	(*Health)(nil),                 // 31: liana.v1.Health
+	(CutoverStep)(0),                   // 0: liana.v1.CutoverStep
+	(*GetSchemaRequest)(nil),           // 1: liana.v1.GetSchemaRequest
+	(*GetSchemaResponse)(nil),          // 2: liana.v1.GetSchemaResponse
+	(*Source)(nil),                     // 3: liana.v1.Source
+	(*SourceTable)(nil),                // 4: liana.v1.SourceTable
+	(*EditSourceRequest)(nil),          // 5: liana.v1.EditSourceRequest
+	(*EditSourceResponse)(nil),         // 6: liana.v1.EditSourceResponse
+	(*Cutover)(nil),                    // 7: liana.v1.Cutover
+	(*CutoverTarget)(nil),              // 8: liana.v1.CutoverTarget
+	(*SetCutoverRequest)(nil),          // 9: liana.v1.SetCutoverRequest
+	(*SetCutoverResponse)(nil),         // 10: liana.v1.SetCutoverResponse
+	(*PutSchemaRequest)(nil),           // 11: liana.v1.PutSchemaRequest
+	(*PutSchemaResponse)(nil),          // 12: liana.v1.PutSchemaResponse
+	(*CheckRequest)(nil),               // 13: liana.v1.CheckRequest
+	(*CheckResponse)(nil),              // 14: liana.v1.CheckResponse
+	(*ExportEdgesRequest)(nil),         // 15: liana.v1.ExportEdgesRequest
+	(*ExportEdgesResponse)(nil),        // 16: liana.v1.ExportEdgesResponse
+	(*ExportCountersRequest)(nil),      // 17: liana.v1.ExportCountersRequest
+	(*ExportCountersResponse)(nil),     // 18: liana.v1.ExportCountersResponse
+	(*ExportedCounter)(nil),            // 19: liana.v1.ExportedCounter
+	(*ExportVerticesRequest)(nil),      // 20: liana.v1.ExportVerticesRequest
+	(*ExportedCount)(nil),              // 21: liana.v1.ExportedCount
+	(*ExportVerticesResponse)(nil),     // 22: liana.v1.ExportVerticesResponse
+	(*ExportedVertex)(nil),             // 23: liana.v1.ExportedVertex
+	(*ListHiddenVerticesRequest)(nil),  // 24: liana.v1.ListHiddenVerticesRequest
+	(*ListHiddenVerticesResponse)(nil), // 25: liana.v1.ListHiddenVerticesResponse
+	(*HiddenVertex)(nil),               // 26: liana.v1.HiddenVertex
+	(*GetStatusRequest)(nil),           // 27: liana.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),          // 28: liana.v1.GetStatusResponse
+	(*ShardStatus)(nil),                // 29: liana.v1.ShardStatus
+	(*Backfill)(nil),                   // 30: liana.v1.Backfill
+	(*Vertex)(nil),                     // 31: liana.v1.Vertex
+	(*Edge)(nil),                       // 32: liana.v1.Edge
+	(Direction)(0),                     // 33: liana.v1.Direction
+	(*Health)(nil),                     // 34: liana.v1.Health
 }
 var file_liana_v1_admin_proto_depIdxs = []int32{
 	7,  // 0: liana.v1.GetSchemaResponse.cutovers:type_name -> liana.v1.Cutover
@@ -2061,38 +2239,43 @@ var file_liana_v1_admin_proto_depIdxs = []int32{
 	4,  // 4: liana.v1.EditSourceRequest.remove:type_name -> liana.v1.SourceTable
 	8,  // 5: liana.v1.SetCutoverRequest.targets:type_name -> liana.v1.CutoverTarget
 	0,  // 6: liana.v1.SetCutoverRequest.step:type_name -> liana.v1.CutoverStep
-	28, // 7: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
-	19, // 8: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
-	29, // 9: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
-	21, // 10: liana.v1.ExportVerticesRequest.counts:type_name -> liana.v1.ExportedCount
-	30, // 11: liana.v1.ExportedCount.direction:type_name -> liana.v1.Direction
-	23, // 12: liana.v1.ExportVerticesResponse.vertices:type_name -> liana.v1.ExportedVertex
-	26, // 13: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
-	31, // 14: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
-	27, // 15: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
-	1,  // 16: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
-	11, // 17: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
-	9,  // 18: liana.v1.Admin.SetCutover:input_type -> liana.v1.SetCutoverRequest
-	5,  // 19: liana.v1.Admin.EditSource:input_type -> liana.v1.EditSourceRequest
-	13, // 20: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
-	15, // 21: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
-	17, // 22: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
-	20, // 23: liana.v1.Admin.ExportVertices:input_type -> liana.v1.ExportVerticesRequest
-	24, // 24: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
-	2,  // 25: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
-	12, // 26: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
-	10, // 27: liana.v1.Admin.SetCutover:output_type -> liana.v1.SetCutoverResponse
-	6,  // 28: liana.v1.Admin.EditSource:output_type -> liana.v1.EditSourceResponse
-	14, // 29: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
-	16, // 30: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
-	18, // 31: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
-	22, // 32: liana.v1.Admin.ExportVertices:output_type -> liana.v1.ExportVerticesResponse
-	25, // 33: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
-	25, // [25:34] is the sub-list for method output_type
-	16, // [16:25] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	31, // 7: liana.v1.ExportEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	32, // 8: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
+	19, // 9: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
+	31, // 10: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
+	21, // 11: liana.v1.ExportVerticesRequest.counts:type_name -> liana.v1.ExportedCount
+	33, // 12: liana.v1.ExportedCount.direction:type_name -> liana.v1.Direction
+	23, // 13: liana.v1.ExportVerticesResponse.vertices:type_name -> liana.v1.ExportedVertex
+	26, // 14: liana.v1.ListHiddenVerticesResponse.vertices:type_name -> liana.v1.HiddenVertex
+	31, // 15: liana.v1.HiddenVertex.vertex:type_name -> liana.v1.Vertex
+	29, // 16: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
+	34, // 17: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
+	30, // 18: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
+	1,  // 19: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
+	11, // 20: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
+	9,  // 21: liana.v1.Admin.SetCutover:input_type -> liana.v1.SetCutoverRequest
+	5,  // 22: liana.v1.Admin.EditSource:input_type -> liana.v1.EditSourceRequest
+	13, // 23: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
+	15, // 24: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
+	17, // 25: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
+	20, // 26: liana.v1.Admin.ExportVertices:input_type -> liana.v1.ExportVerticesRequest
+	24, // 27: liana.v1.Admin.ListHiddenVertices:input_type -> liana.v1.ListHiddenVerticesRequest
+	27, // 28: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
+	2,  // 29: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
+	12, // 30: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
+	10, // 31: liana.v1.Admin.SetCutover:output_type -> liana.v1.SetCutoverResponse
+	6,  // 32: liana.v1.Admin.EditSource:output_type -> liana.v1.EditSourceResponse
+	14, // 33: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
+	16, // 34: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
+	18, // 35: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
+	22, // 36: liana.v1.Admin.ExportVertices:output_type -> liana.v1.ExportVerticesResponse
+	25, // 37: liana.v1.Admin.ListHiddenVertices:output_type -> liana.v1.ListHiddenVerticesResponse
+	28, // 38: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
+	29, // [29:39] is the sub-list for method output_type
+	19, // [19:29] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_admin_proto_init() }
@@ -2109,7 +2292,7 @@ func file_liana_v1_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_admin_proto_rawDesc), len(file_liana_v1_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   27,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

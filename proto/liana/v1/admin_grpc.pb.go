@@ -19,15 +19,16 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Admin_GetSchema_FullMethodName      = "/liana.v1.Admin/GetSchema"
-	Admin_PutSchema_FullMethodName      = "/liana.v1.Admin/PutSchema"
-	Admin_SetCutover_FullMethodName     = "/liana.v1.Admin/SetCutover"
-	Admin_EditSource_FullMethodName     = "/liana.v1.Admin/EditSource"
-	Admin_Check_FullMethodName          = "/liana.v1.Admin/Check"
-	Admin_ExportEdges_FullMethodName    = "/liana.v1.Admin/ExportEdges"
-	Admin_ExportCounters_FullMethodName = "/liana.v1.Admin/ExportCounters"
-	Admin_ExportVertices_FullMethodName = "/liana.v1.Admin/ExportVertices"
-	Admin_GetStatus_FullMethodName      = "/liana.v1.Admin/GetStatus"
+	Admin_GetSchema_FullMethodName          = "/liana.v1.Admin/GetSchema"
+	Admin_PutSchema_FullMethodName          = "/liana.v1.Admin/PutSchema"
+	Admin_SetCutover_FullMethodName         = "/liana.v1.Admin/SetCutover"
+	Admin_EditSource_FullMethodName         = "/liana.v1.Admin/EditSource"
+	Admin_Check_FullMethodName              = "/liana.v1.Admin/Check"
+	Admin_ExportEdges_FullMethodName        = "/liana.v1.Admin/ExportEdges"
+	Admin_ExportCounters_FullMethodName     = "/liana.v1.Admin/ExportCounters"
+	Admin_ExportVertices_FullMethodName     = "/liana.v1.Admin/ExportVertices"
+	Admin_ListHiddenVertices_FullMethodName = "/liana.v1.Admin/ListHiddenVertices"
+	Admin_GetStatus_FullMethodName          = "/liana.v1.Admin/GetStatus"
 )
 
 // AdminClient is the client API for Admin service.
@@ -69,6 +70,8 @@ type AdminClient interface {
 	// Incoming counts may lack writes that were not yet acknowledged with `wait: BOTH`, and derived
 	// counters may lag behind their edges.
 	ExportVertices(ctx context.Context, in *ExportVerticesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportVerticesResponse], error)
+	// Streams the vertices that are hidden or being hidden, from a snapshot taken after the call starts.
+	ListHiddenVertices(ctx context.Context, in *ListHiddenVerticesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListHiddenVerticesResponse], error)
 	// Returns the status of the responding node and its shards, and the health of the cluster.
 	GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*GetStatusResponse, error)
 }
@@ -197,6 +200,25 @@ func (c *adminClient) ExportVertices(ctx context.Context, in *ExportVerticesRequ
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Admin_ExportVerticesClient = grpc.ServerStreamingClient[ExportVerticesResponse]
 
+func (c *adminClient) ListHiddenVertices(ctx context.Context, in *ListHiddenVerticesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListHiddenVerticesResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Admin_ServiceDesc.Streams[4], Admin_ListHiddenVertices_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ListHiddenVerticesRequest, ListHiddenVerticesResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Admin_ListHiddenVerticesClient = grpc.ServerStreamingClient[ListHiddenVerticesResponse]
+
 func (c *adminClient) GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*GetStatusResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(GetStatusResponse)
@@ -246,6 +268,8 @@ type AdminServer interface {
 	// Incoming counts may lack writes that were not yet acknowledged with `wait: BOTH`, and derived
 	// counters may lag behind their edges.
 	ExportVertices(*ExportVerticesRequest, grpc.ServerStreamingServer[ExportVerticesResponse]) error
+	// Streams the vertices that are hidden or being hidden, from a snapshot taken after the call starts.
+	ListHiddenVertices(*ListHiddenVerticesRequest, grpc.ServerStreamingServer[ListHiddenVerticesResponse]) error
 	// Returns the status of the responding node and its shards, and the health of the cluster.
 	GetStatus(context.Context, *GetStatusRequest) (*GetStatusResponse, error)
 	mustEmbedUnimplementedAdminServer()
@@ -281,6 +305,9 @@ func (UnimplementedAdminServer) ExportCounters(*ExportCountersRequest, grpc.Serv
 }
 func (UnimplementedAdminServer) ExportVertices(*ExportVerticesRequest, grpc.ServerStreamingServer[ExportVerticesResponse]) error {
 	return status.Error(codes.Unimplemented, "method ExportVertices not implemented")
+}
+func (UnimplementedAdminServer) ListHiddenVertices(*ListHiddenVerticesRequest, grpc.ServerStreamingServer[ListHiddenVerticesResponse]) error {
+	return status.Error(codes.Unimplemented, "method ListHiddenVertices not implemented")
 }
 func (UnimplementedAdminServer) GetStatus(context.Context, *GetStatusRequest) (*GetStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetStatus not implemented")
@@ -422,6 +449,17 @@ func _Admin_ExportVertices_Handler(srv interface{}, stream grpc.ServerStream) er
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Admin_ExportVerticesServer = grpc.ServerStreamingServer[ExportVerticesResponse]
 
+func _Admin_ListHiddenVertices_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ListHiddenVerticesRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(AdminServer).ListHiddenVertices(m, &grpc.GenericServerStream[ListHiddenVerticesRequest, ListHiddenVerticesResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Admin_ListHiddenVerticesServer = grpc.ServerStreamingServer[ListHiddenVerticesResponse]
+
 func _Admin_GetStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(GetStatusRequest)
 	if err := dec(in); err != nil {
@@ -487,6 +525,11 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "ExportVertices",
 			Handler:       _Admin_ExportVertices_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "ListHiddenVertices",
+			Handler:       _Admin_ListHiddenVertices_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -4045,7 +4045,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fINVERSE_PENDING\x10\x03\x12\n" +
 	"\n" +
 	"\x06FAILED\x10\x04\x12\x13\n" +
-	"\x0fOUTCOME_UNKNOWN\x10\x052\xb1\x16\n" +
+	"\x0fOUTCOME_UNKNOWN\x10\x052\x99\x17\n" +
 	"\x05Graph\x12\\\n" +
 	"\aAddEdge\x12\x18.liana.v1.AddEdgeRequest\x1a\x19.liana.v1.AddEdgeResponse\"\x1c\u0083\x1c\x04\b\x02\x10\x02\x82\xd3\xe4\x93\x02\x0e:\x01*\"\t/v1/edges\x12\xb1\x01\n" +
 	"\n" +
@@ -4065,14 +4065,14 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x0fCountEdgesBatch\x12 .liana.v1.CountEdgesBatchRequest\x1a!.liana.v1.CountEdgesBatchResponse\"\"\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x14:\x01*\"\x0f/v1/edges:count\x12t\n" +
 	"\vGetVertices\x12\x1c.liana.v1.GetVerticesRequest\x1a\x1d.liana.v1.GetVerticesResponse\"(\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x1a:\x01*\"\x15/v1/vertices:batchGet\x12l\n" +
 	"\n" +
-	"GetRanking\x12\x1b.liana.v1.GetRankingRequest\x1a\x1c.liana.v1.GetRankingResponse\"#\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/rankings/{name}\x12|\n" +
-	"\fDeleteVertex\x12\x1d.liana.v1.DeleteVertexRequest\x1a\x13.liana.v1.VertexJob\"8\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x82\xd3\xe4\x93\x02(*&/v1/vertices/{vertex.type}/{vertex.id}\x12\x80\x01\n" +
+	"GetRanking\x12\x1b.liana.v1.GetRankingRequest\x1a\x1c.liana.v1.GetRankingResponse\"#\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x15\x12\x13/v1/rankings/{name}\x12\x96\x01\n" +
+	"\fDeleteVertex\x12\x1d.liana.v1.DeleteVertexRequest\x1a\x13.liana.v1.VertexJob\"R\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x82\xd3\xe4\x93\x02BZ\x18:\x01*\"\x13/v1/vertices:delete*&/v1/vertices/{vertex.type}/{vertex.id}\x12\x98\x01\n" +
 	"\n" +
-	"HideVertex\x12\x1b.liana.v1.HideVertexRequest\x1a\x13.liana.v1.VertexJob\"@\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x82\xd3\xe4\x93\x020:\x01*\"+/v1/vertices/{vertex.type}/{vertex.id}:hide\x12\x86\x01\n" +
-	"\fUnhideVertex\x12\x1d.liana.v1.UnhideVertexRequest\x1a\x13.liana.v1.VertexJob\"B\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x82\xd3\xe4\x93\x022:\x01*\"-/v1/vertices/{vertex.type}/{vertex.id}:unhide\x12\x8e\x01\n" +
+	"HideVertex\x12\x1b.liana.v1.HideVertexRequest\x1a\x13.liana.v1.VertexJob\"X\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x82\xd3\xe4\x93\x02H:\x01*Z\x16:\x01*\"\x11/v1/vertices:hide\"+/v1/vertices/{vertex.type}/{vertex.id}:hide\x12\xa0\x01\n" +
+	"\fUnhideVertex\x12\x1d.liana.v1.UnhideVertexRequest\x1a\x13.liana.v1.VertexJob\"\\\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x82\xd3\xe4\x93\x02L:\x01*Z\x18:\x01*\"\x13/v1/vertices:unhide\"-/v1/vertices/{vertex.type}/{vertex.id}:unhide\x12\x8e\x01\n" +
 	"\n" +
-	"ClearEdges\x12\x1b.liana.v1.ClearEdgesRequest\x1a\x13.liana.v1.VertexJob\"N\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x82\xd3\xe4\x93\x02>:\x01*\"9/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:clear\x12~\n" +
-	"\fGetVertexJob\x12\x1d.liana.v1.GetVertexJobRequest\x1a\x13.liana.v1.VertexJob\":\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02,\x12*/v1/vertices/{vertex.type}/{vertex.id}/job\x12[\n" +
+	"ClearEdges\x12\x1b.liana.v1.ClearEdgesRequest\x1a\x13.liana.v1.VertexJob\"N\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x82\xd3\xe4\x93\x02>:\x01*\"9/v1/vertices/{vertex.type}/{vertex.id}/edges/{type}:clear\x12\x98\x01\n" +
+	"\fGetVertexJob\x12\x1d.liana.v1.GetVertexJobRequest\x1a\x13.liana.v1.VertexJob\"T\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02FZ\x18:\x01*\"\x13/v1/vertices:getJob\x12*/v1/vertices/{vertex.type}/{vertex.id}/job\x12[\n" +
 	"\bListJobs\x12\x19.liana.v1.ListJobsRequest\x1a\x1a.liana.v1.ListJobsResponse\"\x18\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\n" +
 	"\x12\b/v1/jobs\x12j\n" +
 	"\bTraverse\x12\x19.liana.v1.TraverseRequest\x1a\x1a.liana.v1.TraverseResponse\"%\u0083\x1c\x04\b\x01\x10\x01\x82\xd3\xe4\x93\x02\x17:\x01*\"\x12/v1/edges:traverse0\x01\x12s\n" +

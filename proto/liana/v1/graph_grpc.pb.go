@@ -102,6 +102,9 @@ type GraphClient interface {
 	// DeleteVertex, HideVertex and UnhideVertex start a background job and return immediately. Use
 	// GetVertexJob or ListJobs to follow the progress. While a deletion runs, new edges of the vertex
 	// are rejected with VERTEX_DELETING. Afterward the vertex can be used again.
+	//
+	// Each of these calls takes one vertex or a list. If it has reached only a part of a list, it fails
+	// with OUTCOME_UNKNOWN, and a retry starts the rest.
 	DeleteVertex(ctx context.Context, in *DeleteVertexRequest, opts ...grpc.CallOption) (*VertexJob, error)
 	// Hides the edges of a vertex from all lists and counts.
 	//
@@ -114,7 +117,7 @@ type GraphClient interface {
 	// It starts a background job and returns immediately. Use GetVertexJob to follow the progress. The
 	// vertex stays writable. The call fails with VERTEX_BUSY if the vertex has a different job.
 	ClearEdges(ctx context.Context, in *ClearEdgesRequest, opts ...grpc.CallOption) (*VertexJob, error)
-	// Returns the state of a vertex and the progress of its job.
+	// Returns the state of a vertex, or of a list of vertices, and the progress of its job.
 	GetVertexJob(ctx context.Context, in *GetVertexJobRequest, opts ...grpc.CallOption) (*VertexJob, error)
 	// Lists the running background jobs.
 	ListJobs(ctx context.Context, in *ListJobsRequest, opts ...grpc.CallOption) (*ListJobsResponse, error)
@@ -437,6 +440,9 @@ type GraphServer interface {
 	// DeleteVertex, HideVertex and UnhideVertex start a background job and return immediately. Use
 	// GetVertexJob or ListJobs to follow the progress. While a deletion runs, new edges of the vertex
 	// are rejected with VERTEX_DELETING. Afterward the vertex can be used again.
+	//
+	// Each of these calls takes one vertex or a list. If it has reached only a part of a list, it fails
+	// with OUTCOME_UNKNOWN, and a retry starts the rest.
 	DeleteVertex(context.Context, *DeleteVertexRequest) (*VertexJob, error)
 	// Hides the edges of a vertex from all lists and counts.
 	//
@@ -449,7 +455,7 @@ type GraphServer interface {
 	// It starts a background job and returns immediately. Use GetVertexJob to follow the progress. The
 	// vertex stays writable. The call fails with VERTEX_BUSY if the vertex has a different job.
 	ClearEdges(context.Context, *ClearEdgesRequest) (*VertexJob, error)
-	// Returns the state of a vertex and the progress of its job.
+	// Returns the state of a vertex, or of a list of vertices, and the progress of its job.
 	GetVertexJob(context.Context, *GetVertexJobRequest) (*VertexJob, error)
 	// Lists the running background jobs.
 	ListJobs(context.Context, *ListJobsRequest) (*ListJobsResponse, error)

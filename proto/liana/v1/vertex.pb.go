@@ -82,10 +82,15 @@ func (VertexState) EnumDescriptor() ([]byte, []int) {
 }
 
 // The state of a vertex and the progress of the job that deletes, hides, unhides or clears it.
+//
+// If the request had `vertices`, the message describes them together. `start_time`, `total` and `done`
+// then cover the vertices that have a running job. `state`, `clearing` and `caller` are those of the
+// first such vertex, or of the first vertex if there is none.
 type VertexJob struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
-	State  VertexState            `protobuf:"varint,2,opt,name=state,proto3,enum=liana.v1.VertexState" json:"state,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Unset if the request had `vertices`.
+	Vertex *Vertex     `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
+	State  VertexState `protobuf:"varint,2,opt,name=state,proto3,enum=liana.v1.VertexState" json:"state,omitempty"`
 	// When the job started, in microseconds since the Unix epoch.
 	StartTime int64 `protobuf:"varint,3,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
 	// The number of edges that the job had to process when it started.
@@ -95,7 +100,12 @@ type VertexJob struct {
 	// True while the job deletes the edges of one list. The state of the vertex does not change.
 	Clearing bool `protobuf:"varint,6,opt,name=clearing,proto3" json:"clearing,omitempty"`
 	// The API key that started the job, as "NAME (ID)", or "anonymous" in a cluster without keys.
-	Caller        string `protobuf:"bytes,7,opt,name=caller,proto3" json:"caller,omitempty"`
+	Caller string `protobuf:"bytes,7,opt,name=caller,proto3" json:"caller,omitempty"`
+	// The indexes of the request's `vertices` that have a running job, in ascending order.
+	Unfinished []uint32 `protobuf:"varint,8,rep,packed,name=unfinished,proto3" json:"unfinished,omitempty"`
+	// The elements of the request's `vertices` that the call did not change, because they have a
+	// conflicting job. The other fields do not cover them.
+	Rejected      []*RejectedVertex `protobuf:"bytes,9,rep,name=rejected,proto3" json:"rejected,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -179,18 +189,88 @@ func (x *VertexJob) GetCaller() string {
 	return ""
 }
 
+func (x *VertexJob) GetUnfinished() []uint32 {
+	if x != nil {
+		return x.Unfinished
+	}
+	return nil
+}
+
+func (x *VertexJob) GetRejected() []*RejectedVertex {
+	if x != nil {
+		return x.Rejected
+	}
+	return nil
+}
+
+type RejectedVertex struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The index in the request's `vertices`.
+	Index uint32 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	// VERTEX_DELETING or VERTEX_BUSY.
+	Reason        string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RejectedVertex) Reset() {
+	*x = RejectedVertex{}
+	mi := &file_liana_v1_vertex_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RejectedVertex) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RejectedVertex) ProtoMessage() {}
+
+func (x *RejectedVertex) ProtoReflect() protoreflect.Message {
+	mi := &file_liana_v1_vertex_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RejectedVertex.ProtoReflect.Descriptor instead.
+func (*RejectedVertex) Descriptor() ([]byte, []int) {
+	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *RejectedVertex) GetIndex() uint32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *RejectedVertex) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 type DeleteVertexRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	// Makes a retry safe. Without it, a delayed attempt can delete edges that were added after the call.
-	Writer        *WriterCall `protobuf:"bytes,2,opt,name=writer,proto3" json:"writer,omitempty"`
+	Writer *WriterCall `protobuf:"bytes,2,opt,name=writer,proto3" json:"writer,omitempty"`
+	// 1 to 10,000 vertices, in place of `vertex`.
+	Vertices      *VertexBatch `protobuf:"bytes,3,opt,name=vertices,proto3" json:"vertices,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DeleteVertexRequest) Reset() {
 	*x = DeleteVertexRequest{}
-	mi := &file_liana_v1_vertex_proto_msgTypes[1]
+	mi := &file_liana_v1_vertex_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -202,7 +282,7 @@ func (x *DeleteVertexRequest) String() string {
 func (*DeleteVertexRequest) ProtoMessage() {}
 
 func (x *DeleteVertexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_vertex_proto_msgTypes[1]
+	mi := &file_liana_v1_vertex_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -215,7 +295,7 @@ func (x *DeleteVertexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteVertexRequest.ProtoReflect.Descriptor instead.
 func (*DeleteVertexRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{1}
+	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *DeleteVertexRequest) GetVertex() *Vertex {
@@ -232,18 +312,27 @@ func (x *DeleteVertexRequest) GetWriter() *WriterCall {
 	return nil
 }
 
+func (x *DeleteVertexRequest) GetVertices() *VertexBatch {
+	if x != nil {
+		return x.Vertices
+	}
+	return nil
+}
+
 type HideVertexRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	// Makes a retry safe. Without it, a delayed attempt can undo a later UnhideVertex.
-	Writer        *WriterCall `protobuf:"bytes,2,opt,name=writer,proto3" json:"writer,omitempty"`
+	Writer *WriterCall `protobuf:"bytes,2,opt,name=writer,proto3" json:"writer,omitempty"`
+	// 1 to 10,000 vertices, in place of `vertex`.
+	Vertices      *VertexBatch `protobuf:"bytes,3,opt,name=vertices,proto3" json:"vertices,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HideVertexRequest) Reset() {
 	*x = HideVertexRequest{}
-	mi := &file_liana_v1_vertex_proto_msgTypes[2]
+	mi := &file_liana_v1_vertex_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -255,7 +344,7 @@ func (x *HideVertexRequest) String() string {
 func (*HideVertexRequest) ProtoMessage() {}
 
 func (x *HideVertexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_vertex_proto_msgTypes[2]
+	mi := &file_liana_v1_vertex_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -268,7 +357,7 @@ func (x *HideVertexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HideVertexRequest.ProtoReflect.Descriptor instead.
 func (*HideVertexRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{2}
+	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *HideVertexRequest) GetVertex() *Vertex {
@@ -285,18 +374,27 @@ func (x *HideVertexRequest) GetWriter() *WriterCall {
 	return nil
 }
 
+func (x *HideVertexRequest) GetVertices() *VertexBatch {
+	if x != nil {
+		return x.Vertices
+	}
+	return nil
+}
+
 type UnhideVertexRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	// Makes a retry safe. Without it, a delayed attempt can undo a later HideVertex.
-	Writer        *WriterCall `protobuf:"bytes,2,opt,name=writer,proto3" json:"writer,omitempty"`
+	Writer *WriterCall `protobuf:"bytes,2,opt,name=writer,proto3" json:"writer,omitempty"`
+	// 1 to 10,000 vertices, in place of `vertex`.
+	Vertices      *VertexBatch `protobuf:"bytes,3,opt,name=vertices,proto3" json:"vertices,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UnhideVertexRequest) Reset() {
 	*x = UnhideVertexRequest{}
-	mi := &file_liana_v1_vertex_proto_msgTypes[3]
+	mi := &file_liana_v1_vertex_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -308,7 +406,7 @@ func (x *UnhideVertexRequest) String() string {
 func (*UnhideVertexRequest) ProtoMessage() {}
 
 func (x *UnhideVertexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_vertex_proto_msgTypes[3]
+	mi := &file_liana_v1_vertex_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -321,7 +419,7 @@ func (x *UnhideVertexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnhideVertexRequest.ProtoReflect.Descriptor instead.
 func (*UnhideVertexRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{3}
+	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *UnhideVertexRequest) GetVertex() *Vertex {
@@ -334,6 +432,13 @@ func (x *UnhideVertexRequest) GetVertex() *Vertex {
 func (x *UnhideVertexRequest) GetWriter() *WriterCall {
 	if x != nil {
 		return x.Writer
+	}
+	return nil
+}
+
+func (x *UnhideVertexRequest) GetVertices() *VertexBatch {
+	if x != nil {
+		return x.Vertices
 	}
 	return nil
 }
@@ -352,14 +457,17 @@ type ClearEdgesRequest struct {
 	// in the list, unless the type has `conflicts.by_time`.
 	Before int64 `protobuf:"varint,4,opt,name=before,proto3" json:"before,omitempty"`
 	// Makes a retry safe. Without it, a delayed attempt can delete edges that were added after the call.
-	Writer        *WriterCall `protobuf:"bytes,5,opt,name=writer,proto3" json:"writer,omitempty"`
+	Writer *WriterCall `protobuf:"bytes,5,opt,name=writer,proto3" json:"writer,omitempty"`
+	// Deletes only the edges whose time is this one or later, in microseconds since the Unix epoch. It
+	// must be after 1970, and earlier than `before` or, without that field, than the call.
+	Since         int64 `protobuf:"varint,6,opt,name=since,proto3" json:"since,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClearEdgesRequest) Reset() {
 	*x = ClearEdgesRequest{}
-	mi := &file_liana_v1_vertex_proto_msgTypes[4]
+	mi := &file_liana_v1_vertex_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -371,7 +479,7 @@ func (x *ClearEdgesRequest) String() string {
 func (*ClearEdgesRequest) ProtoMessage() {}
 
 func (x *ClearEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_vertex_proto_msgTypes[4]
+	mi := &file_liana_v1_vertex_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -384,7 +492,7 @@ func (x *ClearEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ClearEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{4}
+	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ClearEdgesRequest) GetVertex() *Vertex {
@@ -422,6 +530,13 @@ func (x *ClearEdgesRequest) GetWriter() *WriterCall {
 	return nil
 }
 
+func (x *ClearEdgesRequest) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
 type GetVertexJobRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
@@ -429,14 +544,16 @@ type GetVertexJobRequest struct {
 	// clears a list of this type, and has no state. A deletion of the vertex replaces such a job, so it
 	// also sets `clearing`, but reports no progress. An API key that is restricted to edge types must set
 	// this field.
-	Type          string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	Type string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
+	// 1 to 10,000 vertices, in place of `vertex`.
+	Vertices      *VertexBatch `protobuf:"bytes,3,opt,name=vertices,proto3" json:"vertices,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetVertexJobRequest) Reset() {
 	*x = GetVertexJobRequest{}
-	mi := &file_liana_v1_vertex_proto_msgTypes[5]
+	mi := &file_liana_v1_vertex_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -448,7 +565,7 @@ func (x *GetVertexJobRequest) String() string {
 func (*GetVertexJobRequest) ProtoMessage() {}
 
 func (x *GetVertexJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_vertex_proto_msgTypes[5]
+	mi := &file_liana_v1_vertex_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -461,7 +578,7 @@ func (x *GetVertexJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexJobRequest.ProtoReflect.Descriptor instead.
 func (*GetVertexJobRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{5}
+	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GetVertexJobRequest) GetVertex() *Vertex {
@@ -478,6 +595,13 @@ func (x *GetVertexJobRequest) GetType() string {
 	return ""
 }
 
+func (x *GetVertexJobRequest) GetVertices() *VertexBatch {
+	if x != nil {
+		return x.Vertices
+	}
+	return nil
+}
+
 type ListJobsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -486,7 +610,7 @@ type ListJobsRequest struct {
 
 func (x *ListJobsRequest) Reset() {
 	*x = ListJobsRequest{}
-	mi := &file_liana_v1_vertex_proto_msgTypes[6]
+	mi := &file_liana_v1_vertex_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -498,7 +622,7 @@ func (x *ListJobsRequest) String() string {
 func (*ListJobsRequest) ProtoMessage() {}
 
 func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_vertex_proto_msgTypes[6]
+	mi := &file_liana_v1_vertex_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -511,7 +635,7 @@ func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListJobsRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{6}
+	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{7}
 }
 
 type ListJobsResponse struct {
@@ -528,7 +652,7 @@ type ListJobsResponse struct {
 
 func (x *ListJobsResponse) Reset() {
 	*x = ListJobsResponse{}
-	mi := &file_liana_v1_vertex_proto_msgTypes[7]
+	mi := &file_liana_v1_vertex_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -540,7 +664,7 @@ func (x *ListJobsResponse) String() string {
 func (*ListJobsResponse) ProtoMessage() {}
 
 func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_vertex_proto_msgTypes[7]
+	mi := &file_liana_v1_vertex_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -553,7 +677,7 @@ func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListJobsResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{7}
+	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListJobsResponse) GetVertices() []*VertexJob {
@@ -590,7 +714,7 @@ type DropJob struct {
 
 func (x *DropJob) Reset() {
 	*x = DropJob{}
-	mi := &file_liana_v1_vertex_proto_msgTypes[8]
+	mi := &file_liana_v1_vertex_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -602,7 +726,7 @@ func (x *DropJob) String() string {
 func (*DropJob) ProtoMessage() {}
 
 func (x *DropJob) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_vertex_proto_msgTypes[8]
+	mi := &file_liana_v1_vertex_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -615,7 +739,7 @@ func (x *DropJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropJob.ProtoReflect.Descriptor instead.
 func (*DropJob) Descriptor() ([]byte, []int) {
-	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{8}
+	return file_liana_v1_vertex_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DropJob) GetDropped() []string {
@@ -636,7 +760,7 @@ var File_liana_v1_vertex_proto protoreflect.FileDescriptor
 
 const file_liana_v1_vertex_proto_rawDesc = "" +
 	"\n" +
-	"\x15liana/v1/vertex.proto\x12\bliana.v1\x1a\x14liana/v1/admin.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\xdf\x01\n" +
+	"\x15liana/v1/vertex.proto\x12\bliana.v1\x1a\x14liana/v1/admin.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\xb5\x02\n" +
 	"\tVertexJob\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.liana.v1.VertexStateR\x05state\x12\x1d\n" +
@@ -645,25 +769,37 @@ const file_liana_v1_vertex_proto_rawDesc = "" +
 	"\x05total\x18\x04 \x01(\x04R\x05total\x12\x12\n" +
 	"\x04done\x18\x05 \x01(\x04R\x04done\x12\x1a\n" +
 	"\bclearing\x18\x06 \x01(\bR\bclearing\x12\x16\n" +
-	"\x06caller\x18\a \x01(\tR\x06caller\"s\n" +
+	"\x06caller\x18\a \x01(\tR\x06caller\x12\x1e\n" +
+	"\n" +
+	"unfinished\x18\b \x03(\rR\n" +
+	"unfinished\x124\n" +
+	"\brejected\x18\t \x03(\v2\x18.liana.v1.RejectedVertexR\brejected\">\n" +
+	"\x0eRejectedVertex\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\rR\x05index\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\"\xa6\x01\n" +
 	"\x13DeleteVertexRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x122\n" +
-	"\x06writer\x18\x02 \x01(\v2\x14.liana.v1.WriterCallB\x04ȃ\x1c\x01R\x06writer\"q\n" +
+	"\x06writer\x18\x02 \x01(\v2\x14.liana.v1.WriterCallB\x04ȃ\x1c\x01R\x06writer\x121\n" +
+	"\bvertices\x18\x03 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\"\xa4\x01\n" +
 	"\x11HideVertexRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x122\n" +
-	"\x06writer\x18\x02 \x01(\v2\x14.liana.v1.WriterCallB\x04ȃ\x1c\x01R\x06writer\"s\n" +
+	"\x06writer\x18\x02 \x01(\v2\x14.liana.v1.WriterCallB\x04ȃ\x1c\x01R\x06writer\x121\n" +
+	"\bvertices\x18\x03 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\"\xa6\x01\n" +
 	"\x13UnhideVertexRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x122\n" +
-	"\x06writer\x18\x02 \x01(\v2\x14.liana.v1.WriterCallB\x04ȃ\x1c\x01R\x06writer\"\xd0\x01\n" +
+	"\x06writer\x18\x02 \x01(\v2\x14.liana.v1.WriterCallB\x04ȃ\x1c\x01R\x06writer\x121\n" +
+	"\bvertices\x18\x03 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\"\xe6\x01\n" +
 	"\x11ClearEdgesRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
 	"\tdirection\x18\x03 \x01(\x0e2\x13.liana.v1.DirectionR\tdirection\x12\x16\n" +
 	"\x06before\x18\x04 \x01(\x03R\x06before\x122\n" +
-	"\x06writer\x18\x05 \x01(\v2\x14.liana.v1.WriterCallB\x04ȃ\x1c\x01R\x06writer\"S\n" +
+	"\x06writer\x18\x05 \x01(\v2\x14.liana.v1.WriterCallB\x04ȃ\x1c\x01R\x06writer\x12\x14\n" +
+	"\x05since\x18\x06 \x01(\x03R\x05since\"\x86\x01\n" +
 	"\x13GetVertexJobRequest\x12(\n" +
 	"\x06vertex\x18\x01 \x01(\v2\x10.liana.v1.VertexR\x06vertex\x12\x12\n" +
-	"\x04type\x18\x02 \x01(\tR\x04type\"\x11\n" +
+	"\x04type\x18\x02 \x01(\tR\x04type\x121\n" +
+	"\bvertices\x18\x03 \x01(\v2\x15.liana.v1.VertexBatchR\bvertices\"\x11\n" +
 	"\x0fListJobsRequest\"\x9c\x01\n" +
 	"\x10ListJobsResponse\x12/\n" +
 	"\bvertices\x18\x01 \x03(\v2\x13.liana.v1.VertexJobR\bvertices\x120\n" +
@@ -694,44 +830,51 @@ func file_liana_v1_vertex_proto_rawDescGZIP() []byte {
 }
 
 var file_liana_v1_vertex_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_liana_v1_vertex_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_liana_v1_vertex_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_liana_v1_vertex_proto_goTypes = []any{
 	(VertexState)(0),            // 0: liana.v1.VertexState
 	(*VertexJob)(nil),           // 1: liana.v1.VertexJob
-	(*DeleteVertexRequest)(nil), // 2: liana.v1.DeleteVertexRequest
-	(*HideVertexRequest)(nil),   // 3: liana.v1.HideVertexRequest
-	(*UnhideVertexRequest)(nil), // 4: liana.v1.UnhideVertexRequest
-	(*ClearEdgesRequest)(nil),   // 5: liana.v1.ClearEdgesRequest
-	(*GetVertexJobRequest)(nil), // 6: liana.v1.GetVertexJobRequest
-	(*ListJobsRequest)(nil),     // 7: liana.v1.ListJobsRequest
-	(*ListJobsResponse)(nil),    // 8: liana.v1.ListJobsResponse
-	(*DropJob)(nil),             // 9: liana.v1.DropJob
-	(*Vertex)(nil),              // 10: liana.v1.Vertex
-	(*WriterCall)(nil),          // 11: liana.v1.WriterCall
-	(Direction)(0),              // 12: liana.v1.Direction
-	(*Backfill)(nil),            // 13: liana.v1.Backfill
+	(*RejectedVertex)(nil),      // 2: liana.v1.RejectedVertex
+	(*DeleteVertexRequest)(nil), // 3: liana.v1.DeleteVertexRequest
+	(*HideVertexRequest)(nil),   // 4: liana.v1.HideVertexRequest
+	(*UnhideVertexRequest)(nil), // 5: liana.v1.UnhideVertexRequest
+	(*ClearEdgesRequest)(nil),   // 6: liana.v1.ClearEdgesRequest
+	(*GetVertexJobRequest)(nil), // 7: liana.v1.GetVertexJobRequest
+	(*ListJobsRequest)(nil),     // 8: liana.v1.ListJobsRequest
+	(*ListJobsResponse)(nil),    // 9: liana.v1.ListJobsResponse
+	(*DropJob)(nil),             // 10: liana.v1.DropJob
+	(*Vertex)(nil),              // 11: liana.v1.Vertex
+	(*WriterCall)(nil),          // 12: liana.v1.WriterCall
+	(*VertexBatch)(nil),         // 13: liana.v1.VertexBatch
+	(Direction)(0),              // 14: liana.v1.Direction
+	(*Backfill)(nil),            // 15: liana.v1.Backfill
 }
 var file_liana_v1_vertex_proto_depIdxs = []int32{
-	10, // 0: liana.v1.VertexJob.vertex:type_name -> liana.v1.Vertex
+	11, // 0: liana.v1.VertexJob.vertex:type_name -> liana.v1.Vertex
 	0,  // 1: liana.v1.VertexJob.state:type_name -> liana.v1.VertexState
-	10, // 2: liana.v1.DeleteVertexRequest.vertex:type_name -> liana.v1.Vertex
-	11, // 3: liana.v1.DeleteVertexRequest.writer:type_name -> liana.v1.WriterCall
-	10, // 4: liana.v1.HideVertexRequest.vertex:type_name -> liana.v1.Vertex
-	11, // 5: liana.v1.HideVertexRequest.writer:type_name -> liana.v1.WriterCall
-	10, // 6: liana.v1.UnhideVertexRequest.vertex:type_name -> liana.v1.Vertex
-	11, // 7: liana.v1.UnhideVertexRequest.writer:type_name -> liana.v1.WriterCall
-	10, // 8: liana.v1.ClearEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	12, // 9: liana.v1.ClearEdgesRequest.direction:type_name -> liana.v1.Direction
-	11, // 10: liana.v1.ClearEdgesRequest.writer:type_name -> liana.v1.WriterCall
-	10, // 11: liana.v1.GetVertexJobRequest.vertex:type_name -> liana.v1.Vertex
-	1,  // 12: liana.v1.ListJobsResponse.vertices:type_name -> liana.v1.VertexJob
-	13, // 13: liana.v1.ListJobsResponse.backfills:type_name -> liana.v1.Backfill
-	9,  // 14: liana.v1.ListJobsResponse.drop:type_name -> liana.v1.DropJob
-	15, // [15:15] is the sub-list for method output_type
-	15, // [15:15] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	2,  // 2: liana.v1.VertexJob.rejected:type_name -> liana.v1.RejectedVertex
+	11, // 3: liana.v1.DeleteVertexRequest.vertex:type_name -> liana.v1.Vertex
+	12, // 4: liana.v1.DeleteVertexRequest.writer:type_name -> liana.v1.WriterCall
+	13, // 5: liana.v1.DeleteVertexRequest.vertices:type_name -> liana.v1.VertexBatch
+	11, // 6: liana.v1.HideVertexRequest.vertex:type_name -> liana.v1.Vertex
+	12, // 7: liana.v1.HideVertexRequest.writer:type_name -> liana.v1.WriterCall
+	13, // 8: liana.v1.HideVertexRequest.vertices:type_name -> liana.v1.VertexBatch
+	11, // 9: liana.v1.UnhideVertexRequest.vertex:type_name -> liana.v1.Vertex
+	12, // 10: liana.v1.UnhideVertexRequest.writer:type_name -> liana.v1.WriterCall
+	13, // 11: liana.v1.UnhideVertexRequest.vertices:type_name -> liana.v1.VertexBatch
+	11, // 12: liana.v1.ClearEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	14, // 13: liana.v1.ClearEdgesRequest.direction:type_name -> liana.v1.Direction
+	12, // 14: liana.v1.ClearEdgesRequest.writer:type_name -> liana.v1.WriterCall
+	11, // 15: liana.v1.GetVertexJobRequest.vertex:type_name -> liana.v1.Vertex
+	13, // 16: liana.v1.GetVertexJobRequest.vertices:type_name -> liana.v1.VertexBatch
+	1,  // 17: liana.v1.ListJobsResponse.vertices:type_name -> liana.v1.VertexJob
+	15, // 18: liana.v1.ListJobsResponse.backfills:type_name -> liana.v1.Backfill
+	10, // 19: liana.v1.ListJobsResponse.drop:type_name -> liana.v1.DropJob
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_vertex_proto_init() }
@@ -748,7 +891,7 @@ func file_liana_v1_vertex_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_vertex_proto_rawDesc), len(file_liana_v1_vertex_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

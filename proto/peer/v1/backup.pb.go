@@ -522,7 +522,12 @@ type ReadExportRequest struct {
 	// If not 0, reads the list lengths and metrics of the vertices of this type instead of edges.
 	VertexType uint32 `protobuf:"varint,7,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
 	// See snapshot.ExportQuery.Labeled.
-	Labeled       []*ExportedValue `protobuf:"bytes,8,rep,name=labeled,proto3" json:"labeled,omitempty"`
+	Labeled []*ExportedValue `protobuf:"bytes,8,rep,name=labeled,proto3" json:"labeled,omitempty"`
+	// See snapshot.ExportQuery for the remaining fields.
+	Hidden        bool        `protobuf:"varint,20,opt,name=hidden,proto3" json:"hidden,omitempty"`
+	OwnerType     uint32      `protobuf:"varint,21,opt,name=owner_type,json=ownerType,proto3" json:"owner_type,omitempty"`
+	OwnerId       uint64      `protobuf:"varint,22,opt,name=owner_id,json=ownerId,proto3" json:"owner_id,omitempty"`
+	Stubs         []*EdgeStub `protobuf:"bytes,23,rep,name=stubs,proto3" json:"stubs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -613,6 +618,103 @@ func (x *ReadExportRequest) GetLabeled() []*ExportedValue {
 	return nil
 }
 
+func (x *ReadExportRequest) GetHidden() bool {
+	if x != nil {
+		return x.Hidden
+	}
+	return false
+}
+
+func (x *ReadExportRequest) GetOwnerType() uint32 {
+	if x != nil {
+		return x.OwnerType
+	}
+	return 0
+}
+
+func (x *ReadExportRequest) GetOwnerId() uint64 {
+	if x != nil {
+		return x.OwnerId
+	}
+	return 0
+}
+
+func (x *ReadExportRequest) GetStubs() []*EdgeStub {
+	if x != nil {
+		return x.Stubs
+	}
+	return nil
+}
+
+// See snapshot.Stub.
+type EdgeStub struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SrcType       uint32                 `protobuf:"varint,1,opt,name=src_type,json=srcType,proto3" json:"src_type,omitempty"`
+	Src           uint64                 `protobuf:"varint,2,opt,name=src,proto3" json:"src,omitempty"`
+	Type          uint32                 `protobuf:"varint,3,opt,name=type,proto3" json:"type,omitempty"`
+	Dst           uint64                 `protobuf:"varint,4,opt,name=dst,proto3" json:"dst,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EdgeStub) Reset() {
+	*x = EdgeStub{}
+	mi := &file_peer_v1_backup_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EdgeStub) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EdgeStub) ProtoMessage() {}
+
+func (x *EdgeStub) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_backup_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EdgeStub.ProtoReflect.Descriptor instead.
+func (*EdgeStub) Descriptor() ([]byte, []int) {
+	return file_peer_v1_backup_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *EdgeStub) GetSrcType() uint32 {
+	if x != nil {
+		return x.SrcType
+	}
+	return 0
+}
+
+func (x *EdgeStub) GetSrc() uint64 {
+	if x != nil {
+		return x.Src
+	}
+	return 0
+}
+
+func (x *EdgeStub) GetType() uint32 {
+	if x != nil {
+		return x.Type
+	}
+	return 0
+}
+
+func (x *EdgeStub) GetDst() uint64 {
+	if x != nil {
+		return x.Dst
+	}
+	return 0
+}
+
 type ReadExportResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Edges    []*ExportedEdge        `protobuf:"bytes,1,rep,name=edges,proto3" json:"edges,omitempty"`
@@ -622,13 +724,15 @@ type ReadExportResponse struct {
 	// This is the last page.
 	Done          bool             `protobuf:"varint,5,opt,name=done,proto3" json:"done,omitempty"`
 	Values        []*ExportedValue `protobuf:"bytes,6,rep,name=values,proto3" json:"values,omitempty"`
+	Hidden        []*VertexJob     `protobuf:"bytes,20,rep,name=hidden,proto3" json:"hidden,omitempty"`
+	Stubs         []*EdgeStub      `protobuf:"bytes,21,rep,name=stubs,proto3" json:"stubs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReadExportResponse) Reset() {
 	*x = ReadExportResponse{}
-	mi := &file_peer_v1_backup_proto_msgTypes[9]
+	mi := &file_peer_v1_backup_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -640,7 +744,7 @@ func (x *ReadExportResponse) String() string {
 func (*ReadExportResponse) ProtoMessage() {}
 
 func (x *ReadExportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_backup_proto_msgTypes[9]
+	mi := &file_peer_v1_backup_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -653,7 +757,7 @@ func (x *ReadExportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadExportResponse.ProtoReflect.Descriptor instead.
 func (*ReadExportResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_backup_proto_rawDescGZIP(), []int{9}
+	return file_peer_v1_backup_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ReadExportResponse) GetEdges() []*ExportedEdge {
@@ -698,6 +802,20 @@ func (x *ReadExportResponse) GetValues() []*ExportedValue {
 	return nil
 }
 
+func (x *ReadExportResponse) GetHidden() []*VertexJob {
+	if x != nil {
+		return x.Hidden
+	}
+	return nil
+}
+
+func (x *ReadExportResponse) GetStubs() []*EdgeStub {
+	if x != nil {
+		return x.Stubs
+	}
+	return nil
+}
+
 // The length of a list, or a metric if metric is not 0.
 type ExportedValue struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -714,7 +832,7 @@ type ExportedValue struct {
 
 func (x *ExportedValue) Reset() {
 	*x = ExportedValue{}
-	mi := &file_peer_v1_backup_proto_msgTypes[10]
+	mi := &file_peer_v1_backup_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -726,7 +844,7 @@ func (x *ExportedValue) String() string {
 func (*ExportedValue) ProtoMessage() {}
 
 func (x *ExportedValue) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_backup_proto_msgTypes[10]
+	mi := &file_peer_v1_backup_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -739,7 +857,7 @@ func (x *ExportedValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedValue.ProtoReflect.Descriptor instead.
 func (*ExportedValue) Descriptor() ([]byte, []int) {
-	return file_peer_v1_backup_proto_rawDescGZIP(), []int{10}
+	return file_peer_v1_backup_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ExportedValue) GetId() uint64 {
@@ -797,7 +915,7 @@ type ExportedEdge struct {
 
 func (x *ExportedEdge) Reset() {
 	*x = ExportedEdge{}
-	mi := &file_peer_v1_backup_proto_msgTypes[11]
+	mi := &file_peer_v1_backup_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -809,7 +927,7 @@ func (x *ExportedEdge) String() string {
 func (*ExportedEdge) ProtoMessage() {}
 
 func (x *ExportedEdge) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_backup_proto_msgTypes[11]
+	mi := &file_peer_v1_backup_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -822,7 +940,7 @@ func (x *ExportedEdge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedEdge.ProtoReflect.Descriptor instead.
 func (*ExportedEdge) Descriptor() ([]byte, []int) {
-	return file_peer_v1_backup_proto_rawDescGZIP(), []int{11}
+	return file_peer_v1_backup_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ExportedEdge) GetType() uint32 {
@@ -870,7 +988,7 @@ type ExportedCounter struct {
 
 func (x *ExportedCounter) Reset() {
 	*x = ExportedCounter{}
-	mi := &file_peer_v1_backup_proto_msgTypes[12]
+	mi := &file_peer_v1_backup_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -882,7 +1000,7 @@ func (x *ExportedCounter) String() string {
 func (*ExportedCounter) ProtoMessage() {}
 
 func (x *ExportedCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_backup_proto_msgTypes[12]
+	mi := &file_peer_v1_backup_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -895,7 +1013,7 @@ func (x *ExportedCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedCounter.ProtoReflect.Descriptor instead.
 func (*ExportedCounter) Descriptor() ([]byte, []int) {
-	return file_peer_v1_backup_proto_rawDescGZIP(), []int{12}
+	return file_peer_v1_backup_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExportedCounter) GetCounter() *Counter {
@@ -957,7 +1075,7 @@ const file_peer_v1_backup_proto_rawDesc = "" +
 	"\x05bytes\x18\x02 \x01(\rR\x05bytes\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\fR\x04last\x12\x16\n" +
 	"\x06digest\x18\x04 \x01(\fR\x06digest\x12\x18\n" +
-	"\acontent\x18\x05 \x01(\fR\acontent\"\xfb\x01\n" +
+	"\acontent\x18\x05 \x01(\fR\acontent\"\xf6\x02\n" +
 	"\x11ReadExportRequest\x12\x16\n" +
 	"\x06backup\x18\x01 \x01(\x06R\x06backup\x12\x14\n" +
 	"\x05shard\x18\x02 \x01(\rR\x05shard\x12\x1a\n" +
@@ -967,14 +1085,26 @@ const file_peer_v1_backup_proto_rawDesc = "" +
 	"\bneighbor\x18\x06 \x01(\x04R\bneighbor\x12\x1f\n" +
 	"\vvertex_type\x18\a \x01(\rR\n" +
 	"vertexType\x120\n" +
-	"\alabeled\x18\b \x03(\v2\x16.peer.v1.ExportedValueR\alabeled\"\xe9\x01\n" +
+	"\alabeled\x18\b \x03(\v2\x16.peer.v1.ExportedValueR\alabeled\x12\x16\n" +
+	"\x06hidden\x18\x14 \x01(\bR\x06hidden\x12\x1d\n" +
+	"\n" +
+	"owner_type\x18\x15 \x01(\rR\townerType\x12\x19\n" +
+	"\bowner_id\x18\x16 \x01(\x04R\aownerId\x12'\n" +
+	"\x05stubs\x18\x17 \x03(\v2\x11.peer.v1.EdgeStubR\x05stubs\"]\n" +
+	"\bEdgeStub\x12\x19\n" +
+	"\bsrc_type\x18\x01 \x01(\rR\asrcType\x12\x10\n" +
+	"\x03src\x18\x02 \x01(\x04R\x03src\x12\x12\n" +
+	"\x04type\x18\x03 \x01(\rR\x04type\x12\x10\n" +
+	"\x03dst\x18\x04 \x01(\x04R\x03dst\"\xbe\x02\n" +
 	"\x12ReadExportResponse\x12+\n" +
 	"\x05edges\x18\x01 \x03(\v2\x15.peer.v1.ExportedEdgeR\x05edges\x124\n" +
 	"\bcounters\x18\x02 \x03(\v2\x18.peer.v1.ExportedCounterR\bcounters\x12\x10\n" +
 	"\x03row\x18\x03 \x01(\fR\x03row\x12\x1a\n" +
 	"\bneighbor\x18\x04 \x01(\x04R\bneighbor\x12\x12\n" +
 	"\x04done\x18\x05 \x01(\bR\x04done\x12.\n" +
-	"\x06values\x18\x06 \x03(\v2\x16.peer.v1.ExportedValueR\x06values\"\x9e\x01\n" +
+	"\x06values\x18\x06 \x03(\v2\x16.peer.v1.ExportedValueR\x06values\x12*\n" +
+	"\x06hidden\x18\x14 \x03(\v2\x12.peer.v1.VertexJobR\x06hidden\x12'\n" +
+	"\x05stubs\x18\x15 \x03(\v2\x11.peer.v1.EdgeStubR\x05stubs\"\x9e\x01\n" +
 	"\rExportedValue\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tedge_type\x18\x02 \x01(\rR\bedgeType\x12\x1c\n" +
@@ -1013,7 +1143,7 @@ func file_peer_v1_backup_proto_rawDescGZIP() []byte {
 	return file_peer_v1_backup_proto_rawDescData
 }
 
-var file_peer_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_peer_v1_backup_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_peer_v1_backup_proto_goTypes = []any{
 	(*PauseWritesRequest)(nil),      // 0: peer.v1.PauseWritesRequest
 	(*PauseWritesResponse)(nil),     // 1: peer.v1.PauseWritesResponse
@@ -1024,43 +1154,48 @@ var file_peer_v1_backup_proto_goTypes = []any{
 	(*ReadSnapshotRequest)(nil),     // 6: peer.v1.ReadSnapshotRequest
 	(*ReadSnapshotResponse)(nil),    // 7: peer.v1.ReadSnapshotResponse
 	(*ReadExportRequest)(nil),       // 8: peer.v1.ReadExportRequest
-	(*ReadExportResponse)(nil),      // 9: peer.v1.ReadExportResponse
-	(*ExportedValue)(nil),           // 10: peer.v1.ExportedValue
-	(*ExportedEdge)(nil),            // 11: peer.v1.ExportedEdge
-	(*ExportedCounter)(nil),         // 12: peer.v1.ExportedCounter
-	nil,                             // 13: peer.v1.PinSnapshotResponse.SentEntry
-	nil,                             // 14: peer.v1.PinSnapshotResponse.TrimmedEntry
-	nil,                             // 15: peer.v1.PinSnapshotResponse.ReceivedEntry
-	(*ShardDescriptor)(nil),         // 16: peer.v1.ShardDescriptor
-	(*Counter)(nil),                 // 17: peer.v1.Counter
-	(*CounterValue)(nil),            // 18: peer.v1.CounterValue
+	(*EdgeStub)(nil),                // 9: peer.v1.EdgeStub
+	(*ReadExportResponse)(nil),      // 10: peer.v1.ReadExportResponse
+	(*ExportedValue)(nil),           // 11: peer.v1.ExportedValue
+	(*ExportedEdge)(nil),            // 12: peer.v1.ExportedEdge
+	(*ExportedCounter)(nil),         // 13: peer.v1.ExportedCounter
+	nil,                             // 14: peer.v1.PinSnapshotResponse.SentEntry
+	nil,                             // 15: peer.v1.PinSnapshotResponse.TrimmedEntry
+	nil,                             // 16: peer.v1.PinSnapshotResponse.ReceivedEntry
+	(*ShardDescriptor)(nil),         // 17: peer.v1.ShardDescriptor
+	(*VertexJob)(nil),               // 18: peer.v1.VertexJob
+	(*Counter)(nil),                 // 19: peer.v1.Counter
+	(*CounterValue)(nil),            // 20: peer.v1.CounterValue
 }
 var file_peer_v1_backup_proto_depIdxs = []int32{
-	16, // 0: peer.v1.PinSnapshotResponse.owners:type_name -> peer.v1.ShardDescriptor
-	13, // 1: peer.v1.PinSnapshotResponse.sent:type_name -> peer.v1.PinSnapshotResponse.SentEntry
-	14, // 2: peer.v1.PinSnapshotResponse.trimmed:type_name -> peer.v1.PinSnapshotResponse.TrimmedEntry
-	15, // 3: peer.v1.PinSnapshotResponse.received:type_name -> peer.v1.PinSnapshotResponse.ReceivedEntry
-	10, // 4: peer.v1.ReadExportRequest.labeled:type_name -> peer.v1.ExportedValue
-	11, // 5: peer.v1.ReadExportResponse.edges:type_name -> peer.v1.ExportedEdge
-	12, // 6: peer.v1.ReadExportResponse.counters:type_name -> peer.v1.ExportedCounter
-	10, // 7: peer.v1.ReadExportResponse.values:type_name -> peer.v1.ExportedValue
-	17, // 8: peer.v1.ExportedCounter.counter:type_name -> peer.v1.Counter
-	18, // 9: peer.v1.ExportedCounter.value:type_name -> peer.v1.CounterValue
-	0,  // 10: peer.v1.Backup.PauseWrites:input_type -> peer.v1.PauseWritesRequest
-	2,  // 11: peer.v1.Backup.PinSnapshot:input_type -> peer.v1.PinSnapshotRequest
-	4,  // 12: peer.v1.Backup.RetainSnapshots:input_type -> peer.v1.RetainSnapshotsRequest
-	6,  // 13: peer.v1.Backup.ReadSnapshot:input_type -> peer.v1.ReadSnapshotRequest
-	8,  // 14: peer.v1.Backup.ReadExport:input_type -> peer.v1.ReadExportRequest
-	1,  // 15: peer.v1.Backup.PauseWrites:output_type -> peer.v1.PauseWritesResponse
-	3,  // 16: peer.v1.Backup.PinSnapshot:output_type -> peer.v1.PinSnapshotResponse
-	5,  // 17: peer.v1.Backup.RetainSnapshots:output_type -> peer.v1.RetainSnapshotsResponse
-	7,  // 18: peer.v1.Backup.ReadSnapshot:output_type -> peer.v1.ReadSnapshotResponse
-	9,  // 19: peer.v1.Backup.ReadExport:output_type -> peer.v1.ReadExportResponse
-	15, // [15:20] is the sub-list for method output_type
-	10, // [10:15] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	17, // 0: peer.v1.PinSnapshotResponse.owners:type_name -> peer.v1.ShardDescriptor
+	14, // 1: peer.v1.PinSnapshotResponse.sent:type_name -> peer.v1.PinSnapshotResponse.SentEntry
+	15, // 2: peer.v1.PinSnapshotResponse.trimmed:type_name -> peer.v1.PinSnapshotResponse.TrimmedEntry
+	16, // 3: peer.v1.PinSnapshotResponse.received:type_name -> peer.v1.PinSnapshotResponse.ReceivedEntry
+	11, // 4: peer.v1.ReadExportRequest.labeled:type_name -> peer.v1.ExportedValue
+	9,  // 5: peer.v1.ReadExportRequest.stubs:type_name -> peer.v1.EdgeStub
+	12, // 6: peer.v1.ReadExportResponse.edges:type_name -> peer.v1.ExportedEdge
+	13, // 7: peer.v1.ReadExportResponse.counters:type_name -> peer.v1.ExportedCounter
+	11, // 8: peer.v1.ReadExportResponse.values:type_name -> peer.v1.ExportedValue
+	18, // 9: peer.v1.ReadExportResponse.hidden:type_name -> peer.v1.VertexJob
+	9,  // 10: peer.v1.ReadExportResponse.stubs:type_name -> peer.v1.EdgeStub
+	19, // 11: peer.v1.ExportedCounter.counter:type_name -> peer.v1.Counter
+	20, // 12: peer.v1.ExportedCounter.value:type_name -> peer.v1.CounterValue
+	0,  // 13: peer.v1.Backup.PauseWrites:input_type -> peer.v1.PauseWritesRequest
+	2,  // 14: peer.v1.Backup.PinSnapshot:input_type -> peer.v1.PinSnapshotRequest
+	4,  // 15: peer.v1.Backup.RetainSnapshots:input_type -> peer.v1.RetainSnapshotsRequest
+	6,  // 16: peer.v1.Backup.ReadSnapshot:input_type -> peer.v1.ReadSnapshotRequest
+	8,  // 17: peer.v1.Backup.ReadExport:input_type -> peer.v1.ReadExportRequest
+	1,  // 18: peer.v1.Backup.PauseWrites:output_type -> peer.v1.PauseWritesResponse
+	3,  // 19: peer.v1.Backup.PinSnapshot:output_type -> peer.v1.PinSnapshotResponse
+	5,  // 20: peer.v1.Backup.RetainSnapshots:output_type -> peer.v1.RetainSnapshotsResponse
+	7,  // 21: peer.v1.Backup.ReadSnapshot:output_type -> peer.v1.ReadSnapshotResponse
+	10, // 22: peer.v1.Backup.ReadExport:output_type -> peer.v1.ReadExportResponse
+	18, // [18:23] is the sub-list for method output_type
+	13, // [13:18] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_backup_proto_init() }
@@ -1075,7 +1210,7 @@ func file_peer_v1_backup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_backup_proto_rawDesc), len(file_peer_v1_backup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -96,7 +96,7 @@ type Request struct {
 	//	*Request_Mutate
 	//	*Request_Deliver
 	//	*Request_EditCounters
-	//	*Request_ChangeVertex
+	//	*Request_VertexJobs
 	//	*Request_InternIds
 	//	*Request_ChangeRows
 	//	*Request_LastChanges
@@ -272,10 +272,10 @@ func (x *Request) GetEditCounters() *EditCountersRequest {
 	return nil
 }
 
-func (x *Request) GetChangeVertex() *ChangeVertexRequest {
+func (x *Request) GetVertexJobs() *VertexJobsRequest {
 	if x != nil {
-		if x, ok := x.Body.(*Request_ChangeVertex); ok {
-			return x.ChangeVertex
+		if x, ok := x.Body.(*Request_VertexJobs); ok {
+			return x.VertexJobs
 		}
 	}
 	return nil
@@ -385,8 +385,8 @@ type Request_EditCounters struct {
 	EditCounters *EditCountersRequest `protobuf:"bytes,19,opt,name=edit_counters,json=editCounters,proto3,oneof"`
 }
 
-type Request_ChangeVertex struct {
-	ChangeVertex *ChangeVertexRequest `protobuf:"bytes,20,opt,name=change_vertex,json=changeVertex,proto3,oneof"`
+type Request_VertexJobs struct {
+	VertexJobs *VertexJobsRequest `protobuf:"bytes,20,opt,name=vertex_jobs,json=vertexJobs,proto3,oneof"`
 }
 
 type Request_InternIds struct {
@@ -436,7 +436,7 @@ func (*Request_Deliver) isRequest_Body() {}
 
 func (*Request_EditCounters) isRequest_Body() {}
 
-func (*Request_ChangeVertex) isRequest_Body() {}
+func (*Request_VertexJobs) isRequest_Body() {}
 
 func (*Request_InternIds) isRequest_Body() {}
 
@@ -468,7 +468,7 @@ type Response struct {
 	Mutations     []*MutationResult        `protobuf:"bytes,12,rep,name=mutations,proto3" json:"mutations,omitempty"` // Mutate
 	Ack           []byte                   `protobuf:"bytes,13,opt,name=ack,proto3" json:"ack,omitempty"`             // Deliver
 	Edits         []*EditResult            `protobuf:"bytes,16,rep,name=edits,proto3" json:"edits,omitempty"`         // EditCounters
-	Job           *VertexJob               `protobuf:"bytes,17,opt,name=job,proto3" json:"job,omitempty"`             // ChangeVertex
+	Jobs          []*JobResult             `protobuf:"bytes,17,rep,name=jobs,proto3" json:"jobs,omitempty"`           // VertexJobs
 	ChangeRows    *ChangeRowsResponse      `protobuf:"bytes,18,opt,name=change_rows,json=changeRows,proto3" json:"change_rows,omitempty"`
 	LastChanges   *LastChangesResponse     `protobuf:"bytes,19,opt,name=last_changes,json=lastChanges,proto3" json:"last_changes,omitempty"`
 	VertexStates  *GetVertexStatesResponse `protobuf:"bytes,20,opt,name=vertex_states,json=vertexStates,proto3" json:"vertex_states,omitempty"`
@@ -587,9 +587,9 @@ func (x *Response) GetEdits() []*EditResult {
 	return nil
 }
 
-func (x *Response) GetJob() *VertexJob {
+func (x *Response) GetJobs() []*JobResult {
 	if x != nil {
-		return x.Job
+		return x.Jobs
 	}
 	return nil
 }
@@ -3486,14 +3486,59 @@ func (x *DeliverRequest) GetDelivery() []byte {
 	return nil
 }
 
-type ChangeVertexRequest struct {
+type VertexJobsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Requests      []*JobRequest          `protobuf:"bytes,1,rep,name=requests,proto3" json:"requests,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VertexJobsRequest) Reset() {
+	*x = VertexJobsRequest{}
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VertexJobsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VertexJobsRequest) ProtoMessage() {}
+
+func (x *VertexJobsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VertexJobsRequest.ProtoReflect.Descriptor instead.
+func (*VertexJobsRequest) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *VertexJobsRequest) GetRequests() []*JobRequest {
+	if x != nil {
+		return x.Requests
+	}
+	return nil
+}
+
+type JobRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Op         uint32                 `protobuf:"varint,1,opt,name=op,proto3" json:"op,omitempty"`
 	VertexType uint32                 `protobuf:"varint,2,opt,name=vertex_type,json=vertexType,proto3" json:"vertex_type,omitempty"`
 	VertexId   uint64                 `protobuf:"varint,3,opt,name=vertex_id,json=vertexId,proto3" json:"vertex_id,omitempty"`
-	// The next three fields select the edges to clear.
+	// The next four fields select the edges to clear.
 	EdgeType  uint32 `protobuf:"varint,4,opt,name=edge_type,json=edgeType,proto3" json:"edge_type,omitempty"`
 	Direction uint32 `protobuf:"varint,5,opt,name=direction,proto3" json:"direction,omitempty"`
+	Since     int64  `protobuf:"varint,14,opt,name=since,proto3" json:"since,omitempty"`
 	Before    int64  `protobuf:"varint,6,opt,name=before,proto3" json:"before,omitempty"`
 	// See graph.JobRequest.
 	Caller string `protobuf:"bytes,7,opt,name=caller,proto3" json:"caller,omitempty"`
@@ -3508,21 +3553,21 @@ type ChangeVertexRequest struct {
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ChangeVertexRequest) Reset() {
-	*x = ChangeVertexRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+func (x *JobRequest) Reset() {
+	*x = JobRequest{}
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ChangeVertexRequest) String() string {
+func (x *JobRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ChangeVertexRequest) ProtoMessage() {}
+func (*JobRequest) ProtoMessage() {}
 
-func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[41]
+func (x *JobRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3533,100 +3578,159 @@ func (x *ChangeVertexRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ChangeVertexRequest.ProtoReflect.Descriptor instead.
-func (*ChangeVertexRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{41}
+// Deprecated: Use JobRequest.ProtoReflect.Descriptor instead.
+func (*JobRequest) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
 }
 
-func (x *ChangeVertexRequest) GetOp() uint32 {
+func (x *JobRequest) GetOp() uint32 {
 	if x != nil {
 		return x.Op
 	}
 	return 0
 }
 
-func (x *ChangeVertexRequest) GetVertexType() uint32 {
+func (x *JobRequest) GetVertexType() uint32 {
 	if x != nil {
 		return x.VertexType
 	}
 	return 0
 }
 
-func (x *ChangeVertexRequest) GetVertexId() uint64 {
+func (x *JobRequest) GetVertexId() uint64 {
 	if x != nil {
 		return x.VertexId
 	}
 	return 0
 }
 
-func (x *ChangeVertexRequest) GetEdgeType() uint32 {
+func (x *JobRequest) GetEdgeType() uint32 {
 	if x != nil {
 		return x.EdgeType
 	}
 	return 0
 }
 
-func (x *ChangeVertexRequest) GetDirection() uint32 {
+func (x *JobRequest) GetDirection() uint32 {
 	if x != nil {
 		return x.Direction
 	}
 	return 0
 }
 
-func (x *ChangeVertexRequest) GetBefore() int64 {
+func (x *JobRequest) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *JobRequest) GetBefore() int64 {
 	if x != nil {
 		return x.Before
 	}
 	return 0
 }
 
-func (x *ChangeVertexRequest) GetCaller() string {
+func (x *JobRequest) GetCaller() string {
 	if x != nil {
 		return x.Caller
 	}
 	return ""
 }
 
-func (x *ChangeVertexRequest) GetOrdinal() uint32 {
+func (x *JobRequest) GetOrdinal() uint32 {
 	if x != nil {
 		return x.Ordinal
 	}
 	return 0
 }
 
-func (x *ChangeVertexRequest) GetRequestId() string {
+func (x *JobRequest) GetRequestId() string {
 	if x != nil {
 		return x.RequestId
 	}
 	return ""
 }
 
-func (x *ChangeVertexRequest) GetWriterHigh() uint64 {
+func (x *JobRequest) GetWriterHigh() uint64 {
 	if x != nil {
 		return x.WriterHigh
 	}
 	return 0
 }
 
-func (x *ChangeVertexRequest) GetWriterLow() uint64 {
+func (x *JobRequest) GetWriterLow() uint64 {
 	if x != nil {
 		return x.WriterLow
 	}
 	return 0
 }
 
-func (x *ChangeVertexRequest) GetSequence() uint64 {
+func (x *JobRequest) GetSequence() uint64 {
 	if x != nil {
 		return x.Sequence
 	}
 	return 0
 }
 
-func (x *ChangeVertexRequest) GetAgeMillis() uint64 {
+func (x *JobRequest) GetAgeMillis() uint64 {
 	if x != nil {
 		return x.AgeMillis
 	}
 	return 0
+}
+
+type JobResult struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Job           *VertexJob             `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
+	Error         *Error                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobResult) Reset() {
+	*x = JobResult{}
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobResult) ProtoMessage() {}
+
+func (x *JobResult) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobResult.ProtoReflect.Descriptor instead.
+func (*JobResult) Descriptor() ([]byte, []int) {
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *JobResult) GetJob() *VertexJob {
+	if x != nil {
+		return x.Job
+	}
+	return nil
+}
+
+func (x *JobResult) GetError() *Error {
+	if x != nil {
+		return x.Error
+	}
+	return nil
 }
 
 type VertexJob struct {
@@ -3645,7 +3749,7 @@ type VertexJob struct {
 
 func (x *VertexJob) Reset() {
 	*x = VertexJob{}
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3657,7 +3761,7 @@ func (x *VertexJob) String() string {
 func (*VertexJob) ProtoMessage() {}
 
 func (x *VertexJob) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[42]
+	mi := &file_peer_v1_calls_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3670,7 +3774,7 @@ func (x *VertexJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VertexJob.ProtoReflect.Descriptor instead.
 func (*VertexJob) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{42}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *VertexJob) GetVertexType() uint32 {
@@ -3742,7 +3846,7 @@ type GetVertexStatesRequest struct {
 
 func (x *GetVertexStatesRequest) Reset() {
 	*x = GetVertexStatesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3754,7 +3858,7 @@ func (x *GetVertexStatesRequest) String() string {
 func (*GetVertexStatesRequest) ProtoMessage() {}
 
 func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[43]
+	mi := &file_peer_v1_calls_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3767,7 +3871,7 @@ func (x *GetVertexStatesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesRequest.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{43}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *GetVertexStatesRequest) GetVertexTypes() []uint32 {
@@ -3802,7 +3906,7 @@ type GetVertexStatesResponse struct {
 
 func (x *GetVertexStatesResponse) Reset() {
 	*x = GetVertexStatesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3814,7 +3918,7 @@ func (x *GetVertexStatesResponse) String() string {
 func (*GetVertexStatesResponse) ProtoMessage() {}
 
 func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[44]
+	mi := &file_peer_v1_calls_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3827,7 +3931,7 @@ func (x *GetVertexStatesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetVertexStatesResponse.ProtoReflect.Descriptor instead.
 func (*GetVertexStatesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{44}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *GetVertexStatesResponse) GetStates() []byte {
@@ -3855,7 +3959,7 @@ type ShardMarks struct {
 
 func (x *ShardMarks) Reset() {
 	*x = ShardMarks{}
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3867,7 +3971,7 @@ func (x *ShardMarks) String() string {
 func (*ShardMarks) ProtoMessage() {}
 
 func (x *ShardMarks) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[45]
+	mi := &file_peer_v1_calls_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3880,7 +3984,7 @@ func (x *ShardMarks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardMarks.ProtoReflect.Descriptor instead.
 func (*ShardMarks) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{45}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ShardMarks) GetShard() uint32 {
@@ -3910,7 +4014,7 @@ type ShardRankingRequest struct {
 
 func (x *ShardRankingRequest) Reset() {
 	*x = ShardRankingRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3922,7 +4026,7 @@ func (x *ShardRankingRequest) String() string {
 func (*ShardRankingRequest) ProtoMessage() {}
 
 func (x *ShardRankingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[46]
+	mi := &file_peer_v1_calls_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3935,7 +4039,7 @@ func (x *ShardRankingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRankingRequest.ProtoReflect.Descriptor instead.
 func (*ShardRankingRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{46}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ShardRankingRequest) GetKey() string {
@@ -3977,7 +4081,7 @@ type ShardRankingResponse struct {
 
 func (x *ShardRankingResponse) Reset() {
 	*x = ShardRankingResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3989,7 +4093,7 @@ func (x *ShardRankingResponse) String() string {
 func (*ShardRankingResponse) ProtoMessage() {}
 
 func (x *ShardRankingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[47]
+	mi := &file_peer_v1_calls_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4002,7 +4106,7 @@ func (x *ShardRankingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardRankingResponse.ProtoReflect.Descriptor instead.
 func (*ShardRankingResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{47}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ShardRankingResponse) GetIds() []uint64 {
@@ -4035,7 +4139,7 @@ type GetShardJobsRequest struct {
 
 func (x *GetShardJobsRequest) Reset() {
 	*x = GetShardJobsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4047,7 +4151,7 @@ func (x *GetShardJobsRequest) String() string {
 func (*GetShardJobsRequest) ProtoMessage() {}
 
 func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[48]
+	mi := &file_peer_v1_calls_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4060,7 +4164,7 @@ func (x *GetShardJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsRequest.ProtoReflect.Descriptor instead.
 func (*GetShardJobsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{48}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *GetShardJobsRequest) GetShard() uint32 {
@@ -4083,7 +4187,7 @@ type GetShardJobsResponse struct {
 
 func (x *GetShardJobsResponse) Reset() {
 	*x = GetShardJobsResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4095,7 +4199,7 @@ func (x *GetShardJobsResponse) String() string {
 func (*GetShardJobsResponse) ProtoMessage() {}
 
 func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[49]
+	mi := &file_peer_v1_calls_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4108,7 +4212,7 @@ func (x *GetShardJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardJobsResponse.ProtoReflect.Descriptor instead.
 func (*GetShardJobsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{49}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *GetShardJobsResponse) GetVertices() []*VertexJob {
@@ -4150,7 +4254,7 @@ type MayLoseDataRequest struct {
 
 func (x *MayLoseDataRequest) Reset() {
 	*x = MayLoseDataRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4162,7 +4266,7 @@ func (x *MayLoseDataRequest) String() string {
 func (*MayLoseDataRequest) ProtoMessage() {}
 
 func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[50]
+	mi := &file_peer_v1_calls_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4175,7 +4279,7 @@ func (x *MayLoseDataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MayLoseDataRequest.ProtoReflect.Descriptor instead.
 func (*MayLoseDataRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{50}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *MayLoseDataRequest) GetShard() *ShardDescriptor {
@@ -4203,7 +4307,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4215,7 +4319,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[51]
+	mi := &file_peer_v1_calls_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4228,7 +4332,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{51}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Backfill) GetVertexType() uint32 {
@@ -4263,7 +4367,7 @@ type LastChangesRequest struct {
 
 func (x *LastChangesRequest) Reset() {
 	*x = LastChangesRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4275,7 +4379,7 @@ func (x *LastChangesRequest) String() string {
 func (*LastChangesRequest) ProtoMessage() {}
 
 func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[52]
+	mi := &file_peer_v1_calls_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4288,7 +4392,7 @@ func (x *LastChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesRequest.ProtoReflect.Descriptor instead.
 func (*LastChangesRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{52}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *LastChangesRequest) GetShard() uint32 {
@@ -4319,7 +4423,7 @@ type LastChangesResponse struct {
 
 func (x *LastChangesResponse) Reset() {
 	*x = LastChangesResponse{}
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4331,7 +4435,7 @@ func (x *LastChangesResponse) String() string {
 func (*LastChangesResponse) ProtoMessage() {}
 
 func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[53]
+	mi := &file_peer_v1_calls_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4344,7 +4448,7 @@ func (x *LastChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LastChangesResponse.ProtoReflect.Descriptor instead.
 func (*LastChangesResponse) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{53}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *LastChangesResponse) GetTimeline() uint64 {
@@ -4384,7 +4488,7 @@ type ReadFillsRequest struct {
 
 func (x *ReadFillsRequest) Reset() {
 	*x = ReadFillsRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4396,7 +4500,7 @@ func (x *ReadFillsRequest) String() string {
 func (*ReadFillsRequest) ProtoMessage() {}
 
 func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[54]
+	mi := &file_peer_v1_calls_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4409,7 +4513,7 @@ func (x *ReadFillsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFillsRequest.ProtoReflect.Descriptor instead.
 func (*ReadFillsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{54}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ReadFillsRequest) GetFills() []*FillRequest {
@@ -4438,7 +4542,7 @@ type FillRequest struct {
 
 func (x *FillRequest) Reset() {
 	*x = FillRequest{}
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4450,7 +4554,7 @@ func (x *FillRequest) String() string {
 func (*FillRequest) ProtoMessage() {}
 
 func (x *FillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[55]
+	mi := &file_peer_v1_calls_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4463,7 +4567,7 @@ func (x *FillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FillRequest.ProtoReflect.Descriptor instead.
 func (*FillRequest) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{55}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *FillRequest) GetKind() uint32 {
@@ -4557,7 +4661,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_peer_v1_calls_proto_msgTypes[56]
+	mi := &file_peer_v1_calls_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4569,7 +4673,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[56]
+	mi := &file_peer_v1_calls_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4582,7 +4686,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{56}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Fill) GetTimeline() uint64 {
@@ -4660,7 +4764,7 @@ type Metric struct {
 
 func (x *Metric) Reset() {
 	*x = Metric{}
-	mi := &file_peer_v1_calls_proto_msgTypes[57]
+	mi := &file_peer_v1_calls_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4672,7 +4776,7 @@ func (x *Metric) String() string {
 func (*Metric) ProtoMessage() {}
 
 func (x *Metric) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[57]
+	mi := &file_peer_v1_calls_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4685,7 +4789,7 @@ func (x *Metric) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Metric.ProtoReflect.Descriptor instead.
 func (*Metric) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{57}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Metric) GetMetric() uint32 {
@@ -4727,7 +4831,7 @@ type Length struct {
 
 func (x *Length) Reset() {
 	*x = Length{}
-	mi := &file_peer_v1_calls_proto_msgTypes[58]
+	mi := &file_peer_v1_calls_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4739,7 +4843,7 @@ func (x *Length) String() string {
 func (*Length) ProtoMessage() {}
 
 func (x *Length) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_v1_calls_proto_msgTypes[58]
+	mi := &file_peer_v1_calls_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4752,7 +4856,7 @@ func (x *Length) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Length.ProtoReflect.Descriptor instead.
 func (*Length) Descriptor() ([]byte, []int) {
-	return file_peer_v1_calls_proto_rawDescGZIP(), []int{58}
+	return file_peer_v1_calls_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Length) GetType() uint32 {
@@ -4780,7 +4884,7 @@ var File_peer_v1_calls_proto protoreflect.FileDescriptor
 
 const file_peer_v1_calls_proto_rawDesc = "" +
 	"\n" +
-	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xf3\n" +
+	"\x13peer/v1/calls.proto\x12\apeer.v1\"\xed\n" +
 	"\n" +
 	"\aRequest\x12,\n" +
 	"\x05class\x18\x02 \x01(\x0e2\x16.peer.v1.Request.ClassR\x05class\x12 \n" +
@@ -4802,8 +4906,9 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\rshard_ranking\x18P \x01(\v2\x1c.peer.v1.ShardRankingRequestH\x00R\fshardRanking\x120\n" +
 	"\x06mutate\x18\x0e \x01(\v2\x16.peer.v1.MutateRequestH\x00R\x06mutate\x123\n" +
 	"\adeliver\x18\x0f \x01(\v2\x17.peer.v1.DeliverRequestH\x00R\adeliver\x12C\n" +
-	"\redit_counters\x18\x13 \x01(\v2\x1c.peer.v1.EditCountersRequestH\x00R\feditCounters\x12C\n" +
-	"\rchange_vertex\x18\x14 \x01(\v2\x1c.peer.v1.ChangeVertexRequestH\x00R\fchangeVertex\x12:\n" +
+	"\redit_counters\x18\x13 \x01(\v2\x1c.peer.v1.EditCountersRequestH\x00R\feditCounters\x12=\n" +
+	"\vvertex_jobs\x18\x14 \x01(\v2\x1a.peer.v1.VertexJobsRequestH\x00R\n" +
+	"vertexJobs\x12:\n" +
 	"\n" +
 	"intern_ids\x18* \x01(\v2\x19.peer.v1.StringIDsRequestH\x00R\tinternIds\x12=\n" +
 	"\vchange_rows\x18\x15 \x01(\v2\x1a.peer.v1.ChangeRowsRequestH\x00R\n" +
@@ -4817,7 +4922,7 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x04READ\x10\x01\x12\t\n" +
 	"\x05WRITE\x10\x02\x12\v\n" +
 	"\aCONTROL\x10\x03B\x06\n" +
-	"\x04body\"\xf3\x06\n" +
+	"\x04body\"\xf5\x06\n" +
 	"\bResponse\x12\x14\n" +
 	"\x05token\x18\x03 \x01(\tR\x05token\x12\x16\n" +
 	"\x06schema\x18< \x01(\fR\x06schema\x12$\n" +
@@ -4829,8 +4934,8 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x05fills\x18\v \x03(\v2\r.peer.v1.FillR\x05fills\x125\n" +
 	"\tmutations\x18\f \x03(\v2\x17.peer.v1.MutationResultR\tmutations\x12\x10\n" +
 	"\x03ack\x18\r \x01(\fR\x03ack\x12)\n" +
-	"\x05edits\x18\x10 \x03(\v2\x13.peer.v1.EditResultR\x05edits\x12$\n" +
-	"\x03job\x18\x11 \x01(\v2\x12.peer.v1.VertexJobR\x03job\x12<\n" +
+	"\x05edits\x18\x10 \x03(\v2\x13.peer.v1.EditResultR\x05edits\x12&\n" +
+	"\x04jobs\x18\x11 \x03(\v2\x12.peer.v1.JobResultR\x04jobs\x12<\n" +
 	"\vchange_rows\x18\x12 \x01(\v2\x1b.peer.v1.ChangeRowsResponseR\n" +
 	"changeRows\x12?\n" +
 	"\flast_changes\x18\x13 \x01(\v2\x1c.peer.v1.LastChangesResponseR\vlastChanges\x12E\n" +
@@ -5094,14 +5199,18 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"\x05quota\x18\b \x01(\v2\x14.peer.v1.QuotaStatusR\x05quota\"<\n" +
 	"\x0eDeliverRequest\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\rR\x02to\x12\x1a\n" +
-	"\bdelivery\x18\x02 \x01(\fR\bdelivery\"\x82\x03\n" +
-	"\x13ChangeVertexRequest\x12\x0e\n" +
+	"\bdelivery\x18\x02 \x01(\fR\bdelivery\"D\n" +
+	"\x11VertexJobsRequest\x12/\n" +
+	"\brequests\x18\x01 \x03(\v2\x13.peer.v1.JobRequestR\brequests\"\x8f\x03\n" +
+	"\n" +
+	"JobRequest\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x1f\n" +
 	"\vvertex_type\x18\x02 \x01(\rR\n" +
 	"vertexType\x12\x1b\n" +
 	"\tvertex_id\x18\x03 \x01(\x04R\bvertexId\x12\x1b\n" +
 	"\tedge_type\x18\x04 \x01(\rR\bedgeType\x12\x1c\n" +
-	"\tdirection\x18\x05 \x01(\rR\tdirection\x12\x16\n" +
+	"\tdirection\x18\x05 \x01(\rR\tdirection\x12\x14\n" +
+	"\x05since\x18\x0e \x01(\x03R\x05since\x12\x16\n" +
 	"\x06before\x18\x06 \x01(\x03R\x06before\x12\x16\n" +
 	"\x06caller\x18\a \x01(\tR\x06caller\x12\x18\n" +
 	"\aordinal\x18\b \x01(\rR\aordinal\x12\x1d\n" +
@@ -5114,7 +5223,10 @@ const file_peer_v1_calls_proto_rawDesc = "" +
 	"writer_low\x18\v \x01(\x06R\twriterLow\x12\x1a\n" +
 	"\bsequence\x18\f \x01(\x04R\bsequence\x12\x1d\n" +
 	"\n" +
-	"age_millis\x18\r \x01(\x04R\tageMillis\"\xdc\x01\n" +
+	"age_millis\x18\r \x01(\x04R\tageMillis\"W\n" +
+	"\tJobResult\x12$\n" +
+	"\x03job\x18\x01 \x01(\v2\x12.peer.v1.VertexJobR\x03job\x12$\n" +
+	"\x05error\x18\x02 \x01(\v2\x0e.peer.v1.ErrorR\x05error\"\xdc\x01\n" +
 	"\tVertexJob\x12\x1f\n" +
 	"\vvertex_type\x18\x01 \x01(\rR\n" +
 	"vertexType\x12\x1b\n" +
@@ -5224,7 +5336,7 @@ func file_peer_v1_calls_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_v1_calls_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
+var file_peer_v1_calls_proto_msgTypes = make([]protoimpl.MessageInfo, 63)
 var file_peer_v1_calls_proto_goTypes = []any{
 	(Request_Class)(0),              // 0: peer.v1.Request.Class
 	(*Request)(nil),                 // 1: peer.v1.Request
@@ -5268,26 +5380,28 @@ var file_peer_v1_calls_proto_goTypes = []any{
 	(*CounterEdit)(nil),             // 39: peer.v1.CounterEdit
 	(*EditResult)(nil),              // 40: peer.v1.EditResult
 	(*DeliverRequest)(nil),          // 41: peer.v1.DeliverRequest
-	(*ChangeVertexRequest)(nil),     // 42: peer.v1.ChangeVertexRequest
-	(*VertexJob)(nil),               // 43: peer.v1.VertexJob
-	(*GetVertexStatesRequest)(nil),  // 44: peer.v1.GetVertexStatesRequest
-	(*GetVertexStatesResponse)(nil), // 45: peer.v1.GetVertexStatesResponse
-	(*ShardMarks)(nil),              // 46: peer.v1.ShardMarks
-	(*ShardRankingRequest)(nil),     // 47: peer.v1.ShardRankingRequest
-	(*ShardRankingResponse)(nil),    // 48: peer.v1.ShardRankingResponse
-	(*GetShardJobsRequest)(nil),     // 49: peer.v1.GetShardJobsRequest
-	(*GetShardJobsResponse)(nil),    // 50: peer.v1.GetShardJobsResponse
-	(*MayLoseDataRequest)(nil),      // 51: peer.v1.MayLoseDataRequest
-	(*Backfill)(nil),                // 52: peer.v1.Backfill
-	(*LastChangesRequest)(nil),      // 53: peer.v1.LastChangesRequest
-	(*LastChangesResponse)(nil),     // 54: peer.v1.LastChangesResponse
-	(*ReadFillsRequest)(nil),        // 55: peer.v1.ReadFillsRequest
-	(*FillRequest)(nil),             // 56: peer.v1.FillRequest
-	(*Fill)(nil),                    // 57: peer.v1.Fill
-	(*Metric)(nil),                  // 58: peer.v1.Metric
-	(*Length)(nil),                  // 59: peer.v1.Length
-	nil,                             // 60: peer.v1.LookupRequest.KeysEntry
-	nil,                             // 61: peer.v1.LookupResponse.PropertiesEntry
+	(*VertexJobsRequest)(nil),       // 42: peer.v1.VertexJobsRequest
+	(*JobRequest)(nil),              // 43: peer.v1.JobRequest
+	(*JobResult)(nil),               // 44: peer.v1.JobResult
+	(*VertexJob)(nil),               // 45: peer.v1.VertexJob
+	(*GetVertexStatesRequest)(nil),  // 46: peer.v1.GetVertexStatesRequest
+	(*GetVertexStatesResponse)(nil), // 47: peer.v1.GetVertexStatesResponse
+	(*ShardMarks)(nil),              // 48: peer.v1.ShardMarks
+	(*ShardRankingRequest)(nil),     // 49: peer.v1.ShardRankingRequest
+	(*ShardRankingResponse)(nil),    // 50: peer.v1.ShardRankingResponse
+	(*GetShardJobsRequest)(nil),     // 51: peer.v1.GetShardJobsRequest
+	(*GetShardJobsResponse)(nil),    // 52: peer.v1.GetShardJobsResponse
+	(*MayLoseDataRequest)(nil),      // 53: peer.v1.MayLoseDataRequest
+	(*Backfill)(nil),                // 54: peer.v1.Backfill
+	(*LastChangesRequest)(nil),      // 55: peer.v1.LastChangesRequest
+	(*LastChangesResponse)(nil),     // 56: peer.v1.LastChangesResponse
+	(*ReadFillsRequest)(nil),        // 57: peer.v1.ReadFillsRequest
+	(*FillRequest)(nil),             // 58: peer.v1.FillRequest
+	(*Fill)(nil),                    // 59: peer.v1.Fill
+	(*Metric)(nil),                  // 60: peer.v1.Metric
+	(*Length)(nil),                  // 61: peer.v1.Length
+	nil,                             // 62: peer.v1.LookupRequest.KeysEntry
+	nil,                             // 63: peer.v1.LookupResponse.PropertiesEntry
 }
 var file_peer_v1_calls_proto_depIdxs = []int32{
 	0,  // 0: peer.v1.Request.class:type_name -> peer.v1.Request.Class
@@ -5296,34 +5410,34 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	25, // 3: peer.v1.Request.list_edges:type_name -> peer.v1.ListEdgesRequest
 	29, // 4: peer.v1.Request.read_lists:type_name -> peer.v1.ReadListsRequest
 	31, // 5: peer.v1.Request.find_neighbors:type_name -> peer.v1.FindNeighborsRequest
-	55, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
+	57, // 6: peer.v1.Request.read_fills:type_name -> peer.v1.ReadFillsRequest
 	12, // 7: peer.v1.Request.lookup_ids:type_name -> peer.v1.StringIDsRequest
 	13, // 8: peer.v1.Request.lookup_strings:type_name -> peer.v1.LookupStringsRequest
-	47, // 9: peer.v1.Request.shard_ranking:type_name -> peer.v1.ShardRankingRequest
+	49, // 9: peer.v1.Request.shard_ranking:type_name -> peer.v1.ShardRankingRequest
 	18, // 10: peer.v1.Request.mutate:type_name -> peer.v1.MutateRequest
 	41, // 11: peer.v1.Request.deliver:type_name -> peer.v1.DeliverRequest
 	38, // 12: peer.v1.Request.edit_counters:type_name -> peer.v1.EditCountersRequest
-	42, // 13: peer.v1.Request.change_vertex:type_name -> peer.v1.ChangeVertexRequest
+	42, // 13: peer.v1.Request.vertex_jobs:type_name -> peer.v1.VertexJobsRequest
 	12, // 14: peer.v1.Request.intern_ids:type_name -> peer.v1.StringIDsRequest
 	33, // 15: peer.v1.Request.change_rows:type_name -> peer.v1.ChangeRowsRequest
-	53, // 16: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
-	44, // 17: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
-	49, // 18: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
-	51, // 19: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
+	55, // 16: peer.v1.Request.last_changes:type_name -> peer.v1.LastChangesRequest
+	46, // 17: peer.v1.Request.get_vertex_states:type_name -> peer.v1.GetVertexStatesRequest
+	51, // 18: peer.v1.Request.get_shard_jobs:type_name -> peer.v1.GetShardJobsRequest
+	53, // 19: peer.v1.Request.may_lose_data:type_name -> peer.v1.MayLoseDataRequest
 	3,  // 20: peer.v1.Response.error:type_name -> peer.v1.Error
 	24, // 21: peer.v1.Response.lookup:type_name -> peer.v1.LookupResponse
 	26, // 22: peer.v1.Response.page:type_name -> peer.v1.EdgePage
 	30, // 23: peer.v1.Response.runs:type_name -> peer.v1.ListRun
 	32, // 24: peer.v1.Response.found:type_name -> peer.v1.FoundNeighbors
-	57, // 25: peer.v1.Response.fills:type_name -> peer.v1.Fill
+	59, // 25: peer.v1.Response.fills:type_name -> peer.v1.Fill
 	19, // 26: peer.v1.Response.mutations:type_name -> peer.v1.MutationResult
 	40, // 27: peer.v1.Response.edits:type_name -> peer.v1.EditResult
-	43, // 28: peer.v1.Response.job:type_name -> peer.v1.VertexJob
+	44, // 28: peer.v1.Response.jobs:type_name -> peer.v1.JobResult
 	34, // 29: peer.v1.Response.change_rows:type_name -> peer.v1.ChangeRowsResponse
-	54, // 30: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
-	45, // 31: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
-	50, // 32: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
-	48, // 33: peer.v1.Response.shard_ranking:type_name -> peer.v1.ShardRankingResponse
+	56, // 30: peer.v1.Response.last_changes:type_name -> peer.v1.LastChangesResponse
+	47, // 31: peer.v1.Response.vertex_states:type_name -> peer.v1.GetVertexStatesResponse
+	52, // 32: peer.v1.Response.shard_jobs:type_name -> peer.v1.GetShardJobsResponse
+	50, // 33: peer.v1.Response.shard_ranking:type_name -> peer.v1.ShardRankingResponse
 	14, // 34: peer.v1.Response.dictionary:type_name -> peer.v1.DictionaryResponse
 	4,  // 35: peer.v1.Error.invalid:type_name -> peer.v1.InvalidField
 	6,  // 36: peer.v1.Error.exceeded:type_name -> peer.v1.ExceededLimit
@@ -5337,8 +5451,8 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	3,  // 44: peer.v1.MutationResult.error:type_name -> peer.v1.Error
 	8,  // 45: peer.v1.MutationResult.quota:type_name -> peer.v1.QuotaStatus
 	22, // 46: peer.v1.LookupRequest.window:type_name -> peer.v1.Window
-	60, // 47: peer.v1.LookupRequest.keys:type_name -> peer.v1.LookupRequest.KeysEntry
-	61, // 48: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
+	62, // 47: peer.v1.LookupRequest.keys:type_name -> peer.v1.LookupRequest.KeysEntry
+	63, // 48: peer.v1.LookupResponse.properties:type_name -> peer.v1.LookupResponse.PropertiesEntry
 	21, // 49: peer.v1.ListEdgesRequest.list:type_name -> peer.v1.List
 	22, // 50: peer.v1.ListEdgesRequest.window:type_name -> peer.v1.Window
 	20, // 51: peer.v1.EdgePage.edges:type_name -> peer.v1.Edge
@@ -5355,21 +5469,24 @@ var file_peer_v1_calls_proto_depIdxs = []int32{
 	37, // 62: peer.v1.EditResult.before:type_name -> peer.v1.CounterValue
 	3,  // 63: peer.v1.EditResult.error:type_name -> peer.v1.Error
 	8,  // 64: peer.v1.EditResult.quota:type_name -> peer.v1.QuotaStatus
-	46, // 65: peer.v1.GetVertexStatesResponse.marks:type_name -> peer.v1.ShardMarks
-	9,  // 66: peer.v1.ShardRankingRequest.shard:type_name -> peer.v1.ShardDescriptor
-	43, // 67: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
-	52, // 68: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
-	9,  // 69: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
-	56, // 70: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
-	58, // 71: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
-	59, // 72: peer.v1.Fill.lengths:type_name -> peer.v1.Length
-	1,  // 73: peer.v1.Calls.Call:input_type -> peer.v1.Request
-	2,  // 74: peer.v1.Calls.Call:output_type -> peer.v1.Response
-	74, // [74:75] is the sub-list for method output_type
-	73, // [73:74] is the sub-list for method input_type
-	73, // [73:73] is the sub-list for extension type_name
-	73, // [73:73] is the sub-list for extension extendee
-	0,  // [0:73] is the sub-list for field type_name
+	43, // 65: peer.v1.VertexJobsRequest.requests:type_name -> peer.v1.JobRequest
+	45, // 66: peer.v1.JobResult.job:type_name -> peer.v1.VertexJob
+	3,  // 67: peer.v1.JobResult.error:type_name -> peer.v1.Error
+	48, // 68: peer.v1.GetVertexStatesResponse.marks:type_name -> peer.v1.ShardMarks
+	9,  // 69: peer.v1.ShardRankingRequest.shard:type_name -> peer.v1.ShardDescriptor
+	45, // 70: peer.v1.GetShardJobsResponse.vertices:type_name -> peer.v1.VertexJob
+	54, // 71: peer.v1.GetShardJobsResponse.backfills:type_name -> peer.v1.Backfill
+	9,  // 72: peer.v1.MayLoseDataRequest.shard:type_name -> peer.v1.ShardDescriptor
+	58, // 73: peer.v1.ReadFillsRequest.fills:type_name -> peer.v1.FillRequest
+	60, // 74: peer.v1.Fill.metrics:type_name -> peer.v1.Metric
+	61, // 75: peer.v1.Fill.lengths:type_name -> peer.v1.Length
+	1,  // 76: peer.v1.Calls.Call:input_type -> peer.v1.Request
+	2,  // 77: peer.v1.Calls.Call:output_type -> peer.v1.Response
+	77, // [77:78] is the sub-list for method output_type
+	76, // [76:77] is the sub-list for method input_type
+	76, // [76:76] is the sub-list for extension type_name
+	76, // [76:76] is the sub-list for extension extendee
+	0,  // [0:76] is the sub-list for field type_name
 }
 
 func init() { file_peer_v1_calls_proto_init() }
@@ -5389,7 +5506,7 @@ func file_peer_v1_calls_proto_init() {
 		(*Request_Mutate)(nil),
 		(*Request_Deliver)(nil),
 		(*Request_EditCounters)(nil),
-		(*Request_ChangeVertex)(nil),
+		(*Request_VertexJobs)(nil),
 		(*Request_InternIds)(nil),
 		(*Request_ChangeRows)(nil),
 		(*Request_LastChanges)(nil),
@@ -5405,7 +5522,7 @@ func file_peer_v1_calls_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_v1_calls_proto_rawDesc), len(file_peer_v1_calls_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   61,
+			NumMessages:   63,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,14 +22,24 @@ func (s *adminService) ExportEdges(
 	req *pb.ExportEdgesRequest, stream grpc.ServerStreamingServer[pb.ExportEdgesResponse],
 ) error {
 	var q snapshot.ExportQuery
-	first := s.ids.codec()
-	if req.GetType() != "" {
-		def, _, err := first.decodeDirectedType("type", req.GetType(), graph.Out)
-		if err != nil {
+	first, err := s.ids.read(stream.Context(), graph.ReadOptions{Level: graph.Linearizable},
+		func(sc schemaCodec) (err error) {
+			if req.GetType() != "" {
+				def, _, err := sc.decodeDirectedType("type", req.GetType(), graph.Out)
+				if err != nil {
+					return err
+				}
+				q.Edges = def.ID
+			}
+			if req.GetVertex() != nil {
+				q.Owner, err = sc.decodeVertex("vertex", req.GetVertex())
+			}
 			return err
-		}
-		q.Edges = def.ID
+		})
+	if err != nil {
+		return err
 	}
+
 	return s.export(stream, first, q, func(enc *encoder, part snapshot.ExportPage, done float64) error {
 		return sendInChunks(stream.Context(), enc, part.Edges, enc.encodeExportedEdge, func(edges []*pb.Edge) error {
 			return stream.Send(&pb.ExportEdgesResponse{Edges: edges, Done: done})
@@ -46,6 +56,20 @@ func (s *adminService) ExportCounters(
 			func(counters []*pb.ExportedCounter) error {
 				return stream.Send(&pb.ExportCountersResponse{Counters: counters, Done: done})
 			})
+	})
+}
+
+func (s *adminService) ListHiddenVertices(
+	_ *pb.ListHiddenVerticesRequest, stream grpc.ServerStreamingServer[pb.ListHiddenVerticesResponse],
+) error {
+	q := snapshot.ExportQuery{Hidden: true}
+	return s.export(stream, s.ids.codec(), q, func(enc *encoder, part snapshot.ExportPage, done float64) error {
+		hidden := slices.DeleteFunc(part.Hidden, func(j graph.VertexJob) bool {
+			return enc.VertexTypeDropped(j.Vertex.Type)
+		})
+		return sendInChunks(stream.Context(), enc, hidden, enc.encodeHiddenVertex, func(rows []*pb.HiddenVertex) error {
+			return stream.Send(&pb.ListHiddenVerticesResponse{Vertices: rows, Done: done})
+		})
 	})
 }
 
@@ -74,7 +98,7 @@ func (s *adminService) export(
 		if sc.Restores != first.Restores {
 			return graph.ErrSchemaChanged
 		}
-		usesNames := q.Edges != 0 || q.Vertices != 0
+		usesNames := q.Edges != 0 || q.Vertices != 0 || q.Owner.Type != 0
 		if !started && usesNames && sc.CheckRevision(first.Revision()) != nil {
 			return graph.ErrSchemaChanged
 		}
@@ -130,6 +154,15 @@ func (enc *encoder) encodeExportedEdge(e snapshot.ExportedEdge) (*pb.Edge, error
 		Time: e.Time,
 	}
 	return out, setAttributes(out, e.Props)
+}
+
+func (enc *encoder) encodeHiddenVertex(j graph.VertexJob) (*pb.HiddenVertex, error) {
+	out := &pb.HiddenVertex{Vertex: enc.vertex(j.Vertex)}
+	if !j.Clearing && j.Caller != "" { // Otherwise a clear has replaced the job that hid the vertex.
+		out.StartTime = j.StartTime
+		out.Caller = j.Caller
+	}
+	return out, nil
 }
 
 func (enc *encoder) encodeExportedCounter(c graph.CounterValue) (*pb.ExportedCounter, error) {

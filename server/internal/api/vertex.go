@@ -2,6 +2,8 @@ package api
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -9,11 +11,12 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/internal/rpcerr"
 )
 
 // vertexJobRunner deletes, hides, unhides and clears vertices in background jobs.
 type vertexJobRunner interface {
-	VertexJob(ctx context.Context, req graph.JobRequest) (graph.VertexJob, error)
+	VertexJobs(ctx context.Context, reqs []graph.JobRequest) ([]graph.JobResult, error)
 	// Jobs returns the running jobs of each shard.
 	Jobs(ctx context.Context) ([]graph.ShardJobs, error)
 }
@@ -26,30 +29,31 @@ func WithCaller(ctx context.Context, caller string) context.Context {
 }
 
 func (s *graphService) DeleteVertex(ctx context.Context, req *pb.DeleteVertexRequest) (*pb.VertexJob, error) {
-	return s.vertexJob(ctx, graph.VertexDelete, req.GetVertex(), req.GetWriter())
+	return s.changeVertices(ctx, graph.VertexDelete, selectionOf(req), req.GetWriter())
 }
 
 func (s *graphService) HideVertex(ctx context.Context, req *pb.HideVertexRequest) (*pb.VertexJob, error) {
-	return s.vertexJob(ctx, graph.VertexHide, req.GetVertex(), req.GetWriter())
+	return s.changeVertices(ctx, graph.VertexHide, selectionOf(req), req.GetWriter())
 }
 
 func (s *graphService) UnhideVertex(ctx context.Context, req *pb.UnhideVertexRequest) (*pb.VertexJob, error) {
-	return s.vertexJob(ctx, graph.VertexUnhide, req.GetVertex(), req.GetWriter())
+	return s.changeVertices(ctx, graph.VertexUnhide, selectionOf(req), req.GetWriter())
 }
 
 func (s *graphService) GetVertexJob(ctx context.Context, req *pb.GetVertexJobRequest) (*pb.VertexJob, error) {
-	if req.GetType() == "" {
-		return s.vertexJob(ctx, graph.VertexGet, req.GetVertex(), nil)
-	}
-	job, err := s.startJob(ctx, req.GetVertex(), nil, func(sc schemaCodec) (graph.JobRequest, error) {
-		def, _, err := sc.decodeDirectedType("type", req.GetType(), graph.Out)
-		if err != nil {
-			return graph.JobRequest{}, err
+	sel := selectionOf(req)
+	job, err := s.runJobs(ctx, sel, nil, func(sc schemaCodec) ([]graph.JobRequest, error) {
+		get := graph.JobRequest{Op: graph.VertexGet}
+		if req.GetType() != "" {
+			def, _, err := sc.decodeDirectedType("type", req.GetType(), graph.Out)
+			if err != nil {
+				return nil, err
+			}
+			get.Clear.Type = def.ID
 		}
-		v, err := sc.creating(false).decodeVertex("vertex", req.GetVertex())
-		return graph.JobRequest{Op: graph.VertexGet, Vertex: v, Clear: graph.Clear{Type: def.ID}}, err
+		return sel.decode(sc.creating(false), get)
 	})
-	if err == nil {
+	if err == nil && req.GetType() != "" {
 		job.State = pb.VertexState_VERTEX_STATE_UNSPECIFIED // The caller may have access only to the edge type.
 	}
 	return job, err
@@ -57,76 +61,219 @@ func (s *graphService) GetVertexJob(ctx context.Context, req *pb.GetVertexJobReq
 
 func (s *graphService) ClearEdges(ctx context.Context, req *pb.ClearEdgesRequest) (*pb.VertexJob, error) {
 	writer := req.GetWriter()
-	return s.startJob(ctx, req.GetVertex(), writer, func(sc schemaCodec) (job graph.JobRequest, err error) {
+	sel := vertexSelection{one: req.GetVertex()}
+	return s.runJobs(ctx, sel, writer, func(sc schemaCodec) (_ []graph.JobRequest, err error) {
 		var k listKind
 		if k.dir, err = decodeDirection("direction", req.GetDirection()); err != nil {
-			return job, err
+			return nil, err
 		}
 		if k.def, k.dir, err = sc.decodeDirectedType("type", req.GetType(), k.dir); err != nil {
-			return job, err
+			return nil, err
 		}
-		remembered := k.def.ConflictWindow > 0 || hasDroppedNamesake(sc, req.GetVertex())
+
+		remembered := k.def.ConflictWindow > 0 || hasDroppedNamesake(sc, req.GetVertex().GetType())
 		v, err := sc.creating(remembered || writer != nil).decodeVertex("vertex", req.GetVertex())
 		if err == nil {
 			_, err = sc.selectList(v, k)
 		}
-		c := graph.Clear{Type: k.def.ID, Dir: k.dir, Before: req.GetBefore()}
-		return graph.JobRequest{Op: graph.VertexClear, Vertex: v, Clear: c}, err
+		c := graph.Clear{Type: k.def.ID, Dir: k.dir, Since: req.GetSince(), Before: req.GetBefore()}
+		return []graph.JobRequest{{Op: graph.VertexClear, Vertex: v, Clear: c}}, err
 	})
 }
 
-func (s *graphService) vertexJob(
-	ctx context.Context, op graph.VertexOp, v *pb.Vertex, writer *pb.WriterCall,
+func (s *graphService) changeVertices(
+	ctx context.Context, op graph.VertexOp, sel vertexSelection, writer *pb.WriterCall,
 ) (*pb.VertexJob, error) {
-	return s.startJob(ctx, v, writer, func(sc schemaCodec) (graph.JobRequest, error) {
-		t, _ := sc.VertexType(v.GetType())
-		hasTombstones := slices.ContainsFunc(sc.EdgeTypes(), func(d *graph.EdgeTypeDef) bool {
-			return d.ConflictWindow > 0 && (d.From == t || d.To == t)
-		})
-		remembered := op == graph.VertexDelete && (hasTombstones || hasDroppedNamesake(sc, v))
-		x, err := sc.creating(op == graph.VertexHide || remembered || writer != nil).decodeVertex("vertex", v)
-		return graph.JobRequest{Op: op, Vertex: x}, err
+	return s.runJobs(ctx, sel, writer, func(sc schemaCodec) ([]graph.JobRequest, error) {
+		remembered := op == graph.VertexDelete && slices.ContainsFunc(sel.types(), sc.remembersDeletion)
+		create := op == graph.VertexHide || remembered || writer != nil
+		return sel.decode(sc.creating(create), graph.JobRequest{Op: op})
 	})
 }
 
-// hasDroppedNamesake reports whether v's type has the name of a dropped one. An undo of that drop must know of v's
-// deletion, even if the new type has never had v.
-func hasDroppedNamesake(sc schemaCodec, v *pb.Vertex) bool {
-	return slices.Contains(sc.DroppedSince(0), "vertex type "+v.GetType())
+// remembersDeletion reports whether the deletion of a vertex of the named type matters even if it has no data.
+func (sc schemaCodec) remembersDeletion(vertexType string) bool {
+	t, _ := sc.VertexType(vertexType)
+	hasTombstones := slices.ContainsFunc(sc.EdgeTypes(), func(d *graph.EdgeTypeDef) bool {
+		return d.ConflictWindow > 0 && (d.From == t || d.To == t)
+	})
+	return hasTombstones || hasDroppedNamesake(sc, vertexType)
 }
 
-// startJob runs the operation on v that decode returns, unless v has an unknown string ID. decode must
-// create the ID if the operation affects later writes. Even a vertex without data must be marked as
+// hasDroppedNamesake reports whether a vertex type has the name of a dropped one. An undo of that drop must know of
+// a vertex's deletion, even if the new type has never had that vertex.
+func hasDroppedNamesake(sc schemaCodec, vertexType string) bool {
+	return slices.Contains(sc.DroppedSince(0), "vertex type "+vertexType)
+}
+
+// vertexSelection holds the fields vertex and vertices of a request.
+type vertexSelection struct {
+	one  *pb.Vertex
+	list *pb.VertexBatch
+}
+
+type vertexRequest interface {
+	GetVertex() *pb.Vertex
+	GetVertices() *pb.VertexBatch
+}
+
+func selectionOf(req vertexRequest) vertexSelection {
+	return vertexSelection{one: req.GetVertex(), list: req.GetVertices()}
+}
+
+// types returns the distinct names of the vertices' types.
+func (sel vertexSelection) types() []string {
+	if sel.list == nil {
+		return []string{sel.one.GetType()}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(sel.list.GetTypes())))
+}
+
+// decode returns a copy of req for each vertex.
+func (sel vertexSelection) decode(sc schemaCodec, req graph.JobRequest) (reqs []graph.JobRequest, err error) {
+	if sel.list == nil {
+		req.Vertex, err = sc.decodeVertex("vertex", sel.one)
+		return []graph.JobRequest{req}, err
+	}
+
+	if sel.one != nil {
+		return nil, graph.Invalidf("vertices", "vertex or vertices", "cannot be combined with vertex")
+	}
+	if err := graph.ValidateBatchSize("vertices", sel.list.Len()); err != nil {
+		return nil, err
+	}
+	vertices, err := sc.decodeVertices(nil, sel.list)
+	if err != nil {
+		return nil, err
+	}
+
+	reqs = slices.Repeat([]graph.JobRequest{req}, len(vertices))
+	for i, v := range vertices {
+		reqs[i].Vertex = v
+	}
+	return reqs, nil
+}
+
+// runJobs runs the operations that decode returns, except on vertices with an unknown string ID. decode must
+// create the IDs if the operation affects later writes. Even a vertex without data must be marked as
 // hidden, or get the tombstones that defeat late adds. A call with a writer must always reach the shard,
 // which would otherwise apply a delayed attempt once the vertex has data.
-func (s *graphService) startJob(
-	ctx context.Context, v *pb.Vertex, writer *pb.WriterCall, decode func(schemaCodec) (graph.JobRequest, error),
+func (s *graphService) runJobs(
+	ctx context.Context, sel vertexSelection, writer *pb.WriterCall,
+	decode func(schemaCodec) ([]graph.JobRequest, error),
 ) (*pb.VertexJob, error) {
 	id, err := decodeWriter(writer)
 	if err != nil {
 		return nil, err
 	}
 
-	var req graph.JobRequest
-	var unknown bool
+	var reqs []graph.JobRequest
+	var schema *graph.Schema
 	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
-		req, err = decode(sc)
-		req.ID = id
-		unknown = sc.StringIDs(req.Vertex.Type) && req.Vertex.IsPlaceholder()
+		schema = sc.Schema
+		reqs, err = decode(sc)
 		return err
-	}, func(md *graph.Metadata) error { return md.ValidateJobRequest(req) })
+	}, func(md *graph.Metadata) error { return md.ValidateJobRequests(reqs) })
 	if err != nil {
 		return nil, err
 	}
-	if unknown {
-		return encodeVertexJob(v, graph.VertexJob{}), nil
+
+	var known []graph.JobRequest
+	var indexes []int // of known in reqs
+	caller, _ := ctx.Value(callerKey{}).(string)
+	for i, req := range reqs {
+		if schema.StringIDs(req.Vertex.Type) && req.Vertex.IsPlaceholder() {
+			continue
+		}
+		if id.IsSet() {
+			req.ID = id
+			req.ID.Ordinal = uint32(i)
+		}
+		req.Caller = caller
+		known = append(known, req)
+		indexes = append(indexes, i)
 	}
-	req.Caller, _ = ctx.Value(callerKey{}).(string)
-	job, err := s.backend.VertexJob(ctx, req)
-	if err != nil {
-		return nil, err
+
+	results := make([]graph.JobResult, len(reqs))
+	if len(known) > 0 {
+		got, err := s.backend.VertexJobs(ctx, known)
+		if err != nil {
+			return nil, err
+		}
+		if err := jobsError(known[0].Op, got); err != nil {
+			return nil, err
+		}
+		for j, i := range indexes {
+			results[i] = got[j]
+		}
 	}
-	return encodeVertexJob(v, job), nil
+
+	if sel.list != nil {
+		return encodeListJob(results), nil
+	}
+	if results[0].Err != nil {
+		return nil, results[0].Err
+	}
+	return encodeVertexJob(sel.one, results[0].Job), nil
+}
+
+// isJobConflict reports whether err rejects one vertex for all attempts of a call, and leaves the others unaffected.
+func isJobConflict(err error) bool {
+	return errors.Is(err, graph.ErrDeleting) || errors.Is(err, graph.ErrVertexBusy)
+}
+
+// jobsError returns the error of a call if any vertex has a failure other than a conflict. Only the outcome
+// "unknown" tells a client that a failed call may have had an effect.
+func jobsError(op graph.VertexOp, results []graph.JobResult) (failure error) {
+	started := 0
+	for _, r := range results {
+		switch {
+		case r.Err == nil:
+			started++
+		case isJobConflict(r.Err):
+		case failure == nil || graph.IsOutcomeUnknown(r.Err):
+			failure = r.Err
+		}
+	}
+
+	if failure == nil || started == 0 || op == graph.VertexGet || graph.IsOutcomeUnknown(failure) {
+		return failure
+	}
+	return fmt.Errorf("%w (%d of %d): %s",
+		rpcerr.ErrPartlyAccepted, started, len(results), rpcerr.Classify(failure).Message)
+}
+
+// encodeListJob describes the jobs of a list of vertices together.
+func encodeListJob(results []graph.JobResult) *pb.VertexJob {
+	var sum graph.VertexJob
+	if i := slices.IndexFunc(results, func(r graph.JobResult) bool { return r.Err == nil }); i >= 0 {
+		sum.State = results[i].Job.State
+		sum.Caller = results[i].Job.Caller
+	}
+
+	var unfinished []uint32
+	var rejected []*pb.RejectedVertex
+	for i, r := range results {
+		switch {
+		case r.Err != nil:
+			rejected = append(rejected, &pb.RejectedVertex{Index: uint32(i), Reason: rpcerr.Classify(r.Err).Reason})
+			continue
+		case !r.Job.Running():
+			continue
+		case len(unfinished) == 0:
+			sum = r.Job
+		default:
+			sum.StartTime = min(sum.StartTime, r.Job.StartTime)
+			sum.Total += r.Job.Total
+			sum.Done += r.Job.Done
+		}
+		unfinished = append(unfinished, uint32(i))
+	}
+
+	job := encodeVertexJob(nil, sum)
+	job.Unfinished = unfinished
+	job.Rejected = rejected
+	return job
 }
 
 // These constants limit the vertex jobs in a ListJobsResponse. With long IDs and names, the message would

@@ -3,6 +3,7 @@ package rpcerr
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -24,6 +25,9 @@ var (
 	ErrSlowConsumer = errors.New("the client did not read the stream in time")
 	ErrTooManyScans = errors.New("too many checks or exports are running")
 	ErrSlowWatcher  = errors.New("the client did not read the watch stream in time")
+	// ErrPartlyAccepted means that a call has started the jobs of only some of its vertices.
+	ErrPartlyAccepted = fmt.Errorf("repeat the call, because it has reached only some of the vertices%.0w",
+		kv.ErrOutcomeUnknown)
 
 	errInternal = errors.New("internal error")
 )
@@ -80,6 +84,7 @@ var rules = []rule{
 	{graph.ErrInvalid, "INVALID_FIELD", codes.InvalidArgument, never, short},
 	{graph.ErrInversePending, "INVERSE_PENDING", codes.Aborted, never, short},
 	{graph.ErrCallExpired, "OUTCOME_UNKNOWN/call_expired", codes.Unknown, never, hidden},
+	{ErrPartlyAccepted, "OUTCOME_UNKNOWN/partial", codes.Unknown, never, short},
 	{kv.ErrOutcomeUnknown, "OUTCOME_UNKNOWN", codes.Unknown, never, hidden},
 
 	{graph.ErrNoEdge, "EDGE_NOT_FOUND", codes.NotFound, never, short},

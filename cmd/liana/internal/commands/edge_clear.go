@@ -13,7 +13,7 @@ import (
 
 func newEdgeClearCommand(env *cli.Env) *cobra.Command {
 	var in, wait bool
-	var until string
+	var since, until string
 	cmd := &cobra.Command{
 		Use:   "clear VERTEX TYPE",
 		Short: "Delete the edges in one list of a vertex",
@@ -26,10 +26,16 @@ deleted, hidden or unhidden, the command fails. Use --wait to clear several list
 If standard input is a terminal, the command asks for confirmation unless you add --yes.`,
 		Example: `  liana edge clear user:90 like --wait
   liana edge clear user:42 follow --in
-  liana edge clear user:42 viewed --until -30d`,
+  liana edge clear user:42 viewed --until -30d
+  liana edge clear user:42 follow --in --since 2026-12-17T09:00:00Z --until 2026-12-17T10:00:00Z`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			req := &lianav1.ClearEdgesRequest{Type: args[1], Direction: direction(in)}
+			if cmd.Flags().Changed("since") {
+				if req.Since, err = cli.ParseEdgeTime("--since", since, time.Now()); err != nil {
+					return err
+				}
+			}
 			if cmd.Flags().Changed("until") && until != "now" { // An empty value must not clear the whole list.
 				if req.Before, err = cli.ParseEdgeTime("--until", until, time.Now()); err != nil {
 					return err
@@ -47,6 +53,7 @@ If standard input is a terminal, the command asks for confirmation unless you ad
 		},
 	}
 	addDirectionFlag(cmd, &in)
+	cmd.Flags().StringVar(&since, "since", "", "delete only edges with a timestamp at or after this time")
 	cmd.Flags().StringVar(&until, "until", "", "delete only edges with a timestamp before this time (default: now)")
 	cmd.Flags().BoolVar(&wait, "wait", false, jobWaitHelp)
 	addYesFlag(cmd, env)
@@ -60,7 +67,13 @@ func describeClear(req *lianav1.ClearEdgesRequest) string {
 		dir = "incoming"
 	}
 	edges := fmt.Sprintf("%s %s edges of %s", dir, req.Type, cli.FormatVertex(req.Vertex))
-	if req.Before != 0 {
+
+	switch {
+	case req.Since != 0 && req.Before != 0:
+		return "the " + edges + " from " + cli.FormatTime(req.Since) + " until " + cli.FormatTime(req.Before)
+	case req.Since != 0:
+		return "the " + edges + " since " + cli.FormatTime(req.Since)
+	case req.Before != 0:
 		return "the " + edges + " from before " + cli.FormatTime(req.Before)
 	}
 	return "all " + edges

@@ -111,12 +111,13 @@ and expire_at follow. Without --all-columns, an export to standard output fails 
 that needs these columns comes after the first 10,000.
 
 An edge of a symmetric type appears once, with the smaller ID as its source if IDs are integers.
-The edges of hidden vertices are not exported; only a backup keeps them.
+The edges of hidden vertices are exported only with --vertex.
 ` + exportHelp + `
 
 --vertex exports the outgoing and incoming edges of one vertex, with that vertex as the source of
 symmetric edges. It reads only the lists of that vertex and needs only the read role, but it is
-not a snapshot. It fails if the vertex is hidden, and omits edges to or from other hidden vertices.`,
+not a snapshot, and omits edges to or from other hidden vertices. If the vertex itself is hidden, the
+command needs the admin role, and exports all of its edges from a snapshot. The vertex stays hidden.`,
 		Example: `  liana export edges --file edges.csv
   liana export edges --edge-type like --file likes.parquet
   liana export edges --edge-type like --file-format jsonl | gzip > likes.jsonl.gz

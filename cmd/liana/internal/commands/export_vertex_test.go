@@ -34,7 +34,6 @@ func TestExportVertex(t *testing.T) {
 		}
 	}
 	for flags, want := range map[string]string{
-		"--vertex user:hidden":               "liana vertex unhide user:hidden",
 		"--vertex=":                          "--vertex: want type:id",
 		"--vertex nothing:1":                 "nothing",
 		"--vertex note:1 --edge-type follow": `has no edge type "follow"`,

@@ -28,7 +28,7 @@ import (
 const (
 	exitFailed  = 1 // a request or file operation failed
 	exitUsage   = 2 // the command line is invalid
-	exitPartial = 3 // an import with --policy skip rejected rows
+	exitPartial = 3 // the cluster rejected a part of the input
 )
 
 const defaultTimeout = 10 * time.Second

@@ -1,14 +1,11 @@
 package commands
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -18,7 +15,6 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/archive"
 	"github.com/lianadb/liana/kv/backup"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 const undoHelp = `
@@ -32,9 +28,6 @@ some of the data.`
 const undoJobHelp = `With --after, it undoes every such job that started in the period. Without it, it undoes the last
 job of each given vertex. Vertices and --by-key narrow the selection. "liana vertex jobs --finished"
 shows the times and API keys of recent jobs.`
-
-// maxUndoVertices limits the memory for the vertices in --vertices-file.
-const maxUndoVertices = 1_000_000
 
 func newUndoCommand(env *cli.Env) *cobra.Command {
 	return newGroup("undo", "Recover deleted vertices, cleared lists or a dropped type from the backups",
@@ -94,7 +87,7 @@ func configureUndo(env *cli.Env, kind undo.Kind, cmd *cobra.Command) *cobra.Comm
 		flags.StringVar(&f.through, "through", "", "undo only jobs that had started by this `TIME` (default: now)")
 		flags.StringArrayVar(&f.keys, "by-key", nil,
 			"undo only the jobs of the API key with this `NAME` or ID (repeatable)")
-		flags.StringVar(&f.file, "vertices-file", "", "read vertices from this file, one type:id per line")
+		addVerticesFileFlag(cmd, &f.file)
 	}
 	if kind == undo.ClearedList {
 		flags.BoolVar(&f.in, "in", false, "the incoming edges were cleared")
@@ -152,7 +145,7 @@ func (f *undoFlags) parseTarget(kind undo.Kind, args []string) (t *undo.Target, 
 		return nil, cli.Usagef("--after and --through must not be empty")
 	}
 
-	if t.Vertices, err = f.parseVertices(args); err != nil {
+	if t.Vertices, err = readVertices(args, f.file); err != nil {
 		return nil, err
 	}
 	if kind != undo.DroppedType && len(t.Vertices) == 0 && t.After == 0 {
@@ -175,57 +168,6 @@ func parsePastTime(flag, text string, now time.Time) (int64, error) {
 		return 0, cli.Usagef("%s: %s is in the future", flag, cli.FormatTime(t))
 	}
 	return max(t, 1), nil
-}
-
-// parseVertices returns the vertices in args and in --vertices-file.
-func (f *undoFlags) parseVertices(args []string) (vertices []*lianav1.Vertex, err error) {
-	if f.file != "" {
-		if vertices, err = readVertexFile(f.file); err != nil {
-			return nil, err
-		}
-	}
-
-	for _, arg := range args {
-		v, err := cli.ParseVertex("VERTEX", arg)
-		if err != nil {
-			return nil, err
-		}
-		vertices = append(vertices, v)
-	}
-	return vertices, nil
-}
-
-func readVertexFile(path string) (vertices []*lianav1.Vertex, err error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, cli.Usagef("--vertices-file: %v", err)
-	}
-	defer file.Close()
-
-	lines := bufio.NewScanner(file)
-	for n := 1; lines.Scan(); n++ {
-		if strings.TrimSpace(lines.Text()) == "" {
-			continue
-		}
-		if len(vertices) == maxUndoVertices {
-			return nil, cli.Usagef("--vertices-file: has more than %d vertices; split it", maxUndoVertices)
-		}
-
-		v, err := cli.ParseVertex(fmt.Sprintf("--vertices-file: line %d", n), lines.Text())
-		if err != nil {
-			return nil, err
-		}
-		vertices = append(vertices, v)
-	}
-	if err := lines.Err(); err != nil {
-		return nil, cli.Usagef("--vertices-file: %v", err)
-	}
-
-	// With --after, an empty list would select every vertex.
-	if len(vertices) == 0 {
-		return nil, cli.Usagef("--vertices-file: %s has no vertices", path)
-	}
-	return vertices, nil
 }
 
 func (f *undoFlags) run(ctx context.Context, env *cli.Env, target *undo.Target) (err error) {

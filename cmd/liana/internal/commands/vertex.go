@@ -1,6 +1,8 @@
 package commands
 
 import (
+	"bufio"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -22,27 +24,6 @@ const jobWaitHelp = "wait for the job to finish; TOTAL EDGES is the number of ed
 const jobPollInterval = 200 * time.Millisecond
 
 func newVertexCommand(env *cli.Env) *cobra.Command {
-	startJob := func(name, short, long string, call vertexCall) *cobra.Command {
-		wait := false
-		finalState := "active"
-		if name == "delete" {
-			finalState = "deleted"
-		}
-
-		cmd := &cobra.Command{
-			Use:     name + " VERTEX",
-			Short:   short,
-			Long:    long,
-			Example: fmt.Sprintf("  liana vertex %s user:42\n  liana vertex %s user:42 --wait", name, name),
-			Args:    cobra.ExactArgs(1),
-			RunE: func(cmd *cobra.Command, args []string) error {
-				return runVertexCall(cmd.Context(), env, args[0], "", wait, finalState, call)
-			},
-		}
-		cmd.Flags().BoolVar(&wait, "wait", false, jobWaitHelp)
-		return cmd
-	}
-
 	status := &cobra.Command{
 		Use:     "status VERTEX",
 		Short:   "Show the state of a vertex and the progress of its background job",
@@ -53,38 +34,140 @@ func newVertexCommand(env *cli.Env) *cobra.Command {
 		},
 	}
 
-	deleteCmd := startJob("delete", "Delete all edges and counters of a vertex", vertexDeleteHelp,
-		func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
-			action := fmt.Sprintf("delete all edges and counters of %s in the cluster at %s",
-				cli.FormatVertex(v), env.Conn.Addr)
-			if err := env.Confirm(ctx, action); err != nil {
-				return nil, err
-			}
-			return g.DeleteVertex(ctx, &lianav1.DeleteVertexRequest{Vertex: v})
-		})
+	deleteCmd := newVertexChangeCommand(env, deleteVertices, "Delete all edges and counters of vertices",
+		vertexDeleteHelp)
 	addYesFlag(deleteCmd, env)
 
 	return newGroup("vertex", "Read, delete, hide and unhide vertices",
 		newVertexGetCommand(env), deleteCmd,
-		startJob("hide", "Hide a vertex's edges from all lists and counts",
+		newVertexChangeCommand(env, hideVertices, "Hide the edges of vertices from all lists and counts",
 			"Start a background job that hides a vertex's edges from all lists and counts.\n"+
-				"New edges to or from the vertex are rejected until you unhide it with \"liana vertex unhide\".",
-			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
-				return g.HideVertex(ctx, &lianav1.HideVertexRequest{Vertex: v})
-			}),
-		startJob("unhide", "Unhide a vertex, so that its edges are visible again",
+				"New edges to or from the vertex are rejected until you unhide it with \"liana vertex unhide\"."),
+		newVertexChangeCommand(env, unhideVertices, "Unhide vertices, so that their edges are visible again",
 			"Start a background job that makes a hidden vertex's edges visible again.\n"+
 				"Edges to or from other hidden vertices stay hidden.\n\n"+
-				"It does not bring back a deleted vertex. For that, see docs/undo.md.",
-			func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
-				job, err := g.UnhideVertex(ctx, &lianav1.UnhideVertexRequest{Vertex: v})
-				if job.GetState() == lianav1.VertexState_VERTEX_ACTIVE { // The server forgets a finished deletion.
-					env.Logf("%s is not hidden, so there is nothing to unhide; if it was deleted, "+
-						"recover it from a backup as described in docs/undo.md", cli.FormatVertex(v))
-				}
-				return job, err
-			}),
-		status, newVertexJobsCommand(env))
+				"It does not bring back a deleted vertex. For that, see docs/undo.md."),
+		newVertexHiddenCommand(env), status, newVertexJobsCommand(env))
+}
+
+// A vertexChange is an operation on one vertex or on many.
+type vertexChange string
+
+const (
+	deleteVertices vertexChange = "delete"
+	hideVertices   vertexChange = "hide"
+	unhideVertices vertexChange = "unhide"
+)
+
+// start starts the change for v or for batch. The other one must be nil.
+func (c vertexChange) start(
+	ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex, batch *lianav1.VertexBatch,
+) (*lianav1.VertexJob, error) {
+	switch c {
+	case deleteVertices:
+		return g.DeleteVertex(ctx, &lianav1.DeleteVertexRequest{Vertex: v, Vertices: batch})
+	case hideVertices:
+		return g.HideVertex(ctx, &lianav1.HideVertexRequest{Vertex: v, Vertices: batch})
+	}
+	return g.UnhideVertex(ctx, &lianav1.UnhideVertexRequest{Vertex: v, Vertices: batch})
+}
+
+// confirm asks before a deletion of the named vertices.
+func (c vertexChange) confirm(ctx context.Context, env *cli.Env, vertices string) error {
+	if c != deleteVertices {
+		return nil
+	}
+	return env.Confirm(ctx,
+		fmt.Sprintf("delete all edges and counters of %s in the cluster at %s", vertices, env.Conn.Addr))
+}
+
+const vertexSetHelp = `
+
+For many vertices, pass several arguments or --vertices-file, which is much faster than one command for
+each. If the command is interrupted, repeat it. It exits with code 3 if it had to skip vertices that are
+being deleted or cleared.`
+
+func newVertexChangeCommand(env *cli.Env, change vertexChange, short, long string) *cobra.Command {
+	var wait bool
+	var file string
+	cmd := &cobra.Command{
+		Use:   string(change) + " [VERTEX...]",
+		Short: short,
+		Long:  long + vertexSetHelp,
+		Example: fmt.Sprintf("  liana vertex %[1]s user:42\n  liana vertex %[1]s --vertices-file bots.txt --wait",
+			change),
+		Args: cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 1 && file == "" {
+				return change.runForOne(cmd.Context(), env, args[0], wait)
+			}
+
+			vertices, err := readVertices(args, file)
+			if err != nil {
+				return err
+			}
+			if len(vertices) == 0 {
+				return cli.Usagef("name the vertices with VERTEX or --vertices-file")
+			}
+			return change.runForSet(cmd.Context(), env, vertices, wait)
+		},
+	}
+	addVerticesFileFlag(cmd, &file)
+	cmd.Flags().BoolVar(&wait, "wait", false, jobWaitHelp)
+	return cmd
+}
+
+func (c vertexChange) runForOne(ctx context.Context, env *cli.Env, name string, await bool) error {
+	finalState := "active"
+	if c == deleteVertices {
+		finalState = "deleted"
+	}
+
+	return runVertexCall(ctx, env, name, "", await, finalState,
+		func(ctx context.Context, g lianav1.GraphClient, v *lianav1.Vertex) (*lianav1.VertexJob, error) {
+			if err := c.confirm(ctx, env, cli.FormatVertex(v)); err != nil {
+				return nil, err
+			}
+
+			job, err := c.start(ctx, g, v, nil)
+			if c == unhideVertices && job.GetState() == lianav1.VertexState_VERTEX_ACTIVE {
+				// The server forgets a finished deletion.
+				env.Logf("%s is not hidden, so there is nothing to unhide; if it was deleted, "+
+					"recover it from a backup as described in docs/undo.md", cli.FormatVertex(v))
+			}
+			return job, err
+		})
+}
+
+func newVertexHiddenCommand(env *cli.Env) *cobra.Command {
+	return &cobra.Command{
+		Use:   "hidden",
+		Short: "List the hidden vertices",
+		Long: `Print the vertices that are hidden or being hidden, one per line, in the format of --vertices-file.
+With -o json, each line is an object that also has the time and the API key of the job.
+
+The command needs the admin role if the cluster has API keys.`,
+		Example: `  liana vertex hidden > hidden.txt
+  liana vertex unhide --vertices-file hidden.txt --wait`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			out := bufio.NewWriter(env.Stdout)
+			return cli.Receive(cmd.Context(), cmp.Or(env.StallTimeout, time.Minute),
+				env.Admin().ListHiddenVertices, new(lianav1.ListHiddenVerticesRequest),
+				func(resp *lianav1.ListHiddenVerticesResponse) (err error) {
+					for _, hidden := range resp.GetVertices() {
+						line := []byte(cli.FormatVertex(hidden.GetVertex()))
+						if env.Out.JSON {
+							if line, err = cli.MarshalJSON(hidden); err != nil {
+								return err
+							}
+						}
+						fmt.Fprintf(out, "%s\n", line)
+					}
+					return out.Flush()
+				})
+		},
+	}
 }
 
 const vertexDeleteHelp = `Start a background job that deletes a vertex's incoming edges, outgoing edges and counters.

@@ -175,7 +175,7 @@ var unconfirmedCommands = map[string][]string{
 		"edge has", "edge list", "export counters", "export edges",
 		"import sources", "import status", "intersect", "ranking get",
 		"export vertices", "ranking list", "schema get", "sink status", "status", "top", "traverse", "union", "version",
-		"vertex get", "vertex jobs", "vertex status", "watch",
+		"vertex get", "vertex hidden", "vertex jobs", "vertex status", "watch",
 	},
 	"changes one edge or counter": {
 		"counter delete", "counter incr", "counter set", "edge add", "edge delete", "edge toggle", "edge update",

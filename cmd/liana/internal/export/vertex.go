@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/graph"
@@ -16,8 +18,8 @@ import (
 // of v, page by page, so the result is not a snapshot. The server echoes the ID of v in each edge, so
 // that ID must be in the form that cli.CanonicalID returns.
 //
-// Reads omit hidden edges. vertexEdges therefore fails if v itself is hidden or has a running job,
-// and it omits the edges between v and other hidden vertices.
+// Reads omit hidden edges, including those between v and other hidden vertices. If v itself is not active,
+// vertexEdges therefore exports it from a snapshot, which needs the admin role.
 func (r Reader) vertexEdges(
 	ctx context.Context, v *lianav1.Vertex, edgeType string, fn func(*lianav1.Edge) error,
 ) (uint64, error) {
@@ -25,7 +27,8 @@ func (r Reader) vertexEdges(
 	if err != nil {
 		return 0, err
 	}
-	if err := r.checkActive(ctx, v); err != nil {
+	active, err := r.isActive(ctx, v)
+	if err != nil {
 		return 0, err
 	}
 
@@ -37,31 +40,54 @@ func (r Reader) vertexEdges(
 
 	sink := rowSink[*lianav1.Edge]{fn: fn, bar: r.Console.NewProgress("edges")}
 	defer sink.bar.Clear()
+	if !active {
+		err := r.readHiddenVertex(ctx, v, edgeType, &sink)
+		return sink.count, err
+	}
+
 	for _, request := range requests {
 		if err := r.readList(ctx, request, &sink); err != nil {
 			return sink.count, err
 		}
 	}
-	return sink.count, r.checkActive(ctx, v) // A job may have started during the export.
+
+	if active, err = r.isActive(ctx, v); err != nil {
+		return sink.count, err
+	}
+	if !active {
+		return sink.count, fmt.Errorf("%s was hidden during the export; repeat the command", cli.FormatVertex(v))
+	}
+	return sink.count, nil
 }
 
-// checkActive returns an error if v is hidden, or is being hidden, unhidden or deleted.
-func (r Reader) checkActive(ctx context.Context, v *lianav1.Vertex) error {
+// isActive returns false if v is hidden, or is being hidden or unhidden. It fails if v is being deleted.
+func (r Reader) isActive(ctx context.Context, v *lianav1.Vertex) (bool, error) {
 	job, err := r.Graph.GetVertexJob(ctx, &lianav1.GetVertexJobRequest{Vertex: v})
+	if err != nil {
+		return false, err
+	}
+	if job.GetState() == lianav1.VertexState_VERTEX_DELETING {
+		return false, fmt.Errorf("cannot export the edges of %s because it is being deleted", cli.FormatVertex(v))
+	}
+	return job.GetState() == lianav1.VertexState_VERTEX_ACTIVE, nil
+}
+
+// readHiddenVertex passes all edges of v to sink, including hidden ones.
+func (r Reader) readHiddenVertex(
+	ctx context.Context, v *lianav1.Vertex, edgeType string, sink *rowSink[*lianav1.Edge],
+) error {
+	req := &lianav1.ExportEdgesRequest{Type: edgeType, Vertex: v}
+	err := cli.Receive(ctx, r.stallTimeout(), r.Admin.ExportEdges, req,
+		func(resp *lianav1.ExportEdgesResponse) error { return sink.add(resp.GetEdges(), -1) })
+	if status.Code(err) == codes.PermissionDenied {
+		r.Console.Logf("%s is hidden, so its export needs an API key with the admin role", cli.FormatVertex(v))
+	}
 	if err != nil {
 		return err
 	}
-	if job.GetState() == lianav1.VertexState_VERTEX_ACTIVE {
-		return nil
-	}
 
-	name := cli.FormatVertex(v)
-	if job.GetState() == lianav1.VertexState_VERTEX_DELETING {
-		return fmt.Errorf("cannot export the edges of %s because it is being deleted", name)
-	}
-	return fmt.Errorf("cannot export the edges of %s because its state is %s and hidden edges cannot be read; "+
-		"run `liana vertex unhide %s --wait` first",
-		name, strings.ToLower(strings.TrimPrefix(job.GetState().String(), "VERTEX_")), name)
+	_, err = r.isActive(ctx, v) // A deletion may have started before the snapshot.
+	return err
 }
 
 // listRequests returns a request for the first page of each edge list that v can have.

@@ -284,7 +284,7 @@ func (h *history) jobsOf(key edgeKey) (jobs []*job) {
 
 // covers reports whether j, a job of an edge's vertex or list, deletes that version if nothing else does it first.
 func (j *job) covers(v *version) bool {
-	if j.end < v.written {
+	if j.end < v.written || v.time < j.Clear.Since {
 		return false
 	}
 	if !j.Clearing || v.time < j.Clear.Before {

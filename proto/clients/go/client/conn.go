@@ -292,7 +292,8 @@ type method struct {
 func loadMethods() map[string]method {
 	balanced := []protoreflect.Name{"Graph", "Counters", "Changes"}
 	adminReads := []protoreflect.Name{
-		"ListKeys", "ReadBackup", "GetUpload", "ExportEdges", "ExportCounters", "ExportVertices", "DecodeChanges",
+		"ListKeys", "ReadBackup", "GetUpload", "ExportEdges", "ExportCounters", "ExportVertices", "ListHiddenVertices",
+		"DecodeChanges",
 	}
 
 	// It is not enough that a write is idempotent, because its first attempt can arrive after later writes. These

@@ -69,20 +69,110 @@ func (c *Client) UnhideVertex(ctx context.Context, v Vertex) (Job, error) {
 	return fromJob(job), err
 }
 
-// ClearEdges starts a job that deletes the edges in a list, including hidden ones. It deletes only the
-// edges before list.Until, which defaults to the time of the call. The list must have no other filter.
+// SetJob is the progress of the jobs of several vertices. In Job, Vertex is zero, and Start, Done and Total cover
+// the vertices that are unfinished. Running is true while there is one.
+type SetJob struct {
+	Job
+	// Unfinished holds the vertices that have a running job.
+	Unfinished []Vertex
+	// Rejected holds the vertices that the call did not change, because they have a conflicting job.
+	Rejected []RejectedVertex
+}
+
+// RejectedVertex is a vertex whose job could not start.
+type RejectedVertex struct {
+	Vertex Vertex
+	Reason string // VERTEX_DELETING or VERTEX_BUSY
+}
+
+// DeleteVertices is DeleteVertex for up to 10,000 vertices, which is much faster than a call for each.
+func (c *Client) DeleteVertices(ctx context.Context, vertices []Vertex) (SetJob, error) {
+	return callForSet(vertices, func(batch *pb.VertexBatch) (*pb.VertexJob, error) {
+		return c.graph.DeleteVertex(ctx, &pb.DeleteVertexRequest{Vertices: batch})
+	})
+}
+
+// HideVertices is HideVertex for up to 10,000 vertices. Check the Rejected field of the result.
+func (c *Client) HideVertices(ctx context.Context, vertices []Vertex) (SetJob, error) {
+	return callForSet(vertices, func(batch *pb.VertexBatch) (*pb.VertexJob, error) {
+		return c.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertices: batch})
+	})
+}
+
+// UnhideVertices is UnhideVertex for up to 10,000 vertices. Check the Rejected field of the result.
+func (c *Client) UnhideVertices(ctx context.Context, vertices []Vertex) (SetJob, error) {
+	return callForSet(vertices, func(batch *pb.VertexBatch) (*pb.VertexJob, error) {
+		return c.graph.UnhideVertex(ctx, &pb.UnhideVertexRequest{Vertices: batch})
+	})
+}
+
+// GetVertexJobs returns the progress of the jobs of up to 10,000 vertices.
+func (c *Client) GetVertexJobs(ctx context.Context, vertices []Vertex) (SetJob, error) {
+	return callForSet(vertices, func(batch *pb.VertexBatch) (*pb.VertexJob, error) {
+		return c.graph.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertices: batch})
+	})
+}
+
+// WaitForJobs polls until each of up to 10,000 vertices has been without a running job. If ctx ends first, the
+// jobs continue.
+func (c *Client) WaitForJobs(ctx context.Context, vertices []Vertex) (SetJob, error) {
+	for delay := minBackoff; ; delay = min(2*delay, time.Second) {
+		job, err := c.GetVertexJobs(ctx, vertices)
+		if err != nil {
+			return job, err
+		}
+		if len(job.Unfinished) == 0 {
+			return job, nil
+		}
+
+		vertices = job.Unfinished
+		if err := sleep(ctx, delay); err != nil {
+			return job, err
+		}
+	}
+}
+
+func callForSet(vertices []Vertex, call func(*pb.VertexBatch) (*pb.VertexJob, error)) (SetJob, error) {
+	if len(vertices) == 0 {
+		return SetJob{Job: Job{State: Active}}, nil
+	}
+	resp, err := call(pb.NewVertexBatch(convert(vertices, Vertex.proto)...))
+	if err != nil {
+		return SetJob{}, err
+	}
+
+	job := SetJob{Job: fromJob(resp)}
+	for _, i := range resp.Unfinished {
+		if int(i) >= len(vertices) {
+			return SetJob{}, errMalformed
+		}
+		job.Unfinished = append(job.Unfinished, vertices[i])
+	}
+	for _, r := range resp.Rejected {
+		if int(r.Index) >= len(vertices) {
+			return SetJob{}, errMalformed
+		}
+		job.Rejected = append(job.Rejected, RejectedVertex{Vertex: vertices[r.Index], Reason: r.Reason})
+	}
+	return job, nil
+}
+
+// ClearEdges starts a job that deletes the edges in a list, including hidden ones. It deletes only the edges from
+// list.Since on, and before list.Until, which defaults to the time of the call. The list must have no other filter.
 // It fails with ErrVertexBusy if the vertex has a different job. See WaitForClear.
 func (c *Client) ClearEdges(ctx context.Context, list List) (Job, error) {
 	// The server would take the Unix epoch for the default, and delete the whole list.
-	isEpoch := !list.Until.IsZero() && list.Until.UnixMicro() == 0
-	if list.NeighborType != "" || list.Label != "" || !list.Since.IsZero() || isEpoch {
-		return Job{}, fmt.Errorf("liana: %w: the only filter that ClearEdges supports is an Until after the Unix epoch",
-			ErrInvalid)
+	isEpoch := func(t time.Time) bool { return !t.IsZero() && t.UnixMicro() == 0 }
+	if list.NeighborType != "" || list.Label != "" || isEpoch(list.Since) || isEpoch(list.Until) {
+		return Job{}, fmt.Errorf("liana: %w: ClearEdges supports only the filters Since and Until, "+
+			"with times after the Unix epoch", ErrInvalid)
 	}
+
 	job, err := c.graph.ClearEdges(ctx, &pb.ClearEdgesRequest{
 		Vertex:    list.Vertex.proto(),
 		Type:      list.Type,
 		Direction: direction(list.Incoming),
+		Since:     toMicros(list.Since),
 		Before:    toMicros(list.Until),
 	})
 	return fromJob(job), err

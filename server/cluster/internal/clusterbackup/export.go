@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -43,12 +44,53 @@ func (c *Coordinator) Export(
 		c.retain(context.WithoutCancel(ctx), state.GetBackup(), false)
 	}()
 
+	if q.Owner.Type != 0 {
+		return c.exportVertex(ctx, state, q, emit)
+	}
 	for _, s := range state.GetShards() {
 		if err := c.exportShard(ctx, state.GetBackup(), s, q, emit); err != nil {
 			return fmt.Errorf("shard %d: %w", s.GetId(), err)
 		}
 	}
 	return nil
+}
+
+// exportVertex reads the lists of q.Owner, and the hidden incoming edges from the shards of their sources. Its
+// progress is 0 until the last page.
+func (c *Coordinator) exportVertex(
+	ctx context.Context, state *pb.BeginBackupResponse, q snapshot.ExportQuery,
+	emit func(snapshot.ExportPage, float64) error,
+) error {
+	shardOf := func(v graph.Vertex) *pb.BackupShard {
+		slot := uint32(graph.SlotOf(v))
+		i := slices.IndexFunc(state.GetShards(), func(s *pb.BackupShard) bool {
+			return s.GetFirstSlot() <= slot && slot <= s.GetLastSlot()
+		})
+		return state.GetShards()[i]
+	}
+	emitPart := func(page snapshot.ExportPage, _ float64) error { return emit(page, 0) }
+
+	err := c.exportShard(ctx, state.GetBackup(), shardOf(q.Owner), q, func(page snapshot.ExportPage, _ float64) error {
+		byShard := map[*pb.BackupShard][]snapshot.Stub{}
+		for _, stub := range page.Stubs {
+			s := shardOf(stub.Src)
+			byShard[s] = append(byShard[s], stub)
+		}
+
+		for _, s := range state.GetShards() {
+			for stubs := range slices.Chunk(byShard[s], snapshot.MaxStubs) {
+				lookup := snapshot.ExportQuery{Owner: q.Owner, Stubs: stubs}
+				if err := c.exportShard(ctx, state.GetBackup(), s, lookup, emitPart); err != nil {
+					return fmt.Errorf("shard %d: %w", s.GetId(), err)
+				}
+			}
+		}
+		return emitPart(page, 0)
+	})
+	if err != nil {
+		return err
+	}
+	return emit(snapshot.ExportPage{Done: true}, 1)
 }
 
 func (c *Coordinator) exportShard(

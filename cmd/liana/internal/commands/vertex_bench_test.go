@@ -1,0 +1,118 @@
+package commands
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// BenchmarkModeration compares the commands that hide, unhide and delete 10,000 accounts with batches that delete
+// the same likes. It uses three nodes with LIANA_SHARDS shards, and reports the medians of three rounds.
+func BenchmarkModeration(b *testing.B) {
+	const accounts, likesEach, notes, rounds = 10_000, 10, 20_000, 3
+	first := startLianad(b, "--replication", "3", "--shards", cmp.Or(os.Getenv("LIANA_SHARDS"), "1"))
+	for range 2 {
+		startLianad(b, "--join", first.peer).WaitReady(b)
+	}
+	awaitThreeVoters(b, first)
+	client := lianav1.NewGraphClient(first.dial())
+
+	rng := rand.New(rand.NewPCG(1, 1))
+	seconds := map[string][]float64{}
+	for round := range uint64(rounds) {
+		var file strings.Builder
+		var likes []*lianav1.Mutation
+		for id := round * accounts; id < (round+1)*accounts; id++ {
+			fmt.Fprintf(&file, "user:%d\n", id)
+			for i := range uint64(likesEach) {
+				note := rng.Uint64N(notes/likesEach)*likesEach + i
+				likes = append(likes,
+					&lianav1.Mutation{Type: "like", SrcId: lianav1.FormatID(id), DstId: lianav1.FormatID(note)})
+			}
+		}
+		path := writeTempFile(b, file.String())
+
+		for _, op := range []string{"hide", "unhide", "delete", "batches"} {
+			if op == "hide" || op == "batches" {
+				mutateInBatches(b, client, lianav1.MutationOp_ADD, likes)
+			}
+
+			start := time.Now()
+			if op == "batches" {
+				mutateInBatches(b, client, lianav1.MutationOp_DELETE, likes)
+			} else {
+				first.run("vertex " + op + " --wait --vertices-file " + path)
+			}
+			seconds[op] = append(seconds[op], time.Since(start).Seconds())
+
+			got := countLikesOfNotes(b, client, notes)
+			if visible := op == "unhide"; visible && got != len(likes) || !visible && got != 0 {
+				b.Fatalf("%d of %d likes are visible after %s", got, len(likes), op)
+			}
+		}
+	}
+
+	median := func(op string) float64 { return slices.Sorted(slices.Values(seconds[op]))[rounds/2] }
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(median("batches"), "s/batches")
+	for _, op := range []string{"hide", "unhide", "delete"} {
+		b.ReportMetric(median(op), "s/"+op)
+		b.ReportMetric(median(op)/median("batches"), op+"/batches")
+	}
+}
+
+// mutateInBatches applies op to all edges, in four concurrent batches of 1,000.
+func mutateInBatches(b *testing.B, client lianav1.GraphClient, op lianav1.MutationOp, edges []*lianav1.Mutation) {
+	for _, m := range edges {
+		m.Op = op
+	}
+
+	var calls errgroup.Group
+	calls.SetLimit(4)
+	for batch := range slices.Chunk(edges, 1000) {
+		calls.Go(func() error {
+			return poll.Retry(func() error {
+				resp, err := client.MutateEdges(b.Context(), &lianav1.MutateEdgesRequest{Mutations: batch})
+				if len(resp.GetErrors()) > 0 {
+					return fmt.Errorf("a mutation failed: %v", resp.Errors[0])
+				}
+				return err
+			})
+		})
+	}
+	if err := calls.Wait(); err != nil {
+		b.Fatal(err)
+	}
+}
+
+// countLikesOfNotes returns the likes of the notes with IDs below n.
+func countLikesOfNotes(b *testing.B, client lianav1.GraphClient, n uint64) (likes int) {
+	ids := make([]uint64, n)
+	for i := range ids {
+		ids[i] = uint64(i)
+	}
+
+	for batch := range slices.Chunk(ids, 10_000) {
+		resp, err := client.CountEdgesBatch(b.Context(), &lianav1.CountEdgesBatchRequest{
+			Vertices:    &lianav1.VertexBatch{Types: []string{"note"}, PackedIds: batch},
+			Lists:       []*lianav1.ListKind{{Type: "like", Direction: lianav1.Direction_IN}},
+			Consistency: &lianav1.Consistency{Level: lianav1.ReadLevel_LINEARIZABLE},
+		})
+		if err != nil {
+			b.Fatal(err)
+		}
+		for _, count := range resp.Counts {
+			likes += int(count)
+		}
+	}
+	return likes
+}

@@ -1,0 +1,223 @@
+package commands
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"google.golang.org/grpc"
+
+	"github.com/lianadb/liana/cmd/liana/internal/cli"
+	"github.com/lianadb/liana/graph"
+	lianav1 "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/sink/sinktest"
+)
+
+func sortedLines(text string) []string { return slices.Sorted(strings.Lines(text)) }
+
+// Connected bots are hidden, listed, exported, unhidden and deleted. An undo then brings them back.
+func TestSetOfVerticesFromHideToUndo(t *testing.T) {
+	t.Parallel()
+	s := startLianad(t, "--schema", writeTempFile(t, undoSchema))
+	s.WaitReady(t)
+	location := startBackups(t, s)
+
+	bots := []string{"b0", "b1", "b2", " padded ", `"quoted`, "two\nlines"}
+	var file strings.Builder
+	for i, bot := range bots {
+		fmt.Fprintln(&file, cli.FormatVertex(&lianav1.Vertex{Type: "user", Id: bot}))
+		next := "user:" + bots[(i+1)%len(bots)]
+		for _, edge := range [][]string{
+			{"user:" + bot, "like", "note:1"},
+			{"user:" + bot, "like", next},
+			{"user:" + bot, "like", "user:" + bot},
+			{"user:" + bot, "friend", next},
+			{"user:" + bot, "friend", "user:fan"},
+			{"user:fan", "like", "user:" + bot},
+		} {
+			mustRun(t, slices.Concat([]string{"edge", "add", "--addr", s.addr, "--prop", "k=" + edge[1]}, edge)...)
+		}
+	}
+	s.run("edge add user:fan like note:1")
+	all := exportedData(s)
+	exportBot := func(flags string) []string {
+		return sortedLines(s.run("export edges --file-format jsonl --vertex user:b1 " + flags))
+	}
+	ofBot := exportBot("")
+	friendsOfBot := exportBot("--edge-type friend")
+
+	path := writeTempFile(t, file.String())
+	change := func(args string, want setSummary) {
+		t.Helper()
+		var got setSummary
+		if err := json.Unmarshal([]byte(s.run("vertex "+args+" --wait -o json")), &got); err != nil {
+			t.Fatal(err)
+		}
+		if got.Vertices != want.Vertices || got.Unchanged != want.Unchanged || got.Running+len(got.Rejected) > 0 {
+			t.Errorf("%s: got %+v, want %+v", args, got, want)
+		}
+	}
+	wantEdges := func(when string, want map[sinktest.EdgeKey]sinktest.Edge) {
+		t.Helper()
+		got := exportedData(s).Edges
+		if !maps.EqualFunc(got, want, func(a, b sinktest.Edge) bool { return fmt.Sprint(a) == fmt.Sprint(b) }) {
+			t.Fatalf("%s: got the edges %v, want %v", when, got, want)
+		}
+	}
+	fanLike := modelKey("user:fan", "like", "note:1")
+	withoutBots := map[sinktest.EdgeKey]sinktest.Edge{fanLike: all.Edges[fanLike]}
+
+	change("hide user:b0 --vertices-file "+path, setSummary{Vertices: len(bots)})
+	wantEdges("after hide", withoutBots)
+	change("hide --vertices-file "+path, setSummary{Vertices: len(bots), Unchanged: len(bots)})
+
+	if got := exportBot(""); !slices.Equal(got, ofBot) {
+		t.Errorf("export of a hidden vertex:\ngot  %q\nwant %q", got, ofBot)
+	}
+	if got := exportBot("--edge-type friend"); !slices.Equal(got, friendsOfBot) {
+		t.Errorf("export of one type of a hidden vertex:\ngot  %q\nwant %q", got, friendsOfBot)
+	}
+
+	hidden := s.run("vertex hidden")
+	if !slices.Equal(sortedLines(hidden), sortedLines(file.String())) {
+		t.Errorf("got the hidden vertices %q, want %q", hidden, &file)
+	}
+	if got := s.run("vertex hidden -o json"); strings.Count(got, `"caller":"anonymous"`) != len(bots) {
+		t.Errorf("got %s, want the caller of each job", got)
+	}
+
+	change("unhide user:fan --vertices-file "+writeTempFile(t, hidden), setSummary{Vertices: 7, Unchanged: 1})
+	wantEdges("after unhide", all.Edges)
+	if got := s.run("vertex hidden"); got != "" {
+		t.Errorf("got the hidden vertices %q, want none", got)
+	}
+
+	change("delete --vertices-file "+path, setSummary{Vertices: len(bots)})
+	wantEdges("after delete", withoutBots)
+	s.run("undo vertex " + location + " --yes --vertices-file " + path)
+	wantEdges("after undo", all.Edges)
+}
+
+// A clear of a period, and its undo, leave the edges outside the period alone.
+func TestClearOfPeriodAndItsUndo(t *testing.T) {
+	t.Parallel()
+	s := startLianad(t, "--schema", writeTempFile(t, undoSchema))
+	s.WaitReady(t)
+	location := startBackups(t, s)
+	for day := range 4 {
+		s.run(fmt.Sprintf("edge add user:u%d like note:1 --time 2024-01-0%d", day+1, day+1))
+	}
+	wantLikers := func(want string) {
+		t.Helper()
+		var got []string
+		for key := range exportedData(s).Edges {
+			got = append(got, strings.TrimPrefix(key.Src, "user:"))
+		}
+		if slices.Sort(got); strings.Join(got, " ") != want {
+			t.Fatalf("got the likers %v, want %s", got, want)
+		}
+	}
+
+	for _, period := range []string{"--since 2024-01-02 --until 2024-01-02", "--since +1m", "--since="} {
+		r := liana(strings.Fields("edge clear note:1 like --in --addr " + s.addr + " " + period)...)
+		if r.code == 0 || !strings.Contains(r.stderr, "since") {
+			t.Errorf("%s: got %+v, want an error about the bound", period, r)
+		}
+	}
+
+	s.run("edge clear note:1 like --in --since 2024-01-02 --until 2024-01-03 --wait")
+	firstEnd := jobEnd(s, "note:1")
+	wantLikers("u1 u3 u4")
+	s.run("edge clear note:1 like --in --since 2024-01-04 --wait")
+	wantLikers("u1 u3")
+
+	// The second clear has a later end, but does not cover the edge that the first one has deleted.
+	s.run("undo clear " + location + " note:1 like --in --yes --through " + firstEnd)
+	wantLikers("u1 u2 u3")
+}
+
+func TestSetOfVerticesReportsWhatItSkips(t *testing.T) {
+	t.Parallel()
+	n := startSchemaNode(t, func(c *node.Config) { c.Storage.JobEdgesPerSecond = 1 })
+	addr := n.Info().GRPCAddr
+	run := func(line string) result { return liana(append(strings.Fields(line), "--addr", addr)...) }
+
+	var likes strings.Builder
+	for note := range 1000 { // The deletion of the user takes as many seconds.
+		fmt.Fprintf(&likes, "1,%d\n", note)
+	}
+	run("import edges --edge-type like --from user --to note "+writeTempFile(t, likes.String())).expect(t, 0)
+	run("vertex delete user:1").expect(t, 0)
+
+	run("vertex hide").expect(t, exitUsage, "--vertices-file")
+	run("vertex hide user:2 user:x").expect(t, exitUsage, "user:x")
+	run("vertex hide user:2 nobody:1").expect(t, exitUsage, "nobody:1")
+	run("vertex hide --vertices-file "+writeTempFile(t, "user:2\nuser:3 \n")).expect(t, exitUsage, "line 2")
+	if got := run("vertex hidden").stdout; got != "" {
+		t.Errorf("an invalid command has hidden %q", got)
+	}
+
+	run("vertex hide user:1 user:2").expect(t, exitPartial, "skipped user:1: VERTEX_DELETING")
+	if got := run("vertex hidden").stdout; got != "user:2\n" {
+		t.Errorf("got the hidden vertices %q, want user:2", got)
+	}
+}
+
+// slowJobs is a server that finishes at most 3,000 jobs per poll.
+type slowJobs struct {
+	lianav1.GraphClient
+	running          map[string]bool
+	started, maxHeld int
+}
+
+func (s *slowJobs) HideVertex(
+	_ context.Context, req *lianav1.HideVertexRequest, _ ...grpc.CallOption,
+) (*lianav1.VertexJob, error) {
+	job := new(lianav1.VertexJob)
+	for i, id := range req.Vertices.Ids {
+		s.running[id] = true
+		job.Unfinished = append(job.Unfinished, uint32(i))
+	}
+	s.started += req.Vertices.Len()
+	s.maxHeld = max(s.maxHeld, len(s.running))
+	return job, nil
+}
+
+func (s *slowJobs) GetVertexJob(
+	_ context.Context, req *lianav1.GetVertexJobRequest, _ ...grpc.CallOption,
+) (*lianav1.VertexJob, error) {
+	job := new(lianav1.VertexJob)
+	for i, id := range req.Vertices.Ids {
+		if i < 3000 {
+			delete(s.running, id)
+		} else {
+			job.Unfinished = append(job.Unfinished, uint32(i))
+		}
+	}
+	return job, graph.ValidateBatchSize("vertices", req.Vertices.Len())
+}
+
+func TestLongFileStaysWithinTheLimitOfJobs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var vertices []*lianav1.Vertex
+		for id := range uint64(45_000) {
+			vertices = append(vertices, &lianav1.Vertex{Type: "user", Id: lianav1.FormatID(id)})
+		}
+
+		server := &slowJobs{running: map[string]bool{}}
+		job := &setJob{graph: server, bar: cli.Console{HideProgress: true}.NewProgress("edges")}
+		if err := job.run(t.Context(), hideVertices, vertices, true); err != nil {
+			t.Fatal(err)
+		}
+		if server.started != len(vertices) || len(server.running) > 0 || server.maxHeld > 2*graph.MaxBatch {
+			t.Errorf("started %d jobs, of which %d ran at once and %d remain",
+				server.started, server.maxHeld, len(server.running))
+		}
+	})
+}
