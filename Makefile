@@ -178,7 +178,7 @@ test-clients: export LIANAD = $(CURDIR)/bin/lianad
 test-clients: build ## Check all clients and run their conformance suite (TEST_FLAGS)
 	@.ci/deps
 	@.ci/check-clients
-	LIANA_CLIENTS=1 $(PLAIN) $(GOTEST) -vet=off -p 1 -count 1 $(TEST_FLAGS) ./cmd/conformance/...
+	LIANA_CLIENTS=1 $(PLAIN) $(GOTEST) -vet=off -p 1 -count 1 -timeout 30m $(TEST_FLAGS) ./cmd/conformance/...
 	$(MAKE) -C $(LIANABENCH) test-jdbc
 
 .PHONY: test-dist

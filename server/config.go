@@ -52,6 +52,8 @@ type Config struct {
 type AuthConfig struct {
 	// AdminKeyFile contains a secret that this node accepts as an admin key.
 	AdminKeyFile string `yaml:"admin_key_file"`
+	// InitialKeysFile contains the API keys of a new cluster, in the format of auth.Encode.
+	InitialKeysFile string `yaml:"initial_keys_file"`
 }
 
 func (c Config) newAuthenticator() (*auth.Authenticator, error) {

@@ -133,12 +133,7 @@ func (r *release) thirdPartyNotices(p platform) ([]byte, error) {
 // writeArchives writes an archive with the programs for each platform.
 func (r *release) writeArchives() error {
 	docs := filepath.Join(r.work, "docs")
-	for _, file := range []string{
-		"README.md",
-		"docs/deploy/lianad.service",
-		"docs/deploy/liana-backup.service",
-		"docs/deploy/liana-follower@.service",
-	} {
+	for _, file := range []string{"README.md", "docs/deploy/liana-follower@.service"} {
 		if err := copyFile(filepath.Join(r.src, file), filepath.Join(docs, filepath.Base(file))); err != nil {
 			return err
 		}

@@ -88,6 +88,7 @@ nav:
       - docs/sql-sync.md
   - Operate:
       - Set up:
+          - docs/production.md
           - docs/cluster.md
           - docs/regions.md
           - docs/deploy/README.md
@@ -128,3 +129,4 @@ nav:
       - 简介: README.zh-CN.md
       - docs/concepts.zh-CN.md
       - docs/spring.zh-CN.md
+      - docs/production.zh-CN.md

@@ -27,7 +27,7 @@ func readGuide(t *testing.T, file string) string {
 // A translation has the same code blocks as its original, so the tests of those blocks cover both. Headings
 // and decimals reveal a section, a measurement or a version that has changed in only one language.
 func TestTranslationsMatch(t *testing.T) {
-	for _, original := range []string{"README.md", "docs/concepts.md", "docs/spring.md"} {
+	for _, original := range []string{"README.md", "docs/concepts.md", "docs/production.md", "docs/spring.md"} {
 		translation := strings.TrimSuffix(original, ".md") + ".zh-CN.md"
 		t.Run(path.Base(translation), func(t *testing.T) {
 			english := readGuide(t, original)

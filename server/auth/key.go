@@ -73,10 +73,15 @@ func ValidID(id string) bool {
 
 // GenerateKey returns k with a random ID and the hash of a new secret, along with that secret.
 func GenerateKey(k Key) (key Key, secret string) {
-	k.ID = strings.ToLower(rand.Text()[:idLength])
-	secret = secretPrefix + k.ID + "_" + rand.Text()
+	secret = secretPrefix + strings.ToLower(rand.Text()[:idLength]) + "_" + rand.Text()
+	return k.WithSecret(secret), secret
+}
+
+// WithSecret returns k with the ID and the hash of a secret. The ID is empty if the secret is malformed.
+func (k Key) WithSecret(secret string) Key {
+	k.ID = KeyID(secret)
 	k.Hash = hash(secret)
-	return k, secret
+	return k
 }
 
 func hash(secret string) []byte {

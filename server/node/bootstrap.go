@@ -3,10 +3,12 @@ package node
 import (
 	"cmp"
 	"context"
+	"os"
 	"slices"
 
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/datadir"
+	"github.com/lianadb/liana/server/auth"
 	"github.com/lianadb/liana/server/catalog"
 	"github.com/lianadb/liana/server/cluster"
 )
@@ -61,7 +63,12 @@ func (n *instance) openCatalog(ctx context.Context, schema *graph.Schema) ([]uin
 	// bootstrapping creates the catalog first.
 	switch {
 	case !id.Joined && !d.mapCorrupt && !hasMap() && (hasCatalog || len(stored) == 0):
-		first, err := initialMap(id, d.self, cfg.Replication, firstSchema(id, schema))
+		keys, err := n.cfg.readInitialKeys()
+		if err != nil {
+			return nil, err
+		}
+
+		first, err := initialMap(id, d.self, cfg.Replication, firstSchema(id, schema), keys)
 		if err != nil {
 			return nil, err
 		}
@@ -106,8 +113,32 @@ func firstSchema(id datadir.Identity, file *graph.Schema) *graph.Schema {
 	return cmp.Or(file, graph.DefaultSchema()).ForCluster(id.ClusterID)
 }
 
+// readInitialKeys returns the encoded API keys with which a cluster is created, or nil if it gets none.
+func (c Config) readInitialKeys() ([]byte, error) {
+	path := c.Auth.InitialKeysFile
+	if path == "" {
+		return nil, nil
+	}
+
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, configErrorf("auth.initial_keys_file: %w", err)
+	}
+	keys, err := auth.Parse(text)
+	if err != nil {
+		return nil, configErrorf("auth.initial_keys_file: %s: %w", path, err)
+	}
+
+	if !slices.ContainsFunc(keys, func(k auth.Key) bool { return k.Role == auth.Admin }) {
+		return nil, configErrorf("auth.initial_keys_file: %s must contain a key with the admin role", path)
+	}
+	return auth.Encode(keys)
+}
+
 // initialMap returns the first cluster map of a new cluster, which contains only the local node.
-func initialMap(id datadir.Identity, self catalog.Node, replication int, schema *graph.Schema) (*catalog.Map, error) {
+func initialMap(
+	id datadir.Identity, self catalog.Node, replication int, schema *graph.Schema, keys []byte,
+) (*catalog.Map, error) {
 	self.State = catalog.Active
 	local := []catalog.Replica{{Node: self.ID}}
 	m := catalog.Map{
@@ -120,6 +151,11 @@ func initialMap(id datadir.Identity, self catalog.Node, replication int, schema 
 		Bootstrapping: replication > 1,
 		Nodes:         []catalog.Node{self},
 		Catalog:       catalog.Shard{Replicas: local},
+	}
+
+	if keys != nil {
+		m.Keys = keys
+		m.KeysVersion = 1
 	}
 
 	for i := range id.Shards {

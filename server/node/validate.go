@@ -167,6 +167,7 @@ func (c Config) validateLocations() error {
 		"schema":                        c.Schema,
 		"audit_file":                    c.AuditFile,
 		"auth.admin_key_file":           c.Auth.AdminKeyFile,
+		"auth.initial_keys_file":        c.Auth.InitialKeysFile,
 		"tls.cert":                      c.TLS.Cert,
 		"tls.key":                       c.TLS.Key,
 		"tls.client_ca":                 c.TLS.ClientCA,

@@ -1,4 +1,6 @@
 // Package spring tests the example service in docs/examples/spring against three Liana nodes, Redis
-// and Kafka. The test needs the service's jar, so it runs only if LIANA_CLIENTS is 1. Run it with
+// and Kafka, and against a cluster that it sets up as docs/production.md describes.
+//
+// The tests need the service's jar, so they run only if LIANA_CLIENTS is 1. Run them with
 // "make test-clients".
 package spring

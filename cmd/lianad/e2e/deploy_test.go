@@ -73,8 +73,11 @@ func TestServiceUnitIsWellFormed(t *testing.T) {
 		t.Fatal(err)
 	}
 	programs := strings.NewReplacer("/usr/local/bin/lianad", self, "/usr/local/bin/liana", self)
-	for _, name := range []string{"lianad.service", "liana-backup.service", "liana-follower@.service"} {
-		unit := filepath.Join(t.TempDir(), name)
+	const embedded = "../../cmd/liana/internal/deploy/files/"
+	for _, name := range []string{
+		embedded + "lianad.service", embedded + "liana-backup.service", "liana-follower@.service",
+	} {
+		unit := filepath.Join(t.TempDir(), filepath.Base(name))
 		text := programs.Replace(string(deployFile(t, name)))
 		if err := os.WriteFile(unit, []byte(text), 0o644); err != nil {
 			t.Fatal(err)

@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"syscall"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -13,6 +14,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/auth"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 func withKey(ctx context.Context, secret string) context.Context {
@@ -129,5 +131,38 @@ func TestKeyWithAClientGeneratedSecret(t *testing.T) {
 	}
 	if with, without := d.authCode(secret), d.authCode(""); with != codes.OK || without != codes.Unauthenticated {
 		t.Errorf("with the key: %v, without: %v", with, without)
+	}
+}
+
+func TestInitialKeysApplyOnlyToANewCluster(t *testing.T) {
+	admin, adminSecret := auth.GenerateKey(auth.Key{Name: "admin", Role: auth.Admin})
+	app, appSecret := auth.GenerateKey(auth.Key{Name: "app", Role: auth.Write})
+	config := func(keys ...auth.Key) string {
+		text, err := auth.Encode(keys)
+		if err != nil {
+			t.Fatal(err)
+		}
+		file := testenv.WriteFile(t, "keys.json", string(text))
+		return testenv.WriteFile(t, "liana.yaml", fmt.Sprintf("auth: {initial_keys_file: %q}", file))
+	}
+
+	dir := t.TempDir()
+	withoutAdmin := launch(t, testenv.StartArgs(dir, "--shards", "4", "--config", config(app))...)
+	withoutAdmin.wantExit(exitUsage, "a key with the admin role")
+
+	d := startDaemon(t, dir, "--config", config(admin, app))
+	if with, without := d.authCode(appSecret), d.authCode(""); with != codes.OK || without != codes.Unauthenticated {
+		t.Errorf("with the key: %v, without: %v", with, without)
+	}
+
+	if _, err := d.auth().RevokeKey(withKey(testCtx(t), adminSecret), &pb.RevokeKeyRequest{Id: app.ID}); err != nil {
+		t.Fatal(err)
+	}
+	d.signal(syscall.SIGTERM)
+	d.wantExit(exitOK)
+
+	d = startDaemon(t, dir, "--config", config(admin, app))
+	if got := d.authCode(appSecret); got != codes.Unauthenticated {
+		t.Errorf("the revoked key after a restart: got %v, want Unauthenticated", got)
 	}
 }

@@ -34,7 +34,9 @@ func newClusterAddCommand(env *cli.Env) *cobra.Command {
 		Short: "Print the command that adds a node",
 		Long: `Print the lianad command that adds a node to this cluster. The node joins when it starts,
 and the cluster then moves replicas to it. If the cluster has regions, the command names the
-primary one. Change that name to add the node to a standby.`,
+primary one. Change that name to add the node to a standby.
+
+If "liana deploy" has set up the cluster, use "liana deploy update" instead.`,
 		Example: `  liana cluster add-node`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

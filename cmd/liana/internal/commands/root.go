@@ -142,7 +142,7 @@ func addCommands(root *cobra.Command, env *cli.Env, cfg Config) {
 		}
 	}
 
-	add("Set up", newDemoCommand(env), newSchemaCommand(env), newAuthCommand(env))
+	add("Set up", newDemoCommand(env), newDeployCommand(env), newSchemaCommand(env), newAuthCommand(env))
 	add("Read and write data", newEdgeCommand(env), newVertexCommand(env), newCounterCommand(env),
 		newRankingCommand(env), newWatchCommand(env))
 	add("Query several lists", newTraverseCommand(env), newIntersectCommand(env), newDifferenceCommand(env),

@@ -186,6 +186,9 @@ var unconfirmedCommands = map[string][]string{
 		"cluster split", "cutover mysql", "cutover postgres", "cutover redis", "demo", "sink resume",
 		"cluster switch", "migrate cutover", "vertex hide", "vertex unhide",
 	},
+	"writes only files and services": {
+		"deploy init", "deploy install", "deploy issue", "deploy renew", "deploy update",
+	},
 	"makes only the repairs that the cluster also makes by itself": {"check"},
 	"is a service that runs unattended":                            {"backup run"},
 }

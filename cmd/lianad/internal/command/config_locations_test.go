@@ -29,9 +29,9 @@ func wantSettingRejected(t *testing.T, key, value, want string) {
 }
 
 func TestConfigRejectsURLsAsPaths(t *testing.T) {
-	for _, key := range strings.Fields(`data_dir schema audit_file auth.admin_key_file tls.cert tls.key tls.client_ca
-		cluster.tls.cert cluster.tls.key cluster.tls.ca redis.password_file redis.tls.ca sink.redis.sentinel_password_file
-		sink.kafka.tls.ca sink.kafka.sasl.password_file`) {
+	for _, key := range strings.Fields(`data_dir schema audit_file auth.admin_key_file auth.initial_keys_file
+		tls.cert tls.key tls.client_ca cluster.tls.cert cluster.tls.key cluster.tls.ca redis.password_file
+		redis.tls.ca sink.redis.sentinel_password_file sink.kafka.tls.ca sink.kafka.sasl.password_file`) {
 		wantSettingRejected(t, key, "s3://bucket/x?signature=s3cr", key+": s3:// URLs are not supported")
 	}
 }

@@ -1,0 +1,63 @@
+package commands
+
+import (
+	"crypto/tls"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/lianadb/liana/server/testenv/s3test"
+)
+
+func TestDeployCopiesS3CredentialsOnlyOnRequest(t *testing.T) {
+	s3test.Isolate(t)
+	deployInit := func(flags ...string) (r result, backupEnv string) {
+		dir := filepath.Join(t.TempDir(), "prod")
+		args := []string{"deploy", "init", dir, "--hosts", "a,b,c", "--backup-location", "s3://backups"}
+		r = liana(append(args, flags...)...)
+		text, _ := os.ReadFile(filepath.Join(dir, "hosts/c/backup.env")) // A failed command writes none.
+		return r, string(text)
+	}
+
+	r, _ := deployInit("--copy-s3-credentials")
+	r.expect(t, exitUsage, "export AWS_ACCESS_KEY_ID")
+
+	t.Setenv("AWS_REGION", "eu-west-1")
+	t.Setenv("AWS_ACCESS_KEY_ID", "id")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "s3cr")
+	if _, env := deployInit(); !strings.Contains(env, "eu-west-1") || strings.Contains(env, "s3cr") {
+		t.Errorf("got %q, want the region without the credentials", env)
+	}
+
+	r, env := deployInit("--copy-s3-credentials")
+	if !strings.Contains(env, "s3cr") || strings.Contains(r.stdout+r.stderr, "s3cr") {
+		t.Errorf("got %q and the output %+v, want the credentials only in the file", env, r)
+	}
+
+	t.Setenv("AWS_SESSION_TOKEN", "token")
+	r, _ = deployInit("--copy-s3-credentials")
+	r.expect(t, exitUsage, "expire")
+}
+
+func TestDeployIssueCreatesOneAuthority(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "tls")
+	liana("deploy", "issue", dir, "first").expect(t, 0, "new certificate authority")
+	ca := readTextFile(t, filepath.Join(dir, "ca.pem"))
+
+	mustRun(t, "deploy", "issue", dir, "web1", "10.0.1.1")
+	if readTextFile(t, filepath.Join(dir, "ca.pem")) != ca {
+		t.Error("the second command has replaced the authority")
+	}
+
+	pair, err := tls.LoadX509KeyPair(filepath.Join(dir, "certs/web1.pem"), filepath.Join(dir, "certs/web1.key"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"web1", "10.0.1.1", "liana-node"} {
+		if err := pair.Leaf.VerifyHostname(name); err != nil {
+			t.Error(err)
+		}
+	}
+}
