@@ -66,8 +66,8 @@ func (s *Schema) Warnings() (warnings []string) {
 				continue
 			}
 			warned[t] = true
-			warnings = append(warnings, fmt.Sprintf("edges of type %s have a ttl, but the string IDs of vertex type %s "+
-				"are kept forever; for short-lived vertices such as visitors, use hashed integer IDs "+
+			warnings = append(warnings, fmt.Sprintf("edges of type %s have a ttl, but the string IDs of "+
+				"vertex type %s are kept forever; for short-lived vertices such as visitors, use hashed integer IDs "+
 				"(see docs/recipes.md#unique-viewers)", def.Name, s.VertexTypeName(t)))
 		}
 	}

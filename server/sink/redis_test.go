@@ -110,7 +110,7 @@ func streamEntries(t *testing.T, c *redis.Client, id uint32) (out []string) {
 	}
 	for _, e := range entries {
 		text := func(name string) string { s, _ := e.Values[name].(string); return s }
-		if text("kind") == "RESET" || text("kind") == "SNAPSHOT_END" || text("snapshot") != "" {
+		if text("kind") == "RESET" || text("kind") == "SNAPSHOT_END" || text("cause") == "SNAPSHOT" {
 			continue
 		}
 		position, _ := strconv.ParseUint(strings.Split(text("id"), "-")[1], 16, 64)

@@ -8,11 +8,40 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/graph/internal/codec"
 	"github.com/lianadb/liana/graph/internal/graphtest"
+	"github.com/lianadb/liana/graph/watch"
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/counter"
 )
 
-// causeLog reads the changes of forward edges and counters from the stored change logs.
+// forEachReported calls fn with the stored changes of a shard's forward edges and counters after a position.
+func (s *testCluster) forEachReported(id uint32, after graph.Position, fn func(*graph.Change)) {
+	schema := s.machines[id].Applied().Schema
+	rows := kv.PrefixSpan(codec.AppendLocalKey(nil, id, codec.LocalChange))
+	graphtest.Must(s.t, kv.ForEach(s.store, rows, func(_, row []byte) error {
+		return codec.ForEachChange(row, after, func(c *graph.Change) {
+			if new(watch.Filter).Matches(schema, c) {
+				fn(c)
+			}
+		})
+	}))
+}
+
+func isClientWrite(cmd []byte) bool {
+	return len(cmd) > 0 && slices.Contains([]byte{codec.CmdMutate, codec.CmdEdit, codec.CmdGuard}, cmd[0])
+}
+
+// verifyCauses checks that only a client's write has caused changes that claim to come from one.
+func (s *testCluster) verifyCauses() {
+	for _, id := range s.ids() {
+		s.forEachReported(id, 0, func(c *graph.Change) {
+			if c.Cause.IsWrite() && s.withoutWrites[c.CommitTime] {
+				s.t.Errorf("shard %d has logged %+v for an entry without a write", id, *c)
+			}
+		})
+	}
+}
+
+// causeLog remembers how far a test has read the change logs.
 type causeLog struct {
 	*jobCluster
 	read map[uint32]graph.Position
@@ -26,18 +55,14 @@ func (l causeLog) want(want ...string) {
 
 	var got []string
 	for _, id := range l.ids() {
-		rows := kv.PrefixSpan(codec.AppendLocalKey(nil, id, codec.LocalChange))
-		graphtest.Must(l.t, kv.ForEach(l.store, rows, func(_, row []byte) error {
-			return codec.ForEachChange(row, l.read[id], func(c *graph.Change) {
-				l.read[id] = c.Position
-				switch {
-				case c.Kind == graph.CounterChanged:
-					got = append(got, fmt.Sprintf("%v %+d=%d", c.Cause, c.Delta, c.Value))
-				case c.List.Dir == graph.Out:
-					got = append(got, fmt.Sprint(c.Cause, " ", []string{"added", "deleted", "updated"}[c.Kind-1]))
-				}
-			})
-		}))
+		l.forEachReported(id, l.read[id], func(c *graph.Change) {
+			l.read[id] = c.Position
+			if c.Kind == graph.CounterChanged {
+				got = append(got, fmt.Sprintf("%v %+d=%d", c.Cause, c.Delta, c.Value))
+			} else {
+				got = append(got, fmt.Sprint(c.Cause, " ", []string{"added", "deleted", "updated"}[c.Kind-1]))
+			}
+		})
 	}
 
 	slices.Sort(got)

@@ -32,6 +32,8 @@ type testCluster struct {
 	workLimit   int    // replaces the soft limit of the work budget, unless it is 0
 	maxLevel    uint32 // for state.Config.MaxFeatureLevel
 	stepOwners  int    // if not 0, replaces the number of owners that a command visits
+	// withoutWrites holds the times of the entries that had no write of a client.
+	withoutWrites map[int64]bool
 	// onMismatch is state.Config.OnMismatch for the machines that are opened later.
 	onMismatch func(error)
 	// onApply, if non-nil, is called after each entry is applied.
@@ -41,7 +43,7 @@ type testCluster struct {
 func newTestCluster(t *testing.T, numShards int) *testCluster {
 	s := &testCluster{
 		t: t, store: kvtest.NewMem(graph.Merger()), machines: map[uint32]*state.Machine{},
-		acked: map[[2]uint32]graph.Position{}, model: graphtest.Model{},
+		acked: map[[2]uint32]graph.Position{}, model: graphtest.Model{}, withoutWrites: map[int64]bool{},
 		onMismatch: func(err error) { t.Error(err) },
 	}
 	for i := range numShards {
@@ -62,6 +64,7 @@ func (s *testCluster) apply(m *state.Machine, commit bool, cmds ...[]byte) []any
 	s.index++
 	now := int64(s.index) + s.clockOffset
 	e := kv.LogEntry{Index: s.index, Term: 1, Now: now, Elapsed: now, Commands: cmds}
+	s.withoutWrites[now] = !slices.ContainsFunc(cmds, isClientWrite)
 	m.SetWorkLimit(s.workLimit)
 	m.SetStepOwners(s.stepOwners)
 	res, err := m.Apply(e)
@@ -255,6 +258,7 @@ func (s *testCluster) verify() {
 	for _, id := range s.ids() {
 		s.restart(id)
 	}
+	s.verifyCauses()
 	r, err := check.Offline(context.Background(), s.store, nil)
 	graphtest.Must(s.t, err)
 	if r.Faults > 0 || r.Skipped > 0 {
