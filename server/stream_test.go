@@ -116,14 +116,17 @@ func TestStreamCommitsWaitingBatchesTogether(t *testing.T) {
 				t.Fatal(err)
 			}
 			var sent int64
-			for n := range uint64(6) { // Batch 5 is empty. Once it has arrived, the others are queued.
+			for n := range uint64(6) { // Batch 5 is invalid. Once it has arrived, the others are queued.
 				req := &pb.StreamMutationsRequest{Sequence: n, Writer: &pb.WriterCall{IdLow: n + 1, Sequence: n + 1}}
 				for i := range (n + 1) % 6 {
 					req.Mutations = append(req.Mutations,
 						&pb.Mutation{Op: pb.MutationOp_ADD, Type: "like", SrcId: fmt.Sprint(n), DstId: fmt.Sprint(i)})
 				}
-				if n == 3 {
+				switch n {
+				case 3:
 					c.edit(req)
+				case 5:
+					req.Token = "bad"
 				}
 				if err := stream.Send(req); err != nil {
 					t.Fatal(err)
@@ -147,7 +150,7 @@ func TestStreamCommitsWaitingBatchesTogether(t *testing.T) {
 				}
 			}
 			_, err = stream.Recv()
-			field := map[uint64]string{3: "mutations[1].dst_id", 5: "mutations"}[c.wantAcks]
+			field := map[uint64]string{3: "mutations[1].dst_id", 5: "token"}[c.wantAcks]
 			if got := wantError(t, err, codes.InvalidArgument, "INVALID_FIELD",
 				field).Metadata["sequence"]; got != fmt.Sprint(c.wantAcks) {
 				t.Errorf("batch %s was rejected, want %d", got, c.wantAcks)

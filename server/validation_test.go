@@ -90,7 +90,6 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}}, RequestId: strings.Repeat("i", 65),
 	})
 	_, batchRef := r.counters.BatchGet(ctx, &pb.BatchGetCountersRequest{Counters: []*pb.CounterRef{{Key: "k"}, {}}})
-	_, noIncs := r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{})
 	_, badIncs := r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{
 		Increments: []*pb.Increment{
 			{Counter: &pb.CounterRef{Key: "k"}}, {Counter: &pb.CounterRef{Vertex: note(1), Metric: "x"}},
@@ -116,7 +115,6 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		{"fresh without token", fresh, "consistency.token"},
 		{"unknown level", level, "consistency.level"},
 		{"bad token", token, "consistency.token"},
-		{"empty batch", batch(), "mutations"},
 		{"large batch", batch(make([]*pb.Mutation, graph.MaxBatch+1)...), "mutations"},
 		{"batch, no op", batch(good, &pb.Mutation{Type: "like", SrcId: "1", DstId: "2"}), "mutations[1].op"},
 		{"batch, unknown type", batch(good, good, &pb.Mutation{Op: pb.MutationOp_ADD, Type: "x"}), "mutations[2].type"},
@@ -140,7 +138,6 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 				Op: pb.MutationOp_DELETE, Type: "like", SrcId: "1", DstId: "2", Properties: map[string]string{"k": "v"},
 			}), "mutations[0].properties",
 		},
-		{"no dst_ids", has([]uint64{1}, nil), "dst_ids"},
 		{"no src_ids", has(nil, []uint64{1}), "src_ids"},
 		{"mismatched src_ids", has([]uint64{1, 2}, []uint64{1, 2, 3}), "src_ids"},
 		{"many dst_ids", has([]uint64{1}, make([]uint64, graph.MaxBatch+1)), "dst_ids"},
@@ -156,7 +153,6 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 			"vertex.type",
 		},
 		{"no vertex", list(func(r *pb.ListEdgesRequest) { r.Vertex = nil }), "vertex.type"},
-		{"no vertices", counts(nil, &pb.ListKind{Type: "like"}), "vertices"},
 		{"no lists", counts([]*pb.Vertex{user(1)}), "lists"},
 		{
 			"too many counts",
@@ -174,7 +170,6 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		{"ids without a type", countsOf("", "1"), "vertices.types"},
 		{"too few types", countsOf("user user", "1 2 3"), "vertices.types"},
 		{"packed ids with several types", countsOf("user user", "", 1, 2), "vertices.types"},
-		{"a type without ids", countsOf("user", ""), "vertices"},
 		{"ids of another type", countsOf("note", "1"), "vertices.types[0]"},
 		{"a reserved id", countsOf("user user", "1 18446744073709551615"), "vertices.ids[1]"},
 		{"a reserved packed id", countsOf("user", "", 1, graph.MaxID+1), "vertices.packed_ids[1]"},
@@ -196,9 +191,50 @@ func sendInvalidRequests(t *testing.T, r *testEnv) []invalidRequest {
 		{"metrics of a key", keyMetrics, "metrics"},
 		{"long request id", longID, "request_id"},
 		{"no counter in a batch", batchRef, "counters[1]"},
-		{"no increments", noIncs, "increments"},
 		{"unknown metric in a batch", badIncs, "increments[1].counter.metric"},
 		{"unknown type of an export", export, "type"},
+	}
+}
+
+// An empty batch has no results, and its response keeps the guarantees of the request's token.
+func TestEmptyBatchesReturnNothing(t *testing.T) {
+	ctx := testCtx(t)
+	r := serveBackend(t, openGraph(t), nil)
+	added, err := r.graph.AddEdge(ctx, &pb.AddEdgeRequest{Edge: like(1, 2)})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, token := range []string{"", added.Token} {
+		check := func(resp interface{ GetToken() string }, err error) {
+			t.Helper()
+			lostToken := token != "" && resp.GetToken() == ""
+			if err != nil || lostToken {
+				t.Errorf("got the %T %v and the error %v for the token %q", resp, resp, err, token)
+			}
+		}
+
+		session := &pb.Consistency{Token: token}
+		likes := []*pb.ListKind{{Type: "like"}}
+		check(r.graph.MutateEdges(ctx, &pb.MutateEdgesRequest{Token: token}))
+		check(r.counters.IncrByBatch(ctx, &pb.IncrByBatchRequest{Token: token}))
+		check(r.counters.BatchGet(ctx, &pb.BatchGetCountersRequest{Consistency: session}))
+		check(r.graph.HasEdges(ctx, &pb.HasEdgesRequest{Type: "like", SrcIds: []string{"1"}, Consistency: session}))
+		check(r.graph.CountEdgesBatch(ctx, &pb.CountEdgesBatchRequest{Lists: likes, Consistency: session}))
+		check(r.graph.IntersectMany(ctx, &pb.IntersectManyRequest{
+			A:           &pb.EdgeList{Vertex: user(1), Type: "like"},
+			Type:        "like",
+			Consistency: session,
+		}))
+
+		stream, err := r.graph.StreamMutations(ctx)
+		if err == nil {
+			err = stream.Send(&pb.StreamMutationsRequest{Token: token})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		check(stream.Recv())
 	}
 }
 

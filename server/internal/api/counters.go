@@ -202,7 +202,7 @@ func (w *counterWrite) Finish() (any, error) {
 }
 
 func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchRequest) (*pb.IncrByBatchResponse, error) {
-	if len(req.GetIncrements()) == 0 || len(req.GetIncrements()) > graph.MaxBatch {
+	if len(req.GetIncrements()) > graph.MaxBatch {
 		return nil, batchSizeError("increments", len(req.GetIncrements()))
 	}
 	es := make([]graph.CounterEdit, len(req.GetIncrements()))
@@ -222,6 +222,9 @@ func (s *counterService) IncrByBatch(ctx context.Context, req *pb.IncrByBatchReq
 	})
 	if err != nil {
 		return nil, err
+	}
+	if len(es) == 0 {
+		return &pb.IncrByBatchResponse{Token: session.extend(ctx, nil), Hint: s.hints.forAll()}, nil
 	}
 
 	results, err := s.backend.EditCounters(ctx, es)
@@ -351,7 +354,7 @@ func (s *counterService) BatchGet(
 	ctx context.Context, req *pb.BatchGetCountersRequest,
 ) (_ *pb.BatchGetCountersResponse, err error) {
 	requested := req.GetCounters()
-	if len(requested) == 0 || len(requested) > graph.MaxBatch {
+	if len(requested) > graph.MaxBatch {
 		return nil, batchSizeError("counters", len(requested))
 	}
 

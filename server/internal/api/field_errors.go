@@ -54,9 +54,9 @@ func prefixField(path string, err error) error {
 	return &graph.InvalidError{Field: path + "." + invalidErr.Field, Limit: invalidErr.Limit, Msg: invalidErr.Msg}
 }
 
-// batchSizeError reports an empty or oversized batch.
+// batchSizeError reports an oversized batch. An empty one is valid, and has no results.
 func batchSizeError(field string, n int) error {
-	return graph.Invalidf(field, fmt.Sprintf("1 to %d", graph.MaxBatch), "the list has %d elements", n)
+	return graph.Invalidf(field, fmt.Sprintf("at most %d", graph.MaxBatch), "the list has %d elements", n)
 }
 
 func elementPath(field string, i int) string { return fmt.Sprintf("%s[%d]", field, i) }

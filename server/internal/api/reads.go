@@ -59,7 +59,7 @@ func (sc schemaCodec) decodeHasEdges(b *lookupBatch, req *pb.HasEdgesRequest) er
 
 	srcType, dstType := listTypes(def, dir)
 	n := max(len(req.GetDstIds()), len(req.GetPackedDstIds()))
-	if n == 0 || n > graph.MaxBatch {
+	if n > graph.MaxBatch {
 		return batchSizeError("dst_ids", n)
 	}
 
@@ -67,7 +67,7 @@ func (sc schemaCodec) decodeHasEdges(b *lookupBatch, req *pb.HasEdgesRequest) er
 	if req.GetIncludeDetails() {
 		kind = graph.LookupEdge
 		if n > maxDetailedEdges {
-			return graph.Invalidf("dst_ids", fmt.Sprintf("1 to %d IDs with include_details", maxDetailedEdges),
+			return graph.Invalidf("dst_ids", fmt.Sprintf("at most %d IDs with include_details", maxDetailedEdges),
 				"the list has %d IDs; divide it among several calls", n)
 		}
 	}
@@ -221,10 +221,10 @@ func decodeLists(sc schemaCodec, batch *pb.VertexBatch, kinds []*pb.ListKind, ad
 // decodeKinds returns the edge type and direction of each element of kinds. It also checks the batch size.
 func decodeKinds(sc schemaCodec, vertices int, kinds []*pb.ListKind) ([]listKind, error) {
 	if len(kinds) == 0 || len(kinds) > graph.MaxBatch {
-		return nil, batchSizeError("lists", len(kinds))
+		return nil, graph.Invalidf("lists", fmt.Sprintf("1 to %d", graph.MaxBatch), "got %d lists", len(kinds))
 	}
-	if vertices == 0 || vertices*len(kinds) > graph.MaxBatch {
-		return nil, graph.Invalidf("vertices", fmt.Sprintf("1 to %d vertices x lists", graph.MaxBatch),
+	if vertices*len(kinds) > graph.MaxBatch {
+		return nil, graph.Invalidf("vertices", fmt.Sprintf("at most %d vertices x lists", graph.MaxBatch),
 			"the batch size of %d vertices x %d lists is out of range", vertices, len(kinds))
 	}
 	decoded := make([]listKind, len(kinds))

@@ -133,6 +133,9 @@ func (s *graphService) IntersectMany(
 	if err != nil {
 		return nil, err
 	}
+	if len(q.Lists) == 0 {
+		return &pb.IntersectManyResponse{Token: session.extend(ctx, nil)}, nil
+	}
 
 	results, token, err := s.backend.IntersectMany(ctx, session.ReadOptions, q)
 	if err != nil {
@@ -157,8 +160,8 @@ func (sc schemaCodec) decodeIntersectMany(req *pb.IntersectManyRequest) (q query
 	if q.A, err = sc.decodeSetSide("a", req.GetA()); err != nil {
 		return q, err
 	}
-	if k := req.GetVertices().Len(); k == 0 || k > query.MaxManyLists {
-		return q, graph.Invalidf("vertices", "1 to 1000", "the request has %d vertices", k)
+	if k := req.GetVertices().Len(); k > query.MaxManyLists {
+		return q, graph.Invalidf("vertices", "at most 1000", "the request has %d vertices", k)
 	}
 	kinds := []*pb.ListKind{{Type: req.GetType(), Direction: req.GetDirection()}}
 	err = decodeLists(sc, req.GetVertices(), kinds, func(l *edgeList) { q.Lists = append(q.Lists, l.ListKey) })

@@ -142,9 +142,6 @@ func (p *batchPipeline) receive() (b receivedBatch) {
 	if b.err == nil {
 		b.id, b.err = decodeWriter(b.req.GetWriter())
 	}
-	if b.err == nil && len(b.req.GetMutations()) == 0 {
-		b.err = batchSizeError("mutations", 0)
-	}
 	if b.err == nil {
 		b.err = validateTimeUnits(b.req.GetMutations(), b.req.GetAllow1970())
 	}

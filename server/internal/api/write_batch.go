@@ -133,7 +133,7 @@ func (s *graphService) mutateBatch(
 	ctx context.Context, batch []*pb.Mutation, opts batchOptions, ids batchIDs,
 ) (batchResult, error) {
 	w, err := decodeWait(opts.GetWait())
-	if err != nil {
+	if err != nil || len(batch) == 0 {
 		return batchResult{}, err
 	}
 
@@ -208,7 +208,7 @@ func (s *graphService) applyBatchOptions(sc schemaCodec, ms []graph.Mutation, op
 }
 
 func decodeMutations(sc schemaCodec, batch []*pb.Mutation, ids batchIDs, allowOld bool) ([]graph.Mutation, error) {
-	if len(batch) == 0 || len(batch) > graph.MaxBatch {
+	if len(batch) > graph.MaxBatch {
 		return nil, batchSizeError("mutations", len(batch))
 	}
 	ms := make([]graph.Mutation, len(batch))
