@@ -274,6 +274,10 @@ func failover(sc *scenario, f fault) {
 	}
 	sc.inTurn(func(a actor) {
 		if f.proxy == "" {
+			var err error
+			a, err = a.tryConnect(request{Addrs: sc.cluster.Addrs()}) // The default limits must survive a failover.
+			a.check(err)
+			sc.actors[a.index] = a
 			useVictim(a)
 		} else {
 			a = connectThrough(a, f.proxy, victim)

@@ -57,6 +57,7 @@ type backlog struct {
 	limit               int // the client's max_waiting_calls
 	calls               sync.WaitGroup
 	succeeded, rejected atomic.Int64
+	unknown             atomic.Int64 // writes that a blocking client has shed after it had sent them
 }
 
 func newBacklog(a actor, limit int, addrs ...string) *backlog {
@@ -85,14 +86,31 @@ func (b *backlog) send(req request) {
 		return
 	}
 	e, ok := errors.AsType[*protocol.Error](err)
-	if !ok || e.Kind != "unavailable" || e.Reason != "TOO_MANY_WAITING_CALLS" {
+	unknown := ok && e.Kind == "outcome_unknown"
+	rejected := ok && e.Kind == "unavailable" && e.Reason == "TOO_MANY_WAITING_CALLS"
+	if !unknown && !rejected {
 		b.fatalf("%s: got the error %v, want success or TOO_MANY_WAITING_CALLS", describe(req), err)
 	}
 	message := strings.ToLower(strings.ReplaceAll(e.Message, "_", ""))
 	if !strings.Contains(message, strconv.Itoa(b.limit)) || !strings.Contains(message, "maxwaitingcalls") {
 		b.fatalf("the error does not name the limit and its option: %v", e)
 	}
-	b.rejected.Add(1)
+	if unknown {
+		b.unknown.Add(1)
+	} else {
+		b.rejected.Add(1)
+	}
+}
+
+// burst reports whether three times as many concurrent calls as the limit have all succeeded.
+func (b *backlog) burst(req request) bool {
+	var failed atomic.Bool
+	concurrently(3*b.limit, func(int) {
+		if _, err := b.try(req); err != nil {
+			failed.Store(true)
+		}
+	})
+	return !failed.Load()
 }
 
 // drain waits for all calls, and returns how many have succeeded.
@@ -105,8 +123,8 @@ func (b *backlog) drain() int {
 	return succeeded
 }
 
-// During an outage, a client rejects the calls above its limit without sending them. The others succeed
-// when the cluster returns.
+// During an outage, a client rejects the calls above its limit without sending them. A blocking client also
+// sheds those that it has sent, and reports their unknown outcome. The others succeed when the cluster returns.
 func testWaitingLimit(sc *scenario) {
 	const limit = 7
 	addrs := sc.cluster.Addrs()
@@ -121,7 +139,7 @@ func testWaitingLimit(sc *scenario) {
 		}
 		for _, b := range backlogs[a.index] {
 			b.call(a.views(10))
-			concurrently(3*limit, func(int) { b.call(a.incr(10)) }) // A healthy client has no limit.
+			a.eventually("a healthy client has no limit", func() bool { return b.burst(a.incr(10)) })
 		}
 	})
 	for _, n := range sc.cluster.Nodes[1:] {
@@ -139,7 +157,13 @@ func testWaitingLimit(sc *scenario) {
 	sc.each(func(a actor) {
 		for i, b := range backlogs[a.index] {
 			applied := b.drain()
-			b.want(a.incr(i), response{Value: strconv.Itoa(applied + 1)})
+			unknown := int(b.unknown.Load())
+			value, err := strconv.Atoi(b.call(a.incr(i)).Value)
+			a.check(err)
+			if got := value - 1; got < applied || got > applied+unknown {
+				a.fatalf("%d increments were applied, but %d have succeeded and %d have an unknown outcome",
+					got, applied, unknown)
+			}
 		}
 	})
 }

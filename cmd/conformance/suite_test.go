@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -279,6 +280,8 @@ func (a actor) newName() string { return a.id(int(a.names.Add(1))) }
 // connect returns an actor with a new client, which is closed when the scenario ends.
 func (a actor) connect(settings request) actor {
 	a.t.Helper()
+	// Scenarios use more threads than a blocking client's default allows while a busy machine delays all nodes.
+	settings.MaxWaitingCalls = cmp.Or(settings.MaxWaitingCalls, 1000)
 	a, err := a.tryConnect(settings)
 	a.check(err)
 	return a

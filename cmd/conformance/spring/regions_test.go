@@ -124,7 +124,8 @@ func TestSpringServiceInTwoRegions(t *testing.T) {
 		"--liana.addresses="+west.Addr,
 		"--liana.fallback-addresses="+east.Addr,
 		"--liana.max-staleness=1h",
-		"--spring.kafka.listener.auto-startup=false",
+		"--liana.timeout=10s",
+		patientFeed,
 	)
 
 	// This user is idle until the promotion, so the cookie keeps a token from before the switch.

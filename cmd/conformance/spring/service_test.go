@@ -25,6 +25,9 @@ var poll = polltest.Poller{Interval: 100 * time.Millisecond, Timeout: 3 * time.M
 
 const exampleDir = "../../../docs/examples/spring"
 
+// patientFeed keeps the example from omitting the counts of a feed page during a failover or on a busy machine.
+const patientFeed = "--likes.feed-timeout=10s"
+
 // service is the running example.
 type service struct {
 	*testenv.Process

@@ -73,6 +73,8 @@ func startSystem(t *testing.T, program ...string) *system {
 	s.args = append(program,
 		"--liana.addresses="+strings.Join(s.cluster.Addrs(), ","),
 		"--likes.topic="+s.broker.Topic,
+		patientFeed,
+		"--spring.kafka.listener.auto-startup=true",
 		"--spring.kafka.bootstrap-servers="+s.broker.Addrs[0],
 		"--spring.kafka.consumer.group-id="+s.broker.Topic,
 		"--spring.datasource.url=jdbc:h2:file:"+t.TempDir()+"/likes;WRITE_DELAY=0",

@@ -92,6 +92,8 @@ func (d *Driver) Connect(ctx context.Context, poolSize int) error {
 	fields := map[string]any{"addrs": d.addrs}
 	if p, ok := d.server.(*postgresServer); ok {
 		fields["pool"], fields["query"], p.jdbcPool = poolSize, sqlFeed, poolSize
+	} else {
+		fields["max_waiting_calls"] = 10_000 // A stall must show in the latency instead of ending the run.
 	}
 	_, err := d.call(ctx, "connect", 0, fields)
 	return err

@@ -78,6 +78,19 @@ def test_invalid_arguments(field: str, action: Callable[[Any], object]) -> None:
     assert "secret" not in repr(caught.value)
 
 
+def test_an_empty_batch_returns_nothing(liana_client: liana.Client) -> None:
+    likes = liana.ListKind("like", incoming=True)
+    assert liana_client.mutate_edges([]) == []
+    assert liana_client.incr_by_batch([]) == []
+    assert liana_client.get_counters([]) == []
+    assert liana_client.has_edges(["user:1"], "like", []).exists == []
+    assert liana_client.has_edges([], "like", [], details=True).details == []
+    assert liana_client.count_edges_batch("note", [], [likes]) == {likes: []}
+    assert liana_client.intersect_many(liana.EdgeList("user:1", "follow"), "note", [], "like", incoming=True) == []
+    feed = liana_client.get_vertices("note", [], incoming=["like"], viewer="user:1", viewer_edges=["like"])
+    assert (feed.incoming, feed.viewer_edges) == ({"like": []}, {"like": []})
+
+
 SCHEMA = """
 vertices: [{name: user}, {name: post, metrics: [{name: claps}]}]
 edges: [{name: react, from: user, to: post, labels: one}, {name: save, from: user, to: post}]

@@ -179,6 +179,7 @@ export class Api {
     batch: readonly Mutation[],
     options?: Options<graph.MutateEdgesRequest, "mutations">,
   ): Promise<MutationResult[]> {
+    if (batch.length === 0) return [];
     const mutations = batch.map(({ src, dst, ...rest }) => {
       return { srcType: src?.type, srcId: src?.id, dstType: dst?.type, dstId: dst?.id, ...rest };
     });
@@ -275,6 +276,7 @@ export class Api {
     vertices: readonly VertexInput[],
     query: Query<graph.GetVerticesRequest, "vertices">,
   ): Promise<VertexData[]> {
+    if (vertices.length === 0) return [];
     const batch = vertexBatch(vertices);
     const input = { vertices: batch, ...query };
     if (!query.viewer) input.viewerEdges = [];
@@ -393,6 +395,7 @@ export class Api {
     increments: readonly Increment[],
     options?: Options<counters.IncrByBatchRequest, "increments">,
   ): Promise<IncrementResult[]> {
+    if (increments.length === 0) return [];
     const input = { increments, ...options };
     return this.#connection.write(counterRpc.incrByBatch, input, this.#tracker, incrementBatch);
   }

@@ -31,6 +31,21 @@ let server: TestServer;
 before(async () => (server = await startServer({ schema })));
 after(() => server.stop());
 
+test("an empty batch returns nothing", async () => {
+  const { client } = server;
+  const likes = { type: "like", direction: "IN" } as const;
+  const results = await Promise.all([
+    client.mutateEdges([]),
+    client.incrByBatch([]),
+    client.hasEdges([]),
+    client.getCounters([]),
+    client.countEdgesBatch([], { lists: [likes] }),
+    client.getVertices([], { counts: [likes] }),
+    client.intersectMany([], { a: { vertex: user(1), type: "follow" }, ...likes }),
+  ]);
+  for (const result of results) assert.deepEqual(result, []);
+});
+
 test("edges keep their IDs, times, labels and properties", async () => {
   const session = server.client.session();
   const edge = { src: { type: "user", id: 2n ** 64n - 2n }, type: "react", dst: { type: "note", id: 1 } };

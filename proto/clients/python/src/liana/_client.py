@@ -46,7 +46,6 @@ Items = Generator[Emit[T] | Any, Any, None]
 DEFAULT_TIMEOUT = 30.0
 MAX_TIMEOUT = 86_400
 MAX_STALENESS = 86_400
-DEFAULT_MAX_WAITING_CALLS = 1000
 DEFAULT_HEARTBEAT = timedelta(seconds=5)
 
 
@@ -312,11 +311,13 @@ class _BaseClient:
         self, mutations: Iterable[Mutation], *, request_id: str = "", wait_for_inverse: bool = True,
         allow_1970: bool = False, allow_old: bool = False,
     ) -> Steps[list[MutationResult]]:
-        """Applies 1 to 10,000 mutations. It raises BatchError if some of them fail. See `add_edge` for the options."""
+        """Applies up to 10,000 mutations. It raises BatchError if some fail. See `add_edge` for the options."""
         request = pb.MutateEdgesRequest(
             mutations=[to_mutation(item) for item in mutations], request_id=request_id, wait=to_wait(wait_for_inverse),
             allow1970=allow_1970, allow_old=allow_old,
         )
+        if not request.mutations:
+            return []
         return (yield from self._call_batch(rpc.MutateEdges, request, mutation_results_of))
 
     @_operation
@@ -329,10 +330,12 @@ class _BaseClient:
     def has_edges(
         self, srcs: Sequence[VertexLike], type: str, dsts: Sequence[VertexLike], *, details: bool = False
     ) -> Steps[EdgeLookups]:
-        """Looks up the edges to 1 to 10,000 destinations of one type, or with `details`, up to 1,000.
+        """Looks up the edges to up to 10,000 destinations of one type, or with `details`, up to 1,000.
 
         `srcs` has either one source for all destinations, or one source per destination.
         """
+        if len(dsts) == 0 and len(srcs) <= 1:
+            return EdgeLookups([], [])
         sources, destinations = to_uniform_batch(srcs, "srcs"), to_uniform_batch(dsts, "dsts")
         request = pb.HasEdgesRequest(
             type=type, include_details=details,
@@ -364,7 +367,9 @@ class _BaseClient:
         self, type: str | Sequence[str], ids: Sequence[int | str], lists: Sequence[ListKind], *,
         window: Window | None = None,
     ) -> Steps[dict[ListKind, list[int]]]:
-        """Returns one count per vertex for each list, 1 to 10,000 in total. `type` is as in `get_vertices`."""
+        """Returns one count per vertex for each list, up to 10,000 in total. `type` is as in `get_vertices`."""
+        if len(ids) == 0:
+            return {kind: [] for kind in lists}
         request = pb.CountEdgesBatchRequest(
             vertices=to_batch(type, ids), lists=[to_list_kind(kind) for kind in lists], window=to_window(window)
         )
@@ -453,10 +458,12 @@ class _BaseClient:
         self, a: EdgeList, type: str | Sequence[str], ids: Sequence[int | str], edge_type: str, *,
         incoming: bool = False, window: Window | None = None, limit: int = 3, max_edges: int | None = None,
     ) -> Steps[list[Intersection]]:
-        """Intersects `a` with a list of each of 1 to 1,000 vertices, and returns up to `limit` members for each.
+        """Intersects `a` with a list of each of up to 1,000 vertices, and returns up to `limit` members for each.
 
         `type` is as in `get_vertices`. The call scans up to `max_edges` edges, by default 100,000.
         """
+        if len(ids) == 0:
+            return []
         request = pb.IntersectManyRequest(
             a=to_edge_list(a, "a"), vertices=to_batch(type, ids), type=edge_type, direction=to_direction(incoming),
             window=to_window(window), limit=limit, max_edges=max_edges,
@@ -573,8 +580,10 @@ class _BaseClient:
 
     @_operation
     def incr_by_batch(self, increments: Iterable[Increment], *, request_id: str = "") -> Steps[list[IncrResult]]:
-        """Applies 1 to 10,000 increments. It raises BatchError if some of them fail."""
+        """Applies up to 10,000 increments. It raises BatchError if some of them fail."""
         request = pb.IncrByBatchRequest(increments=[to_increment(item) for item in increments], request_id=request_id)
+        if not request.increments:
+            return []
         return (yield from self._call_batch(rpc.IncrByBatch, request, incr_results_of))
 
     @_operation
@@ -585,8 +594,10 @@ class _BaseClient:
 
     @_operation
     def get_counters(self, counters: Iterable[CounterRef]) -> Steps[list[Counter]]:
-        """Returns 1 to 10,000 counters with their expiry, in request order."""
+        """Returns up to 10,000 counters with their expiry, in request order."""
         request = pb.BatchGetCountersRequest(counters=[to_counter(c.vertex, c.metric, c.key) for c in counters])
+        if not request.counters:
+            return []
         response = yield from self._call(rpc.BatchGetCounters, request)
         return [counter_of(counter) for counter in response.counters]
 
@@ -718,7 +729,9 @@ class Client(_BaseClient):
         api_key: The key to send with every call. Without TLS, it is sent only to loopback addresses.
         allow_insecure_api_key: Allows sending the key in clear text to any address.
         timeout: The time that a call may take, including its retries. A number is in seconds.
-        max_waiting_calls: While the cluster does not answer, further calls fail at once if this many are waiting.
+        max_waiting_calls: How many calls may wait while the cluster does not answer. Further calls fail, even if they
+            have started. The default is 16, and 1 after no node has responded for 5 seconds. Set it to half the size
+            of your thread pool. Under gevent and in an AsyncClient, the default is 1,000, and only new calls fail.
         observer: Takes the name of each call's method, and returns a context manager that surrounds the call. Its
             value is a W3C traceparent for the server, or None.
     """
@@ -726,10 +739,10 @@ class Client(_BaseClient):
     def __init__(
         self, addrs: str | Sequence[str], *, tls: TLS | None = None, api_key: str | None = None,
         allow_insecure_api_key: bool = False, timeout: float | timedelta = DEFAULT_TIMEOUT,
-        max_waiting_calls: int = DEFAULT_MAX_WAITING_CALLS, observer: CallObserver | None = None,
+        max_waiting_calls: int | None = None, observer: CallObserver | None = None,
         fallback_addrs: str | Sequence[str] = (), max_staleness: float | timedelta = 0,
     ) -> None:
-        pool = Pool(addrs, tls, api_key, allow_insecure_api_key, max_waiting_calls, fallback_addrs)
+        pool = Pool(addrs, tls, api_key, allow_insecure_api_key, max_waiting_calls, fallback_addrs, blocking=True)
         super().__init__(Transport(pool), timeout, max_staleness, observer)
 
     def call(self, method: rpc.Method[Request, Response], request: Request) -> Response:
@@ -777,7 +790,7 @@ class AsyncClient(_BaseClient):
     def __init__(
         self, addrs: str | Sequence[str], *, tls: TLS | None = None, api_key: str | None = None,
         allow_insecure_api_key: bool = False, timeout: float | timedelta = DEFAULT_TIMEOUT, multiplex: bool = True,
-        max_waiting_calls: int = DEFAULT_MAX_WAITING_CALLS, observer: CallObserver | None = None,
+        max_waiting_calls: int | None = None, observer: CallObserver | None = None,
         fallback_addrs: str | Sequence[str] = (), max_staleness: float | timedelta = 0,
     ) -> None:
         pool = Pool(addrs, tls, api_key, allow_insecure_api_key, max_waiting_calls, fallback_addrs)

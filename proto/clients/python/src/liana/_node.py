@@ -101,6 +101,7 @@ class Node(Member):
         self.multiplexer: CallStream | None = None
         self.next_open = float("-inf")  # the earliest time at which another multiplexer may start
         self.heard = False  # The node has responded since the last tick.
+        self.probe_answered = False  # A probe has got a response since the last tick, even NOT_SERVING.
         self.suspect = False  # The node's health may have changed.
         self.silent_ticks = 0
         self.down = False  # The node has failed. A new node is neither up nor down.
@@ -168,6 +169,7 @@ class Node(Member):
             self.down = not self.up
             self.heard = self.heard or self.up
             if code is not Code.UNAVAILABLE:
+                self.probe_answered = True
                 self._last_answered_probe = max(self._last_answered_probe, number)
         self._probes.discard(number)
 

@@ -82,11 +82,12 @@ class Pool:
 
     def __init__(
         self, addrs: str | Sequence[str], tls: TLS | None, api_key: str | None, allow_insecure: bool,
-        max_waiting_calls: int, fallback_addrs: str | Sequence[str] = (),
+        max_waiting_calls: int | None, fallback_addrs: str | Sequence[str] = (), blocking: bool = False,
     ) -> None:
-        if max_waiting_calls < 1:
+        if max_waiting_calls is not None and max_waiting_calls < 1:
             raise invalid("max_waiting_calls", f"got {max_waiting_calls}, but it must be at least 1")
         self._max_waiting_calls = max_waiting_calls
+        self._blocking = blocking
 
         self._seeds = _parse_addresses(addrs, "addrs")
         if not self._seeds:
@@ -123,7 +124,7 @@ class Pool:
         self.balancer: Balancer[Node] = Balancer()
         self.routes: RouteTable[Node] = RouteTable()
         self.hedging = HedgePolicy()
-        self.gate = Gate(self._max_waiting_calls)
+        self.gate = Gate(self._max_waiting_calls, holds_threads=self._blocking and not _gevent.active())
         self._active = self._monitoring = self._resolving = False
         self._unhealthy_ticks = 0  # since a node other than a fallback node was up and responded
         self._monitor_id: object = None
@@ -253,8 +254,10 @@ class Pool:
             time.sleep(TICK)
 
     def _tick(self) -> None:
-        responding = False
+        responding = probe_answered = False
         for node in self._nodes:
+            if node.probe_answered:
+                node.probe_answered, probe_answered = False, True
             if node.heard:
                 node.heard, node.silent_ticks, responding = False, 0, True
             elif not node.up and not node.calls:
@@ -273,8 +276,11 @@ class Pool:
 
         usable = [node for node in self._nodes if not node.down and node.silent_ticks < UNREACHABLE_TICKS]
         self.gate.tick(disconnected=bool(self._nodes) and not usable)
+        for node in self.gate.shed(responding or probe_answered):
+            self._replace(node)
 
-        probe_all = any(node.silent_ticks >= PROBE_AFTER_TICKS for node in self._nodes)
+        # The gate needs probes to tell a silent cluster from slow calls.
+        probe_all = self.gate.silent_ticks > 0 or any(node.silent_ticks >= PROBE_AFTER_TICKS for node in self._nodes)
         for node in self._nodes:
             node.check_streams()
             if node.slow:  # Behind a proxy, consecutive probes reach different nodes.
@@ -284,6 +290,12 @@ class Pool:
                 node.probe()
             if responding or node.silent_ticks < UNREACHABLE_TICKS:
                 node.silent_ticks += 1
+
+    def _replace(self, old: Node) -> None:
+        """Gives a node a new channel, which fails the attempts on the old one."""
+        if old in self._nodes:
+            self._nodes = [self._open(old.address) if node is old else node for node in self._nodes]
+            old.close()
 
     def _check(self, node: Node, responding: bool) -> Node:
         """Returns the node, or a new one that must replace it."""

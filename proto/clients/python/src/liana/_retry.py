@@ -61,10 +61,10 @@ def _decode(response_type: Any, result: bytes | LianaError) -> Any:
 
 
 def _park(transport: Transport, call: Call, deadline: float) -> Steps[bool]:
-    """Waits while the client is stalled, and reports whether there is time for an attempt."""
+    """Waits while the client is stalled, and reports whether an attempt may follow."""
     if transport.pool.gate.stalled:
         yield transport.park(call, deadline)
-    return time.monotonic() + MIN_ATTEMPT_SECONDS < deadline
+    return not call.shed and time.monotonic() + MIN_ATTEMPT_SECONDS < deadline
 
 
 def _admit(transport: Transport, call: Call) -> Steps[None]:
@@ -73,11 +73,13 @@ def _admit(transport: Transport, call: Call) -> Steps[None]:
     gate.check_limit()
     gate.pending.add(call)
     if gate.disconnected and not (yield from _park(transport, call, call.deadline)):
-        raise unavailable(f"no node was available until the timeout: {gate.last_failure}", sent=False)
+        raise call.shed or unavailable(f"no node was available until the timeout: {gate.last_failure}", sent=False)
 
 
 def _wait_for_retry(transport: Transport, call: Call, error: LianaError, deadline: float) -> Steps[bool]:
-    """Waits after a failed attempt, and reports whether there is time for another one."""
+    """Waits after a failed attempt, and reports whether another one may follow."""
+    if call.shed:
+        return False
     call.ticks = 0
     if error._abandoned:
         return time.monotonic() < deadline
@@ -115,13 +117,14 @@ def _read_all(transport: Transport, path: str, request: bytes, call: Call) -> St
     stream = transport.open(path, request, call, call.deadline - time.monotonic())
     if isinstance(stream, LianaError):
         return stream
+    call.interrupt = stream.close
     try:
         merged = bytearray()
         while isinstance(message := (yield transport.read(stream)), bytes):
             merged += message
             if len(merged) > MAX_TRAVERSAL_BYTES:
                 return LianaError(f"the result exceeds {MAX_TRAVERSAL_BYTES} bytes; lower the limit of the request")
-        return message or bytes(merged)
+        return call.shed or message or bytes(merged)  # An interrupted stream seems to have ended normally.
     finally:
         call.abandoned += stream.abandoned
         stream.close()
@@ -143,14 +146,14 @@ def read(transport: Transport, method: rpc.Method[Any, Any], request: Any, call:
 
             response = _decode(method.response, result)
             if not isinstance(response, LianaError):
-                gate.answer()
+                gate.answer(call)
                 return response
 
             error = _check_abandoned(call, response)
             if conclusive(error):
-                gate.answer()
+                gate.answer(call)
             if not temporary(error) or not (yield from _wait_for_retry(transport, call, error, call.deadline)):
-                raise error
+                raise call.shed or error
     finally:
         gate.pending.discard(call)
 
@@ -349,10 +352,12 @@ def _write(transport: Transport, method: rpc.Method[Any, Any], request: Any, cal
         cause = batch.retry_cause() if batch else state.retry_cause()
         if cause is None:
             if not isinstance(result, LianaError) or conclusive(result):
-                transport.pool.gate.answer()
+                transport.pool.gate.answer(call)
             break
 
         if not (yield from _wait_for_retry(transport, call, cause, min(call.deadline, start + MAX_RETRY_SECONDS))):
+            if call.shed:
+                state.record(call.shed)  # The outcome stays unknown if an attempt may have been applied.
             break
         if writer:
             writer.age_millis = min(initial_age + int((time.monotonic() - start) * 1000), (1 << 32) - 1)

@@ -33,6 +33,10 @@ def _channel_closed() -> LianaError:
     return unavailable("the connection was closed", sent=False)
 
 
+def _interrupted() -> LianaError:
+    return unavailable("the client has stopped waiting for the response")
+
+
 def _call(node: Node, path: str, request: bytes, deadline: float, trace: str) -> bytes | LianaError:
     """Makes a unary call on this thread. `trace` is a traceparent, or is empty."""
     if node.under_gevent:
@@ -77,9 +81,13 @@ def _start_call(
     return cancel
 
 
-def _call_with_future(node: Node, path: str, request: bytes, deadline: float, trace: str) -> bytes | LianaError:
-    """Is like _call, but waits outside of gRPC. It costs more to start, and nothing while it waits."""
+def _call_with_future(
+    node: Node, path: str, request: bytes, deadline: float, trace: str, call: Call | None = None
+) -> bytes | LianaError:
+    """Is like _call, but waits outside of gRPC, where the gate can interrupt the call. It costs more to start."""
     results: queue.SimpleQueue[bytes | LianaError] = queue.SimpleQueue()
+    if call:
+        call.interrupt = lambda: results.put(_interrupted())
     cancel = _start_call(node, path, request, deadline, trace, results.put)
     try:
         return results.get()
@@ -123,23 +131,25 @@ class Transport:
         if node.partly_down_until:
             deadline = call.limit_attempt()
 
-        if self.pool.gate.stalled:  # Each thread that waits in gRPC wakes up five times per second.
-            return _call_with_future(node, method.path, request, deadline, trace)
+        gate = self.pool.gate
+        if gate.stalled or gate.shedding:  # A thread that waits in gRPC also wakes up five times per second.
+            return _call_with_future(node, method.path, request, deadline, trace, call)
+        call.interrupt = None
         if method.write or retry or not self.pool.has_several_nodes():
             return _call(node, method.path, request, deadline, trace)
 
         start = time.monotonic()
-        result = self._read_hedged(node, method.path, request, deadline, trace)
+        result = self._read_hedged(node, method.path, request, deadline, call)
         if isinstance(result, bytes):
             self.pool.hedging.observe(method.path, time.monotonic() - start)
         return result
 
-    def _read_hedged(self, node: Node, path: str, request: bytes, deadline: float, trace: str) -> Result:
+    def _read_hedged(self, node: Node, path: str, request: bytes, deadline: float, call: Call) -> Result:
         """Lets a slow read time out, and then sends it to both its node and another one.
 
         Only a gRPC future could keep the first request running, and that would double the CPU time of every read.
         """
-        hedging = self.pool.hedging
+        hedging, trace = self.pool.hedging, call.traceparent
         slow_at = time.monotonic() + hedging.delay(path)
         if slow_at >= deadline or not hedging.allowed():
             return _call(node, path, request, deadline, trace)
@@ -151,12 +161,14 @@ class Transport:
         other = self.pool.pick_for_hedge(node)
         hedging.spend()  # The repeated request is extra load too.
         if other is None:
-            return _call(node, path, request, deadline, trace)
-        return self._race(node, other, path, request, deadline, trace)
+            return _call_with_future(node, path, request, deadline, trace, call)
+        return self._race(node, other, path, request, deadline, call)
 
-    def _race(self, slow: Node, other: Node, path: str, request: bytes, deadline: float, trace: str) -> Result:
+    def _race(self, slow: Node, other: Node, path: str, request: bytes, deadline: float, call: Call) -> Result:
         """Returns the result of the slow node, unless the other one succeeds earlier."""
         results: queue.SimpleQueue[tuple[Node, Result]] = queue.SimpleQueue()
+        call.interrupt = lambda: results.put((slow, _interrupted()))
+        trace = call.traceparent
         cancel_first = _start_call(slow, path, request, deadline, trace, lambda result: results.put((slow, result)))
         cancel_hedge = _start_call(other, path, request, deadline, trace, lambda result: results.put((other, result)))
         try:

@@ -1,9 +1,9 @@
 liana:
   addresses: 127.0.0.1:7400
-  timeout: 10s
 
 likes:
   topic: liana.changes
+  feed-timeout: 1s # After this time, the feed is shown without counts.
 
 server:
   address: 127.0.0.1 # The service trusts the X-User header, so it must not be reachable from outside.
@@ -17,6 +17,7 @@ spring:
   mvc.problemdetails.enabled: true
   kafka:
     bootstrap-servers: 127.0.0.1:9092
+    listener.auto-startup: false # Only the notifications need Kafka. Set it to true once the sink runs.
     consumer:
       group-id: like-notifications
       auto-offset-reset: earliest

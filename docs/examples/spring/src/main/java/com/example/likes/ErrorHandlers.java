@@ -22,7 +22,7 @@ class ErrorHandlers {
         } else if (e.reason().equals("VERTEX_HIDDEN") || e.reason().equals("VERTEX_DELETING")) {
             return ProblemDetail.forStatusAndDetail(HttpStatus.GONE, "The note or the user was removed.");
         }
-        LoggerFactory.getLogger(getClass()).error("A call to Liana failed", e);
+        LoggerFactory.getLogger(getClass()).error("A call to Liana failed: {}", e.toString());
         if (e instanceof LianaException.OutcomeUnknown) {
             return ProblemDetail.forStatusAndDetail(HttpStatus.GATEWAY_TIMEOUT, "The change may have been saved.");
         }

@@ -4,9 +4,9 @@ import static io.github.lianadb.client.WriteOption.quota;
 import static io.github.lianadb.client.WriteOption.returnCount;
 
 import io.github.lianadb.client.*;
-import java.util.Arrays;
-import java.util.List;
-import java.util.Map;
+import java.time.Duration;
+import java.util.*;
+import org.springframework.beans.factory.annotation.Value;
 import org.springframework.web.bind.annotation.*;
 
 /** Responses have IDs as strings, because JavaScript rounds numbers above 2^53. */
@@ -25,6 +25,9 @@ class LikeController {
             boolean liked, boolean favorited, List<String> myReactions) {}
 
     private final Liana liana; // It uses the session of the current request.
+
+    @Value("${likes.feed-timeout}")
+    private Duration feedTimeout;
 
     LikeController(Liana liana) {
         this.liana = liana;
@@ -71,12 +74,16 @@ class LikeController {
     }
 
     @GetMapping("/feed")
-    List<Note> feed(@RequestHeader(USER) long me, @RequestParam long[] notes) {
+    List<?> feed(@RequestHeader(USER) long me, @RequestParam long[] notes) {
         var vertices = Arrays.stream(notes).mapToObj(LikeController::note).toList();
-        return liana.getVertices(user(me), vertices, FEED).stream().map(n -> new Note(
-                n.vertex().id(), n.count(LIKES), n.count(FAVORITES), n.metric("views"), n.metric("claps"),
-                n.topLabels(REACTIONS).top(), n.viewerHas("like"), n.viewerHas("favorite"),
-                n.viewerEdge("reaction").map(Edge::labels).orElse(List.of()))).toList();
+        try {
+            return liana.withTimeout(feedTimeout).getVertices(user(me), vertices, FEED).stream().map(n -> new Note(
+                    n.vertex().id(), n.count(LIKES), n.count(FAVORITES), n.metric("views"), n.metric("claps"),
+                    n.topLabels(REACTIONS).top(), n.viewerHas("like"), n.viewerHas("favorite"),
+                    n.viewerEdge("reaction").map(Edge::labels).orElse(List.of()))).toList();
+        } catch (LianaException.Unavailable e) {
+            return vertices.stream().map(note -> Map.of("id", note.id())).toList(); // The page shows no counts.
+        }
     }
 
     @GetMapping("/me/likes")

@@ -56,6 +56,9 @@ public final class AsyncLiana {
     }
 
     public CompletableFuture<List<ItemResult>> mutateEdges(List<Mutation> mutations, WriteOption... options) {
+        if (mutations.isEmpty()) {
+            return nothing();
+        }
         var request = MutateEdgesRequest.newBuilder().addAllMutations(Protos.map(mutations, m -> m.proto));
         return start(GraphGrpc.getMutateEdgesMethod(), WriteOption.apply(request, options).build(), Batch::results);
     }
@@ -73,11 +76,17 @@ public final class AsyncLiana {
     }
 
     public CompletableFuture<List<Boolean>> hasEdges(List<Edge> edges) {
+        if (edges.isEmpty()) {
+            return nothing();
+        }
         var request = Protos.hasEdges(edges).build();
         return start(GraphGrpc.getHasEdgesMethod(), request, r -> List.copyOf(r.getExistsList()));
     }
 
     public CompletableFuture<List<Optional<Edge>>> getEdges(List<Edge> edges) {
+        if (edges.isEmpty()) {
+            return nothing();
+        }
         List<Edge> keys = List.copyOf(edges);
         var request = Protos.hasEdges(keys).setIncludeDetails(true).build();
         return start(GraphGrpc.getHasEdgesMethod(), request, r -> Protos.withDetails(keys, r));
@@ -89,6 +98,9 @@ public final class AsyncLiana {
 
     public CompletableFuture<List<List<Long>>> countEdgesBatch(
             List<Vertex> vertices, List<ListKind> lists, Instant since, Instant until) {
+        if (vertices.isEmpty()) {
+            return nothing();
+        }
         int rows = vertices.size();
         int columns = lists.size();
         var request = CountEdgesBatchRequest.newBuilder().setVertices(Protos.batch(vertices))
@@ -158,6 +170,9 @@ public final class AsyncLiana {
     }
 
     public CompletableFuture<List<FeedItem>> getVertices(Vertex viewer, List<Vertex> vertices, FeedQuery query) {
+        if (vertices.isEmpty()) {
+            return nothing();
+        }
         List<Vertex> rows = List.copyOf(vertices);
         var request = query.request.toBuilder().setVertices(Protos.batch(rows));
         request = viewer == null ? request.clearViewerEdges().clearEdgeDetails() : request.setViewer(viewer.toProto());
@@ -177,6 +192,9 @@ public final class AsyncLiana {
     }
 
     public CompletableFuture<List<ItemResult>> incrByBatch(List<Increment> increments, WriteOption... options) {
+        if (increments.isEmpty()) {
+            return nothing();
+        }
         var request = IncrByBatchRequest.newBuilder().addAllIncrements(Protos.map(increments, i -> i.proto));
         return start(CountersGrpc.getIncrByBatchMethod(), WriteOption.apply(request, options).build(), Batch::results);
     }
@@ -187,6 +205,9 @@ public final class AsyncLiana {
     }
 
     public CompletableFuture<List<CounterValue>> getCounters(List<Counter> counters) {
+        if (counters.isEmpty()) {
+            return nothing();
+        }
         var request = BatchGetCountersRequest.newBuilder().addAllCounters(Protos.map(counters, Counter::toProto));
         return start(CountersGrpc.getBatchGetMethod(), request.build(),
                 r -> Protos.map(r.getCountersList(), CounterValue::fromProto));
@@ -219,6 +240,10 @@ public final class AsyncLiana {
     }
 
     public CompletableFuture<List<Intersection>> intersectMany(IntersectQuery query) {
+        VertexBatch vertices = query.request.getVertices();
+        if (vertices.getIdsCount() + vertices.getPackedIdsCount() == 0) {
+            return nothing();
+        }
         return start(GraphGrpc.getIntersectManyMethod(), query.request, r -> Protos.map(r.getResultsList(),
                 result -> new Intersection(Protos.map(result.getMembersList(), Member::fromProto), result.getMore())));
     }
@@ -316,6 +341,11 @@ public final class AsyncLiana {
         var call = new Call<>(scope, Rpc.of(method), request, convert, blocking);
         scope.cluster().submit(call);
         return call;
+    }
+
+    /** Returns the result of an empty batch, which needs no call. */
+    private static <T> CompletableFuture<List<T>> nothing() {
+        return CompletableFuture.completedFuture(List.of());
     }
 
     private static CountEdgesRequest.Builder countRequest(EdgeList list) {

@@ -9,6 +9,9 @@ import io.github.lianadb.liana.v1.ReadLevel;
 import io.github.lianadb.liana.v1.TraverseResponse;
 import io.github.lianadb.liana.v1.WriteHint;
 import io.github.lianadb.liana.v1.WriterCall;
+import java.lang.invoke.MethodHandle;
+import java.lang.invoke.MethodHandles;
+import java.lang.invoke.MethodType;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.function.Function;
@@ -18,7 +21,11 @@ import java.util.function.Function;
  * converted on the waiting thread or on the callback executor, so that no user code runs on the I/O thread.
  */
 final class Call<R, T> extends CompletableFuture<T> implements Task {
+    private static final MethodHandle IS_VIRTUAL = findIsVirtual();
+
     final Rpc rpc;
+    /** A platform thread waits for the call. Unlike virtual threads, those come from a small pool. */
+    final boolean holdsThread;
     final Observation observation;
     private final Scope scope;
     private final Tokens tokens; // It is null without a session.
@@ -31,6 +38,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
     private final Batch batch;
 
     Message request;
+    long entryTick; // The gate sets it.
     private Attempt current; // It is the attempt in flight, or null.
     private Attempt hedge; // It repeats the current attempt on another node, or is null.
     private Future<?> hedgeTimer;
@@ -53,6 +61,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         this.rpc = rpc;
         this.original = request;
         this.convert = convert;
+        holdsThread = blocking && !onVirtualThread();
         handoff = blocking ? new CompletableFuture<>() : null;
         progress = rpc.write() ? new Progress() : null;
         batch = Batch.of(request);
@@ -61,6 +70,24 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         }
         this.request = withToken(sentToken == null ? "" : sentToken.text());
         observation = Observation.start(cluster.observer, rpc.method().getFullMethodName());
+    }
+
+    /** Returns null before Java 19, which has no virtual threads. */
+    private static MethodHandle findIsVirtual() {
+        try {
+            var type = MethodType.methodType(boolean.class);
+            return MethodHandles.publicLookup().findVirtual(Thread.class, "isVirtual", type);
+        } catch (ReflectiveOperationException e) {
+            return null;
+        }
+    }
+
+    private static boolean onVirtualThread() {
+        try {
+            return IS_VIRTUAL != null && (boolean) IS_VIRTUAL.invokeExact(Thread.currentThread());
+        } catch (Throwable e) {
+            throw new AssertionError("Thread.isVirtual has failed", e);
+        }
     }
 
     /** Returns the original request with the consistency options, and with a token in addition to its own. */
@@ -239,7 +266,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
         if (cause == null) {
             response = received;
             finish();
-            cluster.gate.open();
+            cluster.gate.open(this);
             return;
         }
 
@@ -264,7 +291,7 @@ final class Call<R, T> extends CompletableFuture<T> implements Task {
                 failedNode.probe();
             }
         } else if (!e.temporary() && e.code() != Code.DEADLINE_EXCEEDED) {
-            cluster.gate.open();
+            cluster.gate.open(this);
         }
 
         if (sentToken != null && e instanceof LianaException.InversePending) {

@@ -476,12 +476,13 @@ final class Cluster {
             wakeWaiting();
         }
 
+        gate.tick(responding);
+
         boolean newSecond = ticks % TICKS_PER_SECOND == 0;
         for (Node n : nodes) {
-            n.tick(anySilent || busy && newSecond);
+            n.tick(anySilent || busy && newSecond || gate.needsHealthChecks());
         }
 
-        gate.tick();
         List.copyOf(tasks).forEach(Task::tick);
 
         for (Endpoint e : endpoints) {

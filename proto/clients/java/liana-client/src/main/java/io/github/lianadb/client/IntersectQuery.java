@@ -18,7 +18,7 @@ public final class IntersectQuery {
         this.request = request.build();
     }
 
-    /** Intersects list A with a list of each of 1 to 1,000 vertices. Only list A may select a neighbor type. */
+    /** Intersects list A with a list of each of up to 1,000 vertices. Only list A may select a neighbor type. */
     public static IntersectQuery of(EdgeList a, ListKind kind, List<Vertex> vertices) {
         Protos.reject(!kind.label().isEmpty(), "kind.label", "intersectMany");
         Protos.reject(!kind.neighborType().isEmpty(), "kind.neighbor_type", "intersectMany");

@@ -12,7 +12,8 @@ import java.util.concurrent.CompletionException;
  * The blocking calls of a {@link LianaClient} or a {@link Session}. They are safe for concurrent use.
  *
  * <p>A call is retried until its timeout, and a write is applied at most once. A failure throws
- * {@link LianaException}. An interrupt cancels the call and leaves the thread's interrupt status set.
+ * {@link LianaException}. An interrupt cancels the call and leaves the thread's interrupt status set. An empty batch
+ * returns an empty list without a call.
  */
 public class Liana {
     final Scope scope;
@@ -77,7 +78,7 @@ public class Liana {
     }
 
     /**
-     * Applies 1 to 10,000 mutations and returns one result for each. Mutations with the same source are applied in
+     * Applies up to 10,000 mutations and returns one result for each. Mutations with the same source are applied in
      * order. It throws only if the whole batch failed, so check every result.
      */
     public List<ItemResult> mutateEdges(List<Mutation> mutations, WriteOption... options) {
@@ -94,7 +95,7 @@ public class Liana {
         return await(calls.getEdge(edge));
     }
 
-    /** Reports whether each of 1 to 10,000 edges exists. They must have the same edge type and vertex types. */
+    /** Reports whether each of up to 10,000 edges exists. They must have the same edge type and vertex types. */
     public List<Boolean> hasEdges(List<Edge> edges) {
         return await(calls.hasEdges(edges));
     }
@@ -104,7 +105,7 @@ public class Liana {
         return await(calls.getEdges(edges));
     }
 
-    /** Returns a row for each vertex, with a count for each list. A call returns 1 to 10,000 counts. */
+    /** Returns a row for each vertex, with a count for each list. A call returns up to 10,000 counts. */
     public List<List<Long>> countEdgesBatch(List<Vertex> vertices, List<ListKind> lists) {
         return await(calls.countEdgesBatch(vertices, lists));
     }
@@ -159,7 +160,7 @@ public class Liana {
         return await(calls.incrBy(counter, delta, options));
     }
 
-    /** Applies 1 to 10,000 increments. It throws only if the whole batch failed, so check every result. */
+    /** Applies up to 10,000 increments. It throws only if the whole batch failed, so check every result. */
     public List<ItemResult> incrByBatch(List<Increment> increments, WriteOption... options) {
         return await(calls.incrByBatch(increments, options));
     }
@@ -169,7 +170,7 @@ public class Liana {
         return await(calls.getCounter(counter));
     }
 
-    /** Returns the state of 1 to 10,000 counters, in the same order. */
+    /** Returns the state of up to 10,000 counters, in the same order. */
     public List<CounterValue> getCounters(List<Counter> counters) {
         return await(calls.getCounters(counters));
     }
@@ -283,6 +284,6 @@ public class Liana {
     }
 
     private static <T> T await(CompletableFuture<T> call) {
-        return ((Call<?, T>) call).await();
+        return call instanceof Call<?, T> started ? started.await() : call.join(); // An empty batch has no Call.
     }
 }

@@ -86,7 +86,7 @@ public class LianaClient extends Liana implements AutoCloseable {
         final List<String> addresses;
         List<String> fallbackAddresses = List.of();
         CallObserver observer;
-        int maxWaitingCalls = 1000;
+        int maxWaitingCalls; // It is 0 if the defaults apply.
         ChannelCredentials tls;
         String apiKey = "";
         boolean allowInsecureApiKey;
@@ -177,9 +177,14 @@ public class LianaClient extends Liana implements AutoCloseable {
         }
 
         /**
-         * Limits the calls that wait while the cluster is not answering. Further calls fail at once with
-         * {@link LianaException.Unavailable} and the reason TOO_MANY_WAITING_CALLS. The default is 1,000. There is no
-         * limit while the cluster answers.
+         * Limits the calls that wait while the cluster is not answering. There is no limit while it answers. Further
+         * calls fail with {@link LianaException.Unavailable} and the reason TOO_MANY_WAITING_CALLS. That includes
+         * calls that already block a platform thread. If such a write was sent, it fails with
+         * {@link LianaException.OutcomeUnknown} instead.
+         *
+         * <p>By default, 1,000 calls may wait, and 128 of them may block a platform thread. After no node has
+         * responded for 5 seconds, only one may. Set a limit if your thread pool has fewer than 200 threads, or if a
+         * batch job must wait until its timeout.
          */
         public Builder maxWaitingCalls(int limit) {
             if (limit < 1) {

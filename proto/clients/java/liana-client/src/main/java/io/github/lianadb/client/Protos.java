@@ -104,10 +104,6 @@ final class Protos {
     }
 
     static HasEdgesRequest.Builder hasEdges(List<Edge> edges) {
-        if (edges.isEmpty()) {
-            throw LianaException.invalid("edges", "must have at least 1 element");
-        }
-
         Edge first = edges.get(0);
         for (Edge edge : edges) {
             if (!edge.type().equals(first.type()) || !edge.src().type().equals(first.src().type())

@@ -295,6 +295,34 @@ class TransportTest {
     }
 
     @Test
+    void aWriteThatIsShedAfterItWasSentHasAnUnknownOutcome() {
+        try (var limited = builder().maxWaitingCalls(1).build()) {
+            var results = Stream.generate(() -> CompletableFuture.supplyAsync(
+                    () -> assertThrows(LianaException.class, () -> limited.incrBy(COUNTER, HOLD)),
+                    task -> new Thread(task).start()));
+            var shed = (LianaException) CompletableFuture.anyOf(results.limit(2).toArray(CompletableFuture[]::new))
+                    .join();
+
+            // On a busy machine, the gate may end the second call before it is sent.
+            assertTrue(shed.getMessage().contains("limit of 1 waiting calls"), shed.getMessage());
+            assertTrue(shed instanceof LianaException.OutcomeUnknown || unary.size() < 2, shed.toString());
+        }
+    }
+
+    @Test
+    void anEmptyBatchReturnsNothingWithoutACall() {
+        ListKind likes = ListKind.in("like");
+        var intersect = IntersectQuery.of(Vertex.of("user", 1).out("follow"), likes, List.of());
+        var feed = FeedQuery.builder().count(likes).build();
+        List<List<?>> results = List.of(
+                client.mutateEdges(List.of()), client.incrByBatch(List.of()), client.hasEdges(List.of()),
+                client.getEdges(List.of()), client.getCounters(List.of()), client.intersectMany(intersect),
+                client.countEdgesBatch(List.of(), List.of(likes)), client.getVertices(null, List.of(), feed),
+                client.async().hasEdges(List.of()).join());
+        results.forEach(result -> assertEquals(List.of(), result));
+    }
+
+    @Test
     void rejectsTextThatCannotBeEncoded() {
         String emoji = Character.toString(0x1f525);
         assertEquals(emoji, Vertex.of("tag", emoji).toProto().getIdBytes().toStringUtf8());

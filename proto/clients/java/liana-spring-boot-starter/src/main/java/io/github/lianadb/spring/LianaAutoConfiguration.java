@@ -2,6 +2,7 @@ package io.github.lianadb.spring;
 
 import io.github.lianadb.client.Liana;
 import io.github.lianadb.client.LianaClient;
+import java.util.Optional;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
@@ -10,6 +11,7 @@ import org.springframework.boot.context.properties.EnableConfigurationProperties
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Import;
 import org.springframework.context.annotation.Primary;
+import org.springframework.core.env.Environment;
 
 /**
  * Provides a {@link LianaClient}, and a {@link Liana} that uses the session of the current request. With Spring Boot
@@ -24,7 +26,7 @@ import org.springframework.context.annotation.Primary;
 public class LianaAutoConfiguration {
     @Bean
     @ConditionalOnMissingBean
-    LianaClient lianaClient(LianaProperties properties, MicrometerObserver observer,
+    LianaClient lianaClient(LianaProperties properties, MicrometerObserver observer, Environment environment,
             ObjectProvider<LianaClientCustomizer> customizers) {
         var builder = LianaClient.builder(properties.addresses())
                 .fallbackAddresses(properties.fallbackAddresses())
@@ -33,8 +35,8 @@ public class LianaAutoConfiguration {
                 .apiKey(properties.apiKey())
                 .allowInsecureApiKey(properties.allowInsecureApiKey())
                 .multiplexing(properties.multiplexing())
-                .maxWaitingCalls(properties.maxWaitingCalls())
                 .observer(observer);
+        maxWaitingCalls(properties.maxWaitingCalls(), environment).ifPresent(builder::maxWaitingCalls);
         if (properties.tls().ca() != null) {
             builder.tls(properties.tls().ca().toPath());
         } else if (properties.tls().enabled()) {
@@ -42,6 +44,15 @@ public class LianaAutoConfiguration {
         }
         customizers.orderedStream().forEach(customizer -> customizer.customize(builder));
         return builder.build();
+    }
+
+    /** The client's default fits Tomcat's default pool. For another size, it leaves a third of the threads free. */
+    static Optional<Integer> maxWaitingCalls(Integer configured, Environment environment) {
+        Integer threads = environment.getProperty("server.tomcat.threads.max", Integer.class);
+        if (configured != null || threads == null) {
+            return Optional.ofNullable(configured);
+        }
+        return Optional.of(Math.max(1, threads * 2 / 3));
     }
 
     /** The bean is primary, because the client is also a {@link Liana}. */

@@ -17,7 +17,8 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param apiKey The API key. It requires TLS or loopback addresses.
  * @param allowInsecureApiKey Whether the API key may be sent in clear text to any address.
  * @param multiplexing Whether the client sends calls together on one stream.
- * @param maxWaitingCalls The number of calls that may wait while the cluster is down. Further calls fail at once.
+ * @param maxWaitingCalls The number of calls that may wait while the cluster is down. Further calls fail. The default
+ *     is two thirds of server.tomcat.threads.max if that is set, and otherwise that of the client.
  * @param sessionHeader The HTTP header that carries the token of a session instead of the cookie.
  * @param healthTimeout The time after which the health indicator gives up and reports DOWN.
  */
@@ -30,7 +31,7 @@ public record LianaProperties(
         @DefaultValue("") String apiKey,
         boolean allowInsecureApiKey,
         @DefaultValue("true") boolean multiplexing,
-        @DefaultValue("1000") int maxWaitingCalls,
+        Integer maxWaitingCalls,
         @DefaultValue("") String sessionHeader,
         @DefaultValue("5s") Duration healthTimeout,
         @DefaultValue Tls tls,

@@ -34,8 +34,10 @@ import org.springframework.boot.SpringBootVersion;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.test.context.FilteredClassLoader;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
+import org.springframework.boot.test.util.TestPropertyValues;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.core.NestedExceptionUtils;
+import org.springframework.core.env.StandardEnvironment;
 
 @Timeout(120)
 class StarterTest {
@@ -198,6 +200,15 @@ class StarterTest {
         runner.withPropertyValues(property).run(context ->
                 assertThat(NestedExceptionUtils.getRootCause(context.getStartupFailure()))
                         .hasMessageContaining(message));
+    }
+
+    @Test
+    void theLimitOfWaitingCallsFitsTomcatsPool() {
+        var environment = new StandardEnvironment();
+        assertThat(LianaAutoConfiguration.maxWaitingCalls(null, environment)).isEmpty();
+        TestPropertyValues.of("server.tomcat.threads.max=30").applyTo(environment);
+        assertThat(LianaAutoConfiguration.maxWaitingCalls(null, environment)).contains(20);
+        assertThat(LianaAutoConfiguration.maxWaitingCalls(25, environment)).contains(25);
     }
 
     @Test
