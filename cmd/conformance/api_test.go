@@ -3,6 +3,7 @@ package conformance
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -78,7 +79,7 @@ func testErrors(sc *scenario) {
 
 		add := a.edge("add", 1, "like", 1)
 		add.Quota = &protocol.Quota{Name: "likes", Limit: 1, PeriodSeconds: 366 * 24 * 3600}
-		a.want(add, response{Changed: true})
+		a.call(add)
 		add.Dst = a.note(2)
 		e := a.wantError(add, "quota_exceeded", "QUOTA_EXCEEDED")
 		if e.Metadata["limit"] != "1" || e.Metadata["reset_at"] == "" {
@@ -88,6 +89,68 @@ func testErrors(sc *scenario) {
 		a.call(mutate(a.mutation("add", 1, "pin", 1), a.mutation("add", 1, "pin", 2)))
 		a.wantError(a.edge("add", 1, "pin", 3), "other", "DEGREE_LIMIT_EXCEEDED")
 		a.want(a.incr(1), response{Value: "1"}) // The writer of a rejected call remains usable.
+	})
+}
+
+func testQuotas(sc *scenario) {
+	const period = 366 * 24 * 3600
+	resetAt := time.Unix((time.Now().Unix()/period+1)*period, 0)
+	sc.each(func(a actor) {
+		want := func(got *protocol.QuotaStatus, remaining int64) {
+			a.t.Helper()
+			if got == nil || got.Remaining != remaining || !got.ResetAt.Equal(resetAt) {
+				a.fatalf("got the quota %+v, want %d remaining until %v", got, remaining, resetAt)
+			}
+		}
+		limited := func(req request, limit int64) request {
+			req.Quota = &protocol.Quota{Name: "yearly", Limit: limit, PeriodSeconds: period}
+			return req
+		}
+
+		want(a.call(limited(a.edge("add", 1, "like", 1), 2)).Quota, 1)
+		want(a.call(limited(a.edge("add", 1, "like", 1), 2)).Quota, 1) // An existing edge costs nothing.
+		want(a.call(limited(a.edge("toggle", 1, "like", 2), 2)).Quota, 0)
+		want(a.wantError(limited(a.edge("add", 1, "like", 3), 2), "quota_exceeded", "QUOTA_EXCEEDED").Quota, 0)
+
+		incr := limited(a.incr(1), 5)
+		incr.Delta = "3"
+		want(a.call(incr).Quota, 2)
+		want(a.wantError(incr, "quota_exceeded", "QUOTA_EXCEEDED").Quota, 2)
+	})
+}
+
+// An update with a mask replaces the fields that it names, and keeps the others.
+func testPartialUpdates(sc *scenario) {
+	ctx, reader := sc.t.Context(), sc.cluster.Client.Linearizable()
+	now := time.Now().Truncate(time.Second)
+	sc.each(func(a actor) {
+		for user, mask := range [][]string{{"TIME"}, {"PROPERTIES"}, {"LABELS"}, {"EXPIRE_AT"}, {"TIME", "LABELS"}} {
+			update := protocol.Update{Properties: map[string]string{"new": "2"}, UpdateMask: mask}
+			single, item := a.edge("update", user, "react", 0), a.mutation("update", user, "react", 1)
+			single.Update, item.Update = update, update
+
+			for note, req := range []request{single, mutate(item)} {
+				old := client.E(vertex(a.user(user)), "react", vertex(a.note(note))).WithLabels("wow")
+				old.Time, old.ExpireAt = now.Add(-time.Hour), now.Add(time.Hour)
+				old.Properties = map[string]string{"old": "1"}
+				_, err := sc.cluster.Client.AddEdge(ctx, old)
+				a.check(err)
+
+				a.call(req)
+				got, err := reader.GetEdge(ctx, old)
+				a.check(err)
+				for field, kept := range map[string]bool{
+					"TIME":       got.Time.Equal(old.Time),
+					"PROPERTIES": maps.Equal(got.Properties, old.Properties),
+					"LABELS":     slices.Equal(got.Labels, old.Labels),
+					"EXPIRE_AT":  got.ExpireAt.Equal(old.ExpireAt),
+				} {
+					if kept == slices.Contains(mask, field) {
+						a.fatalf("%s: %s is wrong in %+v, which was %+v", describe(req), field, got, old)
+					}
+				}
+			}
+		}
 	})
 }
 
@@ -161,7 +224,7 @@ func testLargeNumbers(sc *scenario) {
 			user, note := "user:"+id, "note:"+id
 			a.want(request{Op: "add", Src: user, Type: "like", Dst: note}, response{Changed: true})
 			a.call(mutate(protocol.Mutation{Op: "add", Src: user, Type: a.watchedType(), Dst: note}))
-			changes = append(changes, protocol.Change{Kind: "EDGE_ADDED", Src: user, Dst: note})
+			changes = append(changes, protocol.Change{Kind: "EDGE_ADDED", Cause: "APPLICATION", Src: user, Dst: note})
 			a.want(request{Op: "incr", Vertex: note, Metric: "views", Delta: delta}, response{Value: delta})
 			a.want(request{Op: "get", Vertex: note, Metric: "views"}, response{Value: delta})
 			a.want(request{Op: "list", Vertex: user, Type: "like"}, response{IDs: []string{id}})
@@ -219,8 +282,14 @@ func testWatch(sc *scenario) {
 		a.call(a.edge("add", 1, "like", 2))
 		a.call(a.edge("add", 1, a.watchedType(), 2))
 		a.call(a.edge("delete", 1, a.watchedType(), 1))
-		deleted := protocol.Change{Kind: "EDGE_DELETED", Src: a.user(1), Dst: a.note(1)}
-		a.wantChanges(fromNow, []protocol.Change{a.added(1, 2), deleted})
+		imported := mutate(a.mutation("add", 1, a.watchedType(), 3))
+		imported.AsImport = true
+		a.call(imported)
+		a.wantChanges(fromNow, []protocol.Change{
+			a.added(1, 2),
+			{Kind: "EDGE_DELETED", Cause: "APPLICATION", Src: a.user(1), Dst: a.note(1)},
+			{Kind: "EDGE_ADDED", Cause: "IMPORT", Src: a.user(1), Dst: a.note(3)},
+		})
 		a.eventually("the watch from the oldest change reports an earlier change", func() bool {
 			changes, _ := fromOldest.state()
 			return slices.Contains(changes, a.added(1, 1))

@@ -33,11 +33,11 @@ var typedMethods = map[string][]string{
 	"Graph.Traverse":        {"traverse"},
 	"Graph.CombineLists":    {"combineLists", "members"},
 	"Graph.IntersectMany":   {"intersectMany"},
-	"Graph.DeleteVertex":    {"deleteVertex"},
-	"Graph.HideVertex":      {"hideVertex"},
-	"Graph.UnhideVertex":    {"unhideVertex"},
+	"Graph.DeleteVertex":    {"deleteVertex", "deleteVertices"},
+	"Graph.HideVertex":      {"hideVertex", "hideVertices"},
+	"Graph.UnhideVertex":    {"unhideVertex", "unhideVertices"},
 	"Graph.ClearEdges":      {"clearEdges"},
-	"Graph.GetVertexJob":    {"getVertexJob"},
+	"Graph.GetVertexJob":    {"getVertexJob", "getVertexJobs"},
 	"Graph.ListJobs":        {"listJobs"},
 	"Counters.IncrBy":       {"incrBy"},
 	"Counters.IncrByBatch":  {"incrByBatch"},
@@ -66,7 +66,7 @@ func applicationRPCs() map[string]protoreflect.MethodDescriptor {
 
 // All clients use the same method names, apart from their casing.
 func testMethodNames(sc *scenario) {
-	want := []string{"waitForJob"} // It has no RPC of its own.
+	want := []string{"waitForJob", "waitForJobs"} // They have no RPC of their own.
 	for _, methods := range typedMethods {
 		want = append(want, methods...)
 	}

@@ -72,6 +72,7 @@ func TestClients(t *testing.T) {
 		s.run(t, "MethodNames", testMethodNames)
 		s.run(t, "Fields", testFields)
 		s.run(t, "MaxStaleness", testMaxStaleness)
+		s.run(t, "JobOfList", testJobOfList)
 		s.run(t, "Fallback", testFallback)
 		s.run(t, "SharedWaiting", testSharedWaiting)
 		s.run(t, "OneShardDown", testOneShardDown)
@@ -96,6 +97,9 @@ func TestClients(t *testing.T) {
 		s.run(t, "DNSName", testDNSName)
 		s.run(t, "KeyWithoutTLS", testKeyWithoutTLS)
 		s.run(t, "Watch", testWatch)
+		s.run(t, "Quotas", testQuotas)
+		s.run(t, "PartialUpdates", testPartialUpdates)
+		s.run(t, "Jobs", testJobs)
 		s.run(t, "AnonymousFeed", testAnonymousFeed)
 		s.run(t, "Tracing", func(sc *scenario) { testTracing(sc, traces) })
 		s.run(t, "Bench", testBench)
@@ -484,5 +488,5 @@ func (a actor) wantChanges(w *watch, want []protocol.Change) {
 }
 
 func (a actor) added(user, note int) protocol.Change {
-	return protocol.Change{Kind: "EDGE_ADDED", Src: a.user(user), Dst: a.note(note)}
+	return protocol.Change{Kind: "EDGE_ADDED", Cause: "APPLICATION", Src: a.user(user), Dst: a.note(note)}
 }

@@ -22,19 +22,23 @@ func decimal(n int64) string { return strconv.FormatInt(n, 10) }
 // call performs an operation that has a deadline and one response.
 func call(ctx context.Context, c *client.Client, req protocol.Request) (protocol.Response, error) {
 	edge := client.E(vertex(req.Src), req.Type, vertex(req.Dst)).WithLabels(req.Labels...)
+	edge.Properties = req.Properties
 	list := client.List{Vertex: vertex(req.Vertex), Type: req.Type, Incoming: req.In}
 	counter := vertex(req.Vertex).Metric(req.Metric)
 
 	switch req.Op {
 	case "add":
 		r, err := c.AddEdge(ctx, edge, writeOptions(req)...)
-		return protocol.Response{Changed: r.Changed, Count: edgeCount(r)}, err
+		return protocol.Response{Changed: r.Changed, Count: edgeCount(r), Quota: quotaStatus(r.Quota)}, err
+	case "update":
+		r, err := c.UpdateEdge(ctx, edge, writeOptions(req)...)
+		return protocol.Response{Changed: r.Changed}, err
 	case "delete":
 		r, err := c.DeleteEdge(ctx, edge, writeOptions(req)...)
 		return protocol.Response{Changed: r.Changed, Count: edgeCount(r)}, err
 	case "toggle":
 		r, err := c.ToggleEdge(ctx, edge, writeOptions(req)...)
-		return protocol.Response{Exists: r.Created, Count: edgeCount(r)}, err
+		return protocol.Response{Exists: r.Created, Count: edgeCount(r), Quota: quotaStatus(r.Quota)}, err
 	case "has":
 		exists, err := c.HasEdge(ctx, edge)
 		return protocol.Response{Exists: exists}, err
@@ -50,18 +54,27 @@ func call(ctx context.Context, c *client.Client, req protocol.Request) (protocol
 	case "feed":
 		return feed(ctx, c, req)
 	case "mutate":
-		results, err := mutate(ctx, c, req.Mutations)
+		results, err := mutate(ctx, c, req)
 		return protocol.Response{Results: results}, err
 	case "incr":
 		delta, err := strconv.ParseInt(req.Delta, 10, 64)
 		if err != nil {
 			return protocol.Response{}, err
 		}
-		r, err := c.IncrBy(ctx, counter, delta)
-		return protocol.Response{Value: decimal(r.Value)}, err
+		r, err := c.IncrBy(ctx, counter, delta, writeOptions(req)...)
+		return protocol.Response{Value: decimal(r.Value), Quota: quotaStatus(r.Quota)}, err
 	case "get":
 		value, err := c.GetCounter(ctx, counter)
 		return protocol.Response{Value: decimal(value)}, err
+	case "job":
+		rejected, err := runJob(ctx, c, req)
+		return protocol.Response{Results: rejected}, err
+	case "clear":
+		list.Since, list.Until = req.Since, req.Until
+		if _, err := c.ClearEdges(ctx, list); err != nil {
+			return protocol.Response{}, err
+		}
+		return protocol.Response{}, c.WaitForClear(ctx, list)
 	}
 
 	return protocol.Response{}, fmt.Errorf("unknown operation %q", req.Op)
@@ -72,6 +85,12 @@ func writeOptions(req protocol.Request) []client.WriteOption {
 	if req.ReturnCount {
 		opts = append(opts, client.ReturnCount())
 	}
+	if req.AsImport {
+		opts = append(opts, client.AsImport())
+	}
+	if len(req.UpdateMask) > 0 {
+		opts = append(opts, client.WithUpdateMask(updateMask(req.Update)...))
+	}
 	if q := req.Quota; q != nil {
 		opts = append(opts, client.WithQuota(client.Quota{
 			Name:   q.Name,
@@ -80,6 +99,27 @@ func writeOptions(req protocol.Request) []client.WriteOption {
 		}))
 	}
 	return opts
+}
+
+func updateMask(u protocol.Update) []client.EdgeField {
+	fields := map[string]client.EdgeField{
+		"TIME":       client.FieldTime,
+		"PROPERTIES": client.FieldProperties,
+		"LABELS":     client.FieldLabels,
+		"EXPIRE_AT":  client.FieldExpireAt,
+	}
+	var mask []client.EdgeField
+	for _, name := range u.UpdateMask {
+		mask = append(mask, fields[name])
+	}
+	return mask
+}
+
+func quotaStatus(q *client.QuotaStatus) *protocol.QuotaStatus {
+	if q == nil {
+		return nil
+	}
+	return &protocol.QuotaStatus{Remaining: q.Remaining, ResetAt: q.ResetAt}
 }
 
 func edgeCount(r client.EdgeResult) string {
@@ -152,15 +192,16 @@ func feed(ctx context.Context, c *client.Client, req protocol.Request) (protocol
 	return resp, err
 }
 
-func mutate(ctx context.Context, c *client.Client, items []protocol.Mutation) ([]string, error) {
+func mutate(ctx context.Context, c *client.Client, req protocol.Request) ([]string, error) {
 	ops := map[string]client.Op{"add": client.Add, "delete": client.Delete, "update": client.Update}
 	var mutations []client.Mutation
-	for _, m := range items {
+	for _, m := range req.Mutations {
 		edge := client.E(vertex(m.Src), m.Type, vertex(m.Dst))
-		mutations = append(mutations, client.Mutation{Op: ops[m.Op], Edge: edge})
+		edge.Properties = m.Properties
+		mutations = append(mutations, client.Mutation{Op: ops[m.Op], Edge: edge, UpdateMask: updateMask(m.Update)})
 	}
 
-	results, err := c.MutateEdges(ctx, mutations)
+	results, err := c.MutateEdges(ctx, mutations, writeOptions(req)...)
 	failed, partial := errors.AsType[*client.BatchError](err)
 	if err != nil && !partial {
 		return nil, err
@@ -180,6 +221,36 @@ func mutate(ctx context.Context, c *client.Client, items []protocol.Mutation) ([
 	return out, nil
 }
 
+// runJob starts a job for a list and waits for it. It returns the rejected vertices.
+func runJob(ctx context.Context, c *client.Client, req protocol.Request) ([]string, error) {
+	start := map[string]func(context.Context, []client.Vertex) (client.SetJob, error){
+		"hide":   c.HideVertices,
+		"unhide": c.UnhideVertices,
+		"delete": c.DeleteVertices,
+	}[req.Method]
+	if start == nil {
+		return nil, fmt.Errorf("unknown job %q", req.Method)
+	}
+
+	var vertices []client.Vertex
+	for _, text := range req.Vertices {
+		vertices = append(vertices, vertex(text))
+	}
+	job, err := start(ctx, vertices)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := c.WaitForJobs(ctx, job.Unfinished); err != nil {
+		return nil, err
+	}
+
+	var rejected []string
+	for _, r := range job.Rejected {
+		rejected = append(rejected, r.Vertex.String()+" "+r.Reason)
+	}
+	return rejected, nil
+}
+
 // watch reports changes until the watch fails.
 func watch(ctx context.Context, c *client.Client, req protocol.Request, respond func(protocol.Response)) error {
 	started := false
@@ -195,9 +266,10 @@ func watch(ctx context.Context, c *client.Client, req protocol.Request, respond 
 
 		for _, change := range batch.Changes {
 			respond(protocol.Response{Change: &protocol.Change{
-				Kind: change.Kind.String(),
-				Src:  change.Edge.Src.String(),
-				Dst:  change.Edge.Dst.String(),
+				Kind:  change.Kind.String(),
+				Cause: change.Cause.String(),
+				Src:   change.Edge.Src.String(),
+				Dst:   change.Edge.Dst.String(),
 			}})
 		}
 	}

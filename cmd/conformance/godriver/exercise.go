@@ -103,13 +103,14 @@ func (x *exerciser) writes(ctx context.Context, method string) {
 	case "addEdge":
 		x.add(x.c.AddEdge(ctx, x.edge, single(client.WithQuota(x.quota), client.AllowOld(), client.WithUpsert())...))
 	case "updateEdge":
-		x.add(x.c.UpdateEdge(ctx, x.edge, single(client.AllowOld())...))
+		x.add(x.c.UpdateEdge(ctx, x.edge, single(client.AllowOld(), client.WithUpdateMask(client.FieldTime))...))
 	case "toggleEdge":
 		x.add(x.c.ToggleEdge(ctx, x.edge, single(client.WithQuota(x.quota))...))
 	case "deleteEdge":
 		x.add(x.c.DeleteEdge(ctx, x.edge, single(client.AllowOld(), client.DeleteAt(x.time))...))
 	case "mutateEdges":
 		m := client.Mutation{Op: client.Add, Edge: x.edge, Quota: x.quota, If: []client.Condition{x.condition}}
+		m.UpdateMask = []client.EdgeField{client.FieldTime}
 		x.add(x.c.MutateEdges(ctx, []client.Mutation{m}, batch(client.AllowOld(), client.AsImport())...))
 	}
 }
@@ -195,6 +196,8 @@ func (x *exerciser) queries(ctx context.Context, method string) {
 }
 
 func (x *exerciser) jobs(ctx context.Context, method string) {
+	vertices := []client.Vertex{x.vertex, client.V("user", "bob"), client.V("user", "eve")}
+
 	switch method {
 	case "deleteVertex":
 		x.add(x.c.DeleteVertex(ctx, x.vertex))
@@ -202,8 +205,17 @@ func (x *exerciser) jobs(ctx context.Context, method string) {
 		x.add(x.c.HideVertex(ctx, x.vertex))
 	case "unhideVertex":
 		x.add(x.c.UnhideVertex(ctx, x.vertex))
+	case "deleteVertices":
+		x.add(x.c.DeleteVertices(ctx, vertices))
+	case "hideVertices":
+		x.add(x.c.HideVertices(ctx, vertices))
+	case "unhideVertices":
+		x.add(x.c.UnhideVertices(ctx, vertices))
 	case "clearEdges":
-		x.add(x.c.ClearEdges(ctx, client.List{Vertex: x.vertex, Type: "follow", Incoming: true, Until: x.time}))
+		list := client.List{Vertex: x.vertex, Type: "follow", Incoming: true, Since: x.time, Until: x.time}
+		x.add(x.c.ClearEdges(ctx, list))
+	case "getVertexJobs":
+		x.add(x.c.GetVertexJobs(ctx, vertices))
 	case "getVertexJob":
 		x.add(x.c.GetVertexJob(ctx, x.vertex))
 		x.add(x.c.GetClearJob(ctx, x.list))

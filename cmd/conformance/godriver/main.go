@@ -33,7 +33,9 @@ func main() {
 		go func() {
 			resp, err := d.handle(req)
 			if err != nil {
-				resp = protocol.Response{Error: describe(err)}
+				failure := describe(err)
+				failure.Quota = resp.Quota // The result of a rejected write has the state of its quota.
+				resp = protocol.Response{Error: failure}
 			}
 			d.respond(req, resp)
 		}()

@@ -2,7 +2,10 @@
 // proto/clients/README.md describes the operations and their fields.
 package protocol
 
-import "fmt"
+import (
+	"fmt"
+	"time"
+)
 
 // Request is one line of a driver's standard input. Vertices have the form "type:id".
 type Request struct {
@@ -32,6 +35,8 @@ type Request struct {
 	ReturnCount bool       `json:"return_count,omitempty"`
 	Quota       *Quota     `json:"quota,omitempty"`
 	Mutations   []Mutation `json:"mutations,omitempty"`
+	AsImport    bool       `json:"as_import,omitempty"`
+	Update
 
 	Vertex     string   `json:"vertex,omitempty"`
 	In         bool     `json:"in,omitempty"`
@@ -42,6 +47,10 @@ type Request struct {
 	Metric     string   `json:"metric,omitempty"`
 	Delta      string   `json:"delta,omitempty"`
 	FromOldest bool     `json:"from_oldest,omitempty"`
+
+	Vertices []string  `json:"vertices,omitempty"`
+	Since    time.Time `json:"since,omitzero"`
+	Until    time.Time `json:"until,omitzero"`
 
 	Load
 }
@@ -57,11 +66,24 @@ type Load struct {
 	Rate    int  `json:"rate,omitempty"`
 }
 
-// Quota is the quota of an "add" request.
+// Update holds the fields of an "update" request or mutation.
+type Update struct {
+	Properties map[string]string `json:"properties,omitempty"`
+	// UpdateMask has names such as "TIME".
+	UpdateMask []string `json:"update_mask,omitempty"`
+}
+
+// Quota is the quota of an "add", "toggle" or "incr" request.
 type Quota struct {
 	Name          string `json:"name"`
 	Limit         int64  `json:"limit"`
 	PeriodSeconds int64  `json:"period_seconds"`
+}
+
+// QuotaStatus is what a write with a quota reports.
+type QuotaStatus struct {
+	Remaining int64     `json:"remaining"`
+	ResetAt   time.Time `json:"reset_at"`
 }
 
 // Mutation is an item of a "mutate" request. Op is "add", "delete" or "update".
@@ -70,6 +92,7 @@ type Mutation struct {
 	Type string `json:"type"`
 	Src  string `json:"src"`
 	Dst  string `json:"dst"`
+	Update
 }
 
 // Response is one line of a driver's standard output.
@@ -92,15 +115,17 @@ type Response struct {
 	Calls   int64    `json:"calls,omitempty"`
 	Millis  float64  `json:"millis,omitempty"`
 
-	Failures int64  `json:"failures,omitempty"`
-	Dump     string `json:"dump,omitempty"`
+	Quota    *QuotaStatus `json:"quota,omitempty"`
+	Failures int64        `json:"failures,omitempty"`
+	Dump     string       `json:"dump,omitempty"`
 }
 
 // Change is a change that a "watch" request reports.
 type Change struct {
-	Kind string `json:"kind"`
-	Src  string `json:"src"`
-	Dst  string `json:"dst"`
+	Kind  string `json:"kind"`
+	Cause string `json:"cause"`
+	Src   string `json:"src"`
+	Dst   string `json:"dst"`
 }
 
 // Error describes a failed request. Kind is derived from the type of the client's error.
@@ -109,6 +134,8 @@ type Error struct {
 	Reason   string            `json:"reason,omitempty"`
 	Message  string            `json:"message"`
 	Metadata map[string]string `json:"metadata,omitempty"`
+	// Quota is set if Kind is "quota_exceeded".
+	Quota *QuotaStatus `json:"quota,omitempty"`
 }
 
 func (e *Error) Error() string {

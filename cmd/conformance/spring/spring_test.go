@@ -94,6 +94,7 @@ func (s *system) test(t *testing.T) bool {
 		t.Run("cookie", s.testCookie) &&
 		t.Run("trace", s.testTrace) &&
 		t.Run("snapshot", s.testSnapshot) &&
+		t.Run("import and unhide", s.testImportAndUnhide) &&
 		t.Run("asynchronous reads", s.testAsynchronousReads) &&
 		t.Run("killed node", s.testKilledNode) &&
 		t.Run("lost quorum", s.testLostQuorum)
@@ -236,6 +237,24 @@ func (s *system) testSnapshot(t *testing.T) {
 	})
 	must(t, fan.expect("PUT", "/notes/41/like", `{"changed": true}`))
 	s.waitForNotifications(t, "6", []like{{"7", "40"}, {"7", "41"}})
+}
+
+// The imported like has no notification, so the unique key cannot hide one that the unhide causes. Both likes
+// come from one user, so their events are handled in order.
+func (s *system) testImportAndUnhide(t *testing.T) {
+	must(t, s.user("10").run(
+		step{"PUT", "/notes/60", `{"changed": true}`},
+		step{"PUT", "/notes/61", `{"changed": true}`},
+	))
+	old := client.Mutation{Op: client.Add, Edge: client.E(client.V("user", "11"), "like", client.V("note", "60"))}
+	_, err := s.cluster.Client.MutateEdges(t.Context(), []client.Mutation{old}, client.AsImport())
+	must(t, err)
+
+	s.cluster.CLI(t, "vertex", "hide", "user:11", "--wait")
+	s.cluster.CLI(t, "vertex", "unhide", "user:11", "--wait")
+
+	must(t, s.user("11").expect("PUT", "/notes/61/like", `{"changed": true}`))
+	s.waitForNotifications(t, "10", []like{{"11", "61"}})
 }
 
 func (s *system) testAsynchronousReads(t *testing.T) {

@@ -14,7 +14,7 @@ import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from datetime import timedelta
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -64,8 +64,19 @@ def with_count(response: Json, count: int | None) -> Json:
     return response if count is None else {**response, "count": str(count)}
 
 
+def with_quota(response: Json, quota: liana.QuotaStatus | liana.QuotaExceededError | None) -> Json:
+    if quota is None:
+        return response
+    return {**response, "quota": {"remaining": quota.remaining, "reset_at": quota.reset_at.isoformat()}}
+
+
 def quota_of(fields: Json) -> liana.Quota:
     return liana.Quota(fields["name"], fields["limit"], timedelta(seconds=fields["period_seconds"]))
+
+
+def update_of(r: Json) -> Json:
+    mask = [liana.EdgeField[name] for name in r.get("update_mask", [])]
+    return {"properties": r.get("properties"), "update_mask": mask or None}
 
 
 def dump_error(error: liana.LianaError) -> str:
@@ -114,7 +125,8 @@ class Driver:
             response = await self.execute(request)
         except liana.LianaError as e:
             kind = next((name for cls, name in KINDS.items() if isinstance(e, cls)), "other")
-            response = {"error": {"kind": kind, "reason": e.reason, "message": e.message, "metadata": e.metadata}}
+            error = {"kind": kind, "reason": e.reason, "message": e.message, "metadata": e.metadata}
+            response = {"error": with_quota(error, e if isinstance(e, liana.QuotaExceededError) else None)}
         except Exception as e:
             response = {"error": {"kind": "other", "message": repr(e)}}
         self.reply(request, response)
@@ -156,21 +168,23 @@ class Driver:
     async def call(self, c: Any, r: Json) -> Json:
         src, edge_type, dst, vertex, metric = (r.get(key, "") for key in ("src", "type", "dst", "vertex", "metric"))
         labels, counted, incoming = r.get("labels") or [], r.get("return_count", False), r.get("in", False)
+        quota = quota_of(r["quota"]) if r.get("quota") else None
 
         result: Any
         match r["op"]:
             case "token":
                 return {"token": c.token}
             case "add":
-                quota = quota_of(r["quota"]) if r.get("quota") else None
                 result = await value(c.add_edge(src, edge_type, dst, labels=labels, quota=quota, return_count=counted))
-                return with_count({"changed": result.changed}, result.count)
+                return with_quota(with_count({"changed": result.changed}, result.count), result.quota)
+            case "update":
+                return {"changed": (await value(c.update_edge(src, edge_type, dst, **update_of(r)))).changed}
             case "delete":
                 result = await value(c.delete_edge(src, edge_type, dst, labels=labels, return_count=counted))
                 return with_count({"changed": result.changed}, result.count)
             case "toggle":
-                result = await value(c.toggle_edge(src, edge_type, dst, return_count=counted))
-                return with_count({"exists": result.exists}, result.count)
+                result = await value(c.toggle_edge(src, edge_type, dst, quota=quota, return_count=counted))
+                return with_quota(with_count({"exists": result.exists}, result.count), result.quota)
             case "has":
                 return {"exists": await value(c.has_edge(src, edge_type, dst))}
             case "count":
@@ -189,11 +203,21 @@ class Driver:
                     "metrics": [str(n) for n in result.metrics[metric]],
                 }
             case "mutate":
-                return {"results": await self.mutate(c, r.get("mutations") or [])}
+                return {"results": await self.mutate(c, r.get("mutations") or [], r.get("as_import", False))}
             case "incr":
-                return {"value": str((await value(c.incr_by(vertex, metric, int(r.get("delta") or 0)))).value)}
+                result = await value(c.incr_by(vertex, metric, int(r.get("delta") or 0), quota=quota))
+                return with_quota({"value": str(result.value)}, result.quota)
             case "get":
                 return {"value": str(await value(c.get_counter(vertex, metric)))}
+            case "job":
+                result = await value(getattr(c, r["method"] + "_vertices")(r.get("vertices", [])))
+                await value(c.wait_for_jobs(result.unfinished))
+                return {"results": [f"{item.vertex} {item.reason}" for item in result.rejected]}
+            case "clear":
+                since, until = (datetime.strptime(r[key], "%Y-%m-%dT%H:%M:%S%z") for key in ("since", "until"))
+                await value(c.clear_edges(vertex, edge_type, incoming=incoming, since=since, before=until))
+                await value(c.wait_for_job(vertex))
+                return {}
             case "exercise":
                 return {"dump": await self.exercise(c, r["method"])}
             case "load":
@@ -203,11 +227,11 @@ class Driver:
 
         raise ValueError(f"unknown op {r['op']}")
 
-    async def mutate(self, c: Any, items: list[Json]) -> list[str]:
-        mutations = [liana.Mutation(m["op"], m["src"], m["type"], m["dst"]) for m in items]
+    async def mutate(self, c: Any, items: list[Json], as_import: bool) -> list[str]:
+        mutations = [liana.Mutation(m["op"], m["src"], m["type"], m["dst"], **update_of(m)) for m in items]
         outcomes = {}
         try:
-            results = dict(enumerate(await value(c.mutate_edges(mutations))))
+            results = dict(enumerate(await value(c.mutate_edges(mutations, as_import=as_import))))
         except liana.BatchError as e:
             results = e.results
             outcomes = {i: error.reason for i, error in e.errors.items()}
@@ -260,7 +284,8 @@ class Driver:
                 self.reply(r, {"started": True})
             for change in batch.changes:
                 src, dst = (str(change.edge.src), str(change.edge.dst)) if change.edge else ("", "")
-                self.reply(r, {"change": {"kind": change.kind.name, "src": src, "dst": dst}})
+                fields = {"kind": change.kind.name, "cause": change.cause.name, "src": src, "dst": dst}
+                self.reply(r, {"change": fields})
 
     async def bench(self, r: Json) -> Json:
         if not r.get("stubs"):

@@ -10,6 +10,7 @@ Options = dict[str, Any]
 
 TIME = datetime(2024, 1, 2, 3, 4, 5, 6, timezone.utc)
 USER, NOTE = "user:1", "note:2"
+VERTICES = [USER, NOTE, "user:3"]
 EDGE = (USER, "like", NOTE)
 ID_LISTS: list[list[int | str]] = [[1], ["a"]]
 QUOTA = liana.Quota("daily", 5, timedelta(days=1), timedelta(hours=8))
@@ -38,6 +39,9 @@ WATCH: Options = {
 LIST = liana.EdgeList(NOTE, "like", **FILTER)
 STEP = liana.Step("like", order=liana.Order.OLDEST_FIRST, limit=5, **FILTER)
 MUTATION = liana.Mutation("add", *EDGE, labels=["heart"], quota=QUOTA, conditions=CONDITIONS, **DETAILS)
+MASK = [liana.EdgeField.TIME]
+UPDATE = liana.Mutation("update", *EDGE, update_mask=MASK)
+IMPORT: Options = {"request_id": "r", "as_import": True}
 
 
 def call(*args: Any, **options: Any) -> Callable[[Any], Any]:
@@ -46,10 +50,10 @@ def call(*args: Any, **options: Any) -> Callable[[Any], Any]:
 
 EXERCISES = {
     "add_edge": [call(*EDGE, labels=["heart"], upsert=True, quota=QUOTA, allow_old=True, **DETAILS, **WRITE)],
-    "update_edge": [call(*EDGE, labels=["heart"], allow_old=True, **DETAILS, **WRITE)],
+    "update_edge": [call(*EDGE, labels=["heart"], update_mask=MASK, allow_old=True, **DETAILS, **WRITE)],
     "toggle_edge": [call(*EDGE, label="heart", quota=QUOTA, **DETAILS, **WRITE)],
     "delete_edge": [call(*EDGE, labels=["heart"], time=TIME, allow_old=True, **WRITE)],
-    "mutate_edges": [call([MUTATION, MUTATION], allow_old=True, **BATCH)],
+    "mutate_edges": [call([MUTATION, UPDATE], allow_old=True, as_import=True, **BATCH)],
     "get_edge": [call(*EDGE)],
     "has_edge": [call(*EDGE)],
     "has_edges": [call([("user", ids[0])], "like", [("note", ids[0])], details=True) for ids in ID_LISTS],
@@ -67,15 +71,19 @@ EXERCISES = {
     "delete_vertex": [call(USER)],
     "hide_vertex": [call(USER)],
     "unhide_vertex": [call(USER)],
-    "clear_edges": [call(NOTE, "like", incoming=True, before=TIME)],
+    "delete_vertices": [call(VERTICES)],
+    "hide_vertices": [call(VERTICES)],
+    "unhide_vertices": [call(VERTICES)],
+    "clear_edges": [call(NOTE, "like", incoming=True, since=TIME, before=TIME)],
     "get_vertex_job": [call(USER, "like")],
+    "get_vertex_jobs": [call(VERTICES)],
     "list_jobs": [call()],
     "incr_by": [call(request_id="r", **counter, **INCREMENT) for counter in COUNTERS],
-    "incr_by_batch": [call([liana.Increment(**counter, **INCREMENT) for counter in COUNTERS], request_id="r")],
+    "incr_by_batch": [call([liana.Increment(**counter, **INCREMENT) for counter in COUNTERS], **IMPORT)],
     "get_counter": [call(**counter) for counter in COUNTERS],
     "get_counters": [call([liana.CounterRef(**counter) for counter in COUNTERS])],
     "get_metrics": [call(NOTE, ["views"])],
-    "set_counter": [call(value=3, expire_at=TIME, request_id="r", **counter) for counter in COUNTERS],
-    "delete_counter": [call(request_id="r", **counter) for counter in COUNTERS],
+    "set_counter": [call(value=3, expire_at=TIME, **IMPORT, **counter) for counter in COUNTERS],
+    "delete_counter": [call(**IMPORT, **counter) for counter in COUNTERS],
     "watch": [call(from_oldest=True, complete_after=TIME, **WATCH), call(resume_token="t")],
 }

@@ -100,6 +100,23 @@ def test_batch_keeps_earlier_results() -> None:
     assert script.requests[0].mutations == script.requests[1].mutations
 
 
+def test_batch_keeps_the_quota_of_each_item() -> None:
+    first = outcomes(pb.CHANGED, pb.INVERSE_PENDING, pb.FAILED)
+    for i in (0, 1):
+        first.quotas[i].CopyFrom(pb.QuotaStatus(remaining=2, reset_at=7))
+    last = outcomes(pb.FAILED, pb.FAILED, pb.CHANGED)
+    with pytest.raises(liana.BatchError) as caught:
+        Script(first, last, rejection("FORBIDDEN")).client.mutate_edges(likes(1, 2, 3))
+    results, errors = caught.value.results, caught.value.errors
+    assert (results[0].quota.remaining, results[2].quota) == (2, None)
+    assert errors[1].metadata == {"remaining": "2", "reset_at": "7"}
+
+
+def test_empty_update_mask_is_not_sent() -> None:
+    with pytest.raises(liana.InvalidError, match="update_mask"):
+        Script().client.update_edge("user:1", "like", "note:1", update_mask=[])
+
+
 def test_batch_is_not_reordered() -> None:
     with pytest.raises(liana.BatchError) as caught:
         Script(outcomes(pb.FAILED, pb.CHANGED)).client.mutate_edges(likes(1, 1))

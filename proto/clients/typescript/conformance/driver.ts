@@ -30,16 +30,22 @@ interface Request {
   type: string;
   dst: string;
   labels?: string[];
+  properties?: Record<string, string>;
+  update_mask?: Exclude<liana.EdgeField, "UNRECOGNIZED">[];
+  as_import?: boolean;
   return_count?: boolean;
   quota?: { name: string; limit: number; period_seconds: number };
   vertex: string;
+  vertices?: string[];
+  since: string;
+  until: string;
   in?: boolean;
   page_size?: number;
   viewer?: string;
   vertex_type: string;
   ids?: string[];
   metric: string;
-  mutations?: { op: string; type: string; src: string; dst: string }[];
+  mutations?: Pick<Request, "op" | "type" | "src" | "dst" | "properties" | "update_mask">[];
   delta?: string;
   from_oldest?: boolean;
   stubs?: boolean;
@@ -78,6 +84,10 @@ function parseVertex(text = ""): liana.Vertex {
 
 function parseEdge({ src, type, dst }: Pick<Request, "src" | "type" | "dst">): liana.EdgeKey {
   return { src: parseVertex(src), type, dst: parseVertex(dst) };
+}
+
+function describeQuota(quota: Pick<liana.QuotaExceededError, "remaining" | "resetAt"> | undefined) {
+  return quota && { remaining: Number(quota.remaining), reset_at: quota.resetAt };
 }
 
 function respond(id: number, fields: object): void {
@@ -126,7 +136,8 @@ async function call(api: liana.Api, r: Request): Promise<object> {
   const timeoutMs = r.timeout_ms || 5000;
   const read = { timeoutMs, linearizable: r.linearizable, maxStalenessMs: r.max_staleness_ms };
   const write = { timeoutMs, returnCount: r.return_count };
-  const edge = { ...parseEdge(r), labels: r.labels };
+  const edge = { ...parseEdge(r), labels: r.labels, properties: r.properties };
+  const quota = r.quota && { name: r.quota.name, limit: r.quota.limit, periodSeconds: r.quota.period_seconds };
   const list = { vertex: parseVertex(r.vertex), type: r.type, direction: r.in ? "IN" : "OUT", ...read } as const;
   const counter = { vertex: list.vertex, metric: r.metric };
 
@@ -136,17 +147,18 @@ async function call(api: liana.Api, r: Request): Promise<object> {
     case "load":
       return load(api, r, timeoutMs);
     case "add": {
-      const quota = r.quota && { name: r.quota.name, limit: r.quota.limit, periodSeconds: r.quota.period_seconds };
-      const { changed, count } = await api.addEdge(edge, { ...write, quota });
-      return { changed, count };
+      const result = await api.addEdge(edge, { ...write, quota });
+      return { changed: result.changed, count: result.count, quota: describeQuota(result.quota) };
     }
+    case "update":
+      return { changed: (await api.updateEdge(edge, { timeoutMs, updateMask: r.update_mask })).changed };
     case "delete": {
       const { changed, count } = await api.deleteEdge(edge, write);
       return { changed, count };
     }
     case "toggle": {
-      const { exists, count } = await api.toggleEdge(edge, write);
-      return { exists, count };
+      const result = await api.toggleEdge(edge, { ...write, quota });
+      return { exists: result.exists, count: result.count, quota: describeQuota(result.quota) };
     }
     case "has":
       return { exists: await api.hasEdge(edge, read) };
@@ -171,8 +183,11 @@ async function call(api: liana.Api, r: Request): Promise<object> {
       const batch = (r.mutations ?? []).map((m) => ({
         ...parseEdge(m),
         op: m.op.toUpperCase() as liana.Mutation["op"],
+        properties: m.properties,
+        updateMask: m.update_mask,
       }));
-      const results = await api.mutateEdges(batch, { timeoutMs }).catch((error: unknown) => {
+      const cause = r.as_import ? "IMPORT" : undefined;
+      const results = await api.mutateEdges(batch, { timeoutMs, cause }).catch((error: unknown) => {
         if (error instanceof liana.BatchError) return (error as liana.BatchError<liana.MutationResult>).results;
         throw error;
       });
@@ -180,18 +195,32 @@ async function call(api: liana.Api, r: Request): Promise<object> {
         result instanceof liana.LianaError ? result.reason : result.changed ? "CHANGED" : "UNCHANGED";
       return { results: results.map(describe) };
     }
-    case "incr":
-      return { value: (await api.incrBy(counter, BigInt(r.delta ?? 0), { timeoutMs })).value };
+    case "incr": {
+      const result = await api.incrBy(counter, BigInt(r.delta ?? 0), { timeoutMs, quota });
+      return { value: result.value, quota: describeQuota(result.quota) };
+    }
     case "get":
       return { value: await api.getCounter(counter, read) };
+    case "job": {
+      const start = `${r.method as "hide" | "unhide" | "delete"}Vertices` as const;
+      const job = await api[start]((r.vertices ?? []).map(parseVertex), { timeoutMs });
+      await api.waitForJobs(job.unfinished, { timeoutMs });
+      return { results: job.rejected.map(({ vertex, reason }) => `${vertex.type}:${vertex.id} ${reason}`) };
+    }
+    case "clear": {
+      const { vertex, type, direction } = list;
+      await api.clearEdges({ vertex, type, direction, since: new Date(r.since), before: new Date(r.until), timeoutMs });
+      await api.waitForJob(vertex, { timeoutMs });
+      return {};
+    }
     case "watch": {
       let started = false;
       const query = { edgeTypes: r.type ? [r.type] : [], start: r.from_oldest ? "OLDEST" : "NOW" } as const;
       for await (const { changes } of api.watch(query)) {
         if (!started) respond(r.id, { started: (started = true) });
-        for (const { kind, edge } of changes) {
+        for (const { kind, cause, edge } of changes) {
           const [src, dst] = [edge?.src, edge?.dst].map((v) => v && `${v.type}:${v.id}`);
-          respond(r.id, { change: { kind, src, dst } });
+          respond(r.id, { change: { kind, cause, src, dst } });
         }
       }
       throw new Error("the watch ended");
@@ -271,7 +300,8 @@ async function bench(r: Request): Promise<object> {
 function describeError(error: Error): object {
   const kind = errorKinds.find(([, errorClass]) => error instanceof errorClass)?.[0] ?? "other";
   const { reason, metadata } = error instanceof liana.LianaError ? error : { reason: "", metadata: {} };
-  return { kind, reason, message: error.message, metadata };
+  const quota = error instanceof liana.QuotaExceededError ? describeQuota(error) : undefined;
+  return { kind, reason, message: error.message, metadata, quota };
 }
 
 const inFlight = new Set<Promise<unknown>>();

@@ -6,12 +6,15 @@ import * as liana from "../src";
 
 const user = liana.vertex("user", 1);
 const note = liana.vertex("note", 2);
+const vertices = [user, note, liana.vertex("user", 3)];
 const time = liana.toDate(1_700_000_000_000_001n);
 const expireAt = liana.toDate(4_000_000_000_000_001n);
 const edge = { src: user, type: "like", dst: note, time, expireAt, properties: { k: "v" }, labels: ["label"] };
 const quota = { name: "quota", limit: 5, periodSeconds: 60, utcOffsetSeconds: 3600 };
 const conditions = [{ type: "block", reverse: true, absent: true }];
 const requestId = "request";
+const updateMask = ["TIME"] as const;
+const imported = { requestId, cause: "IMPORT" } as const;
 const batchWrite = { wait: "FORWARD", requestId, allow1970: true } as const;
 const write = { ...batchWrite, returnCount: true, conditions };
 const window = { since: time, until: expireAt, allow1970: true };
@@ -32,11 +35,15 @@ async function first<T>(items: AsyncIterable<T>, wanted = (_: T) => true): Promi
 
 const calls: Record<keyof liana.Api, (api: liana.Api, read: liana.ReadOptions) => Promise<unknown>[]> = {
   addEdge: (api) => [api.addEdge(edge, { ...write, quota, upsert: true, allowOld: true })],
-  updateEdge: (api) => [api.updateEdge(edge, { ...write, allowOld: true })],
+  updateEdge: (api) => [api.updateEdge(edge, { ...write, updateMask, allowOld: true })],
   toggleEdge: (api) => [api.toggleEdge(edge, { ...write, quota })],
   deleteEdge: (api) => [api.deleteEdge(edge, { ...write, time, allowOld: true })],
   mutateEdges: (api) => [
-    api.mutateEdges([{ op: "ADD", ...edge, quota, conditions }], { ...batchWrite, allowOld: true }),
+    api.mutateEdges([{ op: "ADD", ...edge, quota, conditions, updateMask }], {
+      ...batchWrite,
+      ...imported,
+      allowOld: true,
+    }),
   ],
   getEdge: (api, read) => [api.getEdge(edge, read)],
   hasEdge: (api, read) => [api.hasEdge(edge, read)],
@@ -71,18 +78,22 @@ const calls: Record<keyof liana.Api, (api: liana.Api, read: liana.ReadOptions) =
   deleteVertex: (api) => [api.deleteVertex(user)],
   hideVertex: (api) => [api.hideVertex(user)],
   unhideVertex: (api) => [api.unhideVertex(user)],
-  clearEdges: (api) => [api.clearEdges({ vertex: note, type: "like", direction: "IN", before: time })],
+  deleteVertices: (api) => [api.deleteVertices(vertices)],
+  hideVertices: (api) => [api.hideVertices(vertices)],
+  unhideVertices: (api) => [api.unhideVertices(vertices)],
+  clearEdges: (api) => [api.clearEdges({ vertex: note, type: "like", direction: "IN", since: time, before: expireAt })],
   getVertexJob: (api) => [api.getVertexJob(user, { type: "like" })],
   waitForJob: (api) => [api.waitForJob(user, { type: "like" })],
+  getVertexJobs: (api) => [api.getVertexJobs(vertices)],
+  waitForJobs: (api) => [api.waitForJobs(vertices)],
   listJobs: (api) => [api.listJobs()],
   incrBy: (api) => counters.map((counter) => api.incrBy(counter, 2, { ...increment, requestId })),
-  incrByBatch: (api) =>
-    counters.map((counter) => api.incrByBatch([{ counter, delta: 2, ...increment }], { requestId })),
+  incrByBatch: (api) => counters.map((counter) => api.incrByBatch([{ counter, delta: 2, ...increment }], imported)),
   getCounter: (api, read) => counters.map((counter) => api.getCounter(counter, read)),
   getCounters: (api, read) => [api.getCounters(counters, read)],
   getMetrics: (api, read) => [api.getMetrics(note, { metrics: ["views"], ...read })],
-  setCounter: (api) => counters.map((counter) => api.setCounter(counter, 2, { expireAt, requestId })),
-  deleteCounter: (api) => counters.map((counter) => api.deleteCounter(counter, { requestId })),
+  setCounter: (api) => counters.map((counter) => api.setCounter(counter, 2, { expireAt, ...imported })),
+  deleteCounter: (api) => counters.map((counter) => api.deleteCounter(counter, imported)),
   watch(api) {
     const filter = { kinds: ["EDGE_ADDED"], edgeTypes: ["like"], vertexTypes: ["note"], vertex: note } as const;
     const watches = [

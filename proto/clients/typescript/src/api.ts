@@ -6,9 +6,9 @@ import * as counters from "./gen/liana/v1/counters";
 import * as graph from "./gen/liana/v1/graph";
 import type * as sets from "./gen/liana/v1/sets";
 import type { ReachedVertex, TraverseEnd, TraverseRequest, TraverseResponse } from "./gen/liana/v1/traverse";
-import type { Edge, LabelCounts, Vertex } from "./gen/liana/v1/types";
-import type * as jobs from "./gen/liana/v1/vertex";
-import type { Id, Input } from "./input";
+import type { Edge, LabelCounts, Vertex, VertexBatch } from "./gen/liana/v1/types";
+import * as jobs from "./gen/liana/v1/vertex";
+import { type Id, type Input, vertex } from "./input";
 import {
   type Counter,
   type EdgeDetails,
@@ -27,6 +27,8 @@ import {
   toRanking,
   type VertexJob,
   type WatchResponse,
+  type WithQuota,
+  withQuota,
 } from "./results";
 import type { Tracker } from "./tracker";
 
@@ -45,7 +47,7 @@ export type CounterKey =
   | { readonly binaryKey: Uint8Array };
 /** One item of `mutateEdges`. */
 export type Mutation = EdgeInput & { readonly op: "ADD" | "DELETE" | "UPDATE" | "UPSERT" } & Input<
-    Pick<graph.Mutation, "quota" | "conditions">
+    Pick<graph.Mutation, "quota" | "conditions" | "updateMask">
   >;
 /** One item of `incrByBatch`. */
 export type Increment = { readonly counter: CounterKey; readonly delta: bigint | number } & Input<
@@ -53,9 +55,9 @@ export type Increment = { readonly counter: CounterKey; readonly delta: bigint |
 >;
 
 /** The result of one mutation. `changed` is false if the edge was already in the requested state. */
-export type MutationResult = { changed: boolean; previousLabel: string };
+export type MutationResult = WithQuota<{ changed: boolean; previousLabel: string }>;
 /** The result of an increment. `changed` is false if the sum would have crossed a bound. */
-export type IncrementResult = { value: bigint; changed: boolean };
+export type IncrementResult = WithQuota<{ value: bigint; changed: boolean }>;
 
 /** One row of a feed page. Each array is parallel to the field of the query that requested it. */
 export interface VertexData {
@@ -76,6 +78,9 @@ export type Query<Request, Without extends string = never> = Input<Omit<Request,
 export type Options<Request, Without extends string = never> = Input<Omit<Request, Without | "token" | "writer">> &
   CallOptions;
 
+/** The options of the calls that read jobs. With `type`, they describe only jobs that clear lists of that edge type. */
+export type JobOptions = Options<jobs.GetVertexJobRequest, "vertex" | "vertices">;
+
 function methodsOf<Methods extends Record<string, { name: string }>>(service: { fullName: string; methods: Methods }) {
   const entries = Object.entries(service.methods).map(([key, method]) => {
     const fullName = `${service.fullName}/${method.name}`;
@@ -93,15 +98,17 @@ const changesRpc = methodsOf(ChangesDefinition);
 
 const mutationBatch: Batch<graph.MutateEdgesRequest, graph.MutateEdgesResponse, MutationResult> = {
   keys: ({ mutations }) => mutations.map(({ srcId }) => srcId),
-  results({ outcomes, errors, previousLabels }) {
+  results({ outcomes, errors, previousLabels, quotas }) {
     const errorByIndex = new Map(errors.map((error) => [error.index, error]));
     return outcomes.map((outcome, i) => {
+      const quota = quotas[i];
       if (outcome === "CHANGED" || outcome === "UNCHANGED") {
-        return { changed: outcome === "CHANGED", previousLabel: previousLabels[i] ?? "" };
+        return withQuota({ changed: outcome === "CHANGED", previousLabel: previousLabels[i] ?? "", quota });
       }
       const error = errorByIndex.get(i);
-      if (outcome === "FAILED") return itemError(error?.reason || "UNREACHABLE", error?.message ?? outcome, error);
-      return itemError(outcome === "INVERSE_PENDING" ? outcome : "OUTCOME_UNKNOWN", error?.message ?? outcome);
+      const message = error?.message ?? outcome;
+      if (outcome === "FAILED") return itemError(error?.reason || "UNREACHABLE", message, error, quota);
+      return itemError(outcome === "INVERSE_PENDING" ? outcome : "OUTCOME_UNKNOWN", message, undefined, quota);
     });
   },
 };
@@ -111,7 +118,9 @@ const incrementBatch: Batch<counters.IncrByBatchRequest, counters.IncrByBatchRes
     increments.map(({ counter: c }) => [c?.vertex?.type, c?.vertex?.id, c?.metric, c?.key].join()),
   results: ({ results }) =>
     results.map((r) =>
-      r.errorReason ? itemError(r.errorReason, r.errorMessage, r) : { value: r.value, changed: r.changed },
+      r.errorReason
+        ? itemError(r.errorReason, r.errorMessage, r, r.quota)
+        : withQuota({ value: r.value, changed: r.changed, quota: r.quota }),
     ),
 };
 
@@ -149,18 +158,24 @@ export class Api {
   }
 
   /** Adds an edge. An existing edge keeps its time and properties, unless `upsert` is set. */
-  addEdge(edge: EdgeInput, options?: Options<graph.AddEdgeRequest, "edge">): Promise<graph.AddEdgeResponse> {
-    return this.#write(graphRpc.addEdge, { edge, ...options });
+  addEdge(edge: EdgeInput, options?: Options<graph.AddEdgeRequest, "edge">): Promise<WithQuota<graph.AddEdgeResponse>> {
+    return this.#write(graphRpc.addEdge, { edge, ...options }).then(withQuota);
   }
 
-  /** Replaces the time, properties, labels and expiry of an edge, or fails with a NotFoundError. */
+  /**
+   * Replaces the time, properties, labels and expiry of an edge, or fails with a NotFoundError. With `updateMask`, such
+   * as `["PROPERTIES"]`, it replaces only those fields. A replaced field that `edge` omits gets its default.
+   */
   updateEdge(edge: EdgeInput, options?: Options<graph.UpdateEdgeRequest, "edge">): Promise<graph.UpdateEdgeResponse> {
     return this.#write(graphRpc.updateEdge, { edge, ...options });
   }
 
   /** Atomically deletes an edge if it exists, and adds it otherwise. If `edge` has a label, it toggles that label. */
-  toggleEdge(edge: EdgeInput, options?: Options<graph.ToggleEdgeRequest, "edge">): Promise<graph.ToggleEdgeResponse> {
-    return this.#write(graphRpc.toggleEdge, { edge, ...options });
+  toggleEdge(
+    edge: EdgeInput,
+    options?: Options<graph.ToggleEdgeRequest, "edge">,
+  ): Promise<WithQuota<graph.ToggleEdgeResponse>> {
+    return this.#write(graphRpc.toggleEdge, { edge, ...options }).then(withQuota);
   }
 
   /**
@@ -174,7 +189,10 @@ export class Api {
     return this.#write(graphRpc.deleteEdge, { src, type, dst, labels, ...options });
   }
 
-  /** Applies up to 10,000 mutations. The batch is not atomic: if some items fail, it throws a BatchError. */
+  /**
+   * Applies up to 10,000 mutations. The batch is not atomic: if some items fail, it throws a BatchError. To copy
+   * existing data, set `cause` to "IMPORT", so that listeners can avoid notifying users of the changes.
+   */
   async mutateEdges(
     batch: readonly Mutation[],
     options?: Options<graph.MutateEdgesRequest, "mutations">,
@@ -353,20 +371,53 @@ export class Api {
     return this.#write(graphRpc.unhideVertex, { vertex, ...options }).then(toJob);
   }
 
-  /** Starts a job that deletes the edges in one list. */
+  /** Works like `deleteVertex` for a list. See `hideVertices`. */
+  deleteVertices(vertices: readonly VertexInput[], options?: CallOptions): Promise<VertexJob> {
+    return callForList(vertices, (batch) => this.#write(graphRpc.deleteVertex, { vertices: batch, ...options }));
+  }
+
+  /**
+   * Starts one job that hides up to 10,000 vertices of any types, which is much faster than a call for each. It skips
+   * the vertices that have a conflicting job, so check `rejected` in the result. See `waitForJobs`.
+   */
+  hideVertices(vertices: readonly VertexInput[], options?: CallOptions): Promise<VertexJob> {
+    return callForList(vertices, (batch) => this.#write(graphRpc.hideVertex, { vertices: batch, ...options }));
+  }
+
+  /** Works like `unhideVertex` for a list. See `hideVertices`. */
+  unhideVertices(vertices: readonly VertexInput[], options?: CallOptions): Promise<VertexJob> {
+    return callForList(vertices, (batch) => this.#write(graphRpc.unhideVertex, { vertices: batch, ...options }));
+  }
+
+  /** Starts a job that deletes the edges in one list, or only those between `since` (inclusive) and `before`. */
   clearEdges(list: List & Options<jobs.ClearEdgesRequest, keyof List>): Promise<VertexJob> {
     return this.#write(graphRpc.clearEdges, list).then(toJob);
   }
 
   /** Returns the state of a vertex and the progress of its job. */
-  getVertexJob(vertex: VertexInput, options?: Options<jobs.GetVertexJobRequest, "vertex">): Promise<VertexJob> {
+  getVertexJob(vertex: VertexInput, options?: JobOptions): Promise<VertexJob> {
     return this.#read(graphRpc.getVertexJob, { vertex, ...options }).then(toJob);
   }
 
+  /** Returns the combined progress of the jobs of up to 10,000 vertices. */
+  getVertexJobs(vertices: readonly VertexInput[], options?: JobOptions): Promise<VertexJob> {
+    return callForList(vertices, (batch) => this.#read(graphRpc.getVertexJob, { vertices: batch, ...options }));
+  }
+
   /** Polls until the vertex has no running job. The time limit applies to each poll, so use `signal` to give up. */
-  async waitForJob(vertex: VertexInput, options?: Options<jobs.GetVertexJobRequest, "vertex">): Promise<VertexJob> {
+  waitForJob(vertex: VertexInput, options?: JobOptions): Promise<VertexJob> {
+    return this.#pollJob(() => this.getVertexJob(vertex, options), options);
+  }
+
+  /** Works like `waitForJob` for up to 10,000 vertices. The result covers only those that finished last. */
+  waitForJobs(vertices: readonly VertexInput[], options?: JobOptions): Promise<VertexJob> {
+    return this.#pollJob((previous) => this.getVertexJobs(previous?.unfinished ?? vertices, options), options);
+  }
+
+  async #pollJob(poll: (previous?: VertexJob) => Promise<VertexJob>, options?: CallOptions): Promise<VertexJob> {
+    let job: VertexJob | undefined;
     for (let delayMs = 10; ; delayMs = Math.min(2 * delayMs, 1000)) {
-      const job = await this.getVertexJob(vertex, options);
+      job = await poll(job);
       if (!job.clearing && !["VERTEX_DELETING", "VERTEX_HIDING", "VERTEX_UNHIDING"].includes(job.state)) return job;
       await this.#connection.sleep(delayMs, options?.signal);
     }
@@ -386,8 +437,8 @@ export class Api {
   ): Promise<IncrementResult> {
     const { min, max, expireAt, quota, receipt, ...rest } = options;
     const increment = { counter, delta, min, max, expireAt, quota, receipt };
-    const { value, changed } = await this.#write(counterRpc.incrBy, { increment, ...rest });
-    return { value, changed };
+    const response = await this.#write(counterRpc.incrBy, { increment, ...rest });
+    return withQuota({ value: response.value, changed: response.changed, quota: response.quota });
   }
 
   /** Applies up to 10,000 increments. The batch is not atomic: if some items fail, it throws a BatchError. */
@@ -452,6 +503,20 @@ export class Api {
 
 function detailsAt({ exists, details }: graph.ViewerEdgeColumn, i: number): EdgeDetails | undefined {
   return exists[i] ? toEdgeDetails(at(details, i)) : undefined;
+}
+
+/** Makes a job call for a list of vertices, which the response names by their indexes. */
+async function callForList(
+  vertices: readonly VertexInput[],
+  call: (batch: Input<VertexBatch>) => Promise<jobs.VertexJob>,
+): Promise<VertexJob> {
+  const list = vertices.map(({ type, id }) => vertex(type, id));
+  const job = list.length === 0 ? jobs.VertexJob.fromPartial({}) : await call(vertexBatch(list));
+  return {
+    ...toJob(job),
+    unfinished: job.unfinished.map((index) => at(list, index)),
+    rejected: job.rejected.map(({ index, reason }) => ({ vertex: at(list, index), reason })),
+  };
 }
 
 function vertexBatch(vertices: readonly VertexInput[]): { types: string[]; ids: Id[] } {

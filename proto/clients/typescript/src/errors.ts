@@ -35,6 +35,11 @@ export class InvalidArgumentError extends LianaError {}
 export class NotFoundError extends LianaError {}
 /** The quota of the write is used up. The metadata has its `limit`. */
 export class QuotaExceededError extends LianaError {
+  /** What remains of the quota. It is less than the cost of the write, and so 0 for an edge. */
+  get remaining(): bigint {
+    return BigInt(this.metadata.remaining ?? 0);
+  }
+
   /** When the next period of the quota starts. */
   get resetAt(): Date | undefined {
     return this.metadata.reset_at ? toDate(BigInt(this.metadata.reset_at)) : undefined;
@@ -110,11 +115,14 @@ export function itemError(
   reason: string,
   message: string,
   details?: { retryable: boolean; limit: bigint; resetAt: bigint },
+  quota?: { remaining: bigint; resetAt: bigint },
 ): LianaError {
   const metadata: Record<string, string> = {};
   if (details?.retryable) metadata.retryable = "true";
   if (details?.limit) metadata.limit = String(details.limit);
-  if (details?.resetAt) metadata.reset_at = String(details.resetAt);
+  if (quota) metadata.remaining = String(quota.remaining);
+  const resetAt = details?.resetAt || quota?.resetAt;
+  if (resetAt) metadata.reset_at = String(resetAt);
   return newError(message, status.UNKNOWN, reason, metadata);
 }
 

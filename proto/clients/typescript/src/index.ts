@@ -18,7 +18,8 @@ export {
   UnauthorizedError,
   UnavailableError,
 } from "./errors";
-export type { Condition, LabelCounts, Quota, Vertex } from "./gen/liana/v1/types";
+export type { EdgeField } from "./gen/liana/v1/graph";
+export type { Cause, Condition, LabelCounts, Quota, Vertex } from "./gen/liana/v1/types";
 export { type Id, type Input, vertex } from "./input";
 export type { CallObserver, ObservedCall } from "./observer";
 export type { ClientOptions, TlsOptions } from "./pool";
@@ -28,11 +29,14 @@ export type {
   EdgeDetails,
   Intersection,
   Jobs,
+  QuotaStatus,
   Ranking,
+  RejectedVertex,
   SetMember,
   SetPage,
   StoredEdge,
   VertexJob,
   WatchResponse,
+  WithQuota,
 } from "./results";
 export { type PreciseDate, toDate, toMicros } from "./time";

@@ -112,6 +112,10 @@ function convertValue(
   field: string,
 ): Problem | undefined {
   if (value instanceof Date) return convertDate(value, message, field);
+  // The server would take an empty mask for all fields.
+  if (field === "updateMask" && Array.isArray(value) && value.length === 0) {
+    return { path: "", problem: "the mask must name a field; omit it to replace all fields" };
+  }
   // A property of an edge may have the name of a time field, but it is a string.
   if (typeof message?.[key] === "bigint" && value !== null && isTimeField.has(field)) {
     return { path: "", problem: "a time must be a Date; toDate converts microseconds" };
@@ -138,7 +142,7 @@ function convertDate(date: Date, message: Values | undefined, field: string): Pr
   }
   const micros = toMicros(date);
   // Except in a window, the server would take 0 for an absent time. A clear would then delete the whole list.
-  if (micros === 0n && field !== "since" && field !== "until") {
+  if (micros === 0n && !("until" in message)) {
     return { path: "", problem: "the Date must not be the Unix epoch; omit the field to get its default" };
   }
   message[field] = micros;

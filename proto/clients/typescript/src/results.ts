@@ -4,7 +4,7 @@ import type * as changes from "./gen/liana/v1/changes";
 import type * as counters from "./gen/liana/v1/counters";
 import type * as graph from "./gen/liana/v1/graph";
 import type * as sets from "./gen/liana/v1/sets";
-import type { Edge, Vertex } from "./gen/liana/v1/types";
+import type { Edge, QuotaStatus as QuotaMessage, Vertex } from "./gen/liana/v1/types";
 import type * as jobs from "./gen/liana/v1/vertex";
 import { type PreciseDate, toDate } from "./time";
 
@@ -15,6 +15,10 @@ type OptionalDate = PreciseDate | undefined;
 export type EdgeDetails = With<graph.EdgeDetails, { time: PreciseDate; expireAt: OptionalDate }>;
 /** An edge with its details. */
 export type StoredEdge = With<Edge, EdgeDetails & { src: Vertex; dst: Vertex }>;
+/** The cost that writes may still have in the current period of a quota, and when that period ends. */
+export type QuotaStatus = With<QuotaMessage, { resetAt: PreciseDate }>;
+/** The result of a write. It has `quota` only if the write has one. */
+export type WithQuota<Result> = With<Result, { quota?: QuotaStatus }>;
 /** The state of a counter. `expireAt` is undefined if the counter does not expire. */
 export type Counter = With<counters.Counter, { expireAt: OptionalDate }>;
 /** The top of a ranking. `since` is undefined if the ranking has no window. */
@@ -25,11 +29,20 @@ export type SetMember = With<sets.SetMember, { aTime: OptionalDate; bTime: Optio
 export type SetPage = With<sets.CombineListsResponse, { members: SetMember[] }>;
 /** The first members of one intersection. */
 export type Intersection = With<sets.IntersectManyResult, { members: SetMember[] }>;
-/** The state of a vertex and the progress of its job. `startTime` is undefined if it has no job. */
-export type VertexJob = With<jobs.VertexJob, { startTime: OptionalDate }>;
+/** A vertex that a call did not change. `reason` is "VERTEX_DELETING" or "VERTEX_BUSY". */
+export type RejectedVertex = { vertex: Vertex; reason: string };
+/**
+ * The state of a vertex and the progress of its job. `startTime` is undefined if it has no job. The result of a call
+ * for a list has no `vertex`. It names the vertices that have a running job in `unfinished`, and those that have a
+ * conflicting one in `rejected`.
+ */
+export type VertexJob = With<
+  jobs.VertexJob,
+  { startTime: OptionalDate; unfinished: Vertex[]; rejected: RejectedVertex[] }
+>;
 /** The running background jobs. */
 export type Jobs = With<jobs.ListJobsResponse, { vertices: VertexJob[] }>;
-/** A committed change of an edge or a counter. */
+/** A committed change of an edge or a counter. Notify users only of changes whose `cause` is "APPLICATION". */
 export type Change = With<
   changes.Change,
   { edge: StoredEdge | undefined; commitTime: PreciseDate; oldTime: OptionalDate; expireAt: OptionalDate }
@@ -49,6 +62,11 @@ export function toEdge(edge: Edge): StoredEdge {
   return toEdgeDetails(edge) as StoredEdge;
 }
 
+export function withQuota<Result extends { quota?: QuotaMessage | undefined }>(result: Result): WithQuota<Result> {
+  const { quota, ...rest } = result;
+  return quota ? { ...rest, quota: { ...quota, resetAt: toDate(quota.resetAt) } } : rest;
+}
+
 export function toCounter(counter: counters.Counter): Counter {
   return { ...counter, expireAt: dateUnlessZero(counter.expireAt) };
 }
@@ -64,7 +82,7 @@ export function toMember(member: sets.SetMember): SetMember {
 }
 
 export function toJob(job: jobs.VertexJob): VertexJob {
-  return { ...job, startTime: dateUnlessZero(job.startTime) };
+  return { ...job, startTime: dateUnlessZero(job.startTime), unfinished: [], rejected: [] };
 }
 
 export function toChange(change: changes.Change): Change {

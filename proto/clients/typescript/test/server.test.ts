@@ -67,6 +67,7 @@ test("edges keep their IDs, times, labels and properties", async () => {
     [row?.edgeDetails[0]?.labels, row?.topLabels, row?.newestNeighbors],
     [["wow"], [labels], [[stored.src]]],
   );
+  await assert.rejects(session.updateEdge(edge, { updateMask: [] }), liana.InvalidArgumentError);
   const conditions = [{ type: "like" }];
   await assert.rejects(session.deleteEdge(stored, { conditions }), liana.ConditionFailedError);
   assert.equal((await session.deleteEdge(edge, { requestId: "delete" })).changed, true);
@@ -133,7 +134,9 @@ test("counters have 64 bits, and a batch reports each item", async () => {
   const item = { counter: key, delta: 1, quota: { name: "q", limit: 1, periodSeconds: 366 * 86400 } };
   await assert.rejects(session.incrByBatch([item, { ...item, delta: 2 }]), (error) => {
     assert.ok(error instanceof liana.BatchError && error.results[1] instanceof liana.QuotaExceededError);
-    assert.deepEqual([error.results[0], error.results[1].metadata.limit], [{ value: 1n, changed: true }, "1"]);
+    const { remaining, resetAt, metadata } = error.results[1];
+    assert.deepEqual([remaining, metadata.limit], [0n, "1"]);
+    assert.deepEqual(error.results[0], { value: 1n, changed: true, quota: { remaining, resetAt } });
     return true;
   });
   assert.equal(await session.deleteCounter(key), true);

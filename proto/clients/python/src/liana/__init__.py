@@ -15,24 +15,25 @@ from liana._errors import (
 from liana._node import TLS
 from liana._observer import CallObserver
 from liana._results import (
-    Backfill, Change, ChangeBatch, ChangeKind, Counter, DropJob, Edge, EdgeDetails, EdgeLookups, EdgePage, Feed,
-    IncrResult, Intersection, Jobs, LabelCounts, MemberPage, MutationResult, RankedVertex, Ranking, ReachedVertex,
-    SetMember, ToggleResult, Traversal, TraversalLimit, Truncation, VertexJob, VertexState, WriteResult,
+    Backfill, Cause, Change, ChangeBatch, ChangeKind, Counter, DropJob, Edge, EdgeDetails, EdgeLookups, EdgePage, Feed,
+    IncrResult, Intersection, Jobs, LabelCounts, MemberPage, MutationResult, QuotaStatus, RankedVertex, Ranking,
+    ReachedVertex, RejectedVertex, SetMember, ToggleResult, Traversal, TraversalLimit, Truncation, VertexJob,
+    VertexState, WriteResult,
 )
 from liana._session import COOKIE_NAME
 from liana._types import (
-    Condition, CounterRef, EdgeList, Increment, ListKind, Mutation, Order, Quota, SetOp, Step, Vertex, VertexLike,
-    Window,
+    Condition, CounterRef, EdgeField, EdgeList, Increment, ListKind, Mutation, Order, Quota, SetOp, Step, Vertex,
+    VertexLike, Window,
 )
 
 __all__ = [
-    "COOKIE_NAME", "TLS", "AsyncClient", "Backfill", "BatchError", "CallObserver", "Change", "ChangeBatch",
+    "COOKIE_NAME", "TLS", "AsyncClient", "Backfill", "BatchError", "CallObserver", "Cause", "Change", "ChangeBatch",
     "ChangeKind", "ChangesTrimmedError", "Client", "ClosedError", "Condition", "ConditionFailedError", "Counter",
-    "CounterRef", "DropJob", "Edge", "EdgeDetails", "EdgeList", "EdgeLookups", "EdgePage", "Feed", "IncrResult",
-    "Increment", "Intersection", "InvalidError", "InversePendingError", "Jobs", "LabelCounts", "LianaError",
-    "ListFullError", "ListKind", "MemberPage", "Mutation", "MutationResult", "NotFoundError", "OldTimelineError",
-    "Order", "OutcomeUnknownError", "Quota", "QuotaExceededError", "RankedVertex", "Ranking", "ReachedVertex",
-    "SetMember", "SetOp", "Step", "ToggleResult", "Traversal", "TraversalLimit", "Truncation", "UnauthorizedError",
-    "UnavailableError", "Vertex", "VertexInactiveError", "VertexJob", "VertexLike", "VertexState", "Window",
-    "WriteResult", "pb", "rpc",
+    "CounterRef", "DropJob", "Edge", "EdgeDetails", "EdgeField", "EdgeList", "EdgeLookups", "EdgePage", "Feed",
+    "IncrResult", "Increment", "Intersection", "InvalidError", "InversePendingError", "Jobs", "LabelCounts",
+    "LianaError", "ListFullError", "ListKind", "MemberPage", "Mutation", "MutationResult", "NotFoundError",
+    "OldTimelineError", "Order", "OutcomeUnknownError", "Quota", "QuotaExceededError", "QuotaStatus", "RankedVertex",
+    "Ranking", "ReachedVertex", "RejectedVertex", "SetMember", "SetOp", "Step", "ToggleResult", "Traversal",
+    "TraversalLimit", "Truncation", "UnauthorizedError", "UnavailableError", "Vertex", "VertexInactiveError",
+    "VertexJob", "VertexLike", "VertexState", "Window", "WriteResult", "pb", "rpc",
 ]

@@ -21,17 +21,17 @@ from liana._results import (
     ChangeBatch, ChangeKind, Counter, Edge, EdgeLookups, EdgePage, Feed, IncrResult, Intersection, Jobs, LabelCounts,
     MemberPage, MutationResult, Ranking, SetMember, ToggleResult, Traversal, VertexJob, WriteResult, absent_edges,
     count_of, counter_of, edge_of, edge_page_of, incr_results_of, job_of, jobs_of, label_counts_of, lookups_of,
-    member_of, member_page_of, mutation_results_of, neighbors_of, ranking_of, traversal_of, vertex_of,
+    member_of, member_page_of, mutation_results_of, neighbors_of, quota_of, ranking_of, traversal_of, vertex_of,
     viewer_details_of,
 )
 from liana._retry import Emit
 from liana._session import Tracker
 from liana._transport import AsyncTransport, Steps, Transport
 from liana._types import (
-    Condition, CounterRef, EdgeList, Increment, ListKind, Mutation, Order, Quota, SetOp, Step, VertexLike, Window,
-    set_ids, split_vertex, to_batch, to_conditions, to_counter, to_direction, to_edge, to_edge_list, to_increment,
-    to_list, to_list_kind, to_list_tops, to_micros, to_mutation, to_quota, to_step, to_uniform_batch, to_units,
-    to_vertex, to_wait, to_window,
+    Condition, CounterRef, EdgeField, EdgeList, Increment, ListKind, Mutation, Order, Quota, SetOp, Step, Vertex,
+    VertexLike, Window, set_ids, split_vertex, to_batch, to_cause, to_conditions, to_counter, to_direction, to_edge,
+    to_edge_list, to_increment, to_list, to_list_kind, to_list_tops, to_micros, to_mutation, to_quota, to_step,
+    to_uniform_batch, to_units, to_update_mask, to_vertex, to_wait, to_window,
 )
 from liana.rpc import Request, Response
 
@@ -240,7 +240,7 @@ class _BaseClient:
         Args:
             time: The time of the edge. The default is the server's current time.
             expire_at: When the edge is deleted. The default follows from the `ttl` of its type.
-            quota: A quota of the source, which only a new edge consumes.
+            quota: A quota of the source, which only a new edge consumes. The result tells what remains.
             conditions: Up to 4 conditions. If one does not hold, the call raises ConditionFailedError.
             return_count: Also returns the count of the destination. It requires `wait_for_inverse`.
             request_id: Up to 64 bytes. A write with the same ID within 10 minutes is not applied again.
@@ -254,20 +254,28 @@ class _BaseClient:
             wait=to_wait(wait_for_inverse), allow1970=allow_1970, allow_old=allow_old,
         )
         response = yield from self._call(rpc.AddEdge, request)
-        return WriteResult(response.changed, count_of(response), response.previous_label, response.created)
+        return WriteResult(
+            response.changed, count_of(response), response.previous_label, response.created, quota_of(response.quota)
+        )
 
     @_operation
     def update_edge(
         self, src: VertexLike, type: str, dst: VertexLike, *, labels: Sequence[str] = (),
         properties: Mapping[str, str] | None = None, time: datetime | None = None, expire_at: datetime | None = None,
-        conditions: Sequence[Condition] = (), return_count: bool = False, request_id: str = "",
-        wait_for_inverse: bool = True, allow_1970: bool = False, allow_old: bool = False,
+        update_mask: Sequence[EdgeField] | None = None, conditions: Sequence[Condition] = (),
+        return_count: bool = False, request_id: str = "", wait_for_inverse: bool = True, allow_1970: bool = False,
+        allow_old: bool = False,
     ) -> Steps[WriteResult]:
-        """Replaces the details of an existing edge, or raises NotFoundError. See `add_edge` for the options."""
+        """Replaces the details of an existing edge, or raises NotFoundError.
+
+        With `update_mask`, it replaces only those fields, and the others keep their stored values. A replaced field
+        that you do not pass gets its default, which for the time is the current one. A type with `conflicts.by_time`
+        accepts only updates of all fields. See `add_edge` for the other options.
+        """
         request = pb.UpdateEdgeRequest(
             edge=to_edge(src, type, dst, labels, properties, time, expire_at), conditions=to_conditions(conditions),
             return_count=return_count, request_id=request_id, wait=to_wait(wait_for_inverse), allow1970=allow_1970,
-            allow_old=allow_old,
+            allow_old=allow_old, update_mask=to_update_mask(update_mask),
         )
         response = yield from self._call(rpc.UpdateEdge, request)
         return WriteResult(response.changed, count_of(response), response.previous_label)
@@ -304,17 +312,21 @@ class _BaseClient:
             wait=to_wait(wait_for_inverse), allow1970=allow_1970,
         )
         response = yield from self._call(rpc.ToggleEdge, request)
-        return ToggleResult(response.exists, count_of(response), response.previous_label)
+        return ToggleResult(response.exists, count_of(response), response.previous_label, quota_of(response.quota))
 
     @_operation
     def mutate_edges(
         self, mutations: Iterable[Mutation], *, request_id: str = "", wait_for_inverse: bool = True,
-        allow_1970: bool = False, allow_old: bool = False,
+        allow_1970: bool = False, allow_old: bool = False, as_import: bool = False,
     ) -> Steps[list[MutationResult]]:
-        """Applies up to 10,000 mutations. It raises BatchError if some fail. See `add_edge` for the options."""
+        """Applies up to 10,000 mutations. It raises BatchError if some fail.
+
+        `as_import` marks a copy of existing data. Its changes have the cause IMPORT, so listeners can avoid
+        notifying users of them. See `add_edge` for the other options.
+        """
         request = pb.MutateEdgesRequest(
             mutations=[to_mutation(item) for item in mutations], request_id=request_id, wait=to_wait(wait_for_inverse),
-            allow1970=allow_1970, allow_old=allow_old,
+            allow1970=allow_1970, allow_old=allow_old, cause=to_cause(as_import),
         )
         if not request.mutations:
             return []
@@ -569,19 +581,24 @@ class _BaseClient:
         """Adds `delta` to a metric of a vertex, or to the counter with a free-form `key`.
 
         A sum outside of `min` and `max` leaves the counter unchanged. `expire_at` applies only if the counter has no
-        expiry yet. Every later increment of this counter with the same `receipt` raises ConditionFailedError.
+        expiry yet. Every later increment of this counter with the same `receipt` raises ConditionFailedError. The
+        receipt expires only if `expire_at` is set.
         """
         item = Increment(
             vertex, metric, delta, key=key, min=min, max=max, expire_at=expire_at, quota=quota, receipt=receipt
         )
         request = pb.IncrByRequest(increment=to_increment(item), request_id=request_id)
         response = yield from self._call(rpc.IncrBy, request)
-        return IncrResult(response.value, response.changed)
+        return IncrResult(response.value, response.changed, quota_of(response.quota))
 
     @_operation
-    def incr_by_batch(self, increments: Iterable[Increment], *, request_id: str = "") -> Steps[list[IncrResult]]:
-        """Applies up to 10,000 increments. It raises BatchError if some of them fail."""
-        request = pb.IncrByBatchRequest(increments=[to_increment(item) for item in increments], request_id=request_id)
+    def incr_by_batch(
+        self, increments: Iterable[Increment], *, request_id: str = "", as_import: bool = False
+    ) -> Steps[list[IncrResult]]:
+        """Applies up to 10,000 increments. It raises BatchError if some fail. See `mutate_edges` for `as_import`."""
+        request = pb.IncrByBatchRequest(
+            increments=[to_increment(item) for item in increments], request_id=request_id, cause=to_cause(as_import)
+        )
         if not request.increments:
             return []
         return (yield from self._call_batch(rpc.IncrByBatch, request, incr_results_of))
@@ -612,21 +629,27 @@ class _BaseClient:
     @_operation
     def set_counter(
         self, vertex: VertexLike | None = None, metric: str = "", *, key: str | bytes = "", value: int,
-        expire_at: datetime | None = None, request_id: str = "",
+        expire_at: datetime | None = None, request_id: str = "", as_import: bool = False,
     ) -> Steps[None]:
-        """Sets the value and the expiry of a counter. Without `expire_at`, the counter does not expire."""
+        """Sets the value and the expiry of a counter. Without `expire_at`, the counter does not expire.
+
+        See `mutate_edges` for `as_import`.
+        """
         request = pb.SetCounterRequest(
             counter=to_counter(vertex, metric, key), value=value, expire_at=to_micros(expire_at, "expire_at"),
-            request_id=request_id,
+            request_id=request_id, cause=to_cause(as_import),
         )
         yield from self._call(rpc.SetCounter, request)
 
     @_operation
     def delete_counter(
-        self, vertex: VertexLike | None = None, metric: str = "", *, key: str | bytes = "", request_id: str = ""
+        self, vertex: VertexLike | None = None, metric: str = "", *, key: str | bytes = "", request_id: str = "",
+        as_import: bool = False,
     ) -> Steps[bool]:
-        """Deletes a counter, and reports whether it existed."""
-        request = pb.DeleteCounterRequest(counter=to_counter(vertex, metric, key), request_id=request_id)
+        """Deletes a counter, and reports whether it existed. See `mutate_edges` for `as_import`."""
+        request = pb.DeleteCounterRequest(
+            counter=to_counter(vertex, metric, key), request_id=request_id, cause=to_cause(as_import)
+        )
         return (yield from self._call(rpc.DeleteCounter, request)).changed
 
     @_operation
@@ -648,13 +671,44 @@ class _BaseClient:
         return job_of((yield from self._call(rpc.UnhideVertex, request)))
 
     @_operation
-    def clear_edges(
-        self, vertex: VertexLike, type: str, *, incoming: bool = False, before: datetime | None = None
+    def delete_vertices(self, vertices: Iterable[VertexLike]) -> Steps[VertexJob]:
+        """Works like `delete_vertex` for a list. See `hide_vertices`."""
+        return self._call_for_list(rpc.DeleteVertex, vertices)
+
+    @_operation
+    def hide_vertices(self, vertices: Iterable[VertexLike]) -> Steps[VertexJob]:
+        """Starts one job that hides up to 10,000 vertices of any types, which is much faster than a call for each.
+
+        It skips the vertices that have a conflicting job, so check `rejected` in the result. See `wait_for_jobs`.
+        """
+        return self._call_for_list(rpc.HideVertex, vertices)
+
+    @_operation
+    def unhide_vertices(self, vertices: Iterable[VertexLike]) -> Steps[VertexJob]:
+        """Works like `unhide_vertex` for a list. See `hide_vertices`."""
+        return self._call_for_list(rpc.UnhideVertex, vertices)
+
+    def _call_for_list(
+        self, method: rpc.Method[Any, pb.VertexJob], vertices: Iterable[VertexLike], deadline: float = 0
     ) -> Steps[VertexJob]:
-        """Starts a job that deletes the edges of one list, or only those `before` a time. See `wait_for_job`."""
+        listed = [Vertex(*split_vertex(vertex, "vertices")) for vertex in to_list(vertices, "vertices")]
+        if not listed:
+            return job_of(pb.VertexJob())
+        request = method.request(vertices=to_batch([v.type for v in listed], [v.id for v in listed]))
+        return job_of((yield from self._call(method, request, deadline)), listed)
+
+    @_operation
+    def clear_edges(
+        self, vertex: VertexLike, type: str, *, incoming: bool = False, since: datetime | None = None,
+        before: datetime | None = None,
+    ) -> Steps[VertexJob]:
+        """Starts a job that deletes the edges of one list. See `wait_for_job`.
+
+        It deletes only the edges whose time is `since` or later, and earlier than `before` or else than the call.
+        """
         request = pb.ClearEdgesRequest(
             vertex=to_vertex(vertex, "vertex"), type=type, direction=to_direction(incoming),
-            before=to_micros(before, "before"),
+            since=to_micros(since, "since"), before=to_micros(before, "before"),
         )
         return job_of((yield from self._call(rpc.ClearEdges, request)))
 
@@ -665,6 +719,11 @@ class _BaseClient:
         return job_of((yield from self._call(rpc.GetVertexJob, request)))
 
     @_operation
+    def get_vertex_jobs(self, vertices: Iterable[VertexLike]) -> Steps[VertexJob]:
+        """Returns the combined progress of the jobs of up to 10,000 vertices."""
+        return self._call_for_list(rpc.GetVertexJob, vertices)
+
+    @_operation
     def wait_for_job(self, vertex: VertexLike, type: str = "") -> Steps[VertexJob]:
         """Polls until the vertex has no running job, or with `type`, no job that clears that edge type.
 
@@ -673,13 +732,28 @@ class _BaseClient:
         request = pb.GetVertexJobRequest(vertex=to_vertex(vertex, "vertex"), type=type)
         deadline, delay = monotonic() + self._timeout, _retry.MIN_BACKOFF
         while True:
-            job = yield from self._call(rpc.GetVertexJob, request, deadline)
-            if not job.clearing and job.state not in (pb.VERTEX_DELETING, pb.VERTEX_HIDING, pb.VERTEX_UNHIDING):
-                return job_of(job)
-            if monotonic() + delay > deadline:
-                raise unavailable("the job is still running; wait again or raise the timeout", Code.DEADLINE_EXCEEDED)
-            yield self._transport.sleep(delay)
-            delay = min(2 * delay, 1)
+            job = job_of((yield from self._call(rpc.GetVertexJob, request, deadline)))
+            if not job.running:
+                return job
+            delay = yield from self._wait_for_next_poll(delay, deadline)
+
+    @_operation
+    def wait_for_jobs(self, vertices: Iterable[VertexLike]) -> Steps[VertexJob]:
+        """Works like `wait_for_job` for up to 10,000 vertices. The result covers only those that finished last."""
+        deadline, delay = monotonic() + self._timeout, _retry.MIN_BACKOFF
+        while True:
+            job = yield from self._call_for_list(rpc.GetVertexJob, vertices, deadline)
+            if not job.running:
+                return job
+            vertices = job.unfinished
+            delay = yield from self._wait_for_next_poll(delay, deadline)
+
+    def _wait_for_next_poll(self, delay: float, deadline: float) -> Steps[float]:
+        """Sleeps, and returns the next delay."""
+        if monotonic() + delay > deadline:
+            raise unavailable("the job is still running; wait again or raise the timeout", Code.DEADLINE_EXCEEDED)
+        yield self._transport.sleep(delay)
+        return min(2 * delay, 1)
 
     @_operation
     def list_jobs(self) -> Steps[Jobs]:

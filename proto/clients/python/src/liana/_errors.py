@@ -8,6 +8,7 @@ from typing import Any
 import grpc
 from google.protobuf.message import DecodeError
 
+import liana.pb as pb
 from liana._status import ErrorInfo, RetryInfo, Status
 
 Code = grpc.StatusCode
@@ -62,6 +63,11 @@ class NotFoundError(LianaError):
 
 class QuotaExceededError(LianaError):
     """The quota is used up. The metadata has the "limit"."""
+
+    @property
+    def remaining(self) -> int:
+        """What remains of the quota. It is less than the cost of the write, and so 0 for an edge."""
+        return int(self.metadata.get("remaining", 0))
 
     @property
     def reset_at(self) -> datetime:
@@ -155,9 +161,13 @@ def unavailable(message: str, code: Code = Code.UNAVAILABLE, *, sent: bool = Tru
     return error
 
 
-def item_error(reason: str, message: str, retryable: bool, limit: int, reset_at: int) -> LianaError:
+def item_error(
+    reason: str, message: str, retryable: bool, limit: int, reset_at: int, quota: pb.QuotaStatus | None
+) -> LianaError:
     """Returns the error of a batch item, with the same metadata keys as the error of a single write."""
     metadata = {key: str(value) for key, value in (("limit", limit), ("reset_at", reset_at)) if value}
+    if quota is not None and quota.reset_at:
+        metadata = {"remaining": str(quota.remaining), "reset_at": str(quota.reset_at), **metadata}
     if retryable and reason not in ("OUTCOME_UNKNOWN", "INVERSE_PENDING"):
         metadata["retryable"] = "true"
     return new_error(message, reason, Code.UNKNOWN, metadata)

@@ -27,6 +27,20 @@ class ChangeKind(_OpenEnum):
     COUNTER_CHANGED = pb.COUNTER_CHANGED
 
 
+class Cause(_OpenEnum):
+    """Why an edge or a counter changed. Only APPLICATION means that a user may just have acted."""
+
+    UNSPECIFIED = 0
+    APPLICATION = pb.APPLICATION  # an ordinary write
+    IMPORT = pb.IMPORT  # a write that copies existing data, such as one with `as_import`
+    UNDO = pb.UNDO  # a write of "liana undo"
+    JOB = pb.JOB  # A vertex was hidden, unhidden or deleted, or a list was cleared.
+    EXPIRY = pb.EXPIRY  # The edge reached its expiry.
+    DERIVED = pb.DERIVED  # The counter is computed from edges.
+    REPAIR = pb.REPAIR  # A check has repaired the edge, and its previous state is unknown.
+    SNAPSHOT = pb.SNAPSHOT  # A sink repeats existing data. A watch never reports this cause.
+
+
 class VertexState(_OpenEnum):
     """The state of a vertex. It is ACTIVE again after its deletion."""
 
@@ -48,17 +62,27 @@ class TraversalLimit(_OpenEnum):
 
 
 @dataclass(slots=True)
+class QuotaStatus:
+    """The cost that writes may still have in the current period of a quota, and when that period ends."""
+
+    remaining: int
+    reset_at: datetime
+
+
+@dataclass(slots=True)
 class WriteResult:
     """The result of adding, updating or deleting an edge.
 
     `count` is the number of edges of the type that point to the destination. It is None without `return_count`,
     or if the write succeeded but the count could not be read in time. `created` is true if the edge is new.
+    `quota` is None unless the write has a quota.
     """
 
     changed: bool
     count: int | None
     previous_label: str
     created: bool = False
+    quota: QuotaStatus | None = None
 
 
 @dataclass(slots=True)
@@ -68,6 +92,7 @@ class ToggleResult:
     exists: bool
     count: int | None
     previous_label: str
+    quota: QuotaStatus | None = None
 
 
 @dataclass(slots=True)
@@ -76,6 +101,7 @@ class MutationResult:
 
     changed: bool
     previous_label: str
+    quota: QuotaStatus | None = None
 
 
 @dataclass(slots=True)
@@ -84,6 +110,7 @@ class IncrResult:
 
     value: int
     changed: bool
+    quota: QuotaStatus | None = None
 
 
 @dataclass(slots=True)
@@ -149,7 +176,7 @@ class Feed:
 
 @dataclass(slots=True)
 class RankedVertex:
-    """A vertex with its number of edges or the value of its metric."""
+    """A vertex with its number of edges, the sum of their weights or the value of its metric."""
 
     vertex: Vertex
     count: int
@@ -220,16 +247,35 @@ class Intersection:
 
 
 @dataclass(slots=True)
-class VertexJob:
-    """The state of a vertex, and the progress of its job in edges. `done` can exceed `total`."""
+class RejectedVertex:
+    """A vertex that a call did not change. `reason` is VERTEX_DELETING or VERTEX_BUSY."""
 
     vertex: Vertex
+    reason: str
+
+
+@dataclass(slots=True)
+class VertexJob:
+    """The state of a vertex, and the progress of its job in edges. `done` can exceed `total`.
+
+    The result of a call for a list has no `vertex`. Its start time and progress cover the vertices with a running job.
+    Its state is that of the first such vertex, or else of the first vertex.
+    """
+
+    vertex: Vertex | None
     state: VertexState
     start_time: datetime | None
     total: int
     done: int
     clearing: bool  # The job deletes the edges of one list.
     caller: str  # the API key that started the job
+    unfinished: list[Vertex]  # the vertices of the call's list that have a running job
+    rejected: list[RejectedVertex]  # the vertices of the call's list that have a conflicting job
+
+    @property
+    def running(self) -> bool:
+        """Whether the job has yet to finish."""
+        return self.clearing or self.state in (VertexState.DELETING, VertexState.HIDING, VertexState.UNHIDING)
 
 
 @dataclass(slots=True)
@@ -275,14 +321,13 @@ class Change:
     """A committed change. Either `edge` or `counter` holds the state after it."""
 
     kind: ChangeKind
+    cause: Cause
     edge: Edge | None
     counter: Counter | None
     delta: int  # the counter's new value minus its previous value
     old_time: datetime | None
     old_properties: dict[str, str]
     old_labels: list[str]
-    expired: bool  # The edge was deleted because it expired.
-    by_job: bool  # The edge was deleted because a vertex was deleted or hidden, or a list was cleared.
     slot: int
     position: int  # It increases within a slot.
     commit_time: datetime
@@ -306,6 +351,13 @@ def optional_time_of(micros: int) -> datetime | None:
 
 def count_of(response: Any) -> int | None:
     return response.count if response.HasField("count") else None
+
+
+def quota_of(status: pb.QuotaStatus | None) -> QuotaStatus | None:
+    """Converts a field of a response. Only an absent one lacks the time of the reset."""
+    if status is None or not status.reset_at:
+        return None
+    return QuotaStatus(status.remaining, time_of(status.reset_at))
 
 
 def vertex_of(vertex: pb.Vertex) -> Vertex:
@@ -375,12 +427,15 @@ def _element(column: Sequence[int], i: int) -> int:
 
 
 def mutation_results_of(response: pb.MutateEdgesResponse) -> list[MutationResult]:
-    labels = dict(response.previous_labels)
-    return [MutationResult(outcome == pb.CHANGED, labels.get(i, "")) for i, outcome in enumerate(response.outcomes)]
+    labels, quotas = dict(response.previous_labels), dict(response.quotas)
+    return [
+        MutationResult(outcome == pb.CHANGED, labels.get(i, ""), quota_of(quotas.get(i)))
+        for i, outcome in enumerate(response.outcomes)
+    ]
 
 
 def incr_results_of(response: pb.IncrByBatchResponse) -> list[IncrResult]:
-    return [IncrResult(result.value, result.changed) for result in response.results]
+    return [IncrResult(result.value, result.changed, quota_of(result.quota)) for result in response.results]
 
 
 def label_counts_of(counts: pb.LabelCounts) -> LabelCounts:
@@ -411,10 +466,14 @@ def member_page_of(response: pb.CombineListsResponse) -> MemberPage:
     return MemberPage(members, sides.get(response.ordered_by), response.next_page_token)
 
 
-def job_of(job: pb.VertexJob) -> VertexJob:
+def job_of(job: pb.VertexJob, vertices: Sequence[Vertex] = ()) -> VertexJob:
+    """Converts a response. That of a call for a list names its `vertices` by their indexes."""
+    vertex = vertex_of(job.vertex) if job.HasField("vertex") else None
+    unfinished = [vertices[i] for i in job.unfinished] if vertices else []
+    rejected = [RejectedVertex(vertices[r.index], r.reason) for r in job.rejected] if vertices else []
     return VertexJob(
-        vertex_of(job.vertex), VertexState(job.state), optional_time_of(job.start_time), job.total, job.done,
-        job.clearing, job.caller,
+        vertex, VertexState(job.state), optional_time_of(job.start_time), job.total, job.done, job.clearing,
+        job.caller, unfinished, rejected,
     )
 
 
@@ -435,14 +494,13 @@ def counter_of(message: pb.Counter | pb.Change) -> Counter:
 def change_of(change: pb.Change) -> Change:
     return Change(
         kind=ChangeKind(change.kind),
+        cause=Cause(change.cause),
         edge=edge_of(change.edge) if change.HasField("edge") else None,
         counter=counter_of(change) if change.HasField("counter") else None,
         delta=change.delta,
         old_time=optional_time_of(change.old_time),
         old_properties=dict(change.old_properties),
         old_labels=change.old_labels[:],
-        expired=change.expired,
-        by_job=change.by_job,
         slot=change.slot,
         position=change.position,
         commit_time=time_of(change.commit_time),

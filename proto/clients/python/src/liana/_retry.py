@@ -240,13 +240,15 @@ class _Batch:
                 response.outcomes[i] = earlier.outcomes[i]
                 if i in earlier.previous_labels:
                     response.previous_labels[i] = earlier.previous_labels[i]
+                if i in earlier.quotas:
+                    response.quotas[i].CopyFrom(earlier.quotas[i])
             else:
                 response.results[i].CopyFrom(earlier.results[i])
 
     def _errors(self, response: Any) -> dict[int, LianaError]:
         if not self._edges:
             return {
-                i: item_error(r.error_reason, r.error_message, r.retryable, r.limit, r.reset_at)
+                i: item_error(r.error_reason, r.error_message, r.retryable, r.limit, r.reset_at, r.quota)
                 for i, r in enumerate(response.results)
                 if r.error_reason
             }
@@ -256,7 +258,7 @@ class _Batch:
                 e = details.get(i, pb.MutationError())
                 reasons = {pb.FAILED: e.reason or "UNREACHABLE", pb.INVERSE_PENDING: "INVERSE_PENDING"}
                 reason = reasons.get(outcome, "OUTCOME_UNKNOWN")
-                errors[i] = item_error(reason, e.message, e.retryable, e.limit, e.reset_at)
+                errors[i] = item_error(reason, e.message, e.retryable, e.limit, e.reset_at, response.quotas.get(i))
         del response.errors[:]  # The merged errors are reported in a BatchError.
         return errors
 

@@ -34,6 +34,15 @@ class Order(enum.Enum):
     ID_DESCENDING = pb.ID_DESCENDING
 
 
+class EdgeField(enum.Enum):
+    """A part of an edge that an update can replace."""
+
+    TIME = pb.TIME
+    PROPERTIES = pb.PROPERTIES
+    LABELS = pb.LABELS
+    EXPIRE_AT = pb.EXPIRE_AT
+
+
 class SetOp(enum.Enum):
     """Selects the vertices that are in both lists, only in the first, or in either."""
 
@@ -46,7 +55,8 @@ class SetOp(enum.Enum):
 class Quota:
     """Limits the new edges of a source, or the sum of a counter's deltas, per period of 1 second to 366 days.
 
-    Periods are aligned to the Unix epoch in the time zone that is `utc_offset` east of UTC.
+    Periods are aligned to the Unix epoch in the time zone that is `utc_offset` east of UTC. The first write that is
+    charged in a period fixes the period's end, so another period or offset cannot make the quota reset earlier.
     """
 
     name: str
@@ -115,7 +125,7 @@ class Step:
 
 @dataclass(slots=True)
 class Mutation:
-    """An item for `mutate_edges`. See `add_edge` and `delete_edge` for the fields."""
+    """An item for `mutate_edges`. See `add_edge`, `update_edge` and `delete_edge` for the fields."""
 
     op: Literal["add", "delete", "update", "upsert"]
     src: VertexLike
@@ -128,6 +138,7 @@ class Mutation:
     expire_at: datetime | None = None
     quota: Quota | None = None
     conditions: Sequence[Condition] = ()
+    update_mask: Sequence[EdgeField] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -263,6 +274,19 @@ def to_wait(wait_for_inverse: bool) -> pb.Wait | None:
     return None if wait_for_inverse else pb.FORWARD
 
 
+def to_cause(as_import: bool) -> pb.Cause | None:
+    return pb.IMPORT if as_import else None
+
+
+def to_update_mask(fields: Sequence[EdgeField] | None) -> list[str] | None:
+    if fields is None:
+        return None
+    # The server would take an empty mask for all fields.
+    if not fields or not all(isinstance(field, EdgeField) for field in fields):
+        raise invalid("update_mask", "must list at least one liana.EdgeField; pass None to replace all fields")
+    return [field.name for field in fields]
+
+
 def to_window(window: Window | None) -> pb.Window | None:
     if window is None:
         return None
@@ -319,7 +343,7 @@ def to_mutation(item: Mutation) -> pb.Mutation:
         op=item.op.upper(), type=item.type, src_type=src_type, src_id=src_id, dst_type=dst_type, dst_id=dst_id,
         labels=to_list(item.labels, "labels"), properties=item.properties, time=to_micros(item.time, "time"),
         expire_at=to_micros(item.expire_at, "expire_at"), quota=to_quota(item.quota),
-        conditions=to_conditions(item.conditions),
+        conditions=to_conditions(item.conditions), update_mask=to_update_mask(item.update_mask),
     )
 
 

@@ -17,7 +17,7 @@ class Notifications {
     private static final Logger log = LoggerFactory.getLogger(Notifications.class);
 
     /** The fields of an event that the listener needs. docs/sinks.md describes all of them. */
-    record Event(String kind, String type, String src, String dst, boolean snapshot) {}
+    record Event(String kind, String cause, String type, String src, String dst) {}
 
     record Notification(long id, String user, String note) {}
 
@@ -34,9 +34,11 @@ class Notifications {
         if ("GAP".equals(event.kind())) {
             log.warn("The sink has skipped changes, so some likes may have no notification");
         }
-        // A snapshot repeats all existing likes.
-        if (!"EDGE_ADDED".equals(event.kind()) || !"like".equals(event.type()) || event.snapshot()) {
+        if (!"EDGE_ADDED".equals(event.kind()) || !"like".equals(event.type())) {
             return;
+        }
+        if (!"APPLICATION".equals(event.cause())) {
+            return; // An unhide, an import, an undo or a snapshot repeats old likes.
         }
         Vertex user = vertex(event.src());
         Vertex note = vertex(event.dst());

@@ -32,27 +32,27 @@ public final class AsyncLiana {
 
     public CompletableFuture<WriteResult> addEdge(Edge edge, WriteOption... options) {
         var request = WriteOption.apply(AddEdgeRequest.newBuilder().setEdge(edge.toProto()), options).build();
-        return start(GraphGrpc.getAddEdgeMethod(), request, r -> new WriteResult(
-                r.getChanged(), r.getCreated(), optional(r.hasCount(), r.getCount()), r.getPreviousLabel()));
+        return start(GraphGrpc.getAddEdgeMethod(), request, r -> new WriteResult(r.getChanged(), r.getCreated(),
+                optional(r.hasCount(), r.getCount()), r.getPreviousLabel(), QuotaStatus.fromProto(r.getQuota())));
     }
 
     public CompletableFuture<WriteResult> deleteEdge(Edge edge, WriteOption... options) {
         var request = DeleteEdgeRequest.newBuilder().setSrc(edge.src().toProto()).setType(edge.type())
                 .setDst(edge.dst().toProto()).addAllLabels(edge.labels());
-        return start(GraphGrpc.getDeleteEdgeMethod(), WriteOption.apply(request, options).build(), r ->
-                new WriteResult(r.getChanged(), false, optional(r.hasCount(), r.getCount()), r.getPreviousLabel()));
+        return start(GraphGrpc.getDeleteEdgeMethod(), WriteOption.apply(request, options).build(), r -> new WriteResult(
+                r.getChanged(), false, optional(r.hasCount(), r.getCount()), r.getPreviousLabel(), Optional.empty()));
     }
 
     public CompletableFuture<WriteResult> updateEdge(Edge edge, WriteOption... options) {
         var request = WriteOption.apply(UpdateEdgeRequest.newBuilder().setEdge(edge.toProto()), options).build();
-        return start(GraphGrpc.getUpdateEdgeMethod(), request, r ->
-                new WriteResult(r.getChanged(), false, optional(r.hasCount(), r.getCount()), r.getPreviousLabel()));
+        return start(GraphGrpc.getUpdateEdgeMethod(), request, r -> new WriteResult(
+                r.getChanged(), false, optional(r.hasCount(), r.getCount()), r.getPreviousLabel(), Optional.empty()));
     }
 
     public CompletableFuture<ToggleResult> toggleEdge(Edge edge, WriteOption... options) {
         var request = WriteOption.apply(ToggleEdgeRequest.newBuilder().setEdge(edge.toProto()), options).build();
-        return start(GraphGrpc.getToggleEdgeMethod(), request, r ->
-                new ToggleResult(r.getExists(), optional(r.hasCount(), r.getCount()), r.getPreviousLabel()));
+        return start(GraphGrpc.getToggleEdgeMethod(), request, r -> new ToggleResult(r.getExists(),
+                optional(r.hasCount(), r.getCount()), r.getPreviousLabel(), QuotaStatus.fromProto(r.getQuota())));
     }
 
     public CompletableFuture<List<ItemResult>> mutateEdges(List<Mutation> mutations, WriteOption... options) {
@@ -188,7 +188,7 @@ public final class AsyncLiana {
     public CompletableFuture<IncrResult> incrBy(Counter counter, long delta, WriteOption... options) {
         var request = IncrByRequest.newBuilder().setIncrement(Increment.of(counter, delta).proto);
         return start(CountersGrpc.getIncrByMethod(), WriteOption.apply(request, options).build(),
-                r -> new IncrResult(r.getValue(), r.getChanged()));
+                r -> new IncrResult(r.getValue(), r.getChanged(), QuotaStatus.fromProto(r.getQuota())));
     }
 
     public CompletableFuture<List<ItemResult>> incrByBatch(List<Increment> increments, WriteOption... options) {
@@ -263,14 +263,29 @@ public final class AsyncLiana {
         return start(GraphGrpc.getUnhideVertexMethod(), request, VertexJob::fromProto);
     }
 
+    public CompletableFuture<VertexJob> deleteVertices(List<Vertex> vertices) {
+        return startForList(GraphGrpc.getDeleteVertexMethod(), vertices,
+                batch -> DeleteVertexRequest.newBuilder().setVertices(batch).build());
+    }
+
+    public CompletableFuture<VertexJob> hideVertices(List<Vertex> vertices) {
+        return startForList(GraphGrpc.getHideVertexMethod(), vertices,
+                batch -> HideVertexRequest.newBuilder().setVertices(batch).build());
+    }
+
+    public CompletableFuture<VertexJob> unhideVertices(List<Vertex> vertices) {
+        return startForList(GraphGrpc.getUnhideVertexMethod(), vertices,
+                batch -> UnhideVertexRequest.newBuilder().setVertices(batch).build());
+    }
+
     public CompletableFuture<VertexJob> clearEdges(EdgeList list) {
         ListKind kind = list.kind();
         Protos.reject(!kind.label().isEmpty(), "label", "clearEdges");
         Protos.reject(!kind.neighborType().isEmpty(), "neighbor_type", "clearEdges");
-        Protos.reject(list.since() != null, "since", "clearEdges");
         Protos.reject(list.skip() != 0, "skip", "clearEdges");
         var request = ClearEdgesRequest.newBuilder().setVertex(list.vertex().toProto()).setType(kind.type())
-                .setDirection(kind.direction()).setBefore(Protos.micros("until", list.until())).build();
+                .setDirection(kind.direction()).setSince(Protos.micros("since", list.since()))
+                .setBefore(Protos.micros("until", list.until())).build();
         return start(GraphGrpc.getClearEdgesMethod(), request, VertexJob::fromProto);
     }
 
@@ -281,6 +296,21 @@ public final class AsyncLiana {
     public CompletableFuture<VertexJob> getVertexJob(Vertex vertex, String edgeType) {
         var request = GetVertexJobRequest.newBuilder().setVertex(vertex.toProto()).setType(edgeType).build();
         return start(GraphGrpc.getGetVertexJobMethod(), request, VertexJob::fromProto);
+    }
+
+    public CompletableFuture<VertexJob> getVertexJobs(List<Vertex> vertices) {
+        return startForList(GraphGrpc.getGetVertexJobMethod(), vertices,
+                batch -> GetVertexJobRequest.newBuilder().setVertices(batch).build());
+    }
+
+    private <Q extends Message> CompletableFuture<VertexJob> startForList(
+            MethodDescriptor<Q, io.github.lianadb.liana.v1.VertexJob> method, List<Vertex> vertices,
+            Function<VertexBatch.Builder, Q> request) {
+        List<Vertex> list = List.copyOf(vertices);
+        if (list.isEmpty()) {
+            return CompletableFuture.completedFuture(VertexJob.IDLE);
+        }
+        return start(method, request.apply(Protos.batch(list)), r -> VertexJob.fromProto(r, list));
     }
 
     public CompletableFuture<Jobs> listJobs() {
@@ -297,25 +327,37 @@ public final class AsyncLiana {
     }
 
     public CompletableFuture<VertexJob> waitForJob(Vertex vertex, String edgeType, Duration maxWait) {
+        AsyncLiana calls = withCurrentSession();
         var done = new CompletableFuture<VertexJob>();
-        withCurrentSession().pollJob(vertex, edgeType, System.nanoTime(), maxWait, done);
+        pollJob(calls.getVertexJob(vertex, edgeType), job -> calls.getVertexJob(vertex, edgeType),
+                System.nanoTime(), maxWait, done);
         return done;
     }
 
-    private void pollJob(Vertex vertex, String type, long start, Duration maxWait, CompletableFuture<VertexJob> done) {
-        getVertexJob(vertex, type).whenComplete((job, error) -> {
+    public CompletableFuture<VertexJob> waitForJobs(List<Vertex> vertices, Duration maxWait) {
+        AsyncLiana calls = withCurrentSession();
+        var done = new CompletableFuture<VertexJob>();
+        pollJob(calls.getVertexJobs(vertices), job -> calls.getVertexJobs(job.unfinished()),
+                System.nanoTime(), maxWait, done);
+        return done;
+    }
+
+    private void pollJob(CompletableFuture<VertexJob> poll, Function<VertexJob, CompletableFuture<VertexJob>> next,
+            long start, Duration maxWait, CompletableFuture<VertexJob> done) {
+        poll.whenComplete((job, error) -> {
             Duration waited = Duration.ofNanos(System.nanoTime() - start);
             if (error != null) {
                 done.completeExceptionally(error);
             } else if (!job.running()) {
                 done.complete(job);
             } else if (waited.compareTo(maxWait) >= 0) {
+                Vertex vertex = job.unfinished().isEmpty() ? job.vertex() : job.unfinished().get(0);
                 done.completeExceptionally(LianaException.of(Code.DEADLINE_EXCEEDED,
                         "the job of " + vertex + " is still running after " + maxWait + "; wait for it again"));
             } else if (!done.isDone()) {
                 long delayMillis = Math.min(20 + waited.toMillis() / 10, 1000);
                 CompletableFuture.delayedExecutor(delayMillis, TimeUnit.MILLISECONDS, scope.cluster()::callback)
-                        .execute(() -> pollJob(vertex, type, start, maxWait, done));
+                        .execute(() -> pollJob(next.apply(job), next, start, maxWait, done));
             }
         });
     }

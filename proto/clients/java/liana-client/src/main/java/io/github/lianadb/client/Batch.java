@@ -7,6 +7,7 @@ import io.github.lianadb.liana.v1.*;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 
 /**
  * Tracks the items of a batch across its attempts. The server deduplicates items by the ID of the call and their
@@ -46,7 +47,11 @@ final class Batch {
             if (items.get(i).stage != Stage.APPLIED) {
                 items.get(i).record(results.get(i).error(), true);
             } else if (merged instanceof MutateEdgesResponse old) {
-                ((MutateEdgesResponse.Builder) next).setOutcomes(i, old.getOutcomes(i));
+                var edges = (MutateEdgesResponse.Builder) next;
+                edges.setOutcomes(i, old.getOutcomes(i));
+                if (old.containsQuotas(i)) {
+                    edges.putQuotas(i, old.getQuotasOrThrow(i));
+                }
             } else {
                 ((IncrByBatchResponse.Builder) next).setResults(i, ((IncrByBatchResponse) merged).getResults(i));
             }
@@ -103,15 +108,20 @@ final class Batch {
             String reason = !e.reason().isEmpty() ? e.reason() : e.code() == Code.CANCELLED ? "CANCELED"
                     : e.code() == Code.DEADLINE_EXCEEDED ? "DEADLINE_EXCEEDED" : "UNREACHABLE";
             long limit = e.number("limit");
+            var quota = io.github.lianadb.liana.v1.QuotaStatus.newBuilder().setRemaining(e.number("remaining"))
+                    .setResetAt(e.number("reset_at")).build();
             if (response instanceof MutateEdgesResponse.Builder r) {
                 r.setOutcomes(i, stage == Stage.NOT_APPLIED ? Outcome.FAILED
                         : stage == Stage.MAYBE_APPLIED ? Outcome.OUTCOME_UNKNOWN : Outcome.INVERSE_PENDING);
                 r.addErrors(MutationError.newBuilder().setIndex(i).setReason(reason).setMessage(e.text())
-                        .setRetryable(e.temporary()).setLimit(limit).setResetAt(e.number("reset_at")));
+                        .setRetryable(e.temporary()).setLimit(limit).setResetAt(quota.getResetAt()));
+                if (quota.getResetAt() != 0) {
+                    r.putQuotas(i, quota);
+                }
             } else {
                 ((IncrByBatchResponse.Builder) response).getResultsBuilder(i).setErrorReason(reason)
                         .setErrorMessage(e.text()).setRetryable(e.temporary()).setLimit(limit)
-                        .setResetAt(e.number("reset_at"));
+                        .setResetAt(quota.getResetAt()).setQuota(quota);
             }
         }
 
@@ -129,18 +139,24 @@ final class Batch {
                 case INVERSE_PENDING -> LianaException.INVERSE_PENDING;
                 default -> LianaException.OUTCOME_UNKNOWN;
             };
+            Optional<QuotaStatus> quota =
+                    response.containsQuotas(i) ? QuotaStatus.fromProto(response.getQuotasOrThrow(i)) : Optional.empty();
             return new ItemResult(response.getOutcomes(i) == Outcome.CHANGED, 0,
-                    response.getPreviousLabelsOrDefault(i, ""),
-                    error(reason, e.getMessage(), e.getRetryable(), e.getLimit(), e.getResetAt()));
+                    response.getPreviousLabelsOrDefault(i, ""), quota,
+                    error(reason, e.getMessage(), e.getRetryable(), e.getLimit(), e.getResetAt(), quota));
         });
     }
 
     static List<ItemResult> results(IncrByBatchResponse response) {
-        return Protos.map(response.getResultsList(), r -> new ItemResult(r.getChanged(), r.getValue(), "",
-                error(r.getErrorReason(), r.getErrorMessage(), r.getRetryable(), r.getLimit(), r.getResetAt())));
+        return Protos.map(response.getResultsList(), r -> {
+            Optional<QuotaStatus> quota = QuotaStatus.fromProto(r.getQuota());
+            return new ItemResult(r.getChanged(), r.getValue(), "", quota, error(
+                    r.getErrorReason(), r.getErrorMessage(), r.getRetryable(), r.getLimit(), r.getResetAt(), quota));
+        });
     }
 
-    private static LianaException error(String reason, String text, boolean retryable, long limit, long resetAt) {
+    private static LianaException error(String reason, String text, boolean retryable, long limit, long resetAt,
+            Optional<QuotaStatus> quota) {
         if (reason.isEmpty()) {
             return null;
         }
@@ -152,6 +168,10 @@ final class Batch {
         if (limit != 0) {
             metadata.put("limit", Long.toString(limit));
         }
+        quota.ifPresent(status -> {
+            metadata.put("remaining", Long.toString(status.remaining()));
+            metadata.put("reset_at", Long.toString(Protos.micros(status.resetAt())));
+        });
         if (resetAt != 0) {
             metadata.put("reset_at", Long.toString(resetAt));
         }

@@ -15,6 +15,9 @@ import java.util.Objects;
  */
 public record Edge(Vertex src, String type, Vertex dst, Instant time, List<String> labels,
         Map<String, String> properties, Instant expireAt) {
+    /** A part of an edge that an update can replace. See {@link WriteOption#updateMask}. */
+    public enum Field { TIME, PROPERTIES, LABELS, EXPIRE_AT }
+
     public Edge {
         Objects.requireNonNull(src, "src");
         Objects.requireNonNull(type, "type");

@@ -67,7 +67,10 @@ public class Liana {
         return await(calls.deleteEdge(edge, options));
     }
 
-    /** Replaces the time, labels, properties and expiry of an edge, or throws {@link LianaException.NotFound}. */
+    /**
+     * Replaces the time, labels, properties and expiry of an edge, or only those in {@link WriteOption#updateMask}.
+     * It throws {@link LianaException.NotFound} if the edge does not exist.
+     */
     public WriteResult updateEdge(Edge edge, WriteOption... options) {
         return await(calls.updateEdge(edge, options));
     }
@@ -225,7 +228,28 @@ public class Liana {
         return await(calls.unhideVertex(vertex));
     }
 
-    /** Starts a job that deletes the edges of a list. The only filter allowed is {@code between(null, until)}. */
+    /** Works like {@link #deleteVertex} for a list. See {@link #hideVertices}. */
+    public VertexJob deleteVertices(List<Vertex> vertices) {
+        return await(calls.deleteVertices(vertices));
+    }
+
+    /**
+     * Starts one job that hides up to 10,000 vertices of any types, which is much faster than a call for each. It
+     * skips the vertices that have a conflicting job, so check {@link VertexJob#rejected}. See {@link #waitForJobs}.
+     */
+    public VertexJob hideVertices(List<Vertex> vertices) {
+        return await(calls.hideVertices(vertices));
+    }
+
+    /** Works like {@link #unhideVertex} for a list. See {@link #hideVertices}. */
+    public VertexJob unhideVertices(List<Vertex> vertices) {
+        return await(calls.unhideVertices(vertices));
+    }
+
+    /**
+     * Starts a job that deletes the edges of a list. The only filter allowed is {@link EdgeList#between}, whose upper
+     * bound is by default the time of the call.
+     */
     public VertexJob clearEdges(EdgeList list) {
         return await(calls.clearEdges(list));
     }
@@ -238,6 +262,11 @@ public class Liana {
     /** Describes only a job that clears a list of this type. A key that is restricted to edge types needs it. */
     public VertexJob getVertexJob(Vertex vertex, String edgeType) {
         return await(calls.getVertexJob(vertex, edgeType));
+    }
+
+    /** Returns the combined progress of the jobs of up to 10,000 vertices. */
+    public VertexJob getVertexJobs(List<Vertex> vertices) {
+        return await(calls.getVertexJobs(vertices));
     }
 
     /** Returns the running background jobs. */
@@ -261,7 +290,16 @@ public class Liana {
     /** Waits only for a job that clears a list of this type. See {@link #getVertexJob(Vertex, String)}. */
     public VertexJob waitForJob(Vertex vertex, String edgeType, Duration maxWait) {
         scope.cluster().checkMayBlock();
-        CompletableFuture<VertexJob> job = async().waitForJob(vertex, edgeType, maxWait);
+        return awaitJob(async().waitForJob(vertex, edgeType, maxWait));
+    }
+
+    /** Works like {@link #waitForJob} for up to 10,000 vertices. The result covers only those that finished last. */
+    public VertexJob waitForJobs(List<Vertex> vertices, Duration maxWait) {
+        scope.cluster().checkMayBlock();
+        return awaitJob(async().waitForJobs(vertices, maxWait));
+    }
+
+    private static VertexJob awaitJob(CompletableFuture<VertexJob> job) {
         Cluster.await(job, () -> job.completeExceptionally(LianaException.of(Code.CANCELLED, "the wait was canceled")));
         try {
             return job.join();

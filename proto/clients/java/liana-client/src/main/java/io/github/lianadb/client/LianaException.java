@@ -78,6 +78,11 @@ public class LianaException extends RuntimeException {
             super(details);
         }
 
+        /** Returns what remains of the quota. It is less than the cost of the write, and so 0 for an edge. */
+        public long remaining() {
+            return number("remaining");
+        }
+
         /** Returns when the quota's next period starts. */
         public Instant resetAt() {
             return Protos.instant(number("reset_at"));

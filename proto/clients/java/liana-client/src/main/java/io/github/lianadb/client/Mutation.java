@@ -2,7 +2,10 @@ package io.github.lianadb.client;
 
 import io.github.lianadb.liana.v1.MutationOp;
 
-/** One write of {@link Liana#mutateEdges}. It accepts a quota, conditions and the time of a delete as options. */
+/**
+ * One write of {@link Liana#mutateEdges}. It accepts a quota, conditions, an update mask and the time of a delete as
+ * options.
+ */
 public final class Mutation {
     final io.github.lianadb.liana.v1.Mutation proto;
 

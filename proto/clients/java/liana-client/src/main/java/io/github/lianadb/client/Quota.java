@@ -7,6 +7,9 @@ import java.time.ZoneOffset;
  * Limits how often a write may take effect. A quota of an edge write belongs to the source vertex, and each new edge
  * costs 1. A quota of an increment belongs to the counter, and the increment costs its delta.
  *
+ * <p>The first write that is charged in a period fixes the period's end. A later write with another period or offset
+ * cannot make the quota reset earlier. The result of a write has a {@link QuotaStatus}.
+ *
  * @param name distinguishes the quotas of one source vertex or counter, in 1 to 320 bytes
  * @param period whole seconds, from 1 second to 366 days
  * @param offset the time zone to whose midnight the periods are aligned

@@ -1,9 +1,12 @@
 package io.github.lianadb.client;
 
 import com.google.protobuf.Message;
+import io.github.lianadb.liana.v1.Cause;
 import io.github.lianadb.liana.v1.Condition;
+import io.github.lianadb.liana.v1.EdgeField;
 import io.github.lianadb.liana.v1.Wait;
 import java.time.Instant;
+import java.util.List;
 
 /** An option of a write. A write that does not support one of its options throws {@link LianaException.Invalid}. */
 public final class WriteOption {
@@ -28,6 +31,27 @@ public final class WriteOption {
     /** Makes an add replace the time, labels, properties and expiry of an existing edge. */
     public static WriteOption upsert() {
         return new WriteOption("upsert", true);
+    }
+
+    /**
+     * Makes an update replace only these fields, of which there must be at least one. The others keep their stored
+     * values. A named field that the edge leaves unset gets its default, so {@code updateMask(Edge.Field.TIME)} alone
+     * moves an edge to the current time. A type with {@code conflicts.by_time} accepts only updates of all fields.
+     */
+    public static WriteOption updateMask(Edge.Field... fields) {
+        if (fields.length == 0) {
+            throw LianaException.invalid("update_mask", "must name a field; omit the option to replace all fields");
+        }
+        return new WriteOption("update_mask",
+                Protos.map(List.of(fields), field -> EdgeField.valueOf(field.name()).getValueDescriptor()));
+    }
+
+    /**
+     * Marks a write as a copy of existing data. Its changes have the cause {@link Change.Cause#IMPORT}, so listeners
+     * can avoid notifying users of them. It applies to a whole batch, to setCounter and to deleteCounter.
+     */
+    public static WriteOption asImport() {
+        return new WriteOption("cause", Cause.IMPORT.getValueDescriptor());
     }
 
     /**
@@ -62,7 +86,7 @@ public final class WriteOption {
     }
 
     private static WriteOption condition(Condition.Builder condition) {
-        return new WriteOption("conditions", condition.build());
+        return new WriteOption("conditions", List.of(condition.build()));
     }
 
     /** Accepts an edge time in 1970, which usually results from a number in the wrong unit. */
@@ -79,8 +103,8 @@ public final class WriteOption {
     }
 
     /**
-     * Stores a receipt of up to 64 bytes with an increment. It never expires, and a later increment of the counter
-     * with the same receipt throws {@link LianaException.ConditionFailed}.
+     * Stores a receipt of up to 64 bytes with an increment. A later increment of the counter with the same receipt
+     * throws {@link LianaException.ConditionFailed}. The receipt expires only if the increment has {@link #expireAt}.
      */
     public static WriteOption receipt(String name) {
         Protos.checkText("receipt", name);
@@ -122,8 +146,8 @@ public final class WriteOption {
             var field = target.getDescriptorForType().findFieldByName(option.field);
             if (field == null) {
                 throw LianaException.invalid(option.field, "is not an option of " + type.getName() + "; remove it");
-            } else if (field.isRepeated()) {
-                target.addRepeatedField(field, option.value);
+            } else if (option.value instanceof List<?> items) {
+                items.forEach(item -> target.addRepeatedField(field, item));
             } else {
                 target.setField(field, option.value);
             }

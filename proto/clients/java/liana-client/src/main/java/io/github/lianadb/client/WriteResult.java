@@ -1,5 +1,6 @@
 package io.github.lianadb.client;
 
+import java.util.Optional;
 import java.util.OptionalLong;
 
 /**
@@ -10,5 +11,7 @@ import java.util.OptionalLong;
  * @param count the destination's new count; it is empty without {@link WriteOption#returnCount}, or if the write
  *     succeeded but the count could not be read in time
  * @param previousLabel the label that the write replaced or found, or ""
+ * @param quota what remains of the write's quota, if it has one
  */
-public record WriteResult(boolean changed, boolean created, OptionalLong count, String previousLabel) {}
+public record WriteResult(boolean changed, boolean created, OptionalLong count, String previousLabel,
+        Optional<QuotaStatus> quota) {}

@@ -2,6 +2,7 @@ package io.github.lianadb.client;
 
 import static io.github.lianadb.liana.v1.Outcome.CHANGED;
 import static io.github.lianadb.liana.v1.Outcome.FAILED;
+import static io.github.lianadb.liana.v1.Outcome.INVERSE_PENDING;
 import static io.github.lianadb.liana.v1.Outcome.OUTCOME_UNKNOWN;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
@@ -14,6 +15,7 @@ import io.github.lianadb.liana.v1.MutateEdgesResponse;
 import io.github.lianadb.liana.v1.Outcome;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import org.junit.jupiter.api.Test;
 
 class BatchTest {
@@ -52,6 +54,20 @@ class BatchTest {
         batch.record(response(FAILED, CHANGED));
         assertNull(batch.retryCause());
         assertEquals(response(FAILED, CHANGED), batch.response());
+    }
+
+    @Test
+    void keepsTheQuotaOfEachItem() {
+        var status = io.github.lianadb.liana.v1.QuotaStatus.newBuilder().setRemaining(2).setResetAt(7).build();
+        Batch batch = batch("1", "2", "3");
+        batch.record(response(CHANGED, INVERSE_PENDING, FAILED).toBuilder()
+                .putQuotas(0, status).putQuotas(1, status).build());
+        batch.record(response(FAILED, FAILED, CHANGED));
+
+        List<ItemResult> results = Batch.results((MutateEdgesResponse) batch.response());
+        Optional<QuotaStatus> quota = Optional.of(new QuotaStatus(2, Protos.instant(7)));
+        assertEquals(List.of(quota, quota, Optional.empty()), Protos.map(results, ItemResult::quota));
+        assertEquals(Map.of("remaining", "2", "reset_at", "7"), results.get(1).error().metadata());
     }
 
     @Test

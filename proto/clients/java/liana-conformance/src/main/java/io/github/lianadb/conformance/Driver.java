@@ -13,11 +13,13 @@ import java.io.PrintStream;
 import java.lang.reflect.Method;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
@@ -31,6 +33,8 @@ import java.util.function.Function;
 
 /** Executes the requests of the suite in cmd/conformance through the client's public API. */
 public final class Driver {
+    private static final Duration MAX_WAIT = Duration.ofSeconds(30);
+
     private final Gson gson =
             new GsonBuilder().setFieldNamingPolicy(FieldNamingPolicy.LOWER_CASE_WITH_UNDERSCORES).create();
     private final PrintStream out = new PrintStream(System.out, true, UTF_8);
@@ -87,8 +91,7 @@ public final class Driver {
             if (r.op.equals("watch") && !clients.containsKey(r.client)) {
                 return;
             }
-            write(r, Map.of("error", cause instanceof LianaException e
-                    ? Map.of("kind", kind(e), "reason", e.reason(), "message", e.getMessage(), "metadata", e.metadata())
+            write(r, Map.of("error", cause instanceof LianaException e ? describe(e)
                     : Map.of("kind", cause instanceof IllegalArgumentException ? "invalid" : "other",
                             "message", cause.toString())));
         }
@@ -98,6 +101,14 @@ public final class Driver {
         var response = new HashMap<String, Object>(fields);
         response.put("id", r.id);
         out.println(gson.toJson(response));
+    }
+
+    private static Map<String, ?> describe(LianaException e) {
+        Optional<QuotaStatus> quota = e instanceof LianaException.QuotaExceeded exceeded
+                ? Optional.of(new QuotaStatus(exceeded.remaining(), exceeded.resetAt())) : Optional.empty();
+        return withQuota(
+                Map.of("kind", kind(e), "reason", e.reason(), "message", e.getMessage(), "metadata", e.metadata()),
+                quota);
     }
 
     private static String kind(LianaException e) {
@@ -162,12 +173,17 @@ public final class Driver {
                 WriteResult result = r.op.equals("add")
                         ? call(r, l -> l.addEdge(r.edge(), r.options()), l -> l.addEdge(r.edge(), r.options()))
                         : call(r, l -> l.deleteEdge(r.edge(), r.options()), l -> l.deleteEdge(r.edge(), r.options()));
-                yield withCount("changed", result.changed(), result.count());
+                yield withQuota(withCount("changed", result.changed(), result.count()), result.quota());
+            }
+            case "update" -> {
+                Edge edge = r.edge();
+                var result = call(r, l -> l.updateEdge(edge, r.options()), l -> l.updateEdge(edge, r.options()));
+                yield Map.of("changed", result.changed());
             }
             case "toggle" -> {
                 Edge edge = r.edge();
                 var result = call(r, l -> l.toggleEdge(edge, r.options()), l -> l.toggleEdge(edge, r.options()));
-                yield withCount("exists", result.exists(), result.count());
+                yield withQuota(withCount("exists", result.exists(), result.count()), result.quota());
             }
             case "has" -> Map.of("exists", call(r, l -> l.hasEdge(r.edge()), l -> l.hasEdge(r.edge())));
             case "count" -> Map.of("count",
@@ -176,17 +192,25 @@ public final class Driver {
             case "feed" -> feed(r);
             case "mutate" -> {
                 List<Mutation> batch = map(r.mutations, Driver::mutation);
-                yield Map.of("results", map(call(r, l -> l.mutateEdges(batch), l -> l.mutateEdges(batch)),
+                var results = call(r, l -> l.mutateEdges(batch, r.options()), l -> l.mutateEdges(batch, r.options()));
+                yield Map.of("results", map(results,
                         i -> !i.succeeded() ? i.error().reason() : i.changed() ? "CHANGED" : "UNCHANGED"));
             }
             case "incr" -> {
                 Counter c = Request.vertex(r.vertex).metric(r.metric);
                 var result = call(r, l -> l.incrBy(c, r.delta, r.options()), l -> l.incrBy(c, r.delta, r.options()));
-                yield Map.of("value", Long.toString(result.value()));
+                yield withQuota(Map.of("value", Long.toString(result.value())), result.quota());
             }
             case "get" -> {
                 Counter c = Request.vertex(r.vertex).metric(r.metric);
                 yield Map.of("value", call(r, l -> l.getCounter(c), l -> l.getCounter(c)).toString());
+            }
+            case "job" -> Map.of("results", map(runJob(r).rejected(), v -> v.vertex() + " " + v.reason()));
+            case "clear" -> {
+                EdgeList list = r.list().between(Instant.parse(r.since), Instant.parse(r.until));
+                call(r, l -> l.clearEdges(list), l -> l.clearEdges(list));
+                call(r, l -> l.waitForJob(list.vertex(), MAX_WAIT), l -> l.waitForJob(list.vertex(), MAX_WAIT));
+                yield Map.of();
             }
             case "observed" -> Map.of("calls", observed.get(r.client).sum());
             case "methods" -> {
@@ -225,6 +249,12 @@ public final class Driver {
         return count.isEmpty() ? Map.of(name, value) : Map.of(name, value, "count", Long.toString(count.getAsLong()));
     }
 
+    private static Map<String, ?> withQuota(Map<String, ?> fields, Optional<QuotaStatus> quota) {
+        var all = new HashMap<String, Object>(fields);
+        quota.ifPresent(q -> all.put("quota", Map.of("remaining", q.remaining(), "reset_at", q.resetAt().toString())));
+        return all;
+    }
+
     private static <A, B> List<B> map(List<A> list, Function<A, B> convert) {
         return list == null ? List.of() : list.stream().map(convert).toList();
     }
@@ -233,9 +263,21 @@ public final class Driver {
         return switch (m.op) {
             case "add" -> Mutation.add(m.edge());
             case "delete" -> Mutation.delete(m.edge());
-            case "update" -> Mutation.update(m.edge());
+            case "update" -> Mutation.update(m.edge(), m.options());
             default -> throw new UnsupportedOperationException("unknown mutation " + m.op);
         };
+    }
+
+    private VertexJob runJob(Request r) {
+        List<Vertex> vertices = map(r.vertices, Request::vertex);
+        VertexJob job = switch (r.method) {
+            case "hide" -> call(r, l -> l.hideVertices(vertices), l -> l.hideVertices(vertices));
+            case "unhide" -> call(r, l -> l.unhideVertices(vertices), l -> l.unhideVertices(vertices));
+            case "delete" -> call(r, l -> l.deleteVertices(vertices), l -> l.deleteVertices(vertices));
+            default -> throw new UnsupportedOperationException("unknown job " + r.method);
+        };
+        call(r, l -> l.waitForJobs(job.unfinished(), MAX_WAIT), l -> l.waitForJobs(job.unfinished(), MAX_WAIT));
+        return job;
     }
 
     private List<Edge> list(Request r) {
@@ -271,8 +313,8 @@ public final class Driver {
             }
             for (var change : batch.changes()) {
                 Edge edge = change.edge();
-                write(r, Map.of("change", Map.of(
-                        "kind", change.kind().name(), "src", edge.src().toString(), "dst", edge.dst().toString())));
+                write(r, Map.of("change", Map.of("kind", change.kind().name(), "cause", change.cause().name(),
+                        "src", edge.src().toString(), "dst", edge.dst().toString())));
             }
         };
 

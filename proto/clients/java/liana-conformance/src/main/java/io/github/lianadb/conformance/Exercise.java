@@ -16,6 +16,7 @@ final class Exercise {
     private static final Instant LATER = TIME.plusSeconds(60);
     private static final Vertex USER = Vertex.of("user", "ann");
     private static final Vertex NOTE = Vertex.of("note", "first");
+    private static final List<Vertex> VERTICES = List.of(USER, NOTE, Vertex.of("user", "bob"));
     private static final Edge EDGE = new Edge(USER, "like", NOTE, TIME, List.of("fire"), Map.of("k", "v"), LATER);
     private static final ListKind LIKES = ListKind.in("like");
     private static final ListKind KIND = LIKES.withNeighborType("user").withLabel("fire");
@@ -27,6 +28,7 @@ final class Exercise {
     private static final WriteOption ID = requestId("id");
     private static final WriteOption QUOTA = quota(Quota.perDay("daily", 5).withOffset(ZoneOffset.ofHours(8)));
     private static final WriteOption CONDITION = unlessReverseExists("block");
+    private static final WriteOption MASK = updateMask(Edge.Field.TIME);
     private static final WriteOption[] EDGE_OPTIONS = {ID, CONDITION, forwardOnly(), returnCount(), allow1970()};
     private static final WriteOption[] INCREMENT_OPTIONS = {min(1), max(9), expireAt(LATER), QUOTA, receipt("r")};
 
@@ -43,12 +45,12 @@ final class Exercise {
     private static Object call(Liana liana, String method) {
         return switch (method) {
             case "addEdge" -> liana.addEdge(EDGE, plus(EDGE_OPTIONS, QUOTA, upsert(), allowOld()));
-            case "updateEdge" -> liana.updateEdge(EDGE, plus(EDGE_OPTIONS, allowOld()));
+            case "updateEdge" -> liana.updateEdge(EDGE, plus(EDGE_OPTIONS, MASK, allowOld()));
             case "toggleEdge" -> liana.toggleEdge(EDGE, plus(EDGE_OPTIONS, QUOTA));
             case "deleteEdge" -> liana.deleteEdge(EDGE, plus(EDGE_OPTIONS, deleteAt(TIME), allowOld()));
             case "mutateEdges" -> {
-                Mutation add = Mutation.add(EDGE, QUOTA, CONDITION);
-                yield describe(liana.mutateEdges(List.of(add, add), ID, forwardOnly(), allow1970(), allowOld()));
+                var batch = List.of(Mutation.add(EDGE, QUOTA, CONDITION), Mutation.update(EDGE, MASK));
+                yield describe(liana.mutateEdges(batch, ID, forwardOnly(), allow1970(), allowOld(), asImport()));
             }
             case "getEdge" -> liana.getEdge(EDGE);
             case "hasEdge" -> liana.hasEdge(EDGE);
@@ -71,20 +73,24 @@ final class Exercise {
             case "deleteVertex" -> liana.deleteVertex(USER);
             case "hideVertex" -> liana.hideVertex(USER);
             case "unhideVertex" -> liana.unhideVertex(USER);
-            case "clearEdges" -> liana.clearEdges(LIKES.of(NOTE).between(null, TIME));
+            case "deleteVertices" -> liana.deleteVertices(VERTICES);
+            case "hideVertices" -> liana.hideVertices(VERTICES);
+            case "unhideVertices" -> liana.unhideVertices(VERTICES);
+            case "clearEdges" -> liana.clearEdges(LIKES.of(NOTE).between(TIME, LATER));
             case "getVertexJob" -> liana.getVertexJob(USER, "like");
+            case "getVertexJobs" -> liana.getVertexJobs(VERTICES);
             case "listJobs" -> liana.listJobs();
             case "incrBy" -> COUNTERS.stream().map(c -> liana.incrBy(c, 2, plus(INCREMENT_OPTIONS, ID))).toList();
-            case "incrByBatch" -> describe(
-                    liana.incrByBatch(COUNTERS.stream().map(c -> Increment.of(c, 2, INCREMENT_OPTIONS)).toList(), ID));
+            case "incrByBatch" -> describe(liana.incrByBatch(
+                    COUNTERS.stream().map(c -> Increment.of(c, 2, INCREMENT_OPTIONS)).toList(), ID, asImport()));
             case "getCounter" -> liana.getCounter(COUNTERS.get(0));
             case "getCounters" -> liana.getCounters(COUNTERS);
             case "getMetrics" -> liana.getMetrics(NOTE, "views");
             case "setCounter" -> {
-                COUNTERS.forEach(c -> liana.setCounter(c, 2, ID, expireAt(LATER)));
+                COUNTERS.forEach(c -> liana.setCounter(c, 2, ID, expireAt(LATER), asImport()));
                 yield "";
             }
-            case "deleteCounter" -> COUNTERS.stream().map(c -> liana.deleteCounter(c, ID)).toList();
+            case "deleteCounter" -> COUNTERS.stream().map(c -> liana.deleteCounter(c, ID, asImport())).toList();
             case "watch" -> {
                 WatchQuery query = WatchQuery.fromOldest().completeAfter(TIME).withKinds(Change.Kind.EDGE_ADDED)
                         .withEdgeTypes("like").withVertexTypes("note").withVertex(NOTE)

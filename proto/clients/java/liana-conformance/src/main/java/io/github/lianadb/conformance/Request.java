@@ -8,6 +8,7 @@ import io.github.lianadb.client.WriteOption;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 
 /** One line of input. Gson fills in the fields, and those that are absent keep these defaults. */
 final class Request {
@@ -27,9 +28,15 @@ final class Request {
     String type = "";
     String dst = "";
     List<String> labels = List.of();
+    Map<String, String> properties = Map.of();
+    List<Edge.Field> updateMask = List.of();
+    boolean asImport;
     boolean returnCount;
     QuotaFields quota;
     String vertex = "";
+    List<String> vertices = List.of();
+    String since;
+    String until;
     boolean in;
     int pageSize;
     String viewer = "";
@@ -58,7 +65,7 @@ final class Request {
     }
 
     Edge edge() {
-        Edge edge = Edge.of(vertex(src), type, vertex(dst));
+        Edge edge = Edge.of(vertex(src), type, vertex(dst)).withProperties(properties);
         return labels == null ? edge : edge.withLabels(labels.toArray(String[]::new));
     }
 
@@ -70,6 +77,12 @@ final class Request {
         var options = new ArrayList<WriteOption>();
         if (returnCount) {
             options.add(WriteOption.returnCount());
+        }
+        if (!updateMask.isEmpty()) {
+            options.add(WriteOption.updateMask(updateMask.toArray(Edge.Field[]::new)));
+        }
+        if (asImport) {
+            options.add(WriteOption.asImport());
         }
         if (quota != null) {
             options.add(WriteOption.quota(Quota.of(quota.name, quota.limit, Duration.ofSeconds(quota.periodSeconds))));

@@ -57,10 +57,11 @@ class ClientTest {
         Edge edge = key.withLabels("fire").withTime(TIME).withProperties(Map.of("from", "feed"))
                 .withExpireAt(Instant.parse("2200-01-01T00:00:00Z"));
         assertThrows(LianaException.NotFound.class, () -> session.updateEdge(edge));
-        assertEquals(new WriteResult(true, true, OptionalLong.of(1), ""), session.addEdge(edge, returnCount()));
+        assertEquals(new WriteResult(true, true, OptionalLong.of(1), "", Optional.empty()),
+                session.addEdge(edge, returnCount()));
         assertEquals(edge, session.getEdge(key));
         assertEquals(List.of(edge), session.listEdges(note(1).in("reaction").withLabel("fire"), 9, null).items());
-        assertEquals(new WriteResult(true, false, OptionalLong.empty(), "fire"),
+        assertEquals(new WriteResult(true, false, OptionalLong.empty(), "fire", Optional.empty()),
                 session.addEdge(key.withLabels("wow"), WriteOption.upsert()));
         assertFalse(session.deleteEdge(edge).changed());
         assertFalse(session.toggleEdge(key.withLabels("wow")).exists());
@@ -76,6 +77,7 @@ class ClientTest {
                 () -> session.deleteEdge(like, WriteOption.upsert())).metadata().get("field"));
         assertTrue(session.toggleEdge(like, WriteOption.requestId("once"), WriteOption.forwardOnly()).exists());
         assertTrue(session.toggleEdge(like, WriteOption.requestId("once"), WriteOption.forwardOnly()).exists());
+        assertThrows(LianaException.Invalid.class, () -> session.updateEdge(like, WriteOption.updateMask()));
         session.addEdge(Edge.of(user(2), "follow", user(20)));
         assertThrows(LianaException.ConditionFailed.class,
                 () -> session.addEdge(Edge.of(user(20), "follow", user(2)), WriteOption.unlessReverseExists("follow")));
@@ -85,11 +87,13 @@ class ClientTest {
     void countersHaveBoundsAndQuotas() {
         Counter views = note(3).metric("views");
         WriteOption five = quota(Quota.perDay("user:3", 5));
-        assertEquals(new IncrResult(4, true), session.incrBy(views, 4, five, WriteOption.requestId("views")));
-        assertEquals(new IncrResult(4, false), session.incrBy(views, 2, WriteOption.max(5)));
+        IncrResult first = session.incrBy(views, 4, five, WriteOption.requestId("views"));
+        assertEquals(new IncrResult(4, true, first.quota()), first);
+        assertEquals(1, first.quota().orElseThrow().remaining());
+        assertEquals(new IncrResult(4, false, Optional.empty()), session.incrBy(views, 2, WriteOption.max(5)));
         List<ItemResult> results = session.incrByBatch(
                 List.of(Increment.of(Counter.of("visits"), 7), Increment.of(views, 6, five)));
-        assertEquals(new ItemResult(true, 7, "", null), results.get(0));
+        assertEquals(new ItemResult(true, 7, "", Optional.empty(), null), results.get(0));
         var error = assertInstanceOf(LianaException.QuotaExceeded.class, results.get(1).error());
         assertEquals(0, error.resetAt().getEpochSecond() % 86400);
         assertEquals(List.of(4L, 7L),
@@ -171,7 +175,7 @@ class ClientTest {
         session.unhideVertex(user(11));
         session.waitForJob(user(11), wait);
         for (EdgeList part : List.of(likes.withLabel("a"), likes.withNeighborType("note"), likes.withSkip(1),
-                likes.between(TIME, null), likes.between(null, Instant.EPOCH))) {
+                likes.between(Instant.EPOCH, null), likes.between(null, Instant.EPOCH))) {
             assertThrows(LianaException.Invalid.class, () -> session.clearEdges(part));
         }
         assertEquals(1, session.linearizable().countEdges(likes));
