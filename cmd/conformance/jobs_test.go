@@ -54,7 +54,8 @@ func testJobs(sc *scenario) {
 
 		// The server would take the epoch for an absent bound.
 		epoch := time.Unix(0, 0).UTC()
-		a.wantError(request{Op: "clear", Vertex: a.user(5), Type: "like", Since: epoch, Until: minute(9)}, "invalid", "")
+		fromEpoch := request{Op: "clear", Vertex: a.user(5), Type: "like", Since: epoch, Until: minute(9)}
+		a.wantError(fromEpoch, "invalid", "")
 	})
 }
 
