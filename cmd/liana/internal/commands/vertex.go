@@ -143,12 +143,11 @@ func newVertexHiddenCommand(env *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "hidden",
 		Short: "List the hidden vertices",
-		Long: `Print the vertices that are hidden or being hidden, one per line, in the format of --vertices-file.
-With -o json, each line is an object that also has the time and the API key of the job.
+		Long: `Print the vertices that are hidden or being hidden, one per line. "liana vertex unhide" can read
+the output as its file. With -o json, each line is an object that also has the time and the API key of the job.
 
 The command needs the admin role if the cluster has API keys.`,
-		Example: `  liana vertex hidden > hidden.txt
-  liana vertex unhide --vertices-file hidden.txt --wait`,
+		Example: "  liana vertex hidden > hidden.txt\n  liana vertex hidden -o json",
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			out := bufio.NewWriter(env.Stdout)

@@ -16,12 +16,12 @@ import (
 )
 
 // BenchmarkModeration compares the commands that hide, unhide and delete 10,000 accounts with batches that delete
-// the same likes. It uses three nodes with LIANA_SHARDS shards, and reports the medians of three rounds.
+// the same likes. It uses three nodes with LIANA_SHARDS shards. A round takes about a minute on two cores.
 func BenchmarkModeration(b *testing.B) {
-	const accounts, likesEach, notes, rounds = 10_000, 10, 20_000, 3
+	const accounts, likesEach, notes, rounds = 10_000, 10, 20_000, 1
 	first := startLianad(b, "--replication", "3", "--shards", cmp.Or(os.Getenv("LIANA_SHARDS"), "1"))
 	for range 2 {
-		startLianad(b, "--join", first.peer).WaitReady(b)
+		startLianad(b, "--join", first.peer)
 	}
 	awaitThreeVoters(b, first)
 	client := lianav1.NewGraphClient(first.dial())
