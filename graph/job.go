@@ -86,7 +86,8 @@ type VertexJob struct {
 
 // Running reports whether the vertex has an unfinished job.
 func (j *VertexJob) Running() bool {
-	return j.Clearing || j.State != VertexActive && j.State != VertexHidden
+	changingState := j.State != VertexActive && j.State != VertexHidden
+	return changingState || j.Clearing
 }
 
 // Backfill is a shard's progress in computing a new derived counter from existing edges. The

@@ -253,7 +253,8 @@ func (x *exporter) addEdge(def *graph.EdgeTypeDef, l graph.ListKey, e edgelist.E
 		Time:  e.Time,
 		Props: bytes.Clone(codec.DecodeEdge(l.Dir, e).Props),
 	}
-	if l.IsInverse() || ofOneVertex && def.Symmetric && l.Vertex != x.q.Owner {
+	ownerIsNeighbor := ofOneVertex && def.Symmetric && l.Vertex != x.q.Owner
+	if l.IsInverse() || ownerIsNeighbor {
 		edge.Src, edge.Dst = edge.Dst, edge.Src
 	}
 	x.out.Edges = append(x.out.Edges, edge)

@@ -86,7 +86,8 @@ func testSetOfVerticesSurvivesFailoverAndSplit(t *testing.T) {
 			hidden = append(hidden, fmt.Sprint(v.Vertex.Type, v.Vertex.Id))
 		}
 	}
-	if slices.Sort(hidden); err != nil || len(hidden) != len(set) || len(slices.Compact(hidden)) != len(set) {
+	slices.Sort(hidden)
+	if err != nil || len(hidden) != len(set) || len(slices.Compact(hidden)) != len(set) {
 		t.Errorf("listed %d hidden vertices with the error %v, want %d different ones", len(hidden), err, len(set))
 	}
 

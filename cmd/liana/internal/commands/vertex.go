@@ -148,7 +148,7 @@ the output as its file. With -o json, each line is an object that also has the t
 
 The command needs the admin role if the cluster has API keys.`,
 		Example: "  liana vertex hidden > hidden.txt\n  liana vertex hidden -o json",
-		Args: cobra.NoArgs,
+		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			out := bufio.NewWriter(env.Stdout)
 			return cli.Receive(cmd.Context(), cmp.Or(env.StallTimeout, time.Minute),

@@ -54,8 +54,11 @@ func BenchmarkModeration(b *testing.B) {
 			}
 			seconds[op] = append(seconds[op], time.Since(start).Seconds())
 
-			got := countLikesOfNotes(b, client, notes)
-			if visible := op == "unhide"; visible && got != len(likes) || !visible && got != 0 {
+			want := 0
+			if op == "unhide" {
+				want = len(likes)
+			}
+			if got := countLikesOfNotes(b, client, notes); got != want {
 				b.Fatalf("%d of %d likes are visible after %s", got, len(likes), op)
 			}
 		}

@@ -119,7 +119,8 @@ func TestClearOfPeriodAndItsUndo(t *testing.T) {
 		for key := range exportedData(s).Edges {
 			got = append(got, strings.TrimPrefix(key.Src, "user:"))
 		}
-		if slices.Sort(got); strings.Join(got, " ") != want {
+		slices.Sort(got)
+		if strings.Join(got, " ") != want {
 			t.Fatalf("got the likers %v, want %s", got, want)
 		}
 	}
