@@ -249,11 +249,14 @@ func describeEdges(edges []*pb.Edge) (lines []string) {
 	return lines
 }
 
-// verifyRankings compares the three rankings of the schema.
+// verifyRankings compares the rankings of the schema.
 func (s *server) verifyRankings(want *contents) {
 	s.t.Helper()
-	counts := map[string]map[string]int64{"most_liked": {}, "recently_liked": {}, "most_viewed": {}}
+	counts := map[string]map[string]int64{"most_liked": {}, "recently_liked": {}, "most_viewed": {}, "best_raters": {}}
 	for _, e := range want.edges {
+		if e.Type == "rating" && slices.Contains(e.Labels, "5") {
+			counts["best_raters"][vertexName(e.Src)] += 3
+		}
 		if e.Type == "like" && e.Dst.Type == "note" {
 			counts["most_liked"][vertexName(e.Dst)]++
 			if e.Time > at(-86400) {

@@ -38,7 +38,9 @@ func schemaText(derived []string, edges ...string) string {
 	}
 	return `
 vertices:
-  - {name: user, metrics: [{name: credits, min: 0, max: 10}` + metrics + `]}
+  - name: user
+    metrics: [{name: credits, min: 0, max: 10},
+      {name: mood, derived: {sum: reaction, over: published, weights: {fire: 2, heart: -1}}}` + metrics + `]
   - {name: note, metrics: [{name: views}, {name: shares}]}
   - {name: comment}
   - {name: tag, ids: string, metrics: [{name: uses}]}
@@ -46,6 +48,7 @@ rankings:
   - {name: most_liked, count: liked_by}
   - {name: recently_liked, count: liked_by, window: 1d}
   - {name: most_viewed, metric: views}
+  - {name: best_raters, count: rating, weights: {'1': -1, '5': 3}}
 edges:
   - {name: like, from: user, to: [note, comment], inverse: liked_by}
   - {name: published, from: user, to: note}
@@ -235,7 +238,11 @@ func (r round) writeEdges() {
 	r.addMany(10, 39, "like note:1")
 	r.add(withProperties(r.edge("user:$01 like note:2", -6), "device", "phone"))
 	call(r.server, r.graph.UpdateEdge, &pb.UpdateEdgeRequest{
-		Edge: withProperties(r.edge("user:$01 like note:2", -5), "device", "tablet", "language", "日本語"),
+		Edge: withProperties(r.edge("user:$01 like note:2", -4), "device", "tablet", "language", "日本語"),
+	})
+	call(r.server, r.graph.UpdateEdge, &pb.UpdateEdgeRequest{
+		Edge:       r.edge("user:$01 like note:2", -5),
+		UpdateMask: []pb.EdgeField{pb.EdgeField_TIME},
 	})
 	r.add(r.edge("user:$05 like note:3", -3))
 	r.remove(round{r.server, r.number - 1}.edge("user:$05 like note:3", 0))
@@ -282,6 +289,7 @@ func (r round) writeIfUnchanged() {
 	resp := call(r.server, r.graph.MutateEdges, &pb.MutateEdgesRequest{
 		UnchangedSince: token,
 		Migration:      true,
+		Cause:          pb.Cause_IMPORT,
 		Mutations: []*pb.Mutation{
 			{Op: pb.MutationOp_DELETE, Type: "pinned", SrcId: changed, DstId: "1"},
 			{Op: pb.MutationOp_ADD, Type: "pinned", SrcId: unchanged, DstId: "1", Time: at(-17)},
@@ -330,7 +338,7 @@ func (r round) writeCounters() {
 	}})
 	counter := func(name string) *pb.CounterRef { return counterRef(inRound(name, r.number)) }
 	call(r.server, r.counters.Set, &pb.SetCounterRequest{Counter: counter("key:largest$"), Value: math.MaxInt64})
-	call(r.server, r.counters.Set, &pb.SetCounterRequest{Counter: counter("key:zero$")})
+	call(r.server, r.counters.Set, &pb.SetCounterRequest{Counter: counter("key:zero$"), Cause: pb.Cause_UNDO})
 	call(r.server, r.counters.Delete, &pb.DeleteCounterRequest{Counter: counter("key:deleted$")})
 	r.incrementWithRequestID()
 	r.incrementWithWriterID()
@@ -362,7 +370,10 @@ func (r round) runJobs() {
 	r.add(r.edge("user:$02 follow user:$06", -22))
 	r.add(r.edge("user:$06 like note:8", -1))
 	r.add(r.edge("user:$07 follow user:$02", -60))
+	r.add(r.edge("user:$60 like note:$60", -26))
+	r.add(r.edge("user:$60 like note:$61", -24))
 	r.addMany(40, 43, "like note:$09")
+	r.addMany(40, 41, "like note:$10")
 	call(r.server, r.counters.IncrBy, &pb.IncrByRequest{Increment: r.increment("note:$09/views", 1)})
 
 	call(r.server, r.graph.HideVertex, &pb.HideVertexRequest{Vertex: r.vertex("user:$06")})
@@ -372,7 +383,15 @@ func (r round) runJobs() {
 	}
 	call(r.server, r.graph.ClearEdges,
 		&pb.ClearEdgesRequest{Vertex: r.vertex("user:$07"), Type: "follow", Before: at(-40)})
-	call(r.server, r.graph.DeleteVertex, &pb.DeleteVertexRequest{Vertex: r.vertex("note:$09")})
+	call(r.server, r.graph.ClearEdges, &pb.ClearEdgesRequest{
+		Vertex: r.vertex("user:$60"),
+		Type:   "like",
+		Since:  at(-25),
+	})
+	call(r.server, r.graph.DeleteVertex, &pb.DeleteVertexRequest{Vertices: &pb.VertexBatch{
+		Types: []string{"note"},
+		Ids:   []string{inRound("$09", r.number), inRound("$10", r.number)},
+	}})
 	r.awaitJobs()
 	r.remove(r.edge("user:$06 like note:8", 0)) // This edge is hidden.
 }
