@@ -350,7 +350,7 @@ func (x *IncrByResponse) GetQuota() *QuotaStatus {
 
 type IncrByBatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 10,000 increments.
+	// Up to 10,000 increments.
 	Increments []*Increment `protobuf:"bytes,1,rep,name=increments,proto3" json:"increments,omitempty"`
 	// See IncrByRequest.request_id. A retry must repeat the whole batch in the same order.
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
@@ -784,7 +784,7 @@ func (x *GetCounterResponse) GetToken() string {
 
 type BatchGetCountersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 10,000 counters. Their keys must not exceed 3 MiB in total.
+	// Up to 10,000 counters. Their keys must not exceed 3 MiB in total.
 	Counters      []*CounterRef `protobuf:"bytes,1,rep,name=counters,proto3" json:"counters,omitempty"`
 	Consistency   *Consistency  `protobuf:"bytes,2,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -1386,7 +1386,7 @@ func (x *MutationError) GetResetAt() int64 {
 
 type MutateEdgesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// 1 to 10,000 mutations.
+	// Up to 10,000 mutations.
 	Mutations []*Mutation `protobuf:"bytes,1,rep,name=mutations,proto3" json:"mutations,omitempty"`
 	Wait      Wait        `protobuf:"varint,2,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
 	// The caller's previous consistency token. The token in the response covers it and this write.
@@ -1618,7 +1618,7 @@ type StreamMutationsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A number that the client chooses to identify the batch. The response repeats it.
 	Sequence uint64 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	// 1 to 10,000 mutations.
+	// Up to 10,000 mutations.
 	Mutations []*Mutation `protobuf:"bytes,2,rep,name=mutations,proto3" json:"mutations,omitempty"`
 	Wait      Wait        `protobuf:"varint,3,opt,name=wait,proto3,enum=liana.v1.Wait" json:"wait,omitempty"`
 	// The caller's previous consistency token. The token in the response covers it and this write.
@@ -1948,7 +1948,7 @@ type HasEdgesRequest struct {
 	Type string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
 	// Either one source for all destinations, or one source per destination.
 	SrcIds []string `protobuf:"bytes,2,rep,name=src_ids,json=srcIds,proto3" json:"src_ids,omitempty"`
-	// 1 to 10,000 destinations.
+	// Up to 10,000 destinations.
 	DstIds      []string     `protobuf:"bytes,3,rep,name=dst_ids,json=dstIds,proto3" json:"dst_ids,omitempty"`
 	Consistency *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	// The vertex type of the destination. The default is the first type in the `to` list of the edge
@@ -2486,7 +2486,7 @@ func (x *ListKind) GetLabel() string {
 
 type CountEdgesBatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The number of vertices times the number of lists must be 1 to 10,000.
+	// The number of vertices times the number of lists must be at most 10,000.
 	Vertices      *VertexBatch `protobuf:"bytes,1,opt,name=vertices,proto3" json:"vertices,omitempty"`
 	Lists         []*ListKind  `protobuf:"bytes,2,rep,name=lists,proto3" json:"lists,omitempty"`
 	Window        *Window      `protobuf:"bytes,3,opt,name=window,proto3" json:"window,omitempty"`

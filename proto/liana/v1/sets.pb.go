@@ -454,7 +454,7 @@ func (x *CombineListsResponse) GetToken() string {
 type IntersectManyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	A     *EdgeList              `protobuf:"bytes,1,opt,name=a,proto3" json:"a,omitempty"`
-	// 1 to 1,000 vertices. The fields type, direction and window select the list of each. To
+	// Up to 1,000 vertices. The fields type, direction and window select the list of each. To
 	// restrict the members to one vertex type, set a.neighbor_type.
 	Vertices *VertexBatch `protobuf:"bytes,2,opt,name=vertices,proto3" json:"vertices,omitempty"`
 	// The name of an edge type in the schema.
