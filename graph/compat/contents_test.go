@@ -184,7 +184,7 @@ func (s *server) export() *contents {
 }
 
 func isDerived(metric string) bool {
-	return metric == "likes_received" || strings.HasPrefix(metric, "total")
+	return metric == "likes_received" || metric == "mood" || strings.HasPrefix(metric, "total")
 }
 
 func (s *server) diffDerived(want *contents) (text string) {
