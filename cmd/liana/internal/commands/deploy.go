@@ -263,7 +263,7 @@ DIR holds the certificate authority. If DIR does not exist, the command creates 
   liana deploy issue tls liana.liana.svc liana-gateway.liana.svc localhost`,
 		Args: cobra.MinimumNArgs(2),
 		RunE: func(_ *cobra.Command, args []string) error {
-			created, err := deploy.EnsureAuthority(args[0])
+			created, err := deploy.EnsureAuthority(args[0], args[1:]...)
 			if err != nil {
 				return err
 			}

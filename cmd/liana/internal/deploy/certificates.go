@@ -36,7 +36,12 @@ type Certificate struct {
 }
 
 // EnsureAuthority creates dir with a new certificate authority, unless dir exists. It reports whether it did.
-func EnsureAuthority(dir string) (bool, error) {
+// It creates nothing if Issue would reject the names, because a second attempt would not report the new authority.
+func EnsureAuthority(dir string, names ...string) (bool, error) {
+	if err := checkNames(names); err != nil {
+		return false, err
+	}
+
 	err := os.Mkdir(dir, 0o700)
 	if errors.Is(err, fs.ErrExist) {
 		return false, nil
@@ -47,7 +52,21 @@ func EnsureAuthority(dir string) (bool, error) {
 	return true, createAuthority(dir)
 }
 
+func checkNames(names []string) error {
+	for _, name := range names {
+		if err := checkName(name); err != nil {
+			return cli.Usagef("NAME: %v", err)
+		}
+	}
+	return nil
+}
+
 func createAuthority(dir string) error {
+	// The directory is often inside a clone, where "git add" would publish its secrets.
+	if err := (fileSet{".gitignore": "*\n"}).write(dir); err != nil {
+		return err
+	}
+
 	now := time.Now()
 	template := &x509.Certificate{
 		Subject:               pkix.Name{CommonName: "Liana CA"},
@@ -64,6 +83,10 @@ func createAuthority(dir string) error {
 // Issue writes a node certificate for the given names, signed by the authority in dir. The first name
 // determines the file, and any earlier certificate in that file is replaced.
 func Issue(dir string, names ...string) (Certificate, error) {
+	if err := checkNames(names); err != nil {
+		return Certificate{}, err
+	}
+
 	now := time.Now()
 	template := &x509.Certificate{
 		Subject:     pkix.Name{CommonName: "Liana node"},
@@ -75,9 +98,6 @@ func Issue(dir string, names ...string) (Certificate, error) {
 	}
 
 	for _, name := range names {
-		if err := checkName(name); err != nil {
-			return Certificate{}, cli.Usagef("NAME: %v", err)
-		}
 		if ip := net.ParseIP(name); ip != nil {
 			template.IPAddresses = append(template.IPAddresses, ip)
 		} else {
@@ -133,6 +153,32 @@ func writePair(dir, base string, template *x509.Certificate, ca *tls.Certificate
 		base + ".pem": string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certDER})),
 		base + ".key": string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER})),
 	}.write(dir)
+}
+
+// certifiedNames returns host, followed by the other names in its current certificate, if that is readable.
+func (d *Deployment) certifiedNames(host string) []string {
+	names := []string{host}
+	text, _ := os.ReadFile(d.path("certs", host+".pem")) // Renewing is the remedy for a missing file.
+	block, _ := pem.Decode(text)
+	if block == nil {
+		return names
+	}
+	cert, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		return names
+	}
+
+	for _, name := range cert.DNSNames {
+		if name != host && name != peer.CertificateName {
+			names = append(names, name)
+		}
+	}
+	for _, ip := range cert.IPAddresses {
+		if !ip.Equal(net.ParseIP(host)) {
+			names = append(names, ip.String())
+		}
+	}
+	return names
 }
 
 // checkCertificate returns an error unless other nodes and clients would accept the certificate of a node.

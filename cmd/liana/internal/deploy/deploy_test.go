@@ -57,6 +57,7 @@ func TestInvalidSettingsCreateNothing(t *testing.T) {
 		{"a,b,0.0.0.0", "/mnt/x", "cannot connect"},
 		{"a,b,c:7400", "/mnt/x", "without a user or a port"},
 		{"a,b,-oProxyCommand=x", "/mnt/x", "host name"},
+		{"a,b,10.0.0.300", "/mnt/x", "host name"},
 		{"a,b,../c", "/mnt/x", "host name"},
 		{"a,b,c", "backups", "absolute path"},
 		{"a,b,c", "/mnt/$(x)", "only letters"},
@@ -147,6 +148,34 @@ func TestRenewReplacesAnUnusableCertificate(t *testing.T) {
 
 	_, err := d.Renew()
 	must(t, err)
+}
+
+func TestRenewKeepsFurtherNames(t *testing.T) {
+	d := create(t)
+	want := []string{"10.0.0.2", "liana.example.com", "10.0.0.99"}
+	_, err := Issue(d.dir, want...)
+	must(t, err)
+
+	_, err = d.Renew()
+	must(t, err)
+	if got := d.certifiedNames(want[0]); !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+func TestInvalidNameCreatesNoAuthority(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "tls")
+	_, err := EnsureAuthority(dir, "web1", "Web2")
+	wantError(t, err, "lowercase host name")
+	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
+		t.Error("the directory was created")
+	}
+}
+
+func TestGitIgnoresTheSecrets(t *testing.T) {
+	if got := create(t).read(t, ".gitignore"); got != "*\n" {
+		t.Errorf(".gitignore: got %q, want a pattern for all files", got)
+	}
 }
 
 func TestInitialKeysFollowTheKeyFiles(t *testing.T) {

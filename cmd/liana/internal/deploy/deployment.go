@@ -176,11 +176,11 @@ func (d *Deployment) save(s Settings) error {
 	return d.Write()
 }
 
-// Renew issues a new certificate for every node.
+// Renew issues a new certificate for every node. It keeps any further names, because clients may use them.
 func (d *Deployment) Renew() ([]Certificate, error) {
 	var issued []Certificate
 	for _, host := range d.settings.Hosts {
-		c, err := Issue(d.dir, host)
+		c, err := Issue(d.dir, d.certifiedNames(host)...)
 		if err != nil {
 			return nil, err
 		}

@@ -85,7 +85,12 @@ func (s Settings) validate() error {
 
 // checkName accepts what a certificate can name.
 func checkName(name string) error {
-	if net.ParseIP(name) == nil && !hostName.MatchString(name) {
+	if net.ParseIP(name) != nil {
+		return nil
+	}
+
+	// A name of digits and dots is a mistyped address.
+	if !hostName.MatchString(name) || strings.Trim(name, "0123456789.") == "" {
 		return fmt.Errorf("want a lowercase host name or an IP address, without a user or a port, got %q", name)
 	}
 	return nil
