@@ -18,7 +18,6 @@ var sharedMeanings = map[string]string{
 	"after":           "the exclusive lower bound of the time of a mistake",
 	"all":             "act on every item instead of the default selection",
 	"columns":         "the roles of the source's columns",
-	"count":           "an edge list to count",
 	"default-time":    "the time of a row that has none",
 	"dry-run":         "show what would happen, and change nothing",
 	"duplicates":      "which of several rows for one edge or counter wins",
