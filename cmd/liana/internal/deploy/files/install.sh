@@ -37,7 +37,9 @@ check_owner() {
 
 check_node() {
   check_program lianad
-  "$(program lianad)" config --config liana.yaml >/dev/null || fail "liana.yaml is invalid"
+  # The flags are not quoted, because systemd splits them at spaces too.
+  "$(program lianad)" config --config liana.yaml $(sed -n 's/^FLAGS=//p' lianad.env) >/dev/null ||
+    fail "liana.yaml or the flags of this host are invalid"
 
   if [ -f $etc/liana.yaml ] && differs $etc/liana.yaml $etc/.liana.yaml && differs $etc/liana.yaml liana.yaml; then
     fail "$etc/liana.yaml was edited here; copy the changes to the deployment's liana.yaml, and delete that file"
