@@ -342,6 +342,30 @@ func TestUndoReportsErasureBetweenDecisionAndWrite(t *testing.T) {
 	s.wantData(map[string]string{"user:2 like note:7": ""})
 }
 
+// With conflicts.by_time, a recovered edge gets a new time. A later clear with a lower bound has not covered the
+// old time, so its period must not defeat the new one.
+func TestUndoAvoidsLaterClearedPeriods(t *testing.T) {
+	t.Parallel()
+	s := startUndoSite(t, "vertices: [{name: user}]\n"+
+		"edges: [{name: follow, from: user, to: user, conflicts: {by_time: 7d}}]")
+	for user := 2; user <= 4; user++ {
+		s.do("edge add user:1 follow user:%d --time -3h --prop n=%[1]d", user)
+	}
+	s.do("edge add user:5 follow user:1 --time -3h --prop n=5")
+	want := s.data()
+	s.do("backup create LOCATION")
+
+	s.do("vertex delete user:1 --wait")
+	s.do("edge clear user:2 follow --in --since -1h --wait")
+	s.do("edge clear user:3 follow --in --since -1h --until +2m --wait")
+	s.do("edge clear user:5 follow --since -1h --wait")
+	s.do("undo vertex LOCATION user:1 --yes")
+
+	// This job ends only after the deletes that the shard of user:2 has requested.
+	s.do("edge clear user:2 follow --wait")
+	s.wantData(want)
+}
+
 // A clear without a bound also deletes edges whose time is in the future, but not those that are added later.
 func TestUndoKnowsThatClearDeletesFutureEdges(t *testing.T) {
 	t.Parallel()

@@ -282,6 +282,21 @@ func (h *history) jobsOf(key edgeKey) (jobs []*job) {
 	return jobs
 }
 
+// endOfClearedPeriods returns a time that follows the periods that clears with a lower bound have left in the lists
+// of an edge, or 0. Such a period can defeat a new time of the edge, even if it does not cover the old one.
+func (h *history) endOfClearedPeriods(key edgeKey) (end int64) {
+	for _, j := range h.jobsOf(key) {
+		if j.Clear.Since == 0 {
+			continue
+		}
+
+		// A list remembers no part of a period that lies after the call.
+		afterCall := max(j.StartTime, min(j.end, h.log.time)) + 1
+		end = max(end, min(j.Clear.Before, afterCall))
+	}
+	return end
+}
+
 // covers reports whether j, a job of an edge's vertex or list, deletes that version if nothing else does it first.
 func (j *job) covers(v *version) bool {
 	if j.end < v.written || v.time < j.Clear.Since {

@@ -174,6 +174,9 @@ func (p *pass) admit(e *lostEdge) bool {
 		for _, j := range covering {
 			e.time = max(e.time, e.named.Time+1, min(j.end, p.history.log.time)+1, j.tombstoneTime()+1)
 		}
+		if e.time != e.named.Time {
+			e.time = max(e.time, p.history.endOfClearedPeriods(e.key))
+		}
 	}
 	return true
 }
