@@ -134,6 +134,9 @@ func checkEdgeTypes(caller *auth.Caller, schema *graph.Schema, req any) error {
 		// Metrics are forbidden even if the request also reads allowed edges.
 		return caller.CheckEdgeTypes(nil, schema.EdgeNameByIdentity)
 	}
+	if m, ok := req.(interface{ GetMutations() []*pb.Mutation }); ok && len(m.GetMutations()) == 0 {
+		return nil // An empty batch names no type, but accesses no data either.
+	}
 
 	var types []string
 	if m, ok := req.(interface{ ProtoReflect() protoreflect.Message }); ok {

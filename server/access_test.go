@@ -144,6 +144,19 @@ func TestRestrictedKeyCoversNestedEdgeTypes(t *testing.T) {
 	}
 }
 
+func TestRestrictedKeyCanSendEmptyBatch(t *testing.T) {
+	r := newTestEnv(t, nil)
+	ctx := withKey(testCtx(t), newKeyring(t, r.Server).likes)
+	for req, method := range map[proto.Message]string{
+		&pb.MutateEdgesRequest{}:     "MutateEdges",
+		&pb.StreamMutationsRequest{}: "StreamMutations",
+	} {
+		if err := r.conn.Invoke(ctx, "/liana.v1.Graph/"+method, req, &emptypb.Empty{}); err != nil {
+			t.Errorf("%s: %v", method, err)
+		}
+	}
+}
+
 func TestGRPCEnforcesRoles(t *testing.T) {
 	r := newTestEnv(t, nil)
 	k := newKeyring(t, r.Server)
