@@ -55,6 +55,8 @@ type jobWorker struct {
 	pass    int // counts loop iterations, to select a shard's jobs round-robin
 	waits   map[jobID]*jobWait
 	barrier outboxBarrier
+	// hasLongList is true if the current pass has found more than maxJobsPerCommand jobs in a shard.
+	hasLongList bool
 }
 
 type jobID struct {
@@ -94,6 +96,7 @@ func (w *jobWorker) run(ctx context.Context) {
 		start := time.Now()
 		edges := 0
 		pending := false
+		w.hasLongList = false
 		for _, r := range w.replicas.All() {
 			r.Views.Checkpoint.Expire()
 			n, more := w.step(ctx, r)
@@ -108,8 +111,13 @@ func (w *jobWorker) run(ctx context.Context) {
 		switch {
 		case edges > 0:
 			elapsed := time.Since(start)
-			// Stay below the rate limit, and work at most half of the time.
-			delay = max(elapsed, time.Duration(edges)*time.Second/time.Duration(w.edgesPerSecond)-elapsed)
+			// Stay below the rate limit, and work at most half of the time. A long list of vertices may use four
+			// fifths, because the alternative is batches of deletes, which do not rest at all.
+			rest := elapsed
+			if w.hasLongList {
+				rest /= 4
+			}
+			delay = max(rest, time.Duration(edges)*time.Second/time.Duration(w.edgesPerSecond)-elapsed)
 		case pending:
 			delay = jobBlockedInterval
 		}
@@ -165,6 +173,8 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 	if len(v.Jobs) == 0 {
 		return edges, ok
 	}
+
+	w.hasLongList = w.hasLongList || len(v.Jobs) > maxJobsPerCommand
 
 	// Each pass starts at another job, so that none has to wait for the others to finish.
 	first := rand.IntN(len(v.Jobs))

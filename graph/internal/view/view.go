@@ -3,6 +3,7 @@ package view
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"github.com/lianadb/liana/edgelist"
@@ -236,6 +237,16 @@ func (v *View) Mark(x graph.Vertex) (codec.Mark, error) {
 	if !v.Marked.MayContain(x) {
 		return codec.Mark{}, nil
 	}
+
+	// A caller that waits for a list of vertices polls each of them, so running jobs must need no read.
+	i, running := slices.BinarySearchFunc(v.Jobs, codec.PrefixOf(x),
+		func(job *codec.RunningJob, key codec.VertexPrefix) int {
+			return codec.PrefixOf(job.Vertex).Compare(key)
+		})
+	if running {
+		return v.Jobs[i].Mark, nil
+	}
+
 	row, err := v.Snapshot.Get(nil, codec.MarkKey(nil, x))
 	if errors.Is(err, kv.ErrNotFound) {
 		return codec.Mark{}, nil
