@@ -293,7 +293,7 @@ bench-undo: ## Compare the undo of 1,000 connected vertices with that of one (LI
 
 .PHONY: bench-moderation
 bench-moderation: ## Compare hiding, unhiding and deleting 10,000 accounts with deleting their likes (LIANA_SHARDS)
-	$(PLAIN) go test -vet=off -run '^$$' -bench '^BenchmarkModeration$$' -benchtime 1x $(CLI_PKG)
+	$(PLAIN) go test -vet=off -v -run '^$$' -bench '^BenchmarkModeration$$' -benchtime 1x $(CLI_PKG)
 
 .PHONY: bench-regions
 bench-regions: ## Measure a standby region, a switch and a promotion (LIANA_LIKES, LIANA_RATE, LIANA_SECONDS)

@@ -16,61 +16,69 @@ import (
 )
 
 // BenchmarkModeration compares the commands that hide, unhide and delete 10,000 accounts with batches that delete
-// the same likes. It uses three nodes with LIANA_SHARDS shards. A round takes about a minute on two cores.
+// the same likes. It uses three nodes with LIANA_SHARDS shards, and takes about a minute on two cores.
 func BenchmarkModeration(b *testing.B) {
-	const accounts, likesEach, notes, rounds = 10_000, 10, 20_000, 1
+	const accounts, likesEach, notes = 10_000, 10, 20_000
 	first := startLianad(b, "--replication", "3", "--shards", cmp.Or(os.Getenv("LIANA_SHARDS"), "1"))
-	for range 2 {
-		startLianad(b, "--join", first.peer)
-	}
+	nodes := []*lianadProcess{first, startLianad(b, "--join", first.peer), startLianad(b, "--join", first.peer)}
 	awaitThreeVoters(b, first)
 	client := lianav1.NewGraphClient(first.dial())
 
 	rng := rand.New(rand.NewPCG(1, 1))
-	seconds := map[string][]float64{}
-	for round := range uint64(rounds) {
-		var file strings.Builder
-		var likes []*lianav1.Mutation
-		for id := round * accounts; id < (round+1)*accounts; id++ {
-			fmt.Fprintf(&file, "user:%d\n", id)
-			for i := range uint64(likesEach) {
-				note := rng.Uint64N(notes/likesEach)*likesEach + i
-				likes = append(likes,
-					&lianav1.Mutation{Type: "like", SrcId: lianav1.FormatID(id), DstId: lianav1.FormatID(note)})
-			}
+	var file strings.Builder
+	var likes []*lianav1.Mutation
+	for id := range uint64(accounts) {
+		fmt.Fprintf(&file, "user:%d\n", id)
+		for i := range uint64(likesEach) {
+			note := rng.Uint64N(notes/likesEach)*likesEach + i
+			likes = append(likes,
+				&lianav1.Mutation{Type: "like", SrcId: lianav1.FormatID(id), DstId: lianav1.FormatID(note)})
 		}
-		path := writeTempFile(b, file.String())
+	}
+	path := writeTempFile(b, file.String())
 
-		for _, op := range []string{"hide", "unhide", "delete", "batches"} {
-			if op == "hide" || op == "batches" {
-				mutateInBatches(b, client, lianav1.MutationOp_ADD, likes)
-			}
+	// The batches run before and after the jobs, because the load of the machine may change.
+	seconds := map[string]float64{}
+	visible := 0
+	for _, op := range []string{"batches", "hide", "unhide", "delete", "batches"} {
+		if visible == 0 && op != "unhide" {
+			mutateInBatches(b, client, lianav1.MutationOp_ADD, likes)
+		}
 
-			start := time.Now()
-			if op == "batches" {
-				mutateInBatches(b, client, lianav1.MutationOp_DELETE, likes)
-			} else {
-				first.run("vertex " + op + " --wait --vertices-file " + path)
-			}
-			seconds[op] = append(seconds[op], time.Since(start).Seconds())
+		startCPU := totalCPUSeconds(b, nodes)
+		start := time.Now()
+		if op == "batches" {
+			mutateInBatches(b, client, lianav1.MutationOp_DELETE, likes)
+		} else {
+			first.run("vertex " + op + " --wait --vertices-file " + path)
+		}
+		elapsed := time.Since(start).Seconds()
+		seconds[op] += elapsed
+		b.Logf("%-7s %5.2f s, %5.2f s of CPU time on all nodes", op, elapsed, totalCPUSeconds(b, nodes)-startCPU)
 
-			want := 0
-			if op == "unhide" {
-				want = len(likes)
-			}
-			if got := countLikesOfNotes(b, client, notes); got != want {
-				b.Fatalf("%d of %d likes are visible after %s", got, len(likes), op)
-			}
+		visible = 0
+		if op == "unhide" {
+			visible = len(likes)
+		}
+		if got := countLikesOfNotes(b, client, notes); got != visible {
+			b.Fatalf("%d of %d likes are visible after %s", got, len(likes), op)
 		}
 	}
 
-	median := func(op string) float64 { return slices.Sorted(slices.Values(seconds[op]))[rounds/2] }
+	batches := seconds["batches"] / 2
 	b.ReportMetric(0, "ns/op")
-	b.ReportMetric(median("batches"), "s/batches")
+	b.ReportMetric(batches, "s/batches")
 	for _, op := range []string{"hide", "unhide", "delete"} {
-		b.ReportMetric(median(op), "s/"+op)
-		b.ReportMetric(median(op)/median("batches"), op+"/batches")
+		b.ReportMetric(seconds[op]/batches, op+"/batches")
 	}
+}
+
+// totalCPUSeconds returns the CPU time that the nodes have used.
+func totalCPUSeconds(b *testing.B, nodes []*lianadProcess) (total float64) {
+	for _, node := range nodes {
+		total += cpuSeconds(b, node.Cmd.Process)
+	}
+	return total
 }
 
 // mutateInBatches applies op to all edges, in four concurrent batches of 1,000.
