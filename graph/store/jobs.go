@@ -23,7 +23,7 @@ const (
 	// A step processes at most maxEdgesPerStep edges of each vertex, and about sharedStepFactor times as many in
 	// total. It counts toward the rate limit only once, because its vertices share a Raft entry and a write to the
 	// store.
-	sharedStepFactor = 16
+	sharedStepFactor = 32
 	vertexStepEdges  = 2 // what opening the lists of a vertex counts toward that total
 
 	maxEdgesPerStep      = 32        // kept small, because client writes queue behind a job step
@@ -176,18 +176,44 @@ func (w *jobWorker) step(ctx context.Context, r *replica.Replica) (edges int, mo
 
 	w.hasLongList = w.hasLongList || len(v.Jobs) > maxJobsPerCommand
 
+	return edges + w.advanceJobs(ctx, r, v.Jobs), true
+}
+
+// advanceJobs ends some of a shard's vertex jobs and continues others. It returns the number of edges to charge to
+// the rate limit.
+func (w *jobWorker) advanceJobs(ctx context.Context, r *replica.Replica, jobs []*codec.RunningJob) int {
 	// Each pass starts at another job, so that none has to wait for the others to finish.
-	first := rand.IntN(len(v.Jobs))
-	jobs := slices.Concat(v.Jobs[first:], v.Jobs[:first])
+	first := rand.IntN(len(jobs))
+	jobs = slices.Concat(jobs[first:], jobs[:first])
 	n := min(maxEdgesPerStep, max(1, w.edgesPerSecond/minStepsPerSecond))
-	if w.endJobs(ctx, r, jobs) == maxJobsPerCommand {
-		edges += n // More jobs are ready, so the next pass follows at the pace of steps.
-	}
-	if steps := chooseSteps(jobs, n); len(steps) > 0 && applyStep(ctx, r, codec.EncodeJobSteps(steps...)) {
-		edges += n
+	ends := w.chooseEnds(r.ID, jobs)
+	steps := chooseSteps(jobs, n)
+
+	// The worker waits only for the last command, so that all of them can share a round of Raft.
+	if len(ends) > 0 {
+		// First propose removing acknowledged records from the outbox. That is how the state machine
+		// learns that other shards have applied the jobs' updates.
+		_, _ = r.Propose(r.Outbox.Trim().Encode())
 	}
 
-	return edges, true
+	if len(steps) > 0 {
+		if len(ends) > 0 {
+			_, _ = r.Propose(codec.EncodeJobEnds(ends...))
+		}
+		if applyStep(ctx, r, codec.EncodeJobSteps(steps...)) {
+			return n
+		}
+		return 0
+	}
+
+	if len(ends) > 0 && applyStep(ctx, r, codec.EncodeJobEnds(ends...)) && len(ends) == maxJobsPerCommand {
+		// More jobs are ready, so the next pass follows at the pace of steps. It must not if the shard has refused
+		// all ends, which it does for as long as another shard is unreachable.
+		if v := r.Views.Peek(); v != nil && len(v.Jobs) < len(jobs) {
+			return n
+		}
+	}
+	return 0
 }
 
 // chooseSteps returns steps of at most n edges for the first jobs that are still scanning. All callers get the same
@@ -279,24 +305,14 @@ func (w *jobWorker) isBacklogged(r *replica.Replica) bool {
 	return false
 }
 
-// endJobs proposes the completion of the first jobs that have scanned all their edge lists and may end. It returns
-// their number.
-func (w *jobWorker) endJobs(ctx context.Context, r *replica.Replica, jobs []*codec.RunningJob) int {
-	var ends []codec.JobEnd
+// chooseEnds returns the ends of the first jobs that have scanned all their edge lists and may end.
+func (w *jobWorker) chooseEnds(shard uint32, jobs []*codec.RunningJob) (ends []codec.JobEnd) {
 	for _, job := range jobs {
-		if job.Scanned && w.canEnd(job, w.waits[jobID{r.ID, job.Job}]) && len(ends) < maxJobsPerCommand {
+		if job.Scanned && w.canEnd(job, w.waits[jobID{shard, job.Job}]) && len(ends) < maxJobsPerCommand {
 			ends = append(ends, codec.JobEnd{Vertex: job.Vertex, Job: job.Job})
 		}
 	}
-	if len(ends) == 0 {
-		return 0
-	}
-
-	// First propose removing acknowledged records from the outbox. That is how the state machine
-	// learns that other shards have applied the jobs' updates.
-	_, _ = r.Propose(r.Outbox.Trim().Encode())
-	applyStep(ctx, r, codec.EncodeJobEnds(ends...))
-	return len(ends)
+	return ends
 }
 
 // canEnd reports whether a vertex job that has scanned all its lists may finish.

@@ -19,8 +19,8 @@ func TestStepsSpanVerticesAndCallers(t *testing.T) {
 	add(1000, codec.Mark{Caller: "moderator", Total: 10})
 
 	steps := chooseSteps(jobs, maxEdgesPerStep)
-	if len(steps) != 41 || steps[0].Edges != maxEdgesPerStep || steps[1].Vertex.ID != 2 {
-		t.Errorf("got %d steps that start with %+v, want the long list and 40 short ones", len(steps), steps[:2])
+	if len(steps) != 84 || steps[0].Edges != maxEdgesPerStep || steps[1].Vertex.ID != 2 {
+		t.Errorf("got %d steps that start with %+v, want the long list and 83 short ones", len(steps), steps[:2])
 	}
 
 	add(1, codec.Mark{Caller: "erasure", Total: 10})
