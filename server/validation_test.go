@@ -236,6 +236,11 @@ func TestEmptyBatchesReturnNothing(t *testing.T) {
 		}
 		check(stream.Recv())
 	}
+
+	job, err := r.graph.HideVertex(ctx, &pb.HideVertexRequest{Vertices: new(pb.VertexBatch)})
+	if err != nil || len(job.Unfinished) > 0 {
+		t.Errorf("hiding no vertices: got %v, %v", job, err)
+	}
 }
 
 func TestInvalidRequestsReportField(t *testing.T) {

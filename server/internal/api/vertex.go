@@ -167,6 +167,10 @@ func (s *graphService) runJobs(
 		return nil, err
 	}
 
+	if sel.one == nil && sel.list != nil && sel.list.Len() == 0 {
+		return &pb.VertexJob{State: pb.VertexState_VERTEX_ACTIVE}, nil
+	}
+
 	var reqs []graph.JobRequest
 	var schema *graph.Schema
 	ctx, err = s.ids.write(ctx, func(sc schemaCodec) (err error) {
