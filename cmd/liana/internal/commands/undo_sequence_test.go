@@ -631,6 +631,9 @@ func (w *undoWorld) write() {
 		w.record("edge delete "+edge, &operation{apply: func(data map[string]string) { delete(data, edge) }})
 		return
 	}
+	if verb == "update" && strings.Contains(edge, " follow ") {
+		verb = "add --upsert" // A type that resolves conflicts by time has no partial updates.
+	}
 	w.record(fmt.Sprintf("edge %s %s --prop n=%d", verb, edge, n),
 		&operation{apply: func(data map[string]string) { data[edge] = fmt.Sprint(n) }})
 }
