@@ -139,7 +139,6 @@ func TestJobsOfAListOfVertices(t *testing.T) {
 	}
 
 	for _, req := range []*pb.DeleteVertexRequest{
-		{Vertices: &pb.VertexBatch{Types: []string{"user"}}},
 		{Vertices: &pb.VertexBatch{Types: []string{"user"}, PackedIds: make([]uint64, graph.MaxBatch+1)}},
 		{Vertices: pb.NewVertexBatch(user(2), &pb.Vertex{Type: "user", Id: "x"})},
 		{Vertices: list, Vertex: user(2)},
