@@ -143,7 +143,7 @@ func (p production) testMistakes(t *testing.T) {
 	p.reject(t, "liana deploy init prod"+settings, "already exists")
 	p.reject(t, "liana deploy init other"+settings+"; liana deploy install other", "belongs to another deployment")
 
-	p.reject(t, `cp prod/liana.yaml .; echo 'memory: 1' >>prod/liana.yaml; liana deploy install prod`, "is invalid")
+	p.reject(t, `cp prod/liana.yaml .; echo 'memory: 1' >>prod/liana.yaml; liana deploy install prod`, "are invalid")
 	p.reject(t, `cp liana.yaml prod/; ssh db1 'echo "memory: 1GiB" >>/etc/liana/liana.yaml'
 		liana deploy install prod`, "was edited here")
 	p.run(t, `ssh db1 sed -i /^memory/d /etc/liana/liana.yaml`)
