@@ -86,7 +86,7 @@ func (u *failoverUser) call(ctx context.Context, kind int) error {
 		u.views, u.batches = u.views+1, u.batches+1
 		r, err := u.session.IncrByBatch(ctx,
 			[]liana.Increment{{Counter: views, Delta: 1}, {Counter: liana.Counter{Key: "k" + u.user.ID}, Delta: 1}})
-		return wantResult("batch increment", fmt.Sprint(r), fmt.Sprintf("[{%d true} {%d true}]",
+		return wantResult("batch increment", fmt.Sprint(r), fmt.Sprintf("[{%d true <nil>} {%d true <nil>}]",
 			u.views, u.batches), err)
 	}
 }
