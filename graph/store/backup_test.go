@@ -48,6 +48,9 @@ func pinSnapshots(
 		graphtest.Must(node.T, node.Store.Snapshots.PauseWrites(ctx, name, replica.MaxPause))
 		for _, c := range node.Store.Meta().Owners() {
 			f, err := node.Store.Snapshots.PinSnapshot(ctx, snapshot.ID{Backup: name, Shard: c.Shard})
+			if errors.Is(err, snapshot.ErrWritesNotPaused) && time.Since(start) >= replica.MaxPause {
+				break // On a busy machine, the pause can expire first. The next attempt starts a new one.
+			}
 			graphtest.Must(node.T, err)
 			states[c.Shard] = f
 		}
