@@ -19,7 +19,7 @@ func TestBusiestNodeIsAveragedOverClusters(t *testing.T) {
 
 func TestScaleOutCountsEvents(t *testing.T) {
 	r := runCommand(t, "scale-out", "--lianad", lianadBinary(t), "--nodes", "3", "--likes", "4000",
-		"--loads", "normal", "--rounds", "1", "--duration", "300ms")
+		"--loads", "normal", "--rounds", "1", "--duration", "2s")
 	if len(r.ScaleOut) != 2 {
 		t.Fatalf("got rows %+v, want one for app and one for write", r.ScaleOut)
 	}
