@@ -1,0 +1,97 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lianadb/liana/kv/kvtest/polltest"
+	pb "github.com/lianadb/liana/proto/liana/v1"
+)
+
+// listLikers returns the number of likes of a note on one page, as a session with the given token sees them.
+func (d *daemon) listLikers(token string, id uint64) (int, error) {
+	ctx, cancel := context.WithTimeout(d.t.Context(), 2*time.Second)
+	defer cancel()
+
+	resp, err := d.graph.ListEdges(ctx, &pb.ListEdgesRequest{
+		Vertex:      note(id),
+		Type:        "like",
+		Direction:   pb.Direction_IN,
+		PageSize:    onePage,
+		Consistency: &pb.Consistency{Token: token},
+	})
+	return len(resp.GetEdges()), err
+}
+
+// A new replica replays the history of its shard, and soon satisfies an old token. It must not present that
+// history as the current state, even if it is the last copy and has restarted.
+func TestNewReplicaDoesNotServeHistory(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		const likes = 1000
+		tc := startOneShard(t, "")
+		voters := slices.Clone(tc.nodes)
+		gateway := tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon()
+		token := tc.node(0).likeInSession("", 1, 1)
+		for id := range uint64(likes) {
+			tc.node(0).addLike(id, 7)
+		}
+
+		// Slow links leave time to interrupt the read replica of the next node.
+		for _, p := range voters {
+			tc.proxy.set(p.name, fmt.Sprint(len(tc.nodes)), linkFault{delay: 200 * time.Millisecond})
+		}
+		joiner := tc.join()
+		applied := func() (index int) {
+			_, text, _ := strings.Cut(joiner.daemon().get("/metrics"), `liana_shard_applied_index{shard="0"}`)
+			_, _ = fmt.Sscan(text, &index) // The metric is missing until the replica exists.
+			return index
+		}
+		poller := polltest.Poller{Interval: 100 * time.Millisecond, Timeout: 5 * time.Minute}
+		poller.Until(t, "the new replica has some likes", func() bool { return applied() > likes/4 })
+
+		for _, p := range voters {
+			p.kill()
+		}
+
+		wantRefusal := func(when string) {
+			t.Helper()
+			time.Sleep(10 * time.Second)
+			if got, err := gateway.listLikers(token, 7); !isTransient(err) {
+				t.Errorf("%s: got %d of %d likes and the error %v, want a retryable error", when, got, likes, err)
+			}
+		}
+		wantRefusal("without a leader")
+
+		joiner.stop()
+		joiner.launch("--peer-addr", joiner.peer) // It prints no startup line without the catalog.
+		wantRefusal("after a restart")
+	})
+}
+
+// A gateway that only reads does not know the leader, and a follower that is cut off from it cannot name it.
+func TestSessionReadsPreferFreshCopies(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		tc := startOneShard(t, "")
+		gateway := tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon()
+		leader := tc.leaderOfShard(tc.overview(), 0)
+		token := tc.node(leader).likeInSession("", 1, 1)
+		time.Sleep(staleness)
+
+		stale := (leader + 1) % 3
+		tc.partition(stale, leader)
+		tc.partition(stale, (leader+2)%3)
+		tc.node(leader).addLike(2, 7)
+		time.Sleep(5 * time.Second)
+
+		for i := range 600 {
+			if got, err := gateway.listLikers(token, 7); err != nil || got != 1 {
+				t.Fatalf("read %d: got %d likes and the error %v, want 1 like", i, got, err)
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+	})
+}
