@@ -8,9 +8,17 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/redis/go-redis/v9"
+)
+
+const (
+	// pageEntries limits a reply, because the client's timeout applies to all of it.
+	pageEntries = 1000
+	// replyTimeout allows for a busy machine, where a command can wait for seconds behind the sink's scripts.
+	replyTimeout = time.Minute
 )
 
 // StreamConsumer builds a Copy from the streams on a Redis server.
@@ -23,7 +31,12 @@ type StreamConsumer struct {
 
 // NewStreamConsumer returns a consumer that starts at the oldest entries.
 func NewStreamConsumer(client *redis.Client, prefix string) *StreamConsumer {
-	return &StreamConsumer{NewCopy(), client, prefix + ":", map[int]string{}}
+	return &StreamConsumer{
+		Copy:   NewCopy(),
+		client: client.WithTimeout(replyTimeout),
+		prefix: prefix + ":",
+		last:   map[int]string{},
+	}
 }
 
 // Poll applies the new entries of all streams.
@@ -44,11 +57,24 @@ func (c *StreamConsumer) Poll(ctx context.Context) error {
 
 // read applies the entries of one stream up to its current end.
 func (c *StreamConsumer) read(ctx context.Context, shard int) error {
-	entries, err := c.client.XRange(ctx, c.prefix+strconv.Itoa(shard), "("+cmp.Or(c.last[shard], "0-0"), "+").Result()
-	if err != nil {
-		return err
-	}
+	for {
+		start := "(" + cmp.Or(c.last[shard], "0-0")
+		entries, err := c.client.XRangeN(ctx, c.prefix+strconv.Itoa(shard), start, "+", pageEntries).Result()
+		if err != nil {
+			return err
+		}
 
+		if err := c.applyEntries(ctx, shard, entries); err != nil {
+			return err
+		}
+		if len(entries) < pageEntries {
+			return nil
+		}
+	}
+}
+
+// applyEntries applies consecutive entries of one stream.
+func (c *StreamConsumer) applyEntries(ctx context.Context, shard int, entries []redis.XMessage) error {
 	for _, e := range entries {
 		generation, text, _ := strings.Cut(e.ID, "-")
 		number, _ := strconv.Atoi(text)
