@@ -142,6 +142,7 @@ func TestJobsOfAListOfVertices(t *testing.T) {
 		{Vertices: &pb.VertexBatch{Types: []string{"user"}, PackedIds: make([]uint64, graph.MaxBatch+1)}},
 		{Vertices: pb.NewVertexBatch(user(2), &pb.Vertex{Type: "user", Id: "x"})},
 		{Vertices: list, Vertex: user(2)},
+		{Vertices: &pb.VertexBatch{Types: []string{"unknown"}}},
 	} {
 		if _, err := r.graph.DeleteVertex(ctx, req); status.Code(err) != codes.InvalidArgument {
 			t.Errorf("got %v for %d vertices, want InvalidArgument", err, req.Vertices.Len())

@@ -262,7 +262,7 @@ type DeleteVertexRequest struct {
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	// Makes a retry safe. Without it, a delayed attempt can delete edges that were added after the call.
 	Writer *WriterCall `protobuf:"bytes,2,opt,name=writer,proto3" json:"writer,omitempty"`
-	// 1 to 10,000 vertices, in place of `vertex`.
+	// Up to 10,000 vertices, in place of `vertex`.
 	Vertices      *VertexBatch `protobuf:"bytes,3,opt,name=vertices,proto3" json:"vertices,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -324,7 +324,7 @@ type HideVertexRequest struct {
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	// Makes a retry safe. Without it, a delayed attempt can undo a later UnhideVertex.
 	Writer *WriterCall `protobuf:"bytes,2,opt,name=writer,proto3" json:"writer,omitempty"`
-	// 1 to 10,000 vertices, in place of `vertex`.
+	// Up to 10,000 vertices, in place of `vertex`.
 	Vertices      *VertexBatch `protobuf:"bytes,3,opt,name=vertices,proto3" json:"vertices,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -386,7 +386,7 @@ type UnhideVertexRequest struct {
 	Vertex *Vertex                `protobuf:"bytes,1,opt,name=vertex,proto3" json:"vertex,omitempty"`
 	// Makes a retry safe. Without it, a delayed attempt can undo a later HideVertex.
 	Writer *WriterCall `protobuf:"bytes,2,opt,name=writer,proto3" json:"writer,omitempty"`
-	// 1 to 10,000 vertices, in place of `vertex`.
+	// Up to 10,000 vertices, in place of `vertex`.
 	Vertices      *VertexBatch `protobuf:"bytes,3,opt,name=vertices,proto3" json:"vertices,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -545,7 +545,7 @@ type GetVertexJobRequest struct {
 	// also sets `clearing`, but reports no progress. An API key that is restricted to edge types must set
 	// this field.
 	Type string `protobuf:"bytes,2,opt,name=type,proto3" json:"type,omitempty"`
-	// 1 to 10,000 vertices, in place of `vertex`.
+	// Up to 10,000 vertices, in place of `vertex`.
 	Vertices      *VertexBatch `protobuf:"bytes,3,opt,name=vertices,proto3" json:"vertices,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -139,8 +139,8 @@ func (sel vertexSelection) decode(sc schemaCodec, req graph.JobRequest) (reqs []
 	if sel.one != nil {
 		return nil, graph.Invalidf("vertices", "vertex or vertices", "cannot be combined with vertex")
 	}
-	if err := graph.ValidateBatchSize("vertices", sel.list.Len()); err != nil {
-		return nil, err
+	if n := sel.list.Len(); n > graph.MaxBatch {
+		return nil, batchSizeError("vertices", n)
 	}
 	vertices, err := sc.decodeVertices(nil, sel.list)
 	if err != nil {
@@ -165,10 +165,6 @@ func (s *graphService) runJobs(
 	id, err := decodeWriter(writer)
 	if err != nil {
 		return nil, err
-	}
-
-	if sel.one == nil && sel.list != nil && sel.list.Len() == 0 {
-		return &pb.VertexJob{State: pb.VertexState_VERTEX_ACTIVE}, nil
 	}
 
 	var reqs []graph.JobRequest
