@@ -134,7 +134,7 @@ func TestKeyWithAClientGeneratedSecret(t *testing.T) {
 	}
 }
 
-func TestInitialKeysApplyOnlyToANewCluster(t *testing.T) {
+func TestInitialKeysDoNotRestoreRevokedKeys(t *testing.T) {
 	admin, adminSecret := auth.GenerateKey(auth.Key{Name: "admin", Role: auth.Admin})
 	app, appSecret := auth.GenerateKey(auth.Key{Name: "app", Role: auth.Write})
 	config := func(keys ...auth.Key) string {

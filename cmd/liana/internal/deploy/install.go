@@ -88,7 +88,7 @@ type sshControl struct {
 // rollOut restarts the outdated services, and waits until those of the hosts work.
 func (s Settings) rollOut(ctx context.Context, c control, hosts []string, outdated map[string][]string) error {
 	for _, host := range outdated[nodeService] {
-		// The node itself may be waiting for the very change that the restart applies.
+		// The wait leaves out the outdated node, because it may not become ready before its restart.
 		if err := c.waitForNodes(ctx, without(s.Hosts, host)); err != nil {
 			return err
 		}
