@@ -33,6 +33,13 @@ edges:
   - {name: like, from: user, to: note, labels: many}
 `
 
+// On a busy machine, the largest RESP command exceeds the default timeout. Each retry then adds its changes
+// again, which makes the machine busier still.
+const largestConfig = `
+storage: {job_edges_per_second: 1000000}
+resp: {request_timeout: 1m}
+`
+
 // With the race detector, the largest requests exceed the server's own timeouts. That build only looks for races
 // on their paths, so it uses smaller requests.
 var (
@@ -90,7 +97,7 @@ func TestLargestRequestsReachEveryReader(t *testing.T) {
 func startLargestRun(t *testing.T, sinkConfig string) *largestRun {
 	// Read replicas would keep the largest responses off the links between the storage nodes.
 	tc := startClusterWithReplication(t, 2, 1, "--read-replicas=0", "--redis", redistest.Start(t).Addr,
-		"--config", testenv.WriteFile(t, "config.yaml", sinkConfig+"\nstorage: {job_edges_per_second: 1000000}\n"),
+		"--config", testenv.WriteFile(t, "config.yaml", sinkConfig+largestConfig),
 		"--schema", testenv.WriteFile(t, "schema.yaml", largestSchema))
 	r := &largestRun{
 		t: t, storage: tc.nodes[:2], gateway: tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon(),
