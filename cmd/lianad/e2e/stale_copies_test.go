@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/kv/kvtest/polltest"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 )
 
@@ -40,7 +39,7 @@ func TestNewReplicaDoesNotServeHistory(t *testing.T) {
 			tc.node(0).addLike(id, 7)
 		}
 
-		// Slow links leave time to interrupt the read replica of the next node.
+		// The links to the joining node are slow, so that the voters can be killed while it replays the log.
 		for _, p := range voters {
 			tc.proxy.set(p.name, fmt.Sprint(len(tc.nodes)), linkFault{delay: 200 * time.Millisecond})
 		}
@@ -50,8 +49,7 @@ func TestNewReplicaDoesNotServeHistory(t *testing.T) {
 			_, _ = fmt.Sscan(text, &index) // The metric is missing until the replica exists.
 			return index
 		}
-		poller := polltest.Poller{Interval: 100 * time.Millisecond, Timeout: 5 * time.Minute}
-		poller.Until(t, "the new replica has some likes", func() bool { return applied() > likes/4 })
+		slowPoll.Until(t, "the new replica has some likes", func() bool { return applied() > likes/4 })
 
 		for _, p := range voters {
 			p.kill()
