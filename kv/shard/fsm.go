@@ -52,6 +52,8 @@ type fsm struct {
 	timers  *diskmon.Timers
 	// onInstall is called with mu held after a snapshot was installed.
 	onInstall func(installedRow) error
+	// onSplit is called with mu held after a write that may have created the replicas of child shards.
+	onSplit func()
 
 	mu wait.Mutex // held during calls to the machine, and while waiting for a background commit
 	// applied identifies the last Raft entry applied in memory. It may be ahead of, but is never
@@ -342,7 +344,11 @@ func (s *fsm) writeBatch(commit commitFunc) error {
 		}
 	}
 
-	if err := commit(b, s.applied); err != nil {
+	err := commit(b, s.applied)
+	if len(s.children) > 0 {
+		s.onSplit()
+	}
+	if err != nil {
 		return s.commitError(s.applied, err)
 	}
 	s.unwritten = 0

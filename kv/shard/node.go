@@ -44,6 +44,7 @@ type Node struct {
 	// replicaMu is held while a replica is created, started or destroyed. It is separate from mu
 	// because these operations wait for the disk, and heartbeat handling needs mu.
 	replicaMu sync.Mutex
+	stored    replicaList
 
 	mu     sync.Mutex
 	closed bool

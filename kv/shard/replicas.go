@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"github.com/lianadb/liana/kv"
 	"github.com/lianadb/liana/kv/shard/internal/raftlog"
@@ -32,6 +33,8 @@ func (n *Node) createReplica(shard uint32, origin replicaOrigin) (replicaRow, er
 	if err := raftlog.Clear(n.cfg.Log, shard); err != nil {
 		return row, err
 	}
+
+	defer n.stored.invalidate()
 	return row, writeReplica(n.cfg.State, shard, row)
 }
 
@@ -68,7 +71,36 @@ func readUsableReplica(state kv.Reader, shard uint32) (replicaRow, error) {
 }
 
 // Replicas returns the IDs of the shards that have a replica on this node, in ascending order.
-func (n *Node) Replicas() ([]uint32, error) { return listReplicas(n.cfg.State) }
+func (n *Node) Replicas() ([]uint32, error) { return n.stored.get(n.cfg.State) }
+
+// replicaList caches the result of listReplicas, because every health poll asks for it. It has no lock, so a
+// stalled read of the store cannot block a split.
+type replicaList struct {
+	changes atomic.Uint64
+	cached  atomic.Pointer[listedReplicas]
+}
+
+type listedReplicas struct {
+	shards  []uint32
+	changes uint64 // the value of replicaList.changes before the store was read
+}
+
+// invalidate must follow every write that may have added or deleted a replica row, even a failed one.
+func (l *replicaList) invalidate() { l.changes.Add(1) }
+
+func (l *replicaList) get(state kv.Reader) ([]uint32, error) {
+	changes := l.changes.Load()
+	if cached := l.cached.Load(); cached != nil && cached.changes == changes {
+		return slices.Clone(cached.shards), nil
+	}
+
+	shards, err := listReplicas(state)
+	if err != nil {
+		return nil, err
+	}
+	l.cached.Store(&listedReplicas{shards: slices.Clone(shards), changes: changes})
+	return shards, nil
+}
 
 func listReplicas(state kv.Reader) ([]uint32, error) {
 	it, err := state.NewIter(kv.PrefixSpan([]byte{statePrefix, stateReplica}))
@@ -124,7 +156,9 @@ func (n *Node) DestroyReplica(shard uint32, parts kv.SpanSet, corrupt bool) erro
 	if corrupt {
 		remove = exciseParts
 	}
-	if err := remove(n.cfg.State, parts); err != nil {
+	err := remove(n.cfg.State, parts)
+	n.stored.invalidate()
+	if err != nil {
 		return fmt.Errorf("shard %v: destroy: %w", kv.ShardName(shard), err)
 	}
 
