@@ -32,8 +32,8 @@ func (s *Set) Lookup(id uint32) (*Replica, error) {
 	if err := validateID(id); err != nil {
 		return nil, fmt.Errorf("%w: %w", err, kv.ErrNotLeader)
 	}
-	if cause := s.failed[id].Load(); cause != nil {
-		return nil, fmt.Errorf("shard %d: %w: %w", id, kv.ErrReplicaFailed, *cause)
+	if cause := s.failures()[id]; cause != nil {
+		return nil, fmt.Errorf("shard %d: %w: %w", id, kv.ErrReplicaFailed, cause)
 	}
 	return nil, s.WithLeaderHint(id, fmt.Errorf("shard %d has no replica on this node: %w", id, kv.ErrNotLeader))
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -61,8 +62,8 @@ type Set struct {
 	// mu serializes changes to the following fields. Lookups do not lock.
 	mu      wait.Mutex // held while a replica closes, which can wait for other nodes
 	byShard [graph.MaxShards]atomic.Pointer[Replica]
-	all     atomic.Pointer[[]*Replica]             // copy-on-write list of the entries in byShard
-	failed  [graph.MaxShards]atomic.Pointer[error] // why a stored replica cannot run
+	all     atomic.Pointer[[]*Replica]       // copy-on-write list of the entries in byShard
+	failed  atomic.Pointer[map[uint32]error] // copy-on-write; why the stored replica of a shard cannot run
 
 	children childQueue
 	wg       sync.WaitGroup
@@ -79,6 +80,7 @@ func NewSet(cfg Config) *Set {
 		children: childQueue{added: make(chan struct{}, 1)},
 	}
 	s.all.Store(new([]*Replica))
+	s.failed.Store(&map[uint32]error{})
 	return s
 }
 
@@ -144,6 +146,19 @@ func (s *Set) put(id uint32, r *Replica) {
 	s.byShard[id].Store(r)
 }
 
+// setFailure records why the stored replica of a shard cannot run. A nil error removes the record.
+func (s *Set) setFailure(id uint32, err error) {
+	failed := maps.Clone(s.failures())
+	delete(failed, id)
+	if err != nil {
+		failed[id] = err
+	}
+	s.failed.Store(&failed)
+}
+
+// failures returns the errors that setFailure has recorded, by shard. The caller must not modify the map.
+func (s *Set) failures() map[uint32]error { return *s.failed.Load() }
+
 func (s *Set) openMachine(id uint32, join bool) (err error) {
 	r := &Replica{ID: id, joined: join}
 	r.Machine, err = state.Open(state.Config{
@@ -196,7 +211,7 @@ func (s *Set) abandon(id uint32, err error) (corrupt bool) {
 	if !shard.IsCorrupt(err) {
 		return false
 	}
-	s.failed[id].Store(&err)
+	s.setFailure(id, err)
 	s.cfg.Logger.Error("replica is corrupt and cannot start", "shard", id, "error", err)
 	return true
 }
@@ -223,7 +238,7 @@ func (s *Set) StartReplica(id uint32, join bool) error {
 		return err
 	}
 
-	s.failed[id].Store(nil)
+	s.setFailure(id, nil)
 	return nil
 }
 
@@ -249,8 +264,7 @@ func (s *Set) DestroyReplica(id uint32, replicaID string) error {
 	if r := s.Get(id); r != nil {
 		err := r.closeGroup()
 		if err != nil { // The group is blocked in a call to the storage engine.
-			failure := errors.Join(err, fault)
-			s.failed[id].Store(&failure)
+			s.setFailure(id, errors.Join(err, fault))
 		}
 
 		s.put(id, nil)
@@ -263,7 +277,7 @@ func (s *Set) DestroyReplica(id uint32, replicaID string) error {
 	if err := s.cfg.Node.DestroyReplica(id, s.spansToDelete(id), shard.IsCorrupt(fault)); err != nil {
 		return err
 	}
-	s.failed[id].Store(nil)
+	s.setFailure(id, nil)
 	return nil
 }
 

@@ -1,8 +1,11 @@
 package replica
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/lianadb/liana/graph"
@@ -120,11 +123,11 @@ func (r *Replica) status() Status {
 
 // Status returns the status of all replicas, including failed ones, ordered by shard.
 func (s *Set) Status() (out []Status) {
-	for id := range uint32(graph.MaxShards) {
-		if r := s.Get(id); r != nil {
-			out = append(out, r.status())
-		} else if err := s.failed[id].Load(); err != nil {
-			out = append(out, Status{ID: id, State: stateFailed, Fault: (*err).Error()})
+	for _, e := range s.entries() {
+		if e.replica != nil {
+			out = append(out, e.replica.status())
+		} else {
+			out = append(out, Status{ID: e.shard, State: stateFailed, Fault: e.failure.Error()})
 		}
 	}
 	return out
@@ -134,14 +137,36 @@ func (s *Set) Status() (out []Status) {
 // read the store.
 func (s *Set) ReplicaHealth() (out []graph.ReplicaHealth) {
 	slowDisk := s.cfg.Node.DiskProblem()
-	for id := range uint32(graph.MaxShards) {
-		if r := s.Get(id); r != nil {
-			out = append(out, r.health(slowDisk))
-		} else if err := s.failed[id].Load(); err != nil {
-			out = append(out, graph.ReplicaHealth{Shard: id, NotServing: *err, Failed: true})
+	for _, e := range s.entries() {
+		if e.replica != nil {
+			out = append(out, e.replica.health(slowDisk))
+		} else {
+			out = append(out, graph.ReplicaHealth{Shard: e.shard, NotServing: e.failure, Failed: true})
 		}
 	}
 	return out
+}
+
+// An entry is either an open replica or the reason why a stored replica cannot run.
+type entry struct {
+	shard   uint32
+	replica *Replica
+	failure error
+}
+
+// entries returns one entry for each shard that has a replica on this node, ordered by shard.
+func (s *Set) entries() []entry {
+	var entries []entry
+	for _, r := range s.All() {
+		entries = append(entries, entry{shard: r.ID, replica: r})
+	}
+	for id, err := range s.failures() {
+		entries = append(entries, entry{shard: id, failure: err})
+	}
+
+	// A replica that is being restarted or destroyed can briefly have both entries. The open one comes first.
+	slices.SortStableFunc(entries, func(a, b entry) int { return cmp.Compare(a.shard, b.shard) })
+	return slices.CompactFunc(entries, func(a, b entry) bool { return a.shard == b.shard })
 }
 
 func (r *Replica) health(slowDisk string) graph.ReplicaHealth {
@@ -252,22 +277,21 @@ func (r *Replica) describeBulkLoad() string {
 // Fault returns the error that stopped the local replica of a shard or keeps it from starting. If
 // the replica is still running despite corrupt data, Fault returns the corruption error.
 func (s *Set) Fault(id uint32) error {
-	if r := s.Get(id); r != nil {
-		if state, err := r.state(); state == stateFailed {
-			return err
-		}
-	} else if err := s.failed[id].Load(); err != nil {
-		return *err
+	r := s.Get(id)
+	if r == nil {
+		return s.failures()[id]
+	}
+	if state, err := r.state(); state == stateFailed {
+		return err
 	}
 	return nil
 }
 
 // CheckServing returns an error unless every voter is serving or still joining its shard.
 func (s *Set) CheckServing() error {
-	for id := range s.failed {
-		if err := s.failed[id].Load(); err != nil {
-			return fmt.Errorf("shard %d: %w", id, *err)
-		}
+	if failed := s.failures(); len(failed) > 0 {
+		id := slices.Min(slices.Collect(maps.Keys(failed)))
+		return fmt.Errorf("shard %d: %w", id, failed[id])
 	}
 	for _, r := range s.All() {
 		if _, err := r.state(); err != nil && !r.IsNonVoter() {
