@@ -27,7 +27,7 @@ const (
 type fakeReplica struct {
 	router.Service
 	position, delay          atomic.Int64
-	tooStale                 atomic.Bool
+	tooStale, down           atomic.Bool
 	requests, items, largest atomic.Int64
 }
 
@@ -36,6 +36,9 @@ func (f *fakeReplica) serve(ctx context.Context, ro graph.ReadOptions, items int
 	f.items.Add(int64(items))
 	f.largest.Store(max(f.largest.Load(), int64(items)))
 	position := graph.Position(f.position.Load())
+	if f.down.Load() {
+		return 0, graph.ErrUnreachable
+	}
 	if f.tooStale.Load() && ro.Level == graph.MinimizeLatency && ro.MaxStaleness == 0 {
 		return 0, kv.ErrNotLeader
 	}
@@ -101,13 +104,20 @@ type fakeShard struct {
 type fakeStore struct {
 	*fakeReplica
 	embeddedGateway
+	leader *fakeReplica
 }
 
 // embeddedGateway gives the methods of fakeReplica precedence in a fakeStore.
 type embeddedGateway struct{ gateway }
 
 func (s fakeStore) CanServeStale(uint32) bool { return !s.tooStale.Load() }
-func (fakeStore) LeaderOf(uint32) string      { return "leader" }
+
+func (s fakeStore) LeaderOf(uint32) string {
+	if s.leader.down.Load() {
+		return ""
+	}
+	return "leader"
+}
 
 func withFakeShard(t *testing.T, test func(*testing.T, *fakeShard)) {
 	synctest.Test(t, func(t *testing.T) {
@@ -120,7 +130,7 @@ func withFakeShard(t *testing.T, test func(*testing.T, *fakeShard)) {
 		s.nodes["self"].tooStale.Store(true)
 		g := gateway{meta: graph.NewMetadata(fakeTimeline, graph.InitialOwners(1), nil, time.Now)}
 		s.Router = router.New(router.Config{
-			Local: fakeStore{s.nodes["self"], embeddedGateway{g}}, Self: "self",
+			Local: fakeStore{s.nodes["self"], embeddedGateway{g}, s.nodes["leader"]}, Self: "self",
 			Replicas:     func(uint32) []string { return []string{"leader", "a", "b"} },
 			ReadReplicas: func(uint32) []string { return []string{"copy"} },
 			Zone:         func(node string) string { return s.zones[node] },
@@ -326,6 +336,23 @@ func TestStaleFollowerDoesNotServeSessions(t *testing.T) {
 			}
 			if n := a.requests.Load(); n != 1 {
 				t.Errorf("the stale follower got %d requests, want 1", n)
+			}
+		})
+	}
+}
+
+// A read replica without a leader refuses the first attempts, but it is the last copy that satisfies the token.
+func TestTokenReadUsesReadReplicaWithoutVoters(t *testing.T) {
+	for _, w := range mergedAndAlone() {
+		withFakeShard(t, func(t *testing.T, s *fakeShard) {
+			for _, voter := range []string{"leader", "a", "b"} {
+				s.nodes[voter].down.Store(true)
+			}
+			s.nodes["copy"].tooStale.Store(true)
+			s.nodes["copy"].position.Store(7)
+
+			if r := s.tryRead(t.Context(), tokenAt(1, 5), w, 1); r.err != nil || r.results[0].Time != 7 {
+				t.Errorf("got %+v, want a result at position 7", r)
 			}
 		})
 	}

@@ -50,6 +50,49 @@ func TestStaleReplicaRejectsMinimizeLatencyReads(t *testing.T) {
 	}
 }
 
+// Only ReadIndex shows that a replica has every acknowledged write, and it needs a running Raft group.
+func TestLinearizableReadNeedsReadIndex(t *testing.T) {
+	g := store.OpenWithoutRaft(t, 1, nil)
+	graphtest.MustApply(t, g.Replicas.Get(0).Machine, 1,
+		graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
+
+	var exists [1]bool
+	opts := graph.ReadOptions{Level: graph.Linearizable}
+	_, err := storetest.HasEdges(t.Context(), g, opts, 1, []uint64{1}, []uint64{2}, exists[:])
+	if !errors.Is(err, kv.ErrNotLeader) {
+		t.Errorf("HasEdges = %v, %v, want ErrNotLeader", exists, err)
+	}
+}
+
+func TestReplicaBehindTokenRejectsRead(t *testing.T) {
+	g := store.OpenWithoutRaft(t, 1, nil)
+	m := g.Replicas.Get(0).Machine
+	graphtest.MustApply(t, m, 1,
+		graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 2, Time: 3}))
+
+	// The token describes a write that only other replicas have applied so far.
+	written := graph.SlotPosition{
+		Slot:     graph.SlotOf(graph.Vertex{Type: 1, ID: 1}),
+		Position: m.Views().Peek().Position + 1,
+	}
+	opts := graph.ReadOptions{
+		Level: graph.AtLeastAsFresh,
+		Token: &graph.Token{Timeline: g.Meta().Timeline(), Seen: []graph.SlotPosition{written}},
+	}
+	var exists [1]bool
+	_, err := storetest.HasEdges(t.Context(), g, opts, 1, []uint64{1}, []uint64{3}, exists[:])
+	if !errors.Is(err, graph.ErrNotFresh) {
+		t.Fatalf("before the write: HasEdges = %v, %v, want ErrNotFresh", exists, err)
+	}
+
+	graphtest.MustApply(t, m, 2,
+		graphtest.MutateCommand(graph.Mutation{Op: graph.OpAdd, Type: 1, Src: 1, Dst: 3, Time: 4}))
+	_, err = storetest.HasEdges(t.Context(), g, opts, 1, []uint64{1}, []uint64{3}, exists[:])
+	if err != nil || !exists[0] {
+		t.Errorf("after the write: HasEdges = %v, %v, want true", exists, err)
+	}
+}
+
 // A replica may close just after a read has found it, for example because it moves to another node.
 func TestReadOfClosedReplicaIsRetryable(t *testing.T) {
 	g := store.OpenWithoutRaft(t, 1, nil)

@@ -102,3 +102,26 @@ func TestClearEdges(t *testing.T) {
 		}
 	}
 }
+
+// A clear of an unknown string ID has nothing to delete, but its shard must still remember the call.
+func TestDelayedClearOfNewStringIDKeepsLaterEdges(t *testing.T) {
+	n, ctx := startStringNode(t, stringIDConfig(t)), testContext(t)
+	user := userOf("new")
+	req := &pb.ClearEdgesRequest{Vertex: user, Type: "like", Writer: &pb.WriterCall{IdLow: 1, Sequence: 1}}
+	checked(n.withoutWriter.ClearEdges(ctx, req))(t)
+
+	awaitJob := func() {
+		poll.Until(t, "the clear has finished", func() bool {
+			return !checked(n.GetVertexJob(ctx, &pb.GetVertexJobRequest{Vertex: user}))(t).GetClearing()
+		})
+	}
+	awaitJob()
+	checked(n.AddEdge(ctx, &pb.AddEdgeRequest{Edge: &pb.Edge{Src: user, Type: "like", Dst: noteOf("a")}}))(t)
+
+	// Another attempt of the same call arrives late.
+	checked(n.withoutWriter.ClearEdges(ctx, req))(t)
+	awaitJob()
+	if got := checked(n.CountEdges(ctx, &pb.CountEdgesRequest{Vertex: user, Type: "like"}))(t).GetCount(); got != 1 {
+		t.Errorf("the user has %d likes, want the one that followed the clear", got)
+	}
+}

@@ -36,13 +36,21 @@ type testMesh struct {
 // withMesh runs test on the fake clock. Each element of blocked is a key of testMesh.blocked.
 func withMesh(t *testing.T, nodes, blocked []string, test func(*testing.T, *testMesh)) {
 	synctest.Test(t, func(t *testing.T) {
-		test(t, newTestMesh(t, nodes, blocked))
+		test(t, newTestMesh(t, nodes, blocked, rejectDial))
 	})
 }
 
 func meshAddr(node string) string { return node + ":7000" }
 
-func newTestMesh(t *testing.T, nodes, blocked []string) *testMesh {
+// These functions return the result of a blocked dial.
+func rejectDial(context.Context) error { return syscall.EHOSTUNREACH }
+
+func ignoreDial(ctx context.Context) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func newTestMesh(t *testing.T, nodes, blocked []string, blockedDial func(context.Context) error) *testMesh {
 	m := &testMesh{t: t, pools: map[string]*Pool{}, servers: map[string]*Server{}}
 	for _, pair := range blocked {
 		m.blocked.Store(pair, true)
@@ -71,7 +79,7 @@ func newTestMesh(t *testing.T, nodes, blocked []string) *testMesh {
 			Address: func(node string) string { return addrs[node] },
 			Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 				if _, blocked := m.blocked.Load(id + ids[addr]); blocked {
-					return nil, syscall.EHOSTUNREACH
+					return nil, blockedDial(ctx)
 				}
 				return listeners[addr].DialContext(ctx)
 			},
@@ -159,6 +167,19 @@ func TestBlockedDirectionUsesReverseConnections(t *testing.T) {
 		m.awaitPath("a", "b", Path{})
 		if _, err := io.WriteString(conn, shard.HandshakeMagic); err != nil {
 			t.Errorf("the return to the direct path broke a Raft connection: %v", err)
+		}
+	})
+}
+
+// Calls fail as soon as a node misses its liveness probes, so the path must not wait for pingTimeout to change.
+func TestSilentPathIsReplacedWhenProbesFail(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newTestMesh(t, []string{"a", "b"}, []string{"ab"}, ignoreDial)
+		time.Sleep(probeIntervals*probeInterval + recoveryInterval)
+
+		links := m.pools["a"].BrokenLinks()
+		if len(links) != 1 || links[0].Path != (Path{Reverse: true}) {
+			t.Errorf("got broken links %+v, want one that uses reverse connections", links)
 		}
 	})
 }

@@ -79,6 +79,16 @@ func TestLogKeepsEntriesAndBoundsAcrossReopen(t *testing.T) {
 }
 
 // GetLog must return raft.ErrLogNotFound unwrapped, because Raft compares errors with ==.
+// Raft acknowledges an entry as soon as StoreLog returns.
+func TestStoredEntriesSurvivePowerLoss(t *testing.T) {
+	store := kvtest.NewMem(nil)
+	l, _ := openTestLog(t, store)
+	fill(t, l, 1, 3, 10)
+
+	l, _ = openTestLog(t, store.AfterPowerLoss())
+	wantBounds(t, l, 1, 3)
+}
+
 func TestGetLogDistinguishesMissingFromCorrupt(t *testing.T) {
 	store := kvtest.NewMem(nil)
 	l, _ := openTestLog(t, store)
