@@ -179,7 +179,9 @@ func TestStalledStepDelaysOtherCallsOnlyBriefly(t *testing.T) {
 						for responses := 0; responses < 2; {
 							responses += countRecords(t, raw)
 						}
-						want(t, "time until the other responses", time.Since(start), maxExclusiveTime)
+						if elapsed := time.Since(start); elapsed > maxExclusiveTime {
+							t.Errorf("the other responses took %v, want at most %v", elapsed, maxExclusiveTime)
+						}
 
 						want(t, "remaining responses", countRecords(t, raw), 1)
 					}
