@@ -114,7 +114,7 @@ func TestResultsAreIndependentOfOptions(t *testing.T) {
 // An edge that exists throughout a paginated scan must be returned exactly once, in every order and
 // direction, even if many edges have the same time.
 func TestPaginationDuringWritesReturnsEachEdgeOnce(t *testing.T) {
-	for seed := range testscale.LowerForRace[uint64](24, 4) {
+	for seed := range testscale.LowerForShort[uint64](24, 4) {
 		rng := rand.New(rand.NewPCG(seed, 9))
 		q := Query{Order: Order(seed % 2), Descending: seed/2%2 == 0}
 		times := []int64{1, 3, 1 << 40}[rng.IntN(3)]

@@ -18,7 +18,7 @@ type taggedKey struct {
 func TestMergeMatchesModel(t *testing.T) {
 	opt := DefaultOptions()
 	opt.SplitEntries, opt.MaxChildren = 6, 4
-	for seed := range testscale.LowerForRace[uint64](100, 10) {
+	for seed := range testscale.LowerForShort[uint64](100, 10) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		randomKey := func() Key { return Key{Time: rng.Int64N(3), ID: rng.Uint64N(40)} }
 		var parts []Part

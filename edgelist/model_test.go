@@ -377,7 +377,7 @@ func (r *modelRun) finish() {
 
 func TestRandomHistoriesAgreeWithTheModel(t *testing.T) {
 	start := uint64(time.Now().UnixNano())
-	for i := range testscale.LowerForRace[uint64](20, 2) {
+	for i := range testscale.LowerForShort[uint64](20, 2) {
 		seed := start + i
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			newModelRun(t, seed).runHistory(800)

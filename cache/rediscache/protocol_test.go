@@ -11,7 +11,7 @@ func simSeeds() uint64 {
 	if testscale.Long() {
 		return 10_000
 	}
-	return testscale.LowerForRace[uint64](150, 15)
+	return testscale.LowerForShort[uint64](150, 15)
 }
 
 // The protocol must tolerate all faults at once.

@@ -146,7 +146,8 @@ func (s *Set) put(id uint32, r *Replica) {
 	s.byShard[id].Store(r)
 }
 
-// setFailure records why the stored replica of a shard cannot run. A nil error removes the record.
+// setFailure records why the stored replica of a shard cannot run. A nil error removes the record. After
+// Start has returned, the caller must hold s.mu.
 func (s *Set) setFailure(id uint32, err error) {
 	failed := maps.Clone(s.failures())
 	delete(failed, id)

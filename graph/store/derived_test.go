@@ -66,7 +66,7 @@ func TestLikesReceivedWithGeneratedData(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewSource(5))
 	notes := rand.NewZipf(rng, 1.2, 8, 4000)
-	likes := make([]graph.Mutation, testscale.LowerForRace(20_000, 1000))
+	likes := make([]graph.Mutation, testscale.LowerForShort(20_000, 1000))
 	for i := range likes {
 		likes[i] = graph.Mutation{
 			Op: graph.OpAdd, Type: 1, Src: 1 + uint64(rng.Intn(6000)), Dst: 1 + notes.Uint64(), Time: int64(i + 1),
@@ -234,7 +234,7 @@ func testLikesReceived(t *testing.T, likes []graph.Mutation) {
 func TestBackfillResumesAfterRestart(t *testing.T) {
 	t.Parallel()
 	node := storetest.NewNode(t, true, nil)
-	notes := testscale.LowerForRace(3000, 600)
+	notes := testscale.LowerForShort(3000, 600)
 	ms := make([]graph.Mutation, 0, 2*notes)
 	for n := uint64(1); n <= uint64(notes); n++ {
 		ms = append(ms, graph.Mutation{Op: graph.OpAdd, Type: 4, Src: 1 + n%50, Dst: n, Time: 1},

@@ -363,7 +363,7 @@ func TestBackupRestoreRoundTrip(t *testing.T) {
 	r, written := rand.New(rand.NewSource(1)), 0
 	files := newBackupFiles(t, r)
 	for round := range rounds {
-		size := 500 + r.Intn(testscale.LowerForRace(5000, 100))
+		size := 500 + r.Intn(testscale.LowerForShort(5000, 100))
 		if round > 2 {
 			size = 1 + r.Intn(written/5) // The data grows to about 80 times its size.
 		}

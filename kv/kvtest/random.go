@@ -17,7 +17,7 @@ import (
 // testRandom applies random operations to the store and to a Go map, and compares the results. Each
 // subtest's name contains its seed. Set LIANA_LONG=1 to run more seeds and operations.
 func testRandom(t *testing.T, open New) {
-	rounds := testscale.LowerForRace(2, 1)
+	rounds := testscale.LowerForShort(2, 1)
 	steps := 1000
 	if testscale.Long() {
 		rounds = 100

@@ -364,7 +364,7 @@ func TestGetVerticesInACluster(t *testing.T) {
 	}
 	uncached, cached, m := gateway(""), gateway(counter.redis), newFeedModel()
 	nodes = append(nodes, uncached, cached)
-	for i := range testscale.LowerForRace(40, 15) {
+	for i := range testscale.LowerForShort(40, 15) {
 		m.write(t, nodes[i%len(nodes)])
 		for _, n := range nodes {
 			m.check(t, n, m.request())

@@ -40,12 +40,12 @@ storage: {job_edges_per_second: 1000000}
 resp: {request_timeout: 1m}
 `
 
-// With the race detector, the largest requests exceed the server's own timeouts. That build only looks for races
-// on their paths, so it uses smaller requests.
-var (
-	largestBatch   = testscale.LowerForRace(graph.MaxBatch, 500) // mutations or increments
-	largestCommand = testscale.LowerForRace(1<<16, 2000)         // arguments of a RESP command
-)
+// largestBatch returns the number of mutations or increments in a request. With the race detector, the largest
+// requests exceed the server's own timeouts. That build only looks for races on their paths, so it uses smaller ones.
+func largestBatch() int { return testscale.LowerForShort(graph.MaxBatch, 500) }
+
+// largestCommand returns the number of arguments of a RESP command.
+func largestCommand() int { return testscale.LowerForShort(1<<16, 2000) }
 
 // largestRun sends the largest requests through a gateway, so that they and their changes cross peer
 // connections. Each request goes to one shard. All clients have gRPC's default limit of 4 MiB.
@@ -161,17 +161,17 @@ func (r *largestRun) removeAndRestoreData() {
 // A clear and the deletion of the user then each remove more edges than one message could hold.
 func (r *largestRun) streamAndRemoveByJobs() {
 	edge := largeEdge()
-	middle := edge.Time + int64(largestBatch/2)
+	middle := edge.Time + int64(largestBatch()/2)
 	var ms []*pb.Mutation
-	for i := range largestBatch {
+	for i := range largestBatch() {
 		ms = append(ms, &pb.Mutation{
-			Op: pb.MutationOp_ADD, Type: "like", SrcId: r.user.Id, DstId: fmt.Sprint(largestBatch + i),
+			Op: pb.MutationOp_ADD, Type: "like", SrcId: r.user.Id, DstId: fmt.Sprint(largestBatch() + i),
 			Time: edge.Time, Properties: edge.Properties,
 		})
-		r.want.Edges[r.likeKey(largestBatch+i)] = edge
+		r.want.Edges[r.likeKey(largestBatch()+i)] = edge
 		edge.Time++
 	}
-	r.firstNote = largestBatch
+	r.firstNote = largestBatch()
 	r.untilSuccess("StreamMutations", func(ctx context.Context) error { return r.stream(ctx, ms) })
 	r.checkReaders("streamed adds")
 
@@ -187,7 +187,7 @@ func (r *largestRun) streamAndRemoveByJobs() {
 		return err
 	})
 	clear(r.want.Edges)
-	r.firstNote += largestBatch / 2
+	r.firstNote += largestBatch() / 2
 	r.checkReaders("the deletion")
 }
 
@@ -242,7 +242,7 @@ func fullRequests[T proto.Message](items []T) [][]T {
 
 // mutate applies a mutation to each of the user's likes. want is the resulting edge, or nil.
 func (r *largestRun) mutate(template *pb.Mutation, want *sinktest.Edge) {
-	ms := make([]*pb.Mutation, largestBatch)
+	ms := make([]*pb.Mutation, largestBatch())
 	for i := range ms {
 		m := proto.CloneOf(template)
 		m.Type, m.SrcId, m.DstId = "like", r.user.Id, fmt.Sprint(i)
@@ -269,7 +269,7 @@ func (r *largestRun) mutate(template *pb.Mutation, want *sinktest.Edge) {
 // incrementCounters sends increments that each log a counter, a quota and a receipt.
 func (r *largestRun) incrementCounters() {
 	var increments []*pb.Increment
-	for i := 0; len(increments) < largestBatch; i++ {
+	for i := 0; len(increments) < largestBatch(); i++ {
 		key := fmt.Sprintf("%0*d", graph.MaxCounterKey, i)
 		if graph.SlotOfKey(key) < graph.NumSlots/4 {
 			increments = append(increments, &pb.Increment{
@@ -296,7 +296,7 @@ func (r *largestRun) incrementCounters() {
 // setCountersOverRESP sends a command that is just within the limits of 65,536 arguments and 1 MiB.
 func (r *largestRun) setCountersOverRESP() {
 	args := []string{"MSET"}
-	for i := 0; len(args)+2 <= largestCommand; i++ {
+	for i := 0; len(args)+2 <= largestCommand(); i++ {
 		key := fmt.Sprintf("%018d", i)
 		if graph.SlotOfKey(key) < graph.NumSlots/4 {
 			args = append(args, key, "2")

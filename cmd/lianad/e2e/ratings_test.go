@@ -114,7 +114,7 @@ func loadRatings(t *testing.T, rng *rand.Rand) (events []ratingEvent) {
 	if path == "" {
 		t.Log("LIANA_RATINGS names no file; using generated data")
 		movies := rand.NewZipf(rng, 1.2, 8, 5000)
-		for i := range testscale.LowerForRace[uint64](50_000, 5000) {
+		for i := range testscale.LowerForShort[uint64](50_000, 5000) {
 			key := ratingKey{i / 6, movies.Uint64()}
 			events = append(events, ratingEvent{key, rng.Int63n(1e7), rng.Intn(maxStars + 1)})
 		}
@@ -258,7 +258,7 @@ func (r *ratingsRun) send(events []ratingEvent) {
 	group.SetLimit(3)
 	nodes := r.runningNodes()
 	// With the race detector, applying a large batch can take so long that the shard replaces its leader.
-	batchSize := testscale.LowerForRace(5000, 250)
+	batchSize := testscale.LowerForShort(5000, 250)
 	for i, batch := range slices.Collect(slices.Chunk(events, batchSize)) {
 		req := &pb.MutateEdgesRequest{}
 		for _, e := range batch {

@@ -103,7 +103,7 @@ func randomLabeledMutation(rng *rand.Rand, types []graph.EdgeType) graph.Mutatio
 // checks must pass while the backfills are in progress.
 func TestRandomBackfillsMatchModel(t *testing.T) {
 	t.Parallel()
-	seeds := testscale.LowerForRace[int64](60, 2)
+	seeds := testscale.LowerForShort[int64](60, 2)
 	if testscale.Long() {
 		seeds = 2000
 	}

@@ -246,7 +246,7 @@ func newByTimeCluster(t *testing.T, shards int) *jobCluster {
 // Adds, deletes, clears and vertex deletions arrive twice and in random order, while jobs, deliveries,
 // splits and restarts proceed. An edge must exist only if its newest add is newer than all that delete it.
 func TestClearsByTimeIgnoreOrder(t *testing.T) {
-	for seed := range testscale.LowerForRace[int64](15, 2) {
+	for seed := range testscale.LowerForShort[int64](15, 2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rng := rand.New(rand.NewSource(seed))
 			s := newByTimeCluster(t, 1+rng.Intn(3))

@@ -15,7 +15,7 @@ import (
 // delayed deliveries come in between.
 func TestSetsOfVerticesMatchModel(t *testing.T) {
 	t.Parallel()
-	for seed := range testscale.LowerForRace[int64](10, 1) {
+	for seed := range testscale.LowerForShort[int64](10, 1) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			rng := rand.New(rand.NewSource(seed))
 			s := newJobCluster(t, 1+rng.Intn(3))

@@ -264,7 +264,7 @@ func (s *jobCluster) finishAndVerify() {
 // hidden endpoint must be intact in both of its lists, and derived counters must match the model.
 func TestRandomJobsMatchModel(t *testing.T) {
 	t.Parallel()
-	seeds := testscale.LowerForRace[int64](60, 2)
+	seeds := testscale.LowerForShort[int64](60, 2)
 	if testscale.Long() {
 		seeds = 3000
 	}

@@ -26,7 +26,7 @@ import (
 func TestReopenedMachineMatchesRunningMachine(t *testing.T) {
 	t.Parallel()
 	testscale.SkipRace(t, "the test needs several slow seeds to apply every kind of command")
-	seeds := testscale.LowerForRace[int64](12, 3)
+	seeds := testscale.LowerForShort[int64](12, 3)
 	if testscale.Long() {
 		seeds = 400
 	}

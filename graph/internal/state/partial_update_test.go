@@ -79,7 +79,7 @@ func TestPartialUpdatesMatchModel(t *testing.T) {
 	s.write(graph.Mutation{Op: graph.OpAdd, Type: def.ID, Src: 1, Dst: 2, Time: stored.time})
 
 	outcomes := map[graph.Outcome]bool{}
-	for i := range testscale.LowerForRace(600, 200) {
+	for i := range testscale.LowerForShort(600, 200) {
 		// All times are ahead of the log, so that the edge does not expire.
 		given := wholeEdge{time: ruleStart + (1+rng.Int63n(4))*minute}
 		if rng.Intn(2) == 0 {

@@ -33,7 +33,7 @@ func TestCountersInViewAreImmutable(t *testing.T) {
 	}
 	var views []heldView
 	values, published := map[graph.CounterRef]int64{}, 0
-	for step := range testscale.LowerForRace(2000, 200) {
+	for step := range testscale.LowerForShort(2000, 200) {
 		e := graph.CounterEdit{Counter: refs[rng.Intn(len(refs))], Kind: counter.Add, Value: 1}
 		if rng.Intn(4) == 0 {
 			e.Kind = counter.Remove

@@ -124,7 +124,7 @@ func (l *quotaLedger) record(now int64, w quotaWrite, got quotaResult) {
 // The adversary mostly writes as soon as its quota resets, and chooses the time zone whose period ends next.
 func TestQuotaBoundHoldsAgainstAdversary(t *testing.T) {
 	const limit = 3
-	for seed := range testscale.LowerForRace[int64](12, 2) {
+	for seed := range testscale.LowerForShort[int64](12, 2) {
 		rng := rand.New(rand.NewSource(seed))
 		edges := seed%2 == 0
 		period := []int64{86400, 3600, 7}[seed%3]

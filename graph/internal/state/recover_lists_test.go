@@ -102,7 +102,7 @@ func (s *testCluster) startAndReplay(l *laggingShard) {
 // keep working afterward.
 func TestLostListsAreRebuiltFromInverseEdges(t *testing.T) {
 	t.Parallel()
-	seeds := testscale.LowerForRace[int64](50, 2)
+	seeds := testscale.LowerForShort[int64](50, 2)
 	if testscale.Long() {
 		seeds = 1000
 	}

@@ -34,7 +34,7 @@ type appliedEntry struct {
 // matter.
 func TestReplicasAgree(t *testing.T) {
 	t.Parallel()
-	seeds := testscale.LowerForRace[int64](30, 1)
+	seeds := testscale.LowerForShort[int64](30, 1)
 	if testscale.Long() {
 		seeds = 2000
 	}

@@ -414,7 +414,7 @@ func backupRowsWithMark(vertex uint64) []byte {
 // the end, forward edges, inverse edges, totals and derived counters must be consistent.
 func TestRandomSplitsMatchModel(t *testing.T) {
 	t.Parallel()
-	seeds := testscale.LowerForRace[int64](50, 2)
+	seeds := testscale.LowerForShort[int64](50, 2)
 	if testscale.Long() {
 		seeds = 2000
 	}

@@ -120,7 +120,7 @@ func TestDeferredWritesMatchModel(t *testing.T) {
 		}
 		pending = nil
 	}
-	steps := testscale.LowerForRace[int64](4000, 2000)
+	steps := testscale.LowerForShort[int64](4000, 2000)
 	for step := int64(1); step <= steps && !t.Failed(); step++ {
 		// Lists alternately grow into trees and shrink to single pages.
 		mu := graph.Mutation{Op: graph.OpAdd, Type: 1, Src: uint64(rng.Intn(modelVertices)), Time: step}

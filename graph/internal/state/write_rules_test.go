@@ -127,7 +127,7 @@ func (e *labeledEdge) apply(many bool, op graph.Op, at int64, label string) (pre
 func TestLabelWritesMatchModel(t *testing.T) {
 	s, rng := newRuleCluster(t), rand.New(rand.NewSource(1))
 	model := map[graphtest.EdgeKey]*labeledEdge{}
-	for i := range testscale.LowerForRace[int64](3000, 300) {
+	for i := range testscale.LowerForShort[int64](3000, 300) {
 		def := s.def([]string{"vote", "emoji"}[rng.Intn(2)])
 		k := graphtest.EdgeKey{Type: def.ID, Src: uint64(rng.Intn(4)), Dst: uint64(rng.Intn(3))}
 		if model[k] == nil {
@@ -320,7 +320,7 @@ func winners(events []graph.Mutation) map[[2]uint64]string {
 }
 
 func TestOrderOfEventsDoesNotMatter(t *testing.T) {
-	for seed := range testscale.LowerForRace[int64](24, 2) {
+	for seed := range testscale.LowerForShort[int64](24, 2) {
 		s := newRuleCluster(t)
 		like, rng := s.def("like"), rand.New(rand.NewSource(seed))
 		events := randomLateEvents(rand.New(rand.NewSource(seed/4)), like) // Four seeds share a set of events.

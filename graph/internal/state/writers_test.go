@@ -25,7 +25,7 @@ type toggleAttempt struct {
 // Each command mixes attempts of many calls and goes to all shards, so a batch is regrouped after a
 // split. A toggle that is applied twice or not at all differs from the model.
 func TestWriterTogglesAcrossSplitsAndRestarts(t *testing.T) {
-	for seed := range testscale.LowerForRace[int64](8, 1) {
+	for seed := range testscale.LowerForShort[int64](8, 1) {
 		rng, s := rand.New(rand.NewSource(seed)), newTestCluster(t, 1)
 		var attempts []toggleAttempt
 		var sequences [4]uint64

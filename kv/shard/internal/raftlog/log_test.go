@@ -78,7 +78,6 @@ func TestLogKeepsEntriesAndBoundsAcrossReopen(t *testing.T) {
 	wantBounds(t, other, 1, 3)
 }
 
-// GetLog must return raft.ErrLogNotFound unwrapped, because Raft compares errors with ==.
 // Raft acknowledges an entry as soon as StoreLog returns.
 func TestStoredEntriesSurvivePowerLoss(t *testing.T) {
 	store := kvtest.NewMem(nil)
@@ -89,6 +88,7 @@ func TestStoredEntriesSurvivePowerLoss(t *testing.T) {
 	wantBounds(t, l, 1, 3)
 }
 
+// GetLog must return raft.ErrLogNotFound unwrapped, because Raft compares errors with ==.
 func TestGetLogDistinguishesMissingFromCorrupt(t *testing.T) {
 	store := kvtest.NewMem(nil)
 	l, _ := openTestLog(t, store)
