@@ -117,98 +117,106 @@ func (w *writers) close() {
 // If the log is long, the leader truncates it so that a new replica receives a snapshot instead.
 // The truncation must not force existing members to receive a snapshot too.
 func TestNewReplicaReceivesSnapshotIfLogIsLong(t *testing.T) {
-	tc := newCluster(t, 3, withLongTimeouts)
-	for _, r := range tc.nodes {
-		tc.open(r)
-	}
-	tc.nodes[0].startShard(1)
-	tc.join(tc.nodes[1])
-	name := strings.Repeat("x", 2000)
-	for range joinEntries + joinBytes/len(name) {
-		tc.add(name)
-	}
-	if first := tc.leader().Status().FirstLog; first > 2 {
-		t.Fatalf("setup: the log was already truncated to %d", first)
-	}
-	tc.join(tc.nodes[2])
-	tc.add("a")
-	tc.waitForConvergence()
-	for i, want := range []uint64{0, 0, 1} {
-		if got := tc.nodes[i].shards[1].Status().SnapshotsInstalled; got != want {
-			t.Errorf("replica %d installed %d snapshots, want %d", i+1, got, want)
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 3, withLongTimeouts)
+		for _, r := range tc.nodes {
+			tc.open(r)
 		}
-	}
+		tc.nodes[0].startShard(1)
+		tc.join(tc.nodes[1])
+		name := strings.Repeat("x", 2000)
+		for range joinEntries + joinBytes/len(name) {
+			tc.add(name)
+		}
+		if first := tc.leader().Status().FirstLog; first > 2 {
+			t.Fatalf("setup: the log was already truncated to %d", first)
+		}
+		tc.join(tc.nodes[2])
+		tc.add("a")
+		tc.waitForConvergence()
+		for i, want := range []uint64{0, 0, 1} {
+			if got := tc.nodes[i].shards[1].Status().SnapshotsInstalled; got != want {
+				t.Errorf("replica %d installed %d snapshots, want %d", i+1, got, want)
+			}
+		}
+	})
 }
 
 func TestNewReplicaReplaysShortLog(t *testing.T) {
-	tc := newCluster(t, 2, nil).bootstrap()
-	tc.add("a")
-	tc.waitForConvergence()
-	if got := tc.nodes[1].shards[1].Status().SnapshotsInstalled; got != 0 {
-		t.Errorf("installed %d snapshots, want 0", got)
-	}
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 2, nil).bootstrap()
+		tc.add("a")
+		tc.waitForConvergence()
+		if got := tc.nodes[1].shards[1].Status().SnapshotsInstalled; got != 0 {
+			t.Errorf("installed %d snapshots, want 0", got)
+		}
+	})
 }
 
 // The leader truncates its log while its last entry is unreplicated. To send that entry, Raft needs
 // the term of the previous one. Without it, Raft would send useless snapshots forever.
 func TestTruncationKeepsLastAppliedEntry(t *testing.T) {
-	tc := newCluster(t, 3, func(c *NodeConfig) {
-		keepOneEntry(c)
-		c.PeerHeartbeat = 300 * time.Millisecond
-	}).bootstrap()
-	tc.write("a")
-	tc.waitForConvergence()
-	tc.close(tc.nodes[2]) // The quorum now needs both remaining nodes.
-	l, other := tc.nodes[0], tc.nodes[1].shards[1]
-	poll.Until(t, "an entry that only n1 has", func() bool {
-		tc.makeFirstLeader()
-		tc.isolate(true, 2)
-		if p, err := l.shards[1].ProposeAsync([]byte("a"), Client); err == nil {
-			_, _ = p.Wait(ctx(t)) // This returns when n1 steps down.
-		}
-		term := other.raft().CurrentTerm()
-		tc.sendAppend(other, raft.AppendEntriesRequest{Term: term + 1}) // Make n2 reject retries from the old term.
-		_, last := l.shards[1].log.Bounds()
-		if last == other.raft().Status().LastIndex+1 && last == l.shards[1].Status().Applied+1 {
-			return true
-		}
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 3, func(c *NodeConfig) {
+			keepOneEntry(c)
+			c.PeerHeartbeat = 300 * time.Millisecond
+		}).bootstrap()
+		tc.write("a")
+		tc.waitForConvergence()
+		tc.close(tc.nodes[2]) // The quorum now needs both remaining nodes.
+		l, other := tc.nodes[0], tc.nodes[1].shards[1]
+		poll.Until(t, "an entry that only n1 has", func() bool {
+			tc.makeFirstLeader()
+			tc.isolate(true, 2)
+			if p, err := l.shards[1].ProposeAsync([]byte("a"), Client); err == nil {
+				_, _ = p.Wait(ctx(t)) // This returns when n1 steps down.
+			}
+			term := other.raft().CurrentTerm()
+			tc.sendAppend(other, raft.AppendEntriesRequest{Term: term + 1}) // Make n2 reject retries from the old term.
+			_, last := l.shards[1].log.Bounds()
+			if last == other.raft().Status().LastIndex+1 && last == l.shards[1].Status().Applied+1 {
+				return true
+			}
+			tc.isolate(false, 2)
+			return false
+		})
+		tc.must(l.node.truncateForSnapshots())
 		tc.isolate(false, 2)
-		return false
+		tc.write("a")
+		tc.waitForConvergence()
 	})
-	tc.must(l.node.truncateForSnapshots())
-	tc.isolate(false, 2)
-	tc.write("a")
-	tc.waitForConvergence()
 }
 
 // Transferring leadership to a replica that needs a snapshot would block writes until it installs one.
 func TestTransferToLaggingReplicaIsRejected(t *testing.T) {
-	tc := newCluster(t, 3, func(c *NodeConfig) {
-		keepOneEntry(c)
-		c.PeerHeartbeat = 300 * time.Millisecond
-	}).bootstrap()
-	tc.write("a")
-	tc.waitForConvergence()
-	tc.isolate(true, 3)
-	for i := range 4 * maxTransferLag {
-		tc.write(fmt.Sprintf("%04d%s", i, strings.Repeat("x", 1900))) // Fill several snapshot blocks.
-	}
-	for _, r := range tc.nodes[:2] {
-		tc.must(r.node.truncateForSnapshots())
-	}
-	tc.blockDelay.Store(int64(time.Second))
-	tc.isolate(false, 3)
-	lagging := tc.nodes[2].shards[1]
-	for range 3 {
-		err := tc.leader().TransferLeadership(ctx(t), lagging.replica)
-		if !errors.Is(err, ErrLagging) && lagging.Status().SnapshotsInstalled == 0 {
-			t.Errorf("TransferLeadership = %v, want ErrLagging", err)
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 3, func(c *NodeConfig) {
+			keepOneEntry(c)
+			c.PeerHeartbeat = 300 * time.Millisecond
+		}).bootstrap()
+		tc.write("a")
+		tc.waitForConvergence()
+		tc.isolate(true, 3)
+		for i := range 4 * maxTransferLag {
+			tc.write(fmt.Sprintf("%04d%s", i, strings.Repeat("x", 1900))) // Fill several snapshot blocks.
 		}
-		tc.write("b")
-	}
-	tc.blockDelay.Store(0)
-	tc.waitForConvergence()
-	tc.makeLeader(lagging)
+		for _, r := range tc.nodes[:2] {
+			tc.must(r.node.truncateForSnapshots())
+		}
+		tc.blockDelay.Store(int64(time.Second))
+		tc.isolate(false, 3)
+		lagging := tc.nodes[2].shards[1]
+		for range 3 {
+			err := tc.leader().TransferLeadership(ctx(t), lagging.replica)
+			if !errors.Is(err, ErrLagging) && lagging.Status().SnapshotsInstalled == 0 {
+				t.Errorf("TransferLeadership = %v, want ErrLagging", err)
+			}
+			tc.write("b")
+		}
+		tc.blockDelay.Store(0)
+		tc.waitForConvergence()
+		tc.makeLeader(lagging)
+	})
 }
 
 func TestQuiescedGroupReplicatesImmediately(t *testing.T) {
@@ -398,24 +406,26 @@ func TestAppendAfterSnapshotIsIdempotent(t *testing.T) {
 }
 
 func TestSnapshotWithLargeKeys(t *testing.T) {
-	tc := newCluster(t, 2, keepOneEntry)
-	tc.open(tc.nodes[0])
-	tc.nodes[0].startShard(1)
-	l, long := tc.leader(), strings.Repeat("k", 1992)
-	for i := range 1000 {
-		_, err := l.Propose(ctx(t), fmt.Appendf(nil, "%s%08d", long, i))
-		tc.must(err)
-	}
-	tc.must(tc.nodes[0].node.truncateForSnapshots())
-	r := tc.nodes[1]
-	tc.open(r)
-	start := time.Now()
-	tc.join(r)
-	tc.waitForConvergence()
-	if got := r.shards[1].Status().SnapshotsInstalled; got != 1 {
-		t.Errorf("installed %d snapshots, want 1", got)
-	}
-	t.Logf("promoted and converged after %v", time.Since(start))
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 2, keepOneEntry)
+		tc.open(tc.nodes[0])
+		tc.nodes[0].startShard(1)
+		l, long := tc.leader(), strings.Repeat("k", 1992)
+		for i := range 1000 {
+			_, err := l.Propose(ctx(t), fmt.Appendf(nil, "%s%08d", long, i))
+			tc.must(err)
+		}
+		tc.must(tc.nodes[0].node.truncateForSnapshots())
+		r := tc.nodes[1]
+		tc.open(r)
+		start := time.Now()
+		tc.join(r)
+		tc.waitForConvergence()
+		if got := r.shards[1].Status().SnapshotsInstalled; got != 1 {
+			t.Errorf("installed %d snapshots, want 1", got)
+		}
+		t.Logf("promoted and converged after %v", time.Since(start))
+	})
 }
 
 // A follower has an uncommitted entry from a deposed leader. The new leader sends an empty append

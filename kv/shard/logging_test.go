@@ -31,14 +31,16 @@ func (b *logBuffer) String() string {
 func (b *logBuffer) capture(c *NodeConfig) { c.Logger = slog.New(slog.NewTextHandler(b, nil)) }
 
 func TestShutdownLogsNoErrors(t *testing.T) {
-	var logs logBuffer
-	tc := newCluster(t, 3, logs.capture).bootstrap()
-	tc.add("a")
-	tc.waitForConvergence()
-	tc.close(tc.nodes[0])
-	if got := logs.String(); strings.Contains(got, "level=ERROR") {
-		t.Errorf("got errors in the log:\n%s", got)
-	}
+	withFakeClock(t, func(t *testing.T) {
+		var logs logBuffer
+		tc := newCluster(t, 3, logs.capture).bootstrap()
+		tc.add("a")
+		tc.waitForConvergence()
+		tc.close(tc.nodes[0])
+		if got := logs.String(); strings.Contains(got, "level=ERROR") {
+			t.Errorf("got errors in the log:\n%s", got)
+		}
+	})
 }
 
 func TestPeerOutageLogsOneWarning(t *testing.T) {

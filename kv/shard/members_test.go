@@ -190,61 +190,65 @@ func (tc *testCluster) bootstrapWithLearner() (learner string) {
 // A learner acknowledges its promotion before the leader counts it as a voter. One voter is down,
 // so the quorum needs that acknowledgment, and no other write follows.
 func TestPromotionCommitsAfterEarlyAcknowledgment(t *testing.T) {
-	slow, release := &faultyStore{prefix: []byte{raftlog.KeyPrefix}}, make(chan struct{})
-	tc := newCluster(t, 4, func(c *NodeConfig) {
-		withLongTimeouts(c)
-		if c.NodeID == "n2" {
-			slow.Store, c.Log = c.Log, slow
+	withFakeClock(t, func(t *testing.T) {
+		slow, release := &faultyStore{prefix: []byte{raftlog.KeyPrefix}}, make(chan struct{})
+		tc := newCluster(t, 4, func(c *NodeConfig) {
+			withLongTimeouts(c)
+			if c.NodeID == "n2" {
+				slow.Store, c.Log = c.Log, slow
+			}
+		})
+		id := tc.bootstrapWithLearner()
+		l, lost, joining := tc.leader(), tc.nodes[2], tc.nodes[3]
+		last := l.raft().Status().LastIndex
+		tc.isolate(true, 3)
+
+		slow.set(func(h *faultyStore) { h.setWait = release })
+		var once sync.Once
+		observeRaft(t, &dispatchHook{do: func() {
+			once.Do(func() {
+				poll.Until(t, "the learner to store the entry", func() bool {
+					return joining.shards[1].raft().Status().LastIndex > last
+				})
+				time.Sleep(50 * time.Millisecond) // Let the acknowledgment arrive.
+				time.AfterFunc(50*time.Millisecond, func() { close(release) })
+			})
+		}})
+		within, cancel := context.WithTimeout(ctx(t), 20*time.Second)
+		defer cancel()
+		if err := l.Promote(within, id); err != nil {
+			t.Errorf("Promote: %v", err)
+		}
+		if err := l.RemoveReplica(within, lost.shards[1].replica); err != nil {
+			t.Errorf("RemoveReplica: %v", err)
 		}
 	})
-	id := tc.bootstrapWithLearner()
-	l, lost, joining := tc.leader(), tc.nodes[2], tc.nodes[3]
-	last := l.raft().Status().LastIndex
-	tc.isolate(true, 3)
-
-	slow.set(func(h *faultyStore) { h.setWait = release })
-	var once sync.Once
-	observeRaft(t, &dispatchHook{do: func() {
-		once.Do(func() {
-			poll.Until(t, "the learner to store the entry", func() bool {
-				return joining.shards[1].raft().Status().LastIndex > last
-			})
-			time.Sleep(50 * time.Millisecond) // Let the acknowledgment arrive.
-			time.AfterFunc(50*time.Millisecond, func() { close(release) })
-		})
-	}})
-	within, cancel := context.WithTimeout(ctx(t), 20*time.Second)
-	defer cancel()
-	if err := l.Promote(within, id); err != nil {
-		t.Errorf("Promote: %v", err)
-	}
-	if err := l.RemoveReplica(within, lost.shards[1].replica); err != nil {
-		t.Errorf("RemoveReplica: %v", err)
-	}
 }
 
 // n2 is partitioned while n4 replaces n3. Then the leader fails. n2 and n4 are a majority, but n2
 // does not know that n4 is a voter.
 func TestVoterThatMissedPromotionGrantsVote(t *testing.T) {
-	tc := newCluster(t, 4, nil)
-	id := tc.bootstrapWithLearner()
-	tc.makeFirstLeader()
-	tc.isolate(true, 2)
-	tc.retryOnLeader("promotion of n4", func(l *Shard) error { return l.Promote(ctx(t), id) })
-	third := tc.nodes[2].shards[1].replica
-	tc.retryOnLeader("removal of n3", func(l *Shard) error { return l.RemoveReplica(ctx(t), third) })
-	tc.close(tc.nodes[2])
-	want := tc.add("a")
-	poll.Until(t, "n4 to catch up", func() bool { return tc.nodes[3].machines[1].get("a") == want })
-	tc.isolate(true, 1)
-	tc.setBlocked(false, 2, 4)
-	tc.setBlocked(false, 4, 2)
-	poll.Until(t, "n4 to lead", func() bool {
-		c, cancel := context.WithTimeout(ctx(t), time.Second)
-		defer cancel()
-		return tc.nodes[3].shards[1].ReadIndex(c) == nil
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 4, nil)
+		id := tc.bootstrapWithLearner()
+		tc.makeFirstLeader()
+		tc.isolate(true, 2)
+		tc.retryOnLeader("promotion of n4", func(l *Shard) error { return l.Promote(ctx(t), id) })
+		third := tc.nodes[2].shards[1].replica
+		tc.retryOnLeader("removal of n3", func(l *Shard) error { return l.RemoveReplica(ctx(t), third) })
+		tc.close(tc.nodes[2])
+		want := tc.add("a")
+		poll.Until(t, "n4 to catch up", func() bool { return tc.nodes[3].machines[1].get("a") == want })
+		tc.isolate(true, 1)
+		tc.setBlocked(false, 2, 4)
+		tc.setBlocked(false, 4, 2)
+		poll.Until(t, "n4 to lead", func() bool {
+			c, cancel := context.WithTimeout(ctx(t), time.Second)
+			defer cancel()
+			return tc.nodes[3].shards[1].ReadIndex(c) == nil
+		})
+		if got := tc.nodes[3].machines[1].get("a"); got != want {
+			t.Errorf("a = %d, want %d", got, want)
+		}
 	})
-	if got := tc.nodes[3].machines[1].get("a"); got != want {
-		t.Errorf("a = %d, want %d", got, want)
-	}
 }

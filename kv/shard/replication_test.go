@@ -79,17 +79,19 @@ func TestLeaderWithStalledLogIsReplaced(t *testing.T) {
 }
 
 func TestTransferLeadership(t *testing.T) {
-	tc := newCluster(t, 3, nil).bootstrap()
-	tc.add("a")
-	tc.makeLeader(tc.nodes[2].shards[1])
-	tc.add("a")
-	tc.retryOnLeader("removal of the old replica", func(l *Shard) error {
-		return l.RemoveReplica(ctx(t), tc.nodes[0].shards[1].replica)
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 3, nil).bootstrap()
+		tc.add("a")
+		tc.makeLeader(tc.nodes[2].shards[1])
+		tc.add("a")
+		tc.retryOnLeader("removal of the old replica", func(l *Shard) error {
+			return l.RemoveReplica(ctx(t), tc.nodes[0].shards[1].replica)
+		})
+		if got := len(tc.leader().Members()); got != 2 {
+			t.Errorf("got %d members after the removal, want 2", got)
+		}
+		tc.add("a")
 	})
-	if got := len(tc.leader().Members()); got != 2 {
-		t.Errorf("got %d members after the removal, want 2", got)
-	}
-	tc.add("a")
 }
 
 // In Raft, a second transfer to an unreachable peer hangs and blocks writes, so it must not be
@@ -126,66 +128,70 @@ func TestTransferToStoppedPeerDoesNotBlockWrites(t *testing.T) {
 // A voter whose log is stuck responds to probes but accepts no entries. Repeated transfers to it
 // would block writes for as long as it is stuck.
 func TestTransferToStalledVoterDoesNotBlockWrites(t *testing.T) {
-	hang := &faultyStore{prefix: []byte{raftlog.KeyPrefix}}
-	tc := newCluster(t, 3, func(c *NodeConfig) {
-		if c.NodeID == "n3" {
-			hang.Store = c.Log
-			c.Log = hang
+	withFakeClock(t, func(t *testing.T) {
+		hang := &faultyStore{prefix: []byte{raftlog.KeyPrefix}}
+		tc := newCluster(t, 3, func(c *NodeConfig) {
+			if c.NodeID == "n3" {
+				hang.Store = c.Log
+				c.Log = hang
+			}
+		}).bootstrap()
+		tc.makeFirstLeader()
+		tc.add("a")
+		tc.waitForConvergence()
+		release := make(chan struct{})
+		t.Cleanup(func() { close(release) })
+		hang.set(func(h *faultyStore) { h.setWait = release })
+		for range 6 {
+			tc.write("a")
+			_ = tc.leader().TransferLeadership(ctx(t), tc.nodes[2].shards[1].replica) // This is expected to fail.
 		}
-	}).bootstrap()
-	tc.makeFirstLeader()
-	tc.add("a")
-	tc.waitForConvergence()
-	release := make(chan struct{})
-	t.Cleanup(func() { close(release) })
-	hang.set(func(h *faultyStore) { h.setWait = release })
-	for range 6 {
+		tc.isolate(true, 3)
 		tc.write("a")
-		_ = tc.leader().TransferLeadership(ctx(t), tc.nodes[2].shards[1].replica) // This is expected to fail.
-	}
-	tc.isolate(true, 3)
-	tc.write("a")
+	})
 }
 
 func TestLaggingReplicaReceivesSnapshot(t *testing.T) {
-	tc := newCluster(t, 3, keepOneEntry).bootstrap()
-	tc.add("a")
-	tc.waitForConvergence()
-	tc.isolate(true, 3)
-	for range 200 {
-		tc.add("b")
-	}
-	for _, r := range tc.nodes[:2] {
-		tc.must(r.node.truncateForSnapshots())
-	}
-	if first := tc.leader().Status().FirstLog; first < 100 {
-		t.Fatalf("setup: the log starts at %d, want at least 100", first)
-	}
-	tc.isolate(false, 3)
-	tc.add("a")
-	tc.waitForConvergence()
-	r := tc.nodes[2]
-	if got := r.shards[1].Status().SnapshotsInstalled; got != 1 {
-		t.Errorf("n3 installed %d snapshots, want 1", got)
-	}
-	tc.add("a")
-	tc.waitForConvergence()
-	if row, err := readInstalled(r.state, 1); err != nil || row != (installedRow{}) {
-		t.Errorf("the installed row is still there: %v, %v", row, err)
-	}
-	// The replica survives restarts, including one after its log was truncated past the snapshot.
-	for range 2 {
-		tc.close(r)
-		tc.open(r)
-		tc.startJoined(r)
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 3, keepOneEntry).bootstrap()
 		tc.add("a")
 		tc.waitForConvergence()
-		for range 20 {
-			tc.add("a")
+		tc.isolate(true, 3)
+		for range 200 {
+			tc.add("b")
 		}
+		for _, r := range tc.nodes[:2] {
+			tc.must(r.node.truncateForSnapshots())
+		}
+		if first := tc.leader().Status().FirstLog; first < 100 {
+			t.Fatalf("setup: the log starts at %d, want at least 100", first)
+		}
+		tc.isolate(false, 3)
+		tc.add("a")
 		tc.waitForConvergence()
-		tc.must(r.node.truncateForSnapshots())
-	}
+		r := tc.nodes[2]
+		if got := r.shards[1].Status().SnapshotsInstalled; got != 1 {
+			t.Errorf("n3 installed %d snapshots, want 1", got)
+		}
+		tc.add("a")
+		tc.waitForConvergence()
+		if row, err := readInstalled(r.state, 1); err != nil || row != (installedRow{}) {
+			t.Errorf("the installed row is still there: %v, %v", row, err)
+		}
+		// The replica survives restarts, including one after its log was truncated past the snapshot.
+		for range 2 {
+			tc.close(r)
+			tc.open(r)
+			tc.startJoined(r)
+			tc.add("a")
+			tc.waitForConvergence()
+			for range 20 {
+				tc.add("a")
+			}
+			tc.waitForConvergence()
+			tc.must(r.node.truncateForSnapshots())
+		}
+	})
 }
 
 // A joining replica that has lost its data must not create a second group.
@@ -200,129 +206,134 @@ func TestJoinNeverBootstraps(t *testing.T) {
 
 // A replica is identified by its ID, not by its node's address.
 func TestConnectionsForOtherReplicasAreRejected(t *testing.T) {
-	tc := newCluster(t, 3, nil).bootstrap()
-	tc.add("a")
-	r := tc.nodes[2]
-	for name, c := range map[string]struct {
-		purpose transport.Purpose
-		cluster string
-		shard   uint32
-		replica string
-	}{
-		"another cluster": {transport.ForRaft, "two", 1, r.shards[1].replica},
-		"another replica": {transport.ForProbes, "one", 1, "n3-0000000000000001"},
-		"another purpose": {9, "one", 1, r.shards[1].replica},
-		"another shard":   {transport.ForRaft, "one", 2, r.shards[1].replica},
-	} {
-		_, err := tc.outsiderConns(c.cluster, c.shard).Dial(ctx(t), c.replica, c.purpose)
-		if !errors.Is(err, transport.ErrRejected) {
-			t.Errorf("%s: got %v, want ErrRejected", name, err)
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 3, nil).bootstrap()
+		tc.add("a")
+		r := tc.nodes[2]
+		for name, c := range map[string]struct {
+			purpose transport.Purpose
+			cluster string
+			shard   uint32
+			replica string
+		}{
+			"another cluster": {transport.ForRaft, "two", 1, r.shards[1].replica},
+			"another replica": {transport.ForProbes, "one", 1, "n3-0000000000000001"},
+			"another purpose": {9, "one", 1, r.shards[1].replica},
+			"another shard":   {transport.ForRaft, "one", 2, r.shards[1].replica},
+		} {
+			_, err := tc.outsiderConns(c.cluster, c.shard).Dial(ctx(t), c.replica, c.purpose)
+			if !errors.Is(err, transport.ErrRejected) {
+				t.Errorf("%s: got %v, want ErrRejected", name, err)
+			}
 		}
-	}
-	// After n3 loses its data, its new replica must not be mistaken for the old member.
-	old := r.shards[1].replica
-	tc.close(r)
-	r.state, r.log, r.stable = kvtest.NewMem(nil), kvtest.NewMem(nil), t.TempDir()+"/raft.db"
-	tc.open(r)
-	id, err := r.node.NewReplica(1)
-	tc.must(err)
-	tc.startJoined(r)
-	if id == old {
-		t.Fatal("the wiped replica has its old id")
-	}
-	tc.add("a")
-	time.Sleep(200 * time.Millisecond)
-	if got := r.shards[1].Status().Applied; got != 0 {
-		t.Errorf("the new replica applied %d entries before it was added", got)
-	}
-	tc.retryOnLeader("removal of the old replica", func(l *Shard) error { return l.RemoveReplica(ctx(t), old) })
-	tc.addVoter(id)
-	tc.waitForConvergence()
+		// After n3 loses its data, its new replica must not be mistaken for the old member.
+		old := r.shards[1].replica
+		tc.close(r)
+		r.state, r.log, r.stable = kvtest.NewMem(nil), kvtest.NewMem(nil), t.TempDir()+"/raft.db"
+		tc.open(r)
+		id, err := r.node.NewReplica(1)
+		tc.must(err)
+		tc.startJoined(r)
+		if id == old {
+			t.Fatal("the wiped replica has its old id")
+		}
+		tc.add("a")
+		time.Sleep(200 * time.Millisecond)
+		if got := r.shards[1].Status().Applied; got != 0 {
+			t.Errorf("the new replica applied %d entries before it was added", got)
+		}
+		tc.retryOnLeader("removal of the old replica", func(l *Shard) error { return l.RemoveReplica(ctx(t), old) })
+		tc.addVoter(id)
+		tc.waitForConvergence()
+	})
 }
 
 func TestDestroyReplicaDeletesAllData(t *testing.T) {
-	tc := newCluster(t, 2, nil).bootstrap()
-	tc.add("a")
-	tc.waitForConvergence()
-	r := tc.nodes[1]
-	s := r.shards[1]
-	tc.retryOnLeader("RemoveReplica", func(l *Shard) error { return l.RemoveReplica(ctx(t), s.replica) })
-	tc.must(s.Close())
-	tc.must(r.node.DestroyReplica(1, r.machines[1].Parts(), false))
-	if got := r.replicas(); len(got) != 0 {
-		t.Errorf("unexpected replicas %v", got)
-	}
-	it, err := r.state.NewIter(kv.PrefixSpan(r.machines[1].prefix()))
-	tc.must(err)
-	defer it.Close()
-	if it.First() {
-		t.Errorf("key %x was not deleted", it.Key())
-	}
-	tc.join(r)
-	tc.add("a")
-	tc.waitForConvergence()
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 2, nil).bootstrap()
+		tc.add("a")
+		tc.waitForConvergence()
+		r := tc.nodes[1]
+		s := r.shards[1]
+		tc.retryOnLeader("RemoveReplica", func(l *Shard) error { return l.RemoveReplica(ctx(t), s.replica) })
+		tc.must(s.Close())
+		tc.must(r.node.DestroyReplica(1, r.machines[1].Parts(), false))
+		if got := r.replicas(); len(got) != 0 {
+			t.Errorf("unexpected replicas %v", got)
+		}
+		it, err := r.state.NewIter(kv.PrefixSpan(r.machines[1].prefix()))
+		tc.must(err)
+		defer it.Close()
+		if it.First() {
+			t.Errorf("key %x was not deleted", it.Key())
+		}
+		tc.join(r)
+		tc.add("a")
+		tc.waitForConvergence()
+	})
 }
 
 // Under partitions, every acknowledged command is applied exactly once.
 func TestAcknowledgedCommandsSurvivePartitions(t *testing.T) {
-	t.Parallel()
-	tc := newCluster(t, 3, func(c *NodeConfig) { keepOneEntry(c) }).bootstrap()
-	stop := make(chan struct{})
-	var wg sync.WaitGroup
-	var acked, unknown [4]atomic.Int64
-	for w := range acked {
-		wg.Go(func() {
-			name := []byte(fmt.Sprintf("w%d", w))
-			for {
-				select {
-				case <-stop:
-					return
-				default:
-				}
-				for _, r := range tc.nodes {
-					s := r.shards[1]
-					if s.proposer.openTerm.Load() == 0 {
-						continue
+	withFakeClock(t, func(t *testing.T) {
+		tc := newCluster(t, 3, func(c *NodeConfig) { keepOneEntry(c) }).bootstrap()
+		stop := make(chan struct{})
+		var wg sync.WaitGroup
+		var acked, unknown [4]atomic.Int64
+		for w := range acked {
+			wg.Go(func() {
+				name := []byte(fmt.Sprintf("w%d", w))
+				for {
+					select {
+					case <-stop:
+						return
+					default:
 					}
-					c, cancel := context.WithTimeout(context.Background(), time.Second)
-					_, err := s.Propose(c, name)
-					cancel()
-					switch {
-					case err == nil:
-						acked[w].Add(1)
-					case errors.Is(err, kv.ErrOutcomeUnknown):
-						unknown[w].Add(1)
+					for _, r := range tc.nodes {
+						s := r.shards[1]
+						if s.proposer.openTerm.Load() == 0 {
+							continue
+						}
+						c, cancel := context.WithTimeout(context.Background(), time.Second)
+						_, err := s.Propose(c, name)
+						cancel()
+						switch {
+						case err == nil:
+							acked[w].Add(1)
+						case errors.Is(err, kv.ErrOutcomeUnknown):
+							unknown[w].Add(1)
+						}
 					}
+					time.Sleep(time.Millisecond)
 				}
-				time.Sleep(time.Millisecond)
+			})
+		}
+		for round := range 8 {
+			node := round%3 + 1
+			if round%2 == 0 {
+				tc.isolate(true, node)
+			} else {
+				tc.setBlocked(true, node, node%3+1) // Block one direction only.
 			}
-		})
-	}
-	for round := range 8 {
-		node := round%3 + 1
-		if round%2 == 0 {
-			tc.isolate(true, node)
-		} else {
-			tc.setBlocked(true, node, node%3+1) // Block one direction only.
+			time.Sleep(300 * time.Millisecond)
+			for _, r := range tc.nodes {
+				tc.must(r.node.truncateForSnapshots())
+			}
+			tc.isolate(false, node)
+			time.Sleep(150 * time.Millisecond)
 		}
-		time.Sleep(300 * time.Millisecond)
-		for _, r := range tc.nodes {
-			tc.must(r.node.truncateForSnapshots())
+		close(stop)
+		wg.Wait()
+		tc.write("end") // This retries, because a busy machine may cause another election.
+		tc.waitForConvergence()
+		for w := range acked {
+			got, minimum := tc.nodes[0].machines[1].get(fmt.Sprintf("w%d", w)), acked[w].Load()
+			if got < minimum || got > minimum+unknown[w].Load() {
+				t.Errorf("w%d: %d applied, %d acknowledged, %d unknown", w, got, minimum, unknown[w].Load())
+			}
+			t.Logf("w%d: %d applied, %d acknowledged, %d unknown", w, got, minimum, unknown[w].Load())
 		}
-		tc.isolate(false, node)
-		time.Sleep(150 * time.Millisecond)
-	}
-	close(stop)
-	wg.Wait()
-	tc.write("end") // This retries, because a busy machine may cause another election.
-	tc.waitForConvergence()
-	for w := range acked {
-		got, minimum := tc.nodes[0].machines[1].get(fmt.Sprintf("w%d", w)), acked[w].Load()
-		if got < minimum || got > minimum+unknown[w].Load() {
-			t.Errorf("w%d: %d applied, %d acknowledged, %d unknown", w, got, minimum, unknown[w].Load())
-		}
-		t.Logf("w%d: %d applied, %d acknowledged, %d unknown", w, got, minimum, unknown[w].Load())
-	}
+	})
 }
 
 // A restarted follower has forgotten the commit index, so a quiesced leader must send it again.
