@@ -150,7 +150,6 @@ func TestTotalsOfSplitShardsAreRepaired(t *testing.T) {
 	f.node.Open()
 	const child = 4
 	f.node.SplitRandomShard(rand.New(rand.NewSource(1)), child)
-	f.node.WaitReady()
 	g, err := f.node.Store.Replicas.Group(child)
 	graphtest.Must(t, err)
 	_, err = g.Propose(t.Context(), []byte{codec.CmdRecover})

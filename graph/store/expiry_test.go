@@ -49,7 +49,6 @@ func TestIdleShardsExpireEdges(t *testing.T) {
 	}
 	commitRestore(node, stageRestore(node, verifiedArchive(t, saved), 1<<20))
 	node.SplitRandomShard(rand.New(rand.NewSource(1)), 4)
-	node.WaitReady()
 	awaitExpiry()
 	if r := node.Check(); r.Faults > 0 {
 		t.Errorf("check: %v", r.Findings)

@@ -130,7 +130,6 @@ func TestColumnsMatchModel(t *testing.T) {
 			m.WrittenState()
 		case 20:
 			m.SplitRandomShard(m.rng, uint32(len(m.Store.Replicas.All())))
-			m.WaitReady()
 		case 35:
 			ahead.Add(int64(2 * time.Hour))
 			for ref, c := range m.counters {

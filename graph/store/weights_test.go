@@ -203,7 +203,6 @@ func TestWeightsMatchModel(t *testing.T) {
 	v.Store.Meta().ObserveSchema(next)
 	v.write(200)
 	v.SplitRandomShard(v.rng, 2)
-	v.WaitReady()
 	v.runJob(graph.VertexUnhide, 3, graph.VertexActive)
 	v.verify("a change of the weights")
 

@@ -120,11 +120,8 @@ edges: [{name: like, from: user, to: [note, comment], max_out_degree: 4}]
 		node.Reopen,
 		func() { setHidden(graph.VertexUnhide, graph.VertexActive) },
 		func() {
-			// The writes may not touch the children, but the check and the backup need them.
-			for _, child := range []uint32{4, 5} {
-				node.SplitRandomShard(rng, child)
-				poll.Until(t, "the child has a leader", func() bool { return node.Store.IsLeader(child) })
-			}
+			node.SplitRandomShard(rng, 4)
+			node.SplitRandomShard(rng, 5)
 		},
 		func() {
 			for _, r := range node.Store.Replicas.All() {

@@ -52,8 +52,6 @@ type Node struct {
 	Store      *store.Store
 
 	flushed atomic.Pointer[shard.Node] // atomic copy of the Raft field for Pebble's flush callback
-
-	children []uint32 // the shards that SplitRandomShard has created since the node was opened
 }
 
 // NewNode opens a node in memory or on Pebble, and closes it when the test ends. configure may be nil.
@@ -172,10 +170,6 @@ func (n *Node) storeDir() string {
 func (n *Node) WaitReady() {
 	n.T.Helper()
 	poll.UntilSuccess(n.T, "the store is ready", n.Store.Ready)
-	// Store.Ready ignores new shards, because a split must not take a node out of service.
-	for _, child := range n.children {
-		poll.Until(n.T, "the new shard has a leader", func() bool { return n.Store.IsLeader(child) })
-	}
 }
 
 // Close closes the node if it is open. The data is kept.
@@ -184,7 +178,6 @@ func (n *Node) Close() {
 		return
 	}
 	n.Store.Close()
-	n.children = nil
 	n.Store = nil
 	n.closeStores()
 }
@@ -246,7 +239,7 @@ func (n *Node) WrittenState() kv.Store {
 	return n.State
 }
 
-// SplitRandomShard splits a random shard at a random slot.
+// SplitRandomShard splits a random shard at a random slot, and waits until the child has a leader.
 func (n *Node) SplitRandomShard(rng *rand.Rand, child uint32) {
 	n.T.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -260,14 +253,10 @@ func (n *Node) SplitRandomShard(rng *rand.Rand, child uint32) {
 		}
 
 		at := c.First + 1 + graph.Slot(rng.Intn(int(c.Last-c.First)))
-		err := n.Store.Replicas.Split(ctx, c.Shard, child, at)
-		if errors.Is(err, kv.ErrNotLeader) { // A new child shard has no leader yet.
-			time.Sleep(2 * time.Millisecond)
-			continue
-		}
+		graphtest.Must(n.T, n.Store.Replicas.Split(ctx, c.Shard, child, at))
 
-		graphtest.Must(n.T, err)
-		n.children = append(n.children, child)
+		// Store.Ready ignores new shards, because a split must not take a node out of service.
+		poll.Until(n.T, "the new shard has a leader", func() bool { return n.Store.IsLeader(child) })
 		return
 	}
 }
@@ -300,6 +289,7 @@ func (n *Node) Mutate(ms ...graph.Mutation) []graph.MutationResult {
 
 	// On a busy machine, a shard can reject the end of a large batch. A client would send it again.
 	if len(again) > 0 {
+		n.T.Logf("sending %d rejected mutations again", len(again))
 		time.Sleep(10 * time.Millisecond)
 		for i, r := range n.Mutate(again...) {
 			res[rejected[i]] = r
