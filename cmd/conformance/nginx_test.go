@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/lianadb/liana/cmd/conformance/clustertest"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 	"github.com/lianadb/liana/server/testenv/freeport"
 )
 

@@ -15,11 +15,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/cmd/conformance/clustertest"
 	"github.com/lianadb/liana/cmd/conformance/drivertest"
 	"github.com/lianadb/liana/cmd/conformance/protocol"
 	"github.com/lianadb/liana/kv/kvtest/polltest"
 	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 var poll = polltest.Poller{Interval: 20 * time.Millisecond, Timeout: waitTimeout}
@@ -81,7 +81,7 @@ func TestClients(t *testing.T) {
 		traces := startCollector(t)
 		// With several shards and leaders, every node leads a shard, and tokens have several parts.
 		s.cluster = clustertest.Start(t, clustertest.Options{
-			Schema: schema(), Args: []string{"--shards", "3", "--spread-leaders"},
+			Schema: schema(), Shards: 3, Args: []string{"--spread-leaders"},
 			Config: fmt.Sprintf("tracing: {endpoint: %q}", traces.addr),
 		})
 		s.run(t, "Calls", testCalls)
@@ -134,7 +134,7 @@ func TestClients(t *testing.T) {
 	})
 }
 
-// The Go client needs no other program, so make test notices a field of the API that no client has.
+// The Go client needs no other program, so a plain "go test" notices a field of the API that no client has.
 func TestGoClientHasEveryField(t *testing.T) {
 	s := &suite{drivers: []*drivertest.Driver{drivertest.Start(t, "go")}}
 	s.run(t, "MethodNames", testMethodNames)

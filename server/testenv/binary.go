@@ -15,6 +15,11 @@ import (
 // The programs are in one directory and are built without the race detector.
 func Binary(t testing.TB, name string) string {
 	t.Helper()
+	build := buildCommands
+	if name == "likes" {
+		build = buildExample
+	}
+
 	dir, err := build()
 	if err != nil {
 		t.Fatal(err)
@@ -31,9 +36,14 @@ func GoBuild(args ...string) *exec.Cmd {
 	return cmd
 }
 
-// build compiles the programs into bin/test and returns that directory. All test packages share it,
+var (
+	buildCommands = sync.OnceValues(func() (string, error) { return buildPrograms("./cmd/liana", "./cmd/lianad") })
+	buildExample  = sync.OnceValues(func() (string, error) { return buildPrograms("./docs/examples/likes") })
+)
+
+// buildPrograms compiles programs into bin/test and returns that directory. All test packages share it,
 // because linking takes seconds and "go build" skips a program that is up to date.
-var build = sync.OnceValues(func() (string, error) {
+func buildPrograms(packages ...string) (string, error) {
 	// The tests of cmd/lianabench run in another module, so the current module may not be the root.
 	moduleDir, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/lianadb/liana").Output()
 	if err != nil {
@@ -53,10 +63,10 @@ var build = sync.OnceValues(func() (string, error) {
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return "", fmt.Errorf("lock %s: %w", dir, err)
 	}
-	cmd := GoBuild("-o", dir, "./cmd/liana", "./cmd/lianad", "./docs/examples/likes")
+	cmd := GoBuild(append([]string{"-o", dir}, packages...)...)
 	cmd.Dir = root
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("go build: %w\n%s", err, out)
 	}
 	return dir, nil
-})
+}

@@ -15,11 +15,9 @@ const statusTimeout = 2 * time.Minute
 // which runs a node inside the test process.
 type Lianad struct {
 	*Process
-	binary, dir string
+	*Startup // of the latest start
 
-	mu     sync.Mutex
-	lines  <-chan string
-	status *Status // the latest one that was read since Start
+	binary, dir string
 }
 
 // NewLianad returns a node that has not started. It runs the given program with the data directory dir.
@@ -40,34 +38,48 @@ func StartArgs(dir string, flags ...string) []string {
 // Start starts the node with StartArgs. It does not wait, because the node may need others to start.
 func (l *Lianad) Start(t testing.TB, flags ...string) {
 	t.Helper()
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	cmd := exec.Command(l.binary, StartArgs(l.dir, flags...)...)
-	l.lines = StdoutLines(cmd)
-	l.status = nil
+	lines := StdoutLines(cmd)
 	l.Process.Start(t, cmd)
+	l.Startup = NewStartup(lines, l.Exited())
 }
 
-// WaitJoined waits until the node is ready, or is waiting for the other nodes of a new cluster.
-func (l *Lianad) WaitJoined(t testing.TB) *Status {
-	t.Helper()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.status == nil {
-		l.status = ReadStatus(t, l.lines, l.Exited())
-	}
-	return l.status
+// Startup follows the status lines of one run of a node. The node may be a simulated one in a
+// testing/synctest bubble, where only one goroutine at a time may wait for it.
+type Startup struct {
+	lines  <-chan string
+	exited <-chan struct{}
+
+	mu     sync.Mutex
+	status *Status // the latest one that was read
 }
 
-// WaitReady waits until the node accepts writes.
-func (l *Lianad) WaitReady(t testing.TB) *Status {
+// NewStartup returns a Startup that reads the lines of a node's standard output.
+func NewStartup(lines <-chan string, exited <-chan struct{}) *Startup {
+	return &Startup{lines: lines, exited: exited}
+}
+
+// WaitJoined waits until the node is ready, or is waiting for the other nodes of a new cluster. It ends the
+// test if the node exits first.
+func (s *Startup) WaitJoined(t testing.TB) *Status {
 	t.Helper()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for l.status == nil || !l.status.Ready {
-		l.status = ReadStatus(t, l.lines, l.Exited())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.status == nil {
+		s.status = readStatus(t, s.lines, s.exited)
 	}
-	return l.status
+	return s.status
+}
+
+// WaitReady waits until the node accepts writes. It ends the test if the node exits first.
+func (s *Startup) WaitReady(t testing.TB) *Status {
+	t.Helper()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for s.status == nil || !s.status.Ready {
+		s.status = readStatus(t, s.lines, s.exited)
+	}
+	return s.status
 }
 
 // Status is a line that lianad prints while it starts.
@@ -78,9 +90,8 @@ type Status struct {
 	Fields map[string]string
 }
 
-// ReadStatus waits for the next line of a node's standard output and parses it. It ends the test if the
-// node exits without one. The node may be a simulated one in a testing/synctest bubble.
-func ReadStatus(t testing.TB, lines <-chan string, exited <-chan struct{}) *Status {
+// readStatus waits for the next line of a node's standard output and parses it.
+func readStatus(t testing.TB, lines <-chan string, exited <-chan struct{}) *Status {
 	t.Helper()
 	var line string
 	select {

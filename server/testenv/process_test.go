@@ -34,7 +34,7 @@ func TestOutputOutlivesTheProcess(t *testing.T) {
 	if code := p.ExitCode(); code != 3 || p.Log.String() != "failed\n" {
 		t.Errorf("got exit code %d and log %q, want 3 and the standard error", code, &p.Log)
 	}
-	if status := ReadStatus(t, lines, p.Exited()); status.Ready || status.Fields["grpc"] != "a:1" {
+	if status := NewStartup(lines, p.Exited()).WaitJoined(t); status.Ready || status.Fields["grpc"] != "a:1" {
 		t.Errorf("got %+v, want a node that waits at a:1", status)
 	}
 }

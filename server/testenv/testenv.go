@@ -2,7 +2,7 @@
 // servers. Process supervises any program, and Lianad runs a node. The subpackages run other servers.
 //
 // "make test" runs "go test -short", which skips every test that calls Integration or Program.
-// "make test-integration" runs all tests. The -short flag is used instead of a build tag, so that
+// ".ci/run" runs them. The -short flag is used instead of a build tag, so that
 // go vet and editors always compile every test.
 package testenv
 
@@ -20,7 +20,7 @@ import (
 func Integration(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("integration test: run make test-integration")
+		t.Skip("integration test: run it without -short")
 	}
 }
 

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/cmd/conformance/clustertest"
 	"github.com/lianadb/liana/proto/clients/go/client"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // A crowd is a stream of users who like one note. Like real visitors, they do not wait for each other.
@@ -74,7 +74,7 @@ func TestSpringServiceDuringAnOutage(t *testing.T) {
 
 	schema, err := os.ReadFile(exampleDir + "/liana-schema.yaml")
 	must(t, err)
-	cluster := clustertest.Start(t, clustertest.Options{Schema: string(schema), Args: []string{"--shards", "2"}})
+	cluster := clustertest.Start(t, clustertest.Options{Schema: string(schema), Shards: 2})
 	s := startService(t, "-jar", built(t, "likes.jar"), "--liana.addresses="+strings.Join(cluster.Addrs(), ","))
 
 	t.Run("election", func(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/cmd/conformance/clustertest"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // These are the phases of the test, in order.

@@ -14,10 +14,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lianadb/liana/cmd/conformance/clustertest"
 	"github.com/lianadb/liana/proto/clients/go/client"
 	"github.com/lianadb/liana/server/sink/sinktest"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
@@ -66,8 +66,8 @@ func startSystem(t *testing.T, program ...string) *system {
 	s := &system{broker: sinktest.StartReal(t), collector: startCollector(t)}
 	t.Setenv("OTEL_BSP_SCHEDULE_DELAY", "200") // By default, the nodes export spans only every 5 seconds.
 	s.cluster = clustertest.Start(t, clustertest.Options{
-		Schema: string(schema), Args: []string{"--shards", "4", "--redis", redistest.Start(t).Addr},
-		Config: s.broker.Config() + "cache: {redis_timeout: 250ms, memory_percent: 0}\n" +
+		Schema: string(schema), Shards: 4, Args: []string{"--redis", redistest.Start(t).Addr},
+		Config: s.broker.Config() + "cache: {memory_percent: 0}\n" +
 			fmt.Sprintf("tracing: {endpoint: %q}\n", s.collector.addr),
 	})
 	s.args = append(program,

@@ -33,13 +33,6 @@ edges:
   - {name: like, from: user, to: note, labels: many}
 `
 
-// On a busy machine, the largest RESP command exceeds the default timeout. Each retry then adds its changes
-// again, which makes the machine busier still.
-const largestConfig = `
-storage: {job_edges_per_second: 1000000}
-resp: {request_timeout: 1m}
-`
-
 // largestBatch returns the number of mutations or increments in a request. With the race detector, the largest
 // requests exceed the server's own timeouts. That build only looks for races on their paths, so it uses smaller ones.
 func largestBatch() int { return testscale.LowerForShort(graph.MaxBatch, 500) }
@@ -97,7 +90,7 @@ func TestLargestRequestsReachEveryReader(t *testing.T) {
 func startLargestRun(t *testing.T, sinkConfig string) *largestRun {
 	// Read replicas would keep the largest responses off the links between the storage nodes.
 	tc := startClusterWithReplication(t, 2, 1, "--read-replicas=0", "--redis", redistest.Start(t).Addr,
-		"--config", testenv.WriteFile(t, "config.yaml", sinkConfig+largestConfig),
+		"--config", testenv.WriteFile(t, "config.yaml", sinkConfig+"\nstorage: {job_edges_per_second: 1000000}\n"),
 		"--schema", testenv.WriteFile(t, "schema.yaml", largestSchema))
 	r := &largestRun{
 		t: t, storage: tc.nodes[:2], gateway: tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon(),

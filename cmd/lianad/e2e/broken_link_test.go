@@ -12,6 +12,7 @@ import (
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/simtest"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 const (
@@ -157,7 +158,7 @@ func (tc *testCluster) breakLink(from, to int, both bool) probeResult {
 }
 
 func isHealthy(cluster *pb.GetClusterResponse) bool {
-	return isStable(cluster) && cluster.GetHealth().GetState() == "healthy"
+	return clustertest.IsStable(cluster) && cluster.GetHealth().GetState() == "healthy"
 }
 
 // With spread leaders, each link connects two leaders. Otherwise one node leads all shards, and it is at either end

@@ -13,7 +13,6 @@ import (
 	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
 
@@ -33,9 +32,7 @@ type cacheOracle struct {
 // newCacheOracle starts the nodes with the Redis servers at addrs and loads the initial data.
 func newCacheOracle(t *testing.T, w *redisFaultEnv, addrs string) *cacheOracle {
 	t.Helper()
-	// The default Redis timeout is too short for a busy test machine.
-	conf := testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\n")
-	w.nodes = startClusterWithReplication(t, 1, 1, "--redis", addrs, "--config", conf)
+	w.nodes = startClusterWithReplication(t, 1, 1, "--redis", addrs)
 	o := &cacheOracle{t: t, env: w, schema: graph.DefaultSchema(), stop: make(chan struct{})}
 	for range 2 {
 		o.gateways = append(o.gateways, w.nodes.addNode("--join", w.nodes.nodes[0].peer, "--roles", "gateway").daemon())

@@ -18,6 +18,7 @@ import (
 	"github.com/lianadb/liana/kv/pebblekv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // runCheck runs a consistency check and returns its final report.
@@ -166,7 +167,7 @@ func testClusterCheckFindsMissingInverseOnAnotherNode(t *testing.T) {
 				return false
 			}
 		}
-		return isStable(overview)
+		return clustertest.IsStable(overview)
 	}
 	slowPoll.UntilSuccess(t, "the shards are spread over all nodes", func() error {
 		if !spread() {

@@ -17,6 +17,7 @@ import (
 	"github.com/lianadb/liana/kv/pebblekv"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // bigLike returns a like with a large property, so that a few of them fill an SSTable block.
@@ -200,7 +201,7 @@ func TestCorruptReplicasAreRebuilt(t *testing.T) {
 	// The warnings come from the last reconciliation round, so they can lag behind the replicas.
 	tc.await("all replicas are rebuilt and no warnings remain", func(a *pb.GetClusterResponse) bool {
 		after := replicasOn(a, tc.id(victim))
-		return isStable(a) && len(a.GetWarnings()) == 0 &&
+		return clustertest.IsStable(a) && len(a.GetWarnings()) == 0 &&
 			after[0] != before[0] && after[1] != before[1] && after[2] != before[2] && after[3] != before[3]
 	})
 	if _, err := os.Stat(left); !errors.Is(err, os.ErrNotExist) {
@@ -244,7 +245,7 @@ func checkNodeRebuild(t *testing.T, tc *testCluster, victim int) {
 		return err
 	})
 	tc.await("the node is replaced", func(a *pb.GetClusterResponse) bool {
-		return hasNoReplicas(a, lost) && nodeState(a, lost) == "removed" && isStable(a)
+		return hasNoReplicas(a, lost) && nodeState(a, lost) == "removed" && clustertest.IsStable(a)
 	})
 	tc.verifyConsistent()
 }

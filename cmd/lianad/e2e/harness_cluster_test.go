@@ -16,6 +16,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
@@ -58,11 +59,8 @@ func startClusterWithReplication(t *testing.T, nodes, replication int, args ...s
 		testenv.Integration(t)
 	}
 	tc := newEmptyCluster(t, args...)
-	tc.addNode("--replication", fmt.Sprint(replication), "--shards", "4")
-	for range nodes - 1 {
-		tc.join()
-	}
-	tc.waitForStable()
+	layout := clustertest.Layout{Nodes: nodes, Replication: replication, Shards: 4}
+	tc.dumpGoroutinesIfStuck(func() { clustertest.Form(t, layout, tc.addNode) })
 	return tc
 }
 
@@ -155,7 +153,7 @@ func (p *clusterNode) start(args ...string) {
 
 func (p *clusterNode) launch(args ...string) *process {
 	p.cluster.t.Helper()
-	args = testenv.StartArgs(p.dir, slices.Concat(p.cluster.commonArgs, p.args, args)...)
+	args = startArgs(p.cluster.t, p.dir, slices.Concat(p.cluster.commonArgs, p.args, args))
 	var launched *process
 	if p.cluster.binary == "" {
 		launched = launchWith(p.cluster.t, p.cluster.proxy.env(p.name), args...)
@@ -193,6 +191,25 @@ func (p *clusterNode) daemon() *daemon {
 	return p.d
 }
 
+// These methods implement clustertest.Member.
+
+func (p *clusterNode) Peer() string { return p.peer }
+
+func (p *clusterNode) Running() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.up
+}
+
+func (p *clusterNode) AwaitReady(t testing.TB) {
+	t.Helper()
+	p.daemon().startup.WaitReady(t)
+}
+
+func (p *clusterNode) GetCluster(ctx context.Context) (*pb.GetClusterResponse, error) {
+	return p.daemon().cluster.GetCluster(ctx, &pb.GetClusterRequest{})
+}
+
 // leaderLostQuorum reports whether any leader stepped down after losing contact with its followers.
 // An overloaded machine can cause this, but a graceful shutdown cannot.
 func (tc *testCluster) leaderLostQuorum() bool {
@@ -222,23 +239,7 @@ func (tc *testCluster) node(i int) *daemon { return tc.nodes[i].daemon() }
 func (tc *testCluster) restart(i int)      { tc.nodes[i].restart() }
 
 // tryOverview returns the cluster status from the first node that responds, or nil.
-func (tc *testCluster) tryOverview() *pb.GetClusterResponse {
-	for _, p := range tc.nodes {
-		p.mu.Lock()
-		d, up := p.d, p.up
-		p.mu.Unlock()
-		if !up {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-		resp, err := d.cluster.GetCluster(ctx, &pb.GetClusterRequest{})
-		cancel()
-		if err == nil {
-			return resp
-		}
-	}
-	return nil
-}
+func (tc *testCluster) tryOverview() *pb.GetClusterResponse { return clustertest.Status(tc.nodes) }
 
 func (tc *testCluster) overview() *pb.GetClusterResponse {
 	tc.t.Helper()
@@ -253,22 +254,21 @@ func (tc *testCluster) overview() *pb.GetClusterResponse {
 // move or split is running.
 func (tc *testCluster) waitForStable() {
 	tc.t.Helper()
-	var last *pb.GetClusterResponse
-	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
-		if last = tc.tryOverview(); isStable(last) {
-			for _, p := range tc.nodes {
-				p.mu.Lock()
-				d, up := p.d, p.up
-				p.mu.Unlock()
-				if up {
-					d.awaitReady()
-				}
-			}
-			return
+	tc.dumpGoroutinesIfStuck(func() { clustertest.WaitStable(tc.t, tc.nodes) })
+}
+
+// dumpGoroutinesIfStuck calls wait, and then calls dumpGoroutines if wait has ended the test.
+func (tc *testCluster) dumpGoroutinesIfStuck(wait func()) {
+	tc.t.Helper()
+	returned := false
+	defer func() {
+		if !returned {
+			tc.dumpGoroutines()
 		}
-	}
-	tc.dumpGoroutines()
-	tc.t.Fatalf("the cluster did not stabilize: %v", last)
+	}()
+
+	wait()
+	returned = true
 }
 
 // dumpGoroutines makes all nodes print their goroutine stacks and exit.
@@ -285,37 +285,12 @@ func (tc *testCluster) dumpGoroutines() {
 	}
 }
 
-func isStable(a *pb.GetClusterResponse) bool {
-	for _, s := range a.GetShards() {
-		if s.GetLeader() == "" || s.GetMovingTo()+s.GetMovingFrom() != "" || s.GetSplittingAt() > 0 ||
-			len(s.GetReplicas()) != int(a.GetReplication()) {
-			return false
-		}
-		for _, r := range s.GetReplicas() {
-			if !r.GetVoter() || r.GetFault() != "" {
-				return false
-			}
-		}
-	}
-	return len(a.GetShards()) > 1
-}
-
 // allHaveLeaders reports whether the catalog and every shard have a leader.
 func allHaveLeaders(a *pb.GetClusterResponse) bool { return len(leaders(a)) == len(a.GetShards()) }
 
 // busiestLeader returns the index of the node that leads the most shards.
 func (tc *testCluster) busiestLeader() int {
-	count := map[string]int{}
-	for _, s := range tc.overview().GetShards() {
-		count[s.GetLeader()]++
-	}
-	best := 0
-	for i := range tc.nodes {
-		if count[tc.id(i)] > count[tc.id(best)] {
-			best = i
-		}
-	}
-	return best
+	return clustertest.BusiestLeader(tc.overview(), tc.nodes)
 }
 
 func (tc *testCluster) id(i int) string {

@@ -12,6 +12,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // regionDelay is the time that a message needs from one region to another.
@@ -90,7 +91,7 @@ func (tc *testCluster) waitForRegions(primary, standby string, copies int) {
 				return false
 			}
 		}
-		return a.GetPrimaryRegion() == primary && isStable(a)
+		return a.GetPrimaryRegion() == primary && clustertest.IsStable(a)
 	})
 }
 

@@ -86,6 +86,7 @@ func launchSimulated(t *testing.T, env, args []string) *process {
 	lines := make(chan string, 2)
 	exited := make(chan struct{})
 	p := &process{t: t, lines: lines, stderr: new(testenv.Buffer), exited: exited}
+	p.startup = testenv.NewStartup(lines, exited)
 	m := simulation.Machine(cmp.Or(getenv(proxyNameEnv), cfg.DataDir))
 	m.Config, m.Log = cfg, p.stderr
 	running := m.Start()

@@ -74,7 +74,8 @@ func configureHost(h *node.Host, getenv func(string) string) {
 type process struct {
 	t        *testing.T
 	cmd      *exec.Cmd
-	lines    <-chan string // standard output
+	lines    <-chan string    // standard output
+	startup  *testenv.Startup // reads lines
 	stderr   *testenv.Buffer
 	exited   <-chan struct{}
 	exitCode func() int // valid after exited is closed
@@ -107,6 +108,7 @@ func launchCommand(t *testing.T, env []string, cmd *exec.Cmd) *process {
 	child := testenv.StartProcess(t, cmd)
 	child.TailBytes = 0 // killAtCleanup prints the whole log.
 	p := &process{t: t, cmd: cmd, lines: lines, stderr: &child.Log, exited: child.Exited(), exitCode: child.ExitCode}
+	p.startup = testenv.NewStartup(p.lines, p.exited)
 	p.killAtCleanup(cmd.Args[1:])
 	return p
 }
@@ -134,31 +136,35 @@ type daemon struct {
 	changes  pb.ChangesClient
 	activity pb.ActivityClient
 
-	waiting   bool // the last status line read was "liana waiting", not "liana ready"
 	clustered bool // other nodes hold replicas of this node's shards
 }
 
 // startDaemon starts a standalone node with four shards, so that most edges cross shards.
 func startDaemon(t *testing.T, dir string, args ...string) *daemon {
 	t.Helper()
-	return launch(t, testenv.StartArgs(dir, append([]string{"--shards", "4"}, args...)...)...).daemon()
+	return launch(t, startArgs(t, dir, append([]string{"--shards", "4"}, args...))...).daemon()
+}
+
+// startArgs returns the arguments that start a node. A simulated node keeps the default deadlines, because a
+// busy machine cannot make it miss them.
+func startArgs(t *testing.T, dir string, flags []string) []string {
+	t.Helper()
+	if simulation == nil {
+		flags = testenv.WithLongDeadlines(t, flags)
+	}
+	return testenv.StartArgs(dir, flags...)
 }
 
 // awaitReady waits until a node of a new cluster accepts writes.
 func (d *daemon) awaitReady() {
 	d.t.Helper()
-	if d.waiting {
-		d.waiting = d.process.daemon().waiting
-	}
+	d.startup.WaitReady(d.t)
 }
 
 // daemon connects to the process once it is ready, or is waiting for the other nodes of a new cluster.
 func (p *process) daemon() *daemon {
 	p.t.Helper()
-	startup := testenv.ReadStatus(p.t, p.lines, p.exited)
-	d := p.connect(startup.Fields)
-	d.waiting = !startup.Ready
-	return d
+	return p.connect(p.startup.WaitJoined(p.t).Fields)
 }
 
 // connect creates the clients of a process that has, or will have, the given fields in its startup line.
@@ -282,6 +288,7 @@ func (d *daemon) retryWrite(call func(context.Context) error) {
 		if !transient || !d.clustered {
 			break
 		}
+		d.t.Logf("retrying a write after %v", err)
 		err = call(testCtx(d.t))
 	}
 	if err != nil {
@@ -300,6 +307,7 @@ func retryRead[Req, Resp any](
 		if !transient || !d.clustered || retries == 10 {
 			return resp, err
 		}
+		d.t.Logf("retrying a read after %v", err)
 	}
 }
 

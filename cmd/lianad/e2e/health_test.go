@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/kv/wait"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // awaitHealth waits until all of the node's health endpoints report the state and, if not empty, the condition.
@@ -110,7 +111,7 @@ func testStuckOutboxFailsRepairAndStatus(t *testing.T) {
 	tc := startClusterWithReplication(t, 2, 1)
 	poll.Until(t, "every node leads a shard", func() bool {
 		a := tc.overview()
-		return isStable(a) && !slices.ContainsFunc(a.GetNodes(),
+		return clustertest.IsStable(a) && !slices.ContainsFunc(a.GetNodes(),
 			func(n *pb.ClusterNode) bool { return n.GetLeaders() == 0 })
 	})
 	d := tc.addNode("--join", tc.nodes[0].peer, "--roles", "gateway").daemon()

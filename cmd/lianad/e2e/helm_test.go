@@ -16,6 +16,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/peer"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 	"github.com/lianadb/liana/server/testenv/redistest"
 	"github.com/lianadb/liana/server/testenv/s3test"
 )
@@ -68,7 +69,8 @@ func (p *kubePod) awaitHealthy(nodes, removed int) *pb.GetClusterResponse {
 		}
 		members := slices.DeleteFunc(slices.Clone(status.GetNodes()),
 			func(n *pb.ClusterNode) bool { return n.GetState() == "removed" })
-		if err == nil && (len(members) != nodes || len(status.GetNodes()) != nodes+removed || !isStable(status)) {
+		hasAllNodes := len(members) == nodes && len(status.GetNodes()) == nodes+removed
+		if err == nil && (!hasAllNodes || !clustertest.IsStable(status)) {
 			err = fmt.Errorf("want a stable cluster of %d nodes and %d removed ones: %s", nodes, removed, out)
 		}
 		return err

@@ -16,6 +16,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	peerv1 "github.com/lianadb/liana/proto/peer/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 	"github.com/lianadb/liana/server/testenv/freeport"
 )
 
@@ -69,7 +70,7 @@ func testAllAddressesChange(t *testing.T) {
 				return false
 			}
 		}
-		return isStable(a)
+		return clustertest.IsStable(a)
 	})
 	if len(a.GetNodes()) != 3 || a.GetClusterId() != before.GetClusterId() {
 		t.Errorf("%v", a.GetNodes())
@@ -79,7 +80,7 @@ func testAllAddressesChange(t *testing.T) {
 	d.wait()
 	tc.nodes[1].start("--peer-addr", "127.0.0.1:0")
 	tc.await("the map has the moved node's address", func(a *pb.GetClusterResponse) bool {
-		return nodeAt(a, tc.nodes[1].peer) != nil && isStable(a)
+		return nodeAt(a, tc.nodes[1].peer) != nil && clustertest.IsStable(a)
 	})
 	for i := range tc.nodes {
 		tc.node(i).addLike(uint64(100+i), 1)
@@ -298,7 +299,7 @@ func testMovesResumeAfterCatalogLeaderCrash(t *testing.T) {
 				return false
 			}
 		}
-		return isStable(a)
+		return clustertest.IsStable(a)
 	})
 	tc.node(3).check()
 	if got := tc.node(3).countLikes(1); got != 20 {
@@ -347,7 +348,7 @@ func TestCorruptMapDoesNotBootstrapAgain(t *testing.T) {
 func testCorruptMapDoesNotBootstrapAgain(t *testing.T) {
 	tc := startClusterWithReplication(t, 2, 1)
 	tc.await("each node has two shards", func(a *pb.GetClusterResponse) bool {
-		return isStable(a) && a.GetNodes()[0].GetReplicas() == 2 && a.GetNodes()[1].GetReplicas() == 2
+		return clustertest.IsStable(a) && a.GetNodes()[0].GetReplicas() == 2 && a.GetNodes()[1].GetReplicas() == 2
 	})
 	for i := range uint64(40) {
 		tc.node(0).addLike(i+1, i%8+1)
@@ -374,7 +375,7 @@ func testCorruptMapDoesNotBootstrapAgain(t *testing.T) {
 		return err
 	})
 	tc.await("the first node has no replicas", func(a *pb.GetClusterResponse) bool {
-		return hasNoReplicas(a, firstNode) && isStable(a)
+		return hasNoReplicas(a, firstNode) && clustertest.IsStable(a)
 	})
 	tc.nodes[0].waitForReplicaDeletion()
 	tc.corruptMap(0)

@@ -84,7 +84,7 @@ func nextReleaseSources(t *testing.T) map[string]string {
 	return sources
 }
 
-// This test reports an outdated anchor in `make test`, which does not build the next release.
+// This test reports an outdated anchor in `.ci/run`, which does not build the next release.
 func TestNextReleaseAppliesToSource(t *testing.T) { nextReleaseSources(t) }
 
 // release holds the programs of one version of Liana.

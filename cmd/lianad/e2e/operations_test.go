@@ -19,6 +19,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // await polls the cluster status until it satisfies wanted, and returns it.
@@ -86,7 +87,7 @@ func testDeadNodeIsReplacedAfterTimeout(t *testing.T) {
 		return hasWarning(a, lost+" is considered dead")
 	})
 	tc.await("the node's replicas are rebuilt", func(a *pb.GetClusterResponse) bool {
-		return hasNoReplicas(a, lost) && isStable(a)
+		return hasNoReplicas(a, lost) && clustertest.IsStable(a)
 	})
 	t.Logf("the replicas were rebuilt %v after the spare node joined", time.Since(start))
 	// The dead node is still in the cluster map, but must not count as a destination for replicas.
@@ -132,7 +133,7 @@ func testLostNodeIsRemovedWithoutDraining(t *testing.T) {
 	if !hasNoReplicas(a, lost) {
 		t.Errorf("%v", a)
 	}
-	tc.await("every shard has three voters", isStable)
+	tc.await("every shard has three voters", clustertest.IsStable)
 	for note := range uint64(5) {
 		if got := fourth.countLikes(note + 1); got != 10 {
 			t.Errorf("note %d has %d likes, want 10", note+1, got)
@@ -405,7 +406,7 @@ func TestQuorumRecoveryWithIntactCatalog(t *testing.T) {
 		p.waitForStart(launched[i])
 	}
 	tc.await("every shard has three voters on surviving nodes", func(a *pb.GetClusterResponse) bool {
-		return hasNoReplicas(a, ids[0]) && hasNoReplicas(a, ids[1]) && isStable(a)
+		return hasNoReplicas(a, ids[0]) && hasNoReplicas(a, ids[1]) && clustertest.IsStable(a)
 	})
 	for note := range uint64(5) {
 		if got := left[1].daemon().countLikes(note + 1); got != 10 {
@@ -451,7 +452,7 @@ func (tc *testCluster) waitForBalance() {
 	tc.t.Helper()
 	tc.await("no replica move remains", func(a *pb.GetClusterResponse) bool {
 		// The plan omits moves to unreachable nodes.
-		if !isStable(a) ||
+		if !clustertest.IsStable(a) ||
 			slices.ContainsFunc(a.GetNodes(), func(n *pb.ClusterNode) bool { return !n.GetReachable() }) {
 			return false
 		}
@@ -475,6 +476,6 @@ func (tc *testCluster) waitForCatchUp() {
 				}
 			}
 		}
-		return isStable(a)
+		return clustertest.IsStable(a)
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/peer"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // partitionCase is a network fault that the cluster must serve through.
@@ -137,7 +138,7 @@ func (nc netnsCluster) awaitBalanced(t *testing.T) (catalogLeader int) {
 					})
 				}
 			}
-			return isStable(a) && a.GetHealth().GetState() == "healthy" &&
+			return clustertest.IsStable(a) && a.GetHealth().GetState() == "healthy" &&
 				!slices.ContainsFunc(a.GetNodes(), func(n *pb.ClusterNode) bool {
 					return slices.Contains(n.GetRoles(), "storage") && n.GetLeaders() == 0
 				})

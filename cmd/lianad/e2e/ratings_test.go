@@ -108,13 +108,14 @@ const (
 	ratingDeleted = maxStars + 1
 )
 
-// loadRatings reads the file that LIANA_RATINGS names. Without one, it generates ratings.
+// loadRatings reads the start of the file that LIANA_RATINGS names. Without one, it generates ratings.
 func loadRatings(t *testing.T, rng *rand.Rand) (events []ratingEvent) {
+	limit := testscale.RaiseForLong(testscale.LowerForShort(25_000, 5000), 100_000)
 	path := os.Getenv("LIANA_RATINGS")
 	if path == "" {
 		t.Log("LIANA_RATINGS names no file; using generated data")
 		movies := rand.NewZipf(rng, 1.2, 8, 5000)
-		for i := range testscale.LowerForShort[uint64](50_000, 5000) {
+		for i := range uint64(limit) {
 			key := ratingKey{i / 6, movies.Uint64()}
 			events = append(events, ratingEvent{key, rng.Int63n(1e7), rng.Intn(maxStars + 1)})
 		}
@@ -131,7 +132,7 @@ func loadRatings(t *testing.T, rng *rand.Rand) (events []ratingEvent) {
 		}
 		events = append(events, e)
 	}
-	return events
+	return events[:min(len(events), limit)]
 }
 
 // shiftIntoLastWeek maps the times linearly to six days that end an hour ago.

@@ -11,6 +11,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 func readReplicasCaughtUp(a *pb.GetClusterResponse) bool {
@@ -26,7 +27,7 @@ func (tc *testCluster) waitForReadReplicas(n int) {
 	poll.Until(tc.t, fmt.Sprint(n, " read replicas per shard"), func() bool {
 		time.Sleep(500 * time.Millisecond) // Each overview polls all nodes.
 		a := tc.tryOverview()
-		return isStable(a) && readReplicasCaughtUp(a) && !slices.ContainsFunc(a.GetShards(), differs)
+		return clustertest.IsStable(a) && readReplicasCaughtUp(a) && !slices.ContainsFunc(a.GetShards(), differs)
 	})
 }
 

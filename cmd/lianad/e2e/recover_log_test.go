@@ -10,6 +10,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // corruptNewest flips a byte near the end of the data in the newest file that matches pattern.
@@ -141,7 +142,9 @@ func TestClusterNodeWithCorruptLogDoesNotVoteAndIsRebuilt(t *testing.T) {
 		_, err := tc.node(1).cluster.RemoveNode(testCtx(t), &pb.RemoveNodeRequest{Node: id})
 		return err
 	})
-	tc.await("the node is rebuilt", func(a *pb.GetClusterResponse) bool { return hasNoReplicas(a, id) && isStable(a) })
+	tc.await("the node is rebuilt", func(a *pb.GetClusterResponse) bool {
+		return hasNoReplicas(a, id) && clustertest.IsStable(a)
+	})
 	if got := tc.node(0).countLikes(1); got != likes {
 		t.Errorf("got %d likes, want %d", got, likes)
 	}

@@ -264,8 +264,7 @@ func wantRESP(t *testing.T, conn *respClient, command, want string) {
 func TestEachRegionHasItsOwnRedis(t *testing.T) {
 	testenv.Integration(t)
 
-	// The default Redis timeout is too short for a busy test machine.
-	tc := newEmptyCluster(t, "--config", testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}"))
+	tc := newEmptyCluster(t)
 	regions := []string{"east", "west"}
 	tc.addNodeIn("east", "--replication", "1", "--shards", "1", "--redis", redistest.Start(t).Addr)
 	tc.addNodeIn("west", "--join", tc.nodes[0].peer, "--redis", redistest.Start(t).Addr)

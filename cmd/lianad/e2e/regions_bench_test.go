@@ -24,6 +24,7 @@ import (
 	"github.com/lianadb/liana/proto/clients/go/client"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 const (
@@ -146,7 +147,7 @@ func (r *regionBench) await(region *benchRegion, what string, ok func(*pb.GetClu
 func (r *regionBench) awaitCopies(primary, standby *benchRegion) {
 	isBehind := func(replica *pb.ClusterReplica) bool { return replica.GetCatchingUp() || replica.GetLag() > 100 }
 	r.await(primary, "the standby has caught up", func(a *pb.GetClusterResponse) bool {
-		return isStable(a) && !slices.ContainsFunc(a.GetShards(), func(s *pb.ClusterShard) bool {
+		return clustertest.IsStable(a) && !slices.ContainsFunc(a.GetShards(), func(s *pb.ClusterShard) bool {
 			return len(slices.DeleteFunc(replicasIn(a, s.GetReadReplicas(), standby.name), isBehind)) < 3
 		})
 	})
@@ -435,7 +436,7 @@ func (r *regionBench) measurePromotion(primary, standby *benchRegion) {
 	r.run(standby, "cluster promote --yes")
 	r.report(time.Since(start).Seconds(), "promote-command-s")
 
-	r.await(standby, "all shards have three voters", isStable)
+	r.await(standby, "all shards have three voters", clustertest.IsStable)
 	r.report(time.Since(start).Seconds(), "three-voters-s")
 
 	time.Sleep(r.period / 2)

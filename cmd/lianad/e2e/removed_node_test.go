@@ -9,6 +9,7 @@ import (
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // A node is removed while it is partitioned. When the partition heals, it must exit without causing
@@ -48,7 +49,7 @@ func testRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 		return false
 	}
 	tc.await("the node is removed", func(a *pb.GetClusterResponse) bool {
-		return removed(a) && hasNoReplicas(a, lost) && isStable(a)
+		return removed(a) && hasNoReplicas(a, lost) && clustertest.IsStable(a)
 	})
 	before, since, changes := leaders(tc.overview()), time.Now(), 0
 	tc.await("leadership balancing has finished", func(a *pb.GetClusterResponse) bool {
@@ -80,7 +81,7 @@ func testRemovedNodeDoesNotDisruptLeaders(t *testing.T) {
 	}
 	tc.join()
 	tc.await("the cluster is stable with the new node",
-		func(a *pb.GetClusterResponse) bool { return allHaveLeaders(a) && isStable(a) })
+		func(a *pb.GetClusterResponse) bool { return allHaveLeaders(a) && clustertest.IsStable(a) })
 	for n := range uint64(4) {
 		if got := tc.node(4).countLikes(n + 1); got != 10 {
 			t.Errorf("note %d has %d likes, want 10", n+1, got)

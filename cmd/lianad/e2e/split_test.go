@@ -10,6 +10,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // split splits a shard, retrying on other nodes if the request fails.
@@ -77,7 +78,7 @@ func testShardsAreSplitUnderLoad(t *testing.T) {
 	shards := len(tc.overview().GetShards())
 	tc.split(0, 0)
 	before := tc.await("every shard has a leader after the split", func(a *pb.GetClusterResponse) bool {
-		return len(a.GetShards()) == shards+1 && isStable(a)
+		return len(a.GetShards()) == shards+1 && clustertest.IsStable(a)
 	})
 	victim := tc.leaderOfShard(before, 1)
 	done := make(chan struct{})

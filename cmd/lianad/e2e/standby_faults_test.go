@@ -11,6 +11,7 @@ import (
 
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // standbyFault is a condition of all nodes of the standby region.
@@ -142,7 +143,9 @@ func replacePrimaryNode(ctx context.Context, tc *testCluster) error {
 	if _, err := tc.node(0).cluster.DrainNode(ctx, &pb.DrainNodeRequest{Node: id}); err != nil {
 		return err
 	}
-	tc.await("the node is empty", func(a *pb.GetClusterResponse) bool { return hasNoReplicas(a, id) && isStable(a) })
+	tc.await("the node is empty", func(a *pb.GetClusterResponse) bool {
+		return hasNoReplicas(a, id) && clustertest.IsStable(a)
+	})
 	return nil
 }
 

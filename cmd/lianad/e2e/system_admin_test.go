@@ -19,6 +19,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // adminOp is an administrative operation. Any of its functions may be nil.
@@ -407,7 +408,7 @@ func (s *systemRun) drain(rng *rand.Rand) error {
 func (s *systemRun) endDrain(rng *rand.Rand) error {
 	p, remove := s.draining, rng.Intn(3) > 0
 	err := s.awaitCluster(rng, "drained", func(cluster *pb.GetClusterResponse) bool {
-		return isStable(cluster) && p.member(cluster).GetReplicas()+p.member(cluster).GetReadReplicas() == 0
+		return clustertest.IsStable(cluster) && p.member(cluster).GetReplicas()+p.member(cluster).GetReadReplicas() == 0
 	})
 	if err != nil {
 		return err

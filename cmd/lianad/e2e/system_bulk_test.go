@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // bulkRound empties some edge types and fills them again with bulk loads. During the loads, the clients write other
@@ -101,7 +102,7 @@ func (b *bulkRound) useNewTypeAfterSplit(s *systemRun, rng *rand.Rand) error {
 	var shards []*pb.ClusterShard
 	err := s.awaitCluster(rng, "healthy", func(cluster *pb.GetClusterResponse) bool {
 		shards = cluster.GetShards()
-		return isStable(cluster)
+		return clustertest.IsStable(cluster)
 	})
 	if err != nil || len(slices.DeleteFunc(shards, (*pb.ClusterShard).GetCatalog)) == initialShards {
 		return err

@@ -14,6 +14,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/health"
 	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 const (
@@ -116,7 +117,7 @@ func (s *systemRun) awaitLayout(rng *rand.Rand) (voters []*clusterNode, other *c
 				other = p
 			}
 		}
-		return isStable(cluster) && readReplicasCaughtUp(cluster)
+		return clustertest.IsStable(cluster) && readReplicasCaughtUp(cluster)
 	})
 	return voters, other, err
 }
@@ -356,7 +357,7 @@ func (s *systemRun) readWithoutVoters(rng *rand.Rand) error {
 	var copies []*pb.ClusterReplica
 	err = s.awaitCluster(rng, "replicated", func(cluster *pb.GetClusterResponse) bool {
 		copies = shardZero(cluster).GetReadReplicas()
-		return isStable(cluster) && (len(copies) == 0 || copies[0].GetLag() == 0)
+		return clustertest.IsStable(cluster) && (len(copies) == 0 || copies[0].GetLag() == 0)
 	})
 	if err != nil || len(copies) == 0 {
 		return err

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // The procedures in this file follow "Permanent loss of quorum" in docs/recovery.md. A recovery may lose the writes
@@ -190,7 +191,7 @@ func (s *systemRun) prepareRecovery(rng *rand.Rand) (voters []*clusterNode, othe
 		lacksCopy := slices.ContainsFunc(cluster.GetShards(), func(shard *pb.ClusterShard) bool {
 			return !shard.GetCatalog() && len(shard.GetReadReplicas()) != 1
 		})
-		return isStable(cluster) && readReplicasCaughtUp(cluster) && !lacksCopy
+		return clustertest.IsStable(cluster) && readReplicasCaughtUp(cluster) && !lacksCopy
 	}
 	if err := s.rebalance(rng); err != nil {
 		return nil, nil, err

@@ -13,6 +13,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // TestRegionSimulation takes simulated clusters with two regions through faults, switches and promotions.
@@ -331,7 +332,7 @@ func (r *regionRun) checkSettled(ctx context.Context, d *daemon) error {
 				s.GetId(), len(voters), r.primary, len(copies), r.standby, cluster)
 		}
 	}
-	if !isStable(cluster) || !readReplicasCaughtUp(cluster) {
+	if !clustertest.IsStable(cluster) || !readReplicasCaughtUp(cluster) {
 		return fmt.Errorf("replicas are moving or catching up: %v", cluster)
 	}
 

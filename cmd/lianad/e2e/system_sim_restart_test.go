@@ -10,6 +10,7 @@ import (
 	"time"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // rollingRestartProcedure stops storage nodes in turn, for long enough that the others flush and truncate their
@@ -57,7 +58,8 @@ func (s *systemRun) awaitRest(rng *rand.Rand) error {
 			}
 		}
 
-		if layout := fmt.Sprint(replicas); layout != previous || !isStable(cluster) || !readReplicasCaughtUp(cluster) {
+		isSettled := clustertest.IsStable(cluster) && readReplicasCaughtUp(cluster)
+		if layout := fmt.Sprint(replicas); layout != previous || !isSettled {
 			changed, previous = time.Now(), layout
 		}
 		return time.Since(changed) > restTime
@@ -106,7 +108,7 @@ func (s *systemRun) restartAfterTruncation(absent *clusterNode, rng *rand.Rand) 
 
 	absent.restart()
 	err := s.awaitCluster(rng, "caught up", func(cluster *pb.GetClusterResponse) bool {
-		return isStable(cluster) && !slices.ContainsFunc(cluster.GetShards(), hasLaggingReplica)
+		return clustertest.IsStable(cluster) && !slices.ContainsFunc(cluster.GetShards(), hasLaggingReplica)
 	})
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // withAutoSplit adds a round with an automatic split to half of the seeds. In the default seeds it comes
@@ -50,7 +51,7 @@ type autoSplitRound struct {
 func (a *autoSplitRound) lowerLimit(s *systemRun, rng *rand.Rand) error {
 	err := s.awaitCluster(rng, "healthy", func(cluster *pb.GetClusterResponse) bool {
 		a.shards = len(cluster.GetShards()) // The catalog stands for the new shard.
-		return isStable(cluster)
+		return clustertest.IsStable(cluster)
 	})
 	if err != nil {
 		return err
@@ -86,6 +87,6 @@ func (a *autoSplitRound) verify(s *systemRun, rng *rand.Rand) error {
 		if a.limit == splitBySize && !reportsLimit { // Unlike the size, the load is gone after the round.
 			return false
 		}
-		return isStable(cluster) && len(cluster.GetShards()) == a.shards+1
+		return clustertest.IsStable(cluster) && len(cluster.GetShards()) == a.shards+1
 	})
 }

@@ -167,10 +167,10 @@ func startSystem(t *testing.T, seed int64, config systemConfig, rounds []systemR
 	// Some seeds start with read replicas, and the others get them when a node joins. A number selects other rules.
 	hasFourthNode := [...]bool{true, true, false, false, true}[uint64(seed)%5]
 	readReplicas := [...]string{"4", "auto", "auto", "auto", "auto"}[uint64(seed)%5]
-	// A busy machine often exceeds the default Redis timeout, and reads would then not test the cache.
+	// The faults must also make RESP commands time out, so the nodes keep the default of that deadline.
 	args := []string{
 		"--config",
-		testenv.WriteFile(t, "liana.yaml", "cache: {redis_timeout: 200ms}\nstorage: {"+storage+"}\n"+sink),
+		testenv.WriteFile(t, "liana.yaml", "resp: {request_timeout: 2.5s}\nstorage: {"+storage+"}\n"+sink),
 		"--schema", testenv.WriteFile(t, "schema.yaml", s.schema.yaml()),
 		fmt.Sprint("--spread-leaders=", seed%2 == 0),
 		"--read-replicas", readReplicas,

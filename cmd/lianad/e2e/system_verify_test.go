@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // systemCheck compares the cluster with the model after each round, when no client or fault runs.
@@ -45,7 +46,7 @@ func systemChecks() []systemCheck {
 }
 
 func (s *systemRun) awaitRecovery(rng *rand.Rand) error {
-	return s.awaitCluster(rng, "healthy", isStable)
+	return s.awaitCluster(rng, "healthy", clustertest.IsStable)
 }
 
 func (s *systemRun) awaitCluster(rng *rand.Rand, what string, ok func(*pb.GetClusterResponse) bool) error {

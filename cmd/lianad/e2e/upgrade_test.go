@@ -9,15 +9,17 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/graph"
+	"github.com/lianadb/liana/kv/kvtest/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // Under load, the nodes restart one by one with the next release, return to this one, and are upgraded
 // again. No write may be lost, and all errors must be retryable. The new format must appear only after
 // all nodes have run the next release for cluster.feature_level_delay.
 func TestUpgradeAndRollbackBetweenReleases(t *testing.T) {
-	testenv.Integration(t)
+	testscale.RequireLong(t, "the test compiles an imaginary next release")
 	const delay = 5 * time.Second
 	older, newer := buildThisRelease(t), buildNextRelease(t)
 	tc := newEmptyCluster(t)
@@ -82,7 +84,7 @@ func (l *writeLoad) rollTo(r release, args ...string) (lastStart time.Time) {
 		lastStart = time.Now()
 		p.restart()
 		tc.await("a stable cluster that knows the node's level", func(a *pb.GetClusterResponse) bool {
-			return isStable(a) && nodeAt(a, p.peer).GetLevel() == r.level
+			return clustertest.IsStable(a) && nodeAt(a, p.peer).GetLevel() == r.level
 		})
 	}
 	return lastStart

@@ -82,7 +82,6 @@ func interruptBeforeManifest(n *schemaNode, s3 *minio.Client, location string) {
 	result{code: code, stderr: stderr.String()}.expect(n.t, exitFailed, "interrupted")
 }
 
-//liana:race
 func TestBackupAndRestoreWithS3(t *testing.T) {
 	s3 := s3test.Start(t)
 	const location = "s3://" + s3test.Bucket + "/liana"

@@ -20,10 +20,7 @@ import (
 // different number of shards must reproduce the data.
 func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 	testenv.Integration(t)
-	first := startLianad(t, "--replication", "3")
-	for range 2 {
-		startLianad(t, "--join", first.peer)
-	}
+	first := startThreeNodes(t)[0]
 	// The target cluster lacks this derived counter, so the restore must recreate both its
 	// definition and its values from the backup.
 	const derived = "  metrics:\n        - name: favorites_received\n          id: 9\n          derived:\n" +
@@ -43,19 +40,19 @@ func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 	var writers sync.WaitGroup
 	writers.Go(func() {
 		for ctx.Err() == nil {
-			liana("--addr", first.addr, "demo", "--likes", "3000", "--seed", "7")
+			liana("--addr", first.Addr, "demo", "--likes", "3000", "--seed", "7")
 		}
 	})
 	for range 2 {
-		r := liana("--addr", first.addr, "backup", "create", dir)
+		r := liana("--addr", first.Addr, "backup", "create", dir)
 		r.expect(t, 0)
 		time.Sleep(20 * time.Millisecond)
 		liana("backup", "verify", dir, "--temp-dir", scratch).expect(t, 0)
 	}
 	stop()
 	writers.Wait()
-	last := parseBackupInfo(t, liana("--addr", first.addr, "-o", "json", "backup", "create", dir))
-	again := parseBackupInfo(t, liana("--addr", first.addr, "-o", "json", "backup", "create", dir))
+	last := parseBackupInfo(t, liana("--addr", first.Addr, "-o", "json", "backup", "create", dir))
+	again := parseBackupInfo(t, liana("--addr", first.Addr, "-o", "json", "backup", "create", dir))
 	if *again.WrittenBytes*10 > last.StoredBytes {
 		t.Errorf("a backup of unchanged data wrote %d of %d bytes, want at most a tenth",
 			*again.WrittenBytes, last.StoredBytes)
@@ -63,8 +60,8 @@ func TestThreeNodesAreBackedUpAndRestoredToOne(t *testing.T) {
 
 	to := startLianad(t, "--shards", "3")
 	to.run("edge add user:1 like note:99999999")
-	liana("--addr", to.addr, "restore", dir, "--temp-dir", scratch).expect(t, exitUsage, "--yes")
-	liana("--addr", to.addr, "restore", dir, "--temp-dir", scratch, "--yes", "--overwrite-other-cluster").expect(t, 0)
+	liana("--addr", to.Addr, "restore", dir, "--temp-dir", scratch).expect(t, exitUsage, "--yes")
+	liana("--addr", to.Addr, "restore", dir, "--temp-dir", scratch, "--yes", "--overwrite-other-cluster").expect(t, 0)
 	if got, want := to.sortedEdges(), first.sortedEdges(); got != want {
 		t.Errorf("the restored export (%d bytes) differs from the original (%d bytes)", len(got), len(want))
 	}
@@ -95,11 +92,11 @@ func TestImportRestartsAfterRestore(t *testing.T) {
 	testenv.Integration(t)
 	s := startLianad(t)
 	dir := filepath.Join(t.TempDir(), "backups")
-	liana("--addr", s.addr, "backup", "create", dir).expect(t, 0)
-	args := importArgs(s.addr, writeTempFile(t, "1,1\n1,2\nno number,3\n"))
+	liana("--addr", s.Addr, "backup", "create", dir).expect(t, 0)
+	args := importArgs(s.Addr, writeTempFile(t, "1,1\n1,2\nno number,3\n"))
 	liana(args...).expect(t, exitFailed, "stopped at a bad row")
 	liana(args...).expect(t, exitFailed, "resuming after line 2")
-	liana("--addr", s.addr, "restore", dir, "--yes", "--temp-dir", t.TempDir()).expect(t, 0)
+	liana("--addr", s.Addr, "restore", dir, "--yes", "--temp-dir", t.TempDir()).expect(t, 0)
 	liana(args...).expect(t, exitFailed, "restored from a backup; starting from the beginning")
 	if got := s.sortedEdges(); !strings.Contains(got, "note:2") {
 		t.Errorf("edges after the import: %s", got)
@@ -114,7 +111,7 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 	dir, scratch := filepath.Join(t.TempDir(), "backups"), t.TempDir()
 	done := make(chan result, 1)
 	// The proxy keeps the backup from finishing, however long it takes to kill the server.
-	proxy, closeProxy := startStallingProxy(t, s.addr, 300<<10)
+	proxy, closeProxy := startStallingProxy(t, s.Addr, 300<<10)
 	go func() {
 		done <- liana("--addr", proxy, "--timeout", "5s", "backup", "create", dir, "--mib-per-second", "1")
 	}()
@@ -132,8 +129,8 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 	if r := liana("-o", "json", "backup", "list", dir); strings.TrimSpace(r.stdout) != "[]" {
 		t.Errorf("got backups %s after an interrupted backup, want none", r.stdout)
 	}
-	s.start()
-	liana("--addr", s.addr, "backup", "create", dir).expect(t, 0)
+	s.Restart(t)
+	liana("--addr", s.Addr, "backup", "create", dir).expect(t, 0)
 	s.run("edge add user:1 like note:99999999")
 	before := s.sortedEdges()
 	block := usedDataBlock(t, dir)
@@ -147,14 +144,14 @@ func TestBrokenBackupsChangeNothing(t *testing.T) {
 		if err := os.WriteFile(block, bad, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		r := liana("--addr", s.addr, "restore", dir, "--yes", "--temp-dir", scratch)
+		r := liana("--addr", s.Addr, "restore", dir, "--yes", "--temp-dir", scratch)
 		r.expect(t, exitFailed, "nothing was changed")
 		if s.sortedEdges() != before {
 			t.Errorf("restoring a backup with a %s block changed the cluster", what)
 		}
 	}
-	liana("--addr", s.addr, "backup", "create", dir, "--full").expect(t, 0) // rewrites the damaged block
-	liana("--addr", s.addr, "restore", dir, "--yes", "--temp-dir", scratch).expect(t, 0)
+	liana("--addr", s.Addr, "backup", "create", dir, "--full").expect(t, 0) // rewrites the damaged block
+	liana("--addr", s.Addr, "restore", dir, "--yes", "--temp-dir", scratch).expect(t, 0)
 	if s.sortedEdges() != before {
 		t.Error("the restored data differs from the backup")
 	}

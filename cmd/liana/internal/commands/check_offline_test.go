@@ -19,7 +19,7 @@ func TestCheckOfflineDetectsCorruptRaftFiles(t *testing.T) {
 	s := startLianad(t)
 	s.run("edge add user:1 like note:1")
 	s.Kill()
-	d, err := datadir.Open(s.dir, datadir.Options{ReadOnly: true})
+	d, err := datadir.Open(s.Dir, datadir.Options{ReadOnly: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func TestCheckOfflineDetectsCorruptRaftFiles(t *testing.T) {
 		if err := os.WriteFile(path, content, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		liana("check", "--data-dir", s.dir).
+		liana("check", "--data-dir", s.Dir).
 			expect(t, exitNotChecked, filepath.Base(path), "lianad recover log")
 	}
 }
@@ -100,14 +100,14 @@ func TestCheckOfflineAfterCrash(t *testing.T) {
 	offline := func(dir string) result {
 		return liana("check", "--data-dir", dir)
 	}
-	offline(s.dir).expect(t, exitNotChecked, "another process")
+	offline(s.Dir).expect(t, exitNotChecked, "another process")
 	s.Kill()
-	if r := offline(s.dir); !strings.Contains(r.stdout, " 2 edges: clean") {
+	if r := offline(s.Dir); !strings.Contains(r.stdout, " 2 edges: clean") {
 		// Whether the state store has the writes at the time of the kill depends on timing.
 		r.expect(t, exitNotChecked, "only in the Raft log")
 	}
-	offline(filepath.Join(s.dir, "nothing")).expect(t, exitNotChecked)
-	s.start()
+	offline(filepath.Join(s.Dir, "nothing")).expect(t, exitNotChecked)
+	s.Restart(t)
 	s.run("check")
 }
 

@@ -90,7 +90,7 @@ func benchmarkCutover(b *testing.B, likes int) {
 	topic := app.shards.capture(b, broker, "snapshot.mode=no_data", "converter.schemas.enable=false")
 	file := app.shards.migrationFile(b, broker, topic)
 	step := func(name string, flags ...string) []string {
-		return append([]string{"migrate", name, file, "--addr", app.node.addr}, flags...)
+		return append([]string{"migrate", name, file, "--addr", app.node.Addr}, flags...)
 	}
 
 	start := time.Now()

@@ -32,14 +32,14 @@ func readBundle(t *testing.T, data string) map[string][]string {
 
 func TestDebugBundle(t *testing.T) {
 	storage := startLianad(t, "--config", testenv.WriteFile(t, "liana.yaml", "cluster: {zone: password=misplaced}"))
-	gateway := startLianad(t, "--join", storage.peer, "--roles", "gateway")
+	gateway := startLianad(t, "--join", storage.Peer(), "--roles", "gateway")
 	secret := strings.TrimSpace(storage.run("auth create-key ops --role admin"))
 	keyFile := testenv.WriteFile(t, "key", secret)
 	if err := os.Chmod(keyFile, 0o600); err != nil {
 		t.Fatal(err)
 	}
 
-	out := mustRun(t, "debug", "bundle", "-", "--cpu-seconds=1", "--addr", gateway.addr, "--key-file", keyFile)
+	out := mustRun(t, "debug", "bundle", "-", "--cpu-seconds=1", "--addr", gateway.Addr, "--key-file", keyFile)
 	files := readBundle(t, out)
 	const gzipMagic = "\x1f\x8b"
 	for name, want := range map[string]string{
@@ -62,7 +62,7 @@ func TestDebugBundle(t *testing.T) {
 
 	gateway.Kill()
 	name := filepath.Join(t.TempDir(), "bundle.zip")
-	liana("debug", "bundle", name, "--cpu-seconds=0", "--addr", storage.addr, "--key-file", keyFile).
+	liana("debug", "bundle", name, "--cpu-seconds=0", "--addr", storage.Addr, "--key-file", keyFile).
 		expect(t, exitFailed, "the bundle was written", "did not respond")
 	data, err := os.ReadFile(name)
 	if err != nil {

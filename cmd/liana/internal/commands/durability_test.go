@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"math"
@@ -36,17 +35,17 @@ func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
 	users, notes := slices.Sorted(maps.Keys(model.out)), slices.Sorted(maps.Keys(model.in))
 	nodes := startThreeNodes(t)
 
-	liana(importArgs(nodes[0].addr, file, "--columns", "src,dst,-,time_s", "--ignore-columns=3", "--delimiter=::",
+	liana(importArgs(nodes[0].Addr, file, "--columns", "src,dst,-,time_s", "--ignore-columns=3", "--delimiter=::",
 		"--progress-file", filepath.Join(t.TempDir(), "progress"))...).expect(t, 0)
 	backups := filepath.Join(t.TempDir(), "backups")
-	liana("--addr", nodes[1].addr, "backup", "create", backups).expect(t, 0)
+	liana("--addr", nodes[1].Addr, "backup", "create", backups).expect(t, 0)
 
 	// The restore must undo these writes, so they are not applied to the model.
 	const undoneUser, newUser = 1 << 40, 1<<40 + 1
 	model.out[undoneUser] = nil
 	nodes[0].retry(fmt.Sprintf("edge add user:%d like note:%d", uint64(undoneUser), notes[0]))
 	nodes[0].retry(fmt.Sprintf("edge delete user:%d like note:%d", users[1], model.out[users[1]][0].neighbor))
-	liana("--addr", nodes[2].addr, "restore", backups, "--yes", "--temp-dir", t.TempDir()).expect(t, 0)
+	liana("--addr", nodes[2].Addr, "restore", backups, "--yes", "--temp-dir", t.TempDir()).expect(t, 0)
 
 	// The first writes all have the same source vertex. When the nodes crash, inverse edges have
 	// therefore been sent between shards in only one direction.
@@ -67,7 +66,7 @@ func TestRatingsSurviveRestoreAndCrashes(t *testing.T) {
 		}
 		model.send(t, nodes[(n+1)%len(nodes)])
 		if n < len(nodes)-1 {
-			node.start()
+			node.Restart(t)
 		}
 	}
 	crashAll(t, nodes)
@@ -160,29 +159,6 @@ func compareReplica(t *testing.T, g lianav1.GraphClient, vertexType string, d li
 	}
 }
 
-// startThreeNodes starts a cluster and waits until every shard has a leader and three voters.
-func startThreeNodes(t testing.TB) []*lianadProcess {
-	t.Helper()
-	first := startLianad(t, "--replication", "3")
-	nodes := []*lianadProcess{first, startLianad(t, "--join", first.peer), startLianad(t, "--join", first.peer)}
-	awaitThreeVoters(t, first)
-	return nodes
-}
-
-func awaitThreeVoters(t testing.TB, first *lianadProcess) {
-	t.Helper()
-	client := lianav1.NewClusterClient(first.dial())
-	poll.Until(t, "every shard has three voters", func() bool {
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		defer cancel()
-		resp, _ := client.GetCluster(ctx, &lianav1.GetClusterRequest{})
-		return len(resp.GetShards()) > 0 && !slices.ContainsFunc(resp.GetShards(), func(s *lianav1.ClusterShard) bool {
-			return s.GetLeader() == "" || s.GetMovingTo() != "" || len(s.GetReplicas()) != 3 ||
-				slices.ContainsFunc(s.GetReplicas(), func(r *lianav1.ClusterReplica) bool { return !r.GetVoter() })
-		})
-	})
-}
-
 // crashAll kills all nodes and restarts them together, because none becomes ready without a quorum.
 func crashAll(t *testing.T, nodes []*lianadProcess) {
 	t.Helper()
@@ -190,7 +166,7 @@ func crashAll(t *testing.T, nodes []*lianadProcess) {
 		node.Kill()
 	}
 	for _, node := range nodes {
-		node.launch()
+		node.Launch(t)
 	}
 	for _, node := range nodes {
 		node.WaitJoined(t)
@@ -199,11 +175,16 @@ func crashAll(t *testing.T, nodes []*lianadProcess) {
 
 func (s *lianadProcess) dial() *grpc.ClientConn {
 	s.t.Helper()
-	conn, err := grpc.NewClient(s.addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	return dialNode(s.t, s.Addr)
+}
+
+func dialNode(t testing.TB, addr string) *grpc.ClientConn {
+	t.Helper()
+	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
-		s.t.Fatal(err)
+		t.Fatal(err)
 	}
-	s.t.Cleanup(func() { conn.Close() })
+	t.Cleanup(func() { conn.Close() })
 	return conn
 }
 
@@ -212,7 +193,7 @@ func (s *lianadProcess) retry(line string) string {
 	s.t.Helper()
 	var r result
 	err := slowPoll.Retry(func() error {
-		if r = liana(strings.Fields("--addr " + s.addr + " " + line)...); r.code != 0 {
+		if r = liana(strings.Fields("--addr " + s.Addr + " " + line)...); r.code != 0 {
 			return fmt.Errorf("liana %s: exit code %d: %s%s", line, r.code, r.stdout, r.stderr)
 		}
 		return nil

@@ -13,8 +13,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	"github.com/lianadb/liana/kv/kvtest/polltest"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/testenv"
-	"github.com/lianadb/liana/server/testenv/freeport"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 // poll waits for most conditions, and slowPoll for those that write or that read much data.
@@ -23,49 +22,42 @@ var (
 	slowPoll = polltest.Poller{Interval: 100 * time.Millisecond, Timeout: time.Minute}
 )
 
-// lianadProcess is a node that keeps its addresses when it restarts.
+// lianadProcess is a node that can run commands.
 type lianadProcess struct {
-	*testenv.Lianad
-	t         testing.TB
-	dir, addr string
-	peer      string // address for other nodes
-	flags     []string
+	*clustertest.Node
+	t testing.TB
 }
 
-// startLianad starts lianad with a new data directory and waits until it listens. A new cluster has
-// four shards, whose leaders are spread over its nodes. With the defaults, no edge would cross shards or nodes.
+// startLianad is like clustertest.StartNode. A new cluster has four shards, whose leaders are spread over its
+// nodes. With the defaults, no edge would cross shards or nodes.
 func startLianad(t testing.TB, flags ...string) *lianadProcess {
 	t.Helper()
 	if !slices.Contains(flags, "--join") {
 		flags = append([]string{"--shards", "4"}, flags...)
 	}
-	flags = append(flags, "--spread-leaders")
-	s := &lianadProcess{t: t, dir: t.TempDir(), addr: freeport.Addr(), peer: freeport.Addr(), flags: flags}
-	s.Lianad = testenv.NewLianad(t, testenv.Binary(t, "lianad"), s.dir)
-	s.start()
-	return s
+	return &lianadProcess{clustertest.StartNode(t, append(flags, "--spread-leaders")...), t}
 }
 
-// launch starts the process without waiting for it.
-func (s *lianadProcess) launch() {
-	s.t.Helper()
-	s.Start(s.t, append([]string{"--grpc-addr", s.addr, "--peer-addr", s.peer}, s.flags...)...)
+// startThreeNodes starts a cluster and waits until every shard has a leader and three voters. All nodes get
+// the flags.
+func startThreeNodes(t testing.TB, flags ...string) []*lianadProcess {
+	t.Helper()
+	return startThreeNodesWithShards(t, 4, flags...)
 }
 
-// start starts the process and waits until it listens.
-func (s *lianadProcess) start() {
-	s.t.Helper()
-	s.launch()
-	if got := s.WaitJoined(s.t).Fields["grpc"]; got != s.addr {
-		s.t.Fatalf("the node listens at %s, want %s", got, s.addr)
-	}
+func startThreeNodesWithShards(t testing.TB, shards int, flags ...string) []*lianadProcess {
+	t.Helper()
+	layout := clustertest.Layout{Nodes: 3, Replication: 3, Shards: shards}
+	return clustertest.Form(t, layout, func(own ...string) *lianadProcess {
+		return startLianad(t, slices.Concat(own, flags)...)
+	})
 }
 
 // run runs a command line against the server, once it is ready.
 func (s *lianadProcess) run(line string) string {
 	s.t.Helper()
 	s.WaitReady(s.t)
-	return mustRun(s.t, strings.Fields("--addr "+s.addr+" "+line)...)
+	return mustRun(s.t, strings.Fields("--addr "+s.Addr+" "+line)...)
 }
 
 func TestCommandsAgainstRealServer(t *testing.T) {
@@ -117,7 +109,7 @@ func TestCommandsAgainstRealServer(t *testing.T) {
 		"counter incr --key invites 9223372036854775807":         "reason: OVERFLOW",
 		"export edges --edge-type love":                          "field: type",
 	} {
-		liana(strings.Fields("--addr "+s.addr+" "+line)...).expect(t, exitFailed, text)
+		liana(strings.Fields("--addr "+s.Addr+" "+line)...).expect(t, exitFailed, text)
 	}
 }
 
@@ -128,10 +120,10 @@ func TestPaginationReturnsEachEdgeOnce(t *testing.T) {
 	for i := range n {
 		fmt.Fprintf(&text, "%d,1,1365029107\n", 1+i*7919%n) // Equal times, and shuffled IDs.
 	}
-	mustRun(t, importArgs(s.addr, writeTempFile(t, text.String()), "--columns", "src,dst,time_s")...)
+	mustRun(t, importArgs(s.Addr, writeTempFile(t, text.String()), "--columns", "src,dst,time_s")...)
 	list := func(flags ...string) *lianav1.ListEdgesResponse {
 		return runJSON(t, new(lianav1.ListEdgesResponse),
-			append([]string{"--addr", s.addr, "edge", "list", "note:1", "like", "--in"}, flags...)...)
+			append([]string{"--addr", s.Addr, "edge", "list", "note:1", "like", "--in"}, flags...)...)
 	}
 	newest := list("--all").Edges
 	oldest := list("--all", "--oldest").Edges
@@ -167,9 +159,9 @@ func srcIDs(edges []*lianav1.Edge) string {
 func TestReadYourWriteByToken(t *testing.T) {
 	s := startLianad(t)
 	for i := range 20 {
-		added := runJSON(t, new(lianav1.AddEdgeResponse), "--addr", s.addr, "edge", "add", fmt.Sprintf("user:%d", i+1),
+		added := runJSON(t, new(lianav1.AddEdgeResponse), "--addr", s.Addr, "edge", "add", fmt.Sprintf("user:%d", i+1),
 			"like", "note:1")
-		count := runJSON(t, new(lianav1.CountEdgesResponse), "--addr", s.addr, "edge", "count", "note:1",
+		count := runJSON(t, new(lianav1.CountEdgesResponse), "--addr", s.Addr, "edge", "count", "note:1",
 			"like", "--in", "--token", added.Token)
 		if count.Count != uint64(i+1) {
 			t.Errorf("after %d adds: got count %d", i+1, count.Count)
@@ -182,7 +174,7 @@ func TestImportSurvivesServerCrashes(t *testing.T) {
 	s := startLianad(t)
 	const n = 30_000
 	name := writeTempFile(t, bigFile(n, 1, n/2, n))
-	args := importArgs(s.addr, name, "--policy", "skip", "--batch", "200")
+	args := importArgs(s.Addr, name, "--policy", "skip", "--batch", "200")
 	done := make(chan result, 1)
 	go func() { done <- liana(args...) }()
 	// The import does not retry its setup calls, so let it reach its first checkpoint.
@@ -193,7 +185,7 @@ func TestImportSurvivesServerCrashes(t *testing.T) {
 	for range 3 {
 		time.Sleep(200 * time.Millisecond)
 		s.Kill()
-		s.start()
+		s.Restart(t)
 	}
 	first := <-done
 	first.expect(t, exitPartial)
@@ -240,7 +232,7 @@ func TestExportImportRoundTripOnRealServer(t *testing.T) {
 func TestImportIsolatesRowsRejectedByRealServer(t *testing.T) {
 	s := startLianad(t)
 	name := writeTempFile(t, futureRows(500, 1, 77, 78, 300, 500))
-	r := liana(importArgs(s.addr, name, "--columns", "src,dst,time_s", "--batch", "64", "--policy", "skip")...)
+	r := liana(importArgs(s.Addr, name, "--columns", "src,dst,time_s", "--batch", "64", "--policy", "skip")...)
 	r.expect(t, exitPartial, "line 1: time: ", "line 77: ", "line 78: ", "line 300: ", "line 500: ")
 	if !strings.Contains(r.stdout, "rejected 5") || s.run("check") != "990 lists, 990 edges: clean\n" {
 		t.Errorf("got %s\n%s", r.stdout, s.run("check"))

@@ -83,7 +83,7 @@ func TestImportAddsExactlyOnceAcrossFailures(t *testing.T) {
 	nodes[0].retry("import counters " + want.file(t, 0))
 	live := len(want)
 	args := func(s *lianadProcess, name string, offset int64, more ...string) []string {
-		return append([]string{"import", "counters", source.file(t, offset), "--add", name, "--addr", s.addr}, more...)
+		return append([]string{"import", "counters", source.file(t, offset), "--add", name, "--addr", s.Addr}, more...)
 	}
 	stored := func() int { return len(exportedCounters(t, nodes[0].retry("export counters"))) }
 
@@ -105,7 +105,7 @@ func TestImportAddsExactlyOnceAcrossFailures(t *testing.T) {
 	}
 	poll.Until(t, "the concurrent runs have added some counters", func() bool { return stored() > partial })
 	nodes[2].Kill()
-	nodes[2].start()
+	nodes[2].Restart(t)
 	nodes[0].retry("cluster split 1")
 	runs.Wait()
 	nodes[1].retry(strings.Join(args(nodes[1], "old", 0)[:5], " "))

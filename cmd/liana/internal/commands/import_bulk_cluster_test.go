@@ -183,12 +183,8 @@ func TestBulkImportMatchesModelAfterCrashes(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
 	redis := startCacheRedis(t).addr
-	first := startLianad(t, "--replication", "3", "--redis", redis, "--schema", clipSchemaFile(t))
-	nodes := []*lianadProcess{
-		first, startLianad(t, "--join", first.peer, "--redis", redis),
-		startLianad(t, "--join", first.peer, "--redis", redis),
-	}
-	awaitThreeVoters(t, first)
+	nodes := startThreeNodes(t, "--redis", redis, "--schema", clipSchemaFile(t))
+	first := nodes[0]
 
 	m, rng := &bulkModel{likes: map[modelEdge]int64{}, authors: map[string]string{}}, rand.New(rand.NewPCG(1, 2))
 	randomDst := func() string { return fmt.Sprint([]string{"note:", "clip:c"}[rng.IntN(2)], rng.IntN(12)) }
@@ -205,10 +201,10 @@ func TestBulkImportMatchesModelAfterCrashes(t *testing.T) {
 		m.add(0, fmt.Sprint("note:", n))
 		m.add(rng.IntN(100), randomDst())
 	}
-	loadWithHook(t, first.addr, m.rows.String(), nodes[1].Kill)
-	nodes[1].start()
+	loadWithHook(t, first.Addr, m.rows.String(), nodes[1].Kill)
+	nodes[1].Restart(t)
 	first.Kill()
-	first.start()
+	first.Restart(t)
 	m.await(t, nodes)
 
 	m.rows.Reset()
@@ -216,7 +212,7 @@ func TestBulkImportMatchesModelAfterCrashes(t *testing.T) {
 		m.add(rng.IntN(20), randomDst())
 		m.add(1400+rng.IntN(200), "note:0")
 	}
-	mustRun(t, importArgs(nodes[1].addr, writeTempFile(t, m.rows.String()), "--to", "note,clip",
+	mustRun(t, importArgs(nodes[1].Addr, writeTempFile(t, m.rows.String()), "--to", "note,clip",
 		"--columns", bulkModelColumns, "--duplicates", "first")...)
 	for _, dst := range []string{"note:0", "note:1", "clip:c2"} {
 		newest := m.list(dst)[0]

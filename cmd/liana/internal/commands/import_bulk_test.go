@@ -18,6 +18,7 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
 	"github.com/lianadb/liana/server/testenv"
+	"github.com/lianadb/liana/server/testenv/clustertest"
 )
 
 func startBulkNode(t *testing.T) *schemaNode {
@@ -161,17 +162,17 @@ func TestBulkImportResumesInCachedCluster(t *testing.T) {
 	redis := startCacheRedis(t)
 	first := startLianad(t, "--redis", redis.addr)
 	first.WaitReady(t)
-	if loadParts(t, first.addr, 2000, 3) == nil {
+	if loadParts(t, first.Addr, 2000, 3) == nil {
 		t.Fatal("the load was not interrupted")
 	}
 	first.Kill()
-	first.start()
+	first.Restart(t)
 	nodes := []*lianadProcess{first}
 	for range 2 {
-		nodes = append(nodes, startLianad(t, "--join", first.peer, "--redis", redis.addr))
+		nodes = append(nodes, startLianad(t, "--join", first.Peer(), "--redis", redis.addr))
 	}
 	first.retry("cluster replication 3")
-	awaitThreeVoters(t, first)
+	clustertest.WaitStable(t, nodes)
 	hasCount := func(s *lianadProcess, want string) bool {
 		return slices.Contains(strings.Fields(s.retry("edge count note:7 like --in")), want)
 	}
@@ -180,7 +181,7 @@ func TestBulkImportResumesInCachedCluster(t *testing.T) {
 			t.Fatal("the edges are visible before the commit")
 		}
 	}
-	if err := loadParts(t, nodes[2].addr, 2000, 1); err != nil { // Only one of the four shards lacks its part.
+	if err := loadParts(t, nodes[2].Addr, 2000, 1); err != nil { // Only one of the four shards lacks its part.
 		t.Fatal(err)
 	}
 	for _, s := range nodes {

@@ -334,7 +334,7 @@ func BenchmarkDebezium(b *testing.B) {
 	db.DB.SetMaxIdleConns(writers)
 	broker, nodes := kafkatest.Start(b), startThreeNodes(b)
 	table := []string{
-		db.URL(), "--addr", nodes[0].addr + "," + nodes[1].addr + "," + nodes[2].addr, "--table", "likes",
+		db.URL(), "--addr", nodes[0].Addr + "," + nodes[1].Addr + "," + nodes[2].Addr, "--table", "likes",
 		"--columns", "src=user_id,dst=note_id,time=created_at", "--where", "deleted_at IS NULL",
 		"--edge-type", "like", "--from", "user", "--to", "note", "--duplicates", "first",
 	}
@@ -352,7 +352,7 @@ func BenchmarkDebezium(b *testing.B) {
 		}
 	}
 	poll.Until(b, "the snapshot has been imported", func() bool {
-		return len(exportedEdges(b, nodes[0].addr, "like")) > initialRows*9/10
+		return len(exportedEdges(b, nodes[0].Addr, "like")) > initialRows*9/10
 	})
 	awaitEqual()
 

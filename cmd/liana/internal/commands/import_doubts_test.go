@@ -123,7 +123,6 @@ var doubtCases = []struct {
 		"3f2b8c1e-0000-4000-8000-00000000a001>64b000000000000000000a01"},
 }
 
-//liana:race
 func TestImportStopsAtDoubtsUntilFlagsSettleThem(t *testing.T) {
 	t.Parallel()
 	for ids, mode := range map[string]string{"": "online", ", ids: string": "bulk"} {
@@ -259,8 +258,6 @@ var oddTexts = []string{
 }
 
 // The expected values are those that were sent to the API, so a fault in the export cannot hide one in the import.
-//
-//liana:race
 func TestEverythingTheAPIAcceptsSurvivesExportAndImport(t *testing.T) {
 	t.Parallel()
 	const schema = "vertices: [{name: user, ids: string, metrics: [{name: visits}]}, {name: note}, {name: tag, " +

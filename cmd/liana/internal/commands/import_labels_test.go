@@ -91,7 +91,6 @@ func importModel(edgeType string, keys []string, rows []labeledRow) (want map[st
 	return want, rejected
 }
 
-//liana:race
 func TestImportedLabelsAndExpiryMatchModel(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(7, 7))

@@ -29,7 +29,7 @@ func TestImportRedisKinds(t *testing.T) {
 		"SET views:7 1000", "SET views:8 -5 EX 1000", "SET views:9 x", "HSET stats:7 shares 12 other 5",
 		"SET quota:a:1 3 EXAT 4533710400", "SADD likes:9 91", "EXPIRE likes:9 1000")
 	node := startLianad(t)
-	args := redisArgs(t, "import", s, node.addr, "--policy", "skip", "--set", "likes:{user}=user:like:note",
+	args := redisArgs(t, "import", s, node.Addr, "--policy", "skip", "--set", "likes:{user}=user:like:note",
 		"--zset", "likers:{note}=user:like:note",
 		"--zset", "{likers:{note}}=user:like:note", "--hash", "follows:{src}=user:follow:user", "--bitmap",
 		"reads:{note}=user:like:note",

@@ -51,16 +51,16 @@ func testWhere(t *testing.T, s *databaseServer) {
 	node.WaitReady(t)
 	// The OR and the comment must not affect the conditions that the import adds.
 	const where = "score > 5 OR score = 1 AND deleted_at IS NULL AND target_type NOT LIKE '%?%' -- upvotes"
-	wantOutput(t, 0, "read 3 = created 3 ", votesArgs(t, s, "import", node.addr, "--where", where)...)
+	wantOutput(t, 0, "read 3 = created 3 ", votesArgs(t, s, "import", node.Addr, "--where", where)...)
 	if out := node.run("edge count note:9 like --in --linearizable"); !slices.Contains(strings.Fields(out), "1") {
 		t.Errorf("the post must have 1 like, got:\n%s", out)
 	}
-	verify := votesArgs(t, s, "verify", node.addr, "--where", where)
+	verify := votesArgs(t, s, "verify", node.Addr, "--where", where)
 	wantOutput(t, 0, "no differences", append(verify, "--samples", "40")...)
 	wantOutput(t, 0, "3 source edges with 3 Liana edges: no differences", append(verify, "--full")...)
 	node.run("import retire like *.votes --yes") // A view counts as another table.
 	wantOutput(t, 0, "2 source edges with 2 Liana edges: no differences",
-		votesArgs(t, s, "verify", node.addr, "--table", "post_likes", "--key-columns", "id", "--to", "note=Post",
+		votesArgs(t, s, "verify", node.Addr, "--table", "post_likes", "--key-columns", "id", "--to", "note=Post",
 			"--full")...)
 
 	node.run("edge add user:94 like note:9") // The source has a row for this edge, but it is not selected.
@@ -70,15 +70,15 @@ func testWhere(t *testing.T, s *databaseServer) {
 	for _, bad := range []string{
 		"nothing = 1", "score = 1) OR (score = 2", "score = 1; DELETE FROM votes", "score = 1 ORDER BY id",
 	} {
-		liana(votesArgs(t, s, "import", node.addr, "--where", bad)...).expect(t, exitFailed,
+		liana(votesArgs(t, s, "import", node.Addr, "--where", bad)...).expect(t, exitFailed,
 			"--where: want an SQL condition")
 	}
 
 	// A selection that is doubtful or empty changes nothing.
 	before := node.sortedEdges()
-	liana(votesArgs(t, s, "import", node.addr)...).
+	liana(votesArgs(t, s, "import", node.Addr)...).
 		expect(t, exitFailed, `column "score"`, `column "deleted_at"`, "--where", "row 3: user:93 like note:9")
-	ignoreType := tableArgs(s, "import", node.addr, "--table", "votes", "--columns", "src=user_id,dst=target_id",
+	ignoreType := tableArgs(s, "import", node.Addr, "--table", "votes", "--columns", "src=user_id,dst=target_id",
 		"--ignore-columns", "ref,label", "--dry-run")
 	for where, want := range map[string]string{
 		"score = 1": "target_type,deleted_at",
@@ -98,14 +98,14 @@ func testWhere(t *testing.T, s *databaseServer) {
 		"--where score=7": "matches nothing", "--table no_votes": "matches nothing",
 		"--to note=post,comment=comment": "none is valid",
 	} {
-		liana(votesArgs(t, s, "import", node.addr, strings.Fields(flags+" --policy skip")...)...).expect(t,
+		liana(votesArgs(t, s, "import", node.Addr, strings.Fields(flags+" --policy skip")...)...).expect(t,
 			exitFailed, want)
 		for _, more := range []string{"", " --full --repair --save-dir " + t.TempDir()} {
-			liana(votesArgs(t, s, "verify", node.addr, strings.Fields(flags+more)...)...).expect(t,
+			liana(votesArgs(t, s, "verify", node.Addr, strings.Fields(flags+more)...)...).expect(t,
 				exitNotChecked, want)
 		}
 	}
-	liana(votesArgs(t, s, "verify", node.addr, "--where",
+	liana(votesArgs(t, s, "verify", node.Addr, "--where",
 		"id = 1", "--full", "--repair", "--save-dir", t.TempDir())...).
 		expect(t, exitNotChecked, "no valid like edges to a comment")
 	if after := node.sortedEdges(); after != before {
@@ -113,7 +113,7 @@ func testWhere(t *testing.T, s *databaseServer) {
 	}
 
 	// A checkpoint is valid only for the selection that produced it.
-	posts := votesArgs(t, s, "import", node.addr, "--to", "note=Post", "--ignore-columns", "score,deleted_at")
+	posts := votesArgs(t, s, "import", node.Addr, "--to", "note=Post", "--ignore-columns", "score,deleted_at")
 	liana(posts...).expect(t, exitFailed, `"Comment" is not listed in --to`)
 	liana(append(posts, "--where", "id = 1")...).expect(t, 0, "starting from the beginning")
 }
@@ -184,12 +184,12 @@ func TestImportRedisSkipsEveryKindOfBadRecord(t *testing.T) {
 		"--counter", "quota:*", "--counter", "views:{note}=note:views", "--zset", "likes:{user}=user:like:note",
 		"--hash", "follows:{src}=user:follow:user",
 	}
-	r := liana(redisArgs(t, "import", s, node.addr, append(keys, "--policy", "skip")...)...)
+	r := liana(redisArgs(t, "import", s, node.Addr, append(keys, "--policy", "skip")...)...)
 	r.expect(t, exitPartial, "the key is 606 bytes long", "is in the future")
 	if r.stdout != "read 18 = created 5 + existing 0 + rejected 13\n" || strings.Count(r.stderr, "member ") != 13 {
 		t.Errorf("got %s%s", r.stdout, r.stderr)
 	}
-	wantOutput(t, 0, "no differences", redisArgs(t, "verify", s, node.addr, append(keys, "--full")...)...)
+	wantOutput(t, 0, "no differences", redisArgs(t, "verify", s, node.Addr, append(keys, "--full")...)...)
 }
 
 func TestDatabaseTimesIn1970StopImportAndRepair(t *testing.T) {

@@ -187,8 +187,8 @@ func TestMigrateMariaDB(t *testing.T) {
 		return err
 	}
 	columns := []string{"--columns", "src=user_id,dst=post_id,time=created_at", "--tolerance", "5s"}
-	runMigration(t, n, write, node.addr, tableArgs(s, "import", node.addr, columns[:2]...),
-		tableArgs(s, "verify", node.addr, columns...))
+	runMigration(t, n, write, node.Addr, tableArgs(s, "import", node.Addr, columns[:2]...),
+		tableArgs(s, "verify", node.Addr, columns...))
 }
 
 func TestMigrateRedis(t *testing.T) {
@@ -251,8 +251,8 @@ func TestMigrateLargeRedisValues(t *testing.T) {
 func (s *redisServer) migrate(n int, write func(add bool, user, note int) error, keys ...string) {
 	s.t.Helper()
 	node := startLianad(s.t)
-	args := []string{"import", "redis", "redis://" + s.addr, "--addr", node.addr}
-	runMigration(s.t, n, write, node.addr, append(args, keys...), redisArgs(s.t, "verify", s, node.addr, keys...))
+	args := []string{"import", "redis", "redis://" + s.addr, "--addr", node.Addr}
+	runMigration(s.t, n, write, node.Addr, append(args, keys...), redisArgs(s.t, "verify", s, node.Addr, keys...))
 	if slow := s.slowCommands(); slow != nil {
 		s.t.Errorf("slow commands blocked Redis: %v", slow)
 	}

@@ -106,7 +106,7 @@ func (a *votingApp) writeToBoth(nodes []*lianadProcess, n int) {
 // args returns the command line from the section "Select rows" of docs/migration-reference.md.
 func (a *votingApp) args(command string, node *lianadProcess, more ...string) []string {
 	return append([]string{
-		command, "postgres", a.db.url(a.db.account(), "shop"), "--addr", node.addr, "--table", "votes",
+		command, "postgres", a.db.url(a.db.account(), "shop"), "--addr", node.Addr, "--table", "votes",
 		"--where", "score = 1 AND deleted_at IS NULL",
 		"--columns", "src=user_id,dst=target_id,dst_type=target_type,time=created_at",
 		"--edge-type", "like", "--from", "user", "--to", "note=Post,comment=Comment",
@@ -154,18 +154,12 @@ func (a *votingApp) checkCounts(t *testing.T, node *lianadProcess) {
 	}
 }
 
-func startPublishingCluster(t *testing.T, broker *sinktest.Broker, shards string) []*lianadProcess {
+func startPublishingCluster(t *testing.T, broker *sinktest.Broker, shards int) []*lianadProcess {
 	config := filepath.Join(t.TempDir(), "liana.yaml")
 	if err := os.WriteFile(config, []byte(broker.Config()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	first := startLianad(t, "--config", config, "--replication", "3", "--shards", shards)
-	nodes := []*lianadProcess{
-		first, startLianad(t, "--config", config, "--join", first.peer),
-		startLianad(t, "--config", config, "--join", first.peer),
-	}
-	awaitThreeVoters(t, first)
-	return nodes
+	return startThreeNodesWithShards(t, shards, "--config", config)
 }
 
 // The test migrates with writes to both databases, publishes to Kafka, and recovers from the loss of the whole
@@ -177,7 +171,7 @@ func TestMigrationGuideEndToEnd(t *testing.T) {
 	app.createTable()
 	broker := sinktest.StartBroker(t)
 	topicMatches := func(c *sinktest.Copy) error { return c.Equal(app.want) }
-	nodes := startPublishingCluster(t, broker, "4")
+	nodes := startPublishingCluster(t, broker, 4)
 	for n := range guideTargets {
 		author, note := fmt.Sprint("user:", n%guideAuthors), fmt.Sprint("note:", n)
 		nodes[0].retry("edge add " + author + " published " + note + " --time 2020-01-01")
@@ -207,12 +201,12 @@ func TestMigrationGuideEndToEnd(t *testing.T) {
 	})
 	for _, node := range nodes {
 		node.Kill()
-		if err := os.RemoveAll(node.dir); err != nil {
+		if err := os.RemoveAll(node.Dir); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	nodes = startPublishingCluster(t, broker, "3")
+	nodes = startPublishingCluster(t, broker, 3)
 	nodes[1].retry("restore --yes --overwrite-other-cluster --temp-dir " + t.TempDir() + " " + location)
 	for _, node := range nodes {
 		app.checkCounts(t, node)
@@ -221,7 +215,7 @@ func TestMigrationGuideEndToEnd(t *testing.T) {
 	nodes[2].retry("check")
 
 	poll.Until(t, "the status names the command that resumes publishing", func() bool {
-		return strings.Contains(liana("status", "--addr", nodes[0].addr).stdout, "liana sink resume")
+		return strings.Contains(liana("status", "--addr", nodes[0].Addr).stdout, "liana sink resume")
 	})
 	nodes[2].retry("sink resume")
 	app.writeToBoth(nodes, 20)

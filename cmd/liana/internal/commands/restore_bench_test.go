@@ -34,14 +34,14 @@ func BenchmarkRestore(b *testing.B) {
 	replayed := total / 4
 	live, location, next := startLianad(b), b.TempDir(), randomLikes(uint64(total))
 	bulkLoadLikes(b, live, total-replayed, next)
-	archiveOnce(b, live.addr, location)
+	archiveOnce(b, live.Addr, location)
 
-	service := startFollower(b, "backup", "run", location, "--addr", live.addr, "--max-changes", "1000000000000")
+	service := startFollower(b, "backup", "run", location, "--addr", live.Addr, "--max-changes", "1000000000000")
 	before := cpuSeconds(b, live.Cmd.Process)
 	writeLikes(b, live, replayed, next)
 	liveCPU := cpuSeconds(b, live.Cmd.Process) - before
 	service.signal(syscall.SIGTERM)
-	archiveOnce(b, live.addr, location)
+	archiveOnce(b, live.Addr, location)
 	live.Kill()
 
 	replayCPU := measureRestore(b, location)
@@ -91,7 +91,7 @@ func bulkLoadLikes(b *testing.B, s *lianadProcess, n int, next likeGenerator) {
 	}
 	s.WaitReady(b)
 	// A child process inherits the peak memory of this one, so this one must not do the work.
-	args := "import edges --mode bulk --edge-type like --from user --to note --columns src,dst,time_ms --addr " + s.addr
+	args := "import edges --mode bulk --edge-type like --from user --to note --columns src,dst,time_ms --addr " + s.Addr
 	load := exec.Command(testenv.Binary(b, "liana"), append(strings.Fields(args), file.Name())...)
 	if out, err := load.CombinedOutput(); err != nil {
 		b.Fatalf("%v: %s", err, out)
@@ -133,7 +133,7 @@ func measureRestore(b *testing.B, location string) float64 {
 	target := startLianad(b)
 	target.WaitReady(b)
 	var out strings.Builder
-	cmd := exec.Command(testenv.Binary(b, "liana"), "restore", location, "--yes", "--addr", target.addr)
+	cmd := exec.Command(testenv.Binary(b, "liana"), "restore", location, "--yes", "--addr", target.Addr)
 	cmd.Stdout = &out
 	stderr, err := cmd.StderrPipe()
 	if err != nil {

@@ -14,9 +14,9 @@ func TestRestoreIsRejectedIfAnotherNodeLacksSpace(t *testing.T) {
 	nodes := startThreeNodes(t)
 	first, small := nodes[0], nodes[2]
 	dir, scratch := filepath.Join(t.TempDir(), "backups"), t.TempDir()
-	liana("--addr", first.addr, "backup", "create", dir).expect(t, 0)
+	liana("--addr", first.Addr, "backup", "create", dir).expect(t, 0)
 	first.retry("edge add user:1 like note:1")
-	restore := []string{"--addr", first.addr, "restore", dir, "--yes", "--temp-dir", scratch}
+	restore := []string{"--addr", first.Addr, "restore", dir, "--yes", "--temp-dir", scratch}
 
 	small.Kill()
 	liana(restore...).expect(t, exitFailed, "nothing was changed", "free disk space is unknown")
@@ -25,8 +25,8 @@ func TestRestoreIsRejectedIfAnotherNodeLacksSpace(t *testing.T) {
 	if err := os.WriteFile(config, []byte("disk:\n  reserve_bytes: 4611686018427387904\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	small.flags = append(small.flags, "--config", config)
-	small.start()
+	small.Flags = append(small.Flags, "--config", config)
+	small.Restart(t)
 	poll.Until(t, "the restarted node reports its free space", func() bool {
 		r := liana(restore...)
 		r.expect(t, exitFailed, "nothing was changed")

@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
@@ -202,15 +201,6 @@ func (w *historyWriter) changeSchema(t *testing.T) {
 	}
 }
 
-func dialNode(t *testing.T, addr string) *grpc.ClientConn {
-	conn, err := grpc.NewClient(addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { conn.Close() })
-	return conn
-}
-
 // commitTime returns a time that follows all earlier writes and precedes all later ones, on every shard.
 func commitTime(t *testing.T, conn *grpc.ClientConn) (latest int64) {
 	t.Helper()
@@ -343,12 +333,9 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 	t.Logf("LIANA_SEED=%d", seed)
 	broker := sinktest.StartFake(t)
 	config := testenv.WriteFile(t, "config.yaml", broker.Config())
-	first := startLianad(t, "--replication", "3", "--config", config,
-		"--schema", testenv.WriteFile(t, "schema.yaml", historySchema))
-	second := startLianad(t, "--join", first.peer, "--config", config)
-	third := startLianad(t, "--join", first.peer, "--config", config)
-	awaitThreeVoters(t, first)
-	addrs, conn := strings.Join([]string{second.addr, third.addr, first.addr}, ","), first.dial()
+	nodes := startThreeNodes(t, "--config", config, "--schema", testenv.WriteFile(t, "schema.yaml", historySchema))
+	first, second, third := nodes[0], nodes[1], nodes[2]
+	addrs, conn := strings.Join([]string{second.Addr, third.Addr, first.Addr}, ","), first.dial()
 	location := filepath.Join(t.TempDir(), "backups")
 	firstEdgeTime := time.Now().Add(4 * time.Minute).UnixMicro() // It follows the tombstones of the vertex jobs.
 	w := historyWriter{
@@ -385,7 +372,7 @@ func TestRestoreToTimeMatchesModel(t *testing.T) {
 
 	startArchiver(t, addrs, location)
 	awaitArchived(t, location, w.time)
-	killSecond := startArchiver(t, first.addr, location)
+	killSecond := startArchiver(t, first.Addr, location)
 	w.job("delete", "note:4")
 	first.retry("backup create " + location)
 	killSecond()

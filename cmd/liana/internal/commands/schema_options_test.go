@@ -62,7 +62,7 @@ edges:
 
 	outputs := []string{s.Log.String()}
 	for _, dryRun := range []string{"--dry-run=true", "--dry-run=false"} {
-		r := liana("schema", "put", file, dryRun, "--addr", s.addr)
+		r := liana("schema", "put", file, dryRun, "--addr", s.Addr)
 		r.expect(t, 0)
 		outputs = append(outputs, r.stderr)
 	}
@@ -85,7 +85,7 @@ func TestVerifySymmetricTypesAndHiddenVertices(t *testing.T) {
 			s := startWithAllOptions(t)
 			source := startPairSource(t, scheme, rows)
 			args := func(command, kind string, more ...string) []string {
-				return slices.Concat([]string{command}, source(kind), []string{"--addr", s.addr, "--allow-1970"}, more)
+				return slices.Concat([]string{command}, source(kind), []string{"--addr", s.Addr, "--allow-1970"}, more)
 			}
 			progress := filepath.Join(t.TempDir(), "progress")
 			wantOutput(t, exitPartial, "created 5 + existing 1 + rejected 1",
@@ -153,7 +153,7 @@ func TestRepairCanBePreviewedAndUndone(t *testing.T) {
 	s.run("edge add user:9 friend user:8")
 	before := s.sortedEdges()
 	repair := func(more ...string) []string {
-		return append(redisArgs(t, "verify", source, s.addr, "--allow-1970", "--zset", "likes:{user}=user:like:note",
+		return append(redisArgs(t, "verify", source, s.Addr, "--allow-1970", "--zset", "likes:{user}=user:like:note",
 			"--set", "friends:{src}=user:friend:user", "--full", "--repair"), more...)
 	}
 	wantOutput(t, exitFaults, "would add 1, update 1 and delete 2", repair("--dry-run", "--save-dir", dir)...)
@@ -202,33 +202,33 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 	copied := startWithAllOptions(t)
 	for kind, to := range ends {
 		name := writeTempFile(t, s.run("export edges --edge-type "+kind))
-		wantOutput(t, 0, "existing 0 + rejected 0", "--addr", copied.addr, "import", "edges", name, "--from", "user",
+		wantOutput(t, 0, "existing 0 + rejected 0", "--addr", copied.Addr, "import", "edges", name, "--from", "user",
 			"--edge-type", kind, "--to", to, "--columns", "src,type,dst,time,properties", "--header")
 	}
 	if edges := copied.sortedEdges(); edges != s.sortedEdges() || strings.Contains(edges, "user:1000001,") {
 		t.Error("the imported export differs from the visible edges")
 	}
-	liana(importArgs(s.addr, writeTempFile(t, "1000001,5\n"))...).expect(t, exitFailed, "line 1", "hidden")
+	liana(importArgs(s.Addr, writeTempFile(t, "1000001,5\n"))...).expect(t, exitFailed, "line 1", "hidden")
 
 	// At one edge per second, these jobs outlast the test.
 	s.Kill()
-	s.flags = append(s.flags, "--config", writeTempFile(t, "storage: {job_edges_per_second: 1}\n"))
-	s.start()
+	s.Flags = append(s.Flags, "--config", writeTempFile(t, "storage: {job_edges_per_second: 1}\n"))
+	s.Restart(t)
 	s.run("vertex unhide user:1000002")
 	s.run("vertex hide user:1000003")
 	s.run("vertex delete user:1000004")
 	backups := t.TempDir()
-	wantOutput(t, 0, "clean\n", "--addr", s.addr, "check")
-	wantOutput(t, 0, "clean\n", "--addr", s.addr, "check", "--repair")
-	wantOutput(t, 0, "note:1,views,,100,", "--addr", s.addr, "export", "counters")
+	wantOutput(t, 0, "clean\n", "--addr", s.Addr, "check")
+	wantOutput(t, 0, "clean\n", "--addr", s.Addr, "check", "--repair")
+	wantOutput(t, 0, "note:1,views,,100,", "--addr", s.Addr, "export", "counters")
 	s.run("backup create " + backups)
 	wantOutput(t, 0, "clean\n", "backup", "verify", backups)
 	for _, state := range []string{"unhiding", "hiding", "deleting"} {
-		wantOutput(t, 0, state, "--addr", s.addr, "vertex", "jobs")
+		wantOutput(t, 0, state, "--addr", s.Addr, "vertex", "jobs")
 	}
 
 	// A backup includes hidden edges, and unfinished vertex jobs complete after it is restored.
-	wantOutput(t, 0, "", "--addr", copied.addr, "restore", backups, "--yes", "--overwrite-other-cluster")
+	wantOutput(t, 0, "", "--addr", copied.Addr, "restore", backups, "--yes", "--overwrite-other-cluster")
 	copied.run("vertex unhide user:1000001 --wait")
 	poll.Until(t, "the vertex jobs finish", func() bool {
 		return !strings.Contains(copied.run("vertex jobs"), "user:")
@@ -238,5 +238,5 @@ func TestToolsHandleEverySchemaOptionAndVertexState(t *testing.T) {
 			t.Errorf("user %d has %q friends, want %q", base+1+user, got, want)
 		}
 	}
-	wantOutput(t, 0, "clean\n", "--addr", copied.addr, "check")
+	wantOutput(t, 0, "clean\n", "--addr", copied.Addr, "check")
 }

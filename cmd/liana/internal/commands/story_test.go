@@ -375,10 +375,9 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	broker := kafkatest.Shared(t)
 	app := &likingApp{t: t, shards: shards, rng: rand.New(rand.NewPCG(1, 2)), want: sinktest.NewData()}
 	app.fillTables()
-	first := startLianad(t, "--replication", "3")
-	nodes := []*lianadProcess{first, startLianad(t, "--join", first.peer), startLianad(t, "--join", first.peer)}
-	awaitThreeVoters(t, first)
-	addrs := nodes[0].addr + "," + nodes[1].addr + "," + nodes[2].addr
+	nodes := startThreeNodes(t)
+	first := nodes[0]
+	addrs := nodes[0].Addr + "," + nodes[1].Addr + "," + nodes[2].Addr
 	location := t.TempDir()
 
 	keyFiles := map[string]string{}
@@ -389,7 +388,7 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	for _, node := range nodes {
 		node.retry("auth list") // Each node must know the keys.
 	}
-	conn := &cli.Conn{Addr: nodes[1].addr, Timeout: time.Minute}
+	conn := &cli.Conn{Addr: nodes[1].Addr, Timeout: time.Minute}
 	defer conn.Close()
 	app.liana = lianav1.NewGraphClient(conn)
 
@@ -550,7 +549,7 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	replacement := startLianad(t)
 	replacement.WaitReady(t)
 	replacement.run("restore " + location + " --yes --temp-dir " + t.TempDir())
-	liana(migrate("follow", "--addr", replacement.addr)...).expect(t, 1, "were cut over")
+	liana(migrate("follow", "--addr", replacement.Addr)...).expect(t, 1, "were cut over")
 	app.awaitModel(replacement)
 	replacement.retry("check")
 }

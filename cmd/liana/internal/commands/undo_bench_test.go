@@ -42,11 +42,11 @@ func BenchmarkUndo(b *testing.B) {
 	s.run("import edges --edge-type follow --from user --to user --columns src,dst,time_s " +
 		writeTempFile(b, follows.String()))
 
-	archiveOnce(b, s.addr, location)
-	service := startFollower(b, "backup", "run", location, "--addr", s.addr, "--max-changes", "1000000000000")
+	archiveOnce(b, s.Addr, location)
+	service := startFollower(b, "backup", "run", location, "--addr", s.Addr, "--max-changes", "1000000000000")
 	writeLikes(b, s, total/4, next)
 	service.signal(syscall.SIGTERM)
-	archiveOnce(b, s.addr, location)
+	archiveOnce(b, s.Addr, location)
 
 	// Each run deletes other users, because the history supplies what an undo has added without the backup.
 	var one []float64
@@ -88,7 +88,7 @@ func measureUndo(b *testing.B, s *lianadProcess, location string, first, n int) 
 		return err == nil && len(jobs.Vertices) == 0
 	})
 
-	args := fmt.Sprintf("undo vertex %s --after %d --yes -o json --addr %s", location, after, s.addr)
+	args := fmt.Sprintf("undo vertex %s --after %d --yes -o json --addr %s", location, after, s.Addr)
 	cmd := exec.Command(testenv.Binary(b, "liana"), strings.Fields(args)...)
 	cmd.Stderr = b.Output()
 	start := time.Now()

@@ -50,7 +50,7 @@ func TestUndoGuide(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	shell := exec.CommandContext(ctx, "sh", "-ec", script.String())
-	shell.Dir, shell.Env, shell.Stdout, shell.Stderr = dir, append(os.Environ(), "LIANA_ADDR="+s.addr), log, log
+	shell.Dir, shell.Env, shell.Stdout, shell.Stderr = dir, append(os.Environ(), "LIANA_ADDR="+s.Addr), log, log
 	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := shell.Start(); err != nil {
 		t.Fatal(err)

@@ -268,7 +268,7 @@ func TestUndoOfDropKnowsErasureOfUnknownID(t *testing.T) {
 	s.do("schema put --yes %s", writeTempFile(t, withoutUsers))
 	s.do("schema put --yes %s", writeTempFile(t, stringFollowSchema))
 
-	client := lianav1.NewGraphClient((&lianadProcess{t: t, addr: s.Info().GRPCAddr}).dial())
+	client := lianav1.NewGraphClient(dialNode(t, s.Info().GRPCAddr))
 	erase := &lianav1.DeleteVertexRequest{Vertex: &lianav1.Vertex{Type: "user", Id: "a"}}
 	if _, err := client.DeleteVertex(t.Context(), erase); err != nil {
 		t.Fatal(err)
@@ -536,7 +536,7 @@ func TestUndoReadsOnlyNeededBlocks(t *testing.T) {
 			Properties: map[string]string{"n": fmt.Sprintf("%0900d", user)},
 		})
 	}
-	conn := (&lianadProcess{t: t, addr: s.Info().GRPCAddr}).dial()
+	conn := dialNode(t, s.Info().GRPCAddr)
 	if resp, err := lianav1.NewGraphClient(conn).MutateEdges(t.Context(), req); err != nil || len(resp.Errors) > 0 {
 		t.Fatal(err, resp.GetErrors())
 	}

@@ -184,7 +184,7 @@ func runUndo(s *lianadProcess, line string) (info undoInfo) {
 func startBackups(t *testing.T, s *lianadProcess) string {
 	location := t.TempDir()
 	s.run("backup create " + location)
-	startArchiver(t, s.addr, location)
+	startArchiver(t, s.Addr, location)
 	return location
 }
 
@@ -200,7 +200,7 @@ func TestUndoVertexMatchesModel(t *testing.T) {
 	m.write(60)
 	s.run("cluster split 0")
 	s.Kill()
-	s.start()
+	s.Restart(t)
 	s.retry("check")
 	s.retry("backup create " + location) // This backup is too new.
 	m.write(60)
@@ -367,7 +367,7 @@ func TestUndoKeepsConcurrentWrites(t *testing.T) {
 		Type:     "like",
 		Dir:      graph.In,
 	}
-	out, err := undoWithRace(t, s.addr, location, target, func() {
+	out, err := undoWithRace(t, s.Addr, location, target, func() {
 		for _, user := range []int{1, 2, likes - 1, likes - 2} {
 			s.run(fmt.Sprintf("edge add user:%d like note:7 --time 1750000000000ms --prop k=v", user))
 			key := modelKey(fmt.Sprint("user:", user), "like", "note:7")
@@ -396,7 +396,7 @@ func TestUndoReportsBadInput(t *testing.T) {
 	location := startBackups(t, s)
 	s.run("vertex delete note:7 --wait")
 	run := func(kind, args string) result {
-		return liana(strings.Fields(fmt.Sprintf("--addr %s undo %s %s %s", s.addr, kind, location, args))...)
+		return liana(strings.Fields(fmt.Sprintf("--addr %s undo %s %s %s", s.Addr, kind, location, args))...)
 	}
 	run("vertex", "note:7").expect(t, exitUsage, "add --yes")
 	run("vertex", "note:7 --yes --through +1h").expect(t, exitUsage, "--through")
@@ -417,7 +417,7 @@ func TestUndoReportsBadInput(t *testing.T) {
 	run("deletes", "like --yes --after -1m --through -1h").expect(t, exitUsage, "--after")
 	other := startLianad(t)
 	other.WaitReady(t)
-	run("vertex", "note:7 --yes --addr "+other.addr).expect(t, exitFailed, "no backup of cluster")
+	run("vertex", "note:7 --yes --addr "+other.Addr).expect(t, exitFailed, "no backup of cluster")
 	if edges := exportedData(s).Edges; len(edges) > 0 {
 		t.Errorf("a failed undo wrote %v", edges)
 	}
@@ -461,12 +461,12 @@ func TestUndoNeedsCompleteHistory(t *testing.T) {
 	copyLocation(t, location, second)
 	m.deleteStar()
 	mistake := time.Now().UnixMicro()
-	archiveOnce(t, s.addr, location)
+	archiveOnce(t, s.Addr, location)
 	m.write(10)
-	archiveOnce(t, s.addr, location)
+	archiveOnce(t, s.Addr, location)
 	segment := newestSegment(location)
 	segmentEnd := time.Now().UnixMicro()
-	stopArchiver := startArchiver(t, s.addr, location)
+	stopArchiver := startArchiver(t, s.Addr, location)
 	m.write(60)
 	s.run("cluster split 0")
 	m.write(30)
@@ -492,14 +492,14 @@ func TestUndoNeedsCompleteHistory(t *testing.T) {
 	}
 	poll.Until(t, "the change log no longer reaches the mistake", func() bool {
 		flood()
-		archiveOnce(t, s.addr, second)
+		archiveOnce(t, s.Addr, second)
 		awaitArchive(t, location, time.Now())
 		return trimmedAfter(segmentEnd)
 	})
 	stopArchiver()
 	stopped := time.Now().UnixMicro()
 	m.write(30) // Only the change log has these writes.
-	undoAttempt := strings.Fields("--addr " + s.addr + " undo " + line + " --yes")
+	undoAttempt := strings.Fields("--addr " + s.Addr + " undo " + line + " --yes")
 	runUndo(s, line+" --dry-run")
 
 	t.Log("the longest chain is damaged, and the other one replaces it")

@@ -34,9 +34,9 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 			s.fill(n)
 			node := startLianad(t)
 			columns := []string{"--columns", "src=user_id,dst=post_id,time=created_at"}
-			verify := tableArgs(s, "verify", node.addr, columns...)
+			verify := tableArgs(s, "verify", node.Addr, columns...)
 			liana(append(verify, "--samples", "40")...).expect(t, exitFaults) // Nothing has been imported yet.
-			mustRun(t, tableArgs(s, "import", node.addr,
+			mustRun(t, tableArgs(s, "import", node.Addr,
 				append(columns, "--progress-file", filepath.Join(t.TempDir(), "p"))...)...)
 			out := mustRun(t, verify...)
 			if !strings.Contains(out, "no differences") || !strings.Contains(out, " 100 edge counts") {
@@ -79,7 +79,6 @@ func TestVerifyTableFindsEachDifference(t *testing.T) {
 	}
 }
 
-//liana:race
 func TestVerifyRedis(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
@@ -90,18 +89,18 @@ func TestVerifyRedis(t *testing.T) {
 	s.run(lines...)
 	// With read replicas, each node would have all shards.
 	node := startLianad(t, "--replication", "1", "--read-replicas=0")
-	other := startLianad(t, "--join", node.peer, "--read-replicas=0")
+	other := startLianad(t, "--join", node.Peer(), "--read-replicas=0")
 	poll.Until(t, "no node has all shards", func() bool {
 		node.run("cluster rebalance")
 		partial := func(addr string) bool {
 			r := liana("status", "--addr", addr, "-o", "json")
 			return r.code == 0 && strings.Count(r.stdout, `"applied"`) <= 3
 		}
-		return partial(node.addr) && partial(other.addr)
+		return partial(node.Addr) && partial(other.Addr)
 	})
 	keys := []string{"--set", "likes:{user}=user:like:note", "--counter", "views:{note}=note:views"}
-	mustRun(t, redisArgs(t, "import", s, node.addr, keys...)...)
-	verify := redisArgs(t, "verify", s, node.addr, keys...)
+	mustRun(t, redisArgs(t, "import", s, node.Addr, keys...)...)
+	verify := redisArgs(t, "verify", s, node.Addr, keys...)
 	if v := verifyJSON(t, 0, append(verify, "--full")...); v.SourceEdges != 2000 || v.LianaEdges != 2000 ||
 		v.Counters != 1000 {
 		t.Errorf("got %+v", v)

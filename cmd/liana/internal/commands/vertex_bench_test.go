@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -19,9 +20,12 @@ import (
 // the same likes. It uses three nodes with LIANA_SHARDS shards, and takes about a minute on two cores.
 func BenchmarkModeration(b *testing.B) {
 	const accounts, likesEach, notes = 10_000, 10, 20_000
-	first := startLianad(b, "--replication", "3", "--shards", cmp.Or(os.Getenv("LIANA_SHARDS"), "1"))
-	nodes := []*lianadProcess{first, startLianad(b, "--join", first.peer), startLianad(b, "--join", first.peer)}
-	awaitThreeVoters(b, first)
+	shards, err := strconv.Atoi(cmp.Or(os.Getenv("LIANA_SHARDS"), "1"))
+	if err != nil {
+		b.Fatalf("LIANA_SHARDS: %v", err)
+	}
+	nodes := startThreeNodesWithShards(b, shards)
+	first := nodes[0]
 	client := lianav1.NewGraphClient(first.dial())
 
 	rng := rand.New(rand.NewPCG(1, 1))

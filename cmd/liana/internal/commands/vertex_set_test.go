@@ -41,7 +41,7 @@ func TestSetOfVerticesFromHideToUndo(t *testing.T) {
 			{"user:" + bot, "friend", "user:fan"},
 			{"user:fan", "like", "user:" + bot},
 		} {
-			mustRun(t, slices.Concat([]string{"edge", "add", "--addr", s.addr, "--prop", "k=" + edge[1]}, edge)...)
+			mustRun(t, slices.Concat([]string{"edge", "add", "--addr", s.Addr, "--prop", "k=" + edge[1]}, edge)...)
 		}
 	}
 	s.run("edge add user:fan like note:1")
@@ -126,7 +126,7 @@ func TestClearOfPeriodAndItsUndo(t *testing.T) {
 	}
 
 	for _, period := range []string{"--since 2024-01-02 --until 2024-01-02", "--since +1m", "--since="} {
-		r := liana(strings.Fields("edge clear note:1 like --in --addr " + s.addr + " " + period)...)
+		r := liana(strings.Fields("edge clear note:1 like --in --addr " + s.Addr + " " + period)...)
 		if r.code == 0 || !strings.Contains(r.stderr, "since") {
 			t.Errorf("%s: got %+v, want an error about the bound", period, r)
 		}

@@ -199,7 +199,7 @@ func (x *indexer) follow(addr string, lines int, more ...string) {
 // A consumer that crashes repeatedly under concurrent writes still ends up with an exact copy.
 func TestCrashingConsumerBuildsExactIndex(t *testing.T) {
 	s := startLianad(t)
-	conn, err := grpc.NewClient(s.addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient(s.Addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -245,11 +245,11 @@ func TestCrashingConsumerBuildsExactIndex(t *testing.T) {
 		if n > 5 && x.token == "" {
 			lines = 3000
 		}
-		x.follow(s.addr, lines)
+		x.follow(s.Addr, lines)
 	}
 	close(stop)
 	writing.Wait()
-	x.follow(s.addr, 1<<30, "--until-caught-up")
+	x.follow(s.Addr, 1<<30, "--until-caught-up")
 	if !maps.Equal(x.committed, want) {
 		t.Errorf("the index (%d likes) differs from the model (%d likes)", len(x.committed), len(want))
 	}
@@ -262,7 +262,7 @@ func TestInterruptedSnapshotRestarts(t *testing.T) {
 	s.run("edge add user:2 like note:7")
 	file := filepath.Join(t.TempDir(), "token")
 	x := &indexer{t: t, linesLeft: 1, pending: map[string]bool{}}
-	args := []string{"watch", "--addr", s.addr, "--start=snapshot", "--progress-file", file,
+	args := []string{"watch", "--addr", s.Addr, "--start=snapshot", "--progress-file", file,
 		"-o", "json", "--until-caught-up"}
 	Run(t.Context(), args, Config{Stdin: strings.NewReader(""), Stdout: x, Stderr: t.Output()})
 	if len(x.pending) != 1 {

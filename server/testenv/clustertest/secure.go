@@ -17,7 +17,7 @@ import (
 
 // secure creates the cluster's certificates and its admin key, and returns the configuration that
 // uses them.
-func (c *Cluster) secure(t testing.TB) string {
+func (c *Credentials) secure(t testing.TB) string {
 	t.Helper()
 	ca, caKey, caFile := newCA(t)
 	_, key, certFile := issue(t, &x509.Certificate{
