@@ -14,9 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
@@ -24,6 +22,7 @@ import (
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/simtest"
 	"github.com/lianadb/liana/server/testenv"
 	"github.com/lianadb/liana/server/testenv/redistest"
 )
@@ -55,15 +54,10 @@ func startFeedNode(t testing.TB, configure func(*node.Config)) feedNode {
 		cfg.Shards, cfg.Schema = 4, testenv.WriteFile(t, "schema.yaml", feedSchema)
 	}
 	n := startNode(t, cfg)
-	conn, err := grpc.NewClient(n.Info().GRPCAddr, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { conn.Close() })
 	if _, err := n.WaitJoined(testContext(t)); err != nil {
 		t.Fatal(err)
 	}
-	return feedNode{n, pb.NewGraphClient(conn), pb.NewCountersClient(conn)}
+	return connect(t, n)
 }
 
 // untilSuccess repeats call while nodes start, leaders move or caches fill.
@@ -300,12 +294,28 @@ type tripCounter struct {
 // the class READ, empty read options and the tag of the schema revision.
 var mergedLookupPrefix = []byte{0x10, 0x01, 0x2a, 0x00, 0xe0, 0x03}
 
-func (c *tripCounter) dial(ctx context.Context, addr string) (net.Conn, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
-	if err != nil {
-		return nil, err
+// wrap implements simtest.Machine.WrapDial.
+func (c *tripCounter) wrap(simulated simtest.DialFunc) simtest.DialFunc {
+	dial := withRealRedis(c.redis)(simulated)
+	return func(ctx context.Context, addr string) (net.Conn, error) {
+		conn, err := dial(ctx, addr)
+		if err != nil {
+			return nil, err
+		}
+		return &countedConn{Conn: conn, counter: c, addr: addr}, nil
 	}
-	return &countedConn{Conn: conn, counter: c, addr: addr}, nil
+}
+
+// withRealRedis lets a simulated node reach a Redis server. The fake clock stands still until each reply arrives.
+func withRealRedis(redis string) func(simtest.DialFunc) simtest.DialFunc {
+	return func(simulated simtest.DialFunc) simtest.DialFunc {
+		return func(ctx context.Context, addr string) (net.Conn, error) {
+			if addr == redis {
+				return net.Dial("tcp", addr)
+			}
+			return simulated(ctx, addr)
+		}
+	}
 }
 
 // reset starts a new count and returns the previous one.
@@ -346,20 +356,21 @@ func (c *countedConn) Write(b []byte) (int, error) {
 
 func TestGetVerticesInACluster(t *testing.T) {
 	counter := &tripCounter{redis: redistest.Start(t).Addr}
-	nodes := []feedNode{startFeedNode(t, func(c *node.Config) {
-		c.Cluster.Replication = 3
-		c.Redis.Addrs = counter.redis
-	})}
-	for range 2 {
-		nodes = append(nodes, startFeedNode(t, func(c *node.Config) {
-			c.Cluster.Join = nodes[0].Info().PeerAddr
-			c.Redis.Addrs = counter.redis
-		}))
-	}
+	simulate(t, func(t *testing.T, c *simCluster) { testGetVerticesInACluster(t, c, counter) })
+}
+
+func testGetVerticesInACluster(t *testing.T, c *simCluster, counter *tripCounter) {
+	nodes := c.startVoters(func(m *simtest.Machine) {
+		m.Config.Redis.Addrs = counter.redis
+		m.WrapDial = withRealRedis(counter.redis)
+	})
 	gateway := func(redis string) feedNode {
-		return startFeedNode(t, func(c *node.Config) {
-			c.Cluster.Join, c.Cluster.Roles, c.Host.Dial = nodes[0].Info().PeerAddr, node.RoleGateway, counter.dial
-			c.Redis.Addrs, c.Cache.MemoryPercent, c.Cache.RedisTimeout = redis, 0, 250*time.Millisecond
+		return c.add(func(m *simtest.Machine) {
+			m.Config.Cluster.Roles = node.RoleGateway
+			m.Config.Redis.Addrs = redis
+			m.Config.Cache.MemoryPercent = 0
+			m.Config.Cache.RedisTimeout = testenv.RedisTimeout
+			m.WrapDial = counter.wrap
 		})
 	}
 	uncached, cached, m := gateway(""), gateway(counter.redis), newFeedModel()
@@ -417,14 +428,12 @@ func TestGetVerticesInACluster(t *testing.T) {
 
 // Writes of other users must not make a session's feed pages depend on the leader.
 func TestSessionReadsStayOnTheReceivingNode(t *testing.T) {
-	t.Parallel()
+	simulate(t, testSessionReadsStayOnTheReceivingNode)
+}
+
+func testSessionReadsStayOnTheReceivingNode(t *testing.T, c *simCluster) {
 	counter := new(tripCounter)
-	nodes := []feedNode{startFeedNode(t, func(c *node.Config) { c.Cluster.Replication, c.Host.Dial = 3, counter.dial })}
-	for range 2 {
-		nodes = append(nodes, startFeedNode(t, func(c *node.Config) {
-			c.Cluster.Join, c.Host.Dial = nodes[0].Info().PeerAddr, counter.dial
-		}))
-	}
+	nodes := c.startVoters(func(m *simtest.Machine) { m.WrapDial = counter.wrap })
 	m := newFeedModel()
 	for _, n := range nodes {
 		m.write(t, n)

@@ -15,18 +15,19 @@ import (
 	"github.com/lianadb/liana/graph"
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/simtest"
 )
 
-// startReplicatedNodes returns three ready nodes that each have a replica of every shard.
-func startReplicatedNodes(t testing.TB, configure func(*node.Config)) []feedNode {
-	nodes := []feedNode{startFeedNode(t, func(c *node.Config) { configure(c); c.Cluster.Replication = 3 })}
+// startReplicatedNodes is like simCluster.startVoters, but uses the real clock.
+func startReplicatedNodes(b *testing.B, configure func(*node.Config)) []feedNode {
+	nodes := []feedNode{startFeedNode(b, func(c *node.Config) { configure(c); c.Cluster.Replication = 3 })}
 	for range 2 {
 		join := nodes[0].Info().PeerAddr
-		nodes = append(nodes, startFeedNode(t, func(c *node.Config) { configure(c); c.Cluster.Join = join }))
+		nodes = append(nodes, startFeedNode(b, func(c *node.Config) { configure(c); c.Cluster.Join = join }))
 	}
 	for _, n := range nodes {
-		if err := n.WaitReady(testContext(t)); err != nil {
-			t.Fatal(err)
+		if err := n.WaitReady(testContext(b)); err != nil {
+			b.Fatal(err)
 		}
 	}
 	return nodes
@@ -62,10 +63,14 @@ func (c *waitCounter) Write(line []byte) (int, error) {
 
 // The followers of an idle shard learn of a commit tens of milliseconds after the leader.
 func TestReadAfterWriteDoesNotWaitForAFollower(t *testing.T) {
-	t.Parallel()
+	simulate(t, testReadAfterWriteDoesNotWaitForAFollower)
+}
+
+func testReadAfterWriteDoesNotWaitForAFollower(t *testing.T, c *simCluster) {
 	var counter waitCounter
-	nodes := startReplicatedNodes(t, func(c *node.Config) {
-		c.SlowCallThreshold, c.Host.Logger = time.Nanosecond, slog.New(slog.NewTextHandler(&counter, nil))
+	nodes := c.startVoters(func(m *simtest.Machine) {
+		m.Config.SlowCallThreshold = time.Nanosecond
+		m.Config.Host.Logger = slog.New(slog.NewTextHandler(&counter, nil))
 	})
 	untilSuccess(t, func() error { // A read may wait on a former leader while leaders move.
 		counter.calls.Store(0)
@@ -83,8 +88,10 @@ func TestReadAfterWriteDoesNotWaitForAFollower(t *testing.T) {
 				return err
 			}
 		}
-		if calls, waits := counter.calls.Load(), counter.waits.Load(); calls < 60 || waits > 0 {
-			return fmt.Errorf("%d of %d calls waited for a replica, want 0 of 60", waits, calls)
+
+		// The log has every write. It omits a read that takes no time on the fake clock, but that has not waited.
+		if calls, waits := counter.calls.Load(), counter.waits.Load(); calls < 30 || waits > 0 {
+			return fmt.Errorf("%d of %d calls waited for a replica, want 0 of at least 30", waits, calls)
 		}
 		return nil
 	})
@@ -130,8 +137,11 @@ func BenchmarkIdleCluster(b *testing.B) {
 
 // Exactly one node must claim each write, and the hint must let a client compute the slot.
 func TestOnlyTheLeaderSendsAWriteHint(t *testing.T) {
-	t.Parallel()
-	nodes := startReplicatedNodes(t, func(*node.Config) {})
+	simulate(t, testOnlyTheLeaderSendsAWriteHint)
+}
+
+func testOnlyTheLeaderSendsAWriteHint(t *testing.T, c *simCluster) {
+	nodes := c.startVoters(nil)
 	untilSuccess(t, func() error { // Leaders may move between two calls.
 		for range 10 {
 			like, hints := randomLike(), 0

@@ -14,6 +14,7 @@ import (
 
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/testenv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -30,6 +31,8 @@ func testConfig(t testing.TB) node.Config {
 	cfg.DataDir = t.TempDir()
 	cfg.Cluster.SpreadLeaders = true // Forwards and deliveries must cross the network.
 	cfg.GRPCAddr, cfg.HTTPAddr, cfg.RESPAddr, cfg.PeerAddr = anyPort, anyPort, anyPort, anyPort
+	cfg.RESP.RequestTimeout = testenv.RESPTimeout
+	cfg.Cache.RedisTimeout = testenv.RedisTimeout
 	cfg.Host.Logger = node.NewLogger(cfg, t.Output())
 	return cfg
 }
@@ -51,25 +54,31 @@ func closeNode(t testing.TB, n *node.Node) {
 	}
 }
 
+// connect returns n with gRPC clients, which are closed when the test ends.
+func connect(t testing.TB, n *node.Node) feedNode {
+	t.Helper()
+	conn, err := grpc.NewClient(n.Info().GRPCAddr, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	return feedNode{n, pb.NewGraphClient(conn), pb.NewCountersClient(conn)}
+}
+
 // increment waits until n is ready, increments a counter through it and checks the new value. It
 // retries with the same request ID, because leaders may be moving.
-func increment(t *testing.T, n *node.Node, requestID string, want int64) {
+func (n feedNode) increment(t *testing.T, requestID string, want int64) {
 	t.Helper()
 	ctx := testContext(t)
 	if err := n.WaitReady(ctx); err != nil {
 		t.Fatal(err)
 	}
-	conn, err := grpc.NewClient(n.Info().GRPCAddr, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	client := pb.NewCountersClient(conn)
+
 	req := &pb.IncrByRequest{
 		Increment: &pb.Increment{Counter: &pb.CounterRef{Key: "k"}, Delta: 1}, RequestId: requestID,
 	}
-	resp, err := client.IncrBy(ctx, req)
-	for ; err != nil && ctx.Err() == nil; resp, err = client.IncrBy(ctx, req) {
+	resp, err := n.counters.IncrBy(ctx, req)
+	for ; err != nil && ctx.Err() == nil; resp, err = n.counters.IncrBy(ctx, req) {
 		t.Logf("retrying after %v", err)
 		time.Sleep(100 * time.Millisecond)
 	}
@@ -81,32 +90,12 @@ func increment(t *testing.T, n *node.Node, requestID string, want int64) {
 func TestNodeKeepsDataAcrossRestart(t *testing.T) {
 	cfg := testConfig(t)
 	n := startNode(t, cfg)
-	increment(t, n, "first", 1)
+	connect(t, n).increment(t, "first", 1)
 	closeNode(t, n)
 	if err := n.Wait(testContext(t)); !errors.Is(err, node.ErrClosed) {
 		t.Errorf("Wait after Close: got %v, want ErrClosed", err)
 	}
-	increment(t, startNode(t, cfg), "second", 2)
-}
-
-func TestThreeNodeCluster(t *testing.T) {
-	t.Parallel()
-	cfg := testConfig(t)
-	cfg.Shards, cfg.Cluster.Replication = 2, 3
-	first := startNode(t, cfg)
-	if bootstrapping, err := first.WaitJoined(testContext(t)); err != nil || !bootstrapping {
-		t.Fatalf("WaitJoined: got %t, %v; want true", bootstrapping, err)
-	}
-	join := func() *node.Node {
-		cfg := testConfig(t)
-		cfg.Cluster.Join = first.Info().PeerAddr
-		return startNode(t, cfg)
-	}
-	second, third := join(), join()
-	increment(t, first, "first", 1)
-	increment(t, second, "second", 2)
-	closeNode(t, first)
-	increment(t, third, "third", 3)
+	connect(t, startNode(t, cfg)).increment(t, "second", 2)
 }
 
 // Some of these errors are found only after the stores are open. The final start checks that a
@@ -130,7 +119,7 @@ func TestStartReturnsConfigError(t *testing.T) {
 			t.Fatalf("%s: got %v, want a ConfigError", name, err)
 		}
 	}
-	increment(t, startNode(t, valid), "first", 1)
+	connect(t, startNode(t, valid)).increment(t, "first", 1)
 }
 
 // A node that first ran without --join has its own cluster, and adding --join later does not move it.

@@ -22,6 +22,7 @@ import (
 	pb "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/lianatest"
 	"github.com/lianadb/liana/server/node"
+	"github.com/lianadb/liana/server/simtest"
 )
 
 // callForToken sends a request in JSON form to a unary or streaming method, and returns the token of
@@ -125,29 +126,24 @@ func TestResponseTokensCoverRequestTokens(t *testing.T) {
 // Concurrent calls of one session rotate over three nodes. The session must see each of its likes,
 // and end with a token that followers and caches can serve.
 func TestConcurrentSessionOnThreeNodes(t *testing.T) {
-	t.Parallel()
-	ctx, cfg := testContext(t), testConfig(t)
+	simtest.Run(t, testConcurrentSessionOnThreeNodes)
+}
+
+func testConcurrentSessionOnThreeNodes(t *testing.T, cluster *simtest.Cluster) {
+	ctx := testContext(t)
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	cfg.Shards, cfg.Cluster.Replication = 3, 3
-	nodes := []*node.Node{startNode(t, cfg)}
-	for range 2 {
-		cfg := testConfig(t)
-		cfg.Cluster.Join = nodes[0].Info().PeerAddr
-		nodes = append(nodes, startNode(t, cfg))
-	}
-	var addrs []string
-	for _, n := range nodes {
-		must(n.WaitReady(ctx))
-		addrs = append(addrs, n.Info().GRPCAddr)
-	}
-	c, err := client.New(client.Config{Addrs: addrs})
-	must(err)
-	defer c.Close()
+	c := cluster.Client(cluster.Start(3, func(i int, cfg *node.Config) {
+		if i == 0 {
+			cfg.Shards = 3
+		}
+		cfg.Cluster.SpreadLeaders = true
+		cfg.Host.Logger = node.NewLogger(*cfg, t.Output())
+	})...)
 	session, likes := c.Session(""), client.List{Type: "like", Incoming: true}
 	notes := make([]client.Vertex, 120)
 	var group errgroup.Group

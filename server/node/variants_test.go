@@ -371,7 +371,7 @@ func TestDestinationTypesThroughCachedGateway(t *testing.T) {
 	cfg.Redis.Addrs = redis.Addr
 	gateway := testConfig(t)
 	gateway.Cluster.Join, gateway.Cluster.Roles = m.start(cfg).Info().PeerAddr, node.RoleGateway
-	gateway.Redis, gateway.Cache.RedisTimeout = cfg.Redis, 250*time.Millisecond
+	gateway.Redis = cfg.Redis
 	m.start(gateway)
 	m.fill()
 	warm := func(user int) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -24,11 +25,16 @@ type Machine struct {
 	Config node.Config
 	// Log, if non-nil, receives the log of the next process.
 	Log io.Writer
+	// WrapDial, if non-nil, lets a test observe or redirect the connections that the next process opens.
+	WrapDial func(DialFunc) DialFunc
 
 	cluster     *Cluster
 	clockOffset atomic.Int64
 	process     atomic.Pointer[Process]
 }
+
+// DialFunc opens a connection to a host:port address.
+type DialFunc = func(ctx context.Context, addr string) (net.Conn, error)
 
 func newMachine(c *Cluster, name string) *Machine {
 	cfg := node.DefaultConfig()
@@ -95,6 +101,9 @@ func (m *Machine) Start() *Process {
 	cfg.DataDir, cfg.Host.FS = d.workDir, d.fs()
 	cfg.Host.Listen = p.endpoint.listen
 	cfg.Host.Dial = p.endpoint.dial
+	if m.WrapDial != nil {
+		cfg.Host.Dial = m.WrapDial(p.endpoint.dial)
+	}
 	cfg.Host.DialKafka = p.endpoint.dial
 	cfg.Host.Clock = m.clock()
 	if cfg.Host.DiskFree == nil {
