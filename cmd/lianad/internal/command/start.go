@@ -8,7 +8,9 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"os/exec"
 	"os/signal"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -185,15 +187,28 @@ func printHints(w io.Writer, info node.Info, useTLS bool) {
 		return
 	}
 
-	addrFlag := ""
-	if info.GRPCAddr != node.DefaultConfig().GRPCAddr {
-		addrFlag = " --addr " + info.GRPCAddr
+	if cli := findCLI(); cli != "" {
+		addrFlag := ""
+		if info.GRPCAddr != node.DefaultConfig().GRPCAddr {
+			addrFlag = " --addr " + info.GRPCAddr
+		}
+		fmt.Fprintf(w, `
+  Try:     %[1]s edge add user:42 like note:7%[2]s
+           %[1]s edge list note:7 like --in%[2]s`, cli, addrFlag)
 	}
-	fmt.Fprintf(w, `
-  Try:     liana edge add user:42 like note:7%[1]s
-           liana edge list note:7 like --in%[1]s
-  Console: http://%[2]s/console/
-`, addrFlag, info.HTTPAddr)
+	fmt.Fprintf(w, "\n  Console: http://%s/console/\n", info.HTTPAddr)
+}
+
+// findCLI returns the name by which the user can run the liana command, or "" if there is none. "make run" starts
+// the server before it has compiled that command.
+func findCLI() string {
+	dir, _ := filepath.Split(os.Args[0])
+	for _, name := range []string{dir + "liana", "liana"} {
+		if _, err := exec.LookPath(name); err == nil {
+			return name
+		}
+	}
+	return ""
 }
 
 // libraryLog logs the messages of gRPC and go-redis at debug level. Those messages report broken
