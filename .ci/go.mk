@@ -12,19 +12,19 @@ PLAIN := CGO_ENABLED=0 GOFLAGS='$(strip $(shell go env GOFLAGS) -trimpath -build
 RARE_GC := GOGC=400 GOMEMLIMIT=3GiB
 # By default, the race detector delays the exit of every process by one second.
 RACE  := CGO_ENABLED=1 GORACE='$(strip atexit_sleep_ms=0 $(GORACE))'
-# The flag -race also checks each use of unsafe, which is slow in Pebble. test-long keeps those checks.
-RACE_FLAGS := -race -trimpath -gcflags=all=-d=checkptr=0
+# All builds with the race detector also share their flags.
+RACE_FLAGS := -race -trimpath -buildvcs=false -gcflags=all=-dwarf=false
+# For a test, the compiler and the linker collect no garbage until they reach a limit. make lint runs go vet.
+TEST_BUILD := -toolexec 'env GOGC=off GOMEMLIMIT=1536MiB' -ldflags=-s -vet=off
 
 # These variables can be set on the command line.
 GOTEST     ?= go test
 TEST_FLAGS ?=
 
-# FULL_TEST runs tests without -short and without cached results. Some measure the memory of the liana
-# command, so they need the default settings of the garbage collector.
-SYSTEM_GOTEST ?= $(GOTEST)
+# FULL_TEST runs tests without -short and without cached results.
 ifdef LIANA_RACE_ALL
-FULL_GOTEST = $(RACE) $(SYSTEM_GOTEST) -race -trimpath
+FULL_GOTEST = $(RACE) $(GOTEST) $(RACE_FLAGS)
 else
-FULL_GOTEST = $(PLAIN) $(SYSTEM_GOTEST)
+FULL_GOTEST = $(PLAIN) $(GOTEST)
 endif
-FULL_TEST = GOGC= GOMEMLIMIT= $(FULL_GOTEST) -vet=off -count 1 -timeout 3h $(TEST_FLAGS)
+FULL_TEST = $(RARE_GC) $(FULL_GOTEST) $(TEST_BUILD) -count 1 -timeout 3h $(TEST_FLAGS)

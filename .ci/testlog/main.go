@@ -1,7 +1,6 @@
 // Command testlog makes CI fail if a test never runs.
 //
 //	testlog run LOG ARGS...     runs "go test ARGS..." and appends the result of each test to LOG
-//	testlog rest LOG ARGS...    is like run, but leaves out the tests that LOG shows to have passed in full
 //	testlog failures LOG        prints the start of the output of each test that failed
 //	testlog times LOG           prints the tests that took at least a second, the slowest last
 //	testlog check LOG FILES...  fails if a test was only ever skipped and none of FILES allows that
@@ -40,12 +39,10 @@ type event struct {
 func (e event) name() string { return strings.TrimPrefix(e.Package, module) + "." + e.Test }
 
 func main() {
-	err := errors.New("usage: testlog run|rest LOG ARGS... | testlog failures|times LOG | testlog check LOG FILES...")
+	err := errors.New("usage: testlog run LOG ARGS... | testlog failures|times LOG | testlog check LOG FILES...")
 	switch args := os.Args[1:]; {
 	case len(args) >= 2 && args[0] == "run":
 		err = run(args[1], args[2:])
-	case len(args) >= 2 && args[0] == "rest":
-		err = runRest(args[1], args[2:])
 	case len(args) == 2 && args[0] == "failures":
 		err = readLog(args[1], printFailure)
 	case len(args) == 2 && args[0] == "times":
@@ -76,27 +73,6 @@ func run(logPath string, args []string) error {
 	err = report(events, json.NewEncoder(log))
 	_, _ = io.Copy(io.Discard, events) // After an error, go test must still be able to finish.
 	return errors.Join(err, cmd.Wait(), log.Close())
-}
-
-// runRest runs the tests of the packages in args, except those that have passed without any skipped subtest.
-func runRest(logPath string, args []string) error {
-	incomplete := map[string]bool{}
-	err := readLog(logPath, func(e event) {
-		if slices.Contains(args, "./"+strings.TrimPrefix(e.Package, module)) {
-			test, _, _ := strings.Cut(e.Test, "/")
-			incomplete[test] = incomplete[test] || e.Action != "pass"
-		}
-	})
-	if err != nil {
-		return err
-	}
-	maps.DeleteFunc(incomplete, func(_ string, again bool) bool { return again })
-	passed := "^(" + strings.Join(slices.Sorted(maps.Keys(incomplete)), "|") + ")$"
-	if i := slices.Index(args, "-skip"); i >= 0 {
-		args[i+1] += "|" + passed
-		return run(logPath, args)
-	}
-	return run(logPath, append([]string{"-skip", passed}, args...))
 }
 
 // report prints what "go test" prints without -v, and writes the result of each test to log.

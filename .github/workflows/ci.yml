@@ -65,7 +65,7 @@ jobs:
             ${{ steps.java.outputs.home }}/.m2/repository
             ~/.cache
             ~/.npm
-      - run: .ci/run ${{ matrix.stage }}
+      - run: .ci/run --all ${{ matrix.stage }}
         env:
           LIANA_TEST_RESULTS: /tmp/results.json
       - uses: actions/upload-artifact@v4

@@ -210,7 +210,7 @@ func TestSourceRules(t *testing.T) {
 
 func TestSourceRulesInBenchmarks(t *testing.T) {
 	if testing.Short() {
-		t.Skip("this compiles lianabench; `make -C cmd/lianabench lint` runs it")
+		t.Skip("this compiles lianabench: run it without -short")
 	}
 	checkSourceRules(t, benchModule)
 }

@@ -27,8 +27,6 @@ func TestOverloadSharesOfPeak(t *testing.T) {
 
 // This is a smoke test by default. With LIANA_LONG, it also checks that the cluster withstands
 // overload.
-//
-//liana:alone
 func TestOverloadCommand(t *testing.T) {
 	binary := lianadBinary(t)
 	args := []string{"overload", "--lianad", binary}
