@@ -121,22 +121,23 @@ func TestLeadershipDoesNotFlapIfAllDisksAreSlow(t *testing.T) {
 
 // Only the state store is stuck. Heartbeats and log writes continue.
 func TestStalledStateStoreTransfersLeadership(t *testing.T) {
-	t.Parallel()
-	tc, _, state := newFaultyCluster(t, realStoreTimeout)
-	stopLoad := startLoad(tc)
-	defer stopLoad()
-	release := make(chan struct{})
-	state.set(func(s *faultyStore) { s.setWait = release })
-	tc.waitForOtherLeader()
-	st := tc.nodes[0].shards[1].Status()
-	if st.Fault != nil || !strings.Contains(st.DiskProblem, "applying") {
-		t.Errorf("got fault %v, disk problem %q; want only a stalled apply", st.Fault, st.DiskProblem)
-	}
-	state.set(func(s *faultyStore) { s.setWait = nil })
-	close(release)
-	stopLoad()
-	tc.waitForConvergence()
-	poll.Until(t, "the disk to recover", func() bool { return tc.nodes[0].node.DiskProblem() == "" })
+	withFakeClock(t, func(t *testing.T) {
+		tc, _, state := newFaultyCluster(t, realStoreTimeout)
+		stopLoad := startLoad(tc)
+		defer stopLoad()
+		release := make(chan struct{})
+		state.set(func(s *faultyStore) { s.setWait = release })
+		tc.waitForOtherLeader()
+		st := tc.nodes[0].shards[1].Status()
+		if st.Fault != nil || !strings.Contains(st.DiskProblem, "applying") {
+			t.Errorf("got fault %v, disk problem %q; want only a stalled apply", st.Fault, st.DiskProblem)
+		}
+		state.set(func(s *faultyStore) { s.setWait = nil })
+		close(release)
+		stopLoad()
+		tc.waitForConvergence()
+		poll.Until(t, "the disk to recover", func() bool { return tc.nodes[0].node.DiskProblem() == "" })
+	})
 }
 
 // An idle shard cannot detect a disk stall. It must transfer leadership when another local shard stalls.

@@ -338,257 +338,278 @@ func runSplitWithPowerLoss(t *testing.T, seed uint64) {
 // A new replica must not replay a log that contains a split, even after the leader restarts. Doing
 // so would overwrite the child's rows and create a child replica that is not a member.
 func TestReplicaAddedAfterSplitReceivesSnapshot(t *testing.T) {
-	t.Parallel()
-	for _, restarted := range []bool{false, true} {
-		tc := newSplitCluster(t, 1, 2)
-		for range 5 {
+	withFakeClock(t, func(t *testing.T) {
+		for _, restarted := range []bool{false, true} {
+			tc := newSplitCluster(t, 1, 2)
+			for range 5 {
+				tc.propose(1, "a")
+			}
+			tc.propose(1, "split")
+			tc.propose(childShard, "b")
+			if restarted {
+				tc.losePower(0, 1)
+			}
 			tc.propose(1, "a")
+			if first, _ := tc.leader().log.Bounds(); first != 1 {
+				t.Fatalf("setup: the log starts at %d, want 1", first)
+			}
+			r := tc.nodes[2]
+			tc.joinParent(r)
+			tc.propose(1, "a")
+			if got := tc.values(1)["a"]; got < 7 {
+				t.Errorf("a = %d, want 7 or more", got)
+			}
+			if got := r.shards[1].Status().SnapshotsInstalled; got != 1 {
+				t.Errorf("the new replica installed %d snapshots, want 1", got)
+			}
+			if got := r.replicas(); !slices.Equal(got, []uint32{1}) {
+				t.Errorf("the new node has shards %v, want [1]", got)
+			}
+			tc.losePower(2) // The new replica must also survive a restart.
+			tc.propose(1, "a")
+			tc.values(1)
 		}
-		tc.propose(1, "split")
-		tc.propose(childShard, "b")
-		if restarted {
-			tc.losePower(0, 1)
-		}
-		tc.propose(1, "a")
-		if first, _ := tc.leader().log.Bounds(); first != 1 {
-			t.Fatalf("setup: the log starts at %d, want 1", first)
-		}
-		r := tc.nodes[2]
-		tc.joinParent(r)
-		tc.propose(1, "a")
-		if got := tc.values(1)["a"]; got < 7 {
-			t.Errorf("a = %d, want 7 or more", got)
-		}
-		if got := r.shards[1].Status().SnapshotsInstalled; got != 1 {
-			t.Errorf("the new replica installed %d snapshots, want 1", got)
-		}
-		if got := r.replicas(); !slices.Equal(got, []uint32{1}) {
-			t.Errorf("the new node has shards %v, want [1]", got)
-		}
-		tc.losePower(2) // The new replica must also survive a restart.
-		tc.propose(1, "a")
-		tc.values(1)
-	}
+	})
 }
 
 // A new leader has a split in its log that it has not applied. Both its log and its state would
 // make a new replica replay the split, so it must send neither until it has caught up.
 func TestLeaderWithUnappliedSplitWithholdsOldData(t *testing.T) {
-	release, hang := make(chan struct{}), &faultyStore{prefix: []byte{1}}
-	tc := newSplitCluster(t, 1, 2, func(c *NodeConfig) {
-		withLongTimeouts(c)
-		if c.NodeID == "n2" {
-			hang.Store, c.State = c.State, hang
+	withFakeClock(t, func(t *testing.T) {
+		release, hang := make(chan struct{}), &faultyStore{prefix: []byte{1}}
+		tc := newSplitCluster(t, 1, 2, func(c *NodeConfig) {
+			withLongTimeouts(c)
+			if c.NodeID == "n2" {
+				hang.Store, c.State = c.State, hang
+			}
+		})
+		unblock := sync.OnceFunc(func() { close(release) })
+		defer unblock()
+		for range 5 {
+			tc.propose(1, "a")
 		}
-	})
-	unblock := sync.OnceFunc(func() { close(release) })
-	defer unblock()
-	for range 5 {
-		tc.propose(1, "a")
-	}
-	first, second, r := tc.nodes[0].shards[1], tc.nodes[1].shards[1], tc.nodes[2]
-	tc.open(r)
-	id, err := r.node.NewReplica(1)
-	tc.must(err)
-	tc.start(r, true)
-	tc.isolate(true, 3)
-	poll.Until(t, "n1 to lead and n2 to catch up", func() bool {
+		first, second, r := tc.nodes[0].shards[1], tc.nodes[1].shards[1], tc.nodes[2]
+		tc.open(r)
+		id, err := r.node.NewReplica(1)
+		tc.must(err)
+		tc.start(r, true)
+		tc.isolate(true, 3)
+		poll.Until(t, "n1 to lead and n2 to catch up", func() bool {
+			if second.proposer.openTerm.Load() != 0 {
+				_ = second.TransferLeadership(ctx(t), first.replica)
+			}
+			return first.proposer.openTerm.Load() != 0 &&
+				second.fsm.appliedIndex.Load() == first.fsm.appliedIndex.Load()
+		})
+		hang.set(func(f *faultyStore) { f.setWait = release })
+		_, err = first.Propose(ctx(t), []byte("split"))
+		tc.must(err)
+		tc.must(first.AddLearner(ctx(t), id))
+		poll.Until(t, "n2 to be elected", func() bool {
+			if second.raft().State() != raft.Leader {
+				_ = first.TransferLeadership(ctx(t), second.replica) // A transfer can time out on a busy machine.
+			}
+			return second.raft().State() == raft.Leader
+		})
+		tc.isolate(false, 3)
+		for range 40 { // Give the leader time to send something.
+			if _, last := r.shards[1].log.Bounds(); last > 0 || r.shards[1].Status().SnapshotsInstalled > 0 {
+				t.Fatalf("the new replica received %d entries and %d snapshots, want none",
+					last, r.shards[1].Status().SnapshotsInstalled)
+			}
+			time.Sleep(20 * time.Millisecond)
+		}
 		if second.proposer.openTerm.Load() != 0 {
-			_ = second.TransferLeadership(ctx(t), first.replica)
+			t.Fatal("setup: n2 has already applied the split")
 		}
-		return first.proposer.openTerm.Load() != 0 && second.fsm.appliedIndex.Load() == first.fsm.appliedIndex.Load()
+		unblock()
+		tc.propose(1, "a")
+		poll.Until(t, "the snapshot to be installed", func() bool {
+			return r.shards[1].Status().SnapshotsInstalled == 1
+		})
+		tc.must(tc.leader().Promote(ctx(t), id))
+		tc.propose(1, "a")
+		tc.values(1)
+		if got := r.replicas(); !slices.Equal(got, []uint32{1}) {
+			t.Errorf("the new node has shards %v, want [1]", got)
+		}
 	})
-	hang.set(func(f *faultyStore) { f.setWait = release })
-	_, err = first.Propose(ctx(t), []byte("split"))
-	tc.must(err)
-	tc.must(first.AddLearner(ctx(t), id))
-	poll.Until(t, "n2 to be elected", func() bool {
-		if second.raft().State() != raft.Leader {
-			_ = first.TransferLeadership(ctx(t), second.replica) // A transfer can time out on a busy machine.
-		}
-		return second.raft().State() == raft.Leader
-	})
-	tc.isolate(false, 3)
-	for range 40 { // Give the leader time to send something.
-		if _, last := r.shards[1].log.Bounds(); last > 0 || r.shards[1].Status().SnapshotsInstalled > 0 {
-			t.Fatalf("the new replica received %d entries and %d snapshots, want none",
-				last, r.shards[1].Status().SnapshotsInstalled)
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
-	if second.proposer.openTerm.Load() != 0 {
-		t.Fatal("setup: n2 has already applied the split")
-	}
-	unblock()
-	tc.propose(1, "a")
-	poll.Until(t, "the snapshot to be installed", func() bool { return r.shards[1].Status().SnapshotsInstalled == 1 })
-	tc.must(tc.leader().Promote(ctx(t), id))
-	tc.propose(1, "a")
-	tc.values(1)
-	if got := r.replicas(); !slices.Equal(got, []uint32{1}) {
-		t.Errorf("the new node has shards %v, want [1]", got)
-	}
 }
 
 // The replica that bootstrapped the shard has the whole log but loses its state in a crash. It is
 // elected before it has replayed the split, while a new replica is waiting for entry 1.
 func TestLeaderReplayingSplitWithholdsOldData(t *testing.T) {
-	release, hang := make(chan struct{}), &faultyStore{prefix: []byte{raftlog.KeyPrefix}}
-	tc := newSplitCluster(t, 1, 2, func(c *NodeConfig) {
-		c.PeerHeartbeat = time.Second
-		if c.NodeID == "n2" {
-			hang.Store, c.Log = c.Log, hang
+	withFakeClock(t, func(t *testing.T) {
+		release, hang := make(chan struct{}), &faultyStore{prefix: []byte{raftlog.KeyPrefix}}
+		tc := newSplitCluster(t, 1, 2, func(c *NodeConfig) {
+			c.PeerHeartbeat = time.Second
+			if c.NodeID == "n2" {
+				hang.Store, c.Log = c.Log, hang
+			}
+		})
+		unblock := sync.OnceFunc(func() { close(release) })
+		defer unblock()
+		for range 5 {
+			tc.propose(1, "a")
 		}
-	})
-	unblock := sync.OnceFunc(func() { close(release) })
-	defer unblock()
-	for range 5 {
+		r := tc.nodes[2]
+		tc.open(r)
+		id, err := r.node.NewReplica(1)
+		tc.must(err)
+		tc.start(r, true)
+		tc.isolate(true, 3)
+		tc.propose(1, "split")
+		tc.retryOnLeader("AddLearner", func(l *Shard) error { return l.AddLearner(ctx(t), id) })
+		poll.Until(t, "n2 to have the whole log", func() bool {
+			return tc.nodes[1].shards[1].raft().Status().LastIndex == tc.nodes[0].shards[1].raft().Status().LastIndex
+		})
+		hang.set(func(f *faultyStore) { f.setWait = release }) // Stall log writes, so that no new entry can commit.
+		tc.losePowerKeeping(func() int { return 0 }, 0, 1)
+		bootstrapper := tc.nodes[0].shards[1]
+		bootstrapper.raft().ForceElection()
+		poll.Until(t, "n1 to be elected", func() bool { return bootstrapper.raft().State() == raft.Leader })
+		tc.isolate(false, 3)
+		for range 40 { // Give the leader time to send something.
+			if _, last := r.shards[1].log.Bounds(); last > 0 || r.shards[1].Status().SnapshotsInstalled > 0 {
+				t.Fatalf("the new replica received %d entries and %d snapshots, want none",
+					last, r.shards[1].Status().SnapshotsInstalled)
+			}
+			time.Sleep(20 * time.Millisecond)
+		}
+		if bootstrapper.raft().State() != raft.Leader || bootstrapper.fsm.appliedIndex.Load() != 0 {
+			t.Fatalf("setup: got %+v, want a leader that has applied nothing", bootstrapper.Status())
+		}
+		unblock()
 		tc.propose(1, "a")
-	}
-	r := tc.nodes[2]
-	tc.open(r)
-	id, err := r.node.NewReplica(1)
-	tc.must(err)
-	tc.start(r, true)
-	tc.isolate(true, 3)
-	tc.propose(1, "split")
-	tc.retryOnLeader("AddLearner", func(l *Shard) error { return l.AddLearner(ctx(t), id) })
-	poll.Until(t, "n2 to have the whole log", func() bool {
-		return tc.nodes[1].shards[1].raft().Status().LastIndex == tc.nodes[0].shards[1].raft().Status().LastIndex
-	})
-	hang.set(func(f *faultyStore) { f.setWait = release }) // Stall log writes, so that no new entry can commit.
-	tc.losePowerKeeping(func() int { return 0 }, 0, 1)
-	bootstrapper := tc.nodes[0].shards[1]
-	bootstrapper.raft().ForceElection()
-	poll.Until(t, "n1 to be elected", func() bool { return bootstrapper.raft().State() == raft.Leader })
-	tc.isolate(false, 3)
-	for range 40 { // Give the leader time to send something.
-		if _, last := r.shards[1].log.Bounds(); last > 0 || r.shards[1].Status().SnapshotsInstalled > 0 {
-			t.Fatalf("the new replica received %d entries and %d snapshots, want none",
-				last, r.shards[1].Status().SnapshotsInstalled)
+		poll.Until(t, "the snapshot to be installed", func() bool {
+			return r.shards[1].Status().SnapshotsInstalled == 1
+		})
+		if got := r.replicas(); !slices.Equal(got, []uint32{1}) {
+			t.Errorf("the new node has shards %v, want [1]", got)
 		}
-		time.Sleep(20 * time.Millisecond)
-	}
-	if bootstrapper.raft().State() != raft.Leader || bootstrapper.fsm.appliedIndex.Load() != 0 {
-		t.Fatalf("setup: got %+v, want a leader that has applied nothing", bootstrapper.Status())
-	}
-	unblock()
-	tc.propose(1, "a")
-	poll.Until(t, "the snapshot to be installed", func() bool { return r.shards[1].Status().SnapshotsInstalled == 1 })
-	if got := r.replicas(); !slices.Equal(got, []uint32{1}) {
-		t.Errorf("the new node has shards %v, want [1]", got)
-	}
+	})
 }
 
 // A shard created by a split has never had a leader, so it need not wait for an election timeout.
 func TestChildElectsLeaderWithoutTimeout(t *testing.T) {
-	tc := newSplitCluster(t, 1, 3, func(c *NodeConfig) { c.PeerHeartbeat = time.Hour })
-	tc.propose(1, "a")
-	tc.propose(1, "split")
-	poll.Until(t, "the child replicas to start", func() bool { return tc.startChildren() == 3 })
-	child := tc.nodes[0].shards[childShard]
-	child.Campaign(ctx(t))
-	tc.must(child.WaitForLeadership(ctx(t)))
-	_, err := child.Propose(ctx(t), []byte("b"))
-	tc.must(err)
-	child.Campaign(ctx(t))
-	if !child.Status().IsLeader {
-		t.Error("a second Campaign deposed the leader")
-	}
-	tc.close(tc.nodes[1]) // Close the followers first, so that no leadership transfer is attempted.
-	tc.close(tc.nodes[2])
+	withFakeClock(t, func(t *testing.T) {
+		tc := newSplitCluster(t, 1, 3, func(c *NodeConfig) { c.PeerHeartbeat = time.Hour })
+		tc.propose(1, "a")
+		tc.propose(1, "split")
+		poll.Until(t, "the child replicas to start", func() bool { return tc.startChildren() == 3 })
+		child := tc.nodes[0].shards[childShard]
+		child.Campaign(ctx(t))
+		tc.must(child.WaitForLeadership(ctx(t)))
+		_, err := child.Propose(ctx(t), []byte("b"))
+		tc.must(err)
+		child.Campaign(ctx(t))
+		if !child.Status().IsLeader {
+			t.Error("a second Campaign deposed the leader")
+		}
+		tc.close(tc.nodes[1]) // Close the followers first, so that no leadership transfer is attempted.
+		tc.close(tc.nodes[2])
+	})
 }
 
 // A replica must not increment its term for an election that it cannot win.
 func TestChildDoesNotCampaignWithoutQuorum(t *testing.T) {
-	t.Parallel()
-	tc := newSplitCluster(t, 1, 3, func(c *NodeConfig) { c.PeerHeartbeat = 3 * time.Second })
-	tc.propose(1, "split")
-	r := tc.nodes[slices.IndexFunc(tc.nodes, func(r *testNode) bool { return r.shards[1].Status().IsLeader })]
-	m := newCounterMachine(t, r.state, childShard)
-	s, err := r.node.StartShard(Config{ID: childShard, Machine: m, Join: true})
-	tc.must(err)
-	r.shards[childShard], r.machines[childShard] = s, m
-	before := s.Status().Term
-	c, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
-	defer cancel()
-	s.Campaign(c)
-	if after := s.Status().Term; after != before {
-		t.Errorf("the term rose to %d without a quorum", after)
-	}
-	tc.propose(childShard, "b")
+	withFakeClock(t, func(t *testing.T) {
+		tc := newSplitCluster(t, 1, 3, func(c *NodeConfig) { c.PeerHeartbeat = 3 * time.Second })
+		tc.propose(1, "split")
+		r := tc.nodes[slices.IndexFunc(tc.nodes, func(r *testNode) bool { return r.shards[1].Status().IsLeader })]
+		m := newCounterMachine(t, r.state, childShard)
+		s, err := r.node.StartShard(Config{ID: childShard, Machine: m, Join: true})
+		tc.must(err)
+		r.shards[childShard], r.machines[childShard] = s, m
+		before := s.Status().Term
+		c, cancel := context.WithTimeout(context.Background(), 300*time.Millisecond)
+		defer cancel()
+		s.Campaign(c)
+		if after := s.Status().Term; after != before {
+			t.Errorf("the term rose to %d without a quorum", after)
+		}
+		tc.propose(childShard, "b")
+	})
 }
 
 // A node lags for so long that the child's group replaces the replica that the node has yet to
 // create. When the node finally applies the split, it must keep the replacement.
 func TestLateSplitKeepsReplacementChild(t *testing.T) {
-	tc := newSplitCluster(t, 1, 3)
-	tc.propose(1, "a")
-	tc.isolate(true, 3)
-	tc.propose(1, "split")
-	tc.propose(childShard, "b")
-	lead := func(what string, do func(l *Shard) error) {
-		t.Helper()
-		poll.Until(t, what, func() bool {
-			return slices.ContainsFunc(tc.nodes[:2], func(r *testNode) bool { return do(r.shards[childShard]) == nil })
+	withFakeClock(t, func(t *testing.T) {
+		tc := newSplitCluster(t, 1, 3)
+		tc.propose(1, "a")
+		tc.isolate(true, 3)
+		tc.propose(1, "split")
+		tc.propose(childShard, "b")
+		lead := func(what string, do func(l *Shard) error) {
+			t.Helper()
+			poll.Until(t, what, func() bool {
+				return slices.ContainsFunc(tc.nodes[:2], func(r *testNode) bool {
+					return do(r.shards[childShard]) == nil
+				})
+			})
+		}
+		lead("removal of the child replica", func(l *Shard) error {
+			for _, m := range l.Members() {
+				if m.Node == "n3" {
+					return l.RemoveReplica(ctx(t), m.Replica)
+				}
+			}
+			return nil
 		})
-	}
-	lead("removal of the child replica", func(l *Shard) error {
-		for _, m := range l.Members() {
-			if m.Node == "n3" {
-				return l.RemoveReplica(ctx(t), m.Replica)
+		r := tc.nodes[2]
+		id, err := r.node.NewReplica(childShard)
+		tc.must(err)
+		tc.startChildren()
+		tc.isolate(false, 3)
+		poll.Until(t, "n3 to apply the split", func() bool { return r.machines[1].get("split") == 1 })
+		for _, again := range []bool{false, true} {
+			if again {
+				tc.losePowerKeeping(func() int { return 100 }, 2)
+				tc.startChildren()
+			}
+			if got := r.shards[childShard].replica; got != id {
+				t.Fatalf("restarted=%v: child replica = %s, want %s", again, got, id)
+			}
+			if !again {
+				lead("AddLearner", func(l *Shard) error { return l.AddLearner(ctx(t), id) })
+				lead("Promote", func(l *Shard) error { return l.Promote(ctx(t), id) })
+			}
+			tc.propose(childShard, "b")
+			if got := tc.values(childShard); got["a"] != 1 || got["b"] < 2 {
+				t.Errorf("child values = %v, want a = 1 and b >= 2", got)
 			}
 		}
-		return nil
 	})
-	r := tc.nodes[2]
-	id, err := r.node.NewReplica(childShard)
-	tc.must(err)
-	tc.startChildren()
-	tc.isolate(false, 3)
-	poll.Until(t, "n3 to apply the split", func() bool { return r.machines[1].get("split") == 1 })
-	for _, again := range []bool{false, true} {
-		if again {
-			tc.losePowerKeeping(func() int { return 100 }, 2)
-			tc.startChildren()
-		}
-		if got := r.shards[childShard].replica; got != id {
-			t.Fatalf("restarted=%v: child replica = %s, want %s", again, got, id)
-		}
-		if !again {
-			lead("AddLearner", func(l *Shard) error { return l.AddLearner(ctx(t), id) })
-			lead("Promote", func(l *Shard) error { return l.Promote(ctx(t), id) })
-		}
-		tc.propose(childShard, "b")
-		if got := tc.values(childShard); got["a"] != 1 || got["b"] < 2 {
-			t.Errorf("child values = %v, want a = 1 and b >= 2", got)
-		}
-	}
 }
 
 // A membership change that directly follows a split must not create the child a second time. That
 // would overwrite the child's applied index and members with those of its parent.
 func TestMembershipChangeAfterSplitLeavesChildAlone(t *testing.T) {
-	tc := newSplitCluster(t, 1, 1)
-	tc.propose(1, "split")
-	tc.propose(childShard, "a")
-	tc.joinParent(tc.nodes[1])
-	at, err := readAppliedRow(tc.nodes[0].state.Get, childShard)
-	tc.must(err)
-	if c, err := raftlog.DecodeConfiguration(at.Configuration); err != nil || len(c.Servers) != 1 {
-		t.Errorf("the child's stored members are %v (%v), want only the first node", c.Servers, err)
-	}
+	withFakeClock(t, func(t *testing.T) {
+		tc := newSplitCluster(t, 1, 1)
+		tc.propose(1, "split")
+		tc.propose(childShard, "a")
+		tc.joinParent(tc.nodes[1])
+		at, err := readAppliedRow(tc.nodes[0].state.Get, childShard)
+		tc.must(err)
+		if c, err := raftlog.DecodeConfiguration(at.Configuration); err != nil || len(c.Servers) != 1 {
+			t.Errorf("the child's stored members are %v (%v), want only the first node", c.Servers, err)
+		}
+	})
 }
 
 // Offline recovery does not replay the parent's log, so it must find a running child on disk.
 func TestStartedChildIsDurable(t *testing.T) {
-	tc := newSplitCluster(t, 1, 1)
-	tc.propose(1, "split")
-	tc.propose(childShard, "a")
-	state, err := pebblekv.Open("state", pebblekv.Options{FS: tc.disks[0].state.PowerLoss(1, 0).FS()})
-	tc.must(err)
-	defer state.Close()
-	if _, err := state.Get(nil, stateRowKey(stateReplica, childShard)); err != nil {
-		t.Errorf("the child's replica row after a power loss: %v", err)
-	}
+	withFakeClock(t, func(t *testing.T) {
+		tc := newSplitCluster(t, 1, 1)
+		tc.propose(1, "split")
+		tc.propose(childShard, "a")
+		state, err := pebblekv.Open("state", pebblekv.Options{FS: tc.disks[0].state.PowerLoss(1, 0).FS()})
+		tc.must(err)
+		defer state.Close()
+		if _, err := state.Get(nil, stateRowKey(stateReplica, childShard)); err != nil {
+			t.Errorf("the child's replica row after a power loss: %v", err)
+		}
+	})
 }
