@@ -62,9 +62,6 @@ func (s *shardedLikes) allowCutover(t testing.TB) {
 
 // migrationFile returns a file that describes the tables and their topic.
 func (s *shardedLikes) migrationFile(t testing.TB, broker *kafkatest.Broker, topic string) string {
-	rule := fmt.Sprintf("CONCAT(ELT(1 + user_id DIV %[3]d DIV 2 %% 2, '%[1]s', '%[2]s'), "+
-		"'/part_', user_id DIV %[3]d %% 2, '.likes_', user_id %% %[3]d)",
-		s.servers[0].Source.Addr, s.servers[1].Source.Addr, s.tables/4)
 	return testenv.WriteFile(t, "migration.yaml", fmt.Sprintf(`urls: [%s, %s]
 brokers: %s
 sources:
@@ -76,8 +73,7 @@ sources:
     from: user
     to: note
     topic: %s
-    shard_rule: %q
-`, s.servers[0].URL(), s.servers[1].URL(), broker.Addr, likePattern, topic, rule))
+`, s.servers[0].URL(), s.servers[1].URL(), broker.Addr, likePattern, topic))
 }
 
 // exec runs a statement in which %s is the table of a user.

@@ -13,7 +13,6 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	"github.com/lianadb/liana/cmd/liana/internal/migrationfile"
-	"github.com/lianadb/liana/cmd/liana/internal/sqlsync"
 )
 
 const migrateHelp = `Run the steps of a migration from one file that describes its sources:
@@ -29,7 +28,7 @@ const migrateHelp = `Run the steps of a migration from one file that describes i
       to: note
       topic: likes
 
-Except for urls and sources, each key is a flag of "liana import", "liana cutover" or "liana sync"
+Except for urls and sources, each key is a flag of "liana import" or "liana cutover"
 that describes the source, with underscores instead of hyphens. A key outside sources applies to
 every source that does not have it. Relative paths start at the current directory.
 
@@ -43,7 +42,7 @@ func newMigrateCommand(env *cli.Env) *cobra.Command {
 	keys := newSourceKeys()
 	cmd := newGroup("migrate", "Import, follow, verify and cut over the sources in a migration file",
 		newMigrateImportCommand(env, keys), newMigrateFollowCommand(env, keys), newMigrateVerifyCommand(env, keys),
-		newMigrateCutoverCommand(env, keys), newMigrateSyncCommand(env, keys))
+		newMigrateCutoverCommand(env, keys))
 	cmd.Long = migrateHelp
 
 	cmd.SetFlagErrorFunc(func(step *cobra.Command, err error) error {
@@ -159,50 +158,6 @@ func newMigrateCutoverCommand(env *cli.Env, keys sourceKeys) *cobra.Command {
 	return cmd
 }
 
-func newMigrateSyncCommand(env *cli.Env, keys sourceKeys) *cobra.Command {
-	var opts sqlsync.Options
-	cmd := &cobra.Command{
-		Use:   "sync FILE [SOURCE...]",
-		Short: "Keep the old MySQL tables of a migration file current, as a way back",
-		Long: `Keep the tables of all edges in MySQL equal to Liana, as "liana sync mysql" does. The command
-changes a table only once its cutover is complete. See "liana migrate --help" for the file.`,
-		Example: `  liana migrate sync migration.yaml`,
-		Args:    cobra.MinimumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			described, err := keys.loadSources(args[0], args[1:])
-			if err != nil {
-				return err
-			}
-
-			var targets []sqlsync.Target
-			for _, d := range described {
-				// A source of counters may hold values that have not been added to Liana yet.
-				if schemeOf(d) != "mysql" || holdsOnlyCounters(d) {
-					env.Logf("%s: skipped, because it is not a table of edges in MySQL", d.Name)
-					continue
-				}
-
-				target := sqlsync.Target{URLs: d.URLs}
-				step := &cobra.Command{Use: "mysql"}
-				addSyncTargetFlags(&target, step)
-				if err := applySource(step, cmd, args[0], d); err != nil {
-					return err
-				}
-				targets = append(targets, target)
-			}
-
-			if len(targets) == 0 {
-				return cli.Usagef("%s has no source of edges in MySQL", args[0])
-			}
-			return runSync(cmd.Context(), env, targets, opts)
-		},
-	}
-
-	addSyncFlags(&opts, cmd)
-	keys.copyStepFlags(cmd, newSyncMySQLCommand(env))
-	return cmd
-}
-
 // configureStep makes cmd run another command for each source that load selects.
 func (keys sourceKeys) configureStep(
 	cmd *cobra.Command, env *cli.Env, load func(path string, names []string) ([]migrationfile.Source, error),
@@ -268,7 +223,6 @@ func newSourceKeys() sourceKeys {
 	addAssumePrimaryFlag(new(migrate.TableOptions), table)
 	new(topicFlags).register(table)
 	addMarkerTableFlag(new(string), table)
-	addNewRowFlags(new(sqlsync.Target), table)
 
 	redis := new(cobra.Command)
 	addRedisFlags(new(migrate.RedisOptions), redis)

@@ -299,17 +299,14 @@ func (a *likingApp) createCountTables() {
 			100, storyUsers/100))
 }
 
-// awaitMySQL waits until the count columns and the old tables equal the model.
+// awaitMySQL waits until the count columns equal the model.
 func (a *likingApp) awaitMySQL() {
 	a.t.Helper()
 	var want []string
 	counts := map[string]int{}
-	for key, e := range a.want.Edges {
+	for key := range a.want.Edges {
 		counts[key.Src+key.Type+"out"]++
 		counts[key.Dst+key.Type+"in"]++
-		if key.Type == "like" {
-			want = append(want, fmt.Sprintf("%s %s %d %s", key.Src, key.Dst, e.Time/1e6, e.Properties["device"]))
-		}
 	}
 	for id := range storyUsers {
 		user := fmt.Sprint("user:", id)
@@ -325,12 +322,6 @@ func (a *likingApp) awaitMySQL() {
 		got := a.selectLines(a.shards.servers[0],
 			"SELECT CONCAT('user:', id, ' ', follower_count, ' ', like_count) FROM users UNION ALL "+
 				"SELECT CONCAT('note:', id, ' ', like_count, ' ', view_count) FROM notes")
-		for shard := range a.shards.tables {
-			db, table := a.shards.shard(shard)
-			got = append(got, a.selectLines(db, fmt.Sprintf("SELECT CONCAT('user:', user_id, ' note:', note_id, ' ', "+
-				"UNIX_TIMESTAMP(created_at), ' ', device) FROM %s WHERE user_id %% %d = %d",
-				table, a.shards.tables, shard))...)
-		}
 		slices.Sort(got)
 
 		for i := range min(len(got), len(want)) {
@@ -432,18 +423,6 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	app.connectUsers()
 	mustRun(t, migrate("verify", "--full")...)
 
-	t.Log("the way back checks its grants before the cutover")
-	for _, step := range []struct{ want, grant string }{
-		{"GRANT INSERT, UPDATE, DELETE ON `part_0`.*; if SHOW GRANTS", "INSERT, UPDATE, DELETE ON `part%`.*"},
-		{"the table liana_sync", "SELECT, INSERT, UPDATE ON shop.*"},
-		{"CREATE command denied", "CREATE ON shop.*"},
-	} {
-		liana(migrate("sync", "--until-caught-up")...).expect(t, 1, step.want)
-		for _, db := range shards.servers {
-			db.Exec(t, "GRANT "+step.grant+" TO app")
-		}
-	}
-
 	t.Log("writes move to Liana while users keep writing")
 	app.whileWriting(func() {
 		// The pause is measured in BenchmarkCutover. Here the machine may be busy.
@@ -462,8 +441,9 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	})
 	app.awaitModel(nodes[2])
 
-	t.Log("the counts and the likes go back to MySQL")
+	t.Log("the counts go back to MySQL")
 	app.createCountTables()
+	shards.servers[0].Exec(t, "GRANT CREATE, INSERT, UPDATE ON shop.* TO app")
 	syncCounts := func(flags string) (stop func()) {
 		return startCommand(t, strings.Fields("sync mysql "+shards.servers[0].URL()+" --addr "+addrs+
 			" --sync-interval 1s "+flags)...)
@@ -473,7 +453,6 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 			"--columns vertex_id=id,count:like:in=like_count,metric:views=view_count"),
 		syncCounts("--table users --vertex-type user " +
 			"--columns vertex_id=id,count:follow:in=follower_count,count:like:out=like_count"),
-		startCommand(t, migrate("sync", "--sync-interval", "1s")...),
 	}
 	app.awaitMySQL()
 

@@ -2,10 +2,10 @@ package commands
 
 import (
 	"bytes"
-	"context"
 	"database/sql"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"maps"
 	"math/rand/v2"
@@ -20,8 +20,6 @@ import (
 	"time"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
-	"github.com/lianadb/liana/cmd/liana/internal/sqlsync"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/testenv/debeziumtest"
@@ -45,7 +43,7 @@ type syncCluster struct {
 	addr   string
 	env    *cli.Env
 	rng    *rand.Rand
-	likes  map[syncLike]int64 // the time in seconds
+	likes  map[syncLike]bool
 	hidden map[string]bool
 }
 
@@ -67,7 +65,7 @@ func startSyncCluster(t *testing.T) *syncCluster {
 		T:      t,
 		addr:   startWithSchema(t, syncSchema),
 		rng:    rand.New(rand.NewPCG(seed, 0)),
-		likes:  map[syncLike]int64{},
+		likes:  map[syncLike]bool{},
 		hidden: map[string]bool{},
 	}
 	c.env = &cli.Env{Console: cli.Console{Stderr: t.Output()}, Conn: cli.Conn{Addr: c.addr, Timeout: time.Minute}}
@@ -99,7 +97,6 @@ func (c *syncCluster) change() {
 			Type:  "like",
 			SrcId: like.user,
 			DstId: strconv.Itoa(like.note),
-			Time:  1_700_000_000_000_000 + c.rng.Int64N(1e12),
 		}
 		switch c.rng.IntN(5) {
 		case 0:
@@ -108,10 +105,9 @@ func (c *syncCluster) change() {
 			m.DstType = "comment"
 		case 2:
 			m.Op = lianav1.MutationOp_DELETE
-			m.Time = 0
 			delete(c.likes, like)
 		default:
-			c.likes[like] = m.Time / 1e6
+			c.likes[like] = true
 		}
 		req.Mutations = append(req.Mutations, m)
 	}
@@ -121,9 +117,9 @@ func (c *syncCluster) change() {
 	}
 }
 
-func (c *syncCluster) visibleLikes() map[syncLike]int64 {
+func (c *syncCluster) visibleLikes() map[syncLike]bool {
 	likes := maps.Clone(c.likes)
-	maps.DeleteFunc(likes, func(like syncLike, _ int64) bool { return c.hidden[like.user] })
+	maps.DeleteFunc(likes, func(like syncLike, _ bool) bool { return c.hidden[like.user] })
 	return likes
 }
 
@@ -132,7 +128,7 @@ func (c *syncCluster) changeVertices() {
 	c.run("vertex hide --wait user:" + syncUser(2))
 	c.hidden[syncUser(2)] = true
 	c.run("vertex delete --wait user:" + syncUser(3))
-	maps.DeleteFunc(c.likes, func(like syncLike, _ int64) bool { return like.user == syncUser(3) })
+	maps.DeleteFunc(c.likes, func(like syncLike, _ bool) bool { return like.user == syncUser(3) })
 }
 
 // syncProcess is a "liana sync" in another process.
@@ -246,9 +242,9 @@ func (d syncDatabase) want(statement string, rows ...string) {
 func TestSync(t *testing.T) {
 	t.Parallel()
 	mysql := debeziumtest.StartMySQL(t)
-	mysql.Exec(t, "GRANT CREATE, INSERT, UPDATE, DELETE ON shop.* TO app")
+	mysql.Exec(t, "GRANT CREATE, INSERT, UPDATE ON shop.* TO app")
 	maria := startMariaDB(t)
-	maria.exec("root", "", "GRANT CREATE, INSERT, UPDATE, DELETE ON shop.* TO app@'%'")
+	maria.exec("root", "", "GRANT CREATE, INSERT, UPDATE ON shop.* TO app@'%'")
 	mariaDB, err := maria.open("root", "shop")
 	if err != nil {
 		t.Fatal(err)
@@ -256,16 +252,12 @@ func TestSync(t *testing.T) {
 	t.Cleanup(func() { _ = mariaDB.Close() })
 
 	for name, test := range map[string]func(c *syncCluster, mysql, maria syncDatabase){
-		"counts":           testSyncCounts,
-		"count batches":    testSyncWritesOncePerInterval,
-		"count mistakes":   testSyncCountMistakes,
-		"way back":         testSyncWayBack,
-		"attributes":       func(c *syncCluster, db, _ syncDatabase) { testSyncAttributes(c, db) },
-		"MariaDB":          func(c *syncCluster, _, db syncDatabase) { testSyncAttributes(c, db) },
-		"edge mistakes":    testSyncEdgeMistakes,
-		"new edges":        testSyncComparesUnderWrites,
-		"locked row":       testSyncYieldsToApplication,
-		"separate targets": testSyncTargetsAreIndependent,
+		"counts":         testSyncCounts,
+		"count batches":  testSyncWritesOncePerInterval,
+		"count mistakes": testSyncCountMistakes,
+		"shards":         testSyncShards,
+		"locked row":     testSyncYieldsToApplication,
+		"failover":       testSyncSurvivesFailover,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -324,7 +316,7 @@ func testSyncCounts(c *syncCluster, db, _ syncDatabase) {
 	views[5] = 3
 	c.changeVertices()
 	await("with a hidden user")
-	awaitSyncMetric(c.T, metricsAddr, `synced_timestamp_seconds{target="notes (note counts)"} 1.`)
+	awaitSyncMetric(c.T, metricsAddr, `synced_timestamp_seconds 1.`)
 
 	// A second process takes over where a killed one has stopped.
 	second := c.startSync(notes)
@@ -336,7 +328,7 @@ func testSyncCounts(c *syncCluster, db, _ syncDatabase) {
 	c.run("vertex unhide --wait user:" + syncUser(2))
 	clear(c.hidden)
 	c.run("vertex delete --wait note:5")
-	maps.DeleteFunc(c.likes, func(like syncLike, _ int64) bool { return like.note == 5 })
+	maps.DeleteFunc(c.likes, func(like syncLike, _ bool) bool { return like.note == 5 })
 	delete(views, 5)
 	await("after a kill")
 	if second.logged("comparing") {
@@ -398,7 +390,7 @@ func testSyncWritesOncePerInterval(c *syncCluster, db, _ syncDatabase) {
 
 	r := c.syncOnce(source)
 	r.expect(c.T, 0, "resuming")
-	if got := strings.Join(strings.Fields(r.stdout), " "); !strings.HasSuffix(got, "counts) 23 0 1 0 1 0") {
+	if got := strings.Join(strings.Fields(r.stdout), " "); !strings.HasSuffix(got, "REJECTED 23 1 1 0") {
 		c.Errorf("got %s, want 23 changes, one update and one missing row", got)
 	}
 	db.want("SELECT CONCAT_WS(' ', id, likes, ups) FROM hot", "1 20 1", "2 2 0")
@@ -441,219 +433,78 @@ func testSyncCountMistakes(c *syncCluster, _, db syncDatabase) {
 	c.syncOnce(source).expect(c.T, 0, "OLD_TIMELINE")
 	db.want("SELECT SUM(views) FROM pages", "0")
 
+	c.syncOnce(source, "--policy", "ignore").expect(c.T, exitUsage, "want stop or skip")
 	c.syncOnce(source, "--table", "page*").expect(c.T, exitUsage, "--shard-rule is required")
 	c.syncOnce(countSource(db, "pages", "note", "vertex_id=id,count:like=views")).expect(c.T, 1, "count:like:in")
 	c.syncOnce(countSource(db, "pages", "note", "vertex_id=id,like=views")).expect(c.T, exitUsage, "count:LIST")
 }
 
-func testSyncWayBack(c *syncCluster, mysql, maria syncDatabase) {
+func testSyncShards(c *syncCluster, mysql, maria syncDatabase) {
 	tables := testscale.RaiseForLong(8, 256)
 	databases := []syncDatabase{mysql, maria}
 	for i := range tables {
-		databases[i%2].exec(fmt.Sprintf(`CREATE TABLE likes_%d (id INT AUTO_INCREMENT PRIMARY KEY,
-			user_id VARCHAR(20) COLLATE utf8mb4_bin, note_id BIGINT, created_at DATETIME, KEY (user_id, note_id))`, i))
+		databases[i%2].exec(fmt.Sprintf(`CREATE TABLE likers_%d (id INT AUTO_INCREMENT PRIMARY KEY,
+			name VARCHAR(20), likes INT, KEY (name))`, i))
 	}
 
-	// The application has written the first rows.
-	const shard = "(LENGTH(user_id) + note_id * 23)"
-	tableOf := func(like syncLike) int { return (len(like.user) + like.note*23) % tables }
+	// The collation does not distinguish the names that differ only in case.
+	tableOf := func(name string) int { return int(crc32.ChecksumIEEE([]byte(strings.ToLower(name)))) % tables }
 	for user := range syncUsers {
-		like := syncLike{syncUser(user), user % syncNotes}
-		c.likes[like] = 1_600_000_000
-		databases[tableOf(like)%2].exec(fmt.Sprintf(`INSERT INTO likes_%d VALUES (NULL, "%s", %d, FROM_UNIXTIME(%d))`,
-			tableOf(like), like.user, like.note, c.likes[like]))
+		name := syncUser(user)
+		databases[tableOf(name)%2].exec(fmt.Sprintf(`INSERT INTO likers_%d VALUES (NULL, "%s", 0)`, tableOf(name), name))
 	}
 
-	compare := func(likes map[syncLike]int64) error {
-		var got, want []string
-		for like, at := range likes {
-			want = append(want, fmt.Sprintf("%d %s %d %d", tableOf(like), like.user, like.note, at))
-		}
-		for i := range tables {
-			got = append(got, databases[i%2].query(fmt.Sprintf(
-				"SELECT CONCAT_WS(' ', %d, user_id, note_id, UNIX_TIMESTAMP(created_at)) FROM likes_%[1]d", i))...)
-		}
-		return compareRows(got, want)
-	}
 	await := func(what string) {
 		c.Helper()
-		slowPoll.UntilSuccess(c, "the tables are right "+what, func() error { return compare(c.visibleLikes()) })
-	}
-	wantFrozen := func(likes map[syncLike]int64) {
-		c.Helper()
-		if err := compare(likes); err != nil {
-			c.Fatal(err)
+		counts := map[string]int{}
+		for like := range c.visibleLikes() {
+			counts[like.user]++
 		}
+		var want []string
+		for user := range syncUsers {
+			want = append(want, fmt.Sprint(syncUser(user), " ", counts[syncUser(user)]))
+		}
+
+		slowPoll.UntilSuccess(c, "the tables are right "+what, func() error {
+			var got []string
+			for i := range tables {
+				got = append(got, databases[i%2].query(fmt.Sprint("SELECT CONCAT(name, ' ', likes) FROM likers_", i))...)
+			}
+			return compareRows(got, want)
+		})
 	}
 
-	source := strings.Fields("mysql " + mysql.url + " " + maria.url + " --table likes_[0-9]* " +
-		"--columns src=user_id,dst=note_id,time=created_at --edge-type like --from user --to note")
-	target := append(slices.Clone(source), "--shard-rule", fmt.Sprintf("CONCAT('likes_', %s %% %d)", shard, tables))
-	c.run("import", append(source, "--progress-file", c.TempDir()+"/progress")...)
-	imported := maps.Clone(c.likes)
-
-	c.syncOnce(source, "--shard-rule", "'likes_1'").expect(c.T, 1, "--shard-rule puts the row")
+	source := append(countSource(mysql, "likers_[0-9]*", "user", "vertex_id=name,count:like:out:note=likes"), maria.url)
+	c.syncOnce(source, "--shard-rule", "'likers_1'").expect(c.T, 1, "--shard-rule puts the row")
 	c.syncOnce(source, "--shard-rule", "'other'").expect(c.T, 1, `returns "other"`)
-	c.syncOnce(target).expect(c.T, 1, "until their cutover is complete")
+	source = append(source, "--shard-rule", fmt.Sprint("CONCAT('likers_', CRC32(LOWER(name)) % ", tables, ")"))
 
-	// The application writes to Liana during the audit.
-	process := c.startSync(target)
-	c.awaitLog(process, "until their cutover is complete")
-	c.setCutover("like", lianav1.CutoverStep_CUTOVER_BEGIN, lianav1.CutoverStep_CUTOVER_SWITCH)
 	c.change()
-	c.syncOnce(target).expect(c.T, 1, "until their cutover is complete")
-	wantFrozen(imported)
-	c.setCutover("like", lianav1.CutoverStep_CUTOVER_COMPLETE)
-	await("after the cutover")
+	process := c.startSync(source)
+	await("at the start")
 
 	c.change()
 	process.kill()
 	c.changeVertices()
-	process = c.startSync(target)
+	c.syncOnce(source).expect(c.T, 0)
 	await("after a kill")
-	c.run("vertex unhide --wait user:" + syncUser(2))
-	clear(c.hidden)
-	await("after an unhide")
 
-	backup := c.TempDir()
-	c.run("backup create " + backup)
-	saved := maps.Clone(c.likes)
-	c.change()
-	await("before a restore")
-	c.run("restore --yes --temp-dir " + c.TempDir() + " " + backup)
-	c.likes = saved
-	await("after a restore")
-
-	// One server loses some rows and its position.
-	process.kill()
-	c.syncOnce(target).expect(c.T, 0)
-	maria.exec("DELETE FROM likes_1", "DELETE FROM liana_sync WHERE name LIKE 'likes%'")
-	process = c.startSync(target)
+	// One server loses some updates and its position.
+	for i := 1; i < tables; i += 2 {
+		maria.exec(fmt.Sprintf("UPDATE likers_%d SET likes = 0", i))
+	}
+	maria.exec("DELETE FROM liana_sync WHERE name LIKE 'likers%'")
+	c.syncOnce(source).expect(c.T, 0, "comparing")
 	await("after a failover")
-	c.run("verify", append(source, "--full")...)
 
-	c.run("cutover revert like --yes")
-	reverted := maps.Clone(c.likes)
-	c.change()
-	c.awaitLog(process, "until their cutover is complete")
-	wantFrozen(reverted)
-}
-
-// setCutover takes a step of a cutover without comparing the data.
-func (c *syncCluster) setCutover(edgeType string, steps ...lianav1.CutoverStep) {
-	c.Helper()
-	for _, step := range steps {
-		req := &lianav1.SetCutoverRequest{
-			Targets: []*lianav1.CutoverTarget{{Type: edgeType, AuditPosition: "unused"}},
-			Step:    step,
-			Attempt: 1,
-		}
-		if _, err := c.env.Admin().SetCutover(c.Context(), req); err != nil {
-			c.Fatal(err)
-		}
-	}
-}
-
-func (c *syncCluster) completeCutover(edgeType string) {
-	c.Helper()
-	c.setCutover(edgeType, lianav1.CutoverStep_CUTOVER_BEGIN, lianav1.CutoverStep_CUTOVER_COMPLETE)
-}
-
-func testSyncAttributes(c *syncCluster, db syncDatabase) {
-	db.exec(`CREATE TABLE marks (user_id VARCHAR(20), target BIGINT, kind TINYINT, at DATETIME(3), device VARCHAR(9),
-		extra JSON NOT NULL, until_s BIGINT NOT NULL, deleted_at DATETIME, remark VARCHAR(9) DEFAULT 'new',
-		PRIMARY KEY (user_id, target, kind))`,
-		`INSERT INTO marks VALUES ('a', 1, 1, NULL, '', '{"z": "1", "b": "2"}', 0, NULL, 'kept'),
-			('a', 2, 1, NULL, NULL, '{}', 0, NOW(), 'revived'), ('a', 3, 9, NULL, NULL, '{}', 0, NULL, 'foreign'),
-			('a', 4, 2, NULL, 'tv', '{}', 0, NULL, 'updated'), ('a', 5, 2, NULL, NULL, '{}', 0, NULL, 'deleted')`,
-		"CREATE TABLE ups (user_id VARCHAR(20), note_id BIGINT, PRIMARY KEY (user_id, note_id))",
-		"CREATE TABLE reactions (user_id VARCHAR(20), note_id BIGINT, emoji VARCHAR(9), at BIGINT, "+
-			"PRIMARY KEY (user_id, note_id))")
-	source := strings.Fields("mysql " + db.url + " --table marks --edge-type like --from user --to note=1,comment=2 " +
-		"--columns time=at,src=user_id,dst=target,dst_type=kind," +
-		"prop:device=device,properties=extra,expire_at_s=until_s")
-	source = append(source, "--ignore-columns", "remark")
-	selected := append(slices.Clone(source), "--where", "deleted_at IS NULL AND kind < 9")
-	c.run("import", append(selected, "--progress-file", c.TempDir()+"/progress")...)
-
-	source = append(source, "--where", "deleted_at IS NULL")
-	c.completeCutover("like")
-	c.syncOnce(source).expect(c.T, 0, "found 0 differences")
-
-	c.run("edge add user:a like note:2 --time 1700000000999999 --prop device=pc --prop x=y --expire-at 4000000000s")
-	c.run("edge update user:a like comment:4 --time 1700000001s --prop x=é")
-	c.run("edge delete user:a like comment:5")
-	c.run("edge add user:b like comment:2 --time 1700000002s")
-	c.syncOnce(source).expect(c.T, 1, "--insert-value")
-
-	source = append(source, "--insert-value", "deleted_at=NULL")
-	c.syncOnce(source).expect(c.T, 0)
-	db.want(`SELECT CONCAT_WS(' ', user_id, target, kind, UNIX_TIMESTAMP(at), device, REPLACE(extra, ' ', ''), until_s,
-		deleted_at, remark) FROM marks WHERE remark <> 'kept'`,
-		`a 2 1 1700000000.999 pc {"x":"y"} 4000000000 revived`, `a 3 9 {} 0 foreign`,
-		`a 4 2 1700000001.000 {"x":"é"} 0 updated`, `b 2 2 1700000002.000 {} 0 new`)
-	db.want("SELECT at IS NULL FROM marks WHERE remark = 'kept'", "1")
-	c.syncOnce(source, "--full").expect(c.T, 0, "found 0 differences")
-
-	c.completeCutover("react")
-	reactions := strings.Fields("mysql " + db.url +
-		" --edge-type react --from user --to note --columns src=user_id,dst=note_id")
-	for _, label := range []string{"up", "down"} {
-		c.run("edge delete user:a react note:1")
-		c.run("edge add user:a react note:1 --time 1700000000123456 --label " + label)
-		c.syncOnce(reactions, "--table", "ups", "--label", "up").expect(c.T, 0)
-		c.syncOnce(reactions, "--table", "reactions", "--columns", "label=emoji,time_ms=at").expect(c.T, 0)
-		db.want("SELECT CONCAT(emoji, at) FROM reactions", label+"1700000000123")
-		db.want("SELECT COUNT(*) FROM ups", map[string]string{"up": "1", "down": "0"}[label])
-	}
-}
-
-func testSyncEdgeMistakes(c *syncCluster, db, _ syncDatabase) {
-	db.exec("CREATE TABLE stars (id BIGINT NOT NULL, u VARCHAR(9), n BIGINT, PRIMARY KEY (id), UNIQUE (u, n))",
-		`INSERT INTO stars WITH RECURSIVE s (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < 300)
-			SELECT n, 'old', n FROM s`)
-	source := strings.Fields("mysql " + db.url +
-		" --table stars --columns src=u,dst=n --edge-type like --from user --to note")
-	c.completeCutover("like")
-
-	// Liana has lost its edges.
-	c.syncOnce(source).expect(c.T, 1, "300 of 300 rows", "--trust-liana")
-	db.want("SELECT COUNT(*) FROM stars", "300")
-	c.syncOnce(source, "--trust-liana").expect(c.T, 0)
-
-	c.run("edge add user:a like note:1")
-	c.syncOnce(source).expect(c.T, 1, "--insert-value")
-	source = append(source, "--insert-value", "id=UUID_SHORT() % 1000000")
-	c.syncOnce(source).expect(c.T, 0)
-
-	// The collation confuses the first ID with another, and the column cannot hold the second.
-	c.run("edge add user:A like note:1")
-	c.run("edge add user:far-too-long like note:1")
-	c.run("edge add user:b like note:1")
-	c.syncOnce(source).expect(c.T, 1, "binary collation")
-	c.syncOnce(source, "--policy", "skip").expect(c.T, exitPartial, "binary collation", "too long")
-	db.want("SELECT u FROM stars", "a", "b")
-
-	// An integer column would store the likes of user 007 as those of user 7.
-	db.exec("CREATE TABLE numbered (u BIGINT, n BIGINT, PRIMARY KEY (u, n))")
+	// An integer column would mistake user 007 for user 7.
+	mysql.exec("CREATE TABLE numbered (id BIGINT PRIMARY KEY, likes INT)", "INSERT INTO numbered VALUES (7, 0), (8, 0)")
+	numbered := countSource(mysql, "numbered", "user", "vertex_id=id,count:like:out=likes")
+	c.syncOnce(numbered).expect(c.T, 0)
 	c.run("edge add user:007 like note:2")
 	c.run("edge add user:8 like note:2")
-	lenient := strings.Fields("mysql " + db.url +
-		" --columns src=u,dst=n --edge-type like --from user --to note --policy skip")
-	c.syncOnce(lenient, "--table", "numbered").expect(c.T, exitPartial, `"007"`)
-	db.want("SELECT u FROM numbered", "8")
-
-	// The row has the IDs of an edge, but belongs to another type of source.
-	db.exec("CREATE TABLE mixed (kind VARCHAR(9), u VARCHAR(9), n BIGINT, PRIMARY KEY (kind, u, n))",
-		"INSERT INTO mixed VALUES ('page', 'b', 1)")
-	mixed := append(lenient, "--table", "mixed")
-	c.syncOnce(mixed, "--columns", "src_type=kind").expect(c.T, 1, "--where", "--insert-value")
-	c.syncOnce(mixed, "--where", "kind = 'user'", "--insert-value", "kind='user'").expect(c.T, exitPartial)
-	db.want("SELECT kind FROM mixed WHERE u = 'b'", "page", "user")
-
-	c.syncOnce(source, "--policy", "ignore").expect(c.T, exitUsage, "want stop or skip")
-	c.syncOnce(source, "--id-wrapper", "json").expect(c.T, exitUsage, "only plain IDs")
-	c.syncOnce(source, "--edge-type", "friend", "--to", "user").expect(c.T, 1, "symmetric")
+	c.syncOnce(numbered).expect(c.T, 0)
+	mysql.want("SELECT CONCAT(id, ' ', likes) FROM numbered", "7 0", "8 1")
 }
 
 // begin returns a transaction that lasts until the end of the test, unless the caller ends it.
@@ -676,33 +527,6 @@ func (d syncDatabase) awaitStatement(pattern string) {
 		return len(d.query("SELECT id FROM information_schema.processlist "+
 			"WHERE user = 'app' AND info LIKE '"+pattern+"'")) > 0
 	})
-}
-
-// The scan of a comparison also sees the rows of the edges that were added after its export. They are no losses.
-func testSyncComparesUnderWrites(c *syncCluster, db, _ syncDatabase) {
-	db.exec("CREATE TABLE late_0 (u VARCHAR(9), n BIGINT, PRIMARY KEY (u, n))", "CREATE TABLE late_1 LIKE late_0",
-		"INSERT INTO late_0 VALUES ('a', 2), ('a', 4), ('a', 6), ('a', 8), ('a', 10), ('a', 12)")
-	c.completeCutover("like")
-
-	// The scan waits at the last row of the first table.
-	gate := db.begin("DO GET_LOCK('late', 0)")
-	process := c.startSync(strings.Fields("mysql "+db.url+
-		" --table late_* --columns src=u,dst=n --edge-type like --from user --to note"),
-		"--shard-rule", "CONCAT('late_', n % 2)",
-		"--where", "IF(n = 12, GET_LOCK('late', 60) + RELEASE_LOCK('late') > 0, TRUE)")
-	db.awaitStatement("%late_0%LIMIT 1000")
-
-	const added = 30
-	for user := range added {
-		c.run(fmt.Sprintf("edge add user:%d like note:1", user))
-	}
-	poll.Until(c, "the new edges have rows", func() bool { return len(db.query("SELECT u FROM late_1")) == added })
-	if _, err := gate.Exec("DO RELEASE_LOCK('late')"); err != nil {
-		c.Fatal(err)
-	}
-
-	c.awaitLog(process, "compared 36 rows, and found 6 differences")
-	db.want("SELECT u FROM late_0")
 }
 
 // While a transaction of the sync waits for one row, it must not keep the application from its other rows.
@@ -730,33 +554,10 @@ func testSyncYieldsToApplication(c *syncCluster, db, _ syncDatabase) {
 	})
 }
 
-func testSyncTargetsAreIndependent(c *syncCluster, db, _ syncDatabase) {
+func testSyncSurvivesFailover(c *syncCluster, db, _ syncDatabase) {
 	db.exec("CREATE TABLE posts (id BIGINT PRIMARY KEY, likes INT)", "INSERT INTO posts VALUES (1, 0)")
-	var targets []sqlsync.Target
-	for _, table := range []string{"absent", "posts"} {
-		targets = append(targets, sqlsync.Target{
-			URLs:   []string{db.url},
-			Policy: "stop",
-			TableOptions: migrate.TableOptions{
-				Table:      table,
-				VertexType: "note",
-				Columns:    []string{"vertex_id=id", "count:like:in=likes"},
-			},
-		})
-	}
-
-	log := new(syncProcess)
-	c.env.Stderr = io.MultiWriter(log, c.Output())
-	ctx, stop := context.WithCancel(c.Context())
-	var running sync.WaitGroup
-	defer running.Wait()
-	defer stop()
-	running.Go(func() {
-		_, err := sqlsync.Run(ctx, c.env, targets, sqlsync.Options{Interval: 20 * time.Millisecond})
-		if err == nil || !strings.Contains(err.Error(), "absent") || strings.Contains(err.Error(), "posts") {
-			c.Errorf("got the error %v, want one for only the first target", err)
-		}
-	})
+	c.syncOnce(countSource(db, "absent", "note", "vertex_id=id,count:like:in=likes")).expect(c.T, 1, "doesn't exist")
+	process := c.startSync(countSource(db, "posts", "note", "vertex_id=id,count:like:in=likes"))
 
 	for i := 1; i <= 2; i++ {
 		c.run(fmt.Sprintf("edge add user:%d like note:1", i))
@@ -764,11 +565,11 @@ func testSyncTargetsAreIndependent(c *syncCluster, db, _ syncDatabase) {
 			return compareRows(db.query("SELECT likes FROM posts"), []string{strconv.Itoa(i)})
 		})
 
-		// The target must recover from a failover, during which the address may lead to an unsuitable server.
+		// During a failover, the address may lead to an unsuitable server.
 		const owner = "SELECT IS_USED_LOCK(CONCAT('liana_sync:', CRC32(DATABASE()), ':', LEFT(SHA2(name, 256), 32))) " +
 			"FROM liana_sync WHERE name LIKE 'posts %'"
 		db.exec("RENAME TABLE posts TO old_posts", "KILL "+db.query(owner)[0])
-		c.awaitLog(log, "doesn't exist; retrying")
+		c.awaitLog(process, "doesn't exist; retrying")
 		db.exec("RENAME TABLE old_posts TO posts")
 	}
 }

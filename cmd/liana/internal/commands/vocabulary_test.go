@@ -163,7 +163,7 @@ var confirmedCommands = []string{
 	"import abort", "import counters", "import debezium", "import edges", "import mysql", "import postgres",
 	"import redis", "import retire", "undo clear", "undo deletes", "undo drop", "undo vertex",
 	"sync mysql", "verify mysql", "verify postgres", "verify redis",
-	"cutover complete", "migrate follow", "migrate import", "migrate sync", "migrate verify", "cluster promote",
+	"cutover complete", "migrate follow", "migrate import", "migrate verify", "cluster promote",
 }
 
 // unconfirmedCommands lists all other commands by the reason that they do not ask.

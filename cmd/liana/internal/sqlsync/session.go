@@ -12,18 +12,17 @@ import (
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
-	"github.com/lianadb/liana/graph"
 	"github.com/lianadb/liana/kv/wait"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 const (
 	// A round stops reading changes at either of these limits, and the next one starts at once. The first limits
-	// the memory. The second keeps the lock from timing out during a long backlog that has few keys.
-	maxDirtyKeys = 200_000
-	maxWatchTime = lockTimeout / 4
-	// batchKeys is the number of keys that are read from Liana before they are written.
-	batchKeys = 10_000
+	// the memory. The second keeps the lock from timing out during a long backlog that has few vertices.
+	maxDirtyVertices = 200_000
+	maxWatchTime     = lockTimeout / 4
+	// batchVertices is the number of vertices that are read from Liana before they are written.
+	batchVertices = 10_000
 
 	// lockTimeout, added to the interval, is how long the lock of a lost machine lasts.
 	lockTimeout      = 2 * time.Minute
@@ -41,12 +40,12 @@ var (
 		"server has the same version as this program")
 )
 
-// A session syncs a target for as long as its connections, its schema and its position remain valid.
+// A session syncs the tables for as long as its connections, its schema and its position remain valid.
 type session struct {
 	*worker
 	changes lianav1.ChangesClient
 	tables  *tables
-	mapping mapping
+	mapping *mapping
 	// statePrefix begins a saved state if its token is valid for this session.
 	statePrefix string
 
@@ -64,7 +63,7 @@ type session struct {
 func (w *worker) runSession(ctx context.Context, tables *tables) error {
 	s := &session{worker: w, tables: tables, changes: w.env.Changes()}
 	err := s.claim(ctx)
-	if mustWait(err) && !w.opts.UntilCaughtUp {
+	if errors.Is(err, sqltable.ErrLocked) && !w.config.UntilCaughtUp {
 		w.logf("waiting: %v", err)
 		return s.awaitClaim(ctx)
 	}
@@ -95,16 +94,12 @@ func isPositionLost(err error) bool {
 }
 
 // bind returns the mapping for the current schema.
-func (s *session) bind(ctx context.Context) (mapping, error) {
-	resp, err := s.env.Admin().GetSchema(ctx, new(lianav1.GetSchemaRequest))
+func (s *session) bind(ctx context.Context) (*mapping, error) {
+	schema, err := cli.FetchSchema(ctx, s.env.Admin())
 	if err != nil {
 		return nil, err
 	}
-	schema, err := graph.ParseSchema([]byte(resp.GetYaml()))
-	if err != nil {
-		return nil, fmt.Errorf("cannot read the schema of the server; use a client of the same version: %w", err)
-	}
-	return s.layout.bind(schema, resp.GetCutovers(), s.tables.Columns)
+	return s.layout.bind(schema)
 }
 
 // claim sets s.mapping, and takes the lock.
@@ -112,19 +107,14 @@ func (s *session) claim(ctx context.Context) (err error) {
 	if s.mapping, err = s.bind(ctx); err != nil {
 		return err
 	}
-	return s.tables.Lock(ctx, s.target.storedName(s.layout), s.opts.Interval+lockTimeout)
-}
-
-// mustWait reports whether a claim has failed because the application or another process writes to the tables.
-func mustWait(err error) bool {
-	return errors.Is(err, errNotCutOver) || errors.Is(err, sqltable.ErrLocked)
+	return s.tables.Lock(ctx, s.config.storedName(s.layout), s.config.Interval+lockTimeout)
 }
 
 // awaitClaim waits until the tables may be written, without the cost of opening them for each attempt. It then ends
 // the session, because the tables and their primaries may have changed in the meantime.
 func (s *session) awaitClaim(ctx context.Context) error {
 	for {
-		if err := wait.Sleep(ctx, s.opts.Interval); err != nil {
+		if err := wait.Sleep(ctx, s.config.Interval); err != nil {
 			return err
 		}
 
@@ -132,18 +122,15 @@ func (s *session) awaitClaim(ctx context.Context) error {
 		if err == nil {
 			return fmt.Errorf("%w, because the tables may now be written", errStartOver)
 		}
-		if !mustWait(err) {
+		if !errors.Is(err, sqltable.ErrLocked) {
 			return err
 		}
 	}
 }
 
-// checkMapping returns an error if the cutover was reverted, or if a name now stands for other data.
+// checkMapping returns an error if a name now stands for other data.
 func (s *session) checkMapping(ctx context.Context) error {
 	current, err := s.bind(ctx)
-	if errors.Is(err, errNotCutOver) {
-		return fmt.Errorf("%w, because the cutover was reverted", errStartOver)
-	}
 	if err != nil {
 		return err
 	}
@@ -155,10 +142,10 @@ func (s *session) checkMapping(ctx context.Context) error {
 
 // loadPosition sets s.resumeToken if the saved token is valid, and otherwise deletes that token.
 func (s *session) loadPosition(ctx context.Context) error {
-	t := s.target
+	c := s.config
 	names := s.tables.names()
-	settings := []string{t.VertexType, t.Mapping.Type, t.Mapping.Label, t.TimeZone, t.ShardRule, s.mapping.identity()}
-	s.statePrefix = fmt.Sprintf("%s %d %s ", stateVersion, len(names), digest(settings, t.Columns, names))
+	settings := []string{c.VertexType, c.ShardRule, s.mapping.identity()}
+	s.statePrefix = fmt.Sprintf("%s %d %s ", stateVersion, len(names), digest(settings, c.Columns, names))
 
 	state, err := s.tables.LoadState(ctx)
 	if err != nil {
@@ -194,14 +181,14 @@ func (s *session) follow(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	differences := make(chan []key)
+	differences := make(chan []string)
 	compared := make(chan error, 1)
 	if s.resumeToken == "" {
 		if err := s.prepareComparison(ctx); err != nil {
 			return err
 		}
 		c := s.comparison
-		background.Go(func() { compared <- c.run(ctx, s.mapping, s.target.TrustLiana, differences) })
+		background.Go(func() { compared <- c.run(ctx, differences) })
 	}
 
 	nextRound := time.NewTimer(0)
@@ -219,8 +206,8 @@ func (s *session) follow(ctx context.Context) error {
 				s.logf("comparing: %s", s.comparison.progress())
 			}
 
-		case keys := <-differences:
-			if err := s.write(ctx, keys); err != nil {
+		case ids := <-differences:
+			if err := s.write(ctx, ids); err != nil {
 				return err
 			}
 
@@ -246,11 +233,11 @@ func (s *session) follow(ctx context.Context) error {
 
 			if s.comparison == nil {
 				s.status.syncedAt.Store(start.UnixMilli())
-				if s.opts.UntilCaughtUp {
+				if s.config.UntilCaughtUp {
 					return nil
 				}
 			}
-			nextRound.Reset(s.opts.Interval - time.Since(start))
+			nextRound.Reset(s.config.Interval - time.Since(start))
 		}
 	}
 }
@@ -263,33 +250,27 @@ func (s *session) prepareComparison(ctx context.Context) error {
 	}
 
 	s.logf("comparing all rows of %s with Liana", cli.Plural(len(s.tables.set.Tables), "table"))
-	s.comparison = &comparison{
-		env:      s.env,
-		tables:   s.tables,
-		tempDir:  s.opts.TempDir,
-		token:    s.readToken,
-		rejected: s.reject,
-	}
+	s.comparison = &comparison{worker: s.worker, tables: s.tables, mapping: s.mapping, token: s.readToken}
 	return nil
 }
 
-// round writes the keys that have changed since the previous round. It reports whether that included all
+// round writes the vertices that have changed since the previous round. It reports whether that included all
 // changes that were acknowledged before it began.
 func (s *session) round(ctx context.Context) (caughtUp bool, err error) {
 	if err := s.tables.Ping(ctx); err != nil {
 		return false, err
 	}
 
-	keys, caughtUp, err := s.readChanges(ctx)
+	ids, caughtUp, err := s.readChanges(ctx)
 	if err != nil {
 		return false, err
 	}
-	// This check follows the watch, because the changes of a type that was renamed meanwhile mark no keys.
+	// This check follows the watch, because the changes of a type that was renamed meanwhile mark no vertices.
 	if err := s.checkMapping(ctx); err != nil {
 		return false, err
 	}
 
-	for batch := range slices.Chunk(keys, batchKeys) {
+	for batch := range slices.Chunk(ids, batchVertices) {
 		if err := s.write(ctx, batch); err != nil {
 			return false, err
 		}
@@ -304,15 +285,15 @@ func (s *session) round(ctx context.Context) (caughtUp bool, err error) {
 	return caughtUp, nil
 }
 
-// readChanges advances s.resumeToken, and returns the keys of the changes that it has passed.
-func (s *session) readChanges(ctx context.Context) (keys []key, caughtUp bool, err error) {
+// readChanges advances s.resumeToken, and returns the dirty IDs of the changes that it has passed.
+func (s *session) readChanges(ctx context.Context) (ids []string, caughtUp bool, err error) {
 	req := s.mapping.filter()
 	req.ResumeToken = s.resumeToken
 	req.UntilCaughtUp = true
 	req.HeartbeatMs = 500 // A long run of irrelevant changes must not look like a stalled stream.
 
 	start := time.Now()
-	dirty := map[key]bool{}
+	dirty := map[string]bool{}
 	err = cli.Receive(ctx, s.env.Conn.Timeout, s.changes.Watch, req, func(resp *lianav1.WatchResponse) error {
 		s.status.changes.Add(uint64(len(resp.GetChanges())))
 		for _, change := range resp.GetChanges() {
@@ -327,7 +308,7 @@ func (s *session) readChanges(ctx context.Context) (keys []key, caughtUp bool, e
 			return nil
 		}
 		s.resumeToken = resp.GetResumeToken()
-		if len(dirty) >= maxDirtyKeys || time.Since(start) >= maxWatchTime {
+		if len(dirty) >= maxDirtyVertices || time.Since(start) >= maxWatchTime {
 			return errRoundFull
 		}
 		return nil
@@ -339,7 +320,7 @@ func (s *session) readChanges(ctx context.Context) (keys []key, caughtUp bool, e
 	if s.readToken == "" {
 		return nil, false, errIncompleteResponse
 	}
-	return sortedKeys(dirty), err == nil, nil
+	return slices.Sorted(maps.Keys(dirty)), err == nil, nil
 }
 
 // warnOfExpiry warns once of a counter that will become 0 without a change.
@@ -347,7 +328,7 @@ func (s *session) warnOfExpiry(c *lianav1.Change) {
 	if c.GetExpireAt() == 0 || s.warnedOfExpiry {
 		return
 	}
-	dirty := map[key]bool{}
+	dirty := map[string]bool{}
 	s.mapping.markDirty(c, dirty)
 	if len(dirty) > 0 {
 		s.warnedOfExpiry = true
@@ -356,19 +337,14 @@ func (s *session) warnOfExpiry(c *lianav1.Change) {
 	}
 }
 
-// sortedKeys sorts keys, so that those of one vertex are read and written together.
-func sortedKeys(keys map[key]bool) []key {
-	return slices.SortedFunc(maps.Keys(keys), func(a, b key) int { return slices.Compare(a[:], b[:]) })
-}
-
-// write makes the rows of some distinct keys equal to their current values in Liana.
-func (s *session) write(ctx context.Context, keys []key) error {
-	values, err := s.mapping.read(ctx, s.env.Graph(), keys, s.readToken)
+// write makes the rows of some distinct IDs equal to their current values in Liana.
+func (s *session) write(ctx context.Context, ids []string) error {
+	values, _, err := s.mapping.read(ctx, s.env.Graph(), ids, s.readToken)
 	if err != nil {
 		return err
 	}
 
-	// This check follows the read, so no value that was read after a revert is written.
+	// This check follows the read, so that the values belong to the mapping.
 	if err := s.checkMapping(ctx); err != nil {
 		return err
 	}
@@ -378,30 +354,8 @@ func (s *session) write(ctx context.Context, keys []key) error {
 		return err
 	}
 
-	columns := make([][]string, len(keys))
-	for i := range keys {
-		columns[i] = keys[i][:s.tables.Keys]
-	}
-	return s.tables.Sync(ctx, columns, editor{session: s, values: values})
+	result, err := s.tables.Write(ctx, values)
+	s.status.updated.Add(result.Updated)
+	s.status.missing.Add(result.Missing)
+	return err
 }
-
-// editor implements sqltable.Editor for one batch of keys.
-type editor struct {
-	session *session
-	values  map[key][]string
-}
-
-func (e editor) Edit(columns []string, rows []sqltable.Row) sqltable.Edit {
-	var k key
-	copy(k[:], columns)
-
-	edit := e.session.mapping.edit(e.values[k], rows)
-	if len(rows) == 0 && e.values[k] != nil && edit.Op == sqltable.Keep {
-		e.session.status.missing.Add(1)
-	}
-	return edit
-}
-
-func (e editor) Edited(op sqltable.Op) { e.session.status.edits[op].Add(1) }
-
-func (e editor) Rejected(err error) error { return e.session.reject(err) }

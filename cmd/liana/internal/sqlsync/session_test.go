@@ -12,16 +12,15 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	"github.com/lianadb/liana/cmd/liana/internal/migrate"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
 // The tests that need MySQL are in package commands.
 
-func viewsMapping() *countMapping {
-	return &countMapping{
-		countLayout: &countLayout{vertexType: "note", metrics: []string{"views"}},
-		sources:     []string{"metric"},
+func viewsMapping() *mapping {
+	return &mapping{
+		layout:  &layout{vertexType: "note", metrics: []string{"views"}},
+		sources: []string{"metric"},
 	}
 }
 
@@ -64,15 +63,15 @@ func TestRoundEndsBeforeLockTimesOut(t *testing.T) {
 		}
 
 		start := time.Now()
-		keys, caughtUp, err := s.readChanges(t.Context())
+		ids, caughtUp, err := s.readChanges(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		if elapsed := time.Since(start); elapsed >= lockTimeout || caughtUp {
 			t.Errorf("the round took %v, and caughtUp is %t", elapsed, caughtUp)
 		}
-		if !slices.Equal(keys, []key{{"7"}}) || s.resumeToken != strconv.Itoa(changes.sent) {
-			t.Errorf("got the keys %q and the token %q after %d changes", keys, s.resumeToken, changes.sent)
+		if !slices.Equal(ids, []string{"7"}) || s.resumeToken != strconv.Itoa(changes.sent) {
+			t.Errorf("got the IDs %q and the token %q after %d changes", ids, s.resumeToken, changes.sent)
 		}
 	})
 }
@@ -96,8 +95,8 @@ func (r *tokenRecorder) GetVertices(
 // Without the token of the watch, a count could lack an inverse edge, and no later change would correct it.
 func TestCountsAreReadWithToken(t *testing.T) {
 	client := new(tokenRecorder)
-	keys := slices.Repeat([]key{{"7"}}, maxReadKeys+1)
-	if _, err := viewsMapping().read(t.Context(), client, keys, "watch"); err != nil {
+	ids := slices.Repeat([]string{"7"}, maxReadVertices+1)
+	if _, _, err := viewsMapping().read(t.Context(), client, ids, "watch"); err != nil {
 		t.Fatal(err)
 	}
 	if want := []string{"watch", "read 1"}; !slices.Equal(client.received, want) {
@@ -106,21 +105,17 @@ func TestCountsAreReadWithToken(t *testing.T) {
 }
 
 func TestStoredNameIsStable(t *testing.T) {
-	target := &Target{
-		URLs: []string{"mysql://app@db/shop"},
-		TableOptions: migrate.TableOptions{
-			Table:      "notes",
-			Where:      "NOT deleted",
-			VertexType: "note",
-			Columns:    []string{"count:like:in=like_count", "vertex_id=id"},
-		},
-		Policy: "stop",
+	config := &Config{
+		Table:      "notes",
+		Where:      "NOT deleted",
+		VertexType: "note",
+		Columns:    []string{"count:like:in=like_count", "vertex_id=id"},
 	}
-	l, err := target.parse()
+	l, err := config.parseColumns()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, want := target.storedName(l), "notes 57444990a417acba"; got != want {
+	if got, want := config.storedName(l), "notes e2530254ed0ed5cb"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

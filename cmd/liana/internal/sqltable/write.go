@@ -17,25 +17,21 @@ import (
 // ErrLocked means that another Writer with the same name is open.
 var ErrLocked = errors.New("another process writes to these tables")
 
-// These are MySQL's error numbers for a missing table, and for a column that an insert must set.
-const mysqlNoSuchTable, mysqlNoDefault = 1146, 1364
+// mysqlNoSuchTable is MySQL's error number for a missing table.
+const mysqlNoSuchTable = 1146
 
 // WriteOptions configure a Writer.
 type WriteOptions struct {
-	// Keys is the number of leading columns of the Set's Selection that identify what a row describes. They
-	// need an index, but not a unique one.
-	Keys int
-	// ShardRule is an SQL expression of the key columns that computes the name of a row's table. It may be
+	// ShardRule is an SQL expression of the ID column that computes the name of a row's table. It may be
 	// empty if there is only one table.
 	ShardRule string
-	// InsertValues sets columns outside the Selection in new rows.
-	InsertValues []Assignment
+	// Reject is called, possibly concurrently, for values that a table cannot hold. Write continues without them
+	// if the result is nil.
+	Reject func(error) error
 }
 
-// Assignment gives a column the value of an SQL expression.
-type Assignment struct{ Column, Expression string }
-
-// A Writer changes the rows of a Set in MySQL or MariaDB.
+// A Writer updates integer columns of a Set in MySQL or MariaDB. The first column of the Selection is an ID, which
+// needs an index, but not a unique one. The Writer sets the other columns, and never inserts or deletes a row.
 //
 // It holds a named lock on each server, and writes only through the connection that holds the lock. A
 // process that has lost its lock therefore cannot overwrite the work of its successor. Scan may run
@@ -43,8 +39,6 @@ type Assignment struct{ Column, Expression string }
 type Writer struct {
 	WriteOptions
 	set *Set
-	// Columns describes the columns of the Selection.
-	Columns []ColumnType
 
 	// byName maps each name that ShardRule may return to its table, or to nil if the name is ambiguous.
 	byName map[string]*Table
@@ -54,15 +48,7 @@ type Writer struct {
 	saves uint64 // the highest sequence number of a saved state
 }
 
-// ColumnType describes what a column can hold.
-type ColumnType struct {
-	Nullable  bool
-	IsInteger bool
-	// Precision is the smallest step of a DATETIME or TIMESTAMP column, and 0 for other types.
-	Precision time.Duration
-}
-
-// NewWriter checks that the tables are alike, and that their first rows obey the shard rule. It changes
+// NewWriter checks that the tables can be written, and that their first rows obey the shard rule. It changes
 // nothing. The caller must call Lock before it writes, and Close before it closes the databases.
 func NewWriter(ctx context.Context, set *Set, opts WriteOptions) (*Writer, error) {
 	w := &Writer{WriteOptions: opts, set: set, conns: map[*Database]*sql.Conn{}}
@@ -71,16 +57,16 @@ func NewWriter(ctx context.Context, set *Set, opts WriteOptions) (*Writer, error
 		d.db.SetMaxIdleConns(3)
 	}
 
-	types, err := collect(ctx, set, w.describe)
+	err := set.eachDatabase(ctx, func(ctx context.Context, d *Database, tables []*Table) error {
+		for _, t := range tables {
+			if err := w.checkTable(ctx, t); err != nil {
+				return err
+			}
+		}
+		return d.checkStateTable(ctx)
+	})
 	if err != nil {
 		return nil, err
-	}
-	w.Columns = types[0]
-	for i, t := range set.Tables {
-		if !slices.Equal(types[i], w.Columns) {
-			return nil, fmt.Errorf("the columns of %s and %s differ in their types or in NOT NULL; make them alike",
-				set.Tables[0], t)
-		}
 	}
 
 	w.indexNames()
@@ -90,36 +76,23 @@ func NewWriter(ctx context.Context, set *Set, opts WriteOptions) (*Writer, error
 	return w, nil
 }
 
-// CheckPrivileges returns an error if the account may not update one of the tables, or if insertsAndDeletes is set
-// and it may not do that. It also checks the table for the saved state. It changes nothing.
-func (w *Writer) CheckPrivileges(ctx context.Context, insertsAndDeletes bool) error {
-	_, err := collect(ctx, w.set, func(ctx context.Context, t *Table) (struct{}, error) {
-		var statements []string
-		if len(t.names) > w.Keys {
-			statements = append(statements,
-				fmt.Sprintf("UPDATE %[1]s SET %[2]s = %[2]s", t.qualifiedName(), t.names[w.Keys]))
-		}
-		if insertsAndDeletes {
-			statements = append(statements, "DELETE FROM "+t.qualifiedName(),
-				fmt.Sprintf("INSERT INTO %[1]s (%[2]s) SELECT %[2]s FROM %[1]s", t.qualifiedName(), t.names[0]))
-		}
-
-		for _, statement := range statements {
-			// Any other error would be about this statement, and not about those that the Writer runs.
-			_, err := t.db.queryValue(ctx, "EXPLAIN "+statement+" WHERE FALSE")
-			if t.db.isDenied(err) {
-				return struct{}{}, t.db.errGrant("INSERT, UPDATE, DELETE", t.schema, err)
-			}
-		}
-		return struct{}{}, nil
-	})
-	if err != nil {
-		return err
+// checkTable returns an error if the rows of a table cannot be looked up, or if the account may not update them.
+func (w *Writer) checkTable(ctx context.Context, t *Table) error {
+	if _, err := t.db.lookupArgument(t.types[0], "1"); errors.Is(err, errInexactType) {
+		return fmt.Errorf("table %s: rows cannot be looked up by column %s of type %s; use an integer or text column",
+			t.name, t.names[0], t.types[0])
+	}
+	if first := w.set.Tables[0]; t.hasIntegerID() != first.hasIntegerID() {
+		return fmt.Errorf("the column %s is an integer in only one of %s and %s; make them alike", t.names[0], first, t)
 	}
 
-	return w.set.eachDatabase(ctx, func(ctx context.Context, d *Database, _ []*Table) error {
-		return d.checkStateTable(ctx)
-	})
+	// Any other error would be about this statement, and not about those that the Writer runs.
+	_, err := t.db.queryValue(ctx,
+		fmt.Sprintf("EXPLAIN UPDATE %[1]s SET %[2]s = %[2]s WHERE FALSE", t.qualifiedName(), t.names[1]))
+	if t.db.isDenied(err) {
+		return t.db.errGrant("UPDATE", t.schema, err)
+	}
+	return nil
 }
 
 // checkStateTable prepares the statements for the saved state, because the server then checks their privileges.

@@ -2,55 +2,20 @@ package sqltable
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 )
 
 const (
 	// scanRows is the number of rows in a page of Scan.
 	scanRows = 1000
-	// routedKeys is the number of keys for which one query evaluates the shard rule.
-	routedKeys = 500
+	// routedIDs is the number of IDs for which one query evaluates the shard rule.
+	routedIDs = 500
 	// checkedRows is the number of rows of each table with which NewWriter tests the shard rule.
 	checkedRows = 4
 )
-
-// describe returns the types of the selected columns.
-func (w *Writer) describe(ctx context.Context, t *Table) ([]ColumnType, error) {
-	rows, err := t.db.db.QueryContext(ctx, "SELECT "+strings.Join(t.names, ", ")+" FROM "+t.qualifiedName()+" LIMIT 0")
-	if err != nil {
-		return nil, err
-	}
-	defer rows.Close()
-
-	columns, err := rows.ColumnTypes()
-	if err != nil {
-		return nil, err
-	}
-
-	types := make([]ColumnType, len(columns))
-	for i, column := range columns {
-		if _, err := t.db.lookupArgument(t.types[i], "1"); i < w.Keys && errors.Is(err, errInexactType) {
-			return nil, fmt.Errorf("table %s: rows cannot be looked up by column %s of type %s; "+
-				"use an integer or text column", t.name, t.names[i], t.types[i])
-		}
-
-		types[i].Nullable, _ = column.Nullable()
-		types[i].IsInteger = strings.HasSuffix(t.types[i], "INT")
-		if t.types[i] == "DATETIME" || t.types[i] == "TIMESTAMP" {
-			_, digits, _ := column.DecimalSize()
-			types[i].Precision = time.Second
-			for range digits {
-				types[i].Precision /= 10
-			}
-		}
-	}
-	return types, nil
-}
 
 func (w *Writer) indexNames() {
 	w.byName = map[string]*Table{}
@@ -83,82 +48,56 @@ func (w *Writer) tableNamed(name string) (*Table, error) {
 	return t, nil
 }
 
-// route returns the table of each key, or nil if the key columns cannot hold the key. The first server
-// evaluates the rule, so a key costs the same for any number of tables.
-func (w *Writer) route(ctx context.Context, keys [][]string) ([]*Table, error) {
-	tables := make([]*Table, len(keys))
+// route returns the table of each ID that the ID column can hold. The first server evaluates the rule, so an ID
+// costs the same for any number of tables.
+func (w *Writer) route(ctx context.Context, ids []string) (map[string]*Table, error) {
 	first := w.set.Tables[0]
+	ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool { return !first.canHold(id) })
+
+	tables := make(map[string]*Table, len(ids))
 	if w.ShardRule == "" {
-		for i, key := range keys {
-			if w.keyArguments(key) != nil {
-				tables[i] = first
-			}
+		for _, id := range ids {
+			tables[id] = first
 		}
 		return tables, nil
 	}
 
-	each := func(values [][]byte) error {
-		i, err := strconv.Atoi(string(values[0]))
-		if err != nil {
-			return err
-		}
-		tables[i], err = w.tableNamed(string(values[1]))
-		return err
+	value := "CONCAT(?)"
+	if first.hasIntegerID() {
+		value = "CAST(? AS UNSIGNED)"
 	}
 
-	for start := 0; start < len(keys); start += routedKeys {
-		rows, args := w.selectKeys(keys, start)
-		if rows == "" {
-			continue
+	for part := range slices.Chunk(ids, routedIDs) {
+		rows := make([]string, len(part))
+		args := make([]any, len(part))
+		for i, id := range part {
+			rows[i] = fmt.Sprintf("SELECT %d AS liana_index, %s AS %s", i, value, first.names[0])
+			args[i] = id
 		}
-		statement := "SELECT liana_index, " + w.rule() + " FROM (" + rows + ") liana_keys"
+
+		each := func(values [][]byte) error {
+			i, err := strconv.Atoi(string(values[0]))
+			if err != nil {
+				return err
+			}
+			tables[part[i]], err = w.tableNamed(string(values[1]))
+			return err
+		}
+		statement := "SELECT liana_index, " + w.rule() + " FROM (" + strings.Join(rows, " UNION ALL ") + ") liana_ids"
 		if err := first.db.query(ctx, func() {}, each, statement, args...); err != nil {
-			return nil, fmt.Errorf("applying --shard-rule to the columns %s: %w",
-				strings.Join(first.names[:w.Keys], ", "), err)
+			return nil, fmt.Errorf("applying --shard-rule to the column %s: %w", first.names[0], err)
 		}
 	}
 	return tables, nil
 }
 
-// selectKeys returns a query whose rows have the key columns, and hold up to routedKeys keys from an index on.
-func (w *Writer) selectKeys(keys [][]string, start int) (query string, args []any) {
-	first := w.set.Tables[0]
-	var rows []string
-	for i := start; i < min(start+routedKeys, len(keys)); i++ {
-		keyArgs := w.keyArguments(keys[i])
-		if keyArgs == nil {
-			continue
-		}
+func (t *Table) hasIntegerID() bool { return strings.HasSuffix(t.types[0], "INT") }
 
-		row := "SELECT " + strconv.Itoa(i) + " AS liana_index"
-		for column := range keyArgs {
-			if w.Columns[column].IsInteger {
-				row += ", CAST(? AS UNSIGNED) AS " + first.names[column]
-			} else {
-				row += ", CONCAT(?) AS " + first.names[column]
-			}
-		}
-		rows = append(rows, row)
-		args = append(args, keyArgs...)
-	}
-	return strings.Join(rows, " UNION ALL "), args
-}
-
-// keyArguments returns a query argument for each part of a key, or nil if the columns cannot hold the key. An integer
-// column cannot hold "007", because the server would store another key.
-func (w *Writer) keyArguments(key []string) (args []any) {
-	first := w.set.Tables[0]
-	for column, text := range key {
-		arg, err := first.db.lookupArgument(first.types[column], text)
-		if err != nil {
-			return nil
-		}
-		if w.Columns[column].IsInteger && fmt.Sprint(arg) != text {
-			return nil
-		}
-		args = append(args, arg)
-	}
-	return args
+// canHold reports whether a row can have an ID. An integer column cannot hold "007", because the server would find
+// the row of another ID.
+func (t *Table) canHold(id string) bool {
+	arg, err := t.db.lookupArgument(t.types[0], id)
+	return err == nil && (!t.hasIntegerID() || fmt.Sprint(arg) == id)
 }
 
 // checkRule returns an error unless route finds the first rows of each table where they are.
@@ -174,24 +113,21 @@ func (w *Writer) checkRule(ctx context.Context) error {
 		return err
 	}
 
-	// NULL and negative numbers are not IDs, so no key has them.
-	isInvalid := func(id string) bool { return id == "" || id[0] == '-' }
-	rows := slices.DeleteFunc(slices.Concat(pages...), func(row Row) bool {
-		key := texts(row.Values[:w.Keys])
-		return slices.ContainsFunc(key, isInvalid) || w.keyArguments(key) == nil
-	})
-	keys := make([][]string, len(rows))
-	for i, row := range rows {
-		keys[i] = texts(row.Values[:w.Keys])
+	rows := slices.Concat(pages...)
+	var ids []string
+	for _, row := range rows {
+		if id := string(row.Values[0]); id != "" && id[0] != '-' { // NULL and negative numbers are not IDs.
+			ids = append(ids, id)
+		}
 	}
 
-	tables, err := w.route(ctx, keys)
+	tables, err := w.route(ctx, ids)
 	if err != nil {
 		return err
 	}
-	for i, row := range rows {
-		if tables[i] != w.set.Tables[row.Table] {
-			return w.misplaced(row, tables[i].String())
+	for _, row := range rows {
+		if t := tables[string(row.Values[0])]; t != nil && t != w.set.Tables[row.Table] {
+			return w.misplaced(row, t.String())
 		}
 	}
 	return nil
@@ -203,7 +139,7 @@ func (w *Writer) misplaced(row Row, table string) error {
 }
 
 // Scan passes all selected rows to fn, one page at a time. It calls fn concurrently for different databases.
-// It fails if a row is not in the table that the shard rule gives, because Sync would never find that row.
+// It fails if a row is not in the table that the shard rule gives, because Write would never find that row.
 func (w *Writer) Scan(ctx context.Context, fn func(context.Context, []Row) error) error {
 	return w.set.eachDatabase(ctx, func(ctx context.Context, _ *Database, tables []*Table) error {
 		for _, t := range tables {
@@ -243,13 +179,4 @@ func (w *Writer) scanTable(ctx context.Context, t *Table, fn func(context.Contex
 		}
 		after = rows[len(rows)-1].Key
 	}
-}
-
-// texts converts values to strings. NULL becomes "".
-func texts(values [][]byte) []string {
-	out := make([]string, len(values))
-	for i, value := range values {
-		out[i] = string(value)
-	}
-	return out
 }
