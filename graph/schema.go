@@ -17,9 +17,7 @@ type Schema struct {
 	cluster    string // ID of the cluster, or "" in a schema file
 	namesSince uint64 // version of the last rename, drop or restore, or 0
 
-	cutovers      map[EdgeType]Cutover
-	cutoversSince uint64 // version of the last change of cutovers, or 0
-	sources       map[EdgeType]sourceDoc
+	sources map[EdgeType]sourceDoc
 
 	vertices []*VertexTypeDef
 	edges    []*EdgeTypeDef

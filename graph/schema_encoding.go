@@ -21,9 +21,6 @@ type schemaDoc struct {
 	Rankings   []rankingDoc  `yaml:"rankings,omitempty" json:"rankings,omitempty"`
 	Edges      []edgeDoc     `yaml:"edges" json:"edges"` // last, so that a script can append an edge type
 
-	Cutovers      map[EdgeType]Cutover `yaml:"-" json:"cutovers,omitempty"`
-	CutoversSince uint64               `yaml:"-" json:"cutovers_since,omitempty"`
-
 	Sources map[EdgeType]sourceDoc `yaml:"-" json:"sources,omitempty"`
 }
 
@@ -101,7 +98,7 @@ func ParseSchema(text []byte) (*Schema, error) {
 }
 
 // YAML returns the schema in the format of ParseSchema. Unlike Encode, it omits the record of
-// renamed and dropped types, the cutovers and the source tables.
+// renamed and dropped types, and the source tables.
 func (s *Schema) YAML() string {
 	b, err := yaml.Marshal(s.doc())
 	if err != nil {
@@ -133,14 +130,12 @@ func DecodeSchema(b []byte) (*Schema, error) {
 
 func (s *Schema) doc() schemaDoc {
 	doc := schemaDoc{
-		Version:       s.Version,
-		Restores:      s.Restores,
-		NamesSince:    s.namesSince,
-		Cluster:       s.cluster,
-		Retired:       s.retired,
-		Cutovers:      s.cutovers,
-		CutoversSince: s.cutoversSince,
-		Sources:       s.sources,
+		Version:    s.Version,
+		Restores:   s.Restores,
+		NamesSince: s.namesSince,
+		Cluster:    s.cluster,
+		Retired:    s.retired,
+		Sources:    s.sources,
 	}
 
 	for _, v := range s.vertices {

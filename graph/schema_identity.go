@@ -22,25 +22,18 @@ func (s *Schema) Revision() uint64 { return s.Restores<<versionBits | s.Version 
 
 // CheckRevision returns ErrSchemaChanged if a name or numeric ID in the schema of the given revision
 // may mean something else in s. It accepts 0, which stands for a request that uses no names.
-// It also rejects a MigrationRevision from before a cutover.
 func (s *Schema) CheckRevision(revision uint64) error {
-	since := s.namesSince
-	if revision&migrationBit != 0 {
-		since = max(since, s.cutoversSince)
-	}
-	if revision != 0 && revision&^migrationBit < s.Restores<<versionBits|since {
+	if revision != 0 && revision < s.Restores<<versionBits|s.namesSince {
 		return ErrSchemaChanged
 	}
 	return nil
 }
 
 // OlderThan reports whether the schema of the given revision is newer than s.
-func (s *Schema) OlderThan(revision uint64) bool { return s.Revision() < revision&^migrationBit }
+func (s *Schema) OlderThan(revision uint64) bool { return s.Revision() < revision }
 
 // MissedRestore reports whether the schema of the given revision comes from a later restore than s.
-func (s *Schema) MissedRestore(revision uint64) bool {
-	return (revision&^migrationBit)>>versionBits > s.Restores
-}
+func (s *Schema) MissedRestore(revision uint64) bool { return revision>>versionBits > s.Restores }
 
 type schemaRevisionKey struct{}
 
@@ -109,7 +102,6 @@ func (s *Schema) Restored(backup *Schema) *Schema {
 	doc.Restores = s.Restores + 1
 	doc.Version = max(s.Version, backup.Version) + 1
 	doc.NamesSince = doc.Version
-	doc.Cutovers = s.restoredCutovers(backup)
 	doc.Sources = s.restoredSources(backup)
 
 	identities := map[uint64]uint64{} // by origin

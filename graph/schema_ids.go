@@ -132,14 +132,12 @@ func (s *Schema) resolve(source schemaDoc) (*Schema, error) {
 	}
 
 	doc := schemaDoc{
-		Version:       source.Version,
-		Retired:       s.retired,
-		Vertices:      slices.Clone(source.Vertices),
-		Edges:         slices.Clone(source.Edges),
-		Rankings:      source.Rankings,
-		Cutovers:      s.cutovers,
-		CutoversSince: s.cutoversSince,
-		Sources:       s.sources,
+		Version:  source.Version,
+		Retired:  s.retired,
+		Vertices: slices.Clone(source.Vertices),
+		Edges:    slices.Clone(source.Edges),
+		Rankings: source.Rankings,
+		Sources:  s.sources,
 	}
 
 	vertexIDs, recreated, err := s.assignVertexIDs(doc.Vertices)

@@ -8,7 +8,7 @@ import (
 
 // The schema records the tables from which each variant of an edge type has been migrated. The CLI refuses a
 // source that lacks one of them, because a repair would delete the edges of that table. The server only stores
-// the record. Like a cutover, it is not part of a schema file.
+// the record. It is not part of a schema file.
 
 // MaxSourceBytes limits the stored size of all source tables, so that they leave room for the types of a schema.
 const MaxSourceBytes = 256 << 10

@@ -27,7 +27,7 @@ func TestSourceTablesFollowTheirType(t *testing.T) {
 	if must(s.WithSourceTables(favorite.ID, tables[:1], nil)) != s {
 		t.Error("adding a recorded table changed the schema")
 	}
-	if s.CheckRevision(MigrationRevision(before.Revision())) != nil {
+	if s.CheckRevision(before.Revision()) != nil {
 		t.Error("recording a table rejects a write that is in progress")
 	}
 

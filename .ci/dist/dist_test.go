@@ -148,7 +148,6 @@ func checkChecksums(t *testing.T, dist string, platforms []string) {
 func checkArchive(t *testing.T, dist string) {
 	dir := filepath.Join(unpack(t, filepath.Join(dist, hostPrefix+".tar.gz")), hostPrefix)
 	requireText(t, "LICENSE", readFile(t, dir, "LICENSE"), "Apache License")
-	requireText(t, "the follower's unit", readFile(t, dir, "liana-follower@.service"), "ExecStart=")
 	requireText(t, "THIRD_PARTY_NOTICES", readFile(t, dir, "THIRD_PARTY_NOTICES"),
 		"github.com/hashicorp/raft@", "Mozilla Public License", "golang.org/x/sys@", "uPlot")
 	modCache := mustRun(t, dir, nil, "go", "env", "GOMODCACHE")

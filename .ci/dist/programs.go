@@ -133,10 +133,8 @@ func (r *release) thirdPartyNotices(p platform) ([]byte, error) {
 // writeArchives writes an archive with the programs for each platform.
 func (r *release) writeArchives() error {
 	docs := filepath.Join(r.work, "docs")
-	for _, file := range []string{"README.md", "docs/deploy/liana-follower@.service"} {
-		if err := copyFile(filepath.Join(r.src, file), filepath.Join(docs, filepath.Base(file))); err != nil {
-			return err
-		}
+	if err := copyFile(filepath.Join(r.src, "README.md"), filepath.Join(docs, "README.md")); err != nil {
+		return err
 	}
 
 	for _, p := range r.platforms {

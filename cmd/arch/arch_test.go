@@ -55,8 +55,7 @@ var owners = []owner{
 	{
 		"github.com/twmb/franz-go",
 		[]string{
-			"server/sink/kafkasink", "server/sink/sinktest", "server/testenv/kafkatest", "server/testenv/debeziumtest",
-			"cmd/liana/internal/debezium", "cmd/lianabench/internal/target",
+			"server/sink/kafkasink", "server/sink/sinktest", "server/testenv/kafkatest", "cmd/lianabench/internal/target",
 		},
 		[]string{"server/sink", "cmd/..."},
 	},
@@ -68,7 +67,7 @@ var owners = []owner{
 	{
 		"github.com/go-sql-driver/mysql",
 		[]string{
-			"cmd/lianabench/...", "cmd/liana/internal/sqltable", "server/testenv/debeziumtest",
+			"cmd/lianabench/...", "cmd/liana/internal/sqltable", "server/testenv/mysqltest",
 		},
 		[]string{"cmd/liana/..."},
 	},
@@ -84,7 +83,7 @@ var owners = []owner{
 	{
 		"github.com/prometheus/client_golang",
 		[]string{
-			"server/...", "cmd/liana/internal/debezium", "cmd/liana/internal/promserver", "cmd/liana/internal/sqlsync",
+			"server/...", "cmd/liana/internal/promserver", "cmd/liana/internal/sqlsync",
 		},
 		[]string{"cmd/lianad/..."},
 	},

@@ -57,11 +57,9 @@ type kind struct {
 
 // These kinds are optional parts of a row or a command, for which package codec has no kind constant.
 var (
-	storedCutover   = kind{"part", 1}
 	storedLogHold   = kind{"part", 2}
 	proposedLogHold = kind{"part", 3}
 	unchangedFrom   = kind{"part", 4}
-	storedAudit     = kind{"part", 5}
 	storedSources   = kind{"part", 6}
 )
 
@@ -76,8 +74,6 @@ func TestFixturesCoverEveryStoredKind(t *testing.T) {
 	must(t, err)
 	declared := declaredKinds(t)
 	declared[kind{"prefix", 0xfff1}], declared[kind{"prefix", 0xfff2}] = "catalog rows", "ranking checkpoints"
-	declared[storedCutover] = "a stored schema with a cutover"
-	declared[storedAudit] = "a stored schema with the position of an audit"
 	declared[storedSources] = "a stored schema with source tables"
 	declared[storedLogHold] = "a stored LogHold at a mark of its log"
 	declared[proposedLogHold] = "a CmdSetRetention with a LogHold"
@@ -170,7 +166,7 @@ func (s kindSet) addLocalRow(family byte, value []byte) error {
 	case codec.LocalChange:
 		return s.addRecords(value)
 	case codec.LocalSchema:
-		fields := map[string]kind{"cutovers": storedCutover, "audit_position": storedAudit, "sources": storedSources}
+		fields := map[string]kind{"sources": storedSources}
 		for field, part := range fields {
 			if bytes.Contains(value, []byte(`"`+field+`":`)) {
 				s[part] = true

@@ -185,7 +185,7 @@ func (g *generator) writeRound(number int) {
 	g.putSchema(importedType, scratchType)
 	r.writeEdges()
 	r.writeIfUnchanged()
-	r.cutOver()
+	r.recordSource()
 	r.writeCounters()
 	r.runJobs()
 
@@ -288,7 +288,6 @@ func (r round) writeIfUnchanged() {
 	changed, unchanged := inRound("$02", r.number), inRound("$03", r.number)
 	resp := call(r.server, r.graph.MutateEdges, &pb.MutateEdgesRequest{
 		UnchangedSince: token,
-		Migration:      true,
 		Cause:          pb.Cause_IMPORT,
 		Mutations: []*pb.Mutation{
 			{Op: pb.MutationOp_DELETE, Type: "pinned", SrcId: changed, DstId: "1"},
@@ -311,8 +310,7 @@ func (s *server) resumeToken() string {
 	return first.ResumeToken
 }
 
-// cutOver takes the cutover of this round up to its audit, and completes that of the previous one.
-func (r round) cutOver() {
+func (r round) recordSource() {
 	source := r.source()
 	call(r.server, r.admin.EditSource, &pb.EditSourceRequest{
 		Type:      source.Type,
@@ -320,12 +318,6 @@ func (r round) cutOver() {
 		Add:       source.Tables,
 		IfVersion: call(r.server, r.admin.GetSchema, &pb.GetSchemaRequest{}).Version,
 	})
-
-	r.stepCutover(pb.CutoverStep_CUTOVER_BEGIN)
-	r.stepCutover(pb.CutoverStep_CUTOVER_SWITCH)
-	if r.number > 1 {
-		round{r.server, r.number - 1}.stepCutover(pb.CutoverStep_CUTOVER_COMPLETE)
-	}
 }
 
 func (r round) writeCounters() {

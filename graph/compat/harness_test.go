@@ -222,33 +222,19 @@ func (r round) increment(counter string, delta int64) *pb.Increment {
 	return &pb.Increment{Counter: counterRef(inRound(counter, r.number)), Delta: delta}
 }
 
-// cutoverVariants has the edge type and the destination type whose cutover each round begins.
-var cutoverVariants = map[int]struct{ edgeType, dstType string }{
+// sourceVariants has the edge type and the destination type whose source each round records.
+var sourceVariants = map[int]struct{ edgeType, dstType string }{
 	1: {"imported", "note"}, 2: {"like", "comment"}, 3: {"friend", "user"},
 }
 
-// source returns the table from which the edges of the round's cutover were migrated.
+// source returns the table from which the round's edges were migrated.
 func (r round) source() *pb.Source {
-	v := cutoverVariants[r.number]
+	v := sourceVariants[r.number]
 	return &pb.Source{
 		Type:    v.edgeType,
 		DstType: v.dstType,
 		Tables:  []*pb.SourceTable{{Server: "db:3306", Name: inRound("shop.edges_$", r.number)}},
 	}
-}
-
-func (r round) stepCutover(step pb.CutoverStep) {
-	v := cutoverVariants[r.number]
-	target := &pb.CutoverTarget{Type: v.edgeType, DstTypes: []string{v.dstType}}
-	if step == pb.CutoverStep_CUTOVER_SWITCH {
-		target.AuditPosition = inRound("position $", r.number)
-	}
-
-	call(r.server, r.admin.SetCutover, &pb.SetCutoverRequest{
-		Targets: []*pb.CutoverTarget{target},
-		Step:    step,
-		Attempt: 1<<63 + uint64(r.number), // A float64 cannot hold this JSON number.
-	})
 }
 
 // The generator sends the following requests once, and the reader retries them.

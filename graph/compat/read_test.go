@@ -3,7 +3,6 @@ package compat
 import (
 	"encoding/json"
 	"flag"
-	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -80,7 +79,7 @@ func (f fixture) testDirectory(t *testing.T) {
 		r.checkRules()
 		r.importAdditively()
 	}
-	s.checkCutovers(3)
+	s.checkSources(3)
 	s.write(want, 3)
 	s.liana("check")
 	must(t, s.Close())
@@ -125,7 +124,7 @@ func (s *server) checkRestored(want *contents, rounds int) {
 		round{s, number}.checkRules()
 		round{s, number}.importAdditively()
 	}
-	s.checkCutovers(rounds)
+	s.checkSources(rounds)
 	s.write(want, rounds)
 	s.liana("check")
 }
@@ -240,43 +239,16 @@ func (r round) checkRules() {
 	}
 }
 
-// checkCutovers checks that the cutover of each round refuses migration writes, and that only the last one
-// is incomplete. It also checks their recorded tables. It then completes the last one, which requires its stored
-// attempt.
-func (s *server) checkCutovers(lastRound int) {
-	const format = "%s to a %s, complete=%t, audit from %q"
-	var got, want []string
+// checkSources checks the recorded tables of each round.
+func (s *server) checkSources(lastRound int) {
 	schema := call(s, s.admin.GetSchema, &pb.GetSchemaRequest{})
-	for _, c := range schema.Cutovers {
-		got = append(got, fmt.Sprintf(format, c.Type, c.DstType, c.Complete, c.AuditPosition))
-		if c.Time < at(0) || c.Time >= at(3600) {
-			s.t.Errorf("the cutover {%v} did not begin while the generator ran", c)
-		}
-	}
 	for number := 1; number <= lastRound; number++ {
-		v := cutoverVariants[number]
-		position := ""
-		if number == lastRound {
-			position = inRound("position $", number)
-		}
-		want = append(want, fmt.Sprintf(format, v.edgeType, v.dstType, number < lastRound, position))
-
 		source := round{s, number}.source()
 		isSame := func(other *pb.Source) bool { return other.String() == source.String() }
 		if !slices.ContainsFunc(schema.Sources, isSame) {
 			s.t.Errorf("the recorded tables are %v, want {%v} among them", schema.Sources, source)
 		}
-
-		add := &pb.Mutation{Op: pb.MutationOp_ADD, Type: v.edgeType, DstType: v.dstType, SrcId: "900", DstId: "901"}
-		_, err := s.graph.MutateEdges(s.ctx, &pb.MutateEdgesRequest{Migration: true, Mutations: []*pb.Mutation{add}})
-		if reason(err) != "CUT_OVER" {
-			s.t.Errorf("migration write {%v}: got %v, want CUT_OVER", add, err)
-		}
 	}
-	if text := diff("cutovers", got, want); text != "" {
-		s.t.Error(text)
-	}
-	round{s, lastRound}.stepCutover(pb.CutoverStep_CUTOVER_COMPLETE)
 }
 
 // write changes each kind of stored data, updates want and verifies the result.

@@ -71,7 +71,7 @@ func withSchema(schema *graph.Schema, req *peerv1.Request, res *peerv1.Response,
 		return nil, fmt.Errorf("this node does not have the schema of the request yet: %w", kv.ErrNotLeader)
 	}
 
-	if !schema.NewerThan(req.GetSchemaRevision()) {
+	if schema.Revision() <= req.GetSchemaRevision() {
 		return res, err
 	}
 	if err != nil || res == nil {

@@ -74,9 +74,7 @@ func TestServiceUnitIsWellFormed(t *testing.T) {
 	}
 	programs := strings.NewReplacer("/usr/local/bin/lianad", self, "/usr/local/bin/liana", self)
 	const embedded = "../../cmd/liana/internal/deploy/files/"
-	for _, name := range []string{
-		embedded + "lianad.service", embedded + "liana-backup.service", "liana-follower@.service",
-	} {
+	for _, name := range []string{embedded + "lianad.service", embedded + "liana-backup.service"} {
 		unit := filepath.Join(t.TempDir(), filepath.Base(name))
 		text := programs.Replace(string(deployFile(t, name)))
 		if err := os.WriteFile(unit, []byte(text), 0o644); err != nil {

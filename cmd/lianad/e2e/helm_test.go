@@ -137,7 +137,6 @@ func TestHelmChartRunsACluster(t *testing.T) {
 	gateway.createKey("admin") // The first key must have this role.
 	r.secrets["backup"] = map[string]string{"key": gateway.createKey("backup")}
 	checkBackupService(r)
-	checkFollower(r, gateway.createKey("write"))
 	checkServiceMonitor(r, map[string]*kubePod{"Service/liana": gateway, "Service/liana-storage": storage[0]})
 
 	// One gateway is scaled down, one is killed, and one stops responding for a while.
@@ -233,27 +232,6 @@ func checkBackupService(r *helmRelease) {
 	service.retryCLI("backup", "retire") // The cluster would otherwise become degraded.
 }
 
-// checkFollower runs the container of a follower. It must accept its flags and its migration file, whose database
-// does not exist. TestDebeziumFollowsMySQL runs the container with a database, but without TLS.
-func checkFollower(r *helmRelease, key string) {
-	r.t.Helper()
-	r.secrets["follower"] = map[string]string{"key": key}
-	r.secrets["source"] = map[string]string{"LIANA_SOURCE_PASSWORD": "secret"}
-	deployment := r.objects["Deployment/liana-follower-likes"]
-	template := deployment.Spec.Template
-	if !r.selects(deployment, template.Metadata) {
-		r.t.Errorf("the follower has the wrong labels: %v", template.Metadata.Labels)
-	}
-
-	follower, args := r.newContainer("follower", template, template.Spec.Containers[0])
-	follower.retryCLI("edge", "add", "user:1", "like", "post:1000000")
-	follower.retryCLI("edge", "delete", "user:1", "like", "post:1000000")
-	out, err := follower.runCLI(args...)
-	if !strings.Contains(fmt.Sprint(out, err), "connecting to 127.0.0.1:") {
-		r.t.Errorf("the follower ended with %q and %v, want a failure to connect to its database", out, err)
-	}
-}
-
 // checkServiceMonitor scrapes one pod of each Service as the ServiceMonitor specifies.
 func checkServiceMonitor(r *helmRelease, pods map[string]*kubePod) {
 	r.t.Helper()
@@ -322,8 +300,6 @@ func TestHelmChartRejectsInvalidValues(t *testing.T) {
 		"backup.location=":               "backup.location is required",
 		"backup.keySecret.name=":         "backup role",
 		"backup.retain=7d":               "retain",
-		"follower.keySecret.name=":       "write role",
-		"follower.migration=":            "require each other",
 		"serviceMonitor.keySecret.name=": "read role",
 	} {
 		if _, err := helmTemplate(t, "full.yaml", "--set", set); err == nil || !strings.Contains(err.Error(), want) {

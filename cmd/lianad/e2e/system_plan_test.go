@@ -148,7 +148,6 @@ func TestSystemTablesCoverEveryRPC(t *testing.T) {
 		"Activity.ListLongest": statistics, "Activity.GetListShape": statistics, "Activity.GetDiagnostics": statistics,
 		"Cache.ListHotKeys": statistics, "Cache.GetCacheStats": statistics,
 		"Multiplexer.Multiplex": "carries the other RPCs of the Go client; see proto/callmux",
-		"Admin.SetCutover":      "would refuse the repairs of other operations; see cutover_test.go",
 		"Cluster.ResetClock":    "has an effect only after most clocks were wrong; see clock_test.go",
 		"Cluster.PromoteRegion": "needs a lost quorum; see promotion_test.go",
 		"Cluster.SwitchRegion":  "needs a standby region; see regions_test.go",

@@ -153,23 +153,6 @@ backup:
   nodeSelector: {}
   tolerations: []
 
-# The followers of a migration. See docs/migration.md.
-follower:
-  migration: "" # the text of the migration file; use --set-file follower.migration=migration.yaml
-  sources: [] # the names of the sources to follow; each gets a Deployment
-  replicas: 1 # processes for each source, which share the partitions of its topic
-  flags: [] # such as [--metrics-addr=:7409]
-  # A Secret with an API key that has the write role. Required if auth.adminKeySecret is set.
-  keySecret: {name: "", key: key}
-  # A Secret with LIANA_SOURCE_PASSWORD, and with LIANA_KAFKA_PASSWORD if Kafka needs one.
-  credentialsSecret: ""
-  secretMounts: []
-  resources:
-    requests: {cpu: 250m, memory: 256Mi}
-    limits: {memory: 1Gi}
-  nodeSelector: {}
-  tolerations: []
-
 # A ServiceMonitor for the Prometheus Operator.
 serviceMonitor:
   enabled: false

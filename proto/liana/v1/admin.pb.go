@@ -22,70 +22,6 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-type CutoverStep int32
-
-const (
-	CutoverStep_CUTOVER_STEP_UNSPECIFIED CutoverStep = 0
-	// Refuse migration writes. This replaces another attempt, unless that is switched or complete.
-	CutoverStep_CUTOVER_BEGIN CutoverStep = 1
-	// Mark the attempt as complete. This fails if it has been replaced or canceled.
-	CutoverStep_CUTOVER_COMPLETE CutoverStep = 2
-	// Accept migration writes again, unless the attempt is switched or complete, or has been replaced.
-	CutoverStep_CUTOVER_ABORT CutoverStep = 3
-	// Accept migration writes again in any case.
-	CutoverStep_CUTOVER_REVERT CutoverStep = 4
-	// Record that the application may write to Liana, and that an audit is pending. This fails if the
-	// attempt has been replaced or canceled.
-	CutoverStep_CUTOVER_SWITCH CutoverStep = 5
-)
-
-// Enum value maps for CutoverStep.
-var (
-	CutoverStep_name = map[int32]string{
-		0: "CUTOVER_STEP_UNSPECIFIED",
-		1: "CUTOVER_BEGIN",
-		2: "CUTOVER_COMPLETE",
-		3: "CUTOVER_ABORT",
-		4: "CUTOVER_REVERT",
-		5: "CUTOVER_SWITCH",
-	}
-	CutoverStep_value = map[string]int32{
-		"CUTOVER_STEP_UNSPECIFIED": 0,
-		"CUTOVER_BEGIN":            1,
-		"CUTOVER_COMPLETE":         2,
-		"CUTOVER_ABORT":            3,
-		"CUTOVER_REVERT":           4,
-		"CUTOVER_SWITCH":           5,
-	}
-)
-
-func (x CutoverStep) Enum() *CutoverStep {
-	p := new(CutoverStep)
-	*p = x
-	return p
-}
-
-func (x CutoverStep) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (CutoverStep) Descriptor() protoreflect.EnumDescriptor {
-	return file_liana_v1_admin_proto_enumTypes[0].Descriptor()
-}
-
-func (CutoverStep) Type() protoreflect.EnumType {
-	return &file_liana_v1_admin_proto_enumTypes[0]
-}
-
-func (x CutoverStep) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use CutoverStep.Descriptor instead.
-func (CutoverStep) EnumDescriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{0}
-}
-
 type GetSchemaRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -129,8 +65,6 @@ type GetSchemaResponse struct {
 	Version uint64 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	// The cluster time, against which ttl and conflicts apply, in microseconds since the Unix epoch.
 	Time int64 `protobuf:"varint,3,opt,name=time,proto3" json:"time,omitempty"`
-	// The edge types that refuse migration writes. PutSchema does not change them.
-	Cutovers []*Cutover `protobuf:"bytes,4,rep,name=cutovers,proto3" json:"cutovers,omitempty"`
 	// The tables from which edges have been migrated. PutSchema does not change them.
 	Sources       []*Source `protobuf:"bytes,5,rep,name=sources,proto3" json:"sources,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -186,13 +120,6 @@ func (x *GetSchemaResponse) GetTime() int64 {
 		return x.Time
 	}
 	return 0
-}
-
-func (x *GetSchemaResponse) GetCutovers() []*Cutover {
-	if x != nil {
-		return x.Cutovers
-	}
-	return nil
 }
 
 func (x *GetSchemaResponse) GetSources() []*Source {
@@ -435,258 +362,6 @@ func (*EditSourceResponse) Descriptor() ([]byte, []int) {
 	return file_liana_v1_admin_proto_rawDescGZIP(), []int{5}
 }
 
-// Cutover records that the edges of one type and destination type refuse migration writes.
-type Cutover struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Type    string                 `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
-	DstType string                 `protobuf:"bytes,2,opt,name=dst_type,json=dstType,proto3" json:"dst_type,omitempty"`
-	// When the cutover began, in microseconds since the Unix epoch.
-	Time int64 `protobuf:"varint,3,opt,name=time,proto3" json:"time,omitempty"`
-	// True once the old database is no longer needed.
-	Complete bool `protobuf:"varint,4,opt,name=complete,proto3" json:"complete,omitempty"`
-	// The attempt that began the cutover.
-	Attempt uint64 `protobuf:"varint,5,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	// Set from CUTOVER_SWITCH until CUTOVER_COMPLETE. See CutoverTarget.
-	AuditPosition string `protobuf:"bytes,6,opt,name=audit_position,json=auditPosition,proto3" json:"audit_position,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Cutover) Reset() {
-	*x = Cutover{}
-	mi := &file_liana_v1_admin_proto_msgTypes[6]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Cutover) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Cutover) ProtoMessage() {}
-
-func (x *Cutover) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[6]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Cutover.ProtoReflect.Descriptor instead.
-func (*Cutover) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{6}
-}
-
-func (x *Cutover) GetType() string {
-	if x != nil {
-		return x.Type
-	}
-	return ""
-}
-
-func (x *Cutover) GetDstType() string {
-	if x != nil {
-		return x.DstType
-	}
-	return ""
-}
-
-func (x *Cutover) GetTime() int64 {
-	if x != nil {
-		return x.Time
-	}
-	return 0
-}
-
-func (x *Cutover) GetComplete() bool {
-	if x != nil {
-		return x.Complete
-	}
-	return false
-}
-
-func (x *Cutover) GetAttempt() uint64 {
-	if x != nil {
-		return x.Attempt
-	}
-	return 0
-}
-
-func (x *Cutover) GetAuditPosition() string {
-	if x != nil {
-		return x.AuditPosition
-	}
-	return ""
-}
-
-// CutoverTarget selects the edges to which a step of a cutover applies.
-type CutoverTarget struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name of an edge type in the schema.
-	Type string `protobuf:"bytes,1,opt,name=type,proto3" json:"type,omitempty"`
-	// The default is all destination types of the edge type.
-	DstTypes []string `protobuf:"bytes,2,rep,name=dst_types,json=dstTypes,proto3" json:"dst_types,omitempty"`
-	// For CUTOVER_SWITCH, 1 to 131,072 bytes that let another process resume the audit. The cluster only
-	// stores them.
-	AuditPosition string `protobuf:"bytes,3,opt,name=audit_position,json=auditPosition,proto3" json:"audit_position,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *CutoverTarget) Reset() {
-	*x = CutoverTarget{}
-	mi := &file_liana_v1_admin_proto_msgTypes[7]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *CutoverTarget) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*CutoverTarget) ProtoMessage() {}
-
-func (x *CutoverTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[7]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use CutoverTarget.ProtoReflect.Descriptor instead.
-func (*CutoverTarget) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{7}
-}
-
-func (x *CutoverTarget) GetType() string {
-	if x != nil {
-		return x.Type
-	}
-	return ""
-}
-
-func (x *CutoverTarget) GetDstTypes() []string {
-	if x != nil {
-		return x.DstTypes
-	}
-	return nil
-}
-
-func (x *CutoverTarget) GetAuditPosition() string {
-	if x != nil {
-		return x.AuditPosition
-	}
-	return ""
-}
-
-type SetCutoverRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// There must be at least one.
-	Targets []*CutoverTarget `protobuf:"bytes,5,rep,name=targets,proto3" json:"targets,omitempty"`
-	Step    CutoverStep      `protobuf:"varint,3,opt,name=step,proto3,enum=liana.v1.CutoverStep" json:"step,omitempty"`
-	// A random number other than 0 that is the same for all steps of an attempt. CUTOVER_REVERT ignores it.
-	Attempt       uint64 `protobuf:"varint,4,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *SetCutoverRequest) Reset() {
-	*x = SetCutoverRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[8]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SetCutoverRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SetCutoverRequest) ProtoMessage() {}
-
-func (x *SetCutoverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[8]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SetCutoverRequest.ProtoReflect.Descriptor instead.
-func (*SetCutoverRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *SetCutoverRequest) GetTargets() []*CutoverTarget {
-	if x != nil {
-		return x.Targets
-	}
-	return nil
-}
-
-func (x *SetCutoverRequest) GetStep() CutoverStep {
-	if x != nil {
-		return x.Step
-	}
-	return CutoverStep_CUTOVER_STEP_UNSPECIFIED
-}
-
-func (x *SetCutoverRequest) GetAttempt() uint64 {
-	if x != nil {
-		return x.Attempt
-	}
-	return 0
-}
-
-type SetCutoverResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *SetCutoverResponse) Reset() {
-	*x = SetCutoverResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[9]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SetCutoverResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SetCutoverResponse) ProtoMessage() {}
-
-func (x *SetCutoverResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[9]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SetCutoverResponse.ProtoReflect.Descriptor instead.
-func (*SetCutoverResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{9}
-}
-
 type PutSchemaRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The complete new schema, in the format that GetSchema returns.
@@ -703,7 +378,7 @@ type PutSchemaRequest struct {
 
 func (x *PutSchemaRequest) Reset() {
 	*x = PutSchemaRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[10]
+	mi := &file_liana_v1_admin_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -715,7 +390,7 @@ func (x *PutSchemaRequest) String() string {
 func (*PutSchemaRequest) ProtoMessage() {}
 
 func (x *PutSchemaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[10]
+	mi := &file_liana_v1_admin_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -728,7 +403,7 @@ func (x *PutSchemaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchemaRequest.ProtoReflect.Descriptor instead.
 func (*PutSchemaRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{10}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PutSchemaRequest) GetYaml() string {
@@ -780,7 +455,7 @@ type PutSchemaResponse struct {
 
 func (x *PutSchemaResponse) Reset() {
 	*x = PutSchemaResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[11]
+	mi := &file_liana_v1_admin_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -792,7 +467,7 @@ func (x *PutSchemaResponse) String() string {
 func (*PutSchemaResponse) ProtoMessage() {}
 
 func (x *PutSchemaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[11]
+	mi := &file_liana_v1_admin_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -805,7 +480,7 @@ func (x *PutSchemaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchemaResponse.ProtoReflect.Descriptor instead.
 func (*PutSchemaResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{11}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PutSchemaResponse) GetVersion() uint64 {
@@ -864,7 +539,7 @@ type CheckRequest struct {
 
 func (x *CheckRequest) Reset() {
 	*x = CheckRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[12]
+	mi := &file_liana_v1_admin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -876,7 +551,7 @@ func (x *CheckRequest) String() string {
 func (*CheckRequest) ProtoMessage() {}
 
 func (x *CheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[12]
+	mi := &file_liana_v1_admin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -889,7 +564,7 @@ func (x *CheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRequest.ProtoReflect.Descriptor instead.
 func (*CheckRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{12}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CheckRequest) GetCluster() bool {
@@ -931,7 +606,7 @@ type CheckResponse struct {
 
 func (x *CheckResponse) Reset() {
 	*x = CheckResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[13]
+	mi := &file_liana_v1_admin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -943,7 +618,7 @@ func (x *CheckResponse) String() string {
 func (*CheckResponse) ProtoMessage() {}
 
 func (x *CheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[13]
+	mi := &file_liana_v1_admin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -956,7 +631,7 @@ func (x *CheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResponse.ProtoReflect.Descriptor instead.
 func (*CheckResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{13}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *CheckResponse) GetLists() uint64 {
@@ -1043,7 +718,7 @@ type ExportEdgesRequest struct {
 
 func (x *ExportEdgesRequest) Reset() {
 	*x = ExportEdgesRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[14]
+	mi := &file_liana_v1_admin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1055,7 +730,7 @@ func (x *ExportEdgesRequest) String() string {
 func (*ExportEdgesRequest) ProtoMessage() {}
 
 func (x *ExportEdgesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[14]
+	mi := &file_liana_v1_admin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1068,7 +743,7 @@ func (x *ExportEdgesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportEdgesRequest.ProtoReflect.Descriptor instead.
 func (*ExportEdgesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{14}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ExportEdgesRequest) GetType() string {
@@ -1097,7 +772,7 @@ type ExportEdgesResponse struct {
 
 func (x *ExportEdgesResponse) Reset() {
 	*x = ExportEdgesResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[15]
+	mi := &file_liana_v1_admin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1109,7 +784,7 @@ func (x *ExportEdgesResponse) String() string {
 func (*ExportEdgesResponse) ProtoMessage() {}
 
 func (x *ExportEdgesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[15]
+	mi := &file_liana_v1_admin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1122,7 +797,7 @@ func (x *ExportEdgesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportEdgesResponse.ProtoReflect.Descriptor instead.
 func (*ExportEdgesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{15}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ExportEdgesResponse) GetEdges() []*Edge {
@@ -1147,7 +822,7 @@ type ExportCountersRequest struct {
 
 func (x *ExportCountersRequest) Reset() {
 	*x = ExportCountersRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[16]
+	mi := &file_liana_v1_admin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1159,7 +834,7 @@ func (x *ExportCountersRequest) String() string {
 func (*ExportCountersRequest) ProtoMessage() {}
 
 func (x *ExportCountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[16]
+	mi := &file_liana_v1_admin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1172,7 +847,7 @@ func (x *ExportCountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCountersRequest.ProtoReflect.Descriptor instead.
 func (*ExportCountersRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{16}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{12}
 }
 
 type ExportCountersResponse struct {
@@ -1186,7 +861,7 @@ type ExportCountersResponse struct {
 
 func (x *ExportCountersResponse) Reset() {
 	*x = ExportCountersResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[17]
+	mi := &file_liana_v1_admin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1198,7 +873,7 @@ func (x *ExportCountersResponse) String() string {
 func (*ExportCountersResponse) ProtoMessage() {}
 
 func (x *ExportCountersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[17]
+	mi := &file_liana_v1_admin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1211,7 +886,7 @@ func (x *ExportCountersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCountersResponse.ProtoReflect.Descriptor instead.
 func (*ExportCountersResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{17}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExportCountersResponse) GetCounters() []*ExportedCounter {
@@ -1245,7 +920,7 @@ type ExportedCounter struct {
 
 func (x *ExportedCounter) Reset() {
 	*x = ExportedCounter{}
-	mi := &file_liana_v1_admin_proto_msgTypes[18]
+	mi := &file_liana_v1_admin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1257,7 +932,7 @@ func (x *ExportedCounter) String() string {
 func (*ExportedCounter) ProtoMessage() {}
 
 func (x *ExportedCounter) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[18]
+	mi := &file_liana_v1_admin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1270,7 +945,7 @@ func (x *ExportedCounter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedCounter.ProtoReflect.Descriptor instead.
 func (*ExportedCounter) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{18}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ExportedCounter) GetVertex() *Vertex {
@@ -1330,7 +1005,7 @@ type ExportVerticesRequest struct {
 
 func (x *ExportVerticesRequest) Reset() {
 	*x = ExportVerticesRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[19]
+	mi := &file_liana_v1_admin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1342,7 +1017,7 @@ func (x *ExportVerticesRequest) String() string {
 func (*ExportVerticesRequest) ProtoMessage() {}
 
 func (x *ExportVerticesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[19]
+	mi := &file_liana_v1_admin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1355,7 +1030,7 @@ func (x *ExportVerticesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVerticesRequest.ProtoReflect.Descriptor instead.
 func (*ExportVerticesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{19}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ExportVerticesRequest) GetVertexType() string {
@@ -1395,7 +1070,7 @@ type ExportedCount struct {
 
 func (x *ExportedCount) Reset() {
 	*x = ExportedCount{}
-	mi := &file_liana_v1_admin_proto_msgTypes[20]
+	mi := &file_liana_v1_admin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1407,7 +1082,7 @@ func (x *ExportedCount) String() string {
 func (*ExportedCount) ProtoMessage() {}
 
 func (x *ExportedCount) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[20]
+	mi := &file_liana_v1_admin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1420,7 +1095,7 @@ func (x *ExportedCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedCount.ProtoReflect.Descriptor instead.
 func (*ExportedCount) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{20}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ExportedCount) GetType() string {
@@ -1463,7 +1138,7 @@ type ExportVerticesResponse struct {
 
 func (x *ExportVerticesResponse) Reset() {
 	*x = ExportVerticesResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[21]
+	mi := &file_liana_v1_admin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1475,7 +1150,7 @@ func (x *ExportVerticesResponse) String() string {
 func (*ExportVerticesResponse) ProtoMessage() {}
 
 func (x *ExportVerticesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[21]
+	mi := &file_liana_v1_admin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1488,7 +1163,7 @@ func (x *ExportVerticesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportVerticesResponse.ProtoReflect.Descriptor instead.
 func (*ExportVerticesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{21}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ExportVerticesResponse) GetVertices() []*ExportedVertex {
@@ -1518,7 +1193,7 @@ type ExportedVertex struct {
 
 func (x *ExportedVertex) Reset() {
 	*x = ExportedVertex{}
-	mi := &file_liana_v1_admin_proto_msgTypes[22]
+	mi := &file_liana_v1_admin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1530,7 +1205,7 @@ func (x *ExportedVertex) String() string {
 func (*ExportedVertex) ProtoMessage() {}
 
 func (x *ExportedVertex) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[22]
+	mi := &file_liana_v1_admin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1543,7 +1218,7 @@ func (x *ExportedVertex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportedVertex.ProtoReflect.Descriptor instead.
 func (*ExportedVertex) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{22}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ExportedVertex) GetId() string {
@@ -1568,7 +1243,7 @@ type ListHiddenVerticesRequest struct {
 
 func (x *ListHiddenVerticesRequest) Reset() {
 	*x = ListHiddenVerticesRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[23]
+	mi := &file_liana_v1_admin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1580,7 +1255,7 @@ func (x *ListHiddenVerticesRequest) String() string {
 func (*ListHiddenVerticesRequest) ProtoMessage() {}
 
 func (x *ListHiddenVerticesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[23]
+	mi := &file_liana_v1_admin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1593,7 +1268,7 @@ func (x *ListHiddenVerticesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHiddenVerticesRequest.ProtoReflect.Descriptor instead.
 func (*ListHiddenVerticesRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{23}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{19}
 }
 
 type ListHiddenVerticesResponse struct {
@@ -1608,7 +1283,7 @@ type ListHiddenVerticesResponse struct {
 
 func (x *ListHiddenVerticesResponse) Reset() {
 	*x = ListHiddenVerticesResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[24]
+	mi := &file_liana_v1_admin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1620,7 +1295,7 @@ func (x *ListHiddenVerticesResponse) String() string {
 func (*ListHiddenVerticesResponse) ProtoMessage() {}
 
 func (x *ListHiddenVerticesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[24]
+	mi := &file_liana_v1_admin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1633,7 +1308,7 @@ func (x *ListHiddenVerticesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHiddenVerticesResponse.ProtoReflect.Descriptor instead.
 func (*ListHiddenVerticesResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{24}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListHiddenVerticesResponse) GetVertices() []*HiddenVertex {
@@ -1664,7 +1339,7 @@ type HiddenVertex struct {
 
 func (x *HiddenVertex) Reset() {
 	*x = HiddenVertex{}
-	mi := &file_liana_v1_admin_proto_msgTypes[25]
+	mi := &file_liana_v1_admin_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1676,7 +1351,7 @@ func (x *HiddenVertex) String() string {
 func (*HiddenVertex) ProtoMessage() {}
 
 func (x *HiddenVertex) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[25]
+	mi := &file_liana_v1_admin_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1689,7 +1364,7 @@ func (x *HiddenVertex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HiddenVertex.ProtoReflect.Descriptor instead.
 func (*HiddenVertex) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{25}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *HiddenVertex) GetVertex() *Vertex {
@@ -1721,7 +1396,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_liana_v1_admin_proto_msgTypes[26]
+	mi := &file_liana_v1_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1733,7 +1408,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[26]
+	mi := &file_liana_v1_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1746,7 +1421,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{26}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{22}
 }
 
 type GetStatusResponse struct {
@@ -1762,7 +1437,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_liana_v1_admin_proto_msgTypes[27]
+	mi := &file_liana_v1_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1774,7 +1449,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[27]
+	mi := &file_liana_v1_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1787,7 +1462,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{27}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *GetStatusResponse) GetVersion() string {
@@ -1850,7 +1525,7 @@ type ShardStatus struct {
 
 func (x *ShardStatus) Reset() {
 	*x = ShardStatus{}
-	mi := &file_liana_v1_admin_proto_msgTypes[28]
+	mi := &file_liana_v1_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1862,7 +1537,7 @@ func (x *ShardStatus) String() string {
 func (*ShardStatus) ProtoMessage() {}
 
 func (x *ShardStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[28]
+	mi := &file_liana_v1_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1875,7 +1550,7 @@ func (x *ShardStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardStatus.ProtoReflect.Descriptor instead.
 func (*ShardStatus) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{28}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ShardStatus) GetId() uint32 {
@@ -1962,7 +1637,7 @@ type Backfill struct {
 
 func (x *Backfill) Reset() {
 	*x = Backfill{}
-	mi := &file_liana_v1_admin_proto_msgTypes[29]
+	mi := &file_liana_v1_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1974,7 +1649,7 @@ func (x *Backfill) String() string {
 func (*Backfill) ProtoMessage() {}
 
 func (x *Backfill) ProtoReflect() protoreflect.Message {
-	mi := &file_liana_v1_admin_proto_msgTypes[29]
+	mi := &file_liana_v1_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1987,7 +1662,7 @@ func (x *Backfill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backfill.ProtoReflect.Descriptor instead.
 func (*Backfill) Descriptor() ([]byte, []int) {
-	return file_liana_v1_admin_proto_rawDescGZIP(), []int{29}
+	return file_liana_v1_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Backfill) GetVertexType() string {
@@ -2016,12 +1691,11 @@ var File_liana_v1_admin_proto protoreflect.FileDescriptor
 const file_liana_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"\x14liana/v1/admin.proto\x12\bliana.v1\x1a\x1cgoogle/api/annotations.proto\x1a\x15liana/v1/health.proto\x1a\x15liana/v1/policy.proto\x1a\x14liana/v1/types.proto\"\x12\n" +
-	"\x10GetSchemaRequest\"\xb0\x01\n" +
+	"\x10GetSchemaRequest\"\x81\x01\n" +
 	"\x11GetSchemaResponse\x12\x12\n" +
 	"\x04yaml\x18\x01 \x01(\tR\x04yaml\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x12\n" +
-	"\x04time\x18\x03 \x01(\x03R\x04time\x12-\n" +
-	"\bcutovers\x18\x04 \x03(\v2\x11.liana.v1.CutoverR\bcutovers\x12*\n" +
+	"\x04time\x18\x03 \x01(\x03R\x04time\x12*\n" +
 	"\asources\x18\x05 \x03(\v2\x10.liana.v1.SourceR\asources\"f\n" +
 	"\x06Source\x12\x12\n" +
 	"\x04type\x18\x01 \x01(\tR\x04type\x12\x19\n" +
@@ -2037,23 +1711,7 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\x06remove\x18\x04 \x03(\v2\x15.liana.v1.SourceTableR\x06remove\x12\x1d\n" +
 	"\n" +
 	"if_version\x18\x05 \x01(\x04R\tifVersion\"\x14\n" +
-	"\x12EditSourceResponse\"\xa9\x01\n" +
-	"\aCutover\x12\x12\n" +
-	"\x04type\x18\x01 \x01(\tR\x04type\x12\x19\n" +
-	"\bdst_type\x18\x02 \x01(\tR\adstType\x12\x12\n" +
-	"\x04time\x18\x03 \x01(\x03R\x04time\x12\x1a\n" +
-	"\bcomplete\x18\x04 \x01(\bR\bcomplete\x12\x18\n" +
-	"\aattempt\x18\x05 \x01(\x04R\aattempt\x12%\n" +
-	"\x0eaudit_position\x18\x06 \x01(\tR\rauditPosition\"g\n" +
-	"\rCutoverTarget\x12\x12\n" +
-	"\x04type\x18\x01 \x01(\tR\x04type\x12\x1b\n" +
-	"\tdst_types\x18\x02 \x03(\tR\bdstTypes\x12%\n" +
-	"\x0eaudit_position\x18\x03 \x01(\tR\rauditPosition\"\x97\x01\n" +
-	"\x11SetCutoverRequest\x121\n" +
-	"\atargets\x18\x05 \x03(\v2\x17.liana.v1.CutoverTargetR\atargets\x12)\n" +
-	"\x04step\x18\x03 \x01(\x0e2\x15.liana.v1.CutoverStepR\x04step\x12\x18\n" +
-	"\aattempt\x18\x04 \x01(\x04R\aattemptJ\x04\b\x01\x10\x02J\x04\b\x02\x10\x03\"\x14\n" +
-	"\x12SetCutoverResponse\"x\n" +
+	"\x12EditSourceResponse\"x\n" +
 	"\x10PutSchemaRequest\x12\x12\n" +
 	"\x04yaml\x18\x01 \x01(\tR\x04yaml\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x18\n" +
@@ -2151,22 +1809,12 @@ const file_liana_v1_admin_proto_rawDesc = "" +
 	"\vvertex_type\x18\x01 \x01(\tR\n" +
 	"vertexType\x12\x16\n" +
 	"\x06metric\x18\x02 \x01(\tR\x06metric\x12\x12\n" +
-	"\x04done\x18\x03 \x01(\x01R\x04done*\x8f\x01\n" +
-	"\vCutoverStep\x12\x1c\n" +
-	"\x18CUTOVER_STEP_UNSPECIFIED\x10\x00\x12\x11\n" +
-	"\rCUTOVER_BEGIN\x10\x01\x12\x14\n" +
-	"\x10CUTOVER_COMPLETE\x10\x02\x12\x11\n" +
-	"\rCUTOVER_ABORT\x10\x03\x12\x12\n" +
-	"\x0eCUTOVER_REVERT\x10\x04\x12\x12\n" +
-	"\x0eCUTOVER_SWITCH\x10\x052\x96\b\n" +
+	"\x04done\x18\x03 \x01(\x01R\x04done2\xc1\a\n" +
 	"\x05Admin\x12`\n" +
 	"\tGetSchema\x12\x1a.liana.v1.GetSchemaRequest\x1a\x1b.liana.v1.GetSchemaResponse\"\x1a\u0083\x1c\x04\b\x01\x10\x05\x82\xd3\xe4\x93\x02\f\x12\n" +
 	"/v1/schema\x12e\n" +
 	"\tPutSchema\x12\x1a.liana.v1.PutSchemaRequest\x1a\x1b.liana.v1.PutSchemaResponse\"\x1f\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x82\xd3\xe4\x93\x02\x0f:\x01*\"\n" +
 	"/v1/schema\x12S\n" +
-	"\n" +
-	"SetCutover\x12\x1b.liana.v1.SetCutoverRequest\x1a\x1c.liana.v1.SetCutoverResponse\"\n" +
-	"\u0083\x1c\x06\b\x03\x10\x05\x18\x01\x12S\n" +
 	"\n" +
 	"EditSource\x12\x1b.liana.v1.EditSourceRequest\x1a\x1c.liana.v1.EditSourceResponse\"\n" +
 	"\u0083\x1c\x06\b\x02\x10\x05\x18\x01\x12D\n" +
@@ -2192,90 +1840,79 @@ func file_liana_v1_admin_proto_rawDescGZIP() []byte {
 	return file_liana_v1_admin_proto_rawDescData
 }
 
-var file_liana_v1_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_liana_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
+var file_liana_v1_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_liana_v1_admin_proto_goTypes = []any{
-	(CutoverStep)(0),                   // 0: liana.v1.CutoverStep
-	(*GetSchemaRequest)(nil),           // 1: liana.v1.GetSchemaRequest
-	(*GetSchemaResponse)(nil),          // 2: liana.v1.GetSchemaResponse
-	(*Source)(nil),                     // 3: liana.v1.Source
-	(*SourceTable)(nil),                // 4: liana.v1.SourceTable
-	(*EditSourceRequest)(nil),          // 5: liana.v1.EditSourceRequest
-	(*EditSourceResponse)(nil),         // 6: liana.v1.EditSourceResponse
-	(*Cutover)(nil),                    // 7: liana.v1.Cutover
-	(*CutoverTarget)(nil),              // 8: liana.v1.CutoverTarget
-	(*SetCutoverRequest)(nil),          // 9: liana.v1.SetCutoverRequest
-	(*SetCutoverResponse)(nil),         // 10: liana.v1.SetCutoverResponse
-	(*PutSchemaRequest)(nil),           // 11: liana.v1.PutSchemaRequest
-	(*PutSchemaResponse)(nil),          // 12: liana.v1.PutSchemaResponse
-	(*CheckRequest)(nil),               // 13: liana.v1.CheckRequest
-	(*CheckResponse)(nil),              // 14: liana.v1.CheckResponse
-	(*ExportEdgesRequest)(nil),         // 15: liana.v1.ExportEdgesRequest
-	(*ExportEdgesResponse)(nil),        // 16: liana.v1.ExportEdgesResponse
-	(*ExportCountersRequest)(nil),      // 17: liana.v1.ExportCountersRequest
-	(*ExportCountersResponse)(nil),     // 18: liana.v1.ExportCountersResponse
-	(*ExportedCounter)(nil),            // 19: liana.v1.ExportedCounter
-	(*ExportVerticesRequest)(nil),      // 20: liana.v1.ExportVerticesRequest
-	(*ExportedCount)(nil),              // 21: liana.v1.ExportedCount
-	(*ExportVerticesResponse)(nil),     // 22: liana.v1.ExportVerticesResponse
-	(*ExportedVertex)(nil),             // 23: liana.v1.ExportedVertex
-	(*ListHiddenVerticesRequest)(nil),  // 24: liana.v1.ListHiddenVerticesRequest
-	(*ListHiddenVerticesResponse)(nil), // 25: liana.v1.ListHiddenVerticesResponse
-	(*HiddenVertex)(nil),               // 26: liana.v1.HiddenVertex
-	(*GetStatusRequest)(nil),           // 27: liana.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),          // 28: liana.v1.GetStatusResponse
-	(*ShardStatus)(nil),                // 29: liana.v1.ShardStatus
-	(*Backfill)(nil),                   // 30: liana.v1.Backfill
-	(*Vertex)(nil),                     // 31: liana.v1.Vertex
-	(*Edge)(nil),                       // 32: liana.v1.Edge
-	(Direction)(0),                     // 33: liana.v1.Direction
-	(*Health)(nil),                     // 34: liana.v1.Health
+	(*GetSchemaRequest)(nil),           // 0: liana.v1.GetSchemaRequest
+	(*GetSchemaResponse)(nil),          // 1: liana.v1.GetSchemaResponse
+	(*Source)(nil),                     // 2: liana.v1.Source
+	(*SourceTable)(nil),                // 3: liana.v1.SourceTable
+	(*EditSourceRequest)(nil),          // 4: liana.v1.EditSourceRequest
+	(*EditSourceResponse)(nil),         // 5: liana.v1.EditSourceResponse
+	(*PutSchemaRequest)(nil),           // 6: liana.v1.PutSchemaRequest
+	(*PutSchemaResponse)(nil),          // 7: liana.v1.PutSchemaResponse
+	(*CheckRequest)(nil),               // 8: liana.v1.CheckRequest
+	(*CheckResponse)(nil),              // 9: liana.v1.CheckResponse
+	(*ExportEdgesRequest)(nil),         // 10: liana.v1.ExportEdgesRequest
+	(*ExportEdgesResponse)(nil),        // 11: liana.v1.ExportEdgesResponse
+	(*ExportCountersRequest)(nil),      // 12: liana.v1.ExportCountersRequest
+	(*ExportCountersResponse)(nil),     // 13: liana.v1.ExportCountersResponse
+	(*ExportedCounter)(nil),            // 14: liana.v1.ExportedCounter
+	(*ExportVerticesRequest)(nil),      // 15: liana.v1.ExportVerticesRequest
+	(*ExportedCount)(nil),              // 16: liana.v1.ExportedCount
+	(*ExportVerticesResponse)(nil),     // 17: liana.v1.ExportVerticesResponse
+	(*ExportedVertex)(nil),             // 18: liana.v1.ExportedVertex
+	(*ListHiddenVerticesRequest)(nil),  // 19: liana.v1.ListHiddenVerticesRequest
+	(*ListHiddenVerticesResponse)(nil), // 20: liana.v1.ListHiddenVerticesResponse
+	(*HiddenVertex)(nil),               // 21: liana.v1.HiddenVertex
+	(*GetStatusRequest)(nil),           // 22: liana.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),          // 23: liana.v1.GetStatusResponse
+	(*ShardStatus)(nil),                // 24: liana.v1.ShardStatus
+	(*Backfill)(nil),                   // 25: liana.v1.Backfill
+	(*Vertex)(nil),                     // 26: liana.v1.Vertex
+	(*Edge)(nil),                       // 27: liana.v1.Edge
+	(Direction)(0),                     // 28: liana.v1.Direction
+	(*Health)(nil),                     // 29: liana.v1.Health
 }
 var file_liana_v1_admin_proto_depIdxs = []int32{
-	7,  // 0: liana.v1.GetSchemaResponse.cutovers:type_name -> liana.v1.Cutover
-	3,  // 1: liana.v1.GetSchemaResponse.sources:type_name -> liana.v1.Source
-	4,  // 2: liana.v1.Source.tables:type_name -> liana.v1.SourceTable
-	4,  // 3: liana.v1.EditSourceRequest.add:type_name -> liana.v1.SourceTable
-	4,  // 4: liana.v1.EditSourceRequest.remove:type_name -> liana.v1.SourceTable
-	8,  // 5: liana.v1.SetCutoverRequest.targets:type_name -> liana.v1.CutoverTarget
-	0,  // 6: liana.v1.SetCutoverRequest.step:type_name -> liana.v1.CutoverStep
-	31, // 7: liana.v1.ExportEdgesRequest.vertex:type_name -> liana.v1.Vertex
-	32, // 8: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
-	19, // 9: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
-	31, // 10: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
-	21, // 11: liana.v1.ExportVerticesRequest.counts:type_name -> liana.v1.ExportedCount
-	33, // 12: liana.v1.ExportedCount.direction:type_name -> liana.v1.Direction
-	23, // 13: liana.v1.ExportVerticesResponse.vertices:type_name -> liana.v1.ExportedVertex
-	26, // 14: liana.v1.ListHiddenVerticesResponse.vertices:type_name -> liana.v1.HiddenVertex
-	31, // 15: liana.v1.HiddenVertex.vertex:type_name -> liana.v1.Vertex
-	29, // 16: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
-	34, // 17: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
-	30, // 18: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
-	1,  // 19: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
-	11, // 20: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
-	9,  // 21: liana.v1.Admin.SetCutover:input_type -> liana.v1.SetCutoverRequest
-	5,  // 22: liana.v1.Admin.EditSource:input_type -> liana.v1.EditSourceRequest
-	13, // 23: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
-	15, // 24: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
-	17, // 25: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
-	20, // 26: liana.v1.Admin.ExportVertices:input_type -> liana.v1.ExportVerticesRequest
-	24, // 27: liana.v1.Admin.ListHiddenVertices:input_type -> liana.v1.ListHiddenVerticesRequest
-	27, // 28: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
-	2,  // 29: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
-	12, // 30: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
-	10, // 31: liana.v1.Admin.SetCutover:output_type -> liana.v1.SetCutoverResponse
-	6,  // 32: liana.v1.Admin.EditSource:output_type -> liana.v1.EditSourceResponse
-	14, // 33: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
-	16, // 34: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
-	18, // 35: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
-	22, // 36: liana.v1.Admin.ExportVertices:output_type -> liana.v1.ExportVerticesResponse
-	25, // 37: liana.v1.Admin.ListHiddenVertices:output_type -> liana.v1.ListHiddenVerticesResponse
-	28, // 38: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
-	29, // [29:39] is the sub-list for method output_type
-	19, // [19:29] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	2,  // 0: liana.v1.GetSchemaResponse.sources:type_name -> liana.v1.Source
+	3,  // 1: liana.v1.Source.tables:type_name -> liana.v1.SourceTable
+	3,  // 2: liana.v1.EditSourceRequest.add:type_name -> liana.v1.SourceTable
+	3,  // 3: liana.v1.EditSourceRequest.remove:type_name -> liana.v1.SourceTable
+	26, // 4: liana.v1.ExportEdgesRequest.vertex:type_name -> liana.v1.Vertex
+	27, // 5: liana.v1.ExportEdgesResponse.edges:type_name -> liana.v1.Edge
+	14, // 6: liana.v1.ExportCountersResponse.counters:type_name -> liana.v1.ExportedCounter
+	26, // 7: liana.v1.ExportedCounter.vertex:type_name -> liana.v1.Vertex
+	16, // 8: liana.v1.ExportVerticesRequest.counts:type_name -> liana.v1.ExportedCount
+	28, // 9: liana.v1.ExportedCount.direction:type_name -> liana.v1.Direction
+	18, // 10: liana.v1.ExportVerticesResponse.vertices:type_name -> liana.v1.ExportedVertex
+	21, // 11: liana.v1.ListHiddenVerticesResponse.vertices:type_name -> liana.v1.HiddenVertex
+	26, // 12: liana.v1.HiddenVertex.vertex:type_name -> liana.v1.Vertex
+	24, // 13: liana.v1.GetStatusResponse.shards:type_name -> liana.v1.ShardStatus
+	29, // 14: liana.v1.GetStatusResponse.health:type_name -> liana.v1.Health
+	25, // 15: liana.v1.ShardStatus.backfills:type_name -> liana.v1.Backfill
+	0,  // 16: liana.v1.Admin.GetSchema:input_type -> liana.v1.GetSchemaRequest
+	6,  // 17: liana.v1.Admin.PutSchema:input_type -> liana.v1.PutSchemaRequest
+	4,  // 18: liana.v1.Admin.EditSource:input_type -> liana.v1.EditSourceRequest
+	8,  // 19: liana.v1.Admin.Check:input_type -> liana.v1.CheckRequest
+	10, // 20: liana.v1.Admin.ExportEdges:input_type -> liana.v1.ExportEdgesRequest
+	12, // 21: liana.v1.Admin.ExportCounters:input_type -> liana.v1.ExportCountersRequest
+	15, // 22: liana.v1.Admin.ExportVertices:input_type -> liana.v1.ExportVerticesRequest
+	19, // 23: liana.v1.Admin.ListHiddenVertices:input_type -> liana.v1.ListHiddenVerticesRequest
+	22, // 24: liana.v1.Admin.GetStatus:input_type -> liana.v1.GetStatusRequest
+	1,  // 25: liana.v1.Admin.GetSchema:output_type -> liana.v1.GetSchemaResponse
+	7,  // 26: liana.v1.Admin.PutSchema:output_type -> liana.v1.PutSchemaResponse
+	5,  // 27: liana.v1.Admin.EditSource:output_type -> liana.v1.EditSourceResponse
+	9,  // 28: liana.v1.Admin.Check:output_type -> liana.v1.CheckResponse
+	11, // 29: liana.v1.Admin.ExportEdges:output_type -> liana.v1.ExportEdgesResponse
+	13, // 30: liana.v1.Admin.ExportCounters:output_type -> liana.v1.ExportCountersResponse
+	17, // 31: liana.v1.Admin.ExportVertices:output_type -> liana.v1.ExportVerticesResponse
+	20, // 32: liana.v1.Admin.ListHiddenVertices:output_type -> liana.v1.ListHiddenVerticesResponse
+	23, // 33: liana.v1.Admin.GetStatus:output_type -> liana.v1.GetStatusResponse
+	25, // [25:34] is the sub-list for method output_type
+	16, // [16:25] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_liana_v1_admin_proto_init() }
@@ -2291,14 +1928,13 @@ func file_liana_v1_admin_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_liana_v1_admin_proto_rawDesc), len(file_liana_v1_admin_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   30,
+			NumEnums:      0,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_liana_v1_admin_proto_goTypes,
 		DependencyIndexes: file_liana_v1_admin_proto_depIdxs,
-		EnumInfos:         file_liana_v1_admin_proto_enumTypes,
 		MessageInfos:      file_liana_v1_admin_proto_msgTypes,
 	}.Build()
 	File_liana_v1_admin_proto = out.File

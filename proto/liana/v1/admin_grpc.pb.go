@@ -21,7 +21,6 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	Admin_GetSchema_FullMethodName          = "/liana.v1.Admin/GetSchema"
 	Admin_PutSchema_FullMethodName          = "/liana.v1.Admin/PutSchema"
-	Admin_SetCutover_FullMethodName         = "/liana.v1.Admin/SetCutover"
 	Admin_EditSource_FullMethodName         = "/liana.v1.Admin/EditSource"
 	Admin_Check_FullMethodName              = "/liana.v1.Admin/Check"
 	Admin_ExportEdges_FullMethodName        = "/liana.v1.Admin/ExportEdges"
@@ -47,10 +46,6 @@ type AdminClient interface {
 	// INVALID_SCHEMA. The change is committed when the call returns. Running nodes adopt it within a
 	// second.
 	PutSchema(ctx context.Context, in *PutSchemaRequest, opts ...grpc.CallOption) (*PutSchemaResponse, error)
-	// Changes the cutover state of edge types atomically. Use `liana cutover`, which also compares the data.
-	//
-	// When the call succeeds, every shard has applied the change. It is safe to repeat.
-	SetCutover(ctx context.Context, in *SetCutoverRequest, opts ...grpc.CallOption) (*SetCutoverResponse, error)
 	// Changes the record of the tables from which an edge type is migrated. `liana import` keeps it current.
 	//
 	// When the call succeeds, every shard has applied the change. It is safe to repeat.
@@ -98,16 +93,6 @@ func (c *adminClient) PutSchema(ctx context.Context, in *PutSchemaRequest, opts 
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PutSchemaResponse)
 	err := c.cc.Invoke(ctx, Admin_PutSchema_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *adminClient) SetCutover(ctx context.Context, in *SetCutoverRequest, opts ...grpc.CallOption) (*SetCutoverResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(SetCutoverResponse)
-	err := c.cc.Invoke(ctx, Admin_SetCutover_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -245,10 +230,6 @@ type AdminServer interface {
 	// INVALID_SCHEMA. The change is committed when the call returns. Running nodes adopt it within a
 	// second.
 	PutSchema(context.Context, *PutSchemaRequest) (*PutSchemaResponse, error)
-	// Changes the cutover state of edge types atomically. Use `liana cutover`, which also compares the data.
-	//
-	// When the call succeeds, every shard has applied the change. It is safe to repeat.
-	SetCutover(context.Context, *SetCutoverRequest) (*SetCutoverResponse, error)
 	// Changes the record of the tables from which an edge type is migrated. `liana import` keeps it current.
 	//
 	// When the call succeeds, every shard has applied the change. It is safe to repeat.
@@ -287,9 +268,6 @@ func (UnimplementedAdminServer) GetSchema(context.Context, *GetSchemaRequest) (*
 }
 func (UnimplementedAdminServer) PutSchema(context.Context, *PutSchemaRequest) (*PutSchemaResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PutSchema not implemented")
-}
-func (UnimplementedAdminServer) SetCutover(context.Context, *SetCutoverRequest) (*SetCutoverResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method SetCutover not implemented")
 }
 func (UnimplementedAdminServer) EditSource(context.Context, *EditSourceRequest) (*EditSourceResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method EditSource not implemented")
@@ -365,24 +343,6 @@ func _Admin_PutSchema_Handler(srv interface{}, ctx context.Context, dec func(int
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(AdminServer).PutSchema(ctx, req.(*PutSchemaRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _Admin_SetCutover_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(SetCutoverRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(AdminServer).SetCutover(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Admin_SetCutover_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(AdminServer).SetCutover(ctx, req.(*SetCutoverRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -492,10 +452,6 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PutSchema",
 			Handler:    _Admin_PutSchema_Handler,
-		},
-		{
-			MethodName: "SetCutover",
-			Handler:    _Admin_SetCutover_Handler,
 		},
 		{
 			MethodName: "EditSource",

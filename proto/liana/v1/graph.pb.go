@@ -1399,16 +1399,10 @@ type MutateEdgesRequest struct {
 	Writer *WriterCall `protobuf:"bytes,6,opt,name=writer,proto3" json:"writer,omitempty"`
 	// See AddEdgeRequest.allow_old.
 	AllowOld bool `protobuf:"varint,7,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
-	// Set by tools that copy edges from another database. The call then fails with CUT_OVER if an edge
-	// type has been cut over from that database. See Admin.SetCutover.
-	Migration bool `protobuf:"varint,8,opt,name=migration,proto3" json:"migration,omitempty"`
 	// A resume token of Changes.Watch, for tools that decide from the history of an edge. A mutation
 	// fails with CONDITION_FAILED if its edge has changed since the token, or if its shard has logged
 	// more than 32,768 records since. Continue the watch, and then decide again.
 	UnchangedSince string `protobuf:"bytes,9,opt,name=unchanged_since,json=unchangedSince,proto3" json:"unchanged_since,omitempty"`
-	// Marks a migration write of a cutover itself, whatever migration is. The call fails with CUT_OVER
-	// unless each edge type has an incomplete cutover with this attempt.
-	CutoverAttempt uint64 `protobuf:"varint,10,opt,name=cutover_attempt,json=cutoverAttempt,proto3" json:"cutover_attempt,omitempty"`
 	// The cause that watches and sinks report for the changes: APPLICATION, IMPORT or UNDO. Set IMPORT
 	// to load existing data without triggering notifications.
 	Cause         Cause `protobuf:"varint,11,opt,name=cause,proto3,enum=liana.v1.Cause" json:"cause,omitempty"`
@@ -1495,25 +1489,11 @@ func (x *MutateEdgesRequest) GetAllowOld() bool {
 	return false
 }
 
-func (x *MutateEdgesRequest) GetMigration() bool {
-	if x != nil {
-		return x.Migration
-	}
-	return false
-}
-
 func (x *MutateEdgesRequest) GetUnchangedSince() string {
 	if x != nil {
 		return x.UnchangedSince
 	}
 	return ""
-}
-
-func (x *MutateEdgesRequest) GetCutoverAttempt() uint64 {
-	if x != nil {
-		return x.CutoverAttempt
-	}
-	return 0
 }
 
 func (x *MutateEdgesRequest) GetCause() Cause {
@@ -1627,8 +1607,6 @@ type StreamMutationsRequest struct {
 	Allow1970 bool `protobuf:"varint,5,opt,name=allow1970,proto3" json:"allow1970,omitempty"`
 	// See AddEdgeRequest.allow_old.
 	AllowOld bool `protobuf:"varint,6,opt,name=allow_old,json=allowOld,proto3" json:"allow_old,omitempty"`
-	// See MutateEdgesRequest.migration.
-	Migration bool `protobuf:"varint,7,opt,name=migration,proto3" json:"migration,omitempty"`
 	// Makes it safe to send the batch again. Each batch that awaits its response needs a writer of its own.
 	Writer *WriterCall `protobuf:"bytes,8,opt,name=writer,proto3" json:"writer,omitempty"`
 	// See MutateEdgesRequest.cause.
@@ -1705,13 +1683,6 @@ func (x *StreamMutationsRequest) GetAllow1970() bool {
 func (x *StreamMutationsRequest) GetAllowOld() bool {
 	if x != nil {
 		return x.AllowOld
-	}
-	return false
-}
-
-func (x *StreamMutationsRequest) GetMigration() bool {
-	if x != nil {
-		return x.Migration
 	}
 	return false
 }
@@ -3822,7 +3793,7 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x1c\n" +
 	"\tretryable\x18\x04 \x01(\bR\tretryable\x12\x14\n" +
 	"\x05limit\x18\x05 \x01(\x03R\x05limit\x12\x19\n" +
-	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"\x9f\x03\n" +
+	"\breset_at\x18\x06 \x01(\x03R\aresetAt\"\xd8\x02\n" +
 	"\x12MutateEdgesRequest\x120\n" +
 	"\tmutations\x18\x01 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
 	"\x04wait\x18\x02 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
@@ -3831,11 +3802,8 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\tR\trequestId\x12\x1c\n" +
 	"\tallow1970\x18\x05 \x01(\bR\tallow1970\x12,\n" +
 	"\x06writer\x18\x06 \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x12\x1b\n" +
-	"\tallow_old\x18\a \x01(\bR\ballowOld\x12\x1c\n" +
-	"\tmigration\x18\b \x01(\bR\tmigration\x12'\n" +
-	"\x0funchanged_since\x18\t \x01(\tR\x0eunchangedSince\x12'\n" +
-	"\x0fcutover_attempt\x18\n" +
-	" \x01(\x04R\x0ecutoverAttempt\x12%\n" +
+	"\tallow_old\x18\a \x01(\bR\ballowOld\x12'\n" +
+	"\x0funchanged_since\x18\t \x01(\tR\x0eunchangedSince\x12%\n" +
 	"\x05cause\x18\v \x01(\x0e2\x0f.liana.v1.CauseR\x05cause\"\xe8\x03\n" +
 	"\x13MutateEdgesResponse\x12-\n" +
 	"\boutcomes\x18\x01 \x03(\x0e2\x11.liana.v1.OutcomeR\boutcomes\x12/\n" +
@@ -3849,15 +3817,14 @@ const file_liana_v1_graph_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aP\n" +
 	"\vQuotasEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\rR\x03key\x12+\n" +
-	"\x05value\x18\x02 \x01(\v2\x15.liana.v1.QuotaStatusR\x05value:\x028\x01\"\xce\x02\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.liana.v1.QuotaStatusR\x05value:\x028\x01\"\xb0\x02\n" +
 	"\x16StreamMutationsRequest\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x120\n" +
 	"\tmutations\x18\x02 \x03(\v2\x12.liana.v1.MutationR\tmutations\x12\"\n" +
 	"\x04wait\x18\x03 \x01(\x0e2\x0e.liana.v1.WaitR\x04wait\x12\x14\n" +
 	"\x05token\x18\x04 \x01(\tR\x05token\x12\x1c\n" +
 	"\tallow1970\x18\x05 \x01(\bR\tallow1970\x12\x1b\n" +
-	"\tallow_old\x18\x06 \x01(\bR\ballowOld\x12\x1c\n" +
-	"\tmigration\x18\a \x01(\bR\tmigration\x12,\n" +
+	"\tallow_old\x18\x06 \x01(\bR\ballowOld\x12,\n" +
 	"\x06writer\x18\b \x01(\v2\x14.liana.v1.WriterCallR\x06writer\x12%\n" +
 	"\x05cause\x18\t \x01(\x0e2\x0f.liana.v1.CauseR\x05cause\"\xe7\x03\n" +
 	"\x17StreamMutationsResponse\x12\x1a\n" +

@@ -1126,27 +1126,12 @@ func (m *MutateEdgesRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x58
 	}
-	if m.CutoverAttempt != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.CutoverAttempt))
-		i--
-		dAtA[i] = 0x50
-	}
 	if len(m.UnchangedSince) > 0 {
 		i -= len(m.UnchangedSince)
 		copy(dAtA[i:], m.UnchangedSince)
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.UnchangedSince)))
 		i--
 		dAtA[i] = 0x4a
-	}
-	if m.Migration {
-		i--
-		if m.Migration {
-			dAtA[i] = 1
-		} else {
-			dAtA[i] = 0
-		}
-		i--
-		dAtA[i] = 0x40
 	}
 	if m.AllowOld {
 		i--
@@ -1376,16 +1361,6 @@ func (m *StreamMutationsRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(size))
 		i--
 		dAtA[i] = 0x42
-	}
-	if m.Migration {
-		i--
-		if m.Migration {
-			dAtA[i] = 1
-		} else {
-			dAtA[i] = 0
-		}
-		i--
-		dAtA[i] = 0x38
 	}
 	if m.AllowOld {
 		i--
@@ -3863,15 +3838,9 @@ func (m *MutateEdgesRequest) SizeVT() (n int) {
 	if m.AllowOld {
 		n += 2
 	}
-	if m.Migration {
-		n += 2
-	}
 	l = len(m.UnchangedSince)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
-	}
-	if m.CutoverAttempt != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.CutoverAttempt))
 	}
 	if m.Cause != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Cause))
@@ -3958,9 +3927,6 @@ func (m *StreamMutationsRequest) SizeVT() (n int) {
 		n += 2
 	}
 	if m.AllowOld {
-		n += 2
-	}
-	if m.Migration {
 		n += 2
 	}
 	if m.Writer != nil {
@@ -8035,26 +8001,6 @@ func (m *MutateEdgesRequest) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.AllowOld = bool(v != 0)
-		case 8:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Migration", wireType)
-			}
-			var v int
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				v |= int(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			m.Migration = bool(v != 0)
 		case 9:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field UnchangedSince", wireType)
@@ -8087,25 +8033,6 @@ func (m *MutateEdgesRequest) UnmarshalVT(dAtA []byte) error {
 			}
 			m.UnchangedSince = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
-		case 10:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field CutoverAttempt", wireType)
-			}
-			m.CutoverAttempt = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.CutoverAttempt |= uint64(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
 		case 11:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Cause", wireType)
@@ -8770,26 +8697,6 @@ func (m *StreamMutationsRequest) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.AllowOld = bool(v != 0)
-		case 7:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Migration", wireType)
-			}
-			var v int
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				v |= int(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			m.Migration = bool(v != 0)
 		case 8:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Writer", wireType)

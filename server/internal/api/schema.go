@@ -32,7 +32,6 @@ func (s *adminService) GetSchema(context.Context, *pb.GetSchemaRequest) (*pb.Get
 		Yaml:     schema.YAML(),
 		Version:  schema.Version,
 		Time:     s.now().UnixMicro(),
-		Cutovers: encodeCutovers(schema),
 		Sources:  encodeSources(schema),
 	}, nil
 }

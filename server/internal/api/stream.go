@@ -190,7 +190,7 @@ func (p *batchPipeline) applyAll(batches []receivedBatch) error {
 }
 
 func sameOptions(a, b batchOptions) bool {
-	return a.GetWait() == b.GetWait() && a.GetAllowOld() == b.GetAllowOld() && a.GetMigration() == b.GetMigration() &&
+	return a.GetWait() == b.GetWait() && a.GetAllowOld() == b.GetAllowOld() &&
 		a.GetCause() == b.GetCause()
 }
 

@@ -81,7 +81,6 @@ func (b *batchResult) quotas(start, end int) (quotas map[uint32]*pb.QuotaStatus)
 type batchOptions interface {
 	GetWait() pb.Wait
 	GetAllowOld() bool
-	GetMigration() bool
 	withCause
 }
 
@@ -101,12 +100,6 @@ func decodeCause(req withCause) (graph.Cause, error) {
 	default:
 		return 0, graph.Invalidf("cause", "APPLICATION, IMPORT or UNDO", "a write cannot have the cause %v", cause)
 	}
-}
-
-// cutoverAttempt returns the attempt of the cutover that writes a batch, or 0.
-func cutoverAttempt(opts batchOptions) uint64 {
-	req, _ := opts.(*pb.MutateEdgesRequest)
-	return req.GetCutoverAttempt()
 }
 
 // batchIDs holds the IDs of the calls whose mutations form a batch, in order.
@@ -151,9 +144,6 @@ func (s *graphService) mutateBatch(
 		return batchResult{}, err
 	}
 
-	if opts.GetMigration() || cutoverAttempt(opts) != 0 {
-		ctx = graph.WithSchemaRevision(ctx, graph.MigrationRevision(graph.SchemaRevisionFrom(ctx)))
-	}
 	results, token, err := s.backend.Mutate(ctx, ms, w)
 	if err == nil && !slices.ContainsFunc(results, func(r graph.MutationResult) bool {
 		return !errors.Is(r.Err, graph.ErrSchemaChanged)
@@ -196,11 +186,6 @@ func (s *graphService) applyBatchOptions(sc schemaCodec, ms []graph.Mutation, op
 		ms[i].Cause = cause
 	}
 
-	if attempt := cutoverAttempt(opts); opts.GetMigration() || attempt != 0 {
-		if err := sc.checkMigration(ms, attempt); err != nil {
-			return err
-		}
-	}
 	if req, ok := opts.(*pb.MutateEdgesRequest); ok && req.GetUnchangedSince() != "" {
 		return watch.RequireUnchanged(ms, req.GetUnchangedSince(), sc.Schema, s.ids.dict.Meta().Timeline())
 	}

@@ -65,7 +65,6 @@ var expectedErrors = map[string]struct {
 	"graph.ErrRankingNotReady":  {graph.ErrRankingNotReady, codes.Unavailable, "RANKING_NOT_READY", true},
 	"graph.ErrLoading":          {graph.ErrLoading, codes.Unavailable, "BULK_LOAD_IN_PROGRESS", true},
 	"graph.ErrSplitRejected":    {graph.ErrSplitRejected, codes.FailedPrecondition, "SPLIT_REJECTED", false},
-	"graph.ErrCutOver":          {graph.ErrCutOver, codes.FailedPrecondition, "CUT_OVER", false},
 	"graph.ErrUnconfirmed":      {graph.ErrUnconfirmed, codes.FailedPrecondition, "CONFIRMATION_REQUIRED", false},
 	"graph.ErrSchemaChanged":    {graph.ErrSchemaChanged, codes.Unavailable, "SCHEMA_CHANGED", true},
 	"graph.ErrSchema":           {graph.ErrSchema, codes.InvalidArgument, "INVALID_SCHEMA", false},

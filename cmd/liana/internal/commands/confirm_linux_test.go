@@ -5,7 +5,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -101,14 +100,8 @@ edges:
 		{"edge clear user:1 pin --until 2020", "delete the outgoing pin edges of user:1 from before 2020"},
 		{"backup prune backups --keep 2", "delete all but the newest 2 backups"},
 		{"backup prune /old --keep 1", "delete all but the newest backup of each cluster in /old?"},
-		{
-			"import debezium mysql://liana@127.0.0.1:1/shop --brokers 127.0.0.1:1 --topic pins --table pins " +
-				"--columns src=user_id,dst=note_id --edge-type pin --from user --to note",
-			"delete or overwrite pin edges",
-		},
 		{"restore backups", "replace all edges and counters"},
 		{"cluster reset-clock", "set the time"},
-		{"cutover revert pin", "let followers and repairs delete"},
 		{importPins + " --duplicates last", "overwrite data"},
 		{importCounters, "overwrite data"},
 		{dropPins, "apply this schema"},
@@ -202,44 +195,5 @@ func TestConfirmationInShellOnTerminal(t *testing.T) {
 		if deleted != c.deletes || !strings.Contains(string(screen), c.want) {
 			t.Errorf("%+v: deleted %t:\n%s", c, deleted, screen)
 		}
-	}
-}
-
-func TestCutoverAsksOnTerminal(t *testing.T) {
-	t.Parallel()
-	p := newPauseTest(t, startPostgres(t))
-	modes := regexp.MustCompile(`application to "(\w+)" now`)
-	cutOver := func(answers string) (r pauseResult) {
-		r.code, r.stderr = runOnTerminal(t, answers,
-			"migrate", "cutover", p.file(""), "--addr", p.addr, "--settle", "0s", "--max-pause", "1m")
-		for _, match := range modes.FindAllStringSubmatch(r.stderr, -1) {
-			r.modes = strings.TrimSpace(r.modes + " " + match[1])
-		}
-		return r
-	}
-
-	p.expect(cutOver("n\n"), "paused source", notCutOver, "paused was not confirmed")
-
-	// After the switch, a refusal must neither return the application nor claim that nothing has changed.
-	r := cutOver("y\nn\n")
-	p.expect(r, "paused liana", "auditing", "the switch is recorded", "liana was not confirmed")
-	if strings.Contains(r.stderr, "nothing was changed") {
-		t.Errorf("the command denies the switch:\n%s", r.stderr)
-	}
-
-	p.expect(cutOver("y\n"), "liana", "complete")
-}
-
-func TestMigrateAsksOnTerminalUnlessConfirmed(t *testing.T) {
-	file := writeTempFile(t, `urls: [mysql://liana@127.0.0.1:1/shop]
-brokers: 127.0.0.1:1
-sources:
-  pins: {table: pins, topic: pins, columns: [src=u, dst=n], edge_type: pin, from: user, to: note}
-`)
-	decline(t, "delete or overwrite pin edges", "migrate", "follow", file)
-
-	_, screen := runOnTerminal(t, "n\n", "migrate", "follow", file, "--yes")
-	if !strings.Contains(screen, "connecting") {
-		t.Errorf("--yes did not skip the question:\n%s", screen)
 	}
 }

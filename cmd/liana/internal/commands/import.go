@@ -148,16 +148,15 @@ func migrationTarget(env *cli.Env) migrate.Target {
 		Admin:        env.Admin(),
 		Addr:         env.Conn.Addr,
 		Uploads:      env.Uploads(),
-		Changes:      env.Changes(),
 		StallTimeout: env.StallTimeout,
 	}
 }
 
 func newImportCommand(env *cli.Env) *cobra.Command {
-	return newGroup("import", "Import data from a file, MySQL, PostgreSQL, Redis or Debezium",
+	return newGroup("import", "Import data from a file, MySQL, PostgreSQL or Redis",
 		newImportEdgesCommand(env), newImportCountersCommand(env),
 		newImportTableCommand(env, "mysql"), newImportTableCommand(env, "postgres"), newImportRedisCommand(env),
-		newImportDebeziumCommand(env), newImportStatusCommand(env), newImportAbortCommand(env),
+		newImportStatusCommand(env), newImportAbortCommand(env),
 		newImportSourcesCommand(env), newImportRetireCommand(env))
 }
 

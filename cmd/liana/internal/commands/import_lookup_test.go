@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -87,39 +86,6 @@ func (s *shardTest) lock(user int) (unlock func()) {
 	})
 	s.Cleanup(unlock)
 	return unlock
-}
-
-// awaitLikes waits until Liana has as many likes as the model, and compares them.
-func (s *shardTest) awaitLikes() {
-	s.Helper()
-	poll.Until(s, "the events have been applied", func() bool {
-		return len(exportedEdges(s, s.addr, "like")) == len(s.likes)
-	})
-	s.check()
-}
-
-// A follower that asked every table would wait for the locked one.
-func (s *shardTest) testEventAsksItsTable() {
-	s.load()
-	s.publish("u", 1)
-	byDefault := startFollower(s, s.follow(s.args())...)
-	poll.Until(s, "the follower has started", func() bool { return byDefault.status().Events > 0 })
-
-	unlock := s.lock(7)
-	s.insert(100, 100)
-	s.publish("c", 100)
-	s.likes = append(s.likes, "100>1")
-	s.awaitLikes()
-	byDefault.signal(syscall.SIGKILL)
-	unlock()
-
-	declared := startFollower(s, s.follow(append(s.args(), "--sharded-by", "user_id"))...)
-	poll.Until(s, "the follower has started", func() bool { return declared.status().Events > 0 })
-	s.lock(7)
-	s.exec(s.T, 0, "DELETE FROM %s WHERE user_id = 0")
-	s.publish("d", 0)
-	s.likes = s.likes[1:]
-	s.awaitLikes()
 }
 
 // A recheck that asked every table would wait for the locked one.
@@ -201,37 +167,37 @@ func (s *shardTest) testRandomMoves() {
 
 	s.execAll(s.T, "DELETE FROM %s")
 	s.insert(15, 15)
-	s.publish("c", 15)
-	startFollower(s, append(s.follow(s.args()), "--columns", "prop:device=device")...)
+	repair := append(s.args(), "--columns", "prop:device=device", "--trust-source")
 
 	const users = 12
 	var devices [users]map[int]string // by index into shards
 	for user := range devices {
 		devices[user] = map[int]string{}
 	}
-	for round := range 15 {
+	for round := range 8 {
 		want := map[string]string{"15>note:1": "86400 map[] []"}
 		for user, rows := range devices {
 			at := rng.IntN(len(shards))
-			op := "d"
 			statement := "DELETE FROM %s WHERE user_id = " + fmt.Sprint(user)
 			if len(rows) > 0 && rng.IntN(2) == 0 {
 				at = slices.Sorted(maps.Keys(rows))[rng.IntN(len(rows))]
 				delete(rows, at)
 			} else {
-				op = "u"
 				rows[at] = fmt.Sprint("phone", rng.IntN(round+1))
 				statement = fmt.Sprintf("REPLACE INTO %%s VALUES (%d, 1, NULL, '%s')", user, rows[at])
 			}
 			s.exec(s.T, shards[at], statement)
-			s.publishFrom(shards[at], op, user)
 
 			if len(rows) > 0 {
 				first := slices.Min(slices.Collect(maps.Keys(rows)))
 				want[fmt.Sprint(user, ">note:1")] = fmt.Sprintf("86400 map[device:%s] []", rows[first])
 			}
 		}
-		awaitEdges(s.T, s.addr, "like", want)
+
+		s.repair(repair).expect(s.T, 0)
+		if got := exportedEdges(s, s.addr, "like"); !maps.Equal(got, want) {
+			s.Fatalf("round %d: got the edges %v, want %v", round, got, want)
+		}
 	}
 }
 

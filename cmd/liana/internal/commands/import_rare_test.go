@@ -104,26 +104,3 @@ func testRareValuesInShards(t *testing.T, s *databaseServer) {
 	liana(tableArgs(s, "import", addr, "--table", "shard_*", "--columns", "src=u,dst=n", "--dry-run",
 		"--where", "gone IS NULL")...).expect(t, exitFailed, "id=500 of", "and id=995 of")
 }
-
-// No row is canceled when the follower starts, and the IDs have wrappers.
-func testFollowDoubts(t *testing.T, db *databaseServer) {
-	s := newScriptedTable(t, db, "like")
-	s.exec(`INSERT INTO %s (u, n) VALUES ('"a"', '"1"'), ('"b"', '1'), ('c', '"1"')`, `"a","1"`, `"b",1`, `c,"1"`)
-	s.run(1, "--id-wrapper json")
-
-	s.args = append(s.args, "--id-wrapper", "json")
-	s.run(0, `ignoring 2 columns: "id", "label"`)
-	s.want("a>1", "b>1", "c>1")
-
-	s.exec(`DELETE FROM %s WHERE u = '"b"'`, `"b",1`)
-	follower := startFollower(t, append(s.args, "--status-interval", "50ms")...)
-	poll.Until(t, "the follower has read the deletion", func() bool { return follower.status().Events > 0 })
-	s.exec(`UPDATE %s SET label = 'canceled' WHERE u = 'c'`, `c,"1"`)
-	if code := follower.wait(); code != exitFailed {
-		t.Errorf("exit code %d after a row was canceled, want %d", code, exitFailed)
-	}
-
-	s.run(1, "label = 'canceled' (1 row)")
-	catchUp(s.args, "--where", "label IS NULL", "--group", s.name).expect(t, 0)
-	s.want("a>1")
-}

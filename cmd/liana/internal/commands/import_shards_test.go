@@ -1,9 +1,7 @@
 package commands
 
 import (
-	"cmp"
-	"context"
-	"crypto/rand"
+	"encoding/json"
 	"fmt"
 	"net/url"
 	"path/filepath"
@@ -11,15 +9,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
-
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/lianadb/liana/cmd/liana/internal/sqltable"
-	"github.com/lianadb/liana/server/testenv"
-	"github.com/lianadb/liana/server/testenv/debeziumtest"
-	"github.com/lianadb/liana/server/testenv/kafkatest"
+	"github.com/lianadb/liana/server/testenv/mysqltest"
 )
 
 const (
@@ -27,17 +19,49 @@ const (
 	likePattern = "part_*.likes_[0-9]*"
 )
 
+const followSchema = `
+vertices:
+- {name: user, ids: string}
+- {name: note}
+- {name: comment}
+edges:
+- {name: like, from: user, to: [note, comment]}
+- {name: reaction, from: user, to: note, labels: many}
+- {name: timed, from: user, to: note, conflicts: {by_time: 7d}}
+- {name: related, from: note, to: note, symmetric: true}
+`
+
+// exportedEdges maps "SRC>TYPE:DST" to the time in seconds, the properties and the labels of each edge.
+func exportedEdges(t testing.TB, addr, edgeType string, flags ...string) map[string]string {
+	t.Helper()
+	edges := map[string]string{}
+	export := []string{"export", "edges", "--edge-type", edgeType, "--file-format", "jsonl", "--addr", addr}
+	for line := range strings.Lines(mustRun(t, append(export, flags...)...)) {
+		var e struct {
+			Src, Dst   struct{ Type, ID string }
+			Time       int64 `json:",string"`
+			Properties map[string]string
+			Labels     []string
+		}
+		if err := json.Unmarshal([]byte(line), &e); err != nil {
+			t.Fatal(err)
+		}
+		edges[e.Src.ID+">"+e.Dst.Type+":"+e.Dst.ID] = fmt.Sprint(e.Time/1e6, e.Properties, e.Labels)
+	}
+	return edges
+}
+
 // shardedLikes is a table of likes that is sharded by user. Each of two servers has two databases with a quarter
 // of the tables each. Both servers use the same names, so a name alone does not identify a shard.
 type shardedLikes struct {
-	servers []*debeziumtest.MySQL
+	servers []*mysqltest.Server
 	tables  int
 }
 
 func startShardedLikes(t testing.TB, tables int) *shardedLikes {
 	s := &shardedLikes{tables: tables}
 	for range 2 {
-		db := debeziumtest.StartMySQL(t)
+		db := mysqltest.Start(t)
 		db.Exec(t, "CREATE DATABASE part_0", "CREATE DATABASE part_1", "GRANT SELECT ON `part%`.* TO app")
 		s.servers = append(s.servers, db)
 	}
@@ -47,33 +71,9 @@ func startShardedLikes(t testing.TB, tables int) *shardedLikes {
 }
 
 // shard returns the server and the table of a user.
-func (s *shardedLikes) shard(user int) (*debeziumtest.MySQL, string) {
+func (s *shardedLikes) shard(user int) (*mysqltest.Server, string) {
 	n := s.tables / 4
 	return s.servers[user/n/2%2], fmt.Sprintf("part_%d.likes_%d", user/n%2, user%n)
-}
-
-// allowCutover does what the guide asks for before a cutover.
-func (s *shardedLikes) allowCutover(t testing.TB) {
-	for _, db := range s.servers {
-		db.Exec(t, "CREATE TABLE liana_markers (liana_marker VARCHAR(64) PRIMARY KEY)",
-			"GRANT INSERT ON liana_markers TO app", "GRANT LOCK TABLES ON `part%`.* TO app")
-	}
-}
-
-// migrationFile returns a file that describes the tables and their topic.
-func (s *shardedLikes) migrationFile(t testing.TB, broker *kafkatest.Broker, topic string) string {
-	return testenv.WriteFile(t, "migration.yaml", fmt.Sprintf(`urls: [%s, %s]
-brokers: %s
-sources:
-  likes:
-    table: %s
-    sharded_by: user_id
-    columns: src=user_id,dst=note_id,time=created_at,prop:device=device
-    edge_type: like
-    from: user
-    to: note
-    topic: %s
-`, s.servers[0].URL(), s.servers[1].URL(), broker.Addr, likePattern, topic))
 }
 
 // exec runs a statement in which %s is the table of a user.
@@ -95,37 +95,16 @@ func (s *shardedLikes) args() []string {
 	return []string{s.servers[0].URL(), s.servers[1].URL(), "--table", likePattern}
 }
 
-// capture starts a connector for each server, and returns their topic.
-func (s *shardedLikes) capture(t testing.TB, broker *kafkatest.Broker, properties ...string) string {
-	sources := []debeziumtest.Source{s.servers[0].Source, s.servers[1].Source}
-	const tables = "(part_[0-9]+[.]likes_[0-9]+|shop[.]liana_markers)"
-	return debeziumtest.CaptureShards(t, broker.Addr, sources, tables, properties...)
-}
-
-// shardTest has a node, and shards in which each user likes note 1. It publishes the events itself.
+// shardTest has a node, and shards in which each user likes note 1.
 type shardTest struct {
 	*testing.T
 	*shardedLikes
-	broker      *kafkatest.Broker
-	client      *kgo.Client
-	addr, topic string
-	likes       []string // the model, as "USER>NOTE"
+	addr  string
+	likes []string // the model, as "USER>NOTE"
 }
 
 func newShardTest(t *testing.T, shards *shardedLikes) *shardTest {
-	s := &shardTest{
-		T: t, shardedLikes: shards, broker: kafkatest.Shared(t), addr: startWithSchema(t, followSchema),
-		topic: rand.Text(),
-	}
-	client, err := kgo.NewClient(kgo.SeedBrokers(s.broker.Addr), kgo.DefaultProduceTopic(s.topic))
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.client = client
-	t.Cleanup(client.Close)
-	if _, err := kadm.NewClient(client).CreateTopic(t.Context(), 1, 1, nil, s.topic); err != nil {
-		t.Fatal(err)
-	}
+	s := &shardTest{T: t, shardedLikes: shards, addr: startWithSchema(t, followSchema)}
 	s.execAll(t, "DELETE FROM %s")
 	for user := range 5 * likeShards {
 		s.insert(user, user)
@@ -157,62 +136,24 @@ func (s *shardTest) repair(source []string) result {
 	return s.run("verify mysql --full --repair --save-dir "+s.TempDir(), source)
 }
 
-// follow returns the arguments of a follower that reads the topic from its start.
-func (s *shardTest) follow(source []string) []string {
-	return followArgs(s.broker, s.topic, s.flags(source), "--group", rand.Text(),
-		"--recheck-after", "0s", "--status-interval", "50ms")
-}
-
-// publish sends an event for the like of a user, from the user's shard.
-func (s *shardTest) publish(op string, user int) { s.publishFrom(user, op, user) }
-
-func (s *shardTest) publishFrom(shard int, op string, user int) {
-	db, name := s.shard(shard)
-	database, table, _ := strings.Cut(name, ".")
-	_, serverID, _ := strings.Cut(db.Source.Addr, ":")
-	image := "after"
-	switch op {
-	case "r":
-		serverID = "0"
-	case "d":
-		image = "before"
-	}
-	value := fmt.Sprintf(`{"op": %q, %q: {"user_id": %d, "note_id": 1},
-		"source": {"db": %q, "table": %q, "server_id": %s}}`, op, image, user, database, table, serverID)
-	if err := s.client.ProduceSync(s.Context(), kgo.StringRecord(value)).FirstErr(); err != nil {
-		s.Fatal(err)
-	}
-}
-
 func (s *shardTest) check() {
 	s.Helper()
 	wantEdges(s.T, s.addr, "like", slices.Clone(s.likes))
-}
-
-// wantStop checks that a running follower stops, and deletes nothing, after a change that publishes an event.
-func (s *shardTest) wantStop(reason string, change func()) {
-	s.Helper()
-	s.publish("u", 1)
-	follower := startFollower(s, s.follow(s.args())...)
-	poll.Until(s, "the follower has started", func() bool { return follower.status().Events > 0 })
-	change()
-	code := follower.wait()
-	if code != 1 || !strings.Contains(testenv.LogTail(follower.stderr), reason) {
-		s.Errorf("got exit code %d, want 1 and %q", code, reason)
-	}
-	s.check()
 }
 
 func TestShardedSource(t *testing.T) {
 	t.Parallel()
 	shards := startShardedLikes(t, likeShards)
 	for name, test := range map[string]func(*shardTest){
-		"resume": (*shardTest).testResume, "missing shards": (*shardTest).testMissingShards,
-		"moved rows": (*shardTest).testMovedRows, "move during lookup": (*shardTest).testMoveDuringLookup,
-		"replica": (*shardTest).testReplica, "random moves": (*shardTest).testRandomMoves,
-		"open transaction":  (*shardTest).testOpenTransaction,
-		"table of an event": (*shardTest).testEventAsksItsTable, "table of a row": (*shardTest).testRecheckAsksItsTable,
-		"invisible table": (*shardTest).testInvisibleTable, "partial imports": (*shardTest).testPartialImports,
+		"resume":             (*shardTest).testResume,
+		"missing shards":     (*shardTest).testMissingShards,
+		"moved rows":         (*shardTest).testMovedRows,
+		"move during lookup": (*shardTest).testMoveDuringLookup,
+		"replica":            (*shardTest).testReplica,
+		"random moves":       (*shardTest).testRandomMoves,
+		"table of a row":     (*shardTest).testRecheckAsksItsTable,
+		"invisible table":    (*shardTest).testInvisibleTable,
+		"partial imports":    (*shardTest).testPartialImports,
 	} {
 		t.Run(name, func(t *testing.T) { test(newShardTest(t, shards)) })
 	}
@@ -235,16 +176,7 @@ func (s *shardTest) testResume() {
 // The cluster has no record of the tables, as after the import of a file.
 func (s *shardTest) testMissingShards() {
 	s.load()
-	forget := func() { mustRun(s, "import", "retire", "like", "*", "--yes", "--addr", s.addr) }
-	forget()
-	oneServer := s.args()[1:]
-	oneDatabase := append(s.args(), "--table", "part_1.likes_*")
-	s.publish("r", 0) // A snapshot does not identify its server.
-	s.publish("u", 1)
-	catchUp(s.follow(oneServer)).expect(s.T, 1, "offset 1", "on another server")
-	forget()
-	catchUp(s.follow(oneDatabase)).expect(s.T, 1, "offset 0", "part_0.likes_0", "not part of the source")
-	forget()
+	mustRun(s, "import", "retire", "like", "*", "--yes", "--addr", s.addr)
 	s.repair(append(s.args(), "--table", "part_*.likes_[0-2]")).
 		expect(s.T, exitNotChecked, "delete 20 of", "--trust-source")
 	s.check()
@@ -255,20 +187,22 @@ func (s *shardTest) testMovedRows() {
 	s.insert(15, 2)
 	for _, user := range []int{0, 2} {
 		s.exec(s.T, user, "DELETE FROM %s WHERE user_id = "+fmt.Sprint(user))
-		s.publish("d", user)
 	}
 	s.likes = s.likes[1:]
-	catchUp(s.follow(s.args())).expect(s.T, 0)
+	s.repair(s.args()).prints(s.T, 0, "1 repaired")
 	s.check()
 
+	// The row moves to a table that the command does not know.
 	defer s.servers[1].Exec(s, "DROP TABLE IF EXISTS part_0.likes_4")
-	s.wantStop("have changed", func() {
+	s.exec(s.T, 3, "DELETE FROM %s WHERE user_id = 3")
+	_, err := verifyWithHook(s, append(s.flags(s.args()), "--repair"), func() {
 		s.servers[1].Exec(s, "CREATE TABLE part_0.likes_4 LIKE part_0.likes_0",
 			"INSERT INTO part_0.likes_4 (user_id, note_id) VALUES (3, 1)")
-		s.exec(s.T, 3, "DELETE FROM %s WHERE user_id = 3")
-		s.publish("d", 3)
 	})
-	catchUp(s.follow(s.args())).expect(s.T, 0, "reading 9 tables")
+	if err == nil || !strings.Contains(err.Error(), "part_0.likes_4 is new") {
+		s.Errorf("got the error %v from a repair that gained a table, want its name", err)
+	}
+	s.repair(s.args()).expect(s.T, 0, "reading 9 tables")
 	s.check()
 }
 
@@ -283,7 +217,7 @@ func (s *shardTest) testMoveDuringLookup() {
 	ctx, server := s.Context(), s.servers[0]
 	address, err := url.Parse(server.URL())
 	must(err)
-	db, err := sqltable.Open(ctx, address, debeziumtest.Password, "", s.Logf)
+	db, err := sqltable.Open(ctx, address, mysqltest.Password, "", s.Logf)
 	must(err)
 	defer db.Close()
 	set, err := sqltable.OpenSet(ctx, []*sqltable.Database{db},
@@ -322,14 +256,15 @@ func (s *shardTest) testMoveDuringLookup() {
 func (s *shardTest) testReplica() {
 	s.load()
 	defer s.servers[0].Exec(s, "RESET REPLICA ALL")
-	s.wantStop("is a replica", func() {
+	s.exec(s.T, 0, "DELETE FROM %s WHERE user_id = 0")
+	_, err := verifyWithHook(s, append(s.flags(s.args()), "--repair"), func() {
 		s.servers[0].Exec(s, "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1'")
-		s.exec(s.T, 0, "DELETE FROM %s WHERE user_id = 0")
-		s.publish("u", 0)
 	})
-	catchUp(s.follow(s.args())).expect(s.T, 1, "is a replica")
-	s.run("cutover mysql", s.args()).expect(s.T, 1, "is a replica")
-	s.repair(s.args()).expect(s.T, exitNotChecked, s.servers[0].Source.Addr, "is a replica")
+	if err == nil || !strings.Contains(err.Error(), "is a replica") {
+		s.Errorf("got the error %v from a repair whose server became a replica, want a refusal", err)
+	}
+
+	s.repair(s.args()).expect(s.T, exitNotChecked, s.servers[0].Addr, "is a replica")
 	s.servers[0].Exec(s, "REVOKE REPLICATION CLIENT ON *.* FROM app")
 	defer s.servers[0].Exec(s, "GRANT REPLICATION CLIENT ON *.* TO app")
 	s.repair(s.args()).expect(s.T, exitNotChecked, "needs GRANT REPLICATION CLIENT")
@@ -380,49 +315,4 @@ func TestRepairRefusesReplicas(t *testing.T) {
 		redisCommand(t, s, addr)("verify", "--set likes:{user}=user:like:note --full --repair").
 			expect(t, exitNotChecked, "is a replica")
 	})
-}
-
-// A cutover must wait for a transaction that began before the pause, and must not block its server afterward.
-func (s *shardTest) testOpenTransaction() {
-	db, table := s.shard(0)
-	address, _ := url.Parse(db.URL())
-	database, err := sqltable.Open(s.Context(), address, debeziumtest.Password, "", s.Logf)
-	if err != nil {
-		s.Fatal(err)
-	}
-	defer database.Close()
-	set, err := sqltable.OpenSet(s.Context(), []*sqltable.Database{database},
-		sqltable.Selection{Table: likePattern, Columns: []sqltable.Column{{Name: "user_id"}}})
-	if err != nil {
-		s.Fatal(err)
-	}
-
-	if err := set.CheckAwaitWriters(s.Context()); !strings.Contains(fmt.Sprint(err), "GRANT LOCK TABLES") {
-		s.Errorf("got %v, want the missing privilege", err)
-	}
-	// MySQL applies a grant on a database to new connections, and AwaitWriters has closed the old one.
-	db.Exec(s, "GRANT LOCK TABLES ON `part%`.* TO app")
-	if err := set.CheckAwaitWriters(s.Context()); err != nil {
-		s.Fatal(err)
-	}
-
-	tx, err := db.DB.Begin()
-	if err != nil {
-		s.Fatal(err)
-	}
-	defer tx.Rollback()
-	if _, err := tx.Exec("INSERT INTO " + table + " (user_id, note_id) VALUES (2000, 1)"); err != nil {
-		s.Fatal(err)
-	}
-
-	ctx, cancel := context.WithTimeout(s.Context(), 500*time.Millisecond)
-	defer cancel()
-	if err := set.AwaitWriters(ctx); err == nil {
-		s.Error("AwaitWriters returned during a transaction")
-	}
-	s.insert(0, 1000) // The abandoned lock must give up.
-
-	if err := cmp.Or(tx.Commit(), set.AwaitWriters(s.Context())); err != nil {
-		s.Fatal(err)
-	}
 }

@@ -7,8 +7,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-
-	"github.com/lianadb/liana/server/testenv"
 )
 
 func (s *shardTest) importFrom(source []string) result {
@@ -45,11 +43,9 @@ func (s *shardTest) testInvisibleTable() {
 	// The record survives a restore into another cluster.
 	s.addr = startWithSchema(s, followSchema)
 	mustRun(s, "restore", backup, "--yes", "--temp-dir", s.TempDir(), "--addr", s.addr)
-	missing := "part_1.likes_3 at " + s.servers[1].Source.Addr
+	missing := "part_1.likes_3 at " + s.servers[1].Addr
 	s.importFrom(s.args()).expect(s.T, 1, missing, "--partial")
-	catchUp(s.follow(s.args())).expect(s.T, 1, missing)
 	s.run("verify mysql", s.args()).expect(s.T, exitNotChecked, missing)
-	s.run("cutover mysql", s.args()).expect(s.T, 1, missing)
 	refused := s.repair(append(s.args(), "--trust-source"))
 	refused.expect(s.T, exitNotChecked, "lacks 1 of the 16 tables", missing)
 	s.check()
@@ -63,16 +59,10 @@ func (s *shardTest) testPartialImports() {
 	first := []string{s.servers[0].URL(), "--table", likePattern}
 	second := s.args()[1:]
 	s.importFrom(first).expect(s.T, 0)
-	follower := startFollower(s, s.follow(first)...)
-	s.publish("u", 1)
-	poll.Until(s, "the follower has started", func() bool { return follower.status().Events > 0 })
 
 	s.importFrom(append(second, "--partial")).expect(s.T, 0)
 	s.check()
-	if code := follower.wait(); code != 1 || !strings.Contains(testenv.LogTail(follower.stderr), "lacks 8 of the 16") {
-		s.Errorf("got exit code %d from the follower of one server, want 1 and the missing tables", code)
-	}
-	s.repair(append(first, "--trust-source")).expect(s.T, exitNotChecked, s.servers[1].Source.Addr)
+	s.repair(append(first, "--trust-source")).expect(s.T, exitNotChecked, s.servers[1].Addr)
 
 	renamed := strings.Fields(strings.ReplaceAll(strings.Join(s.args(), " "), "127.0.0.1", "localhost"))
 	s.repair(renamed).expect(s.T, 0, "new address")

@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"crypto/rand"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -11,21 +10,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/sys/unix"
 
-	"github.com/lianadb/liana/cmd/liana/internal/cli"
-	lianav1 "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/testenv/debeziumtest"
-	"github.com/lianadb/liana/server/testenv/kafkatest"
+	"github.com/lianadb/liana/server/testenv/mysqltest"
 )
 
 // BenchmarkTables measures what one change costs if the same likes are in 1 or in 256 tables of one MySQL server.
-// It reports the CPU time of MySQL and the elapsed time, for the events of a follower and for the differences
-// that "verify --full" rechecks. The benchmark publishes the events itself, so the connector is not included.
+// It reports the CPU time of MySQL and the elapsed time, for the differences that "verify --full" rechecks.
 func BenchmarkTables(b *testing.B) {
-	db, broker := debeziumtest.StartMySQL(b), kafkatest.Start(b)
+	db := mysqltest.Start(b)
 	for i, c := range []struct {
 		name   string
 		tables int
@@ -40,7 +33,6 @@ func BenchmarkTables(b *testing.B) {
 		b.Run(c.name, func(b *testing.B) {
 			s := newTableBench(b, db, fmt.Sprint("set", i), c.tables, c.flags)
 			s.measureRechecks(b, c.changes)
-			s.measureEvents(b, broker, c.changes)
 			b.ReportMetric(0, "ns/op")
 		})
 	}
@@ -51,13 +43,13 @@ const benchUsers = 10_240
 
 // tableBench is a set of tables that is sharded by user, and a node that has imported it.
 type tableBench struct {
-	db           *debeziumtest.MySQL
+	db           *mysqltest.Server
 	prefix, addr string
 	tables       int
 	args         []string
 }
 
-func newTableBench(b *testing.B, db *debeziumtest.MySQL, prefix string, tables int, flags string) *tableBench {
+func newTableBench(b *testing.B, db *mysqltest.Server, prefix string, tables int, flags string) *tableBench {
 	s := &tableBench{db: db, prefix: prefix, addr: startWithSchema(b, followSchema), tables: tables}
 	s.args = strings.Fields(fmt.Sprintf("%s --table %s_* %s --addr %s --edge-type like --from user --to note "+
 		"--columns src=user_id,dst=note_id,time=created_at", db.URL(), prefix, flags, s.addr))
@@ -156,70 +148,4 @@ func (s *tableBench) measureRechecks(b *testing.B, n int) {
 	s.delete(b, orphanedUsers, "true")
 	measure("orphan", 5*orphanedUsers)
 	s.insert(b, orphanedUsers, 1, 2, 3, 4, 5)
-}
-
-// measureEvents measures inserts and deletes in a backlog, and then inserts that arrive in batches of 250. Each
-// edge is compared twice: before and after its write.
-func (s *tableBench) measureEvents(b *testing.B, broker *kafkatest.Broker, n int) {
-	topic := rand.Text()
-	client, err := kgo.NewClient(kgo.SeedBrokers(broker.Addr), kgo.DefaultProduceTopic(topic))
-	if err != nil {
-		b.Fatal(err)
-	}
-	defer client.Close()
-	if _, err := kadm.NewClient(client).CreateTopic(b.Context(), 1, 1, nil, topic); err != nil {
-		b.Fatal(err)
-	}
-	env := &cli.Env{Conn: cli.Conn{Addr: s.addr, Timeout: time.Minute}}
-	defer env.Conn.Close()
-
-	// apply publishes the events of some users, and waits until the last one has reached Liana.
-	apply := func(image string, from, to, note int) {
-		var records []*kgo.Record
-		for user := from; user < to; user++ {
-			records = append(records, kgo.StringRecord(fmt.Sprintf(
-				`{%q: {"user_id": %d, "note_id": %d}, "source": {"db": "shop", "table": %q}}`,
-				image, user, note, s.table(user))))
-		}
-		if err := client.ProduceSync(b.Context(), records...).FirstErr(); err != nil {
-			b.Fatal(err)
-		}
-
-		last := &lianav1.HasEdgesRequest{
-			Type:    "like",
-			DstType: "note",
-			SrcIds:  []string{fmt.Sprint(to - 1)},
-			DstIds:  []string{fmt.Sprint(note)},
-		}
-		fast := poll
-		fast.Interval = 2 * time.Millisecond
-		fast.Until(b, "the events have been applied", func() bool {
-			resp, err := env.Graph().HasEdges(b.Context(), last)
-			return err == nil && resp.Exists[0] == (image == "after")
-		})
-	}
-
-	// The follower has finished a batch when it has applied a later event, which is for one of the markers.
-	markers := []int{100, 101, 102, 103}
-	s.insert(b, 1, markers...)
-	drain := func() {
-		apply("after", 0, 1, markers[0])
-		markers = markers[1:]
-	}
-	startFollower(b, followArgs(broker, topic, s.args, "--recheck-after", "0s")...)
-	drain()
-
-	s.insert(b, n, 6, 7)
-	s.delete(b, n, "note_id = 1")
-	measure := func(name, image string, note, batch int) {
-		stop := s.start(b, name, n)
-		for from := 0; from < n; from += batch {
-			apply(image, from, from+batch, note)
-		}
-		drain()
-		stop()
-	}
-	measure("insert", "after", 6, n)
-	measure("delete", "before", 1, n)
-	measure("insert-of-250", "after", 7, 250)
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -18,7 +17,6 @@ import (
 const migrateHelp = `Run the steps of a migration from one file that describes its sources:
 
   urls: [mysql://liana@db1/part_0, mysql://liana@db2/part_8]
-  brokers: kafka:9092
   sources:
     likes:
       table: part_*.likes_[0-9]*
@@ -26,7 +24,6 @@ const migrateHelp = `Run the steps of a migration from one file that describes i
       edge_type: like
       from: user
       to: note
-      topic: likes
 
 Except for urls and sources, each key is a flag of "liana import" or "liana cutover"
 that describes the source, with underscores instead of hyphens. A key outside sources applies to
@@ -40,9 +37,8 @@ Each step applies to all sources, or to those that are named after FILE.`
 
 func newMigrateCommand(env *cli.Env) *cobra.Command {
 	keys := newSourceKeys()
-	cmd := newGroup("migrate", "Import, follow, verify and cut over the sources in a migration file",
-		newMigrateImportCommand(env, keys), newMigrateFollowCommand(env, keys), newMigrateVerifyCommand(env, keys),
-		newMigrateCutoverCommand(env, keys))
+	cmd := newGroup("migrate", "Import and verify the sources in a migration file",
+		newMigrateImportCommand(env, keys), newMigrateVerifyCommand(env, keys))
 	cmd.Long = migrateHelp
 
 	cmd.SetFlagErrorFunc(func(step *cobra.Command, err error) error {
@@ -78,21 +74,6 @@ See "liana migrate --help" for the file.`,
 	return cmd
 }
 
-func newMigrateFollowCommand(env *cli.Env, keys sourceKeys) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:   "follow FILE [SOURCE]",
-		Short: "Follow the change events of a source in a migration file",
-		Long: `Follow one source, as "liana import debezium" does. If several sources have a topic, run one
-process for each. See "liana migrate --help" for the file.`,
-		Example: `  liana migrate follow migration.yaml likes --metrics-addr 127.0.0.1:7409`,
-	}
-
-	keys.configureStep(cmd, env, keys.loadFollowedSource, func(string) *cobra.Command {
-		return newImportDebeziumCommand(env)
-	})
-	return cmd
-}
-
 func newMigrateVerifyCommand(env *cli.Env, keys sourceKeys) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "verify FILE [SOURCE...]",
@@ -108,53 +89,6 @@ func newMigrateVerifyCommand(env *cli.Env, keys sourceKeys) *cobra.Command {
 		}
 		return newVerifyTableCommand(env, scheme)
 	})
-	return cmd
-}
-
-func newMigrateCutoverCommand(env *cli.Env, keys sourceKeys) *cobra.Command {
-	var flags cutoverFlags
-	cmd := &cobra.Command{
-		Use:   "cutover FILE [SOURCE...]",
-		Short: "Move the writes of all edges in a migration file to Liana, with one pause",
-		Long: "Cut over the sources of edges together. See \"liana migrate --help\" for the file.\n\n" +
-			cutoverHelp,
-		Example: `  liana migrate cutover migration.yaml --writes-command ./set-write-mode`,
-		Args:    cobra.MinimumNArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			described, err := keys.loadSources(args[0], args[1:])
-			if err != nil {
-				return err
-			}
-
-			var sources []*cutoverSource
-			for _, d := range described {
-				if len(args) == 1 && holdsOnlyCounters(d) {
-					env.Logf("%s: counters are not cut over; import them once nothing increments them", d.Name)
-					continue
-				}
-
-				s := &cutoverSource{scheme: schemeOf(d), urls: d.URLs}
-				s.Name = d.Name
-				step := &cobra.Command{Use: s.scheme}
-				s.register(step)
-				if err := applySource(step, cmd, args[0], d); err != nil {
-					return err
-				}
-				if !d.Has("topic") { // The brokers at the top of the file are those of other sources.
-					s.topic.Kafka.Brokers = nil
-				}
-				sources = append(sources, s)
-			}
-
-			if len(sources) == 0 {
-				return cli.Usagef("%s has no source of edges", args[0])
-			}
-			return flags.run(cmd.Context(), env, sources)
-		},
-	}
-
-	flags.register(cmd, true)
-	keys.copyStepFlags(cmd, newCutoverSourceCommand(env, "mysql"))
 	return cmd
 }
 
@@ -221,8 +155,6 @@ func newSourceKeys() sourceKeys {
 	table := new(cobra.Command)
 	addCounterTableFlags(new(migrate.TableOptions), table)
 	addAssumePrimaryFlag(new(migrate.TableOptions), table)
-	new(topicFlags).register(table)
-	addMarkerTableFlag(new(string), table)
 
 	redis := new(cobra.Command)
 	addRedisFlags(new(migrate.RedisOptions), redis)
@@ -317,42 +249,14 @@ func (keys sourceKeys) check(s migrationfile.Source) error {
 	return nil
 }
 
-// loadFollowedSource returns the one source that a follower applies to.
-func (keys sourceKeys) loadFollowedSource(path string, names []string) ([]migrationfile.Source, error) {
-	sources, err := keys.loadSources(path, names)
-	if err != nil {
-		return nil, err
-	}
-
-	sources = slices.DeleteFunc(sources, func(s migrationfile.Source) bool {
-		return !s.Has("topic") || schemeOf(s) == "redis" || holdsOnlyCounters(s)
-	})
-	switch len(sources) {
-	case 0:
-		return nil, cli.Usagef("%s: only a table of edges that has a topic can be followed", path)
-	case 1:
-		return sources, nil
-	}
-	return nil, cli.Usagef("run one follower for each source, with its name after the file: %s", namesOf(sources))
-}
-
 func schemeOf(s migrationfile.Source) string {
 	if strings.HasPrefix(s.URLs[0], "redis") {
 		return "redis"
 	}
-	return sqlScheme(s.URLs[0])
-}
-
-// holdsOnlyCounters reports whether a source has no edges. It returns false if the source is invalid.
-func holdsOnlyCounters(s migrationfile.Source) bool {
-	if schemeOf(s) != "redis" {
-		return s.Has("vertex-type")
+	if strings.HasPrefix(s.URLs[0], "postgres") {
+		return "postgres"
 	}
-
-	var opts migrate.RedisOptions
-	cmd := new(cobra.Command)
-	addRedisFlags(&opts, cmd)
-	return s.Apply(cmd.Flags()) == nil && opts.Compile(time.Now()) == nil && !opts.HasEdges()
+	return "mysql"
 }
 
 func namesOf(sources []migrationfile.Source) string {

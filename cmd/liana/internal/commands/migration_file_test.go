@@ -40,9 +40,6 @@ func TestInvalidMigrationFiles(t *testing.T) {
 		{"import --rejects x", head + "  a: {table: t}\n  b: {table: u}", "--rejects applies to one source"},
 		{"verify --table u", head + "  a: {table: t}", "add the key table"},
 		{"verify", head + "  a: {repair: true}", "belong on the command line"},
-		{"follow", head + "  a: {table: t}", "has a topic"},
-		{"follow", head + "  a: {topic: t}\n  b: {topic: u}", "one follower for each source"},
-		{"cutover", head + "  a: {vertex_type: note}", "no source of edges"},
 	} {
 		args := strings.Fields(test.args)
 		r := liana(append([]string{"migrate", args[0], writeTempFile(t, test.text)}, args[1:]...)...)
@@ -86,8 +83,4 @@ sources:
 	migrate("import").expect(t, 1, "add after the file: stars views")
 	migrate("import", "--policy", "skip", "--no-resume").expect(t, exitPartial, "source views")
 	source.run("SREM stars:1 x")
-
-	migrate("cutover", "--settle", "0s").expect(t, 0, "views: counters are not cut over")
-	migrate("import", "likes").expect(t, 1, "were cut over")
-	migrate("import", "stars").expect(t, 1, "were cut over")
 }

@@ -38,6 +38,5 @@ func checkLocalPaths(cmd *cobra.Command, args []string) error {
 
 func isPathFlag(name string) bool {
 	return strings.HasSuffix(name, "-file") || strings.HasSuffix(name, "-dir") ||
-		slices.Contains([]string{"file", "rejects", "ca", "cert", "cert-key"},
-			strings.TrimPrefix(name, "kafka-"))
+		slices.Contains([]string{"file", "rejects", "ca", "cert", "cert-key"}, name)
 }

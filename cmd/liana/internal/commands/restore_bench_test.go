@@ -36,11 +36,11 @@ func BenchmarkRestore(b *testing.B) {
 	bulkLoadLikes(b, live, total-replayed, next)
 	archiveOnce(b, live.Addr, location)
 
-	service := startFollower(b, "backup", "run", location, "--addr", live.Addr, "--max-changes", "1000000000000")
+	stopService := startArchiveOnly(b, live.Addr, location)
 	before := cpuSeconds(b, live.Cmd.Process)
 	writeLikes(b, live, replayed, next)
 	liveCPU := cpuSeconds(b, live.Cmd.Process) - before
-	service.signal(syscall.SIGTERM)
+	stopService()
 	archiveOnce(b, live.Addr, location)
 	live.Kill()
 
@@ -166,3 +166,18 @@ func measureRestore(b *testing.B, location string) float64 {
 }
 
 var restorePhase = regexp.MustCompile("replaying|checking|uploading")
+
+// startArchiveOnly runs a backup service that archives changes, but takes no further backup because of their number.
+func startArchiveOnly(b *testing.B, addr, location string) (stop func()) {
+	service := exec.CommandContext(b.Context(), testenv.Binary(b, "liana"),
+		"backup", "run", location, "--addr", addr, "--max-changes", "1000000000000")
+	if err := service.Start(); err != nil {
+		b.Fatal(err)
+	}
+
+	return func() {
+		if err := errors.Join(service.Process.Signal(syscall.SIGTERM), service.Wait()); err != nil {
+			b.Errorf("stopping the backup service: %v", err)
+		}
+	}
+}

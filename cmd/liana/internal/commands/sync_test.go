@@ -22,8 +22,8 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/kv/kvtest/testscale"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
-	"github.com/lianadb/liana/server/testenv/debeziumtest"
 	"github.com/lianadb/liana/server/testenv/freeport"
+	"github.com/lianadb/liana/server/testenv/mysqltest"
 )
 
 const syncSchema = `vertices:
@@ -241,7 +241,7 @@ func (d syncDatabase) want(statement string, rows ...string) {
 
 func TestSync(t *testing.T) {
 	t.Parallel()
-	mysql := debeziumtest.StartMySQL(t)
+	mysql := mysqltest.Start(t)
 	mysql.Exec(t, "GRANT CREATE, INSERT, UPDATE ON shop.* TO app")
 	maria := startMariaDB(t)
 	maria.exec("root", "", "GRANT CREATE, INSERT, UPDATE ON shop.* TO app@'%'")

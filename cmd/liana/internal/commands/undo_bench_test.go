@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -43,9 +42,9 @@ func BenchmarkUndo(b *testing.B) {
 		writeTempFile(b, follows.String()))
 
 	archiveOnce(b, s.Addr, location)
-	service := startFollower(b, "backup", "run", location, "--addr", s.Addr, "--max-changes", "1000000000000")
+	stopService := startArchiveOnly(b, s.Addr, location)
 	writeLikes(b, s, total/4, next)
-	service.signal(syscall.SIGTERM)
+	stopService()
 	archiveOnce(b, s.Addr, location)
 
 	// Each run deletes other users, because the history supplies what an undo has added without the backup.

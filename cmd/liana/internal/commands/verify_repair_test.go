@@ -256,3 +256,30 @@ func TestRepairRefusesUnrelatedSource(t *testing.T) {
 		})
 	}
 }
+
+// redisMigration is a node that has imported the likes in a Redis server.
+type redisMigration struct {
+	*testing.T
+	source *redisServer
+	addr   string
+}
+
+func startRedisMigration(t *testing.T) *redisMigration {
+	m := &redisMigration{T: t, source: startRedis(t), addr: startWithSchema(t, followSchema)}
+	m.source.run("SADD likes:a 1 2 3 4")
+	mustRun(t, m.args("import")...)
+	return m
+}
+
+func (m *redisMigration) args(command string, more ...string) []string {
+	return redisArgs(m.T, command, m.source, m.addr, append(more, "--set", "likes:{user}=user:like:note")...)
+}
+
+func (m *redisMigration) repairArgs() []string {
+	return m.args("verify", "--full", "--repair", "--save-dir", m.TempDir())
+}
+
+func (m *redisMigration) run(line string) string {
+	m.Helper()
+	return mustRun(m, append(strings.Fields(line), "--addr", m.addr)...)
+}

@@ -159,18 +159,18 @@ func TestHelpNamesOnlyExistingFlags(t *testing.T) {
 
 // confirmedCommands can destroy more than one edge or counter, so they ask on a terminal.
 var confirmedCommands = []string{
-	"backup prune", "cluster reset-clock", "cutover revert", "edge clear", "restore", "schema put", "vertex delete",
-	"import abort", "import counters", "import debezium", "import edges", "import mysql", "import postgres",
+	"backup prune", "cluster reset-clock", "edge clear", "restore", "schema put", "vertex delete",
+	"import abort", "import counters", "import edges", "import mysql", "import postgres",
 	"import redis", "import retire", "undo clear", "undo deletes", "undo drop", "undo vertex",
 	"sync mysql", "verify mysql", "verify postgres", "verify redis",
-	"cutover complete", "migrate follow", "migrate import", "migrate verify", "cluster promote",
+	"migrate import", "migrate verify", "cluster promote",
 }
 
 // unconfirmedCommands lists all other commands by the reason that they do not ask.
 var unconfirmedCommands = map[string][]string{
 	"only reads the cluster": {
 		"auth list", "backup list", "backup verify", "cache hot", "cache stats", "cluster add-node",
-		"cluster status", "counter get", "cutover status", "debug bundle", "difference", "edge count", "edge get",
+		"cluster status", "counter get", "debug bundle", "difference", "edge count", "edge get",
 		"edge has", "edge list", "export counters", "export edges",
 		"import sources", "import status", "intersect", "ranking get",
 		"export vertices", "ranking list", "schema get", "sink status", "status", "top", "traverse", "union", "version",
@@ -182,8 +182,8 @@ var unconfirmedCommands = map[string][]string{
 	"keeps all edges and counters": {
 		"auth create-key", "auth revoke", "backup create", "backup retire", "cache invalidate", "cache warm",
 		"cluster activate", "cluster drain", "cluster rebalance", "cluster remove-node", "cluster replication",
-		"cluster split", "cutover mysql", "cutover postgres", "cutover redis", "demo", "sink resume",
-		"cluster switch", "migrate cutover", "vertex hide", "vertex unhide",
+		"cluster split", "demo", "sink resume",
+		"cluster switch", "vertex hide", "vertex unhide",
 	},
 	"writes only files and services": {
 		"deploy init", "deploy install", "deploy issue", "deploy renew", "deploy update",

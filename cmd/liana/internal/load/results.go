@@ -17,10 +17,8 @@ import (
 // IsRejected reports whether err means that the request itself is invalid.
 func IsRejected(err error) bool {
 	switch status.Code(err) {
-	case codes.InvalidArgument, codes.OutOfRange, codes.NotFound:
+	case codes.InvalidArgument, codes.OutOfRange, codes.NotFound, codes.FailedPrecondition:
 		return true
-	case codes.FailedPrecondition:
-		return cli.ErrorInfo(err).GetReason() != "CUT_OVER" // A cutover refuses the source, not a row.
 	case codes.ResourceExhausted:
 		return cli.ErrorInfo(err).GetMetadata()["field"] != ""
 	default:

@@ -23,10 +23,7 @@
 // a race: if the application deletes an edge after the import has read it but before the import has
 // written it, the import recreates the edge in Liana.
 //
-// A [Follower] applies the same comparison and repair to the edges that change events name.
-// A lookup first asks only the table that the event or the row names. See verifier.compareEdges.
-//
 // An edge is deleted only if its own, current source says so. A source therefore includes all shards of a
-// table, an event from any other table is invalid, and neither a repair nor a Follower reads a replica.
+// table, and a repair does not read a replica.
 // The cluster records the tables of a source, and a comparison refuses a source that has fewer.
 package migrate

@@ -110,7 +110,6 @@ type Target struct {
 	Counters lianav1.CountersClient
 	Admin    lianav1.AdminClient
 	Uploads  lianav1.UploadsClient
-	Changes  lianav1.ChangesClient
 	// Addr is the server address. It appears in commands that are suggested to the user.
 	Addr string
 	// StallTimeout limits the wait for each message of a stream. Zero selects a default.
@@ -207,11 +206,6 @@ type Summary struct {
 func Import(
 	ctx context.Context, source Source, target Target, opts ImportOptions, console cli.Console,
 ) (*Summary, error) {
-	target, err := target.forMigration(ctx, source)
-	if err != nil {
-		return nil, err
-	}
-
 	info := source.info()
 	r := &importer{
 		target:       target,

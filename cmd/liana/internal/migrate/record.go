@@ -205,7 +205,7 @@ func (records tableRecords) save(ctx context.Context, target Target, console cli
 }
 
 // EditSource sets req.IfVersion and makes the call. It tries again if the schema has changed in between, as it
-// does when several followers start together.
+// does when several imports start together.
 func EditSource(ctx context.Context, admin lianav1.AdminClient, req *lianav1.EditSourceRequest) error {
 	policy := cli.RetryPolicy{
 		Timeout:   30 * time.Second,
@@ -228,11 +228,4 @@ func encodeTables(tables []graph.SourceTable) (list []*lianav1.SourceTable) {
 		list = append(list, &lianav1.SourceTable{Server: t.Server, Name: t.Name})
 	}
 	return list
-}
-
-// CheckAllTables returns an error that wraps ErrMissingTables if another command has recorded a table that f
-// does not read, for example on a new server.
-func (f *Follower) CheckAllTables(ctx context.Context) error {
-	_, err := f.v.target.requireAllTables(ctx, f.source)
-	return err
 }

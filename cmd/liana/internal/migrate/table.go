@@ -31,7 +31,7 @@ type TableOptions struct {
 	Allow1970    bool
 	AllowDamaged bool
 	VertexType   string
-	// AssumePrimary disables the checks that a server is not a replica, and that it is the origin of an event.
+	// AssumePrimary disables the check that a server is not a replica.
 	AssumePrimary bool
 	// ShardedBy, if not empty, is the ID column whose value alone selects the table of a row, at all times.
 	ShardedBy string
@@ -116,8 +116,6 @@ func (o *TableOptions) Compile(now time.Time) error {
 type tableSource struct {
 	*sqltable.Set
 	opts *TableOptions
-	// mayBeEmpty disables the doubt about a selection without valid rows.
-	mayBeEmpty bool
 	// watched summarizes the values in Row.Watched, for each table. It is nil until doubts has found none.
 	watched [][]*ignoredColumn
 	logf    func(string, ...any)
@@ -246,9 +244,6 @@ func (s *tableSource) part() sourcePart {
 
 	if s.opts.Where != "" {
 		part.name += fmt.Sprintf(" --where %q", s.opts.Where)
-	}
-	if s.mayBeEmpty {
-		part.name = ""
 	}
 
 	roles := strings.Split(s.opts.Mapping.Columns, ",")

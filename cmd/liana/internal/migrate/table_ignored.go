@@ -25,10 +25,9 @@ const (
 	historyTimeout = 30 * time.Second
 )
 
-// historyRemedy is needed because a condition on single rows cannot see that a like was taken back. A view does not
-// suit a follower, because the events name its table.
+// historyRemedy is needed because a condition on single rows cannot see that a like was taken back.
 const historyRemedy = "if a later row cancels an earlier one, select only the latest row of each edge, with " +
-	"NOT EXISTS in --where or, unless you follow the table, with a view"
+	"NOT EXISTS in --where or with a view"
 
 const tableRemedy = selectorRemedy + "; " + historyRemedy
 

@@ -52,20 +52,6 @@ func (s *tableSource) requirePrimary(ctx context.Context) error {
 	return s.RequireSameTables(ctx)
 }
 
-// checkLookups returns an error if the latest lookups may have missed a row. Unlike requirePrimary, it lists the
-// tables only if the absence of a row is about to delete an edge, and the row may have moved to a new table.
-func (s *tableSource) checkLookups(ctx context.Context, deletes bool) error {
-	if !s.opts.AssumePrimary {
-		if err := s.RequireLookupsFromPrimary(ctx); err != nil {
-			return err
-		}
-	}
-	if deletes && s.opts.ShardedBy == "" {
-		return s.RequireSameTables(ctx)
-	}
-	return nil
-}
-
 func (s *tableSource) sample(ctx context.Context, n int) (rowReader, error) {
 	const rowsPerSample = 20
 	var all []sqltable.Row

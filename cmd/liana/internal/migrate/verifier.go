@@ -35,20 +35,15 @@ type verifier struct {
 	report  Report
 	// shardedBy is sourceInfo.shardedBy.
 	shardedBy string
-	// audit is nil except in a cutover.
-	audit *audit
 
 	// The remaining maps describe the batch of edges that is being compared. See beginBatch.
 
-	// tables lists the tables that an event or a row has named for an edge. compareEdges asks them first.
+	// tables lists the tables that a row has named for an edge. compareEdges asks them first.
 	tables map[edgeID][]int
 	// seenInSource records, for each edge, whether a row for that edge was seen in the source.
 	seenInSource map[edgeID]bool
 	// hasInvalidRow and lost mark the suspects that have an invalid row, and those whose repair had no effect.
 	hasInvalidRow, lost map[edgeID]bool
-	// deleteHidden makes compareEdges also return a deletion, with an empty Difference, for an edge that
-	// neither side shows. If the edge is hidden, it would otherwise return when its vertex is unhidden.
-	deleteHidden bool
 }
 
 const (
@@ -189,10 +184,6 @@ func (v *verifier) compareAll(ctx context.Context) error {
 		return err
 	}
 
-	if _, err := v.catchUpChanges(ctx); err != nil {
-		return err
-	}
-
 	suspects := newSuspectQueue()
 	defer suspects.close()
 	if err := v.findSuspects(join, suspects); err != nil {
@@ -232,7 +223,7 @@ func (v *verifier) findSuspects(join edgeJoin, suspects *suspectQueue) error {
 	extras := &extraLocator{v: v, queue: suspects}
 	err := join.each(v.merge, func(p edgePair) error {
 		tally := &v.tallies[p.typeIndex]
-		if tally.source == 0 && !v.hasChanged(p.edgeID) {
+		if tally.source == 0 {
 			t := &v.types[p.typeIndex]
 			return fmt.Errorf("nothing was compared or repaired, "+
 				"because the source has no valid %s edges to a %s, but Liana does; "+
@@ -272,12 +263,7 @@ type mismatch struct {
 	id     edgeID
 	stored *lianav1.Edge // nil if Liana does not have the edge
 	repair *lianav1.Mutation
-	hasRow bool // whether the source has a valid row, which may have expired
 }
-
-// isVisible reports whether reads show the mismatch. Otherwise neither side shows the edge, and the repair
-// deletes it in case it is hidden. See verifier.deleteHidden.
-func (d mismatch) isVisible() bool { return d.Kind != "" }
 
 // resolveSuspects rechecks all suspects and reports those that still differ. Only these count toward the limits
 // of a repair, which are checked before it changes anything.
@@ -337,8 +323,6 @@ func (v *verifier) beginBatch(batch []suspect) (ids []edgeID) {
 // confirm rechecks a batch, reports the edges that still differ, and adds them to confirmed. Once there are too
 // many for a repair, it only counts the remaining suspects.
 func (v *verifier) confirm(ctx context.Context, batch []suspect, confirmed *suspectQueue) error {
-	batch = slices.DeleteFunc(batch, func(s suspect) bool { return v.hasChanged(s.edgeID) })
-
 	all := len(batch)
 	batch = slices.DeleteFunc(batch, func(s suspect) bool { return v.inactive.cached(v.endpoints(s.edgeID)) })
 	v.report.Skipped += uint64(all - len(batch))
@@ -449,7 +433,7 @@ func idsOf(mismatches []mismatch) (ids []edgeID) {
 func (v *verifier) recheck(
 	ctx context.Context, ids []edgeID, postpones func(edgeID) bool,
 ) (mismatches []mismatch, matched uint64, err error) {
-	err = compareRepeatedly(ctx, ids, v.opts.MinAge, func(all []edgeID, attempt int) (_ []edgeID, err error) {
+	err = compareRepeatedly(ctx, ids, func(all []edgeID, attempt int) (_ []edgeID, err error) {
 		var ids, postponed []edgeID
 		for _, id := range all {
 			if attempt < maxRechecks && postpones != nil && postpones(id) {
@@ -476,8 +460,6 @@ func (v *verifier) recheck(
 				return nil, err
 			}
 			v.report.Skipped += uint64(all - len(mismatches))
-
-			mismatches, err = v.withoutErased(ctx, mismatches)
 		}
 		return append(idsOf(mismatches), postponed...), err
 	})
@@ -486,23 +468,18 @@ func (v *verifier) recheck(
 
 // compareRepeatedly calls compare with items, and after recheckDelay again with the items that it
 // reports as differing, up to maxRechecks times in all. The first attempt is number 1.
-// It continues beyond that until minAge has passed.
-func compareRepeatedly[T any](
-	ctx context.Context, items []T, minAge time.Duration, compare func([]T, int) ([]T, error),
-) (err error) {
-	start := time.Now()
-	for attempt := 1; err == nil && len(items) > 0; attempt++ {
-		if attempt > maxRechecks && time.Since(start) >= minAge {
-			break
-		}
+func compareRepeatedly[T any](ctx context.Context, items []T, compare func([]T, int) ([]T, error)) (err error) {
+	for attempt := 1; attempt <= maxRechecks && len(items) > 0; attempt++ {
 		if attempt > 1 {
-			err = wait.Sleep(ctx, recheckDelay)
+			if err := wait.Sleep(ctx, recheckDelay); err != nil {
+				return err
+			}
 		}
-		if err == nil {
-			items, err = compare(items, attempt)
+		if items, err = compare(items, attempt); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 func (v *verifier) addDifference(d Difference) {

@@ -23,9 +23,6 @@ type VerifyOptions struct {
 	Duplicates  string // "first", "last", or empty as in ImportOptions
 	MaxListed   int
 	MaxRepairs  int
-	// MinAge is how long an edge must keep differing to count, if that is longer than the usual rechecks take.
-	// It has no flag.
-	MinAge time.Duration
 }
 
 // Validate returns a usage error for invalid options.
@@ -78,10 +75,6 @@ type Report struct {
 	Differences     []Difference `json:"differences"`
 	// Skipped counts the edges not compared because a vertex is hidden, or is being unhidden or deleted.
 	Skipped uint64 `json:"skipped_edges"`
-	// NotAddedCount and NotAdded describe the missing edges that the audit of a cutover has not added, because one
-	// of their vertices may have been erased.
-	NotAddedCount uint64   `json:"not_added_count,omitempty"`
-	NotAdded      []string `json:"not_added,omitempty"`
 	// SkippedCounts is the number of edge lists whose length was not verified because it exceeds
 	// MaxNeighbors.
 	SkippedCounts uint64 `json:"skipped_counts"`
@@ -97,10 +90,6 @@ func Verify(
 	ctx context.Context, source LiveSource, target Target, opts VerifyOptions, console cli.Console,
 ) (_ Report, err error) {
 	if opts.Repair {
-		target, err = target.forMigration(ctx, source)
-		if err != nil {
-			return Report{}, err
-		}
 		if err := source.requirePrimary(ctx); err != nil {
 			return Report{}, err
 		}

@@ -44,18 +44,10 @@ func (v *verifier) compareEdges(ctx context.Context, ids []edgeID) ([]mismatch, 
 	for _, id := range ids {
 		row := v.mergeRows(source[id], stored[id])
 		if d := v.describeDifference(id, row, stored[id]); d != nil {
-			out = append(out, mismatch{*d, id, stored[id], v.repairMutation(id, row, stored[id]), len(source[id]) > 0})
-			continue
-		}
-
-		absentFromSource := row == nil && !v.seenInSource[id]
-		if v.deleteHidden && absentFromSource && v.types[id.typeIndex].def.ConflictWindow == 0 {
-			out = append(out, mismatch{id: id, repair: v.repairMutation(id, nil, nil)})
+			out = append(out, mismatch{*d, id, stored[id], v.repairMutation(id, row, stored[id])})
 		}
 	}
-
-	out, _, err = v.withoutChanged(ctx, out)
-	return out, err
+	return out, nil
 }
 
 // hasFixedTable reports whether all rows of an edge are always in the same table. The rows of a symmetric edge

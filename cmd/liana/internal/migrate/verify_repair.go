@@ -146,11 +146,6 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 	if err := v.source.requirePrimary(ctx); err != nil {
 		return err
 	}
-	if v.audit != nil {
-		if err := v.audit.checkFrozen(ctx); err != nil {
-			return err
-		}
-	}
 
 	var deletes, writes []mismatch
 	replaced := make([][]*lianav1.Edge, len(v.types))
@@ -193,24 +188,7 @@ func (v *verifier) repair(ctx context.Context, mismatches []mismatch) error {
 
 	// Deletions come first, because they make room in lists that have reached max_out_degree.
 	for part := range slices.Chunk(append(deletes, writes...), 1000) {
-		part, err := v.withoutErased(ctx, part)
-		if err != nil {
-			return err
-		}
-		part, position, err := v.withoutChanged(ctx, part)
-		if err != nil {
-			return err
-		}
-		if len(part) == 0 {
-			continue
-		}
-
-		request := &lianav1.MutateEdgesRequest{
-			Allow1970:      true,
-			AllowOld:       true,
-			UnchangedSince: position,
-			Cause:          lianav1.Cause_IMPORT,
-		}
+		request := &lianav1.MutateEdgesRequest{Allow1970: true, AllowOld: true, Cause: lianav1.Cause_IMPORT}
 		for _, d := range part {
 			request.Mutations = append(request.Mutations, d.repair)
 		}

@@ -95,7 +95,7 @@ func (v *verifier) compareCounts(ctx context.Context, ids []edgeID) error {
 		return err
 	}
 
-	return compareRepeatedly(ctx, lists, 0, func(lists []countedList, attempt int) (left []countedList, _ error) {
+	return compareRepeatedly(ctx, lists, func(lists []countedList, attempt int) (left []countedList, _ error) {
 		for _, l := range lists {
 			d, err := v.compareCount(ctx, l, attempt == 1)
 			if err != nil {
@@ -271,7 +271,7 @@ func (v *verifier) visibleCount(ctx context.Context, l countedList) (uint64, err
 // compareCounters compares counter values in the source with those in Liana, and rechecks differences.
 func (v *verifier) compareCounters(ctx context.Context, rows []*load.CounterRow) error {
 	v.report.Counters += uint64(len(rows))
-	return compareRepeatedly(ctx, rows, 0, func(rows []*load.CounterRow, attempt int) ([]*load.CounterRow, error) {
+	return compareRepeatedly(ctx, rows, func(rows []*load.CounterRow, attempt int) ([]*load.CounterRow, error) {
 		var left []*load.CounterRow
 		_, stored, err := v.counters.ReadBoth(ctx, rows)
 		if err != nil {

@@ -36,7 +36,6 @@ type Database struct {
 
 	db *sql.DB
 	dialect
-	identity serverIdentity
 	// logf receives notices for the user, such as retries.
 	logf func(format string, args ...any)
 }

@@ -264,7 +264,6 @@ func (u *union) add(ctx context.Context, t *Table, filters []Filter) error {
 	if u.first == nil {
 		u.first = t
 	}
-	t.lookedUp = true
 	u.branches = append(u.branches, "SELECT "+u.hints(t, len(filters))+branch)
 	u.args = args
 	u.filters += len(filters)

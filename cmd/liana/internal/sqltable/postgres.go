@@ -1,7 +1,6 @@
 package sqltable
 
 import (
-	"context"
 	"database/sql"
 	"errors"
 	"fmt"
@@ -173,26 +172,4 @@ func isConnectionError(err error) bool {
 	var connect *pgconn.ConnectError
 	return errors.As(err, &network) || errors.As(err, &connect) || errors.Is(err, io.EOF) ||
 		errors.Is(err, io.ErrUnexpectedEOF)
-}
-
-// CheckReplicaIdentity returns an error unless the server logs the old value of a column when a row is
-// updated or deleted. Debezium would otherwise report the value as 0, empty or NULL. MySQL needs no
-// check, because Debezium requires it to log whole rows.
-func (t *Table) CheckReplicaIdentity(ctx context.Context, column string) error {
-	if t.db.dialect != (postgresDialect{}) {
-		return nil
-	}
-	name, err := t.db.queryValue(ctx, `SELECT c.oid::regclass::text FROM pg_class c
-		WHERE (c.oid = $1::text::regclass OR c.oid IN (SELECT relid FROM pg_partition_tree($1::text::regclass)))
-			AND c.relkind = 'r' AND c.relreplident <> 'f' AND NOT EXISTS (
-				SELECT FROM pg_index i JOIN pg_attribute a ON a.attrelid = c.oid
-					AND a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1])
-				WHERE i.indrelid = c.oid AND a.attname = $2
-					AND (c.relreplident = 'd' AND i.indisprimary OR c.relreplident = 'i' AND i.indisreplident))
-		LIMIT 1`, t.qualifiedName(), column)
-	if name != "" {
-		return fmt.Errorf("the change events lack the old value of %s, so deletes cannot be followed; "+
-			"run ALTER TABLE %s REPLICA IDENTITY FULL", column, name)
-	}
-	return err
 }

@@ -21,8 +21,6 @@ type Set struct {
 	pattern string
 	// shardColumn is the index of Selection.ShardedBy, or -1.
 	shardColumn int
-	// byName lists the tables that have the same Origin, apart from the server.
-	byName map[tableName][]*Table
 	// descending is the order in which the last lookups read the tables.
 	descending bool
 }
@@ -46,7 +44,6 @@ func OpenSet(ctx context.Context, databases []*Database, selection Selection) (*
 		Databases:   databases,
 		pattern:     selection.Table,
 		shardColumn: slices.IndexFunc(selection.Columns, func(c Column) bool { return c.Name == selection.ShardedBy }),
-		byName:      make(map[tableName][]*Table),
 	}
 	for _, d := range databases {
 		names, err := d.matchTables(ctx, s.pattern)
@@ -75,9 +72,6 @@ func OpenSet(ctx context.Context, databases []*Database, selection Selection) (*
 func (s *Set) add(t *Table) {
 	t.index = len(s.Tables)
 	s.Tables = append(s.Tables, t)
-
-	name := foldName(t.database, t.schema, t.name)
-	s.byName[name] = append(s.byName[name], t)
 }
 
 // matchTables returns the sorted names of the tables that match a pattern, as "schema.name". A name without

@@ -76,8 +76,6 @@ type Table struct {
 	watched []string
 	// definition is equal for tables that have the same key, and the same columns with the same types.
 	definition string
-	// lookedUp is true if a lookup has read the table since the last check that its server is a primary.
-	lookedUp bool
 	// Zoneless lists the time columns whose type has no time zone.
 	Zoneless []string
 }

@@ -124,45 +124,9 @@ func (p *pass) recoverSchema(ctx context.Context) error {
 		return nil
 	}
 
-	if err := p.recoverCutovers(ctx); err != nil {
-		return fmt.Errorf("the types are declared again, but do not refuse their old database yet: %w", err)
-	}
 	if p.live, err = cli.FetchSchema(ctx, p.opts.Admin); err != nil {
 		return err
 	}
 	p.followRedeclaredTypes()
-	return nil
-}
-
-// recoverCutovers repeats the cutovers of the dropped types, or an old follower could delete the recovered edges.
-func (p *pass) recoverCutovers(ctx context.Context) error {
-	live, err := p.opts.Admin.GetSchema(ctx, new(lianav1.GetSchemaRequest))
-	if err != nil {
-		return err
-	}
-
-	for _, def := range p.droppedEdgeTypes() {
-		name := p.edgeTypeName(def)
-		dstType := p.vertexTypeName(def.To)
-		old, _ := p.old.Cutover(def.ID)
-		isCutOver := slices.ContainsFunc(live.Cutovers, func(c *lianav1.Cutover) bool {
-			return c.Complete && c.Type == name && c.DstType == dstType
-		})
-		if !old.Switched() || isCutOver {
-			continue
-		}
-
-		steps := []lianav1.CutoverStep{lianav1.CutoverStep_CUTOVER_BEGIN, lianav1.CutoverStep_CUTOVER_COMPLETE}
-		for _, step := range steps {
-			req := &lianav1.SetCutoverRequest{
-				Targets: []*lianav1.CutoverTarget{{Type: name, DstTypes: []string{dstType}}},
-				Step:    step,
-				Attempt: old.Attempt,
-			}
-			if _, err := p.opts.Admin.SetCutover(ctx, req); err != nil {
-				return err
-			}
-		}
-	}
 	return nil
 }

@@ -62,16 +62,6 @@ backup:
   credentialsSecret: s3
   env:
     - {name: AWS_EC2_METADATA_DISABLED, value: "true"}
-follower:
-  migration: |
-    urls: [mysql://liana@127.0.0.1:1/shop]
-    brokers: kafka.example.com
-    sources:
-      likes: {table: likes, columns: [src=user_id, dst=post_id], edge_type: like, from: user, to: post, topic: likes}
-  sources: [likes]
-  flags: [--status-interval=1m]
-  keySecret: {name: follower}
-  credentialsSecret: source
 serviceMonitor:
   enabled: true
   labels: {release: prometheus}

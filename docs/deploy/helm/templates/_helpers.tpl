@@ -117,12 +117,6 @@ securityContext: {{ toJson .Values.securityContext }}
 {{- if and $v.backup.enabled $v.auth.adminKeySecret.name (not $v.backup.keySecret.name) -}}
   {{- fail "backup.keySecret.name is required, because the backup service needs an API key with the backup role" -}}
 {{- end -}}
-{{- if ne (empty $v.follower.migration) (empty $v.follower.sources) -}}
-  {{- fail "follower.migration and follower.sources require each other" -}}
-{{- end -}}
-{{- if and $v.follower.sources $v.auth.adminKeySecret.name (not $v.follower.keySecret.name) -}}
-  {{- fail "follower.keySecret.name is required, because a follower needs an API key with the write role" -}}
-{{- end -}}
 {{- if and $v.serviceMonitor.enabled $v.auth.adminKeySecret.name (not $v.serviceMonitor.keySecret.name) -}}
   {{- fail "serviceMonitor.keySecret.name is required, because /metrics needs an API key with the read role" -}}
 {{- end -}}

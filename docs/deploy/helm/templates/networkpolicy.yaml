@@ -21,9 +21,6 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "liana.selector" (list . "backup") | nindent 14 }}
-        - podSelector:
-            matchLabels:
-              {{- include "liana.selector" (list . "follower") | nindent 14 }}
         {{- range .Values.networkPolicy.clients }}
         - {{ toJson . }}
         {{- end }}

@@ -2,13 +2,13 @@ package commands
 
 import (
 	"bytes"
+	"database/sql"
 	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -20,8 +20,7 @@ import (
 	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 	"github.com/lianadb/liana/server/sink/sinktest"
-	"github.com/lianadb/liana/server/testenv/debeziumtest"
-	"github.com/lianadb/liana/server/testenv/kafkatest"
+	"github.com/lianadb/liana/server/testenv/mysqltest"
 )
 
 const (
@@ -59,16 +58,14 @@ func startCommand(t *testing.T, args ...string) (stop func()) {
 	return stop
 }
 
-// likingApp is an application that moves its likes from MySQL to Liana. want is what its users must see,
-// whatever the operator does.
+// likingApp is an application that keeps its likes in Liana, and their counts in MySQL. want is what its users
+// must see, whatever the operator does.
 type likingApp struct {
-	t      *testing.T
-	shards *shardedLikes
-	rng    *rand.Rand
-	want   sinktest.Data
-	// writes says whether they go to shards or to liana.
-	writes writeSwitch
-	liana  lianav1.GraphClient
+	t     *testing.T
+	mysql *mysqltest.Server
+	liana lianav1.GraphClient
+	rng   *rand.Rand
+	want  sinktest.Data
 	// noteIsDeleted is true while the popular note is gone, so that users cannot see or withdraw their likes.
 	noteIsDeleted bool
 }
@@ -97,28 +94,17 @@ func (a *likingApp) newLike() *sinktest.Edge {
 	}
 }
 
-func (a *likingApp) fillTables() {
-	rows := make([][]string, a.shards.tables)
+// addLikes gives each user one like.
+func (a *likingApp) addLikes() {
+	var mutations []*lianav1.Mutation
 	for user := range storyUsers {
-		note, like := []int{popularNote, user / 2 % storyNotes}[user%2], a.newLike()
-		a.record(user, note, like)
-		shard := user % a.shards.tables
-		rows[shard] = append(rows[shard], fmt.Sprintf("(%d, %d, FROM_UNIXTIME(%d), '%s')",
-			user, note, like.Time/1e6, like.Properties["device"]))
+		mutations = append(mutations, a.recordToggle(user, []int{popularNote, user / 2 % storyNotes}[user%2]))
 	}
-	for shard, values := range rows {
-		a.shards.exec(a.t, shard, "INSERT INTO %s VALUES "+strings.Join(values, ","))
-	}
-}
-
-// toggle likes a note, or withdraws the like.
-func (a *likingApp) toggle(user, note int) error {
-	return a.writes.write(func(toLiana bool) error {
-		if !toLiana {
-			return a.toggleInMySQL(user, note)
+	for part := range slices.Chunk(mutations, 500) {
+		if err := a.send(part...); err != nil {
+			a.t.Fatal(err)
 		}
-		return a.send(a.recordToggle(user, note))
-	})
+	}
 }
 
 // recordToggle updates the model, and returns the write that does the same in Liana.
@@ -160,20 +146,6 @@ func (a *likingApp) burst(users int) {
 	}
 }
 
-func (a *likingApp) toggleInMySQL(user, note int) (err error) {
-	db, table := a.shards.shard(user)
-	if _, liked := a.want.Edges[likeKey(user, note)]; liked {
-		a.record(user, note, nil)
-		_, err = db.DB.Exec("DELETE FROM "+table+" WHERE user_id = ? AND note_id = ?", user, note)
-		return err
-	}
-	like := a.newLike()
-	a.record(user, note, like)
-	_, err = db.DB.Exec("INSERT INTO "+table+" VALUES (?, ?, FROM_UNIXTIME(?), ?)",
-		user, note, like.Time/1e6, like.Properties["device"])
-	return err
-}
-
 // whileWriting calls f while users like and unlike notes. Half of the writes go to the popular
 // note. f must not use the model.
 func (a *likingApp) whileWriting(f func()) {
@@ -190,7 +162,7 @@ func (a *likingApp) whileWriting(f func()) {
 			if note == popularNote && a.noteIsDeleted {
 				note++
 			}
-			if err := a.toggle(a.rng.IntN(300), note); err != nil {
+			if err := a.send(a.recordToggle(a.rng.IntN(300), note)); err != nil {
 				a.t.Error(err)
 				return
 			}
@@ -291,7 +263,7 @@ func deleteUsers(t *testing.T, addrs, keyFile string, first, end int) {
 // createCountTables creates tables whose counts are wrong.
 func (a *likingApp) createCountTables() {
 	const numbers = "WITH RECURSIVE s (n) AS (SELECT 0 UNION ALL SELECT n + 1 FROM s WHERE n + 1 < %d) "
-	a.shards.servers[0].Exec(a.t,
+	a.mysql.Exec(a.t,
 		"CREATE TABLE notes (id BIGINT PRIMARY KEY, like_count INT NOT NULL, view_count INT NOT NULL)",
 		"CREATE TABLE users (id BIGINT PRIMARY KEY, follower_count INT NOT NULL, like_count INT NOT NULL)",
 		fmt.Sprintf("INSERT INTO notes "+numbers+"SELECT n, 1, 1 FROM s", storyNotes),
@@ -319,7 +291,7 @@ func (a *likingApp) awaitMySQL() {
 	slices.Sort(want)
 
 	slowPoll.UntilSuccess(a.t, "MySQL equals the model", func() error {
-		got := a.selectLines(a.shards.servers[0],
+		got := selectLines(a.t, a.mysql.DB,
 			"SELECT CONCAT('user:', id, ' ', follower_count, ' ', like_count) FROM users UNION ALL "+
 				"SELECT CONCAT('note:', id, ' ', like_count, ' ', view_count) FROM notes")
 		slices.Sort(got)
@@ -336,36 +308,32 @@ func (a *likingApp) awaitMySQL() {
 	})
 }
 
-func (a *likingApp) selectLines(db *debeziumtest.MySQL, query string) (lines []string) {
-	a.t.Helper()
-	rows, err := db.DB.Query(query)
+// selectLines returns the values of a query that has one column.
+func selectLines(t testing.TB, db *sql.DB, query string) (lines []string) {
+	t.Helper()
+	rows, err := db.Query(query)
 	if err != nil {
-		a.t.Fatal(err)
+		t.Fatal(err)
 	}
 	defer rows.Close()
 
 	for rows.Next() {
 		var line string
 		if err := rows.Scan(&line); err != nil {
-			a.t.Fatal(err)
+			t.Fatal(err)
 		}
 		lines = append(lines, line)
 	}
 	if err := rows.Err(); err != nil {
-		a.t.Fatal(err)
+		t.Fatal(err)
 	}
 	return lines
 }
 
-// An application keeps writing to MySQL while Liana imports and follows it, and then cuts over. With Liana as
-// its only copy, it survives a cleanup of the old tables, an outage of the backup service, the deletion of a
-// popular note, a script that deletes 1,000 users, and the loss of all nodes.
-func TestMoveInAndUndoAMistake(t *testing.T) {
-	shards := startShardedLikes(t, 256)
-	shards.allowCutover(t)
-	broker := kafkatest.Shared(t)
-	app := &likingApp{t: t, shards: shards, rng: rand.New(rand.NewPCG(1, 2)), want: sinktest.NewData()}
-	app.fillTables()
+// With Liana as its only copy, an application survives an outage of the backup service, the deletion of a popular
+// note, a script that deletes 1,000 users, and the loss of all nodes.
+func TestUndoAMistake(t *testing.T) {
+	app := &likingApp{t: t, mysql: mysqltest.Start(t), rng: rand.New(rand.NewPCG(1, 2)), want: sinktest.NewData()}
 	nodes := startThreeNodes(t)
 	first := nodes[0]
 	addrs := nodes[0].Addr + "," + nodes[1].Addr + "," + nodes[2].Addr
@@ -383,23 +351,13 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	defer conn.Close()
 	app.liana = lianav1.NewGraphClient(conn)
 
-	var file string
-	migrate := func(step string, flags ...string) []string {
-		return append([]string{"migrate", step, file, "--addr", addrs}, flags...)
-	}
-
-	t.Log("Liana imports and follows 256 tables on two servers")
-	var follower *followerProcess
+	app.addLikes()
 	var stopBackups func()
 	app.whileWriting(func() {
-		file = shards.migrationFile(t, broker, shards.capture(t, broker, "snapshot.mode=no_data"))
-		mustRun(t, migrate("import", "--mode", "bulk", "--progress-file", filepath.Join(t.TempDir(), "progress"))...)
-		follower = startFollower(t, migrate("follow")...)
 		nodes[0].retry("backup create " + location)
 		stopBackups = startArchiver(t, addrs, location)
 	})
 
-	t.Log("reads move to Liana, and new features use only Liana")
 	add := func(user int, edgeType string, note int) {
 		e := app.newLike()
 		key := sinktest.EdgeKey{Src: fmt.Sprint("user:", user), Type: edgeType, Dst: fmt.Sprint("note:", note)}
@@ -421,31 +379,12 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	}
 
 	app.connectUsers()
-	mustRun(t, migrate("verify", "--full")...)
-
-	t.Log("writes move to Liana while users keep writing")
-	app.whileWriting(func() {
-		// The pause is measured in BenchmarkCutover. Here the machine may be busy.
-		r := liana(migrate("cutover", "--writes-command", serveWriteMode(t, app.writes.set), "--max-pause", "2m",
-			"--save-dir", t.TempDir())...)
-		if r.code != 0 || strings.Contains(r.stdout, "repaired") {
-			t.Fatalf("got exit code %d, want a cutover that needs no repair:\n%s%s", r.code, r.stdout, r.stderr)
-		}
-	})
-
-	t.Log("someone empties the old tables, and the follower is restarted")
-	app.whileWriting(func() {
-		shards.execAll(t, "DELETE FROM %s")
-		follower.wantCutOver()
-		startFollower(t, migrate("follow")...).wantCutOver()
-	})
-	app.awaitModel(nodes[2])
 
 	t.Log("the counts go back to MySQL")
 	app.createCountTables()
-	shards.servers[0].Exec(t, "GRANT CREATE, INSERT, UPDATE ON shop.* TO app")
+	app.mysql.Exec(t, "GRANT CREATE, INSERT, UPDATE ON shop.* TO app")
 	syncCounts := func(flags string) (stop func()) {
-		return startCommand(t, strings.Fields("sync mysql "+shards.servers[0].URL()+" --addr "+addrs+
+		return startCommand(t, strings.Fields("sync mysql "+app.mysql.URL()+" --addr "+addrs+
 			" --sync-interval 1s "+flags)...)
 	}
 	stopSyncs := []func(){
@@ -528,7 +467,6 @@ func TestMoveInAndUndoAMistake(t *testing.T) {
 	replacement := startLianad(t)
 	replacement.WaitReady(t)
 	replacement.run("restore " + location + " --yes --temp-dir " + t.TempDir())
-	liana(migrate("follow", "--addr", replacement.Addr)...).expect(t, 1, "were cut over")
 	app.awaitModel(replacement)
 	replacement.retry("check")
 }
