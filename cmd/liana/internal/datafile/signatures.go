@@ -17,7 +17,7 @@ func hasParquetMagic(head []byte) bool {
 
 const (
 	convertRemedy = "convert it to CSV, JSON Lines or Parquet"
-	dumpRemedy    = "load it into a database and use `liana import mysql` or `liana import postgres`"
+	dumpRemedy    = "load it into a database, and then export the table as CSV or copy it with `liana migrate`"
 	edgeRemedy    = "convert it to a list with one edge per line"
 )
 
@@ -47,7 +47,7 @@ var binaryFormats = []struct {
 	{0, "SQLite format 3\x00", "an SQLite database", pipeRemedy("sqlite3 -csv -header FILE QUERY")},
 	{0, "PGDMP\x01", "a pg_dump archive", dumpRemedy},
 	{0, "PGCOPY\n\xff", "PostgreSQL's binary COPY format", "run COPY with FORMAT csv"},
-	{0, "REDIS00", "a Redis RDB file", "load it into Redis and use `liana import redis`"},
+	{0, "REDIS00", "a Redis RDB file", "load it into Redis, and copy the keys with `liana migrate`"},
 	{0, "Obj\x01", "an Avro file", convertRemedy},
 	{0, "ARROW1\x00", "an Arrow or Feather file", convertRemedy},
 	{0, "\x93NUMPY", "a NumPy array", convertRemedy},
@@ -61,10 +61,6 @@ var textFormats = []struct {
 	start        *regexp.Regexp
 	name, remedy string
 }{
-	{regexp.MustCompile(`^(\s*(--|/\*|\\restrict ).*\n)*\s*` +
-		`(?i:INSERT INTO |CREATE (TABLE|DATABASE) |DROP TABLE |SET \w+ ?=|` +
-		`BEGIN( TRANSACTION)?;|PRAGMA \w+=|COPY .* FROM stdin)`),
-		"an SQL dump", dumpRemedy},
 	// These remedies avoid jq, because its versions before 1.7 round long IDs without a warning.
 	{
 		regexp.MustCompile(`^\s*\[\s*\{`), "a JSON document instead of JSON Lines",
@@ -96,7 +92,26 @@ func unsupported(file, format, remedy string) error {
 	return fmt.Errorf("%s is %s, which is not supported; %s", file, format, remedy)
 }
 
+// sqlStatement matches a line that starts a statement of a dump. It may be any line, because each tool puts other
+// comments and warnings before the first statement.
+var sqlStatement = regexp.MustCompile(`(?mi)^[ \t]*(` +
+	`(INSERT|REPLACE)( +IGNORE)? +INTO +\S+\s*(\(|VALUES)|CREATE +TABLE +[^(\n]+\s*\(|COPY .* FROM stdin|` +
+	`(CREATE +DATABASE|DROP +TABLE|SET +\w+ ?=|PRAGMA +\w+=).*;)`)
+
+// isSQLDump ignores statements that may be part of a value, because they are in quotes or in tab-separated text.
+func isSQLDump(head []byte) bool {
+	firstLine, _, _ := bytes.Cut(head, []byte("\n"))
+	if bytes.Contains(bytes.TrimSpace(firstLine), []byte("\t")) {
+		head = firstLine
+	}
+	return sqlStatement.Match(quotedText.ReplaceAll(head, []byte("x")))
+}
+
 func checkTextFormat(file string, head []byte) error {
+	if isSQLDump(head) {
+		return unsupported(file, "an SQL dump", dumpRemedy)
+	}
+
 	for _, f := range textFormats {
 		if f.start.Match(head) {
 			return unsupported(file, f.name, f.remedy)
