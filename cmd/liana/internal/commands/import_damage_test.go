@@ -39,6 +39,8 @@ func TestImportStopsAtDamagedValuesInFiles(t *testing.T) {
 		{edges, "src,dst\n1.31164E+18,1\n", rounded, true},
 		{edges, "src;dst\n1,31164E+18;1\n", rounded, true},
 		{edges, "src,dst\n42.0,1\n", rounded, true},
+		{edges, "src,dst\n1.2345678E7D,1\n", rounded, true},
+		{edges, "src,dst\nundefined,1\n", "missing value", true},
 		{edges, "src,dst\n#NAME?,1\n", "spreadsheet", true},
 		{edges, "src,dst\nJos\ufffd,1\n", replaced, true},
 		{edges, "src,dst,label\na,1,1E+18\n", rounded, true},

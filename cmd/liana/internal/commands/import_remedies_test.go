@@ -215,7 +215,8 @@ var fileRemedies = []remedyCase{
 	{name: "tab", source: "src,dst\n1\t,7\t\n", advice: []string{`--id-wrapper '{id}\t'`}, want: "1>7"},
 	{name: "space after commas", source: "1, 7\n2, 7\n", advice: []string{"--delimiter ', '"}, want: "1>7 2>7"},
 	{name: "real spaces", source: "1, 7\n", advice: []string{"--id-wrapper none"}, want: "1> 7", ids: "string"},
-	{name: "suffix", source: "1,7L\n", advice: []string{"--id-wrapper '{id}L'"}, want: "1>7", ids: "integer"},
+	{name: "suffix", source: "1,7L\n", advice: []string{"--id-wrapper '{id}L'"}, want: "1>7"},
+	{name: "prefix", source: "1,n_7\n", advice: []string{"--id-wrapper 'n_{id}'"}, want: "1>7", ids: "integer"},
 	{
 		name:   "one late wrapper",
 		source: strings.Repeat("1,7\n", 50) + "2,i:7;\n",
@@ -223,7 +224,7 @@ var fileRemedies = []remedyCase{
 		advice: []string{"--id-wrapper 'i:{id};'"},
 		want:   "1>7 2>7",
 	},
-	{name: "missing ID", source: "1,7\nNone,7\n", advice: []string{"--policy skip"}, want: "1>7", ids: "integer"},
+	{name: "missing ID", source: "1,7\nNone,7\n", advice: []string{"--policy skip"}, want: "1>7"},
 	{name: "float", source: "1.0,7\n", advice: []string{"--allow-damaged"}, want: "1.0>7", ids: "string"},
 
 	{name: "no header", source: "ann,p1\n", advice: []string{"--header=false"}, want: "ann>p1", ids: "string"},
@@ -639,6 +640,13 @@ var redisRemedies = []remedyCase{
 		flags:  "--set PATTERN",
 		advice: []string{"--id-wrapper json"},
 		want:   "1>7" + undated + " 1>8" + undated + " 2>7" + undated,
+	},
+	{
+		name:   "fastjson",
+		source: "SADD KEY:1 7L 8L",
+		flags:  "--set PATTERN",
+		advice: []string{"--id-wrapper '{id}L'"},
+		want:   "1>7" + undated + " 1>8" + undated,
 	},
 	{
 		name:   "key names",

@@ -15,11 +15,13 @@ import (
 
 var (
 	// scientificNumber requires a fraction or a plus sign, because 1e234567 is also a hexadecimal ID.
-	scientificNumber = regexp.MustCompile(`^-?\d([.,]\d+[eE]\+?|[eE]\+)\d{1,3}$`)
+	scientificNumber = regexp.MustCompile(`^-?\d([.,]\d+[eE]\+?|[eE]\+)\d{1,3}$|^-?\d\.\d+E\d+[DF]$`)
 	// wholeFloat matches what pandas writes for a column of integers that has a missing value.
 	wholeFloat = regexp.MustCompile(`^-?\d+\.0+$`)
 
 	spreadsheetErrors = []string{"#DIV/0!", "#ERROR!", "#N/A", "#NAME?", "#NULL!", "#NUM!", "#REF!", "#VALUE!"}
+	// missingValues are what programs print instead of an ID that they do not have.
+	missingValues = []string{"null", "None", "undefined", "<NA>", "<nil>", "[object Object]"}
 )
 
 // Each of these constants describes one kind of damage and its remedy. It follows the value in a message.
@@ -27,6 +29,7 @@ const (
 	floatDamage = "is a floating-point number, which may have lost digits; " +
 		"export the column from the original data as text or as integers"
 	formulaDamage  = "is the error value of a spreadsheet; export the column from the original data as text"
+	missingDamage  = "stands for a missing value; correct the row, or omit it with --policy skip"
 	encodingDamage = "contains U+FFFD, which stands for a character that another tool could not decode; " +
 		"export the original data as UTF-8"
 )
@@ -54,14 +57,16 @@ func idDamage(id string) string {
 		return floatDamage
 	case slices.Contains(spreadsheetErrors, id):
 		return formulaDamage
+	case slices.Contains(missingValues, id):
+		return missingDamage
 	}
 	return textDamage(id)
 }
 
-// labelDamage is like idDamage, but accepts a rating such as 4.0.
+// labelDamage is like idDamage, but accepts a rating such as 4.0 and a word such as None.
 func labelDamage(label string) string {
 	damage := idDamage(label)
-	if damage == floatDamage && wholeFloat.MatchString(label) {
+	if damage == missingDamage || damage == floatDamage && wholeFloat.MatchString(label) {
 		return ""
 	}
 	return damage

@@ -136,7 +136,7 @@ func (f idFormat) parse(text string, stringIDs bool) (string, error) {
 
 var (
 	groupedDigits = regexp.MustCompile(`^\d{1,3}(,\d{3})+$`)
-	// decoratedNumber matches one number amid other text, as in u_7 and 7L. A minus sign belongs to the ID.
+	// decoratedNumber matches one number amid other text, as in u_7. A minus sign belongs to the ID.
 	decoratedNumber = regexp.MustCompile(`^([^\d-]*)(\d+)(\D*)$`)
 )
 
@@ -157,7 +157,7 @@ func parseSourceID(text string, stringIDs bool) (string, error) {
 	parts := decoratedNumber.FindStringSubmatch(text)
 	switch {
 	case slices.Contains([]string{"null", "nil", "none", "undefined", `\n`}, strings.ToLower(text)):
-		return "", fmt.Errorf("id %q stands for a missing value; correct the row, or omit it with --policy skip", text)
+		return "", fmt.Errorf("id %q %s", text, missingDamage)
 	case groupedDigits.MatchString(text):
 		return "", fmt.Errorf("id %q has thousands separators; export the column from the original data without them",
 			text)

@@ -164,7 +164,15 @@ func padWrapper(kind string, width int) (_ wrapper, ok bool) {
 // blanks are the characters that exporters put around an ID.
 const blanks = " \t\r\n\u00a0\ufeff"
 
-var phpString = regexp.MustCompile(`^s:\d+:".+";$`)
+var (
+	phpString = regexp.MustCompile(`^s:\d+:".+";$`)
+	// serializedObject matches an object of JSON, Python or PHP, a list, or the default text of a Java object.
+	serializedObject = regexp.MustCompile(
+		`^(?s:\{\s*["'].*:.*\}|(?:Set)?\[.*[,"'].*\]|[aO]:\d+:.*\}|\[[BC]@[[:xdigit:]]+)$`)
+)
+
+// opaqueWrapper is the name of the wrappers that cannot be removed. parseWrapper rejects it.
+const opaqueWrapper = "object"
 
 // templateForms match the wrappers that are templates. The group is the ID. The forms are narrow, because a
 // string ID such as Mercury_(planet) must not match.
@@ -173,16 +181,27 @@ var templateForms = []*regexp.Regexp{
 	regexp.MustCompile(`^(?:[bu]?'|=")(.+)['"]$`),
 	// A mark that makes a spreadsheet read a number as text.
 	regexp.MustCompile("^['`](\\d+)$"),
-	// PHP's integers.
-	regexp.MustCompile(`^i:(-?\d+);$`),
+	// PHP's numbers.
+	regexp.MustCompile(`^[id]:(-?\d+);$`),
+	// The typed numbers of fastjson and Python 2. The lengths are those of Java's types, which spares most
+	// hexadecimal IDs.
+	regexp.MustCompile(`^(-?\d{1,20})L$`),
+	regexp.MustCompile(`^(-?\d{1,7})(?:\.0)?[DF]$`),
+	regexp.MustCompile(`^(-?\d{1,5})S$`),
+	regexp.MustCompile(`^(-?\d{1,3})B$`),
+	// A JSON string that was escaped once more.
+	regexp.MustCompile(`^(?:\\"|&quot;)(.+)(?:\\"|&quot;)$`),
+	// Go's formatting of a nullable number, or of a number as a string.
+	regexp.MustCompile(`^(?:\{|%!s\(u?int\d*=)(-?\d+)(?: true\}|\))$`),
 	// Jackson with default typing.
 	regexp.MustCompile(`^\["java\.[\w.]+", ?(.+)\]$`),
-	// A JSON object with one key, as MongoDB exports it.
-	regexp.MustCompile(`^\{"[\w$]+": ?([^,]+)\}$`),
-	// The text forms of MongoDB's, Python's and Scala's types.
-	regexp.MustCompile(`^(?:ObjectI[dD]|NumberLong|Long|UUID|Some)\(([^,]+)\)$`),
+	// A JSON object with one key, as MongoDB exports it. fastjson and Jackson add the class.
+	regexp.MustCompile(`^\{(?:"@(?:type|class)": ?"[\w.$]+", ?)?"[\w$]+": ?([^,]+)\}$`),
+	// The text forms of MongoDB's, Python's, Scala's and Swift's types.
+	regexp.MustCompile(`^(?:ObjectI[dD]|Number(?:Long|Int)|Long|Int64|UUID|Decimal|np\.\w+|bytearray|Some|Optional)` +
+		`\(([^,]+)\)$`),
 	// A container with one element, or a hash tag of Redis Cluster.
-	regexp.MustCompile(`^(?:Optional\[|[\[({])(\d+|["'][^,]+["']),?[\])}]$`),
+	regexp.MustCompile(`^(?:(?:Optional|Set)\[|[\[({])(\d+L?|[bu]?["'][^,]+["']),?[\])}]$`),
 	// A GUID.
 	regexp.MustCompile(`^\{([[:xdigit:]]{8}(?:-[[:xdigit:]]{4}){4}[[:xdigit:]]+)\}$`),
 }
@@ -193,7 +212,10 @@ func outerWrapper(text string) string {
 	if len(text) < 2 {
 		return ""
 	}
-	if isAlphanumeric(text[0]) && isAlphanumeric(text[len(text)-1]) { // Most IDs need no further test.
+
+	first, last := text[0], text[len(text)-1]
+	mayBeTypedNumber := first-'0' < 10 && strings.IndexByte("LDFSB", last) >= 0
+	if isAlphanumeric(first) && isAlphanumeric(last) && !mayBeTypedNumber { // Most IDs need no further test.
 		return ""
 	}
 
@@ -204,7 +226,7 @@ func outerWrapper(text string) string {
 		return "java-int"
 	case strings.HasPrefix(text, javaMagic):
 		return "java-string"
-	case text[0] == '"' && text[len(text)-1] == '"':
+	case first == '"' && last == '"':
 		return "json"
 	case strings.Trim(text, blanks+"\x00") != text:
 		return padding(text)
@@ -216,6 +238,9 @@ func outerWrapper(text string) string {
 		if at := form.FindStringSubmatchIndex(text); at != nil {
 			return text[:at[2]] + idPlaceholder + text[at[3]:]
 		}
+	}
+	if serializedObject.MatchString(text) {
+		return opaqueWrapper
 	}
 	return ""
 }

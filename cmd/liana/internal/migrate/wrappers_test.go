@@ -38,6 +38,20 @@ func TestWrapperAdviceRoundTrips(t *testing.T) {
 		{`s:2:"é";`, "php", "é"},
 		{`i:7;`, "i:{id};", "7"},
 		{`b'7'`, "b'{id}'", "7"},
+		{`7L`, "{id}L", "7"},
+		{`-7L`, "{id}L", "-7"},
+		{`7D`, "{id}D", "7"},
+		{`7.0F`, "{id}.0F", "7"},
+		{`7S`, "{id}S", "7"},
+		{`7B`, "{id}B", "7"},
+		{`(7L,)`, "({id}L,)", "7"},
+		{`Set[7L]`, "Set[{id}L]", "7"},
+		{`{"@type":"java.lang.Long","val":7L}`, `{"@type":"java.lang.Long","val":{id}L}`, "7"},
+		{`np.int64(7)`, "np.int64({id})", "7"},
+		{`Decimal('7')`, "Decimal('{id}')", "7"},
+		{`\"7\"`, `\"{id}\"`, "7"},
+		{`%!s(int64=7)`, "%!s(int64={id})", "7"},
+		{`{7 true}`, "{{id} true}", "7"},
 		{`(7,)`, "({id},)", "7"},
 		{`="007"`, `="{id}"`, "007"},
 		{`'7`, "'{id}", "7"},
@@ -75,14 +89,20 @@ func TestUnwrapKeepsOrRejectsOtherIDs(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for _, id := range []string{"7", "-7", "Mercury_(planet)", "Up_(2009)", "O'Neil", "a b", "小红", "aGk=", "7L", " "} {
+	for _, id := range []string{
+		"7", "-7", "Mercury_(planet)", "Up_(2009)", "O'Neil", "a b", "小红", "aGk=", " ", "[deleted]", "7A7L",
+		"64000000000000000000001F",
+	} {
 		if got, err := format.unwrap(id); got != id || err != nil {
 			t.Errorf("%q: got %q, %v", id, got, err)
 		}
 	}
 
 	// A lookup could not find these texts.
-	for _, text := range []string{`"\u00e9"`, `"a"b"`, "7  ", `"\"7\""`, `""`, javaMagic + "sr\x00"} {
+	for _, text := range []string{
+		`"\u00e9"`, `"a"b"`, "7  ", `"\"7\""`, `""`, javaMagic + "sr\x00", `{"@type":"shop.User","id":7,"name":"a"}`,
+		`{'id': 7}`, `[7,8]`, `a:1:{i:0;i:7;}`, "[B@1b6d3586",
+	} {
 		if got, err := format.unwrap(text); !isWrappedID(err) {
 			t.Errorf("%q: got %q, %v", text, got, err)
 		}
