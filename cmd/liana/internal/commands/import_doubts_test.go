@@ -62,9 +62,9 @@ var doubtCases = []struct {
 		[][2]string{{"--columns src,dst", `the header calls it "note-id"`}, {"", "dst=note-id,src=user"}},
 		"ann>p1 bob>p2"},
 	{"unknown hyphens", "post-id,user\n1,5\n", false,
-		[][2]string{{"", "cannot tell which"}, {"--columns src=user,dst=post-id", ""}}, "5>1"},
+		[][2]string{{"", "it is unclear which"}, {"--columns src=user,dst=post-id", ""}}, "5>1"},
 	{"unknown header", "what,who\n1,5\n", false,
-		[][2]string{{"--policy skip", "use --header or --header=false"}, {"--header --columns dst,src", ""}}, "5>1"},
+		[][2]string{{"--policy skip", "could be a header or data"}, {"--header --columns dst,src", ""}}, "5>1"},
 	{
 		"no header", "ann,p1\nbob,p2\n", true,
 		[][2]string{{"", "line 1: user:ann TYPE note:p1"}, {"--header=false", ""}}, "ann>p1 bob>p2",
@@ -79,7 +79,7 @@ var doubtCases = []struct {
 		"11> 21 12> 22",
 	},
 	{"unknown time", "user_id,note_id,liked_at\n1,501,2024-03-01T10:00:00+09:00\n", false, [][2]string{
-		{"", "use --columns src=user_id,dst=note_id,time=liked_at"},
+		{"", "--columns src=user_id,dst=note_id,time=liked_at"},
 		{"--columns src=user_id,dst=note_id,time=liked_at", ""},
 	}, "1>501@2024-03-01T01:00:00"},
 	{"votes", votesFile, false, [][2]string{
@@ -112,7 +112,7 @@ var doubtCases = []struct {
 		{"--columns src,dst,time", "line 1: time: the time 1970-01-16"}, {"--columns src,dst,time --allow-1970", ""},
 	}, "1>2@1970-01-16T09:40:37.567089 1>3@2024-01-01T00:00:00 1>4@2024-01-01T00:00:00"},
 	{"MySQL", "user_id,photo_id,created_at\n61,900104,\"2022-02-03 04:05:06\"\n", false, [][2]string{
-		{"", "cannot tell which"}, {"--columns src,dst,time", "no time zone; assuming UTC"},
+		{"", "it is unclear which"}, {"--columns src,dst,time", "no time zone; assuming UTC"},
 	}, "61>900104@2022-02-03T04:05:06"},
 	{
 		"PostgreSQL", "id,user_id,note_id,created_at\n1,71,900106,2024-06-07 08:09:10.123456+00\n", false,

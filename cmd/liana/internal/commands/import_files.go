@@ -1,7 +1,7 @@
 package commands
 
 import (
-	"context"
+	"io"
 
 	"github.com/spf13/cobra"
 
@@ -32,8 +32,8 @@ func addFileFlags(f *migrate.FileOptions, cmd *cobra.Command, roles string) (fin
 	flags.StringVar(&f.TimeZone, "time-zone", "",
 		"time zone of dates that do not have one, such as Europe/Berlin or +05:30 (default: UTC)")
 	flags.StringArrayVar(&f.Where, "where", nil,
-		"read only the rows with COLUMN=VALUE or COLUMN!=VALUE; may be repeated; without a header, "+
-			"COLUMN is a number starting at 1")
+		"read only the rows with COLUMN=VALUE or COLUMN!=VALUE; may be repeated, and several values of one column "+
+			"are alternatives; without a header, COLUMN is a number starting at 1")
 	flags.BoolVar(&f.Gzip, "gzip", false, "require gzip input (default: detect gzip, bzip2 and zstd)")
 	addAllowDamagedFlag(&f.AllowDamaged, cmd)
 	addDoubtFlags(&f.ReadOptions, cmd)
@@ -58,11 +58,13 @@ A time is a date, such as 2024-06-07 08:09:10, or a number since 1970 that may h
 role gives the unit of a number: time_s, time_ms, time_us (or time) or time_ns.
 
 The role label or the flag --label gives an edge its label, and the role expire_at its expiry. With
-"labels: many", the labels of all rows of an edge are united.
+"labels: many", the labels of all rows of an edge are united. If the label column holds codes,
+translate them as in --label up=1,down=-1.
 
-If it is doubtful how the file should be read, nothing is imported. The error shows the first rows and
-names the flag that settles the doubt. Examples are a first row that could be a header, an ignored
-column whose values suggest that some rows do not count, IDs in a wrapper such as "7", and times in 1970.
+If it is doubtful how the file should be read, nothing is imported. The error lists the doubts, and ends
+with a complete command for each likely meaning of the file. Examples of doubts are columns with unknown
+names, an ignored column whose values suggest that some rows do not count, IDs in a wrapper such as "7",
+and times in 1970.
 
 --where selects rows. With --duplicates newest, only the row with the latest time counts for each
 edge. It is chosen before --where applies, so a later dislike cancels a like.
@@ -87,7 +89,6 @@ bulk load sorts the input again and uploads what is missing. "liana import abort
 with several edge types is loaded one type at a time.`
 
 func newImportEdgesCommand(env *cli.Env) *cobra.Command {
-	opts := new(migrate.EdgeFileOptions)
 	cmd := &cobra.Command{
 		Use:   "edges FILE",
 		Short: "Import edges from a CSV, JSON Lines or Parquet file",
@@ -103,23 +104,28 @@ func newImportEdgesCommand(env *cli.Env) *cobra.Command {
     --columns src=actor.id,dst=post.id,time_ms=at,prop:device=client --policy skip --rejects bad.csv`,
 	}
 
+	configureFileImport(env, cmd, addEdgeFileFlags)
+	return cmd
+}
+
+func addEdgeFileFlags(cmd *cobra.Command) openFile {
+	opts := new(migrate.EdgeFileOptions)
 	addMappingFlags(&opts.Mapping, cmd)
+	cmd.Flags().Lookup("label").Usage = "label of every edge, in which a comma is part of the label; " +
+		"if a column has the role label, the label for each of its values, as in up=1,down=-1"
 	finish := addFileFlags(&opts.FileOptions, cmd, migrate.FileColumnRoles)
 	cmd.Flags().StringVar(&opts.DefaultTime, "default-time", "",
 		"time for rows that have none (default: reject a NULL time, "+
 			"and use the current time if there is no time column)")
 	addAllow1970Flag(&opts.Allow1970, cmd)
 
-	configureImport(env, cmd, "FILE", func(_ context.Context, args []string) (migrate.Source, error) {
-		name := args[0]
+	return func(name string, stdin io.Reader, logf func(string, ...any)) (migrate.Source, error) {
 		finish()
-		return migrate.OpenEdgeFile(name, env.Stdin, *opts, env.Logf)
-	})
-	return cmd
+		return migrate.OpenEdgeFile(name, stdin, *opts, logf)
+	}
 }
 
 func newImportCountersCommand(env *cli.Env) *cobra.Command {
-	opts := new(migrate.CounterFileOptions)
 	cmd := &cobra.Command{
 		Use:   "counters FILE",
 		Short: "Import counters from a CSV, JSON Lines or Parquet file",
@@ -139,25 +145,33 @@ See "liana import edges --help" for the formats, the summary, rejected rows and 
     --metric views --duplicates sum
   liana import counters recovered.csv --add recovery-1`,
 	}
+
+	configureFileImport(env, cmd, addCounterFileFlags)
+	cmd.Flags().Lookup("duplicates").
+		Usage = "what to do if several rows set the same counter: sum, first or last (default: stop before writing)"
+	for _, flag := range edgeImportFlags {
+		cmd.Flags().Lookup(flag).Hidden = true
+	}
+	return cmd
+}
+
+// edgeImportFlags lists the flags of configureImport that do not apply to counters.
+var edgeImportFlags = []string{"mode", "temp-dir", "ack"}
+
+func addCounterFileFlags(cmd *cobra.Command) openFile {
+	opts := new(migrate.CounterFileOptions)
 	finish := addFileFlags(&opts.FileOptions, cmd, migrate.CounterColumnRoles)
 	cmd.Flags().StringVar(&opts.VertexType, "vertex-type", "", "vertex type of the vertex_id column, such as note")
 	cmd.Flags().StringVar(&opts.Metric, "metric", "",
 		"metric of all rows, such as views, if the file has no metric column")
-	edgeFlags := []string{"mode", "temp-dir", "ack"}
-	configureImport(env, cmd, "FILE", func(_ context.Context, args []string) (migrate.Source, error) {
-		name := args[0]
-		for _, flag := range edgeFlags {
+
+	return func(name string, stdin io.Reader, logf func(string, ...any)) (migrate.Source, error) {
+		for _, flag := range edgeImportFlags {
 			if cmd.Flags().Changed(flag) {
 				return nil, cli.Usagef("--%s applies only to edges", flag)
 			}
 		}
 		finish()
-		return migrate.OpenCounterFile(name, env.Stdin, *opts, env.Logf)
-	})
-	cmd.Flags().Lookup("duplicates").
-		Usage = "what to do if several rows set the same counter: sum, first or last (default: stop before writing)"
-	for _, flag := range edgeFlags {
-		cmd.Flags().Lookup(flag).Hidden = true
+		return migrate.OpenCounterFile(name, stdin, *opts, logf)
 	}
-	return cmd
 }

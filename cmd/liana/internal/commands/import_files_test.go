@@ -26,10 +26,10 @@ func TestImportInterpretsColumns(t *testing.T) {
 			"id,noteId,User_ID,created_at\n1,9,5,2022-02-03 04:05:06\n", "--time-zone +01:00", 0,
 			edge + "2022-02-03T03:05:06Z",
 		},
-		{"user_id,photo_id\n5,9\n", "", exitUsage, `which of the columns "user_id", "photo_id" is dst`},
+		{"user_id,photo_id\n5,9\n", "", exitFailed, `which of the columns "user_id", "photo_id" is dst`},
 		{"user_id,photo_id\n5,9\n", "--columns src,dst", 0, "skipping the header"},
 		{"user_id,photo_id\n5,9\n", "--columns src,dst --header=false", exitPartial, "line 1  rejected: src"},
-		{"user_id,note_id,source\n5,9,web\n", "", exitUsage, "could be src"},
+		{"user_id,note_id,source\n5,9,web\n", "", exitFailed, "could be src"},
 		{"a,b\n5,9\n", "--columns src=A,dst=c", exitUsage, `no column "c"; its columns are "a", "b"`},
 		{"a,a\n5,9\n", "--columns src=a,dst=a", exitUsage, "several columns"},
 		{"src,dst\n5,9\nsrc,dst\n", "", exitPartial, "line 3  rejected: the row repeats the header"},
@@ -64,8 +64,8 @@ func TestImportStopsBeforeWritingTimesIn1970(t *testing.T) {
 			"1,2,1330837567089000\nbad\n1,3,1330837567089\n1,4,1330837567089\n", "--columns src,dst,time",
 			"--columns src,dst,time_ms",
 		},
-		{"1,2,20240607\n", "--columns src,dst,time_s", "if these times are correct, use --allow-1970"},
-		{"1,2,45000.5\n", "--columns src,dst,time_s", "if these times are correct, use --allow-1970"},
+		{"1,2,20240607\n", "--columns src,dst,time_s", "--allow-1970=true"},
+		{"1,2,45000.5\n", "--columns src,dst,time_s", "--allow-1970=true"},
 	} {
 		args := importArgs(addr, "-", strings.Fields(c[1]+" --batch 1 --policy skip")...)
 		lianaWith(Config{Stdin: strings.NewReader(c[0])}, args...).expect(t, exitFailed, "are in 1970", c[2])
@@ -94,8 +94,8 @@ func TestImportNoticesLateJSONKeys(t *testing.T) {
 
 func TestImportFailsIfEveryRowIsRejected(t *testing.T) {
 	_, addr := startFake(t)
-	liana(importArgs(addr, writeTempFile(t, "1,2,3\n4,5,6\n"), "--policy", "skip")...).expect(t, exitFailed,
-		"every row was rejected")
+	liana(importArgs(addr, writeTempFile(t, "1,2,3\n4,5,6\n"), "--columns", "src,dst", "--policy", "skip")...).
+		expect(t, exitFailed, "every row was rejected")
 }
 
 func TestImportCountersSkipsBadRows(t *testing.T) {

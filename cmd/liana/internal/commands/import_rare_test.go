@@ -23,7 +23,7 @@ func TestImportFindsLateValueInStandardInput(t *testing.T) {
 		return lianaWith(Config{Stdin: strings.NewReader(text.String())}, args...)
 	}
 	run().expect(t, exitFailed, "stopped at line 3001", "earlier rows had 4=0, but this one has 4=1")
-	run("--where", "4=0").expect(t, exitUsage, "only if no row cancels")
+	run("--where", "4=0").expect(t, exitFailed, "if no row cancels another", "--duplicates first")
 	run("--where", "4=0", "--duplicates", "first").expect(t, 0)
 	if f.size() != 3000 {
 		t.Errorf("got %d edges, want 3000", f.size())

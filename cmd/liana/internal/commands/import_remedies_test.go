@@ -155,15 +155,14 @@ var fileRemedies = []remedyCase{
 		name:   "condition that excludes nothing",
 		source: cancelFile,
 		flags:  "--where cancel!=true",
-		advice: []string{"--where excludes none"},
+		advice: []string{"the condition excludes none"},
 		remedy: "--where cancel=0",
 		want:   "1>7",
 	},
 	{
 		name:   "harmless column",
 		source: "src,dst,device\n1,7,web\n2,7,app\n",
-		advice: []string{"--ignore-columns NAME"},
-		remedy: "--ignore-columns device",
+		advice: []string{"--ignore-columns device"},
 		want:   "1>7 2>7",
 	},
 	{
@@ -177,8 +176,7 @@ var fileRemedies = []remedyCase{
 	{
 		name:   "time beside a deletion time",
 		source: "src,dst,gone,at\n1,7,2024-05-05,1500000000\n2,7,,1500000001\n",
-		advice: []string{"use --columns src=src,dst=dst,time_s=at, and otherwise", "gone= (1 row)"},
-		remedy: "--columns src=src,dst=dst,time_s=at --where gone=",
+		advice: []string{"--columns src=src,dst=dst,time_s=at --where gone="},
 		want:   "2>7@2017-07-14T02:40:01",
 	},
 	{
@@ -192,8 +190,7 @@ var fileRemedies = []remedyCase{
 	{
 		name:   "type that is not an edge type",
 		source: "src,dst,type\n1,7,1\n2,7,1\n",
-		advice: []string{"list only the other columns in --columns"},
-		remedy: "--columns src=src,dst=dst",
+		advice: []string{"--columns src=src,dst=dst"},
 		want:   "1>7 2>7",
 	},
 	{
@@ -270,8 +267,7 @@ var fileRemedies = []remedyCase{
 		name:   "unknown names",
 		source: "what,who\n7,1\n",
 		flags:  "--header",
-		advice: []string{"--columns src=NAME,dst=NAME"},
-		remedy: "--columns src=who,dst=what",
+		advice: []string{"--columns src=who,dst=what"},
 		want:   "1>7",
 	},
 	{
@@ -515,16 +511,14 @@ func tableRemedies(scheme string) []remedyCase {
 		{
 			name:   "harmless column",
 			source: likesWith("VARCHAR(9)", "'web'", "'app'"),
-			advice: []string{"--ignore-columns NAME"},
-			remedy: "--ignore-columns x",
+			advice: []string{"--ignore-columns x"},
 			want:   "1>7 2>7",
 		},
 		{
 			name:   "seconds",
 			source: likesWith("BIGINT", "1500000000"),
 			flags:  "--columns src=u,dst=n,time=x",
-			advice: []string{"time_s=x in --columns"},
-			remedy: "--columns src=u,dst=n,time_s=x",
+			advice: []string{"--columns src=u,dst=n,time_s=x"},
 			want:   "1>7@2017-07-14T02:40:00",
 		},
 		{
@@ -626,7 +620,7 @@ func TestImportJudgesIgnoredColumnsOfParquet(t *testing.T) {
 	}
 
 	_, addr := startFake(t)
-	c := remedyCase{advice: []string{"Valid=true (1 row)"}, remedy: "--where Valid=true", want: "1>7"}
+	c := remedyCase{advice: []string{"--where Valid=true --ignore-columns Tags"}, want: "1>7"}
 	c.follow(t, addr, "like", append([]string{"edges", writeTempFile(t, file.String())}, edgeFlags("like")...))
 }
 
@@ -687,7 +681,7 @@ var redisRemedies = []remedyCase{
 		name:   "canceled likes in a hash",
 		source: "HSET KEY:1 7 1 8 0 9 0",
 		flags:  "--hash PATTERN --score none",
-		advice: []string{"--where value=VALUE", "value=1 (1 row)"},
+		advice: []string{"--where value=1", "value=1 (1 row)"},
 		remedy: "--where value=1",
 		want:   "1>7" + undated,
 	},

@@ -195,7 +195,7 @@ func TestImportRedisSkipsEveryKindOfBadRecord(t *testing.T) {
 func TestDatabaseTimesIn1970StopImportAndRepair(t *testing.T) {
 	t.Parallel()
 	for scheme, c := range map[string]struct{ from, to, remedy string }{
-		"postgres": {"time_s=made", "time=made", "use time_s=made in --columns"},
+		"postgres": {"time_s=made", "time=made", "use --columns src=a,dst=b,time_s=made"},
 		"redis":    {"--zset", "--score ms --zset", "use --score s"},
 	} {
 		t.Run(scheme, func(t *testing.T) {

@@ -296,9 +296,9 @@ func TestParquetTypes(t *testing.T) {
 func TestSQLDumpsAreNamed(t *testing.T) {
 	const table = "CREATE TABLE `likes`  (\n  `id` int NOT NULL,\n  `note` int DEFAULT NULL\n);\n"
 	for name, text := range map[string]string{
-		"mysqldump":  "mysqldump: [Warning] a password is insecure\n-- MySQL dump\n/*!40101 SET NAMES utf8 */;\n" + table,
+		"mysqldump":  "mysqldump: [Warning] insecure\n-- MySQL dump\n/*!40101 SET NAMES utf8 */;\n" + table,
 		"Navicat":    "/*\n Navicat\n\n Source Server   : local\n Date: 01/02/2024\n*/\n\nSET NAMES utf8mb4;\n" + table,
-		"SQLyog":     "/*\r\nSQLyog\r\n****\r\n*/\r\nUSE `shop`;\r\ninsert  into `likes`(`id`,`note`) values \r\n(1,7);",
+		"SQLyog":     "/*\r\nSQLyog\r\n*/\r\nUSE `shop`;\r\ninsert  into `likes`(`id`,`note`) values \r\n(1,7);",
 		"phpMyAdmin": "-- phpMyAdmin\n\nSET SQL_MODE = \"NO_AUTO_VALUE_ON_ZERO\";\nSTART TRANSACTION;\n",
 		"pg_dump":    "--\n\\restrict key\n\nCOPY public.likes (id, note) FROM stdin;\n1\t7\n\\.\n",
 		"SQLite":     "INSERT INTO \"likes\" VALUES(1,'a\tb');\n",

@@ -66,7 +66,7 @@ func idDamage(id string) string {
 // labelDamage is like idDamage, but accepts a rating such as 4.0 and a word such as None.
 func labelDamage(label string) string {
 	damage := idDamage(label)
-	if damage == missingDamage || damage == floatDamage && wholeFloat.MatchString(label) {
+	if damage == missingDamage || wholeFloat.MatchString(label) {
 		return ""
 	}
 	return damage

@@ -3,7 +3,7 @@
 // the duplicates of a file takes one bit per row and one map entry per summed counter.
 //
 // Import and Verify first inspect the source. They stop before they write if it is empty, or if it is
-// doubtful how it should be read. The error shows the first rows and names the flag to use. The checks
+// doubtful how it should be read. A [DoubtError] lists the settings that settle each doubt. The checks
 // for columns that select rows and for wrapped IDs judge values, not names. They continue on every row
 // that is read later, so they also find what a sample misses.
 //

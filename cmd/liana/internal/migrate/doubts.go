@@ -19,9 +19,6 @@ import (
 	lianav1 "github.com/lianadb/liana/proto/liana/v1"
 )
 
-// A doubt is a reason to believe that a source would be misread. It is a sentence that names the
-// flag that settles it. Import, Preview and Verify stop before they write if there is any doubt.
-
 const (
 	// A sample ends after sampleTimes rows that have a time, or after maxSampleRows rows.
 	sampleTimes, maxSampleRows = 1000, 100_000
@@ -41,12 +38,12 @@ type sourcePart struct {
 	rows func(ctx context.Context, pageRows int) rowReader
 	// timeRole gives the unit of the times in the part. It is empty if there are none.
 	timeRole string
-	// useRole returns the flags that select the unit of another time role.
-	useRole func(role string) string
-	// otherRemedy is shown first if no unit gives a plausible time.
-	otherRemedy string
-	// spaceRemedy, if not empty, replaces --id-wrapper as the remedy if the IDs start with one space.
-	spaceRemedy string
+	// useRole returns the setting that selects the unit of another time role.
+	useRole func(role string) Setting
+	// notTimes, if not empty, are the remedies for values that are not times in any unit.
+	notTimes []Remedy
+	// delimiter is the single character between the fields of a file, or "".
+	delimiter string
 }
 
 // sample describes the first rows of a sourcePart.
@@ -134,7 +131,7 @@ func (s *sample) addEdge(r row) {
 }
 
 // doubts returns the doubts about the sampled part.
-func (s sample) doubts(part sourcePart) (doubts []string) {
+func (s sample) doubts(part sourcePart) (doubts []Doubt) {
 	if len(s.wrapped) > 0 && 100*len(s.wrapped) >= wrappedPercent*s.rows {
 		doubts = append(doubts, s.wrapperDoubt(part))
 	}
@@ -146,36 +143,50 @@ func (s sample) doubts(part sourcePart) (doubts []string) {
 	}
 
 	if s.rows == 0 {
-		return []string{part.name + " matches nothing; check it for a typo, and check the address of the source"}
+		reason := part.name + " matches nothing; check it for a typo, and check the address of the source"
+		return []Doubt{{Reason: reason}}
 	}
-	doubt := fmt.Sprintf("%s matches %s, but none is valid; check the columns and types",
+	reason := fmt.Sprintf("%s matches %s, but none is valid; check the columns and types",
 		part.name, cli.Plural(s.rows, "row"))
 	if s.firstError != nil {
-		doubt += fmt.Sprintf(" (%v)", s.firstError)
+		reason += fmt.Sprintf(" (%v)", s.firstError)
 	}
-	return []string{doubt}
+	return []Doubt{{Reason: reason}}
 }
 
-func (s sample) wrapperDoubt(part sourcePart) string {
+func (s sample) wrapperDoubt(part sourcePart) Doubt {
+	doubt := wrapperDoubt(s.wrapped)
 	lacksSpace := func(text string) bool { return outerWrapper(text) != " "+idPlaceholder }
-	if part.spaceRemedy != "" && !slices.ContainsFunc(s.wrapped, lacksSpace) {
-		return "the IDs start with a space; " + part.spaceRemedy + "; " + keepWrapperRemedy
+	if part.delimiter != "" && !slices.ContainsFunc(s.wrapped, lacksSpace) {
+		// Removing the space from the IDs alone would leave it in labels.
+		doubt.Reason = "the IDs start with a space"
+		doubt.Remedies[0].Unlikely = true
+		doubt.Remedies = slices.Insert(doubt.Remedies, 0,
+			remedy("a space follows each delimiter", "delimiter", escapeTemplate(part.delimiter)+" "))
 	}
-	return wrapperDoubt(s.wrapped)
+	return doubt
 }
 
-func (s sample) timeDoubt(part sourcePart) string {
-	remedy := part.otherRemedy + "if these times are correct, use --allow-1970"
+func (s sample) timeDoubt(part sourcePart) Doubt {
+	remedies := part.notTimes
 	for _, role := range []string{"time_us", "time_ms", "time_s"} {
-		factor := timeUnits[role].nanos / timeUnits[part.timeRole].nanos
+		unit := timeUnits[role]
+		factor := unit.nanos / timeUnits[part.timeRole].nanos
 		if factor > 1 && s.earlyTime <= time.Now().Add(maxFutureTime).UnixMicro()/factor &&
 			s.earlyTime*factor >= minPlausibleTime {
-			remedy = fmt.Sprintf("as %s it is about %s, so use %s (or --allow-1970 to keep the unit)",
-				timeUnits[role].name, cli.FormatTime(s.earlyTime*factor), part.useRole(role))
+			example := cli.FormatTime(s.earlyTime * factor)
+			remedies = []Remedy{{
+				If:       fmt.Sprintf("the times are %s (one is about %s)", unit.name, example),
+				Settings: []Setting{part.useRole(role)},
+			}}
 		}
 	}
-	return fmt.Sprintf("the times are in 1970: as %s, one is %s; %s",
-		timeUnits[part.timeRole].name, cli.FormatTime(s.earlyTime), remedy)
+
+	return Doubt{
+		Reason: fmt.Sprintf("the times are in 1970: as %s, one is %s",
+			timeUnits[part.timeRole].name, cli.FormatTime(s.earlyTime)),
+		Remedies: append(remedies, remedy("the times in 1970 are correct", "allow-1970", "true").unlikely()),
+	}
 }
 
 // inspection is what prepare learned about a source.
@@ -197,7 +208,7 @@ func prepare(
 		m.duplicates = duplicates
 	}
 
-	var doubts []string
+	var doubts []Doubt
 	for _, part := range info.parts {
 		s, err := readSample(ctx, part, min(pageRows, samplePageRows))
 		if err != nil {
@@ -258,10 +269,14 @@ func (in inspection) checkOverwrite(ctx context.Context, source Source, target T
 	if 2*differing <= len(edges) {
 		return nil
 	}
-	return doubtError(ctx, source,
-		fmt.Sprintf("%d of the first %s already exist with another time or other properties, labels or expiry; "+
-			"use --duplicates last to overwrite them, or --duplicates first to keep them", differing,
-			cli.Plural(len(edges), "edge")))
+	return doubtError(ctx, source, Doubt{
+		Reason: fmt.Sprintf("%d of the first %s already exist with another time or other properties, labels or expiry",
+			differing, cli.Plural(len(edges), "edge")),
+		Remedies: []Remedy{
+			remedy("the stored edges should stay as they are", "duplicates", "first"),
+			remedy("the rows should overwrite the stored edges", "duplicates", "last"),
+		},
+	})
 }
 
 // contradicts reports whether m sets a time or an attribute that differs from the stored edge's.
@@ -301,19 +316,20 @@ func storedEdges(
 	return stored, workers.Wait()
 }
 
-// doubtError returns an error that lists the doubts and shows how the first rows would be read. It
-// returns nil if there are no doubts.
-func doubtError(ctx context.Context, source Source, doubts ...string) error {
+// doubtError returns a *DoubtError that shows how the first rows would be read. It returns nil if there are no
+// doubts.
+func doubtError(ctx context.Context, source Source, doubts ...Doubt) error {
 	if len(doubts) == 0 {
 		return nil
 	}
-	var text strings.Builder
-	text.WriteString("nothing was written, because " + strings.Join(doubts, "\nand because "))
+
+	refusal := &DoubtError{Doubts: doubts}
 	if preview, err := readPreview(ctx, source, false); err == nil && len(preview.Rows) > 0 {
-		text.WriteString("\nthe first rows would be read as follows:")
+		refusal.Rows = "\nthe first rows would be read as follows:"
 		for _, row := range preview.Rows {
-			fmt.Fprintf(&text, "\n  %s %d: %s", preview.RowNoun, row.Number, row)
+			row.Rejected, _, _ = strings.Cut(row.Rejected, "; ") // Advice for one row may not suit all of them.
+			refusal.Rows += fmt.Sprintf("\n  %s %d: %s", preview.RowNoun, row.Number, row)
 		}
 	}
-	return errors.New(text.String())
+	return refusal
 }

@@ -24,7 +24,8 @@ type FileOptions struct {
 	Header *bool
 	// TimeZone applies to dates that have none. The default is UTC.
 	TimeZone string
-	// Where lists conditions of the form COLUMN=VALUE or COLUMN!=VALUE. A row must satisfy all of them.
+	// Where lists conditions of the form COLUMN=VALUE or COLUMN!=VALUE. A row must satisfy all of them,
+	// except that several values for the same column are alternatives.
 	Where []string
 	// AllowDamaged accepts text that looks as if another tool had damaged it. An export implies it.
 	AllowDamaged bool `json:",omitempty"`
@@ -112,6 +113,10 @@ func (f *dataFile) withFirstRows(err error) error {
 	if rows == "" {
 		return err
 	}
+	if refusal, ok := errors.AsType[*DoubtError](err); ok {
+		refusal.Rows = "\nthe first rows are:" + rows
+		return refusal
+	}
 	return fmt.Errorf("%w\nthe first rows are:%s", err, rows)
 }
 
@@ -176,9 +181,8 @@ func (f *dataFile) baseInfo(settings any) sourceInfo {
 // part returns the start of the file. newRows converts its records to edges or counters.
 func (f *dataFile) part(newRows func(fileRecords) rowReader) sourcePart {
 	part := sourcePart{rows: func(context.Context, int) rowReader { return newRows(f.sampleRecords(false)) }}
-	if delimiter := f.Delimiter(); len(delimiter) == 1 { // Removing the space from IDs would leave it in labels.
-		part.spaceRemedy = fmt.Sprintf("if it follows each delimiter, use --delimiter '%s ', and otherwise add %s",
-			escapeTemplate(delimiter), wrapperFlag(" "+idPlaceholder))
+	if len(f.Delimiter()) == 1 {
+		part.delimiter = f.Delimiter()
 	}
 	return part
 }

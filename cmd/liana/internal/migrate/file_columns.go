@@ -21,12 +21,14 @@ type recordKind struct {
 	exportExtras []string
 	// aliases maps each role to the normalized column names that select it if --columns is omitted.
 	aliases map[string][]string
+	// hints lists further normalized names that make a column the likeliest candidate for a role.
+	hints map[string][]string
 	// required lists the roles that must be found among the column names.
 	required []string
-	// withoutHeader is the default of --columns for delimited text that has no header.
+	// withoutHeader is the default of --columns for delimited text that has two columns and no header, or "".
 	withoutHeader string
-	// example is the --columns value that errors suggest. optional extends it if a file has a third column.
-	example, optional string
+	// example is the --columns value that errors suggest.
+	example string
 }
 
 // edgeKind returns the columns of an edge file. from and to are the values of --from and --to.
@@ -73,10 +75,10 @@ func edgeKind(from, to string) recordKind {
 			"time_us":    {"timeus"},
 			"time_ns":    {"timens"},
 		},
+		hints:         map[string][]string{"src": {from[:min(len(from), 1)] + "id"}}, // as in uid
 		required:      []string{"src", "dst"},
 		withoutHeader: "src,dst",
 		example:       "src=NAME,dst=NAME",
-		optional:      ",time=NAME",
 	}
 }
 
@@ -94,7 +96,7 @@ func counterKind(vertexType, metric string) recordKind {
 		example += " for the counters of vertices, or with --columns key=NAME,value=NAME for free-form counters"
 	}
 
-	return recordKind{
+	kind := recordKind{
 		exports: map[datafile.Format]string{
 			datafile.Delimited: export.CounterColumns,
 			datafile.JSONLines: "vertex_type=vertex.type,vertex_id=vertex.id,metric,key,binary_key,value,expire_at",
@@ -114,6 +116,13 @@ func counterKind(vertexType, metric string) recordKind {
 		withoutHeader: "key,value",
 		example:       example,
 	}
+	if vertexType != "" {
+		name := normalizeName(vertexType)
+		kind.hints = map[string][]string{"vertex_id": {name, name + "id", "id"}, "value": {normalizeName(metric)}}
+		kind.required = []string{"vertex_id", "value"}
+		kind.withoutHeader = ""
+	}
+	return kind
 }
 
 // normalizeName makes user_id, user-id, userId and User.id equal.
@@ -200,8 +209,10 @@ type fileColumns struct {
 	// roles has one element for each selected column.
 	roles     []string
 	selection datafile.Selection
-	// spec is a --columns value that selects the same columns.
-	spec []string
+	// spec is a --columns value that selects the same columns. Its entries are ROLE=NAME if byNames is true, and
+	// the role of each field otherwise.
+	spec    []string
+	byNames bool
 	// isExport is true if the file has the columns of "liana export".
 	isExport bool
 	// notices describe the decisions that the user did not make explicitly.
@@ -211,7 +222,7 @@ type fileColumns struct {
 	// explicit is true if --columns assigned the roles, and inferred if the names of the columns did.
 	explicit, inferred bool
 	// conditions has one element for each column of selection after those in roles.
-	conditions []condition
+	conditions [][]condition
 }
 
 func (c *fileColumns) hasTime() bool { return slices.ContainsFunc(c.roles, isTimeRole) }
@@ -222,9 +233,6 @@ func resolveColumns(file *datafile.File, kind recordKind, spec string, header *b
 	c := &fileColumns{isExport: kind.isExport(file) || emptyExport, explicit: spec != ""}
 	c.selection = datafile.Selection{Width: len(file.Names), Verbatim: c.isExport}
 	named := file.Format != datafile.Delimited || strings.Contains(spec, "=")
-	if len(file.Names) > 2 {
-		kind.example += kind.optional
-	}
 
 	var entries []string
 	if spec != "" {
@@ -248,6 +256,8 @@ func resolveColumns(file *datafile.File, kind recordKind, spec string, header *b
 		return c, c.infer(file, kind)
 	case named:
 		return c, c.byName(file, kind, entries)
+	case spec == "" && (len(file.Names) > 2 || kind.withoutHeader == ""):
+		return c, c.undecided(file, kind, "the columns have no names that tell their roles")
 	}
 
 	if header == nil && c.selection.Header {
@@ -306,9 +316,11 @@ func findColumn(names []string, name string) (int, error) {
 
 // byName selects columns by ROLE=NAME entries.
 func (c *fileColumns) byName(file *datafile.File, kind recordKind, entries []string) error {
-	c.spec = entries
+	c.byNames = true
 	for _, entry := range entries {
 		role, name := splitColumn(entry)
+		c.spec = append(c.spec, role+"="+name)
+
 		index, err := findColumn(file.Names, name)
 		switch {
 		case err != nil:
@@ -338,8 +350,8 @@ func (c *fileColumns) infer(file *datafile.File, kind recordKind) error {
 			strings.HasPrefix(name, "properties."):
 		case role == "":
 		case slices.ContainsFunc(c.roles, func(other string) bool { return setSameField(role, other) }):
-			return cli.Usagef("several of the columns %s could be %s; choose with --columns %s",
-				quoteAll(file.Names), role, kind.example)
+			return c.undecided(file, kind,
+				fmt.Sprintf("several of the columns %s could be %s", quoteAll(file.Names), role))
 		default:
 			c.add(role, name, i)
 			c.spec = append(c.spec, role+"="+name)
@@ -348,29 +360,42 @@ func (c *fileColumns) infer(file *datafile.File, kind recordKind) error {
 
 	for _, role := range kind.required {
 		if !slices.Contains(c.roles, role) {
-			return cli.Usagef("cannot tell which of the columns %s is %s; choose with --columns %s",
-				quoteAll(file.Names), role, kind.example)
+			return c.undecided(file, kind,
+				fmt.Sprintf("it is unclear which of the columns %s is %s", quoteAll(file.Names), role))
 		}
 	}
 
 	c.notices = append(c.notices, "reading the columns "+cli.Escape(strings.Join(c.spec, ",")))
-	c.inferred = true
+	c.inferred, c.byNames = true, true
 	return nil
 }
 
 func isTimeRole(role string) bool { return timeUnits[role].nanos != 0 }
 
-// withRole returns the --columns value in which one role is replaced by another.
-func (c *fileColumns) withRole(old, replacement string) string {
-	entries := slices.Clone(c.spec)
+// replaceRole returns the list of columns in which one role is replaced by another. The entries have the form
+// ROLE=NAME or ROLE.
+func replaceRole(entries []string, old, replacement string) string {
+	byName := slices.ContainsFunc(entries, func(entry string) bool { return strings.Contains(entry, "=") })
+	entries = slices.Clone(entries)
 	for i, entry := range entries {
-		if role, name := splitColumn(entry); role == old && c.selection.Columns[0].Name != "" {
+		if role, name := splitColumn(entry); role == old && byName {
 			entries[i] = replacement + "=" + name
 		} else if role == old {
 			entries[i] = replacement
 		}
 	}
 	return strings.Join(entries, ",")
+}
+
+// withColumn returns the setting that also gives a role to an ignored column.
+func (c *fileColumns) withColumn(role string, column datafile.Column) Setting {
+	entries := slices.Clone(c.spec)
+	if c.byNames {
+		entries = append(entries, role+"="+column.Name)
+	} else {
+		entries[column.Index] = role
+	}
+	return Setting{"columns", strings.Join(entries, ",")}
 }
 
 // maxQuoted is the number of columns that a message shows.

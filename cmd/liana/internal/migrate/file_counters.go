@@ -21,7 +21,7 @@ import (
 
 // CounterColumnRoles lists the valid roles in a counter file, for help and error messages.
 const CounterColumnRoles = "vertex (type:id), vertex_type, vertex_id, metric, key, binary_key (base64), " +
-	"value, expire_at or - (ignore)"
+	"value, metric:NAME (the value of that metric), expire_at or - (ignore)"
 
 // CounterFileOptions configure OpenCounterFile. The fields correspond to the flags of "liana import
 // counters".
@@ -44,6 +44,10 @@ type counterFile struct {
 // the value in the file, or adds that value with ImportOptions.Add. It skips derived counters and
 // counters that have expired.
 func OpenCounterFile(name string, stdin io.Reader, opts CounterFileOptions, logf func(string, ...any)) (Source, error) {
+	if err := opts.expandMetricRole(); err != nil {
+		return nil, err
+	}
+
 	kind := counterKind(opts.VertexType, opts.Metric)
 	file, err := openDataFile(name, stdin, opts.FileOptions, kind, logf)
 	if err != nil {
@@ -54,6 +58,26 @@ func OpenCounterFile(name string, stdin io.Reader, opts CounterFileOptions, logf
 	}
 	file.logNotices()
 	return &counterFile{dataFile: file, opts: opts}, nil
+}
+
+// expandMetricRole replaces the role metric:NAME, which tables have too, by the role value and a Metric.
+func (o *CounterFileOptions) expandMetricRole() error {
+	entries := strings.Split(o.Columns, ",")
+	for _, entry := range entries {
+		role, _ := splitColumn(entry)
+		metric, found := strings.CutPrefix(role, "metric:")
+		if !found {
+			continue
+		}
+
+		if o.Metric != "" && o.Metric != metric {
+			return cli.Usagef("--columns: want one metric, got %s and %s; import the file once for each",
+				o.Metric, metric)
+		}
+		o.Metric = metric
+		o.Columns = replaceRole(entries, role, "value")
+	}
+	return nil
 }
 
 func (o *CounterFileOptions) validate(kind recordKind, roles []string) error {
@@ -99,7 +123,7 @@ func (o *CounterFileOptions) validate(kind recordKind, roles []string) error {
 func (s *counterFile) info() sourceInfo {
 	info := s.baseInfo(&s.opts)
 	info.bind = func(schema *graph.Schema) { s.schema = schema }
-	info.doubts = func(ctx context.Context, _ []*lianav1.Mutation) ([]string, error) {
+	info.doubts = func(ctx context.Context, _ []*lianav1.Mutation) ([]Doubt, error) {
 		return s.columnDoubts(ctx, false)
 	}
 	info.parts = []sourcePart{s.part(s.newRows)}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -18,6 +19,7 @@ import (
 type EdgeFileOptions struct {
 	FileOptions
 	// Mapping supplies Type, From, To and Label. If the first three are empty, the file must have a type column.
+	// If a column has the role label, Label may translate its values, as in up=1,down=-1.
 	Mapping Mapping
 	// DefaultTime is the time for rows that have none. If it is empty, a NULL time is rejected.
 	DefaultTime string
@@ -35,10 +37,12 @@ type edgeFile struct {
 	// fills byType.
 	mapping *Mapping
 	byType  map[string]*Mapping
-	// typeIndex and timeIndex are indexes into a row's fields, or -1.
-	typeIndex, timeIndex int
-	defaultTime          int64
-	roles                string
+	// labels translates the values of the label column. It is nil if they are the labels.
+	labels map[string][]byte
+	// These are indexes into a row's fields, or -1.
+	typeIndex, timeIndex, labelIndex int
+	defaultTime                      int64
+	roles                            string
 }
 
 // OpenEdgeFile opens a file in any format of package datafile. The name "-" selects stdin. logf
@@ -74,8 +78,14 @@ func (s *edgeFile) compile(now time.Time) (err error) {
 	s.roles = strings.Join(roles, ",")
 	s.typeIndex = slices.Index(roles, "type")
 	s.timeIndex = slices.IndexFunc(roles, isTimeRole)
+	s.labelIndex = slices.Index(roles, "label")
 
 	m := &s.opts.Mapping
+	if s.labelIndex >= 0 && strings.Contains(m.Label, "=") {
+		if s.labels, err = parseLabelValues(m.Label); err != nil {
+			return err
+		}
+	}
 	if s.typeIndex >= 0 && m.Type == "" && m.From == "" && m.To == "" {
 		_, err = s.newMapping("type", "from", "to", now) // This only validates the columns.
 		return err
@@ -84,9 +94,25 @@ func (s *edgeFile) compile(now time.Time) (err error) {
 	return err
 }
 
+// parseLabelValues parses LABEL=VALUE pairs, and returns the label of each value.
+func parseLabelValues(text string) (map[string][]byte, error) {
+	labels := make(map[string][]byte)
+	for entry := range strings.SplitSeq(text, ",") {
+		label, value, found := strings.Cut(entry, "=")
+		if _, repeats := labels[value]; !found || repeats {
+			return nil, cli.Usagef("--label: want LABEL=VALUE pairs with distinct values, as in up=1,down=-1; got %q",
+				text)
+		}
+		labels[value] = []byte(label)
+	}
+	return labels, nil
+}
+
 func (s *edgeFile) newMapping(edgeType, from, to string, now time.Time) (*Mapping, error) {
 	m := &Mapping{Type: edgeType, From: from, To: to, Columns: s.roles, zone: s.zone, defaultTime: s.defaultTime}
-	m.Label = s.opts.Mapping.Label
+	if s.labels == nil {
+		m.Label = s.opts.Mapping.Label
+	}
 	m.ids = s.ids
 	// The unit of an export is known, and it may have edges that an earlier import dated to 1970.
 	m.allow1970 = s.opts.Allow1970 || s.columns.isExport
@@ -124,9 +150,21 @@ func (s *edgeFile) hasLocalTimes() bool {
 }
 
 // doubts implements sourceInfo.doubts.
-func (s *edgeFile) doubts(ctx context.Context, edges []*lianav1.Mutation) ([]string, error) {
+func (s *edgeFile) doubts(ctx context.Context, edges []*lianav1.Mutation) ([]Doubt, error) {
+	var doubts []Doubt
+	if c := s.columns; c.inferred && s.mapping != nil && s.typeIndex >= 0 && len(edges) == 0 {
+		if value := s.firstValue(c.selection.Columns[s.typeIndex]); value != nil && string(value) != s.mapping.Type {
+			others := strings.Join(slices.Delete(slices.Clone(c.spec), s.typeIndex, s.typeIndex+1), ",")
+			doubts = []Doubt{{
+				Reason:   fmt.Sprintf("the type column has values such as %.80q instead of %s", value, s.mapping.Type),
+				Remedies: []Remedy{remedy("the type column does not hold edge types", "columns", others)},
+			}}
+		}
+	}
+
 	needsLabel := func(m *lianav1.Mutation) bool { return s.byType[m.Type].needsLabel() }
-	return s.columnDoubts(ctx, s.mapping.needsLabel() || slices.ContainsFunc(edges, needsLabel))
+	more, err := s.columnDoubts(ctx, s.mapping.needsLabel() || slices.ContainsFunc(edges, needsLabel))
+	return append(doubts, more...), err
 }
 
 func (s *edgeFile) info() sourceInfo {
@@ -143,7 +181,9 @@ func (s *edgeFile) info() sourceInfo {
 	part := s.part(s.newRows)
 	if s.columns.hasTime() {
 		part.timeRole = s.columns.roles[s.timeIndex]
-		part.useRole = func(role string) string { return "--columns " + s.columns.withRole(part.timeRole, role) }
+		part.useRole = func(role string) Setting {
+			return Setting{"columns", replaceRole(s.columns.spec, part.timeRole, role)}
+		}
 	}
 	info.parts = []sourcePart{part}
 
@@ -189,6 +229,15 @@ func (r *edgeRows) next(context.Context) (out row, err error) {
 		out.mapping = s.byType[string(out.fields[s.typeIndex])]
 		if out.mapping == nil {
 			return out, rejectf("type: the schema has no edge type %q", out.fields[s.typeIndex])
+		}
+	}
+
+	if s.labels != nil {
+		value := out.fields[s.labelIndex]
+		if label, ok := s.labels[string(value)]; ok {
+			out.fields[s.labelIndex] = label
+		} else if !out.excluded { // An excluded row needs no label to cancel another.
+			return out, rejectf("label: the value %.80q is not listed in --label", value)
 		}
 	}
 

@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/lianadb/liana/cmd/liana/internal/cli"
 	"github.com/lianadb/liana/cmd/liana/internal/datafile"
 )
 
@@ -17,11 +16,10 @@ const fileSampleRows = 1_000_000
 
 // columnDoubts returns the doubts about the header and the ignored columns, and starts to watch those
 // columns. needsLabel is true if the edge type has labels, but the import provides none.
-func (f *dataFile) columnDoubts(ctx context.Context, needsLabel bool) (doubts []string, err error) {
+func (f *dataFile) columnDoubts(ctx context.Context, needsLabel bool) (doubts []Doubt, err error) {
 	c := f.columns
 	if c.mayBeHeader {
-		doubts = append(doubts, fmt.Sprintf(
-			"the first row, %s, could be a header or data; use --header or --header=false", quoteAll(f.Names)))
+		doubts = append(doubts, headerDoubt(f.File))
 	}
 
 	columns, summaries := f.ignoredColumns()
@@ -30,13 +28,21 @@ func (f *dataFile) columnDoubts(ctx context.Context, needsLabel bool) (doubts []
 		return nil, err
 	}
 
-	doubts = append(doubts, judgeIgnored(summaries, selectorRemedy, f.logf)...)
-	if len(newKeys) > 0 {
-		doubts = append(doubts, fmt.Sprintf("only some lines have the keys %s, which may decide which rows count; %s",
-			quoteAll(newKeys), selectorRemedy))
+	times, labels := c.missingRoles(columns, summaries)
+	if len(times.Remedies) > 0 && c.inferred && slices.Contains(c.roles, "src") && !c.hasTime() {
+		doubts = append(doubts, times)
 	}
-	if c.inferred && slices.Contains(c.roles, "src") {
-		doubts = append(doubts, c.missingRoleDoubts(summaries, needsLabel)...)
+
+	selectors := judgeIgnored(summaries, "several conditions can select several values of a column", f.logf)
+	if len(selectors) > 0 && needsLabel {
+		selectors[0].Remedies = append(c.labelRemedies(columns, summaries), selectors[0].Remedies...)
+	} else if len(labels.Remedies) > 0 && needsLabel && c.inferred {
+		doubts = append(doubts, labels)
+	}
+	doubts = append(doubts, selectors...)
+
+	if len(newKeys) > 0 {
+		doubts = append(doubts, newKeyDoubt(newKeys))
 	}
 
 	for i, summary := range summaries {
@@ -89,8 +95,9 @@ func (f *dataFile) ignoredColumns() (columns []datafile.Column, summaries []*ign
 // isNested reports whether a JSON key is inside the object that has the key parent.
 func isNested(name, parent string) bool { return strings.HasPrefix(name, parent+".") }
 
-// sampleIgnored adds the first rows that satisfy --where to the summaries of the columns. It returns the
-// JSON keys that checkNewKey would reject in these rows.
+// sampleIgnored adds the first rows to the summaries of the columns. It includes those that --where excludes, so
+// that a condition on one column does not change the doubts about the others. It returns the JSON keys that
+// checkNewKey would reject in these rows.
 func (f *dataFile) sampleIgnored(
 	ctx context.Context, columns []datafile.Column, summaries []*ignoredColumn,
 ) (newKeys []string, err error) {
@@ -129,11 +136,9 @@ func (f *dataFile) sampleIgnored(
 			break // The import reports a read error after it has written the earlier rows.
 		}
 
-		matches := c.matches(record.Fields)
 		for i, summary := range summaries {
-			if matches {
-				summary.add(record.Fields[first+i])
-			} else if summary.inWhere && c.excludesBy(columns[i].Index, record.Fields) {
+			summary.add(record.Fields[first+i])
+			if summary.inWhere && c.excludesBy(columns[i].Index, record.Fields) {
 				summary.filters = true
 			}
 		}
@@ -155,34 +160,70 @@ func (f *dataFile) checkNewKey(name string) error {
 		name, selectorRemedy)
 }
 
-// missingRoleDoubts returns the doubts about ignored columns that could hold the time or the label, if the
-// roles were inferred from the names of the columns.
-func (c *fileColumns) missingRoleDoubts(ignored []*ignoredColumn, needsLabel bool) (doubts []string) {
-	var times, labels []string
-	for _, column := range ignored {
-		role := column.timeRole()
-		switch {
-		case column.confirmed || column.inWhere:
-		case role != "":
-			times = append(times, ","+role+"="+cli.Escape(column.name))
-		case !column.numbersRows():
-			labels = append(labels, ",label="+cli.Escape(column.name))
+// newKeyDoubt returns the doubt about JSON keys that the start of the file lacks.
+func newKeyDoubt(keys []string) Doubt {
+	absent := Remedy{If: "only the lines without these keys count"}
+	for _, key := range keys {
+		absent.Settings = append(absent.Settings, Setting{"where", key + "="})
+	}
+	return Doubt{
+		Reason:   fmt.Sprintf("only some lines have the keys %s, which may decide which rows count", quoteAll(keys)),
+		Remedies: []Remedy{absent, remedy("these keys do not matter", "ignore-columns", strings.Join(keys, ","))},
+	}
+}
+
+// missingRoles returns the doubts that an ignored column holds the time or the label. A doubt has no remedies if no
+// column could.
+func (c *fileColumns) missingRoles(columns []datafile.Column, summaries []*ignoredColumn) (times, labels Doubt) {
+	doubtAbout := func(reason string, roleOf func(*ignoredColumn) string) Doubt {
+		doubt := Doubt{Reason: reason}
+		var candidates []*ignoredColumn
+		for i, summary := range summaries {
+			if role := roleOf(summary); role != "" && !summary.confirmed && !summary.inWhere {
+				candidates = append(candidates, summary)
+				doubt.Remedies = append(doubt.Remedies, c.roleRemedy(role, columns[i]))
+			}
 		}
+		if len(candidates) > 0 {
+			doubt.Remedies = append(doubt.Remedies,
+				Remedy{If: "that is intended", Settings: []Setting{confirm(candidates)}, Unlikely: true})
+		}
+		return doubt
 	}
 
-	use := func(choices []string) string {
-		flag := "--columns " + cli.Escape(strings.Join(c.spec, ","))
-		return flag + strings.Join(choices, " or "+flag)
+	times = doubtAbout("every edge would get the current time", (*ignoredColumn).timeRole)
+	labels = doubtAbout("the edge type has labels, but no edge would get one", func(column *ignoredColumn) string {
+		if column.timeRole() != "" || column.numbersRows() {
+			return ""
+		}
+		return "label"
+	})
+	return times, labels
+}
+
+func (c *fileColumns) roleRemedy(role string, column datafile.Column) Remedy {
+	return Remedy{
+		If:       fmt.Sprintf("column %q is %s", column.Name, role),
+		Settings: []Setting{c.withColumn(role, column)},
 	}
-	if len(times) > 0 && !c.hasTime() {
-		doubts = append(doubts, "every edge would get the current time; if a column holds the time of the edge, use "+
-			use(times)+", and otherwise --ignore-columns NAME")
+}
+
+// labelRemedies returns the remedies that make a column with few values the label.
+func (c *fileColumns) labelRemedies(columns []datafile.Column, summaries []*ignoredColumn) (remedies []Remedy) {
+	for i, summary := range summaries {
+		if !summary.selectsRows() || summary.others > 0 {
+			continue
+		}
+
+		if len(summary.values) == 2 && summary.index["1"] != nil && summary.index["-1"] != nil {
+			votes := c.roleRemedy("label", columns[i])
+			votes.If += ", with 1 for up and -1 for down"
+			votes.Settings = append(votes.Settings, Setting{"label", "up=1,down=-1"})
+			remedies = append(remedies, votes)
+		}
+		remedies = append(remedies, c.roleRemedy("label", columns[i]))
 	}
-	if len(labels) > 0 && needsLabel {
-		doubts = append(doubts, "the edge type has labels, but no edge would get one; if a column holds them, use "+
-			use(labels)+", and otherwise --ignore-columns NAME")
-	}
-	return doubts
+	return remedies
 }
 
 // checkWatched returns an error if a record shows that an ignored column may select rows.

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"hash/maphash"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -32,8 +33,20 @@ func parseCondition(text string) (column string, c condition, ok bool) {
 	return column, condition{[]byte(value), negate}, found && column != ""
 }
 
-// matches reports whether a value satisfies the condition. NULL equals the empty string.
-func (c condition) matches(value []byte) bool { return bytes.Equal(value, c.value) != c.negate }
+// satisfies reports whether a value equals none of the negated conditions, and one of the others if there are any.
+// NULL equals the empty string.
+func satisfies(value []byte, conditions []condition) bool {
+	var isWanted, hasWanted bool
+	for _, c := range conditions {
+		equal := bytes.Equal(value, c.value)
+		if c.negate && equal {
+			return false
+		}
+		hasWanted = hasWanted || !c.negate
+		isWanted = isWanted || equal
+	}
+	return isWanted || !hasWanted
+}
 
 // addConditions parses --where. It selects the column of each condition after those that have a role.
 func (c *fileColumns) addConditions(file *datafile.File, where []string) error {
@@ -60,16 +73,21 @@ func (c *fileColumns) addConditions(file *datafile.File, where []string) error {
 			name = file.Names[index]
 		}
 
-		c.selection.Columns = append(c.selection.Columns, datafile.Column{Name: name, Index: index})
-		c.conditions = append(c.conditions, cond)
+		column := datafile.Column{Name: name, Index: index}
+		if i := slices.Index(c.selection.Columns[len(c.roles):], column); i >= 0 {
+			c.conditions[i] = append(c.conditions[i], cond)
+		} else {
+			c.selection.Columns = append(c.selection.Columns, column)
+			c.conditions = append(c.conditions, []condition{cond})
+		}
 	}
 	return nil
 }
 
 // matches reports whether the fields of a record satisfy --where.
 func (c *fileColumns) matches(fields [][]byte) bool {
-	for i, cond := range c.conditions {
-		if !cond.matches(fields[len(c.roles)+i]) {
+	for i, conditions := range c.conditions {
+		if !satisfies(fields[len(c.roles)+i], conditions) {
 			return false
 		}
 	}
@@ -78,8 +96,8 @@ func (c *fileColumns) matches(fields [][]byte) bool {
 
 // excludesBy reports whether a record fails a condition on the column that has the given index in the file.
 func (c *fileColumns) excludesBy(index int, fields [][]byte) bool {
-	for i, cond := range c.conditions {
-		if at := len(c.roles) + i; c.selection.Columns[at].Index == index && !cond.matches(fields[at]) {
+	for i, conditions := range c.conditions {
+		if at := len(c.roles) + i; c.selection.Columns[at].Index == index && !satisfies(fields[at], conditions) {
 			return true
 		}
 	}
@@ -210,21 +228,26 @@ func (c *rowChoice) dropped(number uint64) bool {
 	return number/64 < uint64(len(c.superseded)) && c.superseded[number/64]&(1<<(number%64)) != 0
 }
 
+// independentRows is the remedy for a source that is not a history.
+var independentRows = remedy("no row cancels another, as a share does not cancel a like", "duplicates", "first")
+
 // scan runs findDuplicates on the rows of f. It returns a doubt if --where matches nothing.
 func (f *dataFile) scan(
 	ctx context.Context, rows rowReader, newest bool, visit func(*occurrence, occurrence),
-) (doubts []string, err error) {
+) (doubts []Doubt, err error) {
 	result, err := findDuplicates(ctx, rows, visit)
 	switch {
 	case err != nil || !f.Seekable():
 		return nil, err
 	case len(f.where) > 0 && result.matching == 0:
-		return []string{fmt.Sprintf("--where %s matches none of the %s; values are compared exactly, including case",
-			quoteAll(f.where), cli.Plural(result.excluded, "row"))}, nil
+		return []Doubt{{Reason: fmt.Sprintf("%s matches none of the %s; values are compared exactly, including case",
+			quoteAll(f.where), cli.Plural(result.excluded, "row"))}}, nil
 	case newest && result.unreadable != 0:
-		return []string{fmt.Sprintf("%s %d could cancel an earlier row, but its time, type or properties are invalid; "+
-			"correct it or --columns; only if no row cancels another, use --duplicates first",
-			f.rowNoun(), result.unreadable)}, nil
+		return []Doubt{{
+			Reason: fmt.Sprintf("%s %d could cancel an earlier row, but its time, type or properties are invalid",
+				f.rowNoun(), result.unreadable),
+			Remedies: []Remedy{independentRows},
+		}}, nil
 	case result.excluded > 0:
 		f.logf("skipping %s that --where excludes", cli.Plural(result.excluded, "row"))
 	}
@@ -239,20 +262,22 @@ func (f *dataFile) scan(
 
 // resolveDuplicates implements sourceInfo.resolveDuplicates. The first or last of several rows wins
 // when the edges are written, so only --duplicates newest and --where need a scan.
-func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (doubts []string, err error) {
+func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (doubts []Doubt, err error) {
 	for _, m := range s.byType { // any order: the mappings are independent
 		m.duplicates = duplicates
 	}
 
 	newest := duplicates == "newest"
-	checksExcludedRows := duplicates == "" && len(s.where) > 0
-	readsTwice := newest || checksExcludedRows
 	switch {
 	case newest && !s.columns.hasTime():
 		return nil, cli.Usagef("--duplicates: newest requires a time column in --columns")
-	case !s.Seekable() && readsTwice:
-		return nil, cli.Usagef("--duplicates: standard input can be read only once, so save it to a file; " +
-			"only if no row cancels or replaces another, use --duplicates first")
+	case !s.Seekable() && newest:
+		return nil, cli.Usagef("--duplicates: standard input can be read only once, so save it to a file")
+	case !s.Seekable() && duplicates == "" && len(s.where) > 0:
+		return []Doubt{{
+			Reason:   "an excluded row may cancel another; to have that checked, save standard input to a file",
+			Remedies: []Remedy{independentRows},
+		}}, nil
 	case !newest && len(s.where) == 0:
 		return nil, nil
 	}
@@ -269,21 +294,26 @@ func (s *edgeFile) resolveDuplicates(ctx context.Context, duplicates string) (do
 				s.choice.drop(next.number)
 			}
 		case duplicates == "" && kept.matches != next.matches && conflict == "":
-			conflict = fmt.Sprintf("%ss %d and %d are the same edge, but only one satisfies --where; "+
-				"use --duplicates newest and a time column if a later row "+
-				"cancels an earlier one, and otherwise --duplicates first", s.rowNoun(),
-				kept.number, next.number)
+			conflict = fmt.Sprintf("%ss %d and %d are the same edge, but only one is selected",
+				s.rowNoun(), kept.number, next.number)
 		}
 	})
-
-	if conflict != "" {
-		doubts = append(doubts, conflict)
+	if conflict == "" {
+		return doubts, err
 	}
-	return doubts, err
+
+	doubt := Doubt{conflict, []Remedy{independentRows}}
+	if s.columns.hasTime() {
+		doubt.Remedies = append(doubt.Remedies,
+			remedy("a later row cancels an earlier one, as an unlike cancels a like", "duplicates", "newest"))
+	} else {
+		doubt.Reason += "; if a later row cancels an earlier one, the rows need a time"
+	}
+	return append(doubts, doubt), err
 }
 
 // resolveDuplicates implements sourceInfo.resolveDuplicates. It sees only the start of standard input.
-func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) (doubts []string, err error) {
+func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) (doubts []Doubt, err error) {
 	if !s.Seekable() && duplicates != "" {
 		if duplicates == "last" { // The rows are written in order.
 			return nil, nil
@@ -293,23 +323,27 @@ func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) 
 
 	s.opts.Duplicates = duplicates
 	s.choice.sums = make(map[uint64]int64)
-	var doubt string
+	var doubt Doubt
 	doubts, err = s.scan(ctx, s.newRows(s.sampleRecords(true)), false, func(kept *occurrence, next occurrence) {
 		sum := kept.value + next.value
 		switch {
-		case !next.matches || doubt != "":
+		case !next.matches || doubt.Reason != "":
 			return
 		case !kept.matches:
 			*kept = next
 			return
 		case duplicates == "":
-			doubt = fmt.Sprintf("%ss %d and %d set the same counter; use --duplicates sum to add their values, "+
-				"or --duplicates first or last to keep one", s.rowNoun(), kept.number, next.number)
+			doubt.Reason = fmt.Sprintf("%ss %d and %d set the same counter", s.rowNoun(), kept.number, next.number)
+			doubt.Remedies = []Remedy{
+				remedy("the rows of a counter add up", "duplicates", "sum"),
+				remedy("the last row of a counter has its value", "duplicates", "last"),
+				remedy("the first row of a counter has its value", "duplicates", "first"),
+			}
 			return
 		case duplicates == "last":
 			*kept, next = next, *kept
 		case duplicates == "sum" && (sum < kept.value) != (next.value < 0):
-			doubt = fmt.Sprintf("the sum of the counter in %s %d does not fit in 64 bits; see --duplicates",
+			doubt.Reason = fmt.Sprintf("the sum of the counter in %s %d does not fit in 64 bits",
 				s.rowNoun(), next.number)
 			return
 		case duplicates == "sum":
@@ -319,7 +353,7 @@ func (s *counterFile) resolveDuplicates(ctx context.Context, duplicates string) 
 		s.choice.drop(next.number)
 	})
 
-	if doubt != "" {
+	if doubt.Reason != "" {
 		doubts = append(doubts, doubt)
 	}
 	return doubts, err

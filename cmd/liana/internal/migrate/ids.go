@@ -79,8 +79,6 @@ func rejectID(role string, err error) error {
 	return rejection
 }
 
-const keepWrapperRemedy = "only if the application uses these exact IDs, keep them with --id-wrapper none"
-
 // unwrap returns the ID in text. The error is a *wrappedIDError.
 func (f idFormat) unwrap(text string) (string, error) {
 	for _, w := range f.wrappers {
@@ -92,11 +90,12 @@ func (f idFormat) unwrap(text string) (string, error) {
 		return text, nil
 	}
 
-	remedy := "it cannot be removed exactly, so correct the ID in the source"
+	advice := "it cannot be removed exactly, so correct the ID in the source"
 	if name, id := findWrapper(text); name != "" {
-		remedy = fmt.Sprintf("to read it as %.80s, add %s", printable(id), wrapperFlag(name))
+		advice = fmt.Sprintf("to read it as %.80s, add %s", printable(id), wrapperFlag(name))
 	}
-	err := fmt.Errorf("id %.80q has a wrapper of a serializer or an exporter; %s; %s", text, remedy, keepWrapperRemedy)
+	err := fmt.Errorf("id %.80q has a wrapper of a serializer or an exporter; %s; "+
+		"only if the application uses these exact IDs, keep them with %s", text, advice, wrapperFlag("none"))
 	return "", &wrappedIDError{err, text}
 }
 
@@ -169,40 +168,63 @@ func parseSourceID(text string, stringIDs bool) (string, error) {
 }
 
 // wrapperFlag returns the flag that names a wrapper, quoted for a shell.
-func wrapperFlag(name string) string {
-	if strings.Contains(name, idPlaceholder) {
-		name = shellQuote(name)
+func wrapperFlag(name string) string { return FormatFlags([]Setting{{"id-wrapper", name}}) }
+
+// wrapperDoubt returns the doubt about IDs that were rejected with a *wrappedIDError.
+func wrapperDoubt(texts []string) Doubt {
+	doubt := Doubt{Reason: "the IDs have a wrapper of a serializer or an exporter"}
+	if r := chooseWrappers(texts); len(r.Settings) > 0 && len(r.Settings) <= maxWrappers {
+		doubt.Remedies = []Remedy{r}
+	} else {
+		doubt.Reason += fmt.Sprintf("; wrappers such as that of %.80q cannot be removed exactly, "+
+			"so correct the IDs in the source", texts[0])
 	}
-	return "--id-wrapper " + name
+
+	keep := remedy("the application uses the IDs with their wrappers", "id-wrapper", "none")
+	doubt.Remedies = append(doubt.Remedies, keep.unlikely())
+	return doubt
 }
 
-// wrapperDoubt returns the doubt about IDs that were rejected with a *wrappedIDError. It names the flags
-// that remove the wrappers of all of them.
-func wrapperDoubt(texts []string) string {
+// chooseWrappers returns a remedy that removes the wrappers of as many texts as possible. It gives up once it has
+// more than maxWrappers settings.
+func chooseWrappers(texts []string) (r Remedy) {
 	// A single space may be the rest of a fixed width, which an ID with more padding reveals.
 	texts = slices.Clone(texts)
 	padding := func(text string) int { return len(text) - len(strings.Trim(text, " ")) }
 	slices.SortStableFunc(texts, func(a, b string) int { return cmp.Compare(padding(b), padding(a)) })
 
 	var chosen idFormat
-	var flags []string
-	var example string
 	for _, text := range texts {
-		if _, err := chosen.unwrap(text); err == nil || len(flags) == maxWrappers {
+		if _, err := chosen.unwrap(text); err == nil || len(r.Settings) > maxWrappers {
 			continue
 		}
 
 		name, id := findWrapper(text)
-		if w, ok := parseWrapper(name); ok && !slices.Contains(flags, wrapperFlag(name)) {
+		if strings.HasPrefix(name, "lpad:") || strings.HasPrefix(name, "rpad:") {
+			// Indentation is not padding: it has the same length for every ID.
+			template := strings.Replace(text, id, idPlaceholder, 1)
+			if countWrapped(template, texts) > countWrapped(name, texts) {
+				name = template
+			}
+		}
+
+		setting := Setting{"id-wrapper", name}
+		if w, ok := parseWrapper(name); ok && !slices.Contains(r.Settings, setting) {
 			chosen.wrappers = append(chosen.wrappers, w)
-			flags = append(flags, wrapperFlag(name))
-			example = cmp.Or(example, fmt.Sprintf("%.80q as %.80s", text, printable(id)))
+			r.Settings = append(r.Settings, setting)
+			r.If = cmp.Or(r.If, fmt.Sprintf("%.80q stands for the ID %.80s", text, printable(id)))
 		}
 	}
+	return r
+}
 
-	remedy := fmt.Sprintf("that of %.80q cannot be removed exactly, so correct the IDs in the source", texts[0])
-	if len(flags) > 0 {
-		remedy = fmt.Sprintf("to read %s, add %s", example, strings.Join(flags, " "))
+// countWrapped returns the number of texts from which a wrapper removes everything around the ID.
+func countWrapped(name string, texts []string) (count int) {
+	format, _ := parseIDFormat([]string{name}) // An invalid name removes nothing.
+	for _, text := range texts {
+		if _, err := format.unwrap(text); err == nil {
+			count++
+		}
 	}
-	return "the IDs have a wrapper of a serializer or an exporter; " + remedy + "; " + keepWrapperRemedy
+	return count
 }

@@ -29,6 +29,8 @@ const (
 	maxUniqueStates = 4
 	// shownValues is the number of values of a column that a doubt shows.
 	shownValues = 5
+	// maxConditions is the number of conditions that a doubt offers.
+	maxConditions = 7
 	// maxValueBytes is the length of the prefix by which values are compared.
 	maxValueBytes = 256
 )
@@ -195,19 +197,25 @@ func (c *ignoredColumn) byFrequency() []*valueCount {
 	return values
 }
 
-// describe lists the most frequent values as conditions for --where.
-func (c *ignoredColumn) describe() string {
+// shown returns the values that a doubt shows, starting with the most frequent.
+func (c *ignoredColumn) shown() []*valueCount {
 	values := c.byFrequency()
-	if len(values) > shownValues { // A rare marker must not be hidden behind arbitrary values.
-		if i := slices.IndexFunc(values, func(v *valueCount) bool { return isMarker(v.value) }); i >= shownValues {
-			values[shownValues-1] = values[i]
-		}
-		values = values[:shownValues]
+	if len(values) <= shownValues {
+		return values
 	}
 
+	// A rare marker must not be hidden behind arbitrary values.
+	if i := slices.IndexFunc(values, func(v *valueCount) bool { return isMarker(v.value) }); i >= shownValues {
+		values[shownValues-1] = values[i]
+	}
+	return values[:shownValues]
+}
+
+// describe lists the most frequent values as conditions.
+func (c *ignoredColumn) describe() string {
 	var parts []string
 	rest := c.rows
-	for _, v := range values {
+	for _, v := range c.shown() {
 		parts = append(parts, fmt.Sprintf("%s (%s)", printable(c.condition(v.value)), cli.Plural(v.rows, "row")))
 		rest -= v.rows
 	}
@@ -228,8 +236,7 @@ func printable(text string) string {
 // needsWatching reports whether the sample left it open whether the column selects rows.
 func (c *ignoredColumn) needsWatching() bool { return !c.confirmed && !c.inWhere && len(c.values) < 2 }
 
-// selectorRemedy settles the doubt about a column that may select rows. It does not offer a list of names
-// to paste, because confirming all of them would import the rows that do not count.
+// selectorRemedy is the advice for a column that seems to select rows only after the command has started.
 const selectorRemedy = "select the rows that count with --where, or give the column a role in --columns; " +
 	"only if a column does not matter, confirm that with --ignore-columns NAME"
 
@@ -247,10 +254,12 @@ func (c *ignoredColumn) check(value []byte, remedy string) error {
 	return c.err
 }
 
-// judgeIgnored prints the names of the ignored columns, and returns one doubt about all that may select rows.
-func judgeIgnored(columns []*ignoredColumn, remedy string, logf func(string, ...any)) (doubts []string) {
+// judgeIgnored prints the names of the ignored columns, and returns one doubt about all that may select rows. hint,
+// if not empty, is the last line of its reason.
+func judgeIgnored(columns []*ignoredColumn, hint string, logf func(string, ...any)) []Doubt {
 	var names []string
-	var details string
+	var selectors []*ignoredColumn
+	reason := "the values of ignored columns suggest that some rows do not count:"
 	for _, c := range columns {
 		if !c.inWhere {
 			names = append(names, strconv.Quote(c.name))
@@ -259,17 +268,61 @@ func judgeIgnored(columns []*ignoredColumn, remedy string, logf func(string, ...
 			continue
 		}
 
-		details += fmt.Sprintf("\n  column %q: %s", c.name, c.describe())
+		selectors = append(selectors, c)
+		reason += fmt.Sprintf("\n  column %q: %s", c.name, c.describe())
 		if c.inWhere {
-			details += "; --where excludes none of these rows"
+			reason += "; the condition excludes none of these rows"
 		}
 	}
 
 	if len(names) > 0 {
 		logf("ignoring %s: %s", cli.Plural(len(names), "column"), strings.Join(names, ", "))
 	}
-	if details == "" {
+	if len(selectors) == 0 {
 		return nil
 	}
-	return []string{"the values of ignored columns suggest that some rows do not count:" + details + "\n  " + remedy}
+	if hint != "" {
+		reason += "\n  " + hint
+	}
+	return []Doubt{{reason, selectorRemedies(selectors)}}
+}
+
+// selectorRemedies returns the remedies that each select one value of one column. The remedy that confirms all
+// columns is last, because it would import any rows that do not count.
+func selectorRemedies(selectors []*ignoredColumn) (remedies []Remedy) {
+	// A column with few values is the likeliest to select rows.
+	sorted := slices.Clone(selectors)
+	slices.SortStableFunc(sorted, func(a, b *ignoredColumn) int { return cmp.Compare(len(a.values), len(b.values)) })
+
+	for _, c := range sorted {
+		others := slices.DeleteFunc(slices.Clone(selectors), func(other *ignoredColumn) bool { return other == c })
+		for _, v := range c.shown() {
+			condition := c.condition(v.value)
+			isState := c.others == 0 && !isTime(v.value)
+			isDefault := isMarker(v.value) || 2*v.rows > c.rows
+			if !isState && !isDefault {
+				continue
+			}
+			if printable(condition) != condition || len(remedies) == maxConditions {
+				continue
+			}
+
+			r := remedy("exactly the rows with "+condition+" count", "where", condition)
+			if len(others) > 0 {
+				r.If += ", whatever the other columns say"
+				r.Settings = append(r.Settings, confirm(others))
+			}
+			remedies = append(remedies, r)
+		}
+	}
+	return append(remedies, Remedy{If: "every row counts", Settings: []Setting{confirm(selectors)}})
+}
+
+// confirm returns the setting that declares that columns do not matter.
+func confirm(columns []*ignoredColumn) Setting {
+	var names []string
+	for _, c := range columns {
+		names = append(names, c.name)
+	}
+	return Setting{"ignore-columns", strings.Join(names, ",")}
 }

@@ -169,12 +169,12 @@ type sourceInfo struct {
 	parts []sourcePart
 	// doubts, if non-nil, returns the doubts that are specific to the kind of source. It receives the
 	// first valid edges.
-	doubts func(context.Context, []*lianav1.Mutation) ([]string, error)
+	doubts func(context.Context, []*lianav1.Mutation) ([]Doubt, error)
 	// duplicates lists the valid values of --duplicates.
 	duplicates []string
 	// resolveDuplicates, if non-nil, decides which rows the source returns, or returns doubts. It
 	// receives the value of --duplicates, and must be called after bind.
-	resolveDuplicates func(context.Context, string) ([]string, error)
+	resolveDuplicates func(context.Context, string) ([]Doubt, error)
 	// filtered makes it an error if the source returns no rows.
 	filtered bool
 	// staticCounters is true if the counters of the source do not change during the import.

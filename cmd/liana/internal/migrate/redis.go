@@ -212,8 +212,8 @@ func (s *redisSource) part(index int, field string) sourcePart {
 	}
 	if key.hasValues() && s.opts.scoreMicros != 0 {
 		part.timeRole = "time_" + s.opts.ScoreUnit
-		part.useRole = func(role string) string { return "--score " + strings.TrimPrefix(role, "time_") }
-		part.otherRemedy = "if the values are not times, import this pattern on its own with --score none; "
+		part.useRole = func(role string) Setting { return Setting{"score", strings.TrimPrefix(role, "time_")} }
+		part.notTimes = []Remedy{remedy("the values are not times, and no other pattern has times", "score", "none")}
 	}
 	return part
 }

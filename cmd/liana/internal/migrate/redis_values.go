@@ -59,11 +59,11 @@ func (o *RedisOptions) compileWhere() error {
 
 // selects reports whether a member satisfies --where.
 func (k *keyMapping) selects(item *rediskeys.Item) bool {
-	return !slices.ContainsFunc(k.conditions, func(c condition) bool { return !c.matches(k.value(item)) })
+	return len(k.conditions) == 0 || satisfies(k.value(item), k.conditions)
 }
 
 // doubts implements sourceInfo.doubts. It samples the values that --score none ignores, and starts to watch them.
-func (s *redisSource) doubts(ctx context.Context, _ []*lianav1.Mutation) (doubts []string, err error) {
+func (s *redisSource) doubts(ctx context.Context, _ []*lianav1.Mutation) (doubts []Doubt, err error) {
 	for i, key := range s.opts.keys {
 		if !key.hasValues() || s.opts.scoreMicros != 0 {
 			continue
@@ -80,8 +80,9 @@ func (s *redisSource) doubts(ctx context.Context, _ []*lianav1.Mutation) (doubts
 		}
 
 		logf := func(format string, args ...any) { s.logf("%s: %s", key.flag, fmt.Sprintf(format, args...)) }
-		for _, doubt := range judgeIgnored([]*ignoredColumn{column}, valueRemedy, logf) {
-			doubts = append(doubts, "in "+key.flag+", "+doubt)
+		for _, doubt := range judgeIgnored([]*ignoredColumn{column}, "", logf) {
+			doubt.Reason = "in " + key.flag + ", " + doubt.Reason
+			doubts = append(doubts, doubt)
 		}
 		if column.needsWatching() {
 			key.watched = column

@@ -249,7 +249,9 @@ func (s *tableSource) part() sourcePart {
 	roles := strings.Split(s.opts.Mapping.Columns, ",")
 	if i := slices.IndexFunc(roles, isTimeRole); i >= 0 {
 		part.timeRole = roles[i]
-		part.useRole = func(role string) string { return role + "=" + s.opts.sqlColumns[i].Name + " in --columns" }
+		part.useRole = func(role string) Setting {
+			return Setting{"columns", replaceRole(s.opts.Columns, roles[i], role)}
+		}
 	}
 	return part
 }

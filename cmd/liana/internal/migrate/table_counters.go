@@ -110,7 +110,7 @@ func (s *counterTable) info() sourceInfo {
 
 // findRepeatedID implements sourceInfo.resolveDuplicates. It returns a doubt if several rows have the
 // same vertex, because only one of their values could be imported.
-func (s *counterTable) findRepeatedID(ctx context.Context, _ string) (doubts []string, err error) {
+func (s *counterTable) findRepeatedID(ctx context.Context, _ string) (doubts []Doubt, err error) {
 	column := s.opts.sqlColumns[0].Name
 	if s.HasUniqueKey(column) && len(s.opts.IDWrappers) == 0 { // A key does not keep 7 and "7" apart.
 		return nil, nil
@@ -120,8 +120,8 @@ func (s *counterTable) findRepeatedID(ctx context.Context, _ string) (doubts []s
 		return nil, err
 	}
 	_, err = findDuplicates(ctx, rows, func(kept *occurrence, next occurrence) {
-		doubts = []string{fmt.Sprintf("rows %d and %d have the same %s; select one row for each vertex with --where, "+
-			"or read a view that sums them", kept.number, next.number, column)}
+		doubts = []Doubt{{Reason: fmt.Sprintf("rows %d and %d have the same %s; select one row for each vertex "+
+			"with --where, or read a view that sums them", kept.number, next.number, column)}}
 	})
 	return doubts, err
 }

@@ -32,7 +32,7 @@ const historyRemedy = "if a later row cancels an earlier one, select only the la
 const tableRemedy = selectorRemedy + "; " + historyRemedy
 
 // doubts implements sourceInfo.doubts. It samples the ignored columns once, and starts to watch them.
-func (s *tableSource) doubts(ctx context.Context, _ []*lianav1.Mutation) ([]string, error) {
+func (s *tableSource) doubts(ctx context.Context, _ []*lianav1.Mutation) ([]Doubt, error) {
 	if s.watched != nil {
 		return nil, nil
 	}
@@ -73,7 +73,7 @@ func (s *tableSource) doubts(ctx context.Context, _ []*lianav1.Mutation) ([]stri
 		}
 	}
 
-	if doubts := judgeIgnored(all, tableRemedy, s.logf); doubts != nil {
+	if doubts := judgeIgnored(all, historyRemedy, s.logf); doubts != nil {
 		return doubts, nil
 	}
 
@@ -119,7 +119,7 @@ func (s *tableSource) endRows() int { return max(tableSampleRows/2/len(s.Tables)
 
 // findSuperseded implements sourceInfo.resolveDuplicates. It returns the historyDoubt of the sample, or else that of
 // all rows of some edges that have an excluded row in the sample.
-func (s *tableSource) findSuperseded(ctx context.Context, duplicates string) (doubts []string, err error) {
+func (s *tableSource) findSuperseded(ctx context.Context, duplicates string) (doubts []Doubt, err error) {
 	if duplicates != "" || s.opts.Where == "" {
 		return nil, nil
 	}
@@ -133,7 +133,7 @@ func (s *tableSource) findSuperseded(ctx context.Context, duplicates string) (do
 		sample = append(sample, rows...)
 	}
 	if doubt := s.historyDoubt(sample); doubt != "" {
-		return []string{doubt}, nil
+		return []Doubt{{Reason: doubt}}, nil
 	}
 
 	limited, cancel := context.WithTimeout(ctx, historyTimeout)
@@ -143,12 +143,14 @@ func (s *tableSource) findSuperseded(ctx context.Context, duplicates string) (do
 		return nil, ctx.Err()
 	}
 	if err != nil {
-		return []string{fmt.Sprintf("cannot look up whether the rows that --where excludes cancel others (%v); %s; "+
-			"otherwise add --duplicates first", err, historyRemedy)}, nil
+		return []Doubt{{
+			Reason:   fmt.Sprintf("cannot look up whether excluded rows cancel others (%v); %s", err, historyRemedy),
+			Remedies: []Remedy{independentRows},
+		}}, nil
 	}
 
 	if doubt := s.historyDoubt(rows); doubt != "" {
-		return []string{doubt}, nil
+		return []Doubt{{Reason: doubt}}, nil
 	}
 	return nil, nil
 }
